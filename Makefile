@@ -88,7 +88,7 @@ generate: ## regenerate what is generated (needs protoc)
 	protoc --proto_path=. \
 	  --plugin=protoc-gen-go=$(CURDIR)/.ci/protoc-gen-go --plugin=protoc-gen-go-grpc=$(CURDIR)/.ci/protoc-gen-go-grpc \
 	  --go_out=. --go_opt=module=braid --go-grpc_out=. --go-grpc_opt=module=braid \
-	  cmd/internal/admin/adminpb/admin.proto
+	  $$(git ls-files --cached --others --exclude-standard '*.proto')
 
 clean: ## remove what was built
 	rm -rf bin
