@@ -73,9 +73,16 @@ type Config struct {
 	InitialClusterToken      string
 	InitialClusterState      string
 	FeatureGates             map[string]bool // those that were set; see PeerLocalAddr
+	// DisableStrictReconfigCheck allows member changes that would leave the cluster without a live quorum.
+	DisableStrictReconfigCheck bool
+	// LearnerLimit is --max-learners, negative for none. Read it through MaxLearners.
+	LearnerLimit int64
+	// HoldClusterVersion keeps this member from agreeing to a higher cluster version (V2).
+	HoldClusterVersion bool
 
 	// Regions.
-	SplitKeys [][]byte // strictly ascending; used by the first start of a new store only
+	RegionReplicas int      // voters per region: 3, 5 or 7
+	SplitKeys      [][]byte // strictly ascending; used by the first start of a new store only
 	// RegionSplitBytes is the size on the disk above which a region is split; negative for never (written as 0
 	// on the command line).
 	RegionSplitBytes int64
@@ -205,6 +212,9 @@ func (c *Config) Log() *zap.Logger {
 
 // ElectionTicks is the election timeout in heartbeats.
 func (c *Config) ElectionTicks() int { return int(c.ElectionMs / c.HeartbeatMs) }
+
+// MaxLearners is the number of learner members that the cluster may have.
+func (c *Config) MaxLearners() int { return int(max(c.LearnerLimit, 0)) }
 
 // NewCluster says whether the node may create a store in an empty data directory.
 func (c *Config) NewCluster() bool { return c.InitialClusterState == ClusterNew }

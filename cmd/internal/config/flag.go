@@ -195,7 +195,7 @@ func inverted(at func(c *Config) *bool) value {
 }
 
 // number must be positive: 0 would be taken for "use the default".
-func number[T uint | uint32](at func(c *Config) *T, bits int) value {
+func number[T int | uint | uint32](at func(c *Config) *T, bits int) value {
 	return field[T]{at, func(s string) (T, error) {
 		n, err := strconv.ParseUint(s, 0, bits)
 		if err == nil && n == 0 {
@@ -205,7 +205,7 @@ func number[T uint | uint32](at func(c *Config) *T, bits int) value {
 	}, func(n T) string { return strconv.FormatUint(uint64(n), 10) }}
 }
 
-// size is a number of bytes where the command line's 0 and less mean "off"; off is stored as -1 because a zero field
+// size is a count or a number of bytes where the command line's 0 and less mean "off"; off is stored as -1 because a zero field
 // means "use the default".
 func size(at func(c *Config) *int64) value {
 	return field[int64]{at, func(s string) (int64, error) {

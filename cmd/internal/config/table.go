@@ -38,7 +38,6 @@ const (
 	whyDiscovery = "discovery is not built yet; list the members in --initial-cluster"
 	whyTuneDisc  = "it tunes discovery, which is not built yet"
 	whyTracing   = "it tunes tracing, which is not built yet"
-	whyMembers   = "members cannot be added or removed yet, so there is nothing to check"
 	whyHashCheck = "replicas are not compared in the background yet"
 	whyOldName   = "etcd accepts and ignores this name too"
 )
@@ -96,6 +95,12 @@ var Table = []Flag{
 		value: oneOf(func(c *Config) *string { return &c.InitialClusterState }, ClusterNew, ClusterExisting)},
 	{Name: "initial-cluster-token", Default: "etcd-cluster", Usage: "Token that tells clusters with equal URLs apart.",
 		value: text(func(c *Config) *string { return &c.InitialClusterToken })},
+	{Name: "strict-reconfig-check", Kind: Bool, Default: "true", Usage: "Reject reconfiguration requests that would cause quorum loss.",
+		value: inverted(func(c *Config) *bool { return &c.DisableStrictReconfigCheck })},
+	{Name: "max-learners", Kind: Int, Default: "1", Usage: "Maximum number of learner members in the cluster.",
+		value: size(func(c *Config) *int64 { return &c.LearnerLimit })},
+	{Name: "hold-cluster-version", Kind: Bool, Default: "false", Usage: "Keep the cluster at its current version, so that an upgrade can be rolled back. At version 1, members and replicas cannot be changed.",
+		value: boolean(func(c *Config) *bool { return &c.HoldClusterVersion })},
 
 	{Name: "feature-gates", Usage: "NAME=BOOL[,NAME=BOOL...] of etcd's feature gates. SetMemberLocalAddr makes peers be dialed from the first advertised peer address that is no loopback; the others have no effect.",
 		note: idleGateNote, value: field[map[string]bool]{func(c *Config) *map[string]bool { return &c.FeatureGates }, featureGates, formatGates}},
@@ -105,6 +110,8 @@ var Table = []Flag{
 		value: splitKeys(func(c *Config) *[][]byte { return &c.SplitKeys })},
 	{Name: "region-split-bytes", Kind: Int, Default: "2147483648", Usage: "Size on the disk, history included, above which a region is split in two (0: never).",
 		value: size(func(c *Config) *int64 { return &c.RegionSplitBytes })},
+	{Name: "region-replicas", Kind: Uint, Default: "5", Usage: "Voting replicas of each region: 3, 5 or 7, or one per member in a smaller cluster. Stored when the cluster is created or upgraded to version 2.",
+		value: number(func(c *Config) *int { return &c.RegionReplicas }, 8)},
 	{Name: "region-leaders", Default: LeadersTogether, Usage: "Where regions are led: together, on the node that leads the placement group, for as long as it has time to spare; or apart, at first in turn on all nodes.",
 		value: oneOf(func(c *Config) *string { return &c.RegionLeaders }, LeadersTogether, LeadersApart)},
 	{Name: "single-group", Kind: Bool, Default: "false", Usage: "Run a new store as one raft group that numbers its own entries. The choice is stored; a later start must agree with it.",
@@ -221,8 +228,6 @@ var Table = []Flag{
 	// Accepted without effect.
 	{Name: "warning-apply-duration", Kind: Duration, Default: "100ms", Fate: Inert, Why: "applying is not timed per request; see the metrics",
 		Usage: "Time after which an apply is reported as slow."},
-	{Name: "strict-reconfig-check", Kind: Bool, Default: "true", Fate: Inert, Why: whyMembers, Usage: "Reject reconfigurations that would lose quorum."},
-	{Name: "max-learners", Kind: Int, Default: "1", Fate: Inert, Why: whyMembers, Usage: "Maximum number of learners."},
 	{Name: "snapshot-count", Kind: Uint, Default: "10000", Fate: Inert, Why: whySnapshots, Usage: "Committed transactions that trigger a snapshot."},
 	{Name: "snapshot-catchup-entries", Kind: Uint, Default: "5000", Fate: Inert, Why: whySnapshots, Usage: "Entries kept for a slow follower."},
 	{Name: "max-snapshots", Kind: Uint, Default: "5", Fate: Inert, Why: whySnapshots, note: deprecated("--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8."), Usage: "Snapshot files to retain."},

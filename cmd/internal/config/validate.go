@@ -70,6 +70,9 @@ func (c *Config) Validate() error {
 			break
 		}
 	}
+	if r := c.RegionReplicas; r != 3 && r != 5 && r != 7 {
+		add(fmt.Errorf("--region-replicas[%d] must be 3, 5 or 7", r))
+	}
 	if c.SingleGroup && len(c.SplitKeys) > 0 {
 		add(errors.New("--single-group and --region-split-keys exclude each other: one group holds all keys"))
 	}
