@@ -103,13 +103,8 @@ func (n *Node) startMember(o *multiOracle, voters []raftid.StoreID, self raftid.
 		onApply = func(_, _ uint64, e *pd.Entry, res pd.Result) { recordEvents(n.order, e, res) }
 	}
 	wake := n.store.Waker(raftid.PDGroup)
-	var hold func(int) bool
-	if len(voters) > 1 { // else a cut is no message
-		n.spacing = newSpacing(wake)
-		hold = n.spacing.hold
-	}
 	member, err := pd.NewReplica(pd.Config{
-		Store: n.self, Life: n.identity.Starts, Wake: wake, Hold: hold, StoreOf: storeOf, Bootstrap: n.bootstrap(),
+		Store: n.self, Life: n.identity.Starts, Wake: wake, StoreOf: storeOf, Bootstrap: n.bootstrap(),
 		Local: o.client, Sender: frameSender{n.net}, Net: calls,
 		Now: func() time.Duration { return time.Since(origin) }, Metrics: n.metrics.pd(), OnApply: onApply,
 	}, log.Checkpoint())

@@ -51,7 +51,6 @@ import (
 type Node struct {
 	cfg      *config.Config
 	tuning   tuning
-	spacing  *spacing // of cuts; nil where they are no messages
 	log      *zap.Logger
 	self     raftid.StoreID
 	cluster  uint64 // the cluster's id; hashing it anew for each answer's header would show in profiles
@@ -241,9 +240,6 @@ func (n *Node) start(ctx context.Context) error {
 		return nil
 	})
 	n.wg.Go(n.clock)
-	if n.spacing != nil {
-		n.wg.Go(func() { n.spacing.loop(n.ctx) })
-	}
 	n.wg.Go(n.regions.reconcileLoop)
 	n.wg.Go(n.regions.splitLoop)
 	n.wg.Go(n.regions.collectLoop)
