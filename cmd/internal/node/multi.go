@@ -166,6 +166,14 @@ func (o *multiOracle) ChangeSettings(ctx context.Context, fence pdpb.Fence, chan
 	return rev, orderError(err)
 }
 
+func (o *multiOracle) Propose(ctx context.Context, e order.Event) (order.EventResult, error) {
+	res, err := o.client.Propose(ctx, e)
+	if res.Outcome != order.Done {
+		return res, nil
+	}
+	return res, orderError(err)
+}
+
 func (o *multiOracle) RegisterStore(ctx context.Context, s pdpb.Store) error {
 	return o.client.RegisterStore(ctx, s)
 }

@@ -98,6 +98,9 @@ type oracle interface {
 	Directory() *order.Directory
 	// Leader is the store that leads, zero when unknown, and its term.
 	Leader() (raftid.StoreID, uint64)
+	// Propose orders an event. A nil error means that it was applied; the result has its outcome,
+	// which may be a refusal.
+	Propose(ctx context.Context, e order.Event) (order.EventResult, error)
 	// RegisterStore makes this node known to the others.
 	RegisterStore(ctx context.Context, s pdpb.Store) error
 	// ChangeSettings changes what is checked under the fence and raises it; order.ErrOvertaken when somebody else

@@ -158,7 +158,7 @@ func (o *singleOracle) Tick(time.Duration) {}
 
 // Compact implements router.Oracle.
 func (o *singleOracle) Compact(ctx context.Context, rev int64, hash pdpb.CompactHash) (mvcc.Revision, error) {
-	res, err := o.propose(ctx, order.Event{Kind: order.EventCompact, Rev: mvcc.Revision(rev), Hash: hash})
+	res, err := o.Propose(ctx, order.Event{Kind: order.EventCompact, Rev: mvcc.Revision(rev), Hash: hash})
 	if err == nil {
 		err = orderError(res.Err())
 	}
@@ -167,13 +167,13 @@ func (o *singleOracle) Compact(ctx context.Context, rev int64, hash pdpb.Compact
 
 // CompactHash implements router.Oracle.
 func (o *singleOracle) CompactHash(ctx context.Context, rev mvcc.Revision) (pdpb.CompactHash, error) {
-	res, err := o.propose(ctx, order.Event{Kind: order.EventCompactHash, Rev: rev})
+	res, err := o.Propose(ctx, order.Event{Kind: order.EventCompactHash, Rev: rev})
 	return res.Hash, err
 }
 
 // ChangeSettings implements oracle.
 func (o *singleOracle) ChangeSettings(ctx context.Context, fence pdpb.Fence, changes []pdpb.Setting) (mvcc.Revision, error) {
-	res, err := o.propose(ctx, order.Event{Kind: order.EventRaiseFence, Fence: fence, Settings: changes})
+	res, err := o.Propose(ctx, order.Event{Kind: order.EventRaiseFence, Fence: fence, Settings: changes})
 	if err == nil {
 		err = orderError(res.Err())
 	}
@@ -183,7 +183,7 @@ func (o *singleOracle) ChangeSettings(ctx context.Context, fence pdpb.Fence, cha
 // RegisterStore implements oracle. Repeating it is harmless, so it is tried until ctx ends.
 func (o *singleOracle) RegisterStore(ctx context.Context, s pdpb.Store) error {
 	for {
-		res, err := o.propose(ctx, order.Event{Kind: order.EventRegisterStore, Store: s})
+		res, err := o.Propose(ctx, order.Event{Kind: order.EventRegisterStore, Store: s})
 		if err == nil {
 			return res.Err()
 		}
@@ -195,8 +195,8 @@ func (o *singleOracle) RegisterStore(ctx context.Context, s pdpb.Store) error {
 	}
 }
 
-// propose has an event executed at its place in the log, wherever the leader is.
-func (o *singleOracle) propose(ctx context.Context, e order.Event) (order.EventResult, error) {
+// Propose has an event executed at its place in the log, wherever the leader is.
+func (o *singleOracle) Propose(ctx context.Context, e order.Event) (order.EventResult, error) {
 	type answer struct {
 		res order.EventResult
 		err error
