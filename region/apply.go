@@ -47,6 +47,9 @@ func (r *Replica) apply(h raftstore.Handle) (again bool, err error) {
 				return false, err
 			}
 		}
+		if err := r.reloadSeals(h); err != nil {
+			return false, err
+		}
 		it, entries, err := r.in.Next()
 		if err != nil {
 			return false, err

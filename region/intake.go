@@ -36,6 +36,8 @@ type Intake struct {
 	head   int
 	bytes  int // payloads kept in window
 	items  map[uint64]pdpb.Item
+	// dropped is the highest item that an entry of the window seals and that did not fit (O4).
+	dropped uint64
 
 	rep     pdpb.Report
 	scanned uint64 // the report covers the window through here
@@ -73,7 +75,7 @@ func (in *Intake) Reset(p *Position) {
 	in.index, in.term, in.item, in.upto, in.uptoTerm = p.Index, p.Term, p.Item, p.Upto, p.UptoTerm
 	in.cum, in.sealed, in.committed = p.Cum, p.Sealed, p.Index
 	clear(in.window)
-	in.window, in.head, in.bytes = in.window[:0], 0, 0
+	in.window, in.head, in.bytes, in.dropped = in.window[:0], 0, 0, 0
 	for n := range in.items {
 		if n <= in.sealed {
 			delete(in.items, n)
@@ -163,6 +165,9 @@ func (in *Intake) summarise(e *raftpb.Entry) (entryInfo, error) {
 		}
 		info.sealMax = s.Seals[i].N
 	}
+	if !in.fits(info.sealMax) {
+		in.dropped = max(in.dropped, info.sealMax)
+	}
 	if data := e.GetData(); !info.silent && in.bytes+len(data) <= in.limits.WindowBytesMax {
 		info.data = data
 		in.bytes += len(data)
@@ -180,8 +185,8 @@ func (in *Intake) keep(e *entryInfo, data []byte) {
 
 // AddItem takes an item from the stream or from a seal. It is idempotent; an item that says
 // something else than its number said before is ErrDiverged. Items of another incarnation are
-// none of this log (A15). When full, an item above the next one is dropped: Wanted tells from
-// where to deliver again.
+// none of this log (A15). An item too far ahead is dropped. It comes again from the stream (Wanted)
+// or, once pd has forgotten it, from its seal in the log (O4).
 func (in *Intake) AddItem(it *pdpb.Item) error {
 	if it.Incarnation != in.desc.Incarnation || it.N <= in.sealed {
 		return nil
@@ -192,12 +197,14 @@ func (in *Intake) AddItem(it *pdpb.Item) error {
 		}
 		return nil
 	}
-	if len(in.items) >= in.limits.ItemsMax && it.N > in.item+1 {
-		return nil
+	if in.fits(it.N) {
+		in.items[it.N] = *it
 	}
-	in.items[it.N] = *it
 	return nil
 }
+
+// fits limits items by number, not by count, so that later items cannot crowd out the next ones.
+func (in *Intake) fits(item uint64) bool { return item <= in.item+uint64(in.limits.ItemsMax) }
 
 // Wanted is the lowest item that this replica should hold and does not: the stream must deliver
 // from it on. Items that are applied are wanted until they are sealed in the log, because a

@@ -42,8 +42,8 @@ type Limits struct {
 	// WindowBytesMax bounds the payloads kept in memory of entries that wait for their item;
 	// those beyond are read from the log again.
 	WindowBytesMax int
-	// ItemsMax bounds the items that wait for their entries; a further one is dropped, and pd's
-	// client delivers it again when the replica asks (Wanted).
+	// ItemsMax bounds the items that wait for their entries; a further one is dropped. pd's client
+	// delivers it again when the replica asks (Wanted), or its seal is read from the log again (O4).
 	ItemsMax int
 	// LocksMax bounds the attempts over several regions that hold or wait for locks here, and their
 	// requests; more are refused. For what ends locks there is more room (endsRoom).

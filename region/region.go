@@ -136,6 +136,7 @@ type Mutants struct {
 	SealUncommitted  bool // P4: report seals that are not committed
 	FromIdx          bool // P2: the report begins at the applied index instead of the last item's up-to
 	SealPing         bool // O2: entries that only seal are reported and ordered
+	NoSealReload     bool // O4: a seal that did not fit is not read from the log again
 	LRevision        bool // S1: complete when the mark's revision reaches the wanted one, whatever its cut
 	NoFence          bool // F2: entries with a lower stamp are applied
 	SnapNoCum        bool // D1: snapshots do not carry the cumulative count
