@@ -30,6 +30,8 @@ type Machine struct {
 	stores    map[raftid.StoreID]pdpb.Store
 	fence     pdpb.Fence // as of which settings are
 	settings  map[string][]byte
+	cluster   *pdpb.Cluster // nil at level 1; stores mirrors its members
+	changedAt pdpb.Cut      // of the directory's version; zero at level 1
 	// picture is what was asked for last, nil before, and news what has changed since.
 	picture *order.Directory
 	news    []*order.Directory
@@ -157,6 +159,10 @@ func (m *Machine) split(s *order.Split) {
 func (m *Machine) changed(regions ...pdpb.Descriptor) *order.Directory {
 	m.version++
 	c := &order.Directory{Version: m.version, Base: m.version - 1, ClusterID: m.clusterID, Mode: m.mode, Regions: regions}
+	if m.cluster != nil {
+		m.changedAt = m.core.Mark().Cut
+		c.Cluster, c.Cut = m.cluster, m.changedAt
+	}
 	if m.picture != nil { // nobody asks while the log is replayed
 		c.Stores = m.storesList()
 		m.news = append(m.news, c)
@@ -174,7 +180,13 @@ func (m *Machine) event(e *order.Event, res *order.EventResult) {
 		}
 		res.FirstID = m.nextID
 		m.nextID += e.N
+	case order.EventCluster:
+		m.tableEvent(e, res)
 	case order.EventRegisterStore:
+		if m.cluster != nil {
+			m.tableEvent(e, res)
+			return
+		}
 		if !m.booted || e.Store.ID == 0 {
 			res.Outcome = order.Refused
 			return
@@ -234,7 +246,7 @@ func (m *Machine) Directory() *order.Directory {
 		m.news = nil
 	}
 	if m.picture == nil {
-		d := &order.Directory{Version: m.version, ClusterID: m.clusterID, Mode: m.mode}
+		d := &order.Directory{Version: m.version, ClusterID: m.clusterID, Mode: m.mode, Cluster: m.cluster, Cut: m.changedAt}
 		d.Regions = make([]pdpb.Descriptor, 0, m.byStart.Len())
 		m.byStart.Ascend(func(r pdpb.Descriptor) bool {
 			d.Regions = append(d.Regions, r)
@@ -250,9 +262,17 @@ func (m *Machine) Directory() *order.Directory {
 // machineVersion: V1 had no settings.
 const machineVersion = 2
 
+// machineWithMembers is the version from level 2 on.
+const machineWithMembers = 3
+
 // AppendState appends the encoding of the whole state.
 func (m *Machine) AppendState(b []byte) []byte {
-	b = append(b, machineVersion)
+	if m.cluster == nil {
+		b = append(b, machineVersion)
+	} else {
+		b = m.cluster.Append(append(b, machineWithMembers))
+		b = binary.AppendUvarint(b, uint64(m.changedAt))
+	}
 	b = pdpb.AppendBool(b, m.booted)
 	b = binary.AppendUvarint(b, m.clusterID)
 	b = append(b, byte(m.mode))
@@ -277,8 +297,12 @@ func LoadMachine(b []byte, mut order.Mutants) (*Machine, error) {
 	d := pdpb.NewDec(b)
 	m := NewMachine(mut)
 	version := d.Byte()
-	if version != 1 && version != machineVersion {
-		d.Fail("version %d, want %d", version, machineVersion)
+	switch version {
+	case 1, machineVersion:
+	case machineWithMembers:
+		m.cluster, m.changedAt = d.Cluster(), pdpb.Cut(d.Uvarint())
+	default:
+		d.Fail("version %d, want at most %d", version, machineWithMembers)
 	}
 	m.booted, m.clusterID, m.mode = d.Bool(), d.Uvarint(), pdpb.Mode(d.Byte())
 	m.nextID, m.version = d.Uvarint(), d.Uvarint()

@@ -26,6 +26,10 @@ type Directory struct {
 	// Settings, by name, are what is checked under the fence that is Fence.
 	Fence    pdpb.Fence
 	Settings []pdpb.Setting
+	// Cluster is the member table, whole also in changes, and Cut the cut as of which this version was made.
+	// Both are zero at level 1.
+	Cluster *pdpb.Cluster
+	Cut     pdpb.Cut
 
 	recent []*Directory // the last changes that led here, oldest first
 }
@@ -49,6 +53,7 @@ func (d *Directory) With(changes ...*Directory) *Directory {
 
 func (d *Directory) with(c *Directory) *Directory {
 	n := &Directory{Version: c.Version, Base: d.Base, ClusterID: c.ClusterID, Mode: c.Mode, Stores: c.Stores, Fence: d.Fence, Settings: d.Settings}
+	n.Cluster, n.Cut = c.Cluster, c.Cut
 	if c.Fence != 0 {
 		n.Fence, n.Settings = c.Fence, c.Settings
 	}
@@ -88,8 +93,16 @@ func (d *Directory) Find(key []byte) (pdpb.Descriptor, bool) {
 	return d.Regions[i-1], true
 }
 
+// directoryWithMembers is the version of a directory's encoding from level 2 on.
+const directoryWithMembers = 3
+
 func (d *Directory) append(b []byte) []byte {
-	b = append(b, wireVersion)
+	if d.Cluster == nil {
+		b = append(b, wireVersion)
+	} else {
+		b = d.Cluster.Append(append(b, directoryWithMembers))
+		b = binary.AppendUvarint(b, uint64(d.Cut))
+	}
 	b = binary.AppendUvarint(b, d.Version)
 	b = binary.AppendUvarint(b, d.Base)
 	b = binary.AppendUvarint(b, d.ClusterID)
@@ -107,7 +120,13 @@ func (d *Directory) append(b []byte) []byte {
 
 func readDirectory(d *pdpb.Dec) *Directory {
 	r := &Directory{}
-	d.Version(wireVersion)
+	switch version := d.Byte(); version {
+	case wireVersion:
+	case directoryWithMembers:
+		r.Cluster, r.Cut = d.Cluster(), pdpb.Cut(d.Uvarint())
+	default:
+		d.Fail("directory of version %d", version)
+	}
 	r.Version, r.Base, r.ClusterID, r.Mode = d.Uvarint(), d.Uvarint(), d.Uvarint(), pdpb.Mode(d.Byte())
 	for n := d.Len(9); n > 0; n-- {
 		r.Regions = append(r.Regions, d.Descriptor())
@@ -131,6 +150,9 @@ func (d *Directory) String() string {
 	}
 	if len(d.Settings) > 0 {
 		fmt.Fprintf(&b, "  %d settings since fence %d\n", len(d.Settings), d.Fence)
+	}
+	if d.Cluster != nil {
+		b.WriteString(d.Cluster.String())
 	}
 	return b.String()
 }

@@ -79,6 +79,10 @@ type Role struct {
 // Mutants drop rules on purpose, so that tests can prove that they would be noticed. The zero
 // value drops none; nothing but tests may set one.
 type Mutants struct {
+	// PromoteEarly: a promotion completes before the member's replicas vote (N2).
+	PromoteEarly bool
+	// RemoveEarly: a removal completes while groups still name the member (N3).
+	RemoveEarly bool
 	// Delta: cuts carry differences instead of cumulative counts (P1, A12).
 	Delta bool
 	// NoFence: a raised fence is announced, but entries stamped before it stay valid (F2).

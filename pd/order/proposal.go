@@ -28,6 +28,8 @@ const (
 	EventCompactHash
 	// eventCompactHashed is EventCompact with a hash, on the wire.
 	eventCompactHashed
+	// EventCluster applies Command to the member table. Builds that support only level 1 cannot decode it (V2).
+	EventCluster
 )
 
 // Event is one of pd's own decisions. Events are placed after the entries of their cut (P3), in
@@ -45,6 +47,7 @@ type Event struct {
 	// follow from those that were there before.
 	Fence    pdpb.Fence
 	Settings []pdpb.Setting
+	Command  *pdpb.Command // EventCluster
 }
 
 // AllocIDsMax bounds one EventAllocIDs.
@@ -71,6 +74,8 @@ func (e *Event) String() string {
 		return fmt.Sprintf("abort t%d", e.Attempt)
 	case EventCompactHash:
 		return fmt.Sprintf("compact-hash %d", e.Rev)
+	case EventCluster:
+		return e.Command.String()
 	}
 	return fmt.Sprintf("event(%d)", e.Kind)
 }
@@ -104,6 +109,10 @@ type EventResult struct {
 	Rev mvcc.Revision
 	// Hash answers an EventCompactHash.
 	Hash pdpb.CompactHash
+	// Refusal is why a change of the member table was Refused.
+	Refusal pdpb.Refusal
+	// Cluster is the member table after an EventCluster, refused or not; nil at level 1.
+	Cluster *pdpb.Cluster
 }
 
 // Err is the error a caller sees; nil when done, or committed.
@@ -121,6 +130,9 @@ func (r *EventResult) Err() error {
 		return ErrFutureRevision
 	case Overtaken:
 		return ErrOvertaken
+	}
+	if r.Refusal != 0 {
+		return r.Refusal
 	}
 	return ErrInvalid
 }
@@ -211,6 +223,8 @@ func (e *Event) append(b []byte) []byte {
 		b = binary.AppendUvarint(b, uint64(e.Attempt))
 	case EventRaiseFence:
 		b = pdpb.AppendSettings(binary.AppendUvarint(b, uint64(e.Fence)), e.Settings)
+	case EventCluster:
+		b = e.Command.Append(b)
 	}
 	return b
 }
@@ -233,6 +247,8 @@ func readEvent(d *pdpb.Dec) (e Event) {
 		e.Store = d.Store()
 	case EventAbort:
 		e.Attempt = pdpb.AttemptID(d.Uvarint())
+	case EventCluster:
+		e.Command = d.Command()
 	default:
 		d.Fail("event kind %d", e.Kind)
 	}

@@ -274,6 +274,12 @@ func AppendReply(b []byte, m Method, r *Reply) []byte {
 		b = binary.AppendUvarint(b, r.Result.FirstID)
 		b = binary.AppendUvarint(b, uint64(r.Result.Rev))
 		b = r.Result.Hash.Append(b)
+		if r.Result.Refusal != 0 || r.Result.Cluster != nil { // absent at level 1
+			b = append(b, byte(r.Result.Refusal))
+		}
+		if r.Result.Cluster != nil {
+			b = r.Result.Cluster.Append(b)
+		}
 	case MethodDirectory:
 		b = r.Directory.append(b)
 	}
@@ -312,6 +318,12 @@ func DecodeReply(m Method, b []byte) (*Reply, error) {
 		r.ReadPoint = d.ReadPoint()
 	case m == MethodPropose:
 		r.Result = EventResult{Outcome: Outcome(d.Byte()), Mark: d.Mark(), FirstID: d.Uvarint(), Rev: mvcc.Revision(d.Uvarint()), Hash: d.CompactHash()}
+		if len(d.Rest()) > 0 {
+			r.Result.Refusal = pdpb.Refusal(d.Byte())
+		}
+		if len(d.Rest()) > 0 {
+			r.Result.Cluster = d.Cluster()
+		}
 	case m == MethodDirectory:
 		r.Directory = readDirectory(d)
 	}

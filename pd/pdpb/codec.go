@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 
 	"braid/mvcc"
 	"braid/raftstore/raftid"
@@ -17,6 +18,9 @@ const codecVersion = 2
 
 // descriptorOfSplit is the version of the descriptor of a region that was split off another one.
 const descriptorOfSplit = 3
+
+// descriptorWithRoles is the version of the descriptor of a group whose peers have changed (level 2).
+const descriptorWithRoles = 4
 
 // ErrCorrupt says that bytes are not an encoding of what they should be. Decoders never panic
 // and never allocate more than the input's own size suggests.
@@ -427,6 +431,9 @@ func (r *Descriptor) Append(b []byte) []byte {
 	if r.Origin.Region != 0 {
 		version = descriptorOfSplit
 	}
+	if r.NextReplica != 0 || slices.ContainsFunc(r.Peers, func(p Peer) bool { return p.Role != Voter }) {
+		version = descriptorWithRoles
+	}
 	b = append(b, version)
 	b = binary.AppendUvarint(b, uint64(r.ID))
 	b = AppendSpan(b, r.Span)
@@ -439,9 +446,15 @@ func (r *Descriptor) Append(b []byte) []byte {
 	}
 	b = binary.AppendUvarint(b, r.StartIndex)
 	b = binary.AppendUvarint(b, r.StartTerm)
-	if version == descriptorOfSplit {
+	if version >= descriptorOfSplit {
 		b = binary.AppendUvarint(b, uint64(r.Origin.Region))
 		b = binary.AppendUvarint(b, r.Origin.Index)
+	}
+	if version == descriptorWithRoles {
+		b = binary.AppendUvarint(b, uint64(r.NextReplica))
+		for _, p := range r.Peers {
+			b = append(b, byte(p.Role))
+		}
 	}
 	return b
 }
@@ -449,7 +462,7 @@ func (r *Descriptor) Append(b []byte) []byte {
 // Descriptor reads a descriptor. Its span is copied: descriptors outlive what they came in.
 func (d *Dec) Descriptor() (r Descriptor) {
 	version := d.Byte()
-	if d.err == nil && version != codecVersion && version != descriptorOfSplit {
+	if d.err == nil && (version < codecVersion || version > descriptorWithRoles) {
 		d.Fail("descriptor of version %d", version)
 	}
 	r.ID = RegionID(d.Uvarint())
@@ -468,10 +481,18 @@ func (d *Dec) Descriptor() (r Descriptor) {
 	}
 	r.StartIndex = d.Uvarint()
 	r.StartTerm = d.Uvarint()
-	if version == descriptorOfSplit {
+	if version >= descriptorOfSplit {
 		r.Origin = Origin{Region: RegionID(d.Uvarint()), Index: d.Uvarint()}
-		if d.err == nil && r.Origin.Region == 0 {
+		if d.err == nil && r.Origin.Region == 0 && (version == descriptorOfSplit || r.Origin.Index != 0) {
 			d.Fail("split off no region")
+		}
+	}
+	if version == descriptorWithRoles {
+		r.NextReplica = raftid.ReplicaID(d.Uvarint())
+		for i := range r.Peers {
+			if r.Peers[i].Role = Role(d.Byte()); r.Peers[i].Role > Demoting {
+				d.Fail("peer role %d", r.Peers[i].Role)
+			}
 		}
 	}
 	return r

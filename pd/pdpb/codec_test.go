@@ -33,7 +33,7 @@ func TestRoundTrip(t *testing.T) {
 	}
 	// "No upper bound" and "empty span" are different.
 	for _, end := range [][]byte{nil, {}, {0}, []byte("z")} {
-		d := Descriptor{ID: 2, Span: mvcc.Span{Start: []byte("a"), End: end}, Epoch: 3, Incarnation: 4, Peers: []Peer{{1, 2}, {3, 4}}, StartIndex: 5, StartTerm: 6}
+		d := Descriptor{ID: 2, Span: mvcc.Span{Start: []byte("a"), End: end}, Epoch: 3, Incarnation: 4, Peers: []Peer{{1, 2, Voter}, {3, 4, Voter}}, StartIndex: 5, StartTerm: 6}
 		if len(end) > 0 {
 			d.Origin = Origin{Region: 9, Index: 1 << 40}
 		}
@@ -57,7 +57,7 @@ func FuzzDecode(f *testing.F) {
 	it := Item{Region: 7, N: 3, Base: -5, Decisions: []Decision{{Attempt: 4, Commit: true, Rev: 17}}}
 	rep := Report{Region: 7, Upto: 9, Cum: 5, Runs: []Run{{9, 2, 5}}, Facts: []Fact{{Index: 9, Attempt: 8, Participants: []RegionID{7, 9}}}}
 	rep.Facts = append(rep.Facts, Fact{Index: 9, Child: 70, Key: []byte("k")})
-	d := Descriptor{ID: 2, Peers: []Peer{{1, 2}}, Origin: Origin{Region: 9, Index: 4}}
+	d := Descriptor{ID: 2, Peers: []Peer{{1, 2, Voter}}, Origin: Origin{Region: 9, Index: 4}}
 	st := Store{ID: 1, PeerURLs: []string{"a"}}
 	f.Add(it.Append(nil))
 	f.Add(rep.Append(nil))

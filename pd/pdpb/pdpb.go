@@ -28,6 +28,7 @@ const AnyFence Fence = math.MaxUint64
 type Peer struct {
 	Replica raftid.ReplicaID
 	Store   raftid.StoreID
+	Role    Role
 }
 
 // Descriptor says what a region is and where its replicas are.
@@ -40,6 +41,8 @@ type Descriptor struct {
 	StartIndex  uint64 // index and term at which the region's log starts
 	StartTerm   uint64
 	Origin      Origin
+	// NextReplica is zero until the peers first change; see NextReplicaID.
+	NextReplica raftid.ReplicaID
 }
 
 // Origin is the entry of another region's log that split this one off. The zero value is that of a region

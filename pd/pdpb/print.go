@@ -129,6 +129,9 @@ func (r *Descriptor) String() string {
 	fmt.Fprintf(&b, "r%d/%d %v epoch=%d start=%d@%d", r.ID, r.Incarnation, r.Span, r.Epoch, r.StartIndex, r.StartTerm)
 	for _, p := range r.Peers {
 		fmt.Fprintf(&b, " %d@%s", p.Replica, p.Store)
+		if p.Role != Voter {
+			fmt.Fprintf(&b, "(%v)", p.Role)
+		}
 	}
 	if o := r.Origin; o.Region != 0 {
 		fmt.Fprintf(&b, " of r%d@%d", o.Region, o.Index)

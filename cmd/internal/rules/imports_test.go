@@ -41,7 +41,7 @@ var leaves = []string{"raftstore/raftid", "pd/pdpb", "region/regionpb", "mvcc/et
 var walls = []wall{
 	// Leaves.
 	{"raftstore/raftid", false, nil},
-	{"pd/pdpb", false, []string{"mvcc", "raftstore/raftid"}},
+	{"pd/pdpb", false, []string{"mvcc", "pd/pdpb/clusterpb", "raftstore/raftid"}},
 	{"region/regionpb", false, []string{"mvcc", "pd/pdpb", "raftstore/raftid"}},
 	// L0: neither knows the other, nor anything above.
 	{"mvcc/engine", false, []string{"mvcc"}},

@@ -1,0 +1,65 @@
+package membership
+
+import (
+	"time"
+
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+)
+
+// HealthInterval is how long a member must have been connected to count as healthy, as in etcd.
+const HealthInterval = 5 * time.Second
+
+// Connected returns for how long the local member has been connected to another one, and false if it is not.
+type Connected func(raftid.StoreID) (time.Duration, bool)
+
+// CheckStrict makes the checks of etcd's --strict-reconfig-check on the member self, which received the request.
+// They depend on its connections, so the command must carry the table's version.
+func CheckStrict(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connected Connected) pdpb.Refusal {
+	var voters, started, healthy int
+	for i := range c.Members {
+		m := &c.Members[i]
+		if m.State == pdpb.MemberLearner || m.Leaving {
+			continue
+		}
+		voters++
+		if m.Started {
+			started++
+		}
+		if age, up := connected(m.ID); m.ID == self || up && age >= HealthInterval {
+			healthy++
+		}
+	}
+	target, known := c.Member(cmd.Member)
+	switch cmd.Kind {
+	case pdpb.AddMember:
+		switch {
+		case voters == 1: // a sole member may always grow
+		case !cmd.Learner && started < Quorum(voters+1):
+			return pdpb.RefusedNotEnoughStarted
+		case healthy < Quorum(voters+1):
+			return pdpb.RefusedUnhealthy
+		}
+	case pdpb.PromoteMember:
+		if target.State == pdpb.MemberLearner && started+1 < Quorum(voters+1) {
+			return pdpb.RefusedNotEnoughStarted
+		}
+	case pdpb.RemoveMember:
+		if !known || target.State == pdpb.MemberLearner || target.Leaving {
+			break
+		}
+		if target.Started {
+			started--
+		}
+		if started < Quorum(voters-1) {
+			return pdpb.RefusedNotEnoughStarted
+		}
+		if _, up := connected(target.ID); (up || target.ID == self) && healthy-1 < Quorum(voters-1) {
+			return pdpb.RefusedUnhealthy
+		}
+	}
+	return 0
+}
+
+// Quorum is the smallest majority of voters.
+func Quorum(voters int) int { return voters/2 + 1 }
