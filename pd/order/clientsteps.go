@@ -60,6 +60,10 @@ func (c *ClientCore) settle(f *Frame) {
 		it := &f.Items[i]
 		s := c.subs[it.Region]
 		if s == nil {
+			// The request to unsubscribe was lost or dropped, and nothing else repeats it.
+			if _, left := c.left[it.Region]; left && !slices.Contains(c.drop, it.Region) {
+				c.drop = append(c.drop, it.Region)
+			}
 			continue
 		}
 		s.seenUpto = max(s.seenUpto, it.Upto)

@@ -55,3 +55,26 @@ func TestOnlyWhoWasSentItemsIsAsked(t *testing.T) {
 	ask(3, 12)
 	ask(3)
 }
+
+// TestDroppedUnsubscribeIsRepeated: a member with a full inbox drops the request and keeps sending
+// the region's items.
+func TestDroppedUnsubscribeIsRepeated(t *testing.T) {
+	c := NewClientCore(ClientOptions{Self: 1, Members: []raftid.StoreID{1}, Session: 1})
+	removed := func() (ids []pdpb.RegionID) {
+		for list := c.Take().Requests; len(list) > 0; list = c.Take().Requests {
+			for _, r := range list {
+				ids = append(ids, r.Subscribe.Remove...)
+				c.Done(r.ID, &Reply{}, nil)
+			}
+		}
+		return ids
+	}
+	c.Register(10, 0)
+	removed()
+	c.Unregister(10)
+	removed()
+	c.Frame(1, &Frame{Session: c.stream.session, Seq: 1, Items: []pdpb.Item{{Region: 10, N: 1}, {Region: 10, N: 2}}})
+	if got := removed(); !slices.Equal(got, []pdpb.RegionID{10}) {
+		t.Errorf("unsubscribed from %v, want region 10", got)
+	}
+}
