@@ -25,11 +25,13 @@ import (
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"go.etcd.io/raft/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/datadir"
 	"braid/cmd/internal/orderlog"
 	"braid/cmd/internal/restore"
 	"braid/gateway"
@@ -79,8 +81,8 @@ type Node struct {
 	metrics *metrics
 	pages   pages
 
-	identity identity    // as in the data directory; changed only by the start
-	fresh    atomic.Bool // not a member yet, as far as it knows
+	identity datadir.Identity // as in the data directory; changed only by the start
+	fresh    atomic.Bool      // not a member yet, as far as it knows
 	refusals refusals
 
 	ctx     context.Context // of the node's own goroutines
@@ -184,7 +186,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	id, err := openIdentity(cfg.DataDir, identity{ClusterID: cfg.ClusterID(), StoreID: n.self, Name: cfg.Name, Mode: n.mode().String()})
+	id, err := datadir.OpenIdentity(cfg.DataDir, datadir.Identity{ClusterID: cfg.ClusterID(), StoreID: n.self, Name: cfg.Name, Mode: n.mode().String()})
 	if err != nil {
 		return err
 	}
@@ -266,9 +268,13 @@ func (n *Node) start(ctx context.Context) error {
 // openStorage recovers the log and the state engine.
 func (n *Node) openStorage() error {
 	began := time.Now()
+	logFS := n.tuning.logFS
+	if n.cfg.UnsafeNoFsync {
+		logFS = wal.NoSync(logFS)
+	}
 	log, err := wal.Open(filepath.Join(n.cfg.DataDir, "wal"), wal.Options{
 		OnFatal: func(err error) { n.fail(fmt.Errorf("the log cannot be written: %w", err)) },
-		OnSync:  n.metrics.onSync, Logger: n.log, FS: walFS(n.tuning.logFS, n.cfg.UnsafeNoFsync), SegmentBytes: n.tuning.segmentBytes,
+		OnSync:  n.metrics.onSync, Logger: n.log, FS: logFS, SegmentBytes: n.tuning.segmentBytes,
 		CacheBytes: n.logCacheBytes(),
 	})
 	if err != nil {
@@ -393,12 +399,16 @@ func (n *Node) register(ctx context.Context, me pdpb.Store) error {
 			return err
 		}
 		n.identity.Joining = false
-		if err := writeIdentity(n.cfg.DataDir, n.identity); err != nil {
+		if err := datadir.WriteIdentity(n.cfg.DataDir, n.identity); err != nil {
 			return err
 		}
 		n.fresh.Store(false)
 	}
 	return n.oracle.RegisterStore(ctx, me)
+}
+
+func (n *Node) raftLogger(group raftid.GroupID) raft.Logger {
+	return raftstore.RaftLogger(n.log, group)
 }
 
 func (n *Node) mode() pdpb.Mode {

@@ -32,6 +32,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
+	"braid/cmd/internal/datadir"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"
@@ -74,12 +75,12 @@ type record struct {
 }
 
 const (
-	fileName     = "restored.json"
+	fileName     = datadir.RestoredFile
 	recordFormat = 1
 	// StateDir is the folder of the state engine in a data directory.
-	StateDir = "state"
+	StateDir = datadir.StateDir
 	// UnfinishedDir is the folder of a restore that runs, or was cut short.
-	UnfinishedDir = ".restoring"
+	UnfinishedDir = datadir.RestoringDir
 )
 
 // Read returns what a data directory was restored from, nil if it was not.
@@ -113,11 +114,6 @@ func decode(data []byte) (*Restored, error) {
 	d := pdpb.NewDec(rec.Settings)
 	r := &Restored{Restored: rec.Restored, Settings: d.Settings()}
 	return r, d.Done()
-}
-
-// IsPart says whether a name is of what a restored directory has before its first start.
-func IsPart(name string) bool {
-	return name == fileName || name == StateDir || name == UnfinishedDir // the last one if it ended before removing it
 }
 
 // makeRoom looks whether dir, which need not exist, has room for a store. It removes what an unfinished restore left

@@ -1,4 +1,4 @@
-package node
+package datadir
 
 import (
 	"encoding/json"
@@ -7,8 +7,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 
-	"braid/cmd/internal/restore"
 	"braid/raftstore/raftid"
 )
 
@@ -16,8 +16,8 @@ import (
 // engine carry their own versions inside.
 const identityFormat = 1
 
-// identity says whose data a directory holds, so that a store is never started on another's.
-type identity struct {
+// Identity says whose data a directory holds, so that a store is never started on another's.
+type Identity struct {
 	Format    int            `json:"format"`
 	ClusterID uint64         `json:"clusterID"`
 	StoreID   raftid.StoreID `json:"storeID"`
@@ -32,56 +32,56 @@ type identity struct {
 	Joining bool `json:"joining,omitempty"`
 }
 
-// openIdentity creates the data directory with the given identity, or checks that an existing one
+// OpenIdentity creates the data directory with the given identity, or checks that an existing one
 // has it, and counts the start. An error says what to do about it. A directory with nothing but the
 // identity of a store that never joined its cluster takes the new one: no log was there to vote in.
-func openIdentity(dir string, want identity) (identity, error) {
+func OpenIdentity(dir string, want Identity) (Identity, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return identity{}, fmt.Errorf("cannot create data directory: %w", err)
+		return Identity{}, fmt.Errorf("cannot create data directory: %w", err)
 	}
 	if err := checkWritable(dir); err != nil {
-		return identity{}, err
+		return Identity{}, err
 	}
 	path := identityPath(dir)
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		if err := refuseForeign(dir); err != nil {
-			return identity{}, err
+			return Identity{}, err
 		}
 		want.Format, want.Starts, want.Joining = identityFormat, 1, true
-		return want, writeIdentity(dir, want)
+		return want, WriteIdentity(dir, want)
 	}
 	if err != nil {
-		return identity{}, fmt.Errorf("cannot read %s: %w", path, err)
+		return Identity{}, fmt.Errorf("cannot read %s: %w", path, err)
 	}
-	var have identity
+	var have Identity
 	if err := json.Unmarshal(data, &have); err != nil {
-		return identity{}, fmt.Errorf("%s is damaged (%w): restore it from a backup, or move the data directory away to start afresh", path, err)
+		return Identity{}, fmt.Errorf("%s is damaged (%w): restore it from a backup, or move the data directory away to start afresh", path, err)
 	}
 	if have.Format != identityFormat {
-		return identity{}, fmt.Errorf("data directory %s has layout version %d and this binary reads version %d: use the binary that wrote it", dir, have.Format, identityFormat)
+		return Identity{}, fmt.Errorf("data directory %s has layout version %d and this binary reads version %d: use the binary that wrote it", dir, have.Format, identityFormat)
 	}
 	never := ""
 	if have.Joining {
 		switch name, err := firstForeign(dir); {
 		case err != nil:
-			return identity{}, err
+			return Identity{}, err
 		case name == "":
 			want.Format, want.Starts, want.Joining = identityFormat, have.Starts+1, true
-			return want, writeIdentity(dir, want)
+			return want, WriteIdentity(dir, want)
 		}
 		never = "; if this node never was a member of a cluster, the directory may be removed"
 	}
 	switch {
 	case have.ClusterID != want.ClusterID:
-		return identity{}, fmt.Errorf("data directory %s belongs to cluster %x, but --initial-cluster and --initial-cluster-token describe cluster %x: correct the flags, or name another --data-dir%s", dir, have.ClusterID, want.ClusterID, never)
+		return Identity{}, fmt.Errorf("data directory %s belongs to cluster %x, but --initial-cluster and --initial-cluster-token describe cluster %x: correct the flags, or name another --data-dir%s", dir, have.ClusterID, want.ClusterID, never)
 	case have.StoreID != want.StoreID:
-		return identity{}, fmt.Errorf("data directory %s belongs to member %s (%s), but the flags describe member %s: correct --name and the peer URLs, or name another --data-dir%s", dir, have.StoreID, have.Name, want.StoreID, never)
+		return Identity{}, fmt.Errorf("data directory %s belongs to member %s (%s), but the flags describe member %s: correct --name and the peer URLs, or name another --data-dir%s", dir, have.StoreID, have.Name, want.StoreID, never)
 	case have.Mode != want.Mode:
-		return identity{}, fmt.Errorf("data directory %s holds a store in %s mode, and the flags ask for %s mode: the mode of a store cannot be changed by a flag; start it as before, or name another --data-dir%s", dir, have.Mode, want.Mode, never)
+		return Identity{}, fmt.Errorf("data directory %s holds a store in %s mode, and the flags ask for %s mode: the mode of a store cannot be changed by a flag; start it as before, or name another --data-dir%s", dir, have.Mode, want.Mode, never)
 	}
 	have.Starts++
-	return have, writeIdentity(dir, have)
+	return have, WriteIdentity(dir, have)
 }
 
 func identityPath(dir string) string { return filepath.Join(dir, "identity.json") }
@@ -91,7 +91,7 @@ func refuseForeign(dir string) error {
 	switch name, err := firstForeign(dir); {
 	case err != nil || name == "":
 		return err
-	case name == restore.UnfinishedDir:
+	case name == RestoringDir:
 		return fmt.Errorf("data directory %s holds a restore that has not finished: wait for it, or run braid restore again if it was cut short", dir)
 	case name == "member":
 		return fmt.Errorf("data directory %s was written by etcd and is not used here: name another --data-dir; \"braid restore %s --skip-hash-check --data-dir ANOTHER\" fills it, if that etcd was stopped and not killed",
@@ -107,18 +107,17 @@ func firstForeign(dir string) (string, error) {
 	if err != nil {
 		return "", fmt.Errorf("cannot read data directory: %w", err)
 	}
-	restored, err := restore.Read(dir)
-	if err != nil {
-		return "", err
-	}
+	restored := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == RestoredFile })
 	for _, e := range entries {
 		switch e.Name() {
 		case "identity.json", "identity.json.tmp": // the latter of a first start that was cut short
 		case "fixtures", "lost+found": // automatic certificates; the root of a file system
-		default:
-			if restored == nil || !restore.IsPart(e.Name()) {
+		case RestoredFile, StateDir, RestoringDir: // a restore may have ended before removing its folder
+			if !restored {
 				return e.Name(), nil
 			}
+		default:
+			return e.Name(), nil
 		}
 	}
 	return "", nil
@@ -136,9 +135,9 @@ func checkWritable(dir string) error {
 	return nil
 }
 
-// writeIdentity makes the file durable before anything else is written: data without an identity
+// WriteIdentity makes the file durable before anything else is written: data without an identity
 // would be refused at the next start.
-func writeIdentity(dir string, id identity) error {
+func WriteIdentity(dir string, id Identity) error {
 	data, err := json.MarshalIndent(id, "", "  ")
 	if err != nil {
 		return fmt.Errorf("identity: %w", err)

@@ -1,4 +1,4 @@
-package node
+package raftstore
 
 import (
 	"fmt"
@@ -13,8 +13,9 @@ import (
 // debugging; what is wrong keeps its level.
 type raftLogger struct{ log *zap.SugaredLogger }
 
-func (n *Node) raftLogger(group raftid.GroupID) raft.Logger {
-	return raftLogger{n.log.With(zap.Uint64("group", uint64(group))).Sugar()}
+// RaftLogger returns a GroupConfig.Logger that writes to log.
+func RaftLogger(log *zap.Logger, group raftid.GroupID) raft.Logger {
+	return raftLogger{log.With(zap.Uint64("group", uint64(group))).Sugar()}
 }
 
 func (l raftLogger) Debug(v ...any)            { l.log.Debug(v...) }
