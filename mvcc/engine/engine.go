@@ -82,7 +82,7 @@ var valuesApart = pebble.ValueSeparationPolicy{
 // WithDefaults returns the options with every zero replaced.
 func (o Options) WithDefaults() Options {
 	if o.FS == nil {
-		o.FS = vfs.Default
+		o.FS = privateFS{vfs.Default}
 	}
 	if o.CacheBytes == 0 {
 		o.CacheBytes = cacheBytesDefault

@@ -36,9 +36,6 @@ type Identity struct {
 // has it, and counts the start. An error says what to do about it. A directory with nothing but the
 // identity of a store that never joined its cluster takes the new one: no log was there to vote in.
 func OpenIdentity(dir string, want Identity) (Identity, error) {
-	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return Identity{}, fmt.Errorf("cannot create data directory: %w", err)
-	}
 	if err := checkWritable(dir); err != nil {
 		return Identity{}, err
 	}

@@ -186,6 +186,11 @@ func (n *Node) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	lock, err := datadir.Lock(cfg.DataDir)
+	if err != nil {
+		return err
+	}
+	n.onClose(func(context.Context) error { return lock.Close() })
 	id, err := datadir.OpenIdentity(cfg.DataDir, datadir.Identity{ClusterID: cfg.ClusterID(), StoreID: n.self, Name: cfg.Name, Mode: n.mode().String()})
 	if err != nil {
 		return err
@@ -193,6 +198,7 @@ func (n *Node) start(ctx context.Context) error {
 	if id.Joining && !cfg.NewCluster() && len(n.members) > 0 {
 		return fmt.Errorf("--initial-cluster-state is existing, but %s holds no data of this member, and members cannot be added to a running cluster yet: start it with its old --data-dir", cfg.DataDir)
 	}
+	datadir.Restrict(cfg.DataDir, n.log)
 	if err := os.RemoveAll(n.snapshotDir()); err != nil {
 		return fmt.Errorf("cannot remove unfinished snapshots: %w", err)
 	}

@@ -10,6 +10,7 @@ package restore
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -155,6 +156,20 @@ func discard(dir string) error {
 
 // Run makes a data directory from a snapshot. It must not exist, or be empty but for an unfinished restore.
 func Run(ctx context.Context, file, dir string, o Options) (*Result, error) {
+	_, err := os.Stat(dir)
+	made := errors.Is(err, fs.ErrNotExist)
+	lock, err := datadir.Lock(dir)
+	if err != nil {
+		return nil, err
+	}
+	res, err := runLocked(ctx, file, dir, o)
+	if err != nil && made {
+		err = errors.Join(err, os.Remove(dir))
+	}
+	return res, errors.Join(err, lock.Close())
+}
+
+func runLocked(ctx context.Context, file, dir string, o Options) (*Result, error) {
 	began := time.Now()
 	if err := makeRoom(dir); err != nil {
 		return nil, err
@@ -168,25 +183,17 @@ func Run(ctx context.Context, file, dir string, o Options) (*Result, error) {
 	if err != nil {
 		return nil, err
 	}
-	_, err = os.Stat(dir)
-	made := errors.Is(err, fs.ErrNotExist)
+	datadir.Restrict(dir, cmp.Or(o.Logger, zap.NewNop()))
 	if err := os.MkdirAll(filepath.Join(dir, UnfinishedDir), 0o700); err != nil {
 		return nil, err
 	}
 	err = syncDir(dir)
-	if made {
-		err = errors.Join(err, syncDir(filepath.Dir(filepath.Clean(dir))))
-	}
 	var res *Result
 	if err == nil {
 		res, err = build(ctx, db, id, dir, o)
 	}
 	if err != nil {
-		err = errors.Join(err, discard(dir))
-		if made {
-			err = errors.Join(err, os.Remove(dir))
-		}
-		return nil, err
+		return nil, errors.Join(err, discard(dir))
 	}
 	res.Took = time.Since(began)
 	return res, nil
