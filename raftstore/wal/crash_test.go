@@ -82,9 +82,6 @@ func (c *crasher) op(op walmem.Op) error {
 func crashRun(seed uint64, total *wal.Stats) error {
 	rng := rand.New(rand.NewPCG(seed, 0))
 	fs := walmem.New()
-	if seed%2 == 0 {
-		fs.Unit = 4096 // as through a page cache
-	}
 	base := map[raftid.GroupID]model{}
 	o := wal.Options{
 		SegmentBytes:  wal.SegmentBytesMin << rng.IntN(3),
@@ -95,6 +92,7 @@ func crashRun(seed uint64, total *wal.Stats) error {
 	}
 	groups := 1 + rng.IntN(12)
 	for life := range 6 {
+		fs.Unit = 512 << (3 * rng.IntN(2)) // changes with upgrades and rollbacks
 		w := newWorkload(rng, groups)
 		for id, m := range base {
 			w.now[id] = m

@@ -53,7 +53,11 @@
 // the log whose random id it carries, so what a recycled segment held before is never taken for new.
 // Each names the checksum of the header before it, and holds a random number of the run that wrote
 // it: a batch that a recovery has cut off can never follow what was written after that, nor can any
-// user's bytes pass for a batch. Batches begin at sectors, so no synced sector is written again.
+// user's bytes pass for a batch.
+//
+// Torn sectors. A drive that emulates 512-byte sectors rewrites the whole physical sector for each,
+// and a power loss can destroy all of it. Batches are therefore padded to File.WriteUnit, and a
+// log that ends inside a unit continues in the next segment: no synced sector is written again.
 //
 // Recycling. A segment is freed when (1) every record in it is dead, (2) everything that made it so
 // is durable, and (3) a durable batch has named a later segment as the oldest. For (2) the writer
@@ -80,6 +84,6 @@
 //
 // Failure. After a failed write or sync, a full disk among them, nothing is acknowledged any more and
 // OnFatal is told, once; what the kernel does with the pages is unknown, so there is no retry. After
-// the restart the last batch is read, and written and synced once more before it counts: it may have
-// been read from pages that the kernel wrongly takes for clean.
+// the restart the segments are synced and their cached pages dropped before they are read: the kernel
+// may wrongly take unwritten pages for clean (CacheDropper).
 package wal

@@ -25,11 +25,11 @@ const (
 	segmentMagic  = "raidwal"
 	batchMagic    = "bat"
 
-	// blockBytes is a page, which writes through the page cache are padded to (File.WriteUnit), so that none
-	// makes the kernel read the rest of a page of a recycled segment first.
+	// blockBytes is the assumed size of a physical sector. Devices are not asked: virtual disks and
+	// controllers often report 512 bytes for media with 4096.
 	blockBytes = 4096
-	// alignBytes is where batches may begin: a sector, so that one that was synced is never
-	// written again.
+	// alignBytes is where batches may begin in the format: a logical sector. The writer begins
+	// them only at multiples of File.WriteUnit.
 	alignBytes = 512
 
 	segmentHeaderBytes = 28

@@ -11,7 +11,8 @@ var ErrLocked = errors.New("wal: locked by another process")
 // FS is the file system below a log. The log relies on these promises and on no others:
 //
 //   - data is durable after File.Sync; before that any 512-byte sector of it may or may not
-//     survive a crash, each on its own, but no sector is torn;
+//     survive a crash, each on its own, and a write that power loss interrupts may destroy the
+//     units (File.WriteUnit) that it touches, but no others;
 //   - names are durable after SyncDir; a file's data is durable under whatever name it has.
 type FS interface {
 	// MkdirAll makes dir and its parents, durably.
@@ -39,10 +40,17 @@ type File interface {
 	// Sync makes all data written before the call durable, and the size if it grew. Other
 	// metadata need not be (fdatasync).
 	Sync() error
-	// WriteUnit is in bytes what a write should begin and end at a multiple of: a sector, or a page where the
-	// system would read the rest of it first.
+	// WriteUnit is the size of a physical sector in bytes, a power of two from 512 to 4096. Batches
+	// begin and end at multiples of it.
 	WriteUnit() int64
 	// Preallocate reserves size bytes and makes the file that long; it reads as zeros.
 	Preallocate(size int64) error
 	Size() (int64, error)
+}
+
+// CacheDropper is an optional interface of File.
+type CacheDropper interface {
+	// DropCache syncs the file and discards its cached pages, so that reads return what the disk
+	// holds. A sync alone is not enough: after a failed one, unwritten pages may be marked clean.
+	DropCache() error
 }

@@ -49,3 +49,11 @@ func preallocate(f *os.File, size int64) error {
 		}
 	}
 }
+
+// DropCache implements CacheDropper.
+func (f osFile) DropCache() error {
+	if err := f.Sync(); err != nil {
+		return err
+	}
+	return os.NewSyscallError("fadvise", unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
+}

@@ -9,8 +9,7 @@ import (
 	"unsafe"
 )
 
-// OS is the operating system's file system. Where it can write single sectors past the page cache, a sync gives
-// the disk what was appended, and not the page around it once more.
+// OS is the operating system's file system. It writes with direct IO where that is available.
 var OS FS = osFS{direct: true}
 
 // CachedOS is OS with all writes in the page cache: for a log that is not synced.
@@ -117,8 +116,6 @@ type directFile struct {
 	direct *os.File
 	sector []byte // lies in memory as the device needs it
 }
-
-func (*directFile) WriteUnit() int64 { return alignBytes }
 
 func (f *directFile) WriteAt(b []byte, off int64) (n int, err error) {
 	if off%alignBytes != 0 || len(b)%alignBytes != 0 {

@@ -104,6 +104,9 @@ type Log struct {
 	cacheBytes  atomic.Int64
 	queuedBytes atomic.Int64
 
+	opened  time.Time
+	ioSince atomic.Int64 // when the writer began its current batch, relative to opened; 0 when idle
+
 	groupsMu sync.RWMutex
 	groups   map[raftid.GroupID]*GroupLog
 
@@ -168,7 +171,7 @@ func Open(dir string, o Options) (*Log, error) {
 		return nil, fmt.Errorf("wal: locking %s: %w", dir, err)
 	}
 	l := &Log{
-		dir: dir, o: o, lock: lock, run: randomUint64(),
+		dir: dir, o: o, lock: lock, run: randomUint64(), opened: time.Now(),
 		groups: map[raftid.GroupID]*GroupLog{},
 		next:   make(chan prepared),
 		stop:   make(chan struct{}),
@@ -257,6 +260,15 @@ func (l *Log) QueuedBytes() int64 { return l.queuedBytes.Load() }
 // limit and what is then still under way.
 func (l *Log) Full() bool { return l.queuedBytes.Load() >= l.o.QueueBytesMax }
 
+// DiskWait is how long the batch being written has waited for the disk, or zero if there is none.
+func (l *Log) DiskWait() time.Duration {
+	now := time.Since(l.opened)
+	if since := l.ioSince.Load(); since != 0 {
+		return max(now-time.Duration(since), 0)
+	}
+	return 0
+}
+
 // Err returns why the log no longer acknowledges anything: nil, ErrClosed, or the write or sync
 // that failed.
 func (l *Log) Err() error {
@@ -308,12 +320,13 @@ func (l *Log) Close() error {
 	return l.closeErr
 }
 
-func (l *Log) closeFiles() error {
+func (l *Log) closeFiles() error { return errors.Join(l.closeSegments(), l.lock.Close()) }
+
+func (l *Log) closeSegments() error {
 	var errs []error
 	for _, s := range slices.Concat(l.segs, l.spares) {
 		errs = append(errs, s.file.Close())
 	}
 	l.segs, l.spares = l.segs[:0:0], nil
-	errs = append(errs, l.lock.Close())
 	return errors.Join(errs...)
 }

@@ -1,7 +1,9 @@
 package wal
 
 import (
+	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 
 	"go.uber.org/zap"
@@ -10,6 +12,9 @@ import (
 // recover reads the log once from its first segment to its end, rebuilds every group, and makes
 // the writer go on where the log ends.
 func (l *Log) recover() error {
+	if err := l.o.FS.Remove(l.path(tmpName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("wal: %w", err)
+	}
 	run, err := l.openSegments()
 	if err != nil {
 		return err
@@ -17,12 +22,40 @@ func (l *Log) recover() error {
 	if len(run) == 0 {
 		return l.begin()
 	}
-	r := &replay{l: l, segs: run, first: run[0].num}
-	if err := r.scan(); err != nil {
+	durable, err := l.dropCaches(run)
+	if err != nil {
 		return err
 	}
-	if err := r.checkEnd(); err != nil {
+	r, err := l.load(run)
+	if err != nil || durable {
 		return err
+	}
+	return r.secureLast()
+}
+
+// dropCaches makes sure that only durable data is read from the segments. It returns false if
+// the file system cannot do that.
+func (l *Log) dropCaches(segs []*segment) (bool, error) {
+	for _, s := range segs {
+		f, ok := s.file.(CacheDropper)
+		if !ok {
+			return false, nil
+		}
+		if err := f.DropCache(); err != nil {
+			return false, fmt.Errorf("wal: syncing %s: %w", l.path(segmentName(s.num)), err)
+		}
+	}
+	return true, nil
+}
+
+// load rebuilds the groups and the writer's position from the segments. It writes nothing.
+func (l *Log) load(run []*segment) (*replay, error) {
+	r := &replay{l: l, segs: run, first: run[0].num}
+	if err := r.scan(); err != nil {
+		return nil, err
+	}
+	if err := r.checkEnd(); err != nil {
+		return nil, err
 	}
 	if end := (place{l.segs[r.at].num, uint32(r.off)}); !r.torn.less(end) {
 		l.o.Logger.Warn("the log's last batch is incomplete and cut off: it was being written when the process or the machine stopped, or is damaged",
@@ -39,15 +72,13 @@ func (l *Log) recover() error {
 		l.spares = append(l.spares, l.segs[0])
 		l.segs = l.segs[1:]
 	}
-	if err := l.finishGroups(); err != nil {
-		return err
-	}
-	return r.secureLast()
+	return r, l.finishGroups()
 }
 
 // secureLast makes the last batch durable. It may have been read from the page cache only: the
 // process was killed before its sync, or the sync failed, after which the kernel takes the pages
-// for clean although they never reached the disk. So it is written once more.
+// for clean although they never reached the disk. So it is written once more. This is the
+// fallback for files that are no CacheDropper: a power loss during the write can damage the batch.
 func (r *replay) secureLast() error {
 	if !r.any {
 		return nil
@@ -77,11 +108,6 @@ func (l *Log) openSegments() ([]*segment, error) {
 	for _, name := range names {
 		num, ok := parseSegmentName(name)
 		if !ok {
-			if name == tmpName {
-				if err := l.o.FS.Remove(l.path(name)); err != nil {
-					return nil, fmt.Errorf("wal: %w", err)
-				}
-			}
 			continue
 		}
 		f, err := l.o.FS.Open(l.path(name))
@@ -252,14 +278,17 @@ func (r *replay) batch(i int, off int64) (int64, error) {
 		// The checksums are right, so this was written: by a newer program, or a fault.
 		return 0, &CorruptError{r.file(i), off, err.Error()}
 	}
-	r.prev, r.any, r.clean = headerCRC, true, h.records == 0
+	r.prev, r.any, r.clean = headerCRC, true, isPadding(b[batchHeaderBytes:], h.records)
 	r.oldest = max(r.oldest, h.oldest)
 	return alignUp(int64(len(b)), alignBytes), nil
 }
 
 func (r *replay) apply(h *batchHeader, payload []byte) error {
 	off := 0
-	for range h.records {
+	for left := h.records; left > 0; left-- {
+		if isPadding(payload[off:], left) {
+			return nil
+		}
 		next, err := decodeRecord(payload, off, &r.rec)
 		if err != nil {
 			return err

@@ -98,11 +98,17 @@ func (l *Log) turn(oldest uint32) error {
 	if err := l.encode(); err != nil {
 		return err
 	}
+	unit := min(alignUp(w.head.file.WriteUnit(), alignBytes), blockBytes)
+	var padded int
+	w.buf, padded = pad(w.buf, unit)
 	size := alignUp(int64(len(w.buf)), alignBytes)
 	if size > batchBytesMax {
 		return fmt.Errorf("wal: a record of %d bytes is too large", size)
 	}
-	if w.off > blockBytes && w.off+size > l.o.SegmentBytes {
+	l.ioSince.Store(int64(max(time.Since(l.opened), 1)))
+	defer l.ioSince.Store(0)
+	// A log written with a smaller unit may end inside a sector, which must not be written again.
+	if w.off%unit != 0 || w.off > blockBytes && w.off+size > l.o.SegmentBytes {
 		if err := l.rotate(); err != nil {
 			return err
 		}
@@ -114,13 +120,12 @@ func (l *Log) turn(oldest uint32) error {
 		at:           place{w.head.num, uint32(w.off)},
 		synced:       w.synced,
 		oldest:       oldest,
-		records:      uint32(len(w.batch)),
+		records:      uint32(len(w.batch) + padded),
 		prev:         w.prev,
 		payloadCRC:   crc(w.buf[batchHeaderBytes:]),
 	}
 	headerCRC := h.put(w.buf)
-	end := w.off + int64(len(w.buf))
-	w.buf = append(w.buf, zeroBlock[:alignUp(end, w.head.file.WriteUnit())-end]...)
+	w.buf = append(w.buf, zeroBlock[:size-int64(len(w.buf))]...)
 
 	began := time.Now()
 	if _, err := w.head.file.WriteAt(w.buf, w.off); err != nil {

@@ -344,6 +344,9 @@ func (h *file) Sync() error {
 	return nil
 }
 
+// DropCache implements wal.CacheDropper.
+func (h *file) DropCache() error { return h.Sync() }
+
 func (h *file) WriteUnit() int64 { return h.fs.Unit }
 
 func (h *file) Preallocate(size int64) error {
