@@ -123,6 +123,7 @@ type Engine struct {
 
 	rewritten atomic.Int64 // bytes of files of values that were written for what was dead in older ones
 
+	diskOps  diskOps
 	pressure pressure
 	notify   notifier
 
@@ -155,6 +156,7 @@ func Open(o Options) (*Engine, error) {
 		return nil, err
 	}
 	e := &Engine{o: o, fatal: make(chan struct{}), gc: gcLimits{gcVisitsMax, gcRemovesMax}}
+	e.o.FS = timedFS{o.FS, &e.diskOps}
 	e.pressure.growing.Store(true)
 	e.notify.init(e.onNotify)
 	e.popt = e.pebbleOptions()
@@ -205,8 +207,8 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 		FS:       yieldingFS{e.o.FS},
 		Comparer: comparer,
 		Merger:   sumMerger,
-		// The newest format: older ones write row blocks, and cannot ingest and excise at once.
-		FormatMajorVersion: pebble.FormatNewest,
+		// Pinned: Open upgrades the directory to this format, after which older builds cannot read it.
+		FormatMajorVersion: pebble.FormatValueSeparation,
 		DisableWAL:         true,
 		// Pebble takes the memtables' memory out of the cache's. Without room for them two would
 		// leave no cache at all, and each evaluation of a put would unpack an index block.
