@@ -1,0 +1,84 @@
+// Package diskwatch detects a stalled disk.
+//
+// Raft heartbeats need no disk, so a node whose disk hangs would keep its leaderships and stop the
+// cluster. While Monitor.Err is set, the node reports that it is not ready and its peers treat it
+// as down. It rejoins as soon as the operation completes.
+package diskwatch
+
+import (
+	"fmt"
+	"time"
+
+	"go.uber.org/zap"
+)
+
+const (
+	// slowAfter is etcd's threshold for its slow fdatasync warning.
+	slowAfter = time.Second
+	// stallAfterMin keeps a single slow sync from causing elections.
+	stallAfterMin = 2 * time.Second
+	// repeatEvery is how often a lasting stall is logged.
+	repeatEvery = 30 * time.Second
+)
+
+// Source is a component that writes to disk.
+type Source struct {
+	Name string
+	// Wait returns the age of its oldest unfinished operation, or zero. It must not block.
+	Wait func() time.Duration
+}
+
+// Monitor classifies the waits of its sources.
+type Monitor struct {
+	sources    []Source
+	stallAfter time.Duration
+	log        *zap.Logger
+
+	// Owned by the caller of Poll: the wait last logged, or zero.
+	logged time.Duration
+}
+
+// New returns a monitor. A longer election timeout raises the stall threshold with it, since
+// operators set one to tolerate slow disks.
+func New(electionTimeout time.Duration, log *zap.Logger, sources ...Source) *Monitor {
+	return &Monitor{sources: sources, stallAfter: max(stallAfterMin, electionTimeout), log: log}
+}
+
+// Longest returns the source that has waited longest, and its wait. Any goroutine.
+func (m *Monitor) Longest() (name string, wait time.Duration) {
+	for _, s := range m.sources {
+		if w := s.Wait(); w > wait {
+			name, wait = s.Name, w
+		}
+	}
+	return name, wait
+}
+
+// Err describes the current stall, if there is one. It does not depend on Poll, which may be
+// blocked writing its log to the same disk. Any goroutine.
+func (m *Monitor) Err() error {
+	if name, wait := m.Longest(); wait >= m.stallAfter {
+		return fmt.Errorf("disk stalled: %s has waited %v for a write", name, wait.Round(100*time.Millisecond))
+	}
+	return nil
+}
+
+// Poll logs what has changed since the last call.
+func (m *Monitor) Poll() {
+	name, wait := m.Longest()
+	stalled, wasStalled := wait >= m.stallAfter, m.logged >= m.stallAfter
+	switch {
+	case wasStalled && !stalled:
+		m.log.Info("disk stall ended")
+		m.logged = 0
+	case stalled && (!wasStalled || wait >= m.logged+repeatEvery):
+		m.log.Error("disk stalled; this member is not ready and its peers will replace its leaders",
+			zap.String("component", name), zap.Duration("waited", wait))
+		m.logged = wait
+	case wait < slowAfter:
+		m.logged = 0
+	case m.logged == 0:
+		m.log.Warn("disk operation is slow", zap.String("component", name), zap.Duration("waited", wait))
+		m.logged = wait
+	}
+}
