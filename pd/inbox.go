@@ -35,15 +35,18 @@ func (r *Replica) take() taken {
 	return t
 }
 
-// Report takes reports from another store. Any goroutine. When the inbox is full the rest is
-// dropped and it returns false: reports are repeated until they are seen (P4).
+// Report takes reports from another store. Any goroutine. When the inbox is full it takes none and
+// returns false, and the store repeats them (P4). It never takes only some: the store would repeat
+// the same batch, and the same tail could be dropped for ever.
 func (r *Replica) Report(reports []pdpb.Report) bool {
 	r.in.mu.Lock()
-	room := max(r.cfg.Limits.ReportsMax-len(r.in.reports), 0)
-	r.in.reports = append(r.in.reports, reports[:min(room, len(reports))]...)
+	room := len(r.in.reports) < r.cfg.Limits.ReportsMax
+	if room {
+		r.in.reports = append(r.in.reports, reports...)
+	}
 	r.in.mu.Unlock()
 	r.cfg.Wake()
-	return room >= len(reports)
+	return room
 }
 
 // ReportsReady implements order.Member.
