@@ -3,6 +3,9 @@ package sim
 // aim biases a schedule. Rules that random schedules seldom touch have one of their own. Numbers
 // of faults are chances of 10,000 steps, those of work are of 1,000.
 type aim struct {
+	// A run picks one of each: the stores at the start, and the replicas of a region.
+	stores, replicas []int
+
 	crash, partition, transfer, stopClock int
 	fence, compact                        int
 	splits                                int // 0: the regions are there from the beginning
@@ -28,7 +31,7 @@ type aim struct {
 	wait       int  // one in so many stale stores reads while it is cut off
 	checkpoint uint64
 	oneGroup   bool // single-group mode
-	single     bool // one store, where one sync covers an entry and its cut (A1)
+	tiny       bool // every bounded buffer overflows; see limits.go
 	watches    int  // of 1,000 steps
 	leases     int  // of 1,000 steps
 	anew       int  // of 100 leases whose time is up and that a client ends at the same moment, to grant them anew
@@ -49,6 +52,7 @@ type aim struct {
 }
 
 var plain = aim{
+	stores: []int{3}, replicas: []int{3},
 	crash: 20, partition: 20, transfer: 40, stopClock: 10, fence: 15, compact: 15, restart: 25, live: 5, writes: 50,
 	ops: 220, reads: 60, locals: 12, txns: 40, burst: 3, hot: 20, tick: 4, logFlush: 400, flush: 30, reconcile: 3,
 	loss: 80, late: 25, hole: 40, installs: 12, pd: 25, wait: 3, checkpoint: 40, watches: 40, leases: 30, anew: 5, leave: 15, window: 16 << 10,
@@ -61,7 +65,7 @@ func vary(f func(*aim)) aim {
 }
 
 // aimNames are the aims in the order in which seeds use them.
-var aimNames = []string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap"}
+var aimNames = []string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse"}
 
 var aims = map[string]aim{
 	"": plain,
@@ -104,7 +108,7 @@ var aims = map[string]aim{
 	}),
 	// One store, which crashes with what its disk had queued in any state of being written.
 	"one": vary(func(a *aim) {
-		a.single, a.crash, a.flush, a.logFlush, a.restart, a.txns = true, 60, 12, 200, 80, 80
+		a.stores, a.crash, a.flush, a.logFlush, a.restart, a.txns = []int{1}, 60, 12, 200, 80, 80
 	}),
 	// Many watches that come, go and move, compactions and snapshots under them, little memory.
 	"watch": vary(func(a *aim) {
@@ -154,6 +158,10 @@ var aims = map[string]aim{
 		a.splits, a.regions, a.flush, a.crash, a.partition, a.installs, a.checkpoint, a.compact = 300, 8, 120, 40, 60, 4, 8, 40
 		a.watches, a.window = 80, 4<<10
 	}),
+	// Buffers that overflow, and long logs to replay after a crash.
+	"tiny": vary(func(a *aim) { a.tiny, a.stores, a.flush, a.crash, a.restart = true, []int{1, 3, 3}, 6, 40, 60 }),
+	// Other cluster sizes, where stores lack replicas of some regions and of pd.
+	"sparse": vary(func(a *aim) { a.stores, a.replicas, a.watches = []int{2, 4, 5, 5, 6, 7}, []int{3, 3, 5}, 0 }),
 	// Many requests for few keys: pipelined entries, compares that wait (E4).
 	"hot": vary(func(a *aim) { a.ops, a.burst, a.hot, a.logFlush = 400, 6, 85, 250 }),
 }

@@ -214,21 +214,11 @@ func (c *checker) wrote(o *op, rev mvcc.Revision) bool {
 
 // durable checks I8.
 func (c *checker) durable(o *op, a *appliedEntry) {
-	region, cut := 0, 0
-	rec := c.cuts[a.cut]
-	for _, s := range c.w.stores {
-		if holds(s, a.region, a.index, a.term) {
-			region++
-		}
-		if holds(s, c.w.orderGroup(), rec.index, rec.term) {
-			cut++
-		}
+	if !c.w.onQuorum(a.region, a.index, a.term) {
+		c.w.fail("I8: op %d is acknowledged, its entry %d/%d of region %d is not durable on a quorum", o.id, a.index, a.term, a.region)
 	}
-	if region <= len(c.w.stores)/2 {
-		c.w.fail("I8: op %d is acknowledged, its entry %d/%d of region %d is durable on %d stores", o.id, a.index, a.term, a.region, region)
-	}
-	if cut <= len(c.w.stores)/2 {
-		c.w.fail("I8: op %d is acknowledged, its cut %d at %d/%d is durable on %d stores", o.id, a.cut, rec.index, rec.term, cut)
+	if rec := c.cuts[a.cut]; !c.w.onQuorum(c.w.orderGroup(), rec.index, rec.term) {
+		c.w.fail("I8: op %d is acknowledged, its cut %d at %d/%d is not durable on a quorum", o.id, a.cut, rec.index, rec.term)
 	}
 }
 

@@ -179,7 +179,7 @@ func (c *checker) stepEnd(e *leaseEnd) {
 // readAt reads something of leases in a region, as it is at the point or later: records have no revision,
 // and keys are locked.
 func (c *checker) readAt(e *leaseEnd, d *pdpb.Descriptor, req regionpb.ReadRequest) (*regionpb.ReadResponse, bool) {
-	g := c.readableIn(c.w.stores[c.w.rng.IntN(len(c.w.stores))], d.ID)
+	g := c.readableIn(c.w.anyHost(d.ID), d.ID)
 	if g == nil {
 		return nil, false
 	}

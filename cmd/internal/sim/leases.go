@@ -243,7 +243,7 @@ func (c *checker) stepClientsOfLeases() {
 func (c *checker) revokeLease(l *lease) {
 	w := c.w
 	l.revoking = true
-	s := w.stores[w.rng.IntN(len(w.stores))]
+	s := w.anyStore()
 	w.stats.Revokes++
 	c.endLease(&leaseEnd{leases: []regionpb.LeaseLeft{{ID: l.id}}, client: true, store: s.i, life: s.life, over: func(err error) {
 		if err == nil && l.gone && c.leases.byID[l.id] == l && !w.calm {
@@ -341,6 +341,9 @@ func (c *checker) believe(s *store) {
 
 // timekeeper is the store that one takes for the leader of a region, nil when it does not reach any.
 func (w *World) timekeeper(s *store, id pdpb.RegionID) *store {
+	if s.up && s.groups[id] == nil {
+		s = w.anyHost(id)
+	}
 	if !s.up || s.groups[id] == nil {
 		return nil
 	}
@@ -456,7 +459,7 @@ func (c *checker) register(id pdpb.RegionID, o *op, t regionpb.LeaseToken) {
 // lookAtLease reads a lease's keys, region by region, as TimeToLive does.
 func (c *checker) lookAtLease(l *lease) {
 	w := c.w
-	s := w.stores[w.rng.IntN(len(w.stores))]
+	s := w.anyStore()
 	if !s.up {
 		return
 	}
@@ -465,7 +468,7 @@ func (c *checker) lookAtLease(l *lease) {
 			return
 		}
 		for i := range w.cfg.Regions {
-			g := c.readable(w.stores[w.rng.IntN(len(w.stores))], i)
+			g := c.readable(w.anyHost(w.region(i).ID), i)
 			if g == nil {
 				continue
 			}

@@ -56,6 +56,8 @@ var Mutants = []Mutant{
 		func(m *mutants) { m.region.CommitFromItem = true }},
 	{"sealuncommitted", "P4", "forget", []string{"LIVENESS"},
 		func(m *mutants) { m.region.SealUncommitted = true }},
+	{"nosealreload", "O4", "tiny", []string{"LIVENESS"},
+		func(m *mutants) { m.region.NoSealReload = true }},
 	{"truncapplied", "D6", "crash", []string{"entries are missing"},
 		func(m *mutants) { m.region.TruncApplied = true }},
 	{"snapnocum", "D1", "snapshot", []string{"this replica counts"},

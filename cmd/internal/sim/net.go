@@ -204,6 +204,10 @@ func (s *store) appear(p *packet) *group {
 }
 
 func (w *World) deliverToGroup(g *group, p *packet) {
+	if g.mailboxFull() {
+		w.lose(p)
+		return
+	}
 	switch p.kind {
 	case raftPacket:
 		g.in.Messages = append(g.in.Messages, p.msg)

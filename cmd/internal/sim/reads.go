@@ -45,7 +45,7 @@ func (c *checker) clientRead() {
 		return
 	}
 	w := c.w
-	s := w.stores[w.rng.IntN(len(w.stores))]
+	s := w.anyStore()
 	if i := w.isolated(); i != nil && w.chance(w.aim.wait) {
 		s = i
 	}
@@ -123,7 +123,7 @@ func (c *checker) serve(r *read) bool {
 		if r.got[i] != nil {
 			continue
 		}
-		s := c.w.stores[c.w.rng.IntN(len(c.w.stores))]
+		s := c.w.anyHost(c.w.region(i).ID)
 		g := c.readable(s, i)
 		if g == nil {
 			continue
@@ -135,6 +135,7 @@ func (c *checker) serve(r *read) bool {
 		case err == nil:
 			c.checkComplete(r, s, g)
 			r.got[i] = pageOf(resp.KVs)
+			c.checkCount(r, g, i)
 			c.w.stats.Served++
 			c.w.event("read %d of region %d at %v, revision %d by s%d", r.id, d.ID, r.point, r.rev, s.i)
 		case errors.As(err, &re) && re.Code == regionpb.NotComplete:
@@ -147,6 +148,16 @@ func (c *checker) serve(r *read) bool {
 		}
 	}
 	return !r.served()
+}
+
+// checkCount compares a count, which uses the store's tallies, with the keys that were just read.
+func (c *checker) checkCount(r *read, g *group, block int) {
+	resp, err := g.replica.TryRead(&regionpb.ReadRequest{Region: g.id, Cut: r.point.Cut, Rev: r.rev, Span: c.w.block(block), CountOnly: true})
+	if err != nil {
+		c.w.fail("count of read %d at store %d: %v", r.id, g.s.i, err)
+	} else if n := len(r.got[block]); resp.Count != int64(n) {
+		c.w.fail("I4: store %d counts %d keys in block %d at revision %d, and read %d", g.s.i, resp.Count, block, r.rev, n)
+	}
 }
 
 // checkComplete checks that whoever served had applied all items of the region through the
@@ -188,8 +199,8 @@ type sight struct {
 // serializable reads a region from some replica without a point. The answer must be the state at
 // the revision that it names (checked at the end), and that never falls while the replica lives.
 func (c *checker) serializable() {
-	s := c.w.stores[c.w.rng.IntN(len(c.w.stores))]
 	i := c.w.rng.IntN(c.w.cfg.Regions)
+	s := c.w.anyHost(c.w.region(i).ID)
 	g := c.readable(s, i)
 	if g == nil {
 		return

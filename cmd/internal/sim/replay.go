@@ -144,8 +144,15 @@ func (c *checker) checkEngine(h history, s *store) error {
 		return err
 	}
 	for i := range c.w.cfg.Regions {
-		floor := max(1, s.groups[c.w.region(i).ID].replica.Applied().Floor)
 		data, _ := s.engine.ExportSpan(0, c.w.block(i))
+		g := s.groups[c.w.region(i).ID]
+		if g == nil {
+			if data.Len() > 0 {
+				return fmt.Errorf("X2: %d versions of block %d are left without a replica", data.Len(), i)
+			}
+			continue
+		}
+		floor := max(1, g.replica.Applied().Floor)
 		have := map[string]map[mvcc.Revision]kv{}
 		for v := range data.All() {
 			m := have[string(v.Key)]

@@ -36,7 +36,7 @@ func (c *checker) unrest() string {
 		if !led {
 			return fmt.Sprintf("region %d has no leader", id)
 		}
-		for _, s := range c.w.stores {
+		for _, s := range c.w.holders(id) {
 			g := s.groups[id]
 			if g == nil {
 				return fmt.Sprintf("store %d has no region %d", s.i, id)
@@ -54,7 +54,7 @@ func (c *checker) unrest() string {
 	}
 	for _, s := range c.w.stores {
 		if s.member == nil {
-			break // the one group's log is the order, and needs no seals
+			continue
 		}
 		if st := s.member.Status(); st.Mark != c.mark {
 			return fmt.Sprintf("pd's member %d is at %v of %v", s.i, st.Mark, c.mark)

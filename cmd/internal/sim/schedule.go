@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"slices"
 	"time"
 
 	"braid/pd/pdpb"
@@ -127,9 +128,9 @@ func (w *World) faults() {
 		}
 		w.event("stopped clock: %d", w.stopped)
 	case take(a.fence):
-		w.check.raiseFence(w.stores[w.rng.IntN(len(w.stores))])
+		w.check.raiseFence(w.anyStore())
 	case take(a.compact):
-		w.check.compact(w.stores[w.rng.IntN(len(w.stores))])
+		w.check.compact(w.anyStore())
 	case take(a.splits):
 		w.check.split()
 	}
@@ -139,12 +140,12 @@ func (w *World) faults() {
 func (w *World) victim() *store {
 	if w.rng.IntN(100) < w.aim.pd {
 		for _, s := range w.stores {
-			if g := s.groups[raftid.PDGroup]; s.up && g.leading {
+			if g := s.groups[raftid.PDGroup]; s.up && g != nil && g.leading {
 				return s
 			}
 		}
 	}
-	return w.stores[w.rng.IntN(len(w.stores))]
+	return w.anyStore()
 }
 
 // partition heals the network, or cuts off a store, a link, or one direction of a link.
@@ -160,7 +161,19 @@ func (w *World) partition() {
 	case 0, 1, 2:
 		w.event("network heals")
 		return
-	case 3, 4, 5:
+	case 3:
+		if len(w.stores) > 3 {
+			for i := range w.stores {
+				if i != v && i != other {
+					cut(v, i)
+					cut(other, i)
+				}
+			}
+			w.event("cut off: %d and %d", v, other)
+			break
+		}
+		fallthrough
+	case 4, 5:
 		for i := range w.stores {
 			if i != v {
 				cut(v, i)
@@ -189,10 +202,10 @@ func (w *World) depose() {
 	if w.deposed.store != nil || len(w.stores) == 1 {
 		return
 	}
-	s := w.stores[w.rng.IntN(len(w.stores))]
+	s := w.anyStore()
 	for _, id := range s.ids {
 		if g := s.groups[id]; s.up && g.replica != nil && g.leading && w.chance(2) {
-			g.in.Transfer = raftid.ReplicaID(w.rng.IntN(len(w.stores)) + 1)
+			g.in.Transfer = w.anyPeer(g.id)
 			g.ready = true
 			w.deposed = deposal{s, w.stats.Steps + 1 + w.rng.IntN(12), w.stats.Steps + 400 + w.rng.IntN(800)}
 			w.event("s%d g%d is deposed", s.i, id)
@@ -223,9 +236,9 @@ func (w *World) stepDeposed() {
 
 // isolated is the store that nobody reaches, nil when there is none.
 func (w *World) isolated() *store {
-	n := len(w.stores)
-	for i, s := range w.stores {
-		if b := &w.net.blocked[i]; b[(i+1)%n] && b[(i+2)%n] {
+	for _, s := range w.stores {
+		reaches := func(o *store) bool { return o != s && !w.net.blocked[s.i][o.i] }
+		if len(w.stores) > 1 && !slices.ContainsFunc(w.stores, reaches) {
 			return s
 		}
 	}
@@ -233,16 +246,16 @@ func (w *World) isolated() *store {
 }
 
 func (w *World) moveLeader() {
-	s := w.stores[w.rng.IntN(len(w.stores))]
-	if !s.up {
+	s := w.anyStore()
+	if !s.up || len(s.ids) == 0 {
 		return
 	}
 	g := s.groups[s.ids[w.rng.IntN(len(s.ids))]]
-	if w.rng.IntN(100) < w.aim.pd {
+	if w.rng.IntN(100) < w.aim.pd && s.groups[raftid.PDGroup] != nil {
 		g = s.groups[raftid.PDGroup]
 	}
 	if w.chance(2) {
-		g.in.Transfer = raftid.ReplicaID(w.rng.IntN(len(w.stores)) + 1)
+		g.in.Transfer = w.anyPeer(g.id)
 	} else {
 		g.in.Campaign = true
 	}

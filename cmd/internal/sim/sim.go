@@ -48,7 +48,8 @@ type Result struct {
 	Hash  uint64 // of all events in order: equal runs have equal hashes
 }
 
-const storesMax = 3 // of a cluster; an aim may have one
+// storesMax bounds the stores of a run.
+const storesMax = 16
 
 // World is a cluster in one goroutine.
 type World struct {
@@ -66,6 +67,7 @@ type World struct {
 	deposed deposal
 	boot    *pd.Bootstrap
 	regions []pdpb.Descriptor // by start key, as of the newest cut
+	pd      pdpb.Descriptor   // of pd's own group, likewise
 	check   *checker
 	stats   Stats
 	hash    interface {
@@ -145,9 +147,15 @@ func (w *World) setUp() error {
 	if w.aim.oneGroup {
 		w.cfg.Regions, w.boot.Mode = 1, pdpb.SingleGroup
 	}
-	n := storesMax
-	if w.aim.single {
-		n = 1
+	n := pick(w, w.aim.stores)
+	replicas := min(n, pick(w, w.aim.replicas))
+	if w.aim.oneGroup {
+		replicas = n
+	} else {
+		w.pd.ID = raftid.PDGroup
+		for i := range min(n-1+n%2, 5) {
+			w.pd.Peers = append(w.pd.Peers, pdpb.Peer{Replica: raftid.ReplicaID(i + 1), Store: storeID(i)})
+		}
 	}
 	for i := range n {
 		w.boot.Stores = append(w.boot.Stores, pdpb.Store{ID: storeID(i), Name: fmt.Sprintf("s%d", i+1)})
@@ -157,7 +165,7 @@ func (w *World) setUp() error {
 		if w.aim.splits > 0 {
 			d.Span.End = nil
 		}
-		for j := range n {
+		for j := range replicas {
 			d.Peers = append(d.Peers, pdpb.Peer{Replica: raftid.ReplicaID(j + 1), Store: storeID((r + j) % n)})
 		}
 		w.boot.Regions = append(w.boot.Regions, d)

@@ -12,13 +12,14 @@ import (
 )
 
 var (
-	seeds    = flag.Int("sim.seeds", 30, "how many seeds TestSeeds runs")
-	firstOne = flag.Uint64("sim.seed", 1, "the first seed; with -sim.seeds=1 the one to replay")
-	steps    = flag.Int("sim.steps", 3000, "steps of a run, before healing")
-	aimFlag  = flag.String("sim.aim", "all", "the aim of the schedules: all, or one of the names in aims; empty is the plain one")
-	mutant   = flag.String("sim.mutant", "", "drop this rule")
-	trace    = flag.Bool("sim.trace", false, "print every step of the run")
-	hunt     = flag.Int("sim.hunt", 200, "how many seeds TestMutants may use for each mutant")
+	seeds     = flag.Int("sim.seeds", 30, "how many seeds TestSeeds runs")
+	firstOne  = flag.Uint64("sim.seed", 1, "the first seed; with -sim.seeds=1 the one to replay")
+	steps     = flag.Int("sim.steps", 3000, "steps of a run, before healing")
+	aimFlag   = flag.String("sim.aim", "all", "the aim of the schedules: all, or one of the names in aims; empty is the plain one")
+	mutant    = flag.String("sim.mutant", "", "drop this rule")
+	trace     = flag.Bool("sim.trace", false, "print every step of the run")
+	keepGoing = flag.Bool("sim.keepgoing", false, "do not stop at the first seed that fails")
+	hunt      = flag.Int("sim.hunt", 200, "how many seeds TestMutants may use for each mutant")
 )
 
 // run is Run with raft's election jitter taken from the seed too.
@@ -46,7 +47,7 @@ func TestSeeds(t *testing.T) {
 		total.Add(res.Stats)
 		if res.Err != nil {
 			t.Errorf("seed %d: %v\nreplay: %s\n%v", cfg.Seed, res.Err, replayCommand(cfg), res.Stats)
-			if *mutant == "" {
+			if *mutant == "" && !*keepGoing {
 				return
 			}
 		}

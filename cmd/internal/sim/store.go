@@ -23,13 +23,14 @@ import (
 
 // store is one node: what survives a crash (disk, engine as flushed) and what does not.
 type store struct {
-	w      *World
-	i      int
-	id     raftid.StoreID
-	disk   *raftstore.MemDisk
-	engine *mvcc.MemStore
-	recent *region.Recent // of this life
-	life   uint64
+	w       *World
+	i       int
+	id      raftid.StoreID
+	disk    *raftstore.MemDisk
+	engine  *mvcc.MemStore
+	recent  *region.Recent // of this life
+	tallies *region.Tallies
+	life    uint64
 
 	up      bool
 	oracle  oracle        // client, or own
@@ -95,14 +96,15 @@ func (s *store) start() error {
 	s.collected, s.born = map[pdpb.RegionID]mvcc.Revision{}, nil
 	s.doomed, s.ackFloor = 0, order.NoFloor
 	s.recent = region.NewRecent(4) // no more, so that a seed replays
+	s.tallies = region.NewTallies(region.TallyOptions{Regions: 3, Worth: 1, BucketKeys: 1, BucketsMax: 3})
 	s.openHub()
 	s.openLeases()
 	if s.w.aim.oneGroup {
 		return s.startSingle()
 	}
-	members := make([]raftid.StoreID, len(s.w.stores))
-	for i := range members {
-		members[i] = storeID(i)
+	var members []raftid.StoreID
+	for _, p := range s.w.pd.Peers {
+		members = append(members, p.Store)
 	}
 	followed := members
 	if s.w.aim.remote {
@@ -113,7 +115,7 @@ func (s *store) start() error {
 			Self: s.id, Members: followed, Session: s.life << 20,
 			CallTimeout: 60 * time.Millisecond, RetryAfter: 5 * time.Millisecond, ResendAfter: 40 * time.Millisecond,
 			FollowerDelay: 60 * time.Millisecond, SubscribeRetry: 40 * time.Millisecond, StandstillAfter: 120 * time.Millisecond,
-			Mutants: s.w.mut.order,
+			BatchMax: s.w.aim.batchMax(), Mutants: s.w.mut.order,
 		},
 		Net:         simNet{s},
 		OnDirectory: func(*order.Directory) { s.dirNews = true },
@@ -142,6 +144,10 @@ func (s *store) start() error {
 }
 
 func (s *store) startMember(members []raftid.StoreID) error {
+	if !slices.Contains(members, s.id) {
+		return nil
+	}
+	limits, cutter := s.w.aim.pdLimits()
 	storeOf := func(r raftid.ReplicaID) (raftid.StoreID, bool) {
 		return storeID(int(r) - 1), r >= 1 && int(r) <= len(s.w.stores)
 	}
@@ -149,7 +155,7 @@ func (s *store) startMember(members []raftid.StoreID) error {
 	g := s.newGroup(raftid.PDGroup)
 	member, err := pd.NewReplica(pd.Config{
 		Store: s.id, Life: s.life, Wake: g.wake, StoreOf: storeOf, Bootstrap: s.w.boot, Local: s.client, Sender: simNet{s}, Net: simNet{s},
-		Limits:  pd.Limits{CheckpointEvery: s.w.aim.checkpoint},
+		Limits: limits, Cutter: cutter,
 		OnApply: func(index, term uint64, e *pd.Entry, res pd.Result) { s.w.check.cutApplied(s, index, term, e, res) },
 		Mutants: &s.w.mut.pd,
 	}, log.Checkpoint())
@@ -179,7 +185,7 @@ func (g *group) wake() {
 
 func (s *store) addGroup(g *group, cfg raftstore.GroupConfig) error {
 	cfg.ElectionTicks, cfg.HeartbeatTicks = 10, 1
-	cfg.KeepEntries, cfg.KeepForFollowers = -1, -1
+	s.limitGroup(&cfg)
 	cfg.Durable = func(token uint64) {
 		g.in.Durable = token
 		g.ready = true
@@ -225,23 +231,11 @@ func (s *store) host(pos region.Position) (g *group, err error) {
 	if s.w.mut.storeMark {
 		mut.StoreMark = func() pdpb.Mark { return s.client.Mark() }
 	}
-	limits := region.TinyLimits
-	limits.EntryBytesMax, limits.QueueBytesMax, limits.InflightBytesMax, limits.ItemsMax = 1<<10, 1<<16, 1<<14, 64
-	limits.ReadKeysMax, limits.ReadBytesMax = 64, 1<<16
-	limits.TurnBytesMax, limits.TurnKeysMax = 256, 6
-	limits.LocksMax, limits.PreparedBytesMax = 16, 1<<12
-	limits.LockTicksMax, limits.LockWaitTicksMax, limits.AbortTicks, limits.SplitWaitTicks = 40, 60, 30, 30
-	if n := s.w.aim.patience; n > 0 {
-		limits.LockTicksMax, limits.LockWaitTicksMax = n*limits.LockTicksMax, n*limits.LockWaitTicksMax
-		limits.LocksMax *= 4
-		if !s.w.aim.rush {
-			limits.StandBackTicks *= n
-		}
-	}
 	cfg := region.Config{
 		Store: s.id, Replica: self, Life: s.life, Engine: s.engine, Position: pos, Wake: g.wake,
 		Fatal:       func(err error) { s.w.fail("store %d: %v", s.i, err) },
-		Limits:      limits,
+		Limits:      s.w.aim.regionLimits(),
+		Tallies:     s.tallies,
 		SharedFsync: s.w.mut.sharedFsync || len(s.w.stores) == 1,
 		Snapshots:   backend{s, g},
 		Recent:      s.recent,
@@ -323,7 +317,7 @@ func (s *store) reconcile() error {
 	s.dirNews = false
 	for i := range d.Regions {
 		x := &d.Regions[i]
-		if s.groups[x.ID] != nil {
+		if s.groups[x.ID] != nil || s.selfIn(x) == 0 {
 			continue
 		}
 		if x.Origin.Region != 0 {

@@ -103,7 +103,7 @@ const lockTriesMax = 40
 // startTxn begins a transaction over two or three keys of at least two regions.
 func (c *checker) startTxn() {
 	w := c.w
-	s := w.stores[w.rng.IntN(len(w.stores))]
+	s := w.anyStore()
 	if !s.up || len(c.txns.live) >= w.aim.live || w.cfg.Regions < 2 {
 		return
 	}
@@ -334,7 +334,7 @@ func (c *checker) readTxn(t *crossTxn) {
 			continue
 		}
 		i := k / keysPerRegion
-		g := c.readable(c.w.stores[c.w.rng.IntN(len(c.w.stores))], i)
+		g := c.readable(c.w.anyHost(c.w.region(i).ID), i)
 		if g == nil {
 			return
 		}
@@ -398,7 +398,7 @@ func (c *checker) attachable(t *crossTxn) bool {
 		if p.attachable || !c.partWrites(t, i) {
 			continue
 		}
-		g := c.readableIn(c.w.stores[c.w.rng.IntN(len(c.w.stores))], p.region.ID)
+		g := c.readableIn(c.w.anyHost(p.region.ID), p.region.ID)
 		if g == nil {
 			return false
 		}
@@ -483,24 +483,12 @@ func (c *checker) durableTxn(t *crossTxn, d decided) {
 		if a.fence < t.fence {
 			c.w.fail("F2: txn %d was sent after fence %d was acknowledged and prepared under %d", t.id, t.fence, a.fence)
 		}
-		n := 0
-		for _, s := range c.w.stores {
-			if holds(s, id, a.index, a.term) {
-				n++
-			}
-		}
-		if n <= len(c.w.stores)/2 {
-			c.w.fail("I8: txn %d is acknowledged, its prepare %d/%d of region %d is durable on %d stores", t.id, a.index, a.term, id, n)
+		if !c.w.onQuorum(id, a.index, a.term) {
+			c.w.fail("I8: txn %d is acknowledged, its prepare %d/%d of region %d is not durable on a quorum", t.id, a.index, a.term, id)
 		}
 	}
-	n := 0
-	for _, s := range c.w.stores {
-		if holds(s, c.w.orderGroup(), d.index, d.term) {
-			n++
-		}
-	}
-	if n <= len(c.w.stores)/2 {
-		c.w.fail("I8: txn %d is acknowledged, its cut %d is durable on %d stores", t.id, d.cut, n)
+	if !c.w.onQuorum(c.w.orderGroup(), d.index, d.term) {
+		c.w.fail("I8: txn %d is acknowledged, its cut %d is not durable on a quorum", t.id, d.cut)
 	}
 }
 
