@@ -27,6 +27,7 @@ func Apply(d *order.Directory, cmd *pdpb.Command, mutants order.Mutants) (*pdpb.
 	c := clone(old)
 	var refusal pdpb.Refusal
 	switch cmd.Kind {
+	case pdpb.ReadTable:
 	case pdpb.AddMember:
 		refusal = add(c, cmd)
 	case pdpb.StartMove:

@@ -150,11 +150,13 @@ const (
 	StartMove
 	// CancelMove drops the move of Move.Group. A joint configuration still completes.
 	CancelMove
+	// ReadTable changes nothing. Like every command, it returns the table as of its place in the order.
+	ReadTable
 )
 
 func (k CommandKind) String() string {
 	return enumName(k, "none", "raise-level", "add", "claim", "update", "promote", "finish-promotion",
-		"remove", "finish-removal", "drain", "undrain", "start-move", "cancel-move")
+		"remove", "finish-removal", "drain", "undrain", "start-move", "cancel-move", "read-table")
 }
 
 // Command changes the member table. Its preconditions are checked when it is applied.

@@ -1,0 +1,293 @@
+package placement
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"braid/pd/membership"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+)
+
+const (
+	// fillsMax bounds the learners that one store fills at a time (K3); further groups wait.
+	fillsMax = 4
+	// stepsMax bounds the steps of one round; the next round has the rest.
+	stepsMax = 256
+	// stepRetry is how long a step may take to show in the directory before the group is planned again.
+	stepRetry = 200 * time.Millisecond
+)
+
+// Step is a request to the store that leads a group: a leadership transfer if TransferTo is set, else Change.
+type Step struct {
+	Group      raftid.GroupID
+	Leader     raftid.StoreID
+	Change     pdpb.PeerChange
+	TransferTo raftid.ReplicaID
+}
+
+// String prints the step in one stable line.
+func (s Step) String() string {
+	if s.TransferTo != 0 {
+		return fmt.Sprintf("r%d transfer-leader to replica %d", s.Group, s.TransferTo)
+	}
+	return s.Change.String()
+}
+
+// Poll asks a store for reports on those of the groups that it leads.
+type Poll struct {
+	Store  raftid.StoreID
+	Groups []raftid.GroupID
+}
+
+// Wait explains why a group that is not at its goal gets no step. Store is the store concerned, or zero.
+type Wait struct {
+	Group  raftid.GroupID
+	Store  raftid.StoreID
+	Reason string
+}
+
+// Round is the result of Plan. Any part of it may be dropped: a later round repeats what is still needed.
+type Round struct {
+	Polls    []Poll
+	Steps    []Step
+	Commands []pdpb.Command // for the placement group
+	Waits    []Wait
+}
+
+// Idle reports whether every group is at its goal. Then nothing happens until the directory changes.
+func (r *Round) Idle() bool { return len(r.Polls)+len(r.Steps)+len(r.Commands)+len(r.Waits) == 0 }
+
+// Memory is what Plan keeps between rounds. The zero value is empty, and losing it costs only time.
+type Memory struct {
+	reports map[raftid.GroupID]pdpb.GroupReport
+	issued  map[raftid.GroupID]issuedStep
+}
+
+type issuedStep struct {
+	Step
+	epoch uint64
+	at    time.Duration
+}
+
+// Observe takes the response to a Poll.
+func (m *Memory) Observe(reports []pdpb.GroupReport) {
+	if m.reports == nil {
+		m.reports = map[raftid.GroupID]pdpb.GroupReport{}
+	}
+	for _, r := range reports {
+		if r.Epoch >= m.reports[r.Group].Epoch {
+			m.reports[r.Group] = r
+		}
+	}
+}
+
+// planner is the state of one round.
+type planner struct {
+	*layout
+	memory  *Memory
+	now     time.Duration
+	filling map[raftid.StoreID]int
+	polls   map[raftid.StoreID][]raftid.GroupID
+	round   Round
+}
+
+// Plan returns the next steps toward what the member table asks for. now is monotonic, from any origin.
+func Plan(v View, memory *Memory, now time.Duration) Round {
+	p := &planner{layout: newLayout(v), memory: memory, now: now, filling: map[raftid.StoreID]int{}, polls: map[raftid.StoreID][]raftid.GroupID{}}
+	if memory.issued == nil {
+		memory.issued = map[raftid.GroupID]issuedStep{}
+	}
+	for g := range membership.Groups(p.dir) {
+		p.countFills(g)
+	}
+	for g := range membership.Groups(p.dir) {
+		p.group(g)
+	}
+	for i := range p.dir.Cluster.Members {
+		switch m := &p.dir.Cluster.Members[i]; {
+		case m.Leaving && !membership.HasReplicas(p.dir, m.ID):
+			p.round.Commands = append(p.round.Commands, pdpb.Command{Kind: pdpb.FinishRemoval, Member: m.ID})
+		case !m.Leaving && m.State == pdpb.MemberPromoting && membership.Promoted(p.dir, m.ID):
+			p.round.Commands = append(p.round.Commands, pdpb.Command{Kind: pdpb.FinishPromotion, Member: m.ID})
+		}
+	}
+	for _, store := range slices.Sorted(maps.Keys(p.polls)) {
+		slices.Sort(p.polls[store])
+		p.round.Polls = append(p.round.Polls, Poll{store, slices.Compact(p.polls[store])})
+	}
+	return p.round
+}
+
+// countFills forgets what is out of date about a group, and charges its unfilled learners to their stores.
+func (p *planner) countFills(g *pdpb.Descriptor) {
+	if s, ok := p.memory.issued[g.ID]; ok && (s.epoch != g.Epoch || p.now-s.at >= stepRetry) {
+		delete(p.memory.issued, g.ID)
+	} else if s.Change.Kind == pdpb.AddLearner {
+		p.filling[s.Change.Add]++
+	}
+	if r, ok := p.memory.reports[g.ID]; ok && (r.Epoch < g.Epoch || !p.alive[r.Leader]) {
+		delete(p.memory.reports, g.ID)
+	}
+	report := p.memory.reports[g.ID]
+	for _, peer := range g.Peers {
+		// A group without a quorum makes no progress, and must not use up the budget of the others.
+		if peer.Role == pdpb.Learner && p.alive[peer.Store] && !report.Peer(peer.Store).Copy && p.liveQuorum(g.Voters()) {
+			p.filling[peer.Store]++
+			p.poll(g)
+		}
+	}
+}
+
+func (p *planner) group(g *pdpb.Descriptor) {
+	o := p.goal(g)
+	if s, ok := p.memory.issued[g.ID]; ok {
+		p.wait(g, s.Leader, "a change is in progress")
+		return
+	}
+	if g.Joint() {
+		p.leaveJoint(g)
+		return
+	}
+	for _, peer := range g.Peers {
+		if peer.Role == pdpb.Learner && !p.keeps(&o, peer.Store) {
+			p.change(g, pdpb.RemoveLearner, 0, peer.Store)
+			return
+		}
+	}
+	if p.changeVoters(g, &o) {
+		return
+	}
+	for _, store := range slices.Concat(o.voters, o.learners) {
+		switch _, present := g.PeerOn(store); {
+		case present:
+		case !p.alive[store]:
+			p.wait(g, store, "the target store is down")
+		case p.filling[store] >= fillsMax:
+			p.wait(g, store, "queued behind other copies to the target store")
+		default:
+			if p.change(g, pdpb.AddLearner, store, 0) {
+				p.filling[store]++
+			}
+			return
+		}
+	}
+	p.explainShortfall(g, &o)
+}
+
+// explainShortfall reports a goal that is a compromise, so that planning goes on until a store is back.
+func (p *planner) explainShortfall(g *pdpb.Descriptor, o *goal) {
+	if o.move.To != 0 && !p.alive[o.move.To] {
+		p.wait(g, o.move.To, "the target store is down")
+	}
+	draining := slices.ContainsFunc(o.voters, func(s raftid.StoreID) bool { return p.members[s].Draining })
+	if len(o.voters) < o.want || draining && slices.ContainsFunc(p.voting, func(m *pdpb.Member) bool { return !m.Draining && !slices.Contains(o.voters, m.ID) }) {
+		p.wait(g, 0, "no running store can take a replica")
+	}
+}
+
+// changeVoters enters a joint configuration if that is the group's next step.
+func (p *planner) changeVoters(g *pdpb.Descriptor, o *goal) bool {
+	voters := g.Voters()
+	add, drop := without(o.voters, voters), without(voters, o.voters)
+	var victim raftid.StoreID
+	if len(drop) > 0 { // one that is down first: the quorum gains by it
+		victim = drop[max(0, slices.IndexFunc(drop, func(s raftid.StoreID) bool { return !p.alive[s] }))]
+	}
+	if g.ID == raftid.PDGroup && p.alive[victim] && p.members[victim].Leaving && p.regions[victim] > 0 {
+		p.wait(g, victim, "the member's regions move first")
+		return false
+	}
+	report := p.memory.reports[g.ID]
+	for _, store := range add {
+		switch {
+		case !g.HasRole(store, pdpb.Learner):
+		case !report.Peer(store).Copy:
+			p.wait(g, store, "copying data")
+		default:
+			if store == o.move.To && slices.Contains(drop, o.move.From) {
+				victim = o.move.From
+			}
+			p.change(g, pdpb.EnterJoint, store, victim)
+			return true
+		}
+	}
+	// A leaving member that is down goes even without a replacement. It protects no data, and two such
+	// members could each be the other's only replacement.
+	if victim != 0 && len(add) == 0 && (len(voters) > o.want || !p.alive[victim] && len(voters) > 1) {
+		p.change(g, pdpb.EnterJoint, 0, victim)
+		return true
+	}
+	return false
+}
+
+// leaveJoint first moves leadership off a demoting replica, so that no election is needed.
+func (p *planner) leaveJoint(g *pdpb.Descriptor) {
+	report, ok := p.report(g)
+	if !ok {
+		return
+	}
+	if !g.HasRole(report.Leader, pdpb.Demoting) {
+		p.change(g, pdpb.LeaveJoint, 0, 0)
+		return
+	}
+	var best pdpb.Peer
+	for _, store := range g.Voters() {
+		if p.alive[store] && report.Peer(store).Copy && (best.Store == 0 || p.members[best.Store].Leaving || p.members[best.Store].Draining) {
+			best, _ = g.PeerOn(store)
+		}
+	}
+	if best.Store == 0 {
+		p.wait(g, report.Leader, "no replica is ready to take over leadership")
+		p.poll(g)
+		return
+	}
+	p.issue(g, Step{Group: g.ID, Leader: report.Leader, TransferTo: best.Replica})
+}
+
+// report returns the leader's report at the group's epoch, or asks for it.
+func (p *planner) report(g *pdpb.Descriptor) (pdpb.GroupReport, bool) {
+	r, ok := p.memory.reports[g.ID]
+	switch {
+	case ok && r.Epoch == g.Epoch:
+		return r, true
+	case ok:
+		p.wait(g, r.Leader, "a change is in progress")
+	default:
+		p.wait(g, 0, "waiting for the group's leader")
+		p.poll(g)
+	}
+	return r, false
+}
+
+func (p *planner) change(g *pdpb.Descriptor, kind pdpb.ChangeKind, add, remove raftid.StoreID) bool {
+	report, ok := p.report(g)
+	c := pdpb.PeerChange{Group: g.ID, Epoch: g.Epoch, Kind: kind, Add: add, Remove: remove}
+	return ok && p.issue(g, Step{Group: g.ID, Leader: report.Leader, Change: c})
+}
+
+// issue uses up the group's report: if the step fails, the retry rests on a new one.
+func (p *planner) issue(g *pdpb.Descriptor, s Step) bool {
+	if len(p.round.Steps) == stepsMax {
+		return false
+	}
+	p.round.Steps = append(p.round.Steps, s)
+	p.memory.issued[g.ID] = issuedStep{s, g.Epoch, p.now}
+	delete(p.memory.reports, g.ID)
+	return true
+}
+
+// poll asks every running replica, because a learner in the directory may lead by now.
+func (p *planner) poll(g *pdpb.Descriptor) {
+	for _, peer := range g.Peers {
+		if p.alive[peer.Store] {
+			p.polls[peer.Store] = append(p.polls[peer.Store], g.ID)
+		}
+	}
+}
+
+func (p *planner) wait(g *pdpb.Descriptor, store raftid.StoreID, reason string) {
+	p.round.Waits = append(p.round.Waits, Wait{g.ID, store, reason})
+}
