@@ -1,0 +1,32 @@
+// Package rpcid is the table of method numbers for calls between stores. It is a leaf that every
+// package may import. A released number keeps its meaning and is never reused.
+//
+// Numbers 1 to 31 belong to the placement group; see order.Method.
+package rpcid
+
+// Requests to a region's replicas (32 to 63).
+const (
+	Write   = 32
+	Read    = 33
+	Lock    = 34
+	Prepare = 35
+	Release = 36
+	Leases  = 38 // renewals and time-to-live queries
+)
+
+// Requests to a store (64 to 79).
+const (
+	Transfer     = 64 // transfer a group's leadership
+	Meta         = 65 // propose a placement event in single-group mode
+	Hash         = 66
+	WatchPoll    = 67 // wait for new events
+	WatchHistory = 68 // read a page of past events
+	WatchGet     = 69 // read one previous value
+	Split        = 70
+	Token        = 71 // check an auth token with its issuer
+	WatchLookup  = 72 // read many previous values
+)
+
+// Joining and cluster versions (80 to 89).
+
+// Membership and placement (90 to 95).
