@@ -39,7 +39,7 @@ func (a *adminBackend) region(d *pdpb.Descriptor) admin.Region {
 	for _, p := range d.Peers {
 		r.Peers = append(r.Peers, admin.Peer{Replica: uint64(p.Replica), Store: uint64(p.Store)})
 	}
-	h := a.n.regions.get(d.ID)
+	h := a.n.regions.Get(d.ID)
 	leader, here := a.n.stores.leader(h, d)
 	if here {
 		leader = a.n.self
@@ -72,7 +72,7 @@ func (a *adminBackend) TransferRegion(ctx context.Context, region, store uint64)
 	if !ok {
 		return fmt.Errorf("region %d has no replica on store %x: %w", region, store, admin.ErrRefused)
 	}
-	leader, here := a.n.stores.leader(a.n.regions.get(d.ID), d)
+	leader, here := a.n.stores.leader(a.n.regions.Get(d.ID), d)
 	if here {
 		leader = a.n.self
 	}

@@ -145,7 +145,7 @@ func (n *Node) appliedIndex() uint64 {
 		}
 		return uint64(o.Mark().Cut)
 	case *singleOracle:
-		if h := n.regions.get(singleGroup); h != nil {
+		if h := n.regions.Get(singleGroup); h != nil {
 			return h.AppliedIndex()
 		}
 	}

@@ -23,7 +23,7 @@ func fiveNodes(t *testing.T, change ...func(*config.Config)) *testCluster {
 	c := newCluster(t, 5, append(change, splitAt("b", "d", "h", "k", "p", "t"))...)
 	c.start(c.nodes...)
 	for _, n := range c.nodes {
-		if here, elsewhere := n.n.regions.local(n.n.oracle.Regions()); len(here) == 0 || len(elsewhere) == 0 {
+		if here, elsewhere := n.n.regions.Partition(n.n.oracle.Regions()); len(here) == 0 || len(elsewhere) == 0 {
 			t.Fatalf("%s has %d regions, and %d are elsewhere", n.cfg.Name, len(here), len(elsewhere))
 		}
 	}
@@ -270,7 +270,7 @@ func TestWatchLaggingSource(t *testing.T) {
 
 // byKey is the replica here of a key's region, for tests.
 func (r *regions) byKey(key string) *hosted {
-	for _, h := range r.all() {
+	for _, h := range r.All() {
 		if h.Descriptor().Span.Contains([]byte(key)) {
 			return h
 		}

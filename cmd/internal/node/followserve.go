@@ -127,17 +127,17 @@ func (s *stores) lookFollowed(q *followQuery) (news bool) {
 	left := followBytes
 	for i := range q.regions {
 		f := &q.regions[i]
-		h := s.node.regions.served(f.id)
+		h := s.node.regions.Served(f.id)
 		if h == nil {
 			f.state, news = followAbsent, true
 			continue
 		}
-		src := watchSource{h}
+		src := watchSource{s.node, h}
 		f.state, f.led, f.floor, f.through, f.events = followWhole, src.Led(), src.Floor(), f.after, nil
 		if left <= 0 {
 			continue // its turn is next time
 		}
-		events, through, ok := h.feed.Since(f.after, followRevisions, left)
+		events, through, ok := s.node.regions.feed(h).Since(f.after, followRevisions, left)
 		if !ok {
 			f.state = followGap
 		}
@@ -171,7 +171,7 @@ func (s *stores) servePast(ctx context.Context, payload []byte, reply func([]byt
 			reply(nil, err)
 			return
 		}
-		h := s.node.regions.served(q.region)
+		h := s.node.regions.Served(q.region)
 		if h == nil {
 			reply((&pastAnswer{state: followAbsent, end: q.from - 1}).append(nil), nil)
 			return
@@ -183,7 +183,7 @@ func (s *stores) servePast(ctx context.Context, payload []byte, reply func([]byt
 		}
 		// The floor is looked at after the read: it rises before the first removal (C1), so a read that
 		// it has passed proves nothing, whatever it found.
-		floor := watchSource{h}.Floor()
+		floor := watchSource{s.node, h}.Floor()
 		switch {
 		case floor > q.from:
 			a = &pastAnswer{state: pastGone, end: q.from - 1}
@@ -200,7 +200,7 @@ var errPageFull = errors.New("node: the page is full")
 
 // pastEvents reads a page of history, which ends before what this replica is not complete through.
 func (s *stores) pastEvents(ctx context.Context, h *hosted, q *pastQuery) (*pastAnswer, error) {
-	a := &pastAnswer{end: min(q.to, h.feed.Through())}
+	a := &pastAnswer{end: min(q.to, s.node.regions.feed(h).Through())}
 	if a.end < q.from {
 		a.end = q.from - 1
 		return a, nil
@@ -226,7 +226,7 @@ func (s *stores) pastEvents(ctx context.Context, h *hosted, q *pastQuery) (*past
 // pastGet reads what a key held at a revision.
 func (s *stores) pastGet(_ context.Context, h *hosted, q *pastQuery) (*pastAnswer, error) {
 	a := &pastAnswer{end: q.to}
-	if h.feed.Through() < q.to {
+	if s.node.regions.feed(h).Through() < q.to {
 		a.end = q.from - 1 // not complete
 		return a, nil
 	}

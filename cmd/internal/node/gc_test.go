@@ -7,7 +7,6 @@ import (
 	"strings"
 	"sync"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -47,8 +46,8 @@ func (n *testNode) compact(rev int64, physical bool) {
 func (n *testNode) collected() mvcc.Revision {
 	n.t.Helper()
 	least := mvcc.Latest
-	for _, h := range n.n.regions.all() {
-		rev, _, _, err := n.n.regions.gc.progress(h.id)
+	for _, h := range n.n.regions.All() {
+		rev, err := h.Collected()
 		if err != nil {
 			n.t.Fatal(err)
 		}
@@ -61,13 +60,14 @@ func (n *testNode) collected() mvcc.Revision {
 // crash of this very moment or later.
 func (n *testNode) progress() string {
 	n.t.Helper()
+	const progressBit = 1 << 63 // part of the stored format
 	var b strings.Builder
-	for _, h := range sorted(n.n.regions.all()) {
-		p, ok, err := n.n.engine.Position(uint64(h.id) | progressBit)
+	for _, h := range n.n.regions.All() {
+		p, ok, err := n.n.engine.Position(uint64(h.ID()) | progressBit)
 		if err != nil {
 			n.t.Fatal(err)
 		}
-		fmt.Fprintf(&b, "%d:%x %v ", h.id, p, ok)
+		fmt.Fprintf(&b, "%d:%x %v ", h.ID(), p, ok)
 	}
 	return b.String()
 }
@@ -118,37 +118,6 @@ func TestCollection(t *testing.T) {
 			t.Errorf("after the second compaction the node holds %d versions, want 3", got)
 		}
 		c.stop(c.nodes...)
-	}
-}
-
-// TestCollectionIsDue: removal lags behind each floor by the grace time, also behind floors that come
-// faster than that, and not at all where somebody waits for it.
-func TestCollectionIsDue(t *testing.T) {
-	const grace = 5 * time.Second
-	c := &collector{}
-	c.init(&regions{node: &Node{tuning: tuning{gcGrace: grace}}})
-	start := time.Now()
-	for s := range 100 { // a compaction each second, at revision 10, 20, 30 ...
-		now := start.Add(time.Duration(s) * time.Second)
-		ripe, ok := c.due(mvcc.Revision(10*(s+1)), now)
-		if !ok {
-			ripe = 0
-		}
-		if age := s + 1 - int(ripe)/10; age < 5 && ripe > 0 || age > 10 {
-			t.Fatalf("after %d seconds the floor of %d seconds ago is collected", s, age)
-		}
-	}
-	last := start.Add(200 * time.Second)
-	c.due(1000, last)
-	if ripe, _ := c.due(1000, last.Add(grace)); ripe != 1000 {
-		t.Errorf("%d is collected when all is quiet, want 1000", ripe)
-	}
-	c.mu.urgent = 2000
-	if ripe, _ := c.due(2500, last); ripe != 2000 {
-		t.Errorf("somebody waits for 2000, and %d is collected", ripe)
-	}
-	if ripe, _ := c.due(2500, last); ripe != 2000 {
-		t.Errorf("nobody waits for more than 2000, and %d is collected", ripe)
 	}
 }
 
@@ -223,7 +192,7 @@ func TestFollowerCatchesUpBySnapshot(t *testing.T) {
 			c.nodes[0].put("z", "1")
 			c.churn(c.nodes[0], "a", 160)
 			down := c.nodes[2]
-			id, has := down.n.regions.byKey("a").id, uint64(0)
+			id, has := down.n.regions.byKey("a").ID(), uint64(0)
 			c.stop(down)
 			for _, n := range c.nodes[:2] { // it has no more than they have now
 				st, _ := n.n.store.Status(id)

@@ -27,7 +27,7 @@ func (r *regions) splitLarge() {
 		return
 	}
 	r.grown = time.Now()
-	for _, h := range r.all() {
+	for _, h := range r.All() {
 		if !h.Leading() {
 			continue
 		}
@@ -38,7 +38,7 @@ func (r *regions) splitLarge() {
 			key, err = r.node.engine.Middle(span)
 		}
 		if err != nil {
-			r.node.log.Warn("looking at a region's size", zap.Uint64("region", uint64(h.id)), zap.Error(err))
+			r.node.log.Warn("looking at a region's size", zap.Uint64("region", uint64(h.ID())), zap.Error(err))
 			return
 		}
 		if key != nil {
@@ -67,8 +67,8 @@ func (r *regions) splitHot(known []ledRegion) {
 	if len(giveAway(r.node.self, halves)) == 0 {
 		return
 	}
-	h := r.get(half.id)
-	keys := h.feed.RecentKeys(nil, hotSample)
+	h := r.Get(half.id)
+	keys := r.feed(h).RecentKeys(nil, hotSample)
 	newest := slices.Clone(keys[len(keys)-len(keys)/4:])
 	if key := middleOf(keys); key != nil && divides(key, newest) {
 		r.splitAt(h, key, "it is written more than others can be given", zap.Uint64("writes", known[hot].writes))
@@ -109,7 +109,7 @@ func middleOf(keys [][]byte) []byte {
 func (r *regions) splitAt(h *hosted, key []byte, why string, about zap.Field) {
 	ctx, cancel := context.WithTimeout(r.node.ctx, splitPatience)
 	defer cancel()
-	log := r.node.log.With(zap.Uint64("region", uint64(h.id)), zap.Binary("at", key), about)
+	log := r.node.log.With(zap.Uint64("region", uint64(h.ID())), zap.Binary("at", key), about)
 	if _, _, err := r.node.split(ctx, key); err != nil {
 		log.Info("a region is to be split, "+why+"; it was not, and is looked at again", zap.Error(err))
 		return

@@ -61,7 +61,7 @@ func TestLargeRegionsSplit(t *testing.T) {
 	}
 	c.eventually("no region is too large", func() bool {
 		list := n.n.oracle.Regions()
-		return len(list) > 3 && !slices.ContainsFunc(n.n.regions.all(), func(h *hosted) bool {
+		return len(list) > 3 && !slices.ContainsFunc(n.n.regions.All(), func(h *hosted) bool {
 			size, err := n.n.engine.SpanBytes(h.Descriptor().Span)
 			return err != nil || size > most
 		})

@@ -107,7 +107,7 @@ func (n *Node) storeOf(group raftid.GroupID, r raftid.ReplicaID) (raftid.StoreID
 		}
 		return voters[r-1], true
 	}
-	h := n.regions.get(pdpb.RegionID(group))
+	h := n.regions.Get(pdpb.RegionID(group))
 	if h == nil {
 		return 0, false
 	}
@@ -130,7 +130,7 @@ func (n *Node) awaitLeaders(ctx context.Context) {
 	defer tick.Stop()
 	for {
 		unled := 0
-		for _, h := range n.regions.all() {
+		for _, h := range n.regions.All() {
 			if leader, here := h.Leader(); leader == 0 && !here {
 				unled++
 			}

@@ -28,7 +28,7 @@ const (
 // Hash implements router.Stores. The revision index is one for the whole store, so what is here is
 // one stream, in one walk; what lives elsewhere is one stream of each store that is asked.
 func (s *stores) Hash(ctx context.Context, list []pdpb.Descriptor, req router.HashRequest) ([]router.HashStream, error) {
-	here, elsewhere := s.node.regions.local(list)
+	here, elsewhere := s.node.regions.Partition(list)
 	remote, err := s.hashElsewhere(elsewhere, req)
 	if err != nil {
 		return nil, err
@@ -86,7 +86,7 @@ type hashView struct {
 // pinHash waits until the regions are complete and pins their state.
 func (s *stores) pinHash(ctx context.Context, list []regionAt, req router.HashRequest) (*hashView, error) {
 	for _, x := range list {
-		if err := s.node.regions.await(ctx, x.id, req.Cut); err != nil {
+		if err := s.node.regions.Await(ctx, x.id, req.Cut); err != nil {
 			return nil, err
 		}
 	}
@@ -96,7 +96,7 @@ func (s *stores) pinHash(ctx context.Context, list []regionAt, req router.HashRe
 	}
 	v := &hashView{req: req, view: view}
 	for _, x := range list {
-		h := s.node.regions.served(x.id)
+		h := s.node.regions.Served(x.id)
 		// Removal must not have passed the request's floor when the state was pinned (C1).
 		if h == nil || h.Applied().Floor > max(req.Floor, 0) {
 			return nil, errors.Join(regionpb.ErrorOf(regionpb.Compacted), view.Close())

@@ -112,19 +112,19 @@ func (r *regions) gather(calm bool) (alone bool) {
 	defer cancel()
 	alone = true
 	asked := 0
-	for _, h := range r.all() {
+	for _, h := range r.All() {
 		leader, here := h.Leader()
 		if here {
-			r.leaders.settled[h.id] = true
+			r.leaders.settled[h.ID()] = true
 			continue
 		}
 		alone = false
-		if !calm || leader == 0 || r.leaders.settled[h.id] || asked == gatherMax {
+		if !calm || leader == 0 || r.leaders.settled[h.ID()] || asked == gatherMax {
 			continue
 		}
 		asked++
-		if err := r.node.transfer(ctx, leader, h.id, h.self, true); err != nil {
-			r.node.log.Debug("a region was not asked for", zap.Uint64("region", uint64(h.id)), zap.Error(err))
+		if err := r.node.transfer(ctx, leader, h.ID(), h.Self(), true); err != nil {
+			r.node.log.Debug("a region was not asked for", zap.Uint64("region", uint64(h.ID())), zap.Error(err))
 		}
 	}
 	return alone
@@ -141,12 +141,12 @@ func (r *regions) shareOut(busy bool) {
 	if l.busy > 1 && l.busy < busyLooks {
 		return
 	}
-	before, list := l.writes, r.all()
+	before, list := l.writes, r.All()
 	l.writes = make(map[pdpb.RegionID]uint64, len(list))
 	known := make([]ledRegion, len(list))
 	for i, h := range list {
-		l.writes[h.id] = h.Stats().Writes
-		known[i] = r.led(h, l.writes[h.id]-before[h.id])
+		l.writes[h.ID()] = h.Stats().Writes
+		known[i] = r.led(h, l.writes[h.ID()]-before[h.ID()])
 	}
 	if l.busy < busyLooks {
 		return
@@ -157,7 +157,7 @@ func (r *regions) shareOut(busy bool) {
 		r.splitHot(known)
 	}
 	for _, m := range moves {
-		to, _ := peerOn(r.get(m.region).Descriptor(), m.to)
+		to, _ := peerOn(r.Get(m.region).Descriptor(), m.to)
 		r.node.log.Info("this node is busy; offering a region to another", zap.Uint64("region", uint64(m.region)), zap.Stringer("to", m.to))
 		if err := r.node.store.Offer(m.region, to); err != nil {
 			r.node.log.Warn("offer", zap.Uint64("region", uint64(m.region)), zap.Error(err))
@@ -186,7 +186,7 @@ func (r *regions) led(h *hosted, writes uint64) ledRegion {
 	if here {
 		leader = r.node.self
 	}
-	g := ledRegion{id: h.id, leader: leader, writes: writes}
+	g := ledRegion{id: h.ID(), leader: leader, writes: writes}
 	for _, p := range h.Descriptor().Peers {
 		if p.Store != r.node.self && r.node.net.Alive(p.Store) {
 			g.others = append(g.others, p.Store)

@@ -55,7 +55,7 @@ func (c *testCluster) ledAt() []int {
 		if n.n == nil {
 			continue
 		}
-		for _, h := range n.n.regions.all() {
+		for _, h := range n.n.regions.All() {
 			if h.Leading() {
 				led[i]++
 			}
@@ -106,8 +106,8 @@ func TestLeadersTogether(t *testing.T) {
 		return all(led) && c.nodes[at].n.regions.nodes() == 3 // it has seen that, so that all have followed
 	})
 
-	moved := c.nodes[at].n.regions.all()[0]
-	if err := admin.TransferRegion(within(t), uint64(moved.id), uint64(c.nodes[(at+1)%3].n.self)); err != nil {
+	moved := c.nodes[at].n.regions.All()[0]
+	if err := admin.TransferRegion(within(t), uint64(moved.ID()), uint64(c.nodes[(at+1)%3].n.self)); err != nil {
 		t.Fatal(err)
 	}
 	c.awaitLed("a region that was moved by hand", func(led []int) bool { return led[at] == 5 && led[(at+1)%3] == 1 })

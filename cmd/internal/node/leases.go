@@ -10,6 +10,7 @@ import (
 	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 	"braid/region"
+	"braid/region/host"
 	"braid/region/regionpb"
 	"braid/router"
 )
@@ -22,7 +23,7 @@ type leaseCluster struct{ n *Node }
 
 // Leader implements leasesvc.Cluster.
 func (c leaseCluster) Leader(d *pdpb.Descriptor) (raftid.StoreID, bool) {
-	return c.n.stores.leader(c.n.regions.get(d.ID), d)
+	return c.n.stores.leader(c.n.regions.Get(d.ID), d)
 }
 
 // Learn implements leasesvc.Cluster.
@@ -37,7 +38,7 @@ func (c leaseCluster) Call(ctx context.Context, to raftid.StoreID, batch []byte)
 
 // Confirm implements leasesvc.Cluster.
 func (c leaseCluster) Confirm(ctx context.Context, id pdpb.RegionID) (uint64, error) {
-	h := c.n.regions.get(id)
+	h := c.n.regions.Get(id)
 	if h == nil {
 		return 0, nil
 	}
@@ -60,10 +61,10 @@ func (c leaseCluster) Nodes() int { return c.n.regions.nodes() }
 
 // KeepAwake implements leasesvc.Cluster.
 func (c leaseCluster) KeepAwake(id pdpb.RegionID, on bool) {
-	if h := c.n.regions.get(id); h != nil {
+	if h := c.n.regions.Get(id); h != nil {
 		h.KeepAwake(on)
 		if on {
-			h.wake()
+			h.Wake()
 		}
 	}
 }
@@ -161,20 +162,19 @@ func (s leaseStore) LeaseHome(id int64) (pdpb.Descriptor, bool) {
 }
 
 // leased makes a replica tell the lease service what it applies and when it leads.
-func (h *hosted) leased(cfg *region.Config) {
-	n := h.owner.node
-	cfg.Observer.Leases = func(changes []region.LeaseChange) {
+func (n *Node) leased(h *hosted, o *host.Observer) {
+	o.Leases = func(changes []region.LeaseChange) {
 		for i := range changes {
-			n.leases.Changed(h.id, changes[i].ID, changes[i].Record)
+			n.leases.Changed(h.ID(), changes[i].ID, changes[i].Record)
 		}
 	}
-	cfg.Observer.LeaseTerm = func(term uint64) {
+	o.LeaseTerm = func(term uint64) {
 		if term == 0 {
-			n.leases.End(h.id)
+			n.leases.End(h.ID())
 			return
 		}
 		span := h.Descriptor().Span
-		n.leases.Lead(h.id, term, func(ctx context.Context, fn func(id int64, rec *regionpb.LeaseRecord)) error {
+		n.leases.Lead(h.ID(), term, func(ctx context.Context, fn func(id int64, rec *regionpb.LeaseRecord)) error {
 			return n.readLeases(ctx, span, fn)
 		})
 	}

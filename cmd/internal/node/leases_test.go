@@ -503,7 +503,7 @@ func TestLeasesWithoutReplica(t *testing.T) {
 			led := 0
 			for _, n := range c.nodes {
 				for _, st := range n.n.store.Statuses() {
-					if !st.Leading || n.n.regions.get(st.ID) == nil {
+					if !st.Leading || n.n.regions.Get(st.ID) == nil {
 						continue
 					}
 					if to := raftid.ReplicaID(st.Voters[peer]); to == st.Replica {

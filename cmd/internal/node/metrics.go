@@ -178,8 +178,8 @@ func (c *storeCollector) Collect(ch chan<- prometheus.Metric) {
 	}
 	var leading, overlay, keys, lag int
 	var evaluated, deferred, applied, seals uint64
-	for _, h := range c.n.regions.all() {
-		id := strconv.FormatUint(uint64(h.id), 10)
+	for _, h := range c.n.regions.All() {
+		id := strconv.FormatUint(uint64(h.ID()), 10)
 		pos, st := h.Applied(), h.Stats()
 		gauge(descRegionIndex, float64(pos.Index), id)
 		gauge(descRegionRev, float64(pos.Revision), id)
@@ -231,13 +231,13 @@ const writesLogged = 64
 // logWrites says how the load of this run was spread over the regions: a line for each, those
 // written to most first.
 func (n *Node) logWrites() {
-	all := n.regions.all()
+	all := n.regions.All()
 	slices.SortFunc(all, func(a, b *hosted) int {
-		return cmp.Or(cmp.Compare(b.Stats().Writes, a.Stats().Writes), cmp.Compare(a.id, b.id))
+		return cmp.Or(cmp.Compare(b.Stats().Writes, a.Stats().Writes), cmp.Compare(a.ID(), b.ID()))
 	})
 	for _, h := range all[:min(len(all), writesLogged)] {
 		st := h.Stats()
-		n.log.Info("writes of a region", zap.Uint64("region", uint64(h.id)),
+		n.log.Info("writes of a region", zap.Uint64("region", uint64(h.ID())),
 			zap.Uint64("writes", st.Writes), zap.Uint64("cross-region-commits", st.Crossed))
 	}
 }

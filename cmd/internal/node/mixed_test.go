@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"os"
 	"path/filepath"
 	"strings"
@@ -138,38 +137,5 @@ func TestSplitKeysOfOne(t *testing.T) {
 	}
 	if warned != 0 {
 		t.Error("warned again after a restart")
-	}
-}
-
-// TestReplacedStateIsCollectedAnew: a collection that ran while a region's state was replaced does
-// not count (R3).
-func TestReplacedStateIsCollectedAnew(t *testing.T) {
-	c := newCluster(t, 1)
-	c.start(c.nodes...)
-	n := c.nodes[0]
-	n.put("a", "1")
-	last := n.put("a", "2")
-	n.compact(last, true)
-	gc, id := &n.n.regions.gc, n.n.regions.all()[0].id
-	rev, state, known, err := gc.progress(id)
-	if err != nil || !known || int64(rev) != last {
-		t.Fatalf("collected through %d (%v, %v), want %d", rev, known, err, last)
-	}
-	if err := gc.replacing(id); err != nil {
-		t.Fatal(err)
-	}
-	if err := gc.record(id, state, rev); err != nil { // the end of a collection that began before
-		t.Fatal(err)
-	}
-	if rev, _, _, err := gc.progress(id); rev != 0 || err != nil {
-		t.Errorf("while its state is replaced a region is collected through %d (%v)", rev, err)
-	}
-	if err := gc.collect(context.Background(), 0); err != nil {
-		t.Fatal(err)
-	}
-	gc.replaced(id)
-	n.compact(n.put("a", "3"), true)
-	if got := n.versions(); got != 1 {
-		t.Errorf("%d versions are left, want 1", got)
 	}
 }

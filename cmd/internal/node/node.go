@@ -228,7 +228,7 @@ func (n *Node) start(ctx context.Context) error {
 		OnFatal: n.fail, Logger: n.log,
 	})
 	// Closed in reverse: the groups stop first, then nobody but us touches their replicas.
-	n.onClose(func(context.Context) error { n.regions.stop(); return nil })
+	n.onClose(func(context.Context) error { n.regions.Stop(); return nil })
 	n.onClose(func(context.Context) error { n.store.Close(); return nil })
 	if cfg.SingleGroup {
 		err = n.startSingle()
@@ -290,7 +290,7 @@ func (n *Node) openStorage() error {
 	n.onClose(func(context.Context) error { return log.Close() })
 	eng, err := engine.Open(engine.Options{
 		Dir: filepath.Join(n.cfg.DataDir, restore.StateDir), Logger: n.log, MemTableBytes: n.memTableBytes(),
-		OnFlush: func() { n.regions.flushed() },
+		OnFlush: func() { n.regions.Flushed() },
 		OnFatal: func(err error) { n.fail(fmt.Errorf("the state engine failed: %w", err)) },
 	})
 	if err != nil {
@@ -447,7 +447,7 @@ func (n *Node) clock() {
 		}
 		if now-lastRaft >= raftTick-step/2 {
 			lastRaft = now
-			n.regions.tick()
+			n.regions.Tick()
 		}
 	}
 }

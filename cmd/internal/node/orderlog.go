@@ -13,6 +13,7 @@ import (
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/region"
+	"braid/region/host"
 	"braid/region/regionpb"
 )
 
@@ -27,7 +28,7 @@ func (n *Node) openOrderLog() error {
 	}
 	fresh := true
 	for id, data := range positions {
-		if isProgress(id) {
+		if !host.IsReplicaPosition(id) {
 			continue
 		}
 		pos, err := regionpb.DecodePosition(data)
@@ -48,15 +49,15 @@ func (n *Node) openOrderLog() error {
 }
 
 // recorded makes a replica tell the record what it applies.
-func (h *hosted) recorded(cfg *region.Config) {
-	r, o := h.owner.node.order, &cfg.Observer
+func (n *Node) recorded(h *hosted, o *host.Observer) {
+	r := n.order
 	o.Applied = func(index, _ uint64, it *pdpb.Item, e *regionpb.Entry, rev mvcc.Revision, void bool) {
-		r.Applied(h.id, index, it, e, rev, void)
+		r.Applied(h.ID(), index, it, e, rev, void)
 	}
-	o.Decided = func(it *pdpb.Item, p *regionpb.Prepared, d pdpb.Decision) { r.Decided(h.id, it, p, d) }
+	o.Decided = func(it *pdpb.Item, p *regionpb.Prepared, d pdpb.Decision) { r.Decided(h.ID(), it, p, d) }
 	installed := o.Installed
 	o.Installed = func(p *region.Position) {
-		r.Installed(fmt.Sprintf("region %d", h.id))
+		r.Installed(fmt.Sprintf("region %d", h.ID()))
 		if installed != nil {
 			installed(p)
 		}
@@ -83,11 +84,11 @@ func (n *Node) completeThrough(ctx context.Context, cut pdpb.Cut) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if _, elsewhere := n.regions.local(n.oracle.Directory().Regions); len(elsewhere) > 0 && elsewhere[0].Origin.Region == 0 {
+	if _, elsewhere := n.regions.Partition(n.oracle.Directory().Regions); len(elsewhere) > 0 && elsewhere[0].Origin.Region == 0 {
 		return fmt.Errorf("region %d has no replica on this node", elsewhere[0].ID)
 	}
 	for known := 0; ; { // again for those that were split off on the way to the cut
-		all := n.regions.all()
+		all := n.regions.All()
 		if len(all) == known {
 			return nil
 		}

@@ -54,18 +54,18 @@ func (n *Node) startSingle() error {
 	if err := n.regions.startExisting(); err != nil {
 		return err
 	}
-	if n.regions.get(singleGroup) != nil {
+	if n.regions.Get(singleGroup) != nil {
 		return nil
 	}
 	b := n.bootstrap()
 	if _, here := peerOn(b.Regions[0], n.self); !here {
 		return fmt.Errorf("--single-group: such a store has at most %d nodes, and --initial-cluster names %d; leave the flag out for more", singleVotersMax, len(n.members))
 	}
-	return n.regions.create(b.Regions)
+	return n.regions.reconcileReplicas(b.Regions)
 }
 
 // replica is the one replica; nil while starting.
-func (o *singleOracle) replica() *hosted { return o.node.regions.get(singleGroup) }
+func (o *singleOracle) replica() *hosted { return o.node.regions.Get(singleGroup) }
 
 // singleMachine is pd.Single as its replica calls it.
 type singleMachine struct{ *pd.Single }

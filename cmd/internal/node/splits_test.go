@@ -281,7 +281,7 @@ func TestSplitWhileDown(t *testing.T) {
 				}
 			}
 		}
-		if n := len(down.n.regions.all()); n != len(up.n.regions.all()) {
+		if n := len(down.n.regions.All()); n != len(up.n.regions.All()) {
 			t.Errorf("%d regions are here", n)
 		}
 		if n := down.n.store.Stats().SnapshotsInstalled; snapshots && n == 0 {
@@ -339,13 +339,13 @@ func TestSnapshotBeforeSplit(t *testing.T) {
 	var lead *testNode
 	c.eventually("a leader", func() bool {
 		for _, n := range c.nodes[1:] {
-			if h := n.n.regions.get(d.ID); h != nil && h.Leading() {
+			if h := n.n.regions.Get(d.ID); h != nil && h.Leading() {
 				lead = n
 			}
 		}
 		return lead != nil
 	})
-	h := lead.n.regions.get(d.ID)
+	h := lead.n.regions.Get(d.ID)
 	lead.n.regions.order.Unregister(d.ID) // its stream stands still for a while
 	split := make(chan error, 1)
 	go func() {
@@ -354,7 +354,7 @@ func TestSnapshotBeforeSplit(t *testing.T) {
 	}()
 	c.eventually("the split to be ordered", func() bool { return len(up.n.oracle.Regions()) == 3 })
 	c.start(down)
-	c.eventually("a replica without state", func() bool { return down.n.regions.get(d.ID) != nil })
+	c.eventually("a replica without state", func() bool { return down.n.regions.Get(d.ID) != nil })
 	time.Sleep(300 * time.Millisecond) // for a snapshot that must not be taken
 	lead.n.regions.order.Register(d.ID, h)
 	if err := <-split; err != nil {
@@ -393,6 +393,6 @@ func TestSerializableWithoutState(t *testing.T) {
 			t.Errorf("p is gone at revision %d", r.Header.Revision)
 			return true
 		}
-		return down.n.regions.served(d.ID) != nil
+		return down.n.regions.Served(d.ID) != nil
 	})
 }

@@ -53,7 +53,7 @@ func (s *stores) register() {
 
 // Write implements router.Stores.
 func (s *stores) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
-	h := s.node.regions.get(d.ID)
+	h := s.node.regions.Get(d.ID)
 	leader, here := s.leader(h, &d)
 	if here {
 		return writeHere(ctx, expired, h.Replica, req)
@@ -169,7 +169,7 @@ func (s *stores) serveWrite(ctx context.Context, _ raftid.StoreID, payload []byt
 		return
 	}
 	answer := func(resp *pb.TxnResponse, err error) { reply(regionpb.AppendWriteResponse(nil, resp, err)) }
-	h := s.node.regions.get(req.Region)
+	h := s.node.regions.Get(req.Region)
 	if h == nil {
 		answer(nil, regionpb.ErrorOf(regionpb.RegionNotFound))
 		return
@@ -188,7 +188,7 @@ const readPatience = time.Second
 // Read implements router.Stores: on the replica here if there is one, else on the first peer that
 // is up and answers.
 func (s *stores) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
-	if h := s.node.regions.served(d.ID); h != nil {
+	if h := s.node.regions.Served(d.ID); h != nil {
 		return h.Read(ctx, req)
 	}
 	data := regionpb.AppendReadRequest(nil, req)
@@ -231,7 +231,7 @@ func (s *stores) serveRead(ctx context.Context, _ raftid.StoreID, payload []byte
 	}
 	s.serve(func(err error) {
 		var resp *regionpb.ReadResponse
-		h := s.node.regions.served(req.Region)
+		h := s.node.regions.Served(req.Region)
 		switch {
 		case err != nil:
 		case h == nil:

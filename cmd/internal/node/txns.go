@@ -37,7 +37,7 @@ func (s *stores) registerTxns() {
 	s.node.net.HandleCall(methodPrepare, s.servePrepare)
 	s.node.net.HandleCall(methodRelease, s.serveRelease)
 	s.node.net.OnDown(func(store raftid.StoreID) {
-		for _, h := range s.node.regions.all() {
+		for _, h := range s.node.regions.All() {
 			if h.Stats().Locks > 0 {
 				h.OwnerDown(store)
 			}
@@ -55,7 +55,7 @@ func (s *stores) toLeader(ctx context.Context, id pdpb.RegionID, leader raftid.S
 
 // Lock implements router.Stores.
 func (s *stores) Lock(ctx context.Context, d pdpb.Descriptor, req *regionpb.LockRequest) (regionpb.LockGrant, error) {
-	h := s.node.regions.get(d.ID)
+	h := s.node.regions.Get(d.ID)
 	leader, here := s.leader(h, &d)
 	if !here {
 		data, err := s.toLeader(ctx, d.ID, leader, methodLock, regionpb.AppendLockRequest(nil, req))
@@ -96,7 +96,7 @@ func (s *stores) serveLock(ctx context.Context, from raftid.StoreID, payload []b
 		reply(nil, err)
 		return
 	}
-	h := s.node.regions.get(req.Region)
+	h := s.node.regions.Get(req.Region)
 	if h == nil {
 		reply(regionpb.AppendLockResponse(nil, nil, regionpb.ErrorOf(regionpb.RegionNotFound)), nil)
 		return
@@ -110,7 +110,7 @@ func (s *stores) serveLock(ctx context.Context, from raftid.StoreID, payload []b
 
 // Prepare implements router.Stores.
 func (s *stores) Prepare(ctx context.Context, d pdpb.Descriptor, req *regionpb.PrepareRequest) (mvcc.Revision, error) {
-	h := s.node.regions.get(d.ID)
+	h := s.node.regions.Get(d.ID)
 	leader, here := s.leader(h, &d)
 	if !here {
 		data, err := s.toLeader(ctx, d.ID, leader, methodPrepare, regionpb.AppendPrepareRequest(nil, req))
@@ -142,7 +142,7 @@ func (s *stores) servePrepare(_ context.Context, _ raftid.StoreID, payload []byt
 		return
 	}
 	answer := func(rev mvcc.Revision, err error) { reply(regionpb.AppendPrepareResponse(nil, rev, err), nil) }
-	if h := s.node.regions.get(req.Region); h != nil {
+	if h := s.node.regions.Get(req.Region); h != nil {
 		h.Prepare(&region.Prepare{Request: req, Reply: answer})
 	} else {
 		answer(0, regionpb.ErrorOf(regionpb.RegionNotFound))
@@ -151,7 +151,7 @@ func (s *stores) servePrepare(_ context.Context, _ raftid.StoreID, payload []byt
 
 // Release implements router.Stores.
 func (s *stores) Release(d pdpb.Descriptor, req *regionpb.ReleaseRequest) {
-	h := s.node.regions.get(d.ID)
+	h := s.node.regions.Get(d.ID)
 	leader, here := s.leader(h, &d)
 	if here {
 		h.Release(req.Attempt)
@@ -191,7 +191,7 @@ func (s *stores) Release(d pdpb.Descriptor, req *regionpb.ReleaseRequest) {
 func (s *stores) serveRelease(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
 	req, err := regionpb.DecodeReleaseRequest(payload)
 	if err == nil {
-		if h := s.node.regions.get(req.Region); h != nil {
+		if h := s.node.regions.Get(req.Region); h != nil {
 			h.Release(req.Attempt)
 		}
 	}

@@ -262,7 +262,7 @@ func TestLocksOfALostCoordinator(t *testing.T) {
 	d := c.nodes[0].n.oracle.Regions()[0]
 	var leader, owner *testNode
 	for _, n := range c.nodes {
-		if n.n.regions.get(d.ID).Leading() {
+		if n.n.regions.Get(d.ID).Leading() {
 			leader = n
 		} else {
 			owner = n
@@ -286,7 +286,7 @@ func TestLocksOfALostCoordinator(t *testing.T) {
 		t.Fatal(err)
 	}
 	locks := func(n int) func() bool {
-		return func() bool { return leader.n.regions.get(d.ID).Stats().Locks == n }
+		return func() bool { return leader.n.regions.Get(d.ID).Stats().Locks == n }
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
@@ -338,12 +338,12 @@ func TestReleaseOverAFaultyLink(t *testing.T) {
 	d := c.nodes[0].n.oracle.Regions()[0]
 	// once says whether one node led from the lock to its end: what is granted in a term ends with it.
 	once := func() bool {
-		i := slices.IndexFunc(c.nodes, func(n *testNode) bool { return n.n.regions.get(d.ID).Leading() })
+		i := slices.IndexFunc(c.nodes, func(n *testNode) bool { return n.n.regions.Get(d.ID).Leading() })
 		if i < 0 {
 			return false
 		}
 		leader, owner := c.nodes[i], c.nodes[(i+1)%3]
-		hosted := leader.n.regions.get(d.ID)
+		hosted := leader.n.regions.Get(d.ID)
 		id, err := owner.n.oracle.Attempt(within(t), false)
 		if err != nil {
 			t.Fatal(err)
@@ -404,7 +404,7 @@ func TestAbandonOverAFaultyLink(t *testing.T) {
 	prepared := func(n int) func() bool {
 		return func() bool {
 			return slices.ContainsFunc(c.nodes, func(tn *testNode) bool {
-				h := tn.n.regions.get(d.ID)
+				h := tn.n.regions.Get(d.ID)
 				return h.Leading() && h.Stats().Prepared == n
 			})
 		}

@@ -7,6 +7,7 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region"
+	"braid/region/host"
 	"braid/router"
 	"braid/watchsvc"
 )
@@ -41,7 +42,7 @@ func (n *Node) demandMark() {
 		return
 	}
 	var newest pdpb.Cut
-	for _, h := range n.regions.all() {
+	for _, h := range n.regions.All() {
 		newest = max(newest, h.Applied().Cut)
 	}
 	n.regions.order.WantMark(newest)
@@ -68,7 +69,10 @@ func (n *Node) markMoved() {
 }
 
 // watchSource is a replica as the hub sees it.
-type watchSource struct{ h *hosted }
+type watchSource struct {
+	n *Node
+	h *hosted
+}
 
 // CompleteThrough implements watchsvc.Source.
 func (s watchSource) CompleteThrough() mvcc.Revision { return s.h.Replica.CompleteThrough() }
@@ -85,26 +89,37 @@ func (s watchSource) Watched(bool) {}
 // Floor implements watchsvc.Source: what compactions refuse, or what a snapshot's sender had
 // removed already (C1).
 func (s watchSource) Floor() mvcc.Revision {
-	return max(s.h.Applied().Floor, s.h.owner.node.oracle.Mark().Floor)
+	return max(s.h.Applied().Floor, s.n.oracle.Mark().Floor)
 }
 
 // watched makes a replica feed the hub.
-func (h *hosted) watched(cfg *region.Config) {
-	told := h.owner.node.followed
-	cfg.Observer.Events = func(events []mvcc.Version, through mvcc.Revision) {
-		h.feed.Events(events, through)
-		told.wake()
+func (n *Node) watched(h *hosted, o *host.Observer) {
+	var feed *watchsvc.Feed
+	o.Created = func(parent *hosted) {
+		if pos := h.Applied(); parent == nil {
+			feed = n.watches.Attach(pos.Descriptor.Span, pos.Revision, watchSource{n, h})
+		} else {
+			feed = n.regions.feed(parent).Split(pos.Descriptor.Span.Start, watchSource{n, h})
+		}
+		n.regions.feeds.Store(h, feed)
 	}
-	cfg.Observer.Installed = func(p *region.Position) {
+	o.Events = func(events []mvcc.Version, through mvcc.Revision) {
+		feed.Events(events, through)
+		n.followed.wake()
+	}
+	o.Installed = func(p *region.Position) {
 		if was, is := h.Descriptor().Span.End, p.Descriptor.Span.End; !bytes.Equal(was, is) {
-			h.feed.Narrow(is) // the snapshot is from after a split
+			feed.Narrow(is) // the snapshot is from after a split
 		}
-		h.feed.Reset(p.Revision)
-		told.wake()
-		if h.stateful.CompareAndSwap(false, true) && h.owner.order != nil {
-			h.owner.order.Register(h.id, h)
-		}
+		feed.Reset(p.Revision)
+		n.followed.wake()
 	}
+}
+
+// feed returns a replica's feed into the hub.
+func (r *regions) feed(h *hosted) *watchsvc.Feed {
+	f, _ := r.feeds.Load(h)
+	return f.(*watchsvc.Feed)
 }
 
 // watchedOracle tells the hub of compactions that this node acknowledges: pd's stream may bring

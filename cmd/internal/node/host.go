@@ -1,0 +1,186 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/cmd/internal/restore"
+	"braid/mvcc"
+	"braid/mvcc/engine"
+	"braid/pd/order"
+	"braid/pd/pdpb"
+	"braid/raftstore"
+	"braid/raftstore/raftid"
+	"braid/region"
+	"braid/region/host"
+)
+
+// startExisting connects the host to the node and starts the replicas that the engine holds.
+func (r *regions) startExisting() error {
+	n := r.node
+	groups := hostGroups{n.store, n}
+	cfg := host.Config{
+		Replica: region.Config{
+			Store: n.self, Life: n.identity.Starts, Fatal: n.fail, Stalled: n.engine.Stalled, SharedFsync: r.sharedFsync,
+			Abort: r.abandon, Limits: lockLimits(time.Duration(n.cfg.HeartbeatMs)*time.Millisecond, n.requestTimeout()),
+			Orderer: r.orderer, Meta: r.meta, Recent: region.NewRecent(recentKeys), Tallies: region.NewTallies(region.TallyOptions{}),
+		},
+		Engine: hostEngine{n.engine}, Groups: groups, Logs: groups, Observe: n.observeReplica, Wake: r.wake, Logger: n.log,
+		Preferred: func(d pdpb.Descriptor) bool { return r.seat(d) == n.self },
+		GC:        host.GCOptions{Grace: n.tuning.gcGrace, FloorWait: 10 * time.Second, Pacer: n.gcPacer},
+	}
+	if r.order != nil {
+		cfg.Replica.Order, cfg.Subscriber = r.order, hostSubscriber{r.order}
+	}
+	if l := n.tuning.limits; l != nil {
+		cfg.Replica.Limits = *l
+	}
+	if n.restored != nil {
+		cfg.Restored = &host.Restored{Revision: n.restored.Revision, Floor: n.restored.Floor}
+	}
+	return r.Start(cfg)
+}
+
+func (n *Node) observeReplica(h *host.Replica) (o host.Observer) {
+	n.watched(h, &o)
+	if n.order != nil {
+		n.recorded(h, &o)
+	}
+	n.leased(h, &o)
+	return o
+}
+
+func (r *regions) wake(t host.Task) {
+	select {
+	case r.wakeups[t] <- struct{}{}:
+	default:
+	}
+}
+
+// reconcileReplicas is Reconcile with errors that name the data directory.
+func (r *regions) reconcileReplicas(list []pdpb.Descriptor) error {
+	err := r.Reconcile(list)
+	if lost, ok := errors.AsType[*host.LostStateError](err); ok {
+		return fmt.Errorf("the state in %s is gone, and nobody else has region %d: bring it back as it was", filepath.Join(r.node.cfg.DataDir, restore.StateDir), lost.Region)
+	}
+	return err
+}
+
+// splitLoop starts the groups of replicas that splits create.
+func (r *regions) splitLoop() {
+	origin := time.Now()
+	var again <-chan time.Time
+	for {
+		select {
+		case <-r.node.ctx.Done():
+			return
+		case <-r.wakeups[host.TaskStartChildren]:
+		case <-again:
+		}
+		retry, err := r.StartChildren(time.Since(origin))
+		if err != nil {
+			r.node.fail(err)
+			return
+		}
+		if retry > 0 {
+			again = time.After(retry)
+		}
+	}
+}
+
+// collectLoop runs MVCC garbage collection and the periodic flush.
+func (r *regions) collectLoop() {
+	n := r.node
+	tick := time.NewTicker(n.tuning.collectEvery)
+	defer tick.Stop()
+	origin := time.Now()
+	lastFlush := origin
+	for {
+		select {
+		case <-n.ctx.Done():
+			return
+		case <-tick.C:
+		case <-r.wakeups[host.TaskCollect]:
+		}
+		began := time.Now()
+		rev, st, err := r.Collect(n.ctx, n.oracle.Mark().Floor, began.Sub(origin))
+		if st.Visited > 0 {
+			n.log.Info("finished scheduled compaction", zap.Int64("compact-revision", int64(rev)),
+				zap.Duration("took", time.Since(began)), zap.Int64("removed-versions", st.Removed), zap.Int64("removed-bytes", st.Bytes))
+		}
+		if err != nil && n.ctx.Err() == nil {
+			n.log.Warn("MVCC GC was interrupted and will be retried", zap.Int64("compact-revision", int64(rev)), zap.Error(err))
+		}
+		if time.Since(lastFlush) > n.tuning.idleFlush {
+			lastFlush = time.Now()
+			if n.wal.Stats().Segments > n.tuning.idleSegments {
+				if err := n.engine.Flush(); err != nil {
+					n.log.Warn("failed to flush the state engine", zap.Error(err))
+				}
+			}
+		}
+	}
+}
+
+// gcPacer pauses after each chunk for as long as the chunk took, up to gcChunkPause.
+func (n *Node) gcPacer(ctx context.Context) func() error {
+	began := time.Now()
+	return func() error {
+		err := pauseFor(ctx, min(time.Since(began), n.tuning.gcChunkPause))
+		began = time.Now()
+		return err
+	}
+}
+
+// scrubbed waits until all local replicas are collected through rev, for a physical compaction.
+func (r *regions) scrubbed(ctx context.Context, rev mvcc.Revision) error {
+	for {
+		done, changed := r.Expedite(rev)
+		if done {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-time.After(100 * time.Millisecond): // the compaction's mark may not have arrived yet
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-r.node.ctx.Done():
+			return r.node.ctx.Err()
+		}
+	}
+}
+
+// hostEngine implements host.Engine.
+type hostEngine struct{ *engine.Engine }
+
+func (e hostEngine) Pin() (region.PinnedState, error) { return e.Snapshot() }
+
+func (e hostEngine) Import(group uint64, span mvcc.Span) (region.StateImport, error) {
+	return e.NewImport(group, span)
+}
+
+// hostGroups implements host.Groups and host.Logs.
+type hostGroups struct {
+	*raftstore.Store
+	n *Node
+}
+
+func (g hostGroups) AddGroup(cfg raftstore.GroupConfig) error {
+	cfg.ElectionTicks, cfg.HeartbeatTicks = g.n.cfg.ElectionTicks(), 1
+	cfg.Full, cfg.Logger = g.n.wal.Full, g.n.raftLogger(cfg.ID)
+	return g.Store.AddGroup(cfg)
+}
+
+func (g hostGroups) Log(id raftid.GroupID) raftstore.LogStore { return g.n.wal.Group(id) }
+
+func (g hostGroups) Destroyed(id raftid.GroupID) []raftid.ReplicaID { return g.n.wal.Destroyed(id) }
+
+// hostSubscriber implements host.Subscriber.
+type hostSubscriber struct{ *order.Client }
+
+func (s hostSubscriber) Register(r *host.Replica) { s.Client.Register(r.ID(), r) }

@@ -1,0 +1,141 @@
+// Package host manages the region replicas of one store: it creates, starts and finds them, and collects their
+// superseded versions.
+//
+// A Host starts no goroutine and reads no clock. Its owner calls the step functions (Reconcile, StartChildren,
+// Collect, Tick, Flushed): a node from a goroutine each, the simulator from its only one. Different step
+// functions may run concurrently. Lookups are safe from any goroutine.
+package host
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+
+	"go.uber.org/zap"
+
+	"braid/pd/pdpb"
+	"braid/region/regionpb"
+)
+
+// Host holds the replicas of one store.
+type Host struct {
+	cfg Config // set by Start
+
+	// lifecycle serializes the steps that start and stop groups. It is taken before mu.
+	lifecycle struct {
+		sync.Mutex
+		swept     bool // data that belongs to no replica has been looked for
+		elections elections
+	}
+	mu struct {
+		sync.RWMutex
+		byID     map[pdpb.RegionID]*Replica
+		sorted   []*Replica // by start key
+		children []child    // created by splits, not running yet
+	}
+	active struct {
+		sync.Mutex
+		list []*Replica
+	}
+	gc collector
+}
+
+// New returns a host without replicas. Until Start, only lookups, Flushed and Stop may be called.
+func New() *Host {
+	h := &Host{}
+	h.mu.byID = map[pdpb.RegionID]*Replica{}
+	return h
+}
+
+// Get returns the local replica of a region, or nil.
+func (h *Host) Get(id pdpb.RegionID) *Replica {
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+	return h.mu.byID[id]
+}
+
+// Served returns the local replica of a region if it is initialized, or nil.
+func (h *Host) Served(id pdpb.RegionID) *Replica {
+	if r := h.Get(id); r != nil && r.Initialized() {
+		return r
+	}
+	return nil
+}
+
+// All returns the replicas in key order. The caller owns the slice.
+func (h *Host) All() []*Replica {
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+	return slices.Clone(h.mu.sorted)
+}
+
+// Partition separates the regions that have an initialized local replica from the others.
+func (h *Host) Partition(regions []pdpb.Descriptor) (local, remote []pdpb.Descriptor) {
+	for _, d := range regions {
+		if h.Served(d.ID) != nil {
+			local = append(local, d)
+		} else {
+			remote = append(remote, d)
+		}
+	}
+	return local, remote
+}
+
+// Await waits until the local replica of a region is complete through a cut.
+func (h *Host) Await(ctx context.Context, id pdpb.RegionID, cut pdpb.Cut) error {
+	r := h.Get(id)
+	if r == nil {
+		return regionpb.ErrorOf(regionpb.RegionNotFound)
+	}
+	return r.AwaitCut(ctx, cut)
+}
+
+// Busy reports whether a step function has replica lifecycle work left.
+func (h *Host) Busy() bool {
+	h.mu.RLock()
+	defer h.mu.RUnlock()
+	return len(h.mu.children) > 0
+}
+
+// Flushed tells the replicas what the engine holds durably, so that their logs can be truncated (D6).
+func (h *Host) Flushed() {
+	replicas := h.All()
+	if len(replicas) == 0 {
+		return
+	}
+	positions, err := h.cfg.Engine.DurablePositions()
+	if err != nil {
+		h.cfg.Logger.Warn("failed to read durable positions", zap.Error(err))
+		return
+	}
+	for _, r := range replicas {
+		if data, ok := positions[uint64(r.id)]; ok {
+			if err := r.DurableAt(data); err != nil {
+				h.cfg.Replica.Fatal(fmt.Errorf("durable position of region %d: %w", r.id, err))
+				return
+			}
+		}
+	}
+}
+
+// Stop fails all waiting requests. The groups must have stopped.
+func (h *Host) Stop() {
+	for _, r := range h.All() {
+		r.Stop()
+	}
+}
+
+// searchLocked returns the index of the first replica that starts at or after key.
+func (h *Host) searchLocked(key []byte) int {
+	i, _ := slices.BinarySearchFunc(h.mu.sorted, key, func(r *Replica, key []byte) int { return bytes.Compare(r.span.Start, key) })
+	return i
+}
+
+func (h *Host) insertLocked(r *Replica) {
+	h.mu.byID[r.id] = r
+	h.mu.sorted = slices.Insert(h.mu.sorted, h.searchLocked(r.span.Start), r)
+}
+
+func regionField(id pdpb.RegionID) zap.Field { return zap.Uint64("region", uint64(id)) }

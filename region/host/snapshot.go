@@ -1,0 +1,44 @@
+package host
+
+import (
+	"braid/mvcc"
+	"braid/region"
+)
+
+// snapshots is the region.SnapshotBackend of one replica.
+type snapshots struct{ r *Replica }
+
+func (s snapshots) Pin() (region.PinnedState, error) { return s.r.host.cfg.Engine.Pin() }
+
+func (s snapshots) Import(group uint64, span mvcc.Span) (region.StateImport, error) {
+	imp, err := s.r.host.cfg.Engine.Import(group, span)
+	if err != nil {
+		return nil, err
+	}
+	return stateImport{imp, s.r}, nil
+}
+
+type stateImport struct {
+	region.StateImport
+	r *Replica
+}
+
+// Install resets the replica's GC progress, because the snapshot may hold versions that this store had already
+// collected (R3). The engine flushes first (D3), so the reset is durable before the new state is.
+func (s stateImport) Install(position []byte) error {
+	if err := s.r.suspendGC(); err != nil {
+		return err
+	}
+	defer s.r.resumeGC()
+	return s.StateImport.Install(position)
+}
+
+// onInstalled is called by the group's owner when a snapshot has replaced the state.
+func (r *Replica) onInstalled(p *region.Position) {
+	if f := r.observer.Installed; f != nil {
+		f(p)
+	}
+	if s := r.host.cfg.Subscriber; r.initialized.CompareAndSwap(false, true) && s != nil {
+		s.Register(r)
+	}
+}

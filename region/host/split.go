@@ -1,0 +1,91 @@
+package host
+
+import (
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/region"
+)
+
+// A child's first leader is on the store of its parent's leader. The other stores may not have applied the split
+// yet, so the campaign is repeated with exponential backoff.
+const (
+	campaignBackoff = 10 * time.Millisecond
+	campaignTimeout = 5 * time.Second
+)
+
+// child is a replica that a split created and whose group does not run yet.
+type child struct {
+	*Replica
+	campaign bool
+}
+
+// elections tracks the children that this store campaigns for.
+type elections struct {
+	leaderless           []*Replica
+	began, next, backoff time.Duration
+}
+
+// onSplit creates the child's replica. The parent's owner calls it before the parent's narrower span is visible.
+func (r *Replica) onSplit(pos *region.Position) {
+	h := r.host
+	if f := r.observer.Split; f != nil {
+		f(pos)
+	}
+	c, err := h.newReplica(*pos, true, r)
+	if err != nil {
+		h.cfg.Replica.Fatal(err)
+		return
+	}
+	if err := c.inheritGC(r); err != nil {
+		h.cfg.Logger.Warn("failed to inherit MVCC GC progress; the new region is collected from the start", regionField(c.id), zap.Error(err))
+	}
+	campaign := r.Leading()
+	h.mu.Lock()
+	r.span.End = c.span.Start
+	h.insertLocked(c)
+	h.mu.children = append(h.mu.children, child{c, campaign})
+	h.mu.Unlock()
+	h.cfg.Wake(TaskStartChildren)
+}
+
+// StartChildren starts the groups of replicas that splits created, and campaigns for them. now is monotonic from
+// any origin. If retry is positive, it should be called again after that time.
+func (h *Host) StartChildren(now time.Duration) (retry time.Duration, err error) {
+	h.lifecycle.Lock()
+	defer h.lifecycle.Unlock()
+	h.mu.Lock()
+	children := h.mu.children
+	h.mu.children = nil
+	h.mu.Unlock()
+	e := &h.lifecycle.elections
+	for _, c := range children {
+		d := c.Descriptor()
+		if err := h.run(c.Replica); err != nil {
+			return 0, err
+		}
+		h.cfg.Logger.Info("a region was split", regionField(d.Origin.Region), zap.Uint64("new-region", uint64(d.ID)), zap.Binary("at", d.Span.Start))
+		if c.campaign {
+			e.leaderless = append(e.leaderless, c.Replica)
+		}
+		e.began, e.next, e.backoff = now, now, campaignBackoff
+	}
+	e.leaderless = slices.DeleteFunc(e.leaderless, func(r *Replica) bool {
+		leader, local := r.Leader()
+		return leader != 0 || local || now-e.began > campaignTimeout
+	})
+	if len(e.leaderless) == 0 {
+		return 0, nil
+	}
+	if now >= e.next {
+		for _, r := range e.leaderless {
+			if err := h.cfg.Groups.Campaign(r.id); err != nil {
+				h.cfg.Logger.Warn("failed to campaign", regionField(r.id), zap.Error(err))
+			}
+		}
+		e.next, e.backoff = now+e.backoff, 2*e.backoff
+	}
+	return e.next - now, nil
+}

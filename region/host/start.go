@@ -1,0 +1,121 @@
+package host
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"go.uber.org/zap"
+
+	"braid/pd/pdpb"
+	"braid/raftstore"
+	"braid/raftstore/raftid"
+	"braid/region"
+	"braid/region/regionpb"
+)
+
+// Start starts the replicas whose positions the engine holds. It is called once.
+func (h *Host) Start(cfg Config) error {
+	if cfg.Logger == nil {
+		cfg.Logger = zap.NewNop()
+	}
+	if cfg.Wake == nil {
+		cfg.Wake = func(Task) {}
+	}
+	h.lifecycle.Lock()
+	defer h.lifecycle.Unlock()
+	h.cfg = cfg
+	positions, err := cfg.Engine.Positions()
+	if err != nil {
+		return fmt.Errorf("failed to read replica positions: %w", err)
+	}
+	for _, id := range slices.Sorted(maps.Keys(positions)) {
+		if !IsReplicaPosition(id) {
+			continue
+		}
+		pos, err := regionpb.DecodePosition(positions[id])
+		if err != nil {
+			return fmt.Errorf("position of region %d: %w", id, err)
+		}
+		if err := h.start(pos, true); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// start creates and runs a replica. The position of an initialized one must be durable.
+func (h *Host) start(pos region.Position, initialized bool) error {
+	r, err := h.newReplica(pos, initialized, nil)
+	if err != nil {
+		return err
+	}
+	h.mu.Lock()
+	h.insertLocked(r)
+	h.mu.Unlock()
+	return h.run(r)
+}
+
+// localPeer returns the id of the replica that d places on this store, or 0.
+func (h *Host) localPeer(d *pdpb.Descriptor) raftid.ReplicaID {
+	for _, p := range d.Peers {
+		if p.Store == h.cfg.Replica.Store {
+			return p.Replica
+		}
+	}
+	return 0
+}
+
+// newReplica creates a replica that lookups do not find yet and whose group does not run yet.
+func (h *Host) newReplica(pos region.Position, initialized bool, parent *Replica) (*Replica, error) {
+	d := &pos.Descriptor
+	r := &Replica{host: h, id: d.ID, self: h.localPeer(d), span: d.Span, waker: h.cfg.Groups.Waker(d.ID)}
+	if r.self == 0 {
+		return nil, fmt.Errorf("region %d has no replica on this store: %v", d.ID, d)
+	}
+	r.initialized.Store(initialized)
+	if h.cfg.Observe != nil {
+		r.observer = h.cfg.Observe(r)
+	}
+	cfg := h.cfg.Replica
+	cfg.Replica, cfg.Engine, cfg.Position, cfg.Wake, cfg.Snapshots = r.self, h.cfg.Engine, pos, r.Wake, snapshots{r}
+	cfg.Observer = r.observer.Observer
+	cfg.Observer.Split, cfg.Observer.Installed = r.onSplit, r.onInstalled
+	var err error
+	if r.Replica, err = region.NewReplica(cfg); err != nil {
+		return nil, err
+	}
+	if f := r.observer.Created; f != nil {
+		f(parent)
+	}
+	return r, nil
+}
+
+// run starts a replica's group.
+func (h *Host) run(r *Replica) error {
+	pos, initialized := r.Applied(), r.Initialized() // read before the group can change them
+	conf, err := region.ConfState(&pos)
+	if err != nil {
+		return err
+	}
+	if err := h.cfg.Groups.AddGroup(raftstore.GroupConfig{
+		ID: r.id, Replica: r.self, ConfState: conf, ConfIndex: pos.ConfIndex, Applied: pos.Index, AppliedTerm: pos.Term,
+		Peers: func(id raftid.ReplicaID) (raftid.StoreID, bool) {
+			for _, p := range pos.Descriptor.Peers {
+				if p.Replica == id {
+					return p.Store, true
+				}
+			}
+			return 0, false
+		},
+		Uninitialized: !initialized, LazyCommit: h.cfg.Subscriber != nil, Log: h.cfg.Logs.Log(r.id), Machine: r.Replica,
+	}); err != nil {
+		return err
+	}
+	// A subscribed replica without state would count as complete while its region has no order items.
+	if initialized && h.cfg.Subscriber != nil {
+		h.cfg.Subscriber.Register(r)
+	}
+	r.activate()
+	return nil
+}
