@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -262,29 +263,40 @@ func (ws *watchStream) response(ctx context.Context, r *watchsvc.Response, tag w
 			wr.CancelReason = status.Error(codes.Unimplemented, wr.CancelReason).Error()
 		}
 	}
-	if !tag.prevKV {
-		return wr, nil
+	var err error
+	if tag.prevKV {
+		wr.Events, err = ws.withPrevious(ctx, r.Events)
 	}
-	for i, e := range r.Events {
-		if e.Type == mvccpb.Event_PUT && e.Kv.CreateRevision == e.Kv.ModRevision {
-			continue
+	return wr, err
+}
+
+// withPrevious returns the events with their previous values. It does not modify its argument,
+// which other watchers share.
+func (ws *watchStream) withPrevious(ctx context.Context, events []*mvccpb.Event) ([]*mvccpb.Event, error) {
+	var lookups []watchsvc.Lookup
+	var places []int // of the lookups in events
+	for i, e := range events {
+		if e.Type != mvccpb.Event_PUT || e.Kv.CreateRevision != e.Kv.ModRevision {
+			lookups = append(lookups, watchsvc.Lookup{Key: e.Kv.Key, At: mvcc.Revision(e.Kv.ModRevision - 1)})
+			places = append(places, i)
 		}
-		v, ok, err := ws.s.cfg.Watches.Previous(ctx, e.Kv.Key, mvcc.Revision(e.Kv.ModRevision))
-		if err != nil {
-			return nil, err
-		}
-		if !ok {
-			continue
-		}
-		if &wr.Events[0] == &r.Events[0] { // shared with other watchers
-			wr.Events = append([]*mvccpb.Event(nil), r.Events...)
-		}
-		wr.Events[i] = &mvccpb.Event{Type: e.Type, Kv: e.Kv, PrevKv: &mvccpb.KeyValue{
-			Key: v.Key, Value: v.Value, Lease: v.Lease,
-			CreateRevision: int64(v.Create), ModRevision: int64(v.Mod), Version: v.Version,
-		}}
 	}
-	return wr, nil
+	if len(lookups) == 0 {
+		return events, nil
+	}
+	if err := ws.s.cfg.Watches.Lookup(ctx, lookups); err != nil {
+		return nil, err
+	}
+	events = slices.Clone(events)
+	for i, place := range places {
+		if e, v := events[place], &lookups[i].Version; lookups[i].Found {
+			events[place] = &mvccpb.Event{Type: e.Type, Kv: e.Kv, PrevKv: &mvccpb.KeyValue{
+				Key: v.Key, Value: v.Value, Lease: v.Lease,
+				CreateRevision: int64(v.Create), ModRevision: int64(v.Mod), Version: v.Version,
+			}}
+		}
+	}
+	return events, nil
 }
 
 // sendFragments sends a response in parts that stay below a size, as far as single events do; all

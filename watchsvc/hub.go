@@ -502,27 +502,6 @@ func (h *Hub) Stats() Stats {
 		PendingEvents: h.pending.Load(), Events: h.sent.Load()}
 }
 
-// Previous returns what a key held just before a revision, for prev_kv; false when it did not
-// exist or the history of then may be gone.
-func (h *Hub) Previous(ctx context.Context, key []byte, rev mvcc.Revision) (mvcc.Version, bool, error) {
-	v, ok, err := h.o.History.Get(ctx, key, rev-1)
-	if err != nil || !ok || v.Tombstone() {
-		return mvcc.Version{}, false, err
-	}
-	// The floor is looked at after the read: it rises before the first removal (C1).
-	h.win.Lock()
-	sources, covered := h.win.m.Cover(mvcc.Key(key))
-	sources = slices.Clone(sources)
-	h.win.Unlock()
-	h.mu.Lock()
-	floor := h.floorLocked(sources)
-	h.mu.Unlock()
-	if !covered || rev-1 < floor {
-		return mvcc.Version{}, false, nil
-	}
-	return v, true, nil
-}
-
 // floorLocked is the highest floor known for some regions. Called with mu held.
 func (h *Hub) floorLocked(sources []*source) mvcc.Revision {
 	floor := h.hint
