@@ -1,0 +1,182 @@
+// Package remote lets a store serve watches of the whole key space, whichever replicas it holds.
+//
+// One table maps each span to its current source: a local replica, or a replica that is polled on
+// another store. The hub's cursor belongs to the span, so replacing the source neither loses nor
+// repeats an event (W4). History and previous values are read through the same table.
+//
+//	table.go       spans, and the arrival and departure of local replicas
+//	subscriber.go  polls other stores for watched spans
+//	publisher.go   answers their polls
+//	history.go     merges past events of local and remote replicas
+//	lookup.go      reads previous values
+//	serve.go       answers other stores' history reads and lookups
+//
+// Only run.go starts goroutines or reads the clock. The simulator calls Step in place of Run and
+// supplies its own Network and Clock.
+package remote
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/watchsvc"
+)
+
+// Order is what the store has heard from the placement group. Its methods must not block.
+type Order interface {
+	// Regions returns an immutable directory, sorted by start key; nil while it is unknown.
+	Regions() []pdpb.Descriptor
+	// RegionsVersion changes whenever Regions does.
+	RegionsVersion() uint64
+	Mark() pdpb.Mark
+	// Current is the newest revision the store knows of. It may be ahead of Mark.
+	Current() mvcc.Revision
+	// WantRevision requests a mark at or above a revision that is known to exist (S4).
+	WantRevision(rev mvcc.Revision)
+}
+
+// Network reaches other stores.
+type Network interface {
+	Alive(store raftid.StoreID) bool
+	// Call sends a request with a method number from package rpcid and waits for the response,
+	// for no longer than timeout.
+	Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout time.Duration) ([]byte, error)
+}
+
+// ErrRefused is wrapped by Network.Call when the store did not run the request, as when its
+// release lacks the method.
+var ErrRefused = errors.New("watch: request refused")
+
+// Clock is monotonic time from any origin.
+type Clock interface {
+	Now() time.Duration
+	Sleep(ctx context.Context, d time.Duration) error
+}
+
+// Engine is the part of mvcc.Reader that watches use.
+type Engine interface {
+	Get(key []byte, at mvcc.Revision) (mvcc.Version, bool, error)
+	Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error
+}
+
+// Config configures a Service.
+type Config struct {
+	Self    raftid.StoreID
+	Order   Order
+	Network Network
+	Engine  Engine
+	Clock   Clock       // default: the system's
+	Logger  *zap.Logger // optional
+	// PageBytes bounds a message, except that a revision is never divided. Default 1 MiB.
+	PageBytes int
+	Mutants   Mutants
+}
+
+// Mutants each disable a rule, so that tests can show that its absence is detected.
+type Mutants struct {
+	NoReset          bool // W3: events that a snapshot skipped are not read from history
+	DropCursor       bool // W4: a remote source starts at the newest revision, not at the span's cursor
+	UnownedHistory   bool // W4: history includes whatever the engine holds, even for spans read remotely
+	NoOwnershipCheck bool // X4: ownership is not checked again after a read
+}
+
+// Service feeds a store's hub and is its watchsvc.History. Except for Step, its methods may be
+// called from any goroutine.
+type Service struct {
+	cfg  Config
+	wake chan struct{}
+
+	// mu guards the table and the subscriptions. It is taken before the hub's locks, so the
+	// callbacks of the hub use only atomics.
+	mu            sync.Mutex
+	segments      []*segment // by start key; they cover the key space
+	replicas      map[pdpb.RegionID]*replica
+	regions       []pdpb.Descriptor
+	version       uint64 // of regions
+	aligned       bool   // no remote segment crosses a boundary of regions
+	wanted        []*segment
+	subscriptions []*subscription
+
+	stale      atomic.Bool   // wanted, the watched remote segments, must be rebuilt
+	subscribed atomic.Bool   // wanted is not empty
+	losses     atomic.Uint64 // how often a local replica gave up keys (X4)
+
+	polls pendingPolls
+}
+
+// New returns a service. Bind must be called before any other method.
+func New(cfg Config) *Service {
+	if cfg.Clock == nil {
+		cfg.Clock = newSystemClock()
+	}
+	if cfg.Logger == nil {
+		cfg.Logger = zap.NewNop()
+	}
+	if cfg.PageBytes <= 0 {
+		cfg.PageBytes = 1 << 20
+	}
+	return &Service{cfg: cfg, wake: make(chan struct{}, 1), replicas: map[pdpb.RegionID]*replica{}}
+}
+
+// Bind makes the service the only feeder of a new hub.
+func (s *Service) Bind(hub *watchsvc.Hub) {
+	all := &segment{service: s}
+	all.feed = hub.Attach(all.span, 0, all)
+	s.segments = []*segment{all}
+}
+
+// DirectoryChanged reports that Order.Regions may have changed. It does not block.
+func (s *Service) DirectoryChanged() { s.signal() }
+
+// OrderAdvanced reports that Order.Mark or Order.Current may have risen. It does not block.
+func (s *Service) OrderAdvanced() {
+	if s.subscribed.Load() || s.polls.count.Load() > 0 {
+		s.signal()
+	}
+}
+
+// Wake signals that Step has work.
+func (s *Service) Wake() <-chan struct{} { return s.wake }
+
+func (s *Service) signal() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
+	}
+}
+
+// Send starts an rpcid.WatchPoll call without blocking. It calls done at most once, and not from
+// within Send or cancel.
+type Send func(to raftid.StoreID, payload []byte, done func([]byte, error)) (cancel func())
+
+// Step sends and answers the polls that are due. It returns the time at which it must be called
+// again unless Wake signals earlier. One goroutine at a time may call it.
+func (s *Service) Step(now time.Duration, send Send) (next time.Duration) {
+	return min(s.subscribe(now, send), s.publish(now))
+}
+
+// idleStep is the time to the next Step when nothing is pending.
+const idleStep = time.Hour
+
+// watermark is a revision that only rises.
+type watermark struct{ rev atomic.Int64 }
+
+func (w *watermark) load() mvcc.Revision { return mvcc.Revision(w.rev.Load()) }
+
+// raise returns the resulting value.
+func (w *watermark) raise(rev mvcc.Revision) mvcc.Revision {
+	for {
+		old := w.load()
+		if rev <= old || w.rev.CompareAndSwap(int64(old), int64(rev)) {
+			return max(old, rev)
+		}
+	}
+}
