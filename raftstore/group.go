@@ -17,7 +17,8 @@ import (
 type GroupConfig struct {
 	ID      raftid.GroupID
 	Replica raftid.ReplicaID
-	// Peers tells on which store a replica lives. A store calls it with the replica's mailbox locked: it
+	// Peers tells on which store a replica lives, if the group has not learned that from its machine, its
+	// log or a message. A store calls it with the replica's mailbox locked: it
 	// must not post to its group, and must not wait.
 	Peers func(raftid.ReplicaID) (raftid.StoreID, bool)
 	// ConfState is the configuration as of ConfIndex, from the machine's position. Nil: that
@@ -48,6 +49,9 @@ type GroupConfig struct {
 	// a leader keeps up to KeepForFollowers (32768, negative for none) for a follower that is
 	// alive and behind, because sending entries is cheaper than sending the state.
 	KeepEntries, KeepForFollowers int
+	// KeepForSnapshotBytes (1 GiB) is how much a leader appends after taking a snapshot before it stops
+	// keeping the log for the receiver (G5).
+	KeepForSnapshotBytes uint64
 
 	// LazyCommit leaves it to heartbeats, and to appends of entries, to tell followers the commit
 	// index: for a machine that learns elsewhere what is committed (A6). An entry then takes half the
@@ -98,6 +102,7 @@ func (c *GroupConfig) setDefaults() error {
 	def64(&c.MaxMessageBytes, 512<<10)
 	def64(&c.MaxInflightBytes, max(16<<20, c.MaxMessageBytes))
 	def64(&c.MaxUncommittedBytes, 64<<20)
+	def64(&c.KeepForSnapshotBytes, 1<<30)
 	if c.Logger == nil {
 		c.Logger = quietLogger{}
 	}
@@ -132,7 +137,13 @@ type Group struct {
 	conf      *raftpb.ConfState
 	confIndex uint64
 	// peers are all replicas of the configuration but this one.
-	peers []raftid.ReplicaID
+	peers         []raftid.ReplicaID
+	addresses     []Address
+	peersVersion  uint64      // changes with peers and addresses
+	confProposed  uint64      // index of the newest change proposed in this term
+	peerMachine   PeerMachine // the machine, if it is one
+	polls         polling
+	leaderSilence int // ticks since the last heartbeat
 
 	hard    wal.HardState // as in the log
 	token   uint64        // of the last record that must be durable
@@ -155,12 +166,16 @@ type Group struct {
 	install  *installing
 	campaign bool // the only voter: campaign in the first turn
 
+	catchUps      []*catchUp
+	truncateLater uint64 // a truncation that waits for them
+	installToken  uint64 // of the record that completed the last installation
+
 	heir succession
 
 	probing   bool // in this turn answers to heartbeats came, on which raft looks for what was lost
 	asleep    bool
 	idleTicks int
-	quieting  bool // a quiesce control is being stepped as a heartbeat: its answer is dropped
+	quieting  bool // a control is being stepped as a heartbeat: its answer is dropped
 
 	// parked: what the machine detached has not ended; detach is what it asked for in this turn.
 	parked bool
@@ -202,6 +217,8 @@ func NewGroup(cfg GroupConfig) (*Group, error) {
 	if err := g.startRaft(g.cfg.Applied); err != nil {
 		return nil, err
 	}
+	g.peerMachine, _ = cfg.Machine.(PeerMachine)
+	g.loadAddresses()
 	g.campaign = g.soleVoter()
 	// The machine learns in the first turn where it stands.
 	g.role = Role{Term: g.term}
@@ -264,6 +281,8 @@ func (g *Group) startRaft(applied uint64) error {
 		Logger:                    g.cfg.Logger,
 		DisableProposalForwarding: !g.cfg.Mutants.Forward,
 		StepDownOnRemoval:         true,
+
+		DisableConfChangeValidation: true, // see ProposeConfChange
 	})
 	if err != nil {
 		return fmt.Errorf("raftstore: group %d: %w", g.cfg.ID, err)
@@ -278,6 +297,7 @@ func (g *Group) startRaft(applied uint64) error {
 
 func (g *Group) setPeers() {
 	g.peers = g.peers[:0]
+	g.peersVersion++
 	for _, set := range [][]uint64{g.conf.GetVoters(), g.conf.GetLearners(), g.conf.GetVotersOutgoing()} {
 		for _, id := range set {
 			if r := raftid.ReplicaID(id); r != g.cfg.Replica && !slices.Contains(g.peers, r) {
@@ -303,10 +323,13 @@ func (g *Group) Process(in *Input, out *Output) {
 	g.out = out
 	before := len(out.Messages)
 	g.probing = false
-	if g.campaign || in.Campaign {
-		g.campaign = false
+	if !g.cfg.Mutants.NoSenderAddresses {
+		g.learnAddresses(in.Senders)
+	}
+	if g.campaign && g.soleVoter() || in.Campaign {
 		g.startElection()
 	}
+	g.campaign = false
 	g.takeDurable(in.Durable)
 	if in.Detached {
 		g.takeDetached()
@@ -331,6 +354,9 @@ func (g *Group) Process(in *Input, out *Output) {
 			status = raft.SnapshotFailure
 		}
 		g.rn.ReportSnapshot(uint64(s.To), status)
+		if c := g.catchUpOf(s.To); c != nil {
+			c.delivered, c.failed = s.OK, !s.OK
+		}
 	}
 	for _, r := range in.Unreachable {
 		g.rn.ReportUnreachable(uint64(r))
@@ -349,7 +375,9 @@ func (g *Group) Process(in *Input, out *Output) {
 	}
 	g.tick(in.Ticks)
 	g.drain()
-	g.runMachine(in.Work || in.Detached)
+	g.runMachine(in.Work || in.Detached || g.polls.changed)
+	g.polls.changed = false
+	g.endCatchUps()
 	g.quiesce(in.Ticks)
 	out.Messages = append(out.Messages[:before], withoutNeedless(out.Messages[before:], g.cfg.LazyCommit && !g.probing)...)
 	g.out = nil
@@ -394,6 +422,9 @@ func (g *Group) tell() bool {
 	g.work = true
 	g.cfg.Machine.Update(g, u)
 	g.work = false
+	if u.Installed != nil {
+		g.loadAddresses()
+	}
 	return true
 }
 
@@ -416,6 +447,8 @@ func (g *Group) tick(n int) {
 	}
 	g.askForState(n)
 	g.succeed(n)
+	g.findLeader(n)
+	g.tickPolls(n)
 }
 
 // accepted are the messages that may come from the network. MsgProp is not among them: a
@@ -449,8 +482,17 @@ func (g *Group) step(m *raftpb.Message) {
 	if t == raftpb.MsgReadIndex && g.state == raft.StateLeader && g.committed < g.open && g.soleVoter() {
 		return // A13, for a learner's question; it asks again
 	}
-	if t == raftpb.MsgHeartbeatResp {
+	switch t {
+	case raftpb.MsgHeartbeatResp:
 		g.probing = true
+		if p := g.polls.peer(raftid.ReplicaID(m.GetFrom())); p != nil {
+			p.silence = 0
+		}
+	case raftpb.MsgHeartbeat:
+		g.leaderSilence = 0
+		g.checkRegression(m)
+	case raftpb.MsgTimeoutNow:
+		g.drain() // raft does not campaign while a committed configuration change waits
 	}
 	g.wake()
 	if err := g.rn.Step(m); err != nil {
@@ -460,57 +502,22 @@ func (g *Group) step(m *raftpb.Message) {
 	}
 }
 
+// ErrLogRegressed says that a replica's log lacks entries that it acknowledged, as when a store is
+// started from an old copy of its data. It is fatal.
+var ErrLogRegressed = errors.New("raftstore: the log has lost acknowledged entries")
+
+// checkRegression relies on a heartbeat's commit index never exceeding what its receiver acknowledged.
+func (g *Group) checkRegression(m *raftpb.Message) {
+	if m.GetCommit() <= g.last {
+		return
+	}
+	g.drain()
+	if m.GetCommit() > g.last && m.GetTerm() >= g.term {
+		panic(fmt.Errorf("%w: group %d ends at index %d and had acknowledged %d", ErrLogRegressed, g.cfg.ID, g.last, m.GetCommit()))
+	}
+}
+
 func (g *Group) full() bool { return g.cfg.Full != nil && g.cfg.Full() }
-
-// GroupStatus is a replica's state at a glance.
-type GroupStatus struct {
-	ID        raftid.GroupID
-	Replica   raftid.ReplicaID
-	Term      uint64
-	Vote      raftid.ReplicaID
-	Leader    raftid.ReplicaID // zero when unknown
-	Leading   bool
-	Open      uint64 // when leading: index of the entry that opened the term
-	Committed uint64
-	First     uint64
-	Last      uint64
-	// Quiesced: asleep. Uninitialized: without state. Installing: a snapshot is replacing it.
-	Quiesced, Uninitialized, Installing bool
-	Voters                              []uint64
-}
-
-// Status describes the group; owner only.
-func (g *Group) Status() GroupStatus {
-	s := GroupStatus{
-		ID: g.cfg.ID, Replica: g.cfg.Replica, Term: g.term, Vote: raftid.ReplicaID(g.vote),
-		Leader: raftid.ReplicaID(g.lead), Leading: g.state == raft.StateLeader, Committed: g.committed,
-		First: g.log.FirstIndex(), Last: g.last, Quiesced: g.asleep, Uninitialized: g.uninitialized,
-		Installing: g.install != nil, Voters: g.conf.GetVoters(),
-	}
-	if s.Leading {
-		s.Open = g.open
-	}
-	return s
-}
-
-// String prints the status in one line.
-func (s GroupStatus) String() string {
-	role := "follower"
-	if s.Leading {
-		role = "leader"
-	}
-	out := fmt.Sprintf("group %d replica %d: %s term:%d lead:%d log:[%d,%d] commit:%d", s.ID, s.Replica, role, s.Term, s.Leader, s.First, s.Last, s.Committed)
-	if s.Quiesced {
-		out += " asleep"
-	}
-	if s.Uninitialized {
-		out += " uninitialized"
-	}
-	if s.Installing {
-		out += " installing"
-	}
-	return out
-}
 
 func cloneConf(cs *raftpb.ConfState) *raftpb.ConfState {
 	return proto.Clone(cs).(*raftpb.ConfState)

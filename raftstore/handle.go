@@ -2,6 +2,7 @@ package raftstore
 
 import (
 	"fmt"
+	"slices"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -111,8 +112,11 @@ func (g *Group) releaseReads() {
 	}
 }
 
-// Transfer implements Handle.
+// Transfer implements Handle. A leader ignores a target that does not vote, or is about to lose its vote.
 func (g *Group) Transfer(to raftid.ReplicaID) {
+	if g.state == raft.StateLeader && !slices.Contains(g.conf.GetVoters(), uint64(to)) {
+		return
+	}
 	g.wake()
 	g.rn.TransferLeader(uint64(to))
 }
@@ -125,6 +129,9 @@ func (g *Group) Campaign() { g.startElection() }
 func (g *Group) Truncate(index uint64) {
 	if index > g.committed {
 		panic(fmt.Sprintf("raftstore: group %d: truncation at %d, commit index is %d", g.cfg.ID, index, g.committed))
+	}
+	if limit := g.truncationLimit(); index > limit {
+		g.truncateLater, index = index, limit
 	}
 	keep := uint64(max(g.cfg.KeepEntries, 0))
 	if index <= keep {
@@ -144,8 +151,11 @@ func (g *Group) Truncate(index uint64) {
 
 // Checkpoint implements Handle.
 func (g *Group) Checkpoint(index, term uint64, data []byte) {
-	if index > g.committed || index < g.confIndex {
-		panic(fmt.Sprintf("raftstore: group %d: checkpoint at %d, commit index is %d, configuration of %d", g.cfg.ID, index, g.committed, g.confIndex))
+	if index > g.committed {
+		panic(fmt.Sprintf("raftstore: group %d: checkpoint at %d, commit index is %d", g.cfg.ID, index, g.committed))
+	}
+	if index < g.confIndex {
+		return // its configuration is no longer known; the log stays until the next checkpoint
 	}
 	g.checkpoint = &wal.Checkpoint{
 		Position:  wal.Position{Index: index, Term: term},
@@ -155,9 +165,10 @@ func (g *Group) Checkpoint(index, term uint64, data []byte) {
 	g.writeCheckpoint()
 }
 
-// writeCheckpoint writes the newest checkpoint asked for, once raft needs nothing below it.
+// writeCheckpoint writes the newest checkpoint asked for, once neither raft nor the receiver of a
+// snapshot needs the log below it.
 func (g *Group) writeCheckpoint() {
-	if cp := g.checkpoint; cp != nil && cp.Index <= g.handed {
+	if cp := g.checkpoint; cp != nil && cp.Index <= min(g.handed, g.truncationLimit()) {
 		g.checkpoint = nil
 		g.append(&wal.Record{Checkpoint: cp}, nil)
 	}

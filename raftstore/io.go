@@ -1,8 +1,6 @@
 package raftstore
 
 import (
-	"fmt"
-
 	"go.etcd.io/raft/v3/raftpb"
 
 	"braid/raftstore/raftid"
@@ -16,6 +14,9 @@ type Input struct {
 	Messages []*raftpb.Message
 	// Controls came from other replicas.
 	Controls []Control
+	// Senders says from which stores Messages, Controls and Staged came, so that a replica can respond
+	// to one that was added by an entry that it does not have yet (G1).
+	Senders []Address
 	// Ticks is how many ticks passed. A shell that lags reports one, not many: a backlog of
 	// ticks at once would look like a silent leader.
 	Ticks int
@@ -114,35 +115,6 @@ type SnapshotSent struct {
 	OK bool
 }
 
-// ControlKind says what a Control is about.
-type ControlKind uint8
-
-const (
-	// ControlQuiesce: the leader is asleep; its log ends at (Index, LogTerm) and all of it is
-	// committed (B12).
-	ControlQuiesce ControlKind = iota + 1
-	// ControlNeedState: a replica has the log but not the state, and asks its leader for a
-	// snapshot that raft would never send (D4).
-	ControlNeedState
-)
-
-// Control is a message between replicas that raft does not know.
-type Control struct {
-	Kind           ControlKind
-	From, To       raftid.ReplicaID
-	Term           uint64
-	Index, LogTerm uint64
-}
-
-// String prints the control in one line.
-func (c Control) String() string {
-	name := "quiesce"
-	if c.Kind == ControlNeedState {
-		name = "need-state"
-	}
-	return fmt.Sprintf("%d->%d %s term:%d last:%d/%d", c.From, c.To, name, c.Term, c.Index, c.LogTerm)
-}
-
 // Mutants drop rules on purpose, so that tests can show that the rules are needed. The zero
 // value keeps all.
 type Mutants struct {
@@ -152,4 +124,12 @@ type Mutants struct {
 	NoUninitialisedVoters bool
 	// EarlyAcknowledge sends what promises durability before the log is durable (D3, I8).
 	EarlyAcknowledge bool
+	// NoSenderAddresses sends no responses to replicas outside the known configuration (G1).
+	NoSenderAddresses bool
+	// VolatileConfCommit leaves the commit index of a configuration change to the next record (G3).
+	VolatileConfCommit bool
+	// TruncateBehindSnapshot truncates the log without regard to snapshots in flight (G5).
+	TruncateBehindSnapshot bool
+	// NoCommitInElections leaves it to leaders to tell that a configuration change is committed (G6).
+	NoCommitInElections bool
 }

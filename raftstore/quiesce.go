@@ -52,7 +52,7 @@ func (g *Group) quiesce(ticks int) {
 func (g *Group) settled() bool {
 	return !g.uninitialized && g.committed == g.last && g.last == g.log.LastIndex() && g.token == g.durable &&
 		g.sending == 0 && g.install == nil && !g.parked && g.checkpoint == nil && g.reading == 0 && len(g.reads) == 0 &&
-		!g.changed && !g.out.Again && g.cfg.Machine.Idle()
+		!g.polls.active() && !g.changed && !g.out.Again && g.cfg.Machine.Idle()
 }
 
 func (g *Group) followersSettled() bool {
@@ -103,19 +103,6 @@ func (g *Group) wake() {
 	}
 }
 
-// control takes a message that raft does not know.
-func (g *Group) control(c *Control) {
-	if c.To != g.cfg.Replica {
-		return
-	}
-	switch c.Kind {
-	case ControlQuiesce:
-		g.takeQuiesce(c)
-	case ControlNeedState:
-		g.takeNeedState(c)
-	}
-}
-
 // takeQuiesce puts a follower to sleep, if it holds the leader's log. Otherwise it stays awake,
 // and its election timeout will wake the leader.
 func (g *Group) takeQuiesce(c *Control) {
@@ -137,7 +124,7 @@ func (g *Group) takeQuiesce(c *Control) {
 	if err != nil || g.committed != g.last || g.token != g.durable {
 		return
 	}
-	g.asleep = true
+	g.asleep, g.leaderSilence = true, 0
 }
 
 // NeedsState says whether the replica waits for a snapshot.

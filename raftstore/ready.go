@@ -5,7 +5,6 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
-	"google.golang.org/protobuf/proto"
 
 	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
@@ -81,6 +80,7 @@ func (g *Group) noteRole(entries []*raftpb.Entry) {
 	}
 	if r.Term != g.role.Term || r.Leading != g.role.Leading {
 		g.reads, g.reading, g.idleTicks = nil, 0, 0 // raft forgot what it was asked
+		g.polls, g.confProposed = polling{}, 0
 	}
 	g.role = r
 	g.update.Role = &r
@@ -96,6 +96,7 @@ func (g *Group) send(m *raftpb.Message) {
 	case g.quieting && m.GetType() == raftpb.MsgHeartbeatResp:
 		return
 	}
+	g.shareConfCommit(m)
 	g.out.Messages = append(g.out.Messages, m)
 }
 
@@ -134,6 +135,7 @@ func overtaken(m *raftpb.Message, later []*raftpb.Message) bool {
 func (g *Group) storageAppend(m *raftpb.Message) {
 	if n := len(m.GetEntries()); n > 0 {
 		g.last = m.GetEntries()[n-1].GetIndex()
+		g.chargeCatchUps(m.GetEntries())
 		if !g.uninitialized {
 			g.noteAppended(m.GetEntries())
 		}
@@ -218,6 +220,7 @@ func (g *Group) takeDurable(token uint64) {
 func (g *Group) deliver(responses []*raftpb.Message) {
 	for _, m := range responses {
 		if m.GetTo() != uint64(g.cfg.Replica) {
+			g.shareConfCommit(m)
 			g.out.Messages = append(g.out.Messages, m)
 			continue
 		}
@@ -240,26 +243,6 @@ func (g *Group) storageApply(m *raftpb.Message) {
 	}
 	g.deliver(m.GetResponses())
 	g.writeCheckpoint()
-}
-
-func (g *Group) applyConfChange(e *raftpb.Entry) {
-	var cc raftpb.ConfChangeI
-	switch e.GetType() {
-	case raftpb.EntryConfChange:
-		c := new(raftpb.ConfChange)
-		if err := proto.Unmarshal(e.GetData(), c); err != nil {
-			panic(fmt.Sprintf("raftstore: group %d: configuration change at %d: %v", g.cfg.ID, e.GetIndex(), err))
-		}
-		cc = c
-	default:
-		c := new(raftpb.ConfChangeV2)
-		if err := proto.Unmarshal(e.GetData(), c); err != nil {
-			panic(fmt.Sprintf("raftstore: group %d: configuration change at %d: %v", g.cfg.ID, e.GetIndex(), err))
-		}
-		cc = c
-	}
-	g.conf, g.confIndex = g.rn.ApplyConfChange(cc), e.GetIndex()
-	g.setPeers()
 }
 
 // noteAppended adds entries to the update; they replace what is there from their first on.

@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"context"
 	"slices"
 	"sync"
 
@@ -16,8 +17,10 @@ type replica struct {
 	id      raftid.GroupID
 	group   *Group
 	machine StateMachine
-	peers   func(raftid.ReplicaID) (raftid.StoreID, bool)
 	urgent  bool // pd's group: everything waits for its cuts (B9)
+	// ctx ends when the replica is removed or the store closes.
+	ctx    context.Context
+	cancel context.CancelFunc
 
 	mail mail
 	idle *sync.Cond // of the mailbox's lock: the replica left its worker
@@ -31,9 +34,9 @@ type replica struct {
 	}
 
 	// The owner's.
-	spare   Input // swapped with the mailbox's
-	ticking bool  // in Store.awake
-	conf    *raftpb.ConfState
+	spare        Input  // swapped with the mailbox's
+	ticking      bool   // in Store.awake
+	peersVersion uint64 // of seen.stores
 }
 
 // mail is what waits for a replica's next turn.
@@ -45,6 +48,13 @@ type mail struct {
 	// scheduled: in the run queue or with a worker. staging: a snapshot is being received or
 	// installed; one at a time. detached: something that the machine detached has not ended.
 	scheduled, removed, staging, detached bool
+	installing                            bool // a sink's Install is running
+}
+
+func (m *mail) noteSender(id raftid.ReplicaID, store raftid.StoreID) {
+	if a := (Address{id, store}); len(m.in.Senders) < addressesMax && !slices.Contains(m.in.Senders, a) {
+		m.in.Senders = append(m.in.Senders, a)
+	}
 }
 
 // post changes the mailbox and schedules the replica. It is short and never blocks.
@@ -81,13 +91,14 @@ func (r *replica) durable(token uint64) {
 const messageOverheadBytes = 128
 
 // deliver adds a message, or drops it when the mailbox is full.
-func (r *replica) deliver(m *raftpb.Message, bytes int) bool {
+func (r *replica) deliver(from raftid.StoreID, m *raftpb.Message, bytes int) bool {
 	r.mail.Lock()
 	defer r.mail.Unlock()
 	if r.mail.removed || r.mail.bytes+bytes > r.store.cfg.MailboxBytes && r.mail.bytes > 0 {
 		return false
 	}
 	r.mail.bytes += bytes + messageOverheadBytes
+	r.mail.noteSender(raftid.ReplicaID(m.GetFrom()), from)
 	r.mail.in.Messages = append(r.mail.in.Messages, m)
 	r.schedule()
 	return true
@@ -96,10 +107,11 @@ func (r *replica) deliver(m *raftpb.Message, bytes int) bool {
 // controlsMax bounds the controls in a mailbox; they are sent again, so more are dropped.
 const controlsMax = 256
 
-func (r *replica) deliverControl(c Control) bool {
+func (r *replica) deliverControl(from raftid.StoreID, c Control) bool {
 	ok := false
 	r.post(func(m *mail) {
 		if ok = len(m.in.Controls) < controlsMax; ok {
+			m.noteSender(c.From, from)
 			m.in.Controls = append(m.in.Controls, c)
 		}
 	})
@@ -123,7 +135,7 @@ func (r *replica) take() *Input {
 func (r *replica) release(again bool) {
 	in := &r.spare
 	clear(in.Messages)
-	r.spare = Input{Messages: in.Messages[:0], Controls: in.Controls[:0], Sent: in.Sent[:0], Unreachable: in.Unreachable[:0]}
+	r.spare = Input{Messages: in.Messages[:0], Controls: in.Controls[:0], Senders: in.Senders[:0], Sent: in.Sent[:0], Unreachable: in.Unreachable[:0]}
 	r.mail.Lock()
 	defer r.mail.Unlock()
 	if again {
@@ -143,7 +155,8 @@ func (r *replica) remove() {
 	r.mail.Lock()
 	defer r.mail.Unlock()
 	r.mail.removed = true
-	for r.mail.scheduled || r.mail.detached {
+	r.cancel()
+	for r.mail.scheduled || r.mail.detached || r.mail.installing {
 		r.idle.Wait()
 	}
 	r.dropStaged()
@@ -153,6 +166,9 @@ func (r *replica) remove() {
 func (r *replica) dropStaged() {
 	if st := r.mail.in.Staged; st != nil {
 		r.store.closeSink(r, st.Sink)
+	}
+	if in := r.mail.in.Installed; in != nil {
+		r.store.closeSink(r, in.Sink)
 	}
 	r.mail.in = Input{}
 }
@@ -179,13 +195,13 @@ func (r *replica) publish() {
 	r.seen.Lock()
 	defer r.seen.Unlock()
 	r.seen.status = st
-	if r.conf == r.group.conf {
+	if r.peersVersion == r.group.peersVersion {
 		return
 	}
-	r.conf = r.group.conf
+	r.peersVersion = r.group.peersVersion
 	r.seen.stores = nil
 	for _, p := range r.group.Peers() {
-		if s, ok := r.storeOf(p); ok {
+		if s, ok := r.group.StoreOf(p); ok {
 			r.seen.stores = append(r.seen.stores, s)
 		}
 	}
@@ -201,11 +217,4 @@ func (r *replica) livesOn(store raftid.StoreID) bool {
 	r.seen.Lock()
 	defer r.seen.Unlock()
 	return slices.Contains(r.seen.stores, store)
-}
-
-func (r *replica) storeOf(p raftid.ReplicaID) (raftid.StoreID, bool) {
-	if r.peers == nil {
-		return 0, false
-	}
-	return r.peers(p)
 }

@@ -1,7 +1,9 @@
 package raftstore
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
@@ -48,15 +50,19 @@ func (g *Group) pin() (*raftpb.Snapshot, SnapshotSource, error) {
 func (g *Group) takeSnapshot() (*raftpb.Snapshot, SnapshotSource, error) {
 	src, err := g.cfg.Machine.Snapshot()
 	if err != nil {
-		g.cfg.Logger.Warningf("group %d: snapshot: %v", g.cfg.ID, err)
+		if !errors.Is(err, raft.ErrSnapshotTemporarilyUnavailable) {
+			g.cfg.Logger.Warningf("group %d: snapshot: %v", g.cfg.ID, err)
+		}
 		return nil, nil, raft.ErrSnapshotTemporarilyUnavailable
 	}
 	meta := src.Meta()
 	conf := meta.ConfState
-	if conf == nil && g.confIndex <= meta.Index {
-		conf = g.conf
+	if conf == nil {
+		conf = g.confAt(meta.Index)
 	}
-	if conf == nil || meta.Index == 0 {
+	// Raft refuses a snapshot that does not name its receiver, and does not tell us who that is (G4).
+	lacksPeer := slices.ContainsFunc(g.peers, func(id raftid.ReplicaID) bool { return !inConf(conf, id) })
+	if conf == nil || lacksPeer || meta.Index == 0 {
 		if err := src.Close(); err != nil {
 			g.cfg.Logger.Warningf("group %d: snapshot: %v", g.cfg.ID, err)
 		}
@@ -74,23 +80,23 @@ func (g *Group) sendSnapshot(m *raftpb.Message) {
 	}
 	src := g.pinned[0]
 	g.pinned = g.pinned[1:]
-	g.out.Snapshots = append(g.out.Snapshots, OutgoingSnapshot{Message: m, Source: src})
+	g.beginCatchUp(m, src)
 }
 
 // takeNeedState sends state to a replica that has none (D4). Raft is not told: as far as it is
 // concerned the replica is complete.
 func (g *Group) takeNeedState(c *Control) {
 	g.wake()
-	if g.state != raft.StateLeader || c.Term != g.term {
+	if g.state != raft.StateLeader || c.Term != g.term || !inConf(g.conf, c.From) {
 		return
 	}
 	snap, src, err := g.pin()
 	if err != nil {
 		return // it asks again
 	}
-	g.out.Snapshots = append(g.out.Snapshots, OutgoingSnapshot{Source: src, Message: &raftpb.Message{
+	g.beginCatchUp(&raftpb.Message{
 		Type: raftpb.MsgSnap.Enum(), From: new(uint64(g.cfg.Replica)), To: new(uint64(c.From)), Term: new(g.term), Snapshot: snap,
-	}})
+	}, src)
 }
 
 // WantsSnapshot says whether a snapshot at index is of use here; a shell asks before it stages
@@ -120,7 +126,7 @@ func (g *Group) takeStaged(s *Staged) {
 		g.out.Discard = append(g.out.Discard, s.Sink)
 		return
 	}
-	if x, ok := s.Sink.(StaleSink); ok && x.Stale() {
+	if x, ok := s.Sink.(StaleSink); ok && x.Stale() || !inConf(snapshotMeta(m).ConfState, g.cfg.Replica) {
 		g.out.Discard = append(g.out.Discard, s.Sink)
 		return
 	}
@@ -196,7 +202,7 @@ func (g *Group) takeInstalled(in *Installed) {
 			reset, cp = nil, nil
 		}
 	}
-	g.uninitialized = false
+	g.uninitialized, g.installToken = false, g.token
 	meta := inst.meta
 	g.update.Installed = &meta
 	g.changed = true

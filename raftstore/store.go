@@ -164,7 +164,7 @@ func (s *Store) AddGroup(cfg GroupConfig) error {
 	if s.replica(cfg.ID) != nil {
 		return fmt.Errorf("raftstore: group %d is already here", cfg.ID)
 	}
-	r := &replica{store: s, id: cfg.ID, awakeAt: -1, ticking: true, peers: cfg.Peers, machine: cfg.Machine, urgent: cfg.ID == raftid.PDGroup}
+	r := &replica{store: s, id: cfg.ID, awakeAt: -1, ticking: true, machine: cfg.Machine, urgent: cfg.ID == raftid.PDGroup}
 	r.idle = sync.NewCond(&r.mail.Mutex)
 	cfg.Durable = r.durable
 	cfg.AcquireSnapshot, cfg.ReleaseSnapshot = s.acquireSnapshot, s.releaseSnapshot
@@ -172,6 +172,7 @@ func (s *Store) AddGroup(cfg GroupConfig) error {
 	if err != nil {
 		return err
 	}
+	r.ctx, r.cancel = context.WithCancel(s.ctx)
 	// From here on the log's report on what NewGroup appended makes a worker the owner.
 	r.mail.Lock()
 	r.group = g

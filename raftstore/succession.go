@@ -33,11 +33,16 @@ type succession struct {
 func (g *Group) storeDown(store raftid.StoreID) {
 	g.wake()
 	g.drain() // what came in this turn may tell of another leader
+	for _, c := range g.catchUps {
+		if at, _ := g.StoreOf(c.to); at == store && c.delivered {
+			c.failed = true
+		}
+	}
 	if g.state == raft.StateLeader || g.lead == raft.None {
 		return
 	}
 	lost := raftid.ReplicaID(g.lead)
-	if at, ok := g.cfg.Peers(lost); !ok || at != store {
+	if at, ok := g.StoreOf(lost); !ok || at != store {
 		return
 	}
 	if err := g.rn.ForgetLeader(); err != nil {

@@ -47,15 +47,15 @@ func (s *Store) sendSnapshot(r *replica, snap OutgoingSnapshot) {
 		}
 		r.post(func(m *mail) { m.in.Sent = append(m.in.Sent, SnapshotSent{To: to, OK: err == nil}) })
 	}
-	store, ok := r.storeOf(to)
+	store, ok := r.group.StoreOf(to)
 	if !ok || s.cfg.Transport == nil {
 		finish(fmt.Errorf("raftstore: no store is known for replica %d", to))
 		return
 	}
 	header := raftwire.AppendMessage([]byte{raftwire.Version}, snap.Message)
 	if !s.task(func() {
-		finish(s.cfg.Transport.SendSnapshot(s.ctx, store, r.id, header, func(w io.Writer) error {
-			return snap.Source.WriteTo(s.ctx, w)
+		finish(s.cfg.Transport.SendSnapshot(r.ctx, store, r.id, header, func(w io.Writer) error {
+			return snap.Source.WriteTo(r.ctx, w)
 		}))
 	}) {
 		finish(ErrClosed)
@@ -77,15 +77,15 @@ func (s *Store) receiveSnapshot(_ context.Context, from raftid.StoreID, group ra
 	}
 	defer s.taskDone()
 	r := s.replica(group)
-	if r == nil {
+	if r == nil || m.GetTo() != uint64(r.status().Replica) {
 		return ErrUnknownGroup
 	}
 	meta := snapshotMeta(m)
-	if m.GetType() != raftpb.MsgSnap || meta.Index == 0 {
+	if m.GetType() != raftpb.MsgSnap || meta.Index == 0 || !inConf(meta.ConfState, r.status().Replica) {
 		return errUnwanted
 	}
 	if !r.status().WantsSnapshot(meta.Index) {
-		r.post(func(ml *mail) { ml.in.Messages = append(ml.in.Messages, ProbeOf(m)) })
+		r.deliver(from, ProbeOf(m), 0)
 		return errUnwanted
 	}
 	select {
@@ -102,7 +102,7 @@ func (s *Store) receiveSnapshot(_ context.Context, from raftid.StoreID, group ra
 		r.endStaging()
 		return err
 	}
-	if _, err := io.Copy(sink, in); err != nil {
+	if _, err := io.Copy(contextWriter{r.ctx, sink}, in); err != nil {
 		r.endStaging()
 		s.closeSink(r, sink)
 		return err
@@ -110,6 +110,7 @@ func (s *Store) receiveSnapshot(_ context.Context, from raftid.StoreID, group ra
 	s.log.Info("snapshot received", zap.Uint64("group", uint64(group)), zap.Stringer("from", from), zap.Uint64("index", meta.Index))
 	handed := false
 	r.post(func(ml *mail) {
+		ml.noteSender(raftid.ReplicaID(m.GetFrom()), from)
 		ml.in.Staged = &Staged{Message: m, Sink: sink}
 		handed = true
 	})
@@ -121,18 +122,46 @@ func (s *Store) receiveSnapshot(_ context.Context, from raftid.StoreID, group ra
 	return nil
 }
 
+// contextWriter fails once its context has ended.
+type contextWriter struct {
+	ctx context.Context
+	w   io.Writer
+}
+
+func (c contextWriter) Write(b []byte) (int, error) {
+	if err := c.ctx.Err(); err != nil {
+		return 0, err
+	}
+	return c.w.Write(b)
+}
+
 // installSnapshot replaces the machine's state in a goroutine of its own; the group is parked
 // until it ends.
 func (s *Store) installSnapshot(r *replica, st *Staged) {
+	r.mail.Lock()
+	r.mail.installing = true
+	r.mail.Unlock()
 	ok := s.task(func() {
 		err := st.Sink.Install()
 		if err == nil {
 			s.stats.snapshotsInstalled.Add(1)
 		}
-		r.post(func(m *mail) { m.in.Installed = &Installed{Sink: st.Sink, Err: err} })
+		r.endInstall(&Installed{Sink: st.Sink, Err: err})
 	})
 	if !ok {
+		r.endInstall(nil)
 		s.closeSink(r, st.Sink) // closing: the log is not reset, the leader will send it again
+	}
+}
+
+// endInstall hands the result to the group, or to whoever waits to remove the replica.
+func (r *replica) endInstall(result *Installed) {
+	r.mail.Lock()
+	defer r.mail.Unlock()
+	r.mail.installing, r.mail.in.Installed = false, result
+	r.idle.Broadcast()
+	if !r.mail.removed {
+		r.schedule()
 	}
 }
 

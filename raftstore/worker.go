@@ -1,6 +1,7 @@
 package raftstore
 
 import (
+	"errors"
 	"fmt"
 	"runtime/debug"
 	"sync"
@@ -118,6 +119,10 @@ func (s *Store) work() {
 			box.runLater() // of other groups
 			// Raft and the machines panic when this replica cannot go on (I3, D2). The worker
 			// ends with its group still taken, so nothing touches the group again.
+			if err, ok := v.(error); ok && errors.Is(err, ErrLogRegressed) {
+				s.fail(err)
+				return
+			}
 			s.fail(fmt.Errorf("raftstore: %v\n%s", v, debug.Stack()))
 		}
 	}()
@@ -201,7 +206,7 @@ func (b *outbox) add(r *replica, out *Output) {
 	}
 	for _, c := range out.Controls {
 		if batch := b.batch(r, c.To); batch != nil {
-			batch.b = raftwire.AppendControl(batch.b, r.id, uint64(c.Kind), uint64(c.From), uint64(c.To), c.Term, c.Index, c.LogTerm)
+			batch.b = appendControl(batch.b, r.id, c)
 			b.store.stats.messages.Add(1)
 		}
 	}
@@ -211,7 +216,7 @@ func (b *outbox) add(r *replica, out *Output) {
 }
 
 func (b *outbox) batch(r *replica, to raftid.ReplicaID) *outBatch {
-	id, ok := r.storeOf(to)
+	id, ok := r.group.StoreOf(to)
 	if !ok || b.store.cfg.Transport == nil {
 		return nil
 	}
@@ -269,7 +274,7 @@ func (s *Store) receive(from raftid.StoreID, b []byte) {
 		if r == nil {
 			continue // not here yet, or not any more
 		}
-		if err = s.receiveItem(r, it); err != nil {
+		if err = s.receiveItem(from, r, it); err != nil {
 			break
 		}
 	}
@@ -281,7 +286,7 @@ func (s *Store) receive(from raftid.StoreID, b []byte) {
 	}
 }
 
-func (s *Store) receiveItem(r *replica, it raftwire.Item) error {
+func (s *Store) receiveItem(from raftid.StoreID, r *replica, it raftwire.Item) error {
 	ok := true
 	switch it.Kind {
 	case raftwire.KindMessage:
@@ -292,15 +297,13 @@ func (s *Store) receiveItem(r *replica, it raftwire.Item) error {
 		if m.GetType() == raftpb.MsgSnap {
 			return nil // snapshots have streams of their own
 		}
-		ok = r.deliver(m, len(it.Body))
+		ok = r.deliver(from, m, len(it.Body))
 	case raftwire.KindControl:
-		var kind, from, to uint64
-		var c Control
-		if err := raftwire.Fields(it.Body, &kind, &from, &to, &c.Term, &c.Index, &c.LogTerm); err != nil {
+		c, err := decodeControl(it.Body)
+		if err != nil {
 			return err
 		}
-		c.Kind, c.From, c.To = ControlKind(kind), raftid.ReplicaID(from), raftid.ReplicaID(to)
-		ok = r.deliverControl(c)
+		ok = r.deliverControl(from, c)
 	}
 	if !ok {
 		s.stats.dropped.Add(1)

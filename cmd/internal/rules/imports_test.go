@@ -46,6 +46,7 @@ var walls = []wall{
 	// L0: neither knows the other, nor anything above.
 	{"mvcc/engine", false, []string{"mvcc"}},
 	{"mvcc", false, nil},
+	{"raftstore/reconfig", true, []string{"raftstore"}},
 	{"raftstore", false, []string{"raftstore/..."}},
 	// L1: they meet only through messages.
 	{"pd", true, []string{"pd/...", "raftstore/...", "mvcc"}},

@@ -1,0 +1,59 @@
+package raftstore
+
+import (
+	"fmt"
+
+	"go.etcd.io/raft/v3"
+
+	"braid/raftstore/raftid"
+)
+
+// GroupStatus is a replica's state at a glance.
+type GroupStatus struct {
+	ID        raftid.GroupID
+	Replica   raftid.ReplicaID
+	Term      uint64
+	Vote      raftid.ReplicaID
+	Leader    raftid.ReplicaID // zero when unknown
+	Leading   bool
+	Open      uint64 // when leading: index of the entry that opened the term
+	Committed uint64
+	First     uint64
+	Last      uint64
+	// Quiesced: asleep. Uninitialized: without state. Installing: a snapshot is replacing it.
+	Quiesced, Uninitialized, Installing bool
+	Voters                              []uint64
+}
+
+// Status describes the group; owner only.
+func (g *Group) Status() GroupStatus {
+	s := GroupStatus{
+		ID: g.cfg.ID, Replica: g.cfg.Replica, Term: g.term, Vote: raftid.ReplicaID(g.vote),
+		Leader: raftid.ReplicaID(g.lead), Leading: g.state == raft.StateLeader, Committed: g.committed,
+		First: g.log.FirstIndex(), Last: g.last, Quiesced: g.asleep, Uninitialized: g.uninitialized,
+		Installing: g.install != nil, Voters: g.conf.GetVoters(),
+	}
+	if s.Leading {
+		s.Open = g.open
+	}
+	return s
+}
+
+// String prints the status in one line.
+func (s GroupStatus) String() string {
+	role := "follower"
+	if s.Leading {
+		role = "leader"
+	}
+	out := fmt.Sprintf("group %d replica %d: %s term:%d lead:%d log:[%d,%d] commit:%d", s.ID, s.Replica, role, s.Term, s.Leader, s.First, s.Last, s.Committed)
+	if s.Quiesced {
+		out += " asleep"
+	}
+	if s.Uninitialized {
+		out += " uninitialized"
+	}
+	if s.Installing {
+		out += " installing"
+	}
+	return out
+}
