@@ -256,8 +256,16 @@ func (r *Replica) publishApplied() {
 	r.mu.Unlock()
 }
 
+func (r *Replica) sharesFsync() bool {
+	if r.cfg.SharedFsyncActive != nil {
+		return r.cfg.SharedFsyncActive()
+	}
+	return r.cfg.SharedFsync
+}
+
 // publish lets other goroutines see the report and what else changes outside apply.
 func (r *Replica) publish() {
+	r.in.shared = r.sharesFsync()
 	report, changed := r.in.Report()
 	if r.cfg.Mutants.FactsAsLevel && report.Upto > report.From {
 		for i := range r.pos.Prepared {

@@ -229,6 +229,9 @@ type Config struct {
 	// SharedFsync: this store is the only voter of the region and of pd and their logs share one
 	// ordered sync, so reports cover what is appended (A1).
 	SharedFsync bool
+	// SharedFsyncActive, if set, replaces SharedFsync. It is called before each report, when all entries
+	// that the report can name are in the WAL's queue, so it may change at any time (N6).
+	SharedFsyncActive func() bool
 	Snapshots   SnapshotBackend // optional: without it the group sends and takes no snapshots
 	Observer    Observer        // optional
 	Mutants     Mutants         // test hook

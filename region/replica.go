@@ -183,7 +183,7 @@ func (r *Replica) Update(h raftstore.Handle, u raftstore.Update) {
 		r.setRole(*u.Role)
 	}
 	r.readIdx.answered(u.ReadStates)
-	if r.cfg.SharedFsync && len(u.Appended) > 0 {
+	if len(u.Appended) > 0 && r.sharesFsync() {
 		// The cut must be in the log's queue before the writer takes what was appended here:
 		// then one sync covers both. Waiting for Work would mean waiting for the sync (A1).
 		r.publish()

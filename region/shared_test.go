@@ -24,3 +24,23 @@ func TestSharedFsyncReportsWhatIsAppended(t *testing.T) {
 		}
 	}
 }
+
+// TestSharedFsyncEnds: a running replica goes back to reporting committed entries only (N6).
+func TestSharedFsyncEnds(t *testing.T) {
+	var active bool
+	h := newHost(1, testDesc, func(c *Config) { c.SharedFsyncActive = func() bool { return active } })
+	h.lead(6)
+	h.commit(h.log.LastIndex())
+	for _, active = range []bool{true, false} {
+		last := h.log.LastIndex()
+		h.r.Write(&Write{Txn: putTxn("b", "1")})
+		h.r.Work(h.log)
+		h.r.Update(h.log, raftstore.Update{Appended: h.log.appended, Committed: h.log.committed})
+		h.log.appended = nil
+		h.r.Work(h.log)
+		if rep, _ := h.r.BuildReport(); h.log.LastIndex() == last || (rep.Upto > last) != active {
+			t.Errorf("active %t: reported through %d, the log grew from %d to %d", active, rep.Upto, last, h.log.LastIndex())
+		}
+		h.commit(h.log.LastIndex())
+	}
+}
