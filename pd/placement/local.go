@@ -1,0 +1,133 @@
+package placement
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+)
+
+// LocalView is what one store knows of the regions it hosts. Leadership and split policy needs no more,
+// so it also works at level 1 and while pd is unreachable.
+type LocalView struct {
+	Self     raftid.StoreID
+	PDLeader raftid.StoreID // zero when unknown
+	PDTerm   uint64
+	Cluster  *pdpb.Cluster // may be nil at level 1
+	Alive    func(raftid.StoreID) bool
+	Regions  []LocalRegion // initialized replicas, in a stable order
+	HoldsAll bool          // Regions are all the cluster's regions
+}
+
+// LocalRegion is a region with a local replica.
+type LocalRegion struct {
+	pdpb.Descriptor
+	Leader raftid.StoreID // zero when unknown
+	Writes uint64         // applied since the replica started
+}
+
+// Transfer proposes that a group's leader, on From, transfer leadership.
+type Transfer struct {
+	Group  raftid.GroupID
+	From   raftid.StoreID
+	To     pdpb.Peer
+	Reason string
+}
+
+// canLead reports whether a peer votes and is expected to go on voting.
+func (v *LocalView) canLead(group raftid.GroupID, p pdpb.Peer) bool {
+	if p.Role != pdpb.Voter && p.Role != pdpb.Incoming {
+		return false
+	}
+	if v.Cluster == nil {
+		return true
+	}
+	if move, ok := v.Cluster.MoveOf(group); ok && move.From == p.Store {
+		return false
+	}
+	m, ok := v.Cluster.Member(p.Store)
+	return ok && !m.Leaving && !m.Draining
+}
+
+// reconfiguring reports whether a replica of the group is being added or moved. An optional transfer would
+// restart the snapshot in flight. A learner member's replica does not count: it may stay a learner for ever.
+func (v *LocalView) reconfiguring(d *pdpb.Descriptor) bool {
+	if v.Cluster == nil {
+		return false
+	}
+	_, moving := v.Cluster.MoveOf(d.ID)
+	return moving || slices.ContainsFunc(d.Peers, func(p pdpb.Peer) bool {
+		if p.Role == pdpb.Voter {
+			return false
+		}
+		m, _ := v.Cluster.Member(p.Store)
+		return m.State != pdpb.MemberLearner
+	})
+}
+
+// successors returns the live remote peers that can lead a group.
+func (v *LocalView) successors(d *pdpb.Descriptor) (peers []pdpb.Peer) {
+	for _, p := range d.Peers {
+		if p.Store != v.Self && v.canLead(d.ID, p) && v.Alive(p.Store) {
+			peers = append(peers, p)
+		}
+	}
+	return peers
+}
+
+// Successor returns the peer that should lead a group when this store stops; each round names another.
+// With colocate, groups on the same stores get the same successor. Otherwise they are spread.
+func (v *LocalView) Successor(d *pdpb.Descriptor, round int, colocate bool) (pdpb.Peer, bool) {
+	peers := v.successors(d)
+	if len(peers) == 0 {
+		return pdpb.Peer{}, false
+	}
+	slices.SortFunc(peers, func(a, b pdpb.Peer) int { return cmp.Compare(a.Store, b.Store) })
+	i := uint64(round)
+	if !colocate {
+		i += uint64(d.ID)
+	}
+	return peers[i%uint64(len(peers))], true
+}
+
+// PreferredLeader returns the store that campaigns for a new region without waiting for an election
+// timeout, or zero if none should.
+func (v *LocalView) PreferredLeader(d *pdpb.Descriptor, colocate bool) raftid.StoreID {
+	if p, ok := d.PeerOn(v.PDLeader); colocate && ok && v.canLead(d.ID, p) {
+		return p.Store
+	}
+	for _, p := range d.Peers {
+		if v.canLead(d.ID, p) {
+			return p.Store
+		}
+	}
+	return 0
+}
+
+// Stall moves leadership away from a store whose stream from pd has stalled: its regions cannot apply
+// writes although their replicas are healthy (S5). The zero value is ready to use.
+type Stall struct {
+	since time.Duration
+	moved map[pdpb.RegionID]bool
+}
+
+// Transfers returns the transfers for the stall that began at since. A region gets one per stall: if pd
+// itself is down all stores stall, and leadership must not circulate.
+func (s *Stall) Transfers(v *LocalView, since time.Duration) (transfers []Transfer) {
+	if s.moved == nil || since != s.since {
+		s.since, s.moved = since, map[pdpb.RegionID]bool{}
+	}
+	for i := range v.Regions {
+		r := &v.Regions[i]
+		if r.Leader != v.Self || s.moved[r.ID] {
+			continue
+		}
+		if peers := v.successors(&r.Descriptor); len(peers) > 0 {
+			s.moved[r.ID] = true
+			transfers = append(transfers, Transfer{Group: r.ID, From: v.Self, To: peers[0], Reason: "PD stream stalled"})
+		}
+	}
+	return transfers
+}
