@@ -97,3 +97,17 @@ func Promoted(d *order.Directory, id raftid.StoreID) bool {
 	}
 	return true
 }
+
+// InEffect reports whether the table shows the result of a command that would be refused if it were repeated.
+func InEffect(c *pdpb.Cluster, cmd *pdpb.Command) bool {
+	m, listed := c.Member(cmd.Member)
+	switch cmd.Kind {
+	case pdpb.AddMember:
+		return listed
+	case pdpb.PromoteMember:
+		return listed && m.State != pdpb.MemberLearner
+	case pdpb.RemoveMember:
+		return c.IsRemoved(cmd.Member)
+	}
+	return false
+}
