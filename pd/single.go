@@ -7,6 +7,7 @@ import (
 
 	"braid/pd/order"
 	"braid/pd/pdpb"
+	"braid/region/regionpb"
 )
 
 // Single is the placement group of a single-group store (architecture 12): the same machine, driven by
@@ -30,6 +31,7 @@ type Single struct {
 // SingleConfig makes a Single.
 type SingleConfig struct {
 	// Bootstrap is what a new store begins with; it must be the same on all nodes.
+	// It is nil on a node that joined later, whose first state comes in a snapshot.
 	Bootstrap *Bootstrap
 	// Origin distinguishes the commands of this process from those of all others.
 	Origin uint64
@@ -54,7 +56,9 @@ func NewSingle(cfg SingleConfig) *Single {
 
 // Load replaces the machine, at a start and after a snapshot. Empty means a new store.
 func (s *Single) Load(state []byte) error {
-	if len(state) == 0 {
+	if len(state) == 0 && s.cfg.Bootstrap == nil {
+		s.machine = NewMachine(s.cfg.Mutants)
+	} else if len(state) == 0 {
 		m := NewMachine(s.cfg.Mutants)
 		if _, err := m.Apply((&Entry{Bootstrap: s.cfg.Bootstrap}).Append(nil)); err != nil {
 			return err
@@ -71,6 +75,9 @@ func (s *Single) Load(state []byte) error {
 	return nil
 }
 
+// LoadState is Load as region.MetaMachine names it.
+func (s *Single) LoadState(state []byte, _ *regionpb.Position) error { return s.Load(state) }
+
 func (s *Single) changed() {
 	if s.cfg.OnChange != nil {
 		s.cfg.OnChange(s.machine)
@@ -83,11 +90,15 @@ func (s *Single) AppendState(b []byte) []byte { return s.machine.AppendState(b) 
 // OrderCommitted makes a cut of one entry.
 func (s *Single) OrderCommitted(r pdpb.Report) pdpb.Item {
 	p := &order.CutProposal{Parts: []pdpb.Report{r}}
-	res := s.machine.Core().Apply(p)
+	version := s.machine.Version()
+	res := s.machine.apply(&Entry{Cut: p}).Cut
 	if len(res.Items) != 1 {
-		panic(fmt.Sprintf("pd: entry %d of the single group was not ordered: %v", r.Upto, &res))
+		panic(fmt.Sprintf("pd: entry %d of the single group was not ordered: %v", r.Upto, res))
 	}
-	s.cut(r.Upto, r.UptoTerm, p, &res)
+	if s.machine.Version() != version {
+		s.changed() // the entry changed the group's peers
+	}
+	s.cut(r.Upto, r.UptoTerm, p, res)
 	return res.Items[0]
 }
 
