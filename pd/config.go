@@ -6,6 +6,7 @@ import (
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
+	"braid/raftstore/reconfig"
 )
 
 // Local is the order.Client of the member's own store. Calls come from the worker that owns the
@@ -27,6 +28,12 @@ type Mutants struct {
 	order.Mutants
 	// ReadPointWithoutQuorum: a leader answers read points without confirming that it leads (S1).
 	ReadPointWithoutQuorum bool
+	// KeepSharedFsync: shared fsync continues after a second member is added (N6).
+	KeepSharedFsync bool
+	// DestroyDemoting: a replica is destroyed while a joint configuration still needs its vote (X1).
+	DestroyDemoting bool
+	// Reconfig drops checks of pd's own configuration changes.
+	Reconfig reconfig.Mutants
 }
 
 // CutStats describes one cut, for metrics.
@@ -96,6 +103,9 @@ type Config struct {
 	// it no longer does; nil: never. It is told how many writes come while a cut is on its way; without Now,
 	// always 0. What decides a transaction is never held. Called by the group's owner.
 	Hold func(meanwhile int) bool
+	// OrderWAL switches the WAL to or from writing all groups' records in order, as wal.Log.SharedFsync
+	// does. Nil disables shared fsync. Called by the group's owner.
+	OrderWAL func(on bool)
 	// Now is a monotonic time for metrics; nil: none are taken.
 	Now     func() time.Duration
 	Cutter  order.CutterOptions

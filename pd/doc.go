@@ -4,6 +4,8 @@
 //   - Machine is the replicated state, Entry what its log holds.
 //   - Replica drives a Machine in a raft group: it takes reports, read-point requests and
 //     proposals, and feeds order items to the stores that subscribe.
+//   - Host starts and destroys a store's Replica as pd's membership changes.
+//   - Single and SingleClient take their place in single-group mode.
 //
 // It is not a region: it keeps no user data, lives in memory with a periodic checkpoint in the
 // raft log, and never touches the state engine. Clients reach it through order.Client.

@@ -64,6 +64,11 @@ func (r *Replica) ReportsReady() {
 // within this call, and must not block.
 func (r *Replica) ReadPoint(done func(pdpb.ReadPoint, error)) {
 	r.in.mu.Lock()
+	if r.in.stopped {
+		r.in.mu.Unlock()
+		done(pdpb.ReadPoint{}, &order.NotLeaderError{})
+		return
+	}
 	if r.in.nReads >= r.cfg.Limits.ReadsMax {
 		r.in.mu.Unlock()
 		done(pdpb.ReadPoint{}, order.ErrOverloaded)
@@ -85,6 +90,11 @@ func (r *Replica) answerRead(done readReply, p pdpb.ReadPoint, err error) {
 // Propose implements order.Member. done is called once, as in ReadPoint.
 func (r *Replica) Propose(e order.Event, done func(order.EventResult, error)) {
 	r.in.mu.Lock()
+	if r.in.stopped {
+		r.in.mu.Unlock()
+		done(order.EventResult{}, &order.NotLeaderError{})
+		return
+	}
 	if r.in.nEvents >= r.cfg.Limits.ProposalsMax {
 		r.in.mu.Unlock()
 		done(order.EventResult{}, order.ErrOverloaded)

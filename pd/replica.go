@@ -13,6 +13,7 @@ import (
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/raftstore/raftid"
+	"braid/raftstore/reconfig"
 	"braid/raftstore/wal"
 )
 
@@ -32,6 +33,7 @@ type Replica struct {
 	queue         []request  // events that wait for the next cut
 	feed          *feed
 	role          raftstore.Role
+	leader        raftid.StoreID // of role.Leader, if the group knows its store
 	roleChanged   bool
 	confirmations int // ticks that the confirmation in flight has seen
 	bootTerm      uint64
@@ -41,13 +43,16 @@ type Replica struct {
 	cutAt         time.Duration // when the last cut was proposed here
 	meanwhile     float64       // writes that come while a cut is on its way, lately
 	pulled        []pdpb.Report
+	shared        sharedFsync
 
-	in inbox
+	in    inbox
+	peers *reconfig.Driver
 
 	// Published for any goroutine.
-	status    atomic.Pointer[Status]
-	directory atomic.Pointer[order.Directory]
-	lacking   atomic.Bool // reports wait for a participant of a transaction
+	status        atomic.Pointer[Status]
+	directory     atomic.Pointer[order.Directory]
+	lacking       atomic.Bool // reports wait for a participant of a transaction
+	uninitialized atomic.Bool // it joined the group and has had no snapshot yet
 }
 
 type readReply = func(pdpb.ReadPoint, error)
@@ -88,6 +93,7 @@ type inbox struct {
 	pull    bool
 	tick    bool
 	hasten  bool
+	stopped bool
 	nReads  int // in the inbox and beyond: unanswered
 	nEvents int
 }
@@ -110,6 +116,7 @@ func NewReplica(cfg Config, cp *wal.Checkpoint) (*Replica, error) {
 	if cfg.Mutants != nil {
 		r.mutants = *cfg.Mutants
 	}
+	r.peers = reconfig.NewDriver(cfg.Wake, r.mutants.Reconfig)
 	r.cutter = order.NewCutter(cfg.Cutter, r.mutants.Mutants)
 	r.machine = NewMachine(r.mutants.Mutants)
 	if cp != nil {
@@ -149,18 +156,21 @@ func (r *Replica) Idle() bool {
 	waiting += r.in.nReads + r.in.nEvents
 	pull := r.in.pull || r.in.tick || r.in.hasten
 	r.in.mu.Unlock()
-	return waiting == 0 && !pull && len(r.queue) == 0 && len(r.proposed) == 0 && !r.cutter.Pending() &&
+	return waiting == 0 && !pull && len(r.queue) == 0 && len(r.proposed) == 0 && !r.cutter.Pending() && r.peers.Idle() &&
 		(!r.role.Leading || r.cutter.Opened() && (r.machine.Bootstrapped() || r.cfg.Bootstrap == nil))
 }
 
 // Update implements raftstore.StateMachine.
-func (r *Replica) Update(_ raftstore.Handle, u raftstore.Update) {
+func (r *Replica) Update(h raftstore.Handle, u raftstore.Update) {
 	if u.Installed != nil {
 		r.installed()
 	}
 	if u.Role != nil {
 		r.role = *u.Role
 		r.roleChanged = true
+		if p, ok := h.(raftstore.PeerHandle); ok {
+			r.leader, _ = p.StoreOf(r.role.Leader)
+		}
 		r.cutter.Role(r.role.Leading, r.role.Term, r.role.Open)
 		r.reads.Fail(func(done readReply) { r.answerRead(done, pdpb.ReadPoint{}, r.notLeader()) })
 		if !r.role.Leading {
@@ -193,14 +203,19 @@ func (r *Replica) replaced(index, term uint64) {
 // installed follows a snapshot that replaced the state: waiters it skipped are told that they
 // cannot know (E6), and streams begin anew.
 func (r *Replica) installed() {
+	r.abandonProposals()
+	r.cutter.Applied(r.applied)
+	r.feed.jumped(r.machine.Core())
+	r.uninitialized.Store(false)
+}
+
+func (r *Replica) abandonProposals() {
 	for _, p := range r.proposed {
 		for _, q := range p.requests {
 			r.answerEvent(q, order.EventResult{}, order.ErrUnknown)
 		}
 	}
 	r.proposed = nil
-	r.cutter.Applied(r.applied)
-	r.feed.jumped(r.machine.Core())
 }
 
 // Work implements raftstore.StateMachine.
@@ -232,7 +247,9 @@ func (r *Replica) Work(h raftstore.Handle) (again bool) {
 	r.feed.flush(r.machine.Core().Mark(), r.orderRole(), r.machine.Version(), r.localFrame(), r.cfg.Sender)
 	r.intake(&in)
 	r.serveReads(h)
+	r.stepSharedFsync()
 	r.propose(h)
+	r.peers.Work(h, reconfig.State{Descriptor: r.descriptor(), Applied: r.applied})
 	if l := r.cutter.Lacking(); l != r.lacking.Load() {
 		r.lacking.Store(l)
 	}
@@ -290,7 +307,9 @@ func (r *Replica) applyEntry(e *raftpb.Entry) {
 		r.proposed = r.proposed[1:]
 	}
 	var res Result
-	if e.GetType() == raftpb.EntryNormal && len(e.GetData()) > 0 {
+	if e.GetType() != raftpb.EntryNormal {
+		r.applyPeers(e)
+	} else if len(e.GetData()) > 0 {
 		entry, err := DecodeEntry(e.GetData())
 		if err != nil {
 			panic(fmt.Sprintf("pd: entry %d of term %d: %v", index, term, err))
@@ -452,6 +471,8 @@ func (r *Replica) orderRole() order.Role {
 	switch {
 	case r.role.Leading:
 		o.Leader = r.cfg.Store
+	case r.leader != 0:
+		o.Leader = r.leader
 	case r.role.Leader != 0 && r.cfg.StoreOf != nil:
 		o.Leader, _ = r.cfg.StoreOf(r.role.Leader)
 	}

@@ -110,11 +110,15 @@ func NewClient(cfg ClientConfig) *Client {
 	}
 }
 
-// SetMember gives the client the pd member of its own store; called once, before Tick.
+// SetMember gives the client the pd member of its own store, or with nil takes it away.
 func (c *Client) SetMember(m Member) {
 	c.mu.Lock()
 	c.member = m
 	c.mu.Unlock()
+	if m == nil {
+		c.with(c.core.memberStopped)
+		return
+	}
 	if d := m.Directory(); d != nil {
 		c.HandleDirectory(d)
 	}

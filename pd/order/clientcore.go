@@ -179,16 +179,26 @@ func NewClientCore(o ClientOptions) *ClientCore {
 	return c
 }
 
-// SetMembers replaces the list of pd's members.
+// SetMembers replaces the list of pd's members. The stream leaves a member that is no longer listed,
+// and moves to this store's own when that is new.
 func (c *ClientCore) SetMembers(members []raftid.StoreID) {
+	joined := slices.Contains(members, c.opts.Self) && !slices.Contains(c.opts.Members, c.opts.Self)
 	c.opts.Members = slices.Clone(members)
-	if c.stream.member == 0 || !slices.Contains(members, c.stream.member) {
+	if joined || !slices.Contains(members, c.stream.member) {
 		switch {
 		case slices.Contains(members, c.opts.Self):
 			c.openStream(c.opts.Self)
 		case len(members) > 0:
 			c.openStream(members[int(uint64(c.opts.Self)%uint64(len(members)))])
 		}
+	}
+	c.step()
+}
+
+// memberStopped tells that this store's member is gone, possibly before it learned of its successor.
+func (c *ClientCore) memberStopped() {
+	if c.role.Leading {
+		c.role = Role{Term: c.role.Term}
 	}
 	c.step()
 }

@@ -121,6 +121,10 @@ func (c *Client) send(req *Request, member Member, reports []pdpb.Report) {
 		c.sendLocal(req, member)
 		return
 	}
+	if req.To == c.cfg.Self {
+		c.done(id, m, &Reply{Err: &NotLeaderError{}}, nil) // the local member is gone, or not set yet
+		return
+	}
 	if c.cfg.Net == nil {
 		c.done(id, m, nil, errNoNet)
 		return

@@ -169,6 +169,9 @@ func (c *ClientCore) Done(id uint64, r *Reply, err error) (token uint64, read bo
 			c.unsent()
 		}
 	case end(&c.subReqs):
+		if _, gone := err.(*NotLeaderError); gone {
+			c.redirectStream()
+		}
 	case end(&c.marks):
 		if failed {
 			c.asked = 0
@@ -193,6 +196,19 @@ func (c *ClientCore) Done(id uint64, r *Reply, err error) (token uint64, read bo
 		}
 	}
 	return 0, false
+}
+
+// redirectStream leaves a store that has no member of pd. The list of members may be stale, so the
+// leader is tried first, listed or not.
+func (c *ClientCore) redirectStream() {
+	next := c.role.Leader
+	if next == 0 || next == c.stream.member || next == c.opts.Self {
+		next = c.anotherMember(c.stream.member)
+	}
+	if next != 0 {
+		c.openStream(next)
+		c.subReqs.retryAt = c.now + c.opts.RetryAfter
+	}
 }
 
 // repeatable says whether an event that failed may be sent again: because it was certainly not
