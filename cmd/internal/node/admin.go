@@ -72,6 +72,9 @@ func (a *adminBackend) TransferRegion(ctx context.Context, region, store uint64)
 	if !ok {
 		return fmt.Errorf("region %d has no replica on store %x: %w", region, store, admin.ErrRefused)
 	}
+	if !slices.Contains(d.Voters(), raftid.StoreID(store)) {
+		return fmt.Errorf("the replica of region %d on store %x is not a voter: %w", region, store, admin.ErrRefused)
+	}
 	leader, here := a.n.stores.leader(a.n.regions.Get(d.ID), d)
 	if here {
 		leader = a.n.self
@@ -118,15 +121,9 @@ func (a *adminBackend) SplitRegion(ctx context.Context, key []byte) (region, mad
 
 // TransferPD moves the placement group's leadership.
 func (a *adminBackend) TransferPD(ctx context.Context, store uint64) error {
-	var to raftid.ReplicaID
-	if a.n.cfg.SingleGroup {
-		for _, d := range a.n.oracle.Regions() {
-			to, _ = peerOn(d, raftid.StoreID(store))
-		}
-	} else {
-		to = raftid.ReplicaID(slices.Index(a.n.pdVoters(), raftid.StoreID(store)) + 1)
-	}
-	if to == 0 {
+	group := a.n.pdGroup()
+	to, _ := peerOn(group, raftid.StoreID(store))
+	if !slices.Contains(group.Voters(), raftid.StoreID(store)) {
 		return fmt.Errorf("store %x has no member of the placement group: %w", store, admin.ErrRefused)
 	}
 	leader, _ := a.n.oracle.Leader()

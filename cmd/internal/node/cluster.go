@@ -140,8 +140,8 @@ func (n *Node) awaitCut(ctx context.Context, cut pdpb.Cut) error {
 func (n *Node) appliedIndex() uint64 {
 	switch o := n.oracle.(type) {
 	case *multiOracle:
-		if o.member != nil {
-			return o.member.Status().Applied
+		if r := o.host.Replica(); r != nil {
+			return r.Status().Applied
 		}
 		return uint64(o.Mark().Cut)
 	case *singleOracle:

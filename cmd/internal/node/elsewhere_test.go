@@ -20,7 +20,7 @@ import (
 // fiveNodes is a cluster where no node has a replica of every region.
 func fiveNodes(t *testing.T, change ...func(*config.Config)) *testCluster {
 	t.Helper()
-	c := newCluster(t, 5, append(change, splitAt("b", "d", "h", "k", "p", "t"))...)
+	c := newCluster(t, 5, append(change, threeReplicas, splitAt("b", "d", "h", "k", "p", "t"))...)
 	c.start(c.nodes...)
 	for _, n := range c.nodes {
 		if here, elsewhere := n.n.regions.Partition(n.n.oracle.Regions()); len(here) == 0 || len(elsewhere) == 0 {

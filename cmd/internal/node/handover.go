@@ -73,50 +73,24 @@ func (n *Node) keeps(given map[raftid.GroupID]bool, round int) (count int) {
 	return count
 }
 
-// successor is the replica that is to lead a group which is led here, another one in the next round: one node's for
-// all groups if this one leads all, so that they stay together, else another node's for each.
-func (n *Node) successor(st *raftstore.GroupStatus, round int) (best raftid.ReplicaID, ok bool) {
-	if !st.Leading || len(st.Voters) < 2 {
+// successor returns the replica that should take over a locally led group.
+func (n *Node) successor(st *raftstore.GroupStatus, round int) (raftid.ReplicaID, bool) {
+	if !st.Leading {
 		return 0, false
 	}
-	together := n.regions.leaders.alone.Load()
-	var at raftid.StoreID
-	for i := range st.Voters {
-		r := raftid.ReplicaID(st.Voters[(int(st.ID)+round+i)%len(st.Voters)])
-		if r == st.Replica {
-			continue
-		}
-		store, known := n.storeOf(st.ID, r)
-		switch {
-		case !known || !n.net.Alive(store):
-		case !together:
-			return r, true
-		case !ok || (store < at) == (round%2 == 0):
-			best, at, ok = r, store, true
-		}
-	}
-	return best, ok
+	p, ok := n.storeView().Successor(n.descriptorOf(st.ID), round, n.regions.policy.colocated.Load())
+	return p.Replica, ok
 }
 
-// storeOf tells on which store a replica of a group lives.
-func (n *Node) storeOf(group raftid.GroupID, r raftid.ReplicaID) (raftid.StoreID, bool) {
+// descriptorOf returns the descriptor of a local group, or an empty one.
+func (n *Node) descriptorOf(group raftid.GroupID) *pdpb.Descriptor {
 	if group == raftid.PDGroup {
-		voters := n.pdVoters()
-		if r < 1 || int(r) > len(voters) {
-			return 0, false
-		}
-		return voters[r-1], true
+		return new(n.pdGroup())
 	}
-	h := n.regions.Get(pdpb.RegionID(group))
-	if h == nil {
-		return 0, false
+	if h := n.regions.Get(group); h != nil {
+		return new(h.Descriptor())
 	}
-	for _, p := range h.Descriptor().Peers {
-		if p.Replica == r {
-			return p.Store, true
-		}
-	}
-	return 0, false
+	return &pdpb.Descriptor{}
 }
 
 // awaitLeaders waits until the replicas here know who leads their groups: before, requests would

@@ -26,12 +26,12 @@ func (r *regions) startExisting() error {
 	groups := hostGroups{n.store, n}
 	cfg := host.Config{
 		Replica: region.Config{
-			Store: n.self, Life: n.identity.Starts, Fatal: n.fail, Stalled: n.engine.Stalled, SharedFsync: r.sharedFsync,
+			Store: n.self, Life: n.identity.Starts, Fatal: n.fail, Stalled: n.engine.Stalled, SharedFsyncActive: r.sharedFsync,
 			Abort: r.abandon, Limits: lockLimits(time.Duration(n.cfg.HeartbeatMs)*time.Millisecond, n.requestTimeout()),
 			Orderer: r.orderer, Meta: r.meta, Recent: region.NewRecent(recentKeys), Tallies: region.NewTallies(region.TallyOptions{}),
 		},
 		Engine: hostEngine{n.engine}, Groups: groups, Logs: groups, Observe: n.observeReplica, Wake: r.wake, Logger: n.log,
-		Preferred: func(d pdpb.Descriptor) bool { return r.seat(d) == n.self },
+		Preferred: r.preferredLeader,
 		GC:        host.GCOptions{Grace: n.tuning.gcGrace, FloorWait: 10 * time.Second, Pacer: n.gcPacer},
 	}
 	if r.order != nil {

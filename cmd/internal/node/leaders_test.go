@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 	"testing"
@@ -11,42 +10,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/cmd/internal/config"
-	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
-
-// TestGiveAway: a node gives away what makes the stores even, and nothing that only changes places.
-func TestGiveAway(t *testing.T) {
-	all := []raftid.StoreID{2, 3}
-	region := func(id pdpb.RegionID, leader raftid.StoreID, writes uint64) ledRegion {
-		return ledRegion{id: id, leader: leader, writes: writes, others: all}
-	}
-	for name, c := range map[string]struct {
-		list []ledRegion
-		want string
-	}{
-		"nothing":             {nil, "[]"},
-		"one hot region":      {[]ledRegion{region(10, 1, 900)}, "[]"},
-		"one hot, one warm":   {[]ledRegion{region(10, 1, 900), region(11, 1, 100)}, "[{11 2}]"},
-		"even already":        {[]ledRegion{region(10, 1, 100), region(11, 2, 100), region(12, 3, 100)}, "[]"},
-		"idle ones stay":      {[]ledRegion{region(10, 1, 100), region(11, 1, 0)}, "[]"},
-		"six over three":      {[]ledRegion{region(10, 1, 50), region(11, 1, 50), region(12, 1, 50), region(13, 1, 50), region(14, 1, 50), region(15, 1, 50)}, "[{10 2} {11 3} {12 2} {13 3}]"},
-		"not to who has more": {[]ledRegion{region(10, 1, 50), region(11, 1, 50), region(12, 2, 300)}, "[{10 3}]"},
-		"a hair's breadth":    {[]ledRegion{region(10, 1, 51), region(11, 1, 4), region(12, 2, 50), region(13, 3, 50)}, "[]"},
-		"nobody else":         {[]ledRegion{{id: 10, leader: 1, writes: 5}, {id: 11, leader: 1, writes: 5}}, "[]"},
-	} {
-		if got := fmt.Sprint(giveAway(1, c.list)); got != c.want {
-			t.Errorf("%s: %s, want %s", name, got, c.want)
-		}
-	}
-	var many []ledRegion
-	for i := range 100 {
-		many = append(many, region(pdpb.RegionID(i+10), 1, 10))
-	}
-	if n := len(giveAway(1, many)); n != giveMax {
-		t.Errorf("%d moves at once, at most %d are allowed", n, giveMax)
-	}
-}
 
 // ledAt counts the regions that each node leads.
 func (c *testCluster) ledAt() []int {
@@ -149,3 +113,6 @@ func TestLeadersApart(t *testing.T) {
 		t.Errorf("one node leads all: %v", c.ledAt())
 	}
 }
+
+// threeReplicas makes the nodes of a larger cluster lack some regions.
+func threeReplicas(c *config.Config) { c.RegionReplicas = 3 }

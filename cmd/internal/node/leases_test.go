@@ -482,7 +482,7 @@ func TestLeaseLeaders(t *testing.T) {
 // that is led.
 func TestLeasesWithoutReplica(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 5, splitAt("\x40", "\x80", "\xc0"))
+	c := newCluster(t, 5, threeReplicas, splitAt("\x40", "\x80", "\xc0"))
 	c.start(c.nodes...)
 	ctx := within(t)
 	clients := make([]*clientv3.Client, len(c.nodes))

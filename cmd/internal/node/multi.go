@@ -4,11 +4,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 	"time"
 
-	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 
 	"braid/mvcc"
@@ -25,9 +23,9 @@ import (
 type multiOracle struct {
 	node     *Node
 	client   *order.Client
-	attempts attemptIDs
+	attempts order.AttemptIDs
 	abandons atomic.Int32 // questions of Abandon on their way
-	member   *pd.Replica  // nil on nodes without one
+	host     *pd.Host
 	ticks    int
 }
 
@@ -51,17 +49,18 @@ const sessionBits = 32
 
 // startMulti starts pd's member, if this node has one, its client, and the regions that are here.
 func (n *Node) startMulti() error {
-	voters := n.pdVoters()
 	calls := order.NewCalls(orderCaller{n.net}, 3*time.Second)
 	n.onClose(func(context.Context) error { calls.Close(); return nil })
 	client := order.NewClient(order.ClientConfig{
-		ClientOptions: order.ClientOptions{Self: n.self, Members: voters, Session: n.identity.Starts << sessionBits},
+		ClientOptions: order.ClientOptions{Self: n.self, Session: n.identity.Starts << sessionBits},
 		Net:           calls,
 		OnDirectory:   func(*order.Directory) { n.directoryChanged() },
 		OnMark:        n.markMoved,
 	})
 	n.onClose(func(context.Context) error { client.Close(); return nil })
-	o := &multiOracle{node: n, client: client}
+	origin := time.Now()
+	now := func() time.Duration { return time.Since(origin) }
+	o := &multiOracle{node: n, client: client, attempts: order.AttemptIDs{Alloc: client.AllocIDs, Now: now}}
 	n.oracle, n.regions.order, n.regions.abandon = o, client, o.Abandon
 	n.net.Handle(transport.KindOrder, func(from raftid.StoreID, payload []byte) {
 		if err := client.HandleFrameBytes(from, payload); err != nil {
@@ -69,76 +68,68 @@ func (n *Node) startMulti() error {
 		}
 	})
 	n.net.OnDown(client.HandleDown)
-	shared := len(n.members) == 1
-	n.regions.sharedFsync = shared
-	if shared {
-		n.wal.SharedFsync(true)
-	} else {
-		n.wal.SetPriority(raftid.PDGroup)
-	}
-	if i := slices.Index(voters, n.self); i >= 0 {
-		if err := n.startMember(o, voters, raftid.ReplicaID(i+1), calls); err != nil {
-			return err
-		}
-	}
-	return n.regions.startExisting()
-}
-
-// startMember starts this node's member of pd.
-func (n *Node) startMember(o *multiOracle, voters []raftid.StoreID, self raftid.ReplicaID, calls order.Net) error {
-	storeOf := func(r raftid.ReplicaID) (raftid.StoreID, bool) {
-		if r < 1 || int(r) > len(voters) {
-			return 0, false
-		}
-		return voters[r-1], true
-	}
-	conf := &raftpb.ConfState{}
-	for i := range voters {
-		conf.Voters = append(conf.Voters, uint64(i+1))
-	}
-	log := n.wal.Group(raftid.PDGroup)
-	origin := time.Now()
-	var onApply func(index, term uint64, e *pd.Entry, res pd.Result)
-	if n.order != nil {
-		onApply = func(_, _ uint64, e *pd.Entry, res pd.Result) { recordEvents(n.order, e, res) }
-	}
-	wake := n.store.Waker(raftid.PDGroup)
-	member, err := pd.NewReplica(pd.Config{
-		Store: n.self, Life: n.identity.Starts, Wake: wake, StoreOf: storeOf, Bootstrap: n.bootstrap(),
-		Local: o.client, Sender: frameSender{n.net}, Net: calls,
-		Now: func() time.Duration { return time.Since(origin) }, Metrics: n.metrics.pd(), OnApply: onApply,
-	}, log.Checkpoint())
-	if err != nil {
-		return fmt.Errorf("the placement group's state: %w", err)
-	}
-	o.member = member
-	if n.order != nil {
-		n.order.PDStarted(member.Status().Mark.Cut)
+	n.wal.SetPriority(raftid.PDGroup) // suspended during shared fsync
+	var err error
+	if o.host, err = pd.NewHost(n.pdHostConfig(client, calls, now)); err != nil {
+		return fmt.Errorf("failed to load the PD checkpoint: %w", err)
 	}
 	for _, m := range order.Methods {
 		n.net.HandleCall(transport.Method(m), func(_ context.Context, from raftid.StoreID, payload []byte, reply func([]byte, error)) {
-			member.Serve(m, from, payload, reply)
+			o.host.Serve(m, from, payload, reply)
 		})
 	}
-	applied, term := member.Applied()
-	if err := n.store.AddGroup(raftstore.GroupConfig{
-		ID: raftid.PDGroup, Replica: self, Peers: storeOf, ConfState: conf, Applied: applied, AppliedTerm: term,
-		ElectionTicks: n.cfg.ElectionTicks(), HeartbeatTicks: 1, Log: log, Machine: member, Logger: n.raftLogger(raftid.PDGroup),
-	}); err != nil {
+	if err := o.host.Reconcile(n.table()); err != nil {
 		return err
 	}
-	o.client.SetMember(member)
+	n.regions.sharedFsync = o.host.SharedFsync
+	return n.regions.startExisting()
+}
+
+func (n *Node) pdHostConfig(client *order.Client, calls order.Net, now func() time.Duration) pd.HostConfig {
+	cfg := pd.HostConfig{
+		Replica: pd.Config{
+			Store: n.self, Life: n.identity.Starts, Bootstrap: n.bootstrap(), Sender: frameSender{n.net}, Net: calls,
+			OrderWAL: n.wal.SharedFsync, Now: now, Metrics: n.metrics.pd(),
+		},
+		Group: raftstore.GroupConfig{
+			ElectionTicks: n.cfg.ElectionTicks(), HeartbeatTicks: 1, Log: n.wal.Group(raftid.PDGroup), Logger: n.raftLogger(raftid.PDGroup),
+		},
+		Groups: n.store, Client: client, Initial: n.initialPD(), Tombstones: n.wal.Destroyed(raftid.PDGroup),
+		OnStart: func(r *pd.Replica) {
+			n.log.Info("starting PD replica", zap.Uint64("applied-index", r.Status().Applied))
+			if n.order != nil {
+				n.order.PDStarted(r.Status().Mark.Cut)
+			}
+		},
+		OnDestroy: func() { n.log.Info("destroyed removed PD replica") },
+	}
+	if n.order != nil {
+		cfg.Replica.OnApply = func(_, _ uint64, e *pd.Entry, res pd.Result) { recordEvents(n.order, e, res) }
+	}
+	return cfg
+}
+
+// pdReplica returns the initialized local replica of pd, or nil. Single-group mode has none.
+func (n *Node) pdReplica() *pd.Replica {
+	if o, ok := n.oracle.(*multiOracle); ok {
+		return o.host.Replica()
+	}
 	return nil
 }
 
 func (o *multiOracle) Tick(now time.Duration) {
-	o.client.Tick(now)
-	if o.member == nil {
+	if err := o.host.Reconcile(o.node.table()); err != nil {
+		o.node.fail(err)
 		return
 	}
-	o.member.Hasten()
+	o.client.Tick(now)
+	r := o.host.Replica()
+	if r == nil {
+		return
+	}
+	r.Hasten()
 	if o.ticks++; o.ticks%int(memberTick/clientTick) == 0 {
-		o.member.Tick()
+		r.Tick()
 	}
 }
 
@@ -186,10 +177,10 @@ func (o *multiOracle) Leader() (raftid.StoreID, uint64) { return o.client.Leader
 func (o *multiOracle) Group() raftid.GroupID            { return raftid.PDGroup }
 
 func (o *multiOracle) Held() int {
-	if o.member == nil {
-		return 0
+	if r := o.host.Replica(); r != nil {
+		return r.Status().Held
 	}
-	return o.member.Status().Held
+	return 0
 }
 
 // orderError turns the oracle's errors into those of a region, which the gateway knows.

@@ -50,7 +50,7 @@ func TestOutOfReach(t *testing.T) {
 						continue
 					}
 					for _, r := range st.Voters {
-						if store, ok := n.n.storeOf(st.ID, raftid.ReplicaID(r)); ok && store == victim.n.self {
+						if store, ok := n.n.descriptorOf(st.ID).StoreOf(raftid.ReplicaID(r)); ok && store == victim.n.self {
 							if err := n.n.store.Transfer(st.ID, raftid.ReplicaID(r)); err != nil {
 								t.Error(err)
 							}

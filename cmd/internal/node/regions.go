@@ -22,18 +22,15 @@ type regions struct {
 	*host.Host
 	node        *Node
 	order       *order.Client // nil in single-group mode
-	sharedFsync bool
+	sharedFsync func() bool   // nil in single-group mode
 	// self-ordered replicas of a single-group store get these.
 	orderer region.Orderer
 	meta    region.MetaMachine
 	abandon func(pdpb.AttemptID) // nil in single-group mode
 
 	// Owned by reconcileLoop.
-	compared   bool // the split keys
-	stillSince time.Duration
-	handedOver map[pdpb.RegionID]bool // in the standstill that began at stillSince
-	grown      time.Time              // when sizes were looked at last
-	leaders    leaders
+	compared bool // the split keys
+	policy   policy
 
 	ready    chan struct{} // closed once every replica that belongs here runs
 	nowReady func()
@@ -50,7 +47,8 @@ type hosted = host.Replica
 const recentKeys = 256 << 10
 
 func newRegions(n *Node) *regions {
-	r := &regions{Host: host.New(), node: n, handedOver: map[pdpb.RegionID]bool{}, ready: make(chan struct{})}
+	r := &regions{Host: host.New(), node: n, ready: make(chan struct{})}
+	r.policy.leaders.BusyShare = n.tuning.busyShare
 	r.nowReady = sync.OnceFunc(func() { close(r.ready) })
 	for i := range r.wakeups {
 		r.wakeups[i] = make(chan struct{}, 1)
@@ -75,7 +73,7 @@ func (n *Node) directoryChanged() {
 
 // reconcileLoop creates the replicas that belong here and are missing.
 func (r *regions) reconcileLoop() {
-	retry := time.NewTicker(lookEvery)
+	retry := time.NewTicker(sampleEvery)
 	defer retry.Stop()
 	began, pause := time.Now(), electFirstAfter
 	first := time.NewTimer(pause)
@@ -92,9 +90,7 @@ func (r *regions) reconcileLoop() {
 			return
 		case <-r.wakeups[host.TaskReconcile]:
 		case <-retry.C:
-			r.leaveStandstill()
-			r.arrange()
-			r.splitLarge()
+			r.runPolicy()
 		case <-first.C:
 			r.electFirst()
 			if pause = min(4*pause, time.Second); time.Since(began) < electFirstFor {
@@ -142,9 +138,6 @@ func (r *regions) compareSplits(d *order.Directory) {
 	}
 }
 
-// firstEpoch is that of the regions with which a store is made.
-const firstEpoch = 1
-
 // Leaderless regions are looked for electFirstAfter the start, and again after pauses that grow to a second,
 // for electFirstFor.
 const (
@@ -157,44 +150,11 @@ const (
 func (r *regions) electFirst() {
 	for _, h := range r.All() {
 		leader, here := h.Leader()
-		if leader != 0 || here || r.seat(h.Descriptor()) != r.node.self {
+		if leader != 0 || here || !r.preferredLeader(h.Descriptor()) {
 			continue
 		}
 		if err := r.node.store.Campaign(h.ID()); err != nil {
 			r.node.log.Warn("campaign", zap.Uint64("region", uint64(h.ID())), zap.Error(err))
-		}
-	}
-}
-
-// leaveStandstill hands leadership away while this node hears nothing from pd: its regions would
-// be down for writes although their replicas are healthy (S5). Once for each region and standstill:
-// when pd itself is down everybody stands still, and leadership must not go round in circles.
-func (r *regions) leaveStandstill() {
-	if r.order == nil {
-		return
-	}
-	since, still := r.order.StandsStillSince()
-	if !still || since != r.stillSince {
-		clear(r.handedOver)
-		r.stillSince = since
-	}
-	if !still {
-		return
-	}
-	for _, h := range r.All() {
-		if !h.Leading() || r.handedOver[h.ID()] {
-			continue
-		}
-		r.handedOver[h.ID()] = true
-		for _, p := range h.Descriptor().Peers {
-			if p.Store != r.node.self && r.node.net.Alive(p.Store) {
-				r.node.log.Warn("no word from the placement group; handing a region over",
-					zap.Uint64("region", uint64(h.ID())), zap.Stringer("to", p.Store))
-				if err := r.node.store.Transfer(h.ID(), p.Replica); err != nil {
-					r.node.log.Warn("transfer", zap.Error(err))
-				}
-				break
-			}
 		}
 	}
 }

@@ -195,7 +195,7 @@ func TestRestoreElsewhere(t *testing.T) {
 		t.Fatal(err)
 	}
 	file := snapshot(t, from.nodes[0].client())
-	c := newCluster(t, 5, splitAt("c", "f", "k", "p", "r", "x"))
+	c := newCluster(t, 5, threeReplicas, splitAt("c", "f", "k", "p", "r", "x"))
 	for _, n := range c.nodes {
 		if _, err := restore.Run(ctx, file, n.cfg.DataDir, restore.Options{Logger: zap.NewNop()}); err != nil {
 			t.Fatal(err)

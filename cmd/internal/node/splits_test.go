@@ -159,7 +159,7 @@ func TestSplit(t *testing.T) {
 // TestSplitOneAfterAnother asks for splits as fast as they are answered, while new regions have no leader yet and nodes
 // have not heard of them, or have no replica; then while there is no quorum.
 func TestSplitOneAfterAnother(t *testing.T) {
-	c := newCluster(t, 4)
+	c := newCluster(t, 4, threeReplicas)
 	c.start(c.nodes...)
 	made := map[string]uint64{}
 	for i, key := range []string{"g", "n", "t", "c", "p", "w"} {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/config"
+	"braid/pd/placement"
 	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 	"braid/region"
@@ -42,7 +43,7 @@ type tuning struct {
 func defaultTuning() tuning {
 	return tuning{
 		gcGrace: 5 * time.Second, gcChunkPause: 20 * time.Millisecond, collectEvery: time.Second,
-		idleFlush: 30 * time.Second, idleSegments: 2, refusedFor: 2 * time.Second, busyShare: busyShare, growthEvery: growthEvery,
+		idleFlush: 30 * time.Second, idleSegments: 2, refusedFor: 2 * time.Second, busyShare: placement.BusyShare, growthEvery: growthEvery,
 	}
 }
 

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -213,39 +212,9 @@ func lockLimits(tick, request time.Duration) region.Limits {
 	}
 }
 
-// attemptBlock is how many attempt ids a node takes from pd at a time, attemptBlockAge how long it
-// uses them: ids say which attempt is older, and pd forgets old ones.
-const (
-	attemptBlock    = 64
-	attemptBlockAge = 2 * time.Second
-)
-
-// attemptIDs hands out ids from blocks.
-type attemptIDs struct {
-	mu         sync.Mutex // held while a block is fetched: everybody else needs the same
-	next, left uint64
-	until      time.Time
-}
-
-func (a *attemptIDs) take(ctx context.Context, fresh bool, alloc func(ctx context.Context, n uint64) (uint64, error)) (pdpb.AttemptID, error) {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	if a.left == 0 || fresh || time.Now().After(a.until) {
-		first, err := alloc(ctx, attemptBlock)
-		if err != nil {
-			return 0, err
-		}
-		a.next, a.left, a.until = first, attemptBlock, time.Now().Add(attemptBlockAge)
-	}
-	id := a.next
-	a.next++
-	a.left--
-	return pdpb.AttemptID(id), nil
-}
-
 // Attempt implements router.Oracle.
 func (o *multiOracle) Attempt(ctx context.Context, fresh bool) (pdpb.AttemptID, error) {
-	id, err := o.attempts.take(ctx, fresh, o.client.AllocIDs)
+	id, err := o.attempts.Take(ctx, fresh)
 	return id, orderError(err)
 }
 
