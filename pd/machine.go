@@ -100,6 +100,9 @@ func (m *Machine) apply(e *Entry) Result {
 	for i := range res.Splits {
 		m.split(&res.Splits[i])
 	}
+	for _, d := range res.PeerChanges {
+		m.setPeers(d)
+	}
 	for i := range e.Cut.Events {
 		m.event(&e.Cut.Events[i], &res.Events[i])
 	}

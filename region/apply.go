@@ -204,6 +204,12 @@ func (r *Replica) applyItem(h raftstore.Handle, batch mvcc.Batch, it *pdpb.Item,
 		if info.silent {
 			continue
 		}
+		if info.peers != nil {
+			if err := r.applyPeers(info); err != nil {
+				return err
+			}
+			continue
+		}
 		data, err := r.payload(h, info)
 		if err != nil {
 			return err

@@ -194,6 +194,7 @@ func (r *Replica) Stop() {
 	r.refuseQueue(ErrStopped)
 	r.refuseTxns(ErrStopped)
 	r.failDeciding()
+	r.peers.Stop()
 	for _, p := range r.inflight.drain() {
 		p.fail(regionpb.ErrorOf(regionpb.Unknown))
 	}

@@ -57,7 +57,11 @@ type entryInfo struct {
 	meta        bool
 	resolves    bool // it has an effect of CreateResolve
 	facts       []pdpb.Fact
+	peers       *pdpb.Descriptor // after it, if it is a configuration change
 }
+
+// unstamped says that the entry has no fence stamp that counts. It consumes no revision.
+func (e *entryInfo) unstamped() bool { return e.void || e.meta || e.peers != nil }
 
 type reportKey struct{ upto, term, sealed uint64 }
 
@@ -138,7 +142,10 @@ func (in *Intake) Append(entries []*raftpb.Entry) error {
 // cuts, whether or not the entry will be committed (O1).
 func (in *Intake) summarise(e *raftpb.Entry) (entryInfo, error) {
 	info := entryInfo{index: e.GetIndex(), term: e.GetTerm(), size: len(e.GetData()), silent: true}
-	if e.GetType() != raftpb.EntryNormal || len(e.GetData()) == 0 {
+	if e.GetType() != raftpb.EntryNormal {
+		return in.summarisePeers(info, e)
+	}
+	if len(e.GetData()) == 0 {
 		return info, nil
 	}
 	s, err := regionpb.Peek(e.GetData())

@@ -33,6 +33,7 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
+	"braid/raftstore/reconfig"
 	"braid/region/regionpb"
 )
 
@@ -159,6 +160,11 @@ type Mutants struct {
 	LeaseTokensStay  bool // L3: an end that locks a lease does not take tokens back
 	LeaseAttachFirst bool // L3: keys are attached before the region is registered
 	TruncApplied     bool // D6: truncate to the applied position instead of the flushed one
+
+	UnreportedPeers   bool // G1: pd does not hear of configuration changes
+	SplitDuringChange bool // G2: splits and configuration changes do not exclude each other
+	MoveUnflushed     bool // G2: peers change before the last split is flushed
+	Reconfig          reconfig.Mutants
 	// StoreMark replaces S2's mark per region by one for the store: the newest of any region.
 	StoreMark func() pdpb.Mark
 }
@@ -224,6 +230,10 @@ type Config struct {
 	Fatal func(error)
 	// Stalled says that the engine makes writers wait, or soon will; optional. Any goroutine.
 	Stalled func() bool
+	// Flush asks for the engine to be flushed soon, and DurableAt to be called then (G2). It is called
+	// repeatedly until that happens and must not block. Optional: without it, a configuration change
+	// after a split waits for the engine's next flush.
+	Flush func()
 	// Limits; zero fields mean DefaultLimits.
 	Limits Limits
 	// SharedFsync: this store is the only voter of the region and of pd and their logs share one
@@ -232,9 +242,9 @@ type Config struct {
 	// SharedFsyncActive, if set, replaces SharedFsync. It is called before each report, when all entries
 	// that the report can name are in the WAL's queue, so it may change at any time (N6).
 	SharedFsyncActive func() bool
-	Snapshots   SnapshotBackend // optional: without it the group sends and takes no snapshots
-	Observer    Observer        // optional
-	Mutants     Mutants         // test hook
+	Snapshots         SnapshotBackend // optional: without it the group sends and takes no snapshots
+	Observer          Observer        // optional
+	Mutants           Mutants         // test hook
 }
 
 // InitialPosition is the position of a replica of a region that has just been created: nothing

@@ -8,6 +8,7 @@ import (
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/raftstore/raftid"
+	"braid/raftstore/reconfig"
 	"braid/region/regionpb"
 )
 
@@ -51,6 +52,9 @@ type Replica struct {
 	long     *longCommand // what was evaluated there
 	born     *Position    // of the region that the batch being applied has split off
 
+	peers      *reconfig.Driver
+	splitIndex uint64 // at or after the last applied split
+
 	entry        regionpb.Entry // reused by apply
 	creates      map[string]mvcc.Revision
 	events       []mvcc.Version // of the batch, for Observer.Events; never reused
@@ -74,6 +78,7 @@ type shared struct {
 	items      []pdpb.Item
 	ticks      int
 	durable    uint64 // applied index that the engine holds durably
+	mustFlush  uint64 // index at which a split was applied here, or gave this replica its state
 	floors     []*floorRequest
 	reads      []readIndexWaiter // waiting for a ReadIndex
 	applied    Position
@@ -123,6 +128,10 @@ func NewReplica(cfg Config) (*Replica, error) {
 	r := &Replica{cfg: cfg, lim: cfg.Limits.withDefaults(), id: cfg.Position.Descriptor.ID, ov: newOverlay(), floor: -1}
 	r.in = NewIntake(&cfg.Position, &r.lim, cfg.SharedFsync, &r.cfg.Mutants)
 	r.in.own = cfg.Orderer != nil
+	r.peers = reconfig.NewDriver(cfg.Wake, cfg.Mutants.Reconfig)
+	if p := &cfg.Position; p.Descriptor.Origin.Region != 0 && p.Index == p.Descriptor.StartIndex {
+		r.setMustFlush(p.Index) // it may come from a split that was applied just now
+	}
 	if err := r.adopt(cfg.Position); err != nil {
 		return nil, err
 	}
@@ -131,7 +140,8 @@ func NewReplica(cfg Config) (*Replica, error) {
 
 // adopt makes p the applied position: at start and after a snapshot.
 func (r *Replica) adopt(p Position) error {
-	r.pos = p
+	r.pos, r.splitIndex = p, p.Index
+	r.publishLeader()
 	r.in.Reset(&p)
 	r.ov.reset()
 	r.ev.recent = recentTerm{}
@@ -235,6 +245,7 @@ func (r *Replica) Work(h raftstore.Handle) (again bool) {
 		again = again || more
 	}
 	if err == nil {
+		r.servePeers(h)
 		r.serveReadIndex(h, in.ticks)
 		r.truncate(h, in.durable)
 		r.publish()
@@ -257,7 +268,7 @@ func (r *Replica) Idle() bool {
 	defer r.mu.Unlock()
 	return r.failed != nil || (r.in.Quiet() && len(r.queue) == 0 && len(r.metas) == 0 && r.inflight.empty() &&
 		len(r.mu.inbox) == 0 && len(r.mu.metas) == 0 && len(r.mu.items) == 0 && len(r.mu.waiters) == 0 && len(r.mu.floors) == 0 &&
-		len(r.mu.reads) == 0 && r.readIdx.empty() && !r.mu.awake &&
+		len(r.mu.reads) == 0 && r.readIdx.empty() && !r.mu.awake && r.peers.Idle() &&
 		len(r.mu.txns) == 0 && len(r.txns) == 0 && r.locks.empty() && len(r.pos.Prepared) == 0)
 }
 

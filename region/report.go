@@ -33,7 +33,7 @@ func (in *Intake) extend() {
 		in.rep.Upto, in.rep.UptoTerm, in.rep.Cum = e.index, e.term, in.rep.Cum+e.count
 		// A void entry consumes nothing, so it may join any run; its own stamp could be out of
 		// order.
-		if n := len(in.rep.Runs); n > 0 && (in.rep.Runs[n-1].Stamp == e.fence || e.void || e.meta) {
+		if n := len(in.rep.Runs); n > 0 && (in.rep.Runs[n-1].Stamp == e.fence || e.unstamped()) {
 			in.rep.Runs[n-1].Index, in.rep.Runs[n-1].Cum = e.index, in.rep.Cum
 		} else {
 			in.rep.Runs = append(in.rep.Runs, pdpb.Run{Index: e.index, Stamp: e.fence, Cum: in.rep.Cum})

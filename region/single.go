@@ -29,13 +29,18 @@ func (r *Replica) nextOwn() *entryInfo {
 // orderOwn makes the item of the next entry, which is applied at once.
 func (r *Replica) orderOwn(e *entryInfo) error {
 	stamp := e.fence
-	if e.meta || e.void {
-		stamp = r.pos.Fence // they have none of their own, and consume nothing
+	if e.unstamped() {
+		stamp = r.pos.Fence
+	}
+	var facts []pdpb.Fact
+	if e.peers != nil {
+		facts = e.facts
 	}
 	it := r.cfg.Orderer.OrderCommitted(pdpb.Report{
 		Region: r.id, Incarnation: r.in.desc.Incarnation,
 		From: r.in.upto, Upto: e.index, UptoTerm: e.term, Cum: r.in.cum + e.count,
-		Runs: []pdpb.Run{{Index: e.index, Stamp: stamp, Cum: r.in.cum + e.count}},
+		Runs:  []pdpb.Run{{Index: e.index, Stamp: stamp, Cum: r.in.cum + e.count}},
+		Facts: facts,
 		// Nobody keeps items for this group, so nothing needs a seal.
 		Sealed: r.in.item,
 	})

@@ -7,10 +7,12 @@ import (
 	"fmt"
 	"io"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
 
 	"braid/raftstore"
+	"braid/raftstore/reconfig"
 	"braid/region/regionpb"
 )
 
@@ -29,6 +31,10 @@ var errNoSnapshots = errors.New("region: no snapshot backend")
 func (r *Replica) Snapshot() (raftstore.SnapshotSource, error) {
 	if r.cfg.Snapshots == nil {
 		return nil, errNoSnapshots
+	}
+	if _, flushed := r.ReplicaState(); !flushed && r.cfg.Flush != nil {
+		// The receiver would count as having flushed the split, without having the child's state (G2).
+		return nil, raft.ErrSnapshotTemporarilyUnavailable
 	}
 	pinned, err := r.cfg.Snapshots.Pin()
 	if err != nil {
@@ -66,18 +72,14 @@ func (r *Replica) source(pinned PinnedState) (*snapshotSource, error) {
 	return &snapshotSource{group: uint64(r.id), pos: p, conf: conf, pinned: pinned}, nil
 }
 
-// ConfState is the raft configuration of a position: the recorded one, else the descriptor's
-// peers as voters.
+// ConfState is the raft configuration of a position: the recorded one, else the descriptor's.
 func ConfState(p *Position) (*raftpb.ConfState, error) {
-	c := &raftpb.ConfState{}
-	if len(p.ConfState) > 0 {
-		if err := proto.Unmarshal(p.ConfState, c); err != nil {
-			return nil, fmt.Errorf("region %d: recorded configuration: %w", p.Descriptor.ID, err)
-		}
-		return c, nil
+	if len(p.ConfState) == 0 {
+		return reconfig.ConfState(&p.Descriptor), nil
 	}
-	for _, peer := range p.Descriptor.Peers {
-		c.Voters = append(c.Voters, uint64(peer.Replica))
+	c := &raftpb.ConfState{}
+	if err := proto.Unmarshal(p.ConfState, c); err != nil {
+		return nil, fmt.Errorf("region %d: recorded configuration: %w", p.Descriptor.ID, err)
 	}
 	return c, nil
 }
@@ -162,7 +164,8 @@ func (s *snapshotSink) open() error {
 		return fmt.Errorf("region %d: snapshot at %d with items through %d is behind the applied %d and %d", s.r.id, p.Index, p.Item, have.Index, have.Item)
 	}
 	if have := s.r.Descriptor(); p.Descriptor.Epoch < have.Epoch {
-		// The sender has not applied a split that the directory knows. What it has more has another replica here.
+		// The sender has not applied a change that the directory knows. If that is a split, what the sender
+		// has more has another replica here.
 		return fmt.Errorf("region %d: snapshot is of epoch %d, this is epoch %d", s.r.id, p.Descriptor.Epoch, have.Epoch)
 	}
 	imp, err := s.r.cfg.Snapshots.Import(uint64(s.r.id), p.Descriptor.Span)
@@ -230,5 +233,6 @@ func (r *Replica) install(meta *raftstore.SnapshotMeta) error {
 		f(p)
 	}
 	r.failDeciding()
+	r.setMustFlush(0) // installing flushed the engine (D3)
 	return r.adopt(*p)
 }

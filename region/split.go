@@ -29,6 +29,7 @@ type Split struct {
 	Child pdpb.RegionID // of the new region: an id that pd has given out for this
 	// Reply is called exactly once and must not block, when the split is applied or never will be. Unknown
 	// leaves that open. EpochMismatch says that the key does not divide the region, which has changed maybe.
+	// LockLost says to try again, as when the region's peers are changing (G2).
 	Reply func(error)
 }
 
@@ -69,7 +70,7 @@ func (r *Replica) proposeSplit(h raftstore.Handle, l *lock) {
 	p := &proposal{index: h.LastIndex() + 1, term: r.role.Term, split: s, bytes: 256}
 	e := regionpb.Entry{Term: p.term, Index: p.index, Fence: r.fence, Seals: r.in.Seals(r.sealed+1, r.lim.SealsMax),
 		Split: &regionpb.Split{Key: s.Key, Child: s.Child}}
-	if r.held != nil || !r.propose(h, p, &e) {
+	if r.held != nil || r.changingPeers() || !r.propose(h, p, &e) {
 		r.locks.release(l.attempt)
 		s.Reply(regionpb.ErrorOf(regionpb.LockLost))
 		return
@@ -103,7 +104,8 @@ func (r *Replica) applySplit(batch mvcc.Batch, it *pdpb.Item, index, term uint64
 	if err := batch.SetPosition(uint64(right.ID), child.Append(nil)); err != nil {
 		return fmt.Errorf("writing the position of region %d: %w", right.ID, err)
 	}
-	r.pos.Descriptor, r.born = left, &child
+	r.pos.Descriptor, r.born, r.splitIndex = left, &child, index
+	r.setMustFlush(index)
 	r.locks.release(pdpb.AttemptID(s.Child))
 	if r.cfg.Mutants.SplitLocksStay {
 		return nil

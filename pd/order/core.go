@@ -199,6 +199,8 @@ type CutResult struct {
 	Decided   []pdpb.Decision
 	Splits    []Split // by ascending region
 	Rejected  []Rejection
+	// PeerChanges are the descriptors of regions whose configuration changed, by ascending region.
+	PeerChanges []pdpb.Descriptor
 }
 
 // Split says that the entry at Index and Term of a region's log gives its keys from Key on to Child, as of this cut.
@@ -228,6 +230,9 @@ func (r *CutResult) String() string {
 	}
 	for _, x := range r.Splits {
 		fmt.Fprintf(&b, "  r%d is split at %q: r%d\n", x.Region, x.Key, x.Child)
+	}
+	for i := range r.PeerChanges {
+		fmt.Fprintf(&b, "  peers %v\n", &r.PeerChanges[i])
 	}
 	for _, x := range r.Rejected {
 		fmt.Fprintf(&b, "  rejected r%d: %v\n", x.Region, x.Verdict)
@@ -268,6 +273,7 @@ func (c *Core) Apply(p *CutProposal) CutResult {
 				c.enter(g, r)
 			}
 			res.Splits = c.splits(res.Splits, g, r)
+			res.PeerChanges = peerChanges(res.PeerChanges, g, r)
 			res.Items = append(res.Items, c.move(g, r))
 		case Seals:
 			res.Forgotten += c.forget(g, r.Sealed)
@@ -334,6 +340,17 @@ func (c *Core) splits(dst []Split, g *regionOrder, r *pdpb.Report) []Split {
 	for i := range r.Facts {
 		if f := &r.Facts[i]; f.Child != 0 && f.Index > g.upto && (f.Stamp >= c.fence || c.Mutants.NoFence) {
 			dst = append(dst, Split{Region: r.Region, Index: f.Index, Term: r.UptoTerm, Key: f.Key, Child: f.Child})
+		}
+	}
+	return dst
+}
+
+// peerChanges appends the configuration change in the interval that a report moves a region over (G1). There
+// is at most one, and then no split: a leader applies each before it proposes the next (G2).
+func peerChanges(dst []pdpb.Descriptor, g *regionOrder, r *pdpb.Report) []pdpb.Descriptor {
+	for i := range r.Facts {
+		if f := &r.Facts[i]; f.Peers != nil && f.Index > g.upto {
+			dst = append(dst, *f.Peers)
 		}
 	}
 	return dst

@@ -169,7 +169,7 @@ func (c *Cutter) onlyPrepares(core *Core, s *slot) bool {
 		if f.Index <= from {
 			continue
 		}
-		if f.Child != 0 || f.Index > at+1 || f.Stamp < core.fence || !c.lacks(core, f) {
+		if !f.IsPrepare() || f.Index > at+1 || f.Stamp < core.fence || !c.lacks(core, f) {
 			return false
 		}
 		at = f.Index
@@ -185,7 +185,7 @@ func (c *Cutter) lacks(core *Core, f *pdpb.Fact) bool {
 	return slices.ContainsFunc(f.Participants, func(id pdpb.RegionID) bool {
 		s := c.slots[id]
 		return !core.txns.isPrepared(f.Attempt, id) &&
-			(s == nil || !slices.ContainsFunc(s.report.Facts, func(o pdpb.Fact) bool { return o.Child == 0 && o.Attempt == f.Attempt }))
+			(s == nil || !slices.ContainsFunc(s.report.Facts, func(o pdpb.Fact) bool { return o.IsPrepare() && o.Attempt == f.Attempt }))
 	})
 }
 

@@ -96,7 +96,7 @@ func (d *decisions) all() []pdpb.Decision {
 func (c *Core) enter(g *regionOrder, r *pdpb.Report) {
 	for i := range r.Facts {
 		f := &r.Facts[i]
-		if f.Child != 0 || (f.Index <= g.upto && !c.Mutants.FactsAsLevel) || (f.Stamp < c.fence && !c.Mutants.NoFence) {
+		if !f.IsPrepare() || (f.Index <= g.upto && !c.Mutants.FactsAsLevel) || (f.Stamp < c.fence && !c.Mutants.NoFence) {
 			continue
 		}
 		c.txns.prepare(r.Region, f)

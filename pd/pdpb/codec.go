@@ -203,7 +203,10 @@ func (d *Dec) Decisions() []Decision {
 func (f *Fact) append(b []byte) []byte {
 	b = binary.AppendUvarint(b, f.Index)
 	b = binary.AppendUvarint(b, uint64(f.Stamp))
-	b = binary.AppendUvarint(b, uint64(f.Attempt)) // 0 for a split
+	b = binary.AppendUvarint(b, uint64(f.Attempt)) // 0 unless it is a prepare
+	if f.Peers != nil {
+		return f.Peers.Append(append(b, 0)) // no child
+	}
 	if f.Child != 0 {
 		return AppendBytes(binary.AppendUvarint(b, uint64(f.Child)), f.Key)
 	}
@@ -218,9 +221,10 @@ func (f *Fact) append(b []byte) []byte {
 func (d *Dec) fact() (f Fact) {
 	f.Index, f.Stamp, f.Attempt = d.Uvarint(), Fence(d.Uvarint()), AttemptID(d.Uvarint())
 	if f.Attempt == 0 {
-		f.Child, f.Key = RegionID(d.Uvarint()), bytes.Clone(d.Bytes())
-		if d.err == nil && (f.Child == 0 || len(f.Key) == 0) {
-			d.Fail("a split without a region or a key")
+		if f.Child = RegionID(d.Uvarint()); f.Child == 0 {
+			f.Peers = new(d.Descriptor())
+		} else if f.Key = bytes.Clone(d.Bytes()); d.err == nil && len(f.Key) == 0 {
+			d.Fail("a split without a key")
 		}
 		return f
 	}

@@ -97,19 +97,25 @@ type Report struct {
 type AttemptID uint64
 
 // Fact is what the entry at Index does beyond consuming revisions: it makes Report.Region one of the
-// participants of an attempt that are prepared (T2), or it splits the region. It counts unless the entry is
-// void (F2).
+// participants of an attempt that are prepared (T2), splits the region, or changes its peers. It counts unless
+// the entry is void (F2).
 type Fact struct {
 	Index uint64
 	Stamp Fence
 	// Child, if not 0, is the region that has the keys from Key on from here.
 	Child RegionID
 	Key   []byte
+	// Peers, if not nil, is the region's descriptor after a configuration change. It has no stamp: raft has
+	// acted on it, so no fence can void it (G1).
+	Peers *Descriptor
 	// Else it is about an attempt.
 	Attempt      AttemptID
 	Participants []RegionID // all of them, ascending, the reporting region included
 	Writes       bool       // this participant has effects
 }
+
+// IsPrepare reports whether the fact is about an attempt.
+func (f *Fact) IsPrepare() bool { return f.Child == 0 && f.Peers == nil }
 
 // Decision is the end of an attempt, as the participants that are prepared hear it (T3).
 type Decision struct {

@@ -62,7 +62,10 @@ func (r *Report) Check() error {
 		if f.Index < index || f.Index > r.Upto {
 			return fmt.Errorf("%w: facts out of order: %v", ErrMalformed, r)
 		}
-		if f.Child == 0 && (!slices.IsSorted(f.Participants) || !slices.Contains(f.Participants, r.Region)) {
+		if f.Peers != nil && f.Peers.ID != r.Region {
+			return fmt.Errorf("%w: peers of another region: %v", ErrMalformed, r)
+		}
+		if f.IsPrepare() && (!slices.IsSorted(f.Participants) || !slices.Contains(f.Participants, r.Region)) {
 			return fmt.Errorf("%w: participants: %v", ErrMalformed, r)
 		}
 		index = f.Index
@@ -72,6 +75,9 @@ func (r *Report) Check() error {
 
 // String prints the fact in one stable line.
 func (f *Fact) String() string {
+	if f.Peers != nil {
+		return fmt.Sprintf("peers@%d %v", f.Index, f.Peers)
+	}
 	if f.Child != 0 {
 		return fmt.Sprintf("split@%d:f%d at %q r%d", f.Index, f.Stamp, f.Key, f.Child)
 	}

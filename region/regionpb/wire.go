@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/bits"
+	"slices"
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -150,26 +151,51 @@ func (d *decoder) span() mvcc.Span {
 	return s
 }
 
+// descriptorHasRoles is set above the 32 bits of the incarnation when each peer's role and the next replica
+// id follow the descriptor. Only configuration changes, and so only cluster level 2, produce those (V1).
+const descriptorHasRoles = 1 << 32
+
 func appendDescriptor(b []byte, x *pdpb.Descriptor) []byte {
 	b = binary.AppendUvarint(b, uint64(x.ID))
 	b = appendSpan(b, x.Span)
 	b = binary.AppendUvarint(b, x.Epoch)
-	b = binary.AppendUvarint(b, uint64(x.Incarnation))
+	incarnation := uint64(x.Incarnation)
+	if x.NextReplica != 0 || slices.ContainsFunc(x.Peers, func(p pdpb.Peer) bool { return p.Role != pdpb.Voter }) {
+		incarnation |= descriptorHasRoles
+	}
+	b = binary.AppendUvarint(b, incarnation)
 	b = binary.AppendUvarint(b, uint64(len(x.Peers)))
 	for _, p := range x.Peers {
 		b = binary.AppendUvarint(b, uint64(p.Replica))
 		b = binary.AppendUvarint(b, uint64(p.Store))
 	}
 	b = binary.AppendUvarint(b, x.StartIndex)
-	return binary.AppendUvarint(b, x.StartTerm)
+	b = binary.AppendUvarint(b, x.StartTerm)
+	if incarnation&descriptorHasRoles == 0 {
+		return b
+	}
+	for _, p := range x.Peers {
+		b = append(b, byte(p.Role))
+	}
+	return binary.AppendUvarint(b, uint64(x.NextReplica))
 }
 
 func (d *decoder) descriptor() pdpb.Descriptor {
-	x := pdpb.Descriptor{ID: RegionID(d.uvarint()), Span: d.span(), Epoch: d.uvarint(), Incarnation: uint32(d.uvarint())}
+	x := pdpb.Descriptor{ID: RegionID(d.uvarint()), Span: d.span(), Epoch: d.uvarint()}
+	incarnation := d.uvarint()
+	x.Incarnation = uint32(incarnation)
 	n := d.count(2)
 	for range n {
 		x.Peers = append(x.Peers, pdpb.Peer{Replica: raftid.ReplicaID(d.uvarint()), Store: raftid.StoreID(d.uvarint())})
 	}
 	x.StartIndex, x.StartTerm = d.uvarint(), d.uvarint()
+	if incarnation&descriptorHasRoles != 0 {
+		for i := range x.Peers {
+			if x.Peers[i].Role = pdpb.Role(d.byte()); x.Peers[i].Role > pdpb.Demoting {
+				d.fail("peer role")
+			}
+		}
+		x.NextReplica = raftid.ReplicaID(d.uvarint())
+	}
 	return x
 }
