@@ -74,7 +74,7 @@ func (t *Transport) CallUntil(ctx context.Context, expired <-chan struct{}, to r
 	if to == t.cfg.Self {
 		return t.callLocal(ctx, expired, method, payload)
 	}
-	p := t.peers[to]
+	p := t.peer(to)
 	if p == nil {
 		return nil, &CallError{Err: fmt.Errorf("%w: %w %s", ErrUnavailable, errUnknownStore, to)}
 	}
@@ -298,7 +298,7 @@ func (q *callQueue) answer(id uint64, state byte, payload []byte) {
 
 // sendCalls keeps the stream of requests.
 func (p *peer) sendCalls() {
-	p.keep(methodCalls, func(ctx context.Context, cancel context.CancelFunc, s grpc.ClientStream) error {
+	p.keep(methodCalls, p.retryCalls, func(ctx context.Context, cancel context.CancelFunc, s grpc.ClientStream) error {
 		answers := make(chan error, 1)
 		go func() {
 			answers <- p.takeReplies(s)

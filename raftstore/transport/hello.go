@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"context"
 	"encoding/binary"
 	"fmt"
 
@@ -53,32 +54,45 @@ func decodeHello(b []byte) (hello, error) {
 		fresh: b[helloBytes-1] == 1, terms: string(b[helloBytes:])}, nil
 }
 
-// greet is the acceptor's half of the handshake: it checks who calls.
-func (t *Transport) greet(b []byte) (*peer, error) {
+// greet is the acceptor's half of the handshake: it checks who calls, and returns the session that the stream
+// belongs to.
+func (t *Transport) greet(b []byte, introduced bool) (*peer, context.Context, error) {
 	h, err := decodeHello(b)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	switch {
 	case h.cluster != t.cfg.ClusterID:
-		return nil, status.Errorf(codes.FailedPrecondition, "cluster ID mismatch: the caller belongs to cluster %x, this node to %x", h.cluster, t.cfg.ClusterID)
+		return nil, nil, status.Errorf(codes.FailedPrecondition, "cluster ID mismatch: the caller belongs to cluster %x, this node to %x", h.cluster, t.cfg.ClusterID)
 	case h.to != t.cfg.Self:
-		return nil, status.Errorf(codes.FailedPrecondition, "store ID mismatch: the caller looks for store %s at this address, this is %s", h.to, t.cfg.Self)
+		return nil, nil, status.Errorf(codes.FailedPrecondition, "store ID mismatch: the caller looks for store %s at this address, this is %s", h.to, t.cfg.Self)
 	}
 	if err := t.agree(&h); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	p := t.peers[h.from]
+	p := t.peer(h.from)
 	if p == nil {
-		return nil, status.Errorf(codes.FailedPrecondition, "store %s is not a member of this cluster", h.from)
+		return nil, nil, status.Errorf(codes.FailedPrecondition, "store %s is not a member of this cluster", h.from)
 	}
-	if h.fresh && t.cfg.Admit != nil {
-		if err := t.cfg.Admit(h.from); err != nil {
-			return nil, status.Error(codes.FailedPrecondition, err.Error())
-		}
+	session := p.session() // before the checks, so that a Disconnect that follows them ends this stream
+	err = p.admit(&h)
+	if g := t.cfg.Gatekeeper; err == nil && g != nil && !introduced {
+		err = g.Unintroduced(p.id)
+	}
+	if err != nil {
+		return nil, nil, status.Error(codes.FailedPrecondition, err.Error())
 	}
 	p.met(h.incarnation)
-	return p, nil
+	return p, session, nil
+}
+
+// admit refuses a peer that has lost its history, in both directions: raft's messages refer to the log it lost.
+func (p *peer) admit(h *hello) error {
+	if !h.fresh || p.t.cfg.Admit == nil {
+		return nil
+	}
+	p.greetedFresh.Store(true)
+	return p.t.cfg.Admit(p.id)
 }
 
 // agree compares what all stores must have in common.
@@ -98,11 +112,8 @@ func (p *peer) checkReply(b []byte) error {
 	if h.cluster != p.t.cfg.ClusterID || h.from != p.id {
 		return fmt.Errorf("transport: store %s of cluster %x answered in place of store %s", h.from, h.cluster, p.id)
 	}
-	if h.fresh && p.t.cfg.Admit != nil {
-		// What it cannot understand must not reach it: raft's messages are about a log that it lost.
-		if err := p.t.cfg.Admit(p.id); err != nil {
-			return err
-		}
+	if err := p.admit(&h); err != nil {
+		return err
 	}
 	return p.t.agree(&h)
 }

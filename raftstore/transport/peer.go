@@ -38,9 +38,16 @@ const connectTimeout = 2 * time.Second
 type peer struct {
 	t      *Transport
 	id     raftid.StoreID
-	addrs  []address
+	addrs  atomic.Pointer[[]address] // never empty
 	frames *sendQueue
 	calls  *callQueue
+
+	ctx    context.Context // ends when the peer is removed or the transport closes
+	remove context.CancelFunc
+	// retryFrames and retryCalls cut short the pause before the next attempt to connect.
+	retryFrames, retryCalls chan struct{}
+	// greetedFresh is set when a handshake says that the peer has no history, until Recheck.
+	greetedFresh atomic.Bool
 
 	alive atomic.Bool
 	life  struct {
@@ -50,8 +57,12 @@ type peer struct {
 		// process that was starved must not take that for the silence of others.
 		silence, unanswered int
 		answered            bool
-		incarnation         uint64 // zero before the first handshake
-		stream              uint64 // counts its streams of frames
+		incarnation         uint64    // zero before the first handshake
+		stream              uint64    // counts its streams of frames
+		since               time.Time // when this incarnation last became alive
+		// session is the parent of all streams to and from the peer. disconnect replaces it.
+		session    context.Context
+		endSession context.CancelFunc
 	}
 }
 
@@ -61,22 +72,23 @@ type address struct {
 	unix   bool
 }
 
-func newPeer(t *Transport, id raftid.StoreID, urls []string) (*peer, error) {
-	p := &peer{t: t, id: id, frames: newSendQueue(t.cfg.QueueBytes), calls: newCallQueue(t.cfg.CallBytes)}
-	for _, u := range urls {
-		a, err := parseAddress(u)
-		if err == nil && a.secure && t.cfg.TLS == nil {
-			err = errors.New("no TLS configuration for peers")
-		}
-		if err != nil {
-			return nil, fmt.Errorf("transport: peer URL %q of store %s: %w", u, id, err)
-		}
-		p.addrs = append(p.addrs, a)
+func newPeer(t *Transport, id raftid.StoreID) *peer {
+	p := &peer{
+		t: t, id: id, frames: newSendQueue(t.cfg.QueueBytes), calls: newCallQueue(t.cfg.CallBytes),
+		retryFrames: make(chan struct{}, 1), retryCalls: make(chan struct{}, 1),
 	}
-	if len(p.addrs) == 0 {
-		return nil, fmt.Errorf("transport: store %s has no peer URL", id)
+	p.ctx, p.remove = context.WithCancel(t.ctx)
+	p.life.session, p.life.endSession = context.WithCancel(p.ctx)
+	return p
+}
+
+// address parses a peer URL and checks that it can be dialed.
+func (c *Config) address(u string) (address, error) {
+	a, err := parseAddress(u)
+	if err == nil && a.secure && c.TLS == nil {
+		err = errors.New("no TLS configuration for peers")
 	}
-	return p, nil
+	return a, err
 }
 
 // parseAddress understands etcd's peer URLs.
@@ -111,7 +123,10 @@ func (p *peer) met(incarnation uint64) {
 		// that moment must be missed all the same.
 		p.life.unanswered, p.life.answered = 0, false
 	}
-	p.life.incarnation = incarnation
+	if p.life.incarnation != incarnation {
+		p.life.incarnation, p.life.since = incarnation, time.Now()
+		p.retry()
+	}
 	p.life.Unlock()
 	if restarted {
 		p.t.notifyDown(p.id)
@@ -138,6 +153,7 @@ func (p *peer) reached() {
 // revive makes a peer alive that is heard and reached; under life's lock.
 func (p *peer) revive() {
 	if !p.missed() && !p.alive.Swap(true) {
+		p.life.since = time.Now()
 		p.calls.setSilent(false)
 	}
 }
@@ -183,13 +199,10 @@ func (p *peer) look() (down bool) {
 	return true
 }
 
-// open dials one of the peer's addresses and opens a stream on a connection of its own. Cancel
-// the context to end it; the returned function then frees the connection.
-func (p *peer) open(ctx context.Context, method string, attempt int) (grpc.ClientStream, func(), error) {
-	a := p.addrs[attempt%len(p.addrs)]
+func (c *Config) dial(a address) (*grpc.ClientConn, error) {
 	creds := insecure.NewCredentials()
 	if a.secure {
-		creds = credentials.NewTLS(p.t.cfg.TLS)
+		creds = credentials.NewTLS(c.TLS)
 	}
 	opts := []grpc.DialOption{
 		grpc.WithTransportCredentials(creds),
@@ -197,19 +210,26 @@ func (p *peer) open(ctx context.Context, method string, attempt int) (grpc.Clien
 		grpc.WithNoProxy(),
 		grpc.WithInitialWindowSize(streamWindowBytes), grpc.WithInitialConnWindowSize(connWindowBytes),
 		grpc.WithConnectParams(grpc.ConnectParams{
-			Backoff:           backoff.Config{BaseDelay: p.t.cfg.BackoffMin, Multiplier: 1.6, Jitter: 0.2, MaxDelay: p.t.cfg.BackoffMax},
+			Backoff:           backoff.Config{BaseDelay: c.BackoffMin, Multiplier: 1.6, Jitter: 0.2, MaxDelay: c.BackoffMax},
 			MinConnectTimeout: connectTimeout,
 		}),
 		grpc.WithDefaultCallOptions(grpc.CallContentSubtype(codecName),
 			grpc.MaxCallRecvMsgSize(maxMessageBytes), grpc.MaxCallSendMsgSize(maxMessageBytes)),
 	}
-	if local := p.t.cfg.LocalAddr; local.IsValid() && !a.unix {
+	if local := c.LocalAddr; local.IsValid() && !a.unix {
 		d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(local, 0))}
 		opts = append(opts, grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
 			return d.DialContext(ctx, "tcp", addr)
 		}))
 	}
-	conn, err := grpc.NewClient(a.target, opts...)
+	return grpc.NewClient(a.target, opts...)
+}
+
+// open dials one of the peer's addresses and opens a stream on a connection of its own. Cancel
+// the context to end it; the returned function then frees the connection.
+func (p *peer) open(ctx context.Context, method string, attempt int) (grpc.ClientStream, func(), error) {
+	addrs := *p.addrs.Load()
+	conn, err := p.t.cfg.dial(addrs[attempt%len(addrs)])
 	if err != nil {
 		return nil, nil, err
 	}
@@ -227,6 +247,10 @@ func (p *peer) open(ctx context.Context, method string, attempt int) (grpc.Clien
 }
 
 func (p *peer) handshake(ctx context.Context, conn *grpc.ClientConn, method string) (grpc.ClientStream, error) {
+	ctx, err := p.introduce(ctx, conn)
+	if err != nil {
+		return nil, err
+	}
 	s, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method)
 	if err != nil {
 		return nil, err
@@ -250,11 +274,11 @@ func (p *peer) handshake(ctx context.Context, conn *grpc.ClientConn, method stri
 }
 
 // keep opens a stream again and again, with a pause after each failure, and lets use have it.
-func (p *peer) keep(method string, use func(ctx context.Context, cancel context.CancelFunc, s grpc.ClientStream) error) {
+func (p *peer) keep(method string, retry <-chan struct{}, use func(ctx context.Context, cancel context.CancelFunc, s grpc.ClientStream) error) {
 	pause := p.t.cfg.BackoffMin
 	said := "" // the failure that was logged last
-	for attempt := 0; p.t.ctx.Err() == nil; attempt++ {
-		ctx, cancel := context.WithCancel(p.t.ctx)
+	for attempt := 0; p.ctx.Err() == nil; attempt++ {
+		ctx, cancel := context.WithCancel(p.session())
 		began := time.Now()
 		// A peer that accepts the connection and says nothing must not hold the loop.
 		patience := time.AfterFunc(p.t.cfg.DownAfter+5*time.Second, cancel)
@@ -267,7 +291,7 @@ func (p *peer) keep(method string, use func(ctx context.Context, cancel context.
 			free()
 		}
 		cancel()
-		if p.t.ctx.Err() != nil {
+		if p.ctx.Err() != nil {
 			return
 		}
 		said = p.say(method, said, err)
@@ -279,9 +303,11 @@ func (p *peer) keep(method string, use func(ctx context.Context, cancel context.
 		}
 		wait := time.NewTimer(pause/2 + rand.N(pause))
 		select {
-		case <-p.t.ctx.Done():
+		case <-p.ctx.Done():
 			wait.Stop()
 			return
+		case <-retry:
+			wait.Stop()
 		case <-wait.C:
 		}
 		pause = min(2*pause, p.t.cfg.BackoffMax)
@@ -324,7 +350,7 @@ func (p *peer) say(method, said string, err error) string {
 
 // sendFrames keeps the stream of frames.
 func (p *peer) sendFrames() {
-	p.keep(methodFrames, func(ctx context.Context, cancel context.CancelFunc, s grpc.ClientStream) error {
+	p.keep(methodFrames, p.retryFrames, func(ctx context.Context, cancel context.CancelFunc, s grpc.ClientStream) error {
 		// The peer answers each ping; silence means that the connection is dead, which a TCP
 		// socket alone would notice after minutes.
 		dead := time.AfterFunc(p.t.cfg.DownAfter+5*time.Second, cancel)

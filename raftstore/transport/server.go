@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"time"
@@ -12,10 +13,11 @@ import (
 )
 
 const (
-	serviceName    = "braid.peer.v1.Peer"
-	methodFrames   = "/" + serviceName + "/Frames"
-	methodCalls    = "/" + serviceName + "/Calls"
-	methodSnapshot = "/" + serviceName + "/Snapshot"
+	serviceName     = "braid.peer.v1.Peer"
+	methodFrames    = "/" + serviceName + "/Frames"
+	methodCalls     = "/" + serviceName + "/Calls"
+	methodSnapshot  = "/" + serviceName + "/Snapshot"
+	methodIntroduce = "/" + serviceName + "/Introduce"
 )
 
 // ServerOptions are what a gRPC server needs to carry a transport: message sizes and windows
@@ -43,6 +45,7 @@ func (t *Transport) Register(s grpc.ServiceRegistrar) {
 		HandlerType: (*peerServer)(nil),
 		Streams: []grpc.StreamDesc{
 			stream("Frames", t.serveFrames), stream("Calls", t.serveCalls), stream("Snapshot", t.serveSnapshot),
+			{StreamName: "Introduce", Handler: t.serveIntroduction},
 		},
 	}, t)
 }
@@ -54,6 +57,7 @@ func (t *Transport) accept(s grpc.ServerStream, f func(*peer, grpc.ServerStream)
 		return status.Error(codes.Unavailable, "the node is starting or stopping")
 	}
 	done := make(chan error, 1)
+	disconnected := make(chan struct{})
 	go func() {
 		defer t.leave()
 		done <- func() error {
@@ -61,10 +65,11 @@ func (t *Transport) accept(s grpc.ServerStream, f func(*peer, grpc.ServerStream)
 			if err := s.RecvMsg(&b); err != nil {
 				return err
 			}
-			p, err := t.greet(b)
+			p, session, err := t.greet(b, introduced(s.Context()))
 			if err != nil {
 				return err
 			}
+			defer context.AfterFunc(session, func() { close(disconnected) })()
 			if err := s.SendMsg(t.hello(p.id)); err != nil {
 				return err
 			}
@@ -74,6 +79,8 @@ func (t *Transport) accept(s grpc.ServerStream, f func(*peer, grpc.ServerStream)
 	select {
 	case err := <-done:
 		return err
+	case <-disconnected:
+		return status.Error(codes.Unavailable, "the peer closed the connection")
 	case <-t.ctx.Done():
 		// Returning ends the stream and with it the goroutine's RecvMsg; Close waits for it.
 		return status.Error(codes.Unavailable, "the node is stopping")

@@ -30,18 +30,18 @@ const (
 // SendSnapshot streams what src writes to a store and returns when that has taken it, or with the
 // reason why not. One that makes no progress for SnapshotStall is given up.
 func (t *Transport) SendSnapshot(ctx context.Context, to raftid.StoreID, group raftid.GroupID, header []byte, src func(io.Writer) error) (err error) {
-	p := t.peers[to]
+	p := t.peer(to)
 	if p == nil {
 		return fmt.Errorf("%w: %w %s", ErrUnavailable, errUnknownStore, to)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	defer context.AfterFunc(t.ctx, func() { cancel(ErrUnavailable) })()
+	defer context.AfterFunc(p.session(), func() { cancel(ErrUnavailable) })()
 	stalled := errors.New("transport: the snapshot makes no progress")
 	watchdog := time.AfterFunc(t.cfg.SnapshotStall, func() { cancel(stalled) })
 	defer watchdog.Stop()
 	s, free, err := p.open(ctx, methodSnapshot, 0)
-	for attempt := 1; err != nil && attempt < len(p.addrs) && ctx.Err() == nil; attempt++ {
+	for attempt := 1; err != nil && attempt < len(*p.addrs.Load()) && ctx.Err() == nil; attempt++ {
 		s, free, err = p.open(ctx, methodSnapshot, attempt)
 	}
 	if err != nil {

@@ -1,7 +1,7 @@
 // Package transport carries what stores say to each other: batches of raft messages, order
 // frames, requests with replies, snapshots. It knows none of their contents.
 //
-// It is not a membership service (the peers are given) and gives no guarantee beyond TCP's: a
+// It is not a membership service (see SetPeers and Gatekeeper) and gives no guarantee beyond TCP's: a
 // frame may be lost when a stream breaks or a queue is full, and what was sent on one stream in
 // one lane arrives in that order or not at all. Everything above repairs loss itself.
 //
@@ -75,7 +75,9 @@ type Config struct {
 	// Refused is told that a peer refuses this store, again and again while it does, and with an
 	// empty reason that it does so no longer. Optional.
 	Refused func(store raftid.StoreID, reason string)
-	// Peers are the peer URLs of all stores: http, https, unix or unixs. Self may be among
+	// Gatekeeper, if not nil, exchanges introductions with a peer before each stream.
+	Gatekeeper Gatekeeper
+	// Peers are the initial URLs of all stores: http, https, unix or unixs. Self may be among
 	// them and is not dialed.
 	Peers map[raftid.StoreID][]string
 	// TLS is what dialing https and unixs peers uses; nil: such peers are an error.
@@ -127,9 +129,13 @@ type Transport struct {
 	cfg         Config
 	log         *zap.Logger
 	incarnation uint64
-	looksMax    int // looks of watch that a peer may miss
-	peers       map[raftid.StoreID]*peer
+	looksMax    int        // looks of watch that a peer may miss
 	local       *sendQueue // frames to ourselves
+
+	// peers is replaced, never modified. peersMu orders SetPeers, Recheck, Start and Close.
+	peers    atomic.Pointer[map[raftid.StoreID]*peer]
+	peersMu  sync.Mutex
+	watching bool // watch runs; a store that never had peers needs no timer
 
 	frames   [256]frameHandler
 	calls    [256]callHandler
@@ -178,22 +184,16 @@ func New(cfg Config) (*Transport, error) {
 	if _, err := rand.Read(seed[:]); err != nil {
 		return nil, fmt.Errorf("transport: %w", err)
 	}
-	t := &Transport{cfg: cfg, log: cfg.Logger, incarnation: binary.BigEndian.Uint64(seed[:]), peers: make(map[raftid.StoreID]*peer)}
+	t := &Transport{cfg: cfg, log: cfg.Logger, incarnation: binary.BigEndian.Uint64(seed[:])}
+	t.peers.Store(&map[raftid.StoreID]*peer{})
 	t.looksMax = max(looksPerPing, int(looksPerPing*cfg.DownAfter/cfg.PingInterval))
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	t.serving.idle = sync.NewCond(&t.serving.Mutex)
 	t.local = newSendQueue(cfg.QueueBytes)
 	t.local.setUp(true)
-	for id, urls := range cfg.Peers {
-		if id == cfg.Self {
-			continue
-		}
-		p, err := newPeer(t, id, urls)
-		if err != nil {
-			t.stop()
-			return nil, err
-		}
-		t.peers[id] = p
+	if err := t.SetPeers(cfg.Peers); err != nil {
+		t.stop()
+		return nil, err
 	}
 	return t, nil
 }
@@ -235,20 +235,20 @@ func (t *Transport) OnDown(f func(raftid.StoreID)) { t.down = append(t.down, f) 
 
 // Start connects to the peers and accepts them.
 func (t *Transport) Start() {
+	t.peersMu.Lock()
+	defer t.peersMu.Unlock()
 	t.started.Store(true)
 	t.wg.Go(t.loopback)
-	if len(t.peers) > 0 {
-		t.wg.Go(t.watch)
-	}
-	for _, p := range t.peers {
-		t.wg.Go(p.sendFrames)
-		t.wg.Go(p.sendCalls)
+	for _, p := range *t.peers.Load() {
+		t.connectLocked(p)
 	}
 }
 
 // Close ends all streams, fails all calls and waits for the transport's goroutines.
 func (t *Transport) Close() {
+	t.peersMu.Lock()
 	t.stop()
+	t.peersMu.Unlock()
 	t.wg.Wait()
 	t.serving.Lock()
 	defer t.serving.Unlock()
@@ -263,7 +263,7 @@ func (t *Transport) Close() {
 func (t *Transport) Send(to raftid.StoreID, kind Kind, payload []byte) bool {
 	q := t.local
 	if to != t.cfg.Self {
-		p := t.peers[to]
+		p := t.peer(to)
 		if p == nil {
 			return false
 		}
@@ -289,7 +289,7 @@ func (t *Transport) Alive(store raftid.StoreID) bool {
 	if store == t.cfg.Self {
 		return true
 	}
-	p := t.peers[store]
+	p := t.peer(store)
 	return p != nil && p.alive.Load()
 }
 
@@ -322,7 +322,7 @@ func (t *Transport) watch() {
 			return
 		case <-tick.C:
 		}
-		for _, p := range t.peers {
+		for _, p := range *t.peers.Load() {
 			if p.look() {
 				t.notifyDown(p.id)
 			}

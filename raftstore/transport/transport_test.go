@@ -221,9 +221,9 @@ func TestCalls(t *testing.T) {
 	got := make(chan error, 1)
 	go func() { _, err := nodes[0].Call(cctx, 2, 33, []byte("wait")); got <- err }()
 	eventually(t, "the call's arrival", func() bool {
-		nodes[0].peers[2].calls.mu.Lock()
-		defer nodes[0].peers[2].calls.mu.Unlock()
-		for _, c := range nodes[0].peers[2].calls.open {
+		nodes[0].peer(2).calls.mu.Lock()
+		defer nodes[0].peer(2).calls.mu.Unlock()
+		for _, c := range nodes[0].peer(2).calls.open {
 			return c.sent
 		}
 		return false
@@ -265,9 +265,9 @@ func TestCalls(t *testing.T) {
 	// A broken connection answers what was sent with "unknown", later calls with "not sent".
 	go func() { _, err := nodes[0].Call(ctx, 2, 33, []byte("lost")); got <- err }()
 	eventually(t, "the call's arrival", func() bool {
-		nodes[0].peers[2].calls.mu.Lock()
-		defer nodes[0].peers[2].calls.mu.Unlock()
-		for _, c := range nodes[0].peers[2].calls.open {
+		nodes[0].peer(2).calls.mu.Lock()
+		defer nodes[0].peer(2).calls.mu.Unlock()
+		for _, c := range nodes[0].peer(2).calls.open {
 			return c.sent
 		}
 		return false
@@ -416,7 +416,7 @@ func TestDownAndRestart(t *testing.T) {
 	again := run(2, func(*Transport) {})
 	eventually(t, "life after a restart", func() bool { return one.Alive(2) && again.Alive(1) })
 	// Another process that takes over before the silence is noticed is told apart all the same.
-	one.peers[2].met(again.incarnation + 1)
+	one.peer(2).met(again.incarnation + 1)
 	if s := <-down; s != 2 {
 		t.Fatalf("restarted: %s", s)
 	}
@@ -429,7 +429,7 @@ func TestStaleStreamEnds(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer tr.Close()
-	p := tr.peers[2]
+	p := tr.peer(2)
 	down := func() (down bool) {
 		for range looksPerPing + 1 {
 			down = down || p.look()
@@ -457,7 +457,7 @@ func TestReachedBeforeMet(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer tr.Close()
-	p := tr.peers[2]
+	p := tr.peer(2)
 	p.reached()
 	p.met(7)
 	down := false
@@ -507,7 +507,7 @@ func TestOneWay(t *testing.T) {
 		return count(KindRaft)+count(KindRaftUrgent) > before
 	}
 	reached := func() bool {
-		p := nodes[0].peers[2]
+		p := nodes[0].peer(2)
 		p.life.Lock()
 		defer p.life.Unlock()
 		return p.life.answered

@@ -1,0 +1,95 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"braid/raftstore/raftid"
+)
+
+// A Gatekeeper exchanges one request and response with a peer before each stream's handshake. The caller need
+// not be a known peer yet, so a store can learn of new members from those members (N5).
+//
+// Its methods are called concurrently and may block.
+type Gatekeeper interface {
+	// Introduce runs on the dialing store. It calls send once, which returns ErrNoIntroductions if the peer has no
+	// Gatekeeper. An error prevents the stream.
+	Introduce(to raftid.StoreID, send func(request []byte) (response []byte, err error)) error
+	// Respond runs on the accepting store.
+	Respond(ctx context.Context, request []byte) ([]byte, error)
+	// Unintroduced decides whether to accept a stream from a peer that has no Gatekeeper.
+	Unintroduced(from raftid.StoreID) error
+}
+
+// ErrNoIntroductions means that the peer runs a release without introductions, or has no Gatekeeper.
+var ErrNoIntroductions = errors.New("the peer does not support membership changes")
+
+// introducedKey marks streams that follow an introduction. Older releases ignore unknown metadata, whereas
+// they would refuse a longer hello.
+const introducedKey = "braid-introduced"
+
+func introduced(ctx context.Context) bool {
+	return len(metadata.ValueFromIncomingContext(ctx, introducedKey)) > 0
+}
+
+// Introduce sends a request to the Gatekeeper at a peer URL. It is for stores that do not know their id yet, and
+// needs only cfg.TLS and cfg.LocalAddr.
+func Introduce(ctx context.Context, cfg Config, url string, request []byte) ([]byte, error) {
+	a, err := cfg.address(url)
+	if err != nil {
+		return nil, fmt.Errorf("transport: peer URL %q: %w", url, err)
+	}
+	cfg.BackoffMin, cfg.BackoffMax = connectTimeout, connectTimeout
+	conn, err := cfg.dial(a)
+	if err != nil {
+		return nil, err
+	}
+	response, err := sendIntroduction(ctx, conn, request)
+	return response, errors.Join(err, conn.Close())
+}
+
+func sendIntroduction(ctx context.Context, conn *grpc.ClientConn, request []byte) (response []byte, err error) {
+	err = conn.Invoke(ctx, methodIntroduce, request, &response)
+	if status.Code(err) == codes.Unimplemented {
+		err = ErrNoIntroductions
+	}
+	return response, err
+}
+
+// introduce returns the context for the stream that follows.
+func (p *peer) introduce(ctx context.Context, conn *grpc.ClientConn) (context.Context, error) {
+	g := p.t.cfg.Gatekeeper
+	if g == nil {
+		return ctx, nil
+	}
+	err := g.Introduce(p.id, func(request []byte) ([]byte, error) { return sendIntroduction(ctx, conn, request) })
+	return metadata.AppendToOutgoingContext(ctx, introducedKey, "1"), err
+}
+
+func (t *Transport) serveIntroduction(_ any, s grpc.ServerStream) error {
+	if t.cfg.Gatekeeper == nil {
+		return status.Error(codes.Unimplemented, ErrNoIntroductions.Error())
+	}
+	var request []byte
+	if err := s.RecvMsg(&request); err != nil {
+		return err
+	}
+	if !t.enter() {
+		return status.Error(codes.Unavailable, "the node is starting or stopping")
+	}
+	defer t.leave()
+	ctx, cancel := context.WithCancel(s.Context())
+	defer cancel()
+	defer context.AfterFunc(t.ctx, cancel)()
+	response, err := t.cfg.Gatekeeper.Respond(ctx, request)
+	if err != nil {
+		return status.Error(codes.Unavailable, err.Error())
+	}
+	return s.SendMsg(response)
+}

@@ -1,0 +1,115 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"net"
+	"sync/atomic"
+	"testing"
+
+	"braid/raftstore/raftid"
+)
+
+func serveEcho(_ int, tr *Transport) {
+	tr.HandleCall(1, func(_ context.Context, _ raftid.StoreID, b []byte, reply func([]byte, error)) { reply(b, nil) })
+}
+
+func (n *node) reaches(to raftid.StoreID) bool {
+	_, err := n.Call(context.Background(), to, 1, nil)
+	return err == nil
+}
+
+func connected(a, b *node) func() bool {
+	return func() bool { return a.reaches(b.cfg.Self) && b.reaches(a.cfg.Self) }
+}
+
+func separated(a, b *node) func() bool {
+	return func() bool { return !a.reaches(b.cfg.Self) && !b.reaches(a.cfg.Self) }
+}
+
+func TestSetPeers(t *testing.T) {
+	nodes := cluster(t, 2, func(i int, c *Config) {
+		if i == 0 {
+			c.Peers = nil
+		}
+	}, serveEcho)
+	a, b := nodes[0], nodes[1]
+	if err := a.SetPeers(map[raftid.StoreID][]string{2: b.cfg.Peers[2], 3: {"ftp://127.0.0.1"}}); err == nil {
+		t.Error("an unusable URL was not reported")
+	}
+	eventually(t, "a connection to the added peer", connected(a, b))
+	if a.ConnectedFor(2) == 0 || a.ConnectedFor(3) != 0 {
+		t.Errorf("connected for %v and %v", a.ConnectedFor(2), a.ConnectedFor(3))
+	}
+
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := a.SetPeers(map[raftid.StoreID][]string{2: {"http://" + l.Addr().String()}}); err != nil {
+		t.Fatal(err)
+	}
+	if !a.reaches(2) {
+		t.Error("the new URL ended a working stream")
+	}
+	b.stop()
+	b = start(t, b.cfg, l, func(tr *Transport) { serveEcho(1, tr) })
+	eventually(t, "a connection to the new URL", connected(a, b))
+
+	if err := a.SetPeers(nil); err != nil {
+		t.Fatal(err)
+	}
+	eventually(t, "the end of the removed peer's streams", separated(a, b))
+}
+
+func TestRecheckDisconnectsWipedPeer(t *testing.T) {
+	var known atomic.Bool
+	nodes := cluster(t, 2, func(i int, c *Config) {
+		c.Fresh = func() bool { return i == 1 }
+		c.Admit = func(raftid.StoreID) error {
+			if known.Load() {
+				return errors.New("wiped")
+			}
+			return nil
+		}
+	}, serveEcho)
+	eventually(t, "a connection", connected(nodes[0], nodes[1]))
+	known.Store(true)
+	nodes[0].Recheck(2)
+	eventually(t, "the end of the streams", separated(nodes[0], nodes[1]))
+}
+
+// versionGate accepts peers without introductions until strict is set.
+type versionGate struct{ strict atomic.Bool }
+
+func (g *versionGate) Respond(_ context.Context, b []byte) ([]byte, error) { return b, nil }
+
+func (g *versionGate) Introduce(to raftid.StoreID, send func([]byte) ([]byte, error)) error {
+	_, err := send([]byte("hello"))
+	if errors.Is(err, ErrNoIntroductions) {
+		return g.Unintroduced(to)
+	}
+	return err
+}
+
+func (g *versionGate) Unintroduced(raftid.StoreID) error {
+	if g.strict.Load() {
+		return ErrNoIntroductions
+	}
+	return nil
+}
+
+func TestPeerWithoutIntroductions(t *testing.T) {
+	gate := &versionGate{}
+	nodes := cluster(t, 3, func(i int, c *Config) {
+		if i < 2 {
+			c.Gatekeeper = gate
+		}
+	}, serveEcho)
+	eventually(t, "a connection to the old peer", connected(nodes[0], nodes[2]))
+	gate.strict.Store(true)
+	nodes[0].Disconnect(2)
+	nodes[0].Disconnect(3)
+	eventually(t, "the end of the old peer's streams", separated(nodes[0], nodes[2]))
+	eventually(t, "a connection to the new peer", connected(nodes[0], nodes[1]))
+}
