@@ -29,19 +29,3 @@ func (c *clusterServer) MemberList(ctx context.Context, r *pb.MemberListRequest)
 	}
 	return &pb.MemberListResponse{Header: c.s.header.bare(), Members: members}, nil
 }
-
-func (c *clusterServer) MemberAdd(context.Context, *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
-	return nil, unavailable("Cluster.MemberAdd")
-}
-
-func (c *clusterServer) MemberRemove(context.Context, *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
-	return nil, unavailable("Cluster.MemberRemove")
-}
-
-func (c *clusterServer) MemberUpdate(context.Context, *pb.MemberUpdateRequest) (*pb.MemberUpdateResponse, error) {
-	return nil, unavailable("Cluster.MemberUpdate")
-}
-
-func (c *clusterServer) MemberPromote(context.Context, *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
-	return nil, unavailable("Cluster.MemberPromote")
-}

@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"braid/pd/pdpb"
 	"braid/region/regionpb"
 	"braid/router"
 )
@@ -59,6 +60,18 @@ var routerErrors = []errorStatus{
 	{router.ErrOvertaken, status.Error(codes.Aborted, "braid: a compaction passed the snapshot's revision each time it was begun: save it again, or compact less often")},
 }
 
+// memberErrors are the refusals that etcd has an error for.
+var memberErrors = []errorStatus{
+	{pdpb.RefusedNotFound, rpctypes.ErrGRPCMemberNotFound},
+	{pdpb.RefusedMemberExists, rpctypes.ErrGRPCMemberExist},
+	{pdpb.RefusedPeerURLExists, rpctypes.ErrGRPCPeerURLExist},
+	{pdpb.RefusedTooManyLearners, rpctypes.ErrGRPCTooManyLearners},
+	{pdpb.RefusedNotLearner, rpctypes.ErrGRPCMemberNotLearner},
+	{pdpb.RefusedLearnerNotReady, rpctypes.ErrGRPCLearnerNotReady},
+	{pdpb.RefusedNotEnoughStarted, rpctypes.ErrMemberNotEnoughStarted}, // without a code, as in etcd
+	{pdpb.RefusedUnhealthy, rpctypes.ErrGRPCUnhealthy},
+}
+
 // toStatus is the only place where errors become gRPC's.
 func toStatus(err error) error {
 	if err == nil {
@@ -77,12 +90,15 @@ func toStatus(err error) error {
 			return st
 		}
 	}
-	for _, list := range [...][]errorStatus{routerErrors, authErrors} {
+	for _, list := range [...][]errorStatus{routerErrors, authErrors, memberErrors} {
 		for _, e := range list {
 			if errors.Is(err, e.is) {
 				return e.status
 			}
 		}
+	}
+	if errors.As(err, new(pdpb.Refusal)) {
+		return status.Error(codes.FailedPrecondition, "braid: "+err.Error())
 	}
 	return status.Error(codes.Unknown, err.Error())
 }

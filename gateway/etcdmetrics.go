@@ -59,7 +59,6 @@ var silent = map[string]kind{
 	"etcd_mvcc_hash_duration_seconds":                                               histogramKind,
 	"etcd_server_apply_duration_seconds":                                            histogramKind,
 	"etcd_server_heartbeat_send_failures_total":                                     counterKind,
-	"etcd_server_learner_promote_successes":                                         counterKind,
 	"etcd_server_range_duration_seconds":                                            histogramKind,
 	"etcd_server_read_indexes_failed_total":                                         counterKind,
 	"etcd_server_slow_read_indexes_total":                                           counterKind,

@@ -93,6 +93,9 @@ type Config struct {
 	Auth    *auth.Store   // nil: there is no Auth service, and everybody may do everything
 	Logger  *zap.Logger   // nil: none
 
+	// Membership serves the member changes of the Cluster service. Nil: they answer Unimplemented.
+	Membership Membership
+
 	// Registry receives the metrics and is what /metrics shows. Nil: a new one.
 	Registry *prometheus.Registry
 	// ExtensiveMetrics adds histograms of the handling time of every gRPC method.

@@ -153,7 +153,7 @@ func TestJSON(t *testing.T) {
 		{"/v3/kv/range", `{"key":"YQ==","revision":"9"}`, 400, `{"code":11,"message":"etcdserver: mvcc: required revision is a future revision"}`},
 		{"/v3/cluster/member/list", `{}`, 200, `{"header":{"cluster_id":"193","member_id":"178","raft_term":"3"},"members":[{"ID":"178","name":"one","peerURLs":["http://p:2380"],"clientURLs":["http://c:2379"]}]}`},
 		{"/v3/auth/enable", `{}`, 400, `{"code":9,"message":"etcdserver: root user does not exist"}`},
-		{"/v3/cluster/member/add", `{}`, 501, `{"code":12,"message":"braid: Cluster.MemberAdd is not available yet"}`},
+		{"/v3/cluster/member/add", `{"peerURLs":["http://q:2380"]}`, 501, `{"code":12,"message":"braid: Cluster.MemberAdd is not available yet"}`},
 	} {
 		code, body, head := fetch(t, "POST", url+c.path, c.ask)
 		if code != c.code || !same(body, c.want) {

@@ -16,7 +16,7 @@ import (
 
 // unary runs before every unary method.
 func (s *Server) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
-	if err := s.checkCall(ctx, "unary", info.FullMethod); err != nil {
+	if err := s.checkCall(ctx, "unary", info.FullMethod, req); err != nil {
 		return nil, err
 	}
 	if usesLocks(info.FullMethod) {
@@ -35,7 +35,7 @@ func (s *Server) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 
 // stream runs before every streaming method.
 func (s *Server) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
-	if err := s.checkCall(ss.Context(), "stream", info.FullMethod); err != nil {
+	if err := s.checkCall(ss.Context(), "stream", info.FullMethod, nil); err != nil {
 		return err
 	}
 	if usesLocks(info.FullMethod) {
@@ -61,8 +61,8 @@ func (r rootRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	r.s.grpc.RegisterService(desc, impl)
 }
 
-// checkCall looks at what can be known of a call by its method and its metadata.
-func (s *Server) checkCall(ctx context.Context, kind, method string) error {
+// checkCall looks at what can be known of a call by its method and its metadata. req is nil for streams.
+func (s *Server) checkCall(ctx context.Context, kind, method string, req any) error {
 	if err := s.checkMetadata(ctx, kind); err != nil {
 		return err
 	}
@@ -70,6 +70,9 @@ func (s *Server) checkCall(ctx context.Context, kind, method string) error {
 		if strings.HasPrefix(method, service) {
 			return toStatus(s.check(ctx, asks.admin))
 		}
+	}
+	if s.cfg.Cluster.IsLearner() && !servedByLearner(method, req) {
+		return rpctypes.ErrGRPCNotSupportedForLearner
 	}
 	return nil
 }

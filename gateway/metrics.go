@@ -28,6 +28,8 @@ type metrics struct {
 	sentBytes, receivedBytes      prometheus.Counter
 	healthSuccess, healthFailures prometheus.Counter
 	slow, failed                  prometheus.Counter // requests that took long, writes whose fate is unknown
+	promotions                    prometheus.Counter
+	promoteFailures               *prometheus.CounterVec
 	hashes                        prometheus.Histogram
 	checks                        *prometheus.GaugeVec
 	checksTotal                   *prometheus.CounterVec
@@ -59,6 +61,9 @@ func newMetrics(cfg *Config, limits *limits) (*metrics, error) {
 		healthFailures: counter("etcd_server_health_failures", "The total number of failed health checks"),
 		slow:           counter("etcd_server_slow_apply_total", "The total number of unary requests that took longer than is normal."),
 		failed:         counter("etcd_server_proposals_failed_total", "The total number of writes that ended without an answer: no leader, or timed out."),
+		promotions:     counter("etcd_server_learner_promote_successes", "The total number of successful learner promotions requested from this member."),
+		promoteFailures: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "etcd_server_learner_promote_failures", Help: "The total number of failed learner promotions requested from this member."}, []string{"Reason"}),
 		hashes: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "etcd_mvcc_hash_rev_duration_seconds", Help: "The time that HashKV took.", Buckets: prometheus.ExponentialBuckets(.01, 2, 15)}),
 		checks: prometheus.NewGaugeVec(prometheus.GaugeOpts{
@@ -83,7 +88,7 @@ func newMetrics(cfg *Config, limits *limits) (*metrics, error) {
 		}
 	}
 	err := register(cfg.Registry,
-		m.ranges, m.puts, m.deletes, m.txns, m.sentBytes, m.receivedBytes, m.healthSuccess, m.healthFailures,
+		m.ranges, m.puts, m.deletes, m.txns, m.sentBytes, m.receivedBytes, m.healthSuccess, m.healthFailures, m.promotions, m.promoteFailures,
 		m.slow, m.failed, m.hashes, m.checks, m.checksTotal, m.clients, durations, &clusterCollector{cluster: cfg.Cluster}, &watchCollector{hub: cfg.Watches},
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "etcd_server_proposals_pending", Help: "The current number of requests being executed."},
 			func() float64 { return float64(limits.requests.Load()) }),

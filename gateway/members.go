@@ -1,0 +1,117 @@
+package gateway
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.etcd.io/etcd/client/pkg/v3/types"
+	"google.golang.org/grpc/status"
+)
+
+// Membership changes the cluster's members. A method returns once Cluster.Members shows the change
+// on this node, or with a pdpb.Refusal if it changed nothing. A change may complete after ctx has
+// ended. Peer URLs arrive validated and sorted.
+type Membership interface {
+	AddMember(ctx context.Context, peerURLs []string, learner bool) (id uint64, err error)
+	PromoteMember(ctx context.Context, id uint64) error
+	UpdateMember(ctx context.Context, id uint64, peerURLs []string) error
+	RemoveMember(ctx context.Context, id uint64) error
+}
+
+// peerURLBytesMax bounds one member's URLs, because the member table is sent and stored whole.
+const peerURLBytesMax = 4 << 10
+
+func parsePeerURLs(list []string) ([]string, error) {
+	urls, err := types.NewURLs(list)
+	if err != nil || len(strings.Join(list, ",")) > peerURLBytesMax {
+		return nil, rpctypes.ErrGRPCMemberBadURLs
+	}
+	return urls.StringSlice(), nil
+}
+
+func (c *clusterServer) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*pb.MemberAddResponse, error) {
+	urls, err := parsePeerURLs(r.PeerURLs)
+	if err != nil {
+		return nil, err
+	}
+	added := &pb.Member{PeerURLs: urls, IsLearner: r.IsLearner}
+	members, err := c.change(ctx, "MemberAdd", func(ctx context.Context, m Membership) (err error) {
+		added.ID, err = m.AddMember(ctx, urls, r.IsLearner)
+		return err
+	})
+	if err != nil {
+		return nil, err
+	}
+	return &pb.MemberAddResponse{Header: c.s.header.bare(), Member: added, Members: members}, nil
+}
+
+func (c *clusterServer) MemberPromote(ctx context.Context, r *pb.MemberPromoteRequest) (*pb.MemberPromoteResponse, error) {
+	members, err := c.change(ctx, "MemberPromote", func(ctx context.Context, m Membership) error { return m.PromoteMember(ctx, r.ID) })
+	if err != nil {
+		c.s.metrics.promoteFailures.WithLabelValues(failureLabel(err)).Inc()
+		return nil, err
+	}
+	c.s.metrics.promotions.Inc()
+	return &pb.MemberPromoteResponse{Header: c.s.header.bare(), Members: members}, nil
+}
+
+// failureLabel is the text of one of etcd's errors. Other texts are unbounded in number.
+func failureLabel(err error) string {
+	if text := status.Convert(err).Message(); strings.HasPrefix(text, "etcdserver: ") {
+		return text
+	}
+	return "other"
+}
+
+// MemberUpdate validates the URLs, which etcd leaves to its client.
+func (c *clusterServer) MemberUpdate(ctx context.Context, r *pb.MemberUpdateRequest) (*pb.MemberUpdateResponse, error) {
+	urls, err := parsePeerURLs(r.PeerURLs)
+	if err != nil {
+		return nil, err
+	}
+	members, err := c.change(ctx, "MemberUpdate", func(ctx context.Context, m Membership) error { return m.UpdateMember(ctx, r.ID, urls) })
+	if err != nil {
+		return nil, err
+	}
+	return &pb.MemberUpdateResponse{Header: c.s.header.bare(), Members: members}, nil
+}
+
+func (c *clusterServer) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequest) (*pb.MemberRemoveResponse, error) {
+	members, err := c.change(ctx, "MemberRemove", func(ctx context.Context, m Membership) error { return m.RemoveMember(ctx, r.ID) })
+	if err != nil {
+		return nil, err
+	}
+	// A member that removed itself may never receive the table without it.
+	members = slices.DeleteFunc(slices.Clone(members), func(m *pb.Member) bool { return m.ID == r.ID })
+	return &pb.MemberRemoveResponse{Header: c.s.header.bare(), Members: members}, nil
+}
+
+// change runs a change for root and returns the members after it. As in etcd, permission is checked
+// against local state, so that a cluster without a quorum can still say why it refuses.
+func (c *clusterServer) change(ctx context.Context, method string, do func(context.Context, Membership) error) ([]*pb.Member, error) {
+	cfg := &c.s.cfg
+	if cfg.Membership == nil {
+		return nil, unavailable("Cluster." + method)
+	}
+	if err := c.s.check(ctx, asks.admin); err != nil {
+		return nil, toStatus(err)
+	}
+	rctx, cancel := context.WithTimeout(ctx, cfg.RequestTimeout)
+	defer cancel()
+	if err := do(rctx, cfg.Membership); err != nil {
+		return nil, toStatus(timeUp(err, rctx, ctx))
+	}
+	members, err := cfg.Cluster.Members(ctx, false)
+	return members, toStatus(err)
+}
+
+// servedByLearner is etcd's list of what a learner member serves. req is nil for streams.
+func servedByLearner(method string, req any) bool {
+	if r, ok := req.(*pb.RangeRequest); ok {
+		return r.Serializable
+	}
+	return method == pb.Maintenance_Status_FullMethodName || method == pb.Maintenance_Snapshot_FullMethodName
+}
