@@ -20,6 +20,8 @@
 // is recognised by its item (order items are numbered without holes) and skipped. A record that
 // would have a hole is not written: a replica that was filled by a snapshot ends the record there,
 // and the file stays a prefix of what the other nodes record. Any other hole is an error (ErrHole).
+// The log also ends on a node that lacks a replica. The journal continues in both cases, and Combine
+// builds the whole log from the journals of all nodes.
 //
 // The formats of etcd's log are written by hand (wal.go). etcd's own package would bring its server
 // module, and with it process-wide metrics, into the product for the sake of a test.
@@ -46,8 +48,13 @@ import (
 // record, or its order has a hole (I1).
 var ErrHole = errors.New("orderlog: the record has a hole")
 
+// ErrPartial tells Run that the node has no replica of some group.
+var ErrPartial = errors.New("orderlog: the node does not hold every group")
+
 // Dir is where the record lies below a node's data directory: the place of etcd's own log.
 const Dir = "member"
+
+const journalName = "order.journal"
 
 // Config says what a Recorder works for.
 type Config struct {
@@ -80,7 +87,7 @@ type Recorder struct {
 	written pdpb.Cut // everything at or below it is in the log
 	events  place    // the newest event of pd
 	applied pdpb.Cut // cuts that this node's member of pd has applied, as far as it was told
-	ended   bool     // by a snapshot
+	ended   bool     // the log has ended; only the journal continues
 	failed  bool
 }
 
@@ -112,7 +119,7 @@ func Open(cfg Config) (*Recorder, error) {
 	if err := os.MkdirAll(filepath.Join(dir, "wal"), 0o700); err != nil {
 		return nil, err
 	}
-	path := filepath.Join(dir, "order.journal")
+	path := filepath.Join(dir, journalName)
 	if _, err := os.Stat(path); errors.Is(err, os.ErrNotExist) && !cfg.Fresh {
 		return nil, fmt.Errorf("%w: the store in %s was used without it; it can only begin with a new store", ErrHole, cfg.DataDir)
 	}
@@ -148,6 +155,9 @@ func (r *Recorder) replay(f *frame) error {
 }
 
 func (r *Recorder) add(f *frame) {
+	if r.ended {
+		return
+	}
 	r.newest = max(r.newest, f.cut)
 	r.merge.add(f)
 }
@@ -185,7 +195,7 @@ func (r *Recorder) Compacted(cut pdpb.Cut, n int, rev mvcc.Revision) {
 func (r *Recorder) record(f *frame) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.ended || r.failed {
+	if r.failed {
 		return
 	}
 	last := r.events
@@ -195,7 +205,7 @@ func (r *Recorder) record(f *frame) {
 	if !last.before(f.at) {
 		return
 	}
-	if f.kind == frameRegion && f.at.item > last.item+1 && !r.sparse {
+	if f.kind == frameRegion && f.at.item > last.item+1 && !r.sparse && !r.ended {
 		r.fail(fmt.Errorf("%w: item %d of region %d follows item %d", ErrHole, f.at.item, f.region, last.item))
 		return
 	}
@@ -217,9 +227,12 @@ func (r *Recorder) record(f *frame) {
 	r.poke()
 }
 
-// Installed ends the record: a snapshot replaced a region's state, or pd's, and what was ordered
+// Installed ends the log: a snapshot replaced a region's state, or pd's, and what was ordered
 // in between is not known here.
-func (r *Recorder) Installed(what string) {
+func (r *Recorder) Installed(what string) { r.End("installed a snapshot of " + what) }
+
+// End ends the node's own log, because the node does not apply everything from here on.
+func (r *Recorder) End(reason string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.ended || r.failed {
@@ -230,7 +243,7 @@ func (r *Recorder) Installed(what string) {
 		r.fail(fmt.Errorf("orderlog: %w", err))
 		return
 	}
-	r.log.Warn("the record of the committed order ends here: a snapshot came instead of entries", zap.String("of", what))
+	r.log.Warn("the record of the committed order ends here; only its journal continues", zap.String("reason", reason))
 }
 
 // PDApplied tells that this node's member of pd has applied a cut and that its events, if any,
@@ -267,7 +280,7 @@ func (r *Recorder) fail(err error) {
 }
 
 // Run writes the log until ctx ends. complete must return once every region of the store is
-// complete here through the cut; its error, unless ctx has ended, is fatal.
+// complete here through the cut; its error, unless ctx has ended or it is ErrPartial, is fatal.
 func (r *Recorder) Run(ctx context.Context, complete func(context.Context, pdpb.Cut) error) {
 	for {
 		select {
@@ -282,7 +295,9 @@ func (r *Recorder) Run(ctx context.Context, complete func(context.Context, pdpb.
 			continue // the next cut of pd, or record, wakes it again
 		}
 		if err := complete(ctx, through); err != nil {
-			if ctx.Err() == nil {
+			if errors.Is(err, ErrPartial) {
+				r.End(err.Error())
+			} else if ctx.Err() == nil {
 				r.mu.Lock()
 				r.fail(fmt.Errorf("the record of the committed order cannot go on at cut %d: %w", through, err))
 				r.mu.Unlock()
