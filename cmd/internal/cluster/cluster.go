@@ -24,6 +24,7 @@ const DefaultDir = "braid-cluster"
 const (
 	stateFile   = "cluster.json"
 	stateFormat = 1
+	urlFormat   = "http://127.0.0.1:%d"
 
 	// nodesMax bounds a local cluster; more of them would only compete for the same disk.
 	nodesMax = 15
@@ -37,15 +38,36 @@ type Node struct {
 	DataDir string `json:"data_dir"` // relative to the cluster's directory
 	Log     string `json:"log"`      // likewise
 	Process Handle `json:"process"`  // zero when it is stopped
+	// Join is the --initial-cluster of a node that was added to the running cluster.
+	Join string `json:"join,omitempty"`
+	// Pending is "add" or "remove" while that command has not finished for this node.
+	Pending string `json:"pending,omitempty"`
+}
+
+// newNode describes the i-th node that a cluster ever had, from 0.
+func newNode(i, basePort int) Node {
+	name := fmt.Sprintf("n%d", i+1)
+	return Node{
+		Name:    name,
+		Client:  fmt.Sprintf(urlFormat, basePort+2*i),
+		Peer:    fmt.Sprintf(urlFormat, basePort+2*i+1),
+		DataDir: name + ".braid",
+		Log:     name + ".log",
+	}
 }
 
 // State is what the state file holds.
 type State struct {
-	Format int      `json:"format"`
-	Token  string   `json:"token"`
-	Binary string   `json:"binary"`
-	Args   []string `json:"args"` // further flags of every node
-	Nodes  []Node   `json:"nodes"`
+	Format   int      `json:"format"`
+	Token    string   `json:"token"`
+	Binary   string   `json:"binary"`
+	Args     []string `json:"args"` // further flags of every node
+	Nodes    []Node   `json:"nodes"`
+	BasePort int      `json:"base_port"`
+	// Initial counts the nodes at the first start. Created also counts those added since, removed
+	// or not: names and ports are never reused.
+	Initial int `json:"initial"`
+	Created int `json:"created"`
 	// Untried is set until a node has been ready: nothing that was asked for has worked yet.
 	Untried bool `json:"untried,omitempty"`
 }
@@ -78,6 +100,15 @@ func Load(dir string) (*State, error) {
 	if s.Format != stateFormat {
 		return nil, fmt.Errorf("%s has version %d and this binary reads version %d", path, s.Format, stateFormat)
 	}
+	if len(s.Nodes) == 0 {
+		return nil, fmt.Errorf("%s is damaged: it lists no nodes", path)
+	}
+	if s.Initial == 0 { // written by a release that could not add or remove nodes
+		s.Initial, s.Created = len(s.Nodes), len(s.Nodes)
+		if _, err := fmt.Sscanf(s.Nodes[0].Client, urlFormat, &s.BasePort); err != nil {
+			return nil, fmt.Errorf("%s is damaged: %w", path, err)
+		}
+	}
 	return s, nil
 }
 
@@ -107,17 +138,11 @@ func plan(o Options) (*State, error) {
 		return nil, err
 	}
 	s := &State{Format: stateFormat, Binary: o.Binary, Args: o.Args, Untried: true,
+		BasePort: o.BasePort, Initial: o.Nodes, Created: o.Nodes,
 		// The directory in the token keeps two local clusters apart should their ports ever meet.
 		Token: "local " + abs}
 	for i := range o.Nodes {
-		name := fmt.Sprintf("n%d", i+1)
-		s.Nodes = append(s.Nodes, Node{
-			Name:    name,
-			Client:  fmt.Sprintf("http://127.0.0.1:%d", o.BasePort+2*i),
-			Peer:    fmt.Sprintf("http://127.0.0.1:%d", o.BasePort+2*i+1),
-			DataDir: name + ".braid",
-			Log:     name + ".log",
-		})
+		s.Nodes = append(s.Nodes, newNode(i, o.BasePort))
 	}
 	return s, nil
 }
@@ -125,8 +150,13 @@ func plan(o Options) (*State, error) {
 // args is the command line of one node.
 func (s *State) args(dir string, n *Node) []string {
 	var members []string
-	for _, m := range s.Nodes {
+	for i := range s.Initial {
+		m := newNode(i, s.BasePort)
 		members = append(members, m.Name+"="+m.Peer)
+	}
+	initial, state := strings.Join(members, ","), "new"
+	if n.Join != "" {
+		initial, state = n.Join, "existing"
 	}
 	return append([]string{
 		"--name=" + n.Name,
@@ -135,16 +165,26 @@ func (s *State) args(dir string, n *Node) []string {
 		"--advertise-client-urls=" + n.Client,
 		"--listen-peer-urls=" + n.Peer,
 		"--initial-advertise-peer-urls=" + n.Peer,
-		"--initial-cluster=" + strings.Join(members, ","),
+		"--initial-cluster=" + initial,
 		"--initial-cluster-token=" + s.Token,
-		"--initial-cluster-state=new",
+		"--initial-cluster-state=" + state,
 	}, s.Args...)
+}
+
+// settled returns the nodes that are neither being added nor removed.
+func (s *State) settled() (nodes []*Node) {
+	for i := range s.Nodes {
+		if s.Nodes[i].Pending == "" {
+			nodes = append(nodes, &s.Nodes[i])
+		}
+	}
+	return nodes
 }
 
 // Endpoints lists the client URLs, separated by commas, as etcdctl takes them.
 func (s *State) Endpoints() string {
 	var eps []string
-	for _, n := range s.Nodes {
+	for _, n := range s.settled() {
 		eps = append(eps, n.Client)
 	}
 	return strings.Join(eps, ",")

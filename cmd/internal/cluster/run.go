@@ -81,6 +81,9 @@ func Start(ctx context.Context, o Options) (_ *State, err error) {
 	var mine []*child
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
+		if n.Pending != "" {
+			fmt.Fprintf(o.Out, "%s: braid cluster %s did not finish; run it again\n", n.Name, n.Pending)
+		}
 		if n.Process.Alive() {
 			fmt.Fprintf(o.Out, "%s already runs (process %d)\n", n.Name, n.Process.PID)
 			continue
@@ -95,7 +98,7 @@ func Start(ctx context.Context, o Options) (_ *State, err error) {
 		}
 		fmt.Fprintf(o.Out, "%s started (process %d), log %s\n", n.Name, n.Process.PID, filepath.Join(dir, n.Log))
 	}
-	if err := s.waitReady(ctx, dir, mine, o.Out); err != nil {
+	if err := s.waitReady(ctx, dir, s.settled(), mine, o.Out); err != nil {
 		return nil, errors.Join(err, s.stopChildren(dir, mine))
 	}
 	return s, nil
@@ -115,7 +118,7 @@ func (s *State) sameAs(o Options) error {
 	if o.Given.Nodes && len(s.Nodes) != o.Nodes {
 		diff = append(diff, fmt.Sprintf("it has %d nodes", len(s.Nodes)))
 	}
-	if o.Given.BasePort && s.Nodes[0].Client != want.Nodes[0].Client {
+	if o.Given.BasePort && s.BasePort != want.BasePort {
 		diff = append(diff, "it serves clients from "+s.Nodes[0].Client)
 	}
 	if o.Given.Args && !slices.Equal(s.Args, o.Args) && s.anyAlive() {
@@ -200,19 +203,18 @@ func withoutETCD(environ []string) []string {
 	return slices.DeleteFunc(environ, func(kv string) bool { return strings.HasPrefix(kv, "ETCD_") })
 }
 
-// waitReady waits until every node answers /readyz, reporting each as it becomes ready.
-func (s *State) waitReady(ctx context.Context, dir string, mine []*child, out io.Writer) error {
+// waitReady waits until every waiting node answers /readyz, reporting each as it becomes ready.
+func (s *State) waitReady(ctx context.Context, dir string, waiting []*Node, mine []*child, out io.Writer) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	begin := time.Now()
 	tick := time.NewTicker(pollInterval)
 	defer tick.Stop()
-	waiting := make([]*Node, 0, len(s.Nodes))
-	for i := range s.Nodes {
-		waiting = append(waiting, &s.Nodes[i])
-	}
 	for {
 		for _, c := range mine {
+			if c.node.Pending != "" {
+				continue // it may have been removed already
+			}
 			select {
 			case err := <-c.exited:
 				c.exited <- err
