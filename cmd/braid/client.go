@@ -51,10 +51,14 @@ func (f *clientFlags) register(cmd *cobra.Command) {
 	fs.StringVar(&f.tls.CertFile, "cert", "", "identify the client using this TLS certificate file")
 	fs.StringVar(&f.tls.KeyFile, "key", "", "identify the client using this TLS key file")
 	fs.BoolVar(&f.insecureSkipVerify, "insecure-skip-tls-verify", false, "skip server certificate verification")
-	fs.StringVar(&f.user, "user", "", "username[:password] for authentication (prompt if password is not supplied)")
-	fs.StringVar(&f.password, "password", "", "password for authentication (if this option is used, --user option shouldn't include password)")
+	f.registerUser(fs)
 	fs.DurationVar(&f.timeout, "command-timeout", 5*time.Second, "timeout of the command")
 	fs.StringVarP(&f.output, "write-out", "o", "table", "output format: table or json")
+}
+
+func (f *clientFlags) registerUser(fs *pflag.FlagSet) {
+	fs.StringVar(&f.user, "user", "", "username[:password] for authentication (prompt if password is not supplied)")
+	fs.StringVar(&f.password, "password", "", "password for authentication (if this option is used, --user option shouldn't include password)")
 }
 
 // environment fills in flags that were not given from ETCDCTL_... variables.
@@ -68,6 +72,9 @@ func (f *clientFlags) environment(fs *pflag.FlagSet) error {
 			}
 		}
 	})
+	if len(f.endpoints) == 0 {
+		errs = append(errs, errors.New("--endpoints is empty"))
+	}
 	if f.output != "table" && f.output != "json" {
 		errs = append(errs, fmt.Errorf("--write-out must be table or json, not %q", f.output))
 	}
@@ -154,7 +161,9 @@ func (f *clientFlags) authenticate(ctx context.Context, conn *grpc.ClientConn) (
 	if f.user == "" {
 		return ctx, nil
 	}
-	resp, err := pb.NewAuthClient(conn).Authenticate(ctx, &pb.AuthenticateRequest{Name: f.user, Password: f.password})
+	actx, cancel := context.WithTimeout(ctx, f.timeout)
+	defer cancel()
+	resp, err := pb.NewAuthClient(conn).Authenticate(actx, &pb.AuthenticateRequest{Name: f.user, Password: f.password})
 	if errors.Is(rpctypes.Error(err), rpctypes.ErrAuthNotEnabled) {
 		return ctx, nil
 	}
@@ -185,7 +194,11 @@ func (f *clientFlags) with(cmd *cobra.Command, fn func(ctx context.Context, c *a
 			err = fn(uctx, admin.NewClient(conn))
 		}
 		_ = conn.Close() // nothing is written through it any more
-		switch status.Code(err) {
+		code := status.Code(err)
+		if errors.Is(err, rpctypes.ErrGRPCNotSupportedForLearner) { // a learner does not authenticate users
+			code = codes.Unavailable
+		}
+		switch code {
 		case codes.OK:
 			return nil
 		case codes.Unavailable:
@@ -195,7 +208,7 @@ func (f *clientFlags) with(cmd *cobra.Command, fn func(ctx context.Context, c *a
 			}
 			errs = append(errs, fmt.Errorf("%s: %s", ep, text))
 		case codes.Unimplemented:
-			return fmt.Errorf("%s does not serve braid's admin service: is it a braid node?", ep)
+			errs = append(errs, fmt.Errorf("%s does not serve braid's admin service for this command: is it a braid node of this version?", ep))
 		case codes.DeadlineExceeded: // what the nodes before had to say is why there was no time left
 			return errors.Join(append(errs, fmt.Errorf("%s: %s", ep, status.Convert(err).Message()))...)
 		default:

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"cmp"
+	"context"
 	"fmt"
 	"io"
 	"os"
@@ -76,6 +78,9 @@ func clusterCommand() *cobra.Command {
 				} else if n.Process.PID != 0 {
 					state = "ended by itself; see its log"
 				}
+				if n.Pending != "" {
+					state += " (braid cluster " + n.Pending + " has not finished)"
+				}
 				rows = append(rows, []string{n.Name, pid, n.Client, n.Peer, filepath.Join(dir, n.Log), state})
 			}
 			return table(cmd.OutOrStdout(), "NODE PROCESS CLIENTS PEERS LOG STATE", rows)
@@ -88,8 +93,39 @@ func clusterCommand() *cobra.Command {
 			}
 			return err
 		}}
-	cmd := group("cluster", "try out a cluster of several nodes on this machine", start, status, stop)
+	add := changeCommand("add", "add a node to the running cluster, or finish an interrupted add", 0, &dir,
+		func(ctx context.Context, c cluster.Change, _ []string) (*cluster.State, error) {
+			return cluster.Add(ctx, c)
+		})
+	remove := changeCommand("remove NODE", "remove a node from the running cluster and delete its data", 1, &dir,
+		func(ctx context.Context, c cluster.Change, args []string) (*cluster.State, error) {
+			return cluster.Remove(ctx, c, args[0])
+		})
+	cmd := group("cluster", "try out a cluster of several nodes on this machine", start, status, add, remove, stop)
 	cmd.PersistentFlags().StringVar(&dir, "dir", cluster.DefaultDir, "directory of the cluster")
+	return cmd
+}
+
+// changeCommand is a command that changes the members of the local cluster.
+func changeCommand(use, short string, args int, dir *string, change func(context.Context, cluster.Change, []string) (*cluster.State, error)) *cobra.Command {
+	var f clientFlags
+	cmd := &cobra.Command{Use: use, Short: short, Args: exactArgs(args), RunE: func(cmd *cobra.Command, args []string) error {
+		f.user, f.password = cmp.Or(f.user, os.Getenv("ETCDCTL_USER")), cmp.Or(f.password, os.Getenv("ETCDCTL_PASSWORD"))
+		if err := f.identify(cmd); err != nil {
+			return err
+		}
+		bin, err := os.Executable()
+		if err != nil {
+			return fmt.Errorf("cannot find this program: %w", err)
+		}
+		s, err := change(cmd.Context(), cluster.Change{Dir: *dir, Binary: bin, User: f.user, Password: f.password, Out: cmd.OutOrStdout()}, args)
+		if err != nil {
+			return err
+		}
+		_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nThe endpoints have changed:\n\n  export ETCDCTL_ENDPOINTS=%s\n", s.Endpoints())
+		return err
+	}}
+	f.registerUser(cmd.Flags())
 	return cmd
 }
 

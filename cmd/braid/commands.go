@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -38,7 +37,7 @@ func runCommand(args []string, stdout, stderr io.Writer) int {
 	root.SetErr(stderr)
 	root.SetArgs(args)
 	root.SetFlagErrorFunc(flagError)
-	root.AddCommand(regionCommand(), pdCommand(), clusterCommand(), restoreCommand(), benchCommand())
+	root.AddCommand(regionCommand(), storeCommand(), pdCommand(), clusterCommand(), restoreCommand(), benchCommand(), combineOrderCommand())
 	err := root.ExecuteContext(context.Background())
 	if err == nil {
 		return exitOK
@@ -145,9 +144,9 @@ func regionCommand() *cobra.Command {
 		}}
 	transfer := &cobra.Command{Use: "transfer REGION STORE", Short: "move a region's leadership to its replica on a store (name or id)", Args: exactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			id, err := strconv.ParseUint(args[0], 10, 64)
-			if err != nil || id == 0 {
-				return &config.UsageError{Msg: fmt.Sprintf("%q is not a region id; braid region list shows them", args[0])}
+			id, err := regionID(args[0])
+			if err != nil {
+				return err
 			}
 			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
 				pd, err := c.PD(ctx)
@@ -162,18 +161,8 @@ func regionCommand() *cobra.Command {
 					return err
 				}
 				if err := until(ctx, func() (bool, error) {
-					led := false
-					err := c.EachRegion(ctx, func(r *admin.Region) error {
-						if r.ID == id {
-							led = r.LeaderStore == store
-							return errFound
-						}
-						return nil
-					})
-					if errors.Is(err, errFound) {
-						err = nil
-					}
-					return led, err
+					r, err := findRegion(ctx, c, id)
+					return r.LeaderStore == store, err
 				}); err != nil {
 					return fmt.Errorf("region %d: the transfer was started but store %s does not lead yet: %w", id, names(&pd).of(store), err)
 				}
@@ -204,7 +193,7 @@ func regionCommand() *cobra.Command {
 				return nil
 			})
 		}}
-	cmd := group("region", "see regions, split them and move their leadership", list, split, transfer)
+	cmd := group("region", "see regions, split them and move their leadership or replicas", list, split, transfer, moveCommand(&f))
 	f.register(cmd)
 	return cmd
 }
@@ -295,10 +284,17 @@ func until(ctx context.Context, fn func() (bool, error)) error {
 // storeID finds a store by name, or by id as people see it (hexadecimal) or as JSON has it
 // (decimal). It has to exist, so that one number cannot be taken for another.
 func storeID(pd *admin.PD, s string) (uint64, error) {
+	var ids []uint64
 	for _, st := range pd.Stores {
-		if st.Name == s || fmt.Sprintf("%x", st.ID) == s || fmt.Sprint(st.ID) == s {
-			return st.ID, nil
+		if st.Name == s && s != "" || fmt.Sprintf("%x", st.ID) == s || fmt.Sprint(st.ID) == s {
+			ids = append(ids, st.ID)
 		}
 	}
-	return 0, fmt.Errorf("no store has the name or id %q; braid pd status shows them", s)
+	switch len(ids) {
+	case 0:
+		return 0, fmt.Errorf("no store has the name or id %q; braid store list shows them", s)
+	case 1:
+		return ids[0], nil
+	}
+	return 0, fmt.Errorf("%q names several stores; use one of the ids %x", s, ids)
 }

@@ -123,7 +123,7 @@ func TestExitStatus(t *testing.T) {
 	}{
 		{"idle", "--version", 0, "etcd Version: 3.7.3\n", ""},
 		{"idle", "--help", 0, "--listen-client-urls", ""},
-		{"idle", "--help", 0, "braid region list|split|transfer\n", ""},
+		{"idle", "--help", 0, "braid region list|split|transfer|move\n", ""},
 		{"idle", "--help", 0, "braid restore FILE ", ""},
 		{"idle", "--dta-dir=x", 2, "", "braid: unknown flag --dta-dir; did you mean --data-dir?"},
 		{"idle", "--max-txn-ops=x", 2, "", `braid: invalid value "x" for flag -max-txn-ops`},

@@ -10,6 +10,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"braid/cmd/internal/admin"
+	"braid/pd/pdpb"
 )
 
 // storeNames maps store ids to names.
@@ -71,6 +72,7 @@ func printRegions(w io.Writer, format string, rs []admin.Region, n storeNames) e
 		type peer struct {
 			Replica uint64 `json:"replica"`
 			Store   uint64 `json:"store"`
+			Role    string `json:"role"`
 		}
 		type region struct {
 			ID            uint64 `json:"id"`
@@ -90,7 +92,7 @@ func printRegions(w io.Writer, format string, rs []admin.Region, n storeNames) e
 		for i, r := range rs {
 			peers := make([]peer, len(r.Peers))
 			for j, p := range r.Peers {
-				peers[j] = peer(p)
+				peers[j] = peer{p.Replica, p.Store, p.Role.String()}
 			}
 			out[i] = region{r.ID, r.Start, r.End, r.Epoch, r.Incarnation, peers, r.LeaderStore, r.Term, r.AppliedIndex, r.Revision, r.ItemsRetained, r.DiskBytes}
 		}
@@ -100,14 +102,22 @@ func printRegions(w io.Writer, format string, rs []admin.Region, n storeNames) e
 	}
 	rows := make([][]string, len(rs))
 	for i, r := range rs {
-		peers := make([]string, len(r.Peers))
-		for j, p := range r.Peers {
-			peers[j] = n.of(p.Store)
-		}
-		rows[i] = []string{fmt.Sprint(r.ID), printKey(r.Start, "(first)"), printKey(r.End, "(end)"), n.of(r.LeaderStore), strings.Join(peers, ","),
+		rows[i] = []string{fmt.Sprint(r.ID), printKey(r.Start, "(first)"), printKey(r.End, "(end)"), n.of(r.LeaderStore), peerList(r.Peers, n),
 			strings.ReplaceAll(humanize.IBytes(r.DiskBytes), " ", ""), fmt.Sprint(r.Epoch), fmt.Sprint(r.Term), fmt.Sprint(r.AppliedIndex), fmt.Sprint(r.Revision), fmt.Sprint(r.ItemsRetained)}
 	}
 	return table(w, "REGION START END LEADER REPLICAS SIZE EPOCH TERM APPLIED REVISION RETAINED", rows)
+}
+
+// peerList names the stores of replicas, with every role other than voter.
+func peerList(peers []admin.Peer, n storeNames) string {
+	list := make([]string, len(peers))
+	for i, p := range peers {
+		list[i] = n.of(p.Store)
+		if p.Role != pdpb.Voter {
+			list[i] += "(" + p.Role.String() + ")"
+		}
+	}
+	return strings.Join(list, ",")
 }
 
 func printPD(w io.Writer, format string, pd *admin.PD) error {

@@ -290,10 +290,11 @@ braid runs a node of a key-value store that speaks etcd's v3 API.
 
 Usage:
   braid [flags]                 run a node; without flags a full store on this machine
-  braid region list|split|transfer
-                                see regions, split them, move their leadership
+  braid region list|split|transfer|move
+                                see regions, split them, move their leadership or replicas
+  braid store list|drain        list stores, move all replicas off one
   braid pd status|transfer      see the placement group, move its leadership
-  braid cluster start|status|stop
+  braid cluster start|status|add|remove|stop
                                 try out a cluster of several nodes on this machine
   braid restore FILE            make a data directory from a snapshot of an etcd 3 or of this store
   braid bench put|get|...       measure a store that speaks etcd's API; bench --help lists the loads

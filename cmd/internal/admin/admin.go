@@ -1,5 +1,5 @@
 // Package admin serves braid.admin.v1: what regions and stores there are, where they are led, the
-// transfer of leadership, and splits. It is what `braid region` and `braid pd` talk to.
+// transfer of leadership, splits and replica moves. `braid region`, `braid store` and `braid pd` use it.
 //
 // The package translates between the wire and Backend, bounds what one call may return, and turns
 // the backend's errors into gRPC codes; it keeps no state and starts no goroutine. The node
@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/admin/adminpb"
+	"braid/pd/pdpb"
 )
 
 // pageMax bounds the regions of one ListRegions answer.
@@ -30,7 +31,10 @@ var (
 )
 
 // Peer is a replica of a region.
-type Peer struct{ Replica, Store uint64 }
+type Peer struct {
+	Replica, Store uint64
+	Role           pdpb.Role
+}
 
 // Region is a region as the answering node knows it. AppliedIndex and Revision are of the node's
 // own replica, 0 without one.
@@ -92,6 +96,10 @@ type Backend interface {
 
 // Register adds the service to a gRPC server.
 func Register(s grpc.ServiceRegistrar, b Backend) {
+	if p, ok := b.(Placement); ok {
+		adminpb.RegisterAdminServer(s, placementServer{&server{backend: b}, p})
+		return
+	}
 	adminpb.RegisterAdminServer(s, &server{backend: b})
 }
 
@@ -163,9 +171,9 @@ func toStatus(err error) error {
 		code = codes.Canceled
 	case errors.Is(err, context.DeadlineExceeded):
 		code = codes.DeadlineExceeded
-	case errors.Is(err, ErrNotFound):
+	case errors.Is(err, ErrNotFound), errors.Is(err, pdpb.RefusedNotFound), errors.Is(err, pdpb.RefusedNoRegion):
 		code = codes.NotFound
-	case errors.Is(err, ErrRefused):
+	case errors.Is(err, ErrRefused), errors.As(err, new(pdpb.Refusal)):
 		code = codes.FailedPrecondition
 	case errors.Is(err, ErrUnavailable):
 		code = codes.Unavailable
@@ -177,7 +185,7 @@ func regionToWire(r *Region) *adminpb.Region {
 	w := &adminpb.Region{Id: r.ID, StartKey: r.Start, EndKey: r.End, Epoch: r.Epoch, Incarnation: r.Incarnation,
 		LeaderStore: r.LeaderStore, Term: r.Term, AppliedIndex: r.AppliedIndex, Revision: r.Revision, ItemsRetained: r.ItemsRetained, DiskBytes: r.DiskBytes}
 	for _, p := range r.Peers {
-		w.Peers = append(w.Peers, &adminpb.Peer{Replica: p.Replica, Store: p.Store})
+		w.Peers = append(w.Peers, &adminpb.Peer{Replica: p.Replica, Store: p.Store, Role: adminpb.Peer_Role(p.Role)})
 	}
 	return w
 }
@@ -189,7 +197,7 @@ func regionFromWire(w *adminpb.Region) Region {
 		r.End = bytes.Clone(w.GetEndKey())
 	}
 	for _, p := range w.GetPeers() {
-		r.Peers = append(r.Peers, Peer{Replica: p.GetReplica(), Store: p.GetStore()})
+		r.Peers = append(r.Peers, Peer{Replica: p.GetReplica(), Store: p.GetStore(), Role: pdpb.Role(p.GetRole())})
 	}
 	return r
 }

@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	"google.golang.org/grpc/test/bufconn"
+
+	"braid/pd/pdpb"
 )
 
 // fake is a cluster of n regions, split at 4-byte keys.
@@ -28,7 +30,7 @@ func (f *fake) Regions(_ context.Context, from []byte, limit int) ([]Region, boo
 	f.pages++
 	var rs []Region
 	for i := range f.n {
-		r := Region{ID: uint64(i + 2), Epoch: 3, Incarnation: 1, Peers: []Peer{{1, 0xa}, {2, 0xb}}, LeaderStore: 0xb, Term: 7, AppliedIndex: 9, Revision: 11, ItemsRetained: 1, DiskBytes: 13}
+		r := Region{ID: uint64(i + 2), Epoch: 3, Incarnation: 1, Peers: []Peer{{1, 0xa, pdpb.Learner}, {2, 0xb, pdpb.Voter}}, LeaderStore: 0xb, Term: 7, AppliedIndex: 9, Revision: 11, ItemsRetained: 1, DiskBytes: 13}
 		if i > 0 {
 			r.Start = key(i)
 		}

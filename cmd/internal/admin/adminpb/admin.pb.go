@@ -4,8 +4,8 @@
 // 	protoc        v3.21.12
 // source: cmd/internal/admin/adminpb/admin.proto
 
-// The admin service of a node: what is where, and moving leadership. It is served beside etcd's
-// services on the client URLs and is not part of etcd's API.
+// The admin service of a node: what is where, and moving leaders and replicas. It is served beside
+// etcd's services on the client URLs and is not part of etcd's API.
 
 package adminpb
 
@@ -23,6 +23,58 @@ const (
 	// Verify that runtime/protoimpl is sufficiently up-to-date.
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
+
+type Peer_Role int32
+
+const (
+	Peer_VOTER    Peer_Role = 0
+	Peer_LEARNER  Peer_Role = 1
+	Peer_INCOMING Peer_Role = 2 // becoming a voter
+	Peer_DEMOTING Peer_Role = 3 // becoming a learner
+)
+
+// Enum value maps for Peer_Role.
+var (
+	Peer_Role_name = map[int32]string{
+		0: "VOTER",
+		1: "LEARNER",
+		2: "INCOMING",
+		3: "DEMOTING",
+	}
+	Peer_Role_value = map[string]int32{
+		"VOTER":    0,
+		"LEARNER":  1,
+		"INCOMING": 2,
+		"DEMOTING": 3,
+	}
+)
+
+func (x Peer_Role) Enum() *Peer_Role {
+	p := new(Peer_Role)
+	*p = x
+	return p
+}
+
+func (x Peer_Role) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Peer_Role) Descriptor() protoreflect.EnumDescriptor {
+	return file_cmd_internal_admin_adminpb_admin_proto_enumTypes[0].Descriptor()
+}
+
+func (Peer_Role) Type() protoreflect.EnumType {
+	return &file_cmd_internal_admin_adminpb_admin_proto_enumTypes[0]
+}
+
+func (x Peer_Role) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Peer_Role.Descriptor instead.
+func (Peer_Role) EnumDescriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{3, 0}
+}
 
 type ListRegionsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -267,6 +319,7 @@ type Peer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Replica       uint64                 `protobuf:"varint,1,opt,name=replica,proto3" json:"replica,omitempty"`
 	Store         uint64                 `protobuf:"varint,2,opt,name=store,proto3" json:"store,omitempty"`
+	Role          Peer_Role              `protobuf:"varint,3,opt,name=role,proto3,enum=braid.admin.v1.Peer_Role" json:"role,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -313,6 +366,13 @@ func (x *Peer) GetStore() uint64 {
 		return x.Store
 	}
 	return 0
+}
+
+func (x *Peer) GetRole() Peer_Role {
+	if x != nil {
+		return x.Role
+	}
+	return Peer_VOTER
 }
 
 type TransferRegionRequest struct {
@@ -831,6 +891,643 @@ func (*TransferPDResponse) Descriptor() ([]byte, []int) {
 	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{12}
 }
 
+type MoveRegionRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Region        uint64                 `protobuf:"varint,1,opt,name=region,proto3" json:"region,omitempty"`
+	FromStore     uint64                 `protobuf:"varint,2,opt,name=from_store,json=fromStore,proto3" json:"from_store,omitempty"`
+	ToStore       uint64                 `protobuf:"varint,3,opt,name=to_store,json=toStore,proto3" json:"to_store,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MoveRegionRequest) Reset() {
+	*x = MoveRegionRequest{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[13]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MoveRegionRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MoveRegionRequest) ProtoMessage() {}
+
+func (x *MoveRegionRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[13]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MoveRegionRequest.ProtoReflect.Descriptor instead.
+func (*MoveRegionRequest) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{13}
+}
+
+func (x *MoveRegionRequest) GetRegion() uint64 {
+	if x != nil {
+		return x.Region
+	}
+	return 0
+}
+
+func (x *MoveRegionRequest) GetFromStore() uint64 {
+	if x != nil {
+		return x.FromStore
+	}
+	return 0
+}
+
+func (x *MoveRegionRequest) GetToStore() uint64 {
+	if x != nil {
+		return x.ToStore
+	}
+	return 0
+}
+
+type MoveRegionResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MoveRegionResponse) Reset() {
+	*x = MoveRegionResponse{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[14]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MoveRegionResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MoveRegionResponse) ProtoMessage() {}
+
+func (x *MoveRegionResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[14]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MoveRegionResponse.ProtoReflect.Descriptor instead.
+func (*MoveRegionResponse) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{14}
+}
+
+type CancelMoveRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Region        uint64                 `protobuf:"varint,1,opt,name=region,proto3" json:"region,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelMoveRequest) Reset() {
+	*x = CancelMoveRequest{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[15]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelMoveRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelMoveRequest) ProtoMessage() {}
+
+func (x *CancelMoveRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[15]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelMoveRequest.ProtoReflect.Descriptor instead.
+func (*CancelMoveRequest) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{15}
+}
+
+func (x *CancelMoveRequest) GetRegion() uint64 {
+	if x != nil {
+		return x.Region
+	}
+	return 0
+}
+
+type CancelMoveResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelMoveResponse) Reset() {
+	*x = CancelMoveResponse{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[16]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelMoveResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelMoveResponse) ProtoMessage() {}
+
+func (x *CancelMoveResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[16]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelMoveResponse.ProtoReflect.Descriptor instead.
+func (*CancelMoveResponse) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{16}
+}
+
+type DrainStoreRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Store         uint64                 `protobuf:"varint,1,opt,name=store,proto3" json:"store,omitempty"`
+	Undo          bool                   `protobuf:"varint,2,opt,name=undo,proto3" json:"undo,omitempty"` // let the store take replicas again; none move back
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DrainStoreRequest) Reset() {
+	*x = DrainStoreRequest{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainStoreRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainStoreRequest) ProtoMessage() {}
+
+func (x *DrainStoreRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainStoreRequest.ProtoReflect.Descriptor instead.
+func (*DrainStoreRequest) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *DrainStoreRequest) GetStore() uint64 {
+	if x != nil {
+		return x.Store
+	}
+	return 0
+}
+
+func (x *DrainStoreRequest) GetUndo() bool {
+	if x != nil {
+		return x.Undo
+	}
+	return false
+}
+
+type DrainStoreResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *DrainStoreResponse) Reset() {
+	*x = DrainStoreResponse{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *DrainStoreResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*DrainStoreResponse) ProtoMessage() {}
+
+func (x *DrainStoreResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use DrainStoreResponse.ProtoReflect.Descriptor instead.
+func (*DrainStoreResponse) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{18}
+}
+
+type ClusterStatusRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClusterStatusRequest) Reset() {
+	*x = ClusterStatusRequest{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClusterStatusRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClusterStatusRequest) ProtoMessage() {}
+
+func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClusterStatusRequest.ProtoReflect.Descriptor instead.
+func (*ClusterStatusRequest) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{19}
+}
+
+type ClusterStatusResponse struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	ClusterVersion uint32                 `protobuf:"varint,1,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"`
+	RegionReplicas uint32                 `protobuf:"varint,2,opt,name=region_replicas,json=regionReplicas,proto3" json:"region_replicas,omitempty"` // 0 at cluster version 1
+	TableVersion   uint64                 `protobuf:"varint,3,opt,name=table_version,json=tableVersion,proto3" json:"table_version,omitempty"`       // of the member table; orders responses of different nodes
+	Stores         []*StoreStatus         `protobuf:"bytes,4,rep,name=stores,proto3" json:"stores,omitempty"`
+	Moves          []*MoveStatus          `protobuf:"bytes,5,rep,name=moves,proto3" json:"moves,omitempty"` // unfinished
+	Waits          []*Wait                `protobuf:"bytes,6,rep,name=waits,proto3" json:"waits,omitempty"` // the first hundred
+	SingleGroup    bool                   `protobuf:"varint,7,opt,name=single_group,json=singleGroup,proto3" json:"single_group,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *ClusterStatusResponse) Reset() {
+	*x = ClusterStatusResponse{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClusterStatusResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClusterStatusResponse) ProtoMessage() {}
+
+func (x *ClusterStatusResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClusterStatusResponse.ProtoReflect.Descriptor instead.
+func (*ClusterStatusResponse) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{20}
+}
+
+func (x *ClusterStatusResponse) GetClusterVersion() uint32 {
+	if x != nil {
+		return x.ClusterVersion
+	}
+	return 0
+}
+
+func (x *ClusterStatusResponse) GetRegionReplicas() uint32 {
+	if x != nil {
+		return x.RegionReplicas
+	}
+	return 0
+}
+
+func (x *ClusterStatusResponse) GetTableVersion() uint64 {
+	if x != nil {
+		return x.TableVersion
+	}
+	return 0
+}
+
+func (x *ClusterStatusResponse) GetStores() []*StoreStatus {
+	if x != nil {
+		return x.Stores
+	}
+	return nil
+}
+
+func (x *ClusterStatusResponse) GetMoves() []*MoveStatus {
+	if x != nil {
+		return x.Moves
+	}
+	return nil
+}
+
+func (x *ClusterStatusResponse) GetWaits() []*Wait {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+func (x *ClusterStatusResponse) GetSingleGroup() bool {
+	if x != nil {
+		return x.SingleGroup
+	}
+	return false
+}
+
+type StoreStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
+	Name          string                 `protobuf:"bytes,2,opt,name=name,proto3" json:"name,omitempty"`
+	State         string                 `protobuf:"bytes,3,opt,name=state,proto3" json:"state,omitempty"` // unstarted, learner, promoting, voter, draining, drained or leaving
+	Alive         bool                   `protobuf:"varint,4,opt,name=alive,proto3" json:"alive,omitempty"`
+	Replicas      uint64                 `protobuf:"varint,5,opt,name=replicas,proto3" json:"replicas,omitempty"` // of regions, learners included
+	Learners      uint64                 `protobuf:"varint,6,opt,name=learners,proto3" json:"learners,omitempty"`
+	Leaders       uint64                 `protobuf:"varint,7,opt,name=leaders,proto3" json:"leaders,omitempty"`
+	PdRole        string                 `protobuf:"bytes,8,opt,name=pd_role,json=pdRole,proto3" json:"pd_role,omitempty"` // "leader", a peer's role, or empty without a replica of the placement group
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoreStatus) Reset() {
+	*x = StoreStatus{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoreStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoreStatus) ProtoMessage() {}
+
+func (x *StoreStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoreStatus.ProtoReflect.Descriptor instead.
+func (*StoreStatus) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *StoreStatus) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *StoreStatus) GetName() string {
+	if x != nil {
+		return x.Name
+	}
+	return ""
+}
+
+func (x *StoreStatus) GetState() string {
+	if x != nil {
+		return x.State
+	}
+	return ""
+}
+
+func (x *StoreStatus) GetAlive() bool {
+	if x != nil {
+		return x.Alive
+	}
+	return false
+}
+
+func (x *StoreStatus) GetReplicas() uint64 {
+	if x != nil {
+		return x.Replicas
+	}
+	return 0
+}
+
+func (x *StoreStatus) GetLearners() uint64 {
+	if x != nil {
+		return x.Learners
+	}
+	return 0
+}
+
+func (x *StoreStatus) GetLeaders() uint64 {
+	if x != nil {
+		return x.Leaders
+	}
+	return 0
+}
+
+func (x *StoreStatus) GetPdRole() string {
+	if x != nil {
+		return x.PdRole
+	}
+	return ""
+}
+
+type MoveStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Region        uint64                 `protobuf:"varint,1,opt,name=region,proto3" json:"region,omitempty"`
+	FromStore     uint64                 `protobuf:"varint,2,opt,name=from_store,json=fromStore,proto3" json:"from_store,omitempty"`
+	ToStore       uint64                 `protobuf:"varint,3,opt,name=to_store,json=toStore,proto3" json:"to_store,omitempty"`
+	Phase         string                 `protobuf:"bytes,4,opt,name=phase,proto3" json:"phase,omitempty"`
+	SnapshotBytes uint64                 `protobuf:"varint,5,opt,name=snapshot_bytes,json=snapshotBytes,proto3" json:"snapshot_bytes,omitempty"` // sent of the snapshot in flight
+	Lag           uint64                 `protobuf:"varint,6,opt,name=lag,proto3" json:"lag,omitempty"`                                          // committed entries that the new replica lacks
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MoveStatus) Reset() {
+	*x = MoveStatus{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[22]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MoveStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MoveStatus) ProtoMessage() {}
+
+func (x *MoveStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[22]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MoveStatus.ProtoReflect.Descriptor instead.
+func (*MoveStatus) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{22}
+}
+
+func (x *MoveStatus) GetRegion() uint64 {
+	if x != nil {
+		return x.Region
+	}
+	return 0
+}
+
+func (x *MoveStatus) GetFromStore() uint64 {
+	if x != nil {
+		return x.FromStore
+	}
+	return 0
+}
+
+func (x *MoveStatus) GetToStore() uint64 {
+	if x != nil {
+		return x.ToStore
+	}
+	return 0
+}
+
+func (x *MoveStatus) GetPhase() string {
+	if x != nil {
+		return x.Phase
+	}
+	return ""
+}
+
+func (x *MoveStatus) GetSnapshotBytes() uint64 {
+	if x != nil {
+		return x.SnapshotBytes
+	}
+	return 0
+}
+
+func (x *MoveStatus) GetLag() uint64 {
+	if x != nil {
+		return x.Lag
+	}
+	return 0
+}
+
+// Wait says why the reconfiguration of a group is not advancing.
+type Wait struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         uint64                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
+	Store         uint64                 `protobuf:"varint,2,opt,name=store,proto3" json:"store,omitempty"` // 0: no store in particular
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Wait) Reset() {
+	*x = Wait{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[23]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Wait) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Wait) ProtoMessage() {}
+
+func (x *Wait) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[23]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Wait.ProtoReflect.Descriptor instead.
+func (*Wait) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{23}
+}
+
+func (x *Wait) GetGroup() uint64 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+func (x *Wait) GetStore() uint64 {
+	if x != nil {
+		return x.Store
+	}
+	return 0
+}
+
+func (x *Wait) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 var File_cmd_internal_admin_adminpb_admin_proto protoreflect.FileDescriptor
 
 const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
@@ -856,10 +1553,16 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	" \x01(\x03R\brevision\x12%\n" +
 	"\x0eitems_retained\x18\v \x01(\x04R\ritemsRetained\x12\x1d\n" +
 	"\n" +
-	"disk_bytes\x18\f \x01(\x04R\tdiskBytes\"6\n" +
+	"disk_bytes\x18\f \x01(\x04R\tdiskBytes\"\xa1\x01\n" +
 	"\x04Peer\x12\x18\n" +
 	"\areplica\x18\x01 \x01(\x04R\areplica\x12\x14\n" +
-	"\x05store\x18\x02 \x01(\x04R\x05store\"E\n" +
+	"\x05store\x18\x02 \x01(\x04R\x05store\x12-\n" +
+	"\x04role\x18\x03 \x01(\x0e2\x19.braid.admin.v1.Peer.RoleR\x04role\":\n" +
+	"\x04Role\x12\t\n" +
+	"\x05VOTER\x10\x00\x12\v\n" +
+	"\aLEARNER\x10\x01\x12\f\n" +
+	"\bINCOMING\x10\x02\x12\f\n" +
+	"\bDEMOTING\x10\x03\"E\n" +
 	"\x15TransferRegionRequest\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\x04R\x05store\"\x18\n" +
@@ -896,14 +1599,65 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x05alive\x18\x06 \x01(\bR\x05alive\")\n" +
 	"\x11TransferPDRequest\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\x04R\x05store\"\x14\n" +
-	"\x12TransferPDResponse2\xbc\x03\n" +
+	"\x12TransferPDResponse\"e\n" +
+	"\x11MoveRegionRequest\x12\x16\n" +
+	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x1d\n" +
+	"\n" +
+	"from_store\x18\x02 \x01(\x04R\tfromStore\x12\x19\n" +
+	"\bto_store\x18\x03 \x01(\x04R\atoStore\"\x14\n" +
+	"\x12MoveRegionResponse\"+\n" +
+	"\x11CancelMoveRequest\x12\x16\n" +
+	"\x06region\x18\x01 \x01(\x04R\x06region\"\x14\n" +
+	"\x12CancelMoveResponse\"=\n" +
+	"\x11DrainStoreRequest\x12\x14\n" +
+	"\x05store\x18\x01 \x01(\x04R\x05store\x12\x12\n" +
+	"\x04undo\x18\x02 \x01(\bR\x04undo\"\x14\n" +
+	"\x12DrainStoreResponse\"\x16\n" +
+	"\x14ClusterStatusRequest\"\xc4\x02\n" +
+	"\x15ClusterStatusResponse\x12'\n" +
+	"\x0fcluster_version\x18\x01 \x01(\rR\x0eclusterVersion\x12'\n" +
+	"\x0fregion_replicas\x18\x02 \x01(\rR\x0eregionReplicas\x12#\n" +
+	"\rtable_version\x18\x03 \x01(\x04R\ftableVersion\x123\n" +
+	"\x06stores\x18\x04 \x03(\v2\x1b.braid.admin.v1.StoreStatusR\x06stores\x120\n" +
+	"\x05moves\x18\x05 \x03(\v2\x1a.braid.admin.v1.MoveStatusR\x05moves\x12*\n" +
+	"\x05waits\x18\x06 \x03(\v2\x14.braid.admin.v1.WaitR\x05waits\x12!\n" +
+	"\fsingle_group\x18\a \x01(\bR\vsingleGroup\"\xc8\x01\n" +
+	"\vStoreStatus\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
+	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
+	"\x05state\x18\x03 \x01(\tR\x05state\x12\x14\n" +
+	"\x05alive\x18\x04 \x01(\bR\x05alive\x12\x1a\n" +
+	"\breplicas\x18\x05 \x01(\x04R\breplicas\x12\x1a\n" +
+	"\blearners\x18\x06 \x01(\x04R\blearners\x12\x18\n" +
+	"\aleaders\x18\a \x01(\x04R\aleaders\x12\x17\n" +
+	"\apd_role\x18\b \x01(\tR\x06pdRole\"\xad\x01\n" +
+	"\n" +
+	"MoveStatus\x12\x16\n" +
+	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x1d\n" +
+	"\n" +
+	"from_store\x18\x02 \x01(\x04R\tfromStore\x12\x19\n" +
+	"\bto_store\x18\x03 \x01(\x04R\atoStore\x12\x14\n" +
+	"\x05phase\x18\x04 \x01(\tR\x05phase\x12%\n" +
+	"\x0esnapshot_bytes\x18\x05 \x01(\x04R\rsnapshotBytes\x12\x10\n" +
+	"\x03lag\x18\x06 \x01(\x04R\x03lag\"J\n" +
+	"\x04Wait\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x14\n" +
+	"\x05store\x18\x02 \x01(\x04R\x05store\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason2\x99\x06\n" +
 	"\x05Admin\x12V\n" +
 	"\vListRegions\x12\".braid.admin.v1.ListRegionsRequest\x1a#.braid.admin.v1.ListRegionsResponse\x12_\n" +
 	"\x0eTransferRegion\x12%.braid.admin.v1.TransferRegionRequest\x1a&.braid.admin.v1.TransferRegionResponse\x12V\n" +
 	"\vSplitRegion\x12\".braid.admin.v1.SplitRegionRequest\x1a#.braid.admin.v1.SplitRegionResponse\x12M\n" +
 	"\bPDStatus\x12\x1f.braid.admin.v1.PDStatusRequest\x1a .braid.admin.v1.PDStatusResponse\x12S\n" +
 	"\n" +
-	"TransferPD\x12!.braid.admin.v1.TransferPDRequest\x1a\".braid.admin.v1.TransferPDResponseB\"Z braid/cmd/internal/admin/adminpbb\x06proto3"
+	"TransferPD\x12!.braid.admin.v1.TransferPDRequest\x1a\".braid.admin.v1.TransferPDResponse\x12S\n" +
+	"\n" +
+	"MoveRegion\x12!.braid.admin.v1.MoveRegionRequest\x1a\".braid.admin.v1.MoveRegionResponse\x12S\n" +
+	"\n" +
+	"CancelMove\x12!.braid.admin.v1.CancelMoveRequest\x1a\".braid.admin.v1.CancelMoveResponse\x12S\n" +
+	"\n" +
+	"DrainStore\x12!.braid.admin.v1.DrainStoreRequest\x1a\".braid.admin.v1.DrainStoreResponse\x12\\\n" +
+	"\rClusterStatus\x12$.braid.admin.v1.ClusterStatusRequest\x1a%.braid.admin.v1.ClusterStatusResponseB\"Z braid/cmd/internal/admin/adminpbb\x06proto3"
 
 var (
 	file_cmd_internal_admin_adminpb_admin_proto_rawDescOnce sync.Once
@@ -917,41 +1671,66 @@ func file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP() []byte {
 	return file_cmd_internal_admin_adminpb_admin_proto_rawDescData
 }
 
-var file_cmd_internal_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_cmd_internal_admin_adminpb_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
+var file_cmd_internal_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_cmd_internal_admin_adminpb_admin_proto_goTypes = []any{
-	(*ListRegionsRequest)(nil),     // 0: braid.admin.v1.ListRegionsRequest
-	(*ListRegionsResponse)(nil),    // 1: braid.admin.v1.ListRegionsResponse
-	(*Region)(nil),                 // 2: braid.admin.v1.Region
-	(*Peer)(nil),                   // 3: braid.admin.v1.Peer
-	(*TransferRegionRequest)(nil),  // 4: braid.admin.v1.TransferRegionRequest
-	(*TransferRegionResponse)(nil), // 5: braid.admin.v1.TransferRegionResponse
-	(*SplitRegionRequest)(nil),     // 6: braid.admin.v1.SplitRegionRequest
-	(*SplitRegionResponse)(nil),    // 7: braid.admin.v1.SplitRegionResponse
-	(*PDStatusRequest)(nil),        // 8: braid.admin.v1.PDStatusRequest
-	(*PDStatusResponse)(nil),       // 9: braid.admin.v1.PDStatusResponse
-	(*Store)(nil),                  // 10: braid.admin.v1.Store
-	(*TransferPDRequest)(nil),      // 11: braid.admin.v1.TransferPDRequest
-	(*TransferPDResponse)(nil),     // 12: braid.admin.v1.TransferPDResponse
+	(Peer_Role)(0),                 // 0: braid.admin.v1.Peer.Role
+	(*ListRegionsRequest)(nil),     // 1: braid.admin.v1.ListRegionsRequest
+	(*ListRegionsResponse)(nil),    // 2: braid.admin.v1.ListRegionsResponse
+	(*Region)(nil),                 // 3: braid.admin.v1.Region
+	(*Peer)(nil),                   // 4: braid.admin.v1.Peer
+	(*TransferRegionRequest)(nil),  // 5: braid.admin.v1.TransferRegionRequest
+	(*TransferRegionResponse)(nil), // 6: braid.admin.v1.TransferRegionResponse
+	(*SplitRegionRequest)(nil),     // 7: braid.admin.v1.SplitRegionRequest
+	(*SplitRegionResponse)(nil),    // 8: braid.admin.v1.SplitRegionResponse
+	(*PDStatusRequest)(nil),        // 9: braid.admin.v1.PDStatusRequest
+	(*PDStatusResponse)(nil),       // 10: braid.admin.v1.PDStatusResponse
+	(*Store)(nil),                  // 11: braid.admin.v1.Store
+	(*TransferPDRequest)(nil),      // 12: braid.admin.v1.TransferPDRequest
+	(*TransferPDResponse)(nil),     // 13: braid.admin.v1.TransferPDResponse
+	(*MoveRegionRequest)(nil),      // 14: braid.admin.v1.MoveRegionRequest
+	(*MoveRegionResponse)(nil),     // 15: braid.admin.v1.MoveRegionResponse
+	(*CancelMoveRequest)(nil),      // 16: braid.admin.v1.CancelMoveRequest
+	(*CancelMoveResponse)(nil),     // 17: braid.admin.v1.CancelMoveResponse
+	(*DrainStoreRequest)(nil),      // 18: braid.admin.v1.DrainStoreRequest
+	(*DrainStoreResponse)(nil),     // 19: braid.admin.v1.DrainStoreResponse
+	(*ClusterStatusRequest)(nil),   // 20: braid.admin.v1.ClusterStatusRequest
+	(*ClusterStatusResponse)(nil),  // 21: braid.admin.v1.ClusterStatusResponse
+	(*StoreStatus)(nil),            // 22: braid.admin.v1.StoreStatus
+	(*MoveStatus)(nil),             // 23: braid.admin.v1.MoveStatus
+	(*Wait)(nil),                   // 24: braid.admin.v1.Wait
 }
 var file_cmd_internal_admin_adminpb_admin_proto_depIdxs = []int32{
-	2,  // 0: braid.admin.v1.ListRegionsResponse.regions:type_name -> braid.admin.v1.Region
-	3,  // 1: braid.admin.v1.Region.peers:type_name -> braid.admin.v1.Peer
-	10, // 2: braid.admin.v1.PDStatusResponse.stores:type_name -> braid.admin.v1.Store
-	0,  // 3: braid.admin.v1.Admin.ListRegions:input_type -> braid.admin.v1.ListRegionsRequest
-	4,  // 4: braid.admin.v1.Admin.TransferRegion:input_type -> braid.admin.v1.TransferRegionRequest
-	6,  // 5: braid.admin.v1.Admin.SplitRegion:input_type -> braid.admin.v1.SplitRegionRequest
-	8,  // 6: braid.admin.v1.Admin.PDStatus:input_type -> braid.admin.v1.PDStatusRequest
-	11, // 7: braid.admin.v1.Admin.TransferPD:input_type -> braid.admin.v1.TransferPDRequest
-	1,  // 8: braid.admin.v1.Admin.ListRegions:output_type -> braid.admin.v1.ListRegionsResponse
-	5,  // 9: braid.admin.v1.Admin.TransferRegion:output_type -> braid.admin.v1.TransferRegionResponse
-	7,  // 10: braid.admin.v1.Admin.SplitRegion:output_type -> braid.admin.v1.SplitRegionResponse
-	9,  // 11: braid.admin.v1.Admin.PDStatus:output_type -> braid.admin.v1.PDStatusResponse
-	12, // 12: braid.admin.v1.Admin.TransferPD:output_type -> braid.admin.v1.TransferPDResponse
-	8,  // [8:13] is the sub-list for method output_type
-	3,  // [3:8] is the sub-list for method input_type
-	3,  // [3:3] is the sub-list for extension type_name
-	3,  // [3:3] is the sub-list for extension extendee
-	0,  // [0:3] is the sub-list for field type_name
+	3,  // 0: braid.admin.v1.ListRegionsResponse.regions:type_name -> braid.admin.v1.Region
+	4,  // 1: braid.admin.v1.Region.peers:type_name -> braid.admin.v1.Peer
+	0,  // 2: braid.admin.v1.Peer.role:type_name -> braid.admin.v1.Peer.Role
+	11, // 3: braid.admin.v1.PDStatusResponse.stores:type_name -> braid.admin.v1.Store
+	22, // 4: braid.admin.v1.ClusterStatusResponse.stores:type_name -> braid.admin.v1.StoreStatus
+	23, // 5: braid.admin.v1.ClusterStatusResponse.moves:type_name -> braid.admin.v1.MoveStatus
+	24, // 6: braid.admin.v1.ClusterStatusResponse.waits:type_name -> braid.admin.v1.Wait
+	1,  // 7: braid.admin.v1.Admin.ListRegions:input_type -> braid.admin.v1.ListRegionsRequest
+	5,  // 8: braid.admin.v1.Admin.TransferRegion:input_type -> braid.admin.v1.TransferRegionRequest
+	7,  // 9: braid.admin.v1.Admin.SplitRegion:input_type -> braid.admin.v1.SplitRegionRequest
+	9,  // 10: braid.admin.v1.Admin.PDStatus:input_type -> braid.admin.v1.PDStatusRequest
+	12, // 11: braid.admin.v1.Admin.TransferPD:input_type -> braid.admin.v1.TransferPDRequest
+	14, // 12: braid.admin.v1.Admin.MoveRegion:input_type -> braid.admin.v1.MoveRegionRequest
+	16, // 13: braid.admin.v1.Admin.CancelMove:input_type -> braid.admin.v1.CancelMoveRequest
+	18, // 14: braid.admin.v1.Admin.DrainStore:input_type -> braid.admin.v1.DrainStoreRequest
+	20, // 15: braid.admin.v1.Admin.ClusterStatus:input_type -> braid.admin.v1.ClusterStatusRequest
+	2,  // 16: braid.admin.v1.Admin.ListRegions:output_type -> braid.admin.v1.ListRegionsResponse
+	6,  // 17: braid.admin.v1.Admin.TransferRegion:output_type -> braid.admin.v1.TransferRegionResponse
+	8,  // 18: braid.admin.v1.Admin.SplitRegion:output_type -> braid.admin.v1.SplitRegionResponse
+	10, // 19: braid.admin.v1.Admin.PDStatus:output_type -> braid.admin.v1.PDStatusResponse
+	13, // 20: braid.admin.v1.Admin.TransferPD:output_type -> braid.admin.v1.TransferPDResponse
+	15, // 21: braid.admin.v1.Admin.MoveRegion:output_type -> braid.admin.v1.MoveRegionResponse
+	17, // 22: braid.admin.v1.Admin.CancelMove:output_type -> braid.admin.v1.CancelMoveResponse
+	19, // 23: braid.admin.v1.Admin.DrainStore:output_type -> braid.admin.v1.DrainStoreResponse
+	21, // 24: braid.admin.v1.Admin.ClusterStatus:output_type -> braid.admin.v1.ClusterStatusResponse
+	16, // [16:25] is the sub-list for method output_type
+	7,  // [7:16] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_admin_adminpb_admin_proto_init() }
@@ -964,13 +1743,14 @@ func file_cmd_internal_admin_adminpb_admin_proto_init() {
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_admin_adminpb_admin_proto_rawDesc), len(file_cmd_internal_admin_adminpb_admin_proto_rawDesc)),
-			NumEnums:      0,
-			NumMessages:   13,
+			NumEnums:      1,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
 		GoTypes:           file_cmd_internal_admin_adminpb_admin_proto_goTypes,
 		DependencyIndexes: file_cmd_internal_admin_adminpb_admin_proto_depIdxs,
+		EnumInfos:         file_cmd_internal_admin_adminpb_admin_proto_enumTypes,
 		MessageInfos:      file_cmd_internal_admin_adminpb_admin_proto_msgTypes,
 	}.Build()
 	File_cmd_internal_admin_adminpb_admin_proto = out.File

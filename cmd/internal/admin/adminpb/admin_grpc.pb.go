@@ -4,8 +4,8 @@
 // - protoc             v3.21.12
 // source: cmd/internal/admin/adminpb/admin.proto
 
-// The admin service of a node: what is where, and moving leadership. It is served beside etcd's
-// services on the client URLs and is not part of etcd's API.
+// The admin service of a node: what is where, and moving leaders and replicas. It is served beside
+// etcd's services on the client URLs and is not part of etcd's API.
 
 package adminpb
 
@@ -27,6 +27,10 @@ const (
 	Admin_SplitRegion_FullMethodName    = "/braid.admin.v1.Admin/SplitRegion"
 	Admin_PDStatus_FullMethodName       = "/braid.admin.v1.Admin/PDStatus"
 	Admin_TransferPD_FullMethodName     = "/braid.admin.v1.Admin/TransferPD"
+	Admin_MoveRegion_FullMethodName     = "/braid.admin.v1.Admin/MoveRegion"
+	Admin_CancelMove_FullMethodName     = "/braid.admin.v1.Admin/CancelMove"
+	Admin_DrainStore_FullMethodName     = "/braid.admin.v1.Admin/DrainStore"
+	Admin_ClusterStatus_FullMethodName  = "/braid.admin.v1.Admin/ClusterStatus"
 )
 
 // AdminClient is the client API for Admin service.
@@ -45,6 +49,15 @@ type AdminClient interface {
 	PDStatus(ctx context.Context, in *PDStatusRequest, opts ...grpc.CallOption) (*PDStatusResponse, error)
 	// TransferPD moves the leadership of the placement group to another of its voters.
 	TransferPD(ctx context.Context, in *TransferPDRequest, opts ...grpc.CallOption) (*TransferPDResponse, error)
+	// MoveRegion starts to move a region's replica to another store. It returns once the request is
+	// replicated. Repeating the request for an unfinished move succeeds.
+	MoveRegion(ctx context.Context, in *MoveRegionRequest, opts ...grpc.CallOption) (*MoveRegionResponse, error)
+	// CancelMove drops a region's move, if there is one. A change of voters in progress completes.
+	CancelMove(ctx context.Context, in *CancelMoveRequest, opts ...grpc.CallOption) (*CancelMoveResponse, error)
+	// DrainStore starts or stops moving all replicas off a store.
+	DrainStore(ctx context.Context, in *DrainStoreRequest, opts ...grpc.CallOption) (*DrainStoreResponse, error)
+	// ClusterStatus describes the stores and unfinished moves as the answering node knows them.
+	ClusterStatus(ctx context.Context, in *ClusterStatusRequest, opts ...grpc.CallOption) (*ClusterStatusResponse, error)
 }
 
 type adminClient struct {
@@ -105,6 +118,46 @@ func (c *adminClient) TransferPD(ctx context.Context, in *TransferPDRequest, opt
 	return out, nil
 }
 
+func (c *adminClient) MoveRegion(ctx context.Context, in *MoveRegionRequest, opts ...grpc.CallOption) (*MoveRegionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(MoveRegionResponse)
+	err := c.cc.Invoke(ctx, Admin_MoveRegion_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) CancelMove(ctx context.Context, in *CancelMoveRequest, opts ...grpc.CallOption) (*CancelMoveResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CancelMoveResponse)
+	err := c.cc.Invoke(ctx, Admin_CancelMove_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) DrainStore(ctx context.Context, in *DrainStoreRequest, opts ...grpc.CallOption) (*DrainStoreResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(DrainStoreResponse)
+	err := c.cc.Invoke(ctx, Admin_DrainStore_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) ClusterStatus(ctx context.Context, in *ClusterStatusRequest, opts ...grpc.CallOption) (*ClusterStatusResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ClusterStatusResponse)
+	err := c.cc.Invoke(ctx, Admin_ClusterStatus_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // AdminServer is the server API for Admin service.
 // All implementations must embed UnimplementedAdminServer
 // for forward compatibility.
@@ -121,6 +174,15 @@ type AdminServer interface {
 	PDStatus(context.Context, *PDStatusRequest) (*PDStatusResponse, error)
 	// TransferPD moves the leadership of the placement group to another of its voters.
 	TransferPD(context.Context, *TransferPDRequest) (*TransferPDResponse, error)
+	// MoveRegion starts to move a region's replica to another store. It returns once the request is
+	// replicated. Repeating the request for an unfinished move succeeds.
+	MoveRegion(context.Context, *MoveRegionRequest) (*MoveRegionResponse, error)
+	// CancelMove drops a region's move, if there is one. A change of voters in progress completes.
+	CancelMove(context.Context, *CancelMoveRequest) (*CancelMoveResponse, error)
+	// DrainStore starts or stops moving all replicas off a store.
+	DrainStore(context.Context, *DrainStoreRequest) (*DrainStoreResponse, error)
+	// ClusterStatus describes the stores and unfinished moves as the answering node knows them.
+	ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusResponse, error)
 	mustEmbedUnimplementedAdminServer()
 }
 
@@ -145,6 +207,18 @@ func (UnimplementedAdminServer) PDStatus(context.Context, *PDStatusRequest) (*PD
 }
 func (UnimplementedAdminServer) TransferPD(context.Context, *TransferPDRequest) (*TransferPDResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method TransferPD not implemented")
+}
+func (UnimplementedAdminServer) MoveRegion(context.Context, *MoveRegionRequest) (*MoveRegionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method MoveRegion not implemented")
+}
+func (UnimplementedAdminServer) CancelMove(context.Context, *CancelMoveRequest) (*CancelMoveResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CancelMove not implemented")
+}
+func (UnimplementedAdminServer) DrainStore(context.Context, *DrainStoreRequest) (*DrainStoreResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method DrainStore not implemented")
+}
+func (UnimplementedAdminServer) ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ClusterStatus not implemented")
 }
 func (UnimplementedAdminServer) mustEmbedUnimplementedAdminServer() {}
 func (UnimplementedAdminServer) testEmbeddedByValue()               {}
@@ -257,6 +331,78 @@ func _Admin_TransferPD_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_MoveRegion_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MoveRegionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).MoveRegion(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_MoveRegion_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).MoveRegion(ctx, req.(*MoveRegionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_CancelMove_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CancelMoveRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).CancelMove(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_CancelMove_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).CancelMove(ctx, req.(*CancelMoveRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_DrainStore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(DrainStoreRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).DrainStore(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_DrainStore_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).DrainStore(ctx, req.(*DrainStoreRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_ClusterStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ClusterStatusRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ClusterStatus(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ClusterStatus_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ClusterStatus(ctx, req.(*ClusterStatusRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Admin_ServiceDesc is the grpc.ServiceDesc for Admin service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -283,6 +429,22 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "TransferPD",
 			Handler:    _Admin_TransferPD_Handler,
+		},
+		{
+			MethodName: "MoveRegion",
+			Handler:    _Admin_MoveRegion_Handler,
+		},
+		{
+			MethodName: "CancelMove",
+			Handler:    _Admin_CancelMove_Handler,
+		},
+		{
+			MethodName: "DrainStore",
+			Handler:    _Admin_DrainStore_Handler,
+		},
+		{
+			MethodName: "ClusterStatus",
+			Handler:    _Admin_ClusterStatus_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},

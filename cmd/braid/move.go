@@ -1,0 +1,184 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+
+	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/config"
+	"braid/pd/pdpb"
+)
+
+func moveCommand(f *clientFlags) *cobra.Command {
+	var cancel, noWait bool
+	cmd := &cobra.Command{
+		Use:   "move REGION {FROM TO | --cancel}",
+		Short: "move a region's replica from one store (name or id) to another",
+		Long: "Move a region's replica from one store (name or id) to another, and show the progress. The\n" +
+			"cluster finishes the move even if this command is interrupted; run it again to wait again.",
+		Args: func(cmd *cobra.Command, args []string) error {
+			if cancel {
+				return exactArgs(1)(cmd, args)
+			}
+			return exactArgs(3)(cmd, args)
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			region, err := regionID(args[0])
+			if err != nil {
+				return err
+			}
+			if cancel {
+				return cancelMove(cmd, f, region)
+			}
+			return moveReplica(cmd, f, region, args[1], args[2], !noWait)
+		},
+	}
+	cmd.Flags().BoolVar(&cancel, "cancel", false, "cancel the region's move, unless it is already switching voters")
+	cmd.Flags().BoolVar(&noWait, "no-wait", false, "return once the move has started")
+	return cmd
+}
+
+// moveResult is what region move prints.
+type moveResult struct {
+	Region uint64 `json:"region"`
+	From   uint64 `json:"fromStore"`
+	To     uint64 `json:"toStore"`
+	State  string `json:"state"` // started, finished or canceled
+}
+
+func (r moveResult) print(cmd *cobra.Command, f *clientFlags, n storeNames) error {
+	if f.output == "json" {
+		return printJSON(cmd.OutOrStdout(), r)
+	}
+	_, err := fmt.Fprintf(cmd.OutOrStdout(), "region %d: move from %s to %s %s\n", r.Region, n.of(r.From), n.of(r.To), r.State)
+	return err
+}
+
+func moveReplica(cmd *cobra.Command, f *clientFlags, region uint64, from, to string, wait bool) error {
+	r := moveResult{Region: region, State: "started"}
+	var st *adminpb.ClusterStatusResponse
+	if err := f.with(cmd, func(ctx context.Context, c *admin.Client) error {
+		pd, err := c.PD(ctx)
+		if err != nil {
+			return err
+		}
+		if r.From, err = storeID(&pd, from); err != nil {
+			return err
+		}
+		if r.To, err = storeID(&pd, to); err != nil {
+			return err
+		}
+		if err := c.MoveRegion(ctx, region, r.From, r.To); err != nil {
+			return err
+		}
+		st, err = c.ClusterStatus(ctx)
+		return err
+	}); err != nil {
+		return err
+	}
+	n := statusNames(st)
+	if !wait {
+		return r.print(cmd, f, n)
+	}
+	var after admin.Region
+	if err := f.follow(cmd, &operation{name: "move", cancel: fmt.Sprintf("braid region move %d --cancel", region), since: st.TableVersion,
+		progress: func(ctx context.Context, c *admin.Client, st *adminpb.ClusterStatusResponse) (line string, err error) {
+			m := moveOf(st, region)
+			if m == nil || m.FromStore != r.From || m.ToStore != r.To {
+				after, err = findRegion(ctx, c, region)
+				return "", err
+			}
+			line = fmt.Sprintf("region %d: %s", region, moveProgress(m))
+			if i := slices.IndexFunc(st.Waits, func(w *adminpb.Wait) bool { return w.Group == region }); i >= 0 {
+				line += "; " + waitReason(st.Waits[i], n)
+			}
+			return line, nil
+		}}); err != nil {
+		return err
+	}
+	if !votes(&after, r.To) || votes(&after, r.From) {
+		return fmt.Errorf("region %d: the move was canceled; its replicas are on %s", region, peerList(after.Peers, n))
+	}
+	r.State = "finished"
+	return r.print(cmd, f, n)
+}
+
+func cancelMove(cmd *cobra.Command, f *clientFlags, region uint64) error {
+	return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
+		st, err := c.ClusterStatus(ctx)
+		if err != nil {
+			return err
+		}
+		// Sent in any case: this node may not have heard of the move yet.
+		if err := c.CancelMove(ctx, region); err != nil {
+			return err
+		}
+		m, n := moveOf(st, region), statusNames(st)
+		if m == nil {
+			return fmt.Errorf("region %d has no move in progress", region)
+		}
+		after, err := findRegion(ctx, c, region)
+		if err != nil {
+			return err
+		}
+		if votes(&after, m.ToStore) {
+			return fmt.Errorf("region %d: too late to cancel, the replica on %s already votes", region, n.of(m.ToStore))
+		}
+		return moveResult{region, m.FromStore, m.ToStore, "canceled"}.print(cmd, f, n)
+	})
+}
+
+func votes(r *admin.Region, store uint64) bool {
+	return slices.ContainsFunc(r.Peers, func(p admin.Peer) bool {
+		return p.Store == store && (p.Role == pdpb.Voter || p.Role == pdpb.Incoming)
+	})
+}
+
+func moveOf(st *adminpb.ClusterStatusResponse, region uint64) *adminpb.MoveStatus {
+	for _, m := range st.Moves {
+		if m.Region == region {
+			return m
+		}
+	}
+	return nil
+}
+
+func moveProgress(m *adminpb.MoveStatus) string {
+	switch {
+	case m.SnapshotBytes > 0:
+		return fmt.Sprintf("%s, %s sent", m.Phase, humanize.IBytes(m.SnapshotBytes))
+	case m.Lag > 0:
+		return fmt.Sprintf("%s, %d entries behind", m.Phase, m.Lag)
+	}
+	return m.Phase
+}
+
+func regionID(arg string) (uint64, error) {
+	id, err := strconv.ParseUint(arg, 10, 64)
+	if err != nil || id == 0 {
+		return 0, &config.UsageError{Msg: fmt.Sprintf("%q is not a region id; braid region list shows them", arg)}
+	}
+	return id, nil
+}
+
+// findRegion returns the zero Region if there is none with the id.
+func findRegion(ctx context.Context, c *admin.Client, id uint64) (found admin.Region, err error) {
+	err = c.EachRegion(ctx, func(r *admin.Region) error {
+		if r.ID != id {
+			return nil
+		}
+		found = *r
+		return errFound
+	})
+	if errors.Is(err, errFound) {
+		err = nil
+	}
+	return found, err
+}

@@ -1,0 +1,214 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
+	"braid/raftstore/raftid"
+)
+
+func storeCommand() *cobra.Command {
+	var f clientFlags
+	list := &cobra.Command{Use: "list", Short: "list the stores, their replicas, and unfinished moves", Args: exactArgs(0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
+				st, err := c.ClusterStatus(ctx)
+				if err != nil {
+					return err
+				}
+				slices.SortStableFunc(st.Stores, func(a, b *adminpb.StoreStatus) int { return cmp.Compare(a.Name, b.Name) })
+				if f.output == "json" {
+					return printStoresJSON(cmd.OutOrStdout(), st)
+				}
+				return printStores(cmd.OutOrStdout(), st)
+			})
+		}}
+	var undo, noWait bool
+	drain := &cobra.Command{Use: "drain STORE", Short: "move all region replicas off a store (name or id)", Args: exactArgs(1),
+		Long: "Move all region replicas off a store (name or id), and show the progress. The store remains a\n" +
+			"member and serves clients. The cluster finishes the drain even if this command is interrupted;\n" +
+			"run it again to wait again.",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return drainStore(cmd, &f, args[0], !undo, !undo && !noWait)
+		}}
+	drain.Flags().BoolVar(&undo, "undo", false, "stop draining and let the store take replicas again; none move back")
+	drain.Flags().BoolVar(&noWait, "no-wait", false, "return once the drain has started")
+	cmd := group("store", "list stores and move replicas off them", list, drain)
+	f.register(cmd)
+	return cmd
+}
+
+func drainStore(cmd *cobra.Command, f *clientFlags, name string, drain, wait bool) error {
+	var id uint64
+	var last *adminpb.ClusterStatusResponse
+	if err := f.with(cmd, func(ctx context.Context, c *admin.Client) error {
+		pd, err := c.PD(ctx)
+		if err != nil {
+			return err
+		}
+		if id, err = storeID(&pd, name); err != nil {
+			return err
+		}
+		if err := c.DrainStore(ctx, id, drain); err != nil {
+			return err
+		}
+		last, err = c.ClusterStatus(ctx)
+		return err
+	}); err != nil {
+		return err
+	}
+	if wait {
+		if err := f.follow(cmd, &operation{name: "drain", cancel: "braid store drain " + name + " --undo", since: last.TableVersion,
+			progress: func(_ context.Context, _ *admin.Client, st *adminpb.ClusterStatusResponse) (string, error) {
+				last = st
+				return drainProgress(st, id), nil
+			}}); err != nil {
+			return err
+		}
+	}
+	s := storeOf(last, id)
+	switch {
+	case s == nil:
+		return fmt.Errorf("store %s was removed from the cluster", name)
+	case wait && s.State != admin.StateDrained:
+		return fmt.Errorf("the drain of %s was canceled; its state is %s", name, s.State)
+	case f.output == "json":
+		return printJSON(cmd.OutOrStdout(), storeToJSON(s))
+	}
+	line := fmt.Sprintf("store %s: %s, %d region replica(s)", name, s.State, s.Replicas)
+	if s.State == admin.StateDrained && s.PdRole != "" {
+		line += "; it stays in the placement group, because no other member can take its place"
+	}
+	_, err := fmt.Fprintln(cmd.OutOrStdout(), line)
+	return err
+}
+
+func drainProgress(st *adminpb.ClusterStatusResponse, id uint64) string {
+	s, n := storeOf(st, id), statusNames(st)
+	if s.GetState() != admin.StateDraining {
+		return ""
+	}
+	line := fmt.Sprintf("store %s: %d region replica(s) left", n.of(id), s.Replicas)
+	if s.Replicas == 0 {
+		line = fmt.Sprintf("store %s: leaving the placement group", n.of(id))
+	}
+	if len(st.Waits) > 0 {
+		line += fmt.Sprintf("; %s: %s", groupName(st.Waits[0].Group), waitReason(st.Waits[0], n))
+	}
+	return line
+}
+
+func storeOf(st *adminpb.ClusterStatusResponse, id uint64) *adminpb.StoreStatus {
+	for _, s := range st.Stores {
+		if s.Id == id {
+			return s
+		}
+	}
+	return nil
+}
+
+func statusNames(st *adminpb.ClusterStatusResponse) storeNames {
+	n := storeNames{}
+	for _, s := range st.Stores {
+		if s.Name != "" {
+			n[s.Id] = s.Name
+		}
+	}
+	return n
+}
+
+func groupName(id uint64) string {
+	if id == uint64(raftid.PDGroup) {
+		return "placement group"
+	}
+	return fmt.Sprintf("region %d", id)
+}
+
+func waitReason(w *adminpb.Wait, n storeNames) string {
+	if w.Store == 0 {
+		return w.Reason
+	}
+	return fmt.Sprintf("%s (%s)", w.Reason, n.of(w.Store))
+}
+
+func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
+	var rows [][]string
+	for _, s := range st.Stores {
+		rows = append(rows, []string{fmt.Sprintf("%x", s.Id), cmp.Or(s.Name, "-"), s.State, fmt.Sprint(s.Alive),
+			fmt.Sprint(s.Replicas), fmt.Sprint(s.Learners), fmt.Sprint(s.Leaders), cmp.Or(s.PdRole, "-")})
+	}
+	if err := table(w, "STORE NAME STATE ALIVE REPLICAS LEARNERS LEADERS PD", rows); err != nil {
+		return err
+	}
+	setting := fmt.Sprintf("up to %d replicas per region", st.RegionReplicas)
+	if st.RegionReplicas == 0 {
+		setting = "members and replicas cannot change until it is raised"
+	} else if st.SingleGroup {
+		setting = "single group with a replica on every member"
+	}
+	text, n := fmt.Sprintf("\ncluster version %d; %s\n", st.ClusterVersion, setting), statusNames(st)
+	for _, m := range st.Moves {
+		text += fmt.Sprintf("%s: moving from %s to %s: %s\n", groupName(m.Region), n.of(m.FromStore), n.of(m.ToStore), moveProgress(m))
+	}
+	for _, wait := range st.Waits {
+		text += fmt.Sprintf("%s: %s\n", groupName(wait.Group), waitReason(wait, n))
+	}
+	_, err := io.WriteString(w, text)
+	return err
+}
+
+type storeJSON struct {
+	ID       uint64 `json:"id"`
+	Name     string `json:"name"`
+	State    string `json:"state"`
+	Alive    bool   `json:"alive"`
+	Replicas uint64 `json:"replicas"`
+	Learners uint64 `json:"learners"`
+	Leaders  uint64 `json:"leaders"`
+	PDRole   string `json:"pdRole"`
+}
+
+func storeToJSON(s *adminpb.StoreStatus) storeJSON {
+	return storeJSON{s.Id, s.Name, s.State, s.Alive, s.Replicas, s.Learners, s.Leaders, s.PdRole}
+}
+
+// printStoresJSON prints ids as numbers, like the other commands and unlike protojson.
+func printStoresJSON(w io.Writer, st *adminpb.ClusterStatusResponse) error {
+	type move struct {
+		Region        uint64 `json:"region"`
+		From          uint64 `json:"fromStore"`
+		To            uint64 `json:"toStore"`
+		Phase         string `json:"phase"`
+		SnapshotBytes uint64 `json:"snapshotBytes"`
+		Lag           uint64 `json:"lag"`
+	}
+	type wait struct {
+		Group  uint64 `json:"group"`
+		Store  uint64 `json:"store"`
+		Reason string `json:"reason"`
+	}
+	out := struct {
+		ClusterVersion uint32      `json:"clusterVersion"`
+		RegionReplicas uint32      `json:"regionReplicas"`
+		Stores         []storeJSON `json:"stores"`
+		Moves          []move      `json:"moves"`
+		Waits          []wait      `json:"waits"`
+	}{st.ClusterVersion, st.RegionReplicas, []storeJSON{}, []move{}, []wait{}}
+	for _, s := range st.Stores {
+		out.Stores = append(out.Stores, storeToJSON(s))
+	}
+	for _, m := range st.Moves {
+		out.Moves = append(out.Moves, move{m.Region, m.FromStore, m.ToStore, m.Phase, m.SnapshotBytes, m.Lag})
+	}
+	for _, x := range st.Waits {
+		out.Waits = append(out.Waits, wait{x.Group, x.Store, x.Reason})
+	}
+	return printJSON(w, out)
+}

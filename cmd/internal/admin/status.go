@@ -1,0 +1,137 @@
+package admin
+
+import (
+	"slices"
+
+	"braid/cmd/internal/admin/adminpb"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+)
+
+// States of a store that is being drained.
+const (
+	StateDraining = "draining"
+	StateDrained  = "drained"
+)
+
+// waitsMax bounds the waits in a response: one dead store can block every region.
+const waitsMax = 100
+
+// View is what a node knows about the placement of replicas.
+type View struct {
+	Cluster *pdpb.Cluster      // nil at cluster version 1
+	Regions []pdpb.Descriptor  // from the same directory
+	Reports []pdpb.GroupReport // from the leaders that could be reached
+	Waiting []Wait
+}
+
+// Wait says why the reconfiguration of a group is not advancing. Store may be zero.
+type Wait struct {
+	Group, Store uint64
+	Reason       string
+}
+
+func (v *View) status(pd *PD) *adminpb.ClusterStatusResponse {
+	resp := &adminpb.ClusterStatusResponse{ClusterVersion: uint32(pdpb.LevelStatic), SingleGroup: pd.SingleGroup}
+	stores := map[raftid.StoreID]*adminpb.StoreStatus{}
+	for _, s := range pd.Stores {
+		st := &adminpb.StoreStatus{Id: s.ID, Name: s.Name, Alive: s.Alive, PdRole: v.pdRole(pd, &s)}
+		stores[raftid.StoreID(s.ID)] = st
+		resp.Stores = append(resp.Stores, st)
+	}
+	reports := map[raftid.GroupID]pdpb.GroupReport{}
+	for _, r := range v.Reports {
+		reports[r.Group] = r
+	}
+	groups := map[raftid.GroupID]*pdpb.Descriptor{}
+	for i := range v.Regions {
+		r := &v.Regions[i]
+		groups[r.ID] = r
+		for _, p := range r.Peers {
+			st := stores[p.Store]
+			if st == nil { // removed since the view was taken
+				continue
+			}
+			st.Replicas++
+			if p.Role == pdpb.Learner {
+				st.Learners++
+			}
+			if reports[r.ID].Leader == p.Store {
+				st.Leaders++
+			}
+		}
+	}
+	for _, st := range resp.Stores {
+		st.State = v.state(st)
+	}
+	if c := v.Cluster; c != nil {
+		resp.ClusterVersion, resp.RegionReplicas, resp.TableVersion = uint32(c.Level), uint32(c.Replicas), c.Version
+		groups[c.PD.ID] = &c.PD
+		for _, m := range c.Moves {
+			if g := groups[m.Group]; g != nil {
+				resp.Moves = append(resp.Moves, moveStatus(m, g, reports[m.Group]))
+			}
+		}
+	}
+	for _, w := range v.Waiting[:min(len(v.Waiting), waitsMax)] {
+		resp.Waits = append(resp.Waits, &adminpb.Wait{Group: w.Group, Store: w.Store, Reason: w.Reason})
+	}
+	return resp
+}
+
+func (v *View) pdRole(pd *PD, s *Store) string {
+	switch {
+	case s.ID == pd.LeaderStore:
+		return "leader"
+	case v.Cluster != nil:
+		if p, ok := v.Cluster.PD.PeerOn(raftid.StoreID(s.ID)); ok {
+			return p.Role.String()
+		}
+	case s.PDVoter:
+		return pdpb.Voter.String()
+	}
+	return ""
+}
+
+func (v *View) state(st *adminpb.StoreStatus) string {
+	if v.Cluster == nil {
+		return pdpb.MemberVoter.String()
+	}
+	m, _ := v.Cluster.Member(raftid.StoreID(st.Id))
+	switch {
+	case m.Leaving:
+	case m.Draining && st.Replicas == 0 && !v.pdReplicaLeaves(m.ID):
+		return StateDrained
+	case !m.Draining && !m.Started:
+		return "unstarted"
+	}
+	return m.Status()
+}
+
+// pdReplicaLeaves reports whether a draining store still has to give up a replica of the placement
+// group. That group may have more voters than a region, so that no other member can take it.
+func (v *View) pdReplicaLeaves(store raftid.StoreID) bool {
+	pd := &v.Cluster.PD
+	p, ok := pd.PeerOn(store)
+	return ok && (p.Role != pdpb.Voter || slices.ContainsFunc(v.Cluster.Members, func(m pdpb.Member) bool {
+		return m.CanVote() && !m.Draining && !pd.HasRole(m.ID, pdpb.Voter)
+	}))
+}
+
+func moveStatus(m pdpb.Move, g *pdpb.Descriptor, report pdpb.GroupReport) *adminpb.MoveStatus {
+	progress := report.Peer(m.To)
+	st := &adminpb.MoveStatus{Region: uint64(m.Group), FromStore: uint64(m.From), ToStore: uint64(m.To), SnapshotBytes: progress.SnapshotBytes, Lag: progress.Lag}
+	switch target, added := g.PeerOn(m.To); {
+	case !added:
+		st.Phase = "adding a learner"
+	case target.Role == pdpb.Voter:
+		st.Phase = "removing the old replica"
+	case target.Role == pdpb.Incoming || progress.Copy:
+		st.Phase = "switching voters"
+	case progress.SnapshotBytes > 0:
+		st.Phase = "sending a snapshot"
+	default:
+		st.Phase = "catching up"
+	}
+	return st
+}
