@@ -85,21 +85,47 @@ func (s *MemStore) InstallSpan(group uint64, data *MemSpan, position []byte) err
 	return nil
 }
 
-func (s *memState) replace(group uint64, data *MemSpan, position []byte) error {
-	for _, v := range s.spanVersions(data.Span) {
-		s.remove(v)
+// Drop durably removes a span and the positions of some groups. If there is nothing to remove it flushes nothing
+// and returns false. It never fails.
+func (s *MemStore) Drop(span Span, groups ...uint64) (dropped bool, err error) {
+	s.mu.Lock()
+	dropped = s.live.clearSpan(span)
+	for _, g := range groups {
+		if _, ok := s.live.positions[g]; ok {
+			delete(s.live.positions, g)
+			dropped = true
+		}
 	}
+	s.mu.Unlock()
+	if dropped {
+		s.Flush()
+	}
+	return dropped, nil
+}
+
+// clearSpan removes the versions and records of a span, and reports whether there were any.
+func (s *memState) clearSpan(span Span) (found bool) {
+	for _, v := range s.spanVersions(span) {
+		s.remove(v)
+		found = true
+	}
+	for _, kind := range RecordKinds {
+		for _, r := range s.spanRecords(kind, span) {
+			s.records.Delete(r)
+			found = true
+		}
+	}
+	return found
+}
+
+func (s *memState) replace(group uint64, data *MemSpan, position []byte) error {
+	s.clearSpan(data.Span)
 	for _, v := range data.versions {
 		if err := s.put(v); err != nil {
 			return err
 		}
 		if data.bare {
 			s.events.Delete(v)
-		}
-	}
-	for _, kind := range RecordKinds {
-		for _, r := range s.spanRecords(kind, data.Span) {
-			s.records.Delete(r)
 		}
 	}
 	for _, r := range data.records {

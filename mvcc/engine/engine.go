@@ -131,6 +131,7 @@ type Engine struct {
 	fatal     chan struct{} // closed after the first fatal error
 
 	installs installs // keeps GC away from spans that are being replaced
+	garbage  garbage
 
 	gc        gcLimits
 	importSeq atomic.Uint64 // names of import folders
@@ -241,7 +242,7 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 		},
 	}
 	po.Experimental.ShortAttributeExtractor = valueAttribute
-	po.Experimental.ValueSeparationPolicy = func() pebble.ValueSeparationPolicy { return valuesApart }
+	po.Experimental.ValueSeparationPolicy = e.garbage.valuePolicy
 	for i := range po.Levels {
 		po.Levels[i].BlockSize = blockBytes
 		po.Levels[i].FilterPolicy = bloom.FilterPolicy(filterBitsPerKey)

@@ -31,7 +31,8 @@ type Import struct {
 	maxMod   int64
 	versions int64
 
-	ownerless bool // there is no group, and no position
+	ownerless  bool     // there is no group, and no position
+	dropGroups []uint64 // positions that an ownerless import removes, ascending
 
 	// Tests leave out a step of D3 to see a crash find it, and act just before the ingest.
 	skipLastFlush bool
@@ -191,6 +192,11 @@ func (i *Import) install(position []byte) error {
 	// Visible slots are looked up from the moment they are visible.
 	raise(&e.maxMod, i.maxMod)
 	span := pebble.KeyRange{Start: appendUserLower(nil, i.span), End: appendUserUpper(nil, i.span)}
+	if i.ownerless {
+		if err := e.noteGarbage(span); err != nil {
+			return err
+		}
+	}
 	paths := append(append([]string{}, rest.paths...), i.data.paths...)
 	if _, err := e.db.IngestAndExcise(context.Background(), paths, nil, nil, span); err != nil {
 		return err
@@ -247,6 +253,11 @@ func (i *Import) stageRest(t *tables, position []byte) (delta totals, err error)
 	if err := t.merge(keyTotals, appendSum(nil, delta)); err != nil {
 		return totals{}, err
 	}
+	for _, g := range i.dropGroups {
+		if err := t.delete(appendPositionKey(nil, g)); err != nil {
+			return totals{}, err
+		}
+	}
 	if !i.ownerless {
 		pos := append([]byte{plain1}, position...)
 		if err := t.set(appendPositionKey(nil, i.group), pos); err != nil {
@@ -299,25 +310,6 @@ func mergeSlots(t *tables, fresh, stale *slotSorter) (err error) {
 		}
 	}
 	return nil
-}
-
-// Discard removes everything from a span that belongs to no group here, and returns when that is durable. It is the
-// import of an empty stream, with the same promise about crashes.
-func (e *Engine) Discard(span mvcc.Span) (err error) {
-	i, err := e.NewImport(0, span)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, i.Close()) }()
-	i.ownerless = true
-	s, err := newStreamWriter(i, span)
-	if err != nil {
-		return err
-	}
-	if err := s.close(); err != nil {
-		return err
-	}
-	return i.Install(nil)
 }
 
 // Close removes what was staged. Installed tables have links of their own.
