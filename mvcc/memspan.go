@@ -217,3 +217,12 @@ func (s *MemStore) CheckIndex() error {
 	}
 	return nil
 }
+
+// Within returns the part of m that lies in span.
+func (m *MemSpan) Within(span Span) *MemSpan {
+	return &MemSpan{
+		Span: m.Span.Intersect(span), bare: m.bare,
+		versions: slices.DeleteFunc(slices.Clone(m.versions), func(v *Version) bool { return !span.Contains(v.Key) }),
+		records:  slices.DeleteFunc(slices.Clone(m.records), func(r memRecord) bool { return !span.Contains(r.key.At) }),
+	}
+}

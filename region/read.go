@@ -149,6 +149,10 @@ func (r *Replica) readNow(req *regionpb.ReadRequest) (*regionpb.ReadResponse, er
 		return nil, regionpb.ErrorOf(regionpb.FutureRevision)
 	}
 	resp, err := r.readAt(req, applied.Descriptor.Span, rev)
+	// The span may have been discarded during the read (X4).
+	if lost := r.checkOwner(req.Span); lost != nil && !r.cfg.Mutants.NoOwnerRecheck {
+		return nil, lost
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -160,6 +160,7 @@ type Mutants struct {
 	LeaseTokensStay  bool // L3: an end that locks a lease does not take tokens back
 	LeaseAttachFirst bool // L3: keys are attached before the region is registered
 	TruncApplied     bool // D6: truncate to the applied position instead of the flushed one
+	NoOwnerRecheck   bool // X4: a read checks ownership only before it starts
 
 	UnreportedPeers   bool // G1: pd does not hear of configuration changes
 	SplitDuringChange bool // G2: splits and configuration changes do not exclude each other

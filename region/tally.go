@@ -12,6 +12,7 @@ import (
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 )
 
 // Tallies make the number of keys of a span cheap to tell where it is asked for again and again: a
@@ -26,7 +27,7 @@ import (
 // compaction floor is of no use, and none survives a floor that passed it while it was worked on (C1).
 type Tallies struct {
 	o     TallyOptions
-	cache *lru.Cache[pdpb.RegionID, *tally]
+	cache *lru.Cache[tallyID, *tally]
 }
 
 // TallyOptions configure Tallies; zero fields mean the defaults.
@@ -65,15 +66,24 @@ const (
 // at most 256 bytes, and about fifty bytes.
 func NewTallies(o TallyOptions) *Tallies {
 	o = o.withDefaults()
-	cache, err := lru.New[pdpb.RegionID, *tally](o.Regions)
+	cache, err := lru.New[tallyID, *tally](o.Regions)
 	if err != nil {
 		panic(fmt.Sprintf("region: a cache of %d tallies: %v", o.Regions, err))
 	}
 	return &Tallies{o, cache}
 }
 
-// of returns the tally of a region.
-func (t *Tallies) of(id pdpb.RegionID) *tally {
+// tallyID names a replica, not only its region: a count that overlaps the replica's removal leaves a wrong tally,
+// which a later replica must not find (X4).
+type tallyID struct {
+	region  pdpb.RegionID
+	replica raftid.ReplicaID
+}
+
+func (r *Replica) tallyID() tallyID { return tallyID{r.id, r.cfg.Replica} }
+
+// of returns the tally of a replica.
+func (t *Tallies) of(id tallyID) *tally {
 	if known, ok := t.cache.Get(id); ok {
 		return known
 	}
@@ -321,7 +331,7 @@ func (r *Replica) countAt(whole, span mvcc.Span, rev mvcc.Revision) (n int64, er
 		n, err = r.cfg.Engine.Count(span, rev)
 	} else {
 		floor := func() mvcc.Revision { return r.Applied().Floor }
-		n, err = r.cfg.Tallies.of(r.id).count(tallied{r.cfg.Engine, whole, floor}, span, rev)
+		n, err = r.cfg.Tallies.of(r.tallyID()).count(tallied{r.cfg.Engine, whole, floor}, span, rev)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("region %d: counting: %w", r.id, err)

@@ -84,7 +84,7 @@ func TestTally(t *testing.T) {
 	var moved, back, divided int
 	for seed := range uint64(60) {
 		c := newCounted(t, seed)
-		tally := NewTallies(TallyOptions{Worth: 2, BucketKeys: int64(1 + seed%4), BucketsMax: 4 + int(seed%9)}).of(7)
+		tally := NewTallies(TallyOptions{Worth: 2, BucketKeys: int64(1 + seed%4), BucketsMax: 4 + int(seed%9)}).of(tallyID{7, 1})
 		for range 400 {
 			switch n := c.rng.IntN(20); {
 			case n < 12:
@@ -155,7 +155,7 @@ func TestTallyFloor(t *testing.T) {
 	for range 50 {
 		c.write()
 	}
-	tally := NewTallies(TallyOptions{Worth: 1, BucketKeys: 2}).of(7)
+	tally := NewTallies(TallyOptions{Worth: 1, BucketKeys: 2}).of(tallyID{7, 1})
 	count := func(s tallied) {
 		t.Helper()
 		got, err := tally.count(s, c.whole, c.rev)
@@ -198,7 +198,7 @@ func TestTallyTogether(t *testing.T) {
 		}
 		want[rev] = n
 	}
-	tally := NewTallies(TallyOptions{Worth: 1, BucketKeys: 4}).of(7)
+	tally := NewTallies(TallyOptions{Worth: 1, BucketKeys: 4}).of(tallyID{7, 1})
 	var wg sync.WaitGroup
 	for g := range 4 {
 		wg.Go(func() {
@@ -233,7 +233,7 @@ func TestTallyLongKeys(t *testing.T) {
 	if err := b.Commit(); err != nil {
 		t.Fatal(err)
 	}
-	tally := NewTallies(TallyOptions{Worth: 1, BucketKeys: 1}).of(7)
+	tally := NewTallies(TallyOptions{Worth: 1, BucketKeys: 1}).of(tallyID{7, 1})
 	for range tallyAfter + 1 {
 		if n, err := tally.count(c.tallied(), c.whole, 2); err != nil || n != 100 {
 			t.Fatalf("%d keys, %v", n, err)

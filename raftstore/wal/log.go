@@ -214,6 +214,15 @@ func (l *Log) Groups() []raftid.GroupID {
 	return out
 }
 
+// Empty reports whether the log holds nothing, not even a tombstone.
+func (l *Log) Empty() bool {
+	return !slices.ContainsFunc(l.allGroups(), func(g *GroupLog) bool {
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		return !g.empty() || len(tombsOf(g)) > 0
+	})
+}
+
 // allGroups returns every group in order of id.
 func (l *Log) allGroups() []*GroupLog {
 	l.groupsMu.RLock()

@@ -15,7 +15,7 @@ import (
 
 // Config connects a Host to its store.
 type Config struct {
-	// Replica is the template for every replica. The host sets Replica, Engine, Position, Wake, Snapshots and
+	// Replica is the template for every replica. The host sets Replica, Engine, Position, Wake, Flush, Snapshots and
 	// Observer. Fatal also receives the host's own errors that have no caller to return to.
 	Replica region.Config
 	Engine  Engine
@@ -29,7 +29,8 @@ type Config struct {
 	Observe func(*Replica) Observer
 	// Preferred reports whether this store should be the first leader of a bootstrap region; optional.
 	Preferred func(pdpb.Descriptor) bool
-	// Wake asks for a step function to be called soon; optional. Any goroutine calls it, and it must not block.
+	// Wake asks for a step function to be called soon; optional. Any goroutine calls it, and it must not block
+	// or call the host.
 	Wake    func(Task)
 	GC      GCOptions
 	Logger  *zap.Logger // optional
@@ -45,6 +46,7 @@ const (
 	TaskStartChildren
 	TaskDiscard
 	TaskCollect
+	TaskFlush
 	NumTasks
 )
 
@@ -57,7 +59,7 @@ type Engine interface {
 	DurablePositions() (map[uint64][]byte, error)
 	Flush() error
 	GC(ctx context.Context, span mvcc.Span, from, to mvcc.Revision, pace func(n int) error) (mvcc.GCStats, error)
-	Discard(span mvcc.Span) error
+	Drop(span mvcc.Span, groups ...uint64) (dropped bool, err error)
 }
 
 // Groups runs Raft groups, as raftstore.Store does.
@@ -110,6 +112,13 @@ type GCOptions struct {
 
 // Mutants each disable one rule, so that tests can show that its absence is detected.
 type Mutants struct {
-	EmptyChild  bool // D4, G4: a replica that needs a snapshot starts from empty state instead
-	RemoveFirst bool // C1: versions are collected before the compaction revision is recorded
+	EmptyChild         bool // D4, G4: a replica that needs a snapshot starts from empty state instead
+	RemoveFirst        bool // C1: versions are collected before the compaction revision is recorded
+	ReuseRestored      bool // G4: a replica is bootstrapped from restored data that may have been discarded
+	DestroyUnlisted    bool // X1: a replica is removed because a directory does not list it, however old that is
+	DiscardFirst       bool // X2: data is dropped before the tombstone is durable
+	TombstoneUnflushed bool // X2: the log is deleted before the splits in it are flushed
+	NoSweep            bool // X2: data without a claimant survives a restart
+	IgnoreTombstones   bool // X2, X3: a restart, an old directory or a replayed split revives a removed replica
+	NoDiscardClaim     bool // X3: a replica is created in a span that is about to be discarded
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"braid/mvcc"
+	"braid/region"
 	"braid/region/regionpb"
 )
 
@@ -71,7 +72,7 @@ func (h *Host) Collect(ctx context.Context, floor mvcc.Revision, now time.Durati
 		total.Visited += st.Visited
 		total.Removed += st.Removed
 		total.Bytes += st.Bytes
-		if err != nil && !errors.Is(err, errNotOwned) {
+		if err != nil && !errors.Is(err, errNotOwned) && !errors.Is(err, region.ErrStopped) {
 			errs = append(errs, fmt.Errorf("region %d: %w", r.id, err))
 		}
 	}
@@ -95,7 +96,11 @@ func (r *Replica) collect(ctx context.Context, threshold mvcc.Revision) (st mvcc
 	if cfg.GC.Pacer != nil {
 		pause = cfg.GC.Pacer(ctx)
 	}
-	span := r.Descriptor().Span
+	span, release, err := r.hold()
+	if err != nil {
+		return st, err
+	}
+	defer release()
 	st, err = cfg.Engine.GC(ctx, span, p.through, to, func(int) error {
 		if !r.Owns(span) {
 			return errNotOwned

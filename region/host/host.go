@@ -1,8 +1,8 @@
-// Package host manages the region replicas of one store: it creates, starts and finds them, and collects their
+// Package host manages the region replicas of one store: it creates, finds and removes them, and collects their
 // superseded versions.
 //
 // A Host starts no goroutine and reads no clock. Its owner calls the step functions (Reconcile, StartChildren,
-// Collect, Tick, Flushed): a node from a goroutine each, the simulator from its only one. Different step
+// Discard, Collect, Flush, Tick): a node from a goroutine each, the simulator from its only one. Different step
 // functions may run concurrently. Lookups are safe from any goroutine.
 package host
 
@@ -15,6 +15,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
 )
@@ -32,8 +33,10 @@ type Host struct {
 	mu struct {
 		sync.RWMutex
 		byID     map[pdpb.RegionID]*Replica
-		sorted   []*Replica // by start key
-		children []child    // created by splits, not running yet
+		sorted   []*Replica   // by start key
+		children []child      // created by splits, not running yet
+		discards []*discard   // oldest first
+		holds    []*mvcc.Span // see Replica.hold
 	}
 	active struct {
 		sync.Mutex
@@ -96,7 +99,16 @@ func (h *Host) Await(ctx context.Context, id pdpb.RegionID, cut pdpb.Cut) error 
 func (h *Host) Busy() bool {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
-	return len(h.mu.children) > 0
+	return len(h.mu.children) > 0 || len(h.mu.discards) > 0
+}
+
+// Flush flushes the engine for replicas that wait for their state to be durable (G2).
+func (h *Host) Flush() error {
+	if err := h.cfg.Engine.Flush(); err != nil {
+		return err
+	}
+	h.Flushed()
+	return nil
 }
 
 // Flushed tells the replicas what the engine holds durably, so that their logs can be truncated (D6).

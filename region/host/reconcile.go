@@ -2,6 +2,7 @@ package host
 
 import (
 	"fmt"
+	"slices"
 
 	"go.uber.org/zap"
 
@@ -16,6 +17,9 @@ const (
 	bootstrapRevision mvcc.Revision = 1
 )
 
+// restoreUsedKey is a position record. It says that the restored data can no longer be assumed complete.
+const restoreUsedKey = progressBit
+
 // LostStateError reports that the engine lacks the state of a region that has no other replica.
 type LostStateError struct{ Region pdpb.RegionID }
 
@@ -23,66 +27,107 @@ func (e *LostStateError) Error() string {
 	return fmt.Sprintf("the state of region %d is missing, and it has no other replica", e.Region)
 }
 
-// Reconcile creates the replicas that a directory places on this store. regions are in key order.
+// Reconcile removes the replicas that a directory proves removed (X1), and creates those that it places on this
+// store (G4). regions are all regions of the directory, which may be older than the replicas or than that of an
+// earlier call.
 func (h *Host) Reconcile(regions []pdpb.Descriptor) error {
+	if len(regions) == 0 {
+		return nil
+	}
 	h.lifecycle.Lock()
 	defer h.lifecycle.Unlock()
-	if err := h.discardRestored(regions); err != nil {
-		return err
+	for _, r := range h.removedBy(regions) {
+		if !r.running {
+			continue // StartChildren asks for another call
+		}
+		if err := h.remove(r); err != nil {
+			return err
+		}
 	}
 	var missing []pdpb.Descriptor
 	for i := range regions {
 		d := &regions[i]
-		if h.localPeer(d) == 0 || h.Get(d.ID) != nil {
-			continue
-		}
-		if d.Origin.Region == 0 {
+		// A claimant may be a parent that has yet to apply the split, or an earlier replica of this region.
+		if p, ok := d.PeerOn(h.cfg.Replica.Store); ok && h.Get(d.ID) == nil && !h.claimed(d.Span) && !h.tombstoned(d.ID, p.Replica) {
 			missing = append(missing, *d)
-		} else if h.skippedSplit(d) {
-			h.cfg.Logger.Info("the replica of a new region waits for its state", regionField(d.ID))
-			if err := h.start(region.InitialPosition(*d, bootstrapRevision), h.cfg.Mutants.EmptyChild); err != nil {
+		}
+	}
+	if err := h.create(missing); err != nil || h.lifecycle.swept {
+		return err
+	}
+	if err := h.markRestoreUsed(regions); err != nil {
+		return err
+	}
+	h.lifecycle.swept = true
+	if !h.cfg.Mutants.NoSweep {
+		h.sweep()
+	}
+	return nil
+}
+
+// removedBy returns the replicas whose ids the directory has allocated and no longer lists. A region that it lacks
+// proves nothing: regions do not merge, so the directory predates the split.
+func (h *Host) removedBy(regions []pdpb.Descriptor) (removed []*Replica) {
+	if h.cfg.Mutants.DestroyUnlisted {
+		return slices.DeleteFunc(h.All(), func(r *Replica) bool {
+			return slices.ContainsFunc(regions, func(d pdpb.Descriptor) bool {
+				_, listed := d.StoreOf(r.self)
+				return d.ID == r.id && listed
+			})
+		})
+	}
+	for i := range regions {
+		if r := h.Get(regions[i].ID); r != nil && regions[i].Removed(r.self) {
+			removed = append(removed, r)
+		}
+	}
+	return removed
+}
+
+// unchanged reports whether a region is as the cluster's bootstrap created it.
+func unchanged(d *pdpb.Descriptor) bool { return d.Origin.Region == 0 && d.Epoch <= bootstrapEpoch }
+
+// create starts new replicas. All but the first replicas of unchanged regions wait for a snapshot (G4), and so does
+// one that has a log and therefore lost its state (D4).
+func (h *Host) create(regions []pdpb.Descriptor) error {
+	if len(regions) == 0 {
+		return nil
+	}
+	_, restoreUsed, err := h.cfg.Engine.Position(restoreUsedKey)
+	if err != nil {
+		return err
+	}
+	var first []region.Position
+	for _, d := range regions {
+		pos, log := region.InitialPosition(d, bootstrapRevision), h.cfg.Logs.Log(d.ID)
+		switch {
+		case unchanged(&d) && !restoreUsed && log.LastIndex() == 0 && log.Hard() == (wal.HardState{}):
+			if r := h.cfg.Restored; r != nil {
+				pos.Revision, pos.Floor = r.Revision, r.Floor
+			}
+			first = append(first, pos)
+		case len(d.Peers) == 1:
+			return &LostStateError{d.ID}
+		default:
+			h.cfg.Logger.Info("uninitialized replica is waiting for a snapshot", regionField(d.ID))
+			if err := h.start(pos, h.cfg.Mutants.EmptyChild); err != nil {
 				return err
 			}
 		}
 	}
-	if len(missing) == 0 {
+	if len(first) == 0 {
 		return nil
 	}
-	return h.bootstrap(missing)
+	return h.bootstrap(first)
 }
 
-// skippedSplit reports whether d's parent passed the split by installing a snapshot.
-func (h *Host) skippedSplit(d *pdpb.Descriptor) bool {
-	parent := h.Get(d.Origin.Region)
-	// In this order: a split creates the child before its index shows as applied.
-	return parent != nil && parent.Applied().Index >= d.Origin.Index && h.Get(d.ID) == nil
-}
-
-func (h *Host) bootstrapPosition(d pdpb.Descriptor) region.Position {
-	pos := region.InitialPosition(d, bootstrapRevision)
-	if r := h.cfg.Restored; r != nil {
-		pos.Revision, pos.Floor = r.Revision, r.Floor
-	}
-	return pos
-}
-
-// bootstrap creates the first replicas of regions. Their positions are flushed before they vote: a replica that
+// bootstrap starts the first replicas of regions. Their positions are flushed before they vote: a replica that
 // forgot where its log starts could vote twice (A7).
-func (h *Host) bootstrap(regions []pdpb.Descriptor) error {
+func (h *Host) bootstrap(positions []region.Position) error {
 	batch := h.cfg.Engine.NewBatch()
 	defer batch.Close()
-	stateless := map[pdpb.RegionID]bool{}
-	for _, d := range regions {
-		if log := h.cfg.Logs.Log(d.ID); log.LastIndex() > 0 || log.Hard() != (wal.HardState{}) || d.Epoch > bootstrapEpoch {
-			// The state is lost, or the region has changed since bootstrap: a snapshot is needed (D4).
-			if len(d.Peers) == 1 {
-				return &LostStateError{d.ID}
-			}
-			stateless[d.ID] = true
-			continue
-		}
-		pos := h.bootstrapPosition(d)
-		if err := batch.SetPosition(uint64(d.ID), pos.Append(nil)); err != nil {
+	for i := range positions {
+		if err := batch.SetPosition(uint64(positions[i].Descriptor.ID), positions[i].Append(nil)); err != nil {
 			return err
 		}
 	}
@@ -92,45 +137,32 @@ func (h *Host) bootstrap(regions []pdpb.Descriptor) error {
 	if err := h.cfg.Engine.Flush(); err != nil {
 		return fmt.Errorf("failed to create replicas: %w", err)
 	}
-	for _, d := range regions {
-		if err := h.start(h.bootstrapPosition(d), !stateless[d.ID]); err != nil {
+	for _, pos := range positions {
+		if err := h.start(pos, true); err != nil {
 			return err
 		}
 		// A new cluster should not wait for election timeouts.
-		if !stateless[d.ID] && h.cfg.Preferred != nil && h.cfg.Preferred(d) {
-			if err := h.cfg.Groups.Campaign(d.ID); err != nil {
+		if h.cfg.Preferred != nil && h.cfg.Preferred(pos.Descriptor) {
+			if err := h.cfg.Groups.Campaign(pos.Descriptor.ID); err != nil {
 				return err
 			}
 		}
 	}
-	h.cfg.Logger.Info("created replicas", zap.Int("regions", len(regions)))
+	h.cfg.Logger.Info("created replicas", zap.Int("regions", len(positions)))
 	return nil
 }
 
-// discardRestored removes restored data of remote regions: every node is restored from the whole backup. It runs
-// only before the first replica has a position.
-func (h *Host) discardRestored(regions []pdpb.Descriptor) error {
-	if h.cfg.Restored == nil || h.lifecycle.swept {
+// markRestoreUsed precedes the sweep in a restored store. If regions have changed, the sweep may drop data that an
+// older directory still places here, and after a restart that directory must not bootstrap a replica from the rest.
+// The engine flushes the record before it drops anything.
+func (h *Host) markRestoreUsed(regions []pdpb.Descriptor) error {
+	if h.cfg.Restored == nil || h.cfg.Mutants.ReuseRestored || !slices.ContainsFunc(regions, func(d pdpb.Descriptor) bool { return !unchanged(&d) }) {
 		return nil
 	}
-	h.lifecycle.swept = true
-	if positions, err := h.cfg.Engine.Positions(); err != nil || len(positions) > 0 {
+	batch := h.cfg.Engine.NewBatch()
+	defer batch.Close()
+	if err := batch.SetPosition(restoreUsedKey, []byte{1}); err != nil {
 		return err
 	}
-	var spans []mvcc.Span
-	for i := range regions {
-		switch d := &regions[i]; {
-		case h.localPeer(d) != 0:
-		case i > 0 && h.localPeer(&regions[i-1]) == 0:
-			spans[len(spans)-1].End = d.Span.End
-		default:
-			spans = append(spans, d.Span)
-		}
-	}
-	for _, s := range spans {
-		if err := h.cfg.Engine.Discard(s); err != nil {
-			return fmt.Errorf("failed to discard restored data of remote regions: %w", err)
-		}
-	}
-	return nil
+	return batch.Commit()
 }

@@ -22,8 +22,9 @@ type Replica struct {
 	observer Observer
 	waker    func()
 
-	span mvcc.Span  // guarded by Host.mu
-	gc   gcProgress // guarded by Host.gc
+	span    mvcc.Span  // its claim (X3); guarded by Host.mu
+	running bool       // its group is; guarded by Host.lifecycle
+	gc      gcProgress // guarded by Host.gc
 
 	initialized atomic.Bool
 	ticks       atomic.Int32 // left until it leaves the active list
@@ -42,7 +43,7 @@ func (r *Replica) Initialized() bool { return r.initialized.Load() }
 // Owns reports whether the engine's data in span belongs to this replica. Callers that read the engine directly
 // must call it after reading, or after pinning the engine's state (X4).
 func (r *Replica) Owns(span mvcc.Span) bool {
-	return r.Initialized() && r.Descriptor().Span.Covers(span)
+	return r.Initialized() && r.Replica.Owns(span)
 }
 
 // Leading reports whether the replica leads its group.

@@ -34,6 +34,14 @@ func (r *Replica) onSplit(pos *region.Position) {
 	if f := r.observer.Split; f != nil {
 		f(pos)
 	}
+	if x := h.obsolete(&pos.Descriptor); x != nil {
+		x.previous = r
+		h.mu.Lock()
+		defer h.mu.Unlock()
+		r.span.End = x.span.Start
+		h.discardLocked(x)
+		return
+	}
 	c, err := h.newReplica(*pos, true, r)
 	if err != nil {
 		h.cfg.Replica.Fatal(err)
@@ -71,10 +79,11 @@ func (h *Host) StartChildren(now time.Duration) (retry time.Duration, err error)
 			e.leaderless = append(e.leaderless, c.Replica)
 		}
 		e.began, e.next, e.backoff = now, now, campaignBackoff
+		h.cfg.Wake(TaskReconcile) // the directory may have removed the child already
 	}
 	e.leaderless = slices.DeleteFunc(e.leaderless, func(r *Replica) bool {
 		leader, local := r.Leader()
-		return leader != 0 || local || now-e.began > campaignTimeout
+		return !r.running || leader != 0 || local || now-e.began > campaignTimeout
 	})
 	if len(e.leaderless) == 0 {
 		return 0, nil

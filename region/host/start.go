@@ -7,14 +7,12 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/pd/pdpb"
 	"braid/raftstore"
-	"braid/raftstore/raftid"
 	"braid/region"
 	"braid/region/regionpb"
 )
 
-// Start starts the replicas whose positions the engine holds. It is called once.
+// Start starts the replicas whose positions the engine holds, and resumes interrupted removals. It is called once.
 func (h *Host) Start(cfg Config) error {
 	if cfg.Logger == nil {
 		cfg.Logger = zap.NewNop()
@@ -37,7 +35,11 @@ func (h *Host) Start(cfg Config) error {
 		if err != nil {
 			return fmt.Errorf("position of region %d: %w", id, err)
 		}
-		if err := h.start(pos, true); err != nil {
+		if x := h.obsolete(&pos.Descriptor); x != nil {
+			h.mu.Lock()
+			h.discardLocked(x)
+			h.mu.Unlock()
+		} else if err := h.start(pos, true); err != nil {
 			return err
 		}
 	}
@@ -56,29 +58,21 @@ func (h *Host) start(pos region.Position, initialized bool) error {
 	return h.run(r)
 }
 
-// localPeer returns the id of the replica that d places on this store, or 0.
-func (h *Host) localPeer(d *pdpb.Descriptor) raftid.ReplicaID {
-	for _, p := range d.Peers {
-		if p.Store == h.cfg.Replica.Store {
-			return p.Replica
-		}
-	}
-	return 0
-}
-
 // newReplica creates a replica that lookups do not find yet and whose group does not run yet.
 func (h *Host) newReplica(pos region.Position, initialized bool, parent *Replica) (*Replica, error) {
 	d := &pos.Descriptor
-	r := &Replica{host: h, id: d.ID, self: h.localPeer(d), span: d.Span, waker: h.cfg.Groups.Waker(d.ID)}
-	if r.self == 0 {
+	self, ok := d.PeerOn(h.cfg.Replica.Store)
+	if !ok {
 		return nil, fmt.Errorf("region %d has no replica on this store: %v", d.ID, d)
 	}
+	r := &Replica{host: h, id: d.ID, self: self.Replica, span: d.Span, waker: h.cfg.Groups.Waker(d.ID)}
 	r.initialized.Store(initialized)
 	if h.cfg.Observe != nil {
 		r.observer = h.cfg.Observe(r)
 	}
 	cfg := h.cfg.Replica
 	cfg.Replica, cfg.Engine, cfg.Position, cfg.Wake, cfg.Snapshots = r.self, h.cfg.Engine, pos, r.Wake, snapshots{r}
+	cfg.Flush = func() { h.cfg.Wake(TaskFlush) }
 	cfg.Observer = r.observer.Observer
 	cfg.Observer.Split, cfg.Observer.Installed = r.onSplit, r.onInstalled
 	var err error
@@ -100,14 +94,7 @@ func (h *Host) run(r *Replica) error {
 	}
 	if err := h.cfg.Groups.AddGroup(raftstore.GroupConfig{
 		ID: r.id, Replica: r.self, ConfState: conf, ConfIndex: pos.ConfIndex, Applied: pos.Index, AppliedTerm: pos.Term,
-		Peers: func(id raftid.ReplicaID) (raftid.StoreID, bool) {
-			for _, p := range pos.Descriptor.Peers {
-				if p.Replica == id {
-					return p.Store, true
-				}
-			}
-			return 0, false
-		},
+		Peers:         pos.Descriptor.StoreOf,
 		Uninitialized: !initialized, LazyCommit: h.cfg.Subscriber != nil, Log: h.cfg.Logs.Log(r.id), Machine: r.Replica,
 	}); err != nil {
 		return err
@@ -116,6 +103,7 @@ func (h *Host) run(r *Replica) error {
 	if initialized && h.cfg.Subscriber != nil {
 		h.cfg.Subscriber.Register(r)
 	}
+	r.running = true
 	r.activate()
 	return nil
 }

@@ -17,6 +17,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -45,6 +46,7 @@ import (
 	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 	"braid/raftstore/wal"
+	"braid/region/host"
 	"braid/router"
 	"braid/watchsvc"
 )
@@ -254,6 +256,8 @@ func (n *Node) start(ctx context.Context) error {
 	n.wg.Go(n.regions.reconcileLoop)
 	n.wg.Go(n.regions.splitLoop)
 	n.wg.Go(n.regions.collectLoop)
+	n.wg.Go(n.regions.discardLoop)
+	n.wg.Go(n.regions.flushLoop)
 	if n.order != nil {
 		n.wg.Go(func() { n.order.Run(n.ctx, n.completeThrough) })
 	}
@@ -309,14 +313,14 @@ func (n *Node) openStorage() error {
 // and had not flushed, so it could vote a second time (A7). A log that merely ends before the state
 // is another matter (D2).
 func (n *Node) checkLogKept() error {
-	if n.fresh.Load() || len(n.wal.Groups()) > 0 {
+	if n.fresh.Load() || !n.wal.Empty() {
 		return nil
 	}
 	positions, err := n.engine.Positions()
 	if err != nil {
 		return fmt.Errorf("cannot read the state engine: %w", err)
 	}
-	if len(positions) == 0 && !slices.Contains(n.pdVoters(), n.self) {
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(positions)), host.IsReplicaPosition) && !slices.Contains(n.pdVoters(), n.self) {
 		return nil // it had no replica yet
 	}
 	return fmt.Errorf("the log in %s is gone, and with it this member's votes and acknowledged writes: bring it back as it was", filepath.Join(n.cfg.DataDir, "wal"))

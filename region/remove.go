@@ -1,0 +1,35 @@
+package region
+
+import (
+	"braid/mvcc"
+	"braid/region/regionpb"
+)
+
+// Remove is Stop for a replica that leaves a running store. It also ends what the replica held as leader.
+func (r *Replica) Remove() {
+	r.Stop()
+	r.endLeases()
+	r.mu.Lock()
+	r.mu.leading, r.mu.leader = false, 0
+	r.mu.Unlock()
+	if t := r.cfg.Tallies; t != nil {
+		t.cache.Remove(r.tallyID())
+	}
+}
+
+// Owns reports whether the replica is running and its span covers span. A replica never regains keys, and they are
+// discarded only after it has lost them, so true also vouches for all earlier reads (X4). Any goroutine.
+func (r *Replica) Owns(span mvcc.Span) bool { return r.checkOwner(span) == nil }
+
+func (r *Replica) checkOwner(span mvcc.Span) error {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.mu.stopped {
+		return ErrStopped
+	}
+	if !r.mu.applied.Descriptor.Span.Covers(span) {
+		d := r.mu.applied.Descriptor
+		return &regionpb.Error{Code: regionpb.EpochMismatch, Descriptor: &d}
+	}
+	return nil
+}
