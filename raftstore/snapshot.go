@@ -190,10 +190,10 @@ func (g *Group) takeInstalled(in *Installed) {
 		cp = &wal.Checkpoint{Position: pos, ConfState: cloneConf(inst.meta.ConfState), Data: s.Checkpoint()}
 	}
 	if inst.held == nil {
+		g.initialize(inst) // first: until then raft may read entries that the checkpoint truncates
 		if cp != nil {
 			g.append(&wal.Record{Checkpoint: cp}, nil)
 		}
-		g.initialize(inst)
 	} else {
 		g.handed = pos.Index
 		reset := &pos
