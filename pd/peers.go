@@ -1,10 +1,6 @@
 package pd
 
 import (
-	"fmt"
-
-	"go.etcd.io/raft/v3/raftpb"
-
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore"
@@ -39,14 +35,6 @@ func (r *Replica) descriptor() *pdpb.Descriptor {
 		return &c.PD
 	}
 	return nil
-}
-
-func (r *Replica) applyPeers(e *raftpb.Entry) {
-	d, err := reconfig.Decode(e)
-	if err != nil {
-		panic(fmt.Sprintf("pd: configuration change at %d: %v", e.GetIndex(), err))
-	}
-	r.machine.setPeers(d)
 }
 
 // stop fails all pending and future requests. The group must have stopped.

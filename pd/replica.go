@@ -306,18 +306,12 @@ func (r *Replica) applyEntry(e *raftpb.Entry) {
 		prop = &r.proposed[0]
 		r.proposed = r.proposed[1:]
 	}
-	var res Result
-	if e.GetType() != raftpb.EntryNormal {
-		r.applyPeers(e)
-	} else if len(e.GetData()) > 0 {
-		entry, err := DecodeEntry(e.GetData())
-		if err != nil {
-			panic(fmt.Sprintf("pd: entry %d of term %d: %v", index, term, err))
-		}
-		res = r.machine.apply(entry)
-		if r.cfg.OnApply != nil {
-			r.cfg.OnApply(index, term, entry, res)
-		}
+	entry, res, err := r.machine.applyEntry(e)
+	if err != nil {
+		panic(fmt.Sprintf("pd: entry %d of term %d: %v", index, term, err))
+	}
+	if entry != nil && r.cfg.OnApply != nil {
+		r.cfg.OnApply(index, term, entry, res)
 	}
 	r.applied, r.appliedTerm = index, term
 	r.cutter.Applied(index)
