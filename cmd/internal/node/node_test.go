@@ -19,8 +19,7 @@ import (
 )
 
 // TestClusterSizes writes and reads through every node of clusters with one to five nodes, over
-// more regions than nodes. With four and five nodes some regions have no replica on a node, and
-// with four, one node has no member of pd.
+// more regions than nodes. With four and five nodes some regions have no replica on a node.
 func TestClusterSizes(t *testing.T) {
 	t.Parallel() // it mostly waits
 	for size := 1; size <= 5; size++ {
@@ -30,7 +29,7 @@ func TestClusterSizes(t *testing.T) {
 				if mode == "single-group" {
 					shape = singleGroupMode
 				}
-				c := newCluster(t, size, shape)
+				c := newCluster(t, size, shape, threeReplicas)
 				c.start(c.nodes...)
 				rev := int64(1)
 				for i, n := range c.nodes {

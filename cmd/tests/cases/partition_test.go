@@ -262,7 +262,7 @@ func TestPartition(t *testing.T) {
 // TestRegionWithoutQuorum is the second half of case 17: one region has lost its quorum, and the
 // others, and watches on them alone, go on.
 func TestRegionWithoutQuorum(t *testing.T) {
-	s := start(t, 5, layout{"many", "c,e,g,i,k,m,o,q,s,u,w"})
+	s := start(t, 5, layout{"many", "c,e,g,i,k,m,o,q,s,u,w"}, "--region-replicas=3")
 	var list struct {
 		Regions []struct {
 			Start string `json:"start"`
