@@ -14,8 +14,8 @@ import (
 )
 
 // Replica is a local replica that has state; *region.Replica implements it. Its methods must not
-// block.
-type Replica interface {
+// block. It is an alias so that callers can declare Attach without importing this package.
+type Replica = interface {
 	CompleteThrough() mvcc.Revision
 	Applied() regionpb.Position
 	Leader() (leader raftid.StoreID, local bool)
@@ -117,8 +117,7 @@ func (s *Service) invalidate() {
 }
 
 // Attach reports that a local replica has the state at pos: it started, installed a snapshot, or
-// was created by a split. Call it before that replica, or the parent of a split, shows the new
-// state.
+// was created by a split. Call it before the replica shows the new state.
 func (s *Service) Attach(pos *regionpb.Position, local Replica) {
 	r := &replica{Replica: local, id: pos.Descriptor.ID, span: pos.Descriptor.Span}
 	r.resolved.raise(pos.Revision)
@@ -152,8 +151,8 @@ func (s *Service) Attach(pos *regionpb.Position, local Replica) {
 	s.replicas[r.id] = r
 }
 
-// Narrow reports that a replica split at key and that the child has no replica on this store. Call
-// it before the replica shows the split as applied.
+// Narrow reports that a replica split at key. Call it before the replica shows the split as
+// applied. The child's keys have a remote source unless Attach follows.
 func (s *Service) Narrow(id pdpb.RegionID, key []byte) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

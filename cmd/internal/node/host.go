@@ -46,8 +46,8 @@ func (r *regions) startExisting() error {
 	return r.Start(cfg)
 }
 
-func (n *Node) observeReplica(h *host.Replica) (o host.Observer) {
-	n.watched(h, &o)
+func (n *Node) observeReplica(h *host.Replica) host.Observer {
+	o := host.WatchObserver(h, n.sources)
 	if n.order != nil {
 		n.recorded(h, &o)
 	}

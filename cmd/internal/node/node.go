@@ -49,6 +49,7 @@ import (
 	"braid/region/host"
 	"braid/router"
 	"braid/watchsvc"
+	"braid/watchsvc/remote"
 )
 
 // Node is a running node. Start returns one; Stop ends it.
@@ -73,12 +74,10 @@ type Node struct {
 	stores   *stores
 	gateway  *gateway.Server
 	watches  *watchsvc.Hub
-	// followed answers other nodes about regions here, elsewhere asks them about those that are not.
-	followed  *follows
-	elsewhere *elsewhere
-	order     *orderlog.Recorder // nil unless a test asked for the record
-	leases    *leasesvc.Service
-	router    atomic.Pointer[router.Router] // nil while starting
+	sources  *remote.Service    // feeds watches
+	order    *orderlog.Recorder // nil unless a test asked for the record
+	leases   *leasesvc.Service
+	router   atomic.Pointer[router.Router] // nil while starting
 
 	metrics *metrics
 	pages   pages
@@ -253,6 +252,7 @@ func (n *Node) start(ctx context.Context) error {
 		return nil
 	})
 	n.wg.Go(n.clock)
+	n.wg.Go(func() { n.sources.Run(n.ctx) })
 	n.wg.Go(n.regions.reconcileLoop)
 	n.wg.Go(n.regions.splitLoop)
 	n.wg.Go(n.regions.collectLoop)
@@ -453,6 +453,16 @@ func (n *Node) clock() {
 			lastRaft = now
 			n.regions.Tick()
 		}
+	}
+}
+
+// pauseFor sleeps for d or until ctx ends.
+func pauseFor(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 

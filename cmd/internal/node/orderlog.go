@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math"
 	"slices"
+	"time"
 
 	"braid/cmd/internal/orderlog"
 	"braid/mvcc"
@@ -102,7 +103,7 @@ func (n *Node) completeThrough(ctx context.Context, cut pdpb.Cut) error {
 				if !errors.Is(err, regionpb.ErrorOf(regionpb.NotComplete)) {
 					return err
 				}
-				if err := pauseFor(ctx, pastRetry); err != nil { // a new region is not known to pd's client yet
+				if err := pauseFor(ctx, 20*time.Millisecond); err != nil { // a new region is not known to pd's client yet
 					return err
 				}
 			}

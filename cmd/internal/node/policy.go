@@ -124,7 +124,7 @@ func (r *regions) followAdvice(a placement.LeaderAdvice) {
 		n.logTransferError(t, n.store.Offer(t.Group, t.To.Replica))
 	}
 	if h := r.Served(a.Hot); h != nil {
-		if key := placement.HotSplitKey(r.feed(h).RecentKeys(nil, placement.HotSample)); key != nil {
+		if key := placement.HotSplitKey(r.node.sources.RecentKeys(nil, h.ID(), placement.HotSample)); key != nil {
 			r.autoSplit(a.Hot, key, zap.String("reason", "write load"))
 		}
 	}

@@ -35,7 +35,6 @@ type regions struct {
 	ready    chan struct{} // closed once every replica that belongs here runs
 	nowReady func()
 	wakeups  [host.NumTasks]chan struct{}
-	feeds    sync.Map // *hosted to its *watchsvc.Feed
 }
 
 // hosted is a local replica.
@@ -69,6 +68,7 @@ func peerOn(d pdpb.Descriptor, store raftid.StoreID) (raftid.ReplicaID, bool) {
 func (n *Node) directoryChanged() {
 	n.regions.wake(host.TaskReconcile)
 	n.settings.directoryChanged()
+	n.sources.DirectoryChanged()
 }
 
 // reconcileLoop creates the replicas that belong here and are missing.
@@ -114,7 +114,6 @@ func (r *regions) reconcile(d *order.Directory) error {
 	if err := r.reconcileReplicas(d.Regions); err != nil {
 		return err
 	}
-	n.elsewhere.know(d)
 	r.nowReady()
 	return nil
 }

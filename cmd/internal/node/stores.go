@@ -48,7 +48,7 @@ func (s *stores) register() {
 	s.registerTxns()
 	s.node.net.HandleCall(methodLeases, s.node.serveLeases)
 	s.node.net.HandleCall(methodHash, s.serveHash)
-	s.registerFollows()
+	s.node.registerWatches()
 }
 
 // Write implements router.Stores.

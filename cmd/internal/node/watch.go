@@ -1,25 +1,30 @@
 package node
 
 import (
-	"bytes"
 	"context"
+	"errors"
+	"fmt"
+	"time"
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
-	"braid/region"
-	"braid/region/host"
+	"braid/raftstore/raftid"
+	"braid/raftstore/rpcid"
+	"braid/raftstore/transport"
 	"braid/router"
 	"braid/watchsvc"
+	"braid/watchsvc/remote"
 )
 
 // openWatches starts the hub that all replicas of this node feed, and what is heard of others.
 func (n *Node) openWatches() {
-	n.followed, n.elsewhere = newFollows(), newElsewhere(n)
+	n.sources = remote.New(remote.Config{Self: n.self, Order: watchOrder{n}, Network: watchNetwork{n}, Engine: n.engine, Logger: n.log})
 	n.watches = watchsvc.NewHub(watchsvc.Options{
-		History: watchHistory{n},
+		History: n.sources,
 		Current: n.current,
 		Demand:  n.demandMark,
 	})
+	n.sources.Bind(n.watches)
 	n.onClose(func(context.Context) error { n.watches.Close(); return nil })
 }
 
@@ -47,7 +52,7 @@ func (n *Node) demandMark() {
 	}
 	n.regions.order.WantMark(newest)
 	n.wantRevision(n.current())
-	n.elsewhere.moved()
+	n.sources.OrderAdvanced()
 }
 
 // wantRevision asks for a mark at or above a revision of which somebody has told, so that there is a
@@ -64,62 +69,49 @@ func (n *Node) wantRevision(rev mvcc.Revision) {
 // markMoved is called when pd's stream has brought a mark.
 func (n *Node) markMoved() {
 	n.watches.Poke()
-	n.followed.wake()
-	n.elsewhere.moved()
+	n.sources.OrderAdvanced()
 }
 
-// watchSource is a replica as the hub sees it.
-type watchSource struct {
-	n *Node
-	h *hosted
-}
-
-// CompleteThrough implements watchsvc.Source.
-func (s watchSource) CompleteThrough() mvcc.Revision { return s.h.Replica.CompleteThrough() }
-
-// Led implements watchsvc.Source.
-func (s watchSource) Led() bool {
-	leader, here := s.h.Leader()
-	return here || leader != 0
-}
-
-// Watched implements watchsvc.Source: a replica here feeds the hub in any case.
-func (s watchSource) Watched(bool) {}
-
-// Floor implements watchsvc.Source: what compactions refuse, or what a snapshot's sender had
-// removed already (C1).
-func (s watchSource) Floor() mvcc.Revision {
-	return max(s.h.Applied().Floor, s.n.oracle.Mark().Floor)
-}
-
-// watched makes a replica feed the hub.
-func (n *Node) watched(h *hosted, o *host.Observer) {
-	var feed *watchsvc.Feed
-	o.Created = func(parent *hosted) {
-		if pos := h.Applied(); parent == nil {
-			feed = n.watches.Attach(pos.Descriptor.Span, pos.Revision, watchSource{n, h})
-		} else {
-			feed = n.regions.feed(parent).Split(pos.Descriptor.Span.Start, watchSource{n, h})
-		}
-		n.regions.feeds.Store(h, feed)
-	}
-	o.Events = func(events []mvcc.Version, through mvcc.Revision) {
-		feed.Events(events, through)
-		n.followed.wake()
-	}
-	o.Installed = func(p *region.Position) {
-		if was, is := h.Descriptor().Span.End, p.Descriptor.Span.End; !bytes.Equal(was, is) {
-			feed.Narrow(is) // the snapshot is from after a split
-		}
-		feed.Reset(p.Revision)
-		n.followed.wake()
+// registerWatches serves the watches of stores that lack a replica.
+func (n *Node) registerWatches() {
+	n.net.HandleCall(rpcid.WatchPoll, func(ctx context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
+		n.sources.ServePoll(ctx, payload, reply)
+	})
+	for _, method := range remote.ReadMethods() {
+		n.net.HandleCall(transport.Method(method), func(ctx context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
+			n.stores.serve(func(refused error) {
+				if refused != nil {
+					reply(nil, refused)
+					return
+				}
+				reply(n.sources.ServeRead(ctx, method, payload))
+			})
+		})
 	}
 }
 
-// feed returns a replica's feed into the hub.
-func (r *regions) feed(h *hosted) *watchsvc.Feed {
-	f, _ := r.feeds.Load(h)
-	return f.(*watchsvc.Feed)
+// watchOrder implements remote.Order. The oracle is created after the watch service.
+type watchOrder struct{ n *Node }
+
+func (o watchOrder) Regions() []pdpb.Descriptor     { return o.n.oracle.Regions() }
+func (o watchOrder) RegionsVersion() uint64         { return o.n.oracle.RegionsVersion() }
+func (o watchOrder) Mark() pdpb.Mark                { return o.n.oracle.Mark() }
+func (o watchOrder) Current() mvcc.Revision         { return o.n.current() }
+func (o watchOrder) WantRevision(rev mvcc.Revision) { o.n.wantRevision(rev) }
+
+// watchNetwork implements remote.Network.
+type watchNetwork struct{ n *Node }
+
+func (w watchNetwork) Alive(store raftid.StoreID) bool { return w.n.net.Alive(store) }
+
+func (w watchNetwork) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout time.Duration) ([]byte, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	data, err := w.n.net.Call(ctx, to, transport.Method(method), payload)
+	if errors.Is(err, transport.ErrRefused) {
+		err = fmt.Errorf("%w: %w", remote.ErrRefused, err)
+	}
+	return data, err
 }
 
 // watchedOracle tells the hub of compactions that this node acknowledges: pd's stream may bring

@@ -35,12 +35,13 @@ type wall struct {
 }
 
 // leaves are wire types, ids and the rules of etcd's API: everybody may import them.
-var leaves = []string{"raftstore/raftid", "pd/pdpb", "region/regionpb", "mvcc/etcdrule"}
+var leaves = []string{"raftstore/raftid", "raftstore/rpcid", "pd/pdpb", "region/regionpb", "mvcc/etcdrule"}
 
 // walls are matched from the top; the first whose path covers a package holds.
 var walls = []wall{
 	// Leaves.
 	{"raftstore/raftid", false, nil},
+	{"raftstore/rpcid", false, nil},
 	{"pd/pdpb", false, []string{"mvcc", "pd/pdpb/clusterpb", "raftstore/raftid"}},
 	{"region/regionpb", false, []string{"mvcc", "pd/pdpb", "raftstore/raftid"}},
 	// L0: neither knows the other, nor anything above.

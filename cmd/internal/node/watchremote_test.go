@@ -1,10 +1,8 @@
 package node
 
 import (
-	"bytes"
 	"context"
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -12,9 +10,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/internal/config"
-	"braid/mvcc"
-	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // fiveNodes is a cluster where no node has a replica of every region.
@@ -28,21 +23,6 @@ func fiveNodes(t *testing.T, change ...func(*config.Config)) *testCluster {
 		}
 	}
 	return c
-}
-
-// source is the node that another one asks for the events of the region of a key, nil when it has a
-// replica itself.
-func (n *testNode) source(key string) *testNode {
-	e := n.n.elsewhere
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	for _, s := range *e.list.Load() {
-		if s.span.Contains([]byte(key)) {
-			at := slices.IndexFunc(n.nodes, func(o *testNode) bool { return raftid.StoreID(o.cfg.MemberID()) == s.peers[s.at] })
-			return n.nodes[at]
-		}
-	}
-	return nil
 }
 
 // seen is a watch's events, each once, in order.
@@ -197,77 +177,6 @@ func TestWatchElsewhere(t *testing.T) {
 	c.stop(c.nodes...)
 }
 
-// sourced is a node and a key whose region it hears of from another node that does not lead it.
-func (c *testCluster) sourced() (n *testNode, key string) {
-	for _, n := range c.nodes {
-		for _, k := range []string{"a", "c", "f", "j", "m", "q", "x"} {
-			if src := n.source(k); src != nil && !src.n.regions.byKey(k).Leading() {
-				return n, k
-			}
-		}
-	}
-	c.t.Skip("every source leads what it is asked about")
-	return nil, ""
-}
-
-// TestWatchSilentSource: a node that is up and does not answer is left for another one (W2).
-func TestWatchSilentSource(t *testing.T) {
-	t.Parallel() // it mostly waits
-	c := fiveNodes(t)
-	n, key := c.sourced()
-	ch := n.client().Watch(within(t), key, clientv3.WithPrevKV())
-	rev := n.put(key, "0")
-	(&seen{"before", ch, rev}).expect(t, rev+1)
-	silent := n.source(key)
-	// Who holds this lock keeps it from answering; its connections stand.
-	silent.n.followed.mu.Lock()
-	defer silent.n.followed.mu.Unlock()
-	for i := range 5 {
-		rev = n.put(key, fmt.Sprint(i))
-		(&seen{"after", ch, rev}).expect(t, rev+1)
-	}
-	if now := n.source(key); now == silent {
-		t.Errorf("the events of %s still come from %s", key, now.cfg.Name)
-	}
-}
-
-// TestWatchLaggingSource: a replica that stays behind what the order has reached is left for another
-// one, without a gap (W2).
-func TestWatchLaggingSource(t *testing.T) {
-	t.Parallel() // it mostly waits
-	c := fiveNodes(t)
-	n, key := c.sourced()
-	next := n.put(key, "0") + 1
-	w := &seen{"watch", n.client().Watch(within(t), key, clientv3.WithRev(next), clientv3.WithPrevKV()), next}
-	e := n.n.elsewhere
-	i := slices.IndexFunc(*e.list.Load(), func(s remoteRegion) bool { return s.span.Contains([]byte(key)) })
-	s := (*e.list.Load())[i].remoteSource
-	judged := func(short mvcc.Revision, ago time.Duration) (replaced bool) {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		before, now := s.at, time.Now()
-		s.goal, s.goalAt = s.CompleteThrough()+short, now.Add(-ago)
-		e.judge(s, s.goal, now)
-		return s.at != before
-	}
-	for _, j := range []struct {
-		short    mvcc.Revision
-		ago      time.Duration
-		replaced bool
-	}{{0, 10 * lagMax, false}, {1, lagMax / 2, false}, {1, 2 * lagMax, true}, {9, 2 * lagMax, true}} {
-		if got := judged(j.short, j.ago); got != j.replaced {
-			t.Errorf("%d revisions behind for %v: replaced is %v", j.short, j.ago, got)
-		}
-		for range 3 {
-			if rev := n.put(key, "v"); rev != w.next {
-				t.Fatalf("put at %d, want %d", rev, w.next)
-			}
-			w.expect(t, w.next+1)
-		}
-	}
-	c.stop(c.nodes...)
-}
-
 // byKey is the replica here of a key's region, for tests.
 func (r *regions) byKey(key string) *hosted {
 	for _, h := range r.All() {
@@ -276,51 +185,4 @@ func (r *regions) byKey(key string) *hosted {
 		}
 	}
 	return nil
-}
-
-func TestFollowWire(t *testing.T) {
-	q := &followQuery{waitMs: 300, want: 77, regions: []followed{{id: 3, after: 5}, {id: 9, after: 0}}}
-	if got, err := decodeFollowQuery(q.append(nil)); err != nil || fmt.Sprint(got) != fmt.Sprint(q) {
-		t.Fatalf("%v, %v, want %v", got, err, q)
-	}
-	events := []mvcc.Version{
-		{Key: []byte("k"), Mod: 6, Sub: 1, Create: 2, Version: 3, Lease: 9, Value: []byte("v")}, {Key: []byte("l"), Mod: 6, Sub: 2},
-		{Key: []byte("m"), Mod: 8, Create: 8, Version: 1},
-	}
-	list := []followed{
-		{id: 3, after: 5, state: followWhole, led: true, floor: 1, through: 9, events: events},
-		{id: 4, after: 1, state: followGap, through: 9}, {id: pdpb.RegionID(1 << 40), state: followAbsent},
-	}
-	data := appendFollowAnswer(nil, list)
-	if got, err := decodeFollowAnswer(data); err != nil || fmt.Sprint(got) != fmt.Sprint(list) {
-		t.Fatalf("%v, %v, want %v", got, err, list)
-	}
-	p := &pastAnswer{state: followWhole, floor: 2, end: 9, events: events}
-	page := p.append(nil)
-	if got, err := decodePastAnswer(page, 5); err != nil || fmt.Sprint(got) != fmt.Sprint(p) {
-		t.Fatalf("%v, %v, want %v", got, err, p)
-	}
-	pq := &pastQuery{region: 7, from: 3, to: 9, span: mvcc.Span{Start: []byte("a")}, bytesHint: 99}
-	if got, err := decodePastQuery(pq.append(nil)); err != nil || fmt.Sprint(got) != fmt.Sprint(pq) || got.span.End != nil {
-		t.Fatalf("%v, %v, want %v", got, err, pq)
-	}
-	// What is cut off, or says events where there must be none, is refused and not believed.
-	for n := range data {
-		got, err := decodeFollowAnswer(data[:n])
-		if err == nil && !bytes.Equal(appendFollowAnswer(nil, got), data[:n]) {
-			t.Fatalf("the first %d bytes are %v", n, got)
-		}
-	}
-	for n := range page {
-		if got, err := decodePastAnswer(page[:n], 5); err == nil {
-			t.Fatalf("the first %d bytes are %v", n, got)
-		}
-	}
-	if _, err := decodePastAnswer(page, 6); err == nil {
-		t.Fatal("an event below what was asked for was taken")
-	}
-	list[0].through = 7
-	if _, err := decodeFollowAnswer(appendFollowAnswer(nil, list)); err == nil {
-		t.Fatal("an event above what is complete was taken")
-	}
 }
