@@ -1,6 +1,9 @@
 package router
 
-import "braid/mvcc"
+import (
+	"braid/mvcc"
+	"braid/region/regionpb"
+)
 
 // HashRecord stands for one version of one key in a hash of the store: its place in the order and
 // the checksum of what etcd hashes for it. Values need not travel (C-3).
@@ -13,5 +16,5 @@ type HashRecord struct {
 
 // Sum makes the record of a version.
 func Sum(r *mvcc.HashRecord) HashRecord {
-	return HashRecord{Rev: r.Mod, Sub: r.Sub, Len: len(r.Key) + len(r.Value), CRC: mvcc.HashUpdate(0, r)}
+	return HashRecord(regionpb.Checksum(r))
 }

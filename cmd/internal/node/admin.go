@@ -13,6 +13,7 @@ import (
 	"braid/cmd/internal/admin"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
+	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 )
 
@@ -40,7 +41,7 @@ func (a *adminBackend) region(d *pdpb.Descriptor) admin.Region {
 		r.Peers = append(r.Peers, admin.Peer{Replica: uint64(p.Replica), Store: uint64(p.Store)})
 	}
 	h := a.n.regions.Get(d.ID)
-	leader, here := a.n.stores.leader(h, d)
+	leader, here := a.n.stores.Leader(d)
 	if here {
 		leader = a.n.self
 	}
@@ -75,7 +76,7 @@ func (a *adminBackend) TransferRegion(ctx context.Context, region, store uint64)
 	if !slices.Contains(d.Voters(), raftid.StoreID(store)) {
 		return fmt.Errorf("the replica of region %d on store %x is not a voter: %w", region, store, admin.ErrRefused)
 	}
-	leader, here := a.n.stores.leader(a.n.regions.Get(d.ID), d)
+	leader, here := a.n.stores.Leader(d)
 	if here {
 		leader = a.n.self
 	}
@@ -165,7 +166,7 @@ func (n *Node) transfer(ctx context.Context, leader raftid.StoreID, group raftid
 	payload := pdpb.AppendBool([]byte{transferVersion}, offer)
 	payload = binary.AppendUvarint(payload, uint64(group))
 	payload = binary.AppendUvarint(payload, uint64(to))
-	if _, err := n.net.Call(ctx, leader, methodTransfer, payload); err != nil {
+	if _, err := n.net.Call(ctx, leader, rpcid.Transfer, payload); err != nil {
 		return fmt.Errorf("store %s: %w: %w", leader, err, admin.ErrUnavailable)
 	}
 	return nil
@@ -182,7 +183,7 @@ const transferVersion = 2
 
 // registerAdmin takes other nodes' requests for a transfer.
 func (n *Node) registerAdmin() {
-	n.net.HandleCall(methodTransfer, func(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
+	n.net.HandleCall(rpcid.Transfer, func(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
 		d := pdpb.NewDec(payload)
 		d.Version(transferVersion)
 		offer, group, to := d.Bool(), raftid.GroupID(d.Uvarint()), raftid.ReplicaID(d.Uvarint())
@@ -192,5 +193,4 @@ func (n *Node) registerAdmin() {
 		}
 		reply(nil, err)
 	})
-	n.net.HandleCall(methodSplit, n.serveSplit)
 }

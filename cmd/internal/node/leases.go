@@ -8,32 +8,29 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
-	"braid/raftstore/transport"
+	"braid/raftstore/rpcid"
 	"braid/region"
 	"braid/region/host"
 	"braid/region/regionpb"
 	"braid/router"
 )
 
-// methodLeases carries questions about the time of leases.
-const methodLeases transport.Method = 38
-
 // leaseCluster is the node as the lease service sees it.
 type leaseCluster struct{ n *Node }
 
 // Leader implements leasesvc.Cluster.
 func (c leaseCluster) Leader(d *pdpb.Descriptor) (raftid.StoreID, bool) {
-	return c.n.stores.leader(c.n.regions.Get(d.ID), d)
+	return c.n.stores.Leader(d)
 }
 
 // Learn implements leasesvc.Cluster.
 func (c leaseCluster) Learn(region pdpb.RegionID, leader raftid.StoreID) {
-	c.n.stores.learnLeader(region, leader)
+	c.n.stores.Learn(region, leader)
 }
 
 // Call implements leasesvc.Cluster.
 func (c leaseCluster) Call(ctx context.Context, to raftid.StoreID, batch []byte) ([]byte, error) {
-	return c.n.net.Call(ctx, to, methodLeases, batch)
+	return c.n.net.Call(ctx, to, rpcid.Leases, batch)
 }
 
 // Confirm implements leasesvc.Cluster.

@@ -13,12 +13,9 @@ import (
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
-	"braid/raftstore/transport"
+	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 )
-
-// methodToken asks a node whose token it has given out.
-const methodToken transport.Method = 71
 
 const tokenVersion = 1
 
@@ -103,7 +100,7 @@ func (n *Node) openUsers() (err error) {
 		return err
 	}
 	n.onClose(func(context.Context) error { return n.users.Close() })
-	n.net.HandleCall(methodToken, n.serveToken)
+	n.net.HandleCall(rpcid.Token, n.serveToken)
 	return nil
 }
 
@@ -140,6 +137,6 @@ func (n *Node) tokenOwner(ctx context.Context, member uint64, token string, fenc
 	ctx, cancel := context.WithTimeout(ctx, tokenPatience)
 	defer cancel()
 	payload := pdpb.AppendBytes(binary.AppendUvarint([]byte{tokenVersion}, uint64(fence)), []byte(token))
-	user, err := n.stores.call(ctx, to, methodToken, payload)
+	user, err := n.stores.call(ctx, to, rpcid.Token, payload)
 	return string(user), err
 }

@@ -13,16 +13,13 @@ import (
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/raftid"
-	"braid/raftstore/transport"
+	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 	"braid/router"
 )
 
 // singleGroup is the one group of a single-group store: region and placement group in one.
 const singleGroup = raftid.FirstRegion
-
-// methodMeta asks the leader of a single-group store to put an event into its log.
-const methodMeta transport.Method = 65
 
 // singleOracle adapts pd.SingleClient and the one region's replica to oracle.
 type singleOracle struct {
@@ -56,7 +53,7 @@ func (n *Node) startSingle() error {
 	o.SingleClient = pd.NewSingleClient(cfg)
 	n.oracle = o
 	n.regions.orderer, n.regions.meta = o.Machine(), o.Machine()
-	n.net.HandleCall(methodMeta, func(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
+	n.net.HandleCall(rpcid.Meta, func(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
 		o.Serve(payload, reply)
 	})
 	if err := n.regions.startExisting(); err != nil {
@@ -70,7 +67,7 @@ func (n *Node) startSingle() error {
 
 // Call implements order.Caller.
 func (o *singleOracle) Call(ctx context.Context, to raftid.StoreID, _ order.Method, payload []byte) ([]byte, error) {
-	return o.node.stores.call(ctx, to, methodMeta, payload)
+	return o.node.stores.call(ctx, to, rpcid.Meta, payload)
 }
 
 // replica is the one replica; nil while starting.

@@ -1,0 +1,98 @@
+package host
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"braid/mvcc"
+	"braid/raftstore/raftid"
+	"braid/raftstore/rpcid"
+	"braid/region/regionpb"
+)
+
+// Handler answers a call from another store. It does not block.
+type Handler func(ctx context.Context, from raftid.StoreID, payload []byte, reply func([]byte, error))
+
+type replyFunc = func([]byte, error)
+
+// Handlers returns the server's handlers by method number.
+func (s *Server) Handlers() map[uint8]Handler {
+	return map[uint8]Handler{
+		rpcid.Write:   decoding(regionpb.DecodeWriteRequest, s.handleWrite),
+		rpcid.Read:    decoding(regionpb.DecodeReadRequest, s.handleRead),
+		rpcid.Lock:    decoding(regionpb.DecodeLockRequest, s.handleLock),
+		rpcid.Prepare: decoding(regionpb.DecodePrepareRequest, s.handlePrepare),
+		rpcid.Release: decoding(regionpb.DecodeReleaseRequest, s.handleRelease),
+		rpcid.Split:   decoding(regionpb.DecodeSplitRequest, s.handleSplit),
+		rpcid.Hash:    decoding(regionpb.DecodeHashRequest, s.handleHash),
+	}
+}
+
+func decoding[R any](decode func([]byte) (R, error), handle func(context.Context, raftid.StoreID, R, replyFunc)) Handler {
+	return func(ctx context.Context, from raftid.StoreID, payload []byte, reply replyFunc) {
+		if req, err := decode(payload); err != nil {
+			reply(nil, err)
+		} else {
+			handle(ctx, from, req, reply)
+		}
+	}
+}
+
+func (s *Server) handleWrite(ctx context.Context, _ raftid.StoreID, req *regionpb.WriteRequest, reply replyFunc) {
+	if _, err := s.atEpoch(req.Region, req.Epoch); err != nil {
+		reply(regionpb.AppendWriteResponse(nil, nil, err))
+		return
+	}
+	s.Write(ctx, req, func(resp *pb.TxnResponse, err error) { reply(regionpb.AppendWriteResponse(nil, resp, err)) })
+}
+
+func (s *Server) handleRead(ctx context.Context, _ raftid.StoreID, req *regionpb.ReadRequest, reply replyFunc) {
+	s.Go(func(err error) {
+		var resp *regionpb.ReadResponse
+		if err == nil {
+			resp, err = s.Read(ctx, req)
+		}
+		if err != nil && ctx.Err() != nil {
+			reply(nil, err)
+			return
+		}
+		var b []byte
+		if resp != nil {
+			b = make([]byte, 0, regionpb.ReadResponseSize(resp))
+		}
+		reply(regionpb.AppendReadResponse(b, resp, err), nil)
+	})
+}
+
+func (s *Server) handleLock(ctx context.Context, from raftid.StoreID, req *regionpb.LockRequest, reply replyFunc) {
+	// Locks granted to a caller that has given up would block others until they expire.
+	stop := context.AfterFunc(ctx, func() { s.Release(&regionpb.ReleaseRequest{Region: req.Region, Attempt: req.Attempt}) })
+	s.Lock(from, req, func(g regionpb.LockGrant, err error) {
+		stop()
+		reply(regionpb.AppendLockResponse(nil, &g, err), nil)
+	})
+}
+
+func (s *Server) handlePrepare(_ context.Context, _ raftid.StoreID, req *regionpb.PrepareRequest, reply replyFunc) {
+	s.Prepare(req, func(rev mvcc.Revision, err error) { reply(regionpb.AppendPrepareResponse(nil, rev, err), nil) })
+}
+
+func (s *Server) handleRelease(_ context.Context, _ raftid.StoreID, req *regionpb.ReleaseRequest, reply replyFunc) {
+	s.Release(req)
+	reply(nil, nil)
+}
+
+func (s *Server) handleSplit(_ context.Context, _ raftid.StoreID, req *regionpb.SplitRequest, reply replyFunc) {
+	s.Split(req, func(err error) { reply(regionpb.AppendSplitResponse(nil, err)) })
+}
+
+func (s *Server) handleHash(ctx context.Context, _ raftid.StoreID, req *regionpb.HashRequest, reply replyFunc) {
+	s.Go(func(err error) {
+		var resp regionpb.HashResponse
+		if err == nil {
+			resp, err = s.hashPage(ctx, req)
+		}
+		reply(regionpb.AppendHashResponse(nil, &resp, err))
+	})
+}

@@ -1,0 +1,70 @@
+// Package regionclient sends requests to regions: directly to a local replica, or over the network
+// to another store. It implements router.Stores.
+//
+// The client chooses a replica and learns from the response. Retrying is left to its callers,
+// which know whether a request may be repeated.
+package regionclient
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
+
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/region/regionpb"
+	"braid/router"
+)
+
+// Local is the store's own replicas. The methods are those of region/host.Server.
+type Local interface {
+	Leader(id pdpb.RegionID) (leader raftid.StoreID, local, ok bool)
+	Serves(id pdpb.RegionID) bool
+
+	Read(ctx context.Context, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error)
+	PinHash(ctx context.Context, req *regionpb.HashRequest) (regionpb.HashView, error)
+
+	Write(ctx context.Context, req *regionpb.WriteRequest, reply func(*pb.TxnResponse, error))
+	Lock(owner raftid.StoreID, req *regionpb.LockRequest, reply func(regionpb.LockGrant, error))
+	Prepare(req *regionpb.PrepareRequest, reply func(mvcc.Revision, error))
+	Release(req *regionpb.ReleaseRequest)
+	Split(req *regionpb.SplitRequest, reply func(error))
+}
+
+// Network reaches other stores.
+type Network interface {
+	Alive(store raftid.StoreID) bool
+	// Call sends a request with a method number from package rpcid. It waits for the response until
+	// ctx ends or expired, which may be nil, is closed. Errors are as for router.Stores.
+	Call(ctx context.Context, expired <-chan struct{}, to raftid.StoreID, method uint8, payload []byte) ([]byte, error)
+}
+
+// Config configures a Client. All fields are required.
+type Config struct {
+	Self    raftid.StoreID
+	Local   Local
+	Network Network
+	// LockTime is how long a leader keeps an unused lock, and so how long a release is retried.
+	LockTime time.Duration
+	// Go runs a background task with a context that ends when the store stops.
+	Go     func(task func(context.Context))
+	Logger *zap.Logger
+}
+
+// Client is safe for concurrent use.
+type Client struct {
+	cfg      Config
+	hints    sync.Map      // pdpb.RegionID -> raftid.StoreID
+	releases chan struct{} // semaphore
+}
+
+var _ router.Stores = (*Client)(nil)
+
+// New returns a client.
+func New(cfg Config) *Client {
+	return &Client{cfg: cfg, releases: make(chan struct{}, releasesMax)}
+}
