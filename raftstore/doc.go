@@ -17,4 +17,7 @@
 // work (Work); responses that promise durability leave after the log says so, all other messages
 // at once. A group with nothing to do falls asleep and costs nothing (B12). A group whose state
 // is missing votes and keeps its log, and waits for a snapshot (D4, B6).
+//
+// A group whose machine is a PeerMachine can change its configuration (confchange.go); package
+// reconfig decides whether a change is safe.
 package raftstore
