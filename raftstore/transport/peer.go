@@ -58,6 +58,7 @@ type peer struct {
 		silence, unanswered int
 		answered            bool
 		incarnation         uint64    // zero before the first handshake
+		ponged              uint64    // the incarnation whose ping was last answered
 		stream              uint64    // counts its streams of frames
 		since               time.Time // when this incarnation last became alive
 		// session is the parent of all streams to and from the peer. disconnect replaces it.
@@ -148,6 +149,17 @@ func (p *peer) reached() {
 	defer p.life.Unlock()
 	p.life.unanswered, p.life.answered = 0, true
 	p.revive()
+}
+
+// shouldPong reports whether to answer a ping. A stalled store still answers each process once,
+// because a peer counts unanswered pings only after the first answer.
+func (p *peer) shouldPong() bool {
+	stalled := p.t.cfg.Stalled != nil && p.t.cfg.Stalled()
+	p.life.Lock()
+	defer p.life.Unlock()
+	first := p.life.ponged != p.life.incarnation
+	p.life.ponged = p.life.incarnation
+	return first || !stalled
 }
 
 // revive makes a peer alive that is heard and reached; under life's lock.

@@ -113,7 +113,7 @@ func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 		if err != nil {
 			return status.Error(codes.InvalidArgument, err.Error())
 		}
-		if pings > 0 {
+		if pings > 0 && p.shouldPong() {
 			if err := s.SendMsg(pong); err != nil {
 				return err
 			}

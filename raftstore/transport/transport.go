@@ -80,6 +80,9 @@ type Config struct {
 	// Peers are the initial URLs of all stores: http, https, unix or unixs. Self may be among
 	// them and is not dialed.
 	Peers map[raftid.StoreID][]string
+	// Stalled reports that this store cannot write. It then leaves pings unanswered, so that its peers
+	// count it as down and replace its leaders. Optional; called on any goroutine.
+	Stalled func() bool
 	// TLS is what dialing https and unixs peers uses; nil: such peers are an error.
 	TLS *tls.Config
 	// LocalAddr is the address that peers are dialed from over TCP; the zero value leaves the
