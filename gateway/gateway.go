@@ -124,6 +124,11 @@ type Config struct {
 	// temporary directory by default. SnapshotSpace says how many bytes are free there; nil: enough.
 	SnapshotDir   string
 	SnapshotSpace func() (uint64, error)
+	// ExportLocal exports the newest state that this member holds completely and returns its revision.
+	// Snapshots use it when there is no quorum. Optional.
+	ExportLocal func(context.Context, router.Export) (int64, error)
+	// DiskHealth returns an error while the disk is stalled, which fails /health and /readyz. Optional.
+	DiskHealth func() error
 
 	// ServerOptions are added to gRPC's, for keepalive parameters say.
 	ServerOptions []grpc.ServerOption

@@ -91,6 +91,12 @@ func reasonOf(err error) string {
 // the router noticed first or this check: they have the same time.
 func (s *Server) readCheck(serializable bool) func(ctx context.Context) error {
 	return func(ctx context.Context) error {
+		// Liveness probes stay green: a restart does not repair a disk.
+		if !serializable && s.cfg.DiskHealth != nil {
+			if err := s.cfg.DiskHealth(); err != nil {
+				return err
+			}
+		}
 		rctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 		defer cancel()
 		_, err := s.cfg.KV.Range(rctx, &pb.RangeRequest{KeysOnly: true, Limit: 1, Serializable: serializable})

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"hash"
 	"syscall"
 	"time"
@@ -16,7 +17,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/gateway/dbfile"
-	"braid/pd/pdpb"
 )
 
 const (
@@ -29,7 +29,8 @@ const (
 // Snapshot sends the store as the database file of an etcd that was compacted at the revision of the
 // snapshot. The file is made first, from all regions, in a temporary folder.
 func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenance_SnapshotServer) error {
-	if err := m.s.confirmed(stream.Context(), asks.admin); err != nil {
+	local, err := m.authorizeSnapshot(stream.Context())
+	if err != nil {
 		return toStatus(err)
 	}
 	select {
@@ -52,7 +53,7 @@ func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenanc
 		case <-ctx.Done():
 		}
 	})
-	err := m.snapshot(ctx, stream, log)
+	err = m.snapshot(ctx, stream, local, log)
 	if err == nil {
 		return nil
 	}
@@ -71,7 +72,7 @@ func snapshotError(err error) error {
 	return err
 }
 
-func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_SnapshotServer, log *zap.Logger) error {
+func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_SnapshotServer, local bool, log *zap.Logger) error {
 	cfg, began := &m.s.cfg, time.Now()
 	file, err := dbfile.New(cfg.SnapshotDir, cfg.SnapshotSpace)
 	if err != nil {
@@ -83,21 +84,19 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 		}
 	}()
 	log.Info("making a database snapshot")
-	if err := cfg.KV.Export(ctx, file); err != nil {
-		return err
+	var meta dbfile.Meta
+	if !local {
+		meta, err = m.exportCurrent(ctx, file)
+		local = m.useLocal(ctx, err)
 	}
-	members, err := m.snapshotMembers(ctx)
+	if local {
+		meta, err = m.exportLocal(ctx, file, log)
+	}
 	if err != nil {
 		return err
 	}
-	var users []pdpb.Setting
-	if cfg.Auth != nil {
-		if users, err = cfg.Auth.Settings(ctx); err != nil {
-			return err
-		}
-	}
 	version := cfg.Cluster.StorageVersion()
-	meta := dbfile.Meta{Auth: users, Index: cfg.Cluster.RaftAppliedIndex(), Term: cfg.Cluster.RaftTerm(), Version: version, Members: members}
+	meta.Index, meta.Term, meta.Version = cfg.Cluster.RaftAppliedIndex(), cfg.Cluster.RaftTerm(), version
 	if err := file.Finish(ctx, meta); err != nil {
 		return err
 	}
@@ -125,11 +124,51 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 	return nil
 }
 
-func (m *maintenanceServer) snapshotMembers(ctx context.Context) ([]*pb.Member, error) {
-	mctx, cancel := context.WithTimeout(ctx, m.s.cfg.RequestTimeout)
+// useLocal reports whether err means that a quorum is missing, and the member's own state should do.
+func (m *maintenanceServer) useLocal(ctx context.Context, err error) bool {
+	return m.s.cfg.ExportLocal != nil && ctx.Err() == nil && status.Code(toStatus(err)) == codes.Unavailable
+}
+
+// authorizeSnapshot checks that root asks. Without a quorum it uses the users that this member knows.
+func (m *maintenanceServer) authorizeSnapshot(ctx context.Context) (local bool, err error) {
+	// Long enough for an election, so that a change of leader does not give a stale snapshot.
+	qctx, cancel := context.WithTimeout(ctx, min(leaderlessMax*m.s.cfg.ElectionTimeout, m.s.cfg.RequestTimeout))
 	defer cancel()
-	members, err := m.s.cfg.Cluster.Members(mctx, true)
-	return members, timeUp(err, mctx, ctx)
+	err = timeUp(m.s.confirmed(qctx, asks.admin), qctx, ctx)
+	if m.useLocal(ctx, err) {
+		return true, m.s.check(ctx, asks.admin)
+	}
+	return false, err
+}
+
+// exportCurrent fills the file with everything that was acknowledged before the call.
+func (m *maintenanceServer) exportCurrent(ctx context.Context, file *dbfile.Writer) (meta dbfile.Meta, err error) {
+	cfg := &m.s.cfg
+	if err := cfg.KV.Export(ctx, file); err != nil {
+		return meta, err
+	}
+	mctx, cancel := context.WithTimeout(ctx, cfg.RequestTimeout)
+	defer cancel()
+	meta.Members, err = cfg.Cluster.Members(mctx, true)
+	if err == nil && cfg.Auth != nil {
+		meta.Auth, err = cfg.Auth.Settings(mctx)
+	}
+	return meta, timeUp(err, mctx, ctx)
+}
+
+// exportLocal fills the file from this member alone, as etcd always does.
+func (m *maintenanceServer) exportLocal(ctx context.Context, file *dbfile.Writer, log *zap.Logger) (meta dbfile.Meta, err error) {
+	cfg := &m.s.cfg
+	rev, err := cfg.ExportLocal(ctx, file)
+	if err != nil {
+		return meta, fmt.Errorf("braid: no quorum, and this member cannot make a snapshot alone: %w", err)
+	}
+	log.Warn("no quorum; the snapshot holds this member's local state and is possibly stale", zap.Int64("revision", rev))
+	if cfg.Auth != nil {
+		meta.Auth = cfg.Auth.LocalSettings()
+	}
+	meta.Members, err = cfg.Cluster.Members(ctx, false)
+	return meta, err
 }
 
 // snapshotChunks sends what is written to it in messages of one size but for the last.

@@ -278,9 +278,16 @@ func (s *Store) Settings(ctx context.Context) ([]pdpb.Setting, error) {
 	if err != nil {
 		return nil, err
 	}
+	return v.settings(), nil
+}
+
+// LocalSettings is Settings as this node knows them. It needs no quorum.
+func (s *Store) LocalSettings() []pdpb.Setting { return s.current().settings() }
+
+func (v *View) settings() []pdpb.Setting {
 	edit := v.records.edit()
 	edit.before = nil
-	return slices.DeleteFunc(edit.changes(), func(x pdpb.Setting) bool { return x.Name == disabledName }), nil
+	return slices.DeleteFunc(edit.changes(), func(x pdpb.Setting) bool { return x.Name == disabledName })
 }
 
 // Authenticate returns a token for a user with a password, and the revision of the store.
