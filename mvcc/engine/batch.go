@@ -139,6 +139,11 @@ func (b *batch) Commit() error {
 
 // commit applies a Pebble batch together with its change of the totals.
 func (e *Engine) commit(b *pebble.Batch, delta totals, maxMod int64) error {
+	if e.o.ReturnFailures {
+		if err := e.awaitRoom(); err != nil {
+			return err
+		}
+	}
 	if delta != (totals{}) {
 		if err := b.Merge(keyTotals, appendSum(nil, delta), nil); err != nil {
 			return fmt.Errorf("engine: commit: %w", err)

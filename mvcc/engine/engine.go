@@ -52,6 +52,8 @@ type Options struct {
 	// what it accepted (a failed write or sync, damage). The node must stop. When Pebble cannot
 	// go on at all the engine panics after OnFatal returns; without OnFatal it always panics.
 	OnFatal func(error)
+	// ReturnFailures replaces OnFatal in offline tools: Commit, Flush and Close return the error.
+	ReturnFailures bool
 }
 
 const (
@@ -129,6 +131,7 @@ type Engine struct {
 
 	fatalOnce sync.Once
 	fatal     chan struct{} // closed after the first fatal error
+	fatalErr  error         // set before that
 
 	installs installs // keeps GC away from spans that are being replaced
 	garbage  garbage
@@ -262,7 +265,7 @@ func (e *Engine) Flush() error {
 		return nil
 	case <-e.fatal:
 		// Pebble repeats a failed flush for ever.
-		return errors.New("engine: flush after a fatal error")
+		return fmt.Errorf("engine: flush after a fatal error: %w", e.fatalErr)
 	}
 }
 
@@ -273,11 +276,28 @@ func (e *Engine) Close() error {
 	return errors.Join(err, e.db.Close())
 }
 
+// awaitRoom keeps a writer out of Pebble's write stall, which never ends while flushes fail.
+func (e *Engine) awaitRoom() error {
+	select {
+	case <-e.fatal:
+		return e.fatalErr
+	default:
+	}
+	if e.db.Metrics().MemTable.Count >= memTablesHigh {
+		return e.Flush()
+	}
+	return nil
+}
+
 // fail reports the first fatal error.
 func (e *Engine) fail(err error) {
 	e.fatalOnce.Do(func() {
 		e.o.Logger.Error("state engine failed", zap.Error(err))
+		e.fatalErr = err
 		close(e.fatal)
+		if e.o.ReturnFailures {
+			return
+		}
 		if e.o.OnFatal == nil {
 			panic(err)
 		}

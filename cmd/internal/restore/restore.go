@@ -35,9 +35,7 @@ import (
 
 	"braid/cmd/internal/datadir"
 	"braid/mvcc"
-	"braid/mvcc/engine"
 	"braid/pd/pdpb"
-	"braid/region/regionpb"
 )
 
 // Options are what may be asked for beside the file.
@@ -65,6 +63,13 @@ type Result struct {
 type Restored struct {
 	pdpb.Restored
 	Settings []pdpb.Setting
+	Layout
+}
+
+// Layout is what a recovered cluster keeps of the old one's placement. A snapshot has none.
+type Layout struct {
+	SplitKeys [][]byte `json:",omitempty"`
+	Replicas  int      `json:",omitempty"`
 }
 
 // record is the form of Restored in its file.
@@ -73,6 +78,7 @@ type record struct {
 	pdpb.Restored
 	// Settings are encoded, because names of alarms are no text, and a JSON string would damage them.
 	Settings []byte
+	Layout
 }
 
 const (
@@ -113,7 +119,7 @@ func decode(data []byte) (*Restored, error) {
 		return nil, err
 	}
 	d := pdpb.NewDec(rec.Settings)
-	r := &Restored{Restored: rec.Restored, Settings: d.Settings()}
+	r := &Restored{Restored: rec.Restored, Settings: d.Settings(), Layout: rec.Layout}
 	return r, d.Done()
 }
 
@@ -205,7 +211,7 @@ func build(ctx context.Context, db *bbolt.DB, id uint64, dir string, o Options) 
 	res := &Result{}
 	res.ID = id
 	err := view(db, func(tx *bbolt.Tx) error {
-		r := reader{ctx: ctx, tx: tx, o: &o, res: res, leased: map[string]int64{}}
+		r := reader{ctx: ctx, tx: tx, o: &o, res: res}
 		return r.run(filepath.Join(part, StateDir))
 	})
 	if err != nil {
@@ -226,7 +232,7 @@ func build(ctx context.Context, db *bbolt.DB, id uint64, dir string, o Options) 
 }
 
 func write(dir string, r *Restored) error {
-	data, err := json.MarshalIndent(record{recordFormat, r.Restored, pdpb.AppendSettings(nil, r.Settings)}, "", "  ")
+	data, err := json.MarshalIndent(record{recordFormat, r.Restored, pdpb.AppendSettings(nil, r.Settings), r.Layout}, "", "  ")
 	if err != nil {
 		return err
 	}
@@ -327,19 +333,11 @@ func identify(file string, skip bool) (uint64, error) {
 
 // reader goes through a database once.
 type reader struct {
-	ctx   context.Context
-	tx    *bbolt.Tx
-	o     *Options
-	res   *Result
-	eng   *engine.Engine
-	batch mvcc.Batch
-	bytes int
-	// leased are the keys that are attached to a lease now.
-	leased map[string]int64
+	ctx context.Context
+	tx  *bbolt.Tx
+	o   *Options
+	res *Result
 }
-
-// batchBytes is how much goes into the engine at a time.
-const batchBytes = 4 << 20
 
 func (r *reader) run(dir string) (err error) {
 	if r.tx.Bucket([]byte("key")) == nil {
@@ -348,33 +346,20 @@ func (r *reader) run(dir string) (err error) {
 	if err := r.revisions(); err != nil {
 		return err
 	}
-	if r.eng, err = engine.Open(engine.Options{Dir: dir, Logger: r.o.Logger, MemTableBytes: 64 << 20}); err != nil {
+	r.res.Keys, err = writeState(dir, r.res.ID, r.o.Logger, func(w *Writer) error {
+		if err := r.keys(w); err != nil {
+			return err
+		}
+		return r.leases(w)
+	})
+	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, r.eng.Close()) }()
-	r.batch = r.eng.NewBatch()
-	defer func() { err = errors.Join(err, r.batch.Close()) }()
-	if err := r.keys(); err != nil {
-		return err
-	}
-	if err := r.leases(); err != nil {
-		return err
-	}
-	if err := r.batch.Commit(); err != nil {
-		return err
-	}
-	if err := r.eng.Recount(); err != nil {
-		return err
-	}
-	r.res.Keys = r.eng.LiveKeys()
-	if err := r.settings(); err != nil {
-		return err
-	}
-	return r.eng.Flush()
+	return r.settings()
 }
 
 // keys puts all versions that the file has, in the order of their revisions.
-func (r *reader) keys() error {
+func (r *reader) keys(w *Writer) error {
 	total, done, last := r.tx.Size(), int64(0), time.Now()
 	c := r.tx.Bucket([]byte("key")).Cursor()
 	for k, value := c.First(); k != nil; k, value = c.Next() {
@@ -383,17 +368,14 @@ func (r *reader) keys() error {
 			return err
 		}
 		r.res.Versions++
-		if err := r.put(&v); err != nil {
+		if err := w.Put(&v); err != nil {
 			return err
 		}
 		done += int64(len(k) + len(value))
-		if r.bytes < batchBytes {
+		if w.bytes > 0 { // look only between batches
 			continue
 		}
 		if err := r.ctx.Err(); err != nil {
-			return err
-		}
-		if err := r.commit(); err != nil {
 			return err
 		}
 		if r.o.Progress != nil && time.Since(last) > 100*time.Millisecond {
@@ -402,34 +384,6 @@ func (r *reader) keys() error {
 		}
 	}
 	return nil
-}
-
-func (r *reader) commit() error {
-	if err := errors.Join(r.batch.Commit(), r.batch.Close()); err != nil {
-		return err
-	}
-	r.batch, r.bytes = r.eng.NewBatch(), 0
-	return nil
-}
-
-func (r *reader) put(v *mvcc.Version) error {
-	if err := r.batch.Put(v); err != nil {
-		return fmt.Errorf("revision %d: %w", v.Mod, err)
-	}
-	r.bytes += len(v.Key) + len(v.Value) + 64
-	old := r.leased[string(v.Key)]
-	switch {
-	case old == v.Lease:
-		return nil
-	case v.Lease != 0:
-		r.leased[string(v.Key)] = v.Lease
-	default:
-		delete(r.leased, string(v.Key))
-	}
-	if old == 0 {
-		return nil
-	}
-	return r.batch.Detach(old, v.Key)
 }
 
 // version reads a change as etcd keeps it: under MAIN_SUB, with a t behind it for a deletion.
@@ -448,28 +402,8 @@ func version(key, value []byte) (v mvcc.Version, err error) {
 	return v, nil
 }
 
-// spansMax is how many keys of a lease are named one by one in its record; of more it names all between them.
-const spansMax = 8
-
-// leases records the leases, each with where its keys are (L1).
-func (r *reader) leases() error {
-	spans := map[int64][]mvcc.Span{}
-	for key, id := range r.leased {
-		list := append(spans[id], mvcc.Key([]byte(key)))
-		if len(list) > spansMax {
-			all := list[0]
-			for _, s := range list[1:] {
-				if bytes.Compare(s.Start, all.Start) < 0 {
-					all.Start = s.Start
-				}
-				if bytes.Compare(s.End, all.End) > 0 {
-					all.End = s.End
-				}
-			}
-			list = []mvcc.Span{all}
-		}
-		spans[id] = list
-	}
+// leases records the leases.
+func (r *reader) leases(w *Writer) error {
 	bucket := r.tx.Bucket([]byte("lease"))
 	if bucket == nil {
 		return nil
@@ -480,12 +414,7 @@ func (r *reader) leases() error {
 			return fmt.Errorf("the file is damaged: a lease: %w", err)
 		}
 		r.res.Leases++
-		// Who the lease is among those of its id must be the same on all members (L7).
-		rec := regionpb.LeaseRecord{Grant: max(r.res.ID^uint64(l.ID), 1), TTL: l.TTL, Remaining: l.RemainingTTL}
-		for _, s := range spans[l.ID] {
-			rec.AddSpan(s)
-		}
-		return r.batch.SetRecord(regionpb.LeaseKey(l.ID), rec.Append(nil))
+		return w.Lease(l.ID, l.TTL, l.RemainingTTL)
 	})
 }
 
