@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"math"
-	"slices"
 	"time"
 
 	"braid/cmd/internal/orderlog"
@@ -20,9 +19,6 @@ import (
 
 // openOrderLog opens the record of the committed order, before anything can be applied.
 func (n *Node) openOrderLog() error {
-	if !n.cfg.SingleGroup && !slices.Contains(n.pdVoters(), n.self) {
-		return errors.New("--experimental-committed-order: every node that records needs a member of the placement group")
-	}
 	positions, err := n.engine.Positions()
 	if err != nil {
 		return fmt.Errorf("reading the replicas' positions: %w", err)
@@ -85,9 +81,17 @@ func (n *Node) completeThrough(ctx context.Context, cut pdpb.Cut) error {
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if _, elsewhere := n.regions.Partition(n.oracle.Directory().Regions); len(elsewhere) > 0 && elsewhere[0].Origin.Region == 0 {
-		return fmt.Errorf("region %d has no replica on this node", elsewhere[0].ID)
+	err := n.awaitLocalReplicas(ctx, cut)
+	// Checked after the wait, during which a replica may have been removed.
+	for _, d := range n.oracle.Directory().Regions {
+		if _, local := d.PeerOn(n.self); !local || d.NextReplica != 0 {
+			return fmt.Errorf("%w: region %d is remote or its replicas have changed", orderlog.ErrPartial, d.ID)
+		}
 	}
+	return err
+}
+
+func (n *Node) awaitLocalReplicas(ctx context.Context, cut pdpb.Cut) error {
 	for known := 0; ; { // again for those that were split off on the way to the cut
 		all := n.regions.All()
 		if len(all) == known {
