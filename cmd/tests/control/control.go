@@ -13,6 +13,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
@@ -29,6 +30,8 @@ type Leaders map[string]Leader
 type Leader struct {
 	Node int
 	Term uint64
+	// Voters are the nodes that could lead.
+	Voters []int
 }
 
 // Oracle names the group that numbers revisions.
@@ -96,6 +99,7 @@ func (c Etcd) Leaders(ctx context.Context, node int) (Leaders, error) {
 	}
 	leader := Leader{Node: -1, Term: asked.RaftTerm}
 	for i, n := range c.Cluster.Nodes {
+		leader.Voters = append(leader.Voters, i)
 		if !n.Running() {
 			continue
 		}
@@ -149,18 +153,21 @@ type pdStatus struct {
 	LeaderStore jsonNumber `json:"leaderStore"`
 	Term        jsonNumber `json:"term"`
 	Stores      []struct {
-		ID   jsonNumber `json:"id"`
-		Name string     `json:"name"`
+		ID      jsonNumber `json:"id"`
+		Name    string     `json:"name"`
+		PDVoter bool       `json:"pdVoter"`
 	} `json:"stores"`
 }
 
-// regionList is what is read of `braid region list -o json`.
-type regionList struct {
-	Regions []struct {
-		ID          jsonNumber `json:"id"`
-		LeaderStore jsonNumber `json:"leaderStore"`
-		Term        jsonNumber `json:"term"`
-	} `json:"regions"`
+// region is what is read of an entry of `braid region list -o json`.
+type region struct {
+	ID          jsonNumber `json:"id"`
+	LeaderStore jsonNumber `json:"leaderStore"`
+	Term        jsonNumber `json:"term"` // 0 if the node has no replica
+	Peers       []struct {
+		Store jsonNumber `json:"store"`
+		Role  string     `json:"role"`
+	} `json:"peers"`
 }
 
 func (c Braid) pd(ctx context.Context, node int) (*pdStatus, error) {
@@ -185,27 +192,86 @@ func (c Braid) nodeOf(pd *pdStatus, store jsonNumber) int {
 	return -1
 }
 
-func (c Braid) Leaders(ctx context.Context, node int) (Leaders, error) {
-	pd, err := c.pd(ctx, node)
-	if err != nil {
-		return nil, err
-	}
+func (c Braid) regions(ctx context.Context, node int) (map[string]region, error) {
 	out, err := c.run(ctx, node, "region", "list", "-o", "json")
 	if err != nil {
 		return nil, err
 	}
-	list := regionList{}
+	var list struct{ Regions []region }
 	if err := json.Unmarshal(out, &list); err != nil {
 		return nil, fmt.Errorf("braid region list: %w: %s", err, out)
 	}
 	if len(list.Regions) == 0 {
 		return nil, errors.New("braid region list shows no regions")
 	}
-	leaders := Leaders{Oracle: {c.nodeOf(pd, pd.LeaderStore), uint64(pd.Term)}}
+	byID := map[string]region{}
 	for _, r := range list.Regions {
-		leaders[fmt.Sprint(r.ID)] = Leader{c.nodeOf(pd, r.LeaderStore), uint64(r.Term)}
+		byID[fmt.Sprint(r.ID)] = r
+	}
+	return byID, nil
+}
+
+func (c Braid) voters(pd *pdStatus, r region) (nodes []int) {
+	for _, p := range r.Peers {
+		if n := c.nodeOf(pd, p.Store); n >= 0 && p.Role != "learner" {
+			nodes = append(nodes, n)
+		}
+	}
+	return nodes
+}
+
+func (c Braid) Leaders(ctx context.Context, node int) (Leaders, error) {
+	pd, err := c.pd(ctx, node)
+	if err != nil {
+		return nil, err
+	}
+	regions, err := c.regions(ctx, node)
+	if err != nil {
+		return nil, err
+	}
+	oracle := Leader{Node: c.nodeOf(pd, pd.LeaderStore), Term: uint64(pd.Term)}
+	for _, s := range pd.Stores {
+		if n := c.nodeOf(pd, s.ID); n >= 0 && s.PDVoter {
+			oracle.Voters = append(oracle.Voters, n)
+		}
+	}
+	leaders := Leaders{Oracle: oracle}
+	for id, r := range regions {
+		voters := c.voters(pd, r)
+		// A node without a replica only guesses the leader.
+		if i := slices.IndexFunc(voters, func(n int) bool { return c.Cluster.Nodes[n].Running() }); i >= 0 && !slices.Contains(voters, node) {
+			remote, err := c.regions(ctx, voters[i])
+			if err != nil {
+				return nil, err
+			}
+			r = remote[id]
+		}
+		leaders[id] = Leader{c.nodeOf(pd, r.LeaderStore), uint64(r.Term), voters}
 	}
 	return leaders, nil
+}
+
+// StartMove starts to move a region's replica between two nodes.
+func (c Braid) StartMove(ctx context.Context, region string, from, to int) error {
+	_, err := c.run(ctx, to, "region", "move", region, c.Cluster.Nodes[from].Name, c.Cluster.Nodes[to].Name, "--no-wait")
+	return err
+}
+
+// AwaitMove waits until the target votes and the source's replica is gone.
+func (c Braid) AwaitMove(ctx context.Context, region string, from, to int) error {
+	pd, err := c.pd(ctx, to)
+	if err != nil {
+		return err
+	}
+	err = proc.Poll(ctx, 200*time.Millisecond, func() (bool, error) {
+		regions, err := c.regions(ctx, to)
+		voters := c.voters(pd, regions[region])
+		return len(voters) == len(regions[region].Peers) && slices.Contains(voters, to) && !slices.Contains(voters, from), err
+	})
+	if err != nil {
+		return fmt.Errorf("moving region %s from %s to %s: %w", region, c.Cluster.Nodes[from].Name, c.Cluster.Nodes[to].Name, err)
+	}
+	return nil
 }
 
 func (c Braid) Transfer(ctx context.Context, group string, from Leader, to int) error {

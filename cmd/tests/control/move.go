@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"time"
 
 	"braid/cmd/tests/proc"
@@ -48,7 +49,11 @@ func (m *Mover) Move(ctx context.Context, now Leaders, group string) error {
 	ctx, cancel := context.WithTimeout(ctx, leaderTimeout)
 	defer cancel()
 	from := now[group]
-	to := (from.Node + 1 + m.Rand.IntN(len(m.Cluster.Nodes)-1)) % len(m.Cluster.Nodes)
+	others := slices.DeleteFunc(slices.Clone(from.Voters), func(n int) bool { return n == from.Node })
+	if len(others) == 0 {
+		return fmt.Errorf("group %s has no other voter", group)
+	}
+	to := others[m.Rand.IntN(len(others))]
 	var last error
 	err := proc.Poll(ctx, 300*time.Millisecond, func() (bool, error) {
 		// Refused or overtaken by an election: look again and repeat.

@@ -86,5 +86,10 @@ func build(dir, path, pkg string) error {
 // moduleDir is the folder of this module's go.mod, known from where this file was compiled.
 func moduleDir() string {
 	_, file, _, _ := runtime.Caller(0)
+	if !filepath.IsAbs(file) { // built with -trimpath
+		if mod, err := exec.Command("go", "env", "GOMOD").Output(); err == nil {
+			return filepath.Dir(string(mod))
+		}
+	}
 	return filepath.Dir(filepath.Dir(file))
 }

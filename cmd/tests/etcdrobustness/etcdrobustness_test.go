@@ -18,7 +18,7 @@ import (
 // TestPartition is a round of Kubernetes' traffic with the oracle's leader cut off, where namespaces
 // can be made.
 func TestPartition(t *testing.T) {
-	net, err := netns.New(nodes)
+	net, err := netns.New(replicas)
 	if err != nil {
 		t.Skipf("network namespaces cannot be made here: %v", err)
 	}
@@ -35,7 +35,7 @@ func TestPartition(t *testing.T) {
 		if p.name != "KubernetesHigh" {
 			continue
 		}
-		r := &round{bin: bin, net: net, profile: p, seed: 2, fault: partitionOracle, dir: t.TempDir()}
+		r := &round{nodes: replicas, bin: bin, net: net, profile: p, seed: 2, fault: partitionOracle, dir: t.TempDir()}
 		if err := r.run(context.Background()); err != nil {
 			t.Error(err)
 		}
@@ -49,7 +49,7 @@ func TestRound(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &round{bin: bin, profile: profiles[0], seed: 1, fault: killLeader, dir: t.TempDir()}
+	r := &round{nodes: 5, bin: bin, profile: profiles[0], seed: 1, fault: moveAndKill, dir: t.TempDir()}
 	if err := r.run(context.Background()); err != nil {
 		t.Fatal(err)
 	}

@@ -27,42 +27,81 @@ const (
 	partitionOracle fault = "partition the oracle's leader"
 	partitionPair   fault = "partition two nodes"
 	partitionOneWay fault = "partition one way"
+	stallLeader     fault = "stall the disk of a region's leader"
+	stallOracle     fault = "stall the disk of the oracle's leader"
+	moveReplicas    fault = "move three replicas"
+	moveAndKill     fault = "move a replica and kill -9 a node"
+	replaceLost     fault = "replace a lost member"
+	replaceOracle   fault = "replace the oracle's leader"
 )
 
 // faults in the order in which rounds take them.
 var faults = []fault{
 	killLeader, partitionOracle, transfers, killOracle, partitionLeader, stopOracle,
 	killAny, partitionPair, stopLeader, killAll, partitionOneWay, stopAny,
+	moveReplicas, stallLeader, replaceLost, moveAndKill, stallOracle, replaceOracle,
 }
+
+func (f fault) move() bool { return f == moveReplicas || f == moveAndKill }
 
 func (f fault) partition() bool { return strings.HasPrefix(string(f), "partition") }
 
 // downTime is how long a fault lasts: longer than an election.
 const downTime = 1500 * time.Millisecond
 
+// stallTime is long enough for a node to detect a stalled disk and for others to take over.
+const stallTime = 4500 * time.Millisecond
+
+// restart kills a node and starts it again after downTime.
+func restart(ctx context.Context, node *proc.Node) error {
+	if err := node.Kill(); err != nil {
+		return err
+	}
+	if err := proc.Wait(ctx, downTime); err != nil {
+		return err
+	}
+	return node.Start(ctx)
+}
+
 // inject does the round's fault and repairs it.
 func (r *round) inject(ctx context.Context, now control.Leaders) error {
 	regions := now.Regions()
-	victim := r.rng.IntN(nodes)
+	victim := r.rng.IntN(r.nodes)
 	switch r.fault {
-	case killLeader, stopLeader, partitionLeader:
+	case killLeader, stopLeader, partitionLeader, stallLeader:
 		victim = now[regions[r.rng.IntN(len(regions))]].Node
-	case killOracle, stopOracle, partitionOracle:
+	case killOracle, stopOracle, partitionOracle, stallOracle, replaceOracle:
 		victim = now[control.Oracle].Node
 	}
 	node := r.cluster.Nodes[victim]
-	other, third := (victim+1)%nodes, (victim+2)%nodes
+	var outbound, inbound [][2]int
+	for i := 1; i < r.nodes; i++ {
+		other := (victim + i) % r.nodes
+		outbound, inbound = append(outbound, [2]int{victim, other}), append(inbound, [2]int{other, victim})
+	}
 	readyCtx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	switch r.fault {
 	case killLeader, killOracle, killAny:
+		return restart(readyCtx, node)
+	case stallLeader, stallOracle:
+		return node.StallDisk(ctx, stallTime)
+	case moveReplicas:
+		for range 3 {
+			if err := r.moveReplica(readyCtx, false); err != nil {
+				return err
+			}
+		}
+		return nil
+	case moveAndKill:
+		return r.moveReplica(readyCtx, true)
+	case replaceLost:
 		if err := node.Kill(); err != nil {
 			return err
 		}
-		if err := proc.Wait(ctx, downTime); err != nil {
-			return err
-		}
-		return node.Start(readyCtx)
+		return r.replaceMember(readyCtx, victim)
+	case replaceOracle:
+		return r.replaceMember(readyCtx, victim)
 	case killAll:
 		if err := r.cluster.Kill(); err != nil {
 			return err
@@ -74,11 +113,11 @@ func (r *round) inject(ctx context.Context, now control.Leaders) error {
 		}
 		return errors.Join(proc.Wait(ctx, downTime), node.Resume())
 	case partitionLeader, partitionOracle:
-		return r.cut(ctx, [][2]int{{victim, other}, {other, victim}, {victim, third}, {third, victim}})
+		return r.cut(ctx, append(outbound, inbound...))
 	case partitionPair:
-		return r.cut(ctx, [][2]int{{victim, other}, {other, victim}})
+		return r.cut(ctx, [][2]int{outbound[0], inbound[0]})
 	case partitionOneWay:
-		return r.cut(ctx, [][2]int{{victim, other}, {victim, third}})
+		return r.cut(ctx, outbound)
 	case transfers:
 		for range 4 {
 			now, err := r.mover.Find(ctx)

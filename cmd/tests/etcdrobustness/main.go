@@ -1,4 +1,4 @@
-// Command etcdrobustness runs the traffic of etcd's robustness suite against three real braid
+// Command etcdrobustness runs the traffic of etcd's robustness suite against real braid
 // processes, does a fault in the midst of it, and hands what the clients and watchers saw to that
 // suite's validators, unmodified: linearization of all requests against its model (revisions
 // included), every guarantee of watches, and reads of the past against a replay.
@@ -29,6 +29,7 @@ import (
 func main() {
 	var o options
 	flag.IntVar(&o.rounds, "rounds", 30, "number of rounds of each profile")
+	flag.IntVar(&o.nodes, "nodes", replicas, "number of nodes; regions have three replicas, so moves need more")
 	flag.StringVar(&o.profile, "profile", "", "run only profiles whose name contains this")
 	flag.StringVar(&o.fault, "fault", "", "do only faults whose name contains this")
 	flag.StringVar(&o.binary, "binary", "", "braid binary (default: built from this repository)")
@@ -60,6 +61,7 @@ func main() {
 }
 
 type options struct {
+	nodes     int
 	rounds    int
 	profile   string
 	fault     string
@@ -73,6 +75,9 @@ type options struct {
 }
 
 func run(ctx context.Context, o options) (failed int, err error) {
+	if o.nodes < replicas {
+		return 0, fmt.Errorf("-nodes must be at least %d", replicas)
+	}
 	if o.binary == "" {
 		if o.binary, err = etcdbin.Braid(); err != nil {
 			return 0, err
@@ -85,18 +90,18 @@ func run(ctx context.Context, o options) (failed int, err error) {
 	}
 	var chosen []fault
 	for _, f := range faults {
-		if strings.Contains(string(f), o.fault) && !(o.loopback && f.partition()) {
+		if strings.Contains(string(f), o.fault) && !(o.loopback && f.partition()) && !(o.nodes == replicas && f.move()) {
 			chosen = append(chosen, f)
 		}
 	}
 	if len(chosen) == 0 {
-		return 0, fmt.Errorf("no fault is called %q", o.fault)
+		return 0, fmt.Errorf("no fault that is possible with these flags is called %q", o.fault)
 	}
 	var net *netns.Net
 	if o.loopback {
 		fmt.Println("nodes share the loopback interface; no partitions")
 	} else {
-		if net, err = netns.New(nodes); err != nil {
+		if net, err = netns.New(o.nodes); err != nil {
 			return 0, fmt.Errorf("%w (-loopback does without)", err)
 		}
 		defer func() {
@@ -108,6 +113,7 @@ func run(ctx context.Context, o options) (failed int, err error) {
 	}
 	started := time.Now()
 	any := false
+	seed := o.seed // continues across profiles, so that short runs cover all faults
 	for _, p := range profiles {
 		if !strings.Contains(p.name, o.profile) {
 			continue
@@ -115,9 +121,8 @@ func run(ctx context.Context, o options) (failed int, err error) {
 		any = true
 		var total tally
 		slow := 0
-		for i := 0; total.rounds < o.rounds && ctx.Err() == nil && (o.limit == 0 || time.Since(started) < o.limit); i++ {
-			seed := o.seed + uint64(i)
-			r := &round{bin: o.binary, net: net, profile: p, seed: seed, fault: chosen[seed%uint64(len(chosen))]}
+		for ; total.rounds < o.rounds && ctx.Err() == nil && (o.limit == 0 || time.Since(started) < o.limit); seed++ {
+			r := &round{nodes: o.nodes, bin: o.binary, net: net, profile: p, seed: seed, fault: chosen[seed%uint64(len(chosen))]}
 			r.dir = filepath.Join(o.dir, fmt.Sprintf("%s-%d", p.name, seed))
 			err := r.run(ctx)
 			if ctx.Err() != nil {
@@ -127,7 +132,7 @@ func run(ctx context.Context, o options) (failed int, err error) {
 			if err != nil {
 				failed++
 				total.rounds++
-				fmt.Printf("  FAILED: %v\n  files: %s\n  again: -rounds 1 -profile %s -seed %d -fault %q\n", err, r.dir, p.name, seed, r.fault)
+				fmt.Printf("  FAILED: %v\n  files: %s\n  again: -nodes %d -rounds 1 -profile %s -seed %d -fault %q\n", err, r.dir, o.nodes, p.name, seed, r.fault)
 				if !o.keepGoing {
 					return failed, nil
 				}

@@ -102,7 +102,6 @@ type tally struct {
 	pause                              time.Duration // the longest
 	changed                            int
 	spread                             spread
-	ended                              int
 	faults                             map[fault]int
 }
 
@@ -115,7 +114,6 @@ func (t *tally) add(r *round) {
 	t.events += r.events
 	t.compactions += r.compactions
 	t.changed += len(r.changed)
-	t.ended += r.ended
 	if t.writesPerSecond == 0 || r.writesPerSecond < t.writesPerSecond {
 		t.writesPerSecond = r.writesPerSecond
 	}
@@ -134,8 +132,8 @@ func (t *tally) line(p profile) string {
 		}
 	}
 	return fmt.Sprintf("%s: %d rounds: %d calls (%d writes without an answer, %d of them executed), at least %.0f acknowledged writes/s before a fault, %d events at watchers, %d compactions, %d leader changes\n"+
-		"  writes per region %v, of them in transactions over several regions %v\n  faults: %s; longest pause of writes %s; records ended by a snapshot: %d",
-		p.name, t.rounds, t.calls, t.unknown, t.executed, t.writesPerSecond, t.events, t.compactions, t.changed, t.spread.writes, t.spread.spanning, strings.Join(by, ", "), t.pause.Round(time.Millisecond), t.ended)
+		"  writes per region %v, of them in transactions over several regions %v\n  faults: %s; longest pause of writes %s",
+		p.name, t.rounds, t.calls, t.unknown, t.executed, t.writesPerSecond, t.events, t.compactions, t.changed, t.spread.writes, t.spread.spanning, strings.Join(by, ", "), t.pause.Round(time.Millisecond))
 }
 
 // idle says which region nothing was written to: then the run proves less than it claims.

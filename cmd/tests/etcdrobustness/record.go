@@ -5,56 +5,51 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os/exec"
+	"path/filepath"
 	"slices"
-	"time"
 
 	"go.etcd.io/etcd/tests/v3/robustness/model"
 	"go.etcd.io/etcd/tests/v3/robustness/report"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
-
-	"braid/cmd/tests/proc"
 )
 
-// recordLag is how long nodes may be behind the first whose record is whole.
-const recordLag = 3 * time.Second
-
-// record reads the committed order that the nodes recorded, once it holds the final put. All nodes
-// must have recorded the same: a record may be the beginning of another (a snapshot took the place
-// of entries there), and at least one must be whole.
+// record returns the committed order. No node needs to have applied all of it, so braid combines the
+// journals of all of them, and fails if replicas diverged or a revision is missing. sameHash has
+// waited until every replica has applied the last revision.
 func (r *round) record(ctx context.Context) ([]model.EtcdRequest, error) {
-	ctx, cancel := context.WithTimeout(ctx, collectTimeout)
-	defer cancel()
-	var dirs []string
+	for _, n := range r.cluster.Nodes {
+		if !n.Running() {
+			return nil, fmt.Errorf("%s exited:\n%s", n.Name, n.LogTail())
+		}
+	}
+	if err := r.cluster.Kill(); err != nil {
+		return nil, err
+	}
+	dirs := []string{filepath.Join(r.dir, orderDir)}
 	for _, n := range r.cluster.Nodes {
 		dirs = append(dirs, n.DataDir())
 	}
-	records := make([][]*raftpb.Entry, nodes)
-	var since time.Time // the first was whole
-	err := proc.Poll(ctx, 100*time.Millisecond, func() (bool, error) {
-		r.ended = 0
-		for i, dir := range dirs {
-			// Read while it is written, a log may end within a record; the next look sees it whole.
-			_, entries, err := report.ReadAllWALEntries(zap.NewNop(), walDir(dir))
-			if err == nil {
-				records[i] = entries
-			}
-			if !holdsFinalPut(records[i]) {
-				r.ended++
-			}
+	dirs = append(dirs, r.formerDirs...)
+	if out, err := exec.CommandContext(ctx, r.bin, append([]string{"experimental-combine-order"}, dirs...)...).CombinedOutput(); err != nil {
+		return nil, fmt.Errorf("failed to combine the nodes' records: %w: %s", err, out)
+	}
+	// Each node's own log must be a prefix of the combined one.
+	records := make([][]*raftpb.Entry, len(dirs))
+	for i, dir := range dirs {
+		var err error
+		if _, records[i], err = report.ReadAllWALEntries(zap.NewNop(), walDir(dir)); err != nil {
+			return nil, fmt.Errorf("%s: %w", dir, err)
 		}
-		if r.ended < nodes && since.IsZero() {
-			since = time.Now()
-		}
-		return r.ended == 0 || !since.IsZero() && time.Since(since) > recordLag, nil
-	})
-	if err != nil {
-		return nil, fmt.Errorf("the final put is in no node's record: %w", err)
+	}
+	if !holdsFinalPut(records[0]) {
+		return nil, errors.New("the final put is in no node's record")
 	}
 	if err := sameOrder(records); err != nil {
 		return nil, err
 	}
-	requests, err := report.PersistedRequests(r.log, dirs)
+	requests, err := report.PersistedRequests(r.log, dirs[:1])
 	if err != nil {
 		return nil, err
 	}
@@ -68,18 +63,19 @@ func holdsFinalPut(entries []*raftpb.Entry) bool {
 	return slices.ContainsFunc(entries, func(e *raftpb.Entry) bool { return bytes.Contains(e.GetData(), []byte(finalKey)) })
 }
 
-// sameOrder says where two records differ that are not one the beginning of the other.
+// sameOrder says where two records differ that are not one the beginning of the other. Record 0 is
+// the combined one.
 func sameOrder(records [][]*raftpb.Entry) error {
 	longest := slices.MaxFunc(records, func(a, b []*raftpb.Entry) int { return len(a) - len(b) })
 	var errs []error
 	for i, entries := range records {
 		for k, e := range entries {
 			if e.GetIndex() != uint64(k+1) {
-				errs = append(errs, fmt.Errorf("record of node %d: entry %d is called %d", i+1, k+1, e.GetIndex()))
+				errs = append(errs, fmt.Errorf("record of node %d: entry %d is called %d", i, k+1, e.GetIndex()))
 				break
 			}
 			if !bytes.Equal(e.GetData(), longest[k].GetData()) {
-				errs = append(errs, fmt.Errorf("record of node %d differs at entry %d: %q, elsewhere %q", i+1, k+1, e.GetData(), longest[k].GetData()))
+				errs = append(errs, fmt.Errorf("record of node %d differs at entry %d: %q, elsewhere %q", i, k+1, e.GetData(), longest[k].GetData()))
 				break
 			}
 		}

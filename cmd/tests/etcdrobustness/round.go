@@ -23,13 +23,14 @@ import (
 )
 
 const (
-	nodes           = 3
+	replicas        = 3
 	clientPort      = "2379"
 	peerPort        = "2380"
 	readyTimeout    = 40 * time.Second
 	collectTimeout  = time.Minute
 	validateTimeout = 5 * time.Minute
 	reportDir       = "report" // below a round's, in the suite's own layout
+	orderDir        = "order"  // below a round's: the committed order, combined from all nodes
 	// writesMin is the acknowledged writes per second a cluster must reach before its fault.
 	writesMin = 100
 )
@@ -37,6 +38,7 @@ const (
 // round is one cluster, its traffic, one fault and the verdict. The exported results are valid after
 // run, as far as it came.
 type round struct {
+	nodes   int
 	bin     string
 	net     *netns.Net // nil: on the loopback interface
 	profile profile
@@ -48,6 +50,8 @@ type round struct {
 	cluster *proc.Cluster
 	mover   control.Mover
 	log     *zap.Logger
+	// formerDirs are the data directories of removed members.
+	formerDirs []string
 
 	calls, events, compactions int
 	unknown, executed          int // writes without an answer, and how many of them were executed
@@ -56,7 +60,6 @@ type round struct {
 	pause                      time.Duration // the longest without an acknowledged write, from the fault on
 	changed                    []string
 	spread                     *spread
-	ended                      int // nodes whose record ends early
 	checking                   time.Duration
 }
 
@@ -74,16 +77,17 @@ func (r *round) run(ctx context.Context) (err error) {
 	}
 	args := []string{
 		"--region-split-keys=" + strings.Join(r.profile.splits, ","), control.Begin(r.seed), "--experimental-committed-order",
+		fmt.Sprint("--region-replicas=", replicas),
 		// As the suite starts its clusters. While a region has no leader its writes fail, reads do not,
 		// and the search for a linearization suffers from every write that had no answer.
 		"--watch-progress-notify-interval=100ms", "--heartbeat-interval=50", "--election-timeout=500",
 	}
 	if r.net == nil {
-		if r.cluster, err = proc.NewCluster(r.bin, r.dir, nodes, args...); err != nil {
+		if r.cluster, err = proc.NewCluster(r.bin, r.dir, r.nodes, args...); err != nil {
 			return err
 		}
 	} else {
-		places := make([]proc.Place, nodes)
+		places := make([]proc.Place, r.nodes)
 		for i := range places {
 			places[i] = proc.Place{Client: r.net.Addr(i) + ":" + clientPort, Peer: r.net.Addr(i) + ":" + peerPort, Wrap: r.net.Wrap(i)}
 		}
@@ -149,11 +153,8 @@ func (r *round) validate(reports []report.ClientReport, requests []model.EtcdReq
 	if err := saved.SaveEtcdData(); err != nil {
 		return err
 	}
-	// In the suite's layout, without the data that a replay does not need.
-	for _, n := range r.cluster.Nodes {
-		if err := os.CopyFS(filepath.Join(dir, "server-"+n.Name, "member"), os.DirFS(filepath.Join(n.DataDir(), "member"))); err != nil {
-			return err
-		}
+	if err := os.CopyFS(filepath.Join(dir, "server-combined"), os.DirFS(filepath.Join(r.dir, orderDir))); err != nil {
+		return err
 	}
 	r.executed, err = judge(r.log, unique, reports, requests)
 	return err
@@ -214,9 +215,6 @@ func (r *round) line() string {
 		if slices.Max(r.spread.spanning) > 0 {
 			s += fmt.Sprintf(" (%v over several)", r.spread.spanning)
 		}
-	}
-	if r.ended > 0 {
-		s += fmt.Sprintf(", %d records ended by a snapshot", r.ended)
 	}
 	return s + ", checked in " + r.checking.Round(time.Millisecond).String()
 }

@@ -45,6 +45,10 @@ type Config struct {
 	Peer   string // host:port for peers
 	// InitialCluster is the value of --initial-cluster; empty: this node alone.
 	InitialCluster string
+	// Existing makes the node join a running cluster.
+	Existing bool
+	// TLS makes all URLs https; the certificates go in Args.
+	TLS bool
 	// Token is the value of --initial-cluster-token; empty: the program's default.
 	Token string
 	// Args come after all other flags, so they win over them.
@@ -77,6 +81,19 @@ func New(cfg Config) *Node { return &Node{Config: cfg} }
 // Endpoint is the address for gRPC clients.
 func (n *Node) Endpoint() string { return n.Client }
 
+// ClientURL is the URL for clients.
+func (n *Node) ClientURL() string { return n.url(n.Client) }
+
+// PeerURL is the URL for peers.
+func (n *Node) PeerURL() string { return n.url(n.Peer) }
+
+func (n *Node) url(addr string) string {
+	if n.TLS {
+		return "https://" + addr
+	}
+	return "http://" + addr
+}
+
 // DataDir is the folder given as --data-dir.
 func (n *Node) DataDir() string { return filepath.Join(n.Dir, "data") }
 
@@ -87,17 +104,21 @@ func (n *Node) LogPath() string { return filepath.Join(n.Dir, n.Name+".log") }
 func (n *Node) Flags() []string {
 	cluster := n.InitialCluster
 	if cluster == "" {
-		cluster = n.Name + "=http://" + n.Peer
+		cluster = n.Name + "=" + n.PeerURL()
+	}
+	state := "new"
+	if n.Existing {
+		state = "existing"
 	}
 	flags := []string{
 		"--name=" + n.Name,
 		"--data-dir=" + n.DataDir(),
-		"--listen-client-urls=http://" + n.Client,
-		"--advertise-client-urls=http://" + n.Client,
-		"--listen-peer-urls=http://" + n.Peer,
-		"--initial-advertise-peer-urls=http://" + n.Peer,
+		"--listen-client-urls=" + n.ClientURL(),
+		"--advertise-client-urls=" + n.ClientURL(),
+		"--listen-peer-urls=" + n.PeerURL(),
+		"--initial-advertise-peer-urls=" + n.PeerURL(),
 		"--initial-cluster=" + cluster,
-		"--initial-cluster-state=new",
+		"--initial-cluster-state=" + state,
 	}
 	if n.Token != "" {
 		flags = append(flags, "--initial-cluster-token="+n.Token)
