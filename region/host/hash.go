@@ -38,9 +38,11 @@ func (s *Server) PinHash(ctx context.Context, req *regionpb.HashRequest) (region
 	}
 	v := &hashView{HashState: state, req: req}
 	for i, r := range replicas {
-		// Checked after pinning, so that nothing was removed before (C1).
+		// Checked after pinning, so that nothing was discarded (X4) or collected (C1) before.
 		pos := r.Applied()
 		switch {
+		case !r.Owns(pos.Descriptor.Span):
+			err = errNoReplica
 		case pos.Floor > max(req.Floor, 0):
 			err = regionpb.ErrorOf(regionpb.Compacted)
 		case pos.Descriptor.Epoch != req.Regions[i].Epoch:

@@ -25,18 +25,21 @@ type Server struct {
 
 var errNoReplica = regionpb.ErrorOf(regionpb.RegionNotFound)
 
-// Leader returns the leader that the local replica knows of, and whether that is itself. ok is false
-// if there is no local replica.
-func (s *Server) Leader(id pdpb.RegionID) (leader raftid.StoreID, local, ok bool) {
+// Leader returns the leader that the local replica knows of, or 0, and whether that is itself.
+func (s *Server) Leader(id pdpb.RegionID) (leader raftid.StoreID, local bool) {
 	if r := s.Host.Get(id); r != nil {
-		leader, local = r.Leader()
-		return leader, local, true
+		return r.Leader()
 	}
-	return 0, false, false
+	return 0, false
 }
 
-// Serves reports whether the store has an initialized replica of a region.
-func (s *Server) Serves(id pdpb.RegionID) bool { return s.Host.Served(id) != nil }
+// Epoch returns the epoch that the local replica has applied, or 0 if there is no initialized one.
+func (s *Server) Epoch(id pdpb.RegionID) uint64 {
+	if r := s.Host.Served(id); r != nil {
+		return r.Descriptor().Epoch
+	}
+	return 0
+}
 
 // atEpoch returns a region's replica if it has the epoch that the sender expects.
 func (s *Server) atEpoch(id pdpb.RegionID, epoch uint64) (*Replica, error) {
@@ -71,6 +74,14 @@ func (s *Server) Write(ctx context.Context, req *regionpb.WriteRequest, reply fu
 func (s *Server) Read(ctx context.Context, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
 	if r := s.Host.Served(req.Region); r != nil {
 		return r.Read(ctx, req)
+	}
+	return nil, errNoReplica
+}
+
+// TryRead is Read without the wait: it fails with NotComplete instead.
+func (s *Server) TryRead(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+	if r := s.Host.Served(req.Region); r != nil {
+		return r.TryRead(req)
 	}
 	return nil, errNoReplica
 }

@@ -22,10 +22,11 @@ import (
 
 // Local is the store's own replicas. The methods are those of region/host.Server.
 type Local interface {
-	Leader(id pdpb.RegionID) (leader raftid.StoreID, local, ok bool)
-	Serves(id pdpb.RegionID) bool
+	Leader(id pdpb.RegionID) (leader raftid.StoreID, local bool)
+	Epoch(id pdpb.RegionID) uint64
 
 	Read(ctx context.Context, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error)
+	TryRead(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error)
 	PinHash(ctx context.Context, req *regionpb.HashRequest) (regionpb.HashView, error)
 
 	Write(ctx context.Context, req *regionpb.WriteRequest, reply func(*pb.TxnResponse, error))
@@ -58,7 +59,7 @@ type Config struct {
 // Client is safe for concurrent use.
 type Client struct {
 	cfg      Config
-	hints    sync.Map      // pdpb.RegionID -> raftid.StoreID
+	hints    sync.Map      // pdpb.RegionID -> *hint
 	releases chan struct{} // semaphore
 }
 

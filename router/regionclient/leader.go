@@ -2,41 +2,98 @@ package regionclient
 
 import (
 	"errors"
+	"slices"
+	"sync"
 
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 
+// hint is what the client believes about a region whose leader no local replica knows.
+type hint struct {
+	mu     sync.Mutex
+	leader raftid.StoreID // 0 after a refusal that named none
+	guess  raftid.StoreID // the last store chosen without evidence
+}
+
 // Leader returns the store to send a region's writes to, or 0, and whether the local replica leads.
-// Without a local replica the result is a guess.
+// Unless a local replica knows the leader, the result is a guess that Learn corrects.
 func (c *Client) Leader(d *pdpb.Descriptor) (leader raftid.StoreID, local bool) {
-	if leader, local, ok := c.cfg.Local.Leader(d.ID); ok {
-		return leader, local
+	if leader, local = c.cfg.Local.Leader(d.ID); local {
+		return leader, true
 	}
-	if l, ok := c.hints.Load(d.ID); ok && c.cfg.Network.Alive(l.(raftid.StoreID)) {
-		return l.(raftid.StoreID), false
+	// A replica that the directory no longer lists does not hear of new leaders.
+	if _, member := d.PeerOn(c.cfg.Self); member && votes(d, leader) {
+		return leader, false
 	}
-	for _, p := range d.Peers {
-		if c.cfg.Network.Alive(p.Store) {
-			return p.Store, false
+	// An up-to-date voter hears of the next leader first. A guess might be the store that just
+	// failed, which would leave the outcome of a write unknown.
+	if leader == 0 && votes(d, c.cfg.Self) && c.cfg.Local.Epoch(d.ID) >= d.Epoch {
+		return 0, false
+	}
+	return c.guess(d), false
+}
+
+// guess returns the hinted store if it is still a live peer. Otherwise it takes the voters in turn,
+// so that one that knows no leader, or a wrong one, cannot hold up the region's requests.
+func (c *Client) guess(d *pdpb.Descriptor) raftid.StoreID {
+	h := c.hintOf(d.ID)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if _, member := d.PeerOn(h.leader); member && c.reachable(h.leader) {
+		return h.leader
+	}
+	next := slices.IndexFunc(d.Peers, func(p pdpb.Peer) bool { return p.Store == h.guess }) + 1
+	for i := range d.Peers {
+		if p := d.Peers[(next+i)%len(d.Peers)]; p.Role != pdpb.Learner && c.reachable(p.Store) {
+			h.leader, h.guess = p.Store, p.Store
+			return p.Store
 		}
 	}
-	return 0, false
+	return 0
 }
 
 // Learn records the leader that a store named when it refused a request, or 0 if it named none.
 func (c *Client) Learn(id pdpb.RegionID, leader raftid.StoreID) {
-	if leader == 0 {
-		c.hints.Delete(id)
-	} else {
-		c.hints.Store(id, leader)
-	}
+	h := c.hintOf(id)
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.leader = leader
 }
 
 // observe learns from the error of a request to a presumed leader.
 func (c *Client) observe(d *pdpb.Descriptor, err error) {
-	if re, ok := errors.AsType[*regionpb.Error](err); ok && re.Code == regionpb.NotLeader {
-		c.Learn(d.ID, re.Leader)
+	re, ok := errors.AsType[*regionpb.Error](err)
+	if !ok {
+		return
 	}
+	switch re.Code {
+	case regionpb.NotLeader, regionpb.RegionNotFound, regionpb.Stopped:
+		c.Learn(d.ID, re.Leader)
+	case regionpb.EpochMismatch:
+		// A lagging or uninitialized replica reports its old epoch whether or not it leads.
+		if re.Descriptor != nil && re.Descriptor.Epoch < d.Epoch {
+			c.Learn(d.ID, 0)
+		}
+	}
+}
+
+func (c *Client) hintOf(id pdpb.RegionID) *hint {
+	h, ok := c.hints.Load(id)
+	if !ok {
+		h, _ = c.hints.LoadOrStore(id, &hint{})
+	}
+	return h.(*hint)
+}
+
+// reachable reports whether store is another store that is up.
+func (c *Client) reachable(store raftid.StoreID) bool {
+	return store != c.cfg.Self && c.cfg.Network.Alive(store)
+}
+
+// votes reports whether a store has a voter of the region, in either half of a joint configuration.
+func votes(d *pdpb.Descriptor, store raftid.StoreID) bool {
+	p, ok := d.PeerOn(store)
+	return ok && p.Role != pdpb.Learner
 }

@@ -17,12 +17,15 @@ import (
 const readTimeout = time.Second
 
 // Read implements router.Stores.
-func (c *Client) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+func (c *Client) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.ReadRequest) (resp *regionpb.ReadResponse, err error) {
 	if c.readsLocally(&d) {
-		return c.cfg.Local.Read(ctx, req)
+		resp, err = c.cfg.Local.Read(ctx, req)
+	} else {
+		resp, err = c.cfg.Local.TryRead(req)
 	}
-	var resp *regionpb.ReadResponse
-	err := error(regionpb.ErrorOf(regionpb.RegionNotFound))
+	if _, refused := errors.AsType[*regionpb.Error](err); !refused || !tryAnother(err) {
+		return resp, err
+	}
 	payload := regionpb.AppendReadRequest(nil, req)
 	for _, store := range c.readOrder(&d) {
 		if resp, err = c.readFrom(ctx, store, payload); !tryAnother(err) || ctx.Err() != nil {
@@ -32,17 +35,25 @@ func (c *Client) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.Read
 	return resp, err
 }
 
-// readsLocally reports whether reads should wait for the local replica.
-func (c *Client) readsLocally(d *pdpb.Descriptor) bool { return c.cfg.Local.Serves(d.ID) }
+// readsLocally reports whether reads should wait for the local replica. A learner may be far
+// behind, and a removed replica never catches up.
+func (c *Client) readsLocally(d *pdpb.Descriptor) bool {
+	return votes(d, c.cfg.Self) && c.cfg.Local.Epoch(d.ID) != 0
+}
 
-// readOrder returns the live peers.
-func (c *Client) readOrder(d *pdpb.Descriptor) (stores []raftid.StoreID) {
+// readOrder returns the reachable peers, learners last.
+func (c *Client) readOrder(d *pdpb.Descriptor) []raftid.StoreID {
+	var voters, learners []raftid.StoreID
 	for _, p := range d.Peers {
-		if c.cfg.Network.Alive(p.Store) {
-			stores = append(stores, p.Store)
+		switch {
+		case !c.reachable(p.Store):
+		case p.Role == pdpb.Learner:
+			learners = append(learners, p.Store)
+		default:
+			voters = append(voters, p.Store)
 		}
 	}
-	return stores
+	return append(voters, learners...)
 }
 
 // tryAnother reports whether a read failed in a way that another replica might not.
@@ -52,7 +63,9 @@ func tryAnother(err error) bool {
 		return err != nil
 	}
 	switch re.Code {
-	case regionpb.NotComplete, regionpb.RegionNotFound, regionpb.TooManyRequests:
+	case regionpb.NotComplete, regionpb.RegionNotFound, regionpb.Stopped, regionpb.TooManyRequests:
+		return true
+	case regionpb.FutureRevision: // a serializable read took its revision from a replica that is ahead
 		return true
 	}
 	return false
