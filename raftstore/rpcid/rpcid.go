@@ -28,5 +28,8 @@ const (
 )
 
 // Joining and cluster versions (80 to 89).
+const (
+	MemberStatus = 80 // exchange member tables and supported versions
+)
 
 // Membership and placement (90 to 95).

@@ -50,9 +50,12 @@ func (c *Config) MemberID() uint64 {
 }
 
 // ClusterID is the hash of all member ids, etcd's way.
-func (c *Config) ClusterID() uint64 {
+func (c *Config) ClusterID() uint64 { return ClusterIDOf(c.Members()) }
+
+// ClusterIDOf is the id of the cluster that the given members, sorted by id, bootstrap.
+func ClusterIDOf(members []Member) uint64 {
 	h := sha1.New()
-	for _, m := range c.Members() {
+	for _, m := range members {
 		var b [8]byte
 		binary.BigEndian.PutUint64(b[:], m.ID)
 		h.Write(b[:])
@@ -73,6 +76,13 @@ func sortedURLs(us types.URLs) []string {
 
 // resolveTimeout bounds the name lookups of one Validate.
 const resolveTimeout = 5 * time.Second
+
+// SameURLs reports whether two lists of valid URLs are equal once their host names are resolved.
+func SameURLs(a, b []string) bool {
+	ua, errA := types.NewURLs(a)
+	ub, errB := types.NewURLs(b)
+	return errA == nil && errB == nil && sameAddresses(ua, ub)
+}
 
 // sameAddresses says whether two lists of URLs are the same once their host names are resolved.
 func sameAddresses(a, b types.URLs) bool {
@@ -106,7 +116,8 @@ func (c *Config) checkCluster() (errs []error) {
 			"add %s=<peer URL> to --initial-cluster or correct --name", c.Name, c.InitialCluster.String(), c.Name))
 	}
 	listed, advertised := sortedURLs(own), sortedURLs(c.InitialAdvertisePeerURLs)
-	if !slices.Equal(listed, advertised) && sameAddresses(own, c.InitialAdvertisePeerURLs) {
+	// A joining member's URLs were given to "member add", so etcd does not compare them here.
+	if !c.NewCluster() || !slices.Equal(listed, advertised) && sameAddresses(own, c.InitialAdvertisePeerURLs) {
 		advertised = listed // localhost and 127.0.0.1 are one place, as in etcd
 	}
 	for _, u := range listed {

@@ -23,7 +23,13 @@ var (
 // Validate reports everything that is wrong with a filled-in configuration, joined into one error
 // (errors.Join), nil when nothing is. It reads no file and opens no socket; the name service is
 // asked only when advertised and listed peer URLs differ in their spelling.
-func (c *Config) Validate() error {
+func (c *Config) Validate() error { return errors.Join(c.ValidateRestart(), c.ValidateCluster()) }
+
+// ValidateCluster is the part of Validate that checks the initial cluster, which counts only at a first start (N4).
+func (c *Config) ValidateCluster() error { return errors.Join(c.checkCluster()...) }
+
+// ValidateRestart is Validate without ValidateCluster.
+func (c *Config) ValidateRestart() error {
 	var errs []error
 	add := func(err error) {
 		if err != nil {
@@ -76,7 +82,6 @@ func (c *Config) Validate() error {
 	if c.SingleGroup && len(c.SplitKeys) > 0 {
 		add(errors.New("--single-group and --region-split-keys exclude each other: one group holds all keys"))
 	}
-	errs = append(errs, c.checkCluster()...)
 	errs = append(errs, c.checkTLS()...)
 	return errors.Join(errs...)
 }

@@ -9,16 +9,17 @@ import (
 	"path/filepath"
 	"slices"
 
+	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
 
-// identityFormat is the version of the data directory's layout as a whole; the log and the state
-// engine carry their own versions inside.
-const identityFormat = 1
-
 // Identity says whose data a directory holds, so that a store is never started on another's.
+// Copies share their slices and maps, which are replaced and never modified.
+//
+// Releases that support only cluster version 1 ignore the fields after Joining, and drop them when they start.
 type Identity struct {
-	Format    int            `json:"format"`
+	// Format is the cluster version that a release must support to open the directory (V2).
+	Format    pdpb.Level     `json:"format"`
 	ClusterID uint64         `json:"clusterID"`
 	StoreID   raftid.StoreID `json:"storeID"`
 	Name      string         `json:"name"`
@@ -30,61 +31,74 @@ type Identity struct {
 	// Joining is set until the store knows the cluster that it is a member of. A member that lost
 	// its directory stays joining however often it is started, so the others go on refusing it.
 	Joining bool `json:"joining,omitempty"`
+
+	// Terms are compared in the peer handshake. A member that joined later inherits them.
+	Terms string `json:"terms,omitempty"`
+	// Founders are the members that bootstrapped the cluster, by id. Only a founder has them.
+	Founders []pdpb.Store `json:"founders,omitempty"`
+	// Claim is the random number with which a member that joined later claimed its id (N4).
+	Claim uint64 `json:"claim,omitempty"`
+	// Table is the newest known member table; nil at cluster version 1.
+	Table *pdpb.Cluster `json:"-"`
+	// Runs are the latest starts on this directory, oldest first.
+	Runs []Run `json:"runs,omitempty"`
+	// Started holds the other members that are known to have started (N0), with their latest run if it is known.
+	Started map[raftid.StoreID]Run `json:"started,omitempty"`
+	// Outdated is set once the cluster is known to have seen a newer directory of this member.
+	Outdated bool `json:"outdated,omitempty"`
 }
 
-// OpenIdentity creates the data directory with the given identity, or checks that an existing one
-// has it, and counts the start. An error says what to do about it. A directory with nothing but the
-// identity of a store that never joined its cluster takes the new one: no log was there to vote in.
-func OpenIdentity(dir string, want Identity) (Identity, error) {
-	if err := checkWritable(dir); err != nil {
-		return Identity{}, err
-	}
+// Run identifies one start. Copies of a directory reach the same Start, but with different random IDs.
+type Run struct {
+	Start uint64 `json:"start"`
+	ID    uint64 `json:"id"`
+}
+
+// runsMax bounds Identity.Runs. An old copy that is started more often than this without meeting a peer is
+// recognized only by its short Raft logs.
+const runsMax = 32
+
+// CountStart records a new run.
+func (id *Identity) CountStart(random uint64) {
+	id.Starts++
+	id.Runs = append(slices.Clone(id.Runs[max(0, len(id.Runs)-runsMax+1):]), Run{id.Starts, random})
+}
+
+// identityFile stores the table in its wire encoding, which does not depend on Go's field names.
+type identityFile struct {
+	Identity
+	EncodedTable []byte `json:"table,omitempty"`
+}
+
+// ReadIdentity returns the identity of a data directory, or nil if it has none.
+func ReadIdentity(dir string) (*Identity, error) {
 	path := identityPath(dir)
 	data, err := os.ReadFile(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		if err := refuseForeign(dir); err != nil {
-			return Identity{}, err
-		}
-		want.Format, want.Starts, want.Joining = identityFormat, 1, true
-		return want, WriteIdentity(dir, want)
+		return nil, nil
 	}
 	if err != nil {
-		return Identity{}, fmt.Errorf("cannot read %s: %w", path, err)
+		return nil, fmt.Errorf("cannot read %s: %w", path, err)
 	}
-	var have Identity
-	if err := json.Unmarshal(data, &have); err != nil {
-		return Identity{}, fmt.Errorf("%s is damaged (%w): restore it from a backup, or move the data directory away to start afresh", path, err)
+	var file identityFile
+	err = json.Unmarshal(data, &file)
+	if file.Format > pdpb.LevelMax || err == nil && file.Format < pdpb.LevelStatic {
+		return nil, fmt.Errorf("data directory %s has layout version %d and this binary reads versions 1 to %d: use the binary that wrote it", dir, file.Format, pdpb.LevelMax)
 	}
-	if have.Format != identityFormat {
-		return Identity{}, fmt.Errorf("data directory %s has layout version %d and this binary reads version %d: use the binary that wrote it", dir, have.Format, identityFormat)
+	if err == nil && len(file.EncodedTable) > 0 {
+		file.Table, err = pdpb.DecodeCluster(file.EncodedTable)
 	}
-	never := ""
-	if have.Joining {
-		switch name, err := firstForeign(dir); {
-		case err != nil:
-			return Identity{}, err
-		case name == "":
-			want.Format, want.Starts, want.Joining = identityFormat, have.Starts+1, true
-			return want, WriteIdentity(dir, want)
-		}
-		never = "; if this node never was a member of a cluster, the directory may be removed"
+	if err != nil {
+		return nil, fmt.Errorf("%s is damaged (%w): move the data directory away, and replace the member or restore a snapshot", path, err)
 	}
-	switch {
-	case have.ClusterID != want.ClusterID:
-		return Identity{}, fmt.Errorf("data directory %s belongs to cluster %x, but --initial-cluster and --initial-cluster-token describe cluster %x: correct the flags, or name another --data-dir%s", dir, have.ClusterID, want.ClusterID, never)
-	case have.StoreID != want.StoreID:
-		return Identity{}, fmt.Errorf("data directory %s belongs to member %s (%s), but the flags describe member %s: correct --name and the peer URLs, or name another --data-dir%s", dir, have.StoreID, have.Name, want.StoreID, never)
-	case have.Mode != want.Mode:
-		return Identity{}, fmt.Errorf("data directory %s holds a store in %s mode, and the flags ask for %s mode: the mode of a store cannot be changed by a flag; start it as before, or name another --data-dir%s", dir, have.Mode, want.Mode, never)
-	}
-	have.Starts++
-	return have, WriteIdentity(dir, have)
+	return &file.Identity, nil
 }
 
-func identityPath(dir string) string { return filepath.Join(dir, "identity.json") }
+func identityPath(dir string) string { return filepath.Join(dir, IdentityFile) }
 
-// refuseForeign keeps a first start from mixing with somebody else's files.
-func refuseForeign(dir string) error {
+// CheckUnused returns an error if dir holds anything but an identity, certificates or a finished restore. It keeps
+// a first start from mixing with other files.
+func CheckUnused(dir string) error {
 	switch name, err := firstForeign(dir); {
 	case err != nil || name == "":
 		return err
@@ -120,22 +134,13 @@ func firstForeign(dir string) (string, error) {
 	return "", nil
 }
 
-func checkWritable(dir string) error {
-	f, err := os.CreateTemp(dir, ".write-check-*")
-	if err != nil {
-		return fmt.Errorf("data directory is not writable: %w", err)
-	}
-	err = errors.Join(f.Close(), os.Remove(f.Name()))
-	if err != nil {
-		return fmt.Errorf("data directory is not writable: %w", err)
-	}
-	return nil
-}
-
-// WriteIdentity makes the file durable before anything else is written: data without an identity
-// would be refused at the next start.
+// WriteIdentity replaces the identity atomically and durably.
 func WriteIdentity(dir string, id Identity) error {
-	data, err := json.MarshalIndent(id, "", "  ")
+	file := identityFile{Identity: id}
+	if id.Table != nil {
+		file.EncodedTable = id.Table.Append(nil)
+	}
+	data, err := json.MarshalIndent(file, "", "  ")
 	if err != nil {
 		return fmt.Errorf("identity: %w", err)
 	}
@@ -143,7 +148,7 @@ func WriteIdentity(dir string, id Identity) error {
 	tmp := path + ".tmp"
 	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
-		return fmt.Errorf("identity: %w", err)
+		return fmt.Errorf("data directory is not writable: %w", err)
 	}
 	_, werr := f.Write(append(data, '\n'))
 	if err := errors.Join(werr, f.Sync(), f.Close()); err != nil {

@@ -3,7 +3,6 @@ package node
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"net"
 	"os"
@@ -38,11 +37,10 @@ func TestRefusedDirectories(t *testing.T) {
 		{"somebody's", func(c *config.Config) { write(c.DataDir, "notes.txt", "") }, "is not empty (notes.txt)"},
 		{"a file", func(c *config.Config) { write(filepath.Dir(c.DataDir), filepath.Base(c.DataDir), "") }, "cannot create data directory"},
 		{"damaged", func(c *config.Config) { write(c.DataDir, "identity.json", "{") }, "is damaged"},
-		{"newer", func(c *config.Config) { write(c.DataDir, "identity.json", `{"format": 2}`) }, "has layout version 2 and this binary reads version 1"},
-		{"another cluster's", func(c *config.Config) { write(c.DataDir, "identity.json", `{"format": 1, "clusterID": 5}`) }, "belongs to cluster 5"},
-		{"another member's", func(c *config.Config) {
-			write(c.DataDir, "identity.json", fmt.Sprintf(`{"format": 1, "clusterID": %d, "storeID": 7, "name": "m7"}`, c.ClusterID()))
-		}, "belongs to member 7 (m7)"},
+		{"newer", func(c *config.Config) { write(c.DataDir, "identity.json", `{"format": 3}`) }, "has layout version 3 and this binary reads versions 1 to 2"},
+		{"another cluster's", func(c *config.Config) {
+			write(c.DataDir, "identity.json", `{"format": 1, "clusterID": 5, "mode": "multi-group"}`)
+		}, "belongs to cluster 5"},
 		{"empty, of a member that should exist", func(c *config.Config) { c.InitialClusterState = config.ClusterExisting }, "holds no data of this member"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strconv"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -99,24 +100,25 @@ func (m *metrics) pd() pd.Metrics {
 }
 
 func (m *metrics) transport() transport.Metrics {
-	type pair struct{ sent, recv, failed, dropped prometheus.Counter }
-	known := make(map[raftid.StoreID]pair, len(m.n.members))
-	for _, p := range m.n.members {
-		l := strconv.FormatUint(p.ID, 16)
-		known[raftid.StoreID(p.ID)] = pair{m.peerSent.WithLabelValues(l), m.peerRecv.WithLabelValues(l),
-			m.peerFailed.WithLabelValues(l), m.peerDrops.WithLabelValues(l)}
+	type counters struct{ sent, recv, failed, dropped prometheus.Counter }
+	var cache sync.Map // *counters by store id: looking up labels for every message is slow
+	of := func(id raftid.StoreID) *counters {
+		c, ok := cache.Load(id)
+		if !ok {
+			l := strconv.FormatUint(uint64(id), 16)
+			c = &counters{m.peerSent.WithLabelValues(l), m.peerRecv.WithLabelValues(l), m.peerFailed.WithLabelValues(l), m.peerDrops.WithLabelValues(l)}
+			cache.Store(id, c)
+		}
+		return c.(*counters)
+	}
+	for _, p := range m.n.table().Members {
+		of(p.ID) // the series exist from the start
 	}
 	return transport.Metrics{
-		Sent:     func(to raftid.StoreID, bytes int) { count(known[to].sent, bytes) },
-		Received: func(from raftid.StoreID, bytes int) { count(known[from].recv, bytes) },
-		Failed:   func(to raftid.StoreID) { count(known[to].failed, 1) },
-		Dropped:  func(to raftid.StoreID, _ transport.Kind) { count(known[to].dropped, 1) },
-	}
-}
-
-func count(c prometheus.Counter, n int) {
-	if c != nil {
-		c.Add(float64(n))
+		Sent:     func(to raftid.StoreID, bytes int) { of(to).sent.Add(float64(bytes)) },
+		Received: func(from raftid.StoreID, bytes int) { of(from).recv.Add(float64(bytes)) },
+		Failed:   func(to raftid.StoreID) { of(to).failed.Inc() },
+		Dropped:  func(to raftid.StoreID, _ transport.Kind) { of(to).dropped.Inc() },
 	}
 }
 
@@ -169,10 +171,10 @@ func (c *storeCollector) Collect(ch chan<- prometheus.Metric) {
 		ch <- prometheus.MustNewConstMetric(d, prometheus.CounterValue, v, labels...)
 	}
 	self := strconv.FormatUint(uint64(c.n.self), 16)
-	for _, p := range c.n.members { // etcd counts this member among those it knows
-		remote := strconv.FormatUint(p.ID, 16)
+	for _, p := range c.n.table().Members { // etcd counts this member among those it knows
+		remote := strconv.FormatUint(uint64(p.ID), 16)
 		gauge(descKnownPeers, 1, self, remote)
-		if remote != self && c.n.net.Alive(raftid.StoreID(p.ID)) {
+		if remote != self && c.n.net.Alive(p.ID) {
 			gauge(descActivePeers, 1, self, remote)
 		}
 	}

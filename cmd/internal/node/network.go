@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
 	"fmt"
 	"sync"
@@ -12,47 +11,38 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
 
+	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 )
 
-// openNetwork builds the transport between stores. It neither dials nor accepts before servePeers.
-func (n *Node) openNetwork(peers []boundListener) error {
-	urls := make(map[raftid.StoreID][]string, len(n.members))
-	for _, m := range n.members {
-		urls[raftid.StoreID(m.ID)] = m.PeerURLs
-	}
-	var dial *tls.Config
+// dialConfig returns the settings for connecting to peers.
+func (n *Node) dialConfig() (dial transport.Config, err error) {
+	dial.LocalAddr = n.cfg.PeerLocalAddr()
 	if !n.cfg.PeerTLS.Empty() {
-		var err error
-		if dial, err = n.cfg.PeerTLS.ClientConfig(); err != nil {
-			return fmt.Errorf("TLS between peers: %w", err)
+		if dial.TLS, err = n.cfg.PeerTLS.ClientConfig(); err != nil {
+			return dial, fmt.Errorf("TLS between peers: %w", err)
 		}
 	}
+	return dial, nil
+}
+
+// openNetwork builds the transport between stores. It neither dials nor accepts before servePeers.
+func (n *Node) openNetwork(dial transport.Config) error {
 	down := downAfter(time.Duration(n.cfg.ElectionMs) * time.Millisecond)
 	t, err := transport.New(transport.Config{
 		PingInterval: down / 4, DownAfter: down,
-		Self: n.self, ClusterID: n.cfg.ClusterID(), Peers: urls, TLS: dial, LocalAddr: n.cfg.PeerLocalAddr(), Logger: n.log, Metrics: n.metrics.transport(),
+		Self: n.self, ClusterID: n.cluster, TLS: dial.TLS, LocalAddr: dial.LocalAddr, Logger: n.log, Metrics: n.metrics.transport(),
 		// A store that numbers its entries itself must not vote with one that waits for cuts (A16).
-		Terms: n.terms(),
-		Fresh: n.fresh.Load, Admit: n.admit, Refused: n.refusals.note,
+		Terms:      n.identity.Terms,
+		Gatekeeper: n.peering, Fresh: n.peering.Joining, Admit: n.peering.Admit, Refused: n.refusals.note,
 	})
 	if err != nil {
 		return err
 	}
 	n.net = t
 	n.onClose(func(context.Context) error { t.Close(); return nil })
-	return nil
-}
-
-// terms are what all members must agree on: who has other keys to begin with must not vote, nor who counts their
-// revisions or their history otherwise.
-func (n *Node) terms() string {
-	s := n.mode().String() + " mode"
-	if n.restored != nil {
-		s += fmt.Sprintf(" from snapshot %x, restored at revision %d and compacted at %d", n.restored.ID, n.restored.Revision, max(n.restored.Floor, 0))
-	}
-	return s
+	return n.peering.Attach(t)
 }
 
 // downAfter is how long a store may be missed before it counts as down, and its leaders are replaced: an
@@ -85,25 +75,6 @@ func (n *Node) servePeers(peers []boundListener) {
 	}
 }
 
-// admit refuses a store that comes without any history when the cluster knows one of it: its log and
-// with it its votes are lost, and it could vote a second time (A7). Once it is a member, a store
-// cannot come back empty; that takes a change of members.
-func (n *Node) admit(from raftid.StoreID) error {
-	if n.oracle == nil {
-		return nil
-	}
-	d := n.oracle.Directory()
-	if d == nil {
-		return nil
-	}
-	for _, s := range d.Stores {
-		if s.ID == from && len(s.ClientURLs) > 0 {
-			return fmt.Errorf("member %s (%s) has already been bootstrapped, and its data directory is empty: start it with its old --data-dir", from, s.Name)
-		}
-	}
-	return nil
-}
-
 // refusals are the peers that refuse this node at present.
 type refusals struct {
 	mu     sync.Mutex
@@ -132,12 +103,16 @@ func (r *refusals) note(peer raftid.StoreID, reason string) {
 
 // hopeless returns an error when so many of the members refuse this node that it cannot be part of a
 // quorum.
-func (r *refusals) hopeless(members int, after time.Duration) error {
+func (r *refusals) hopeless(table *pdpb.Cluster, after time.Duration) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	count, reason := 0, ""
-	for _, f := range r.byPeer {
-		if time.Since(f.since) >= after {
+	members, count, reason := 0, 0, ""
+	for _, m := range table.Members {
+		if !m.CanVote() {
+			continue
+		}
+		members++
+		if f, refused := r.byPeer[m.ID]; refused && time.Since(f.since) >= after {
 			count++
 			reason = f.reason
 		}

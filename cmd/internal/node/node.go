@@ -17,10 +17,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path/filepath"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,9 +29,11 @@ import (
 	"google.golang.org/grpc"
 
 	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admission"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/datadir"
 	"braid/cmd/internal/orderlog"
+	"braid/cmd/internal/peering"
 	"braid/cmd/internal/restore"
 	"braid/gateway"
 	"braid/gateway/auth"
@@ -46,7 +46,6 @@ import (
 	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 	"braid/raftstore/wal"
-	"braid/region/host"
 	"braid/router"
 	"braid/watchsvc"
 	"braid/watchsvc/remote"
@@ -58,8 +57,7 @@ type Node struct {
 	tuning   tuning
 	log      *zap.Logger
 	self     raftid.StoreID
-	cluster  uint64 // the cluster's id; hashing it anew for each answer's header would show in profiles
-	members  []config.Member
+	cluster  uint64            // the cluster's id; hashing it anew for each answer's header would show in profiles
 	restored *restore.Restored // nil if the data directory was not
 	registry *prometheus.Registry
 
@@ -82,8 +80,8 @@ type Node struct {
 	metrics *metrics
 	pages   pages
 
-	identity datadir.Identity // as in the data directory; changed only by the start
-	fresh    atomic.Bool      // not a member yet, as far as it knows
+	identity datadir.Identity // as of this start; peering has the current one
+	peering  *peering.Agent
 	refusals refusals
 
 	ctx     context.Context // of the node's own goroutines
@@ -133,7 +131,7 @@ func Start(ctx context.Context, cfg *config.Config) (*Node, error) {
 
 func start(ctx context.Context, cfg *config.Config, t tuning) (*Node, error) {
 	n := &Node{
-		cfg: cfg, tuning: t, log: cfg.Log(), self: raftid.StoreID(cfg.MemberID()), cluster: cfg.ClusterID(), members: cfg.Members(),
+		cfg: cfg, tuning: t, log: cfg.Log(),
 		registry: prometheus.NewRegistry(), fatal: make(chan error, 1),
 	}
 	n.ctx, n.stop = context.WithCancel(context.Background())
@@ -153,9 +151,14 @@ func (n *Node) Admin() admin.Backend { return &adminBackend{n} }
 
 // fail takes the first error that the node cannot survive.
 func (n *Node) fail(err error) {
+	if errors.Is(err, raftstore.ErrLogRegressed) {
+		err = fmt.Errorf("%w (%w)", &admission.LostDataError{Member: n.self, OldCopy: true}, err)
+	}
 	select {
 	case n.fatal <- err:
-		n.log.Error("the node cannot go on", zap.Error(err))
+		if !errors.Is(err, admission.ErrRemoved) {
+			n.log.Error("the node cannot go on", zap.Error(err))
+		}
 	default:
 	}
 }
@@ -192,26 +195,21 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.onClose(func(context.Context) error { return lock.Close() })
-	id, err := datadir.OpenIdentity(cfg.DataDir, datadir.Identity{ClusterID: cfg.ClusterID(), StoreID: n.self, Name: cfg.Name, Mode: n.mode().String()})
+	startup, err := n.openIdentity(ctx)
 	if err != nil {
 		return err
-	}
-	if id.Joining && !cfg.NewCluster() && len(n.members) > 0 {
-		return fmt.Errorf("--initial-cluster-state is existing, but %s holds no data of this member, and members cannot be added to a running cluster yet: start it with its old --data-dir", cfg.DataDir)
 	}
 	datadir.Restrict(cfg.DataDir, n.log)
 	if err := os.RemoveAll(n.snapshotDir()); err != nil {
 		return fmt.Errorf("cannot remove unfinished snapshots: %w", err)
 	}
-	n.identity = id
-	if n.restored, err = restore.Read(cfg.DataDir); err != nil {
-		return err
-	}
-	n.fresh.Store(id.Joining)
 	n.metrics = newMetrics(n)
 	n.settings = &settings{Node: n}
 	n.regions = newRegions(n) // before the engine, whose flushes it is told of
 	if err := n.openStorage(); err != nil {
+		return err
+	}
+	if err := n.openPeering(ctx, startup); err != nil {
 		return err
 	}
 	n.openWatches()
@@ -221,7 +219,7 @@ func (n *Node) start(ctx context.Context) error {
 		}
 	}
 	n.openLeases()
-	if err := n.openNetwork(peers); err != nil {
+	if err := n.openNetwork(startup.Dial); err != nil {
 		return err
 	}
 	n.store = raftstore.NewStore(raftstore.StoreConfig{
@@ -252,6 +250,7 @@ func (n *Node) start(ctx context.Context) error {
 		return nil
 	})
 	n.wg.Go(n.clock)
+	n.wg.Go(func() { n.peering.Run(n.ctx) })
 	n.wg.Go(func() { n.sources.Run(n.ctx) })
 	n.wg.Go(n.regions.reconcileLoop)
 	n.wg.Go(n.regions.splitLoop)
@@ -266,6 +265,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.join(ctx); err != nil {
 		return err
 	}
+	n.raiseNewCluster(ctx)
 	n.awaitLeaders(ctx)
 	n.onClose(func(context.Context) error { n.logWrites(); return nil })
 	if err := n.serveClients(clients); err != nil {
@@ -302,119 +302,8 @@ func (n *Node) openStorage() error {
 	}
 	n.engine = eng
 	n.onClose(func(context.Context) error { return eng.Close() })
-	if err := n.checkLogKept(); err != nil {
-		return err
-	}
 	n.log.Info("recovered", zap.Int("groups", len(log.Groups())), zap.Duration("took", time.Since(began)))
 	return nil
-}
-
-// checkLogKept refuses a member whose log is gone: with it went its votes and what it acknowledged
-// and had not flushed, so it could vote a second time (A7). A log that merely ends before the state
-// is another matter (D2).
-func (n *Node) checkLogKept() error {
-	if n.fresh.Load() || !n.wal.Empty() {
-		return nil
-	}
-	positions, err := n.engine.Positions()
-	if err != nil {
-		return fmt.Errorf("cannot read the state engine: %w", err)
-	}
-	if !slices.ContainsFunc(slices.Collect(maps.Keys(positions)), host.IsReplicaPosition) && !slices.Contains(n.pdVoters(), n.self) {
-		return nil // it had no replica yet
-	}
-	return fmt.Errorf("the log in %s is gone, and with it this member's votes and acknowledged writes: bring it back as it was", filepath.Join(n.cfg.DataDir, "wal"))
-}
-
-// join waits until the cluster exists and knows this node, which takes a quorum.
-func (n *Node) join(ctx context.Context) error {
-	warn := time.NewTimer(quorumPatience) // soon at first: who started it looks at the log
-	defer warn.Stop()
-	look := time.NewTicker(n.tuning.refusedFor / 4)
-	defer look.Stop()
-	began := time.Now()
-	for {
-		select {
-		case <-n.regions.ready:
-		case <-look.C:
-			if err := n.refusals.hopeless(len(n.members), n.tuning.refusedFor); err != nil {
-				return err
-			}
-			continue
-		case err := <-n.fatal:
-			return err
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-warn.C:
-			warn.Reset(10 * time.Second)
-			voters := n.pdVoters()
-			here := 0
-			for _, id := range voters {
-				if n.storeAlive(id) {
-					here++
-				}
-			}
-			what := "waiting for the placement group to elect a leader"
-			if quorum := len(voters)/2 + 1; here < quorum {
-				what = fmt.Sprintf("waiting for a quorum of the placement group: %d of its %d members are here, and it takes %d", here, len(voters), quorum)
-			}
-			n.log.Warn(what, zap.Duration("waited", time.Since(began)))
-			continue
-		}
-		break
-	}
-	if d := n.oracle.Directory(); d.Mode != n.mode() {
-		return fmt.Errorf("the store in %s runs in %v mode; start it %s --single-group", n.cfg.DataDir, d.Mode,
-			map[bool]string{true: "without", false: "with"}[n.cfg.SingleGroup])
-	}
-	if n.fresh.Load() {
-		if err := n.admit(n.self); err != nil { // let in by peers that had not heard of it
-			return err
-		}
-	}
-	me := pdpb.Store{ID: n.self, Name: n.cfg.Name, PeerURLs: urlStrings(n.cfg.InitialAdvertisePeerURLs), ClientURLs: urlStrings(n.cfg.AdvertiseClientURLs)}
-	for {
-		actx, cancel := context.WithTimeout(ctx, 5*time.Second)
-		err := n.register(actx, me)
-		cancel()
-		if err == nil {
-			return nil
-		}
-		if err := n.refusals.hopeless(len(n.members), n.tuning.refusedFor); err != nil {
-			return err
-		}
-		if ctx.Err() != nil {
-			return ctx.Err()
-		}
-		select {
-		case ferr := <-n.fatal:
-			return ferr
-		default:
-		}
-		n.log.Warn("cannot register this node yet", zap.Duration("waited", time.Since(began)), zap.Error(err))
-		select {
-		case <-time.After(100 * time.Millisecond):
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-}
-
-// register makes the node known to the others. From then on they refuse it when it comes without its
-// data, so that it joined is recorded before, and only when a quorum has answered: the peers that
-// remember a member which lost its data do not.
-func (n *Node) register(ctx context.Context, me pdpb.Store) error {
-	if n.fresh.Load() {
-		if _, err := n.oracle.ReadPoint(ctx); err != nil {
-			return err
-		}
-		n.identity.Joining = false
-		if err := datadir.WriteIdentity(n.cfg.DataDir, n.identity); err != nil {
-			return err
-		}
-		n.fresh.Store(false)
-	}
-	return n.oracle.RegisterStore(ctx, me)
 }
 
 func (n *Node) raftLogger(group raftid.GroupID) raft.Logger {

@@ -68,6 +68,7 @@ func peerOn(d pdpb.Descriptor, store raftid.StoreID) (raftid.ReplicaID, bool) {
 func (n *Node) directoryChanged() {
 	n.regions.wake(host.TaskReconcile)
 	n.settings.directoryChanged()
+	n.peering.Wake()
 	n.sources.DirectoryChanged()
 }
 
@@ -103,8 +104,8 @@ func (r *regions) reconcileLoop() {
 // reconcile checks a directory and makes the local replicas match it.
 func (r *regions) reconcile(d *order.Directory) error {
 	n := r.node
-	if d.ClusterID != n.cfg.ClusterID() {
-		return fmt.Errorf("the placement group describes cluster %x, this node belongs to %x", d.ClusterID, n.cfg.ClusterID())
+	if d.ClusterID != n.cluster {
+		return fmt.Errorf("the placement group describes cluster %x, this node belongs to %x", d.ClusterID, n.cluster)
 	}
 	if d.Mode != n.mode() {
 		r.nowReady() // join says what is wrong
@@ -121,7 +122,7 @@ func (r *regions) reconcile(d *order.Directory) error {
 // compareSplits warns, once, when a new store has other regions than the flags of this node ask for:
 // those of pd's first leader count.
 func (r *regions) compareSplits(d *order.Directory) {
-	if r.compared || !r.node.fresh.Load() || len(r.node.cfg.SplitKeys) == 0 {
+	if r.compared || !r.node.identity.Joining || len(r.node.cfg.SplitKeys) == 0 {
 		return
 	}
 	r.compared = true

@@ -4,9 +4,9 @@ import (
 	"slices"
 	"time"
 
-	"braid/cmd/internal/config"
+	"braid/cmd/internal/admission"
+	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 	"braid/region"
 )
@@ -54,8 +54,9 @@ func (n *Node) memTableBytes() int64 {
 	if n.tuning.memTableBytes != 0 {
 		return n.tuning.memTableBytes
 	}
-	at := slices.IndexFunc(n.members, func(m config.Member) bool { return raftid.StoreID(m.ID) == n.self })
-	return memTableBytes - memTableBytes/2*int64(max(at, 0))/int64(len(n.members))
+	members := admission.Members(&n.identity)
+	at := slices.IndexFunc(members, func(m pdpb.Member) bool { return m.ID == n.self })
+	return memTableBytes - memTableBytes/2*int64(max(at, 0))/int64(max(len(members), 1))
 }
 
 const memTableBytes = 64 << 20
@@ -63,7 +64,7 @@ const memTableBytes = 64 << 20
 // logCacheBytes bounds the log's entries in memory, 0 for the log's own bound. They are there for followers
 // that are behind: a node that is alone has none, and applies an entry a moment after it was written.
 func (n *Node) logCacheBytes() int64 {
-	if len(n.members) == 1 {
+	if len(admission.Members(&n.identity)) == 1 {
 		return 8 << 20
 	}
 	return 0

@@ -1,0 +1,196 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/cmd/internal/admission"
+	"braid/cmd/internal/peering"
+	"braid/cmd/internal/restore"
+	"braid/pd/order"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/region/host"
+)
+
+// table returns the newest known member table without blocking. It is never nil: at level 1 it lists the founders.
+// It can be ahead of the directory, or behind it by one sync of the identity.
+func (n *Node) table() *pdpb.Cluster { return n.peering.Table() }
+
+// founders returns the members that bootstrapped the cluster; none on a node that joined later.
+func (n *Node) founders() []pdpb.Store { return n.identity.Founders }
+
+// ensureLevel returns once the cluster version allows membership changes. exempt is a member being removed, or zero.
+func (n *Node) ensureLevel(ctx context.Context, exempt raftid.StoreID) error {
+	return n.peering.EnsureLevel(ctx, exempt)
+}
+
+// openIdentity finds out which member this node is: from its data directory, its flags or a running cluster.
+func (n *Node) openIdentity(ctx context.Context) (s *peering.Startup, err error) {
+	s = &peering.Startup{Flags: n.cfg, Mode: n.mode(), Patience: n.tuning.refusedFor}
+	if s.Dial, err = n.dialConfig(); err != nil {
+		return nil, err
+	}
+	if n.restored, err = restore.Read(n.cfg.DataDir); err != nil {
+		return nil, err
+	}
+	if n.restored != nil {
+		s.Restored = &n.restored.Restored
+	}
+	if n.identity, err = s.Open(ctx); err != nil {
+		return nil, err
+	}
+	n.self, n.cluster = n.identity.StoreID, n.identity.ClusterID
+	n.log.Info("starting local member", zap.Stringer("local-member-id", n.self), zap.String("cluster-id", fmt.Sprintf("%x", n.cluster)),
+		zap.Uint64("start", n.identity.Starts))
+	return s, nil
+}
+
+// openPeering needs the storage: an older release's directory has its members only there.
+func (n *Node) openPeering(ctx context.Context, s *peering.Startup) (err error) {
+	if n.identity, err = s.CompleteIdentity(ctx, n.identity, n.wal, n.engine); err != nil {
+		return err
+	}
+	n.peering = peering.NewAgent(peering.Config{
+		Dir: n.cfg.DataDir, Identity: n.identity, InitialPD: n.initialPD(), Hold: n.cfg.HoldClusterVersion, Replicas: n.cfg.RegionReplicas,
+		Placement: peeringPlacement{n}, OnTable: n.directoryChanged, Stop: n.fail, Logger: n.log,
+	})
+	n.onClose(func(context.Context) error { n.peering.Close(); return nil })
+	return n.checkLogKept()
+}
+
+// peeringPlacement implements peering.Placement. The oracle is created after the agent.
+type peeringPlacement struct{ n *Node }
+
+func (p peeringPlacement) Directory() *order.Directory { return p.n.oracle.Directory() }
+
+func (p peeringPlacement) Propose(ctx context.Context, e order.Event) (order.EventResult, error) {
+	return p.n.oracle.Propose(ctx, e)
+}
+
+func (p peeringPlacement) Sync(ctx context.Context) error {
+	select {
+	case <-p.n.regions.ready: // there is a directory
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+	point, err := p.n.oracle.ReadPoint(ctx)
+	if err != nil {
+		return err
+	}
+	return p.n.awaitCut(ctx, point.Cut)
+}
+
+// checkLogKept refuses a member whose log is gone: with it went its votes and what it acknowledged
+// and had not flushed, so it could vote a second time (A7). A log that merely ends before the state
+// is another matter (D2).
+func (n *Node) checkLogKept() error {
+	if n.identity.Joining || !n.wal.Empty() {
+		return nil
+	}
+	positions, err := n.engine.Positions()
+	if err != nil {
+		return fmt.Errorf("cannot read the state engine: %w", err)
+	}
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(positions)), host.IsReplicaPosition) && !slices.Contains(n.pdVoters(), n.self) {
+		return nil // it had no replica yet
+	}
+	return fmt.Errorf("the log in %s is gone, and with it this member's votes and acknowledged writes: bring it back as it was, or %s",
+		filepath.Join(n.cfg.DataDir, "wal"), admission.ReplaceAdvice(n.self))
+}
+
+// join waits until the cluster exists and knows this node, which takes a quorum.
+func (n *Node) join(ctx context.Context) error {
+	warn := time.NewTimer(quorumPatience) // soon at first: who started it looks at the log
+	defer warn.Stop()
+	look := time.NewTicker(n.tuning.refusedFor / 4)
+	defer look.Stop()
+	began := time.Now()
+	for {
+		select {
+		case <-n.regions.ready:
+		case <-look.C:
+			if err := n.refusals.hopeless(n.table(), n.tuning.refusedFor); err != nil {
+				return err
+			}
+			continue
+		case err := <-n.fatal:
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-warn.C:
+			warn.Reset(10 * time.Second)
+			voters := n.pdVoters()
+			here := 0
+			for _, id := range voters {
+				if n.storeAlive(id) {
+					here++
+				}
+			}
+			what := "waiting for the placement group to elect a leader"
+			if quorum := len(voters)/2 + 1; here < quorum {
+				what = fmt.Sprintf("waiting for a quorum of the placement group: %d of its %d members are here, and it takes %d", here, len(voters), quorum)
+			}
+			n.log.Warn(what, zap.Duration("waited", time.Since(began)))
+			continue
+		}
+		break
+	}
+	if d := n.oracle.Directory(); d.Mode != n.mode() {
+		return fmt.Errorf("the store in %s runs in %v mode; start it %s --single-group", n.cfg.DataDir, d.Mode,
+			map[bool]string{true: "without", false: "with"}[n.cfg.SingleGroup])
+	}
+	for {
+		actx, cancel := context.WithTimeout(ctx, 5*time.Second)
+		err := n.register(actx)
+		cancel()
+		if err == nil {
+			return nil
+		}
+		if err := n.refusals.hopeless(n.table(), n.tuning.refusedFor); err != nil {
+			return err
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		select {
+		case ferr := <-n.fatal:
+			return ferr
+		default:
+		}
+		n.log.Warn("cannot register this node yet", zap.Duration("waited", time.Since(began)), zap.Error(err))
+		select {
+		case <-time.After(100 * time.Millisecond):
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+// register publishes the node's name and client URLs. From then on its peers refuse it without its data (N0).
+func (n *Node) register(ctx context.Context) error {
+	if err := n.peering.FinishJoining(ctx); err != nil {
+		return err
+	}
+	me, _ := n.table().Member(n.self)
+	return n.oracle.RegisterStore(ctx, pdpb.Store{ID: n.self, Name: n.cfg.Name, PeerURLs: me.PeerURLs, ClientURLs: urlStrings(n.cfg.AdvertiseClientURLs)})
+}
+
+// raiseNewCluster lets a new cluster serve its first request at the newest version. If that fails, the agent keeps
+// trying, and logs who holds the version.
+func (n *Node) raiseNewCluster(ctx context.Context) {
+	if !n.identity.Joining {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	if err := n.ensureLevel(ctx, 0); err != nil {
+		n.log.Debug("new cluster starts at its initial version", zap.Error(err))
+	}
+}

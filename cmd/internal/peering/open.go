@@ -1,0 +1,124 @@
+package peering
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/cmd/internal/admission"
+	"braid/cmd/internal/config"
+	"braid/cmd/internal/datadir"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/raftstore/transport"
+)
+
+// Startup is what a node knows before it has an identity.
+type Startup struct {
+	Flags *config.Config
+	Mode  pdpb.Mode
+	// Restored is the snapshot that the data directory was restored from, or nil.
+	Restored *pdpb.Restored
+	// Dial holds the settings for connecting to peers.
+	Dial transport.Config
+	// Patience is how long a joining node retries: a peer may not have applied its addition yet.
+	Patience time.Duration
+}
+
+// Open returns the identity of the locked data directory, and counts the start. The cluster flags count only if
+// the directory has no identity yet (N4).
+func (s *Startup) Open(ctx context.Context) (datadir.Identity, error) {
+	dir := s.Flags.DataDir
+	stored, err := datadir.ReadIdentity(dir)
+	if err != nil {
+		return datadir.Identity{}, err
+	}
+	var id datadir.Identity
+	switch unused := datadir.CheckUnused(dir); {
+	case stored == nil && unused != nil:
+		return id, unused
+	case stored == nil:
+		id, err = s.create(ctx, datadir.Identity{})
+	case stored.Joining && unused == nil && (stored.Format == pdpb.LevelStatic || stored.Claim != 0):
+		id, err = s.create(ctx, *stored) // the first start failed before there was a log to vote in
+	default:
+		id, err = *stored, s.check(stored)
+	}
+	if err != nil {
+		return id, err
+	}
+	if id.Claim == 0 {
+		id.Terms = s.terms()
+	}
+	id.CountStart(rand.Uint64())
+	return id, datadir.WriteIdentity(dir, id)
+}
+
+// terms are what all members must agree on: one that began with other keys, or numbers its entries differently,
+// must not vote (A16, U2). Releases compare the text, so it cannot change.
+func (s *Startup) terms() string {
+	terms := s.Mode.String() + " mode"
+	if r := s.Restored; r != nil {
+		terms += fmt.Sprintf(" from snapshot %x, restored at revision %d and compacted at %d", r.ID, r.Revision, max(r.Floor, 0))
+	}
+	return terms
+}
+
+// listed returns --initial-cluster, by id.
+func (s *Startup) listed() []pdpb.Store {
+	var stores []pdpb.Store
+	for _, m := range s.Flags.Members() {
+		stores = append(stores, pdpb.Store{ID: raftid.StoreID(m.ID), Name: m.Name, PeerURLs: m.PeerURLs})
+	}
+	return stores
+}
+
+func (s *Startup) create(ctx context.Context, previous datadir.Identity) (datadir.Identity, error) {
+	f := s.Flags
+	if err := f.ValidateCluster(); err != nil {
+		return previous, err
+	}
+	// A restored directory founds a cluster whatever the state flag says, as in etcd.
+	if !f.NewCluster() && s.Restored == nil {
+		return s.join(ctx, previous.Claim)
+	}
+	return datadir.Identity{
+		Format: pdpb.LevelStatic, ClusterID: f.ClusterID(), StoreID: raftid.StoreID(f.MemberID()), Name: f.Name,
+		Mode: s.Mode.String(), Starts: previous.Starts, Joining: true, Founders: s.listed(),
+	}, nil
+}
+
+func (s *Startup) check(id *datadir.Identity) error {
+	f := s.Flags
+	if err := admission.CheckSelf(id); errors.Is(err, admission.ErrRemoved) {
+		return fmt.Errorf(`%w; data-dir used by this member must be removed: empty %s and run "etcdctl member add" to join again`, err, f.DataDir)
+	} else if err != nil {
+		return err
+	}
+	hint := ""
+	if id.Joining {
+		hint = "; if this node never was a member of a cluster, the directory may be removed"
+	}
+	// Flags that change during a bootstrap are probably a correction, which must not be ignored silently.
+	bootstrapping := id.Joining && id.Format == pdpb.LevelStatic && f.NewCluster()
+	switch {
+	case bootstrapping && id.ClusterID != f.ClusterID():
+		return fmt.Errorf("%w%s", s.otherCluster(id), hint)
+	case bootstrapping && uint64(id.StoreID) != f.MemberID():
+		return fmt.Errorf("data directory %s belongs to member %s (%s), but the flags describe member %x: correct --name and the peer URLs, or name another --data-dir%s", f.DataDir, id.StoreID, id.Name, f.MemberID(), hint)
+	case id.Mode != s.Mode.String():
+		return fmt.Errorf("data directory %s holds a store in %s mode, and the flags ask for %s mode: the mode of a store cannot be changed by a flag; start it as before, or name another --data-dir%s", f.DataDir, id.Mode, s.Mode, hint)
+	case id.Name != f.Name:
+		f.Log().Warn("data directory was created under another member name", zap.String("created-as", id.Name), zap.String("name", f.Name))
+	}
+	return nil
+}
+
+func (s *Startup) otherCluster(id *datadir.Identity) error {
+	return fmt.Errorf("data directory %s belongs to cluster %x, but --initial-cluster and --initial-cluster-token describe cluster %x: correct the flags, or name another --data-dir",
+		s.Flags.DataDir, id.ClusterID, s.Flags.ClusterID())
+}
