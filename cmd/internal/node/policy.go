@@ -67,7 +67,9 @@ func (r *regions) preferredLeader(d pdpb.Descriptor) bool {
 // nodes returns how many nodes' share of the load this node carries.
 func (r *regions) nodes() int {
 	if r.policy.colocated.Load() {
-		return min(len(r.node.table().Members), r.node.cfg.RegionReplicas)
+		if list := r.order.Regions(); len(list) > 0 {
+			return len(list[0].Voters())
+		}
 	}
 	return 1
 }
