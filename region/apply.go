@@ -153,7 +153,7 @@ func (r *Replica) entryEffects() (n int) {
 
 // writePosition puts the position into batch and commits it.
 func (r *Replica) writePosition(batch mvcc.Batch) error {
-	if r.cfg.Meta != nil {
+	if r.cfg.Meta != nil && !r.cfg.Mutants.PositionNoMeta {
 		r.pos.Meta = r.cfg.Meta.AppendState(nil)
 	}
 	r.posBytes = r.pos.Append(r.posBytes[:0])

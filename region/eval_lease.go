@@ -41,7 +41,7 @@ type leaseState struct {
 	missing bool
 
 	// Test hooks, see Mutants.
-	oneSpan, attachFirst bool
+	oneSpan, attachFirst, anyTerm bool
 }
 
 // leasesAskedMax bounds the tokens that are given out; when it is reached, all are taken back and
@@ -138,6 +138,7 @@ func (s *leaseState) valid(lease int64) bool {
 func (r *Replica) evaluate(c *command, w *Write) (verdict, error) {
 	r.ev.leases.tokens, r.ev.leases.missing = w.Tokens, false
 	r.ev.leases.oneSpan, r.ev.leases.attachFirst = r.cfg.Mutants.LeaseOneSpan, r.cfg.Mutants.LeaseAttachFirst
+	r.ev.leases.anyTerm = r.cfg.Mutants.LeaseAnyTerm
 	var v verdict
 	var err error
 	if w.Lease != nil {
@@ -311,7 +312,7 @@ func (e *evaluator) runLease(cmd *command, l *regionpb.LeaseCommand) (verdict, e
 	if !e.span.Contains(regionpb.LeasePlace(l.ID)) {
 		return outside, nil
 	}
-	if l.Term != 0 && l.Term != e.leases.term {
+	if l.Term != 0 && l.Term != e.leases.term && !e.leases.anyTerm {
 		cmd.fault = regionpb.ErrorOf(regionpb.LeaseTermOver)
 		return refusal, nil
 	}

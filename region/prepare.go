@@ -207,7 +207,7 @@ func (r *Replica) serveTxns(h raftstore.Handle, ticks int) {
 }
 
 func (r *Replica) takeLock(q *Lock) {
-	if q.Term != 0 && q.Term != r.role.Term {
+	if q.Term != 0 && q.Term != r.role.Term && !r.cfg.Mutants.LeaseAnyTerm {
 		q.Reply(regionpb.LockGrant{}, regionpb.ErrorOf(regionpb.LeaseTermOver))
 		return
 	}

@@ -168,5 +168,9 @@ func (r *Replica) serveReadIndex(h raftstore.Handle, ticks int) {
 		ri.term = r.role.Term
 	}
 	ri.ctx = readIndexContext(r.cfg.Replica, r.cfg.Life, ri.seq)
+	if r.cfg.Mutants.NoReadQuorum && r.role.Leading {
+		ri.answered([]raft.ReadState{{RequestCtx: ri.ctx}})
+		return
+	}
 	h.ReadIndex(ri.ctx)
 }

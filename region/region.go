@@ -138,6 +138,9 @@ type Mutants struct {
 	FromIdx          bool // P2: the report begins at the applied index instead of the last item's up-to
 	SealPing         bool // O2: entries that only seal are reported and ordered
 	NoSealReload     bool // O4: a seal that did not fit is not read from the log again
+	NoReadQuorum     bool // S1: a leader answers ReadIndex without asking a quorum
+	PositionNoMeta   bool // D1: the position lacks the placement machine's state
+	LeaseAnyTerm     bool // L5: an expiry decided in one term is accepted in another
 	LRevision        bool // S1: complete when the mark's revision reaches the wanted one, whatever its cut
 	NoFence          bool // F2: entries with a lower stamp are applied
 	SnapNoCum        bool // D1: snapshots do not carry the cumulative count

@@ -61,6 +61,9 @@ func (c *checker) checkEvents(m pdpb.Mark, events []order.Event, results []order
 		switch e := &events[i]; {
 		case e.Kind == order.EventAbort:
 			continue // cutDecided has seen what came of it
+		case e.Kind == order.EventCluster:
+			c.commandApplied(e.Command, &results[i])
+			continue
 		case e.Kind == order.EventRaiseFence:
 			fence++
 		case e.Kind == order.EventCompact && e.Rev <= floor:
@@ -79,36 +82,15 @@ func (c *checker) checkEvents(m pdpb.Mark, events []order.Event, results []order
 	}
 }
 
-// collect removes superseded versions, as a node's collector does: the floor goes into the
-// region's state first (C1).
+// collect runs a store's MVCC garbage collection.
 func (c *checker) collect(s *store) {
-	floor := s.oracle.Mark().Floor
-	if floor <= 0 {
-		return
-	}
-	ctx, cancel := context.WithCancel(context.Background())
-	cancel() // the request is taken at once and carried out in the group's next turn
 	for _, id := range s.ids {
-		g := s.groups[id]
-		if g.replica == nil || g.g.Status().Uninitialized {
-			continue
-		}
-		span := g.replica.Descriptor().Span
-		c.checkFloor(s, g)
-		if c.w.mut.removeFirst {
-			c.w.stats.Removed += int(s.engine.GC(span, 0, min(floor, g.replica.CompleteThrough())).Removed)
-		}
-		if to := g.replica.Applied().Floor; to > s.collected[g.id] {
-			s.collected[g.id] = to
-			st := s.engine.GC(span, 0, to)
-			c.w.stats.GCs++
-			c.w.stats.Removed += int(st.Removed)
-			c.w.event("s%d g%d collects to %d: %d", s.i, g.id, to, st.Removed)
-		}
-		if _, err := g.replica.RaiseFloor(ctx, floor); err != nil && ctx.Err() == nil {
-			c.w.fail("store %d region %d: %v", s.i, g.id, err)
+		if g := s.groups[id]; g.replica != nil {
+			c.checkFloor(s, g)
 		}
 	}
+	_, _, err := s.host.Collect(context.Background(), s.oracle.Mark().Floor, c.w.now)
+	s.must(err)
 }
 
 // checkFloor checks that a region's floor is one that a cut has ordered (I5).

@@ -5,6 +5,13 @@ package sim
 type aim struct {
 	// A run picks one of each: the stores at the start, and the replicas of a region.
 	stores, replicas []int
+	// control runs failure detection, the planner and the leader and split policy on every store.
+	control bool
+	// members is how many of 1,000 steps have a request of the operator, and moves how many of 100 requests
+	// move replicas instead of changing members. The cluster grows to one of peaks, shrinks to low, and so on.
+	members, moves, low int
+	peaks               []int
+	length              int // multiplies Config.Steps
 
 	crash, partition, transfer, stopClock int
 	fence, compact                        int
@@ -62,6 +69,16 @@ func vary(f func(*aim)) aim {
 	a := plain
 	f(&a)
 	return a
+}
+
+// elastic varies a cluster whose members change. The load is light, so that seeds stay cheap.
+func elastic(f func(*aim)) aim {
+	return vary(func(a *aim) {
+		a.control, a.members, a.moves, a.low, a.peaks = true, 30, 20, 2, []int{4, 5, 6, 7}
+		a.stores, a.replicas = []int{2, 3, 4, 5, 6, 7}, []int{3, 3, 5}
+		a.ops, a.txns, a.watches, a.restart, a.transfer = 80, 20, 0, 40, 20
+		f(a)
+	})
 }
 
 // aimNames are the aims in the order in which seeds use them.
@@ -162,6 +179,29 @@ var aims = map[string]aim{
 	"tiny": vary(func(a *aim) { a.tiny, a.stores, a.flush, a.crash, a.restart = true, []int{1, 3, 3}, 6, 40, 60 }),
 	// Other cluster sizes, where stores lack replicas of some regions and of pd.
 	"sparse": vary(func(a *aim) { a.stores, a.replicas, a.watches = []int{2, 4, 5, 5, 6, 7}, []int{3, 3, 5}, 0 }),
+	// Leaders and splits as the product's policy chooses them.
+	"policy": vary(func(a *aim) { a.control, a.regions, a.splits, a.transfer, a.partition = true, 8, 1, 0, 40 }),
+	// Members that join, leave, drain and lose their disks.
+	"members":    elastic(func(*aim) {}),
+	"onemembers": elastic(func(a *aim) { a.oneGroup, a.pd, a.low, a.moves = true, 0, 1, 0 }),
+	// From one member to many and back.
+	"resize": elastic(func(a *aim) { a.stores, a.low, a.moves, a.regions, a.splits, a.length = []int{1}, 1, 0, 3, 8, 2 }),
+	// Between one and three members, where every vote counts, with slow disks and many crashes.
+	"small": elastic(func(a *aim) {
+		a.stores, a.low, a.peaks, a.moves, a.regions = []int{1, 2}, 1, []int{2, 2, 3}, 0, 2
+		a.crash, a.restart, a.logFlush, a.flush = 60, 100, 200, 8
+	}),
+	// Replicas that leave and return while regions split, on stores that seldom flush.
+	"moves": elastic(func(a *aim) {
+		a.stores, a.replicas, a.members, a.moves, a.regions, a.splits = []int{4, 4, 5, 6}, []int{3}, 80, 100, 8, 50
+		a.crash, a.flush, a.reconcile = 50, 4, 12
+	}),
+	// The same with short logs, long absences and changing members.
+	"movesnap": elastic(func(a *aim) {
+		a.stores, a.replicas, a.members, a.moves, a.regions, a.splits = []int{4, 5}, []int{3}, 80, 85, 6, 40
+		a.low, a.flush, a.partition, a.restart, a.installs, a.checkpoint, a.compact = 4, 120, 40, 8, 20, 8, 40
+	}),
+	"tinymembers": elastic(func(a *aim) { a.tiny, a.flush, a.regions, a.splits = true, 8, 3, 15 }),
 	// Many requests for few keys: pipelined entries, compares that wait (E4).
 	"hot": vary(func(a *aim) { a.ops, a.burst, a.hot, a.logFlush = 400, 6, 85, 250 }),
 }

@@ -56,6 +56,7 @@ type checker struct {
 	txns      txnState
 	watches   watchState
 	leases    leaseState
+	requested map[pdpb.PeerChange]bool // of any leader
 	splits    struct {
 		asked int
 		made  []splitMade
@@ -92,7 +93,8 @@ type cutRecord struct {
 func newChecker(w *World) *checker {
 	return &checker{w: w, entries: map[place]*appliedEntry{}, items: map[itemKey]pdpb.Item{}, newest: map[pdpb.RegionID][]pdpb.Item{},
 		cuts: map[pdpb.Cut]cutRecord{}, writes: map[mvcc.Revision]*appliedEntry{}, effects: map[mvcc.Revision][]regionpb.Effect{},
-		lastRev: map[int]mvcc.Revision{}, seen: map[sight]mvcc.Revision{}, txns: newTxnState(), leases: leaseState{byID: map[int64]*lease{}}, ackFloor: order.NoFloor, mark: pdpb.Mark{Rev: 1, Floor: order.NoFloor}}
+		requested: map[pdpb.PeerChange]bool{},
+		lastRev:   map[int]mvcc.Revision{}, seen: map[sight]mvcc.Revision{}, txns: newTxnState(), leases: leaseState{byID: map[int64]*lease{}}, ackFloor: order.NoFloor, mark: pdpb.Mark{Rev: 1, Floor: order.NoFloor}}
 }
 
 // cutApplied is told each entry of pd's log by each member.
@@ -130,6 +132,9 @@ func (c *checker) cutApplied(s *store, index, term uint64, e *pd.Entry, res pd.R
 		c.w.fail("I1: cut %d ends at revision %d, its items at %d", m.Cut, m.Rev, c.mark.Rev+given)
 	}
 	c.cutSplits(m.Cut, res.Cut.Splits)
+	for i := range res.Cut.PeerChanges {
+		c.peersChanged(&res.Cut.PeerChanges[i])
+	}
 	c.checkEvents(m, e.Cut.Events, res.Cut.Events)
 	c.mark = m
 	c.cuts[m.Cut] = cutRecord{index, term, print, m}

@@ -13,6 +13,7 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region"
+	"braid/region/host"
 	"braid/region/regionpb"
 )
 
@@ -50,15 +51,15 @@ func (s *store) openLeases() {
 }
 
 // feedLeases makes a replica tell the store's core what it applies and when it leads.
-func (s *store) feedLeases(cfg *region.Config) {
-	id := cfg.Position.Descriptor.ID
-	cfg.Observer.Leases = func(changes []region.LeaseChange) {
+func (s *store) feedLeases(r *host.Replica, o *host.Observer) {
+	id := r.ID()
+	o.Leases = func(changes []region.LeaseChange) {
 		for i := range changes {
 			s.leases.Changed(id, changes[i].ID, changes[i].Record, s.leaseTime())
 		}
 		s.keepAwake(id)
 	}
-	cfg.Observer.LeaseTerm = func(term uint64) {
+	o.LeaseTerm = func(term uint64) {
 		s.loads = slices.DeleteFunc(s.loads, func(l *leaseLoad) bool { return l.region == id })
 		if term == 0 {
 			s.leases.End(id)
@@ -72,8 +73,10 @@ func (s *store) feedLeases(cfg *region.Config) {
 
 func (s *store) keepAwake(id pdpb.RegionID) {
 	loading := slices.ContainsFunc(s.loads, func(l *leaseLoad) bool { return l.region == id })
-	s.groups[id].replica.KeepAwake(loading || s.leases.Len(id) > 0)
-	s.groups[id].wake()
+	if r := s.host.Get(id); r != nil {
+		r.KeepAwake(loading || s.leases.Len(id) > 0)
+		r.Wake()
+	}
 }
 
 // stepLeases loads records and carries out what the time of leases brings.
@@ -143,9 +146,6 @@ func (s *store) carryOut(list []leasesvc.Action) {
 		}
 	}
 	term := first.Term
-	if s.w.mut.anyTerm {
-		term = 0
-	}
 	e := &leaseEnd{term: term, store: s.i, life: s.life, over: over}
 	for _, a := range list {
 		e.leases = append(e.leases, regionpb.LeaseLeft{ID: a.ID, Grant: a.Grant, Remaining: a.Remaining})
@@ -263,7 +263,7 @@ func (c *checker) leaseID() int64 {
 }
 
 func (c *checker) grantLease(id int64) {
-	l := &lease{id: id, ttl: 2 + int64(c.w.rng.IntN(leaseTTLMax-1)), via: c.w.rng.IntN(len(c.w.stores))}
+	l := &lease{id: id, ttl: 2 + int64(c.w.rng.IntN(leaseTTLMax-1)), via: c.w.anyStore().i}
 	if c.leases.byID[id] != nil {
 		c.w.stats.Regrants++
 	}
@@ -326,7 +326,7 @@ func (c *checker) renewLease(l *lease) {
 		}
 		l.promised = max(l.promised, w.leaseTime()+w.seconds(ttl))
 	case w.chance(w.aim.leave):
-		l.via = w.rng.IntN(len(w.stores))
+		l.via = w.anyStore().i
 	}
 }
 
@@ -606,7 +606,7 @@ func (c *checker) restLeases() string {
 			return fmt.Sprintf("lease %d is still there", l.id)
 		}
 	}
-	for _, s := range c.w.stores {
+	for _, s := range c.w.members() {
 		if n := s.leases.Total(); n > 0 || len(s.loads) > 0 {
 			return fmt.Sprintf("store %d keeps the time of %d leases", s.i, n)
 		}

@@ -5,6 +5,7 @@ import (
 	"braid/pd/order"
 	"braid/raftstore"
 	"braid/region"
+	"braid/region/host"
 	"braid/watchsvc"
 )
 
@@ -14,6 +15,7 @@ type mutants struct {
 	region        region.Mutants
 	order         order.Mutants
 	pd            pd.Mutants
+	host          host.Mutants
 	sharedFsync   bool
 	storeMark     bool
 	ingestNoFlush bool
@@ -21,19 +23,14 @@ type mutants struct {
 	watch         watchsvc.Mutants
 	noReset       bool
 	noIndex       bool
-	removeFirst   bool
 	noExtend      bool
 	noConfirm     bool
 	renewEnding   bool
-	anyTerm       bool
 	noReread      bool
 	anyGrant      bool
 	noReplace     bool
-	noMeta        bool
-	noIndexQuorum bool
 	unordered     bool
 	registerHeld  bool
-	emptyChild    bool
 }
 
 // Mutant is a rule dropped on purpose, the aim that shows its loss, and the symptoms by which the
@@ -115,9 +112,9 @@ var Mutants = []Mutant{
 	{"noreplace", "W2", "cutoff", []string{"W2"},
 		func(m *mutants) { m.noReplace = true }},
 	{"onenometa", "D1", "onegroup", []string{"was not ordered", "I2: read"},
-		func(m *mutants) { m.noMeta = true }},
+		func(m *mutants) { m.region.PositionNoMeta = true }},
 	{"onenoquorum", "S1", "onegroup", []string{"I2: read"},
-		func(m *mutants) { m.noIndexQuorum = true }},
+		func(m *mutants) { m.region.NoReadQuorum = true }},
 	{"noreset", "W3", "watch", []string{"I7"},
 		func(m *mutants) { m.noReset = true }},
 	{"snapfloorlate", "C1", "snapreads", []string{"I4", "I7"},
@@ -127,7 +124,7 @@ var Mutants = []Mutant{
 	{"noindex", "R2", "watch", []string{"I7"},
 		func(m *mutants) { m.noIndex = true }},
 	{"removefirst", "C1", "snapreads", []string{"I4", "I7"},
-		func(m *mutants) { m.removeFirst = true }},
+		func(m *mutants) { m.host.RemoveFirst = true }},
 	{"leaseonespan", "L1", "leases", []string{"L2"},
 		func(m *mutants) { m.region.LeaseOneSpan = true }},
 	{"leasenolock", "L2", "leases", []string{"L2"},
@@ -145,7 +142,7 @@ var Mutants = []Mutant{
 	{"leasenoconfirm", "L6", "deposed", []string{"L5", "L6"},
 		func(m *mutants) { m.noConfirm = true }},
 	{"leaseanyterm", "L5", "deposed", []string{"L5"},
-		func(m *mutants) { m.anyTerm = true }},
+		func(m *mutants) { m.region.LeaseAnyTerm = true }},
 	{"leaserenewending", "L5", "leases", []string{"L5"},
 		func(m *mutants) { m.renewEnding = true }},
 	{"splitnofence", "E3", "split", []string{"I9", "is not the only one", "evaluated on another state"},
@@ -155,7 +152,7 @@ var Mutants = []Mutant{
 	{"splitleases", "L1", "split", []string{"L2"},
 		func(m *mutants) { m.region.SplitLeasesStay = true }},
 	{"splitempty", "D4", "splitsnap", []string{"I4", "I7", "entries are missing"},
-		func(m *mutants) { m.emptyChild = true }},
+		func(m *mutants) { m.host.EmptyChild = true }},
 	{"leaseanygrant", "L7", "leases", []string{"L5"},
 		func(m *mutants) { m.anyGrant = true }},
 }

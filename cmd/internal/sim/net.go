@@ -9,7 +9,6 @@ import (
 	"braid/pd/order"
 	"braid/raftstore"
 	"braid/raftstore/raftid"
-	"braid/region"
 )
 
 type packetKind int
@@ -21,6 +20,7 @@ const (
 	framePacket
 	callPacket
 	replyPacket
+	funcPacket
 )
 
 // packet is a message on its way.
@@ -36,6 +36,8 @@ type packet struct {
 	life     uint64 // of the store that waits for the answer
 	due      int    // the step in which it arrives
 	failed   bool
+	sender   *group // of a snapshot
+	run      func() // of a funcPacket
 }
 
 // network is what is under way, and which links are cut.
@@ -52,8 +54,8 @@ const netMax = 600
 
 // send puts a packet on its way. Links keep the order, but a packet that is late is overtaken.
 func (w *World) send(p *packet) {
-	if p.to < 0 || p.to >= len(w.stores) {
-		w.fail("a message to nowhere: %+v", p)
+	if p.to < 0 {
+		w.lose(p) // the sender does not know the address
 		return
 	}
 	n := &w.net
@@ -109,11 +111,14 @@ func (w *World) lose(p *packet) {
 }
 
 func (w *World) snapshotSent(p *packet, ok bool) {
-	s := w.stores[p.from]
-	if g := s.groups[p.group]; s.up && s.life == p.life && g != nil {
-		g.in.Sent = append(g.in.Sent, raftstore.SnapshotSent{To: raftid.ReplicaID(p.msg.GetTo()), OK: ok})
-		g.ready = true
-	}
+	g := p.sender
+	g.in.Sent = append(g.in.Sent, raftstore.SnapshotSent{To: raftid.ReplicaID(p.msg.GetTo()), OK: ok})
+	g.ready = true
+}
+
+// post runs f when a message from s reaches another store. Like any message it may be lost, late or duplicated.
+func (s *store) post(to *store, f func()) {
+	s.w.send(&packet{kind: funcPacket, from: s.i, to: to.i, run: f})
 }
 
 // deliverDue delivers what has arrived by now. What that makes the stores send waits for the next
@@ -132,7 +137,7 @@ func (w *World) deliverDue() {
 	clear(n.packets[len(kept):])
 	n.packets = kept
 	for _, p := range due {
-		if n.blocked[p.from][p.to] {
+		if n.blocked[p.from][p.to] || !w.stores[p.from].admits(w.stores[p.to]) {
 			w.lose(p)
 			continue
 		}
@@ -151,10 +156,8 @@ func (w *World) deliver(p *packet) {
 	case raftPacket, controlPacket, snapshotPacket:
 		g := s.groups[p.group]
 		if g == nil {
-			if g = s.appear(p); g == nil {
-				w.lose(p)
-				return
-			}
+			w.lose(p)
+			return
 		}
 		w.deliverToGroup(g, p)
 	case framePacket:
@@ -162,52 +165,46 @@ func (w *World) deliver(p *packet) {
 			w.fail("store %d: frame: %v", p.to, err)
 		}
 	case callPacket:
-		s.member.Serve(p.method, storeID(p.from), p.data, func(b []byte, err error) {
+		reply := func(b []byte, err error) {
 			w.send(&packet{kind: replyPacket, from: p.to, to: p.from, id: p.id, life: p.life, data: b, failed: err != nil})
-		})
-	case replyPacket:
-		if done := s.calls[p.id]; done != nil && s.life == p.life {
-			delete(s.calls, p.id)
-			var err error
-			if p.failed {
-				err = errRemote
-			}
-			done(p.data, err)
 		}
+		if s.own != nil {
+			s.own.Serve(p.data, reply)
+		} else {
+			s.pd.Serve(p.method, storeID(p.from), p.data, reply)
+		}
+	case replyPacket:
+		var err error
+		if p.failed {
+			err = errRemote
+		}
+		if s.life == p.life {
+			s.endCall(p.id, p.data, err)
+		}
+	case funcPacket:
+		p.run()
+	}
+}
+
+func (s *store) endCall(id uint64, response []byte, err error) {
+	if done := s.calls[id]; done != nil {
+		delete(s.calls, id)
+		done(response, err)
 	}
 }
 
 var errRemote = errors.New("sim: the call failed")
-
-// appear makes an uninitialised replica of a group that this store has not heard of: it votes and
-// waits for a snapshot (B6).
-func (s *store) appear(p *packet) *group {
-	if p.group == raftid.PDGroup || p.kind != raftPacket {
-		return nil
-	}
-	switch p.msg.GetType() {
-	case raftpb.MsgVote, raftpb.MsgPreVote, raftpb.MsgApp, raftpb.MsgHeartbeat:
-	default:
-		return nil
-	}
-	i := int(p.group - raftid.FirstRegion)
-	if i >= len(s.w.boot.Regions) {
-		return nil // of a split: its position is here, or will be, unless a snapshot jumps over it (see reconcile)
-	}
-	d := s.w.boot.Regions[i]
-	if err := s.startRegion(region.InitialPosition(d, 1), true); err != nil {
-		s.w.fail("store %d region %d: %v", s.i, p.group, err)
-		return nil
-	}
-	s.w.event("s%d g%d appears uninitialised", s.i, p.group)
-	return s.groups[p.group]
-}
 
 func (w *World) deliverToGroup(g *group, p *packet) {
 	if g.mailboxFull() {
 		w.lose(p)
 		return
 	}
+	from := p.control.From
+	if p.msg != nil {
+		from = raftid.ReplicaID(p.msg.GetFrom())
+	}
+	g.in.Senders = append(g.in.Senders, raftstore.Address{Replica: from, Store: storeID(p.from)})
 	switch p.kind {
 	case raftPacket:
 		g.in.Messages = append(g.in.Messages, p.msg)
@@ -223,6 +220,10 @@ func (w *World) deliverToGroup(g *group, p *packet) {
 // stage hands a whole snapshot to its group.
 func (w *World) stage(g *group, p *packet) {
 	md := p.msg.GetSnapshot().GetMetadata()
+	if p.msg.GetTo() != uint64(g.self) {
+		w.snapshotSent(p, false)
+		return
+	}
 	if !g.g.Status().WantsSnapshot(md.GetIndex()) {
 		g.in.Messages = append(g.in.Messages, raftstore.ProbeOf(p.msg))
 		g.ready = true
@@ -234,13 +235,11 @@ func (w *World) stage(g *group, p *packet) {
 		return
 	}
 	meta := raftstore.SnapshotMeta{Index: md.GetIndex(), Term: md.GetTerm(), ConfState: md.GetConfState()}
-	var machine raftstore.StateMachine = g.s.member
-	if g.replica != nil {
-		machine = g.replica
-	}
-	sink, err := machine.Receive(meta)
+	sink, err := g.machine.Receive(meta)
 	if err == nil {
-		_, err = sink.Write(p.data)
+		if _, err = sink.Write(p.data); err != nil {
+			g.s.must(sink.Close())
+		}
 	}
 	if err != nil {
 		// As at a real store, a snapshot that does not fit is refused, for example one that is

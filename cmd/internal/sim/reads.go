@@ -63,8 +63,8 @@ func (c *checker) clientRead() {
 	w.stats.Reads++
 	s.oracle.ReadPointFunc(func(p pdpb.ReadPoint, err error) {
 		switch {
-		case errors.Is(err, regionpb.ErrorOf(regionpb.TooManyRequests)):
-			c.pending = slices.DeleteFunc(c.pending, func(x *read) bool { return x == r }) // too many wait for a leader
+		case errors.Is(err, regionpb.ErrorOf(regionpb.TooManyRequests)), replicaGone(err):
+			c.pending = slices.DeleteFunc(c.pending, func(x *read) bool { return x == r })
 		case err != nil:
 			w.fail("read %d: %v", r.id, err)
 		default:
@@ -117,6 +117,17 @@ func (c *checker) readableIn(s *store, id pdpb.RegionID) *group {
 	return g
 }
 
+// read is TryRead. Where replicas move, the reader is sometimes descheduled before it scans.
+func (g *group) read(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+	g.s.reading = g.s.w.aim.members > 0 && g.s.w.chance(3)
+	defer func() { g.s.reading = false }()
+	return g.replica.TryRead(req)
+}
+
+func replicaGone(err error) bool {
+	return errors.Is(err, regionpb.ErrorOf(regionpb.Stopped)) || errors.Is(err, regionpb.ErrorOf(regionpb.RegionNotFound))
+}
+
 // serve tries what is missing of a read; it returns whether the read goes on.
 func (c *checker) serve(r *read) bool {
 	for _, i := range r.regions {
@@ -129,7 +140,7 @@ func (c *checker) serve(r *read) bool {
 			continue
 		}
 		d := c.w.region(i)
-		resp, err := g.replica.TryRead(&regionpb.ReadRequest{Region: d.ID, Epoch: 1, Cut: r.point.Cut, Rev: r.rev, Span: c.w.block(i)})
+		resp, err := g.read(&regionpb.ReadRequest{Region: d.ID, Epoch: 1, Cut: r.point.Cut, Rev: r.rev, Span: c.w.block(i)})
 		var re *regionpb.Error
 		switch {
 		case err == nil:
@@ -138,7 +149,7 @@ func (c *checker) serve(r *read) bool {
 			c.checkCount(r, g, i)
 			c.w.stats.Served++
 			c.w.event("read %d of region %d at %v, revision %d by s%d", r.id, d.ID, r.point, r.rev, s.i)
-		case errors.As(err, &re) && re.Code == regionpb.NotComplete:
+		case errors.As(err, &re) && re.Code == regionpb.NotComplete, replicaGone(err):
 		case errors.As(err, &re) && re.Code == regionpb.Compacted && r.rev < c.mark.Floor:
 			c.w.stats.Compacted++ // a client takes a new point, or is told (C2)
 			return false
@@ -210,9 +221,9 @@ func (c *checker) serializable() {
 		c.oldRead(s, i, g)
 		return
 	}
-	resp, err := g.replica.TryRead(&regionpb.ReadRequest{Region: d.ID, Epoch: 1, Span: c.w.block(i)})
+	resp, err := g.read(&regionpb.ReadRequest{Region: d.ID, Epoch: 1, Span: c.w.block(i)})
 	var re *regionpb.Error
-	if errors.As(err, &re) && re.Code == regionpb.NotComplete && g.g.Status().Installing {
+	if errors.As(err, &re) && re.Code == regionpb.NotComplete && g.g.Status().Installing || replicaGone(err) {
 		return
 	}
 	if err != nil {
@@ -233,13 +244,13 @@ func (c *checker) serializable() {
 func (c *checker) oldRead(s *store, i int, g *group) {
 	d := c.w.region(i)
 	rev := 1 + mvcc.Revision(c.w.rng.IntN(int(c.mark.Rev)))
-	resp, err := g.replica.TryRead(&regionpb.ReadRequest{Region: d.ID, Epoch: 1, Rev: rev, Span: c.w.block(i)})
+	resp, err := g.read(&regionpb.ReadRequest{Region: d.ID, Epoch: 1, Rev: rev, Span: c.w.block(i)})
 	var re *regionpb.Error
 	switch {
 	case err == nil:
 		c.w.stats.Serializable++
 		c.locals = append(c.locals, &local{s.i, i, rev, pageOf(resp.KVs)})
-	case errors.As(err, &re) && re.Code == regionpb.FutureRevision:
+	case errors.As(err, &re) && re.Code == regionpb.FutureRevision, replicaGone(err):
 	case errors.As(err, &re) && re.Code == regionpb.Compacted && rev < c.mark.Floor:
 		c.w.stats.Compacted++
 	default:

@@ -10,11 +10,14 @@ import (
 
 // unrest says what keeps the healed cluster from being at rest, "" when nothing does.
 func (c *checker) unrest() string {
+	if why := c.restMembers(); why != "" {
+		return why
+	}
 	if len(c.open) > 0 {
 		return fmt.Sprintf("op %d waits at store %d", c.open[0].id, c.open[0].store)
 	}
 	for _, e := range c.events {
-		if s := c.w.stores[e.store]; !e.done && s.life == e.life {
+		if s := c.w.stores[e.store]; !e.done && s.up && s.life == e.life {
 			return fmt.Sprintf("%s, asked for at store %d, waits", e.name, e.store)
 		}
 	}
@@ -53,28 +56,26 @@ func (c *checker) unrest() string {
 		}
 	}
 	for _, s := range c.w.stores {
-		if s.member == nil {
+		m := s.member()
+		if !s.up || m == nil {
 			continue
 		}
-		if st := s.member.Status(); st.Mark != c.mark {
+		if st := m.Status(); st.Mark != c.mark {
 			return fmt.Sprintf("pd's member %d is at %v of %v", s.i, st.Mark, c.mark)
-		} else if n := s.member.Machine().Core().OpenTxns(); n > 0 {
+		} else if n := m.Machine().Core().OpenTxns(); n > 0 {
 			return fmt.Sprintf("pd's member %d has %d attempts that are not decided\n%s", s.i, n, c.sealState(s))
 		} else if st.Held > 0 {
 			return fmt.Sprintf("pd's member %d holds %d items\n%s", s.i, st.Held, c.sealState(s))
-		} else if !s.member.Idle() {
+		} else if !m.Idle() {
 			return fmt.Sprintf("pd's member %d is not idle: %+v", s.i, st)
 		}
-	}
-	if why := c.restSplits(); why != "" {
-		return why
 	}
 	return c.restWatches()
 }
 
 // sealState says what each replica knows of the seals that pd waits for.
 func (c *checker) sealState(member *store) string {
-	out := member.member.Machine().Core().String()
+	out := member.member().Machine().Core().String()
 	for _, s := range c.w.stores {
 		for _, id := range s.ids {
 			if g := s.groups[id]; g.replica != nil {

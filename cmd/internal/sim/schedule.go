@@ -6,6 +6,7 @@ import (
 
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
+	"braid/region/host"
 )
 
 // step is a millisecond: perhaps a fault, perhaps requests, and every store does a little.
@@ -45,8 +46,9 @@ func (w *World) step() {
 			return
 		}
 	}
+	w.stepOperator()
 	w.deliverDue()
-	if w.chance(60) {
+	if !a.control && w.chance(60) {
 		// A store that notices that the leader's store is gone: sleeping followers must wake.
 		if g := w.leaderless(); g != nil {
 			g.in.Campaign, g.ready = true, true
@@ -70,12 +72,7 @@ func (w *World) storeStep(s *store) {
 	if w.chance(a.tick) {
 		w.tick(s)
 	}
-	if s.dirNews && w.chance(a.reconcile) {
-		w.reconcile(s)
-	}
-	if len(s.born) > 0 && w.chance(4) {
-		w.bringUp(s)
-	}
+	s.stepHost(false)
 	w.work(s, 4)
 	if s.own != nil {
 		s.own.step()
@@ -150,19 +147,20 @@ func (w *World) victim() *store {
 
 // partition heals the network, or cuts off a store, a link, or one direction of a link.
 func (w *World) partition() {
-	if len(w.stores) == 1 {
+	members := w.members()
+	if len(members) == 1 {
 		return
 	}
 	w.net.blocked = [storesMax][storesMax]bool{}
 	v := w.victim().i
-	other := (v + 1 + w.rng.IntN(len(w.stores)-1)) % len(w.stores)
+	other := pick(w, slices.DeleteFunc(w.members(), func(s *store) bool { return s.i == v })).i
 	cut := func(a, b int) { w.net.blocked[a][b], w.net.blocked[b][a] = true, true }
 	switch w.rng.IntN(8) {
 	case 0, 1, 2:
 		w.event("network heals")
 		return
 	case 3:
-		if len(w.stores) > 3 {
+		if len(members) > 3 {
 			for i := range w.stores {
 				if i != v && i != other {
 					cut(v, i)
@@ -287,16 +285,13 @@ func (w *World) leaderless() *group {
 }
 
 func (w *World) restart(s *store) {
+	if s.joining || s.wiped {
+		return
+	}
 	w.event("s%d restarts", s.i)
 	w.stats.Restarts++
 	if err := s.start(); err != nil {
 		w.fail("store %d does not start: %v", s.i, err)
-	}
-}
-
-func (w *World) reconcile(s *store) {
-	if err := s.reconcile(); err != nil {
-		w.fail("store %d: %v", s.i, err)
 	}
 }
 
@@ -311,13 +306,20 @@ func (w *World) tick(s *store) {
 			g.in.Ticks = 1
 			g.ready = true
 		}
-		if g.replica != nil {
-			g.replica.Tick()
+	}
+	s.host.Tick()
+	s.oracle.Tick(w.now)
+	if s.pd != nil {
+		s.must(s.pd.Reconcile(s.table))
+	}
+	if s.ticks++; s.ticks%8 == 0 {
+		s.tasks[host.TaskReconcile], s.tasks[host.TaskDiscard] = true, s.host.Busy()
+		if m := s.member(); m != nil {
+			m.Tick()
 		}
 	}
-	s.oracle.Tick(w.now)
-	if s.ticks++; s.ticks%8 == 0 && s.member != nil {
-		s.member.Tick()
+	if w.aim.control {
+		s.tickControl()
 	}
 }
 
@@ -377,7 +379,11 @@ func (w *World) heal() {
 	}
 	w.event("healing")
 	var why string
-	for round := range healRounds {
+	rounds := healRounds
+	if w.aim.members > 0 {
+		rounds *= 2 // unfinished moves come first
+	}
+	for round := range rounds {
 		for _, s := range w.stores {
 			if !s.up {
 				w.restart(s)
@@ -394,7 +400,7 @@ func (w *World) heal() {
 			}
 		}
 	}
-	w.fail("LIVENESS: after %d rounds of healing %s", healRounds, why)
+	w.fail("LIVENESS: after %d rounds of healing %s", rounds, why)
 }
 
 // calmRound is a round in which everything works.
@@ -404,10 +410,10 @@ func (w *World) calmRound(round int) {
 		if w.err != nil {
 			return
 		}
-		if s.dirNews {
-			w.reconcile(s)
+		if !s.up {
+			continue
 		}
-		w.bringUp(s)
+		s.stepHost(true)
 		s.disk.Flush(-1)
 		w.work(s, 40)
 		if s.own != nil {
@@ -423,6 +429,7 @@ func (w *World) calmRound(round int) {
 			s.flushEngine()
 		}
 	}
+	w.stepOperator()
 	w.check.stepEnds()
 	w.check.stepTxns()
 	w.check.stepWatches()

@@ -27,6 +27,7 @@ import (
 	"braid/mvcc"
 	"braid/pd"
 	"braid/pd/pdpb"
+	"braid/pd/placement"
 	"braid/raftstore/raftid"
 )
 
@@ -53,24 +54,28 @@ const storesMax = 16
 
 // World is a cluster in one goroutine.
 type World struct {
-	cfg     Config
-	rng     *rand.Rand
-	aim     aim
-	mut     mutants
-	now     time.Duration
-	calm    bool // healing: no faults
-	quiet   bool // no faults either, but requests as ever; see progress.go
-	quietAt time.Duration
-	stores  []*store
-	net     network
-	stopped int // the store whose clock stands still, -1 for none
-	deposed deposal
-	boot    *pd.Bootstrap
-	regions []pdpb.Descriptor // by start key, as of the newest cut
-	pd      pdpb.Descriptor   // of pd's own group, likewise
-	check   *checker
-	stats   Stats
-	hash    interface {
+	cfg      Config
+	rng      *rand.Rand
+	aim      aim
+	mut      mutants
+	now      time.Duration
+	calm     bool // healing: no faults
+	quiet    bool // no faults either, but requests as ever; see progress.go
+	quietAt  time.Duration
+	stores   []*store
+	net      network
+	stopped  int // the store whose clock stands still, -1 for none
+	deposed  deposal
+	boot     *pd.Bootstrap
+	regions  []pdpb.Descriptor // by start key, as of the newest cut
+	pd       pdpb.Descriptor   // of pd's own group, likewise
+	table    *pdpb.Cluster     // the newest that any replica has applied; nil at level 1
+	replicas int               // of a region, given enough stores
+	operator operator
+	exports  []*mvcc.MemSpan // the state in snapshots
+	check    *checker
+	stats    Stats
+	hash     interface {
 		io.Writer
 		Sum64() uint64
 	}
@@ -82,7 +87,7 @@ func Run(cfg Config) Result {
 	w := newWorld(cfg)
 	if w.err == nil {
 		w.guard(func() {
-			w.steps(cfg.Steps)
+			w.steps(w.cfg.Steps)
 			w.heal()
 			w.check.final()
 		})
@@ -141,6 +146,7 @@ func (w *World) setUp() error {
 		return fmt.Errorf("no aim %q", w.cfg.Aim)
 	}
 	w.boot = &pd.Bootstrap{ClusterID: 7, Mode: pdpb.MultiGroup}
+	w.cfg.Steps *= max(1, w.aim.length)
 	if w.aim.regions > 0 {
 		w.cfg.Regions = w.aim.regions
 	}
@@ -148,30 +154,20 @@ func (w *World) setUp() error {
 		w.cfg.Regions, w.boot.Mode = 1, pdpb.SingleGroup
 	}
 	n := pick(w, w.aim.stores)
-	replicas := min(n, pick(w, w.aim.replicas))
+	w.replicas = pick(w, w.aim.replicas)
 	if w.aim.oneGroup {
-		replicas = n
-	} else {
-		w.pd.ID = raftid.PDGroup
-		for i := range min(n-1+n%2, 5) {
-			w.pd.Peers = append(w.pd.Peers, pdpb.Peer{Replica: raftid.ReplicaID(i + 1), Store: storeID(i)})
-		}
+		w.replicas = storesMax
 	}
 	for i := range n {
-		w.boot.Stores = append(w.boot.Stores, pdpb.Store{ID: storeID(i), Name: fmt.Sprintf("s%d", i+1)})
+		w.boot.Stores = append(w.boot.Stores, pdpb.Store{ID: storeID(i), Name: fmt.Sprintf("s%d", i), PeerURLs: urls(i), ClientURLs: urls(i)})
 	}
-	for r := range w.cfg.Regions {
-		d := pdpb.Descriptor{ID: raftid.FirstRegion + raftid.GroupID(r), Span: w.block(r), Epoch: 1, Incarnation: 1, StartIndex: 10, StartTerm: 1}
-		if w.aim.splits > 0 {
-			d.Span.End = nil
-		}
-		for j := range replicas {
-			d.Peers = append(d.Peers, pdpb.Peer{Replica: raftid.ReplicaID(j + 1), Store: storeID((r + j) % n)})
-		}
-		w.boot.Regions = append(w.boot.Regions, d)
-		if w.aim.splits > 0 {
-			break // the others are made on the way
-		}
+	var splitKeys [][]byte
+	for r := 1; r < w.cfg.Regions && w.aim.splits == 0; r++ { // else they are split off on the way
+		splitKeys = append(splitKeys, w.block(r).Start)
+	}
+	w.boot.Regions = placement.InitialRegions(w.boot.Stores, splitKeys, w.replicas)
+	if !w.aim.oneGroup {
+		w.pd = placement.InitialPD(w.boot.Stores)
 	}
 	w.regions = slices.Clone(w.boot.Regions)
 	for i := range n {
@@ -186,6 +182,8 @@ func (w *World) setUp() error {
 }
 
 func storeID(i int) raftid.StoreID { return raftid.StoreID(i + 1) }
+
+func urls(i int) []string { return []string{fmt.Sprintf("sim://s%d", i)} }
 
 // key is the i-th key; keys of one region are neighbours.
 func key(i int) []byte { return fmt.Appendf(nil, "k%02d", i) }

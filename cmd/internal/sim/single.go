@@ -1,15 +1,13 @@
 package sim
 
 import (
-	"errors"
-	"slices"
 	"time"
 
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
-	"braid/region"
+	"braid/region/host"
 	"braid/region/regionpb"
 )
 
@@ -21,6 +19,7 @@ type oracle interface {
 	WantMark(cut pdpb.Cut)
 	StandsStillSince() (time.Duration, bool)
 	Directory() *order.Directory
+	Leader() (raftid.StoreID, uint64)
 	Tick(now time.Duration)
 }
 
@@ -37,153 +36,113 @@ func (w *World) orderGroup() raftid.GroupID {
 	return raftid.PDGroup
 }
 
-// ownOracle is the oracle of a store in single-group mode: pd.Single, driven by the store's replica as
-// the product's shell drives it.
-type ownOracle struct {
-	s    *store
-	core *pd.Single
-	// As of the newest command or load.
-	directory *order.Directory
-	newest    pdpb.Mark
-	points    []ownPoint // wait until their index is applied
+// singleOracle adapts pd.SingleClient and the one region's replica to oracle.
+type singleOracle struct {
+	*pd.SingleClient
+	s      *store
+	points []pendingPoint
+	// deadlines end unanswered calls, as the transport does.
+	deadlines []callDeadline
 }
 
-type ownPoint struct {
-	index uint64
-	done  func(pdpb.ReadPoint, error)
+// pendingPoint is a read point that waits until its index is applied.
+type pendingPoint struct {
+	replica *host.Replica
+	index   uint64
+	done    func(pdpb.ReadPoint, error)
 }
 
-func (s *store) newOwnOracle() *ownOracle {
-	o := &ownOracle{s: s}
-	o.core = pd.NewSingle(pd.SingleConfig{
-		Bootstrap: s.w.boot, Origin: uint64(s.id)<<32 + s.life, Mutants: s.w.mut.order,
-		OnCut: func(index, term uint64, p *order.CutProposal, res *order.CutResult) {
-			s.w.check.cutApplied(s, index, term, &pd.Entry{Cut: p}, pd.Result{Cut: res})
+type callDeadline struct {
+	id uint64
+	at time.Duration
+}
+
+func (s *store) startSingle(regions *host.Config) {
+	o := &singleOracle{s: s}
+	o.SingleClient = pd.NewSingleClient(pd.SingleClientConfig{
+		SingleConfig: pd.SingleConfig{
+			Bootstrap: s.bootstrap(), Origin: uint64(s.id)<<32 + s.life, Mutants: s.w.mut.order,
+			OnCut: func(index, term uint64, p *order.CutProposal, res *order.CutResult) {
+				s.w.check.cutApplied(s, index, term, &pd.Entry{Cut: p}, pd.Result{Cut: res})
+			},
 		},
-		OnChange: func(m *pd.Machine) {
-			if o.directory == nil || o.directory.Version != m.Version() {
-				o.directory, s.dirNews = m.Directory(), true
+		Store: s.id, Net: o, Cluster: func() *pdpb.Cluster { return s.table },
+		OnDirectory: func() { s.tasks[host.TaskReconcile] = true },
+		Replica: func() pd.SingleReplica {
+			if r := s.host.Served(singleGroup); r != nil {
+				return r
 			}
-			o.newest = m.Core().Mark()
+			return nil
 		},
 	})
-	return o
+	s.own, s.oracle = o, o
+	regions.Replica.Orderer, regions.Replica.Meta = o.Machine(), o.Machine()
 }
 
-// ownMachine is pd.Single as the store's replica calls it.
-type ownMachine struct{ o *ownOracle }
-
-func (m ownMachine) ApplyMeta(index, term uint64, payload []byte) {
-	m.o.core.ApplyMeta(index, term, payload)
-}
-
-// AppendState implements region.MetaMachine.
-func (m ownMachine) AppendState(b []byte) []byte {
-	if m.o.s.w.mut.noMeta {
-		return b
+// descriptor is the one region as the cached member table has it.
+func (o *singleOracle) descriptor() pdpb.Descriptor {
+	if t := o.s.table; t != nil {
+		return t.PD
 	}
-	return m.o.core.AppendState(b)
+	return o.s.w.boot.Regions[0]
 }
 
-// LoadState implements region.MetaMachine.
-func (m ownMachine) LoadState(state []byte, _ *region.Position) error { return m.o.core.Load(state) }
+// Call implements order.Net.
+func (o *singleOracle) Call(to raftid.StoreID, m order.Method, payload []byte, done func([]byte, error)) {
+	simNet{o.s}.Call(to, m, payload, done)
+	o.deadlines = append(o.deadlines, callDeadline{o.s.lastID, o.s.w.now + 100*time.Millisecond})
+}
 
-func (o *ownOracle) replica() *region.Replica {
-	if g := o.s.groups[singleGroup]; g != nil {
-		return g.replica
+// Tick ends the calls that are past their deadline.
+func (o *singleOracle) Tick(now time.Duration) {
+	for len(o.deadlines) > 0 && o.deadlines[0].at <= now {
+		id := o.deadlines[0].id
+		o.deadlines = o.deadlines[1:]
+		o.s.endCall(id, nil, errRemote)
 	}
-	return nil
 }
 
-// ReadPointFunc is a ReadIndex.
-func (o *ownOracle) ReadPointFunc(done func(pdpb.ReadPoint, error)) {
-	if _, leads := o.replica().Leader(); leads && o.s.w.mut.noIndexQuorum {
-		o.points = append(o.points, ownPoint{0, done})
+// ReadPointFunc is region.Replica.ReadPoint without blocking.
+func (o *singleOracle) ReadPointFunc(done func(pdpb.ReadPoint, error)) {
+	r := o.s.host.Get(singleGroup)
+	if r == nil {
+		done(pdpb.ReadPoint{}, regionpb.ErrorOf(regionpb.RegionNotFound))
 		return
 	}
-	o.replica().ReadIndex(func(index uint64, err error) {
+	r.ReadIndex(func(index uint64, err error) {
 		if err != nil {
 			done(pdpb.ReadPoint{}, err)
 			return
 		}
-		o.points = append(o.points, ownPoint{index, done})
+		o.points = append(o.points, pendingPoint{r, index, done})
 	})
 }
 
-// step answers whose index is applied.
-func (o *ownOracle) step() {
-	for _, p := range slices.Clone(o.points) {
-		if at, ok := o.replica().PointAt(p.index); ok {
-			o.points = o.points[:copy(o.points, o.points[1:])]
+// step answers the read points whose index is applied.
+func (o *singleOracle) step() {
+	points := o.points
+	o.points = nil
+	for _, p := range points {
+		if at, ok := p.replica.PointAt(p.index); ok {
 			p.done(at, nil)
+		} else if p.replica != o.s.host.Get(singleGroup) {
+			p.done(at, regionpb.ErrorOf(regionpb.Stopped))
 		} else {
-			return
+			o.points = append(o.points, p)
 		}
 	}
 }
 
-// ProposeFunc puts an event into the log if this store leads.
-func (o *ownOracle) ProposeFunc(e order.Event, done func(order.EventResult, error)) {
-	payload, id := o.core.Command(e)
-	o.replica().ProposeMeta(payload, func(err error) {
-		res, ok := o.core.Take(id)
-		switch {
-		case err == nil && ok:
-			done(res, res.Err())
-		case err == nil:
-			done(order.EventResult{}, regionpb.ErrorOf(regionpb.Unknown))
-		default:
-			done(order.EventResult{}, err)
-		}
-	})
-}
-
-// Mark is what is applied here.
-func (o *ownOracle) Mark() pdpb.Mark {
-	r := o.replica()
-	if r == nil {
-		return pdpb.Mark{Floor: order.NoFloor}
+// Leader is the one region's; the term is not needed.
+func (o *singleOracle) Leader() (leader raftid.StoreID, term uint64) {
+	if r := o.s.host.Get(singleGroup); r != nil {
+		leader, _ = r.Leader()
 	}
-	p := r.Applied()
-	return pdpb.Mark{Cut: p.Cut, Rev: p.Revision, Floor: o.newest.Floor, Fence: o.newest.Fence}
+	return leader, 0
 }
 
 // WantMark does nothing: what is applied is complete.
-func (o *ownOracle) WantMark(pdpb.Cut) {}
+func (o *singleOracle) WantMark(pdpb.Cut) {}
 
 // StandsStillSince says nothing: a store without a leader shows by its region.
-func (o *ownOracle) StandsStillSince() (time.Duration, bool) { return 0, false }
-
-// Directory is the machine's.
-func (o *ownOracle) Directory() *order.Directory { return o.directory }
-
-// Tick does nothing: the group's clock is the replica's.
-func (o *ownOracle) Tick(time.Duration) {}
-
-// startSingle starts the one replica, or makes it as the flags of the store describe it.
-func (s *store) startSingle() error {
-	s.own = s.newOwnOracle()
-	s.oracle = s.own
-	if data, ok := s.engine.Positions()[uint64(singleGroup)]; ok {
-		pos, err := regionpb.DecodePosition(data)
-		if err != nil {
-			return err
-		}
-		return s.startRegion(pos, false)
-	}
-	return s.create(*s.w.region(0))
-}
-
-// create makes a replica that the store has not, flushed before it votes (D4).
-func (s *store) create(d pdpb.Descriptor) error {
-	log, pos := s.disk.Log(d.ID), region.InitialPosition(d, 1)
-	if log.LastIndex() > 0 || log.Hard().Term > 0 {
-		return s.startRegion(pos, true)
-	}
-	b := s.engine.NewBatch()
-	if err := errors.Join(b.SetPosition(uint64(d.ID), pos.Append(nil)), b.Commit(), b.Close()); err != nil {
-		return err
-	}
-	s.engine.Flush()
-	return s.startRegion(pos, false)
-}
+func (o *singleOracle) StandsStillSince() (time.Duration, bool) { return 0, false }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"slices"
 
-	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/region"
@@ -26,16 +25,19 @@ const firstChild = 1_000_000
 func (c *checker) split() {
 	w := c.w
 	i := 1 + w.rng.IntN(w.cfg.Regions-1)
-	d := w.region(i)
-	s := c.replicaFor(d.ID)
-	if s == nil {
-		return
+	if s := c.replicaFor(w.region(i).ID); s != nil {
+		c.splitAt(s, w.region(i).ID, key(i*keysPerRegion))
 	}
+}
+
+// splitAt asks a store's replica to split at the first key of a block.
+func (c *checker) splitAt(s *store, id pdpb.RegionID, at []byte) {
+	w, d := c.w, c.w.byID(id)
 	c.splits.asked++
 	child := pdpb.RegionID(firstChild + c.splits.asked)
-	w.event("split of g%d at block %d into g%d", d.ID, i, child)
-	fits := d.CanSplit(key(i * keysPerRegion))
-	s.groups[d.ID].replica.Split(&region.Split{Key: key(i * keysPerRegion), Child: child, Reply: func(err error) {
+	w.event("split of g%d at %s into g%d", d.ID, at, child)
+	fits := d.CanSplit(at)
+	s.groups[d.ID].replica.Split(&region.Split{Key: at, Child: child, Reply: func(err error) {
 		w.event("split into g%d: %v", child, err)
 		made := slices.ContainsFunc(w.regions, func(d pdpb.Descriptor) bool { return d.ID == child })
 		var re *regionpb.Error
@@ -72,53 +74,4 @@ func (c *checker) owned(id pdpb.RegionID, cut pdpb.Cut, fx []regionpb.Effect) {
 			}
 		}
 	}
-}
-
-// restSplits says what of the splits keeps a healed cluster from being at rest.
-func (c *checker) restSplits() string {
-	for _, s := range c.w.stores {
-		if len(s.born) > 0 {
-			return "a region's replica has not started"
-		}
-	}
-	return ""
-}
-
-// split makes the replica of a region that was split off the one of g.
-func (s *store) split(g *group, pos *region.Position) {
-	child, err := s.host(*pos)
-	if err != nil {
-		s.w.fail("store %d: %v", s.i, err)
-		return
-	}
-	child.feed = g.feed.Split(pos.Descriptor.Span.Start, watchSource{s, child.replica})
-	s.born = append(s.born, child)
-	s.w.event("s%d g%d splits off g%d", s.i, g.id, child.id)
-}
-
-// bringUp starts the groups of such replicas.
-func (w *World) bringUp(s *store) {
-	list := s.born
-	s.born = nil
-	for _, g := range list {
-		if err := s.run(g, false); err != nil {
-			w.fail("store %d region %d: %v", s.i, g.id, err)
-		}
-	}
-}
-
-// createSplit makes the replica of a region that was split off another one, if that came here in a snapshot from
-// after the split. Else the other one's replica will make it.
-func (s *store) createSplit(d *pdpb.Descriptor) error {
-	if slices.ContainsFunc(s.born, func(g *group) bool { return g.id == d.ID }) {
-		return nil
-	}
-	of := s.groups[d.Origin.Region]
-	if of == nil || of.replica.Applied().Index < d.Origin.Index {
-		s.dirNews = true // look again
-		return nil
-	}
-	s.w.event("s%d g%d begins without state", s.i, d.ID)
-	s.w.stats.Jumped++
-	return s.startRegion(region.InitialPosition(*d, mvcc.Revision(1)), !s.w.mut.emptyChild)
 }

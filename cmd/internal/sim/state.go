@@ -7,44 +7,74 @@ import (
 	"io"
 
 	"braid/mvcc"
-	"braid/pd/pdpb"
 	"braid/region"
 )
 
-// backend pins and installs one region's state in the engine. What travels is a handle: the
-// state itself is a Go value in the sender's table.
-type backend struct {
+// stateEngine implements host.Engine. A snapshot carries only a handle to state in World.exports.
+type stateEngine struct {
+	*mvcc.MemStore
 	s *store
-	g *group
 }
 
-type pinned struct {
-	s    *store
-	data *mvcc.MemSpan
-}
-
-func (b backend) Pin() (region.PinnedState, error) {
-	data, _ := b.s.engine.ExportSpan(0, b.g.replica.Descriptor().Span)
-	return pinned{b.s, data}, nil
-}
-
-// Position is asked for right after Pin.
-func (p pinned) Position(group uint64) ([]byte, bool, error) {
-	pos, ok := p.s.engine.Position(group)
+func (e stateEngine) Position(group uint64) ([]byte, bool, error) {
+	pos, ok := e.MemStore.Position(group)
 	return pos, ok, nil
 }
 
-func (p pinned) Export(_ context.Context, _ mvcc.Span, w io.Writer) error {
-	h := uint64(len(p.s.spans))<<4 | uint64(p.s.i)
-	p.s.spans[h] = p.data
-	_, err := w.Write(binary.BigEndian.AppendUint64(nil, h))
+func (e stateEngine) Positions() (map[uint64][]byte, error) { return e.MemStore.Positions(), nil }
+
+func (e stateEngine) DurablePositions() (map[uint64][]byte, error) { return e.Crash().Positions(), nil }
+
+func (e stateEngine) Flush() error {
+	e.MemStore.Flush()
+	return nil
+}
+
+func (e stateEngine) GC(_ context.Context, span mvcc.Span, from, to mvcc.Revision, pace func(int) error) (mvcc.GCStats, error) {
+	st := e.MemStore.GC(span, from, to)
+	e.s.w.stats.GCs++
+	e.s.w.stats.Removed += int(st.Removed)
+	e.s.w.event("s%d collects %v to %d: %d", e.s.i, span, to, st.Removed)
+	return st, pace(int(st.Visited))
+}
+
+// Scan lets the host remove replicas between a reader's ownership check and its scan (X4).
+func (e stateEngine) Scan(span mvcc.Span, at mvcc.Revision, o mvcc.ScanOptions, fn func(*mvcc.Version) bool) error {
+	if s := e.s; s.reading {
+		s.reading = false
+		s.stepHost(true)
+		s.disk.Flush(-1)
+		s.stepHost(true)
+	}
+	return e.MemStore.Scan(span, at, o, fn)
+}
+
+func (e stateEngine) Pin() (region.PinnedState, error) {
+	data, _ := e.ExportSpan(0, mvcc.Span{})
+	return pinned{e.s.w, data, e.MemStore.Positions()}, nil
+}
+
+type pinned struct {
+	w         *World
+	data      *mvcc.MemSpan
+	positions map[uint64][]byte
+}
+
+func (p pinned) Position(group uint64) ([]byte, bool, error) {
+	pos, ok := p.positions[group]
+	return pos, ok, nil
+}
+
+func (p pinned) Export(_ context.Context, span mvcc.Span, w io.Writer) error {
+	p.w.exports = append(p.w.exports, p.data.Within(span))
+	_, err := w.Write(binary.BigEndian.AppendUint64(nil, uint64(len(p.w.exports)-1)))
 	return err
 }
 
 func (p pinned) Close() error { return nil }
 
-func (b backend) Import(group uint64, _ mvcc.Span) (region.StateImport, error) {
-	return &importer{s: b.s, group: group}, nil
+func (e stateEngine) Import(group uint64, _ mvcc.Span) (region.StateImport, error) {
+	return &importer{s: e.s, group: group}, nil
 }
 
 type importer struct {
@@ -62,12 +92,10 @@ func (i *importer) Install(position []byte) error {
 	if len(i.buf) != 8 {
 		return fmt.Errorf("sim: snapshot of %d bytes", len(i.buf))
 	}
-	h := binary.BigEndian.Uint64(i.buf)
-	data := i.s.w.stores[h&15].spans[h]
+	data := i.s.w.exports[binary.BigEndian.Uint64(i.buf)]
 	if i.s.w.mut.noIndex {
 		data = data.WithoutIndex()
 	}
-	delete(i.s.collected, pdpb.RegionID(i.group))
 	if i.s.w.mut.ingestNoFlush {
 		kind := mvcc.ImportAhead
 		if i.s.w.rng.IntN(2) == 0 {

@@ -26,7 +26,20 @@ func (w *World) holders(id raftid.GroupID) (list []*store) {
 }
 
 // anyStore picks a store for a client or a fault.
-func (w *World) anyStore() *store { return pick(w, w.stores) }
+func (w *World) anyStore() *store { return pick(w, w.members()) }
+
+// members returns the stores that run or will restart.
+func (w *World) members() []*store {
+	return slices.DeleteFunc(slices.Clone(w.stores), func(s *store) bool { return s.joining || s.wiped })
+}
+
+// descriptors returns all groups as of the newest cut.
+func (w *World) descriptors() []pdpb.Descriptor {
+	if w.aim.oneGroup {
+		return w.regions
+	}
+	return append(slices.Clone(w.regions), w.pd)
+}
 
 // anyHost picks a store that has a replica of the group, even one that the descriptor no longer
 // names: a client with a stale cache would ask it.
@@ -45,13 +58,26 @@ func (w *World) anyPeer(id raftid.GroupID) raftid.ReplicaID {
 
 func pick[T any](w *World, list []T) T { return list[w.rng.IntN(len(list))] }
 
-// onQuorum reports whether an entry is durable on a majority of its group's voters (I8).
+// onQuorum reports whether an entry is durable on a member of every quorum of its group (I8).
 func (w *World) onQuorum(id raftid.GroupID, index, term uint64) bool {
-	n, stores := 0, w.holders(id)
-	for _, s := range stores {
-		if holds(s, id, index, term) {
-			n++
+	return w.blocksElections(w.descriptor(id), func(s *store) bool { return holds(s, id, index, term) })
+}
+
+// blocksElections reports whether every quorum of a group includes a store that matches. A store whose
+// disk was lost counts too: it never votes again.
+func (w *World) blocksElections(d *pdpb.Descriptor, match func(*store) bool) bool {
+	for _, half := range []pdpb.Role{pdpb.Incoming, pdpb.Demoting} {
+		voters, others := 0, 0
+		for _, p := range d.Peers {
+			if s := w.store(p.Store); p.Role == pdpb.Voter || p.Role == half {
+				if voters++; s != w.operator.lost && !match(s) {
+					others++
+				}
+			}
+		}
+		if others <= voters/2 {
+			return true
 		}
 	}
-	return n > len(stores)/2
+	return false
 }

@@ -13,6 +13,7 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region"
+	"braid/region/host"
 	"braid/watchsvc"
 )
 
@@ -98,7 +99,7 @@ func (s *store) openHub() {
 		Now:     func() time.Time { return time.Unix(0, 0).Add(s.w.now) },
 		Mutants: s.w.mut.watch,
 	})
-	s.hubDue = 0
+	s.hubDue, s.feeds = 0, map[pdpb.RegionID]*watchsvc.Feed{}
 }
 
 // turnHub gives the hub a turn when it was woken, or when progress requests wait.
@@ -119,16 +120,27 @@ func (w *World) turnHub(s *store) {
 }
 
 // feedHub makes a replica feed the hub.
-func (s *store) feedHub(g *group, cfg *region.Config) {
-	cfg.Observer.Events = func(events []mvcc.Version, through mvcc.Revision) { g.feed.Events(events, through) }
-	cfg.Observer.Installed = func(p *region.Position) {
-		if was, is := g.replica.Descriptor().Span.End, p.Descriptor.Span.End; !bytes.Equal(was, is) {
-			g.feed.Narrow(is)
+func (s *store) feedHub(r *host.Replica, o *host.Observer) {
+	if s.w.aim.watches == 0 {
+		return
+	}
+	var feed *watchsvc.Feed
+	o.Created = func(parent *host.Replica) {
+		if pos := r.Applied(); parent != nil {
+			feed = s.feeds[parent.ID()].Split(pos.Descriptor.Span.Start, watchSource{s, r.Replica})
+		} else {
+			feed = s.hub.Attach(pos.Descriptor.Span, pos.Revision, watchSource{s, r.Replica})
+		}
+		s.feeds[r.ID()] = feed
+	}
+	o.Events = func(events []mvcc.Version, through mvcc.Revision) { feed.Events(events, through) }
+	o.Installed = func(p *region.Position) {
+		if was, is := r.Descriptor().Span.End, p.Descriptor.Span.End; !bytes.Equal(was, is) {
+			feed.Narrow(is)
 		}
 		if !s.w.mut.noReset {
-			g.feed.Reset(p.Revision)
+			feed.Reset(p.Revision)
 		}
-		g.register()
 	}
 }
 
@@ -241,7 +253,7 @@ func (c *checker) startWatch() {
 // place finds a stream for a watch, or opens one.
 func (c *checker) place(a *watch) {
 	w := c.w
-	s := w.stores[w.rng.IntN(len(w.stores))]
+	s := w.anyStore()
 	if !s.up {
 		return
 	}

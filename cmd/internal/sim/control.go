@@ -1,0 +1,234 @@
+package sim
+
+import (
+	"slices"
+
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/pd/placement"
+	"braid/raftstore/raftid"
+	"braid/region/host"
+)
+
+// control is the volatile state of a store's failure detector, planner and policies.
+type control struct {
+	heard   [storesMax]uint64 // the life of each store that counts as alive, else 0
+	memory  placement.Memory
+	round   placement.Round // the last one
+	leaders placement.Leaders
+	stall   placement.Stall
+	cpu     float64
+}
+
+func (s *store) tickControl() {
+	s.detectFailures()
+	if d := s.oracle.Directory(); d != nil && s.w.chance(2) {
+		s.cacheTable(d.Cluster)
+	}
+	if s.ticks%2 == 0 {
+		s.plan()
+	}
+	if s.ticks%16 == 0 && !s.w.calm {
+		s.applyPolicy()
+	}
+}
+
+// knows reports whether the cached table, or else the initial cluster, lists another store.
+func (s *store) knows(o *store) bool {
+	if s.table == nil {
+		return o.bootstrap() != nil
+	}
+	_, ok := s.table.Member(o.id)
+	return ok
+}
+
+// admits reports whether the transport would connect two stores.
+func (s *store) admits(o *store) bool { return s.knows(o) && o.knows(s) }
+
+func (s *store) cacheTable(t *pdpb.Cluster) {
+	if t != nil && (s.table == nil || t.Version > s.table.Version) {
+		s.table, s.tasks[host.TaskReconcile] = t, true
+	}
+}
+
+func (s *store) alive(id raftid.StoreID) bool { return id == s.id || s.control.heard[id-1] != 0 }
+
+// detectFailures stands in for the transport. After a random delay it notices that a peer came or went,
+// and exchanges member tables with it (N5).
+func (s *store) detectFailures() {
+	w := s.w
+	for _, o := range w.stores {
+		if o == s || !w.chance(4) {
+			continue
+		}
+		var life uint64
+		if o.up && s.knows(o) && !w.net.blocked[s.i][o.i] && !w.net.blocked[o.i][s.i] {
+			life = o.life
+			if !o.knows(s) || w.chance(4) {
+				s.cacheTable(o.table)
+				o.cacheTable(s.table)
+			}
+		}
+		if was := s.control.heard[o.i]; was != 0 && was != life {
+			s.peerDown(o.id)
+		}
+		s.control.heard[o.i] = life
+	}
+}
+
+func (s *store) peerDown(peer raftid.StoreID) {
+	for _, id := range s.ids {
+		g := s.groups[id]
+		g.in.Down, g.ready = append(g.in.Down, peer), true
+		if g.replica != nil {
+			g.replica.OwnerDown(peer)
+		}
+	}
+	if s.client != nil {
+		s.client.HandleDown(peer)
+	}
+}
+
+// reconfigurable is a region's replica or pd's.
+type reconfigurable interface {
+	ChangePeers(pdpb.PeerChange, func(error))
+	ReportPeers(func(pdpb.GroupReport, bool))
+}
+
+// postToGroup runs f when a message reaches a store that has the group.
+func (s *store) postToGroup(to raftid.StoreID, id raftid.GroupID, f func(*group)) {
+	at := s.w.store(to)
+	s.post(at, func() {
+		if g := at.groups[id]; g != nil {
+			f(g)
+		}
+	})
+}
+
+// view is false until the store's directory has a member table.
+func (s *store) view() (placement.View, bool) {
+	d := s.oracle.Directory()
+	return placement.View{Directory: d, Alive: s.alive}, d != nil && d.Cluster != nil
+}
+
+// plan carries out a round of the planner if the store believes that it leads pd.
+func (s *store) plan() {
+	v, ok := s.view()
+	if g := s.groups[s.w.orderGroup()]; !ok || g == nil || !g.leading {
+		return
+	}
+	round := placement.Plan(v, &s.control.memory, s.w.now)
+	s.control.round = round
+	for _, p := range round.Polls {
+		for _, id := range p.Groups {
+			s.postToGroup(p.Store, id, func(g *group) {
+				g.machine.(reconfigurable).ReportPeers(func(r pdpb.GroupReport, ok bool) {
+					if ok {
+						s.w.operator.observe(r)
+						g.s.post(s, func() { s.control.memory.Observe([]pdpb.GroupReport{r}) })
+					}
+				})
+			})
+		}
+	}
+	for _, step := range round.Steps {
+		s.w.event("s%d plans %v", s.i, step)
+		s.postToGroup(step.Leader, step.Group, func(g *group) { g.execute(step) })
+	}
+	for _, cmd := range round.Commands {
+		s.command(cmd, nil)
+	}
+}
+
+func (g *group) execute(step placement.Step) {
+	if step.TransferTo != 0 {
+		g.in.Transfer, g.ready = step.TransferTo, true
+		return
+	}
+	g.s.w.check.requested[step.Change] = true
+	g.machine.(reconfigurable).ChangePeers(step.Change, func(err error) { g.s.w.event("s%d %v: %v", g.s.i, step, err) })
+}
+
+func (s *store) localView() *placement.LocalView {
+	v := &placement.LocalView{Self: s.id, Cluster: s.table, Alive: s.alive}
+	v.PDLeader, v.PDTerm = s.oracle.Leader()
+	for _, r := range s.host.All() {
+		if r.Initialized() {
+			leader, _ := r.Leader()
+			v.Regions = append(v.Regions, placement.LocalRegion{Descriptor: r.Descriptor(), Leader: leader, Writes: r.Stats().Writes})
+		}
+	}
+	d := s.oracle.Directory()
+	v.HoldsAll = d != nil && len(d.Regions) == len(v.Regions)
+	return v
+}
+
+// splitVersions is the size at which the policy splits a region.
+const splitVersions = 120
+
+// applyPolicy transfers leaders and splits regions as the product's policy advises.
+func (s *store) applyPolicy() {
+	w, c := s.w, &s.control
+	if w.aim.oneGroup {
+		return
+	}
+	if w.chance(6) {
+		c.cpu = w.rng.Float64()
+	}
+	v := s.localView()
+	c.leaders.BusyShare = placement.BusyShare
+	advice := c.leaders.Sample(v, c.cpu)
+	for _, t := range slices.Concat(advice.Gather, advice.Shed) {
+		w.stats.PolicyTransfers++
+		s.postToGroup(t.From, t.Group, func(g *group) { g.in.Offer, g.ready = t.To.Replica, true })
+	}
+	if since, stalled := s.oracle.StandsStillSince(); stalled {
+		for _, t := range c.stall.Transfers(v, since) {
+			w.stats.PolicyTransfers++
+			s.postToGroup(t.From, t.Group, func(g *group) { g.in.Transfer, g.ready = t.To.Replica, true })
+		}
+	}
+	if w.aim.splits == 0 {
+		return
+	}
+	split, err := v.SplitBySize(blockSizer{s}, splitVersions)
+	s.must(err)
+	if split == nil && advice.Hot != 0 {
+		split = &placement.Split{Region: advice.Hot, Key: placement.HotSplitKey(w.check.writtenBlocks(w.byID(advice.Hot).Span))}
+	}
+	if split != nil && split.Key != nil {
+		w.stats.PolicySplits++
+		w.check.splitAt(s, split.Region, split.Key)
+	}
+}
+
+// writtenBlocks returns the first key of the block of each recent request in a span.
+func (c *checker) writtenBlocks(span mvcc.Span) (keys [][]byte) {
+	for _, o := range c.ops[max(0, len(c.ops)-100):] {
+		if k := key(o.key - o.key%keysPerRegion); span.Contains(k) {
+			keys = append(keys, k)
+		}
+	}
+	return keys
+}
+
+// blockSizer implements placement.Sizer. It counts versions, and splits only between blocks.
+type blockSizer struct{ s *store }
+
+func (b blockSizer) SpanBytes(span mvcc.Span) (uint64, error) {
+	data, _ := b.s.engine.ExportSpan(0, span)
+	return uint64(data.Len()), nil
+}
+
+func (b blockSizer) Middle(span mvcc.Span) ([]byte, error) {
+	var starts [][]byte
+	for i := range b.s.w.cfg.Regions {
+		if k := key(i * keysPerRegion); span.Contains(k) {
+			starts = append(starts, k)
+		}
+	}
+	if len(starts) < 2 {
+		return nil, nil
+	}
+	return starts[len(starts)/2], nil
+}

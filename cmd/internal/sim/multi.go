@@ -1,0 +1,79 @@
+package sim
+
+import (
+	"slices"
+	"time"
+
+	"braid/pd"
+	"braid/pd/order"
+	"braid/pd/placement"
+	"braid/raftstore"
+	"braid/raftstore/raftid"
+	"braid/region/host"
+)
+
+// startMulti starts pd's client and, if the store has one, its replica of pd.
+func (s *store) startMulti(regions *host.Config) (err error) {
+	w := s.w
+	s.client = order.NewClient(order.ClientConfig{
+		ClientOptions: order.ClientOptions{
+			Self: s.id, Session: s.life << 20,
+			CallTimeout: 60 * time.Millisecond, RetryAfter: 5 * time.Millisecond, ResendAfter: 40 * time.Millisecond,
+			FollowerDelay: 60 * time.Millisecond, SubscribeRetry: 40 * time.Millisecond, StandstillAfter: 120 * time.Millisecond,
+			BatchMax: s.w.aim.batchMax(), Mutants: s.w.mut.order,
+		},
+		Net:         simNet{s},
+		OnDirectory: func(*order.Directory) { s.tasks[host.TaskReconcile] = true },
+		OnMark:      s.hub.Poke,
+	})
+	s.oracle = s.client
+	limits, cutter := w.aim.pdLimits()
+	log := s.disk.Log(raftid.PDGroup)
+	cfg := pd.HostConfig{
+		Replica: pd.Config{
+			Store: s.id, Life: s.life, Bootstrap: s.bootstrap(), Sender: simNet{s}, Net: simNet{s}, Limits: limits, Cutter: cutter,
+			OrderWAL: func(bool) {}, // a MemDisk always writes in order
+			OnApply:  func(index, term uint64, e *pd.Entry, res pd.Result) { w.check.cutApplied(s, index, term, e, res) },
+			Mutants:  &w.mut.pd,
+		},
+		Group: raftstore.GroupConfig{Log: log}, Groups: raftStore{s}, Client: pdClient{s.client, s}, Tombstones: log.Destroyed(),
+	}
+	if b := s.bootstrap(); b != nil {
+		cfg.Initial = placement.InitialPD(b.Stores)
+	}
+	if s.pd, err = pd.NewHost(cfg); err != nil {
+		return err
+	}
+	regions.Subscriber, regions.Replica.Order = pdClient{s.client, s}, s.client
+	if regions.Replica.SharedFsync = w.mut.sharedFsync; !w.mut.sharedFsync {
+		regions.Replica.SharedFsyncActive = s.pd.SharedFsync
+	}
+	if w.mut.storeMark {
+		regions.Replica.Mutants.StoreMark = s.client.Mark
+	}
+	return s.pd.Reconcile(s.table)
+}
+
+// member returns the store's initialized replica of pd, or nil.
+func (s *store) member() *pd.Replica {
+	if s.pd == nil {
+		return nil
+	}
+	return s.pd.Replica()
+}
+
+// pdClient implements pd.HostClient and host.Subscriber.
+type pdClient struct {
+	*order.Client
+	s *store
+}
+
+func (c pdClient) Register(r *host.Replica) { c.Client.Register(r.ID(), r) }
+
+// SetMembers hides the local replica if the aim wants streams that cross the network.
+func (c pdClient) SetMembers(members []raftid.StoreID) {
+	if c.s.w.aim.remote {
+		members = slices.DeleteFunc(slices.Clone(members), func(id raftid.StoreID) bool { return id == c.s.id })
+	}
+	c.Client.SetMembers(members)
+}
