@@ -1,0 +1,307 @@
+package remote
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/raftstore/rpcid"
+	"braid/region/regionpb"
+	"braid/watchsvc"
+)
+
+const keys = "abcdefgh"
+
+// cluster runs services on one goroutine over a shared history. Tests decide how much of it each
+// replica and each store's directory has seen. It implements Clock and Network.
+type cluster struct {
+	log     []revision // by revision
+	stores  []*store
+	now     time.Duration
+	packets []func()
+	calls   map[uint8]int
+	onRead  func(*store) // runs before each engine read
+	onSleep func()
+}
+
+// revision holds the events of a revision and the directory after it.
+type revision struct {
+	events  []mvcc.Version
+	regions []pdpb.Descriptor
+}
+
+// store implements Order and Engine.
+type store struct {
+	*cluster
+	service   *Service
+	hub       *watchsvc.Hub
+	replicas  []*fakeReplica
+	directory mvcc.Revision
+	stored    map[byte]mvcc.Revision // how much of each key's history the engine has
+	due       time.Duration
+	silent    bool // drops polls
+	released  bool // lacks rpcid.WatchLookup
+}
+
+type fakeReplica struct{ regionpb.Position }
+
+func (r *fakeReplica) CompleteThrough() mvcc.Revision { return r.Revision }
+func (r *fakeReplica) Applied() regionpb.Position     { return r.Position }
+func (r *fakeReplica) Leader() (raftid.StoreID, bool) { return 1, false }
+
+// newCluster returns three stores and one region, which the first two hold.
+func newCluster(cfg Config, windowBytes int) *cluster {
+	first := revision{regions: []pdpb.Descriptor{{ID: 1, Epoch: 1, Peers: []pdpb.Peer{{Store: 1}, {Store: 2}}}}}
+	c := &cluster{log: []revision{first, first}, calls: map[uint8]int{}, onRead: func(*store) {}, onSleep: func() {}}
+	for i := range 3 {
+		s := &store{cluster: c, directory: 1, stored: map[byte]mvcc.Revision{}}
+		cfg.Self, cfg.Order, cfg.Engine, cfg.Network, cfg.Clock = raftid.StoreID(i+1), s, s, c, c
+		s.service = New(cfg)
+		s.hub = watchsvc.New(watchsvc.Options{History: s.service, Current: s.Current, WindowBytes: windowBytes})
+		s.service.Bind(s.hub)
+		if c.stores = append(c.stores, s); i < 2 {
+			s.install(first.regions[0], 1)
+		}
+	}
+	return c
+}
+
+func (c *cluster) Current() mvcc.Revision     { return mvcc.Revision(len(c.log) - 1) }
+func (c *cluster) Mark() pdpb.Mark            { return pdpb.Mark{Rev: c.Current()} }
+func (c *cluster) WantRevision(mvcc.Revision) {}
+func (c *cluster) Alive(raftid.StoreID) bool  { return true }
+func (c *cluster) Now() time.Duration         { return c.now }
+func (s *store) Regions() []pdpb.Descriptor   { return s.log[s.directory].regions }
+func (s *store) RegionsVersion() uint64       { return uint64(s.directory) }
+
+func (c *cluster) Sleep(_ context.Context, d time.Duration) error {
+	c.now += d
+	c.onSleep()
+	return nil
+}
+
+func (c *cluster) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, _ time.Duration) ([]byte, error) {
+	c.calls[method]++
+	if c.stores[to-1].released && method == rpcid.WatchLookup {
+		return nil, ErrRefused
+	}
+	return c.stores[to-1].service.ServeRead(ctx, method, payload)
+}
+
+func (c *cluster) send(to raftid.StoreID, payload []byte, done func([]byte, error)) func() {
+	ctx, cancel := context.WithCancel(context.Background())
+	if s := c.stores[to-1]; !s.silent {
+		c.packets = append(c.packets, func() {
+			s.service.ServePoll(ctx, payload, func(b []byte, err error) { c.packets = append(c.packets, func() { done(b, err) }) })
+		})
+	}
+	return cancel
+}
+
+// run lets time pass. A service gets only the steps that it asks for.
+func (c *cluster) run(d time.Duration) {
+	for end := c.now + d; c.now < end; c.now += 5 * time.Millisecond {
+		packets := c.packets
+		c.packets = nil
+		for _, deliver := range packets {
+			deliver()
+		}
+		for _, s := range c.stores {
+			if signalled(s.service.Wake()) || c.now >= s.due {
+				s.due = s.service.Step(c.now, c.send)
+			}
+			if signalled(s.hub.Wake()) {
+				s.hub.Turn()
+			}
+		}
+	}
+}
+
+func signalled(ch <-chan struct{}) bool {
+	select {
+	case <-ch:
+		return true
+	default:
+		return false
+	}
+}
+
+// put adds a revision that writes some keys.
+func (c *cluster) put(keys ...byte) *revision {
+	rev := c.Current() + 1
+	next := revision{regions: slices.Clone(c.log[rev-1].regions)}
+	for i, k := range keys {
+		next.events = append(next.events, mvcc.Version{Key: []byte{k}, Value: fmt.Append(nil, rev), Mod: rev, Sub: int64(i), Version: 1})
+	}
+	c.log = append(c.log, next)
+	for _, s := range c.stores {
+		s.service.OrderAdvanced()
+	}
+	return &c.log[rev]
+}
+
+func (r *revision) find(key []byte) int {
+	return slices.IndexFunc(r.regions, func(d pdpb.Descriptor) bool { return d.Span.Contains(key) })
+}
+
+func (c *cluster) events(from, to mvcc.Revision, span mvcc.Span) (events []mvcc.Version) {
+	for _, r := range c.log[from : to+1] {
+		for _, v := range r.events {
+			if span.Contains(v.Key) {
+				events = append(events, v)
+			}
+		}
+	}
+	return events
+}
+
+func (c *cluster) versionAt(key []byte, at mvcc.Revision) (mvcc.Version, bool) {
+	for ; at > 0; at-- {
+		if events := c.events(at, at, mvcc.Key(key)); len(events) > 0 {
+			return events[0], true
+		}
+	}
+	return mvcc.Version{}, false
+}
+
+func (s *store) Get(key []byte, at mvcc.Revision) (mvcc.Version, bool, error) {
+	s.onRead(s)
+	v, ok := s.versionAt(key, min(at, s.stored[key[0]]))
+	return v, ok, nil
+}
+
+func (s *store) Events(_ context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
+	for _, v := range s.events(from, to, span) {
+		if s.onRead(s); v.Mod <= s.stored[v.Key[0]] {
+			if err := fn(&v); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (s *store) fill(span mvcc.Span, through mvcc.Revision) {
+	for _, k := range []byte(keys) {
+		if span.Contains([]byte{k}) {
+			s.stored[k] = through
+		}
+	}
+}
+
+// install gives the store a snapshot, unless it is old or overlaps another region's replica (X3).
+func (s *store) install(d pdpb.Descriptor, rev mvcc.Revision) {
+	r := &fakeReplica{}
+	for _, old := range s.replicas {
+		if old.Descriptor.ID == d.ID && old.Revision < rev {
+			r = old
+		} else if !old.Descriptor.Span.Intersect(d.Span).Empty() {
+			return
+		}
+	}
+	if r.Revision == 0 {
+		s.replicas = append(s.replicas, r)
+	}
+	pos := regionpb.Position{Descriptor: d, Revision: rev}
+	s.fill(d.Span, rev)
+	s.service.Attach(&pos, r)
+	r.Position = pos
+}
+
+func (s *store) remove(r *fakeReplica) {
+	s.service.Detach(r.Descriptor.ID)
+	s.fill(r.Descriptor.Span, 0)
+	s.replicas = slices.DeleteFunc(s.replicas, func(x *fakeReplica) bool { return x == r })
+}
+
+// apply applies a replica's next revision, if there is one.
+func (s *store) apply(r *fakeReplica, keepChild bool) {
+	if r.Revision == s.Current() {
+		return
+	}
+	d, rev := r.Descriptor, r.Revision+1
+	s.fill(d.Span, rev)
+	s.service.Feed(d.ID, s.events(rev, rev, d.Span), rev)
+	regions := s.log[rev].regions[s.log[rev].find(d.Span.Start):]
+	if r.Descriptor = regions[0]; !r.Descriptor.Span.Covers(d.Span) {
+		s.service.Narrow(d.ID, regions[1].Span.Start)
+		if s.fill(regions[1].Span, 0); keepChild {
+			s.install(regions[1], rev)
+		}
+	}
+	r.Revision = rev
+}
+
+func (s *store) catchUp() {
+	for i := 0; i < len(s.replicas); i++ {
+		for s.replicas[i].Revision < s.Current() {
+			s.apply(s.replicas[i], true)
+		}
+	}
+	s.directory = s.Current()
+	s.service.DirectoryChanged()
+}
+
+// watch checks what a stream delivers, with previous values, against the history.
+type watch struct {
+	*store
+	stream *watchsvc.Stream
+	span   mvcc.Span
+	next   mvcc.Revision
+}
+
+func (s *store) watch(span mvcc.Span, from mvcc.Revision) *watch {
+	w := &watch{s, s.hub.NewStream(), span, from}
+	if err := w.stream.Watch(context.Background(), watchsvc.Request{Span: span, Start: from}); err != nil {
+		panic(err)
+	}
+	return w
+}
+
+var errWrongResult = errors.New("wrong result")
+
+func (w *watch) read() error {
+	for {
+		r, ok, err := w.stream.Next(context.Background())
+		if !ok {
+			return err
+		}
+		if len(r.Events) == 0 {
+			continue
+		}
+		last := mvcc.Revision(r.Events[len(r.Events)-1].Kv.ModRevision)
+		want := w.events(w.next, max(last, w.next-1), w.span)
+		var lookups []watchsvc.Lookup
+		for i, e := range r.Events {
+			if len(want) != len(r.Events) || !slices.Equal(e.Kv.Key, want[i].Key) || !slices.Equal(e.Kv.Value, want[i].Value) {
+				return fmt.Errorf("%w: events of %v from %d are %v, want %v", errWrongResult, w.span, w.next, r.Events, want)
+			}
+			lookups = append(lookups, watchsvc.Lookup{Key: e.Kv.Key, At: want[i].Mod - 1})
+		}
+		w.next = last + 1
+		if err := w.hub.Lookup(context.Background(), lookups); err != nil {
+			return err
+		}
+		for _, l := range lookups {
+			if v, ok := w.versionAt(l.Key, l.At); ok != l.Found || ok && !slices.Equal(v.Value, l.Version.Value) {
+				return fmt.Errorf("%w: lookup %v, want %v", errWrongResult, l, v)
+			}
+		}
+	}
+}
+
+// readAll also checks that nothing is outstanding.
+func (w *watch) readAll() error {
+	if err := w.read(); err != nil {
+		return err
+	}
+	if missing := w.events(w.next, w.Current(), w.span); len(missing) > 0 {
+		return fmt.Errorf("watch of %v still waits for revision %d", w.span, missing[0].Mod)
+	}
+	return nil
+}

@@ -1,0 +1,234 @@
+package remote
+
+import (
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/raftstore/rpcid"
+	"braid/region/regionpb"
+	"braid/watchsvc"
+)
+
+// churn has replicas arrive, lag, split and leave while directories lag independently. The first
+// store keeps every region, so that the history is always somewhere.
+func churn(seed uint64, mutants Mutants) error {
+	rng := rand.New(rand.NewPCG(seed, 0))
+	c := newCluster(Config{PageBytes: 200, Mutants: mutants}, 1<<(10+rng.IntN(8)))
+	anyKey := func() []byte { return []byte{keys[rng.IntN(len(keys))]} }
+	recent := func() mvcc.Revision { return max(1, c.Current()-mvcc.Revision(rng.IntN(12))) }
+	remove := func(s *store) {
+		if s != c.stores[0] && len(s.replicas) > 0 {
+			s.remove(s.replicas[rng.IntN(len(s.replicas))])
+		}
+	}
+	c.onRead = func(s *store) {
+		if rng.IntN(100) == 0 {
+			remove(s)
+		}
+	}
+	c.onSleep = func() {
+		c.stores[rng.IntN(3)].catchUp()
+		c.run(time.Millisecond)
+	}
+	var watches []*watch
+	for range 600 {
+		switch s, x := c.stores[rng.IntN(3)], rng.IntN(100); {
+		case x < 10:
+			order := rng.Perm(len(keys))
+			c.put(keys[order[0]], keys[order[1]], keys[order[2]])
+		case x < 12:
+			r, key := c.put(), anyKey()
+			if i := r.find(key); rng.IntN(2) == 0 && r.regions[i].CanSplit(key) {
+				left, right := r.regions[i].Split(key, pdpb.RegionID(c.Current()), 1, 1)
+				r.regions = slices.Replace(r.regions, i, i+1, left, right)
+			} else {
+				r.regions[i].Epoch++
+				r.regions[i].Peers = []pdpb.Peer{{Store: 1}, {Store: raftid.StoreID(2 + rng.IntN(2))}}
+			}
+		case x < 18 && s != c.stores[0]:
+			rev := recent()
+			s.install(c.log[rev].regions[c.log[rev].find(anyKey())], rev)
+		case x < 20:
+			remove(s)
+		case x < 26:
+			s.directory = max(s.directory, recent())
+			s.service.DirectoryChanged()
+		case x < 29:
+			watches = append(watches, s.watch([]mvcc.Span{mvcc.Key(anyKey()), {Start: anyKey()}}[rng.IntN(2)], recent()))
+		case x < 31 && len(watches) > 0:
+			watches[0].stream.Close()
+			watches = watches[1:]
+		case x < 38 && len(watches) > 0:
+			if err := watches[rng.IntN(len(watches))].read(); err != nil {
+				return err
+			}
+		case x < 72:
+			for _, r := range s.replicas {
+				s.apply(r, s == c.stores[0] || rng.IntN(3) > 0)
+			}
+		default:
+			c.run(10 * time.Millisecond)
+		}
+	}
+	c.onRead = func(*store) {}
+	for _, s := range c.stores {
+		s.catchUp()
+	}
+	c.run(3 * time.Second)
+	for _, w := range watches {
+		if err := w.readAll(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+const churnSeeds = 200
+
+func TestSourcesChange(t *testing.T) {
+	for seed := range uint64(churnSeeds) {
+		if err := churn(seed, Mutants{}); err != nil {
+			t.Fatalf("seed %d: %v", seed, err)
+		}
+	}
+}
+
+func TestMutantsAreDetected(t *testing.T) {
+	for _, m := range []Mutants{{NoReset: true}, {DropCursor: true}, {UnownedHistory: true}, {NoOwnershipCheck: true}} {
+		detected := false
+		for seed := uint64(0); seed < churnSeeds && !detected; seed++ {
+			detected = errors.Is(churn(seed, m), errWrongResult)
+		}
+		if !detected {
+			t.Errorf("%+v was not detected", m)
+		}
+	}
+}
+
+// watchRemotely starts a watch on the store without a replica. It also returns the store that feeds
+// the watch and the other one.
+func watchRemotely() (w *watch, source, spare *store) {
+	c := newCluster(Config{}, 0)
+	w = c.stores[2].watch(mvcc.Span{}, 1)
+	c.run(time.Second)
+	id := w.service.Source(nil)
+	return w, c.stores[id-1], c.stores[2-id]
+}
+
+func (w *watch) expect(t *testing.T, within time.Duration, source *store) {
+	t.Helper()
+	w.run(within)
+	if err := w.readAll(); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := w.service.Source(nil), source.service.cfg.Self; got != want {
+		t.Fatalf("the source is store %v, want %v", got, want)
+	}
+}
+
+func TestFailOver(t *testing.T) {
+	for name, tc := range map[string]struct {
+		fault  func(*store)
+		within time.Duration
+	}{
+		"silent":  {func(s *store) { s.silent = true }, pollUrgent + pollSlack},
+		"lagging": {func(*store) {}, lagMax + 2*pollUrgent},
+		"removed": {func(s *store) { s.remove(s.replicas[0]) }, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w, source, spare := watchRemotely()
+			tc.fault(source)
+			w.put('a')
+			spare.catchUp()
+			w.expect(t, tc.within+3*pollRetry, spare)
+		})
+	}
+}
+
+func TestBriefLagKeepsSource(t *testing.T) {
+	w, source, spare := watchRemotely()
+	w.put('a')
+	spare.catchUp()
+	w.run(lagMax * 3 / 4)
+	source.catchUp()
+	w.expect(t, 2*lagMax, source)
+}
+
+func TestNewReplicaTakesOverAfterCatchingUp(t *testing.T) {
+	w, source, _ := watchRemotely()
+	for i := range 6 {
+		if i == 3 {
+			w.install(w.Regions()[0], 2)
+		}
+		w.put('a')
+		source.catchUp()
+		w.expect(t, pollRetry, source)
+	}
+	w.put('a')
+	w.catchUp()
+	w.expect(t, pollRetry, w.store)
+}
+
+func TestPreviousValues(t *testing.T) {
+	const count, floor = 200, 50
+	for released, want := range map[bool]map[uint8]int{
+		false: {rpcid.WatchLookup: 1},
+		true:  {rpcid.WatchLookup: 1, rpcid.WatchGet: count},
+	} {
+		w, source, _ := watchRemotely()
+		var lookups []watchsvc.Lookup
+		for i := range count {
+			v := w.put(keys[i%len(keys)]).events[0]
+			lookups = append(lookups, watchsvc.Lookup{Key: v.Key, At: v.Mod})
+		}
+		source.catchUp()
+		source.released, source.replicas[0].Floor = released, floor
+		if err := w.hub.Lookup(t.Context(), lookups); err != nil {
+			t.Fatal(err)
+		}
+		for _, l := range lookups {
+			if l.Found != (l.At >= floor) || l.Found && l.Version.Mod != l.At {
+				t.Fatalf("released=%v: lookup %v with floor %d", released, l, floor)
+			}
+		}
+		if !maps.Equal(w.calls, want) {
+			t.Errorf("released=%v: calls by method are %v, want %v", released, w.calls, want)
+		}
+	}
+}
+
+func TestHistoryUnavailable(t *testing.T) {
+	w, _, _ := watchRemotely()
+	w.put('a') // no replica applies it
+	if _, _, err := w.service.Get(t.Context(), []byte("a"), 2); !errors.Is(err, errUnavailable) {
+		t.Fatalf("got %v, want %v", err, errUnavailable)
+	}
+}
+
+func TestPollsAreBoundedAndAnswered(t *testing.T) {
+	c := newCluster(Config{}, 0)
+	req := pollRequest{wait: time.Second, regions: []cursor{{region: 1, epoch: 1, after: 1}}}
+	answered, refused := 0, 0
+	for range 2 {
+		for range pollsMax + 1 {
+			c.stores[0].service.ServePoll(t.Context(), req.append(nil), func(_ []byte, err error) {
+				if err == nil {
+					answered++
+				} else if errors.Is(err, regionpb.ErrorOf(regionpb.TooManyRequests)) {
+					refused++
+				}
+			})
+		}
+		c.run(2 * req.wait)
+	}
+	if answered != 2*pollsMax || refused != 2 {
+		t.Fatalf("%d polls were answered and %d refused", answered, refused)
+	}
+}
