@@ -12,6 +12,7 @@ import (
 	"braid/cmd/internal/admission"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/datadir"
+	"braid/cmd/internal/restore"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
@@ -58,15 +59,7 @@ func (s *Startup) Open(ctx context.Context) (datadir.Identity, error) {
 	return id, datadir.WriteIdentity(dir, id)
 }
 
-// terms are what all members must agree on: one that began with other keys, or numbers its entries differently,
-// must not vote (A16, U2). Releases compare the text, so it cannot change.
-func (s *Startup) terms() string {
-	terms := s.Mode.String() + " mode"
-	if r := s.Restored; r != nil {
-		terms += fmt.Sprintf(" from snapshot %x, restored at revision %d and compacted at %d", r.ID, r.Revision, max(r.Floor, 0))
-	}
-	return terms
-}
+func (s *Startup) terms() string { return restore.Terms(s.Mode.String(), s.Restored) }
 
 // listed returns --initial-cluster, by id.
 func (s *Startup) listed() []pdpb.Store {

@@ -63,13 +63,18 @@ type Result struct {
 type Restored struct {
 	pdpb.Restored
 	Settings []pdpb.Setting
-	Layout
+	// SplitKeys are the region boundaries of a recovered cluster. A snapshot has none.
+	SplitKeys [][]byte
 }
 
-// Layout is what a recovered cluster keeps of the old one's placement. A snapshot has none.
-type Layout struct {
-	SplitKeys [][]byte `json:",omitempty"`
-	Replicas  int      `json:",omitempty"`
+// Terms are what all members of a cluster must agree on: one that began with other keys, or numbers its entries
+// differently, must not vote. r is nil for a cluster that began empty. Released builds compare the exact text.
+func Terms(mode string, r *pdpb.Restored) string {
+	terms := mode + " mode"
+	if r != nil {
+		terms += fmt.Sprintf(" from snapshot %x, restored at revision %d and compacted at %d", r.ID, r.Revision, max(r.Floor, 0))
+	}
+	return terms
 }
 
 // record is the form of Restored in its file.
@@ -77,8 +82,8 @@ type record struct {
 	Format int
 	pdpb.Restored
 	// Settings are encoded, because names of alarms are no text, and a JSON string would damage them.
-	Settings []byte
-	Layout
+	Settings  []byte
+	SplitKeys [][]byte `json:",omitempty"`
 }
 
 const (
@@ -119,7 +124,7 @@ func decode(data []byte) (*Restored, error) {
 		return nil, err
 	}
 	d := pdpb.NewDec(rec.Settings)
-	r := &Restored{Restored: rec.Restored, Settings: d.Settings(), Layout: rec.Layout}
+	r := &Restored{Restored: rec.Restored, Settings: d.Settings(), SplitKeys: rec.SplitKeys}
 	return r, d.Done()
 }
 
@@ -232,7 +237,7 @@ func build(ctx context.Context, db *bbolt.DB, id uint64, dir string, o Options) 
 }
 
 func write(dir string, r *Restored) error {
-	data, err := json.MarshalIndent(record{recordFormat, r.Restored, pdpb.AppendSettings(nil, r.Settings), r.Layout}, "", "  ")
+	data, err := json.MarshalIndent(record{recordFormat, r.Restored, pdpb.AppendSettings(nil, r.Settings), r.SplitKeys}, "", "  ")
 	if err != nil {
 		return err
 	}

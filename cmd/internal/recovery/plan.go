@@ -1,0 +1,56 @@
+package recovery
+
+import (
+	"fmt"
+	"strings"
+
+	"braid/mvcc"
+	"braid/pd/pdpb"
+)
+
+// Plan says what a recovery keeps and what it loses.
+type Plan struct {
+	ClusterID uint64
+	Member    pdpb.Store
+	Removed   []pdpb.Store
+	// Revision is the state that is recovered. Newest is the highest revision that any survivor knows of.
+	Revision, Newest mvcc.Revision
+	Contents
+	// Behind are the ranges that keep Revision below Newest.
+	Behind []Range
+	// Lost are the ranges that are dropped with the operator's consent.
+	Lost []Range
+	// SettingsBehind is set if a change of users, roles or alarms is known to be missing.
+	SettingsBehind bool
+}
+
+// FirstRevision is where the new cluster starts and is compacted.
+func (p *Plan) FirstRevision() mvcc.Revision { return p.Newest + revisionBump }
+
+// Losses describes each known or possible loss.
+func (p *Plan) Losses() []string {
+	losses := []string{fmt.Sprintf("Changes that reached only other members may be lost: any after revision %d.", p.Newest)}
+	if p.Revision < p.Newest {
+		losses = append(losses, fmt.Sprintf("Revisions %d to %d are lost, because these ranges are behind:%s", p.Revision+1, p.Newest, listRanges(p.Behind, rangesShown)))
+	}
+	if len(p.Lost) > 0 {
+		losses = append(losses, "All keys and lease records in these ranges are lost:"+listRanges(p.Lost, len(p.Lost)))
+	}
+	if p.Orphans > 0 {
+		losses = append(losses, fmt.Sprintf("%d keys are dropped, because their leases have ended or are lost.", p.Orphans))
+	}
+	if p.SettingsBehind {
+		losses = append(losses, "The latest changes of users, roles or alarms are lost.")
+	}
+	return append(losses, fmt.Sprintf("History is discarded: the cluster restarts at revision %d, compacted there.", p.FirstRevision()))
+}
+
+func (p *Plan) String() string {
+	var b strings.Builder
+	fmt.Fprintf(&b, "Cluster %x can be recovered at revision %d, with %d keys and %d leases.\n", p.ClusterID, p.Revision, p.Keys, p.Leases)
+	fmt.Fprintf(&b, "Remaining member: %s %s\n", p.Member.ID, p.Member.Name)
+	for _, m := range p.Removed {
+		fmt.Fprintf(&b, "Removed member:   %s %s\n", m.ID, m.Name)
+	}
+	return b.String() + "\n" + strings.Join(p.Losses(), "\n") + "\n"
+}
