@@ -37,7 +37,7 @@ func runCommand(args []string, stdout, stderr io.Writer) int {
 	root.SetErr(stderr)
 	root.SetArgs(args)
 	root.SetFlagErrorFunc(flagError)
-	root.AddCommand(regionCommand(), storeCommand(), pdCommand(), clusterCommand(), restoreCommand(), benchCommand(), combineOrderCommand())
+	root.AddCommand(regionCommand(), storeCommand(), pdCommand(), clusterCommand(), restoreCommand(), recoverCommand(), benchCommand(), combineOrderCommand())
 	err := root.ExecuteContext(context.Background())
 	if err == nil {
 		return exitOK

@@ -297,6 +297,7 @@ Usage:
   braid cluster start|status|add|remove|stop
                                 try out a cluster of several nodes on this machine
   braid restore FILE            make a data directory from a snapshot of an etcd 3 or of this store
+  braid recover                 make a one-member cluster from the survivors of a lost quorum
   braid bench put|get|...       measure a store that speaks etcd's API; bench --help lists the loads
   braid --version
 

@@ -79,6 +79,8 @@ type Config struct {
 	LearnerLimit int64
 	// HoldClusterVersion keeps this member from agreeing to a higher cluster version (V2).
 	HoldClusterVersion bool
+	// ForceNewCluster removes all other members at start (U1).
+	ForceNewCluster bool
 
 	// Regions.
 	RegionReplicas int      // voters per region: 3, 5 or 7

@@ -121,8 +121,8 @@ func TestAutoCompaction(t *testing.T) {
 
 func TestFates(t *testing.T) {
 	for _, tc := range []struct{ arg, want string }{
-		{"--force-new-cluster", "refused"}, {"--discovery-token=x", "refused"},
-		{"--force-new-cluster", "refused"}, {"--discovery-endpoints=http://x:1", "refused"},
+		{"--discovery-token=x", "refused"},
+		{"--discovery-endpoints=http://x:1", "refused"},
 		{"--wal-dir=/x", "refused"},
 	} {
 		_, err := Parse([]string{tc.arg}, nil)

@@ -280,7 +280,7 @@ func Usage() string {
 	heading := map[string]string{
 		"name": "Member:", "initial-advertise-peer-urls": "Clustering:", "region-split-keys": "Regions:",
 		"cert-file": "Security:", "logger": "Logging:", "enable-pprof": "Serving:",
-		"force-new-cluster":      "Refused until built (other values than the default):",
+		"discovery-endpoints":    "Refused until built (other values than the default):",
 		"warning-apply-duration": "Accepted for etcd's sake, without effect:", "config-file": "Other:",
 	}
 	for i := range Table {

@@ -101,6 +101,9 @@ var Table = []Flag{
 		value: size(func(c *Config) *int64 { return &c.LearnerLimit })},
 	{Name: "hold-cluster-version", Kind: Bool, Default: "false", Usage: "Keep the cluster at its current version, so that an upgrade can be rolled back. At version 1, members and replicas cannot be changed.",
 		value: boolean(func(c *Config) *bool { return &c.HoldClusterVersion })},
+	{Name: "force-new-cluster", Kind: Bool, Default: "false",
+		Usage: "Recover from a lost quorum as a one-member cluster. May lose recent writes; see \"braid recover --dry-run\".",
+		value: boolean(func(c *Config) *bool { return &c.ForceNewCluster })},
 
 	{Name: "feature-gates", Usage: "NAME=BOOL[,NAME=BOOL...] of etcd's feature gates. SetMemberLocalAddr makes peers be dialed from the first advertised peer address that is no loopback; the others have no effect.",
 		note: idleGateNote, value: field[map[string]bool]{func(c *Config) *map[string]bool { return &c.FeatureGates }, featureGates, formatGates}},
@@ -217,8 +220,6 @@ var Table = []Flag{
 		value: number(func(c *Config) *uint { return &c.BcryptCost }, 8)},
 
 	// Refused until built.
-	{Name: "force-new-cluster", Kind: Bool, Default: "false", Fate: Later, Why: "recovery from a lost quorum is not built yet",
-		Usage: "Force a new one-member cluster."},
 	{Name: "discovery-endpoints", Kind: List, Fate: Later, Why: whyDiscovery, Usage: "V3 discovery: endpoints of the discovery service."},
 	{Name: "discovery-token", Fate: Later, Why: whyDiscovery, Usage: "V3 discovery: token of the cluster to bootstrap."},
 	{Name: "discovery-srv", Fate: Later, Why: whyDiscovery, Usage: "DNS domain used to bootstrap the initial cluster."},

@@ -14,13 +14,17 @@ func (n *Node) bootstrap() *pd.Bootstrap {
 	if len(b.Stores) == 0 {
 		return nil
 	}
+	splitKeys := n.cfg.SplitKeys
 	if n.restored != nil {
 		b.Restored, b.Settings = n.restored.Restored, n.restored.Settings
+		if len(n.restored.SplitKeys) > 0 {
+			splitKeys = n.restored.SplitKeys
+		}
 	}
 	if n.cfg.SingleGroup {
 		b.Regions = []pdpb.Descriptor{n.initialPD()}
 	} else {
-		b.Regions = placement.InitialRegions(b.Stores, n.cfg.SplitKeys, n.cfg.RegionReplicas)
+		b.Regions = placement.InitialRegions(b.Stores, splitKeys, n.cfg.RegionReplicas)
 	}
 	return b
 }

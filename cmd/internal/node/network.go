@@ -31,7 +31,7 @@ func (n *Node) dialConfig() (dial transport.Config, err error) {
 func (n *Node) openNetwork(dial transport.Config) error {
 	down := downAfter(time.Duration(n.cfg.ElectionMs) * time.Millisecond)
 	t, err := transport.New(transport.Config{
-		PingInterval: down / 4, DownAfter: down,
+		PingInterval: down / 4, DownAfter: down, Stalled: n.diskStalled,
 		Self: n.self, ClusterID: n.cluster, TLS: dial.TLS, LocalAddr: dial.LocalAddr, Logger: n.log, Metrics: n.metrics.transport(),
 		// A store that numbers its entries itself must not vote with one that waits for cuts (A16).
 		Terms:      n.identity.Terms,

@@ -32,6 +32,7 @@ import (
 	"braid/cmd/internal/admission"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/datadir"
+	"braid/cmd/internal/diskwatch"
 	"braid/cmd/internal/orderlog"
 	"braid/cmd/internal/peering"
 	"braid/cmd/internal/restore"
@@ -63,6 +64,7 @@ type Node struct {
 
 	engine   *engine.Engine
 	wal      *wal.Log
+	disk     *diskwatch.Monitor
 	net      *transport.Transport
 	store    *raftstore.Store
 	oracle   oracle
@@ -195,6 +197,9 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.onClose(func(context.Context) error { return lock.Close() })
+	if err := n.recoverDataDir(ctx); err != nil {
+		return err
+	}
 	startup, err := n.openIdentity(ctx)
 	if err != nil {
 		return err
@@ -209,6 +214,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.openStorage(); err != nil {
 		return err
 	}
+	n.watchDisk()
 	if err := n.openPeering(ctx, startup); err != nil {
 		return err
 	}
@@ -293,7 +299,7 @@ func (n *Node) openStorage() error {
 	n.wal = log
 	n.onClose(func(context.Context) error { return log.Close() })
 	eng, err := engine.Open(engine.Options{
-		Dir: filepath.Join(n.cfg.DataDir, restore.StateDir), Logger: n.log, MemTableBytes: n.memTableBytes(),
+		Dir: filepath.Join(n.cfg.DataDir, restore.StateDir), Logger: n.log, MemTableBytes: n.memTableBytes(), FS: n.tuning.stateFS,
 		OnFlush: func() { n.regions.Flushed() },
 		OnFatal: func(err error) { n.fail(fmt.Errorf("the state engine failed: %w", err)) },
 	})
@@ -337,6 +343,7 @@ func (n *Node) clock() {
 			lastClient = now
 			n.oracle.Tick(now)
 			n.leases.Tick()
+			n.disk.Poll()
 		}
 		if now-lastRaft >= raftTick-step/2 {
 			lastRaft = now
@@ -380,7 +387,7 @@ func (n *Node) serveClients(clients []clientPort) error {
 		ServerOptions: keepaliveOptions(cfg), Pprof: cfg.EnablePprof, HostWhitelist: cfg.HostWhitelist, CORS: cfg.CORS,
 		DisableJSON: cfg.DisableJSON, ClientCertAuth: cfg.ClientTLS.ClientCertAuth, WarnDuration: cfg.WarnUnaryRequest,
 		Watches: n.watches, ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: time.Duration(cfg.ElectionMs) * time.Millisecond,
-		SnapshotDir: n.snapshotDir(), SnapshotSpace: n.snapshotSpace,
+		SnapshotDir: n.snapshotDir(), SnapshotSpace: n.snapshotSpace, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,
 		Register: func(s grpc.ServiceRegistrar) { admin.Register(s, n.Admin()) },
 	})
 	if err != nil {

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+
 	"braid/cmd/internal/admission"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
@@ -18,6 +20,7 @@ type tuning struct {
 	memTableBytes int64          // of the state engine; 0 is the engine's default
 	limits        *region.Limits // of replicas; nil are the package's
 	logFS         wal.FS         // below the log; nil is the operating system's
+	stateFS       vfs.FS         // below the state engine, likewise
 	// gcGrace is how long removal lags behind the logical floor, so that reads which took their
 	// point before a compaction can finish (C2). One that still loses takes a new point.
 	gcGrace time.Duration

@@ -1,0 +1,132 @@
+package main
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"os/signal"
+	"strings"
+	"syscall"
+
+	"github.com/spf13/cobra"
+
+	"braid/cmd/internal/config"
+	"braid/cmd/internal/datadir"
+	"braid/cmd/internal/recovery"
+	"braid/pd/pdpb"
+)
+
+func recoverCommand() *cobra.Command {
+	var o recovery.Options
+	var losses []uint
+	var dryRun, yes bool
+	c := &cobra.Command{Use: "recover --data-dir DIR", Short: "make a one-member cluster from the survivors of a lost quorum", Args: exactArgs(0),
+		Long: `Make a one-member cluster from the data directories that survive a lost quorum. Stop all members first.
+
+The member in --data-dir remains; the directories in --from are only read. The new cluster holds the keys at the
+highest revision through which all regions are complete, with leases, users and roles. The command shows what may be
+lost and asks before it changes anything. The old files are kept in a folder of --data-dir.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if o.Dir == "" {
+				return &config.UsageError{Msg: "--data-dir is required"}
+			}
+			for _, id := range losses {
+				o.AcceptLoss = append(o.AcceptLoss, pdpb.RegionID(id))
+			}
+			o.Progress = recovery.Throttle(func(stage string, done, total int64) {
+				if total > 0 {
+					fmt.Fprintf(cmd.ErrOrStderr(), "%s: %d of %d\n", stage, done, total)
+				} else {
+					fmt.Fprintf(cmd.ErrOrStderr(), "%s: %d so far\n", stage, done)
+				}
+			})
+			return runRecover(cmd, o, dryRun, yes)
+		}}
+	f := c.Flags()
+	f.StringVar(&o.Dir, "data-dir", "", "data directory of the member that remains")
+	f.StringArrayVar(&o.From, "from", nil, "data directory of another survivor, or a copy of it; may be repeated")
+	f.UintSliceVar(&losses, "accept-loss", nil, "ids of regions to drop if they are missing or behind the others")
+	f.BoolVar(&dryRun, "dry-run", false, "show what would be kept and lost, and change nothing")
+	f.BoolVar(&yes, "yes", false, "do not ask for confirmation")
+	return c
+}
+
+func runRecover(cmd *cobra.Command, o recovery.Options, dryRun, yes bool) (err error) {
+	ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
+	defer stop()
+	context.AfterFunc(ctx, stop) // a second signal ends the process, which is safe at any step
+	out := cmd.OutOrStdout()
+	if _, err := os.Stat(o.Dir); err != nil { // Lock would create it
+		return err
+	}
+	lock, err := datadir.Lock(o.Dir)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, lock.Close()) }()
+	if committed, err := recovery.Committed(o.Dir); err != nil {
+		return err
+	} else if committed {
+		fmt.Fprintln(out, "An interrupted recovery is already committed. Start the member to complete it.")
+		return nil
+	}
+	if err := recovery.Resume(o.Dir); err != nil {
+		return err
+	}
+	r, err := recovery.Prepare(ctx, o)
+	var incomplete *recovery.IncompleteError
+	switch {
+	case errors.Is(err, recovery.ErrSoleMember):
+		fmt.Fprintf(out, "Nothing to do: %v.\n", err)
+		return nil
+	case errors.As(err, &incomplete):
+		return fmt.Errorf("%w\nNothing was changed. Add those members' directories with --from, or drop the ranges with --accept-loss=%s", err, regionList(incomplete.Ranges))
+	case err != nil:
+		return err
+	}
+	defer func() { err = errors.Join(err, r.Close()) }()
+	fmt.Fprintln(out, &r.Plan)
+	if dryRun {
+		fmt.Fprintln(out, "Dry run: nothing was changed.")
+		return nil
+	}
+	if !yes {
+		fmt.Fprint(out, "Type yes to recover: ")
+		if !readsYes(ctx, cmd.InOrStdin()) {
+			return errors.New("not confirmed; nothing was changed (--yes skips the question)")
+		}
+	}
+	backup, err := r.Commit(ctx)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "Recovered. Start the member with its usual flags.\nThe old files are in %s; delete them after checking the data.\n", backup)
+	return nil
+}
+
+func regionList(ranges []recovery.Range) string {
+	var ids []string
+	for i, r := range ranges {
+		if i == 0 || r.Region != ranges[i-1].Region {
+			ids = append(ids, fmt.Sprint(uint64(r.Region)))
+		}
+	}
+	return strings.Join(ids, ",")
+}
+
+func readsYes(ctx context.Context, in io.Reader) bool {
+	answer := make(chan bool, 1)
+	go func() { // a read cannot be interrupted; it ends with the process
+		line := bufio.NewScanner(in)
+		answer <- line.Scan() && strings.TrimSpace(line.Text()) == "yes"
+	}()
+	select {
+	case ok := <-answer:
+		return ok
+	case <-ctx.Done():
+		return false
+	}
+}
