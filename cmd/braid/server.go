@@ -21,7 +21,9 @@ import (
 	"go.uber.org/zap/zapgrpc"
 	"google.golang.org/grpc/grpclog"
 
+	"braid/cmd/internal/admission"
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/datadir"
 	"braid/cmd/internal/version"
 )
 
@@ -65,7 +67,7 @@ func runServer(args, environ []string, stdout, stderr io.Writer) int {
 		return exitOK
 	}
 	cfg := p.Config
-	if err := cfg.Validate(); err != nil {
+	if err := validate(cfg); err != nil {
 		return fail(err)
 	}
 	// Before anything is opened: it may start the program anew.
@@ -94,8 +96,16 @@ func runServer(args, environ []string, stdout, stderr io.Writer) int {
 	return reraise(sig)
 }
 
+// validate checks the configuration. The initial cluster is ignored once the data directory has an identity (N4).
+func validate(cfg *config.Config) error {
+	if _, err := os.Stat(filepath.Join(cfg.DataDir, datadir.IdentityFile)); err == nil {
+		return cfg.ValidateRestart()
+	}
+	return cfg.Validate()
+}
+
 // serve starts the node, says that it is ready, and waits. It returns the signal that asked for
-// the stop, or the error that made the node fail.
+// the stop, or the error that made the node fail, or neither if its member was removed.
 func serve(cfg *config.Config, lg *zap.Logger, stdout io.Writer) (os.Signal, error) {
 	signals := make(chan os.Signal, 2)
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
@@ -140,6 +150,11 @@ func serve(cfg *config.Config, lg *zap.Logger, stdout io.Writer) (os.Signal, err
 	ready(cfg, lg, stdout)
 	select {
 	case err := <-s.Done():
+		if errors.Is(err, admission.ErrRemoved) { // etcd's messages and exit status
+			lg.Warn("server error", zap.Error(err))
+			lg.Warn("data-dir used by this member must be removed")
+			return nil, stop(s.Stop, lg, signals, stopTimeout)
+		}
 		if err == nil {
 			err = errors.New("the node stopped by itself")
 		}
@@ -217,8 +232,6 @@ func announce(lg *zap.Logger, p *config.Parsed, args []string) {
 	lg.Info("starting braid", append([]zap.Field{
 		zap.String("braid-version", v.Version), zap.String("etcd-version", version.Etcd), zap.String("git-sha", v.Commit),
 		zap.String("go-version", v.Go), zap.String("platform", v.Platform), zap.Strings("args", args),
-		zap.String("member-id", types.ID(p.Config.MemberID()).String()),
-		zap.String("cluster-id", types.ID(p.Config.ClusterID()).String()),
 		zap.Duration("timer-slack-in-force", timerSlack()),
 	}, p.Config.Fields()...)...)
 	for _, n := range p.Notices {

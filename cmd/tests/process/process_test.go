@@ -321,10 +321,10 @@ func mount(t *testing.T, dir, options string) {
 	})
 }
 
-// TestWrongCluster starts a node on the data of another cluster, and one of another member.
+// TestWrongCluster starts a node with another cluster's flags, which it ignores, and on files that are not its own.
 func TestWrongCluster(t *testing.T) {
 	if !isBraid(t) {
-		t.Skip("etcd goes by its data and ignores what it is told")
+		t.Skip("the files are braid's")
 	}
 	n := node(t, nil)
 	start(t, n.Start)
@@ -334,7 +334,11 @@ func TestWrongCluster(t *testing.T) {
 	t.Run("token", func(t *testing.T) {
 		cfg := n.Config
 		cfg.Token = "another-cluster"
-		fails(t, proc.New(cfg), "cluster")
+		again := proc.New(cfg)
+		start(t, again.Start)
+		if err := again.Term(within(t, startTimeout)); err != nil {
+			t.Fatal(err)
+		}
 	})
 	t.Run("foreign files", func(t *testing.T) {
 		n := node(t, nil)
