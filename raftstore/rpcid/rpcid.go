@@ -33,3 +33,7 @@ const (
 )
 
 // Membership and placement (90 to 95).
+const (
+	ChangePeers = 90 // one step of a replica move
+	ReportPeers = 91 // the progress of replicas, from their leaders
+)

@@ -38,7 +38,7 @@ func (a *adminBackend) Regions(_ context.Context, from []byte, limit int) (rs []
 func (a *adminBackend) region(d *pdpb.Descriptor) admin.Region {
 	r := admin.Region{ID: uint64(d.ID), Start: d.Span.Start, End: d.Span.End, Epoch: d.Epoch, Incarnation: d.Incarnation}
 	for _, p := range d.Peers {
-		r.Peers = append(r.Peers, admin.Peer{Replica: uint64(p.Replica), Store: uint64(p.Store)})
+		r.Peers = append(r.Peers, admin.Peer{Replica: uint64(p.Replica), Store: uint64(p.Store), Role: p.Role})
 	}
 	h := a.n.regions.Get(d.ID)
 	leader, here := a.n.stores.Leader(d)
@@ -122,6 +122,12 @@ func (a *adminBackend) SplitRegion(ctx context.Context, key []byte) (region, mad
 
 // TransferPD moves the placement group's leadership.
 func (a *adminBackend) TransferPD(ctx context.Context, store uint64) error {
+	if err := a.n.membership.EnsurePDVoter(ctx, raftid.StoreID(store)); err != nil {
+		if _, refused := errors.AsType[pdpb.Refusal](err); refused {
+			return fmt.Errorf("store %x cannot lead the placement group: %v: %w", store, err, admin.ErrRefused)
+		}
+		return err
+	}
 	group := a.n.pdGroup()
 	to, _ := peerOn(group, raftid.StoreID(store))
 	if !slices.Contains(group.Voters(), raftid.StoreID(store)) {

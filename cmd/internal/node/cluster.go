@@ -23,30 +23,53 @@ type clusterView struct{ n *Node }
 func (c *clusterView) ClusterID() uint64 { return c.n.cluster }
 func (c *clusterView) MemberID() uint64  { return uint64(c.n.self) }
 
-// Members lists the directory's stores; a linearizable list comes after a confirmed read point.
+// Members lists the member table, or at level 1 the directory's stores.
 func (c *clusterView) Members(ctx context.Context, linearizable bool) ([]*pb.Member, error) {
 	if linearizable {
-		p, err := c.n.oracle.ReadPoint(ctx)
-		if err != nil {
-			return nil, err
-		}
-		if err := c.n.awaitCut(ctx, p.Cut); err != nil {
+		if err := c.syncMembers(ctx); err != nil {
 			return nil, err
 		}
 	}
-	d := c.n.oracle.Directory()
-	if d == nil {
-		return nil, nil
+	d, table := c.n.oracle.Directory(), c.n.table()
+	members := table.Members
+	switch {
+	case d == nil:
+	case d.Cluster != nil && d.Cluster.Version > table.Version:
+		members = d.Cluster.Members
+	case table.Level == pdpb.LevelStatic:
+		members = nil
+		for _, s := range d.Stores {
+			members = append(members, pdpb.Member{Store: s})
+		}
 	}
-	list := make([]*pb.Member, 0, len(d.Stores))
-	for _, s := range d.Stores {
-		m := &pb.Member{ID: uint64(s.ID), PeerURLs: s.PeerURLs, ClientURLs: s.ClientURLs}
+	list := make([]*pb.Member, 0, len(members))
+	for _, s := range members {
+		m := &pb.Member{ID: uint64(s.ID), PeerURLs: s.PeerURLs, ClientURLs: s.ClientURLs, IsLearner: s.State == pdpb.MemberLearner}
 		if len(s.ClientURLs) > 0 { // a member that never started has no name, as in etcd
 			m.Name = s.Name
 		}
 		list = append(list, m)
 	}
 	return list, nil
+}
+
+// syncMembers waits until the node knows of every completed membership change. A read point suffices for a
+// voter of the placement group; other nodes fetch directories apart from the stream of cuts.
+func (c *clusterView) syncMembers(ctx context.Context) error {
+	if table := c.n.table(); table.Level > pdpb.LevelStatic && !table.PD.HasRole(c.n.self, pdpb.Voter) {
+		return c.n.membership.Sync(ctx)
+	}
+	p, err := c.n.settings.ReadPoint(ctx)
+	if err != nil {
+		return err
+	}
+	return c.n.awaitCut(ctx, p.Cut)
+}
+
+// IsLearner stays true until the member's promotion is complete (N2).
+func (c *clusterView) IsLearner() bool {
+	m, _ := c.n.table().Member(c.n.self)
+	return m.State != pdpb.MemberVoter
 }
 
 func (c *clusterView) Leader() uint64 {
@@ -111,7 +134,6 @@ func (c *clusterView) DBSize() (total, inUse int64) {
 func (c *clusterView) Keys() int64 { return c.n.engine.LiveKeys() }
 
 func (c *clusterView) DBSizeQuota() int64     { return max(c.n.cfg.QuotaBytes, 0) }
-func (c *clusterView) IsLearner() bool        { return false }
 func (c *clusterView) ClusterVersion() string { return clusterVersion }
 func (c *clusterView) StorageVersion() string { return clusterVersion }
 

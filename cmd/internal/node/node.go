@@ -33,6 +33,7 @@ import (
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/datadir"
 	"braid/cmd/internal/diskwatch"
+	"braid/cmd/internal/members"
 	"braid/cmd/internal/orderlog"
 	"braid/cmd/internal/peering"
 	"braid/cmd/internal/restore"
@@ -78,6 +79,9 @@ type Node struct {
 	order    *orderlog.Recorder // nil unless a test asked for the record
 	leases   *leasesvc.Service
 	router   atomic.Pointer[router.Router] // nil while starting
+
+	membership *members.Service
+	replan     chan struct{} // tells membership of a new directory
 
 	metrics *metrics
 	pages   pages
@@ -134,7 +138,7 @@ func Start(ctx context.Context, cfg *config.Config) (*Node, error) {
 func start(ctx context.Context, cfg *config.Config, t tuning) (*Node, error) {
 	n := &Node{
 		cfg: cfg, tuning: t, log: cfg.Log(),
-		registry: prometheus.NewRegistry(), fatal: make(chan error, 1),
+		registry: prometheus.NewRegistry(), fatal: make(chan error, 1), replan: make(chan struct{}, 1),
 	}
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	if err := n.start(ctx); err != nil {
@@ -249,6 +253,7 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.registerAdmin()
+	n.openMembership()
 	n.metrics.registerStore()
 	n.onClose(func(context.Context) error {
 		n.stop()
@@ -256,6 +261,7 @@ func (n *Node) start(ctx context.Context) error {
 		return nil
 	})
 	n.wg.Go(n.clock)
+	n.wg.Go(func() { n.membership.Run(n.ctx) })
 	n.wg.Go(func() { n.peering.Run(n.ctx) })
 	n.wg.Go(func() { n.sources.Run(n.ctx) })
 	n.wg.Go(n.regions.reconcileLoop)
@@ -272,6 +278,9 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.raiseNewCluster(ctx)
+	if err := n.awaitPromotion(ctx); err != nil {
+		return err
+	}
 	n.awaitLeaders(ctx)
 	n.onClose(func(context.Context) error { n.logWrites(); return nil })
 	if err := n.serveClients(clients); err != nil {
@@ -381,7 +390,7 @@ func (n *Node) serveClients(clients []clientPort) error {
 		n.wg.Go(func() { n.compactLoop(p) })
 	}
 	gw, err := gateway.New(gateway.Config{
-		Auth: n.users, KV: r, Leases: n.leases, Cluster: &clusterView{n}, Logger: n.log, Registry: n.registry,
+		Auth: n.users, KV: r, Leases: n.leases, Cluster: &clusterView{n}, Membership: n.membership, Logger: n.log, Registry: n.registry,
 		ExtensiveMetrics: cfg.Metrics == "extensive", MaxRequestBytes: int(cfg.MaxRequestBytes), MaxTxnOps: int(cfg.MaxTxnOps),
 		MaxConcurrentStreams: cfg.MaxConcurrentStreams, RequestTimeout: timeout,
 		ServerOptions: keepaliveOptions(cfg), Pprof: cfg.EnablePprof, HostWhitelist: cfg.HostWhitelist, CORS: cfg.CORS,

@@ -70,6 +70,10 @@ func (n *Node) directoryChanged() {
 	n.settings.directoryChanged()
 	n.peering.Wake()
 	n.sources.DirectoryChanged()
+	select {
+	case n.replan <- struct{}{}:
+	default:
+	}
 }
 
 // reconcileLoop creates the replicas that belong here and are missing.

@@ -1,0 +1,96 @@
+// Package members carries out membership requests and replica moves on a running node.
+//
+// It is the shell around packages membership and placement, which make all decisions. A request is checked on the
+// node that receives it, is ordered as an intent in the member table, and outlives its call. Run executes the
+// planner's steps while this node leads the placement group.
+package members
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/pd/membership"
+	"braid/pd/order"
+	"braid/pd/pdpb"
+	"braid/pd/placement"
+	"braid/raftstore/raftid"
+	"braid/raftstore/transport"
+)
+
+// Oracle is the placement group.
+type Oracle interface {
+	// Directory is nil until the node has received one.
+	Directory() *order.Directory
+	Leader() (raftid.StoreID, uint64)
+	// Propose returns no error if the event was applied, whatever its outcome.
+	Propose(ctx context.Context, e order.Event) (order.EventResult, error)
+}
+
+// Network reaches the other stores.
+type Network interface {
+	Alive(raftid.StoreID) bool
+	Call(ctx context.Context, to raftid.StoreID, m transport.Method, payload []byte) ([]byte, error)
+}
+
+// Group is a local replica of a region or of the placement group. Each method calls done once.
+type Group interface {
+	ChangePeers(c pdpb.PeerChange, done func(error))
+	ReportPeers(done func(report pdpb.GroupReport, leading bool))
+}
+
+// Config is what a Service needs from its node. All functions may be called from any goroutine.
+type Config struct {
+	Self      raftid.StoreID
+	Oracle    Oracle
+	Network   Network
+	Connected membership.Connected
+	// Table returns the newest member table that the node knows. It may be ahead of the directory's.
+	Table func() *pdpb.Cluster
+	// Changed signals a new directory.
+	Changed <-chan struct{}
+	// LedGroup returns the local replica of a group if it leads, else nil.
+	LedGroup func(raftid.GroupID) Group
+	// Transfer asks a group's leader to transfer leadership.
+	Transfer func(ctx context.Context, leader raftid.StoreID, group raftid.GroupID, to raftid.ReplicaID) error
+	// EnsureLevel raises the cluster version if need be, without the consent of an exempt member that is down.
+	EnsureLevel func(ctx context.Context, exempt raftid.StoreID) error
+	Strict      bool // etcd's --strict-reconfig-check
+	LearnersMax int
+	Logger      *zap.Logger
+}
+
+// Service is safe for concurrent use.
+type Service struct {
+	cfg Config
+}
+
+// New returns a service. The node routes requests to ServeChange and ServeReports, and calls Run.
+func New(cfg Config) *Service { return &Service{cfg: cfg} }
+
+// view returns false at level 1.
+func (s *Service) view() (placement.View, bool) {
+	d := s.cfg.Oracle.Directory()
+	return placement.View{Directory: d, Alive: s.cfg.Network.Alive}, d != nil && d.Cluster != nil
+}
+
+// pause waits for a while, or until ctx ends.
+func pause(ctx context.Context, d time.Duration) error {
+	select {
+	case <-time.After(d):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// await polls a condition on local state. Requests are rare, and the conditions span several sources of change.
+func await(ctx context.Context, done func() bool) error {
+	for !done() {
+		if err := pause(ctx, 5*time.Millisecond); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,148 @@
+package members
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/pd/order"
+	"braid/pd/pdpb"
+	"braid/pd/placement"
+	"braid/raftstore/raftid"
+	"braid/raftstore/rpcid"
+)
+
+const (
+	// Rounds follow each other quickly while the directory changes, and slow down while it does not.
+	roundMin = 5 * time.Millisecond
+	roundMax = 250 * time.Millisecond
+	// planShare keeps planning, which is linear in regions, below this fraction of a core.
+	planShare = 10
+	// requestsMax bounds the planner's requests in flight. The rest are dropped, and planned again.
+	requestsMax = 512
+	// progressEvery is how often unfinished work is logged.
+	progressEvery = 10 * time.Second
+)
+
+// runner executes the planner's rounds.
+type runner struct {
+	*Service
+	wg     sync.WaitGroup
+	origin time.Time
+	logged time.Time // when progress was last logged, or there was no work
+
+	mu       sync.Mutex // guards the rest
+	memory   placement.Memory
+	inFlight map[requestKey]bool
+	lastErr  error // of a step, since progress was last logged
+}
+
+// requestKey names a request of which only one is in flight: a store's poll, a group's step or a member's command.
+type requestKey struct {
+	poll, member raftid.StoreID
+	group        raftid.GroupID
+	epoch        uint64
+}
+
+// Run moves replicas as the member table asks, whenever this node leads the placement group, until ctx ends.
+func (s *Service) Run(ctx context.Context) {
+	r := &runner{Service: s, origin: time.Now(), logged: time.Now(), inFlight: map[requestKey]bool{}}
+	defer r.wg.Wait()
+	var settled *order.Directory
+	for interval := roundMin; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.cfg.Changed:
+			interval = roundMin
+		case <-time.After(interval):
+			interval = min(interval*3/2, roundMax)
+		}
+		v, ok := s.view()
+		if leader, _ := s.cfg.Oracle.Leader(); !ok || leader != s.cfg.Self || v.Directory == settled {
+			r.logged, interval = time.Now(), roundMax
+			continue
+		}
+		began := time.Now()
+		if r.round(ctx, v) {
+			settled = v.Directory
+		}
+		if pause(ctx, min(planShare*time.Since(began), time.Second)) != nil {
+			return
+		}
+	}
+}
+
+func (r *runner) round(ctx context.Context, v placement.View) (idle bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	round := placement.Plan(v, &r.memory, time.Since(r.origin))
+	for _, p := range round.Polls {
+		r.startLocked(requestKey{poll: p.Store}, func() error {
+			reports := r.poll(ctx, p)
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.memory.Observe(reports)
+			return nil
+		})
+	}
+	for _, cmd := range round.Commands {
+		r.startLocked(requestKey{member: cmd.Member}, func() error { return r.finish(ctx, &cmd) })
+	}
+	for _, step := range round.Steps {
+		r.startLocked(requestKey{group: step.Group, epoch: step.Change.Epoch}, func() error { return r.execute(ctx, step) })
+	}
+	if round.Idle() {
+		r.logged, r.lastErr = time.Now(), nil
+	} else if len(round.Waits) > 0 && time.Since(r.logged) >= progressEvery {
+		w := round.Waits[0]
+		r.cfg.Logger.Info("replica changes are pending", zap.Int("pending", len(round.Waits)), zap.Uint64("first-group", uint64(w.Group)),
+			zap.Stringer("store", w.Store), zap.String("reason", w.Reason), zap.NamedError("last-error", r.lastErr))
+		r.logged, r.lastErr = time.Now(), nil
+	}
+	return round.Idle()
+}
+
+// startLocked runs a request in the background, so that a slow store holds up no other.
+func (r *runner) startLocked(key requestKey, request func() error) {
+	if r.inFlight[key] || len(r.inFlight) >= requestsMax {
+		return
+	}
+	r.inFlight[key] = true
+	r.wg.Go(func() {
+		err := request()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		delete(r.inFlight, key)
+		if err != nil {
+			r.lastErr = err
+		}
+	})
+}
+
+func (r *runner) execute(ctx context.Context, step placement.Step) (err error) {
+	if step.TransferTo != 0 {
+		ctx, cancel := context.WithTimeout(ctx, callTimeout)
+		defer cancel()
+		err = r.cfg.Transfer(ctx, step.Leader, step.Group, step.TransferTo)
+	} else {
+		_, err = r.call(ctx, step.Leader, rpcid.ChangePeers, r.ServeChange, step.Change.Append(nil))
+	}
+	r.cfg.Logger.Debug("placement step", zap.Stringer("step", step), zap.Error(err))
+	return err
+}
+
+func (r *runner) finish(ctx context.Context, cmd *pdpb.Command) error {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	res, _, err := r.propose(ctx, cmd)
+	if err != nil {
+		return err
+	}
+	if res.Refusal == 0 {
+		r.cfg.Logger.Info("membership change completed", zap.Stringer("change", cmd))
+	}
+	return res.Err()
+}

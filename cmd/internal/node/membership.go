@@ -1,0 +1,94 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"time"
+
+	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admission"
+	"braid/cmd/internal/members"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/raftstore/rpcid"
+)
+
+func (n *Node) openMembership() {
+	n.membership = members.New(members.Config{
+		Self: n.self, Oracle: n.oracle, Network: n.net, Table: n.table, Changed: n.replan, LedGroup: n.ledGroup, Logger: n.log,
+		Strict: !n.cfg.DisableStrictReconfigCheck, LearnersMax: n.cfg.MaxLearners(),
+		Connected: func(id raftid.StoreID) (time.Duration, bool) { return n.net.ConnectedFor(id), n.net.Alive(id) },
+		Transfer: func(ctx context.Context, leader raftid.StoreID, group raftid.GroupID, to raftid.ReplicaID) error {
+			return n.transfer(ctx, leader, group, to, false)
+		},
+		EnsureLevel: func(ctx context.Context, exempt raftid.StoreID) error {
+			err := n.ensureLevel(ctx, exempt)
+			if _, held := errors.AsType[*admission.LevelError](err); held {
+				return fmt.Errorf("%w: %w", pdpb.RefusedLevel, err)
+			}
+			return err
+		},
+	})
+	n.net.HandleCall(rpcid.ChangePeers, n.membership.ServeChange)
+	n.net.HandleCall(rpcid.ReportPeers, n.membership.ServeReports)
+}
+
+func (n *Node) ledGroup(id raftid.GroupID) members.Group {
+	if id == raftid.PDGroup {
+		if r := n.pdReplica(); r != nil && r.Status().Role.Leading {
+			return r
+		}
+	} else if r := n.regions.Served(id); r != nil && r.Leading() {
+		return r
+	}
+	return nil
+}
+
+// awaitPromotion keeps a new voting member from serving clients until its replicas vote (N2).
+func (n *Node) awaitPromotion(ctx context.Context) error {
+	remind := time.NewTicker(10 * time.Second)
+	defer remind.Stop()
+	for {
+		changed := n.peering.Changed()
+		if m, _ := n.table().Member(n.self); m.State != pdpb.MemberPromoting {
+			return nil
+		}
+		select {
+		case <-changed:
+		case <-remind.C:
+			n.log.Info(`waiting for this member's replicas to catch up and vote; "braid store list" on another member shows the progress`)
+		case err := <-n.fatal:
+			return err
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+var _ admin.Placement = (*adminBackend)(nil)
+
+func (a *adminBackend) MoveRegion(ctx context.Context, region, from, to uint64) error {
+	return a.n.membership.MoveRegion(ctx, region, from, to)
+}
+
+func (a *adminBackend) CancelMove(ctx context.Context, region uint64) error {
+	return a.n.membership.CancelMove(ctx, region)
+}
+
+func (a *adminBackend) DrainStore(ctx context.Context, store uint64, drain bool) error {
+	return a.n.membership.DrainStore(ctx, store, drain)
+}
+
+func (a *adminBackend) Inspect(ctx context.Context) (admin.View, error) {
+	d := a.n.oracle.Directory()
+	if d == nil {
+		return admin.View{}, admin.ErrUnavailable
+	}
+	reports, waits := a.n.membership.Inspect(ctx, d)
+	v := admin.View{Cluster: d.Cluster, Regions: d.Regions, Reports: reports}
+	for _, w := range waits {
+		v.Waiting = append(v.Waiting, admin.Wait{Group: uint64(w.Group), Store: uint64(w.Store), Reason: w.Reason})
+	}
+	return v, nil
+}
