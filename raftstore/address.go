@@ -3,6 +3,8 @@ package raftstore
 import (
 	"slices"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"braid/raftstore/raftid"
 )
 
@@ -15,6 +17,29 @@ type Address struct {
 
 // addressesMax is how many addresses a group keeps before it forgets those of former replicas.
 const addressesMax = 64
+
+// AddMessage adds a message that came from a store.
+func (in *Input) AddMessage(from raftid.StoreID, m *raftpb.Message) {
+	switch m.GetType() {
+	case raftpb.MsgTransferLeader, raftpb.MsgReadIndex, raftpb.MsgProp:
+		// Followers forward these, and From names the transferee or the origin, not the sender.
+	default:
+		in.noteSender(raftid.ReplicaID(m.GetFrom()), from)
+	}
+	in.Messages = append(in.Messages, m)
+}
+
+// AddControl adds a control that came from a store.
+func (in *Input) AddControl(from raftid.StoreID, c Control) {
+	in.noteSender(c.From, from)
+	in.Controls = append(in.Controls, c)
+}
+
+func (in *Input) noteSender(id raftid.ReplicaID, store raftid.StoreID) {
+	if a := (Address{id, store}); len(in.Senders) < addressesMax && !slices.Contains(in.Senders, a) {
+		in.Senders = append(in.Senders, a)
+	}
+}
 
 // StoreOf returns the store of a replica; owner only.
 func (g *Group) StoreOf(id raftid.ReplicaID) (raftid.StoreID, bool) {

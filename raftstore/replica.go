@@ -51,12 +51,6 @@ type mail struct {
 	installing                            bool // a sink's Install is running
 }
 
-func (m *mail) noteSender(id raftid.ReplicaID, store raftid.StoreID) {
-	if a := (Address{id, store}); len(m.in.Senders) < addressesMax && !slices.Contains(m.in.Senders, a) {
-		m.in.Senders = append(m.in.Senders, a)
-	}
-}
-
 // post changes the mailbox and schedules the replica. It is short and never blocks.
 func (r *replica) post(f func(*mail)) {
 	r.mail.Lock()
@@ -98,8 +92,7 @@ func (r *replica) deliver(from raftid.StoreID, m *raftpb.Message, bytes int) boo
 		return false
 	}
 	r.mail.bytes += bytes + messageOverheadBytes
-	r.mail.noteSender(raftid.ReplicaID(m.GetFrom()), from)
-	r.mail.in.Messages = append(r.mail.in.Messages, m)
+	r.mail.in.AddMessage(from, m)
 	r.schedule()
 	return true
 }
@@ -111,8 +104,7 @@ func (r *replica) deliverControl(from raftid.StoreID, c Control) bool {
 	ok := false
 	r.post(func(m *mail) {
 		if ok = len(m.in.Controls) < controlsMax; ok {
-			m.noteSender(c.From, from)
-			m.in.Controls = append(m.in.Controls, c)
+			m.in.AddControl(from, c)
 		}
 	})
 	return ok

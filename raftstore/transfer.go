@@ -110,7 +110,7 @@ func (s *Store) receiveSnapshot(_ context.Context, from raftid.StoreID, group ra
 	s.log.Info("snapshot received", zap.Uint64("group", uint64(group)), zap.Stringer("from", from), zap.Uint64("index", meta.Index))
 	handed := false
 	r.post(func(ml *mail) {
-		ml.noteSender(raftid.ReplicaID(m.GetFrom()), from)
+		ml.in.noteSender(raftid.ReplicaID(m.GetFrom()), from)
 		ml.in.Staged = &Staged{Message: m, Sink: sink}
 		handed = true
 	})

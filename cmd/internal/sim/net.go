@@ -200,17 +200,13 @@ func (w *World) deliverToGroup(g *group, p *packet) {
 		w.lose(p)
 		return
 	}
-	from := p.control.From
-	if p.msg != nil {
-		from = raftid.ReplicaID(p.msg.GetFrom())
-	}
-	g.in.Senders = append(g.in.Senders, raftstore.Address{Replica: from, Store: storeID(p.from)})
-	switch p.kind {
+	switch from := storeID(p.from); p.kind {
 	case raftPacket:
-		g.in.Messages = append(g.in.Messages, p.msg)
+		g.in.AddMessage(from, p.msg)
 	case controlPacket:
-		g.in.Controls = append(g.in.Controls, p.control)
+		g.in.AddControl(from, p.control)
 	case snapshotPacket:
+		g.in.Senders = append(g.in.Senders, raftstore.Address{Replica: raftid.ReplicaID(p.msg.GetFrom()), Store: from})
 		w.stage(g, p)
 		return
 	}
