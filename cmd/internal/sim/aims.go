@@ -76,7 +76,7 @@ func elastic(f func(*aim)) aim {
 	return vary(func(a *aim) {
 		a.control, a.members, a.moves, a.low, a.peaks = true, 30, 20, 2, []int{4, 5, 6, 7}
 		a.stores, a.replicas = []int{2, 3, 4, 5, 6, 7}, []int{3, 3, 5}
-		a.ops, a.txns, a.watches, a.restart, a.transfer = 80, 20, 0, 40, 20
+		a.ops, a.txns, a.watches, a.restart, a.transfer = 80, 20, 30, 40, 20
 		f(a)
 	})
 }
@@ -178,7 +178,7 @@ var aims = map[string]aim{
 	// Buffers that overflow, and long logs to replay after a crash.
 	"tiny": vary(func(a *aim) { a.tiny, a.stores, a.flush, a.crash, a.restart = true, []int{1, 3, 3}, 6, 40, 60 }),
 	// Other cluster sizes, where stores lack replicas of some regions and of pd.
-	"sparse": vary(func(a *aim) { a.stores, a.replicas, a.watches = []int{2, 4, 5, 5, 6, 7}, []int{3, 3, 5}, 0 }),
+	"sparse": vary(func(a *aim) { a.stores, a.replicas = []int{2, 4, 5, 5, 6, 7}, []int{3, 3, 5} }),
 	// Leaders and splits as the product's policy chooses them.
 	"policy": vary(func(a *aim) { a.control, a.regions, a.splits, a.transfer, a.partition = true, 8, 1, 0, 40 }),
 	// Members that join, leave, drain and lose their disks.
@@ -200,6 +200,11 @@ var aims = map[string]aim{
 	"movesnap": elastic(func(a *aim) {
 		a.stores, a.replicas, a.members, a.moves, a.regions, a.splits = []int{4, 5}, []int{3}, 80, 85, 6, 40
 		a.low, a.flush, a.partition, a.restart, a.installs, a.checkpoint, a.compact = 4, 120, 40, 8, 20, 8, 40
+	}),
+	// Many watches that read history while their sources move.
+	"movewatch": elastic(func(a *aim) {
+		a.stores, a.replicas, a.members, a.moves, a.regions, a.splits = []int{4, 5}, []int{3}, 120, 100, 6, 30
+		a.watches, a.window, a.reconcile, a.crash, a.partition = 200, 4<<10, 12, 10, 10
 	}),
 	"tinymembers": elastic(func(a *aim) { a.tiny, a.flush, a.regions, a.splits = true, 8, 3, 15 }),
 	// Many requests for few keys: pipelined entries, compares that wait (E4).

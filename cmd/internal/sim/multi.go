@@ -23,8 +23,8 @@ func (s *store) startMulti(regions *host.Config) (err error) {
 			BatchMax: s.w.aim.batchMax(), Mutants: s.w.mut.order,
 		},
 		Net:         simNet{s},
-		OnDirectory: func(*order.Directory) { s.tasks[host.TaskReconcile] = true },
-		OnMark:      s.hub.Poke,
+		OnDirectory: func(*order.Directory) { s.directoryChanged() },
+		OnMark:      s.markMoved,
 	})
 	s.oracle = s.client
 	limits, cutter := w.aim.pdLimits()

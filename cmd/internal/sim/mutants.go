@@ -7,6 +7,7 @@ import (
 	"braid/region"
 	"braid/region/host"
 	"braid/watchsvc"
+	"braid/watchsvc/remote"
 )
 
 // mutants are the rules that a run drops, by layer.
@@ -21,7 +22,7 @@ type mutants struct {
 	ingestNoFlush bool
 	skipReaders   bool
 	watch         watchsvc.Mutants
-	noReset       bool
+	sources       remote.Mutants
 	noIndex       bool
 	noExtend      bool
 	noConfirm     bool
@@ -116,7 +117,13 @@ var Mutants = []Mutant{
 	{"onenoquorum", "S1", "onegroup", []string{"I2: read"},
 		func(m *mutants) { m.region.NoReadQuorum = true }},
 	{"noreset", "W3", "watch", []string{"I7"},
-		func(m *mutants) { m.noReset = true }},
+		func(m *mutants) { m.sources.NoReset = true }},
+	{"dropcursor", "W4", "movewatch", []string{"I7"},
+		func(m *mutants) { m.sources.DropCursor = true }},
+	{"unownedhistory", "W4", "movewatch", []string{"I7"},
+		func(m *mutants) { m.sources.UnownedHistory = true }},
+	{"historynorecheck", "X4", "movewatch", []string{"I7"},
+		func(m *mutants) { m.sources.NoOwnershipCheck = true }},
 	{"snapfloorlate", "C1", "snapreads", []string{"I4", "I7"},
 		func(m *mutants) { m.region.SnapFloorLate = true }},
 	{"localordinals", "R1", "txns", []string{"holds", "I7"},

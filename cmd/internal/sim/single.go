@@ -67,7 +67,7 @@ func (s *store) startSingle(regions *host.Config) {
 			},
 		},
 		Store: s.id, Net: o, Cluster: func() *pdpb.Cluster { return s.table },
-		OnDirectory: func() { s.tasks[host.TaskReconcile] = true },
+		OnDirectory: s.directoryChanged,
 		Replica: func() pd.SingleReplica {
 			if r := s.host.Served(singleGroup); r != nil {
 				return r

@@ -14,6 +14,7 @@ import (
 	"braid/region/host"
 	"braid/region/regionpb"
 	"braid/watchsvc"
+	"braid/watchsvc/remote"
 )
 
 // store is one node. It wires the product's components together, as package node does.
@@ -40,12 +41,14 @@ type store struct {
 	control control
 	hub     *watchsvc.Hub
 	hubDue  time.Duration // its next turn if nobody wakes it, 0 for none
-	feeds   map[pdpb.RegionID]*watchsvc.Feed
 	groups  map[raftid.GroupID]*group
 	ids     []raftid.GroupID // of groups, ascending
 	calls   map[uint64]func([]byte, error)
 	lastID  uint64
 	reading bool // a client's read is about to scan the engine
+
+	sources    *remote.Service // feeds hub
+	sourcesDue time.Duration   // on its own clock
 
 	ticks    int
 	todo     []*group // room for work
@@ -114,12 +117,12 @@ func (s *store) start() error {
 }
 
 // observe connects a new replica to watches, leases and the checker.
-func (s *store) observe(r *host.Replica) (o host.Observer) {
+func (s *store) observe(r *host.Replica) host.Observer {
+	o := host.WatchObserver(r, s.sources)
 	o.Applied = func(index, term uint64, it *pdpb.Item, e *regionpb.Entry, rev mvcc.Revision, void bool) {
 		s.w.check.applied(s, r.ID(), index, term, it, e, rev, void)
 	}
 	o.Decided = func(it *pdpb.Item, p *regionpb.Prepared, d pdpb.Decision) { s.w.check.partDecided(s, r.ID(), it, p, d) }
-	s.feedHub(r, &o)
 	s.feedLeases(r, &o)
 	return o
 }

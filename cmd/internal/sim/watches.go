@@ -1,19 +1,14 @@
 package sim
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"braid/mvcc"
-	"braid/pd/pdpb"
-	"braid/region"
-	"braid/region/host"
 	"braid/watchsvc"
 )
 
@@ -78,115 +73,6 @@ const (
 	watchesMax = 14 // open at a time
 	streamsMax = 6
 )
-
-// openHub starts the watches of a store, with windows and queues so small that watchers fall
-// behind and history is read.
-func (s *store) openHub() {
-	s.hub = watchsvc.New(watchsvc.Options{
-		History: simHistory{s},
-		Current: func() mvcc.Revision { return s.oracle.Mark().Rev },
-		Demand: func() {
-			var newest pdpb.Cut
-			for _, id := range s.ids {
-				if r := s.groups[id].replica; r != nil {
-					newest = max(newest, r.Applied().Cut)
-				}
-			}
-			s.oracle.WantMark(newest)
-		},
-		WindowBytes: s.w.aim.window, QueueMax: 6, QueueBytesMax: 4 << 10, BatchRevisions: 5, BatchBytes: 2 << 10,
-		ScanRevisions: 25, ScanBytes: 4 << 10, WatchersMax: 1000, ProgressWait: 80 * time.Millisecond,
-		Now:     func() time.Time { return time.Unix(0, 0).Add(s.w.now) },
-		Mutants: s.w.mut.watch,
-	})
-	s.hubDue, s.feeds = 0, map[pdpb.RegionID]*watchsvc.Feed{}
-}
-
-// turnHub gives the hub a turn when it was woken, or when progress requests wait.
-func (w *World) turnHub(s *store) {
-	woken := s.hubDue > 0 && w.now >= s.hubDue
-	select {
-	case <-s.hub.Wake():
-		woken = true
-	default:
-	}
-	if !woken {
-		return
-	}
-	s.hubDue = 0
-	if s.hub.Turn() {
-		s.hubDue = w.now + 10*time.Millisecond
-	}
-}
-
-// feedHub makes a replica feed the hub.
-func (s *store) feedHub(r *host.Replica, o *host.Observer) {
-	if s.w.aim.watches == 0 {
-		return
-	}
-	var feed *watchsvc.Feed
-	o.Created = func(parent *host.Replica) {
-		if pos := r.Applied(); parent != nil {
-			feed = s.feeds[parent.ID()].Split(pos.Descriptor.Span.Start, watchSource{s, r.Replica})
-		} else {
-			feed = s.hub.Attach(pos.Descriptor.Span, pos.Revision, watchSource{s, r.Replica})
-		}
-		s.feeds[r.ID()] = feed
-	}
-	o.Events = func(events []mvcc.Version, through mvcc.Revision) { feed.Events(events, through) }
-	o.Installed = func(p *region.Position) {
-		if was, is := r.Descriptor().Span.End, p.Descriptor.Span.End; !bytes.Equal(was, is) {
-			feed.Narrow(is)
-		}
-		if !s.w.mut.noReset {
-			feed.Reset(p.Revision)
-		}
-	}
-}
-
-// watchSource is a replica as the hub sees it.
-type watchSource struct {
-	s *store
-	*region.Replica
-}
-
-// Floor implements watchsvc.Source.
-func (x watchSource) Floor() mvcc.Revision { return max(x.Applied().Floor, x.s.oracle.Mark().Floor) }
-
-// Led implements watchsvc.Source.
-func (x watchSource) Led() bool {
-	leader, here := x.Leader()
-	return here || leader != 0
-}
-
-// Watched implements watchsvc.Source.
-func (x watchSource) Watched(bool) {}
-
-// simHistory is a store's engine as the hub sees it. While a watcher reads, the store goes on:
-// replicas apply and install, versions are removed.
-type simHistory struct{ s *store }
-
-// Events implements watchsvc.History.
-func (h simHistory) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
-	w := h.s.w
-	w.stats.Histories++
-	if w.chance(3) {
-		w.work(h.s, 1+w.rng.IntN(3))
-	}
-	if w.chance(4) {
-		w.check.collect(h.s)
-	}
-	err := h.s.engine.Events(ctx, from, to, span, fn)
-	if w.chance(3) {
-		w.work(h.s, 1+w.rng.IntN(3))
-	}
-	return err
-}
-
-// Get implements watchsvc.History.
-func (h simHistory) Get(_ context.Context, k []byte, at mvcc.Revision) (mvcc.Version, bool, error) {
-	return h.s.engine.Get(k, at)
-}
 
 // stepWatches lets the clients that watch do something.
 func (c *checker) stepWatches() {
@@ -354,8 +240,8 @@ func (c *checker) readStream(st *watchStream) {
 		n = 100
 	}
 	for range n {
-		r, ok, err := st.s.Next(ended)
-		if err != nil {
+		r, ok, err := st.s.Next(context.Background())
+		if err != nil && !errors.Is(err, errWouldBlock) {
 			c.w.fail("watch at store %d: %v", st.store.i, err)
 		}
 		if !ok || err != nil || c.w.err != nil {
@@ -369,11 +255,8 @@ func (c *checker) readStream(st *watchStream) {
 func (c *checker) watched(st *watchStream, r *watchsvc.Response) {
 	a, _ := r.Tag.(*watch)
 	switch {
-	case r.Refused != nil && !errors.Is(r.Refused, watchsvc.ErrNotHere):
+	case r.Refused != nil:
 		c.w.fail("watch %d at store %d: %v", a.id, st.store.i, r.Refused)
-	case r.Refused != nil: // its region will come
-		a.st = nil
-		st.watches = slices.DeleteFunc(st.watches, func(x *watch) bool { return x == a })
 	case r.Created:
 		a.created, a.wid = true, r.ID
 		if a.begin == 0 {
@@ -401,7 +284,7 @@ func (c *checker) watchedEvents(st *watchStream, a *watch, r *watchsvc.Response)
 		return
 	}
 	last := a.next - 1
-	for i, e := range r.Events {
+	for _, e := range r.Events {
 		rev := mvcc.Revision(e.Kv.ModRevision)
 		if rev < a.next || rev < last {
 			c.w.fail("I7: watch %d, which has everything through %d and now revision %d, gets an event of revision %d from store %d", a.id, a.next-1, last, rev, st.store.i)
@@ -411,9 +294,9 @@ func (c *checker) watchedEvents(st *watchStream, a *watch, r *watchsvc.Response)
 			c.w.fail("I5: watch %d gets revision %d, cuts have given %d", a.id, rev, c.mark.Rev)
 		}
 		last = rev
-		if i == 0 && c.w.chance(8) {
-			c.previous(st, e)
-		}
+	}
+	if c.w.chance(8) {
+		c.previous(st, r.Events)
 	}
 	a.got = append(a.got, r.Events...)
 	a.next = last + 1
@@ -453,15 +336,22 @@ func (c *checker) progress(st *watchStream, of *watch, rev mvcc.Revision) {
 	}
 }
 
-// previous asks for what a key held before an event.
-func (c *checker) previous(st *watchStream, e *mvccpb.Event) {
-	rev := mvcc.Revision(e.Kv.ModRevision)
-	v, ok, err := st.store.hub.Previous(context.Background(), e.Kv.Key, rev)
-	if err != nil {
-		c.w.fail("previous of %s at store %d: %v", e.Kv.Key, st.store.i, err)
+// previous reads what the keys held before some events.
+func (c *checker) previous(st *watchStream, events []*mvccpb.Event) {
+	var lookups []watchsvc.Lookup
+	for _, e := range events {
+		lookups = append(lookups, watchsvc.Lookup{Key: e.Kv.Key, At: mvcc.Revision(e.Kv.ModRevision) - 1})
+	}
+	if err := st.store.hub.Lookup(context.Background(), lookups); err != nil {
+		if !errors.Is(err, errWouldBlock) {
+			c.w.fail("previous values at store %d: %v", st.store.i, err)
+		}
 		return
 	}
-	c.watches.prevs = append(c.watches.prevs, prevKV{string(e.Kv.Key), rev, ok, kv{v.Value, int64(v.Create), int64(v.Mod), v.Version, v.Lease}, c.mark.Floor})
+	for _, l := range lookups {
+		v := l.Version
+		c.watches.prevs = append(c.watches.prevs, prevKV{string(l.Key), l.At + 1, l.Found, kv{v.Value, int64(v.Create), int64(v.Mod), v.Version, v.Lease}, c.mark.Floor})
+	}
 }
 
 // restWatches says what a watch still waits for in a healed cluster, "" for nothing. Events must
