@@ -13,6 +13,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/cmd/internal/config"
+	"braid/region/host"
 )
 
 // TestLargeRegionsSplit: a region that grows is divided until no part of it is too large.
@@ -39,7 +40,7 @@ func TestLargeRegionsSplit(t *testing.T) {
 	}
 	c.eventually("no region is too large", func() bool {
 		list := n.n.oracle.Regions()
-		return len(list) > 3 && !slices.ContainsFunc(n.n.regions.All(), func(h *hosted) bool {
+		return len(list) > 3 && !slices.ContainsFunc(n.n.regions.All(), func(h *host.Replica) bool {
 			size, err := n.n.engine.SpanBytes(h.Descriptor().Span)
 			return err != nil || size > most
 		})

@@ -159,7 +159,7 @@ func (s leaseStore) LeaseHome(id int64) (pdpb.Descriptor, bool) {
 }
 
 // leased makes a replica tell the lease service what it applies and when it leads.
-func (n *Node) leased(h *hosted, o *host.Observer) {
+func (n *Node) leased(h *host.Replica, o *host.Observer) {
 	o.Leases = func(changes []region.LeaseChange) {
 		for i := range changes {
 			n.leases.Changed(h.ID(), changes[i].ID, changes[i].Record)

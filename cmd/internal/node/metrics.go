@@ -14,6 +14,7 @@ import (
 	"braid/pd/order"
 	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
+	"braid/region/host"
 )
 
 // metrics are the node's own, named braid_<package>_..., beside the gateway's.
@@ -234,7 +235,7 @@ const writesLogged = 64
 // written to most first.
 func (n *Node) logWrites() {
 	all := n.regions.All()
-	slices.SortFunc(all, func(a, b *hosted) int {
+	slices.SortFunc(all, func(a, b *host.Replica) int {
 		return cmp.Or(cmp.Compare(b.Stats().Writes, a.Stats().Writes), cmp.Compare(a.ID(), b.ID()))
 	})
 	for _, h := range all[:min(len(all), writesLogged)] {

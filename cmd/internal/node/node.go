@@ -265,6 +265,7 @@ func (n *Node) start(ctx context.Context) error {
 	n.wg.Go(func() { n.peering.Run(n.ctx) })
 	n.wg.Go(func() { n.sources.Run(n.ctx) })
 	n.wg.Go(n.regions.reconcileLoop)
+	n.wg.Go(n.regions.policyLoop)
 	n.wg.Go(n.regions.splitLoop)
 	n.wg.Go(n.regions.collectLoop)
 	n.wg.Go(n.regions.discardLoop)

@@ -46,7 +46,7 @@ func (n *Node) openOrderLog() error {
 }
 
 // recorded makes a replica tell the record what it applies.
-func (n *Node) recorded(h *hosted, o *host.Observer) {
+func (n *Node) recorded(h *host.Replica, o *host.Observer) {
 	r := n.order
 	o.Applied = func(index, _ uint64, it *pdpb.Item, e *regionpb.Entry, rev mvcc.Revision, void bool) {
 		r.Applied(h.ID(), index, it, e, rev, void)

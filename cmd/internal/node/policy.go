@@ -22,7 +22,7 @@ const (
 	splitTimeout  = 2 * time.Second
 )
 
-// policy is the state of this store's leadership and split policy. It belongs to reconcileLoop, except
+// policy is the state of this store's leadership and split policy. It belongs to policyLoop, except
 // for colocated.
 type policy struct {
 	leaders   placement.Leaders

@@ -28,17 +28,13 @@ type regions struct {
 	meta    region.MetaMachine
 	abandon func(pdpb.AttemptID) // nil in single-group mode
 
-	// Owned by reconcileLoop.
-	compared bool // the split keys
+	compared bool // the split keys; owned by reconcileLoop
 	policy   policy
 
 	ready    chan struct{} // closed once every replica that belongs here runs
 	nowReady func()
 	wakeups  [host.NumTasks]chan struct{}
 }
-
-// hosted is a local replica.
-type hosted = host.Replica
 
 // recentKeys is how many keys' newest versions the leaders of a store remember at most, in 16 MiB.
 // That is also what keeps collections rare in a store that has hardly anything else alive: each halves the stacks
@@ -76,38 +72,33 @@ func (n *Node) directoryChanged() {
 	}
 }
 
-// reconcileLoop creates the replicas that belong here and are missing.
+// reconcileLoop keeps the local replicas in line with the directory.
 func (r *regions) reconcileLoop() {
-	retry := time.NewTicker(sampleEvery)
-	defer retry.Stop()
-	began, pause := time.Now(), electFirstAfter
-	first := time.NewTimer(pause)
-	defer first.Stop()
 	for {
-		if d := r.node.oracle.Directory(); d != nil && d.Version > 0 {
-			if err := r.reconcile(d); err != nil {
-				r.node.fail(err)
-				return
-			}
+		if err := r.reconcile(); err != nil {
+			r.node.fail(err)
+			return
 		}
 		select {
 		case <-r.node.ctx.Done():
 			return
 		case <-r.wakeups[host.TaskReconcile]:
-		case <-retry.C:
-			r.runPolicy()
-		case <-first.C:
-			r.electFirst()
-			if pause = min(4*pause, time.Second); time.Since(began) < electFirstFor {
-				first.Reset(pause)
-			}
 		}
 	}
 }
 
-// reconcile checks a directory and makes the local replicas match it.
-func (r *regions) reconcile(d *order.Directory) error {
+func (r *regions) reconcile() error {
 	n := r.node
+	if n.cfg.SingleGroup {
+		// The directory is in the replica's state, so a joiner learns of its replica from the member table.
+		if err := r.reconcileReplicas([]pdpb.Descriptor{n.pdGroup()}); err != nil {
+			return err
+		}
+	}
+	d := n.oracle.Directory()
+	if d == nil || d.Version == 0 {
+		return nil
+	}
 	if d.ClusterID != n.cluster {
 		return fmt.Errorf("the placement group describes cluster %x, this node belongs to %x", d.ClusterID, n.cluster)
 	}
@@ -139,6 +130,28 @@ func (r *regions) compareSplits(d *order.Directory) {
 	if want := r.node.cfg.SplitKeys; !slices.EqualFunc(have, want, bytes.Equal) {
 		r.node.log.Warn("the store was made with other --region-split-keys than this node was given; those of the store count",
 			zap.String("given", config.FormatSplitKeys(want)), zap.String("store", config.FormatSplitKeys(have)))
+	}
+}
+
+// policyLoop is separate from reconcileLoop because splits and leadership transfers wait for other nodes.
+func (r *regions) policyLoop() {
+	sample := time.NewTicker(sampleEvery)
+	defer sample.Stop()
+	began, pause := time.Now(), electFirstAfter
+	first := time.NewTimer(pause)
+	defer first.Stop()
+	for {
+		select {
+		case <-r.node.ctx.Done():
+			return
+		case <-sample.C:
+			r.runPolicy()
+		case <-first.C:
+			r.electFirst()
+			if pause = min(4*pause, time.Second); time.Since(began) < electFirstFor {
+				first.Reset(pause)
+			}
+		}
 	}
 }
 

@@ -14,6 +14,7 @@ import (
 	"braid/pd/placement"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
+	"braid/region/host"
 	"braid/region/regionpb"
 	"braid/router"
 )
@@ -71,7 +72,7 @@ func (o *singleOracle) Call(ctx context.Context, to raftid.StoreID, _ order.Meth
 }
 
 // replica is the one replica; nil while starting.
-func (o *singleOracle) replica() *hosted { return o.node.regions.Get(singleGroup) }
+func (o *singleOracle) replica() *host.Replica { return o.node.regions.Get(singleGroup) }
 
 // Regions implements router.Oracle.
 func (o *singleOracle) Regions() []pdpb.Descriptor {

@@ -10,6 +10,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/internal/config"
+	"braid/region/host"
 )
 
 // fiveNodes is a cluster where no node has a replica of every region.
@@ -178,7 +179,7 @@ func TestWatchElsewhere(t *testing.T) {
 }
 
 // byKey is the replica here of a key's region, for tests.
-func (r *regions) byKey(key string) *hosted {
+func (r *regions) byKey(key string) *host.Replica {
 	for _, h := range r.All() {
 		if h.Descriptor().Span.Contains([]byte(key)) {
 			return h
