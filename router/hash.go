@@ -22,6 +22,8 @@ type HashRequest struct {
 	At, Floor mvcc.Revision
 	// Alive skips the peculiarity, as etcd does when it hashes in a compaction.
 	Alive bool
+	// From allows streams to omit the records of lower revisions: an earlier attempt hashed them.
+	From mvcc.Revision
 }
 
 // HashStream yields records in order of (Rev, Sub). Next returns a block at a time, which is valid
@@ -93,15 +95,24 @@ func (r *Router) compactHash(ctx context.Context, rev mvcc.Revision) (pdpb.Compa
 	}
 }
 
-// hash repeats what fails for reasons that pass: for the time of a request, as a node that has just begun may need to
-// get its replicas, and a few times at least. No more: each attempt may cost a walk over everything.
+// hash retries transient failures, continuing after the last record hashed: every step of a replica move
+// changes an epoch, so a long hash that started over might never finish. It gives up when several attempts
+// and a request's time have passed without progress.
 func (r *Router) hash(ctx context.Context, sum uint32, req HashRequest) (uint32, error) {
 	const attemptsMin = 5
+	p := hashProgress{sum: sum}
 	b, began := r.backoff(), time.Now()
 	for i := 1; ; i++ {
-		h, err := r.hashOnce(ctx, sum, req)
-		if err == nil || i >= attemptsMin && time.Since(began) > r.opts.RequestTimeout || !readAgain(err) {
-			return h, err
+		before := p
+		err := r.hashOnce(ctx, &p, req)
+		if err == nil {
+			return p.sum, nil
+		}
+		if p != before {
+			i, b, began = 1, r.backoff(), time.Now()
+		}
+		if i >= attemptsMin && time.Since(began) > r.opts.RequestTimeout || !readAgain(err) {
+			return 0, err
 		}
 		if werr := b.wait(ctx); werr != nil {
 			return 0, werr
@@ -109,10 +120,18 @@ func (r *Router) hash(ctx context.Context, sum uint32, req HashRequest) (uint32,
 	}
 }
 
-func (r *Router) hashOnce(ctx context.Context, sum uint32, req HashRequest) (h uint32, err error) {
+// hashProgress is the checksum of all records through last.
+type hashProgress struct {
+	sum  uint32
+	last HashRecord
+}
+
+func (r *Router) hashOnce(ctx context.Context, p *hashProgress, req HashRequest) (err error) {
+	hashed := p.last
+	req.From = hashed.Rev
 	regions := r.oracle.Regions()
 	if len(regions) == 0 {
-		return 0, ErrNoRegion
+		return ErrNoRegion
 	}
 	streams, err := r.stores.Hash(ctx, regions, req)
 	defer func() {
@@ -121,7 +140,7 @@ func (r *Router) hashOnce(ctx context.Context, sum uint32, req HashRequest) (h u
 		}
 	}()
 	if err != nil {
-		return 0, raced(err)
+		return raced(err)
 	}
 	m := make(merge, 0, len(streams))
 	for _, s := range streams {
@@ -129,7 +148,7 @@ func (r *Router) hashOnce(ctx context.Context, sum uint32, req HashRequest) (h u
 		if err := c.fill(ctx); err == io.EOF {
 			continue
 		} else if err != nil {
-			return 0, raced(err)
+			return raced(err)
 		}
 		m = append(m, c)
 	}
@@ -137,18 +156,19 @@ func (r *Router) hashOnce(ctx context.Context, sum uint32, req HashRequest) (h u
 	var join mvcc.HashJoiner
 	for len(m) > 0 {
 		c := m[0]
-		rec := c.block[0]
-		sum = join.Join(sum, rec.CRC, rec.Len)
+		if rec := c.block[0]; compareRecords(rec, hashed) > 0 {
+			p.sum, p.last = join.Join(p.sum, rec.CRC, rec.Len), rec
+		}
 		switch err := c.advance(ctx); err {
 		case nil:
 			heap.Fix(&m, 0)
 		case io.EOF:
 			heap.Pop(&m)
 		default:
-			return 0, raced(err)
+			return raced(err)
 		}
 	}
-	return sum, nil
+	return nil
 }
 
 // cursor is a place in a stream.

@@ -1,11 +1,17 @@
 package router_test
 
 import (
+	"context"
 	"fmt"
+	"slices"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/region/regionpb"
 	"braid/router"
 	"braid/router/routertest"
 )
@@ -79,5 +85,49 @@ func TestHashOutlivesCompaction(t *testing.T) {
 		if h := before(6); h.Hash == at6.Hash || h.Floor != 6 {
 			t.Errorf("a compaction that nobody hashed before has %+v", h)
 		}
+	}
+}
+
+// movingStores fails every hash stream after a few records, as replica moves do.
+type movingStores struct{ *routertest.Store }
+
+func (s movingStores) Hash(ctx context.Context, regions []pdpb.Descriptor, req router.HashRequest) ([]router.HashStream, error) {
+	streams, err := s.Store.Hash(ctx, regions, req)
+	for i := range streams {
+		streams[i] = &interruptedStream{streams[i], req.From, 4}
+	}
+	return streams, err
+}
+
+type interruptedStream struct {
+	router.HashStream
+	from mvcc.Revision
+	left int
+}
+
+func (s *interruptedStream) Next(ctx context.Context) ([]router.HashRecord, error) {
+	if s.left == 0 {
+		return nil, regionpb.ErrorOf(regionpb.EpochMismatch)
+	}
+	block, err := s.HashStream.Next(ctx)
+	block = slices.DeleteFunc(block, func(r router.HashRecord) bool { return r.Rev < s.from })
+	block = block[:min(len(block), s.left)]
+	s.left -= len(block)
+	return block, err
+}
+
+func TestHashResumes(t *testing.T) {
+	s := routertest.New("k3")
+	r := router.New(s, s, router.Options{})
+	for i := range 60 {
+		put(t, r, fmt.Sprintf("k%d", i%7), fmt.Sprint(i))
+	}
+	want, err := r.HashKV(t.Context(), 0)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, err := router.New(s, movingStores{s}, router.Options{RequestTimeout: time.Millisecond}).HashKV(t.Context(), 0)
+	if err != nil || got != want {
+		t.Fatalf("got %+v, %v, want %+v", got, err, want)
 	}
 }

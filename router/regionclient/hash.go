@@ -20,7 +20,7 @@ const hashBlock = 512
 // Hash implements router.Stores. A store has one revision index for all its regions, so there is
 // one stream per store.
 func (c *Client) Hash(ctx context.Context, regions []pdpb.Descriptor, req router.HashRequest) ([]router.HashStream, error) {
-	localReq, remotes, err := c.planHash(regions, regionpb.HashRequest{Cut: req.Cut, At: req.At, Floor: req.Floor, AfterSub: -1})
+	localReq, remotes, err := c.planHash(regions, regionpb.HashRequest{Cut: req.Cut, At: req.At, Floor: req.Floor, AfterRev: req.From, AfterSub: -1})
 	if err != nil {
 		return nil, err
 	}
