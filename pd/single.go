@@ -111,13 +111,18 @@ func (s *Single) cut(index, term uint64, p *order.CutProposal, res *order.CutRes
 // Mark is the position after the last cut. Owner only.
 func (s *Single) Mark() pdpb.Mark { return s.machine.Core().Mark() }
 
+// DecodeCommand decodes what Single.Command made.
+func DecodeCommand(payload []byte) (CommandID, *Entry, error) {
+	if len(payload) < commandHeader {
+		return CommandID{}, nil, fmt.Errorf("%w: command of %d bytes", pdpb.ErrCorrupt, len(payload))
+	}
+	e, err := DecodeEntry(payload[commandHeader:])
+	return CommandID{binary.BigEndian.Uint64(payload), binary.BigEndian.Uint64(payload[8:])}, e, err
+}
+
 // ApplyMeta applies a command at its place in the log, and keeps its result if it was made here.
 func (s *Single) ApplyMeta(index, term uint64, payload []byte) {
-	if len(payload) < commandHeader {
-		panic(fmt.Sprintf("pd: command %d/%d of the single group has %d bytes", index, term, len(payload)))
-	}
-	id := CommandID{binary.BigEndian.Uint64(payload), binary.BigEndian.Uint64(payload[8:])}
-	e, err := DecodeEntry(payload[commandHeader:])
+	id, e, err := DecodeCommand(payload)
 	if err != nil {
 		panic(fmt.Sprintf("pd: command %d/%d of the single group: %v", index, term, err))
 	}

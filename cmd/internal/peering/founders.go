@@ -1,8 +1,10 @@
 package peering
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"maps"
 	"slices"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -31,30 +33,21 @@ func (s *Startup) CompleteIdentity(ctx context.Context, id datadir.Identity, log
 		return id, nil
 	}
 	var local localStores
-	var err error
-	if s.Mode == pdpb.SingleGroup {
-		err = local.readSingle(engine)
-	} else {
-		err = local.readPD(log)
-	}
-	if err != nil {
+	if err := local.read(s.Mode, log, engine); err != nil {
 		return id, fmt.Errorf("failed to read the members from the placement group's state: %w", err)
 	}
-	switch f := s.Flags; {
-	case f.ClusterID() == id.ClusterID:
+	self := pdpb.Store{ID: id.StoreID, Name: id.Name, PeerURLs: types.URLs(s.Flags.InitialAdvertisePeerURLs).StringSlice()}
+	switch known := distinct(append([]pdpb.Store{self}, local.stores...)); id.ClusterID {
+	case s.Flags.ClusterID():
 		id.Founders = s.listed()
-	case len(local.members) > 0:
-		for _, m := range local.members {
-			id.Founders = append(id.Founders, pdpb.Store{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs})
-		}
-	case config.ClusterIDOf([]config.Member{{ID: uint64(id.StoreID)}}) == id.ClusterID:
-		id.Founders = []pdpb.Store{{ID: id.StoreID, Name: id.Name, PeerURLs: types.URLs(f.InitialAdvertisePeerURLs).StringSlice()}}
+	case clusterID(known): // the id is a hash of the founders, so none is missing
+		id.Founders = known
 	default:
 		if id.Founders = s.foundersFromPeers(ctx, id.ClusterID); id.Founders == nil {
 			return id, fmt.Errorf("%w; the directory does not list its members yet, so it needs the original flags for one more start", s.otherCluster(&id))
 		}
 	}
-	id = admission.LearnStores(id, append(local.members, local.registered...), admission.Mutants{})
+	id = admission.LearnStores(id, local.stores, admission.Mutants{})
 	if err := admission.CheckSelf(&id); err != nil {
 		return id, err
 	}
@@ -70,11 +63,43 @@ func (s *Startup) foundersFromPeers(ctx context.Context, clusterID uint64) []pdp
 	return nil
 }
 
-// localStores is what the local replica of pd says about the stores, without running it.
-type localStores struct {
-	members []pdpb.Store // by id
-	// registered are registrations in the log. Even an uncommitted one proves that the store has started.
-	registered []pdpb.Store
+// distinct returns the last record of each store as a founder, by id.
+func distinct(stores []pdpb.Store) []pdpb.Store {
+	byID := map[raftid.StoreID]pdpb.Store{}
+	for _, s := range stores {
+		s.ClientURLs = nil
+		byID[s.ID] = s
+	}
+	return slices.SortedFunc(maps.Values(byID), func(a, b pdpb.Store) int { return cmp.Compare(a.ID, b.ID) })
+}
+
+func clusterID(founders []pdpb.Store) uint64 {
+	members := make([]config.Member, len(founders))
+	for i, s := range founders {
+		members[i].ID = uint64(s.ID)
+	}
+	return config.ClusterIDOf(members)
+}
+
+// localStores collects the store records in the local replica of pd, oldest first, without running it. Even an
+// uncommitted registration proves that its store has started.
+type localStores struct{ stores []pdpb.Store }
+
+func (l *localStores) read(mode pdpb.Mode, log *wal.Log, engine Positions) error {
+	if mode == pdpb.MultiGroup {
+		return l.readLog(log, raftid.PDGroup, pd.DecodeEntry)
+	}
+	if err := l.readPosition(engine); err != nil {
+		return err
+	}
+	return l.readLog(log, raftid.FirstRegion, func(data []byte) (*pd.Entry, error) {
+		payload, ok := regionpb.DecodeMeta(data)
+		if !ok {
+			return &pd.Entry{}, nil // a write
+		}
+		_, e, err := pd.DecodeCommand(payload)
+		return e, err
+	})
 }
 
 func (l *localStores) readMachine(state []byte) error {
@@ -83,12 +108,12 @@ func (l *localStores) readMachine(state []byte) error {
 	}
 	m, err := pd.LoadMachine(state, order.Mutants{})
 	if err == nil {
-		l.members = m.Directory().Stores
+		l.stores = append(l.stores, m.Directory().Stores...)
 	}
 	return err
 }
 
-func (l *localStores) readSingle(engine Positions) error {
+func (l *localStores) readPosition(engine Positions) error {
 	positions, err := engine.Positions()
 	data := positions[uint64(raftid.FirstRegion)]
 	if err != nil || data == nil {
@@ -101,11 +126,11 @@ func (l *localStores) readSingle(engine Positions) error {
 	return l.readMachine(pos.Meta)
 }
 
-func (l *localStores) readPD(log *wal.Log) error {
-	if !slices.Contains(log.Groups(), raftid.PDGroup) {
+func (l *localStores) readLog(log *wal.Log, id raftid.GroupID, decode func([]byte) (*pd.Entry, error)) error {
+	if !slices.Contains(log.Groups(), id) {
 		return nil
 	}
-	group := log.Group(raftid.PDGroup)
+	group := log.Group(id)
 	if cp := group.Checkpoint(); cp != nil {
 		if err := l.readMachine(cp.Data); err != nil {
 			return err
@@ -117,7 +142,7 @@ func (l *localStores) readPD(log *wal.Log) error {
 			return err
 		}
 		for _, e := range entries {
-			if err := l.readEntry(e); err != nil {
+			if err := l.readEntry(e, decode); err != nil {
 				return err
 			}
 		}
@@ -126,20 +151,20 @@ func (l *localStores) readPD(log *wal.Log) error {
 	return nil
 }
 
-func (l *localStores) readEntry(raw *raftpb.Entry) error {
+func (l *localStores) readEntry(raw *raftpb.Entry, decode func([]byte) (*pd.Entry, error)) error {
 	if raw.GetType() != raftpb.EntryNormal || len(raw.GetData()) == 0 {
 		return nil
 	}
-	e, err := pd.DecodeEntry(raw.GetData())
+	e, err := decode(raw.GetData())
 	switch {
 	case err != nil:
 		return err
-	case e.Bootstrap != nil && len(l.members) == 0:
-		l.members = e.Bootstrap.Stores
+	case e.Bootstrap != nil:
+		l.stores = append(l.stores, e.Bootstrap.Stores...)
 	case e.Cut != nil:
 		for _, event := range e.Cut.Events {
 			if event.Kind == order.EventRegisterStore {
-				l.registered = append(l.registered, event.Store)
+				l.stores = append(l.stores, event.Store)
 			}
 		}
 	}
