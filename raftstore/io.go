@@ -15,7 +15,7 @@ type Input struct {
 	// Controls came from other replicas.
 	Controls []Control
 	// Senders says from which stores Messages, Controls and Staged came, so that a replica can respond
-	// to one that was added by an entry that it does not have yet (G1).
+	// to one that was added by an entry that it does not have yet (G1). AddMessage and AddControl fill it.
 	Senders []Address
 	// Ticks is how many ticks passed. A shell that lags reports one, not many: a backlog of
 	// ticks at once would look like a silent leader.

@@ -173,11 +173,10 @@ func (c *cluster) deliver(p packet) {
 		return
 	}
 	in := &c.node(p.to).in
-	in.Senders = append(in.Senders, p.from)
 	if p.message != nil {
-		in.Messages = append(in.Messages, p.message)
+		in.AddMessage(p.from.Store, p.message)
 	} else {
-		in.Controls = append(in.Controls, p.control)
+		in.AddControl(p.from.Store, p.control)
 	}
 }
 
