@@ -261,15 +261,7 @@ func TestSplitWhileDown(t *testing.T) {
 		up.put(at+"1", "left")
 		up.put(at+"7", "right")
 		if snapshots {
-			for i := range 600 {
-				up.put(fmt.Sprintf("%c%d", 'a'+i%26, i%100), fmt.Sprint(i))
-			}
-			for _, n := range c.nodes[1:] {
-				if err := n.n.engine.Flush(); err != nil {
-					t.Fatal(err)
-				}
-			}
-			up.put("a", "so that the logs are cut")
+			c.cutLogs(up)
 		}
 		c.start(down)
 		w := down.client().Watch(within(t), at, clientv3.WithRange(at+"9"), clientv3.WithRev(2))
@@ -307,22 +299,28 @@ func TestFirstStartAfterSplit(t *testing.T) {
 	c.sameEverywhere()
 }
 
-// cutLogs makes a node that is down need snapshots: the others flush what is in their engines.
+// cutLogs writes until the running nodes have truncated what the first region's log holds now, so that a node that
+// is down needs a snapshot.
 func (c *testCluster) cutLogs(up *testNode) {
 	c.t.Helper()
-	for i := range 600 {
-		up.put(fmt.Sprintf("%c%d", 'a'+i%26, i%100), fmt.Sprint(i))
-	}
-	for _, n := range c.nodes {
-		if n.n == nil {
-			continue
+	id := up.regionOf("a").ID
+	last := up.n.wal.Group(id).LastIndex()
+	c.eventually("the logs are truncated", func() bool {
+		for i := range 100 {
+			up.put(fmt.Sprintf("%c%d", "an"[i%2], i), fmt.Sprint(i))
 		}
-		if err := n.n.engine.Flush(); err != nil {
-			c.t.Fatal(err)
+		truncated := true
+		for _, n := range c.nodes {
+			if n.n == nil {
+				continue
+			}
+			if err := n.n.regions.Flush(); err != nil {
+				c.t.Fatal(err)
+			}
+			truncated = truncated && n.n.wal.Group(id).FirstIndex() > last+1
 		}
-	}
-	up.put("a", "so that the logs are cut")
-	up.put("n", "so that the logs are cut")
+		return truncated
+	})
 }
 
 // TestSnapshotBeforeSplit: a node learns of a new region when pd has ordered that it is split again, and its leader does
