@@ -1,0 +1,70 @@
+package membership
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"regexp"
+	"strings"
+	"testing"
+)
+
+// freePorts returns the first of n consecutive free ports, below those of proc.FreeAddrs.
+func freePorts(t *testing.T, n int) int {
+	free := 0
+	for port := 10_000 + rand.IntN(1000); port < 12_000; port++ {
+		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
+		if err != nil {
+			free = 0
+			continue
+		}
+		must(t, l.Close())
+		if free++; free == n {
+			return port - n + 1
+		}
+	}
+	t.Fatal("no free ports")
+	return 0
+}
+
+// TestLocalCluster replaces the only original node of a trial cluster, with restarts in between.
+func TestLocalCluster(t *testing.T) {
+	t.Parallel()
+	dir, endpoints := t.TempDir(), ""
+	try := func(args ...string) (string, error) {
+		return run(t, binary(t, braidBin), append([]string{"cluster", "--dir=" + dir}, args...)...)
+	}
+	cluster := func(args ...string) {
+		t.Helper()
+		out, err := try(args...)
+		must(t, err)
+		if m := regexp.MustCompile(`ETCDCTL_ENDPOINTS=(.*)`).FindStringSubmatch(out); m != nil {
+			endpoints = m[1]
+		}
+	}
+	ctl := func(args ...string) string {
+		t.Helper()
+		out, err := run(t, binary(t, etcdctlBin), append(args, "--endpoints="+endpoints)...)
+		must(t, err)
+		return out
+	}
+	cluster("start", "--nodes=1", fmt.Sprint("--base-port=", freePorts(t, 6)), multiGroup)
+	defer cluster("stop")
+	ctl("put", "key", "value")
+	refused(t, "last node")(try("remove", "n1"))
+	refused(t, `no node "n9"`)(try("remove", "n9"))
+	cluster("add")
+	cluster("stop")
+	refused(t, "not running")(try("add"))
+	cluster("start")
+	cluster("remove", "n1")
+	cluster("add")
+	cluster("stop")
+	cluster("start")
+	if list := ctl("member", "list"); strings.Count(list, "false\n") != 2 || !strings.Contains(list, " n2,") || !strings.Contains(list, " n3,") {
+		t.Errorf("want the voters n2 and n3:\n%s", list)
+	}
+	if got := ctl("get", "key"); got != "key\nvalue\n" {
+		t.Errorf("read %q", got)
+	}
+}

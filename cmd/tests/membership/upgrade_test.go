@@ -1,0 +1,186 @@
+package membership
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"braid/cmd/tests/proc"
+)
+
+const holdVersion = "--hold-cluster-version"
+
+// TestUpgrade fills a cluster of the released build, upgrades it node by node under load, rolls it
+// back, upgrades it for good, and replaces a member.
+func TestUpgrade(t *testing.T) {
+	t.Parallel()
+	for _, tc := range []struct {
+		name, mode     string
+		size, replicas int
+	}{
+		// The fourth member lacks some regions, so that requests and watches cross between builds.
+		{"multi-group", multiGroup, 4, 3},
+		{"single-group", singleGroup, 3, 5},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			t.Parallel()
+			released, current := binary(t, releasedBin), binary(t, braidBin)
+			c := newCluster(t, tc.mode)
+			c.bin = released
+			c.bootstrap(tc.size)
+			c.bin = current
+			c.enableAuth()
+			split := func(key string) {
+				if tc.mode == multiGroup {
+					c.braid("region", "split", key)
+				}
+			}
+			old := c.writeOldData(split)
+			use := func(n *proc.Node, bin string, args ...string) { n.Bin, n.Args = bin, slices.Concat(c.args, args) }
+
+			// The new build's first start replays a log that the released build never flushed.
+			for _, n := range c.voters {
+				must(t, n.Kill())
+			}
+			use(c.voters[0], current, holdVersion)
+			c.start(c.voters...)
+			old.check(c)
+
+			l := c.startLoad()
+			roll := func(name string, nodes []*proc.Node, bin string, args ...string) {
+				for i, n := range nodes {
+					use(n, bin, args...)
+					if i == 1 {
+						l.step(name+" "+n.Name+" after a crash", func() { must(t, n.Kill()); c.start(n) })
+					} else {
+						l.planned(name+" "+n.Name, func() { must(t, n.Term(bounded(t))); c.start(n) })
+					}
+				}
+				old.check(c)
+			}
+			checkVersion1 := func() {
+				t.Helper()
+				if v := c.stores().ClusterVersion; v != 1 {
+					t.Fatalf("the cluster version is %d, want 1", v)
+				}
+				refused(t, "cluster version")(c.ctlAt(c.voters[0], "member", "add", "x", "--learner", "--peer-urls=http://"+freeAddr(t), "--command-timeout=30s"))
+			}
+			roll("upgrade", c.voters[1:], current, holdVersion)
+			checkVersion1()
+			split("c/m") // the released build must read what the new one wrote
+			roll("roll back", c.voters, released)
+			roll("upgrade", c.voters[:tc.size-1], current)
+			checkVersion1()
+			roll("upgrade", c.voters[tc.size-1:], current)
+			l.planned("raise the cluster version", func() { c.awaitReplicas(3) })
+			if got := c.stores().RegionReplicas; got != tc.replicas {
+				t.Errorf("the replica setting is %d, want %d", got, tc.replicas)
+			}
+
+			first := c.voters[0]
+			l.planned("refuse a late rollback", func() {
+				must(t, first.Term(bounded(t)))
+				use(first, released)
+				refusesToStart(t, first, "format|version")
+				use(first, current)
+				c.start(first)
+			})
+			l.planned("add a member", func() { c.joinAsLearner(c.newNode()) })
+			l.planned("remove "+first.Name, func() { c.remove(first) })
+			old.check(c)
+			l.verify()
+			c.checkPermissions()
+		})
+	}
+}
+
+// oldData is what the released build stored and served.
+type oldData struct {
+	compacted, last int64
+	lease           clientv3.LeaseID
+	want            []string
+}
+
+// writeOldData writes several versions of keys in every region, with deletions, a lease, splits and
+// a compaction.
+func (c *cluster) writeOldData(split func(key string)) *oldData {
+	t, client, ctx := c.t, c.client(c.voters...), bounded(c.t)
+	lease, err := client.Grant(ctx, 3600)
+	must(t, err)
+	d := &oldData{lease: lease.ID}
+	for i := range 120 {
+		var ops []clientv3.Op
+		for _, prefix := range prefixes[i%len(prefixes):] {
+			switch key := fmt.Sprint(prefix, "old/", i%17); i % 5 {
+			case 0:
+				ops = append(ops, clientv3.OpDelete(key))
+			case 1:
+				ops = append(ops, clientv3.OpPut(key, fmt.Sprint(i), clientv3.WithLease(d.lease)))
+			default:
+				ops = append(ops, clientv3.OpPut(key, fmt.Sprint(i)))
+			}
+		}
+		resp, err := client.Txn(ctx).Then(ops...).Commit()
+		must(t, err)
+		d.last = resp.Header.Revision
+		switch i {
+		case 30:
+			d.compacted = d.last
+			_, err := client.Compact(ctx, d.compacted)
+			must(t, err)
+		case 60:
+			split("b/old/3,d/old/5")
+		}
+	}
+	d.want = d.read(t, client)
+	return d
+}
+
+// read returns the old keys, their history, the lease and the reader's role.
+func (d *oldData) read(t *testing.T, client *clientv3.Client) (lines []string) {
+	t.Helper()
+	ctx, cancel := context.WithCancel(bounded(t))
+	defer cancel()
+	for _, rev := range []int64{d.compacted, d.last} {
+		resp, err := client.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(rev))
+		must(t, err)
+		for _, kv := range resp.Kvs {
+			lines = append(lines, kv.String())
+		}
+	}
+	_, err := client.Get(ctx, "a", clientv3.WithRev(d.compacted-1))
+	refused(t, "compacted")("", err)
+	for resp := range client.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(d.compacted+1), clientv3.WithPrevKV()) {
+		must(t, resp.Err())
+		var rev int64
+		for _, e := range resp.Events {
+			if rev = e.Kv.ModRevision; rev <= d.last {
+				lines = append(lines, fmt.Sprint(e.Type, e.Kv, e.PrevKv))
+			}
+		}
+		if rev >= d.last {
+			break
+		}
+	}
+	ttl, err := client.TimeToLive(ctx, d.lease, clientv3.WithAttachedKeys())
+	must(t, err)
+	slices.SortFunc(ttl.Keys, slices.Compare)
+	role, err := client.RoleGet(ctx, "reader")
+	must(t, err)
+	return append(lines, fmt.Sprintf("lease %d %q", ttl.GrantedTTL, ttl.Keys), fmt.Sprint(role.Perm))
+}
+
+func (d *oldData) check(c *cluster) {
+	c.t.Helper()
+	for _, n := range c.voters {
+		client := c.client(n)
+		if got := d.read(c.t, client); !slices.Equal(got, d.want) {
+			c.t.Fatalf("%s serves\n%s\n\nthe released build served\n%s", n.Name, strings.Join(got, "\n"), strings.Join(d.want, "\n"))
+		}
+		client.Close()
+	}
+}
