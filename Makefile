@@ -16,7 +16,7 @@ BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xar
 # Packages with goroutines. The simulator has one, and would only be slow.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$)
 
-.PHONY: help build run etcdctl test race sim bench lint staticcheck generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes pgo ci
+.PHONY: help build run etcdctl test race sim bench lint staticcheck apidiff membership generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes pgo ci
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -53,10 +53,14 @@ bench: ## micro-benchmarks of the cores (BENCHTIME, BENCH_PKGS)
 etcd-diff: ## the same random requests at braid and at a real etcd (ARGS)
 	cd cmd/tests && $(GO) run ./differential $(ARGS)
 
+# One cluster at a time, so that pauses are the store's and not the machine's.
+membership: ## member changes, moves and upgrades under load; planned pauses under 2 s (ARGS)
+	cd cmd/tests && $(GO) test ./membership -count=1 -v -parallel 1 -timeout 30m -max-pause 2s $(ARGS)
+
 robustness: ## three processes under kill -9, stop and continue, checked (ARGS)
 	cd cmd/tests && $(GO) run ./robustness $(ARGS)
 
-etcd-robustness: ## etcd's robustness traffic and validators on three processes (ARGS)
+etcd-robustness: ## etcd's robustness traffic and validators on real processes (ARGS)
 	cd cmd/tests && $(GO) run ./etcdrobustness $(ARGS)
 
 etcd-common: build ## etcd's common suite, on one region and on several (ETCD_SUITES names its runner)
@@ -80,6 +84,10 @@ lint: staticcheck ## gofmt, vet, staticcheck
 
 staticcheck:
 	$(GO) run $(STATICCHECK) ./...
+	cd cmd/tests && $(GO) run $(STATICCHECK) ./...
+
+apidiff: ## check that the released exported names and signatures remain
+	.ci/apidiff
 
 ci: ## what continuous integration runs
 	.ci/run
