@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"sync"
 	"testing"
@@ -59,6 +60,28 @@ func TestClientsDuringMoves(t *testing.T) {
 		if got, want := n.hash(rev).Hash, first.hash(rev).Hash; got != want {
 			t.Errorf("%s: hash %x, want %x", n.cfg.Name, got, want)
 		}
+	}
+}
+
+// TestLearnerWithoutReplicasServesReads checks that a new member's first serializable read sees earlier writes.
+func TestLearnerWithoutReplicasServesReads(t *testing.T) {
+	t.Parallel() // it mostly waits
+	c := newCluster(t, 3, threeReplicas, splitAt("m"))
+	c.start(c.nodes...)
+	voter, learner := c.nodes[0], newCluster(t, 1).nodes[0]
+	voter.put("a", "1")
+	voter.put("x", "2")
+	cfg := learner.cfg
+	c.eventually("the learner is added", func() bool {
+		_, err := voter.n.membership.AddMember(within(t), urlStrings(cfg.InitialAdvertisePeerURLs), true)
+		return err == nil
+	})
+	cfg.Name, cfg.InitialClusterState, cfg.InitialCluster = "learner", "existing", maps.Clone(voter.cfg.InitialCluster)
+	cfg.InitialCluster[cfg.Name] = cfg.InitialAdvertisePeerURLs
+	learner.start(learner)
+	resp, err := learner.kv.Range(within(t), &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: true})
+	if replicas := len(learner.n.regions.All()); err != nil || resp.Count != 2 || replicas != 0 {
+		t.Fatalf("a learner with %d replicas read %v, %v, want 2 keys", replicas, resp, err)
 	}
 }
 

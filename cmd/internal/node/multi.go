@@ -165,8 +165,18 @@ func (o *multiOracle) Propose(ctx context.Context, e order.Event) (order.EventRe
 	return res, orderError(err)
 }
 
+// RegisterStore also waits until the node's mark includes all earlier writes, as etcd waits to apply its own
+// registration. A new member would otherwise serve serializable reads and start watches at revision 1.
 func (o *multiOracle) RegisterStore(ctx context.Context, s pdpb.Store) error {
-	return o.client.RegisterStore(ctx, s)
+	if err := o.client.RegisterStore(ctx, s); err != nil {
+		return err
+	}
+	point, err := o.client.ReadPoint(ctx)
+	if err != nil {
+		return err
+	}
+	o.client.WantMark(point.Cut)
+	return o.client.WaitRevision(ctx, point.Rev)
 }
 
 func (o *multiOracle) Mark() pdpb.Mark                  { return o.client.Mark() }
