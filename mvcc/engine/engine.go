@@ -256,6 +256,11 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 
 // Flush makes everything visible durable. It returns early when the engine has failed.
 func (e *Engine) Flush() error {
+	if e.o.ReturnFailures {
+		if err := e.awaitRoom(); err != nil {
+			return err
+		}
+	}
 	done, err := e.db.AsyncFlush()
 	if err != nil {
 		return fmt.Errorf("engine: flush: %w", err)
@@ -277,16 +282,19 @@ func (e *Engine) Close() error {
 }
 
 // awaitRoom keeps a writer out of Pebble's write stall, which never ends while flushes fail.
+// It polls because asking Pebble for a flush enters that stall too.
 func (e *Engine) awaitRoom() error {
-	select {
-	case <-e.fatal:
-		return e.fatalErr
-	default:
+	for {
+		select {
+		case <-e.fatal:
+			return e.fatalErr
+		default:
+		}
+		if int64(e.db.Metrics().MemTable.Size) < memTablesHigh*e.o.MemTableBytes {
+			return nil
+		}
+		time.Sleep(10 * time.Millisecond)
 	}
-	if e.db.Metrics().MemTable.Count >= memTablesHigh {
-		return e.Flush()
-	}
-	return nil
 }
 
 // fail reports the first fatal error.

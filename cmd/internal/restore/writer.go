@@ -55,7 +55,7 @@ func writeState(dir string, id uint64, log *zap.Logger, fill func(*Writer) error
 	if err := eng.Recount(); err != nil {
 		return 0, err
 	}
-	return eng.LiveKeys(), eng.Flush()
+	return eng.LiveKeys(), nil // Close flushes
 }
 
 // Put adds a version. The versions of one key must come oldest first.
