@@ -1,0 +1,49 @@
+package main
+
+import (
+	"strings"
+	"testing"
+)
+
+// A cluster grows to two members and is killed, which leaves configuration changes in its unflushed logs.
+func TestRecoverAfterKill(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs many processes")
+	}
+	flag := func(n *realNode, name string) string {
+		_, rest, _ := strings.Cut(strings.Join(n.args, " "), name+"=")
+		return strings.Fields(rest)[0]
+	}
+	for name, shape := range map[string]string{"regions": "--region-split-keys=m", "single-group": "--single-group"} {
+		t.Run(name, func(t *testing.T) {
+			a, b := newRealNode(t, "http", shape), newRealNode(t, "http", shape)
+			a.start()
+			peer := flag(b, "--listen-peer-urls")
+			a.post("/v3/cluster/member/add", `{"peerURLs":["`+peer+`"]}`)
+			b.start("--name=b", "--initial-cluster-state=existing", "--initial-cluster="+flag(a, "--initial-cluster")+",b="+peer)
+			b.post("/v3/kv/put", putHello)
+
+			recoverWith := func(input string, succeeds bool, want string, args ...string) {
+				t.Helper()
+				cmd := program(t, "real", append([]string{"recover", "--data-dir", flag(a, "--data-dir")}, args...)...)
+				cmd.Stdin = strings.NewReader(input)
+				if out, err := cmd.CombinedOutput(); (err == nil) != succeeds || !strings.Contains(string(out), want) {
+					t.Fatalf("%v: %v, want %q in:\n%s", args, err, want, out)
+				}
+			}
+			recoverWith("", false, "in use", "--yes")
+			a.kill()
+			b.kill()
+			recoverWith("", true, "at revision 2, with 1 keys", "--dry-run", "--yes", "--from", flag(b, "--data-dir"))
+			recoverWith("no\n", false, "not confirmed")
+			recoverWith("yes\n", true, "Recovered.")
+			recoverWith("", true, "Nothing to do", "--yes")
+
+			a.start()
+			defer a.kill()
+			if got := a.post("/v3/kv/range", `{"key":"aGVsbG8="}`); !strings.Contains(got, `"revision":"1000000002"`) || !strings.Contains(got, "d29ybGQ=") {
+				t.Errorf("after recovery: %s", got)
+			}
+		})
+	}
+}
