@@ -7,6 +7,8 @@ type aim struct {
 	stores, replicas []int
 	// control runs failure detection, the planner and the leader and split policy on every store.
 	control bool
+	// chase makes the operator move only regions that have just split; see chaseSplit.
+	chase bool
 	// members is how many of 1,000 steps have a request of the operator, and moves how many of 100 requests
 	// move replicas instead of changing members. The cluster grows to one of peaks, shrinks to low, and so on.
 	members, moves, low int
@@ -14,6 +16,8 @@ type aim struct {
 	length              int // multiplies Config.Steps
 
 	crash, partition, transfer, stopClock int
+	stalls                                int // see stalls.go
+	loseLeader                            int // one in so many changes of voters is followed by the loss of the leader's disk
 	fence, compact                        int
 	splits                                int // 0: the regions are there from the beginning
 	restart                               int // of 1,000 steps of a store that is down
@@ -77,12 +81,16 @@ func elastic(f func(*aim)) aim {
 		a.control, a.members, a.moves, a.low, a.peaks = true, 30, 20, 2, []int{4, 5, 6, 7}
 		a.stores, a.replicas = []int{2, 3, 4, 5, 6, 7}, []int{3, 3, 5}
 		a.ops, a.txns, a.watches, a.restart, a.transfer = 80, 20, 30, 40, 20
+		a.stalls = 15
 		f(a)
 	})
 }
 
 // aimNames are the aims in the order in which seeds use them.
-var aimNames = []string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse"}
+var aimNames = append([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy"}, memberAims...)
+
+// memberAims change members and move replicas.
+var memberAims = []string{"members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers"}
 
 var aims = map[string]aim{
 	"": plain,
@@ -194,7 +202,7 @@ var aims = map[string]aim{
 	// Replicas that leave and return while regions split, on stores that seldom flush.
 	"moves": elastic(func(a *aim) {
 		a.stores, a.replicas, a.members, a.moves, a.regions, a.splits = []int{4, 4, 5, 6}, []int{3}, 80, 100, 8, 50
-		a.crash, a.flush, a.reconcile = 50, 4, 12
+		a.crash, a.flush, a.reconcile, a.stalls, a.partition = 30, 4, 12, 50, 5
 	}),
 	// The same with short logs, long absences and changing members.
 	"movesnap": elastic(func(a *aim) {
@@ -206,6 +214,17 @@ var aims = map[string]aim{
 		a.stores, a.replicas, a.members, a.moves, a.regions, a.splits = []int{4, 5}, []int{3}, 120, 100, 6, 30
 		a.watches, a.window, a.reconcile, a.crash, a.partition = 200, 4<<10, 12, 10, 10
 	}),
+	// Regions that move right after they split.
+	"splitmove": elastic(func(a *aim) {
+		a.stores, a.replicas, a.members, a.chase, a.regions, a.splits = []int{4}, []int{3}, 500, true, 8, 40
+		a.txns, a.crash, a.partition, a.stalls, a.stopClock, a.flush, a.installs = 5, 5, 0, 0, 0, 15, 0
+	}),
+	// Leaders that are lost for good in the middle of a move.
+	"lostleader": elastic(func(a *aim) {
+		a.stores, a.replicas, a.members, a.moves, a.low, a.regions = []int{6, 7}, []int{3}, 120, 80, 5, 2
+		a.loseLeader, a.raftLoss, a.stalls, a.crash, a.partition, a.ops = 2, 8, 30, 5, 5, 200
+	}),
+	// Members and moves with buffers that overflow.
 	"tinymembers": elastic(func(a *aim) { a.tiny, a.flush, a.regions, a.splits = true, 8, 3, 15 }),
 	// Many requests for few keys: pipelined entries, compares that wait (E4).
 	"hot": vary(func(a *aim) { a.ops, a.burst, a.hot, a.logFlush = 400, 6, 85, 250 }),

@@ -12,6 +12,7 @@ import (
 	"braid/raftstore/raftid"
 	"braid/raftstore/reconfig"
 	"braid/region/host"
+	"braid/region/regionpb"
 )
 
 // appliedTable is the member table in the store's own replica of pd or of the single group.
@@ -47,6 +48,11 @@ func (c *checker) commandApplied(cmd *pdpb.Command, res *order.EventResult) {
 	switch cmd.Kind {
 	case pdpb.AddMember:
 		w.stats.Joins++
+		for _, s := range w.stores {
+			if s.up && s.pd != nil && s.pd.SharedFsync() {
+				w.fail("N6: store %d reports uncommitted entries, and member %v is added", s.i, cmd.Member)
+			}
+		}
 		s := newStore(w, len(w.stores))
 		s.joining = true
 		w.stores = append(w.stores, s)
@@ -112,6 +118,14 @@ func (c *checker) peersChanged(d *pdpb.Descriptor) {
 			w.fail("G3: store %d is promoted without state in %v", s.i, d)
 		}
 	}
+	flushed := func(s *store) bool {
+		data, _ := s.engine.DurablePosition(uint64(d.ID))
+		pos, err := regionpb.DecodePosition(data)
+		return err == nil && d.Span.Covers(pos.Descriptor.Span)
+	}
+	if d.ID != raftid.PDGroup && !w.blocksElections(old, flushed) {
+		w.fail("G2: %v changes its peers before a quorum has flushed its last split", old)
+	}
 	w.crashSoon(w.store(pick(w, old.Peers).Store), 30)
 	*old, w.operator.changed = *d, w.now
 }
@@ -127,15 +141,49 @@ func (c *checker) replicaStopped(g *group) {
 	w.crashSoon(g.s, 8)
 }
 
+// dropping is told when a store is about to drop data and positions.
+func (c *checker) dropping(s *store, span mvcc.Span, groups []uint64) {
+	for _, r := range s.host.All() {
+		if d := r.Descriptor(); !d.Span.Intersect(span).Empty() {
+			c.w.fail("X3: store %d drops %v, and has a replica of %v", s.i, span, &d)
+		}
+	}
+	for _, id := range groups {
+		if host.IsReplicaPosition(id) && s.disk.Log(raftid.GroupID(id)).DurableIndex() > 0 {
+			c.w.fail("X2: store %d drops the state of region %d, and a crash would bring its log back", s.i, id)
+		}
+	}
+}
+
+// checkRecoverable checks that a replica with state would have it after a crash: it is flushed, or its
+// parent's log can replay the split.
+func (c *checker) checkRecoverable(s *store) {
+	for _, r := range s.host.All() {
+		if d := r.Descriptor(); r.Initialized() && !s.hasDurableState(d.ID) && s.disk.Log(d.Origin.Region).LastIndex() < d.Origin.Index {
+			c.w.fail("X2: store %d has neither durable state of %v nor its parent's log", s.i, &d)
+		}
+	}
+}
+
+// snapshotArrived checks that the sender can continue behind a snapshot with its log.
+func (c *checker) snapshotArrived(p *packet) {
+	g, index := p.sender, p.msg.GetSnapshot().GetMetadata().GetIndex()
+	to := c.w.stores[p.to].groups[g.id]
+	if st := g.g.Status(); g.sending == p.msg && slices.Contains(g.g.Peers(), to.self) && uint64(to.self) == p.msg.GetTo() &&
+		to.g.Status().Last <= index && st.First > index+1 {
+		c.w.fail("G5: store %d truncated group %d to %d while its snapshot at %d was in flight", g.s.i, g.id, st.First, index)
+	}
+}
+
 // restMembers says what keeps the members and replicas of a healed cluster from being at their goal.
 func (c *checker) restMembers() string {
 	w := c.w
 	if why := c.restTable(); why != "" {
-		return why + "\n" + w.describe()
+		return why
 	}
 	for _, s := range w.members() {
 		if why := c.restReplicas(s); why != "" {
-			return fmt.Sprintf("store %d %s\n%s", s.i, why, w.describe())
+			return fmt.Sprintf("store %d %s", s.i, why)
 		}
 	}
 	return ""

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 
+	"go.etcd.io/raft/v3/raftpb"
+
 	"braid/raftstore"
 	"braid/raftstore/raftid"
 	"braid/region"
@@ -29,6 +31,8 @@ type group struct {
 	// installed is an installation that ended and that the group has not heard of.
 	installed *raftstore.Installed
 	leading   bool
+	// sending is its newest snapshot, unless a failure may have made it give that up.
+	sending *raftpb.Message
 }
 
 // raftStore stands in for raftstore.Store and the WAL. It implements host.Groups, host.Logs and pd.Groups.
@@ -105,6 +109,8 @@ func (s raftStore) Campaign(id raftid.GroupID) error {
 
 func (s raftStore) Log(id raftid.GroupID) raftstore.LogStore { return s.disk.Log(id) }
 
+func (s raftStore) LoggedGroups() []raftid.GroupID { return s.disk.Groups() }
+
 func (s raftStore) Destroyed(id raftid.GroupID) []raftid.ReplicaID { return s.disk.Log(id).Destroyed() }
 
 func (g *group) wake() { g.in.Work, g.ready = true, true }
@@ -119,7 +125,11 @@ func (g *group) turn() {
 	g.ready = false
 	g.out.Reset()
 	s, w := g.s, g.s.w
+	voters := g.g.Status().Voters
 	g.g.Process(&in, &g.out)
+	if g.leading && !slices.Equal(voters, g.g.Status().Voters) {
+		w.operator.reconfigured = s
+	}
 	if w.stats.Turns++; w.stats.Turns > turnsPerStep*(w.cfg.Steps+2000) {
 		w.fail("LIVENESS: %d turns, and group %d of store %d still wants one", w.stats.Turns, g.id, s.i)
 		return
@@ -147,11 +157,18 @@ func (g *group) turn() {
 	for _, o := range g.out.Snapshots {
 		var buf bytes.Buffer
 		if err := errors.Join(o.Source.WriteTo(context.Background(), &buf), o.Source.Close()); err != nil {
-			w.fail("store %d group %d: snapshot: %v", s.i, g.id, err)
-			return
+			if slices.Contains(g.g.Peers(), raftid.ReplicaID(o.Message.GetTo())) { // else it was just removed
+				w.fail("store %d group %d: snapshot: %v", s.i, g.id, err)
+			}
+			w.snapshotSent(&packet{sender: g, msg: o.Message}, false)
+			continue
 		}
 		w.stats.Snapshots++
+		g.sending = o.Message
 		w.send(&packet{kind: snapshotPacket, from: s.i, to: g.storeOf(raftid.ReplicaID(o.Message.GetTo())), group: g.id, msg: o.Message, data: buf.Bytes(), sender: g})
+	}
+	if len(in.Down) > 0 || len(in.Sent) > 0 || !g.leading {
+		g.sending = nil
 	}
 	if g.out.Install != nil {
 		g.install = g.out.Install

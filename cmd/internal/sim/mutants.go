@@ -43,7 +43,7 @@ type Mutant struct {
 }
 
 // Mutants are all rules that can be dropped; each must be caught by one of its symptoms.
-var Mutants = []Mutant{
+var Mutants = append([]Mutant{
 	{"evalearly", "E2", "", []string{"evaluated on another state", "a sequential store"},
 		func(m *mutants) { m.region.EvalEarly = true }},
 	{"recentstays", "E2", "transfer", []string{"evaluated on another state", "follows version", "a sequential store"},
@@ -162,7 +162,7 @@ var Mutants = []Mutant{
 		func(m *mutants) { m.host.EmptyChild = true }},
 	{"leaseanygrant", "L7", "leases", []string{"L5"},
 		func(m *mutants) { m.anyGrant = true }},
-}
+}, memberMutants...)
 
 func mutantByName(name string) (mutants, bool) {
 	m := mutants{}

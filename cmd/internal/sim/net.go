@@ -76,7 +76,7 @@ func (w *World) send(p *packet) {
 	case w.chance(w.aim.loss), p.kind == raftPacket && p.group != raftid.PDGroup && w.chance(w.aim.raftLoss):
 		w.lose(p)
 		return
-	case w.chance(w.aim.late):
+	case w.chance(w.aim.late), p.kind == snapshotPacket && w.aim.members > 0 && w.chance(3):
 		p.due = w.stats.Steps + w.rng.IntN(80)
 	default:
 		last := &n.order[p.from][p.to]
@@ -196,7 +196,7 @@ func (s *store) endCall(id uint64, response []byte, err error) {
 var errRemote = errors.New("sim: the call failed")
 
 func (w *World) deliverToGroup(g *group, p *packet) {
-	if g.mailboxFull() {
+	if st := &g.s.stalls; g.mailboxFull() || st.group == g.id && w.stalled(st.deaf) {
 		w.lose(p)
 		return
 	}
@@ -216,6 +216,7 @@ func (w *World) deliverToGroup(g *group, p *packet) {
 // stage hands a whole snapshot to its group.
 func (w *World) stage(g *group, p *packet) {
 	md := p.msg.GetSnapshot().GetMetadata()
+	w.check.snapshotArrived(p)
 	if p.msg.GetTo() != uint64(g.self) {
 		w.snapshotSent(p, false)
 		return

@@ -15,10 +15,12 @@ import (
 // operator changes the cluster's members and moves replicas. It is impatient: it often sends a request
 // before the last one has finished, and it wipes a disk the moment a removal is ordered.
 type operator struct {
-	size    int                // the number of members that it aims for
-	lost    *store             // lost its disk while a member, and is not removed yet
-	changed time.Duration      // when the table or a group last changed
-	reports []pdpb.GroupReport // the newest of each group
+	size         int                // the number of members that it aims for
+	lost         *store             // lost its disk while a member, and is not removed yet
+	reconfigured *store             // of a leader whose voters changed in this step
+	changed      time.Duration      // when the table or a group last changed
+	reports      []pdpb.GroupReport // the newest of each group
+	evict        []pdpb.Move        // to request next, to any store
 }
 
 func (o *operator) observe(r pdpb.GroupReport) {
@@ -38,6 +40,7 @@ func (w *World) stepOperator() {
 			s.claim(w.anyStore())
 		}
 	}
+	w.loseReconfiguringLeader()
 	if w.rng.IntN(1000) >= w.aim.members {
 		return
 	}
@@ -48,6 +51,17 @@ func (w *World) stepOperator() {
 	case w.calm:
 	case w.table == nil:
 		via.command(pdpb.Command{Kind: pdpb.RaiseLevel, Level: pdpb.LevelMembership, Replicas: w.replicas, PD: w.pd}, nil)
+	case len(w.operator.evict) > 0:
+		move := w.operator.evict[0]
+		move.To = w.anyStore().id
+		if d := w.descriptor(move.Group); !d.HasRole(move.To, pdpb.Voter) {
+			w.operator.evict = w.operator.evict[1:]
+			via.request(pdpb.Command{Kind: pdpb.StartMove, Move: move})
+		}
+	case w.aim.chase:
+	case w.chance(8):
+		// As from a planner with a stale view: pd must refuse it until it is true.
+		via.command(pdpb.Command{Kind: pick(w, []pdpb.CommandKind{pdpb.FinishPromotion, pdpb.FinishRemoval}), Member: pick(w, w.table.Members).ID}, nil)
 	case w.rng.IntN(100) < w.aim.moves:
 		via.request(w.randomMove())
 	default:
@@ -92,16 +106,31 @@ func (w *World) changeMembers(via *store) {
 		o.size = w.aim.low
 	}
 	switch next := len(w.stores); {
-	case w.chance(3) && w.survivesLostDisk():
-		w.stats.LostDisks++
-		o.lost = via
-		via.wipe()
+	case w.chance(6) && w.survivesLostDisk():
+		via.loseDisk()
 	case len(members) < o.size && next < storesMax:
 		via.request(pdpb.Command{Kind: pdpb.AddMember, Member: storeID(next), PeerURLs: urls(next), Learner: w.chance(2), LearnersMax: 2})
 	case w.chance(2):
 		via.request(pdpb.Command{Kind: pdpb.RemoveMember, Member: members[0].ID})
 	default:
 		via.request(pdpb.Command{Kind: pdpb.RemoveMember, Member: pick(w, members).ID})
+	}
+}
+
+func (s *store) loseDisk() {
+	s.w.stats.LostDisks++
+	s.w.operator.lost = s
+	s.wipe()
+}
+
+// loseReconfiguringLeader sometimes destroys a leader that has just entered a joint configuration,
+// with the messages that would tell its followers.
+func (w *World) loseReconfiguringLeader() {
+	s := w.operator.reconfigured
+	w.operator.reconfigured = nil
+	if s != nil && !w.calm && w.chance(w.aim.loseLeader) && w.survivesLostDisk() {
+		s.loseDisk()
+		w.net.packets = slices.DeleteFunc(w.net.packets, func(p *packet) bool { return p.from == s.i })
 	}
 }
 
@@ -115,20 +144,13 @@ func (w *World) survivesLostDisk() bool {
 		}
 	}
 	// After a pause, because a request that was checked before the loss may still be on its way.
-	if staying < 3 || staying == 3 && w.now-w.operator.changed < 100*time.Millisecond {
+	if w.operator.lost != nil || staying < 3 || staying == 3 && w.now-w.operator.changed < 100*time.Millisecond {
 		return false
 	}
 	for _, d := range w.descriptors() {
-		voters := 0
-		for _, p := range d.Peers {
-			if p.Role != pdpb.Learner && !w.store(p.Store).hasDurableState(d.ID) {
-				return false
-			}
-			if p.Role == pdpb.Voter {
-				voters++
-			}
-		}
-		if voters < 3 {
+		stateless := func(p pdpb.Peer) bool { return p.Role != pdpb.Learner && !w.store(p.Store).hasDurableState(d.ID) }
+		outgoing := slices.DeleteFunc(slices.Clone(d.Peers), func(p pdpb.Peer) bool { return p.Role == pdpb.Learner || p.Role == pdpb.Incoming })
+		if len(d.Voters()) < 3 || len(outgoing) < 3 || slices.ContainsFunc(d.Peers, stateless) {
 			return false
 		}
 	}

@@ -60,7 +60,7 @@ func (w *World) step() {
 func (w *World) storeStep(s *store) {
 	a := &w.aim
 	if !s.up {
-		if w.rng.IntN(1000) < a.restart {
+		if w.rng.IntN(1000) < a.restart && !w.stalled(s.stalls.down) {
 			w.restart(s)
 		}
 		return
@@ -83,7 +83,7 @@ func (w *World) storeStep(s *store) {
 	if w.chance(2) {
 		w.stepLeases(s)
 	}
-	if w.rng.IntN(1000) < a.logFlush {
+	if w.rng.IntN(1000) < a.logFlush && !w.stalled(s.stalls.log) {
 		n := s.disk.Pending()
 		if n > 0 && w.chance(4) {
 			n = w.rng.IntN(n) + 1
@@ -91,7 +91,7 @@ func (w *World) storeStep(s *store) {
 		s.disk.Flush(n)
 		w.work(s, 2)
 	}
-	if w.rng.IntN(1000) < a.flush {
+	if w.rng.IntN(1000) < a.flush && !w.stalled(s.stalls.engine) {
 		s.flushEngine()
 	}
 	if w.chance(50) {
@@ -130,6 +130,8 @@ func (w *World) faults() {
 		w.check.compact(w.anyStore())
 	case take(a.splits):
 		w.check.split()
+	case take(a.stalls):
+		w.stall()
 	}
 }
 
@@ -400,7 +402,7 @@ func (w *World) heal() {
 			}
 		}
 	}
-	w.fail("LIVENESS: after %d rounds of healing %s", rounds, why)
+	w.fail("LIVENESS: after %d rounds of healing %s\n%s", rounds, why, w.describe())
 }
 
 // calmRound is a round in which everything works.

@@ -35,6 +35,9 @@ func (c *checker) splitAt(s *store, id pdpb.RegionID, at []byte) {
 	w, d := c.w, c.w.byID(id)
 	c.splits.asked++
 	child := pdpb.RegionID(firstChild + c.splits.asked)
+	if o := pick(w, w.holders(id)); w.aim.chase && o != s && w.chance(2) {
+		o.stalls.group, o.stalls.deaf = id, w.stats.Steps+100 // it misses the split
+	}
 	w.event("split of g%d at %s into g%d", d.ID, at, child)
 	fits := d.CanSplit(at)
 	s.groups[d.ID].replica.Split(&region.Split{Key: at, Child: child, Reply: func(err error) {
@@ -61,6 +64,9 @@ func (c *checker) cutSplits(cut pdpb.Cut, list []order.Split) {
 		left, right := c.w.regions[i].Split(x.Key, x.Child, x.Index, x.Term)
 		c.w.regions = slices.Insert(slices.Clone(c.w.regions), i+1, right)
 		c.w.regions[i] = left
+		if c.w.aim.chase {
+			c.w.chaseSplit(left.ID, right.ID)
+		}
 	}
 }
 

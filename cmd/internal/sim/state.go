@@ -38,6 +38,12 @@ func (e stateEngine) GC(_ context.Context, span mvcc.Span, from, to mvcc.Revisio
 	return st, pace(int(st.Visited))
 }
 
+func (e stateEngine) Drop(span mvcc.Span, groups ...uint64) (bool, error) {
+	e.s.w.event("s%d drops %v", e.s.i, span)
+	e.s.w.check.dropping(e.s, span, groups)
+	return e.MemStore.Drop(span, groups...)
+}
+
 // Scan lets the host remove replicas between a reader's ownership check and its scan (X4).
 func (e stateEngine) Scan(span mvcc.Span, at mvcc.Revision, o mvcc.ScanOptions, fn func(*mvcc.Version) bool) error {
 	if s := e.s; s.reading {

@@ -8,7 +8,7 @@ import (
 // Stats counts what a run did; it is also how one sees that a schedule does its work.
 type Stats struct {
 	Steps, Turns, Delivered, Lost, Duplicated                 int
-	Crashes, Restarts, Partitions, Stops, Elections           int
+	Crashes, Restarts, Partitions, Stops, Stalls, Elections   int
 	PDElections, Snapshots, Installs, PDInstalls              int
 	Uninitialised, Flushes, Holes, Detached                   int
 	Ops, Acked, Unknown, Refused, Void, Deferred              int
@@ -31,7 +31,7 @@ type Stats struct {
 func (s *Stats) fields() []*int {
 	return []*int{
 		&s.Steps, &s.Turns, &s.Delivered, &s.Lost, &s.Duplicated,
-		&s.Crashes, &s.Restarts, &s.Partitions, &s.Stops, &s.Elections, &s.PDElections,
+		&s.Crashes, &s.Restarts, &s.Partitions, &s.Stops, &s.Stalls, &s.Elections, &s.PDElections,
 		&s.Snapshots, &s.Installs, &s.PDInstalls, &s.Uninitialised, &s.Flushes, &s.Holes, &s.Detached,
 		&s.Ops, &s.Acked, &s.Unknown, &s.Refused, &s.Void, &s.Deferred,
 		&s.Reads, &s.Served, &s.Serializable, &s.Compacted,
@@ -45,7 +45,7 @@ func (s *Stats) fields() []*int {
 
 // statNames go with fields; a bar begins a new group.
 var statNames = strings.Fields(`steps turns delivered lost duplicated
-	| crashes restarts partitions stopped-clocks elections pd-elections
+	| crashes restarts partitions stopped-clocks stalls elections pd-elections
 	| snapshots installs pd-installs uninitialised flushes holes detached
 	| ops acked unknown refused void deferred
 	| reads served serializable compacted

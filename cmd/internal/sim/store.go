@@ -30,6 +30,7 @@ type store struct {
 	engine *mvcc.MemStore
 	table  *pdpb.Cluster // the cached member table (N4); nil at level 1
 	life   uint64
+	stalls stalls
 
 	up      bool
 	oracle  oracle        // client, or own
@@ -131,7 +132,7 @@ func (s *store) observe(r *host.Replica) host.Observer {
 // its own in a node, so any may be late.
 func (s *store) stepHost(all bool) {
 	due := func(t host.Task, delay int) bool {
-		if !s.tasks[t] || s.w.err != nil || !all && !s.w.chance(delay) {
+		if !s.tasks[t] || s.w.err != nil || s.w.stalled(s.stalls.tasks[t]) || !all && !s.w.chance(delay) {
 			return false
 		}
 		s.tasks[t] = false
@@ -150,8 +151,13 @@ func (s *store) stepHost(all bool) {
 		s.tasks[host.TaskStartChildren] = s.tasks[host.TaskStartChildren] || retry > 0
 	}
 	if due(host.TaskDiscard, 3*s.w.aim.reconcile) {
+		pending := s.disk.Pending()
 		_, err := s.host.Discard()
 		s.must(err)
+		if s.disk.Pending() > pending {
+			s.w.crashSoon(s, 4) // between tombstone and drop
+		}
+		s.w.check.checkRecoverable(s)
 	}
 	if due(host.TaskFlush, 10) {
 		s.must(s.host.Flush())
