@@ -76,6 +76,8 @@ type Groups interface {
 // Logs holds the Raft logs of a store.
 type Logs interface {
 	Log(raftid.GroupID) raftstore.LogStore
+	// LoggedGroups returns the groups that have a log.
+	LoggedGroups() []raftid.GroupID
 	// Destroyed returns the replicas of a group that left a tombstone.
 	Destroyed(raftid.GroupID) []raftid.ReplicaID
 }

@@ -29,6 +29,7 @@ type Host struct {
 		sync.Mutex
 		swept     bool // data that belongs to no replica has been looked for
 		elections elections
+		orphans   map[pdpb.RegionID]bool
 	}
 	mu struct {
 		sync.RWMutex

@@ -52,8 +52,11 @@ func (h *Host) Reconcile(regions []pdpb.Descriptor) error {
 			missing = append(missing, *d)
 		}
 	}
-	if err := h.create(missing); err != nil || h.lifecycle.swept {
+	if err := h.create(missing); err != nil {
 		return err
+	}
+	if h.lifecycle.swept {
+		return h.discardOrphans(regions) // the sweep asks for another call
 	}
 	if err := h.markRestoreUsed(regions); err != nil {
 		return err
@@ -110,6 +113,9 @@ func (h *Host) create(regions []pdpb.Descriptor) error {
 			return &LostStateError{d.ID}
 		default:
 			h.cfg.Logger.Info("uninitialized replica is waiting for a snapshot", regionField(d.ID))
+			if err := h.adoptOrphan(&d); err != nil {
+				return err
+			}
 			if err := h.start(pos, h.cfg.Mutants.EmptyChild); err != nil {
 				return err
 			}

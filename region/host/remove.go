@@ -95,7 +95,7 @@ func (h *Host) Discard() (dropped bool, err error) {
 		}
 		var positions []uint64
 		if x.region != 0 {
-			positions = []uint64{uint64(x.region), uint64(x.region) | progressBit}
+			positions = []uint64{uint64(x.region), uint64(x.region) | progressBit, uint64(x.region) | adopterBits}
 		}
 		if dropped, err = h.cfg.Engine.Drop(x.span, positions...); err != nil {
 			return false, fmt.Errorf("failed to discard %v: %w", x.span, err)

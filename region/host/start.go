@@ -27,6 +27,7 @@ func (h *Host) Start(cfg Config) error {
 	if err != nil {
 		return fmt.Errorf("failed to read replica positions: %w", err)
 	}
+	h.findOrphans(positions)
 	for _, id := range slices.Sorted(maps.Keys(positions)) {
 		if !IsReplicaPosition(id) {
 			continue

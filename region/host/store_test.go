@@ -190,6 +190,8 @@ func (s *testStore) Remove(id raftid.GroupID) error {
 func (s *testStore) Waker(raftid.GroupID) func()              { return func() {} }
 func (s *testStore) Campaign(raftid.GroupID) error            { return nil }
 func (s *testStore) Log(id raftid.GroupID) raftstore.LogStore { return s.disk.Log(id) }
+func (s *testStore) LoggedGroups() []raftid.GroupID           { return s.disk.Groups() }
+
 func (s *testStore) Destroyed(id raftid.GroupID) []raftid.ReplicaID {
 	return s.disk.Log(id).Destroyed()
 }

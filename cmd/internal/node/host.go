@@ -178,6 +178,8 @@ func (g hostGroups) AddGroup(cfg raftstore.GroupConfig) error {
 
 func (g hostGroups) Log(id raftid.GroupID) raftstore.LogStore { return g.n.wal.Group(id) }
 
+func (g hostGroups) LoggedGroups() []raftid.GroupID { return g.n.wal.Groups() }
+
 func (g hostGroups) Destroyed(id raftid.GroupID) []raftid.ReplicaID { return g.n.wal.Destroyed(id) }
 
 // hostSubscriber implements host.Subscriber.
