@@ -2,8 +2,10 @@
 //
 //	bench -mode compare [-- FLAGS]   braid bench compare, with braid and etcd built here: the table of
 //	                   docs/bench/compare.md
-//	bench -mode idle   three braid nodes with 1,000 regions: raft messages and CPU while nobody uses
-//	                   them
+//	bench -mode idle [-- FLAGS]   braid with -regions regions: Raft messages, CPU and memory while nobody
+//	                   uses them, also with a node down; FLAGS go to the nodes
+//	bench -mode large [-- FLAGS]   braid filled with -gib GiB: latency in the first and last GiB, memory,
+//	                   share of keys per node, restart
 //	bench -mode keepalives   -rate keepalives per second of -leases leases: CPU time of the servers per
 //	                   1,000, latency
 //	bench -mode leases one node each, -leases leases of an hour: memory, what a put and a grant take
@@ -53,6 +55,10 @@ type options struct {
 	keys        int
 	leases      int
 	rate        int
+	regions     int
+	gib         float64
+	settle      time.Duration
+	nodeFlags   []string
 	split       string
 	only        string
 	out         string
@@ -66,7 +72,7 @@ const (
 
 func main() {
 	var o options
-	flag.StringVar(&o.mode, "mode", "compare", "compare, idle, keepalives, leases or storm")
+	flag.StringVar(&o.mode, "mode", "compare", "compare, idle, large, keepalives, leases or storm")
 	flag.StringVar(&o.braid, "braid", "", "braid binary (default: built from this repository)")
 	flag.StringVar(&o.etcd, "etcd", "", "etcd binary (default: etcd "+etcdbin.Version+")")
 	flag.IntVar(&o.nodes, "nodes", 3, "nodes of each program")
@@ -82,7 +88,13 @@ func main() {
 	flag.StringVar(&o.only, "only", "", "run only this program, braid or etcd")
 	flag.StringVar(&o.out, "out", "", "append the table to this file")
 	flag.StringVar(&o.dir, "dir", "", "folder for data (default: a temporary one)")
+	flag.IntVar(&o.regions, "regions", 10_000, "regions (mode idle)")
+	flag.Float64Var(&o.gib, "gib", 30, "GiB of values to write, before replication (mode large)")
+	flag.DurationVar(&o.settle, "settle", 20*time.Second, "pause between writing and measuring (modes idle and large)")
 	flag.Parse()
+	if o.mode == "idle" || o.mode == "large" {
+		o.only, o.nodeFlags = "braid", flag.Args()
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	if err := run(ctx, o); err != nil {
@@ -110,7 +122,9 @@ func run(ctx context.Context, o options) error {
 	var table string
 	switch o.mode {
 	case "idle":
-		table, err = measureIdle(ctx, o, programs)
+		table, err = measureIdle(ctx, o, programs[0])
+	case "large":
+		table, err = measureLarge(ctx, o, programs[0])
 	case "keepalives":
 		table, err = compareKeepAlives(ctx, o, programs)
 	case "leases":

@@ -317,18 +317,23 @@ func (n *Node) CPU() (time.Duration, error) {
 }
 
 // RSS is the resident memory of the current process, bytes.
-func (n *Node) RSS() (int64, error) {
+func (n *Node) RSS() (int64, error) { return n.memory("VmRSS") }
+
+// PeakRSS is the highest RSS of the current process.
+func (n *Node) PeakRSS() (int64, error) { return n.memory("VmHWM") }
+
+func (n *Node) memory(field string) (int64, error) {
 	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", n.PID()))
 	if err != nil {
 		return 0, err
 	}
 	for line := range strings.Lines(string(status)) {
-		if rest, ok := strings.CutPrefix(line, "VmRSS:"); ok {
+		if rest, ok := strings.CutPrefix(line, field+":"); ok {
 			kib, err := strconv.ParseInt(strings.Fields(rest)[0], 10, 64)
 			return kib << 10, err
 		}
 	}
-	return 0, fmt.Errorf("no VmRSS for %s", n.Name)
+	return 0, fmt.Errorf("no %s for %s", field, n.Name)
 }
 
 // FreeAddrs returns n different loopback addresses that nobody listened on a moment ago. Their ports
