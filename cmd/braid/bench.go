@@ -283,7 +283,7 @@ func benchCommand() *cobra.Command {
 		loadCommand("delete", "delete single keys", "delete", (*benchFlags).registerKeys),
 		loadCommand("cas", "compare and put, as Kubernetes updates", "cas", puts),
 		loadCommand("txn", "transactions of several puts in several parts of the key space", "txn", func(f *benchFlags, fs *pflag.FlagSet) { puts(f, fs); f.registerTxn(fs) }),
-		mixedCommand(), watchCommand(), catchUpCommand(), lease, compareCommand())
+		mixedCommand(), watchCommand(), catchUpCommand(), lease, compareCommand(), scaleCommand())
 }
 
 func getCommand() *cobra.Command {

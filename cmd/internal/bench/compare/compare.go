@@ -121,7 +121,7 @@ func (o *Options) runGroup(ctx context.Context, nodes int, stages []stage, t *Ta
 		if err != nil {
 			return err
 		}
-		srv, err := start(ctx, sys, nodes, dir, keys.Splits(Regions), stages[0].placed)
+		srv, err := start(ctx, sys, nodes, dir, sys.args(keys.Splits(Regions), stages[0].placed))
 		if err != nil {
 			return err
 		}

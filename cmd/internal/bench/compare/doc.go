@@ -7,5 +7,7 @@
 // removes their data before the next group. Servers are ordinary processes (package cluster); an
 // interrupted run stops them too and keeps the rows of all whole rounds.
 //
+// RunScale compares cluster sizes instead, one cluster at a time.
+//
 // Servers and clients share the machine, so the ratios mean something and the rates do not.
 package compare

@@ -60,12 +60,12 @@ type servers struct {
 }
 
 // start starts nodes of a system with their data below dir.
-func start(ctx context.Context, sys System, nodes int, dir string, splits []string, placed bool) (*servers, error) {
+func start(ctx context.Context, sys System, nodes int, dir string, args []string) (*servers, error) {
 	base, err := freeport.Range(2 * nodes)
 	if err != nil {
 		return nil, err
 	}
-	s := &servers{system: sys, dir: dir, opts: cluster.Options{Dir: dir, Nodes: nodes, BasePort: base, Binary: sys.Binary, Args: sys.args(splits, placed), Out: io.Discard}}
+	s := &servers{system: sys, dir: dir, opts: cluster.Options{Dir: dir, Nodes: nodes, BasePort: base, Binary: sys.Binary, Args: args, Out: io.Discard}}
 	if s.state, err = cluster.Start(ctx, s.opts); err != nil {
 		return nil, fmt.Errorf("starting %s: %w", sys.Name, errors.Join(err, os.RemoveAll(dir)))
 	}

@@ -1,0 +1,99 @@
+package main
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"braid/cmd/internal/bench"
+	"braid/cmd/internal/bench/compare"
+	"braid/cmd/internal/config"
+)
+
+const scaleHelp = `Start local clusters of several sizes with three replicas, one after another, and load each with
+puts and linearizable gets. A single Raft group, and etcd if --etcd names it, run on three nodes.
+
+The nodes share this machine, so adding nodes adds no CPU. The first figure is therefore requests
+per CPU-second of the busiest node, which is what limits a cluster of equal machines.
+
+The second is throughput with every node held to the same CPU quota. It needs permission to create
+child cgroups with the CPU controller, and is skipped with a note otherwise. With cgroup v2, give
+--cgroup a cgroup that has no processes and lists cpu in cgroup.subtree_control.
+
+The defaults take about nine minutes. Linux only.`
+
+// scaleCommand is `braid bench scale`.
+func scaleCommand() *cobra.Command {
+	var o compare.ScaleOptions
+	var etcd, before, save, plot, output string
+	var systems []string
+	var quiet bool
+	c := &cobra.Command{Use: "scale", Short: "measure how capacity grows with the number of nodes", Long: scaleHelp, Args: exactArgs(0)}
+	fs := c.Flags()
+	fs.IntSliceVar(&o.Nodes, "nodes", []int{3, 6, 9}, "sizes of the multi-group clusters")
+	fs.StringVar(&etcd, "etcd", "", "etcd binary to compare with")
+	fs.StringVar(&before, "before", "", "another build of braid to compare with, on three nodes")
+	fs.StringSliceVar(&systems, "systems", nil, "which of multi, single, before, etcd (default all; before and etcd if their binaries are given)")
+	fs.IntVar(&o.Clients, "clients", 1000, "concurrent clients, spread over all nodes")
+	fs.Int64Var(&o.Keys, "keys", 1_800_000, "size of the key space")
+	fs.DurationVar(&o.Settle, "settle", time.Minute, "time under load before the first measurement")
+	fs.DurationVar(&o.Duration, "duration", 8*time.Second, "time of each measurement")
+	fs.IntVar(&o.RegionsPerNode, "regions-per-node", 0, "split in advance and spread the leaders (default: leave it to the scheduler)")
+	fs.Float64Var(&o.Quota, "cpu-quota", 0, "cores per node (default: the largest cluster gets 60% of the machine)")
+	fs.BoolVar(&o.NoQuota, "no-cpu-quota", false, "skip the measurements under a CPU quota")
+	fs.StringVar(&o.Cgroup, "cgroup", "", "directory of the cgroup in which to create one child per node (default: this process's)")
+	fs.StringVar(&o.Dir, "dir", os.TempDir(), "directory for the clusters' data, which is removed afterwards")
+	fs.StringVar(&save, "save", "", "also write the results to this JSON file")
+	fs.StringVar(&plot, "plot", "", "plot the results to this SVG file")
+	fs.StringVarP(&output, "write-out", "o", "table", "output format: table or json")
+	fs.BoolVarP(&quiet, "quiet", "q", false, "print nothing but the results")
+	c.RunE = func(cmd *cobra.Command, _ []string) (err error) {
+		if output != "table" && output != "json" {
+			return &config.UsageError{Msg: fmt.Sprintf("--write-out must be table or json, not %q", output)}
+		}
+		if o.Systems, err = compareSystems(systems, before, etcd); err != nil {
+			return err
+		}
+		if err := o.Validate(); err != nil {
+			return &config.UsageError{Msg: config.OneLine(err)}
+		}
+		o.Command, o.Bar = commandLine(os.Args[1:]), bench.NewBar(io.Discard)
+		if !quiet {
+			o.Bar = bench.NewBar(cmd.ErrOrStderr())
+			o.Note = func(line string) { fmt.Fprintln(cmd.ErrOrStderr(), line) }
+		}
+		ctx, stop := interruptible(cmd.Context())
+		defer stop()
+		report, err := compare.RunScale(ctx, o)
+		if err != nil && ctx.Err() != nil {
+			err = fmt.Errorf("interrupted: %w", err)
+		}
+		if len(report.Clusters) == 0 {
+			return err
+		}
+		asJSON := func(w io.Writer) error { return printJSON(w, report) }
+		show := report.Print
+		if output == "json" {
+			show = asJSON
+		}
+		return errors.Join(err, show(cmd.OutOrStdout()), renderFile(save, asJSON), renderFile(plot, report.Plot))
+	}
+	return c
+}
+
+// renderFile writes a file unless its path is empty.
+func renderFile(path string, render func(io.Writer) error) error {
+	if path == "" {
+		return nil
+	}
+	var b bytes.Buffer
+	if err := render(&b); err != nil {
+		return err
+	}
+	return os.WriteFile(path, b.Bytes(), 0o644)
+}
