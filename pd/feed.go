@@ -96,10 +96,13 @@ func (f *feed) subscribe(core *order.Core, from raftid.StoreID, req *order.Subsc
 }
 
 // ack subscribes a region, or acknowledges it once more. A region that pd does not know is not
-// acknowledged: the store asks again.
+// acknowledged: the store asks again. If it was subscribed, it has ended in a merge (M7).
 func (f *feed) ack(core *order.Core, s *stream, id pdpb.RegionID, have uint64) {
 	pos, ok := core.Position(id)
 	if !ok {
+		if _, subscribed := s.subs[id]; subscribed && !core.Mutants.SilentEnd {
+			s.acks = append(s.acks, order.Ack{Region: id, Newest: order.EndedItem})
+		}
 		return
 	}
 	if _, ok := s.subs[id]; !ok {
@@ -108,6 +111,14 @@ func (f *feed) ack(core *order.Core, s *stream, id pdpb.RegionID, have uint64) {
 	}
 	s.acks = append(s.acks, order.Ack{Region: id, Newest: pos.Newest, Upto: pos.Upto})
 	s.items = core.AppendItems(s.items, id, have)
+}
+
+// ended tells a region's subscribers that it has merged, in the frame that carries the next mark (M7).
+func (f *feed) ended(core *order.Core, id pdpb.RegionID) {
+	for _, s := range f.byRegion[id] {
+		f.ack(core, s, id, 0)
+		f.touch(s)
+	}
 }
 
 func (f *feed) remove(s *stream, id pdpb.RegionID) {

@@ -96,7 +96,8 @@ func (m *Machine) apply(e *Entry) Result {
 		ok := m.bootstrap(e.Bootstrap)
 		return Result{Bootstrap: &ok}
 	}
-	res := m.core.Apply(e.Cut)
+	table, res := m.cluster, m.core.Apply(e.Cut)
+	m.interruptMerges(&res)
 	for i := range res.Splits {
 		m.split(&res.Splits[i])
 	}
@@ -104,7 +105,17 @@ func (m *Machine) apply(e *Entry) Result {
 		m.setPeers(d)
 	}
 	for i := range e.Cut.Events {
-		m.event(&e.Cut.Events[i], &res.Events[i])
+		if ev, out := &e.Cut.Events[i], &res.Events[i]; isMergeStep(ev) {
+			if out.Refusal = m.mergeStep(ev.Command, &res); out.Refusal != 0 {
+				out.Outcome = order.Refused
+			}
+			out.Cluster = m.cluster
+		} else {
+			m.event(ev, out)
+		}
+	}
+	if m.cluster != table {
+		m.core.AbortMerges(m.cluster.Merges, &res)
 	}
 	return Result{Cut: &res}
 }
@@ -152,6 +163,7 @@ func (m *Machine) split(s *order.Split) {
 		panic(fmt.Sprintf("pd: region %v was split at %q (I9)", &d, s.Key))
 	}
 	left, right := d.Split(s.Key, s.Child, s.Index, s.Term)
+	right.AutoSplit = s.Auto
 	m.regions[left.ID] = left
 	m.byStart.ReplaceOrInsert(left)
 	m.addRegion(right)

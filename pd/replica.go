@@ -318,6 +318,12 @@ func (r *Replica) applyEntry(e *raftpb.Entry) {
 	r.logBytes += uint64(len(e.GetData()))
 	if res.Cut != nil {
 		r.feed.cut(res.Cut)
+		for _, x := range res.Cut.Merges {
+			for _, id := range []pdpb.RegionID{x.Left, x.Right} {
+				r.feed.ended(r.machine.Core(), id)
+				r.cutter.Forget(id)
+			}
+		}
 		for _, x := range res.Cut.Rejected {
 			r.verdict(x.Verdict)
 		}

@@ -27,6 +27,7 @@ import (
 type Split struct {
 	Key   []byte        // must not change any more
 	Child pdpb.RegionID // of the new region: an id that pd has given out for this
+	Auto  bool          // a policy chose the key; only at level 2
 	// Reply is called exactly once and must not block, when the split is applied or never will be. Unknown
 	// leaves that open. EpochMismatch says that the key does not divide the region, which has changed maybe.
 	// LockLost says to try again, as when the region's peers are changing (G2).
@@ -69,7 +70,7 @@ func (r *Replica) proposeSplit(h raftstore.Handle, l *lock) {
 	}
 	p := &proposal{index: h.LastIndex() + 1, term: r.role.Term, split: s, bytes: 256}
 	e := regionpb.Entry{Term: p.term, Index: p.index, Fence: r.fence, Seals: r.in.Seals(r.sealed+1, r.lim.SealsMax),
-		Split: &regionpb.Split{Key: s.Key, Child: s.Child}}
+		Split: &regionpb.Split{Key: s.Key, Child: s.Child, Auto: s.Auto}}
 	if r.held != nil || r.changingPeers() || !r.propose(h, p, &e) {
 		r.locks.release(l.attempt)
 		s.Reply(regionpb.ErrorOf(regionpb.LockLost))
@@ -96,6 +97,7 @@ func (r *Replica) applySplit(batch mvcc.Batch, it *pdpb.Item, index, term uint64
 		return fmt.Errorf("%w: entry %d splits %v at %q (I9)", ErrDiverged, index, d, s.Key)
 	}
 	left, right := d.Split(s.Key, s.Child, index, term)
+	right.AutoSplit = s.Auto
 	if err := r.partLeases(batch, left.Span, right.Span); err != nil {
 		return err
 	}

@@ -32,6 +32,10 @@ func Apply(d *order.Directory, cmd *pdpb.Command, mutants order.Mutants) (*pdpb.
 		refusal = add(c, cmd)
 	case pdpb.StartMove:
 		refusal = startMove(d, c, cmd.Move)
+	case pdpb.StartMerge:
+		refusal = startMerge(d, c, cmd.Merge)
+	case pdpb.CancelMerge:
+		dropMerge(c, cmd.Merge.Left)
 	case pdpb.CancelMove:
 		c.Moves = slices.DeleteFunc(c.Moves, func(m pdpb.Move) bool { return m.Group == cmd.Move.Group })
 	default:
@@ -76,6 +80,7 @@ func PeersChanged(old *pdpb.Cluster, g *pdpb.Descriptor) *pdpb.Cluster {
 func clone(old *pdpb.Cluster) *pdpb.Cluster {
 	c := *old
 	c.Members, c.Removed, c.Moves = slices.Clone(c.Members), slices.Clone(c.Removed), slices.Clone(c.Moves)
+	c.Merges = slices.Clone(c.Merges)
 	return &c
 }
 
@@ -221,6 +226,8 @@ func startMove(d *order.Directory, c *pdpb.Cluster, move pdpb.Move) pdpb.Refusal
 		return 0
 	case moving:
 		return pdpb.RefusedMoving
+	case hindersMerge(d, move):
+		return pdpb.RefusedMerging
 	case !known:
 		return pdpb.RefusedNotFound
 	case !g.HasRole(move.From, pdpb.Voter):

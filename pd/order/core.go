@@ -201,6 +201,7 @@ type CutResult struct {
 	Rejected  []Rejection
 	// PeerChanges are the descriptors of regions whose configuration changed, by ascending region.
 	PeerChanges []pdpb.Descriptor
+	Merges      []Merge
 }
 
 // Split says that the entry at Index and Term of a region's log gives its keys from Key on to Child, as of this cut.
@@ -209,6 +210,7 @@ type Split struct {
 	Index, Term uint64
 	Key         []byte
 	Child       pdpb.RegionID
+	Auto        bool
 }
 
 // String prints the result, a line for each thing that happened.
@@ -233,6 +235,9 @@ func (r *CutResult) String() string {
 	}
 	for i := range r.PeerChanges {
 		fmt.Fprintf(&b, "  peers %v\n", &r.PeerChanges[i])
+	}
+	for _, x := range r.Merges {
+		fmt.Fprintf(&b, "  r%d and r%d merge into %v\n", x.Left, x.Right, &x.Into)
 	}
 	for _, x := range r.Rejected {
 		fmt.Fprintf(&b, "  rejected r%d: %v\n", x.Region, x.Verdict)
@@ -339,7 +344,7 @@ func (c *Core) move(g *regionOrder, r *pdpb.Report) pdpb.Item {
 func (c *Core) splits(dst []Split, g *regionOrder, r *pdpb.Report) []Split {
 	for i := range r.Facts {
 		if f := &r.Facts[i]; f.Child != 0 && f.Index > g.upto && (f.Stamp >= c.fence || c.Mutants.NoFence) {
-			dst = append(dst, Split{Region: r.Region, Index: f.Index, Term: r.UptoTerm, Key: f.Key, Child: f.Child})
+			dst = append(dst, Split{Region: r.Region, Index: f.Index, Term: r.UptoTerm, Key: f.Key, Child: f.Child, Auto: f.Auto})
 		}
 	}
 	return dst

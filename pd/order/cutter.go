@@ -179,7 +179,7 @@ func (c *Cutter) onlyPrepares(core *Core, s *slot) bool {
 
 // lacks says whether a participant of a transaction has not reported that it is prepared.
 func (c *Cutter) lacks(core *Core, f *pdpb.Fact) bool {
-	if len(f.Participants) > participantsMax || core.txns.ended(f.Attempt) {
+	if len(f.Participants) > participantsMax || pdpb.IsFreeze(f.Participants) || core.txns.ended(f.Attempt) {
 		return false
 	}
 	return slices.ContainsFunc(f.Participants, func(id pdpb.RegionID) bool {

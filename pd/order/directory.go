@@ -15,7 +15,7 @@ import (
 // readers may keep it and share it.
 //
 // With a Base it is the changes since that version: the regions that are new or different, all stores, and the
-// settings if Fence is not 0.
+// settings if Fence is not 0. A region replaces all that begin within its span, which is how merges delete.
 type Directory struct {
 	Version   uint64 // grows with every change; 0 is "not bootstrapped"
 	Base      uint64
@@ -60,9 +60,9 @@ func (d *Directory) with(c *Directory) *Directory {
 	n.Regions = make([]pdpb.Descriptor, 0, len(d.Regions)+len(c.Regions))
 	rest := d.Regions
 	for _, x := range c.Regions {
-		i, found := slices.BinarySearchFunc(rest, x.Span.Start, func(o pdpb.Descriptor, start []byte) int { return bytes.Compare(o.Span.Start, start) })
+		i, _ := slices.BinarySearchFunc(rest, x.Span.Start, func(o pdpb.Descriptor, start []byte) int { return bytes.Compare(o.Span.Start, start) })
 		n.Regions = append(append(n.Regions, rest[:i]...), x)
-		if found {
+		for i < len(rest) && x.Span.Contains(rest[i].Span.Start) {
 			i++
 		}
 		rest = rest[i:]

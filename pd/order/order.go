@@ -83,6 +83,8 @@ type Mutants struct {
 	PromoteEarly bool
 	// RemoveEarly: a removal completes while groups still name the member (N3).
 	RemoveEarly bool
+	// SilentEnd: streams do not tell the replicas of a merged region that it has ended (M7).
+	SilentEnd bool
 	// Delta: cuts carry differences instead of cumulative counts (P1, A12).
 	Delta bool
 	// NoFence: a raised fence is announced, but entries stamped before it stay valid (F2).

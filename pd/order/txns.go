@@ -121,7 +121,7 @@ func (x *txns) isPrepared(id pdpb.AttemptID, region pdpb.RegionID) bool {
 func (x *txns) prepare(region pdpb.RegionID, f *pdpb.Fact) {
 	i, ok := slices.BinarySearchFunc(x.open, f.Attempt, openCompare)
 	if !ok {
-		if x.ended(f.Attempt) {
+		if x.ended(f.Attempt) || pdpb.IsFreeze(f.Participants) { // pd opens merges itself
 			x.late = append(x.late, lateTxn{f.Attempt, region})
 			return
 		}

@@ -78,8 +78,9 @@ type Cluster struct {
 	Members  []Member         // by id
 	Removed  []raftid.StoreID // ascending; these ids are never used again
 	// PD is the placement group. In single-group mode it is the one region.
-	PD    Descriptor
-	Moves []Move // unfinished, at most one per group
+	PD     Descriptor
+	Moves  []Move  // unfinished, at most one per group
+	Merges []Merge // unfinished, at most one per region
 }
 
 // Member returns the member with an id.
@@ -119,6 +120,9 @@ func (c *Cluster) String() string {
 	for _, m := range c.Moves {
 		fmt.Fprintf(&b, "  move r%d from %s to %s\n", m.Group, m.From, m.To)
 	}
+	for _, m := range c.Merges {
+		fmt.Fprintf(&b, "  merge %v\n", m)
+	}
 	return b.String()
 }
 
@@ -152,11 +156,20 @@ const (
 	CancelMove
 	// ReadTable changes nothing. Like every command, it returns the table as of its place in the order.
 	ReadTable
+	// StartMerge records a merge of Merge.Left and Merge.Right. The record is dropped when it completes or fails.
+	StartMerge
+	// CancelMerge drops the merge that involves Merge.Left, and unfreezes its regions.
+	CancelMerge
+	// OpenMerge gives Merge an attempt, once its regions are on the same stores.
+	OpenMerge
+	// CommitMerge replaces the regions of Merge. Every replica must have flushed its freeze (M5).
+	CommitMerge
 )
 
 func (k CommandKind) String() string {
 	return enumName(k, "none", "raise-level", "add", "claim", "update", "promote", "finish-promotion",
-		"remove", "finish-removal", "drain", "undrain", "start-move", "cancel-move", "read-table")
+		"remove", "finish-removal", "drain", "undrain", "start-move", "cancel-move", "read-table",
+		"start-merge", "cancel-merge", "open-merge", "commit-merge")
 }
 
 // Command changes the member table. Its preconditions are checked when it is applied.
@@ -170,6 +183,7 @@ type Command struct {
 	LearnersMax int
 	Claim       uint64
 	Move        Move
+	Merge       Merge
 	Level       Level
 	Replicas    int
 	PD          Descriptor
@@ -182,6 +196,8 @@ func (c *Command) String() string {
 		return fmt.Sprintf("%v %d replicas=%d", c.Kind, c.Level, c.Replicas)
 	case StartMove, CancelMove:
 		return fmt.Sprintf("%v r%d from %s to %s", c.Kind, c.Move.Group, c.Move.From, c.Move.To)
+	case StartMerge, CancelMerge, OpenMerge, CommitMerge:
+		return fmt.Sprintf("%v %v", c.Kind, c.Merge)
 	case AddMember:
 		return fmt.Sprintf("%v %s learner=%t", c.Kind, c.Member, c.Learner)
 	}
@@ -213,6 +229,10 @@ const (
 	RefusedBadTarget
 	RefusedMoving
 	RefusedTooManyMoves
+	RefusedNotAdjacent
+	RefusedMerging
+	RefusedTooManyMerges
+	RefusedCannotMerge
 )
 
 var refusalTexts = []string{
@@ -237,6 +257,10 @@ var refusalTexts = []string{
 	RefusedBadTarget:        "the target store must be a running voting member that is neither draining nor leaving",
 	RefusedMoving:           "another move of the region is in progress",
 	RefusedTooManyMoves:     "too many moves are in progress",
+	RefusedNotAdjacent:      "the regions are not adjacent",
+	RefusedMerging:          "a merge of the region is in progress",
+	RefusedTooManyMerges:    "too many merges are in progress",
+	RefusedCannotMerge:      "the regions cannot merge now",
 }
 
 func (r Refusal) Error() string { return enumName(r, refusalTexts...) }

@@ -55,6 +55,14 @@ func moveFromProto(m *clusterpb.Move) Move {
 	return Move{Group: raftid.GroupID(m.GetGroup()), From: raftid.StoreID(m.GetFrom()), To: raftid.StoreID(m.GetTo())}
 }
 
+func mergeToProto(m Merge) *clusterpb.Merge {
+	return &clusterpb.Merge{Left: uint64(m.Left), Right: uint64(m.Right), Attempt: uint64(m.Attempt), Aborts: uint32(m.Aborts)}
+}
+
+func mergeFromProto(m *clusterpb.Merge) Merge {
+	return Merge{Left: RegionID(m.GetLeft()), Right: RegionID(m.GetRight()), Attempt: AttemptID(m.GetAttempt()), Aborts: int(m.GetAborts())}
+}
+
 // Append appends the encoding of the table.
 func (c *Cluster) Append(b []byte) []byte {
 	return appendMessage(b, &clusterpb.Cluster{
@@ -67,6 +75,7 @@ func (c *Cluster) Append(b []byte) []byte {
 		}),
 		Removed: convert(c.Removed, func(id raftid.StoreID) uint64 { return uint64(id) }),
 		Moves:   convert(c.Moves, moveToProto),
+		Merges:  convert(c.Merges, mergeToProto),
 	})
 }
 
@@ -84,6 +93,7 @@ func (d *Dec) Cluster() *Cluster {
 		}),
 		Removed: convert(c.Removed, func(id uint64) raftid.StoreID { return raftid.StoreID(id) }),
 		Moves:   convert(c.Moves, moveFromProto),
+		Merges:  convert(c.Merges, mergeFromProto),
 	}
 }
 
@@ -101,7 +111,7 @@ func DecodeCluster(b []byte) (*Cluster, error) {
 func (c *Command) Append(b []byte) []byte {
 	return appendMessage(b, &clusterpb.Command{
 		Kind: uint32(c.Kind), IfVersion: c.IfVersion, Member: uint64(c.Member), PeerUrls: convert(c.PeerURLs, validText),
-		Learner: c.Learner, LearnersMax: uint32(c.LearnersMax), Claim: c.Claim, Move: moveToProto(c.Move),
+		Learner: c.Learner, LearnersMax: uint32(c.LearnersMax), Claim: c.Claim, Move: moveToProto(c.Move), Merge: mergeToProto(c.Merge),
 		Level: uint32(c.Level), Replicas: uint32(c.Replicas), Pd: c.PD.Append(nil),
 	})
 }
@@ -112,7 +122,7 @@ func (d *Dec) Command() *Command {
 	d.message(&c)
 	return &Command{
 		Kind: CommandKind(c.Kind), IfVersion: c.IfVersion, Member: raftid.StoreID(c.Member), PeerURLs: c.PeerUrls,
-		Learner: c.Learner, LearnersMax: int(c.LearnersMax), Claim: c.Claim, Move: moveFromProto(c.Move),
+		Learner: c.Learner, LearnersMax: int(c.LearnersMax), Claim: c.Claim, Move: moveFromProto(c.Move), Merge: mergeFromProto(c.Merge),
 		Level: Level(c.Level), Replicas: int(c.Replicas), PD: d.embeddedDescriptor(c.Pd),
 	}
 }
@@ -121,6 +131,7 @@ func (d *Dec) Command() *Command {
 func (c PeerChange) Append(b []byte) []byte {
 	return appendMessage(b, &clusterpb.PeerChange{
 		Group: uint64(c.Group), Epoch: c.Epoch, Kind: uint32(c.Kind), Add: uint64(c.Add), Remove: uint64(c.Remove),
+		Attempt: uint64(c.Attempt),
 	})
 }
 
@@ -130,6 +141,7 @@ func (d *Dec) PeerChange() PeerChange {
 	d.message(&c)
 	return PeerChange{
 		Group: raftid.GroupID(c.Group), Epoch: c.Epoch, Kind: ChangeKind(c.Kind), Add: raftid.StoreID(c.Add), Remove: raftid.StoreID(c.Remove),
+		Attempt: AttemptID(c.Attempt),
 	}
 }
 
@@ -149,7 +161,7 @@ func (d *Dec) ReportRequest() []raftid.GroupID {
 func AppendGroupReports(b []byte, list []GroupReport) []byte {
 	return appendMessage(b, &clusterpb.ReportResponse{Reports: convert(list, func(g GroupReport) *clusterpb.GroupReport {
 		return &clusterpb.GroupReport{
-			Group: uint64(g.Group), Epoch: g.Epoch, Leader: uint64(g.Leader),
+			Group: uint64(g.Group), Epoch: g.Epoch, Leader: uint64(g.Leader), Frozen: uint64(g.Frozen),
 			Peers: convert(g.Peers, func(p PeerReport) *clusterpb.PeerReport {
 				return &clusterpb.PeerReport{Store: uint64(p.Store), Copy: p.Copy, Lag: p.Lag, SnapshotBytes: p.SnapshotBytes}
 			}),
@@ -163,7 +175,7 @@ func (d *Dec) GroupReports() []GroupReport {
 	d.message(&r)
 	return convert(r.Reports, func(g *clusterpb.GroupReport) GroupReport {
 		return GroupReport{
-			Group: raftid.GroupID(g.Group), Epoch: g.Epoch, Leader: raftid.StoreID(g.Leader),
+			Group: raftid.GroupID(g.Group), Epoch: g.Epoch, Leader: raftid.StoreID(g.Leader), Frozen: AttemptID(g.Frozen),
 			Peers: convert(g.Peers, func(p *clusterpb.PeerReport) PeerReport {
 				return PeerReport{Store: raftid.StoreID(p.Store), Copy: p.Copy, Lag: p.Lag, SnapshotBytes: p.SnapshotBytes}
 			}),

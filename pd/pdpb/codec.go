@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 
 	"braid/mvcc"
 	"braid/raftstore/raftid"
@@ -208,7 +207,7 @@ func (f *Fact) append(b []byte) []byte {
 		return f.Peers.Append(append(b, 0)) // no child
 	}
 	if f.Child != 0 {
-		return AppendBytes(binary.AppendUvarint(b, uint64(f.Child)), f.Key)
+		return AppendSplitKey(binary.AppendUvarint(b, uint64(f.Child)), f.Key, f.Auto)
 	}
 	b = AppendBool(b, f.Writes)
 	b = binary.AppendUvarint(b, uint64(len(f.Participants)))
@@ -218,12 +217,29 @@ func (f *Fact) append(b []byte) []byte {
 	return b
 }
 
+// AppendSplitKey appends the key of a split. That of an automatic one (level 2) follows an empty key, at which no
+// region can split.
+func AppendSplitKey(b, key []byte, auto bool) []byte {
+	if auto {
+		b = AppendBytes(b, nil)
+	}
+	return AppendBytes(b, key)
+}
+
+// SplitKey reads what AppendSplitKey wrote. The key is a copy.
+func (d *Dec) SplitKey() (key []byte, auto bool) {
+	if key = d.Bytes(); len(key) == 0 && len(d.b) > 0 {
+		key, auto = d.Bytes(), true
+	}
+	return bytes.Clone(key), auto
+}
+
 func (d *Dec) fact() (f Fact) {
 	f.Index, f.Stamp, f.Attempt = d.Uvarint(), Fence(d.Uvarint()), AttemptID(d.Uvarint())
 	if f.Attempt == 0 {
 		if f.Child = RegionID(d.Uvarint()); f.Child == 0 {
 			f.Peers = new(d.Descriptor())
-		} else if f.Key = bytes.Clone(d.Bytes()); d.err == nil && len(f.Key) == 0 {
+		} else if f.Key, f.Auto = d.SplitKey(); d.err == nil && len(f.Key) == 0 {
 			d.Fail("a split without a key")
 		}
 		return f
@@ -435,7 +451,7 @@ func (r *Descriptor) Append(b []byte) []byte {
 	if r.Origin.Region != 0 {
 		version = descriptorOfSplit
 	}
-	if r.NextReplica != 0 || slices.ContainsFunc(r.Peers, func(p Peer) bool { return p.Role != Voter }) {
+	if r.NextReplica != 0 || r.AutoSplit || !r.OnlyVoters() {
 		version = descriptorWithRoles
 	}
 	b = append(b, version)
@@ -455,7 +471,7 @@ func (r *Descriptor) Append(b []byte) []byte {
 		b = binary.AppendUvarint(b, r.Origin.Index)
 	}
 	if version == descriptorWithRoles {
-		b = binary.AppendUvarint(b, uint64(r.NextReplica))
+		b = AppendBool(binary.AppendUvarint(b, uint64(r.NextReplica)), r.AutoSplit)
 		for _, p := range r.Peers {
 			b = append(b, byte(p.Role))
 		}
@@ -492,7 +508,7 @@ func (d *Dec) Descriptor() (r Descriptor) {
 		}
 	}
 	if version == descriptorWithRoles {
-		r.NextReplica = raftid.ReplicaID(d.Uvarint())
+		r.NextReplica, r.AutoSplit = raftid.ReplicaID(d.Uvarint()), d.Bool()
 		for i := range r.Peers {
 			if r.Peers[i].Role = Role(d.Byte()); r.Peers[i].Role > Demoting {
 				d.Fail("peer role %d", r.Peers[i].Role)

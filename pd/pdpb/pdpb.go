@@ -43,10 +43,12 @@ type Descriptor struct {
 	Origin      Origin
 	// NextReplica is zero until the peers first change; see NextReplicaID.
 	NextReplica raftid.ReplicaID
+	// AutoSplit says that a policy chose the start key, not an operator. It is never set at level 1.
+	AutoSplit bool
 }
 
 // Origin is the entry of another region's log that split this one off. The zero value is that of a region
-// that the store was made with.
+// that the store was made with. A merged region has its left predecessor and no index.
 type Origin struct {
 	Region RegionID
 	Index  uint64
@@ -60,7 +62,7 @@ func (r *Descriptor) Split(key []byte, child RegionID, index, term uint64) (left
 	left.Epoch++
 	left.Span.End = key
 	right.ID, right.Epoch, right.Incarnation = child, left.Epoch, 1
-	right.Span.Start, right.StartTerm = key, term
+	right.Span.Start, right.StartTerm, right.AutoSplit = key, term, false
 	right.Origin = Origin{Region: r.ID, Index: index}
 	return left, right
 }
@@ -105,6 +107,7 @@ type Fact struct {
 	// Child, if not 0, is the region that has the keys from Key on from here.
 	Child RegionID
 	Key   []byte
+	Auto  bool // the child's Descriptor.AutoSplit
 	// Peers, if not nil, is the region's descriptor after a configuration change. It has no stamp: raft has
 	// acted on it, so no fence can void it (G1).
 	Peers *Descriptor

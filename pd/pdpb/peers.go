@@ -103,10 +103,12 @@ const (
 	LeaveJoint
 	// RemoveLearner removes the learner on Remove.
 	RemoveLearner
+	// Freeze stops all changes of a region, writes included, until the merge Attempt is decided (M5).
+	Freeze
 )
 
 func (k ChangeKind) String() string {
-	return enumName(k, "none", "add-learner", "enter-joint", "leave-joint", "remove-learner")
+	return enumName(k, "none", "add-learner", "enter-joint", "leave-joint", "remove-learner", "freeze")
 }
 
 // PeerChange asks a group's leader to change its configuration, if the group is still at Epoch (G2).
@@ -115,6 +117,7 @@ type PeerChange struct {
 	Epoch       uint64
 	Kind        ChangeKind
 	Add, Remove raftid.StoreID
+	Attempt     AttemptID
 }
 
 // String prints the change in one stable line.
@@ -186,6 +189,8 @@ type GroupReport struct {
 	Epoch  uint64
 	Leader raftid.StoreID
 	Peers  []PeerReport
+	// Frozen is the merge attempt for which the region is frozen, or zero. Its copies have flushed the freeze.
+	Frozen AttemptID
 }
 
 // PeerReport is the progress of one replica.

@@ -127,7 +127,7 @@ func (s *Server) StoreDown(store raftid.StoreID) {
 // Split splits a region; see region.Split for the errors.
 func (s *Server) Split(req *regionpb.SplitRequest, reply func(error)) {
 	if r := s.Host.Get(req.Region); r != nil {
-		r.Split(&region.Split{Key: req.Key, Child: req.Child, Reply: reply})
+		r.Split(&region.Split{Key: req.Key, Child: req.Child, Auto: req.Auto, Reply: reply})
 	} else {
 		reply(errNoReplica)
 	}

@@ -33,6 +33,7 @@ const (
 	entRecords  = 1 << 2 // commands have records of the system space
 	entPacked   = 1 << 3 // commands and prepares are compressed
 	entSplit    = 1 << 4 // there is a split
+	entAuto     = 1 << 5 // and it is automatic (level 2)
 
 	effDelete   = 1 << 0
 	effLease    = 1 << 1
@@ -152,6 +153,9 @@ func (e *Entry) appendHead(b []byte) []byte {
 	}
 	if e.Split != nil {
 		flags |= entSplit
+		if e.Split.Auto {
+			flags |= entAuto
+		}
 	}
 	b = append(b, kindEntry, flags)
 	b = binary.AppendUvarint(b, e.Term)
@@ -293,7 +297,7 @@ func Peek(data []byte) (Summary, error) {
 func (d *decoder) head(s *Summary) (effects int) {
 	d.version(kindEntry, "entry")
 	flags := d.byte()
-	if flags&^(entResolves|entPrepares|entRecords|entPacked|entSplit) != 0 {
+	if flags&^(entResolves|entPrepares|entRecords|entPacked|entSplit|entAuto) != 0 || flags&(entSplit|entAuto) == entAuto {
 		d.fail("entry flags")
 	}
 	s.Resolves, s.Records, s.packed = flags&entResolves != 0, flags&entRecords != 0, flags&entPacked != 0
@@ -328,7 +332,7 @@ func (d *decoder) head(s *Summary) (effects int) {
 		if s.Commands > 0 || len(s.Facts) > 0 {
 			d.fail("split beside others")
 		}
-		s.Facts = []pdpb.Fact{{Child: RegionID(d.uvarint()), Key: bytes.Clone(d.bytes())}}
+		s.Facts = []pdpb.Fact{{Child: RegionID(d.uvarint()), Key: bytes.Clone(d.bytes()), Auto: flags&entAuto != 0}}
 		if s.Facts[0].Child == 0 || len(s.Facts[0].Key) == 0 {
 			d.fail("split")
 		}
@@ -386,7 +390,7 @@ func DecodeEntry(data []byte, e *Entry) error {
 	for i := range s.Facts {
 		f := &s.Facts[i]
 		if f.Child != 0 {
-			e.Split = &Split{Key: f.Key, Child: f.Child}
+			e.Split = &Split{Key: f.Key, Child: f.Child, Auto: f.Auto}
 			break
 		}
 		p := d.prepared()

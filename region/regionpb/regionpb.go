@@ -63,6 +63,7 @@ type Entry struct {
 type Split struct {
 	Key   []byte
 	Child RegionID
+	Auto  bool // the child's Descriptor.AutoSplit
 }
 
 // Silent says whether the entry has nothing to order.

@@ -1,7 +1,6 @@
 package regionpb
 
 import (
-	"bytes"
 	"encoding/binary"
 	"errors"
 
@@ -13,6 +12,7 @@ import (
 type SplitRequest struct {
 	Region, Child RegionID
 	Key           []byte
+	Auto          bool // a policy chose the key; only at level 2
 }
 
 const splitRequestVersion = 1
@@ -20,14 +20,15 @@ const splitRequestVersion = 1
 // AppendSplitRequest encodes a request.
 func AppendSplitRequest(b []byte, q *SplitRequest) []byte {
 	b = binary.AppendUvarint(append(b, splitRequestVersion), uint64(q.Region))
-	return pdpb.AppendBytes(binary.AppendUvarint(b, uint64(q.Child)), q.Key)
+	return pdpb.AppendSplitKey(binary.AppendUvarint(b, uint64(q.Child)), q.Key, q.Auto)
 }
 
 // DecodeSplitRequest decodes a request. The result does not alias b.
 func DecodeSplitRequest(b []byte) (*SplitRequest, error) {
 	d := pdpb.NewDec(b)
 	d.Version(splitRequestVersion)
-	q := &SplitRequest{Region: RegionID(d.Uvarint()), Child: RegionID(d.Uvarint()), Key: bytes.Clone(d.Bytes())}
+	q := &SplitRequest{Region: RegionID(d.Uvarint()), Child: RegionID(d.Uvarint())}
+	q.Key, q.Auto = d.SplitKey()
 	return q, d.Done()
 }
 

@@ -155,6 +155,9 @@ func (d *decoder) span() mvcc.Span {
 // id follow the descriptor. Only configuration changes, and so only cluster level 2, produce those (V1).
 const descriptorHasRoles = 1 << 32
 
+// descriptorAutoSplit is the next bit, likewise only at level 2.
+const descriptorAutoSplit = 1 << 33
+
 func appendDescriptor(b []byte, x *pdpb.Descriptor) []byte {
 	b = binary.AppendUvarint(b, uint64(x.ID))
 	b = appendSpan(b, x.Span)
@@ -162,6 +165,9 @@ func appendDescriptor(b []byte, x *pdpb.Descriptor) []byte {
 	incarnation := uint64(x.Incarnation)
 	if x.NextReplica != 0 || slices.ContainsFunc(x.Peers, func(p pdpb.Peer) bool { return p.Role != pdpb.Voter }) {
 		incarnation |= descriptorHasRoles
+	}
+	if x.AutoSplit {
+		incarnation |= descriptorAutoSplit
 	}
 	b = binary.AppendUvarint(b, incarnation)
 	b = binary.AppendUvarint(b, uint64(len(x.Peers)))
@@ -183,7 +189,7 @@ func appendDescriptor(b []byte, x *pdpb.Descriptor) []byte {
 func (d *decoder) descriptor() pdpb.Descriptor {
 	x := pdpb.Descriptor{ID: RegionID(d.uvarint()), Span: d.span(), Epoch: d.uvarint()}
 	incarnation := d.uvarint()
-	x.Incarnation = uint32(incarnation)
+	x.Incarnation, x.AutoSplit = uint32(incarnation), incarnation&descriptorAutoSplit != 0
 	n := d.count(2)
 	for range n {
 		x.Peers = append(x.Peers, pdpb.Peer{Replica: raftid.ReplicaID(d.uvarint()), Store: raftid.StoreID(d.uvarint())})

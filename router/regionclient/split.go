@@ -24,8 +24,9 @@ type Placement interface {
 }
 
 // Split splits the region that holds key at that key. It returns the region as it was and the new
-// region's id. EpochMismatch means that the returned region already begins at key.
-func (c *Client) Split(ctx context.Context, pd Placement, key []byte) (d pdpb.Descriptor, child pdpb.RegionID, err error) {
+// region's id. EpochMismatch means that the returned region already begins at key. auto marks
+// the boundary as one that may be merged away automatically; it requires level 2.
+func (c *Client) Split(ctx context.Context, pd Placement, key []byte, auto bool) (d pdpb.Descriptor, child pdpb.RegionID, err error) {
 	mismatch := regionpb.ErrorOf(regionpb.EpochMismatch)
 	for {
 		regions := pd.Regions()
@@ -36,7 +37,7 @@ func (c *Client) Split(ctx context.Context, pd Placement, key []byte) (d pdpb.De
 		if d = regions[i-1]; !d.CanSplit(key) {
 			return d, 0, mismatch
 		}
-		if child, err = c.splitRegion(ctx, pd, &d, key); !errors.Is(err, mismatch) {
+		if child, err = c.splitRegion(ctx, pd, &d, key, auto); !errors.Is(err, mismatch) && !replicaGone(err) {
 			return d, child, err
 		}
 		if err := sleep(ctx, splitRetry); err != nil {
@@ -45,7 +46,13 @@ func (c *Client) Split(ctx context.Context, pd Placement, key []byte) (d pdpb.De
 	}
 }
 
-func (c *Client) splitRegion(ctx context.Context, pd Placement, d *pdpb.Descriptor, key []byte) (pdpb.RegionID, error) {
+// replicaGone reports whether a request was refused because its replica moved away or merged.
+func replicaGone(err error) bool {
+	re, ok := errors.AsType[*regionpb.Error](err)
+	return ok && (re.Code == regionpb.RegionNotFound || re.Code == regionpb.Stopped)
+}
+
+func (c *Client) splitRegion(ctx context.Context, pd Placement, d *pdpb.Descriptor, key []byte, auto bool) (pdpb.RegionID, error) {
 	leader, local := c.Leader(d)
 	if !local && leader == 0 {
 		return 0, regionpb.ErrorOf(regionpb.NotLeader) // before an id is allocated, which costs a write
@@ -54,7 +61,7 @@ func (c *Client) splitRegion(ctx context.Context, pd Placement, d *pdpb.Descript
 	if err != nil {
 		return 0, err
 	}
-	req := &regionpb.SplitRequest{Region: d.ID, Child: pdpb.RegionID(id), Key: key}
+	req := &regionpb.SplitRequest{Region: d.ID, Child: pdpb.RegionID(id), Key: key, Auto: auto}
 	if local {
 		return await(ctx, func(reply func(pdpb.RegionID, error)) {
 			c.cfg.Local.Split(req, func(err error) { reply(req.Child, err) })

@@ -98,6 +98,6 @@ func (n *Node) split(ctx context.Context, key []byte) (pdpb.Descriptor, pdpb.Reg
 	if n.regions.order == nil {
 		return pdpb.Descriptor{}, 0, errOneRegion
 	}
-	d, child, err := n.stores.Split(ctx, n.regions.order, key)
+	d, child, err := n.stores.Split(ctx, n.regions.order, key, false)
 	return d, child, orderError(err)
 }

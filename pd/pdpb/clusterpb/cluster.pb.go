@@ -192,6 +192,74 @@ func (x *Move) GetTo() uint64 {
 	return 0
 }
 
+type Merge struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Left          uint64                 `protobuf:"varint,1,opt,name=left,proto3" json:"left,omitempty"`
+	Right         uint64                 `protobuf:"varint,2,opt,name=right,proto3" json:"right,omitempty"`
+	Attempt       uint64                 `protobuf:"varint,3,opt,name=attempt,proto3" json:"attempt,omitempty"`
+	Aborts        uint32                 `protobuf:"varint,4,opt,name=aborts,proto3" json:"aborts,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Merge) Reset() {
+	*x = Merge{}
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Merge) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Merge) ProtoMessage() {}
+
+func (x *Merge) ProtoReflect() protoreflect.Message {
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Merge.ProtoReflect.Descriptor instead.
+func (*Merge) Descriptor() ([]byte, []int) {
+	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Merge) GetLeft() uint64 {
+	if x != nil {
+		return x.Left
+	}
+	return 0
+}
+
+func (x *Merge) GetRight() uint64 {
+	if x != nil {
+		return x.Right
+	}
+	return 0
+}
+
+func (x *Merge) GetAttempt() uint64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
+func (x *Merge) GetAborts() uint32 {
+	if x != nil {
+		return x.Aborts
+	}
+	return 0
+}
+
 type Cluster struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Version       uint64                 `protobuf:"varint,1,opt,name=version,proto3" json:"version,omitempty"`
@@ -201,13 +269,14 @@ type Cluster struct {
 	Removed       []uint64               `protobuf:"fixed64,5,rep,packed,name=removed,proto3" json:"removed,omitempty"`
 	Pd            []byte                 `protobuf:"bytes,6,opt,name=pd,proto3" json:"pd,omitempty"` // an encoded descriptor
 	Moves         []*Move                `protobuf:"bytes,7,rep,name=moves,proto3" json:"moves,omitempty"`
+	Merges        []*Merge               `protobuf:"bytes,15,rep,name=merges,proto3" json:"merges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Cluster) Reset() {
 	*x = Cluster{}
-	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[2]
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -219,7 +288,7 @@ func (x *Cluster) String() string {
 func (*Cluster) ProtoMessage() {}
 
 func (x *Cluster) ProtoReflect() protoreflect.Message {
-	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[2]
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -232,7 +301,7 @@ func (x *Cluster) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Cluster.ProtoReflect.Descriptor instead.
 func (*Cluster) Descriptor() ([]byte, []int) {
-	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{2}
+	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Cluster) GetVersion() uint64 {
@@ -284,6 +353,13 @@ func (x *Cluster) GetMoves() []*Move {
 	return nil
 }
 
+func (x *Cluster) GetMerges() []*Merge {
+	if x != nil {
+		return x.Merges
+	}
+	return nil
+}
+
 type Command struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          uint32                 `protobuf:"varint,1,opt,name=kind,proto3" json:"kind,omitempty"`
@@ -297,13 +373,14 @@ type Command struct {
 	Level         uint32                 `protobuf:"varint,9,opt,name=level,proto3" json:"level,omitempty"`
 	Replicas      uint32                 `protobuf:"varint,10,opt,name=replicas,proto3" json:"replicas,omitempty"`
 	Pd            []byte                 `protobuf:"bytes,11,opt,name=pd,proto3" json:"pd,omitempty"` // an encoded descriptor
+	Merge         *Merge                 `protobuf:"bytes,20,opt,name=merge,proto3" json:"merge,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Command) Reset() {
 	*x = Command{}
-	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[3]
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -315,7 +392,7 @@ func (x *Command) String() string {
 func (*Command) ProtoMessage() {}
 
 func (x *Command) ProtoReflect() protoreflect.Message {
-	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[3]
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -328,7 +405,7 @@ func (x *Command) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Command.ProtoReflect.Descriptor instead.
 func (*Command) Descriptor() ([]byte, []int) {
-	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{3}
+	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Command) GetKind() uint32 {
@@ -408,6 +485,13 @@ func (x *Command) GetPd() []byte {
 	return nil
 }
 
+func (x *Command) GetMerge() *Merge {
+	if x != nil {
+		return x.Merge
+	}
+	return nil
+}
+
 type PeerChange struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         uint64                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
@@ -415,13 +499,14 @@ type PeerChange struct {
 	Kind          uint32                 `protobuf:"varint,3,opt,name=kind,proto3" json:"kind,omitempty"`
 	Add           uint64                 `protobuf:"fixed64,4,opt,name=add,proto3" json:"add,omitempty"`
 	Remove        uint64                 `protobuf:"fixed64,5,opt,name=remove,proto3" json:"remove,omitempty"`
+	Attempt       uint64                 `protobuf:"varint,6,opt,name=attempt,proto3" json:"attempt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PeerChange) Reset() {
 	*x = PeerChange{}
-	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[4]
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -433,7 +518,7 @@ func (x *PeerChange) String() string {
 func (*PeerChange) ProtoMessage() {}
 
 func (x *PeerChange) ProtoReflect() protoreflect.Message {
-	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[4]
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -446,7 +531,7 @@ func (x *PeerChange) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerChange.ProtoReflect.Descriptor instead.
 func (*PeerChange) Descriptor() ([]byte, []int) {
-	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{4}
+	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *PeerChange) GetGroup() uint64 {
@@ -484,6 +569,13 @@ func (x *PeerChange) GetRemove() uint64 {
 	return 0
 }
 
+func (x *PeerChange) GetAttempt() uint64 {
+	if x != nil {
+		return x.Attempt
+	}
+	return 0
+}
+
 type PeerReport struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Store         uint64                 `protobuf:"fixed64,1,opt,name=store,proto3" json:"store,omitempty"`
@@ -496,7 +588,7 @@ type PeerReport struct {
 
 func (x *PeerReport) Reset() {
 	*x = PeerReport{}
-	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[5]
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -508,7 +600,7 @@ func (x *PeerReport) String() string {
 func (*PeerReport) ProtoMessage() {}
 
 func (x *PeerReport) ProtoReflect() protoreflect.Message {
-	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[5]
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -521,7 +613,7 @@ func (x *PeerReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PeerReport.ProtoReflect.Descriptor instead.
 func (*PeerReport) Descriptor() ([]byte, []int) {
-	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{5}
+	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *PeerReport) GetStore() uint64 {
@@ -558,13 +650,14 @@ type GroupReport struct {
 	Epoch         uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	Leader        uint64                 `protobuf:"fixed64,3,opt,name=leader,proto3" json:"leader,omitempty"`
 	Peers         []*PeerReport          `protobuf:"bytes,4,rep,name=peers,proto3" json:"peers,omitempty"`
+	Frozen        uint64                 `protobuf:"varint,5,opt,name=frozen,proto3" json:"frozen,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *GroupReport) Reset() {
 	*x = GroupReport{}
-	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[6]
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -576,7 +669,7 @@ func (x *GroupReport) String() string {
 func (*GroupReport) ProtoMessage() {}
 
 func (x *GroupReport) ProtoReflect() protoreflect.Message {
-	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[6]
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -589,7 +682,7 @@ func (x *GroupReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GroupReport.ProtoReflect.Descriptor instead.
 func (*GroupReport) Descriptor() ([]byte, []int) {
-	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{6}
+	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *GroupReport) GetGroup() uint64 {
@@ -620,6 +713,13 @@ func (x *GroupReport) GetPeers() []*PeerReport {
 	return nil
 }
 
+func (x *GroupReport) GetFrozen() uint64 {
+	if x != nil {
+		return x.Frozen
+	}
+	return 0
+}
+
 // ReportRequest asks a store about those of the groups that it leads.
 type ReportRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -630,7 +730,7 @@ type ReportRequest struct {
 
 func (x *ReportRequest) Reset() {
 	*x = ReportRequest{}
-	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[7]
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -642,7 +742,7 @@ func (x *ReportRequest) String() string {
 func (*ReportRequest) ProtoMessage() {}
 
 func (x *ReportRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[7]
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -655,7 +755,7 @@ func (x *ReportRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportRequest.ProtoReflect.Descriptor instead.
 func (*ReportRequest) Descriptor() ([]byte, []int) {
-	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{7}
+	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ReportRequest) GetGroups() []uint64 {
@@ -674,7 +774,7 @@ type ReportResponse struct {
 
 func (x *ReportResponse) Reset() {
 	*x = ReportResponse{}
-	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[8]
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -686,7 +786,7 @@ func (x *ReportResponse) String() string {
 func (*ReportResponse) ProtoMessage() {}
 
 func (x *ReportResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[8]
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -699,7 +799,7 @@ func (x *ReportResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReportResponse.ProtoReflect.Descriptor instead.
 func (*ReportResponse) Descriptor() ([]byte, []int) {
-	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{8}
+	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ReportResponse) GetReports() []*GroupReport {
@@ -728,7 +828,12 @@ const file_pd_pdpb_clusterpb_cluster_proto_rawDesc = "" +
 	"\x04Move\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\x06R\x04from\x12\x0e\n" +
-	"\x02to\x18\x03 \x01(\x06R\x02to\"\xe1\x01\n" +
+	"\x02to\x18\x03 \x01(\x06R\x02to\"c\n" +
+	"\x05Merge\x12\x12\n" +
+	"\x04left\x18\x01 \x01(\x04R\x04left\x12\x14\n" +
+	"\x05right\x18\x02 \x01(\x04R\x05right\x12\x18\n" +
+	"\aattempt\x18\x03 \x01(\x04R\aattempt\x12\x16\n" +
+	"\x06aborts\x18\x04 \x01(\rR\x06aborts\"\x92\x02\n" +
 	"\aCluster\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x14\n" +
 	"\x05level\x18\x02 \x01(\rR\x05level\x12\x1a\n" +
@@ -736,7 +841,8 @@ const file_pd_pdpb_clusterpb_cluster_proto_rawDesc = "" +
 	"\amembers\x18\x04 \x03(\v2\x18.braid.cluster.v1.MemberR\amembers\x12\x18\n" +
 	"\aremoved\x18\x05 \x03(\x06R\aremoved\x12\x0e\n" +
 	"\x02pd\x18\x06 \x01(\fR\x02pd\x12,\n" +
-	"\x05moves\x18\a \x03(\v2\x16.braid.cluster.v1.MoveR\x05moves\"\xb2\x02\n" +
+	"\x05moves\x18\a \x03(\v2\x16.braid.cluster.v1.MoveR\x05moves\x12/\n" +
+	"\x06merges\x18\x0f \x03(\v2\x17.braid.cluster.v1.MergeR\x06merges\"\xe1\x02\n" +
 	"\aCommand\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x1d\n" +
 	"\n" +
@@ -750,25 +856,28 @@ const file_pd_pdpb_clusterpb_cluster_proto_rawDesc = "" +
 	"\x05level\x18\t \x01(\rR\x05level\x12\x1a\n" +
 	"\breplicas\x18\n" +
 	" \x01(\rR\breplicas\x12\x0e\n" +
-	"\x02pd\x18\v \x01(\fR\x02pd\"v\n" +
+	"\x02pd\x18\v \x01(\fR\x02pd\x12-\n" +
+	"\x05merge\x18\x14 \x01(\v2\x17.braid.cluster.v1.MergeR\x05merge\"\x90\x01\n" +
 	"\n" +
 	"PeerChange\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x12\n" +
 	"\x04kind\x18\x03 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03add\x18\x04 \x01(\x06R\x03add\x12\x16\n" +
-	"\x06remove\x18\x05 \x01(\x06R\x06remove\"o\n" +
+	"\x06remove\x18\x05 \x01(\x06R\x06remove\x12\x18\n" +
+	"\aattempt\x18\x06 \x01(\x04R\aattempt\"o\n" +
 	"\n" +
 	"PeerReport\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\x06R\x05store\x12\x12\n" +
 	"\x04copy\x18\x02 \x01(\bR\x04copy\x12\x10\n" +
 	"\x03lag\x18\x03 \x01(\x04R\x03lag\x12%\n" +
-	"\x0esnapshot_bytes\x18\x04 \x01(\x04R\rsnapshotBytes\"\x85\x01\n" +
+	"\x0esnapshot_bytes\x18\x04 \x01(\x04R\rsnapshotBytes\"\x9d\x01\n" +
 	"\vGroupReport\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
 	"\x06leader\x18\x03 \x01(\x06R\x06leader\x122\n" +
-	"\x05peers\x18\x04 \x03(\v2\x1c.braid.cluster.v1.PeerReportR\x05peers\"'\n" +
+	"\x05peers\x18\x04 \x03(\v2\x1c.braid.cluster.v1.PeerReportR\x05peers\x12\x16\n" +
+	"\x06frozen\x18\x05 \x01(\x04R\x06frozen\"'\n" +
 	"\rReportRequest\x12\x16\n" +
 	"\x06groups\x18\x01 \x03(\x04R\x06groups\"I\n" +
 	"\x0eReportResponse\x127\n" +
@@ -786,29 +895,32 @@ func file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP() []byte {
 	return file_pd_pdpb_clusterpb_cluster_proto_rawDescData
 }
 
-var file_pd_pdpb_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
+var file_pd_pdpb_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 10)
 var file_pd_pdpb_clusterpb_cluster_proto_goTypes = []any{
 	(*Member)(nil),         // 0: braid.cluster.v1.Member
 	(*Move)(nil),           // 1: braid.cluster.v1.Move
-	(*Cluster)(nil),        // 2: braid.cluster.v1.Cluster
-	(*Command)(nil),        // 3: braid.cluster.v1.Command
-	(*PeerChange)(nil),     // 4: braid.cluster.v1.PeerChange
-	(*PeerReport)(nil),     // 5: braid.cluster.v1.PeerReport
-	(*GroupReport)(nil),    // 6: braid.cluster.v1.GroupReport
-	(*ReportRequest)(nil),  // 7: braid.cluster.v1.ReportRequest
-	(*ReportResponse)(nil), // 8: braid.cluster.v1.ReportResponse
+	(*Merge)(nil),          // 2: braid.cluster.v1.Merge
+	(*Cluster)(nil),        // 3: braid.cluster.v1.Cluster
+	(*Command)(nil),        // 4: braid.cluster.v1.Command
+	(*PeerChange)(nil),     // 5: braid.cluster.v1.PeerChange
+	(*PeerReport)(nil),     // 6: braid.cluster.v1.PeerReport
+	(*GroupReport)(nil),    // 7: braid.cluster.v1.GroupReport
+	(*ReportRequest)(nil),  // 8: braid.cluster.v1.ReportRequest
+	(*ReportResponse)(nil), // 9: braid.cluster.v1.ReportResponse
 }
 var file_pd_pdpb_clusterpb_cluster_proto_depIdxs = []int32{
 	0, // 0: braid.cluster.v1.Cluster.members:type_name -> braid.cluster.v1.Member
 	1, // 1: braid.cluster.v1.Cluster.moves:type_name -> braid.cluster.v1.Move
-	1, // 2: braid.cluster.v1.Command.move:type_name -> braid.cluster.v1.Move
-	5, // 3: braid.cluster.v1.GroupReport.peers:type_name -> braid.cluster.v1.PeerReport
-	6, // 4: braid.cluster.v1.ReportResponse.reports:type_name -> braid.cluster.v1.GroupReport
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	2, // 2: braid.cluster.v1.Cluster.merges:type_name -> braid.cluster.v1.Merge
+	1, // 3: braid.cluster.v1.Command.move:type_name -> braid.cluster.v1.Move
+	2, // 4: braid.cluster.v1.Command.merge:type_name -> braid.cluster.v1.Merge
+	6, // 5: braid.cluster.v1.GroupReport.peers:type_name -> braid.cluster.v1.PeerReport
+	7, // 6: braid.cluster.v1.ReportResponse.reports:type_name -> braid.cluster.v1.GroupReport
+	7, // [7:7] is the sub-list for method output_type
+	7, // [7:7] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_pd_pdpb_clusterpb_cluster_proto_init() }
@@ -822,7 +934,7 @@ func file_pd_pdpb_clusterpb_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_pd_pdpb_clusterpb_cluster_proto_rawDesc), len(file_pd_pdpb_clusterpb_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   9,
+			NumMessages:   10,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
