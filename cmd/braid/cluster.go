@@ -73,7 +73,7 @@ func clusterCommand() *cobra.Command {
 				if n.Process.Alive() {
 					pid, state = fmt.Sprint(n.Process.PID), "ready"
 					if err := cluster.Ready(cmd.Context(), n.Client); err != nil {
-						state = "not ready: " + err.Error()
+						state = "not ready: " + config.OneLine(err)
 					}
 				} else if n.Process.PID != 0 {
 					state = "ended by itself; see its log"
@@ -131,8 +131,8 @@ func changeCommand(use, short string, args int, dir *string, change func(context
 
 // explainCluster says how to use what was started.
 func explainCluster(w io.Writer, s *cluster.State, dir string) error {
-	nodes, them := fmt.Sprintf("%d nodes are", len(s.Nodes)), "them"
-	if len(s.Nodes) == 1 {
+	nodes, them := fmt.Sprintf("%d nodes are", len(s.Settled())), "them"
+	if len(s.Settled()) == 1 {
 		nodes, them = "1 node is", "it"
 	}
 	_, err := fmt.Fprintf(w, `

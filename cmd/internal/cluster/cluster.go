@@ -171,8 +171,8 @@ func (s *State) args(dir string, n *Node) []string {
 	}, s.Args...)
 }
 
-// settled returns the nodes that are neither being added nor removed.
-func (s *State) settled() (nodes []*Node) {
+// Settled returns the nodes that are neither being added nor removed.
+func (s *State) Settled() (nodes []*Node) {
 	for i := range s.Nodes {
 		if s.Nodes[i].Pending == "" {
 			nodes = append(nodes, &s.Nodes[i])
@@ -184,7 +184,7 @@ func (s *State) settled() (nodes []*Node) {
 // Endpoints lists the client URLs, separated by commas, as etcdctl takes them.
 func (s *State) Endpoints() string {
 	var eps []string
-	for _, n := range s.settled() {
+	for _, n := range s.Settled() {
 		eps = append(eps, n.Client)
 	}
 	return strings.Join(eps, ",")

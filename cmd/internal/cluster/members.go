@@ -145,7 +145,7 @@ func Remove(ctx context.Context, o Change, name string) (*State, error) {
 		return nil, fmt.Errorf("the cluster has no node %q; braid cluster status lists the nodes", name)
 	}
 	n := &s.Nodes[i]
-	if !slices.ContainsFunc(s.settled(), func(other *Node) bool { return other != n }) {
+	if !slices.ContainsFunc(s.Settled(), func(other *Node) bool { return other != n }) {
 		return nil, fmt.Errorf("%s is the last node and cannot be removed; braid cluster stop stops it", name)
 	}
 	// Recorded first: a removed node refuses to start, which must not fail Start.
@@ -208,7 +208,7 @@ func (o *Change) load() (*State, error) {
 // connect returns a client of the running voters.
 func (o *Change) connect(ctx context.Context, s *State) (*clientv3.Client, error) {
 	var endpoints []string
-	for _, n := range s.settled() {
+	for _, n := range s.Settled() {
 		if n.Process.Alive() {
 			endpoints = append(endpoints, n.Client)
 		}
