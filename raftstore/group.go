@@ -49,6 +49,8 @@ type GroupConfig struct {
 	// a leader keeps up to KeepForFollowers (32768, negative for none) for a follower that is
 	// alive and behind, because sending entries is cheaper than sending the state.
 	KeepEntries, KeepForFollowers int
+	// KeepBytes further limits the size of KeepEntries, in a wal.GroupLog. Nil: no limit.
+	KeepBytes func() uint64
 	// KeepForSnapshotBytes (1 GiB) is how much a leader appends after taking a snapshot before it stops
 	// keeping the log for the receiver (G5).
 	KeepForSnapshotBytes uint64
@@ -62,6 +64,9 @@ type GroupConfig struct {
 	// back (the shell calls it). Nil: no bound beyond one for each group.
 	AcquireSnapshot func() bool
 	ReleaseSnapshot func()
+	// Alive reports whether a store is reachable. A leader sleeps without waiting for those that are not, so the
+	// shell must report changes in Input.Down and Input.Up. Nil: all stores are.
+	Alive func(raftid.StoreID) bool
 	// Full says that too much waits for the disk: then nothing new is taken into the log, neither
 	// proposals, which get ErrDropped, nor a leader's appends, which raft repeats. Nil: never.
 	Full func() bool
@@ -168,6 +173,7 @@ type Group struct {
 
 	catchUps      []*catchUp
 	truncateLater uint64 // a truncation that waits for them
+	released      uint64 // the highest index that the machine has passed to Truncate
 	installToken  uint64 // of the record that completed the last installation
 
 	heir succession
@@ -361,7 +367,7 @@ func (g *Group) Process(in *Input, out *Output) {
 	for _, r := range in.Unreachable {
 		g.rn.ReportUnreachable(uint64(r))
 	}
-	if in.Wake {
+	if in.Wake || in.Up && g.state == raft.StateLeader {
 		g.wake()
 	}
 	for _, store := range in.Down {
@@ -491,6 +497,11 @@ func (g *Group) step(m *raftpb.Message) {
 	case raftpb.MsgHeartbeat:
 		g.leaderSilence = 0
 		g.checkRegression(m)
+	case raftpb.MsgPreVote:
+		if g.asleep && g.state == raft.StateFollower && g.lead != raft.None && g.lead != m.GetFrom() {
+			// The candidate may be cut off from the leader. Wake that, or this replica would time out too.
+			g.sendCommitted(raftid.ReplicaID(g.lead))
+		}
 	case raftpb.MsgTimeoutNow:
 		g.drain() // raft does not campaign while a committed configuration change waits
 	}

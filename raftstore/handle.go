@@ -130,10 +130,11 @@ func (g *Group) Truncate(index uint64) {
 	if index > g.committed {
 		panic(fmt.Sprintf("raftstore: group %d: truncation at %d, commit index is %d", g.cfg.ID, index, g.committed))
 	}
+	g.released = max(g.released, index)
 	if limit := g.truncationLimit(); index > limit {
 		g.truncateLater, index = index, limit
 	}
-	keep := uint64(max(g.cfg.KeepEntries, 0))
+	keep := g.retained(index)
 	if index <= keep {
 		return
 	}

@@ -36,9 +36,11 @@ type Input struct {
 	// Wake ends the group's sleep: the replica ticks again and waits a whole election timeout
 	// before it campaigns.
 	Wake bool
-	// Down are stores that fell silent, or came back as another process. They wake the group (B12),
-	// and if its leader was there, it is replaced without waiting for an election timeout.
+	// Down are stores that fell silent, or came back as another process. They wake a leader (B12),
+	// and if a follower's leader was there, it is replaced without waiting for an election timeout.
 	Down []raftid.StoreID
+	// Up says that GroupConfig.Alive has become true for a store of the group. It wakes a leader.
+	Up bool
 	// Campaign starts an election here; Transfer, when not zero, hands leadership over. So does Offer, but
 	// only to a replica that lacks next to nothing: until the new leader has all, nothing can be proposed.
 	Campaign bool

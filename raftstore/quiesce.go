@@ -16,9 +16,12 @@ import (
 //
 // Elections stay safe: the control is stepped as a heartbeat first, so the follower's clock
 // stands at the beginning of an election timeout and goes on from there when it wakes. A leader
-// sleeps only while every follower counts as recently active, so its first quorum check after
+// sleeps only while a quorum counts as recently active, so its first quorum check after
 // waking does not find it alone because it slept. If the control is lost, the follower times out,
 // its pre-vote wakes the leader, and the leader's heartbeat settles it.
+//
+// Followers on stores that are down do not count, as long as the others are a quorum. The leader wakes
+// when such a store returns.
 
 // quiesce is called at the end of a turn.
 func (g *Group) quiesce(ticks int) {
@@ -41,10 +44,14 @@ func (g *Group) quiesce(ticks int) {
 	}
 	lastTerm, _ := g.log.TermAt(g.last)
 	for _, to := range g.peers {
+		if g.isDown(to) {
+			continue
+		}
 		g.out.Controls = append(g.out.Controls, Control{
 			Kind: ControlQuiesce, From: g.cfg.Replica, To: to, Term: g.term, Index: g.last, LogTerm: lastTerm,
 		})
 	}
+	g.Truncate(g.released) // what was kept for a slow follower
 	g.asleep = true
 }
 
@@ -59,13 +66,33 @@ func (g *Group) followersSettled() bool {
 	if g.rn.BasicStatus().LeadTransferee != raft.None {
 		return false
 	}
-	ok := true
+	ok, live := true, map[uint64]bool{}
 	g.rn.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-		if id != uint64(g.cfg.Replica) && (pr.Match != g.last || pr.State != tracker.StateReplicate || !pr.RecentActive) {
-			ok = false
+		switch r := raftid.ReplicaID(id); {
+		case r == g.cfg.Replica:
+			live[id] = true
+		case !g.isDown(r):
+			live[id] = true
+			ok = ok && pr.Match == g.last && pr.State == tracker.StateReplicate && pr.RecentActive
 		}
 	})
-	return ok
+	return ok && hasMajority(g.conf.GetVoters(), live) && hasMajority(g.conf.GetVotersOutgoing(), live)
+}
+
+// hasMajority is true for no voters, as in the unused half of a configuration.
+func hasMajority(voters []uint64, live map[uint64]bool) bool {
+	n := 0
+	for _, id := range voters {
+		if live[id] {
+			n++
+		}
+	}
+	return len(voters) == 0 || n > len(voters)/2
+}
+
+func (g *Group) isDown(r raftid.ReplicaID) bool {
+	store, ok := g.StoreOf(r)
+	return ok && g.cfg.Alive != nil && !g.cfg.Alive(store)
 }
 
 // slowestFollower is the lowest index that a live follower still lacks nothing below; followers
@@ -73,7 +100,9 @@ func (g *Group) followersSettled() bool {
 func (g *Group) slowestFollower() uint64 {
 	lowest := g.last
 	g.rn.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-		if id != uint64(g.cfg.Replica) && pr.RecentActive && pr.State != tracker.StateSnapshot {
+		// Each quorum check clears RecentActive until the next response.
+		active := pr.RecentActive || pr.State == tracker.StateReplicate && g.cfg.Alive != nil && !g.isDown(raftid.ReplicaID(id))
+		if id != uint64(g.cfg.Replica) && active && pr.State != tracker.StateSnapshot {
 			lowest = min(lowest, pr.Match)
 		}
 	})

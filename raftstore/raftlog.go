@@ -15,7 +15,7 @@ type raftLogger struct{ log *zap.SugaredLogger }
 
 // RaftLogger returns a GroupConfig.Logger that writes to log.
 func RaftLogger(log *zap.Logger, group raftid.GroupID) raft.Logger {
-	return raftLogger{log.With(zap.Uint64("group", uint64(group))).Sugar()}
+	return raftLogger{log.WithLazy(zap.Uint64("group", uint64(group))).Sugar()}
 }
 
 func (l raftLogger) Debug(v ...any)            { l.log.Debug(v...) }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/time/rate"
 
 	"braid/raftstore/raftid"
 )
@@ -32,6 +33,12 @@ type Transport interface {
 	OnDown(func(raftid.StoreID))
 }
 
+// liveness is optional for a Transport. Without it, groups stay awake while one of their stores is down.
+type liveness interface {
+	Alive(raftid.StoreID) bool
+	OnUp(func(raftid.StoreID))
+}
+
 // StoreConfig configures a Store. Zero numbers mean the defaults named.
 type StoreConfig struct {
 	Transport Transport // nil: a store without peers
@@ -45,9 +52,11 @@ type StoreConfig struct {
 	// DetachedMax (Workers) bounds what machines detached and runs at one time, beside the workers;
 	// more waits for its turn, its groups parked.
 	DetachedMax int
-	// SnapshotsOut and SnapshotsIn (4 each) bound the snapshots on their way at one time; one
-	// too many is refused and tried again by raft.
+	// SnapshotsOut and SnapshotsIn (2 each) bound the snapshots on their way at one time; one
+	// too many is refused and tried again by raft. Those of pd do not count.
 	SnapshotsOut, SnapshotsIn int
+	// SnapshotRate (unlimited) bounds the bytes per second of all outgoing snapshots, and of all incoming ones.
+	SnapshotRate int64
 	// OnFatal is called once, when a machine or raft found that this replica cannot go on. The
 	// node must stop: the group is left as it is. It is called on the worker's goroutine and
 	// must not wait for the store. Nil: panic.
@@ -83,6 +92,9 @@ type Store struct {
 		dozing bool          // the ticker waits on some
 		some   chan struct{} // of room for one
 	}
+
+	liveness        liveness // nil if the transport has none
+	outRate, inRate *rate.Limiter
 
 	out, in  chan struct{} // slots for snapshots
 	detached chan struct{} // slots for what machines detached
@@ -128,10 +140,10 @@ func NewStore(cfg StoreConfig) *Store {
 		cfg.DetachedMax = cfg.Workers
 	}
 	if cfg.SnapshotsOut == 0 {
-		cfg.SnapshotsOut = 4
+		cfg.SnapshotsOut = 2
 	}
 	if cfg.SnapshotsIn == 0 {
-		cfg.SnapshotsIn = 4
+		cfg.SnapshotsIn = 2
 	}
 	if cfg.Logger == nil {
 		cfg.Logger = zap.NewNop()
@@ -141,6 +153,7 @@ func NewStore(cfg StoreConfig) *Store {
 	}
 	s := &Store{cfg: cfg, log: cfg.Logger, out: make(chan struct{}, cfg.SnapshotsOut), in: make(chan struct{}, cfg.SnapshotsIn),
 		detached: make(chan struct{}, cfg.DetachedMax)}
+	s.outRate, s.inRate = newSnapshotLimiter(cfg.SnapshotRate), newSnapshotLimiter(cfg.SnapshotRate)
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.groups.byID = make(map[raftid.GroupID]*replica)
 	s.awake.some = make(chan struct{}, 1)
@@ -155,10 +168,14 @@ func NewStore(cfg StoreConfig) *Store {
 		t.HandleSnapshot(s.receiveSnapshot)
 		t.OnDown(s.storeDown)
 	}
+	if l, ok := cfg.Transport.(liveness); ok {
+		s.liveness = l
+		l.OnUp(s.storeUp)
+	}
 	return s
 }
 
-// AddGroup starts a replica. The store sets the configuration's Durable and the functions about
+// AddGroup starts a replica. The store sets the configuration's Durable, Alive, KeepBytes and the functions about
 // snapshots itself. A replica that is its group's only voter campaigns at once.
 func (s *Store) AddGroup(cfg GroupConfig) error {
 	if s.replica(cfg.ID) != nil {
@@ -167,7 +184,13 @@ func (s *Store) AddGroup(cfg GroupConfig) error {
 	r := &replica{store: s, id: cfg.ID, awakeAt: -1, ticking: true, machine: cfg.Machine, urgent: cfg.ID == raftid.PDGroup}
 	r.idle = sync.NewCond(&r.mail.Mutex)
 	cfg.Durable = r.durable
-	cfg.AcquireSnapshot, cfg.ReleaseSnapshot = s.acquireSnapshot, s.releaseSnapshot
+	cfg.KeepBytes, cfg.Alive, cfg.AcquireSnapshot, cfg.ReleaseSnapshot = s.retentionShare, nil, nil, nil
+	if !r.urgent {
+		cfg.AcquireSnapshot, cfg.ReleaseSnapshot = s.acquireSnapshot, s.releaseSnapshot
+	}
+	if s.liveness != nil {
+		cfg.Alive = s.liveness.Alive
+	}
 	g, err := NewGroup(cfg)
 	if err != nil {
 		return err
@@ -427,6 +450,17 @@ func (s *Store) storeDown(store raftid.StoreID) {
 					m.in.Down = append(m.in.Down, store)
 				}
 			})
+		}
+	}
+}
+
+// storeUp wakes the leaders that may have gone to sleep without a store.
+func (s *Store) storeUp(store raftid.StoreID) {
+	s.groups.RLock()
+	defer s.groups.RUnlock()
+	for _, r := range s.groups.byID {
+		if r.livesOn(store) {
+			r.post(func(m *mail) { m.in.Up = true })
 		}
 	}
 }

@@ -366,10 +366,21 @@ func TestIdleGroupsSleep(t *testing.T) {
 	}
 	c.propose(7, "y")
 	c.same(7, "x", "y")
+	eventually(t, "sleep while a store is down", func() bool { return awake() == 0 })
 	t.Logf("%d groups elected a new leader", led)
 	dead.start()
 	c.same(7, "x", "y")
 	eventually(t, "sleep after the restart", func() bool { return awake() == 0 })
+	last := c.leader(7)
+	for _, h := range c.nodes {
+		if h != last {
+			h.stop()
+		}
+	}
+	eventually(t, "the end of a leadership without a quorum", func() bool {
+		s, _ := last.store.Status(7)
+		return !s.Leading
+	})
 }
 
 // TestFatal: a machine that finds itself damaged stops the node, not silently its group.

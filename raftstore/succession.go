@@ -31,6 +31,9 @@ type succession struct {
 
 // storeDown is told that a store with a replica of the group is down.
 func (g *Group) storeDown(store raftid.StoreID) {
+	if at, ok := g.StoreOf(raftid.ReplicaID(g.lead)); g.asleep && g.state == raft.StateFollower && ok && at != store {
+		return // its leader counts the quorum
+	}
 	g.wake()
 	g.drain() // what came in this turn may tell of another leader
 	for _, c := range g.catchUps {

@@ -38,7 +38,9 @@ func (s *Store) sendSnapshot(r *replica, snap OutgoingSnapshot) {
 		if cerr := snap.Source.Close(); err == nil {
 			err = cerr
 		}
-		s.releaseSnapshot()
+		if !r.urgent {
+			s.releaseSnapshot()
+		}
 		if err != nil {
 			s.stats.snapshotsFailed.Add(1)
 			s.log.Info("snapshot was not sent", zap.Uint64("group", uint64(r.id)), zap.Uint64("to", uint64(to)), zap.Error(err))
@@ -55,7 +57,7 @@ func (s *Store) sendSnapshot(r *replica, snap OutgoingSnapshot) {
 	header := raftwire.AppendMessage([]byte{raftwire.Version}, snap.Message)
 	if !s.task(func() {
 		finish(s.cfg.Transport.SendSnapshot(r.ctx, store, r.id, header, func(w io.Writer) error {
-			return snap.Source.WriteTo(r.ctx, w)
+			return snap.Source.WriteTo(r.ctx, r.throttle(w, s.outRate))
 		}))
 	}) {
 		finish(ErrClosed)
@@ -88,12 +90,11 @@ func (s *Store) receiveSnapshot(_ context.Context, from raftid.StoreID, group ra
 		r.deliver(from, ProbeOf(m), 0)
 		return errUnwanted
 	}
-	select {
-	case s.in <- struct{}{}:
-		defer func() { <-s.in }()
-	default:
-		return errBusy
+	release, err := s.admitSnapshot(r)
+	if err != nil {
+		return err
 	}
+	defer release()
 	if !r.beginStaging() {
 		return errBusy
 	}
@@ -102,7 +103,7 @@ func (s *Store) receiveSnapshot(_ context.Context, from raftid.StoreID, group ra
 		r.endStaging()
 		return err
 	}
-	if _, err := io.Copy(contextWriter{r.ctx, sink}, in); err != nil {
+	if _, err := io.Copy(r.throttle(sink, s.inRate), in); err != nil {
 		r.endStaging()
 		s.closeSink(r, sink)
 		return err
@@ -120,19 +121,6 @@ func (s *Store) receiveSnapshot(_ context.Context, from raftid.StoreID, group ra
 		return ErrUnknownGroup
 	}
 	return nil
-}
-
-// contextWriter fails once its context has ended.
-type contextWriter struct {
-	ctx context.Context
-	w   io.Writer
-}
-
-func (c contextWriter) Write(b []byte) (int, error) {
-	if err := c.ctx.Err(); err != nil {
-		return 0, err
-	}
-	return c.w.Write(b)
 }
 
 // installSnapshot replaces the machine's state in a goroutine of its own; the group is parked

@@ -49,8 +49,9 @@ type peer struct {
 	// greetedFresh is set when a handshake says that the peer has no history, until Recheck.
 	greetedFresh atomic.Bool
 
-	alive atomic.Bool
-	life  struct {
+	alive   atomic.Bool
+	revived atomic.Bool // the listeners of OnUp have yet to be told
+	life    struct {
 		sync.Mutex
 		// silence and unanswered count looks of watch: since the peer was heard, and since it answered
 		// a ping of ours; unanswered only once it has answered one. A look that is late counts once: a
@@ -167,6 +168,7 @@ func (p *peer) revive() {
 	if !p.missed() && !p.alive.Swap(true) {
 		p.life.since = time.Now()
 		p.calls.setSilent(false)
+		p.revived.Store(true)
 	}
 }
 

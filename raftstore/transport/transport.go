@@ -143,7 +143,7 @@ type Transport struct {
 	frames   [256]frameHandler
 	calls    [256]callHandler
 	snapshot snapshotHandler
-	down     []func(raftid.StoreID)
+	down, up []func(raftid.StoreID)
 
 	ctx     context.Context
 	stop    context.CancelFunc
@@ -235,6 +235,9 @@ func (t *Transport) HandleSnapshot(f func(ctx context.Context, from raftid.Store
 // OnDown adds a listener: a store fell silent or cannot be reached, or came back as another process.
 // It must not block.
 func (t *Transport) OnDown(f func(raftid.StoreID)) { t.down = append(t.down, f) }
+
+// OnUp adds a listener that is called within a ping interval after Alive has become true for a store. It must not block.
+func (t *Transport) OnUp(f func(raftid.StoreID)) { t.up = append(t.up, f) }
 
 // Start connects to the peers and accepts them.
 func (t *Transport) Start() {
@@ -328,6 +331,11 @@ func (t *Transport) watch() {
 		for _, p := range *t.peers.Load() {
 			if p.look() {
 				t.notifyDown(p.id)
+			}
+			if p.revived.Swap(false) {
+				for _, f := range t.up {
+					f(p.id)
+				}
 			}
 		}
 	}

@@ -325,6 +325,20 @@ func (g *GroupLog) TermAt(i uint64) (uint64, bool) {
 	return g.slots[i-g.start.Index-1].term, true
 }
 
+// TailWithin returns how many of the entries that end at index last fit into both limits.
+func (g *GroupLog) TailWithin(last, maxEntries, maxBytes uint64) (n uint64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	var size uint64
+	for i := min(last, g.last()); i > g.start.Index && n < maxEntries; i-- {
+		if size += uint64(g.slots[i-g.start.Index-1].len); size > maxBytes {
+			break
+		}
+		n++
+	}
+	return n
+}
+
 // Entries returns entries [lo, hi) up to about maxBytes of data, at least one when lo < hi. They
 // are shared and read-only. Errors: raft.ErrCompacted when lo is not above Start,
 // raft.ErrUnavailable when hi is above LastIndex()+1, *CorruptError when the disk does not give
