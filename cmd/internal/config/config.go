@@ -88,6 +88,9 @@ type Config struct {
 	// RegionSplitBytes is the size on the disk above which a region is split; negative for never (written as 0
 	// on the command line).
 	RegionSplitBytes int64
+	// RegionSnapshotRate is in bytes per second and direction; negative for unlimited.
+	RegionSnapshotRate int64
+	BlockCacheBytes    int64
 	// RegionLeaders is LeadersTogether or LeadersApart.
 	RegionLeaders string
 	SingleGroup   bool

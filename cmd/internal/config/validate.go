@@ -79,6 +79,12 @@ func (c *Config) ValidateRestart() error {
 	if r := c.RegionReplicas; r != 3 && r != 5 && r != 7 {
 		add(fmt.Errorf("--region-replicas[%d] must be 3, 5 or 7", r))
 	}
+	if r := c.RegionSnapshotRate; r > 0 && r < 1<<20 {
+		add(fmt.Errorf("--region-snapshot-rate[%d] must be 0 or at least 1048576 bytes per second", r))
+	}
+	if n := c.BlockCacheBytes; n != 0 && n < 1<<20 {
+		add(errors.New("--block-cache-bytes must be at least 1048576"))
+	}
 	if c.SingleGroup && len(c.SplitKeys) > 0 {
 		add(errors.New("--single-group and --region-split-keys exclude each other: one group holds all keys"))
 	}

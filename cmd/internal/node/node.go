@@ -234,7 +234,7 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.store = raftstore.NewStore(raftstore.StoreConfig{
 		Transport: n.net, TickInterval: time.Duration(cfg.HeartbeatMs) * time.Millisecond,
-		OnFatal: n.fail, Logger: n.log,
+		OnFatal: n.fail, Logger: n.log, SnapshotRate: cfg.RegionSnapshotRate,
 	})
 	// Closed in reverse: the groups stop first, then nobody but us touches their replicas.
 	n.onClose(func(context.Context) error { n.regions.Stop(); return nil })
@@ -310,8 +310,9 @@ func (n *Node) openStorage() error {
 	n.onClose(func(context.Context) error { return log.Close() })
 	eng, err := engine.Open(engine.Options{
 		Dir: filepath.Join(n.cfg.DataDir, restore.StateDir), Logger: n.log, MemTableBytes: n.memTableBytes(), FS: n.tuning.stateFS,
-		OnFlush: func() { n.regions.Flushed() },
-		OnFatal: func(err error) { n.fail(fmt.Errorf("the state engine failed: %w", err)) },
+		CacheBytes: n.cfg.BlockCacheBytes,
+		OnFlush:    func() { n.regions.Flushed() },
+		OnFatal:    func(err error) { n.fail(fmt.Errorf("the state engine failed: %w", err)) },
 	})
 	if err != nil {
 		return fmt.Errorf("cannot open the state engine: %w", err)
