@@ -70,8 +70,8 @@ func plainGet(r *pb.RangeRequest) bool {
 	return len(r.RangeEnd) == 0 && r.Revision == 0 && !r.CountOnly && !r.KeysOnly && !etcdrule.HasRevisionFilters(r)
 }
 
-// puts adds the keys that are put on a way.
-func (w *wanted) puts(way *path) {
+// operands adds the single keys that are put, read or deleted on a way.
+func (w *wanted) operands(way *path) {
 	nested := way.nested
 	for _, op := range way.ops {
 		switch o := op.Request.(type) {
@@ -81,8 +81,20 @@ func (w *wanted) puts(way *path) {
 			} else {
 				w.bare = append(w.bare, p.Key)
 			}
+		case *pb.RequestOp_RequestRange:
+			if _, have := way.got[string(o.RequestRange.Key)]; !have && plainGet(o.RequestRange) {
+				w.whole = append(w.whole, o.RequestRange.Key)
+			}
+		case *pb.RequestOp_RequestDeleteRange:
+			switch d := o.RequestDeleteRange; {
+			case len(d.RangeEnd) > 0:
+			case d.PrevKv:
+				w.whole = append(w.whole, d.Key)
+			default:
+				w.bare = append(w.bare, d.Key)
+			}
 		case *pb.RequestOp_RequestTxn:
-			w.puts(nested[0])
+			w.operands(nested[0])
 			nested = nested[1:]
 		}
 	}
@@ -113,6 +125,19 @@ func headsSuffice(req *pb.TxnRequest) bool {
 		}
 	}
 	return true
+}
+
+// get answers a plain get of a key that was read whole at rev; otherwise it returns nil.
+func (a ahead) get(req *pb.RangeRequest, rev mvcc.Revision) *pb.RangeResponse {
+	kv, ok := a[string(req.Key)]
+	if !ok || !plainGet(req) {
+		return nil
+	}
+	resp := &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: int64(rev)}}
+	if kv != nil {
+		resp.Kvs, resp.Count = []*mvccpb.KeyValue{kv}, 1
+	}
+	return resp
 }
 
 // only returns some keys of a.

@@ -23,14 +23,14 @@ type evaluation struct {
 	r *Router
 	p point
 
-	puts    ahead // what the keys that are put were before
-	resp    *pb.TxnResponse
-	effects []regionpb.Effect     // in the order in which the transaction names them (R1)
-	changed bool                  // there are some
-	bytes   int                   // of them
-	parts   map[pdpb.RegionID]int // the same by region, once bytes is above the limit of one
-	own     map[string]*mvccpb.KeyValue
-	written [][]byte // keys of own, ascending; nil in own says deleted
+	operands ahead // the single keys of the operations, as they were before
+	resp     *pb.TxnResponse
+	effects  []regionpb.Effect     // in the order in which the transaction names them (R1)
+	changed  bool                  // there are some
+	bytes    int                   // of them
+	parts    map[pdpb.RegionID]int // the same by region, once bytes is above the limit of one
+	own      map[string]*mvccpb.KeyValue
+	written  [][]byte // keys of own, ascending; nil in own says deleted
 
 	homes         []int64 // leases whose records are locked
 	attachable    map[leaseAt]bool
@@ -57,8 +57,8 @@ func (r *Router) evaluate(ctx context.Context, p point, req *pb.TxnRequest, home
 		return nil, err
 	}
 	var w wanted
-	w.puts(way)
-	if e.puts, err = r.readAhead(ctx, p.view(p.rev), w); err != nil {
+	w.operands(way)
+	if e.operands, err = r.readAhead(ctx, p.view(p.rev), w); err != nil {
 		return nil, err
 	}
 	return e, e.run(ctx, way)
@@ -66,7 +66,7 @@ func (r *Router) evaluate(ctx context.Context, p point, req *pb.TxnRequest, home
 
 // evaluateAhead runs a transaction for which heads suffice, and which has them all, without reading.
 func (r *Router) evaluateAhead(ctx context.Context, heads ahead, req *pb.TxnRequest) (*evaluation, error) {
-	e := &evaluation{r: r, puts: heads, own: map[string]*mvccpb.KeyValue{}}
+	e := &evaluation{r: r, operands: heads, own: map[string]*mvccpb.KeyValue{}}
 	way, err := r.follow(ctx, e.p, heads, req)
 	if err != nil {
 		return nil, err
@@ -199,7 +199,7 @@ func (e *evaluation) get(ctx context.Context, key []byte) (*mvccpb.KeyValue, err
 	if kv, ok := e.own[string(key)]; ok {
 		return kv, nil
 	}
-	if kv, ok := e.puts[string(key)]; ok {
+	if kv, ok := e.operands[string(key)]; ok {
 		return kv, nil
 	}
 	s := e.r.scan(e.p.view(e.p.rev), selection{}, mvcc.Key(key))
@@ -290,14 +290,23 @@ func (e *evaluation) put(ctx context.Context, req *pb.PutRequest) (*pb.PutRespon
 
 func (e *evaluation) deleteRange(ctx context.Context, req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
 	resp := &pb.DeleteRangeResponse{Header: &pb.ResponseHeader{}}
-	// Values are not needed without PrevKv, but leases are.
-	err := e.each(ctx, selection{noValues: !req.PrevKv}, rangeSpan(req.Key, req.RangeEnd), func(kv *mvccpb.KeyValue) error {
+	remove := func(kv *mvccpb.KeyValue) error {
 		if req.PrevKv {
 			resp.PrevKvs = append(resp.PrevKvs, e.show(kv))
 		}
 		resp.Deleted++
 		return e.write(regionpb.Effect{Key: kv.Key, Delete: true, Detach: kv.Lease}, nil)
-	})
+	}
+	var err error
+	if _, read := e.operands[string(req.Key)]; read && len(req.RangeEnd) == 0 {
+		var kv *mvccpb.KeyValue
+		if kv, err = e.get(ctx, req.Key); kv != nil {
+			err = remove(kv)
+		}
+	} else {
+		// Values are not needed without PrevKv, but leases are.
+		err = e.each(ctx, selection{noValues: !req.PrevKv}, rangeSpan(req.Key, req.RangeEnd), remove)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -360,9 +369,11 @@ func (e *evaluation) rangeOp(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 		if err != nil {
 			return nil, err
 		}
-		resp, err := e.r.rangeAt(ctx, req, e.p, rev)
-		if err != nil {
-			return nil, err
+		resp := e.operands.get(req, rev)
+		if resp == nil {
+			if resp, err = e.r.rangeAt(ctx, req, e.p, rev); err != nil {
+				return nil, err
+			}
 		}
 		e.stamp(&resp.Header.Revision)
 		return resp, nil

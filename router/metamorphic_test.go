@@ -310,7 +310,7 @@ func TestRegionsDoNotMatter(t *testing.T) {
 					}
 				}
 				stores = append(stores, s)
-				routers = append(routers, router.New(s, s, fastOptions()))
+				routers = append(routers, router.New(s, &remoteStores{Store: s}, fastOptions()))
 			}
 			g := &generator{Rand: rand.New(rand.NewPCG(seed, 1)), rev: 1}
 			for step := range 150 {
@@ -345,6 +345,10 @@ func TestRangeIsTheModels(t *testing.T) {
 		s := routertest.New(splits(5)...)
 		s.ReplyBytesMax = 60
 		r := router.New(s, s, fastOptions())
+		if seed%2 == 1 { // small regions are prefetched
+			s = routertest.New(splits(20)...)
+			r = router.New(s, &remoteStores{Store: s}, router.Options{PageBytes: 100 * int64(seed)})
+		}
 		for range 120 {
 			if _, err := r.Put(t.Context(), &pb.PutRequest{Key: key(g.IntN(60)), Value: g.value()}); err != nil {
 				t.Fatal(err)

@@ -126,11 +126,17 @@ func (r *Router) atLocal(ctx context.Context, spans []mvcc.Span, fn func(ctx con
 	}
 	if m.Rev > 0 {
 		wctx, cancel := context.WithTimeout(ctx, r.opts.LocalWait)
-		_, _, err := r.visit(wctx, spans, view{cut: m.Cut, rev: m.Rev})
-		late := wctx.Err() != nil && ctx.Err() == nil
+		p, direct := point{cut: m.Cut, rev: m.Rev, floor: m.Floor}, singleKey(spans)
+		var err error
+		if direct {
+			err = fn(wctx, p) // as cheap as a visit, and it can be repeated
+		} else {
+			_, _, err = r.visit(wctx, spans, p.view(p.rev))
+		}
+		late := err != nil && wctx.Err() != nil && ctx.Err() == nil
 		cancel()
-		if err == nil {
-			return fn(ctx, point{cut: m.Cut, rev: m.Rev, floor: m.Floor})
+		if err == nil && !direct {
+			return fn(ctx, p)
 		}
 		if !late {
 			return err
@@ -147,13 +153,24 @@ func (r *Router) atLocal(ctx context.Context, spans []mvcc.Span, fn func(ctx con
 	return fn(ctx, p)
 }
 
+func singleKey(spans []mvcc.Span) (single bool) {
+	if len(spans) == 1 {
+		_, single = spans[0].Single()
+	}
+	return single
+}
+
 // visit asks every region of some spans for next to nothing in a view, which waits until its
 // replica can serve the view, and returns the lowest revision that an answer carried.
 func (r *Router) visit(ctx context.Context, spans []mvcc.Span, v view) (rev mvcc.Revision, any bool, err error) {
+	visited := r.visitRemote(ctx, spans, v)
 	for _, span := range spans {
 		for !span.Empty() {
-			at, next, err := r.touch(ctx, span.Start, v)
-			if err != nil {
+			var at mvcc.Revision
+			var next []byte
+			if d, ok := find(r.oracle.Regions(), span.Start); ok && visited[epochOf(d)] != nil {
+				at, next = visited[epochOf(d)].Rev, d.Span.End
+			} else if at, next, err = r.touch(ctx, span.Start, v); err != nil {
 				return 0, false, err
 			}
 			if !any || at < rev {
@@ -168,6 +185,39 @@ func (r *Router) visit(ctx context.Context, spans []mvcc.Span, v view) (rev mvcc
 	return rev, any, nil
 }
 
+type regionEpoch struct {
+	id    pdpb.RegionID
+	epoch uint64
+}
+
+func epochOf(d *pdpb.Descriptor) regionEpoch { return regionEpoch{d.ID, d.Epoch} }
+
+// visitRemote touches the remote regions of some spans, each once.
+func (r *Router) visitRemote(ctx context.Context, spans []mvcc.Span, v view) map[regionEpoch]*regionpb.ReadResponse {
+	batch, ok := r.stores.(BatchStores)
+	if !ok {
+		return nil
+	}
+	visited := map[regionEpoch]*regionpb.ReadResponse{}
+	var regions []pdpb.Descriptor
+	for _, span := range spans {
+		for _, d := range overlapping(r.oracle.Regions(), span) {
+			if _, seen := visited[epochOf(&d)]; !seen {
+				visited[epochOf(&d)], regions = nil, append(regions, d)
+			}
+		}
+	}
+	request := func(d *pdpb.Descriptor) *regionpb.ReadRequest { return touchRequest(d, d.Span.Start, v) }
+	for i, resp := range batch.ReadRemote(ctx, regions, request) {
+		visited[epochOf(&regions[i])] = resp
+	}
+	return visited
+}
+
+func touchRequest(d *pdpb.Descriptor, key []byte, v view) *regionpb.ReadRequest {
+	return &regionpb.ReadRequest{Region: d.ID, Epoch: d.Epoch, Cut: v.cut, Rev: v.rev, Span: mvcc.Key(key), KeysOnly: true}
+}
+
 // touch reads one key without its value, the cheapest read there is. It returns the revision that
 // was read and where the next region starts, nil at the end of the key space.
 func (r *Router) touch(ctx context.Context, key []byte, v view) (mvcc.Revision, []byte, error) {
@@ -175,9 +225,7 @@ func (r *Router) touch(ctx context.Context, key []byte, v view) (mvcc.Revision, 
 		err := error(ErrNoRegion)
 		if d, ok := find(r.oracle.Regions(), key); ok {
 			var resp *regionpb.ReadResponse
-			resp, err = r.stores.Read(ctx, *d, &regionpb.ReadRequest{
-				Region: d.ID, Epoch: d.Epoch, Cut: v.cut, Rev: v.rev, Span: mvcc.Key(key), KeysOnly: true,
-			})
+			resp, err = r.stores.Read(ctx, *d, touchRequest(d, key, v))
 			if err == nil {
 				return resp.Rev, d.Span.End, nil
 			}

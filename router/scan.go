@@ -32,6 +32,15 @@ type selection struct {
 	lease                                int64 // keys attached to this lease, if not 0
 }
 
+func (sel selection) request(d *pdpb.Descriptor, v view, span mvcc.Span, limit, pageBytes int64) *regionpb.ReadRequest {
+	return &regionpb.ReadRequest{
+		Region: d.ID, Epoch: d.Epoch, Cut: v.cut, Rev: v.rev, Span: span,
+		Limit: limit, KeysOnly: sel.keysOnly, WantCount: sel.wantCount, MaxBytes: pageBytes,
+		MinMod: sel.minMod, MaxMod: sel.maxMod, MinCreate: sel.minCreate, MaxCreate: sel.maxCreate,
+		NoValues: sel.noValues, Leases: sel.leases, Lease: sel.lease,
+	}
+}
+
 // scan walks a span in key order, one reply of one region at a time. It finds the region of its
 // position anew for every reply, so that a region that splits or moves meanwhile does no harm.
 type scan struct {
@@ -46,6 +55,8 @@ type scan struct {
 	counted []byte // nil with anyCount: up to the end of the key space
 	// anyCount says that counted has a meaning.
 	anyCount bool
+
+	ahead prefetch
 }
 
 func (r *Router) scan(v view, sel selection, span mvcc.Span) *scan {
@@ -80,15 +91,17 @@ func (s *scan) step(ctx context.Context, limit int64) ([]*mvccpb.KeyValue, error
 		wantCount = false
 		clip = clip.Intersect(mvcc.Span{Start: clip.Start, End: s.counted})
 	}
-	req := &regionpb.ReadRequest{
-		Region: d.ID, Epoch: d.Epoch, Cut: s.v.cut, Rev: s.v.rev, Span: clip,
-		Limit: limit, KeysOnly: s.sel.keysOnly, WantCount: wantCount, MaxBytes: s.r.opts.PageBytes,
-		MinMod: s.sel.minMod, MaxMod: s.sel.maxMod, MinCreate: s.sel.minCreate, MaxCreate: s.sel.maxCreate,
-		NoValues: s.sel.noValues, Leases: s.sel.leases, Lease: s.sel.lease,
+	resp := s.prefetched(ctx, clip, limit)
+	if resp == nil {
+		req := s.sel.request(d, s.v, clip, limit, s.r.opts.PageBytes)
+		req.WantCount = wantCount
+		var err error
+		if resp, err = s.r.stores.Read(ctx, *d, req); err != nil {
+			return nil, raced(err)
+		}
 	}
-	resp, err := s.r.stores.Read(ctx, *d, req)
-	if err != nil {
-		return nil, raced(err)
+	if s.ahead.streak++; resp.More || resp.LimitHit {
+		s.ahead.streak = 0
 	}
 	if wantCount {
 		s.count += resp.Count
@@ -148,6 +161,7 @@ func (r *Router) count(ctx context.Context, v view, span mvcc.Span) (int64, erro
 	if len(regions) <= 1 {
 		return r.countSpan(ctx, v, span)
 	}
+	remote := r.readRemote(ctx, regions, func(d *pdpb.Descriptor) *regionpb.ReadRequest { return countRequest(d, v, span) })
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	var (
@@ -158,6 +172,10 @@ func (r *Router) count(ctx context.Context, v view, span mvcc.Span) (int64, erro
 	for range min(r.opts.CountWorkers, len(regions)) {
 		wg.Go(func() {
 			for i := int(claim.Add(1)) - 1; i < len(regions); i = int(claim.Add(1)) - 1 {
+				if resp := remote[i]; resp != nil && !resp.More {
+					sum.Add(resp.Count)
+					continue
+				}
 				n, err := r.countSpan(ctx, v, span.Intersect(regions[i].Span))
 				if err != nil {
 					cancel(err)
@@ -205,9 +223,7 @@ func (r *Router) countStep(ctx context.Context, v view, span mvcc.Span) (int64, 
 		return 0, nil, ErrNoRegion
 	}
 	clip := span.Intersect(d.Span)
-	resp, err := r.stores.Read(ctx, *d, &regionpb.ReadRequest{
-		Region: d.ID, Epoch: d.Epoch, Cut: v.cut, Rev: v.rev, Span: clip, CountOnly: true, WantCount: true,
-	})
+	resp, err := r.stores.Read(ctx, *d, countRequest(d, v, span))
 	if err != nil {
 		return 0, nil, raced(err)
 	}
@@ -215,4 +231,8 @@ func (r *Router) countStep(ctx context.Context, v view, span mvcc.Span) (int64, 
 		return resp.Count, resp.Resume, nil
 	}
 	return resp.Count, clip.End, nil
+}
+
+func countRequest(d *pdpb.Descriptor, v view, span mvcc.Span) *regionpb.ReadRequest {
+	return &regionpb.ReadRequest{Region: d.ID, Epoch: d.Epoch, Cut: v.cut, Rev: v.rev, Span: span.Intersect(d.Span), CountOnly: true, WantCount: true}
 }

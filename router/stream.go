@@ -19,7 +19,8 @@ const chunkKeys = 10
 // chunks and not by the answer. Only the last chunk has header, more and count. The request must
 // neither sort nor filter by revision. send must have done with its argument when it returns.
 func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
-	if req.CountOnly {
+	span := rangeSpan(req.Key, req.RangeEnd)
+	if _, single := span.Single(); single || req.CountOnly {
 		resp, err := r.Range(ctx, req)
 		if err != nil {
 			return err
@@ -33,7 +34,6 @@ func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, send fun
 		}
 		return r.sendSorted(resp, send)
 	}
-	span := rangeSpan(req.Key, req.RangeEnd)
 	started := false
 	pctx, cancel := r.deadline(ctx)
 	defer cancel()

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,7 +9,6 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
@@ -219,7 +219,12 @@ func (r *Router) readTxn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnRespon
 		if err := path.check(p); err != nil {
 			return err
 		}
-		if resp, err = r.execute(ctx, p, path); err != nil {
+		var rest wanted
+		rest.operands(path)
+		if a, err = r.readAhead(ctx, p.view(p.rev), rest); err != nil {
+			return err
+		}
+		if resp, err = r.execute(ctx, p, path, a); err != nil {
 			return err
 		}
 		resp.Header.Revision = int64(p.rev)
@@ -299,7 +304,7 @@ func (w *path) check(p point) error {
 	return nil
 }
 
-func (r *Router) execute(ctx context.Context, p point, w *path) (*pb.TxnResponse, error) {
+func (r *Router) execute(ctx context.Context, p point, w *path, gets ahead) (*pb.TxnResponse, error) {
 	resp := &pb.TxnResponse{
 		Header:    &pb.ResponseHeader{},
 		Succeeded: w.succeeded,
@@ -311,11 +316,7 @@ func (r *Router) execute(ctx context.Context, p point, w *path) (*pb.TxnResponse
 		resp.Responses[i] = out
 		switch o := op.Request.(type) {
 		case *pb.RequestOp_RequestRange:
-			if kv, ok := w.got[string(o.RequestRange.Key)]; ok && plainGet(o.RequestRange) {
-				rr := &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: int64(p.rev)}}
-				if kv != nil {
-					rr.Kvs, rr.Count = []*mvccpb.KeyValue{kv}, 1
-				}
+			if rr := cmp.Or(w.got.get(o.RequestRange, p.rev), gets.get(o.RequestRange, p.rev)); rr != nil {
 				out.Response = &pb.ResponseOp_ResponseRange{ResponseRange: rr}
 				continue
 			}
@@ -329,7 +330,7 @@ func (r *Router) execute(ctx context.Context, p point, w *path) (*pb.TxnResponse
 			}
 			out.Response = &pb.ResponseOp_ResponseRange{ResponseRange: rr}
 		case *pb.RequestOp_RequestTxn:
-			tr, err := r.execute(ctx, p, nested[0])
+			tr, err := r.execute(ctx, p, nested[0], gets)
 			if err != nil {
 				return nil, err
 			}

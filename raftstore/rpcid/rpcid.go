@@ -12,6 +12,8 @@ const (
 	Prepare = 35
 	Release = 36
 	Leases  = 38 // renewals and time-to-live queries
+
+	ReadBatch = 39 // read many regions of one store
 )
 
 // Requests to a store (64 to 79).

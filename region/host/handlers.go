@@ -26,6 +26,8 @@ func (s *Server) Handlers() map[uint8]Handler {
 		rpcid.Release: decoding(regionpb.DecodeReleaseRequest, s.handleRelease),
 		rpcid.Split:   decoding(regionpb.DecodeSplitRequest, s.handleSplit),
 		rpcid.Hash:    decoding(regionpb.DecodeHashRequest, s.handleHash),
+
+		rpcid.ReadBatch: decoding(regionpb.DecodeBatch, s.handleReadBatch),
 	}
 }
 
@@ -48,7 +50,7 @@ func (s *Server) handleWrite(ctx context.Context, _ raftid.StoreID, req *regionp
 }
 
 func (s *Server) handleRead(ctx context.Context, _ raftid.StoreID, req *regionpb.ReadRequest, reply replyFunc) {
-	s.Go(func(err error) {
+	read := func(err error) {
 		var resp *regionpb.ReadResponse
 		if err == nil {
 			resp, err = s.Read(ctx, req)
@@ -57,12 +59,13 @@ func (s *Server) handleRead(ctx context.Context, _ raftid.StoreID, req *regionpb
 			reply(nil, err)
 			return
 		}
-		var b []byte
-		if resp != nil {
-			b = make([]byte, 0, regionpb.ReadResponseSize(resp))
-		}
-		reply(regionpb.AppendReadResponse(b, resp, err), nil)
-	})
+		reply(encodeRead(resp, err), nil)
+	}
+	if _, single := req.Span.Single(); single {
+		s.Pool.Go(read)
+	} else {
+		s.Pool.Heavy(ctx, read)
+	}
 }
 
 func (s *Server) handleLock(ctx context.Context, from raftid.StoreID, req *regionpb.LockRequest, reply replyFunc) {
@@ -88,7 +91,7 @@ func (s *Server) handleSplit(_ context.Context, _ raftid.StoreID, req *regionpb.
 }
 
 func (s *Server) handleHash(ctx context.Context, _ raftid.StoreID, req *regionpb.HashRequest, reply replyFunc) {
-	s.Go(func(err error) {
+	s.Pool.Heavy(ctx, func(err error) {
 		var resp regionpb.HashResponse
 		if err == nil {
 			resp, err = s.hashPage(ctx, req)

@@ -18,9 +18,8 @@ type Server struct {
 	Host *Host
 	// Pin returns a snapshot of the engine.
 	Pin func() (HashState, error)
-	// Go runs a handler that may block on its own goroutine. Under overload it calls the handler
-	// directly, with the error to respond with.
-	Go func(handler func(refused error))
+	// Pool runs the handlers that may block.
+	Pool *Pool
 }
 
 var errNoReplica = regionpb.ErrorOf(regionpb.RegionNotFound)

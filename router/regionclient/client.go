@@ -8,6 +8,7 @@ package regionclient
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -49,6 +50,8 @@ type Config struct {
 	Self    raftid.StoreID
 	Local   Local
 	Network Network
+	// Regions returns the directory.
+	Regions func() []pdpb.Descriptor
 	// LockTime is how long a leader keeps an unused lock, and so how long a release is retried.
 	LockTime time.Duration
 	// Go runs a background task with a context that ends when the store stops.
@@ -59,7 +62,10 @@ type Config struct {
 // Client is safe for concurrent use.
 type Client struct {
 	cfg      Config
-	hints    sync.Map      // pdpb.RegionID -> *hint
+	hints    sync.Map     // pdpb.RegionID -> *hint
+	newHints atomic.Int64 // since the last pruning
+	slow     sync.Map     // raftid.StoreID -> time.Time of its last read timeout
+	keyReads atomic.Uint64
 	releases chan struct{} // semaphore
 }
 

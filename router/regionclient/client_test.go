@@ -5,16 +5,21 @@ import (
 	"errors"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
 
+	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 )
 
-const self, epoch = 9, 5
+// With this self, reads of ranges prefer stores 1, 2 and 3 in that order.
+const self, epoch = 8, 5
 
 type (
 	stores   = []raftid.StoreID
@@ -24,10 +29,10 @@ type (
 // fake is the local replica and the network. A store succeeds unless it has a refusal.
 type fake struct {
 	Local
-	leader, down raftid.StoreID
-	epoch        uint64
-	refusals     refusals
-	called       stores // self stands for a read that waits for the local replica
+	leader, down, hung raftid.StoreID
+	epoch              uint64
+	refusals           refusals
+	called             stores // self stands for a read that waits for the local replica
 }
 
 func (f *fake) Leader(pdpb.RegionID) (raftid.StoreID, bool) { return f.leader, false }
@@ -46,12 +51,37 @@ func (f *fake) TryRead(*regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
 	return &regionpb.ReadResponse{}, f.refusals[self]
 }
 
-func (f *fake) Call(_ context.Context, _ <-chan struct{}, to raftid.StoreID, method uint8, _ []byte) ([]byte, error) {
+func (f *fake) Call(_ context.Context, expired <-chan struct{}, to raftid.StoreID, method uint8, payload []byte) ([]byte, error) {
 	f.called = append(f.called, to)
+	if to == f.hung {
+		<-expired
+		return nil, context.DeadlineExceeded
+	}
+	if method == rpcid.ReadBatch {
+		return f.readTwo(to, payload)
+	}
 	if method == rpcid.Read {
 		return regionpb.AppendReadResponse(nil, &regionpb.ReadResponse{}, f.refusals[to]), nil
 	}
 	return regionpb.AppendWriteResponse(nil, &pb.TxnResponse{}, f.refusals[to])
+}
+
+// readTwo answers the first two reads of a batch, with their limits as counts.
+func (f *fake) readTwo(store raftid.StoreID, payload []byte) ([]byte, error) {
+	items, err := regionpb.DecodeBatch(payload)
+	if err = errors.Join(err, f.refusals[store]); err != nil {
+		return nil, err
+	}
+	items = items[:min(len(items), 2)]
+	for i := range items {
+		req, err := regionpb.DecodeReadRequest(items[i])
+		items[i] = regionpb.AppendReadResponse(nil, &regionpb.ReadResponse{Count: req.Limit}, err)
+	}
+	return regionpb.EncodeBatch(items)
+}
+
+func (f *fake) client() *Client {
+	return New(Config{Self: self, Local: f, Network: f, Logger: zap.NewNop(), Regions: func() []pdpb.Descriptor { return []pdpb.Descriptor{region()} }})
 }
 
 // region has a learner on store 4, voters on 1 to 3, and a local peer if a role is given.
@@ -81,7 +111,6 @@ func TestWriteFindsLeader(t *testing.T) {
 		fake   fake
 		want   stores // of three writes
 	}{
-		{"hint", region(), fake{refusals: refusals{1: redirect(3)}}, stores{1, 3, 3}},
 		{"no hint", region(), fake{refusals: refusals{1: redirect(0)}}, stores{1, 2, 2}},
 		{"hint at a removed store", region(), fake{refusals: refusals{1: redirect(7)}}, stores{1, 2, 2}},
 		{"hint at a dead store", region(), fake{down: 2, refusals: refusals{1: redirect(2)}}, stores{1, 3, 3}},
@@ -98,7 +127,7 @@ func TestWriteFindsLeader(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			f := &tc.fake
-			c := New(Config{Self: self, Local: f, Network: f})
+			c := f.client()
 			for i := range 3 {
 				want := redirect(0)
 				if tc.want != nil {
@@ -137,10 +166,87 @@ func TestReadFindsReplica(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			f := &tc.fake
-			_, err := New(Config{Self: self, Local: f, Network: f}).Read(t.Context(), tc.region, &regionpb.ReadRequest{})
+			_, err := f.client().Read(t.Context(), tc.region, &regionpb.ReadRequest{})
 			if !errors.Is(err, tc.err) || !slices.Equal(f.called, tc.want) {
 				t.Errorf("read from %v: %v, want %v: %v", f.called, err, tc.want, tc.err)
 			}
 		})
+	}
+}
+
+func TestWriteFollowsOneRedirect(t *testing.T) {
+	f := &fake{refusals: refusals{1: redirect(3), 3: redirect(2)}}
+	c := f.client()
+	for _, want := range []error{redirect(2), nil} {
+		if _, err := c.Write(t.Context(), nil, region(), &regionpb.WriteRequest{Txn: &pb.TxnRequest{}}); !errors.Is(err, want) {
+			t.Errorf("got %v, want %v", err, want)
+		}
+	}
+	if !slices.Equal(f.called, stores{1, 3, 2}) {
+		t.Errorf("wrote to %v", f.called)
+	}
+}
+
+func TestHintsOfVanishedRegionsAreDeleted(t *testing.T) {
+	c, d := new(fake).client(), region()
+	for id := range pdpb.RegionID(100) {
+		c.Learn(id, 3)
+	}
+	hints := 0
+	for range c.hints.Range {
+		hints++
+	}
+	if leader, _ := c.Leader(&d); hints > 3 || leader != 3 {
+		t.Errorf("%d hints, leader %v", hints, leader)
+	}
+}
+
+func TestReadsAreSpreadAndAvoidSlowStores(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fake{hung: 2}
+		c := f.client()
+		read := func() (calls [5]int) {
+			f.called = nil
+			for range 240 * readsPerSeed {
+				if _, err := c.Read(t.Context(), region(), &regionpb.ReadRequest{Span: mvcc.Key([]byte("hot"))}); err != nil {
+					t.Fatal(err)
+				}
+			}
+			for _, store := range f.called {
+				calls[store]++
+			}
+			return calls
+		}
+		if calls := read(); calls[2] != 1 || min(calls[1], calls[3]) < 90*readsPerSeed {
+			t.Errorf("calls by store while store 2 hangs: %v", calls)
+		}
+		f.hung = 0
+		time.Sleep(2 * avoidSlowFor)
+		if calls := read(); slices.Min(calls[1:4]) < 60*readsPerSeed || calls[4] > 0 {
+			t.Errorf("calls by store: %v", calls)
+		}
+	})
+}
+
+func TestReadRemote(t *testing.T) {
+	for _, refusal := range []error{nil, errors.New("unknown method")} {
+		f := &fake{epoch: epoch, refusals: refusals{1: refusal}}
+		var asked int64
+		var got []int64
+		for _, resp := range f.client().ReadRemote(t.Context(), []pdpb.Descriptor{region(), region(pdpb.Voter), region(), region()}, func(*pdpb.Descriptor) *regionpb.ReadRequest {
+			asked++
+			return &regionpb.ReadRequest{Limit: asked}
+		}) {
+			if got = append(got, -1); resp != nil {
+				got[len(got)-1] = resp.Count
+			}
+		}
+		want, calls := []int64{1, -1, 2, 3}, 2
+		if refusal != nil {
+			want, calls = []int64{-1, -1, -1, -1}, 1
+		}
+		if !slices.Equal(got, want) || len(f.called) != calls {
+			t.Errorf("counts %v in %d calls, want %v in %d", got, len(f.called), want, calls)
+		}
 	}
 }

@@ -82,9 +82,29 @@ func (c *Client) observe(d *pdpb.Descriptor, err error) {
 func (c *Client) hintOf(id pdpb.RegionID) *hint {
 	h, ok := c.hints.Load(id)
 	if !ok {
+		c.pruneHints()
 		h, _ = c.hints.LoadOrStore(id, &hint{})
 	}
 	return h.(*hint)
+}
+
+// pruneHints deletes the hints of regions that no longer exist. It walks the directory once per as
+// many new hints as there are regions.
+func (c *Client) pruneHints() {
+	regions := c.cfg.Regions()
+	if c.newHints.Add(1) <= int64(len(regions)) {
+		return
+	}
+	c.newHints.Store(0)
+	exists := make(map[pdpb.RegionID]bool, len(regions))
+	for i := range regions {
+		exists[regions[i].ID] = true
+	}
+	for id := range c.hints.Range {
+		if !exists[id.(pdpb.RegionID)] {
+			c.hints.Delete(id)
+		}
+	}
 }
 
 // reachable reports whether store is another store that is up.

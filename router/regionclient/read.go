@@ -1,20 +1,32 @@
 package regionclient
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
+	"slices"
 	"time"
 
+	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 )
 
-// readTimeout bounds the wait for one remote replica. It may be partitioned from the order while
-// others are complete.
-const readTimeout = time.Second
+const (
+	// readTimeout bounds the wait for the first remote replica, which may be partitioned from the order
+	// while others are complete. It doubles after each timeout, in case the read itself is long.
+	readTimeout = time.Second
+	// avoidSlowFor is how long a store that timed out is asked last.
+	avoidSlowFor = 5 * time.Second
+	// readsPerSeed is how many reads of single keys prefer the same stores.
+	readsPerSeed = 128
+)
+
+var errSlow = fmt.Errorf("%w: the replica was too slow", regionpb.ErrorOf(regionpb.NotComplete))
 
 // Read implements router.Stores.
 func (c *Client) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.ReadRequest) (resp *regionpb.ReadResponse, err error) {
@@ -27,8 +39,15 @@ func (c *Client) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.Read
 		return resp, err
 	}
 	payload := regionpb.AppendReadRequest(nil, req)
-	for _, store := range c.readOrder(&d) {
-		if resp, err = c.readFrom(ctx, store, payload); !tryAnother(err) || ctx.Err() != nil {
+	timeout := readTimeout
+	for _, store := range c.readOrder(&d, c.readSeed(&d, req.Span)) {
+		var data []byte
+		if data, err = c.callReplica(ctx, call{to: store, method: rpcid.Read, payload: payload}, timeout); err == nil {
+			resp, err = regionpb.DecodeReadResponse(data)
+		} else if errors.Is(err, errSlow) {
+			timeout *= 2
+		}
+		if !tryAnother(err) || ctx.Err() != nil {
 			break
 		}
 	}
@@ -41,19 +60,37 @@ func (c *Client) readsLocally(d *pdpb.Descriptor) bool {
 	return votes(d, c.cfg.Self) && c.cfg.Local.Epoch(d.ID) != 0
 }
 
-// readOrder returns the reachable peers, learners last.
-func (c *Client) readOrder(d *pdpb.Descriptor) []raftid.StoreID {
-	var voters, learners []raftid.StoreID
+// readOrder returns the reachable peers, learners and slow stores last. Voters are ranked by a hash
+// of their store, this store and the seed, so reads with one seed go to few stores and share messages.
+func (c *Client) readOrder(d *pdpb.Descriptor, seed uint64) []raftid.StoreID {
+	stores := make([]raftid.StoreID, 0, len(d.Peers))
+	var last []raftid.StoreID
 	for _, p := range d.Peers {
 		switch {
 		case !c.reachable(p.Store):
-		case p.Role == pdpb.Learner:
-			learners = append(learners, p.Store)
+		case p.Role == pdpb.Learner || c.isSlow(p.Store):
+			last = append(last, p.Store)
 		default:
-			voters = append(voters, p.Store)
+			stores = append(stores, p.Store)
 		}
 	}
-	return append(voters, learners...)
+	rank := func(s raftid.StoreID) uint64 { return rand.NewPCG(uint64(c.cfg.Self)+seed, uint64(s)).Uint64() }
+	slices.SortFunc(stores, func(a, b raftid.StoreID) int { return cmp.Compare(rank(a), rank(b)) })
+	return append(stores, last...)
+}
+
+// readSeed spreads reads of single keys evenly over time. A region's ranges stay with one replica,
+// which caches their counts.
+func (c *Client) readSeed(d *pdpb.Descriptor, span mvcc.Span) uint64 {
+	if _, single := span.Single(); single {
+		return c.keyReads.Add(1) / readsPerSeed
+	}
+	return uint64(d.ID)
+}
+
+func (c *Client) isSlow(store raftid.StoreID) bool {
+	since, slow := c.slow.Load(store)
+	return slow && !(time.Since(since.(time.Time)) > avoidSlowFor && c.slow.CompareAndDelete(store, since))
 }
 
 // tryAnother reports whether a read failed in a way that another replica might not.
@@ -71,15 +108,15 @@ func tryAnother(err error) bool {
 	return false
 }
 
-func (c *Client) readFrom(ctx context.Context, store raftid.StoreID, payload []byte) (*regionpb.ReadResponse, error) {
-	attempt, cancel := context.WithTimeout(ctx, readTimeout)
-	defer cancel()
-	data, err := c.send(attempt, call{to: store, method: rpcid.Read, payload: payload})
-	switch {
-	case err == nil:
-		return regionpb.DecodeReadResponse(data)
-	case attempt.Err() != nil && ctx.Err() == nil:
-		return nil, fmt.Errorf("%w: store %s was too slow", regionpb.ErrorOf(regionpb.NotComplete), store)
+// callReplica fails with errSlow after the timeout.
+func (c *Client) callReplica(ctx context.Context, q call, timeout time.Duration) ([]byte, error) {
+	expired := make(chan struct{})
+	q.expired = expired
+	timer := time.AfterFunc(timeout, func() { close(expired) })
+	data, err := c.send(ctx, q)
+	if !timer.Stop() && err != nil && ctx.Err() == nil {
+		c.slow.Store(q.to, time.Now())
+		return nil, errSlow
 	}
-	return nil, err
+	return data, err
 }

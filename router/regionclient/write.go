@@ -2,6 +2,7 @@ package regionclient
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
@@ -116,16 +117,25 @@ func (c *Client) send(ctx context.Context, q call) ([]byte, error) {
 	return c.cfg.Network.Call(ctx, q.expired, q.to, q.method, q.payload)
 }
 
-// forward sends a request to a region's presumed leader.
+// forward sends a request to a region's presumed leader. It follows one redirect at once, so that a
+// missing or stale hint costs a round trip and not the caller's backoff.
 func forward[T any](ctx context.Context, c *Client, d *pdpb.Descriptor, q call, decode func([]byte) (T, error)) (resp T, err error) {
-	data, err := c.send(ctx, q)
-	if err != nil {
-		return resp, err
-	}
-	if resp, err = decode(data); err != nil {
+	for redirected := false; ; redirected = true {
+		data, err := c.send(ctx, q)
+		if err != nil {
+			return resp, err
+		}
+		if resp, err = decode(data); err == nil {
+			return resp, nil
+		}
 		c.observe(d, err)
+		// Locks and prepares belong to a leader's term, so their coordinator must hear of the change.
+		re, ok := errors.AsType[*regionpb.Error](err)
+		if redirected || q.method != rpcid.Write || !ok || re.Code != regionpb.NotLeader || !votes(d, re.Leader) || !c.reachable(re.Leader) {
+			return resp, err
+		}
+		q.to = re.Leader
 	}
-	return resp, err
 }
 
 // await starts a local request and waits for its reply.

@@ -15,24 +15,24 @@ import (
 	"braid/router/regionclient"
 )
 
-// remoteReadsMax bounds the reads that this node serves for others at one time; more are refused,
-// and their senders try another replica or again.
-const remoteReadsMax = 256
-
 // stores connects the region client and the region server to the transport.
 type stores struct {
 	*regionclient.Client
 	server *host.Server
 	node   *Node
-	reads  chan struct{} // semaphore
 }
 
 func newStores(n *Node) *stores {
-	s := &stores{node: n, reads: make(chan struct{}, remoteReadsMax)}
-	s.server = &host.Server{Host: n.regions.Host, Go: s.serve, Pin: func() (host.HashState, error) { return n.engine.Snapshot() }}
+	s := &stores{node: n}
+	s.server = &host.Server{Host: n.regions.Host, Pool: host.NewPool(), Pin: func() (host.HashState, error) { return n.engine.Snapshot() }}
 	s.Client = regionclient.New(regionclient.Config{
 		Self: n.self, Local: s.server, Network: regionNetwork{n.net}, LockTime: lockTime(n.requestTimeout()), Logger: n.log,
 		Go: func(task func(context.Context)) { n.wg.Go(func() { task(n.ctx) }) },
+		Regions: func() []pdpb.Descriptor { return n.oracle.Regions() },
+	})
+	n.wg.Go(func() {
+		<-n.ctx.Done()
+		s.server.Pool.Close()
 	})
 	return s
 }
@@ -78,20 +78,8 @@ func callError(err error) error {
 	return fmt.Errorf("%w: %w", router.ErrNotSent, err)
 }
 
-// serve calls f, which may wait, on a goroutine of its own; when too many of them run, at once and
-// with the error that f is to answer.
-func (s *stores) serve(f func(refused error)) {
-	select {
-	case s.reads <- struct{}{}:
-	default:
-		f(regionpb.ErrorOf(regionpb.TooManyRequests))
-		return
-	}
-	s.node.wg.Go(func() {
-		defer func() { <-s.reads }()
-		f(nil)
-	})
-}
+// serve runs the handler of another store's request; see host.Pool.Heavy.
+func (s *stores) serve(h host.BlockingHandler) { s.server.Pool.Heavy(s.node.ctx, h) }
 
 // split splits the region that holds key; see regionclient.Client.Split.
 func (n *Node) split(ctx context.Context, key []byte) (pdpb.Descriptor, pdpb.RegionID, error) {

@@ -43,7 +43,7 @@ var walls = []wall{
 	{"raftstore/raftid", false, nil},
 	{"raftstore/rpcid", false, nil},
 	{"pd/pdpb", false, []string{"mvcc", "pd/pdpb/clusterpb", "raftstore/raftid"}},
-	{"region/regionpb", false, []string{"mvcc", "pd/pdpb", "raftstore/raftid"}},
+	{"region/regionpb", false, []string{"mvcc", "pd/pdpb", "raftstore/raftid", "region/regionpb/batchpb"}},
 	// L0: neither knows the other, nor anything above.
 	{"mvcc/engine", false, []string{"mvcc"}},
 	{"mvcc", false, nil},

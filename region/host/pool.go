@@ -1,0 +1,102 @@
+package host
+
+import (
+	"context"
+	"sync"
+
+	"braid/region/regionpb"
+)
+
+const (
+	// handlersMax equals the gateway's default limit, so that a read is not refused earlier for
+	// having entered at another node.
+	handlersMax = 20_000
+	// heavyMax bounds the handlers that build large responses at one time.
+	heavyMax = 256
+	idleMax  = 256
+)
+
+// A BlockingHandler serves a request from another store, or responds with refused if that is not nil.
+type BlockingHandler func(refused error)
+
+// Pool runs handlers that may block. It reuses goroutines, because growing a new stack down into
+// the engine costs about as much as reading a key.
+type Pool struct {
+	heavy chan struct{} // semaphore
+	wg    sync.WaitGroup
+
+	mu      sync.Mutex
+	idle    []chan BlockingHandler // the most recently used is last
+	workers int
+	closed  bool
+}
+
+// NewPool returns a pool, which must be closed.
+func NewPool() *Pool { return &Pool{heavy: make(chan struct{}, heavyMax)} }
+
+// Go runs a handler on another goroutine. A handler that is refused runs on the caller's.
+func (p *Pool) Go(h BlockingHandler) {
+	if err := p.start(h); err != nil {
+		h(err)
+	}
+}
+
+// Heavy is Go for a handler that may build a large response. It queues until ctx ends.
+func (p *Pool) Heavy(ctx context.Context, h BlockingHandler) {
+	p.Go(func(err error) {
+		if err == nil {
+			select {
+			case p.heavy <- struct{}{}:
+				defer func() { <-p.heavy }()
+			case <-ctx.Done():
+				err = ctx.Err()
+			}
+		}
+		h(err)
+	})
+}
+
+func (p *Pool) start(h BlockingHandler) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch n := len(p.idle); {
+	case p.closed:
+		return regionpb.ErrorOf(regionpb.Stopped)
+	case n > 0:
+		p.idle[n-1] <- h
+		p.idle = p.idle[:n-1]
+	case p.workers >= handlersMax:
+		return regionpb.ErrorOf(regionpb.TooManyRequests)
+	default:
+		p.workers++
+		inbox := make(chan BlockingHandler, 1)
+		inbox <- h
+		p.wg.Go(func() { p.work(inbox) })
+	}
+	return nil
+}
+
+func (p *Pool) work(inbox chan BlockingHandler) {
+	for h := range inbox {
+		h(nil)
+		p.mu.Lock()
+		if p.closed || len(p.idle) >= idleMax {
+			p.workers--
+			close(inbox)
+		} else {
+			p.idle = append(p.idle, inbox)
+		}
+		p.mu.Unlock()
+	}
+}
+
+// Close refuses new handlers and waits for the running ones.
+func (p *Pool) Close() {
+	p.mu.Lock()
+	for _, inbox := range p.idle {
+		close(inbox)
+	}
+	p.idle, p.closed = nil, true
+	p.mu.Unlock()
+	p.wg.Wait()
+}

@@ -1,0 +1,67 @@
+package router
+
+import (
+	"bytes"
+	"context"
+
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/region/regionpb"
+)
+
+// BatchStores is a Stores that can read many remote regions with one call per store.
+type BatchStores interface {
+	Stores
+	// ReadRemote returns a response for each region. It is nil if the region is local, or was not
+	// read for any reason; Read then gives the response or the error.
+	ReadRemote(ctx context.Context, regions []pdpb.Descriptor, request func(*pdpb.Descriptor) *regionpb.ReadRequest) []*regionpb.ReadResponse
+}
+
+// readRemote is BatchStores.ReadRemote for any Stores.
+func (r *Router) readRemote(ctx context.Context, regions []pdpb.Descriptor, request func(*pdpb.Descriptor) *regionpb.ReadRequest) []*regionpb.ReadResponse {
+	if batch, ok := r.stores.(BatchStores); ok && len(regions) > 1 {
+		return batch.ReadRemote(ctx, regions, request)
+	}
+	return make([]*regionpb.ReadResponse, len(regions))
+}
+
+// prefetchMax bounds the regions that a scan reads ahead.
+const prefetchMax = 64
+
+// prefetch holds the first pages of the regions ahead of a scan. Its window grows with the number of
+// regions in a row that took one response each, so a scan that stops early wastes little, and one
+// over large regions reads nothing ahead.
+type prefetch struct {
+	streak  int
+	regions []pdpb.Descriptor
+	pages   []*regionpb.ReadResponse
+}
+
+// prefetched returns the response for clip, which begins at the scan's position, or nil.
+func (s *scan) prefetched(ctx context.Context, clip mvcc.Span, limit int64) *regionpb.ReadResponse {
+	p := &s.ahead
+	for len(p.regions) > 0 && bytes.Compare(p.regions[0].Span.Start, s.pos) < 0 {
+		p.pages[0] = nil
+		p.regions, p.pages = p.regions[1:], p.pages[1:]
+	}
+	if len(p.regions) == 0 && p.streak > 1 {
+		regions := overlapping(s.r.oracle.Regions(), mvcc.Span{Start: s.pos, End: s.span.End})
+		regions = regions[:min(len(regions), 2*p.streak, prefetchMax)]
+		r, v, sel, span := s.r, s.v, s.sel, s.span // keeps s off the heap
+		pageBytes := max(r.opts.PageBytes/int64(max(len(regions), 1)), 1)
+		p.regions, p.pages = regions, r.readRemote(ctx, regions, func(d *pdpb.Descriptor) *regionpb.ReadRequest {
+			return sel.request(d, v, span.Intersect(d.Span), limit, pageBytes)
+		})
+	}
+	if len(p.regions) == 0 || p.pages[0] == nil {
+		return nil
+	}
+	if read := s.span.Intersect(p.regions[0].Span); !read.Covers(clip) || !clip.Covers(read) {
+		return nil // a later region, or one that has split or merged
+	}
+	page := p.pages[0]
+	if limit > 0 && int64(len(page.KVs)) > limit {
+		page.KVs, page.LimitHit, page.More = page.KVs[:limit], true, false
+	}
+	return page
+}

@@ -1,0 +1,81 @@
+package regionclient
+
+import (
+	"context"
+	"fmt"
+	"sync"
+
+	"go.uber.org/zap"
+
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/raftstore/rpcid"
+	"braid/region/regionpb"
+	"braid/router"
+)
+
+// batchReadsMax bounds the reads of one call.
+const batchReadsMax = 1024
+
+var _ router.BatchStores = (*Client)(nil)
+
+// storeBatch holds the reads for one store.
+type storeBatch struct {
+	places   []int // in the caller's list
+	requests [][]byte
+}
+
+// ReadRemote implements router.BatchStores.
+func (c *Client) ReadRemote(ctx context.Context, regions []pdpb.Descriptor, request func(*pdpb.Descriptor) *regionpb.ReadRequest) []*regionpb.ReadResponse {
+	batches := map[raftid.StoreID]storeBatch{}
+	for i := range regions {
+		d := &regions[i]
+		if c.readsLocally(d) {
+			continue
+		}
+		if stores := c.readOrder(d, uint64(d.ID)); len(stores) > 0 {
+			b := batches[stores[0]]
+			batches[stores[0]] = storeBatch{append(b.places, i), append(b.requests, regionpb.AppendReadRequest(nil, request(d)))}
+		}
+	}
+	responses := make([]*regionpb.ReadResponse, len(regions))
+	var wg sync.WaitGroup
+	for store, b := range batches {
+		wg.Go(func() {
+			// Releases without the method refuse it.
+			if err := c.readBatch(ctx, store, b, responses); err != nil {
+				c.cfg.Logger.Debug("batched read failed; reading regions one by one", zap.Stringer("store", store), zap.Error(err))
+			}
+		})
+	}
+	wg.Wait()
+	return responses
+}
+
+// readBatch calls a store until all reads are answered, one fails or the responses are too large.
+func (c *Client) readBatch(ctx context.Context, store raftid.StoreID, b storeBatch, into []*regionpb.ReadResponse) (failed error) {
+	for size := 0; len(b.requests) > 0 && size < regionpb.BatchBytesMax && failed == nil; {
+		sent := min(len(b.requests), batchReadsMax)
+		data, err := regionpb.EncodeBatch(b.requests[:sent])
+		if err != nil {
+			return err
+		}
+		if data, err = c.callReplica(ctx, call{to: store, method: rpcid.ReadBatch, payload: data}, readTimeout); err != nil {
+			return err
+		}
+		items, err := regionpb.DecodeBatch(data)
+		if err != nil {
+			return err
+		}
+		if len(items) == 0 || len(items) > sent {
+			return fmt.Errorf("%d responses to %d reads", len(items), sent)
+		}
+		for i, item := range items {
+			if into[b.places[i]], err = regionpb.DecodeReadResponse(item); err != nil {
+				failed = err
+			}
+		}
+		b, size = storeBatch{b.places[len(items):], b.requests[len(items):]}, size+len(data)
+	}
+	return failed
+}
