@@ -433,3 +433,10 @@ func (s *Service) List(ctx context.Context) ([]int64, mvcc.Revision, error) {
 	}
 	return ids, rev, nil
 }
+
+// SetOneByOne changes Config.OneByOne.
+func (s *Service) SetOneByOne(on bool) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.cfg.OneByOne = on
+}

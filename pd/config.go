@@ -32,6 +32,12 @@ type Mutants struct {
 	KeepSharedFsync bool
 	// DestroyDemoting: a replica is destroyed while a joint configuration still needs its vote (X1).
 	DestroyDemoting bool
+	// Reseed: a replayed conversion replaces pd's log (V3).
+	Reseed bool
+	// IgnoreLateSeed: a replica that started without state waits for a snapshot although the seed is here (V3).
+	IgnoreLateSeed bool
+	// ReadAtRegion: read points come from the first region after the conversion (V3).
+	ReadAtRegion bool
 	// Reconfig drops checks of pd's own configuration changes.
 	Reconfig reconfig.Mutants
 }

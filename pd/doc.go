@@ -6,6 +6,7 @@
 //     proposals, and feeds order items to the stores that subscribe.
 //   - Host starts and destroys a store's Replica as pd's membership changes.
 //   - Single and SingleClient take their place in single-group mode.
+//   - Oracle chooses between the two modes, and follows the conversion of a running cluster.
 //
 // It is not a region: it keeps no user data, lives in memory with a periodic checkpoint in the
 // raft log, and never touches the state engine. Clients reach it through order.Client.

@@ -38,7 +38,8 @@ type HostConfig struct {
 	Group  raftstore.GroupConfig
 	Groups Groups
 	Client HostClient
-	// Initial is pd's group at bootstrap. It is zero on a store that joined later.
+	// Initial is pd's group at bootstrap. It is zero on a store that joined later, and if the cluster was created
+	// in single-group mode.
 	Initial pdpb.Descriptor
 	// Tombstones are those in Group.Log.
 	Tombstones []raftid.ReplicaID
@@ -61,6 +62,7 @@ type Host struct {
 	tombstone raftid.ReplicaID // the highest
 	attached  bool             // the client uses the running replica
 	members   []raftid.StoreID // as the client was last told
+	seed      *seed            // nil unless the local region has shown a conversion
 
 	group   atomic.Pointer[pdpb.Descriptor] // the newest known; never nil
 	replica atomic.Pointer[Replica]
@@ -102,7 +104,7 @@ func (h *Host) SharedFsync() bool {
 }
 
 func (h *Host) observe(table *pdpb.Cluster) {
-	if table != nil && table.PD.Epoch > h.Group().Epoch {
+	if table.MultiGroup() && table.PD.Epoch > h.Group().Epoch {
 		h.group.Store(&table.PD)
 	}
 }
@@ -116,7 +118,7 @@ func (h *Host) Reconcile(table *pdpb.Cluster) error {
 	}
 	d := h.Group()
 	peer, listed := d.PeerOn(h.cfg.Replica.Store)
-	if m := h.cfg.Replica.Mutants; m != nil && m.DestroyDemoting && peer.Role == pdpb.Demoting {
+	if h.mutants().DestroyDemoting && peer.Role == pdpb.Demoting {
 		peer, listed = pdpb.Peer{}, false
 	}
 	if h.id != 0 && h.id != peer.Replica {
@@ -160,6 +162,7 @@ func (h *Host) start(id raftid.ReplicaID) error {
 	if !founder {
 		h.destroyThrough(id - 1)
 	}
+	h.writeSeed(id)
 	cfg, group := h.cfg.Replica, h.cfg.Group
 	cfg.Wake, cfg.Local = h.cfg.Groups.Waker(raftid.PDGroup), h.cfg.Client
 	cfg.StoreOf = func(r raftid.ReplicaID) (raftid.StoreID, bool) { return h.Group().StoreOf(r) }

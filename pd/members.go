@@ -29,6 +29,9 @@ func (m *Machine) tableEvent(e *order.Event, res *order.EventResult) {
 	if c == m.cluster {
 		return
 	}
+	if m.mode == pdpb.SingleGroup && c.MultiGroup() {
+		m.convert(c)
+	}
 	m.cluster = c
 	clear(m.stores)
 	for i := range c.Members {

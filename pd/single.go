@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"braid/pd/order"
 	"braid/pd/pdpb"
@@ -20,6 +21,10 @@ import (
 type Single struct {
 	cfg     SingleConfig
 	machine *Machine
+
+	// Published when the replica passes the conversion to multi-group mode; seed only if it had that state.
+	lastMark atomic.Pointer[pdpb.Mark]
+	seed     atomic.Pointer[seed]
 
 	mu struct {
 		sync.Mutex
@@ -79,6 +84,9 @@ func (s *Single) Load(state []byte) error {
 func (s *Single) LoadState(state []byte, _ *regionpb.Position) error { return s.Load(state) }
 
 func (s *Single) changed() {
+	if s.Converted() {
+		s.publishSeed()
+	}
 	if s.cfg.OnChange != nil {
 		s.cfg.OnChange(s.machine)
 	}

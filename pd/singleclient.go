@@ -68,8 +68,16 @@ func (c *SingleClient) publish(m *Machine) {
 // Directory returns the newest directory, or nil before there is one.
 func (c *SingleClient) Directory() *order.Directory { return c.directory.Load() }
 
-// Mark returns the locally applied position.
+// Mark returns the locally applied position. It does not advance beyond a conversion.
 func (c *SingleClient) Mark() pdpb.Mark {
+	mark := c.applied() // first: the replica may convert meanwhile
+	if last := c.machine.lastMark.Load(); last != nil {
+		return *last
+	}
+	return mark
+}
+
+func (c *SingleClient) applied() pdpb.Mark {
 	r := c.cfg.Replica()
 	if r == nil {
 		return pdpb.Mark{Floor: order.NoFloor}

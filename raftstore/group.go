@@ -385,7 +385,7 @@ func (g *Group) Process(in *Input, out *Output) {
 	g.polls.changed = false
 	g.endCatchUps()
 	g.quiesce(in.Ticks)
-	out.Messages = append(out.Messages[:before], withoutNeedless(out.Messages[before:], g.cfg.LazyCommit && !g.probing)...)
+	out.Messages = append(out.Messages[:before], withoutNeedless(out.Messages[before:], g.lazyCommit() && !g.probing)...)
 	g.out = nil
 }
 

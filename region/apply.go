@@ -62,10 +62,13 @@ func (r *Replica) apply(h raftstore.Handle) (again bool, err error) {
 			break
 		}
 		if batch == nil {
-			if r.cfg.Orderer == nil && (stalled || r.leave(h, entries, size)) {
+			if !r.in.own && (stalled || r.leave(h, entries, size)) {
 				return false, r.detachApply(h, entries)
 			}
 			batch = r.cfg.Engine.NewBatch()
+		}
+		if !r.in.own {
+			r.pos.Meta = nil // V3
 		}
 		if err := r.applyItem(h, batch, it, entries); err != nil {
 			return false, err
@@ -74,6 +77,10 @@ func (r *Replica) apply(h raftstore.Handle) (again bool, err error) {
 		r.in.Applied(it)
 		r.pos.Item, r.pos.Upto, r.pos.UptoTerm, r.pos.Cut = it.N, it.Upto, it.UptoTerm, it.Cut
 		r.pos.Revision, r.pos.Cum, r.pos.Fence = max(r.pos.Revision, it.Last()), it.Cum, max(r.pos.Fence, it.Fence)
+		if again = r.in.own && r.converted(); again {
+			r.convert()
+			break
+		}
 		if again = r.born != nil; again {
 			break // the revisions of what comes next say nothing of the keys that are the other region's now
 		}
@@ -153,7 +160,7 @@ func (r *Replica) entryEffects() (n int) {
 
 // writePosition puts the position into batch and commits it.
 func (r *Replica) writePosition(batch mvcc.Batch) error {
-	if r.cfg.Meta != nil && !r.cfg.Mutants.PositionNoMeta {
+	if r.in.own && r.cfg.Meta != nil && !r.cfg.Mutants.PositionNoMeta {
 		r.pos.Meta = r.cfg.Meta.AppendState(nil)
 	}
 	r.posBytes = r.pos.Append(r.posBytes[:0])
@@ -215,13 +222,8 @@ func (r *Replica) applyItem(h raftstore.Handle, batch mvcc.Batch, it *pdpb.Item,
 			return err
 		}
 		if info.meta {
-			payload, _ := regionpb.DecodeMeta(data)
-			if r.cfg.Meta == nil {
-				return fmt.Errorf("%w: entry %d is of a single-group store", ErrDiverged, info.index)
-			}
-			r.cfg.Meta.ApplyMeta(info.index, info.term, payload)
-			if p != nil {
-				r.reply(answer{meta: p.meta})
+			if err := r.applyMeta(info, data, p); err != nil {
+				return err
 			}
 			continue
 		}

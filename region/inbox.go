@@ -133,7 +133,7 @@ func (r *Replica) RaiseFloor(ctx context.Context, rev mvcc.Revision) (mvcc.Revis
 }
 
 // BuildReport returns what is committed here, for pd (P1, P2). Any goroutine; false until the
-// log has been read.
+// log has been read, and in single-group mode.
 func (r *Replica) BuildReport() (pdpb.Report, bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -241,7 +241,8 @@ func (r *Replica) takeInbox() taken {
 // publishApplied lets other goroutines see the applied position, and wakes who waited for it.
 func (r *Replica) publishApplied() {
 	r.mu.Lock()
-	r.mu.applied = r.pos
+	r.mu.applied, r.mu.own = r.pos, r.in.own
+	r.needsCommit.Store(r.in.own || len(r.pos.Meta) > 0)
 	r.mu.vouched, r.mu.through = max(r.mu.vouched, r.v), max(r.mu.through, r.pos.Cut)
 	r.mu.wanted = r.in.Wanted()
 	kept := r.mu.waiters[:0]
@@ -275,7 +276,7 @@ func (r *Replica) publish() {
 		}
 	}
 	r.mu.Lock()
-	r.mu.report, r.mu.reportOK = report, true
+	r.mu.report, r.mu.reportOK = report, !r.in.own
 	r.mu.vouched, r.mu.through = max(r.mu.vouched, r.v), max(r.mu.through, r.through)
 	r.mu.floor = r.floor
 	r.mu.wanted = r.in.Wanted()
@@ -290,11 +291,11 @@ func (r *Replica) publish() {
 	}
 	r.mu.busy = len(r.queue) > 0 || !r.inflight.empty() || len(r.mu.reads) > 0 || !r.readIdx.empty() ||
 		(r.role.Leading && (!r.locks.empty() || len(r.txns) > 0 || len(r.pos.Prepared) > 0)) ||
-		(r.role.Leading && r.cfg.Orderer == nil && r.sealed < r.pos.Item)
+		(r.role.Leading && !r.in.own && r.sealed < r.pos.Item)
 	r.mu.Unlock()
 	// Who leads reports at once, and repeats what a lost report said of seals (P4): a new leader
 	// has to say so even when its report says nothing new.
-	if (changed || r.stood) && r.cfg.Order != nil {
+	if (changed || r.stood) && !r.in.own {
 		r.stood = false
 		r.cfg.Order.Report(r.id)
 	}

@@ -97,7 +97,7 @@ const askMarkTicks = 20
 // askMark asks the stream for a mark that a waiting write needs (C-1), once, and to be woken by
 // it: marks alone wake nobody.
 func (r *Replica) askMark(cut pdpb.Cut) {
-	if cut <= max(r.through, r.asked) {
+	if r.in.own || cut <= max(r.through, r.asked) {
 		return
 	}
 	r.asked, r.askedAge = cut, 0
@@ -296,7 +296,7 @@ func (r *Replica) proposeEncoded(h raftstore.Handle, p *proposal, e *regionpb.En
 // sealIdle lets an idle leader seal what it has applied, after a short delay, in entries that
 // are silent: sealing them makes nothing new to seal (B2).
 func (r *Replica) sealIdle(h raftstore.Handle) {
-	if r.cfg.Orderer != nil {
+	if r.in.own {
 		// A single-group store orders its own log; there is nobody who keeps items for it.
 		return
 	}

@@ -18,6 +18,7 @@ type appliedWaiter struct {
 	item, index uint64
 	cut         pdpb.Cut
 	rev         mvcc.Revision
+	whileOwn    bool // the wait also ends with single-group mode
 	woken       chan struct{}
 }
 
@@ -66,9 +67,12 @@ func (r *Replica) completeFor(req *regionpb.ReadRequest) bool {
 
 // awaitComplete waits for what completeFor wants.
 func (r *Replica) awaitComplete(ctx context.Context, cut pdpb.Cut) error {
-	if r.cfg.Order == nil {
+	if r.cfg.Orderer != nil {
 		// Single-group: the cut is this group's own, and applying it is completeness.
-		return r.awaitApplied(ctx, appliedWaiter{cut: cut})
+		err := r.awaitApplied(ctx, appliedWaiter{cut: cut, whileOwn: true})
+		if err != nil || r.completeFor(&regionpb.ReadRequest{Cut: cut}) {
+			return err
+		}
 	}
 	if err := r.cfg.Order.WaitMark(ctx, r.id, cut); err != nil {
 		if ctx.Err() != nil {
@@ -83,9 +87,10 @@ func (r *Replica) awaitComplete(ctx context.Context, cut pdpb.Cut) error {
 	return r.awaitApplied(ctx, appliedWaiter{item: newest})
 }
 
-// WaitRevision waits until this replica has applied a revision of its own. Any goroutine.
+// WaitRevision waits until this replica has applied a revision of its own, or, if it has an Orderer, the
+// conversion to multi-group mode. Any goroutine.
 func (r *Replica) WaitRevision(ctx context.Context, rev mvcc.Revision) error {
-	return r.awaitApplied(ctx, appliedWaiter{rev: rev})
+	return r.awaitApplied(ctx, appliedWaiter{rev: rev, whileOwn: r.cfg.Orderer != nil})
 }
 
 // awaitApplied waits on the caller's goroutine until w is reached.
@@ -117,7 +122,8 @@ func (r *Replica) awaitApplied(ctx context.Context, w appliedWaiter) error {
 }
 
 func (s *shared) reached(w *appliedWaiter) bool {
-	return s.applied.Item >= w.item && s.applied.Index >= w.index && s.through >= w.cut && s.applied.Revision >= w.rev
+	return w.whileOwn && !s.own ||
+		s.applied.Item >= w.item && s.applied.Index >= w.index && s.through >= w.cut && s.applied.Revision >= w.rev
 }
 
 func (r *Replica) forget(woken chan struct{}) {

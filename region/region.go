@@ -165,6 +165,9 @@ type Mutants struct {
 	TruncApplied     bool // D6: truncate to the applied position instead of the flushed one
 	NoOwnerRecheck   bool // X4: a read checks ownership only before it starts
 
+	DropSeed     bool // V3: the position of the conversion lacks pd's first state
+	LateCommands bool // V3: commands of the placement machine take effect after the conversion
+
 	UnreportedPeers   bool // G1: pd does not hear of configuration changes
 	SplitDuringChange bool // G2: splits and configuration changes do not exclude each other
 	MoveUnflushed     bool // G2: peers change before the last split is flushed
@@ -215,7 +218,7 @@ type Config struct {
 	Life     uint64 // of the store: higher than in any life before
 	Engine   mvcc.Store
 	Position Position // as loaded from the engine, or InitialPosition
-	// Order is the stream from pd; nil with an Orderer.
+	// Order is the stream from pd; nil with an Orderer, unless Meta is Convertible.
 	Order Order
 	// Orderer and Meta make it the one group of a single-group store; optional.
 	Orderer Orderer

@@ -27,7 +27,7 @@ type Replay struct {
 	// Items are order items by number, in addition to those sealed in the log. Entries are applied
 	// as far as items prove them committed (O1).
 	Items map[uint64]pdpb.Item
-	// Orderer and Meta are set in single-group mode, where the whole log is applied.
+	// Orderer and Meta are set in single-group mode, where the log is applied to its end or to a conversion.
 	Orderer Orderer
 	Meta    MetaMachine
 }
@@ -40,7 +40,7 @@ func (p Replay) Run(ctx context.Context) (reached Position, children []Position,
 		Limits:   Limits{ItemsMax: math.MaxInt32}, // nobody would deliver a dropped item again
 		Observer: Observer{Split: func(child *Position) { children = append(children, *child) }},
 	}
-	if p.Orderer == nil {
+	if _, ok := p.Meta.(Convertible); ok || p.Orderer == nil {
 		cfg.Order = noOrder{}
 	}
 	r, err := NewReplica(cfg)
@@ -59,7 +59,7 @@ func (p Replay) Run(ctx context.Context) (reached Position, children []Position,
 			err = r.in.AddItem(&it)
 		}
 	}
-	for again := true; again && err == nil; {
+	for again := true; again && err == nil && !r.converted(); {
 		if err = ctx.Err(); err == nil {
 			again, err = r.apply(h)
 		}

@@ -3,6 +3,7 @@ package region
 import (
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -64,6 +65,8 @@ type Replica struct {
 	readIdx      readIndexer
 	posBytes     []byte
 
+	needsCommit atomic.Bool
+
 	mu shared
 }
 
@@ -82,6 +85,7 @@ type shared struct {
 	floors     []*floorRequest
 	reads      []readIndexWaiter // waiting for a ReadIndex
 	applied    Position
+	own        bool          // Intake.own, as of applied
 	vouched    mvcc.Revision // V: newest revision this replica is known to be complete through
 	through    pdpb.Cut
 	floor      mvcc.Revision // of compaction, as of through
@@ -122,12 +126,15 @@ func NewReplica(cfg Config) (*Replica, error) {
 	if cfg.Engine == nil || cfg.Wake == nil || cfg.Fatal == nil {
 		return nil, fmt.Errorf("region %d: engine, Wake and Fatal are needed", cfg.Position.Descriptor.ID)
 	}
-	if (cfg.Order == nil) == (cfg.Orderer == nil) {
+	if _, ok := cfg.Meta.(Convertible); ok && cfg.Order != nil {
+		if cfg.Position.Descriptor.ID != raftid.FirstRegion {
+			cfg.Orderer, cfg.Meta = nil, nil // created after the conversion
+		}
+	} else if (cfg.Order == nil) == (cfg.Orderer == nil) {
 		return nil, fmt.Errorf("region %d: exactly one of Order and Orderer is needed", cfg.Position.Descriptor.ID)
 	}
 	r := &Replica{cfg: cfg, lim: cfg.Limits.withDefaults(), id: cfg.Position.Descriptor.ID, ov: newOverlay(), floor: -1}
 	r.in = NewIntake(&cfg.Position, &r.lim, cfg.SharedFsync, &r.cfg.Mutants)
-	r.in.own = cfg.Orderer != nil
 	r.peers = reconfig.NewDriver(cfg.Wake, cfg.Mutants.Reconfig)
 	if p := &cfg.Position; p.Descriptor.Origin.Region != 0 && p.Index == p.Descriptor.StartIndex {
 		r.setMustFlush(p.Index) // it may come from a split that was applied just now
@@ -152,10 +159,8 @@ func (r *Replica) adopt(p Position) error {
 	r.through = max(r.through, p.Cut)
 	r.floor = max(r.floor, p.Floor)
 	r.fence = max(r.fence, p.Fence)
-	if r.cfg.Meta != nil {
-		if err := r.cfg.Meta.LoadState(p.Meta, &p); err != nil {
-			return fmt.Errorf("region %d: state of the placement machine: %w", r.id, err)
-		}
+	if err := r.loadMachine(&p); err != nil {
+		return err
 	}
 	r.publishApplied()
 	return nil
@@ -346,7 +351,7 @@ func (r *Replica) lookAtMark() {
 
 // complete returns the stream's mark if this replica has applied everything through it (S2).
 func (r *Replica) complete() (pdpb.Mark, bool) {
-	if r.cfg.Orderer != nil {
+	if r.in.own {
 		// An item may be made and wait for its batch.
 		return r.cfg.Orderer.Mark(), r.in.Wanted() == r.pos.Item+1
 	}

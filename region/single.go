@@ -16,7 +16,7 @@ import (
 // nextOwn is the committed entry that is to be ordered next; nil when there is none, or when pd
 // orders.
 func (r *Replica) nextOwn() *entryInfo {
-	if r.cfg.Orderer == nil || r.in.head == len(r.in.window) {
+	if !r.in.own || r.in.head == len(r.in.window) {
 		return nil
 	}
 	e := &r.in.window[r.in.head]
@@ -69,6 +69,8 @@ func (r *Replica) ProposeMeta(payload []byte, done func(error)) {
 	switch {
 	case r.mu.stopped:
 		refuse = ErrStopped
+	case !r.mu.own:
+		refuse = regionpb.ErrorOf(regionpb.NotLeader) // pd is, since the conversion
 	case !r.mu.leading:
 		refuse = &regionpb.Error{Code: regionpb.NotLeader, Leader: r.mu.leader}
 	case !r.mu.admit(&r.lim, m.size()):

@@ -28,6 +28,8 @@ func Apply(d *order.Directory, cmd *pdpb.Command, mutants order.Mutants) (*pdpb.
 	var refusal pdpb.Refusal
 	switch cmd.Kind {
 	case pdpb.ReadTable:
+	case pdpb.Convert:
+		refusal = convert(c)
 	case pdpb.AddMember:
 		refusal = add(c, cmd)
 	case pdpb.StartMove:

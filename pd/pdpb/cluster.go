@@ -83,6 +83,9 @@ type Cluster struct {
 	Merges []Merge // unfinished, at most one per region
 }
 
+// MultiGroup reports whether there is a table and its placement group is a Raft group of its own.
+func (c *Cluster) MultiGroup() bool { return c != nil && c.PD.ID == raftid.PDGroup }
+
 // Member returns the member with an id.
 func (c *Cluster) Member(id raftid.StoreID) (Member, bool) {
 	for i := range c.Members {
@@ -164,12 +167,14 @@ const (
 	OpenMerge
 	// CommitMerge replaces the regions of Merge. Every replica must have flushed its freeze (M5).
 	CommitMerge
+	// Convert changes a single-group cluster to multi-group mode (V3). Repeating it succeeds.
+	Convert
 )
 
 func (k CommandKind) String() string {
 	return enumName(k, "none", "raise-level", "add", "claim", "update", "promote", "finish-promotion",
 		"remove", "finish-removal", "drain", "undrain", "start-move", "cancel-move", "read-table",
-		"start-merge", "cancel-merge", "open-merge", "commit-merge")
+		"start-merge", "cancel-merge", "open-merge", "commit-merge", "convert")
 }
 
 // Command changes the member table. Its preconditions are checked when it is applied.
@@ -198,6 +203,8 @@ func (c *Command) String() string {
 		return fmt.Sprintf("%v r%d from %s to %s", c.Kind, c.Move.Group, c.Move.From, c.Move.To)
 	case StartMerge, CancelMerge, OpenMerge, CommitMerge:
 		return fmt.Sprintf("%v %v", c.Kind, c.Merge)
+	case Convert:
+		return c.Kind.String()
 	case AddMember:
 		return fmt.Sprintf("%v %s learner=%t", c.Kind, c.Member, c.Learner)
 	}
@@ -233,6 +240,7 @@ const (
 	RefusedMerging
 	RefusedTooManyMerges
 	RefusedCannotMerge
+	RefusedChanging
 )
 
 var refusalTexts = []string{
@@ -261,6 +269,7 @@ var refusalTexts = []string{
 	RefusedMerging:          "a merge of the region is in progress",
 	RefusedTooManyMerges:    "too many merges are in progress",
 	RefusedCannotMerge:      "the regions cannot merge now",
+	RefusedChanging:         "a member is being added, promoted or removed; wait for that to finish, or remove a member that will not start",
 }
 
 func (r Refusal) Error() string { return enumName(r, refusalTexts...) }
