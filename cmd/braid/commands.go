@@ -253,7 +253,7 @@ func pdCommand() *cobra.Command {
 				return nil
 			})
 		}}
-	cmd := group("pd", "see the placement group and move its leadership", status, transfer)
+	cmd := group("pd", "see the placement group, move its leadership, or convert a single-group cluster", status, transfer, convertCommand(&f))
 	f.register(cmd)
 	return cmd
 }

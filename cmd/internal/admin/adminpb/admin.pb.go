@@ -1528,6 +1528,87 @@ func (x *Wait) GetReason() string {
 	return ""
 }
 
+type ConvertRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConvertRequest) Reset() {
+	*x = ConvertRequest{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[24]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConvertRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConvertRequest) ProtoMessage() {}
+
+func (x *ConvertRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[24]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConvertRequest.ProtoReflect.Descriptor instead.
+func (*ConvertRequest) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{24}
+}
+
+type ConvertResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// False if the cluster was in multi-group mode already.
+	Converted     bool `protobuf:"varint,1,opt,name=converted,proto3" json:"converted,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConvertResponse) Reset() {
+	*x = ConvertResponse{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[25]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConvertResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConvertResponse) ProtoMessage() {}
+
+func (x *ConvertResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[25]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConvertResponse.ProtoReflect.Descriptor instead.
+func (*ConvertResponse) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{25}
+}
+
+func (x *ConvertResponse) GetConverted() bool {
+	if x != nil {
+		return x.Converted
+	}
+	return false
+}
+
 var File_cmd_internal_admin_adminpb_admin_proto protoreflect.FileDescriptor
 
 const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
@@ -1643,7 +1724,10 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x04Wait\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\x04R\x05store\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason2\x99\x06\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"\x10\n" +
+	"\x0eConvertRequest\"/\n" +
+	"\x0fConvertResponse\x12\x1c\n" +
+	"\tconverted\x18\x01 \x01(\bR\tconverted2\xe5\x06\n" +
 	"\x05Admin\x12V\n" +
 	"\vListRegions\x12\".braid.admin.v1.ListRegionsRequest\x1a#.braid.admin.v1.ListRegionsResponse\x12_\n" +
 	"\x0eTransferRegion\x12%.braid.admin.v1.TransferRegionRequest\x1a&.braid.admin.v1.TransferRegionResponse\x12V\n" +
@@ -1657,7 +1741,8 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"CancelMove\x12!.braid.admin.v1.CancelMoveRequest\x1a\".braid.admin.v1.CancelMoveResponse\x12S\n" +
 	"\n" +
 	"DrainStore\x12!.braid.admin.v1.DrainStoreRequest\x1a\".braid.admin.v1.DrainStoreResponse\x12\\\n" +
-	"\rClusterStatus\x12$.braid.admin.v1.ClusterStatusRequest\x1a%.braid.admin.v1.ClusterStatusResponseB\"Z braid/cmd/internal/admin/adminpbb\x06proto3"
+	"\rClusterStatus\x12$.braid.admin.v1.ClusterStatusRequest\x1a%.braid.admin.v1.ClusterStatusResponse\x12J\n" +
+	"\aConvert\x12\x1e.braid.admin.v1.ConvertRequest\x1a\x1f.braid.admin.v1.ConvertResponseB\"Z braid/cmd/internal/admin/adminpbb\x06proto3"
 
 var (
 	file_cmd_internal_admin_adminpb_admin_proto_rawDescOnce sync.Once
@@ -1672,7 +1757,7 @@ func file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_cmd_internal_admin_adminpb_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cmd_internal_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_cmd_internal_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_cmd_internal_admin_adminpb_admin_proto_goTypes = []any{
 	(Peer_Role)(0),                 // 0: braid.admin.v1.Peer.Role
 	(*ListRegionsRequest)(nil),     // 1: braid.admin.v1.ListRegionsRequest
@@ -1699,6 +1784,8 @@ var file_cmd_internal_admin_adminpb_admin_proto_goTypes = []any{
 	(*StoreStatus)(nil),            // 22: braid.admin.v1.StoreStatus
 	(*MoveStatus)(nil),             // 23: braid.admin.v1.MoveStatus
 	(*Wait)(nil),                   // 24: braid.admin.v1.Wait
+	(*ConvertRequest)(nil),         // 25: braid.admin.v1.ConvertRequest
+	(*ConvertResponse)(nil),        // 26: braid.admin.v1.ConvertResponse
 }
 var file_cmd_internal_admin_adminpb_admin_proto_depIdxs = []int32{
 	3,  // 0: braid.admin.v1.ListRegionsResponse.regions:type_name -> braid.admin.v1.Region
@@ -1717,17 +1804,19 @@ var file_cmd_internal_admin_adminpb_admin_proto_depIdxs = []int32{
 	16, // 13: braid.admin.v1.Admin.CancelMove:input_type -> braid.admin.v1.CancelMoveRequest
 	18, // 14: braid.admin.v1.Admin.DrainStore:input_type -> braid.admin.v1.DrainStoreRequest
 	20, // 15: braid.admin.v1.Admin.ClusterStatus:input_type -> braid.admin.v1.ClusterStatusRequest
-	2,  // 16: braid.admin.v1.Admin.ListRegions:output_type -> braid.admin.v1.ListRegionsResponse
-	6,  // 17: braid.admin.v1.Admin.TransferRegion:output_type -> braid.admin.v1.TransferRegionResponse
-	8,  // 18: braid.admin.v1.Admin.SplitRegion:output_type -> braid.admin.v1.SplitRegionResponse
-	10, // 19: braid.admin.v1.Admin.PDStatus:output_type -> braid.admin.v1.PDStatusResponse
-	13, // 20: braid.admin.v1.Admin.TransferPD:output_type -> braid.admin.v1.TransferPDResponse
-	15, // 21: braid.admin.v1.Admin.MoveRegion:output_type -> braid.admin.v1.MoveRegionResponse
-	17, // 22: braid.admin.v1.Admin.CancelMove:output_type -> braid.admin.v1.CancelMoveResponse
-	19, // 23: braid.admin.v1.Admin.DrainStore:output_type -> braid.admin.v1.DrainStoreResponse
-	21, // 24: braid.admin.v1.Admin.ClusterStatus:output_type -> braid.admin.v1.ClusterStatusResponse
-	16, // [16:25] is the sub-list for method output_type
-	7,  // [7:16] is the sub-list for method input_type
+	25, // 16: braid.admin.v1.Admin.Convert:input_type -> braid.admin.v1.ConvertRequest
+	2,  // 17: braid.admin.v1.Admin.ListRegions:output_type -> braid.admin.v1.ListRegionsResponse
+	6,  // 18: braid.admin.v1.Admin.TransferRegion:output_type -> braid.admin.v1.TransferRegionResponse
+	8,  // 19: braid.admin.v1.Admin.SplitRegion:output_type -> braid.admin.v1.SplitRegionResponse
+	10, // 20: braid.admin.v1.Admin.PDStatus:output_type -> braid.admin.v1.PDStatusResponse
+	13, // 21: braid.admin.v1.Admin.TransferPD:output_type -> braid.admin.v1.TransferPDResponse
+	15, // 22: braid.admin.v1.Admin.MoveRegion:output_type -> braid.admin.v1.MoveRegionResponse
+	17, // 23: braid.admin.v1.Admin.CancelMove:output_type -> braid.admin.v1.CancelMoveResponse
+	19, // 24: braid.admin.v1.Admin.DrainStore:output_type -> braid.admin.v1.DrainStoreResponse
+	21, // 25: braid.admin.v1.Admin.ClusterStatus:output_type -> braid.admin.v1.ClusterStatusResponse
+	26, // 26: braid.admin.v1.Admin.Convert:output_type -> braid.admin.v1.ConvertResponse
+	17, // [17:27] is the sub-list for method output_type
+	7,  // [7:17] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name
 	7,  // [7:7] is the sub-list for extension extendee
 	0,  // [0:7] is the sub-list for field type_name
@@ -1744,7 +1833,7 @@ func file_cmd_internal_admin_adminpb_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_admin_adminpb_admin_proto_rawDesc), len(file_cmd_internal_admin_adminpb_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

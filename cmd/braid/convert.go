@@ -1,0 +1,43 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"braid/cmd/internal/admin"
+	"braid/cmd/internal/config"
+	"braid/pd/pdpb"
+)
+
+func convertCommand(f *clientFlags) *cobra.Command {
+	mode := pdpb.MultiGroup.String()
+	return &cobra.Command{Use: "convert " + mode, Short: "convert a running single-group cluster to multi-group mode", Args: exactArgs(1),
+		Long: "Convert a running single-group cluster to multi-group mode, so that its keys can be split into\n" +
+			"regions and spread over the members. No member restarts, and clients stay connected. The\n" +
+			"conversion cannot be undone. It is safe to repeat this command after an error or a timeout.",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if args[0] != mode {
+				return &config.UsageError{Msg: fmt.Sprintf("a cluster can be converted only to %s, not to %q", mode, args[0])}
+			}
+			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
+				converted, err := c.Convert(ctx)
+				if err != nil {
+					return err
+				}
+				if f.output == "json" {
+					return printJSON(cmd.OutOrStdout(), struct {
+						Mode      string `json:"mode"`
+						Converted bool   `json:"converted"`
+					}{mode, converted})
+				}
+				line := "the cluster is already in multi-group mode"
+				if converted {
+					line = "converted the cluster to multi-group mode; --single-group is now ignored and can be removed"
+				}
+				_, err = fmt.Fprintln(cmd.OutOrStdout(), line)
+				return err
+			})
+		}}
+}
