@@ -116,7 +116,7 @@ var aims = map[string]aim{
 	"forget": vary(func(a *aim) {
 		a.remote, a.deaf, a.raftLoss, a.crash, a.transfer, a.partition, a.restart = true, 3, 3, 60, 80, 60, 60
 	}),
-	// Replicas that hear of their region from its leader before they hear of it from pd.
+	// Stores that create their first replicas late.
 	"bootstrap": vary(func(a *aim) { a.reconcile, a.crash, a.late = 300, 60, 10 }),
 	// Fences and compactions under load.
 	"fence": vary(func(a *aim) { a.fence, a.compact, a.ops, a.burst = 250, 120, 300, 4 }),

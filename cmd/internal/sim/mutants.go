@@ -76,7 +76,7 @@ var Mutants = append([]Mutant{
 		func(m *mutants) { m.region.SealPing = true }},
 	{"ingestnoflush", "D3", "snapshot", []string{"entries are missing", "I3", "hole"},
 		func(m *mutants) { m.ingestNoFlush = true }},
-	{"nouninit", "B6", "bootstrap", []string{"LIVENESS"},
+	{"nouninit", "B6", "splitmove", []string{"LIVENESS"},
 		func(m *mutants) { m.raft.NoUninitialisedVoters = true }},
 	{"nofence", "F2", "fence", []string{"F2"},
 		func(m *mutants) { m.region.NoFence, m.order.NoFence, m.pd.NoFence = true, true, true }},

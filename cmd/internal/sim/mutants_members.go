@@ -1,6 +1,8 @@
 package sim
 
-// memberMutants drop the rules of membership changes and replica moves.
+// memberMutants drop the rules of membership changes and replica moves. Scripted tests catch those that
+// random schedules do not reach: VolatileConfCommit and NoCommitInElections in raftstore/reconfig, and
+// ReuseRestored in region/host.
 var memberMutants = []Mutant{
 	{"nosenderaddress", "G1", "lostleader", []string{"LIVENESS"},
 		func(m *mutants) { m.raft.NoSenderAddresses = true }},
@@ -18,8 +20,6 @@ var memberMutants = []Mutant{
 		func(m *mutants) { m.host.EmptyChild = true }},
 	{"truncatebehind", "G5", "movesnap", []string{"G5"},
 		func(m *mutants) { m.raft.TruncateBehindSnapshot = true }},
-	{"nocommitinvotes", "G6", "lostleader", []string{"LIVENESS"},
-		func(m *mutants) { m.raft.NoCommitInElections = true }},
 	{"destroyunlisted", "X1", "splitmove", []string{"X1"},
 		func(m *mutants) { m.host.DestroyUnlisted = true }},
 	{"destroydemoting", "X1", "small", []string{"X1"},

@@ -41,12 +41,6 @@ func (c *checker) unrest() string {
 		}
 		for _, s := range c.w.holders(id) {
 			g := s.groups[id]
-			if g == nil {
-				return fmt.Sprintf("store %d has no region %d", s.i, id)
-			}
-			if g.g.Status().Uninitialized {
-				return fmt.Sprintf("store %d region %d is uninitialised", s.i, id)
-			}
 			if n := uint64(len(c.newest[id])); g.replica.Applied().Item != n {
 				return fmt.Sprintf("store %d region %d applied items through %d of %d: %s", s.i, id, g.replica.Applied().Item, n, g.g.Status())
 			}

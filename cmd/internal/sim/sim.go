@@ -1,8 +1,9 @@
 // Package sim runs a whole cluster in one goroutine, from a seed, with the product's own cores:
 // raft groups (raftstore.Group around raft's RawNode), pd's members and oracle, each store's
 // oracle client, the regions' replicas with evaluation, order intake and apply, its watches and the
-// time of its leases; or a cluster in single-group mode. Only what is below and between them is
-// simulated: disks, the state engine, the network, clients and time.
+// time of its leases, the replica lifecycle (region/host, pd.Host), the member table and placement;
+// or a cluster in single-group mode. Only what is below and between them is simulated: disks, the
+// state engine, the network, clients, the operator and time.
 //
 // Messages are lost, delayed, duplicated and reordered, stores and links are cut off, stores
 // crash to what their disks had flushed and come back, clocks stand still, leaders change, logs

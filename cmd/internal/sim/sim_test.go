@@ -12,7 +12,7 @@ import (
 )
 
 var (
-	seeds     = flag.Int("sim.seeds", 30, "how many seeds TestSeeds runs")
+	seeds     = flag.Int("sim.seeds", len(aimNames), "how many seeds TestSeeds runs")
 	firstOne  = flag.Uint64("sim.seed", 1, "the first seed; with -sim.seeds=1 the one to replay")
 	steps     = flag.Int("sim.steps", 3000, "steps of a run, before healing")
 	aimFlag   = flag.String("sim.aim", "all", "the aim of the schedules: all, membership, or one of the names in aims; empty is the plain one")
@@ -60,8 +60,9 @@ func TestSeeds(t *testing.T) {
 
 // TestReplay shows that a seed repeats exactly.
 func TestReplay(t *testing.T) {
-	for _, seed := range [...]uint64{1, 7, 20, 25, 37, 42} { // of aims that reach what is rare
-		cfg := Config{Seed: seed, Steps: 3000, Aim: aimNames[int(seed)%len(aimNames)]}
+	for i, aim := range []string{"partition", "snapreads", "txns", "leases", "resize", "movesnap", "onemembers"} {
+		seed := uint64(i + 1)
+		cfg := Config{Seed: seed, Steps: 3000, Aim: aim}
 		a := run(t, cfg)
 		b := run(t, cfg)
 		if a.Hash != b.Hash || a.Stats != b.Stats {

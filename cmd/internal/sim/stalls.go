@@ -57,6 +57,12 @@ func (w *World) chaseSplit(parent, child raftid.GroupID) {
 	st.engine, st.tasks[host.TaskFlush] = until, until
 	groups := pick(w, [][]raftid.GroupID{{parent}, {parent}, {child}, {child, parent}})
 	switch {
+	case missed && w.chance(2): // the other follower skips it too: replicas without state must vote (B6)
+		for _, o := range w.holders(parent) {
+			if g := o.groups[parent]; o != s && g != nil && !g.leading {
+				o.doomed, o.stalls.down = w.stats.Steps, until
+			}
+		}
 	case missed: // it may skip the split by a snapshot, and crash before it discards the child's half
 		st.group, st.deaf, st.tasks[host.TaskDiscard], s.doomed = parent, until-200, until+1, until
 		st.down, groups = until, []raftid.GroupID{child}
