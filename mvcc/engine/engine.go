@@ -127,6 +127,7 @@ type Engine struct {
 
 	diskOps  diskOps
 	pressure pressure
+	flushes  flushes
 	notify   notifier
 
 	fatalOnce sync.Once
@@ -213,6 +214,7 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 		Merger:   sumMerger,
 		// Pinned: Open upgrades the directory to this format, after which older builds cannot read it.
 		FormatMajorVersion: pebble.FormatValueSeparation,
+		MaxOpenFiles:       openFilesMax(),
 		DisableWAL:         true,
 		// Pebble takes the memtables' memory out of the cache's. Without room for them two would
 		// leave no cache at all, and each evaluation of a put would unpack an index block.
@@ -252,26 +254,6 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 	}
 	po.EnsureDefaults()
 	return po
-}
-
-// Flush makes everything visible durable. It returns early when the engine has failed.
-func (e *Engine) Flush() error {
-	if e.o.ReturnFailures {
-		if err := e.awaitRoom(); err != nil {
-			return err
-		}
-	}
-	done, err := e.db.AsyncFlush()
-	if err != nil {
-		return fmt.Errorf("engine: flush: %w", err)
-	}
-	select {
-	case <-done:
-		return nil
-	case <-e.fatal:
-		// Pebble repeats a failed flush for ever.
-		return fmt.Errorf("engine: flush after a fatal error: %w", e.fatalErr)
-	}
 }
 
 // Close flushes and closes. No other call may be running or follow.

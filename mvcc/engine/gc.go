@@ -1,9 +1,11 @@
 package engine
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"sort"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -39,80 +41,135 @@ func (e *Engine) GC(ctx context.Context, span mvcc.Span, from, to mvcc.Revision,
 	if span.Empty() || to < from {
 		return mvcc.GCStats{Complete: true}, nil
 	}
-	run, err := e.installs.beginGC(span)
-	if err != nil {
-		return st, err
-	}
+	run := e.installs.beginGC()
 	defer e.installs.endGC(run)
-	c := &gcChunk{e: e, span: span, to: to, next: appendIndexKey(nil, from, 0)}
-	for !st.Complete {
-		if err := ctx.Err(); err != nil {
-			return st, err
+	ranges := []mvcc.GCRange{{Span: span, From: from, To: to}}
+	c := &gcChunk{e: e, run: run, ranges: ranges, indexed: []*mvcc.GCRange{&ranges[0]}, to: to}
+	err = c.pass(ctx, &st, c.walkIndex, appendIndexKey(nil, from, 0), func() error {
+		switch {
+		case ranges[0].Abandoned:
+			return ErrSpanReplaced
+		case pace != nil:
+			return pace(c.visited + c.removed)
 		}
-		if err := c.collect(run); err != nil {
-			return st, fmt.Errorf("engine: collect %v up to %d: %w", span, to, err)
-		}
-		st.Visited += int64(c.visited)
-		st.Removed += int64(c.removed)
-		st.Bytes += c.bytes
-		st.Complete = c.next == nil
-		if pace != nil {
-			if err := pace(c.visited + c.removed); err != nil {
-				return st, err
-			}
-		}
-	}
-	return st, nil
+		return nil
+	})
+	st.Complete = err == nil
+	return st, err
 }
 
-// gcChunk is one step of a collection.
+// GCRanges is GC for disjoint ranges in key order, with one walk of the revision index for all of them. A range that
+// was never collected, as after a snapshot, has its own keys walked instead: the index covers the whole store.
+//
+// pace is called after each chunk, and before the first; from that call on no import goes unnoticed. If there is
+// no error, the ranges that are not Abandoned are complete.
+func (e *Engine) GCRanges(ctx context.Context, ranges []mvcc.GCRange, pace func() error) (st mvcc.GCStats, err error) {
+	run := e.installs.beginGC()
+	defer e.installs.endGC(run)
+	c, from := &gcChunk{e: e, run: run, ranges: ranges}, mvcc.Latest
+	for i := range ranges {
+		switch r := &ranges[i]; {
+		case i > 0 && (ranges[i-1].Span.End == nil || bytes.Compare(ranges[i-1].Span.End, r.Span.Start) > 0):
+			return st, fmt.Errorf("engine: collect: %v does not follow %v", r.Span, ranges[i-1].Span)
+		case r.Span.Empty() || r.To < r.From:
+		case r.From == 0:
+			c.scanned = append(c.scanned, r)
+		default:
+			c.indexed, from, c.to = append(c.indexed, r), min(from, r.From), max(c.to, r.To)
+		}
+	}
+	err = pace()
+	if err == nil && len(c.indexed) > 0 {
+		err = c.pass(ctx, &st, c.walkIndex, appendIndexKey(nil, from, 0), pace)
+	}
+	if err == nil && len(c.scanned) > 0 {
+		err = c.pass(ctx, &st, c.walkKeys, []byte{}, pace)
+	}
+	st.Complete = err == nil
+	return st, err
+}
+
+// gcChunk is the state of a collection and of its current step.
 type gcChunk struct {
-	e    *Engine
-	span mvcc.Span
-	to   mvcc.Revision
-	next []byte // index key from which to go on; nil at the end
+	e      *Engine
+	run    *gcRun
+	ranges []mvcc.GCRange
+	// The ranges for walkIndex and for walkKeys.
+	indexed, scanned []*mvcc.GCRange
+	to               mvcc.Revision // the highest of indexed
 
 	visited, removed int
 	bytes            int64
 	b                *pebble.Batch
 	key, slot        []byte
-	pending          mvcc.Version // a tombstone to remove once all it hides is gone
 }
 
-// collect handles the next chunk and commits its removals.
-func (c *gcChunk) collect(run *gcRun) (err error) {
+// gcWalk fills one chunk from a cursor on, and returns the next cursor, or nil at the end. The second iterator
+// is for removeSuperseded.
+type gcWalk func(it, versions *pebble.Iterator, cursor []byte) (next []byte, err error)
+
+// pass runs a walk to its end.
+func (c *gcChunk) pass(ctx context.Context, st *mvcc.GCStats, walk gcWalk, cursor []byte, pace func() error) (err error) {
+	for cursor != nil {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		if cursor, err = c.collect(walk, cursor); err != nil {
+			return fmt.Errorf("engine: collect: %w", err)
+		}
+		st.Visited += int64(c.visited)
+		st.Removed += int64(c.removed)
+		st.Bytes += c.bytes
+		if err := pace(); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// collect handles one chunk and commits its removals.
+func (c *gcChunk) collect(walk gcWalk, cursor []byte) (next []byte, err error) {
 	c.visited, c.removed, c.bytes = 0, 0, 0
 	c.b = c.e.db.NewBatch()
 	defer func() { err = errors.Join(err, c.b.Close()) }()
-	upper := appendIndexKey(nil, c.to+1, 0)
-	index, err := c.e.db.NewIter(&pebble.IterOptions{LowerBound: c.next, UpperBound: upper})
-	if err != nil {
-		return err
-	}
-	next, err := c.walk(index)
-	if err = errors.Join(err, index.Close()); err != nil {
-		return err
-	}
-	c.next = next
-	if c.b.Empty() {
-		return nil
-	}
-	c.e.installs.mu.Lock()
-	defer c.e.installs.mu.Unlock()
-	if run.void {
-		return ErrSpanReplaced
-	}
-	return c.e.commit(c.b, totals{bytes: -c.bytes}, 0)
-}
-
-// walk goes over index records until the chunk is full; it returns where to go on.
-func (c *gcChunk) walk(index *pebble.Iterator) (next []byte, err error) {
-	// Both iterators see one state: a version written between them would look like damage.
-	versions, err := index.Clone(pebble.CloneOptions{IterOptions: new(pebble.IterOptions)})
+	it, err := c.e.db.NewIter(nil)
 	if err != nil {
 		return nil, err
 	}
-	defer func() { err = errors.Join(err, versions.Close()) }()
+	// Both iterators see one state: a version written between them would look like damage.
+	versions, err := it.Clone(pebble.CloneOptions{})
+	if err != nil {
+		return nil, errors.Join(err, it.Close())
+	}
+	next, err = walk(it, versions, cursor)
+	if err = errors.Join(err, versions.Close(), it.Close()); err != nil {
+		return nil, err
+	}
+	c.e.installs.mu.Lock()
+	defer c.e.installs.mu.Unlock()
+	if c.run.abandonLocked(c.ranges) {
+		c.removed, c.bytes = 0, 0
+		return cursor, nil // again, without those ranges
+	}
+	if c.b.Empty() {
+		return next, nil
+	}
+	return next, c.e.commit(c.b, totals{bytes: -c.bytes}, 0)
+}
+
+func (c *gcChunk) full() bool { return c.visited >= c.e.gc.visits || c.removed >= c.e.gc.removes }
+
+// rangesFrom returns the ranges that end after key.
+func rangesFrom(ranges []*mvcc.GCRange, key []byte) []*mvcc.GCRange {
+	return ranges[sort.Search(len(ranges), func(i int) bool {
+		end := ranges[i].Span.End
+		return end == nil || bytes.Compare(end, key) > 0
+	}):]
+}
+
+// walkIndex is a gcWalk whose cursor is a key of the revision index.
+func (c *gcChunk) walkIndex(index, versions *pebble.Iterator, cursor []byte) (next []byte, err error) {
+	index.SetBounds(cursor, appendIndexKey(nil, c.to+1, 0))
 	for ok := index.First(); ok; ok = index.Next() {
 		enc, err := index.ValueAndErr()
 		if err != nil {
@@ -122,41 +179,70 @@ func (c *gcChunk) walk(index *pebble.Iterator) (next []byte, err error) {
 		if err != nil {
 			return nil, err
 		}
+		rev, _, err := decodeIndexKey(index.Key())
+		if err != nil {
+			return nil, err
+		}
 		c.visited++
-		if c.span.Contains(key) {
-			rev, _, err := decodeIndexKey(index.Key())
-			if err != nil {
-				return nil, err
-			}
-			done, err := c.removeSuperseded(versions, key, rev)
-			if err != nil {
-				return nil, err
-			}
-			if !done {
-				return append([]byte{}, index.Key()...), nil // the same record again
+		if rest := rangesFrom(c.indexed, key); len(rest) > 0 {
+			if r := rest[0]; !r.Abandoned && r.From <= rev && rev <= r.To && r.Span.Contains(key) {
+				if done, err := c.removeSuperseded(versions, key, rev, r.To); !done || err != nil {
+					return bytes.Clone(index.Key()), err // the same record again
+				}
 			}
 		}
-		if c.visited >= c.e.gc.visits || c.removed >= c.e.gc.removes {
-			return append(append([]byte{}, index.Key()...), 0), nil
+		if c.full() {
+			return append(bytes.Clone(index.Key()), 0), nil
 		}
 	}
 	return nil, index.Error()
 }
 
-// removeSuperseded removes what the version of key at rev supersedes, if it is the key's newest
-// version <= to. It returns false when the chunk is full before the key is done. A tombstone goes
-// last: a crash between two chunks must not bring back what it hides.
-func (c *gcChunk) removeSuperseded(it *pebble.Iterator, key []byte, rev mvcc.Revision) (done bool, err error) {
-	c.key = appendVersionKey(c.key[:0], key, c.to)
-	if !it.SeekPrefixGE(c.key) || keyRevision(it.Key()) != rev {
+// walkKeys is a gcWalk whose cursor is a user key.
+func (c *gcChunk) walkKeys(it, versions *pebble.Iterator, cursor []byte) (next []byte, err error) {
+	var key, scratch []byte
+	for _, r := range rangesFrom(c.scanned, cursor) {
+		if r.Abandoned {
+			continue
+		}
+		span := r.Span.Intersect(mvcc.Span{Start: cursor})
+		it.SetBounds(appendUserLower(nil, span), appendUserUpper(nil, span))
+		for ok := it.First(); ok; ok = it.NextPrefix() {
+			if key, _, scratch, err = decodeVersionKey(it.Key(), scratch); err != nil {
+				return nil, err
+			}
+			if c.full() {
+				return append([]byte{}, key...), nil
+			}
+			c.visited++
+			if done, err := c.removeSuperseded(versions, key, r.To, r.To); !done || err != nil {
+				return append([]byte{}, key...), err
+			}
+		}
+		if err := it.Error(); err != nil {
+			return nil, err
+		}
+	}
+	return nil, nil
+}
+
+// removeSuperseded removes what the key's newest version <= to supersedes, unless that version is
+// above reached and will be met later. It returns false when the chunk is full before the key is done. A tombstone
+// goes last: a crash between two chunks must not bring back what it hides.
+func (c *gcChunk) removeSuperseded(it *pebble.Iterator, key []byte, reached, to mvcc.Revision) (done bool, err error) {
+	c.key = appendVersionKey(c.key[:0], key, to)
+	if !it.SeekPrefixGE(c.key) || keyRevision(it.Key()) > reached {
 		return true, it.Error()
 	}
-	var v mvcc.Version
-	if err := readVersion(it, &v); err != nil {
+	// A live version stays, and its value may be in a blob file: it is not read.
+	live, err := alive(it)
+	v, tombstone := mvcc.Version{Key: key}, mvcc.Version{Key: key}
+	if err == nil && !live {
+		err = readVersion(it, &tombstone)
+	}
+	if err != nil {
 		return false, err
 	}
-	v.Key = key
-	c.pending = v
 	for it.Next() {
 		if c.removed >= c.e.gc.removes {
 			return false, nil
@@ -171,9 +257,9 @@ func (c *gcChunk) removeSuperseded(it *pebble.Iterator, key []byte, rev mvcc.Rev
 	if err := it.Error(); err != nil {
 		return false, err
 	}
-	if c.pending.Tombstone() && rev < c.to {
-		c.key = appendVersionKey(c.key[:0], key, rev)
-		return true, c.remove(c.key, &c.pending)
+	if !live && tombstone.Mod < to {
+		c.key = appendVersionKey(c.key[:0], key, tombstone.Mod)
+		return true, c.remove(c.key, &tombstone)
 	}
 	return true, nil
 }

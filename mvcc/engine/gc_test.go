@@ -81,3 +81,50 @@ func TestGCCutShort(t *testing.T) {
 		t.Fatal(err)
 	}
 }
+
+// TestGCRanges compares ranges with gaps, different progress and different floors against the model.
+func TestGCRanges(t *testing.T) {
+	const groups = 5
+	h, e, m := newHistory(3), openMem(t, vfs.NewMem()), mvcc.NewMemStore()
+	defer e.Close()
+	var through [groups + 1]mvcc.Revision
+	pace := func() error { return nil }
+	for round := range 12 {
+		for range 60 {
+			g := 1 + h.rng.Uint64N(groups)
+			events, position := h.batch(g)
+			commit(t, e, g, events, position)
+			commit(t, m, g, events, position)
+		}
+		var ranges []mvcc.GCRange
+		for g := 1; g <= min(2+round, groups); g++ {
+			if h.rng.IntN(4) > 0 {
+				to := h.rev - mvcc.Revision(h.rng.IntN(40))
+				ranges = append(ranges, mvcc.GCRange{Span: groupSpan(uint64(g)), From: through[g], To: to})
+				through[g] = to
+			}
+		}
+		got, errEngine := e.GCRanges(t.Context(), ranges, pace)
+		want, errModel := m.GCRanges(t.Context(), ranges, pace)
+		if err := errors.Join(errEngine, errModel); err != nil || got.Removed != want.Removed || got.Bytes != want.Bytes {
+			t.Fatalf("round %d: %+v, want %+v: %v", round, got, want, err)
+		}
+		compare(t, dump(t, e, mvcc.Span{}, h.rev), dump(t, m, mvcc.Span{}, h.rev))
+		checkIndex(t, e)
+	}
+	// With nothing left to remove, all ranges together visit what one does.
+	var all []mvcc.GCRange
+	for g := range uint64(groups) {
+		all = append(all, mvcc.GCRange{Span: groupSpan(g + 1), From: 1, To: h.rev})
+	}
+	var visited [3]int64
+	for i, ranges := range [][]mvcc.GCRange{all, all, all[:1]} {
+		st, err := e.GCRanges(t.Context(), ranges, pace)
+		if visited[i] = st.Visited; err != nil {
+			t.Fatal(err)
+		}
+	}
+	if visited[1] != visited[2] {
+		t.Errorf("%d ranges visit %d records, one visits %d", groups, visited[1], visited[2])
+	}
+}

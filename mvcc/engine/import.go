@@ -154,8 +154,8 @@ func (i *Import) add(key, value []byte) error {
 // may commit from before Install until it returns. Collections of the span are voided.
 //
 // Rule D3, and why. Without a log Pebble makes an ingest durable at once, ahead of earlier
-// batches, when it overlaps no memtable; and only queues it in memory when it does (A7). So the
-// engine is flushed before: what the ingest must not overtake is on disk. It is flushed after, and
+// batches, when it overlaps no memtable; and only queues it in memory when it does (A7). So
+// prepareIngest orders it behind those batches. The engine is flushed afterwards, and
 // the position is read back from durable state only: the caller resets its log on that word.
 func (i *Import) Install(position []byte) error {
 	if i.err == nil && !i.in.done() {
@@ -178,12 +178,12 @@ func (i *Import) install(position []byte) error {
 	if err := i.data.closeTable(); err != nil {
 		return err
 	}
-	if err := e.Flush(); err != nil {
-		return err
-	}
 	rest := i.newTables("rest")
 	delta, err := i.stageRest(&rest, position)
 	if err != nil {
+		return err
+	}
+	if err := e.prepareIngest(); err != nil {
 		return err
 	}
 	if i.beforeIngest != nil {

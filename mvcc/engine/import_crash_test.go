@@ -6,6 +6,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
@@ -209,4 +211,39 @@ func installAndCrash(t *testing.T) (lost bool) {
 		t.Fatal(err)
 	}
 	return !survived
+}
+
+// TestIngestFollowsEarlierBatches crashes during an install that follows a batch which shares no key with it (D3).
+func TestIngestFollowsEarlierBatches(t *testing.T) {
+	stream, position, _ := someStream(t)
+	fs := newCrashingFS(1)
+	e := openMem(t, fs)
+	defer e.Close()
+	i := stage(t, e, 1, stream)
+	defer i.Close()
+	earlier := appendVersionKey(nil, []byte("elsewhere"), 1)
+	if err := e.db.Set(earlier, nil, pebble.NoSync); err != nil {
+		t.Fatal(err)
+	}
+	fs.armed.Store(true)
+	if err := i.Install(position); err != nil || e.flushes.started.Load() != 1 {
+		t.Fatalf("%d flushes, want 1: %v", e.flushes.started.Load(), err)
+	}
+	fs.armed.Store(false)
+	fs.mu.Lock()
+	images := append(slices.Clone(fs.images), fs.image())
+	fs.mu.Unlock()
+	for n, image := range images {
+		r := openMem(t, image)
+		_, installed, err := r.Position(1)
+		if installed {
+			var closer io.Closer
+			if _, closer, err = r.db.Get(earlier); err == nil {
+				err = closer.Close()
+			}
+		}
+		if err := errors.Join(err, r.Close()); err != nil {
+			t.Fatalf("crash %d: %v", n, err)
+		}
+	}
 }

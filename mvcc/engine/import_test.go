@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"sync"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -150,10 +151,6 @@ func TestInstallVoidsGC(t *testing.T) {
 	defer e.Close()
 	install(t, e, 1, stream, position)
 	e.gc = gcLimits{visits: 1 << 20, removes: 1 << 20}
-	run, err := e.installs.beginGC(groupSpan(1))
-	if err != nil {
-		t.Fatal(err)
-	}
 	i := stage(t, e, 1, stream)
 	i.beforeIngest = func() {
 		if _, err := e.GC(context.Background(), groupSpan(1), 0, 1000, nil); !errors.Is(err, ErrSpanReplaced) {
@@ -163,14 +160,11 @@ func TestInstallVoidsGC(t *testing.T) {
 			t.Errorf("collection of another span: %v", err)
 		}
 	}
-	if err := i.Install(position); err != nil {
-		t.Fatal(err)
+	ranges := []mvcc.GCRange{{Span: groupSpan(1), To: 1000}, {Span: groupSpan(2), To: 1000}}
+	_, err := e.GCRanges(t.Context(), ranges, sync.OnceValue(func() error { return i.Install(position) }))
+	if err != nil || !ranges[0].Abandoned || ranges[1].Abandoned {
+		t.Fatalf("want only the first range abandoned: %v, %v", ranges, err)
 	}
-	c := &gcChunk{e: e, span: groupSpan(1), to: 1000, next: appendIndexKey(nil, 0, 0)}
-	if err := c.collect(run); !errors.Is(err, ErrSpanReplaced) {
-		t.Fatalf("collection went on: %v", err)
-	}
-	e.installs.endGC(run)
 	compare(t, groupDump(t, e, 1), want)
 	if err := i.Close(); err != nil {
 		t.Fatal(err)

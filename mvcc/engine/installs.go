@@ -13,8 +13,8 @@ import (
 // floor that came with the import and starts again.
 var ErrSpanReplaced = errors.New("engine: span was replaced by a snapshot")
 
-// installs keeps collections and imports of overlapping spans apart: an import voids collections
-// that run, and none may start while it runs.
+// installs keeps collections and imports of overlapping spans apart: a collection abandons the
+// ranges that meet an import.
 type installs struct {
 	mu      sync.Mutex // held over each commit of a collection
 	running []mvcc.Span
@@ -23,8 +23,7 @@ type installs struct {
 
 // gcRun is a collection that is under way.
 type gcRun struct {
-	span mvcc.Span
-	void bool // guarded by installs.mu
+	replaced []mvcc.Span // imports that it has not seen yet; guarded by installs.mu
 }
 
 func overlaps(a, b mvcc.Span) bool { return !a.Intersect(b).Empty() }
@@ -34,9 +33,7 @@ func (i *installs) begin(span mvcc.Span) {
 	defer i.mu.Unlock()
 	i.running = append(i.running, span)
 	for _, g := range i.gcs {
-		if overlaps(g.span, span) {
-			g.void = true
-		}
+		g.replaced = append(g.replaced, span)
 	}
 }
 
@@ -47,17 +44,25 @@ func (i *installs) end(span mvcc.Span) {
 	i.running = slices.Delete(i.running, n, n+1)
 }
 
-func (i *installs) beginGC(span mvcc.Span) (*gcRun, error) {
+func (i *installs) beginGC() *gcRun {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	for _, s := range i.running {
-		if overlaps(s, span) {
-			return nil, ErrSpanReplaced
+	g := &gcRun{replaced: slices.Clone(i.running)}
+	i.gcs = append(i.gcs, g)
+	return g
+}
+
+// abandonLocked marks the ranges that have met an import since the last call, and reports whether there were any.
+func (g *gcRun) abandonLocked(ranges []mvcc.GCRange) (found bool) {
+	for _, span := range g.replaced {
+		for i := range ranges {
+			if r := &ranges[i]; !r.Abandoned && overlaps(r.Span, span) {
+				r.Abandoned, found = true, true
+			}
 		}
 	}
-	g := &gcRun{span: span}
-	i.gcs = append(i.gcs, g)
-	return g, nil
+	g.replaced = nil
+	return found
 }
 
 func (i *installs) endGC(g *gcRun) {

@@ -17,6 +17,27 @@ func (e *Engine) Positions() (map[uint64][]byte, error) { return positions(e.src
 // there (D6).
 func (e *Engine) DurablePositions() (map[uint64][]byte, error) { return positions(e.src, true) }
 
+// DurablePositionsOf is DurablePositions for some groups, preferably in ascending order.
+func (e *Engine) DurablePositionsOf(groups []uint64) (map[uint64][]byte, error) {
+	it, err := e.db.NewIter(&pebble.IterOptions{OnlyReadGuaranteedDurable: true})
+	if err != nil {
+		return nil, fmt.Errorf("engine: positions: %w", err)
+	}
+	found := make(map[uint64][]byte, len(groups))
+	for _, g := range groups {
+		if it.SeekPrefixGE(appendPositionKey(nil, g)) {
+			found[g], err = positionValue(it)
+		}
+		if err != nil || it.Error() != nil {
+			break
+		}
+	}
+	if err = errors.Join(err, it.Close()); err != nil {
+		return nil, fmt.Errorf("engine: positions: %w", err)
+	}
+	return found, nil
+}
+
 // Position returns the visible position of a group.
 func (r reader) Position(group uint64) ([]byte, bool, error) { return position(r.src, group, false) }
 

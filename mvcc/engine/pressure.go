@@ -40,6 +40,7 @@ func (e *Engine) Stalled() bool { return e.pressure.high.Load() || e.pressure.st
 // wrote counts committed bytes and has the pressure looked at every eighth of a memtable, more
 // often while memtables grow.
 func (e *Engine) wrote(n int64) {
+	e.flushes.written.Add(n)
 	step := e.o.MemTableBytes / 8
 	if e.pressure.growing.Load() {
 		step = min(step, growthStepBytes)

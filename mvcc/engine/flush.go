@@ -1,0 +1,52 @@
+package engine
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2"
+)
+
+// flushes lets callers of Flush share one. Each flush adds a sublevel to L0, however little it holds.
+type flushes struct {
+	running  sync.Mutex
+	started  atomic.Uint64
+	finished uint64       // guarded by running
+	written  atomic.Int64 // bytes committed since the last one started
+}
+
+// Flush makes everything visible durable. It returns early when the engine has failed.
+func (e *Engine) Flush() error {
+	f := &e.flushes
+	earlier := f.started.Load() // these may have missed the caller's writes
+	f.running.Lock()
+	defer f.running.Unlock()
+	if f.finished > earlier {
+		return nil
+	}
+	number := f.started.Add(1)
+	f.written.Store(0)
+	done, err := e.db.AsyncFlush()
+	if err != nil {
+		return fmt.Errorf("engine: flush: %w", err)
+	}
+	select {
+	case <-done:
+		f.finished = number
+		return nil
+	case <-e.fatal:
+		// Pebble repeats a failed flush for ever.
+		return fmt.Errorf("engine: flush after a fatal error: %w", e.fatalErr)
+	}
+}
+
+// prepareIngest keeps the next ingest from becoming durable ahead of earlier batches (D3). Every ingest changes the
+// totals, so after a write to them Pebble queues it behind the memtable, and one flush covers both. A large memtable
+// is flushed beforehand all the same: Pebble blocks writers if several ingests wait behind it.
+func (e *Engine) prepareIngest() error {
+	if e.flushes.written.Load() > e.o.MemTableBytes/16 {
+		return e.Flush()
+	}
+	return e.db.Merge(keyTotals, appendSum(nil, totals{}), pebble.NoSync)
+}

@@ -1,0 +1,6 @@
+//go:build !unix
+
+package engine
+
+// openFilesMax selects Pebble's default.
+func openFilesMax() int { return 0 }

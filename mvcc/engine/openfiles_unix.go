@@ -1,0 +1,15 @@
+//go:build unix
+
+package engine
+
+import "syscall"
+
+// openFilesMax gives Pebble a quarter of the process's descriptors. A large store has thousands of files, and with
+// Pebble's default of 1,000 most reads would open one.
+func openFilesMax() int {
+	var limit syscall.Rlimit
+	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
+		return 0 // the default
+	}
+	return int(min(max(limit.Cur/4, 1000), 1<<15))
+}
