@@ -113,6 +113,11 @@ func Meet(id datadir.Identity, s *admissionpb.Status, dialed bool, mutants Mutan
 		return id, &LostDataError{Member: peer, OldCopy: !s.Joining}
 	}
 	if s.RecipientRun != nil && (id.Joining || !continues(id.Runs, runOf(s.RecipientRun))) {
+		// The peer may be left over from an earlier cluster with the same flags, and must not stop all members
+		// of this one. A store that needs other voters is checked by them.
+		if !id.Joining && !isMember(&id, peer) && hasOtherVoter(&id) {
+			return id, fmt.Errorf("store %s knew member %s with another data directory: the store belongs to an earlier cluster, or that directory is outdated", peer, id.StoreID)
+		}
 		id.Outdated = true
 		return id, CheckSelf(&id)
 	}
@@ -201,6 +206,12 @@ func recordStart(id datadir.Identity, store raftid.StoreID, run datadir.Run, mut
 
 func isMember(id *datadir.Identity, store raftid.StoreID) bool {
 	return slices.ContainsFunc(Members(id), func(m pdpb.Member) bool { return m.ID == store })
+}
+
+func hasOtherVoter(id *datadir.Identity) bool {
+	return slices.ContainsFunc(Members(id), func(m pdpb.Member) bool {
+		return m.ID != id.StoreID && m.State == pdpb.MemberVoter && m.Started && !m.Leaving
+	})
 }
 
 // Members lists the members by id: those of the table, or the founders at level 1.

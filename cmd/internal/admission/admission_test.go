@@ -209,3 +209,17 @@ func TestIdentify(t *testing.T) {
 		}
 	}
 }
+
+// A cluster is founded again with the same flags, and a member that had joined its predecessor comes back.
+func TestStrangerStopsOnlySoleVoter(t *testing.T) {
+	for state, stops := range map[pdpb.MemberState]bool{pdpb.MemberVoter: false, pdpb.MemberLearner: true, pdpb.MemberPromoting: true} {
+		self, stranger := member(1, 99), member(4, 1)
+		stranger.Table, stranger.Started = table(50, 1, 2, 4), map[raftid.StoreID]datadir.Run{1: {Start: 1, ID: 10}}
+		self.Table = table(1, 1, 2)
+		self.Table.Members[1].State, self.Table.Members[1].Started = state, true
+		next, err := Meet(*self, Status(stranger, false, 1, 0), false, Mutants{})
+		if err == nil || next.Outdated != stops || next.Table.Version != 1 {
+			t.Errorf("beside a %v: outdated %t, table version %d, %v", state, next.Outdated, next.Table.Version, err)
+		}
+	}
+}

@@ -105,7 +105,8 @@ func (a *Agent) Introduce(to raftid.StoreID, send func([]byte) ([]byte, error)) 
 		return a.Unintroduced(to)
 	}
 	if err == nil {
-		err = a.meet(response.Status, true)
+		// Whoever responds in place of the dialed member is not at its own URL.
+		err = a.meet(response.Status, raftid.StoreID(response.Status.GetStoreId()) == to)
 	}
 	if err == nil && response.Refusal != "" {
 		err = errors.New(response.Refusal)

@@ -48,7 +48,7 @@ func (s *Startup) CompleteIdentity(ctx context.Context, id datadir.Identity, log
 		}
 	}
 	id = admission.LearnStores(id, local.stores, admission.Mutants{})
-	if err := admission.CheckSelf(&id); err != nil {
+	if err := cmp.Or(admission.CheckSelf(&id), s.checkOwner(&id)); err != nil {
 		return id, err
 	}
 	return id, datadir.WriteIdentity(s.Flags.DataDir, id)

@@ -1,10 +1,15 @@
 package peering
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
 	"time"
 
 	"go.uber.org/zap"
@@ -107,6 +112,41 @@ func (s *Startup) check(id *datadir.Identity) error {
 		return fmt.Errorf("data directory %s holds a store in %s mode, and the flags ask for %s mode: the mode of a store cannot be changed by a flag; start it as before, or name another --data-dir%s", f.DataDir, id.Mode, s.Mode, hint)
 	case id.Name != f.Name:
 		f.Log().Warn("data directory was created under another member name", zap.String("created-as", id.Name), zap.String("name", f.Name))
+	}
+	return cmp.Or(s.checkOwner(id), s.checkLogExists(id))
+}
+
+// checkLogExists refuses an identity whose log was deleted: peers would admit it, and it could vote twice (N0).
+// This must precede opening the log, which creates an empty one.
+func (s *Startup) checkLogExists(id *datadir.Identity) error {
+	registered := slices.ContainsFunc(admission.Members(id), func(m pdpb.Member) bool { return m.ID == id.StoreID && len(m.ClientURLs) > 0 })
+	if id.Joining || id.Claim != 0 && !registered {
+		return nil // the first start may have ended before it created the log
+	}
+	dir := filepath.Join(s.Flags.DataDir, datadir.WALDir)
+	switch files, err := os.ReadDir(dir); {
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return err
+	case len(files) == 0:
+		return fmt.Errorf("the log in %s is gone, and with it this member's votes and acknowledged writes: bring it back as it was, or %s", dir, admission.ReplaceAdvice(id.StoreID))
+	}
+	return nil
+}
+
+// checkOwner refuses a directory that was copied to another member's machine, where it would run beside the
+// original. Neither a new name nor a reused URL alone shows that: the cached table may predate a member update.
+func (s *Startup) checkOwner(id *datadir.Identity) error {
+	f := s.Flags
+	if f.Name == id.Name {
+		return nil
+	}
+	for _, m := range admission.Members(id) {
+		for _, u := range f.InitialAdvertisePeerURLs {
+			if m.ID != id.StoreID && slices.Contains(m.PeerURLs, u.String()) {
+				return fmt.Errorf("data directory %s belongs to member %s (%s), but the flags describe member %s: correct --name and the peer URLs, name another --data-dir, or %s",
+					f.DataDir, id.StoreID, id.Name, m.ID, admission.ReplaceAdvice(m.ID))
+			}
+		}
 	}
 	return nil
 }

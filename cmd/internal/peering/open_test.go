@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/fstest"
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/datadir"
@@ -25,7 +26,8 @@ func startup(t *testing.T, dir, flags string) *Startup {
 	return s
 }
 
-// Flags may change until the node could have voted (A7). Once it has joined, only the mode is compared (N4, A16).
+// Flags may change until the node could have voted (A7). Once it has joined, only another mode or another member's
+// name and URL are refused (N4, A16).
 func TestFlagsAfterFirstStart(t *testing.T) {
 	for _, other := range []string{"--initial-cluster-token=x", "--name=b --initial-advertise-peer-urls=unix://b:1", "--single-group"} {
 		dir := t.TempDir()
@@ -43,7 +45,7 @@ func TestFlagsAfterFirstStart(t *testing.T) {
 			}
 		}
 
-		if err := os.Mkdir(filepath.Join(dir, datadir.WALDir), 0o700); err != nil {
+		if err := os.CopyFS(filepath.Join(dir, datadir.WALDir), fstest.MapFS{"segment": {}}); err != nil {
 			t.Fatal(err)
 		}
 		if _, err := startup(t, dir, other).Open(t.Context()); err == nil || !strings.Contains(err.Error(), "the directory may be removed") {
@@ -54,10 +56,15 @@ func TestFlagsAfterFirstStart(t *testing.T) {
 		if err := datadir.WriteIdentity(dir, id); err != nil {
 			t.Fatal(err)
 		}
+		for _, flags := range []string{"--name=b", "--initial-advertise-peer-urls=unix://b:1"} {
+			if err := startup(t, dir, flags).check(&id); err != nil {
+				t.Errorf("%q after joining: %v", flags, err)
+			}
+		}
 		got, err := startup(t, dir, other).Open(t.Context())
-		if other == "--single-group" {
+		if !strings.HasPrefix(other, "--initial-cluster-token") {
 			if err == nil || strings.Contains(err.Error(), "may be removed") {
-				t.Errorf("another mode after joining: %v", err)
+				t.Errorf("%q after joining: %v", other, err)
 			}
 		} else if err != nil || got.ClusterID != id.ClusterID || got.StoreID != id.StoreID || got.Starts != 4 {
 			t.Errorf("%q after joining: %+v, %v", other, got, err)

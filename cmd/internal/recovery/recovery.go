@@ -123,8 +123,10 @@ func (r *Recovery) identifyAll() error {
 	return r.checkNotSole(members)
 }
 
+// checkNotSole exempts an outdated directory, which cannot start again without a new generation.
 func (r *Recovery) checkNotSole(members []pdpb.Store) error {
-	if len(r.o.From) == 0 && len(members) == 1 && members[0].ID == r.survivors[0].identity.StoreID {
+	id := &r.survivors[0].identity
+	if len(r.o.From) == 0 && len(members) == 1 && members[0].ID == id.StoreID && !id.Outdated {
 		return ErrSoleMember
 	}
 	return nil
