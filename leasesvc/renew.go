@@ -115,12 +115,21 @@ func (s *Service) here(q request) (answer, chan struct{}) {
 	return a, ch
 }
 
+// LoadCounter is the optional part of a Cluster that counts renewals and time-to-live queries as load on the
+// region of the lease's record. CountRequest must not block or call the Service.
+type LoadCounter interface {
+	CountRequest(region pdpb.RegionID, lease int64)
+}
+
 // answerLocked answers a question from the core. With Unconfirmed comes a channel that is closed when
 // the region's term is confirmed; it is not when that fails.
 func (s *Service) answerLocked(q request) (a answer, confirmed chan struct{}) {
 	d, ok := s.cfg.Store.LeaseHome(q.id)
 	if !ok {
 		return answer{out: Elsewhere}, nil
+	}
+	if c, ok := s.cfg.Cluster.(LoadCounter); ok {
+		c.CountRequest(d.ID, q.id)
 	}
 	now := s.now()
 	switch q.kind {

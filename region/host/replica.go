@@ -7,6 +7,7 @@ import (
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/region"
+	"braid/region/load"
 )
 
 // activeTicks is how long a replica receives ticks after it was woken: longer than any wait that it counts in
@@ -25,6 +26,9 @@ type Replica struct {
 	span    mvcc.Span  // its claim (X3); guarded by Host.mu
 	running bool       // its group is; guarded by Host.lifecycle
 	gc      gcProgress // guarded by Host.gc
+
+	meter load.Meter
+	stats replicaStats // guarded by Reporter.mu
 
 	initialized atomic.Bool
 	ticks       atomic.Int32 // left until it leaves the active list

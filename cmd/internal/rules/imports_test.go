@@ -35,7 +35,7 @@ type wall struct {
 }
 
 // leaves are wire types, ids and the rules of etcd's API: everybody may import them.
-var leaves = []string{"raftstore/raftid", "raftstore/rpcid", "pd/pdpb", "region/regionpb", "mvcc/etcdrule"}
+var leaves = []string{"raftstore/raftid", "raftstore/rpcid", "pd/pdpb", "pd/pdpb/statspb", "region/regionpb", "mvcc/etcdrule"}
 
 // walls are matched from the top; the first whose path covers a package holds.
 var walls = []wall{

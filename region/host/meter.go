@@ -1,0 +1,135 @@
+package host
+
+import (
+	"bytes"
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"braid/mvcc"
+	"braid/region"
+	"braid/region/load"
+	"braid/region/regionpb"
+)
+
+// A request counts once more for so many bytes written or keys returned.
+const (
+	bytesPerUnit = 4 << 10
+	keysPerUnit  = 32
+)
+
+// Write counts a write and proposes it.
+func (r *Replica) Write(w *region.Write) {
+	if w.Lease != nil {
+		r.countLease(load.Write, w.Lease.ID)
+	} else if r.meter.Count(load.Write, writeUnits(w.Txn)) {
+		var keys extent
+		keys.addTxn(w.Txn)
+		r.meter.Record(load.Request(keys))
+	}
+	r.Replica.Write(w)
+}
+
+// Lock counts an attempt as a write and takes its locks.
+func (r *Replica) Lock(l *region.Lock) {
+	if r.meter.Count(load.Write, 1) {
+		var keys extent
+		for _, s := range l.Spans {
+			if s.Lease != 0 {
+				keys.add(regionpb.LeasePlace(s.Lease))
+			} else {
+				keys.addSpan(s.Span)
+			}
+		}
+		r.meter.Record(load.Request(keys))
+	}
+	r.Replica.Lock(l)
+}
+
+// Read is region.Replica.Read, counted.
+func (r *Replica) Read(ctx context.Context, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+	resp, err := r.Replica.Read(ctx, req)
+	if err == nil {
+		r.countRead(req, resp)
+	}
+	return resp, err
+}
+
+// TryRead is region.Replica.TryRead, counted.
+func (r *Replica) TryRead(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+	resp, err := r.Replica.TryRead(req)
+	if err == nil {
+		r.countRead(req, resp)
+	}
+	return resp, err
+}
+
+// CountRenewal counts a keepalive or a time-to-live query, which do not pass through the replica.
+func (r *Replica) CountRenewal(lease int64) { r.countLease(load.Lease, lease) }
+
+func (r *Replica) countLease(kind load.Kind, id int64) {
+	if r.meter.Count(kind, 1) {
+		r.meter.Record(load.Request{First: regionpb.LeasePlace(id)})
+	}
+}
+
+func (r *Replica) countRead(req *regionpb.ReadRequest, resp *regionpb.ReadResponse) {
+	for _, key := range req.Keys {
+		if r.meter.Count(load.Read, 1) {
+			r.meter.Record(load.Request{First: key})
+		}
+	}
+	if len(req.Keys) > 0 || !r.meter.Count(load.Read, 1+len(resp.KVs)/keysPerUnit) {
+		return
+	}
+	keys := load.Request{First: req.Span.Start}
+	if n := len(resp.KVs); n > 1 {
+		keys.Last = resp.KVs[n-1].Key
+	}
+	r.meter.Record(keys)
+}
+
+func writeUnits(txn *pb.TxnRequest) int {
+	size := 0
+	for _, op := range txn.GetSuccess() {
+		size += len(op.GetRequestPut().GetValue())
+	}
+	return max(1, len(txn.GetSuccess())) + size/bytesPerUnit
+}
+
+// extent collects the lowest and highest key of a request.
+type extent load.Request
+
+func (e *extent) add(key []byte) {
+	if len(key) == 0 {
+		return
+	}
+	if e.First == nil || bytes.Compare(key, e.First) < 0 {
+		e.First = key
+	}
+	if bytes.Compare(key, e.Last) > 0 {
+		e.Last = key
+	}
+}
+
+func (e *extent) addSpan(s mvcc.Span) {
+	e.add(s.Start)
+	if bytes.Compare(s.End, s.Start) > 0 {
+		e.add(bytes.TrimSuffix(s.End, []byte{0})) // the span of one key ends with that key
+	}
+}
+
+func (e *extent) addTxn(txn *pb.TxnRequest) {
+	for _, c := range txn.GetCompare() {
+		e.addSpan(mvcc.Span{Start: c.Key, End: c.RangeEnd})
+	}
+	for _, ops := range [][]*pb.RequestOp{txn.GetSuccess(), txn.GetFailure()} {
+		for _, op := range ops {
+			get, del := op.GetRequestRange(), op.GetRequestDeleteRange()
+			e.add(op.GetRequestPut().GetKey())
+			e.addSpan(mvcc.Span{Start: get.GetKey(), End: get.GetRangeEnd()})
+			e.addSpan(mvcc.Span{Start: del.GetKey(), End: del.GetRangeEnd()})
+			e.addTxn(op.GetRequestTxn())
+		}
+	}
+}

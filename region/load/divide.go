@@ -1,0 +1,94 @@
+package load
+
+import (
+	"bytes"
+	"slices"
+	"sort"
+
+	"braid/pd/pdpb/statspb"
+)
+
+// samplePerPartMin is the fewest sampled requests that justify a part.
+const samplePerPartMin = 16
+
+// Divide returns ascending keys that divide a sample into about so many equal parts, or why there are none.
+//
+// Every part must have requests in both the oldest and the newest quarter of the sample. Otherwise the load is
+// moving, and one part would soon have all of it and be split again. At most a quarter of a part's requests may
+// cross a boundary, because they become transactions between regions.
+func Divide(sample []Request, parts int) *statspb.SplitResponse {
+	n := len(sample)
+	if parts = min(parts, n/samplePerPartMin); parts < 2 {
+		return &statspb.SplitResponse{Outcome: statspb.SplitResponse_NO_KEY}
+	}
+	all, oldest, newest := sortedKeys(sample), sortedKeys(sample[:n/4]), sortedKeys(sample[n-n/4:])
+	var keys [][]byte
+	var previous []byte
+	spanning := false
+	for _, key := range all.boundaries(parts) {
+		switch {
+		case !oldest.divides(previous, key, parts) || !newest.divides(previous, key, parts):
+		case 4*parts*crossing(sample, key) > n:
+			spanning = true
+		default:
+			keys, previous = append(keys, key), key
+		}
+	}
+	switch median := all[n/2]; {
+	case len(keys) > 0:
+		return &statspb.SplitResponse{Outcome: statspb.SplitResponse_SPLIT, Keys: keys}
+	case spanning || 2*crossing(sample, append(bytes.Clone(median), 0)) > n:
+		return &statspb.SplitResponse{Outcome: statspb.SplitResponse_SPANNING}
+	case 2*(all.through(median)-all.below(median)) >= n:
+		return &statspb.SplitResponse{Outcome: statspb.SplitResponse_HOT_KEY, Keys: [][]byte{median}}
+	}
+	return &statspb.SplitResponse{Outcome: statspb.SplitResponse_APPEND_POINT, Keys: [][]byte{newest[len(newest)/2]}}
+}
+
+func crossing(sample []Request, key []byte) (n int) {
+	for _, r := range sample {
+		if bytes.Compare(r.First, key) < 0 && bytes.Compare(key, r.Last) <= 0 {
+			n++
+		}
+	}
+	return n
+}
+
+// keyList is sorted and may repeat keys.
+type keyList [][]byte
+
+func sortedKeys(sample []Request) keyList {
+	keys := make(keyList, len(sample))
+	for i, r := range sample {
+		keys[i] = r.First
+	}
+	slices.SortFunc(keys, bytes.Compare)
+	return keys
+}
+
+func (l keyList) below(key []byte) int {
+	i, _ := slices.BinarySearchFunc(l, key, bytes.Compare)
+	return i
+}
+
+func (l keyList) through(key []byte) int {
+	return sort.Search(len(l), func(i int) bool { return bytes.Compare(l[i], key) > 0 })
+}
+
+// boundaries returns the quantiles. A key that fills half a part gets a boundary on both sides.
+func (l keyList) boundaries(parts int) (keys [][]byte) {
+	for i := 1; i < parts; i++ {
+		key := l[i*len(l)/parts]
+		keys = append(keys, key)
+		if end := l.through(key); end < len(l) && 2*parts*(end-l.below(key)) >= len(l) {
+			keys = append(keys, l[end])
+		}
+	}
+	return keys
+}
+
+// divides reports whether [previous, key) and the keys from key on each hold a quarter of a part.
+func (l keyList) divides(previous, key []byte, parts int) bool {
+	at := l.below(key)
+	return 4*parts*min(at-l.below(previous), len(l)-at) >= len(l)
+}

@@ -1,0 +1,88 @@
+// Package load counts the requests that a replica serves, and finds keys that divide them evenly.
+//
+// Counting costs one atomic addition. Keys are sampled only while the scheduler considers a split.
+package load
+
+import (
+	"bytes"
+	"sync"
+	"sync/atomic"
+)
+
+// Kind is a class of requests.
+type Kind int
+
+// The kinds differ in who does the work.
+const (
+	Write Kind = iota // every replica
+	Read              // one replica
+	Lease             // the leader
+	NumKinds
+)
+
+const (
+	// SampleMax bounds a sample. It sizes each of eight parts to about 3%.
+	SampleMax = 8192
+	// keyBytesMax bounds a sampled key. A prefix is as good a boundary as the key.
+	keyBytesMax = 512
+)
+
+// Request is the lowest and the highest key of a sampled request. Last may be nil if it has one key.
+type Request struct{ First, Last []byte }
+
+// Meter is safe for concurrent use. The zero value counts and does not sample.
+type Meter struct {
+	counts [NumKinds]atomic.Uint64
+	stride atomic.Uint64 // one unit in so many is sampled; zero for none
+
+	mu     sync.Mutex
+	sample []Request
+}
+
+// Count adds a request that costs so many units, and reports whether to Record it.
+func (m *Meter) Count(kind Kind, units int) bool {
+	n, stride := m.counts[kind].Add(uint64(units)), m.stride.Load()
+	// Hashed, because a fixed stride would see only some keys of a periodic load.
+	return stride != 0 && (n*0x9e3779b97f4a7c15>>32)*stride>>32 < uint64(units)
+}
+
+// Record adds a copy of a request's keys to the sample.
+func (m *Meter) Record(r Request) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.stride.Load() == 0 {
+		return
+	}
+	prefix := func(key []byte) []byte { return bytes.Clone(key[:min(len(key), keyBytesMax)]) }
+	if m.sample = append(m.sample, Request{prefix(r.First), prefix(r.Last)}); len(m.sample) == SampleMax {
+		m.stride.Store(0)
+	}
+}
+
+// Take returns the units counted since the last call.
+func (m *Meter) Take() (counts [NumKinds]uint64) {
+	for kind := range counts {
+		if m.counts[kind].Load() != 0 {
+			counts[kind] = m.counts[kind].Swap(0)
+		}
+	}
+	return counts
+}
+
+// StartSample begins a sample of about the next so many units.
+func (m *Meter) StartSample(units uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.sample = nil
+	m.stride.Store(max(1, units/SampleMax))
+}
+
+// EndSample returns the sample, oldest request first.
+func (m *Meter) EndSample() []Request {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	sample := m.sample
+	m.sample = nil
+	m.stride.Store(0)
+	return sample
+}
