@@ -30,6 +30,8 @@ func Apply(d *order.Directory, cmd *pdpb.Command, mutants order.Mutants) (*pdpb.
 	case pdpb.ReadTable:
 	case pdpb.Convert:
 		refusal = convert(c)
+	case pdpb.PauseScheduler, pdpb.ResumeScheduler:
+		c.Paused = cmd.Kind == pdpb.PauseScheduler
 	case pdpb.AddMember:
 		refusal = add(c, cmd)
 	case pdpb.StartMove:

@@ -81,6 +81,8 @@ type Cluster struct {
 	PD     Descriptor
 	Moves  []Move  // unfinished, at most one per group
 	Merges []Merge // unfinished, at most one per region
+	// Paused keeps the scheduler from starting operators.
+	Paused bool
 }
 
 // MultiGroup reports whether there is a table and its placement group is a Raft group of its own.
@@ -169,12 +171,16 @@ const (
 	CommitMerge
 	// Convert changes a single-group cluster to multi-group mode (V3). Repeating it succeeds.
 	Convert
+	// PauseScheduler sets Cluster.Paused.
+	PauseScheduler
+	// ResumeScheduler clears it.
+	ResumeScheduler
 )
 
 func (k CommandKind) String() string {
 	return enumName(k, "none", "raise-level", "add", "claim", "update", "promote", "finish-promotion",
 		"remove", "finish-removal", "drain", "undrain", "start-move", "cancel-move", "read-table",
-		"start-merge", "cancel-merge", "open-merge", "commit-merge", "convert")
+		"start-merge", "cancel-merge", "open-merge", "commit-merge", "convert", "pause-scheduler", "resume-scheduler")
 }
 
 // Command changes the member table. Its preconditions are checked when it is applied.
@@ -204,6 +210,8 @@ func (c *Command) String() string {
 	case StartMerge, CancelMerge, OpenMerge, CommitMerge:
 		return fmt.Sprintf("%v %v", c.Kind, c.Merge)
 	case Convert:
+		return c.Kind.String()
+	case PauseScheduler, ResumeScheduler:
 		return c.Kind.String()
 	case AddMember:
 		return fmt.Sprintf("%v %s learner=%t", c.Kind, c.Member, c.Learner)

@@ -66,7 +66,7 @@ func mergeFromProto(m *clusterpb.Merge) Merge {
 // Append appends the encoding of the table.
 func (c *Cluster) Append(b []byte) []byte {
 	return appendMessage(b, &clusterpb.Cluster{
-		Version: c.Version, Level: uint32(c.Level), Replicas: uint32(c.Replicas), Pd: c.PD.Append(nil),
+		Version: c.Version, Paused: c.Paused, Level: uint32(c.Level), Replicas: uint32(c.Replicas), Pd: c.PD.Append(nil),
 		Members: convert(c.Members, func(m Member) *clusterpb.Member {
 			return &clusterpb.Member{
 				Id: uint64(m.ID), Name: validText(m.Name), PeerUrls: convert(m.PeerURLs, validText), ClientUrls: convert(m.ClientURLs, validText),
@@ -84,7 +84,7 @@ func (d *Dec) Cluster() *Cluster {
 	var c clusterpb.Cluster
 	d.message(&c)
 	return &Cluster{
-		Version: c.Version, Level: Level(c.Level), Replicas: int(c.Replicas), PD: d.embeddedDescriptor(c.Pd),
+		Version: c.Version, Paused: c.Paused, Level: Level(c.Level), Replicas: int(c.Replicas), PD: d.embeddedDescriptor(c.Pd),
 		Members: convert(c.Members, func(m *clusterpb.Member) Member {
 			return Member{
 				Store: Store{ID: raftid.StoreID(m.Id), Name: m.Name, PeerURLs: m.PeerUrls, ClientURLs: m.ClientUrls},

@@ -39,3 +39,12 @@ const (
 	ChangePeers = 90 // one step of a replica move
 	ReportPeers = 91 // the progress of replicas, from their leaders
 )
+
+// The scheduler (96 to 103).
+const (
+	StoreStats      = 96
+	AutoSplit       = 97 // choose keys and split a region
+	SchedulerStatus = 98
+	ExplainRegion   = 99
+	HoldRegion      = 100 // do not undo a manual leadership transfer
+)

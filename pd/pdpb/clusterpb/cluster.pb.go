@@ -269,6 +269,7 @@ type Cluster struct {
 	Removed       []uint64               `protobuf:"fixed64,5,rep,packed,name=removed,proto3" json:"removed,omitempty"`
 	Pd            []byte                 `protobuf:"bytes,6,opt,name=pd,proto3" json:"pd,omitempty"` // an encoded descriptor
 	Moves         []*Move                `protobuf:"bytes,7,rep,name=moves,proto3" json:"moves,omitempty"`
+	Paused        bool                   `protobuf:"varint,8,opt,name=paused,proto3" json:"paused,omitempty"`
 	Merges        []*Merge               `protobuf:"bytes,15,rep,name=merges,proto3" json:"merges,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -351,6 +352,13 @@ func (x *Cluster) GetMoves() []*Move {
 		return x.Moves
 	}
 	return nil
+}
+
+func (x *Cluster) GetPaused() bool {
+	if x != nil {
+		return x.Paused
+	}
+	return false
 }
 
 func (x *Cluster) GetMerges() []*Merge {
@@ -833,7 +841,7 @@ const file_pd_pdpb_clusterpb_cluster_proto_rawDesc = "" +
 	"\x04left\x18\x01 \x01(\x04R\x04left\x12\x14\n" +
 	"\x05right\x18\x02 \x01(\x04R\x05right\x12\x18\n" +
 	"\aattempt\x18\x03 \x01(\x04R\aattempt\x12\x16\n" +
-	"\x06aborts\x18\x04 \x01(\rR\x06aborts\"\x92\x02\n" +
+	"\x06aborts\x18\x04 \x01(\rR\x06aborts\"\xaa\x02\n" +
 	"\aCluster\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\x04R\aversion\x12\x14\n" +
 	"\x05level\x18\x02 \x01(\rR\x05level\x12\x1a\n" +
@@ -841,7 +849,8 @@ const file_pd_pdpb_clusterpb_cluster_proto_rawDesc = "" +
 	"\amembers\x18\x04 \x03(\v2\x18.braid.cluster.v1.MemberR\amembers\x12\x18\n" +
 	"\aremoved\x18\x05 \x03(\x06R\aremoved\x12\x0e\n" +
 	"\x02pd\x18\x06 \x01(\fR\x02pd\x12,\n" +
-	"\x05moves\x18\a \x03(\v2\x16.braid.cluster.v1.MoveR\x05moves\x12/\n" +
+	"\x05moves\x18\a \x03(\v2\x16.braid.cluster.v1.MoveR\x05moves\x12\x16\n" +
+	"\x06paused\x18\b \x01(\bR\x06paused\x12/\n" +
 	"\x06merges\x18\x0f \x03(\v2\x17.braid.cluster.v1.MergeR\x06merges\"\xe1\x02\n" +
 	"\aCommand\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\rR\x04kind\x12\x1d\n" +

@@ -1613,7 +1613,7 @@ var File_cmd_internal_admin_adminpb_admin_proto protoreflect.FileDescriptor
 
 const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\n" +
-	"&cmd/internal/admin/adminpb/admin.proto\x12\x0ebraid.admin.v1\">\n" +
+	"&cmd/internal/admin/adminpb/admin.proto\x12\x0ebraid.admin.v1\x1a*cmd/internal/admin/adminpb/scheduler.proto\">\n" +
 	"\x12ListRegionsRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\fR\x04from\x12\x14\n" +
 	"\x05limit\x18\x02 \x01(\rR\x05limit\"[\n" +
@@ -1727,7 +1727,7 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\"\x10\n" +
 	"\x0eConvertRequest\"/\n" +
 	"\x0fConvertResponse\x12\x1c\n" +
-	"\tconverted\x18\x01 \x01(\bR\tconverted2\xe5\x06\n" +
+	"\tconverted\x18\x01 \x01(\bR\tconverted2\x88\t\n" +
 	"\x05Admin\x12V\n" +
 	"\vListRegions\x12\".braid.admin.v1.ListRegionsRequest\x1a#.braid.admin.v1.ListRegionsResponse\x12_\n" +
 	"\x0eTransferRegion\x12%.braid.admin.v1.TransferRegionRequest\x1a&.braid.admin.v1.TransferRegionResponse\x12V\n" +
@@ -1741,7 +1741,10 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"CancelMove\x12!.braid.admin.v1.CancelMoveRequest\x1a\".braid.admin.v1.CancelMoveResponse\x12S\n" +
 	"\n" +
 	"DrainStore\x12!.braid.admin.v1.DrainStoreRequest\x1a\".braid.admin.v1.DrainStoreResponse\x12\\\n" +
-	"\rClusterStatus\x12$.braid.admin.v1.ClusterStatusRequest\x1a%.braid.admin.v1.ClusterStatusResponse\x12J\n" +
+	"\rClusterStatus\x12$.braid.admin.v1.ClusterStatusRequest\x1a%.braid.admin.v1.ClusterStatusResponse\x12_\n" +
+	"\x0ePauseScheduler\x12%.braid.admin.v1.PauseSchedulerRequest\x1a&.braid.admin.v1.PauseSchedulerResponse\x12b\n" +
+	"\x0fSchedulerStatus\x12&.braid.admin.v1.SchedulerStatusRequest\x1a'.braid.admin.v1.SchedulerStatusResponse\x12\\\n" +
+	"\rExplainRegion\x12$.braid.admin.v1.ExplainRegionRequest\x1a%.braid.admin.v1.ExplainRegionResponse\x12J\n" +
 	"\aConvert\x12\x1e.braid.admin.v1.ConvertRequest\x1a\x1f.braid.admin.v1.ConvertResponseB\"Z braid/cmd/internal/admin/adminpbb\x06proto3"
 
 var (
@@ -1759,33 +1762,39 @@ func file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP() []byte {
 var file_cmd_internal_admin_adminpb_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
 var file_cmd_internal_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_cmd_internal_admin_adminpb_admin_proto_goTypes = []any{
-	(Peer_Role)(0),                 // 0: braid.admin.v1.Peer.Role
-	(*ListRegionsRequest)(nil),     // 1: braid.admin.v1.ListRegionsRequest
-	(*ListRegionsResponse)(nil),    // 2: braid.admin.v1.ListRegionsResponse
-	(*Region)(nil),                 // 3: braid.admin.v1.Region
-	(*Peer)(nil),                   // 4: braid.admin.v1.Peer
-	(*TransferRegionRequest)(nil),  // 5: braid.admin.v1.TransferRegionRequest
-	(*TransferRegionResponse)(nil), // 6: braid.admin.v1.TransferRegionResponse
-	(*SplitRegionRequest)(nil),     // 7: braid.admin.v1.SplitRegionRequest
-	(*SplitRegionResponse)(nil),    // 8: braid.admin.v1.SplitRegionResponse
-	(*PDStatusRequest)(nil),        // 9: braid.admin.v1.PDStatusRequest
-	(*PDStatusResponse)(nil),       // 10: braid.admin.v1.PDStatusResponse
-	(*Store)(nil),                  // 11: braid.admin.v1.Store
-	(*TransferPDRequest)(nil),      // 12: braid.admin.v1.TransferPDRequest
-	(*TransferPDResponse)(nil),     // 13: braid.admin.v1.TransferPDResponse
-	(*MoveRegionRequest)(nil),      // 14: braid.admin.v1.MoveRegionRequest
-	(*MoveRegionResponse)(nil),     // 15: braid.admin.v1.MoveRegionResponse
-	(*CancelMoveRequest)(nil),      // 16: braid.admin.v1.CancelMoveRequest
-	(*CancelMoveResponse)(nil),     // 17: braid.admin.v1.CancelMoveResponse
-	(*DrainStoreRequest)(nil),      // 18: braid.admin.v1.DrainStoreRequest
-	(*DrainStoreResponse)(nil),     // 19: braid.admin.v1.DrainStoreResponse
-	(*ClusterStatusRequest)(nil),   // 20: braid.admin.v1.ClusterStatusRequest
-	(*ClusterStatusResponse)(nil),  // 21: braid.admin.v1.ClusterStatusResponse
-	(*StoreStatus)(nil),            // 22: braid.admin.v1.StoreStatus
-	(*MoveStatus)(nil),             // 23: braid.admin.v1.MoveStatus
-	(*Wait)(nil),                   // 24: braid.admin.v1.Wait
-	(*ConvertRequest)(nil),         // 25: braid.admin.v1.ConvertRequest
-	(*ConvertResponse)(nil),        // 26: braid.admin.v1.ConvertResponse
+	(Peer_Role)(0),                  // 0: braid.admin.v1.Peer.Role
+	(*ListRegionsRequest)(nil),      // 1: braid.admin.v1.ListRegionsRequest
+	(*ListRegionsResponse)(nil),     // 2: braid.admin.v1.ListRegionsResponse
+	(*Region)(nil),                  // 3: braid.admin.v1.Region
+	(*Peer)(nil),                    // 4: braid.admin.v1.Peer
+	(*TransferRegionRequest)(nil),   // 5: braid.admin.v1.TransferRegionRequest
+	(*TransferRegionResponse)(nil),  // 6: braid.admin.v1.TransferRegionResponse
+	(*SplitRegionRequest)(nil),      // 7: braid.admin.v1.SplitRegionRequest
+	(*SplitRegionResponse)(nil),     // 8: braid.admin.v1.SplitRegionResponse
+	(*PDStatusRequest)(nil),         // 9: braid.admin.v1.PDStatusRequest
+	(*PDStatusResponse)(nil),        // 10: braid.admin.v1.PDStatusResponse
+	(*Store)(nil),                   // 11: braid.admin.v1.Store
+	(*TransferPDRequest)(nil),       // 12: braid.admin.v1.TransferPDRequest
+	(*TransferPDResponse)(nil),      // 13: braid.admin.v1.TransferPDResponse
+	(*MoveRegionRequest)(nil),       // 14: braid.admin.v1.MoveRegionRequest
+	(*MoveRegionResponse)(nil),      // 15: braid.admin.v1.MoveRegionResponse
+	(*CancelMoveRequest)(nil),       // 16: braid.admin.v1.CancelMoveRequest
+	(*CancelMoveResponse)(nil),      // 17: braid.admin.v1.CancelMoveResponse
+	(*DrainStoreRequest)(nil),       // 18: braid.admin.v1.DrainStoreRequest
+	(*DrainStoreResponse)(nil),      // 19: braid.admin.v1.DrainStoreResponse
+	(*ClusterStatusRequest)(nil),    // 20: braid.admin.v1.ClusterStatusRequest
+	(*ClusterStatusResponse)(nil),   // 21: braid.admin.v1.ClusterStatusResponse
+	(*StoreStatus)(nil),             // 22: braid.admin.v1.StoreStatus
+	(*MoveStatus)(nil),              // 23: braid.admin.v1.MoveStatus
+	(*Wait)(nil),                    // 24: braid.admin.v1.Wait
+	(*ConvertRequest)(nil),          // 25: braid.admin.v1.ConvertRequest
+	(*ConvertResponse)(nil),         // 26: braid.admin.v1.ConvertResponse
+	(*PauseSchedulerRequest)(nil),   // 27: braid.admin.v1.PauseSchedulerRequest
+	(*SchedulerStatusRequest)(nil),  // 28: braid.admin.v1.SchedulerStatusRequest
+	(*ExplainRegionRequest)(nil),    // 29: braid.admin.v1.ExplainRegionRequest
+	(*PauseSchedulerResponse)(nil),  // 30: braid.admin.v1.PauseSchedulerResponse
+	(*SchedulerStatusResponse)(nil), // 31: braid.admin.v1.SchedulerStatusResponse
+	(*ExplainRegionResponse)(nil),   // 32: braid.admin.v1.ExplainRegionResponse
 }
 var file_cmd_internal_admin_adminpb_admin_proto_depIdxs = []int32{
 	3,  // 0: braid.admin.v1.ListRegionsResponse.regions:type_name -> braid.admin.v1.Region
@@ -1804,19 +1813,25 @@ var file_cmd_internal_admin_adminpb_admin_proto_depIdxs = []int32{
 	16, // 13: braid.admin.v1.Admin.CancelMove:input_type -> braid.admin.v1.CancelMoveRequest
 	18, // 14: braid.admin.v1.Admin.DrainStore:input_type -> braid.admin.v1.DrainStoreRequest
 	20, // 15: braid.admin.v1.Admin.ClusterStatus:input_type -> braid.admin.v1.ClusterStatusRequest
-	25, // 16: braid.admin.v1.Admin.Convert:input_type -> braid.admin.v1.ConvertRequest
-	2,  // 17: braid.admin.v1.Admin.ListRegions:output_type -> braid.admin.v1.ListRegionsResponse
-	6,  // 18: braid.admin.v1.Admin.TransferRegion:output_type -> braid.admin.v1.TransferRegionResponse
-	8,  // 19: braid.admin.v1.Admin.SplitRegion:output_type -> braid.admin.v1.SplitRegionResponse
-	10, // 20: braid.admin.v1.Admin.PDStatus:output_type -> braid.admin.v1.PDStatusResponse
-	13, // 21: braid.admin.v1.Admin.TransferPD:output_type -> braid.admin.v1.TransferPDResponse
-	15, // 22: braid.admin.v1.Admin.MoveRegion:output_type -> braid.admin.v1.MoveRegionResponse
-	17, // 23: braid.admin.v1.Admin.CancelMove:output_type -> braid.admin.v1.CancelMoveResponse
-	19, // 24: braid.admin.v1.Admin.DrainStore:output_type -> braid.admin.v1.DrainStoreResponse
-	21, // 25: braid.admin.v1.Admin.ClusterStatus:output_type -> braid.admin.v1.ClusterStatusResponse
-	26, // 26: braid.admin.v1.Admin.Convert:output_type -> braid.admin.v1.ConvertResponse
-	17, // [17:27] is the sub-list for method output_type
-	7,  // [7:17] is the sub-list for method input_type
+	27, // 16: braid.admin.v1.Admin.PauseScheduler:input_type -> braid.admin.v1.PauseSchedulerRequest
+	28, // 17: braid.admin.v1.Admin.SchedulerStatus:input_type -> braid.admin.v1.SchedulerStatusRequest
+	29, // 18: braid.admin.v1.Admin.ExplainRegion:input_type -> braid.admin.v1.ExplainRegionRequest
+	25, // 19: braid.admin.v1.Admin.Convert:input_type -> braid.admin.v1.ConvertRequest
+	2,  // 20: braid.admin.v1.Admin.ListRegions:output_type -> braid.admin.v1.ListRegionsResponse
+	6,  // 21: braid.admin.v1.Admin.TransferRegion:output_type -> braid.admin.v1.TransferRegionResponse
+	8,  // 22: braid.admin.v1.Admin.SplitRegion:output_type -> braid.admin.v1.SplitRegionResponse
+	10, // 23: braid.admin.v1.Admin.PDStatus:output_type -> braid.admin.v1.PDStatusResponse
+	13, // 24: braid.admin.v1.Admin.TransferPD:output_type -> braid.admin.v1.TransferPDResponse
+	15, // 25: braid.admin.v1.Admin.MoveRegion:output_type -> braid.admin.v1.MoveRegionResponse
+	17, // 26: braid.admin.v1.Admin.CancelMove:output_type -> braid.admin.v1.CancelMoveResponse
+	19, // 27: braid.admin.v1.Admin.DrainStore:output_type -> braid.admin.v1.DrainStoreResponse
+	21, // 28: braid.admin.v1.Admin.ClusterStatus:output_type -> braid.admin.v1.ClusterStatusResponse
+	30, // 29: braid.admin.v1.Admin.PauseScheduler:output_type -> braid.admin.v1.PauseSchedulerResponse
+	31, // 30: braid.admin.v1.Admin.SchedulerStatus:output_type -> braid.admin.v1.SchedulerStatusResponse
+	32, // 31: braid.admin.v1.Admin.ExplainRegion:output_type -> braid.admin.v1.ExplainRegionResponse
+	26, // 32: braid.admin.v1.Admin.Convert:output_type -> braid.admin.v1.ConvertResponse
+	20, // [20:33] is the sub-list for method output_type
+	7,  // [7:20] is the sub-list for method input_type
 	7,  // [7:7] is the sub-list for extension type_name
 	7,  // [7:7] is the sub-list for extension extendee
 	0,  // [0:7] is the sub-list for field type_name
@@ -1827,6 +1842,7 @@ func file_cmd_internal_admin_adminpb_admin_proto_init() {
 	if File_cmd_internal_admin_adminpb_admin_proto != nil {
 		return
 	}
+	file_cmd_internal_admin_adminpb_scheduler_proto_init()
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

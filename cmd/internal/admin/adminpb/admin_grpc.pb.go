@@ -22,16 +22,19 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Admin_ListRegions_FullMethodName    = "/braid.admin.v1.Admin/ListRegions"
-	Admin_TransferRegion_FullMethodName = "/braid.admin.v1.Admin/TransferRegion"
-	Admin_SplitRegion_FullMethodName    = "/braid.admin.v1.Admin/SplitRegion"
-	Admin_PDStatus_FullMethodName       = "/braid.admin.v1.Admin/PDStatus"
-	Admin_TransferPD_FullMethodName     = "/braid.admin.v1.Admin/TransferPD"
-	Admin_MoveRegion_FullMethodName     = "/braid.admin.v1.Admin/MoveRegion"
-	Admin_CancelMove_FullMethodName     = "/braid.admin.v1.Admin/CancelMove"
-	Admin_DrainStore_FullMethodName     = "/braid.admin.v1.Admin/DrainStore"
-	Admin_ClusterStatus_FullMethodName  = "/braid.admin.v1.Admin/ClusterStatus"
-	Admin_Convert_FullMethodName        = "/braid.admin.v1.Admin/Convert"
+	Admin_ListRegions_FullMethodName     = "/braid.admin.v1.Admin/ListRegions"
+	Admin_TransferRegion_FullMethodName  = "/braid.admin.v1.Admin/TransferRegion"
+	Admin_SplitRegion_FullMethodName     = "/braid.admin.v1.Admin/SplitRegion"
+	Admin_PDStatus_FullMethodName        = "/braid.admin.v1.Admin/PDStatus"
+	Admin_TransferPD_FullMethodName      = "/braid.admin.v1.Admin/TransferPD"
+	Admin_MoveRegion_FullMethodName      = "/braid.admin.v1.Admin/MoveRegion"
+	Admin_CancelMove_FullMethodName      = "/braid.admin.v1.Admin/CancelMove"
+	Admin_DrainStore_FullMethodName      = "/braid.admin.v1.Admin/DrainStore"
+	Admin_ClusterStatus_FullMethodName   = "/braid.admin.v1.Admin/ClusterStatus"
+	Admin_PauseScheduler_FullMethodName  = "/braid.admin.v1.Admin/PauseScheduler"
+	Admin_SchedulerStatus_FullMethodName = "/braid.admin.v1.Admin/SchedulerStatus"
+	Admin_ExplainRegion_FullMethodName   = "/braid.admin.v1.Admin/ExplainRegion"
+	Admin_Convert_FullMethodName         = "/braid.admin.v1.Admin/Convert"
 )
 
 // AdminClient is the client API for Admin service.
@@ -59,6 +62,12 @@ type AdminClient interface {
 	DrainStore(ctx context.Context, in *DrainStoreRequest, opts ...grpc.CallOption) (*DrainStoreResponse, error)
 	// ClusterStatus describes the stores and unfinished moves as the answering node knows them.
 	ClusterStatus(ctx context.Context, in *ClusterStatusRequest, opts ...grpc.CallOption) (*ClusterStatusResponse, error)
+	// PauseScheduler stops or resumes automatic placement. It returns once the setting is replicated.
+	PauseScheduler(ctx context.Context, in *PauseSchedulerRequest, opts ...grpc.CallOption) (*PauseSchedulerResponse, error)
+	// SchedulerStatus returns operators, store statistics and hot spots from the placement group's leader.
+	SchedulerStatus(ctx context.Context, in *SchedulerStatusRequest, opts ...grpc.CallOption) (*SchedulerStatusResponse, error)
+	// ExplainRegion says why the region that holds a key is where it is.
+	ExplainRegion(ctx context.Context, in *ExplainRegionRequest, opts ...grpc.CallOption) (*ExplainRegionResponse, error)
 	// Convert changes a single-group cluster to multi-group mode, for good. It returns once the
 	// placement group serves requests. Repeating it succeeds.
 	Convert(ctx context.Context, in *ConvertRequest, opts ...grpc.CallOption) (*ConvertResponse, error)
@@ -162,6 +171,36 @@ func (c *adminClient) ClusterStatus(ctx context.Context, in *ClusterStatusReques
 	return out, nil
 }
 
+func (c *adminClient) PauseScheduler(ctx context.Context, in *PauseSchedulerRequest, opts ...grpc.CallOption) (*PauseSchedulerResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(PauseSchedulerResponse)
+	err := c.cc.Invoke(ctx, Admin_PauseScheduler_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) SchedulerStatus(ctx context.Context, in *SchedulerStatusRequest, opts ...grpc.CallOption) (*SchedulerStatusResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(SchedulerStatusResponse)
+	err := c.cc.Invoke(ctx, Admin_SchedulerStatus_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) ExplainRegion(ctx context.Context, in *ExplainRegionRequest, opts ...grpc.CallOption) (*ExplainRegionResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(ExplainRegionResponse)
+	err := c.cc.Invoke(ctx, Admin_ExplainRegion_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminClient) Convert(ctx context.Context, in *ConvertRequest, opts ...grpc.CallOption) (*ConvertResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(ConvertResponse)
@@ -197,6 +236,12 @@ type AdminServer interface {
 	DrainStore(context.Context, *DrainStoreRequest) (*DrainStoreResponse, error)
 	// ClusterStatus describes the stores and unfinished moves as the answering node knows them.
 	ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusResponse, error)
+	// PauseScheduler stops or resumes automatic placement. It returns once the setting is replicated.
+	PauseScheduler(context.Context, *PauseSchedulerRequest) (*PauseSchedulerResponse, error)
+	// SchedulerStatus returns operators, store statistics and hot spots from the placement group's leader.
+	SchedulerStatus(context.Context, *SchedulerStatusRequest) (*SchedulerStatusResponse, error)
+	// ExplainRegion says why the region that holds a key is where it is.
+	ExplainRegion(context.Context, *ExplainRegionRequest) (*ExplainRegionResponse, error)
 	// Convert changes a single-group cluster to multi-group mode, for good. It returns once the
 	// placement group serves requests. Repeating it succeeds.
 	Convert(context.Context, *ConvertRequest) (*ConvertResponse, error)
@@ -236,6 +281,15 @@ func (UnimplementedAdminServer) DrainStore(context.Context, *DrainStoreRequest) 
 }
 func (UnimplementedAdminServer) ClusterStatus(context.Context, *ClusterStatusRequest) (*ClusterStatusResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method ClusterStatus not implemented")
+}
+func (UnimplementedAdminServer) PauseScheduler(context.Context, *PauseSchedulerRequest) (*PauseSchedulerResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method PauseScheduler not implemented")
+}
+func (UnimplementedAdminServer) SchedulerStatus(context.Context, *SchedulerStatusRequest) (*SchedulerStatusResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method SchedulerStatus not implemented")
+}
+func (UnimplementedAdminServer) ExplainRegion(context.Context, *ExplainRegionRequest) (*ExplainRegionResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method ExplainRegion not implemented")
 }
 func (UnimplementedAdminServer) Convert(context.Context, *ConvertRequest) (*ConvertResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method Convert not implemented")
@@ -423,6 +477,60 @@ func _Admin_ClusterStatus_Handler(srv interface{}, ctx context.Context, dec func
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_PauseScheduler_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(PauseSchedulerRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).PauseScheduler(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_PauseScheduler_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).PauseScheduler(ctx, req.(*PauseSchedulerRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_SchedulerStatus_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(SchedulerStatusRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).SchedulerStatus(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_SchedulerStatus_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).SchedulerStatus(ctx, req.(*SchedulerStatusRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_ExplainRegion_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(ExplainRegionRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).ExplainRegion(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_ExplainRegion_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).ExplainRegion(ctx, req.(*ExplainRegionRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_Convert_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(ConvertRequest)
 	if err := dec(in); err != nil {
@@ -483,6 +591,18 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "ClusterStatus",
 			Handler:    _Admin_ClusterStatus_Handler,
+		},
+		{
+			MethodName: "PauseScheduler",
+			Handler:    _Admin_PauseScheduler_Handler,
+		},
+		{
+			MethodName: "SchedulerStatus",
+			Handler:    _Admin_SchedulerStatus_Handler,
+		},
+		{
+			MethodName: "ExplainRegion",
+			Handler:    _Admin_ExplainRegion_Handler,
 		},
 		{
 			MethodName: "Convert",
