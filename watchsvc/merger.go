@@ -175,7 +175,7 @@ func (m *Merger) evict() {
 			continue
 		}
 		m.bytes -= f.bytes
-		f.s.low = f.s.events[f.count-1].Mod
+		f.s.low = max(f.s.low, f.s.events[f.count-1].Mod) // a join may have raised it
 		clear(f.s.events[:f.count])
 		f.s.events = f.s.events[f.count:]
 	}

@@ -143,7 +143,7 @@ func (s *Service) updateFor(c cursor, budget int) update {
 		return u
 	}
 	through, inWindow := r.resolvedThrough(), false
-	if segments := s.overlapping(r.span); len(segments) == 1 {
+	if segments := s.joinLocal(r); len(segments) == 1 {
 		u.events, through, inWindow = segments[0].feed.Since(c.after, pollRevisions, budget)
 	}
 	if through > c.after {

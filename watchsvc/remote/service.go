@@ -100,8 +100,9 @@ type Service struct {
 	segments      []*segment // by start key; they cover the key space
 	replicas      map[pdpb.RegionID]*replica
 	regions       []pdpb.Descriptor
-	version       uint64 // of regions
-	aligned       bool   // no remote segment crosses a boundary of regions
+	version       uint64   // of regions
+	aligned       bool     // no remote segment crosses a boundary of regions
+	seams         [][]byte // boundaries between remote segments that regions lacks
 	wanted        []*segment
 	subscriptions []*subscription
 

@@ -70,6 +70,7 @@ func (s *Service) subscribe(now time.Duration, send Send) (next time.Duration) {
 			s.finish(sub.store, p, now)
 		}
 	}
+	s.joinRemote()
 	if s.stale.Swap(false) {
 		s.findWanted()
 	}

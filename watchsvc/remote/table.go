@@ -117,7 +117,7 @@ func (s *Service) invalidate() {
 }
 
 // Attach reports that a local replica has the state at pos: it started, installed a snapshot, or
-// was created by a split. Call it before the replica shows the new state.
+// was created by a split or merge. Call it before the replica shows the new state.
 func (s *Service) Attach(pos *regionpb.Position, local Replica) {
 	r := &replica{Replica: local, id: pos.Descriptor.ID, span: pos.Descriptor.Span}
 	r.resolved.raise(pos.Revision)
@@ -149,6 +149,7 @@ func (s *Service) Attach(pos *regionpb.Position, local Replica) {
 		s.release(old, r.span.Start)
 	}
 	s.replicas[r.id] = r
+	s.joinLocal(r)
 }
 
 // Narrow reports that a replica split at key. Call it before the replica shows the split as
@@ -210,6 +211,9 @@ func (s *Service) Feed(id pdpb.RegionID, events []mvcc.Version, through mvcc.Rev
 		g.feed.Events(fresh, through)
 	}
 	r.resolved.raise(through) // only now: the hub takes it as proof that the events were fed
+	if len(segments) > 1 {
+		s.joinLocal(r)
+	}
 	if s.polls.count.Load() > 0 {
 		s.signal()
 	}
@@ -284,6 +288,7 @@ func (s *Service) syncDirectory() {
 			s.divide(start)
 		}
 	}
+	s.findSeams()
 	for _, g := range s.wanted {
 		g.upstream.retryAt = 0 // it may have been waiting for this directory
 	}
