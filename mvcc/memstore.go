@@ -257,6 +257,15 @@ func (b *memBatch) SetPosition(group uint64, position []byte) error {
 	return nil
 }
 
+// DeletePosition implements PositionDeleter.
+func (b *memBatch) DeletePosition(group uint64) error {
+	if err := b.SetPosition(group, nil); err != nil {
+		return err
+	}
+	b.positions[group] = nil
+	return nil
+}
+
 // Commit makes the batch visible. After ErrSlotTaken a part of it may be; the caller stops then.
 func (b *memBatch) Commit() error {
 	if b.done {
@@ -273,7 +282,13 @@ func (b *memBatch) Commit() error {
 	for _, r := range b.records {
 		b.s.live.setRecord(r)
 	}
-	maps.Copy(b.s.live.positions, b.positions)
+	for group, p := range b.positions {
+		if p == nil {
+			delete(b.s.live.positions, group)
+		} else {
+			b.s.live.positions[group] = p
+		}
+	}
 	return nil
 }
 

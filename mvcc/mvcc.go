@@ -139,6 +139,11 @@ type Batch interface {
 	Close() error
 }
 
+// PositionDeleter is a Batch that can remove the position of a group. Those of MemStore and the engine can.
+type PositionDeleter interface {
+	DeletePosition(group uint64) error
+}
+
 // Store is the state of all replicas of one node.
 type Store interface {
 	Reader

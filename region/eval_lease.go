@@ -455,6 +455,9 @@ func (r *Replica) leadLeases() {
 	if r.ev.leases.term == r.role.Term {
 		return
 	}
+	if Frozen(&r.pos) != 0 && !r.cfg.Mutants.FrozenLeaseTerm {
+		return // the merged region may use this term too, and would accept its expiries (M8)
+	}
 	r.ev.leases.begin(r.role.Term)
 	if f := r.cfg.Observer.LeaseTerm; f != nil {
 		f(r.role.Term)

@@ -62,14 +62,17 @@ type lock struct {
 	fence   pdpb.Fence // under which it was permitted
 	refused regionpb.Code
 	reply   func(regionpb.LockGrant, error)
-	split   *Split // it is of the whole region, for this
+	// whole locks the entire region, for split or freeze, or for a freeze of an earlier term.
+	whole  bool
+	split  *Split
+	freeze *freeze
 	// attached are the keys of the leases that it ends, from the grant until the answer.
 	attached []regionpb.Attachment
 }
 
 // conflicts says whether somebody else must not lock spans.
 func (l *lock) conflicts(spans []regionpb.LockSpan) bool {
-	return l.split != nil || l.set.conflicts(spans)
+	return l.whole || l.set.conflicts(spans)
 }
 
 func (t *lockTable) empty() bool { return len(t.held)+len(t.waiting) == 0 }
@@ -92,7 +95,8 @@ func (t *lockTable) begin(term uint64, prepared []regionpb.Prepared, l *Limits) 
 	t.term = term
 	for i := range prepared {
 		p := &prepared[i]
-		t.held = append(t.held, &lock{attempt: p.Attempt, spans: p.Locks, set: newSpanSet(p.Locks), state: lockPrepared, ticks: l.AbortTicks - max(l.AbortTicks/4, 1)})
+		t.held = append(t.held, &lock{attempt: p.Attempt, spans: p.Locks, set: newSpanSet(p.Locks), whole: pdpb.IsFreeze(p.Participants),
+			state: lockPrepared, ticks: l.AbortTicks - max(l.AbortTicks/4, 1)})
 	}
 }
 
@@ -174,7 +178,7 @@ func (t *lockTable) grant(rules grantRules) (granted, refused []*lock) {
 		if rules.anyAge {
 			older = 0
 		}
-		others, fits := t.inFront(spans, older) || w.split != nil && len(t.held)+older > 0, true // and the keys of its leases need not be looked up
+		others, fits := t.inFront(spans, older) || w.whole && len(t.held)+older > 0, true // and the keys of its leases need not be looked up
 		if !others {
 			spans, keys, fits = rules.withKeys(spans)
 			others = len(spans) > len(w.spans) && t.inFront(spans[len(w.spans):], older) || rules.goesFirst(spans, i)
@@ -188,7 +192,7 @@ func (t *lockTable) grant(rules grantRules) (granted, refused []*lock) {
 			refused = append(refused, w)
 			continue
 		}
-		if others || w.split != nil && !rules.quiet || rules.inFlight(spans) {
+		if others || w.whole && !rules.quiet || rules.inFlight(spans) {
 			i++
 			continue
 		}
@@ -278,7 +282,7 @@ func (t *lockTable) tick(ticks int, l *Limits) (late []*lock, orphans []pdpb.Att
 	})
 	t.waiting = slices.DeleteFunc(t.waiting, func(x *lock) bool {
 		most := l.LockWaitTicksMax
-		if x.split != nil {
+		if x.whole {
 			most = l.SplitWaitTicks
 		}
 		if x.ticks += ticks; x.ticks > most {
@@ -331,7 +335,7 @@ func (t *lockTable) String() string {
 	names := [...]string{"waits", "holds", "proposed", "prepared"}
 	for _, l := range append(slices.Clone(t.held), t.waiting...) {
 		fmt.Fprintf(&b, "t%d %s", l.attempt, names[l.state])
-		if l.split != nil {
+		if l.whole {
 			b.WriteString(" everything")
 		}
 		for _, s := range l.spans {

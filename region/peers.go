@@ -25,8 +25,14 @@ var _ raftstore.PeerMachine = (*Replica)(nil)
 
 // ChangePeers asks the leader for one configuration change. done is called once and must not block:
 // with nil when the change is applied here, else with an error of package reconfig or of
-// pdpb.Descriptor.Change. Any goroutine.
-func (r *Replica) ChangePeers(c pdpb.PeerChange, done func(error)) { r.peers.Change(c, done) }
+// pdpb.Descriptor.Change. A freeze succeeds as soon as it is proposed. Any goroutine.
+func (r *Replica) ChangePeers(c pdpb.PeerChange, done func(error)) {
+	if c.Kind == pdpb.Freeze {
+		r.enqueue(txnRequest{freeze: &freeze{c, done}})
+		return
+	}
+	r.peers.Change(c, done)
+}
 
 // ReportPeers asks the leader for the progress of the region's replicas. done is called once and
 // must not block; with false if this replica does not lead. Any goroutine.
@@ -57,9 +63,10 @@ func (r *Replica) setMustFlush(index uint64) {
 func (r *Replica) servePeers(h raftstore.Handle) {
 	splitting := !r.cfg.Mutants.SplitDuringChange &&
 		slices.ContainsFunc(r.inflight.list, func(p *proposal) bool { return p.split != nil })
+	freezing := slices.ContainsFunc(r.locks.held, func(l *lock) bool { return l.freeze != nil })
 	r.peers.Work(h, reconfig.State{
-		Descriptor: &r.pos.Descriptor, Applied: r.pos.Index, SplitIndex: r.splitIndex,
-		Busy: splitting || r.in.shared, // shared fsync needs this store to be the only replica (N6)
+		Descriptor: &r.pos.Descriptor, Applied: r.pos.Index, SplitIndex: r.splitIndex, Frozen: Frozen(&r.pos),
+		Busy: freezing || splitting || r.in.shared, // shared fsync needs this store to be the only replica (N6)
 	})
 }
 

@@ -50,9 +50,10 @@ type Prepare struct {
 	Reply func(mvcc.Revision, error)
 }
 
-// txnRequest is one of five in the inbox.
+// txnRequest is one of these in the inbox.
 type txnRequest struct {
 	split   *Split
+	freeze  *freeze
 	lock    *Lock
 	prepare *Prepare
 	release pdpb.AttemptID
@@ -67,6 +68,8 @@ func (q *txnRequest) refuse(err *regionpb.Error) {
 		q.prepare.Reply(0, err)
 	case q.split != nil:
 		q.split.Reply(err)
+	case q.freeze != nil:
+		q.freeze.done(err)
 	}
 }
 
@@ -90,7 +93,7 @@ const endsRoom = 4
 
 func (r *Replica) enqueue(q txnRequest) {
 	room := r.lim.LocksMax
-	if q.lock == nil && q.prepare == nil && q.split == nil {
+	if q.lock == nil && q.prepare == nil && q.split == nil && q.freeze == nil {
 		room *= endsRoom
 	}
 	r.mu.Lock()
@@ -135,6 +138,9 @@ func (r *Replica) refuseTxns(err *regionpb.Error) {
 func (r *Replica) serveTxns(h raftstore.Handle, ticks int) {
 	if r.locks.term != r.role.Term {
 		r.locks.begin(r.role.Term, r.pos.Prepared, &r.lim)
+		if l := r.locks.find(Frozen(&r.pos)); l != nil && r.cfg.Mutants.FreezeEndsWithTerm {
+			l.whole = false
+		}
 	}
 	if r.locks.empty() && len(r.txns) == 0 {
 		return
@@ -160,6 +166,8 @@ func (r *Replica) serveTxns(h raftstore.Handle, ticks int) {
 			prepares = append(prepares, q.prepare)
 		case q.split != nil:
 			r.takeSplit(h, q.split)
+		case q.freeze != nil:
+			r.takeFreeze(q.freeze)
 		case q.down != 0:
 			r.ownerDown(q.down)
 		default:
@@ -189,6 +197,10 @@ func (r *Replica) serveTxns(h raftstore.Handle, ticks int) {
 		l.reply(regionpb.LockGrant{}, regionpb.ErrorOf(l.refused))
 	}
 	for _, l := range granted {
+		if l.freeze != nil {
+			r.proposeFreeze(h, l)
+			continue
+		}
 		if l.split != nil {
 			r.proposeSplit(h, l)
 			continue
@@ -400,6 +412,9 @@ func (r *Replica) applyPrepares(e *regionpb.Entry, p *proposal) error {
 		}
 		next := make([]regionpb.Prepared, 0, len(r.pos.Prepared)+1)
 		r.pos.Prepared = append(append(append(next, r.pos.Prepared[:j]...), x), r.pos.Prepared[j:]...)
+		if pdpb.IsFreeze(x.Participants) {
+			r.applyFreeze(e.Index)
+		}
 		if l := r.locks.find(x.Attempt); l != nil {
 			l.state, l.ticks = lockPrepared, 0
 		}

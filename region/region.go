@@ -168,6 +168,12 @@ type Mutants struct {
 	DropSeed     bool // V3: the position of the conversion lacks pd's first state
 	LateCommands bool // V3: commands of the placement machine take effect after the conversion
 
+	FreezeUnflushed         bool // M5: a replica counts as a copy before it has flushed its freeze
+	FreezeEndsWithTerm      bool // M5: a new leader of a frozen region takes writes
+	MergeLowerFloor         bool // M6: a merged region gets the lower compaction revision of the two
+	FrozenLeaseTerm         bool // M8: a leader that is elected while frozen runs lease timers
+	MergeKeepsRegistrations bool // M8: a merged region keeps the lease registrations of the two
+
 	UnreportedPeers   bool // G1: pd does not hear of configuration changes
 	SplitDuringChange bool // G2: splits and configuration changes do not exclude each other
 	MoveUnflushed     bool // G2: peers change before the last split is flushed

@@ -43,7 +43,7 @@ func (r *Replica) takeSplit(h raftstore.Handle, s *Split) {
 		return
 	}
 	id := pdpb.AttemptID(s.Child) // of the same counter
-	l := &lock{attempt: id, age: id, since: r.clock, split: s, fence: pdpb.AnyFence, reply: func(_ regionpb.LockGrant, err error) { s.Reply(err) }}
+	l := &lock{attempt: id, age: id, since: r.clock, whole: true, split: s, fence: pdpb.AnyFence, reply: func(_ regionpb.LockGrant, err error) { s.Reply(err) }}
 	switch {
 	case r.cfg.Mutants.NoSplitFence:
 		r.proposeSplit(h, l)

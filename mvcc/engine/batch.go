@@ -122,6 +122,17 @@ func (b *batch) SetPosition(group uint64, position []byte) error {
 	return nil
 }
 
+// DeletePosition implements mvcc.PositionDeleter.
+func (b *batch) DeletePosition(group uint64) error {
+	if b.done {
+		return mvcc.ErrBatchDone
+	}
+	if err := b.b.Delete(appendPositionKey(nil, group), nil); err != nil {
+		return fmt.Errorf("engine: delete position of group %d: %w", group, err)
+	}
+	return nil
+}
+
 // Commit implements mvcc.Batch. Nothing of the batch is visible after an error.
 func (b *batch) Commit() error {
 	if b.done {

@@ -62,6 +62,7 @@ func (r *Round) Idle() bool { return len(r.Polls)+len(r.Steps)+len(r.Commands)+l
 
 // Memory is what Plan keeps between rounds. The zero value is empty, and losing it costs only time.
 type Memory struct {
+	merges  map[mergeProgress]time.Duration // when each was first seen
 	reports map[raftid.GroupID]pdpb.GroupReport
 	issued  map[raftid.GroupID]issuedStep
 }
@@ -106,6 +107,7 @@ func Plan(v View, memory *Memory, now time.Duration) Round {
 	for g := range membership.Groups(p.dir) {
 		p.group(g)
 	}
+	p.merges(v)
 	for i := range p.dir.Cluster.Members {
 		switch m := &p.dir.Cluster.Members[i]; {
 		case m.Leaving && !membership.HasReplicas(p.dir, m.ID):

@@ -27,6 +27,8 @@ func Check(v View, cmd *pdpb.Command, reports []pdpb.GroupReport) error {
 		return checkPromotion(newLayout(v), cmd.Member, reports)
 	case pdpb.RemoveMember:
 		return checkRemoval(newLayout(View{&after, v.Alive}), cmd.Member)
+	case pdpb.StartMerge:
+		return checkMerge(v, cmd.Merge)
 	case pdpb.StartMove:
 		if !v.Alive(cmd.Move.To) {
 			return pdpb.RefusedBadTarget

@@ -15,7 +15,7 @@ const copyLagMax = 256
 // report turns the result of a poll into what the planner and check decide on.
 func report(s State, leader raftid.ReplicaID, peers []raftstore.PeerProgress) pdpb.GroupReport {
 	d := s.Descriptor
-	r := pdpb.GroupReport{Group: d.ID, Epoch: d.Epoch}
+	r := pdpb.GroupReport{Group: d.ID, Epoch: d.Epoch, Frozen: s.Frozen}
 	r.Leader, _ = d.StoreOf(leader)
 	for _, p := range peers {
 		if store, ok := d.StoreOf(p.Replica); ok {

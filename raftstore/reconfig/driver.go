@@ -39,8 +39,10 @@ type State struct {
 	// Descriptor is the group's as of Applied; nil while the group has none.
 	Descriptor *pdpb.Descriptor
 	Applied    uint64
-	// SplitIndex is at or after the group's last split. Only replicas that have applied it are copies (G2).
+	// SplitIndex is at or after the group's last split or freeze. Only replicas that have applied it are copies (G2).
 	SplitIndex uint64
+	// Frozen is the merge attempt for which the group is frozen as of Applied. It refuses changes (G2).
+	Frozen pdpb.AttemptID
 	// Busy refuses changes.
 	Busy bool
 }
@@ -204,7 +206,7 @@ func (d *Driver) serve(h raftstore.PeerHandle, s State, q *request) bool {
 
 func (d *Driver) propose(h raftstore.PeerHandle, s State, q *request, r *pdpb.GroupReport) error {
 	// Until the term's first entry is applied, the log may hold a split or a change of an earlier leader.
-	if open, _ := h.Leading(); s.Busy || s.Applied < open || d.proposed != nil {
+	if open, _ := h.Leading(); s.Busy || s.Frozen != 0 || s.Applied < open || d.proposed != nil {
 		return ErrBusy
 	}
 	old := s.Descriptor

@@ -120,6 +120,8 @@ type Mutants struct {
 	DestroyUnlisted    bool // X1: a replica is removed because a directory does not list it, however old that is
 	DiscardFirst       bool // X2: data is dropped before the tombstone is durable
 	TombstoneUnflushed bool // X2: the log is deleted before the splits in it are flushed
+	DiscardMerged      bool // M6: frozen replicas are removed when the directory no longer lists their regions
+	MergeUnflushed     bool // M6: a merged region votes before it has durably replaced the old ones
 	NoSweep            bool // X2: data without a claimant survives a restart
 	IgnoreTombstones   bool // X2, X3: a restart, an old directory or a replayed split revives a removed replica
 	NoDiscardClaim     bool // X3: a replica is created in a span that is about to be discarded

@@ -35,8 +35,9 @@ type Host struct {
 		sync.RWMutex
 		byID     map[pdpb.RegionID]*Replica
 		sorted   []*Replica   // by start key
-		children []child      // created by splits, not running yet
+		children []child      // created by splits and merges, not running yet
 		discards []*discard   // oldest first
+		ended    []*discard   // merged regions whose logs are to be deleted; without spans
 		holds    []*mvcc.Span // see Replica.hold
 	}
 	active struct {
@@ -100,7 +101,7 @@ func (h *Host) Await(ctx context.Context, id pdpb.RegionID, cut pdpb.Cut) error 
 func (h *Host) Busy() bool {
 	h.mu.RLock()
 	defer h.mu.RUnlock()
-	return len(h.mu.children) > 0 || len(h.mu.discards) > 0
+	return len(h.mu.children) > 0 || len(h.mu.discards) > 0 || len(h.mu.ended) > 0
 }
 
 // Flush flushes the engine for replicas that wait for their state to be durable (G2).
@@ -149,6 +150,12 @@ func (h *Host) searchLocked(key []byte) int {
 func (h *Host) insertLocked(r *Replica) {
 	h.mu.byID[r.id] = r
 	h.mu.sorted = slices.Insert(h.mu.sorted, h.searchLocked(r.span.Start), r)
+}
+
+func (h *Host) deleteLocked(r *Replica) {
+	delete(h.mu.byID, r.id)
+	i := slices.Index(h.mu.sorted, r)
+	h.mu.sorted = slices.Delete(h.mu.sorted, i, i+1)
 }
 
 func regionField(id pdpb.RegionID) zap.Field { return zap.Uint64("region", uint64(id)) }

@@ -27,8 +27,9 @@ func (e *LostStateError) Error() string {
 	return fmt.Sprintf("the state of region %d is missing, and it has no other replica", e.Region)
 }
 
-// Reconcile removes the replicas that a directory proves removed (X1), and creates those that it places on this
-// store (G4). regions are all regions of the directory, which may be older than the replicas or than that of an
+// Reconcile completes merges (M6), removes the replicas that a directory proves removed (X1), and creates those
+// that it places on this store (G4).
+// regions are all regions of the directory, which may be older than the replicas or than that of an
 // earlier call.
 func (h *Host) Reconcile(regions []pdpb.Descriptor) error {
 	if len(regions) == 0 {
@@ -36,6 +37,9 @@ func (h *Host) Reconcile(regions []pdpb.Descriptor) error {
 	}
 	h.lifecycle.Lock()
 	defer h.lifecycle.Unlock()
+	if err := h.completeMerges(regions); err != nil {
+		return err
+	}
 	for _, r := range h.removedBy(regions) {
 		if !r.running {
 			continue // StartChildren asks for another call
@@ -69,7 +73,7 @@ func (h *Host) Reconcile(regions []pdpb.Descriptor) error {
 }
 
 // removedBy returns the replicas whose ids the directory has allocated and no longer lists. A region that it lacks
-// proves nothing: regions do not merge, so the directory predates the split.
+// proves nothing: the directory may predate the split.
 func (h *Host) removedBy(regions []pdpb.Descriptor) (removed []*Replica) {
 	if h.cfg.Mutants.DestroyUnlisted {
 		return slices.DeleteFunc(h.All(), func(r *Replica) bool {

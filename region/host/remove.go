@@ -36,7 +36,7 @@ type discard struct {
 // replica of a region at a time, so a tombstone also covers all lower ids.
 func (h *Host) tombstoned(id pdpb.RegionID, replica raftid.ReplicaID) bool {
 	return !h.cfg.Mutants.IgnoreTombstones &&
-		slices.ContainsFunc(h.cfg.Logs.Destroyed(id), func(dead raftid.ReplicaID) bool { return dead >= replica })
+		(h.ending(id) || slices.ContainsFunc(h.cfg.Logs.Destroyed(id), func(dead raftid.ReplicaID) bool { return dead >= replica }))
 }
 
 // obsolete returns a discard for stored state whose replica must not run, or nil.
@@ -54,23 +54,34 @@ func (h *Host) obsolete(d *pdpb.Descriptor) *discard {
 	return x
 }
 
-// remove stops a running replica and schedules its data to be discarded.
-func (h *Host) remove(r *Replica) error {
+// stop ends a running replica's group and requests.
+func (h *Host) stop(r *Replica) error {
 	if err := h.cfg.Groups.Remove(r.id); err != nil {
 		return fmt.Errorf("failed to stop the replica of region %d: %w", r.id, err)
 	}
 	r.Remove()
+	r.running = false
+	return nil
+}
+
+// disconnect takes a stopped replica away from its observer and from the order stream.
+func (h *Host) disconnect(r *Replica) {
 	if f := r.observer.Removed; f != nil {
 		f()
 	}
 	if s := h.cfg.Subscriber; s != nil && r.Initialized() {
 		s.Unregister(r.id)
 	}
-	r.running = false
+}
+
+// remove stops a running replica and schedules its data to be discarded.
+func (h *Host) remove(r *Replica) error {
+	if err := h.stop(r); err != nil {
+		return err
+	}
+	h.disconnect(r)
 	h.mu.Lock()
-	delete(h.mu.byID, r.id)
-	i := slices.Index(h.mu.sorted, r)
-	h.mu.sorted = slices.Delete(h.mu.sorted, i, i+1)
+	h.deleteLocked(r)
 	h.discardLocked(&discard{span: r.span, region: r.id, replica: r.self})
 	h.mu.Unlock()
 	h.cfg.Logger.Info("stopped removed replica", regionField(r.id), zap.Uint64("replica", uint64(r.self)))
@@ -87,6 +98,9 @@ func (h *Host) discardLocked(x *discard) {
 func (h *Host) Discard() (dropped bool, err error) {
 	if err := h.writeTombstones(); err != nil {
 		return false, err
+	}
+	if err := h.forgetEnded(); err != nil {
+		return false, fmt.Errorf("failed to delete the records of merged regions: %w", err)
 	}
 	for !dropped {
 		x := h.nextDiscard()
@@ -115,7 +129,7 @@ func (h *Host) Discard() (dropped bool, err error) {
 
 func (h *Host) writeTombstones() error {
 	h.mu.RLock()
-	stopped := slices.DeleteFunc(slices.Clone(h.mu.discards), func(x *discard) bool { return x.region == 0 || x.logged })
+	stopped := slices.DeleteFunc(slices.Concat(h.mu.ended, h.mu.discards), func(x *discard) bool { return x.region == 0 || x.logged })
 	h.mu.RUnlock()
 	if len(stopped) == 0 {
 		return nil

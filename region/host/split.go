@@ -16,7 +16,7 @@ const (
 	campaignTimeout = 5 * time.Second
 )
 
-// child is a replica that a split created and whose group does not run yet.
+// child is a replica that a split or merge created and whose group does not run yet.
 type child struct {
 	*Replica
 	campaign bool
@@ -59,7 +59,7 @@ func (r *Replica) onSplit(pos *region.Position) {
 	h.cfg.Wake(TaskStartChildren)
 }
 
-// StartChildren starts the groups of replicas that splits created, and campaigns for them. now is monotonic from
+// StartChildren starts the groups of replicas that splits and merges created, and campaigns for them. now is monotonic from
 // any origin. If retry is positive, it should be called again after that time.
 func (h *Host) StartChildren(now time.Duration) (retry time.Duration, err error) {
 	h.lifecycle.Lock()
@@ -74,7 +74,9 @@ func (h *Host) StartChildren(now time.Duration) (retry time.Duration, err error)
 		if err := h.run(c.Replica); err != nil {
 			return 0, err
 		}
-		h.cfg.Logger.Info("a region was split", regionField(d.Origin.Region), zap.Uint64("new-region", uint64(d.ID)), zap.Binary("at", d.Span.Start))
+		if !d.Merged() {
+			h.cfg.Logger.Info("a region was split", regionField(d.Origin.Region), zap.Uint64("new-region", uint64(d.ID)), zap.Binary("at", d.Span.Start))
+		}
 		if c.campaign {
 			e.leaderless = append(e.leaderless, c.Replica)
 		}

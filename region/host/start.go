@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/region"
 	"braid/region/regionpb"
@@ -29,6 +30,13 @@ func (h *Host) Start(cfg Config) error {
 	}
 	h.findOrphans(positions)
 	for _, id := range slices.Sorted(maps.Keys(positions)) {
+		if id&endedBits == endedBits {
+			ended := pdpb.RegionID(id &^ endedBits)
+			delete(h.lifecycle.orphans, ended)
+			h.mu.Lock()
+			h.endLocked(ended)
+			h.mu.Unlock()
+		}
 		if !IsReplicaPosition(id) {
 			continue
 		}

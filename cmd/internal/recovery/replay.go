@@ -39,11 +39,16 @@ func replayMulti(ctx context.Context, survivors []*survivor, progress Progress) 
 		return nil, err
 	}
 	for _, s := range survivors {
-		for i := 0; i < len(s.positions); i++ { // splits append
+		for i := 0; i < len(s.positions); i++ { // splits and merges append
 			if err := s.replay(ctx, i, h, survivors); err != nil {
 				return nil, fmt.Errorf("failed to replay region %d of %s: %w", s.positions[i].Descriptor.ID, s.dir, err)
 			}
 			progress("replaying "+s.dir, int64(i+1), int64(len(s.positions)))
+			if merged, err := s.completeMerge(i, h); err != nil {
+				return nil, err
+			} else if merged {
+				i -= 2
+			}
 		}
 	}
 	return h, nil
