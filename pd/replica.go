@@ -24,26 +24,27 @@ type Replica struct {
 	mutants Mutants
 
 	// Owned by the group's owner.
-	machine       *Machine
-	applied       uint64
-	appliedTerm   uint64
-	cutter        *order.Cutter
-	reads         order.Reads[readReply]
-	proposed      []proposal // in the log, not applied here, by index
-	queue         []request  // events that wait for the next cut
-	feed          *feed
-	role          raftstore.Role
-	leader        raftid.StoreID // of role.Leader, if the group knows its store
-	roleChanged   bool
-	confirmations int // ticks that the confirmation in flight has seen
-	bootTerm      uint64
-	dirTold       uint64
-	lastCheck     uint64        // applied index of the last checkpoint
-	logBytes      uint64        // applied since
-	cutAt         time.Duration // when the last cut was proposed here
-	meanwhile     float64       // writes that come while a cut is on its way, lately
-	pulled        []pdpb.Report
-	shared        sharedFsync
+	machine         *Machine
+	applied         uint64
+	appliedTerm     uint64
+	cutter          *order.Cutter
+	reads           order.Reads[readReply]
+	proposed        []proposal // in the log, not applied here, by index
+	queue           []request  // events that wait for the next cut
+	feed            *feed
+	role            raftstore.Role
+	leader          raftid.StoreID // of role.Leader, if the group knows its store
+	roleChanged     bool
+	confirmations   int // ticks that the confirmation in flight has seen
+	bootTerm        uint64
+	dirTold         uint64
+	lastCheck       uint64        // applied index of the last checkpoint
+	logBytes        uint64        // applied since
+	checkpointBytes uint64        // size of the last one written here
+	cutAt           time.Duration // when the last cut was proposed here
+	meanwhile       float64       // writes that come while a cut is on its way, lately
+	pulled          []pdpb.Report
+	shared          sharedFsync
 
 	in    inbox
 	peers *reconfig.Driver

@@ -14,8 +14,23 @@ func (r *Replica) checkpoint(h raftstore.Handle) {
 	if r.applied-r.lastCheck < r.cfg.Limits.CheckpointEvery && r.logBytes < r.cfg.Limits.CheckpointBytes {
 		return
 	}
-	r.lastCheck, r.logBytes = r.applied, 0
-	h.Checkpoint(r.applied, r.appliedTerm, r.machine.AppendState(nil))
+	if r.checkpointBytes <= largeCheckpointBytes || r.logBytes+(r.applied-r.lastCheck)*entryOverheadBytes >= logPerCheckpoint*r.checkpointBytes {
+		r.writeCheckpoint(h)
+	}
+}
+
+// Cuts wait while a checkpoint is encoded. A large one is therefore postponed until the log is logPerCheckpoint times
+// its size, which makes its cost per cut independent of the number of regions.
+const (
+	largeCheckpointBytes = 256 << 10
+	logPerCheckpoint     = 4
+	entryOverheadBytes   = 64
+)
+
+func (r *Replica) writeCheckpoint(h raftstore.Handle) {
+	data := r.machine.AppendState(make([]byte, 0, r.checkpointBytes+r.checkpointBytes/8))
+	r.lastCheck, r.logBytes, r.checkpointBytes = r.applied, 0, uint64(len(data))
+	h.Checkpoint(r.applied, r.appliedTerm, data)
 }
 
 // Snapshot implements raftstore.StateMachine. The state is encoded at once: it is small, and the
