@@ -161,6 +161,7 @@ type Hub struct {
 		events  []*Event
 		touched []*watcher
 		sources []*source
+		shared  map[*source]bool // those of sources that several groups watch
 		levels  []mvcc.Revision
 	}
 

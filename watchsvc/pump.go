@@ -45,13 +45,21 @@ func (h *Hub) pump() (more bool) {
 		return false
 	}
 	sources := h.scratch.sources[:0]
-	h.win.Lock()
-	for _, s := range h.win.m.sources {
-		if s.groups > 0 {
+	if h.scratch.shared == nil {
+		h.scratch.shared = map[*source]bool{}
+	}
+	for _, g := range h.order {
+		for _, s := range g.sources {
+			if s.groups > 1 {
+				if h.scratch.shared[s] {
+					continue
+				}
+				h.scratch.shared[s] = true
+			}
 			sources = append(sources, s)
 		}
 	}
-	h.win.Unlock()
+	clear(h.scratch.shared)
 	h.scratch.sources = sources
 	// First how far they are, then what was fed: what a source counts on was fed before.
 	h.refresh(sources)
