@@ -87,10 +87,6 @@ func (r *Replica) Tick() {
 	}
 }
 
-// truncateStep is how many entries must have become durable for a truncation to be worth waking
-// the group.
-const truncateStep = 1024
-
 // DurableAt tells that the engine holds position durably (D6): the log below it may go.
 func (r *Replica) DurableAt(position []byte) error {
 	p, err := regionpb.DecodePosition(position)
@@ -98,12 +94,12 @@ func (r *Replica) DurableAt(position []byte) error {
 		return err
 	}
 	r.mu.Lock()
-	worth := p.Index > r.mu.durable+truncateStep
+	advanced := p.Index > r.mu.durable
 	r.mu.durable = max(r.mu.durable, p.Index)
 	stopped := r.mu.stopped
 	r.mu.Unlock()
-	if worth && !stopped {
-		r.cfg.Wake() // else the next call of Work is early enough
+	if advanced && !stopped {
+		r.cfg.Wake() // an idle replica would keep its log, and a few entries can be large
 	}
 	return nil
 }
