@@ -121,7 +121,7 @@ var Table = []Flag{
 		value: number(func(c *Config) *int { return &c.RegionReplicas }, 8)},
 	{Name: "region-leaders", Default: LeadersTogether, Usage: "Where regions are led: together, on the node that leads the placement group, for as long as it has time to spare; or apart, at first in turn on all nodes.",
 		value: oneOf(func(c *Config) *string { return &c.RegionLeaders }, LeadersTogether, LeadersApart)},
-	{Name: "single-group", Kind: Bool, Default: "false", Usage: "Run a new store as one raft group that numbers its own entries. The choice is stored; a later start must agree with it.",
+	{Name: "single-group", Kind: Bool, Default: "false", Usage: "Run a new store as one raft group that numbers its own entries. The choice is stored; a later start must agree with it, unless \"braid pd convert\" has converted the cluster.",
 		value: boolean(func(c *Config) *bool { return &c.SingleGroup })},
 	{Name: "experimental-committed-order", Kind: Bool, Default: "false", hidden: true,
 		Usage: "For tests only: record the committed order as a write-ahead log of etcd's in the data directory, from a store's first start on.",

@@ -23,7 +23,8 @@ type Identity struct {
 	ClusterID uint64         `json:"clusterID"`
 	StoreID   raftid.StoreID `json:"storeID"`
 	Name      string         `json:"name"`
-	// Mode is how the store numbers its entries; it cannot be changed by a flag (A16).
+	// Mode is the one that the cluster was created in. Neither a flag (A16) nor a conversion changes it, so
+	// neither do Terms.
 	Mode string `json:"mode"`
 	// Starts counts the starts on this directory, this one included. It tells one life of the store
 	// from another, whatever the clock says.
@@ -46,6 +47,13 @@ type Identity struct {
 	Started map[raftid.StoreID]Run `json:"started,omitempty"`
 	// Outdated is set once the cluster is known to have seen a newer directory of this member.
 	Outdated bool `json:"outdated,omitempty"`
+	// WasSingleGroup is set in a cluster recovered from a converted one, whose flags may still say --single-group.
+	WasSingleGroup bool `json:"wasSingleGroup,omitempty"`
+}
+
+// Converted reports whether the cluster is known to have changed from single-group to multi-group mode (V3).
+func (id *Identity) Converted() bool {
+	return id.WasSingleGroup || id.Mode == pdpb.SingleGroup.String() && id.Table.MultiGroup()
 }
 
 // Run identifies one start. Copies of a directory reach the same Start, but with different random IDs.

@@ -142,8 +142,8 @@ func (a *adminBackend) PD(context.Context) (admin.PD, error) {
 	leader, term := n.oracle.Leader()
 	mark := n.oracle.Mark()
 	pd := admin.PD{
-		ClusterID: n.cluster, SingleGroup: n.cfg.SingleGroup, LeaderStore: uint64(leader), Term: term,
-		AppliedIndex: n.appliedIndex(), Cut: uint64(mark.Cut), Revision: int64(mark.Rev), CompactRevision: int64(mark.Floor),
+		ClusterID: n.cluster, SingleGroup: !n.oracle.MultiGroup(), LeaderStore: uint64(leader), Term: term,
+		AppliedIndex: n.oracle.AppliedIndex(), Cut: uint64(mark.Cut), Revision: int64(mark.Rev), CompactRevision: int64(mark.Floor),
 		Fence: uint64(mark.Fence), ItemsRetained: uint64(n.oracle.Held()),
 	}
 	d := n.oracle.Directory()

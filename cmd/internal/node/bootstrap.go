@@ -10,7 +10,7 @@ import (
 // bootstrap describes the new cluster; it is nil on a node that joined later. Every founder computes
 // one, pd's first leader proposes its own, and the one in pd's log counts.
 func (n *Node) bootstrap() *pd.Bootstrap {
-	b := &pd.Bootstrap{ClusterID: n.cluster, Mode: n.mode(), Stores: n.founders()}
+	b := &pd.Bootstrap{ClusterID: n.cluster, Mode: n.initialMode(), Stores: n.founders()}
 	if len(b.Stores) == 0 {
 		return nil
 	}
@@ -21,7 +21,7 @@ func (n *Node) bootstrap() *pd.Bootstrap {
 			splitKeys = n.restored.SplitKeys
 		}
 	}
-	if n.cfg.SingleGroup {
+	if n.initialMode() == pdpb.SingleGroup {
 		b.Regions = []pdpb.Descriptor{n.initialPD()}
 	} else {
 		b.Regions = placement.InitialRegions(b.Stores, splitKeys, n.cfg.RegionReplicas)
@@ -34,7 +34,7 @@ func (n *Node) initialPD() pdpb.Descriptor {
 	switch founders := n.founders(); {
 	case len(founders) == 0:
 		return pdpb.Descriptor{}
-	case n.cfg.SingleGroup:
+	case n.initialMode() == pdpb.SingleGroup:
 		return placement.InitialRegions(founders, nil, placement.SingleGroupFoundersMax)[0]
 	default:
 		return placement.InitialPD(founders)

@@ -95,7 +95,7 @@ func (c *clusterView) RaftIndex() uint64 {
 	return uint64(c.n.oracle.Mark().Cut) // no member here: what the cuts that came say of it
 }
 
-func (c *clusterView) RaftAppliedIndex() uint64 { return c.n.appliedIndex() }
+func (c *clusterView) RaftAppliedIndex() uint64 { return c.n.oracle.AppliedIndex() }
 
 func (c *clusterView) Revision() int64 { return int64(c.n.oracle.Mark().Rev) }
 
@@ -143,9 +143,7 @@ func (n *Node) awaitCut(ctx context.Context, cut pdpb.Cut) error {
 	if n.oracle.Mark().Cut >= cut {
 		return nil
 	}
-	if o, ok := n.oracle.(*multiOracle); ok {
-		o.client.WantMark(cut)
-	}
+	n.oracle.WantMark(cut)
 	poll := time.NewTicker(5 * time.Millisecond)
 	defer poll.Stop()
 	for n.oracle.Mark().Cut < cut {
@@ -156,22 +154,6 @@ func (n *Node) awaitCut(ctx context.Context, cut pdpb.Cut) error {
 		}
 	}
 	return nil
-}
-
-// appliedIndex is the applied index of the group whose state Status reports.
-func (n *Node) appliedIndex() uint64 {
-	switch o := n.oracle.(type) {
-	case *multiOracle:
-		if r := o.host.Replica(); r != nil {
-			return r.Status().Applied
-		}
-		return uint64(o.Mark().Cut)
-	case *singleOracle:
-		if h := n.regions.Get(singleGroup); h != nil {
-			return h.AppliedIndex()
-		}
-	}
-	return 0
 }
 
 // storeAlive says whether a store is up as far as this node knows.

@@ -34,9 +34,7 @@ func (r *regions) startExisting() error {
 		Preferred: r.preferredLeader,
 		GC:        host.GCOptions{Grace: n.tuning.gcGrace, FloorWait: 10 * time.Second, Pacer: n.gcPacer},
 	}
-	if r.order != nil {
-		cfg.Replica.Order, cfg.Subscriber = r.order, hostSubscriber{r.order}
-	}
+	cfg.Replica.Order, cfg.Subscriber = r.order, hostSubscriber{r.order}
 	if l := n.tuning.limits; l != nil {
 		cfg.Replica.Limits = *l
 	}

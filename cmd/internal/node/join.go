@@ -33,7 +33,10 @@ func (n *Node) ensureLevel(ctx context.Context, exempt raftid.StoreID) error {
 
 // openIdentity finds out which member this node is: from its data directory, its flags or a running cluster.
 func (n *Node) openIdentity(ctx context.Context) (s *peering.Startup, err error) {
-	s = &peering.Startup{Flags: n.cfg, Mode: n.mode(), Patience: n.tuning.refusedFor}
+	s = &peering.Startup{Flags: n.cfg, Patience: n.tuning.refusedFor}
+	if n.cfg.SingleGroup {
+		s.Mode = pdpb.SingleGroup
+	}
 	if s.Dial, err = n.dialConfig(); err != nil {
 		return nil, err
 	}
@@ -141,10 +144,6 @@ func (n *Node) join(ctx context.Context) error {
 			continue
 		}
 		break
-	}
-	if d := n.oracle.Directory(); d.Mode != n.mode() {
-		return fmt.Errorf("the store in %s runs in %v mode; start it %s --single-group", n.cfg.DataDir, d.Mode,
-			map[bool]string{true: "without", false: "with"}[n.cfg.SingleGroup])
 	}
 	for {
 		actx, cancel := context.WithTimeout(ctx, 5*time.Second)

@@ -72,7 +72,7 @@ func (n *Node) openLeases() {
 	n.leases = leasesvc.NewService(leasesvc.Config{
 		Store: leaseStore{n}, Cluster: leaseCluster{n},
 		// The record of the committed order is in etcd's terms, where each lease ends at a revision of its own.
-		OneByOne: n.cfg.SingleGroup || n.cfg.CommittedOrder,
+		OneByOne: n.initialMode() == pdpb.SingleGroup || n.cfg.CommittedOrder,
 		Options:  leasesvc.Options{Extend: election},
 		// etcd's: one and a half election timeouts, in whole seconds.
 		MinTTL: int64((3*election/2 + time.Second - 1) / time.Second),

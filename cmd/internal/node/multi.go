@@ -4,12 +4,10 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 
-	"braid/mvcc"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
@@ -18,16 +16,6 @@ import (
 	"braid/raftstore/transport"
 	"braid/region/regionpb"
 )
-
-// multiOracle is the placement group of a multi-group store.
-type multiOracle struct {
-	node     *Node
-	client   *order.Client
-	attempts order.AttemptIDs
-	abandons atomic.Int32 // questions of Abandon on their way
-	host     *pd.Host
-	ticks    int
-}
 
 // orderCaller lets pd's client call other stores.
 type orderCaller struct{ net *transport.Transport }
@@ -47,8 +35,9 @@ func (s frameSender) SendFrame(to raftid.StoreID, frame []byte) bool {
 // numbers of the next.
 const sessionBits = 32
 
-// startMulti starts pd's member, if this node has one, its client, and the regions that are here.
-func (n *Node) startMulti() error {
+// startGroups starts pd's member, if this node has one, its client, and the regions that are here.
+// In single-group mode the first two are idle until a conversion.
+func (n *Node) startGroups() error {
 	calls := order.NewCalls(orderCaller{n.net}, 3*time.Second)
 	n.onClose(func(context.Context) error { calls.Close(); return nil })
 	client := order.NewClient(order.ClientConfig{
@@ -60,7 +49,7 @@ func (n *Node) startMulti() error {
 	n.onClose(func(context.Context) error { client.Close(); return nil })
 	origin := time.Now()
 	now := func() time.Duration { return time.Since(origin) }
-	o := &multiOracle{node: n, client: client, attempts: order.AttemptIDs{Alloc: client.AllocIDs, Now: now}}
+	o := &oracle{node: n, changed: make(chan struct{}, 1), client: client, attempts: order.AttemptIDs{Alloc: client.AllocIDs, Now: now}}
 	n.oracle, n.regions.order, n.regions.abandon = o, client, o.Abandon
 	n.net.Handle(transport.KindOrder, func(from raftid.StoreID, payload []byte) {
 		if err := client.HandleFrameBytes(from, payload); err != nil {
@@ -78,23 +67,34 @@ func (n *Node) startMulti() error {
 			o.host.Serve(m, from, payload, reply)
 		})
 	}
-	if err := o.host.Reconcile(n.table()); err != nil {
+	cfg := pd.OracleConfig{Client: client, Host: o.host}
+	if n.initialMode() == pdpb.SingleGroup {
+		cfg.RegionLeader, cfg.Campaign = n.singleLeader, n.store.Campaign
+		if cfg.Single, err = n.newSingleClient(); err != nil {
+			return err
+		}
+	}
+	o.Oracle = pd.NewOracle(cfg)
+	if err := o.Reconcile(n.table()); err != nil {
 		return err
 	}
 	n.regions.sharedFsync = o.host.SharedFsync
-	return n.regions.startExisting()
+	if err := n.regions.startExisting(); err != nil {
+		return err
+	}
+	return n.regions.reconcileSingle()
 }
 
 func (n *Node) pdHostConfig(client *order.Client, calls order.Net, now func() time.Duration) pd.HostConfig {
 	cfg := pd.HostConfig{
 		Replica: pd.Config{
-			Store: n.self, Life: n.identity.Starts, Bootstrap: n.bootstrap(), Sender: frameSender{n.net}, Net: calls,
+			Store: n.self, Life: n.identity.Starts, Sender: frameSender{n.net}, Net: calls,
 			OrderWAL: n.wal.SharedFsync, Now: now, Metrics: n.metrics.pd(),
 		},
 		Group: raftstore.GroupConfig{
 			ElectionTicks: n.cfg.ElectionTicks(), HeartbeatTicks: 1, Log: n.wal.Group(raftid.PDGroup), Logger: n.raftLogger(raftid.PDGroup),
 		},
-		Groups: n.store, Client: client, Initial: n.initialPD(), Tombstones: n.wal.Destroyed(raftid.PDGroup),
+		Groups: n.store, Client: client, Tombstones: n.wal.Destroyed(raftid.PDGroup),
 		OnStart: func(r *pd.Replica) {
 			n.log.Info("starting PD replica", zap.Uint64("applied-index", r.Status().Applied))
 			if n.order != nil {
@@ -103,6 +103,9 @@ func (n *Node) pdHostConfig(client *order.Client, calls order.Net, now func() ti
 		},
 		OnDestroy: func() { n.log.Info("destroyed removed PD replica") },
 	}
+	if n.initialMode() == pdpb.MultiGroup {
+		cfg.Replica.Bootstrap, cfg.Initial = n.bootstrap(), n.initialPD()
+	}
 	if n.order != nil {
 		cfg.Replica.OnApply = func(_, _ uint64, e *pd.Entry, res pd.Result) { recordEvents(n.order, e, res) }
 	}
@@ -110,88 +113,7 @@ func (n *Node) pdHostConfig(client *order.Client, calls order.Net, now func() ti
 }
 
 // pdReplica returns the initialized local replica of pd, or nil. Single-group mode has none.
-func (n *Node) pdReplica() *pd.Replica {
-	if o, ok := n.oracle.(*multiOracle); ok {
-		return o.host.Replica()
-	}
-	return nil
-}
-
-func (o *multiOracle) Tick(now time.Duration) {
-	if err := o.host.Reconcile(o.node.table()); err != nil {
-		o.node.fail(err)
-		return
-	}
-	o.client.Tick(now)
-	r := o.host.Replica()
-	if r == nil {
-		return
-	}
-	r.Hasten()
-	if o.ticks++; o.ticks%int(memberTick/clientTick) == 0 {
-		r.Tick()
-	}
-}
-
-func (o *multiOracle) ReadPoint(ctx context.Context) (pdpb.ReadPoint, error) {
-	p, err := o.client.ReadPoint(ctx)
-	return p, orderError(err)
-}
-
-func (o *multiOracle) WaitRevision(ctx context.Context, rev mvcc.Revision) error {
-	return orderError(o.client.WaitRevision(ctx, rev))
-}
-
-func (o *multiOracle) Compact(ctx context.Context, rev int64, hash pdpb.CompactHash) (mvcc.Revision, error) {
-	at, err := o.client.Compact(ctx, rev, hash)
-	return at, orderError(err)
-}
-
-func (o *multiOracle) CompactHash(ctx context.Context, rev mvcc.Revision) (pdpb.CompactHash, error) {
-	h, err := o.client.CompactHash(ctx, rev)
-	return h, orderError(err)
-}
-
-func (o *multiOracle) ChangeSettings(ctx context.Context, fence pdpb.Fence, changes []pdpb.Setting) (mvcc.Revision, error) {
-	rev, err := o.client.ChangeSettings(ctx, fence, changes)
-	return rev, orderError(err)
-}
-
-func (o *multiOracle) Propose(ctx context.Context, e order.Event) (order.EventResult, error) {
-	res, err := o.client.Propose(ctx, e)
-	if res.Outcome != order.Done {
-		return res, nil
-	}
-	return res, orderError(err)
-}
-
-// RegisterStore also waits until the node's mark includes all earlier writes, as etcd waits to apply its own
-// registration. A new member would otherwise serve serializable reads and start watches at revision 1.
-func (o *multiOracle) RegisterStore(ctx context.Context, s pdpb.Store) error {
-	if err := o.client.RegisterStore(ctx, s); err != nil {
-		return err
-	}
-	point, err := o.client.ReadPoint(ctx)
-	if err != nil {
-		return err
-	}
-	o.client.WantMark(point.Cut)
-	return o.client.WaitRevision(ctx, point.Rev)
-}
-
-func (o *multiOracle) Mark() pdpb.Mark                  { return o.client.Mark() }
-func (o *multiOracle) Regions() []pdpb.Descriptor       { return o.client.Regions() }
-func (o *multiOracle) RegionsVersion() uint64           { return o.client.RegionsVersion() }
-func (o *multiOracle) Directory() *order.Directory      { return o.client.Directory() }
-func (o *multiOracle) Leader() (raftid.StoreID, uint64) { return o.client.Leader() }
-func (o *multiOracle) Group() raftid.GroupID            { return raftid.PDGroup }
-
-func (o *multiOracle) Held() int {
-	if r := o.host.Replica(); r != nil {
-		return r.Status().Held
-	}
-	return 0
-}
+func (n *Node) pdReplica() *pd.Replica { return n.oracle.host.Replica() }
 
 // orderError turns the oracle's errors into those of a region, which the gateway knows.
 func orderError(err error) error {

@@ -40,9 +40,7 @@ import (
 	"braid/gateway"
 	"braid/gateway/auth"
 	"braid/leasesvc"
-	"braid/mvcc"
 	"braid/mvcc/engine"
-	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/raftstore/raftid"
@@ -68,7 +66,7 @@ type Node struct {
 	disk     *diskwatch.Monitor
 	net      *transport.Transport
 	store    *raftstore.Store
-	oracle   oracle
+	oracle   *oracle
 	settings *settings
 	users    *auth.Store
 	regions  *regions
@@ -95,30 +93,6 @@ type Node struct {
 	wg      sync.WaitGroup
 	fatal   chan error // holds at most one
 	closers []func(ctx context.Context) error
-}
-
-// oracle is the placement group as the node sees it: through pd's client, or inside the one group
-// of a single-group store.
-type oracle interface {
-	router.Oracle
-	// Directory is nil until the cluster is known to exist.
-	Directory() *order.Directory
-	// Leader is the store that leads, zero when unknown, and its term.
-	Leader() (raftid.StoreID, uint64)
-	// Propose orders an event. A nil error means that it was applied; the result has its outcome,
-	// which may be a refusal.
-	Propose(ctx context.Context, e order.Event) (order.EventResult, error)
-	// RegisterStore makes this node known to the others.
-	RegisterStore(ctx context.Context, s pdpb.Store) error
-	// ChangeSettings changes what is checked under the fence and raises it; order.ErrOvertaken when somebody else
-	// has done so.
-	ChangeSettings(ctx context.Context, fence pdpb.Fence, changes []pdpb.Setting) (mvcc.Revision, error)
-	// Group is the raft group whose state Status reports.
-	Group() raftid.GroupID
-	// Held is the number of order items that are not sealed, where that is known.
-	Held() int
-	// Tick brings the time, monotonic from any origin.
-	Tick(now time.Duration)
 }
 
 const (
@@ -239,12 +213,7 @@ func (n *Node) start(ctx context.Context) error {
 	// Closed in reverse: the groups stop first, then nobody but us touches their replicas.
 	n.onClose(func(context.Context) error { n.regions.Stop(); return nil })
 	n.onClose(func(context.Context) error { n.store.Close(); return nil })
-	if cfg.SingleGroup {
-		err = n.startSingle()
-	} else {
-		err = n.startMulti()
-	}
-	if err != nil {
+	if err := n.startGroups(); err != nil {
 		return err
 	}
 	n.stores = newStores(n)
@@ -261,6 +230,7 @@ func (n *Node) start(ctx context.Context) error {
 		return nil
 	})
 	n.wg.Go(n.clock)
+	n.wg.Go(n.oracle.awaitConversion)
 	n.wg.Go(func() { n.membership.Run(n.ctx) })
 	n.wg.Go(func() { n.peering.Run(n.ctx) })
 	n.wg.Go(func() { n.sources.Run(n.ctx) })
@@ -327,8 +297,9 @@ func (n *Node) raftLogger(group raftid.GroupID) raft.Logger {
 	return raftstore.RaftLogger(n.log, group)
 }
 
-func (n *Node) mode() pdpb.Mode {
-	if n.cfg.SingleGroup {
+// initialMode is the mode that the cluster was created in. The oracle knows the current one.
+func (n *Node) initialMode() pdpb.Mode {
+	if n.identity.Mode == pdpb.SingleGroup.String() {
 		return pdpb.SingleGroup
 	}
 	return pdpb.MultiGroup

@@ -34,11 +34,11 @@ func (n *Node) openOrderLog() error {
 		}
 		fresh = fresh && pos.Item == 0
 	}
-	n.order, err = orderlog.Open(orderlog.Config{DataDir: n.cfg.DataDir, Fresh: fresh, Sparse: n.cfg.SingleGroup, Logger: n.log, Fatal: n.fail})
+	n.order, err = orderlog.Open(orderlog.Config{DataDir: n.cfg.DataDir, Fresh: fresh, Sparse: n.initialMode() == pdpb.SingleGroup, Logger: n.log, Fatal: n.fail})
 	if err != nil {
 		return fmt.Errorf("the record of the committed order: %w", err)
 	}
-	if n.cfg.SingleGroup {
+	if n.initialMode() == pdpb.SingleGroup {
 		n.order.PDStarted(math.MaxUint64) // its events come with the entries
 	}
 	n.onClose(func(context.Context) error { return n.order.Close() })

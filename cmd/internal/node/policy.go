@@ -36,8 +36,8 @@ type policy struct {
 // storeView returns a view without regions.
 func (n *Node) storeView() *placement.LocalView {
 	v := &placement.LocalView{Self: n.self, Cluster: n.table(), Alive: n.storeAlive}
-	if c := n.regions.order; c != nil {
-		v.PDLeader, v.PDTerm = c.Leader()
+	if n.oracle.MultiGroup() {
+		v.PDLeader, v.PDTerm = n.oracle.Leader()
 	}
 	return v
 }
@@ -76,7 +76,7 @@ func (r *regions) nodes() int {
 
 // runPolicy carries out what package placement advises.
 func (r *regions) runPolicy() {
-	if r.order == nil {
+	if !r.node.oracle.MultiGroup() {
 		return
 	}
 	n, p, v := r.node, &r.policy, r.localView()

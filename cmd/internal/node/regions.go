@@ -21,12 +21,12 @@ import (
 type regions struct {
 	*host.Host
 	node        *Node
-	order       *order.Client // nil in single-group mode
-	sharedFsync func() bool   // nil in single-group mode
+	order       *order.Client // idle in single-group mode
+	sharedFsync func() bool
 	// self-ordered replicas of a single-group store get these.
 	orderer region.Orderer
 	meta    region.MetaMachine
-	abandon func(pdpb.AttemptID) // nil in single-group mode
+	abandon func(pdpb.AttemptID)
 
 	compared bool // the split keys; owned by reconcileLoop
 	policy   policy
@@ -66,9 +66,11 @@ func (n *Node) directoryChanged() {
 	n.settings.directoryChanged()
 	n.peering.Wake()
 	n.sources.DirectoryChanged()
-	select {
-	case n.replan <- struct{}{}:
-	default:
+	for _, ch := range []chan struct{}{n.replan, n.oracle.changed} {
+		select {
+		case ch <- struct{}{}:
+		default:
+		}
 	}
 }
 
@@ -89,11 +91,8 @@ func (r *regions) reconcileLoop() {
 
 func (r *regions) reconcile() error {
 	n := r.node
-	if n.cfg.SingleGroup {
-		// The directory is in the replica's state, so a joiner learns of its replica from the member table.
-		if err := r.reconcileReplicas([]pdpb.Descriptor{n.pdGroup()}); err != nil {
-			return err
-		}
+	if err := r.reconcileSingle(); err != nil {
+		return err
 	}
 	d := n.oracle.Directory()
 	if d == nil || d.Version == 0 {
@@ -101,10 +100,6 @@ func (r *regions) reconcile() error {
 	}
 	if d.ClusterID != n.cluster {
 		return fmt.Errorf("the placement group describes cluster %x, this node belongs to %x", d.ClusterID, n.cluster)
-	}
-	if d.Mode != n.mode() {
-		r.nowReady() // join says what is wrong
-		return nil
 	}
 	r.compareSplits(d)
 	if err := r.reconcileReplicas(d.Regions); err != nil {

@@ -27,7 +27,7 @@ func newStores(n *Node) *stores {
 	s.server = &host.Server{Host: n.regions.Host, Pool: host.NewPool(), Pin: func() (host.HashState, error) { return n.engine.Snapshot() }}
 	s.Client = regionclient.New(regionclient.Config{
 		Self: n.self, Local: s.server, Network: regionNetwork{n.net}, LockTime: lockTime(n.requestTimeout()), Logger: n.log,
-		Go: func(task func(context.Context)) { n.wg.Go(func() { task(n.ctx) }) },
+		Go:      func(task func(context.Context)) { n.wg.Go(func() { task(n.ctx) }) },
 		Regions: func() []pdpb.Descriptor { return n.oracle.Regions() },
 	})
 	n.wg.Go(func() {
@@ -83,7 +83,7 @@ func (s *stores) serve(h host.BlockingHandler) { s.server.Pool.Heavy(s.node.ctx,
 
 // split splits the region that holds key; see regionclient.Client.Split.
 func (n *Node) split(ctx context.Context, key []byte) (pdpb.Descriptor, pdpb.RegionID, error) {
-	if n.regions.order == nil {
+	if !n.oracle.MultiGroup() {
 		return pdpb.Descriptor{}, 0, errOneRegion
 	}
 	d, child, err := n.stores.Split(ctx, n.regions.order, key, false)

@@ -27,13 +27,16 @@ func lockLimits(tick, request time.Duration) region.Limits {
 }
 
 // Attempt implements router.Oracle.
-func (o *multiOracle) Attempt(ctx context.Context, fresh bool) (pdpb.AttemptID, error) {
+func (o *oracle) Attempt(ctx context.Context, fresh bool) (pdpb.AttemptID, error) {
+	if !o.MultiGroup() {
+		return 0, errOneRegion
+	}
 	id, err := o.attempts.Take(ctx, fresh)
 	return id, orderError(err)
 }
 
 // Abort implements router.Oracle.
-func (o *multiOracle) Abort(ctx context.Context, attempt pdpb.AttemptID) (mvcc.Revision, error) {
+func (o *oracle) Abort(ctx context.Context, attempt pdpb.AttemptID) (mvcc.Revision, error) {
 	rev, err := o.client.Abort(ctx, attempt)
 	return rev, orderError(err)
 }
@@ -43,7 +46,7 @@ const abandonsMax = 256
 
 // Abandon implements router.Oracle, and is what regions ask when a decision does not come (T6); they
 // repeat it, and the client of pd sends it again where a link has lost it.
-func (o *multiOracle) Abandon(attempt pdpb.AttemptID) {
+func (o *oracle) Abandon(attempt pdpb.AttemptID) {
 	if o.abandons.Add(1) > abandonsMax {
 		o.abandons.Add(-1)
 		return
@@ -51,16 +54,5 @@ func (o *multiOracle) Abandon(attempt pdpb.AttemptID) {
 	o.client.ProposeFunc(order.Event{Kind: order.EventAbort, Attempt: attempt}, func(order.EventResult, error) { o.abandons.Add(-1) })
 }
 
-// errOneRegion says that a store of one region has no transactions over several.
-var errOneRegion = errors.New("node: a single-group store has one region")
-
-// Attempt implements router.Oracle; it is never asked for.
-func (o *singleOracle) Attempt(context.Context, bool) (pdpb.AttemptID, error) { return 0, errOneRegion }
-
-// Abandon implements router.Oracle; it is never asked for.
-func (o *singleOracle) Abandon(pdpb.AttemptID) {}
-
-// Abort implements router.Oracle; it is never asked for.
-func (o *singleOracle) Abort(context.Context, pdpb.AttemptID) (mvcc.Revision, error) {
-	return 0, errOneRegion
-}
+// errOneRegion refuses what needs several regions.
+var errOneRegion = errors.New(`node: a single-group store has one region; "braid pd convert" converts it to multi-group mode`)

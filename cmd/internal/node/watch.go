@@ -43,14 +43,14 @@ func (n *Node) current() mvcc.Revision {
 // applied, so that quiet regions become complete through it (S4). In single-group mode there is
 // one region, which is complete through what it has applied.
 func (n *Node) demandMark() {
-	if n.regions.order == nil {
+	if !n.oracle.MultiGroup() {
 		return
 	}
 	var newest pdpb.Cut
 	for _, h := range n.regions.All() {
 		newest = max(newest, h.Applied().Cut)
 	}
-	n.regions.order.WantMark(newest)
+	n.oracle.WantMark(newest)
 	n.wantRevision(n.current())
 	n.sources.OrderAdvanced()
 }
@@ -58,11 +58,8 @@ func (n *Node) demandMark() {
 // wantRevision asks for a mark at or above a revision of which somebody has told, so that there is a
 // cut that gave it.
 func (n *Node) wantRevision(rev mvcc.Revision) {
-	if n.regions.order == nil {
-		return
-	}
 	if mark := n.oracle.Mark(); rev > mark.Rev {
-		n.regions.order.WantMark(mark.Cut + 1)
+		n.oracle.WantMark(mark.Cut + 1)
 	}
 }
 
@@ -133,9 +130,6 @@ func (o watchedOracle) Compact(ctx context.Context, rev int64, hash pdpb.Compact
 // cutOff says whether this node has heard of no leader of the placement group for so long that it
 // must not claim to know one.
 func (n *Node) cutOff() bool {
-	if n.regions.order == nil {
-		return false
-	}
-	_, still := n.regions.order.StandsStillSince()
+	_, still := n.oracle.StandsStillSince()
 	return still
 }

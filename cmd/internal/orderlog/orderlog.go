@@ -33,6 +33,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"sync"
@@ -262,6 +263,9 @@ func (r *Recorder) PDApplied(cut pdpb.Cut) {
 // PDStarted tells what this node's member of pd had applied in earlier lives.
 func (r *Recorder) PDStarted(cut pdpb.Cut) {
 	r.mu.Lock()
+	if r.applied == math.MaxUint64 { // single-group mode has ended
+		r.applied = cut
+	}
 	r.applied = max(r.applied, cut)
 	r.mu.Unlock()
 }
