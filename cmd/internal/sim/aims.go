@@ -1,5 +1,7 @@
 package sim
 
+import "slices"
+
 // aim biases a schedule. Rules that random schedules seldom touch have one of their own. Numbers
 // of faults are chances of 10,000 steps, those of work are of 1,000.
 type aim struct {
@@ -18,7 +20,7 @@ type aim struct {
 	crash, partition, transfer, stopClock int
 	stalls                                int // see stalls.go
 	loseLeader                            int // one in so many changes of voters is followed by the loss of the leader's disk
-	fence, compact                        int
+	fence, compact, merges                int
 	splits                                int // 0: the regions are there from the beginning
 	restart                               int // of 1,000 steps of a store that is down
 
@@ -87,10 +89,13 @@ func elastic(f func(*aim)) aim {
 }
 
 // aimNames are the aims in the order in which seeds use them.
-var aimNames = append([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy"}, memberAims...)
+var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy"}, memberAims, mergeAims)
 
 // memberAims change members and move replicas.
 var memberAims = []string{"members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers"}
+
+// mergeAims split and merge regions.
+var mergeAims = []string{"merge", "mergeleases", "mergesnap", "mergemoves", "mergemembers"}
 
 var aims = map[string]aim{
 	"": plain,
@@ -226,6 +231,18 @@ var aims = map[string]aim{
 	}),
 	// Members and moves with buffers that overflow.
 	"tinymembers": elastic(func(a *aim) { a.tiny, a.flush, a.regions, a.splits = true, 8, 3, 15 }),
+	// Regions that split and merge under transactions and watches.
+	"merge": merging(func(a *aim) { a.txns, a.watches, a.flush = 50, 60, 8 }),
+	// The same with many leases.
+	"mergeleases": merging(func(a *aim) { a.stores, a.regions, a.leases, a.ops, a.txns = []int{3}, 4, 150, 200, 10 }),
+	// The same with compactions, short logs and streams that cross the network.
+	"mergesnap": merging(func(a *aim) {
+		a.stores, a.remote, a.flush, a.checkpoint, a.compact, a.locals, a.reads = []int{3}, true, 120, 8, 150, 2, 150
+	}),
+	// Neighbours on different stores, and watches on stores without replicas.
+	"mergemoves": merging(func(a *aim) { a.stores, a.members, a.watches, a.window = []int{4, 5}, 25, 120, 4<<10 }),
+	// Members that come and go meanwhile.
+	"mergemembers": merging(func(a *aim) { a.stores, a.members, a.moves, a.peaks = []int{2, 3, 4}, 8, 40, []int{4, 5} }),
 	// Many requests for few keys: pipelined entries, compares that wait (E4).
 	"hot": vary(func(a *aim) { a.ops, a.burst, a.hot, a.logFlush = 400, 6, 85, 250 }),
 }

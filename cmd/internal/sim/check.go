@@ -135,6 +135,7 @@ func (c *checker) cutApplied(s *store, index, term uint64, e *pd.Entry, res pd.R
 	for i := range res.Cut.PeerChanges {
 		c.peersChanged(&res.Cut.PeerChanges[i])
 	}
+	c.cutMerges(m.Cut, res.Cut.Merges)
 	c.checkEvents(m, e.Cut.Events, res.Cut.Events)
 	c.mark = m
 	c.cuts[m.Cut] = cutRecord{index, term, print, m}
@@ -185,6 +186,9 @@ func (c *checker) applied(s *store, id pdpb.RegionID, index, term uint64, it *pd
 	}
 	for i := range e.Prepares {
 		c.txns.prepared[partKey{e.Prepares[i].Attempt, id}] = a
+		if pdpb.IsFreeze(e.Prepares[i].Participants) {
+			c.frozen(id)
+		}
 	}
 	for i := range e.Commands {
 		fx := e.Commands[i].Effects

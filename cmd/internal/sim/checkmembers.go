@@ -134,7 +134,7 @@ func (c *checker) peersChanged(d *pdpb.Descriptor) {
 func (c *checker) replicaStopped(g *group) {
 	w := c.w
 	w.stats.Destroyed++
-	if _, listed := w.descriptor(g.id).StoreOf(g.self); listed {
+	if _, listed := w.descriptor(g.id).StoreOf(g.self); listed && w.ended[g.id] == nil {
 		w.fail("X1: store %d destroys replica %d of %v", g.s.i, g.self, w.descriptor(g.id))
 	}
 	maps.DeleteFunc(c.seen, func(at sight, _ mvcc.Revision) bool { return at.store == g.s.i })
@@ -194,8 +194,8 @@ func (c *checker) restTable() string {
 	if w.table == nil {
 		return ""
 	}
-	if len(w.table.Moves) > 0 {
-		return "a move is unfinished"
+	if len(w.table.Moves)+len(w.table.Merges) > 0 {
+		return "a move or merge is unfinished"
 	}
 	accepting := 0
 	for _, m := range w.table.Members {
@@ -249,6 +249,11 @@ func (c *checker) restReplicas(s *store) string {
 			return fmt.Sprintf("has raft configuration %v for %v (G1)", g.g.ConfState(), &d)
 		case g.replica != nil && !sameDescriptor(new(g.replica.Descriptor()), &d):
 			return fmt.Sprintf("has descriptor %v for %v (G1)", new(g.replica.Descriptor()), &d)
+		}
+	}
+	for _, id := range slices.Sorted(maps.Keys(w.ended)) {
+		if s.groups[id] != nil || s.disk.Log(id).LastIndex() > 0 {
+			return fmt.Sprintf("keeps a replica or log of merged region %d (M6)", id)
 		}
 	}
 	for _, id := range slices.Sorted(maps.Keys(s.engine.Positions())) {

@@ -128,6 +128,12 @@ func (c *checker) stepEnds() {
 }
 
 func (c *checker) stepEnd(e *leaseEnd) {
+	for i := range e.parts {
+		if c.w.vanished(e.parts[i].region.ID) {
+			c.ended(e, errLost)
+			return
+		}
+	}
 	if e.want {
 		if e.pointed && c.readEnd(e) {
 			e.want = false

@@ -1,6 +1,8 @@
 package sim
 
 import (
+	"slices"
+
 	"braid/pd"
 	"braid/pd/order"
 	"braid/raftstore"
@@ -43,7 +45,7 @@ type Mutant struct {
 }
 
 // Mutants are all rules that can be dropped; each must be caught by one of its symptoms.
-var Mutants = append([]Mutant{
+var Mutants = slices.Concat([]Mutant{
 	{"evalearly", "E2", "", []string{"evaluated on another state", "a sequential store"},
 		func(m *mutants) { m.region.EvalEarly = true }},
 	{"recentstays", "E2", "transfer", []string{"evaluated on another state", "follows version", "a sequential store"},
@@ -162,7 +164,7 @@ var Mutants = append([]Mutant{
 		func(m *mutants) { m.host.EmptyChild = true }},
 	{"leaseanygrant", "L7", "leases", []string{"L5"},
 		func(m *mutants) { m.anyGrant = true }},
-}, memberMutants...)
+}, memberMutants, mergeMutants)
 
 func mutantByName(name string) (mutants, bool) {
 	m := mutants{}

@@ -74,6 +74,7 @@ func (w *World) storeStep(s *store) {
 	}
 	s.stepHost(false)
 	w.work(s, 4)
+	w.check.checkMerged(s)
 	if s.own != nil {
 		s.own.step()
 	}
@@ -132,6 +133,8 @@ func (w *World) faults() {
 		w.check.split()
 	case take(a.stalls):
 		w.stall()
+	case take(a.merges):
+		w.requestMerge()
 	}
 }
 

@@ -73,6 +73,7 @@ type World struct {
 	table    *pdpb.Cluster     // the newest that any replica has applied; nil at level 1
 	replicas int               // of a region, given enough stores
 	operator operator
+	ended    map[pdpb.RegionID]*endedRegion
 	exports  []*mvcc.MemSpan // the state in snapshots
 	check    *checker
 	stats    Stats
@@ -102,7 +103,7 @@ func newWorld(cfg Config) *World {
 		cfg.Regions = 4
 	}
 	w := &World{cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 0x6272616964)), stopped: -1, hash: fnv.New64a()}
-	w.check = newChecker(w)
+	w.check, w.ended = newChecker(w), map[pdpb.RegionID]*endedRegion{}
 	w.err = w.setUp()
 	return w
 }
@@ -211,6 +212,9 @@ func (w *World) regionAt(key []byte) *pdpb.Descriptor {
 }
 
 func (w *World) byID(id pdpb.RegionID) *pdpb.Descriptor {
+	if e := w.ended[id]; e != nil {
+		return &e.Descriptor
+	}
 	return &w.regions[slices.IndexFunc(w.regions, func(d pdpb.Descriptor) bool { return d.ID == id })]
 }
 

@@ -42,7 +42,7 @@ func (c *checker) splitAt(s *store, id pdpb.RegionID, at []byte) {
 	fits := d.CanSplit(at)
 	s.groups[d.ID].replica.Split(&region.Split{Key: at, Child: child, Reply: func(err error) {
 		w.event("split into g%d: %v", child, err)
-		made := slices.ContainsFunc(w.regions, func(d pdpb.Descriptor) bool { return d.ID == child })
+		made := w.ended[child] != nil || slices.ContainsFunc(w.regions, func(d pdpb.Descriptor) bool { return d.ID == child })
 		var re *regionpb.Error
 		switch {
 		case err == nil && !made:

@@ -60,7 +60,7 @@ func pick[T any](w *World, list []T) T { return list[w.rng.IntN(len(list))] }
 
 // onQuorum reports whether an entry is durable on a member of every quorum of its group (I8).
 func (w *World) onQuorum(id raftid.GroupID, index, term uint64) bool {
-	return w.blocksElections(w.descriptor(id), func(s *store) bool { return holds(s, id, index, term) })
+	return w.ended[id] != nil || w.blocksElections(w.descriptor(id), func(s *store) bool { return holds(s, id, index, term) })
 }
 
 // blocksElections reports whether every quorum of a group includes a store that matches. A store whose

@@ -93,7 +93,7 @@ type txnState struct {
 }
 
 func newTxnState() txnState {
-	return txnState{decided: map[pdpb.AttemptID]decided{}, prepared: map[partKey]*appliedEntry{},
+	return txnState{attempts: firstAttempt, decided: map[pdpb.AttemptID]decided{}, prepared: map[partKey]*appliedEntry{},
 		ended: map[partKey]pdpb.Decision{}, effects: map[mvcc.Revision]map[int64]regionpb.Effect{}}
 }
 
@@ -188,7 +188,8 @@ func (c *checker) stepTxns() {
 	kept := c.txns.live[:0]
 	for _, t := range c.txns.live {
 		s := c.w.stores[t.store]
-		t.gone = t.gone || !s.up || s.life != t.life
+		t.gone = t.gone || !s.up || s.life != t.life ||
+			slices.ContainsFunc(t.parts, func(p txnPart) bool { return c.w.vanished(p.region.ID) })
 		if !t.gone && !t.done && c.w.now >= t.due && (c.w.calm || c.w.chance(2)) {
 			c.stepTxn(s, t)
 		}
