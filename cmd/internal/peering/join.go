@@ -34,6 +34,7 @@ func (s *Startup) join(ctx context.Context, claim uint64) (datadir.Identity, err
 		Name: s.Flags.Name, Mode: s.Mode.String(), Terms: s.terms(), Listed: s.listed(),
 		LearnersMax: s.Flags.MaxLearners(), Claim: claim, SameURLs: config.SameURLs,
 	}
+	giveUp := time.Now().Add(s.Patience)
 	for began := time.Now(); ; {
 		id, err := s.joinOnce(ctx, applicant)
 		pause := joinRetryInterval
@@ -43,7 +44,8 @@ func (s *Startup) join(ctx context.Context, claim uint64) (datadir.Identity, err
 		case errors.Is(err, errClaimPending):
 			s.Flags.Log().Warn("waiting for the cluster to accept this member", zap.Duration("waited", time.Since(began)), zap.Error(err))
 			pause = idleInterval
-		case time.Since(began) >= s.Patience:
+			giveUp = time.Now().Add(pause + s.Patience) // one failed attempt must not end a long wait
+		case !time.Now().Before(giveUp):
 			return id, err
 		}
 		if err := sleep(ctx, pause); err != nil {
