@@ -160,8 +160,12 @@ func regionCommand() *cobra.Command {
 				if err := c.TransferRegion(ctx, id, store); err != nil {
 					return err
 				}
+				sent := time.Now()
 				if err := until(ctx, func() (bool, error) {
 					r, err := findRegion(ctx, c, id)
+					if err == nil && r.LeaderStore != store && r.LeaderStore != 0 && time.Since(sent) > transferRetryInterval {
+						sent, err = time.Now(), c.TransferRegion(ctx, id, store)
+					}
 					return r.LeaderStore == store, err
 				}); err != nil {
 					return fmt.Errorf("region %d: the transfer was started but store %s does not lead yet: %w", id, names(&pd).of(store), err)
@@ -263,6 +267,9 @@ var errFound = errors.New("found")
 
 // pollInterval is how often an outcome is looked up.
 const pollInterval = 50 * time.Millisecond
+
+// transferRetryInterval is when a transfer is requested again. Raft abandons one after an election timeout.
+const transferRetryInterval = 2 * time.Second
 
 // until calls fn until it says true or fails, or ctx ends.
 func until(ctx context.Context, fn func() (bool, error)) error {

@@ -126,12 +126,28 @@ func (s *Service) allReports(ctx context.Context, d *order.Directory) (all []pdp
 	return all
 }
 
+// RemoteLeaders asks who leads those of the regions that have no local replica. The router only guesses these.
+// A region whose leader does not respond is left out.
+func (s *Service) RemoteLeaders(ctx context.Context, regions []pdpb.Descriptor) map[raftid.GroupID]raftid.StoreID {
+	var remote order.Directory
+	for _, r := range regions {
+		if _, local := r.PeerOn(s.cfg.Self); !local {
+			remote.Regions = append(remote.Regions, r)
+		}
+	}
+	leaders := map[raftid.GroupID]raftid.StoreID{}
+	for _, r := range s.allReports(ctx, &remote) {
+		leaders[r.Group] = r.Leader
+	}
+	return leaders
+}
+
 // Inspect returns the progress of all replicas in a directory and what their groups wait for. It needs no quorum.
 func (s *Service) Inspect(ctx context.Context, d *order.Directory) ([]pdpb.GroupReport, []placement.Wait) {
-	if d.Cluster == nil {
-		return nil, nil
-	}
 	reports := s.allReports(ctx, d)
+	if d.Cluster == nil {
+		return reports, nil
+	}
 	var memory placement.Memory
 	memory.Observe(reports)
 	return reports, placement.Plan(placement.View{Directory: d, Alive: s.cfg.Network.Alive}, &memory, 0).Waits

@@ -2,6 +2,7 @@ package node
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -20,32 +21,43 @@ import (
 // adminBackend answers the admin service from what this node knows.
 type adminBackend struct{ n *Node }
 
-func (a *adminBackend) Regions(_ context.Context, from []byte, limit int) (rs []admin.Region, more bool, err error) {
+func (a *adminBackend) Regions(ctx context.Context, from []byte, limit int) (rs []admin.Region, more bool, err error) {
 	list := a.n.oracle.Regions()
 	i := sort.Search(len(list), func(i int) bool {
 		end := list[i].Span.End
 		return end == nil || bytes.Compare(end, from) > 0
 	})
-	for ; i < len(list); i++ {
-		if len(rs) == limit {
-			return rs, true, nil
-		}
-		rs = append(rs, a.region(&list[i]))
+	page := list[i : i+min(limit, len(list)-i)]
+	remote := a.remoteLeaders(ctx, page)
+	for k := range page {
+		rs = append(rs, a.region(&page[k], remote))
 	}
-	return rs, false, nil
+	return rs, i+len(page) < len(list), nil
 }
 
-func (a *adminBackend) region(d *pdpb.Descriptor) admin.Region {
+// remoteLeaders waits only briefly, so that a store that hangs does not fail the command.
+func (a *adminBackend) remoteLeaders(ctx context.Context, regions []pdpb.Descriptor) map[raftid.GroupID]raftid.StoreID {
+	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	defer cancel()
+	return a.n.membership.RemoteLeaders(ctx, regions)
+}
+
+// leader returns the store that reported leading a region, or else the router's choice.
+func (a *adminBackend) leader(d *pdpb.Descriptor, remote map[raftid.GroupID]raftid.StoreID) raftid.StoreID {
+	leader, local := a.n.stores.Leader(d)
+	if local {
+		return a.n.self
+	}
+	return cmp.Or(remote[d.ID], leader)
+}
+
+func (a *adminBackend) region(d *pdpb.Descriptor, remote map[raftid.GroupID]raftid.StoreID) admin.Region {
 	r := admin.Region{ID: uint64(d.ID), Start: d.Span.Start, End: d.Span.End, Epoch: d.Epoch, Incarnation: d.Incarnation}
 	for _, p := range d.Peers {
 		r.Peers = append(r.Peers, admin.Peer{Replica: uint64(p.Replica), Store: uint64(p.Store), Role: p.Role})
 	}
 	h := a.n.regions.Get(d.ID)
-	leader, here := a.n.stores.Leader(d)
-	if here {
-		leader = a.n.self
-	}
-	r.LeaderStore = uint64(leader)
+	r.LeaderStore = uint64(a.leader(d, remote))
 	if h == nil {
 		return r
 	}
@@ -76,10 +88,7 @@ func (a *adminBackend) TransferRegion(ctx context.Context, region, store uint64)
 	if !slices.Contains(d.Voters(), raftid.StoreID(store)) {
 		return fmt.Errorf("the replica of region %d on store %x is not a voter: %w", region, store, admin.ErrRefused)
 	}
-	leader, here := a.n.stores.Leader(d)
-	if here {
-		leader = a.n.self
-	}
+	leader := a.leader(d, a.remoteLeaders(ctx, list[i:i+1]))
 	return a.n.transfer(ctx, leader, d.ID, to, false)
 }
 

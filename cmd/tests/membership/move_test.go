@@ -78,6 +78,12 @@ func TestMoveAndDrain(t *testing.T) {
 	refused(t, "no voting replica")(c.tryBraid("region", "move", region, spare.Name, holder.Name))
 	refused(t, "not found")(c.tryBraid("region", "move", "999999", holder.Name, spare.Name))
 
+	// A node without a replica must find the leader although no traffic shows it the way.
+	for _, n := range holders {
+		_, err := run(t, c.bin, append([]string{"region", "transfer", region, n.Name, "--command-timeout=30s"}, c.flags(spare)...)...)
+		must(t, err)
+	}
+
 	// While the region has no quorum, its move cannot finish before it is canceled.
 	eventually(t, "five voters of the placement group", func(context.Context) error {
 		for _, s := range c.stores().Stores {

@@ -1,18 +1,37 @@
 package membership
 
 import (
+	"crypto/ecdsa"
+	"crypto/elliptic"
+	"crypto/rand"
 	"crypto/x509"
+	"encoding/pem"
+	"net"
+	"os"
 	"path/filepath"
+	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
-	"go.uber.org/zap"
 )
 
-// enableTLS makes nodes created from now on require certificates from clients and peers.
+// enableTLS makes nodes created from now on require certificates from clients and peers. etcd's
+// SelfCert uses P-521, whose handshakes are slow enough to time out on a busy machine.
 func (c *cluster) enableTLS() {
-	info, err := transport.SelfCert(zap.NewNop(), filepath.Join(c.dir, "tls"), []string{"127.0.0.1:0"}, 1, x509.ExtKeyUsageClientAuth)
+	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	must(c.t, err)
-	c.tls = &transport.TLSInfo{CertFile: info.CertFile, KeyFile: info.KeyFile, TrustedCAFile: info.CertFile}
+	write := func(name, kind string, der []byte) string {
+		path := filepath.Join(c.dir, name)
+		must(c.t, os.WriteFile(path, pem.EncodeToMemory(&pem.Block{Type: kind, Bytes: der}), 0o600))
+		return path
+	}
+	template := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, IsCA: true, BasicConstraintsValid: true}
+	template.Subject.Organization = []string{"test"}
+	cert, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	must(c.t, err)
+	private, err := x509.MarshalECPrivateKey(key)
+	must(c.t, err)
+	info := &transport.TLSInfo{CertFile: write("cert.pem", "CERTIFICATE", cert), KeyFile: write("key.pem", "EC PRIVATE KEY", private)}
+	info.TrustedCAFile, c.tls = info.CertFile, info
 	for _, side := range []string{"--", "--peer-"} {
 		c.args = append(c.args, side+"cert-file="+info.CertFile, side+"key-file="+info.KeyFile, side+"trusted-ca-file="+info.CertFile, side+"client-cert-auth")
 	}

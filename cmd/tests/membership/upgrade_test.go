@@ -71,6 +71,12 @@ func TestUpgrade(t *testing.T) {
 			}
 			roll("upgrade", c.voters[1:], current, holdVersion)
 			checkVersion1()
+			eventually(t, "leader counts at cluster version 1", func(context.Context) error {
+				if list := c.stores().Stores; !slices.ContainsFunc(list, func(s store) bool { return s.Leaders > 0 }) {
+					return fmt.Errorf("%+v", list)
+				}
+				return nil
+			})
 			split("c/m") // the released build must read what the new one wrote
 			roll("roll back", c.voters, released)
 			roll("upgrade", c.voters[:tc.size-1], current)
