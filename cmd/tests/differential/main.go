@@ -30,6 +30,7 @@ type options struct {
 	replay        string
 	out           string
 	regions       bool
+	drained       bool
 	audit         int
 	restart       int
 	shrinkTime    time.Duration
@@ -48,6 +49,7 @@ func main() {
 	flag.StringVar(&o.replay, "replay", "", "run the requests in this file instead of random ones")
 	flag.StringVar(&o.out, "out", ".", "folder for replay files")
 	flag.BoolVar(&o.regions, "regions", true, "use braid's own flags for regions and for a single group; false when -braid is not braid")
+	flag.BoolVar(&o.drained, "drained", false, "give the store of many regions six members, and send requests to one that holds no replica")
 	flag.IntVar(&o.audit, "audit", 250, "compare the whole state every so many requests")
 	flag.IntVar(&o.restart, "restart", 4000, "kill -9 and restart braid every so many requests")
 	flag.DurationVar(&o.shrinkTime, "shrink", time.Minute, "time for shrinking a difference")
@@ -80,7 +82,7 @@ func (o *options) setup() (Setup, error) {
 		}
 	}
 	setup := Setup{Etcd: o.etcd, Braid: o.braid, AuditEvery: o.audit, RestartEvery: o.restart,
-		Without: strings.Split(o.without, ",")}
+		Drained: o.drained, Without: strings.Split(o.without, ",")}
 	if o.regions {
 		setup.Splits, setup.OwnFlags = splitKeys, true
 	}

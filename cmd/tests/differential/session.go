@@ -23,6 +23,8 @@ type Setup struct {
 	// its borders by flag, and a further one runs as a single group. False when another program
 	// stands in for braid.
 	OwnFlags bool
+	// Drained sends the requests for the store of many regions through a member without replicas.
+	Drained bool
 	// Tamper is planted between the store of many regions and the comparison.
 	Tamper func(t *Target, r Request, call func(Request) Answer) Answer
 	// AuditEvery is the number of requests between comparisons of the whole state, 0: never.
@@ -113,7 +115,11 @@ func NewSession(ctx context.Context, setup Setup) (*Session, error) {
 	var wg sync.WaitGroup
 	for i, start := range starts {
 		wg.Go(func() {
-			if all[i], errs[i] = startTarget(ctx, start.name, start.bin, filepath.Join(dir, start.name), start.args...); errs[i] == nil {
+			launch := startTarget
+			if setup.Drained && start.name == "many" {
+				launch = startDrained
+			}
+			if all[i], errs[i] = launch(ctx, start.name, start.bin, filepath.Join(dir, start.name), start.args...); errs[i] == nil {
 				all[i].tamper = start.tamper
 			}
 		})

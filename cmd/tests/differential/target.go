@@ -43,9 +43,10 @@ func (a Answer) String() string {
 
 // Target is one store under test: a process and a connection to it.
 type Target struct {
-	Name string
-	node *proc.Node
-	conn *grpc.ClientConn
+	Name    string
+	cluster *proc.Cluster
+	node    *proc.Node
+	conn    *grpc.ClientConn
 	// tamper, when set, stands between the store and the comparison: the planted bugs.
 	tamper func(t *Target, r Request, call func(Request) Answer) Answer
 }
@@ -56,27 +57,32 @@ const (
 )
 
 func startTarget(ctx context.Context, name, bin, dir string, args ...string) (*Target, error) {
-	cluster, err := proc.NewCluster(bin, dir, 1, args...)
+	return startMembers(ctx, name, bin, dir, 1, args...)
+}
+
+// startMembers starts a cluster and connects to its first member.
+func startMembers(ctx context.Context, name, bin, dir string, size int, args ...string) (*Target, error) {
+	cluster, err := proc.NewCluster(bin, dir, size, args...)
 	if err != nil {
 		return nil, err
 	}
-	t := &Target{Name: name, node: cluster.Nodes[0]}
+	t := &Target{Name: name, cluster: cluster, node: cluster.Nodes[0]}
 	startCtx, cancel := context.WithTimeout(ctx, startTimeout)
 	defer cancel()
-	if err := t.node.Start(startCtx); err != nil {
-		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), t.node.Kill())
+	if err := cluster.Start(startCtx); err != nil {
+		return nil, errors.Join(fmt.Errorf("%s: %w", name, err), cluster.Kill())
 	}
 	t.conn, err = grpc.NewClient(t.node.Endpoint(),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32)))
 	if err != nil {
-		return nil, errors.Join(err, t.node.Kill())
+		return nil, errors.Join(err, cluster.Kill())
 	}
 	return t, nil
 }
 
 func (t *Target) close() error {
-	return errors.Join(t.conn.Close(), t.node.Kill())
+	return errors.Join(t.conn.Close(), t.cluster.Kill())
 }
 
 // restart kills the store the hard way and starts it again on its data: answers must not change.
@@ -146,6 +152,9 @@ func (t *Target) call(ctx context.Context, r Request) Answer {
 	if err != nil {
 		s := status.Convert(err)
 		return Answer{Code: s.Code(), Text: s.Message()}
+	}
+	if len(t.cluster.Nodes) > 1 {
+		hideOtherMembers(msg)
 	}
 	return Answer{Msg: msg, Shape: shape}
 }
