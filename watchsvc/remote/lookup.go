@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/mvcc"
+	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/watchsvc"
@@ -33,6 +34,7 @@ func (s *Service) GetAll(ctx context.Context, lookups []watchsvc.Lookup) error {
 	for i := range lookups {
 		pending[i], newest = &lookups[i], max(newest, lookups[i].At)
 	}
+	pending = slices.DeleteFunc(pending, s.previous.resolve)
 	slices.SortFunc(pending, func(a, b *watchsvc.Lookup) int { return bytes.Compare(a.Key, b.Key) })
 	for len(pending) > 0 {
 		var done int
@@ -100,13 +102,20 @@ func (s *Service) getRemote(ctx context.Context, store raftid.StoreID, rt *route
 	}
 	s.raiseFloor(rt.span, mvcc.Revision(resp.Floor))
 	for i, v := range resp.Versions {
-		batch[i].Found = v.ModRevision != 0
-		batch[i].Version = mvcc.Version{
-			Key: batch[i].Key, Value: v.Value, Lease: v.Lease, Version: v.Version,
-			Create: mvcc.Revision(v.CreateRevision), Mod: mvcc.Revision(v.ModRevision),
-		}
+		setVersion(batch[i], v)
+	}
+	if s.cfg.Level != nil && s.cfg.Level() >= pdpb.LevelMembership {
+		s.previous.want(rt.region.ID, s.cfg.Clock.Now())
 	}
 	return len(resp.Versions), nil
+}
+
+func setVersion(l *watchsvc.Lookup, v *remotepb.Version) {
+	l.Found = v.ModRevision != 0
+	l.Version = mvcc.Version{
+		Key: l.Key, Value: v.Value, Lease: v.Lease, Version: v.Version,
+		Create: mvcc.Revision(v.CreateRevision), Mod: mvcc.Revision(v.ModRevision),
+	}
 }
 
 // getOneByOne reads from a store whose release lacks rpcid.WatchLookup.

@@ -30,6 +30,7 @@ type pendingPolls struct {
 
 type pendingPoll struct {
 	*pollRequest
+	previous []uint64 // the regions whose events need previous values
 	ctx      context.Context
 	deadline time.Duration
 	reply    func([]byte, error)
@@ -38,9 +39,9 @@ type pendingPoll struct {
 // ServePoll handles rpcid.WatchPoll. It does not block: Step replies once a region has advanced or
 // the request's wait is over.
 func (s *Service) ServePoll(ctx context.Context, payload []byte, reply func([]byte, error)) {
-	req, err := decodePollRequest(payload)
+	req, previous, err := decodePoll(payload)
 	if err == nil {
-		err = s.polls.add(&pendingPoll{pollRequest: req, ctx: ctx, reply: reply})
+		err = s.polls.add(&pendingPoll{pollRequest: req, previous: previous, ctx: ctx, reply: reply})
 	}
 	if err != nil {
 		reply(nil, err)
@@ -97,7 +98,7 @@ func (s *Service) publish(now time.Duration) (next time.Duration) {
 		if err := p.ctx.Err(); err != nil {
 			p.reply(nil, err)
 		} else if updates, changed := s.collect(p.regions); changed || now >= p.deadline {
-			p.reply(appendUpdates(nil, updates), nil)
+			p.reply(s.encodeUpdates(updates, p.previous))
 		} else {
 			kept = append(kept, p)
 			next = min(next, p.deadline)

@@ -122,13 +122,20 @@ func (s *Service) serveLookup(payload []byte) ([]byte, error) {
 	if err := proto.Unmarshal(payload, &req); err != nil {
 		return nil, err
 	}
+	resp, err := s.lookUp(&req, s.cfg.PageBytes)
+	if err != nil {
+		return nil, err
+	}
+	return proto.Marshal(resp)
+}
+
+func (s *Service) lookUp(req *remotepb.LookupRequest, budget int) (*remotepb.LookupResponse, error) {
 	resp := &remotepb.LookupResponse{}
 	h := s.holding(pdpb.RegionID(req.Region))
 	if h.replica == nil {
-		return proto.Marshal(resp)
+		return resp, nil
 	}
 	var versions []*remotepb.Version
-	budget := s.cfg.PageBytes
 	for _, l := range req.Lookups {
 		at := mvcc.Revision(l.Revision)
 		if budget <= 0 || at > h.through || !h.span.Contains(l.Key) {
@@ -149,5 +156,5 @@ func (s *Service) serveLookup(payload []byte) ([]byte, error) {
 	if floor, owned := s.recheck(h); owned {
 		resp.Versions, resp.Floor = versions, int64(floor)
 	}
-	return proto.Marshal(resp)
+	return resp, nil
 }

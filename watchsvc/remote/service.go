@@ -9,6 +9,7 @@
 //	publisher.go   answers their polls
 //	history.go     merges past events of local and remote replicas
 //	lookup.go      reads previous values
+//	previous.go    sends previous values with the events
 //	serve.go       answers other stores' history reads and lookups
 //
 // Only run.go starts goroutines or reads the clock. The simulator calls Step in place of Run and
@@ -75,6 +76,8 @@ type Config struct {
 	Engine  Engine
 	Clock   Clock       // default: the system's
 	Logger  *zap.Logger // optional
+	// Level returns the cluster version, which decides what peers understand. Default: the first.
+	Level func() pdpb.Level
 	// PageBytes bounds a message, except that a revision is never divided. Default 1 MiB.
 	PageBytes int
 	Mutants   Mutants
@@ -110,7 +113,8 @@ type Service struct {
 	subscribed atomic.Bool   // wanted is not empty
 	losses     atomic.Uint64 // how often a local replica gave up keys (X4)
 
-	polls pendingPolls
+	polls    pendingPolls
+	previous previousValues
 }
 
 // New returns a service. Bind must be called before any other method.

@@ -206,10 +206,11 @@ func (s *Service) startPoll(sub *subscription, current mvcc.Revision, now time.D
 	}
 	p.deadline = now + p.request.wait + pollSlack
 	sub.inflight = p
-	p.cancel = send(sub.store, p.request.append(nil), func(data []byte, err error) {
+	payload, decode := s.encodePoll(&p.request)
+	p.cancel = send(sub.store, payload, func(data []byte, err error) {
 		var updates []update
 		if err == nil {
-			updates, err = decodeUpdates(data, p.request.regions)
+			updates, err = decode(data, p.request.regions)
 		}
 		s.mu.Lock()
 		p.done, p.updates, p.err = true, updates, err

@@ -18,7 +18,10 @@ import (
 
 // openWatches starts the hub that all replicas of this node feed, and what is heard of others.
 func (n *Node) openWatches() {
-	n.sources = remote.New(remote.Config{Self: n.self, Order: watchOrder{n}, Network: watchNetwork{n}, Engine: n.engine, Logger: n.log})
+	n.sources = remote.New(remote.Config{
+		Self: n.self, Order: watchOrder{n}, Network: watchNetwork{n}, Engine: n.engine, Logger: n.log,
+		Level: func() pdpb.Level { return n.table().Level },
+	})
 	n.watches = watchsvc.NewHub(watchsvc.Options{
 		History: n.sources,
 		Current: n.current,

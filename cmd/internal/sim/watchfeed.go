@@ -27,7 +27,13 @@ var errWouldBlock = errors.New("sim: the read would block")
 // behind and history is read in parts.
 func (s *store) openHub() {
 	env := watchEnv{s}
-	s.sources = remote.New(remote.Config{Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: 1 << 10, Mutants: s.w.mut.sources})
+	level := func() pdpb.Level {
+		if s.table == nil {
+			return pdpb.LevelStatic
+		}
+		return s.table.Level
+	}
+	s.sources = remote.New(remote.Config{Level: level, Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: 1 << 10, Mutants: s.w.mut.sources})
 	s.hub = watchsvc.New(watchsvc.Options{
 		History: s.sources,
 		Current: env.Current,

@@ -258,6 +258,167 @@ func (x *Version) GetValue() []byte {
 	return nil
 }
 
+// PollRequest is a poll that also asks for previous values.
+type PollRequest struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The plain poll.
+	Poll []byte `protobuf:"bytes,1,opt,name=poll,proto3" json:"poll,omitempty"`
+	// The regions whose events need previous values.
+	Regions       []uint64 `protobuf:"varint,2,rep,packed,name=regions,proto3" json:"regions,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PollRequest) Reset() {
+	*x = PollRequest{}
+	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[4]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PollRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PollRequest) ProtoMessage() {}
+
+func (x *PollRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[4]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PollRequest.ProtoReflect.Descriptor instead.
+func (*PollRequest) Descriptor() ([]byte, []int) {
+	return file_watchsvc_remote_remotepb_lookup_proto_rawDescGZIP(), []int{4}
+}
+
+func (x *PollRequest) GetPoll() []byte {
+	if x != nil {
+		return x.Poll
+	}
+	return nil
+}
+
+func (x *PollRequest) GetRegions() []uint64 {
+	if x != nil {
+		return x.Regions
+	}
+	return nil
+}
+
+type PollResponse struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The plain response.
+	Updates []byte `protobuf:"bytes,1,opt,name=updates,proto3" json:"updates,omitempty"`
+	// The previous values of as many events as fit.
+	Previous      []*Previous `protobuf:"bytes,2,rep,name=previous,proto3" json:"previous,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *PollResponse) Reset() {
+	*x = PollResponse{}
+	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *PollResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*PollResponse) ProtoMessage() {}
+
+func (x *PollResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use PollResponse.ProtoReflect.Descriptor instead.
+func (*PollResponse) Descriptor() ([]byte, []int) {
+	return file_watchsvc_remote_remotepb_lookup_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *PollResponse) GetUpdates() []byte {
+	if x != nil {
+		return x.Updates
+	}
+	return nil
+}
+
+func (x *PollResponse) GetPrevious() []*Previous {
+	if x != nil {
+		return x.Previous
+	}
+	return nil
+}
+
+type Previous struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Lookup        *Lookup                `protobuf:"bytes,1,opt,name=lookup,proto3" json:"lookup,omitempty"`
+	Version       *Version               `protobuf:"bytes,2,opt,name=version,proto3" json:"version,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Previous) Reset() {
+	*x = Previous{}
+	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Previous) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Previous) ProtoMessage() {}
+
+func (x *Previous) ProtoReflect() protoreflect.Message {
+	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Previous.ProtoReflect.Descriptor instead.
+func (*Previous) Descriptor() ([]byte, []int) {
+	return file_watchsvc_remote_remotepb_lookup_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Previous) GetLookup() *Lookup {
+	if x != nil {
+		return x.Lookup
+	}
+	return nil
+}
+
+func (x *Previous) GetVersion() *Version {
+	if x != nil {
+		return x.Version
+	}
+	return nil
+}
+
 var File_watchsvc_remote_remotepb_lookup_proto protoreflect.FileDescriptor
 
 const file_watchsvc_remote_remotepb_lookup_proto_rawDesc = "" +
@@ -277,7 +438,16 @@ const file_watchsvc_remote_remotepb_lookup_proto_rawDesc = "" +
 	"\fmod_revision\x18\x02 \x01(\x03R\vmodRevision\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x03R\aversion\x12\x14\n" +
 	"\x05lease\x18\x04 \x01(\x03R\x05lease\x12\x14\n" +
-	"\x05value\x18\x05 \x01(\fR\x05valueB Z\x1ebraid/watchsvc/remote/remotepbb\x06proto3"
+	"\x05value\x18\x05 \x01(\fR\x05value\";\n" +
+	"\vPollRequest\x12\x12\n" +
+	"\x04poll\x18\x01 \x01(\fR\x04poll\x12\x18\n" +
+	"\aregions\x18\x02 \x03(\x04R\aregions\"[\n" +
+	"\fPollResponse\x12\x18\n" +
+	"\aupdates\x18\x01 \x01(\fR\aupdates\x121\n" +
+	"\bprevious\x18\x02 \x03(\v2\x15.braid.watch.PreviousR\bprevious\"g\n" +
+	"\bPrevious\x12+\n" +
+	"\x06lookup\x18\x01 \x01(\v2\x13.braid.watch.LookupR\x06lookup\x12.\n" +
+	"\aversion\x18\x02 \x01(\v2\x14.braid.watch.VersionR\aversionB Z\x1ebraid/watchsvc/remote/remotepbb\x06proto3"
 
 var (
 	file_watchsvc_remote_remotepb_lookup_proto_rawDescOnce sync.Once
@@ -291,21 +461,27 @@ func file_watchsvc_remote_remotepb_lookup_proto_rawDescGZIP() []byte {
 	return file_watchsvc_remote_remotepb_lookup_proto_rawDescData
 }
 
-var file_watchsvc_remote_remotepb_lookup_proto_msgTypes = make([]protoimpl.MessageInfo, 4)
+var file_watchsvc_remote_remotepb_lookup_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_watchsvc_remote_remotepb_lookup_proto_goTypes = []any{
 	(*LookupRequest)(nil),  // 0: braid.watch.LookupRequest
 	(*Lookup)(nil),         // 1: braid.watch.Lookup
 	(*LookupResponse)(nil), // 2: braid.watch.LookupResponse
 	(*Version)(nil),        // 3: braid.watch.Version
+	(*PollRequest)(nil),    // 4: braid.watch.PollRequest
+	(*PollResponse)(nil),   // 5: braid.watch.PollResponse
+	(*Previous)(nil),       // 6: braid.watch.Previous
 }
 var file_watchsvc_remote_remotepb_lookup_proto_depIdxs = []int32{
 	1, // 0: braid.watch.LookupRequest.lookups:type_name -> braid.watch.Lookup
 	3, // 1: braid.watch.LookupResponse.versions:type_name -> braid.watch.Version
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	6, // 2: braid.watch.PollResponse.previous:type_name -> braid.watch.Previous
+	1, // 3: braid.watch.Previous.lookup:type_name -> braid.watch.Lookup
+	3, // 4: braid.watch.Previous.version:type_name -> braid.watch.Version
+	5, // [5:5] is the sub-list for method output_type
+	5, // [5:5] is the sub-list for method input_type
+	5, // [5:5] is the sub-list for extension type_name
+	5, // [5:5] is the sub-list for extension extendee
+	0, // [0:5] is the sub-list for field type_name
 }
 
 func init() { file_watchsvc_remote_remotepb_lookup_proto_init() }
@@ -319,7 +495,7 @@ func file_watchsvc_remote_remotepb_lookup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_watchsvc_remote_remotepb_lookup_proto_rawDesc), len(file_watchsvc_remote_remotepb_lookup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   4,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -1,0 +1,34 @@
+package remote
+
+import (
+	"fmt"
+	"testing"
+
+	"braid/pd/pdpb"
+	"braid/raftstore/rpcid"
+)
+
+func TestPreviousValuesArriveWithEvents(t *testing.T) {
+	const writes = 20
+	for level, lookups := range map[pdpb.Level]int{pdpb.LevelStatic: writes, pdpb.LevelMembership: 2} {
+		w, source, _ := watchRemotely()
+		w.service.cfg.Level = func() pdpb.Level { return level }
+		w.put('a')
+		for i := range writes {
+			rev, compacted := w.put('a').events[0].Mod, i == writes-1
+			source.catchUp()
+			if compacted {
+				source.replicas[0].Floor = rev
+			}
+			w.run(pollRetry)
+			v, found, err := w.hub.Previous(t.Context(), []byte("a"), rev)
+			if err != nil || found == compacted || found && string(v.Value) != fmt.Sprint(rev-1) {
+				t.Fatalf("level %d: before revision %d: %v, %v, %v", level, rev, v, found, err)
+			}
+		}
+		// At level 2 only the first write and the compacted one need a lookup.
+		if got := w.calls[rpcid.WatchLookup]; got != lookups {
+			t.Errorf("level %d: %d lookups, want %d", level, got, lookups)
+		}
+	}
+}
