@@ -265,6 +265,10 @@ func New(cfg Config) (*Server, error) {
 	s.serving.Go(func() { s.serveOn("grpc", s.grpc.Serve(s.grpcConns)) })
 	s.serving.Go(func() { s.serveOn("http", s.http.Serve(s.httpConns)) })
 	s.serving.Go(s.watchLeader)
+	if cfg.Auth != nil && cfg.Cluster.DBSizeQuota() > 0 {
+		size, _ := cfg.Cluster.DBSize()
+		s.serving.Go(func() { s.watchQuota(size) })
+	}
 	return s, nil
 }
 

@@ -87,6 +87,12 @@ func reasonOf(err error) string {
 	return text
 }
 
+// LocalReader is a Cluster whose member can test its own storage. Liveness probes use it in place
+// of a serializable read, which needs other members if this one has no replica of the key.
+type LocalReader interface {
+	ReadLocal() error
+}
+
 // readCheck reads a key that cannot exist. When the time is up that says so in etcd's words, whether
 // the router noticed first or this check: they have the same time.
 func (s *Server) readCheck(serializable bool) func(ctx context.Context) error {
@@ -96,6 +102,9 @@ func (s *Server) readCheck(serializable bool) func(ctx context.Context) error {
 			if err := s.cfg.DiskHealth(); err != nil {
 				return err
 			}
+		}
+		if local, ok := s.cfg.Cluster.(LocalReader); ok && serializable {
+			return local.ReadLocal()
 		}
 		rctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 		defer cancel()

@@ -2,6 +2,8 @@ package gateway
 
 import (
 	"context"
+	"slices"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -42,13 +44,44 @@ func (s *Server) fits(ctx context.Context, cost int64) error {
 	if size+cost < quota {
 		return nil
 	}
+	s.raiseNoSpace(ctx, size, quota)
+	return rpctypes.ErrGRPCNoSpace
+}
+
+// quotaEvery is how long writes that enter at other members can exceed this member's quota unnoticed.
+const quotaEvery = 100 * time.Millisecond
+
+// watchQuota raises the alarm when this member outgrows its quota. The member that admitted the
+// writes may hold less data, or none. As in etcd, a cleared alarm returns only with the next write.
+func (s *Server) watchQuota(size int64) {
+	ctx, cancel := context.WithCancel(context.Background())
+	s.serving.Go(func() {
+		<-s.stopping
+		cancel()
+	})
+	tick := time.NewTicker(quotaEvery)
+	defer tick.Stop()
+	noSpace := func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_NOSPACE }
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		before, quota := size, s.cfg.Cluster.DBSizeQuota()
+		if size, _ = s.cfg.Cluster.DBSize(); quota > 0 && size >= quota && size > before && !slices.ContainsFunc(s.alarms(), noSpace) {
+			s.raiseNoSpace(ctx, size, quota)
+		}
+	}
+}
+
+func (s *Server) raiseNoSpace(ctx context.Context, size, quota int64) {
 	rctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
 	alarm := &pb.AlarmMember{MemberID: s.cfg.Cluster.MemberID(), Alarm: pb.AlarmType_NOSPACE}
 	if _, _, err := s.cfg.Auth.SetAlarm(rctx, alarm, true, zap.Int64("current-db-size-bytes", size), zap.Int64("quota-backend-bytes", quota)); err != nil {
-		s.cfg.Logger.Warn("raising the alarm for want of space", zap.Error(err))
+		s.cfg.Logger.Warn("failed to raise NOSPACE alarm", zap.Error(err))
 	}
-	return rpctypes.ErrGRPCNoSpace
 }
 
 // alarms are those that this node knows.

@@ -62,6 +62,8 @@ func (r *Router) compact(ctx context.Context, at int64, hash pdpb.CompactHash) (
 	for b := r.backoff(); ; {
 		rev, err := r.oracle.Compact(ctx, at, hash)
 		if err == nil {
+			r.told.raise(int64(rev))
+			r.aboveFloor.raise(at + 1)
 			return rev, nil
 		}
 		if !notExecuted(err) {

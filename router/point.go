@@ -124,6 +124,7 @@ func (r *Router) atLocal(ctx context.Context, spans []mvcc.Span, fn func(ctx con
 		}
 		m = r.oracle.Mark()
 	}
+	m.Floor = max(m.Floor, mvcc.Revision(r.aboveFloor.rev.Load()-1))
 	if m.Rev > 0 {
 		wctx, cancel := context.WithTimeout(ctx, r.opts.LocalWait)
 		p, direct := point{cut: m.Cut, rev: m.Rev, floor: m.Floor}, singleKey(spans)

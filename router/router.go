@@ -165,6 +165,8 @@ type Router struct {
 	opts   Options
 	counts counts
 	told   told
+	// aboveFloor is one above the newest compaction that this node acknowledged. Its mark may lag.
+	aboveFloor told
 	// expiries are of first tries.
 	expiries expiries
 }

@@ -30,10 +30,7 @@ func newStores(n *Node) *stores {
 		Go:      func(task func(context.Context)) { n.wg.Go(func() { task(n.ctx) }) },
 		Regions: func() []pdpb.Descriptor { return n.oracle.Regions() },
 	})
-	n.wg.Go(func() {
-		<-n.ctx.Done()
-		s.server.Pool.Close()
-	})
+	n.onClose(func(context.Context) error { s.server.Pool.Close(); return nil })
 	return s
 }
 
