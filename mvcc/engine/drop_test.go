@@ -151,3 +151,25 @@ func TestReclaimReturnsDiskSpace(t *testing.T) {
 		}
 	}
 }
+
+// Reclaim leaves a small span's garbage in a large store, and ReclaimAll removes it.
+func TestReclaimAll(t *testing.T) {
+	defer func(ratio, least uint64, age time.Duration) {
+		reclaimRatio, reclaimBytesMin, valuesApart.RewriteMinimumAge = ratio, least, age
+	}(reclaimRatio, reclaimBytesMin, valuesApart.RewriteMinimumAge)
+	reclaimRatio, reclaimBytesMin, valuesApart.RewriteMinimumAge = 1, 0, time.Hour
+	e := openForDrop(t, vfs.NewMem())
+	fillForDrop(t, e, 1024, 1)
+	live := func() uint64 {
+		m := e.db.Metrics()
+		return m.Table.Local.LiveSize + m.BlobFiles.LiveSize
+	}
+	const garbageBytes = 111 << 10
+	limit := live() - garbageBytes*3/4
+	if err := errors.Join(e.Discard(mvcc.Span{Start: []byte("b1"), End: []byte("b2")}), e.Reclaim(t.Context())); err != nil || live() < limit {
+		t.Fatalf("Reclaim: %d bytes, want over %d: %v", live(), limit, err)
+	}
+	if err := e.ReclaimAll(t.Context()); err != nil || live() > limit {
+		t.Errorf("ReclaimAll: %d bytes, want under %d: %v", live(), limit, err)
+	}
+}

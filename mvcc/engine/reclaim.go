@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -17,9 +18,10 @@ import (
 
 // Reclaim rewrites at most reclaimRatio bytes for each byte of garbage, so that moving many small regions out of a
 // large store does not rewrite the store each time. Up to reclaimBytesMin is always affordable.
-const (
-	reclaimRatio    = 8
-	reclaimBytesMin = 64 << 20
+// Tests lower both.
+var (
+	reclaimRatio    uint64 = 8
+	reclaimBytesMin uint64 = 64 << 20
 )
 
 // garbage is what dropped spans have left in files that other spans still use.
@@ -67,14 +69,17 @@ func (e *Engine) noteGarbage(span pebble.KeyRange) error {
 
 // Reclaim returns the disk space of dropped spans by rewriting the files that they shared with other spans. Pebble
 // would do so only as further writes arrive. Garbage that is not yet worth the rewrite is left for a later call.
-func (e *Engine) Reclaim(ctx context.Context) error {
-	if err := e.reclaim(ctx); err != nil {
-		return fmt.Errorf("engine: reclaim disk space: %w", err)
-	}
-	return nil
-}
+func (e *Engine) Reclaim(ctx context.Context) error { return e.reclaim(ctx, reclaimBytesMin) }
 
-func (e *Engine) reclaim(ctx context.Context) error {
+// ReclaimAll is Reclaim without a limit on the bytes rewritten.
+func (e *Engine) ReclaimAll(ctx context.Context) error { return e.reclaim(ctx, math.MaxUint64) }
+
+func (e *Engine) reclaim(ctx context.Context, budgetMin uint64) (err error) {
+	defer func() {
+		if err != nil {
+			err = fmt.Errorf("engine: reclaim disk space: %w", err)
+		}
+	}()
 	g := &e.garbage
 	g.running.Lock()
 	defer g.running.Unlock()
@@ -91,7 +96,7 @@ func (e *Engine) reclaim(ctx context.Context) error {
 	}
 	// Pebble's own estimate survives a restart.
 	m := &e.db.Metrics().BlobFiles
-	budget := max(reclaimBytesMin, reclaimRatio*max(dropped, m.ValueSize-min(m.ValueSize, m.ReferencedValueSize)))
+	budget := max(budgetMin, reclaimRatio*max(dropped, m.ValueSize-min(m.ValueSize, m.ReferencedValueSize)))
 	ranges := keyRanges(tables)
 	var cost uint64
 	for _, r := range ranges {

@@ -117,7 +117,10 @@ func (c *clusterView) Scrub(ctx context.Context) error {
 	if p, err := c.n.oracle.ReadPoint(rctx); err == nil {
 		floor = p.Floor
 	}
-	return c.n.regions.scrubbed(ctx, floor)
+	if err := c.n.regions.scrubbed(ctx, floor); err != nil {
+		return err
+	}
+	return c.n.regions.defragment(ctx)
 }
 
 func (c *clusterView) CompactRevision() int64 { return int64(c.n.oracle.Mark().Floor) }

@@ -33,6 +33,7 @@ type regions struct {
 
 	ready    chan struct{} // closed once every replica that belongs here runs
 	nowReady func()
+	defrags  chan defragRequest
 	wakeups  [host.NumTasks]chan struct{}
 }
 
@@ -42,7 +43,7 @@ type regions struct {
 const recentKeys = 256 << 10
 
 func newRegions(n *Node) *regions {
-	r := &regions{Host: host.New(), node: n, ready: make(chan struct{})}
+	r := &regions{Host: host.New(), node: n, ready: make(chan struct{}), defrags: make(chan defragRequest)}
 	r.policy.leaders.BusyShare = n.tuning.busyShare
 	r.nowReady = sync.OnceFunc(func() { close(r.ready) })
 	for i := range r.wakeups {
