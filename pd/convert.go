@@ -56,7 +56,7 @@ func (h *Host) offerSeed(s *seed) error {
 	}
 	h.seed = s
 	h.observe(s.directory.Cluster)
-	if h.seeds(h.id) && h.Replica() == nil && !h.mutants().IgnoreLateSeed {
+	if m := h.mutants(); h.seeds(h.id) && (h.Replica() == nil || m.Reseed) && !m.IgnoreLateSeed {
 		return h.stop()
 	}
 	return nil

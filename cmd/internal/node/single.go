@@ -140,3 +140,6 @@ func (o *oracle) awaitConversion() {
 		}
 	}
 }
+
+// Convert implements admin.Converter.
+func (a *adminBackend) Convert(ctx context.Context) (bool, error) { return a.n.membership.Convert(ctx) }

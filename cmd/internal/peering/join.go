@@ -31,7 +31,7 @@ func (s *Startup) join(ctx context.Context, claim uint64) (datadir.Identity, err
 		claim = max(rand.Uint64(), 1)
 	}
 	applicant := &admission.Applicant{
-		Name: s.Flags.Name, Mode: s.Mode.String(), Terms: s.terms(), Listed: s.listed(),
+		Name: s.Flags.Name, Mode: s.Mode.String(), Terms: s.terms(s.Mode.String()), Listed: s.listed(),
 		LearnersMax: s.Flags.MaxLearners(), Claim: claim, SameURLs: config.SameURLs,
 	}
 	giveUp := time.Now().Add(s.Patience)
@@ -63,7 +63,7 @@ func (s *Startup) joinOnce(ctx context.Context, applicant *admission.Applicant) 
 			unreachable = fmt.Errorf("%s: %w", r.url, r.err)
 			continue
 		}
-		id, err := applicant.Identify(r.description)
+		id, err := s.adoptMode(*applicant, r).Identify(r.description)
 		if err == nil && id.Claim != 0 {
 			id, err = s.claim(ctx, r.url, id)
 		}
@@ -109,13 +109,17 @@ type peerDescription struct {
 // describePeers asks all listed peers at once, so that one that hangs delays nothing, and yields their responses
 // as they arrive.
 func (s *Startup) describePeers(ctx context.Context) iter.Seq[peerDescription] {
-	return func(yield func(peerDescription) bool) {
-		var urls []string
-		for _, m := range s.listed() {
-			if m.Name != s.Flags.Name {
-				urls = append(urls, m.PeerURLs...)
-			}
+	var urls []string
+	for _, m := range s.listed() {
+		if m.Name != s.Flags.Name {
+			urls = append(urls, m.PeerURLs...)
 		}
+	}
+	return s.describe(ctx, urls)
+}
+
+func (s *Startup) describe(ctx context.Context, urls []string) iter.Seq[peerDescription] {
+	return func(yield func(peerDescription) bool) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
 		ctx, cancel := context.WithCancel(ctx)

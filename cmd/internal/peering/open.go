@@ -52,19 +52,22 @@ func (s *Startup) Open(ctx context.Context) (datadir.Identity, error) {
 	case stored.Joining && unused == nil && (stored.Format == pdpb.LevelStatic || stored.Claim != 0):
 		id, err = s.create(ctx, *stored) // the first start failed before there was a log to vote in
 	default:
-		id, err = *stored, s.check(stored)
+		id, err = *stored, s.check(ctx, stored)
 	}
 	if err != nil {
 		return id, err
 	}
 	if id.Claim == 0 {
-		id.Terms = s.terms()
+		id.Terms = s.terms(id.Mode)
+	}
+	if id.Converted() && s.Mode == pdpb.SingleGroup {
+		s.Flags.Log().Warn("ignoring --single-group: the cluster was converted to multi-group mode; remove the flag")
 	}
 	id.CountStart(rand.Uint64())
 	return id, datadir.WriteIdentity(dir, id)
 }
 
-func (s *Startup) terms() string { return restore.Terms(s.Mode.String(), s.Restored) }
+func (s *Startup) terms(mode string) string { return restore.Terms(mode, s.Restored) }
 
 // listed returns --initial-cluster, by id.
 func (s *Startup) listed() []pdpb.Store {
@@ -90,7 +93,9 @@ func (s *Startup) create(ctx context.Context, previous datadir.Identity) (datadi
 	}, nil
 }
 
-func (s *Startup) check(id *datadir.Identity) error {
+const neverMemberHint = "; if this node never was a member of a cluster, the directory may be removed"
+
+func (s *Startup) check(ctx context.Context, id *datadir.Identity) error {
 	f := s.Flags
 	if err := admission.CheckSelf(id); errors.Is(err, admission.ErrRemoved) {
 		return fmt.Errorf(`%w; data-dir used by this member must be removed: empty %s and run "etcdctl member add" to join again`, err, f.DataDir)
@@ -99,7 +104,7 @@ func (s *Startup) check(id *datadir.Identity) error {
 	}
 	hint := ""
 	if id.Joining {
-		hint = "; if this node never was a member of a cluster, the directory may be removed"
+		hint = neverMemberHint
 	}
 	// Flags that change during a bootstrap are probably a correction, which must not be ignored silently.
 	bootstrapping := id.Joining && id.Format == pdpb.LevelStatic && f.NewCluster()
@@ -108,12 +113,10 @@ func (s *Startup) check(id *datadir.Identity) error {
 		return fmt.Errorf("%w%s", s.otherCluster(id), hint)
 	case bootstrapping && uint64(id.StoreID) != f.MemberID():
 		return fmt.Errorf("data directory %s belongs to member %s (%s), but the flags describe member %x: correct --name and the peer URLs, or name another --data-dir%s", f.DataDir, id.StoreID, id.Name, f.MemberID(), hint)
-	case id.Mode != s.Mode.String():
-		return fmt.Errorf("data directory %s holds a store in %s mode, and the flags ask for %s mode: the mode of a store cannot be changed by a flag; start it as before, or name another --data-dir%s", f.DataDir, id.Mode, s.Mode, hint)
 	case id.Name != f.Name:
 		f.Log().Warn("data directory was created under another member name", zap.String("created-as", id.Name), zap.String("name", f.Name))
 	}
-	return cmp.Or(s.checkOwner(id), s.checkLogExists(id))
+	return cmp.Or(s.checkMode(ctx, id), s.checkOwner(id), s.checkLogExists(id))
 }
 
 // checkLogExists refuses an identity whose log was deleted: peers would admit it, and it could vote twice (N0).

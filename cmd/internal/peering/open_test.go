@@ -57,7 +57,7 @@ func TestFlagsAfterFirstStart(t *testing.T) {
 			t.Fatal(err)
 		}
 		for _, flags := range []string{"--name=b", "--initial-advertise-peer-urls=unix://b:1"} {
-			if err := startup(t, dir, flags).check(&id); err != nil {
+			if err := startup(t, dir, flags).check(t.Context(), &id); err != nil {
 				t.Errorf("%q after joining: %v", flags, err)
 			}
 		}

@@ -62,6 +62,7 @@ type Recovery struct {
 	locks     []io.Closer
 	survivors []*survivor // Options.Dir first
 	directory *order.Directory
+	mode      pdpb.Mode
 	cover     *cover
 }
 
@@ -152,15 +153,11 @@ func (r *Recovery) open(ctx context.Context) error {
 
 func (r *Recovery) plan(ctx context.Context) error {
 	id := &r.survivors[0].identity
-	replay := replayMulti
-	if id.Mode == pdpb.SingleGroup.String() {
-		replay = replaySingle
-	}
-	h, err := replay(ctx, r.survivors, r.o.Progress)
+	h, mode, err := replayCluster(ctx, r.survivors, r.o.Progress)
 	if err != nil {
 		return err
 	}
-	r.directory = h.machine.Directory()
+	r.directory, r.mode = h.machine.Directory(), mode
 	if id.Table == nil {
 		if err := r.checkNotSole(r.directory.Stores); err != nil {
 			return err
@@ -241,8 +238,9 @@ func (r *Recovery) build(ctx context.Context, dir string, generation uint64) err
 	}
 	old := &r.survivors[0].identity
 	return datadir.WriteIdentity(dir, datadir.Identity{
-		Format: pdpb.LevelMembership, ClusterID: old.ClusterID, StoreID: old.StoreID, Name: old.Name, Mode: old.Mode,
+		Format: pdpb.LevelMembership, ClusterID: old.ClusterID, StoreID: old.StoreID, Name: old.Name, Mode: r.mode.String(),
 		Starts: old.Starts, Joining: true, Founders: []pdpb.Store{r.Plan.Member},
+		WasSingleGroup: old.WasSingleGroup || old.Mode != r.mode.String(),
 	})
 }
 

@@ -32,9 +32,9 @@ func compareEnds(a, b wal.Position) int {
 	return cmp.Or(cmp.Compare(a.Term, b.Term), cmp.Compare(a.Index, b.Index))
 }
 
-// replayMulti brings every replica as far as the survivors' logs together allow.
-func replayMulti(ctx context.Context, survivors []*survivor, progress Progress) (*history, error) {
-	h, err := combineHistories(ctx, survivors)
+// replayMulti brings every replica as far as the survivors' logs together allow. It extends base.
+func replayMulti(ctx context.Context, survivors []*survivor, base *history, progress Progress) (*history, error) {
+	h, err := combineHistories(ctx, survivors, base)
 	if err != nil {
 		return nil, err
 	}
@@ -87,8 +87,7 @@ func (s *survivor) replay(ctx context.Context, i int, h *history, survivors []*s
 // The stored commit index lags, so the last acknowledged writes are ordered by cuts that are not
 // known to be committed. The most up-to-date log of pd is therefore taken to its end, as if its
 // member had won an election, unless the regions have seen cuts that it does not have.
-func combineHistories(ctx context.Context, survivors []*survivor) (*history, error) {
-	committed := emptyHistory()
+func combineHistories(ctx context.Context, survivors []*survivor, committed *history) (*history, error) {
 	var positions []region.Position
 	var best *wal.GroupLog
 	for _, s := range survivors {
@@ -120,7 +119,7 @@ func combineHistories(ctx context.Context, survivors []*survivor) (*history, err
 		if err != nil {
 			return nil, err
 		}
-		if whole.explains(committed.machine.Core().Mark(), committed.items, positions) {
+		if whole.machine.Bootstrapped() && whole.explains(committed.machine.Core().Mark(), committed.items, positions) {
 			committed.machine = whole.machine
 			committed.items.merge(whole.items)
 		}
@@ -155,8 +154,8 @@ func (s *survivor) collectSeals(ctx context.Context, items itemSet) error {
 	return nil
 }
 
-// replaySingle applies the most up-to-date log of a single-group cluster to its end. The other
-// survivors' replicas are dropped.
+// replaySingle applies the most up-to-date log of a single-group cluster to its end, or to its
+// conversion. The other survivors' replicas are dropped.
 func replaySingle(ctx context.Context, survivors []*survivor, progress Progress) (*history, error) {
 	var best *survivor
 	var bestEnd wal.Position
@@ -169,7 +168,7 @@ func replaySingle(ctx context.Context, survivors []*survivor, progress Progress)
 					end = logEnd(log)
 				}
 				if best == nil || compareEnds(end, bestEnd) > 0 {
-					best, bestEnd, replay = s, end, region.Replay{Engine: s.state, Position: p, Log: log}
+					best, bestEnd, replay = s, end, region.Replay{Position: p, Log: log}
 				}
 			}
 		}
@@ -179,19 +178,28 @@ func replaySingle(ctx context.Context, survivors []*survivor, progress Progress)
 		return nil, ErrNoMetadata
 	}
 	progress("replaying "+best.dir, 0, 1)
-	h := emptyHistory()
-	single := pd.NewSingle(pd.SingleConfig{
-		Bootstrap: best.singleBootstrap(replay.Position.Descriptor),
-		OnChange:  func(m *pd.Machine) { h.machine = m },
-	})
-	replay.Orderer, replay.Meta = single, single
-	reached, _, err := replay.Run(ctx)
+	reached, m, err := best.replayOwn(ctx, replay.Position, replay.Log)
 	if err != nil {
-		return nil, fmt.Errorf("failed to replay %s: %w", best.dir, err)
+		return nil, err
 	}
 	best.positions = []region.Position{reached}
 	progress("replaying "+best.dir, 1, 1)
+	h := emptyHistory()
+	h.machine = m
 	return h, nil
+}
+
+// replayOwn applies a log to a replica that orders its own entries.
+func (s *survivor) replayOwn(ctx context.Context, from region.Position, log region.StoredLog) (reached region.Position, m *pd.Machine, err error) {
+	single := pd.NewSingle(pd.SingleConfig{
+		Bootstrap: s.singleBootstrap(from.Descriptor),
+		OnChange:  func(changed *pd.Machine) { m = changed },
+	})
+	reached, _, err = region.Replay{Engine: s.state, Position: from, Log: log, Orderer: single, Meta: single}.Run(ctx)
+	if err != nil {
+		err = fmt.Errorf("failed to replay %s: %w", s.dir, err)
+	}
+	return reached, m, err
 }
 
 // singleBootstrap reconstructs the first state of a single-group cluster. It is needed when the
