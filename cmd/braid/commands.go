@@ -197,7 +197,7 @@ func regionCommand() *cobra.Command {
 				return nil
 			})
 		}}
-	cmd := group("region", "see regions, split them and move their leadership or replicas", list, split, transfer, moveCommand(&f))
+	cmd := group("region", "see regions, split and merge them, and move their leadership or replicas", list, split, transfer, moveCommand(&f), mergeCommand(&f))
 	f.register(cmd)
 	return cmd
 }

@@ -157,6 +157,9 @@ func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 	for _, m := range st.Moves {
 		text += fmt.Sprintf("%s: moving from %s to %s: %s\n", groupName(m.Region), n.of(m.FromStore), n.of(m.ToStore), moveProgress(m))
 	}
+	for _, m := range st.Merges {
+		text += mergeProgress(m) + "\n"
+	}
 	for _, wait := range st.Waits {
 		text += fmt.Sprintf("%s: %s\n", groupName(wait.Group), waitReason(wait, n))
 	}

@@ -27,8 +27,10 @@ func (r *replay) MoveRegion(_ context.Context, _, from, _ uint64) error {
 	}
 	return nil
 }
-func (r *replay) CancelMove(context.Context, uint64) error       { return nil }
-func (r *replay) DrainStore(context.Context, uint64, bool) error { return nil }
+func (r *replay) CancelMove(context.Context, uint64) error           { return nil }
+func (r *replay) MergeRegions(context.Context, uint64, uint64) error { return nil }
+func (r *replay) CancelMerge(context.Context, uint64) error          { return nil }
+func (r *replay) DrainStore(context.Context, uint64, bool) error     { return nil }
 
 func (r *replay) Inspect(context.Context) (admin.View, error) {
 	r.mu.Lock()

@@ -17,6 +17,8 @@ import (
 type Placement interface {
 	MoveRegion(ctx context.Context, region, from, to uint64) error
 	CancelMove(ctx context.Context, region uint64) error
+	MergeRegions(ctx context.Context, left, right uint64) error
+	CancelMerge(ctx context.Context, region uint64) error
 	DrainStore(ctx context.Context, store uint64, drain bool) error
 	// Inspect returns what this node knows. It needs no quorum.
 	Inspect(ctx context.Context) (View, error)

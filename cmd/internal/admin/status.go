@@ -67,6 +67,9 @@ func (v *View) status(pd *PD) *adminpb.ClusterStatusResponse {
 	if c := v.Cluster; c != nil {
 		resp.ClusterVersion, resp.RegionReplicas, resp.TableVersion = uint32(c.Level), uint32(c.Replicas), c.Version
 		groups[c.PD.ID] = &c.PD
+		for _, m := range c.Merges {
+			resp.Merges = append(resp.Merges, mergeStatus(m, groups[m.Left], groups[m.Right]))
+		}
 		for _, m := range c.Moves {
 			if g := groups[m.Group]; g != nil {
 				resp.Moves = append(resp.Moves, moveStatus(m, g, reports[m.Group]))

@@ -87,6 +87,16 @@ func (s *Service) CancelMove(ctx context.Context, region uint64) error {
 	return s.submit(ctx, pdpb.Command{Kind: pdpb.CancelMove, Move: pdpb.Move{Group: raftid.GroupID(region)}})
 }
 
+// MergeRegions starts a merge of two adjacent regions, given in key order. It does not wait for it.
+func (s *Service) MergeRegions(ctx context.Context, left, right uint64) error {
+	return s.submit(ctx, pdpb.Command{Kind: pdpb.StartMerge, Merge: pdpb.Merge{Left: pdpb.RegionID(left), Right: pdpb.RegionID(right)}})
+}
+
+// CancelMerge abandons a region's merge, unless it has committed.
+func (s *Service) CancelMerge(ctx context.Context, region uint64) error {
+	return s.submit(ctx, pdpb.Command{Kind: pdpb.CancelMerge, Merge: pdpb.Merge{Left: pdpb.RegionID(region)}})
+}
+
 // EnsurePDVoter returns once a store votes in the placement group, if need be in place of another one. At level 1
 // it does nothing.
 func (s *Service) EnsurePDVoter(ctx context.Context, store raftid.StoreID) error {

@@ -76,6 +76,14 @@ func (a *adminBackend) CancelMove(ctx context.Context, region uint64) error {
 	return a.n.membership.CancelMove(ctx, region)
 }
 
+func (a *adminBackend) MergeRegions(ctx context.Context, left, right uint64) error {
+	return a.n.membership.MergeRegions(ctx, left, right)
+}
+
+func (a *adminBackend) CancelMerge(ctx context.Context, region uint64) error {
+	return a.n.membership.CancelMerge(ctx, region)
+}
+
 func (a *adminBackend) DrainStore(ctx context.Context, store uint64, drain bool) error {
 	return a.n.membership.DrainStore(ctx, store, drain)
 }

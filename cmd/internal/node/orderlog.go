@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"braid/cmd/internal/orderlog"
@@ -92,19 +93,19 @@ func (n *Node) completeThrough(ctx context.Context, cut pdpb.Cut) error {
 }
 
 func (n *Node) awaitLocalReplicas(ctx context.Context, cut pdpb.Cut) error {
-	for known := 0; ; { // again for those that were split off on the way to the cut
+	for known := []*host.Replica(nil); ; { // again for those that splits and merges made on the way to the cut
 		all := n.regions.All()
-		if len(all) == known {
+		if slices.Equal(all, known) {
 			return nil
 		}
-		known = len(all)
+		known = all
 		for _, h := range all {
 			for {
 				err := h.AwaitCut(ctx, cut)
-				if err == nil {
+				if n.regions.Get(h.ID()) != h || err == nil {
 					break
 				}
-				if !errors.Is(err, regionpb.ErrorOf(regionpb.NotComplete)) {
+				if !errors.Is(err, regionpb.ErrorOf(regionpb.NotComplete)) && !errors.Is(err, region.ErrStopped) {
 					return err
 				}
 				if err := pauseFor(ctx, 20*time.Millisecond); err != nil { // a new region is not known to pd's client yet

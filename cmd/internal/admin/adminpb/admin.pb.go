@@ -1067,6 +1067,242 @@ func (*CancelMoveResponse) Descriptor() ([]byte, []int) {
 	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{16}
 }
 
+type MergeRegionsRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Left          uint64                 `protobuf:"varint,1,opt,name=left,proto3" json:"left,omitempty"`
+	Right         uint64                 `protobuf:"varint,2,opt,name=right,proto3" json:"right,omitempty"` // begins where left ends
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MergeRegionsRequest) Reset() {
+	*x = MergeRegionsRequest{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[17]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MergeRegionsRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MergeRegionsRequest) ProtoMessage() {}
+
+func (x *MergeRegionsRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[17]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MergeRegionsRequest.ProtoReflect.Descriptor instead.
+func (*MergeRegionsRequest) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{17}
+}
+
+func (x *MergeRegionsRequest) GetLeft() uint64 {
+	if x != nil {
+		return x.Left
+	}
+	return 0
+}
+
+func (x *MergeRegionsRequest) GetRight() uint64 {
+	if x != nil {
+		return x.Right
+	}
+	return 0
+}
+
+type MergeRegionsResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MergeRegionsResponse) Reset() {
+	*x = MergeRegionsResponse{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[18]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MergeRegionsResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MergeRegionsResponse) ProtoMessage() {}
+
+func (x *MergeRegionsResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[18]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MergeRegionsResponse.ProtoReflect.Descriptor instead.
+func (*MergeRegionsResponse) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{18}
+}
+
+type CancelMergeRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Region        uint64                 `protobuf:"varint,1,opt,name=region,proto3" json:"region,omitempty"` // either of the two
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelMergeRequest) Reset() {
+	*x = CancelMergeRequest{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[19]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelMergeRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelMergeRequest) ProtoMessage() {}
+
+func (x *CancelMergeRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[19]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelMergeRequest.ProtoReflect.Descriptor instead.
+func (*CancelMergeRequest) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{19}
+}
+
+func (x *CancelMergeRequest) GetRegion() uint64 {
+	if x != nil {
+		return x.Region
+	}
+	return 0
+}
+
+type CancelMergeResponse struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *CancelMergeResponse) Reset() {
+	*x = CancelMergeResponse{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[20]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CancelMergeResponse) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CancelMergeResponse) ProtoMessage() {}
+
+func (x *CancelMergeResponse) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[20]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CancelMergeResponse.ProtoReflect.Descriptor instead.
+func (*CancelMergeResponse) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{20}
+}
+
+type MergeStatus struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Left          uint64                 `protobuf:"varint,1,opt,name=left,proto3" json:"left,omitempty"`
+	Right         uint64                 `protobuf:"varint,2,opt,name=right,proto3" json:"right,omitempty"`
+	Phase         string                 `protobuf:"bytes,3,opt,name=phase,proto3" json:"phase,omitempty"`
+	Aborts        uint32                 `protobuf:"varint,4,opt,name=aborts,proto3" json:"aborts,omitempty"` // attempts that failed
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MergeStatus) Reset() {
+	*x = MergeStatus{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[21]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MergeStatus) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MergeStatus) ProtoMessage() {}
+
+func (x *MergeStatus) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[21]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MergeStatus.ProtoReflect.Descriptor instead.
+func (*MergeStatus) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{21}
+}
+
+func (x *MergeStatus) GetLeft() uint64 {
+	if x != nil {
+		return x.Left
+	}
+	return 0
+}
+
+func (x *MergeStatus) GetRight() uint64 {
+	if x != nil {
+		return x.Right
+	}
+	return 0
+}
+
+func (x *MergeStatus) GetPhase() string {
+	if x != nil {
+		return x.Phase
+	}
+	return ""
+}
+
+func (x *MergeStatus) GetAborts() uint32 {
+	if x != nil {
+		return x.Aborts
+	}
+	return 0
+}
+
 type DrainStoreRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Store         uint64                 `protobuf:"varint,1,opt,name=store,proto3" json:"store,omitempty"`
@@ -1077,7 +1313,7 @@ type DrainStoreRequest struct {
 
 func (x *DrainStoreRequest) Reset() {
 	*x = DrainStoreRequest{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[17]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1089,7 +1325,7 @@ func (x *DrainStoreRequest) String() string {
 func (*DrainStoreRequest) ProtoMessage() {}
 
 func (x *DrainStoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[17]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1102,7 +1338,7 @@ func (x *DrainStoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainStoreRequest.ProtoReflect.Descriptor instead.
 func (*DrainStoreRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{17}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *DrainStoreRequest) GetStore() uint64 {
@@ -1127,7 +1363,7 @@ type DrainStoreResponse struct {
 
 func (x *DrainStoreResponse) Reset() {
 	*x = DrainStoreResponse{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[18]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1139,7 +1375,7 @@ func (x *DrainStoreResponse) String() string {
 func (*DrainStoreResponse) ProtoMessage() {}
 
 func (x *DrainStoreResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[18]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1152,7 +1388,7 @@ func (x *DrainStoreResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use DrainStoreResponse.ProtoReflect.Descriptor instead.
 func (*DrainStoreResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{18}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{23}
 }
 
 type ClusterStatusRequest struct {
@@ -1163,7 +1399,7 @@ type ClusterStatusRequest struct {
 
 func (x *ClusterStatusRequest) Reset() {
 	*x = ClusterStatusRequest{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[19]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1175,7 +1411,7 @@ func (x *ClusterStatusRequest) String() string {
 func (*ClusterStatusRequest) ProtoMessage() {}
 
 func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[19]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1188,7 +1424,7 @@ func (x *ClusterStatusRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusRequest.ProtoReflect.Descriptor instead.
 func (*ClusterStatusRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{19}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{24}
 }
 
 type ClusterStatusResponse struct {
@@ -1200,13 +1436,14 @@ type ClusterStatusResponse struct {
 	Moves          []*MoveStatus          `protobuf:"bytes,5,rep,name=moves,proto3" json:"moves,omitempty"` // unfinished
 	Waits          []*Wait                `protobuf:"bytes,6,rep,name=waits,proto3" json:"waits,omitempty"` // the first hundred
 	SingleGroup    bool                   `protobuf:"varint,7,opt,name=single_group,json=singleGroup,proto3" json:"single_group,omitempty"`
+	Merges         []*MergeStatus         `protobuf:"bytes,15,rep,name=merges,proto3" json:"merges,omitempty"` // unfinished
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ClusterStatusResponse) Reset() {
 	*x = ClusterStatusResponse{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[20]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1218,7 +1455,7 @@ func (x *ClusterStatusResponse) String() string {
 func (*ClusterStatusResponse) ProtoMessage() {}
 
 func (x *ClusterStatusResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[20]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1231,7 +1468,7 @@ func (x *ClusterStatusResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClusterStatusResponse.ProtoReflect.Descriptor instead.
 func (*ClusterStatusResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{20}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{25}
 }
 
 func (x *ClusterStatusResponse) GetClusterVersion() uint32 {
@@ -1283,6 +1520,13 @@ func (x *ClusterStatusResponse) GetSingleGroup() bool {
 	return false
 }
 
+func (x *ClusterStatusResponse) GetMerges() []*MergeStatus {
+	if x != nil {
+		return x.Merges
+	}
+	return nil
+}
+
 type StoreStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -1299,7 +1543,7 @@ type StoreStatus struct {
 
 func (x *StoreStatus) Reset() {
 	*x = StoreStatus{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[21]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[26]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1311,7 +1555,7 @@ func (x *StoreStatus) String() string {
 func (*StoreStatus) ProtoMessage() {}
 
 func (x *StoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[21]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[26]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1324,7 +1568,7 @@ func (x *StoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreStatus.ProtoReflect.Descriptor instead.
 func (*StoreStatus) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{21}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{26}
 }
 
 func (x *StoreStatus) GetId() uint64 {
@@ -1397,7 +1641,7 @@ type MoveStatus struct {
 
 func (x *MoveStatus) Reset() {
 	*x = MoveStatus{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[22]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1409,7 +1653,7 @@ func (x *MoveStatus) String() string {
 func (*MoveStatus) ProtoMessage() {}
 
 func (x *MoveStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[22]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1422,7 +1666,7 @@ func (x *MoveStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveStatus.ProtoReflect.Descriptor instead.
 func (*MoveStatus) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{22}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *MoveStatus) GetRegion() uint64 {
@@ -1479,7 +1723,7 @@ type Wait struct {
 
 func (x *Wait) Reset() {
 	*x = Wait{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[23]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1491,7 +1735,7 @@ func (x *Wait) String() string {
 func (*Wait) ProtoMessage() {}
 
 func (x *Wait) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[23]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1504,7 +1748,7 @@ func (x *Wait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Wait.ProtoReflect.Descriptor instead.
 func (*Wait) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{23}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *Wait) GetGroup() uint64 {
@@ -1536,7 +1780,7 @@ type ConvertRequest struct {
 
 func (x *ConvertRequest) Reset() {
 	*x = ConvertRequest{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[24]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1548,7 +1792,7 @@ func (x *ConvertRequest) String() string {
 func (*ConvertRequest) ProtoMessage() {}
 
 func (x *ConvertRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[24]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1561,7 +1805,7 @@ func (x *ConvertRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvertRequest.ProtoReflect.Descriptor instead.
 func (*ConvertRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{24}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{29}
 }
 
 type ConvertResponse struct {
@@ -1574,7 +1818,7 @@ type ConvertResponse struct {
 
 func (x *ConvertResponse) Reset() {
 	*x = ConvertResponse{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[25]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1586,7 +1830,7 @@ func (x *ConvertResponse) String() string {
 func (*ConvertResponse) ProtoMessage() {}
 
 func (x *ConvertResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[25]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1599,7 +1843,7 @@ func (x *ConvertResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvertResponse.ProtoReflect.Descriptor instead.
 func (*ConvertResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{25}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *ConvertResponse) GetConverted() bool {
@@ -1689,12 +1933,24 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x12MoveRegionResponse\"+\n" +
 	"\x11CancelMoveRequest\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\"\x14\n" +
-	"\x12CancelMoveResponse\"=\n" +
+	"\x12CancelMoveResponse\"?\n" +
+	"\x13MergeRegionsRequest\x12\x12\n" +
+	"\x04left\x18\x01 \x01(\x04R\x04left\x12\x14\n" +
+	"\x05right\x18\x02 \x01(\x04R\x05right\"\x16\n" +
+	"\x14MergeRegionsResponse\",\n" +
+	"\x12CancelMergeRequest\x12\x16\n" +
+	"\x06region\x18\x01 \x01(\x04R\x06region\"\x15\n" +
+	"\x13CancelMergeResponse\"e\n" +
+	"\vMergeStatus\x12\x12\n" +
+	"\x04left\x18\x01 \x01(\x04R\x04left\x12\x14\n" +
+	"\x05right\x18\x02 \x01(\x04R\x05right\x12\x14\n" +
+	"\x05phase\x18\x03 \x01(\tR\x05phase\x12\x16\n" +
+	"\x06aborts\x18\x04 \x01(\rR\x06aborts\"=\n" +
 	"\x11DrainStoreRequest\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\x04R\x05store\x12\x12\n" +
 	"\x04undo\x18\x02 \x01(\bR\x04undo\"\x14\n" +
 	"\x12DrainStoreResponse\"\x16\n" +
-	"\x14ClusterStatusRequest\"\xc4\x02\n" +
+	"\x14ClusterStatusRequest\"\xf9\x02\n" +
 	"\x15ClusterStatusResponse\x12'\n" +
 	"\x0fcluster_version\x18\x01 \x01(\rR\x0eclusterVersion\x12'\n" +
 	"\x0fregion_replicas\x18\x02 \x01(\rR\x0eregionReplicas\x12#\n" +
@@ -1702,7 +1958,8 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x06stores\x18\x04 \x03(\v2\x1b.braid.admin.v1.StoreStatusR\x06stores\x120\n" +
 	"\x05moves\x18\x05 \x03(\v2\x1a.braid.admin.v1.MoveStatusR\x05moves\x12*\n" +
 	"\x05waits\x18\x06 \x03(\v2\x14.braid.admin.v1.WaitR\x05waits\x12!\n" +
-	"\fsingle_group\x18\a \x01(\bR\vsingleGroup\"\xc8\x01\n" +
+	"\fsingle_group\x18\a \x01(\bR\vsingleGroup\x123\n" +
+	"\x06merges\x18\x0f \x03(\v2\x1b.braid.admin.v1.MergeStatusR\x06merges\"\xc8\x01\n" +
 	"\vStoreStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -1727,7 +1984,8 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x06reason\x18\x03 \x01(\tR\x06reason\"\x10\n" +
 	"\x0eConvertRequest\"/\n" +
 	"\x0fConvertResponse\x12\x1c\n" +
-	"\tconverted\x18\x01 \x01(\bR\tconverted2\x88\t\n" +
+	"\tconverted\x18\x01 \x01(\bR\tconverted2\xbb\n" +
+	"\n" +
 	"\x05Admin\x12V\n" +
 	"\vListRegions\x12\".braid.admin.v1.ListRegionsRequest\x1a#.braid.admin.v1.ListRegionsResponse\x12_\n" +
 	"\x0eTransferRegion\x12%.braid.admin.v1.TransferRegionRequest\x1a&.braid.admin.v1.TransferRegionResponse\x12V\n" +
@@ -1738,7 +1996,9 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\n" +
 	"MoveRegion\x12!.braid.admin.v1.MoveRegionRequest\x1a\".braid.admin.v1.MoveRegionResponse\x12S\n" +
 	"\n" +
-	"CancelMove\x12!.braid.admin.v1.CancelMoveRequest\x1a\".braid.admin.v1.CancelMoveResponse\x12S\n" +
+	"CancelMove\x12!.braid.admin.v1.CancelMoveRequest\x1a\".braid.admin.v1.CancelMoveResponse\x12Y\n" +
+	"\fMergeRegions\x12#.braid.admin.v1.MergeRegionsRequest\x1a$.braid.admin.v1.MergeRegionsResponse\x12V\n" +
+	"\vCancelMerge\x12\".braid.admin.v1.CancelMergeRequest\x1a#.braid.admin.v1.CancelMergeResponse\x12S\n" +
 	"\n" +
 	"DrainStore\x12!.braid.admin.v1.DrainStoreRequest\x1a\".braid.admin.v1.DrainStoreResponse\x12\\\n" +
 	"\rClusterStatus\x12$.braid.admin.v1.ClusterStatusRequest\x1a%.braid.admin.v1.ClusterStatusResponse\x12_\n" +
@@ -1760,7 +2020,7 @@ func file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_cmd_internal_admin_adminpb_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cmd_internal_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
+var file_cmd_internal_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
 var file_cmd_internal_admin_adminpb_admin_proto_goTypes = []any{
 	(Peer_Role)(0),                  // 0: braid.admin.v1.Peer.Role
 	(*ListRegionsRequest)(nil),      // 1: braid.admin.v1.ListRegionsRequest
@@ -1780,61 +2040,71 @@ var file_cmd_internal_admin_adminpb_admin_proto_goTypes = []any{
 	(*MoveRegionResponse)(nil),      // 15: braid.admin.v1.MoveRegionResponse
 	(*CancelMoveRequest)(nil),       // 16: braid.admin.v1.CancelMoveRequest
 	(*CancelMoveResponse)(nil),      // 17: braid.admin.v1.CancelMoveResponse
-	(*DrainStoreRequest)(nil),       // 18: braid.admin.v1.DrainStoreRequest
-	(*DrainStoreResponse)(nil),      // 19: braid.admin.v1.DrainStoreResponse
-	(*ClusterStatusRequest)(nil),    // 20: braid.admin.v1.ClusterStatusRequest
-	(*ClusterStatusResponse)(nil),   // 21: braid.admin.v1.ClusterStatusResponse
-	(*StoreStatus)(nil),             // 22: braid.admin.v1.StoreStatus
-	(*MoveStatus)(nil),              // 23: braid.admin.v1.MoveStatus
-	(*Wait)(nil),                    // 24: braid.admin.v1.Wait
-	(*ConvertRequest)(nil),          // 25: braid.admin.v1.ConvertRequest
-	(*ConvertResponse)(nil),         // 26: braid.admin.v1.ConvertResponse
-	(*PauseSchedulerRequest)(nil),   // 27: braid.admin.v1.PauseSchedulerRequest
-	(*SchedulerStatusRequest)(nil),  // 28: braid.admin.v1.SchedulerStatusRequest
-	(*ExplainRegionRequest)(nil),    // 29: braid.admin.v1.ExplainRegionRequest
-	(*PauseSchedulerResponse)(nil),  // 30: braid.admin.v1.PauseSchedulerResponse
-	(*SchedulerStatusResponse)(nil), // 31: braid.admin.v1.SchedulerStatusResponse
-	(*ExplainRegionResponse)(nil),   // 32: braid.admin.v1.ExplainRegionResponse
+	(*MergeRegionsRequest)(nil),     // 18: braid.admin.v1.MergeRegionsRequest
+	(*MergeRegionsResponse)(nil),    // 19: braid.admin.v1.MergeRegionsResponse
+	(*CancelMergeRequest)(nil),      // 20: braid.admin.v1.CancelMergeRequest
+	(*CancelMergeResponse)(nil),     // 21: braid.admin.v1.CancelMergeResponse
+	(*MergeStatus)(nil),             // 22: braid.admin.v1.MergeStatus
+	(*DrainStoreRequest)(nil),       // 23: braid.admin.v1.DrainStoreRequest
+	(*DrainStoreResponse)(nil),      // 24: braid.admin.v1.DrainStoreResponse
+	(*ClusterStatusRequest)(nil),    // 25: braid.admin.v1.ClusterStatusRequest
+	(*ClusterStatusResponse)(nil),   // 26: braid.admin.v1.ClusterStatusResponse
+	(*StoreStatus)(nil),             // 27: braid.admin.v1.StoreStatus
+	(*MoveStatus)(nil),              // 28: braid.admin.v1.MoveStatus
+	(*Wait)(nil),                    // 29: braid.admin.v1.Wait
+	(*ConvertRequest)(nil),          // 30: braid.admin.v1.ConvertRequest
+	(*ConvertResponse)(nil),         // 31: braid.admin.v1.ConvertResponse
+	(*PauseSchedulerRequest)(nil),   // 32: braid.admin.v1.PauseSchedulerRequest
+	(*SchedulerStatusRequest)(nil),  // 33: braid.admin.v1.SchedulerStatusRequest
+	(*ExplainRegionRequest)(nil),    // 34: braid.admin.v1.ExplainRegionRequest
+	(*PauseSchedulerResponse)(nil),  // 35: braid.admin.v1.PauseSchedulerResponse
+	(*SchedulerStatusResponse)(nil), // 36: braid.admin.v1.SchedulerStatusResponse
+	(*ExplainRegionResponse)(nil),   // 37: braid.admin.v1.ExplainRegionResponse
 }
 var file_cmd_internal_admin_adminpb_admin_proto_depIdxs = []int32{
 	3,  // 0: braid.admin.v1.ListRegionsResponse.regions:type_name -> braid.admin.v1.Region
 	4,  // 1: braid.admin.v1.Region.peers:type_name -> braid.admin.v1.Peer
 	0,  // 2: braid.admin.v1.Peer.role:type_name -> braid.admin.v1.Peer.Role
 	11, // 3: braid.admin.v1.PDStatusResponse.stores:type_name -> braid.admin.v1.Store
-	22, // 4: braid.admin.v1.ClusterStatusResponse.stores:type_name -> braid.admin.v1.StoreStatus
-	23, // 5: braid.admin.v1.ClusterStatusResponse.moves:type_name -> braid.admin.v1.MoveStatus
-	24, // 6: braid.admin.v1.ClusterStatusResponse.waits:type_name -> braid.admin.v1.Wait
-	1,  // 7: braid.admin.v1.Admin.ListRegions:input_type -> braid.admin.v1.ListRegionsRequest
-	5,  // 8: braid.admin.v1.Admin.TransferRegion:input_type -> braid.admin.v1.TransferRegionRequest
-	7,  // 9: braid.admin.v1.Admin.SplitRegion:input_type -> braid.admin.v1.SplitRegionRequest
-	9,  // 10: braid.admin.v1.Admin.PDStatus:input_type -> braid.admin.v1.PDStatusRequest
-	12, // 11: braid.admin.v1.Admin.TransferPD:input_type -> braid.admin.v1.TransferPDRequest
-	14, // 12: braid.admin.v1.Admin.MoveRegion:input_type -> braid.admin.v1.MoveRegionRequest
-	16, // 13: braid.admin.v1.Admin.CancelMove:input_type -> braid.admin.v1.CancelMoveRequest
-	18, // 14: braid.admin.v1.Admin.DrainStore:input_type -> braid.admin.v1.DrainStoreRequest
-	20, // 15: braid.admin.v1.Admin.ClusterStatus:input_type -> braid.admin.v1.ClusterStatusRequest
-	27, // 16: braid.admin.v1.Admin.PauseScheduler:input_type -> braid.admin.v1.PauseSchedulerRequest
-	28, // 17: braid.admin.v1.Admin.SchedulerStatus:input_type -> braid.admin.v1.SchedulerStatusRequest
-	29, // 18: braid.admin.v1.Admin.ExplainRegion:input_type -> braid.admin.v1.ExplainRegionRequest
-	25, // 19: braid.admin.v1.Admin.Convert:input_type -> braid.admin.v1.ConvertRequest
-	2,  // 20: braid.admin.v1.Admin.ListRegions:output_type -> braid.admin.v1.ListRegionsResponse
-	6,  // 21: braid.admin.v1.Admin.TransferRegion:output_type -> braid.admin.v1.TransferRegionResponse
-	8,  // 22: braid.admin.v1.Admin.SplitRegion:output_type -> braid.admin.v1.SplitRegionResponse
-	10, // 23: braid.admin.v1.Admin.PDStatus:output_type -> braid.admin.v1.PDStatusResponse
-	13, // 24: braid.admin.v1.Admin.TransferPD:output_type -> braid.admin.v1.TransferPDResponse
-	15, // 25: braid.admin.v1.Admin.MoveRegion:output_type -> braid.admin.v1.MoveRegionResponse
-	17, // 26: braid.admin.v1.Admin.CancelMove:output_type -> braid.admin.v1.CancelMoveResponse
-	19, // 27: braid.admin.v1.Admin.DrainStore:output_type -> braid.admin.v1.DrainStoreResponse
-	21, // 28: braid.admin.v1.Admin.ClusterStatus:output_type -> braid.admin.v1.ClusterStatusResponse
-	30, // 29: braid.admin.v1.Admin.PauseScheduler:output_type -> braid.admin.v1.PauseSchedulerResponse
-	31, // 30: braid.admin.v1.Admin.SchedulerStatus:output_type -> braid.admin.v1.SchedulerStatusResponse
-	32, // 31: braid.admin.v1.Admin.ExplainRegion:output_type -> braid.admin.v1.ExplainRegionResponse
-	26, // 32: braid.admin.v1.Admin.Convert:output_type -> braid.admin.v1.ConvertResponse
-	20, // [20:33] is the sub-list for method output_type
-	7,  // [7:20] is the sub-list for method input_type
-	7,  // [7:7] is the sub-list for extension type_name
-	7,  // [7:7] is the sub-list for extension extendee
-	0,  // [0:7] is the sub-list for field type_name
+	27, // 4: braid.admin.v1.ClusterStatusResponse.stores:type_name -> braid.admin.v1.StoreStatus
+	28, // 5: braid.admin.v1.ClusterStatusResponse.moves:type_name -> braid.admin.v1.MoveStatus
+	29, // 6: braid.admin.v1.ClusterStatusResponse.waits:type_name -> braid.admin.v1.Wait
+	22, // 7: braid.admin.v1.ClusterStatusResponse.merges:type_name -> braid.admin.v1.MergeStatus
+	1,  // 8: braid.admin.v1.Admin.ListRegions:input_type -> braid.admin.v1.ListRegionsRequest
+	5,  // 9: braid.admin.v1.Admin.TransferRegion:input_type -> braid.admin.v1.TransferRegionRequest
+	7,  // 10: braid.admin.v1.Admin.SplitRegion:input_type -> braid.admin.v1.SplitRegionRequest
+	9,  // 11: braid.admin.v1.Admin.PDStatus:input_type -> braid.admin.v1.PDStatusRequest
+	12, // 12: braid.admin.v1.Admin.TransferPD:input_type -> braid.admin.v1.TransferPDRequest
+	14, // 13: braid.admin.v1.Admin.MoveRegion:input_type -> braid.admin.v1.MoveRegionRequest
+	16, // 14: braid.admin.v1.Admin.CancelMove:input_type -> braid.admin.v1.CancelMoveRequest
+	18, // 15: braid.admin.v1.Admin.MergeRegions:input_type -> braid.admin.v1.MergeRegionsRequest
+	20, // 16: braid.admin.v1.Admin.CancelMerge:input_type -> braid.admin.v1.CancelMergeRequest
+	23, // 17: braid.admin.v1.Admin.DrainStore:input_type -> braid.admin.v1.DrainStoreRequest
+	25, // 18: braid.admin.v1.Admin.ClusterStatus:input_type -> braid.admin.v1.ClusterStatusRequest
+	32, // 19: braid.admin.v1.Admin.PauseScheduler:input_type -> braid.admin.v1.PauseSchedulerRequest
+	33, // 20: braid.admin.v1.Admin.SchedulerStatus:input_type -> braid.admin.v1.SchedulerStatusRequest
+	34, // 21: braid.admin.v1.Admin.ExplainRegion:input_type -> braid.admin.v1.ExplainRegionRequest
+	30, // 22: braid.admin.v1.Admin.Convert:input_type -> braid.admin.v1.ConvertRequest
+	2,  // 23: braid.admin.v1.Admin.ListRegions:output_type -> braid.admin.v1.ListRegionsResponse
+	6,  // 24: braid.admin.v1.Admin.TransferRegion:output_type -> braid.admin.v1.TransferRegionResponse
+	8,  // 25: braid.admin.v1.Admin.SplitRegion:output_type -> braid.admin.v1.SplitRegionResponse
+	10, // 26: braid.admin.v1.Admin.PDStatus:output_type -> braid.admin.v1.PDStatusResponse
+	13, // 27: braid.admin.v1.Admin.TransferPD:output_type -> braid.admin.v1.TransferPDResponse
+	15, // 28: braid.admin.v1.Admin.MoveRegion:output_type -> braid.admin.v1.MoveRegionResponse
+	17, // 29: braid.admin.v1.Admin.CancelMove:output_type -> braid.admin.v1.CancelMoveResponse
+	19, // 30: braid.admin.v1.Admin.MergeRegions:output_type -> braid.admin.v1.MergeRegionsResponse
+	21, // 31: braid.admin.v1.Admin.CancelMerge:output_type -> braid.admin.v1.CancelMergeResponse
+	24, // 32: braid.admin.v1.Admin.DrainStore:output_type -> braid.admin.v1.DrainStoreResponse
+	26, // 33: braid.admin.v1.Admin.ClusterStatus:output_type -> braid.admin.v1.ClusterStatusResponse
+	35, // 34: braid.admin.v1.Admin.PauseScheduler:output_type -> braid.admin.v1.PauseSchedulerResponse
+	36, // 35: braid.admin.v1.Admin.SchedulerStatus:output_type -> braid.admin.v1.SchedulerStatusResponse
+	37, // 36: braid.admin.v1.Admin.ExplainRegion:output_type -> braid.admin.v1.ExplainRegionResponse
+	31, // 37: braid.admin.v1.Admin.Convert:output_type -> braid.admin.v1.ConvertResponse
+	23, // [23:38] is the sub-list for method output_type
+	8,  // [8:23] is the sub-list for method input_type
+	8,  // [8:8] is the sub-list for extension type_name
+	8,  // [8:8] is the sub-list for extension extendee
+	0,  // [0:8] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_admin_adminpb_admin_proto_init() }
@@ -1849,7 +2119,7 @@ func file_cmd_internal_admin_adminpb_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_admin_adminpb_admin_proto_rawDesc), len(file_cmd_internal_admin_adminpb_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   26,
+			NumMessages:   31,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

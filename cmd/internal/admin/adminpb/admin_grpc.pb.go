@@ -29,6 +29,8 @@ const (
 	Admin_TransferPD_FullMethodName      = "/braid.admin.v1.Admin/TransferPD"
 	Admin_MoveRegion_FullMethodName      = "/braid.admin.v1.Admin/MoveRegion"
 	Admin_CancelMove_FullMethodName      = "/braid.admin.v1.Admin/CancelMove"
+	Admin_MergeRegions_FullMethodName    = "/braid.admin.v1.Admin/MergeRegions"
+	Admin_CancelMerge_FullMethodName     = "/braid.admin.v1.Admin/CancelMerge"
 	Admin_DrainStore_FullMethodName      = "/braid.admin.v1.Admin/DrainStore"
 	Admin_ClusterStatus_FullMethodName   = "/braid.admin.v1.Admin/ClusterStatus"
 	Admin_PauseScheduler_FullMethodName  = "/braid.admin.v1.Admin/PauseScheduler"
@@ -58,6 +60,11 @@ type AdminClient interface {
 	MoveRegion(ctx context.Context, in *MoveRegionRequest, opts ...grpc.CallOption) (*MoveRegionResponse, error)
 	// CancelMove drops a region's move, if there is one. A change of voters in progress completes.
 	CancelMove(ctx context.Context, in *CancelMoveRequest, opts ...grpc.CallOption) (*CancelMoveResponse, error)
+	// MergeRegions starts to replace two adjacent regions by a new one. It returns once the request
+	// is replicated. Repeating the request for an unfinished merge succeeds.
+	MergeRegions(ctx context.Context, in *MergeRegionsRequest, opts ...grpc.CallOption) (*MergeRegionsResponse, error)
+	// CancelMerge drops a region's merge, if there is one.
+	CancelMerge(ctx context.Context, in *CancelMergeRequest, opts ...grpc.CallOption) (*CancelMergeResponse, error)
 	// DrainStore starts or stops moving all replicas off a store.
 	DrainStore(ctx context.Context, in *DrainStoreRequest, opts ...grpc.CallOption) (*DrainStoreResponse, error)
 	// ClusterStatus describes the stores and unfinished moves as the answering node knows them.
@@ -151,6 +158,26 @@ func (c *adminClient) CancelMove(ctx context.Context, in *CancelMoveRequest, opt
 	return out, nil
 }
 
+func (c *adminClient) MergeRegions(ctx context.Context, in *MergeRegionsRequest, opts ...grpc.CallOption) (*MergeRegionsResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(MergeRegionsResponse)
+	err := c.cc.Invoke(ctx, Admin_MergeRegions_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
+func (c *adminClient) CancelMerge(ctx context.Context, in *CancelMergeRequest, opts ...grpc.CallOption) (*CancelMergeResponse, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(CancelMergeResponse)
+	err := c.cc.Invoke(ctx, Admin_CancelMerge_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 func (c *adminClient) DrainStore(ctx context.Context, in *DrainStoreRequest, opts ...grpc.CallOption) (*DrainStoreResponse, error) {
 	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
 	out := new(DrainStoreResponse)
@@ -232,6 +259,11 @@ type AdminServer interface {
 	MoveRegion(context.Context, *MoveRegionRequest) (*MoveRegionResponse, error)
 	// CancelMove drops a region's move, if there is one. A change of voters in progress completes.
 	CancelMove(context.Context, *CancelMoveRequest) (*CancelMoveResponse, error)
+	// MergeRegions starts to replace two adjacent regions by a new one. It returns once the request
+	// is replicated. Repeating the request for an unfinished merge succeeds.
+	MergeRegions(context.Context, *MergeRegionsRequest) (*MergeRegionsResponse, error)
+	// CancelMerge drops a region's merge, if there is one.
+	CancelMerge(context.Context, *CancelMergeRequest) (*CancelMergeResponse, error)
 	// DrainStore starts or stops moving all replicas off a store.
 	DrainStore(context.Context, *DrainStoreRequest) (*DrainStoreResponse, error)
 	// ClusterStatus describes the stores and unfinished moves as the answering node knows them.
@@ -275,6 +307,12 @@ func (UnimplementedAdminServer) MoveRegion(context.Context, *MoveRegionRequest) 
 }
 func (UnimplementedAdminServer) CancelMove(context.Context, *CancelMoveRequest) (*CancelMoveResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method CancelMove not implemented")
+}
+func (UnimplementedAdminServer) MergeRegions(context.Context, *MergeRegionsRequest) (*MergeRegionsResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method MergeRegions not implemented")
+}
+func (UnimplementedAdminServer) CancelMerge(context.Context, *CancelMergeRequest) (*CancelMergeResponse, error) {
+	return nil, status.Error(codes.Unimplemented, "method CancelMerge not implemented")
 }
 func (UnimplementedAdminServer) DrainStore(context.Context, *DrainStoreRequest) (*DrainStoreResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method DrainStore not implemented")
@@ -441,6 +479,42 @@ func _Admin_CancelMove_Handler(srv interface{}, ctx context.Context, dec func(in
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Admin_MergeRegions_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MergeRegionsRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).MergeRegions(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_MergeRegions_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).MergeRegions(ctx, req.(*MergeRegionsRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
+func _Admin_CancelMerge_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(CancelMergeRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(AdminServer).CancelMerge(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Admin_CancelMerge_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(AdminServer).CancelMerge(ctx, req.(*CancelMergeRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 func _Admin_DrainStore_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
 	in := new(DrainStoreRequest)
 	if err := dec(in); err != nil {
@@ -583,6 +657,14 @@ var Admin_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "CancelMove",
 			Handler:    _Admin_CancelMove_Handler,
+		},
+		{
+			MethodName: "MergeRegions",
+			Handler:    _Admin_MergeRegions_Handler,
+		},
+		{
+			MethodName: "CancelMerge",
+			Handler:    _Admin_CancelMerge_Handler,
 		},
 		{
 			MethodName: "DrainStore",
