@@ -110,7 +110,7 @@ func (s *story) write(t *testing.T, d disk) string {
 			rec = &wal.Record{Destroy: 1}
 		case raftid.PDGroup:
 			rec.Reset, rec.Hard = nil, &wal.HardState{Term: 2, Commit: uint64(len(rec.Entries) - d.uncommitted)}
-		case 4:
+		case 4, 5:
 			rec.Reset.Term = 2
 		}
 		log.Group(id).Append(rec)
