@@ -97,7 +97,13 @@ func (c *clusterView) RaftIndex() uint64 {
 
 func (c *clusterView) RaftAppliedIndex() uint64 { return c.n.oracle.AppliedIndex() }
 
-func (c *clusterView) Revision() int64 { return int64(c.n.oracle.Mark().Rev) }
+func (c *clusterView) Revision() int64 { return int64(c.n.current()) }
+
+// ReadLocal implements gateway.LocalReader.
+func (c *clusterView) ReadLocal() error {
+	_, _, err := c.n.engine.Get([]byte{0}, c.n.current())
+	return err
+}
 
 // MoveLeader implements gateway.Cluster.
 func (c *clusterView) MoveLeader(ctx context.Context, to uint64) error {
