@@ -221,10 +221,14 @@ func (s *store) remove(r *fakeReplica) {
 
 // apply applies a replica's next revision, if there is one.
 func (s *store) apply(r *fakeReplica, keepChild bool) {
-	if r.Revision == s.Current() {
+	if r.Revision == s.Current() || !slices.Contains(s.replicas, r) {
 		return
 	}
 	d, rev := r.Descriptor, r.Revision+1
+	if owner := s.log[rev].regions[s.log[rev].find(d.Span.Start)]; owner.ID != d.ID {
+		s.merge(owner, rev)
+		return
+	}
 	s.fill(d.Span, rev)
 	s.service.Feed(d.ID, s.events(rev, rev, d.Span), rev)
 	regions := s.log[rev].regions[s.log[rev].find(d.Span.Start):]
@@ -237,12 +241,31 @@ func (s *store) apply(r *fakeReplica, keepChild bool) {
 	r.Revision = rev
 }
 
-func (s *store) catchUp() {
-	for i := 0; i < len(s.replicas); i++ {
-		for s.replicas[i].Revision < s.Current() {
-			s.apply(s.replicas[i], true)
-		}
+// merge replaces the two replicas that became a region at rev. One alone is removed.
+func (s *store) merge(into pdpb.Descriptor, rev mvcc.Revision) {
+	s.advance(into.Span, rev-1)
+	old := slices.DeleteFunc(slices.Clone(s.replicas), func(r *fakeReplica) bool { return !into.Supersedes(&r.Descriptor) })
+	if len(old) == 1 {
+		s.remove(old[0])
+		return
 	}
+	s.replicas = slices.DeleteFunc(s.replicas, func(r *fakeReplica) bool { return slices.Contains(old, r) })
+	for _, r := range old {
+		s.service.Feed(r.Descriptor.ID, nil, rev)
+	}
+	s.install(into, rev)
+}
+
+// advance brings the replicas that overlap a span to a revision.
+func (s *store) advance(span mvcc.Span, rev mvcc.Revision) {
+	behind := func(r *fakeReplica) bool { return r.Revision < rev && !r.Descriptor.Span.Intersect(span).Empty() }
+	for i := slices.IndexFunc(s.replicas, behind); i >= 0; i = slices.IndexFunc(s.replicas, behind) {
+		s.apply(s.replicas[i], true)
+	}
+}
+
+func (s *store) catchUp() {
+	s.advance(mvcc.Span{}, s.Current())
 	s.directory = s.Current()
 	s.service.DirectoryChanged()
 }

@@ -16,7 +16,7 @@ import (
 	"braid/watchsvc"
 )
 
-// churn has replicas arrive, lag, split and leave while directories lag independently. The first
+// churn has replicas arrive, lag, split, merge and leave while directories lag independently. The first
 // store keeps every region, so that the history is always somewhere.
 func churn(seed uint64, mutants Mutants) error {
 	rng := rand.New(rand.NewPCG(seed, 0))
@@ -43,11 +43,13 @@ func churn(seed uint64, mutants Mutants) error {
 		case x < 10:
 			order := rng.Perm(len(keys))
 			c.put(keys[order[0]], keys[order[1]], keys[order[2]])
-		case x < 12:
+		case x < 13:
 			r, key := c.put(), anyKey()
 			if i := r.find(key); rng.IntN(2) == 0 && r.regions[i].CanSplit(key) {
 				left, right := r.regions[i].Split(key, pdpb.RegionID(c.Current()), 1, 1)
 				r.regions = slices.Replace(r.regions, i, i+1, left, right)
+			} else if i > 0 && rng.IntN(3) > 0 {
+				r.regions = slices.Replace(r.regions, i-1, i+1, r.regions[i-1].Merge(&r.regions[i], pdpb.RegionID(c.Current()), 1))
 			} else {
 				r.regions[i].Epoch++
 				r.regions[i].Peers = []pdpb.Peer{{Store: 1}, {Store: raftid.StoreID(2 + rng.IntN(2))}}
@@ -70,7 +72,7 @@ func churn(seed uint64, mutants Mutants) error {
 				return err
 			}
 		case x < 72:
-			for _, r := range s.replicas {
+			for _, r := range slices.Clone(s.replicas) {
 				s.apply(r, s == c.stores[0] || rng.IntN(3) > 0)
 			}
 		default:
