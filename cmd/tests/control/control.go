@@ -162,6 +162,7 @@ type pdStatus struct {
 // region is what is read of an entry of `braid region list -o json`.
 type region struct {
 	ID          jsonNumber `json:"id"`
+	Start       []byte     `json:"startKey"`
 	LeaderStore jsonNumber `json:"leaderStore"`
 	Term        jsonNumber `json:"term"` // 0 if the node has no replica
 	Peers       []struct {

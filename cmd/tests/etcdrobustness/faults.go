@@ -44,6 +44,9 @@ var faults = []fault{
 
 func (f fault) move() bool { return f == moveReplicas || f == moveAndKill }
 
+// followsRegion reports whether the fault waits for a particular region, which -churn might merge away.
+func (f fault) followsRegion() bool { return f.move() || f == transfers }
+
 func (f fault) partition() bool { return strings.HasPrefix(string(f), "partition") }
 
 // downTime is how long a fault lasts: longer than an election.

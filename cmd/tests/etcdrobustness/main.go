@@ -14,6 +14,7 @@ package main
 
 import (
 	"context"
+	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -36,6 +37,7 @@ func main() {
 	flag.Uint64Var(&o.seed, "seed", uint64(time.Now().UnixNano()%1e9), "seed of the first round: which fault, which victim")
 	flag.StringVar(&o.dir, "dir", "", "folder for data and reports (default: a temporary one)")
 	flag.BoolVar(&o.loopback, "loopback", false, "no network namespaces, and so no partitions")
+	flag.BoolVar(&o.churn, "churn", false, "split, merge and move regions throughout each round, before, during and after its fault")
 	flag.BoolVar(&o.keepGoing, "keep-going", false, "go on after a failed round")
 	flag.DurationVar(&o.limit, "limit", 0, "begin no round after this long (0: no limit)")
 	flag.IntVar(&o.slowMax, "slow", 3, "how many rounds in a row may be too slow to count")
@@ -69,6 +71,7 @@ type options struct {
 	seed      uint64
 	dir       string
 	loopback  bool
+	churn     bool
 	keepGoing bool
 	limit     time.Duration
 	slowMax   int
@@ -90,7 +93,8 @@ func run(ctx context.Context, o options) (failed int, err error) {
 	}
 	var chosen []fault
 	for _, f := range faults {
-		if strings.Contains(string(f), o.fault) && !(o.loopback && f.partition()) && !(o.nodes == replicas && f.move()) {
+		if strings.Contains(string(f), o.fault) && !(o.loopback && f.partition()) && !(o.nodes == replicas && f.move()) &&
+			!(o.churn && f.followsRegion()) {
 			chosen = append(chosen, f)
 		}
 	}
@@ -112,7 +116,7 @@ func run(ctx context.Context, o options) (failed int, err error) {
 		fmt.Println("each node in a network namespace of its own")
 	}
 	started := time.Now()
-	any := false
+	any, merges := false, 0
 	seed := o.seed // continues across profiles, so that short runs cover all faults
 	for _, p := range profiles {
 		if !strings.Contains(p.name, o.profile) {
@@ -122,7 +126,7 @@ func run(ctx context.Context, o options) (failed int, err error) {
 		var total tally
 		slow := 0
 		for ; total.rounds < o.rounds && ctx.Err() == nil && (o.limit == 0 || time.Since(started) < o.limit); seed++ {
-			r := &round{nodes: o.nodes, bin: o.binary, net: net, profile: p, seed: seed, fault: chosen[seed%uint64(len(chosen))]}
+			r := &round{nodes: o.nodes, churn: o.churn, bin: o.binary, net: net, profile: p, seed: seed, fault: chosen[seed%uint64(len(chosen))]}
 			r.dir = filepath.Join(o.dir, fmt.Sprintf("%s-%d", p.name, seed))
 			err := r.run(ctx)
 			if ctx.Err() != nil {
@@ -132,7 +136,7 @@ func run(ctx context.Context, o options) (failed int, err error) {
 			if err != nil {
 				failed++
 				total.rounds++
-				fmt.Printf("  FAILED: %v\n  files: %s\n  again: -nodes %d -rounds 1 -profile %s -seed %d -fault %q\n", err, r.dir, o.nodes, p.name, seed, r.fault)
+				fmt.Printf("  FAILED: %v\n  files: %s\n  again: -churn=%t -nodes %d -rounds 1 -profile %s -seed %d -fault %q\n", err, r.dir, o.churn, o.nodes, p.name, seed, r.fault)
 				if !o.keepGoing {
 					return failed, nil
 				}
@@ -150,6 +154,7 @@ func run(ctx context.Context, o options) (failed int, err error) {
 				continue
 			}
 			slow = 0
+			merges += r.churned.Merges
 			total.add(r)
 		}
 		fmt.Println(total.line(p))
@@ -159,6 +164,9 @@ func run(ctx context.Context, o options) (failed int, err error) {
 	}
 	if !any {
 		return failed, fmt.Errorf("no profile is called %q", o.profile)
+	}
+	if o.churn && merges == 0 && failed == 0 {
+		return 0, errors.New("no merge completed in any round")
 	}
 	fmt.Printf("%s, %d failed\n", time.Since(started).Round(time.Second), failed)
 	return failed, nil

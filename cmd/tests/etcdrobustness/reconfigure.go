@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
+	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -16,6 +18,22 @@ import (
 	"braid/cmd/tests/control"
 	"braid/cmd/tests/proc"
 )
+
+// churnLead is how long regions change before the fault, and again after it.
+const churnLead = 3 * time.Second
+
+// startChurn splits, merges and moves regions until stop is called, if the round asks for that.
+func (r *round) startChurn(ctx context.Context) (stop func()) {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	if r.churn {
+		wg.Go(func() {
+			r.churned = control.Braid{Cluster: r.cluster}.Churn(ctx, rand.New(rand.NewPCG(r.seed, 3)), r.profile.splits)
+			r.log.Info("changed regions", zap.Stringer("completed", r.churned), zap.NamedError("last-failure", r.churned.LastFailure))
+		})
+	}
+	return func() { cancel(); wg.Wait() }
+}
 
 // moveReplica moves a replica of a random region, half of the time the leader's, to a node without
 // one. With crash, the source, the target or a leader is killed shortly after the move has started.

@@ -39,6 +39,7 @@ const (
 // run, as far as it came.
 type round struct {
 	nodes   int
+	churn   bool
 	bin     string
 	net     *netns.Net // nil: on the loopback interface
 	profile profile
@@ -58,6 +59,7 @@ type round struct {
 	revision                   int64
 	writesPerSecond            float64
 	pause                      time.Duration // the longest without an acknowledged write, from the fault on
+	churned                    control.Churned
 	changed                    []string
 	spread                     *spread
 	checking                   time.Duration
@@ -210,6 +212,9 @@ func recheck(dir string) error {
 func (r *round) line() string {
 	s := fmt.Sprintf("%d calls (%d writes without an answer, %d of them executed), longest pause of writes %s, revision %d, %.0f acknowledged writes/s before the fault, %d events at watchers, %d compactions, leaders changed: %s",
 		r.calls, r.unknown, r.executed, r.pause.Round(time.Millisecond), r.revision, r.writesPerSecond, r.events, r.compactions, strings.Join(r.changed, " "))
+	if r.churn {
+		s += ", " + r.churned.String()
+	}
 	if r.spread != nil {
 		s += fmt.Sprintf(", writes per region %v", r.spread.writes)
 		if slices.Max(r.spread.spanning) > 0 {

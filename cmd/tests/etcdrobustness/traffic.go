@@ -121,12 +121,28 @@ func (r *round) traffic(ctx context.Context, before control.Leaders, base time.T
 		return 0, err
 	}
 	faulted := time.Since(base)
+	stopChurn := r.startChurn(ctx)
+	defer stopChurn()
+	if r.churn {
+		if err := proc.Wait(ctx, churnLead); err != nil {
+			return 0, err
+		}
+		if before, err = r.mover.Find(ctx); err != nil {
+			return 0, err
+		}
+	}
 	if err := r.inject(ctx, before); err != nil {
 		return 0, fmt.Errorf("%s: %w", r.fault, err)
 	}
 	if err := proc.Wait(ctx, afterFault); err != nil {
 		return 0, err
 	}
+	if r.churn {
+		if err := proc.Wait(ctx, churnLead); err != nil {
+			return 0, err
+		}
+	}
+	stopChurn()
 	if r.changed, err = r.mover.EnsureChange(ctx, before); err != nil {
 		return 0, err
 	}
