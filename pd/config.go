@@ -112,8 +112,9 @@ type Config struct {
 	// OrderWAL switches the WAL to or from writing all groups' records in order, as wal.Log.SharedFsync
 	// does. Nil disables shared fsync. Called by the group's owner.
 	OrderWAL func(on bool)
-	// Now is a monotonic time for metrics; nil: none are taken.
+	// Now is a monotonic time for metrics and pacing; nil turns both off.
 	Now     func() time.Duration
+	Pacing  Pacing
 	Cutter  order.CutterOptions
 	Limits  Limits
 	Metrics Metrics

@@ -24,27 +24,29 @@ type Replica struct {
 	mutants Mutants
 
 	// Owned by the group's owner.
-	machine         *Machine
-	applied         uint64
-	appliedTerm     uint64
-	cutter          *order.Cutter
-	reads           order.Reads[readReply]
-	proposed        []proposal // in the log, not applied here, by index
-	queue           []request  // events that wait for the next cut
-	feed            *feed
-	role            raftstore.Role
-	leader          raftid.StoreID // of role.Leader, if the group knows its store
-	roleChanged     bool
-	confirmations   int // ticks that the confirmation in flight has seen
-	bootTerm        uint64
-	dirTold         uint64
-	lastCheck       uint64        // applied index of the last checkpoint
-	logBytes        uint64        // applied since
-	checkpointBytes uint64        // size of the last one written here
-	cutAt           time.Duration // when the last cut was proposed here
-	meanwhile       float64       // writes that come while a cut is on its way, lately
-	pulled          []pdpb.Report
-	shared          sharedFsync
+	machine           *Machine
+	applied           uint64
+	appliedTerm       uint64
+	cutter            *order.Cutter
+	reads             order.Reads[readReply]
+	proposed          []proposal // in the log, not applied here, by index
+	queue             []request  // events that wait for the next cut
+	feed              *feed
+	role              raftstore.Role
+	leader            raftid.StoreID // of role.Leader, if the group knows its store
+	roleChanged       bool
+	confirmations     int // ticks that the confirmation in flight has seen
+	bootTerm          uint64
+	dirTold           uint64
+	lastCheck         uint64        // applied index of the last checkpoint
+	logBytes          uint64        // applied since
+	checkpointBytes   uint64        // size of the last one written here
+	cutAt             time.Duration // when the last cut was proposed here
+	meanwhile         float64       // writes that come while a cut is on its way, lately
+	cutPace, readPace pacer
+	remoteReports     int // since the last cut was applied
+	pulled            []pdpb.Report
+	shared            sharedFsync
 
 	in    inbox
 	peers *reconfig.Driver
@@ -117,6 +119,7 @@ func NewReplica(cfg Config, cp *wal.Checkpoint) (*Replica, error) {
 	if cfg.Mutants != nil {
 		r.mutants = *cfg.Mutants
 	}
+	r.cutPace, r.readPace = pacer{cfg: &r.cfg, delayed: cfg.Pacing.CutDelay}, pacer{cfg: &r.cfg, delayed: cfg.Pacing.ReadDelay}
 	r.peers = reconfig.NewDriver(cfg.Wake, r.mutants.Reconfig)
 	r.cutter = order.NewCutter(cfg.Cutter, r.mutants.Mutants)
 	r.machine = NewMachine(r.mutants.Mutants)
@@ -169,6 +172,8 @@ func (r *Replica) Update(h raftstore.Handle, u raftstore.Update) {
 	if u.Role != nil {
 		r.role = *u.Role
 		r.roleChanged = true
+		r.cutPace.reset()
+		r.readPace.reset()
 		if p, ok := h.(raftstore.PeerHandle); ok {
 			r.leader, _ = p.StoreOf(r.role.Leader)
 		}
@@ -186,6 +191,7 @@ func (r *Replica) Update(h raftstore.Handle, u raftstore.Update) {
 	}
 	for _, s := range u.ReadStates {
 		r.reads.Confirmed(s.RequestCtx, s.Index)
+		r.readPace.end(r.reads.Pending() >= crowdedReaders)
 	}
 }
 
@@ -332,6 +338,8 @@ func (r *Replica) applyEntry(e *raftpb.Entry) {
 	mine := prop != nil && prop.index == index && prop.term == term
 	if mine && res.Cut != nil && r.cfg.Now != nil {
 		r.measure(res.Cut.Revisions, prop.at)
+		r.cutPace.end(res.Cut.Revisions >= crowdedWrites && r.remoteReports >= crowdedReports)
+		r.remoteReports = 0
 	}
 	if res.Cut != nil && r.cfg.Metrics.Cut != nil {
 		st := CutStats{Items: len(res.Cut.Items), Bytes: len(e.GetData()), Revisions: res.Cut.Revisions}
@@ -375,6 +383,7 @@ func (r *Replica) intake(in *taken) {
 	}
 	r.queue = append(r.queue, in.events...)
 	core := r.machine.Core()
+	r.remoteReports += len(in.reports)
 	for i := range in.reports {
 		r.verdict(r.cutter.Offer(core, &in.reports[i]))
 	}
@@ -406,7 +415,7 @@ func (r *Replica) propose(h raftstore.Handle) {
 			r.bootTerm = r.role.Term
 		}
 	}
-	if r.cfg.Hold != nil && len(r.queue) == 0 && r.cutter.Patient() && r.cfg.Hold(int(r.meanwhile)) {
+	if len(r.queue) == 0 && r.cutter.Patient() && (r.cutPace.hold() || r.cfg.Hold != nil && r.cfg.Hold(int(r.meanwhile))) {
 		return
 	}
 	for {
@@ -434,6 +443,7 @@ func (r *Replica) propose(h raftstore.Handle) {
 			return
 		}
 		r.cutter.Proposed(cut, index)
+		r.cutPace.begin()
 		p := proposal{index: index, term: term, bytes: len(data), requests: append([]request(nil), r.queue[:n]...)}
 		if r.cfg.Now != nil {
 			p.at = r.cfg.Now()
@@ -450,10 +460,14 @@ func (r *Replica) serveReads(h raftstore.Handle) {
 	if !r.role.Leading || !r.cutter.Opened() && !r.mutants.EarlyRead {
 		return
 	}
+	if r.reads.Pending() == 0 || r.readPace.hold() {
+		return
+	}
 	ctx, ok := r.reads.Start()
 	if !ok {
 		return
 	}
+	r.readPace.begin()
 	if r.mutants.ReadPointWithoutQuorum || r.mutants.EarlyRead {
 		r.reads.Confirmed(ctx, 0)
 		r.reads.Ready(r.applied, func(done readReply) { r.answerRead(done, r.readPoint(), nil) })

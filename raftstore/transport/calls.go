@@ -78,7 +78,7 @@ func (t *Transport) CallUntil(ctx context.Context, expired <-chan struct{}, to r
 	if p == nil {
 		return nil, &CallError{Err: fmt.Errorf("%w: %w %s", ErrUnavailable, errUnknownStore, to)}
 	}
-	c := &call{method: method, payload: payload, done: make(chan struct{})}
+	c := &call{method: method, payload: payload, lingers: method != 0 && method == t.cfg.Linger, done: make(chan struct{})}
 	if d, ok := ctx.Deadline(); ok {
 		c.deadline = d
 	}
@@ -133,6 +133,8 @@ type call struct {
 	deadline time.Time
 	payload  []byte
 	sent     bool
+	lingers  bool
+	started  time.Time // if it lingers
 
 	done  chan struct{}
 	reply []byte
@@ -152,6 +154,7 @@ type callQueue struct {
 	open    map[uint64]*call
 	bytes   int // of queued
 	limit   int
+	linger  linger
 }
 
 func newCallQueue(limit int) *callQueue {
@@ -176,6 +179,11 @@ func (q *callQueue) start(c *call) error {
 	q.bytes += n
 	q.queued = append(q.queued, c)
 	q.open[c.id] = c
+	if c.lingers {
+		if c.started = time.Now(); q.linger.hold(c.started, q.some) && q.bytes < batchBytes {
+			return nil
+		}
+	}
 	signal(q.some)
 	return nil
 }
@@ -183,6 +191,9 @@ func (q *callQueue) start(c *call) error {
 // finish ends a call, once; under the lock.
 func (q *callQueue) finish(c *call, reply []byte, err *CallError) {
 	delete(q.open, c.id)
+	if c.lingers {
+		q.linger.finished(time.Since(c.started))
+	}
 	c.reply, c.err = reply, err
 	close(c.done)
 }
@@ -233,19 +244,21 @@ func (q *callQueue) failAll() {
 		q.finish(c, nil, &CallError{Sent: c.sent, Err: err})
 	}
 	q.queued, q.cancels, q.bytes = nil, nil, 0
+	q.linger.release()
 }
 
 // take encodes waiting calls into one message; nil when there are none. They count as sent.
-func (q *callQueue) take() (mem.Buffer, int) {
+func (q *callQueue) take() (_ mem.Buffer, bytes int, lingered time.Duration) {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	lingered = q.linger.release()
 	size, n := 1+len(q.cancels)*itemOverhead, 0
 	for n < len(q.queued) && (n == 0 || size+len(q.queued[n].payload) <= batchBytes) {
 		size += len(q.queued[n].payload) + itemOverhead
 		n++
 	}
 	if n == 0 && len(q.cancels) == 0 {
-		return nil, 0
+		return nil, 0, 0
 	}
 	now := time.Now()
 	pool := mem.DefaultBufferPool()
@@ -277,7 +290,7 @@ func (q *callQueue) take() (mem.Buffer, int) {
 		signal(q.some)
 	}
 	*buf = b
-	return mem.NewBuffer(buf, pool), len(b)
+	return mem.NewBuffer(buf, pool), len(b), lingered
 }
 
 // answer gives a reply to the call that waits for it.
@@ -311,7 +324,10 @@ func (p *peer) sendCalls() {
 			case <-ctx.Done():
 			case <-p.calls.some:
 				gather()
-				if b, n := p.calls.take(); b != nil {
+				if b, n, lingered := p.calls.take(); b != nil {
+					if lingered > 0 && p.t.cfg.Lingered != nil {
+						p.t.cfg.Lingered(lingered)
+					}
 					p.t.sent(p.id, n)
 					err = s.SendMsg(b)
 				}

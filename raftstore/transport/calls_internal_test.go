@@ -18,7 +18,7 @@ func TestSilentPeer(t *testing.T) {
 		return c
 	}
 	sent := open()
-	if b, _ := q.take(); b == nil {
+	if b, _, _ := q.take(); b == nil {
 		t.Fatal("nothing to send")
 	}
 	waiting := open()

@@ -92,6 +92,10 @@ type Config struct {
 	// to a peer that are not yet sent, and the replies to one; Calls (16384) the requests of a
 	// peer that are being handled.
 	QueueBytes, CallBytes, Calls int
+	// Linger names a method whose calls may wait up to 4 ms for others while a peer has a backlog of
+	// them; zero is none. Lingered, if not nil, is told each wait.
+	Linger   Method
+	Lingered func(time.Duration)
 	// PingInterval (500 ms) is how often stores prove that they are alive; DownAfter (4
 	// intervals) of silence, or of pings that it does not answer, or one interval after a stream
 	// broke, a store counts as down. Both directions count: see peer.missed.

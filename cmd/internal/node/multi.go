@@ -89,7 +89,7 @@ func (n *Node) pdHostConfig(client *order.Client, calls order.Net, now func() ti
 	cfg := pd.HostConfig{
 		Replica: pd.Config{
 			Store: n.self, Life: n.identity.Starts, Sender: frameSender{n.net}, Net: calls,
-			OrderWAL: n.wal.SharedFsync, Now: now, Metrics: n.metrics.pd(),
+			OrderWAL: n.wal.SharedFsync, Now: now, Pacing: n.pdPacing(), Metrics: n.metrics.pd(),
 		},
 		Group: raftstore.GroupConfig{
 			ElectionTicks: n.cfg.ElectionTicks(), HeartbeatTicks: 1, Log: n.wal.Group(raftid.PDGroup), Logger: n.raftLogger(raftid.PDGroup),

@@ -13,6 +13,7 @@ import (
 
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
+	"braid/raftstore/rpcid"
 	"braid/raftstore/transport"
 )
 
@@ -33,6 +34,7 @@ func (n *Node) openNetwork(dial transport.Config) error {
 	t, err := transport.New(transport.Config{
 		PingInterval: down / 4, DownAfter: down, Stalled: n.diskStalled,
 		Self: n.self, ClusterID: n.cluster, TLS: dial.TLS, LocalAddr: dial.LocalAddr, Logger: n.log, Metrics: n.metrics.transport(),
+		Linger: rpcid.Write, Lingered: n.batchDelay("forward"),
 		// A store that numbers its entries itself must not vote with one that waits for cuts (A16).
 		Terms:      n.identity.Terms,
 		Gatekeeper: n.peering, Fresh: n.peering.Joining, Admit: n.peering.Admit, Refused: n.refusals.note,
