@@ -19,6 +19,9 @@ type Sender interface {
 // hears nothing then, and subscribes anew, here or elsewhere (S5).
 const dropsMax = 16
 
+// reusedItemsMax bounds the buffer that a remote stream keeps between frames.
+const reusedItemsMax = 512
+
 // feed keeps the streams of a pd member. A cut costs the streams of the regions that moved and
 // nothing else: there is a list of subscribers for each region, and streams that have nothing to
 // say are not visited. It is owned by the replica's owner. Bounded by one stream per store and one
@@ -232,6 +235,9 @@ func (f *feed) flush(mark pdpb.Mark, role order.Role, dir uint64, local func(*or
 			}
 		} else {
 			f.buf = fr.Append(f.buf[:0])
+			if cap(fr.Items) <= reusedItemsMax {
+				s.items = fr.Items[:0]
+			}
 			if remote != nil && remote.SendFrame(s.store, append([]byte(nil), f.buf...)) {
 				s.drops = 0
 			} else if s.drops++; s.drops >= dropsMax {
