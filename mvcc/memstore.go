@@ -193,6 +193,17 @@ func (s *MemStore) Position(group uint64) ([]byte, bool) {
 	return p, ok
 }
 
+// DurablePositionsOf is DurablePosition for several groups. It never fails.
+func (s *MemStore) DurablePositionsOf(groups []uint64) (map[uint64][]byte, error) {
+	found := map[uint64][]byte{}
+	for _, g := range groups {
+		if p, ok := s.DurablePosition(g); ok {
+			found[g] = p
+		}
+	}
+	return found, nil
+}
+
 // DurablePosition returns the position of a group that a crash would come back to (D6).
 func (s *MemStore) DurablePosition(group uint64) ([]byte, bool) {
 	s.mu.RLock()

@@ -61,11 +61,11 @@ func (r *Replica) hold() (span mvcc.Span, release func(), err error) {
 		return span, nil, errNotOwned
 	}
 	held := new(r.span)
-	h.mu.holds = append(h.mu.holds, held)
+	h.mu.holds[held] = true
 	return *held, func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.mu.holds = slices.DeleteFunc(h.mu.holds, func(s *mvcc.Span) bool { return s == held })
+		delete(h.mu.holds, held)
 		if len(h.mu.discards) > 0 {
 			h.cfg.Wake(TaskDiscard)
 		}
@@ -73,5 +73,10 @@ func (r *Replica) hold() (span mvcc.Span, release func(), err error) {
 }
 
 func (h *Host) heldLocked(span mvcc.Span) bool {
-	return slices.ContainsFunc(h.mu.holds, func(s *mvcc.Span) bool { return overlaps(*s, span) })
+	for held := range h.mu.holds {
+		if overlaps(*held, span) {
+			return true
+		}
+	}
+	return false
 }

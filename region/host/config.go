@@ -56,9 +56,9 @@ type Engine interface {
 	region.SnapshotBackend
 	Position(group uint64) ([]byte, bool, error)
 	Positions() (map[uint64][]byte, error)
-	DurablePositions() (map[uint64][]byte, error)
+	DurablePositionsOf(groups []uint64) (map[uint64][]byte, error)
 	Flush() error
-	GC(ctx context.Context, span mvcc.Span, from, to mvcc.Revision, pace func(n int) error) (mvcc.GCStats, error)
+	GCRanges(ctx context.Context, ranges []mvcc.GCRange, pace func() error) (mvcc.GCStats, error)
 	Drop(span mvcc.Span, groups ...uint64) (dropped bool, err error)
 }
 
@@ -105,10 +105,10 @@ type Observer struct {
 type GCOptions struct {
 	// Grace is how long collection lags behind a compaction, so that running reads can finish (C2).
 	Grace time.Duration
-	// FloorWait is how long Collect waits for a replica to record the compaction revision. A replica that
+	// FloorWait is how long Collect waits for the replicas to record the compaction revision. A replica that
 	// takes longer is collected by a later call.
 	FloorWait time.Duration
-	// Pacer returns a function to call between the chunks of one region; optional. It may sleep.
+	// Pacer returns a function to call between the chunks of one collection; optional. It may sleep.
 	Pacer func(context.Context) func() error
 }
 

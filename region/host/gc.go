@@ -5,7 +5,9 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"braid/mvcc"
@@ -31,6 +33,11 @@ type collector struct {
 	threshold mvcc.Revision // what may be collected
 	urgent    mvcc.Revision // a caller is waiting for this one
 	changed   chan struct{} // closed when a replica's progress changes; nil without waiters
+
+	rescan atomic.Bool // a replica was added, or its progress was reset
+	// Owned by Collect: the replicas that are not collected through scanned, in key order.
+	pending []*Replica
+	scanned mvcc.Revision
 }
 
 // gcProgress is how far one replica has been collected.
@@ -63,60 +70,111 @@ func (h *Host) Collect(ctx context.Context, floor mvcc.Revision, now time.Durati
 	if threshold = h.gc.due(floor, now, h.cfg.GC.Grace); threshold <= 0 {
 		return 0, total, nil
 	}
+	c := &h.gc
+	if c.rescan.Swap(false) || threshold > c.scanned {
+		c.pending, c.scanned = h.All(), threshold
+	}
+	if len(c.pending) == 0 {
+		return threshold, total, nil
+	}
+	run := collection{host: h}
+	err = run.prepare(ctx, c.pending, threshold)
+	total, walkErr := run.walk(ctx)
+	c.Lock()
+	defer c.Unlock()
+	c.pending = slices.DeleteFunc(c.pending, func(r *Replica) bool { return r.gc.through >= threshold || h.Get(r.id) != r })
+	return threshold, total, errors.Join(err, walkErr)
+}
+
+// collection is one walk of the engine for many replicas. jobs[i] belongs to ranges[i].
+type collection struct {
+	host   *Host
+	ranges []mvcc.GCRange
+	jobs   []gcJob
+}
+
+type gcJob struct {
+	replica    *Replica
+	generation int
+	release    func() // of its hold
+}
+
+// prepare adds the replicas, which are in key order, that have something to collect.
+func (c *collection) prepare(ctx context.Context, replicas []*Replica, threshold mvcc.Revision) error {
+	ctx, cancel := context.WithTimeout(ctx, c.host.cfg.GC.FloorWait)
+	defer cancel()
 	var errs []error
-	for _, r := range h.All() {
-		if !r.Initialized() {
-			continue
-		}
-		st, err := r.collect(ctx, threshold)
-		total.Visited += st.Visited
-		total.Removed += st.Removed
-		total.Bytes += st.Bytes
+	for _, r := range replicas {
+		err := c.add(ctx, r, threshold)
 		if err != nil && !errors.Is(err, errNotOwned) && !errors.Is(err, region.ErrStopped) {
 			errs = append(errs, fmt.Errorf("region %d: %w", r.id, err))
 		}
 	}
-	return threshold, total, errors.Join(errs...)
+	return errors.Join(errs...)
 }
 
-func (r *Replica) collect(ctx context.Context, threshold mvcc.Revision) (st mvcc.GCStats, err error) {
-	cfg := &r.host.cfg
+func (c *collection) add(ctx context.Context, r *Replica, threshold mvcc.Revision) error {
+	if !r.Initialized() {
+		return nil
+	}
 	p, err := r.gcProgress()
 	if err != nil || p.through >= threshold || p.suspended {
-		return st, err
+		return err
 	}
 	to, err := r.recordFloor(ctx, threshold)
-	if cfg.Mutants.RemoveFirst {
+	if c.host.cfg.Mutants.RemoveFirst {
 		to = min(threshold, r.CompleteThrough())
 	}
 	if err != nil || to <= p.through {
-		return st, err
+		return err
 	}
+	span, release, err := r.hold()
+	if err != nil {
+		return err
+	}
+	c.ranges = append(c.ranges, mvcc.GCRange{Span: span, From: p.through, To: to})
+	c.jobs = append(c.jobs, gcJob{r, p.generation, release})
+	return nil
+}
+
+// walk collects the ranges, records the progress and releases the holds.
+func (c *collection) walk(ctx context.Context) (mvcc.GCStats, error) {
+	if len(c.jobs) == 0 {
+		return mvcc.GCStats{}, nil
+	}
+	cfg := &c.host.cfg
 	pause := func() error { return nil }
 	if cfg.GC.Pacer != nil {
 		pause = cfg.GC.Pacer(ctx)
 	}
-	span, release, err := r.hold()
-	if err != nil {
-		return st, err
-	}
-	defer release()
-	st, err = cfg.Engine.GC(ctx, span, p.through, to, func(int) error {
-		if !r.Owns(span) {
-			return errNotOwned
-		}
+	st, err := cfg.Engine.GCRanges(ctx, c.ranges, func() error {
+		c.abandonChanged()
 		return pause()
 	})
-	if err != nil {
-		return st, err
+	for i, j := range c.jobs {
+		if err == nil && !c.ranges[i].Abandoned {
+			err = j.replica.recordGC(j.generation, c.ranges[i].To)
+		}
+		j.release()
 	}
-	return st, r.recordGC(p.generation, to)
+	return st, err
+}
+
+// abandonChanged gives up the replicas that lost keys, so that discards need not wait for the walk, and those that
+// installed a snapshot, which may have a lower floor (C1).
+func (c *collection) abandonChanged() {
+	for i, j := range c.jobs {
+		if x := &c.ranges[i]; !x.Abandoned {
+			p, err := j.replica.gcProgress()
+			if x.Abandoned = err != nil || p.generation != j.generation || !j.replica.Owns(x.Span); x.Abandoned {
+				j.release()
+			}
+		}
+	}
 }
 
 // recordFloor asks the replica to record a compaction revision, and returns how far it may be collected (C1).
 func (r *Replica) recordFloor(ctx context.Context, floor mvcc.Revision) (mvcc.Revision, error) {
-	ctx, cancel := context.WithTimeout(ctx, r.host.cfg.GC.FloorWait)
-	defer cancel()
 	to, err := r.RaiseFloor(ctx, floor)
 	if !errors.Is(err, context.DeadlineExceeded) {
 		return to, err
@@ -203,6 +261,7 @@ func (r *Replica) resumeGC() {
 	r.host.gc.Lock()
 	defer r.host.gc.Unlock()
 	r.gc.suspended = false
+	r.host.gc.rescan.Store(true)
 }
 
 func (r *Replica) writeGCLocked(rev mvcc.Revision) error {

@@ -9,7 +9,6 @@ package host
 import (
 	"bytes"
 	"context"
-	"fmt"
 	"slices"
 	"sync"
 
@@ -17,6 +16,7 @@ import (
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/region"
 	"braid/region/regionpb"
 )
 
@@ -34,23 +34,27 @@ type Host struct {
 	mu struct {
 		sync.RWMutex
 		byID     map[pdpb.RegionID]*Replica
-		sorted   []*Replica   // by start key
-		children []child      // created by splits and merges, not running yet
-		discards []*discard   // oldest first
-		ended    []*discard   // merged regions whose logs are to be deleted; without spans
-		holds    []*mvcc.Span // see Replica.hold
+		sorted   []*Replica          // by start key
+		children []child             // created by splits and merges, not running yet
+		discards []*discard          // oldest first
+		ended    []*discard          // merged regions whose logs are to be deleted; without spans
+		holds    map[*mvcc.Span]bool // see Replica.hold
+		removed  region.Stats        // counters of former replicas
 	}
 	active struct {
 		sync.Mutex
 		list []*Replica
 	}
-	gc collector
+	applied applied
+	gc      collector
 }
 
 // New returns a host without replicas. Until Start, only lookups, Flushed and Stop may be called.
 func New() *Host {
 	h := &Host{}
 	h.mu.byID = map[pdpb.RegionID]*Replica{}
+	h.mu.holds = map[*mvcc.Span]bool{}
+	h.applied.unflushed = map[uint64]uint64{}
 	return h
 }
 
@@ -113,27 +117,6 @@ func (h *Host) Flush() error {
 	return nil
 }
 
-// Flushed tells the replicas what the engine holds durably, so that their logs can be truncated (D6).
-func (h *Host) Flushed() {
-	replicas := h.All()
-	if len(replicas) == 0 {
-		return
-	}
-	positions, err := h.cfg.Engine.DurablePositions()
-	if err != nil {
-		h.cfg.Logger.Warn("failed to read durable positions", zap.Error(err))
-		return
-	}
-	for _, r := range replicas {
-		if data, ok := positions[uint64(r.id)]; ok {
-			if err := r.DurableAt(data); err != nil {
-				h.cfg.Replica.Fatal(fmt.Errorf("durable position of region %d: %w", r.id, err))
-				return
-			}
-		}
-	}
-}
-
 // Stop fails all waiting requests. The groups must have stopped.
 func (h *Host) Stop() {
 	for _, r := range h.All() {
@@ -148,12 +131,15 @@ func (h *Host) searchLocked(key []byte) int {
 }
 
 func (h *Host) insertLocked(r *Replica) {
+	h.applied.note(new(r.Applied()))
+	h.gc.rescan.Store(true)
 	h.mu.byID[r.id] = r
 	h.mu.sorted = slices.Insert(h.mu.sorted, h.searchLocked(r.span.Start), r)
 }
 
 func (h *Host) deleteLocked(r *Replica) {
 	delete(h.mu.byID, r.id)
+	addCounters(&h.mu.removed, r.Stats())
 	i := slices.Index(h.mu.sorted, r)
 	h.mu.sorted = slices.Delete(h.mu.sorted, i, i+1)
 }

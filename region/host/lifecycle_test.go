@@ -1,6 +1,7 @@
 package host
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -217,7 +218,9 @@ func TestLifecycle(t *testing.T) {
 
 // collect records compaction revision 150 in the parent and runs MVCC GC once.
 func (s *testStore) collect() {
-	_, err := s.Get(parentID).recordFloor(s.t.Context(), 150)
+	expired, cancel := context.WithTimeout(s.t.Context(), 0)
+	defer cancel()
+	_, err := s.Get(parentID).recordFloor(expired, 150)
 	s.must(err)
 	s.turn(parentID, raftstore.Input{})
 	s.Expedite(150)

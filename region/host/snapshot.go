@@ -48,6 +48,7 @@ func (s stateImport) Install(position []byte) error {
 
 // onInstalled is called by the group's owner when a snapshot has replaced the state.
 func (r *Replica) onInstalled(p *region.Position) {
+	r.host.applied.note(p)
 	if f := r.observer.Installed; f != nil {
 		f(p)
 	}

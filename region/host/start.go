@@ -83,6 +83,7 @@ func (h *Host) newReplica(pos region.Position, initialized bool, parent *Replica
 	cfg.Replica, cfg.Engine, cfg.Position, cfg.Wake, cfg.Snapshots = r.self, h.cfg.Engine, pos, r.Wake, snapshots{r}
 	cfg.Flush = func() { h.cfg.Wake(TaskFlush) }
 	cfg.Observer = r.observer.Observer
+	cfg.Observer.Position = r.onApplied
 	cfg.Observer.Split, cfg.Observer.Installed = r.onSplit, r.onInstalled
 	var err error
 	if r.Replica, err = region.NewReplica(cfg); err != nil {

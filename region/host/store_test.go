@@ -221,9 +221,11 @@ func (e *testEngine) Scan(span mvcc.Span, at mvcc.Revision, o mvcc.ScanOptions, 
 	return e.MemStore.Scan(span, at, o, fn)
 }
 
-func (e *testEngine) GC(_ context.Context, span mvcc.Span, from, to mvcc.Revision, _ func(int) error) (mvcc.GCStats, error) {
-	e.interleave()
-	return e.MemStore.GC(span, from, to), nil
+func (e *testEngine) GCRanges(ctx context.Context, ranges []mvcc.GCRange, pace func() error) (mvcc.GCStats, error) {
+	return e.MemStore.GCRanges(ctx, ranges, func() error {
+		defer e.interleave()
+		return pace()
+	})
 }
 
 func (e *testEngine) Position(group uint64) ([]byte, bool, error) {
@@ -231,10 +233,9 @@ func (e *testEngine) Position(group uint64) ([]byte, bool, error) {
 	return p, ok, nil
 }
 
-func (e *testEngine) Positions() (map[uint64][]byte, error)        { return e.MemStore.Positions(), nil }
-func (e *testEngine) DurablePositions() (map[uint64][]byte, error) { return e.Crash().Positions(), nil }
-func (e *testEngine) Flush() error                                 { e.MemStore.Flush(); return nil }
-func (e *testEngine) Pin() (region.PinnedState, error)             { return nil, errors.ErrUnsupported }
+func (e *testEngine) Positions() (map[uint64][]byte, error) { return e.MemStore.Positions(), nil }
+func (e *testEngine) Flush() error                          { e.MemStore.Flush(); return nil }
+func (e *testEngine) Pin() (region.PinnedState, error)      { return nil, errors.ErrUnsupported }
 
 func (e *testEngine) Import(group uint64, _ mvcc.Span) (region.StateImport, error) {
 	return testImport{io.Discard, e, group, e.incoming}, nil

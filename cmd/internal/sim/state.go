@@ -23,19 +23,17 @@ func (e stateEngine) Position(group uint64) ([]byte, bool, error) {
 
 func (e stateEngine) Positions() (map[uint64][]byte, error) { return e.MemStore.Positions(), nil }
 
-func (e stateEngine) DurablePositions() (map[uint64][]byte, error) { return e.Crash().Positions(), nil }
-
 func (e stateEngine) Flush() error {
 	e.MemStore.Flush()
 	return nil
 }
 
-func (e stateEngine) GC(_ context.Context, span mvcc.Span, from, to mvcc.Revision, pace func(int) error) (mvcc.GCStats, error) {
-	st := e.MemStore.GC(span, from, to)
+func (e stateEngine) GCRanges(ctx context.Context, ranges []mvcc.GCRange, pace func() error) (mvcc.GCStats, error) {
+	st, err := e.MemStore.GCRanges(ctx, ranges, pace)
 	e.s.w.stats.GCs++
 	e.s.w.stats.Removed += int(st.Removed)
-	e.s.w.event("s%d collects %v to %d: %d", e.s.i, span, to, st.Removed)
-	return st, pace(int(st.Visited))
+	e.s.w.event("s%d collects %v: %d", e.s.i, ranges, st.Removed)
+	return st, err
 }
 
 func (e stateEngine) Drop(span mvcc.Span, groups ...uint64) (bool, error) {
