@@ -124,10 +124,13 @@ func (m *metrics) transport() transport.Metrics {
 }
 
 // registerStore adds what is read from the running parts at each scrape.
-func (m *metrics) registerStore() { m.n.registry.MustRegister(&storeCollector{m.n}) }
+func (m *metrics) registerStore() { m.n.registry.MustRegister(&storeCollector{n: m.n}) }
 
 // storeCollector reads the parts' counters when asked.
-type storeCollector struct{ n *Node }
+type storeCollector struct {
+	n       *Node
+	busiest busiestReplicas
+}
 
 var (
 	descKnownPeers  = prometheus.NewDesc("etcd_network_known_peers", "The current number of known peers.", []string{"Local", "Remote"}, nil)
@@ -136,6 +139,8 @@ var (
 	descRegionRev   = prometheus.NewDesc("braid_region_revision", "Last revision applied by a replica.", []string{"region"}, nil)
 	descRegionWrite = prometheus.NewDesc("braid_region_writes_total", "Revisions applied by a replica.", []string{"region"}, nil)
 	descRegionCross = prometheus.NewDesc("braid_region_cross_commits_total", "Revisions applied by a replica that belong to transactions over several regions.", []string{"region"}, nil)
+	descStoreWrites = prometheus.NewDesc("braid_store_writes_total", "Sum of braid_region_writes_total over all replicas; that metric shows only the busiest.", nil, nil)
+	descStoreCross  = prometheus.NewDesc("braid_store_cross_commits_total", "Sum of braid_region_cross_commits_total over all replicas.", nil, nil)
 	descLeading     = prometheus.NewDesc("braid_region_leaders", "Regions led by this node.", nil, nil)
 	descOverlay     = prometheus.NewDesc("braid_region_overlay_bytes", "Bytes of effects that are proposed and have no revision yet, all regions.", nil, nil)
 	descOverlayKeys = prometheus.NewDesc("braid_region_overlay_keys", "Keys with such effects.", nil, nil)
@@ -159,7 +164,7 @@ var (
 func (c *storeCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descKnownPeers, descActivePeers, descRegionIndex, descRegionRev, descRegionWrite, descRegionCross, descLeading, descOverlay, descOverlayKeys, descEvaluated,
 		descDeferred, descApplied, descSeals, descLag, descCut, descHeld, descGroups, descMessages, descSnapshots, descSegments,
-		descRewritten, descEngine, descReadAmp, descStalls} {
+		descStoreWrites, descStoreCross, descRewritten, descEngine, descReadAmp, descStalls} {
 		ch <- d
 	}
 }
@@ -180,33 +185,35 @@ func (c *storeCollector) Collect(ch chan<- prometheus.Metric) {
 		}
 	}
 	var leading, overlay, keys, lag int
-	var evaluated, deferred, applied, seals uint64
-	for _, h := range c.n.regions.All() {
-		id := strconv.FormatUint(uint64(h.ID()), 10)
-		pos, st := h.Applied(), h.Stats()
-		gauge(descRegionIndex, float64(pos.Index), id)
-		gauge(descRegionRev, float64(pos.Revision), id)
-		counter(descRegionWrite, float64(st.Writes), id)
-		counter(descRegionCross, float64(st.Crossed), id)
+	var loads []replicaLoad
+	replicas, total := c.n.regions.Totals()
+	for _, h := range replicas {
+		st := h.Stats()
+		loads = append(loads, replicaLoad{replica: h, id: h.ID(), writes: st.Writes, crossed: st.Crossed})
 		if h.Leading() {
 			leading++
 		}
 		overlay += st.InflightSize
 		keys += st.OverlayKeys
 		lag += st.Window
-		evaluated += st.Evaluated
-		deferred += st.Deferred
-		applied += st.Applied
-		seals += st.Seals
 	}
+	for _, l := range c.busiest.choose(loads, time.Now()) {
+		id, pos := strconv.FormatUint(uint64(l.id), 10), l.replica.Applied()
+		gauge(descRegionIndex, float64(pos.Index), id)
+		gauge(descRegionRev, float64(pos.Revision), id)
+		counter(descRegionWrite, float64(l.writes), id)
+		counter(descRegionCross, float64(l.crossed), id)
+	}
+	counter(descStoreWrites, float64(total.Writes))
+	counter(descStoreCross, float64(total.Crossed))
 	gauge(descLeading, float64(leading))
 	gauge(descOverlay, float64(overlay))
 	gauge(descOverlayKeys, float64(keys))
 	gauge(descLag, float64(lag))
-	counter(descEvaluated, float64(evaluated))
-	counter(descDeferred, float64(deferred))
-	counter(descApplied, float64(applied))
-	counter(descSeals, float64(seals))
+	counter(descEvaluated, float64(total.Evaluated))
+	counter(descDeferred, float64(total.Deferred))
+	counter(descApplied, float64(total.Applied))
+	counter(descSeals, float64(total.Seals))
 	gauge(descCut, float64(c.n.oracle.Mark().Cut))
 	gauge(descHeld, float64(c.n.oracle.Held()))
 	s := c.n.store.Stats()
