@@ -17,9 +17,10 @@ const (
 	sizeIntervals = 3
 	idleSizes     = 32
 	sizesMax      = 512
-	// A sample lasts sampleIntervals, and is dropped if nobody has asked for it after sampleIntervalsMax.
+	// A sample lasts sampleIntervals, or up to sampleIntervalsMax until it is half full. It is dropped if nobody
+	// has asked for it after twice that.
 	sampleIntervals    = 2
-	sampleIntervalsMax = 10
+	sampleIntervalsMax = 8
 	// rateTolerance is the relative change of a rate that is not worth reporting.
 	rateTolerance = 0.02
 )
@@ -76,7 +77,7 @@ func (p *Reporter) Stats(req *statspb.StatsRequest, now time.Duration) (*statspb
 	budget := sizesMax
 	for _, r := range p.Host.All() {
 		s := &r.stats
-		if s.sampleEpoch != 0 && now-s.sampleBegan > sampleIntervalsMax*p.Interval {
+		if s.sampleEpoch != 0 && now-s.sampleBegan > 2*sampleIntervalsMax*p.Interval {
 			r.meter.EndSample()
 			s.sampleEpoch = 0
 		}
@@ -178,7 +179,7 @@ func (p *Reporter) sample(r *Replica, epoch uint64, now time.Duration) ([]load.R
 		rate := s.sent.rates[load.Write] + s.sent.rates[load.Read] + s.sent.rates[load.Lease]
 		r.meter.StartSample(uint64(float64(rate) * length.Seconds()))
 	}
-	if now-s.sampleBegan < length {
+	if age := now - s.sampleBegan; age < length || age < sampleIntervalsMax*p.Interval && r.meter.Sampled() < load.SampleMax/2 {
 		return nil, false
 	}
 	s.sampleEpoch = 0

@@ -77,6 +77,13 @@ func (m *Meter) StartSample(units uint64) {
 	m.stride.Store(max(1, units/SampleMax))
 }
 
+// Sampled returns the size of the sample so far.
+func (m *Meter) Sampled() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return len(m.sample)
+}
+
 // EndSample returns the sample, oldest request first.
 func (m *Meter) EndSample() []Request {
 	m.mu.Lock()
