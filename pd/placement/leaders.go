@@ -1,172 +1,173 @@
 package placement
 
-import (
-	"slices"
-
-	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
-)
+import "slices"
 
 const (
-	// BusyShare is the default share of its processors above which a node is busy.
-	BusyShare = 0.6
-	// A node sheds leaders after busySamples busy samples in a row, and takes leaders after calmSamples
-	// below calmShare. One is not enough: right after an election no writes get through.
-	busySamples = 3
-	calmShare   = 0.3
-	calmSamples = 3
-	// gatherMax and shedMax bound the transfers per sample: each pauses a region for a round trip or two.
-	gatherMax = 64
-	shedMax   = 8
-	// shedGain is how far below this store's present load the target must stay after a transfer.
-	shedGain = 0.1
+	// busyFloors is the multiple of Policy.LoadFloor at which leaders spread whatever the CPU use. One busy region
+	// cannot use most processors of a large machine.
+	busyFloors = 10
+	// calmShare is the share of its processors below which pd's leader takes region leaders.
+	calmShare = 0.3
+	// chainMax bounds a chain of transfers, and searchMax the transfers that one tick considers per dimension.
+	chainMax  = 4
+	searchMax = 50_000
 )
 
-// Leaders is one store's policy for region leadership. Its owner calls Sample about once a second.
-//
-// A write visits its region's leader and pd's leader, and takes fewer messages and syncs if one store is
-// both. So pd's leader gathers region leaders while it is calm, and a busy store sheds them until no
-// transfer would even out the writes. A region is gathered once per term of pd, so one that was shed, or
-// transferred by an operator, does not bounce back.
-type Leaders struct {
-	// BusyShare is the share of its processors above which this node is busy.
-	BusyShare float64
-
-	busy, calm int                      // consecutive samples
-	writes     map[pdpb.RegionID]uint64 // counters at the start of the busy period
-	term       uint64                   // of pd
-	gathered   map[pdpb.RegionID]bool   // led locally at some time in that term
+// colocation is whether region leaders belong with pd's leader. A write visits both, and takes fewer messages and
+// syncs if one store is both.
+type colocation struct {
+	on         bool
+	spread     bool    // the node became busy,
+	spreadLoad float64 // and this is the highest leader load since
+	busy, calm int     // consecutive ticks
 }
 
-// LeaderAdvice is the result of one sample.
-type LeaderAdvice struct {
-	// Gather and Shed are transfers to and from this store. Leaders ignore them if the target lags.
-	Gather, Shed []Transfer
-	// Hot, if not 0, is a region to split so that half of it can be shed.
-	Hot pdpb.RegionID
-	// Colocated is true if this store leads pd and all its regions.
-	Colocated bool
-}
-
-// Sample advises on leadership, given the share of its processors the node used since the last sample.
-func (l *Leaders) Sample(v *LocalView, cpu float64) (a LeaderAdvice) {
-	if l.calm++; cpu >= calmShare {
-		l.calm = 0
+func (s *scheduler) assessColocation() {
+	c, self := &s.colocation, s.storeByID[s.self]
+	if c.on = false; !s.policy.Colocate || self == nil || !self.staying {
+		return
 	}
-	if l.term != v.PDTerm || l.gathered == nil {
-		l.term, l.calm, l.gathered = v.PDTerm, 0, map[pdpb.RegionID]bool{}
-	}
-	leadsPD := v.PDLeader == v.Self
-	if leadsPD {
-		a.Gather, a.Colocated = l.gather(v)
-	}
-	// A store that lacks some regions underestimates the others' load. If all such stores shed, leaders
-	// would circulate.
-	if cpu >= l.BusyShare && (v.HoldsAll || leadsPD) {
-		a.Shed, a.Hot = l.relieve(v)
-	} else {
-		l.busy = 0
-	}
-	return a
-}
-
-func (l *Leaders) gather(v *LocalView) (transfers []Transfer, colocated bool) {
-	colocated = true
-	for i := range v.Regions {
-		r := &v.Regions[i]
-		if r.Leader == v.Self {
-			l.gathered[r.ID] = true
-			continue
+	var load float64
+	for _, st := range s.stores {
+		if st.staying && len(st.regions) < len(s.regions) {
+			return
 		}
-		colocated = false
-		if l.calm < calmSamples || r.Leader == 0 || l.gathered[r.ID] || len(transfers) == gatherMax || v.reconfiguring(&r.Descriptor) {
-			continue
-		}
-		if p, ok := r.PeerOn(v.Self); ok && v.canLead(r.ID, p) {
-			transfers = append(transfers, Transfer{Group: r.ID, From: r.Leader, To: p, Reason: "colocating with the PD leader"})
-		}
+		load += st.held[leaderLoad]
 	}
-	return transfers, colocated
+	limit := busyFloors * s.policy.LoadFloor
+	if c.busy++; self.cpu < s.policy.BusyShare && load < limit {
+		c.busy = 0
+	}
+	if c.spread {
+		// Spreading alone makes the node calm. Leaders return only once the load has fallen too.
+		c.spreadLoad = max(c.spreadLoad, load)
+		limit = min(limit, c.spreadLoad)
+	}
+	if c.calm++; c.busy > 0 || !self.fresh || self.cpu >= calmShare || load > limit/2 {
+		c.calm = 0
+	}
+	if c.busy >= sustainTicks {
+		c.spread = true
+	} else if c.calm >= retryTicks {
+		c.spread, c.spreadLoad = false, 0
+	}
+	c.on = !c.spread
 }
 
-func (l *Leaders) relieve(v *LocalView) (transfers []Transfer, hot pdpb.RegionID) {
-	if l.busy++; l.busy > 1 && l.busy < busySamples {
-		return nil, 0
-	}
-	before := l.writes
-	l.writes = make(map[pdpb.RegionID]uint64, len(v.Regions))
-	loads := make([]regionLoad, len(v.Regions))
-	for i := range v.Regions {
-		r := &v.Regions[i]
-		l.writes[r.ID] = r.Writes
-		// A replica that left and returned counts from zero again.
-		loads[i] = regionLoad{id: r.ID, leader: r.Leader, writes: r.Writes - min(r.Writes, before[r.ID])}
-		if !v.reconfiguring(&r.Descriptor) {
-			for _, p := range v.successors(&r.Descriptor) {
-				loads[i].others = append(loads[i].others, p.Store)
+func (s *scheduler) canTransfer(r *regionState) bool {
+	return r.free() && s.now >= r.heldUntil && s.tick >= r.transferAfter &&
+		r.leader.transfersAway < transfersPerStore && s.count[TransferLeader] < transfersMax
+}
+
+func (s *scheduler) canLead(st *storeState) bool { return s.weight(st, leaderCount) > 0 }
+
+func (s *scheduler) transfer(r *regionState, to *storeState, reason string) {
+	s.start(r, Operator{Kind: TransferLeader, from: r.leader, to: to, Reason: reason})
+}
+
+func (s *scheduler) placeLeaders() {
+	self := s.storeByID[s.self]
+	if s.colocation.on {
+		for _, r := range s.regions {
+			if s.colocation.calm >= sustainTicks && r.leader != self && s.canTransfer(r) {
+				s.transfer(r, self, "colocation with the PD leader")
 			}
 		}
+		return
 	}
-	if l.busy < busySamples {
-		return nil, 0
+	if s.dedicated && self != nil {
+		s.shedLeaders(self)
 	}
-	l.busy = 1 // the effect shows in the next period
-	moves := shed(v.Self, loads)
-	if len(moves) == 0 {
-		return nil, hottest(v.Self, loads)
-	}
-	for _, m := range moves {
-		i := slices.IndexFunc(loads, func(g regionLoad) bool { return g.id == m.region })
-		to, _ := v.Regions[i].PeerOn(m.to)
-		transfers = append(transfers, Transfer{Group: m.region, From: v.Self, To: to, Reason: "node is busy"})
-	}
-	return transfers, 0
-}
-
-// regionLoad is a local region's load in one busy period.
-type regionLoad struct {
-	id     pdpb.RegionID
-	leader raftid.StoreID
-	writes uint64
-	others []raftid.StoreID // remote stores that could lead it
-}
-
-type handoff struct {
-	region pdpb.RegionID
-	to     raftid.StoreID
-}
-
-// shed chooses the regions that self should stop leading. It repeatedly takes the transfer that leaves
-// the least load on the busier of its two stores, preferring the smaller region on a tie.
-func shed(self raftid.StoreID, list []regionLoad) (moves []handoff) {
-	load := map[raftid.StoreID]uint64{}
-	var mine []regionLoad
-	for _, g := range list {
-		load[g.leader] += g.writes
-		if g.leader == self && g.writes > 0 {
-			mine = append(mine, g)
+	for _, d := range leaderDimensions {
+		if s.balance[d].active && s.settled() {
+			s.balanceLeaders(d)
 		}
 	}
-	for len(moves) < shedMax {
-		at, best, least := -1, handoff{}, [3]uint64{}
-		for i, g := range mine {
-			for _, to := range g.others {
-				if load[to]+g.writes > load[self]-uint64(shedGain*float64(load[self])) {
-					continue
-				}
-				cost := [3]uint64{max(load[self]-g.writes, load[to]+g.writes), load[to], g.writes}
-				if at < 0 || slices.Compare(cost[:], least[:]) < 0 {
-					at, best, least = i, handoff{g.id, to}, cost
+}
+
+func (s *scheduler) shedLeaders(from *storeState) {
+	for _, r := range from.regions {
+		if r.leader != from || !s.canTransfer(r) {
+			continue
+		}
+		var best *storeState
+		for _, to := range r.voters {
+			if s.canLead(to) && (best == nil || s.gain(&r.amounts, leaderDimensions, from, to) > s.gain(&r.amounts, leaderDimensions, from, best)) {
+				best = to
+			}
+		}
+		if best != nil {
+			s.transfer(r, best, "relief of the PD leader")
+		}
+	}
+}
+
+// balanceLeaders transfers leadership away from stores above their share. When no single transfer helps, it tries
+// chains: with few regions, the busiest store may share none with the idlest.
+func (s *scheduler) balanceLeaders(d dimension) {
+	stores := s.ranked(d)
+	search := chainSearch{scheduler: s, dimension: d, budget: searchMax}
+	for length := 1; length <= chainMax; length++ {
+		for _, from := range slices.Backward(stores) {
+			for s.deviation(from, d) > 0 && s.uneven(d, from, stores[0]) && search.find(from, length) {
+				for _, h := range search.best {
+					s.transfer(h.region, h.to, d.String())
 				}
 			}
 		}
-		if at < 0 {
-			break
+		if s.count[TransferLeader]+s.count[MoveReplica] > 0 {
+			return
 		}
-		load[self] -= mine[at].writes
-		load[best.to] += mine[at].writes
-		mine = slices.Delete(mine, at, at+1)
-		moves = append(moves, best)
 	}
-	return moves
+	s.balance[d].active = false
+	s.refine(d)
+}
+
+type hop struct {
+	region *regionState
+	to     *storeState
+}
+
+// chainSearch finds transfers of which each begins on the store where the last one ended.
+type chainSearch struct {
+	*scheduler
+	dimension  dimension
+	budget     int
+	path, best []hop
+	bestGain   float64
+}
+
+// find sets best to the chain of a given length that lowers the score most.
+func (c *chainSearch) find(from *storeState, length int) bool {
+	c.best, c.bestGain = c.best[:0], 0
+	c.extend(from, length, 0)
+	return len(c.best) > 0
+}
+
+func (c *chainSearch) extend(from *storeState, length int, gain float64) {
+	if c.budget <= 0 || c.count[TransferLeader] >= transfersMax {
+		return
+	}
+	var buffer [2 * candidatesMax]*regionState
+	for _, r := range c.candidates(buffer[:0], from, func(r *regionState) bool {
+		return r.leader == from && c.canTransfer(r) && c.measured(r) && !slices.ContainsFunc(c.path, func(h hop) bool { return h.region == r })
+	}) {
+		for _, to := range r.voters {
+			if to == from || !c.canLead(to) {
+				continue
+			}
+			c.budget--
+			c.path = append(c.path, hop{r, to})
+			switch total := gain + c.gain(&r.amounts, leaderDimensions, from, to); {
+			case length > 1:
+				heldFrom, heldTo := from.held, to.held
+				r.setLeader(to)
+				c.extend(to, length-1, total)
+				r.leader, from.held, to.held = from, heldFrom, heldTo
+			case total > c.bestGain && (len(c.path) > 1 || c.uneven(c.dimension, from, to)):
+				c.best, c.bestGain = append(c.best[:0], c.path...), total
+			}
+			c.path = c.path[:len(c.path)-1]
+		}
+	}
 }

@@ -9,23 +9,20 @@ import (
 	"braid/raftstore/raftid"
 )
 
-// LocalView is what one store knows of the regions it hosts. Leadership and split policy needs no more,
-// so it also works at level 1 and while pd is unreachable.
+// LocalView is what one store knows of the regions it hosts. It decides who leads when the scheduler cannot:
+// at start, at shutdown, and while pd is unreachable.
 type LocalView struct {
 	Self     raftid.StoreID
 	PDLeader raftid.StoreID // zero when unknown
-	PDTerm   uint64
-	Cluster  *pdpb.Cluster // may be nil at level 1
+	Cluster  *pdpb.Cluster  // may be nil at level 1
 	Alive    func(raftid.StoreID) bool
 	Regions  []LocalRegion // initialized replicas, in a stable order
-	HoldsAll bool          // Regions are all the cluster's regions
 }
 
 // LocalRegion is a region with a local replica.
 type LocalRegion struct {
 	pdpb.Descriptor
 	Leader raftid.StoreID // zero when unknown
-	Writes uint64         // applied since the replica started
 }
 
 // Transfer proposes that a group's leader, on From, transfer leadership.
@@ -49,22 +46,6 @@ func (v *LocalView) canLead(group raftid.GroupID, p pdpb.Peer) bool {
 	}
 	m, ok := v.Cluster.Member(p.Store)
 	return ok && !m.Leaving && !m.Draining
-}
-
-// reconfiguring reports whether a replica of the group is being added or moved. An optional transfer would
-// restart the snapshot in flight. A learner member's replica does not count: it may stay a learner for ever.
-func (v *LocalView) reconfiguring(d *pdpb.Descriptor) bool {
-	if v.Cluster == nil {
-		return false
-	}
-	_, moving := v.Cluster.MoveOf(d.ID)
-	return moving || slices.ContainsFunc(d.Peers, func(p pdpb.Peer) bool {
-		if p.Role == pdpb.Voter {
-			return false
-		}
-		m, _ := v.Cluster.Member(p.Store)
-		return m.State != pdpb.MemberLearner
-	})
 }
 
 // successors returns the live remote peers that can lead a group.

@@ -26,6 +26,8 @@ type Step struct {
 	Leader     raftid.StoreID
 	Change     pdpb.PeerChange
 	TransferTo raftid.ReplicaID
+	// Optional marks a transfer that the leader ignores if the target lags.
+	Optional bool
 }
 
 // String prints the step in one stable line.
@@ -55,9 +57,15 @@ type Round struct {
 	Steps    []Step
 	Commands []pdpb.Command // for the placement group
 	Waits    []Wait
+
+	// From the scheduler, once per tick.
+	Stats    []StatsPoll
+	Splits   []Split
+	Finished []Operator // for the log
 }
 
-// Idle reports whether every group is at its goal. Then nothing happens until the directory changes.
+// Idle reports whether every group is at its goal. Then nothing happens until the directory changes or
+// Memory.Due.
 func (r *Round) Idle() bool { return len(r.Polls)+len(r.Steps)+len(r.Commands)+len(r.Waits) == 0 }
 
 // Memory is what Plan keeps between rounds. The zero value is empty, and losing it costs only time.
@@ -65,6 +73,9 @@ type Memory struct {
 	merges  map[mergeProgress]time.Duration // when each was first seen
 	reports map[raftid.GroupID]pdpb.GroupReport
 	issued  map[raftid.GroupID]issuedStep
+	fills   map[learnerID]fill
+
+	scheduler *scheduler
 }
 
 type issuedStep struct {
@@ -92,19 +103,36 @@ type planner struct {
 	now     time.Duration
 	filling map[raftid.StoreID]int
 	polls   map[raftid.StoreID][]raftid.GroupID
+	fills   map[learnerID]fill
 	round   Round
 }
 
-// Plan returns the next steps toward what the member table asks for. now is monotonic, from any origin.
+// Plan returns the next steps toward what the member table and the scheduler ask for. now is monotonic, from any
+// origin.
 func Plan(v View, memory *Memory, now time.Duration) Round {
-	p := &planner{layout: newLayout(v), memory: memory, now: now, filling: map[raftid.StoreID]int{}, polls: map[raftid.StoreID][]raftid.GroupID{}}
+	p := &planner{memory: memory, now: now, filling: map[raftid.StoreID]int{}, polls: map[raftid.StoreID][]raftid.GroupID{}, fills: map[learnerID]fill{}}
+	s := memory.schedulerFor(v)
+	if s != nil {
+		s.run(v, now, &p.round)
+	}
+	if v.Directory.Cluster == nil {
+		return p.round
+	}
+	p.layout = newLayout(v)
+	p.follow(s)
 	if memory.issued == nil {
 		memory.issued = map[raftid.GroupID]issuedStep{}
 	}
+	var work []*pdpb.Descriptor
 	for g := range membership.Groups(p.dir) {
-		p.countFills(g)
+		_, issued := memory.issued[g.ID]
+		if _, reported := memory.reports[g.ID]; issued || reported || !p.steady(g) {
+			work = append(work, g)
+			p.countFills(g)
+		}
 	}
-	for g := range membership.Groups(p.dir) {
+	memory.fills = p.fills
+	for _, g := range work {
 		p.group(g)
 	}
 	p.merges(v)
@@ -138,6 +166,7 @@ func (p *planner) countFills(g *pdpb.Descriptor) {
 		// A group without a quorum makes no progress, and must not use up the budget of the others.
 		if peer.Role == pdpb.Learner && p.alive[peer.Store] && !report.Peer(peer.Store).Copy && p.liveQuorum(g.Voters()) {
 			p.filling[peer.Store]++
+			p.trackFill(g, peer, report.Peer(peer.Store))
 			p.poll(g)
 		}
 	}
@@ -156,6 +185,9 @@ func (p *planner) group(g *pdpb.Descriptor) {
 	for _, peer := range g.Peers {
 		if peer.Role == pdpb.Learner && !p.keeps(&o, peer.Store) {
 			p.change(g, pdpb.RemoveLearner, 0, peer.Store)
+			return
+		}
+		if p.dropStalled(g, peer) {
 			return
 		}
 	}
@@ -237,7 +269,7 @@ func (p *planner) leaveJoint(g *pdpb.Descriptor) {
 	}
 	var best pdpb.Peer
 	for _, store := range g.Voters() {
-		if p.alive[store] && report.Peer(store).Copy && (best.Store == 0 || p.members[best.Store].Leaving || p.members[best.Store].Draining) {
+		if p.alive[store] && report.Peer(store).Copy && (best.Store == 0 || store == p.moves[g.ID].To || p.members[best.Store].Leaving || p.members[best.Store].Draining) {
 			best, _ = g.PeerOn(store)
 		}
 	}
@@ -272,7 +304,7 @@ func (p *planner) change(g *pdpb.Descriptor, kind pdpb.ChangeKind, add, remove r
 
 // issue uses up the group's report: if the step fails, the retry rests on a new one.
 func (p *planner) issue(g *pdpb.Descriptor, s Step) bool {
-	if len(p.round.Steps) == stepsMax {
+	if len(p.round.Steps) >= stepsMax {
 		return false
 	}
 	p.round.Steps = append(p.round.Steps, s)

@@ -26,7 +26,7 @@ func Check(v View, cmd *pdpb.Command, reports []pdpb.GroupReport) error {
 	case pdpb.PromoteMember:
 		return checkPromotion(newLayout(v), cmd.Member, reports)
 	case pdpb.RemoveMember:
-		return checkRemoval(newLayout(View{&after, v.Alive}), cmd.Member)
+		return checkRemoval(newLayout(View{Directory: &after, Alive: v.Alive}), cmd.Member)
 	case pdpb.StartMerge:
 		return checkMerge(v, cmd.Merge)
 	case pdpb.StartMove:

@@ -1,7 +1,6 @@
 package placement
 
 import (
-	"cmp"
 	"slices"
 
 	"braid/pd/membership"
@@ -10,11 +9,15 @@ import (
 	"braid/raftstore/raftid"
 )
 
-// View is the cluster as one member sees it. The directory must have a member table.
+// View is the cluster as one member sees it. Check needs a directory with a member table.
 type View struct {
 	Directory *order.Directory
 	// Alive reports whether a store is reachable; the local one is.
 	Alive func(raftid.StoreID) bool
+	// Policy, if set, makes Plan run the scheduler. Self then leads the placement group in Term.
+	Policy *Policy
+	Self   raftid.StoreID
+	Term   uint64
 }
 
 // layout indexes a View for choosing stores.
@@ -26,15 +29,27 @@ type layout struct {
 	regions  map[raftid.StoreID]int
 	voting   []*pdpb.Member
 	learners []raftid.StoreID // started learner members
+	// unfit are the members that should hold no voter.
+	unfit map[raftid.StoreID]bool
+	moves map[raftid.GroupID]pdpb.Move
+
+	scheduler *scheduler // may be nil
 }
 
 func newLayout(v View) *layout {
 	l := &layout{
 		dir: v.Directory, members: map[raftid.StoreID]*pdpb.Member{}, alive: map[raftid.StoreID]bool{}, regions: map[raftid.StoreID]int{},
+		unfit: map[raftid.StoreID]bool{}, moves: map[raftid.GroupID]pdpb.Move{},
+	}
+	for _, m := range l.dir.Cluster.Moves {
+		l.moves[m.Group] = m
 	}
 	for i := range l.dir.Cluster.Members {
 		m := &l.dir.Cluster.Members[i]
 		l.members[m.ID], l.alive[m.ID] = m, v.Alive(m.ID)
+		if !m.CanVote() || m.Draining {
+			l.unfit[m.ID] = true
+		}
 		if m.CanVote() {
 			l.voting = append(l.voting, m)
 		} else if m.Started && !m.Leaving {
@@ -47,6 +62,27 @@ func newLayout(v View) *layout {
 		}
 	}
 	return l
+}
+
+// follow adds a scheduler's moves to the requested ones, and its statistics to the choice of stores.
+func (l *layout) follow(s *scheduler) {
+	if l.scheduler = s; s == nil {
+		return
+	}
+	for _, o := range s.running {
+		if o.Kind == MoveReplica && o.Result == "" {
+			l.moves[o.Group] = pdpb.Move{Group: o.Group, From: o.From, To: o.To}
+		}
+	}
+}
+
+// steady is a quick test that a group is at its goal.
+func (l *layout) steady(g *pdpb.Descriptor) bool {
+	limit := membership.VotersMax(l.dir, g.ID)
+	if _, moving := l.moves[g.ID]; moving || len(g.Peers) != min(len(l.voting), limit) || len(l.voting) < limit && len(l.learners) > 0 {
+		return false
+	}
+	return !slices.ContainsFunc(g.Peers, func(p pdpb.Peer) bool { return p.Role != pdpb.Voter || l.unfit[p.Store] })
 }
 
 // goal is the configuration that a group should reach.
@@ -100,8 +136,7 @@ func (l *layout) preference(g *pdpb.Descriptor, m *pdpb.Member, move pdpb.Move) 
 // goal chooses a group's voters. A voter never loses its place merely because its store is down.
 func (l *layout) goal(g *pdpb.Descriptor) goal {
 	limit := membership.VotersMax(l.dir, g.ID)
-	o := goal{want: min(len(l.voting), limit)}
-	o.move, _ = l.dir.Cluster.MoveOf(g.ID)
+	o := goal{want: min(len(l.voting), limit), move: l.moves[g.ID]}
 	if len(l.voting) < limit {
 		o.learners = l.learners
 	}
@@ -113,24 +148,59 @@ func (l *layout) goal(g *pdpb.Descriptor) goal {
 	if len(o.voters) == o.want {
 		return o
 	}
-	candidates := slices.DeleteFunc(slices.Clone(l.voting), func(m *pdpb.Member) bool { return l.preference(g, m, o.move) == unusable })
-	down := func(m *pdpb.Member) int {
-		if l.alive[m.ID] {
-			return 0
-		}
-		return 1
+	if len(o.voters) > o.want {
+		o.voters = nil
 	}
-	slices.SortStableFunc(candidates, func(a, b *pdpb.Member) int {
-		return cmp.Or(cmp.Compare(l.preference(g, a, o.move), l.preference(g, b, o.move)), down(a)-down(b), l.regions[a.ID]-l.regions[b.ID])
-	})
-	o.voters = o.voters[:0]
-	for _, m := range candidates[:min(len(candidates), o.want)] {
-		o.voters = append(o.voters, m.ID)
-		if _, present := g.PeerOn(m.ID); !present {
-			l.regions[m.ID]++
+	for len(o.voters) < o.want {
+		store := l.nextVoter(g, &o)
+		if store == 0 {
+			break
+		}
+		o.voters = append(o.voters, store)
+		if _, present := g.PeerOn(store); !present {
+			l.regions[store]++
 		}
 	}
 	return o
+}
+
+// nextVoter returns the best store that is not among a goal's voters, or zero.
+func (l *layout) nextVoter(g *pdpb.Descriptor, o *goal) (best raftid.StoreID) {
+	if m := l.members[o.move.To]; m != nil && m.CanVote() && len(o.voters) == o.want-1 && !slices.Contains(o.voters, m.ID) &&
+		l.preference(g, m, o.move) == preferMoveTarget {
+		return m.ID // saves the search in the most common case
+	}
+	var bestRank [4]int
+	for _, m := range l.voting {
+		preference := l.preference(g, m, o.move)
+		if preference == unusable || slices.Contains(o.voters, m.ID) {
+			continue
+		}
+		rank := [4]int{int(preference), boolToInt(!l.alive[m.ID]), l.drawbacks(m.ID, o.voters), l.regions[m.ID]}
+		if best == 0 || slices.Compare(rank[:], bestRank[:]) < 0 {
+			best, bestRank = m.ID, rank
+		}
+	}
+	return best
+}
+
+// drawbacks ranks a store as a companion of some voters. Worst is a stalled learner or no disk space, then a shared
+// zone, then little disk space.
+func (l *layout) drawbacks(store raftid.StoreID, voters []raftid.StoreID) int {
+	s := l.scheduler
+	if s == nil || s.storeByID[store] == nil {
+		return 0
+	}
+	st, rank := s.storeByID[store], 0
+	if s.tick < st.avoidUntil || st.fullness(0) >= diskCritical {
+		rank = len(voters) + 1
+	}
+	for _, id := range voters {
+		if v := s.storeByID[id]; v != nil && v.zone != 0 && v.zone == st.zone {
+			rank++
+		}
+	}
+	return 2*rank + boolToInt(st.fullness(0) >= diskAccepts)
 }
 
 // keeps reports whether an existing learner is still of use, if need be after its store has come back.

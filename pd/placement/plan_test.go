@@ -16,7 +16,7 @@ import (
 
 // model executes plans on descriptors alone. Stores are numbered from 1.
 type model struct {
-	t       *testing.T
+	t       testing.TB
 	dir     order.Directory
 	down    map[raftid.StoreID]bool
 	slow    map[raftid.StoreID]bool // its learners never catch up
@@ -26,7 +26,7 @@ type model struct {
 	copies  int
 }
 
-func newModel(t *testing.T, stores, replicas, regions int) *model {
+func newModel(t testing.TB, stores, replicas, regions int) *model {
 	m := &model{t: t, down: map[raftid.StoreID]bool{}, slow: map[raftid.StoreID]bool{}, leaders: map[raftid.GroupID]raftid.StoreID{}}
 	group := func(id raftid.GroupID, first, voters int) pdpb.Descriptor {
 		g := pdpb.Descriptor{ID: id, Epoch: 1}
@@ -46,7 +46,7 @@ func newModel(t *testing.T, stores, replicas, regions int) *model {
 }
 
 func (m *model) view() View {
-	return View{&m.dir, func(s raftid.StoreID) bool { return !m.down[s] }}
+	return View{Directory: &m.dir, Alive: func(s raftid.StoreID) bool { return !m.down[s] }}
 }
 
 func (m *model) try(cmd pdpb.Command) error {
@@ -104,14 +104,13 @@ func (m *model) run(rounds int) (r Round) {
 			m.expect(cmd, nil)
 		}
 		for _, s := range r.Steps {
-			m.execute(s)
+			m.executeOn(membership.Group(&m.dir, s.Group), s)
 		}
 	}
 	return r
 }
 
-func (m *model) execute(s Step) {
-	g := membership.Group(&m.dir, s.Group)
+func (m *model) executeOn(g *pdpb.Descriptor, s Step) {
 	if s.Leader != m.leaders[g.ID] {
 		return
 	}

@@ -1,114 +1,164 @@
 package placement
 
 import (
-	"bytes"
+	"math"
 	"slices"
 
-	"braid/mvcc"
-	"braid/pd/pdpb"
+	"braid/pd/pdpb/statspb"
 	"braid/raftstore/raftid"
 )
 
-// HotSample is how many of a region's most recently written keys HotSplitKey should be given.
-const HotSample = 4096
-
-// Sizer estimates the size of local data.
-type Sizer interface {
-	SpanBytes(mvcc.Span) (uint64, error)
-	// Middle returns a key that divides the span's data in half, or nil if there is none.
-	Middle(mvcc.Span) ([]byte, error)
-}
-
-// Split proposes to split a region of Bytes at Key.
+// Split asks a store with a replica to split a region. The response goes to Memory.ObserveSplit.
 type Split struct {
-	Region pdpb.RegionID
-	Key    []byte
-	Bytes  uint64
+	Store   raftid.StoreID
+	Request *statspb.SplitRequest
 }
 
-// SplitBySize returns a split of the first locally led region larger than bytesMax, or nil.
-func (v *LocalView) SplitBySize(sizer Sizer, bytesMax uint64) (*Split, error) {
-	for i := range v.Regions {
-		r := &v.Regions[i]
-		if r.Leader != v.Self || r.Joint() { // a joint region refuses splits (G2)
+const (
+	// loadPartsMax bounds the parts of one split by load.
+	loadPartsMax = 16
+	// fewRegions is the number of regions per store from which they can always be shared out within startBand.
+	fewRegions = 10
+)
+
+type splitCause int
+
+const (
+	bySize splitCause = iota
+	byLoad
+	numSplitCauses
+)
+
+// failedSplit says why a region had no key to split at.
+type failedSplit struct {
+	reason string
+	key    []byte
+	tick   int
+}
+
+var splitFailures = map[statspb.SplitResponse_Outcome]string{
+	statspb.SplitResponse_HOT_KEY:      "a single hot key",
+	statspb.SplitResponse_APPEND_POINT: "a sequential append point",
+	statspb.SplitResponse_SPANNING:     "requests that span its keys",
+	statspb.SplitResponse_NO_KEY:       "too few keys or requests",
+}
+
+// ObserveSplit takes the response to a Split. Success shows in the directory.
+func (m *Memory) ObserveSplit(req *statspb.SplitRequest, resp *statspb.SplitResponse) {
+	reason, failed := splitFailures[resp.Outcome]
+	if !failed || m.scheduler == nil {
+		return
+	}
+	r := m.scheduler.region(raftid.GroupID(req.Region))
+	if o := r.operator; o != nil && o.Kind == SplitRegion && o.loadParts == int(req.LoadParts) && r.Epoch == req.Epoch {
+		f, cause := &failedSplit{reason: reason, tick: m.scheduler.tick}, bySize
+		if len(resp.Keys) > 0 {
+			f.key = resp.Keys[0]
+		}
+		if o.loadParts > 0 {
+			cause = byLoad
+		}
+		o.Result, r.unsplit[cause] = "not split because of "+reason, f
+	}
+}
+
+func (s *scheduler) requestSplit(o *Operator) {
+	req := &statspb.SplitRequest{Region: uint64(o.Group), Epoch: o.region.Epoch, LoadParts: uint32(o.loadParts)}
+	s.round.Splits = append(s.round.Splits, Split{o.From, req})
+}
+
+// canSplit does not require a regular region: one whose drain is blocked must not grow without limit.
+func (s *scheduler) canSplit(r *regionState, cause splitCause) bool {
+	f := r.unsplit[cause]
+	return r.operator == nil && r.leader != nil && r.sized() && r.requestedTick != s.tick && !r.Joint() &&
+		r.leader.splitting < splitsPerStore && (f == nil || s.tick-f.tick >= retryTicks)
+}
+
+func (s *scheduler) splitBySize(r *regionState, reason string) {
+	s.start(r, Operator{Kind: SplitRegion, from: r.leader, Reason: reason})
+}
+
+// splitByLoad asks the replica that sees most requests. For reads that may be a follower.
+func (s *scheduler) splitByLoad(r *regionState, parts int) {
+	busiest, load := replicaReport{store: r.leader}, 0.0
+	for _, x := range r.reports {
+		if x.store.fresh && x.current() {
+			if load += x.load.total(); x.load.total() > busiest.load.total() {
+				busiest = x
+			}
+		}
+	}
+	if load >= 2*s.policy.partLoadMin() { // else the load has ended, and only its average remains
+		s.start(r, Operator{Kind: SplitRegion, from: busiest.store, loadParts: parts, Reason: "load"})
+	}
+}
+
+// storeLoad returns the load of a region that would be one store's share of the leaders' work.
+func (s *scheduler) storeLoad() float64 {
+	return s.total / float64(max(1, len(s.usableStores())-boolToInt(s.dedicated)))
+}
+
+// splitRegions splits regions that are too large, and, while load is uneven, those with more than one store's
+// share of it. It makes as few parts as will do: more regions mean smaller batches.
+func (s *scheduler) splitRegions() {
+	uneven := s.balance[leaderLoad].active || s.balance[replicaLoad].active && s.canMove()
+	part := max(s.storeLoad(), s.policy.partLoadMin())
+	for _, r := range s.regions {
+		switch load := r.load.total(); {
+		case uneven && load >= max(1.5*part, 2*s.policy.partLoadMin()) && r.regular && s.measured(r) && s.canSplit(r, byLoad):
+			s.splitByLoad(r, min(int(math.Round(load/part)), loadPartsMax))
+		case s.policy.SplitBytes > 0 && r.bytes > s.policy.SplitBytes && s.canSplit(r, bySize):
+			s.splitBySize(r, "size")
+		}
+	}
+}
+
+// refine halves one region of the fullest store when a dimension stays uneven and no whole region can move.
+func (s *scheduler) refine(d dimension) {
+	stores := s.ranked(d)
+	if s.balance[d].ticks < refineTicks || s.unsettled > 0 || len(s.running) > 0 || len(stores) < 2 {
+		return
+	}
+	if s.tick-s.busyTick < refineTicks {
+		return // regions that rest may yet move
+	}
+	from, loadMin := stores[len(stores)-1], max(s.storeLoad()/3, 2*s.policy.partLoadMin())
+	cause, key := bySize, replicaBytes
+	if d == replicaLoad || d == leaderLoad {
+		cause, key = byLoad, d
+	}
+	var best *regionState
+	for _, r := range from.regions {
+		if !s.balanceable(r) || !s.canSplit(r, cause) || best != nil && r.amounts[key] <= best.amounts[key] {
 			continue
 		}
-		size, err := sizer.SpanBytes(r.Span)
-		if err != nil {
-			return nil, err
-		}
-		if size <= bytesMax {
-			continue
-		}
-		key, err := sizer.Middle(r.Span)
-		if err != nil {
-			return nil, err
-		}
-		if key != nil {
-			return &Split{Region: r.ID, Key: key, Bytes: size}, nil
+		// The halves of a third of the limit are too large to be merged again.
+		large := s.policy.SplitBytes > 0 && r.bytes > s.policy.SplitBytes/3 && len(s.regions) < fewRegions*len(stores)
+		busy := r.load.total() >= loadMin && s.deviation(from, d) > refineBand+s.margin()
+		if (cause == bySize && large || cause == byLoad && busy) && s.halfHelps(d, r, from, stores) {
+			best = r
 		}
 	}
-	return nil, nil
+	switch {
+	case best == nil:
+	case cause == byLoad:
+		s.splitByLoad(best, 2)
+	default:
+		s.splitBySize(best, d.String())
+	}
 }
 
-// hottest returns the most written region that self leads, if another store could take half of it; else 0.
-func hottest(self raftid.StoreID, loads []regionLoad) pdpb.RegionID {
-	hot := -1
-	for i := range loads {
-		if loads[i].leader == self && (hot < 0 || loads[i].writes > loads[hot].writes) {
-			hot = i
-		}
+// halfHelps reports whether another store could take half of a region.
+func (s *scheduler) halfHelps(d dimension, r *regionState, from *storeState, stores []*storeState) bool {
+	var half amounts
+	half[d] = r.amounts[d] / 2
+	if d == leaderLoad || d == leaderCount {
+		return r.leader == from && slices.ContainsFunc(r.voters, func(to *storeState) bool {
+			return to != from && s.canLead(to) && (d == leaderCount || s.gain(&half, leaderDimensions, from, to) > 0)
+		})
 	}
-	if hot < 0 {
-		return 0
-	}
-	half := loads[hot]
-	half.writes /= 2
-	halves := append(slices.Clone(loads), half)
-	halves[hot] = half
-	if len(shed(self, halves)) == 0 {
-		return 0
-	}
-	return half.id
-}
-
-// HotSplitKey returns a key that divides a region's writes, given its recently written keys, oldest
-// first, or nil if there is none. It reorders keys.
-func HotSplitKey(keys [][]byte) []byte {
-	newest := slices.Clone(keys[len(keys)-len(keys)/4:])
-	if key := middleOf(keys); key != nil && divides(key, newest) {
-		return key
-	}
-	return nil
-}
-
-// divides says whether a key has its part of the newest keys on either side. Where keys grow with the time all that is
-// written later is on one, which would be as busy as the whole and be split again and again.
-func divides(key []byte, newest [][]byte) bool {
-	left := 0
-	for _, k := range newest {
-		if bytes.Compare(k, key) < 0 {
-			left++
-		}
-	}
-	return min(left, len(newest)-left) > len(newest)/8
-}
-
-// middleOf returns the key before which about half of some keys lie; nil when nothing divides them. It changes
-// their order.
-func middleOf(keys [][]byte) []byte {
-	slices.SortFunc(keys, bytes.Compare)
-	if len(keys) < 2 {
-		return nil
-	}
-	// Equal keys stay together: of the two borders of those in the middle the one that divides better.
-	mid := keys[len(keys)/2]
-	left, _ := slices.BinarySearchFunc(keys, mid, bytes.Compare)
-	if right, _ := slices.BinarySearchFunc(keys, append(bytes.Clone(mid), 0), bytes.Compare); right < len(keys) && len(keys)-right > left {
-		left, mid = right, keys[right]
-	}
-	if 8*min(left, len(keys)-left) < len(keys) {
-		return nil
-	}
-	return bytes.Clone(mid)
+	half[replicaLoad], half[replicaBytes] = r.amounts[replicaLoad]/2, r.amounts[replicaBytes]/2
+	return slices.ContainsFunc(stores, func(to *storeState) bool {
+		return s.mayMove(r, from, to) && s.gain(&half, replicaDimensions, from, to) > 0
+	})
 }

@@ -93,7 +93,11 @@ type Config struct {
 	BlockCacheBytes    int64
 	// RegionLeaders is LeadersTogether or LeadersApart.
 	RegionLeaders string
-	SingleGroup   bool
+	// Zone is this node's failure domain, or empty.
+	Zone string
+	// StoreRepairAfter is how long a store is unreachable before its replicas are replaced; negative for never.
+	StoreRepairAfter time.Duration
+	SingleGroup      bool
 	// CommittedOrder records the committed order for checkers (orderlog); for tests.
 	CommittedOrder bool
 

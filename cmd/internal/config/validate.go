@@ -76,6 +76,9 @@ func (c *Config) ValidateRestart() error {
 			break
 		}
 	}
+	if len(c.Zone) > 253 || strings.ContainsFunc(c.Zone, func(r rune) bool { return r <= ' ' || r > '~' }) {
+		add(fmt.Errorf("--zone[%q] must be at most 253 printable ASCII characters without spaces", c.Zone))
+	}
 	if r := c.RegionReplicas; r != 3 && r != 5 && r != 7 {
 		add(fmt.Errorf("--region-replicas[%d] must be 3, 5 or 7", r))
 	}

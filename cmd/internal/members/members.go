@@ -1,4 +1,4 @@
-// Package members carries out membership requests and replica moves on a running node.
+// Package members carries out membership requests, replica moves and the scheduler's decisions on a running node.
 //
 // It is the shell around packages membership and placement, which make all decisions. A request is checked on the
 // node that receives it, is ordered as an intent in the member table, and outlives its call. Run executes the
@@ -7,6 +7,7 @@ package members
 
 import (
 	"context"
+	"sync"
 	"time"
 
 	"go.uber.org/zap"
@@ -52,22 +53,37 @@ type Config struct {
 	Changed <-chan struct{}
 	// LedGroup returns the local replica of a group if it leads, else nil.
 	LedGroup func(raftid.GroupID) Group
-	// Transfer asks a group's leader to transfer leadership.
-	Transfer func(ctx context.Context, leader raftid.StoreID, group raftid.GroupID, to raftid.ReplicaID) error
+	// Transfer asks a group's leader to transfer leadership; if optional, only to a replica that keeps up.
+	Transfer func(ctx context.Context, leader raftid.StoreID, group raftid.GroupID, to raftid.ReplicaID, optional bool) error
 	// EnsureLevel raises the cluster version if need be, without the consent of an exempt member that is down.
 	EnsureLevel func(ctx context.Context, exempt raftid.StoreID) error
 	Strict      bool // etcd's --strict-reconfig-check
 	LearnersMax int
 	Logger      *zap.Logger
+
+	Policy *placement.Policy
+	Store  Store
+	// Go runs a function in the background. The node waits for it when it stops.
+	Go func(func())
 }
 
 // Service is safe for concurrent use.
 type Service struct {
-	cfg Config
+	cfg     Config
+	origin  time.Time
+	serving chan struct{} // semaphore
+
+	mu     sync.Mutex // guards the rest
+	memory placement.Memory
+	waits  []placement.Wait // of the last round
 }
 
-// New returns a service. The node routes requests to ServeChange and ServeReports, and calls Run.
-func New(cfg Config) *Service { return &Service{cfg: cfg} }
+// New returns a service. The node routes requests to ServeChange, ServeReports and SchedulerHandlers, and calls Run.
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, origin: time.Now(), serving: make(chan struct{}, servingMax)}
+}
+
+func (s *Service) now() time.Duration { return time.Since(s.origin) }
 
 // view returns false at level 1.
 func (s *Service) view() (placement.View, bool) {

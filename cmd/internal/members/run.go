@@ -1,7 +1,9 @@
 package members
 
 import (
+	"cmp"
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -21,7 +23,7 @@ const (
 	// planShare keeps planning, which is linear in regions, below this fraction of a core.
 	planShare = 10
 	// requestsMax bounds the planner's requests in flight. The rest are dropped, and planned again.
-	requestsMax = 512
+	requestsMax = 2048
 	// progressEvery is how often unfinished work is logged.
 	progressEvery = 10 * time.Second
 )
@@ -30,25 +32,26 @@ const (
 type runner struct {
 	*Service
 	wg     sync.WaitGroup
-	origin time.Time
 	logged time.Time // when progress was last logged, or there was no work
 
-	mu       sync.Mutex // guards the rest
-	memory   placement.Memory
+	// Guarded by Service.mu.
 	inFlight map[requestKey]bool
 	lastErr  error // of a step, since progress was last logged
 }
 
-// requestKey names a request of which only one is in flight: a store's poll, a group's step or a member's command.
+// requestKey names a request of which only one is in flight.
 type requestKey struct {
+	command      pdpb.CommandKind
+	stats        raftid.StoreID
+	split        raftid.GroupID
 	poll, member raftid.StoreID
 	group        raftid.GroupID
 	epoch        uint64
 }
 
-// Run moves replicas as the member table asks, whenever this node leads the placement group, until ctx ends.
+// Run moves replicas as the member table and the scheduler ask, whenever this node leads the placement group, until ctx ends.
 func (s *Service) Run(ctx context.Context) {
-	r := &runner{Service: s, origin: time.Now(), logged: time.Now(), inFlight: map[requestKey]bool{}}
+	r := &runner{Service: s, logged: time.Now(), inFlight: map[requestKey]bool{}}
 	defer r.wg.Wait()
 	var settled *order.Directory
 	for interval := roundMin; ; {
@@ -57,17 +60,28 @@ func (s *Service) Run(ctx context.Context) {
 			return
 		case <-s.cfg.Changed:
 			interval = roundMin
-		case <-time.After(interval):
+		case <-time.After(min(interval, r.untilTick())):
 			interval = min(interval*3/2, roundMax)
 		}
-		v, ok := s.view()
-		if leader, _ := s.cfg.Oracle.Leader(); !ok || leader != s.cfg.Self || v.Directory == settled {
+		v, _ := s.view()
+		v.Policy = s.cfg.Policy
+		v.Self, v.Term = s.cfg.Oracle.Leader()
+		leading := v.Self == s.cfg.Self && v.Directory != nil && len(v.Directory.Regions) > 0
+		if !leading {
+			settled = nil
+			r.forget()
+		}
+		if !leading || v.Directory == settled && r.untilTick() > 0 {
 			r.logged, interval = time.Now(), roundMax
 			continue
 		}
 		began := time.Now()
-		if r.round(ctx, v) {
+		if settled = nil; r.round(ctx, v) {
 			settled = v.Directory
+		}
+		if c := v.Directory.Cluster; c != nil && slices.ContainsFunc(c.Merges, func(m pdpb.Merge) bool { return m.Attempt != 0 }) {
+			interval = roundMin // writes to frozen regions wait for the planner
+			continue
 		}
 		if pause(ctx, min(planShare*time.Since(began), time.Second)) != nil {
 			return
@@ -75,10 +89,28 @@ func (s *Service) Run(ctx context.Context) {
 	}
 }
 
+// untilTick returns how long the scheduler has nothing to do.
+func (r *runner) untilTick() time.Duration {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if due, running := r.memory.Due(); running {
+		return due - r.now()
+	}
+	return roundMax
+}
+
+func (r *runner) forget() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.memory, r.waits = placement.Memory{}, nil
+}
+
 func (r *runner) round(ctx context.Context, v placement.View) (idle bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	round := placement.Plan(v, &r.memory, time.Since(r.origin))
+	round := placement.Plan(v, &r.memory, r.now())
+	r.waits = round.Waits
+	r.scheduleLocked(ctx, &round)
 	for _, p := range round.Polls {
 		r.startLocked(requestKey{poll: p.Store}, func() error {
 			reports := r.poll(ctx, p)
@@ -89,7 +121,8 @@ func (r *runner) round(ctx context.Context, v placement.View) (idle bool) {
 		})
 	}
 	for _, cmd := range round.Commands {
-		r.startLocked(requestKey{member: cmd.Member}, func() error { return r.finish(ctx, &cmd) })
+		key := requestKey{command: cmd.Kind, member: cmd.Member, group: cmp.Or(cmd.Merge.Left, cmd.Move.Group)}
+		r.startLocked(key, func() error { return r.finish(ctx, &cmd) })
 	}
 	for _, step := range round.Steps {
 		r.startLocked(requestKey{group: step.Group, epoch: step.Change.Epoch}, func() error { return r.execute(ctx, step) })
@@ -126,7 +159,7 @@ func (r *runner) execute(ctx context.Context, step placement.Step) (err error) {
 	if step.TransferTo != 0 {
 		ctx, cancel := context.WithTimeout(ctx, callTimeout)
 		defer cancel()
-		err = r.cfg.Transfer(ctx, step.Leader, step.Group, step.TransferTo)
+		err = r.cfg.Transfer(ctx, step.Leader, step.Group, step.TransferTo, step.Optional)
 	} else {
 		_, err = r.call(ctx, step.Leader, rpcid.ChangePeers, r.ServeChange, step.Change.Append(nil))
 	}
@@ -141,7 +174,7 @@ func (r *runner) finish(ctx context.Context, cmd *pdpb.Command) error {
 	if err != nil {
 		return err
 	}
-	if res.Refusal == 0 {
+	if res.Refusal == 0 && cmd.Member != 0 {
 		r.cfg.Logger.Info("membership change completed", zap.Stringer("change", cmd))
 	}
 	return res.Err()

@@ -88,6 +88,7 @@ func (a *adminBackend) TransferRegion(ctx context.Context, region, store uint64)
 	if !slices.Contains(d.Voters(), raftid.StoreID(store)) {
 		return fmt.Errorf("the replica of region %d on store %x is not a voter: %w", region, store, admin.ErrRefused)
 	}
+	a.n.membership.HoldRegion(ctx, region)
 	leader := a.leader(d, a.remoteLeaders(ctx, list[i:i+1]))
 	return a.n.transfer(ctx, leader, d.ID, to, false)
 }

@@ -8,7 +8,6 @@ import (
 	"slices"
 	"sync"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -20,7 +19,7 @@ import (
 func TestLargeRegionsSplit(t *testing.T) {
 	const most, keys, batch = 512 << 10, 10_000, 100
 	c := newCluster(t, 1, func(c *config.Config) { c.RegionSplitBytes = most })
-	c.tune.growthEvery = time.Millisecond
+	c.hastenScheduler()
 	c.start(c.nodes...)
 	n := c.nodes[0]
 	rnd := rand.NewChaCha8([32]byte{})
@@ -53,7 +52,7 @@ func TestLargeRegionsSplit(t *testing.T) {
 // TestHotRegionSplits: the writes of one region are more than a busy node can give away, so it gives a part.
 func TestHotRegionSplits(t *testing.T) {
 	c := newCluster(t, 3)
-	c.tune.busyShare = 1e-9
+	c.hastenScheduler()
 	c.start(c.nodes...)
 	ctx, cancel := context.WithCancel(t.Context())
 	var writer sync.WaitGroup
@@ -62,7 +61,7 @@ func TestHotRegionSplits(t *testing.T) {
 	writer.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
 			// Whether it succeeds does not matter while leaders move.
-			_, _ = c.nodes[0].kv.Put(ctx, &pb.PutRequest{Key: fmt.Appendf(nil, "%03d", i%997)})
+			_, _ = c.nodes[0].kv.Put(ctx, &pb.PutRequest{Key: fmt.Appendf(nil, "%03d", i*617%997)})
 		}
 	})
 	c.awaitLed("one region is written", func(led []int) bool { return slices.Min(led) >= 1 })

@@ -87,7 +87,7 @@ func TestLeadersTogether(t *testing.T) {
 // TestBusyNodeSharesOut: a node that is busy does not keep all regions.
 func TestBusyNodeSharesOut(t *testing.T) {
 	c := newCluster(t, 3, splitAt("c", "f", "i", "l", "o"))
-	c.tune.busyShare = 1e-9
+	c.hastenScheduler()
 	c.start(c.nodes...)
 	ctx, cancel := context.WithCancel(t.Context())
 	var writer sync.WaitGroup

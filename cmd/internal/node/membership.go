@@ -19,9 +19,7 @@ func (n *Node) openMembership() {
 		Self: n.self, Oracle: n.oracle, Network: n.net, Table: n.table, Changed: n.replan, LedGroup: n.ledGroup, Logger: n.log,
 		Strict: !n.cfg.DisableStrictReconfigCheck, LearnersMax: n.cfg.MaxLearners(),
 		Connected: func(id raftid.StoreID) (time.Duration, bool) { return n.net.ConnectedFor(id), n.net.Alive(id) },
-		Transfer: func(ctx context.Context, leader raftid.StoreID, group raftid.GroupID, to raftid.ReplicaID) error {
-			return n.transfer(ctx, leader, group, to, false)
-		},
+		Transfer:  n.transfer, Policy: n.schedulerPolicy(), Store: newScheduledStore(n), Go: n.wg.Go,
 		EnsureLevel: func(ctx context.Context, exempt raftid.StoreID) error {
 			err := n.ensureLevel(ctx, exempt)
 			if _, held := errors.AsType[*admission.LevelError](err); held {
@@ -32,6 +30,9 @@ func (n *Node) openMembership() {
 	})
 	n.net.HandleCall(rpcid.ChangePeers, n.membership.ServeChange)
 	n.net.HandleCall(rpcid.ReportPeers, n.membership.ServeReports)
+	for method, handler := range n.membership.SchedulerHandlers() {
+		n.net.HandleCall(method, handler)
+	}
 }
 
 func (n *Node) ledGroup(id raftid.GroupID) members.Group {

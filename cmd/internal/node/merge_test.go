@@ -250,7 +250,7 @@ func TestSplitWhileHot(t *testing.T) {
 	t.Parallel()
 	const threshold = 2 << 20
 	c := newCluster(t, 1, func(c *config.Config) { c.RegionSplitBytes = threshold })
-	c.tune.growthEvery = time.Millisecond
+	c.tune.scheduler.Interval = 100 * time.Millisecond
 	c.start(c.nodes...)
 	n := c.nodes[0]
 	largest := func() (size uint64) {

@@ -44,7 +44,6 @@ const recentKeys = 256 << 10
 
 func newRegions(n *Node) *regions {
 	r := &regions{Host: host.New(), node: n, ready: make(chan struct{}), defrags: make(chan defragRequest)}
-	r.policy.leaders.BusyShare = n.tuning.busyShare
 	r.nowReady = sync.OnceFunc(func() { close(r.ready) })
 	for i := range r.wakeups {
 		r.wakeups[i] = make(chan struct{}, 1)
@@ -129,7 +128,7 @@ func (r *regions) compareSplits(d *order.Directory) {
 	}
 }
 
-// policyLoop is separate from reconcileLoop because splits and leadership transfers wait for other nodes.
+// policyLoop makes the leadership decisions that cannot wait for the scheduler.
 func (r *regions) policyLoop() {
 	sample := time.NewTicker(sampleEvery)
 	defer sample.Stop()

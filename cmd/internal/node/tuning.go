@@ -38,15 +38,14 @@ type tuning struct {
 	refusedFor time.Duration
 	// localWait is how long serializable reads wait for this node's replicas; 0 is the router's default.
 	localWait time.Duration
-	busyShare float64 // of its processors, from which on a node is busy
-	// growthEvery is how often regions' sizes are looked at.
-	growthEvery time.Duration
+	// scheduler is the policy before flags are applied.
+	scheduler placement.Policy
 }
 
 func defaultTuning() tuning {
 	return tuning{
 		gcGrace: 5 * time.Second, gcChunkPause: 20 * time.Millisecond, collectEvery: time.Second,
-		idleFlush: 30 * time.Second, idleSegments: 2, refusedFor: 2 * time.Second, busyShare: placement.BusyShare, growthEvery: growthEvery,
+		idleFlush: 30 * time.Second, idleSegments: 2, refusedFor: 2 * time.Second, scheduler: placement.DefaultPolicy(),
 	}
 }
 

@@ -7,8 +7,8 @@ import "slices"
 type aim struct {
 	// A run picks one of each: the stores at the start, and the replicas of a region.
 	stores, replicas []int
-	// control runs failure detection, the planner and the leader and split policy on every store.
-	control bool
+	// control runs failure detection and the planner on every store, and scheduler the scheduler too.
+	control, scheduler bool
 	// chase makes the operator move only regions that have just split; see chaseSplit.
 	chase bool
 	// members is how many of 1,000 steps have a request of the operator, and moves how many of 100 requests
@@ -89,7 +89,7 @@ func elastic(f func(*aim)) aim {
 }
 
 // aimNames are the aims in the order in which seeds use them.
-var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy"}, memberAims, mergeAims)
+var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims)
 
 // memberAims change members and move replicas.
 var memberAims = []string{"members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers"}
@@ -193,7 +193,13 @@ var aims = map[string]aim{
 	// Other cluster sizes, where stores lack replicas of some regions and of pd.
 	"sparse": vary(func(a *aim) { a.stores, a.replicas = []int{2, 4, 5, 5, 6, 7}, []int{3, 3, 5} }),
 	// Leaders and splits as the product's policy chooses them.
-	"policy": vary(func(a *aim) { a.control, a.regions, a.splits, a.transfer, a.partition = true, 8, 1, 0, 40 }),
+	"policy": vary(func(a *aim) {
+		a.control, a.scheduler, a.regions, a.splits, a.transfer, a.partition = true, true, 8, 1, 0, 40
+	}),
+	// The scheduler also moves, repairs and merges, while stores stay down for long.
+	"scheduler": scheduled(func(a *aim) { a.restart = 4 }),
+	// The same while the operator changes members and moves replicas.
+	"schedmembers": scheduled(func(a *aim) { a.members, a.moves, a.low = 8, 50, 4 }),
 	// Members that join, leave, drain and lose their disks.
 	"members":    elastic(func(*aim) {}),
 	"onemembers": elastic(func(a *aim) { a.oneGroup, a.pd, a.low, a.moves = true, 0, 1, 0 }),

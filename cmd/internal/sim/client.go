@@ -63,7 +63,7 @@ func (c *checker) clientOps(n int) {
 		c.open = append(c.open, o)
 		w.stats.Ops++
 		id := w.region(r).ID
-		s.groups[id].replica.Write(&region.Write{Txn: o.txn, Fence: o.permit, Reply: func(resp *pb.TxnResponse, err error) { c.answer(id, o, resp, err) }})
+		s.host.Get(id).Write(&region.Write{Txn: o.txn, Fence: o.permit, Reply: func(resp *pb.TxnResponse, err error) { c.answer(id, o, resp, err) }})
 	}
 }
 

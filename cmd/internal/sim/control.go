@@ -1,9 +1,6 @@
 package sim
 
 import (
-	"slices"
-
-	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/raftid"
@@ -12,12 +9,12 @@ import (
 
 // control is the volatile state of a store's failure detector, planner and policies.
 type control struct {
-	heard   [storesMax]uint64 // the life of each store that counts as alive, else 0
-	memory  placement.Memory
-	round   placement.Round // the last one
-	leaders placement.Leaders
-	stall   placement.Stall
-	cpu     float64
+	heard    [storesMax]uint64 // the life of each store that counts as alive, else 0
+	memory   placement.Memory
+	round    placement.Round // the last one
+	reporter *host.Reporter
+	stall    placement.Stall
+	cpu      float64
 }
 
 func (s *store) tickControl() {
@@ -28,8 +25,8 @@ func (s *store) tickControl() {
 	if s.ticks%2 == 0 {
 		s.plan()
 	}
-	if s.ticks%16 == 0 && !s.w.calm {
-		s.applyPolicy()
+	if s.ticks%16 == 0 && !s.w.calm && !s.w.aim.oneGroup {
+		s.leaveStalledRegions()
 	}
 }
 
@@ -113,12 +110,15 @@ func (s *store) view() (placement.View, bool) {
 
 // plan carries out a round of the planner if the store believes that it leads pd.
 func (s *store) plan() {
-	v, ok := s.view()
-	if g := s.groups[s.w.orderGroup()]; !ok || g == nil || !g.leading {
+	v, _ := s.view()
+	if g := s.groups[s.w.orderGroup()]; v.Directory == nil || len(v.Directory.Regions) == 0 || g == nil || !g.leading {
 		return
 	}
+	v.Policy, v.Self = s.w.policy(), s.id
+	_, v.Term = s.oracle.Leader()
 	round := placement.Plan(v, &s.control.memory, s.w.now)
 	s.control.round = round
+	s.schedule(&round)
 	for _, p := range round.Polls {
 		for _, id := range p.Groups {
 			s.postToGroup(p.Store, id, func(g *group) {
@@ -141,6 +141,10 @@ func (s *store) plan() {
 }
 
 func (g *group) execute(step placement.Step) {
+	if step.Optional {
+		g.in.Offer, g.ready = step.TransferTo, true
+		return
+	}
 	if step.TransferTo != 0 {
 		g.in.Transfer, g.ready = step.TransferTo, true
 		return
@@ -151,84 +155,22 @@ func (g *group) execute(step placement.Step) {
 
 func (s *store) localView() *placement.LocalView {
 	v := &placement.LocalView{Self: s.id, Cluster: s.table, Alive: s.alive}
-	v.PDLeader, v.PDTerm = s.oracle.Leader()
+	v.PDLeader, _ = s.oracle.Leader()
 	for _, r := range s.host.All() {
 		if r.Initialized() {
 			leader, _ := r.Leader()
-			v.Regions = append(v.Regions, placement.LocalRegion{Descriptor: r.Descriptor(), Leader: leader, Writes: r.Stats().Writes})
+			v.Regions = append(v.Regions, placement.LocalRegion{Descriptor: r.Descriptor(), Leader: leader})
 		}
 	}
-	d := s.oracle.Directory()
-	v.HoldsAll = d != nil && len(d.Regions) == len(v.Regions)
 	return v
 }
 
-// splitVersions is the size at which the policy splits a region.
-const splitVersions = 120
-
-// applyPolicy transfers leaders and splits regions as the product's policy advises.
-func (s *store) applyPolicy() {
-	w, c := s.w, &s.control
-	if w.aim.oneGroup {
-		return
-	}
-	if w.chance(6) {
-		c.cpu = w.rng.Float64()
-	}
-	v := s.localView()
-	c.leaders.BusyShare = placement.BusyShare
-	advice := c.leaders.Sample(v, c.cpu)
-	for _, t := range slices.Concat(advice.Gather, advice.Shed) {
-		w.stats.PolicyTransfers++
-		s.postToGroup(t.From, t.Group, func(g *group) { g.in.Offer, g.ready = t.To.Replica, true })
-	}
+// leaveStalledRegions transfers leadership away if the stream from pd has stalled.
+func (s *store) leaveStalledRegions() {
 	if since, stalled := s.oracle.StandsStillSince(); stalled {
-		for _, t := range c.stall.Transfers(v, since) {
-			w.stats.PolicyTransfers++
+		for _, t := range s.control.stall.Transfers(s.localView(), since) {
+			s.w.stats.PolicyTransfers++
 			s.postToGroup(t.From, t.Group, func(g *group) { g.in.Transfer, g.ready = t.To.Replica, true })
 		}
 	}
-	if w.aim.splits == 0 {
-		return
-	}
-	split, err := v.SplitBySize(blockSizer{s}, splitVersions)
-	s.must(err)
-	if split == nil && advice.Hot != 0 {
-		split = &placement.Split{Region: advice.Hot, Key: placement.HotSplitKey(w.check.writtenBlocks(w.byID(advice.Hot).Span))}
-	}
-	if split != nil && split.Key != nil {
-		w.stats.PolicySplits++
-		w.check.splitAt(s, split.Region, split.Key)
-	}
-}
-
-// writtenBlocks returns the first key of the block of each recent request in a span.
-func (c *checker) writtenBlocks(span mvcc.Span) (keys [][]byte) {
-	for _, o := range c.ops[max(0, len(c.ops)-100):] {
-		if k := key(o.key - o.key%keysPerRegion); span.Contains(k) {
-			keys = append(keys, k)
-		}
-	}
-	return keys
-}
-
-// blockSizer implements placement.Sizer. It counts versions, and splits only between blocks.
-type blockSizer struct{ s *store }
-
-func (b blockSizer) SpanBytes(span mvcc.Span) (uint64, error) {
-	data, _ := b.s.engine.ExportSpan(0, span)
-	return uint64(data.Len()), nil
-}
-
-func (b blockSizer) Middle(span mvcc.Span) ([]byte, error) {
-	var starts [][]byte
-	for i := range b.s.w.cfg.Regions {
-		if k := key(i * keysPerRegion); span.Contains(k) {
-			starts = append(starts, k)
-		}
-	}
-	if len(starts) < 2 {
-		return nil, nil
-	}
-	return starts[len(starts)/2], nil
 }

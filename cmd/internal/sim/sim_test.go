@@ -60,7 +60,7 @@ func TestSeeds(t *testing.T) {
 
 // TestReplay shows that a seed repeats exactly.
 func TestReplay(t *testing.T) {
-	for i, aim := range []string{"partition", "snapreads", "txns", "leases", "resize", "movesnap", "onemembers"} {
+	for i, aim := range []string{"partition", "snapreads", "txns", "leases", "resize", "movesnap", "onemembers", "scheduler"} {
 		seed := uint64(i + 1)
 		cfg := Config{Seed: seed, Steps: 3000, Aim: aim}
 		a := run(t, cfg)

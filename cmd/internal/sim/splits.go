@@ -26,12 +26,12 @@ func (c *checker) split() {
 	w := c.w
 	i := 1 + w.rng.IntN(w.cfg.Regions-1)
 	if s := c.replicaFor(w.region(i).ID); s != nil {
-		c.splitAt(s, w.region(i).ID, key(i*keysPerRegion))
+		c.splitAt(s, w.region(i).ID, key(i*keysPerRegion), false)
 	}
 }
 
 // splitAt asks a store's replica to split at the first key of a block.
-func (c *checker) splitAt(s *store, id pdpb.RegionID, at []byte) {
+func (c *checker) splitAt(s *store, id pdpb.RegionID, at []byte, auto bool) {
 	w, d := c.w, c.w.byID(id)
 	c.splits.asked++
 	child := pdpb.RegionID(firstChild + c.splits.asked)
@@ -40,7 +40,7 @@ func (c *checker) splitAt(s *store, id pdpb.RegionID, at []byte) {
 	}
 	w.event("split of g%d at %s into g%d", d.ID, at, child)
 	fits := d.CanSplit(at)
-	s.groups[d.ID].replica.Split(&region.Split{Key: at, Child: child, Reply: func(err error) {
+	s.groups[d.ID].replica.Split(&region.Split{Key: at, Child: child, Auto: auto, Reply: func(err error) {
 		w.event("split into g%d: %v", child, err)
 		made := w.ended[child] != nil || slices.ContainsFunc(w.regions, func(d pdpb.Descriptor) bool { return d.ID == child })
 		var re *regionpb.Error
@@ -62,6 +62,7 @@ func (c *checker) cutSplits(cut pdpb.Cut, list []order.Split) {
 		c.splits.made = append(c.splits.made, splitMade{x, cut})
 		i := slices.IndexFunc(c.w.regions, func(d pdpb.Descriptor) bool { return d.ID == x.Region })
 		left, right := c.w.regions[i].Split(x.Key, x.Child, x.Index, x.Term)
+		right.AutoSplit = x.Auto
 		c.w.regions = slices.Insert(slices.Clone(c.w.regions), i+1, right)
 		c.w.regions[i] = left
 		if c.w.aim.chase {

@@ -21,6 +21,7 @@ type Stats struct {
 	Grants, Renewals, Revokes, Expiries                       int
 	Registrations, LeaseEnds, SpreadEnds, EndsTogether, Looks int
 	Confirms, Regrants, ByGrants                              int
+	PolicyMoves, PolicyMerges, Repairs                        int
 	Freezes, Merges, Splits, PolicySplits, PolicyTransfers    int
 	Joins, Promotions, Removals, Drains, Moves, LostDisks     int
 	PeerChanges, Destroyed, ShrunkToOne                       int
@@ -38,7 +39,7 @@ func (s *Stats) fields() []*int {
 		&s.Cuts, &s.Items, &s.Fences, &s.Compactions, &s.GCs, &s.Removed, &s.Txns, &s.Commits, &s.Aborts, &s.Revisions,
 		&s.Watches, &s.WatchEvents, &s.WatchMoves, &s.Histories, &s.WatchesCompacted, &s.ProgressAsked, &s.Progress,
 		&s.Grants, &s.Renewals, &s.Revokes, &s.Expiries, &s.Registrations, &s.LeaseEnds, &s.SpreadEnds, &s.EndsTogether, &s.Looks, &s.Confirms, &s.Regrants, &s.ByGrants,
-		&s.Freezes, &s.Merges, &s.Splits, &s.PolicySplits, &s.PolicyTransfers,
+		&s.Freezes, &s.Merges, &s.Splits, &s.PolicySplits, &s.PolicyTransfers, &s.PolicyMoves, &s.PolicyMerges, &s.Repairs,
 		&s.Joins, &s.Promotions, &s.Removals, &s.Drains, &s.Moves, &s.LostDisks, &s.PeerChanges, &s.Destroyed, &s.ShrunkToOne,
 	}
 }
@@ -52,7 +53,7 @@ var statNames = strings.Fields(`steps turns delivered lost duplicated
 	| cuts items fences compactions collections removed txns commits aborts revisions
 	| watches events moves histories compacted progress-asked progress
 	| grants renewals revokes expiries registrations ends spread-ends ends-together looks confirms granted-anew ends-by-grants
-	| freezes merges splits policy-splits policy-transfers
+	| freezes merges splits policy-splits policy-transfers policy-moves policy-merges repairs
 	| joins promotions removals drains replica-moves lost-disks peer-changes destroyed shrunk-to-one`)
 
 // Add adds up.

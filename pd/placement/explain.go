@@ -1,0 +1,249 @@
+package placement
+
+import (
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"braid/raftstore/raftid"
+)
+
+// Status is the scheduler's state as of its last tick.
+type Status struct {
+	Started   uint64     // operators, in this term of pd
+	Operators []Operator // the last finished ones, then the running ones
+	Stores    []StoreStatus
+	HotSpots  []HotSpot
+}
+
+// StoreStatus is what a store will hold once the running operators are done.
+type StoreStatus struct {
+	ID                      raftid.StoreID
+	Zone                    string
+	State                   string // up, down, lost, no statistics, or full
+	DiskShare               float64
+	Bytes, Leaders          uint64
+	ReplicaLoad, LeaderLoad float64
+}
+
+// HotSpot is a busy region that no split would relieve.
+type HotSpot struct {
+	Group  raftid.GroupID
+	Reason string
+	Key    []byte  // may be nil
+	Load   float64 // requests per second
+}
+
+// Explanation says why a region is where it is.
+type Explanation struct {
+	Leader  raftid.StoreID
+	Bytes   uint64
+	Load    Load
+	Reasons []string
+}
+
+// Status returns false if the scheduler is not running.
+func (m *Memory) Status() (Status, bool) {
+	s := m.scheduler
+	if s == nil {
+		return Status{}, false
+	}
+	status := Status{Started: s.started, Operators: slices.Clone(s.finished)}
+	for _, o := range s.running {
+		status.Operators = append(status.Operators, *o)
+	}
+	sizes := map[*storeState]uint64{}
+	for _, r := range s.regions {
+		for _, st := range r.voters {
+			sizes[st] += r.bytes
+		}
+		if f := r.unsplit[byLoad]; s.recent(f) && r.load.total() >= s.policy.partLoadMin() {
+			status.HotSpots = append(status.HotSpots, HotSpot{r.ID, f.reason, f.key, r.load.total()})
+		}
+	}
+	for _, st := range s.stores {
+		status.Stores = append(status.Stores, StoreStatus{
+			ID: st.id, Zone: st.zoneName, State: st.state(), DiskShare: st.fullness(0), Bytes: sizes[st], Leaders: uint64(st.held[leaderCount]),
+			ReplicaLoad: max(0, st.held[replicaLoad]), LeaderLoad: max(0, st.held[leaderLoad]),
+		})
+	}
+	return status, true
+}
+
+// recent reports whether a failure still stands. While its cause lasts, retries renew it.
+func (s *scheduler) recent(f *failedSplit) bool { return f != nil && s.tick-f.tick < 2*retryTicks }
+
+func (st *storeState) state() string {
+	switch {
+	case st.lost:
+		return "lost"
+	case !st.alive:
+		return "down"
+	case !st.fresh:
+		return "no statistics"
+	case st.fullness(0) > diskFull:
+		return "full"
+	}
+	return "up"
+}
+
+// Explain returns false if the scheduler has not seen the region yet.
+func (m *Memory) Explain(region raftid.GroupID) (Explanation, bool) {
+	s := m.scheduler
+	if s == nil {
+		return Explanation{}, false
+	}
+	at := slices.IndexFunc(s.regions, func(r *regionState) bool { return r.ID == region })
+	if at < 0 {
+		return Explanation{}, false
+	}
+	e := explainer{scheduler: s, r: s.regions[at]}
+	e.activity()
+	e.replicas()
+	e.leadership()
+	e.boundaries(at)
+	reported := *e.r // r.leader anticipates the running operator
+	reported.readReports()
+	x := Explanation{Bytes: e.r.bytes, Load: e.r.load, Reasons: e.reasons}
+	if reported.leader != nil {
+		x.Leader = reported.leader.id
+	}
+	return x, true
+}
+
+type explainer struct {
+	*scheduler
+	r       *regionState
+	reasons []string
+}
+
+func (e *explainer) add(format string, args ...any) {
+	e.reasons = append(e.reasons, fmt.Sprintf(format, args...))
+}
+
+func (e *explainer) name(st *storeState) string {
+	for _, m := range e.members() {
+		if m.ID == st.id && m.Name != "" {
+			return m.Name
+		}
+	}
+	return st.id.String()
+}
+
+func (e *explainer) until(t time.Duration) time.Duration { return (t - e.now).Round(time.Second) }
+
+func (e *explainer) describe(o *Operator) string {
+	if o.to == nil {
+		return fmt.Sprintf("%v (%s)", o.Kind, o.Reason)
+	}
+	return fmt.Sprintf("%v from %s to %s (%s)", o.Kind, e.name(o.from), e.name(o.to), o.Reason)
+}
+
+func (e *explainer) activity() {
+	r := e.r
+	if e.paused() {
+		e.add("the scheduler is paused")
+	}
+	if o := r.last; o != nil {
+		e.add("last operator, %v ago: %s: %s", -e.until(o.Began), e.describe(o), o.Result)
+	}
+	switch {
+	case r.operator != nil:
+		e.add("running: %s", e.describe(r.operator))
+	case !r.regular:
+		e.add("a requested move, merge, drain or membership change comes first")
+	case r.leader == nil:
+		e.add("no store reports that it leads the region; nothing can change without a quorum")
+	case !e.measured(r) || !e.settled():
+		e.add("balancing waits for the statistics of %d region(s)", e.unsettled)
+	}
+	if e.now < r.heldUntil {
+		e.add("placed manually; not balanced for another %v", e.until(r.heldUntil))
+	}
+}
+
+func (e *explainer) replicas() {
+	r := e.r
+	if !e.canMove() {
+		e.add("replicas cannot move at cluster version 1")
+		return
+	}
+	for _, st := range r.voters {
+		switch {
+		case st.lost:
+			e.add("%s is lost; its replica is replaced as soon as another store can take it", e.name(st))
+		case !st.alive && e.policy.RepairAfter == 0:
+			e.add("%s is down, and repair is turned off", e.name(st))
+		case !st.alive:
+			e.add("%s is down; repair begins in %v", e.name(st), e.until(st.aliveAt+e.policy.RepairAfter))
+		case st.fullness(0) > diskFull:
+			e.add("the disk of %s is %.0f%% full", e.name(st), 100*st.fullness(0))
+		}
+	}
+	if st, others := e.crowded(r); st != nil {
+		e.add("%d replicas are in zone %q; one moves if a zone with at most %d has room", others+1, st.zoneName, others-1)
+	}
+	switch {
+	case !slices.ContainsFunc(e.stores, func(st *storeState) bool { return st.staying && !slices.Contains(r.voters, st) }):
+		e.add("every store has a replica")
+	case e.target(r, nil, diskAccepts) == nil:
+		e.add("the other stores are down, stalled, or over %.0f%% full", 100*diskAccepts)
+	default:
+		e.balanceOf(replicaDimensions)
+	}
+}
+
+func (e *explainer) leadership() {
+	if e.colocation.on {
+		e.add("leaders stay with the PD leader until that node is busy (--region-leaders=together)")
+		return
+	}
+	if e.dedicated {
+		e.add("the PD leader leads no region in a loaded cluster of %d or more stores", dedicatedStores)
+	}
+	e.balanceOf(leaderDimensions)
+}
+
+func (e *explainer) balanceOf(ds dimensions) {
+	for _, d := range ds {
+		stores := e.ranked(d)
+		if len(stores) == 0 {
+			return
+		}
+		low, high := stores[0], stores[len(stores)-1]
+		verdict := "no permitted change would even it out"
+		switch {
+		case slices.ContainsFunc(e.running, func(o *Operator) bool { return o.Reason == d.String() }):
+			verdict = "being balanced"
+		case max(e.deviation(high, d), math.Abs(e.deviation(low, d))) <= startBand:
+			verdict = "within tolerance"
+		case e.paused() || e.balance[d].ticks < sustainTicks || !e.settled() || len(e.running) > 0:
+			verdict = "waiting"
+		}
+		e.add("%v: from %.0f on %s to %.0f on %s; %s", d, max(0, low.held[d]), e.name(low), max(0, high.held[d]), e.name(high), verdict)
+	}
+}
+
+func (e *explainer) boundaries(at int) {
+	r := e.r
+	for _, f := range r.unsplit {
+		if e.recent(f) && f.key != nil {
+			e.add("not split because of %s: %q", f.reason, f.key)
+		} else if e.recent(f) {
+			e.add("not split because of %s", f.reason)
+		}
+	}
+	if at == 0 {
+		return
+	}
+	left := e.regions[at-1]
+	switch rested := max(left.changedAt, r.changedAt) + e.policy.Rest; {
+	case !r.AutoSplit:
+		e.add("not merged with region %d: the boundary was set manually or at cluster version 1", left.ID)
+	case float64(left.bytes+r.bytes) >= e.mergeBytes():
+		e.add("not merged with region %d: together they exceed %.0f bytes", left.ID, e.mergeBytes())
+	case e.now < rested:
+		e.add("merged with region %d if both stay cold and unchanged for another %v", left.ID, e.until(rested))
+	}
+}

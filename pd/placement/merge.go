@@ -1,0 +1,30 @@
+package placement
+
+import "braid/pd/pdpb"
+
+// mergeRegions merges neighbours that have been small and cold for Policy.Rest. Together they stay under a quarter
+// of what would split them again (K2). Only boundaries that the scheduler chose are removed.
+func (s *scheduler) mergeRegions() {
+	if !s.canMove() {
+		return
+	}
+	var left *regionState
+	for _, r := range s.regions {
+		if r.load.total() > s.policy.partLoadMin()/4 {
+			r.changedAt = s.now
+		}
+		switch {
+		case float64(r.bytes) >= s.mergeBytes() || s.now-r.changedAt < s.policy.Rest || !s.balanceable(r) || !r.healthy():
+			left = nil
+		case left == nil || !r.AutoSplit || float64(left.bytes+r.bytes) >= s.mergeBytes() || s.count[MergeRegions] >= mergesMax:
+			left = r
+		default:
+			s.start(left, Operator{Kind: MergeRegions, Right: r.ID, Reason: "small and cold"})
+			s.round.Commands = append(s.round.Commands, pdpb.Command{Kind: pdpb.StartMerge, Merge: pdpb.Merge{Left: left.ID, Right: r.ID}})
+			left.changedAt, r.changedAt = s.now, s.now // a merge that fails is not repeated at once
+			left = nil
+		}
+	}
+}
+
+func (s *scheduler) mergeBytes() float64 { return s.policy.regionBytes() / 4 }

@@ -1,0 +1,188 @@
+package placement
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+)
+
+// OperatorKind says what an Operator does.
+type OperatorKind int
+
+// The kinds of operators.
+const (
+	MoveReplica OperatorKind = iota
+	TransferLeader
+	SplitRegion
+	MergeRegions
+	numOperatorKinds
+)
+
+func (k OperatorKind) String() string { return [...]string{"move", "transfer", "split", "merge"}[k] }
+
+// ResultDone is the Result of an operator that succeeded.
+const ResultDone = "done"
+
+const (
+	resultOverridden = "canceled by a manual request"
+	resultTimeout    = "timed out"
+	resultStalled    = "the learner made no progress"
+
+	// historyMax is how many finished operators are remembered.
+	historyMax = 64
+)
+
+// Operator is one change that the scheduler has decided on.
+type Operator struct {
+	Kind  OperatorKind
+	Group raftid.GroupID
+	// From and To are the stores of a move or transfer. A split is carried out by From.
+	From, To raftid.StoreID
+	Right    raftid.GroupID // the other region of a merge
+	Reason   string
+	Began    time.Duration
+	Result   string // empty while it runs
+
+	region    *regionState
+	from, to  *storeState
+	beganTick int
+	loadParts int // of a split; zero for one by size
+}
+
+// String prints the operator in one stable line.
+func (o *Operator) String() string {
+	s := fmt.Sprintf("%v r%d", o.Kind, o.Group)
+	if o.To != 0 {
+		s += fmt.Sprintf(" from %s to %s", o.From, o.To)
+	} else if o.Right != 0 {
+		s += fmt.Sprintf(" with r%d", o.Right)
+	}
+	return s + " (" + o.Reason + ")"
+}
+
+func (s *scheduler) start(r *regionState, o Operator) {
+	o.region, o.Group, o.Began, o.beganTick = r, r.ID, s.now, s.tick
+	if o.from != nil {
+		o.From = o.from.id
+	}
+	if o.to != nil {
+		o.To = o.to.id
+	}
+	r.operator, s.running = &o, append(s.running, &o)
+	s.started++
+	s.charge(&o)
+}
+
+// charge takes an operator from the budgets, and counts its effect as if it were done.
+func (s *scheduler) charge(o *Operator) {
+	s.count[o.Kind]++
+	switch r := o.region; o.Kind {
+	case MoveReplica:
+		if o.to.receiving++; r.leader != nil {
+			r.leader.sending++
+		}
+		o.from.diskChange -= float64(r.bytes)
+		if i := slices.Index(r.voters, o.from); i >= 0 {
+			r.voters[i] = o.to
+			o.to.diskChange += float64(r.bytes)
+			o.from.held.add(&r.amounts, replicaDimensions, -1)
+			o.to.held.add(&r.amounts, replicaDimensions, 1)
+		}
+		if r.leader == o.from {
+			r.setLeader(o.to)
+		}
+	case TransferLeader:
+		o.from.transfersAway++
+		r.setLeader(o.to)
+	case SplitRegion:
+		o.from.splitting++
+		s.unsettled++
+	}
+}
+
+func (r *regionState) setLeader(to *storeState) {
+	if r.leader != nil {
+		r.leader.held.add(&r.amounts, leaderDimensions, -1)
+	}
+	r.leader = to
+	to.held.add(&r.amounts, leaderDimensions, 1)
+}
+
+// reviewOperators ends the operators that are done or cannot finish.
+func (s *scheduler) reviewOperators() {
+	s.running = slices.DeleteFunc(s.running, func(o *Operator) bool {
+		if o.Result == "" {
+			o.Result = s.result(o)
+		}
+		if o.Result == "" {
+			return false
+		}
+		if o.Result == ResultDone {
+			s.busyTick = s.tick
+		}
+		switch r := o.region; {
+		case o.Kind == MoveReplica && o.Result == ResultDone:
+			r.left, r.leftAt, r.changedAt = o.from, s.now, s.now
+		case o.Kind == TransferLeader:
+			r.transferAfter = s.tick + transferTicks
+		}
+		o.region.operator, o.region.last = nil, o
+		s.round.Finished = append(s.round.Finished, *o)
+		return true
+	})
+	s.finished = append(s.finished, s.round.Finished...)
+	s.finished = s.finished[max(0, len(s.finished)-historyMax):]
+}
+
+// result returns how an operator has ended, or "" if it goes on.
+func (s *scheduler) result(o *Operator) string {
+	r, age := o.region, s.tick-o.beganTick
+	gone, requested := r.listedTick != s.tick, r.requestedTick == s.tick
+	switch {
+	case o.Kind == MergeRegions && gone, o.Kind == TransferLeader && r.leader == o.to, o.Kind == SplitRegion && r.spanTick > o.beganTick:
+		return ResultDone
+	case o.Kind == MergeRegions:
+		if !requested && age >= staleTicks {
+			return "the merge was refused or canceled"
+		}
+	case gone || requested:
+		return resultOverridden
+	case o.Kind == MoveReplica:
+		return moveResult(o, age)
+	case o.Kind == TransferLeader && age >= transferTicks, o.Kind == SplitRegion && age >= splitTicks:
+		return resultTimeout
+	}
+	return ""
+}
+
+// moveResult is result for a move. Once the operator has ended, the planner completes a joint configuration and
+// removes whichever replica is a learner.
+func moveResult(o *Operator, age int) string {
+	_, remains := o.region.PeerOn(o.From)
+	target, added := o.region.PeerOn(o.To)
+	switch votes := added && target.Role != pdpb.Learner; {
+	case votes && !remains:
+		return ResultDone
+	case !remains || votes && o.region.HasRole(o.From, pdpb.Voter):
+		return "the region's replicas changed"
+	case !o.to.alive || !o.to.staying:
+		return "the target store is unavailable"
+	case age >= stallTicks && (!added || o.region.leader == nil):
+		return resultTimeout
+	}
+	return ""
+}
+
+// requestOperators repeats the requests of unfinished transfers and splits.
+func (s *scheduler) requestOperators() {
+	for _, o := range s.running {
+		if o.Kind == SplitRegion {
+			s.requestSplit(o)
+		} else if to, ok := o.region.PeerOn(o.To); ok && o.Kind == TransferLeader {
+			s.round.Steps = append(s.round.Steps, Step{Group: o.Group, Leader: o.From, TransferTo: to.Replica, Optional: true})
+		}
+	}
+}

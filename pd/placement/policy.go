@@ -1,0 +1,74 @@
+package placement
+
+import "time"
+
+// Policy configures the scheduler. That of the node which leads the placement group applies.
+type Policy struct {
+	// Interval is the length of a tick, in which the scheduler gathers statistics and decides once.
+	Interval time.Duration
+	// RepairAfter is how long a store is unreachable before its replicas are replaced; zero for never.
+	RepairAfter time.Duration
+	// Rest is how long a manual placement stands, a replica stays away from a store that it left, and a region
+	// is cold and unchanged before it is merged (K2).
+	Rest time.Duration
+	// SplitBytes is the size above which a region is split; zero for never.
+	SplitBytes uint64
+	// LoadFloor, in requests per second, is the least load per store against which imbalance is measured. It
+	// keeps the noise of a nearly idle cluster from moving anything.
+	LoadFloor float64
+	// Colocate keeps region leaders with pd's leader while every store holds every region, until that node
+	// uses BusyShare of its processors or the cluster serves busyFloors times LoadFloor.
+	Colocate  bool
+	BusyShare float64
+}
+
+const defaultSplitBytes = 256 << 20
+
+// DefaultPolicy returns the policy of a node with default flags.
+func DefaultPolicy() Policy {
+	return Policy{
+		Interval: time.Second, RepairAfter: 5 * time.Minute, Rest: 10 * time.Minute, SplitBytes: defaultSplitBytes,
+		LoadFloor: 1000, Colocate: true, BusyShare: 0.6,
+	}
+}
+
+// regionBytes is the size to which other sizes are compared.
+func (p *Policy) regionBytes() float64 {
+	if p.SplitBytes == 0 {
+		return defaultSplitBytes
+	}
+	return float64(p.SplitBytes)
+}
+
+// partLoadMin is the least load that a split by load gives a part.
+func (p *Policy) partLoadMin() float64 { return p.LoadFloor / 20 }
+
+// Times, in ticks.
+const (
+	staleTicks     = 5   // a store's statistics are ignored after this long
+	smoothingTicks = 8   // the time constant of load averages
+	blindTicks     = 2   // after a split, reports still include the load of the old span
+	warmTicks      = 2   // after those, until the new load is trusted
+	sustainTicks   = 3   // an imbalance lasts this long before it counts
+	transferTicks  = 5   // for a leadership transfer, and between two of one region
+	refineTicks    = 7   // without an operator before a region is split because none can move
+	splitTicks     = 30  // for a split
+	retryTicks     = 60  // before a region that could not be split is tried again, or leaders gather again
+	stallTicks     = 120 // without progress before a learner is dropped (K3), and until its store is chosen again
+)
+
+// Budgets of running operators (K3).
+const (
+	copiesPerStore    = 2 // sent, and received
+	splitsPerStore    = 4
+	transfersPerStore = 32
+	transfersMax      = stepsMax / 2
+	mergesMax         = 8
+)
+
+// Shares of a disk's capacity.
+const (
+	diskAccepts  = 0.80 // balancing fills a disk no further
+	diskFull     = 0.85 // replicas move away
+	diskCritical = 0.95 // not even a repair adds a replica
+)

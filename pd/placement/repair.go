@@ -1,0 +1,157 @@
+package placement
+
+import (
+	"cmp"
+	"slices"
+)
+
+// crowding returns how many of a region's voters, except one, are in a store's zone.
+func (r *regionState) crowding(st, except *storeState) (n int) {
+	for _, v := range r.voters {
+		if v != except && v.zone == st.zone && v.zone != 0 && !v.lost {
+			n++
+		}
+	}
+	return n
+}
+
+// healthy reports whether all voters run. Only a repair moves a replica of a region that is not.
+func (r *regionState) healthy() bool {
+	return !slices.ContainsFunc(r.voters, func(st *storeState) bool { return !st.fresh })
+}
+
+// canCopy reports whether a move of a region can start now.
+func (s *scheduler) canCopy(r *regionState) bool {
+	return s.canMove() && r.free() && r.leader.sending < copiesPerStore
+}
+
+// accepts reports whether a store can take a replica and stay below a share of its disk.
+func (s *scheduler) accepts(st *storeState, r *regionState, diskMax float64) bool {
+	return st.usable() && s.tick >= st.avoidUntil && !slices.Contains(r.voters, st) && st.fullness(float64(r.bytes)) < diskMax
+}
+
+// targetScansMax bounds the searches over all stores that one rule makes in a tick.
+const targetScansMax = 1024
+
+// target returns the best store for the replica on from, or nil. It may have no budget left: waiting for it is
+// cheaper than a copy to the wrong zone.
+func (s *scheduler) target(r *regionState, from *storeState, diskMax float64) (best *storeState) {
+	var bestRank int
+	var bestScore float64
+	for _, st := range s.stores {
+		if !s.accepts(st, r, diskMax) {
+			continue
+		}
+		rank := 4*r.crowding(st, from) + 2*boolToInt(st.fullness(float64(r.bytes)) >= diskAccepts) + boolToInt(st.receiving >= copiesPerStore)
+		score := s.deviation(st, replicaLoad) + s.deviation(st, replicaBytes)
+		if best == nil || cmp.Or(rank-bestRank, cmp.Compare(score, bestScore)) < 0 {
+			best, bestRank, bestScore = st, rank, score
+		}
+	}
+	return best
+}
+
+func boolToInt(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+func (s *scheduler) move(r *regionState, from, to *storeState, reason string) {
+	if to != nil && to.receiving < copiesPerStore {
+		s.start(r, Operator{Kind: MoveReplica, from: from, to: to, Reason: reason})
+	}
+}
+
+// eachMovable calls try with the placement group and the regions that can start a move, until it has searched for
+// targetScansMax targets. Each tick begins elsewhere, so that regions without a target do not hide the others.
+func (s *scheduler) eachMovable(try func(*regionState) (searched bool)) {
+	if s.canCopy(&s.pd) {
+		try(&s.pd)
+	}
+	for i, scans := 0, 0; i < len(s.regions) && scans < targetScansMax; i++ {
+		if r := s.regions[(s.tick*targetScansMax+i)%len(s.regions)]; s.canCopy(r) && try(r) {
+			scans++
+		}
+	}
+}
+
+// repair replaces the replicas of lost stores, first in groups that have lost several. The old replica is removed
+// only once the new one votes, and the store remains a member.
+func (s *scheduler) repair() {
+	lostStores := 0
+	for _, st := range s.stores {
+		lostStores += boolToInt(st.lost)
+	}
+	for atLeast := min(lostStores, 2); atLeast > 0; atLeast-- {
+		s.eachMovable(func(r *regionState) bool {
+			var from *storeState
+			lost := 0
+			for _, st := range r.voters {
+				if st.lost {
+					from, lost = st, lost+1
+				}
+			}
+			if lost >= atLeast {
+				s.move(r, from, s.target(r, from, diskCritical), "repair")
+			}
+			return lost >= atLeast
+		})
+	}
+}
+
+// crowded returns the fullest voter in the zone that has most of a group's voters, and how many others are there.
+func (s *scheduler) crowded(r *regionState) (from *storeState, others int) {
+	for _, st := range r.voters {
+		n := r.crowding(st, st)
+		if n == 0 || r == &s.pd && st.id == s.self {
+			continue
+		}
+		if n > others || n == others && st.held[replicaBytes] > from.held[replicaBytes] {
+			from, others = st, n
+		}
+	}
+	return from, others
+}
+
+// spreadZones moves a replica wherever another zone has at least two fewer of its group.
+func (s *scheduler) spreadZones() {
+	if s.zones == 0 {
+		return
+	}
+	oneEach := s.usableStores()
+	slices.SortStableFunc(oneEach, func(a, b *storeState) int { return a.zone - b.zone })
+	oneEach = slices.CompactFunc(oneEach, func(a, b *storeState) bool { return a.zone == b.zone })
+	s.eachMovable(func(r *regionState) bool {
+		from, others := s.crowded(r)
+		better := func(st *storeState) bool { return st != nil && r.crowding(st, from) < others }
+		if from == nil || s.now < r.heldUntil || !r.healthy() || !slices.ContainsFunc(oneEach, better) {
+			return false
+		}
+		if to := s.target(r, from, diskAccepts); better(to) {
+			s.move(r, from, to, "zones")
+		}
+		return true
+	})
+}
+
+// relieveDisks moves large regions off full disks, a few at a time because the space comes back late.
+func (s *scheduler) relieveDisks() {
+	if !slices.ContainsFunc(s.stores, func(st *storeState) bool { return st.usable() && st.fullness(0) < diskAccepts }) {
+		return
+	}
+	for _, from := range s.stores {
+		if !from.usable() || from.fullness(0) <= diskFull {
+			continue
+		}
+		list := s.candidates(nil, from, func(r *regionState) bool { return s.canCopy(r) && r.healthy() && r.sized() && r.bytes > 0 })
+		slices.SortStableFunc(list, func(a, b *regionState) int { return cmp.Compare(b.bytes, a.bytes) })
+		for _, r := range list[:min(len(list), copiesPerStore)] {
+			to := s.target(r, from, diskAccepts)
+			if to != nil && s.canCopy(r) && from.fullness(0) > diskFull && r.crowding(to, from) <= r.crowding(from, from) {
+				s.move(r, from, to, "disk full")
+			}
+		}
+	}
+}

@@ -1,0 +1,216 @@
+package placement
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"braid/pd/membership"
+	"braid/pd/pdpb"
+	"braid/pd/pdpb/statspb"
+	"braid/raftstore/raftid"
+)
+
+const first = raftid.FirstRegion
+
+func (w *world) expectReason(region raftid.GroupID, want string) {
+	w.t.Helper()
+	x, _ := w.memory.Explain(region)
+	if got := strings.Join(x.Reasons, "\n"); !strings.Contains(got, want) {
+		w.t.Errorf("the explanation lacks %q:\n%s", want, got)
+	}
+}
+
+func TestLoadSpreadsWithinAMinute(t *testing.T) {
+	for _, stores := range []int{4, 6, 9} {
+		for _, load := range []Load{{Writes: 20000}, {Reads: 20000}, {Leases: 20000}} {
+			for seed := range uint64(2) {
+				t.Run(fmt.Sprint(stores, load, seed), func(t *testing.T) {
+					w := newWorld(t, stores, 1, simRegion{bytes: 100 << 20, load: load})
+					w.rng = rand.New(rand.NewPCG(seed, 0))
+					w.converge(time.Minute)
+					held := w.holdings()
+					_, replicas := w.spread(held, 2, replicaLoad)
+					_, leaders := w.spread(held, 2, leaderLoad)
+					if replicas > 0.15 || leaders > 0.3 || len(w.dir.Regions) > 2*stores || (held[1][leaderCount] == 0) != (stores == 9) {
+						t.Errorf("%d regions: %v", len(w.dir.Regions), held)
+					}
+					w.expectQuiet(15 * time.Minute)
+				})
+			}
+		}
+	}
+}
+
+func TestGrowFromThreeToSix(t *testing.T) {
+	for seed := uint64(0); seed < 20; seed += 3 {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			w := newWorld(t, 3, 1, simRegion{bytes: (2800 + 70*seed) << 20, load: Load{Writes: 200 * float64(seed)}})
+			w.rng = rand.New(rand.NewPCG(seed, 0))
+			w.converge(time.Minute)
+			for id := range raftid.StoreID(3) {
+				w.join(id+4, false)
+				w.advance(5 * time.Second)
+			}
+			w.converge(5 * time.Minute)
+			w.expectEven(1, 0.15, replicaBytes, leaderCount)
+			w.expectQuiet(15 * time.Minute)
+		})
+	}
+}
+
+func TestLightOrBriefLoadMovesNothing(t *testing.T) {
+	w := newWorld(t, 9, 1, simRegion{bytes: 1 << 20, load: Load{Writes: 50}})
+	w.expectQuiet(time.Minute)
+	w.regions[first].load.Writes = 20000
+	w.expectQuiet(time.Second)
+	w.regions[first].load.Writes = 50
+	w.expectQuiet(time.Minute)
+}
+
+func TestHotSpotIsReported(t *testing.T) {
+	for _, outcome := range []statspb.SplitResponse_Outcome{statspb.SplitResponse_HOT_KEY, statspb.SplitResponse_APPEND_POINT} {
+		w := newWorld(t, 6, 1, simRegion{load: Load{Writes: 9000}, outcome: outcome})
+		w.advance(10 * time.Minute)
+		if s, _ := w.memory.Status(); len(s.HotSpots) != 1 || s.Started > 10 || w.done != [numOperatorKinds]int{} {
+			t.Errorf("%v: %+v", outcome, s)
+		}
+		w.expectReason(first, splitFailures[outcome]+`: "hot"`)
+	}
+}
+
+func TestRepair(t *testing.T) {
+	w := newWorld(t, 6, 12, simRegion{bytes: 1 << 20})
+	w.down[2] = true
+	w.advance(4 * time.Minute)
+	w.expectReason(first, "repair begins in 1m")
+	w.down[2] = false
+	w.advance(2 * time.Second)
+	w.down[2] = true
+	w.advance(4 * time.Minute)
+	w.expect(pdpb.Command{Kind: pdpb.PauseScheduler}, nil)
+	if w.advance(4 * time.Minute); w.copies != 0 {
+		t.Fatalf("%d replicas were copied early or while paused", w.copies)
+	}
+	w.expect(pdpb.Command{Kind: pdpb.ResumeScheduler}, nil)
+	w.converge(time.Minute)
+	w.settle()
+	if _, member := w.dir.Cluster.Member(2); !member || membership.HasReplicas(&w.dir, 2) || w.copies != 6+1 {
+		t.Errorf("after %d copies:\n%v", w.copies, &w.dir)
+	}
+}
+
+func TestLostStoreKeepsItsVoteWithoutAReplacement(t *testing.T) {
+	w := newWorld(t, 3, 1, simRegion{})
+	w.down[3] = true
+	w.expectQuiet(10 * time.Minute)
+	w.expectReason(first, "is lost")
+	w.settle()
+}
+
+func TestStalledLearnerIsReplaced(t *testing.T) {
+	for name, begin := range map[string]func(*world){
+		"repair": func(w *world) { w.down[3], w.policy.RepairAfter = true, time.Second },
+		"drain":  func(w *world) { w.expect(pdpb.Command{Kind: pdpb.DrainMember, Member: 3}, nil) },
+	} {
+		w := newWorld(t, 5, 1, simRegion{})
+		w.slow[4] = true
+		begin(w)
+		if w.advance(time.Minute); !w.descriptor(first).HasRole(4, pdpb.Learner) {
+			t.Fatalf("%s: no learner on the slow store: %v", name, w.descriptor(first))
+		}
+		w.advance(2 * time.Minute)
+		if d := w.descriptor(first); len(d.Peers) != 3 || !d.HasRole(5, pdpb.Voter) {
+			t.Errorf("%s: %v", name, d)
+		}
+	}
+}
+
+func TestFullDiskIsRelieved(t *testing.T) {
+	w := newWorld(t, 5, 50, simRegion{bytes: 100 << 20})
+	w.store(2).DiskCapacity = 3100 << 20
+	w.converge(time.Minute)
+	if share := float64(w.store(2).DiskUsed) / (3100 << 20); share > diskFull || share < 0.75 {
+		t.Errorf("the disk is %.2f full", share)
+	}
+	w.expectQuiet(15 * time.Minute)
+}
+
+func TestDrainKeepsZonesApart(t *testing.T) {
+	w := newWorld(t, 6, 12, simRegion{})
+	w.setZones(3)
+	w.converge(time.Minute)
+	w.expect(pdpb.Command{Kind: pdpb.DrainMember, Member: 6}, nil)
+	w.converge(time.Minute)
+	if w.expectZones(3); w.copies != 6 {
+		t.Errorf("%d copies for 6 replicas", w.copies)
+	}
+}
+
+func TestManualPlacementStands(t *testing.T) {
+	w := newWorld(t, 4, 1, simRegion{})
+	w.setZones(3)
+	w.advance(5 * time.Second)
+	w.expect(pdpb.Command{Kind: pdpb.StartMove, Move: pdpb.Move{Group: first, From: 3, To: 4}}, nil)
+	w.expectQuiet(9 * time.Minute)
+	w.expectZones(2)
+	w.expectReason(first, "placed manually")
+	w.advance(2 * time.Minute)
+	w.expectZones(3)
+}
+
+func TestColocation(t *testing.T) {
+	w := newWorld(t, 3, 6, simRegion{})
+	for _, step := range []struct{ cpu, writes, led float64 }{
+		{0.1, 100, 6}, {0.9, 1000, 2}, {0.2, 1000, 2}, {0.1, 100, 6}, {0.1, 5000, 2},
+	} {
+		w.store(1).Cpu = step.cpu
+		for _, x := range w.regions {
+			x.load.Writes = step.writes
+		}
+		if w.advance(2 * time.Minute); w.holdings()[1][leaderCount] != step.led {
+			t.Fatalf("%+v: %v", step, w.holdings())
+		}
+	}
+}
+
+func TestMergesKeepManualBoundaries(t *testing.T) {
+	w := newWorld(t, 6, 2, simRegion{bytes: 10 << 20, load: Load{Writes: 9000}})
+	manual := w.dir.Regions[1].Span.Start
+	w.converge(time.Minute)
+	w.expectQuiet(20 * time.Minute)
+	for _, x := range w.regions {
+		x.load = Load{}
+	}
+	w.expectQuiet(10 * time.Minute)
+	if w.advance(time.Hour); w.done[MergeRegions] < 4 || len(w.dir.Regions) != 2 || !slices.Equal(w.dir.Regions[1].Span.Start, manual) {
+		t.Errorf("after %d merges:\n%v", w.done[MergeRegions], &w.dir)
+	}
+	if n := len(w.memory.scheduler.regionByID); n != 2 {
+		t.Errorf("%d regions are remembered", n)
+	}
+}
+
+func TestNewPDLeaderFinishesOrDropsMoves(t *testing.T) {
+	w := newWorld(t, 3, 60, simRegion{bytes: 100 << 20})
+	w.join(4, false)
+	for i := range 20 {
+		w.advance(5*time.Second + time.Duration(i)*time.Second/4)
+		w.term++
+	}
+	w.converge(2 * time.Minute)
+	w.settle()
+	w.expectEven(1, 0.1, replicaBytes, leaderCount)
+}
+
+func TestLevelOneOnlySplitsAndTransfers(t *testing.T) {
+	w := newWorld(t, 5, 1, simRegion{bytes: 1 << 30, load: Load{Writes: 9000}})
+	w.dir.Cluster = nil
+	w.converge(3 * time.Minute)
+	if w.copies != 0 || w.done[SplitRegion] == 0 || w.done[TransferLeader] == 0 {
+		t.Errorf("%d copies, operators %v", w.copies, w.done)
+	}
+}

@@ -1,0 +1,317 @@
+package placement
+
+import (
+	"bytes"
+	"maps"
+	"slices"
+	"time"
+
+	"braid/pd/membership"
+	"braid/pd/pdpb"
+	"braid/pd/pdpb/statspb"
+	"braid/raftstore/raftid"
+)
+
+// StatsPoll asks a store for its statistics. The response goes to Memory.ObserveStats.
+type StatsPoll struct {
+	Store   raftid.StoreID
+	Request *statspb.StatsRequest
+}
+
+// Load is requests per second.
+type Load struct{ Writes, Reads, Leases float64 }
+
+func (l Load) total() float64 { return l.Writes + l.Reads + l.Leases }
+
+// plus returns l + factor*o.
+func (l Load) plus(o Load, factor float64) Load {
+	return Load{l.Writes + factor*o.Writes, l.Reads + factor*o.Reads, l.Leases + factor*o.Leases}
+}
+
+type storeState struct {
+	id raftid.StoreID
+
+	// As reported. generation counts full reports, each of which replaces all earlier ones.
+	sequence, generation   uint64
+	reportedTick           int
+	zoneName               string
+	diskUsed, diskCapacity float64
+	cpu                    float64
+
+	aliveAt    time.Duration
+	avoidUntil int // a tick, after a learner stalled here
+
+	// As of this tick.
+	zone               int // from 1; zero for none
+	alive, fresh, lost bool
+	staying            bool // a voting member that is not draining
+	// The rest counts running operators as done (K2).
+	held, share              amounts
+	regions, busy            []*regionState // with a voter here; those of them with far more load than most
+	diskChange               float64
+	receiving, sending       int
+	splitting, transfersAway int
+}
+
+// usable reports whether the store takes part in balancing.
+func (st *storeState) usable() bool { return st.staying && st.alive && st.fresh }
+
+// fullness returns the share of the disk in use after so many more bytes.
+func (st *storeState) fullness(more float64) float64 {
+	if st.diskCapacity == 0 {
+		return 0
+	}
+	return (st.diskUsed + st.diskChange + more) / st.diskCapacity
+}
+
+// replicaReport is the last report on a replica that leads or serves requests.
+type replicaReport struct {
+	store      *storeState
+	generation uint64
+	leading    bool
+	load       Load
+}
+
+type regionState struct {
+	*pdpb.Descriptor // nil until a directory lists the region
+	listedTick       int
+	spanTick         int    // when its present span was first seen,
+	spanEpoch        uint64 // and at which epoch
+
+	reports          []replicaReport
+	bytes, sizeEpoch uint64
+	// sum and clusterSum are moving averages, since spanTick, of its load and of the cluster's. Their ratio makes
+	// young and old regions comparable while the cluster's load changes.
+	sum        Load
+	clusterSum float64
+
+	// As of this tick. leader and voters count a running operator as done.
+	load    Load
+	amounts amounts
+	leader  *storeState
+	voters  []*storeState
+	// regular is set if the planner has nothing to do for the region.
+	regular       bool
+	requestedTick int // when the member table last had a move or merge of it
+
+	operator, last *Operator // running, and finished
+	heldUntil      time.Duration
+	changedAt      time.Duration // when it was last split, moved or warm
+	left           *storeState   // by its last move,
+	leftAt         time.Duration // at this time
+	transferAfter  int           // a tick
+	unsplit        [numSplitCauses]*failedSplit
+}
+
+func (r *regionState) sized() bool { return r.sizeEpoch >= r.spanEpoch }
+
+// measured reports whether a region's leader, size and load are known.
+func (s *scheduler) measured(r *regionState) bool {
+	return r.leader != nil && r.sized() && s.tick-r.spanTick >= blindTicks+warmTicks-1
+}
+
+// free reports whether an operator can start on a region.
+func (r *regionState) free() bool { return r.regular && r.operator == nil && r.leader != nil }
+
+// balanceable reports whether a region may be moved merely to even out the stores.
+func (s *scheduler) balanceable(r *regionState) bool {
+	return r.free() && s.measured(r) && s.now >= r.heldUntil
+}
+
+func (s *scheduler) region(id raftid.GroupID) *regionState {
+	if id == raftid.PDGroup {
+		return &s.pd
+	}
+	r := s.regionByID[id]
+	if r == nil {
+		r = &regionState{}
+		s.regionByID[id] = r
+	}
+	return r
+}
+
+// ObserveStats takes the response to a StatsPoll.
+func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
+	s := m.scheduler
+	if s == nil {
+		return
+	}
+	st := s.storeByID[store]
+	if st == nil || !stats.Full && stats.Sequence != st.sequence+1 {
+		return // the next response is full
+	}
+	if stats.Full {
+		st.generation++
+	}
+	st.sequence, st.reportedTick, st.zoneName, st.cpu = stats.Sequence, s.tick, stats.Zone, stats.Cpu
+	st.diskUsed, st.diskCapacity = float64(stats.DiskUsed), float64(stats.DiskCapacity)
+	for _, x := range stats.Regions {
+		r := s.region(raftid.GroupID(x.Region))
+		r.reports = slices.DeleteFunc(r.reports, func(o replicaReport) bool { return o.store == st })
+		if load := (Load{float64(x.Writes), float64(x.Reads), float64(x.Leases)}); x.Leading || load.total() > 0 {
+			r.reports = append(r.reports, replicaReport{st, st.generation, x.Leading, load})
+		}
+		if x.Bytes != nil && x.Epoch >= r.sizeEpoch {
+			r.bytes, r.sizeEpoch = *x.Bytes, x.Epoch
+		}
+	}
+}
+
+func (s *scheduler) members() (members []pdpb.Member) {
+	if c := s.dir.Cluster; c != nil {
+		return c.Members
+	}
+	for _, store := range s.dir.Stores {
+		members = append(members, pdpb.Member{Store: store})
+	}
+	return members
+}
+
+// trackStores brings the stores up to date and polls them.
+func (s *scheduler) trackStores(alive func(raftid.StoreID) bool) {
+	for _, st := range s.stores {
+		st.alive, st.fresh = false, false // unless it is still a member
+	}
+	known, zones := s.storeByID, map[string]int{"": 0}
+	s.stores, s.storeByID = s.stores[:0], make(map[raftid.StoreID]*storeState, len(known))
+	for _, m := range s.members() {
+		st := known[m.ID]
+		if st == nil {
+			st = &storeState{id: m.ID, aliveAt: s.now}
+		}
+		s.stores, s.storeByID[m.ID] = append(s.stores, st), st
+		if st.alive = alive(m.ID); st.alive {
+			st.aliveAt = s.now
+			s.round.Stats = append(s.round.Stats, StatsPoll{m.ID, &statspb.StatsRequest{Since: st.sequence}})
+		}
+		st.staying = m.CanVote() && !m.Draining
+		st.fresh = st.alive && st.generation > 0 && s.tick-st.reportedTick <= staleTicks
+		st.lost = s.policy.RepairAfter > 0 && s.now-st.aliveAt >= s.policy.RepairAfter
+		if _, ok := zones[st.zoneName]; !ok {
+			zones[st.zoneName] = len(zones)
+		}
+		st.zone = zones[st.zoneName]
+	}
+	s.zones = len(zones) - 1
+}
+
+// trackRegions brings the regions up to date with the directory and the reports.
+func (s *scheduler) trackRegions() {
+	if c := s.dir.Cluster; c != nil {
+		for _, m := range c.Moves {
+			s.region(m.Group).requestedTick = s.tick
+		}
+		for _, m := range c.Merges {
+			s.region(m.Left).requestedTick, s.region(m.Right).requestedTick = s.tick, s.tick
+		}
+		s.trackPeers(&s.pd, &c.PD, s.votersWanted(raftid.PDGroup))
+		s.pd.leader = s.storeByID[s.self]
+	}
+	want, total := s.votersWanted(raftid.FirstRegion), 0.0
+	s.regions = s.regions[:0]
+	for i := range s.dir.Regions {
+		d := &s.dir.Regions[i]
+		r := s.region(d.ID)
+		if r.Descriptor == nil || r.Epoch != d.Epoch && !bytes.Equal(r.Span.End, d.Span.End) {
+			r.spanTick, r.spanEpoch, r.changedAt, r.sum, r.clusterSum = s.tick, d.Epoch, s.now, Load{}, 0
+			clear(r.unsplit[:])
+		}
+		s.trackPeers(r, d, want)
+		r.readReports()
+		total += r.load.total()
+		s.regions = append(s.regions, r)
+	}
+	s.smooth(total)
+	if s.tick%retryTicks == 0 && len(s.regionByID) > len(s.regions) {
+		// A region that stores report on may be one that the directory does not list yet.
+		maps.DeleteFunc(s.regionByID, func(_ raftid.GroupID, r *regionState) bool {
+			return r.listedTick != s.tick && (r.Descriptor != nil || !slices.ContainsFunc(r.reports, replicaReport.current))
+		})
+	}
+}
+
+// votersWanted returns N1's count, or zero at level 1.
+func (s *scheduler) votersWanted(group raftid.GroupID) int {
+	if s.dir.Cluster == nil {
+		return 0
+	}
+	return min(membership.VotingMembers(s.dir.Cluster), membership.VotersMax(s.dir, group))
+}
+
+func (s *scheduler) trackPeers(r *regionState, d *pdpb.Descriptor, want int) {
+	r.Descriptor, r.listedTick, r.voters, r.regular = d, s.tick, r.voters[:0], r.requestedTick != s.tick
+	for _, p := range d.Peers {
+		switch st := s.storeByID[p.Store]; {
+		case st == nil:
+			r.regular = false
+		case p.Role == pdpb.Voter || p.Role == pdpb.Incoming:
+			r.voters = append(r.voters, st)
+			r.regular = r.regular && p.Role == pdpb.Voter && st.staying
+		case p.Role == pdpb.Demoting || st.staying: // a learner member's replica may stay as it is for ever
+			r.regular = false
+		}
+	}
+	r.regular = r.regular && (want == 0 || len(r.voters) == want)
+}
+
+func (x replicaReport) current() bool { return x.generation == x.store.generation }
+
+// readReports sets the leader, and the load of the last interval.
+func (r *regionState) readReports() {
+	r.load, r.leader = Load{}, nil
+	for _, x := range r.reports {
+		if x.store.fresh && x.current() {
+			if r.load = r.load.plus(x.load, 1); x.leading {
+				r.leader = x.store
+			}
+		}
+	}
+}
+
+// smooth replaces each region's load by its recent share of the cluster's recent load.
+func (s *scheduler) smooth(total float64) {
+	const weight, negligible = 1.0 / smoothingTicks, 1e-3
+	if s.total += weight * (total - s.total); s.total < negligible {
+		s.total = 0
+	}
+	s.fading = total < s.total/4
+	for _, r := range s.regions {
+		if s.tick-r.spanTick >= blindTicks {
+			r.sum = r.sum.plus(r.load.plus(r.sum, -1), weight)
+			r.clusterSum += weight * (total - r.clusterSum)
+		}
+		if r.load = (Load{}); r.sum.total() < negligible {
+			r.sum = Load{}
+		} else {
+			r.load = r.load.plus(r.sum, s.total/r.clusterSum)
+		}
+	}
+}
+
+// tally adds up what each store will hold once the running operators are done.
+func (s *scheduler) tally() {
+	for _, st := range s.stores {
+		st.held, st.regions, st.busy = amounts{}, st.regions[:0], st.busy[:0]
+		st.diskChange, st.receiving, st.sending, st.splitting, st.transfersAway = 0, 0, 0, 0, 0
+	}
+	s.unsettled, s.count = 0, [numOperatorKinds]int{}
+	busy := 4 * s.total / float64(len(s.regions))
+	for _, r := range s.regions {
+		r.amounts = s.amountsOf(r)
+		for _, st := range r.voters {
+			st.held.add(&r.amounts, replicaDimensions, 1)
+			if st.regions = append(st.regions, r); r.load.total() > busy {
+				st.busy = append(st.busy, r)
+			}
+		}
+		if r.leader != nil {
+			r.leader.held.add(&r.amounts, leaderDimensions, 1)
+		}
+		if r.operator == nil && !s.measured(r) {
+			s.unsettled++
+		}
+	}
+	for _, o := range s.running {
+		s.charge(o)
+	}
+}

@@ -1,0 +1,255 @@
+package placement
+
+import (
+	"encoding/binary"
+	"math"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"braid/pd/membership"
+	"braid/pd/order"
+	"braid/pd/pdpb"
+	"braid/pd/pdpb/statspb"
+	"braid/raftstore/raftid"
+)
+
+// world simulates placement: descriptors, sizes and noisy load, without Raft or data. Store 1 leads pd.
+type world struct {
+	*model
+	policy  Policy
+	term    uint64
+	rng     *rand.Rand
+	regions map[raftid.GroupID]*simRegion
+	nextID  raftid.GroupID
+	stores  map[raftid.StoreID]*statspb.StoreStats // zone, disk capacity and CPU
+	done    [numOperatorKinds]int
+}
+
+type simRegion struct {
+	index    int // in the directory
+	bytes    uint64
+	load     Load
+	outcome  statspb.SplitResponse_Outcome // of a split by load, unless it succeeds
+	copiedAt time.Duration                 // when its learner is a copy
+	asked    int                           // for a split
+}
+
+const copyBytesPerSecond = 100 << 20
+
+func simKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
+
+func newWorld(t testing.TB, stores, regions int, each simRegion) *world {
+	w := &world{
+		model: newModel(t, stores, 3, regions), policy: DefaultPolicy(), rng: rand.New(rand.NewPCG(1, 1)),
+		regions: map[raftid.GroupID]*simRegion{}, stores: map[raftid.StoreID]*statspb.StoreStats{}, nextID: raftid.GroupID(regions + 10),
+	}
+	width := math.MaxUint64 / uint64(regions)
+	for i := range w.dir.Regions {
+		d := &w.dir.Regions[i]
+		d.Span.Start, d.Span.End = simKey(uint64(i)*width), simKey(uint64(i+1)*width)
+		w.regions[d.ID] = new(each)
+	}
+	w.reindex()
+	return w
+}
+
+func (w *world) store(id raftid.StoreID) *statspb.StoreStats {
+	if w.stores[id] == nil {
+		w.stores[id] = &statspb.StoreStats{}
+	}
+	return w.stores[id]
+}
+
+func (w *world) reindex() {
+	for i := range w.dir.Regions {
+		w.regions[w.dir.Regions[i].ID].index = i
+	}
+}
+
+func (w *world) descriptor(id raftid.GroupID) *pdpb.Descriptor {
+	if id == raftid.PDGroup {
+		return &w.dir.Cluster.PD
+	}
+	return &w.dir.Regions[w.regions[id].index]
+}
+
+func (w *world) plan() Round {
+	v := w.view()
+	v.Directory, v.Policy, v.Self, v.Term = new(w.dir), &w.policy, 1, w.term
+	return Plan(v, &w.memory, w.now)
+}
+
+// advance runs four rounds a second while there is work.
+func (w *world) advance(d time.Duration) {
+	for end := w.now + d; w.now < end; {
+		w.carryOut(w.plan())
+	}
+}
+
+func (w *world) carryOut(r Round) {
+	if len(r.Stats) > 0 {
+		w.dir.Regions = slices.Clone(w.dir.Regions) // the scheduler keeps the directory of its last tick
+	}
+	for _, s := range r.Steps {
+		if w.executeOn(w.descriptor(s.Group), s); s.Change.Kind == pdpb.AddLearner && s.Group != raftid.PDGroup {
+			x := w.regions[s.Group]
+			x.copiedAt = w.now + time.Duration(x.bytes)*time.Second/copyBytesPerSecond
+		}
+	}
+	for _, p := range r.Polls {
+		for _, id := range p.Groups {
+			if x := w.regions[id]; x == nil || w.now >= x.copiedAt {
+				w.memory.Observe(w.report(w.descriptor(id)))
+			}
+		}
+	}
+	for _, s := range r.Splits {
+		w.split(s.Request)
+	}
+	for _, cmd := range r.Commands {
+		if cmd.Kind == pdpb.StartMerge {
+			w.merge(cmd.Merge)
+		} else {
+			w.dir.Cluster, _ = membership.Apply(&w.dir, &cmd, order.Mutants{})
+		}
+	}
+	for _, o := range r.Finished {
+		w.done[o.Kind] += boolToInt(o.Result == ResultDone)
+	}
+	if len(r.Stats) > 0 {
+		w.sendStats(r.Stats)
+	}
+	if w.now += w.policy.Interval / 4; r.Idle() {
+		w.now, _ = w.memory.Due()
+	}
+}
+
+func (w *world) sendStats(polls []StatsPoll) {
+	for _, p := range polls {
+		st := w.store(p.Store)
+		st.Full, st.Regions, st.DiskUsed = true, st.Regions[:0], 0
+	}
+	swing := 0.7 + 0.6*w.rng.Float64()
+	for i := range w.dir.Regions {
+		d := &w.dir.Regions[i]
+		x := w.regions[d.ID]
+		if l := w.leaders[d.ID]; l == 0 || w.down[l] {
+			w.report(d) // elects a leader
+		}
+		for _, p := range d.Peers {
+			w.store(p.Store).DiskUsed += x.bytes
+		}
+		if leader := w.leaders[d.ID]; !w.down[leader] {
+			l, st := Load{}.plus(x.load, swing*(0.95+0.1*w.rng.Float64())), w.store(leader)
+			st.Regions = append(st.Regions, &statspb.RegionStats{
+				Region: uint64(d.ID), Epoch: d.Epoch, Leading: true, Bytes: &x.bytes, Writes: float32(l.Writes), Reads: float32(l.Reads), Leases: float32(l.Leases),
+			})
+		}
+	}
+	for _, p := range polls {
+		w.memory.ObserveStats(p.Store, w.store(p.Store))
+	}
+}
+
+// split takes three requests, as sampling does, and misses equal parts by up to 4%.
+func (w *world) split(req *statspb.SplitRequest) {
+	id := raftid.GroupID(req.Region)
+	x := w.regions[id]
+	if x.asked++; x.asked%3 != 0 {
+		return
+	}
+	if req.LoadParts > 0 && x.outcome != 0 {
+		w.memory.ObserveSplit(req, &statspb.SplitResponse{Outcome: x.outcome, Keys: [][]byte{[]byte("hot")}})
+		return
+	}
+	for parts := max(2, uint64(req.LoadParts)); parts > 1; parts-- {
+		d := w.descriptor(id)
+		start, end := binary.BigEndian.Uint64(d.Span.Start), binary.BigEndian.Uint64(d.Span.End)
+		w.nextID++
+		left, right := d.Split(simKey(end-(end-start)/parts), w.nextID, 1, 1)
+		*d, right.AutoSplit = left, true
+		w.dir.Regions = slices.Insert(w.dir.Regions, x.index+1, right)
+		share := (0.96 + 0.08*w.rng.Float64()) / float64(parts)
+		child := &simRegion{bytes: uint64(share * float64(x.bytes)), load: Load{}.plus(x.load, share)}
+		x.bytes, x.load = x.bytes-child.bytes, x.load.plus(child.load, -1)
+		w.regions[right.ID], w.leaders[right.ID] = child, w.leaders[id]
+	}
+	w.reindex()
+}
+
+func (w *world) merge(m pdpb.Merge) {
+	d, left, right := w.descriptor(m.Left), w.regions[m.Left], w.regions[m.Right]
+	w.nextID++
+	d.ID, d.Span.End = w.nextID, w.descriptor(m.Right).Span.End
+	w.regions[d.ID] = &simRegion{bytes: left.bytes + right.bytes, load: left.load.plus(right.load, 1)}
+	w.dir.Regions = slices.Delete(w.dir.Regions, right.index, right.index+1)
+	w.reindex()
+}
+
+// holdings returns what each store really holds, whatever the scheduler believes.
+func (w *world) holdings() map[raftid.StoreID]amounts {
+	held := map[raftid.StoreID]amounts{}
+	for _, d := range w.dir.Regions {
+		x := w.regions[d.ID]
+		a := amounts{x.load.Writes + (x.load.Reads+x.load.Leases)/3, float64(x.bytes), x.load.Writes + x.load.Leases, 1}
+		for _, p := range d.Peers {
+			sum := held[p.Store]
+			if sum.add(&a, replicaDimensions, 1); w.leaders[d.ID] == p.Store {
+				sum.add(&a, leaderDimensions, 1)
+			}
+			held[p.Store] = sum
+		}
+	}
+	return held
+}
+
+// expectEven checks that the running stores from first on are within a tolerance of their mean.
+func (w *world) expectEven(first raftid.StoreID, tolerance float64, ds ...dimension) {
+	w.t.Helper()
+	held := w.holdings()
+	for _, d := range ds {
+		low, high := w.spread(held, first, d)
+		w.t.Logf("%v: %+.0f%% to %+.0f%% of the mean", d, 100*low, 100*high)
+		if max(-low, high) > tolerance {
+			w.t.Errorf("%v is uneven after %v, with %d regions", d, w.now, len(w.dir.Regions))
+		}
+	}
+}
+
+func (w *world) spread(held map[raftid.StoreID]amounts, first raftid.StoreID, d dimension) (low, high float64) {
+	var values []float64
+	var sum float64
+	for _, m := range w.dir.Cluster.Members {
+		if m.ID >= first && !w.down[m.ID] {
+			values, sum = append(values, held[m.ID][d]), sum+held[m.ID][d]
+		}
+	}
+	mean := sum / float64(len(values))
+	return slices.Min(values)/mean - 1, slices.Max(values)/mean - 1
+}
+
+// converge advances until no operator has run for half a minute.
+func (w *world) converge(limit time.Duration) {
+	w.t.Helper()
+	began, busy := w.now, w.now
+	for w.now-busy < 30*time.Second {
+		if w.advance(w.policy.Interval); len(w.memory.scheduler.running) > 0 {
+			if busy = w.now; busy-began > limit {
+				w.t.Fatalf("after %v, operators still run: %v", limit, w.memory.scheduler.running[0])
+			}
+		}
+	}
+	w.t.Logf("quiet after %v with %d regions; moves, transfers, splits and merges so far: %v", busy-began, len(w.dir.Regions), w.done)
+}
+
+func (w *world) expectQuiet(d time.Duration) {
+	w.t.Helper()
+	before, _ := w.memory.Status()
+	w.advance(d)
+	if after, _ := w.memory.Status(); after.Started != before.Started {
+		last := after.Operators[len(after.Operators)-1]
+		w.t.Errorf("%d operators started, the last at %v: %v", after.Started-before.Started, last.Began, &last)
+	}
+}
