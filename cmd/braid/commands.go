@@ -37,7 +37,7 @@ func runCommand(args []string, stdout, stderr io.Writer) int {
 	root.SetErr(stderr)
 	root.SetArgs(args)
 	root.SetFlagErrorFunc(flagError)
-	root.AddCommand(regionCommand(), storeCommand(), pdCommand(), clusterCommand(), restoreCommand(), recoverCommand(), benchCommand(), combineOrderCommand())
+	root.AddCommand(regionCommand(), storeCommand(), operatorCommand(), schedulerCommand(), pdCommand(), clusterCommand(), restoreCommand(), recoverCommand(), benchCommand(), combineOrderCommand())
 	err := root.ExecuteContext(context.Background())
 	if err == nil {
 		return exitOK
@@ -197,7 +197,7 @@ func regionCommand() *cobra.Command {
 				return nil
 			})
 		}}
-	cmd := group("region", "see regions, split and merge them, and move their leadership or replicas", list, split, transfer, moveCommand(&f), mergeCommand(&f))
+	cmd := group("region", "see regions, split and merge them, and move their leadership or replicas", list, split, transfer, moveCommand(&f), explainCommand(&f), mergeCommand(&f))
 	f.register(cmd)
 	return cmd
 }

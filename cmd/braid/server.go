@@ -306,6 +306,8 @@ Usage:
   braid region list|split|transfer|move
                                 see regions, split them, move their leadership or replicas
   braid store list|drain        list stores, move all replicas off one
+  braid scheduler status|...    see the stores' load, pause and resume automatic placement
+  braid operator list           see what the scheduler is changing
   braid pd status|transfer      see the placement group, move its leadership
   braid cluster start|status|add|remove|stop
                                 try out a cluster of several nodes on this machine

@@ -1,0 +1,67 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/config"
+)
+
+func explainCommand(f *clientFlags) *cobra.Command {
+	return &cobra.Command{Use: "explain KEY", Short: "say why the region of a key is where it is, and why it does or does not move", Args: exactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			keys, err := config.ParseSplitKeys(args[0])
+			if err != nil || len(keys) != 1 {
+				return &config.UsageError{Msg: fmt.Sprintf(`%q is not one key; 0x... is hexadecimal, \xNN a byte, \, a comma`, args[0])}
+			}
+			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
+				pd, err := c.PD(ctx)
+				if err != nil {
+					return err
+				}
+				x, err := c.ExplainRegion(ctx, keys[0])
+				if err != nil {
+					return err
+				}
+				return printExplanation(cmd.OutOrStdout(), f.output, x, names(&pd))
+			})
+		}}
+}
+
+func printExplanation(w io.Writer, format string, x *adminpb.ExplainRegionResponse, n storeNames) error {
+	if format == "json" {
+		return printJSON(w, struct {
+			Region  uint64   `json:"region"`
+			Start   []byte   `json:"startKey"`
+			End     []byte   `json:"endKey"`
+			Voters  []uint64 `json:"voterStores"`
+			Leader  uint64   `json:"leaderStore"`
+			Bytes   uint64   `json:"bytes"`
+			Writes  float64  `json:"writesPerSecond"`
+			Reads   float64  `json:"readsPerSecond"`
+			Leases  float64  `json:"leaseRequestsPerSecond"`
+			Reasons []string `json:"reasons"`
+		}{x.Region, x.StartKey, x.EndKey, x.VoterStores, x.LeaderStore, x.Bytes, x.Writes, x.Reads, x.Leases, x.Reasons})
+	}
+	var voters []string
+	for _, store := range x.VoterStores {
+		name := n.of(store)
+		if store == x.LeaderStore {
+			name += " (leader)"
+		}
+		voters = append(voters, name)
+	}
+	text := fmt.Sprintf("region %d [%s, %s) on %s\n%s; per second %.0f writes, %.0f reads, %.0f lease requests\n", x.Region,
+		printKey(x.StartKey, "-inf"), printKey(x.EndKey, "+inf"), strings.Join(voters, ", "), mebibytes(x.Bytes), x.Writes, x.Reads, x.Leases)
+	for _, reason := range x.Reasons {
+		text += "- " + reason + "\n"
+	}
+	_, err := io.WriteString(w, text)
+	return err
+}

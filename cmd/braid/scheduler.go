@@ -1,0 +1,173 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
+)
+
+func schedulerCommand() *cobra.Command {
+	var f clientFlags
+	setPaused := func(pause bool) func(*cobra.Command, []string) error {
+		return func(cmd *cobra.Command, _ []string) error {
+			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
+				if err := c.PauseScheduler(ctx, pause); err != nil {
+					return err
+				}
+				if f.output == "json" {
+					return printJSON(cmd.OutOrStdout(), map[string]bool{"paused": pause})
+				}
+				_, err := fmt.Fprintln(cmd.OutOrStdout(), schedulerState(pause))
+				return err
+			})
+		}
+	}
+	cmd := group("scheduler", "show, pause and resume automatic placement",
+		&cobra.Command{Use: "status", Short: "show the stores' size and load, and hot spots", Args: exactArgs(0), RunE: withSchedulerStatus(&f, printScheduler)},
+		&cobra.Command{Use: "pause", Short: "start no repair, split, merge or balancing until resumed", Args: exactArgs(0), RunE: setPaused(true),
+			Long: "Start no repair, split, merge or balancing until resumed, also after restarts. Running operators\n" +
+				"finish. Membership changes, drains and manual requests are still carried out."},
+		&cobra.Command{Use: "resume", Short: "undo pause", Args: exactArgs(0), RunE: setPaused(false)})
+	f.register(cmd)
+	return cmd
+}
+
+func operatorCommand() *cobra.Command {
+	var f clientFlags
+	var all bool
+	list := &cobra.Command{Use: "list", Short: "list the running moves, leadership transfers, splits and merges", Args: exactArgs(0),
+		RunE: withSchedulerStatus(&f, func(w io.Writer, format string, st *adminpb.SchedulerStatusResponse, n storeNames) error {
+			st.Operators = slices.DeleteFunc(st.Operators, func(o *adminpb.Operator) bool { return !all && o.Result != "" })
+			return printOperators(w, format, st, n)
+		})}
+	list.Flags().BoolVar(&all, "all", false, "include the most recently finished ones")
+	cmd := group("operator", "see what the scheduler is changing", list)
+	f.register(cmd)
+	return cmd
+}
+
+func withSchedulerStatus(f *clientFlags, show func(io.Writer, string, *adminpb.SchedulerStatusResponse, storeNames) error) func(*cobra.Command, []string) error {
+	return func(cmd *cobra.Command, _ []string) error {
+		return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
+			pd, err := c.PD(ctx)
+			if err != nil {
+				return err
+			}
+			st, err := c.SchedulerStatus(ctx)
+			if err != nil {
+				return err
+			}
+			return show(cmd.OutOrStdout(), f.output, st, names(&pd))
+		})
+	}
+}
+
+func schedulerState(paused bool) string {
+	if paused {
+		return "the scheduler is paused; lost replicas are not replaced"
+	}
+	return "the scheduler is running"
+}
+
+func printOperators(w io.Writer, format string, st *adminpb.SchedulerStatusResponse, n storeNames) error {
+	type operator struct {
+		Kind    string  `json:"kind"`
+		Region  uint64  `json:"region"`
+		From    uint64  `json:"fromStore"`
+		To      uint64  `json:"toStore"`
+		Right   uint64  `json:"rightRegion"`
+		Reason  string  `json:"reason"`
+		Age     float64 `json:"ageSeconds"`
+		Result  string  `json:"result"`
+		Waiting string  `json:"waiting"`
+	}
+	out := struct {
+		Paused    bool       `json:"paused"`
+		Started   uint64     `json:"started"`
+		Operators []operator `json:"operators"`
+	}{st.Paused, st.OperatorsStarted, []operator{}}
+	var rows [][]string
+	for _, o := range st.Operators {
+		out.Operators = append(out.Operators, operator{o.Kind, o.Region, o.FromStore, o.ToStore, o.RightRegion, o.Reason, o.AgeSeconds, o.Result, o.Waiting})
+		change, age := "-", "-"
+		if o.ToStore != 0 {
+			change = n.of(o.FromStore) + " to " + n.of(o.ToStore)
+		} else if o.RightRegion != 0 {
+			change = "with " + groupName(o.RightRegion)
+		}
+		if o.AgeSeconds > 0 {
+			age = fmt.Sprintf("%.0fs", o.AgeSeconds)
+		}
+		rows = append(rows, []string{groupName(o.Region), o.Kind, change, o.Reason, age, cmp.Or(o.Result, o.Waiting, "running")})
+	}
+	if format == "json" {
+		return printJSON(w, out)
+	}
+	if err := table(w, "GROUP KIND CHANGE REASON AGE STATE", rows); err != nil {
+		return err
+	}
+	return printSchedulerSummary(w, st)
+}
+
+func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusResponse, n storeNames) error {
+	type store struct {
+		ID          uint64  `json:"id"`
+		Zone        string  `json:"zone"`
+		State       string  `json:"state"`
+		DiskShare   float64 `json:"diskShare"`
+		Bytes       uint64  `json:"bytes"`
+		Leaders     uint64  `json:"leaders"`
+		ReplicaLoad float64 `json:"replicaLoad"`
+		LeaderLoad  float64 `json:"leaderLoad"`
+	}
+	type hotSpot struct {
+		Region uint64  `json:"region"`
+		Reason string  `json:"reason"`
+		Key    []byte  `json:"key"`
+		Load   float64 `json:"load"`
+	}
+	out := struct {
+		Paused   bool      `json:"paused"`
+		Stores   []store   `json:"stores"`
+		HotSpots []hotSpot `json:"hotSpots"`
+	}{st.Paused, []store{}, []hotSpot{}}
+	var rows [][]string
+	slices.SortStableFunc(st.Stores, func(a, b *adminpb.StoreLoad) int { return cmp.Compare(n.of(a.Id), n.of(b.Id)) })
+	for _, s := range st.Stores {
+		out.Stores = append(out.Stores, store{s.Id, s.Zone, s.State, s.DiskShare, s.Bytes, s.Leaders, s.ReplicaLoad, s.LeaderLoad})
+		rows = append(rows, []string{n.of(s.Id), cmp.Or(s.Zone, "-"), s.State, fmt.Sprintf("%.0f%%", 100*s.DiskShare), mebibytes(s.Bytes),
+			fmt.Sprint(s.Leaders), fmt.Sprintf("%.0f/s", s.ReplicaLoad), fmt.Sprintf("%.0f/s", s.LeaderLoad)})
+	}
+	for _, h := range st.HotSpots {
+		out.HotSpots = append(out.HotSpots, hotSpot{h.Region, h.Reason, h.Key, h.Load})
+	}
+	if format == "json" {
+		return printJSON(w, out)
+	}
+	if err := table(w, "STORE ZONE STATE DISK SIZE LEADERS REPLICA-LOAD LEADER-LOAD", rows); err != nil {
+		return err
+	}
+	return printSchedulerSummary(w, st)
+}
+
+func mebibytes(n uint64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
+
+func printSchedulerSummary(w io.Writer, st *adminpb.SchedulerStatusResponse) error {
+	text := "\n" + schedulerState(st.Paused) + "\n"
+	for _, h := range st.HotSpots {
+		text += fmt.Sprintf("region %d serves %.0f requests/s and is not split because of %s", h.Region, h.Load, h.Reason)
+		if len(h.Key) > 0 {
+			text += ": " + printKey(h.Key, "")
+		}
+		text += "\n"
+	}
+	_, err := io.WriteString(w, text)
+	return err
+}
