@@ -32,6 +32,13 @@ func (r *replay) MergeRegions(context.Context, uint64, uint64) error { return ni
 func (r *replay) CancelMerge(context.Context, uint64) error          { return nil }
 func (r *replay) DrainStore(context.Context, uint64, bool) error     { return nil }
 
+func (r *replay) Convert(context.Context) (bool, error) {
+	if len(r.current.Cluster.Moves) > 0 {
+		return false, pdpb.RefusedChanging
+	}
+	return r.current.Cluster.Version == 1, nil
+}
+
 func (r *replay) Inspect(context.Context) (admin.View, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -97,6 +104,10 @@ func TestPlacementCommands(t *testing.T) {
 		{"region move 2 --cancel", views{copying}, 0, "move from n1 to n2 canceled"},
 		{"region move 2 --cancel", views{joint}, 1, "too late"},
 		{"region move 2 --cancel", views{view(1, n1)}, 1, "no move in progress"},
+		{"pd convert multi-group -o json", views{view(1, n1)}, 0, `"converted": true`},
+		{"pd convert multi-group", views{view(2, n1)}, 0, "already in multi-group mode"},
+		{"pd convert multi-group", views{copying}, 1, "was not converted: a member is being"},
+		{"pd convert single-group", views{view(1, n1)}, 2, "only to multi-group"},
 		{"store drain n1", views{draining(n1, n1), draining(n1, n1), draining(n2, n1), draining(n2, n2)}, 0,
 			"1 region replica(s) left\nstore n1: leaving the placement group\nstore n1: drained, 0 region replica(s)\n"},
 		{"store drain n1", views{draining(n2, n1, n2)}, 0, "it stays in the placement group"},

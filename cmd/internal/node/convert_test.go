@@ -275,3 +275,23 @@ func TestRecoverConverted(t *testing.T) {
 		check(x)
 	}
 }
+
+func TestConvertWithLearner(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 2, singleGroupMode)
+	n, learner := c.nodes[0], c.nodes[1]
+	n.listOnlyItself()
+	c.start(n)
+	id := mustDo[uint64](t)(n.n.membership.AddMember(within(t), urlStrings(learner.cfg.InitialAdvertisePeerURLs), true))
+	learner.cfg.InitialClusterState = config.ClusterExisting
+	c.start(learner)
+	n.put("a", "1")
+	learner.convert()
+	if pd := learner.n.pdGroup(); pd.ID != raftid.PDGroup || !pd.HasRole(learner.n.self, pdpb.Learner) || n.n.oracle.host.SharedFsync() {
+		t.Errorf("placement group %v, shared fsync %v", &pd, n.n.oracle.host.SharedFsync())
+	}
+	c.eventually("the learner is promoted", func() bool { return learner.n.membership.PromoteMember(within(t), id) == nil })
+	if rev := learner.put("b", "2"); rev != 3 {
+		t.Errorf("revision %d, want 3", rev)
+	}
+}
