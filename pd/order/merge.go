@@ -55,6 +55,13 @@ func (c *Core) CommitMerge(attempt pdpb.AttemptID, left, right *pdpb.Descriptor)
 	return left.Merge(right, pdpb.RegionID(attempt), term), true
 }
 
+// DirectoryThrough returns the directory, and whether it is known to include every change through a cut.
+func (c *Client) DirectoryThrough(cut pdpb.Cut) (*Directory, bool) {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.dir, c.dir != nil && c.core.stream.frames && c.core.stream.mark.Cut >= cut && c.dir.Version >= c.core.dirVersion
+}
+
 // Forget drops the report of a region that has ended.
 func (c *Cutter) Forget(id pdpb.RegionID) {
 	delete(c.slots, id)

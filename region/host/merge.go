@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"maps"
 	"math"
 	"slices"
 	"sort"
@@ -151,6 +152,32 @@ func deletePositions(batch mvcc.Batch, groups ...uint64) error {
 func (h *Host) endLocked(id pdpb.RegionID) {
 	h.mu.ended = append(h.mu.ended, &discard{region: id, replica: allReplicas})
 	h.cfg.Wake(TaskDiscard)
+}
+
+// HasOrphans reports whether a log that Start found without state is still unaccounted for.
+func (h *Host) HasOrphans() bool {
+	h.lifecycle.Lock()
+	defer h.lifecycle.Unlock()
+	return len(h.lifecycle.orphans) > 0
+}
+
+// DiscardEndedOrphans schedules the deletion of the orphans whose regions have merged. A log has no span or epoch to
+// compare, so regions must be from a directory that includes everything ordered before Start (X1).
+func (h *Host) DiscardEndedOrphans(regions []pdpb.Descriptor) {
+	h.lifecycle.Lock()
+	defer h.lifecycle.Unlock()
+	absent := maps.Clone(h.lifecycle.orphans)
+	for i := range regions {
+		delete(absent, regions[i].ID)
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, id := range slices.Sorted(maps.Keys(absent)) {
+		delete(h.lifecycle.orphans, id)
+		if h.mu.byID[id] == nil {
+			h.endLocked(id)
+		}
+	}
 }
 
 // ending reports whether a region has ended and may not have its tombstone yet.

@@ -50,14 +50,17 @@ func (h *Host) obsolete(d *pdpb.Descriptor) *discard {
 	if listed && !x.logged {
 		return nil
 	}
+	x.logged = x.logged && !h.ending(d.ID)
 	x.durable.Store(x.logged)
 	return x
 }
 
-// stop ends a running replica's group and requests.
+// stop ends a replica's group and requests.
 func (h *Host) stop(r *Replica) error {
-	if err := h.cfg.Groups.Remove(r.id); err != nil {
-		return fmt.Errorf("failed to stop the replica of region %d: %w", r.id, err)
+	if r.running {
+		if err := h.cfg.Groups.Remove(r.id); err != nil {
+			return fmt.Errorf("failed to stop the replica of region %d: %w", r.id, err)
+		}
 	}
 	r.Remove()
 	r.running = false
@@ -74,7 +77,7 @@ func (h *Host) disconnect(r *Replica) {
 	}
 }
 
-// remove stops a running replica and schedules its data to be discarded.
+// remove stops a replica and schedules its data to be discarded.
 func (h *Host) remove(r *Replica) error {
 	if err := h.stop(r); err != nil {
 		return err
@@ -135,7 +138,8 @@ func (h *Host) writeTombstones() error {
 		return nil
 	}
 	// A tombstone deletes the log. A split in it could not be replayed, and its child would lose its state in a crash.
-	if !h.cfg.Mutants.TombstoneUnflushed {
+	// A merge has flushed already.
+	if !h.cfg.Mutants.TombstoneUnflushed && slices.ContainsFunc(stopped, func(x *discard) bool { return x.replica != allReplicas }) {
 		if err := h.cfg.Engine.Flush(); err != nil {
 			return fmt.Errorf("failed to flush before removing replicas: %w", err)
 		}

@@ -70,6 +70,12 @@ func (h *Host) StartChildren(now time.Duration) (retry time.Duration, err error)
 	h.mu.Unlock()
 	e := &h.lifecycle.elections
 	for _, c := range children {
+		if h.tombstoned(c.id, c.self) { // its log was an orphan, and was deleted while the split was replayed
+			if err := h.remove(c.Replica); err != nil {
+				return 0, err
+			}
+			continue
+		}
 		d := c.Descriptor()
 		if err := h.run(c.Replica); err != nil {
 			return 0, err

@@ -239,6 +239,7 @@ func (n *Node) start(ctx context.Context) error {
 	n.wg.Go(n.regions.splitLoop)
 	n.wg.Go(n.regions.collectLoop)
 	n.wg.Go(n.regions.discardLoop)
+	n.wg.Go(n.regions.orphanLoop)
 	n.wg.Go(n.regions.flushLoop)
 	if n.order != nil {
 		n.wg.Go(func() { n.order.Run(n.ctx, n.completeThrough) })

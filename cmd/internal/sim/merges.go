@@ -1,8 +1,10 @@
 package sim
 
 import (
+	"bytes"
 	"slices"
 
+	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/region"
@@ -20,11 +22,9 @@ var mergeMutants = []Mutant{
 		func(m *mutants) { m.host.DiscardMerged = true }},
 	{"mergeunflushed", "M6", "merge", []string{"M6"},
 		func(m *mutants) { m.host.MergeUnflushed = true }},
-	{"mergelowerfloor", "M6", "mergesnap", []string{"M6", "I4", "I7"},
-		func(m *mutants) { m.region.MergeLowerFloor = true }},
 	{"silentend", "M7", "merge", []string{"M7", "I7"},
 		func(m *mutants) { m.pd.SilentEnd = true }},
-	{"keepregistrations", "M8", "mergeleases", []string{"L2"},
+	{"keepregistrations", "M8", "mergeleases", []string{"M8", "L2"},
 		func(m *mutants) { m.region.MergeKeepsRegistrations = true }},
 	{"frozenleaseterm", "M8", "mergeleases", []string{"M8", "L5"},
 		func(m *mutants) { m.region.FrozenLeaseTerm = true }},
@@ -44,7 +44,7 @@ type endedRegion struct {
 // away less than elsewhere, and faults are aimed at the merges instead.
 func merging(f func(*aim)) aim {
 	return elastic(func(a *aim) {
-		a.stores, a.replicas, a.members, a.moves = []int{1, 3, 3, 3}, []int{3}, 10, 100
+		a.stores, a.replicas, a.members, a.moves = []int{3, 3, 3, 1}, []int{3}, 10, 100
 		a.regions, a.splits, a.merges, a.length = 6, 100, 200, 2
 		a.crash, a.partition, a.stopClock, a.stalls, a.restart = 6, 2, 0, 3, 60
 		f(a)
@@ -68,7 +68,7 @@ func (c *checker) frozen(id pdpb.RegionID) {
 	w := c.w
 	w.stats.Freezes++
 	s := pick(w, w.holders(id))
-	if g := s.groups[id]; s.up && g != nil && !w.calm && w.chance(2) {
+	if g := s.groups[id]; s.up && g != nil && !w.calm && w.chance(3) {
 		g.in.Transfer, g.ready = w.anyPeer(id), true
 	}
 	w.crashSoon(s, 20)
@@ -127,6 +127,9 @@ func (c *checker) checkMerged(s *store) {
 		if d.Merged() && s.hasDurableState(d.Origin.Region) {
 			w.fail("M6: store %d runs %v, and a crash would revive region %d", s.i, &d, d.Origin.Region)
 		}
+		if d.Merged() && w.stats.Steps%16 == 0 {
+			c.checkRegistrations(s, id)
+		}
 		e := w.ended[id]
 		if e == nil {
 			continue
@@ -137,6 +140,30 @@ func (c *checker) checkMerged(s *store) {
 		if term := g.g.Status().Term; g.leading && s.leases.Leads(id) && term > e.into.StartTerm {
 			w.fail("M8: store %d times the leases of region %d in term %d, which %v may use too", s.i, id, term, &e.into)
 		}
+	}
+}
+
+// checkRegistrations checks that the end of a lease would delete each of a region's registrations.
+func (c *checker) checkRegistrations(s *store, id pdpb.RegionID) {
+	data, _ := s.engine.Position(uint64(id))
+	pos, err := regionpb.DecodePosition(data)
+	s.must(err)
+	span := pos.Descriptor.Span
+	s.must(s.engine.Records(mvcc.RecordRegistered, span, func(k mvcc.RecordKey, _ []byte) bool {
+		if !bytes.Equal(k.At, span.Start) || span.Contains(regionpb.LeasePlace(k.ID)) {
+			c.w.fail("M8: store %d has registration %v in %v, which would outlive its lease", s.i, k, &pos.Descriptor)
+		}
+		return true
+	}))
+}
+
+// discardOrphans lets the host delete the logs of merged regions, once the directory is as new as the store's start.
+func (s *store) discardOrphans() {
+	if s.client == nil || len(s.w.ended) == 0 || !s.host.HasOrphans() {
+		return
+	}
+	if d, ok := s.client.DirectoryThrough(s.started); ok {
+		s.host.DiscardEndedOrphans(d.Regions)
 	}
 }
 

@@ -51,6 +51,7 @@ type store struct {
 	sources    *remote.Service // feeds hub
 	sourcesDue time.Duration   // on its own clock
 
+	started  pdpb.Cut // the newest cut when it started
 	ticks    int
 	todo     []*group // room for work
 	later    []raftstore.Deferred
@@ -90,6 +91,7 @@ func (s *store) start() error {
 	w := s.w
 	s.up = true
 	s.life++
+	s.started = w.check.mark.Cut
 	s.groups, s.ids = map[raftid.GroupID]*group{}, nil
 	s.calls = map[uint64]func([]byte, error){}
 	s.doomed, s.ackFloor = 0, order.NoFloor
@@ -145,6 +147,7 @@ func (s *store) stepHost(all bool) {
 			s.must(s.host.Reconcile(d.Regions))
 		}
 	}
+	s.discardOrphans()
 	if due(host.TaskStartChildren, 4) {
 		retry, err := s.host.StartChildren(s.w.now)
 		s.must(err)
