@@ -74,11 +74,18 @@ func (n *Node) directoryChanged() {
 	}
 }
 
+// reconcilePause, times the number of regions, separates two passes over the directory. Frequent changes then share
+// a pass, and their cost stays a small share of a core at any size.
+const reconcilePause = 10 * time.Microsecond
+
 // reconcileLoop keeps the local replicas in line with the directory.
 func (r *regions) reconcileLoop() {
 	for {
 		if err := r.reconcile(); err != nil {
 			r.node.fail(err)
+			return
+		}
+		if pauseFor(r.node.ctx, time.Duration(len(r.node.oracle.Regions()))*reconcilePause) != nil {
 			return
 		}
 		select {

@@ -49,11 +49,7 @@ func (n *Node) demandMark() {
 	if !n.oracle.MultiGroup() {
 		return
 	}
-	var newest pdpb.Cut
-	for _, h := range n.regions.All() {
-		newest = max(newest, h.Applied().Cut)
-	}
-	n.oracle.WantMark(newest)
+	n.oracle.WantMark(n.regions.NewestCut())
 	n.wantRevision(n.current())
 	n.sources.OrderAdvanced()
 }
