@@ -184,6 +184,12 @@ func storeToJSON(s *adminpb.StoreStatus) storeJSON {
 
 // printStoresJSON prints ids as numbers, like the other commands and unlike protojson.
 func printStoresJSON(w io.Writer, st *adminpb.ClusterStatusResponse) error {
+	type merge struct {
+		Left   uint64 `json:"left"`
+		Right  uint64 `json:"right"`
+		Phase  string `json:"phase"`
+		Aborts uint32 `json:"aborts"`
+	}
 	type move struct {
 		Region        uint64 `json:"region"`
 		From          uint64 `json:"fromStore"`
@@ -202,10 +208,14 @@ func printStoresJSON(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 		RegionReplicas uint32      `json:"regionReplicas"`
 		Stores         []storeJSON `json:"stores"`
 		Moves          []move      `json:"moves"`
+		Merges         []merge     `json:"merges"`
 		Waits          []wait      `json:"waits"`
-	}{st.ClusterVersion, st.RegionReplicas, []storeJSON{}, []move{}, []wait{}}
+	}{st.ClusterVersion, st.RegionReplicas, []storeJSON{}, []move{}, []merge{}, []wait{}}
 	for _, s := range st.Stores {
 		out.Stores = append(out.Stores, storeToJSON(s))
+	}
+	for _, m := range st.Merges {
+		out.Merges = append(out.Merges, merge{m.Left, m.Right, m.Phase, m.Aborts})
 	}
 	for _, m := range st.Moves {
 		out.Moves = append(out.Moves, move{m.Region, m.FromStore, m.ToStore, m.Phase, m.SnapshotBytes, m.Lag})
