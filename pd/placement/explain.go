@@ -221,7 +221,7 @@ func (e *explainer) balanceOf(ds dimensions) {
 		case e.paused() || e.balance[d].ticks < sustainTicks || !e.settled() || len(e.running) > 0:
 			verdict = "waiting"
 		}
-		e.add("%v: from %.0f on %s to %.0f on %s; %s", d, max(0, low.held[d]), e.name(low), max(0, high.held[d]), e.name(high), verdict)
+		e.add("%v: deviation from %+.0f%% on %s to %+.0f%% on %s; %s", d, 100*e.deviation(low, d), e.name(low), 100*e.deviation(high, d), e.name(high), verdict)
 	}
 }
 
@@ -243,6 +243,8 @@ func (e *explainer) boundaries(at int) {
 		e.add("not merged with region %d: the boundary was set manually or at cluster version 1", left.ID)
 	case float64(left.bytes+r.bytes) >= e.mergeBytes():
 		e.add("not merged with region %d: together they exceed %.0f bytes", left.ID, e.mergeBytes())
+	case rested == e.now+e.policy.Rest:
+		e.add("not merged with region %d: one of them is in use or has just changed", left.ID)
 	case e.now < rested:
 		e.add("merged with region %d if both stay cold and unchanged for another %v", left.ID, e.until(rested))
 	}

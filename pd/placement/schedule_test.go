@@ -45,6 +45,15 @@ func TestLoadSpreadsWithinAMinute(t *testing.T) {
 	}
 }
 
+func TestRisingLoadGetsOneRegionPerLeadingStore(t *testing.T) {
+	w := newWorld(t, 9, 1, simRegion{})
+	w.advance(10 * time.Second)
+	w.regions[first].load.Writes = 1800
+	if w.converge(time.Minute); len(w.dir.Regions) != 8 {
+		t.Errorf("%d regions", len(w.dir.Regions))
+	}
+}
+
 func TestGrowFromThreeToSix(t *testing.T) {
 	for seed := uint64(0); seed < 20; seed += 3 {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -47,7 +47,7 @@ const (
 	// while each store's share shrinks. From dedicatedStores on it leads no region, and takes dedicatedShare of
 	// the others' replica load.
 	dedicatedStores = 7
-	dedicatedShare  = 0.6
+	dedicatedShare  = 0.3
 )
 
 func (s *scheduler) amountsOf(r *regionState) amounts {

@@ -95,7 +95,11 @@ func (s *scheduler) splitByLoad(r *regionState, parts int) {
 
 // storeLoad returns the load of a region that would be one store's share of the leaders' work.
 func (s *scheduler) storeLoad() float64 {
-	return s.total / float64(max(1, len(s.usableStores())-boolToInt(s.dedicated)))
+	n := len(s.usableStores())
+	if n >= dedicatedStores {
+		n-- // even before pd's leader is dedicated: the average of a new load is still rising
+	}
+	return s.total / float64(max(1, n))
 }
 
 // splitRegions splits regions that are too large, and, while load is uneven, those with more than one store's
