@@ -44,6 +44,8 @@ type aim struct {
 	wait       int  // one in so many stale stores reads while it is cut off
 	checkpoint uint64
 	oneGroup   bool // single-group mode
+	convert    int  // one in so many requests of the operator converts it to multi-group mode
+	interrupt  int  // one in so many steps of a store that is converting is its last
 	tiny       bool // every bounded buffer overflows; see limits.go
 	watches    int  // of 1,000 steps
 	leases     int  // of 1,000 steps
@@ -92,7 +94,7 @@ func elastic(f func(*aim)) aim {
 var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims)
 
 // memberAims change members and move replicas.
-var memberAims = []string{"members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers"}
+var memberAims = []string{"convert", "convertcrash", "convertsnap", "members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers"}
 
 // mergeAims split and merge regions.
 var mergeAims = []string{"merge", "mergeleases", "mergesnap", "mergemoves", "mergemembers"}
@@ -203,6 +205,16 @@ var aims = map[string]aim{
 	// Members that join, leave, drain and lose their disks.
 	"members":    elastic(func(*aim) {}),
 	"onemembers": elastic(func(a *aim) { a.oneGroup, a.pd, a.low, a.moves = true, 0, 1, 0 }),
+	// Conversion to multi-group mode: among member changes, with crashes, and with members that skip it by snapshot.
+	"convert": converting(func(a *aim) { a.convert, a.interrupt = 6, 100 }),
+	"convertcrash": converting(func(a *aim) {
+		a.stores, a.low, a.peaks, a.moves = []int{1, 1, 2, 3}, 1, []int{2, 3}, 80
+		a.convert, a.interrupt, a.flush, a.crash, a.restart, a.logFlush = 3, 4, 4, 50, 80, 200
+	}),
+	"convertsnap": converting(func(a *aim) {
+		a.stores, a.low, a.moves = []int{3, 5}, 3, 90
+		a.flush, a.crash, a.partition, a.restart, a.checkpoint, a.compact = 120, 40, 40, 6, 8, 40
+	}),
 	// From one member to many and back.
 	"resize": elastic(func(a *aim) { a.stores, a.low, a.moves, a.regions, a.splits, a.length = []int{1}, 1, 0, 3, 8, 2 }),
 	// Between one and three members, where every vote counts, with slow disks and many crashes.

@@ -33,7 +33,10 @@ func (c *checker) tableApplied(t *pdpb.Cluster) {
 		return
 	}
 	w.table, w.operator.changed = t, w.now
-	if !w.aim.oneGroup && t.PD.Epoch != w.pd.Epoch {
+	if w.single() && t.MultiGroup() {
+		c.converted(t)
+	}
+	if !w.single() && t.PD.Epoch != w.pd.Epoch {
 		c.peersChanged(&t.PD)
 	}
 }
@@ -90,6 +93,9 @@ func (w *World) votersWanted(id raftid.GroupID) (n int) {
 			n++
 		}
 	}
+	if w.single() {
+		return n
+	}
 	if id == raftid.PDGroup {
 		return min(n, max(w.replicas, 5))
 	}
@@ -133,6 +139,9 @@ func (c *checker) peersChanged(d *pdpb.Descriptor) {
 // replicaStopped is told when a store stops a replica in order to destroy it.
 func (c *checker) replicaStopped(g *group) {
 	w := c.w
+	if w.aim.convert > 0 && g.id == raftid.PDGroup && (g.g.NeedsState() || w.mut.pd.Reseed) {
+		return // it may restart from the seed (V3)
+	}
 	w.stats.Destroyed++
 	if _, listed := w.descriptor(g.id).StoreOf(g.self); listed && w.ended[g.id] == nil {
 		w.fail("X1: store %d destroys replica %d of %v", g.s.i, g.self, w.descriptor(g.id))

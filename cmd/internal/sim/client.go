@@ -217,7 +217,7 @@ func (c *checker) durable(o *op, a *appliedEntry) {
 	if !c.w.onQuorum(a.region, a.index, a.term) {
 		c.w.fail("I8: op %d is acknowledged, its entry %d/%d of region %d is not durable on a quorum", o.id, a.index, a.term, a.region)
 	}
-	if rec := c.cuts[a.cut]; !c.w.onQuorum(c.w.orderGroup(), rec.index, rec.term) {
+	if rec := c.cuts[a.cut]; !c.w.onQuorum(c.w.groupOfCut(a.cut), rec.index, rec.term) {
 		c.w.fail("I8: op %d is acknowledged, its cut %d at %d/%d is not durable on a quorum", o.id, a.cut, rec.index, rec.term)
 	}
 }

@@ -25,7 +25,7 @@ func (s *store) tickControl() {
 	if s.ticks%2 == 0 {
 		s.plan()
 	}
-	if s.ticks%16 == 0 && !s.w.calm && !s.w.aim.oneGroup {
+	if s.ticks%16 == 0 && !s.w.calm && s.oracle.MultiGroup() {
 		s.leaveStalledRegions()
 	}
 }
@@ -81,9 +81,7 @@ func (s *store) peerDown(peer raftid.StoreID) {
 			g.replica.OwnerDown(peer)
 		}
 	}
-	if s.client != nil {
-		s.client.HandleDown(peer)
-	}
+	s.client.HandleDown(peer)
 }
 
 // reconfigurable is a region's replica or pd's.
@@ -111,7 +109,7 @@ func (s *store) view() (placement.View, bool) {
 // plan carries out a round of the planner if the store believes that it leads pd.
 func (s *store) plan() {
 	v, _ := s.view()
-	if g := s.groups[s.w.orderGroup()]; v.Directory == nil || len(v.Directory.Regions) == 0 || g == nil || !g.leading {
+	if g := s.groups[s.oracle.Group()]; v.Directory == nil || len(v.Directory.Regions) == 0 || g == nil || !g.leading {
 		return
 	}
 	v.Policy, v.Self = s.w.policy(), s.id

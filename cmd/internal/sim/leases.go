@@ -87,7 +87,7 @@ func (w *World) stepLeases(s *store) {
 	for _, a := range s.leases.Tick(s.leaseTime(), nil) {
 		w.event("s%d: %s", s.i, a.String())
 		// Sometimes leases of several groups: the groups are for speed.
-		if n := len(s.expiring); n > 0 && (a.Kind != leasesvc.Expire || n == endsMax || w.aim.oneGroup || a.Alone || s.expiring[0].Alone ||
+		if n := len(s.expiring); n > 0 && (a.Kind != leasesvc.Expire || n == endsMax || !s.oracle.MultiGroup() || a.Alone || s.expiring[0].Alone ||
 			a.Region != s.expiring[0].Region || a.Term != s.expiring[0].Term || a.Group != s.expiring[0].Group && w.chance(2)) {
 			s.expire()
 		}

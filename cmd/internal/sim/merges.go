@@ -159,7 +159,7 @@ func (c *checker) checkRegistrations(s *store, id pdpb.RegionID) {
 
 // discardOrphans lets the host delete the logs of merged regions, once the directory is as new as the store's start.
 func (s *store) discardOrphans() {
-	if s.client == nil || len(s.w.ended) == 0 || !s.host.HasOrphans() {
+	if !s.oracle.MultiGroup() || len(s.w.ended) == 0 || !s.host.HasOrphans() {
 		return
 	}
 	if d, ok := s.client.DirectoryThrough(s.started); ok {

@@ -12,8 +12,8 @@ import (
 	"braid/region/host"
 )
 
-// startMulti starts pd's client and, if the store has one, its replica of pd.
-func (s *store) startMulti(regions *host.Config) (err error) {
+// startOracle starts pd's client and, if the store has one, its replica of pd.
+func (s *store) startOracle(regions *host.Config) (err error) {
 	w := s.w
 	s.client = order.NewClient(order.ClientConfig{
 		ClientOptions: order.ClientOptions{
@@ -26,20 +26,19 @@ func (s *store) startMulti(regions *host.Config) (err error) {
 		OnDirectory: func(*order.Directory) { s.directoryChanged() },
 		OnMark:      s.markMoved,
 	})
-	s.oracle = s.client
 	limits, cutter := w.aim.pdLimits()
 	log := s.disk.Log(raftid.PDGroup)
 	cfg := pd.HostConfig{
 		Replica: pd.Config{
-			Store: s.id, Life: s.life, Bootstrap: s.bootstrap(), Sender: simNet{s}, Net: simNet{s}, Limits: limits, Cutter: cutter,
+			Store: s.id, Life: s.life, Sender: simNet{s}, Net: simNet{s}, Limits: limits, Cutter: cutter,
 			OrderWAL: func(bool) {}, // a MemDisk always writes in order
 			OnApply:  func(index, term uint64, e *pd.Entry, res pd.Result) { w.check.cutApplied(s, index, term, e, res) },
 			Mutants:  &w.mut.pd,
 		},
 		Group: raftstore.GroupConfig{Log: log}, Groups: raftStore{s}, Client: pdClient{s.client, s}, Tombstones: log.Destroyed(),
 	}
-	if b := s.bootstrap(); b != nil {
-		cfg.Initial = placement.InitialPD(b.Stores)
+	if b := s.bootstrap(); b != nil && !w.aim.oneGroup {
+		cfg.Replica.Bootstrap, cfg.Initial = b, placement.InitialPD(b.Stores)
 	}
 	if s.pd, err = pd.NewHost(cfg); err != nil {
 		return err
@@ -51,7 +50,13 @@ func (s *store) startMulti(regions *host.Config) (err error) {
 	if w.mut.storeMark {
 		regions.Replica.Mutants.StoreMark = s.client.Mark
 	}
-	return s.pd.Reconcile(s.table)
+	both := pd.OracleConfig{Client: s.client, Host: s.pd}
+	if w.aim.oneGroup {
+		s.startSingle(regions)
+		both.Single, both.RegionLeader, both.Campaign = s.own.SingleClient, s.own.Leader, raftStore{s}.Campaign
+	}
+	s.oracle = oracle{pd.NewOracle(both), s}
+	return s.oracle.Reconcile(s.table)
 }
 
 // member returns the store's initialized replica of pd, or nil.

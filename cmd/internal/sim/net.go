@@ -9,6 +9,7 @@ import (
 	"braid/pd/order"
 	"braid/raftstore"
 	"braid/raftstore/raftid"
+	"braid/raftstore/rpcid"
 )
 
 type packetKind int
@@ -168,7 +169,7 @@ func (w *World) deliver(p *packet) {
 		reply := func(b []byte, err error) {
 			w.send(&packet{kind: replyPacket, from: p.to, to: p.from, id: p.id, life: p.life, data: b, failed: err != nil})
 		}
-		if s.own != nil {
+		if p.method == rpcid.Meta {
 			s.own.Serve(p.data, reply)
 		} else {
 			s.pd.Serve(p.method, storeID(p.from), p.data, reply)

@@ -93,14 +93,12 @@ func (c *checker) pointAt(r *read, p pdpb.ReadPoint) {
 
 // pollReads lets replicas serve what they can.
 func (c *checker) pollReads() {
-	kept := c.pending[:0]
-	for _, r := range c.pending {
-		if !r.pointed || c.serve(r) {
-			kept = append(kept, r)
+	// A copy: serving may remove a replica, which ends the reads that wait for its read point.
+	for _, r := range slices.Clone(c.pending) {
+		if r.pointed && !c.serve(r) {
+			c.pending = slices.DeleteFunc(c.pending, func(x *read) bool { return x == r })
 		}
 	}
-	clear(c.pending[len(kept):])
-	c.pending = kept
 }
 
 // readable is a replica's group, nil when the store has none that may serve.

@@ -77,6 +77,7 @@ func (w *World) storeStep(s *store) {
 	w.check.checkMerged(s)
 	if s.own != nil {
 		s.own.step()
+		s.interruptConversion()
 	}
 	if w.chance(2) {
 		w.turnHub(s)
@@ -129,7 +130,7 @@ func (w *World) faults() {
 		w.check.raiseFence(w.anyStore())
 	case take(a.compact):
 		w.check.compact(w.anyStore())
-	case take(a.splits):
+	case take(a.splits) && !w.single():
 		w.check.split()
 	case take(a.stalls):
 		w.stall()
@@ -314,8 +315,8 @@ func (w *World) tick(s *store) {
 	}
 	s.host.Tick()
 	s.oracle.Tick(w.now)
-	if s.pd != nil {
-		s.must(s.pd.Reconcile(s.table))
+	if !w.delaysPD() {
+		s.must(s.oracle.Reconcile(s.table))
 	}
 	if s.ticks++; s.ticks%8 == 0 {
 		s.tasks[host.TaskReconcile], s.tasks[host.TaskDiscard] = true, s.host.Busy()

@@ -82,6 +82,8 @@ type World struct {
 		Sum64() uint64
 	}
 	err error
+
+	conversion conversion
 }
 
 // Run runs one schedule and checks it.
@@ -153,12 +155,16 @@ func (w *World) setUp() error {
 		w.cfg.Regions = w.aim.regions
 	}
 	if w.aim.oneGroup {
-		w.cfg.Regions, w.boot.Mode = 1, pdpb.SingleGroup
+		w.boot.Mode = pdpb.SingleGroup
+		if w.aim.convert == 0 {
+			w.cfg.Regions = 1
+		}
 	}
 	n := pick(w, w.aim.stores)
 	w.replicas = pick(w, w.aim.replicas)
+	voters := w.replicas
 	if w.aim.oneGroup {
-		w.replicas = storesMax
+		voters = storesMax
 	}
 	for i := range n {
 		w.boot.Stores = append(w.boot.Stores, pdpb.Store{ID: storeID(i), Name: fmt.Sprintf("s%d", i), PeerURLs: urls(i), ClientURLs: urls(i)})
@@ -167,7 +173,7 @@ func (w *World) setUp() error {
 	for r := 1; r < w.cfg.Regions && w.aim.splits == 0; r++ { // else they are split off on the way
 		splitKeys = append(splitKeys, w.block(r).Start)
 	}
-	w.boot.Regions = placement.InitialRegions(w.boot.Stores, splitKeys, w.replicas)
+	w.boot.Regions = placement.InitialRegions(w.boot.Stores, splitKeys, voters)
 	if !w.aim.oneGroup {
 		w.pd = placement.InitialPD(w.boot.Stores)
 	}

@@ -7,30 +7,44 @@ import (
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
+	"braid/raftstore/rpcid"
 	"braid/region/host"
 	"braid/region/regionpb"
 )
 
-// oracle is how a store knows the order: pd's stream, or in a single-group store its own log.
-type oracle interface {
-	ReadPointFunc(done func(pdpb.ReadPoint, error))
-	ProposeFunc(e order.Event, done func(order.EventResult, error))
-	Mark() pdpb.Mark
-	WantMark(cut pdpb.Cut)
-	StandsStillSince() (time.Duration, bool)
-	Directory() *order.Directory
-	Leader() (raftid.StoreID, uint64)
-	Tick(now time.Duration)
+// oracle adds read points and simulated calls to pd.Oracle.
+type oracle struct {
+	*pd.Oracle
+	s *store
 }
 
-var _ oracle = (*order.Client)(nil)
+func (o oracle) ReadPointFunc(done func(pdpb.ReadPoint, error)) {
+	if !o.ReadsAtRegion() {
+		o.s.client.ReadPointFunc(done)
+		return
+	}
+	o.s.own.ReadPointFunc(func(p pdpb.ReadPoint, err error) {
+		if o.ReadsAtRegion() {
+			done(p, err)
+		} else {
+			o.s.client.ReadPointFunc(done)
+		}
+	})
+}
+
+func (o oracle) Tick(now time.Duration) {
+	if o.s.own != nil {
+		o.s.own.Tick(now)
+	}
+	o.Oracle.Tick(now)
+}
 
 // singleGroup is the one group of a single-group store.
 const singleGroup = raftid.FirstRegion
 
 // orderGroup is the group whose log holds the cuts.
 func (w *World) orderGroup() raftid.GroupID {
-	if w.aim.oneGroup {
+	if w.single() {
 		return singleGroup
 	}
 	return raftid.PDGroup
@@ -75,7 +89,7 @@ func (s *store) startSingle(regions *host.Config) {
 			return nil
 		},
 	})
-	s.own, s.oracle = o, o
+	s.own = o
 	regions.Replica.Orderer, regions.Replica.Meta = o.Machine(), o.Machine()
 }
 
@@ -88,8 +102,8 @@ func (o *singleOracle) descriptor() pdpb.Descriptor {
 }
 
 // Call implements order.Net.
-func (o *singleOracle) Call(to raftid.StoreID, m order.Method, payload []byte, done func([]byte, error)) {
-	simNet{o.s}.Call(to, m, payload, done)
+func (o *singleOracle) Call(to raftid.StoreID, _ order.Method, payload []byte, done func([]byte, error)) {
+	simNet{o.s}.Call(to, rpcid.Meta, payload, done)
 	o.deadlines = append(o.deadlines, callDeadline{o.s.lastID, o.s.w.now + 100*time.Millisecond})
 }
 
@@ -140,9 +154,3 @@ func (o *singleOracle) Leader() (leader raftid.StoreID, term uint64) {
 	}
 	return leader, 0
 }
-
-// WantMark does nothing: what is applied is complete.
-func (o *singleOracle) WantMark(pdpb.Cut) {}
-
-// StandsStillSince says nothing: a store without a leader shows by its region.
-func (o *singleOracle) StandsStillSince() (time.Duration, bool) { return 0, false }

@@ -24,7 +24,7 @@ type Stats struct {
 	PolicyMoves, PolicyMerges, Repairs                        int
 	Freezes, Merges, Splits, PolicySplits, PolicyTransfers    int
 	Joins, Promotions, Removals, Drains, Moves, LostDisks     int
-	PeerChanges, Destroyed, ShrunkToOne                       int
+	PeerChanges, Destroyed, ShrunkToOne, Conversions          int
 	// Slowest is how many steps anything took that had nothing to wait for but others (see progress).
 	Slowest int
 }
@@ -40,7 +40,7 @@ func (s *Stats) fields() []*int {
 		&s.Watches, &s.WatchEvents, &s.WatchMoves, &s.Histories, &s.WatchesCompacted, &s.ProgressAsked, &s.Progress,
 		&s.Grants, &s.Renewals, &s.Revokes, &s.Expiries, &s.Registrations, &s.LeaseEnds, &s.SpreadEnds, &s.EndsTogether, &s.Looks, &s.Confirms, &s.Regrants, &s.ByGrants,
 		&s.Freezes, &s.Merges, &s.Splits, &s.PolicySplits, &s.PolicyTransfers, &s.PolicyMoves, &s.PolicyMerges, &s.Repairs,
-		&s.Joins, &s.Promotions, &s.Removals, &s.Drains, &s.Moves, &s.LostDisks, &s.PeerChanges, &s.Destroyed, &s.ShrunkToOne,
+		&s.Joins, &s.Promotions, &s.Removals, &s.Drains, &s.Moves, &s.LostDisks, &s.PeerChanges, &s.Destroyed, &s.ShrunkToOne, &s.Conversions,
 	}
 }
 
@@ -54,7 +54,7 @@ var statNames = strings.Fields(`steps turns delivered lost duplicated
 	| watches events moves histories compacted progress-asked progress
 	| grants renewals revokes expiries registrations ends spread-ends ends-together looks confirms granted-anew ends-by-grants
 	| freezes merges splits policy-splits policy-transfers policy-moves policy-merges repairs
-	| joins promotions removals drains replica-moves lost-disks peer-changes destroyed shrunk-to-one`)
+	| joins promotions removals drains replica-moves lost-disks peer-changes destroyed shrunk-to-one conversions`)
 
 // Add adds up.
 func (s *Stats) Add(o Stats) {

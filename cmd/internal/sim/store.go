@@ -33,8 +33,8 @@ type store struct {
 	stalls stalls
 
 	up      bool
-	oracle  oracle        // client, or own
-	client  *order.Client // nil in single-group mode, like pd
+	oracle  oracle
+	client  *order.Client // idle in single-group mode, like pd
 	pd      *pd.Host
 	own     *singleOracle
 	host    *host.Host
@@ -111,9 +111,7 @@ func (s *store) start() error {
 		Preferred: func(d pdpb.Descriptor) bool { return s.localView().PreferredLeader(&d, false) == s.id },
 		Wake:      func(t host.Task) { s.tasks[t] = true },
 	}
-	if w.aim.oneGroup {
-		s.startSingle(&cfg)
-	} else if err := s.startMulti(&cfg); err != nil {
+	if err := s.startOracle(&cfg); err != nil {
 		return err
 	}
 	return s.host.Start(cfg)
@@ -141,9 +139,10 @@ func (s *store) stepHost(all bool) {
 		return true
 	}
 	if due(host.TaskReconcile, s.w.aim.reconcile) {
-		if s.own != nil {
+		if s.own != nil && !s.table.MultiGroup() {
 			s.must(s.host.Reconcile([]pdpb.Descriptor{s.own.descriptor()}))
-		} else if d := s.client.Directory(); d != nil {
+		}
+		if d := s.oracle.Directory(); d != nil {
 			s.must(s.host.Reconcile(d.Regions))
 		}
 	}

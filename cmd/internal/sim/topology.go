@@ -35,7 +35,7 @@ func (w *World) members() []*store {
 
 // descriptors returns all groups as of the newest cut.
 func (w *World) descriptors() []pdpb.Descriptor {
-	if w.aim.oneGroup {
+	if w.single() {
 		return w.regions
 	}
 	return append(slices.Clone(w.regions), w.pd)

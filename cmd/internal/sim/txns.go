@@ -104,7 +104,7 @@ const lockTriesMax = 40
 func (c *checker) startTxn() {
 	w := c.w
 	s := w.anyStore()
-	if !s.up || len(c.txns.live) >= w.aim.live || w.cfg.Regions < 2 {
+	if !s.up || len(c.txns.live) >= w.aim.live || w.cfg.Regions < 2 || !s.oracle.MultiGroup() {
 		return
 	}
 	t := &crossTxn{store: s.i, life: s.life, begun: w.now, due: w.now, eager: w.chance(2)}
