@@ -20,6 +20,8 @@ type Input struct {
 	// Ticks is how many ticks passed. A shell that lags reports one, not many: a backlog of
 	// ticks at once would look like a silent leader.
 	Ticks int
+	// Crowded says that very many groups of the store are awake. An idle leader then sleeps at its next tick.
+	Crowded bool
 	// Durable is the highest token of which GroupConfig.Durable was told, 0 for none.
 	Durable uint64
 	// Staged is a snapshot that arrived whole. The group takes the sink over and gives it back

@@ -24,7 +24,7 @@ import (
 // when such a store returns.
 
 // quiesce is called at the end of a turn.
-func (g *Group) quiesce(ticks int) {
+func (g *Group) quiesce(ticks int, crowded bool) {
 	if g.state != raft.StateLeader || g.cfg.QuiesceTicks < 0 {
 		return
 	}
@@ -39,7 +39,7 @@ func (g *Group) quiesce(ticks int) {
 		return
 	}
 	g.idleTicks += ticks
-	if ticks == 0 || g.idleTicks < g.cfg.QuiesceTicks || !g.followersSettled() {
+	if ticks == 0 || g.idleTicks < g.cfg.QuiesceTicks && !crowded || !g.followersSettled() {
 		return
 	}
 	lastTerm, _ := g.log.TermAt(g.last)
@@ -124,7 +124,7 @@ func (g *Group) keepsUp(r raftid.ReplicaID) (ok bool) {
 	return ok
 }
 
-// wake ends sleep; a leader then stays awake for at least QuiesceTicks. Messages to a leader that
+// wake ends sleep; a leader then normally stays awake for QuiesceTicks. Messages to a leader that
 // is awake do not put sleep off by themselves: answers to heartbeats come all the time.
 func (g *Group) wake() {
 	if g.asleep {

@@ -382,13 +382,21 @@ func (s *Store) replica(id raftid.GroupID) *replica {
 	return s.groups.byID[id]
 }
 
+// When thousands of groups wake at once, their heartbeats can delay each other beyond the election timeout, and the
+// elections keep all of them awake. So each crowdedGroups awake groups add an election timeout for followers, up to
+// tickStrideMax in all, and leaders sleep as soon as they can.
+const (
+	crowdedGroups = 1500
+	tickStrideMax = 8
+)
+
 // tick counts time for the groups that are awake; the others cost nothing, and when all are asleep
 // nothing happens here.
 func (s *Store) tick() {
 	t := time.NewTicker(s.cfg.TickInterval)
 	defer t.Stop()
 	var list []*replica
-	for {
+	for round := uint64(0); ; round++ {
 		select {
 		case <-s.ctx.Done():
 			return
@@ -408,9 +416,14 @@ func (s *Store) tick() {
 			t.Reset(s.cfg.TickInterval)
 			continue
 		}
+		stride := uint64(min(1+len(list)/crowdedGroups, tickStrideMax))
 		for _, r := range list {
+			crowded := stride > 1 && !r.urgent
+			if crowded && (round+uint64(r.id))%stride != 0 && !r.status().Leading {
+				continue
+			}
 			// One at most: a store that was starved must not take it for the leader's silence.
-			r.post(func(m *mail) { m.in.Ticks = 1 })
+			r.post(func(m *mail) { m.in.Ticks, m.in.Crowded = 1, crowded })
 		}
 		clear(list)
 	}

@@ -149,9 +149,9 @@ func (r *regions) policyLoop() {
 		case <-sample.C:
 			r.runPolicy()
 		case <-first.C:
-			r.electFirst()
+			campaigns := r.electFirst()
 			if pause = min(4*pause, time.Second); time.Since(began) < electFirstFor {
-				first.Reset(pause)
+				first.Reset(pause + time.Duration(campaigns)*time.Millisecond) // repeating an election aborts it
 			}
 		}
 	}
@@ -166,14 +166,16 @@ const (
 
 // electFirst campaigns where a region that is meant to be led here has no leader: at the first start
 // the other replicas may not have been there yet. PreVote keeps this from disturbing anybody.
-func (r *regions) electFirst() {
+func (r *regions) electFirst() (campaigns int) {
 	for _, h := range r.All() {
 		leader, here := h.Leader()
 		if leader != 0 || here || !r.preferredLeader(h.Descriptor()) {
 			continue
 		}
+		campaigns++
 		if err := r.node.store.Campaign(h.ID()); err != nil {
 			r.node.log.Warn("campaign", zap.Uint64("region", uint64(h.ID())), zap.Error(err))
 		}
 	}
+	return campaigns
 }
