@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"runtime/debug"
 	"strings"
 	"syscall"
 	"time"
@@ -111,14 +110,11 @@ func serve(cfg *config.Config, lg *zap.Logger, stdout io.Writer) (os.Signal, err
 	signal.Notify(signals, syscall.SIGINT, syscall.SIGTERM)
 	defer signal.Stop(signals)
 
-	if os.Getenv("GOGC") == "" {
-		// The live heap is small, because data lies in the state engine's own memory, so collecting half
-		// as often as by default costs little memory. With a quarter as often, what the collector saves is
-		// lost again where the first touch of a page is dear, on virtual machines most of all.
-		debug.SetGCPercent(200)
-	}
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
+	if os.Getenv("GOGC") == "" {
+		go tuneHeap(ctx)
+	}
 	type started struct {
 		s   server
 		err error
