@@ -1,7 +1,9 @@
 package membership
 
 import (
+	"errors"
 	"reflect"
+	"regexp"
 	"testing"
 	"time"
 
@@ -96,10 +98,14 @@ func TestStrictChecks(t *testing.T) {
 			c.Members = append(c.Members, pdpb.Member{Store: pdpb.Store{ID: raftid.StoreID(i + 1)}, Started: state != 'u'})
 		}
 		tc.cmd.Member = raftid.StoreID(len(tc.members))
-		got := CheckStrict(c, &tc.cmd, 1, func(id raftid.StoreID) (time.Duration, bool) {
+		err := CheckStrict(c, &tc.cmd, 1, func(id raftid.StoreID) (time.Duration, bool) {
 			age, up := map[byte]time.Duration{'h': HealthInterval, 'r': time.Second}[tc.members[id-1]]
 			return age, up
 		})
+		got, _ := errors.AsType[pdpb.Refusal](err)
+		if got == pdpb.RefusedUnhealthy && !regexp.MustCompile(`members \[[2-9 ]+\]`).MatchString(err.Error()) {
+			t.Errorf("%s: %q does not name the unhealthy members", tc.members, err)
+		}
 		if got != tc.want {
 			t.Errorf("%v with members %s: got %q, want %q", &tc.cmd, tc.members, got, tc.want)
 		}

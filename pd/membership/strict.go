@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"fmt"
 	"time"
 
 	"braid/pd/pdpb"
@@ -14,9 +15,10 @@ const HealthInterval = 5 * time.Second
 type Connected func(raftid.StoreID) (time.Duration, bool)
 
 // CheckStrict makes the checks of etcd's --strict-reconfig-check on the member self, which received the request.
-// They depend on its connections, so the command must carry the table's version.
-func CheckStrict(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connected Connected) pdpb.Refusal {
+// They depend on its connections, so the command must carry the table's version. Errors wrap a pdpb.Refusal.
+func CheckStrict(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connected Connected) error {
 	var voters, started, healthy int
+	var unhealthy []raftid.StoreID
 	for i := range c.Members {
 		m := &c.Members[i]
 		if m.State == pdpb.MemberLearner || m.Leaving {
@@ -28,6 +30,8 @@ func CheckStrict(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connec
 		}
 		if age, up := connected(m.ID); m.ID == self || up && age >= HealthInterval {
 			healthy++
+		} else {
+			unhealthy = append(unhealthy, m.ID)
 		}
 	}
 	target, known := c.Member(cmd.Member)
@@ -38,7 +42,7 @@ func CheckStrict(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connec
 		case !cmd.Learner && started < Quorum(voters+1):
 			return pdpb.RefusedNotEnoughStarted
 		case healthy < Quorum(voters+1):
-			return pdpb.RefusedUnhealthy
+			return unhealthyError(unhealthy)
 		}
 	case pdpb.PromoteMember:
 		if target.State == pdpb.MemberLearner && started+1 < Quorum(voters+1) {
@@ -55,10 +59,14 @@ func CheckStrict(c *pdpb.Cluster, cmd *pdpb.Command, self raftid.StoreID, connec
 			return pdpb.RefusedNotEnoughStarted
 		}
 		if _, up := connected(target.ID); (up || target.ID == self) && healthy-1 < Quorum(voters-1) {
-			return pdpb.RefusedUnhealthy
+			return unhealthyError(unhealthy)
 		}
 	}
-	return 0
+	return nil
+}
+
+func unhealthyError(members []raftid.StoreID) error {
+	return fmt.Errorf("%w: the new quorum depends on members %v, which are down or connected for less than %s", pdpb.RefusedUnhealthy, members, HealthInterval)
 }
 
 // Quorum is the smallest majority of voters.

@@ -188,8 +188,8 @@ func (s *Service) checkAndPropose(ctx context.Context, cmd *pdpb.Command) error 
 
 func (s *Service) check(ctx context.Context, v placement.View, cmd *pdpb.Command) error {
 	if s.cfg.Strict {
-		if refusal := membership.CheckStrict(v.Directory.Cluster, cmd, s.cfg.Self, s.cfg.Connected); refusal != 0 {
-			return refusal
+		if err := membership.CheckStrict(v.Directory.Cluster, cmd, s.cfg.Self, s.cfg.Connected); err != nil {
+			return err
 		}
 	}
 	var reports []pdpb.GroupReport
