@@ -11,6 +11,9 @@ import (
 	"braid/raftstore/raftid"
 )
 
+// JoinAdvice is for a node that a running cluster does not count as a member.
+const JoinAdvice = `to join a running cluster, run "etcdctl member add" and start on an empty data directory with --initial-cluster-state=existing`
+
 // Describe returns what a joining node needs to know.
 func Describe(id *datadir.Identity) *admissionpb.Description {
 	d := &admissionpb.Description{ClusterId: id.ClusterID, Terms: id.Terms, Mode: id.Mode}
@@ -78,13 +81,13 @@ func (a *Applicant) Identify(d *admissionpb.Description) (datadir.Identity, erro
 	founder := id.Terms == a.Terms && slices.ContainsFunc(id.Founders, func(s pdpb.Store) bool { return s.ID == self.ID })
 	switch {
 	case err != nil:
-		return id, fmt.Errorf(`error validating peerURLs {ClusterID:%x Members:[%s]}: %w; use the --initial-cluster that "etcdctl member add" prints`, id.ClusterID, strings.Join(listed, " "), err)
+		return id, fmt.Errorf(`error validating peerURLs {ClusterID:%x Members:[%s]}: %w; run "etcdctl member add" on this cluster first, and use the --initial-cluster that it prints`, id.ClusterID, strings.Join(listed, " "), err)
 	case self.Started && self.Claim != a.Claim:
 		return id, &LostDataError{Member: self.ID}
 	case id.Format > pdpb.LevelMax:
 		return id, fmt.Errorf("incompatible with current running cluster: it has cluster version %d, and this release supports only %d", id.Format, pdpb.LevelMax)
 	case id.Mode != a.Mode:
-		return id, fmt.Errorf("incompatible with current running cluster: it runs in %s mode; set --single-group as on its members", id.Mode)
+		return id, fmt.Errorf("incompatible with current running cluster: it runs in %s mode; set --single-group on all members or on none", id.Mode)
 	case id.Table == nil && !founder:
 		return id, fmt.Errorf("incompatible with current running cluster: it was started in %s; restore this member from the same snapshot", id.Terms)
 	case learners > a.LearnersMax:

@@ -119,7 +119,7 @@ func (n *Node) join(ctx context.Context) error {
 		select {
 		case <-n.regions.ready:
 		case <-look.C:
-			if err := n.refusals.hopeless(n.table(), n.tuning.refusedFor); err != nil {
+			if err := n.checkRefusals(); err != nil {
 				return err
 			}
 			continue
@@ -152,7 +152,7 @@ func (n *Node) join(ctx context.Context) error {
 		if err == nil {
 			return nil
 		}
-		if err := n.refusals.hopeless(n.table(), n.tuning.refusedFor); err != nil {
+		if err := n.checkRefusals(); err != nil {
 			return err
 		}
 		if ctx.Err() != nil {
@@ -170,6 +170,15 @@ func (n *Node) join(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
+}
+
+// checkRefusals returns an error if too many members refuse this node for it to join.
+func (n *Node) checkRefusals() error {
+	err := n.refusals.hopeless(n.table(), n.tuning.refusedFor)
+	if err != nil && n.identity.Joining {
+		return fmt.Errorf("%w; founders need the same cluster flags; %s", err, admission.JoinAdvice)
+	}
+	return err
 }
 
 // register publishes the node's name and client URLs. From then on its peers refuse it without its data (N0).

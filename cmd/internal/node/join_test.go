@@ -121,6 +121,26 @@ func TestJoinRestoredClusterAndLeave(t *testing.T) {
 	})
 }
 
+func TestJoinWithWrongFlags(t *testing.T) {
+	t.Parallel() // it mostly waits
+	c := newCluster(t, 2)
+	founder, joiner := c.nodes[0], c.nodes[1]
+	founder.listOnlyItself()
+	c.start(founder)
+	founder.put("a", "1")
+	joiner.refusesToStart("cluster ID mismatch", "--initial-cluster-state=existing")
+
+	founder.addVoter(7, joiner)
+	joiner.cfg.InitialCluster[founder.cfg.Name] = founder.cfg.AdvertiseClientURLs
+	joiner.refusesToStart("is not a peer URL")
+
+	joiner.cfg.InitialCluster[founder.cfg.Name] = founder.cfg.InitialAdvertisePeerURLs
+	c.start(joiner)
+	if got := joiner.get("a"); got != "1" {
+		t.Errorf("with corrected flags the joiner reads %q", got)
+	}
+}
+
 // The witness has no quorum and has just restarted: it can rely only on its identity file (N0).
 func TestLostDataIsRefusedWithoutQuorum(t *testing.T) {
 	t.Parallel()

@@ -19,7 +19,11 @@ import (
 	"braid/raftstore/transport"
 )
 
-const joinRetryInterval = 200 * time.Millisecond
+const (
+	joinRetryInterval = 200 * time.Millisecond
+	// cofounderTimeout is short because founders that start together wait for each other until it expires.
+	cofounderTimeout = time.Second
+)
 
 // errClaimPending means that the cluster expects this node but could not order its claim, as without a quorum.
 var errClaimPending = errors.New("failed to claim the member ID")
@@ -61,6 +65,9 @@ func (s *Startup) joinOnce(ctx context.Context, applicant *admission.Applicant) 
 	for r := range s.describePeers(ctx) {
 		if r.err != nil {
 			unreachable = fmt.Errorf("%s: %w", r.url, r.err)
+			if errors.Is(r.err, transport.ErrNoIntroductions) {
+				unreachable = fmt.Errorf("%s is not a peer URL, or its member runs an older release", r.url)
+			}
 			continue
 		}
 		id, err := s.adoptMode(*applicant, r).Identify(r.description)
@@ -79,6 +86,24 @@ func (s *Startup) joinOnce(ctx context.Context, applicant *admission.Applicant) 
 			unreachable, s.Flags.DataDir)
 	}
 	return datadir.Identity{}, failure
+}
+
+// checkCofounder refuses to found a cluster of two with a member of another cluster, as when a second member is
+// started without --initial-cluster-state=existing. Such a cluster bootstraps with one placement voter, so this node
+// could accept writes alone. Larger clusters need a quorum, which refuses the node.
+func (s *Startup) checkCofounder(ctx context.Context) error {
+	if len(s.listed()) != 2 || s.Restored != nil {
+		return nil
+	}
+	probe, cancel := context.WithTimeout(ctx, cofounderTimeout)
+	defer cancel()
+	for r := range s.describePeers(probe) {
+		if other := r.description.GetClusterId(); r.err == nil && other != s.Flags.ClusterID() {
+			return fmt.Errorf("cluster ID mismatch: the flags describe the new cluster %x, but %s belongs to cluster %x; %s",
+				s.Flags.ClusterID(), r.url, other, admission.JoinAdvice)
+		}
+	}
+	return ctx.Err()
 }
 
 // claim binds the member id to this directory. The number is synced first, so a crash can repeat the claim.

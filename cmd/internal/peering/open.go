@@ -87,6 +87,9 @@ func (s *Startup) create(ctx context.Context, previous datadir.Identity) (datadi
 	if !f.NewCluster() && s.Restored == nil {
 		return s.join(ctx, previous.Claim)
 	}
+	if err := s.checkCofounder(ctx); err != nil {
+		return previous, err
+	}
 	return datadir.Identity{
 		Format: pdpb.LevelStatic, ClusterID: f.ClusterID(), StoreID: raftid.StoreID(f.MemberID()), Name: f.Name,
 		Mode: s.Mode.String(), Starts: previous.Starts, Joining: true, Founders: s.listed(),
@@ -98,7 +101,7 @@ const neverMemberHint = "; if this node never was a member of a cluster, the dir
 func (s *Startup) check(ctx context.Context, id *datadir.Identity) error {
 	f := s.Flags
 	if err := admission.CheckSelf(id); errors.Is(err, admission.ErrRemoved) {
-		return fmt.Errorf(`%w; data-dir used by this member must be removed: empty %s and run "etcdctl member add" to join again`, err, f.DataDir)
+		return fmt.Errorf(`%w; data-dir used by this member must be removed: empty %s; %s`, err, f.DataDir, admission.JoinAdvice)
 	} else if err != nil {
 		return err
 	}
