@@ -208,7 +208,7 @@ func (f *clientFlags) with(cmd *cobra.Command, fn func(ctx context.Context, c *a
 			}
 			errs = append(errs, fmt.Errorf("%s: %s", ep, text))
 		case codes.Unimplemented:
-			errs = append(errs, fmt.Errorf("%s does not serve braid's admin service for this command: is it a braid node of this version?", ep))
+			errs = append(errs, fmt.Errorf("%s does not serve braid's admin service for this command: is it the client URL of a braid node of this version?", ep))
 		case codes.DeadlineExceeded: // what the nodes before had to say is why there was no time left
 			return errors.Join(append(errs, fmt.Errorf("%s: %s", ep, status.Convert(err).Message()))...)
 		default:

@@ -3,9 +3,11 @@ package main
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
+	"os/signal"
 	"path/filepath"
 
 	"github.com/spf13/cobra"
@@ -118,7 +120,12 @@ func changeCommand(use, short string, args int, dir *string, change func(context
 		if err != nil {
 			return fmt.Errorf("cannot find this program: %w", err)
 		}
-		s, err := change(cmd.Context(), cluster.Change{Dir: *dir, Binary: bin, User: f.user, Password: f.password, Out: cmd.OutOrStdout()}, args)
+		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt)
+		defer stop()
+		s, err := change(ctx, cluster.Change{Dir: *dir, Binary: bin, User: f.user, Password: f.password, Out: cmd.OutOrStdout()}, args)
+		if err != nil && ctx.Err() != nil {
+			return errors.New("interrupted; if braid cluster status shows the change as unfinished, run this command again")
+		}
 		if err != nil {
 			return err
 		}

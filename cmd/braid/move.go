@@ -9,6 +9,8 @@ import (
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
@@ -76,7 +78,7 @@ func moveReplica(cmd *cobra.Command, f *clientFlags, region uint64, from, to str
 			return err
 		}
 		if err := c.MoveRegion(ctx, region, r.From, r.To); err != nil {
-			return err
+			return explainRefusedMove(ctx, c, r, to, err)
 		}
 		st, err = c.ClusterStatus(ctx)
 		return err
@@ -108,6 +110,20 @@ func moveReplica(cmd *cobra.Command, f *clientFlags, region uint64, from, to str
 	}
 	r.State = "finished"
 	return r.print(cmd, f, n)
+}
+
+// explainRefusedMove tells a user who repeats an interrupted command that the move has finished. It stays an error,
+// because swapped arguments look the same.
+func explainRefusedMove(ctx context.Context, c *admin.Client, r moveResult, to string, refusal error) error {
+	if status.Code(refusal) != codes.FailedPrecondition {
+		return refusal
+	}
+	now, err := findRegion(ctx, c, r.Region)
+	if err != nil || !votes(&now, r.To) || votes(&now, r.From) {
+		return refusal
+	}
+	return status.Errorf(codes.FailedPrecondition, "%s; region %d is already on %s: an earlier move has finished, or FROM and TO are swapped",
+		status.Convert(refusal).Message(), r.Region, to)
 }
 
 func cancelMove(cmd *cobra.Command, f *clientFlags, region uint64) error {

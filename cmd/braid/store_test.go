@@ -100,6 +100,7 @@ func TestPlacementCommands(t *testing.T) {
 		{"region move 2 n1 n2", views{copying, view(3, n1)}, 1, "the move was canceled; its replicas are on n1\n"},
 		{"region move 2 n1 n2 --no-wait -o json", views{copying}, 0, `"state": "started"`},
 		{"region move 2 n2 n1", views{copying}, 1, "the source store has no voting replica"},
+		{"region move 2 n2 n1", views{view(3, n1)}, 1, "region 2 is already on n1: an earlier move has finished"},
 		{"region move 2 n1", views{copying}, 2, "takes 3 argument(s)"},
 		{"region move 2 --cancel", views{copying}, 0, "move from n1 to n2 canceled"},
 		{"region move 2 --cancel", views{joint}, 1, "too late"},
