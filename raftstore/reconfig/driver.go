@@ -189,6 +189,10 @@ func (d *Driver) serve(h raftstore.PeerHandle, s State, q *request) bool {
 	peers, final := h.PollResult(q.poll)
 	r := report(s, h.Leader(), peers)
 	if q.changed == nil {
+		// A poll asks about a flush again only at the next tick. Writes to a frozen group cannot wait that long,
+		// so its report goes out as it is, and the planner asks again.
+		silent := func(p raftstore.PeerProgress) bool { return p.State == raftstore.StateUnknown }
+		final = final || s.Frozen != 0 && !slices.ContainsFunc(peers, silent)
 		if final {
 			d.finish(q, r, nil)
 		}
