@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	fillBytes, putBytes = 16 << 10, 256
-	fillers             = 16
+	fillBytes, putBytes = 4 << 10, 256
+	fillers             = 64
 	inFlightMax         = 4096
 	requestTimeout      = 10 * time.Second
 )
