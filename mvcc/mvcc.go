@@ -1,6 +1,6 @@
 // Package mvcc defines the revisioned state of a store: what a revision, a span and a version
-// are, how state is read at a revision and written by batches, and the overlay through which a
-// leader sees effects that have no revision yet. mvcc/engine implements Store over Pebble.
+// are, and how state is read at a revision and written by batches. mvcc/engine implements Store
+// over Pebble.
 //
 // The package knows nothing of raft, the network or clocks.
 package mvcc

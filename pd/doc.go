@@ -18,7 +18,7 @@
 // inbox, applies what was committed, feeds streams, and proposes the next cut or asks raft to
 // confirm the quorum; the answer is given from Work when the entry or the confirmation is applied.
 //
-// Rule names (P1, S2 ...) are those of docs/ordering.md.
+// Rule names (P1, S2 ...) are those of docs/design/rules.md.
 package pd
 
 import "braid/raftstore/raftid"

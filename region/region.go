@@ -20,7 +20,7 @@
 //	reply    the template made by evaluation gets its revisions and is released (E5, E6)
 //
 // Ownership: what only the group's owner touches is documented as such; what any goroutine may
-// touch is in Replica.mu. Rule names (E4, O1, P2 ...) refer to docs/ordering.md.
+// touch is in Replica.mu. Rule names (E4, O1, P2 ...) refer to docs/design/rules.md.
 package region
 
 import (

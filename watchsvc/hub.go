@@ -20,7 +20,7 @@
 //
 // Ownership: Hub.win guards the Merger, Hub.mu the watchers, groups and what streams know of
 // them, Stream.mu a stream's queue; they are taken in the order mu, win, Stream.mu. Rule names
-// (I7, W1, S2 ...) refer to docs/ordering.md.
+// (I7, W1, S2 ...) refer to docs/design/rules.md.
 package watchsvc
 
 import (

@@ -18,7 +18,7 @@
 // feeds it to the stores that subscribe to the region; the Client delivers it to the replica,
 // which applies the entry; later its region seals the item, reports that, and Core forgets it.
 //
-// Rule names (P1, F2, S1 ...) are those of docs/ordering.md.
+// Rule names (P1, F2, S1 ...) are those of docs/design/rules.md.
 package order
 
 import (

@@ -1,6 +1,6 @@
 // Package pdpb holds what travels between stores and the placement group: regions and their
 // descriptors, reports, cuts, order items, marks and read points. It is a leaf that every
-// package may import; it decides nothing. Rule names (P1, O2, S1 ...) refer to docs/ordering.md.
+// package may import; it decides nothing. Rule names (P1, O2, S1 ...) refer to docs/design/rules.md.
 package pdpb
 
 import (

@@ -2,7 +2,7 @@
 //
 // Coordinator is pure: it is told what happened and says what to do next. It owns no goroutine,
 // clock or connection, and does not evaluate: package router drives it with real calls, the
-// simulator with packets that get lost. Rule names (T1, T2 ...) refer to docs/ordering.md.
+// simulator with packets that get lost. Rule names (T1, T2 ...) refer to docs/design/rules.md.
 //
 // The life of an attempt:
 //

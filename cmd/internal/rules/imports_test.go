@@ -44,20 +44,20 @@ var walls = []wall{
 	{"raftstore/rpcid", false, nil},
 	{"pd/pdpb", false, []string{"mvcc", "pd/pdpb/clusterpb", "raftstore/raftid"}},
 	{"region/regionpb", false, []string{"mvcc", "pd/pdpb", "raftstore/raftid", "region/regionpb/batchpb"}},
-	// L0: neither knows the other, nor anything above.
+	// Layer 0: neither knows the other, nor anything above.
 	{"mvcc/engine", false, []string{"mvcc"}},
 	{"mvcc", false, nil},
 	{"raftstore/reconfig", true, []string{"raftstore"}},
 	{"raftstore", false, []string{"raftstore/..."}},
-	// L1: they meet only through messages.
+	// Layer 1: they meet only through messages.
 	{"pd", true, []string{"pd/...", "raftstore/...", "mvcc"}},
 	{"region", true, []string{"region/...", "raftstore/...", "mvcc"}},
-	// L2 and L3.
+	// Layers 2 and 3.
 	{"router", true, []string{"router/...", "mvcc"}},
 	{"watchsvc", true, []string{"watchsvc/...", "mvcc"}},
 	{"leasesvc", true, []string{"leasesvc/...", "mvcc"}},
 	{"gateway", true, []string{"gateway/...", "router", "watchsvc", "leasesvc", "mvcc"}},
-	// L4 wires everything.
+	// Layer 4 wires everything.
 	{"cmd", true, []string{"..."}},
 }
 

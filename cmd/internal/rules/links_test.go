@@ -71,13 +71,18 @@ func brokenLinks(path string) ([]string, int, error) {
 	return broken, n, nil
 }
 
+// skipDir reports whether a directory holds neither sources nor documents.
+func skipDir(name string) bool {
+	return strings.HasPrefix(name, ".") || name == "bin" || name == "testdata" || strings.HasSuffix(name, ".braid")
+}
+
 func TestDocumentLinks(t *testing.T) {
 	docs, links := 0, 0
 	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() && path != root && (strings.HasPrefix(d.Name(), ".") || d.Name() == "bin" || d.Name() == "testdata" || strings.HasSuffix(d.Name(), ".braid")) {
+		if d.IsDir() && path != root && skipDir(d.Name()) {
 			return fs.SkipDir
 		}
 		if d.IsDir() || !strings.HasSuffix(path, ".md") {

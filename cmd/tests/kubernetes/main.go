@@ -24,7 +24,7 @@
 //
 // with the folder for its logs in OUT; the load's own report is OUT/kload.log (judge.go reads it).
 // -programs is a folder with kube-apiserver, kube-controller-manager and kube-scheduler, for
-// consistency and controllers; docs/kubernetes.md says how to build them.
+// consistency and controllers; docs/operations/kubernetes.md says how to build them.
 package main
 
 import (

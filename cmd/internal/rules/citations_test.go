@@ -1,0 +1,108 @@
+package rules
+
+import (
+	"go/scanner"
+	"go/token"
+	"io/fs"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/fstest"
+)
+
+const ruleIndex = "docs/design/rules.md"
+
+var (
+	// Except for N0, rules are numbered from 1 to 19, which leaves out LSM level zero and percentiles.
+	ruleName = regexp.MustCompile(`\b(?:N0|(?:[A-Z]|C-)(?:1[0-9]|[1-9]))\b`)
+	indexRow = regexp.MustCompile(`(?m)^\| (` + ruleName.String() + `) \| \S`)
+	docPath  = regexp.MustCompile(`\bdocs/[\w/-]+\.md\b`)
+)
+
+// comments returns the comments of Go source.
+func comments(src []byte) string {
+	var s scanner.Scanner
+	s.Init(token.NewFileSet().AddFile("", -1, len(src)), src, nil, scanner.ScanComments)
+	var text strings.Builder
+	for {
+		switch _, tok, lit := s.Scan(); tok {
+		case token.EOF:
+			return text.String()
+		case token.COMMENT:
+			text.WriteString(lit + "\n")
+		}
+	}
+}
+
+// unresolvedCitations returns "file: citation" for each rule or document that a Go comment or design page cites
+// and that does not exist.
+func unresolvedCitations(repo fs.FS) ([]string, error) {
+	index, err := fs.ReadFile(repo, ruleIndex)
+	if err != nil {
+		return nil, err
+	}
+	defined := map[string]bool{}
+	for _, row := range indexRow.FindAllSubmatch(index, -1) {
+		defined[string(row[1])] = true
+	}
+	var unresolved []string
+	err = fs.WalkDir(repo, ".", func(file string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if d.IsDir() && file != "." && skipDir(d.Name()) {
+			return fs.SkipDir
+		}
+		isGo := path.Ext(file) == ".go"
+		isDesign := path.Ext(file) == ".md" && path.Dir(file) == path.Dir(ruleIndex)
+		if !isGo && !isDesign {
+			return nil
+		}
+		src, err := fs.ReadFile(repo, file)
+		if err != nil {
+			return err
+		}
+		text := string(src)
+		if isGo {
+			text = comments(src)
+		}
+		for _, name := range ruleName.FindAllString(text, -1) {
+			if !defined[name] {
+				unresolved = append(unresolved, file+": "+name)
+			}
+		}
+		for _, doc := range docPath.FindAllString(text, -1) {
+			if _, err := fs.Stat(repo, doc); err != nil {
+				unresolved = append(unresolved, file+": "+doc)
+			}
+		}
+		return nil
+	})
+	return unresolved, err
+}
+
+func TestCitationsResolve(t *testing.T) {
+	unresolved, err := unresolvedCitations(os.DirFS(root))
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, citation := range unresolved {
+		t.Errorf("%s is neither a rule in %s nor a document", citation, ruleIndex)
+	}
+}
+
+func TestUnresolvedCitationsAreFound(t *testing.T) {
+	got, err := unresolvedCitations(fstest.MapFS{
+		ruleIndex:            {Data: []byte("| P1 | Defined. |\n| C1 | Defined. |\n")},
+		"docs/design/new.md": {Data: []byte("**Q1. Not indexed.** See P1.")},
+		"p/p.go": {Data: []byte(`package p // P1, P12, C-1, L0, P99
+			const Z1 = "// Z2" /* docs/design/new.md, docs/gone.md */`)},
+	})
+	want := []string{"docs/design/new.md: Q1", "p/p.go: P12", "p/p.go: C-1", "p/p.go: docs/gone.md"}
+	if err != nil || !slices.Equal(got, want) {
+		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}
