@@ -25,6 +25,9 @@ func (e *Engine) Flush() error {
 	if f.finished > earlier {
 		return nil
 	}
+	if err := e.avoidStall(); err != nil {
+		return fmt.Errorf("engine: flush after a fatal error: %w", err)
+	}
 	number := f.started.Add(1)
 	f.written.Store(0)
 	done, err := e.db.AsyncFlush()
@@ -41,12 +44,29 @@ func (e *Engine) Flush() error {
 	}
 }
 
+// avoidStall returns the engine's fatal error, if any. Pebble's write stall never ends after one, and flush requests
+// enter it too.
+func (e *Engine) avoidStall() error {
+	if e.o.ReturnFailures {
+		return e.awaitRoom()
+	}
+	select {
+	case <-e.fatal:
+		return e.fatalErr
+	default:
+		return nil
+	}
+}
+
 // prepareIngest keeps the next ingest from becoming durable ahead of earlier batches (D3). Every ingest changes the
 // totals, so after a write to them Pebble queues it behind the memtable, and one flush covers both. A large memtable
 // is flushed beforehand all the same: Pebble blocks writers if several ingests wait behind it.
 func (e *Engine) prepareIngest() error {
 	if e.flushes.written.Load() > e.o.MemTableBytes/16 {
 		return e.Flush()
+	}
+	if err := e.avoidStall(); err != nil {
+		return err
 	}
 	return e.db.Merge(keyTotals, appendSum(nil, totals{}), pebble.NoSync)
 }
