@@ -508,6 +508,27 @@ func TestProgressNeverFalls(t *testing.T) {
 	}
 }
 
+func TestProgressOnFullQueue(t *testing.T) {
+	l := newLab(t, tiny)
+	s := l.hub.NewStream()
+	defer s.Close()
+	for range tiny.QueueMax {
+		if err := s.Watch(t.Context(), Request{Span: mvcc.Key([]byte("a"))}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	s.RequestProgress()
+	l.answered()
+	for range tiny.QueueMax {
+		if r := l.take(s); !r.Created {
+			t.Fatalf("%+v, want a created watcher", r)
+		}
+	}
+	if r, ok, err := s.Next(t.Context()); !ok || r.ID != AllWatchers || r.Revision != l.hub.Current() {
+		t.Fatalf("%+v, %t, %v; want progress", r, ok, err)
+	}
+}
+
 // TestProgressIsBounded: a client that asks and does not read has a bounded number of answers.
 func TestProgressIsBounded(t *testing.T) {
 	l := newLab(t, tiny)

@@ -89,8 +89,8 @@ type progress struct {
 	until  time.Time
 }
 
-// progressMax bounds the requests of a stream that wait; more get no answer, nor does one that finds
-// the queue full, as in etcd: who has not read so much asks again.
+// progressMax bounds the requests of a stream that wait, and how far their responses may exceed QueueMax.
+// Further requests are dropped, as etcd drops those that find its event channel full.
 const progressMax = 128
 
 // Stream is some watchers of one client, with one queue of responses. One goroutine calls Watch,
@@ -417,7 +417,7 @@ func (s *Stream) RequestProgress() {
 	target := h.Current()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if len(s.watchers) == 0 || len(s.late) > 0 || len(s.asked) >= progressMax || s.waiting() >= h.o.QueueMax || s.over {
+	if len(s.watchers) == 0 || len(s.late) > 0 || len(s.asked) >= progressMax || s.waiting()+len(s.asked) >= h.o.QueueMax+progressMax || s.over {
 		return
 	}
 	for _, w := range s.watchers {
