@@ -68,6 +68,10 @@ func (s *store) detectFailures() {
 		}
 		if was := s.control.heard[o.i]; was != 0 && was != life {
 			s.peerDown(o.id)
+		} else if was != life {
+			for _, g := range s.groups {
+				g.in.Up, g.ready = true, true
+			}
 		}
 		s.control.heard[o.i] = life
 	}

@@ -49,6 +49,9 @@ func (s raftStore) AddGroup(cfg raftstore.GroupConfig) (err error) {
 	g.replica, _ = cfg.Machine.(*region.Replica)
 	cfg.ElectionTicks, cfg.HeartbeatTicks, cfg.Mutants = 10, 1, &s.w.mut.raft
 	s.limitGroup(&cfg)
+	if s.w.aim.control { // only these schedules detect failures
+		cfg.Alive = s.alive
+	}
 	cfg.Durable = func(token uint64) { g.in.Durable, g.ready = token, true }
 	if g.g, err = raftstore.NewGroup(cfg); err != nil {
 		return err
