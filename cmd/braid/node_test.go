@@ -119,10 +119,16 @@ func TestNodeSurvivesKill(t *testing.T) {
 	}
 	n.kill()
 
-	// The same directory under flags that describe another store, and in another mode.
+	// Cluster flags count only at the first start (N4).
+	n.args = append(n.args, "--initial-cluster-token=another")
+	n.start()
+	if got := n.post("/v3/kv/range", getHello); !strings.Contains(got, `"value":"d29ybGQ="`) {
+		t.Errorf("with another token: %s", got)
+	}
+	n.kill()
+
+	// The same directory in another mode.
 	for _, tc := range []struct{ flags, want string }{
-		{"--initial-cluster-token=another", "belongs to cluster"},
-		{"--name=other --initial-cluster=other=http://127.0.0.1:1 --initial-advertise-peer-urls=http://127.0.0.1:1", "belongs to cluster"},
 		{"--single-group", "exclude each other"},
 		{"--region-split-keys= --single-group", "holds a store in multi-group mode"},
 	} {

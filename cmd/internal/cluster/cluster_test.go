@@ -308,7 +308,7 @@ func TestOnlyOwnProcessesAreSignalled(t *testing.T) {
 		t.Fatalf("%+v is not alive, %v", h, err)
 	}
 	dir := t.TempDir()
-	s := &State{Format: stateFormat, Nodes: []Node{{Name: "n1", Process: Handle{PID: h.PID, Start: h.Start + "1"}}}}
+	s := &State{Format: stateFormat, Nodes: []Node{{Name: "n1", Client: "http://127.0.0.1:1", Process: Handle{PID: h.PID, Start: h.Start + "1"}}}}
 	if err := s.save(dir); err != nil {
 		t.Fatal(err)
 	}

@@ -38,9 +38,9 @@ func TestRefusedDirectories(t *testing.T) {
 		{"a file", func(c *config.Config) { write(filepath.Dir(c.DataDir), filepath.Base(c.DataDir), "") }, "cannot create data directory"},
 		{"damaged", func(c *config.Config) { write(c.DataDir, "identity.json", "{") }, "is damaged"},
 		{"newer", func(c *config.Config) { write(c.DataDir, "identity.json", `{"format": 3}`) }, "has layout version 3 and this binary reads versions 1 to 2"},
-		{"another cluster's", func(c *config.Config) {
-			write(c.DataDir, "identity.json", `{"format": 1, "clusterID": 5, "mode": "multi-group"}`)
-		}, "belongs to cluster 5"},
+		{"an identity without a log", func(c *config.Config) {
+			write(c.DataDir, "identity.json", `{"format": 1, "clusterID": 5, "storeID": 7, "mode": "multi-group"}`)
+		}, "etcdctl member remove 7"},
 		{"empty, of a member that should exist", func(c *config.Config) { c.InitialClusterState = config.ClusterExisting }, "holds no data of this member"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
