@@ -123,7 +123,7 @@ func TestExitStatus(t *testing.T) {
 	}{
 		{"idle", "--version", 0, "etcd Version: 3.7.3\n", ""},
 		{"idle", "--help", 0, "--listen-client-urls", ""},
-		{"idle", "--help", 0, "braid region list|split|transfer|move\n", ""},
+		{"idle", "--help", 0, "braid region list|explain|split|merge|transfer|move\n", ""},
 		{"idle", "--help", 0, "braid restore FILE ", ""},
 		{"idle", "--dta-dir=x", 2, "", "braid: unknown flag --dta-dir; did you mean --data-dir?"},
 		{"idle", "--max-txn-ops=x", 2, "", `braid: invalid value "x" for flag -max-txn-ops`},
@@ -345,6 +345,18 @@ func TestAdminCommands(t *testing.T) {
 		got := runCommand(append(strings.Fields(tc.args), eps), &stdout, &stderr)
 		if got != tc.status || !strings.Contains(stdout.String()+stderr.String(), tc.want) {
 			t.Errorf("braid %s: status %d\n%s%s\nwant %d and\n%s", tc.args, got, stdout.String(), stderr.String(), tc.status, tc.want)
+		}
+	}
+}
+
+func TestRegionListWithoutALocalReplica(t *testing.T) {
+	regions := []admin.Region{{ID: 2, Epoch: 7, LeaderStore: 1, Peers: []admin.Peer{{Store: 1}}}}
+	stores := names(&admin.PD{Stores: []admin.Store{{ID: 1, Name: "n1"}}})
+	for format, want := range map[string]string{"table": "n1 n1 - 7 - - - -", "json": `"term": 0, "appliedIndex": 0`} {
+		var out strings.Builder
+		err := printRegions(&out, format, regions, stores)
+		if got := strings.Join(strings.Fields(out.String()), " "); err != nil || !strings.Contains(got, want) {
+			t.Errorf("%s: got %q, %v; want %q", format, got, err, want)
 		}
 	}
 }

@@ -102,8 +102,15 @@ func printRegions(w io.Writer, format string, rs []admin.Region, n storeNames) e
 	}
 	rows := make([][]string, len(rs))
 	for i, r := range rs {
+		// An endpoint without a replica knows only the region's descriptor and leader.
+		local := func(value string) string {
+			if r.Term == 0 && r.AppliedIndex == 0 {
+				return "-"
+			}
+			return value
+		}
 		rows[i] = []string{fmt.Sprint(r.ID), printKey(r.Start, "(first)"), printKey(r.End, "(end)"), n.of(r.LeaderStore), peerList(r.Peers, n),
-			strings.ReplaceAll(humanize.IBytes(r.DiskBytes), " ", ""), fmt.Sprint(r.Epoch), fmt.Sprint(r.Term), fmt.Sprint(r.AppliedIndex), fmt.Sprint(r.Revision), fmt.Sprint(r.ItemsRetained)}
+			local(strings.ReplaceAll(humanize.IBytes(r.DiskBytes), " ", "")), fmt.Sprint(r.Epoch), local(fmt.Sprint(r.Term)), local(fmt.Sprint(r.AppliedIndex)), local(fmt.Sprint(r.Revision)), local(fmt.Sprint(r.ItemsRetained))}
 	}
 	return table(w, "REGION START END LEADER REPLICAS SIZE EPOCH TERM APPLIED REVISION RETAINED", rows)
 }

@@ -299,12 +299,13 @@ braid runs a node of a key-value store that speaks etcd's v3 API.
 
 Usage:
   braid [flags]                 run a node; without flags a full store on this machine
-  braid region list|split|transfer|move
-                                see regions, split them, move their leadership or replicas
+  braid region list|explain|split|merge|transfer|move
+                                see regions, split or merge them, move their leadership or replicas
   braid store list|drain        list stores, move all replicas off one
   braid scheduler status|...    see the stores' load, pause and resume automatic placement
   braid operator list           see what the scheduler is changing
   braid pd status|transfer      see the placement group, move its leadership
+  braid pd convert multi-group  convert a running single-group cluster
   braid cluster start|status|add|remove|stop
                                 try out a cluster of several nodes on this machine
   braid restore FILE            make a data directory from a snapshot of an etcd 3 or of this store

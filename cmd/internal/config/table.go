@@ -125,7 +125,7 @@ var Table = []Flag{
 		value: text(func(c *Config) *string { return &c.Zone })},
 	{Name: "store-repair-after", Kind: Duration, Default: "5m0s", Usage: "Time for which a node is unreachable before its replicas are rebuilt on other nodes (0: never).",
 		value: slack(func(c *Config) *time.Duration { return &c.StoreRepairAfter })},
-	{Name: "single-group", Kind: Bool, Default: "false", Usage: "Run a new store as one raft group that numbers its own entries. The choice is stored; a later start must agree with it, unless \"braid pd convert\" has converted the cluster.",
+	{Name: "single-group", Kind: Bool, Default: "false", Usage: "Run a new store as one raft group that numbers its own entries. The choice is stored; a later start must agree with it, unless \"braid pd convert multi-group\" has converted the cluster.",
 		value: boolean(func(c *Config) *bool { return &c.SingleGroup })},
 	{Name: "experimental-committed-order", Kind: Bool, Default: "false", hidden: true,
 		Usage: "For tests only: record the committed order as a write-ahead log of etcd's in the data directory, from a store's first start on.",
