@@ -178,7 +178,7 @@ func (e *explainer) replicas() {
 		case !st.alive:
 			e.add("%s is down; repair begins in %v", e.name(st), e.until(st.aliveAt+e.policy.RepairAfter))
 		case st.fullness(0) > diskFull:
-			e.add("the disk of %s is %.0f%% full", e.name(st), 100*st.fullness(0))
+			e.add("the disk or quota of %s is %.0f%% full", e.name(st), 100*st.fullness(0))
 		}
 	}
 	if st, others := e.crowded(r); st != nil {

@@ -3,6 +3,8 @@ package placement
 import (
 	"cmp"
 	"slices"
+
+	"braid/pd/pdpb"
 )
 
 // crowding returns how many of a region's voters, except one, are in a store's zone.
@@ -73,6 +75,23 @@ func (s *scheduler) eachMovable(try func(*regionState) (searched bool)) {
 	for i, scans := 0, 0; i < len(s.regions) && scans < targetScansMax; i++ {
 		if r := s.regions[(s.tick*targetScansMax+i)%len(s.regions)]; s.canCopy(r) && try(r) {
 			scans++
+		}
+	}
+}
+
+// cancelStuckMoves cancels requested moves whose target stays down, because a region with a requested move is
+// neither repaired nor split. A move whose target already votes finishes without it.
+func (s *scheduler) cancelStuckMoves() {
+	if !s.canMove() {
+		return
+	}
+	for _, m := range s.dir.Cluster.Moves {
+		to := s.storeByID[m.To]
+		if to == nil || slices.Contains(s.region(m.Group).voters, to) {
+			continue
+		}
+		if to.lost || s.now-to.aliveAt >= stallTicks*s.policy.Interval {
+			s.round.Commands = append(s.round.Commands, pdpb.Command{Kind: pdpb.CancelMove, Move: m})
 		}
 	}
 }

@@ -84,6 +84,7 @@ func (s *scheduler) run(v View, now time.Duration, round *Round) {
 	s.assessColocation()
 	s.assessBalance()
 	if !s.paused() {
+		s.cancelStuckMoves()
 		s.repair()
 		s.spreadZones()
 		s.relieveDisks()

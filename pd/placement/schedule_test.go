@@ -148,6 +148,37 @@ func TestFullDiskIsRelieved(t *testing.T) {
 	w.expectQuiet(15 * time.Minute)
 }
 
+func TestMovesStayWithinTheQuota(t *testing.T) {
+	const logical = compressionRatio * 100 << 20 // of one region
+	for quota, want := range map[uint64]uint64{logical * 9 / 10: 0, 3 * logical: 2 * logical} {
+		w := newWorld(t, 3, 40, simRegion{bytes: 100 << 20})
+		w.store(4).QuotaBytes = quota
+		w.join(4, false)
+		w.converge(2 * time.Minute)
+		if got := w.store(4).LogicalBytes; got != want {
+			t.Errorf("quota %d: the store holds %d bytes, want %d", quota, got, want)
+		}
+		w.expectQuiet(15 * time.Minute)
+	}
+}
+
+func TestMoveToADeadStoreIsCanceled(t *testing.T) {
+	for _, copying := range []time.Duration{0, 5 * time.Second} {
+		w := newWorld(t, 5, 1, simRegion{})
+		w.slow[4] = true
+		w.expect(pdpb.Command{Kind: pdpb.StartMove, Move: pdpb.Move{Group: first, From: 2, To: 4}}, nil)
+		w.advance(copying)
+		w.down[3], w.down[4], w.regions[first].bytes = true, true, 300<<20
+		if w.advance(time.Minute); len(w.dir.Cluster.Moves) != 1 {
+			t.Fatal("a short outage canceled the move")
+		}
+		w.advance(6 * time.Minute)
+		if d := w.descriptor(first); len(w.dir.Cluster.Moves) != 0 || len(w.dir.Regions) < 2 || len(d.Peers) != 3 || !d.HasRole(5, pdpb.Voter) {
+			t.Errorf("the region was not repaired and split:\n%v", &w.dir)
+		}
+	}
+}
+
 func TestDrainKeepsZonesApart(t *testing.T) {
 	w := newWorld(t, 6, 12, simRegion{})
 	w.setZones(3)

@@ -36,6 +36,7 @@ type storeState struct {
 	reportedTick           int
 	zoneName               string
 	diskUsed, diskCapacity float64
+	logicalBytes, quota    float64
 	cpu                    float64
 
 	aliveAt    time.Duration
@@ -44,7 +45,8 @@ type storeState struct {
 	// As of this tick.
 	zone               int // from 1; zero for none
 	alive, fresh, lost bool
-	staying            bool // a voting member that is not draining
+	staying            bool    // a voting member that is not draining
+	expansion          float64 // logical bytes per byte of region size
 	// The rest counts running operators as done (K2).
 	held, share              amounts
 	regions, busy            []*regionState // with a voter here; those of them with far more load than most
@@ -56,12 +58,16 @@ type storeState struct {
 // usable reports whether the store takes part in balancing.
 func (st *storeState) usable() bool { return st.staying && st.alive && st.fresh }
 
-// fullness returns the share of the disk in use after so many more bytes.
-func (st *storeState) fullness(more float64) float64 {
-	if st.diskCapacity == 0 {
-		return 0
+// fullness returns the share of the disk or of the quota, whichever is higher, in use after so many more bytes.
+func (st *storeState) fullness(more float64) (share float64) {
+	more += st.diskChange
+	if st.diskCapacity > 0 {
+		share = (st.diskUsed + more) / st.diskCapacity
 	}
-	return (st.diskUsed + st.diskChange + more) / st.diskCapacity
+	if st.quota > 0 {
+		share = max(share, (st.logicalBytes+more*st.expansion)/st.quota)
+	}
+	return share
 }
 
 // replicaReport is the last report on a replica that leads or serves requests.
@@ -145,6 +151,7 @@ func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
 	}
 	st.sequence, st.reportedTick, st.zoneName, st.cpu = stats.Sequence, s.tick, stats.Zone, stats.Cpu
 	st.diskUsed, st.diskCapacity = float64(stats.DiskUsed), float64(stats.DiskCapacity)
+	st.logicalBytes, st.quota = float64(stats.LogicalBytes), float64(stats.QuotaBytes)
 	for _, x := range stats.Regions {
 		r := s.region(raftid.GroupID(x.Region))
 		r.reports = slices.DeleteFunc(r.reports, func(o replicaReport) bool { return o.store == st })
@@ -311,7 +318,22 @@ func (s *scheduler) tally() {
 			s.unsettled++
 		}
 	}
+	s.estimateExpansion()
 	for _, o := range s.running {
 		s.charge(o)
+	}
+}
+
+// estimateExpansion relates region sizes, which are compressed, to quotas, which are not. It uses the cluster's
+// average, because an empty store has no ratio of its own.
+func (s *scheduler) estimateExpansion() {
+	var logical, stored float64
+	for _, st := range s.stores {
+		if st.fresh {
+			logical, stored = logical+st.logicalBytes, stored+st.held[replicaBytes]
+		}
+	}
+	for _, st := range s.stores {
+		st.expansion = max(1, logical/max(1, stored))
 	}
 }

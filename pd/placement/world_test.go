@@ -36,7 +36,10 @@ type simRegion struct {
 	asked    int                           // for a split
 }
 
-const copyBytesPerSecond = 100 << 20
+const (
+	copyBytesPerSecond = 100 << 20
+	compressionRatio   = 4
+)
 
 func simKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
 
@@ -149,6 +152,7 @@ func (w *world) sendStats(polls []StatsPoll) {
 		}
 	}
 	for _, p := range polls {
+		w.store(p.Store).LogicalBytes = compressionRatio * w.store(p.Store).DiskUsed
 		w.memory.ObserveStats(p.Store, w.store(p.Store))
 	}
 }

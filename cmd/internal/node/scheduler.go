@@ -58,6 +58,9 @@ func (s *scheduledStore) Stats(_ context.Context, req *statspb.StatsRequest) (*s
 	}
 	// As df does, leave out the blocks that are reserved for others.
 	stats.Zone, stats.DiskUsed, stats.DiskCapacity = s.node.cfg.Zone, disk.UsedBytes, disk.UsedBytes+disk.AvailBytes
+	view := clusterView{s.node}
+	size, _ := view.DBSize()
+	stats.LogicalBytes, stats.QuotaBytes = uint64(max(size, 0)), uint64(view.DBSizeQuota())
 	stats.Cpu = float64(cpu-s.cpu) / float64(max(now-s.sampled, 1)) / float64(runtime.GOMAXPROCS(0))
 	s.sampled, s.cpu = now, cpu
 	return stats, nil

@@ -137,7 +137,10 @@ type StoreStats struct {
 	DiskUsed     uint64 `protobuf:"varint,5,opt,name=disk_used,json=diskUsed,proto3" json:"disk_used,omitempty"`
 	DiskCapacity uint64 `protobuf:"varint,6,opt,name=disk_capacity,json=diskCapacity,proto3" json:"disk_capacity,omitempty"`
 	// The share of its processors that the process used since the last response.
-	Cpu           float64 `protobuf:"fixed64,7,opt,name=cpu,proto3" json:"cpu,omitempty"`
+	Cpu float64 `protobuf:"fixed64,7,opt,name=cpu,proto3" json:"cpu,omitempty"`
+	// The uncompressed size of the data, and the size that raises NOSPACE; zero for no quota.
+	LogicalBytes  uint64 `protobuf:"varint,8,opt,name=logical_bytes,json=logicalBytes,proto3" json:"logical_bytes,omitempty"`
+	QuotaBytes    uint64 `protobuf:"varint,9,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -217,6 +220,20 @@ func (x *StoreStats) GetDiskCapacity() uint64 {
 func (x *StoreStats) GetCpu() float64 {
 	if x != nil {
 		return x.Cpu
+	}
+	return 0
+}
+
+func (x *StoreStats) GetLogicalBytes() uint64 {
+	if x != nil {
+		return x.LogicalBytes
+	}
+	return 0
+}
+
+func (x *StoreStats) GetQuotaBytes() uint64 {
+	if x != nil {
+		return x.QuotaBytes
 	}
 	return 0
 }
@@ -435,7 +452,7 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\n" +
 	"\x1bpd/pdpb/statspb/stats.proto\x12\x0ebraid.stats.v1\"$\n" +
 	"\fStatsRequest\x12\x14\n" +
-	"\x05since\x18\x01 \x01(\x04R\x05since\"\xdb\x01\n" +
+	"\x05since\x18\x01 \x01(\x04R\x05since\"\xa1\x02\n" +
 	"\n" +
 	"StoreStats\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x12\n" +
@@ -444,7 +461,10 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\x04zone\x18\x04 \x01(\tR\x04zone\x12\x1b\n" +
 	"\tdisk_used\x18\x05 \x01(\x04R\bdiskUsed\x12#\n" +
 	"\rdisk_capacity\x18\x06 \x01(\x04R\fdiskCapacity\x12\x10\n" +
-	"\x03cpu\x18\a \x01(\x01R\x03cpu\"\xc0\x01\n" +
+	"\x03cpu\x18\a \x01(\x01R\x03cpu\x12#\n" +
+	"\rlogical_bytes\x18\b \x01(\x04R\flogicalBytes\x12\x1f\n" +
+	"\vquota_bytes\x18\t \x01(\x04R\n" +
+	"quotaBytes\"\xc0\x01\n" +
 	"\vRegionStats\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
