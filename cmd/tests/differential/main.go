@@ -100,7 +100,9 @@ func run(ctx context.Context, o options) (int, error) {
 	}
 	if o.duration > 0 {
 		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeout(ctx, o.duration)
+		// No deadline: a server could report it before ctx does, which would count as a difference.
+		ctx, cancel = context.WithCancel(ctx)
+		defer time.AfterFunc(o.duration, cancel).Stop()
 		defer cancel()
 	}
 	started, total, found := time.Now(), 0, 0
