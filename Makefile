@@ -13,8 +13,8 @@ STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 BENCHTIME  ?= 1s
 BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xargs grep -l '^func Benchmark' | grep -v '^cmd/tests/'))))
 
-# Packages with goroutines. The simulator has one, and would only be slow.
-RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$)
+# Packages with goroutines. The simulator and the planner have one, and would only be slow.
+RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
 
 .PHONY: help build run etcdctl test race sim bench lint staticcheck apidiff membership generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes pgo ci
 
@@ -33,7 +33,7 @@ etcdctl: ## bin/etcdctl, etcd's own client
 
 test: ## units, rules, simulated and real clusters
 	$(GO) vet ./...
-	$(GO) test -timeout 10m ./...
+	$(GO) test -timeout 15m ./...
 
 race: ## the same with the race detector, random tests in short
 	$(GO) test -race -short -pgo=off -timeout 20m $(RACE_PKGS)

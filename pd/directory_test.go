@@ -14,6 +14,9 @@ import (
 // TestDirectoryChanges changes a machine at random, and holds the pictures that are made from earlier ones, here and by
 // whoever hears of changes only, against that of a machine which begins with the state.
 func TestDirectoryChanges(t *testing.T) {
+	if testing.Short() {
+		t.Skip("one goroutine, and slow under the race detector")
+	}
 	rnd := rand.New(rand.NewPCG(1, 2))
 	m := NewMachine(order.Mutants{})
 	b := &Bootstrap{ClusterID: 7, Stores: []pdpb.Store{{ID: 1, Name: "a"}}, Regions: []pdpb.Descriptor{{ID: 2, Epoch: 1, Peers: []pdpb.Peer{{Replica: 1, Store: 1}}}}}

@@ -54,8 +54,12 @@ func (c *crashingFS) image() *vfs.MemFS {
 // group is at its old state or at the new one, never between, and at the new one after Install;
 // other groups keep the prefix property.
 func TestInstallCrash(t *testing.T) {
+	seeds := uint64(3)
+	if testing.Short() {
+		seeds = 1
+	}
 	for _, overlap := range []bool{false, true} {
-		for seed := range uint64(3) {
+		for seed := range seeds {
 			t.Run(fmt.Sprintf("overlap=%v/seed=%d", overlap, seed), func(t *testing.T) {
 				installCrash(t, seed, overlap)
 			})

@@ -152,7 +152,11 @@ func (m *model) cut(cut pdpb.Cut, parts []pdpb.Report, events []Event) (items []
 // TestCoreAgainstModel drives the core with reports as they may come: repeated, delayed,
 // overlapping, from replicas that have applied little; it must order exactly what the model does.
 func TestCoreAgainstModel(t *testing.T) {
-	for seed := range int64(60) {
+	seeds := int64(60)
+	if testing.Short() {
+		seeds = 6
+	}
+	for seed := range seeds {
 		if err := coreAgainstModel(seed, 400, Mutants{}); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
