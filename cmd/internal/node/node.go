@@ -19,7 +19,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -90,7 +89,7 @@ type Node struct {
 
 	ctx     context.Context // of the node's own goroutines
 	stop    context.CancelFunc
-	wg      sync.WaitGroup
+	wg      tasks
 	fatal   chan error // holds at most one
 	closers []func(ctx context.Context) error
 }
@@ -226,7 +225,7 @@ func (n *Node) start(ctx context.Context) error {
 	n.metrics.registerStore()
 	n.onClose(func(context.Context) error {
 		n.stop()
-		n.wg.Wait()
+		n.wg.Close()
 		return nil
 	})
 	n.wg.Go(n.clock)

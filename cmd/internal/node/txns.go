@@ -55,4 +55,4 @@ func (o *oracle) Abandon(attempt pdpb.AttemptID) {
 }
 
 // errOneRegion refuses what needs several regions.
-var errOneRegion = errors.New(`node: a single-group store has one region; "braid pd convert" converts it to multi-group mode`)
+var errOneRegion = errors.New(`node: a single-group store has one region; "braid pd convert multi-group" converts it`)

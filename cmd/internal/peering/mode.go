@@ -23,7 +23,7 @@ func (s *Startup) checkMode(ctx context.Context, id *datadir.Identity) error {
 		if id.Format > pdpb.LevelStatic && s.peerConverted(ctx, id) {
 			return nil
 		}
-		hint = `; "braid pd convert" converts a running cluster`
+		hint = `; "braid pd convert multi-group" converts a running cluster`
 	}
 	return fmt.Errorf("data directory %s holds a store in %s mode, and the flags ask for %s mode: the mode of a store cannot be changed by a flag; start it as before, or name another --data-dir%s", s.Flags.DataDir, id.Mode, s.Mode, hint)
 }
