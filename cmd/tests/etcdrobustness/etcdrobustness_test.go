@@ -2,17 +2,22 @@ package main
 
 import (
 	"context"
+	"errors"
+	"math/rand/v2"
 	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"go.etcd.io/etcd/tests/v3/robustness/model"
 	"go.etcd.io/etcd/tests/v3/robustness/report"
 	"go.uber.org/zap"
 
+	"braid/cmd/tests/control"
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/netns"
+	"braid/cmd/tests/proc"
 )
 
 // TestPartition is a round of Kubernetes' traffic with the oracle's leader cut off, where namespaces
@@ -111,6 +116,36 @@ func TestRound(t *testing.T) {
 		if err == nil || !strings.Contains(err.Error(), tc.want) {
 			t.Errorf("%s: %v", tc.name, err)
 		}
+	}
+}
+
+// TestNodeExit checks that a node which dies unexpectedly fails the round, with its exit status.
+func TestNodeExit(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs a cluster")
+	}
+	bin, err := etcdbin.Braid()
+	if err != nil {
+		t.Fatal(err)
+	}
+	cluster, err := proc.NewCluster(bin, t.TempDir(), replicas, "--region-split-keys=key5")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer cluster.Kill()
+	if err := cluster.Start(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	r := &round{nodes: replicas, cluster: cluster, profile: profiles[0], fault: stopAny, rng: rand.New(rand.NewPCG(1, 1)), log: zap.NewNop()}
+	r.mover = control.Mover{Control: control.Braid{Cluster: cluster}, Cluster: cluster, Rand: r.rng}
+	defer time.AfterFunc(beforeFault, func() {
+		if err := cluster.Nodes[2].Kill(); err != nil {
+			t.Error(err)
+		}
+	}).Stop()
+	_, err = r.drive(t.Context())
+	if err == nil || errors.Is(err, errWatcherStuck) || !strings.Contains(err.Error(), "n3 exited (signal: killed)") {
+		t.Fatalf("got %v, want the exit of n3", err)
 	}
 }
 

@@ -137,7 +137,7 @@ func run(ctx context.Context, o options) (failed int, err error) {
 				failed++
 				total.rounds++
 				fmt.Printf("  FAILED: %v\n  files: %s\n  again: -churn=%t -nodes %d -rounds 1 -profile %s -seed %d -fault %q\n", err, r.dir, o.churn, o.nodes, p.name, seed, r.fault)
-				if !o.keepGoing {
+				if !o.keepGoing || errors.Is(err, errWatcherStuck) {
 					return failed, nil
 				}
 				continue

@@ -19,10 +19,8 @@ import (
 // journals of all of them, and fails if replicas diverged or a revision is missing. sameHash has
 // waited until every replica has applied the last revision.
 func (r *round) record(ctx context.Context) ([]model.EtcdRequest, error) {
-	for _, n := range r.cluster.Nodes {
-		if !n.Running() {
-			return nil, fmt.Errorf("%s exited:\n%s", n.Name, n.LogTail())
-		}
+	if err := r.checkRunning(); err != nil {
+		return nil, err
 	}
 	if err := r.cluster.Kill(); err != nil {
 		return nil, err
@@ -55,6 +53,14 @@ func (r *round) record(ctx context.Context) ([]model.EtcdRequest, error) {
 	}
 	r.spread = r.profile.spread(requests)
 	return requests, nil
+}
+
+// checkRunning reports every node that has exited.
+func (r *round) checkRunning() (err error) {
+	for _, n := range r.cluster.Nodes {
+		err = errors.Join(err, n.CheckRunning())
+	}
+	return err
 }
 
 func walDir(dataDir string) string { return dataDir + "/member/wal" }

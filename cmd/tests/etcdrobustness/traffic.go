@@ -31,12 +31,13 @@ const (
 	finalKey    = "tombstone" // as in the suite
 )
 
+// errWatcherStuck ends the whole run: the watcher cannot be stopped, and would join later rounds.
+var errWatcherStuck = errors.New("a watcher is stuck")
+
 // drive runs the profile's traffic through the fault and returns what clients and watchers saw. It
 // does what the suite's runScenario and SimulateTraffic do; those are tied to its own way of
 // starting processes.
 func (r *round) drive(ctx context.Context) ([]report.ClientReport, error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
 	before, err := r.mover.Find(ctx)
 	if err != nil {
 		return nil, err
@@ -44,14 +45,15 @@ func (r *round) drive(ctx context.Context) ([]report.ClientReport, error) {
 	base, ids := time.Now(), identity.NewIDProvider()
 	clients, watchers := client.NewSet(ids, base), client.NewSet(ids, base)
 	defer clients.Close()
-	defer watchers.Close()
 	endpoints := r.cluster.Endpoints()
 
-	// Watchers of everything, one at each node, until they have seen the last revision.
+	// Watchers of everything, one at each node, until they have seen the last revision. One that is
+	// cancelled or closed before that retries in a busy loop for ever, so a stuck one is left alone.
+	watchCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	last := make(chan int64, 1)
 	var group errgroup.Group
 	group.Go(func() error {
-		return client.CollectClusterWatchEvents(ctx, client.CollectClusterWatchEventsParam{
+		return client.CollectClusterWatchEvents(watchCtx, client.CollectClusterWatchEventsParam{
 			Lg: r.log, Endpoints: endpoints, MaxRevisionChan: last, ClientSet: watchers,
 		})
 	})
@@ -60,18 +62,26 @@ func (r *round) drive(ctx context.Context) ([]report.ClientReport, error) {
 		// Requests that their clients gave up may still be executed. The watchers are to see them,
 		// or else the validators would have to guess when that was.
 		r.revision, err = r.standstill(ctx, maxRevision)
+	}
+	// The watcher of a dead node would never reach the revision.
+	if err = errors.Join(err, r.checkRunning()); err == nil {
 		last <- r.revision
+	} else {
+		cancel() // safe without a revision to wait for
 	}
 	close(last)
 	done := make(chan error, 1)
-	go func() { done <- group.Wait() }()
+	go func() {
+		defer cancel()
+		done <- group.Wait()
+	}()
 	select {
 	case werr := <-done:
 		err = errors.Join(err, werr)
 	case <-time.After(collectTimeout):
-		cancel()
-		err = errors.Join(err, fmt.Errorf("after %s the watchers have not seen revision %d", collectTimeout, maxRevision), <-done)
+		return nil, errors.Join(err, fmt.Errorf("%w: revision %d not seen after %s", errWatcherStuck, r.revision, collectTimeout), r.checkRunning())
 	}
+	watchers.Close()
 	if err != nil {
 		return nil, err
 	}
@@ -133,6 +143,9 @@ func (r *round) traffic(ctx context.Context, before control.Leaders, base time.T
 	}
 	if err := r.inject(ctx, before); err != nil {
 		return 0, fmt.Errorf("%s: %w", r.fault, err)
+	}
+	if r.checkRunning() != nil {
+		return 0, fmt.Errorf("%s: a node is down afterwards", r.fault) // drive adds the details
 	}
 	if err := proc.Wait(ctx, afterFault); err != nil {
 		return 0, err

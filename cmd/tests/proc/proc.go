@@ -236,6 +236,17 @@ func (n *Node) ExitCode(ctx context.Context) (int, error) {
 	}
 }
 
+// CheckRunning returns an error with the exit status and the end of the log unless the process runs.
+func (n *Node) CheckRunning() error {
+	switch {
+	case n.run == nil:
+		return fmt.Errorf("%s was not started", n.Name)
+	case !n.Running():
+		return fmt.Errorf("%s exited (%s):\n%s", n.Name, n.run.cmd.ProcessState, n.LogTail())
+	}
+	return nil
+}
+
 // LogTail returns the last lines of the current run's output.
 func (n *Node) LogTail() string {
 	if n.run == nil {
