@@ -159,6 +159,9 @@ func (s *Store) Lock(ctx context.Context, _ pdpb.Descriptor, req *regionpb.LockR
 func (s *Store) Release(_ pdpb.Descriptor, req *regionpb.ReleaseRequest) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.cross.prepared[req.Attempt][req.Region] != nil {
+		return // only the decision ends it
+	}
 	delete(s.cross.held[req.Attempt], req.Region)
 	s.cross.freed.Broadcast()
 }

@@ -145,7 +145,7 @@ func (c *Coordinator) Locked(part int, id regionpb.LockID, err error) []Action {
 	switch {
 	case err != nil && !c.eager:
 		// Its answer may be all that was lost, so it is released too.
-		return c.giveUp(c.notExecuted(err))
+		return c.end(c.notExecuted(err))
 	case err != nil:
 		c.parts[part] = unlocked
 		if c.result.Err == nil || errors.Is(c.result.Err, regionpb.ErrorOf(regionpb.LockBusy)) {
@@ -160,7 +160,7 @@ func (c *Coordinator) Locked(part int, id regionpb.LockID, err error) []Action {
 			return nil
 		}
 		if c.result.Err != nil {
-			return c.giveUp(c.notExecuted(c.result.Err))
+			return c.end(c.notExecuted(c.result.Err))
 		}
 		return []Action{{Kind: Evaluate}}
 	}
@@ -177,14 +177,14 @@ func (c *Coordinator) Evaluated(writes []bool, err error) []Action {
 		return nil
 	}
 	if err != nil {
-		return c.giveUp(Result{Outcome: Failed, Err: err})
+		return c.end(Result{Outcome: Failed, Err: err})
 	}
 	any := false
 	for _, w := range writes {
 		any = any || w
 	}
 	if !any {
-		return c.giveUp(Result{Outcome: Nothing})
+		return c.end(Result{Outcome: Nothing})
 	}
 	var out []Action
 	for i := range c.parts {
@@ -280,7 +280,7 @@ func (c *Coordinator) GiveUp(err error) []Action {
 			return c.end(Result{Outcome: Unknown, Err: err})
 		}
 	}
-	return c.giveUp(Result{Outcome: Failed, Err: err})
+	return c.end(Result{Outcome: Failed, Err: err})
 }
 
 // notExecuted is the result of an error after which the attempt can never commit.
@@ -291,20 +291,18 @@ func (c *Coordinator) notExecuted(err error) Result {
 	return Result{Outcome: Retry, Err: err}
 }
 
-// giveUp releases everything before anything was prepared.
-func (c *Coordinator) giveUp(res Result) []Action {
+// end records the result and, unless it is a commit, releases every lock that was requested. An abort
+// reaches only prepared participants, so a leader that never received its prepare would keep the lock
+// until it expires. A leader that has proposed the prepare ignores the release.
+func (c *Coordinator) end(res Result) []Action {
+	c.result = res
 	var out []Action
 	for i, p := range c.parts {
-		if p == locking || p == unlocked || p == locked {
+		if p != idle && res.Outcome != Committed {
 			out = append(out, Action{Release, i})
 		}
 	}
-	return append(out, c.end(res)...)
-}
-
-func (c *Coordinator) end(res Result) []Action {
-	c.result = res
-	return []Action{{Kind: Done}}
+	return append(out, Action{Kind: Done})
 }
 
 // ErrNotSent is wrapped by the error of a request that never left its node.

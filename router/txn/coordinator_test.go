@@ -82,25 +82,25 @@ func TestCoordinator(t *testing.T) {
 		{"locked0=lost", "lock0 | release0 done | retry"},
 		{"locked0 locked1=many", "lock0 | lock1 | release0 release1 done | failed"},
 		// One participant that is certainly not prepared is enough, whatever pd says or does not say.
-		{"locked0 locked1 writes prepared0=locklost asked=aborted", both + "ask | done | retry"},
-		{"locked0 locked1 writes prepared0=void asked=unknown", both + "ask | done | retry"},
-		{"locked0 locked1 writes prepared1=notsent asked=lost prepared0=aborted", both + "ask | done |  | retry"},
-		{"locked0 locked1 writes prepared0=aborted", both + "done | retry"},
-		{"locked0 locked1 writes prepared0=many asked=aborted", both + "ask | done | failed"},
+		{"locked0 locked1 writes prepared0=locklost asked=aborted", both + "ask | release0 release1 done | retry"},
+		{"locked0 locked1 writes prepared0=void asked=unknown", both + "ask | release0 release1 done | retry"},
+		{"locked0 locked1 writes prepared1=notsent asked=lost prepared0=aborted", both + "ask | release0 release1 done |  | retry"},
+		{"locked0 locked1 writes prepared0=aborted", both + "release0 release1 done | retry"},
+		{"locked0 locked1 writes prepared0=many asked=aborted", both + "ask | release0 release1 done | failed"},
 		// What would be the same again is the answer, whatever else comes before pd's.
-		{"locked0 locked1 writes prepared0=large prepared1=aborted asked=aborted", both + "ask | done |  | failed"},
-		{"locked0 locked1 writes prepared0=large prepared1=lost asked=aborted", both + "ask |  | done | failed"},
-		{"locked0 locked1 writes prepared0=large prepared1=locklost asked=aborted", both + "ask |  | done | failed"},
-		{"locked0 locked1 writes prepared0=locklost prepared1=large asked=aborted", both + "ask |  | done | failed"},
-		{"locked0 locked1 writes prepared0=lost prepared1=large asked=aborted", both + " | ask | done | failed"},
+		{"locked0 locked1 writes prepared0=large prepared1=aborted asked=aborted", both + "ask | release0 release1 done |  | failed"},
+		{"locked0 locked1 writes prepared0=large prepared1=lost asked=aborted", both + "ask |  | release0 release1 done | failed"},
+		{"locked0 locked1 writes prepared0=large prepared1=locklost asked=aborted", both + "ask |  | release0 release1 done | failed"},
+		{"locked0 locked1 writes prepared0=locklost prepared1=large asked=aborted", both + "ask |  | release0 release1 done | failed"},
+		{"locked0 locked1 writes prepared0=lost prepared1=large asked=aborted", both + " | ask | release0 release1 done | failed"},
 		// An answer that is lost leaves it to the others to tell, and then to pd.
 		{"locked0 locked1 writes prepared0=lost prepared1=9", both + " | done | committed 9"},
 		{"locked0 locked1 writes prepared0=lost prepared1=unknown asked=9", both + " | ask | done | committed 9"},
-		{"locked0 locked1 writes prepared0=lost prepared1=unknown asked=aborted", both + " | ask | done | retry"},
-		{"locked0 locked1 writes prepared0=lost prepared1=unknown asked=unknown", both + " | ask | done | unknown"},
+		{"locked0 locked1 writes prepared0=lost prepared1=unknown asked=aborted", both + " | ask | release0 release1 done | retry"},
+		{"locked0 locked1 writes prepared0=lost prepared1=unknown asked=unknown", both + " | ask | release0 release1 done | unknown"},
 		// Time is up: before the prepares nothing can happen any more, after them everything can.
 		{"locked0 timeout", "lock0 | lock1 | release0 release1 done | failed"},
-		{"locked0 locked1 writes timeout prepared0=9", both + "done |  | unknown"},
+		{"locked0 locked1 writes timeout prepared0=9", both + "release0 release1 done |  | unknown"},
 	} {
 		if got := play(t, false, x.script); got != x.want {
 			t.Errorf("%s:\n got %s\nwant %s", x.script, got, x.want)
