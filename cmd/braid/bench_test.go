@@ -158,7 +158,8 @@ func interruptOnceItPuts(t *testing.T, ep string, cmd *exec.Cmd) {
 	defer c.Close()
 	if err := until(ctx, func() (bool, error) {
 		resp, err := c.Get(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithCountOnly())
-		return err == nil && resp.Count > 0, err
+		// More keys than clients: one of them has recorded a put and sent its next.
+		return err == nil && resp.Count > 2, err
 	}); err != nil {
 		t.Fatal(err)
 	}
