@@ -129,7 +129,7 @@ func (s *snapshotSink) Write(b []byte) (int, error) {
 		want := snapshotHeaderLen
 		if len(s.head) >= snapshotHeaderLen {
 			size := binary.BigEndian.Uint32(s.head[1:])
-			if s.head[0] != snapshotV1 || size > positionBytesMax {
+			if s.head[0] != snapshotV1 || size == 0 || size > positionBytesMax {
 				return 0, fmt.Errorf("region %d: snapshot header of version %d, position of %d bytes", s.r.id, s.head[0], size)
 			}
 			want += int(size)
