@@ -1,7 +1,6 @@
 package raftwire
 
 import (
-	"encoding/binary"
 	"fmt"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -24,10 +23,10 @@ type entryBox struct {
 
 // DecodeMessage decodes a message. What it returns does not refer to b.
 func DecodeMessage(b []byte) (*raftpb.Message, error) {
-	r := reader{b: b}
+	r := Reader{b: b}
 	box := new(messageBox)
 	m := &box.m
-	bits := r.uvarint()
+	bits := r.Uvarint()
 	if bits&^bitsAll != 0 {
 		return nil, fmt.Errorf("%w: message fields %x", ErrMalformed, bits)
 	}
@@ -37,7 +36,7 @@ func DecodeMessage(b []byte) (*raftpb.Message, error) {
 	}
 	for i, p := range [...]**uint64{&m.To, &m.From, &m.Term, &m.LogTerm, &m.Index, &m.Commit, &m.Vote, &m.RejectHint} {
 		if bits&(bitTo<<i) != 0 {
-			box.v[i] = r.uvarint()
+			box.v[i] = r.Uvarint()
 			*p = &box.v[i]
 		}
 	}
@@ -46,7 +45,7 @@ func DecodeMessage(b []byte) (*raftpb.Message, error) {
 		m.Reject = &box.reject
 	}
 	if bits&bitContext != 0 {
-		m.Context = clone(r.bytes())
+		m.Context = clone(r.Bytes())
 	}
 	if bits&bitEntries != 0 {
 		m.Entries = r.entries()
@@ -60,69 +59,19 @@ func DecodeMessage(b []byte) (*raftpb.Message, error) {
 	return m, nil
 }
 
-// reader takes values from the front of b; after the first that is not there it is bad and gives
-// zeros.
-type reader struct {
-	b   []byte
-	bad bool
-}
-
-func (r *reader) uvarint() uint64 {
-	v, n := binary.Uvarint(r.b)
-	if n <= 0 {
-		r.fail()
-		return 0
-	}
-	r.b = r.b[n:]
-	return v
-}
-
-func (r *reader) uint31() int32 {
-	v := r.uvarint()
+func (r *Reader) uint31() int32 {
+	v := r.Uvarint()
 	if v > 1<<31-1 {
-		r.fail()
+		r.Fail()
 		return 0
 	}
 	return int32(v)
 }
 
-func (r *reader) byte() byte {
-	if len(r.b) == 0 {
-		r.fail()
-		return 0
-	}
-	v := r.b[0]
-	r.b = r.b[1:]
-	return v
-}
-
-func (r *reader) bytes() []byte {
-	n := r.uvarint()
-	if n > uint64(len(r.b)) {
-		r.fail()
-		return nil
-	}
-	v := r.b[:n:n]
-	r.b = r.b[n:]
-	return v
-}
-
-func (r *reader) fail() { r.b, r.bad = nil, true }
-
-// count reads the number of things that take at least one byte each.
-func (r *reader) count() int {
-	n := r.uvarint()
-	if n > uint64(len(r.b)) {
-		r.fail()
-		return 0
-	}
-	return int(n)
-}
-
-func (r *reader) entries() []*raftpb.Entry {
+func (r *Reader) entries() []*raftpb.Entry {
 	n := r.count()
 	if n == 0 {
-		r.fail() // an empty list has no bit
+		r.Fail() // an empty list has no bit
 		return nil
 	}
 	boxes := make([]entryBox, n)
@@ -132,9 +81,9 @@ func (r *reader) entries() []*raftpb.Entry {
 	size := 0
 	for i := range boxes {
 		x := &boxes[i]
-		bits := r.byte()
+		bits := r.Byte()
 		if bits&^entryBits != 0 {
-			r.fail()
+			r.Fail()
 			return nil
 		}
 		if bits&entryType != 0 {
@@ -142,15 +91,15 @@ func (r *reader) entries() []*raftpb.Entry {
 			x.e.Type = &x.typ
 		}
 		if bits&entryTerm != 0 {
-			x.term = r.uvarint()
+			x.term = r.Uvarint()
 			x.e.Term = &x.term
 		}
 		if bits&entryIndex != 0 {
-			x.index = r.uvarint()
+			x.index = r.Uvarint()
 			x.e.Index = &x.index
 		}
 		if bits&entryData != 0 {
-			x.e.Data = r.bytes()
+			x.e.Data = r.Bytes()
 			size += len(x.e.Data)
 		}
 		out[i] = &x.e
@@ -169,31 +118,31 @@ func (r *reader) entries() []*raftpb.Entry {
 	return out
 }
 
-func (r *reader) snapshot() *raftpb.Snapshot {
+func (r *Reader) snapshot() *raftpb.Snapshot {
 	s := new(raftpb.Snapshot)
-	bits := r.uvarint()
+	bits := r.Uvarint()
 	if bits&^snapBits != 0 || bits&snapMeta == 0 && bits&(snapIndex|snapTerm|snapConf) != 0 {
-		r.fail()
+		r.Fail()
 		return nil
 	}
 	if bits&snapData != 0 {
-		s.Data = clone(r.bytes())
+		s.Data = clone(r.Bytes())
 	}
 	if bits&snapMeta == 0 {
 		return s
 	}
 	s.Metadata = new(raftpb.SnapshotMetadata)
 	if bits&snapIndex != 0 {
-		s.Metadata.Index = new(r.uvarint())
+		s.Metadata.Index = new(r.Uvarint())
 	}
 	if bits&snapTerm != 0 {
-		s.Metadata.Term = new(r.uvarint())
+		s.Metadata.Term = new(r.Uvarint())
 	}
 	if bits&snapConf != 0 {
 		cs := new(raftpb.ConfState)
 		for _, p := range [...]*[]uint64{&cs.Voters, &cs.Learners, &cs.VotersOutgoing, &cs.LearnersNext} {
 			for n := r.count(); n > 0; n-- {
-				*p = append(*p, r.uvarint())
+				*p = append(*p, r.Uvarint())
 			}
 		}
 		if bits&snapAutoLeave != 0 {

@@ -89,7 +89,7 @@ func putLength(b []byte, at int) []byte {
 
 // Batch reads the items of a batch in order.
 type Batch struct {
-	r   reader
+	r   Reader
 	err error
 }
 
@@ -105,7 +105,7 @@ func NewBatch(b []byte) (*Batch, error) {
 	if len(b) == 0 || b[0] != Version {
 		return nil, fmt.Errorf("%w: batch version", ErrMalformed)
 	}
-	return &Batch{r: reader{b: b[1:]}}, nil
+	return &Batch{r: Reader{b: b[1:]}}, nil
 }
 
 // Next returns the next item; ok is false at the end and on damage, which Err tells apart.
@@ -113,9 +113,9 @@ func (b *Batch) Next() (it Item, ok bool) {
 	if b.err != nil || len(b.r.b) == 0 {
 		return Item{}, false
 	}
-	it.Group = raftid.GroupID(b.r.uvarint())
-	it.Kind = Kind(b.r.byte())
-	it.Body = b.r.bytes()
+	it.Group = raftid.GroupID(b.r.Uvarint())
+	it.Kind = Kind(b.r.Byte())
+	it.Body = b.r.Bytes()
 	if b.r.bad {
 		b.err = fmt.Errorf("%w: batch item", ErrMalformed)
 		return Item{}, false
@@ -128,9 +128,9 @@ func (b *Batch) Err() error { return b.err }
 
 // Fields decodes a control's fields into out, which must all be there.
 func Fields(body []byte, out ...*uint64) error {
-	r := reader{b: body}
+	r := Reader{b: body}
 	for _, p := range out {
-		*p = r.uvarint()
+		*p = r.Uvarint()
 	}
 	if r.bad || len(r.b) > 0 {
 		return fmt.Errorf("%w: control", ErrMalformed)

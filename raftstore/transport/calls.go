@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"braid/raftstore/raftid"
+	"braid/raftstore/raftwire"
 )
 
 // A message of the request stream is a version byte and then items: kind byte, uvarint id, then
@@ -347,65 +348,20 @@ func (p *peer) takeReplies(s grpc.ClientStream) error {
 			return err
 		}
 		p.t.received(p.id, len(b))
-		r := itemReader{b: b}
-		r.version()
-		for r.more() {
-			kind, id := r.byte(), r.uvarint()
-			state, payload := r.byte(), r.bytes()
+		r := raftwire.NewReader(b)
+		r.Version(callsVersion)
+		for r.Len() > 0 {
+			kind, id := r.Byte(), r.Uvarint()
+			state, payload := r.Byte(), r.Bytes()
 			if kind != itemReply {
-				r.bad = true
+				r.Fail()
 			}
-			if !r.bad {
+			if !r.Failed() {
 				p.calls.answer(id, state, payload)
 			}
 		}
-		if r.bad {
+		if r.Failed() {
 			return errors.New("transport: malformed reply")
 		}
 	}
-}
-
-// itemReader takes values from the front of b; after the first that is not there it is bad.
-type itemReader struct {
-	b   []byte
-	bad bool
-}
-
-func (r *itemReader) more() bool { return !r.bad && len(r.b) > 0 }
-
-func (r *itemReader) version() {
-	if r.byte() != callsVersion {
-		r.bad = true
-	}
-}
-
-func (r *itemReader) byte() byte {
-	if len(r.b) == 0 {
-		r.bad = true
-		return 0
-	}
-	v := r.b[0]
-	r.b = r.b[1:]
-	return v
-}
-
-func (r *itemReader) uvarint() uint64 {
-	v, n := binary.Uvarint(r.b)
-	if n <= 0 {
-		r.bad, r.b = true, nil
-		return 0
-	}
-	r.b = r.b[n:]
-	return v
-}
-
-func (r *itemReader) bytes() []byte {
-	n := r.uvarint()
-	if n > uint64(len(r.b)) {
-		r.bad, r.b = true, nil
-		return nil
-	}
-	v := r.b[:n:n]
-	r.b = r.b[n:]
-	return v
 }

@@ -10,6 +10,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/mem"
 	"google.golang.org/grpc/status"
+
+	"braid/raftstore/raftwire"
 )
 
 // callServer is one incoming stream of requests: those that are being handled and the replies
@@ -53,22 +55,22 @@ func (c *callServer) receive(s grpc.ServerStream) error {
 			return err
 		}
 		c.t.received(c.p.id, len(b))
-		r := itemReader{b: b}
-		r.version()
-		for r.more() {
-			switch kind, id := r.byte(), r.uvarint(); kind {
+		r := raftwire.NewReader(b)
+		r.Version(callsVersion)
+		for r.Len() > 0 {
+			switch kind, id := r.Byte(), r.Uvarint(); kind {
 			case itemCall:
-				method, ms, payload := Method(r.byte()), r.uvarint(), r.bytes()
-				if !r.bad {
+				method, ms, payload := Method(r.Byte()), r.Uvarint(), r.Bytes()
+				if !r.Failed() {
 					c.handle(id, method, ms, payload)
 				}
 			case itemCancel:
 				c.end(id)
 			default:
-				r.bad = true
+				r.Fail()
 			}
 		}
-		if r.bad {
+		if r.Failed() {
 			return status.Error(codes.InvalidArgument, "malformed request stream")
 		}
 	}

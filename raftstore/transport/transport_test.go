@@ -27,6 +27,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"braid/raftstore/raftid"
+	"braid/raftstore/raftwire"
 	"braid/raftstore/transport/transporttest"
 )
 
@@ -654,11 +655,11 @@ func FuzzIncoming(f *testing.F) {
 		if err := eachFrame(b, func(_ Kind, p []byte) { n += len(p) }); err == nil && n > len(b) {
 			t.Fatal("more payload than bytes")
 		}
-		r := itemReader{b: b}
-		for r.version(); r.more(); {
-			r.byte()
-			r.uvarint()
-			r.bytes()
+		r := raftwire.NewReader(b)
+		for r.Version(callsVersion); r.Len() > 0; {
+			r.Byte()
+			r.Uvarint()
+			r.Bytes()
 		}
 		if _, err := decodeHello(b); err == nil && (len(b) < helloBytes || len(b) > helloBytes+termsBytesMax) {
 			t.Fatal("a hello of another length")

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/raftstore/raftid"
+	"braid/raftstore/raftwire"
 )
 
 // A payload is a sequence of records:
@@ -84,12 +85,12 @@ func decodeEntryHead(b []byte, seed uint32) (h entryHead, data int, err error) {
 		return h, 0, errors.New("entry checksum mismatch")
 	}
 	h.typ = raftpb.EntryType(b[4])
-	d := decoder{b: b[5:]}
-	h.index, h.term = d.uvarint(), d.uvarint()
-	if d.bad {
+	d := decoder{raftwire.NewReader(b[5:])}
+	h.index, h.term = d.Uvarint(), d.Uvarint()
+	if d.Failed() {
 		return h, 0, errDecode
 	}
-	return h, len(b) - len(d.b), nil
+	return h, len(b) - d.Len(), nil
 }
 
 // decodeEntry copies nothing: the entry's data aliases b.
@@ -188,34 +189,11 @@ type storedEntry struct {
 	span
 }
 
-type decoder struct {
-	b   []byte
-	bad bool
-}
-
-func (d *decoder) uvarint() uint64 {
-	v, n := binary.Uvarint(d.b)
-	if n <= 0 {
-		d.bad, d.b = true, nil
-		return 0
-	}
-	d.b = d.b[n:]
-	return v
-}
-
-func (d *decoder) bytes(n uint64) []byte {
-	if d.bad || n > uint64(len(d.b)) {
-		d.bad, d.b = true, nil
-		return nil
-	}
-	out := d.b[:n:n]
-	d.b = d.b[n:]
-	return out
-}
+type decoder struct{ raftwire.Reader }
 
 func (d *decoder) position() Position {
-	i := d.uvarint()
-	return Position{Index: i, Term: d.uvarint()}
+	i := d.Uvarint()
+	return Position{Index: i, Term: d.Uvarint()}
 }
 
 // decodeRecord decodes the record at off of a payload into c, whose slices it reuses, and
@@ -235,13 +213,12 @@ func decodeRecord(payload []byte, off int, c *change) (int, error) {
 	if c.kind != kindChange && c.kind != kindRewrite {
 		return 0, fmt.Errorf("wal: record kind %d is not known", c.kind)
 	}
-	d := decoder{b: payload[off+1 : end]}
-	c.group = raftid.GroupID(d.uvarint())
+	d := decoder{raftwire.NewReader(payload[off+1 : end])}
+	c.group = raftid.GroupID(d.Uvarint())
 	seed := groupSeed(c.group)
 	last := 0
-	for len(d.b) > 0 {
-		tag := int(d.b[0])
-		d.b = d.b[1:]
+	for d.Len() > 0 {
+		tag := int(d.Byte())
 		// Only a rewrite repeats a part: its tombstones.
 		if tag < last || tag == last && !(tag == partDestroy && c.kind == kindRewrite) {
 			return 0, errDecode
@@ -249,7 +226,7 @@ func decodeRecord(payload []byte, off int, c *change) (int, error) {
 		last = tag
 		switch tag {
 		case partDestroy:
-			c.destroy = append(c.destroy, raftid.ReplicaID(d.uvarint()))
+			c.destroy = append(c.destroy, raftid.ReplicaID(d.Uvarint()))
 		case partReset:
 			p := d.position()
 			c.reset = &p
@@ -262,7 +239,7 @@ func decodeRecord(payload []byte, off int, c *change) (int, error) {
 				return 0, err
 			}
 		case partHard:
-			h := HardState{Term: d.uvarint(), Vote: raftid.ReplicaID(d.uvarint()), Commit: d.uvarint()}
+			h := HardState{Term: d.Uvarint(), Vote: raftid.ReplicaID(d.Uvarint()), Commit: d.Uvarint()}
 			c.hard = &h
 		case partTruncate:
 			p := d.position()
@@ -271,18 +248,18 @@ func decodeRecord(payload []byte, off int, c *change) (int, error) {
 			return 0, fmt.Errorf("wal: record part %d is not known", tag)
 		}
 	}
-	if d.bad {
+	if d.Failed() {
 		return 0, errDecode
 	}
 	return end, nil
 }
 
 func (d *decoder) checkpoint(c *change) error {
-	before := len(d.b)
+	before := d.Len()
 	ck := &Checkpoint{Position: d.position()}
-	conf := d.bytes(d.uvarint())
-	ck.Data = append([]byte(nil), d.bytes(d.uvarint())...)
-	if d.bad {
+	conf := d.Bytes()
+	ck.Data = append([]byte(nil), d.Bytes()...)
+	if d.Failed() {
 		return errDecode
 	}
 	if len(conf) > 0 {
@@ -291,18 +268,18 @@ func (d *decoder) checkpoint(c *change) error {
 			return fmt.Errorf("wal: conf state of a checkpoint: %w", err)
 		}
 	}
-	c.checkpoint, c.ckptBytes = ck, uint32(before-len(d.b))
+	c.checkpoint, c.ckptBytes = ck, uint32(before-d.Len())
 	return nil
 }
 
 func (d *decoder) entries(c *change, payload []byte, end int, seed uint32) error {
-	count := d.uvarint()
-	if d.bad || count == 0 || count > uint64(len(d.b))/entryBytesMin {
+	count := d.Uvarint()
+	if d.Failed() || count == 0 || count > uint64(d.Len())/entryBytesMin {
 		return errDecode
 	}
 	for range count {
-		b := d.bytes(d.uvarint())
-		if d.bad {
+		b := d.Bytes()
+		if d.Failed() {
 			return errDecode
 		}
 		h, _, err := decodeEntryHead(b, seed)
@@ -312,7 +289,7 @@ func (d *decoder) entries(c *change, payload []byte, end int, seed uint32) error
 		if n := len(c.entries); n > 0 && c.kind == kindChange && h.index != c.entries[n-1].index+1 {
 			return errDecode
 		}
-		at := end - len(d.b) - len(b)
+		at := end - d.Len() - len(b)
 		c.entries = append(c.entries, storedEntry{h, span{uint32(at), uint32(len(b))}})
 	}
 	return nil

@@ -82,83 +82,28 @@ func (f *frame) append(b []byte) []byte {
 
 var errFrame = errors.New("orderlog: damaged frame")
 
-// reader takes numbers and strings off a frame; err is set by the first that is not there.
-type reader struct {
-	b   []byte
-	err error
-}
-
-func (r *reader) byte() byte {
-	if len(r.b) == 0 {
-		r.err = errFrame
-		return 0
-	}
-	v := r.b[0]
-	r.b = r.b[1:]
-	return v
-}
-
-func (r *reader) uvarint() uint64 {
-	v, n := binary.Uvarint(r.b)
-	if n <= 0 {
-		r.err, r.b = errFrame, nil
-		return 0
-	}
-	r.b = r.b[n:]
-	return v
-}
-
-func (r *reader) varint() int64 {
-	v, n := binary.Varint(r.b)
-	if n <= 0 {
-		r.err, r.b = errFrame, nil
-		return 0
-	}
-	r.b = r.b[n:]
-	return v
-}
-
-// count reads a number of things that take at least size bytes each.
-func (r *reader) count(size int) int {
-	n := r.uvarint()
-	if n > uint64(len(r.b)/size) {
-		r.err, r.b = errFrame, nil
-		return 0
-	}
-	return int(n)
-}
-
-func (r *reader) bytes() []byte {
-	n := r.count(1)
-	v := r.b[:n:n]
-	r.b = r.b[n:]
-	return v
-}
-
 func decodeFrame(b []byte) (*frame, error) {
-	r := reader{b: b}
-	if v := r.byte(); r.err == nil && v != frameVersion {
-		return nil, fmt.Errorf("%w: version %d", errFrame, v)
-	}
-	f := &frame{kind: frameKind(r.byte())}
-	f.at.phase = phase(r.byte())
-	f.region, f.cut = pdpb.RegionID(r.uvarint()), pdpb.Cut(r.uvarint())
-	f.at.item, f.at.ord = r.uvarint(), r.uvarint()
-	f.requests = make([]request, r.count(6))
+	r := pdpb.NewDec(b)
+	r.Version(frameVersion)
+	f := &frame{kind: frameKind(r.Byte())}
+	f.at.phase = phase(r.Byte())
+	f.region, f.cut = pdpb.RegionID(r.Uvarint()), pdpb.Cut(r.Uvarint())
+	f.at.item, f.at.ord = r.Uvarint(), r.Uvarint()
+	f.requests = make([]request, r.Len(6))
 	for i := range f.requests {
 		q := &f.requests[i]
-		q.kind = kind(r.byte())
-		q.rev, q.compact = mvcc.Revision(r.uvarint()), mvcc.Revision(r.varint())
-		q.lease, q.ttl = r.varint(), r.varint()
-		q.changes = make([]change, r.count(5))
+		q.kind = kind(r.Byte())
+		q.rev, q.compact = mvcc.Revision(r.Uvarint()), mvcc.Revision(r.Varint())
+		q.lease, q.ttl = r.Varint(), r.Varint()
+		q.changes = make([]change, r.Len(5))
 		for j := range q.changes {
-			q.changes[j] = change{delete: r.byte() != 0, sub: int64(r.uvarint()), lease: r.varint(), key: r.bytes(), value: r.bytes()}
+			q.changes[j] = change{delete: r.Bool(), sub: int64(r.Uvarint()), lease: r.Varint(), key: r.Bytes(), value: r.Bytes()}
 		}
 	}
-	if r.err == nil && len(r.b) > 0 {
-		r.err = errFrame
+	if err := r.Done(); err != nil {
+		return nil, fmt.Errorf("%w: %w", errFrame, err)
 	}
-	return f, r.err
+	return f, nil
 }
 
 // journal is the open file, at its end.
