@@ -22,7 +22,7 @@ import (
 
 	"braid/cmd/internal/admission"
 	"braid/cmd/internal/config"
-	"braid/cmd/internal/datadir"
+	"braid/cmd/internal/node"
 	"braid/cmd/internal/version"
 )
 
@@ -66,7 +66,7 @@ func runServer(args, environ []string, stdout, stderr io.Writer) int {
 		return exitOK
 	}
 	cfg := p.Config
-	if err := validate(cfg); err != nil {
+	if err := node.Validate(cfg); err != nil {
 		return fail(err)
 	}
 	// Before anything is opened: it may start the program anew.
@@ -93,14 +93,6 @@ func runServer(args, environ []string, stdout, stderr io.Writer) int {
 	}
 	closeLog()
 	return reraise(sig)
-}
-
-// validate checks the configuration. The initial cluster is ignored once the data directory has an identity (N4).
-func validate(cfg *config.Config) error {
-	if _, err := os.Stat(filepath.Join(cfg.DataDir, datadir.IdentityFile)); err == nil {
-		return cfg.ValidateRestart()
-	}
-	return cfg.Validate()
 }
 
 // serve starts the node, says that it is ready, and waits. It returns the signal that asked for

@@ -108,6 +108,21 @@ func Start(ctx context.Context, cfg *config.Config) (*Node, error) {
 	return start(ctx, cfg, defaultTuning())
 }
 
+// Validate checks the configuration. The initial cluster is ignored once the data directory has an identity (N4).
+func Validate(cfg *config.Config) error {
+	if _, err := os.Stat(filepath.Join(cfg.DataDir, datadir.IdentityFile)); err == nil {
+		return cfg.ValidateRestart()
+	}
+	return cfg.Validate()
+}
+
+// StartNotify is Start, and calls bound once the ports are bound and the data directory is locked.
+func StartNotify(ctx context.Context, cfg *config.Config, bound func()) (*Node, error) {
+	t := defaultTuning()
+	t.onBound = bound
+	return start(ctx, cfg, t)
+}
+
 func start(ctx context.Context, cfg *config.Config, t tuning) (*Node, error) {
 	n := &Node{
 		cfg: cfg, tuning: t, log: cfg.Log(),
@@ -174,6 +189,9 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.onClose(func(context.Context) error { return lock.Close() })
+	if n.tuning.onBound != nil {
+		n.tuning.onBound()
+	}
 	if err := n.recoverDataDir(ctx); err != nil {
 		return err
 	}

@@ -16,6 +16,8 @@ import (
 // tuning are the sizes and times of a node that no flag sets. Tests make them tiny, so that what
 // takes gigabytes or minutes in production happens in a second.
 type tuning struct {
+	onBound func() // see StartNotify; may be nil
+
 	segmentBytes  int64          // of the log; 0 is the log's default
 	memTableBytes int64          // of the state engine; 0 is the engine's default
 	limits        *region.Limits // of replicas; nil are the package's
