@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -32,6 +33,9 @@ func runCommand(args []string, stdout, stderr io.Writer) int {
 			}
 			return &config.UsageError{Msg: msg}
 		},
+	}
+	if strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
+		config.AddCompletions(root.Flags())
 	}
 	root.SetOut(stdout)
 	root.SetErr(stderr)
