@@ -5,6 +5,7 @@ VERSION   ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo de
 COMMIT    ?= $(shell git rev-parse HEAD 2>/dev/null)
 LDFLAGS   := -X braid/cmd/internal/version.version=$(VERSION) -X braid/cmd/internal/version.commit=$(COMMIT)
 BIN       := bin/braid
+PREFIX    ?= /usr/local
 
 # Versions of tools that are run and never linked.
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
@@ -16,13 +17,23 @@ BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xar
 # Packages with goroutines. The simulator and the planner have one, and would only be slow.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
 
-.PHONY: help build run etcdctl test race sim bench lint staticcheck apidiff membership generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes pgo ci
+.PHONY: help build install uninstall dist run etcdctl test race sim bench lint staticcheck apidiff membership generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes pgo ci
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
 
 build: ## bin/braid
 	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o $(BIN) ./cmd/braid
+
+install: build ## braid and its shell completion, under PREFIX (and DESTDIR)
+	cmd/dist/stage $(BIN) $(BIN) '$(DESTDIR)$(PREFIX)'
+
+uninstall: ## remove what install wrote
+	cd '$(DESTDIR)$(PREFIX)' && rm -f bin/braid share/bash-completion/completions/braid \
+	  share/zsh/site-functions/_braid share/fish/vendor_completions.d/braid.fish
+
+dist: ## archives, Debian packages and container images in bin/dist (PLATFORMS)
+	GO='$(GO)' VERSION='$(VERSION)' GO_LDFLAGS='$(LDFLAGS)' cmd/dist/build $(PLATFORMS)
 
 run: build ## a full store on this machine, data in default.braid
 	$(BIN)
