@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"braid/mvcc"
@@ -78,6 +79,8 @@ type Service struct {
 	stop   context.CancelFunc
 	wg     sync.WaitGroup
 	peers  peers
+
+	granted, expired atomic.Uint64
 
 	mu struct {
 		sync.Mutex
@@ -309,6 +312,9 @@ func (s *Service) work() {
 		err := s.carryOut(list)
 		s.mu.Lock()
 		s.mu.pace.end(f, err == nil)
+		if err == nil && list[0].Kind == Expire {
+			s.expired.Add(uint64(len(list)))
+		}
 		for _, a := range list {
 			if err != nil || a.Kind == Checkpoint {
 				s.mu.core.Ended(a, s.now())
@@ -352,19 +358,27 @@ func (s *Service) carryOut(list []Action) error {
 func (s *Service) Grant(ctx context.Context, id, ttl int64) (int64, int64, mvcc.Revision, error) {
 	ttl = max(ttl, s.cfg.MinTTL)
 	if id != 0 {
-		rev, err := s.cfg.Store.LeaseGrant(ctx, id, ttl)
+		rev, err := s.grant(ctx, id, ttl)
 		return id, ttl, rev, err
 	}
 	for {
 		for id == 0 {
 			id = rand.Int64() // never negative, as etcd's own choice
 		}
-		rev, err := s.cfg.Store.LeaseGrant(ctx, id, ttl)
+		rev, err := s.grant(ctx, id, ttl)
 		if !isCode(err, regionpb.LeaseExists) {
 			return id, ttl, rev, err
 		}
 		id = 0
 	}
+}
+
+func (s *Service) grant(ctx context.Context, id, ttl int64) (mvcc.Revision, error) {
+	rev, err := s.cfg.Store.LeaseGrant(ctx, id, ttl)
+	if err == nil {
+		s.granted.Add(1)
+	}
+	return rev, err
 }
 
 // Revoke ends a lease and deletes its keys.

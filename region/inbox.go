@@ -277,6 +277,7 @@ func (r *Replica) publish() {
 	r.mu.floor = r.floor
 	r.mu.wanted = r.in.Wanted()
 	s := &r.mu.stats
+	s.OrderedIndex, s.AppliedIndex = max(r.in.index, r.in.items[r.mu.wanted-1].Upto), r.in.index
 	s.Inflight, s.InflightSize = len(r.inflight.list), r.inflight.bytes
 	s.OverlayKeys, s.Window = r.ov.len(), len(r.in.window)-r.in.head
 	s.Locks, s.Prepared = r.locks.len(), len(r.pos.Prepared)

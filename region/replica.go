@@ -119,6 +119,9 @@ type Stats struct {
 	Window       int // entries that wait for their item
 	Locks        int // attempts over several regions that hold, wait for or are asking for locks here
 	Prepared     int // of them, prepared
+
+	// Log indexes through which the replica holds order items, and has applied. Both pass entries that need no item.
+	OrderedIndex, AppliedIndex uint64
 }
 
 // NewReplica makes a replica at its engine's position. It does nothing until its group calls it.

@@ -157,6 +157,8 @@ type Hub struct {
 	asking map[*Stream]struct{} // have progress requests that wait
 	hint   mvcc.Revision        // compaction floor told by Compacted; guarded by mu
 
+	lateSince map[*Stream]time.Time // streams with watchers that are behind; guarded by mu
+
 	scratch struct { // of the pump
 		events  []*Event
 		touched []*watcher
@@ -226,7 +228,7 @@ func rest(ctx context.Context, took time.Duration) error {
 // New returns a hub that does nothing unless its owner calls Turn.
 func New(o Options) *Hub {
 	h := &Hub{
-		o: o.withDefaults(), groups: map[groupKey]*group{}, asking: map[*Stream]struct{}{},
+		o: o.withDefaults(), groups: map[groupKey]*group{}, asking: map[*Stream]struct{}{}, lateSince: map[*Stream]time.Time{},
 		hint: -1, wake: make(chan struct{}, 1), done: make(chan struct{}),
 	}
 	h.win.m = NewMerger(h.o.WindowBytes)

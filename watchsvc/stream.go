@@ -96,7 +96,8 @@ const progressMax = 128
 // Stream is some watchers of one client, with one queue of responses. One goroutine calls Watch,
 // Cancel and the progress methods, one (it may be the same) calls Next. Close ends it.
 type Stream struct {
-	hub *Hub
+	hub    *Hub
+	client string
 
 	// Guarded by Hub.mu.
 	watchers map[int64]*watcher
@@ -373,7 +374,9 @@ func (s *Stream) addBehind(w *watcher) {
 	if !w.waiting {
 		w.waiting = true
 		s.late[w] = struct{}{}
-		s.behind.Add(1)
+		if s.behind.Add(1) == 1 {
+			s.hub.lateSince[s] = s.hub.o.Now()
+		}
 		s.hub.behind.Add(1)
 		signal(s.ready)
 	}
@@ -383,7 +386,9 @@ func (s *Stream) dropBehind(w *watcher) {
 	if w.waiting {
 		w.waiting = false
 		delete(s.late, w)
-		s.behind.Add(-1)
+		if s.behind.Add(-1) == 0 {
+			delete(s.hub.lateSince, s)
+		}
 		s.hub.behind.Add(-1)
 	}
 }

@@ -48,3 +48,9 @@ const (
 	ExplainRegion   = 99
 	HoldRegion      = 100 // do not undo a manual leadership transfer
 )
+
+// Diagnostics (120 to 123).
+const (
+	NodeReport  = 120
+	LoadHistory = 121
+)

@@ -11,6 +11,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"go.uber.org/zap"
 
@@ -47,6 +48,7 @@ type Host struct {
 	}
 	applied applied
 	gc      collector
+	tap     atomic.Pointer[KeyTap]
 }
 
 // New returns a host without replicas. Until Start, only lookups, Flushed and Stop may be called.

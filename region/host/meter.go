@@ -27,6 +27,7 @@ func (r *Replica) Write(w *region.Write) {
 		keys.addTxn(w.Txn)
 		r.meter.Record(load.Request(keys))
 	}
+	r.host.tapWrite(w.Txn)
 	r.Replica.Write(w)
 }
 
@@ -74,6 +75,7 @@ func (r *Replica) countLease(kind load.Kind, id int64) {
 }
 
 func (r *Replica) countRead(req *regionpb.ReadRequest, resp *regionpb.ReadResponse) {
+	r.host.tapRead(req)
 	for _, key := range req.Keys {
 		if r.meter.Count(load.Read, 1) {
 			r.meter.Record(load.Request{First: key})

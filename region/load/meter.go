@@ -37,6 +37,7 @@ type Meter struct {
 
 	mu     sync.Mutex
 	sample []Request
+	taken  [NumKinds]uint64
 }
 
 // Count adds a request that costs so many units, and reports whether to Record it.
@@ -61,12 +62,25 @@ func (m *Meter) Record(r Request) {
 
 // Take returns the units counted since the last call.
 func (m *Meter) Take() (counts [NumKinds]uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	for kind := range counts {
 		if m.counts[kind].Load() != 0 {
 			counts[kind] = m.counts[kind].Swap(0)
+			m.taken[kind] += counts[kind]
 		}
 	}
 	return counts
+}
+
+// Totals returns all units ever counted, whether taken or not.
+func (m *Meter) Totals() (totals [NumKinds]uint64) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for kind := range totals {
+		totals[kind] = m.taken[kind] + m.counts[kind].Load()
+	}
+	return totals
 }
 
 // StartSample begins a sample of about the next so many units.

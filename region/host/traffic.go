@@ -1,0 +1,55 @@
+package host
+
+import (
+	"bytes"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"braid/mvcc"
+	"braid/region/load"
+	"braid/region/regionpb"
+)
+
+// KeyTap is told of each access to a single key. It is called concurrently, and must not block or keep the key.
+type KeyTap func(kind load.Kind, key []byte)
+
+// TapKeys passes the keys of requests to tap until stop is called. A host has one tap at a time.
+func (h *Host) TapKeys(tap KeyTap) (stop func()) {
+	h.tap.Store(&tap)
+	return func() { h.tap.CompareAndSwap(&tap, nil) }
+}
+
+// Traffic returns the load that the replica has served since it was created.
+func (r *Replica) Traffic() [load.NumKinds]uint64 { return r.meter.Totals() }
+
+func (h *Host) tapWrite(txn *pb.TxnRequest) {
+	tap := h.tap.Load()
+	if tap == nil {
+		return
+	}
+	for _, op := range txn.GetSuccess() {
+		if put := op.GetRequestPut(); put != nil {
+			(*tap)(load.Write, put.Key)
+		} else if del := op.GetRequestDeleteRange(); del != nil && len(del.RangeEnd) == 0 {
+			(*tap)(load.Write, del.Key)
+		}
+	}
+}
+
+func (h *Host) tapRead(req *regionpb.ReadRequest) {
+	tap := h.tap.Load()
+	if tap == nil {
+		return
+	}
+	for _, key := range req.Keys {
+		(*tap)(load.Read, key)
+	}
+	if len(req.Keys) == 0 && singleKey(req.Span) {
+		(*tap)(load.Read, req.Span.Start)
+	}
+}
+
+func singleKey(s mvcc.Span) bool {
+	key, ok := bytes.CutSuffix(s.End, []byte{0})
+	return ok && bytes.Equal(key, s.Start)
+}
