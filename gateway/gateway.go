@@ -135,6 +135,11 @@ type Config struct {
 	// Register adds further services to the client port, which only root may call while authentication is
 	// enabled. May be nil.
 	Register func(grpc.ServiceRegistrar)
+	// PasswordMethods are the full names of read-only methods of those services that also accept root's password
+	// (see WithPassword), because no token can be issued without a quorum.
+	PasswordMethods []string
+	// StatusPage is served at /status/, only to root while authentication is enabled. May be nil.
+	StatusPage http.Handler
 
 	DisableJSON bool // no /v3/ paths
 	// ClientCertAuth says that certificates of clients name users, which requests by JSON cannot pass on.

@@ -36,6 +36,9 @@ func (s *Server) buildHTTP() error {
 	s.handlePages(mux)
 	mux.HandleFunc("/version", s.serveVersion)
 	mux.HandleFunc("/debug/vars", s.serveVars)
+	if s.cfg.StatusPage != nil {
+		mux.HandleFunc("/status/", s.serveStatusPage)
+	}
 	if s.cfg.Pprof {
 		mux.HandleFunc("/debug/pprof/", pprof.Index)
 		mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)

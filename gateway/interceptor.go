@@ -68,7 +68,7 @@ func (s *Server) checkCall(ctx context.Context, kind, method string, req any) er
 	}
 	for _, service := range s.rootOnly {
 		if strings.HasPrefix(method, service) {
-			return toStatus(s.check(ctx, asks.admin))
+			return toStatus(s.checkRoot(ctx, method))
 		}
 	}
 	if s.cfg.Cluster.IsLearner() && !servedByLearner(method, req) {

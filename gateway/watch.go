@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -58,6 +59,9 @@ func (w *watchServer) Watch(stream pb.Watch_WatchServer) error {
 	}
 	ws := &watchStream{s: w.s, grpc: stream, out: w.s.cfg.Watches.NewStream(), due: map[int64]bool{}}
 	defer ws.out.Close()
+	if p, ok := peer.FromContext(stream.Context()); ok && p.Addr != nil {
+		ws.out.SetClient(p.Addr.String())
+	}
 	// gRPC ends Recv when this handler has returned, so the receiver outlives it by a moment; Stop
 	// waits for it.
 	received := make(chan error, 1)

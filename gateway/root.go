@@ -1,0 +1,64 @@
+package gateway
+
+import (
+	"context"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+)
+
+const (
+	userMetadata     = "braid-user-bin"
+	passwordMetadata = "braid-password-bin"
+)
+
+// WithPassword adds a user's credentials to outgoing calls of Config.PasswordMethods.
+func WithPassword(ctx context.Context, user, password string) context.Context {
+	return metadata.AppendToOutgoingContext(ctx, userMetadata, user, passwordMetadata, password)
+}
+
+// checkRoot authorizes a call of a service added by Config.Register.
+func (s *Server) checkRoot(ctx context.Context, method string) error {
+	user, password := metadata.ValueFromIncomingContext(ctx, userMetadata), metadata.ValueFromIncomingContext(ctx, passwordMetadata)
+	if s.cfg.Auth != nil && len(user) == 1 && len(password) == 1 && slices.Contains(s.cfg.PasswordMethods, method) {
+		return s.cfg.Auth.CheckRootPassword(ctx, user[0], password[0])
+	}
+	return s.check(ctx, asks.admin)
+}
+
+// serveStatusPage restricts the page to root, and to its own origin whatever --cors says.
+func (s *Server) serveStatusPage(w http.ResponseWriter, r *http.Request) {
+	w.Header().Del("Access-Control-Allow-Origin")
+	if err := s.checkHTTPRoot(r); err != nil {
+		// Also for a user who is not root: after a 403, a browser would never prompt again.
+		w.Header().Set("WWW-Authenticate", `Basic realm="Braid", charset="UTF-8"`)
+		http.Error(w, "the status page requires the root role: "+status.Convert(toStatus(err)).Message(), http.StatusUnauthorized)
+		return
+	}
+	s.cfg.StatusPage.ServeHTTP(w, r)
+}
+
+// checkHTTPRoot accepts a password, a token or a client certificate.
+func (s *Server) checkHTTPRoot(r *http.Request) error {
+	addr, _ := netip.ParseAddrPort(r.RemoteAddr) // only logged; a Unix socket has none
+	client := &peer.Peer{Addr: net.TCPAddrFromAddrPort(addr)}
+	if r.TLS != nil {
+		client.AuthInfo = credentials.TLSInfo{State: *r.TLS}
+	}
+	ctx := peer.NewContext(r.Context(), client)
+	if user, password, ok := r.BasicAuth(); ok && s.cfg.Auth != nil {
+		return s.cfg.Auth.CheckRootPassword(ctx, user, password)
+	}
+	md := metadata.MD{}
+	if token := r.Header.Get("Authorization"); token != "" {
+		md.Set(rpctypes.TokenFieldNameGRPC, token)
+	}
+	return s.check(metadata.NewIncomingContext(ctx, md), asks.admin)
+}
