@@ -1,0 +1,114 @@
+package budget
+
+import (
+	"context"
+	"sync"
+)
+
+// SmallBytes is what an account may use without being charged or delayed.
+const SmallBytes = 64 << 10
+
+// Account is the memory of one response that is being built. It must end with Reset or Seal.
+// It is safe for concurrent use. A nil Account admits everything.
+type Account struct {
+	Pool *Pool
+
+	mu    sync.Mutex // held while waiting; taken before Pool.mu
+	bytes int64
+
+	// Guarded by Pool.mu.
+	charged int64 // bytes, or 0 while that is small
+	ticket  uint64
+}
+
+type accountKey struct{}
+
+// Context carries an Account, in one allocation.
+type Context struct {
+	context.Context
+	Account Account
+}
+
+// NewContext returns a context with an empty account.
+func NewContext(ctx context.Context, p *Pool) *Context { return &Context{ctx, Account{Pool: p}} }
+
+// Value implements context.Context.
+func (c *Context) Value(key any) any {
+	if _, ok := key.(accountKey); ok {
+		return &c.Account
+	}
+	return c.Context.Value(key)
+}
+
+// From returns the account of a request, or nil.
+func From(ctx context.Context) *Account {
+	a, _ := ctx.Value(accountKey{}).(*Account)
+	return a
+}
+
+// Bytes returns the account's size.
+func (a *Account) Bytes() int64 {
+	if a == nil {
+		return 0
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.bytes
+}
+
+// Grow waits for n more bytes. It fails with ErrTooLarge, ErrBusy or context.Canceled.
+func (a *Account) Grow(ctx context.Context, n int64) error {
+	if a == nil || n <= 0 {
+		return nil
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.bytes+n > SmallBytes {
+		if err := a.Pool.raise(ctx, a, a.bytes+n); err != nil {
+			return err
+		}
+	}
+	a.bytes += n
+	return nil
+}
+
+// TryGrow adds n bytes if they are free.
+func (a *Account) TryGrow(n int64) bool {
+	if a == nil || n <= 0 {
+		return true
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.bytes+n > SmallBytes && !a.Pool.try(a, a.bytes+n) {
+		return false
+	}
+	a.bytes += n
+	return true
+}
+
+// Shrink gives back n bytes.
+func (a *Account) Shrink(n int64) {
+	if a == nil || n <= 0 {
+		return
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	before := a.bytes
+	if a.bytes = max(before-n, 0); a.bytes > SmallBytes {
+		a.Pool.lower(a, a.bytes)
+	} else if before > SmallBytes {
+		a.Pool.lower(a, 0)
+	}
+}
+
+// Reset gives back everything.
+func (a *Account) Reset() { a.Shrink(a.Bytes()) }
+
+// Seal empties the account and returns a hold of the given size in its place.
+func (a *Account) Seal(bytes int64) *Hold {
+	if a == nil {
+		return nil
+	}
+	defer a.Reset()
+	return a.Pool.Hold(bytes)
+}
