@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha1"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"net"
 	"slices"
@@ -110,6 +111,14 @@ func sameAddresses(a, b types.URLs) bool {
 
 // checkCluster finds what is wrong with the initial cluster, in etcd's words where etcd has some.
 func (c *Config) checkCluster() (errs []error) {
+	switch d := &c.Discovery; {
+	case d.V2URL != "":
+		return []error{errors.New("v2 discovery (--discovery) is not supported: use --initial-cluster, --discovery-endpoints or --discovery-srv")}
+	case len(d.Endpoints) > 0 && !c.NewCluster():
+		return []error{errors.New("--discovery-endpoints only bootstraps a new cluster: to join an existing one, use the --initial-cluster that \"etcdctl member add\" prints")}
+	case d.Enabled():
+		return nil // checked once it is discovered
+	}
 	own, ok := c.InitialCluster[c.Name]
 	if !ok {
 		return append(errs, fmt.Errorf("couldn't find local name %q in the initial cluster configuration %q: "+

@@ -13,6 +13,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"net/url"
@@ -45,6 +46,7 @@ type Config struct {
 	// Member.
 	Name                 string
 	DataDir              string // "" is <Name>.braid in the working directory
+	WALDir               string // "" keeps the WAL in DataDir
 	ListenPeerURLs       []url.URL
 	ListenClientURLs     []url.URL
 	ListenClientHTTPURLs []url.URL // empty: HTTP on ListenClientURLs, which otherwise speak gRPC only
@@ -69,7 +71,8 @@ type Config struct {
 	// Cluster.
 	InitialAdvertisePeerURLs []url.URL
 	AdvertiseClientURLs      []url.URL
-	InitialCluster           types.URLsMap // nil: this member alone
+	InitialCluster           types.URLsMap // nil: this member alone, unless Discovery is enabled
+	Discovery                Discovery
 	InitialClusterToken      string
 	InitialClusterState      string
 	FeatureGates             map[string]bool // those that were set; see PeerLocalAddr
@@ -176,7 +179,11 @@ func (c *Config) Fill() {
 	if c.DataDir == "" {
 		c.DataDir = c.Name + ".braid"
 	}
-	if c.InitialCluster == nil {
+	c.Discovery.DialTimeout = cmp.Or(c.Discovery.DialTimeout, d.Discovery.DialTimeout)
+	c.Discovery.RequestTimeout = cmp.Or(c.Discovery.RequestTimeout, d.Discovery.RequestTimeout)
+	c.Discovery.KeepAliveTime = cmp.Or(c.Discovery.KeepAliveTime, d.Discovery.KeepAliveTime)
+	c.Discovery.KeepAliveTimeout = cmp.Or(c.Discovery.KeepAliveTimeout, d.Discovery.KeepAliveTimeout)
+	if c.InitialCluster == nil && !c.Discovery.Enabled() {
 		c.InitialCluster = types.URLsMap{c.Name: append(types.URLs(nil), c.InitialAdvertisePeerURLs...)}
 	}
 }
@@ -238,7 +245,7 @@ func (c *Config) String() string {
 		if b.Len() > 0 {
 			b.WriteByte(' ')
 		}
-		v := f.value.get(c)
+		v := f.loggable(f.value.get(c))
 		if v == "" || strings.ContainsAny(v, " \"") {
 			v = fmt.Sprintf("%q", v)
 		}

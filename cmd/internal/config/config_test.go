@@ -121,9 +121,7 @@ func TestAutoCompaction(t *testing.T) {
 
 func TestFates(t *testing.T) {
 	for _, tc := range []struct{ arg, want string }{
-		{"--discovery-token=x", "refused"},
-		{"--discovery-endpoints=http://x:1", "refused"},
-		{"--wal-dir=/x", "refused"},
+		{"--proxy=on", "refused"},
 	} {
 		_, err := Parse([]string{tc.arg}, nil)
 		var u *UsageError
@@ -359,8 +357,8 @@ peer-transport-security:
 	if unknown != 2 {
 		t.Errorf("%d unknown keys reported, want 2: %v", unknown, p.Notices)
 	}
-	for _, bad := range []string{"- a\n", "name: [a]\n", "name: {a: b}\n", "name: a\nname: b\n", "peer-transport-security: 3\n",
-		"max-txn-ops: many\n", "discovery-config: {token: x}\n"} {
+	for _, bad := range []string{"- a\n", "name: [a]\n", "name: {a: b}\n", "peer-transport-security: 3\n",
+		"max-txn-ops: many\n", "discovery-config: {client: x}\n"} {
 		if err := os.WriteFile(path, []byte(bad), 0o600); err != nil {
 			t.Fatal(err)
 		}

@@ -14,14 +14,14 @@ const setMemberLocalAddr = "SetMemberLocalAddr"
 
 // idleGates are etcd 3.7.3's other feature gates, and why each has no effect.
 var idleGates = map[string]string{
-	"StopGRPCServiceOnDefrag":      "a defragmentation has nothing to do",
+	"StopGRPCServiceOnDefrag":      "defragmentation does not block requests",
 	"InitialCorruptCheck":          whyHashCheck,
 	"CompactHashCheck":             whyHashCheck,
 	"TxnModeWriteWithSharedBuffer": whyBolt,
-	"LeaseCheckpoint":              "the time that leases have left is always stored",
-	"LeaseCheckpointPersist":       "the time that leases have left is always stored",
-	"FastLeaseKeepAlive":           "renewals take no raft round",
-	"PriorityRequest":              "there are no priorities among requests",
+	"LeaseCheckpoint":              "remaining lease TTLs are always persisted",
+	"LeaseCheckpointPersist":       "remaining lease TTLs are always persisted",
+	"FastLeaseKeepAlive":           "renewals never go through Raft",
+	"PriorityRequest":              "requests are not prioritized",
 }
 
 // featureGates reads a list of NAME=BOOL into what was set, by name.

@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 )
 
 // Fate says what giving a flag does.
@@ -60,7 +61,11 @@ type Flag struct {
 	note func(v string) string
 	// hidden flags are for tests and left out of the help text.
 	hidden bool
-	value  value // nil for flags that Parse handles itself and for those without effect
+	// secret values are never logged.
+	secret bool
+	// successor is set for a legacy flag that has another name today.
+	successor *successor
+	value     value // nil for flags that Parse handles itself and for those without effect
 }
 
 // Env is the environment variable of the flag.
@@ -118,6 +123,7 @@ func (f *Flag) apply(c *Config, v string) error {
 
 // field makes a log field of the flag's value.
 func (f *Flag) field(v string) zap.Field {
+	v = f.loggable(v)
 	switch f.Kind {
 	case Int, Uint:
 		if n, err := strconv.ParseInt(v, 0, 64); err == nil {
@@ -203,6 +209,27 @@ func number[T int | uint | uint32](at func(c *Config) *T, bits int) value {
 		}
 		return T(n), err
 	}, func(n T) string { return strconv.FormatUint(uint64(n), 10) }}
+}
+
+// numberOrDefault is a number for which etcd takes 0 to mean the default.
+func numberOrDefault[T uint | uint32](at func(c *Config) *T, bits int) value {
+	f := number(at, bits).(field[T])
+	f.parse = func(s string) (T, error) {
+		n, err := strconv.ParseUint(s, 0, bits)
+		return T(n), err
+	}
+	return f
+}
+
+// logLevel accepts every spelling that zap does, as etcd does.
+func logLevel(at func(c *Config) *string) value {
+	return field[string]{at, func(s string) (string, error) {
+		level, err := zapcore.ParseLevel(s)
+		if err != nil {
+			return "", fmt.Errorf("must be one of debug, info, warn, error, dpanic, panic, fatal")
+		}
+		return level.String(), nil
+	}, func(s string) string { return s }}
 }
 
 // size is a count or a number of bytes where the command line's 0 and less mean "off"; off is stored as -1 because a zero field

@@ -32,6 +32,8 @@ type Parsed struct {
 	Notices []Notice
 	Help    bool
 	Version bool
+
+	given map[string]string // by flag name, from any source
 }
 
 // Parse reads the command line (without the program's name) and the environment ("K=V" strings).
@@ -43,7 +45,7 @@ func Parse(args, environ []string) (*Parsed, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Parsed{}
+	p := &Parsed{given: map[string]string{}}
 	if given["help"] == "true" {
 		p.Help = true
 		return p, nil
@@ -63,6 +65,9 @@ func Parse(args, environ []string) (*Parsed, error) {
 		err = p.readFile(c, file)
 	} else {
 		err = p.readFlags(c, given, order, env)
+	}
+	if err == nil {
+		err = p.applyLegacy(c)
 	}
 	if err != nil {
 		return nil, err
@@ -98,8 +103,7 @@ func flagSet(given map[string]string, order *[]string) *pflag.FlagSet {
 	fs := pflag.NewFlagSet("braid", pflag.ContinueOnError)
 	fs.SortFlags = false
 	fs.Usage = func() {}
-	for i := range Table {
-		f := &Table[i]
+	for _, f := range allFlags {
 		pf := fs.VarPF(&collector{f, given, order}, f.Name, "", f.Usage)
 		if f.Kind == Bool {
 			pf.NoOptDefVal = "true"
@@ -167,13 +171,12 @@ func (p *Parsed) readFlags(c *Config, given map[string]string, order []string, e
 		}
 	}
 	used := map[string]bool{"ETCD_UNSUPPORTED_ARCH": true}
-	for i := range Table {
-		f := &Table[i]
+	for _, f := range allFlags {
+		used[f.Env()] = true
 		v := env[f.Env()]
 		if v == "" {
 			continue
 		}
-		used[f.Env()] = true
 		if f.Name == "version" {
 			p.warn("cannot set special environment variable", zap.String("key", f.Env()), zap.String("value", v))
 			continue
@@ -186,7 +189,7 @@ func (p *Parsed) readFlags(c *Config, given map[string]string, order []string, e
 			return fmt.Errorf("%s: %w", f.Env(), err)
 		}
 		p.Notices = append(p.Notices, Notice{zapcore.InfoLevel, "recognized and used environment variable",
-			[]zap.Field{zap.String("variable-name", f.Env()), zap.String("variable-value", v)}})
+			[]zap.Field{zap.String("variable-name", f.Env()), zap.String("variable-value", f.loggable(v))}})
 	}
 	var unknown []string
 	for k := range env {
@@ -196,7 +199,7 @@ func (p *Parsed) readFlags(c *Config, given map[string]string, order []string, e
 	}
 	sort.Strings(unknown)
 	for _, k := range unknown {
-		p.warn("unrecognized environment variable", zap.String("environment-variable", k+"="+env[k]))
+		p.warn("unrecognized environment variable", zap.String("environment-variable", k)) // its value may be a password
 	}
 	return nil
 }
@@ -206,15 +209,22 @@ func (p *Parsed) apply(c *Config, f *Flag, v string) error {
 	if err := f.apply(c, v); err != nil {
 		return err
 	}
+	p.given[f.Name] = v
+	p.annotate(f, v)
+	return nil
+}
+
+// annotate adds the warnings for a flag's value.
+func (p *Parsed) annotate(f *Flag, v string) {
+	fields := []zap.Field{zap.String("flag", f.Name), zap.String("value", f.loggable(v))}
 	if f.Fate == Inert {
-		p.warn("flag is accepted but has no effect: "+f.Why, zap.String("flag", f.Name), zap.String("value", v))
+		p.warn("flag is accepted but has no effect: "+f.Why, fields...)
 	}
 	if f.note != nil {
 		if text := f.note(v); text != "" {
-			p.warn(text, zap.String("flag", f.Name), zap.String("value", v))
+			p.warn(text, fields...)
 		}
 	}
-	return nil
 }
 
 func (p *Parsed) warn(text string, fields ...zap.Field) {
@@ -280,8 +290,8 @@ func Usage() string {
 	heading := map[string]string{
 		"name": "Member:", "initial-advertise-peer-urls": "Clustering:", "region-split-keys": "Regions:",
 		"cert-file": "Security:", "logger": "Logging:", "enable-pprof": "Serving:",
-		"discovery-endpoints":    "Refused until built (other values than the default):",
-		"warning-apply-duration": "Accepted for etcd's sake, without effect:", "config-file": "Other:",
+		"discovery-srv": "Discovery (first start only):", "enable-distributed-tracing": "Tracing:",
+		"warning-apply-duration": "Accepted for compatibility with etcd, without effect:", "config-file": "Other:",
 	}
 	for i := range Table {
 		f := &Table[i]
@@ -299,8 +309,11 @@ func Usage() string {
 			fmt.Fprintf(&b, " (default %s)", f.Default)
 		}
 		fmt.Fprintf(&b, "\n        %s", f.Usage)
-		if f.Fate != Implemented {
-			fmt.Fprintf(&b, " [%s: %s]", f.Fate, f.Why)
+		switch f.Fate {
+		case Inert:
+			fmt.Fprintf(&b, " [no effect: %s]", f.Why)
+		case Later:
+			fmt.Fprintf(&b, " [not supported: %s]", f.Why)
 		}
 		b.WriteByte('\n')
 	}

@@ -33,10 +33,9 @@ func timerSlackFor(processors int) time.Duration {
 
 // Reasons shared by several rows.
 const (
-	whyBolt      = "the state is not kept in a bbolt file"
-	whySnapshots = "the log is cut as soon as the state engine has made it durable; there are no snapshot files"
-	whyDiscovery = "discovery is not built yet; list the members in --initial-cluster"
-	whyTuneDisc  = "it tunes discovery, which is not built yet"
+	whyBolt      = "Braid does not use bbolt for storage"
+	whySnapshots = "the Raft log is truncated as the storage engine flushes, without snapshot files"
+	whyDowngrade = "etcd's downgrade API is not supported"
 	whyTracing   = "it tunes tracing, which is not built yet"
 	whyHashCheck = "replicas are not compared in the background yet"
 	whyOldName   = "etcd accepts and ignores this name too"
@@ -49,8 +48,8 @@ var Table = []Flag{
 		value: text(func(c *Config) *string { return &c.Name })},
 	{Name: "data-dir", Usage: "Path to the data directory (default: <name>.braid).",
 		value: text(func(c *Config) *string { return &c.DataDir })},
-	{Name: "wal-dir", Fate: Later, Why: "a separate directory for the log is not supported yet; it lies in --data-dir",
-		Usage: "Path to the dedicated wal directory."},
+	{Name: "wal-dir", Usage: "Path to a dedicated directory for the write-ahead log (default: inside --data-dir).",
+		value: text(func(c *Config) *string { return &c.WALDir })},
 	{Name: "listen-peer-urls", Kind: List, Default: defaultPeerURL, Usage: "URLs to listen on for peer traffic.",
 		value: urls(func(c *Config) *[]url.URL { return &c.ListenPeerURLs }, false)},
 	{Name: "listen-client-urls", Kind: List, Default: defaultClientURL, Usage: "URLs to listen on for client traffic, gRPC and HTTP on one port.",
@@ -63,14 +62,14 @@ var Table = []Flag{
 		value: number(func(c *Config) *uint { return &c.HeartbeatMs }, 32)},
 	{Name: "election-timeout", Kind: Uint, Default: "1000", Usage: "Time (in milliseconds) for an election to time out.",
 		value: number(func(c *Config) *uint { return &c.ElectionMs }, 32)},
-	{Name: "initial-election-tick-advance", Kind: Bool, Default: "true", Fate: Inert, Why: "elections of a starting node are not fast-forwarded by ticks here",
+	{Name: "initial-election-tick-advance", Kind: Bool, Default: "true", Fate: Inert, Why: "election ticks are never fast-forwarded",
 		Usage: "Whether to fast-forward initial election ticks on boot."},
 	{Name: "max-txn-ops", Kind: Uint, Default: "128", Usage: "Maximum number of operations permitted in a transaction.",
 		value: number(func(c *Config) *uint { return &c.MaxTxnOps }, 32)},
 	{Name: "max-request-bytes", Kind: Uint, Default: "1572864", Usage: "Maximum client request size in bytes the server will accept.",
 		value: number(func(c *Config) *uint { return &c.MaxRequestBytes }, 31)},
 	{Name: "max-concurrent-streams", Kind: Uint, Default: "4294967295", Usage: "Maximum concurrent streams that each client can open at a time.",
-		value: number(func(c *Config) *uint32 { return &c.MaxConcurrentStreams }, 32)},
+		value: numberOrDefault(func(c *Config) *uint32 { return &c.MaxConcurrentStreams }, 32)},
 	{Name: "grpc-keepalive-min-time", Kind: Duration, Default: "5s", Usage: "Minimum interval that a client should wait before pinging the server.",
 		value: interval(func(c *Config) *time.Duration { return &c.GRPCKeepAliveMinTime })},
 	{Name: "grpc-keepalive-interval", Kind: Duration, Default: "2h0m0s", Usage: "Interval of server-to-client pings that check whether a connection is alive (0 to disable).",
@@ -81,7 +80,7 @@ var Table = []Flag{
 		value: boolean(func(c *Config) *bool { return &c.SocketOpts.ReusePort })},
 	{Name: "socket-reuse-address", Kind: Bool, Default: "false", Usage: "Set SO_REUSEADDR on listeners.",
 		value: boolean(func(c *Config) *bool { return &c.SocketOpts.ReuseAddress })},
-	{Name: "pre-vote", Kind: Bool, Default: "true", Fate: Inert, Why: "raft's PreVote is always on here",
+	{Name: "pre-vote", Kind: Bool, Default: "true", Fate: Inert, Why: "Pre-Vote is always enabled",
 		Usage: "Enable the raft Pre-Vote algorithm."},
 
 	// Clustering.
@@ -93,7 +92,7 @@ var Table = []Flag{
 		value: urlsMap(func(c *Config) *types.URLsMap { return &c.InitialCluster })},
 	{Name: "initial-cluster-state", Default: ClusterNew, Usage: "Initial cluster state: new or existing. Ignored once the data directory has been initialised.",
 		value: oneOf(func(c *Config) *string { return &c.InitialClusterState }, ClusterNew, ClusterExisting)},
-	{Name: "initial-cluster-token", Default: "etcd-cluster", Usage: "Token that tells clusters with equal URLs apart.",
+	{Name: "initial-cluster-token", Default: "etcd-cluster", Usage: "Token that distinguishes clusters with the same peer URLs.",
 		value: text(func(c *Config) *string { return &c.InitialClusterToken })},
 	{Name: "strict-reconfig-check", Kind: Bool, Default: "true", Usage: "Reject reconfiguration requests that would cause quorum loss.",
 		value: inverted(func(c *Config) *bool { return &c.DisableStrictReconfigCheck })},
@@ -105,30 +104,30 @@ var Table = []Flag{
 		Usage: "Recover from a lost quorum as a one-member cluster. May lose recent writes; see \"braid recover --dry-run\".",
 		value: boolean(func(c *Config) *bool { return &c.ForceNewCluster })},
 
-	{Name: "feature-gates", Usage: "NAME=BOOL[,NAME=BOOL...] of etcd's feature gates. SetMemberLocalAddr makes peers be dialed from the first advertised peer address that is no loopback; the others have no effect.",
+	{Name: "feature-gates", Usage: "etcd's feature gates, as NAME=BOOL[,NAME=BOOL...]. SetMemberLocalAddr dials peers from the first advertised peer address that is not a loopback address. Gates without effect log a warning.",
 		note: idleGateNote, value: field[map[string]bool]{func(c *Config) *map[string]bool { return &c.FeatureGates }, featureGates, formatGates}},
 
 	// Regions: our own flags.
-	{Name: "region-split-keys", Kind: List, Usage: `Keys at which a new store is split into regions: KEY[,KEY...]; 0x... is hexadecimal, \xNN a byte, \, a comma. Ignored by a store that exists.`,
+	{Name: "region-split-keys", Kind: List, Usage: `Initial region boundaries of a new cluster: KEY[,KEY...]; 0x... is hexadecimal, \xNN a byte, \, a comma. Ignored once the cluster exists.`,
 		value: splitKeys(func(c *Config) *[][]byte { return &c.SplitKeys })},
-	{Name: "region-split-bytes", Kind: Int, Default: "268435456", Usage: "Size on the disk, history included, above which a region is split in two (0: never).",
+	{Name: "region-split-bytes", Kind: Int, Default: "268435456", Usage: "Size on disk, including history, above which a region is split (0: never).",
 		value: size(func(c *Config) *int64 { return &c.RegionSplitBytes })},
-	{Name: "region-snapshot-rate", Kind: Int, Default: "67108864", Usage: "Bytes per second of replica snapshots that this member sends, and that it receives; at least 1048576 (0: unlimited).",
+	{Name: "region-snapshot-rate", Kind: Int, Default: "67108864", Usage: "Rate limit in bytes per second for sending, and for receiving, replica snapshots; at least 1048576 (0: unlimited).",
 		value: size(func(c *Config) *int64 { return &c.RegionSnapshotRate })},
 	{Name: "block-cache-bytes", Kind: Int, Default: "134217728", Usage: "Size of the storage engine's block cache; at least 1048576. Allow about 4 bytes for each key on this member.",
 		value: size(func(c *Config) *int64 { return &c.BlockCacheBytes })},
 	{Name: "region-replicas", Kind: Uint, Default: "5", Usage: "Voting replicas of each region: 3, 5 or 7, or one per member in a smaller cluster. Stored when the cluster is created or upgraded to version 2.",
 		value: number(func(c *Config) *int { return &c.RegionReplicas }, 8)},
-	{Name: "region-leaders", Default: LeadersTogether, Usage: "Where regions are led: together, on the node that leads the placement group, while every node holds every region and that node has time to spare; or apart, always balanced over the nodes.",
+	{Name: "region-leaders", Default: LeadersTogether, Usage: "Placement of region leaders. together keeps them on the PD leader while every node holds every region and load is low; apart always spreads them over the nodes.",
 		value: oneOf(func(c *Config) *string { return &c.RegionLeaders }, LeadersTogether, LeadersApart)},
 	{Name: "zone", Usage: "Failure domain of this node, such as a rack or an availability zone. Each region's replicas are spread over as many zones as possible.",
 		value: text(func(c *Config) *string { return &c.Zone })},
-	{Name: "store-repair-after", Kind: Duration, Default: "5m0s", Usage: "Time for which a node is unreachable before its replicas are rebuilt on other nodes (0: never).",
+	{Name: "store-repair-after", Kind: Duration, Default: "5m0s", Usage: "How long a node may be unreachable before its replicas are rebuilt on other nodes (0: never).",
 		value: slack(func(c *Config) *time.Duration { return &c.StoreRepairAfter })},
-	{Name: "single-group", Kind: Bool, Default: "false", Usage: "Run a new store as one raft group that numbers its own entries. The choice is stored; a later start must agree with it, unless \"braid pd convert multi-group\" has converted the cluster.",
+	{Name: "single-group", Kind: Bool, Default: "false", Usage: "Run a new cluster as a single Raft group. Later starts must use the same value, unless \"braid pd convert multi-group\" has converted the cluster.",
 		value: boolean(func(c *Config) *bool { return &c.SingleGroup })},
 	{Name: "experimental-committed-order", Kind: Bool, Default: "false", hidden: true,
-		Usage: "For tests only: record the committed order as a write-ahead log of etcd's in the data directory, from a store's first start on.",
+		Usage: "For tests only: record the commit order in the data directory, in etcd's WAL format. Must be set from the first start.",
 		value: boolean(func(c *Config) *bool { return &c.CommittedOrder })},
 
 	// Security.
@@ -173,7 +172,7 @@ var Table = []Flag{
 	{Name: "peer-skip-client-san-verification", Kind: Bool, Default: "false", Usage: "Skip verification of the SAN field in client certificates of peers.",
 		value: boolean(func(c *Config) *bool { return &c.PeerTLS.SkipClientSANVerify })},
 	{Name: "self-signed-cert-validity", Kind: Uint, Default: "1", Usage: "Validity of generated certificates, in years.",
-		value: number(func(c *Config) *uint { return &c.SelfSignedCertValidity }, 16)},
+		value: numberOrDefault(func(c *Config) *uint { return &c.SelfSignedCertValidity }, 16)},
 	{Name: "cipher-suites", Kind: List, Usage: "Supported TLS cipher suites, by Go's names (empty: Go chooses).",
 		value: list(func(c *Config) *[]string { return &c.CipherSuites })},
 	{Name: "tls-min-version", Default: "TLS1.2", Usage: "Minimum TLS version: TLS1.2 or TLS1.3.",
@@ -186,13 +185,13 @@ var Table = []Flag{
 		value: list(func(c *Config) *[]string { return &c.HostWhitelist })},
 
 	// Logging.
-	{Name: "logger", Default: "zap", Usage: "Only zap is supported.",
-		value: oneOf(func(c *Config) *string { return &c.Logger }, "zap")},
-	{Name: "log-outputs", Kind: List, Default: "default", Usage: "stdout, stderr, systemd/journal, or file paths; default is stderr.",
+	{Name: "logger", Default: "zap", Usage: "Logging library. Only zap is supported.",
+		note: legacyLoggerNote, value: oneOf(func(c *Config) *string { return &c.Logger }, "zap", "capnslog")},
+	{Name: "log-outputs", Kind: List, Default: "default", Usage: "Log destinations: stdout, stderr, systemd/journal or file paths; default means stderr.",
 		value: list(func(c *Config) *[]string { return &c.LogOutputs })},
-	{Name: "log-level", Default: "info", Usage: "debug, info, warn, error, panic or fatal.",
-		value: oneOf(func(c *Config) *string { return &c.LogLevel }, "debug", "info", "warn", "error", "dpanic", "panic", "fatal")},
-	{Name: "log-format", Default: "json", Usage: "json or console.",
+	{Name: "log-level", Default: "info", Usage: "Log level: debug, info, warn, error, panic or fatal.",
+		value: logLevel(func(c *Config) *string { return &c.LogLevel })},
+	{Name: "log-format", Default: "json", Usage: "Log format: json or console.",
 		value: oneOf(func(c *Config) *string { return &c.LogFormat }, "json", "console")},
 	{Name: "enable-log-rotation", Kind: Bool, Default: "false", Usage: "Enable rotation of a single log-outputs file.",
 		value: boolean(func(c *Config) *bool { return &c.EnableLogRotation })},
@@ -204,34 +203,62 @@ var Table = []Flag{
 		value: boolean(func(c *Config) *bool { return &c.EnablePprof })},
 	{Name: "metrics", Default: "basic", Usage: "Detail of the exported metrics: basic or extensive (adds gRPC latency histograms).",
 		value: oneOf(func(c *Config) *string { return &c.Metrics }, "basic", "extensive")},
-	{Name: "enable-grpc-gateway", Kind: Bool, Default: "true", Usage: "Serve the JSON mapping of the API below /v3/.",
+	{Name: "enable-grpc-gateway", Kind: Bool, Default: "true", Usage: "Serve the JSON API under /v3/.",
 		value: inverted(func(c *Config) *bool { return &c.DisableJSON })},
 	{Name: "warning-unary-request-duration", Kind: Duration, Default: "300ms", Usage: "Time after which a unary request is reported as slow.",
 		value: duration(func(c *Config) *time.Duration { return &c.WarnUnaryRequest })},
 	{Name: "watch-progress-notify-interval", Kind: Duration, Default: "0s", Usage: "Interval of periodic watch progress notifications; 0 means 10 minutes.",
 		value: duration(func(c *Config) *time.Duration { return &c.WatchProgressNotifyInterval })},
-	{Name: "auto-compaction-retention", Default: "0", Usage: "History that automatic compaction keeps: a duration (a plain number is hours) or a number of revisions; 0 means none is done.",
+	{Name: "auto-compaction-retention", Default: "0", Usage: "History that automatic compaction keeps: a duration (a plain number is hours) or a number of revisions (0 to disable).",
 		value: text(func(c *Config) *string { return &c.AutoCompactionRetention })},
-	{Name: "auto-compaction-mode", Default: "periodic", Usage: "What --auto-compaction-retention counts: periodic or revision.",
+	{Name: "auto-compaction-mode", Default: "periodic", Usage: "How to interpret --auto-compaction-retention: periodic (a duration) or revision (a count).",
 		value: text(func(c *Config) *string { return &c.AutoCompactionMode })},
-	{Name: "unsafe-no-fsync", Kind: Bool, Default: "false", Usage: "Do not sync the log. Unsafe: a crash of the machine loses data.",
+	{Name: "unsafe-no-fsync", Kind: Bool, Default: "false", Usage: "Do not fsync the WAL. Unsafe: a machine crash loses acknowledged writes.",
 		value: boolean(func(c *Config) *bool { return &c.UnsafeNoFsync })},
-	{Name: "timer-slack", Kind: Duration, Default: timerSlackFor(runtime.GOMAXPROCS(0)).String(), Usage: "How late the kernel may wake threads of this process (Linux), so that wake-ups fall together: less CPU for timers that are this much less exact; at most 10ms, 0 leaves what the process was started with.",
+	{Name: "timer-slack", Kind: Duration, Default: timerSlackFor(runtime.GOMAXPROCS(0)).String(), Usage: "Linux timer slack: how long the kernel may delay thread wake-ups. Saves CPU at the cost of timer precision. At most 10ms; 0 keeps the inherited value.",
 		value: slack(func(c *Config) *time.Duration { return &c.TimerSlack })},
-	{Name: "quota-backend-bytes", Kind: Int, Default: "0", Usage: "Size of this member's data at which the alarm is raised by which nothing more is put; 0 and less: none.",
+	{Name: "quota-backend-bytes", Kind: Int, Default: "0", Usage: "Raise the NOSPACE alarm when this member's data reaches this size (0 or less: no quota).",
 		value: size(func(c *Config) *int64 { return &c.QuotaBytes })},
-	{Name: "auth-token", Default: "simple", Usage: "What tokens are: simple, or jwt with its options, as in jwt,pub-key=app.rsa.pub,priv-key=app.rsa,sign-method=RS512,ttl=10m.",
+	{Name: "auth-token", Default: "simple", Usage: "Token type: simple, or jwt with options, such as jwt,pub-key=app.rsa.pub,priv-key=app.rsa,sign-method=RS512,ttl=10m.",
 		value: text(func(c *Config) *string { return &c.AuthToken })},
-	{Name: "auth-token-ttl", Kind: Uint, Default: "300", Usage: "How long a simple token lasts that is not used, in seconds.",
-		value: number(func(c *Config) *uint { return &c.AuthTokenTTL }, 31)},
-	{Name: "bcrypt-cost", Kind: Uint, Default: "10", Usage: "Cost factor of the hashes of new passwords, 4 to 31.",
-		value: number(func(c *Config) *uint { return &c.BcryptCost }, 8)},
+	{Name: "auth-token-ttl", Kind: Uint, Default: "300", Usage: "Time (in seconds) after which an unused simple token expires.",
+		value: numberOrDefault(func(c *Config) *uint { return &c.AuthTokenTTL }, 31)},
+	{Name: "bcrypt-cost", Kind: Uint, Default: "10", Usage: "bcrypt cost for hashing new passwords, from 4 to 31.",
+		value: numberOrDefault(func(c *Config) *uint { return &c.BcryptCost }, 8)},
 
-	// Refused until built.
-	{Name: "discovery-endpoints", Kind: List, Fate: Later, Why: whyDiscovery, Usage: "V3 discovery: endpoints of the discovery service."},
-	{Name: "discovery-token", Fate: Later, Why: whyDiscovery, Usage: "V3 discovery: token of the cluster to bootstrap."},
-	{Name: "discovery-srv", Fate: Later, Why: whyDiscovery, Usage: "DNS domain used to bootstrap the initial cluster."},
-	{Name: "discovery-srv-name", Fate: Later, Why: whyDiscovery, Usage: "Service name to query when using DNS discovery."},
+	// Discovery.
+	{Name: "discovery-srv", Usage: "DNS domain whose SRV records list the initial cluster.",
+		value: text(func(c *Config) *string { return &c.Discovery.Domain })},
+	{Name: "discovery-srv-name", Usage: "Suffix of the SRV service name, to tell clusters in one domain apart.",
+		value: text(func(c *Config) *string { return &c.Discovery.ServiceName })},
+	{Name: "discovery-endpoints", Kind: List, Usage: "Client URLs of the etcd or Braid cluster that acts as the v3 discovery service.",
+		value: list(func(c *Config) *[]string { return &c.Discovery.Endpoints })},
+	{Name: "discovery-token", Usage: "Token that identifies the new cluster in the discovery service.",
+		value: text(func(c *Config) *string { return &c.Discovery.Token })},
+	{Name: "discovery-dial-timeout", Kind: Duration, Default: "2s", Usage: "Timeout for connecting to the discovery service.",
+		value: duration(func(c *Config) *time.Duration { return &c.Discovery.DialTimeout })},
+	{Name: "discovery-request-timeout", Kind: Duration, Default: "5s", Usage: "Timeout of each request to the discovery service.",
+		value: duration(func(c *Config) *time.Duration { return &c.Discovery.RequestTimeout })},
+	{Name: "discovery-keepalive-time", Kind: Duration, Default: "2s", Usage: "Interval of keepalive pings to the discovery service (0 to disable).",
+		value: interval(func(c *Config) *time.Duration { return &c.Discovery.KeepAliveTime })},
+	{Name: "discovery-keepalive-timeout", Kind: Duration, Default: "6s", Usage: "Timeout of keepalive pings to the discovery service.",
+		value: interval(func(c *Config) *time.Duration { return &c.Discovery.KeepAliveTimeout })},
+	{Name: "discovery-insecure-transport", Kind: Bool, Default: "true", Usage: "Allow connecting to the discovery service without TLS.",
+		value: inverted(func(c *Config) *bool { return &c.Discovery.RequireTLS })},
+	{Name: "discovery-insecure-skip-tls-verify", Kind: Bool, Default: "false", Usage: "Do not verify the discovery service's certificate. For testing only.",
+		value: boolean(func(c *Config) *bool { return &c.Discovery.SkipTLSVerify })},
+	{Name: "discovery-cert", Usage: "Path to the TLS client certificate for the discovery service.",
+		value: text(func(c *Config) *string { return &c.Discovery.Cert })},
+	{Name: "discovery-key", Usage: "Path to the key of --discovery-cert.",
+		value: text(func(c *Config) *string { return &c.Discovery.Key })},
+	{Name: "discovery-cacert", Usage: "Path to the CA bundle that verifies the discovery service.",
+		value: text(func(c *Config) *string { return &c.Discovery.CACert })},
+	{Name: "discovery-user", secret: true, Usage: "USER[:PASSWORD] for the discovery service.",
+		value: text(func(c *Config) *string { return &c.Discovery.User })},
+	{Name: "discovery-password", secret: true, Usage: "Password of --discovery-user.",
+		value: text(func(c *Config) *string { return &c.Discovery.Password })},
+
+	// Tracing.
 	{Name: "enable-distributed-tracing", Kind: Bool, Default: "false", Fate: Later, Why: "tracing is not built yet", Usage: "Enable tracing with OpenTelemetry."},
 
 	// Accepted without effect.
@@ -240,33 +267,22 @@ var Table = []Flag{
 	{Name: "snapshot-count", Kind: Uint, Default: "10000", Fate: Inert, Why: whySnapshots, Usage: "Committed transactions that trigger a snapshot."},
 	{Name: "snapshot-catchup-entries", Kind: Uint, Default: "5000", Fate: Inert, Why: whySnapshots, Usage: "Entries kept for a slow follower."},
 	{Name: "max-snapshots", Kind: Uint, Default: "5", Fate: Inert, Why: whySnapshots, note: deprecated("--max-snapshots is deprecated in 3.6 and will be decommissioned in 3.8."), Usage: "Snapshot files to retain."},
-	{Name: "max-wals", Kind: Uint, Default: "5", Fate: Inert, Why: "segments of the log are recycled, not retained", Usage: "Wal files to retain."},
+	{Name: "max-wals", Kind: Uint, Default: "5", Fate: Inert, Why: "WAL segments are recycled", Usage: "WAL files to retain."},
 	{Name: "backend-bbolt-freelist-type", Fate: Inert, Why: whyBolt, Usage: "Freelist type of bbolt."},
 	{Name: "backend-batch-interval", Kind: Duration, Default: "0s", Fate: Inert, Why: whyBolt, Usage: "Time before a backend commit."},
 	{Name: "backend-batch-limit", Kind: Int, Default: "0", Fate: Inert, Why: whyBolt, Usage: "Operations before a backend commit."},
 	{Name: "bootstrap-defrag-threshold-megabytes", Kind: Uint, Default: "0", Fate: Inert, Why: whyBolt, Usage: "Defragment at start."},
 	{Name: "memory-mlock", Kind: Bool, Default: "false", Fate: Inert, Why: whyBolt, Usage: "Keep the database in RAM."},
-	{Name: "compaction-batch-limit", Kind: Int, Default: "0", Fate: Inert, Why: "removal of compacted versions is paced by itself", Usage: "Revisions deleted per compaction batch."},
-	{Name: "compaction-sleep-interval", Kind: Duration, Default: "0s", Fate: Inert, Why: "removal of compacted versions is paced by itself", Usage: "Pause between compaction batches."},
+	{Name: "compaction-batch-limit", Kind: Int, Default: "0", Fate: Inert, Why: "MVCC garbage collection is throttled automatically", Usage: "Revisions deleted per compaction batch."},
+	{Name: "compaction-sleep-interval", Kind: Duration, Default: "0s", Fate: Inert, Why: "MVCC garbage collection is throttled automatically", Usage: "Pause between compaction batches."},
 	{Name: "corrupt-check-time", Kind: Duration, Default: "0s", Fate: Inert, Why: whyHashCheck, Usage: "Interval of corruption checks."},
 	{Name: "compact-hash-check-time", Kind: Duration, Default: "1m0s", Fate: Inert, Why: whyHashCheck, Usage: "Interval of compaction hash checks."},
-	{Name: "downgrade-check-time", Kind: Duration, Default: "5s", Fate: Inert, Why: "there is no older version to go back to", Usage: "Interval of downgrade checks."},
-	{Name: "raft-read-timeout", Kind: Duration, Default: "5s", Fate: Inert, Why: "peers talk over gRPC streams with their own keepalive", Usage: "Read timeout of peer connections."},
-	{Name: "raft-write-timeout", Kind: Duration, Default: "5s", Fate: Inert, Why: "peers talk over gRPC streams with their own keepalive", Usage: "Write timeout of peer connections."},
+	{Name: "downgrade-check-time", Kind: Duration, Default: "5s", Fate: Inert, Why: whyDowngrade, Usage: "Interval of downgrade checks."},
+	{Name: "raft-read-timeout", Kind: Duration, Default: "5s", Fate: Inert, Why: "peers use gRPC streams with their own keepalive", Usage: "Read timeout of peer connections."},
+	{Name: "raft-write-timeout", Kind: Duration, Default: "5s", Fate: Inert, Why: "peers use gRPC streams with their own keepalive", Usage: "Write timeout of peer connections."},
 	{Name: "v2-deprecation", Default: "write-only-drop-data", Fate: Inert, choices: []string{"write-only", "write-only-skip-check", "write-only-drop-data", "gone"}, Why: "there is no v2 store",
 		note: deprecated("--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input."), Usage: "Stage of the v2 store's removal."},
-	{Name: "discovery-fallback", Default: "exit", Fate: Inert, choices: []string{"exit", "proxy"}, Why: whyTuneDisc, Usage: "exit or proxy."},
-	{Name: "discovery-dial-timeout", Kind: Duration, Default: "2s", Fate: Inert, Why: whyTuneDisc, Usage: "V3 discovery: dial timeout."},
-	{Name: "discovery-request-timeout", Kind: Duration, Default: "5s", Fate: Inert, Why: whyTuneDisc, Usage: "V3 discovery: request timeout."},
-	{Name: "discovery-keepalive-time", Kind: Duration, Default: "2s", Fate: Inert, Why: whyTuneDisc, Usage: "V3 discovery: keepalive time."},
-	{Name: "discovery-keepalive-timeout", Kind: Duration, Default: "6s", Fate: Inert, Why: whyTuneDisc, Usage: "V3 discovery: keepalive timeout."},
-	{Name: "discovery-insecure-transport", Kind: Bool, Default: "true", Fate: Inert, Why: whyTuneDisc, Usage: "V3 discovery: no transport security."},
-	{Name: "discovery-insecure-skip-tls-verify", Kind: Bool, Default: "false", Fate: Inert, Why: whyTuneDisc, Usage: "V3 discovery: skip certificate verification."},
-	{Name: "discovery-cert", Fate: Inert, Why: whyTuneDisc, Usage: "V3 discovery: client cert."},
-	{Name: "discovery-key", Fate: Inert, Why: whyTuneDisc, Usage: "V3 discovery: client key."},
-	{Name: "discovery-cacert", Fate: Inert, Why: whyTuneDisc, Usage: "V3 discovery: CA bundle."},
-	{Name: "discovery-user", Fate: Inert, Why: whyTuneDisc, Usage: "V3 discovery: user."},
-	{Name: "discovery-password", Fate: Inert, Why: whyTuneDisc, Usage: "V3 discovery: password."},
+	{Name: "discovery-fallback", Default: "exit", Fate: Inert, choices: []string{"exit", "proxy"}, Why: "a node always exits when discovery fails", Usage: "Action when discovery fails: exit or proxy."},
 	{Name: "distributed-tracing-address", Default: "localhost:4317", Fate: Inert, Why: whyTracing, Usage: "Address of the collector."},
 	{Name: "distributed-tracing-service-name", Default: "etcd", Fate: Inert, Why: whyTracing, Usage: "Service name in traces."},
 	{Name: "distributed-tracing-instance-id", Fate: Inert, Why: whyTracing, Usage: "Instance id in traces."},
@@ -294,11 +310,20 @@ var Table = []Flag{
 	{Name: "version", Kind: Bool, Default: "false", Usage: "Print the version and exit."},
 }
 
-// byName finds a row of the table.
+// allFlags is Table followed by legacyFlags.
+var allFlags = func() (all []*Flag) {
+	for _, table := range [][]Flag{Table, legacyFlags} {
+		for i := range table {
+			all = append(all, &table[i])
+		}
+	}
+	return all
+}()
+
 var byName = func() map[string]*Flag {
-	m := make(map[string]*Flag, len(Table))
-	for i := range Table {
-		m[Table[i].Name] = &Table[i]
+	m := make(map[string]*Flag, len(allFlags))
+	for _, f := range allFlags {
+		m[f.Name] = f
 	}
 	return m
 }()

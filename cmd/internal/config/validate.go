@@ -91,6 +91,7 @@ func (c *Config) ValidateRestart() error {
 	if c.SingleGroup && len(c.SplitKeys) > 0 {
 		add(errors.New("--single-group and --region-split-keys exclude each other: one group holds all keys"))
 	}
+	add(c.checkDiscovery())
 	errs = append(errs, c.checkTLS()...)
 	return errors.Join(errs...)
 }

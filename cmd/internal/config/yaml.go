@@ -1,9 +1,12 @@
 package config
 
 import (
+	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
-	"sort"
+	"maps"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -11,35 +14,52 @@ import (
 	"sigs.k8s.io/yaml"
 )
 
-// readYAML applies a configuration file: flag names as keys, and the TLS settings of clients and
-// peers in two blocks. As in etcd a file that sets listen-client-urls only still advertises the
-// default, and durations may be nanoseconds.
+// blocks are the nested mappings of etcd's file, with the prefix that turns their keys into flag names.
+var blocks = map[string]string{
+	"client-transport-security":      "",
+	"peer-transport-security":        "peer-",
+	"socket-options":                 "socket-",
+	"discovery-config":               "discovery-",
+	"discovery-config.client":        "discovery-",
+	"discovery-config.client.secure": "discovery-",
+	"discovery-config.client.auth":   "discovery-",
+}
+
+// irregularKeys are the nested keys whose flag has another name, or that have no flag in etcd.
+var irregularKeys = map[string]*Flag{
+	"client-transport-security.allowed-hostname": Lookup("client-cert-allowed-hostname"),
+	"peer-transport-security.allowed-hostname":   Lookup("peer-cert-allowed-hostname"),
+	"peer-transport-security.allowed-cn":         Lookup("peer-cert-allowed-cn"),
+	"discovery-config.client.auth.username":      Lookup("discovery-user"),
+
+	"client-transport-security.allowed-cn": {Name: "client-cert-allowed-cn", Kind: List,
+		value: list(func(c *Config) *[]string { return &c.ClientTLS.AllowedCNs })},
+	"client-transport-security.skip-client-san-verification": {Name: "skip-client-san-verification", Kind: Bool,
+		value: boolean(func(c *Config) *bool { return &c.ClientTLS.SkipClientSANVerify })},
+	"discovery-config.client.secure.server-name": {Name: "discovery-server-name",
+		value: text(func(c *Config) *string { return &c.Discovery.ServerName })},
+	"discovery-config.client.auth.token": {Name: "discovery-auth-token", secret: true,
+		value: text(func(c *Config) *string { return &c.Discovery.AuthToken })},
+}
+
+// readYAML applies a configuration file. As in etcd, keys are case-insensitive, the last of repeated keys counts,
+// durations may be nanoseconds, and a file that sets only listen-client-urls still advertises the default.
 func (p *Parsed) readYAML(c *Config, text []byte) error {
-	raw, err := yaml.YAMLToJSONStrict(text)
+	raw, err := yaml.YAMLToJSON(text)
 	if err != nil {
 		return err
 	}
+	if _, err := yaml.YAMLToJSONStrict(text); err != nil {
+		p.warn("configuration file repeats a key; using its last value", zap.Error(err))
+	}
 	var top map[string]any
-	dec := json.NewDecoder(strings.NewReader(string(raw)))
+	dec := json.NewDecoder(bytes.NewReader(raw))
 	dec.UseNumber() // a quota does not fit in a float
 	if err := dec.Decode(&top); err != nil {
 		return fmt.Errorf("the file must be a mapping of flag names to values: %w", err)
 	}
-	for _, key := range sortedKeys(top) {
-		v := top[key]
-		switch key {
-		case "client-transport-security":
-			err = p.readSecurity(c, key, "", v)
-		case "peer-transport-security":
-			err = p.readSecurity(c, key, "peer-", v)
-		case "discovery-config":
-			err = fmt.Errorf("discovery-config is refused: %s", whyDiscovery)
-		default:
-			err = p.readKey(c, key, key, v)
-		}
-		if err != nil {
-			return err
-		}
+	if err := p.readBlock(c, "", top); err != nil {
+		return err
 	}
 	if len(c.AdvertiseClientURLs) == 0 {
 		return Lookup("advertise-client-urls").apply(c, defaultClientURL)
@@ -47,9 +67,31 @@ func (p *Parsed) readYAML(c *Config, text []byte) error {
 	return nil
 }
 
+// readBlock applies the mapping at a dotted path, which is empty at the top level.
+func (p *Parsed) readBlock(c *Config, block string, m map[string]any) error {
+	for _, key := range slices.Sorted(maps.Keys(m)) {
+		name := strings.ToLower(key)
+		path := strings.TrimPrefix(block+"."+name, ".")
+		_, isBlock := blocks[path]
+		var err error
+		switch nested, isMapping := m[key].(map[string]any); {
+		case !isBlock:
+			err = p.readKey(c, path, blocks[block]+name, m[key])
+		case isMapping:
+			err = p.readBlock(c, path, nested)
+		case m[key] != nil:
+			err = fmt.Errorf("invalid %s: it must be a mapping", path)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // readKey applies one key; flag is the name of the flag that it stands for.
 func (p *Parsed) readKey(c *Config, key, flag string, v any) error {
-	f := Lookup(flag)
+	f := cmp.Or(irregularKeys[key], Lookup(flag))
 	if f == nil || flag == "config-file" || flag == "version" {
 		msg := "unknown key in the configuration file is ignored"
 		if near := Nearest(flag); near != "" {
@@ -69,50 +111,6 @@ func (p *Parsed) readKey(c *Config, key, flag string, v any) error {
 		return nil // etcd's sample file writes "" for "the default"
 	}
 	return p.apply(c, f, s)
-}
-
-// readSecurity applies one of the two TLS blocks.
-func (p *Parsed) readSecurity(c *Config, block, prefix string, v any) error {
-	if v == nil {
-		return nil
-	}
-	m, ok := v.(map[string]any)
-	if !ok {
-		return fmt.Errorf("invalid %s: it must be a mapping", block)
-	}
-	for _, key := range sortedKeys(m) {
-		name := prefix + key
-		switch key {
-		case "allowed-cn", "allowed-hostname":
-			name = prefix + "cert-" + key
-			if prefix == "" {
-				name = "client-cert-" + key
-			}
-		}
-		// Two settings of client connections have no flag of their own in etcd either.
-		switch {
-		case prefix == "" && key == "allowed-cn":
-			f := Flag{Name: name, Kind: List, value: list(func(c *Config) *[]string { return &c.ClientTLS.AllowedCNs })}
-			s, err := scalar(&f, m[key])
-			if err != nil {
-				return fmt.Errorf("%s.%s: %w", block, key, err)
-			}
-			if err := f.apply(c, s); err != nil {
-				return err
-			}
-		case prefix == "" && key == "skip-client-san-verification":
-			b, ok := m[key].(bool)
-			if !ok {
-				return fmt.Errorf("%s.%s must be true or false", block, key)
-			}
-			c.ClientTLS.SkipClientSANVerify = b
-		default:
-			if err := p.readKey(c, block+"."+key, name, m[key]); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
 }
 
 // scalar writes a YAML value the way the command line would.
@@ -144,13 +142,4 @@ func scalar(f *Flag, v any) (string, error) {
 		return strings.Join(parts, ","), nil
 	}
 	return "", fmt.Errorf("must not be a mapping")
-}
-
-func sortedKeys(m map[string]any) []string {
-	keys := make([]string, 0, len(m))
-	for k := range m {
-		keys = append(keys, k)
-	}
-	sort.Strings(keys)
-	return keys
 }
