@@ -238,7 +238,12 @@ func (w *world) spread(held map[raftid.StoreID]amounts, first raftid.StoreID, d 
 func (w *world) converge(limit time.Duration) {
 	w.t.Helper()
 	began, busy := w.now, w.now
-	for w.now-busy < 30*time.Second {
+	for logged := began; w.now-busy < 30*time.Second; {
+		if w.now-logged >= 2*time.Minute {
+			logged = w.now
+			low, high := w.spread(w.holdings(), 2, replicaBytes)
+			w.t.Logf("%v: bytes %+.0f%% to %+.0f%% of the mean, %d operators running", w.now-began, 100*low, 100*high, len(w.memory.scheduler.running))
+		}
 		if w.advance(w.policy.Interval); len(w.memory.scheduler.running) > 0 {
 			if busy = w.now; busy-began > limit {
 				w.t.Fatalf("after %v, operators still run: %v", limit, w.memory.scheduler.running[0])
