@@ -25,8 +25,9 @@ const (
 	WatchHistory = 68 // read a page of past events
 	WatchGet     = 69 // read one previous value
 	Split        = 70
-	Token        = 71 // check an auth token with its issuer
+	Token        = 71 // check an auth token with another member
 	WatchLookup  = 72 // read many previous values
+	TokenIssued  = 79 // announce a new auth token; cluster version 2
 )
 
 // Joining and cluster versions (80 to 89).

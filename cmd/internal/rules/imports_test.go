@@ -79,6 +79,7 @@ var outside = []struct {
 	{"go.etcd.io/etcd/server/v3/etcdserver/api/v3election", []string{"gateway", "cmd/internal/node"}},
 	{"go.etcd.io/etcd/server/v3/lease/leasepb", []string{"gateway/dbfile", "cmd/internal/restore"}},
 	{"go.etcd.io/etcd/server/v3/auth", []string{"gateway"}},
+	{"go.etcd.io/etcd/server/v3/etcdserver/api/v3discovery", []string{"cmd/internal/discovery"}},
 	{"go.etcd.io/etcd/server", nil},
 }
 
