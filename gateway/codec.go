@@ -20,9 +20,12 @@ func newCountingCodec(m *metrics) countingCodec {
 func (c countingCodec) Marshal(v any) (mem.BufferSlice, error) {
 	var data mem.BufferSlice
 	var err error
-	if e, ok := v.(*encodedWatch); ok {
+	switch e := v.(type) {
+	case *encodedWatch:
 		data = e.buffers()
-	} else {
+	case *encodedMessage:
+		data = e.buffers()
+	default:
 		data, err = c.inner.Marshal(v)
 	}
 	c.m.sentBytes.Add(float64(data.Len()))

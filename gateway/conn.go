@@ -261,10 +261,11 @@ func (localAddr) Network() string { return "local" }
 func (localAddr) String() string  { return "gateway" }
 
 // connCredentials tells gRPC about TLS that has been negotiated already.
-type connCredentials struct{}
+type connCredentials struct{ transfers *transfers }
 
-func (connCredentials) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	if tc, ok := c.(*tls.Conn); ok {
+func (cc connCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	c := &clientConn{Conn: raw, transfers: cc.transfers}
+	if tc, ok := raw.(*tls.Conn); ok {
 		return c, credentials.TLSInfo{
 			State:          tc.ConnectionState(),
 			CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity},

@@ -11,6 +11,7 @@ import (
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
 	"braid/router"
+	"braid/router/budget"
 )
 
 // regionErrors gives each code of a region its etcd error. What may be tried again is Unavailable,
@@ -56,6 +57,8 @@ var routerErrors = []errorStatus{
 	{router.ErrUnknownOutcome, rpctypes.ErrGRPCTimeoutDueToConnectionLost},
 	{router.ErrNotSent, rpctypes.ErrGRPCTimeoutDueToConnectionLost},
 	{ErrBadTransferee, rpctypes.ErrGRPCBadLeaderTransferee},
+	{budget.ErrTooLarge, errResponseTooLarge},
+	{budget.ErrBusy, errResponsesBusy},
 	{router.ErrNoRegion, rpctypes.ErrGRPCNoLeader},
 	{router.ErrOvertaken, status.Error(codes.Aborted, "braid: a compaction passed the snapshot's revision each time it was begun: save it again, or compact less often")},
 }

@@ -20,6 +20,7 @@ import (
 	"net/http"
 	"os"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	grpcprom "github.com/grpc-ecosystem/go-grpc-middleware/providers/prometheus"
@@ -109,6 +110,7 @@ type Config struct {
 	// and 256 MiB.
 	MaxInFlight      int
 	MaxInFlightBytes int64
+	Memory           MemoryLimits
 	// RequestTimeout is the router's; health checks use it. Default 7 s.
 	RequestTimeout time.Duration
 	// WarnDuration is how long a unary request may take before it is logged. Default 300 ms.
@@ -218,6 +220,11 @@ type Server struct {
 	limits  limits
 	metrics *metrics
 
+	pools     pools
+	transfers transfers
+	jsonFlows sync.Map // of running JSON calls, by id
+	jsonCalls atomic.Uint64
+
 	grpc       *grpc.Server
 	grpcConns  *connListener // connections that speak gRPC
 	rootOnly   []string      // what the methods begin with that only root may call; fixed once served
@@ -250,6 +257,7 @@ func New(cfg Config) (*Server, error) {
 		cfg:       cfg,
 		header:    header{cluster: cfg.Cluster},
 		limits:    limits{requestsMax: int64(cfg.MaxInFlight), bytesMax: cfg.MaxInFlightBytes},
+		pools:     newPools(&cfg),
 		grpcConns: newConnListener(),
 		httpConns: newConnListener(),
 		stopping:  make(chan struct{}),
@@ -261,6 +269,7 @@ func New(cfg Config) (*Server, error) {
 	if s.metrics, err = newMetrics(&cfg, &s.limits); err != nil {
 		return nil, err
 	}
+	s.registerMemoryMetrics()
 	if err := s.buildGRPC(); err != nil {
 		return nil, err
 	}
@@ -270,6 +279,7 @@ func New(cfg Config) (*Server, error) {
 	s.serving.Go(func() { s.serveOn("grpc", s.grpc.Serve(s.grpcConns)) })
 	s.serving.Go(func() { s.serveOn("http", s.http.Serve(s.httpConns)) })
 	s.serving.Go(s.watchLeader)
+	s.serving.Go(s.evictStalled)
 	if cfg.Auth != nil && cfg.Cluster.DBSizeQuota() > 0 {
 		size, _ := cfg.Cluster.DBSize()
 		s.serving.Go(func() { s.watchQuota(size) })
@@ -287,12 +297,12 @@ func (s *Server) buildGRPC() error {
 	counters := rpcCounters{} // while it knows no method, the library counts
 
 	opts := []grpc.ServerOption{
-		grpc.Creds(connCredentials{}),
+		grpc.Creds(connCredentials{&s.transfers}),
 		grpc.ForceServerCodecV2(newCountingCodec(s.metrics)),
 		grpc.MaxRecvMsgSize(s.cfg.MaxRequestBytes + grpcOverheadBytes),
 		grpc.MaxSendMsgSize(math.MaxInt32),
 		grpc.MaxConcurrentStreams(s.cfg.MaxConcurrentStreams),
-		grpc.ChainUnaryInterceptor(counters.unary(prom.UnaryServerInterceptor(), s.unary)),
+		grpc.ChainUnaryInterceptor(counters.unary(prom.UnaryServerInterceptor(), s.budgeted(s.unary))),
 		grpc.ChainStreamInterceptor(counters.stream(prom.StreamServerInterceptor()), s.stream),
 		grpc.UnknownServiceHandler(unknownService),
 		grpc.NumStreamWorkers(streamWorkers),

@@ -53,6 +53,7 @@ func (s *Server) buildHTTP() error {
 	}
 	s.http = &http.Server{
 		Handler:           s.access(mux),
+		ConnContext:       s.httpConnContext,
 		ReadHeaderTimeout: 5 * time.Minute,
 		ErrorLog:          log.New(io.Discard, "", 0), // what clients do wrong is not our news
 		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: int(min(s.cfg.MaxConcurrentStreams, math.MaxInt32))},
@@ -121,17 +122,19 @@ func (s *Server) handleJSON(mux *http.ServeMux) error {
 	conn, err := grpc.NewClient("passthrough:///gateway",
 		grpc.WithContextDialer(s.dialPipe),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		// A window that grows would buffer megabytes for each stalled client.
+		grpc.WithStaticStreamWindowSize(chunkBytes), grpc.WithStaticConnWindowSize(connWindowBytes),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32)),
 	)
 	if err != nil {
 		return fmt.Errorf("gateway: %w", err)
 	}
 	s.json = conn
-	routes := gw.NewServeMux(gw.WithMarshalerOption(gw.MIMEWildcard, &gw.HTTPBodyMarshaler{
-		Marshaler: &gw.JSONPb{
+	routes := gw.NewServeMux(gw.WithMetadata(jsonMetadata), gw.WithMarshalerOption(gw.MIMEWildcard, &gw.HTTPBodyMarshaler{
+		Marshaler: boundedMarshaler{&gw.JSONPb{
 			MarshalOptions:   protojson.MarshalOptions{UseProtoNames: true},
 			UnmarshalOptions: protojson.UnmarshalOptions{DiscardUnknown: true},
-		},
+		}, s.jsonBytesMax()},
 	}))
 	for _, register := range []func(context.Context, *gw.ServeMux, *grpc.ClientConn) error{
 		pbgw.RegisterKVHandler, pbgw.RegisterWatchHandler, pbgw.RegisterLeaseHandler,
@@ -142,7 +145,7 @@ func (s *Server) handleJSON(mux *http.ServeMux) error {
 			return fmt.Errorf("gateway: %w", err)
 		}
 	}
-	mux.Handle("/v3/", routes)
+	mux.Handle("/v3/", s.boundJSON(routes))
 	return nil
 }
 
@@ -163,7 +166,7 @@ func (s *Server) dialPipe(ctx context.Context, _ string) (net.Conn, error) {
 func (s *Server) access(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.ProtoMajor == 2 && strings.HasPrefix(r.Header.Get("Content-Type"), "application/grpc") {
-			s.grpc.ServeHTTP(w, r)
+			s.serveGRPCOverHTTP(w, r)
 			return
 		}
 		if rest, ok := strings.CutPrefix(r.URL.Path, "/v3beta/"); ok {

@@ -44,16 +44,8 @@ func (k *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServe
 	}
 	defer k.s.limits.leave(0)
 	k.s.metrics.ranges.Inc()
-	out := &pb.RangeStreamResponse{}
 	ctx := k.s.permit(stream.Context(), func(a asks) error { return a.read(r.Key, r.RangeEnd) })
-	err := k.s.cfg.KV.RangeStream(ctx, r, func(resp *pb.RangeResponse) error {
-		if resp.Header != nil {
-			k.s.header.fill(resp.Header)
-		}
-		out.RangeResponse = resp
-		return stream.Send(out)
-	})
-	return toStatus(err)
+	return toStatus(k.s.streamRange(ctx, r, stream))
 }
 
 // admit measures a write as etcd would propose it, and takes its place among the requests in

@@ -12,13 +12,18 @@ type limits struct {
 }
 
 // enter admits a request that holds so many bytes; leave must follow when it returns true. A
-// single request is always admitted, whatever its size: that has a limit of its own.
+// single request is always admitted, whatever its size: that has a limit of its own. Small writes
+// may exceed the limit by a quarter, so that large ones cannot keep them out.
 func (l *limits) enter(bytes int) bool {
 	if l.requests.Add(1) > l.requestsMax {
 		l.requests.Add(-1)
 		return false
 	}
-	if held := l.bytes.Add(int64(bytes)); bytes > 0 && held > l.bytesMax && held != int64(bytes) {
+	bytesMax := l.bytesMax
+	if bytes <= smallMessageBytes {
+		bytesMax += bytesMax / 4
+	}
+	if held := l.bytes.Add(int64(bytes)); bytes > 0 && held > bytesMax && held != int64(bytes) {
 		l.leave(bytes)
 		return false
 	}

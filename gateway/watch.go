@@ -17,6 +17,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/mvcc"
+	"braid/router/budget"
 	"braid/watchsvc"
 )
 
@@ -46,9 +47,7 @@ type watchStream struct {
 	due    map[int64]bool
 	shared sharedEvents
 	quick  bool // the last response had no more than the events of the one before, and they are small
-	// What every response is written into.
-	message pb.WatchResponse
-	header  pb.ResponseHeader
+	memory watchMemory
 }
 
 // Watch serves one stream until the client goes, the node stops, or a leader is required and
@@ -59,6 +58,9 @@ func (w *watchServer) Watch(stream pb.Watch_WatchServer) error {
 	}
 	ws := &watchStream{s: w.s, grpc: stream, out: w.s.cfg.Watches.NewStream(), due: map[int64]bool{}}
 	defer ws.out.Close()
+	ws.memory = watchMemory{s: w.s, flow: w.s.flowOf(stream.Context()), account: budget.Account{Pool: w.s.pools.responses}}
+	defer ws.memory.release()
+	ws.out.SetMemory(&ws.memory)
 	if p, ok := peer.FromContext(stream.Context()); ok && p.Addr != nil {
 		ws.out.SetClient(p.Addr.String())
 	}
@@ -228,6 +230,7 @@ func (ws *watchStream) ended(err error) error {
 func (ws *watchStream) sendNext(ctx context.Context) (bool, error) {
 	r, ok, err := ws.out.Next(ctx)
 	if err != nil || !ok {
+		ws.memory.release()
 		return false, err
 	}
 	tag, _ := r.Tag.(watchTag)
@@ -240,24 +243,27 @@ func (ws *watchStream) sendNext(ctx context.Context) (bool, error) {
 		ws.due[r.ID] = false
 	}
 	wr, err := ws.response(ctx, &r, tag)
-	if err != nil {
+	switch {
+	case errors.Is(err, watchsvc.ErrRevisionTooLarge):
+		ws.out.Drop(&r)
+		return true, nil
+	case err != nil:
 		return false, err
+	case tag.fragment:
+		return true, sendFragments(wr, ws.s.cfg.MaxRequestBytes+grpcOverheadBytes, ws.sendResponse)
 	}
-	if tag.fragment {
-		err = sendFragments(wr, ws.s.cfg.MaxRequestBytes+grpcOverheadBytes, ws.sendEvents)
-	} else {
-		err = ws.sendEvents(wr)
-	}
-	wr.Events = nil // the stream may be quiet for long
-	return true, err
+	return true, ws.sendResponse(wr)
 }
 
-// response is the message that says r. It is the same object each time: gRPC has encoded the last one when Send
-// returns.
+// response returns a new message each time: a stats handler may read it after Send has returned.
 func (ws *watchStream) response(ctx context.Context, r *watchsvc.Response, tag watchTag) (*pb.WatchResponse, error) {
-	wr := &ws.message
-	wr.Header, wr.WatchId, wr.Events = &ws.header, r.ID, r.Events
-	wr.Created, wr.Canceled, wr.CompactRevision, wr.CancelReason = r.Created, r.Canceled, int64(r.Compacted), ""
+	both := new(struct {
+		message pb.WatchResponse
+		header  pb.ResponseHeader
+	})
+	wr := &both.message
+	wr.Header, wr.WatchId, wr.Events = &both.header, r.ID, r.Events
+	wr.Created, wr.Canceled, wr.CompactRevision = r.Created, r.Canceled, int64(r.Compacted)
 	wr.Header.Revision = int64(r.Revision)
 	ws.s.header.fill(wr.Header)
 	if r.Refused != nil {
@@ -288,7 +294,7 @@ func (ws *watchStream) withPrevious(ctx context.Context, events []*mvccpb.Event)
 	if len(lookups) == 0 {
 		return events, nil
 	}
-	if err := ws.s.cfg.Watches.Lookup(ctx, lookups); err != nil {
+	if err := ws.lookUp(ctx, lookups); err != nil {
 		return nil, err
 	}
 	events = slices.Clone(events)

@@ -29,7 +29,6 @@ type sharedEvents struct {
 	header   []byte // of the last response that shared its events' encoding, encoded as its field
 	revision int64  // in header
 	raftTerm uint64 // in header; the rest of it never changes
-	message  encodedWatch
 }
 
 // sharedBytesMax is about how large the events are that a stream keeps, and their encoding; larger ones are
@@ -121,9 +120,5 @@ func (ws *watchStream) sendEvents(wr *pb.WatchResponse) error {
 	if err != nil {
 		return fmt.Errorf("gateway: encoding a watch response: %w", err)
 	}
-	m := &ws.shared.message // gRPC has taken the buffers out when SendMsg returns
-	m.head, m.events = head, events
-	err = ws.grpc.SendMsg(m)
-	*m = encodedWatch{}
-	return err
+	return ws.grpc.SendMsg(&encodedWatch{head, events})
 }

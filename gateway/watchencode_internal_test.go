@@ -76,9 +76,6 @@ func TestSharedEvents(t *testing.T) {
 			t.Errorf("response %d:\n got %x\nwant %x", i+1, w.sent[i], want[i])
 		}
 	}
-	if m := ws.shared.message; m.head != nil || m.events != nil {
-		t.Error("what was sent is held")
-	}
 	// The second and third of one, the second of one after two, and each second of two, other, two.
 	if w.encoded != 6 {
 		t.Errorf("%d responses shared their events' encoding, want 6", w.encoded)

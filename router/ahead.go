@@ -14,6 +14,7 @@ import (
 	"braid/mvcc"
 	"braid/mvcc/etcdrule"
 	"braid/region/regionpb"
+	"braid/router/budget"
 )
 
 // ahead are single keys of one snapshot that a transaction will look at, read with one request for
@@ -267,7 +268,7 @@ func (r *Router) readKeysOnce(ctx context.Context, v view, noValues bool, keys [
 	}
 	n := keysOf(d.Span, keys)
 	last := keys[n-1]
-	resp, err := r.stores.Read(ctx, *d, &regionpb.ReadRequest{
+	resp, err := r.readCharged(ctx, budget.From(ctx), d, &regionpb.ReadRequest{
 		Region: d.ID, Epoch: d.Epoch, Cut: v.cut, Rev: v.rev, Keys: keys[:n], NoValues: noValues, MaxBytes: r.opts.PageBytes,
 		Span: mvcc.Span{Start: keys[0], End: append(append(make([]byte, 0, len(last)+1), last...), 0)},
 	})

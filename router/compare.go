@@ -6,6 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/mvcc/etcdrule"
+	"braid/router/budget"
 )
 
 // compares evaluates a list of compares in a snapshot, of which some keys are there; all must hold.
@@ -27,13 +28,14 @@ func (r *Router) compare(ctx context.Context, v view, a ahead, c *pb.Compare) (b
 		}
 		return etcdrule.Holds(c, kv), nil
 	}
-	s := r.scan(v, selection{keysOnly: bareCompare(c)}, rangeSpan(c.Key, c.RangeEnd))
+	s := r.chargedScan(budget.From(ctx), v, selection{keysOnly: bareCompare(c)}, rangeSpan(c.Key, c.RangeEnd))
 	found := false
 	for !s.done {
 		kvs, err := s.next(ctx, 0)
 		if err != nil {
 			return false, err
 		}
+		s.keepOnly(nil)
 		found = found || len(kvs) > 0
 		for _, kv := range kvs {
 			if !etcdrule.Holds(c, kv) {

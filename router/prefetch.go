@@ -44,7 +44,8 @@ func (s *scan) prefetched(ctx context.Context, clip mvcc.Span, limit int64) *reg
 		p.pages[0] = nil
 		p.regions, p.pages = p.regions[1:], p.pages[1:]
 	}
-	if len(p.regions) == 0 && p.streak > 1 {
+	if len(p.regions) == 0 && p.streak > 1 && s.account.TryGrow(s.r.opts.PageBytes) {
+		defer s.account.Shrink(s.r.opts.PageBytes) // step charges each page that it takes
 		regions := overlapping(s.r.oracle.Regions(), mvcc.Span{Start: s.pos, End: s.span.End})
 		regions = regions[:min(len(regions), 2*p.streak, prefetchMax)]
 		r, v, sel, span := s.r, s.v, s.sel, s.span // keeps s off the heap

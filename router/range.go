@@ -9,6 +9,7 @@ import (
 
 	"braid/mvcc"
 	"braid/mvcc/etcdrule"
+	"braid/router/budget"
 )
 
 // Range answers a range over any number of regions, at one revision. The response's header holds
@@ -70,7 +71,7 @@ func (r *Router) rangeAt(ctx context.Context, req *pb.RangeRequest, p point, rev
 			sel.wantCount = false
 		}
 	}
-	s := r.scan(v, sel, span)
+	s := r.chargedScan(budget.From(ctx), v, sel, span)
 	for !s.done {
 		var stop int64 // at most so many more keys; one beyond the limit shows that there is more
 		if early {
@@ -80,9 +81,13 @@ func (r *Router) rangeAt(ctx context.Context, req *pb.RangeRequest, p point, rev
 		}
 		kvs, err := s.next(ctx, stop)
 		if err != nil {
+			s.keepOnly(nil) // the read may start over
 			return nil, err
 		}
-		c.add(kvs)
+		before := len(c.kvs)
+		if c.add(kvs); len(c.kvs) < before+len(kvs) {
+			s.keepOnly(c.kvs)
+		}
 	}
 	var err error
 	switch {

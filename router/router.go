@@ -32,6 +32,7 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
+	"braid/router/budget"
 	"braid/router/txn"
 )
 
@@ -250,7 +251,7 @@ func readAgain(err error) bool {
 		regionpb.NotComplete, regionpb.Unknown, regionpb.Stopped:
 		return true
 	case 0:
-		for _, final := range [...]error{context.Canceled, context.DeadlineExceeded, errRaced, errInvalid} {
+		for _, final := range [...]error{context.Canceled, context.DeadlineExceeded, errRaced, errInvalid, budget.ErrTooLarge, budget.ErrBusy} {
 			if errors.Is(err, final) {
 				return false
 			}

@@ -12,6 +12,7 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
+	"braid/router/budget"
 )
 
 // view is one snapshot: reads of any regions through it agree with each other.
@@ -57,6 +58,9 @@ type scan struct {
 	anyCount bool
 
 	ahead prefetch
+
+	account *budget.Account // nil if pages are not charged
+	charged int64
 }
 
 func (r *Router) scan(v view, sel selection, span mvcc.Span) *scan {
@@ -96,10 +100,13 @@ func (s *scan) step(ctx context.Context, limit int64) ([]*mvccpb.KeyValue, error
 		req := s.sel.request(d, s.v, clip, limit, s.r.opts.PageBytes)
 		req.WantCount = wantCount
 		var err error
-		if resp, err = s.r.stores.Read(ctx, *d, req); err != nil {
+		if resp, err = s.r.readCharged(ctx, s.account, d, req); err != nil {
 			return nil, raced(err)
 		}
+	} else if err := s.account.Grow(ctx, budget.Cost(resp.KVs...)); err != nil {
+		return nil, err
 	}
+	s.charged += budget.Cost(resp.KVs...)
 	if s.ahead.streak++; resp.More || resp.LimitHit {
 		s.ahead.streak = 0
 	}

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/mvcc"
+	"braid/router/budget"
 )
 
 // chunkKeys is the number of keys in the first chunk of a stream, as in etcd.
@@ -17,7 +18,7 @@ const chunkKeys = 10
 
 // RangeStream answers a range in chunks, read as they are sent, so that memory is bounded by the
 // chunks and not by the answer. Only the last chunk has header, more and count. The request must
-// neither sort nor filter by revision. send must have done with its argument when it returns.
+// neither sort nor filter by revision. send owns its argument, and must empty the request's account.
 func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, send func(*pb.RangeResponse) error) error {
 	span := rangeSpan(req.Key, req.RangeEnd)
 	if _, single := span.Single(); single || req.CountOnly {
@@ -70,7 +71,7 @@ func (st *stream) run(ctx context.Context, span mvcc.Span) error {
 	if st.req.Limit > 0 {
 		total = st.req.Limit
 	}
-	s := st.r.scan(st.at.view(st.rev), selectionOf(st.req), span)
+	s := st.r.chargedScan(budget.From(ctx), st.at.view(st.rev), selectionOf(st.req), span)
 	chunk := min(chunkKeys, total)
 	var sent int64
 	var pending []*mvccpb.KeyValue

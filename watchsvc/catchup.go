@@ -36,6 +36,7 @@ func (s *Stream) catchUp(ctx context.Context) error {
 		return nil
 	}
 	c := newCatchup(&h.o, members, from)
+	c.bytesMax = h.streamLimit(c.bytesMax)
 	to := g.frontier
 	h.win.Lock()
 	events, end, inWindow := h.win.m.Collect(nil, g.sources, from-1, to, h.o.BatchRevisions)
@@ -58,15 +59,22 @@ func (s *Stream) catchUp(ctx context.Context) error {
 			return err
 		}
 	}
+	if err := s.admit(ctx, c); err != nil {
+		return err
+	}
+	c.bytesMax = h.streamLimit(c.bytesMax) // other streams have read meanwhile
 	began := h.o.Now()
 	end = min(to, from+mvcc.Revision(h.o.ScanRevisions)-1)
 	err := h.o.History.Events(ctx, from, end, c.hull, func(v *mvcc.Version) error {
 		if !c.add(v, func() *mvccpb.Event { return toProto(cloneVersion(v)) }) {
 			return errEnough
 		}
-		return nil
+		return s.admit(ctx, c)
 	})
 	switch {
+	case errors.Is(err, ErrRevisionTooLarge):
+		s.dropRevision(c, g)
+		return nil
 	case errors.Is(err, errEnough):
 		end = c.whole
 	case err != nil:
@@ -201,6 +209,9 @@ type catchup struct {
 	full    bool          // no further revision
 	bytes   int           // of events, each once
 	refs    int           // to them
+
+	bytesMax int // at which it is full
+	admitted int // bytes that the stream's Memory has admitted
 }
 
 // catchupRefsMax bounds how often one look refers to the events that it found: they are shared, but
@@ -218,7 +229,7 @@ type backlog struct {
 }
 
 func newCatchup(o *Options, members []*watcher, from mvcc.Revision) *catchup {
-	c := &catchup{o: o, members: members, found: map[*watcher]*backlog{}, rev: from - 1, whole: from - 1}
+	c := &catchup{o: o, bytesMax: o.ScanBytes, members: members, found: map[*watcher]*backlog{}, rev: from - 1, whole: from - 1}
 	c.hull = members[0].span
 	for _, w := range members {
 		c.wants.add(w)
@@ -265,7 +276,7 @@ func (c *catchup) add(v *mvcc.Version, event func() *mvccpb.Event) bool {
 		c.refs++
 		c.full = c.full || b.revs >= c.o.BatchRevisions
 	})
-	c.full = c.full || c.bytes >= c.o.ScanBytes || c.refs >= catchupRefsMax
+	c.full = c.full || c.bytes >= c.bytesMax || c.refs >= catchupRefsMax
 	return true
 }
 

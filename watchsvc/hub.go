@@ -75,6 +75,8 @@ type Options struct {
 	// QueueMax and QueueBytesMax bound what waits in a stream (128 responses, 8 MiB). A watcher
 	// whose event finds its queue full falls behind.
 	QueueMax, QueueBytesMax int
+	// TotalQueueBytes bounds all queues together (256 MiB). Beyond it, each stream gets 64 KiB.
+	TotalQueueBytes int
 	// BatchRevisions bounds the distinct revisions of one response to a watcher that is behind
 	// (1000, as in etcd), BatchBytes its size where it holds more than one revision (256 KiB): a
 	// client must be able to receive it with previous values beside, and it is what the transport
@@ -115,6 +117,7 @@ func (o Options) withDefaults() Options {
 	def(&o.WindowBytes, 64<<20)
 	def(&o.QueueMax, 128)
 	def(&o.QueueBytesMax, 8<<20)
+	def(&o.TotalQueueBytes, 256<<20)
 	def(&o.BatchRevisions, 1000)
 	def(&o.BatchBytes, 256<<10)
 	def(&o.ScanRevisions, 2000)
@@ -168,6 +171,7 @@ type Hub struct {
 	}
 
 	watchers, streams, behind, pending atomic.Int64
+	queued                             atomic.Int64 // bytes in all queues
 	sent                               atomic.Uint64
 
 	wake   chan struct{}

@@ -96,6 +96,7 @@ const progressMax = 128
 // Stream is some watchers of one client, with one queue of responses. One goroutine calls Watch,
 // Cancel and the progress methods, one (it may be the same) calls Next. Close ends it.
 type Stream struct {
+	memory Memory // may be nil
 	hub    *Hub
 	client string
 
@@ -149,7 +150,7 @@ func (s *Stream) push(r Response) bool {
 	if s.closed {
 		return true
 	}
-	if n := len(s.queue) - s.head; n >= o.QueueMax || (n > 0 && s.bytes+r.bytes > o.QueueBytesMax) {
+	if n := len(s.queue) - s.head; n >= o.QueueMax || (n > 0 && s.bytes+r.bytes > s.hub.streamLimit(o.QueueBytesMax)) {
 		return false
 	}
 	s.put(r)
@@ -174,6 +175,7 @@ func (s *Stream) put(r Response) {
 	}
 	s.queue = append(s.queue, r)
 	s.bytes += r.bytes
+	s.hub.queued.Add(int64(r.bytes))
 	s.hub.pending.Add(int64(len(r.Events)))
 	signal(s.ready)
 }
@@ -191,6 +193,7 @@ func (s *Stream) pop() (Response, bool) {
 		s.queue, s.head = s.queue[:0], 0
 	}
 	s.bytes -= r.bytes
+	s.hub.queued.Add(-int64(r.bytes))
 	s.hub.pending.Add(-int64(len(r.Events)))
 	s.hub.sent.Add(uint64(len(r.Events)))
 	signal(s.room)
@@ -488,6 +491,7 @@ func (s *Stream) Close() {
 	for _, r := range s.queue[s.head:] {
 		h.pending.Add(-int64(len(r.Events)))
 	}
+	h.queued.Add(-int64(s.bytes))
 	s.queue, s.head, s.bytes = nil, 0, 0
 	h.streams.Add(-1)
 }

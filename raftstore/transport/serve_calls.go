@@ -27,6 +27,9 @@ type callServer struct {
 	running map[uint64]context.CancelFunc
 	replies []reply
 	bytes   int
+
+	dequeued  uint64 // replies so far
+	callbacks []sentCallback
 }
 
 type reply struct {
@@ -37,7 +40,8 @@ type reply struct {
 
 func (t *Transport) serveCalls(p *peer, s grpc.ServerStream) error {
 	c := &callServer{t: t, p: p, some: make(chan struct{}, 1), running: make(map[uint64]context.CancelFunc)}
-	c.ctx, c.cancel = context.WithCancel(s.Context())
+	c.ctx, c.cancel = context.WithCancel(context.WithValue(s.Context(), callServerKey{}, c))
+	defer c.notifySent()
 	sender := make(chan error, 1)
 	go func() { sender <- c.send(s) }()
 	err := c.receive(s)
@@ -159,6 +163,7 @@ func (c *callServer) send(s grpc.ServerStream) error {
 		if err := s.SendMsg(b); err != nil {
 			return err
 		}
+		c.notifySent()
 	}
 }
 
@@ -184,6 +189,7 @@ func (c *callServer) take() (mem.Buffer, int) {
 		c.bytes -= len(r.payload) + itemOverhead
 		c.replies[i] = reply{}
 	}
+	c.dequeued += uint64(n)
 	if c.replies = c.replies[n:]; len(c.replies) > 0 {
 		signal(c.some)
 	} else {

@@ -49,17 +49,20 @@ func (s *Server) handleWrite(ctx context.Context, _ raftid.StoreID, req *regionp
 	s.Write(ctx, req, func(resp *pb.TxnResponse, err error) { reply(regionpb.AppendWriteResponse(nil, resp, err)) })
 }
 
-func (s *Server) handleRead(ctx context.Context, _ raftid.StoreID, req *regionpb.ReadRequest, reply replyFunc) {
+func (s *Server) handleRead(ctx context.Context, from raftid.StoreID, req *regionpb.ReadRequest, reply replyFunc) {
 	read := func(err error) {
+		account := s.Memory.account(from)
 		var resp *regionpb.ReadResponse
 		if err == nil {
-			resp, err = s.Read(ctx, req)
+			resp, err = s.readCharged(ctx, account, req)
 		}
 		if err != nil && ctx.Err() != nil {
 			reply(nil, err)
 			return
 		}
-		reply(encodeRead(resp, err), nil)
+		data := encodeRead(resp, err)
+		reply(data, nil)
+		s.Memory.replied(ctx, account, len(data))
 	}
 	if _, single := req.Span.Single(); single {
 		s.Pool.Go(read)

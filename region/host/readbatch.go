@@ -8,6 +8,7 @@ import (
 
 	"braid/raftstore/raftid"
 	"braid/region/regionpb"
+	"braid/router/budget"
 )
 
 const (
@@ -17,18 +18,21 @@ const (
 	batchTime = 250 * time.Millisecond
 )
 
-func (s *Server) handleReadBatch(ctx context.Context, _ raftid.StoreID, requests [][]byte, reply replyFunc) {
+func (s *Server) handleReadBatch(ctx context.Context, from raftid.StoreID, requests [][]byte, reply replyFunc) {
 	s.Pool.Heavy(ctx, func(err error) {
 		if err != nil {
 			reply(nil, err)
 			return
 		}
-		reply(regionpb.EncodeBatch(s.readBatch(ctx, requests)))
+		account := s.Memory.account(from)
+		data, err := regionpb.EncodeBatch(s.readBatch(ctx, account, requests))
+		reply(data, err)
+		s.Memory.replied(ctx, account, len(data))
 	})
 }
 
 // readBatch answers a prefix of the requests.
-func (s *Server) readBatch(ctx context.Context, requests [][]byte) [][]byte {
+func (s *Server) readBatch(ctx context.Context, account *budget.Account, requests [][]byte) [][]byte {
 	ctx, cancel := context.WithTimeout(ctx, batchTime)
 	defer cancel()
 	responses := make([][]byte, len(requests))
@@ -44,7 +48,7 @@ func (s *Server) readBatch(ctx context.Context, requests [][]byte) [][]byte {
 				var resp *regionpb.ReadResponse
 				req, err := regionpb.DecodeReadRequest(requests[i])
 				if err == nil {
-					resp, err = s.Read(ctx, req)
+					resp, err = s.readCharged(ctx, account, req)
 				}
 				responses[i] = encodeRead(resp, err)
 				size.Add(int64(len(responses[i])))

@@ -20,6 +20,8 @@ type Server struct {
 	Pin func() (HashState, error)
 	// Pool runs the handlers that may block.
 	Pool *Pool
+	// Memory admits the responses to other stores' reads. Optional.
+	Memory *ReadMemory
 }
 
 var errNoReplica = regionpb.ErrorOf(regionpb.RegionNotFound)

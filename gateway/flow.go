@@ -1,0 +1,151 @@
+package gateway
+
+import (
+	"context"
+	"crypto/tls"
+	"net"
+	"net/http"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+)
+
+// A flow is the data of one call to or from its client. It tells a slow client from a stalled one.
+type flow struct {
+	conn *clientConn // nil within the process
+	// overHTTP means that net/http serves the call, which waits for the client only in Read and Write.
+	overHTTP bool
+	json     context.Context // of a JSON call, otherwise nil; it ends when the response is written
+
+	charged   atomic.Bool // a transfer covers the whole JSON response
+	transfers atomic.Int32
+	waiting   atomic.Int64 // since when, as an offset from clockOrigin; 0 if not
+}
+
+var clockOrigin = time.Now()
+
+func (f *flow) beginWait() { f.waiting.Store(int64(time.Since(clockOrigin))) }
+func (f *flow) endWait()   { f.waiting.Store(0) }
+
+// progress restarts the wait of a flow on gRPC's own transport.
+func (f *flow) progress() {
+	if !f.overHTTP {
+		f.beginWait()
+	}
+}
+
+func (f *flow) stalledFor() time.Duration {
+	if since := f.waiting.Load(); since != 0 {
+		return time.Since(clockOrigin) - time.Duration(since)
+	}
+	return 0
+}
+
+type (
+	flowKey struct{}
+	connKey struct{}
+)
+
+// flowMetadata names the flow of a JSON call on its way through the pipe.
+const flowMetadata = "braid-flow"
+
+// flowOf returns the flow of a gRPC call. A stream must ask only once.
+func (s *Server) flowOf(ctx context.Context) *flow {
+	if f, ok := ctx.Value(flowKey{}).(*flow); ok {
+		return f
+	}
+	if p, ok := peer.FromContext(ctx); ok {
+		if addr, ok := p.LocalAddr.(connAddr); ok && addr.Network() != "pipe" {
+			return &flow{conn: addr.conn}
+		}
+	}
+	// Ours is the last: a client's headers can add values before it.
+	if ids := metadata.ValueFromIncomingContext(ctx, flowMetadata); len(ids) > 0 {
+		if f, ok := s.jsonFlows.Load(ids[len(ids)-1]); ok {
+			return f.(*flow)
+		}
+	}
+	return &flow{}
+}
+
+// clientConn is a connection that can be evicted.
+type clientConn struct {
+	net.Conn
+	transfers *transfers
+	closed    atomic.Bool
+}
+
+// connAddr leads from a call's peer information back to its connection.
+type connAddr struct {
+	net.Addr
+	conn *clientConn
+}
+
+func (c *clientConn) LocalAddr() net.Addr { return connAddr{c.Conn.LocalAddr(), c} }
+
+// Close ends the connection's transfers, whose buffers gRPC does not free.
+func (c *clientConn) Close() error {
+	c.closed.Store(true)
+	for t := range c.transfers.each {
+		if t.flow.conn == c {
+			t.end()
+		}
+	}
+	return c.Conn.Close()
+}
+
+// evict closes the socket and reports whether it was open.
+func (c *clientConn) evict() bool {
+	socket := c.Conn
+	if tc, ok := socket.(*tls.Conn); ok {
+		socket = tc.NetConn() // a TLS close would wait for the client
+	}
+	return !c.closed.Swap(true) && socket.Close() == nil
+}
+
+func (s *Server) httpConnContext(ctx context.Context, c net.Conn) context.Context {
+	return context.WithValue(ctx, connKey{}, &clientConn{Conn: c, transfers: &s.transfers})
+}
+
+func newHTTPFlow(r *http.Request) *flow {
+	conn, _ := r.Context().Value(connKey{}).(*clientConn)
+	return &flow{conn: conn, overHTTP: true}
+}
+
+// serveGRPCOverHTTP serves a gRPC call that arrived at the HTTP server.
+func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
+	f := newHTTPFlow(r)
+	s.grpc.ServeHTTP(flowWriter{w, f}, r.WithContext(context.WithValue(r.Context(), flowKey{}, f)))
+}
+
+// flowWriter records how long a response has been waiting for the client.
+type flowWriter struct {
+	http.ResponseWriter
+	flow *flow
+}
+
+func (w flowWriter) Write(p []byte) (written int, _ error) {
+	defer w.flow.endWait()
+	for chunk := range slices.Chunk(p, chunkBytes) {
+		w.flow.beginWait()
+		n, err := w.ResponseWriter.Write(chunk)
+		if written += n; err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}
+
+func (w flowWriter) FlushError() error {
+	w.flow.beginWait()
+	defer w.flow.endWait()
+	return http.NewResponseController(w.ResponseWriter).Flush()
+}
+
+// Flush implements http.Flusher. The next Write reports its error.
+func (w flowWriter) Flush() { _ = w.FlushError() }
+
+func (w flowWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }

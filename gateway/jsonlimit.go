@@ -1,0 +1,150 @@
+package gateway
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"strconv"
+	"time"
+
+	gw "github.com/grpc-ecosystem/grpc-gateway/v2/runtime"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
+
+	"braid/router/budget"
+)
+
+// drainTime is how long the rest of a refused request is discarded. Many clients read the response
+// only when they have sent everything.
+const drainTime = 10 * time.Second
+
+// jsonBytesMax bounds one JSON message. Base64 and field names make it larger than its gRPC form.
+func (s *Server) jsonBytesMax() int64 { return 2 * int64(s.cfg.MaxRequestBytes+grpcOverheadBytes) }
+
+func jsonTooLarge(limit int64) error {
+	return status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (JSON body over %d bytes)", limit)
+}
+
+type flowIDKey struct{}
+
+// jsonMetadata lets flowOf find the flow that boundJSON registered.
+func jsonMetadata(ctx context.Context, _ *http.Request) metadata.MD {
+	id, _ := ctx.Value(flowIDKey{}).(string)
+	return metadata.Pairs(flowMetadata, id)
+}
+
+// boundJSON limits the size of JSON requests, and charges large messages in both directions.
+func (s *Server) boundJSON(routes *gw.ServeMux) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		f := newHTTPFlow(r)
+		var written context.CancelFunc
+		f.json, written = context.WithCancel(context.Background())
+		defer written()
+		// boundedMarshaler limits each message of a request stream.
+		if r.URL.Path != "/v3/watch" && r.URL.Path != "/v3/lease/keepalive" {
+			body, err := s.readJSON(r, f)
+			if err != nil {
+				refuseJSON(routes, w, r, err)
+				return
+			}
+			r = r.WithContext(r.Context())
+			r.Body = io.NopCloser(body)
+		}
+		id := strconv.FormatUint(s.jsonCalls.Add(1), 10)
+		s.jsonFlows.Store(id, f)
+		defer s.jsonFlows.Delete(id)
+		routes.ServeHTTP(jsonWriter{flowWriter{w, f}, s}, r.WithContext(context.WithValue(r.Context(), flowIDKey{}, id)))
+	})
+}
+
+// readJSON reads a request's body. A large one stays charged until the call ends.
+func (s *Server) readJSON(r *http.Request, f *flow) (*bytes.Buffer, error) {
+	limit := s.jsonBytesMax()
+	if r.ContentLength > limit {
+		return nil, jsonTooLarge(limit)
+	}
+	var body bytes.Buffer
+	var hold *budget.Hold
+	for {
+		f.beginWait()
+		_, err := io.CopyN(&body, r.Body, smallMessageBytes)
+		f.endWait()
+		switch {
+		case int64(body.Len()) > limit:
+			return nil, jsonTooLarge(limit)
+		case errors.Is(err, io.EOF):
+			hold.Resize(jsonCopies * int64(body.Len()))
+			return &body, nil
+		case err != nil:
+			return nil, status.Error(codes.InvalidArgument, err.Error())
+		case hold == nil:
+			size := r.ContentLength
+			if size <= 0 {
+				size = limit
+			}
+			if hold, err = s.pools.uploads.Acquire(r.Context(), jsonCopies*size); err != nil {
+				return nil, rpctypes.ErrGRPCRequestTooManyRequests
+			}
+			context.AfterFunc(f.json, s.transfers.start(f, s.pools.uploads, hold).end)
+		}
+	}
+}
+
+// refuseJSON responds to a request whose body has not been read.
+func refuseJSON(routes *gw.ServeMux, w http.ResponseWriter, r *http.Request, reason error) {
+	st := status.Convert(reason)
+	_, marshaler := gw.MarshalerForRequest(routes, r)
+	body, err := marshaler.Marshal(st.Proto())
+	if err != nil {
+		http.Error(w, fmt.Sprintf("%v (%v)", reason, err), http.StatusInternalServerError)
+		return
+	}
+	control := http.NewResponseController(w)
+	drain := r.ProtoMajor == 1 && control.EnableFullDuplex() == nil && control.SetReadDeadline(time.Now().Add(drainTime)) == nil
+	if drain {
+		w.Header().Set("Connection", "close")
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	w.WriteHeader(gw.HTTPStatusFromCode(st.Code()))
+	if _, err := w.Write(body); err == nil && drain && control.Flush() == nil {
+		_, _ = io.Copy(io.Discard, r.Body) // the connection closes either way
+	}
+}
+
+// jsonWriter charges the large messages of a response stream while they are written.
+type jsonWriter struct {
+	flowWriter
+	s *Server
+}
+
+func (w jsonWriter) Write(p []byte) (int, error) {
+	if pool := w.s.pools.events; len(p) > smallMessageBytes && !w.flow.charged.Load() {
+		defer w.s.transfers.start(w.flow, pool, pool.Hold(2*int64(len(p)))).end()
+	}
+	return w.flowWriter.Write(p)
+}
+
+// boundedMarshaler limits the input that is read for each message.
+type boundedMarshaler struct {
+	gw.Marshaler
+	limit int64
+}
+
+func (m boundedMarshaler) NewDecoder(r io.Reader) gw.Decoder {
+	in := &io.LimitedReader{R: r}
+	decoder := m.Marshaler.NewDecoder(in)
+	return gw.DecoderFunc(func(v any) error {
+		in.N = m.limit + 1
+		err := decoder.Decode(v)
+		if err != nil && in.N == 0 {
+			return jsonTooLarge(m.limit)
+		}
+		return err
+	})
+}

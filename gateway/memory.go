@@ -1,0 +1,160 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+
+	"github.com/prometheus/client_golang/prometheus"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
+
+	"braid/router"
+	"braid/router/budget"
+)
+
+// MemoryLimits bound the memory of large messages, in bytes. Zero means the default.
+type MemoryLimits struct {
+	// ResponseMax is for one response, which needs twice its size. Default 4 GiB.
+	ResponseMax int64
+	// Responses is shared by all other responses that are being built. Default 128 MiB.
+	Responses int64
+	// Events is for watch responses that clients have not received. Default 256 MiB.
+	Events int64
+	// Uploads is for JSON requests. Default 128 MiB.
+	Uploads int64
+}
+
+const (
+	// smallMessageBytes is the encoded size up to which a message bypasses the pools.
+	smallMessageBytes = 32 << 10
+	// grpcCopies and jsonCopies are the peak memory of a message as a multiple of its encoded size.
+	grpcCopies = 2
+	jsonCopies = 6
+)
+
+var (
+	errResponseTooLarge = status.Error(codes.ResourceExhausted, "braid: response exceeds the memory budget; page the range with a limit, or raise --memory-budget-bytes")
+	errResponsesBusy    = status.Error(codes.ResourceExhausted, "braid: too many large responses; retry later, or page the range with a smaller limit")
+)
+
+// pools are separate so that no kind of message can starve another.
+type pools struct{ responses, events, uploads *budget.Pool }
+
+func newPools(cfg *Config) pools {
+	m := cfg.Memory
+	// An admitted request needs time to finish, and waiting ones must leave room for small requests.
+	wait, waiters := cfg.RequestTimeout*3/4, max(cfg.MaxInFlight/4, 1)
+	events, uploads := cmp.Or(m.Events, 256<<20), cmp.Or(m.Uploads, 128<<20)
+	return pools{
+		responses: budget.NewPool(budget.Limits{Shared: cmp.Or(m.Responses, 128<<20), Max: cmp.Or(m.ResponseMax, 4<<30), Wait: wait, Waiters: waiters}),
+		events:    budget.NewPool(budget.Limits{Shared: events * 3 / 4, Max: events / 4}),
+		uploads:   budget.NewPool(budget.Limits{Shared: uploads / 2, Max: uploads / 2, Wait: wait, Waiters: waiters}),
+	}
+}
+
+func (p pools) byName() map[string]*budget.Pool {
+	return map[string]*budget.Pool{"responses": p.responses, "events": p.events, "uploads": p.uploads}
+}
+
+// ResponseMemory returns the state of the pool that admits responses.
+func (s *Server) ResponseMemory() budget.Stats { return s.pools.responses.Stats() }
+
+func (s *Server) registerMemoryMetrics() {
+	for name, p := range s.pools.byName() {
+		labels := prometheus.Labels{"pool": name}
+		gauge := func(name, help string, value func() int64) prometheus.Collector {
+			return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, func() float64 { return float64(value()) })
+		}
+		s.cfg.Registry.MustRegister(
+			gauge("braid_memory_pool_capacity_bytes", "Memory available to large messages.", func() int64 { return p.Stats().Capacity }),
+			gauge("braid_memory_pool_used_bytes", "Memory held by large messages.", func() int64 { return p.Stats().Used }),
+			gauge("braid_memory_pool_waiting", "Messages that wait for memory.", func() int64 { return int64(p.Stats().Waiting) }),
+			prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "braid_memory_pool_refused_total", Help: "Requests refused for lack of memory.", ConstLabels: labels},
+				func() float64 { return float64(p.Stats().Refused) }),
+		)
+	}
+	s.cfg.Registry.MustRegister(prometheus.NewCounterFunc(
+		prometheus.CounterOpts{Name: "braid_memory_stalled_clients_closed_total", Help: "Stalled client connections that were closed to free memory."},
+		func() float64 { return float64(s.transfers.evicted.Load()) }))
+}
+
+// budgeted gives each request an account, and keeps a large response charged until it is sent.
+func (s *Server) budgeted(next grpc.UnaryServerInterceptor) grpc.UnaryServerInterceptor {
+	return func(ctx context.Context, req any, info *grpc.UnaryServerInfo, handler grpc.UnaryHandler) (any, error) {
+		if put, ok := req.(*pb.PutRequest); ok && !put.PrevKv {
+			return next(ctx, req, info, handler)
+		}
+		call := budget.NewContext(ctx, s.pools.responses)
+		account := &call.Account
+		defer account.Reset()
+		resp, err := next(call, req, info, handler)
+		m, ok := resp.(proto.Message)
+		if err != nil || !ok {
+			return resp, err
+		}
+		size := proto.Size(m)
+		if size <= smallMessageBytes {
+			return resp, nil
+		}
+		to := s.flowOf(ctx)
+		cost := grpcCopies * int64(size)
+		if to.json != nil {
+			cost = jsonCopies * max(int64(size), account.Bytes()/grpcCopies)
+		}
+		// A write has taken effect by now, so its response must not be refused.
+		if onlyReads(req) {
+			if err := account.Grow(ctx, cost-account.Bytes()); err != nil {
+				return nil, toStatus(err)
+			}
+		}
+		t := s.transfers.start(to, s.pools.responses, account.Seal(cost))
+		if to.json != nil {
+			to.charged.Store(true)
+			context.AfterFunc(to.json, t.end)
+			return resp, nil
+		}
+		return t.encode(m, size)
+	}
+}
+
+func onlyReads(req any) bool {
+	switch r := req.(type) {
+	case *pb.RangeRequest, *pb.LeaseTimeToLiveRequest, *pb.LeaseLeasesRequest:
+		return true
+	case *pb.TxnRequest:
+		return router.ReadOnly(r)
+	}
+	return false
+}
+
+// streamRange runs a RangeStream. Its account is sealed before each send, which may block.
+func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.KV_RangeStreamServer) error {
+	pool, to := s.pools.responses, s.flowOf(ctx)
+	call := budget.NewContext(ctx, pool)
+	account := &call.Account
+	defer account.Reset()
+	var whole *transfer // a sorted range is read completely before its first chunk
+	err := s.cfg.KV.RangeStream(call, r, func(resp *pb.RangeResponse) error {
+		if resp.Header != nil {
+			s.header.fill(resp.Header)
+		}
+		if whole == nil && r.SortTarget != pb.RangeRequest_KEY {
+			whole = s.transfers.start(to, pool, account.Seal(account.Bytes()))
+		}
+		m := &pb.RangeStreamResponse{RangeResponse: resp}
+		size := proto.Size(m)
+		if size <= smallMessageBytes {
+			account.Reset()
+			to.progress()
+			return stream.Send(m)
+		}
+		return s.transfers.start(to, pool, account.Seal(grpcCopies*int64(size))).send(stream, m, size)
+	})
+	if whole != nil {
+		whole.end()
+	}
+	return err
+}

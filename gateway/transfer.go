@@ -1,0 +1,158 @@
+package gateway
+
+import (
+	"fmt"
+	"math/bits"
+	"runtime"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/mem"
+	"google.golang.org/protobuf/proto"
+
+	"braid/router/budget"
+)
+
+// A transfer is memory that stays charged until a client has received or sent a large message.
+type transfer struct {
+	all  *transfers
+	flow *flow
+	pool *budget.Pool
+	hold *budget.Hold
+}
+
+// transfers is the set of a server's unfinished transfers.
+type transfers struct {
+	active  sync.Map // of *transfer
+	evicted atomic.Uint64
+}
+
+func (ts *transfers) start(f *flow, pool *budget.Pool, hold *budget.Hold) *transfer {
+	t := &transfer{ts, f, pool, hold}
+	if f.transfers.Add(1) == 1 {
+		f.progress()
+	}
+	ts.active.Store(t, nil)
+	return t
+}
+
+func (ts *transfers) each(yield func(*transfer) bool) {
+	ts.active.Range(func(t, _ any) bool { return yield(t.(*transfer)) })
+}
+
+// end may be called more than once.
+func (t *transfer) end() {
+	if _, active := t.all.active.LoadAndDelete(t); active {
+		t.flow.transfers.Add(-1)
+	}
+	t.hold.Release()
+}
+
+// evictStalled closes the connections of stalled clients whose memory others need. gRPC has no way to
+// drop the queued data of a single stream.
+func (s *Server) evictStalled() {
+	stallMax := s.cfg.RequestTimeout / 2 // less than requests wait for memory
+	tick := time.NewTicker(max(stallMax/4, time.Millisecond))
+	defer tick.Stop()
+	for {
+		select {
+		case <-s.stopping:
+			return
+		case <-tick.C:
+		}
+		for name, pool := range s.pools.byName() {
+			if !pool.Stats().Starved {
+				continue
+			}
+			for t := range s.transfers.each {
+				c, stalled := t.flow.conn, t.flow.stalledFor()
+				if t.pool != pool || c == nil || stalled < stallMax {
+					continue
+				}
+				if c.evict() {
+					s.transfers.evicted.Add(1)
+					s.cfg.Logger.Warn("closed a stalled client connection to free memory",
+						zap.Stringer("remote-addr", c.RemoteAddr()), zap.String("pool", name), zap.Duration("stalled", stalled))
+				}
+				t.end()
+			}
+		}
+	}
+}
+
+// chunkBytes is the unit in which the progress of a transfer is observed.
+const chunkBytes = 64 << 10
+
+// sendBuffers has buffers of up to 2 MiB, by the logarithm of their capacity. gRPC's own pool would
+// round every message above 32 KiB up to 1 MiB.
+var sendBuffers [22]sync.Pool
+
+// encodedMessage is a message that the codec passes through. SendMsg returns as soon as a message is
+// queued, but gRPC returns each buffer to its pool once it is written, so the message acts as that pool.
+type encodedMessage struct {
+	mem.NopBufferPool
+	transfer *transfer
+	data     *[]byte
+	recycle  *sync.Pool   // nil if data is too large to keep
+	unsent   atomic.Int64 // chunks
+}
+
+// encode must directly follow the proto.Size that returned size.
+func (t *transfer) encode(m proto.Message, size int) (*encodedMessage, error) {
+	e := &encodedMessage{transfer: t}
+	if class := bits.Len(uint(size - 1)); class < len(sendBuffers) {
+		e.recycle, size = &sendBuffers[class], 1<<class
+		e.data, _ = e.recycle.Get().(*[]byte)
+	}
+	if e.data == nil {
+		e.data = new(make([]byte, 0, size))
+	}
+	var err error
+	if *e.data, err = (proto.MarshalOptions{UseCachedSize: true}).MarshalAppend((*e.data)[:0], m); err != nil {
+		t.end()
+		return nil, fmt.Errorf("gateway: failed to encode a response: %w", err)
+	}
+	t.hold.Resize(int64(size))
+	t.flow.progress()
+	// gRPC drops buffers without freeing them if a send races with the end of its stream.
+	runtime.AddCleanup(e, (*transfer).end, t)
+	return e, nil
+}
+
+func (t *transfer) send(stream grpc.ServerStream, m proto.Message, size int) error {
+	defer t.pool.Hold(int64(size)).Release() // the caller keeps m while SendMsg blocks
+	e, err := t.encode(m, size)
+	if err != nil {
+		return err
+	}
+	return stream.SendMsg(e)
+}
+
+// buffers gives the remainder to the last chunk, because gRPC does not return tiny buffers.
+func (e *encodedMessage) buffers() mem.BufferSlice {
+	chunks := make(mem.BufferSlice, max(len(*e.data)/chunkBytes, 1))
+	e.unsent.Store(int64(len(chunks)))
+	for i := range chunks {
+		chunk := (*e.data)[i*chunkBytes:]
+		if i < len(chunks)-1 {
+			chunk = chunk[:chunkBytes]
+		}
+		chunks[i] = mem.NewBuffer(&chunk, e)
+	}
+	return chunks
+}
+
+// Put implements mem.BufferPool.
+func (e *encodedMessage) Put(*[]byte) {
+	e.transfer.flow.progress()
+	if e.unsent.Add(-1) > 0 {
+		return
+	}
+	if e.recycle != nil {
+		e.recycle.Put(e.data)
+	}
+	e.transfer.end()
+}

@@ -1,0 +1,109 @@
+package watchsvc
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"braid/mvcc"
+)
+
+// ErrRevisionTooLarge is why a watcher is canceled whose events of one revision do not fit in memory.
+// The revision is reported as compacted, which makes clients list again.
+var ErrRevisionTooLarge = errors.New("braid: the events of one revision exceed the memory budget")
+
+// Memory admits a stream's reads of the history. Next calls it without a lock, so it may wait.
+type Memory interface {
+	// Reserve precedes each read.
+	Reserve(ctx context.Context, bytes int) error
+	// Grow adds to the reservation, because a revision is read whole. It may return ErrRevisionTooLarge.
+	Grow(ctx context.Context, bytes int) error
+}
+
+// SetMemory must be called before Next. Without it, every read is admitted.
+func (s *Stream) SetMemory(m Memory) { s.memory = m }
+
+// pressedBytes replaces a stream's limits while the queues together exceed TotalQueueBytes.
+const pressedBytes = 64 << 10
+
+func (h *Hub) streamLimit(usual int) int {
+	if h.queued.Load() > int64(h.o.TotalQueueBytes) {
+		return min(usual, pressedBytes)
+	}
+	return usual
+}
+
+// admit keeps the stream's reservation ahead of what a read of the history has found.
+func (s *Stream) admit(ctx context.Context, c *catchup) error {
+	step := 2 * s.hub.o.ScanBytes
+	switch used := c.bytes + c.refs*8; {
+	case s.memory == nil:
+	case c.admitted == 0:
+		c.admitted = step
+		return s.memory.Reserve(ctx, step)
+	case c.bytes > step && used > c.admitted:
+		step += used - c.admitted
+		c.admitted += step
+		return s.memory.Grow(ctx, step)
+	}
+	return nil
+}
+
+// dropRevision delivers what precedes the revision that is too large, and cancels the watchers that
+// have most of it. The others read it again.
+func (s *Stream) dropRevision(c *catchup, g *group) {
+	s.hub.mu.Lock()
+	defer s.hub.mu.Unlock()
+	most := 0
+	for _, b := range c.found {
+		if b.rev == c.rev {
+			most = max(most, b.bytes)
+		}
+	}
+	var over []*watcher
+	for _, w := range c.members {
+		if b := c.found[w]; b != nil && b.rev == c.rev {
+			if b.bytes > most/2 {
+				over = append(over, w)
+			}
+			b.open, b.bytes = nil, 0
+		}
+	}
+	s.endCompacted(g)
+	s.finish(c, g, c.whole)
+	for _, w := range over {
+		s.cancelTooLargeLocked(w, c.rev)
+	}
+}
+
+func (s *Stream) cancelTooLargeLocked(w *watcher, rev mvcc.Revision) {
+	if w != nil && w.group != nil {
+		s.end(w)
+		s.control(Response{ID: w.id, Canceled: true, Compacted: rev + 1, Refused: ErrRevisionTooLarge, Tag: w.tag})
+	}
+}
+
+// Drop cancels the watcher of the events that Next just returned, which the caller found too large to
+// send. Its later responses are dropped too, since they would hide the gap.
+func (s *Stream) Drop(r *Response) {
+	h := s.hub
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	s.mu.Lock()
+	canceled := false // from there on, the id may be another watcher's
+	kept := slices.DeleteFunc(s.queue[s.head:], func(q Response) bool {
+		canceled = canceled || q.ID == r.ID && q.Canceled
+		if canceled || q.ID != r.ID && (q.ID != AllWatchers || q.Created) {
+			return false
+		}
+		s.bytes -= q.bytes
+		h.queued.Add(-int64(q.bytes))
+		h.pending.Add(-int64(len(q.Events)))
+		return true
+	})
+	s.queue = s.queue[:s.head+len(kept)]
+	s.mu.Unlock()
+	if !canceled {
+		s.cancelTooLargeLocked(s.watchers[r.ID], mvcc.Revision(r.Events[len(r.Events)-1].Kv.ModRevision))
+	}
+}
