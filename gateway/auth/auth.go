@@ -6,8 +6,8 @@
 // acknowledged revocation holds at once on every node, also where a gateway has not heard of it (F5).
 //
 // A Store never changes a state: it makes a view of each that the node learns, and a request is checked against one
-// view as a whole. Tokens belong to the node that has given them out; another one that is shown a token asks there,
-// once. All methods may be called from any goroutine.
+// view as a whole. Simple tokens are shared between members outside that state (see sharing.go).
+// All methods may be called from any goroutine.
 package auth
 
 import (
@@ -53,6 +53,9 @@ type Config struct {
 	// an empty name means nobody's. Nil: there are no other members.
 	Member uint64
 	Owner  func(ctx context.Context, member uint64, token string, fence pdpb.Fence) (user string, err error)
+	// Peers returns the other members that are reachable. Announce calls Learn on one of them. Both may be nil.
+	Peers    func() []uint64
+	Announce func(ctx context.Context, member uint64, token string, fence pdpb.Fence) error
 	// Token is etcd's --auth-token, TokenTTL for how long a token lasts that is not used.
 	Token    string
 	TokenTTL time.Duration
@@ -308,6 +311,9 @@ func (s *Store) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (to
 			return "", 0, err
 		}
 		if token, ok, err := s.assign(v, prefix, s.cfg.Member, r.Name); ok || err != nil {
+			if ok {
+				s.announce(ctx, token, v.fence)
+			}
 			return token, rev, err
 		}
 		// The password may have been changed since it was looked at.

@@ -3,7 +3,6 @@ package auth
 import (
 	"context"
 	"fmt"
-	"strconv"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -32,16 +31,15 @@ func (s *Store) assign(v *View, prefix string, member uint64, user string) (toke
 	return resp.Token, true, nil
 }
 
-// adopt makes the token of a request valid here if another member has given it out and vouches for it.
+// adopt makes the token of a request valid here if another member knows it.
 func (s *Store) adopt(ctx context.Context, v *View) bool {
 	token := tokenOf(ctx)
-	prefix, number, _ := strings.Cut(token, ".")
-	member, err := strconv.ParseUint(number, 10, 64)
-	if err != nil || member == s.cfg.Member || s.cfg.Owner == nil {
+	prefix, member, simple := parseSimple(token)
+	if !simple || s.cfg.Owner == nil {
 		return false
 	}
-	user, err := s.cfg.Owner(ctx, member, token, v.fence)
-	if err != nil || user == "" {
+	user := s.findUser(ctx, token, member, v.fence)
+	if user == "" {
 		return false
 	}
 	s.adopting.Lock()
@@ -53,13 +51,13 @@ func (s *Store) adopt(ctx context.Context, v *View) bool {
 	return ok && err == nil
 }
 
-// Owner says whose a token is that this node has given out, as of a fence at least; an empty name means nobody's.
+// Owner says whose a token is that this node knows, as of a fence at least; an empty name means nobody's.
 func (s *Store) Owner(ctx context.Context, token string, fence pdpb.Fence) (string, error) {
 	v, err := s.at(ctx, fence)
 	if err != nil {
 		return "", err
 	}
-	info, err := v.named(metadata.NewIncomingContext(ctx, metadata.Pairs(rpctypes.TokenFieldNameGRPC, token)))
+	info, err := v.named(withToken(ctx, token))
 	if err != nil || info == nil {
 		return "", nil
 	}

@@ -2,9 +2,7 @@ package node
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
@@ -12,12 +10,9 @@ import (
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 )
-
-const tokenVersion = 1
 
 // settings is the state of users and roles as this node knows it: a part of the directory.
 type settings struct {
@@ -94,49 +89,14 @@ func (n *Node) openUsers() (err error) {
 	cfg := n.cfg
 	n.users, err = auth.New(auth.Config{
 		Settings: n.settings, Logger: n.log, Member: uint64(n.self), Owner: n.tokenOwner, Token: cfg.AuthToken,
+		Peers: n.tokenPeers, Announce: n.announceToken,
 		TokenTTL: time.Duration(cfg.AuthTokenTTL) * time.Second, BcryptCost: int(cfg.BcryptCost), ClientCert: cfg.ClientTLS.ClientCertAuth,
 	})
 	if err != nil {
 		return err
 	}
 	n.onClose(func(context.Context) error { return n.users.Close() })
-	n.net.HandleCall(rpcid.Token, n.serveToken)
+	n.handleTokenCall(rpcid.Token, n.users.Owner)
+	n.handleTokenCall(rpcid.TokenIssued, n.users.Learn)
 	return nil
-}
-
-func (n *Node) serveToken(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
-	d := pdpb.NewDec(payload)
-	d.Version(tokenVersion)
-	fence, token := pdpb.Fence(d.Uvarint()), string(d.Bytes())
-	if err := d.Done(); err != nil {
-		reply(nil, err)
-		return
-	}
-	n.stores.serve(func(refused error) { // it may have to wait
-		if refused != nil {
-			reply(nil, refused)
-			return
-		}
-		ctx, cancel := context.WithTimeout(n.ctx, tokenPatience)
-		defer cancel()
-		user, err := n.users.Owner(ctx, token, fence)
-		reply([]byte(user), err)
-	})
-}
-
-// tokenPatience is how long a node may take to answer for its tokens. A client that is told that its token is
-// invalid asks for another one.
-const tokenPatience = time.Second
-
-// tokenOwner asks another node whose a token is.
-func (n *Node) tokenOwner(ctx context.Context, member uint64, token string, fence pdpb.Fence) (string, error) {
-	to := raftid.StoreID(member)
-	if d := n.oracle.Directory(); d == nil || !slices.ContainsFunc(d.Stores, func(s pdpb.Store) bool { return s.ID == to }) {
-		return "", nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, tokenPatience)
-	defer cancel()
-	payload := pdpb.AppendBytes(binary.AppendUvarint([]byte{tokenVersion}, uint64(fence)), []byte(token))
-	user, err := n.stores.call(ctx, to, rpcid.Token, payload)
-	return string(user), err
 }
