@@ -104,44 +104,6 @@ func ReadIdentity(dir string) (*Identity, error) {
 
 func identityPath(dir string) string { return filepath.Join(dir, IdentityFile) }
 
-// CheckUnused returns an error if dir holds anything but an identity, certificates or a finished restore. It keeps
-// a first start from mixing with other files.
-func CheckUnused(dir string) error {
-	switch name, err := firstForeign(dir); {
-	case err != nil || name == "":
-		return err
-	case name == RestoringDir:
-		return fmt.Errorf("data directory %s holds a restore that has not finished: wait for it, or run braid restore again if it was cut short", dir)
-	case name == "member":
-		return fmt.Errorf("data directory %s was written by etcd and is not used here: name another --data-dir; \"braid restore %s --skip-hash-check --data-dir ANOTHER\" fills it, if that etcd was stopped and not killed",
-			dir, filepath.Join(dir, "member", "snap", "db"))
-	default:
-		return fmt.Errorf("data directory %s is not empty (%s) and holds no identity.json: name another --data-dir, or empty it", dir, name)
-	}
-}
-
-// firstForeign names something in dir that a store puts there only after its identity, or never.
-func firstForeign(dir string) (string, error) {
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return "", fmt.Errorf("cannot read data directory: %w", err)
-	}
-	restored := slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == RestoredFile })
-	for _, e := range entries {
-		switch e.Name() {
-		case "identity.json", "identity.json.tmp": // the latter of a first start that was cut short
-		case "fixtures", "lost+found": // automatic certificates; the root of a file system
-		case RestoredFile, StateDir, RestoringDir: // a restore may have ended before removing its folder
-			if !restored {
-				return e.Name(), nil
-			}
-		default:
-			return e.Name(), nil
-		}
-	}
-	return "", nil
-}
-
 // WriteIdentity replaces the identity atomically and durably.
 func WriteIdentity(dir string, id Identity) error {
 	file := identityFile{Identity: id}

@@ -19,7 +19,10 @@ func Restrict(dir string, log *zap.Logger) {
 	if err := fileutil.CheckDirPermission(dir, fileutil.PrivateDirMode); err != nil {
 		log.Warn("check file permission", zap.Error(err))
 	}
-	err := errors.Join(restrict(dir, false), restrict(filepath.Join(dir, StateDir), true), restrict(filepath.Join(dir, WALDir), true))
+	err := errors.Join(restrict(filepath.Join(dir, StateDir), true), restrict(filepath.Join(dir, WALDir), true))
+	if exclusive(dir) { // otherwise other users may need it
+		err = errors.Join(err, restrict(dir, false))
+	}
 	if err != nil {
 		log.Warn("failed to restrict the data directory to its owner", zap.Error(err))
 	}

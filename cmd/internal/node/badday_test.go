@@ -34,7 +34,7 @@ func TestRefusedDirectories(t *testing.T) {
 		want  string
 	}{
 		{"etcd's", func(c *config.Config) { write(c.DataDir, "member/snap/db", "") }, "member/snap/db --skip-hash-check"},
-		{"somebody's", func(c *config.Config) { write(c.DataDir, "notes.txt", "") }, "is not empty (notes.txt)"},
+		{"somebody's", func(c *config.Config) { write(c.DataDir, "snapshots/notes.txt", "") }, "is not empty (snapshots)"},
 		{"a file", func(c *config.Config) { write(filepath.Dir(c.DataDir), filepath.Base(c.DataDir), "") }, "cannot create data directory"},
 		{"damaged", func(c *config.Config) { write(c.DataDir, "identity.json", "{") }, "is damaged"},
 		{"newer", func(c *config.Config) { write(c.DataDir, "identity.json", `{"format": 3}`) }, "has layout version 3 and this binary reads versions 1 to 2"},

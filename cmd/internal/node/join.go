@@ -11,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/admission"
+	"braid/cmd/internal/datadir"
 	"braid/cmd/internal/peering"
 	"braid/cmd/internal/restore"
 	"braid/pd/order"
@@ -33,6 +34,9 @@ func (n *Node) ensureLevel(ctx context.Context, exempt raftid.StoreID) error {
 
 // openIdentity finds out which member this node is: from its data directory, its flags or a running cluster.
 func (n *Node) openIdentity(ctx context.Context) (s *peering.Startup, err error) {
+	if err := n.discover(ctx); err != nil {
+		return nil, err
+	}
 	s = &peering.Startup{Flags: n.cfg, Patience: n.tuning.refusedFor}
 	if n.cfg.SingleGroup {
 		s.Mode = pdpb.SingleGroup
@@ -48,6 +52,9 @@ func (n *Node) openIdentity(ctx context.Context) (s *peering.Startup, err error)
 	}
 	if n.identity, err = s.Open(ctx); err != nil {
 		return nil, err
+	}
+	if err := datadir.CreateWAL(n.cfg.DataDir, n.cfg.WALDir, n.log); err != nil {
+		return nil, fmt.Errorf("failed to create the WAL in --wal-dir: %w", err)
 	}
 	n.self, n.cluster = n.identity.StoreID, n.identity.ClusterID
 	n.log.Info("starting local member", zap.Stringer("local-member-id", n.self), zap.String("cluster-id", fmt.Sprintf("%x", n.cluster)),

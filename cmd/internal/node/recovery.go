@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 
+	"braid/cmd/internal/datadir"
 	"braid/cmd/internal/recovery"
 	"braid/raftstore/raftid"
 	"braid/router"
@@ -11,7 +12,10 @@ import (
 // recoverDataDir completes an interrupted recovery and applies --force-new-cluster. The directory is
 // locked and not yet open.
 func (n *Node) recoverDataDir(ctx context.Context) error {
-	if err := recovery.Resume(n.cfg.DataDir); err != nil || !n.cfg.ForceNewCluster {
+	if err := recovery.Resume(n.cfg.DataDir); err != nil {
+		return err
+	}
+	if err := datadir.LocateWAL(n.cfg.DataDir, n.cfg.WALDir); err != nil || !n.cfg.ForceNewCluster {
 		return err
 	}
 	return recovery.ForceNewCluster(ctx, n.cfg.DataDir, n.log)

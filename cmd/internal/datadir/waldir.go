@@ -1,0 +1,104 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"go.uber.org/zap"
+
+	"braid/raftstore/wal"
+)
+
+// With --wal-dir, WALDir is a symbolic link to a uniquely named folder there. Offline commands and older releases
+// thus find the WAL without the flag, and a new or recovered data directory never adopts an old WAL.
+const walFolderPrefix = "braid-wal-"
+
+// LocateWAL checks that an existing WAL is in walDir, and updates the link if its folder was moved there. An empty
+// walDir leaves the WAL wherever it is.
+func LocateWAL(dir, walDir string) error {
+	link := filepath.Join(dir, WALDir)
+	info, err := os.Lstat(link)
+	if walDir == "" || errors.Is(err, fs.ErrNotExist) || sameFile(link, walDir) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if walDir, err = filepath.Abs(walDir); err != nil {
+		return err
+	}
+	if info.Mode()&fs.ModeSymlink == 0 {
+		return fmt.Errorf("the WAL is in %s, not in --wal-dir: remove the flag, or move that folder into %s and put a symbolic link to it in its place", link, walDir)
+	}
+	current, err := os.Readlink(link)
+	if err != nil {
+		return err
+	}
+	wanted := filepath.Join(walDir, filepath.Base(current))
+	if sameFile(link, wanted) {
+		return nil
+	}
+	if _, err := os.Stat(link); !errors.Is(err, fs.ErrNotExist) { // a copy in walDir might be stale
+		return errors.Join(fmt.Errorf("the WAL is in %s, not in --wal-dir: correct the flag, or move that folder into %s", current, walDir), err)
+	}
+	if _, err := os.Stat(wanted); err != nil {
+		return fmt.Errorf("failed to find the WAL in --wal-dir: %w; mount its disk, or replace the member if the disk is lost", err)
+	}
+	return linkWAL(dir, wanted)
+}
+
+// CreateWAL creates the folder in walDir for a data directory that has no WAL yet.
+func CreateWAL(dir, walDir string, log *zap.Logger) error {
+	link := filepath.Join(dir, WALDir)
+	if _, err := os.Lstat(link); walDir == "" || !errors.Is(err, fs.ErrNotExist) {
+		return nil // opening the WAL reports any other error
+	}
+	walDir, err := filepath.Abs(walDir)
+	if err != nil {
+		return err
+	}
+	if err := wal.OS.MkdirAll(walDir); err != nil || sameFile(link, walDir) {
+		return err
+	}
+	entries, err := os.ReadDir(walDir)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if strings.HasPrefix(e.Name(), walFolderPrefix) {
+			log.Warn("--wal-dir holds the WAL of another or an earlier data directory; delete it if it is no longer needed", zap.String("path", filepath.Join(walDir, e.Name())))
+		}
+	}
+	folder, err := os.MkdirTemp(walDir, walFolderPrefix)
+	if err != nil {
+		return err
+	}
+	if err := wal.OS.SyncDir(walDir); err != nil {
+		return err
+	}
+	return linkWAL(dir, folder)
+}
+
+// linkWAL replaces the link atomically and durably.
+func linkWAL(dir, folder string) error {
+	tmp := filepath.Join(dir, ".wal-link")
+	if err := os.Remove(tmp); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := os.Symlink(folder, tmp); err != nil {
+		return err
+	}
+	if err := os.Rename(tmp, filepath.Join(dir, WALDir)); err != nil {
+		return err
+	}
+	return wal.OS.SyncDir(dir)
+}
+
+func sameFile(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}
