@@ -109,6 +109,8 @@ func (a *Account) Seal(bytes int64) *Hold {
 	if a == nil {
 		return nil
 	}
-	defer a.Reset()
-	return a.Pool.Hold(bytes)
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.bytes = 0
+	return a.Pool.seal(a, bytes)
 }

@@ -167,11 +167,25 @@ func (p *Pool) wakeLocked() {
 func (p *Pool) lower(a *Account, bytes int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.lowerLocked(a, bytes)
+	p.wakeLocked()
+}
+
+func (p *Pool) lowerLocked(a *Account, bytes int64) {
 	p.growing -= a.charged - bytes
 	if a.charged = bytes; bytes == 0 && p.priority == a {
 		p.priority = nil
 	}
-	p.wakeLocked()
+}
+
+// seal replaces an account's charge by a hold in one step.
+func (p *Pool) seal(a *Account, bytes int64) *Hold {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.lowerLocked(a, 0)
+	h := &Hold{pool: p}
+	p.resizeLocked(h, bytes)
+	return h
 }
 
 // Hold is the memory of a complete message. A nil Hold is empty.
@@ -204,6 +218,10 @@ func (h *Hold) Resize(bytes int64) {
 	p := h.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.resizeLocked(h, bytes)
+}
+
+func (p *Pool) resizeLocked(h *Hold, bytes int64) {
 	weightMax := p.limits.Shared / 4 // one long download must not keep all others out
 	p.backlog += min(bytes, weightMax) - min(h.bytes, weightMax)
 	p.sealed += bytes - h.bytes

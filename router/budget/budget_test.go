@@ -1,0 +1,106 @@
+package budget
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"braid/region/regionpb"
+)
+
+const MiB = 1 << 20
+
+// Together the accounts need a hundred times the capacity, and each waits while it holds memory.
+func TestGrowingAccountsFinish(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(Limits{Shared: 4 * MiB, Max: 8 * MiB})
+		var wg sync.WaitGroup
+		for i := range uint64(300) {
+			wg.Go(func() {
+				rng, a := rand.New(rand.NewPCG(i, 1)), Account{Pool: p}
+				defer a.Reset()
+				ctx, cancel := context.WithCancel(t.Context())
+				defer cancel()
+				if i%5 == 0 {
+					time.AfterFunc(time.Duration(rng.IntN(100_000)), cancel)
+				}
+				for range 1 + rng.IntN(8) {
+					if err := a.Grow(ctx, MiB); err != nil {
+						if ctx.Err() == nil {
+							t.Error(err)
+						}
+						return
+					}
+					if s := p.Stats(); s.Used > s.Capacity {
+						t.Errorf("%+v", s)
+					}
+					time.Sleep(time.Duration(rng.IntN(200)))
+				}
+				defer a.Seal(a.Bytes()).Release()
+				time.Sleep(time.Duration(rng.IntN(1000)))
+			})
+		}
+		wg.Wait()
+		if s := p.Stats(); s.Used != 0 || s.Waiting != 0 || p.backlog != 0 || p.priority != nil {
+			t.Errorf("the pool is not empty: %+v", s)
+		}
+	})
+}
+
+func TestRefusals(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(Limits{Shared: 4 * MiB, Max: 100 * MiB, Wait: time.Second, Waiters: 1})
+		grow := func(bytes int64, want error, after time.Duration) {
+			t.Helper()
+			a, began := Account{Pool: p}, time.Now()
+			defer a.Reset()
+			if err := a.Grow(t.Context(), bytes); !errors.Is(err, want) || time.Since(began) != after {
+				t.Errorf("got %v after %v, want %v after %v", err, time.Since(began), want, after)
+			}
+		}
+		grow(100*MiB+1, ErrTooLarge, 0)
+		download := p.Hold(50 * MiB)
+		grow(10*MiB, nil, 0)
+		for range 3 {
+			p.Hold(MiB)
+		}
+		grow(MiB, ErrBusy, time.Second)
+		go grow(MiB, nil, 0)
+		synctest.Wait()
+		grow(MiB, ErrBusy, 0)
+		grow(SmallBytes, nil, 0)
+		if s := p.Stats(); !s.Starved || s.Refused != 3 {
+			t.Errorf("%+v", s)
+		}
+		download.Release()
+		synctest.Wait()
+	})
+}
+
+func TestReadWhileFull(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(Limits{Shared: 4 * MiB, Max: 4 * MiB})
+		time.AfterFunc(time.Second, p.Hold(8*MiB).Release)
+		for _, c := range []struct {
+			bytes int64
+			reads int
+			wait  time.Duration
+		}{{100, 1, 0}, {MiB, 2, time.Second}, {MiB, 1, 0}} {
+			a, began, reads := Account{Pool: p}, time.Now(), 0
+			_, err := a.Read(t.Context(), &regionpb.ReadRequest{MaxBytes: MiB}, func(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+				reads++
+				return &regionpb.ReadResponse{KVs: []*mvccpb.KeyValue{{Value: make([]byte, min(c.bytes, req.MaxBytes))}}, More: c.bytes > req.MaxBytes}, nil
+			})
+			if err != nil || reads != c.reads || time.Since(began) != c.wait || a.Bytes() != 2*c.bytes+keyOverheadBytes {
+				t.Errorf("%+v: %d reads, %v, %d bytes, %v", c, reads, time.Since(began), a.Bytes(), err)
+			}
+			a.Reset()
+		}
+	})
+}
