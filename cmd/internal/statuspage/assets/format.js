@@ -1,0 +1,28 @@
+// el builds an element. Strings become text nodes: nothing on this page is ever parsed as markup.
+export function el(tag, className, ...children) {
+  const element = document.createElement(tag);
+  element.className = className;
+  element.append(...children);
+  return element;
+}
+
+export const $ = selector => document.querySelector(selector);
+
+export const number = n => n.toLocaleString('en-US', {maximumFractionDigits: n < 10 ? 1 : 0});
+
+export const count = (n, noun) => `${number(n)} ${noun}${n === 1 ? '' : 's'}`;
+
+export function bytes(n) {
+  const unit = Math.min(Math.floor(Math.log2(Math.max(n, 1)) / 10), 4);
+  return `${number(n / 1024 ** unit)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][unit]}`;
+}
+
+export const ago = seconds => seconds < 120 ? `${seconds} s ago` : `${number(seconds / 60)} min ago`;
+
+// bound shows a region's start or end key, or a word if it has none.
+export const bound = (key, word) => key ? el('code', '', key) : el('span', 'note', word);
+
+// Red is left out, because it marks a lost quorum.
+const palette = ['#3b6fd4', '#14957f', '#d98a1f', '#8a5cd0', '#2ba6cf', '#7c9a2c', '#c760a5', '#8d7355', '#66758f'];
+
+export const nodeColor = index => palette[index % palette.length];

@@ -1,0 +1,174 @@
+package survey
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	"braid/cmd/internal/doctor/doctorpb"
+	"braid/raftstore/raftid"
+	"braid/region/host"
+	"braid/watchsvc"
+)
+
+const (
+	backlogsMax = 32
+	// sizingTime bounds the time that a report spends measuring regions. The others keep their last size.
+	sizingTime = 100 * time.Millisecond
+)
+
+// observation's result is set when done is closed.
+type observation struct {
+	done   chan struct{}
+	report *doctorpb.NodeReport
+	err    error
+}
+
+// report joins the running observation, or starts one.
+func (s *Service) report(ctx context.Context) (*doctorpb.NodeReport, error) {
+	s.mu.Lock()
+	o := s.running
+	if o == nil {
+		o = &observation{done: make(chan struct{})}
+		s.running = o
+		s.cfg.Go(func() {
+			o.report, o.err = s.observe()
+			s.mu.Lock()
+			s.running = nil
+			s.mu.Unlock()
+			close(o.done)
+		})
+	}
+	s.mu.Unlock()
+	select {
+	case <-o.done:
+		return o.report, o.err
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-s.ctx.Done():
+		return nil, s.ctx.Err()
+	}
+}
+
+// observe compares the node's state at two moments. That gives rates, and tells what is stuck from what is in flight.
+func (s *Service) observe() (*doctorpb.NodeReport, error) {
+	before, replicas, backlogs := reading{time.Now(), s.cfg.Node.Counters()}, s.replicas(), s.cfg.Watches.Backlogs()
+	var keys keyCounter
+	stop := s.cfg.Host.TapKeys(keys.sample)
+	defer stop()
+	select {
+	case <-time.After(Observation):
+	case <-s.ctx.Done():
+		return nil, s.ctx.Err()
+	}
+	stop()
+	after, current := reading{time.Now(), s.cfg.Node.Counters()}, s.replicas()
+	recent, compacted := s.recorder.recent()
+
+	r := s.cfg.Node.Gauges(s.ctx)
+	r.Observed, r.Recent = after.since(before), after.since(recent)
+	r.Storage.WriteStalled = before.WriteStalled && after.WriteStalled
+	if r.Storage.CompactRevision = after.CompactRevision; after.CompactRevision == compacted.CompactRevision {
+		r.Storage.CompactAgeSeconds = after.at.Sub(compacted.at).Seconds()
+	}
+	r.HotKeys = keys.busiest(r.Observed.Seconds)
+	r.Watchers, r.WatchBacklogs = uint64(s.cfg.Watches.Stats().Watchers), lastingBacklogs(backlogs, s.cfg.Watches.Backlogs())
+	if r.Disk.WaitSeconds < sizingTime.Seconds() { // measuring reads the disk
+		s.sizes.refresh(s.cfg.Host.All(), s.cfg.Sizer)
+	}
+	for id, now := range current {
+		was, known := replicas[id]
+		if now.Leaderless = now.Leaderless && was.GetLeaderless(); known {
+			now.Before = was.Positions
+		}
+		now.Load = float32(float64(now.traffic-min(was.traffic, now.traffic)) / r.Observed.Seconds)
+		now.Bytes = s.sizes.byRegion[id].bytes
+		r.Replicas = append(r.Replicas, now.Replica)
+	}
+	slices.SortFunc(r.Replicas, func(a, b *doctorpb.Replica) int { return cmp.Compare(a.Group, b.Group) })
+	table, _ := s.cfg.Node.Layout()
+	for _, m := range table.Members {
+		if s.cfg.Network.Alive(m.ID) {
+			r.Reachable = append(r.Reachable, uint64(m.ID))
+		}
+	}
+	return r, nil
+}
+
+type replicaState struct {
+	*doctorpb.Replica
+	traffic uint64
+}
+
+// replicas reads published state, so it neither wakes idle groups nor waits for stuck ones.
+func (s *Service) replicas() map[raftid.GroupID]replicaState {
+	statuses := s.cfg.Raft.Statuses()
+	states := make(map[raftid.GroupID]replicaState, len(statuses))
+	for _, st := range statuses {
+		// The placement group's entries wait for no order.
+		p := &doctorpb.Positions{Committed: st.Committed, Ordered: st.Committed}
+		state := replicaState{Replica: &doctorpb.Replica{Group: uint64(st.ID), Term: st.Term, Leading: st.Leading, Leaderless: st.Leader == 0, Positions: p}}
+		if st.ID == raftid.PDGroup {
+			p.Applied = min(s.cfg.Node.Counters().PDApplied, p.Ordered)
+		} else if r := s.cfg.Host.Get(st.ID); r != nil {
+			stats := r.Stats()
+			p.Applied = max(stats.AppliedIndex, r.AppliedIndex())
+			// An order item can reach a follower before the commit index does, or even before the entries.
+			p.Ordered = max(min(stats.OrderedIndex, st.Committed), p.Applied)
+			p.Committed = max(p.Committed, p.Ordered)
+			state.traffic = traffic(r)
+		} else {
+			continue
+		}
+		states[st.ID] = state
+	}
+	return states
+}
+
+func traffic(r *host.Replica) (sum uint64) {
+	for _, n := range r.Traffic() {
+		sum += n
+	}
+	return sum
+}
+
+func lastingBacklogs(before, after map[*watchsvc.Stream]watchsvc.Backlog) (list []*doctorpb.WatchBacklog) {
+	for stream, b := range after {
+		if was, ok := before[stream]; ok {
+			list = append(list, &doctorpb.WatchBacklog{
+				Client: b.Client, Watchers: uint64(b.Watchers), Seconds: b.Age.Seconds(),
+				StartKey: truncate(b.Span.Start), EndKey: truncate(b.Span.End), Revisions: b.Revisions, RevisionsBefore: was.Revisions,
+			})
+		}
+	}
+	slices.SortFunc(list, func(a, b *doctorpb.WatchBacklog) int { return cmp.Compare(b.Revisions, a.Revisions) })
+	return list[:min(len(list), backlogsMax)]
+}
+
+// sizeCache holds the sizes of the regions that the node leads.
+type sizeCache struct{ byRegion map[raftid.GroupID]size }
+
+type size struct {
+	bytes uint64
+	at    time.Time
+}
+
+// refresh measures regions for up to sizingTime, the stalest first.
+func (c *sizeCache) refresh(replicas []*host.Replica, sizer host.Sizer) {
+	old := c.byRegion
+	replicas = slices.DeleteFunc(replicas, func(r *host.Replica) bool { return !r.Leading() })
+	slices.SortFunc(replicas, func(a, b *host.Replica) int { return old[a.ID()].at.Compare(old[b.ID()].at) })
+	c.byRegion = make(map[raftid.GroupID]size, len(replicas))
+	began := time.Now()
+	for _, r := range replicas {
+		c.byRegion[r.ID()] = old[r.ID()]
+		if time.Since(began) > sizingTime {
+			continue
+		}
+		// An unreadable table must not fail the report that is to show it.
+		if n, err := sizer.SpanBytes(r.Descriptor().Span); err == nil {
+			c.byRegion[r.ID()] = size{n, began}
+		}
+	}
+}
