@@ -145,7 +145,7 @@ func (s *Server) handleJSON(mux *http.ServeMux) error {
 			return fmt.Errorf("gateway: %w", err)
 		}
 	}
-	mux.Handle("/v3/", s.boundJSON(routes))
+	mux.Handle("/v3/", s.webSockets(s.boundJSON(routes)))
 	return nil
 }
 
