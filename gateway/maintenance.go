@@ -162,10 +162,3 @@ func (m *maintenanceServer) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequ
 	}
 	return &pb.MoveLeaderResponse{}, nil
 }
-
-func (m *maintenanceServer) Downgrade(ctx context.Context, _ *pb.DowngradeRequest) (*pb.DowngradeResponse, error) {
-	if err := m.s.check(ctx, asks.admin); err != nil {
-		return nil, toStatus(err)
-	}
-	return nil, unavailable("Maintenance.Downgrade")
-}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"time"
 
@@ -88,6 +89,15 @@ type refusal struct {
 	since  time.Time
 }
 
+// grace is how long the refusal must last to count. Members of another cluster get longer, because they may be
+// in the middle of being replaced, one by one, at the same addresses.
+func (r refusal) grace(usual time.Duration) time.Duration {
+	if strings.HasPrefix(r.reason, "cluster ID mismatch") {
+		return 15 * usual
+	}
+	return usual
+}
+
 func (r *refusals) note(peer raftid.StoreID, reason string) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -114,7 +124,7 @@ func (r *refusals) hopeless(table *pdpb.Cluster, after time.Duration) error {
 			continue
 		}
 		members++
-		if f, refused := r.byPeer[m.ID]; refused && time.Since(f.since) >= after {
+		if f, refused := r.byPeer[m.ID]; refused && time.Since(f.since) >= f.grace(after) {
 			count++
 			reason = f.reason
 		}
