@@ -44,32 +44,32 @@ func (f *benchFlags) registerLoad(cmd *cobra.Command) {
 	fs := cmd.PersistentFlags()
 	fs.Lookup("command-timeout").Usage = "timeout of a request"
 	fs.Lookup("endpoints").Usage = "nodes to send to"
-	fs.IntVar(&f.options.Clients, "clients", 64, "clients that send at the same time")
-	fs.IntVar(&f.options.Connections, "conns", 8, "connections they share, spread over the endpoints")
-	fs.StringSliceVar(&f.against, "against", nil, "endpoints of a second store: rounds alternate between both, and ratios are printed")
-	fs.IntVar(&f.rounds, "rounds", 5, "rounds of each store (with --against)")
-	fs.StringVar(&f.plot, "plot", "", "write the result as a picture to this SVG file")
+	fs.IntVar(&f.options.Clients, "clients", 64, "number of concurrent clients")
+	fs.IntVar(&f.options.Connections, "conns", 8, "number of shared connections, spread over the endpoints")
+	fs.StringSliceVar(&f.against, "against", nil, "endpoints of a second cluster to compare with, in alternating rounds")
+	fs.IntVar(&f.rounds, "rounds", 5, "rounds per cluster (with --against)")
+	fs.StringVar(&f.plot, "plot", "", "plot the result in this SVG file")
 }
 
 func (f *benchFlags) registerRate(fs *pflag.FlagSet, rate float64) {
-	fs.Float64Var(&f.options.Rate, "rate", rate, "requests per second of all clients (open loop); 0: as fast as answers come (closed loop)")
+	fs.Float64Var(&f.options.Rate, "rate", rate, "total requests per second (open loop); 0: unlimited (closed loop)")
 }
 
 func (f *benchFlags) registerTime(fs *pflag.FlagSet) {
-	fs.DurationVar(&f.options.WarmUp, "warm-up", time.Second, "time that is not measured, before the duration; none with --count unless it is given")
-	fs.DurationVar(&f.options.Duration, "duration", 10*time.Second, "measured time; 0: until --count, as when only that is given")
-	fs.Int64Var(&f.options.Count, "count", 0, "end after so many requests; 0: after the duration")
+	fs.DurationVar(&f.options.WarmUp, "warm-up", time.Second, "warm-up time before measuring; none by default with --count")
+	fs.DurationVar(&f.options.Duration, "duration", 10*time.Second, "measurement time; 0, the default with --count, means no limit")
+	fs.Int64Var(&f.options.Count, "count", 0, "stop after this many requests; 0: no limit")
 }
 
 func (f *benchFlags) registerNames(fs *pflag.FlagSet) {
-	fs.StringVar(&f.load.Keys.Prefix, "prefix", "", "what all keys begin with")
-	fs.IntVar(&f.load.Keys.Size, "key-size", 16, "bytes of a key, prefix included")
+	fs.StringVar(&f.load.Keys.Prefix, "prefix", "", "key prefix")
+	fs.IntVar(&f.load.Keys.Size, "key-size", 16, "key size in bytes, including the prefix")
 }
 
 func (f *benchFlags) registerKeys(fs *pflag.FlagSet) {
 	f.registerNames(fs)
-	fs.Int64Var(&f.load.Keys.Space, "keys", 100_000, "keys in the key space")
-	fs.StringVar(&f.dist, "dist", bench.Uniform, "which keys: uniform, sequential, zipf[:EXPONENT] or hot[:SHARE:PART], SHARE of the requests to the first PART of the space")
+	fs.Int64Var(&f.load.Keys.Space, "keys", 100_000, "number of distinct keys")
+	fs.StringVar(&f.dist, "dist", bench.Uniform, "key distribution: uniform, sequential, zipf[:EXPONENT] or hot[:SHARE:PART], which sends SHARE of the requests to the first PART of the keys")
 }
 
 // registerKeyed registers the flags of a load of single keys or ranges; rate is the default of --rate.
@@ -83,34 +83,34 @@ func (f *benchFlags) registerKeyed(cmd *cobra.Command, rate float64) *pflag.Flag
 }
 
 func (f *benchFlags) registerValues(fs *pflag.FlagSet) {
-	fs.IntVar(&f.load.ValueSize, "value-size", 256, "bytes of a value")
-	fs.Float64Var(&f.load.Compressible, "compressible", 0, "part of each value that repeats what came before in it, below 1; the rest is random: 0.5 compresses to half")
+	fs.IntVar(&f.load.ValueSize, "value-size", 256, "value size in bytes")
+	fs.Float64Var(&f.load.Compressible, "compressible", 0, "compressible fraction of each value, below 1; 0.5 compresses to half")
 }
 
 // registerFill is for loads that read keys, which are written first.
 func (f *benchFlags) registerFill(fs *pflag.FlagSet) {
 	f.registerValues(fs)
-	fs.BoolVar(&f.noFill, "no-fill", false, "do not write missing keys before a load that reads")
+	fs.BoolVar(&f.noFill, "no-fill", false, "do not write missing keys before a read workload")
 }
 
 func (f *benchFlags) registerRange(fs *pflag.FlagSet) {
-	fs.Int64Var(&f.load.RangeKeys, "range-keys", 1000, "keys of a range")
-	fs.Int64Var(&f.load.Page, "page", 500, "keys of a page (list)")
+	fs.Int64Var(&f.load.RangeKeys, "range-keys", 1000, "keys per range")
+	fs.Int64Var(&f.load.Page, "page", 500, "keys per page (list)")
 }
 
 func (f *benchFlags) registerTxn(fs *pflag.FlagSet) {
-	fs.IntVar(&f.load.TxnKeys, "txn-keys", 10, "puts of a transaction")
-	fs.IntVar(&f.load.TxnParts, "txn-parts", 5, "equal parts of the key space that a transaction touches")
+	fs.IntVar(&f.load.TxnKeys, "txn-keys", 10, "puts per transaction")
+	fs.IntVar(&f.load.TxnParts, "txn-parts", 5, "number of key space partitions that a transaction touches")
 }
 
 func (f *benchFlags) registerLease(fs *pflag.FlagSet, ttl int64) {
-	fs.Int64Var(&f.load.LeaseTTL, "ttl", ttl, "time to live of leases, seconds")
+	fs.Int64Var(&f.load.LeaseTTL, "ttl", ttl, "lease TTL in seconds")
 }
 
 // registerWatchers is for loads that put; parts is the default of --watch-parts.
 func (f *benchFlags) registerWatchers(fs *pflag.FlagSet, watchers, parts int) {
-	fs.IntVar(&f.load.Watchers, "watchers", watchers, "watchers that receive events meanwhile; the delivery is measured too")
-	fs.IntVar(&f.load.WatchParts, "watch-parts", parts, "equal parts of the key space; each watcher watches one of them; 0: as many as there are watchers")
+	fs.IntVar(&f.load.Watchers, "watchers", watchers, "number of concurrent watchers, whose event latency is also measured")
+	fs.IntVar(&f.load.WatchParts, "watch-parts", parts, "number of key space partitions, of which each watcher watches one; 0: one per watcher")
 }
 
 // target makes the target of the endpoints.
@@ -273,16 +273,16 @@ func benchCommand() *cobra.Command {
 		f.registerValues(fs)
 		f.registerWatchers(fs, 0, 1)
 	}
-	lease := group("lease", "grant, keep alive or let expire leases",
+	lease := group("lease", "benchmark lease grants, keepalives or expiry",
 		loadCommand("grant", "grant leases", "lease-grant", func(f *benchFlags, fs *pflag.FlagSet) { f.registerLease(fs, 60) }),
-		loadCommand("keepalive", "send keepalives, a stream and a lease for each client", "keepalive", func(f *benchFlags, fs *pflag.FlagSet) { f.registerLease(fs, 60) }),
+		loadCommand("keepalive", "send keepalives, with one stream and lease per client", "keepalive", func(f *benchFlags, fs *pflag.FlagSet) { f.registerLease(fs, 60) }),
 		expiryCommand())
-	return group("bench", "measure a store that speaks etcd's API",
+	return group("bench", "benchmark an etcd-compatible cluster",
 		loadCommand("put", "write single keys", "put", puts),
 		getCommand(), rangeCommand(),
 		loadCommand("delete", "delete single keys", "delete", (*benchFlags).registerKeys),
-		loadCommand("cas", "compare and put, as Kubernetes updates", "cas", puts),
-		loadCommand("txn", "transactions of several puts in several parts of the key space", "txn", func(f *benchFlags, fs *pflag.FlagSet) { puts(f, fs); f.registerTxn(fs) }),
+		loadCommand("cas", "compare-and-swap, like a Kubernetes update", "cas", puts),
+		loadCommand("txn", "write several keys across the key space in each transaction", "txn", func(f *benchFlags, fs *pflag.FlagSet) { puts(f, fs); f.registerTxn(fs) }),
 		mixedCommand(), watchCommand(), catchUpCommand(), lease, compareCommand(), scaleCommand())
 }
 
@@ -291,7 +291,7 @@ func getCommand() *cobra.Command {
 	c := &cobra.Command{Use: "get", Short: "read single keys", Args: exactArgs(0)}
 	fs := f.registerKeyed(c, 0)
 	f.registerFill(fs)
-	serializable := fs.Bool("serializable", false, "from the node that is asked, possibly stale")
+	serializable := fs.Bool("serializable", false, "use serializable reads, which may be stale")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if *serializable {
 			return f.runKind(cmd, "get-serializable")
@@ -307,7 +307,7 @@ func rangeCommand() *cobra.Command {
 	fs := f.registerKeyed(c, 0)
 	f.registerFill(fs)
 	f.registerRange(fs)
-	how := fs.String("as", "range", "range (one answer), list (pages), stream, keys (only), count (only)")
+	how := fs.String("as", "range", "request type: range (one response), list (pages), stream, keys (only), count (only)")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		switch *how {
 		case "range", "list", "stream", "keys", "count":
@@ -321,7 +321,7 @@ func rangeCommand() *cobra.Command {
 func mixedCommand() *cobra.Command {
 	f := newBenchFlags()
 	c := &cobra.Command{Use: "mixed REQUEST=WEIGHT,...", Short: "send several kinds of requests",
-		Long: "Send several kinds of requests, each as often as its weight says. The kinds:\n\n" + bench.KindHelp(),
+		Long: "Send a weighted mix of these requests:\n\n" + bench.KindHelp(),
 		Args: exactArgs(1), RunE: func(cmd *cobra.Command, args []string) error {
 			mix, err := bench.ParseMix(args[0])
 			if err != nil {
@@ -343,7 +343,7 @@ func watchCommand() *cobra.Command {
 	f := newBenchFlags()
 	c := &cobra.Command{Use: "watch", Short: "put while watchers receive the events",
 		Long: "Put while watchers receive the events. Each event reaches the watchers of its part of the key space:\n" +
-			"--watchers divided by --watch-parts, one unless flags say otherwise, all with --watch-parts 1.",
+			"--watchers divided by --watch-parts. That is one by default, and all with --watch-parts 1.",
 		Args: exactArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			f.load.Mix, f.load.Name = []bench.Share{{Kind: "put", Weight: 1}}, "watch"
@@ -357,15 +357,15 @@ func watchCommand() *cobra.Command {
 
 func catchUpCommand() *cobra.Command {
 	f := newBenchFlags()
-	c := &cobra.Command{Use: "catch-up", Short: "a watcher that resumes far in the past while puts go on", Args: exactArgs(0)}
+	c := &cobra.Command{Use: "catch-up", Short: "resume a watch from an old revision while puts continue", Args: exactArgs(0)}
 	f.registerLoad(c)
 	fs := c.Flags()
-	fs.Float64Var(&f.options.Rate, "rate", 1000, "puts per second meanwhile")
-	fs.DurationVar(&f.options.WarmUp, "warm-up", time.Second, "time that is not measured, before the puts are measured without the watcher, which takes three times as long")
-	fs.DurationVar(&f.options.Duration, "duration", 2*time.Minute, "time within which the watcher has to catch up")
+	fs.Float64Var(&f.options.Rate, "rate", 1000, "background puts per second")
+	fs.DurationVar(&f.options.WarmUp, "warm-up", time.Second, "warm-up time; a baseline without the watcher then runs three times as long")
+	fs.DurationVar(&f.options.Duration, "duration", 2*time.Minute, "time limit for the watcher to catch up")
 	f.registerKeys(fs)
 	f.registerValues(fs)
-	behind := fs.Int64("behind", 100_000, "revisions; they are written first")
+	behind := fs.Int64("behind", 100_000, "number of revisions to write first and then catch up on")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		f.load.Mix, f.load.Name = []bench.Share{{Kind: "put", Weight: 1}}, "catch-up"
 		return f.runLoad(cmd, func(ctx context.Context, t bench.Target, l bench.Load, o bench.Options, ob bench.Observer) (*bench.Report, error) {
@@ -377,17 +377,17 @@ func catchUpCommand() *cobra.Command {
 
 func expiryCommand() *cobra.Command {
 	f := newBenchFlags()
-	c := &cobra.Command{Use: "expiry", Short: "many leases with a key each that expire at about the same time", Args: exactArgs(0)}
+	c := &cobra.Command{Use: "expiry", Short: "expire many leases at once, each with one key", Args: exactArgs(0)}
 	f.registerLoad(c)
 	fs := c.Flags()
-	c.PersistentFlags().Lookup("clients").Usage = "clients that grant at the same time"
+	c.PersistentFlags().Lookup("clients").Usage = "number of clients that grant leases concurrently"
 	f.registerNames(fs)
 	// Another load's puts under the same keys would take them from their leases.
 	prefix := fs.Lookup("prefix")
 	prefix.DefValue = "lease/"
 	f.load.Keys.Prefix = prefix.DefValue
 	f.registerLease(fs, 10)
-	leases := fs.Int64("leases", 10_000, "how many")
+	leases := fs.Int64("leases", 10_000, "number of leases")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		f.load.Mix, f.load.Name = []bench.Share{{Kind: "put", Weight: 1}}, "expiry"
 		return f.runLoad(cmd, func(ctx context.Context, t bench.Target, l bench.Load, o bench.Options, ob bench.Observer) (*bench.Report, error) {

@@ -46,7 +46,7 @@ func (f *clientFlags) register(cmd *cobra.Command) {
 		}
 		return pflag.NormalizedName(name)
 	})
-	fs.StringSliceVar(&f.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "nodes to ask, tried in turn")
+	fs.StringSliceVar(&f.endpoints, "endpoints", []string{"127.0.0.1:2379"}, "client addresses of the nodes, tried in order")
 	fs.StringVar(&f.tls.TrustedCAFile, "cacert", "", "verify certificates of servers using this CA bundle")
 	fs.StringVar(&f.tls.CertFile, "cert", "", "identify the client using this TLS certificate file")
 	fs.StringVar(&f.tls.KeyFile, "key", "", "identify the client using this TLS key file")

@@ -22,10 +22,10 @@ func clusterCommand() *cobra.Command {
 	var splitKeys string
 	var single bool
 	start := &cobra.Command{
-		Use:   "start [-- FLAGS OF EVERY NODE]",
-		Short: "start a local cluster, or start a stopped one again",
-		Long: "Start nodes of this binary as processes of this machine and wait until they are ready. The\n" +
-			"directory keeps their data, their logs and a state file; a stopped cluster is started again\n" +
+		Use:   "start [-- NODE FLAGS]",
+		Short: "start a local cluster, or restart a stopped one",
+		Long: "Start the nodes as local processes and wait until they are ready. The\n" +
+			"directory keeps their data, their logs and a state file; a stopped cluster is restarted\n" +
 			"from it.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
@@ -59,10 +59,10 @@ func clusterCommand() *cobra.Command {
 		},
 	}
 	start.Flags().IntVar(&o.Nodes, "nodes", 3, "number of nodes")
-	start.Flags().IntVar(&o.BasePort, "base-port", 2379, "first port; every node takes two")
-	start.Flags().StringVar(&splitKeys, "region-split-keys", "", "keys at which the new store is split into regions")
-	start.Flags().BoolVar(&single, "single-group", false, "one raft group for everything")
-	status := &cobra.Command{Use: "status", Short: "say which nodes run and are ready", Args: exactArgs(0),
+	start.Flags().IntVar(&o.BasePort, "base-port", 2379, "first port; each node uses two")
+	start.Flags().StringVar(&splitKeys, "region-split-keys", "", "initial region boundaries of a new cluster")
+	start.Flags().BoolVar(&single, "single-group", false, "run the cluster as a single Raft group")
+	status := &cobra.Command{Use: "status", Short: "show which nodes are running and ready", Args: exactArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := cluster.Load(dir)
 			if err != nil {
@@ -87,7 +87,7 @@ func clusterCommand() *cobra.Command {
 			}
 			return table(cmd.OutOrStdout(), "NODE PROCESS CLIENTS PEERS LOG STATE", rows)
 		}}
-	stop := &cobra.Command{Use: "stop", Short: "stop the nodes; their data stays", Args: exactArgs(0),
+	stop := &cobra.Command{Use: "stop", Short: "stop the nodes and keep their data", Args: exactArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			n, err := cluster.Stop(cmd.Context(), dir, cmd.OutOrStdout())
 			if err == nil && n == 0 {
@@ -103,7 +103,7 @@ func clusterCommand() *cobra.Command {
 		func(ctx context.Context, c cluster.Change, args []string) (*cluster.State, error) {
 			return cluster.Remove(ctx, c, args[0])
 		})
-	cmd := group("cluster", "try out a cluster of several nodes on this machine", start, status, add, remove, stop)
+	cmd := group("cluster", "run a local multi-node cluster for experiments", start, status, add, remove, stop)
 	cmd.PersistentFlags().StringVar(&dir, "dir", cluster.DefaultDir, "directory of the cluster")
 	return cmd
 }

@@ -42,6 +42,7 @@ func runCommand(args []string, stdout, stderr io.Writer) int {
 	root.SetArgs(args)
 	root.SetFlagErrorFunc(flagError)
 	root.AddCommand(regionCommand(), storeCommand(), operatorCommand(), schedulerCommand(), pdCommand(), clusterCommand(), restoreCommand(), recoverCommand(), benchCommand(), combineOrderCommand())
+	root.AddCommand(etcdProxyCommand("gateway"), etcdProxyCommand("grpc-proxy"))
 	err := root.ExecuteContext(context.Background())
 	if err == nil {
 		return exitOK
@@ -129,7 +130,7 @@ func exactArgs(n int) cobra.PositionalArgs {
 
 func regionCommand() *cobra.Command {
 	var f clientFlags
-	list := &cobra.Command{Use: "list", Short: "list the regions in key order, as the asked node knows them", Args: exactArgs(0),
+	list := &cobra.Command{Use: "list", Short: "list the regions in key order, as seen by the endpoint", Args: exactArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
 				pd, err := c.PD(ctx)
@@ -146,7 +147,7 @@ func regionCommand() *cobra.Command {
 				return printRegions(cmd.OutOrStdout(), f.output, rs, names(&pd))
 			})
 		}}
-	transfer := &cobra.Command{Use: "transfer REGION STORE", Short: "move a region's leadership to its replica on a store (name or id)", Args: exactArgs(2),
+	transfer := &cobra.Command{Use: "transfer REGION STORE", Short: "transfer a region's leadership to its replica on a store (name or id)", Args: exactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := regionID(args[0])
 			if err != nil {
@@ -178,7 +179,7 @@ func regionCommand() *cobra.Command {
 				return nil
 			})
 		}}
-	split := &cobra.Command{Use: "split KEY ...", Short: "let regions begin at keys, written as in --region-split-keys: also separated by commas",
+	split := &cobra.Command{Use: "split KEY ...", Short: "split regions at the given keys (same syntax as --region-split-keys)",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			keys, err := keysToSplitAt(args)
 			if err != nil {
@@ -201,7 +202,7 @@ func regionCommand() *cobra.Command {
 				return nil
 			})
 		}}
-	cmd := group("region", "see regions, split and merge them, and move their leadership or replicas", list, split, transfer, moveCommand(&f), explainCommand(&f), mergeCommand(&f))
+	cmd := group("region", "list, split, merge and move regions, or transfer their leadership", list, split, transfer, moveCommand(&f), explainCommand(&f), mergeCommand(&f))
 	f.register(cmd)
 	return cmd
 }
@@ -227,7 +228,7 @@ func keysToSplitAt(args []string) (keys [][]byte, err error) {
 
 func pdCommand() *cobra.Command {
 	var f clientFlags
-	status := &cobra.Command{Use: "status", Short: "show the placement group and the stores, as the asked node knows them", Args: exactArgs(0),
+	status := &cobra.Command{Use: "status", Short: "show the placement group and the stores, as seen by the endpoint", Args: exactArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
 				pd, err := c.PD(ctx)
@@ -237,7 +238,7 @@ func pdCommand() *cobra.Command {
 				return printPD(cmd.OutOrStdout(), f.output, &pd)
 			})
 		}}
-	transfer := &cobra.Command{Use: "transfer STORE", Short: "move the placement group's leadership to a store (name or id)", Args: exactArgs(1),
+	transfer := &cobra.Command{Use: "transfer STORE", Short: "transfer the placement group's leadership to a store (name or id)", Args: exactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
 				pd, err := c.PD(ctx)
@@ -261,7 +262,7 @@ func pdCommand() *cobra.Command {
 				return nil
 			})
 		}}
-	cmd := group("pd", "see the placement group, move its leadership, or convert a single-group cluster", status, transfer, convertCommand(&f))
+	cmd := group("pd", "show the placement group (PD), transfer its leadership, or convert a single-group cluster", status, transfer, convertCommand(&f))
 	f.register(cmd)
 	return cmd
 }

@@ -24,30 +24,29 @@ func compareCommand() *cobra.Command {
 	var quiet bool
 	c := &cobra.Command{
 		Use:   "compare",
-		Short: "compare many groups, a single group and etcd on this machine",
-		Long: "Start local clusters of braid with many raft groups, of braid with a single one, when --etcd names\n" +
-			"a binary of etcd, and when --before names one of another build of braid; send a suite of loads to\n" +
-			"them in turn; print one table. The suite readme has these stages:\n\n" + compare.StageHelp("readme") +
-			"\nWith etcd the table has a column of goals: what many groups should reach, most of them as a\n" +
-			"multiple of etcd (≤ 0.65× is at most so much of it), and whether they did. `make binaries` in\n" +
-			"cmd/tests builds an etcd and prints where it is.\n" +
-			"\nServers and clients share the machine: trust the ratios, not the rates.",
+		Short: "compare multi-group mode, single-group mode and etcd on this machine",
+		Long: "Start local Braid clusters in multi-group and single-group mode, and optionally etcd (--etcd) and\n" +
+			"another Braid build (--before). Run a suite of workloads on each in turn and print one table.\n" +
+			"The readme suite has these stages:\n\n" + compare.StageHelp("readme") +
+			"\nWith --etcd, the table also shows the goals for multi-group mode, mostly as ratios to etcd, and\n" +
+			"whether they were met. `make binaries` in cmd/tests builds etcd and prints its path.\n" +
+			"\nServers and clients share the machine, so ratios are more reliable than absolute rates.",
 		Args: exactArgs(0),
 	}
 	fs := c.Flags()
-	fs.StringVar(&o.Suite, "suite", "readme", "which suite: "+strings.Join(compare.Suites(), ", "))
-	fs.StringSliceVar(&o.Stages, "stages", nil, "only these stages of it")
+	fs.StringVar(&o.Suite, "suite", "readme", "suite to run: "+strings.Join(compare.Suites(), ", "))
+	fs.StringSliceVar(&o.Stages, "stages", nil, "run only these stages")
 	fs.StringVar(&etcd, "etcd", "", "etcd binary to compare with")
-	fs.StringVar(&before, "before", "", "another build of braid to compare with: whether a change made anything faster")
-	fs.StringSliceVar(&systems, "systems", nil, "which of multi, single, before, etcd (default all; before and etcd if their binaries are given)")
+	fs.StringVar(&before, "before", "", "another build of braid to compare with")
+	fs.StringSliceVar(&systems, "systems", nil, "systems to measure: multi, single, before, etcd (default all; before and etcd if their binaries are given)")
 	fs.IntSliceVar(&o.Nodes, "nodes", []int{3, 1}, "sizes of the clusters")
 	fs.IntVar(&o.Rounds, "rounds", 5, "rounds of each system")
-	fs.Float64Var(&o.Scale, "scale", 1, "scale of times and amounts; 0.1 takes minutes instead of hours")
-	fs.StringVar(&o.Dir, "dir", "", "folder for data, removed afterwards (default: a temporary one)")
-	fs.StringVar(&keep, "keep", "", "JSON file of the table; stages measured before stay in it, so that a table can be made in pieces")
-	fs.StringVar(&plot, "plot", "", "write the ratios to etcd, without it those to a single group, as a picture to this SVG file")
+	fs.Float64Var(&o.Scale, "scale", 1, "factor for durations and data sizes; 0.1 takes minutes instead of hours")
+	fs.StringVar(&o.Dir, "dir", "", "data directory, removed afterwards (default: a temporary one)")
+	fs.StringVar(&keep, "keep", "", "JSON file that accumulates results, so that stages can be run separately")
+	fs.StringVar(&plot, "plot", "", "plot the ratios to etcd (or else to single-group mode) in this SVG file")
 	fs.StringVarP(&output, "write-out", "o", "table", "output format: table, markdown or json")
-	fs.BoolVarP(&quiet, "quiet", "q", false, "print nothing but the table")
+	fs.BoolVarP(&quiet, "quiet", "q", false, "print only the table")
 	c.RunE = func(cmd *cobra.Command, _ []string) (err error) {
 		if output != "table" && output != "json" && output != "markdown" {
 			return &config.UsageError{Msg: fmt.Sprintf("--write-out must be table, markdown or json, not %q", output)}

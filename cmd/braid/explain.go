@@ -14,7 +14,7 @@ import (
 )
 
 func explainCommand(f *clientFlags) *cobra.Command {
-	return &cobra.Command{Use: "explain KEY", Short: "say why the region of a key is where it is, and why it does or does not move", Args: exactArgs(1),
+	return &cobra.Command{Use: "explain KEY", Short: "explain the placement of a key's region, and why it is or is not moving", Args: exactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			keys, err := config.ParseSplitKeys(args[0])
 			if err != nil || len(keys) != 1 {

@@ -129,6 +129,8 @@ func TestExitStatus(t *testing.T) {
 		{"idle", "--max-txn-ops=x", 2, "", `braid: invalid value "x" for flag -max-txn-ops`},
 		{"idle", "--name=a positional", 2, "", `"positional" is not a valid flag`},
 		{"idle", "regoin list", 2, "", "unknown command \"regoin\"; did you mean region?\n"},
+		{"idle", "gateway start --endpoints=x", 2, "", `run "etcd gateway start`},
+		{"idle", "grpc-proxy --help", 2, "", `run "etcd grpc-proxy start`},
 		{"idle", "run", 2, "", `unknown command "run"; a node is started with flags alone`},
 		{"idle", "region list --endpont=x", 2, "", "unknown flag --endpont; did you mean --endpoints?"},
 		{"idle", "restore db --bump-revision=-1", 2, "", "--bump-revision=-1: revisions cannot go back"},

@@ -219,7 +219,7 @@ func announce(lg *zap.Logger, p *config.Parsed, args []string) {
 	v := version.Get()
 	lg.Info("starting braid", append([]zap.Field{
 		zap.String("braid-version", v.Version), zap.String("etcd-version", version.Etcd), zap.String("git-sha", v.Commit),
-		zap.String("go-version", v.Go), zap.String("platform", v.Platform), zap.Strings("args", args),
+		zap.String("go-version", v.Go), zap.String("platform", v.Platform), zap.Strings("args", config.RedactArgs(args)),
 		zap.Duration("timer-slack-in-force", timerSlack()),
 	}, p.Config.Fields()...)...)
 	for _, n := range p.Notices {
@@ -287,22 +287,22 @@ func reraise(sig os.Signal) int {
 // helpText is the text of --help.
 func helpText() string {
 	return strings.TrimSpace(`
-braid runs a node of a key-value store that speaks etcd's v3 API.
+braid runs a node of a key-value store that implements etcd's v3 API.
 
 Usage:
-  braid [flags]                 run a node; without flags a full store on this machine
+  braid [flags]                 run a node; without flags, a single-member cluster
   braid region list|explain|split|merge|transfer|move
-                                see regions, split or merge them, move their leadership or replicas
-  braid store list|drain        list stores, move all replicas off one
-  braid scheduler status|...    see the stores' load, pause and resume automatic placement
-  braid operator list           see what the scheduler is changing
-  braid pd status|transfer      see the placement group, move its leadership
+                                list, split, merge and move regions, or transfer their leadership
+  braid store list|drain        list stores, or move all replicas off one
+  braid scheduler status|...    show the stores' load; pause or resume automatic placement
+  braid operator list           list the scheduler's running operations
+  braid pd status|transfer      show the placement group (PD), or transfer its leadership
   braid pd convert multi-group  convert a running single-group cluster
   braid cluster start|status|add|remove|stop
-                                try out a cluster of several nodes on this machine
-  braid restore FILE            make a data directory from a snapshot of an etcd 3 or of this store
+                                run a local multi-node cluster for experiments
+  braid restore FILE            create a data directory from an etcd or Braid snapshot
   braid recover                 make a one-member cluster from the survivors of a lost quorum
-  braid bench put|get|...       measure a store that speaks etcd's API; bench --help lists the loads
+  braid bench put|get|...       benchmark an etcd-compatible cluster
   braid --version
 
 Every flag can be given as an environment variable (--data-dir is ETCD_DATA_DIR) or as a key of
