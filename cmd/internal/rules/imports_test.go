@@ -78,9 +78,10 @@ var outside = []struct {
 	{"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock", []string{"gateway", "cmd/internal/node"}},
 	{"go.etcd.io/etcd/server/v3/etcdserver/api/v3election", []string{"gateway", "cmd/internal/node"}},
 	{"go.etcd.io/etcd/server/v3/lease/leasepb", []string{"gateway/dbfile", "cmd/internal/restore"}},
-	{"go.etcd.io/etcd/server/v3/auth", []string{"gateway"}},
+	{"go.etcd.io/etcd/server/v3/auth", []string{"gateway", "cmd/internal/etcddir"}},
+	// An import replays etcd's WAL with etcd's own storage, whose metrics stay in a registry that is not served.
 	{"go.etcd.io/etcd/server/v3/etcdserver/api/v3discovery", []string{"cmd/internal/discovery"}},
-	{"go.etcd.io/etcd/server", nil},
+	{"go.etcd.io/etcd/server", []string{"cmd/internal/etcddir"}},
 }
 
 // forbiddenNames say nothing about what is inside.
