@@ -89,6 +89,8 @@ func (v *Version) Tombstone() bool { return v.Version == 0 }
 // ScanOptions narrow a Scan.
 type ScanOptions struct {
 	KeysOnly bool // Value is left nil; the other fields are filled in
+	// LeasesOnly promises only Key, Mod and Lease, which may save reading the value.
+	LeasesOnly bool
 }
 
 // Reader reads applied versions. All methods may be called from any goroutine. Byte slices

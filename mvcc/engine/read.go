@@ -186,6 +186,14 @@ func (r reader) Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, fn
 	var v mvcc.Version
 	it.First()
 	for settle(it, b, at) {
+		if opts.LeasesOnly && attributeOf(it) == attributeUnleased {
+			v = mvcc.Version{}
+			if v.Key, v.Mod, b.unescaped, err = decodeVersionKey(it.Key(), b.unescaped); err != nil || !fn(&v) {
+				break
+			}
+			it.NextPrefix()
+			continue
+		}
 		var enc []byte
 		if enc, err = it.ValueAndErr(); err != nil {
 			break
@@ -217,20 +225,31 @@ func (r reader) Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, fn
 const (
 	attributeAlive     pebble.ShortAttribute = 1
 	attributeTombstone pebble.ShortAttribute = 2
+	// attributeUnleased is alive and has no lease. Releases that do not know it fetch the value.
+	attributeUnleased pebble.ShortAttribute = 3
 )
 
 func valueAttribute(_ []byte, _ int, value []byte) (pebble.ShortAttribute, error) {
 	if isTombstone(value) {
 		return attributeTombstone, nil
 	}
+	if v := (mvcc.Version{}); len(value) > 0 && value[0] == valuePut1 && decodeValue(value, &v) == nil && v.Lease == 0 {
+		return attributeUnleased, nil
+	}
 	return attributeAlive, nil
+}
+
+// attributeOf returns 0 for a value that is stored with its key.
+func attributeOf(it *pebble.Iterator) pebble.ShortAttribute {
+	lazy := it.LazyValue()
+	a, _ := lazy.TryGetShortAttribute()
+	return a
 }
 
 // alive looks at a version's tombstone mark without fetching its value.
 func alive(it *pebble.Iterator) (bool, error) {
-	lazy := it.LazyValue()
-	switch a, _ := lazy.TryGetShortAttribute(); a {
-	case attributeAlive:
+	switch attributeOf(it) {
+	case attributeAlive, attributeUnleased:
 		return true, nil
 	case attributeTombstone:
 		return false, nil
