@@ -76,7 +76,7 @@ func (l *leaseServer) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLi
 		return nil, rpctypes.ErrTooManyRequests
 	}
 	defer l.s.limits.leave(0)
-	rctx, cancel := context.WithTimeout(ctx, l.s.cfg.RequestTimeout)
+	rctx, cancel := router.WithIdleTimeout(ctx, l.s.cfg.RequestTimeout)
 	defer cancel()
 	info, rev, err := l.s.cfg.Leases.TimeToLive(rctx, req.ID, req.Keys)
 	if errors.Is(err, leasesvc.ErrNotFound) {

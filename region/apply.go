@@ -14,6 +14,10 @@ import (
 // batch. It returns true when it stopped at its budget rather than for want of items. What would
 // take long is left to be applied beside the group, where h is nil (detach.go).
 func (r *Replica) apply(h raftstore.Handle) (again bool, err error) {
+	if r.sweep.running() {
+		return false, nil
+	}
+	swept := false
 	start, startItem := r.in.Index(), r.in.Item()
 	stalled := h != nil && r.stalled()
 	var batch mvcc.Batch
@@ -37,7 +41,7 @@ func (r *Replica) apply(h raftstore.Handle) (again bool, err error) {
 			// Not before it is applied next: the orderer's state is written with the position and
 			// its mark is shown to readers, so it must never be ahead of what is applied (D1, I4).
 			own := r.in.window[r.in.head : r.in.head+1]
-			if again = full(own, e.size); again {
+			if again = full(own, e.size) || e.bulk && batch != nil; again {
 				break
 			}
 			if batch == nil && (stalled || r.leave(h, own, e.size)) {
@@ -61,8 +65,20 @@ func (r *Replica) apply(h raftstore.Handle) (again bool, err error) {
 		if again = full(entries, size); again {
 			break
 		}
+		if r.sweep == nil {
+			s, commits, err := r.bulkCommits(h, it, entries)
+			if err != nil {
+				return false, err
+			}
+			if again = s != nil; again {
+				if batch == nil {
+					r.beginSweep(s, it, commits)
+				}
+				break
+			}
+		}
 		if batch == nil {
-			if !r.in.own && (stalled || r.leave(h, entries, size)) {
+			if (!r.in.own || r.sweep != nil) && (stalled || r.leave(h, entries, size)) {
 				return false, r.detachApply(h, entries)
 			}
 			batch = r.cfg.Engine.NewBatch()
@@ -77,6 +93,10 @@ func (r *Replica) apply(h raftstore.Handle) (again bool, err error) {
 		r.in.Applied(it)
 		r.pos.Item, r.pos.Upto, r.pos.UptoTerm, r.pos.Cut = it.N, it.Upto, it.UptoTerm, it.Cut
 		r.pos.Revision, r.pos.Cum, r.pos.Fence = max(r.pos.Revision, it.Last()), it.Cum, max(r.pos.Fence, it.Fence)
+		if swept = r.sweep != nil; swept {
+			r.sweep, r.pos.Sweep, again = nil, nil, true
+			break
+		}
 		if again = r.in.own && r.converted(); again {
 			r.convert()
 			break
@@ -86,7 +106,7 @@ func (r *Replica) apply(h raftstore.Handle) (again bool, err error) {
 		}
 	}
 	if r.in.Index() == start && r.in.Item() == startItem {
-		return false, nil
+		return r.sweep != nil, nil
 	}
 	r.pos.Index, r.pos.Term, r.pos.Sealed = r.in.index, r.in.term, r.in.sealed
 	if batch == nil {
@@ -94,6 +114,10 @@ func (r *Replica) apply(h raftstore.Handle) (again bool, err error) {
 	}
 	if err := r.writePosition(batch); err != nil {
 		return false, err
+	}
+	if f := r.cfg.Observer.Swept; swept && f != nil && !r.cfg.Mutants.SweepUnannounced {
+		r.events = nil
+		f(&r.pos)
 	}
 	r.applied(h)
 	return again, nil
@@ -160,7 +184,8 @@ func (r *Replica) entryEffects() (n int) {
 
 // writePosition puts the position into batch and commits it.
 func (r *Replica) writePosition(batch mvcc.Batch) error {
-	if r.in.own && r.cfg.Meta != nil && !r.cfg.Mutants.PositionNoMeta {
+	// During a sweep the orderer is one item ahead of the position.
+	if r.in.own && r.sweep == nil && r.cfg.Meta != nil && !r.cfg.Mutants.PositionNoMeta {
 		r.pos.Meta = r.cfg.Meta.AppendState(nil)
 	}
 	r.posBytes = r.pos.Append(r.posBytes[:0])
@@ -297,6 +322,9 @@ func (r *Replica) putEffects(batch mvcc.Batch, effects []regionpb.Effect, subs [
 	}
 	for i := range effects {
 		f := &effects[i]
+		if f.Bulk() {
+			continue // the sweep wrote it
+		}
 		v := mvcc.Version{Key: f.Key, Mod: rev, Sub: int64(i)}
 		if subs != nil {
 			v.Sub = subs[i]

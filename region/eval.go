@@ -335,6 +335,7 @@ func (e *evaluator) each(key, end []byte, at mvcc.Revision, keysOnly bool, fn fu
 	}
 	err := e.r.Scan(s, at, mvcc.ScanOptions{KeysOnly: keysOnly}, func(v *mvcc.Version) bool {
 		before(v.Key)
+		e.left -= len(v.Key) >> 10
 		if full || !e.visit(v.Value) {
 			full = true
 			return false

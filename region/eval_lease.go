@@ -146,6 +146,9 @@ func (r *Replica) evaluate(c *command, w *Write) (verdict, error) {
 	} else {
 		v, err = r.ev.run(c, w.Txn)
 	}
+	if v == evaluated && err == nil && w.Txn != nil && c.bytes > w.size+r.lim.BulkBytes && r.bulkEnabled() {
+		c.fault, v = regionpb.ErrorOf(regionpb.Large), refusal
+	}
 	if v == evaluated && err == nil && c.bytes > r.lim.CommandBytesMax && c.changes() > r.lim.CommandBytesMax {
 		c.fault, v = regionpb.ErrorOf(regionpb.TooLarge), refusal
 	}
@@ -275,8 +278,8 @@ func (e *evaluator) attached(ids []int64, detaching bool, most, bytesMax int) []
 			n := len(room)
 			room = append(room, key...)
 			list = append(list, regionpb.Attachment{Lease: lease, Key: room[n:len(room):len(room)]})
+			size += len(key)
 		}
-		size += len(key)
 		return len(list) < most && size <= bytesMax
 	}); err != nil {
 		e.err = err
@@ -382,13 +385,19 @@ func (e *evaluator) revoke(l *regionpb.LeaseCommand) (verdict, error) {
 		cmd.fault = regionpb.ErrorOf(regionpb.LeaseNotFound)
 		return evaluated, e.err
 	}
-	most := math.MaxInt
+	most, bytesMax := math.MaxInt, math.MaxInt
 	if e.whole && len(ids) > 1 {
 		return refuse(regionpb.TooLarge) // a command of one lease may take its time
 	} else if !e.whole {
 		most = max(e.left, 0) + 1
+		bytesMax = most << 10
 	}
-	keys := e.attached(ids, false, most, math.MaxInt)
+	keys := e.attached(ids, false, most, bytesMax)
+	for i := range keys {
+		if !e.visit(keys[i].Key) {
+			return exhausted, nil
+		}
+	}
 	if l.Only && slices.ContainsFunc(keys, func(a regionpb.Attachment) bool {
 		_, named := slices.BinarySearchFunc(l.Keys, a.Key, bytes.Compare)
 		return !named
@@ -398,9 +407,6 @@ func (e *evaluator) revoke(l *regionpb.LeaseCommand) (verdict, error) {
 	own := revision{num: &cmd.num}
 	cmd.effects = make([]regionpb.Effect, 0, len(keys))
 	for i := range keys {
-		if !e.visit(nil) {
-			return exhausted, nil
-		}
 		e.write(regionpb.Effect{Key: keys[i].Key, Delete: true, Detach: keys[i].Lease}, pending{mod: own})
 	}
 	// Neighbours one after the other, which is the quickest way to write them.
@@ -526,25 +532,46 @@ func leaseLocks(l *regionpb.LeaseCommand) []regionpb.LockSpan {
 // withKeys adds to locks that end leases the keys that are attached to them now, and returns those as well:
 // nobody may detach or change them once the lock is granted, and nobody can attach more. Whoever holds the
 // lock acts on applied state, so a key that is being detached counts, until that is applied: its pending
-// version makes the lock wait. It is false when the keys have more than bytesMax bytes, and some are left out.
-func (e *evaluator) withKeys(spans []regionpb.LockSpan, bytesMax int) ([]regionpb.LockSpan, []regionpb.Attachment, bool) {
+// version makes the lock wait. From level 2, too many keys are replaced by a lock on all keys (T8). At level 1
+// the result is false when the keys have more than bytesMax bytes, and some are left out.
+func (r *Replica) withKeys(spans []regionpb.LockSpan, bytesMax int) ([]regionpb.LockSpan, []regionpb.Attachment, bool) {
 	var ids []int64
 	for i := range spans {
 		if spans[i].Lease != 0 && spans[i].Exclusive {
 			ids = append(ids, spans[i].Lease)
 		}
 	}
-	if len(ids) == 0 {
+	if len(ids) == 0 || escalated(spans) {
 		return slices.Clip(spans), nil, true
 	}
-	keys := e.attached(ids, true, math.MaxInt, bytesMax)
+	most, bulk := math.MaxInt, r.bulkEnabled()
+	if bulk {
+		most, bytesMax = r.lim.BulkKeys*min(len(ids), leasesCountedMax)+1, r.lim.BulkBytes
+	}
+	keys := r.ev.attached(ids, true, most, bytesMax)
 	out := append(make([]regionpb.LockSpan, 0, len(spans)+len(keys)), spans...)
 	size := 0
 	for i := range keys {
 		out = append(out, regionpb.LockSpan{Span: mvcc.Key(keys[i].Key), Exclusive: true})
 		size += len(keys[i].Key)
 	}
+	if bulk && (len(keys) >= most || size > bytesMax) {
+		all := regionpb.LockSpan{Exclusive: true}
+		if r.cfg.Mutants.NoLockEscalation {
+			all.Span.End = []byte{0}
+		}
+		return append(slices.Clip(spans), all), nil, true
+	}
 	return out, keys, size <= bytesMax
+}
+
+// leasesCountedMax is how many leases of one lock add to the keys that it may list.
+const leasesCountedMax = 8
+
+// escalated reports whether withKeys has added the lock on all keys. No key is empty.
+func escalated(spans []regionpb.LockSpan) bool {
+	n := len(spans)
+	return n > 1 && spans[0].Lease != 0 && spans[0].Exclusive && spans[n-1].Lease == 0 && len(spans[n-1].Span.Start) == 0
 }
 
 // granted is the answer to whoever got a lock. If it ends leases, all of them that is applied here goes with
@@ -569,7 +596,7 @@ func (r *Replica) granted(l *lock) regionpb.LockGrant {
 		}
 		return g
 	}
-	if len(list)+len(keys) > r.lim.ReadKeysMax {
+	if len(list)+len(keys) > r.lim.ReadKeysMax || escalated(l.spans) {
 		return g
 	}
 	size := 0

@@ -286,7 +286,8 @@ func (r *Replica) publish() {
 			s.Locks++
 		}
 	}
-	r.mu.busy = len(r.queue) > 0 || !r.inflight.empty() || len(r.mu.reads) > 0 || !r.readIdx.empty() ||
+	s.Pinned = r.locks.pinned()
+	r.mu.busy = r.sweep != nil || len(r.queue) > 0 || !r.inflight.empty() || len(r.mu.reads) > 0 || !r.readIdx.empty() ||
 		(r.role.Leading && (!r.locks.empty() || len(r.txns) > 0 || len(r.pos.Prepared) > 0)) ||
 		(r.role.Leading && !r.in.own && r.sealed < r.pos.Item)
 	r.mu.Unlock()

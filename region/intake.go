@@ -56,6 +56,7 @@ type entryInfo struct {
 	void        bool // its header names another place (E1); it consumes nothing
 	meta        bool
 	resolves    bool // it has an effect of CreateResolve
+	bulk        bool // it prepares a bulk effect
 	facts       []pdpb.Fact
 	peers       *pdpb.Descriptor // after it, if it is a configuration change
 }
@@ -156,7 +157,7 @@ func (in *Intake) summarise(e *raftpb.Entry) (entryInfo, error) {
 	info.silent = s.Silent() && !in.mut.SealPing
 	info.meta = s.Meta
 	if !s.Meta {
-		info.fence, info.resolves = s.Fence, s.Resolves
+		info.fence, info.resolves, info.bulk = s.Fence, s.Resolves, s.Bulk
 		info.void = (s.Term != info.term || s.Index != info.index) && !in.mut.Forward
 		if !info.void {
 			info.count = s.Count

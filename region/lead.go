@@ -163,6 +163,12 @@ func (r *Replica) proposeEntry(h raftstore.Handle) (bool, error) {
 			wantCut = max(wantCut, w.Cut)
 			continue
 		}
+		if w.long && r.bulkEnabled() {
+			refused = append(refused, func() { w.Reply(nil, regionpb.ErrorOf(regionpb.Large)) })
+			done++
+			sizes += w.size
+			continue
+		}
 		if w.long {
 			if w.undecidedAt == r.pos.Index {
 				blocked.add(w.Txn) // E4, as below

@@ -17,7 +17,8 @@ type Limits struct {
 	EntryBytesMax    int
 	// CommandBytesMax bounds what one command changes: a larger one is refused for good (TooLarge), since
 	// its entry would fit into no message to a follower, and nothing after it would ever be committed.
-	// Below the transport's 256 MiB by more than the rest of an entry.
+	// Below the transport's 256 MiB by more than the rest of an entry. From level 2 it also replaces
+	// PrepareBytesMax, and only a request of about that size reaches it.
 	CommandBytesMax int
 	// PipelineCommandsMin is how many commands must wait for a leader to propose an entry while an
 	// earlier one is not applied. Fewer wait for that: the rounds under way, of the region and of the
@@ -25,7 +26,8 @@ type Limits struct {
 	// what they carry.
 	PipelineCommandsMin int
 	// TurnKeysMax bounds the keys that evaluation looks at in one call of Work, a kilobyte of value
-	// counting as one more; a command that alone needs more is evaluated beside the group.
+	// counting as one more; a command that alone needs more is refused as Large, or at level 1
+	// evaluated beside the group.
 	TurnKeysMax int
 	// TurnBytesMax is the size of an item that is applied beside the group.
 	TurnBytesMax int
@@ -68,6 +70,10 @@ type Limits struct {
 	// ReadBytesMax, ReadKeysMax bound one reply to a read.
 	ReadBytesMax int
 	ReadKeysMax  int
+	// BulkKeys and BulkBytes bound a batch of a sweep (T9), and the keys of a lease that are locked one by one (T8).
+	// A transaction whose effects and response exceed its request by BulkBytes is refused as Large.
+	BulkKeys  int
+	BulkBytes int
 }
 
 // DefaultLimits is for production, TinyLimits makes every limit bite in tests.
@@ -79,7 +85,7 @@ var (
 		PipelineCommandsMin: 128, TurnKeysMax: 16 << 10, TurnBytesMax: 1 << 20, ProposalsMax: 8, SealsMax: 64, SealDelayTicks: 3,
 		ApplyBytesMax: 4 << 20, WindowBytesMax: 32 << 20, ItemsMax: 64 << 10,
 		LocksMax: 4096, LockTicksMax: 30, LockWaitTicksMax: 50, AbortTicks: 20, StandBackTicks: 3, SplitWaitTicks: 5, PrepareBytesMax: 64 << 20, PreparedBytesMax: 64 << 20,
-		ReadBytesMax: 4 << 20, ReadKeysMax: 100_000,
+		ReadBytesMax: 4 << 20, ReadKeysMax: 100_000, BulkKeys: 2048, BulkBytes: 4 << 20,
 	}
 	TinyLimits = Limits{
 		QueueCountMax: 8, QueueBytesMax: 4 << 10,
@@ -104,7 +110,7 @@ func (l Limits) withDefaults() Limits {
 		{&l.ApplyBytesMax, &d.ApplyBytesMax}, {&l.WindowBytesMax, &d.WindowBytesMax}, {&l.ItemsMax, &d.ItemsMax},
 		{&l.LocksMax, &d.LocksMax}, {&l.LockTicksMax, &d.LockTicksMax}, {&l.LockWaitTicksMax, &d.LockWaitTicksMax},
 		{&l.AbortTicks, &d.AbortTicks}, {&l.StandBackTicks, &d.StandBackTicks}, {&l.SplitWaitTicks, &d.SplitWaitTicks}, {&l.PrepareBytesMax, &d.PrepareBytesMax}, {&l.PreparedBytesMax, &d.PreparedBytesMax},
-		{&l.ReadBytesMax, &d.ReadBytesMax}, {&l.ReadKeysMax, &d.ReadKeysMax},
+		{&l.ReadBytesMax, &d.ReadBytesMax}, {&l.ReadKeysMax, &d.ReadKeysMax}, {&l.BulkKeys, &d.BulkKeys}, {&l.BulkBytes, &d.BulkBytes},
 	} {
 		if *f.v == 0 {
 			*f.v = *f.def

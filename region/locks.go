@@ -59,6 +59,7 @@ type lock struct {
 	since   int        // the owner's clock when it was asked for
 	heads   bool       // the grant is to say what single keys are
 	now     bool       // refused rather than made to wait for others
+	renewed bool       // its attempt is a long one (T10)
 	fence   pdpb.Fence // under which it was permitted
 	refused regionpb.Code
 	reply   func(regionpb.LockGrant, error)
@@ -182,6 +183,9 @@ func (t *lockTable) grant(rules grantRules) (granted, refused []*lock) {
 		if !others {
 			spans, keys, fits = rules.withKeys(spans)
 			others = len(spans) > len(w.spans) && t.inFront(spans[len(w.spans):], older) || rules.goesFirst(spans, i)
+			if len(spans) > len(w.spans) && escalated(spans) {
+				w.spans, w.set = spans, newSpanSet(spans) // so that writes yield to it while it waits
+			}
 		}
 		if !fits || others && w.now {
 			w.refused = regionpb.LockBusy
@@ -239,6 +243,18 @@ func (t *lockTable) inFront(spans []regionpb.LockSpan, n int) bool {
 // release ends a lock that is held.
 func (t *lockTable) release(attempt pdpb.AttemptID) {
 	t.held = slices.DeleteFunc(t.held, func(l *lock) bool { return l.attempt == attempt })
+}
+
+// renew restarts the lifetime of a granted lock.
+func (t *lockTable) renew(attempt pdpb.AttemptID) {
+	if l := t.find(attempt); l != nil && l.state == lockGranted {
+		l.ticks, l.renewed = 0, true
+	}
+}
+
+// pinned reports whether a long attempt holds a lock that would end with the term.
+func (t *lockTable) pinned() bool {
+	return slices.ContainsFunc(t.held, func(l *lock) bool { return l.renewed && l.state == lockGranted })
 }
 
 // cancel takes back a request that waits.

@@ -66,7 +66,7 @@ func (r *Replica) servePeers(h raftstore.Handle) {
 	freezing := slices.ContainsFunc(r.locks.held, func(l *lock) bool { return l.freeze != nil })
 	r.peers.Work(h, reconfig.State{
 		Descriptor: &r.pos.Descriptor, Applied: r.pos.Index, SplitIndex: r.splitIndex, Frozen: Frozen(&r.pos),
-		Busy: freezing || splitting || r.in.shared, // shared fsync needs this store to be the only replica (N6)
+		Busy: freezing || splitting || r.locks.pinned() || r.in.shared, // shared fsync needs this store to be the only replica (N6)
 	})
 }
 

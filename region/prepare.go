@@ -57,6 +57,7 @@ type txnRequest struct {
 	lock    *Lock
 	prepare *Prepare
 	release pdpb.AttemptID
+	renew   pdpb.AttemptID
 	down    raftid.StoreID
 }
 
@@ -81,6 +82,9 @@ func (r *Replica) Prepare(p *Prepare) { r.enqueue(txnRequest{prepare: p}) }
 
 // Release gives up an attempt's lock, unless it is used for a prepare already. Any goroutine.
 func (r *Replica) Release(attempt pdpb.AttemptID) { r.enqueue(txnRequest{release: attempt}) }
+
+// Renew restarts the lifetime of an attempt's lock, if it is still granted (T10). Any goroutine.
+func (r *Replica) Renew(attempt pdpb.AttemptID) { r.enqueue(txnRequest{renew: attempt}) }
 
 // OwnerDown ends every lock whose coordinator ran on a store that fell silent, unless it is used for
 // a prepare already; for what is prepared it asks pd for an abort. A coordinator that is alive after
@@ -168,6 +172,8 @@ func (r *Replica) serveTxns(h raftstore.Handle, ticks int) {
 			r.takeSplit(h, q.split)
 		case q.freeze != nil:
 			r.takeFreeze(q.freeze)
+		case q.renew != 0:
+			r.locks.renew(q.renew)
 		case q.down != 0:
 			r.ownerDown(q.down)
 		default:
@@ -186,7 +192,7 @@ func (r *Replica) serveTxns(h raftstore.Handle, ticks int) {
 	}
 	// Keys of which the bytes alone are more than a prepare may have need not all be looked up.
 	withKeys := func(spans []regionpb.LockSpan) ([]regionpb.LockSpan, []regionpb.Attachment, bool) {
-		return r.ev.withKeys(spans, r.lim.PrepareBytesMax)
+		return r.withKeys(spans, r.lim.PrepareBytesMax)
 	}
 	fence := r.fence
 	if r.cfg.Mutants.NoLockFenceCheck {
@@ -326,7 +332,7 @@ func (r *Replica) blocked(w *Write) bool {
 	}
 	if w.Lease != nil && w.Lease.Op == regionpb.LeaseRevoke {
 		// Which keys it deletes may change while it waits.
-		spans, _, _ = r.ev.withKeys(spans, math.MaxInt)
+		spans, _, _ = r.withKeys(spans, math.MaxInt)
 	}
 	return r.locks.inFront(spans, r.waitersBefore(w))
 }
@@ -355,8 +361,8 @@ func (r *Replica) proposePrepares(h raftstore.Handle, list []*Prepare) (taken in
 			break
 		}
 		taken++
-		l := r.locks.find(q.Request.Attempt)
-		if r.cfg.Mutants.NoLockCheck && (l == nil || l.id != q.Request.Lock) {
+		l := r.locks.find(cmp.Or(q.Request.LockedAs, q.Request.Attempt))
+		if m := &r.cfg.Mutants; (m.NoLockCheck || m.RenameAnyLock && q.Request.LockedAs != 0) && (l == nil || l.id != q.Request.Lock) {
 			l = &lock{attempt: q.Request.Attempt, id: q.Request.Lock, state: lockGranted}
 		}
 		// T1: what the coordinator read is what is here only if the lock was held all the time.
@@ -364,10 +370,11 @@ func (r *Replica) proposePrepares(h raftstore.Handle, list []*Prepare) (taken in
 			q.Reply(0, regionpb.ErrorOf(regionpb.LockLost))
 			continue
 		}
+		l.attempt = q.Request.Attempt
 		x := regionpb.Prepared{Attempt: l.attempt, Participants: q.Request.Participants, Locks: l.spans,
 			Effects: q.Request.Effects, Subs: q.Request.Subs, Records: q.Request.Records}
 		size, refusal := len(x.Encoded()), regionpb.Code(0)
-		if size > r.lim.PrepareBytesMax {
+		if size > r.lim.PrepareBytesMax && (size > r.lim.CommandBytesMax || !r.bulkEnabled()) {
 			refusal = regionpb.TooLarge
 		} else if bytesPrepared+bytes+size > r.lim.PreparedBytesMax && bytesPrepared+bytes > 0 {
 			refusal = regionpb.TooManyRequests
@@ -457,6 +464,11 @@ func (r *Replica) applyDecisions(batch mvcc.Batch, it *pdpb.Item) (bytes int, er
 			}
 		}
 		if f := r.cfg.Observer.Decided; f != nil {
+			if d.Commit && p.Bulk() {
+				if p, err = r.expanded(&p, d.Rev); err != nil {
+					return 0, err
+				}
+			}
 			f(it, &p, d)
 		}
 		next := make([]regionpb.Prepared, 0, len(r.pos.Prepared)-1)

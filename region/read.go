@@ -178,7 +178,7 @@ func (r *Replica) readNow(req *regionpb.ReadRequest) (*regionpb.ReadResponse, er
 // readAt reads applied state at rev; whole is the region's span.
 func (r *Replica) readAt(req *regionpb.ReadRequest, whole mvcc.Span, rev mvcc.Revision) (*regionpb.ReadResponse, error) {
 	if req.Leases || req.Lease != 0 || len(req.Of) > 0 {
-		return r.readLeases(req, rev)
+		return r.readLeases(req)
 	}
 	resp := &regionpb.ReadResponse{}
 	if req.CountOnly {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -13,7 +14,7 @@ import (
 
 // readLeases reads records of leases from applied state, they have no revision; or the keys that were
 // attached to a lease at a revision.
-func (r *Replica) readLeases(req *regionpb.ReadRequest, rev mvcc.Revision) (*regionpb.ReadResponse, error) {
+func (r *Replica) readLeases(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
 	resp := &regionpb.ReadResponse{}
 	bytesMax := int64(r.lim.ReadBytesMax)
 	if req.MaxBytes > 0 {
@@ -54,7 +55,7 @@ func (r *Replica) readLeases(req *regionpb.ReadRequest, rev mvcc.Revision) (*reg
 	default:
 		var keys [][]byte
 		var resume []byte
-		keys, resume, err = r.attachedAt(req.Lease, req.Span, rev)
+		keys, resume, err = r.attachedAt(req.Lease, req.Span, req.Rev, bytesMax)
 		for i := range keys {
 			if !take(keys[i], keys[i], nil) {
 				break
@@ -130,26 +131,37 @@ func (r *Replica) readLeasesOf(req *regionpb.ReadRequest, bytesMax int64) (*regi
 // attachedAt returns keys of a span that were attached to a lease at a revision, in order, and where
 // it stopped, if it did before the end. The engine's index says what is attached now; what has changed
 // since the revision is looked up in history, so that regions that are read one after another, while
-// keys move between leases, together show one revision.
-func (r *Replica) attachedAt(lease int64, span mvcc.Span, rev mvcc.Revision) (keys [][]byte, resume []byte, err error) {
+// keys move between leases, together show one revision. Without a revision, the index is enough.
+func (r *Replica) attachedAt(lease int64, span mvcc.Span, rev mvcc.Revision, bytesMax int64) (keys [][]byte, resume []byte, err error) {
 	err = r.cfg.Engine.Attached([]int64{lease}, span, func(_ int64, key []byte) bool {
-		if len(keys) == r.lim.ReadKeysMax {
+		if len(keys) == r.lim.ReadKeysMax || bytesMax <= 0 {
 			resume = bytes.Clone(key)
 			span.End = resume
 			return false
 		}
-		keys = append(keys, bytes.Clone(key))
+		keys, bytesMax = append(keys, bytes.Clone(key)), bytesMax-int64(len(key)+32)
 		return true
 	})
+	if rev <= 0 {
+		return keys, resume, err
+	}
 	if err != nil || r.Applied().Floor > rev {
 		return nil, nil, err // the caller finds that the revision is compacted
 	}
 	// After the index, so that nothing is missed of what it shows.
 	var changed [][]byte
-	if err = r.cfg.Engine.Events(context.Background(), rev+1, mvcc.Latest, span, func(v *mvcc.Version) error {
+	size := 0
+	err = r.cfg.Engine.Events(context.Background(), rev+1, mvcc.Latest, span, func(v *mvcc.Version) error {
+		if size += len(v.Key) + 32; size > r.lim.BulkBytes {
+			return errManyChanges
+		}
 		changed = append(changed, bytes.Clone(v.Key))
 		return nil
-	}); err != nil || len(changed) == 0 {
+	})
+	if errors.Is(err, errManyChanges) {
+		return r.scanAttached(lease, span, rev, resume)
+	}
+	if err != nil || len(changed) == 0 {
 		return keys, resume, err
 	}
 	slices.SortFunc(changed, bytes.Compare)
@@ -169,4 +181,20 @@ func (r *Replica) attachedAt(lease int64, span mvcc.Span, rev mvcc.Revision) (ke
 	}
 	slices.SortFunc(keys, bytes.Compare)
 	return keys, resume, nil
+}
+
+// scanAttached is attachedAt without the index, for when much has changed. next is where the page after span begins.
+func (r *Replica) scanAttached(lease int64, span mvcc.Span, rev mvcc.Revision, next []byte) (keys [][]byte, resume []byte, err error) {
+	size := 0
+	err = r.cfg.Engine.Scan(span, rev, mvcc.ScanOptions{LeasesOnly: true}, func(v *mvcc.Version) bool {
+		if size >= r.lim.ReadBytesMax {
+			next = bytes.Clone(v.Key)
+			return false
+		}
+		if v.Lease == lease {
+			keys, size = append(keys, bytes.Clone(v.Key)), size+len(v.Key)+32
+		}
+		return true
+	})
+	return keys, next, err
 }

@@ -105,7 +105,8 @@ type Observer struct {
 	// Applied is called for each entry at its place in the order. rev is the last revision given
 	// out before the entry, void says that it has no effect (E1, F2).
 	Applied func(index, term uint64, item *pdpb.Item, e *regionpb.Entry, rev mvcc.Revision, void bool)
-	// Decided is called for each decision at its place, before p leaves the prepared set.
+	// Decided is called for each decision at its place, before p leaves the prepared set. The bulk effects
+	// of a commit are expanded for it, which takes memory for each key.
 	Decided func(item *pdpb.Item, p *regionpb.Prepared, d pdpb.Decision)
 	// Position is called after each batch.
 	Position func(p *Position)
@@ -125,6 +126,11 @@ type Observer struct {
 	// Installed is called when a snapshot has replaced the state, before Applied moves: the events
 	// up to its revision were not all fed (W3).
 	Installed func(p *Position)
+	// Swept replaces the events of an item with bulk effects, which must be read from history (T9). It is called
+	// before Applied moves.
+	Swept func(p *Position)
+	// Mismatch is called when a bulk effect does not match this replica's state: some replica is damaged.
+	Mismatch func(error)
 }
 
 // Mutants drop one rule each, on purpose, so that tests can show that its absence is noticed.
@@ -164,6 +170,12 @@ type Mutants struct {
 	LeaseAttachFirst bool // L3: keys are attached before the region is registered
 	TruncApplied     bool // D6: truncate to the applied position instead of the flushed one
 	NoOwnerRecheck   bool // X4: a read checks ownership only before it starts
+
+	NoLockEscalation   bool // T8: the keys of a large lease are not locked
+	SweepFromStart     bool // T9: an interrupted sweep ignores its cursor
+	SweepResolvesEarly bool // T9: a revision is readable during its sweep
+	SweepUnannounced   bool // T9: watchers are not sent to history
+	RenameAnyLock      bool // T10: a prepare under a new id needs no lock
 
 	DropSeed     bool // V3: the position of the conversion lacks pd's first state
 	LateCommands bool // V3: commands of the placement machine take effect after the conversion
@@ -247,6 +259,8 @@ type Config struct {
 	// repeatedly until that happens and must not block. Optional: without it, a configuration change
 	// after a split waits for the engine's next flush.
 	Flush func()
+	// Level returns the format level of the cluster; nil means level 1. It must not block.
+	Level func() pdpb.Level
 	// Limits; zero fields mean DefaultLimits.
 	Limits Limits
 	// SharedFsync: this store is the only voter of the region and of pd and their logs share one

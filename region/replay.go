@@ -62,6 +62,7 @@ func (p Replay) Run(ctx context.Context) (reached Position, children []Position,
 	for again := true; again && err == nil && !r.converted(); {
 		if err = ctx.Err(); err == nil {
 			again, err = r.apply(h)
+			r.scheduleSweep(0)
 		}
 		if f := r.detach; f != nil && err == nil {
 			r.detach, again = nil, true

@@ -51,6 +51,7 @@ type Replica struct {
 	held     *heldProposal
 	detach   func()       // what this call of Work leaves to be done beside the group (detach.go)
 	long     *longCommand // what was evaluated there
+	sweep    *sweep       // of the next item, until that is applied
 	born     *Position    // of the region that the batch being applied has split off
 
 	peers      *reconfig.Driver
@@ -112,13 +113,15 @@ type Stats struct {
 	Void         uint64 // commands void by fence or header
 	Writes       uint64 // revisions applied here, those of transactions over several regions included
 	Crossed      uint64 // of them, of transactions over several regions
+	Swept        uint64 // keys written for bulk effects
 	Queued       int
 	Inflight     int // entries
 	InflightSize int // bytes
 	OverlayKeys  int
-	Window       int // entries that wait for their item
-	Locks        int // attempts over several regions that hold, wait for or are asking for locks here
-	Prepared     int // of them, prepared
+	Window       int  // entries that wait for their item
+	Locks        int  // attempts over several regions that hold, wait for or are asking for locks here
+	Prepared     int  // of them, prepared
+	Pinned       bool // a long attempt would have to start over if the leader changed (T10)
 
 	// Log indexes through which the replica holds order items, and has applied. Both pass entries that need no item.
 	OrderedIndex, AppliedIndex uint64
@@ -150,7 +153,7 @@ func NewReplica(cfg Config) (*Replica, error) {
 
 // adopt makes p the applied position: at start and after a snapshot.
 func (r *Replica) adopt(p Position) error {
-	r.pos, r.splitIndex = p, p.Index
+	r.pos, r.splitIndex, r.sweep = p, p.Index, nil
 	r.publishLeader()
 	r.in.Reset(&p)
 	r.ov.reset()
@@ -253,6 +256,7 @@ func (r *Replica) Work(h raftstore.Handle) (again bool) {
 		again = again || more
 	}
 	if err == nil {
+		r.scheduleSweep(in.ticks)
 		r.servePeers(h)
 		r.serveReadIndex(h, in.ticks)
 		r.truncate(h, in.durable)

@@ -16,7 +16,7 @@ import (
 // nextOwn is the committed entry that is to be ordered next; nil when there is none, or when pd
 // orders.
 func (r *Replica) nextOwn() *entryInfo {
-	if !r.in.own || r.in.head == len(r.in.window) {
+	if !r.in.own || r.in.head == len(r.in.window) || r.sweep != nil {
 		return nil
 	}
 	e := &r.in.window[r.in.head]
@@ -32,15 +32,12 @@ func (r *Replica) orderOwn(e *entryInfo) error {
 	if e.unstamped() {
 		stamp = r.pos.Fence
 	}
-	var facts []pdpb.Fact
-	if e.peers != nil {
-		facts = e.facts
-	}
+
 	it := r.cfg.Orderer.OrderCommitted(pdpb.Report{
 		Region: r.id, Incarnation: r.in.desc.Incarnation,
 		From: r.in.upto, Upto: e.index, UptoTerm: e.term, Cum: r.in.cum + e.count,
 		Runs:  []pdpb.Run{{Index: e.index, Stamp: stamp, Cum: r.in.cum + e.count}},
-		Facts: facts,
+		Facts: e.facts, // a prepare has no other participant, so this cut decides it
 		// Nobody keeps items for this group, so nothing needs a seal.
 		Sealed: r.in.item,
 	})

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"sync"
@@ -60,6 +61,8 @@ const (
 	// share of its keys, counting anew is cheaper.
 	eventsMin   = 1024
 	eventsShare = 4
+	// revisionEventsMax is the size of a revision from which counting anew is cheaper too.
+	revisionEventsMax = 32 << 10
 )
 
 // NewTallies returns the tallies of a store. One has up to a thousand buckets, each with its first key, of
@@ -150,7 +153,7 @@ func (t *tally) count(s tallied, span mvcc.Span, rev mvcc.Revision) (int64, erro
 		if err := t.advance(s, rev); err != nil || s.floor() > from {
 			t.buckets = buckets{}
 			t.mu.Unlock()
-			if err != nil {
+			if err != nil && !errors.Is(err, errManyChanges) {
 				return 0, err
 			}
 			return t.walk(s, span, rev)
@@ -168,6 +171,9 @@ func (t *tally) count(s tallied, span mvcc.Span, rev mvcc.Revision) (int64, erro
 	}
 	if rev < at {
 		err := s.changes(rev, at, span, func(_ []byte, d int64) { n -= d })
+		if errors.Is(err, errManyChanges) {
+			return t.walk(s, span, rev)
+		}
 		return n, err
 	}
 	return n, nil
@@ -197,7 +203,7 @@ func (b *buckets) covers(s tallied, rev mvcc.Revision) bool {
 // makeBuckets counts the keys of a region at rev.
 func makeBuckets(s tallied, rev mvcc.Revision, o TallyOptions) (buckets, error) {
 	b := buckets{at: rev, span: s.whole, size: o.BucketKeys, most: o.BucketsMax, starts: [][]byte{s.whole.Start}, keys: []int64{0}}
-	err := s.Scan(s.whole, rev, mvcc.ScanOptions{KeysOnly: true}, func(v *mvcc.Version) bool {
+	err := s.Scan(s.whole, rev, mvcc.ScanOptions{LeasesOnly: true}, func(v *mvcc.Version) bool {
 		last := len(b.keys) - 1
 		if b.keys[last] >= b.size {
 			if len(b.keys) >= b.most {
@@ -303,10 +309,16 @@ func (b *buckets) sum(span mvcc.Span) (n int64, rest []mvcc.Span) {
 	return n, rest
 }
 
+// errManyChanges ends a walk of the revision index where reading the keys themselves is cheaper.
+var errManyChanges = errors.New("region: too many changes")
+
 // changes calls fn for every key of a span that was created (1) or deleted (-1) after one revision and not
 // after another. A key that its transaction deleted and created again is neither.
 func (s *tallied) changes(after, through mvcc.Revision, span mvcc.Span, fn func(key []byte, d int64)) error {
 	return s.Events(context.Background(), after+1, through, span, func(v *mvcc.Version) error {
+		if v.Sub > revisionEventsMax {
+			return errManyChanges
+		}
 		if v.Version > 1 {
 			return nil
 		}

@@ -11,6 +11,7 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
+	"braid/router/budget"
 	"braid/router/txn"
 )
 
@@ -169,8 +170,9 @@ func (j *txnJob) participants(_ context.Context, regions []pdpb.Descriptor) ([]p
 	return parts, err
 }
 
-func (j *txnJob) evaluate(ctx context.Context, p point, _ []participant) (outcome, error) {
-	e, err := j.r.evaluate(ctx, p, j.req, j.homes)
+func (j *txnJob) evaluate(ctx context.Context, p point, parts []participant) (outcome, error) {
+	budget.From(ctx).Reset()
+	e, err := j.r.evaluate(ctx, p, j.req, j.homes, parts)
 	if err != nil {
 		errors.As(err, &j.missing)
 		return outcome{}, err
@@ -235,18 +237,22 @@ func (r *Router) attempts(ctx context.Context, j job) (*pb.TxnResponse, error) {
 	var age pdpb.AttemptID
 	fresh, eager := false, true
 	var fence pdpb.Fence
+	keeper, furthest := &lockKeeper{r: r}, 0
 	for b := r.backoff(); ; {
-		a := &attempt{r: r, job: j, eager: eager}
+		a := &attempt{r: r, job: j, eager: eager, keeper: keeper}
 		var err error
 		if a.fence, err = r.permitted(ctx, fence); err != nil {
 			return nil, err
 		}
-		resp, err := a.run(ctx, age, fresh)
+		resp, err := a.run(ctx, age, fresh, &furthest)
 		if err == nil || !a.again || codeOf(err) == regionpb.LeaseTermOver {
 			return resp, err
 		}
 		if age == 0 {
-			age = a.id // what was tried first goes first, else a large transaction would starve
+			age = a.lockID // what was tried first goes first, else a large transaction would starve
+		}
+		if len(a.parts) >= manyRegions && r.bulkEnabled() {
+			keeper.long.Store(true)
 		}
 		if codeOf(err) == regionpb.LockBusy {
 			eager = false
@@ -276,8 +282,11 @@ type attempt struct {
 	r      *Router
 	job    job
 	eager  bool
-	id     pdpb.AttemptID
-	fence  pdpb.Fence // under which it is permitted
+	keeper *lockKeeper
+	lockID pdpb.AttemptID  // under which it locks
+	id     pdpb.AttemptID  // under which it prepares: the same, unless it is long (T10)
+	ids    []pdpb.RegionID // of the participants, ascending, once evaluated
+	fence  pdpb.Fence      // under which it is permitted
 	parts  []participant
 	c      *txn.Coordinator
 	grants []regionpb.LockGrant // of each participant, once locked
@@ -288,8 +297,9 @@ type attempt struct {
 
 // work is a participant's part of the effects, with their places among all.
 type work struct {
-	effects []regionpb.Effect
-	subs    []int64
+	effects  []regionpb.Effect
+	subs     []int64
+	bulkKeys int64 // changed by bulk effects
 }
 
 // reply is the end of one call: of a prepare, or of a lock when several are asked for at once.
@@ -301,7 +311,7 @@ type reply struct {
 	err  error
 }
 
-func (a *attempt) run(ctx context.Context, age pdpb.AttemptID, fresh bool) (*pb.TxnResponse, error) {
+func (a *attempt) run(ctx context.Context, age pdpb.AttemptID, fresh bool, furthest *int) (*pb.TxnResponse, error) {
 	r := a.r
 	var err error
 	if a.parts, err = a.job.participants(ctx, r.oracle.Regions()); err != nil {
@@ -315,8 +325,16 @@ func (a *attempt) run(ctx context.Context, age pdpb.AttemptID, fresh bool) (*pb.
 	if age == 0 {
 		age = a.id
 	}
-	a.grants = make([]regionpb.LockGrant, len(a.parts))
-	a.c = txn.New(len(a.parts), a.eager && len(a.parts) > 1)
+	a.lockID = a.id
+	defer a.keeper.stop()
+	locked := a.keeper.long.Load()
+	if a.eager = a.eager && !locked && len(a.parts) > 1; !locked {
+		a.grants = make([]regionpb.LockGrant, len(a.parts))
+	} else if err := a.lockInOrder(ctx, age, furthest); err != nil {
+		a.again = ctx.Err() == nil && codeOf(err) != regionpb.TooManyRequests && codeOf(err) != regionpb.TooLarge
+		return nil, err
+	}
+	a.c = txn.New(len(a.parts), a.eager)
 	// Calls that nobody waits for any more end with pctx; they have ended when run returns.
 	pctx, cancel := context.WithCancel(ctx)
 	replies := make(chan reply, len(a.parts))
@@ -324,7 +342,9 @@ func (a *attempt) run(ctx context.Context, age pdpb.AttemptID, fresh bool) (*pb.
 	drain := func() {
 		cancel()
 		for ; open > 0; open-- {
-			<-replies
+			if p := <-replies; p.kind == txn.Lock {
+				a.grants[p.part] = p.lock
+			}
 		}
 	}
 	defer drain()
@@ -350,6 +370,10 @@ func (a *attempt) run(ctx context.Context, age pdpb.AttemptID, fresh bool) (*pb.
 		var next []txn.Action
 		switch do.Kind {
 		case txn.Lock:
+			if locked {
+				next = a.c.Locked(do.Part, a.grants[do.Part].ID, nil)
+				break
+			}
 			if a.c.Eager() {
 				open++
 				go func() {
@@ -366,7 +390,8 @@ func (a *attempt) run(ctx context.Context, age pdpb.AttemptID, fresh bool) (*pb.
 				next = a.c.Locked(do.Part, g.ID, err)
 			}
 		case txn.Evaluate:
-			next = a.c.Evaluated(a.evaluate(ctx))
+			next = a.c.Evaluated(a.evaluate(context.WithValue(ctx, keeperKey{}, a.keeper)))
+			a.keeper.stop()
 		case txn.Prepare:
 			open++
 			go func() { replies <- a.prepare(pctx, do.Part) }()
@@ -378,11 +403,12 @@ func (a *attempt) run(ctx context.Context, age pdpb.AttemptID, fresh bool) (*pb.
 	drain() // a release that overtakes its request would leave that granted
 	for _, do := range todo {
 		if do.Kind == txn.Release {
-			r.stores.Release(a.parts[do.Part].region, &regionpb.ReleaseRequest{Region: a.parts[do.Part].region.ID, Attempt: a.id})
+			a.release(do.Part)
 		}
 	}
 	switch res := a.c.Result(); res.Outcome {
 	case txn.Committed:
+		a.awaitSweeps(ctx)
 		return a.out.fill(res.Rev), nil
 	case txn.Nothing:
 		return a.out.fill(a.out.rev), nil
@@ -400,14 +426,22 @@ func (a *attempt) run(ctx context.Context, age pdpb.AttemptID, fresh bool) (*pb.
 	}
 }
 
+func (a *attempt) release(part int) {
+	d := a.parts[part].region
+	a.r.stores.Release(d, &regionpb.ReleaseRequest{Region: d.ID, Attempt: a.lockID, Store: a.grants[part].Store})
+}
+
 // lock asks a region for its locks, again while it has no leader, if it is the first: a grant binds
 // nobody until it is used, so that asking twice does no harm. What other regions have granted is not
 // kept from others meanwhile: there the attempt ends, and the next one comes after a pause.
 func (a *attempt) lock(ctx context.Context, part int, age pdpb.AttemptID) (regionpb.LockGrant, error) {
 	p := &a.parts[part]
-	req := &regionpb.LockRequest{Region: p.region.ID, Epoch: p.region.Epoch, Attempt: a.id, Age: age, Locks: p.locks, Term: p.term, Heads: p.heads, Now: a.c.Eager(), Fence: a.fence}
+	req := &regionpb.LockRequest{Region: p.region.ID, Epoch: p.region.Epoch, Attempt: a.lockID, Age: age, Locks: p.locks, Term: p.term, Heads: p.heads, Now: a.eager, Fence: a.fence}
 	for b := a.r.backoff(); ; {
 		g, err := a.r.stores.Lock(ctx, p.region, req)
+		if err == nil {
+			a.keeper.add(heldLock{&p.region, regionpb.ReleaseRequest{Region: p.region.ID, Attempt: a.lockID, Store: g.Store}})
+		}
 		if err == nil || (codeOf(err) != regionpb.NotLeader && !errors.Is(err, ErrNotSent)) {
 			return g, err
 		}
@@ -454,22 +488,32 @@ func (a *attempt) evaluate(ctx context.Context) (writes []bool, err error) {
 	}
 	writes = make([]bool, len(a.parts))
 	a.work = make([]work, len(a.parts))
-	for i := range a.out.effects {
-		p := a.partOf(a.out.effects[i].Key)
-		writes[p] = true
-		a.work[p].effects = append(a.work[p].effects, a.out.effects[i])
-		a.work[p].subs = append(a.work[p].subs, int64(i))
+	sub := int64(0)
+	for _, f := range a.out.effects {
+		p := partOf(a.parts, f.Key)
+		w := &a.work[p]
+		writes[p], w.effects, w.subs = true, append(w.effects, f), append(w.subs, sub)
+		if sub += f.Events(); f.Bulk() {
+			w.bulkKeys += f.Events()
+		}
 	}
 	a.out.effects = nil
 	for i := range a.out.records {
 		writes[i] = writes[i] || len(a.out.records[i]) > 0
 	}
-	return writes, nil
+	for i := range a.parts {
+		a.ids = append(a.ids, a.parts[i].region.ID)
+	}
+	slices.Sort(a.ids)
+	if a.keeper.long.Load() && slices.Contains(writes, true) {
+		err = a.refreshID(ctx)
+	}
+	return writes, err
 }
 
 // partOf returns the participant that has a key; there is one, since every key is locked.
-func (a *attempt) partOf(key []byte) int {
-	i, ok := slices.BinarySearchFunc(a.parts, key, func(p participant, key []byte) int { return bytes.Compare(p.region.Span.Start, key) })
+func partOf(parts []participant, key []byte) int {
+	i, ok := slices.BinarySearchFunc(parts, key, func(p participant, key []byte) int { return bytes.Compare(p.region.Span.Start, key) })
 	if ok {
 		return i
 	}
@@ -479,11 +523,11 @@ func (a *attempt) partOf(key []byte) int {
 func (a *attempt) prepare(ctx context.Context, part int) reply {
 	d := a.parts[part].region
 	w := &a.work[part]
-	req := &regionpb.PrepareRequest{Region: d.ID, Attempt: a.id, Lock: a.c.LockID(part), Effects: w.effects, Subs: w.subs}
-	for i := range a.parts {
-		req.Participants = append(req.Participants, a.parts[i].region.ID)
+	req := &regionpb.PrepareRequest{Region: d.ID, Attempt: a.id, Lock: a.c.LockID(part), Store: a.grants[part].Store,
+		Participants: a.ids, Effects: w.effects, Subs: w.subs}
+	if a.id != a.lockID {
+		req.LockedAs = a.lockID
 	}
-	slices.Sort(req.Participants)
 	if a.out.records != nil {
 		req.Records = a.out.records[part]
 	}

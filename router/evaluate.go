@@ -13,6 +13,7 @@ import (
 	"braid/mvcc/etcdrule"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
+	"braid/router/budget"
 )
 
 // evaluation is a transaction over several regions that may write, evaluated at one read point
@@ -31,6 +32,8 @@ type evaluation struct {
 	parts    map[pdpb.RegionID]int // the same by region, once bytes is above the limit of one
 	own      map[string]*mvccpb.KeyValue
 	written  [][]byte // keys of own, ascending; nil in own says deleted
+	cleared  spanList // deleted ranges: nothing lives there but what own has
+	locked   []participant
 
 	homes         []int64 // leases whose records are locked
 	attachable    map[leaseAt]bool
@@ -50,8 +53,8 @@ type ownRange struct {
 }
 
 // evaluate runs a transaction at a point. Errors are the answer, or those of reading.
-func (r *Router) evaluate(ctx context.Context, p point, req *pb.TxnRequest, homes []int64) (*evaluation, error) {
-	e := &evaluation{r: r, p: p, own: map[string]*mvccpb.KeyValue{}, homes: homes}
+func (r *Router) evaluate(ctx context.Context, p point, req *pb.TxnRequest, homes []int64, locked []participant) (*evaluation, error) {
+	e := &evaluation{r: r, p: p, own: map[string]*mvccpb.KeyValue{}, homes: homes, locked: locked}
 	way, _, err := r.decide(ctx, p, wanted{}, req)
 	if err != nil {
 		return nil, err
@@ -199,6 +202,9 @@ func (e *evaluation) get(ctx context.Context, key []byte) (*mvccpb.KeyValue, err
 	if kv, ok := e.own[string(key)]; ok {
 		return kv, nil
 	}
+	if len(e.cleared) > 0 && e.cleared.overlaps(mvcc.Key(key)) {
+		return nil, nil
+	}
 	if kv, ok := e.operands[string(key)]; ok {
 		return kv, nil
 	}
@@ -215,13 +221,13 @@ func (e *evaluation) get(ctx context.Context, key []byte) (*mvccpb.KeyValue, err
 	return nil, nil
 }
 
-// write makes an effect visible to what follows; nil kv deletes. It fails when the part of the key's
+// write makes an effect visible to what follows; nil kv deletes. At level 1 it fails when the part of the key's
 // region has become larger than a region takes: it would be refused there, after all of it was read.
 func (e *evaluation) write(f regionpb.Effect, kv *mvccpb.KeyValue) error {
 	e.effects, e.changed = append(e.effects, f), true
 	e.bytes += f.Size()
 	switch {
-	case e.bytes <= e.r.opts.PartBytesMax:
+	case e.bytes <= e.r.opts.PartBytesMax, e.r.bulkEnabled():
 	case e.parts == nil:
 		e.parts = map[pdpb.RegionID]int{}
 		for i := range e.effects {
@@ -281,6 +287,9 @@ func (e *evaluation) put(ctx context.Context, req *pb.PutRequest) (*pb.PutRespon
 	if prev != nil && prev.Lease != next.Lease {
 		f.Detach = prev.Lease
 	}
+	if _, written := e.own[string(req.Key)]; req.IgnoreValue && prev != nil && !written && e.r.listFull(0, e.bytes) {
+		f.Value, f.KeepValue = nil, true
+	}
 	if err := e.write(f, next); err != nil {
 		return nil, err
 	}
@@ -290,22 +299,24 @@ func (e *evaluation) put(ctx context.Context, req *pb.PutRequest) (*pb.PutRespon
 
 func (e *evaluation) deleteRange(ctx context.Context, req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
 	resp := &pb.DeleteRangeResponse{Header: &pb.ResponseHeader{}}
-	remove := func(kv *mvccpb.KeyValue) error {
-		if req.PrevKv {
+	var keep func(*mvccpb.KeyValue) error
+	if req.PrevKv {
+		keep = func(kv *mvccpb.KeyValue) error {
 			resp.PrevKvs = append(resp.PrevKvs, e.show(kv))
+			return budget.From(ctx).Grow(ctx, budget.Cost(kv))
 		}
-		resp.Deleted++
-		return e.write(regionpb.Effect{Key: kv.Key, Delete: true, Detach: kv.Lease}, nil)
 	}
 	var err error
 	if _, read := e.operands[string(req.Key)]; read && len(req.RangeEnd) == 0 {
 		var kv *mvccpb.KeyValue
 		if kv, err = e.get(ctx, req.Key); kv != nil {
-			err = remove(kv)
+			if resp.Deleted = 1; req.PrevKv {
+				resp.PrevKvs = append(resp.PrevKvs, e.show(kv))
+			}
+			err = e.write(regionpb.Effect{Key: kv.Key, Delete: true, Detach: kv.Lease}, nil)
 		}
 	} else {
-		// Values are not needed without PrevKv, but leases are.
-		err = e.each(ctx, selection{noValues: !req.PrevKv}, rangeSpan(req.Key, req.RangeEnd), remove)
+		resp.Deleted, err = e.deleteSpan(ctx, rangeSpan(req.Key, req.RangeEnd), keep)
 	}
 	if err != nil {
 		return nil, err
@@ -340,21 +351,23 @@ func (e *evaluation) each(ctx context.Context, sel selection, span mvcc.Span, fn
 		}
 		return nil
 	}
-	s := e.r.scan(e.p.view(e.p.rev), sel, span)
-	for !s.done {
-		kvs, err := s.next(ctx, 0)
-		if err != nil {
-			return err
-		}
-		for _, kv := range kvs {
-			if err := before(kv.Key); err != nil {
+	for _, gap := range e.cleared.gaps(span) {
+		for s := e.r.chargedScan(budget.From(ctx), e.p.view(e.p.rev), sel, gap); !s.done; {
+			kvs, err := s.next(ctx, int64(e.r.opts.BulkKeys)+1)
+			if err != nil {
 				return err
 			}
-			if _, hidden := e.own[string(kv.Key)]; hidden {
-				continue
-			}
-			if err := fn(kv); err != nil {
-				return err
+			s.keepOnly(nil) // fn charges what it keeps
+			for _, kv := range kvs {
+				if err := before(kv.Key); err != nil {
+					return err
+				}
+				if _, hidden := e.own[string(kv.Key)]; hidden {
+					continue
+				}
+				if err := fn(kv); err != nil {
+					return err
+				}
 			}
 		}
 	}
@@ -364,7 +377,7 @@ func (e *evaluation) each(ctx context.Context, sel selection, span mvcc.Span, fn
 // rangeOp runs a range. Only one that meets what the transaction wrote needs more than the point.
 func (e *evaluation) rangeOp(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	span := rangeSpan(req.Key, req.RangeEnd)
-	if req.Revision > 0 || len(e.ownIn(span)) == 0 {
+	if req.Revision > 0 || len(e.ownIn(span)) == 0 && !e.cleared.overlaps(span) {
 		rev, err := e.p.resolve(req.Revision)
 		if err != nil {
 			return nil, err
@@ -381,10 +394,11 @@ func (e *evaluation) rangeOp(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 	resp := &pb.RangeResponse{Header: &pb.ResponseHeader{}}
 	e.stamp(&resp.Header.Revision)
 	sel := selectionOf(req)
+	limited := req.Limit > 0 && etcdrule.KeyOrder(req) && !etcdrule.HasRevisionFilters(req)
 	var kvs []*mvccpb.KeyValue
 	err := e.each(ctx, selection{keysOnly: sel.keysOnly || req.CountOnly}, span, func(kv *mvccpb.KeyValue) error {
 		resp.Count++
-		if req.CountOnly {
+		if req.CountOnly || limited && int64(len(kvs)) > req.Limit {
 			return nil
 		}
 		kv = e.show(kv)
@@ -392,7 +406,7 @@ func (e *evaluation) rangeOp(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 			kv.Value, kv.Lease = nil, 0
 		}
 		kvs = append(kvs, kv)
-		return nil
+		return budget.From(ctx).Grow(ctx, budget.Cost(kv))
 	})
 	if err != nil || req.CountOnly {
 		return resp, err

@@ -86,7 +86,7 @@ func TestGranted(t *testing.T) {
 		}
 	}
 	job := func() *revokeJob {
-		return &revokeJob{leases: []regionpb.LeaseLeft{{ID: ids[0], Grant: 10}, {ID: ids[1], Grant: 11}, {ID: ids[2], Grant: 12}}}
+		return &revokeJob{r: New(nil, nil, Options{}), leases: []regionpb.LeaseLeft{{ID: ids[0], Grant: 10}, {ID: ids[1], Grant: 11}, {ID: ids[2], Grant: 12}}}
 	}
 	out, known := job().granted(t.Context(), parts, grants())
 	var keys string

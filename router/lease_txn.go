@@ -195,28 +195,23 @@ func (j *revokeJob) evaluate(ctx context.Context, p point, parts []participant) 
 		return outcome{}, err
 	}
 	out.rev = p.rev
+	v := revocation{r: j.r, several: len(records) > 1}
 	for i := range parts {
-		// As of now, not of the point: the keys are locked, so it is the same, and nobody has to walk
-		// through what others have written since.
-		size := 0
-		if err := j.r.attached(ctx, p, parts[i].region.Span, ids[i], func(lease int64, key []byte) error {
-			if size += out.detach(lease, key); size > j.r.opts.PartBytesMax {
-				return regionpb.ErrorOf(regionpb.TooLarge) // there is no use in reading the rest
-			}
-			return nil
-		}); err != nil {
+		if err := v.add(ctx, p, parts[i].region.Span, ids[i]); err != nil {
 			return outcome{}, err
 		}
 	}
+	out.effects = v.effects
 	out.inOrder()
-	return out, out.permitted(ctx)
+	return out, nil
 }
 
 // granted does the same with what the grants say, so that nothing is read again.
 func (j *revokeJob) granted(ctx context.Context, parts []participant, grants []regionpb.LockGrant) (outcome, bool) {
 	found := make(map[int64]*regionpb.LeaseRecord, len(j.leases))
+	keys := 0
 	for i := range grants {
-		if !grants[i].Whole {
+		if keys += len(grants[i].Attached); !grants[i].Whole || j.r.listFull(keys, 0) {
 			return outcome{}, false
 		}
 		for _, l := range grants[i].Records {
@@ -228,33 +223,24 @@ func (j *revokeJob) granted(ctx context.Context, parts []participant, grants []r
 	if err != nil {
 		return outcome{}, false // it takes a read point to be sure
 	}
+	deleted := make([][]byte, 0, keys)
 	for i := range grants {
 		for _, k := range grants[i].Attached {
 			if records[k.Lease] != nil {
-				out.detach(k.Lease, k.Key)
+				out.effects = append(out.effects, regionpb.Effect{Key: k.Key, Delete: true, Detach: k.Lease})
+				deleted = append(deleted, k.Key)
 			}
 		}
 	}
 	out.inOrder()
-	return out, out.permitted(ctx) == nil // else evaluate says why
+	return out, keysPermitted(ctx, deleted) == nil // else evaluate says why
 }
 
-// detach adds the deletion of a key of a lease, and returns its size.
-func (o *outcome) detach(lease int64, key []byte) int {
-	f := regionpb.Effect{Key: key, Delete: true, Detach: lease}
-	o.effects = append(o.effects, f)
-	return f.Size()
-}
-
-// permitted asks for the permit for the keys of all effects.
-func (o *outcome) permitted(ctx context.Context) error {
+// keysPermitted asks whether a revocation may delete some keys.
+func keysPermitted(ctx context.Context, keys [][]byte) error {
 	permit, _ := ctx.Value(keysPermitKey{}).(KeysPermit)
 	if permit == nil {
 		return nil
-	}
-	keys := make([][]byte, len(o.effects))
-	for i := range o.effects {
-		keys[i] = o.effects[i].Key
 	}
 	_, err := permit(keys)(ctx, 0) // what this node knows is no older than the attempt's fence
 	return err

@@ -109,7 +109,7 @@ type Stores interface {
 
 // Options configure a Router; zero values mean the defaults.
 type Options struct {
-	// RequestTimeout bounds a unary request, and the wait for the read point of a stream.
+	// RequestTimeout bounds how long a request may go without progress.
 	// etcd's rule is 5 s plus two election timeouts. Default 7 s.
 	RequestTimeout time.Duration
 	// ChunkBytes is the size that chunks of RangeStream grow or shrink towards. A stream holds a few
@@ -119,7 +119,12 @@ type Options struct {
 	PageBytes int64
 	// PartBytesMax bounds what a transaction over several regions changes in one of them: a region
 	// refuses a larger part for good, so there is no use in reading all of it. Default 64 MiB.
+	// It applies only at level 1.
 	PartBytesMax int
+	// BulkKeys and BulkBytes bound the deletions that an attempt lists key by key (T8). Defaults 16,384 and 4 MiB.
+	BulkKeys, BulkBytes int
+	// Level returns the format level of the cluster; nil means level 1.
+	Level func() pdpb.Level
 	// CountWorkers bounds how many regions one request counts at a time. Default 8.
 	CountWorkers int
 	// LocalWait is how long a serializable read waits for the newest mark to come up to what this
@@ -153,6 +158,12 @@ func (o Options) withDefaults() Options {
 	if o.PartBytesMax <= 0 {
 		o.PartBytesMax = 64 << 20
 	}
+	if o.BulkKeys <= 0 {
+		o.BulkKeys = 16 << 10
+	}
+	if o.BulkBytes <= 0 {
+		o.BulkBytes = 4 << 20
+	}
 	if o.CountWorkers <= 0 {
 		o.CountWorkers = 8
 	}
@@ -170,6 +181,8 @@ type Router struct {
 	aboveFloor told
 	// expiries are of first tries.
 	expiries expiries
+	// bulkSeen is set once a leader has shown that the level is 2, which this node may learn later.
+	bulkSeen atomic.Bool
 }
 
 // told is the highest revision in any answer of this node to a write or a linearizable read. Whoever
@@ -195,12 +208,9 @@ func New(oracle Oracle, stores Stores, opts Options) *Router {
 // of the same node may be a moment behind it.
 func (r *Router) Told() mvcc.Revision { return mvcc.Revision(r.told.rev.Load()) }
 
-// deadline bounds a request by the configured time, unless the client's own deadline is earlier.
+// deadline ends a request that makes no progress for the configured time.
 func (r *Router) deadline(ctx context.Context) (context.Context, context.CancelFunc) {
-	if d, ok := ctx.Deadline(); ok && time.Until(d) <= r.opts.RequestTimeout {
-		return ctx, func() {}
-	}
-	return context.WithTimeout(ctx, r.opts.RequestTimeout)
+	return WithIdleTimeout(ctx, r.opts.RequestTimeout)
 }
 
 // settle gives an error its final form: what the client did to its own request passes through,

@@ -89,7 +89,7 @@ func (r *Router) write(ctx context.Context, w *regionpb.WriteRequest) (*pb.TxnRe
 		r.told.raise(resp.Header.GetRevision())
 		return resp, nil
 	}
-	rctx, cancel := context.WithDeadline(ctx, began.Add(r.opts.RequestTimeout))
+	rctx, cancel := idleSince(ctx, began, r.opts.RequestTimeout)
 	defer cancel()
 	if resp, err = r.conclude(rctx, w, resp, err); err != nil {
 		return nil, settle(ctx, err)
@@ -118,6 +118,10 @@ func (r *Router) propose(ctx context.Context, w *regionpb.WriteRequest) (*pb.Txn
 func (r *Router) conclude(ctx context.Context, w *regionpb.WriteRequest, resp *pb.TxnResponse, err error) (*pb.TxnResponse, error) {
 	tries := 0 // tokens that the last try had
 	for b := r.backoff(); ; resp, err = r.proposeOnce(ctx, nil, w) {
+		large := codeOf(err) == regionpb.Large
+		if large {
+			r.bulkSeen.Store(true)
+		}
 		if codeOf(err) == regionpb.WritesNothing {
 			// What its leader found is a moment of this request, and so is the point: if the branch that
 			// is taken there reads only, that is the answer.
@@ -127,9 +131,9 @@ func (r *Router) conclude(ctx context.Context, w *regionpb.WriteRequest, resp *p
 				w = &next
 				continue
 			}
-		} else if errors.Is(err, errSeveral) {
+		} else if errors.Is(err, errSeveral) || large && w.Lease == nil {
 			resp, err = r.attempts(ctx, &txnJob{r: r, req: w.Txn})
-		} else if codeOf(err) == regionpb.LeaseSpread {
+		} else if codeOf(err) == regionpb.LeaseSpread || large {
 			resp, err = r.attempts(ctx, &revokeJob{r: r, leases: w.Lease.Leases(), term: w.Lease.Term})
 		} else if t, ok := notRegistered(err); ok {
 			txn := w.Txn

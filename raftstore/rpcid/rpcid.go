@@ -14,6 +14,7 @@ const (
 	Leases  = 38 // renewals and time-to-live queries
 
 	ReadBatch = 39 // read many regions of one store
+	RenewLock = 48 // extend the lock of a long attempt
 )
 
 // Requests to a store (64 to 79).

@@ -114,4 +114,5 @@ func addCounters(sum *region.Stats, s region.Stats) {
 	sum.Void += s.Void
 	sum.Writes += s.Writes
 	sum.Crossed += s.Crossed
+	sum.Swept += s.Swept
 }

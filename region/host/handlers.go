@@ -28,6 +28,7 @@ func (s *Server) Handlers() map[uint8]Handler {
 		rpcid.Hash:    decoding(regionpb.DecodeHashRequest, s.handleHash),
 
 		rpcid.ReadBatch: decoding(regionpb.DecodeBatch, s.handleReadBatch),
+		rpcid.RenewLock: decoding(regionpb.DecodeReleaseRequest, s.handleRenew),
 	}
 }
 
@@ -86,6 +87,11 @@ func (s *Server) handlePrepare(_ context.Context, _ raftid.StoreID, req *regionp
 
 func (s *Server) handleRelease(_ context.Context, _ raftid.StoreID, req *regionpb.ReleaseRequest, reply replyFunc) {
 	s.Release(req)
+	reply(nil, nil)
+}
+
+func (s *Server) handleRenew(_ context.Context, _ raftid.StoreID, req *regionpb.ReleaseRequest, reply replyFunc) {
+	s.Renew(req)
 	reply(nil, nil)
 }
 

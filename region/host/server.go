@@ -116,6 +116,13 @@ func (s *Server) Release(req *regionpb.ReleaseRequest) {
 	}
 }
 
+// Renew restarts the lifetime of an attempt's lock.
+func (s *Server) Renew(req *regionpb.ReleaseRequest) {
+	if r := s.Host.Get(req.Region); r != nil {
+		r.Renew(req.Attempt)
+	}
+}
+
 // StoreDown releases the locks of the coordinators on a store.
 func (s *Server) StoreDown(store raftid.StoreID) {
 	for _, r := range s.Host.All() {

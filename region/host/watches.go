@@ -33,6 +33,7 @@ func WatchObserver(r *Replica, table WatchTable) Observer {
 		Observer: region.Observer{
 			Events:    func(events []mvcc.Version, through mvcc.Revision) { table.Feed(r.id, events, through) },
 			Installed: func(pos *region.Position) { table.Attach(pos, r) },
+			Swept:     func(pos *region.Position) { table.Attach(pos, r) },
 			Split:     func(child *region.Position) { table.Narrow(r.id, child.Descriptor.Span.Start) },
 		},
 		Removed: func() { table.Detach(r.id) },

@@ -34,11 +34,13 @@ const (
 	entPacked   = 1 << 3 // commands and prepares are compressed
 	entSplit    = 1 << 4 // there is a split
 	entAuto     = 1 << 5 // and it is automatic (level 2)
+	entBulk     = 1 << 6 // a prepare has a bulk effect (level 2)
 
 	effDelete   = 1 << 0
 	effLease    = 1 << 1
 	effKindBits = 2 // two bits of CreateKind from here
 	effDetach   = 1 << 4
+	effBulk     = 1 << 5 // a deletion has a range and a count, or a put keeps the value (level 2)
 )
 
 // Size is the exact length of the encoding.
@@ -88,6 +90,9 @@ func (f *Effect) Size() int {
 	n := 1 + bytesLen(f.Key)
 	if f.Detach != 0 {
 		n += uvarintLen(zig(f.Detach))
+	}
+	if f.Range != nil {
+		n += f.Range.size()
 	}
 	if f.Delete {
 		return n
@@ -147,6 +152,9 @@ func (e *Entry) appendHead(b []byte) []byte {
 	}
 	if len(e.Prepares) > 0 {
 		flags |= entPrepares
+	}
+	if e.bulk() {
+		flags |= entBulk
 	}
 	if e.records() {
 		flags |= entRecords
@@ -237,9 +245,15 @@ func (f *Effect) append(b []byte) []byte {
 	if f.Detach != 0 {
 		flags |= effDetach
 	}
+	if f.Bulk() {
+		flags |= effBulk
+	}
 	b = appendBytes(append(b, flags), f.Key)
 	if f.Detach != 0 {
 		b = binary.AppendUvarint(b, zig(f.Detach))
+	}
+	if f.Range != nil {
+		b = f.Range.append(b)
 	}
 	if f.Delete {
 		return b
@@ -264,6 +278,7 @@ type Summary struct {
 	Meta        bool // a command of the placement machine, not of the region
 	Resolves    bool // an effect is of CreateResolve
 	Records     bool // commands have records of the system space
+	Bulk        bool // a prepare has a bulk effect
 	Seals       []pdpb.Item
 	Facts       []pdpb.Fact // prepares, or a split; without index and stamp
 
@@ -297,10 +312,11 @@ func Peek(data []byte) (Summary, error) {
 func (d *decoder) head(s *Summary) (effects int) {
 	d.version(kindEntry, "entry")
 	flags := d.byte()
-	if flags&^(entResolves|entPrepares|entRecords|entPacked|entSplit|entAuto) != 0 || flags&(entSplit|entAuto) == entAuto {
+	if flags&^(entResolves|entPrepares|entRecords|entPacked|entSplit|entAuto|entBulk) != 0 || flags&(entSplit|entAuto) == entAuto {
 		d.fail("entry flags")
 	}
 	s.Resolves, s.Records, s.packed = flags&entResolves != 0, flags&entRecords != 0, flags&entPacked != 0
+	s.Bulk = flags&entBulk != 0
 	s.Term, s.Index, s.Fence, s.Count = d.uvarint(), d.uvarint(), pdpb.Fence(d.uvarint()), d.uvarint()
 	s.Commands, effects = int(d.uvarint()), int(d.uvarint()) // DecodeEntry holds them against the body
 	if n := d.count(8); n > 0 {
@@ -375,7 +391,9 @@ func DecodeEntry(data []byte, e *Entry) error {
 		}
 		e.Commands[i].Effects = free[:n:n]
 		for j := range n {
-			free[j] = d.effect()
+			if free[j] = d.effect(); free[j].Bulk() {
+				d.fail("bulk effect in a command")
+			}
 		}
 		free = free[n:]
 		e.Commands[i].Records = nil
@@ -402,6 +420,9 @@ func DecodeEntry(data []byte, e *Entry) error {
 	if err := d.done(); err != nil {
 		return err
 	}
+	if e.bulk() != s.Bulk {
+		return corrupt("bulk flag")
+	}
 	if e.Count() != s.Count {
 		return corrupt("count")
 	}
@@ -417,14 +438,19 @@ func (d *decoder) effect() (f Effect) {
 		}
 		flags &^= effDetach
 	}
+	bulk := flags&effBulk != 0
+	flags &^= effBulk
 	if flags&effDelete != 0 {
 		f.Delete = true
+		if bulk {
+			f.Range = d.deleteRange()
+		}
 		if flags != effDelete {
 			d.fail("effect flags")
 		}
 		return f
 	}
-	f.CreateKind = CreateKind(flags >> effKindBits)
+	f.CreateKind, f.KeepValue = CreateKind(flags>>effKindBits), bulk
 	if f.CreateKind > CreateResolve {
 		d.fail("create kind")
 	}

@@ -13,6 +13,8 @@ import (
 const (
 	positionV3 = 3
 	positionV4 = 4
+	// positionSweeping is added to the version when a SweepCursor ends the position (level 2).
+	positionSweeping = 0x80
 )
 
 // Position says how far a replica's state has come and what that state is of (D1). It is written
@@ -48,6 +50,9 @@ type Position struct {
 	Prepared []Prepared
 	// Meta is the placement machine's state in single-group mode, else nil.
 	Meta []byte
+	// Sweep is set while the state includes a part of the next item: versions above Revision, and their changes
+	// to the lease index (T9). It is replaced, never changed.
+	Sweep *SweepCursor
 }
 
 // Append appends the encoding to b.
@@ -56,7 +61,9 @@ func (p *Position) Append(b []byte) []byte {
 	if p.Descriptor.Origin.Region != 0 {
 		version = positionV4
 	}
-	b = append(b, version)
+	if b = append(b, version); p.Sweep != nil {
+		b[len(b)-1] |= positionSweeping
+	}
 	for _, v := range [...]uint64{p.Index, p.Term, p.Item, p.Upto, p.UptoTerm, uint64(p.Cut), uint64(p.Revision), p.Cum,
 		uint64(p.Fence), p.Sealed, p.ConfIndex} {
 		b = binary.AppendUvarint(b, v)
@@ -72,14 +79,18 @@ func (p *Position) Append(b []byte) []byte {
 	for i := range p.Prepared {
 		b = append(b, p.Prepared[i].Encoded()...)
 	}
-	return appendBytes(b, p.Meta)
+	if b = appendBytes(b, p.Meta); p.Sweep != nil {
+		b = p.Sweep.append(b)
+	}
+	return b
 }
 
 // DecodePosition reads what Append wrote. The result does not alias data.
 func DecodePosition(data []byte) (Position, error) {
 	var p Position
 	d := decoder{b: append([]byte(nil), data...)}
-	version := d.byte()
+	first := d.byte()
+	version := first &^ positionSweeping
 	if d.err == nil && version != positionV3 && version != positionV4 {
 		d.fail(fmt.Sprintf("position version %d", version))
 	}
@@ -99,7 +110,9 @@ func DecodePosition(data []byte) (Position, error) {
 	for n := d.count(3); n > 0; n-- {
 		p.Prepared = append(p.Prepared, d.prepared())
 	}
-	p.Meta = d.bytes()
+	if p.Meta = d.bytes(); first&positionSweeping != 0 {
+		p.Sweep = d.sweepCursor()
+	}
 	return p, d.done()
 }
 

@@ -32,11 +32,14 @@ type Effect struct {
 	Value      []byte
 	Lease      int64
 	Delete     bool
+	KeepValue  bool  // a put takes the value from the previous version (T8)
 	Version    int64 // the key's version after a put
 	CreateKind CreateKind
 	Create     mvcc.Revision
 	// Detach is the lease that the key was attached to before and is not any more; 0 is none.
 	Detach int64
+	// Range makes a deletion cover many keys.
+	Range *DeleteRange
 }
 
 // Command is what one request does. It consumes a revision exactly when it has effects; without
@@ -121,6 +124,9 @@ const (
 	FenceRaised
 	// LeaseHasMore: a lease has keys that its revocation was not permitted to delete; not executed.
 	LeaseHasMore
+	// Large: the command reads or changes too much for the leader to evaluate, and must run as an attempt (T8);
+	// not executed. Only at level 2.
+	Large
 )
 
 // Error is an error of a region.
@@ -135,7 +141,8 @@ var codeNames = [...]string{"?", "not leader", "epoch mismatch", "region not fou
 	"void by fence", "outcome unknown", "key not found", "lease not found", "compacted",
 	"future revision", "not complete", "stopped",
 	"lock lost", "aborted", "too large",
-	"lease exists", "lease not registered", "lease has keys in other regions", "term of the lease's end is over", "abandoned", "locked by another attempt", "writes nothing", "permitted under an old fence", "lease has further keys"}
+	"lease exists", "lease not registered", "lease has keys in other regions", "term of the lease's end is over", "abandoned", "locked by another attempt", "writes nothing", "permitted under an old fence", "lease has further keys",
+	"too large for one command"}
 
 // String is the code in words.
 func (c Code) String() string {

@@ -9,6 +9,7 @@ import (
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 )
 
 // LockSpan is what an attempt of a transaction over several regions locks: keys it reads shared,
@@ -192,6 +193,8 @@ type LockID struct {
 // LockGrant is the answer to a LockRequest.
 type LockGrant struct {
 	ID LockID
+	// Store is where the lock was requested, or 0. The sender sets it; it is not encoded.
+	Store raftid.StoreID
 	// Heads are the single keys among what is locked, in the order of the locks, without their values; one
 	// that does not exist has version 0. They stay so while the lock is held. None unless they were asked for,
 	// or when they are many: then they have to be read. A leader that is cut off may grant, and not know of the
@@ -220,12 +223,16 @@ type PrepareRequest struct {
 	Effects      []Effect
 	Subs         []int64
 	Records      []RecordEffect
+	// LockedAs, if not 0, is the id under which the attempt took its lock (T10). Only at level 2.
+	LockedAs pdpb.AttemptID
+	Store    raftid.StoreID // of the grant; not encoded
 }
 
-// ReleaseRequest gives up an attempt's lock that was not prepared.
+// ReleaseRequest gives up an attempt's lock that was not prepared. A renewal names its lock in the same way.
 type ReleaseRequest struct {
 	Region  RegionID
 	Attempt pdpb.AttemptID
+	Store   raftid.StoreID // of the grant; not encoded
 }
 
 // AppendLockRequest appends the encoding of r to b.
@@ -303,9 +310,16 @@ func DecodeLockResponse(data []byte) (g LockGrant, err error) {
 	return g, d.done()
 }
 
+// prepareRenamed is the version of a prepare request that begins with LockedAs.
+const prepareRenamed = 2
+
 // AppendPrepareRequest appends the encoding of r to b.
 func AppendPrepareRequest(b []byte, r *PrepareRequest) []byte {
-	b = append(b, rpcV1)
+	if r.LockedAs == 0 {
+		b = append(b, rpcV1)
+	} else {
+		b = binary.AppendUvarint(append(b, prepareRenamed), uint64(r.LockedAs))
+	}
 	for _, v := range [...]uint64{uint64(r.Region), uint64(r.Attempt), r.Lock.Term, r.Lock.Seq} {
 		b = binary.AppendUvarint(b, v)
 	}
@@ -317,8 +331,13 @@ func AppendPrepareRequest(b []byte, r *PrepareRequest) []byte {
 // DecodePrepareRequest reads what AppendPrepareRequest wrote. The result aliases data.
 func DecodePrepareRequest(data []byte) (*PrepareRequest, error) {
 	d := decoder{b: data}
-	d.version(rpcV1, "prepare request")
-	r := &PrepareRequest{Region: RegionID(d.uvarint()), Attempt: pdpb.AttemptID(d.uvarint())}
+	r := &PrepareRequest{}
+	if version := d.byte(); version == prepareRenamed {
+		r.LockedAs = pdpb.AttemptID(d.uvarint())
+	} else if version != rpcV1 {
+		d.fail(fmt.Sprintf("prepare request version %d", version))
+	}
+	r.Region, r.Attempt = RegionID(d.uvarint()), pdpb.AttemptID(d.uvarint())
 	r.Lock = LockID{Term: d.uvarint(), Seq: d.uvarint()}
 	r.Participants = d.regions()
 	r.Effects, r.Subs = d.subEffects()

@@ -75,6 +75,9 @@ func (c *Client) readBatch(ctx context.Context, store raftid.StoreID, b storeBat
 				failed = err
 			}
 		}
+		if failed == nil {
+			router.Progress(ctx)
+		}
 		b, size = storeBatch{b.places[len(items):], b.requests[len(items):]}, size+len(data)
 	}
 	return failed

@@ -34,6 +34,7 @@ type Local interface {
 	Lock(owner raftid.StoreID, req *regionpb.LockRequest, reply func(regionpb.LockGrant, error))
 	Prepare(req *regionpb.PrepareRequest, reply func(mvcc.Revision, error))
 	Release(req *regionpb.ReleaseRequest)
+	Renew(req *regionpb.ReleaseRequest)
 	Split(req *regionpb.SplitRequest, reply func(error))
 }
 
@@ -66,12 +67,12 @@ type Client struct {
 	newHints atomic.Int64 // since the last pruning
 	slow     sync.Map     // raftid.StoreID -> time.Time of its last read timeout
 	keyReads atomic.Uint64
-	releases chan struct{} // semaphore
+	notices  chan struct{} // semaphore
 }
 
 var _ router.Stores = (*Client)(nil)
 
 // New returns a client.
 func New(cfg Config) *Client {
-	return &Client{cfg: cfg, releases: make(chan struct{}, releasesMax)}
+	return &Client{cfg: cfg, notices: make(chan struct{}, noticesMax)}
 }

@@ -160,13 +160,13 @@ func TestReadFindsReplica(t *testing.T) {
 		{"local learner is complete", region(pdpb.Learner), fake{epoch: epoch}, nil, nil},
 		{"local learner is behind", region(pdpb.Learner), fake{epoch: epoch, refusals: refusals{self: behind}}, stores{1}, nil},
 		{"remote learner comes last", region(), fake{down: 2, refusals: refusals{1: stopped, 3: notFound}}, stores{1, 3, 4}, nil},
-		{"revision of another replica", region(), fake{refusals: refusals{1: regionpb.ErrorOf(regionpb.FutureRevision)}}, stores{1, 2}, nil},
+		{"revision of another replica", region(), fake{refusals: refusals{1: regionpb.ErrorOf(regionpb.FutureRevision)}}, stores{1, 3}, nil},
 		{"compacted is final", region(), fake{refusals: refusals{1: compacted}}, stores{1}, compacted},
 		{"local failure is reported", region(pdpb.Voter), fake{epoch: epoch, refusals: refusals{self: damaged}}, stores{self}, damaged},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			f := &tc.fake
-			_, err := f.client().Read(t.Context(), tc.region, &regionpb.ReadRequest{})
+			_, err := f.client().Read(t.Context(), tc.region, &regionpb.ReadRequest{Span: mvcc.Key([]byte("k"))})
 			if !errors.Is(err, tc.err) || !slices.Equal(f.called, tc.want) {
 				t.Errorf("read from %v: %v, want %v: %v", f.called, err, tc.want, tc.err)
 			}

@@ -14,11 +14,12 @@ import (
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
+	"braid/router"
 )
 
 const (
 	// readTimeout bounds the wait for the first remote replica, which may be partitioned from the order
-	// while others are complete. It doubles after each timeout, in case the read itself is long.
+	// while others are complete. It doubles after each timeout, in case all of them are behind.
 	readTimeout = time.Second
 	// avoidSlowFor is how long a store that timed out is asked last.
 	avoidSlowFor = 5 * time.Second
@@ -26,15 +27,14 @@ const (
 	readsPerSeed = 128
 )
 
-var errSlow = fmt.Errorf("%w: the replica was too slow", regionpb.ErrorOf(regionpb.NotComplete))
+var (
+	errNotComplete = regionpb.ErrorOf(regionpb.NotComplete)
+	errSlow        = fmt.Errorf("%w: the replica was too slow", errNotComplete)
+)
 
 // Read implements router.Stores.
 func (c *Client) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.ReadRequest) (resp *regionpb.ReadResponse, err error) {
-	if c.readsLocally(&d) {
-		resp, err = c.cfg.Local.Read(ctx, req)
-	} else {
-		resp, err = c.cfg.Local.TryRead(req)
-	}
+	resp, err = c.readLocal(ctx, req, c.readsLocally(&d))
 	if _, refused := errors.AsType[*regionpb.Error](err); !refused || !tryAnother(err) {
 		return resp, err
 	}
@@ -42,8 +42,16 @@ func (c *Client) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.Read
 	timeout := readTimeout
 	for _, store := range c.readOrder(&d, c.readSeed(&d, req.Span)) {
 		var data []byte
-		if data, err = c.callReplica(ctx, call{to: store, method: rpcid.Read, payload: payload}, timeout); err == nil {
-			resp, err = regionpb.DecodeReadResponse(data)
+		q, long := call{to: store, method: rpcid.Read, payload: payload}, mayTakeLong(req)
+		if long {
+			data, err = c.callLong(ctx, q, req, timeout)
+		} else {
+			data, err = c.callReplica(ctx, q, timeout)
+		}
+		if err == nil {
+			if resp, err = regionpb.DecodeReadResponse(data); err == nil && long {
+				router.Progress(ctx)
+			}
 		} else if errors.Is(err, errSlow) {
 			timeout *= 2
 		}

@@ -7,20 +7,11 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.uber.org/zap"
 
-	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
-)
-
-const (
-	// releasesMax bounds the releases in flight. Further ones are dropped and their locks expire.
-	releasesMax    = 256
-	releaseTimeout = time.Second
-	releasePause   = 100 * time.Millisecond
 )
 
 type result[T any] struct {
@@ -51,56 +42,6 @@ func (c *Client) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Desc
 	case <-expired:
 		return nil, context.DeadlineExceeded
 	}
-}
-
-// Lock implements router.Stores.
-func (c *Client) Lock(ctx context.Context, d pdpb.Descriptor, req *regionpb.LockRequest) (regionpb.LockGrant, error) {
-	if leader, local := c.Leader(&d); !local {
-		return forward(ctx, c, &d, call{to: leader, method: rpcid.Lock, payload: regionpb.AppendLockRequest(nil, req)}, regionpb.DecodeLockResponse)
-	}
-	return await(ctx, func(reply func(regionpb.LockGrant, error)) { c.cfg.Local.Lock(c.cfg.Self, req, reply) })
-}
-
-// Prepare implements router.Stores.
-func (c *Client) Prepare(ctx context.Context, d pdpb.Descriptor, req *regionpb.PrepareRequest) (mvcc.Revision, error) {
-	if leader, local := c.Leader(&d); !local {
-		return forward(ctx, c, &d, call{to: leader, method: rpcid.Prepare, payload: regionpb.AppendPrepareRequest(nil, req)}, regionpb.DecodePrepareResponse)
-	}
-	return await(ctx, func(reply func(mvcc.Revision, error)) { c.cfg.Local.Prepare(req, reply) })
-}
-
-// Release implements router.Stores. It retries in the background, because a lost release blocks
-// other writers until the lock expires.
-func (c *Client) Release(d pdpb.Descriptor, req *regionpb.ReleaseRequest) {
-	leader, local := c.Leader(&d)
-	if local {
-		c.cfg.Local.Release(req)
-		return
-	}
-	select {
-	case c.releases <- struct{}{}:
-	default:
-		return
-	}
-	c.cfg.Go(func(ctx context.Context) {
-		defer func() { <-c.releases }()
-		ctx, cancel := context.WithTimeout(ctx, c.cfg.LockTime)
-		defer cancel()
-		payload := regionpb.AppendReleaseRequest(nil, req)
-		// If the local replica becomes leader, the lock has ended with its term.
-		for ; !local; leader, local = c.Leader(&d) {
-			attempt, cancel := context.WithTimeout(ctx, releaseTimeout)
-			_, err := c.send(attempt, call{to: leader, method: rpcid.Release, payload: payload})
-			cancel()
-			if err == nil {
-				return
-			}
-			if sleep(ctx, releasePause) != nil {
-				c.cfg.Logger.Debug("failed to release a lock", zap.Uint64("region", uint64(d.ID)), zap.Error(err))
-				return
-			}
-		}
-	})
 }
 
 type call struct {

@@ -189,6 +189,9 @@ func (n *Node) transfer(ctx context.Context, leader raftid.StoreID, group raftid
 }
 
 func (n *Node) handTo(group raftid.GroupID, to raftid.ReplicaID, offer bool) error {
+	if r := n.regions.Get(group); r != nil && r.Stats().Pinned {
+		return fmt.Errorf("region %d is locked by a large operation: %w", group, admin.ErrUnavailable) // T10
+	}
 	if offer {
 		return n.store.Offer(group, to)
 	}

@@ -27,7 +27,7 @@ func (r *regions) startExisting() error {
 	cfg := host.Config{
 		Replica: region.Config{
 			Store: n.self, Life: n.identity.Starts, Fatal: n.fail, Stalled: n.engine.Stalled, SharedFsyncActive: r.sharedFsync,
-			Abort: r.abandon, Limits: lockLimits(time.Duration(n.cfg.HeartbeatMs)*time.Millisecond, n.requestTimeout()),
+			Abort: r.abandon, Level: n.formatLevel, Limits: lockLimits(time.Duration(n.cfg.HeartbeatMs)*time.Millisecond, n.requestTimeout()),
 			Orderer: r.orderer, Meta: r.meta, Recent: region.NewRecent(recentKeys), Tallies: region.NewTallies(region.TallyOptions{}),
 		},
 		Engine: hostEngine{n.engine}, Groups: groups, Logs: groups, Observe: n.observeReplica, Wake: r.wake, Logger: n.log,
@@ -50,6 +50,9 @@ func (n *Node) observeReplica(h *host.Replica) host.Observer {
 		n.recorded(h, &o)
 	}
 	n.leased(h, &o)
+	o.Mismatch = func(err error) {
+		n.log.Error("large transaction does not match this replica; a replica of the region is corrupt", zap.Uint64("region", uint64(h.ID())), zap.Error(err))
+	}
 	return o
 }
 

@@ -49,7 +49,8 @@ func (n *Node) startGroups() error {
 	n.onClose(func(context.Context) error { client.Close(); return nil })
 	origin := time.Now()
 	now := func() time.Duration { return time.Since(origin) }
-	o := &oracle{node: n, changed: make(chan struct{}, 1), client: client, attempts: order.AttemptIDs{Alloc: client.AllocIDs, Now: now}}
+	o := &oracle{node: n, changed: make(chan struct{}, 1), client: client}
+	o.attempts.Alloc, o.attempts.Now = o.allocIDs, now
 	n.oracle, n.regions.order, n.regions.abandon = o, client, o.Abandon
 	n.net.Handle(transport.KindOrder, func(from raftid.StoreID, payload []byte) {
 		if err := client.HandleFrameBytes(from, payload); err != nil {

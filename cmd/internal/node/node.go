@@ -373,6 +373,7 @@ func (n *Node) serveClients(clients []clientPort) error {
 	timeout := n.requestTimeout()
 	r := router.New(watchedOracle{n.oracle, n.watches}, n.stores, router.Options{
 		RequestTimeout: timeout, LocalWait: n.tuning.localWait, Scrubbed: n.regions.scrubbed,
+		Level: n.formatLevel, BulkKeys: n.tuning.bulkKeys, BulkBytes: n.tuning.bulkBytes,
 	})
 	n.router.Store(r)
 	if p, err := cfg.AutoCompaction(); err != nil {

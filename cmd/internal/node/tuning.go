@@ -40,6 +40,8 @@ type tuning struct {
 	refusedFor time.Duration
 	// localWait is how long serializable reads wait for this node's replicas; 0 is the router's default.
 	localWait time.Duration
+	// bulkKeys and bulkBytes are the router's options; 0 is their default.
+	bulkKeys, bulkBytes int
 	// scheduler is the policy before flags are applied.
 	scheduler placement.Policy
 }

@@ -15,7 +15,7 @@ import (
 func lockTime(request time.Duration) time.Duration { return request + time.Second }
 
 // lockLimits are the times of locks in ticks: seconds, however long a tick is. A lock lasts for longer
-// than a request may take: whoever evaluates under it for long must find it still there, and where
+// than a request may wait, and a long attempt renews it (T10). Where
 // its coordinator has gone it ends at once.
 func lockLimits(tick, request time.Duration) region.Limits {
 	ticks := func(d time.Duration) int { return max(1, int(d/tick)) }
@@ -28,17 +28,26 @@ func lockLimits(tick, request time.Duration) region.Limits {
 
 // Attempt implements router.Oracle.
 func (o *oracle) Attempt(ctx context.Context, fresh bool) (pdpb.AttemptID, error) {
-	if !o.MultiGroup() {
-		return 0, errOneRegion
-	}
 	id, err := o.attempts.Take(ctx, fresh)
 	return id, orderError(err)
 }
 
+// allocIDs is order.Client.AllocIDs in either mode: a single group runs its large operations as attempts too (T8).
+func (o *oracle) allocIDs(ctx context.Context, n uint64) (uint64, error) {
+	res, err := o.Propose(ctx, order.Event{Kind: order.EventAllocIDs, N: n})
+	if err == nil {
+		err = res.Err()
+	}
+	return res.FirstID, err
+}
+
 // Abort implements router.Oracle.
 func (o *oracle) Abort(ctx context.Context, attempt pdpb.AttemptID) (mvcc.Revision, error) {
-	rev, err := o.client.Abort(ctx, attempt)
-	return rev, orderError(err)
+	res, err := o.Propose(ctx, order.Event{Kind: order.EventAbort, Attempt: attempt})
+	if err == nil {
+		err = res.Err()
+	}
+	return res.Rev, orderError(err)
 }
 
 // abandonsMax bounds the questions of Abandon on their way; one too many is dropped, and the regions ask.
@@ -51,8 +60,11 @@ func (o *oracle) Abandon(attempt pdpb.AttemptID) {
 		o.abandons.Add(-1)
 		return
 	}
-	o.client.ProposeFunc(order.Event{Kind: order.EventAbort, Attempt: attempt}, func(order.EventResult, error) { o.abandons.Add(-1) })
+	o.ProposeFunc(order.Event{Kind: order.EventAbort, Attempt: attempt}, func(order.EventResult, error) { o.abandons.Add(-1) })
 }
+
+// formatLevel is the level of the cluster as far as this node knows.
+func (n *Node) formatLevel() pdpb.Level { return n.table().Level }
 
 // errOneRegion refuses what needs several regions.
 var errOneRegion = errors.New(`node: a single-group store has one region; "braid pd convert multi-group" converts it`)

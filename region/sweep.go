@@ -1,0 +1,278 @@
+package region
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"slices"
+
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/raftstore"
+	"braid/region/regionpb"
+)
+
+// sweep writes the bulk effects that an item commits, in bounded batches, before the item itself is applied (T9).
+//
+// Nothing else in the item precedes them on their keys, which were locked before its entries were evaluated. Nobody
+// reads the new versions yet, because the replica is not resolved through their revision.
+type sweep struct {
+	effects []bulkEffect
+	cursor  regionpb.SweepCursor
+	ended   []LeaseChange // the leases that the commits revoke
+	told    uint64        // the term in which the lease timers heard of that
+}
+
+// bulkEffect is a committed bulk effect with the position of its first event.
+type bulkEffect struct {
+	regionpb.Effect
+	rev mvcc.Revision
+	sub int64
+}
+
+// running reports whether there is a sweep with work left.
+func (s *sweep) running() bool { return s != nil && s.cursor.Effect < uint64(len(s.effects)) }
+
+// bulkEnabled reports whether all members understand bulk effects.
+func (r *Replica) bulkEnabled() bool {
+	return r.cfg.Level != nil && r.cfg.Level() >= pdpb.LevelMembership
+}
+
+// bulkCommits returns a sweep for the bulk effects that an item commits, and their decisions, or nil.
+func (r *Replica) bulkCommits(h raftstore.Handle, it *pdpb.Item, entries []entryInfo) (*sweep, []pdpb.Decision, error) {
+	var s *sweep
+	var commits []pdpb.Decision
+	for _, d := range it.Decisions {
+		if !d.Commit {
+			continue
+		}
+		p, err := r.findBulk(h, d.Attempt, entries)
+		if err != nil {
+			return nil, nil, err
+		}
+		if p == nil || !p.Bulk() {
+			continue
+		}
+		if commits = append(commits, d); s == nil {
+			s = &sweep{}
+		}
+		for i, f := range p.Effects {
+			if f.Bulk() {
+				s.effects = append(s.effects, bulkEffect{f, d.Rev, p.Subs[i]})
+			}
+		}
+		for _, x := range p.Records {
+			if x.Key.Kind == mvcc.RecordLease && len(x.Value) == 0 {
+				s.ended = append(s.ended, LeaseChange{ID: x.Key.ID})
+			}
+		}
+	}
+	return s, commits, nil
+}
+
+// findBulk looks for an attempt in the position, and in those of an item's entries that have bulk effects.
+func (r *Replica) findBulk(h raftstore.Handle, attempt pdpb.AttemptID, entries []entryInfo) (*regionpb.Prepared, error) {
+	if i, ok := r.prepared(attempt); ok {
+		return &r.pos.Prepared[i], nil
+	}
+	for i := range entries {
+		info := &entries[i]
+		if !info.bulk {
+			continue
+		}
+		at := slices.IndexFunc(info.facts, func(f pdpb.Fact) bool { return f.Attempt == attempt })
+		if at < 0 {
+			continue
+		}
+		data, err := r.payload(h, info)
+		if err != nil {
+			return nil, err
+		}
+		var e regionpb.Entry
+		if err := regionpb.DecodeEntry(data, &e); err != nil {
+			return nil, fmt.Errorf("entry %d: %w", info.index, err)
+		}
+		return &e.Prepares[at], nil
+	}
+	return nil, nil
+}
+
+// beginSweep starts or resumes the sweep of the next item. All earlier items must be in the engine.
+func (r *Replica) beginSweep(s *sweep, it *pdpb.Item, commits []pdpb.Decision) {
+	if r.sweep = s; r.pos.Sweep != nil && !r.cfg.Mutants.SweepFromStart {
+		s.cursor = *r.pos.Sweep
+	}
+	// Watchers advance to just before the item, so that a compaction at its revision does not cancel them.
+	before := it.Base
+	for _, d := range it.Decisions {
+		if d.Commit {
+			before = min(before, d.Rev-1)
+		}
+	}
+	if r.cfg.Mutants.SweepResolvesEarly {
+		before = it.Last()
+	}
+	r.v = max(r.v, before)
+	if f := r.cfg.Observer.Events; f != nil {
+		f(nil, r.v)
+	}
+	r.endSweptLeases()
+	// The outcome is final, and the sweep may outlast the client's deadline.
+	replyEarly(r.deciding, commits)
+	for _, p := range r.inflight.list {
+		replyEarly(p.prepares, commits)
+	}
+}
+
+func replyEarly(waiting []deciding, commits []pdpb.Decision) {
+	for i, w := range waiting {
+		if at := slices.IndexFunc(commits, func(d pdpb.Decision) bool { return d.Attempt == w.attempt }); at >= 0 {
+			waiting[i].reply = func(mvcc.Revision, error) {}
+			w.reply(commits[at].Rev, nil)
+		}
+	}
+}
+
+// endSweptLeases stops renewals of the revoked leases, whose records stay until the item is applied. A leader that is
+// elected during the sweep loads those records, so this is repeated in each term.
+func (r *Replica) endSweptLeases() {
+	if s, f := r.sweep, r.cfg.Observer.Leases; f != nil && len(s.ended) > 0 && s.told != r.ev.leases.term {
+		s.told = r.ev.leases.term
+		f(s.ended)
+	}
+}
+
+// scheduleSweep detaches the next batch. While the engine is behind, that is one per tick, or the sweep would stall
+// the writes of all other regions.
+func (r *Replica) scheduleSweep(ticks int) {
+	if !r.sweep.running() || r.detach != nil || ticks == 0 && r.stalled() {
+		return
+	}
+	r.endSweptLeases()
+	r.detach = func() {
+		if err := r.sweepBatch(); err != nil {
+			r.fail(fmt.Errorf("failed to write a large transaction: %w", err))
+		}
+	}
+}
+
+// sweepBatch writes a part of the current effect together with the cursor.
+func (r *Replica) sweepBatch() (err error) {
+	batch := r.cfg.Engine.NewBatch()
+	defer func() { err = errors.Join(err, batch.Close()) }()
+	s := r.sweep
+	f, next, written := &s.effects[s.cursor.Effect], regionpb.SweepCursor{Effect: s.cursor.Effect + 1}, int64(1)
+	if f.KeepValue {
+		err = r.sweepPut(batch, f)
+	} else {
+		var resume []byte
+		if written, resume, err = r.sweepDeletes(batch, f, s.cursor); resume != nil {
+			next = regionpb.SweepCursor{Effect: s.cursor.Effect, Done: s.cursor.Done + written, Next: resume}
+		}
+	}
+	if err != nil {
+		return err
+	}
+	s.cursor, r.pos.Sweep = next, &next
+	if err := r.writePosition(batch); err != nil {
+		return err
+	}
+	r.count(func(s *Stats) { s.Swept += uint64(written) })
+	r.publishApplied()
+	return nil
+}
+
+func (r *Replica) sweepPut(batch mvcc.Batch, f *bulkEffect) error {
+	put, err := r.withValue(f.Effect, f.rev)
+	if err == nil {
+		err = r.putEffects(batch, []regionpb.Effect{put}, []int64{f.sub}, f.rev, false)
+	}
+	r.events = nil // watchers read them from history
+	return err
+}
+
+// withValue turns a put at rev that keeps its key's value into an ordinary one.
+func (r *Replica) withValue(f regionpb.Effect, rev mvcc.Revision) (regionpb.Effect, error) {
+	old, _, err := r.cfg.Engine.Get(f.Key, rev-1)
+	if err == nil && old.Version != f.Version-1 {
+		r.miscounted(fmt.Errorf("version %d of key %q follows version %d", f.Version, f.Key, old.Version))
+	}
+	f.KeepValue, f.Value = false, old.Value
+	return f, err
+}
+
+// sweepDeletes writes tombstones from a cursor on. resume is nil when the effect is finished.
+func (r *Replica) sweepDeletes(batch mvcc.Batch, f *bulkEffect, from regionpb.SweepCursor) (n int64, resume []byte, err error) {
+	span := mvcc.Span{Start: f.Key, End: f.Range.End}
+	if from.Done > 0 {
+		span.Start = from.Next
+	}
+	var failed error
+	tombstone, size, excess := mvcc.Version{Mod: f.rev}, 0, false
+	remove := func(lease int64, key []byte) bool {
+		if excess = from.Done+n == f.Range.Count; excess {
+			return false // the next position belongs to another effect (R1)
+		}
+		if n >= int64(r.lim.BulkKeys) || n > 0 && size >= r.lim.BulkBytes {
+			resume = bytes.Clone(key)
+			return false
+		}
+		tombstone.Key, tombstone.Sub = key, f.sub+from.Done+n
+		if failed = batch.Put(&tombstone); failed == nil && lease != 0 {
+			failed = batch.Detach(lease, key)
+		}
+		r.ev.recent.forget(key)
+		n, size = n+1, size+len(key)
+		return failed == nil
+	}
+	if f.Detach != 0 {
+		err = r.cfg.Engine.Attached([]int64{f.Detach}, span, remove)
+	} else {
+		err = r.cfg.Engine.Scan(span, f.rev-1, mvcc.ScanOptions{LeasesOnly: true}, func(v *mvcc.Version) bool {
+			size += len(v.Value) // reading it took time
+			return remove(v.Lease, v.Key)
+		})
+	}
+	switch err = errors.Join(err, failed); {
+	case err != nil || resume != nil:
+	case excess:
+		r.miscounted(fmt.Errorf("revision %d deletes %d keys from %q, but there are more", f.rev, f.Range.Count, f.Key))
+	case from.Done+n < f.Range.Count:
+		r.miscounted(fmt.Errorf("revision %d deletes %d keys from %q, but there are %d", f.rev, f.Range.Count, f.Key, from.Done+n))
+	}
+	return n, resume, err
+}
+
+// miscounted reports that this replica differs from the one that the coordinator read. That may be the damaged one,
+// so stopping here could stop every healthy replica, again at each restart.
+func (r *Replica) miscounted(err error) {
+	if f := r.cfg.Observer.Mismatch; f != nil {
+		f(err)
+	}
+}
+
+// expanded returns a committed part with one effect for each key, for Observer.Decided.
+func (r *Replica) expanded(p *regionpb.Prepared, rev mvcc.Revision) (out regionpb.Prepared, err error) {
+	out = regionpb.Prepared{Attempt: p.Attempt, Participants: p.Participants, Locks: p.Locks, Records: p.Records}
+	for i := 0; i < len(p.Effects) && err == nil; i++ {
+		f, sub := p.Effects[i], p.Subs[i]
+		add := func(x regionpb.Effect) {
+			out.Effects, out.Subs = append(out.Effects, x), append(out.Subs, sub)
+			sub++
+		}
+		if f.KeepValue {
+			f, err = r.withValue(f, rev)
+		}
+		if f.Range == nil {
+			add(f)
+			continue
+		}
+		err = r.cfg.Engine.Scan(mvcc.Span{Start: f.Key, End: f.Range.End}, rev-1, mvcc.ScanOptions{LeasesOnly: true}, func(v *mvcc.Version) bool {
+			if f.Detach == 0 || v.Lease == f.Detach {
+				add(regionpb.Effect{Key: bytes.Clone(v.Key), Delete: true, Detach: v.Lease})
+			}
+			return true
+		})
+	}
+	return out, err
+}

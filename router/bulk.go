@@ -1,0 +1,197 @@
+package router
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+	"sync"
+	"sync/atomic"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/region/regionpb"
+)
+
+// An attempt lists its first effects key by key. Beyond Options.BulkKeys or BulkBytes it only counts what it deletes,
+// and the replicas find the keys themselves (T8).
+
+// errListFull stops a deletion at the first key that is not listed.
+var errListFull = errors.New("router: too many effects to list")
+
+// bulkEnabled reports whether all members understand bulk effects and lock renewals.
+func (r *Router) bulkEnabled() bool {
+	return r.bulkSeen.Load() || r.opts.Level != nil && r.opts.Level() >= pdpb.LevelMembership
+}
+
+func (r *Router) listFull(effects, bytes int) bool {
+	return (effects >= r.opts.BulkKeys || bytes >= r.opts.BulkBytes) && r.bulkEnabled()
+}
+
+// spanList is a set of keys as ascending, disjoint spans.
+type spanList []mvcc.Span
+
+// gaps returns the parts of span that are not in the list.
+func (l spanList) gaps(span mvcc.Span) (out []mvcc.Span) {
+	for _, s := range l {
+		if s = s.Intersect(span); s.Empty() {
+			continue
+		}
+		if bytes.Compare(span.Start, s.Start) < 0 {
+			out = append(out, mvcc.Span{Start: span.Start, End: s.Start})
+		}
+		if span.Start = s.End; s.End == nil {
+			return out
+		}
+	}
+	if !span.Empty() {
+		out = append(out, span)
+	}
+	return out
+}
+
+func (l spanList) overlaps(span mvcc.Span) bool {
+	return slices.ContainsFunc(l, func(s mvcc.Span) bool { return !s.Intersect(span).Empty() })
+}
+
+func (l *spanList) add(span mvcc.Span) {
+	*l = append(*l, l.gaps(span)...)
+	slices.SortFunc(*l, func(a, b mvcc.Span) int { return bytes.Compare(a.Start, b.Start) })
+}
+
+// deleteUnlisted deletes the keys of a span with bulk effects, and returns their number. Keys that the transaction
+// wrote before are left out of those, and deleted one by one at their place in key order.
+func (e *evaluation) deleteUnlisted(ctx context.Context, span mvcc.Span) (deleted int64, err error) {
+	var effects []regionpb.Effect
+	var written spanList
+	for _, key := range e.ownIn(span) {
+		written = append(written, mvcc.Key(key))
+		if kv := e.own[string(key)]; kv != nil {
+			effects = append(effects, regionpb.Effect{Key: key, Delete: true, Detach: kv.Lease})
+			e.own[string(key)] = nil
+		}
+	}
+	var pieces []mvcc.Span
+	for _, gap := range e.cleared.gaps(span) {
+		for _, s := range written.gaps(gap) {
+			for i := partOf(e.locked, s.Start); i < len(e.locked); i++ {
+				piece := s.Intersect(e.locked[i].region.Span)
+				if piece.Empty() {
+					break
+				}
+				pieces = append(pieces, piece)
+			}
+		}
+	}
+	counts, err := e.r.countLocked(ctx, e.p, pieces)
+	if err != nil {
+		return 0, err
+	}
+	for i, n := range counts {
+		if n > 0 {
+			effects = append(effects, regionpb.BulkDelete(pieces[i], 0, n))
+		}
+	}
+	slices.SortFunc(effects, func(a, b regionpb.Effect) int { return bytes.Compare(a.Key, b.Key) })
+	for i := range effects {
+		deleted += effects[i].Events()
+	}
+	e.effects = append(e.effects, effects...)
+	return deleted, nil
+}
+
+// countLocked counts the keys of locked spans. It reads each replica's newest state, which equals that at the point
+// and cannot be compacted away. If a lock was lost, the prepare fails (T1).
+func (r *Router) countLocked(ctx context.Context, p point, spans []mvcc.Span) ([]int64, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	counts := make([]int64, len(spans))
+	var wg sync.WaitGroup
+	var next atomic.Int64
+	for range min(r.opts.CountWorkers, len(spans)) {
+		wg.Go(func() {
+			for i := int(next.Add(1)) - 1; i < len(spans) && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
+				var err error
+				if counts[i], err = r.countSpan(ctx, p.view(0), spans[i]); err != nil {
+					cancel(err)
+				}
+			}
+		})
+	}
+	wg.Wait()
+	return counts, context.Cause(ctx)
+}
+
+// deleteSpan deletes the keys of a range. keep, if not nil, gets each of them with its value.
+func (e *evaluation) deleteSpan(ctx context.Context, span mvcc.Span, keep func(*mvccpb.KeyValue) error) (deleted int64, err error) {
+	var unlisted *mvcc.Span
+	// Values are not needed without keep, but leases are.
+	err = e.each(ctx, selection{noValues: keep == nil}, span, func(kv *mvccpb.KeyValue) error {
+		if unlisted == nil && e.r.listFull(len(e.effects), e.bytes) {
+			markLong(ctx)
+			if unlisted = (&mvcc.Span{Start: kv.Key, End: span.End}); keep == nil {
+				return errListFull
+			}
+		}
+		if keep != nil {
+			if err := keep(kv); err != nil || unlisted != nil {
+				return err
+			}
+		}
+		deleted++
+		return e.write(regionpb.Effect{Key: kv.Key, Delete: true, Detach: kv.Lease}, nil)
+	})
+	if unlisted != nil && (err == nil || errors.Is(err, errListFull)) {
+		var n int64
+		n, err = e.deleteUnlisted(ctx, *unlisted)
+		deleted += n
+	}
+	e.cleared.add(span)
+	return deleted, err
+}
+
+// revocation collects the effects of revoking leases, region by region.
+type revocation struct {
+	r       *Router
+	several bool // leases
+	effects []regionpb.Effect
+	bytes   int
+}
+
+// permitBytes is how many bytes of keys are authorized at a time.
+const permitBytes = 256 << 10
+
+// add deletes the keys of a region that are attached to the leases. It reads the newest state, as countLocked does.
+func (v *revocation) add(ctx context.Context, p point, span mvcc.Span, ids []int64) error {
+	var rest *regionpb.DeleteRange
+	var unchecked [][]byte
+	before, uncheckedBytes := v.bytes, 0
+	err := v.r.attached(ctx, p, span, ids, func(lease int64, key []byte) error {
+		switch full := v.r.listFull(len(v.effects), v.bytes); {
+		case rest != nil:
+			rest.Count++
+		case full && v.several, v.bytes-before > v.r.opts.PartBytesMax:
+			// Several leases are then revoked separately: a bulk effect cannot interleave their keys.
+			return regionpb.ErrorOf(regionpb.TooLarge)
+		case full:
+			markLong(ctx)
+			f := regionpb.BulkDelete(mvcc.Span{Start: bytes.Clone(key), End: span.End}, lease, 1)
+			v.effects, rest = append(v.effects, f), f.Range
+		default:
+			f := regionpb.Effect{Key: key, Delete: true, Detach: lease}
+			v.effects, v.bytes = append(v.effects, f), v.bytes+f.Size()
+		}
+		if unchecked, uncheckedBytes = append(unchecked, key), uncheckedBytes+len(key); uncheckedBytes < permitBytes {
+			return nil
+		}
+		keys := unchecked
+		unchecked, uncheckedBytes = nil, 0
+		return keysPermitted(ctx, keys)
+	})
+	if err != nil {
+		return err
+	}
+	return keysPermitted(ctx, unchecked)
+}
