@@ -47,6 +47,7 @@ type aim struct {
 	convert    int  // one in so many requests of the operator converts it to multi-group mode
 	interrupt  int  // one in so many steps of a store that is converting is its last
 	tiny       bool // every bounded buffer overflows; see limits.go
+	bulk       bool // deletions and revocations use bulk effects; see bulk.go
 	watches    int  // of 1,000 steps
 	leases     int  // of 1,000 steps
 	anew       int  // of 100 leases whose time is up and that a client ends at the same moment, to grant them anew
@@ -91,7 +92,7 @@ func elastic(f func(*aim)) aim {
 }
 
 // aimNames are the aims in the order in which seeds use them.
-var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims)
+var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims)
 
 // memberAims change members and move replicas.
 var memberAims = []string{"convert", "convertcrash", "convertsnap", "members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers"}
@@ -261,6 +262,21 @@ var aims = map[string]aim{
 	"mergemoves": merging(func(a *aim) { a.stores, a.members, a.watches, a.window = []int{4, 5}, 25, 120, 4<<10 }),
 	// Members that come and go meanwhile.
 	"mergemembers": merging(func(a *aim) { a.stores, a.members, a.moves, a.peaks = []int{2, 3, 4}, 8, 40, []int{4, 5} }),
+	// Large deletions: among watches, of leases, in snapshots, in either mode, and while regions change.
+	"bulk": vary(func(a *aim) { a.bulk, a.wide, a.txns, a.watches, a.locals, a.transfer = true, 60, 80, 80, 3, 80 }),
+	"bulkleases": vary(func(a *aim) {
+		a.bulk, a.regions, a.leases, a.ops, a.hot, a.txns, a.restart = true, 2, 60, 300, 0, 10, 80
+	}),
+	"bulksnap": vary(func(a *aim) {
+		a.bulk, a.wide, a.txns, a.flush, a.partition, a.installs, a.checkpoint, a.compact = true, 70, 100, 120, 60, 4, 8, 60
+	}),
+	"bulkone": vary(func(a *aim) {
+		a.bulk, a.oneGroup, a.pd, a.wide, a.txns, a.flush, a.compact = true, true, 0, 60, 60, 90, 40
+	}),
+	"bulkconvert": converting(func(a *aim) { a.bulk, a.wide, a.txns, a.convert, a.interrupt = true, 60, 60, 6, 100 }),
+	"bulkmerge": merging(func(a *aim) {
+		a.bulk, a.wide, a.txns, a.stores, a.members, a.watches = true, 60, 50, []int{4, 5}, 25, 80
+	}),
 	// Many requests for few keys: pipelined entries, compares that wait (E4).
 	"hot": vary(func(a *aim) { a.ops, a.burst, a.hot, a.logFlush = 400, 6, 85, 250 }),
 }

@@ -215,5 +215,6 @@ func (g *group) finishInstall() {
 func (g *group) finishDetached() {
 	g.detached()
 	g.detached = nil
+	g.interruptSweep()
 	g.in.Detached, g.ready = true, true
 }

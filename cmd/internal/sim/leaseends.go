@@ -74,7 +74,7 @@ func (c *checker) endLease(e *leaseEnd) {
 	c.leases.ends = append(c.leases.ends, e)
 	c.leaseCall(regionpb.ManyLeases(regionpb.LeaseRevoke, slices.Clone(e.leases), e.term), func(_ *pb.TxnResponse, err error) {
 		switch {
-		case errors.Is(err, regionpb.ErrorOf(regionpb.LeaseSpread)):
+		case errors.Is(err, regionpb.ErrorOf(regionpb.LeaseSpread)), errors.Is(err, regionpb.ErrorOf(regionpb.Large)):
 			c.readForEnd(e)
 		case err == nil && len(e.ids) > 1:
 			c.w.stats.EndsTogether++
@@ -440,6 +440,9 @@ func (c *checker) prepareOf(e *leaseEnd, part int) *regionpb.PrepareRequest {
 		}
 	}
 	slices.Sort(req.Participants)
+	if c.w.aim.bulk {
+		inBulk(req, d.Span)
+	}
 	return req
 }
 

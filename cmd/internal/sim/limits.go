@@ -24,6 +24,9 @@ func (a *aim) regionLimits() region.Limits {
 			l.StandBackTicks *= n
 		}
 	}
+	if a.bulk {
+		l.BulkKeys, l.TurnKeysMax = 1, 3
+	}
 	if a.tiny {
 		l.ItemsMax, l.SealsMax, l.WindowBytesMax, l.LocksMax, l.PreparedBytesMax = 1, 1, 1, 2, 1
 	}

@@ -164,7 +164,7 @@ var Mutants = slices.Concat([]Mutant{
 		func(m *mutants) { m.host.EmptyChild = true }},
 	{"leaseanygrant", "L7", "leases", []string{"L5"},
 		func(m *mutants) { m.anyGrant = true }},
-}, memberMutants, convertMutants, mergeMutants)
+}, memberMutants, convertMutants, mergeMutants, bulkMutants)
 
 func mutantByName(name string) (mutants, bool) {
 	m := mutants{}

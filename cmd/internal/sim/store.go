@@ -100,7 +100,7 @@ func (s *store) start() error {
 	s.openLeases()
 	cfg := host.Config{
 		Replica: region.Config{
-			Store: s.id, Life: s.life, Fatal: s.must, Limits: w.aim.regionLimits(), Mutants: w.mut.region,
+			Store: s.id, Life: s.life, Fatal: s.must, Limits: w.aim.regionLimits(), Mutants: w.mut.region, Level: w.aim.regionLevel,
 			Recent:  region.NewRecent(4), // no more, so that a seed replays
 			Tallies: region.NewTallies(region.TallyOptions{Regions: 3, Worth: 1, BucketKeys: 1, BucketsMax: 3}),
 			Abort: func(id pdpb.AttemptID) {
@@ -125,6 +125,7 @@ func (s *store) observe(r *host.Replica) host.Observer {
 	}
 	o.Decided = func(it *pdpb.Item, p *regionpb.Prepared, d pdpb.Decision) { s.w.check.partDecided(s, r.ID(), it, p, d) }
 	s.feedLeases(r, &o)
+	s.observeSweeps(&o)
 	return o
 }
 

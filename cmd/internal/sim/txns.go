@@ -22,6 +22,8 @@ type crossTxn struct {
 	id      int
 	attempt pdpb.AttemptID
 	age     pdpb.AttemptID // of the transaction's first attempt
+	lockID  pdpb.AttemptID // under which it locks (T10)
+	clears  bool           // a long one; see clearingEffects
 	begun   time.Duration  // the first attempt
 	due     time.Duration  // not before
 	eager   bool
@@ -104,7 +106,7 @@ const lockTriesMax = 40
 func (c *checker) startTxn() {
 	w := c.w
 	s := w.anyStore()
-	if !s.up || len(c.txns.live) >= w.aim.live || w.cfg.Regions < 2 || !s.oracle.MultiGroup() {
+	if !s.up || len(c.txns.live) >= w.aim.live || w.cfg.Regions < 2 || !s.oracle.MultiGroup() && !w.aim.bulk {
 		return
 	}
 	t := &crossTxn{store: s.i, life: s.life, begun: w.now, due: w.now, eager: w.chance(2)}
@@ -133,7 +135,8 @@ func (c *checker) startTxn() {
 	if t.keys[0]/keysPerRegion == t.keys[len(t.keys)-1]/keysPerRegion {
 		return
 	}
-	if l := c.liveLease(); l != nil && !l.home() && w.chance(2) {
+	t.clears = wide && w.aim.bulk
+	if l := c.liveLease(); !t.clears && l != nil && !l.home() && w.chance(2) {
 		t.lease = l.id
 	}
 	c.txns.live = append(c.txns.live, t)
@@ -143,7 +146,7 @@ func (c *checker) startTxn() {
 // attempt begins an attempt.
 func (c *checker) attempt(t *crossTxn) {
 	t.id, t.attempt = len(c.txns.all), c.newAttempt()
-	if t.age == 0 {
+	if t.lockID = t.attempt; t.age == 0 {
 		t.age = t.attempt
 	}
 	for i, k := range t.keys {
@@ -166,7 +169,7 @@ func (c *checker) attempt(t *crossTxn) {
 // repeat follows an attempt that was certainly not executed by another one, as package router does: with
 // the age of the first, which waits if that one found others in its way (T4, T5).
 func (c *checker) repeat(t *crossTxn) {
-	n := &crossTxn{store: t.store, life: t.life, age: t.age, begun: t.begun, due: c.w.now, keys: t.keys, writes: t.writes, lease: t.lease, eager: t.eager}
+	n := &crossTxn{store: t.store, life: t.life, age: t.age, begun: t.begun, due: c.w.now, keys: t.keys, writes: t.writes, lease: t.lease, eager: t.eager, clears: t.clears}
 	if errors.Is(t.c.Result().Err, regionpb.ErrorOf(regionpb.LockBusy)) {
 		n.eager = false
 	} else {
@@ -234,6 +237,8 @@ func (c *checker) stepTxn(s *store, t *crossTxn) {
 			t.asking = false
 			if err == nil {
 				t.pointed, t.point = true, p
+			} else {
+				t.todo = append(t.todo, t.c.Evaluated(nil, err)...)
 			}
 		})
 	case txn.AskAbort:
@@ -266,13 +271,16 @@ func (c *checker) callTxn(t *crossTxn, do txn.Action, at *store, r *region.Repli
 			default:
 				if err == nil {
 					t.heads[do.Part], t.evaluated = pageOf(g.Heads), min(t.evaluated, c.mark.Fence)
+					if t.clears {
+						r.Renew(t.lockID)
+					}
 				}
 				t.todo = append(t.todo, t.c.Locked(do.Part, g.ID, err)...)
 			}
 		}
 		call.fail = func(err error) { end(regionpb.LockGrant{}, err) }
 		c.txns.calls = append(c.txns.calls, call)
-		l := &region.Lock{Attempt: t.attempt, Age: t.age, Owner: storeID(t.store), Epoch: p.region.Epoch, Heads: t.attempt%2 == 0, Now: t.c.Eager(), Fence: t.permit, Reply: end}
+		l := &region.Lock{Attempt: t.lockID, Age: t.age, Owner: storeID(t.store), Epoch: p.region.Epoch, Heads: t.attempt%2 == 0, Now: t.c.Eager(), Fence: t.permit, Reply: end}
 		for _, i := range p.keys {
 			l.Spans = append(l.Spans, regionpb.LockSpan{Span: mvcc.Key(key(t.keys[i])), Exclusive: t.writes[i]})
 		}
@@ -296,10 +304,12 @@ func (c *checker) callTxn(t *crossTxn, do txn.Action, at *store, r *region.Repli
 			}
 		}
 		slices.Sort(req.Participants)
-		req.Effects, req.Subs = c.effectsOfPart(t, do.Part)
+		if req.Effects, req.Subs = c.effectsOfPart(t, do.Part); t.clears {
+			req.LockedAs = t.lockID
+		}
 		r.Prepare(&region.Prepare{Request: req, Reply: end})
 	case txn.Release:
-		r.Release(t.attempt)
+		r.Release(t.lockID)
 	}
 }
 
@@ -308,6 +318,9 @@ func (c *checker) partWrites(t *crossTxn, part int) bool {
 }
 
 func (c *checker) effectsOfPart(t *crossTxn, part int) (fx []regionpb.Effect, subs []int64) {
+	if t.clears {
+		return t.clearingEffects(part)
+	}
 	ordinal := int64(0)
 	for i, k := range t.keys {
 		if !t.writes[i] {
@@ -380,6 +393,9 @@ func (c *checker) granted(t *crossTxn) bool {
 }
 
 func (c *checker) evaluated(t *crossTxn) {
+	if t.clears {
+		t.attempt = c.newAttempt()
+	}
 	writes := make([]bool, len(t.parts))
 	for i := range t.parts {
 		writes[i] = c.partWrites(t, i)
