@@ -18,7 +18,7 @@ func benchKey(i int) []byte { return fmt.Appendf(nil, "/registry/pods/ns-%03d/po
 // benchEngine loads keys, each overwritten until it has the number of versions, in random order.
 func benchEngine(b *testing.B, keys, versions int) (*Engine, mvcc.Revision) {
 	b.Helper()
-	valuesApart.MinimumSize, valuesApart.RewriteMinimumAge = 256, 10*time.Minute // tests have them changed
+	valuesApart.MinimumSize = 256 // tests have them changed
 	e, err := Open(Options{Dir: b.TempDir(), CacheBytes: 512 << 20})
 	if err != nil {
 		b.Fatal(err)

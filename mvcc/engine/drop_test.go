@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
-	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -100,8 +99,6 @@ func TestDropRemovesEverythingDurably(t *testing.T) {
 }
 
 func TestReclaimReturnsDiskSpace(t *testing.T) {
-	defer func(age time.Duration) { valuesApart.RewriteMinimumAge = age }(valuesApart.RewriteMinimumAge)
-	valuesApart.RewriteMinimumAge = time.Hour // Pebble must not do it
 	for _, c := range []struct {
 		name             string
 		size, flushes    int
@@ -154,10 +151,8 @@ func TestReclaimReturnsDiskSpace(t *testing.T) {
 
 // Reclaim leaves a small span's garbage in a large store, and ReclaimAll removes it.
 func TestReclaimAll(t *testing.T) {
-	defer func(ratio, least uint64, age time.Duration) {
-		reclaimRatio, reclaimBytesMin, valuesApart.RewriteMinimumAge = ratio, least, age
-	}(reclaimRatio, reclaimBytesMin, valuesApart.RewriteMinimumAge)
-	reclaimRatio, reclaimBytesMin, valuesApart.RewriteMinimumAge = 1, 0, time.Hour
+	defer func(ratio, least int64) { reclaimRatio, reclaimBytesMin = ratio, least }(reclaimRatio, reclaimBytesMin)
+	reclaimRatio, reclaimBytesMin = 1, 0
 	e := openForDrop(t, vfs.NewMem())
 	fillForDrop(t, e, 1024, 1)
 	live := func() uint64 {

@@ -17,6 +17,7 @@ package engine
 import (
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"runtime"
 	"strings"
@@ -54,6 +55,8 @@ type Options struct {
 	OnFatal func(error)
 	// ReturnFailures replaces OnFatal in offline tools: Commit, Flush and Close return the error.
 	ReturnFailures bool
+	// Space rations the disk. Without it a full disk is fatal.
+	Space Space
 }
 
 const (
@@ -71,13 +74,13 @@ const (
 // What is merged from tables with more such files than MaxBlobReferenceDepth has its values written anew, in the
 // order of keys. The more are allowed, the less is written and the longer a range takes that reads them all.
 //
-// A file is rewritten for what is dead in it. Where an import has cut a table in two, Pebble finds the same file
-// worth it again and again until the table is merged, hence its age.
+// A file with dead values can be rewritten at any age, even if the clock was set back. Pebble has no timer, so an
+// idle store would never return to a file that was too young.
 var valuesApart = pebble.ValueSeparationPolicy{
 	Enabled:               true,
 	MinimumSize:           256, // bytes
 	MaxBlobReferenceDepth: 10,
-	RewriteMinimumAge:     10 * time.Minute,
+	RewriteMinimumAge:     math.MinInt64,
 	TargetGarbageRatio:    0.2,
 }
 
@@ -136,6 +139,7 @@ type Engine struct {
 
 	installs installs // keeps GC away from spans that are being replaced
 	garbage  garbage
+	blobs    blobRewrites
 
 	gc        gcLimits
 	importSeq atomic.Uint64 // names of import folders
@@ -161,7 +165,7 @@ func Open(o Options) (*Engine, error) {
 		return nil, err
 	}
 	e := &Engine{o: o, fatal: make(chan struct{}), gc: gcLimits{gcVisitsMax, gcRemovesMax}}
-	e.o.FS = timedFS{o.FS, &e.diskOps}
+	e.o.FS = timedFS{withSpace(o.FS, o.Space), &e.diskOps}
 	e.pressure.growing.Store(true)
 	e.notify.init(e.onNotify)
 	e.popt = e.pebbleOptions()
@@ -231,23 +235,25 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 		},
 		Logger: pebbleLogger{e},
 		EventListener: &pebble.EventListener{
-			BackgroundError: func(err error) { e.fail(fmt.Errorf("engine: background work: %w", err)) },
+			BackgroundError: func(err error) {
+				if errors.Is(err, ErrNoRoom) {
+					e.garbage.refuse(err)
+				} else {
+					e.fail(fmt.Errorf("engine: background work: %w", err))
+				}
+			},
 			DataCorruption: func(i pebble.DataCorruptionInfo) {
 				e.fail(fmt.Errorf("engine: damaged file %s: %w", i.Path, i.Details))
 			},
-			FlushEnd: e.onFlushEnd,
-			BlobFileRewriteEnd: func(i pebble.BlobFileRewriteInfo) {
-				if i.Err == nil {
-					e.rewritten.Add(int64(i.Output.Size))
-				}
-			},
-			CompactionEnd:   func(pebble.CompactionInfo) { e.notify.kick() },
-			WriteStallBegin: func(pebble.WriteStallBeginInfo) { e.pressure.stall(true) },
-			WriteStallEnd:   func() { e.pressure.stall(false); e.notify.kick() },
+			FlushEnd:           e.onFlushEnd,
+			BlobFileRewriteEnd: e.onBlobRewrite,
+			CompactionEnd:      func(pebble.CompactionInfo) { e.notify.kick() },
+			WriteStallBegin:    func(pebble.WriteStallBeginInfo) { e.pressure.stall(true) },
+			WriteStallEnd:      func() { e.pressure.stall(false); e.notify.kick() },
 		},
 	}
 	po.Experimental.ShortAttributeExtractor = valueAttribute
-	po.Experimental.ValueSeparationPolicy = e.garbage.valuePolicy
+	po.Experimental.ValueSeparationPolicy = e.valuePolicy
 	for i := range po.Levels {
 		po.Levels[i].BlockSize = blockBytes
 		po.Levels[i].FilterPolicy = bloom.FilterPolicy(filterBitsPerKey)

@@ -31,6 +31,8 @@ type Import struct {
 	maxMod   int64
 	versions int64
 
+	unchecked int // bytes taken since the last look at the free space
+
 	ownerless  bool     // there is no group, and no position
 	dropGroups []uint64 // positions that an ownerless import removes, ascending
 
@@ -93,6 +95,9 @@ func (f *follow) version(v *mvcc.Version) error {
 
 // Write takes a part of the stream. After an error the import is of no more use.
 func (i *Import) Write(p []byte) (int, error) {
+	if i.err == nil {
+		i.err = i.checkSpace(len(p))
+	}
 	if i.err == nil {
 		i.err = i.in.write(p)
 	}
@@ -192,16 +197,14 @@ func (i *Import) install(position []byte) error {
 	// Visible slots are looked up from the moment they are visible.
 	raise(&e.maxMod, i.maxMod)
 	span := pebble.KeyRange{Start: appendUserLower(nil, i.span), End: appendUserUpper(nil, i.span)}
-	if i.ownerless {
-		if err := e.noteGarbage(span); err != nil {
-			return err
-		}
-	}
 	paths := append(append([]string{}, rest.paths...), i.data.paths...)
 	if _, err := e.db.IngestAndExcise(context.Background(), paths, nil, nil, span); err != nil {
 		return err
 	}
 	e.count(delta)
+	if i.ownerless && delta.bytes < 0 {
+		e.garbage.dropped.Store(true)
+	}
 	if i.skipLastFlush {
 		return nil
 	}

@@ -14,6 +14,9 @@ func (e *Engine) LiveKeys() int64 { return e.live.Load() }
 func (e *Engine) count(t totals) {
 	e.logical.Add(t.bytes)
 	e.live.Add(t.keys)
+	if t.bytes < 0 {
+		e.garbage.removed.Add(-t.bytes)
+	}
 }
 
 // DiskBytes is the size of Pebble's files.

@@ -2,173 +2,175 @@ package engine
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"maps"
-	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
 	"braid/mvcc"
 )
 
-// Reclaim rewrites at most reclaimRatio bytes for each byte of garbage, so that moving many small regions out of a
-// large store does not rewrite the store each time. Up to reclaimBytesMin is always affordable.
-// Tests lower both.
+// Reclaim rewrites about reclaimRatio bytes at most for each byte of garbage: twice that after a drop, and
+// reclaimUrgency times that on a nearly full disk. After a drop, a store of reclaimBytesMin is always affordable.
+// Tests lower the variables.
 var (
-	reclaimRatio    uint64 = 8
-	reclaimBytesMin uint64 = 64 << 20
+	reclaimRatio    int64 = 4
+	reclaimBytesMin int64 = 64 << 20
 )
 
-// garbage is what dropped spans have left in files that other spans still use.
+const (
+	reclaimUrgency  = 16
+	garbageBytesMin = 1 << 20
+	refusalsMax     = 4
+	reclaimPoll     = 10 * time.Millisecond
+)
+
+// garbage tracks removed data that still occupies files.
 type garbage struct {
-	running   sync.Mutex  // held throughout Reclaim
-	rewriting atomic.Bool // LSM compactions copy values instead of keeping references
+	running sync.Mutex   // held throughout Reclaim
+	removed atomic.Int64 // logical bytes, since the last Reclaim
+	dropped atomic.Bool  // some of them by Drop or Discard
 
-	sync.Mutex
-	bytes uint64          // an estimate
-	blobs map[uint64]bool // blob files that held values of those spans
+	refusals atomic.Int64 // LSM compactions that found no room during this Reclaim
+	cancel   atomic.Pointer[context.CancelCauseFunc]
 }
 
-func (g *garbage) valuePolicy() pebble.ValueSeparationPolicy {
-	p := valuesApart
-	if g.rewriting.Load() {
-		p.MaxBlobReferenceDepth = 0
+// refuse ends a Reclaim that would wait for ever: Pebble repeats an LSM compaction that found no room ahead of all others.
+func (g *garbage) refuse(err error) {
+	if cancel := g.cancel.Load(); cancel != nil && g.refusals.Add(1) >= refusalsMax {
+		(*cancel)(err)
 	}
-	return p
 }
 
-// noteGarbage records the files of a flushed span that is about to be excised.
-func (e *Engine) noteGarbage(span pebble.KeyRange) error {
-	levels, err := e.db.SSTables(pebble.WithKeyRangeFilter(span.Start, span.End))
-	if err != nil {
-		return err
-	}
-	size, err := e.db.EstimateDiskUsage(span.Start, span.End)
-	if err != nil {
-		return err
-	}
-	g := &e.garbage
-	g.Lock()
-	defer g.Unlock()
-	g.bytes += size
-	if g.blobs == nil {
-		g.blobs = map[uint64]bool{}
-	}
-	for _, t := range slices.Concat(levels...) {
-		for _, id := range t.GetBlobReferenceFiles() {
-			g.blobs[uint64(id)] = true
-		}
-	}
-	return nil
-}
+// Reclaim returns the disk space of collected versions and dropped spans, which Pebble would do only as further
+// writes arrive. Call it periodically: garbage that is not yet worth the rewrite is left for a later call.
+func (e *Engine) Reclaim(ctx context.Context) error { return e.reclaim(ctx, false) }
 
-// Reclaim returns the disk space of dropped spans by rewriting the files that they shared with other spans. Pebble
-// would do so only as further writes arrive. Garbage that is not yet worth the rewrite is left for a later call.
-func (e *Engine) Reclaim(ctx context.Context) error { return e.reclaim(ctx, reclaimBytesMin) }
+// ReclaimAll is Reclaim however little garbage there is. Files that a Snapshot pins stay until it is closed.
+func (e *Engine) ReclaimAll(ctx context.Context) error { return e.reclaim(ctx, true) }
 
-// ReclaimAll is Reclaim without a limit on the bytes rewritten.
-func (e *Engine) ReclaimAll(ctx context.Context) error { return e.reclaim(ctx, math.MaxUint64) }
-
-func (e *Engine) reclaim(ctx context.Context, budgetMin uint64) (err error) {
-	defer func() {
-		if err != nil {
-			err = fmt.Errorf("engine: reclaim disk space: %w", err)
-		}
-	}()
+func (e *Engine) reclaim(ctx context.Context, all bool) (err error) {
 	g := &e.garbage
 	g.running.Lock()
 	defer g.running.Unlock()
-	g.Lock()
-	dropped, blobs := g.bytes, maps.Clone(g.blobs)
-	g.Unlock()
+	if !all {
+		if worth, err := e.worthReclaiming(); !worth || err != nil {
+			return err
+		}
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	g.refusals.Store(0)
+	g.cancel.Store(&cancel)
+	thorough := all || e.spaceIsShort() || e.DiskBytes() <= reclaimBytesMin
+	removed := g.removed.Load()
+	g.dropped.Store(false)
+	// Smaller blob files may make room for an LSM compaction that did not fit.
+	for range 2 {
+		err = errors.Join(e.applyDeletions(ctx), e.rewriteBlobs(ctx, thorough), e.awaitUnlinks(ctx))
+		if !errors.Is(err, ErrNoRoom) {
+			break
+		}
+	}
+	if err != nil {
+		return fmt.Errorf("engine: reclaim disk space: %w", cmp.Or(context.Cause(ctx), err))
+	}
+	g.removed.Add(-removed)
+	return nil
+}
+
+// worthReclaiming compares garbage with live data. The counter also sees memtables, and Pebble's estimates
+// survive a restart.
+func (e *Engine) worthReclaiming() (bool, error) {
+	levels, err := e.db.SSTables()
+	if err != nil {
+		return false, fmt.Errorf("engine: list tables: %w", err)
+	}
+	dropped, shadowed := e.garbage.dropped.Load(), int64(0)
+	for level, tables := range levels {
+		for _, t := range tables {
+			dropped = dropped || t.Virtual
+			if level < len(levels)-1 {
+				shadowed += int64(t.TableStats.PointDeletionsBytesEstimate)
+			}
+		}
+	}
+	ratio := reclaimRatio
+	if e.spaceIsShort() {
+		ratio *= reclaimUrgency
+	} else if dropped {
+		ratio *= 2
+	}
+	exceeds := func(garbage, live int64) bool { return garbage >= max(garbageBytesMin, live/ratio) }
+	m, logical := e.db.Metrics(), e.LogicalBytes()
+	values := int64(m.BlobFiles.ValueSize)
+	dead := max(e.garbage.removed.Load(), values-min(logical, int64(m.BlobFiles.ReferencedValueSize)))
+	return dropped && diskBytes(m) <= reclaimBytesMin || exceeds(dead, logical) || exceeds(shadowed, diskBytes(m)), nil
+}
+
+// applyDeletions compacts the present tombstones into the last level, and rewrites the tables that an excise has cut.
+// It takes one table at a time, so that it needs little free space and other compactions get their turn.
+func (e *Engine) applyDeletions(ctx context.Context) error {
 	levels, err := e.db.SSTables()
 	if err != nil {
 		return err
 	}
-	tables := tablesWithGarbage(slices.Concat(levels...), blobs)
-	if len(tables) == 0 && dropped == 0 {
-		return nil
+	if err := e.touch(slices.DeleteFunc(slices.Concat(levels...), func(t pebble.SSTableInfo) bool { return !t.Virtual })); err != nil {
+		return err
 	}
-	// Pebble's own estimate survives a restart.
-	m := &e.db.Metrics().BlobFiles
-	budget := max(budgetMin, reclaimRatio*max(dropped, m.ValueSize-min(m.ValueSize, m.ReferencedValueSize)))
-	ranges := keyRanges(tables)
-	var cost uint64
-	for _, r := range ranges {
-		size, err := e.db.EstimateDiskUsage(r.Start, r.End)
-		if err != nil {
+	var newest pebble.SeqNum
+	for first := true; ctx.Err() == nil; first = false {
+		if levels, err = e.db.SSTables(); err != nil {
 			return err
 		}
-		cost += size
-	}
-	if cost > budget {
-		return nil
-	}
-	// The indexes are ordered by revision and lease, so a drop leaves tombstones all over them.
-	indexes := pebble.KeyRange{Start: []byte{spaceLease}, End: []byte{spaceSystem + 1}}
-	if size, err := e.db.EstimateDiskUsage(indexes.Start, indexes.End); err != nil {
-		return err
-	} else if cost+size <= budget {
-		ranges = append(ranges, indexes)
-	}
-	g.rewriting.Store(true)
-	defer g.rewriting.Store(false)
-	if err := e.touch(tables); err != nil {
-		return err
-	}
-	for _, r := range ranges {
-		if err := e.db.Compact(ctx, r.Start, r.End, false); err != nil {
+		upper := slices.Concat(levels[:len(levels)-1]...)
+		if first {
+			for _, t := range upper {
+				newest = max(newest, t.LargestSeqNum)
+			}
+		}
+		i := slices.IndexFunc(upper, func(t pebble.SSTableInfo) bool {
+			unknown := t.TableStats.NumEntries == 0 // statistics load in the background
+			return t.SmallestSeqNum <= newest && (unknown || t.TableStats.NumDeletions > 0)
+		})
+		if i < 0 {
+			return nil
+		}
+		key := slices.Clip(upper[i].Smallest.UserKey)
+		if err := e.db.Compact(ctx, key, comparer.ImmediateSuccessor(nil, key[:splitKey(key)]), false); err != nil {
 			return err
 		}
 	}
-	g.Lock()
-	defer g.Unlock()
-	g.bytes -= dropped
-	maps.DeleteFunc(g.blobs, func(id uint64, _ bool) bool { return blobs[id] })
-	return nil
+	return ctx.Err()
 }
 
-// tablesWithGarbage selects the tables that an excise has cut, and those that share a blob file with them or refer to
-// one of blobs.
-func tablesWithGarbage(tables []pebble.SSTableInfo, blobs map[uint64]bool) []pebble.SSTableInfo {
-	dirty := map[uint64]bool{}
-	maps.Copy(dirty, blobs)
-	for _, t := range tables {
-		if t.Virtual {
-			for _, id := range t.GetBlobReferenceFiles() {
-				dirty[uint64(id)] = true
-			}
+// awaitUnlinks waits until Pebble has deleted its obsolete files, which it does in the background.
+func (e *Engine) awaitUnlinks(ctx context.Context) error {
+	for {
+		if m := e.db.Metrics(); m.Table.ObsoleteCount == 0 && m.BlobFiles.ObsoleteCount == 0 {
+			return nil
+		}
+		if err := e.pause(ctx); err != nil {
+			return err
 		}
 	}
-	return slices.DeleteFunc(tables, func(t pebble.SSTableInfo) bool {
-		for _, id := range t.GetBlobReferenceFiles() {
-			if dirty[uint64(id)] {
-				return false
-			}
-		}
-		return !t.Virtual
-	})
 }
 
-// keyRanges returns disjoint ranges that cover tables, which it sorts.
-func keyRanges(tables []pebble.SSTableInfo) []pebble.KeyRange {
-	slices.SortFunc(tables, func(a, b pebble.SSTableInfo) int { return bytes.Compare(a.Smallest.UserKey, b.Smallest.UserKey) })
-	var ranges []pebble.KeyRange
-	for _, t := range tables {
-		_, end := unusedKeysAround(t.Largest.UserKey)
-		start, _ := unusedKeysAround(t.Smallest.UserKey)
-		if last := len(ranges) - 1; last < 0 || bytes.Compare(start, ranges[last].End) > 0 {
-			ranges = append(ranges, pebble.KeyRange{Start: start, End: end})
-		} else if bytes.Compare(end, ranges[last].End) > 0 {
-			ranges[last].End = end
-		}
+func (e *Engine) pause(ctx context.Context) error {
+	select {
+	case <-time.After(reclaimPoll):
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-e.fatal:
+		return e.fatalErr
 	}
-	return ranges
 }
 
 // touch deletes unused keys at the ends of tables. A manual compaction rewrites a table only if a newer one

@@ -13,9 +13,8 @@ import (
 	"braid/mvcc"
 )
 
-// Values of the tests are short: most have files of their own all the same, and some do not. What is no longer
-// used is given back at once.
-func init() { valuesApart.MinimumSize, valuesApart.RewriteMinimumAge = 12, 100*time.Millisecond }
+// Values of the tests are short: most have files of their own all the same, and some do not.
+func init() { valuesApart.MinimumSize = 12 }
 
 // TestDiskBytesAfterRestart: files of values that were there before count.
 func TestDiskBytesAfterRestart(t *testing.T) {
