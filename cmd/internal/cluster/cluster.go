@@ -9,6 +9,7 @@
 package cluster
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,6 +17,8 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+
+	"braid/cmd/internal/launch"
 )
 
 // DefaultDir is where a cluster lies when nothing else is said.
@@ -154,21 +157,10 @@ func (s *State) args(dir string, n *Node) []string {
 		m := newNode(i, s.BasePort)
 		members = append(members, m.Name+"="+m.Peer)
 	}
-	initial, state := strings.Join(members, ","), "new"
-	if n.Join != "" {
-		initial, state = n.Join, "existing"
-	}
-	return append([]string{
-		"--name=" + n.Name,
-		"--data-dir=" + filepath.Join(dir, n.DataDir),
-		"--listen-client-urls=" + n.Client,
-		"--advertise-client-urls=" + n.Client,
-		"--listen-peer-urls=" + n.Peer,
-		"--initial-advertise-peer-urls=" + n.Peer,
-		"--initial-cluster=" + initial,
-		"--initial-cluster-token=" + s.Token,
-		"--initial-cluster-state=" + state,
-	}, s.Args...)
+	return launch.Member{
+		Name: n.Name, DataDir: filepath.Join(dir, n.DataDir), ClientURL: n.Client, PeerURL: n.Peer,
+		InitialCluster: cmp.Or(n.Join, strings.Join(members, ",")), Token: s.Token, Existing: n.Join != "",
+	}.Flags(s.Args...)
 }
 
 // Settled returns the nodes that are neither being added nor removed.

@@ -14,6 +14,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"braid/cmd/internal/launch"
 )
 
 const (
@@ -166,8 +168,8 @@ func (s *State) portsFree() error {
 // child is a process that this call started.
 type child struct {
 	node    *Node
-	exited  chan error // receives what Wait says, once
-	logFrom int64      // where its part of the log begins
+	process *launch.Process // nil if an earlier call started it
+	logFrom int64           // where its part of the log begins
 }
 
 // launch starts one node, detached from this process and its terminal.
@@ -176,23 +178,21 @@ func (s *State) launch(dir string, n *Node) (*child, error) {
 	if err != nil {
 		return nil, err
 	}
-	defer log.Close() // the child has its own copy
 	info, err := log.Stat()
 	if err != nil {
-		return nil, err
+		return nil, errors.Join(err, log.Close())
 	}
 	cmd := exec.Command(s.Binary, s.args(dir, n)...)
-	cmd.Stdout, cmd.Stderr = log, log
 	cmd.Env = withoutETCD(os.Environ())
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
-	if err := cmd.Start(); err != nil {
+	p, err := launch.Start(cmd, log)
+	if err != nil {
 		return nil, fmt.Errorf("%s: %w", n.Name, err)
 	}
-	c := &child{node: n, exited: make(chan error, 1), logFrom: info.Size()}
-	go func() { c.exited <- cmd.Wait() }() // ends with the child, or with this process
+	c := &child{node: n, process: p, logFrom: info.Size()}
 	h, err := handleOf(cmd.Process.Pid)
 	if err != nil {
-		return nil, c.failed(dir, "ended at once: "+exitText(<-c.exited))
+		return nil, c.failed(dir, "ended at once: "+p.Status())
 	}
 	n.Process = h
 	return c, nil
@@ -208,20 +208,13 @@ func (s *State) waitReady(ctx context.Context, dir string, waiting []*Node, mine
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	begin := time.Now()
-	tick := time.NewTicker(pollInterval)
-	defer tick.Stop()
-	for {
-		for _, c := range mine {
-			if c.node.Pending != "" {
-				continue // it may have been removed already
-			}
-			select {
-			case err := <-c.exited:
-				c.exited <- err
-				return c.failed(dir, "ended before it was ready: "+exitText(err))
-			default:
-			}
+	var processes []*launch.Process
+	for _, c := range mine {
+		if c.process != nil && c.node.Pending == "" { // a pending node may have been removed already
+			processes = append(processes, c.process)
 		}
+	}
+	err := launch.WaitReady(ctx, func() (bool, error) {
 		var still []*Node
 		for _, n := range waiting {
 			if err := Ready(ctx, n.Client); err != nil {
@@ -231,31 +224,26 @@ func (s *State) waitReady(ctx context.Context, dir string, waiting []*Node, mine
 			if s.Untried {
 				s.Untried = false
 				if err := s.save(dir); err != nil {
-					return err
+					return false, err
 				}
 			}
 			fmt.Fprintf(out, "%s ready after %s: %s\n", n.Name, time.Since(begin).Round(10*time.Millisecond), n.Client)
 		}
-		if waiting = still; len(waiting) == 0 {
-			return nil
-		}
-		select {
-		case <-tick.C:
-		case <-ctx.Done():
-			c := &child{node: waiting[0]} // unless it is ours, whose part of the log begins later
-			if i := slices.IndexFunc(mine, func(m *child) bool { return m.node == waiting[0] }); i >= 0 {
-				c = mine[i]
-			}
-			return c.failed(dir, fmt.Sprintf("is not ready after %s", time.Since(begin).Round(time.Second)))
-		}
+		waiting = still
+		return len(waiting) == 0, nil
+	}, processes...)
+	if exit, ok := errors.AsType[*launch.ExitError](err); ok {
+		c := mine[slices.IndexFunc(mine, func(c *child) bool { return c.process == exit.Process })]
+		return c.failed(dir, "ended before it was ready: "+c.process.Status())
 	}
-}
-
-func exitText(err error) string {
-	if err == nil {
-		return "exit status 0"
+	if err == nil || ctx.Err() == nil {
+		return err
 	}
-	return err.Error()
+	c := &child{node: waiting[0]} // unless it is ours, whose part of the log begins later
+	if i := slices.IndexFunc(mine, func(m *child) bool { return m.node == waiting[0] }); i >= 0 {
+		c = mine[i]
+	}
+	return c.failed(dir, fmt.Sprintf("is not ready after %s", time.Since(begin).Round(time.Second)))
 }
 
 // Ready asks a node whether it serves requests.

@@ -12,11 +12,10 @@
 package proc
 
 import (
-	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"math/rand/v2"
 	"net"
 	"os"
@@ -25,22 +24,18 @@ import (
 	"slices"
 	"strconv"
 	"strings"
-	"sync"
 	"syscall"
 	"time"
+
+	"braid/cmd/tests/launch"
 )
-
-// ReadyLine is what braid and etcd log once clients are served.
-const ReadyLine = "ready to serve client requests"
-
-// logTailLines bounds what a node keeps in memory of its log; all of it is in the log file.
-const logTailLines = 40
 
 // Config says how to start one node. Bin, Dir and the addresses are required.
 type Config struct {
 	Name   string
 	Bin    string
 	Dir    string // holds data/ and the log file NAME.log
+	Data   string // replaces Dir/data if set
 	Client string // host:port for clients
 	Peer   string // host:port for peers
 	// InitialCluster is the value of --initial-cluster; empty: this node alone.
@@ -66,13 +61,9 @@ type Node struct {
 
 // run is one process from exec to exit.
 type run struct {
-	cmd    *exec.Cmd
-	ready  chan struct{} // closed when ReadyLine was seen
-	exited chan struct{} // closed after Wait returned and the log is complete
-	err    error         // of Wait; read after exited
-
-	mu   sync.Mutex
-	tail []string // guarded by mu: last lines of the log
+	*launch.Process
+	cmd *exec.Cmd
+	log *output
 }
 
 // New returns a node that is not running yet.
@@ -95,35 +86,17 @@ func (n *Node) url(addr string) string {
 }
 
 // DataDir is the folder given as --data-dir.
-func (n *Node) DataDir() string { return filepath.Join(n.Dir, "data") }
+func (n *Node) DataDir() string { return cmp.Or(n.Data, filepath.Join(n.Dir, "data")) }
 
 // LogPath is the file that collects the output of all runs of this node.
 func (n *Node) LogPath() string { return filepath.Join(n.Dir, n.Name+".log") }
 
 // Flags returns the command line without the program.
 func (n *Node) Flags() []string {
-	cluster := n.InitialCluster
-	if cluster == "" {
-		cluster = n.Name + "=" + n.PeerURL()
-	}
-	state := "new"
-	if n.Existing {
-		state = "existing"
-	}
-	flags := []string{
-		"--name=" + n.Name,
-		"--data-dir=" + n.DataDir(),
-		"--listen-client-urls=" + n.ClientURL(),
-		"--advertise-client-urls=" + n.ClientURL(),
-		"--listen-peer-urls=" + n.PeerURL(),
-		"--initial-advertise-peer-urls=" + n.PeerURL(),
-		"--initial-cluster=" + cluster,
-		"--initial-cluster-state=" + state,
-	}
-	if n.Token != "" {
-		flags = append(flags, "--initial-cluster-token="+n.Token)
-	}
-	return append(flags, n.Args...)
+	return launch.Member{
+		Name: n.Name, DataDir: n.DataDir(), ClientURL: n.ClientURL(), PeerURL: n.PeerURL(),
+		InitialCluster: n.InitialCluster, Token: n.Token, Existing: n.Existing,
+	}.Flags(n.Args...)
 }
 
 // Launch starts the process and returns at once.
@@ -144,49 +117,13 @@ func (n *Node) Launch() error {
 	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + n.Dir}, n.Env...)
 	// A test program that dies must not leave servers behind.
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	out, err := cmd.StderrPipe()
+	log := &output{file: logFile}
+	p, err := launch.Start(cmd, log)
 	if err != nil {
-		logFile.Close()
 		return err
 	}
-	cmd.Stdout = cmd.Stderr
-	if err := cmd.Start(); err != nil {
-		logFile.Close()
-		return err
-	}
-	r := &run{cmd: cmd, ready: make(chan struct{}), exited: make(chan struct{})}
-	n.run = r
-	go r.follow(out, logFile)
+	n.run = &run{Process: p, cmd: cmd, log: log}
 	return nil
-}
-
-// follow copies the log until the process has gone, then reaps it.
-func (r *run) follow(out io.Reader, logFile *os.File) {
-	defer close(r.exited)
-	defer logFile.Close()
-	lines := bufio.NewReader(out)
-	ready := false
-	for {
-		line, err := lines.ReadString('\n')
-		if line != "" {
-			// The file is for people who look into a failure; a full disk must not stop the test.
-			_, _ = logFile.WriteString(line)
-			r.mu.Lock()
-			r.tail = append(r.tail, strings.TrimRight(line, "\n"))
-			if len(r.tail) > logTailLines {
-				r.tail = r.tail[1:]
-			}
-			r.mu.Unlock()
-			if !ready && strings.Contains(line, ReadyLine) {
-				ready = true
-				close(r.ready)
-			}
-		}
-		if err != nil {
-			break
-		}
-	}
-	r.err = r.cmd.Wait()
 }
 
 // Start launches the process and waits until it says it is ready. An exit before that is an error
@@ -200,36 +137,23 @@ func (n *Node) Start(ctx context.Context) error {
 
 // WaitReady waits for the ready line of the run that Launch started.
 func (n *Node) WaitReady(ctx context.Context) error {
-	select {
-	case <-n.run.ready:
-		return nil
-	case <-n.run.exited:
-		return fmt.Errorf("%s exited before it was ready (%v):\n%s", n.Name, n.run.err, n.LogTail())
-	case <-ctx.Done():
-		return fmt.Errorf("%s not ready: %w:\n%s", n.Name, ctx.Err(), n.LogTail())
+	ready := n.run.log.ready.Load
+	if err := launch.WaitReady(ctx, func() (bool, error) { return ready(), nil }, n.run.Process); err != nil && !ready() {
+		return fmt.Errorf("%s not ready: %w:\n%s", n.Name, err, n.LogTail())
 	}
+	return nil
 }
 
 // Running says whether a process was started that has not exited.
-func (n *Node) Running() bool {
-	if n.run == nil {
-		return false
-	}
-	select {
-	case <-n.run.exited:
-		return false
-	default:
-		return true
-	}
-}
+func (n *Node) Running() bool { return n.run != nil && n.run.Running() }
 
 // Exited is closed when the current process has ended and its log is complete.
-func (n *Node) Exited() <-chan struct{} { return n.run.exited }
+func (n *Node) Exited() <-chan struct{} { return n.run.Exited() }
 
 // ExitCode waits for the end of the process; -1 means it was ended by a signal.
 func (n *Node) ExitCode(ctx context.Context) (int, error) {
 	select {
-	case <-n.run.exited:
+	case <-n.run.Exited():
 		return n.run.cmd.ProcessState.ExitCode(), nil
 	case <-ctx.Done():
 		return 0, fmt.Errorf("%s still runs: %w", n.Name, ctx.Err())
@@ -247,16 +171,6 @@ func (n *Node) CheckRunning() error {
 	return nil
 }
 
-// LogTail returns the last lines of the current run's output.
-func (n *Node) LogTail() string {
-	if n.run == nil {
-		return ""
-	}
-	n.run.mu.Lock()
-	defer n.run.mu.Unlock()
-	return strings.Join(n.run.tail, "\n")
-}
-
 // Kill is kill -9: the process gets no chance to finish anything. It waits for the exit.
 func (n *Node) Kill() error {
 	if !n.Running() {
@@ -265,7 +179,7 @@ func (n *Node) Kill() error {
 	if err := n.run.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
-	<-n.run.exited
+	<-n.run.Exited()
 	return nil
 }
 
@@ -279,7 +193,7 @@ func (n *Node) Term(ctx context.Context) error {
 		return err
 	}
 	select {
-	case <-n.run.exited:
+	case <-n.run.Exited():
 		return nil
 	case <-ctx.Done():
 		return errors.Join(fmt.Errorf("%s ignores SIGTERM: %w", n.Name, ctx.Err()), n.Kill())

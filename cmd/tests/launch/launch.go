@@ -1,0 +1,1 @@
+../../internal/launch/launch.go
