@@ -237,15 +237,17 @@ func (c Braid) Leaders(ctx context.Context, node int) (Leaders, error) {
 		}
 	}
 	leaders := Leaders{Oracle: oracle}
+	remote := map[int]map[string]region{} // by node
 	for id, r := range regions {
 		voters := c.voters(pd, r)
 		// A node without a replica only guesses the leader.
 		if i := slices.IndexFunc(voters, func(n int) bool { return c.Cluster.Nodes[n].Running() }); i >= 0 && !slices.Contains(voters, node) {
-			remote, err := c.regions(ctx, voters[i])
-			if err != nil {
-				return nil, err
+			if remote[voters[i]] == nil {
+				if remote[voters[i]], err = c.regions(ctx, voters[i]); err != nil {
+					return nil, err
+				}
 			}
-			r = remote[id]
+			r = remote[voters[i]][id]
 		}
 		leaders[id] = Leader{c.nodeOf(pd, r.LeaderStore), uint64(r.Term), voters}
 	}
@@ -260,17 +262,21 @@ func (c Braid) StartMove(ctx context.Context, region string, from, to int) error
 
 // AwaitMove waits until the target votes and the source's replica is gone.
 func (c Braid) AwaitMove(ctx context.Context, region string, from, to int) error {
-	pd, err := c.pd(ctx, to)
-	if err != nil {
-		return err
-	}
-	err = proc.Poll(ctx, 200*time.Millisecond, func() (bool, error) {
+	var pd *pdStatus
+	var last error // commands fail during elections
+	err := proc.Poll(ctx, 200*time.Millisecond, func() (bool, error) {
+		if pd == nil {
+			if pd, last = c.pd(ctx, to); last != nil {
+				return false, nil
+			}
+		}
 		regions, err := c.regions(ctx, to)
+		last = err
 		voters := c.voters(pd, regions[region])
-		return len(voters) == len(regions[region].Peers) && slices.Contains(voters, to) && !slices.Contains(voters, from), err
+		return len(voters) == len(regions[region].Peers) && slices.Contains(voters, to) && !slices.Contains(voters, from), nil
 	})
 	if err != nil {
-		return fmt.Errorf("moving region %s from %s to %s: %w", region, c.Cluster.Nodes[from].Name, c.Cluster.Nodes[to].Name, err)
+		return fmt.Errorf("moving region %s from %s to %s: %w", region, c.Cluster.Nodes[from].Name, c.Cluster.Nodes[to].Name, errors.Join(err, last))
 	}
 	return nil
 }

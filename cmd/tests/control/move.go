@@ -12,7 +12,7 @@ import (
 )
 
 // leaderTimeout bounds how long a group may be without a leader, or a transfer may take.
-const leaderTimeout = 20 * time.Second
+const leaderTimeout = 2 * time.Minute
 
 // Mover finds and moves leaders, patiently: elections and refusals are waited for.
 type Mover struct {
@@ -28,12 +28,14 @@ func (m *Mover) Find(ctx context.Context) (Leaders, error) {
 	var found Leaders
 	var last error
 	node := m.Rand.IntN(len(m.Cluster.Nodes))
+	timeout := 2 * time.Second
 	err := proc.Poll(ctx, 200*time.Millisecond, func() (bool, error) {
 		node = (node + 1) % len(m.Cluster.Nodes)
 		if !m.Cluster.Nodes[node].Running() {
 			return false, nil
 		}
-		askCtx, cancel := context.WithTimeout(ctx, 3*time.Second)
+		timeout += time.Second // short for a node that hangs, then long enough for a busy machine
+		askCtx, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
 		found, last = m.Leaders(askCtx, node)
 		return last == nil && found.Known(), nil

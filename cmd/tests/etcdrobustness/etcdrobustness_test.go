@@ -16,6 +16,7 @@ import (
 
 	"braid/cmd/tests/control"
 	"braid/cmd/tests/etcdbin"
+	"braid/cmd/tests/fault"
 	"braid/cmd/tests/netns"
 	"braid/cmd/tests/proc"
 )
@@ -40,7 +41,7 @@ func TestPartition(t *testing.T) {
 		if p.name != "KubernetesHigh" {
 			continue
 		}
-		r := &round{nodes: replicas, bin: bin, net: net, profile: p, seed: 2, fault: partitionOracle, dir: t.TempDir()}
+		r := &round{nodes: replicas, bin: bin, net: net, profile: p, seed: 2, fault: fault.PartitionOracle, dir: t.TempDir()}
 		if err := r.run(context.Background()); err != nil {
 			t.Error(err)
 		}
@@ -54,7 +55,7 @@ func TestRound(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &round{nodes: 5, bin: bin, profile: profiles[0], seed: 1, fault: moveAndKill, dir: t.TempDir()}
+	r := &round{nodes: 5, bin: bin, profile: profiles[0], seed: 1, fault: fault.MoveAndKill, dir: t.TempDir()}
 	if err := r.run(context.Background()); err != nil {
 		t.Fatal(err)
 	}
@@ -136,7 +137,7 @@ func TestNodeExit(t *testing.T) {
 	if err := cluster.Start(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	r := &round{nodes: replicas, cluster: cluster, profile: profiles[0], fault: stopAny, rng: rand.New(rand.NewPCG(1, 1)), log: zap.NewNop()}
+	r := &round{nodes: replicas, cluster: cluster, profile: profiles[0], fault: fault.StopAny, rng: rand.New(rand.NewPCG(1, 1)), log: zap.NewNop()}
 	r.mover = control.Mover{Control: control.Braid{Cluster: cluster}, Cluster: cluster, Rand: r.rng}
 	defer time.AfterFunc(beforeFault, func() {
 		if err := cluster.Nodes[2].Kill(); err != nil {

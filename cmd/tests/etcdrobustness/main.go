@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"braid/cmd/tests/etcdbin"
+	"braid/cmd/tests/fault"
 	"braid/cmd/tests/netns"
 )
 
@@ -91,10 +92,10 @@ func run(ctx context.Context, o options) (failed int, err error) {
 			return 0, err
 		}
 	}
-	var chosen []fault
+	var chosen []fault.Kind
 	for _, f := range faults {
-		if strings.Contains(string(f), o.fault) && !(o.loopback && f.partition()) && !(o.nodes == replicas && f.move()) &&
-			!(o.churn && f.followsRegion()) {
+		if strings.Contains(string(f), o.fault) && !(o.loopback && f.Partitions()) && !(o.nodes == replicas && f.Moves()) &&
+			!(o.churn && f.FollowsRegion()) {
 			chosen = append(chosen, f)
 		}
 	}

@@ -8,6 +8,8 @@ import (
 
 	"go.etcd.io/etcd/tests/v3/robustness/model"
 	"go.etcd.io/etcd/tests/v3/robustness/traffic"
+
+	"braid/cmd/tests/fault"
 )
 
 // profile is one of etcd's traffic profiles, with the keys at which its key space is split here.
@@ -102,7 +104,7 @@ type tally struct {
 	pause                              time.Duration // the longest
 	changed                            int
 	spread                             spread
-	faults                             map[fault]int
+	faults                             map[fault.Kind]int
 }
 
 func (t *tally) add(r *round) {
@@ -119,7 +121,7 @@ func (t *tally) add(r *round) {
 	}
 	t.spread.add(r.spread)
 	if t.faults == nil {
-		t.faults = map[fault]int{}
+		t.faults = map[fault.Kind]int{}
 	}
 	t.faults[r.fault]++
 }

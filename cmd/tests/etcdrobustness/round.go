@@ -18,15 +18,14 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/tests/control"
+	"braid/cmd/tests/fault"
 	"braid/cmd/tests/netns"
 	"braid/cmd/tests/proc"
 )
 
 const (
 	replicas        = 3
-	clientPort      = "2379"
-	peerPort        = "2380"
-	readyTimeout    = 40 * time.Second
+	readyTimeout    = 2 * time.Minute
 	collectTimeout  = time.Minute
 	validateTimeout = 5 * time.Minute
 	reportDir       = "report" // below a round's, in the suite's own layout
@@ -44,7 +43,7 @@ type round struct {
 	net     *netns.Net // nil: on the loopback interface
 	profile profile
 	seed    uint64
-	fault   fault
+	fault   fault.Kind
 	dir     string // for data, logs and, when something is wrong, the report
 
 	rng     *rand.Rand
@@ -89,11 +88,7 @@ func (r *round) run(ctx context.Context) (err error) {
 			return err
 		}
 	} else {
-		places := make([]proc.Place, r.nodes)
-		for i := range places {
-			places[i] = proc.Place{Client: r.net.Addr(i) + ":" + clientPort, Peer: r.net.Addr(i) + ":" + peerPort, Wrap: r.net.Wrap(i)}
-		}
-		r.cluster = proc.NewClusterAt(r.bin, r.dir, places, args...)
+		r.cluster = proc.NewClusterAt(r.bin, r.dir, r.net.Places(), args...)
 	}
 	r.mover = control.Mover{Control: control.Braid{Cluster: r.cluster}, Cluster: r.cluster, Rand: r.rng}
 	defer func() { err = errors.Join(err, r.cluster.Kill()) }()

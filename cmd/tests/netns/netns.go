@@ -15,6 +15,8 @@ import (
 	"strconv"
 	"strings"
 	"syscall"
+
+	"braid/cmd/tests/proc"
 )
 
 // Net is a bridge with a namespace for each node on it. Nodes are numbered from 0.
@@ -81,6 +83,15 @@ func (n *Net) Addr(i int) string { return fmt.Sprintf("%s.%d", n.subnet, i+1) }
 // Wrap is what to put before a command so that it runs in the namespace of node i. The process is
 // replaced by the command.
 func (n *Net) Wrap(i int) []string { return []string{"ip", "netns", "exec", n.name(i)} }
+
+// Places puts one node into each namespace, on etcd's usual ports.
+func (n *Net) Places() []proc.Place {
+	places := make([]proc.Place, n.size)
+	for i := range places {
+		places[i] = proc.Place{Client: n.Addr(i) + ":2379", Peer: n.Addr(i) + ":2380", Wrap: n.Wrap(i)}
+	}
+	return places
+}
 
 // Cut drops all packets from node i to node j. Cutting both directions is a partition.
 func (n *Net) Cut(i, j int) error {

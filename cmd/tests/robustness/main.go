@@ -4,7 +4,7 @@
 // A round starts a fresh cluster, runs concurrent clients, does one fault, and hands what the
 // clients saw, together with the store's past read revision by revision, to three checkers:
 //
-//   - order: the store's own numbering, checked exactly (see CheckOrder);
+//   - order: the store's own numbering, checked exactly (see history.CheckOrder);
 //   - keys: porcupine over each key alone, without trust in revisions (CheckKeys);
 //   - etcd: the checker of etcd's robustness suite, model and replay (CheckEtcd).
 //
@@ -23,6 +23,8 @@ import (
 	"time"
 
 	"braid/cmd/tests/etcdbin"
+	"braid/cmd/tests/fault"
+	"braid/cmd/tests/history"
 )
 
 func main() {
@@ -38,7 +40,7 @@ func main() {
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
-	failed, err := run(ctx, *rounds, *binary, *etcd, *seed, *only, *dir, Plant(*plant), *file, *keepGoing)
+	failed, err := run(ctx, *rounds, *binary, *etcd, *seed, *only, *dir, history.Plant(*plant), *file, *keepGoing)
 	if err != nil {
 		fmt.Fprintln(os.Stderr, "robustness:", err)
 		os.Exit(2)
@@ -48,7 +50,7 @@ func main() {
 	}
 }
 
-func run(ctx context.Context, rounds int, binary string, etcd bool, seed uint64, only, dir string, plant Plant, file string, keepGoing bool) (failed int, err error) {
+func run(ctx context.Context, rounds int, binary string, etcd bool, seed uint64, only, dir string, plant history.Plant, file string, keepGoing bool) (failed int, err error) {
 	if file != "" {
 		return recheck(file)
 	}
@@ -65,7 +67,7 @@ func run(ctx context.Context, rounds int, binary string, etcd bool, seed uint64,
 			return 0, err
 		}
 	}
-	var chosen []Fault
+	var chosen []fault.Kind
 	for _, f := range faults {
 		if strings.Contains(string(f), only) {
 			chosen = append(chosen, f)
@@ -131,15 +133,15 @@ func (res *RoundResult) add(r *RoundResult) {
 }
 
 func recheck(file string) (int, error) {
-	h, err := LoadHistory(file)
+	h, err := history.LoadHistory(file)
 	if err != nil {
 		return 0, err
 	}
 	failed := 0
-	for _, checker := range checkers {
-		violations := checker.check(h)
+	for _, checker := range history.Checkers {
+		violations := checker.Check(h)
 		failed += len(violations)
-		fmt.Printf("%s: %d violations in %d calls\n", checker.name, len(violations), len(h.Ops))
+		fmt.Printf("%s: %d violations in %d calls\n", checker.Name, len(violations), len(h.Ops))
 		for _, v := range violations {
 			fmt.Println("  ", v)
 		}

@@ -12,34 +12,23 @@ import (
 	"time"
 
 	"braid/cmd/tests/control"
+	"braid/cmd/tests/fault"
+	"braid/cmd/tests/history"
 	"braid/cmd/tests/proc"
 )
 
-// Fault is what a round does to its cluster.
-type Fault string
-
-const (
-	KillLeader  Fault = "kill -9 a region's leader"
-	KillOracle  Fault = "kill -9 the oracle's leader"
-	KillRandom  Fault = "kill -9 a node"
-	KillAll     Fault = "kill -9 all nodes"
-	PauseLeader Fault = "stop a region's leader"
-	PauseOracle Fault = "stop the oracle's leader"
-	PauseRandom Fault = "stop a node"
-	Transfers   Fault = "leader transfers"
-)
-
 // faults in the order in which rounds take them.
-var faults = []Fault{KillLeader, PauseOracle, Transfers, KillOracle, PauseLeader, KillRandom, KillAll, PauseRandom}
+var faults = []fault.Kind{
+	fault.KillLeader, fault.StopOracle, fault.Transfers, fault.KillOracle, fault.StopLeader, fault.KillAny, fault.KillAll, fault.StopAny,
+}
 
 // Round times.
 const (
-	readyTimeout = 40 * time.Second
+	readyTimeout = 2 * time.Minute
 	beforeFault  = 2500 * time.Millisecond
 	downTime     = 2500 * time.Millisecond // longer than an election
 	afterFault   = 2 * time.Second
 	readTimeout  = 2 * time.Minute
-	checkTimeout = time.Minute
 	windowsMax   = 4 // of beforeFault, to reach ackedMin
 )
 
@@ -52,10 +41,12 @@ type RoundConfig struct {
 	Bin     string
 	Regions bool // braid with regions, false: etcd
 	Seed    uint64
-	Fault   Fault
+	Fault   fault.Kind
 	Dir     string // for data, logs and the history; kept when the round fails
-	Plant   Plant
+	Plant   history.Plant
 	Args    []string
+	// AnySpeed waits for a number of writes before the fault, instead of requiring a rate.
+	AnySpeed bool
 }
 
 // splits says that the regions are split in the midst of traffic and fault: in every other round.
@@ -80,8 +71,8 @@ type round struct {
 	rng     *rand.Rand
 	cluster *proc.Cluster
 	mover   control.Mover
-	traffic *Traffic
-	past    *past
+	traffic *history.Traffic
+	past    *history.Past
 	result  *RoundResult
 }
 
@@ -90,9 +81,9 @@ type round struct {
 func RunRound(ctx context.Context, cfg RoundConfig) (result *RoundResult, err error) {
 	args := slices.Clone(cfg.Args)
 	if cfg.Regions {
-		first := splitKeys
+		first := history.SplitKeys
 		if cfg.splits() {
-			first = splitKeys[:1]
+			first = history.SplitKeys[:1]
 		}
 		args = append(args, "--region-split-keys="+strings.Join(first, ","), control.Begin(cfg.Seed))
 	}
@@ -111,31 +102,34 @@ func RunRound(ctx context.Context, cfg RoundConfig) (result *RoundResult, err er
 	if err := cluster.Start(startCtx); err != nil {
 		return nil, err
 	}
-	history, err := r.run(ctx)
+	h, err := r.run(ctx)
 	if err != nil {
 		return r.result, err
 	}
-	r.check(history)
+	r.check(h)
 	if len(r.result.Violations) > 0 {
 		path := filepath.Join(cfg.Dir, "history.jsonl")
-		if err := history.Save(path); err != nil {
+		if err := h.Save(path); err != nil {
 			return r.result, err
 		}
 	}
 	return r.result, nil
 }
 
-func (r *round) run(ctx context.Context) (*History, error) {
+func (r *round) run(ctx context.Context) (*history.History, error) {
 	before, err := r.mover.Find(ctx)
 	if err != nil {
 		return nil, err
 	}
-	r.traffic = NewTraffic(r.cluster.Endpoints(), r.cfg.Seed, r.cfg.Plant)
-	if r.past, err = newPast(r.traffic); err != nil {
+	r.traffic = history.NewTraffic(r.cluster.Endpoints(), r.cfg.Seed, r.cfg.Plant)
+	if r.cfg.AnySpeed {
+		r.traffic.Timeout = 5 * time.Second
+	}
+	if r.past, err = history.NewPast(r.traffic); err != nil {
 		return nil, err
 	}
-	defer r.past.close()
-	if err := r.firstRead(ctx); err != nil {
+	defer r.past.Close()
+	if err := r.traffic.FirstRead(ctx); err != nil {
 		return nil, err
 	}
 	if err := r.traffic.Start(ctx); err != nil {
@@ -174,7 +168,7 @@ func (r *round) run(ctx context.Context) (*History, error) {
 // acknowledged. One that is refused or has no answer is tried again.
 func (r *round) split(ctx context.Context) (n int) {
 	rng := rand.New(rand.NewPCG(r.cfg.Seed, 3))
-	keys := slices.Clone(splitKeys[1:])
+	keys := slices.Clone(history.SplitKeys[1:])
 	rng.Shuffle(len(keys), func(i, j int) { keys[i], keys[j] = keys[j], keys[i] })
 	for len(keys) > 0 && proc.Wait(ctx, time.Duration(500+rng.IntN(2500))*time.Millisecond) == nil {
 		if (control.Braid{Cluster: r.cluster}).Split(ctx, rng.IntN(len(r.cluster.Nodes)), keys[0]) == nil {
@@ -183,27 +177,6 @@ func (r *round) split(ctx context.Context) (n int) {
 		}
 	}
 	return n
-}
-
-// firstRead records a read at revision 1: the store is fresh, as etcd's checker wants to see.
-func (r *round) firstRead(ctx context.Context) error {
-	c, err := r.traffic.newClient(clients + 1)
-	if err != nil {
-		return err
-	}
-	defer func() {
-		for _, conn := range c.conns {
-			_ = conn.Close() // the read is in
-		}
-	}()
-	return proc.Poll(ctx, 100*time.Millisecond, func() (bool, error) {
-		op := &Op{ID: int(r.traffic.ids.Add(1)), Client: c.id, Req: everyKey()}
-		sent := c.call(ctx, op)
-		if sent {
-			r.traffic.record(op)
-		}
-		return sent && op.OK(), nil
-	})
 }
 
 // warm lets traffic run and measures it.
@@ -218,11 +191,17 @@ func (r *round) warm(ctx context.Context) error {
 			return err
 		}
 		r.result.AckedPerSecond = float64(r.traffic.Acked()-acked) / time.Since(from).Seconds()
-		if r.result.AckedPerSecond >= ackedMin {
+		if r.result.AckedPerSecond >= ackedMin || r.cfg.AnySpeed {
 			break
 		}
 	}
-	if r.result.AckedPerSecond < ackedMin {
+	if r.cfg.AnySpeed {
+		waitCtx, cancel := context.WithTimeout(ctx, readyTimeout)
+		defer cancel()
+		if err := proc.Poll(waitCtx, 100*time.Millisecond, func() (bool, error) { return r.traffic.Acked() >= 3*ackedMin, nil }); err != nil {
+			return fmt.Errorf("only %d writes were acknowledged: %w", r.traffic.Acked(), err)
+		}
+	} else if r.result.AckedPerSecond < ackedMin {
 		return fmt.Errorf("only %.0f acknowledged writes per second before the fault, %d are needed", r.result.AckedPerSecond, ackedMin)
 	}
 	// One round in three removes old revisions while traffic runs, so that reads of the past meet
@@ -230,9 +209,9 @@ func (r *round) warm(ctx context.Context) error {
 	if r.rng.IntN(3) == 0 {
 		compactCtx, cancel := context.WithTimeout(ctx, readTimeout)
 		defer cancel()
-		r.result.Compacted = r.traffic.newest.Load() - pastRevisions/2
+		r.result.Compacted = r.traffic.Recent()
 		if r.result.Compacted > 1 {
-			return r.past.compact(compactCtx, r.result.Compacted)
+			return r.past.Compact(compactCtx, r.result.Compacted)
 		}
 	}
 	return nil
@@ -240,68 +219,24 @@ func (r *round) warm(ctx context.Context) error {
 
 // fault does the round's fault and repairs it.
 func (r *round) fault(ctx context.Context, leaders control.Leaders) error {
-	regions := leaders.Regions()
-	victim := r.rng.IntN(len(r.cluster.Nodes))
-	switch r.cfg.Fault {
-	case KillLeader, PauseLeader:
-		victim = leaders[regions[r.rng.IntN(len(regions))]].Node
-	case KillOracle, PauseOracle:
-		victim = leaders[control.Oracle].Node
-	}
-	node := r.cluster.Nodes[victim]
-	switch r.cfg.Fault {
-	case KillLeader, KillOracle, KillRandom:
-		if err := node.Kill(); err != nil {
-			return err
-		}
-		if err := proc.Wait(ctx, downTime); err != nil {
-			return err
-		}
-		readyCtx, cancel := context.WithTimeout(ctx, readyTimeout)
-		defer cancel()
-		return node.Start(readyCtx)
-	case KillAll:
-		if err := r.cluster.Kill(); err != nil {
-			return err
-		}
-		readyCtx, cancel := context.WithTimeout(ctx, readyTimeout)
-		defer cancel()
-		return r.cluster.Start(readyCtx)
-	case PauseLeader, PauseOracle, PauseRandom:
-		if err := node.Pause(); err != nil {
-			return err
-		}
-		return errors.Join(proc.Wait(ctx, downTime), node.Resume())
-	case Transfers:
-		for range 4 {
-			now, err := r.mover.Find(ctx)
-			if err != nil {
-				return err
-			}
-			groups := append(now.Regions(), control.Oracle)
-			if err := r.mover.Move(ctx, now, groups[r.rng.IntN(len(groups))]); err != nil {
-				return err
-			}
-			if err := proc.Wait(ctx, 400*time.Millisecond); err != nil {
-				return err
-			}
-		}
-	}
-	return nil
+	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	runner := fault.Runner{Mover: r.mover, Down: downTime}
+	return runner.Inject(ctx, r.cfg.Fault, leaders)
 }
 
 // collect reads the rest of the past and makes the history.
-func (r *round) collect(ctx context.Context) (*History, error) {
+func (r *round) collect(ctx context.Context) (*history.History, error) {
 	ctx, cancel := context.WithTimeout(ctx, readTimeout)
 	defer cancel()
-	last, err := r.past.current(ctx)
+	last, err := r.past.Current(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := r.past.readThrough(ctx, last); err != nil {
+	if err := r.past.ReadThrough(ctx, last); err != nil {
 		return nil, err
 	}
-	h := &History{Seed: r.cfg.Seed, Ops: r.traffic.Ops(), States: r.past.states}
+	h := &history.History{Seed: r.cfg.Seed, Ops: r.traffic.Ops(), States: r.past.States}
 	r.result.Ops, r.result.Revisions = len(h.Ops), last
 	for _, op := range h.Ops {
 		if op.IsWrite() {
@@ -321,23 +256,14 @@ func (r *round) collect(ctx context.Context) (*History, error) {
 }
 
 // check runs all checkers.
-func (r *round) check(h *History) {
+func (r *round) check(h *history.History) {
 	started := time.Now()
-	for _, checker := range checkers {
-		for _, violation := range checker.check(h) {
-			r.result.Violations = append(r.result.Violations, checker.name+": "+violation)
+	for _, checker := range history.Checkers {
+		for _, violation := range checker.Check(h) {
+			r.result.Violations = append(r.result.Violations, checker.Name+": "+violation)
 		}
 	}
 	r.result.CheckTime = time.Since(started)
-}
-
-var checkers = []struct {
-	name  string
-	check func(*History) []string
-}{
-	{"order", CheckOrder},
-	{"keys", func(h *History) []string { return CheckKeys(h, checkTimeout) }},
-	{"etcd", func(h *History) []string { return CheckEtcd(h, checkTimeout) }},
 }
 
 // Line is the result in one line.

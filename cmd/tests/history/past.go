@@ -1,4 +1,4 @@
-package main
+package history
 
 import (
 	"context"
@@ -15,12 +15,12 @@ import (
 	"braid/cmd/tests/proc"
 )
 
-// past reads the store's history, a whole state per revision, and keeps it. Compactions go through
+// Past reads the store's history, a whole state per revision, and keeps it. Compactions go through
 // it, so that nothing is removed that has not been read. One goroutine at a time uses it.
-type past struct {
+type Past struct {
 	t      *Traffic
 	conns  []*grpc.ClientConn
-	states [][]*mvccpb.KeyValue // as History.States
+	States [][]*mvccpb.KeyValue // as History.States
 	client int                  // id under which its compactions are recorded
 }
 
@@ -29,10 +29,11 @@ const (
 	pastTimeout = 5 * time.Second
 )
 
-func newPast(t *Traffic) (*past, error) {
-	p := &past{t: t, states: make([][]*mvccpb.KeyValue, 1), client: clients}
+// NewPast connects to the endpoints of t.
+func NewPast(t *Traffic) (*Past, error) {
+	p := &Past{t: t, States: make([][]*mvccpb.KeyValue, 1), client: Clients}
 	for _, endpoint := range t.endpoints {
-		conn, err := dial(endpoint)
+		conn, err := Dial(endpoint)
 		if err != nil {
 			return nil, err
 		}
@@ -41,14 +42,15 @@ func newPast(t *Traffic) (*past, error) {
 	return p, nil
 }
 
-func (p *past) close() {
+// Close closes the connections.
+func (p *Past) Close() {
 	for _, conn := range p.conns {
 		_ = conn.Close() // read-only use, all answers are in
 	}
 }
 
 // read asks one endpoint after another until one answers.
-func (p *past) read(ctx context.Context, at int, revision int64) (*pb.RangeResponse, error) {
+func (p *Past) read(ctx context.Context, at int, revision int64) (*pb.RangeResponse, error) {
 	var resp *pb.RangeResponse
 	err := proc.Poll(ctx, 100*time.Millisecond, func() (bool, error) {
 		at++
@@ -67,15 +69,15 @@ func (p *past) read(ctx context.Context, at int, revision int64) (*pb.RangeRespo
 	return resp, nil
 }
 
-// current is the store's revision now.
-func (p *past) current(ctx context.Context) (int64, error) {
+// Current is the store's revision now.
+func (p *Past) Current(ctx context.Context) (int64, error) {
 	resp, err := p.read(ctx, 0, 0)
 	return resp.GetHeader().GetRevision(), err
 }
 
-// readThrough reads all revisions up to last.
-func (p *past) readThrough(ctx context.Context, last int64) error {
-	first := int64(len(p.states))
+// ReadThrough reads all revisions up to last.
+func (p *Past) ReadThrough(ctx context.Context, last int64) error {
+	first := int64(len(p.States))
 	if last < first {
 		return nil
 	}
@@ -99,20 +101,20 @@ func (p *past) readThrough(ctx context.Context, last int64) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
-	p.states = append(p.states, states...)
+	p.States = append(p.States, states...)
 	return nil
 }
 
-// compact reads the past through revision and compacts there, again and again until the answer is
+// Compact reads the past through revision and compacts there, again and again until the answer is
 // definite; each attempt is recorded.
-func (p *past) compact(ctx context.Context, revision int64) error {
-	if err := p.readThrough(ctx, revision); err != nil {
+func (p *Past) Compact(ctx context.Context, revision int64) error {
+	if err := p.ReadThrough(ctx, revision); err != nil {
 		return err
 	}
 	at := 0
 	return proc.Poll(ctx, 200*time.Millisecond, func() (bool, error) {
 		op := &Op{ID: int(p.t.ids.Add(1)), Client: p.client, Req: &pb.CompactionRequest{Revision: revision}}
-		callCtx, cancel := context.WithTimeout(ctx, timeoutMax)
+		callCtx, cancel := context.WithTimeout(ctx, p.t.Timeout)
 		defer cancel()
 		op.Call = time.Since(p.t.start)
 		err := send(callCtx, pb.NewKVClient(p.conns[at%len(p.conns)]), op, "")

@@ -1,4 +1,4 @@
-package main
+package history
 
 import (
 	"context"
@@ -16,12 +16,14 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+
+	"braid/cmd/tests/proc"
 )
 
-// The key space: regionLetters name one region each, given splitKeys; few keys, so that calls meet.
+// The key space: regionLetters name one region each, given SplitKeys; few keys, so that calls meet.
 var (
 	regionLetters = []string{"a", "c", "e", "g", "i"}
-	splitKeys     = []string{"b", "d", "f", "h"}
+	SplitKeys     = []string{"b", "d", "f", "h"}
 	keysPerRegion = 4
 	trafficKeys   = allKeys()
 )
@@ -35,11 +37,11 @@ func allKeys() (keys []string) {
 	return keys
 }
 
+// Clients is the number of concurrent callers.
+const Clients = 12
+
 const (
-	clients       = 12
-	callGap       = 18 * time.Millisecond // between a client's calls: keeps histories checkable
 	dialPause     = 50 * time.Millisecond // after an endpoint could not be reached
-	timeoutMin    = 200 * time.Millisecond
 	timeoutMax    = time.Second
 	pastRevisions = 40 // how far back reads of the past go
 )
@@ -56,6 +58,13 @@ const (
 
 // Traffic is the clients of a round. Start runs them, Stop ends and waits for them.
 type Traffic struct {
+	// Gap is the pause between a client's calls. The default keeps histories checkable.
+	Gap time.Duration
+	// Timeout is the longest deadline of a call; the shortest is a fifth of it.
+	Timeout time.Duration
+	// Window confines the traffic to a part of a cluster that has other users.
+	Window Window
+
 	endpoints []string
 	seed      uint64
 	start     time.Time
@@ -72,13 +81,13 @@ type Traffic struct {
 
 // NewTraffic prepares clients; the history's clock starts now.
 func NewTraffic(endpoints []string, seed uint64, plant Plant) *Traffic {
-	return &Traffic{endpoints: endpoints, seed: seed, start: time.Now(), plant: plant}
+	return &Traffic{Gap: 18 * time.Millisecond, Timeout: timeoutMax, endpoints: endpoints, seed: seed, start: time.Now(), plant: plant}
 }
 
 // Start lets the clients go.
 func (t *Traffic) Start(ctx context.Context) error {
 	ctx, t.cancel = context.WithCancel(ctx)
-	for i := range clients {
+	for i := range Clients {
 		c, err := t.newClient(i)
 		if err != nil {
 			t.Stop()
@@ -87,6 +96,27 @@ func (t *Traffic) Start(ctx context.Context) error {
 		t.wg.Go(func() { c.run(ctx) })
 	}
 	return nil
+}
+
+// FirstRead records a read at revision 1: the store is fresh, as etcd's checker wants to see.
+func (t *Traffic) FirstRead(ctx context.Context) error {
+	c, err := t.newClient(Clients + 1)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		for _, conn := range c.conns {
+			_ = conn.Close() // the read is in
+		}
+	}()
+	return proc.Poll(ctx, 100*time.Millisecond, func() (bool, error) {
+		op := &Op{ID: int(t.ids.Add(1)), Client: c.id, Req: everyKey()}
+		sent := c.call(ctx, op)
+		if sent {
+			t.record(op)
+		}
+		return sent && op.OK(), nil
+	})
 }
 
 // Stop ends the clients; a call that is under way is cut off and recorded as unknown.
@@ -101,6 +131,9 @@ func (t *Traffic) Ops() []*Op {
 	defer t.mu.Unlock()
 	return t.ops[:len(t.ops):len(t.ops)]
 }
+
+// Recent is a revision in the middle of those that historical reads currently ask for.
+func (t *Traffic) Recent() int64 { return t.newest.Load() - pastRevisions/2 }
 
 // Acked is the number of acknowledged writes so far.
 func (t *Traffic) Acked() int64 { return t.acked.Load() }
@@ -134,7 +167,7 @@ type client struct {
 func (t *Traffic) newClient(id int) (*client, error) {
 	c := &client{t: t, id: id, rng: rand.New(rand.NewPCG(t.seed, uint64(id))), at: id % len(t.endpoints), mods: map[string]int64{}}
 	for _, endpoint := range t.endpoints {
-		conn, err := dial(endpoint)
+		conn, err := Dial(endpoint, grpc.WithUnaryInterceptor(t.Window.intercept))
 		if err != nil {
 			return nil, err
 		}
@@ -143,13 +176,13 @@ func (t *Traffic) newClient(id int) (*client, error) {
 	return c, nil
 }
 
-// dial makes a connection that tries again soon after its server went away.
-func dial(endpoint string) (*grpc.ClientConn, error) {
-	return grpc.NewClient(endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()),
+// Dial makes a connection that tries again soon after its server went away.
+func Dial(endpoint string, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
+	return grpc.NewClient(endpoint, append(opts, grpc.WithNoProxy(), grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: 50 * time.Millisecond, Multiplier: 1.2, MaxDelay: 200 * time.Millisecond},
-			MinConnectTimeout: time.Second,
-		}))
+			MinConnectTimeout: 5 * time.Second,
+		}))...)
 }
 
 func (c *client) run(ctx context.Context) {
@@ -159,7 +192,7 @@ func (c *client) run(ctx context.Context) {
 			_ = conn.Close()
 		}
 	}()
-	gap := time.NewTicker(callGap)
+	gap := time.NewTicker(c.t.Gap)
 	defer gap.Stop()
 	for {
 		select {
@@ -171,10 +204,10 @@ func (c *client) run(ctx context.Context) {
 		op.Req = c.request(op.ID)
 		if !c.call(ctx, op) {
 			c.at = (c.at + 1) % len(c.conns)
-			gap.Reset(dialPause)
+			gap.Reset(max(dialPause, c.t.Gap))
 			continue
 		}
-		gap.Reset(callGap)
+		gap.Reset(c.t.Gap)
 		c.t.record(op)
 		c.learn(op)
 		if !op.OK() {
@@ -186,7 +219,7 @@ func (c *client) run(ctx context.Context) {
 // call makes one attempt: no retries, so that one recorded call is one request. It returns false if
 // the request certainly never left.
 func (c *client) call(ctx context.Context, op *Op) bool {
-	timeout := timeoutMin + time.Duration(c.rng.Int64N(int64(timeoutMax-timeoutMin)))
+	timeout := c.t.Timeout - time.Duration(c.rng.Int64N(int64(c.t.Timeout*4/5)))
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	kv := pb.NewKVClient(c.conns[c.at])
@@ -281,7 +314,7 @@ func (c *client) request(id int) proto.Message {
 		return everyKey()
 	case n < 620:
 		r := everyKey()
-		r.Revision = max(1, c.t.newest.Load()-c.rng.Int64N(pastRevisions)+1)
+		r.Revision = max(1, c.t.Window.Base, c.t.newest.Load()-c.rng.Int64N(pastRevisions)+1)
 		return r
 	case n < 650:
 		r := everyKey()

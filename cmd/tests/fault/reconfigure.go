@@ -1,14 +1,10 @@
-package main
+package fault
 
 import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"slices"
-	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -19,50 +15,34 @@ import (
 	"braid/cmd/tests/proc"
 )
 
-// churnLead is how long regions change before the fault, and again after it.
-const churnLead = 3 * time.Second
-
-// startChurn splits, merges and moves regions until stop is called, if the round asks for that.
-func (r *round) startChurn(ctx context.Context) (stop func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	var wg sync.WaitGroup
-	if r.churn {
-		wg.Go(func() {
-			r.churned = control.Braid{Cluster: r.cluster}.Churn(ctx, rand.New(rand.NewPCG(r.seed, 3)), r.profile.splits)
-			r.log.Info("changed regions", zap.Stringer("completed", r.churned), zap.NamedError("last-failure", r.churned.LastFailure))
-		})
-	}
-	return func() { cancel(); wg.Wait() }
-}
-
 // moveReplica moves a replica of a random region, half of the time the leader's, to a node without
 // one. With crash, the source, the target or a leader is killed shortly after the move has started.
-func (r *round) moveReplica(ctx context.Context, crash bool) error {
-	now, err := r.mover.Find(ctx)
+func (r *Runner) moveReplica(ctx context.Context, crash bool) error {
+	now, err := r.Find(ctx)
 	if err != nil {
 		return err
 	}
 	regions := now.Regions()
-	region := regions[r.rng.IntN(len(regions))]
+	region := regions[r.Rand.IntN(len(regions))]
 	group := now[region]
 	from := group.Node
-	if r.rng.IntN(2) == 0 {
-		from = group.Voters[r.rng.IntN(len(group.Voters))]
+	if r.Rand.IntN(2) == 0 {
+		from = group.Voters[r.Rand.IntN(len(group.Voters))]
 	}
-	spare := slices.DeleteFunc(r.rng.Perm(r.nodes), func(i int) bool { return slices.Contains(group.Voters, i) })
+	spare := slices.DeleteFunc(r.Rand.Perm(len(r.Cluster.Nodes)), func(i int) bool { return slices.Contains(group.Voters, i) })
 	if len(spare) == 0 {
 		return fmt.Errorf("region %s has a replica on every node", region)
 	}
-	to, admin := spare[0], control.Braid{Cluster: r.cluster}
+	to, admin := spare[0], control.Braid{Cluster: r.Cluster}
 	if err := admin.StartMove(ctx, region, from, to); err != nil {
 		return err
 	}
 	if crash {
-		if err := proc.Wait(ctx, time.Duration(r.rng.IntN(400))*time.Millisecond); err != nil {
+		if err := proc.Wait(ctx, time.Duration(r.Rand.IntN(400))*time.Millisecond); err != nil {
 			return err
 		}
 		victims := []int{from, to, group.Node, now[control.Oracle].Node}
-		if err := restart(ctx, r.cluster.Nodes[victims[r.rng.IntN(len(victims))]]); err != nil {
+		if err := r.restart(ctx, r.Cluster.Nodes[max(r.Survivors, victims[r.Rand.IntN(len(victims))])]); err != nil {
 			return err
 		}
 	}
@@ -70,9 +50,9 @@ func (r *round) moveReplica(ctx context.Context, crash bool) error {
 }
 
 // replaceMember removes a member, wipes its disk, and adds a new member at the same addresses.
-func (r *round) replaceMember(ctx context.Context, victim int) error {
-	node := r.cluster.Nodes[victim]
-	c, err := clientv3.New(clientv3.Config{Endpoints: slices.Delete(r.cluster.Endpoints(), victim, victim+1), Logger: zap.NewNop()})
+func (r *Runner) replaceMember(ctx context.Context, victim int) error {
+	node := r.Cluster.Nodes[victim]
+	c, err := clientv3.New(clientv3.Config{Endpoints: slices.Delete(r.Cluster.Endpoints(), victim, victim+1), Logger: zap.NewNop()})
 	if err != nil {
 		return err
 	}
@@ -101,12 +81,9 @@ func (r *round) replaceMember(ctx context.Context, victim int) error {
 	if err := node.Kill(); err != nil {
 		return err
 	}
-	// The old member's journal is still part of the committed order.
-	former := filepath.Join(node.Dir, "former")
-	if err := os.Rename(node.DataDir(), former); err != nil {
+	if err := r.Retire(node); err != nil {
 		return err
 	}
-	r.formerDirs = append(r.formerDirs, former)
 	if err := ensure(true); err != nil {
 		return fmt.Errorf("failed to add %s: %w", node.Name, err)
 	}
