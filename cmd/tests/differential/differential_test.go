@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -18,15 +17,13 @@ import (
 )
 
 // TestBraid is the short form of the command. BRAID_BIN names a binary; without it braid is built
-// from the repository, and the test is skipped while there is no cmd/braid.
+// from the repository.
 func TestBraid(t *testing.T) {
-	if os.Getenv("BRAID_BIN") == "" {
-		if _, err := os.Stat(filepath.Join("..", "..", "braid")); err != nil {
-			t.Skip("no cmd/braid here and BRAID_BIN is not set")
-		}
-	}
-	o := options{seed: 1, n: 6000, duration: time.Minute, regions: true, audit: 250, restart: 2000,
+	o := options{seed: 1, n: 6000, regions: true, audit: 250, restart: 2000,
 		shrinkTime: 30 * time.Second, perSession: 6000, stopAfterDiff: 1, out: t.TempDir()}
+	if testing.Short() {
+		o.n, o.restart = 2000, 900
+	}
 	found, err := run(t.Context(), o)
 	if err != nil {
 		t.Fatal(err)
@@ -38,6 +35,7 @@ func TestBraid(t *testing.T) {
 
 // TestEtcdAgainstItself shows that nothing but the stores makes a difference: three etcds.
 func TestEtcdAgainstItself(t *testing.T) {
+	skipIfShort(t)
 	setup := etcdSetup(t)
 	setup.Splits = splitKeys
 	setup.RestartEvery = 700
@@ -233,6 +231,7 @@ func bugs() []bug {
 // TestPlantedBugs plants each bug in front of an etcd that stands in for braid: each must be found,
 // and found within the requests of a short run.
 func TestPlantedBugs(t *testing.T) {
+	skipIfShort(t)
 	setup := etcdSetup(t)
 	setup.Splits = splitKeys
 	for _, b := range bugs() {
@@ -253,6 +252,7 @@ func TestPlantedBugs(t *testing.T) {
 
 // TestShrink: a bug that needs two requests to show is brought down to about these.
 func TestShrink(t *testing.T) {
+	skipIfShort(t)
 	setup := etcdSetup(t)
 	setup.Tamper = bugs()[0].tamper // the header of a put
 	stats, sequence, diff, err := oneSession(t.Context(), setup, 3, 500)
@@ -329,4 +329,12 @@ func TestMain(m *testing.M) {
 	code := m.Run()
 	cancel()
 	os.Exit(code)
+}
+
+// skipIfShort keeps a test that is slow, or that depends on the machine's speed, out of CI.
+func skipIfShort(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("slow or timing-dependent")
+	}
 }

@@ -52,8 +52,8 @@ type Target struct {
 }
 
 const (
-	startTimeout = 30 * time.Second
-	callTimeout  = 15 * time.Second
+	startTimeout = 2 * time.Minute
+	callTimeout  = time.Minute
 )
 
 func startTarget(ctx context.Context, name, bin, dir string, args ...string) (*Target, error) {

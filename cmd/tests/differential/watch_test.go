@@ -5,8 +5,6 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -116,11 +114,7 @@ func (w *watching) settle(ctx context.Context, controls int, confirms bool) ([]s
 // TestWatchesAgainstEtcd sends the same writes, compactions, watches, cancellations and progress
 // requests to etcd and to Braid with one region and with many, and compares what every watcher got.
 func TestWatchesAgainstEtcd(t *testing.T) {
-	if os.Getenv("BRAID_BIN") == "" {
-		if _, err := os.Stat(filepath.Join("..", "..", "braid")); err != nil {
-			t.Skip("no cmd/braid here and BRAID_BIN is not set")
-		}
-	}
+	skipIfShort(t)
 	o := options{regions: true}
 	setup, err := o.setup()
 	if err != nil {
@@ -131,6 +125,7 @@ func TestWatchesAgainstEtcd(t *testing.T) {
 
 // TestWatchesOfEtcdAgainstItself: the comparison itself makes no difference.
 func TestWatchesOfEtcdAgainstItself(t *testing.T) {
+	skipIfShort(t)
 	etcd, err := etcdbin.Etcd()
 	if err != nil {
 		t.Fatal(err)

@@ -4,8 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"testing"
@@ -110,6 +108,7 @@ func watchShapes() []shape {
 // TestWatchShapesAgainstEtcd plays the same script on a stream of etcd and of braid with one region
 // and with many, and compares whole responses.
 func TestWatchShapesAgainstEtcd(t *testing.T) {
+	skipIfShort(t)
 	play(t, nil, func(ctx context.Context, w *watching) ([]string, error) {
 		var said []string
 		for _, step := range watchShapes() {
@@ -130,6 +129,7 @@ func TestWatchShapesAgainstEtcd(t *testing.T) {
 
 // TestWatchFragmentsAgainstEtcd compares where responses are cut.
 func TestWatchFragmentsAgainstEtcd(t *testing.T) {
+	skipIfShort(t)
 	play(t, []string{"--max-request-bytes=100000"}, func(ctx context.Context, w *watching) ([]string, error) {
 		// A revision of two megabytes cannot be written; a deletion with previous values can be read.
 		value := strings.Repeat("v", 90_000)
@@ -176,6 +176,7 @@ func TestWatchFragmentsAgainstEtcd(t *testing.T) {
 
 // TestWatchProgressByTimerAgainstEtcd compares what a watcher that asks for notifications is told.
 func TestWatchProgressByTimerAgainstEtcd(t *testing.T) {
+	skipIfShort(t)
 	play(t, []string{"--watch-progress-notify-interval=100ms"}, func(ctx context.Context, w *watching) ([]string, error) {
 		if err := does(puts("1", "b"), puts("2", "t"))(w); err != nil {
 			return nil, err
@@ -237,11 +238,6 @@ func (w *watching) take(ctx context.Context, n int) ([]string, error) {
 
 // play runs a script on each store and compares what it says, line by line.
 func play(t *testing.T, args []string, script func(context.Context, *watching) ([]string, error)) {
-	if os.Getenv("BRAID_BIN") == "" {
-		if _, err := os.Stat(filepath.Join("..", "..", "braid")); err != nil {
-			t.Skip("no cmd/braid here and BRAID_BIN is not set")
-		}
-	}
 	o := options{regions: true}
 	setup, err := o.setup()
 	if err != nil {

@@ -4,7 +4,7 @@
 //
 // It is not a downloader: what go build needs comes through the ordinary module cache. Binaries
 // land in Dir and are shared by all test programs and runs; etcd's are named with their version
-// and never rebuilt, braid is handed to go build each time, which is quick when nothing changed.
+// and never rebuilt, braid is built once by each test program.
 package etcdbin
 
 import (
@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"sync"
 )
 
 // Version is the etcd release that braid is compared with.
@@ -48,13 +49,17 @@ func Braid() (string, error) {
 	if path := os.Getenv("BRAID_BIN"); path != "" {
 		return filepath.Abs(path)
 	}
+	return buildBraid()
+}
+
+var buildBraid = sync.OnceValues(func() (string, error) {
 	dir, err := Dir()
 	if err != nil {
 		return "", err
 	}
 	path := filepath.Join(dir, "braid")
 	return path, build(filepath.Join(moduleDir(), "..", ".."), path, "./cmd/braid")
-}
+})
 
 func cached(env, name, pkg string) (string, error) {
 	if path := os.Getenv(env); path != "" {

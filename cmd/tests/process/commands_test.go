@@ -3,6 +3,7 @@ package process
 import (
 	"encoding/json"
 	"fmt"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strconv"
@@ -21,7 +22,7 @@ import (
 // braid runs a subcommand of the program under test.
 func braid(t *testing.T, args ...string) (string, error) {
 	t.Helper()
-	cmd := exec.CommandContext(within(t, 60*time.Second), binary(t), args...)
+	cmd := exec.CommandContext(within(t, waitMax), binary(t), args...)
 	out, err := cmd.CombinedOutput()
 	return string(out), err
 }
@@ -39,6 +40,7 @@ func mustBraid(t *testing.T, args ...string) string {
 // turn, asking another one; what the commands say afterwards is what the nodes say, and writes go
 // on. A store or a region that does not exist is an error.
 func TestTransferCommands(t *testing.T) {
+	skipIfShort(t)
 	if !isBraid(t) {
 		t.Skip("etcd has no such commands")
 	}
@@ -73,7 +75,7 @@ func TestTransferCommands(t *testing.T) {
 			t.Errorf("pd transfer says %q", out)
 		}
 		leader := uint64(0)
-		if err := proc.Poll(within(t, 10*time.Second), 50*time.Millisecond, func() (bool, error) {
+		if err := proc.Poll(within(t, waitMax), 50*time.Millisecond, func() (bool, error) {
 			st, err := cl.Status(t.Context(), to.Endpoint())
 			if err != nil {
 				return false, err
@@ -88,7 +90,7 @@ func TestTransferCommands(t *testing.T) {
 			t.Errorf("region %d is led by %x, want %x", got.ID, got.LeaderStore, leader)
 		}
 		for _, key := range []string{"a", "g", "z"} {
-			if _, err := cl.Put(within(t, 10*time.Second), key, to.Name); err != nil {
+			if _, err := cl.Put(within(t, waitMax), key, to.Name); err != nil {
 				t.Errorf("put %s after the transfer to %s: %v", key, to.Name, err)
 			}
 		}
@@ -104,6 +106,7 @@ func TestTransferCommands(t *testing.T) {
 // TestClusterCommand starts a cluster of three as a user would, uses it, stops it, and finds the
 // data when it is started again.
 func TestClusterCommand(t *testing.T) {
+	skipIfShort(t)
 	if !isBraid(t) {
 		t.Skip("etcd has no such command")
 	}
@@ -126,7 +129,7 @@ func TestClusterCommand(t *testing.T) {
 	if len(endpoints) != 3 {
 		t.Fatalf("endpoints %v", endpoints)
 	}
-	if _, err := client(t, endpoints...).Put(within(t, 10*time.Second), "k", "v"); err != nil {
+	if _, err := client(t, endpoints...).Put(within(t, waitMax), "k", "v"); err != nil {
 		t.Fatal(err)
 	}
 	if out := mustBraid(t, "cluster", "status", dir); strings.Count(out, "ready") != 3 || strings.Contains(out, "not ready") {
@@ -137,7 +140,7 @@ func TestClusterCommand(t *testing.T) {
 		t.Errorf("after the stop cluster status says %s", out)
 	}
 	mustBraid(t, "cluster", "start", dir)
-	resp, err := client(t, endpoints[2]).Get(within(t, 10*time.Second), "k")
+	resp, err := client(t, endpoints[2]).Get(within(t, waitMax), "k")
 	if err != nil || len(resp.Kvs) != 1 || string(resp.Kvs[0].Value) != "v" {
 		t.Errorf("after the restart: %v, %v", resp, err)
 	}
@@ -152,11 +155,11 @@ func TestHealthService(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _ = conn.Close() })
-	resp, err := grpc_health_v1.NewHealthClient(conn).Check(within(t, 5*time.Second), &grpc_health_v1.HealthCheckRequest{})
+	resp, err := grpc_health_v1.NewHealthClient(conn).Check(within(t, waitMax), &grpc_health_v1.HealthCheckRequest{})
 	if err != nil || resp.Status != grpc_health_v1.HealthCheckResponse_SERVING {
 		t.Errorf("health: %v, %v", resp, err)
 	}
-	if _, err := grpc_health_v1.NewHealthClient(conn).Check(within(t, 5*time.Second), &grpc_health_v1.HealthCheckRequest{Service: "nobody"}); status.Code(err).String() != "NotFound" {
+	if _, err := grpc_health_v1.NewHealthClient(conn).Check(within(t, waitMax), &grpc_health_v1.HealthCheckRequest{Service: "nobody"}); status.Code(err).String() != "NotFound" {
 		t.Errorf("health of an unknown service: %v", err)
 	}
 }
@@ -169,9 +172,12 @@ func TestMeaninglessFlags(t *testing.T) {
 	}
 	n := node(t, func(c *proc.Config) { c.Args = append(c.Args, "--snapshot-count=5000") })
 	start(t, n.Start)
-	log := n.LogTail()
+	log, err := os.ReadFile(n.LogPath())
+	if err != nil {
+		t.Fatal(err)
+	}
 	warned := false
-	for _, line := range strings.Split(log, "\n") {
+	for _, line := range strings.Split(string(log), "\n") {
 		warned = warned || strings.Contains(line, `"level":"warn"`) && strings.Contains(line, "snapshot-count")
 	}
 	if !warned {

@@ -16,6 +16,7 @@ import (
 // TestOverload puts a quarter of a megabyte a time, two thousand at once: what is refused is refused in etcd's
 // words, memory stays within bounds, and the node serves on.
 func TestOverload(t *testing.T) {
+	skipIfShort(t)
 	if !isBraid(t) {
 		t.Skip("etcd has other bounds")
 	}

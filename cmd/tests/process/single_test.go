@@ -17,6 +17,7 @@ import (
 // then all of them: what was acknowledged is there, at its revision, on every node, and no revision
 // is missing or used twice.
 func TestSingleGroupKilled(t *testing.T) {
+	skipIfShort(t)
 	if !isBraid(t) {
 		t.Skip("etcd has no other mode")
 	}

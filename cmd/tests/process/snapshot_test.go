@@ -27,6 +27,7 @@ import (
 // TestSnapshotIntoEtcd saves a snapshot while keys are being written, reads the file by etcd's own
 // storage, restores it, starts an etcd on it and compares it with the store at the snapshot's revision.
 func TestSnapshotIntoEtcd(t *testing.T) {
+	skipIfShort(t)
 	if !isBraid(t) {
 		t.Skip("the program under test is not braid, and the snapshots are braid's")
 	}

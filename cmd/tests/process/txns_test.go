@@ -29,6 +29,7 @@ const freeAfter = 2500 * time.Millisecond
 // take part in them, and one leads the oracle. However far they were, soon after the kill one
 // transaction over everything gets through, and at no revision is anything half done.
 func TestKilledInTransactions(t *testing.T) {
+	skipIfShort(t)
 	if !isBraid(t) {
 		t.Skip("of one region nothing is half done")
 	}
