@@ -1,0 +1,62 @@
+package main
+
+import (
+	"io"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+)
+
+func TestCompareUsage(t *testing.T) {
+	for _, tc := range []struct {
+		name    string
+		heapMiB func(window int) int
+		leak    bool
+	}{
+		{"a cache that fills", func(w int) int { return min(10*w, 300) }, false},
+		{"a sawtooth", func(w int) int { return w % 17 * 10 }, false},
+		{"a late spike", func(w int) int { return w / 105 * 500 }, false},
+		{"a leak", func(w int) int { return 1000 + w }, true},
+		{"a leak under a sawtooth", func(w int) int { return w + w%8*4 }, true},
+	} {
+		samples := make([]sample, 110)
+		for w := range samples {
+			samples[w].nodes[1][0] = float64(tc.heapMiB(w))
+		}
+		if grown := compareUsage(io.Discard, samples); (len(grown) > 0) != tc.leak {
+			t.Errorf("%s: reported growth of %q", tc.name, grown)
+		}
+	}
+}
+
+func TestMirror(t *testing.T) {
+	put := func(key string, rev int64, prev *mvccpb.KeyValue) *mvccpb.Event {
+		return &mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte(key), ModRevision: rev}, PrevKv: prev}
+	}
+	a2, b2 := put("a", 2, nil), put("b", 2, nil)
+	a3 := put("a", 3, a2.Kv)
+	var m *mirror
+	for name, wrong := range map[string][]*mvccpb.Event{
+		"gap":              {a3},
+		"repeat":           {a2, b2, a3, a2, b2},
+		"partial revision": {a2, a3},
+		"other order":      {b2, a2},
+		"no prev_kv":       {a2, b2, put("a", 3, nil)},
+	} {
+		m = newMirror(&pb.RangeResponse{Header: &pb.ResponseHeader{Revision: 1}})
+		if err := m.deliver(0, []*mvccpb.Event{a2, b2, a3}, true); err != nil {
+			t.Fatal(err)
+		}
+		if m.deliver(1, wrong, true) == nil {
+			t.Errorf("%s was accepted", name)
+		}
+	}
+	_, keys, _ := m.snapshot()
+	if err := sameKeys([]*mvccpb.KeyValue{a3.Kv, b2.Kv}, keys); err != nil {
+		t.Error(err)
+	}
+	if sameKeys([]*mvccpb.KeyValue{a2.Kv, b2.Kv}, keys) == nil || sameKeys([]*mvccpb.KeyValue{a3.Kv}, keys) == nil {
+		t.Error("a stale or missing key was accepted")
+	}
+}
