@@ -86,7 +86,26 @@ func FuzzDecodeValue(f *testing.F) {
 	f.Add([]byte{valuePut1, 0, 1, 0, 0, 'x'})
 	f.Add([]byte{valueTombstone1, 0})
 	f.Add([]byte{0x20})
+	f.Add(appendVersionKey(nil, []byte{0, 'k'}, 3))
+	f.Add(appendRecordKey(nil, mvcc.RecordKey{Kind: mvcc.RecordKinds[0], At: []byte{0, 'k'}, ID: 7}))
+	f.Add(appendIndexKey(nil, 3, 1))
+	f.Add(appendPositionKey(nil, 2))
 	f.Fuzz(func(t *testing.T, enc []byte) {
+		if k, err := decodeRecordKey(enc); err == nil && !bytes.Equal(appendRecordKey(nil, k), enc) {
+			t.Fatalf("%x decodes to record %v", enc, k)
+		}
+		if rev, sub, err := decodeIndexKey(enc); err == nil && !bytes.Equal(appendIndexKey(nil, rev, sub), enc) {
+			t.Fatalf("%x decodes to index key %d.%d", enc, rev, sub)
+		}
+		if group, err := decodePositionKey(enc); err == nil && !bytes.Equal(appendPositionKey(nil, group), enc) {
+			t.Fatalf("%x decodes to group %d", enc, group)
+		}
+		if sum, err := decodeSum(enc); err == nil {
+			if again, err := decodeSum(appendSum(nil, sum)); err != nil || again != sum {
+				t.Fatalf("%v became %v, %v", sum, again, err)
+			}
+		}
+		_, _ = decodePlain(enc)
 		v := mvcc.Version{Mod: 1 << 40}
 		if decodeValue(enc, &v) == nil && len(enc) < 2 {
 			t.Fatalf("%x is no value", enc)

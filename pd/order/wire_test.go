@@ -52,7 +52,10 @@ func FuzzWire(f *testing.F) {
 	f.Add((&CutProposal{Parts: []pdpb.Report{{Region: 2}}, Events: []Event{{Kind: EventRaiseFence}}}).Append(nil))
 	f.Add(NewCore().AppendState(nil))
 	f.Add(AppendReply(nil, MethodDirectory, &Reply{Directory: &Directory{Version: 1}}))
+	f.Add(AppendMarkRequest(nil, 1, 2))
 	f.Fuzz(func(t *testing.T, b []byte) {
+		_, _, _ = DecodeMarkRequest(b)
+		_, _ = DecodeDirectoryRequest(b)
 		if fr, err := DecodeFrame(b); err == nil {
 			if g, err := DecodeFrame(fr.Append(nil)); err != nil || g.String() != fr.String() {
 				t.Fatalf("frame %v %v: %v", fr, g, err)

@@ -63,7 +63,19 @@ func FuzzDecode(f *testing.F) {
 	f.Add(rep.Append(nil))
 	f.Add(d.Append(nil))
 	f.Add(st.Append(nil))
+	f.Add((&Cluster{PD: d, Members: []Member{{Store: st}}, Moves: []Move{{}}, Merges: []Merge{{Left: 2, Right: 3}}}).Append(nil))
+	f.Add((&Command{Kind: RaiseLevel, PD: d, PeerURLs: st.PeerURLs}).Append(nil))
+	f.Add(PeerChange{Group: 2, Kind: AddLearner, Add: 3}.Append(nil))
+	f.Add(AppendGroupReports(nil, []GroupReport{{Group: 2, Peers: []PeerReport{{Store: 1, Lag: 4}}}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
+		checkStable(t, b, (*Dec).Cluster, (*Cluster).Append)
+		checkStable(t, b, (*Dec).Command, (*Command).Append)
+		checkStable(t, b, (*Dec).PeerChange, PeerChange.Append)
+		checkStable(t, b, (*Dec).GroupReports, func(v []GroupReport, b []byte) []byte { return AppendGroupReports(b, v) })
+		checkStable(t, b, (*Dec).Settings, func(v []Setting, b []byte) []byte { return AppendSettings(b, v) })
+		NewDec(b).ReportRequest()
+		_, _, _ = DecodeMark(b)
+		_, _, _ = DecodeReadPoint(b)
 		if v, _, err := DecodeItem(b); err == nil {
 			if w, _, err := DecodeItem(v.Append(nil)); err != nil || !w.Equal(&v) {
 				t.Fatalf("item %v %v: %v", &v, &w, err)
@@ -85,4 +97,15 @@ func FuzzDecode(f *testing.F) {
 			}
 		}
 	})
+}
+
+// checkStable fails if b decodes to a value that does not survive its own encoding.
+func checkStable[T any](t *testing.T, b []byte, read func(*Dec) T, encode func(T, []byte) []byte) {
+	d := NewDec(b)
+	if v := read(d); d.Err() == nil {
+		d = NewDec(encode(v, nil))
+		if again := read(d); d.Done() != nil || !reflect.DeepEqual(again, v) {
+			t.Fatalf("%+v became %+v, %v", v, again, d.Err())
+		}
+	}
 }

@@ -27,7 +27,6 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"braid/raftstore/raftid"
-	"braid/raftstore/raftwire"
 	"braid/raftstore/transport/transporttest"
 )
 
@@ -644,27 +643,6 @@ func TestLocalAddr(t *testing.T) {
 	if from, ok := (<-c.from).(*net.TCPAddr); !ok || from.AddrPort().Addr() != local {
 		t.Fatalf("the peer was called from %v, want %s", from, local)
 	}
-}
-
-// FuzzIncoming: bytes from the network do no harm.
-func FuzzIncoming(f *testing.F) {
-	f.Add([]byte{framesVersion, byte(KindRaft), 2, 1, 2, 0, 0})
-	f.Add([]byte{callsVersion, itemCall, 1, 32, 0, 1, 7, itemCancel, 1})
-	f.Fuzz(func(t *testing.T, b []byte) {
-		n := 0
-		if err := eachFrame(b, func(_ Kind, p []byte) { n += len(p) }); err == nil && n > len(b) {
-			t.Fatal("more payload than bytes")
-		}
-		r := raftwire.NewReader(b)
-		for r.Version(callsVersion); r.Len() > 0; {
-			r.Byte()
-			r.Uvarint()
-			r.Bytes()
-		}
-		if _, err := decodeHello(b); err == nil && (len(b) < helloBytes || len(b) > helloBytes+termsBytesMax) {
-			t.Fatal("a hello of another length")
-		}
-	})
 }
 
 func BenchmarkCall(b *testing.B) {

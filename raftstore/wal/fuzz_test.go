@@ -14,6 +14,7 @@ func FuzzDecodeRecord(f *testing.F) {
 		f.Add(seed)
 	}
 	f.Fuzz(func(t *testing.T, b []byte) {
+		wal.DecodeBatchHeader(b, 1, 1, 4096)
 		n, err := wal.DecodeRecord(b)
 		if err == nil && (n < 6 || n > len(b)) {
 			t.Errorf("took %d of %d bytes", n, len(b))
@@ -67,6 +68,9 @@ func seedPayloads(f *testing.F) [][]byte {
 	for off := 4096; off+512 <= len(b) && b[off] != 0; off += 512 {
 		n := int(binary.LittleEndian.Uint32(b[off+4:]))
 		out = append(out, b[off+72:off+72+n])
+	}
+	if len(out) < 3 {
+		f.Fatalf("found %d batches, want at least 3", len(out))
 	}
 	return out
 }

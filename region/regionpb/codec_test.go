@@ -341,7 +341,20 @@ func FuzzDecode(f *testing.F) {
 	f.Add(AppendReadRequest(nil, &ReadRequest{Keys: [][]byte{[]byte("k")}}))
 	f.Add(AppendReadResponse(nil, &ReadResponse{KVs: []*mvccpb.KeyValue{{Key: []byte("k")}}}, nil))
 	f.Add(AppendReadResponse(nil, nil, &Error{Code: EpochMismatch, Descriptor: &testDescriptor}))
+	f.Add([]byte(hashRequestBytes))
+	f.Add([]byte(hashResponseBytes))
+	f.Add((&LeaseRecord{Grant: 1, TTL: 2, Spans: []mvcc.Span{testDescriptor.Span}}).Append(nil))
+	f.Add(AppendSplitRequest(nil, &SplitRequest{Region: 2, Child: 3, Key: []byte("k"), Auto: true}))
+	write, err := AppendWriteRequest(nil, &WriteRequest{Region: 2, Tokens: []LeaseToken{{}}, Lease: &LeaseCommand{}})
+	must(err)
+	f.Add(write)
 	f.Fuzz(func(t *testing.T, data []byte) {
+		checkHashMessages(t, data)
+		if l, err := DecodeLeaseRecord(data); err == nil {
+			if again, err := DecodeLeaseRecord(l.Append(nil)); err != nil || !reflect.DeepEqual(again, l) {
+				t.Fatalf("%+v became %+v, %v", l, again, err)
+			}
+		}
 		var e, e2 Entry
 		if DecodeEntry(data, &e) == nil {
 			if n := len(e.Append(nil)); n != e.Size() {
@@ -373,6 +386,11 @@ func FuzzDecode(f *testing.F) {
 				t.Fatal(err)
 			}
 		}
+		_, _ = Peek(data)
+		_, _ = DecodeMeta(data)
+		_, _ = DecodeBatch(data)
+		_, _ = DecodeSplitRequest(data)
+		_ = DecodeSplitResponse(data)
 		_, _ = DecodeLockRequest(data)
 		_, _ = DecodePrepareRequest(data)
 		_, _ = DecodeReleaseRequest(data)

@@ -27,24 +27,18 @@ func TestHashWireFormat(t *testing.T) {
 	}
 }
 
-func FuzzHashMessages(f *testing.F) {
-	for _, seed := range []string{hashRequestBytes, hashResponseBytes} {
-		f.Add([]byte(seed))
-		f.Add([]byte(seed[:len(seed)-1]))
+func checkHashMessages(t *testing.T, b []byte) {
+	if req, err := DecodeHashRequest(b); err == nil {
+		if again, err := DecodeHashRequest(AppendHashRequest(nil, req)); err != nil || !reflect.DeepEqual(again, req) {
+			t.Fatalf("%+v became %+v, %v", req, again, err)
+		}
 	}
-	f.Fuzz(func(t *testing.T, b []byte) {
-		if req, err := DecodeHashRequest(b); err == nil {
-			if again, err := DecodeHashRequest(AppendHashRequest(nil, req)); err != nil || !reflect.DeepEqual(again, req) {
-				t.Fatalf("%+v became %+v, %v", req, again, err)
-			}
+	if resp, err := DecodeHashResponse(b); err == nil {
+		if b, err = AppendHashResponse(nil, resp, nil); err != nil {
+			t.Fatal(err)
 		}
-		if resp, err := DecodeHashResponse(b); err == nil {
-			if b, err = AppendHashResponse(nil, resp, nil); err != nil {
-				t.Fatal(err)
-			}
-			if again, err := DecodeHashResponse(b); err != nil || !reflect.DeepEqual(again, resp) {
-				t.Fatalf("%+v became %+v, %v", resp, again, err)
-			}
+		if again, err := DecodeHashResponse(b); err != nil || !reflect.DeepEqual(again, resp) {
+			t.Fatalf("%+v became %+v, %v", resp, again, err)
 		}
-	})
+	}
 }

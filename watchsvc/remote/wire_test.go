@@ -61,7 +61,9 @@ func FuzzWire(f *testing.F) {
 	for _, seed := range []string{pollBytes, updatesBytes, pageRequestBytes, pageBytes} {
 		f.Add([]byte(seed))
 	}
+	f.Add(append([]byte{previousVersion, 0x0a, byte(len(pollBytes))}, pollBytes...))
 	f.Fuzz(func(t *testing.T, b []byte) {
+		_, _, _ = decodePoll(b)
 		roundTrip(t, b, decodePollRequest, (*pollRequest).append)
 		roundTrip(t, b, decodePageRequest, (*pageRequest).append)
 		roundTrip(t, b, func(b []byte) (*page, error) { return decodePage(b, 5) }, (*page).append)
