@@ -10,8 +10,8 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"regexp"
 	"slices"
-	"strings"
 	"syscall"
 	"time"
 
@@ -46,10 +46,11 @@ func main() {
 	flag.IntVar(&o.volumeMiB, "volume-mib", 1024, "size of the volumes that are filled")
 	flag.IntVar(&o.warmUpMiB, "warm-up-mib", 640, "data to write first, so that caches and WALs reach their full size")
 	flag.Uint64Var(&o.seed, "seed", uint64(time.Now().UnixNano()%1e9), "seed of requests and victims")
-	only := flag.String("fault", "", "use only faults whose name contains this")
+	var only regexp.Regexp
+	flag.TextVar(&only, "fault", regexp.MustCompile(""), "use only faults whose name matches this regular expression")
 	flag.Parse()
 	o.serverFlags = flag.Args()
-	o.faults = slices.DeleteFunc(slices.Clone(faults), func(f fault.Kind) bool { return !strings.Contains(string(f), *only) })
+	o.faults = slices.DeleteFunc(slices.Clone(faults), func(f fault.Kind) bool { return !only.MatchString(string(f)) })
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	if err := run(ctx, o); err != nil {
