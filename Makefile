@@ -17,7 +17,7 @@ BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xar
 # Packages with goroutines. The simulator and the planner have one, and would only be slow.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
 
-.PHONY: help build install uninstall dist run etcdctl test race sim bench lint staticcheck apidiff membership generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes pgo ci
+.PHONY: help build install uninstall dist run etcdctl test race sim fuzz soak bench lint staticcheck apidiff membership generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes pgo ci
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -57,6 +57,9 @@ STEPS ?= 3000
 sim: ## simulated clusters from seeds, and without each rule (SEED, SEEDS, STEPS)
 	$(GO) test ./cmd/internal/sim -count=1 -v -timeout 0 -sim.seed=$(SEED) -sim.seeds=$(SEEDS) -sim.steps=$(STEPS)
 
+fuzz: ## every fuzz target for FUZZTIME, 2m by default (FUZZ selects targets)
+	GO='$(GO)' .ci/fuzz $(ARGS)
+
 bench: ## micro-benchmarks of the cores (BENCHTIME, BENCH_PKGS)
 	$(GO) test -run '^$$' -bench . -benchmem -benchtime $(BENCHTIME) $(BENCH_PKGS)
 
@@ -70,6 +73,9 @@ membership: ## member changes, moves and upgrades under load; planned pauses und
 
 robustness: ## three processes under kill -9, stop and continue, checked (ARGS)
 	cd cmd/tests && $(GO) run ./robustness $(ARGS)
+
+soak: ## five nodes under load and faults for 45 minutes; needs root (ARGS)
+	cd cmd/tests && $(GO) run ./soak $(ARGS)
 
 etcd-robustness: ## etcd's robustness traffic and validators on real processes (ARGS)
 	cd cmd/tests && $(GO) run ./etcdrobustness $(ARGS)
