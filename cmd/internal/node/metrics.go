@@ -147,6 +147,7 @@ var (
 	descEvaluated   = prometheus.NewDesc("braid_region_evaluations_total", "Commands evaluated on this node.", nil, nil)
 	descDeferred    = prometheus.NewDesc("braid_region_deferred_total", "Evaluations that had to wait for a revision.", nil, nil)
 	descApplied     = prometheus.NewDesc("braid_region_applied_total", "Commands applied on this node.", nil, nil)
+	descSwept       = prometheus.NewDesc("braid_region_swept_keys_total", "Keys written in batches for large deletions and revocations.", nil, nil)
 	descSeals       = prometheus.NewDesc("braid_region_seals_total", "Entries that only sealed order items.", nil, nil)
 	descLag         = prometheus.NewDesc("braid_order_lag_entries", "Entries on this store that wait for their place in the order.", nil, nil)
 	descCut         = prometheus.NewDesc("braid_order_cut", "Newest cut that reached this store.", nil, nil)
@@ -163,7 +164,7 @@ var (
 
 func (c *storeCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descKnownPeers, descActivePeers, descRegionIndex, descRegionRev, descRegionWrite, descRegionCross, descLeading, descOverlay, descOverlayKeys, descEvaluated,
-		descDeferred, descApplied, descSeals, descLag, descCut, descHeld, descGroups, descMessages, descSnapshots, descSegments,
+		descDeferred, descApplied, descSeals, descSwept, descLag, descCut, descHeld, descGroups, descMessages, descSnapshots, descSegments,
 		descStoreWrites, descStoreCross, descRewritten, descEngine, descReadAmp, descStalls} {
 		ch <- d
 	}
@@ -213,6 +214,7 @@ func (c *storeCollector) Collect(ch chan<- prometheus.Metric) {
 	counter(descEvaluated, float64(total.Evaluated))
 	counter(descDeferred, float64(total.Deferred))
 	counter(descApplied, float64(total.Applied))
+	counter(descSwept, float64(total.Swept))
 	counter(descSeals, float64(total.Seals))
 	gauge(descCut, float64(c.n.oracle.Mark().Cut))
 	gauge(descHeld, float64(c.n.oracle.Held()))

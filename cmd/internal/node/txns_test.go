@@ -172,10 +172,10 @@ func checkSum(ctx context.Context, t *testing.T, n *testNode, rev int64) {
 	}
 }
 
-// TestTooLargeForARegion: a transaction whose part in one region is larger than a region takes has
+// TestTooLargeForARegion: at level 1, a transaction whose part in one region is larger than a region takes has
 // etcd's error and no effect, and leaves nothing locked.
 func TestTooLargeForARegion(t *testing.T) {
-	c := newCluster(t, 1, splitAt("m"))
+	c := newCluster(t, 1, splitAt("m"), func(c *config.Config) { c.HoldClusterVersion = true })
 	limits := lockLimits(100*time.Millisecond, 7*time.Second)
 	limits.PrepareBytesMax = 2000
 	limits.LockTicksMax, limits.LockWaitTicksMax, limits.AbortTicks = 1<<30, 1<<30, 1<<30 // what is left locked stays so
@@ -202,11 +202,11 @@ func TestTooLargeForARegion(t *testing.T) {
 	}
 }
 
-// TestTooLargeLease: a lease with keys in two regions, and more of them in one than the region takes, is not
+// TestTooLargeLease: at level 1, a lease with keys in two regions, and more of them in one than the region takes, is not
 // ended, and nothing of it stays locked; with fewer it is. Of many more the region does not grant the lock, of
 // a few more it refuses the prepare.
 func TestTooLargeLease(t *testing.T) {
-	c := newCluster(t, 1, splitAt("m"))
+	c := newCluster(t, 1, splitAt("m"), func(c *config.Config) { c.HoldClusterVersion = true })
 	limits := lockLimits(100*time.Millisecond, 7*time.Second)
 	limits.PrepareBytesMax = 2000
 	c.tune.limits = &limits
