@@ -78,6 +78,19 @@ discovery-config:
 		"--name=b --wal-dir=w --quota-backend-bytes=8589934592", "repeats a key")
 }
 
+func TestPastedFiles(t *testing.T) {
+	requireSameAsFlags(t, parseFile(t, ""), "", "file is empty")
+	for text, want := range map[string]string{
+		"name:\u00a0a\nzone: b\n":               "line 1 has a non-breaking space",
+		"```yaml\nname: a\n```\n":               "line 1 has a Markdown code fence",
+		"socket-options:\n\treuse-port: true\n": "line 2 has a tab",
+	} {
+		if err := new(Parsed).readYAML(&Config{}, []byte(text)); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%q: %v, want %q", text, err, want)
+		}
+	}
+}
+
 func TestSecretsAreNotLogged(t *testing.T) {
 	for _, tc := range []struct{ args, env []string }{
 		{args: []string{"--discovery-password", "hunter2", "-discovery-user=u:hunter2"}},

@@ -47,7 +47,7 @@ var irregularKeys = map[string]*Flag{
 func (p *Parsed) readYAML(c *Config, text []byte) error {
 	raw, err := yaml.YAMLToJSON(text)
 	if err != nil {
-		return err
+		return explainSyntax(text, err)
 	}
 	if _, err := yaml.YAMLToJSONStrict(text); err != nil {
 		p.warn("configuration file repeats a key; using its last value", zap.Error(err))
@@ -58,6 +58,9 @@ func (p *Parsed) readYAML(c *Config, text []byte) error {
 	if err := dec.Decode(&top); err != nil {
 		return fmt.Errorf("the file must be a mapping of flag names to values: %w", err)
 	}
+	if len(top) == 0 {
+		p.warn("configuration file is empty; using the default for every flag")
+	}
 	if err := p.readBlock(c, "", top); err != nil {
 		return err
 	}
@@ -65,6 +68,18 @@ func (p *Parsed) readYAML(c *Config, text []byte) error {
 		return Lookup("advertise-client-urls").apply(c, defaultClientURL)
 	}
 	return nil
+}
+
+// explainSyntax adds the usual leftovers of pasting to a parse error; the parser does not name them.
+func explainSyntax(text []byte, err error) error {
+	for _, leftover := range []struct{ text, name string }{
+		{"\u00a0", "a non-breaking space"}, {"```", "a Markdown code fence"}, {"\n\t", "a tab as indentation"},
+	} {
+		if i := bytes.Index(text, []byte(leftover.text)); i >= 0 {
+			return fmt.Errorf("%w (line %d has %s)", err, 1+bytes.Count(text[:i+1], []byte("\n")), leftover.name)
+		}
+	}
+	return err
 }
 
 // readBlock applies the mapping at a dotted path, which is empty at the top level.
