@@ -267,6 +267,11 @@ func (w *Writer) writeKeys(ctx context.Context) error {
 		}
 		return b.put(ctx, revisionKey(main, sub), value)
 	})
+	// etcdutl takes the newest record for the snapshot's revision. If that revision only deleted keys, a tombstone
+	// stands in for them. It has the empty key, which no client can read or watch.
+	if err == nil && max(main, 1) < int64(w.rev) {
+		err = b.put(ctx, append(revisionKey(int64(w.rev), 0), 't'), []byte{})
+	}
 	if err != nil {
 		return errors.Join(err, b.abort())
 	}

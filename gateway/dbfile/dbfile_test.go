@@ -123,6 +123,7 @@ func TestBuckets(t *testing.T) {
 			"00000000000000025f0000000000000000 = " + value(&mvccpb.KeyValue{Key: []byte("b"), Value: []byte("2"), CreateRevision: 2, ModRevision: 2, Version: 1}),
 			"00000000000000055f0000000000000000 = " + value(&mvccpb.KeyValue{Key: []byte("a"), Value: []byte("1"), CreateRevision: 2, ModRevision: 5, Version: 3, Lease: 0x73ab}),
 			"00000000000000055f0000000000000001 = " + value(&mvccpb.KeyValue{Key: []byte("c"), CreateRevision: 5, ModRevision: 5, Version: 1}),
+			"00000000000000065f000000000000000074 = ",
 		},
 		"lease": {
 			"00000000000073ab = 08abe701" + "103c" + "182d",
@@ -190,6 +191,7 @@ func TestManyRuns(t *testing.T) {
 		}
 		want = append(want, fmt.Sprintf("%016x5f%016x = %x", main, sub, b))
 	}
+	want = append(want, fmt.Sprintf("%016x5f%016x74 = ", 500, 0))
 	if !slices.Equal(contents(t, w)["key"], want) {
 		t.Error("the keys differ")
 	}
