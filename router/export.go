@@ -3,10 +3,12 @@ package router
 import (
 	"context"
 	"errors"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"braid/mvcc"
+	"braid/region/regionpb"
 )
 
 // ErrOvertaken says that an export could not be finished at any of the revisions at which it was begun,
@@ -26,11 +28,44 @@ type Export interface {
 	Lease(id, ttl, remaining int64) error
 }
 
+// PinningOracle is an Oracle that can hold back MVCC garbage collection (C4).
+type PinningOracle interface {
+	Oracle
+	// Pin keeps every read point taken after the call readable until release.
+	Pin() (release func())
+}
+
+// PatientExport is an Export with its own time limit for each page, in place of Options.RequestTimeout.
+type PatientExport interface {
+	Export
+	PageTimeout() time.Duration
+}
+
+// endedLeaseTTL is given, in seconds, to a lease that ended before its record could be read. Its keys expire right
+// after a restore, as they did right after the export's revision.
+const endedLeaseTTL = 2
+
+// exporter is a router with the settings of one export.
+type exporter struct {
+	*Router
+	timeout time.Duration
+	pinned  bool
+}
+
 // Export reads the whole store at one revision, that of a read point taken at the beginning, in pages.
 // It has no deadline but for each page: it takes as long as there is data, and as its receiver takes.
 func (r *Router) Export(ctx context.Context, to Export) error {
+	e := exporter{Router: r, timeout: r.opts.RequestTimeout}
+	if p, ok := to.(PatientExport); ok {
+		e.timeout = p.PageTimeout()
+	}
+	if o, ok := r.oracle.(PinningOracle); ok {
+		e.pinned = true
+		release := o.Pin()
+		defer release()
+	}
 	for range racesMax {
-		if err := r.export(ctx, to); !errors.Is(err, errRaced) {
+		if err := e.export(ctx, to); !errors.Is(err, errRaced) {
 			return settle(ctx, err)
 		}
 	}
@@ -43,10 +78,11 @@ type exportedLease struct {
 	given          bool
 }
 
-func (r *Router) export(ctx context.Context, to Export) error {
+func (r exporter) export(ctx context.Context, to Export) error {
 	// Records of leases have no versions, so they are read as they are now. One that ended between the
 	// read point and its reading is still on keys at that point, hence the reading before. What was
-	// granted after that, and ended before the second one, costs a new beginning.
+	// granted after that, and ended before the second one, costs a new beginning, unless the export is
+	// pinned: that may have run for hours.
 	p, err := r.exportPoint(ctx)
 	if err != nil {
 		return err
@@ -88,7 +124,11 @@ func (r *Router) export(ctx context.Context, to Export) error {
 			}
 			l := before[kv.Lease]
 			if l == nil {
-				return errRaced
+				if !r.pinned {
+					return errRaced
+				}
+				l = &exportedLease{ttl: endedLeaseTTL}
+				before[kv.Lease] = l
 			}
 			if err := give(kv.Lease, l); err != nil {
 				return err
@@ -104,21 +144,26 @@ func (r *Router) export(ctx context.Context, to Export) error {
 	return nil
 }
 
-func (r *Router) exportPoint(ctx context.Context) (point, error) {
-	ctx, cancel := r.deadline(ctx)
+func (r exporter) exportPoint(ctx context.Context) (point, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
 	return r.readPoint(ctx)
 }
 
-// exportPage is one reply of a scan.
-func (r *Router) exportPage(ctx context.Context, s *scan) ([]*mvccpb.KeyValue, error) {
-	ctx, cancel := r.deadline(ctx)
+// exportPage is one reply of a scan. It waits out overload.
+func (r exporter) exportPage(ctx context.Context, s *scan) ([]*mvccpb.KeyValue, error) {
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
-	return s.next(ctx, 0)
+	for b := r.backoff(); ; {
+		page, err := s.next(ctx, 0)
+		if codeOf(err) != regionpb.TooManyRequests || b.wait(ctx) != nil {
+			return page, err
+		}
+	}
 }
 
 // exportLeases reads the leases that there are at a point or later.
-func (r *Router) exportLeases(ctx context.Context, p point) (map[int64]*exportedLease, error) {
+func (r exporter) exportLeases(ctx context.Context, p point) (map[int64]*exportedLease, error) {
 	leases := map[int64]*exportedLease{}
 	for s := r.scan(p.view(p.rev), selection{leases: true}, mvcc.Span{}); !s.done; {
 		page, err := r.exportPage(ctx, s)

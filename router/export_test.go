@@ -114,3 +114,31 @@ func TestExportEndsWithItsReceiver(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+type pinningOracle struct{ router.Oracle }
+
+func (pinningOracle) Pin() func() { return func() {} }
+
+// leaseTTLs accepts any TTL.
+type leaseTTLs struct{ received }
+
+func (r *leaseTTLs) Lease(id, ttl, _ int64) error {
+	r.leases[id] += ttl
+	return nil
+}
+
+// A short-lived lease must not restart a pinned export.
+func TestPinnedExportOfEndedLease(t *testing.T) {
+	s := routertest.New()
+	r := router.New(pinningOracle{s}, s, router.Options{})
+	for _, key := range []string{"a", "b"} {
+		if _, err := r.Put(t.Context(), &pb.PutRequest{Key: []byte(key)}); err != nil {
+			t.Fatal(err)
+		}
+		s.Attach(key, 1)
+	}
+	got := &leaseTTLs{}
+	if err := r.Export(t.Context(), got); err != nil || got.begun != 1 || len(got.kvs) != 2 || got.leases[1] != 2 {
+		t.Errorf("%+v, %v", got, err)
+	}
+}

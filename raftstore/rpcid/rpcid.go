@@ -51,6 +51,11 @@ const (
 	HoldRegion      = 100 // do not undo a manual leadership transfer
 )
 
+// Backups (112 to 115).
+const (
+	OldestPin = 112 // the lowest revision that MVCC GC must keep readable
+)
+
 // Diagnostics (120 to 123).
 const (
 	NodeReport  = 120

@@ -1,0 +1,64 @@
+// Package pin keeps MVCC garbage collection on all stores from passing a revision that an export is reading (C4).
+//
+// A pin exists only in its holder's memory. A store that has learned of a compaction asks every member for its
+// oldest pin before it collects. The holder pins before it takes its read point, so either the store sees the pin,
+// or the compaction precedes the read point and removes nothing that the export reads.
+package pin
+
+import (
+	"time"
+
+	"braid/mvcc"
+	"braid/raftstore/raftid"
+)
+
+// report is the outcome of asking one member.
+type report struct {
+	store  raftid.StoreID
+	failed bool
+	oldest mvcc.Revision // 0 if it has no pin
+}
+
+// gate decides how far a store may collect. Time is an input.
+type gate struct {
+	ttl   time.Duration
+	limit mvcc.Revision // never decreases
+	// blockers are the members that had a pin or failed to respond in the last poll.
+	blockers map[raftid.StoreID]blocker
+}
+
+type blocker struct {
+	oldest  mvcc.Revision // last reported; 0 if none
+	failing bool
+	since   time.Duration // of the first failure
+}
+
+// advance takes a poll of all members that began after the compaction at floor was known.
+//
+// A member that fails to respond keeps its last reported pin for ttl. If it reported none, it may have taken one
+// since, and blocks collection for ttl. An urgent collection, which a client waits for, ignores that possibility.
+func (g *gate) advance(floor mvcc.Revision, reports []report, urgent bool, now time.Duration) {
+	limit, blockers := floor, map[raftid.StoreID]blocker{}
+	for _, r := range reports {
+		b := blocker{oldest: r.oldest}
+		if r.failed {
+			if b = g.blockers[r.store]; !b.failing {
+				b.failing, b.since = true, now
+			}
+		}
+		switch {
+		case b.failing && now-b.since >= g.ttl:
+		case b.oldest > 0:
+			limit = min(limit, b.oldest)
+		case !b.failing:
+			continue
+		case !urgent:
+			limit = min(limit, g.limit)
+		}
+		blockers[r.store] = b
+	}
+	g.limit, g.blockers = max(g.limit, limit), blockers
+	if g.limit >= floor {
+		g.blockers = nil // polling stops until the next compaction, so they would become stale
+	}
+}

@@ -1,0 +1,69 @@
+package pin
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/mvcc"
+	"braid/raftstore/raftid"
+)
+
+func TestGate(t *testing.T) {
+	const silent = -1
+	type poll struct {
+		second     time.Duration
+		floor, pin mvcc.Revision
+		urgent     bool
+		want       mvcc.Revision
+	}
+	for name, polls := range map[string][]poll{
+		"held and released":           {{0, 10, 5, false, 5}, {999, 20, 5, true, 5}, {999, 20, 0, false, 20}},
+		"pin above the compaction":    {{0, 10, 15, false, 10}},
+		"limit never decreases":       {{0, 10, 0, false, 10}, {1, 20, 8, false, 10}},
+		"holder dies":                 {{0, 10, 5, false, 5}, {1, 10, silent, true, 5}, {30, 20, silent, false, 5}, {31, 30, silent, false, 30}},
+		"holder returns in time":      {{0, 10, silent, false, 0}, {20, 10, 5, false, 5}, {40, 10, silent, false, 5}},
+		"urgent skips unknown pins":   {{0, 10, silent, false, 0}, {1, 10, silent, true, 10}},
+		"each outage has its own TTL": {{0, 10, silent, false, 0}, {30, 10, silent, false, 10}, {300, 20, silent, false, 10}},
+	} {
+		g := gate{ttl: 30 * time.Second}
+		for i, p := range polls {
+			g.advance(p.floor, []report{{store: 1}, {store: 2, failed: p.pin == silent, oldest: max(p.pin, 0)}}, p.urgent, p.second*time.Second)
+			if g.limit != p.want {
+				t.Errorf("%s, poll %d: limit %d, want %d", name, i, g.limit, p.want)
+			}
+		}
+	}
+}
+
+func TestService(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		holder := New(Config{})
+		respond := holder.Respond
+		s := New(Config{
+			Self: 1, TTL: time.Minute, Logger: zap.NewNop(), Peers: func() []raftid.StoreID { return []raftid.StoreID{2} },
+			Call: func(context.Context, raftid.StoreID) ([]byte, error) { return respond() },
+		})
+		expect := func(want mvcc.Revision) {
+			t.Helper()
+			if got := s.Limit(t.Context(), 100); got != want {
+				t.Errorf("limit %d, want %d", got, want)
+			}
+		}
+		first, second := s.Pin(3), s.Pin(3)
+		holder.Pin(7)
+		first()
+		first()
+		expect(3)
+		second()
+		expect(7)
+		respond = func() ([]byte, error) { return nil, errors.New("down") }
+		expect(7)
+		time.Sleep(time.Minute)
+		expect(100)
+	})
+}
