@@ -1,54 +1,115 @@
 package main
 
 import (
+	"cmp"
+	"errors"
 	"fmt"
 	"os/signal"
 	"syscall"
 	"time"
 
-	"github.com/schollz/progressbar/v3"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 	"go.uber.org/zap"
-	"golang.org/x/term"
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/restore"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 )
 
 func restoreCommand() *cobra.Command {
-	var o restore.Options
+	o := restore.Options{Logger: zap.NewNop()}
 	var dir string
-	c := &cobra.Command{Use: "restore FILE", Short: "make a data directory from a snapshot of an etcd 3 or of this store", Args: exactArgs(1),
-		Long: `Make a data directory from a snapshot, as "etcdctl snapshot save" writes it, of an etcd 3 or of this store.
+	member := memberFlags()
+	c := &cobra.Command{Use: "restore FILE|DIR", Short: "make a data directory from a snapshot file or a backup", Args: exactArgs(1),
+		Long: `Make a data directory from a file written by "etcdctl snapshot save", of etcd or Braid, or from a directory
+written by "braid backup".
 
-Every member of the new store is restored from the same file into its own directory, and then started for the
-first time, with the flags of a new cluster. --bump-revision and --mark-compacted must be the same for all. Keys
-keep their revisions, versions, leases and history; users, roles and alarms come along.`,
+Restore the same source on every founding member, with the same flags apart from the member's own name, URLs and
+directory. Then start the members. Keys keep their revisions, versions and leases; users and roles are restored.
+
+With --initial-cluster, the directory records the members, and a member receives only its share of a backup.
+Without it, every member receives all keys, and the flags of the first start define the cluster.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.Bump < 0 {
 				return &config.UsageError{Msg: fmt.Sprintf("--bump-revision=%d: revisions cannot go back", o.Bump)}
 			}
+			name, err := applyMemberFlags(member, &o)
+			if err != nil {
+				return &config.UsageError{Msg: config.OneLine(err)}
+			}
+			dir = cmp.Or(dir, name+".braid")
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
-			o.Logger = zap.NewNop() // what goes wrong comes back
-			out := cmd.ErrOrStderr()
-			if f, ok := out.(interface{ Fd() uintptr }); ok && term.IsTerminal(int(f.Fd())) {
-				bar := progressbar.NewOptions(100, progressbar.OptionSetWriter(out), progressbar.OptionSetWidth(24), progressbar.OptionClearOnFinish())
-				defer bar.Finish()
-				o.Progress = func(done, total int64) { _ = bar.Set(int(100 * done / total)) }
-			}
+			var finish func()
+			o.Progress, finish = showProgress(cmd.ErrOrStderr(), "restoring")
 			r, err := restore.Run(ctx, args[0], dir, o)
+			finish()
 			if err != nil {
 				return err
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "restored revision %d with %d keys, %d versions and %d leases into %s in %v\n",
 				r.Revision, r.Keys, r.Versions, r.Leases, dir, r.Took.Round(time.Millisecond))
+			if r.Replicas > 0 {
+				fmt.Fprintf(cmd.OutOrStdout(), "this member holds %d of %d ranges\n", r.Ranges, len(r.SplitKeys)+1)
+			}
 			return nil
 		}}
 	f := c.Flags()
-	f.StringVar(&dir, "data-dir", "default.braid", "directory to make; it must not exist, or be empty")
-	f.Int64Var(&o.Bump, "bump-revision", 0, "how much to add to the revision, so that it is above all that the old cluster gave out since")
-	f.BoolVar(&o.Compacted, "mark-compacted", false, "make all history count as compacted, so that watches begin anew")
-	f.BoolVar(&o.SkipHash, "skip-hash-check", false, "take a file without a checksum, as from an etcd's data directory")
+	f.StringVar(&dir, "data-dir", "", "directory to make; it must not exist, or be empty (default <name>.braid)")
+	f.Int64Var(&o.Bump, "bump-revision", 0, "amount to add to the revision, so that it exceeds every revision that clients have seen")
+	f.BoolVar(&o.Compacted, "mark-compacted", false, "mark all history as compacted, so that watchers list again")
+	f.BoolVar(&o.SkipHash, "skip-hash-check", false, "accept a file without a checksum, such as etcd's member/snap/db")
+	f.String("wal-dir", "", "ignored: the WAL is created at the first start, so pass this flag there")
+	f.Uint64("initial-memory-map-size", 0, "ignored; accepted for compatibility with etcdutl")
+	f.AddFlagSet(member)
 	return c
+}
+
+// memberFlags returns the node's flags that describe a restored member.
+func memberFlags() *pflag.FlagSet {
+	f, defaults := pflag.NewFlagSet("", pflag.ContinueOnError), config.Default()
+	f.String("name", defaults.Name, "name of this member")
+	f.String("initial-cluster", "", "founding members of the new cluster: NAME=PEER-URL,...")
+	f.String("initial-cluster-token", defaults.InitialClusterToken, "token of the new cluster")
+	f.String("initial-advertise-peer-urls", "", "peer URLs of this member (default: its URLs in --initial-cluster)")
+	f.Int("region-replicas", defaults.RegionReplicas, "replicas of each range of a backup: 3, 5 or 7")
+	f.Bool("single-group", false, "restore all ranges, for a cluster that will start with --single-group")
+	return f
+}
+
+// applyMemberFlags parses the flags as a node does, and returns the member's name.
+func applyMemberFlags(flags *pflag.FlagSet, o *restore.Options) (string, error) {
+	var args []string
+	flags.VisitAll(func(f *pflag.Flag) {
+		if f.Changed {
+			args = append(args, "--"+f.Name+"="+f.Value.String())
+		}
+	})
+	parsed, err := config.Parse(args, nil)
+	if err != nil {
+		return "", err
+	}
+	cfg := parsed.Config
+	if !flags.Changed("initial-cluster") {
+		if flags.Changed("region-replicas") {
+			return "", errors.New("--region-replicas needs --initial-cluster")
+		}
+		return cfg.Name, nil
+	}
+	if own, listed := cfg.InitialCluster[cfg.Name]; listed && !flags.Changed("initial-advertise-peer-urls") {
+		cfg.InitialAdvertisePeerURLs = own
+	}
+	if err := cfg.Validate(); err != nil {
+		return "", err
+	}
+	o.Cluster = &restore.Cluster{ID: cfg.ClusterID(), Self: raftid.StoreID(cfg.MemberID())}
+	for _, m := range cfg.Members() {
+		o.Cluster.Founders = append(o.Cluster.Founders, pdpb.Store{ID: raftid.StoreID(m.ID), Name: m.Name, PeerURLs: m.PeerURLs})
+	}
+	if !cfg.SingleGroup {
+		o.Replicas = cfg.RegionReplicas
+	}
+	return cfg.Name, nil
 }

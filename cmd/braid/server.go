@@ -300,7 +300,8 @@ Usage:
   braid pd convert multi-group  convert a running single-group cluster
   braid cluster start|status|add|remove|stop
                                 run a local multi-node cluster for experiments
-  braid restore FILE            create a data directory from an etcd or Braid snapshot
+  braid backup DIR              stream the cluster's keys, leases and users to a directory
+  braid restore FILE | DIR      make a data directory from a snapshot of etcd or Braid, or from a backup
   braid recover                 make a one-member cluster from the survivors of a lost quorum
   braid bench put|get|...       benchmark an etcd-compatible cluster
   braid --version

@@ -39,13 +39,19 @@ func CheckUnused(dir string) error {
 		case name == RestoringDir:
 			return fmt.Errorf("data directory %s holds a restore that has not finished: wait for it, or run braid restore again if it was cut short", dir)
 		case name == "member":
-			return fmt.Errorf("data directory %s was written by etcd and is not used here: name another --data-dir; \"braid restore %s --skip-hash-check --data-dir ANOTHER\" fills it, if that etcd was stopped and not killed",
+			return fmt.Errorf("data directory %s was written by etcd but has no database at %s: move its member folder away, or run \"braid restore SNAPSHOT --data-dir NEW\" and start with --data-dir NEW",
 				dir, filepath.Join(dir, "member", "snap", "db"))
 		default:
 			return fmt.Errorf("data directory %s is not empty (%s) and holds no identity.json: name another --data-dir, or move that entry away", dir, name)
 		}
 	}
 	return nil
+}
+
+// HasWAL reports whether dir has a WAL folder that is not just an empty mount point.
+func HasWAL(dir string) bool {
+	_, err := os.Lstat(filepath.Join(dir, WALDir))
+	return err == nil && !isEmpty(filepath.Join(dir, WALDir))
 }
 
 func isEmpty(dir string) bool {

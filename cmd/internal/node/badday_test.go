@@ -33,7 +33,7 @@ func TestRefusedDirectories(t *testing.T) {
 		spoil func(cfg *config.Config)
 		want  string
 	}{
-		{"etcd's", func(c *config.Config) { write(c.DataDir, "member/snap/db", "") }, "member/snap/db --skip-hash-check"},
+		{"etcd's", func(c *config.Config) { write(c.DataDir, "member/snap/db", "") }, "braid restore SNAPSHOT"},
 		{"somebody's", func(c *config.Config) { write(c.DataDir, "snapshots/notes.txt", "") }, "is not empty (snapshots)"},
 		{"a file", func(c *config.Config) { write(filepath.Dir(c.DataDir), filepath.Base(c.DataDir), "") }, "cannot create data directory"},
 		{"damaged", func(c *config.Config) { write(c.DataDir, "identity.json", "{") }, "is damaged"},

@@ -17,14 +17,14 @@ func (n *Node) bootstrap() *pd.Bootstrap {
 	splitKeys := n.cfg.SplitKeys
 	if n.restored != nil {
 		b.Restored, b.Settings = n.restored.Restored, n.restored.Settings
-		if len(n.restored.SplitKeys) > 0 {
+		if len(n.restored.SplitKeys) > 0 || n.restoredShare() {
 			splitKeys = n.restored.SplitKeys
 		}
 	}
 	if n.initialMode() == pdpb.SingleGroup {
 		b.Regions = []pdpb.Descriptor{n.initialPD()}
 	} else {
-		b.Regions = placement.InitialRegions(b.Stores, splitKeys, n.cfg.RegionReplicas)
+		b.Regions = placement.InitialRegions(b.Stores, splitKeys, n.initialReplicas())
 	}
 	return b
 }

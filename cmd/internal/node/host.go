@@ -108,8 +108,9 @@ func (r *regions) collectLoop() {
 		case <-tick.C:
 		case <-r.wakeups[host.TaskCollect]:
 		}
+		limit := n.pins.Limit(n.ctx, n.oracle.Mark().Floor)
 		began := time.Now()
-		rev, st, err := r.Collect(n.ctx, n.oracle.Mark().Floor, began.Sub(origin))
+		rev, st, err := r.Collect(n.ctx, limit, began.Sub(origin))
 		if st.Visited > 0 {
 			n.log.Info("finished scheduled compaction", zap.Int64("compact-revision", int64(rev)),
 				zap.Duration("took", time.Since(began)), zap.Int64("removed-versions", st.Removed), zap.Int64("removed-bytes", st.Bytes))
@@ -138,8 +139,12 @@ func (n *Node) gcPacer(ctx context.Context) func() error {
 	}
 }
 
-// scrubbed waits until all local replicas are collected through rev, for a physical compaction.
+// scrubbed waits until all local replicas are collected through rev, for a physical compaction. It does not wait
+// for pinned revisions (C4).
 func (r *regions) scrubbed(ctx context.Context, rev mvcc.Revision) error {
+	if rev = r.node.pins.UrgentLimit(ctx, rev); ctx.Err() != nil {
+		return ctx.Err()
+	}
 	for {
 		done, changed := r.Expedite(rev)
 		if done {

@@ -13,7 +13,6 @@ import (
 	"braid/cmd/internal/admission"
 	"braid/cmd/internal/datadir"
 	"braid/cmd/internal/peering"
-	"braid/cmd/internal/restore"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -34,6 +33,9 @@ func (n *Node) ensureLevel(ctx context.Context, exempt raftid.StoreID) error {
 
 // openIdentity finds out which member this node is: from its data directory, its flags or a running cluster.
 func (n *Node) openIdentity(ctx context.Context) (s *peering.Startup, err error) {
+	if err := n.openRestored(ctx); err != nil {
+		return nil, err
+	}
 	if err := n.discover(ctx); err != nil {
 		return nil, err
 	}
@@ -44,11 +46,8 @@ func (n *Node) openIdentity(ctx context.Context) (s *peering.Startup, err error)
 	if s.Dial, err = n.dialConfig(); err != nil {
 		return nil, err
 	}
-	if n.restored, err = restore.Read(n.cfg.DataDir); err != nil {
-		return nil, err
-	}
 	if n.restored != nil {
-		s.Restored = &n.restored.Restored
+		s.Restored, s.Cluster = &n.restored.Restored, n.restored.Cluster
 	}
 	if n.identity, err = s.Open(ctx); err != nil {
 		return nil, err
@@ -68,7 +67,7 @@ func (n *Node) openPeering(ctx context.Context, s *peering.Startup) (err error) 
 		return err
 	}
 	n.peering = peering.NewAgent(peering.Config{
-		Dir: n.cfg.DataDir, Identity: n.identity, InitialPD: n.initialPD(), Hold: n.cfg.HoldClusterVersion, Replicas: n.cfg.RegionReplicas,
+		Dir: n.cfg.DataDir, Identity: n.identity, InitialPD: n.initialPD(), Hold: n.cfg.HoldClusterVersion, Replicas: n.initialReplicas(),
 		Placement: peeringPlacement{n}, OnTable: n.directoryChanged, Stop: n.fail, Logger: n.log,
 	})
 	n.onClose(func(context.Context) error { n.peering.Close(); return nil })

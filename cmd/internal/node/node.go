@@ -45,6 +45,7 @@ import (
 	"braid/raftstore/raftid"
 	"braid/raftstore/transport"
 	"braid/raftstore/wal"
+	"braid/region/pin"
 	"braid/router"
 	"braid/watchsvc"
 	"braid/watchsvc/remote"
@@ -70,6 +71,7 @@ type Node struct {
 	users    *auth.Store
 	regions  *regions
 	stores   *stores
+	pins     *pin.Service
 	gateway  *gateway.Server
 	watches  *watchsvc.Hub
 	sources  *remote.Service    // feeds watches
@@ -108,9 +110,9 @@ func Start(ctx context.Context, cfg *config.Config) (*Node, error) {
 	return start(ctx, cfg, defaultTuning())
 }
 
-// Validate checks the configuration. The initial cluster is ignored once the data directory has an identity (N4).
+// Validate checks the configuration. The initial cluster is ignored once the data directory lists the members (N4).
 func Validate(cfg *config.Config) error {
-	if _, err := os.Stat(filepath.Join(cfg.DataDir, datadir.IdentityFile)); err == nil {
+	if mayListMembers(cfg.DataDir) {
 		return cfg.ValidateRestart()
 	}
 	return cfg.Validate()
@@ -235,6 +237,7 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.stores = newStores(n)
 	n.stores.register()
+	n.openPins()
 	if err := n.openUsers(); err != nil {
 		return err
 	}
@@ -389,7 +392,10 @@ func (n *Node) serveClients(clients []clientPort) error {
 		DisableJSON: cfg.DisableJSON, ClientCertAuth: cfg.ClientTLS.ClientCertAuth, WarnDuration: cfg.WarnUnaryRequest,
 		Watches: n.watches, ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: time.Duration(cfg.ElectionMs) * time.Millisecond,
 		SnapshotDir: n.snapshotDir(), SnapshotSpace: n.snapshotSpace, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,
-		Register: func(s grpc.ServiceRegistrar) { admin.Register(s, n.Admin()) },
+		Register: func(s grpc.ServiceRegistrar) {
+			admin.Register(s, n.Admin())
+			n.backupServer().Register(s)
+		},
 	})
 	if err != nil {
 		return err

@@ -26,6 +26,8 @@ type tuning struct {
 	// gcGrace is how long removal lags behind the logical floor, so that reads which took their
 	// point before a compaction can finish (C2). One that still loses takes a new point.
 	gcGrace time.Duration
+	// pinTTL is how long the pins of an unreachable member delay removal (C4).
+	pinTTL time.Duration
 	// gcChunkPause paces collection: after each chunk it rests as long as the chunk took, up to
 	// this, so that it takes half a core at most.
 	gcChunkPause time.Duration
@@ -48,7 +50,7 @@ type tuning struct {
 
 func defaultTuning() tuning {
 	return tuning{
-		gcGrace: 5 * time.Second, gcChunkPause: 20 * time.Millisecond, collectEvery: time.Second,
+		gcGrace: 5 * time.Second, pinTTL: 30 * time.Second, gcChunkPause: 20 * time.Millisecond, collectEvery: time.Second,
 		idleFlush: 30 * time.Second, idleSegments: 2, refusedFor: 2 * time.Second, scheduler: placement.DefaultPolicy(),
 	}
 }

@@ -113,13 +113,13 @@ func (w watchNetwork) Call(ctx context.Context, to raftid.StoreID, method uint8,
 // watchedOracle tells the hub of compactions that this node acknowledges: pd's stream may bring
 // the floor a moment later, and a watch that the client starts now must obey it.
 type watchedOracle struct {
-	router.Oracle
+	router.PinningOracle
 	hub *watchsvc.Hub
 }
 
 // Compact implements router.Oracle.
 func (o watchedOracle) Compact(ctx context.Context, rev int64, hash pdpb.CompactHash) (mvcc.Revision, error) {
-	at, err := o.Oracle.Compact(ctx, rev, hash)
+	at, err := o.PinningOracle.Compact(ctx, rev, hash)
 	if err == nil {
 		o.hub.Compacted(mvcc.Revision(rev))
 	}

@@ -29,6 +29,8 @@ type Startup struct {
 	Mode  pdpb.Mode
 	// Restored is the snapshot that the data directory was restored from, or nil.
 	Restored *pdpb.Restored
+	// Cluster is set if the restore recorded the founders. It replaces the cluster flags, as in etcd.
+	Cluster *restore.Cluster
 	// Dial holds the settings for connecting to peers.
 	Dial transport.Config
 	// Patience is how long a joining node retries: a peer may not have applied its addition yet.
@@ -80,6 +82,14 @@ func (s *Startup) listed() []pdpb.Store {
 
 func (s *Startup) create(ctx context.Context, previous datadir.Identity) (datadir.Identity, error) {
 	f := s.Flags
+	if c := s.Cluster; c != nil {
+		for _, m := range c.Founders {
+			if m.Name == f.Name && m.ID != c.Self {
+				return previous, fmt.Errorf("data directory %s was restored for member %s, not for %s: restore it with this member's --name", f.DataDir, c.Self, f.Name)
+			}
+		}
+		return s.founder(*c, previous), nil
+	}
 	if err := f.ValidateCluster(); err != nil {
 		return previous, err
 	}
@@ -90,10 +100,14 @@ func (s *Startup) create(ctx context.Context, previous datadir.Identity) (datadi
 	if err := s.checkCofounder(ctx); err != nil {
 		return previous, err
 	}
+	return s.founder(restore.Cluster{ID: f.ClusterID(), Self: raftid.StoreID(f.MemberID()), Founders: s.listed()}, previous), nil
+}
+
+func (s *Startup) founder(c restore.Cluster, previous datadir.Identity) datadir.Identity {
 	return datadir.Identity{
-		Format: pdpb.LevelStatic, ClusterID: f.ClusterID(), StoreID: raftid.StoreID(f.MemberID()), Name: f.Name,
-		Mode: s.Mode.String(), Starts: previous.Starts, Joining: true, Founders: s.listed(),
-	}, nil
+		Format: pdpb.LevelStatic, ClusterID: c.ID, StoreID: c.Self, Name: s.Flags.Name,
+		Mode: s.Mode.String(), Starts: previous.Starts, Joining: true, Founders: c.Founders,
+	}
 }
 
 const neverMemberHint = "; if this node never was a member of a cluster, the directory may be removed"
@@ -110,7 +124,7 @@ func (s *Startup) check(ctx context.Context, id *datadir.Identity) error {
 		hint = neverMemberHint
 	}
 	// Flags that change during a bootstrap are probably a correction, which must not be ignored silently.
-	bootstrapping := id.Joining && id.Format == pdpb.LevelStatic && f.NewCluster()
+	bootstrapping := id.Joining && id.Format == pdpb.LevelStatic && f.NewCluster() && s.Cluster == nil
 	switch {
 	case bootstrapping && id.ClusterID != f.ClusterID():
 		return fmt.Errorf("%w%s", s.otherCluster(id), hint)

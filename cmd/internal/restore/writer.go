@@ -4,7 +4,9 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"maps"
 	"path/filepath"
+	"slices"
 
 	"go.uber.org/zap"
 
@@ -22,12 +24,16 @@ const spansMax = 8
 // Writer fills the state of a new cluster: first all versions, then the leases.
 type Writer struct {
 	id    uint64 // of the restore
-	eng   *engine.Engine
+	eng   mvcc.Store
 	batch mvcc.Batch
 	bytes int // in batch
 	// leased are the keys that are attached to a lease now.
 	leased map[string]int64
 	spans  map[int64][]mvcc.Span // where the keys of each lease are; made for the first lease
+}
+
+func newWriter(id uint64, store mvcc.Store) *Writer {
+	return &Writer{id: id, eng: store, batch: store.NewBatch(), leased: map[string]int64{}}
 }
 
 // Write durably creates the parts of a restored data directory in the empty directory dir.
@@ -44,7 +50,7 @@ func writeState(dir string, id uint64, log *zap.Logger, fill func(*Writer) error
 	if err != nil {
 		return 0, err
 	}
-	w := &Writer{id: id, eng: eng, batch: eng.NewBatch(), leased: map[string]int64{}}
+	w := newWriter(id, eng)
 	defer func() { err = errors.Join(err, w.batch.Close(), eng.Close()) }()
 	if err := fill(w); err != nil {
 		return 0, err
@@ -80,11 +86,23 @@ func (w *Writer) Lease(id, ttl, remaining int64) error {
 	if w.spans == nil {
 		w.spans = w.leaseSpans()
 	}
-	// The grant number must be the same on all members (L7).
-	rec := regionpb.LeaseRecord{Grant: max(w.id^uint64(id), 1), TTL: ttl, Remaining: remaining}
+	rec := regionpb.LeaseRecord{TTL: ttl, Remaining: remaining}
 	for _, s := range w.spans[id] {
 		rec.AddSpan(s)
 	}
+	return w.putLease(id, rec)
+}
+
+// putSole adds the only version of a key. Unlike Put, it keeps nothing in memory, so its lease needs putLease.
+func (w *Writer) putSole(v *mvcc.Version) error {
+	if err := w.batch.Put(v); err != nil {
+		return err
+	}
+	return w.added(len(v.Key) + len(v.Value))
+}
+
+func (w *Writer) putLease(id int64, rec regionpb.LeaseRecord) error {
+	rec.Grant = max(w.id^uint64(id), 1) // the same on all members (L7)
 	value := rec.Append(nil)
 	if err := w.batch.SetRecord(regionpb.LeaseKey(id), value); err != nil {
 		return err
@@ -104,7 +122,8 @@ func (w *Writer) added(size int) error {
 
 func (w *Writer) leaseSpans() map[int64][]mvcc.Span {
 	spans := map[int64][]mvcc.Span{}
-	for key, id := range w.leased {
+	for _, key := range slices.Sorted(maps.Keys(w.leased)) { // replicas must get identical records
+		id := w.leased[key]
 		list := append(spans[id], mvcc.Key([]byte(key)))
 		if len(list) > spansMax {
 			all := list[0]

@@ -1,0 +1,146 @@
+package main
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"math"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"braid/cmd/internal/backup"
+	"braid/cmd/internal/backup/backuppb"
+	"braid/cmd/internal/config"
+)
+
+const (
+	rangeBytesMin = 1 << 20
+	// backupSilenceMax is long enough for a working node to report its own timeout first.
+	backupSilenceMax = 3 * backup.PageTimeout
+)
+
+func backupCommand() *cobra.Command {
+	var f clientFlags
+	var o backup.Options
+	var verify bool
+	c := &cobra.Command{Use: "backup DIR", Short: "stream the cluster's keys, leases and users to a directory", Args: exactArgs(1),
+		Long: `Stream the cluster's keys, leases, users and roles at one revision to DIR, which must be absent or empty.
+Writes and compactions continue meanwhile, and no node needs space for a copy. "braid restore DIR" reads the result.
+
+If a node fails, the backup starts over at the next endpoint. --command-timeout bounds only connecting and
+authenticating. A failed or cancelled backup is removed; a killed one keeps a file named INCOMPLETE.`,
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if o.RangeBytes < rangeBytesMin {
+				return &config.UsageError{Msg: fmt.Sprintf("--range-bytes must be at least %d", rangeBytesMin)}
+			}
+			if err := f.environment(cmd.PersistentFlags()); err != nil {
+				return err
+			}
+			run, doing, done := f.saveBackup, "backing up", "saved"
+			if verify {
+				run, doing, done = verifyBackup, "verifying", "verified"
+			} else if err := f.identify(cmd); err != nil {
+				return err
+			}
+			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
+			defer stop()
+			began := time.Now()
+			var finish func()
+			o.Progress, finish = showProgress(cmd.ErrOrStderr(), doing)
+			m, err := run(ctx, args[0], o)
+			finish()
+			if err != nil {
+				return err
+			}
+			return printBackup(cmd.OutOrStdout(), f.output, done, m, time.Since(began))
+		}}
+	f.register(c)
+	c.Flags().Int64Var(&o.RangeBytes, "range-bytes", backup.DefaultRangeBytes, "uncompressed size of a range, which is one file and becomes one region when restored")
+	c.Flags().BoolVar(&verify, "verify", false, "check the existing backup in DIR instead; needs no cluster")
+	return c
+}
+
+func printBackup(out io.Writer, format, verb string, m *backup.Manifest, took time.Duration) error {
+	keys, size := m.Size()
+	if format == "json" {
+		return json.NewEncoder(out).Encode(map[string]int64{
+			"revision": m.Revision, "keys": keys, "leases": m.Leases.Records, "ranges": int64(len(m.Ranges)), "bytes": size,
+		})
+	}
+	_, err := fmt.Fprintf(out, "%s revision %d with %d keys and %d leases (%d ranges, %s) in %v\n",
+		verb, m.Revision, keys, m.Leases.Records, len(m.Ranges), humanize.IBytes(uint64(size)), took.Round(time.Millisecond))
+	return err
+}
+
+func verifyBackup(ctx context.Context, dir string, o backup.Options) (*backup.Manifest, error) {
+	r, err := backup.Open(dir)
+	if err != nil {
+		return nil, err
+	}
+	return &r.Manifest, r.Verify(ctx, o.Progress)
+}
+
+// saveBackup tries the endpoints in turn.
+func (f *clientFlags) saveBackup(ctx context.Context, dir string, o backup.Options) (*backup.Manifest, error) {
+	var errs []error
+	for _, endpoint := range f.endpoints {
+		m, err := f.saveBackupFrom(ctx, endpoint, dir, o)
+		st, remote := status.FromError(err)
+		switch {
+		case err == nil || !remote:
+			return m, err
+		case ctx.Err() != nil:
+			return nil, fmt.Errorf("backup cancelled: %s", st.Message())
+		}
+		errs = append(errs, fmt.Errorf("%s: %s", endpoint, st.Message()))
+		switch st.Code() {
+		case codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Aborted, codes.Canceled:
+		case codes.Unimplemented:
+			errs[len(errs)-1] = fmt.Errorf(`%s does not serve backups: for etcd or an older braid, use "etcdctl snapshot save"`, endpoint)
+		default:
+			if !errors.Is(err, rpctypes.ErrGRPCNotSupportedForLearner) {
+				return nil, errors.Join(errs...)
+			}
+		}
+	}
+	return nil, errors.Join(errs...)
+}
+
+func (f *clientFlags) saveBackupFrom(ctx context.Context, endpoint, dir string, o backup.Options) (*backup.Manifest, error) {
+	conn, err := f.dial(endpoint)
+	if err != nil {
+		return nil, err
+	}
+	defer conn.Close()
+	if ctx, err = f.authenticate(ctx, conn); err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	watchdog := time.AfterFunc(f.timeout, cancel)
+	stream, err := backuppb.NewBackupClient(conn).Export(ctx, &backuppb.ExportRequest{}, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+	if !watchdog.Stop() {
+		err = status.Errorf(codes.DeadlineExceeded, "no connection within %v", f.timeout)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return backup.Save(dir, func() (*backuppb.ExportResponse, error) {
+		watchdog.Reset(backupSilenceMax)
+		resp, err := stream.Recv()
+		if !watchdog.Stop() {
+			err = status.Errorf(codes.DeadlineExceeded, "no data for %v", backupSilenceMax)
+		}
+		return resp, err
+	}, o)
+}
