@@ -291,6 +291,7 @@ braid runs a node of a key-value store that implements etcd's v3 API.
 
 Usage:
   braid [flags]                 run a node; without flags, a single-member cluster
+  braid doctor                  examine every node; say what is wrong and what to run next
   braid region list|explain|split|merge|transfer|move
                                 list, split, merge and move regions, or transfer their leadership
   braid store list|drain        list stores, or move all replicas off one

@@ -53,7 +53,7 @@ func memoryPressure(m *doctorpb.Member) *Finding {
 		Code: "memory-pressure", Severity: Warning, Area: Memory, Summary: name(m) + " refuses requests for lack of memory",
 		Evidence: []string{
 			fmt.Sprintf("%d refused in the last %v, %d waiting now", r.Recent.MemoryRefusals, duration(r.Recent.Seconds), r.Memory.GetWaiting()),
-			"the memory budget is " + humanize.IBytes(r.Memory.GetBudget()),
+			"the budget for large responses is " + humanize.IBytes(r.Memory.GetBudget()),
 		},
 		Next: []Step{{"Have clients page their large lists, or give the node more memory.", metrics(m, "^braid_memory")}},
 	}
@@ -130,7 +130,7 @@ func (c *Cluster) scheduling() (findings []Finding) {
 	for _, o := range s.GetOperators() {
 		switch {
 		case o.Result != "":
-		case o.ToStore != 0 && !c.up[o.ToStore]:
+		case o.Kind == "move" && o.ToStore != 0 && !c.up[o.ToStore]:
 			c.addGroup(&f, o.Region, fmt.Sprintf("%s to %s, which is down", o.Kind, c.Name(o.ToStore)))
 		case o.AgeSeconds >= operatorPatience.Seconds():
 			c.addGroup(&f, o.Region, fmt.Sprintf("%s running for %v", o.Kind, duration(o.AgeSeconds)))

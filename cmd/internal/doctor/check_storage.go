@@ -37,7 +37,7 @@ func diskShare(d *doctorpb.Disk) float64 {
 }
 
 func checkDevice(m *doctorpb.Member) Step {
-	return Step{"On " + name(m) + ", check whether the device is saturated or shared with other work.", "iostat -x 1 5"}
+	return Step{"On " + name(m) + ", check whether the device or the CPU is saturated.", "iostat -x 1 5"}
 }
 
 func diskLatency(m *doctorpb.Member) *Finding {

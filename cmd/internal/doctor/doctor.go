@@ -73,8 +73,8 @@ func Diagnose(s *doctorpb.Survey) Diagnosis {
 	c := NewCluster(s)
 	// Causes come before their symptoms.
 	findings := slices.Concat(
-		c.perNode(diskLatency, diskSpace, quota, writeStall, memoryPressure),
-		c.alarms(), c.membership(), c.quorums(),
+		c.membership(), c.perNode(diskLatency, diskSpace, quota, writeStall, memoryPressure),
+		c.alarms(), c.quorums(),
 		c.perNode(c.partition, c.corruptReplicas, c.rebuildingReplicas, c.stalledApply, c.stalledOrder, c.laggingReplicas, slowWatchers),
 		c.compaction(), c.leaseStorm(), c.hotKeys(), c.scheduling(),
 	)

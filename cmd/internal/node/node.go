@@ -32,10 +32,13 @@ import (
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/datadir"
 	"braid/cmd/internal/diskwatch"
+	"braid/cmd/internal/doctor/doctorpb"
 	"braid/cmd/internal/members"
 	"braid/cmd/internal/orderlog"
 	"braid/cmd/internal/peering"
 	"braid/cmd/internal/restore"
+	"braid/cmd/internal/statuspage"
+	"braid/cmd/internal/survey"
 	"braid/gateway"
 	"braid/gateway/auth"
 	"braid/leasesvc"
@@ -84,6 +87,8 @@ type Node struct {
 
 	metrics *metrics
 	pages   pages
+	survey  *survey.Service
+	serving atomic.Bool // gateway is set
 
 	identity datadir.Identity // as of this start; peering has the current one
 	peering  *peering.Agent
@@ -249,6 +254,7 @@ func (n *Node) start(ctx context.Context) error {
 		n.wg.Close()
 		return nil
 	})
+	n.startSurvey()
 	n.wg.Go(n.clock)
 	n.wg.Go(n.oracle.awaitConversion)
 	n.wg.Go(func() { n.membership.Run(n.ctx) })
@@ -392,8 +398,10 @@ func (n *Node) serveClients(clients []clientPort) error {
 		DisableJSON: cfg.DisableJSON, ClientCertAuth: cfg.ClientTLS.ClientCertAuth, WarnDuration: cfg.WarnUnaryRequest,
 		Watches: n.watches, ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: time.Duration(cfg.ElectionMs) * time.Millisecond,
 		SnapshotDir: n.snapshotDir(), SnapshotSpace: n.snapshotSpace, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,
+		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.survey),
 		Register: func(s grpc.ServiceRegistrar) {
 			admin.Register(s, n.Admin())
+			doctorpb.RegisterDoctorServer(s, n.survey)
 			n.backupServer().Register(s)
 		},
 	})
@@ -401,6 +409,7 @@ func (n *Node) serveClients(clients []clientPort) error {
 		return err
 	}
 	n.gateway = gw
+	n.serving.Store(true)
 	n.onClose(func(ctx context.Context) error {
 		ctx, cancel := context.WithTimeout(ctx, drainMax)
 		defer cancel()

@@ -16,7 +16,7 @@ import (
 
 const (
 	rowsPerPage = 20
-	movesMax    = 8
+	movesMax    = 7
 )
 
 // view is everything that the page shows. Keys are printable text, and nodes are named by hexadecimal id.
@@ -24,7 +24,6 @@ type view struct {
 	doctor.Diagnosis
 	Time        time.Time `json:"time"`
 	SingleGroup bool      `json:"singleGroup"`
-	Bytes       uint64    `json:"bytes"`
 	Alarms      []string  `json:"alarms"`
 	Moves       []move    `json:"moves"` // running ones, then the last finished ones
 	Running     int       `json:"running"`
@@ -101,9 +100,6 @@ func nodeID(store uint64) string {
 // view returns a view without its heat map, and the request for that.
 func (s *snapshot) view(q query) (*view, *doctorpb.HistoryRequest) {
 	v := &view{Diagnosis: s.diagnosis, Time: s.at, SingleGroup: s.SingleGroup}
-	for _, g := range s.Regions {
-		v.Bytes += s.region(g).bytes
-	}
 	for _, a := range s.Alarms() {
 		v.Alarms = append(v.Alarms, a.Type+" on "+s.Name(a.Member))
 	}

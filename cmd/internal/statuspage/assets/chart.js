@@ -99,7 +99,7 @@ export class Chart {
 
   #drawSizes(top) {
     const peak = Math.max(0, ...this.#columns.map(c => c.bytes)), bottom = top + sizeHeight;
-    this.#title('Size on disk, colored by leader', top);
+    this.#title('Estimated size on disk, colored by leader', top);
     if (peak) this.#label(bytes(peak), top + 6);
     this.#label('0', bottom - 5);
     this.#fill(theme('line'), [gutter, bottom, this.#width - gutter, 1]);

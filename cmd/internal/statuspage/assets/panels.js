@@ -31,15 +31,15 @@ export function showStatus(tone, text) {
 }
 
 function showSummary(view) {
-  showStatus(view.status, view.status);
+  showStatus(view.status, view.findings.length ? `${view.status}: ${count(view.findings.length, 'finding')}` : view.status);
   $('#cluster').textContent = `cluster ${view.clusterID} · ${view.singleGroup ? 'single-group' : 'multi-group'}`;
   $('#updated').textContent = `as of ${new Date(view.time).toLocaleTimeString()}`;
   const up = view.nodes.filter(n => n.health === 'up').length;
-  const total = name => number(view.nodes.reduce((sum, n) => sum + (n.figures?.[name] ?? 0), 0));
+  const total = (name, format = number) => format(view.nodes.reduce((sum, n) => sum + (n.figures?.[name] ?? 0), 0));
   fill('#summary', ...[
     ['Nodes up', `${up} of ${view.nodes.length}`, up < view.nodes.length],
     ['Regions', number(view.regions)],
-    ['Data, one copy', bytes(view.bytes)],
+    ['Data, all replicas', total('logicalBytes', bytes)],
     ['Requests/s', total('requestsPerSecond')],
     ['Revision', number(view.revision)],
     ['Watchers', total('watchers')],

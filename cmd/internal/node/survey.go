@@ -1,0 +1,82 @@
+package node
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/cmd/internal/doctor/doctorpb"
+	"braid/cmd/internal/survey"
+	"braid/cmd/internal/version"
+	"braid/pd/order"
+	"braid/pd/pdpb"
+	"braid/router/budget"
+)
+
+// schedulerPatience bounds a report's wait for a scheduler that is starting.
+const schedulerPatience = 100 * time.Millisecond
+
+func (n *Node) startSurvey() {
+	n.survey = survey.Start(n.ctx, survey.Config{
+		Self: n.self, ClusterID: n.cluster, Node: surveyedNode{n}, Network: n.net, Raft: n.store, Host: n.regions.Host,
+		Sizer: n.engine, Watches: n.watches, Go: n.wg.Go,
+	})
+}
+
+// surveyedNode implements survey.Node.
+type surveyedNode struct{ n *Node }
+
+func (s surveyedNode) Layout() (*pdpb.Cluster, *order.Directory) {
+	table := *s.n.table()
+	table.PD = s.n.pdGroup()
+	return &table, s.n.oracle.Directory()
+}
+
+func (s surveyedNode) Counters() survey.Counters {
+	n := s.n
+	wal, leases := n.wal.Stats(), n.leases.Stats()
+	return survey.Counters{
+		Syncs: wal.Syncs, SyncTime: wal.SyncTime, LeasesGranted: leases.Granted, LeasesExpired: leases.Expired,
+		CompactRevision: int64(n.oracle.Mark().Floor), PDApplied: n.oracle.AppliedIndex(), WriteStalled: n.engine.Stalled(),
+		MemoryRefusals: s.memory().Refused,
+	}
+}
+
+func (s surveyedNode) memory() budget.Stats {
+	if !s.n.serving.Load() {
+		return budget.Stats{}
+	}
+	return s.n.gateway.ResponseMemory()
+}
+
+func (s surveyedNode) Gauges(ctx context.Context) *doctorpb.NodeReport {
+	n := s.n
+	leases, memory := n.leases.Stats(), s.memory()
+	_, wait := n.disk.Longest()
+	compaction, err := n.cfg.AutoCompaction()
+	r := &doctorpb.NodeReport{
+		Version: version.Get().Version, Zone: n.cfg.Zone, Serving: n.serving.Load(), Revision: int64(n.current()),
+		Leases: uint64(leases.Leases), LeasesOverdue: uint64(leases.Overdue),
+		Memory: &doctorpb.Memory{Budget: uint64(memory.Capacity), Waiting: uint64(memory.Waiting)},
+		Disk: &doctorpb.Disk{
+			Path: strings.ToValidUTF8(n.cfg.DataDir, "?"), WaitSeconds: wait.Seconds(), Stalled: n.diskStalled(),
+		},
+		Storage: &doctorpb.Storage{
+			LogicalBytes: uint64(max(n.engine.LogicalBytes(), 0)), QuotaBytes: uint64(max(n.cfg.QuotaBytes, 0)), LiveKeys: n.engine.LiveKeys(),
+			AutoCompaction: err == nil && compaction.Enabled(),
+		},
+	}
+	for _, a := range n.users.Alarms() {
+		r.Alarms = append(r.Alarms, &doctorpb.Alarm{Member: a.MemberID, Type: a.Alarm.String()})
+	}
+	if leader, _ := n.oracle.Leader(); leader == n.self && n.oracle.MultiGroup() {
+		ctx, cancel := context.WithTimeout(ctx, schedulerPatience)
+		defer cancel()
+		if r.Scheduler, err = n.membership.SchedulerStatus(ctx); err != nil {
+			n.log.Debug("failed to add the scheduler's status to a report", zap.Error(err))
+		}
+	}
+	return r
+}
