@@ -80,13 +80,13 @@ soak: ## five nodes under load and faults for 45 minutes; needs root (ARGS)
 etcd-robustness: ## etcd's robustness traffic and validators on real processes (ARGS)
 	cd cmd/tests && $(GO) run ./etcdrobustness $(ARGS)
 
-etcd-common: build ## etcd's common suite, on one region and on several (ETCD_SUITES names its runner)
+etcd-common: build ## etcd's common suite, on one region and on several (ARGS)
 	cmd/tests/etcdsuites/common $(BIN) $(ARGS)
 
-etcd-e2e: build ## what etcd's e2e suite says of the process, its ports and pages (ETCD_SUITES)
+etcd-e2e: build ## etcd's e2e suite (ARGS)
 	cmd/tests/etcdsuites/e2e $(BIN) $(ARGS)
 
-kubernetes: build ## Kubernetes on three processes: ARGS says what (KUBERNETES_SUITES, KUBERNETES_PROGRAMS name it)
+kubernetes: build ## Kubernetes on three processes: ARGS selects checks; KUBERNETES_PROGRAMS avoids building it
 	cd cmd/tests && $(GO) run ./kubernetes -braid $(abspath $(BIN)) $(ARGS)
 
 pgo: ## the profile that the compiler optimises braid by, measured anew (minutes)

@@ -75,10 +75,6 @@ const (
 	loadPage       = 250
 )
 
-// closedByItself is in the line that a load prints when it closes its own watch while an event is on the
-// way; what it had counted until then is judged.
-const closedByItself = "http2: response body closed"
-
 // judge compares what a load of n objects saw with what it did. With unanswered, requests may have
 // failed (a node was killed under them): each of those was executed or not, and every count must be
 // explained by one of the two and agree with the others.
@@ -113,9 +109,7 @@ func judge(log string, n int, unanswered bool) error {
 			is(step, "errs", 0)
 		}
 		for _, line := range t.others {
-			if !strings.Contains(line, closedByItself) {
-				wrong("it says: %s", line)
-			}
+			wrong("it says: %s", line)
 		}
 	}
 	failedCreates, failedUpdates := get("create", "errs"), get("update", "errs")

@@ -24,9 +24,6 @@ const kloadLog = "kload.log"
 // suites calls the program that has Kubernetes' tests, with its logs in out. It is stopped, with
 // what it started, when ctx ends.
 func suites(ctx context.Context, o options, out string, env []string, args ...string) error {
-	if o.suites == "" {
-		return errors.New("-suites names no program")
-	}
 	if err := os.MkdirAll(out, 0o755); err != nil {
 		return err
 	}
@@ -36,7 +33,7 @@ func suites(ctx context.Context, o options, out string, env []string, args ...st
 	}
 	cmd := exec.CommandContext(ctx, bin, args...)
 	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	cmd.Env = append(append(os.Environ(), "OUT="+out), env...)
+	cmd.Env = append(append(os.Environ(), "OUT="+out, "KUBERNETES_PROGRAMS="+o.programs), env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM) }
 	cmd.WaitDelay = 10 * time.Second

@@ -16,20 +16,13 @@
 // watch caches: a read that fell back to the store waited for three seconds in vain for word that
 // the watched regions are complete.
 //
-// Kubernetes itself comes from outside. -suites is a program that is called as
-//
-//	SUITES storage BINARY          runs the storage tests against BINARY, which takes etcd's flags
-//	SUITES load ENDPOINTS N        runs a kube-apiserver on port 16443 (token: admintoken) and the
-//	SUITES load2 ENDPOINTS N       load; load2 has another one on port 16444
-//
-// with the folder for its logs in OUT; the load's own report is OUT/kload.log (judge.go reads it).
-// -programs is a folder with kube-apiserver, kube-controller-manager and kube-scheduler, for
-// consistency and controllers; docs/operations/kubernetes.md says how to build them.
+// Without a CHECK it runs load. The script "run" beside this file builds what a check needs of
+// Kubernetes, unless -programs has it, and runs the storage tests and the load.
 package main
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -55,23 +48,24 @@ type options struct {
 
 // check is one of the things that can be asked for.
 type check struct {
-	name string
-	run  func(context.Context, options) error
+	name     string
+	run      func(context.Context, options) error
+	programs []string // that it needs built
 }
 
 var checks = []check{
-	{"storage", storage},
-	{"load", load},
-	{"load2", load},
-	{"consistency", consistency},
-	{"controllers", controllers},
+	{"storage", storage, nil},
+	{"load", load, []string{"kload", "kube-apiserver"}},
+	{"load2", load, []string{"kload", "kube-apiserver"}},
+	{"consistency", consistency, []string{"kload", "kube-apiserver"}},
+	{"controllers", controllers, []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler"}},
 }
 
 func main() {
 	var o options
 	flag.StringVar(&o.braid, "braid", "", "braid binary (default: built from this repository)")
-	flag.StringVar(&o.suites, "suites", os.Getenv("KUBERNETES_SUITES"), "program that runs Kubernetes' tests and the load")
-	flag.StringVar(&o.programs, "programs", os.Getenv("KUBERNETES_PROGRAMS"), "folder with kube-apiserver, kube-controller-manager and kube-scheduler")
+	flag.StringVar(&o.suites, "suites", cmp.Or(os.Getenv("KUBERNETES_SUITES"), "kubernetes/run"), "program that runs Kubernetes' tests and the load")
+	flag.StringVar(&o.programs, "programs", os.Getenv("KUBERNETES_PROGRAMS"), "folder with kube-apiserver, kube-controller-manager and kube-scheduler (default: built from source)")
 	flag.StringVar(&o.dir, "dir", "", "folder for data and logs (default: a temporary one, removed after success)")
 	flag.IntVar(&o.n, "n", 10_000, "objects of a load")
 	flag.BoolVar(&o.kill, "kill", false, "kill the nodes in turn meanwhile")
@@ -88,8 +82,7 @@ func main() {
 
 func run(ctx context.Context, o options, names []string) (err error) {
 	if len(names) == 0 {
-		flag.Usage()
-		return errors.New("say what to check: storage, load, load2, consistency, controllers")
+		names = []string{"load"}
 	}
 	if o.braid == "" {
 		o.braid, err = etcdbin.Braid()
@@ -119,6 +112,10 @@ func run(ctx context.Context, o options, names []string) (err error) {
 		}
 		if err := os.Mkdir(o.dir, 0o755); err != nil {
 			return fmt.Errorf("every check needs a new folder: %w", err)
+		}
+		o, err := build(ctx, o, checks[i].programs)
+		if err != nil {
+			return err
 		}
 		started := time.Now()
 		fmt.Printf("== %s%s\n", name, map[bool]string{true: ", nodes are killed"}[o.kill])

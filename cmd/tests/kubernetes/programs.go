@@ -30,6 +30,30 @@ type program struct {
 	err     error
 }
 
+// build builds the programs that -programs does not supply, and returns options that name their directory. It runs
+// before the cluster starts, whose region boundaries expect the load to begin soon.
+func build(ctx context.Context, o options, programs []string) (options, error) {
+	given := o.programs != ""
+	for _, name := range programs {
+		if given && strings.HasPrefix(name, "kube-") {
+			if _, err := os.Stat(filepath.Join(o.programs, name)); err != nil {
+				return o, fmt.Errorf("-programs: %w", err)
+			}
+			continue
+		}
+		cmd := exec.CommandContext(ctx, o.suites, "build", name)
+		cmd.Stderr = os.Stderr
+		dir, err := cmd.Output()
+		if err != nil {
+			return o, fmt.Errorf("failed to build %s: %w", name, err)
+		}
+		if !given {
+			o.programs = strings.TrimSpace(string(dir))
+		}
+	}
+	return o, nil
+}
+
 // launch starts bin with its output in dir/name.log.
 func launch(dir, name, bin string, env []string, args ...string) (*program, error) {
 	p := &program{name: name, logPath: filepath.Join(dir, name+".log"), exited: make(chan struct{})}
@@ -84,9 +108,6 @@ type control struct {
 
 // startAPI runs a kube-apiserver on the store and waits until it is ready.
 func startAPI(ctx context.Context, o options, endpoints []string, env ...string) (c *control, err error) {
-	if o.programs == "" {
-		return nil, errors.New("-programs names no folder with kube-apiserver")
-	}
 	c = &control{dir: filepath.Join(o.dir, "control")}
 	if err := os.MkdirAll(c.dir, 0o700); err != nil {
 		return nil, err
