@@ -110,7 +110,7 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 		return ws.out.Refuse(ctx, watchRefusal(err))
 	}
 	req := watchsvc.Request{
-		ID: r.WatchId, Span: watchSpan(r.Key, r.RangeEnd), Start: mvcc.Revision(r.StartRevision),
+		ID: r.WatchId, Span: watchSpan(r.Key, r.RangeEnd), Start: mvcc.Revision(r.StartRevision), Fragment: r.Fragment,
 		Tag: watchTag{prevKV: r.PrevKv, fragment: r.Fragment, progress: r.ProgressNotify},
 	}
 	for _, f := range r.Filters {
@@ -239,8 +239,11 @@ func (ws *watchStream) sendNext(ctx context.Context) (bool, error) {
 		delete(ws.due, r.ID)
 	case r.Created && tag.progress:
 		ws.due[r.ID] = true
-	case len(r.Events) > 0 && tag.progress:
+	case (len(r.Events) > 0 || r.Unread != nil) && tag.progress:
 		ws.due[r.ID] = false
+	}
+	if r.Unread != nil {
+		return true, ws.sendUnread(ctx, r, tag)
 	}
 	wr, err := ws.response(ctx, &r, tag)
 	switch {
@@ -253,6 +256,37 @@ func (ws *watchStream) sendNext(ctx context.Context) (bool, error) {
 		return true, sendFragments(wr, ws.s.cfg.MaxRequestBytes+grpcOverheadBytes, ws.sendResponse)
 	}
 	return true, ws.sendResponse(wr)
+}
+
+// sendUnread sends a large revision in fragments as it is read.
+func (ws *watchStream) sendUnread(ctx context.Context, r watchsvc.Response, tag watchTag) error {
+	var send func(events []*mvccpb.Event, last bool) error
+	send = func(events []*mvccpb.Event, last bool) error {
+		select {
+		case <-ws.s.stopping:
+			return watchsvc.ErrClosed
+		default:
+		}
+		r.Events = events
+		wr, err := ws.response(ctx, &r, tag)
+		if half := len(events) / 2; errors.Is(err, watchsvc.ErrRevisionTooLarge) && half > 0 {
+			ws.memory.release() // the previous values are large
+			if err := send(events[:half], false); err != nil {
+				return err
+			}
+			return send(events[half:], last)
+		}
+		if err != nil {
+			return err
+		}
+		wr.Fragment = !last
+		return sendFragments(wr, ws.s.cfg.MaxRequestBytes+grpcOverheadBytes, ws.sendResponse)
+	}
+	err := r.Unread.Read(ctx, send)
+	if errors.Is(err, watchsvc.ErrCompactedMidway) {
+		return status.Error(codes.Unavailable, err.Error()) // the client resumes, and learns of the compaction
+	}
+	return err
 }
 
 // response returns a new message each time: a stats handler may read it after Send has returned.
@@ -328,7 +362,7 @@ func sendFragments(wr *pb.WatchResponse, bytesMax int, send func(*pb.WatchRespon
 		}
 		part := &pb.WatchResponse{Header: wr.Header, WatchId: wr.WatchId, Events: rest[:n:n]}
 		rest = rest[n:]
-		part.Fragment = len(rest) > 0
+		part.Fragment = len(rest) > 0 || wr.Fragment
 		if err := send(part); err != nil {
 			return err
 		}

@@ -69,9 +69,15 @@ func (s *Stream) catchUp(ctx context.Context) error {
 		if !c.add(v, func() *mvccpb.Event { return toProto(cloneVersion(v)) }) {
 			return errEnough
 		}
+		if c.unread {
+			return errLeftUnread
+		}
 		return s.admit(ctx, c)
 	})
 	switch {
+	case errors.Is(err, errLeftUnread):
+		s.leaveUnread(c, g)
+		return nil
 	case errors.Is(err, ErrRevisionTooLarge):
 		s.dropRevision(c, g)
 		return nil
@@ -207,6 +213,7 @@ type catchup struct {
 	rev     mvcc.Revision // being added
 	whole   mvcc.Revision // everything at or below was added
 	full    bool          // no further revision
+	unread  bool          // a watcher that accepts fragments has too much of this revision
 	bytes   int           // of events, each once
 	refs    int           // to them
 
@@ -274,6 +281,7 @@ func (c *catchup) add(v *mvcc.Version, event func() *mvccpb.Event) bool {
 		b.open = append(b.open, pb)
 		b.bytes += len(v.Key) + len(v.Value) + eventOverheadBytes
 		c.refs++
+		c.unread = c.unread || w.fragment && b.bytes > unreadScans*c.o.ScanBytes
 		c.full = c.full || b.revs >= c.o.BatchRevisions
 	})
 	c.full = c.full || c.bytes >= c.bytesMax || c.refs >= catchupRefsMax

@@ -35,6 +35,8 @@ type Request struct {
 	Start mvcc.Revision // first revision wanted; 0: after the current one
 
 	NoPut, NoDelete bool
+	// Fragment says that the caller handles Response.Unread.
+	Fragment bool
 	// Tag is whatever the caller wants to find again in the responses.
 	Tag any
 }
@@ -44,6 +46,7 @@ type Response struct {
 	ID       int64
 	Revision mvcc.Revision // of the header; 0 in a cancellation by compaction, as in etcd
 	Events   []*mvccpb.Event
+	Unread   *Unread // instead of Events
 
 	Created, Canceled bool
 	Compacted         mvcc.Revision // the floor, when that is why it was canceled
@@ -55,18 +58,19 @@ type Response struct {
 
 // watcher is one watch. Guarded by Hub.mu.
 type watcher struct {
-	id      int64
-	span    mvcc.Span
-	start   mvcc.Revision // as requested
-	noPut   bool
-	noDel   bool
-	tag     any
-	stream  *Stream
-	group   *group // nil once it is over
-	next    mvcc.Revision
-	synced  bool // in group.synced: has everything in [next, frontier]
-	waiting bool // behind
-	at      int  // in the set of its span that holds it
+	id       int64
+	span     mvcc.Span
+	start    mvcc.Revision // as requested
+	noPut    bool
+	noDel    bool
+	fragment bool
+	tag      any
+	stream   *Stream
+	group    *group // nil once it is over
+	next     mvcc.Revision
+	synced   bool // in group.synced: has everything in [next, frontier]
+	waiting  bool // behind
+	at       int  // in the set of its span that holds it
 
 	batch      []*mvccpb.Event // of the revision being dispatched
 	batchBytes int
@@ -292,7 +296,7 @@ func (s *Stream) addLocked(req *Request, current mvcc.Revision) (*watcher, error
 	if h.watchers.Load() >= int64(h.o.WatchersMax) {
 		return nil, ErrTooMany
 	}
-	w := &watcher{id: id, span: req.Span, start: req.Start, noPut: req.NoPut, noDel: req.NoDelete, tag: req.Tag, stream: s, next: req.Start}
+	w := &watcher{id: id, span: req.Span, start: req.Start, noPut: req.NoPut, noDel: req.NoDelete, fragment: req.Fragment, tag: req.Tag, stream: s, next: req.Start}
 	// Whatever is current now, the regions of this span may not be complete through it; then the
 	// watcher is silent until they are (C-6).
 	if w.start == 0 {

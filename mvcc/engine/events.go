@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -17,19 +18,25 @@ var ErrDamaged = errors.New("engine: revision index and versions disagree")
 // indexPollEvery is how many records are read between two looks at the context.
 const indexPollEvery = 256
 
-// walkIndex calls fn with the index records of [from, to] whose keys lie in span, in (rev, sub)
+// indexRange is the positions [from, to) of the revision index. A walk that stops at recordsMax lowers to.
+type indexRange struct {
+	from, to   mvcc.EventID
+	recordsMax int
+}
+
+func revisions(from, through mvcc.Revision) *indexRange {
+	return &indexRange{mvcc.EventID{Rev: max(from, 0)}, mvcc.EventID{Rev: min(through, mvcc.Latest-1) + 1}, math.MaxInt}
+}
+
+// walkIndex calls fn with the index records of a range whose keys lie in span, in (rev, sub)
 // order, and an iterator over the versions of the same state. key is valid during the call.
-func (r reader) walkIndex(ctx context.Context, from, to mvcc.Revision, span mvcc.Span,
+func (r reader) walkIndex(ctx context.Context, x *indexRange, span mvcc.Span,
 	fn func(versions *pebble.Iterator, rev mvcc.Revision, sub int64, key []byte) error) (err error) {
-	if span.Empty() || to < from {
+	if span.Empty() || !x.from.Before(x.to) {
 		return nil
 	}
-	upper := []byte{spaceIndex + 1}
-	if to < mvcc.Latest {
-		upper = appendIndexKey(nil, to+1, 0)
-	}
 	index, err := r.src.newIter(&pebble.IterOptions{
-		LowerBound: appendIndexKey(nil, max(from, 0), 0), UpperBound: upper})
+		LowerBound: appendIndexKey(nil, x.from.Rev, x.from.Sub), UpperBound: appendIndexKey(nil, x.to.Rev, x.to.Sub)})
 	if err != nil {
 		return err
 	}
@@ -41,6 +48,10 @@ func (r reader) walkIndex(ctx context.Context, from, to mvcc.Revision, span mvcc
 	defer func() { err = errors.Join(err, versions.Close()) }()
 	n := 0
 	for ok := index.First(); ok; ok = index.Next() {
+		if n == x.recordsMax {
+			x.to.Rev, x.to.Sub, err = decodeIndexKey(index.Key())
+			return err
+		}
 		if n++; n%indexPollEvery == 0 {
 			if err := ctx.Err(); err != nil {
 				return err
@@ -84,10 +95,25 @@ func versionAt(it *pebble.Iterator, b *readBuf, key []byte, rev mvcc.Revision, v
 
 // Events implements mvcc.Reader.
 func (r reader) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(v *mvcc.Version) error) error {
+	return r.events(ctx, revisions(from, to), span, fn)
+}
+
+// EventsBetween is Events for the positions in [from, to). It stops early after recordsMax index records, which
+// include those of other spans, and returns where it ended.
+func (r reader) EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
+	if from.Rev < 0 {
+		from = mvcc.EventID{}
+	}
+	x := &indexRange{from, to, recordsMax}
+	err := r.events(ctx, x, span, fn)
+	return x.to, err
+}
+
+func (r reader) events(ctx context.Context, x *indexRange, span mvcc.Span, fn func(v *mvcc.Version) error) error {
 	b := getBuf()
 	defer b.release()
 	var v mvcc.Version
-	err := r.walkIndex(ctx, from, to, span, func(versions *pebble.Iterator, rev mvcc.Revision, sub int64, key []byte) error {
+	err := r.walkIndex(ctx, x, span, func(versions *pebble.Iterator, rev mvcc.Revision, sub int64, key []byte) error {
 		if err := versionAt(versions, b, key, rev, &v); err != nil {
 			return err
 		}
@@ -97,7 +123,7 @@ func (r reader) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Sp
 		return fn(&v)
 	})
 	if err != nil {
-		return fmt.Errorf("engine: events %d..%d of %v: %w", from, to, span, err)
+		return fmt.Errorf("engine: events from revision %d of %v: %w", x.from.Rev, span, err)
 	}
 	return nil
 }
@@ -115,7 +141,7 @@ func (r reader) HashSpan(ctx context.Context, span mvcc.Span, from, at, floor mv
 	defer b.release()
 	var v mvcc.Version
 	var rec mvcc.HashRecord
-	err = r.walkIndex(ctx, from, at, span, func(versions *pebble.Iterator, rev mvcc.Revision, sub int64, key []byte) error {
+	err = r.walkIndex(ctx, revisions(from, at), span, func(versions *pebble.Iterator, rev mvcc.Revision, sub int64, key []byte) error {
 		newest, err := newestAt(versions, b, key, at)
 		if err != nil {
 			return err

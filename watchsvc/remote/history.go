@@ -2,12 +2,12 @@ package remote
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"slices"
 	"sort"
 
 	"braid/mvcc"
+	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 )
@@ -15,22 +15,21 @@ import (
 // pageSharesMax bounds how finely the remote regions of a read divide Config.PageBytes.
 const pageSharesMax = 16
 
-// Events implements watchsvc.History. Each key is read from exactly one replica (W4).
+// Events implements watchsvc.History. Each key is read from exactly one replica (W4). In a read of one
+// revision, fn may block without pinning the engine's files and memtables.
 func (s *Service) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
-	var last mvcc.Version // position of the last event passed to fn
+	next := startOf(from) // a retry continues here
 	return s.retry(ctx, func(losses uint64) error {
-		resume := last // an attempt may have ended within a revision
 		r := s.newHistoryRead(span, to)
+		r.buffered = from == to
 		moved := func() bool { return len(r.local) > 0 && s.lostKeys(losses) }
 		var stop error
-		err := r.run(ctx, max(from, resume.Mod), to, func(v *mvcc.Version) error {
+		err := r.run(ctx, next, to, func(v *mvcc.Version) error {
 			if moved() {
 				return errMoved
 			}
-			if byPosition(v, &resume) > 0 {
-				last.Mod, last.Sub = v.Mod, v.Sub
-				stop = fn(v)
-			}
+			next = mvcc.EventID{Rev: v.Mod, Sub: v.Sub + 1}
+			stop = fn(v)
 			return stop
 		})
 		for _, rt := range r.local {
@@ -45,17 +44,18 @@ func (s *Service) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.
 
 // historyRead is one attempt to read a span's history, with fixed routes.
 type historyRead struct {
-	service *Service
-	span    mvcc.Span
-	local   []route // by start key
-	remote  []remoteHistory
+	service  *Service
+	span     mvcc.Span
+	local    []route // by start key
+	remote   []remoteHistory
+	buffered bool // local events are copied page by page
 }
 
 // remoteHistory buffers the events fetched over one route.
 type remoteHistory struct {
 	route
 	events []mvcc.Version
-	end    mvcc.Revision // fetched through here
+	end    mvcc.EventID // fetched up to here
 }
 
 func (s *Service) newHistoryRead(span mvcc.Span, to mvcc.Revision) *historyRead {
@@ -75,22 +75,24 @@ func (s *Service) newHistoryRead(span mvcc.Span, to mvcc.Revision) *historyRead 
 }
 
 // run proceeds in rounds. Each ends where the shortest remote page does.
-func (r *historyRead) run(ctx context.Context, from, to mvcc.Revision, fn func(*mvcc.Version) error) error {
+func (r *historyRead) run(ctx context.Context, from mvcc.EventID, to mvcc.Revision, fn func(*mvcc.Version) error) error {
 	var fetched []*mvcc.Version
-	for from <= to {
-		end := to
+	for from.Rev <= to {
+		end := startOf(to + 1)
 		for i := range r.remote {
 			h := &r.remote[i]
-			if h.end < from {
+			if !from.Before(h.end) {
 				if err := r.fetch(ctx, h, from, to); err != nil {
 					return err
 				}
 			}
-			end = min(end, h.end)
+			if h.end.Before(end) {
+				end = h.end
+			}
 		}
 		fetched = fetched[:0]
 		for i := range r.remote {
-			for h := &r.remote[i]; len(h.events) > 0 && h.events[0].Mod <= end; h.events = h.events[1:] {
+			for h := &r.remote[i]; len(h.events) > 0 && h.events[0].ID().Before(end); h.events = h.events[1:] {
 				fetched = append(fetched, &h.events[0])
 			}
 		}
@@ -98,29 +100,32 @@ func (r *historyRead) run(ctx context.Context, from, to mvcc.Revision, fn func(*
 		if err := r.mergeLocal(ctx, from, end, fetched, fn); err != nil {
 			return err
 		}
-		from = end + 1
+		from = end
 	}
 	return nil
 }
 
-func (r *historyRead) fetch(ctx context.Context, h *remoteHistory, from, to mvcc.Revision) error {
+func (r *historyRead) fetch(ctx context.Context, h *remoteHistory, from mvcc.EventID, to mvcc.Revision) error {
 	s := r.service
 	return s.tryPeers(&h.route, func(store raftid.StoreID) error {
-		q := pageRequest{region: h.region.ID, from: from, to: to, span: h.span, bytesMax: s.cfg.PageBytes / min(len(r.remote), pageSharesMax)}
-		p, err := s.fetchPage(ctx, store, rpcid.WatchHistory, &q, from-1)
+		q := pageRequest{region: h.region.ID, from: from.Rev, to: to, span: h.span, bytesMax: s.cfg.PageBytes / min(len(r.remote), pageSharesMax)}
+		if s.cfg.Level != nil && s.cfg.Level() >= pdpb.LevelMembership {
+			q.partial, q.fromSub = true, from.Sub
+		}
+		p, err := s.fetchPage(ctx, store, rpcid.WatchHistory, &q, from.Rev-1)
 		if err == nil {
-			h.events, h.end = p.events, p.end
+			h.events, h.end = slices.DeleteFunc(p.events, func(v mvcc.Version) bool { return v.ID().Before(from) }), p.next()
 		}
 		return err
 	})
 }
 
-// mergeLocal passes on the fetched events and the local ones of [from, to], in order. The revision
+// mergeLocal passes on the fetched events and the local ones of [from, to), in order. The revision
 // index is shared by the whole store, so one walk serves all local routes.
-func (r *historyRead) mergeLocal(ctx context.Context, from, to mvcc.Revision, fetched []*mvcc.Version, fn func(*mvcc.Version) error) (err error) {
+func (r *historyRead) mergeLocal(ctx context.Context, from, to mvcc.EventID, fetched []*mvcc.Version, fn func(*mvcc.Version) error) (err error) {
 	unfiltered := len(r.remote) == 0 || r.service.cfg.Mutants.UnownedHistory
 	if len(r.local) > 0 || unfiltered {
-		err = r.service.cfg.Engine.Events(ctx, from, to, r.span, func(v *mvcc.Version) error {
+		err = r.readLocal(ctx, from, to, func(v *mvcc.Version) error {
 			// The engine may hold keys that are read remotely: a replica is arriving or leaving.
 			if !unfiltered && !r.isLocal(v.Key) {
 				return nil
@@ -144,7 +149,4 @@ func (r *historyRead) isLocal(key []byte) bool {
 	return i > 0 && r.local[i-1].span.Contains(key)
 }
 
-// byPosition orders events by revision, then by their place in the transaction (R1).
-func byPosition(a, b *mvcc.Version) int {
-	return cmp.Or(cmp.Compare(a.Mod, b.Mod), cmp.Compare(a.Sub, b.Sub))
-}
+func byPosition(a, b *mvcc.Version) int { return a.ID().Compare(b.ID()) }

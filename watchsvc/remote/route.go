@@ -87,7 +87,7 @@ func (s *Service) tryPeers(rt *route, read func(raftid.StoreID) error) error {
 	return fmt.Errorf("%w: failed to read the history of %v: %v", errUnavailable, rt.span, err)
 }
 
-// fetchPage requests a page whose events lie above after. The page covers at least q.from.
+// fetchPage requests a page whose events lie above after. The page covers at least one position.
 func (s *Service) fetchPage(ctx context.Context, store raftid.StoreID, method uint8, q *pageRequest, after mvcc.Revision) (*page, error) {
 	data, err := s.cfg.Network.Call(ctx, store, method, q.append(nil), readTimeout)
 	if err != nil {
@@ -101,7 +101,7 @@ func (s *Service) fetchPage(ctx context.Context, store raftid.StoreID, method ui
 	switch {
 	case p.status == statusCompacted:
 		return nil, errCompacted
-	case p.status != statusOK || p.end < q.from:
+	case p.status != statusOK || p.next().Compare(mvcc.EventID{Rev: q.from, Sub: q.fromSub}) <= 0:
 		return nil, notHeld(store, q.from)
 	}
 	return p, nil

@@ -1,9 +1,7 @@
 package remote
 
 import (
-	"bytes"
 	"context"
-	"errors"
 	"fmt"
 
 	"google.golang.org/protobuf/proto"
@@ -86,26 +84,10 @@ func (s *Service) servePage(ctx context.Context, payload []byte, read func(conte
 	return p.append(nil), nil
 }
 
-var errPageFull = errors.New("watch: page is full")
-
 func (s *Service) readEvents(ctx context.Context, q *pageRequest) (*page, error) {
-	p := &page{end: q.to}
-	budget := min(q.bytesMax, s.cfg.PageBytes)
-	err := s.cfg.Engine.Events(ctx, q.from, q.to, q.span, func(v *mvcc.Version) error {
-		if n := len(p.events); budget <= 0 && n > 0 && p.events[n-1].Mod != v.Mod {
-			p.end = v.Mod - 1
-			return errPageFull
-		}
-		c := *v
-		c.Key, c.Value = bytes.Clone(v.Key), bytes.Clone(v.Value)
-		p.events = append(p.events, c)
-		budget -= wireSize(v)
-		return nil
-	})
-	if errors.Is(err, errPageFull) {
-		err = nil
-	}
-	return p, err
+	from := mvcc.EventID{Rev: q.from, Sub: q.fromSub}
+	events, end, err := s.readPage(ctx, from, startOf(q.to+1), q.span, min(q.bytesMax, s.cfg.PageBytes), q.partial)
+	return &page{events: events, end: lastRevision(end), endSub: end.Sub}, err
 }
 
 func (s *Service) readVersion(_ context.Context, q *pageRequest) (*page, error) {

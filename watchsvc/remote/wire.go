@@ -53,13 +53,26 @@ type pageRequest struct {
 	from, to mvcc.Revision
 	bytesMax int
 	span     mvcc.Span
+	// partial lets the page begin at event fromSub of from, and end within a revision. Only at level 2.
+	partial bool
+	fromSub int64
 }
 
 // page holds all requested events through end.
 type page struct {
 	status     status
 	floor, end mvcc.Revision
-	events     []mvcc.Version
+	// endSub, if not 0, says that the events of end from that position on are missing.
+	endSub int64
+	events []mvcc.Version
+}
+
+// next returns the position after the page.
+func (p *page) next() mvcc.EventID {
+	if p.endSub > 0 {
+		return mvcc.EventID{Rev: p.end, Sub: p.endSub}
+	}
+	return startOf(p.end + 1)
 }
 
 func (q *pollRequest) append(b []byte) []byte {
@@ -111,18 +124,26 @@ func decodeUpdates(b []byte, cursors []cursor) ([]update, error) {
 func (q *pageRequest) append(b []byte) []byte {
 	b = binary.AppendUvarint(append(b, wireVersion), uint64(q.region))
 	b = binary.AppendUvarint(appendRevisions(b, q.from, q.to), uint64(q.bytesMax))
-	return pdpb.AppendBytes(pdpb.AppendBytes(b, q.span.Start), q.span.End)
+	if b = pdpb.AppendBytes(pdpb.AppendBytes(b, q.span.Start), q.span.End); q.partial {
+		b = appendSub(b, q.fromSub)
+	}
+	return b
 }
 
 func decodePageRequest(b []byte) (*pageRequest, error) {
 	d := newDecoder(b)
 	q := &pageRequest{region: d.region(), from: d.revision(), to: d.revision(), bytesMax: int(min(d.Uvarint(), math.MaxInt32))}
 	q.span = mvcc.Span{Start: d.Bytes(), End: d.Bytes()}
+	q.fromSub, q.partial = d.sub()
 	return q, d.Done()
 }
 
 func (p *page) append(b []byte) []byte {
-	return appendEvents(appendRevisions(append(b, wireVersion, byte(p.status)), p.floor, p.end), p.events)
+	b = appendEvents(appendRevisions(append(b, wireVersion, byte(p.status)), p.floor, p.end), p.events)
+	if p.endSub > 0 {
+		b = appendSub(b, p.endSub)
+	}
+	return b
 }
 
 // decodePage decodes a page whose events must lie above a revision.
@@ -130,7 +151,24 @@ func decodePage(b []byte, after mvcc.Revision) (*page, error) {
 	d := newDecoder(b)
 	p := &page{status: d.status(), floor: d.revision(), end: d.revision()}
 	p.events = d.events(after, p.end)
+	p.endSub, _ = d.sub()
 	return p, d.Done()
+}
+
+// subTag precedes the optional position within a revision that ends a page or its request.
+const subTag = 1
+
+func appendSub(b []byte, sub int64) []byte { return binary.AppendVarint(append(b, subTag), sub) }
+
+func (d decoder) sub() (sub int64, present bool) {
+	if len(d.Rest()) == 0 {
+		return 0, false
+	}
+	tag := d.Byte()
+	if sub = d.Varint(); tag != subTag || sub < 0 {
+		d.Fail("invalid position within a revision")
+	}
+	return sub, true
 }
 
 func appendRevisions(b []byte, revs ...mvcc.Revision) []byte {

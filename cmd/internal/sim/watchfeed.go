@@ -33,7 +33,11 @@ func (s *store) openHub() {
 		}
 		return s.table.Level
 	}
-	s.sources = remote.New(remote.Config{Level: level, Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: 1 << 10, Mutants: s.w.mut.sources})
+	pageBytes := 1 << 10
+	if s.w.aim.bulk {
+		pageBytes = 64 // pages end within revisions
+	}
+	s.sources = remote.New(remote.Config{Level: level, Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, Mutants: s.w.mut.sources})
 	s.hub = watchsvc.New(watchsvc.Options{
 		History: s.sources,
 		Current: env.Current,
