@@ -384,6 +384,9 @@ func (g *Group) Process(in *Input, out *Output) {
 	g.runMachine(in.Work || in.Detached || g.polls.changed)
 	g.polls.changed = false
 	g.endCatchUps()
+	if in.Trim {
+		g.Truncate(g.released)
+	}
 	g.quiesce(in.Ticks, in.Crowded)
 	out.Messages = append(out.Messages[:before], withoutNeedless(out.Messages[before:], g.lazyCommit() && !g.probing)...)
 	g.out = nil

@@ -50,6 +50,8 @@ type Input struct {
 	Offer    raftid.ReplicaID
 	// Work calls the machine's Work even when the log has not changed.
 	Work bool
+	// Trim repeats the last truncation, because GroupConfig.KeepBytes has fallen.
+	Trim bool
 }
 
 // Output is what a group wants done. A shell may do the parts in any order and reuses the value

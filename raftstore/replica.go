@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -13,6 +14,8 @@ import (
 // replica is a group with its mailbox. The group belongs to the worker that took the replica
 // from the run queue; the mailbox to whoever holds its lock.
 type replica struct {
+	trims atomic.Uint64 // finished turns with Input.Trim
+
 	store   *Store
 	id      raftid.GroupID
 	group   *Group

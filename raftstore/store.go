@@ -57,6 +57,8 @@ type StoreConfig struct {
 	SnapshotsOut, SnapshotsIn int
 	// SnapshotRate (unlimited) bounds the bytes per second of all outgoing snapshots, and of all incoming ones.
 	SnapshotRate int64
+	// RetainedBytes (128 MiB) bounds the entries that all groups keep for followers that are briefly away.
+	RetainedBytes uint64
 	// OnFatal is called once, when a machine or raft found that this replica cannot go on. The
 	// node must stop: the group is left as it is. It is called on the worker's goroutine and
 	// must not wait for the store. Nil: panic.
@@ -78,6 +80,8 @@ var ErrClosed = errors.New("raftstore: closed")
 // machine detached, and one for each snapshot
 // that is sent or installed, all waited for by Close.
 type Store struct {
+	trimming atomic.Int64 // calls of TrimLogs
+
 	cfg   StoreConfig
 	log   *zap.Logger
 	queue runQueue

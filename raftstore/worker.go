@@ -164,6 +164,9 @@ func (s *Store) turn(r *replica, box *outbox) {
 	out := &box.out
 	out.Reset()
 	r.group.Process(in, out)
+	if in.Trim {
+		r.trims.Add(1)
+	}
 	box.add(r, out)
 	if len(out.Later) > 0 {
 		if len(box.later) == 0 {

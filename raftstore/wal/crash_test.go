@@ -2,6 +2,7 @@ package wal_test
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -93,6 +94,7 @@ func crashRun(seed uint64, total *wal.Stats) error {
 	groups := 1 + rng.IntN(12)
 	for life := range 6 {
 		fs.Unit = 512 << (3 * rng.IntN(2)) // changes with upgrades and rollbacks
+		o.FirstSegmentBytes = wal.SegmentBytesMin << rng.IntN(3)
 		w := newWorkload(rng, groups)
 		for id, m := range base {
 			w.now[id] = m
@@ -153,6 +155,11 @@ func crashLife(rng *rand.Rand, fs *walmem.FS, o wal.Options, w *workload, base m
 			close(wait)
 		}
 		l.Group(id).Append(r)
+		if rng.IntN(150) == 0 {
+			if err := l.Trim(context.Background()); err != nil {
+				return nil, nil, err
+			}
+		}
 		switch rng.IntN(10) {
 		case 0:
 			l.Kick()

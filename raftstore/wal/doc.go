@@ -29,6 +29,7 @@
 // placement group's records is bounded; SetPriority puts those first). A record may be larger than
 // a segment, up to 2 GiB; its segment's file then grows and is not recycled. Disk: about twice what
 // is live plus Options.SegmentsKept segments, and up to five more that wait for use.
+// Trim returns all that is not live.
 //
 // # Why a crash is safe
 //
@@ -82,7 +83,8 @@
 // itself still be queued. It replaces only what it names, so it cuts no newer tail off. When it is
 // durable, entries that are still at the old place point to the new one; the others died meanwhile.
 //
-// Failure. After a failed write or sync, a full disk among them, nothing is acknowledged any more and
+// Failure. After a failed write or sync, unless Options.AwaitSpace gets a write past a full disk,
+// nothing is acknowledged any more and
 // OnFatal is told, once; what the kernel does with the pages is unknown, so there is no retry. After
 // the restart the segments are synced and their cached pages dropped before they are read: the kernel
 // may wrongly take unwritten pages for clean (CacheDropper).

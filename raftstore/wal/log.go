@@ -30,6 +30,12 @@ type Options struct {
 	FS FS
 	// SegmentBytes is the size of a segment file, 64 MiB by default; at least 16 KiB.
 	SegmentBytes int64
+	// FirstSegmentBytes makes a log with few writes small: segments begin at this size and double up to
+	// SegmentBytes, which is also the default.
+	FirstSegmentBytes int64
+	// AwaitSpace is called when a write of some bytes has found the disk full. It frees space or waits
+	// briefly, and reports whether to try again. By default the log fails.
+	AwaitSpace func(bytes int64) bool
 	// SegmentsKept is how many segments may hold live records before stragglers are moved out
 	// of the oldest, 4 by default.
 	SegmentsKept int
@@ -76,6 +82,9 @@ func (o Options) withDefaults() (Options, error) {
 	if o.OnFatal == nil {
 		o.OnFatal = func(error) {}
 	}
+	if o.AwaitSpace == nil {
+		o.AwaitSpace = func(int64) bool { return false }
+	}
 	if o.OnSync == nil {
 		o.OnSync = func(time.Duration, int, int) {}
 	}
@@ -88,6 +97,7 @@ func (o Options) withDefaults() (Options, error) {
 		return o, fmt.Errorf("wal: batch size %d is not within [1, 1 GiB]", o.BatchBytesMax)
 	}
 	o.SegmentBytes = alignUp(o.SegmentBytes, blockBytes)
+	o.FirstSegmentBytes = alignUp(min(max(cmp.Or(o.FirstSegmentBytes, o.SegmentBytes), SegmentBytesMin), o.SegmentBytes), blockBytes)
 	return o, nil
 }
 
@@ -103,6 +113,12 @@ type Log struct {
 	// cacheBytes is what all groups' caches hold, unwritten entries included.
 	cacheBytes  atomic.Int64
 	queuedBytes atomic.Int64
+
+	nextBytes atomic.Int64 // the size of the next segment to prepare
+	diskBytes atomic.Int64
+
+	moving   sync.Mutex // held while records are moved out of segments; before all other locks
+	removing sync.Mutex // held while spares are removed; before mu
 
 	opened  time.Time
 	ioSince atomic.Int64 // when the writer began its current batch, relative to opened; 0 when idle
@@ -127,6 +143,7 @@ type Log struct {
 	failed           error
 	segs             []*segment // live ones, oldest first; the last is the head
 	spares           []*segment // freed, for the next new ones
+	barrier          *barrier   // for the writer's next turn
 	stats            Stats
 
 	w        writer
@@ -148,6 +165,8 @@ type Stats struct {
 	SyncTime              time.Duration
 	Segments              int   // that hold live records or may
 	LiveBytes             int64 // in them
+	SpannedBytes          int64 // their size
+	DiskBytes             int64 // of all segments, spares included
 	Oldest, Head          uint32
 	QueuedBytes           int64
 	CacheBytes            int64
@@ -185,6 +204,10 @@ func Open(dir string, o Options) (*Log, error) {
 	if err := l.recover(); err != nil {
 		return nil, errors.Join(err, l.closeFiles())
 	}
+	if err := l.removeUnreached(); err != nil {
+		return nil, errors.Join(err, l.closeFiles())
+	}
+	l.nextBytes.Store(min(max(alignUp(l.w.head.size, blockBytes), o.FirstSegmentBytes), o.SegmentBytes))
 	num := l.w.head.num + 1
 	l.workers.Go(func() { l.prepareLoop(num) })
 	l.workers.Go(l.rewriteLoop)
@@ -298,7 +321,9 @@ func (l *Log) Stats() Stats {
 	s.Oldest, s.Head = l.segs[0].num, l.segs[len(l.segs)-1].num
 	for _, seg := range l.segs {
 		s.LiveBytes += seg.live
+		s.SpannedBytes += seg.size
 	}
+	s.DiskBytes = l.diskBytes.Load()
 	s.QueuedBytes, s.CacheBytes = l.queuedBytes.Load(), l.cacheBytes.Load()
 	return s
 }

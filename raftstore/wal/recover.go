@@ -114,8 +114,13 @@ func (l *Log) openSegments() ([]*segment, error) {
 		if err != nil {
 			return nil, fmt.Errorf("wal: %w", err)
 		}
-		all = append(all, &segment{num: num, file: f})
+		s := &segment{num: num, file: f}
+		all = append(all, s)
 		l.spares = all // for closeFiles, until it is known which are live
+		if s.size, err = f.Size(); err != nil {
+			return nil, fmt.Errorf("wal: %w", err)
+		}
+		l.diskBytes.Add(s.size)
 	}
 	slices.SortFunc(all, func(a, b *segment) int { return int(int64(a.num) - int64(b.num)) })
 	i := len(all)
@@ -131,7 +136,7 @@ func (l *Log) openSegments() ([]*segment, error) {
 func (l *Log) begin() error {
 	l.logID = randomUint64()
 	l.waits.Store(true)
-	s, err := l.create(1)
+	s, err := l.create(1, l.o.FirstSegmentBytes)
 	l.waits.Store(false)
 	if err != nil {
 		return err

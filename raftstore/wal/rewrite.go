@@ -63,7 +63,7 @@ func (l *Log) rewriteLoop() {
 }
 
 // wantMove returns the segment to move live records out of, zero if none: the oldest with any,
-// when more than SegmentsKept are kept and either little in it is live, or less than half of the
+// when more than SegmentsKept full-size segments are kept and either little in it is live, or less than half of the
 // whole. So the log never takes more than about twice what is live, however unwilling a group is
 // to truncate, and what is moved pays for itself in space.
 func (l *Log) wantMove() uint32 {
@@ -73,14 +73,15 @@ func (l *Log) wantMove() uint32 {
 	for len(segs) > 1 && segs[0].live == 0 {
 		segs = segs[1:]
 	}
-	if len(segs) <= l.o.SegmentsKept {
+	room := func(s *segment) int64 { return min(s.size, l.o.SegmentBytes) - blockBytes }
+	var total, live int64
+	for _, s := range segs {
+		total, live = total+room(s), live+s.live
+	}
+	if total <= int64(l.o.SegmentsKept)*(l.o.SegmentBytes-blockBytes) {
 		return 0
 	}
-	room, live := l.o.SegmentBytes-blockBytes, int64(0)
-	for _, s := range segs {
-		live += s.live
-	}
-	if segs[0].live <= room/4 || live <= room*int64(len(segs))/2 {
+	if segs[0].live <= room(segs[0])/4 || live <= total/2 {
 		return segs[0].num
 	}
 	return 0
@@ -89,6 +90,8 @@ func (l *Log) wantMove() uint32 {
 // moveOut moves what is live in segment num to the head and returns when it is durable there;
 // false when the log has stopped.
 func (l *Log) moveOut(num uint32) (bool, error) {
+	l.moving.Lock()
+	defer l.moving.Unlock()
 	var under []*rewrite
 	size := 0
 	wait := func() bool {

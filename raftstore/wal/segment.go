@@ -14,6 +14,7 @@ import (
 type segment struct {
 	num  uint32
 	file File
+	size int64 // of the file; only the writer changes it, for the head
 	live int64 // bytes of records in it that recovery would still need
 	refs int   // readers
 	dead bool  // freed, becomes a spare when the last reader leaves
@@ -98,7 +99,7 @@ func (l *Log) prepareLoop(num uint32) {
 	var p prepared
 	for {
 		if p.seg == nil && p.err == nil {
-			p = l.prepare(num)
+			p = l.prepareWithSpace(num)
 		}
 		select {
 		case l.next <- p:
@@ -113,7 +114,7 @@ func (l *Log) prepareLoop(num uint32) {
 			if noRoom(p.err) {
 				p = prepared{}
 			}
-			if err := l.trimSpares(); err != nil {
+			if err := l.trimSpares(sparesMax); err != nil {
 				l.o.Logger.Sugar().Warnf("wal: removing a spare segment: %v", err)
 			}
 		case <-l.stop:
@@ -127,33 +128,44 @@ func (l *Log) prepareLoop(num uint32) {
 	}
 }
 
-// trimSpares removes spares above sparesMax.
-func (l *Log) trimSpares() error {
+// trimSpares removes the spares of the wrong size, and all but keep of the others.
+func (l *Log) trimSpares(keep int) error {
+	l.removing.Lock()
+	defer l.removing.Unlock()
 	l.mu.Lock()
 	var surplus []*segment
-	if n := len(l.spares) - sparesMax; n > 0 {
-		surplus = slices.Clone(l.spares[:n])
-		l.spares = slices.Delete(l.spares, 0, n)
-	}
+	excess := len(l.spares) - keep
+	l.spares = slices.DeleteFunc(l.spares, func(s *segment) bool {
+		if len(surplus) >= excess && s.size == l.nextBytes.Load() {
+			return false
+		}
+		surplus = append(surplus, s)
+		return true
+	})
 	l.mu.Unlock()
 	var errs []error
 	for _, s := range surplus {
-		errs = append(errs, s.file.Close(), l.o.FS.Remove(l.path(segmentName(s.num))))
+		errs = append(errs, l.remove(s))
 	}
 	return errors.Join(errs...)
 }
 
 // prepare makes segment num ready for the writer, from a spare if there is one.
-func (l *Log) prepare(num uint32) prepared {
-	s, err := l.takeSpare(num)
+func (l *Log) prepare(num uint32, size int64) (p prepared) {
+	s, err := l.takeSpare(num, size)
 	if err != nil {
 		return prepared{err: err}
 	}
 	if s == nil {
-		s, err = l.create(num)
+		s, err = l.create(num, size)
 		return prepared{seg: s, err: err}
 	}
 	file := s.file
+	defer func() {
+		if p.err != nil {
+			l.diskBytes.Add(-size)
+		}
+	}()
 	// The name first: until it is durable the old contents must stay readable under the old one.
 	if s.num != num {
 		if err := l.o.FS.Rename(l.path(segmentName(s.num)), l.path(segmentName(num))); err != nil {
@@ -166,7 +178,7 @@ func (l *Log) prepare(num uint32) prepared {
 	if err := l.writeSegmentHeader(file, num); err != nil {
 		return prepared{err: errors.Join(err, file.Close())}
 	}
-	return prepared{seg: &segment{num: num, file: file}, recycled: true}
+	return prepared{seg: &segment{num: num, file: file, size: size}, recycled: true}
 }
 
 func (l *Log) writeSegmentHeader(f File, num uint32) error {
@@ -181,7 +193,9 @@ func (l *Log) writeSegmentHeader(f File, num uint32) error {
 
 // takeSpare picks a spare of the right size, first of all one that already has the name. Spares
 // of another size are removed.
-func (l *Log) takeSpare(num uint32) (*segment, error) {
+func (l *Log) takeSpare(num uint32, size int64) (*segment, error) {
+	l.removing.Lock()
+	defer l.removing.Unlock()
 	l.mu.Lock()
 	spares := l.spares
 	l.spares = nil
@@ -189,12 +203,11 @@ func (l *Log) takeSpare(num uint32) (*segment, error) {
 	var fit []*segment
 	var errs []error
 	for _, s := range spares {
-		size, err := s.file.Size()
-		if err == nil && size == l.o.SegmentBytes {
+		if s.size == size {
 			fit = append(fit, s)
 			continue
 		}
-		errs = append(errs, err, s.file.Close(), l.o.FS.Remove(l.path(segmentName(s.num))))
+		errs = append(errs, l.remove(s))
 	}
 	var out *segment
 	err := errors.Join(errs...)
@@ -220,7 +233,7 @@ const (
 
 // create makes a new file. It fills it with zeros, so that later syncs have no extents to
 // convert, unless the writer is already waiting.
-func (l *Log) create(num uint32) (s *segment, err error) {
+func (l *Log) create(num uint32, size int64) (s *segment, err error) {
 	defer func() {
 		if err != nil {
 			err = fmt.Errorf("wal: creating segment %d: %w", num, err)
@@ -235,10 +248,10 @@ func (l *Log) create(num uint32) (s *segment, err error) {
 			err = errors.Join(err, file.Close())
 		}
 	}()
-	if err := file.Preallocate(l.o.SegmentBytes); err != nil {
-		return nil, err
+	if err := file.Preallocate(size); err != nil {
+		return nil, errors.Join(err, l.o.FS.Remove(l.path(tmpName))) // it may hold part of the space
 	}
-	if err := l.fill(file); err != nil {
+	if err := l.fill(file, size); err != nil {
 		return nil, err
 	}
 	if err := l.writeSegmentHeader(file, num); err != nil {
@@ -250,14 +263,15 @@ func (l *Log) create(num uint32) (s *segment, err error) {
 	if err := l.o.FS.SyncDir(l.dir); err != nil {
 		return nil, err
 	}
-	return &segment{num: num, file: file}, nil
+	l.diskBytes.Add(size)
+	return &segment{num: num, file: file, size: size}, nil
 }
 
-func (l *Log) fill(file File) error {
-	zeros := make([]byte, min(fillBytes, l.o.SegmentBytes))
+func (l *Log) fill(file File, size int64) error {
+	zeros := make([]byte, min(fillBytes, size))
 	pause := time.NewTimer(0)
 	defer pause.Stop()
-	for off := int64(0); off < l.o.SegmentBytes; off += int64(len(zeros)) {
+	for off := int64(0); off < size; off += int64(len(zeros)) {
 		select {
 		case <-pause.C:
 		case <-l.stop:
@@ -266,7 +280,7 @@ func (l *Log) fill(file File) error {
 		if l.waits.Load() {
 			return nil
 		}
-		if _, err := file.WriteAt(zeros[:min(int64(len(zeros)), l.o.SegmentBytes-off)], off); err != nil {
+		if _, err := file.WriteAt(zeros[:min(int64(len(zeros)), size-off)], off); err != nil {
 			return err
 		}
 		if err := file.Sync(); err != nil {

@@ -47,14 +47,19 @@ func (l *Log) writeLoop() {
 		}
 		l.w.batch = l.take(l.w.batch[:0])
 		oldest := l.planOldest()
-		l.writing = len(l.w.batch) > 0
+		b := l.barrier
+		write := len(l.w.batch) > 0 || b != nil
+		l.writing, l.barrier = write, nil
 		l.mu.Unlock()
-		if len(l.w.batch) > 0 {
-			if err := l.turn(oldest); err != nil {
+		if write {
+			if err := l.turn(oldest, b != nil && b.rotate); err != nil {
 				l.fail(err)
 				return
 			}
 			l.turnEnded()
+			if b != nil {
+				close(b.done)
+			}
 			continue
 		}
 		l.mu.Lock()
@@ -64,7 +69,7 @@ func (l *Log) writeLoop() {
 			// An empty batch says that everything before it was synced: after a clean stop
 			// damage in the last records is not taken for a torn tail.
 			if l.w.unmarked {
-				if err := l.turn(oldest); err != nil {
+				if err := l.turn(oldest, false); err != nil {
 					l.fail(err)
 				}
 			}
@@ -92,8 +97,8 @@ func (l *Log) planOldest() uint32 {
 	return w.oldest
 }
 
-// turn writes w.batch as one batch.
-func (l *Log) turn(oldest uint32) error {
+// turn writes w.batch as one batch, in a new segment if rotate is set.
+func (l *Log) turn(oldest uint32, rotate bool) error {
 	w := &l.w
 	if err := l.encode(); err != nil {
 		return err
@@ -107,8 +112,12 @@ func (l *Log) turn(oldest uint32) error {
 	}
 	l.ioSince.Store(int64(max(time.Since(l.opened), 1)))
 	defer l.ioSince.Store(0)
+	if !rotate && w.off > blockBytes && w.off+size > min(w.head.size, l.o.SegmentBytes) {
+		rotate = true
+		l.nextBytes.Store(min(2*l.nextBytes.Load(), l.o.SegmentBytes))
+	}
 	// A log written with a smaller unit may end inside a sector, which must not be written again.
-	if w.off%unit != 0 || w.off > blockBytes && w.off+size > l.o.SegmentBytes {
+	if w.off%unit != 0 || w.off > blockBytes && rotate {
 		if err := l.rotate(); err != nil {
 			return err
 		}
@@ -128,7 +137,7 @@ func (l *Log) turn(oldest uint32) error {
 	w.buf = append(w.buf, zeroBlock[:size-int64(len(w.buf))]...)
 
 	began := time.Now()
-	if _, err := w.head.file.WriteAt(w.buf, w.off); err != nil {
+	if err := l.writeBatch(); err != nil {
 		return fmt.Errorf("wal: writing %s at %d: %w", l.path(segmentName(w.head.num)), w.off, err)
 	}
 	if err := w.head.file.Sync(); err != nil {
@@ -200,6 +209,10 @@ func (l *Log) settle(base uint64, took time.Duration) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	w.head.live += live
+	if grown := w.off - w.head.size; grown > 0 {
+		w.head.size += grown
+		l.diskBytes.Add(grown)
+	}
 	l.applyLive(moved)
 	l.release(w.oldest)
 	l.stats.Syncs++
