@@ -279,6 +279,9 @@ func New(cfg Config) (*Server, error) {
 	s.serving.Go(func() { s.serveOn("grpc", s.grpc.Serve(s.grpcConns)) })
 	s.serving.Go(func() { s.serveOn("http", s.http.Serve(s.httpConns)) })
 	s.serving.Go(s.watchLeader)
+	if d, ok := cfg.Cluster.(Disk); ok && cfg.Auth != nil {
+		s.serving.Go(func() { s.watchDisk(d) })
+	}
 	s.serving.Go(s.evictStalled)
 	if cfg.Auth != nil && cfg.Cluster.DBSizeQuota() > 0 {
 		size, _ := cfg.Cluster.DBSize()

@@ -65,9 +65,11 @@ func (s *Server) admit(r proto.Message) (int, error) {
 func (s *Server) sizer() sizer { return newSizer(s.cfg.Cluster.MemberID()) }
 
 func (k *kvServer) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
-	if err := k.s.fits(ctx, costOfPut(r)); err != nil {
+	unclaim, err := k.s.claimSpace(ctx, costOfPut(r))
+	if err != nil {
 		return nil, err
 	}
+	defer unclaim()
 	if err := checkPut(r); err != nil {
 		return nil, err
 	}
@@ -104,9 +106,11 @@ func (k *kvServer) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*
 }
 
 func (k *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	if err := k.s.fits(ctx, cost(r)); err != nil {
+	unclaim, err := k.s.claimSpace(ctx, cost(r))
+	if err != nil {
 		return nil, err
 	}
+	defer unclaim()
 	if err := checkTxn(r, k.s.cfg.MaxTxnOps); err != nil {
 		return nil, err
 	}

@@ -37,7 +37,7 @@ func (m *maintenanceServer) Status(ctx context.Context, _ *pb.StatusRequest) (*p
 		DbSizeQuota:      c.DBSizeQuota(),
 		DowngradeInfo:    &pb.DowngradeInfo{},
 	}
-	resp.DbSize, resp.DbSizeInUse = c.DBSize()
+	resp.DbSize, resp.DbSizeInUse = reportedSize(c)
 	if resp.DbSizeQuota == 0 {
 		resp.DbSizeQuota = quotaBytesDefault
 	}

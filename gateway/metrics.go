@@ -248,7 +248,7 @@ func (c *clusterCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descQuota, float64(quota))
 	gauge(descCommitted, float64(c.cluster.RaftIndex()))
 	gauge(descApplied, float64(c.cluster.RaftAppliedIndex()))
-	total, inUse := c.cluster.DBSize()
+	total, inUse := reportedSize(c.cluster)
 	gauge(descSize, float64(total))
 	gauge(descInUse, float64(inUse))
 	gauge(descRevision, float64(c.cluster.Revision()))

@@ -34,11 +34,14 @@ func cost(r *pb.TxnRequest) int64 {
 	return max(branches[0], branches[1])
 }
 
-// fits refuses what does not fit into this member's quota, and raises the alarm by which all members refuse.
+// fits refuses what does not fit into this member's disk or quota, and raises the alarm by which all members refuse.
 func (s *Server) fits(ctx context.Context, cost int64) error {
-	quota := s.cfg.Cluster.DBSizeQuota()
-	if quota <= 0 || cost == 0 || s.cfg.Auth == nil {
+	if cost == 0 || s.cfg.Auth == nil {
 		return nil
+	}
+	quota := s.cfg.Cluster.DBSizeQuota()
+	if err := s.fitsDisk(ctx); err != nil || quota <= 0 {
+		return err
 	}
 	size, _ := s.cfg.Cluster.DBSize()
 	if size+cost < quota {
@@ -54,11 +57,7 @@ const quotaEvery = 100 * time.Millisecond
 // watchQuota raises the alarm when this member outgrows its quota. The member that admitted the
 // writes may hold less data, or none. As in etcd, a cleared alarm returns only with the next write.
 func (s *Server) watchQuota(size int64) {
-	ctx, cancel := context.WithCancel(context.Background())
-	s.serving.Go(func() {
-		<-s.stopping
-		cancel()
-	})
+	ctx := s.untilStop()
 	tick := time.NewTicker(quotaEvery)
 	defer tick.Stop()
 	noSpace := func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_NOSPACE }
@@ -75,13 +74,29 @@ func (s *Server) watchQuota(size int64) {
 	}
 }
 
+func (s *Server) untilStop() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	s.serving.Go(func() {
+		<-s.stopping
+		cancel()
+	})
+	return ctx
+}
+
 func (s *Server) raiseNoSpace(ctx context.Context, size, quota int64) {
+	s.raiseAlarm(ctx, zap.Int64("current-db-size-bytes", size), zap.Int64("quota-backend-bytes", quota))
+}
+
+// raiseAlarm raises NOSPACE for this member, and reports whether it succeeded.
+func (s *Server) raiseAlarm(ctx context.Context, why ...zap.Field) bool {
 	rctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
 	defer cancel()
 	alarm := &pb.AlarmMember{MemberID: s.cfg.Cluster.MemberID(), Alarm: pb.AlarmType_NOSPACE}
-	if _, _, err := s.cfg.Auth.SetAlarm(rctx, alarm, true, zap.Int64("current-db-size-bytes", size), zap.Int64("quota-backend-bytes", quota)); err != nil {
+	if _, _, err := s.cfg.Auth.SetAlarm(rctx, alarm, true, why...); err != nil {
 		s.cfg.Logger.Warn("failed to raise NOSPACE alarm", zap.Error(err))
+		return false
 	}
+	return true
 }
 
 // alarms are those that this node knows.

@@ -139,12 +139,23 @@ func waitReason(w *adminpb.Wait, n storeNames) string {
 }
 
 func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
+	header := "STORE NAME STATE ALIVE REPLICAS LEARNERS LEADERS PD"
+	sized := slices.ContainsFunc(st.Stores, func(s *adminpb.StoreStatus) bool { return s.Disk != nil })
+	if sized {
+		header += " LOGICAL PHYSICAL AVAILABLE"
+	}
 	var rows [][]string
 	for _, s := range st.Stores {
-		rows = append(rows, []string{fmt.Sprintf("%x", s.Id), cmp.Or(s.Name, "-"), s.State, fmt.Sprint(s.Alive),
-			fmt.Sprint(s.Replicas), fmt.Sprint(s.Learners), fmt.Sprint(s.Leaders), cmp.Or(s.PdRole, "-")})
+		row := []string{fmt.Sprintf("%x", s.Id), cmp.Or(s.Name, "-"), s.State, fmt.Sprint(s.Alive),
+			fmt.Sprint(s.Replicas), fmt.Sprint(s.Learners), fmt.Sprint(s.Leaders), cmp.Or(s.PdRole, "-")}
+		if d := s.Disk; d != nil {
+			row = append(row, mebibytes(d.LogicalBytes), mebibytes(d.PhysicalBytes), mebibytes(d.AvailableBytes))
+		} else if sized {
+			row = append(row, "-", "-", "-")
+		}
+		rows = append(rows, row)
 	}
-	if err := table(w, "STORE NAME STATE ALIVE REPLICAS LEARNERS LEADERS PD", rows); err != nil {
+	if err := table(w, header, rows); err != nil {
 		return err
 	}
 	setting := fmt.Sprintf("up to %d replicas per region", st.RegionReplicas)
@@ -168,18 +179,29 @@ func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 }
 
 type storeJSON struct {
-	ID       uint64 `json:"id"`
-	Name     string `json:"name"`
-	State    string `json:"state"`
-	Alive    bool   `json:"alive"`
-	Replicas uint64 `json:"replicas"`
-	Learners uint64 `json:"learners"`
-	Leaders  uint64 `json:"leaders"`
-	PDRole   string `json:"pdRole"`
+	ID       uint64         `json:"id"`
+	Name     string         `json:"name"`
+	State    string         `json:"state"`
+	Alive    bool           `json:"alive"`
+	Replicas uint64         `json:"replicas"`
+	Learners uint64         `json:"learners"`
+	Leaders  uint64         `json:"leaders"`
+	PDRole   string         `json:"pdRole"`
+	Disk     *storeDiskJSON `json:"disk,omitempty"`
+}
+
+type storeDiskJSON struct {
+	LogicalBytes   uint64 `json:"logicalBytes"`
+	PhysicalBytes  uint64 `json:"physicalBytes"`
+	AvailableBytes uint64 `json:"availableBytes"`
 }
 
 func storeToJSON(s *adminpb.StoreStatus) storeJSON {
-	return storeJSON{s.Id, s.Name, s.State, s.Alive, s.Replicas, s.Learners, s.Leaders, s.PdRole}
+	var disk *storeDiskJSON
+	if d := s.Disk; d != nil {
+		disk = &storeDiskJSON{d.LogicalBytes, d.PhysicalBytes, d.AvailableBytes}
+	}
+	return storeJSON{s.Id, s.Name, s.State, s.Alive, s.Replicas, s.Learners, s.Leaders, s.PdRole, disk}
 }
 
 // printStoresJSON prints ids as numbers, like the other commands and unlike protojson.

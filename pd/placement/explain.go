@@ -64,7 +64,7 @@ func (m *Memory) Status() (Status, bool) {
 	}
 	for _, st := range s.stores {
 		status.Stores = append(status.Stores, StoreStatus{
-			ID: st.id, Zone: st.zoneName, State: st.state(), DiskShare: st.fullness(0), Bytes: sizes[st], Leaders: uint64(st.held[leaderCount]),
+			ID: st.id, Zone: st.zoneName, State: st.state(), DiskShare: st.usedShare(), Bytes: sizes[st], Leaders: uint64(st.held[leaderCount]),
 			ReplicaLoad: max(0, st.held[replicaLoad]), LeaderLoad: max(0, st.held[leaderLoad]),
 		})
 	}
@@ -178,7 +178,7 @@ func (e *explainer) replicas() {
 		case !st.alive:
 			e.add("%s is down; repair begins in %v", e.name(st), e.until(st.aliveAt+e.policy.RepairAfter))
 		case st.fullness(0) > diskFull:
-			e.add("the disk or quota of %s is %.0f%% full", e.name(st), 100*st.fullness(0))
+			e.add("the disk or quota of %s is %.0f%% full", e.name(st), 100*st.usedShare())
 		}
 	}
 	if st, others := e.crowded(r); st != nil {

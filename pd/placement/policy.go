@@ -65,10 +65,3 @@ const (
 	transfersMax      = stepsMax / 2
 	mergesMax         = 8
 )
-
-// Shares of a disk's capacity.
-const (
-	diskAccepts  = 0.80 // balancing fills a disk no further
-	diskFull     = 0.85 // replicas move away
-	diskCritical = 0.95 // not even a repair adds a replica
-)

@@ -164,7 +164,7 @@ func (s *scheduler) relieveDisks() {
 		if !from.usable() || from.fullness(0) <= diskFull {
 			continue
 		}
-		list := s.candidates(nil, from, func(r *regionState) bool { return s.canCopy(r) && r.healthy() && r.sized() && r.bytes > 0 })
+		list := s.candidates(nil, from, func(r *regionState) bool { return s.canCopy(r) && r.healthy() && r.sized() })
 		slices.SortStableFunc(list, func(a, b *regionState) int { return cmp.Compare(b.bytes, a.bytes) })
 		for _, r := range list[:min(len(list), copiesPerStore)] {
 			to := s.target(r, from, diskAccepts)

@@ -61,9 +61,7 @@ func (st *storeState) usable() bool { return st.staying && st.alive && st.fresh 
 // fullness returns the share of the disk or of the quota, whichever is higher, in use after so many more bytes.
 func (st *storeState) fullness(more float64) (share float64) {
 	more += st.diskChange
-	if st.diskCapacity > 0 {
-		share = (st.diskUsed + more) / st.diskCapacity
-	}
+	share = diskFullness(st.diskUsed+more, st.diskCapacity)
 	if st.quota > 0 {
 		share = max(share, (st.logicalBytes+more*st.expansion)/st.quota)
 	}

@@ -61,3 +61,8 @@ const (
 	NodeReport  = 120
 	LoadHistory = 121
 )
+
+// Disks (130).
+const (
+	DiskStatus = 130 // sizes, and whether the disk is slow
+)

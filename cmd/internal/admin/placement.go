@@ -74,7 +74,20 @@ func (s placementServer) ClusterStatus(ctx context.Context, _ *adminpb.ClusterSt
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	return v.status(&pd), nil
+	resp := v.status(&pd)
+	if d, ok := s.backend.(Disks); ok {
+		disks := d.StoreDisks(ctx)
+		for _, store := range resp.Stores {
+			store.Disk = disks[store.Id]
+		}
+	}
+	return resp, nil
+}
+
+// Disks is an optional interface of Backend.
+type Disks interface {
+	// StoreDisks describes the disks of the stores that respond, by store id.
+	StoreDisks(ctx context.Context) map[uint64]*adminpb.StoreDisk
 }
 
 // MoveRegion is Placement.MoveRegion.

@@ -54,6 +54,7 @@ type Config struct {
 	HeartbeatMs          uint
 	ElectionMs           uint
 	MaxTxnOps            uint // per branch of a transaction
+	DiskHeadroomBytes    int64
 	QuotaBytes           int64
 	AuthToken            string
 	AuthTokenTTL         uint // seconds

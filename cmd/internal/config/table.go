@@ -112,6 +112,8 @@ var Table = []Flag{
 		value: splitKeys(func(c *Config) *[][]byte { return &c.SplitKeys })},
 	{Name: "region-split-bytes", Kind: Int, Default: "268435456", Usage: "Size on disk, including history, above which a region is split (0: never).",
 		value: size(func(c *Config) *int64 { return &c.RegionSplitBytes })},
+	{Name: "disk-headroom-bytes", Kind: Int, Default: "0", Usage: "Free disk space below which NOSPACE is raised (0: a tenth of the disk, at most 1 GiB).",
+		value: size(func(c *Config) *int64 { return &c.DiskHeadroomBytes })},
 	{Name: "region-snapshot-rate", Kind: Int, Default: "67108864", Usage: "Rate limit in bytes per second for sending, and for receiving, replica snapshots; at least 1048576 (0: unlimited).",
 		value: size(func(c *Config) *int64 { return &c.RegionSnapshotRate })},
 	{Name: "block-cache-bytes", Kind: Int, Default: "134217728", Usage: "Size of the storage engine's block cache; at least 1048576. Allow about 4 bytes for each key on this member.",

@@ -12,7 +12,7 @@ import (
 // A data directory may hold unrelated files, as etcd's may: k3s and RKE2 keep their configuration there.
 var (
 	// earlyNames may exist before the first start completes.
-	earlyNames = []string{IdentityFile, IdentityFile + ".tmp", "fixtures", "lost+found"}
+	earlyNames = []string{IdentityFile, IdentityFile + ".tmp", ReserveFile, "fixtures", "lost+found"}
 	// restoredNames are left by a finished restore, which may have ended before removing its folder.
 	restoredNames = []string{RestoredFile, StateDir, RestoringDir}
 	// memberNames are created, overwritten or deleted once there is an identity.

@@ -1,12 +1,13 @@
 // Package diskwatch detects a stalled disk.
 //
 // Raft heartbeats need no disk, so a node whose disk hangs would keep its leaderships and stop the
-// cluster. While Monitor.Err is set, the node reports that it is not ready and its peers treat it
-// as down. It rejoins as soon as the operation completes.
+// cluster. While Monitor.Err is set, the node reports that it is not ready, and while Monitor.Withdrawn
+// its peers treat it as down. It rejoins as soon as the operation completes.
 package diskwatch
 
 import (
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -33,6 +34,9 @@ type Monitor struct {
 	sources    []Source
 	stallAfter time.Duration
 	log        *zap.Logger
+
+	slowUntil atomic.Int64
+	needed    atomic.Bool // the healthy peers are no majority
 
 	// Owned by the caller of Poll: the wait last logged, or zero.
 	logged time.Duration
@@ -72,7 +76,7 @@ func (m *Monitor) Poll() {
 		m.log.Info("disk stall ended")
 		m.logged = 0
 	case stalled && (!wasStalled || wait >= m.logged+repeatEvery):
-		m.log.Error("disk stalled; this member is not ready and its peers will replace its leaders",
+		m.log.Error("disk stalled; this member is not ready and a healthy majority will replace its leaders",
 			zap.String("component", name), zap.Duration("waited", wait))
 		m.logged = wait
 	case wait < slowAfter:

@@ -52,6 +52,7 @@ func newCluster(t *testing.T, size int, change ...func(*config.Config)) *testClu
 	c := &testCluster{t: t, tune: defaultTuning()}
 	c.tune.gcGrace, c.tune.collectEvery = 100*time.Millisecond, 20*time.Millisecond
 	c.tune.pinTTL = 100 * time.Millisecond
+	c.tune.diskUsage = roomyDisk
 	c.tune.refusedFor = 200 * time.Millisecond
 	port, err := freeport.Range(2 * size)
 	if err != nil {

@@ -20,4 +20,4 @@ func (n *Node) watchDisk() {
 	}))
 }
 
-func (n *Node) diskStalled() bool { return n.disk.Err() != nil }
+func (n *Node) diskStalled() bool { return n.disk.Withdrawn() }

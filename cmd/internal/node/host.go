@@ -120,7 +120,7 @@ func (r *regions) collectLoop() {
 		}
 		if time.Since(lastFlush) > n.tuning.idleFlush {
 			lastFlush = time.Now()
-			if n.wal.Stats().Segments > n.tuning.idleSegments {
+			if n.wal.Stats().SpannedBytes > int64(n.tuning.idleSegments)*n.segmentBytes() {
 				if err := n.engine.Flush(); err != nil {
 					n.log.Warn("failed to flush the state engine", zap.Error(err))
 				}

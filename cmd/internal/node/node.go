@@ -66,6 +66,7 @@ type Node struct {
 
 	engine   *engine.Engine
 	wal      *wal.Log
+	space    space
 	disk     *diskwatch.Monitor
 	net      *transport.Transport
 	store    *raftstore.Store
@@ -232,7 +233,7 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.store = raftstore.NewStore(raftstore.StoreConfig{
 		Transport: n.net, TickInterval: time.Duration(cfg.HeartbeatMs) * time.Millisecond,
-		OnFatal: n.fail, Logger: n.log, SnapshotRate: cfg.RegionSnapshotRate,
+		OnFatal: n.fail, Logger: n.log, SnapshotRate: cfg.RegionSnapshotRate, RetainedBytes: 2 * uint64(n.space.wal.Status().BufferBytes()),
 	})
 	// Closed in reverse: the groups stop first, then nobody but us touches their replicas.
 	n.onClose(func(context.Context) error { n.regions.Stop(); return nil })
@@ -255,6 +256,8 @@ func (n *Node) start(ctx context.Context) error {
 		return nil
 	})
 	n.startSurvey()
+	n.guardSpace()
+	n.shareDiskStatus()
 	n.wg.Go(n.clock)
 	n.wg.Go(n.oracle.awaitConversion)
 	n.wg.Go(func() { n.membership.Run(n.ctx) })
@@ -290,6 +293,9 @@ func (n *Node) start(ctx context.Context) error {
 
 // openStorage recovers the log and the state engine.
 func (n *Node) openStorage() error {
+	if err := n.openSpace(); err != nil {
+		return err
+	}
 	began := time.Now()
 	logFS := n.tuning.logFS
 	if n.cfg.UnsafeNoFsync {
@@ -297,7 +303,8 @@ func (n *Node) openStorage() error {
 	}
 	log, err := wal.Open(filepath.Join(n.cfg.DataDir, "wal"), wal.Options{
 		OnFatal: func(err error) { n.fail(fmt.Errorf("the log cannot be written: %w", err)) },
-		OnSync:  n.metrics.onSync, Logger: n.log, FS: logFS, SegmentBytes: n.tuning.segmentBytes,
+		OnSync:  n.onWALSync, Logger: n.log, FS: logFS,
+		SegmentBytes: n.segmentBytes(), FirstSegmentBytes: firstSegmentBytes, AwaitSpace: n.space.wal.Await,
 		CacheBytes: n.logCacheBytes(),
 	})
 	if err != nil {
@@ -306,7 +313,8 @@ func (n *Node) openStorage() error {
 	n.wal = log
 	n.onClose(func(context.Context) error { return log.Close() })
 	eng, err := engine.Open(engine.Options{
-		Dir: filepath.Join(n.cfg.DataDir, restore.StateDir), Logger: n.log, MemTableBytes: n.memTableBytes(), FS: n.tuning.stateFS,
+		Dir: filepath.Join(n.cfg.DataDir, restore.StateDir), Logger: n.log,
+		MemTableBytes: min(n.memTableBytes(), n.space.unflushedBytesMax()), Space: n.space.data, FS: n.tuning.stateFS,
 		CacheBytes: n.cfg.BlockCacheBytes,
 		OnFlush:    func() { n.regions.Flushed() },
 		OnFatal:    func(err error) { n.fail(fmt.Errorf("the state engine failed: %w", err)) },

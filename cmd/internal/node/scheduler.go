@@ -2,12 +2,9 @@ package node
 
 import (
 	"context"
-	"fmt"
 	"runtime"
 	"sync"
 	"time"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
@@ -47,17 +44,13 @@ func (s *scheduledStore) Stats(_ context.Context, req *statspb.StatsRequest) (*s
 	if err := s.node.ctx.Err(); err != nil {
 		return nil, err
 	}
-	disk, err := vfs.Default.GetDiskUsage(s.node.cfg.DataDir)
-	if err != nil {
-		return nil, fmt.Errorf("failed to read disk usage: %w", err)
-	}
 	now, cpu := time.Since(s.origin), cpuUsed()
 	stats, err := s.reporter.Stats(req, now)
 	if err != nil {
 		return nil, err
 	}
-	// As df does, leave out the blocks that are reserved for others.
-	stats.Zone, stats.DiskUsed, stats.DiskCapacity = s.node.cfg.Zone, disk.UsedBytes, disk.UsedBytes+disk.AvailBytes
+	stats.Zone = s.node.cfg.Zone
+	stats.DiskUsed, stats.DiskCapacity = s.node.space.Status().ForScheduler()
 	view := clusterView{s.node}
 	size, _ := view.DBSize()
 	stats.LogicalBytes, stats.QuotaBytes = uint64(max(size, 0)), uint64(view.DBSizeQuota())

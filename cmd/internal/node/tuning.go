@@ -7,6 +7,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"braid/cmd/internal/admission"
+	"braid/cmd/internal/diskspace"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/wal"
@@ -18,7 +19,7 @@ import (
 type tuning struct {
 	onBound func() // see StartNotify; may be nil
 
-	segmentBytes  int64          // of the log; 0 is the log's default
+	segmentBytes  int64          // of the log; 0 follows the size of the disk
 	memTableBytes int64          // of the state engine; 0 is the engine's default
 	limits        *region.Limits // of replicas; nil are the package's
 	logFS         wal.FS         // below the log; nil is the operating system's
@@ -37,6 +38,10 @@ type tuning struct {
 	// that quiet groups do not keep old log for ever.
 	idleFlush    time.Duration
 	idleSegments int
+	// reclaimEvery is how often the node looks for disk space to return.
+	reclaimEvery time.Duration
+	// diskUsage measures a file system; nil asks the operating system.
+	diskUsage func(dir string) (diskspace.Usage, error)
 	// refusedFor is how long a peer's refusal must have lasted to count: what it knows may be a
 	// moment old.
 	refusedFor time.Duration
@@ -50,7 +55,7 @@ type tuning struct {
 
 func defaultTuning() tuning {
 	return tuning{
-		gcGrace: 5 * time.Second, pinTTL: 30 * time.Second, gcChunkPause: 20 * time.Millisecond, collectEvery: time.Second,
+		gcGrace: 5 * time.Second, pinTTL: 30 * time.Second, gcChunkPause: 20 * time.Millisecond, collectEvery: time.Second, reclaimEvery: 10 * time.Second,
 		idleFlush: 30 * time.Second, idleSegments: 2, refusedFor: 2 * time.Second, scheduler: placement.DefaultPolicy(),
 	}
 }

@@ -1537,6 +1537,7 @@ type StoreStatus struct {
 	Learners      uint64                 `protobuf:"varint,6,opt,name=learners,proto3" json:"learners,omitempty"`
 	Leaders       uint64                 `protobuf:"varint,7,opt,name=leaders,proto3" json:"leaders,omitempty"`
 	PdRole        string                 `protobuf:"bytes,8,opt,name=pd_role,json=pdRole,proto3" json:"pd_role,omitempty"` // "leader", a peer's role, or empty without a replica of the placement group
+	Disk          *StoreDisk             `protobuf:"bytes,9,opt,name=disk,proto3" json:"disk,omitempty"`                   // unset if the store did not respond
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1627,6 +1628,81 @@ func (x *StoreStatus) GetPdRole() string {
 	return ""
 }
 
+func (x *StoreStatus) GetDisk() *StoreDisk {
+	if x != nil {
+		return x.Disk
+	}
+	return nil
+}
+
+type StoreDisk struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	LogicalBytes   uint64                 `protobuf:"varint,1,opt,name=logical_bytes,json=logicalBytes,proto3" json:"logical_bytes,omitempty"`    // all versions, uncompressed
+	PhysicalBytes  uint64                 `protobuf:"varint,2,opt,name=physical_bytes,json=physicalBytes,proto3" json:"physical_bytes,omitempty"` // the files of the WAL and the engine
+	AvailableBytes uint64                 `protobuf:"varint,3,opt,name=available_bytes,json=availableBytes,proto3" json:"available_bytes,omitempty"`
+	Slow           bool                   `protobuf:"varint,4,opt,name=slow,proto3" json:"slow,omitempty"` // a recent write took over a second
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *StoreDisk) Reset() {
+	*x = StoreDisk{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[27]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoreDisk) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoreDisk) ProtoMessage() {}
+
+func (x *StoreDisk) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[27]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoreDisk.ProtoReflect.Descriptor instead.
+func (*StoreDisk) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{27}
+}
+
+func (x *StoreDisk) GetLogicalBytes() uint64 {
+	if x != nil {
+		return x.LogicalBytes
+	}
+	return 0
+}
+
+func (x *StoreDisk) GetPhysicalBytes() uint64 {
+	if x != nil {
+		return x.PhysicalBytes
+	}
+	return 0
+}
+
+func (x *StoreDisk) GetAvailableBytes() uint64 {
+	if x != nil {
+		return x.AvailableBytes
+	}
+	return 0
+}
+
+func (x *StoreDisk) GetSlow() bool {
+	if x != nil {
+		return x.Slow
+	}
+	return false
+}
+
 type MoveStatus struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Region        uint64                 `protobuf:"varint,1,opt,name=region,proto3" json:"region,omitempty"`
@@ -1641,7 +1717,7 @@ type MoveStatus struct {
 
 func (x *MoveStatus) Reset() {
 	*x = MoveStatus{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[27]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1653,7 +1729,7 @@ func (x *MoveStatus) String() string {
 func (*MoveStatus) ProtoMessage() {}
 
 func (x *MoveStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[27]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1666,7 +1742,7 @@ func (x *MoveStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveStatus.ProtoReflect.Descriptor instead.
 func (*MoveStatus) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{27}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *MoveStatus) GetRegion() uint64 {
@@ -1723,7 +1799,7 @@ type Wait struct {
 
 func (x *Wait) Reset() {
 	*x = Wait{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[28]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1735,7 +1811,7 @@ func (x *Wait) String() string {
 func (*Wait) ProtoMessage() {}
 
 func (x *Wait) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[28]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1748,7 +1824,7 @@ func (x *Wait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Wait.ProtoReflect.Descriptor instead.
 func (*Wait) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{28}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *Wait) GetGroup() uint64 {
@@ -1780,7 +1856,7 @@ type ConvertRequest struct {
 
 func (x *ConvertRequest) Reset() {
 	*x = ConvertRequest{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[29]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1792,7 +1868,7 @@ func (x *ConvertRequest) String() string {
 func (*ConvertRequest) ProtoMessage() {}
 
 func (x *ConvertRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[29]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1805,7 +1881,7 @@ func (x *ConvertRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvertRequest.ProtoReflect.Descriptor instead.
 func (*ConvertRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{29}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{30}
 }
 
 type ConvertResponse struct {
@@ -1818,7 +1894,7 @@ type ConvertResponse struct {
 
 func (x *ConvertResponse) Reset() {
 	*x = ConvertResponse{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[30]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1830,7 +1906,7 @@ func (x *ConvertResponse) String() string {
 func (*ConvertResponse) ProtoMessage() {}
 
 func (x *ConvertResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[30]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1843,7 +1919,7 @@ func (x *ConvertResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvertResponse.ProtoReflect.Descriptor instead.
 func (*ConvertResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{30}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ConvertResponse) GetConverted() bool {
@@ -1959,7 +2035,7 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x05moves\x18\x05 \x03(\v2\x1a.braid.admin.v1.MoveStatusR\x05moves\x12*\n" +
 	"\x05waits\x18\x06 \x03(\v2\x14.braid.admin.v1.WaitR\x05waits\x12!\n" +
 	"\fsingle_group\x18\a \x01(\bR\vsingleGroup\x123\n" +
-	"\x06merges\x18\x0f \x03(\v2\x1b.braid.admin.v1.MergeStatusR\x06merges\"\xc8\x01\n" +
+	"\x06merges\x18\x0f \x03(\v2\x1b.braid.admin.v1.MergeStatusR\x06merges\"\xf7\x01\n" +
 	"\vStoreStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -1968,7 +2044,13 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\breplicas\x18\x05 \x01(\x04R\breplicas\x12\x1a\n" +
 	"\blearners\x18\x06 \x01(\x04R\blearners\x12\x18\n" +
 	"\aleaders\x18\a \x01(\x04R\aleaders\x12\x17\n" +
-	"\apd_role\x18\b \x01(\tR\x06pdRole\"\xad\x01\n" +
+	"\apd_role\x18\b \x01(\tR\x06pdRole\x12-\n" +
+	"\x04disk\x18\t \x01(\v2\x19.braid.admin.v1.StoreDiskR\x04disk\"\x94\x01\n" +
+	"\tStoreDisk\x12#\n" +
+	"\rlogical_bytes\x18\x01 \x01(\x04R\flogicalBytes\x12%\n" +
+	"\x0ephysical_bytes\x18\x02 \x01(\x04R\rphysicalBytes\x12'\n" +
+	"\x0favailable_bytes\x18\x03 \x01(\x04R\x0eavailableBytes\x12\x12\n" +
+	"\x04slow\x18\x04 \x01(\bR\x04slow\"\xad\x01\n" +
 	"\n" +
 	"MoveStatus\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x1d\n" +
@@ -2020,7 +2102,7 @@ func file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_cmd_internal_admin_adminpb_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cmd_internal_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 31)
+var file_cmd_internal_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_cmd_internal_admin_adminpb_admin_proto_goTypes = []any{
 	(Peer_Role)(0),                  // 0: braid.admin.v1.Peer.Role
 	(*ListRegionsRequest)(nil),      // 1: braid.admin.v1.ListRegionsRequest
@@ -2050,16 +2132,17 @@ var file_cmd_internal_admin_adminpb_admin_proto_goTypes = []any{
 	(*ClusterStatusRequest)(nil),    // 25: braid.admin.v1.ClusterStatusRequest
 	(*ClusterStatusResponse)(nil),   // 26: braid.admin.v1.ClusterStatusResponse
 	(*StoreStatus)(nil),             // 27: braid.admin.v1.StoreStatus
-	(*MoveStatus)(nil),              // 28: braid.admin.v1.MoveStatus
-	(*Wait)(nil),                    // 29: braid.admin.v1.Wait
-	(*ConvertRequest)(nil),          // 30: braid.admin.v1.ConvertRequest
-	(*ConvertResponse)(nil),         // 31: braid.admin.v1.ConvertResponse
-	(*PauseSchedulerRequest)(nil),   // 32: braid.admin.v1.PauseSchedulerRequest
-	(*SchedulerStatusRequest)(nil),  // 33: braid.admin.v1.SchedulerStatusRequest
-	(*ExplainRegionRequest)(nil),    // 34: braid.admin.v1.ExplainRegionRequest
-	(*PauseSchedulerResponse)(nil),  // 35: braid.admin.v1.PauseSchedulerResponse
-	(*SchedulerStatusResponse)(nil), // 36: braid.admin.v1.SchedulerStatusResponse
-	(*ExplainRegionResponse)(nil),   // 37: braid.admin.v1.ExplainRegionResponse
+	(*StoreDisk)(nil),               // 28: braid.admin.v1.StoreDisk
+	(*MoveStatus)(nil),              // 29: braid.admin.v1.MoveStatus
+	(*Wait)(nil),                    // 30: braid.admin.v1.Wait
+	(*ConvertRequest)(nil),          // 31: braid.admin.v1.ConvertRequest
+	(*ConvertResponse)(nil),         // 32: braid.admin.v1.ConvertResponse
+	(*PauseSchedulerRequest)(nil),   // 33: braid.admin.v1.PauseSchedulerRequest
+	(*SchedulerStatusRequest)(nil),  // 34: braid.admin.v1.SchedulerStatusRequest
+	(*ExplainRegionRequest)(nil),    // 35: braid.admin.v1.ExplainRegionRequest
+	(*PauseSchedulerResponse)(nil),  // 36: braid.admin.v1.PauseSchedulerResponse
+	(*SchedulerStatusResponse)(nil), // 37: braid.admin.v1.SchedulerStatusResponse
+	(*ExplainRegionResponse)(nil),   // 38: braid.admin.v1.ExplainRegionResponse
 }
 var file_cmd_internal_admin_adminpb_admin_proto_depIdxs = []int32{
 	3,  // 0: braid.admin.v1.ListRegionsResponse.regions:type_name -> braid.admin.v1.Region
@@ -2067,44 +2150,45 @@ var file_cmd_internal_admin_adminpb_admin_proto_depIdxs = []int32{
 	0,  // 2: braid.admin.v1.Peer.role:type_name -> braid.admin.v1.Peer.Role
 	11, // 3: braid.admin.v1.PDStatusResponse.stores:type_name -> braid.admin.v1.Store
 	27, // 4: braid.admin.v1.ClusterStatusResponse.stores:type_name -> braid.admin.v1.StoreStatus
-	28, // 5: braid.admin.v1.ClusterStatusResponse.moves:type_name -> braid.admin.v1.MoveStatus
-	29, // 6: braid.admin.v1.ClusterStatusResponse.waits:type_name -> braid.admin.v1.Wait
+	29, // 5: braid.admin.v1.ClusterStatusResponse.moves:type_name -> braid.admin.v1.MoveStatus
+	30, // 6: braid.admin.v1.ClusterStatusResponse.waits:type_name -> braid.admin.v1.Wait
 	22, // 7: braid.admin.v1.ClusterStatusResponse.merges:type_name -> braid.admin.v1.MergeStatus
-	1,  // 8: braid.admin.v1.Admin.ListRegions:input_type -> braid.admin.v1.ListRegionsRequest
-	5,  // 9: braid.admin.v1.Admin.TransferRegion:input_type -> braid.admin.v1.TransferRegionRequest
-	7,  // 10: braid.admin.v1.Admin.SplitRegion:input_type -> braid.admin.v1.SplitRegionRequest
-	9,  // 11: braid.admin.v1.Admin.PDStatus:input_type -> braid.admin.v1.PDStatusRequest
-	12, // 12: braid.admin.v1.Admin.TransferPD:input_type -> braid.admin.v1.TransferPDRequest
-	14, // 13: braid.admin.v1.Admin.MoveRegion:input_type -> braid.admin.v1.MoveRegionRequest
-	16, // 14: braid.admin.v1.Admin.CancelMove:input_type -> braid.admin.v1.CancelMoveRequest
-	18, // 15: braid.admin.v1.Admin.MergeRegions:input_type -> braid.admin.v1.MergeRegionsRequest
-	20, // 16: braid.admin.v1.Admin.CancelMerge:input_type -> braid.admin.v1.CancelMergeRequest
-	23, // 17: braid.admin.v1.Admin.DrainStore:input_type -> braid.admin.v1.DrainStoreRequest
-	25, // 18: braid.admin.v1.Admin.ClusterStatus:input_type -> braid.admin.v1.ClusterStatusRequest
-	32, // 19: braid.admin.v1.Admin.PauseScheduler:input_type -> braid.admin.v1.PauseSchedulerRequest
-	33, // 20: braid.admin.v1.Admin.SchedulerStatus:input_type -> braid.admin.v1.SchedulerStatusRequest
-	34, // 21: braid.admin.v1.Admin.ExplainRegion:input_type -> braid.admin.v1.ExplainRegionRequest
-	30, // 22: braid.admin.v1.Admin.Convert:input_type -> braid.admin.v1.ConvertRequest
-	2,  // 23: braid.admin.v1.Admin.ListRegions:output_type -> braid.admin.v1.ListRegionsResponse
-	6,  // 24: braid.admin.v1.Admin.TransferRegion:output_type -> braid.admin.v1.TransferRegionResponse
-	8,  // 25: braid.admin.v1.Admin.SplitRegion:output_type -> braid.admin.v1.SplitRegionResponse
-	10, // 26: braid.admin.v1.Admin.PDStatus:output_type -> braid.admin.v1.PDStatusResponse
-	13, // 27: braid.admin.v1.Admin.TransferPD:output_type -> braid.admin.v1.TransferPDResponse
-	15, // 28: braid.admin.v1.Admin.MoveRegion:output_type -> braid.admin.v1.MoveRegionResponse
-	17, // 29: braid.admin.v1.Admin.CancelMove:output_type -> braid.admin.v1.CancelMoveResponse
-	19, // 30: braid.admin.v1.Admin.MergeRegions:output_type -> braid.admin.v1.MergeRegionsResponse
-	21, // 31: braid.admin.v1.Admin.CancelMerge:output_type -> braid.admin.v1.CancelMergeResponse
-	24, // 32: braid.admin.v1.Admin.DrainStore:output_type -> braid.admin.v1.DrainStoreResponse
-	26, // 33: braid.admin.v1.Admin.ClusterStatus:output_type -> braid.admin.v1.ClusterStatusResponse
-	35, // 34: braid.admin.v1.Admin.PauseScheduler:output_type -> braid.admin.v1.PauseSchedulerResponse
-	36, // 35: braid.admin.v1.Admin.SchedulerStatus:output_type -> braid.admin.v1.SchedulerStatusResponse
-	37, // 36: braid.admin.v1.Admin.ExplainRegion:output_type -> braid.admin.v1.ExplainRegionResponse
-	31, // 37: braid.admin.v1.Admin.Convert:output_type -> braid.admin.v1.ConvertResponse
-	23, // [23:38] is the sub-list for method output_type
-	8,  // [8:23] is the sub-list for method input_type
-	8,  // [8:8] is the sub-list for extension type_name
-	8,  // [8:8] is the sub-list for extension extendee
-	0,  // [0:8] is the sub-list for field type_name
+	28, // 8: braid.admin.v1.StoreStatus.disk:type_name -> braid.admin.v1.StoreDisk
+	1,  // 9: braid.admin.v1.Admin.ListRegions:input_type -> braid.admin.v1.ListRegionsRequest
+	5,  // 10: braid.admin.v1.Admin.TransferRegion:input_type -> braid.admin.v1.TransferRegionRequest
+	7,  // 11: braid.admin.v1.Admin.SplitRegion:input_type -> braid.admin.v1.SplitRegionRequest
+	9,  // 12: braid.admin.v1.Admin.PDStatus:input_type -> braid.admin.v1.PDStatusRequest
+	12, // 13: braid.admin.v1.Admin.TransferPD:input_type -> braid.admin.v1.TransferPDRequest
+	14, // 14: braid.admin.v1.Admin.MoveRegion:input_type -> braid.admin.v1.MoveRegionRequest
+	16, // 15: braid.admin.v1.Admin.CancelMove:input_type -> braid.admin.v1.CancelMoveRequest
+	18, // 16: braid.admin.v1.Admin.MergeRegions:input_type -> braid.admin.v1.MergeRegionsRequest
+	20, // 17: braid.admin.v1.Admin.CancelMerge:input_type -> braid.admin.v1.CancelMergeRequest
+	23, // 18: braid.admin.v1.Admin.DrainStore:input_type -> braid.admin.v1.DrainStoreRequest
+	25, // 19: braid.admin.v1.Admin.ClusterStatus:input_type -> braid.admin.v1.ClusterStatusRequest
+	33, // 20: braid.admin.v1.Admin.PauseScheduler:input_type -> braid.admin.v1.PauseSchedulerRequest
+	34, // 21: braid.admin.v1.Admin.SchedulerStatus:input_type -> braid.admin.v1.SchedulerStatusRequest
+	35, // 22: braid.admin.v1.Admin.ExplainRegion:input_type -> braid.admin.v1.ExplainRegionRequest
+	31, // 23: braid.admin.v1.Admin.Convert:input_type -> braid.admin.v1.ConvertRequest
+	2,  // 24: braid.admin.v1.Admin.ListRegions:output_type -> braid.admin.v1.ListRegionsResponse
+	6,  // 25: braid.admin.v1.Admin.TransferRegion:output_type -> braid.admin.v1.TransferRegionResponse
+	8,  // 26: braid.admin.v1.Admin.SplitRegion:output_type -> braid.admin.v1.SplitRegionResponse
+	10, // 27: braid.admin.v1.Admin.PDStatus:output_type -> braid.admin.v1.PDStatusResponse
+	13, // 28: braid.admin.v1.Admin.TransferPD:output_type -> braid.admin.v1.TransferPDResponse
+	15, // 29: braid.admin.v1.Admin.MoveRegion:output_type -> braid.admin.v1.MoveRegionResponse
+	17, // 30: braid.admin.v1.Admin.CancelMove:output_type -> braid.admin.v1.CancelMoveResponse
+	19, // 31: braid.admin.v1.Admin.MergeRegions:output_type -> braid.admin.v1.MergeRegionsResponse
+	21, // 32: braid.admin.v1.Admin.CancelMerge:output_type -> braid.admin.v1.CancelMergeResponse
+	24, // 33: braid.admin.v1.Admin.DrainStore:output_type -> braid.admin.v1.DrainStoreResponse
+	26, // 34: braid.admin.v1.Admin.ClusterStatus:output_type -> braid.admin.v1.ClusterStatusResponse
+	36, // 35: braid.admin.v1.Admin.PauseScheduler:output_type -> braid.admin.v1.PauseSchedulerResponse
+	37, // 36: braid.admin.v1.Admin.SchedulerStatus:output_type -> braid.admin.v1.SchedulerStatusResponse
+	38, // 37: braid.admin.v1.Admin.ExplainRegion:output_type -> braid.admin.v1.ExplainRegionResponse
+	32, // 38: braid.admin.v1.Admin.Convert:output_type -> braid.admin.v1.ConvertResponse
+	24, // [24:39] is the sub-list for method output_type
+	9,  // [9:24] is the sub-list for method input_type
+	9,  // [9:9] is the sub-list for extension type_name
+	9,  // [9:9] is the sub-list for extension extendee
+	0,  // [0:9] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_admin_adminpb_admin_proto_init() }
@@ -2119,7 +2203,7 @@ func file_cmd_internal_admin_adminpb_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_admin_adminpb_admin_proto_rawDesc), len(file_cmd_internal_admin_adminpb_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   31,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -1,0 +1,75 @@
+package diskspace
+
+import (
+	"context"
+	"testing"
+
+	"go.uber.org/zap"
+)
+
+const mib, gib = 1 << 20, 1 << 30
+
+func TestLevels(t *testing.T) {
+	for _, c := range []struct {
+		capacity, available, headroom int64
+		want                          Level
+	}{
+		{400 * mib, 61 * mib, 0, OK}, {400 * mib, 59 * mib, 0, Filling}, {400 * mib, 39 * mib, 0, Full},
+		{1000 * gib, 8 * gib, 0, OK}, {1000 * gib, 7 * gib, 0, Filling}, {1000 * gib, gib - 1, 0, Full},
+		{1000 * gib, 25 * gib, 20 * gib, Filling}, {1000 * gib, 19 * gib, 20 * gib, Full}, {1000 * gib, 2 * mib, mib, Filling},
+		{0, 0, gib, OK},
+	} {
+		if got := assess(Usage{c.capacity, c.available}, c.headroom).Level; got != c.want {
+			t.Errorf("%+v: level %d", c, got)
+		}
+	}
+}
+
+func TestAllows(t *testing.T) {
+	for _, c := range []struct {
+		available, reserve  int64
+		newReplica, rewrite bool
+	}{{50, 12, true, true}, {44, 12, false, true}, {0, 12, false, true}, {0, 3, false, false}} {
+		s := assess(Usage{400 * mib, c.available * mib}, 0)
+		s.Reserve = c.reserve * mib
+		if s.allows(mib, false, 12*mib) != c.newReplica || s.allows(mib, true, 12*mib) != c.rewrite {
+			t.Errorf("wrong decision for %+v", c)
+		}
+	}
+}
+
+func TestReserve(t *testing.T) {
+	usage := Usage{400 * mib, mib}
+	g, err := New(Config{Dir: t.TempDir(), Logger: zap.NewNop(), Usage: func(string) (Usage, error) { return usage, nil }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, c := range []struct{ available, wal, want int64 }{{mib, 0, 0}, {100 * mib, gib, 400 * mib / 32}, {0, 0, 4 * mib}} {
+		usage.Available = c.available
+		if g.Maintain(c.wal, 0); g.Status().Reserve != c.want {
+			t.Fatalf("%+v: %+v", c, g.Status())
+		}
+	}
+	if !g.Await(2*mib) || !g.Await(2*mib) || g.Await(0) {
+		t.Errorf("the reserve should cover two writes: %+v", g.Status())
+	}
+}
+
+func TestAdmit(t *testing.T) {
+	g, err := New(Config{Dir: t.TempDir(), Usage: func(string) (Usage, error) { return Usage{400 * mib, 100 * mib}, nil }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	canceled, cancel := context.WithCancel(t.Context())
+	cancel()
+	for range 2 {
+		done, err := g.Admit(t.Context(), gib)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if _, err := g.Admit(canceled, mib); err == nil {
+			t.Error("a second write was admitted")
+		}
+		done()
+	}
+}

@@ -1,0 +1,80 @@
+package gateway
+
+import (
+	"context"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.uber.org/zap"
+)
+
+// Disk is an optional interface of Cluster. With it, a nearly full disk raises NOSPACE.
+type Disk interface {
+	// DiskFull reports whether the member must stop growing, and the bytes that are left.
+	DiskFull() (available int64, full bool)
+	// DiskSampled delivers a value whenever the result of DiskFull may have changed.
+	DiskSampled() <-chan struct{}
+	// AdmitWrite waits until few enough bytes are in flight that they cannot fill the disk unnoticed.
+	AdmitWrite(ctx context.Context, bytes int64) (done func(), err error)
+	// FileBytes is the size of the database's files.
+	FileBytes() int64
+}
+
+// reportedSize adds the space that defragmentation could return to the total. Tools expect the total to be
+// at least the size in use, which compressed files need not be.
+func reportedSize(c Cluster) (total, inUse int64) {
+	total, inUse = c.DBSize()
+	if d, ok := c.(Disk); ok {
+		total = max(total, d.FileBytes())
+	}
+	return total, inUse
+}
+
+// claimSpace is fits for requests that can be large. Without an error, done must be called when the request ends.
+func (s *Server) claimSpace(ctx context.Context, cost int64) (done func(), err error) {
+	done = func() {}
+	if d, ok := s.cfg.Cluster.(Disk); ok && cost > 0 {
+		if done, err = d.AdmitWrite(ctx, cost); err != nil {
+			return nil, toStatus(err)
+		}
+	}
+	if err = s.fits(ctx, cost); err != nil {
+		done()
+	}
+	return done, err
+}
+
+// fitsDisk refuses growth on a nearly full disk, and raises the alarm by which all members refuse.
+func (s *Server) fitsDisk(ctx context.Context) error {
+	if d, ok := s.cfg.Cluster.(Disk); ok {
+		if available, full := d.DiskFull(); full {
+			s.raiseAlarm(ctx, zap.Int64("disk-available-bytes", available))
+			return rpctypes.ErrGRPCNoSpace
+		}
+	}
+	return nil
+}
+
+// watchDisk raises the alarm when other members' writes or another program fill the disk. As with the quota, a
+// cleared alarm returns only with the next write.
+func (s *Server) watchDisk(d Disk) {
+	ctx := s.untilStop()
+	member := s.cfg.Cluster.MemberID()
+	own := func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_NOSPACE && a.MemberID == member }
+	var size int64
+	for raised := false; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-d.DiskSampled():
+		}
+		before := size
+		size, _ = s.cfg.Cluster.DBSize()
+		if available, full := d.DiskFull(); !full {
+			raised = false
+		} else if !raised || size > before {
+			raised = slices.ContainsFunc(s.alarms(), own) || s.raiseAlarm(ctx, zap.Int64("disk-available-bytes", available))
+		}
+	}
+}
