@@ -174,14 +174,26 @@ func (c *Cluster) stalledApply(m *doctorpb.Member) *Finding {
 	})
 }
 
-func (c *Cluster) corruptReplicas(m *doctorpb.Member) *Finding {
-	return c.faults(m, doctorpb.ReplicaFault_CORRUPT, &Finding{
-		Code: "corrupt-replica", Severity: Critical, Area: MVCC, Summary: name(m) + " reports corruption that its peers cannot repair",
-		Next: []Step{{
-			"Follow docs/operations/corruption.md. Once " + name(m) + " is stopped, check its data there.",
-			"braid debug verify --data-dir " + shellWord(m.Report.Disk.GetPath()),
-		}},
-	})
+// corruption names each region once, although every node reports it.
+func (c *Cluster) corruption() []Finding {
+	f := Finding{
+		Code: "corrupt-region", Severity: Critical, Area: MVCC,
+		Next: []Step{{"Follow docs/operations/corruption.md. Stop each node that holds a replica in turn, and check its data.", "braid debug verify --data-dir DATA_DIR"}},
+	}
+	seen := map[uint64]bool{}
+	for _, m := range c.reporters {
+		for _, fault := range m.Report.Faults {
+			if fault.Kind == doctorpb.ReplicaFault_CORRUPT && !seen[fault.Group] {
+				seen[fault.Group] = true
+				c.addGroup(&f, fault.Group, Printable(fault.Detail))
+			}
+		}
+	}
+	if len(seen) == 0 {
+		return nil
+	}
+	f.Summary = "corruption in " + Count(len(seen), "region") + " cannot be repaired from other replicas"
+	return []Finding{f}
 }
 
 func (c *Cluster) rebuildingReplicas(m *doctorpb.Member) *Finding {

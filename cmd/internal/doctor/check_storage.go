@@ -44,7 +44,7 @@ func diskLatency(m *doctorpb.Member) *Finding {
 	r := m.Report
 	f := &Finding{Code: "slow-disk", Severity: Warning, Area: Disk, Summary: "the disk of " + name(m) + " is slow", Next: []Step{checkDevice(m)}}
 	if r.Disk.GetStalled() {
-		f.Code, f.Severity, f.Summary = "disk-stalled", Critical, "the disk of "+name(m)+" is stalled; its peers treat it as down"
+		f.Code, f.Severity, f.Summary = "disk-stalled", Critical, "the disk of "+name(m)+" is stalled"
 	}
 	if wait := r.Disk.GetWaitSeconds(); wait >= slowWrite.Seconds() {
 		f.Evidence = append(f.Evidence, fmt.Sprintf("a write has been waiting for %v", duration(wait)))

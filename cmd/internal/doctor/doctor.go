@@ -74,8 +74,8 @@ func Diagnose(s *doctorpb.Survey) Diagnosis {
 	// Causes come before their symptoms.
 	findings := slices.Concat(
 		c.membership(), c.perNode(diskLatency, diskSpace, quota, writeStall, memoryPressure),
-		c.alarms(), c.quorums(),
-		c.perNode(c.partition, c.corruptReplicas, c.rebuildingReplicas, c.stalledApply, c.stalledOrder, c.laggingReplicas, slowWatchers),
+		c.corruption(), c.alarms(), c.quorums(),
+		c.perNode(c.partition, c.rebuildingReplicas, c.stalledApply, c.stalledOrder, c.laggingReplicas, slowWatchers),
 		c.compaction(), c.leaseStorm(), c.hotKeys(), c.scheduling(),
 	)
 	d := Diagnosis{

@@ -116,7 +116,9 @@ func TestFindings(t *testing.T) {
 		{"no order items", "warning ordering-stalled@n4[3]", func(s fixture) { s.replica(3, 4).Positions = at(30, 9, 9) }},
 		{"long apply", "healthy", func(s fixture) { s.replica(3, 4).Positions = at(30, 9, 8) }},
 		{"stalled apply", "critical apply-stalled@n4[3]", fault(pb.ReplicaFault_STALLED)},
-		{"corruption", "critical corrupt-replica@n4[3]", fault(pb.ReplicaFault_CORRUPT)},
+		{"corruption", "critical corrupt-region[3]", func(s fixture) {
+			s.each(func(r *pb.NodeReport) { r.Faults = []*pb.ReplicaFault{{Group: 3, Kind: pb.ReplicaFault_CORRUPT}} })
+		}},
 		{"rebuild", "warning replica-rebuilding@n4[3]", fault(pb.ReplicaFault_REBUILDING)},
 		{"slow disk", "warning slow-disk@n2", func(s fixture) { s.node(2).Recent.SyncSeconds = 10 }},
 		{"one slow sync", "healthy", func(s fixture) { s.node(2).Observed = &pb.Activity{Syncs: 1, SyncSeconds: 0.2} }},

@@ -7,6 +7,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/diskspace"
 	"braid/cmd/internal/doctor/doctorpb"
 	"braid/cmd/internal/survey"
 	"braid/cmd/internal/version"
@@ -53,7 +54,7 @@ func (s surveyedNode) memory() budget.Stats {
 
 func (s surveyedNode) Gauges(ctx context.Context) *doctorpb.NodeReport {
 	n := s.n
-	leases, memory := n.leases.Stats(), s.memory()
+	leases, memory, space := n.leases.Stats(), s.memory(), n.space.Status()
 	_, wait := n.disk.Longest()
 	compaction, err := n.cfg.AutoCompaction()
 	r := &doctorpb.NodeReport{
@@ -61,7 +62,8 @@ func (s surveyedNode) Gauges(ctx context.Context) *doctorpb.NodeReport {
 		Leases: uint64(leases.Leases), LeasesOverdue: uint64(leases.Overdue),
 		Memory: &doctorpb.Memory{Budget: uint64(memory.Capacity), Waiting: uint64(memory.Waiting)},
 		Disk: &doctorpb.Disk{
-			Path: strings.ToValidUTF8(n.cfg.DataDir, "?"), WaitSeconds: wait.Seconds(), Stalled: n.diskStalled(),
+			Path: strings.ToValidUTF8(n.cfg.DataDir, "?"), WaitSeconds: wait.Seconds(), Stalled: n.disk.Err() != nil,
+			Capacity: uint64(space.Capacity), Available: uint64(space.Available), Headroom: uint64(space.Headroom), Filling: space.Level != diskspace.OK,
 		},
 		Storage: &doctorpb.Storage{
 			LogicalBytes: uint64(max(n.engine.LogicalBytes(), 0)), QuotaBytes: uint64(max(n.cfg.QuotaBytes, 0)), LiveKeys: n.engine.LiveKeys(),
