@@ -2,9 +2,14 @@ package main
 
 import (
 	"context"
+	"os"
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
+
+	"braid/cmd/internal/config"
+	"braid/cmd/internal/node"
+	"braid/cmd/internal/resources"
 )
 
 const (
@@ -17,12 +22,16 @@ const (
 	largeHeapBytes      = 96 << 20
 	quietBytesPerSecond = 4 << 20
 	quietSeconds        = 5
+	// Without cgo, most of the live heap is the engine's, which has no pointers and is cheap to mark.
+	garbageBytes    = 384 << 20
+	onHeapGCPercent = 60
 )
 
 // heapTuner chooses GOGC from one sample per second.
 type heapTuner struct {
-	allocated uint64
-	quiet     int // consecutive samples
+	engineOnHeap bool
+	allocated    uint64
+	quiet        int // consecutive samples
 }
 
 func (t *heapTuner) sample(allocated, live uint64) (percent int) {
@@ -35,16 +44,44 @@ func (t *heapTuner) sample(allocated, live uint64) (percent int) {
 	if t.quiet >= quietSeconds {
 		return quietGCPercent
 	}
+	if t.engineOnHeap {
+		return min(max(int(100*garbageBytes/max(live, 1)), onHeapGCPercent), busyGCPercent)
+	}
 	return busyGCPercent
 }
 
-// tuneHeap sets GOGC until ctx ends.
-func tuneHeap(ctx context.Context) {
-	samples := []metrics.Sample{{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"}}
-	var t heapTuner
-	for current := 0; ; {
+// memoryLimit returns the share of the budget that is left for Go. outside is the measured memory
+// that Go does not manage, which includes the C allocator's fragmentation.
+func (t *heapTuner) memoryLimit(p resources.Plan, outside, live int64) int64 {
+	planned := int64(32 << 20) // the program's code
+	if !t.engineOnHeap {
+		planned += p.EngineBytes()
+	}
+	// The limit is soft, and a cgroup also counts socket buffers and dirty pages.
+	limit := p.Bytes - p.Bytes/8 - max(planned, outside)
+	// A limit below the live heap would free nothing and keep the GC running.
+	return max(limit, live+live/4, p.Bytes/4)
+}
+
+// tuneHeap sets GOGC and GOMEMLIMIT until ctx ends, each unless the environment does.
+func tuneHeap(ctx context.Context, cfg *config.Config) {
+	plan, _ := node.MemoryPlan(cfg) // the node logs the error
+	setPercent, setLimit := os.Getenv("GOGC") == "", os.Getenv("GOMEMLIMIT") == ""
+	samples := []metrics.Sample{
+		{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"},
+		{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"},
+	}
+	t := heapTuner{engineOnHeap: engineOnHeap}
+	for current, currentLimit := 0, int64(0); ; {
 		metrics.Read(samples)
-		if percent := t.sample(samples[0].Value.Uint64(), samples[1].Value.Uint64()); percent != current {
+		allocated, live := samples[0].Value.Uint64(), samples[1].Value.Uint64()
+		outside := resources.ResidentBytes() - int64(samples[2].Value.Uint64()-samples[3].Value.Uint64())
+		const step = 4 << 20 // each change stops the world
+		if limit := t.memoryLimit(plan, outside, int64(live)) / step * step; setLimit && limit != currentLimit {
+			currentLimit = limit
+			debug.SetMemoryLimit(limit)
+		}
+		if percent := t.sample(allocated, live); setPercent && percent != current {
 			current = percent
 			if debug.SetGCPercent(percent); percent == quietGCPercent {
 				debug.FreeOSMemory()

@@ -1,6 +1,10 @@
 package main
 
-import "testing"
+import (
+	"testing"
+
+	"braid/cmd/internal/resources"
+)
 
 func TestHeapTuner(t *testing.T) {
 	var tuner heapTuner
@@ -13,6 +17,28 @@ func TestHeapTuner(t *testing.T) {
 			if got := tuner.sample(tuner.allocated+c.rateMiB<<20, c.liveMiB<<20); got != c.want {
 				t.Fatalf("step %d: GOGC=%d, want %d", i, got, c.want)
 			}
+		}
+	}
+}
+
+func TestGCPercentWithoutCgo(t *testing.T) {
+	for liveMiB, want := range map[uint64]int{0: 200, 384: 100, 2000: 60} {
+		tuner := heapTuner{engineOnHeap: true}
+		if got := tuner.sample(1<<30, liveMiB<<20); got != want {
+			t.Errorf("%d MiB live: GOGC=%d, want %d", liveMiB, got, want)
+		}
+	}
+}
+
+func TestMemoryLimit(t *testing.T) {
+	plan := resources.Budget{Bytes: 512 << 20}.Plan(0, 0)
+	for _, c := range []struct {
+		engineOnHeap        bool
+		outside, live, want int64 // MiB
+	}{{false, 0, 10, 320}, {true, 0, 10, 416}, {false, 200, 10, 248}, {false, 600, 10, 128}, {false, 0, 400, 500}} {
+		tuner := heapTuner{engineOnHeap: c.engineOnHeap}
+		if got := tuner.memoryLimit(plan, c.outside<<20, c.live<<20) >> 20; got != c.want {
+			t.Errorf("%+v: got %d", c, got)
 		}
 	}
 }

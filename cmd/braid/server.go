@@ -104,9 +104,7 @@ func serve(cfg *config.Config, lg *zap.Logger, stdout io.Writer) (os.Signal, err
 
 	ctx, cancel := context.WithCancel(context.Background())
 	defer cancel()
-	if os.Getenv("GOGC") == "" {
-		go tuneHeap(ctx)
-	}
+	go tuneHeap(ctx, cfg)
 	type started struct {
 		s   server
 		err error

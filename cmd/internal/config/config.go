@@ -94,7 +94,9 @@ type Config struct {
 	RegionSplitBytes int64
 	// RegionSnapshotRate is in bytes per second and direction; negative for unlimited.
 	RegionSnapshotRate int64
-	BlockCacheBytes    int64
+	// MemoryBudgetBytes and BlockCacheBytes are chosen automatically if 0.
+	MemoryBudgetBytes int64
+	BlockCacheBytes   int64
 	// RegionLeaders is LeadersTogether or LeadersApart.
 	RegionLeaders string
 	// Zone is this node's failure domain, or empty.

@@ -244,6 +244,11 @@ func size(at func(c *Config) *int64) value {
 	}, func(n int64) string { return strconv.FormatInt(max(n, 0), 10) }}
 }
 
+// byteCount is a size that is stored as given.
+func byteCount(at func(c *Config) *int64) value {
+	return field[int64]{at, func(s string) (int64, error) { return strconv.ParseInt(s, 0, 64) }, func(n int64) string { return strconv.FormatInt(n, 10) }}
+}
+
 // interval is a duration where the command line's 0 means "off"; off is stored as -1 because a
 // zero field means "use the default".
 func interval(at func(c *Config) *time.Duration) value {

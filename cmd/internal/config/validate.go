@@ -12,6 +12,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.etcd.io/etcd/client/pkg/v3/types"
+
+	"braid/cmd/internal/resources"
 )
 
 // Errors with etcd's texts, which its own test programs look for.
@@ -85,8 +87,13 @@ func (c *Config) ValidateRestart() error {
 	if r := c.RegionSnapshotRate; r > 0 && r < 1<<20 {
 		add(fmt.Errorf("--region-snapshot-rate[%d] must be 0 or at least 1048576 bytes per second", r))
 	}
+	if n := c.MemoryBudgetBytes; n != 0 && n < resources.MinBudgetBytes {
+		add(fmt.Errorf("--memory-budget-bytes[%d] must be 0 or at least %d", n, resources.MinBudgetBytes))
+	} else if n != 0 && c.BlockCacheBytes > n/2 {
+		add(fmt.Errorf("--block-cache-bytes[%d] must be at most half of --memory-budget-bytes[%d]", c.BlockCacheBytes, n))
+	}
 	if n := c.BlockCacheBytes; n != 0 && n < 1<<20 {
-		add(errors.New("--block-cache-bytes must be at least 1048576"))
+		add(errors.New("--block-cache-bytes must be 0 or at least 1048576"))
 	}
 	if c.SingleGroup && len(c.SplitKeys) > 0 {
 		add(errors.New("--single-group and --region-split-keys exclude each other: one group holds all keys"))

@@ -28,13 +28,14 @@ func (r *regions) startExisting() error {
 		Replica: region.Config{
 			Store: n.self, Life: n.identity.Starts, Fatal: n.fail, Stalled: n.engine.Stalled, SharedFsyncActive: r.sharedFsync,
 			Abort: r.abandon, Level: n.formatLevel, Limits: lockLimits(time.Duration(n.cfg.HeartbeatMs)*time.Millisecond, n.requestTimeout()),
-			Orderer: r.orderer, Meta: r.meta, Recent: region.NewRecent(recentKeys), Tallies: region.NewTallies(region.TallyOptions{}),
+			Orderer: r.orderer, Meta: r.meta, Recent: n.newKeyCache(), Tallies: region.NewTallies(region.TallyOptions{}),
 		},
 		Engine: hostEngine{n.engine}, Groups: groups, Logs: groups, Observe: n.observeReplica, Wake: r.wake, Logger: n.log,
 		Preferred: r.preferredLeader,
 		GC:        host.GCOptions{Grace: n.tuning.gcGrace, FloorWait: 10 * time.Second, Pacer: n.gcPacer},
 	}
 	cfg.Replica.Order, cfg.Subscriber = r.order, hostSubscriber{r.order}
+	n.limitRegionMemory(&cfg.Replica.Limits)
 	if l := n.tuning.limits; l != nil {
 		cfg.Replica.Limits = *l
 	}

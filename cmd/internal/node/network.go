@@ -35,6 +35,7 @@ func (n *Node) openNetwork(dial transport.Config) error {
 	t, err := transport.New(transport.Config{
 		PingInterval: down / 4, DownAfter: down, Stalled: n.diskStalled,
 		Self: n.self, ClusterID: n.cluster, TLS: dial.TLS, LocalAddr: dial.LocalAddr, Logger: n.log, Metrics: n.metrics.transport(),
+		QueueBytes: int(n.memory.Queue / 2), CallBytes: int(n.memory.Queue),
 		Linger: rpcid.Write, Lingered: n.batchDelay("forward"),
 		// A store that numbers its entries itself must not vote with one that waits for cuts (A16).
 		Terms:      n.identity.Terms,

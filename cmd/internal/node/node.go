@@ -36,6 +36,7 @@ import (
 	"braid/cmd/internal/members"
 	"braid/cmd/internal/orderlog"
 	"braid/cmd/internal/peering"
+	"braid/cmd/internal/resources"
 	"braid/cmd/internal/restore"
 	"braid/cmd/internal/statuspage"
 	"braid/cmd/internal/survey"
@@ -63,6 +64,8 @@ type Node struct {
 	cluster  uint64            // the cluster's id; hashing it anew for each answer's header would show in profiles
 	restored *restore.Restored // nil if the data directory was not
 	registry *prometheus.Registry
+	memory   resources.Plan
+	cpus     float64
 
 	engine   *engine.Engine
 	wal      *wal.Log
@@ -137,6 +140,7 @@ func start(ctx context.Context, cfg *config.Config, t tuning) (*Node, error) {
 		registry: prometheus.NewRegistry(), fatal: make(chan error, 1), replan: make(chan struct{}, 1),
 	}
 	n.ctx, n.stop = context.WithCancel(context.Background())
+	n.planResources()
 	if err := n.start(ctx); err != nil {
 		sctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
@@ -233,7 +237,7 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.store = raftstore.NewStore(raftstore.StoreConfig{
 		Transport: n.net, TickInterval: time.Duration(cfg.HeartbeatMs) * time.Millisecond,
-		OnFatal: n.fail, Logger: n.log, SnapshotRate: cfg.RegionSnapshotRate, RetainedBytes: 2 * uint64(n.space.wal.Status().BufferBytes()),
+		OnFatal: n.fail, Logger: n.log, SnapshotRate: cfg.RegionSnapshotRate, MailboxBytes: int(n.memory.Queue / 2), RetainedBytes: 2 * uint64(n.space.wal.Status().BufferBytes()),
 	})
 	// Closed in reverse: the groups stop first, then nobody but us touches their replicas.
 	n.onClose(func(context.Context) error { n.regions.Stop(); return nil })
@@ -305,7 +309,7 @@ func (n *Node) openStorage() error {
 		OnFatal: func(err error) { n.fail(fmt.Errorf("the log cannot be written: %w", err)) },
 		OnSync:  n.onWALSync, Logger: n.log, FS: logFS,
 		SegmentBytes: n.segmentBytes(), FirstSegmentBytes: firstSegmentBytes, AwaitSpace: n.space.wal.Await,
-		CacheBytes: n.logCacheBytes(),
+		CacheBytes: n.logCacheBytes(), QueueBytesMax: n.memory.Queue,
 	})
 	if err != nil {
 		return fmt.Errorf("cannot open the log: %w", err)
@@ -315,7 +319,7 @@ func (n *Node) openStorage() error {
 	eng, err := engine.Open(engine.Options{
 		Dir: filepath.Join(n.cfg.DataDir, restore.StateDir), Logger: n.log,
 		MemTableBytes: min(n.memTableBytes(), n.space.unflushedBytesMax()), Space: n.space.data, FS: n.tuning.stateFS,
-		CacheBytes: n.cfg.BlockCacheBytes,
+		CacheBytes: n.memory.BlockCache,
 		OnFlush:    func() { n.regions.Flushed() },
 		OnFatal:    func(err error) { n.fail(fmt.Errorf("the state engine failed: %w", err)) },
 	})
@@ -389,7 +393,7 @@ func (n *Node) serveClients(clients []clientPort) error {
 	cfg := n.cfg
 	timeout := n.requestTimeout()
 	r := router.New(watchedOracle{n.oracle, n.watches}, n.stores, router.Options{
-		RequestTimeout: timeout, LocalWait: n.tuning.localWait, Scrubbed: n.regions.scrubbed,
+		RequestTimeout: timeout, LocalWait: n.tuning.localWait, PageBytes: n.memory.Page, Scrubbed: n.regions.scrubbed,
 		Level: n.formatLevel, BulkKeys: n.tuning.bulkKeys, BulkBytes: n.tuning.bulkBytes,
 	})
 	n.router.Store(r)
@@ -402,6 +406,7 @@ func (n *Node) serveClients(clients []clientPort) error {
 		Auth: n.users, KV: r, Leases: n.leases, Cluster: &clusterView{n}, Membership: n.membership, Logger: n.log, Registry: n.registry,
 		ExtensiveMetrics: cfg.Metrics == "extensive", MaxRequestBytes: int(cfg.MaxRequestBytes), MaxTxnOps: int(cfg.MaxTxnOps),
 		MaxConcurrentStreams: cfg.MaxConcurrentStreams, RequestTimeout: timeout,
+		MaxInFlight: n.memory.Requests, MaxInFlightBytes: n.memory.Writes, Memory: n.gatewayMemory(),
 		ServerOptions: keepaliveOptions(cfg), Pprof: cfg.EnablePprof, HostWhitelist: cfg.HostWhitelist, CORS: cfg.CORS,
 		DisableJSON: cfg.DisableJSON, ClientCertAuth: cfg.ClientTLS.ClientCertAuth, WarnDuration: cfg.WarnUnaryRequest,
 		Watches: n.watches, ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: time.Duration(cfg.ElectionMs) * time.Millisecond,

@@ -37,11 +37,6 @@ type regions struct {
 	wakeups  [host.NumTasks]chan struct{}
 }
 
-// recentKeys is how many keys' newest versions the leaders of a store remember at most, in 16 MiB.
-// That is also what keeps collections rare in a store that has hardly anything else alive: each halves the stacks
-// of idle goroutines, and the next request on each of them doubles its stack again.
-const recentKeys = 256 << 10
-
 func newRegions(n *Node) *regions {
 	r := &regions{Host: host.New(), node: n, ready: make(chan struct{}), defrags: make(chan defragRequest)}
 	r.nowReady = sync.OnceFunc(func() { close(r.ready) })

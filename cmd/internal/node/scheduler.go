@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"runtime"
 	"sync"
 	"time"
 
@@ -54,7 +53,7 @@ func (s *scheduledStore) Stats(_ context.Context, req *statspb.StatsRequest) (*s
 	view := clusterView{s.node}
 	size, _ := view.DBSize()
 	stats.LogicalBytes, stats.QuotaBytes = uint64(max(size, 0)), uint64(view.DBSizeQuota())
-	stats.Cpu = float64(cpu-s.cpu) / float64(max(now-s.sampled, 1)) / float64(runtime.GOMAXPROCS(0))
+	stats.Cpu = float64(cpu-s.cpu) / float64(max(now-s.sampled, 1)) / s.node.cpus
 	s.sampled, s.cpu = now, cpu
 	return stats, nil
 }

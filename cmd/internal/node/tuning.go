@@ -69,16 +69,14 @@ func (n *Node) memTableBytes() int64 {
 	}
 	members := admission.Members(&n.identity)
 	at := slices.IndexFunc(members, func(m pdpb.Member) bool { return m.ID == n.self })
-	return memTableBytes - memTableBytes/2*int64(max(at, 0))/int64(max(len(members), 1))
+	return n.memory.MemTable - n.memory.MemTable/2*int64(max(at, 0))/int64(max(len(members), 1))
 }
 
-const memTableBytes = 64 << 20
-
-// logCacheBytes bounds the log's entries in memory, 0 for the log's own bound. They are there for followers
+// logCacheBytes bounds the log's entries in memory. They are there for followers
 // that are behind: a node that is alone has none, and applies an entry a moment after it was written.
 func (n *Node) logCacheBytes() int64 {
 	if len(admission.Members(&n.identity)) == 1 {
 		return 8 << 20
 	}
-	return 0
+	return n.memory.LogCache
 }

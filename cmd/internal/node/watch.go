@@ -26,6 +26,8 @@ func (n *Node) openWatches() {
 		History: n.sources,
 		Current: n.current,
 		Demand:  n.demandMark,
+
+		WindowBytes: int(n.memory.WatchWindow), TotalQueueBytes: int(n.memory.WatchQueues),
 	})
 	n.sources.Bind(n.watches)
 	n.onClose(func(context.Context) error { n.watches.Close(); return nil })

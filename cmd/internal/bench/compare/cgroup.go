@@ -5,9 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strconv"
-	"strings"
 	"syscall"
 	"time"
 )
@@ -18,45 +16,6 @@ const (
 	// quotaMin, in cores, follows from the kernel's minimum of 1 ms per period.
 	quotaMin = float64(time.Millisecond) / float64(quotaPeriod)
 )
-
-// ownCgroup returns the directory of this process's CPU cgroup.
-func ownCgroup() (string, error) {
-	groups, err := os.ReadFile("/proc/self/cgroup")
-	if err != nil {
-		return "", err
-	}
-	mounts, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil {
-		return "", err
-	}
-	return findCgroup(string(groups), string(mounts))
-}
-
-// findCgroup prefers a version 1 CPU hierarchy: where there is one, version 2 lacks the controller.
-func findCgroup(groups, mounts string) (string, error) {
-	hasCPU := func(list string) bool { return slices.Contains(strings.Split(list, ","), "cpu") }
-	var kind, path string
-	for line := range strings.Lines(groups) {
-		switch f := strings.SplitN(strings.TrimSpace(line), ":", 3); {
-		case len(f) != 3:
-		case hasCPU(f[1]):
-			kind, path = "cgroup", f[2]
-		case f[0] == "0" && kind == "":
-			kind, path = "cgroup2", f[2]
-		}
-	}
-	for line := range strings.Lines(mounts) {
-		head, tail, _ := strings.Cut(line, " - ")
-		mount, fs := strings.Fields(head), strings.Fields(tail)
-		if len(mount) < 5 || len(fs) < 3 || fs[0] != kind || kind == "cgroup" && !hasCPU(fs[2]) {
-			continue
-		}
-		if rel, err := filepath.Rel(mount[3], path); err == nil && filepath.IsLocal(rel) {
-			return filepath.Join(mount[4], rel), nil
-		}
-	}
-	return "", errors.New("no CPU cgroup is mounted")
-}
 
 // cpuQuotas limits processes by moving each into a new child of a cgroup. It changes no setting of
 // an existing cgroup.

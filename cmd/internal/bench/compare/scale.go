@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/bench"
+	"braid/cmd/internal/resources"
 )
 
 const (
@@ -114,7 +115,7 @@ func (o *ScaleOptions) quotas() (q *cpuQuotas, err error) {
 		q.cores = max(serverShare*float64(runtime.GOMAXPROCS(0))/float64(slices.Max(o.Nodes)), quotaMin)
 	}
 	if q.parent == "" {
-		q.parent, err = ownCgroup()
+		q.parent, err = resources.CgroupDir("cpu")
 	}
 	if err == nil {
 		err = q.check()

@@ -10,21 +10,6 @@ import (
 	"braid/cmd/internal/bench"
 )
 
-func TestFindCgroup(t *testing.T) {
-	const v2 = "30 1 0:2 / /cg/unified rw shared:4 - cgroup2 cgroup2 rw\n"
-	const v1 = "31 1 0:3 / /cg/cpuset rw - cgroup cgroup rw,cpuset\n32 1 0:4 /pod /cg/cpu rw - cgroup cgroup rw,cpu,cpuacct\n"
-	for _, c := range []struct{ groups, mounts, want string }{
-		{"0::/user/a\n", v2, "/cg/unified/user/a"},
-		{"2:cpuset:/x\n1:cpu,cpuacct:/pod/a\n0::/b\n", v2 + v1, "/cg/cpu/a"},
-		{"1:cpu,cpuacct:/other\n", v1, ""},
-		{"0::/\n", "", ""},
-	} {
-		if got, err := findCgroup(c.groups, c.mounts); got != c.want || (err != nil) != (c.want == "") {
-			t.Errorf("%q: got %q, %v; want %q", c.groups, got, err, c.want)
-		}
-	}
-}
-
 func TestOrdinaryDirectoryIsNoCgroup(t *testing.T) {
 	o := ScaleOptions{Cgroup: t.TempDir(), Nodes: []int{3}}
 	if _, err := o.quotas(); err == nil || !strings.Contains(err.Error(), "cgroups are not available") {

@@ -1,0 +1,61 @@
+package resources
+
+// Plan divides a budget. Sizes are in bytes. The shares overlap, because the components are not all
+// full at once; docs/operations/limits.md lists them.
+type Plan struct {
+	Budget
+
+	BlockCache int64
+	MemTable   int64
+	LogCache   int64
+	KeyCache   int64
+	// Queue is for each queue of writes: the WAL's, a region's and a peer's.
+	Queue int64
+
+	Requests    int // in flight at the gateway
+	Writes      int64
+	Uploads     int64
+	Page        int64 // of one read from a region
+	Responses   int64
+	ResponseMax int64
+
+	WatchWindow int64
+	WatchQueues int64
+	WatchEvents int64
+}
+
+// Plan divides the budget. A positive blockCache overrides that share. requestMax is the size of the
+// largest write, which must remain readable.
+func (b Budget) Plan(blockCache, requestMax int64) Plan {
+	const MiB = 1 << 20
+	share := func(divisor, most int64) int64 { return min(b.Bytes/divisor, most) }
+	p := Plan{
+		Budget:     b,
+		BlockCache: share(8, 128*MiB),
+		MemTable:   share(32, 64*MiB),
+		LogCache:   share(32, 64*MiB),
+		KeyCache:   share(128, 16*MiB),
+		Queue:      share(16, 64*MiB),
+
+		Requests:    int(share(96<<10, 20_000)),
+		Writes:      share(16, 256*MiB),
+		Uploads:     share(16, 128*MiB),
+		Page:        share(1024, 2*MiB),
+		Responses:   share(16, 128*MiB),
+		ResponseMax: max(b.Bytes/16*3, 8*min(requestMax, 1<<31)),
+
+		WatchWindow: share(32, 64*MiB),
+		WatchQueues: share(32, 256*MiB),
+		WatchEvents: share(16, 256*MiB),
+	}
+	switch {
+	case blockCache > 0:
+		p.BlockCache = blockCache
+	case b.Source == FromFlag: // only then is the memory known to be this node's alone
+		p.BlockCache = b.Bytes / 8
+	}
+	return p
+}
+
+// EngineBytes is Pebble's memory. Further memtables take theirs from the block cache.
+func (p Plan) EngineBytes() int64 { return max(p.BlockCache+2*p.MemTable, p.BlockCache/4+5*p.MemTable) }
