@@ -10,7 +10,7 @@ import (
 // in etcd, while a long one runs until the client's deadline.
 type idleContext struct {
 	context.Context
-	cancel  context.CancelFunc
+	cancel  context.CancelCauseFunc
 	outer   *idleContext // progress counts there too
 	timeout time.Duration
 
@@ -44,12 +44,12 @@ func idleSince(ctx context.Context, began time.Time, timeout time.Duration) (con
 		return ctx, func() {}
 	}
 	c := &idleContext{outer: idleOf(ctx), timeout: timeout, last: began}
-	c.Context, c.cancel = context.WithCancel(ctx)
+	c.Context, c.cancel = context.WithCancelCause(ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.timer = time.AfterFunc(timeout-time.Since(began), c.check)
 	return c, func() {
-		c.cancel()
+		c.cancel(nil)
 		c.timer.Stop()
 	}
 }
@@ -64,7 +64,7 @@ func (c *idleContext) check() {
 	case c.working > 0:
 		c.timer.Reset(c.timeout / expirySteps)
 	default:
-		c.cancel()
+		c.cancel(context.DeadlineExceeded)
 	}
 }
 

@@ -149,7 +149,7 @@ func (p *Pool) raise(ctx context.Context, a *Account, bytes int64) error {
 	}
 	p.waiters = slices.DeleteFunc(p.waiters, func(o *waiter) bool { return o == w })
 	p.wakeLocked()
-	if errors.Is(ctx.Err(), context.Canceled) {
+	if ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 		return ctx.Err()
 	}
 	p.refused++
