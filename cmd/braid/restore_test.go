@@ -1,0 +1,42 @@
+package main
+
+import (
+	"bytes"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"braid/cmd/internal/etcddir/etcdfixture"
+	"braid/cmd/internal/restore"
+)
+
+func TestRestoreFlags(t *testing.T) {
+	dir, _ := etcdfixture.Unpack(t, "3.7")
+	t.Chdir(dir)
+	const cluster = " --initial-cluster a=https://127.0.0.1:1,b=https://127.0.0.1:2"
+	for _, tc := range []struct {
+		args   string
+		status int
+		output string
+	}{
+		{"restore snapshot.db --name a --initial-advertise-peer-urls https://127.0.0.1:1 --initial-cluster-token t --wal-dir w --initial-memory-map-size 1" + cluster, exitOK, "into a.braid"},
+		{"restore snapshot.db --name alone", exitOK, "into alone.braid"},
+		{"restore snapshot.db --name c" + cluster, exitUsage, `couldn't find local name "c"`},
+		{"restore snapshot.db --name b --initial-advertise-peer-urls https://127.0.0.1:1" + cluster, exitUsage, "missing from"},
+		{"restore snapshot.db --name b --region-replicas 2" + cluster, exitUsage, "must be 3, 5 or 7"},
+		{"restore snapshot.db --region-replicas 3", exitUsage, "needs --initial-cluster"},
+		{"restore killed", exitError, "is not a backup"},
+		{"backup killed --verify", exitError, "is not a backup"},
+	} {
+		var out bytes.Buffer
+		if status := runCommand(strings.Fields(tc.args), &out, &out); status != tc.status || !strings.Contains(out.String(), tc.output) {
+			t.Errorf("%s: status %d, %q; want %d, %q", tc.args, status, &out, tc.status, tc.output)
+		}
+	}
+	if made, err := filepath.Glob("*.braid"); err != nil || len(made) != 2 {
+		t.Errorf("created %v, %v", made, err)
+	}
+	if r, err := restore.Read("a.braid"); err != nil || r.Cluster == nil || len(r.Cluster.Founders) != 2 {
+		t.Errorf("recorded %+v, %v; want two founders", r, err)
+	}
+}
