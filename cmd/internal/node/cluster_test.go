@@ -73,6 +73,7 @@ func newCluster(t *testing.T, size int, change ...func(*config.Config)) *testClu
 			ListenPeerURLs: urls[2*i : 2*i+1], InitialAdvertisePeerURLs: urls[2*i : 2*i+1],
 			ListenClientURLs: urls[2*i+1 : 2*i+2], AdvertiseClientURLs: urls[2*i+1 : 2*i+2],
 			HeartbeatMs: 50, ElectionMs: 500, UnsafeNoFsync: true, BcryptCost: 4,
+			MemoryBudgetBytes: 4 << 30, BlockCacheBytes: 128 << 20, // the same limits on every machine
 		}
 		for _, f := range change {
 			f(cfg)
