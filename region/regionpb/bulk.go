@@ -53,9 +53,9 @@ func (x *DeleteRange) append(b []byte) []byte {
 }
 
 func (d *decoder) deleteRange() *DeleteRange {
-	x := &DeleteRange{End: d.bytes(), Count: int64(d.uvarint())}
+	x := &DeleteRange{End: d.Bytes(), Count: int64(d.Uvarint())}
 	if x.Count <= 0 {
-		d.fail("key count")
+		d.Fail("key count")
 	}
 	return x
 }
@@ -72,5 +72,5 @@ func (c *SweepCursor) append(b []byte) []byte {
 }
 
 func (d *decoder) sweepCursor() *SweepCursor {
-	return &SweepCursor{Effect: d.uvarint(), Done: int64(d.uvarint()), Next: d.bytes()}
+	return &SweepCursor{Effect: d.Uvarint(), Done: int64(d.Uvarint()), Next: d.Bytes()}
 }

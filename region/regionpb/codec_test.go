@@ -348,6 +348,11 @@ func FuzzDecode(f *testing.F) {
 	write, err := AppendWriteRequest(nil, &WriteRequest{Region: 2, Tokens: []LeaseToken{{}}, Lease: &LeaseCommand{}})
 	must(err)
 	f.Add(write)
+	bulk := []Effect{BulkDelete(mvcc.Span{Start: []byte("a"), End: []byte("b")}, 7, 9), {Key: []byte("k"), KeepValue: true}}
+	f.Add((&Entry{Prepares: []Prepared{{Attempt: 1, Participants: testPrepares[0].Participants, Effects: bulk, Subs: []int64{0, 9}}}}).Encode())
+	f.Add(AppendPrepareRequest(nil, &PrepareRequest{LockedAs: 3, Participants: testPrepares[0].Participants, Effects: bulk, Subs: []int64{0, 9}}))
+	p.Sweep = &SweepCursor{Effect: 1, Done: 2, Next: []byte("k")}
+	f.Add(p.Append(nil))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		checkHashMessages(t, data)
 		if l, err := DecodeLeaseRecord(data); err == nil {

@@ -300,35 +300,35 @@ func Peek(data []byte) (Summary, error) {
 		s.Meta = true
 		return s, nil
 	}
-	d := decoder{b: data}
+	d := newDecoder(data)
 	d.head(&s)
 	if s.packed {
-		s.Size += d.unpackedLen() - len(d.b)
+		s.Size += d.unpackedLen() - len(d.Rest())
 	}
-	return s, d.err
+	return s, d.Err()
 }
 
 // head reads everything before the commands and returns the total number of effects.
 func (d *decoder) head(s *Summary) (effects int) {
-	d.version(kindEntry, "entry")
-	flags := d.byte()
+	d.Version(kindEntry)
+	flags := d.Byte()
 	if flags&^(entResolves|entPrepares|entRecords|entPacked|entSplit|entAuto|entBulk) != 0 || flags&(entSplit|entAuto) == entAuto {
-		d.fail("entry flags")
+		d.Fail("entry flags")
 	}
 	s.Resolves, s.Records, s.packed = flags&entResolves != 0, flags&entRecords != 0, flags&entPacked != 0
 	s.Bulk = flags&entBulk != 0
-	s.Term, s.Index, s.Fence, s.Count = d.uvarint(), d.uvarint(), pdpb.Fence(d.uvarint()), d.uvarint()
-	s.Commands, effects = int(d.uvarint()), int(d.uvarint()) // DecodeEntry holds them against the body
-	if n := d.count(8); n > 0 {
-		region, inc, first := RegionID(d.uvarint()), uint32(d.uvarint()), d.uvarint()
+	s.Term, s.Index, s.Fence, s.Count = d.Uvarint(), d.Uvarint(), pdpb.Fence(d.Uvarint()), d.Uvarint()
+	s.Commands, effects = int(d.Uvarint()), int(d.Uvarint()) // DecodeEntry holds them against the body
+	if n := d.Len(8); n > 0 {
+		region, inc, first := RegionID(d.Uvarint()), uint32(d.Uvarint()), d.Uvarint()
 		s.Seals = make([]pdpb.Item, n)
 		for i := range s.Seals {
 			s.Seals[i] = pdpb.Item{Region: region, Incarnation: inc, N: first + uint64(i),
-				Cut: pdpb.Cut(d.uvarint()), Upto: d.uvarint(), UptoTerm: d.uvarint(), Cum: d.uvarint(),
-				Count: d.uvarint(), Base: mvcc.Revision(d.uvarint()), Fence: pdpb.Fence(d.uvarint())}
-			for m := d.count(2); m > 0; m-- {
-				x := pdpb.Decision{Attempt: pdpb.AttemptID(d.uvarint())}
-				if outcome := d.uvarint(); outcome > 0 {
+				Cut: pdpb.Cut(d.Uvarint()), Upto: d.Uvarint(), UptoTerm: d.Uvarint(), Cum: d.Uvarint(),
+				Count: d.Uvarint(), Base: mvcc.Revision(d.Uvarint()), Fence: pdpb.Fence(d.Uvarint())}
+			for m := d.Len(2); m > 0; m-- {
+				x := pdpb.Decision{Attempt: pdpb.AttemptID(d.Uvarint())}
+				if outcome := d.Uvarint(); outcome > 0 {
 					x.Commit, x.Rev = true, mvcc.Revision(outcome-1)
 				}
 				s.Seals[i].Decisions = append(s.Seals[i].Decisions, x)
@@ -336,21 +336,21 @@ func (d *decoder) head(s *Summary) (effects int) {
 		}
 	}
 	if flags&entPrepares != 0 {
-		n := d.count(3)
+		n := d.Len(3)
 		if n == 0 {
-			d.fail("prepares")
+			d.Fail("prepares")
 		}
 		for range n {
-			s.Facts = append(s.Facts, pdpb.Fact{Attempt: pdpb.AttemptID(d.uvarint()), Writes: d.bool(), Participants: d.regions()})
+			s.Facts = append(s.Facts, pdpb.Fact{Attempt: pdpb.AttemptID(d.Uvarint()), Writes: d.Bool(), Participants: d.regions()})
 		}
 	}
 	if flags&entSplit != 0 {
 		if s.Commands > 0 || len(s.Facts) > 0 {
-			d.fail("split beside others")
+			d.Fail("split beside others")
 		}
-		s.Facts = []pdpb.Fact{{Child: RegionID(d.uvarint()), Key: bytes.Clone(d.bytes()), Auto: flags&entAuto != 0}}
+		s.Facts = []pdpb.Fact{{Child: RegionID(d.Uvarint()), Key: bytes.Clone(d.Bytes()), Auto: flags&entAuto != 0}}
 		if s.Facts[0].Child == 0 || len(s.Facts[0].Key) == 0 {
-			d.fail("split")
+			d.Fail("split")
 		}
 	}
 	return effects
@@ -359,18 +359,18 @@ func (d *decoder) head(s *Summary) (effects int) {
 // DecodeEntry reads a payload made by Encode into e, whose slices it reuses. Keys and values may
 // alias data, which must not change while they are in use.
 func DecodeEntry(data []byte, e *Entry) error {
-	d := decoder{b: data}
+	d := newDecoder(data)
 	var s Summary
 	total := d.head(&s)
 	if s.packed {
 		d.unpack()
 	}
 	// Each command takes a byte at least, and each effect two.
-	if uint(s.Commands) > uint(len(d.b)) || uint(total) > uint(len(d.b)/2) {
-		d.fail("count")
+	if uint(s.Commands) > uint(len(d.Rest())) || uint(total) > uint(len(d.Rest())/2) {
+		d.Fail("count")
 	}
-	if d.err != nil {
-		return d.err
+	if d.Err() != nil {
+		return d.Err()
 	}
 	e.Term, e.Index, e.Fence, e.Seals = s.Term, s.Index, s.Fence, s.Seals
 	if cap(e.Commands) < s.Commands {
@@ -382,17 +382,17 @@ func DecodeEntry(data []byte, e *Entry) error {
 	}
 	free := e.arena[:total]
 	for i := range e.Commands {
-		n := d.count(2)
+		n := d.Len(2)
 		if n > len(free) {
-			d.fail("effects")
+			d.Fail("effects")
 		}
-		if d.err != nil {
-			return d.err
+		if d.Err() != nil {
+			return d.Err()
 		}
 		e.Commands[i].Effects = free[:n:n]
 		for j := range n {
 			if free[j] = d.effect(); free[j].Bulk() {
-				d.fail("bulk effect in a command")
+				d.Fail("bulk effect in a command")
 			}
 		}
 		free = free[n:]
@@ -402,7 +402,7 @@ func DecodeEntry(data []byte, e *Entry) error {
 		}
 	}
 	if len(free) != 0 {
-		d.fail("effects")
+		d.Fail("effects")
 	}
 	e.Prepares, e.Split = nil, nil // what is prepared outlives the entry
 	for i := range s.Facts {
@@ -413,11 +413,11 @@ func DecodeEntry(data []byte, e *Entry) error {
 		}
 		p := d.prepared()
 		if p.Attempt != f.Attempt || (len(p.Effects) > 0) != f.Writes || !slices.Equal(p.Participants, f.Participants) {
-			d.fail("prepare")
+			d.Fail("prepare")
 		}
 		e.Prepares = append(e.Prepares, p)
 	}
-	if err := d.done(); err != nil {
+	if err := d.Done(); err != nil {
 		return err
 	}
 	if e.bulk() != s.Bulk {
@@ -430,11 +430,11 @@ func DecodeEntry(data []byte, e *Entry) error {
 }
 
 func (d *decoder) effect() (f Effect) {
-	flags := d.byte()
-	f.Key = d.bytes()
+	flags := d.Byte()
+	f.Key = d.Bytes()
 	if flags&effDetach != 0 {
-		if f.Detach = d.varint(); f.Detach == 0 {
-			d.fail("detach")
+		if f.Detach = d.Varint(); f.Detach == 0 {
+			d.Fail("detach")
 		}
 		flags &^= effDetach
 	}
@@ -446,22 +446,22 @@ func (d *decoder) effect() (f Effect) {
 			f.Range = d.deleteRange()
 		}
 		if flags != effDelete {
-			d.fail("effect flags")
+			d.Fail("effect flags")
 		}
 		return f
 	}
 	f.CreateKind, f.KeepValue = CreateKind(flags>>effKindBits), bulk
 	if f.CreateKind > CreateResolve {
-		d.fail("create kind")
+		d.Fail("create kind")
 	}
 	if flags&effLease != 0 {
-		f.Lease = d.varint()
+		f.Lease = d.Varint()
 	}
-	f.Version = int64(d.uvarint())
+	f.Version = int64(d.Uvarint())
 	if f.CreateKind == CreateKnown {
-		f.Create = mvcc.Revision(d.uvarint())
+		f.Create = mvcc.Revision(d.Uvarint())
 	}
-	f.Value = d.bytes()
+	f.Value = d.Bytes()
 	return f
 }
 

@@ -79,13 +79,13 @@ func (l *LeaseRecord) Append(b []byte) []byte {
 
 // DecodeLeaseRecord reads what Append wrote; spans alias data.
 func DecodeLeaseRecord(data []byte) (*LeaseRecord, error) {
-	d := decoder{b: data}
-	d.version(leaseV2, "lease record")
-	l := &LeaseRecord{Grant: d.uvarint(), TTL: d.varint(), Remaining: d.varint()}
-	for n := d.count(2); n > 0; n-- {
+	d := newDecoder(data)
+	d.Version(leaseV2)
+	l := &LeaseRecord{Grant: d.Uvarint(), TTL: d.Varint(), Remaining: d.Varint()}
+	for n := d.Len(2); n > 0; n-- {
 		l.Spans = append(l.Spans, d.span())
 	}
-	return l, d.done()
+	return l, d.Done()
 }
 
 // String prints the record in one line.
@@ -134,16 +134,16 @@ func appendRecords(b []byte, list []RecordEffect) []byte {
 }
 
 func (d *decoder) records() []RecordEffect {
-	n := d.count(4)
+	n := d.Len(4)
 	if n == 0 {
 		return nil
 	}
 	list := make([]RecordEffect, n)
 	for i := range list {
-		list[i].Key = mvcc.RecordKey{Kind: mvcc.RecordKind(d.byte()), At: d.bytes(), ID: d.varint()}
-		list[i].Value = d.bytes()
+		list[i].Key = mvcc.RecordKey{Kind: mvcc.RecordKind(d.Byte()), At: d.Bytes(), ID: d.Varint()}
+		list[i].Value = d.Bytes()
 		if k := list[i].Key.Kind; k != mvcc.RecordLease && k != mvcc.RecordRegistered {
-			d.fail("record kind")
+			d.Fail("record kind")
 		}
 	}
 	return list
@@ -239,16 +239,16 @@ func appendLeaseCommand(b []byte, c *LeaseCommand) []byte {
 }
 
 func (d *decoder) leaseCommand() *LeaseCommand {
-	c := &LeaseCommand{Op: LeaseOp(d.byte()), ID: d.varint(), TTL: d.varint(), Remaining: d.varint(), Grant: d.uvarint(), Span: d.span(), Term: d.uvarint()}
-	for n := d.count(3); n > 0; n-- {
-		c.More = append(c.More, LeaseLeft{ID: d.varint(), Grant: d.uvarint(), Remaining: d.varint()})
+	c := &LeaseCommand{Op: LeaseOp(d.Byte()), ID: d.Varint(), TTL: d.Varint(), Remaining: d.Varint(), Grant: d.Uvarint(), Span: d.span(), Term: d.Uvarint()}
+	for n := d.Len(3); n > 0; n-- {
+		c.More = append(c.More, LeaseLeft{ID: d.Varint(), Grant: d.Uvarint(), Remaining: d.Varint()})
 	}
-	c.Only = d.bool()
-	for n := d.count(1); n > 0; n-- {
-		c.Keys = append(c.Keys, d.bytes())
+	c.Only = d.Bool()
+	for n := d.Len(1); n > 0; n-- {
+		c.Keys = append(c.Keys, d.Bytes())
 	}
 	if c.Op < LeaseGrant || c.Op > LeaseAttach {
-		d.fail("lease command")
+		d.Fail("lease command")
 	}
 	return c
 }
@@ -264,8 +264,8 @@ func appendTokens(b []byte, tokens []LeaseToken) []byte {
 }
 
 func (d *decoder) tokens() (tokens []LeaseToken) {
-	for n := d.count(3); n > 0; n-- {
-		tokens = append(tokens, LeaseToken{Lease: d.varint(), Grant: LockID{Term: d.uvarint(), Seq: d.uvarint()}})
+	for n := d.Len(3); n > 0; n-- {
+		tokens = append(tokens, LeaseToken{Lease: d.Varint(), Grant: LockID{Term: d.Uvarint(), Seq: d.Uvarint()}})
 	}
 	return tokens
 }

@@ -40,22 +40,22 @@ func pack(b []byte, head int) []byte {
 // unpack replaces what is left to read by what it was before pack. It is new memory, which keys and values may
 // alias for as long as they like.
 func (d *decoder) unpack() {
-	if d.unpackedLen(); d.err != nil {
+	if d.unpackedLen(); d.Err() != nil {
 		return
 	}
-	body, err := s2.Decode(nil, d.b)
+	body, err := s2.Decode(nil, d.Rest())
 	if err != nil {
-		d.fail("compressed body")
+		d.Fail("compressed body")
 		return
 	}
-	d.b = body
+	*d = newDecoder(body)
 }
 
 // unpackedLen is the length of what unpack makes, without making it.
 func (d *decoder) unpackedLen() int {
-	n, err := s2.DecodedLen(d.b)
+	n, err := s2.DecodedLen(d.Rest())
 	if err != nil || n > packMax {
-		d.fail("compressed length")
+		d.Fail("compressed length")
 		return 0
 	}
 	return n

@@ -88,32 +88,32 @@ func (p *Position) Append(b []byte) []byte {
 // DecodePosition reads what Append wrote. The result does not alias data.
 func DecodePosition(data []byte) (Position, error) {
 	var p Position
-	d := decoder{b: append([]byte(nil), data...)}
-	first := d.byte()
+	d := newDecoder(append([]byte(nil), data...))
+	first := d.Byte()
 	version := first &^ positionSweeping
-	if d.err == nil && version != positionV3 && version != positionV4 {
-		d.fail(fmt.Sprintf("position version %d", version))
+	if d.Err() == nil && version != positionV3 && version != positionV4 {
+		d.Fail("position version %d", version)
 	}
 	for _, v := range [...]*uint64{&p.Index, &p.Term, &p.Item, &p.Upto, &p.UptoTerm, (*uint64)(&p.Cut)} {
-		*v = d.uvarint()
+		*v = d.Uvarint()
 	}
-	p.Revision = mvcc.Revision(d.uvarint())
+	p.Revision = mvcc.Revision(d.Uvarint())
 	for _, v := range [...]*uint64{&p.Cum, (*uint64)(&p.Fence), &p.Sealed, &p.ConfIndex} {
-		*v = d.uvarint()
+		*v = d.Uvarint()
 	}
-	p.ConfState = d.bytes()
-	p.Floor = mvcc.Revision(d.varint())
+	p.ConfState = d.Bytes()
+	p.Floor = mvcc.Revision(d.Varint())
 	p.Descriptor = d.descriptor()
 	if version == positionV4 {
-		p.Descriptor.Origin = pdpb.Origin{Region: RegionID(d.uvarint()), Index: d.uvarint()}
+		p.Descriptor.Origin = pdpb.Origin{Region: RegionID(d.Uvarint()), Index: d.Uvarint()}
 	}
-	for n := d.count(3); n > 0; n-- {
+	for n := d.Len(3); n > 0; n-- {
 		p.Prepared = append(p.Prepared, d.prepared())
 	}
-	if p.Meta = d.bytes(); first&positionSweeping != 0 {
+	if p.Meta = d.Bytes(); first&positionSweeping != 0 {
 		p.Sweep = d.sweepCursor()
 	}
-	return p, d.done()
+	return p, d.Done()
 }
 
 // String prints the position in one stable line.

@@ -72,10 +72,10 @@ func AppendWriteRequest(b []byte, r *WriteRequest) ([]byte, error) {
 
 // DecodeWriteRequest reads what AppendWriteRequest wrote. The result does not alias data.
 func DecodeWriteRequest(data []byte) (*WriteRequest, error) {
-	d := decoder{b: data}
-	d.version(writeV3, "write request")
-	r := &WriteRequest{Region: RegionID(d.uvarint()), Epoch: d.uvarint(), Cut: pdpb.Cut(d.uvarint()), Fence: pdpb.Fence(d.uvarint()) - 1}
-	switch d.byte() {
+	d := newDecoder(data)
+	d.Version(writeV3)
+	r := &WriteRequest{Region: RegionID(d.Uvarint()), Epoch: d.Uvarint(), Cut: pdpb.Cut(d.Uvarint()), Fence: pdpb.Fence(d.Uvarint()) - 1}
+	switch d.Byte() {
 	case writeTxn:
 	case writeIfWrites:
 		r.IfWrites = true
@@ -85,22 +85,22 @@ func DecodeWriteRequest(data []byte) (*WriteRequest, error) {
 		r.Lease = d.leaseCommand()
 		r.Tokens = d.tokens()
 		r.Lease.Span.Start, r.Lease.Span.End = bytes.Clone(r.Lease.Span.Start), bytes.Clone(r.Lease.Span.End)
-		return r, d.done()
+		return r, d.Done()
 	case writePut:
 		w := NewPut(&pb.PutRequest{})
 		w.Region, w.Epoch, w.Cut, w.Fence = r.Region, r.Epoch, r.Cut, r.Fence
-		if err := proto.Unmarshal(d.b, lonePut(w.Txn)); err != nil {
+		if err := proto.Unmarshal(d.Rest(), lonePut(w.Txn)); err != nil {
 			return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 		}
-		return w, d.err
+		return w, d.Err()
 	default:
-		d.fail("write")
+		d.Fail("write")
 	}
-	if d.err != nil {
-		return nil, d.err
+	if d.Err() != nil {
+		return nil, d.Err()
 	}
 	r.Txn = &pb.TxnRequest{}
-	if err := proto.Unmarshal(d.b, r.Txn); err != nil {
+	if err := proto.Unmarshal(d.Rest(), r.Txn); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	return r, nil
@@ -128,23 +128,23 @@ const (
 // DecodeWriteResponse reads what AppendWriteResponse wrote; an error of the region comes back as
 // *Error, damage as ErrCorrupt.
 func DecodeWriteResponse(data []byte) (*pb.TxnResponse, error) {
-	d := decoder{b: data}
-	d.version(rpcV1, "write response")
-	switch d.byte() {
+	d := newDecoder(data)
+	d.Version(rpcV1)
+	switch d.Byte() {
 	case respTxn:
 	case respFailed:
 		return nil, d.error()
 	case respPut:
-		resp := donePut(int64(d.uvarint()))
-		return resp, d.done()
+		resp := donePut(int64(d.Uvarint()))
+		return resp, d.Done()
 	default:
-		d.fail("write response")
+		d.Fail("write response")
 	}
-	if d.err != nil {
-		return nil, d.err
+	if d.Err() != nil {
+		return nil, d.Err()
 	}
 	resp := &pb.TxnResponse{}
-	if err := proto.Unmarshal(d.b, resp); err != nil {
+	if err := proto.Unmarshal(d.Rest(), resp); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrCorrupt, err)
 	}
 	return resp, nil
@@ -168,22 +168,22 @@ func appendError(b []byte, err error) []byte {
 
 // error reads an Error, or says what is wrong with its bytes.
 func (d *decoder) error() error {
-	e := &Error{Code: Code(d.byte()), Leader: raftid.StoreID(d.uvarint())}
+	e := &Error{Code: Code(d.Byte()), Leader: raftid.StoreID(d.Uvarint())}
 	if e.Code == 0 || int(e.Code) >= len(codeNames) {
-		d.fail("error code")
+		d.Fail("error code")
 	}
 	if e.Code == LeaseNotRegistered {
 		if tokens := d.tokens(); len(tokens) == 1 {
 			e.Token = tokens[0]
 		} else {
-			d.fail("lease token")
+			d.Fail("lease token")
 		}
 	}
-	if d.bool() {
+	if d.Bool() {
 		x := d.descriptor()
 		e.Descriptor = &x
 	}
-	if err := d.done(); err != nil {
+	if err := d.Done(); err != nil {
 		return err
 	}
 	return e
@@ -256,38 +256,38 @@ func AppendReadRequest(b []byte, r *ReadRequest) []byte {
 
 // DecodeReadRequest reads what AppendReadRequest wrote; its span and keys alias data.
 func DecodeReadRequest(data []byte) (*ReadRequest, error) {
-	d := decoder{b: data}
-	d.version(readV2, "read request")
-	flags := d.uvarint()
+	d := newDecoder(data)
+	d.Version(readV2)
+	flags := d.Uvarint()
 	r := &ReadRequest{
 		KeysOnly: flags&readKeysOnly != 0, CountOnly: flags&readCountOnly != 0, WantCount: flags&readWantCount != 0,
-		Region: RegionID(d.uvarint()), Epoch: d.uvarint(), Cut: pdpb.Cut(d.uvarint()), Rev: mvcc.Revision(d.varint()),
-		Span: d.span(), Limit: d.varint(), MaxBytes: d.varint(),
+		Region: RegionID(d.Uvarint()), Epoch: d.Uvarint(), Cut: pdpb.Cut(d.Uvarint()), Rev: mvcc.Revision(d.Varint()),
+		Span: d.span(), Limit: d.Varint(), MaxBytes: d.Varint(),
 	}
 	if flags&readFilters != 0 {
 		for _, v := range [...]*mvcc.Revision{&r.MinMod, &r.MaxMod, &r.MinCreate, &r.MaxCreate} {
-			*v = mvcc.Revision(d.varint())
+			*v = mvcc.Revision(d.Varint())
 		}
 	}
 	if flags&readKeys != 0 {
-		r.Keys = make([][]byte, d.count(1))
+		r.Keys = make([][]byte, d.Len(1))
 		for i := range r.Keys {
-			r.Keys[i] = d.bytes()
+			r.Keys[i] = d.Bytes()
 		}
 	}
 	r.Leases, r.NoValues = flags&readLeases != 0, flags&readNoValues != 0
 	if flags&readAttached != 0 {
-		if r.Lease = d.varint(); r.Lease == 0 {
-			d.fail("lease")
+		if r.Lease = d.Varint(); r.Lease == 0 {
+			d.Fail("lease")
 		}
 	}
 	if flags&readOf != 0 {
-		r.Of = make([]int64, d.count(1))
+		r.Of = make([]int64, d.Len(1))
 		for i := range r.Of {
-			r.Of[i] = d.varint()
+			r.Of[i] = d.Varint()
 		}
 	}
-	if err := d.done(); err != nil {
+	if err := d.Done(); err != nil {
 		return nil, err
 	}
 	return r, nil
@@ -343,35 +343,35 @@ func appendKVs(b []byte, kvs []*mvccpb.KeyValue) []byte {
 // DecodeReadResponse reads what AppendReadResponse wrote; keys and values alias data. An error
 // of the region comes back as *Error, damage as ErrCorrupt.
 func DecodeReadResponse(data []byte) (*ReadResponse, error) {
-	d := decoder{b: data}
-	d.version(rpcV1, "read response")
-	if failed := d.bool(); d.err != nil {
-		return nil, d.err
+	d := newDecoder(data)
+	d.Version(rpcV1)
+	if failed := d.Bool(); d.Err() != nil {
+		return nil, d.Err()
 	} else if failed {
 		return nil, d.error()
 	}
-	flags := d.byte()
+	flags := d.Byte()
 	r := &ReadResponse{
 		More: flags&respMore != 0, LimitHit: flags&respLimitHit != 0,
-		Rev: mvcc.Revision(d.uvarint()), Now: mvcc.Revision(d.uvarint()), Count: int64(d.uvarint()), Resume: d.bytes(), KVs: d.kvs(),
+		Rev: mvcc.Revision(d.Uvarint()), Now: mvcc.Revision(d.Uvarint()), Count: int64(d.Uvarint()), Resume: d.Bytes(), KVs: d.kvs(),
 	}
-	if err := d.done(); err != nil {
+	if err := d.Done(); err != nil {
 		return nil, err
 	}
 	return r, nil
 }
 
 func (d *decoder) kvs() []*mvccpb.KeyValue {
-	n := d.count(6)
+	n := d.Len(6)
 	if n == 0 {
 		return nil
 	}
 	block, kvs := make([]mvccpb.KeyValue, n), make([]*mvccpb.KeyValue, n)
 	for i := range block {
 		kv := &block[i]
-		kv.Key, kv.Value = d.bytes(), d.bytes()
-		kv.CreateRevision, kv.ModRevision, kv.Version = int64(d.uvarint()), int64(d.uvarint()), int64(d.uvarint())
-		kv.Lease = d.varint()
+		kv.Key, kv.Value = d.Bytes(), d.Bytes()
+		kv.CreateRevision, kv.ModRevision, kv.Version = int64(d.Uvarint()), int64(d.Uvarint()), int64(d.Uvarint())
+		kv.Lease = d.Varint()
 		kvs[i] = kv
 	}
 	return kvs

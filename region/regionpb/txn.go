@@ -85,40 +85,40 @@ func appendEffects(b []byte, effects []Effect, subs []int64) []byte {
 }
 
 func (d *decoder) locks() []LockSpan {
-	n := d.count(2)
+	n := d.Len(2)
 	if n == 0 {
 		return nil
 	}
 	locks := make([]LockSpan, n)
 	for i := range locks {
-		flags := d.byte()
+		flags := d.Byte()
 		locks[i].Exclusive = flags&lockExclusive != 0
 		switch flags &^ lockExclusive {
 		case 0:
 			locks[i].Span = d.span()
 		case lockLease:
-			if locks[i].Lease = d.varint(); locks[i].Lease == 0 {
-				d.fail("lock of no lease")
+			if locks[i].Lease = d.Varint(); locks[i].Lease == 0 {
+				d.Fail("lock of no lease")
 			}
 		default:
-			d.fail("lock")
+			d.Fail("lock")
 		}
 	}
 	return locks
 }
 
 func (d *decoder) subEffects() (effects []Effect, subs []int64) {
-	n := d.count(3)
+	n := d.Len(3)
 	if n == 0 {
 		return nil, nil
 	}
 	effects, subs = make([]Effect, n), make([]int64, n)
 	for i := range effects {
-		subs[i] = int64(d.uvarint())
+		subs[i] = int64(d.Uvarint())
 		effects[i] = d.effect()
 		if effects[i].CreateKind == CreateResolve && !effects[i].Delete {
 			// A locked key has no pending version whose number would have to be found (T1).
-			d.fail("create kind of a prepared effect")
+			d.Fail("create kind of a prepared effect")
 		}
 	}
 	return effects, subs
@@ -126,14 +126,14 @@ func (d *decoder) subEffects() (effects []Effect, subs []int64) {
 
 // prepared reads what Prepared.append wrote; keys and values alias the input, slices do not.
 func (d *decoder) prepared() (p Prepared) {
-	before := d.b
-	p.Attempt = pdpb.AttemptID(d.uvarint())
+	before := d.Rest()
+	p.Attempt = pdpb.AttemptID(d.Uvarint())
 	p.Participants = d.regions()
 	p.Locks = d.locks()
 	p.Effects, p.Subs = d.subEffects()
 	p.Records = d.records()
-	if d.err == nil {
-		n := len(before) - len(d.b)
+	if d.Err() == nil {
+		n := len(before) - len(d.Rest())
 		p.enc = before[:n:n]
 	}
 	return p
@@ -250,11 +250,11 @@ func AppendLockRequest(b []byte, r *LockRequest) []byte {
 
 // DecodeLockRequest reads what AppendLockRequest wrote. The result aliases data.
 func DecodeLockRequest(data []byte) (*LockRequest, error) {
-	d := decoder{b: data}
-	d.version(lockV4, "lock request")
-	r := &LockRequest{Region: RegionID(d.uvarint()), Epoch: d.uvarint(), Attempt: pdpb.AttemptID(d.uvarint()),
-		Age: pdpb.AttemptID(d.uvarint()), Term: d.uvarint(), Now: d.bool(), Heads: d.bool(), Fence: pdpb.Fence(d.uvarint()) - 1, Locks: d.locks()}
-	return r, d.done()
+	d := newDecoder(data)
+	d.Version(lockV4)
+	r := &LockRequest{Region: RegionID(d.Uvarint()), Epoch: d.Uvarint(), Attempt: pdpb.AttemptID(d.Uvarint()),
+		Age: pdpb.AttemptID(d.Uvarint()), Term: d.Uvarint(), Now: d.Bool(), Heads: d.Bool(), Fence: pdpb.Fence(d.Uvarint()) - 1, Locks: d.locks()}
+	return r, d.Done()
 }
 
 // AppendLockResponse appends the answer to a lock request: g, or err when it is not nil.
@@ -287,27 +287,27 @@ const lockV4 = 4
 // DecodeLockResponse reads what AppendLockResponse wrote; an error of the region comes back as
 // *Error, damage as ErrCorrupt. The result aliases data.
 func DecodeLockResponse(data []byte) (g LockGrant, err error) {
-	d := decoder{b: data}
-	d.version(lockV4, "lock response")
-	if failed := d.bool(); d.err == nil && failed {
+	d := newDecoder(data)
+	d.Version(lockV4)
+	if failed := d.Bool(); d.Err() == nil && failed {
 		return g, d.error()
 	}
-	g = LockGrant{ID: LockID{Term: d.uvarint(), Seq: d.uvarint()}, Heads: d.kvs(), Whole: d.bool()}
+	g = LockGrant{ID: LockID{Term: d.Uvarint(), Seq: d.Uvarint()}, Heads: d.kvs(), Whole: d.Bool()}
 	if !g.Whole {
-		return g, d.done()
+		return g, d.Done()
 	}
-	for n := d.count(2); n > 0; n-- {
-		id := d.varint()
-		rec, err := DecodeLeaseRecord(d.bytes())
+	for n := d.Len(2); n > 0; n-- {
+		id := d.Varint()
+		rec, err := DecodeLeaseRecord(d.Bytes())
 		if err != nil {
-			d.fail("record of a lease")
+			d.Fail("record of a lease")
 		}
 		g.Records = append(g.Records, Lease{ID: id, Record: rec})
 	}
-	for n := d.count(2); n > 0; n-- {
-		g.Attached = append(g.Attached, Attachment{Lease: d.varint(), Key: d.bytes()})
+	for n := d.Len(2); n > 0; n-- {
+		g.Attached = append(g.Attached, Attachment{Lease: d.Varint(), Key: d.Bytes()})
 	}
-	return g, d.done()
+	return g, d.Done()
 }
 
 // prepareRenamed is the version of a prepare request that begins with LockedAs.
@@ -330,19 +330,19 @@ func AppendPrepareRequest(b []byte, r *PrepareRequest) []byte {
 
 // DecodePrepareRequest reads what AppendPrepareRequest wrote. The result aliases data.
 func DecodePrepareRequest(data []byte) (*PrepareRequest, error) {
-	d := decoder{b: data}
+	d := newDecoder(data)
 	r := &PrepareRequest{}
-	if version := d.byte(); version == prepareRenamed {
-		r.LockedAs = pdpb.AttemptID(d.uvarint())
+	if version := d.Byte(); version == prepareRenamed {
+		r.LockedAs = pdpb.AttemptID(d.Uvarint())
 	} else if version != rpcV1 {
-		d.fail(fmt.Sprintf("prepare request version %d", version))
+		d.Fail("prepare request version %d", version)
 	}
-	r.Region, r.Attempt = RegionID(d.uvarint()), pdpb.AttemptID(d.uvarint())
-	r.Lock = LockID{Term: d.uvarint(), Seq: d.uvarint()}
+	r.Region, r.Attempt = RegionID(d.Uvarint()), pdpb.AttemptID(d.Uvarint())
+	r.Lock = LockID{Term: d.Uvarint(), Seq: d.Uvarint()}
 	r.Participants = d.regions()
 	r.Effects, r.Subs = d.subEffects()
 	r.Records = d.records()
-	return r, d.done()
+	return r, d.Done()
 }
 
 // AppendPrepareResponse appends the answer to a prepare: the revision of the commit, or err. An
@@ -357,13 +357,13 @@ func AppendPrepareResponse(b []byte, rev mvcc.Revision, err error) []byte {
 
 // DecodePrepareResponse reads what AppendPrepareResponse wrote.
 func DecodePrepareResponse(data []byte) (mvcc.Revision, error) {
-	d := decoder{b: data}
-	d.version(rpcV1, "prepare response")
-	if failed := d.bool(); d.err == nil && failed {
+	d := newDecoder(data)
+	d.Version(rpcV1)
+	if failed := d.Bool(); d.Err() == nil && failed {
 		return 0, d.error()
 	}
-	rev := mvcc.Revision(d.uvarint())
-	return rev, d.done()
+	rev := mvcc.Revision(d.Uvarint())
+	return rev, d.Done()
 }
 
 // AppendReleaseRequest appends the encoding of r to b. Its answer is empty.
@@ -374,10 +374,10 @@ func AppendReleaseRequest(b []byte, r *ReleaseRequest) []byte {
 
 // DecodeReleaseRequest reads what AppendReleaseRequest wrote.
 func DecodeReleaseRequest(data []byte) (*ReleaseRequest, error) {
-	d := decoder{b: data}
-	d.version(rpcV1, "release request")
-	r := &ReleaseRequest{Region: RegionID(d.uvarint()), Attempt: pdpb.AttemptID(d.uvarint())}
-	return r, d.done()
+	d := newDecoder(data)
+	d.Version(rpcV1)
+	r := &ReleaseRequest{Region: RegionID(d.Uvarint()), Attempt: pdpb.AttemptID(d.Uvarint())}
+	return r, d.Done()
 }
 
 func appendRegions(b []byte, list []RegionID) []byte {
@@ -389,16 +389,16 @@ func appendRegions(b []byte, list []RegionID) []byte {
 }
 
 func (d *decoder) regions() []RegionID {
-	n := d.count(1)
+	n := d.Len(1)
 	if n == 0 {
 		return nil
 	}
 	list := make([]RegionID, n)
 	for i := range list {
-		list[i] = RegionID(d.uvarint())
+		list[i] = RegionID(d.Uvarint())
 	}
 	if !slices.IsSorted(list) {
-		d.fail("regions out of order")
+		d.Fail("regions out of order")
 	}
 	return list
 }

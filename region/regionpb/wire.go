@@ -32,97 +32,21 @@ func appendBytes(b, v []byte) []byte {
 }
 
 // zig maps small negative numbers to small unsigned ones; leases and floors may be negative.
-func zig(v int64) uint64   { return uint64(v<<1) ^ uint64(v>>63) }
-func unzig(v uint64) int64 { return int64(v>>1) ^ -int64(v&1) }
+func zig(v int64) uint64 { return uint64(v<<1) ^ uint64(v>>63) }
 
-// decoder reads one encoding; after the first error every read returns zero and err stays.
-type decoder struct {
-	b   []byte
-	err error
-}
+// decoder adds this package's types and ErrCorrupt to pdpb.Dec.
+type decoder struct{ pdpb.Dec }
 
-func (d *decoder) fail(what string) {
-	if d.err == nil {
-		d.err = corrupt(what)
-	}
-	d.b = nil
-}
+func newDecoder(b []byte) decoder { return decoder{*pdpb.NewDec(b)} }
 
-func (d *decoder) byte() byte {
-	if len(d.b) == 0 {
-		d.fail("short")
-		return 0
-	}
-	v := d.b[0]
-	d.b = d.b[1:]
-	return v
-}
+func (d *decoder) Err() error  { return wrapCorrupt(d.Dec.Err()) }
+func (d *decoder) Done() error { return wrapCorrupt(d.Dec.Done()) }
 
-func (d *decoder) uvarint() uint64 {
-	if len(d.b) > 0 && d.b[0] < 0x80 {
-		v := uint64(d.b[0])
-		d.b = d.b[1:]
-		return v
-	}
-	v, n := binary.Uvarint(d.b)
-	if n <= 0 {
-		d.fail("varint")
-		return 0
-	}
-	d.b = d.b[n:]
-	return v
-}
-
-func (d *decoder) varint() int64 { return unzig(d.uvarint()) }
-
-// bytes returns the next byte string, capped so that an append by the caller cannot reach what
-// follows; nil when empty.
-func (d *decoder) bytes() []byte {
-	n := d.uvarint()
-	if n == 0 {
+func wrapCorrupt(err error) error {
+	if err == nil {
 		return nil
 	}
-	if n > uint64(len(d.b)) {
-		d.fail("length")
-		return nil
-	}
-	v := d.b[:n:n]
-	d.b = d.b[n:]
-	return v
-}
-
-// count reads a number of elements of which each takes at least unit bytes.
-func (d *decoder) count(unit int) int {
-	n := d.uvarint()
-	if n > uint64(len(d.b)/unit) {
-		d.fail("count")
-		return 0
-	}
-	return int(n)
-}
-
-func (d *decoder) bool() bool {
-	switch d.byte() {
-	case 0:
-		return false
-	case 1:
-		return true
-	}
-	d.fail("bool")
-	return false
-}
-
-func (d *decoder) version(want byte, what string) {
-	if v := d.byte(); d.err == nil && v != want {
-		d.fail(fmt.Sprintf("%s version %d", what, v))
-	}
-}
-
-func (d *decoder) done() error {
-	if d.err == nil && len(d.b) != 0 {
-		d.fail("trailing bytes")
-	}
-	return d.err
+	return fmt.Errorf("%w: %w", ErrCorrupt, err)
 }
 
 func appendBool(b []byte, v bool) []byte {
@@ -142,9 +66,9 @@ func appendSpan(b []byte, s mvcc.Span) []byte {
 }
 
 func (d *decoder) span() mvcc.Span {
-	s := mvcc.Span{Start: d.bytes()}
-	if d.bool() {
-		if s.End = d.bytes(); s.End == nil {
+	s := mvcc.Span{Start: d.Bytes()}
+	if d.Bool() {
+		if s.End = d.Bytes(); s.End == nil {
 			s.End = []byte{}
 		}
 	}
@@ -187,21 +111,21 @@ func appendDescriptor(b []byte, x *pdpb.Descriptor) []byte {
 }
 
 func (d *decoder) descriptor() pdpb.Descriptor {
-	x := pdpb.Descriptor{ID: RegionID(d.uvarint()), Span: d.span(), Epoch: d.uvarint()}
-	incarnation := d.uvarint()
+	x := pdpb.Descriptor{ID: RegionID(d.Uvarint()), Span: d.span(), Epoch: d.Uvarint()}
+	incarnation := d.Uvarint()
 	x.Incarnation, x.AutoSplit = uint32(incarnation), incarnation&descriptorAutoSplit != 0
-	n := d.count(2)
+	n := d.Len(2)
 	for range n {
-		x.Peers = append(x.Peers, pdpb.Peer{Replica: raftid.ReplicaID(d.uvarint()), Store: raftid.StoreID(d.uvarint())})
+		x.Peers = append(x.Peers, pdpb.Peer{Replica: raftid.ReplicaID(d.Uvarint()), Store: raftid.StoreID(d.Uvarint())})
 	}
-	x.StartIndex, x.StartTerm = d.uvarint(), d.uvarint()
+	x.StartIndex, x.StartTerm = d.Uvarint(), d.Uvarint()
 	if incarnation&descriptorHasRoles != 0 {
 		for i := range x.Peers {
-			if x.Peers[i].Role = pdpb.Role(d.byte()); x.Peers[i].Role > pdpb.Demoting {
-				d.fail("peer role")
+			if x.Peers[i].Role = pdpb.Role(d.Byte()); x.Peers[i].Role > pdpb.Demoting {
+				d.Fail("peer role")
 			}
 		}
-		x.NextReplica = raftid.ReplicaID(d.uvarint())
+		x.NextReplica = raftid.ReplicaID(d.Uvarint())
 	}
 	return x
 }
