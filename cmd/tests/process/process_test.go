@@ -129,6 +129,7 @@ func etcdctl(t *testing.T, n *proc.Node, args ...string) string {
 		t.Fatal(err)
 	}
 	cmd := exec.CommandContext(within(t, waitMax), bin, append([]string{"--endpoints=" + n.Endpoint(), "--dial-timeout=1m", "--command-timeout=1m"}, args...)...)
+	cmd.Env = []string{} // etcdctl warns about ETCDCTL_BIN
 	out, err := cmd.CombinedOutput()
 	if err != nil {
 		t.Fatalf("etcdctl %s: %v: %s", strings.Join(args, " "), err, out)
