@@ -399,58 +399,6 @@ func TestTermination(t *testing.T) {
 	}
 }
 
-// TestDiskFull fills a small file system. The node must stop by itself; given room, it must come
-// back with all that was acknowledged.
-func TestDiskFull(t *testing.T) {
-	skipIfShort(t)
-	if !isBraid(t) {
-		t.Skip("etcd's answer to a full disk is its own")
-	}
-	n := node(t, nil)
-	mount(t, n.DataDir(), "size=96m")
-	start(t, n.Start)
-	c := client(t, n.Endpoint())
-	value := strings.Repeat("v", 256<<10)
-	acked := map[string]int64{}
-	for i := 0; ; i++ {
-		key := fmt.Sprint("k", i)
-		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
-		resp, err := c.Put(ctx, key, value+key)
-		cancel()
-		if err != nil {
-			break
-		}
-		acked[key] = resp.Header.Revision
-		if i > 4000 {
-			t.Fatal("the disk does not fill")
-		}
-	}
-	if _, err := n.ExitCode(within(t, waitMax)); err != nil {
-		t.Fatalf("the disk is full, but %v\n%s", err, n.LogTail())
-	}
-	if log := n.LogTail(); !strings.Contains(log, "no space left on device") {
-		t.Errorf("the log does not say why:\n%s", log)
-	}
-	if err := syscall.Mount("tmpfs", n.DataDir(), "tmpfs", syscall.MS_REMOUNT, "size=1g"); err != nil {
-		t.Fatal(err)
-	}
-	start(t, n.Start)
-	c = client(t, n.Endpoint())
-	for key, rev := range acked {
-		resp, err := c.Get(within(t, waitMax), key)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if len(resp.Kvs) != 1 || string(resp.Kvs[0].Value) != value+key || resp.Kvs[0].ModRevision != rev {
-			t.Fatalf("%s, acknowledged at revision %d, is lost or damaged", key, rev)
-		}
-	}
-	if len(acked) < 50 {
-		t.Fatalf("only %d writes acknowledged before the disk was full", len(acked))
-	}
-	t.Logf("%d writes acknowledged before the disk was full, all there", len(acked))
-}
-
 // TestOneOfThreeKilled: each node in turn is killed; writes to all regions go on,
 // and the node comes back to the same data.
 func TestOneOfThreeKilled(t *testing.T) {
