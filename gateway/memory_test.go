@@ -243,7 +243,7 @@ func (f *tightFixture) watchPast(key, end string, enough int) (events int, compa
 	stream, err := pb.NewWatchClient(f.conn).Watch(ctx)
 	if err == nil {
 		err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
-			Key: []byte(key), RangeEnd: []byte(end), StartRevision: 2, PrevKv: true, Fragment: true,
+			Key: []byte(key), RangeEnd: []byte(end), StartRevision: 2, PrevKv: true,
 		}}})
 	}
 	for err == nil && events < enough && compacted == 0 {
