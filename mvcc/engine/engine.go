@@ -55,6 +55,11 @@ type Options struct {
 	OnFatal func(error)
 	// ReturnFailures replaces OnFatal in offline tools: Commit, Flush and Close return the error.
 	ReturnFailures bool
+	// OnCorrupt is called once, before OnFatal, when a read or background work finds damage. It must not use the engine.
+	OnCorrupt func(error)
+	// TolerateCorruption opens a damaged store for what is still readable. Damage then fails only the reads that meet
+	// it, and automatic LSM compaction is off.
+	TolerateCorruption bool
 	// Space rations the disk. Without it a full disk is fatal.
 	Space Space
 }
@@ -133,9 +138,10 @@ type Engine struct {
 	flushes  flushes
 	notify   notifier
 
-	fatalOnce sync.Once
-	fatal     chan struct{} // closed after the first fatal error
-	fatalErr  error         // set before that
+	corruptOnce sync.Once
+	fatalOnce   sync.Once
+	fatal       chan struct{} // closed after the first fatal error
+	fatalErr    error         // set before that
 
 	installs installs // keeps GC away from spans that are being replaced
 	garbage  garbage
@@ -175,6 +181,9 @@ func Open(o Options) (*Engine, error) {
 	}
 	e.db = db
 	e.reader = reader{src: dbSource{db}}
+	if o.OnCorrupt != nil {
+		e.onCorrupt = e.corrupt
+	}
 	if err := e.load(); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
@@ -242,9 +251,6 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 					e.fail(fmt.Errorf("engine: background work: %w", err))
 				}
 			},
-			DataCorruption: func(i pebble.DataCorruptionInfo) {
-				e.fail(fmt.Errorf("engine: damaged file %s: %w", i.Path, i.Details))
-			},
 			FlushEnd:           e.onFlushEnd,
 			BlobFileRewriteEnd: e.onBlobRewrite,
 			CompactionEnd:      func(pebble.CompactionInfo) { e.notify.kick() },
@@ -258,6 +264,7 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 		po.Levels[i].BlockSize = blockBytes
 		po.Levels[i].FilterPolicy = bloom.FilterPolicy(filterBitsPerKey)
 	}
+	e.detectCorruption(po)
 	po.EnsureDefaults()
 	return po
 }

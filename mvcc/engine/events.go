@@ -40,12 +40,12 @@ func (r reader) walkIndex(ctx context.Context, x *indexRange, span mvcc.Span,
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, index.Close()) }()
+	defer func() { err = r.finish(index, err) }()
 	versions, err := index.Clone(pebble.CloneOptions{IterOptions: new(pebble.IterOptions)})
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, versions.Close()) }()
+	defer func() { err = r.finish(versions, err) }()
 	n := 0
 	for ok := index.First(); ok; ok = index.Next() {
 		if n == x.recordsMax {

@@ -142,7 +142,7 @@ func (c *gcChunk) collect(walk gcWalk, cursor []byte) (next []byte, err error) {
 		return nil, errors.Join(err, it.Close())
 	}
 	next, err = walk(it, versions, cursor)
-	if err = errors.Join(err, versions.Close(), it.Close()); err != nil {
+	if err = c.e.finish(it, c.e.finish(versions, err)); err != nil {
 		return nil, err
 	}
 	c.e.installs.mu.Lock()

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"errors"
 	"fmt"
 	"sync/atomic"
 
@@ -10,12 +9,12 @@ import (
 
 // Positions returns the visible position of every group. After Open it tells which replicas the
 // store holds.
-func (e *Engine) Positions() (map[uint64][]byte, error) { return positions(e.src, false) }
+func (e *Engine) Positions() (map[uint64][]byte, error) { return e.positions(false) }
 
 // DurablePositions returns what Positions would return after a crash now. Everything at or below
 // these positions is in tables that are synced and named by the manifest: the logs may be cut
 // there (D6).
-func (e *Engine) DurablePositions() (map[uint64][]byte, error) { return positions(e.src, true) }
+func (e *Engine) DurablePositions() (map[uint64][]byte, error) { return e.positions(true) }
 
 // DurablePositionsOf is DurablePositions for some groups, preferably in ascending order.
 func (e *Engine) DurablePositionsOf(groups []uint64) (map[uint64][]byte, error) {
@@ -32,22 +31,22 @@ func (e *Engine) DurablePositionsOf(groups []uint64) (map[uint64][]byte, error) 
 			break
 		}
 	}
-	if err = errors.Join(err, it.Close()); err != nil {
+	if err = e.finish(it, err); err != nil {
 		return nil, fmt.Errorf("engine: positions: %w", err)
 	}
 	return found, nil
 }
 
 // Position returns the visible position of a group.
-func (r reader) Position(group uint64) ([]byte, bool, error) { return position(r.src, group, false) }
+func (r reader) Position(group uint64) ([]byte, bool, error) { return r.position(group, false) }
 
 // DurablePosition returns the position of a group that a crash now would come back to.
 func (e *Engine) DurablePosition(group uint64) ([]byte, bool, error) {
-	return position(e.src, group, true)
+	return e.position(group, true)
 }
 
-func positions(src source, durable bool) (all map[uint64][]byte, err error) {
-	it, err := src.newIter(&pebble.IterOptions{LowerBound: []byte{spacePosition},
+func (r reader) positions(durable bool) (all map[uint64][]byte, err error) {
+	it, err := r.src.newIter(&pebble.IterOptions{LowerBound: []byte{spacePosition},
 		UpperBound: []byte{spacePosition + 1}, OnlyReadGuaranteedDurable: durable})
 	if err != nil {
 		return nil, fmt.Errorf("engine: positions: %w", err)
@@ -61,19 +60,19 @@ func positions(src source, durable bool) (all map[uint64][]byte, err error) {
 			all[group] = p
 		}
 	}
-	if err = errors.Join(err, it.Close()); err != nil {
+	if err = r.finish(it, err); err != nil {
 		return nil, fmt.Errorf("engine: positions: %w", err)
 	}
 	return all, nil
 }
 
-func position(src source, group uint64, durable bool) (p []byte, ok bool, err error) {
-	it, err := src.newIter(&pebble.IterOptions{OnlyReadGuaranteedDurable: durable})
+func (r reader) position(group uint64, durable bool) (p []byte, ok bool, err error) {
+	it, err := r.src.newIter(&pebble.IterOptions{OnlyReadGuaranteedDurable: durable})
 	if err == nil {
 		if ok = it.SeekPrefixGE(appendPositionKey(nil, group)); ok {
 			p, err = positionValue(it)
 		}
-		err = errors.Join(err, it.Close())
+		err = r.finish(it, err)
 	}
 	if err != nil {
 		return nil, false, fmt.Errorf("engine: position of group %d: %w", group, err)

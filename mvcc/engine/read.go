@@ -2,7 +2,6 @@ package engine
 
 import (
 	"bytes"
-	"errors"
 	"fmt"
 	"sync"
 
@@ -21,7 +20,10 @@ type dbSource struct{ db *pebble.DB }
 func (s dbSource) newIter(o *pebble.IterOptions) (*pebble.Iterator, error) { return s.db.NewIter(o) }
 
 // reader implements mvcc.Reader, and the other reads, over a source.
-type reader struct{ src source }
+type reader struct {
+	src       source
+	onCorrupt func(error) // optional
+}
 
 // readBuf holds the buffers of one read, pooled.
 type readBuf struct {
@@ -76,14 +78,14 @@ func (r reader) Get(key []byte, at mvcc.Revision) (v mvcc.Version, found bool, e
 			v.Value = buf[len(key):]
 		}
 	}
-	if err = closeFound(it, err); err != nil {
+	if err = r.finish(it, err); err != nil {
 		return mvcc.Version{}, false, fmt.Errorf("engine: get %q: %w", key, err)
 	}
 	return v, found, nil
 }
 
 // find looks for the newest version of a key that is not newer than at. What v refers to is key and the
-// iterator's own, valid until that is closed, which is the caller's part (closeFound).
+// iterator's own, valid until that is closed, which is the caller's part (finish).
 func (r reader) find(b *readBuf, key []byte, at mvcc.Revision, v *mvcc.Version) (it *pebble.Iterator, found bool, err error) {
 	if it, err = r.src.newIter(&getOptions); err != nil {
 		return nil, false, err
@@ -95,13 +97,6 @@ func (r reader) find(b *readBuf, key []byte, at mvcc.Revision, v *mvcc.Version) 
 	v.Key = key
 	err = readVersion(it, v)
 	return it, err == nil, err
-}
-
-func closeFound(it *pebble.Iterator, err error) error {
-	if it == nil {
-		return err
-	}
-	return errors.Join(err, it.Close())
 }
 
 // scanOne is a scan of a span that can hold one key only.
@@ -116,7 +111,7 @@ func (r reader) scanOne(key []byte, at mvcc.Revision, opts mvcc.ScanOptions, fn 
 		}
 		fn(&v)
 	}
-	if err = closeFound(it, err); err != nil {
+	if err = r.finish(it, err); err != nil {
 		return fmt.Errorf("engine: scan of %q: %w", key, err)
 	}
 	return nil
@@ -214,7 +209,7 @@ func (r reader) Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, fn
 		}
 		it.NextPrefix()
 	}
-	if err = errors.Join(err, it.Close()); err != nil {
+	if err = r.finish(it, err); err != nil {
 		return fmt.Errorf("engine: scan %v: %w", span, err)
 	}
 	return nil
@@ -280,7 +275,7 @@ func (r reader) Count(span mvcc.Span, at mvcc.Revision) (n int64, err error) {
 		}
 		it.NextPrefix()
 	}
-	if err = errors.Join(err, it.Close()); err != nil {
+	if err = r.finish(it, err); err != nil {
 		return 0, fmt.Errorf("engine: count %v: %w", span, err)
 	}
 	return n, nil
@@ -304,5 +299,5 @@ func (r reader) eachVersion(span mvcc.Span, fn func(key, value []byte) error) (e
 			err = fn(it.Key(), enc)
 		}
 	}
-	return errors.Join(err, it.Close())
+	return r.finish(it, err)
 }

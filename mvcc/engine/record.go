@@ -3,7 +3,6 @@ package engine
 import (
 	"bytes"
 	"encoding/binary"
-	"errors"
 	"fmt"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -139,7 +138,7 @@ func (r reader) attached(leases []int64, span mvcc.Span, fn func(lease int64, ke
 			break
 		}
 	}
-	if err = errors.Join(err, it.Close()); err != nil {
+	if err = r.finish(it, err); err != nil {
 		return fmt.Errorf("engine: keys of leases: %w", err)
 	}
 	return nil
@@ -178,7 +177,7 @@ func (r reader) Lookup(keys []mvcc.RecordKey, fn func(i int, value []byte)) erro
 			}
 		}
 	}
-	if err = errors.Join(err, it.Close()); err != nil {
+	if err = r.finish(it, err); err != nil {
 		return fmt.Errorf("engine: records: %w", err)
 	}
 	return nil
@@ -224,5 +223,5 @@ func (r reader) each(o *pebble.IterOptions, fn func(key, value []byte) (bool, er
 			ok, err = fn(it.Key(), value)
 		}
 	}
-	return errors.Join(err, it.Close())
+	return r.finish(it, err)
 }
