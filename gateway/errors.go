@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
 	"braid/router"
@@ -59,6 +60,7 @@ var routerErrors = []errorStatus{
 	{ErrBadTransferee, rpctypes.ErrGRPCBadLeaderTransferee},
 	{budget.ErrTooLarge, errResponseTooLarge},
 	{budget.ErrBusy, errResponsesBusy},
+	{mvcc.ErrCorrupt, rpctypes.ErrGRPCCorrupt},
 	{router.ErrNoRegion, rpctypes.ErrGRPCNoLeader},
 	{router.ErrOvertaken, status.Error(codes.Aborted, "braid: a compaction passed the snapshot's revision each time it was begun: save it again, or compact less often")},
 }

@@ -3,6 +3,7 @@ package region
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -158,6 +159,9 @@ func (r *Replica) readNow(req *regionpb.ReadRequest) (*regionpb.ReadResponse, er
 	// The span may have been discarded during the read (X4).
 	if lost := r.checkOwner(req.Span); lost != nil && !r.cfg.Mutants.NoOwnerRecheck {
 		return nil, lost
+	}
+	if errors.Is(err, mvcc.ErrCorrupt) && len(applied.Descriptor.Peers) > 1 {
+		return nil, ErrStopped // the store stops for a repair, and the caller tries another replica
 	}
 	if err != nil {
 		return nil, err

@@ -261,7 +261,7 @@ func readAgain(err error) bool {
 		regionpb.NotComplete, regionpb.Unknown, regionpb.Stopped:
 		return true
 	case 0:
-		for _, final := range [...]error{context.Canceled, context.DeadlineExceeded, errRaced, errInvalid, budget.ErrTooLarge, budget.ErrBusy} {
+		for _, final := range [...]error{context.Canceled, context.DeadlineExceeded, errRaced, errInvalid, mvcc.ErrCorrupt, budget.ErrTooLarge, budget.ErrBusy} {
 			if errors.Is(err, final) {
 				return false
 			}
