@@ -72,6 +72,11 @@ func (s *Server) unhealthy(r *http.Request) string {
 	if !serializable && s.cfg.Cluster.Leader() == 0 {
 		return "RAFT NO LEADER"
 	}
+	if regions, ok := s.cfg.Cluster.(RegionChecker); ok && !serializable {
+		if err := regions.CheckRegions(); err != nil {
+			return "REGION ERROR:" + err.Error()
+		}
+	}
 	if err := s.readCheck(serializable)(r.Context()); err != nil {
 		return "RANGE ERROR:" + reasonOf(err)
 	}
@@ -91,6 +96,30 @@ func reasonOf(err error) string {
 // of a serializable read, which needs other members if this one has no replica of the key.
 type LocalReader interface {
 	ReadLocal() error
+}
+
+// RegionChecker is a Cluster whose regions can fail independently, which a read of one key would not show.
+type RegionChecker interface {
+	// CheckRegions names the regions that cannot serve through this member. It does not block.
+	CheckRegions() error
+	// CheckWritable confirms the cluster's quorum, and fails if no region takes writes.
+	CheckWritable(context.Context) error
+}
+
+// readyCheck does not depend on any one region: its failure would take all members out of service together.
+func (s *Server) readyCheck(ctx context.Context) error {
+	regions, ok := s.cfg.Cluster.(RegionChecker)
+	if !ok {
+		return s.readCheck(false)(ctx)
+	}
+	if s.cfg.DiskHealth != nil {
+		if err := s.cfg.DiskHealth(); err != nil {
+			return err
+		}
+	}
+	rctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
+	defer cancel()
+	return timeUp(regions.CheckWritable(rctx), rctx, ctx)
 }
 
 // readCheck reads a key that cannot exist. When the time is up that says so in etcd's words, whether
@@ -134,7 +163,7 @@ func (s *Server) readyz() []check {
 			return nil
 		}},
 		{"serializable_read", s.readCheck(true)},
-		{"linearizable_read", s.readCheck(false)},
+		{"linearizable_read", s.readyCheck},
 		{"non_learner", func(context.Context) error {
 			if s.cfg.Cluster.IsLearner() {
 				return fmt.Errorf("not supported for learner")

@@ -66,3 +66,10 @@ const (
 const (
 	DiskStatus = 130 // sizes, and whether the disk is slow
 )
+
+// Health and corruption checks (136 to 139).
+const (
+	HealthNotice = 136 // the sender's replicas that have problems
+	Digest       = 137 // hash a replica
+	Suspect      = 138 // the receiver's replica differs from the majority
+)

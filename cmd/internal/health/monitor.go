@@ -1,0 +1,215 @@
+package health
+
+import (
+	"context"
+	"iter"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"braid/cmd/internal/health/healthpb"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/raftstore/rpcid"
+	"braid/raftstore/transport"
+)
+
+const (
+	// samplesPerLimit is how many samples fit into Limits.Leaderless, and how many a notice outlasts.
+	samplesPerLimit = 5
+	// noticeReplicasMax bounds a notice to a few hundred kilobytes.
+	noticeReplicasMax = 16384
+	remindEvery       = 30 * time.Second
+)
+
+// Network reaches other stores.
+type Network interface {
+	Alive(raftid.StoreID) bool
+	Call(ctx context.Context, to raftid.StoreID, method transport.Method, payload []byte) ([]byte, error)
+}
+
+// Config connects a Monitor to its store. The functions must not block.
+type Config struct {
+	Self    raftid.StoreID
+	Limits  Limits
+	Network Network
+	Table   func() *pdpb.Cluster
+	Regions func() []pdpb.Descriptor
+	// Samples yields the local replicas.
+	Samples iter.Seq[Sample]
+	// Alarmed reports whether the CORRUPT alarm is raised.
+	Alarmed  func() bool
+	Registry prometheus.Registerer
+	Logger   *zap.Logger
+}
+
+// Monitor keeps a Report up to date. It is safe for concurrent use.
+type Monitor struct {
+	cfg Config
+
+	mu      sync.Mutex
+	notices map[raftid.StoreID]*notice // this store's included
+	corrupt map[pdpb.RegionID]string
+	up      map[raftid.StoreID]bool // as of report
+	report  *Report
+}
+
+type notice struct {
+	replicas []*healthpb.Replica
+	age      int // in samples
+}
+
+// New returns a Monitor. Until Run, it knows nothing about the local replicas.
+func New(cfg Config) *Monitor {
+	m := &Monitor{cfg: cfg, notices: map[raftid.StoreID]*notice{}, corrupt: map[pdpb.RegionID]string{}}
+	gauge := func(name, help string, value func(*Report) int) {
+		cfg.Registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help},
+			func() float64 { return float64(value(m.Report())) }))
+	}
+	count := func(kind Kind) func(*Report) int { return func(r *Report) int { return r.counts[kind] } }
+	gauge("braid_regions_unavailable", "Regions that take no writes through this node.", func(r *Report) int { return r.Unavailable })
+	gauge("braid_regions_corrupt", "Regions that are corrupt and have no copy to be repaired from.", count(Corrupt))
+	gauge("braid_replicas_stalled", "Local replicas and remote leaders that have stopped applying.", count(Stalled))
+	gauge("braid_replicas_rebuilding", "Local voting replicas that wait for a snapshot.", count(Rebuilding))
+	return m
+}
+
+// Report returns the last assessment, or a new one if a store has gone down or come up since.
+func (m *Monitor) Report() *Report {
+	up := map[raftid.StoreID]bool{}
+	for _, member := range m.cfg.Table().Members {
+		up[member.ID] = m.cfg.Network.Alive(member.ID)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.report == nil || !maps.Equal(up, m.up) {
+		v := view{self: m.cfg.Self, regions: m.cfg.Regions(), up: up, troubled: map[replicaID]*healthpb.Replica{}}
+		for store, n := range m.notices {
+			for i := 0; i < len(n.replicas) && up[store]; i++ {
+				v.troubled[replicaID{pdpb.RegionID(n.replicas[i].Region), store}] = n.replicas[i]
+			}
+		}
+		m.report, m.up = v.assess(), up
+	}
+	return m.report
+}
+
+// SetCorrupt names a region as a cause of the CORRUPT alarm, until that is disarmed.
+func (m *Monitor) SetCorrupt(id pdpb.RegionID, evidence string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.corrupt[id] = evidence
+}
+
+// ServeNotice handles rpcid.HealthNotice.
+func (m *Monitor) ServeNotice(from raftid.StoreID, payload []byte) error {
+	msg := &healthpb.Notice{}
+	if err := proto.Unmarshal(payload, msg); err != nil {
+		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.notices[from] = &notice{replicas: msg.Replicas}
+	return nil
+}
+
+// Run samples the local replicas until ctx ends.
+func (m *Monitor) Run(ctx context.Context) {
+	interval := m.cfg.Limits.Leaderless / samplesPerLimit
+	tick := time.NewTicker(interval)
+	defer tick.Stop()
+	t, log := tracker{limits: m.cfg.Limits}, problemLog{Logger: m.cfg.Logger}
+	for announced := false; ; {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		// Ticks are counted instead of time, so a suspended process does not find all its replicas stalled.
+		local := m.update(t.observe(m.cfg.Samples, interval))
+		log.note(m.Report(), time.Now())
+		if len(local) > 0 || announced {
+			m.announce(ctx, local, interval)
+		}
+		announced = len(local) > 0
+	}
+}
+
+// update expires notices and replaces this store's, which it returns.
+func (m *Monitor) update(local []*healthpb.Replica) []*healthpb.Replica {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.corrupt) > 0 && !m.cfg.Alarmed() {
+		clear(m.corrupt)
+	}
+	rest := maps.Clone(m.corrupt)
+	for _, r := range local {
+		r.Corruption = rest[pdpb.RegionID(r.Region)]
+		delete(rest, pdpb.RegionID(r.Region))
+	}
+	for _, id := range slices.Sorted(maps.Keys(rest)) {
+		local = append(local, &healthpb.Replica{Region: uint64(id), Corruption: rest[id]})
+	}
+	for store, n := range m.notices {
+		if n.age++; n.age > samplesPerLimit {
+			delete(m.notices, store)
+		}
+	}
+	m.notices[m.cfg.Self], m.report = &notice{replicas: local}, nil
+	return local
+}
+
+func (m *Monitor) announce(ctx context.Context, local []*healthpb.Replica, timeout time.Duration) {
+	table := m.cfg.Table()
+	if table.Level == pdpb.LevelStatic {
+		return
+	}
+	payload, err := proto.Marshal(&healthpb.Notice{Replicas: local[:min(len(local), noticeReplicasMax)]})
+	if err != nil {
+		m.cfg.Logger.Warn("failed to encode a health notice", zap.Error(err))
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	var wg sync.WaitGroup
+	for _, member := range table.Members {
+		if member.ID == m.cfg.Self || !m.cfg.Network.Alive(member.ID) {
+			continue
+		}
+		wg.Go(func() {
+			if _, err := m.cfg.Network.Call(ctx, member.ID, rpcid.HealthNotice, payload); err != nil {
+				m.cfg.Logger.Debug("failed to send a health notice", zap.Stringer("member-id", member.ID), zap.Error(err))
+			}
+		})
+	}
+	wg.Wait()
+}
+
+// problemLog writes one line per kind of problem, however many regions have it.
+type problemLog struct {
+	*zap.Logger
+	logged map[Kind]time.Time // of the current problems
+}
+
+func (l *problemLog) note(r *Report, now time.Time) {
+	logged := map[Kind]time.Time{}
+	for _, p := range r.Problems {
+		if _, done := logged[p.Kind]; done || p.Kind == Rebuilding { // the host logs those
+			continue
+		}
+		if logged[p.Kind] = l.logged[p.Kind]; now.Sub(logged[p.Kind]) >= remindEvery {
+			logged[p.Kind] = now
+			l.Warn("region "+predicates[p.Kind], zap.Uint64("region", uint64(p.Region)), zap.Stringer("range", p.Span),
+				zap.Stringer("problem", p), zap.Int("affected", r.counts[p.Kind]))
+		}
+	}
+	if len(logged) == 0 && len(l.logged) > 0 {
+		l.Info("all regions are healthy again")
+	}
+	l.logged = logged
+}
