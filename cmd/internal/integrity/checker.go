@@ -1,0 +1,269 @@
+// Package integrity compares the replicas of regions by their hashes at one read point.
+//
+// A region's leader asks all replicas. It tells a replica that differs from the majority, which then repeats the
+// comparison and acts only on its own result. A comparison writes no log entry and wakes no region.
+package integrity
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+	"google.golang.org/protobuf/proto"
+
+	"braid/cmd/internal/integrity/integritypb"
+	"braid/mvcc"
+	"braid/mvcc/engine"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/raftstore/rpcid"
+	"braid/raftstore/transport"
+	"braid/region/host"
+)
+
+const (
+	// conflictRounds is how often voters must differ without a majority. The deciding replica may have missed a round.
+	conflictRounds = 3
+	// suspectsMax bounds the queue of requested comparisons. The leader's next pass repeats a refused request.
+	suspectsMax = 256
+)
+
+// Order is the store's view of PD.
+type Order interface {
+	ReadPoint(context.Context) (pdpb.ReadPoint, error)
+	Mark() pdpb.Mark
+}
+
+// Network calls other stores.
+type Network interface {
+	Call(ctx context.Context, to raftid.StoreID, method transport.Method, payload []byte) ([]byte, error)
+}
+
+// Config connects a Checker to its store.
+type Config struct {
+	Self    raftid.StoreID
+	Host    *host.Host
+	Engine  *engine.Engine
+	Order   Order
+	Network Network
+	// Supported reports whether the cluster version has the calls.
+	Supported func() bool
+	// Interval is the pause between passes. CompactInterval is how often to look for a new compaction, which also
+	// starts a pass. Zero disables either.
+	Interval, CompactInterval time.Duration
+	// RetryPause separates the rounds of a comparison without a majority.
+	RetryPause time.Duration
+	// Diverged is called if local replicas differ from the majority.
+	Diverged func([]pdpb.Descriptor)
+	// Conflict is called if a region's voters differ and there is no majority.
+	Conflict func(d pdpb.Descriptor, evidence string)
+	Registry prometheus.Registerer
+	Logger   *zap.Logger
+}
+
+// Checker runs and serves comparisons. It is safe for concurrent use.
+type Checker struct {
+	cfg      Config
+	scanning chan struct{} // admits one scan at a time
+	suspects chan pdpb.RegionID
+
+	matched, mismatched, skipped prometheus.Counter
+}
+
+// New returns a Checker that can serve requests. Run starts its own checks.
+func New(cfg Config) *Checker {
+	checks := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "braid_corruption_checks_total", Help: "Comparisons of a region's replicas that this node ran.",
+	}, []string{"result"})
+	cfg.Registry.MustRegister(checks)
+	return &Checker{
+		cfg: cfg, scanning: make(chan struct{}, 1), suspects: make(chan pdpb.RegionID, suspectsMax),
+		matched: checks.WithLabelValues("match"), mismatched: checks.WithLabelValues("mismatch"), skipped: checks.WithLabelValues("skipped"),
+	}
+}
+
+// Run checks the regions that this store leads, until ctx ends.
+func (c *Checker) Run(ctx context.Context) {
+	periodic, compaction := after(c.cfg.Interval), after(c.cfg.CompactInterval)
+	var checked mvcc.Revision
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-periodic:
+			c.pass(ctx)
+			periodic = after(c.cfg.Interval)
+		case <-compaction:
+			if floor := c.cfg.Order.Mark().Floor; floor > checked {
+				checked = floor
+				c.pass(ctx)
+			}
+			compaction = after(c.cfg.CompactInterval)
+		}
+	}
+}
+
+func after(d time.Duration) <-chan time.Time {
+	if d <= 0 {
+		return nil
+	}
+	return time.After(d)
+}
+
+func (c *Checker) pass(ctx context.Context) {
+	for _, r := range c.cfg.Host.All() {
+		if !r.Leading() {
+			continue
+		}
+		d := r.Descriptor()
+		v, err := c.compare(ctx, &d)
+		if err != nil {
+			c.logInterrupted(ctx, err)
+			return
+		}
+		for _, store := range v.outliers {
+			if store == c.cfg.Self {
+				err = c.suspect(d.ID)
+			} else {
+				_, err = c.call(ctx, store, rpcid.Suspect, &integritypb.SuspectRequest{Region: uint64(d.ID)})
+			}
+			if err != nil {
+				c.logFor(&d).Warn("failed to notify a diverged replica", zap.Stringer("member-id", store), zap.Error(err))
+			}
+		}
+	}
+}
+
+// ServeSuspect handles rpcid.Suspect. It does not block.
+func (c *Checker) ServeSuspect(payload []byte) error {
+	req := &integritypb.SuspectRequest{}
+	if err := proto.Unmarshal(payload, req); err != nil {
+		return err
+	}
+	return c.suspect(pdpb.RegionID(req.Region))
+}
+
+func (c *Checker) suspect(id pdpb.RegionID) error {
+	select {
+	case c.suspects <- id:
+		return nil
+	default:
+		return fmt.Errorf("%d replicas already wait for a check", suspectsMax)
+	}
+}
+
+// RunSuspects checks the local replicas that their leaders suspect, until ctx ends.
+func (c *Checker) RunSuspects(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case id := <-c.suspects:
+			if r := c.cfg.Host.Served(id); r != nil {
+				c.CheckLocal(ctx, []*host.Replica{r})
+			}
+		}
+	}
+}
+
+// CheckLocal compares local replicas with their peers, and passes those that differ from the majority to Diverged.
+func (c *Checker) CheckLocal(ctx context.Context, replicas []*host.Replica) {
+	var diverged []pdpb.Descriptor
+	logged := time.Now()
+	for i, r := range replicas {
+		d := r.Descriptor()
+		v, err := c.compare(ctx, &d)
+		if err != nil {
+			c.logInterrupted(ctx, err)
+			break
+		}
+		if slices.Contains(v.outliers, c.cfg.Self) {
+			diverged = append(diverged, d)
+		}
+		if time.Since(logged) > 10*time.Second {
+			logged = time.Now()
+			c.cfg.Logger.Info("corruption check in progress", zap.Int("done", i+1), zap.Int("replicas", len(replicas)))
+		}
+	}
+	if len(diverged) > 0 {
+		c.cfg.Diverged(diverged)
+	}
+}
+
+// compare judges a region and reports a lasting conflict. An error means that no region can be compared now.
+func (c *Checker) compare(ctx context.Context, d *pdpb.Descriptor) (verdict, error) {
+	if d.Joint() || !c.cfg.Supported() {
+		c.skipped.Inc()
+		return verdict{}, nil
+	}
+	for round := 1; ; round++ {
+		waiting, cancel := context.WithTimeout(ctx, waitMax)
+		point, err := c.cfg.Order.ReadPoint(waiting)
+		cancel()
+		if err != nil {
+			c.skipped.Inc()
+			return verdict{}, fmt.Errorf("failed to get a read point: %w", err)
+		}
+		got := c.collect(ctx, d, point)
+		if err := ctx.Err(); err != nil {
+			return verdict{}, err
+		}
+		v := judge(d, got)
+		switch {
+		case v.mismatch():
+			c.mismatched.Inc()
+			c.logFor(d).Error("replica hashes differ", zap.Int64("revision", int64(point.Rev)),
+				zap.Int64("compact-revision", int64(point.Floor)), zap.String("hashes", got.describe(d)), zap.Bool("majority", v.majority))
+		case v.majority:
+			c.matched.Inc()
+		default:
+			c.skipped.Inc()
+		}
+		if !v.conflict {
+			return v, nil
+		}
+		if round == conflictRounds {
+			c.cfg.Conflict(*d, fmt.Sprintf("no majority for a hash at revision %d (%s)", point.Rev, got.describe(d)))
+			return v, nil
+		}
+		if err := sleep(ctx, c.cfg.RetryPause); err != nil {
+			return verdict{}, err
+		}
+	}
+}
+
+// PeersIntact reports whether other stores have just read the whole region: a majority of its voters, or the other one
+// of two.
+func (c *Checker) PeersIntact(ctx context.Context, d *pdpb.Descriptor) bool {
+	if !c.cfg.Supported() {
+		return false
+	}
+	got, voters, intact := c.collect(ctx, d, pdpb.ReadPoint{}), d.Voters(), 0
+	for _, store := range voters {
+		if store != c.cfg.Self && got[store] != nil {
+			intact++
+		}
+	}
+	return intact > len(voters)/2 || intact == 1 && len(voters) == 2
+}
+
+func (c *Checker) call(ctx context.Context, to raftid.StoreID, method transport.Method, req proto.Message) ([]byte, error) {
+	payload, err := proto.Marshal(req)
+	if err != nil {
+		return nil, err
+	}
+	return c.cfg.Network.Call(ctx, to, method, payload)
+}
+
+func (c *Checker) logInterrupted(ctx context.Context, err error) {
+	if ctx.Err() == nil {
+		c.cfg.Logger.Warn("corruption check was interrupted", zap.Error(err))
+	}
+}
+
+func (c *Checker) logFor(d *pdpb.Descriptor) *zap.Logger {
+	return c.cfg.Logger.With(zap.Uint64("region", uint64(d.ID)), zap.Stringer("range", d.Span))
+}
