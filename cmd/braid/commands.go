@@ -41,7 +41,7 @@ func runCommand(args []string, stdout, stderr io.Writer) int {
 	root.SetErr(stderr)
 	root.SetArgs(args)
 	root.SetFlagErrorFunc(flagError)
-	root.AddCommand(doctorCommand(), regionCommand(), storeCommand(), operatorCommand(), schedulerCommand(), pdCommand(), clusterCommand(), backupCommand(), restoreCommand(), recoverCommand(), benchCommand(), combineOrderCommand())
+	root.AddCommand(doctorCommand(), regionCommand(), storeCommand(), operatorCommand(), schedulerCommand(), pdCommand(), clusterCommand(), backupCommand(), restoreCommand(), recoverCommand(), debugCommand(), benchCommand(), combineOrderCommand())
 	root.AddCommand(etcdProxyCommand("gateway"), etcdProxyCommand("grpc-proxy"))
 	err := root.ExecuteContext(context.Background())
 	if err == nil {

@@ -17,6 +17,17 @@ var CachedOS FS = osFS{}
 
 type osFS struct{ direct bool }
 
+// readOnlyFS lets a Reader work on a read-only mount.
+type readOnlyFS struct{ osFS }
+
+func (readOnlyFS) Open(name string) (File, error) {
+	f, err := os.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	return osFile{f}, nil
+}
+
 func (osFS) MkdirAll(dir string) error {
 	if _, err := os.Stat(dir); err == nil {
 		return nil

@@ -13,6 +13,9 @@ type Reader struct{ l *Log }
 // OpenReader reads the log in dir with the checks of Open. It takes no lock: the caller must keep
 // writers away until Close.
 func OpenReader(dir string, o Options) (*Reader, error) {
+	if o.FS == nil {
+		o.FS = readOnlyFS{}
+	}
 	o, err := o.withDefaults()
 	if err != nil {
 		return nil, err

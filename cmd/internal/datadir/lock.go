@@ -32,7 +32,7 @@ func Lock(dir string) (io.Closer, error) {
 	if err == nil {
 		err = logLock.Close()
 	}
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err != nil && !errors.Is(err, fs.ErrNotExist) && !errors.Is(err, syscall.EROFS) {
 		return nil, errors.Join(lockError(dir, err), lock.Close())
 	}
 	return lock, nil
