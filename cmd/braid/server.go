@@ -23,6 +23,7 @@ import (
 	"braid/cmd/internal/admission"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/node"
+	"braid/cmd/internal/repair"
 	"braid/cmd/internal/version"
 )
 
@@ -85,6 +86,10 @@ func runServer(args, environ []string, stdout, stderr io.Writer) int {
 		return fail(err)
 	}
 	sig, err := serve(cfg, lg, stdout)
+	if errors.Is(err, repair.ErrRestart) {
+		lg.Warn("restarting to repair corrupt data", zap.Error(err))
+		err = fmt.Errorf("%w; failed to restart: %w", err, restart(p))
+	}
 	if err != nil {
 		if !logsToStderr(cfg) {
 			lg.Error("stopped by an error", zap.Error(err))
@@ -302,6 +307,7 @@ Usage:
   braid backup DIR              stream the cluster's keys, leases and users to a directory
   braid restore FILE | DIR      make a data directory from a snapshot of etcd or Braid, or from a backup
   braid recover                 make a one-member cluster from the survivors of a lost quorum
+  braid debug verify            check a stopped member's data directory for corruption
   braid bench put|get|...       benchmark an etcd-compatible cluster
   braid --version
 

@@ -7,10 +7,14 @@ package embed
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
+
+	"go.uber.org/zap"
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/node"
+	"braid/cmd/internal/repair"
 )
 
 // stopTimeout bounds leadership transfer and the wait for running requests.
@@ -68,22 +72,33 @@ func Start(c *Config) (*Server, error) {
 }
 
 func (s *Server) run(ctx context.Context, cfg *config.Config, bound func()) {
-	n, err := node.StartNotify(ctx, cfg, bound)
-	if err != nil {
-		if ctx.Err() == nil {
-			s.failed <- err
+	bound, ready := sync.OnceFunc(bound), sync.OnceFunc(func() { close(s.ready) })
+	for {
+		n, err := node.StartNotify(ctx, cfg, bound)
+		if err != nil {
+			if ctx.Err() == nil {
+				s.failed <- err
+			}
+			return
 		}
-		return
+		ready()
+		restart := false
+		select {
+		case err := <-n.Done():
+			if restart = errors.Is(err, repair.ErrRestart) && !cfg.ForceNewCluster; !restart {
+				s.failed <- err
+			}
+		case <-ctx.Done():
+		}
+		stopCtx, cancel := context.WithTimeout(context.Background(), stopTimeout)
+		err = n.Stop(stopCtx)
+		cancel()
+		if !restart {
+			s.stopErr = err
+			return
+		}
+		cfg.Log().Warn("restarting to repair corrupt data", zap.NamedError("stop-error", err))
 	}
-	close(s.ready)
-	select {
-	case err := <-n.Done():
-		s.failed <- err
-	case <-ctx.Done():
-	}
-	stopCtx, cancel := context.WithTimeout(context.Background(), stopTimeout)
-	defer cancel()
-	s.stopErr = n.Stop(stopCtx)
 }
 
 // ReadyNotify returns a channel that is closed when the node has reached a quorum and serves clients.

@@ -134,6 +134,8 @@ type Config struct {
 	CORS          []string
 	// WarnUnaryRequest is how long a unary request may take before it is logged.
 	WarnUnaryRequest time.Duration
+	// CorruptCheckTime and CompactHashCheckTime space the comparisons of replicas.
+	CorruptCheckTime, CompactHashCheckTime time.Duration
 
 	// WatchProgressNotifyInterval is how often watchers that ask for it are told how far they are;
 	// 0 is etcd's default.

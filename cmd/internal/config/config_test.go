@@ -173,9 +173,9 @@ func TestFeatureGates(t *testing.T) {
 			t.Errorf("%v: peers are dialed from %q, want %q; notices %v", tc.args, got, tc.want, p.Notices)
 		}
 	}
-	p := parse(t, []string{"--feature-gates=CompactHashCheck=true, SetMemberLocalAddr=true"})
-	if len(p.Notices) != 1 || !strings.Contains(p.Notices[0].Text, "CompactHashCheck") || strings.Contains(p.Notices[0].Text, "Local") {
-		t.Errorf("notices %v, want one about CompactHashCheck", p.Notices)
+	p := parse(t, []string{"--feature-gates=PriorityRequest=true, SetMemberLocalAddr=true"})
+	if len(p.Notices) != 1 || !strings.Contains(p.Notices[0].Text, "PriorityRequest") || strings.Contains(p.Notices[0].Text, "Local") {
+		t.Errorf("notices %v, want one about PriorityRequest", p.Notices)
 	}
 	for _, bad := range []string{"SetMemberLocalAddr", "SetMemberLocalAddr=2", "Unknown=true"} {
 		if _, err := Parse([]string{"--feature-gates=" + bad}, nil); err == nil {

@@ -7,16 +7,21 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 )
 
-// setMemberLocalAddr is the one of etcd's feature gates that means something here.
-const setMemberLocalAddr = "SetMemberLocalAddr"
+// The feature gates of etcd that have an effect.
+const (
+	setMemberLocalAddr  = "SetMemberLocalAddr"
+	initialCorruptCheck = "InitialCorruptCheck"
+	compactHashCheck    = "CompactHashCheck"
+)
+
+var activeGates = []string{setMemberLocalAddr, initialCorruptCheck, compactHashCheck}
 
 // idleGates are etcd 3.7.3's other feature gates, and why each has no effect.
 var idleGates = map[string]string{
 	"StopGRPCServiceOnDefrag":      "defragmentation does not block requests",
-	"InitialCorruptCheck":          whyHashCheck,
-	"CompactHashCheck":             whyHashCheck,
 	"TxnModeWriteWithSharedBuffer": whyBolt,
 	"LeaseCheckpoint":              "remaining lease TTLs are always persisted",
 	"LeaseCheckpointPersist":       "remaining lease TTLs are always persisted",
@@ -40,7 +45,7 @@ func featureGates(s string) (map[string]bool, error) {
 			return nil, fmt.Errorf("invalid value of %s=%s", name, v)
 		}
 		name = strings.TrimSpace(name)
-		if _, idle := idleGates[name]; !idle && name != setMemberLocalAddr {
+		if _, idle := idleGates[name]; !idle && !slices.Contains(activeGates, name) {
 			return nil, fmt.Errorf("unrecognized feature gate: %s", name)
 		}
 		if set == nil {
@@ -75,6 +80,17 @@ func idleGateNote(v string) string {
 		return ""
 	}
 	return "feature gates without effect: " + strings.Join(list, "; ")
+}
+
+// InitialCorruptCheck reports whether the node compares its replicas with their peers before it serves clients.
+func (c *Config) InitialCorruptCheck() bool { return c.FeatureGates[initialCorruptCheck] }
+
+// CompactHashCheckInterval is CompactHashCheckTime if its feature gate is on, and otherwise zero.
+func (c *Config) CompactHashCheckInterval() time.Duration {
+	if !c.FeatureGates[compactHashCheck] {
+		return 0
+	}
+	return c.CompactHashCheckTime
 }
 
 // PeerLocalAddr is the address that peers are to be dialed from: with SetMemberLocalAddr the first

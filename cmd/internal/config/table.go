@@ -37,7 +37,6 @@ const (
 	whySnapshots = "the Raft log is truncated as the storage engine flushes, without snapshot files"
 	whyDowngrade = "etcd's downgrade API is not supported"
 	whyTracing   = "it tunes tracing, which is not built yet"
-	whyHashCheck = "replicas are not compared in the background yet"
 	whyOldName   = "etcd accepts and ignores this name too"
 )
 
@@ -279,8 +278,10 @@ var Table = []Flag{
 	{Name: "memory-mlock", Kind: Bool, Default: "false", Fate: Inert, Why: whyBolt, Usage: "Keep the database in RAM."},
 	{Name: "compaction-batch-limit", Kind: Int, Default: "0", Fate: Inert, Why: "MVCC garbage collection is throttled automatically", Usage: "Revisions deleted per compaction batch."},
 	{Name: "compaction-sleep-interval", Kind: Duration, Default: "0s", Fate: Inert, Why: "MVCC garbage collection is throttled automatically", Usage: "Pause between compaction batches."},
-	{Name: "corrupt-check-time", Kind: Duration, Default: "0s", Fate: Inert, Why: whyHashCheck, Usage: "Interval of corruption checks."},
-	{Name: "compact-hash-check-time", Kind: Duration, Default: "1m0s", Fate: Inert, Why: whyHashCheck, Usage: "Interval of compaction hash checks."},
+	{Name: "corrupt-check-time", Kind: Duration, Default: "0s", Usage: "Pause between hash comparisons of the replicas of all regions that this node leads; 0 disables them.",
+		value: duration(func(c *Config) *time.Duration { return &c.CorruptCheckTime })},
+	{Name: "compact-hash-check-time", Kind: Duration, Default: "1m0s", Usage: "With the CompactHashCheck feature gate, how often to compare replicas if there was a new compaction.",
+		value: duration(func(c *Config) *time.Duration { return &c.CompactHashCheckTime })},
 	{Name: "downgrade-check-time", Kind: Duration, Default: "5s", Fate: Inert, Why: whyDowngrade, Usage: "Interval of downgrade checks."},
 	{Name: "raft-read-timeout", Kind: Duration, Default: "5s", Fate: Inert, Why: "peers use gRPC streams with their own keepalive", Usage: "Read timeout of peer connections."},
 	{Name: "raft-write-timeout", Kind: Duration, Default: "5s", Fate: Inert, Why: "peers use gRPC streams with their own keepalive", Usage: "Write timeout of peer connections."},

@@ -33,9 +33,11 @@ import (
 	"braid/cmd/internal/datadir"
 	"braid/cmd/internal/diskwatch"
 	"braid/cmd/internal/doctor/doctorpb"
+	"braid/cmd/internal/health"
 	"braid/cmd/internal/members"
 	"braid/cmd/internal/orderlog"
 	"braid/cmd/internal/peering"
+	"braid/cmd/internal/repair"
 	"braid/cmd/internal/resources"
 	"braid/cmd/internal/restore"
 	"braid/cmd/internal/statuspage"
@@ -89,6 +91,9 @@ type Node struct {
 	membership *members.Service
 	replan     chan struct{} // tells membership of a new directory
 
+	health     *health.Monitor
+	corruption corruption
+
 	metrics *metrics
 	pages   pages
 	survey  *survey.Service
@@ -134,7 +139,21 @@ func StartNotify(ctx context.Context, cfg *config.Config, bound func()) (*Node, 
 	return start(ctx, cfg, t)
 }
 
+// start begins again if it finds corruption, which the next attempt repairs.
 func start(ctx context.Context, cfg *config.Config, t tuning) (*Node, error) {
+	for attempt := 1; ; attempt++ {
+		n, err := startOnce(ctx, cfg, t)
+		if !errors.Is(err, repair.ErrRestart) || ctx.Err() != nil {
+			return n, err
+		}
+		if attempt == repairStartsMax {
+			return nil, fmt.Errorf("the data is still corrupt after %d starts: %v", attempt, err)
+		}
+		t.onBound = nil
+	}
+}
+
+func startOnce(ctx context.Context, cfg *config.Config, t tuning) (*Node, error) {
 	n := &Node{
 		cfg: cfg, tuning: t, log: cfg.Log(),
 		registry: prometheus.NewRegistry(), fatal: make(chan error, 1), replan: make(chan struct{}, 1),
@@ -142,6 +161,9 @@ func start(ctx context.Context, cfg *config.Config, t tuning) (*Node, error) {
 	n.ctx, n.stop = context.WithCancel(context.Background())
 	n.planResources()
 	if err := n.start(ctx); err != nil {
+		if n.corruption.restart.Load() && !errors.Is(err, repair.ErrRestart) {
+			err = fmt.Errorf("%w: %w", repair.ErrRestart, err)
+		}
 		sctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
 		defer cancel()
 		return nil, errors.Join(err, n.Stop(sctx))
@@ -218,7 +240,7 @@ func (n *Node) start(ctx context.Context) error {
 	n.metrics = newMetrics(n)
 	n.settings = &settings{Node: n}
 	n.regions = newRegions(n) // before the engine, whose flushes it is told of
-	if err := n.openStorage(); err != nil {
+	if err := n.openStorage(ctx); err != nil {
 		return err
 	}
 	n.watchDisk()
@@ -253,6 +275,8 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.registerAdmin()
 	n.openMembership()
+	n.openHealth()
+	n.corruption.openChecker()
 	n.metrics.registerStore()
 	n.onClose(func(context.Context) error {
 		n.stop()
@@ -274,6 +298,7 @@ func (n *Node) start(ctx context.Context) error {
 	n.wg.Go(n.regions.discardLoop)
 	n.wg.Go(n.regions.orphanLoop)
 	n.wg.Go(n.regions.flushLoop)
+	n.wg.Go(n.corruption.followRepair)
 	if n.order != nil {
 		n.wg.Go(func() { n.order.Run(n.ctx, n.completeThrough) })
 	}
@@ -287,6 +312,10 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.awaitLeaders(ctx)
+	if err := n.corruption.startChecks(ctx); err != nil {
+		return err
+	}
+	n.wg.Go(func() { n.health.Run(n.ctx) })
 	n.onClose(func(context.Context) error { n.logWrites(); return nil })
 	if err := n.serveClients(clients); err != nil {
 		return err
@@ -296,7 +325,7 @@ func (n *Node) start(ctx context.Context) error {
 }
 
 // openStorage recovers the log and the state engine.
-func (n *Node) openStorage() error {
+func (n *Node) openStorage(ctx context.Context) error {
 	if err := n.openSpace(); err != nil {
 		return err
 	}
@@ -316,18 +345,25 @@ func (n *Node) openStorage() error {
 	}
 	n.wal = log
 	n.onClose(func(context.Context) error { return log.Close() })
+	if err := n.openRepair(ctx); err != nil {
+		return err
+	}
 	eng, err := engine.Open(engine.Options{
 		Dir: filepath.Join(n.cfg.DataDir, restore.StateDir), Logger: n.log,
 		MemTableBytes: min(n.memTableBytes(), n.space.unflushedBytesMax()), Space: n.space.data, FS: n.tuning.stateFS,
 		CacheBytes: n.memory.BlockCache,
-		OnFlush:    func() { n.regions.Flushed() },
-		OnFatal:    func(err error) { n.fail(fmt.Errorf("the state engine failed: %w", err)) },
+		OnCorrupt:  n.corruption.onDamaged, TolerateCorruption: len(n.corruption.store.Unrepairable) > 0,
+		OnFlush: func() { n.regions.Flushed() },
+		OnFatal: func(err error) { n.fail(fmt.Errorf("the state engine failed: %w", err)) },
 	})
 	if err != nil {
 		return fmt.Errorf("cannot open the state engine: %w", err)
 	}
 	n.engine = eng
 	n.onClose(func(context.Context) error { return eng.Close() })
+	if n.corruption.dropped, err = n.corruption.store.DropDiverged(eng); err != nil {
+		return err
+	}
 	n.log.Info("recovered", zap.Int("groups", len(log.Groups())), zap.Duration("took", time.Since(began)))
 	return nil
 }

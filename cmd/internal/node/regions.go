@@ -75,6 +75,9 @@ const reconcilePause = 10 * time.Microsecond
 
 // reconcileLoop keeps the local replicas in line with the directory.
 func (r *regions) reconcileLoop() {
+	if r.awaitCurrentDirectory() != nil {
+		return
+	}
 	for {
 		if err := r.reconcile(); err != nil {
 			r.node.fail(err)

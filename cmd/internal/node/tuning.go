@@ -8,6 +8,7 @@ import (
 
 	"braid/cmd/internal/admission"
 	"braid/cmd/internal/diskspace"
+	"braid/cmd/internal/health"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/wal"
@@ -51,6 +52,8 @@ type tuning struct {
 	bulkKeys, bulkBytes int
 	// scheduler is the policy before flags are applied.
 	scheduler placement.Policy
+	// health replaces the default limits of the health monitor.
+	health health.Limits
 }
 
 func defaultTuning() tuning {

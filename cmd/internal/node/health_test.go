@@ -1,0 +1,118 @@
+package node
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"braid/cmd/internal/health"
+)
+
+func (c *testCluster) hastenHealth() {
+	c.tune.health = health.Limits{Leaderless: 500 * time.Millisecond, Stalled: 500 * time.Millisecond}
+}
+
+func (n *testNode) probePage(path string) *httptest.ResponseRecorder {
+	w := httptest.NewRecorder()
+	n.n.gateway.MetricsHandler().ServeHTTP(w, httptest.NewRequest(http.MethodGet, path, nil))
+	return w
+}
+
+func (n *testNode) awaitProbe(path string, status int, text string) {
+	n.t.Helper()
+	n.eventually(fmt.Sprintf("%s of %s is %d with %q", path, n.cfg.Name, status, text), func() bool {
+		w := n.probePage(path)
+		return w.Code == status && strings.Contains(w.Body.String(), text)
+	})
+}
+
+func (n *testNode) scrapeValue(series string) float64 {
+	_, rest, _ := strings.Cut(n.probePage("/metrics").Body.String(), "\n"+series+" ")
+	text, _, _ := strings.Cut(rest, "\n")
+	value, err := strconv.ParseFloat(text, 64)
+	n.noError(err)
+	return value
+}
+
+// replicaOf returns a node that leads, or follows, the region of a key.
+func (c *testCluster) replicaOf(key string, leading bool) *testNode {
+	var i int
+	c.eventually("there is such a replica", func() bool {
+		i = slices.IndexFunc(c.nodes, func(n *testNode) bool {
+			r := n.n.regions.Served(n.regionOf(key).ID)
+			return r != nil && r.Leading() == leading
+		})
+		return i >= 0
+	})
+	return c.nodes[i]
+}
+
+func TestHealthNamesUnavailableRegion(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs a cluster")
+	}
+	t.Parallel()
+	c := newCluster(t, 5, threeReplicas, splitAt("e", "j", "o", "t"))
+	c.hastenHealth()
+	c.start(c.nodes...)
+	holders, outsider := c.nodes[0].holders("a")
+	region := outsider.regionOf("a").ID
+	c.eventually("all members vote in PD", func() bool { return len(outsider.n.pdVoters()) == 5 })
+	expect := func(problem string) {
+		t.Helper()
+		for _, n := range []*testNode{holders[2], outsider} {
+			n.awaitProbe("/health", http.StatusServiceUnavailable, fmt.Sprintf("region %d %s", region, problem))
+			for _, path := range []string{"/livez", "/health?serializable=true", "/readyz"} {
+				n.awaitProbe(path, http.StatusOK, "")
+			}
+			c.eventually("the metric and the log show it", func() bool {
+				return n.scrapeValue("braid_regions_unavailable") > 0 && n.logs.FilterMessage("region "+problem).Len() > 0
+			})
+		}
+	}
+	for _, n := range holders[:2] { // their stores stay up
+		c.noError(n.n.regions.Suspend(region))
+	}
+	c.noError(holders[2].n.store.Campaign(region)) // wakes it
+	expect("has no leader")
+	c.stop(holders[:2]...)
+	expect("has no quorum")
+	c.start(holders[:2]...)
+	for _, n := range c.nodes {
+		n.awaitProbe("/health", http.StatusOK, `"true"`)
+	}
+	c.eventually("probes let the regions sleep", func() bool {
+		healthy := holders[2].probePage("/health").Code == http.StatusOK && holders[2].probePage("/readyz").Code == http.StatusOK
+		status, _ := holders[2].n.store.Status(region)
+		return healthy && status.Quiesced
+	})
+}
+
+func TestHealthNamesStalledReplica(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 3, splitAt("m"))
+	c.hastenHealth()
+	c.start(c.nodes...)
+	c.nodes[0].putApplied("z", "1")
+	n := c.replicaOf("z", false)
+	other, region := c.nodes[(n.i+1)%3], n.regionOf("z").ID
+	release := make(chan struct{})
+	resume := sync.OnceFunc(func() { close(release) })
+	defer resume()
+	n.n.regions.Get(region).ReadIndex(func(uint64, error) { <-release }) // blocks the group's worker
+	c.eventually("the stall is reported", func() bool {
+		return second(other.kv.Put(within(t), &pb.PutRequest{Key: []byte("z")})) == nil && n.scrapeValue("braid_replicas_stalled") > 0
+	})
+	n.awaitProbe("/health", http.StatusServiceUnavailable, fmt.Sprintf("region %d has stopped applying", region))
+	n.awaitProbe("/livez", http.StatusOK, "")
+	resume()
+	n.awaitProbe("/health", http.StatusOK, `"true"`)
+}
