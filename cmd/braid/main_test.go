@@ -147,7 +147,7 @@ func TestExitStatus(t *testing.T) {
 		{"idle", "pd status --endpoints=127.0.0.1:1", 1, "", "braid: 127.0.0.1:1: "},
 		{"idle", "cluster status", 1, "", "no cluster here (start one with: braid cluster start)"},
 		{"idle", "cluster status --dir=x", 1, "", "no cluster here (start one with: braid cluster start --dir x)"},
-		{"idle", "--wal-dir=x", 1, "", "--wal-dir=x is refused"},
+		{"idle", "--proxy=on", 1, "", "--proxy=on is refused"},
 		{"idle", "--listen-client-urls=http://127.0.0.1:1", 1, "", "braid: --advertise-client-urls is required when --listen-client-urls is set explicitly"},
 		{"idle", "--log-outputs=" + file + "/x", 1, "", "braid: --log-outputs: "},
 		{"in use", "", 1, "", "address already in use; another process uses the port"},
