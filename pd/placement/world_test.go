@@ -239,7 +239,7 @@ func (w *world) converge(limit time.Duration) {
 	w.t.Helper()
 	began, busy := w.now, w.now
 	for logged := began; w.now-busy < 30*time.Second; {
-		if w.now-logged >= 2*time.Minute {
+		if w.now-logged >= 2*time.Minute && w.dir.Cluster != nil {
 			logged = w.now
 			low, high := w.spread(w.holdings(), 2, replicaBytes)
 			w.t.Logf("%v: bytes %+.0f%% to %+.0f%% of the mean, %d operators running", w.now-began, 100*low, 100*high, len(w.memory.scheduler.running))

@@ -273,9 +273,7 @@ func TestSplitWhileDown(t *testing.T) {
 				}
 			}
 		}
-		if n := len(down.n.regions.All()); n != len(up.n.regions.All()) {
-			t.Errorf("%d regions are here", n)
-		}
+		c.eventually("all regions have a local replica", func() bool { return len(down.n.regions.All()) == len(up.n.regions.All()) })
 		if n := down.n.store.Stats().SnapshotsInstalled; snapshots && n == 0 {
 			t.Error("no snapshot was needed")
 		}
