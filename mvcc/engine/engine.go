@@ -62,6 +62,8 @@ type Options struct {
 	TolerateCorruption bool
 	// Space rations the disk. Without it a full disk is fatal.
 	Space Space
+	// TableBytesMax limits the size of tables. An LSM compaction needs free space for about ten. Default none.
+	TableBytesMax int64
 }
 
 const (
@@ -266,6 +268,12 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 	}
 	e.detectCorruption(po)
 	po.EnsureDefaults()
+	if limit := e.o.TableBytesMax; limit > 0 {
+		for i := range po.TargetFileSizes {
+			po.TargetFileSizes[i] = min(po.TargetFileSizes[i], limit)
+		}
+		po.FlushSplitBytes = min(po.FlushSplitBytes, 2*limit)
+	}
 	return po
 }
 

@@ -44,7 +44,7 @@ func TestReserve(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	for _, c := range []struct{ available, wal, want int64 }{{mib, 0, 0}, {100 * mib, gib, 400 * mib / 32}, {0, 0, 4 * mib}} {
+	for _, c := range []struct{ available, wal, want int64 }{{mib, 0, 0}, {100 * mib, gib, 400 * mib / 16}, {0, 0, 4 * mib}} {
 		usage.Available = c.available
 		if g.Maintain(c.wal, 0); g.Status().Reserve != c.want {
 			t.Fatalf("%+v: %+v", c, g.Status())

@@ -67,9 +67,18 @@ func (s Status) BufferBytes() int64 {
 	return min(max(s.Capacity/128, bufferMin), bufferMax) &^ (bufferMin - 1)
 }
 
+// TableBytes bounds the engine's tables, so that an LSM compaction fits into the reserve of a small disk and into the
+// headroom of a large one.
+func (s Status) TableBytes() int64 {
+	if s.Capacity == 0 {
+		return bufferMax
+	}
+	return min(max(s.Capacity/512, bufferMin/4), bufferMax)
+}
+
 // reserveFor returns what a node needs on a full disk: room to flush its WAL, and for tombstones and rewrites.
 func reserveFor(capacity, wal, engine int64) int64 {
-	return min(reserveMin+wal+engine/8, max(capacity/32, min(reserveMin, capacity/8)), reserveMax)
+	return min(reserveMin+wal+engine/8, max(capacity/16, min(reserveMin, capacity/8)), reserveMax)
 }
 
 // nextReserve returns the size that the reserve file should have now. It ignores small differences, and takes at

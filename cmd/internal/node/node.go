@@ -350,7 +350,8 @@ func (n *Node) openStorage(ctx context.Context) error {
 	}
 	eng, err := engine.Open(engine.Options{
 		Dir: filepath.Join(n.cfg.DataDir, restore.StateDir), Logger: n.log,
-		MemTableBytes: min(n.memTableBytes(), n.space.unflushedBytesMax()), Space: n.space.data, FS: n.tuning.stateFS,
+		MemTableBytes: min(n.memTableBytes(), n.space.unflushedBytesMax()), Space: n.space.data,
+		TableBytesMax: n.space.data.Status().TableBytes(), FS: n.tuning.stateFS,
 		CacheBytes: n.memory.BlockCache,
 		OnCorrupt:  n.corruption.onDamaged, TolerateCorruption: len(n.corruption.store.Unrepairable) > 0,
 		OnFlush: func() { n.regions.Flushed() },

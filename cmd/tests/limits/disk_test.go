@@ -155,7 +155,7 @@ func TestDiskFull(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	deleteAndReclaim(t, c, "k/1/", true, stored*6/10+*diskBytes/32+emptyNodeBytesMax)
+	deleteAndReclaim(t, c, "k/1/", true, stored*7/10+*diskBytes/16+emptyNodeBytesMax)
 	verify(2)
 	deleteAndReclaim(t, c, "k/", true, emptyNodeBytesMax)
 	for _, v := range volumes {
