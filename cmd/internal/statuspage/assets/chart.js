@@ -101,6 +101,7 @@ export class Chart {
     const peak = Math.max(0, ...this.#columns.map(c => c.bytes)), bottom = top + sizeHeight;
     this.#title('Estimated size on disk, colored by leader', top);
     if (peak) this.#label(bytes(peak), top + 6);
+    else this.#text('No data has been flushed yet.', gutter, top + sizeHeight / 2, Infinity);
     this.#label('0', bottom - 5);
     this.#fill(theme('line'), [gutter, bottom, this.#width - gutter, 1]);
     this.#columns.forEach((column, i) => {

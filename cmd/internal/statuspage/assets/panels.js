@@ -6,7 +6,8 @@ const badge = (tone, text) => el('span', `badge ${tone}`, text);
 // fill replaces an element's content, unless the user has selected text in it to copy.
 function fill(selector, ...children) {
   const element = $(selector), selection = getSelection();
-  if (selection.isCollapsed || !element.contains(selection.anchorNode)) element.replaceChildren(...children);
+  const copying = document.hasFocus() && !selection.isCollapsed && element.contains(selection.anchorNode);
+  if (!copying) element.replaceChildren(...children);
 }
 
 // Each column is [title, class, function that gives an item's cell].
@@ -70,7 +71,7 @@ function showNodes(view) {
     figure('Requests/s', f => number(f.requestsPerSecond)),
     figure('Unordered', f => number(f.committed - f.ordered)),
     figure('Unapplied', f => number(f.ordered - f.applied)),
-    figure('WAL sync', f => f.walSyncSeconds ? `${number(f.walSyncSeconds * 1000)} ms` : '–'),
+    figure('WAL sync', f => f.walSyncSeconds ? `${(f.walSyncSeconds * 1000).toFixed(2)} ms` : '–'),
     figure('Data', f => bytes(f.logicalBytes)),
     figure('Disk', f => `${Math.round(f.diskShare * 100)}%`),
   ]);

@@ -1,0 +1,200 @@
+package doctor
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+const volumeBytes = 256 << 20
+
+type finding struct {
+	Code, Node, Summary string
+	Evidence            []string
+	Next                []struct{ Command string }
+}
+
+func threeNodes(t *testing.T) *cluster {
+	return newCluster(t, 3, "--region-split-keys=k3,k6").onVolumes().start()
+}
+
+func (c *cluster) diagnose(flags ...string) ([]finding, error) {
+	var stderr strings.Builder
+	cmd := c.braid(append([]string{"doctor", "-o", "json"}, flags...)...)
+	cmd.Stderr = &stderr
+	out, err := cmd.Output()
+	var d struct {
+		Status   string
+		Findings []finding
+	}
+	if json.Unmarshal(out, &d) != nil {
+		return nil, fmt.Errorf("%v: %s", err, &stderr)
+	}
+	if want := map[string]int{"healthy": 0, "warning": 3, "critical": 4}[d.Status]; cmd.ProcessState.ExitCode() != want {
+		c.t.Errorf("status %s: got %v, want exit status %d", d.Status, cmd.ProcessState, want)
+	}
+	return d.Findings, nil
+}
+
+// expect waits until the findings are exactly those wanted, each as CODE or CODE@NODE, and returns them.
+func (c *cluster) expect(want string, flags ...string) (findings []finding) {
+	c.t.Helper()
+	eventually(c.t, func() (err error) {
+		if findings, err = c.diagnose(flags...); err != nil {
+			return err
+		}
+		var got []string
+		for _, f := range findings {
+			got = append(got, strings.TrimSuffix(f.Code+"@"+f.Node, "@"))
+		}
+		if len(findings) > 0 {
+			c.t.Logf("%v: %v", got, findings[0])
+		}
+		if !slices.Equal(got, strings.Fields(want)) {
+			return fmt.Errorf("got %v, want %q", findings, want)
+		}
+		return nil
+	})
+	return findings
+}
+
+func (c *cluster) putMany(ctx context.Context, i int) error {
+	return errorOf(c.client.Put(ctx, fmt.Sprint("k", i%100), "value"))
+}
+
+// inject runs a fault until stop is called or the test ends.
+func (c *cluster) inject(fault func(context.Context) error) (stop func()) {
+	return c.load(1, 0, func(ctx context.Context, _ int) error {
+		err := fault(ctx)
+		if err != nil && !errors.Is(err, context.Canceled) {
+			c.t.Error(err)
+		}
+		return err
+	})
+}
+
+func TestDoctorHealthy(t *testing.T) {
+	for _, flag := range []string{"--region-split-keys=k3,k6", "--single-group", "--hold-cluster-version"} {
+		t.Run(flag, func(t *testing.T) {
+			c := newCluster(t, 3, flag).onVolumes().start()
+			c.expect("")
+			events := c.client.Watch(t.Context(), "k", clientv3.WithPrefix())
+			c.load(1, 0, func(context.Context, int) error { r := <-events; return r.Err() })
+			c.load(4, 10*time.Millisecond, c.putMany)
+			c.load(1, 100*time.Millisecond, func(ctx context.Context, _ int) error { return errorOf(c.client.Grant(ctx, 2)) })
+			for range 3 {
+				out, err := c.braid("doctor").CombinedOutput()
+				if t.Logf("%s", out); err != nil || !strings.HasSuffix(string(out), "No findings.\n") || strings.Contains(string(out), " - ") {
+					t.Errorf("want figures from every node and no findings: %v", err)
+				}
+			}
+		})
+	}
+}
+
+func TestDoctorSlowDisk(t *testing.T) {
+	c := threeNodes(t)
+	c.load(2, 20*time.Millisecond, c.putMany)
+	stop := c.inject(func(ctx context.Context) error { return c.Nodes[1].SlowDisk(ctx, 150*time.Millisecond, patience) })
+	c.expect("slow-disk@n2")
+	stop()
+	c.inject(func(ctx context.Context) error { return c.Nodes[1].StallDisk(ctx, patience) })
+	c.expect("disk-stalled@n2")
+}
+
+func TestDoctorDeadNode(t *testing.T) {
+	c := threeNodes(t)
+	must(t, c.Nodes[2].Kill())
+	c.expect("node-down@n3")
+	must(t, c.Nodes[2].Start(t.Context()))
+	c.expect("")
+	must(t, c.Nodes[1].Pause())
+	c.expect("node-down@n2")
+}
+
+func TestDoctorRegionWithoutQuorum(t *testing.T) {
+	c := newCluster(t, 5, "--region-replicas=3", "--region-split-keys=b,c,d,e").onVolumes().start()
+	c.expect("")
+	must(t, errors.Join(c.Nodes[3].Kill(), c.Nodes[4].Kill()))
+	// The placement group keeps three of its five voters.
+	c.expect("no-quorum node-down@n4 node-down@n5")
+}
+
+func TestDoctorWithAuthAndNoQuorum(t *testing.T) {
+	c := threeNodes(t)
+	c.enableAuth()
+	must(t, errors.Join(c.Nodes[1].Kill(), c.Nodes[2].Kill()))
+	c.expect("pd-no-quorum no-quorum node-down@n2 node-down@n3", "--user=root:secret")
+	if _, err := c.diagnose(); err == nil || !strings.Contains(err.Error(), "exit status 1") || !strings.Contains(err.Error(), "user name is empty") {
+		t.Errorf("without a user: %v", err)
+	}
+}
+
+func TestDoctorSlowWatcher(t *testing.T) {
+	c := threeNodes(t)
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	// A raw stream, because etcd's client would read and buffer.
+	stream, err := pb.NewWatchClient(c.client.ActiveConnection()).Watch(ctx)
+	must(t, err)
+	must(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("jobs")}}}))
+	must(t, errorOf(stream.Recv()))
+	for range 500 { // more than gRPC's largest window and the stream's queue
+		must(t, errorOf(c.client.Put(ctx, "jobs", strings.Repeat("v", 64<<10))))
+	}
+	if line := c.expect("slow-watcher@n1")[0].Evidence[0]; !strings.Contains(line, `"jobs"`) || !strings.Contains(line, "127.0.0.1:") {
+		t.Errorf("%q lacks the key or the client", line)
+	}
+	cancel()
+	c.expect("")
+}
+
+func TestDoctorLeaseStorm(t *testing.T) {
+	c := threeNodes(t)
+	c.load(64, 60*time.Millisecond, func(ctx context.Context, _ int) error { return errorOf(c.client.Grant(ctx, 2)) })
+	c.expect("lease-storm")
+}
+
+func TestDoctorHotKey(t *testing.T) {
+	const key = "k5/it's $HOME"
+	c := threeNodes(t)
+	for _, op := range []clientv3.Op{clientv3.OpPut(key, "v"), clientv3.OpGet(key)} {
+		stop := c.load(128, 50*time.Millisecond, func(ctx context.Context, _ int) error { return errorOf(c.client.Do(ctx, op)) })
+		f := c.expect("hot-key")[0]
+		stop()
+		script := strings.Replace(f.Next[0].Command, "braid", `"$0"`, 1) + " --endpoints " + c.Nodes[0].Endpoint()
+		out, err := exec.Command("sh", "-c", script, c.Nodes[0].Bin).CombinedOutput()
+		if err != nil || !strings.Contains(f.Summary, key) || !strings.Contains(string(out), `["k3", "k6")`) {
+			t.Errorf("%v: %v: %s", f, err, out)
+		}
+	}
+}
+
+func TestDoctorNoCompaction(t *testing.T) {
+	c := threeNodes(t)
+	stop := c.load(256, 0, c.putMany)
+	command := c.expect("no-compaction")[0].Next[0].Command
+	stop()
+	var revision int64
+	must(t, errorOf(fmt.Sscanf(command, "etcdctl compact %d", &revision)))
+	must(t, errorOf(c.client.Compact(t.Context(), revision)))
+	c.expect("")
+}
+
+func TestDoctorDiskNearlyFull(t *testing.T) {
+	c := threeNodes(t)
+	c.expect("")
+	must(t, c.volumes[1].Fill(volumeBytes*13/100))
+	c.expect("disk-nearly-full@n2")
+	must(t, c.volumes[1].Fill(volumeBytes*5/100))
+	c.expect("alarm@n2 disk-nearly-full@n2")
+}

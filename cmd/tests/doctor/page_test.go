@@ -1,0 +1,145 @@
+package doctor
+
+import (
+	"context"
+	cryptorand "crypto/rand"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"braid/cmd/tests/proc"
+)
+
+var history = flag.Duration("history", 10*time.Second, "how long load runs before the rebalance")
+
+// hottestColor is true once the heat map has been drawn with load. It reads a copy, because Chromium warns of
+// repeated reads of one canvas.
+const hottestColor = `(() => {
+	const canvas = document.querySelector('canvas'), copy = new OffscreenCanvas(canvas.width, canvas.height).getContext('2d');
+	copy.drawImage(canvas, 0, 0);
+	return new Uint32Array(copy.getImageData(0, 0, canvas.width, canvas.height).data.buffer).includes(0xff96e8fd);
+})()`
+
+func TestPageDuringRebalance(t *testing.T) {
+	var starts []string
+	for _, kind := range []string{"configmaps", "events", "jobs", "leases", "pods", "secrets"} {
+		for _, namespace := range []string{"api", "auth", "ci", "db", "mail", "ops", "shop", "web"} {
+			starts = append(starts, "/registry/"+kind+"/"+namespace)
+		}
+	}
+	c := newCluster(t, 5, "--region-replicas=3", "--region-split-keys="+strings.Join(starts[1:], ","),
+		"--region-snapshot-rate=1048576", "--region-split-bytes=8388608", "--unsafe-no-fsync").start()
+	c.run("store", "drain", "n5")
+	rng := rand.New(rand.NewPCG(1, 1))
+	for _, start := range starts {
+		var puts []clientv3.Op
+		for i := range 16 + rng.IntN(112) {
+			value := make([]byte, 6<<10)
+			must(t, errorOf(cryptorand.Read(value)))
+			puts = append(puts, clientv3.OpPut(fmt.Sprint(start, "/", i, "/data"), string(value)))
+		}
+		eventually(t, func() error { return errorOf(c.client.Txn(t.Context()).Then(puts...).Commit()) })
+	}
+	for _, endpoint := range c.Endpoints() { // sizes count flushed data
+		must(t, errorOf(c.client.Defragment(t.Context(), endpoint)))
+	}
+	began := time.Now()
+	stop := c.load(96, 150*time.Millisecond, func(ctx context.Context, i int) error {
+		// A steady hot spot, a band that moves through the keys, and background load.
+		at := []float64{27 + 0.8*rand.NormFloat64(), 4 + time.Since(began).Seconds()/4 + 1.5*rand.NormFloat64(), 48 * rand.Float64()}[i%3]
+		key := fmt.Sprint(starts[max(int(at), 0)%len(starts)], "/", i%100)
+		if i%10 == 0 {
+			return errorOf(c.client.Put(ctx, key, "value"))
+		}
+		return errorOf(c.client.Get(ctx, key))
+	})
+	b := newBrowser(t)
+	must(t, proc.Wait(t.Context(), *history))
+	b.post("/url", object{"url": c.Nodes[0].ClientURL() + "/status"})
+	const replicasOfN5 = "Number(document.querySelector('#nodes tr:nth-child(5) td:nth-child(3)')?.textContent)"
+	b.await(replicasOfN5 + " === 0")
+	b.await(hottestColor)
+
+	// The scheduler fills the empty node, and the page follows without a reload.
+	c.run("store", "drain", "n5", "--undo")
+	b.await(replicasOfN5 + " > 2 && [...document.querySelectorAll('#moves tr:has(.active)')].some(row => /^move.*→ n5/.test(row.textContent))")
+	b.screenshot("rebalance")
+	stop()
+
+	must(t, errors.Join(c.Nodes[1].Kill(), c.Nodes[2].Kill()))
+	b.awaitText("#findings", "n3 is down")
+	b.awaitText("#findings", "no quorum in")
+	b.awaitText("#summary", "3 of 5")
+	b.emulate("setEmulatedMedia", object{"features": []object{{"name": "prefers-color-scheme", "value": "dark"}}})
+	b.resize(1440, 1800)
+	b.screenshot("incident")
+	b.resize(420, 2200)
+	b.await("document.documentElement.scrollWidth <= innerWidth")
+	b.screenshot("narrow")
+	b.checkConsole()
+
+	must(t, c.Nodes[0].Kill())
+	b.awaitText("#error", "Not up to date")
+}
+
+func TestPageWithMarkupAndAuth(t *testing.T) {
+	const markup = `<img id="parsed" src=icon.svg><script>document.title='parsed'</script>&amp;`
+	c := newCluster(t, 1, "--region-split-keys="+markup+`,\xff\x0a`, "--zone=<b>zone</b>").start()
+	stop := c.load(128, 50*time.Millisecond, func(ctx context.Context, _ int) error { return errorOf(c.client.Get(ctx, markup)) })
+	b := newBrowser(t)
+	b.post("/url", object{"url": c.Nodes[0].ClientURL() + "/status/"})
+	b.awaitText("#findings", "<script>document.title='parsed'</script>&amp;")
+	b.awaitText("#nodes", "<b>zone</b>")
+	b.awaitText("#regions", markup)
+	b.awaitText("#regions", `\xff\n`)
+	b.mouse(b.overChart(0))
+	b.awaitText("#tooltip", markup)
+	b.await("!document.querySelector('#parsed') && document.title.startsWith('Braid')")
+	b.screenshot("markup")
+	stop()
+	b.search(markup)
+	b.awaitText("#selection", "1 of 3 regions")
+	b.checkConsole()
+
+	b.post("/url", object{"url": "about:blank"})
+	c.enableAuth()
+	b.post("/url", object{"url": "http://root:secret@" + c.Nodes[0].Endpoint() + "/status/"})
+	b.awaitText("#regions", markup)
+}
+
+func TestPageWithManyRegions(t *testing.T) {
+	var keys []string
+	for i := 1; i < 10_000; i++ {
+		keys = append(keys, fmt.Sprintf("key/%04d", i))
+	}
+	c := newCluster(t, 1, "--region-split-keys="+strings.Join(keys, ","), "--unsafe-no-fsync").start()
+	c.load(4, 30*time.Millisecond, func(ctx context.Context, i int) error {
+		return errorOf(c.client.Get(ctx, []string{"key/7777", keys[rand.IntN(len(keys))]}[i%2]))
+	})
+	b := newBrowser(t)
+	b.post("/url", object{"url": c.Nodes[0].ClientURL() + "/status/"})
+	b.awaitText("#selection", "10,000 of 10,000 regions, 50 per column")
+	b.await(hottestColor)
+	b.await("document.querySelectorAll('*').length < 1000")
+	b.screenshot("many-regions")
+
+	began := time.Now()
+	b.mouse(b.overChart(0), object{"type": "pointerDown", "button": 0}, b.overChart(130), object{"type": "pointerUp", "button": 0})
+	b.await("/^1,[01][05]0 of 10,000/.test(document.querySelector('#selection').textContent)")
+	b.post("/back", object{})
+	b.awaitText("#selection", "10,000 of")
+	b.click("#next")
+	b.awaitText("#regions tbody tr", "key/0020")
+	b.click("#sort [value=load]")
+	b.awaitText("#regions tbody td:nth-child(2)", "key/7777")
+	b.search("key/77")
+	b.awaitText("#selection", "101 of")
+	t.Logf("five interactions took %v", time.Since(began))
+	b.checkConsole()
+}
