@@ -91,6 +91,8 @@ type ScanOptions struct {
 	KeysOnly bool // Value is left nil; the other fields are filled in
 	// LeasesOnly promises only Key, Mod and Lease, which may save reading the value.
 	LeasesOnly bool
+	// Tombstones lets the reader also pass on the deleted keys that it steps over, so that a caller can bound its time.
+	Tombstones bool
 }
 
 // Reader reads applied versions. All methods may be called from any goroutine. Byte slices

@@ -110,7 +110,11 @@ func (s *Single) OrderCommitted(r pdpb.Report) pdpb.Item {
 	return res.Items[0]
 }
 
+// singleDecisions is few, because the state is written with every batch of the region.
+const singleDecisions = 32
+
 func (s *Single) cut(index, term uint64, p *order.CutProposal, res *order.CutResult) {
+	s.machine.Core().ForgetDecisions(singleDecisions)
 	if s.cfg.OnCut != nil {
 		s.cfg.OnCut(index, term, p, res)
 	}

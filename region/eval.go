@@ -333,12 +333,15 @@ func (e *evaluator) each(key, end []byte, at mvcc.Revision, keysOnly bool, fn fu
 			}
 		}
 	}
-	err := e.r.Scan(s, at, mvcc.ScanOptions{KeysOnly: keysOnly}, func(v *mvcc.Version) bool {
+	err := e.r.Scan(s, at, mvcc.ScanOptions{KeysOnly: keysOnly, Tombstones: true}, func(v *mvcc.Version) bool {
 		before(v.Key)
 		e.left -= len(v.Key) >> 10
 		if full || !e.visit(v.Value) {
 			full = true
 			return false
+		}
+		if v.Tombstone() {
+			return true // counted, because a large deletion leaves millions of them
 		}
 		if len(nodes) > 0 && bytes.Equal(nodes[0].key, v.Key) {
 			return true // the overlay's version hides it, and comes by before

@@ -201,19 +201,24 @@ func (r *Replica) withValue(f regionpb.Effect, rev mvcc.Revision) (regionpb.Effe
 	return f, err
 }
 
+// positionShare is how many bytes of position are worth BulkKeys tombstones. Every batch rewrites the position, which
+// includes the listed effects of what is prepared.
+const positionShare = 64 << 10
+
 // sweepDeletes writes tombstones from a cursor on. resume is nil when the effect is finished.
 func (r *Replica) sweepDeletes(batch mvcc.Batch, f *bulkEffect, from regionpb.SweepCursor) (n int64, resume []byte, err error) {
 	span := mvcc.Span{Start: f.Key, End: f.Range.End}
 	if from.Done > 0 {
 		span.Start = from.Next
 	}
+	keysMax := int64(r.lim.BulkKeys * (1 + len(r.posBytes)/positionShare))
 	var failed error
 	tombstone, size, excess := mvcc.Version{Mod: f.rev}, 0, false
 	remove := func(lease int64, key []byte) bool {
 		if excess = from.Done+n == f.Range.Count; excess {
 			return false // the next position belongs to another effect (R1)
 		}
-		if n >= int64(r.lim.BulkKeys) || n > 0 && size >= r.lim.BulkBytes {
+		if n >= keysMax || n > 0 && size >= r.lim.BulkBytes {
 			resume = bytes.Clone(key)
 			return false
 		}

@@ -193,7 +193,7 @@ func (r reader) Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, fn
 		if enc, err = it.ValueAndErr(); err != nil {
 			break
 		}
-		if !isTombstone(enc) {
+		if opts.Tombstones || !isTombstone(enc) {
 			if v.Key, v.Mod, b.unescaped, err = decodeVersionKey(it.Key(), b.unescaped); err != nil {
 				break
 			}

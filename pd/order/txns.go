@@ -276,6 +276,23 @@ func (c *Core) attach(res *CutResult, told map[pdpb.RegionID][]pdpb.Decision) {
 	slices.SortFunc(res.Items, func(a, b pdpb.Item) int { return cmp.Compare(a.Region, b.Region) })
 }
 
+// ForgetDecisions keeps only the newest decisions (T3). All replicas must call it at the same cuts.
+func (c *Core) ForgetDecisions(keep int) {
+	x := &c.txns
+	if len(x.decided.ring) <= keep {
+		return
+	}
+	all := x.decided.all()
+	x.decided = decisions{}
+	for i, d := range all {
+		if i < len(all)-keep {
+			x.forgotten = max(x.forgotten, d.Attempt)
+		} else {
+			x.decided.add(d, keep)
+		}
+	}
+}
+
 // OpenTxns is the number of attempts that are prepared somewhere and not decided.
 func (c *Core) OpenTxns() int { return len(c.txns.open) }
 

@@ -14,6 +14,8 @@ import (
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/config"
 	"braid/mvcc"
+	"braid/pd"
+	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/region"
 	"braid/region/regionpb"
@@ -103,6 +105,9 @@ func largeWorkload(t *testing.T, n *testNode) (log []string) {
 
 // The hash covers the position of each event within its revision.
 func TestBulkEffectsEqualListedOnes(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs three clusters")
+	}
 	t.Parallel()
 	reference := newCluster(t, 1, singleGroupMode)
 	reference.start(reference.nodes...)
@@ -113,6 +118,13 @@ func TestBulkEffectsEqualListedOnes(t *testing.T) {
 			for i, got := range largeWorkload(t, n) {
 				if got != want[i] {
 					t.Fatalf("result %d is\n%s\nwant\n%s", i, got, want[i])
+				}
+			}
+			if state := n.n.regions.Get(singleGroup).Applied().Meta; len(state) > 0 {
+				m := mustDo[*pd.Machine](t)(pd.LoadMachine(state, order.Mutants{}))
+				kept := m.Core().String()
+				if m.Core().ForgetDecisions(32); m.Core().String() != kept {
+					t.Errorf("the position grows with each attempt:\n%s", kept)
 				}
 			}
 			if mismatches := n.logs.FilterMessageSnippet("does not match").Len(); n.swept() < 100 || mismatches > 0 {
@@ -200,6 +212,25 @@ func TestLargeRevocationChecksEveryKey(t *testing.T) {
 	must(user.Revoke(ctx, lease))
 	if left := mustDo[*clientv3.GetResponse](t)(root.Get(ctx, "a", clientv3.WithFromKey())).Count; left != 0 || n.swept() != 6 {
 		t.Errorf("%d keys are left, %d were swept", left, n.swept())
+	}
+}
+
+// Walking millions of tombstones in the leader's turn would cost it the leadership.
+func TestTombstonesMakeCommandLarge(t *testing.T) {
+	t.Parallel()
+	n := startWithTinyBulk(t, 1).nodes[0]
+	for _, k := range "abcdefgh" {
+		n.put(string(k), "")
+	}
+	all, d := &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}, n.regionOf("a")
+	for _, want := range []int64{8, 0} {
+		if resp := mustDo[*pb.DeleteRangeResponse](t)(n.kv.DeleteRange(within(t), all)); resp.Deleted != want || resp.Header.Revision != 10 {
+			t.Errorf("got %v, want %d keys at revision 10", resp, want)
+		}
+	}
+	txn := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: all}}}}
+	if _, err := n.n.stores.Write(within(t), nil, d, &regionpb.WriteRequest{Region: d.ID, Fence: pdpb.AnyFence, Txn: txn}); !errors.Is(err, regionpb.ErrorOf(regionpb.Large)) {
+		t.Errorf("the leader returned %v", err)
 	}
 }
 
