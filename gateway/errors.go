@@ -48,6 +48,7 @@ var regionErrors = map[regionpb.Code]error{
 	regionpb.LockBusy:           rpctypes.ErrGRPCLeaderChanged,
 	regionpb.WritesNothing:      rpctypes.ErrGRPCLeaderChanged, // the router reads instead
 	regionpb.Aborted:            rpctypes.ErrGRPCLeaderChanged,
+	regionpb.Large:              rpctypes.ErrGRPCLeaderChanged, // the router runs an attempt instead
 }
 
 type errorStatus struct{ is, status error }

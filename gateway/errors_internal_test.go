@@ -48,6 +48,7 @@ func TestErrorTable(t *testing.T) {
 		regionpb.LockBusy:        {codes.Unavailable, "etcdserver: leader changed"},
 		regionpb.Aborted:         {codes.Unavailable, "etcdserver: leader changed"},
 		regionpb.TooLarge:        {codes.InvalidArgument, "etcdserver: request is too large"},
+		regionpb.Large:           {codes.Unavailable, "etcdserver: leader changed"},
 
 		regionpb.LeaseExists:        {codes.FailedPrecondition, "etcdserver: lease already exists"},
 		regionpb.LeaseNotRegistered: {codes.Unavailable, "etcdserver: leader changed"},
