@@ -20,5 +20,9 @@ func (s *Service) Stats() Stats {
 			overdue += len(p.actions)
 		}
 	}
-	return Stats{Leases: s.mu.core.Total(), Overdue: overdue, Granted: s.granted.Load(), Expired: s.expired.Load()}
+	leases := 0
+	for region := range s.mu.awake { // every region with leases, without the thousands that may be idle
+		leases += s.mu.core.Len(region)
+	}
+	return Stats{Leases: leases, Overdue: overdue, Granted: s.granted.Load(), Expired: s.expired.Load()}
 }
