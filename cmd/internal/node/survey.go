@@ -9,6 +9,7 @@ import (
 
 	"braid/cmd/internal/diskspace"
 	"braid/cmd/internal/doctor/doctorpb"
+	"braid/cmd/internal/health"
 	"braid/cmd/internal/survey"
 	"braid/cmd/internal/version"
 	"braid/pd/order"
@@ -18,6 +19,13 @@ import (
 
 // schedulerPatience bounds a report's wait for a scheduler that is starting.
 const schedulerPatience = 100 * time.Millisecond
+
+// faultKinds leaves out lost quorums and leaders, which the doctor judges from all nodes' reports together.
+var faultKinds = map[health.Kind]doctorpb.ReplicaFault_Kind{
+	health.Stalled:    doctorpb.ReplicaFault_STALLED,
+	health.Corrupt:    doctorpb.ReplicaFault_CORRUPT,
+	health.Rebuilding: doctorpb.ReplicaFault_REBUILDING,
+}
 
 func (n *Node) startSurvey() {
 	n.survey = survey.Start(n.ctx, survey.Config{
@@ -69,6 +77,11 @@ func (s surveyedNode) Gauges(ctx context.Context) *doctorpb.NodeReport {
 			LogicalBytes: uint64(max(n.engine.LogicalBytes(), 0)), QuotaBytes: uint64(max(n.cfg.QuotaBytes, 0)), LiveKeys: n.engine.LiveKeys(),
 			AutoCompaction: err == nil && compaction.Enabled(),
 		},
+	}
+	for _, p := range n.health.Report().Problems {
+		if kind, ok := faultKinds[p.Kind]; ok && (p.Store == 0 || p.Store == n.self) {
+			r.Faults = append(r.Faults, &doctorpb.ReplicaFault{Group: uint64(p.Region), Kind: kind, Detail: strings.ToValidUTF8(p.Detail, "?")})
+		}
 	}
 	for _, a := range n.users.Alarms() {
 		r.Alarms = append(r.Alarms, &doctorpb.Alarm{Member: a.MemberID, Type: a.Alarm.String()})
