@@ -1,0 +1,72 @@
+package node
+
+import (
+	"net/http"
+	"slices"
+	"testing"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"braid/cmd/internal/admin"
+	"braid/cmd/internal/config"
+	"braid/cmd/internal/doctor"
+	"braid/cmd/internal/doctor/doctorpb"
+	"braid/gateway"
+)
+
+// TestDiagnosticsWithoutQuorum checks that root, and only root, can examine a cluster that cannot issue tokens.
+func TestDiagnosticsWithoutQuorum(t *testing.T) {
+	inEachMode(t, func(t *testing.T, mode func(*config.Config)) {
+		c, ctx := newCluster(t, 3, mode), within(t)
+		c.start(c.nodes...)
+		n := c.nodes[0]
+		c.enableAuth(ctx)
+		client, root := doctorpb.NewDoctorClient(n.conn), gateway.WithPassword(ctx, "root", "pw")
+		await := func(what string, ok func(doctor.Diagnosis) bool) {
+			c.eventually(what, func() bool {
+				s, err := client.Examine(root, &doctorpb.ExamineRequest{})
+				return err == nil && ok(doctor.Diagnose(s))
+			})
+		}
+		await("reports from all nodes", func(d doctor.Diagnosis) bool {
+			return len(d.Nodes) == 3 && !slices.ContainsFunc(d.Nodes, func(n doctor.Node) bool {
+				return n.Figures == nil || n.Figures.Applied == 0 || n.Figures.Applied != n.Figures.Committed
+			})
+		})
+		c.stop(c.nodes[1:]...)
+		await("the lost quorum to be named", func(d doctor.Diagnosis) bool {
+			return slices.ContainsFunc(d.Findings, func(f doctor.Finding) bool { return f.Code == "no-quorum" })
+		})
+		if _, err := admin.NewClient(n.conn).PD(root); status.Code(err) != codes.InvalidArgument {
+			t.Errorf("the admin service, with a password instead of a token: %v", err)
+		}
+		get := func(path, user, password string) *http.Response {
+			req, err := http.NewRequestWithContext(ctx, "GET", n.cfg.AdvertiseClientURLs[0].String()+path, nil)
+			c.noError(err)
+			if req.Close = true; user != "" {
+				req.SetBasicAuth(user, password)
+			}
+			resp, err := http.DefaultClient.Do(req)
+			c.noError(err)
+			c.noError(resp.Body.Close())
+			return resp
+		}
+		if resp := get("/status", "root", "pw"); resp.StatusCode != http.StatusOK || resp.Header.Get("Access-Control-Allow-Origin") != "" {
+			t.Errorf("the page for root: %s, %v", resp.Status, resp.Header)
+		}
+		for _, tc := range []struct {
+			user, password string
+			want           codes.Code
+		}{{"", "", codes.InvalidArgument}, {"root", "wrong", codes.InvalidArgument}, {"u", "pw", codes.PermissionDenied}} {
+			if _, err := client.Examine(gateway.WithPassword(ctx, tc.user, tc.password), &doctorpb.ExamineRequest{}); status.Code(err) != tc.want {
+				t.Errorf("%v: got %v", tc, err)
+			}
+			for _, path := range []string{"/status/", "/status/view"} {
+				if resp := get(path, tc.user, tc.password); resp.StatusCode != http.StatusUnauthorized || resp.Header.Get("WWW-Authenticate") == "" {
+					t.Errorf("%s for %q: %s", path, tc.user, resp.Status)
+				}
+			}
+		}
+	})
+}
