@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -33,14 +34,22 @@ var resources = [...]struct {
 	unit              float64
 	// allowance is the growth that is not counted as a leak: about one step of the resource.
 	allowance float64
+	// ceiling replaces the trend for what a node frees in a lull and regrows over many minutes.
+	ceiling float64
 }{
 	{name: "live heap MiB", metric: "go_memstats_heap_alloc_bytes", unit: mib, allowance: 16},
 	{name: "resident MiB", metric: "process_resident_memory_bytes", unit: mib, allowance: 64},
 	{name: "goroutines", metric: "go_goroutines", unit: 1, allowance: 20},
 	{name: "open files", metric: "process_open_fds", unit: 1, allowance: 20},
-	{name: "WAL MiB", dir: "wal", unit: mib, allowance: 65},
-	{name: "disk MiB", dir: ".", unit: mib, allowance: 96},
+	{name: "engine MiB", dir: "state", unit: mib, allowance: 64},
+	{name: "WAL MiB", dir: "wal", unit: mib, ceiling: walMiB},
+	{name: "disk MiB", dir: ".", unit: mib, ceiling: walMiB + reserveMiB + 128},
 }
+
+const (
+	walMiB     = 7 * 64 // a busy node settles at six segments
+	reserveMiB = 256
+)
 
 type usage [len(resources)]float64
 
@@ -156,7 +165,7 @@ func compareUsage(out io.Writer, samples []sample) (grown []string) {
 				return values[int(q*float64(len(values)-1))]
 			}
 			name, second := fmt.Sprintf("n%d %s", node+1, r.name), samples[n/3:2*n/3]
-			last, limit := quantile(samples[2*n/3:], 0.5), quantile(second, 0.75)+r.allowance
+			last, limit := quantile(samples[2*n/3:], 0.5), cmp.Or(r.ceiling, quantile(second, 0.75)+r.allowance)
 			fmt.Fprintf(out, "%-20s %8.0f %8.0f %8.0f %8.0f", name, quantile(samples[:n/3], 0.5), quantile(second, 0.5), last, quantile(samples, 1))
 			if node < survivors {
 				fmt.Fprintf(out, " %8.0f", limit)
