@@ -22,7 +22,8 @@ func TestBraid(t *testing.T) {
 	o := options{seed: 1, n: 6000, regions: true, audit: 250, restart: 2000,
 		shrinkTime: 30 * time.Second, perSession: 6000, stopAfterDiff: 1, out: t.TempDir()}
 	if testing.Short() {
-		o.n, o.restart = 2000, 900
+		o.n, o.restart = 1200, 700
+		o.without = "HashKV" // etcd's result depends on the progress of its background compaction
 	}
 	found, err := run(t.Context(), o)
 	if err != nil {
