@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"fmt"
 	"net/url"
 	"slices"
@@ -57,6 +58,8 @@ type Flag struct {
 	also []string
 	// choices are the only values that a flag without effect accepts; empty: any of its kind.
 	choices []string
+	// enforced is the value in effect whatever is given, if any.
+	enforced string
 	// note says what the user has to know about a value, "" for nothing; may be nil.
 	note func(v string) string
 	// hidden flags are for tests and left out of the help text.
@@ -111,7 +114,7 @@ func (f *Flag) apply(c *Config, v string) error {
 		if c.Inert == nil {
 			c.Inert = map[string]string{}
 		}
-		c.Inert[f.Name] = v
+		c.Inert[f.Name] = cmp.Or(f.enforced, v)
 	}
 	if f.value != nil {
 		if err := f.value.set(c, v); err != nil {

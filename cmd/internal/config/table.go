@@ -285,7 +285,7 @@ var Table = []Flag{
 	{Name: "downgrade-check-time", Kind: Duration, Default: "5s", Fate: Inert, Why: whyDowngrade, Usage: "Interval of downgrade checks."},
 	{Name: "raft-read-timeout", Kind: Duration, Default: "5s", Fate: Inert, Why: "peers use gRPC streams with their own keepalive", Usage: "Read timeout of peer connections."},
 	{Name: "raft-write-timeout", Kind: Duration, Default: "5s", Fate: Inert, Why: "peers use gRPC streams with their own keepalive", Usage: "Write timeout of peer connections."},
-	{Name: "v2-deprecation", Default: "write-only-drop-data", Fate: Inert, choices: []string{"write-only", "write-only-skip-check", "write-only-drop-data", "gone"}, Why: "there is no v2 store",
+	{Name: "v2-deprecation", Default: "write-only-drop-data", enforced: "write-only", Fate: Inert, choices: []string{"write-only", "write-only-skip-check", "write-only-drop-data", "gone"}, Why: "there is no v2 store",
 		note: deprecated("--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input."), Usage: "Stage of the v2 store's removal."},
 	{Name: "discovery-fallback", Default: "exit", Fate: Inert, choices: []string{"exit", "proxy"}, Why: "a node always exits when discovery fails", Usage: "Action when discovery fails: exit or proxy."},
 	{Name: "distributed-tracing-address", Default: "localhost:4317", Fate: Inert, Why: whyTracing, Usage: "Address of the collector."},
