@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strings"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -246,4 +248,49 @@ func TestRenewedLockPinsLeader(t *testing.T) {
 	n.eventually("transfers are refused", refused)
 	n.n.stores.Release(d, lock)
 	n.eventually("transfers are accepted", func() bool { return !refused() })
+}
+
+// Each key is put once, so the deletions must add up to the puts.
+func TestLargeDeletionsAmongWritesSplitsAndMerges(t *testing.T) {
+	t.Parallel()
+	c := startWithTinyBulk(t, 1, splitAt("m"), func(c *config.Config) { c.HeartbeatMs, c.ElectionMs = 100, 2000 })
+	n, ctx := c.nodes[0], within(t)
+	var puts, deleted atomic.Int64
+	var stop atomic.Bool
+	var wg sync.WaitGroup
+	finish := func() { stop.Store(true); wg.Wait() }
+	defer finish()
+	repeat := func(step func() error) {
+		wg.Go(func() {
+			for !stop.Load() {
+				if err := step(); err != nil {
+					t.Error(err)
+					stop.Store(true)
+				}
+			}
+		})
+	}
+	deleteAll := func() error {
+		resp, err := n.kv.DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte{0}})
+		deleted.Add(resp.GetDeleted())
+		return err
+	}
+	repeat(deleteAll)
+	for _, prefix := range "aehlptwz" {
+		repeat(func() error {
+			_, err := n.kv.Put(ctx, &pb.PutRequest{Key: fmt.Appendf(nil, "%c%d", prefix, puts.Add(1))})
+			return err
+		})
+	}
+	for _, change := range []func(string){n.splitNow, n.mergeNow} {
+		for _, key := range []string{"f", "s"} {
+			change(key)
+			before := n.swept()
+			c.eventually("more keys are swept", func() bool { return n.swept() > before+20 || stop.Load() })
+		}
+	}
+	finish()
+	if err := deleteAll(); err != nil || deleted.Load() != puts.Load() || n.logs.FilterMessageSnippet("does not match").Len() > 0 {
+		t.Errorf("deleted %d of %d keys: %v", deleted.Load(), puts.Load(), err)
+	}
 }
