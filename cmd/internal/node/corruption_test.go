@@ -317,6 +317,7 @@ func TestHealthyClusterIsNotCorrupt(t *testing.T) {
 	c := newCluster(t, 4, threeReplicas, splitAt("m"), checkOften)
 	c.start(c.nodes...)
 	n := c.nodes[0]
+	c.eventually("the scheduler is paused", func() bool { return c.nodes[0].n.membership.PauseScheduler(within(t), true) == nil })
 	n.putApplied("kept", "value")
 	leases := pb.NewLeaseClient(n.conn)
 	step := func(ctx context.Context, i int) error {

@@ -63,6 +63,7 @@ func TestHealthNamesUnavailableRegion(t *testing.T) {
 	c := newCluster(t, 5, threeReplicas, splitAt("e", "j", "o", "t"))
 	c.hastenHealth()
 	c.start(c.nodes...)
+	c.eventually("the scheduler is paused", func() bool { return c.nodes[0].n.membership.PauseScheduler(within(t), true) == nil })
 	holders, outsider := c.nodes[0].holders("a")
 	region := outsider.regionOf("a").ID
 	c.eventually("all members vote in PD", func() bool { return len(outsider.n.pdVoters()) == 5 })
