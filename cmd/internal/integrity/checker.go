@@ -99,7 +99,9 @@ func (c *Checker) Run(ctx context.Context) {
 		case <-compaction:
 			if floor := c.cfg.Order.Mark().Floor; floor > checked {
 				checked = floor
-				c.pass(ctx)
+				if c.pass(ctx) {
+					c.cfg.Logger.Info("finished compaction hash check", zap.Int64("compact-revision", int64(floor)))
+				}
 			}
 			compaction = after(c.cfg.CompactInterval)
 		}
@@ -113,7 +115,8 @@ func after(d time.Duration) <-chan time.Time {
 	return time.After(d)
 }
 
-func (c *Checker) pass(ctx context.Context) {
+// pass reports whether it ran to its end.
+func (c *Checker) pass(ctx context.Context) bool {
 	for _, r := range c.cfg.Host.All() {
 		if !r.Leading() {
 			continue
@@ -122,7 +125,7 @@ func (c *Checker) pass(ctx context.Context) {
 		v, err := c.compare(ctx, &d)
 		if err != nil {
 			c.logInterrupted(ctx, err)
-			return
+			return false
 		}
 		for _, store := range v.outliers {
 			if store == c.cfg.Self {
@@ -135,6 +138,7 @@ func (c *Checker) pass(ctx context.Context) {
 			}
 		}
 	}
+	return true
 }
 
 // ServeSuspect handles rpcid.Suspect. It does not block.
