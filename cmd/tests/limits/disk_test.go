@@ -25,6 +25,7 @@ var (
 	diskBytes      = flag.Int64("disk-bytes", 100e6, "size of each member's tmpfs in TestDiskFull")
 	diskWriters    = flag.Int("disk-writers", 16, "parallel clients in TestDiskFull")
 	diskValueBytes = flag.Int("disk-value-bytes", 100e3, "size of a value in TestDiskFull")
+	diskLeave      = flag.Int64("disk-leave", 0, "bytes that the other program leaves free in TestDiskFull")
 	diskValues     = flag.Int("disk-values", 300, "values of 100 KiB in TestDiskSpaceReturns")
 	diskIdle       = flag.Bool("disk-idle", false, "TestDiskSpaceReturns waits instead of defragmenting")
 )
@@ -129,7 +130,7 @@ func TestDiskFull(t *testing.T) {
 		t.Error("that is too early")
 	}
 	for i, n := range c.Nodes {
-		if err := errors.Join(n.CheckRunning(), n.Kill(), volumes[i].Fill(0)); err != nil {
+		if err := errors.Join(n.CheckRunning(), n.Kill(), volumes[i].Fill(*diskLeave)); err != nil {
 			t.Fatal(err)
 		}
 	}
@@ -151,7 +152,7 @@ func TestDiskFull(t *testing.T) {
 	}
 	verify(1)
 	for _, v := range volumes { // a start frees spare files
-		if err := v.Fill(0); err != nil {
+		if err := v.Fill(*diskLeave); err != nil {
 			t.Fatal(err)
 		}
 	}
