@@ -270,7 +270,9 @@ func DecodeReadRequest(data []byte) (*ReadRequest, error) {
 		}
 	}
 	if flags&readKeys != 0 {
-		r.Keys = make([][]byte, d.Len(1))
+		if r.Keys = make([][]byte, d.Len(1)); len(r.Keys) == 0 {
+			d.Fail("empty key list")
+		}
 		for i := range r.Keys {
 			r.Keys[i] = d.Bytes()
 		}
@@ -282,7 +284,9 @@ func DecodeReadRequest(data []byte) (*ReadRequest, error) {
 		}
 	}
 	if flags&readOf != 0 {
-		r.Of = make([]int64, d.Len(1))
+		if r.Of = make([]int64, d.Len(1)); len(r.Of) == 0 {
+			d.Fail("empty lease list")
+		}
 		for i := range r.Of {
 			r.Of[i] = d.Varint()
 		}
