@@ -224,16 +224,14 @@ func (e *Engine) load() error {
 
 func (e *Engine) pebbleOptions() *pebble.Options {
 	po := &pebble.Options{
-		FS:       yieldingFS{e.o.FS},
+		FS:       yieldingFS{e.o.FS, &e.pressure.behind},
 		Comparer: comparer,
 		Merger:   sumMerger,
 		// Pinned: Open upgrades the directory to this format, after which older builds cannot read it.
-		FormatMajorVersion: pebble.FormatValueSeparation,
-		MaxOpenFiles:       openFilesMax(),
-		DisableWAL:         true,
-		// Pebble takes the memtables' memory out of the cache's. Without room for them two would
-		// leave no cache at all, and each evaluation of a put would unpack an index block.
-		CacheSize:                   e.o.CacheBytes + 2*e.o.MemTableBytes,
+		FormatMajorVersion:          pebble.FormatValueSeparation,
+		MaxOpenFiles:                openFilesMax(),
+		DisableWAL:                  true,
+		CacheSize:                   e.o.MemoryBytes(),
 		MemTableSize:                uint64(e.o.MemTableBytes),
 		MemTableStopWritesThreshold: memTablesMax,
 		// Four layers of L0 go down together, into a level of about their size: the fewer, and the smaller
@@ -242,7 +240,7 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 		L0StopWritesThreshold: l0SublevelsMax,
 		LBaseMaxBytes:         max(4*e.o.MemTableBytes, 1<<20),
 		CompactionConcurrencyRange: func() (int, int) {
-			return 1, min(max(runtime.GOMAXPROCS(0)-1, 1), 4)
+			return 1, min(max(runtime.GOMAXPROCS(0)-1, 2), 4)
 		},
 		Logger: pebbleLogger{e},
 		EventListener: &pebble.EventListener{

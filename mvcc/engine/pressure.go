@@ -14,13 +14,24 @@ import (
 const (
 	memTablesHigh   = memTablesMax - 1
 	l0SublevelsHigh = l0SublevelsMax * 2 / 3
+
+	l0SublevelsBehind = l0SublevelsMax / 3
 )
+
+// MemoryBytes is what the block cache and the memtables take together. Pebble charges memtables to the cache,
+// including one that it keeps for reuse. Some cache must remain when all exist: otherwise every lookup reads index
+// and filter blocks, which takes the CPU that the flushes need.
+func (o Options) MemoryBytes() int64 {
+	o = o.WithDefaults()
+	return max(o.CacheBytes+2*o.MemTableBytes, o.CacheBytes/4+(memTablesMax+1)*o.MemTableBytes)
+}
 
 // pressure is the engine's distance from a write stall. Fields are atomic: writers read them.
 type pressure struct {
 	stalls  atomic.Int64 // stalls that Pebble is in now (0 or 1)
 	total   atomic.Int64 // stalls since Open
 	high    atomic.Bool  // above the high marks when last looked at
+	behind  atomic.Bool  // flushes or compactions need more CPU
 	written atomic.Int64 // bytes committed since last looked at
 	growing atomic.Bool  // memtables have not reached their full size
 }
@@ -88,6 +99,7 @@ func (e *Engine) onNotify(flushed bool) {
 	m := e.db.Metrics()
 	e.growth(m)
 	e.pressure.high.Store(m.MemTable.Count >= memTablesHigh || m.Levels[0].Sublevels >= l0SublevelsHigh)
+	e.pressure.behind.Store(m.MemTable.Count >= memTablesHigh || m.Levels[0].Sublevels >= l0SublevelsBehind)
 	if flushed && e.o.OnFlush != nil {
 		e.o.OnFlush()
 	}

@@ -3,6 +3,7 @@ package engine
 import (
 	"runtime"
 	"strings"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -12,13 +13,21 @@ import (
 // two cores the two of them are as many as there are threads to run anything: a request, which passes from
 // goroutine to goroutine a dozen times, would wait for the scheduler to interrupt them each time, which it
 // does after ten milliseconds.
-type yieldingFS struct{ vfs.FS }
+//
+// They stop yielding while they are behind, because writers would otherwise outrun them into a write stall.
+type yieldingFS struct {
+	vfs.FS
+	behind *atomic.Bool
+}
+
+// yieldProcsMax is the largest GOMAXPROCS at which flushes and compactions can occupy every processor.
+const yieldProcsMax = 5
 
 // Create implements vfs.FS.
 func (fs yieldingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	f, err := fs.FS.Create(name, category)
-	if err == nil && (strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, ".blob")) {
-		f = yieldingFile{f}
+	if err == nil && runtime.GOMAXPROCS(0) <= yieldProcsMax && (strings.HasSuffix(name, ".sst") || strings.HasSuffix(name, ".blob")) {
+		f = yieldingFile{f, fs.behind}
 	}
 	return f, err
 }
@@ -26,10 +35,15 @@ func (fs yieldingFS) Create(name string, category vfs.DiskWriteCategory) (vfs.Fi
 // Unwrap implements vfs.FS.
 func (fs yieldingFS) Unwrap() vfs.FS { return fs.FS }
 
-type yieldingFile struct{ vfs.File }
+type yieldingFile struct {
+	vfs.File
+	behind *atomic.Bool
+}
 
 func (f yieldingFile) Write(p []byte) (int, error) {
 	n, err := f.File.Write(p)
-	runtime.Gosched()
+	if !f.behind.Load() {
+		runtime.Gosched()
+	}
 	return n, err
 }
