@@ -108,6 +108,7 @@ lint: staticcheck ## gofmt, vet, staticcheck
 staticcheck:
 	$(GO) run $(STATICCHECK) ./...
 	cd cmd/tests && $(GO) run $(STATICCHECK) ./...
+	cd cmd/dist/image && $(GO) run $(STATICCHECK) .
 
 apidiff: ## check that the released exported names and signatures remain
 	.ci/apidiff
