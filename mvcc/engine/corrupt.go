@@ -42,8 +42,8 @@ func (r reader) finish(it *pebble.Iterator, err error) error {
 	default:
 		return errors.Join(err, closeErr)
 	}
-	if r.onCorrupt != nil {
-		r.onCorrupt(err)
+	if r.reportTo != nil {
+		r.reportTo.corrupt(err)
 	}
 	return err
 }

@@ -184,7 +184,7 @@ func Open(o Options) (*Engine, error) {
 	e.db = db
 	e.reader = reader{src: dbSource{db}}
 	if o.OnCorrupt != nil {
-		e.onCorrupt = e.corrupt
+		e.reportTo = e
 	}
 	if err := e.load(); err != nil {
 		return nil, errors.Join(err, db.Close())

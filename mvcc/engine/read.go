@@ -21,8 +21,8 @@ func (s dbSource) newIter(o *pebble.IterOptions) (*pebble.Iterator, error) { ret
 
 // reader implements mvcc.Reader, and the other reads, over a source.
 type reader struct {
-	src       source
-	onCorrupt func(error) // optional
+	src      source
+	reportTo *Engine // is told of corruption; may be nil
 }
 
 // readBuf holds the buffers of one read, pooled.

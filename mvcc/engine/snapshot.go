@@ -44,7 +44,7 @@ func (e *Engine) Snapshot() (*Snapshot, error) {
 		return nil, fmt.Errorf("engine: snapshot: %w", err)
 	}
 	p := &pinned{it: it}
-	return &Snapshot{reader: reader{src: p, onCorrupt: e.onCorrupt}, pin: p}, nil
+	return &Snapshot{reader: reader{src: p, reportTo: e.reportTo}, pin: p}, nil
 }
 
 var _ mvcc.Reader = (*Snapshot)(nil)
