@@ -50,7 +50,7 @@ func TestReserve(t *testing.T) {
 			t.Fatalf("%+v: %+v", c, g.Status())
 		}
 	}
-	if !g.Await(2*mib) || !g.Await(2*mib) || g.Await(0) {
+	if first, second := g.Await(2*mib), g.Await(2*mib); !first || !second || g.Await(0) {
 		t.Errorf("the reserve should cover two writes: %+v", g.Status())
 	}
 }
