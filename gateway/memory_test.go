@@ -30,6 +30,8 @@ type tightFixture struct {
 	*fixture
 	t  *testing.T
 	kv pb.KVClient
+
+	fragment bool // for watchPast
 }
 
 func startTight(t *testing.T, change func(*gateway.Config)) *tightFixture {
@@ -197,12 +199,13 @@ func TestJSONRequestLimit(t *testing.T) {
 }
 
 // bulkHistory has small puts at revisions 2 and 3, and 8 MiB of events under "b" at revision 4.
-// Revision 5 deletes keys under "c", whose previous values are as large.
+// Revision 5 deletes keys under "c", whose previous values are as large. Revisions 6 to 133 do so
+// under "d", one key each.
 type bulkHistory struct{}
 
 var bulkValue = make([]byte, 64<<10)
 
-func (bulkHistory) CompleteThrough() mvcc.Revision { return 5 }
+func (bulkHistory) CompleteThrough() mvcc.Revision { return 133 }
 func (bulkHistory) Floor() mvcc.Revision           { return 0 }
 func (bulkHistory) Led() bool                      { return true }
 func (bulkHistory) Watched(bool)                   {}
@@ -219,6 +222,9 @@ func (bulkHistory) Events(_ context.Context, from, to mvcc.Revision, span mvcc.S
 	for i := range 128 {
 		all = append(all, mvcc.Version{Key: fmt.Appendf(nil, "c%03d", i), Mod: 5})
 	}
+	for i := range 128 {
+		all = append(all, mvcc.Version{Key: fmt.Appendf(nil, "d%03d", i), Mod: mvcc.Revision(6 + i)})
+	}
 	for _, v := range all {
 		if v.Mod >= from && v.Mod <= to && span.Contains(v.Key) {
 			if err := fn(&v); err != nil {
@@ -232,7 +238,7 @@ func (bulkHistory) Events(_ context.Context, from, to mvcc.Revision, span mvcc.S
 func bulkHub(t *testing.T) *watchsvc.Hub {
 	hub := watchsvc.NewHub(watchsvc.Options{History: bulkHistory{}, Current: bulkHistory{}.CompleteThrough})
 	t.Cleanup(hub.Close)
-	hub.Attach(mvcc.Span{}, 5, bulkHistory{})
+	hub.Attach(mvcc.Span{}, 133, bulkHistory{})
 	return hub
 }
 
@@ -240,10 +246,10 @@ func bulkHub(t *testing.T) *watchsvc.Hub {
 func (f *tightFixture) watchPast(key, end string, enough int) (events int, compacted int64) {
 	ctx, cancel := context.WithTimeout(f.t.Context(), 2*time.Minute)
 	defer cancel()
-	stream, err := pb.NewWatchClient(f.conn).Watch(ctx)
+	stream, err := pb.NewWatchClient(f.conn).Watch(ctx, grpc.MaxCallRecvMsgSize(16<<20))
 	if err == nil {
 		err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
-			Key: []byte(key), RangeEnd: []byte(end), StartRevision: 2, PrevKv: true,
+			Key: []byte(key), RangeEnd: []byte(end), StartRevision: 2, PrevKv: true, Fragment: f.fragment,
 		}}})
 	}
 	for err == nil && events < enough && compacted == 0 {
@@ -263,11 +269,15 @@ func TestWatchOfHugeRevision(t *testing.T) {
 		key, end    string
 		all, events int
 		compacted   int64
-	}{{"a", "b050", 52, 52, 0}, {"a", "c", 130, 2, 5}, {"c", "c050", 50, 50, 0}, {"c", "d", 128, 0, 6}} {
+	}{{"a", "b050", 52, 52, 0}, {"a", "c", 130, 2, 5}, {"c", "c050", 50, 50, 0}, {"c", "e", 256, 0, 6}, {"d", "e", 128, 128, 0}} {
 		if events, compacted := f.watchPast(c.key, c.end, c.all); events != c.events || compacted != c.compacted {
 			t.Errorf("%+v: got %d events, compacted at %d", c, events, compacted)
 		}
 		f.awaitFree()
+	}
+	f.fragment = true
+	if events, compacted := f.watchPast("c", "e", 256); events != 256 || compacted != 0 {
+		t.Errorf("in fragments: got %d events, compacted at %d", events, compacted)
 	}
 }
 

@@ -245,44 +245,68 @@ func (ws *watchStream) sendNext(ctx context.Context) (bool, error) {
 	if r.Unread != nil {
 		return true, ws.sendUnread(ctx, r, tag)
 	}
+	if err := ws.sendParts(ctx, r, tag, true); !errors.Is(err, errWatcherDropped) {
+		return true, err
+	}
+	return true, nil
+}
+
+var errWatcherDropped = errors.New("the watcher was canceled")
+
+// sendParts sends a response, in parts if its previous values exceed the memory budget. last is false if the
+// response ends within a revision.
+func (ws *watchStream) sendParts(ctx context.Context, r watchsvc.Response, tag watchTag, last bool) error {
 	wr, err := ws.response(ctx, &r, tag)
 	switch {
-	case errors.Is(err, watchsvc.ErrRevisionTooLarge):
-		ws.out.Drop(&r)
-		return true, nil
-	case err != nil:
-		return false, err
-	case tag.fragment:
-		return true, sendFragments(wr, ws.s.cfg.MaxRequestBytes+grpcOverheadBytes, ws.sendResponse)
+	case err == nil && tag.fragment:
+		wr.Fragment = !last
+		return sendFragments(wr, ws.s.cfg.MaxRequestBytes+grpcOverheadBytes, ws.sendResponse)
+	case err == nil:
+		return ws.sendResponse(wr)
+	case !errors.Is(err, watchsvc.ErrRevisionTooLarge):
+		return err
 	}
-	return true, ws.sendResponse(wr)
+	ws.memory.release()
+	at := revisionBoundary(r.Events)
+	whole := at > 0
+	if !whole && !tag.fragment {
+		ws.out.Drop(&r)
+		return errWatcherDropped
+	}
+	if !whole {
+		if at = len(r.Events) / 2; at == 0 {
+			return err
+		}
+	}
+	first := r
+	first.Events, r.Events = r.Events[:at], r.Events[at:]
+	if err := ws.sendParts(ctx, first, tag, whole); err != nil {
+		return err
+	}
+	return ws.sendParts(ctx, r, tag, last)
+}
+
+// revisionBoundary returns an index near the middle at which a revision begins, or 0 if all events share one.
+func revisionBoundary(events []*mvccpb.Event) (at int) {
+	for i := 1; i < len(events) && at < len(events)/2; i++ {
+		if events[i].Kv.ModRevision != events[i-1].Kv.ModRevision {
+			at = i
+		}
+	}
+	return at
 }
 
 // sendUnread sends a large revision in fragments as it is read.
 func (ws *watchStream) sendUnread(ctx context.Context, r watchsvc.Response, tag watchTag) error {
-	var send func(events []*mvccpb.Event, last bool) error
-	send = func(events []*mvccpb.Event, last bool) error {
+	err := r.Unread.Read(ctx, func(events []*mvccpb.Event, last bool) error {
 		select {
 		case <-ws.s.stopping:
 			return watchsvc.ErrClosed
 		default:
 		}
 		r.Events = events
-		wr, err := ws.response(ctx, &r, tag)
-		if half := len(events) / 2; errors.Is(err, watchsvc.ErrRevisionTooLarge) && half > 0 {
-			ws.memory.release() // the previous values are large
-			if err := send(events[:half], false); err != nil {
-				return err
-			}
-			return send(events[half:], last)
-		}
-		if err != nil {
-			return err
-		}
-		wr.Fragment = !last
-		return sendFragments(wr, ws.s.cfg.MaxRequestBytes+grpcOverheadBytes, ws.sendResponse)
-	}
-	err := r.Unread.Read(ctx, send)
+		return ws.sendParts(ctx, r, tag, last)
+	})
 	if errors.Is(err, watchsvc.ErrCompactedMidway) {
 		return status.Error(codes.Unavailable, err.Error()) // the client resumes, and learns of the compaction
 	}
