@@ -22,7 +22,7 @@ const walFolderPrefix = "braid-wal-"
 func LocateWAL(dir, walDir string) error {
 	link := filepath.Join(dir, WALDir)
 	info, err := os.Lstat(link)
-	if walDir == "" || errors.Is(err, fs.ErrNotExist) || sameFile(link, walDir) {
+	if walDir == "" || inEtcdFolder(dir, walDir) || errors.Is(err, fs.ErrNotExist) || sameFile(link, walDir) {
 		return nil
 	} else if err != nil {
 		return err
@@ -53,7 +53,7 @@ func LocateWAL(dir, walDir string) error {
 // CreateWAL creates the folder in walDir for a data directory that has no WAL yet.
 func CreateWAL(dir, walDir string, log *zap.Logger) error {
 	link := filepath.Join(dir, WALDir)
-	if _, err := os.Lstat(link); walDir == "" || !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Lstat(link); walDir == "" || inEtcdFolder(dir, walDir) || !errors.Is(err, fs.ErrNotExist) {
 		return nil // opening the WAL reports any other error
 	}
 	walDir, err := filepath.Abs(walDir)
@@ -80,6 +80,18 @@ func CreateWAL(dir, walDir string, log *zap.Logger) error {
 		return err
 	}
 	return linkWAL(dir, folder)
+}
+
+// inEtcdFolder reports whether walDir is at or below dir/member, which operators delete after an import.
+func inEtcdFolder(dir, walDir string) bool {
+	path, err := filepath.Abs(walDir)
+	for ; err == nil && path != filepath.Dir(path); path = filepath.Dir(path) {
+		if filepath.Base(path) == "member" && sameFile(filepath.Dir(path), dir) {
+			return true
+		}
+	}
+	resolved, err := filepath.EvalSymlinks(walDir)
+	return err == nil && resolved != walDir && inEtcdFolder(dir, resolved)
 }
 
 // linkWAL replaces the link atomically and durably.
