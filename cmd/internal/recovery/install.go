@@ -6,8 +6,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"syscall"
 
 	"braid/cmd/internal/datadir"
+	"braid/cmd/internal/diskspace"
 	"braid/cmd/internal/orderlog"
 	"braid/raftstore/wal"
 )
@@ -31,6 +33,22 @@ var oldParts = []string{datadir.IdentityFile, datadir.WALDir, datadir.StateDir, 
 
 func backupDir(dir string, generation uint64) string {
 	return filepath.Join(dir, fmt.Sprintf("pre-recovery-%016x", generation))
+}
+
+// checkMovable refuses parts that are mount points, because renaming them would fail after the commit.
+func checkMovable(dir string) error {
+	for _, name := range oldParts {
+		part := filepath.Join(dir, name)
+		if info, err := os.Lstat(part); err != nil || !info.IsDir() {
+			continue // a symbolic link can be moved, and opening a part reports any error
+		}
+		// A bind mount may be on the same device. Linux refuses a rename across mounts even for a missing file.
+		const missing = ".mount-probe"
+		if diskspace.Separate(dir, part) || errors.Is(os.Rename(filepath.Join(part, missing), filepath.Join(dir, missing)), syscall.EXDEV) {
+			return fmt.Errorf("%s is a mount point, which recovery cannot move aside: mount it elsewhere and put a symbolic link with its absolute path in its place", part)
+		}
+	}
+	return nil
 }
 
 // commit replaces the parts of dir with those in built, which are durable.

@@ -74,6 +74,9 @@ func Prepare(ctx context.Context, o Options) (*Recovery, error) {
 	r := &Recovery{o: o}
 	err := r.identifyAll()
 	if err == nil {
+		err = checkMovable(o.Dir)
+	}
+	if err == nil {
 		err = r.open(ctx)
 	}
 	if err == nil {

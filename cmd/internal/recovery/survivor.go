@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"braid/cmd/internal/datadir"
+	"braid/cmd/internal/repair"
 	"braid/cmd/internal/restore"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"
@@ -61,7 +62,7 @@ func (s *survivor) sameCluster(other *survivor) error {
 	return nil
 }
 
-// open reads the log and forks the state into scratch.
+// open reads the log and forks the state into scratch. A diverged replica contributes only its log.
 func (s *survivor) open(scratch string) (err error) {
 	if s.log, err = wal.OpenReader(filepath.Join(s.dir, datadir.WALDir), wal.Options{}); err != nil {
 		return err
@@ -72,6 +73,10 @@ func (s *survivor) open(scratch string) (err error) {
 	// Small, because all survivors are open at once.
 	const memoryBytes = 16 << 20
 	if s.state, err = engine.Open(engine.Options{Dir: scratch, CacheBytes: memoryBytes, MemTableBytes: memoryBytes, ReturnFailures: true}); err != nil {
+		return err
+	}
+	record, err := repair.ReadRecord(filepath.Join(s.dir, datadir.StateDir))
+	if err != nil {
 		return err
 	}
 	stored, err := s.state.Positions()
@@ -86,7 +91,7 @@ func (s *survivor) open(scratch string) (err error) {
 		if err != nil {
 			return fmt.Errorf("position of region %d: %w", id, err)
 		}
-		if !s.destroyed(&p.Descriptor) {
+		if !s.destroyed(&p.Descriptor) && !record.HasDiverged(p.Descriptor.Span) {
 			s.positions = append(s.positions, p)
 		}
 	}
