@@ -106,7 +106,7 @@ func identityPath(dir string) string { return filepath.Join(dir, IdentityFile) }
 
 // WriteIdentity replaces the identity atomically and durably.
 func WriteIdentity(dir string, id Identity) error {
-	return withReserve(dir, func() error { return writeIdentity(dir, id) })
+	return WithReserve(dir, func() error { return writeIdentity(dir, id) })
 }
 
 func writeIdentity(dir string, id Identity) error {

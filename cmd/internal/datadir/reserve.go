@@ -52,8 +52,8 @@ func ReleaseReserve(dir string, bytes int64) (bool, error) {
 	return err == nil, err
 }
 
-// withReserve repeats a small write while the disk is full and the reserve lasts.
-func withReserve(dir string, write func() error) error {
+// WithReserve repeats a small write while the disk is full and the reserve lasts.
+func WithReserve(dir string, write func() error) error {
 	for {
 		err := write()
 		if !errors.Is(err, syscall.ENOSPC) && !errors.Is(err, syscall.EDQUOT) {

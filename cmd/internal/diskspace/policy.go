@@ -99,8 +99,11 @@ func (s Status) allows(bytes int64, temporary bool, reserveTarget int64) bool {
 	if temporary {
 		return s.Available+s.Reserve-bytes >= reserveTarget/4
 	}
-	return s.Available-bytes-s.Headroom >= s.Headroom/8
+	return bytes <= s.Spare()
 }
+
+// Spare returns the bytes that new replicas may take. It is negative on a disk that is near or below its headroom.
+func (s Status) Spare() int64 { return s.Available - s.Headroom - s.Headroom/8 }
 
 const (
 	quietBytes   = 1 << 20 // of WAL writes between two calls of Due

@@ -8,7 +8,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
@@ -41,8 +40,7 @@ func (n *Node) openRepair(ctx context.Context) (err error) {
 	if c.store, err = repair.Open(ctx, repair.Config{
 		Dir: n.cfg.DataDir, Self: n.self, Logger: n.log,
 		FreeBytes: func() (uint64, error) {
-			usage, err := vfs.Default.GetDiskUsage(n.cfg.DataDir)
-			return usage.AvailBytes, err
+			return uint64(max(n.space.data.Sample().Spare(), 0)), nil
 		},
 		Unreplicated: len(admission.Members(&n.identity)) <= 1 || table != nil && table.Replicas == 1,
 		LogStart:     func(id raftid.GroupID) uint64 { return n.wal.Group(id).Start().Index },

@@ -111,7 +111,7 @@ func (s *Store) update(change func(*Record)) error {
 	defer s.mu.Unlock()
 	next := s.record
 	change(&next)
-	if err := next.write(s.stateDir()); err != nil {
+	if err := s.withReserve(func() error { return next.write(s.stateDir()) }); err != nil {
 		return fmt.Errorf("failed to write the repair record: %w", err)
 	}
 	s.record = next

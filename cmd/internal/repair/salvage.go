@@ -40,7 +40,13 @@ func (s *Store) salvage(ctx context.Context) error {
 		return fmt.Errorf("the engine was damaged again after %d unfinished repairs; replace the disk: %s", quarantinesMax, s.record.Damage)
 	}
 	s.cfg.Logger.Warn("salvaging the damaged state engine", zap.String("damage", s.record.Damage))
-	fresh, err := engine.Open(engine.Options{Dir: s.salvageDir(), CacheBytes: salvageMemory, MemTableBytes: salvageMemory, ReturnFailures: true})
+	var fresh *engine.Engine
+	err := s.withReserve(func() (err error) {
+		fresh, err = engine.Open(engine.Options{
+			Dir: s.salvageDir(), CacheBytes: salvageMemory, MemTableBytes: salvageMemory, ReturnFailures: true, Space: reserveSpace{s},
+		})
+		return err
+	})
 	if err != nil {
 		return errors.Join(err, os.RemoveAll(s.salvageDir()))
 	}
@@ -57,7 +63,7 @@ func (s *Store) salvage(ctx context.Context) error {
 	now := time.Now().UTC()
 	quarantine := quarantinePrefix + now.Format("20060102T150405.000")
 	s.record = Record{Diverged: s.record.Diverged, Quarantined: append(s.record.Quarantined, quarantine), LowSpace: lowSpace, Repaired: now}
-	if err := s.record.write(s.salvageDir()); err != nil {
+	if err := s.withReserve(func() error { return s.record.write(s.salvageDir()) }); err != nil {
 		return err
 	}
 	if err := rename(s.stateDir(), filepath.Join(s.cfg.Dir, quarantine)); err != nil {
