@@ -99,7 +99,7 @@ func (e *Engine) onNotify(flushed bool) {
 	m := e.db.Metrics()
 	e.growth(m)
 	e.pressure.high.Store(m.MemTable.Count >= memTablesHigh || m.Levels[0].Sublevels >= l0SublevelsHigh)
-	e.pressure.behind.Store(m.MemTable.Count >= memTablesHigh || m.Levels[0].Sublevels >= l0SublevelsBehind)
+	e.pressure.behind.Store(int64(m.MemTable.Size) >= memTablesHigh*e.o.MemTableBytes || m.Levels[0].Sublevels >= l0SublevelsBehind)
 	if flushed && e.o.OnFlush != nil {
 		e.o.OnFlush()
 	}
