@@ -18,6 +18,7 @@ func TestFlushYields(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer e.Close()
+	e.pressure.growing.Store(false) // or early flushes leave an unknown share for the last one
 	const batches, puts, valueBytes = 100, 100, 1000
 	const blocks = batches * puts * valueBytes / blockBytes
 	value := make([]byte, valueBytes)
