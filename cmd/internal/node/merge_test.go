@@ -222,7 +222,12 @@ func TestLockAcrossSplitsAndMerges(t *testing.T) {
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	defer stopped.Store(true)
-	for i := range 50 {
+	// Their first transactions conflict and run one by one, all within one request timeout.
+	contenders := 50
+	if testing.Short() {
+		contenders = 12 // for the race detector
+	}
+	for i := range contenders {
 		lease := grant(600)
 		clients.Go(func() {
 			for !stopped.Load() {
