@@ -92,7 +92,8 @@ func TestLeaseOfManyKeys(t *testing.T) {
 			t.Fatal(err)
 		}
 		w := s.watch(within(t, 2*time.Minute), 1, unlimited)
-		w.create(&pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, Fragment: true})
+		// Without a start revision, the watch could begin before puts that other nodes acknowledged.
+		w.create(&pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: s.revision() + 1, Fragment: true})
 		w.created()
 
 		stop, bad := make(chan struct{}), make(chan string, 3)
