@@ -344,7 +344,7 @@ func (s *Server) serveOn(what string, err error) {
 	if err == nil || errors.Is(err, http.ErrServerClosed) || errors.Is(err, grpc.ErrServerStopped) || errors.Is(err, net.ErrClosed) {
 		return
 	}
-	s.cfg.Logger.Error("client server ended", zap.String("server", what), zap.Error(err))
+	s.cfg.Logger.Error("client server stopped unexpectedly", zap.String("server", what), zap.Error(err))
 }
 
 // Stop ends serving: no new connections, then a wait for requests in progress until ctx ends, then

@@ -83,7 +83,7 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 			log.Warn("failed to remove a database snapshot", zap.Error(cerr))
 		}
 	}()
-	log.Info("making a database snapshot")
+	log.Info("creating a database snapshot")
 	var meta dbfile.Meta
 	if !local {
 		meta, err = m.exportCurrent(ctx, file)

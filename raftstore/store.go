@@ -484,7 +484,7 @@ func (s *Store) storeUp(store raftid.StoreID) {
 
 func (s *Store) fail(err error) {
 	s.fatal.Do(func() {
-		s.log.Error("a group cannot go on; the node must stop", zap.Error(err))
+		s.log.Error("fatal error in a Raft group; stopping node", zap.Error(err))
 		s.cfg.OnFatal(err)
 	})
 }

@@ -232,8 +232,8 @@ func TestBenchRefuses(t *testing.T) {
 		"bench mixed pot=1":             "there is no request",
 		"bench compare --suite=x":       "there is no suite",
 		"bench compare --stages=pits":   "no stage",
-		"bench compare --systems=etcd":  "say with --etcd",
-		"bench compare --systems=x":     "there is no system",
+		"bench compare --systems=etcd":  "set --etcd",
+		"bench compare --systems=x":     "unknown system",
 		"bench compare --nodes=2":       "1, 3 or 5",
 		"bench compare --etcd=/no/file": "no such file",
 	} {

@@ -222,7 +222,7 @@ func keysToSplitAt(args []string) (keys [][]byte, err error) {
 			err = errors.New("a split key is empty")
 		}
 		if err != nil {
-			return nil, &config.UsageError{Msg: fmt.Sprintf("%q are no keys to split at: %v", arg, err)}
+			return nil, &config.UsageError{Msg: fmt.Sprintf("%q is not a valid list of split keys: %v", arg, err)}
 		}
 		keys = append(keys, some...)
 	}

@@ -144,14 +144,14 @@ func compareSystems(names []string, before, etcd string) ([]compare.System, erro
 		case compare.Before, compare.Etcd:
 			binary := binaries[name]
 			if binary == "" {
-				return nil, &config.UsageError{Msg: fmt.Sprintf("--systems names %s: say with --%[1]s where its binary is", name)}
+				return nil, &config.UsageError{Msg: fmt.Sprintf("--systems names %s: set --%[1]s to its binary", name)}
 			}
 			if _, err := os.Stat(binary); err != nil {
 				return nil, &config.UsageError{Msg: fmt.Sprintf("--%s: %v", name, err)}
 			}
 			systems = append(systems, compare.System{Name: name, Binary: binary})
 		default:
-			return nil, &config.UsageError{Msg: fmt.Sprintf("there is no system %q: multi, single, before, etcd", name)}
+			return nil, &config.UsageError{Msg: fmt.Sprintf("unknown system %q; choose multi, single, before or etcd", name)}
 		}
 	}
 	return systems, nil

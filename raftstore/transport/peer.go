@@ -249,7 +249,7 @@ func (p *peer) open(ctx context.Context, method string, attempt int) (grpc.Clien
 	}
 	free := func() {
 		if err := conn.Close(); err != nil {
-			p.t.log.Debug("closing a connection", zap.Stringer("store", p.id), zap.Error(err))
+			p.t.log.Debug("failed to close a peer connection", zap.Stringer("store", p.id), zap.Error(err))
 		}
 	}
 	s, err := p.handshake(ctx, conn, method)
@@ -355,9 +355,9 @@ func (p *peer) say(method, said string, err error) string {
 	case err == nil:
 		p.t.log.Info("connected to a peer", zap.Stringer("store", p.id))
 	case refused:
-		p.t.log.Error("a peer refuses this node", zap.Stringer("store", p.id), zap.String("reason", what))
+		p.t.log.Error("peer refused this node", zap.Stringer("store", p.id), zap.String("reason", what))
 	default:
-		p.t.log.Warn("a peer cannot be reached", zap.Stringer("store", p.id), zap.Error(err))
+		p.t.log.Warn("peer is unreachable", zap.Stringer("store", p.id), zap.Error(err))
 	}
 	return what
 }

@@ -346,7 +346,7 @@ func (t *Transport) watch() {
 }
 
 func (t *Transport) notifyDown(id raftid.StoreID) {
-	t.log.Warn("a store is down or was restarted", zap.Stringer("store", id))
+	t.log.Warn("peer is down or has restarted", zap.Stringer("store", id))
 	for _, f := range t.down {
 		f(id)
 	}

@@ -49,7 +49,7 @@ func (n *Node) handOver(ctx context.Context) {
 		for again := false; !again; {
 			select {
 			case <-ctx.Done():
-				n.log.Warn("stopping while leading", zap.Int("groups", n.keeps(given, round)))
+				n.log.Warn("stopping before all leadership was transferred", zap.Int("groups", n.keeps(given, round)))
 				return
 			case <-retry.C:
 				again = true
@@ -114,7 +114,7 @@ func (n *Node) awaitLeaders(ctx context.Context) {
 		}
 		select {
 		case <-ctx.Done():
-			n.log.Warn("serving although not all regions have a leader", zap.Int("regions", unled))
+			n.log.Warn("serving clients while some regions have no leader", zap.Int("regions", unled))
 			return
 		case err := <-n.fatal:
 			n.fatal <- err // whoever waits for the node hears of it

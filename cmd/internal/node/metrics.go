@@ -249,7 +249,7 @@ func (n *Node) logWrites() {
 	})
 	for _, h := range all[:min(len(all), writesLogged)] {
 		st := h.Stats()
-		n.log.Info("writes of a region", zap.Uint64("region", uint64(h.ID())),
+		n.log.Info("region write totals", zap.Uint64("region", uint64(h.ID())),
 			zap.Uint64("writes", st.Writes), zap.Uint64("cross-region-commits", st.Crossed))
 	}
 }

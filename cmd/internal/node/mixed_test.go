@@ -119,7 +119,7 @@ func TestSplitKeysOfOne(t *testing.T) {
 	c.start(c.nodes...)
 	warned := 0
 	for _, n := range c.nodes {
-		warned += n.logs.FilterMessageSnippet("other --region-split-keys").Len()
+		warned += n.logs.FilterMessageSnippet("ignoring --region-split-keys").Len()
 	}
 	if warned != 2 {
 		t.Errorf("%d nodes warned, want 2", warned)
@@ -133,7 +133,7 @@ func TestSplitKeysOfOne(t *testing.T) {
 	// Later the flag means nothing, so it is not worth a word.
 	c.restart(c.nodes...)
 	for _, n := range c.nodes {
-		warned -= n.logs.FilterMessageSnippet("other --region-split-keys").Len()
+		warned -= n.logs.FilterMessageSnippet("ignoring --region-split-keys").Len()
 	}
 	if warned != 0 {
 		t.Error("warned again after a restart")

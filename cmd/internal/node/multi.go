@@ -54,7 +54,7 @@ func (n *Node) startGroups() error {
 	n.oracle, n.regions.order, n.regions.abandon = o, client, o.Abandon
 	n.net.Handle(transport.KindOrder, func(from raftid.StoreID, payload []byte) {
 		if err := client.HandleFrameBytes(from, payload); err != nil {
-			n.log.Warn("damaged order frame", zap.Stringer("from", from), zap.Error(err))
+			n.log.Warn("failed to decode a PD stream message", zap.Stringer("from", from), zap.Error(err))
 		}
 	})
 	n.net.OnDown(client.HandleDown)

@@ -185,7 +185,7 @@ func (n *Node) fail(err error) {
 	select {
 	case n.fatal <- err:
 		if !errors.Is(err, admission.ErrRemoved) {
-			n.log.Error("the node cannot go on", zap.Error(err))
+			n.log.Error("fatal error; stopping node", zap.Error(err))
 		}
 	default:
 	}
@@ -365,7 +365,7 @@ func (n *Node) openStorage(ctx context.Context) error {
 	if n.corruption.dropped, err = n.corruption.store.DropDiverged(eng); err != nil {
 		return err
 	}
-	n.log.Info("recovered", zap.Int("groups", len(log.Groups())), zap.Duration("took", time.Since(began)))
+	n.log.Info("recovered Raft groups from the WAL", zap.Int("groups", len(log.Groups())), zap.Duration("took", time.Since(began)))
 	return nil
 }
 

@@ -134,7 +134,7 @@ func TestLoneMemberSaysWhatItWaitsFor(t *testing.T) {
 	go func() { ended <- c.nodes[0].tryStart(ctx) }()
 	began := time.Now()
 	c.eventually("it says what it waits for", func() bool {
-		return c.nodes[0].logs.FilterMessage("waiting for a quorum of the placement group: 1 of its 3 members are here, and it takes 2").Len() > 0
+		return c.nodes[0].logs.FilterMessage("waiting for a quorum of the placement group: 1 of its 3 members are reachable, and a quorum is 2").Len() > 0
 	})
 	if took := time.Since(began); took > 8*time.Second {
 		t.Errorf("it was silent for %v", took)
