@@ -171,6 +171,7 @@ type Mutants struct {
 	TruncApplied     bool // D6: truncate to the applied position instead of the flushed one
 	NoOwnerRecheck   bool // X4: a read checks ownership only before it starts
 
+	DirectNoFallback   bool // T7: a participant whose compare fails prepares nevertheless
 	NoLockEscalation   bool // T8: the keys of a large lease are not locked
 	SweepFromStart     bool // T9: an interrupted sweep ignores its cursor
 	SweepResolvesEarly bool // T9: a revision is readable during its sweep
