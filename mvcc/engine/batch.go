@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -168,6 +169,7 @@ func (e *Engine) commit(b *pebble.Batch, delta totals, maxMod int64) error {
 	}
 	e.count(delta)
 	e.wrote(n)
+	time.Sleep(e.throttle.delay(n, time.Now))
 	return nil
 }
 

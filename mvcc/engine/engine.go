@@ -137,6 +137,7 @@ type Engine struct {
 
 	diskOps  diskOps
 	pressure pressure
+	throttle throttle
 	flushes  flushes
 	notify   notifier
 
@@ -254,8 +255,8 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 			FlushEnd:           e.onFlushEnd,
 			BlobFileRewriteEnd: e.onBlobRewrite,
 			CompactionEnd:      func(pebble.CompactionInfo) { e.notify.kick() },
-			WriteStallBegin:    func(pebble.WriteStallBeginInfo) { e.pressure.stall(true) },
-			WriteStallEnd:      func() { e.pressure.stall(false); e.notify.kick() },
+			WriteStallBegin:    e.onStallBegin,
+			WriteStallEnd:      e.onStallEnd,
 		},
 	}
 	po.Experimental.ShortAttributeExtractor = valueAttribute
