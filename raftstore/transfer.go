@@ -57,7 +57,7 @@ func (s *Store) sendSnapshot(r *replica, snap OutgoingSnapshot) {
 	header := raftwire.AppendMessage([]byte{raftwire.Version}, snap.Message)
 	if !s.task(func() {
 		finish(s.cfg.Transport.SendSnapshot(r.ctx, store, r.id, header, func(w io.Writer) error {
-			return snap.Source.WriteTo(r.ctx, r.throttle(w, s.outRate))
+			return snap.Source.WriteTo(r.ctx, r.throttle(w, s.outRate, s.cfg.SnapshotPacer))
 		}))
 	}) {
 		finish(ErrClosed)
@@ -103,7 +103,7 @@ func (s *Store) receiveSnapshot(_ context.Context, from raftid.StoreID, group ra
 		r.endStaging()
 		return err
 	}
-	if _, err := io.Copy(r.throttle(sink, s.inRate), in); err != nil {
+	if _, err := io.Copy(r.throttle(sink, s.inRate, s.cfg.SnapshotPacer), in); err != nil {
 		r.endStaging()
 		s.closeSink(r, sink)
 		return err

@@ -75,6 +75,7 @@ type Node struct {
 	disk     *diskwatch.Monitor
 	net      *transport.Transport
 	store    *raftstore.Store
+	pacer    raftstore.SnapshotPacer
 	oracle   *oracle
 	settings *settings
 	users    *auth.Store
@@ -259,7 +260,8 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.store = raftstore.NewStore(raftstore.StoreConfig{
 		Transport: n.net, TickInterval: time.Duration(cfg.HeartbeatMs) * time.Millisecond,
-		OnFatal: n.fail, Logger: n.log, SnapshotRate: cfg.RegionSnapshotRate, MailboxBytes: int(n.memory.Queue / 2), RetainedBytes: 2 * uint64(n.space.wal.Status().BufferBytes()),
+		OnFatal: n.fail, Logger: n.log, SnapshotRate: cfg.RegionSnapshotRate, SnapshotPacer: &n.pacer,
+		MailboxBytes: int(n.memory.Queue / 2), RetainedBytes: 2 * uint64(n.space.wal.Status().BufferBytes()),
 	})
 	// Closed in reverse: the groups stop first, then nobody but us touches their replicas.
 	n.onClose(func(context.Context) error { n.regions.Stop(); return nil })

@@ -97,6 +97,7 @@ func (s *space) unflushedBytesMax() int64 {
 
 func (n *Node) onWALSync(took time.Duration, records, bytes int) {
 	n.metrics.onSync(took, records, bytes)
+	n.pacer.ObserveSync(time.Now(), took)
 	if n.space.data.Wrote(bytes); n.space.wal != n.space.data {
 		n.space.wal.Wrote(bytes)
 	}
