@@ -124,7 +124,7 @@ func (e *evaluation) checkPut(ctx context.Context, req *pb.PutRequest) error {
 			return err
 		}
 	}
-	if req.IgnoreValue || req.IgnoreLease {
+	if etcdrule.PutNeedsKey(req) {
 		kv, err := e.get(ctx, req.Key)
 		if err == nil && kv == nil {
 			err = regionpb.ErrorOf(regionpb.KeyNotFound)
@@ -266,27 +266,22 @@ func (e *evaluation) put(ctx context.Context, req *pb.PutRequest) (*pb.PutRespon
 	if err != nil {
 		return nil, err
 	}
-	next := &mvccpb.KeyValue{Key: req.Key, Value: req.Value, Lease: req.Lease, Version: 1, CreateRevision: ownRev, ModRevision: ownRev}
+	next := &mvccpb.KeyValue{Key: req.Key, CreateRevision: ownRev, ModRevision: ownRev}
 	f := regionpb.Effect{Key: req.Key, CreateKind: regionpb.CreateNew}
+	var state etcdrule.KeyState
 	if prev != nil {
-		next.Version, next.CreateRevision = prev.Version+1, prev.CreateRevision
+		state = etcdrule.KeyState{Version: prev.Version, Lease: prev.Lease, Value: prev.Value}
+		next.CreateRevision = prev.CreateRevision
 		if prev.CreateRevision != ownRev {
 			f.CreateKind, f.Create = regionpb.CreateKnown, mvcc.Revision(prev.CreateRevision)
-		}
-		if req.IgnoreValue {
-			next.Value = prev.Value
-		}
-		if req.IgnoreLease {
-			next.Lease = prev.Lease
 		}
 		if req.PrevKv {
 			resp.PrevKv = e.show(prev)
 		}
 	}
-	f.Version, f.Value, f.Lease = next.Version, next.Value, next.Lease
-	if prev != nil && prev.Lease != next.Lease {
-		f.Detach = prev.Lease
-	}
+	state, f.Detach = etcdrule.Put(req, state)
+	next.Version, next.Value, next.Lease = state.Version, state.Value, state.Lease
+	f.Version, f.Value, f.Lease = state.Version, state.Value, state.Lease
 	if _, written := e.own[string(req.Key)]; req.IgnoreValue && prev != nil && !written && e.r.listFull(0, e.bytes) {
 		f.Value, f.KeepValue = nil, true
 	}
