@@ -1,7 +1,6 @@
 package router
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -209,30 +208,9 @@ var errWrites = errors.New("router: the transaction writes")
 func (r *Router) readTxn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	serializable := serializableTxn(req)
 	var resp *pb.TxnResponse
-	err := r.at(ctx, serializable, spans(nil, req), func(ctx context.Context, p point) error {
-		var w wanted
-		gets := w.again(req)
-		path, a, err := r.decide(ctx, p, w, req)
-		if err != nil {
-			return err
-		}
-		path.got = a.only(gets)
-		if path.writes() {
-			return errWrites
-		}
-		if err := path.check(p); err != nil {
-			return err
-		}
-		var rest wanted
-		rest.operands(path)
-		if a, err = r.readAhead(ctx, p.view(p.rev), rest); err != nil {
-			return err
-		}
-		if resp, err = r.execute(ctx, p, path, a); err != nil {
-			return err
-		}
-		resp.Header.Revision = int64(p.rev)
-		return nil
+	err := r.at(ctx, serializable, spans(nil, req), func(ctx context.Context, p point) (err error) {
+		resp, err = r.evaluateUnlocked(ctx, p, req)
+		return err
 	})
 	return resp, err
 }
@@ -287,60 +265,4 @@ func (w *path) writes() bool {
 		}
 	}
 	return slices.ContainsFunc(w.nested, (*path).writes)
-}
-
-// check looks at the revisions on the way taken before anything is read.
-func (w *path) check(p point) error {
-	nested := w.nested
-	for _, op := range w.ops {
-		var err error
-		switch o := op.Request.(type) {
-		case *pb.RequestOp_RequestRange:
-			err = p.checkInner(o.RequestRange.Revision)
-		case *pb.RequestOp_RequestTxn:
-			err = nested[0].check(p)
-			nested = nested[1:]
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (r *Router) execute(ctx context.Context, p point, w *path, gets ahead) (*pb.TxnResponse, error) {
-	resp := &pb.TxnResponse{
-		Header:    &pb.ResponseHeader{},
-		Succeeded: w.succeeded,
-		Responses: make([]*pb.ResponseOp, len(w.ops)),
-	}
-	nested := w.nested
-	for i, op := range w.ops {
-		out := &pb.ResponseOp{}
-		resp.Responses[i] = out
-		switch o := op.Request.(type) {
-		case *pb.RequestOp_RequestRange:
-			if rr := cmp.Or(w.got.get(o.RequestRange, p.rev), gets.get(o.RequestRange, p.rev)); rr != nil {
-				out.Response = &pb.ResponseOp_ResponseRange{ResponseRange: rr}
-				continue
-			}
-			rev, err := p.resolve(o.RequestRange.Revision)
-			if err != nil {
-				return nil, err
-			}
-			rr, err := r.rangeAt(ctx, o.RequestRange, p, rev)
-			if err != nil {
-				return nil, err
-			}
-			out.Response = &pb.ResponseOp_ResponseRange{ResponseRange: rr}
-		case *pb.RequestOp_RequestTxn:
-			tr, err := r.execute(ctx, p, nested[0], gets)
-			if err != nil {
-				return nil, err
-			}
-			nested = nested[1:]
-			out.Response = &pb.ResponseOp_ResponseTxn{ResponseTxn: tr}
-		}
-	}
-	return resp, nil
 }
