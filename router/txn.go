@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -74,23 +73,12 @@ func only(resp *pb.TxnResponse) *pb.ResponseOp {
 	return resp.Responses[0]
 }
 
-// write executes a write within the time of a request. Nearly all succeed at the first try, for which
-// there is no timer.
+// write executes a write within the request timeout.
 func (r *Router) write(ctx context.Context, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
-	began := time.Now()
-	// Requests that share a channel meet at its lock, so one whose own time is up before does without.
-	var expired <-chan struct{}
-	if until, ok := ctx.Deadline(); !ok || until.Sub(began) > r.opts.RequestTimeout {
-		expired = r.expiries.of(began)
-	}
-	resp, err := r.proposeOnce(ctx, expired, w)
-	if err == nil {
-		r.told.raise(resp.Header.GetRevision())
-		return resp, nil
-	}
-	rctx, cancel := idleSince(ctx, began, r.opts.RequestTimeout)
+	rctx, cancel := r.deadline(ctx)
 	defer cancel()
-	if resp, err = r.conclude(rctx, w, resp, err); err != nil {
+	resp, err := r.propose(rctx, w)
+	if err != nil {
 		return nil, settle(ctx, err)
 	}
 	return resp, nil
@@ -109,14 +97,13 @@ func (r *Router) writeAtPoint(ctx context.Context, req *pb.TxnRequest) (*pb.TxnR
 // propose hands a write to the leader of its region, again and again as long as the answer says
 // that it was not executed and the request's time lasts.
 func (r *Router) propose(ctx context.Context, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
-	resp, err := r.proposeOnce(ctx, nil, w)
-	return r.conclude(ctx, w, resp, err)
-}
-
-// conclude takes the outcome of the first try of a write, and tries again as propose does.
-func (r *Router) conclude(ctx context.Context, w *regionpb.WriteRequest, resp *pb.TxnResponse, err error) (*pb.TxnResponse, error) {
 	tries := 0 // tokens that the last try had
-	for b := r.backoff(); ; resp, err = r.proposeOnce(ctx, nil, w) {
+	for b := r.backoff(); ; {
+		resp, err := r.proposeOnce(ctx, w)
+		if err == nil {
+			r.told.raise(resp.Header.GetRevision())
+			return resp, nil
+		}
 		large := codeOf(err) == regionpb.Large
 		if large {
 			r.bulkSeen.Store(true)
@@ -151,7 +138,7 @@ func (r *Router) conclude(ctx context.Context, w *regionpb.WriteRequest, resp *p
 			}
 			tries = len(w.Tokens)
 			continue
-		} else if err != nil && notExecuted(err) {
+		} else if notExecuted(err) {
 			if werr := b.wait(ctx); werr != nil {
 				return nil, werr
 			}
@@ -179,7 +166,7 @@ func (r *Router) decideWithLease(ctx context.Context, req *pb.TxnRequest, lease 
 	return resp, err
 }
 
-func (r *Router) proposeOnce(ctx context.Context, expired <-chan struct{}, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
+func (r *Router) proposeOnce(ctx context.Context, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
 	var d *pdpb.Descriptor
 	var err error
 	if w.Lease != nil {
@@ -194,7 +181,7 @@ func (r *Router) proposeOnce(ctx context.Context, expired <-chan struct{}, w *re
 		return nil, err
 	}
 	w.Region, w.Epoch = d.ID, d.Epoch
-	resp, err := r.stores.Write(ctx, expired, *d, w)
+	resp, err := r.stores.Write(ctx, nil, *d, w)
 	if err != nil {
 		return nil, unknown(err)
 	}
