@@ -120,7 +120,7 @@ func (r *Router) propose(ctx context.Context, w *regionpb.WriteRequest) (*pb.Txn
 		} else if errors.Is(err, errSeveral) || large && w.Lease == nil {
 			resp, err = r.attempts(ctx, &txnJob{r: r, req: w.Txn})
 		} else if codeOf(err) == regionpb.LeaseSpread || large {
-			resp, err = r.attempts(ctx, &revokeJob{r: r, leases: w.Lease.Leases(), term: w.Lease.Term})
+			resp, err = r.attempts(ctx, r.newRevokeJob(w.Lease.Leases(), w.Lease.Term, nil))
 		} else if t, ok := notRegistered(err); ok {
 			txn := w.Txn
 			if w, err = r.register(ctx, w, t); codeOf(err) == regionpb.LeaseNotFound && txn != nil && compares(txn) {

@@ -83,12 +83,3 @@ func (t *crossTxn) clearingEffects(part int) (fx []regionpb.Effect, subs []int64
 	}
 	return fx, subs
 }
-
-// inBulk replaces the deletions of one lease's keys in a region by a bulk effect.
-func inBulk(req *regionpb.PrepareRequest, span mvcc.Span) {
-	fx := req.Effects
-	if len(fx) > 0 && !slices.ContainsFunc(fx, func(f regionpb.Effect) bool { return f.Detach != fx[0].Detach }) {
-		f := regionpb.BulkDelete(mvcc.Span{Start: fx[0].Key, End: span.End}, fx[0].Detach, int64(len(fx)))
-		req.Effects, req.Subs = []regionpb.Effect{f}, req.Subs[:1]
-	}
-}
