@@ -65,6 +65,7 @@ func TestClientsDuringMoves(t *testing.T) {
 
 // TestLearnerWithoutReplicasServesReads checks that a new member's first serializable read sees earlier writes.
 func TestLearnerWithoutReplicasServesReads(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	c := newCluster(t, 3, threeReplicas, splitAt("m"))
 	c.start(c.nodes...)

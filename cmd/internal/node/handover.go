@@ -12,12 +12,7 @@ import (
 )
 
 const (
-	// handOverMax bounds how long a node that stops waits for its groups' new leaders. Nothing
-	// depends on it but the time in which others would have to miss this one.
-	handOverMax = 800 * time.Millisecond
-	// handOverRetry is when a group that still leads is offered to another replica.
-	handOverRetry = 250 * time.Millisecond
-	handOverLook  = 5 * time.Millisecond
+	handOverLook = 5 * time.Millisecond
 	// drainMax bounds how long a node that stops waits for the requests it has: without a quorum
 	// they would last as long as etcd's timeouts do.
 	drainMax = 2 * time.Second
@@ -28,9 +23,9 @@ const (
 // could lead and has heard of the new leaders, so that others have as well and send nothing here any
 // more, or after handOverMax.
 func (n *Node) handOver(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, handOverMax)
+	ctx, cancel := context.WithTimeout(ctx, n.tuning.handOverMax)
 	defer cancel()
-	retry := time.NewTicker(handOverRetry)
+	retry := time.NewTicker(n.tuning.handOverMax / 3)
 	defer retry.Stop()
 	look := time.NewTicker(handOverLook)
 	defer look.Stop()

@@ -424,6 +424,9 @@ func pauseFor(ctx context.Context, d time.Duration) error {
 
 // requestTimeout bounds a unary request: etcd's rule.
 func (n *Node) requestTimeout() time.Duration {
+	if n.tuning.requestTimeout > 0 {
+		return n.tuning.requestTimeout
+	}
 	return 5*time.Second + 2*time.Duration(n.cfg.ElectionMs)*time.Millisecond
 }
 

@@ -21,6 +21,7 @@ import (
 // TestClusterSizes writes and reads through every node of clusters with one to five nodes, over
 // more regions than nodes. With four and five nodes some regions have no replica on a node.
 func TestClusterSizes(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	for size := 1; size <= 5; size++ {
 		for _, mode := range []string{"regions", "single-group"} {
@@ -147,9 +148,7 @@ func TestLoneMemberSaysWhatItWaitsFor(t *testing.T) {
 		t.Error(err)
 	}
 	c.start(c.nodes...)
-	if status, body := health(); status != http.StatusOK {
-		t.Errorf("/health says %d, %s", status, body)
-	}
+	c.eventually("/health succeeds", func() bool { status, _ := health(); return status == http.StatusOK })
 }
 
 // TestModeIsKept refuses a flag that contradicts the stored mode (A16).

@@ -19,6 +19,7 @@ import (
 // wait for an election: two election timeouts at the least. They notice that it does not answer them,
 // and lead everything themselves before.
 func TestOutOfReach(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	var way *transporttest.Proxy
 	c := newCluster(t, 3, splitAt("h", "p"), func(cfg *config.Config) {
