@@ -369,6 +369,7 @@ func (p *peer) sendFrames() {
 		// socket alone would notice after minutes.
 		dead := time.AfterFunc(p.t.cfg.DownAfter+5*time.Second, cancel)
 		defer dead.Stop()
+		origin := time.Now()
 		answers := make(chan error, 1)
 		go func() {
 			for {
@@ -379,22 +380,24 @@ func (p *peer) sendFrames() {
 					return
 				}
 				p.reached()
+				if took, ok := roundTrip(b, time.Since(origin)); ok && p.t.cfg.Metrics.RoundTrip != nil {
+					p.t.cfg.Metrics.RoundTrip(p.id, took)
+				}
 				dead.Reset(p.t.cfg.DownAfter + 5*time.Second)
 			}
 		}()
 		p.frames.setUp(true)
-		err := p.pump(ctx, s)
+		err := p.pump(ctx, s, origin)
 		p.frames.setUp(false)
 		cancel()
 		return errors.Join(err, <-answers)
 	})
 }
 
-func (p *peer) pump(ctx context.Context, s grpc.ClientStream) error {
+func (p *peer) pump(ctx context.Context, s grpc.ClientStream, origin time.Time) error {
 	ping := time.NewTicker(p.t.cfg.PingInterval)
 	defer ping.Stop()
-	beat := []byte{framesVersion, byte(kindPing), 0}
-	if err := s.SendMsg(beat); err != nil {
+	if err := s.SendMsg(encodePing(time.Since(origin))); err != nil {
 		return err
 	}
 	for {
@@ -402,7 +405,7 @@ func (p *peer) pump(ctx context.Context, s grpc.ClientStream) error {
 		case <-ctx.Done():
 			return nil
 		case <-ping.C:
-			if err := s.SendMsg(beat); err != nil {
+			if err := s.SendMsg(encodePing(time.Since(origin))); err != nil {
 				return err
 			}
 		case <-p.frames.some:

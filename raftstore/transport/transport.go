@@ -116,6 +116,8 @@ type Metrics struct {
 	Failed func(to raftid.StoreID)
 	// Dropped counts frames that found their queue full or their peer away.
 	Dropped func(to raftid.StoreID, kind Kind)
+	// RoundTrip is the time from a ping to its response, on the stream that carries Raft messages.
+	RoundTrip func(to raftid.StoreID, took time.Duration)
 }
 
 // maxMessageBytes bounds a gRPC message; a frame or request must be smaller.
