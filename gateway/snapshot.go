@@ -120,6 +120,7 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 	if err := stream.Send(&pb.SnapshotResponse{Blob: sum, Version: version}); err != nil {
 		return err
 	}
+	m.s.metrics.snapshots.Observe(time.Since(began).Seconds())
 	log.Info("successfully sent database snapshot to client", zap.Duration("took", time.Since(began)))
 	return nil
 }

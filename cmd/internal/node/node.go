@@ -338,7 +338,7 @@ func (n *Node) openStorage(ctx context.Context) error {
 	}
 	log, err := wal.Open(filepath.Join(n.cfg.DataDir, "wal"), wal.Options{
 		OnFatal: func(err error) { n.fail(fmt.Errorf("the log cannot be written: %w", err)) },
-		OnSync:  n.onWALSync, Logger: n.log, FS: logFS,
+		OnSync:  n.onWALSync, OnWrite: n.metrics.onWALWrite, Logger: n.log, FS: logFS,
 		SegmentBytes: n.segmentBytes(), FirstSegmentBytes: firstSegmentBytes, AwaitSpace: n.space.wal.Await,
 		CacheBytes: n.logCacheBytes(), QueueBytesMax: n.memory.Queue,
 	})
@@ -354,8 +354,8 @@ func (n *Node) openStorage(ctx context.Context) error {
 		Dir: filepath.Join(n.cfg.DataDir, restore.StateDir), Logger: n.log,
 		MemTableBytes: min(n.memTableBytes(), n.space.unflushedBytesMax()), Space: n.space.data,
 		TableBytesMax: n.space.data.Status().TableBytes(), FS: n.tuning.stateFS,
-		CacheBytes: n.memory.BlockCache,
-		OnCorrupt:  n.corruption.onDamaged, TolerateCorruption: len(n.corruption.store.Unrepairable) > 0,
+		CacheBytes: n.memory.BlockCache, OnCommit: n.metrics.onCommit,
+		OnCorrupt: n.corruption.onDamaged, TolerateCorruption: len(n.corruption.store.Unrepairable) > 0,
 		OnFlush: func() { n.regions.Flushed() },
 		OnFatal: func(err error) { n.fail(fmt.Errorf("the state engine failed: %w", err)) },
 	})
@@ -445,7 +445,7 @@ func (n *Node) serveClients(clients []clientPort) error {
 		n.wg.Go(func() { n.compactLoop(p) })
 	}
 	gw, err := gateway.New(gateway.Config{
-		Auth: n.users, KV: r, Leases: n.leases, Cluster: &clusterView{n}, Membership: n.membership, Logger: n.log, Registry: n.registry,
+		Auth: n.users, KV: r, Leases: n.leases, Cluster: &clusterView{n}, Membership: n.membership, Logger: n.log, Registry: n.registry, Storage: n.metrics.storage,
 		ExtensiveMetrics: cfg.Metrics == "extensive", MaxRequestBytes: int(cfg.MaxRequestBytes), MaxTxnOps: int(cfg.MaxTxnOps),
 		MaxConcurrentStreams: cfg.MaxConcurrentStreams, RequestTimeout: timeout,
 		MaxInFlight: n.memory.Requests, MaxInFlightBytes: n.memory.Writes, Memory: n.gatewayMemory(),

@@ -119,6 +119,10 @@ func (c *clusterView) DiskFull() (available int64, full bool) {
 func (c *clusterView) DiskSampled() <-chan struct{} { return c.n.space.sampled }
 func (c *clusterView) FileBytes() int64             { return c.n.space.engineBytes.Load() }
 
+func (c *clusterView) GrowthBytes() float64 {
+	return c.n.space.data.Status().Growth(c.n.engine.LogicalBytes())
+}
+
 func (c *clusterView) AdmitWrite(ctx context.Context, bytes int64) (done func(), err error) {
 	return c.n.space.fuller().Admit(ctx, bytes)
 }
