@@ -11,6 +11,7 @@ import (
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/region/regionpb"
+	"braid/router/stage"
 )
 
 // lead is what only a leader does: evaluate what is queued and propose it, and seal.
@@ -181,7 +182,7 @@ func (r *Replica) proposeEntry(h raftstore.Handle) (bool, error) {
 			rest = append(rest, r.queue[i:]...)
 			break
 		}
-		c := &command{reply: w.Reply}
+		c := &command{reply: w.Reply, trace: w.Trace}
 		undo, fresh := r.ov.mark(), r.ev.left == r.lim.TurnKeysMax
 		v, err := r.evaluate(c, w)
 		if v == exhausted && err == nil {
@@ -293,6 +294,7 @@ func (r *Replica) proposeEncoded(h raftstore.Handle, p *proposal, e *regionpb.En
 	if len(p.cmds)+len(p.prepares) > 0 || p.split != nil {
 		r.ov.commit(index)
 		r.inflight.push(p)
+		p.enter(stage.RaftCommit)
 		r.idle = 0
 		r.count(func(s *Stats) { s.Evaluated += uint64(len(p.cmds)); s.Proposed++ })
 	}

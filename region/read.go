@@ -11,6 +11,7 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
+	"braid/router/stage"
 )
 
 // appliedWaiter waits until an item, an index or a cut is applied. Whoever waits does so on its
@@ -68,6 +69,7 @@ func (r *Replica) completeFor(req *regionpb.ReadRequest) bool {
 
 // awaitComplete waits for what completeFor wants.
 func (r *Replica) awaitComplete(ctx context.Context, cut pdpb.Cut) error {
+	defer stage.Begin(ctx, stage.CatchUp).End()
 	if r.cfg.Orderer != nil {
 		// Single-group: the cut is this group's own, and applying it is completeness.
 		err := r.awaitApplied(ctx, appliedWaiter{cut: cut, whileOwn: true})

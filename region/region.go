@@ -35,6 +35,7 @@ import (
 	"braid/raftstore/raftid"
 	"braid/raftstore/reconfig"
 	"braid/region/regionpb"
+	"braid/router/stage"
 )
 
 // Position is a replica's applied position (D1).
@@ -114,6 +115,8 @@ type Observer struct {
 	// (revision, sub) order: the replica is complete through a revision, and feeds nothing at or
 	// below it any more (I7). The callee may keep the slices and must not change them.
 	Events func(events []mvcc.Version, through mvcc.Revision)
+	// Leader is called when the known leader, 0 for none, or the term may have changed.
+	Leader func(d *pdpb.Descriptor, leader raftid.StoreID, term uint64)
 	// LeaseTerm is called when this replica begins to lead a term and everything before it is
 	// applied, and with 0 when it does not lead any more.
 	LeaseTerm func(term uint64)
@@ -217,6 +220,8 @@ type Write struct {
 	// queued then is dropped: a queue that stood still must not be executed long after its clients
 	// have given up, in front of those who have not.
 	Done <-chan struct{}
+	// Trace, if not nil, is told when the write is proposed, committed and ordered.
+	Trace *stage.Trace
 	// Reply is called exactly once and must not block: by the group's owner, or by Write itself
 	// when the request is refused at once. An error is a *regionpb.Error.
 	Reply func(*pb.TxnResponse, error)

@@ -235,6 +235,7 @@ func (r *Replica) Work(h raftstore.Handle) (again bool) {
 			return false
 		}
 	}
+	r.advanceStages()
 	again, err := r.apply(h)
 	switch {
 	case r.detach != nil:
@@ -332,6 +333,13 @@ func (r *Replica) setRole(role raftstore.Role) {
 	r.mu.Lock()
 	r.mu.leading, r.mu.leader = role.Leading, hint
 	r.mu.Unlock()
+	r.observeLeader(hint)
+}
+
+func (r *Replica) observeLeader(leader raftid.StoreID) {
+	if f := r.cfg.Observer.Leader; f != nil {
+		f(&r.pos.Descriptor, leader, r.role.Term)
+	}
 }
 
 func (r *Replica) storeOf(replica raftid.ReplicaID) raftid.StoreID {

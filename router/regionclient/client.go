@@ -46,13 +46,15 @@ type Network interface {
 	Call(ctx context.Context, expired <-chan struct{}, to raftid.StoreID, method uint8, payload []byte) ([]byte, error)
 }
 
-// Config configures a Client. All fields are required.
+// Config configures a Client. All fields but Level are required.
 type Config struct {
 	Self    raftid.StoreID
 	Local   Local
 	Network Network
 	// Regions returns the directory.
 	Regions func() []pdpb.Descriptor
+	// Level returns the format level of the cluster; nil means level 1.
+	Level func() pdpb.Level
 	// LockTime is how long a leader keeps an unused lock, and so how long a release is retried.
 	LockTime time.Duration
 	// Go runs a background task with a context that ends when the store stops.

@@ -38,6 +38,9 @@ func (c *Config) ValidateRestart() error {
 			errs = append(errs, err)
 		}
 	}
+	if r := c.TracingSamplingRate; c.EnableTracing && (r < 0 || r > SamplingRateMax) {
+		add(fmt.Errorf("--distributed-tracing-sampling-rate[%d] must be between 0 and %d", r, SamplingRateMax))
+	}
 	if c.Name == "" {
 		add(errors.New("--name must not be empty"))
 	}

@@ -34,6 +34,7 @@ import (
 	"braid/cmd/internal/diskwatch"
 	"braid/cmd/internal/doctor/doctorpb"
 	"braid/cmd/internal/health"
+	"braid/cmd/internal/leaderlog"
 	"braid/cmd/internal/members"
 	"braid/cmd/internal/orderlog"
 	"braid/cmd/internal/peering"
@@ -94,6 +95,7 @@ type Node struct {
 
 	health     *health.Monitor
 	corruption corruption
+	leaderLog  *leaderlog.Log
 
 	metrics *metrics
 	pages   pages
@@ -239,6 +241,7 @@ func (n *Node) start(ctx context.Context) error {
 		return fmt.Errorf("cannot remove unfinished snapshots: %w", err)
 	}
 	n.metrics = newMetrics(n)
+	n.leaderLog = leaderlog.New(n.log, n.nameOrID)
 	n.settings = &settings{Node: n}
 	n.regions = newRegions(n) // before the engine, whose flushes it is told of
 	if err := n.openStorage(ctx); err != nil {
@@ -289,6 +292,7 @@ func (n *Node) start(ctx context.Context) error {
 	n.guardSpace()
 	n.shareDiskStatus()
 	n.wg.Go(n.clock)
+	n.wg.Go(n.logLeaders)
 	n.wg.Go(n.oracle.awaitConversion)
 	n.wg.Go(func() { n.membership.Run(n.ctx) })
 	n.wg.Go(func() { n.peering.Run(n.ctx) })
@@ -444,12 +448,16 @@ func (n *Node) serveClients(clients []clientPort) error {
 	} else if p.Enabled() {
 		n.wg.Go(func() { n.compactLoop(p) })
 	}
+	traced, err := n.startTracing()
+	if err != nil {
+		return err
+	}
 	gw, err := gateway.New(gateway.Config{
 		Auth: n.users, KV: r, Leases: n.leases, Cluster: &clusterView{n}, Membership: n.membership, Logger: n.log, Registry: n.registry, Storage: n.metrics.storage,
 		ExtensiveMetrics: cfg.Metrics == "extensive", MaxRequestBytes: int(cfg.MaxRequestBytes), MaxTxnOps: int(cfg.MaxTxnOps),
 		MaxConcurrentStreams: cfg.MaxConcurrentStreams, RequestTimeout: timeout,
 		MaxInFlight: n.memory.Requests, MaxInFlightBytes: n.memory.Writes, Memory: n.gatewayMemory(),
-		ServerOptions: keepaliveOptions(cfg), Pprof: cfg.EnablePprof, HostWhitelist: cfg.HostWhitelist, CORS: cfg.CORS,
+		ServerOptions: append(keepaliveOptions(cfg), traced...), Pprof: cfg.EnablePprof, HostWhitelist: cfg.HostWhitelist, CORS: cfg.CORS,
 		DisableJSON: cfg.DisableJSON, ClientCertAuth: cfg.ClientTLS.ClientCertAuth, WarnDuration: cfg.WarnUnaryRequest,
 		Watches: n.watches, ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: time.Duration(cfg.ElectionMs) * time.Millisecond,
 		SnapshotDir: n.snapshotDir(), SnapshotSpace: n.snapshotSpace, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,
