@@ -17,7 +17,7 @@ BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xar
 # Packages with goroutines. The simulator and the planner have one, and would only be slow.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
 
-.PHONY: help build install uninstall dist run etcdctl test race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership doctor status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes pgo ci
+.PHONY: help build install uninstall dist run etcdctl test race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes pgo ci
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -84,6 +84,9 @@ membership: ## member changes, moves and upgrades under load; planned pauses und
 
 doctor: ## inject faults into real clusters and check what braid doctor finds; needs root (ARGS)
 	cd cmd/tests && $(GO) test ./doctor -count=1 -v -timeout 30m -run Doctor -enable $(ARGS)
+
+monitoring: ## check the dashboard and alert rules with a real Prometheus; needs root (ARGS)
+	cd cmd/tests && $(GO) test ./doctor -count=1 -v -timeout 30m -run Monitoring -enable $(ARGS)
 
 status-page: ## drive the status page in Chromium (ARGS)
 	cd cmd/tests && $(GO) test ./doctor -count=1 -v -timeout 30m -run Page -enable $(ARGS)
