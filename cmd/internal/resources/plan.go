@@ -56,6 +56,3 @@ func (b Budget) Plan(blockCache, requestMax int64) Plan {
 	}
 	return p
 }
-
-// EngineBytes is Pebble's memory. Further memtables take theirs from the block cache.
-func (p Plan) EngineBytes() int64 { return max(p.BlockCache+2*p.MemTable, p.BlockCache/4+5*p.MemTable) }
