@@ -10,8 +10,10 @@ package netns
 import (
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
@@ -42,11 +44,30 @@ func New(size int) (*Net, error) {
 	}
 	sweep()
 	pid := os.Getpid()
-	n := &Net{prefix: fmt.Sprintf("%s%d", prefix, pid), subnet: fmt.Sprintf("10.213.%d", pid%250+1), size: size}
+	subnet, err := freeSubnet(pid)
+	if err != nil {
+		return nil, err
+	}
+	n := &Net{prefix: fmt.Sprintf("%s%d", prefix, pid), subnet: subnet, size: size}
 	if err := n.make(); err != nil {
 		return nil, errors.Join(err, n.Close())
 	}
 	return n, nil
+}
+
+// freeSubnet skips subnets in which the host has an address: they lead to another program's nodes.
+func freeSubnet(pid int) (string, error) {
+	addrs, err := net.InterfaceAddrs()
+	if err != nil {
+		return "", err
+	}
+	for i := range 250 {
+		subnet := fmt.Sprintf("10.213.%d", (pid+i)%250+1)
+		if !slices.ContainsFunc(addrs, func(a net.Addr) bool { return strings.HasPrefix(a.String(), subnet+".") }) {
+			return subnet, nil
+		}
+	}
+	return "", errors.New("netns: no free subnet")
 }
 
 func (n *Net) make() error {

@@ -16,15 +16,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
-	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
-	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -260,36 +257,4 @@ func (n *Node) memory(field string) (int64, error) {
 		}
 	}
 	return 0, fmt.Errorf("no %s for %s", field, n.Name)
-}
-
-const portMin, portCount = 12_000, 20_000
-
-// Ports are drawn without repetition: a parallel test may own one that it is not listening on right now.
-var (
-	portOrder  = rand.Perm(portCount)
-	portsTried atomic.Int64
-)
-
-// FreeAddrs returns n different loopback addresses that nobody listened on a moment ago. Their ports
-// lie below the range of outgoing connections, so that none of those takes the place of a process
-// that is killed and started again.
-func FreeAddrs(n int) ([]string, error) {
-	addrs := make([]string, 0, n)
-	listeners := make([]net.Listener, 0, n)
-	defer func() {
-		for _, l := range listeners {
-			l.Close()
-		}
-	}()
-	for tries := 0; len(addrs) < n; tries++ {
-		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", portMin+portOrder[portsTried.Add(1)%portCount]))
-		if err != nil && tries > 100*n {
-			return nil, err
-		} else if err != nil {
-			continue
-		}
-		listeners = append(listeners, l)
-		addrs = append(addrs, l.Addr().String())
-	}
-	return addrs, nil
 }
