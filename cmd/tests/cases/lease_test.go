@@ -25,22 +25,46 @@ func (s *store) grant(id, ttl int64) {
 	}
 }
 
+// attach puts a key with a lease.
+func (s *store) attach(node int, key []byte, lease int64) error {
+	return whenAvailable(s.t.Context(), func(ctx context.Context) error {
+		_, err := s.kv(node).Put(ctx, &pb.PutRequest{Key: key, Lease: lease})
+		return err
+	})
+}
+
 // renew renews a lease once.
 func (s *store) renew(ctx context.Context, id int64) error {
-	ctx, cancel := context.WithTimeout(ctx, time.Minute)
-	defer cancel()
-	stream, err := s.leases(0).LeaseKeepAlive(ctx)
-	if err != nil {
+	return whenAvailable(ctx, func(ctx context.Context) error {
+		stream, err := s.leases(0).LeaseKeepAlive(ctx)
+		if err != nil {
+			return err
+		}
+		if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: id}); err != nil {
+			return err
+		}
+		r, err := stream.Recv()
+		if err == nil && r.TTL == 0 {
+			err = fmt.Errorf("lease %d has ended", id)
+		}
 		return err
-	}
-	if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: id}); err != nil {
-		return err
-	}
-	r, err := stream.Recv()
-	if err == nil && r.TTL == 0 {
-		err = fmt.Errorf("lease %d has ended", id)
-	}
-	return err
+	})
+}
+
+// keepAlive renews a lease until stop is called.
+func (s *store) keepAlive(id int64) (stop func()) {
+	ctx, cancel := context.WithCancel(s.t.Context())
+	var owner sync.WaitGroup
+	owner.Go(func() {
+		for waitFor(ctx, 500*time.Millisecond) == nil {
+			if err := s.renew(ctx, id); err != nil && ctx.Err() == nil {
+				s.t.Error(err)
+				return
+			}
+		}
+	})
+	s.t.Cleanup(owner.Wait)
+	return func() { cancel(); owner.Wait() }
 }
 
 // inParallel calls do for 0 to n-1 from several goroutines and returns the first error.
@@ -69,25 +93,15 @@ func inParallel(n, workers int, do func(i int) error) error {
 //
 // https://github.com/etcd-io/etcd/issues/9294, https://github.com/etcd-io/etcd/pull/6559
 func TestLeaseOfManyKeys(t *testing.T) {
-	perLayout(t, func(t *testing.T, l layout) {
+	perLayoutParallel(t, func(t *testing.T, l layout) {
 		s := start(t, 3, l)
 		n := scaled(3000, 20_000)
 		const id, ttl = 7, 15
 		s.grant(id, ttl)
-		renewing := make(chan struct{})
-		var owner sync.WaitGroup
-		owner.Go(func() {
-			for alive := true; alive; alive = waitOr(renewing, time.Second) {
-				if err := s.renew(t.Context(), id); err != nil {
-					t.Error(err)
-					return
-				}
-			}
-		})
+		abandon := s.keepAlive(id)
 		key := func(i int) []byte { return fmt.Appendf(nil, "%s/%06d", threeKeys[i%3], i) }
 		if err := inParallel(n, 64, func(i int) error {
-			_, err := s.kv(i%3).Put(t.Context(), &pb.PutRequest{Key: key(i), Lease: id})
-			return err
+			return s.attach(i%3, key(i), id)
 		}); err != nil {
 			t.Fatal(err)
 		}
@@ -96,16 +110,14 @@ func TestLeaseOfManyKeys(t *testing.T) {
 		w.create(&pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: s.revision() + 1, Fragment: true})
 		w.created()
 
-		stop, bad := make(chan struct{}), make(chan string, 3)
+		reading, stop := context.WithCancel(t.Context())
+		defer stop()
+		bad := make(chan string, 3)
 		var reads sync.WaitGroup
 		for node := range 3 {
 			reads.Go(func() {
-				for {
-					select {
-					case <-stop:
-						return
-					default:
-					}
+				// Readers save their CPU time for the expiry.
+				for waitOr(reading.Done(), ttl*time.Second-200*time.Millisecond); reading.Err() == nil; {
 					r, err := s.kv(node).Range(t.Context(), &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true})
 					if err == nil && r.Count != 0 && r.Count != int64(n) {
 						bad <- fmt.Sprintf("node %d counted %d keys of %d", node, r.Count, n)
@@ -114,8 +126,7 @@ func TestLeaseOfManyKeys(t *testing.T) {
 				}
 			})
 		}
-		close(renewing)
-		owner.Wait()
+		abandon()
 		renewed := time.Now()
 		if err := s.renew(t.Context(), id); err != nil {
 			t.Fatal(err)
@@ -144,7 +155,7 @@ func TestLeaseOfManyKeys(t *testing.T) {
 				t.Fatalf("fragment=%v after %d of %d events", r.Fragment, got, n)
 			}
 		}
-		close(stop)
+		stop()
 		reads.Wait()
 		select {
 		case msg := <-bad:
@@ -165,13 +176,14 @@ func TestLeaseOfManyKeys(t *testing.T) {
 //
 // https://github.com/etcd-io/etcd/issues/8185
 func TestReattach(t *testing.T) {
-	perLayout(t, func(t *testing.T, l layout) {
+	perLayoutParallel(t, func(t *testing.T, l layout) {
 		s := start(t, 3, l)
-		s.grant(1, 2)
-		s.grant(2, 60)
+		s.grant(2, 3600)
+		s.grant(1, 5)
+		abandon := s.keepAlive(1)
 		put := func(key string, lease int64) {
 			t.Helper()
-			if _, err := s.kv(1).Put(within(t, time.Minute), &pb.PutRequest{Key: []byte(key), Lease: lease}); err != nil {
+			if err := s.attach(1, []byte(key), lease); err != nil {
 				t.Fatal(err)
 			}
 		}
@@ -187,16 +199,17 @@ func TestReattach(t *testing.T) {
 			put(k, 1)
 			put(k, 2)
 		}
+		abandon()
 		for end := time.Now().Add(time.Minute); ; pause(t, 100*time.Millisecond) {
 			r, err := s.leases(0).LeaseTimeToLive(within(t, time.Minute), &pb.LeaseTimeToLiveRequest{ID: 1})
 			if err != nil {
 				t.Fatal(err)
 			}
-			if r.TTL == -1 {
+			if r.TTL == -1 && r.GrantedTTL == 0 {
 				break
 			}
 			if time.Now().After(end) {
-				t.Fatalf("a lease of 2 s has %d s left", r.TTL)
+				t.Fatalf("a lease of 5 s has %d s left", r.TTL)
 			}
 		}
 		lives("with its first lease")
@@ -238,17 +251,18 @@ func TestReattach(t *testing.T) {
 // Where the writers keep every processor busy before the storm, what ends leases is taken from them. Then the
 // bound is what etcd's writers wait in such a storm on the same machine (-etcd-p99).
 func TestLeaseStorm(t *testing.T) {
-	perLayout(t, func(t *testing.T, l layout) { leaseStorm(t, l, false) })
+	perLayoutParallel(t, func(t *testing.T, l layout) { leaseStorm(t, l, false) })
 }
 
 // TestLeaseStormMoves is the same with leaders that move just before the time is up. Every lease has all
 // of its time again then.
 func TestLeaseStormMoves(t *testing.T) {
-	perLayout(t, func(t *testing.T, l layout) { leaseStorm(t, l, true) })
+	perLayoutParallel(t, func(t *testing.T, l layout) { leaseStorm(t, l, true) })
 }
 
 func leaseStorm(t *testing.T, l layout, moves bool) {
 	s := start(t, 3, l)
+	s.pauseScheduler() // each leader transfer restarts the leases' timers
 	n := scaled(3000, 100_000)
 	ttl := time.Duration(scaled(8, 20)) * time.Second
 	// Granting takes longer than a lease may live: each is granted for as long as is missing to the
@@ -258,34 +272,43 @@ func leaseStorm(t *testing.T, l layout, moves bool) {
 	until := make([]time.Time, n) // at least; the moment before the grant was asked for, and its time
 	key := func(i int) []byte { return fmt.Appendf(nil, "%s/lease/%06d", threeKeys[i%3], i) }
 	if err := inParallel(n, 128, func(i int) error {
-		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
-		defer cancel()
-		now := time.Now()
-		left := due.Sub(now).Truncate(time.Second) + time.Second
-		if left < 5*time.Second {
-			return fmt.Errorf("only %d leases were granted in time", i)
+		const shortest = 5 * time.Second
+		for id := int64(i + 1); ; id += int64(n) {
+			now := time.Now()
+			left := due.Sub(now).Truncate(time.Second) + time.Second
+			if left < shortest && *full {
+				return fmt.Errorf("only %d leases were granted in time", i)
+			}
+			left = max(left, shortest) // on a slow machine the storm lasts longer
+			until[i] = now.Add(left)
+			attempts := 0
+			err := whenAvailable(t.Context(), func(ctx context.Context) error {
+				_, err := s.leases(i%3).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: int64(left / time.Second)})
+				if attempts++; attempts > 1 && refused(err, codes.FailedPrecondition, "lease already exists") {
+					return nil
+				}
+				return err
+			})
+			if err == nil {
+				err = s.attach(i/3%3, key(i), id)
+			}
+			if expired := refused(err, codes.NotFound, "lease not found") && time.Now().After(until[i]); !expired {
+				return err
+			}
 		}
-		until[i] = now.Add(left)
-		id := int64(i + 1)
-		if _, err := s.leases(i%3).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: int64(left / time.Second)}); err != nil {
-			return err
-		}
-		_, err := s.kv((i/3)%3).Put(ctx, &pb.PutRequest{Key: key(i), Lease: id})
-		return err
 	}); err != nil {
 		t.Fatal(err)
 	}
-	t.Logf("%d leases were made in time, %v before they are due", n, time.Until(due).Round(time.Second))
-	s.get(1, &pb.RangeRequest{Key: key(0)}) // a watch from now begins with what its node knows, as in etcd: let it know all puts
+	t.Logf("%d leases were made, %v before they are due", n, time.Until(due).Round(time.Second))
+	// The first leases may have expired already. The load only puts.
 	w := s.watch(within(t, 6*time.Minute), 1, unlimited)
-	for _, k := range threeKeys {
-		w.create(&pb.WatchCreateRequest{Key: []byte(k + "/lease/"), RangeEnd: []byte(k + "/lease0")})
-		w.created()
-	}
-	load := s.write(64, "value")
-	pause(t, max(0, time.Until(due)-3*time.Second))
+	w.create(&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("z"), StartRevision: 1,
+		Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}})
+	w.created()
+	load := s.writePaced(64, "value", pace())
+	pause(t, max(2*time.Second, time.Until(due)-3*time.Second))
 	quietTo := time.Now()
-	last := due.Add(time.Second) // the last lease is due
+	last := slices.MaxFunc(until, time.Time.Compare) // the last lease is due
 	if moves {
 		took := s.moveRegions()
 		t.Logf("all regions were moved in %v", took)
@@ -324,7 +347,8 @@ func leaseStorm(t *testing.T, l layout, moves bool) {
 	if late > bound(5*time.Second) {
 		t.Errorf("the last key was gone %v after its time", late)
 	}
-	if storm > bound(max(2*quiet, *etcdP99, 10*time.Millisecond)) {
+	// In small size other tests share the machine, and may have been idle before the storm.
+	if storm > bound(max(2*quiet, *etcdP99, time.Duration(scaled(100, 10))*time.Millisecond)) {
 		t.Errorf("puts take %v, it was %v", storm, quiet)
 	}
 	r, err := s.leases(2).LeaseLeases(within(t, time.Minute), &pb.LeaseLeasesRequest{})
@@ -342,9 +366,6 @@ func (s *store) moveRegions() time.Duration {
 		if err := s.braid(r.node, nil, "region", "transfer", fmt.Sprint(r.id), s.Nodes[(r.node+1)%len(s.Nodes)].Name); err != nil {
 			s.t.Fatal(err)
 		}
-	}
-	for after := s.settled(0); slices.Equal(after.regions, before.regions); after = s.settled(0) {
-		pause(s.t, 50*time.Millisecond)
 	}
 	return time.Since(began)
 }

@@ -16,6 +16,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"braid/cmd/tests/proc"
 )
 
 // acked is one put that was acknowledged.
@@ -38,18 +40,28 @@ type writers struct {
 }
 
 // write starts n writers; value is what they put.
-func (s *store) write(n int, value string) *writers {
+func (s *store) write(n int, value string) *writers { return s.writePaced(n, value, 0) }
+
+// pace is the pause between a writer's puts that leaves CPU time to the other parallel tests.
+func pace() time.Duration { return time.Duration(scaled(100, 0)) * time.Millisecond }
+
+// writePaced is write with a pause before each put.
+func (s *store) writePaced(n int, value string, pause time.Duration) *writers {
 	w := &writers{s: s, stop: make(chan struct{})}
 	for i := range n {
-		w.wg.Go(func() { w.run(i, value) })
+		w.wg.Go(func() { w.run(i, value, pause) })
 	}
 	s.t.Cleanup(w.end)
 	return w
 }
 
-func (w *writers) run(client int, value string) {
+func (w *writers) run(client int, value string, pause time.Duration) {
 	node := client % len(w.s.Nodes)
-	for i := 0; ; i++ {
+	timeout := 3 * time.Second
+	if len(w.s.Nodes) == 1 {
+		timeout = time.Minute // there is no other node to try, and an abandoned put could take effect after end
+	}
+	for i := 0; pause == 0 || waitOr(w.stop, pause); i++ {
 		select {
 		case <-w.stop:
 			return
@@ -58,7 +70,7 @@ func (w *writers) run(client int, value string) {
 		default:
 		}
 		key := fmt.Sprintf("%s/w%02d/%d", threeKeys[i%3], client, i%50)
-		ctx, cancel := context.WithTimeout(w.s.t.Context(), 3*time.Second)
+		ctx, cancel := context.WithTimeout(w.s.t.Context(), timeout)
 		begin := time.Now()
 		r, err := w.s.kv(node).Put(ctx, &pb.PutRequest{Key: []byte(key), Value: []byte(value)})
 		cancel()
@@ -237,7 +249,9 @@ func TestManyWatchersOnOneStream(t *testing.T) {
 		watchers, writes := 800, scaled(12_000, 200_000)
 		pod := func(n int) string { return fmt.Sprintf("/registry/pods/%03d/", n) }
 		ctx := within(t, 10*time.Minute)
-		w := s.watch(ctx, 0, unlimited)
+		// With a window that grows, the client's transport would buffer what the reader leaves.
+		slow := dial(t, s.Nodes[0].Endpoint(), grpc.WithStaticStreamWindowSize(64<<10), grpc.WithStaticConnWindowSize(64<<10))
+		w := (&store{s.Cluster, t, []*grpc.ClientConn{slow}}).watch(ctx, 0, unlimited)
 		from := s.revision() + 1
 		go func() {
 			for n := range watchers {
@@ -291,20 +305,27 @@ func TestManyWatchersOnOneStream(t *testing.T) {
 				return nil
 			})
 		}()
-		compacting := make(chan struct{})
-		compacted := make(chan struct{})
+		// Compactions begin once there are events to compare, and go on until one has overtaken the reader.
+		var received, last atomic.Int64
+		var overtaken, allWritten atomic.Bool
+		compacted := make(chan error, 1)
 		go func() {
-			defer close(compacted)
-			for waitOr(compacting, time.Duration(scaled(300, 2000))*time.Millisecond) {
-				// Refusals are fine: little may have been written since the last time.
-				_, _ = s.kv(0).Compact(ctx, &pb.CompactionRequest{Revision: from + written.Load() - 1000})
-			}
+			var previous int64
+			compacted <- proc.Poll(ctx, time.Duration(scaled(300, 2000))*time.Millisecond, func() (bool, error) {
+				if n := written.Load(); n > previous && received.Load() >= int64(writes)/10 {
+					if _, err := s.kv(0).Compact(ctx, &pb.CompactionRequest{Revision: from + n - 1000}); err != nil {
+						return false, err
+					}
+					previous = n
+					overtaken.Store(n >= int64(writes)/2)
+				}
+				return overtaken.Load() && allWritten.Load(), nil
+			})
 		}()
 
 		got := make([][]int64, watchers)
 		lost := make([]bool, watchers)
 		read := make(chan error, 1)
-		var received atomic.Int64
 		go func() {
 			for {
 				r, err := w.stream.Recv()
@@ -319,7 +340,7 @@ func TestManyWatchersOnOneStream(t *testing.T) {
 				case r.Canceled:
 					read <- fmt.Errorf("watcher %d was canceled: %v", n, r)
 					return
-				case len(r.Events) == 1 && string(r.Events[0].Kv.Value) == "end":
+				case r.WatchId == -1 && r.Header.Revision >= last.Load():
 					read <- nil
 					return
 				}
@@ -332,7 +353,7 @@ func TestManyWatchersOnOneStream(t *testing.T) {
 				}
 				received.Add(int64(len(r.Events)))
 				// For the first half it is slow, and falls behind compactions.
-				for w := written.Load(); w < int64(writes)/2 && received.Load() > w/2; w = written.Load() {
+				for !overtaken.Load() && received.Load() > min(written.Load()/2, int64(writes)/8) {
 					if err := waitFor(ctx, 5*time.Millisecond); err != nil {
 						read <- err
 						return
@@ -352,12 +373,26 @@ func TestManyWatchersOnOneStream(t *testing.T) {
 				highest = max(highest, s.rss(0))
 			}
 		}
-		close(compacting)
-		<-compacted
-		// A watcher of its own marks the end: its event is the last of all.
-		last := s.put("/registry/pods/end", "end")
-		w.create(&pb.WatchCreateRequest{Key: []byte("/registry/pods/end"), StartRevision: last, WatchId: int64(watchers) + 1})
-		if err := <-read; err != nil {
+		allWritten.Store(true)
+		select {
+		case err := <-read:
+			t.Fatalf("the reader stopped early: %v", err)
+		case err := <-compacted:
+			if err != nil {
+				t.Fatal(err)
+			}
+		}
+		// Only a progress response is ordered after the events of all watchers. It needs one that is not canceled.
+		last.Store(s.revision())
+		w.create(&pb.WatchCreateRequest{Key: []byte("/registry/pods/end"), WatchId: int64(watchers) + 1})
+		if err := proc.Poll(ctx, 50*time.Millisecond, func() (bool, error) {
+			select {
+			case err := <-read:
+				return true, err
+			default:
+				return false, w.askProgress()
+			}
+		}); err != nil {
 			t.Fatal(err)
 		}
 		canceled, events := 0, 0

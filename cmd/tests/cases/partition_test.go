@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"testing"
 	"time"
@@ -32,7 +32,7 @@ type network struct {
 	sub  byte   // third byte of the addresses
 }
 
-var networks int // made so far
+var networks atomic.Int64 // made so far
 
 func run(args ...string) error {
 	out, err := exec.Command(args[0], args[1:]...).CombinedOutput()
@@ -58,8 +58,8 @@ func (n *network) clientAddr(node int) string { return fmt.Sprintf("10.214.%d.%d
 func newNetwork(t *testing.T, size int) *network {
 	t.Helper()
 	// The kernel takes a while to forget what is deleted, so no name is used twice.
-	networks++
-	n := &network{t: t, name: fmt.Sprintf("bc%d%c", os.Getpid()%100_000, 'a'+networks%26), sub: byte((os.Getpid() + networks) % 250)}
+	seq := int(networks.Add(1))
+	n := &network{t: t, name: fmt.Sprintf("bc%d%c", os.Getpid()%100_000, 'a'+seq%26), sub: byte((os.Getpid() + seq) % 250)}
 	if err := run("ip", "netns", "add", n.ns(0)); err != nil {
 		t.Skipf("network namespaces cannot be made here: %v", err)
 	}
@@ -106,31 +106,20 @@ func (n *network) start(size int, l layout) *store {
 	if err != nil {
 		t.Fatal(err)
 	}
-	dir := t.TempDir()
-	cluster := &proc.Cluster{}
-	var members []string
+	var places []proc.Place
 	for i := range size {
-		// ip execs the program, so signals reach it.
-		script := filepath.Join(dir, fmt.Sprintf("braid%d", i))
-		if err := os.WriteFile(script, fmt.Appendf(nil, "#!/bin/sh\nexec ip netns exec %s %s \"$@\"\n", n.ns(i), bin), 0o755); err != nil {
-			t.Fatal(err)
-		}
-		cfg := proc.Config{Name: fmt.Sprintf("n%d", i+1), Bin: script, Dir: filepath.Join(dir, fmt.Sprintf("n%d", i+1)),
-			Client: n.clientAddr(i) + ":2379", Peer: n.peerAddr(i) + ":2380"}
-		if l.splits != "" {
-			cfg.Args = []string{"--region-split-keys=" + l.splits}
-		}
-		members = append(members, cfg.Name+"=http://"+cfg.Peer)
-		cluster.Nodes = append(cluster.Nodes, proc.New(cfg))
+		places = append(places, proc.Place{Client: n.clientAddr(i) + ":2379", Peer: n.peerAddr(i) + ":2380", Wrap: []string{"ip", "netns", "exec", n.ns(i)}})
 	}
+	var args []string
+	if l.splits != "" {
+		args = []string{"--region-split-keys=" + l.splits}
+	}
+	cluster := proc.NewClusterAt(bin, t.TempDir(), places, args...)
 	t.Cleanup(func() {
 		if err := cluster.Kill(); err != nil {
 			t.Error(err)
 		}
 	})
-	for _, node := range cluster.Nodes {
-		node.InitialCluster = strings.Join(members, ",")
-	}
 	if err := cluster.Start(within(t, time.Minute)); err != nil {
 		t.Fatal(err)
 	}
@@ -149,7 +138,7 @@ func requireLeader(ctx context.Context) context.Context {
 // https://github.com/kubernetes/kubernetes/issues/89488: case 17. A node that is cut off from its
 // peers and not from its clients says so in bounded time, and they go on elsewhere.
 func TestPartition(t *testing.T) {
-	perLayout(t, func(t *testing.T, l layout) {
+	perLayoutParallel(t, func(t *testing.T, l layout) {
 		n := newNetwork(t, 3)
 		s := n.start(3, l)
 		out := s.settled(1).oracle // the worst to lose
@@ -171,7 +160,7 @@ func TestPartition(t *testing.T) {
 		followed := follow(first)
 
 		// Clients that know all nodes go on.
-		w := s.write(16, "v")
+		w := s.writePaced(16, "v", pace())
 		waitPuts(t, w, 100)
 		if _, err := s.kv(out).Range(within(t, time.Minute), &pb.RangeRequest{Key: []byte("b")}); err != nil {
 			t.Fatal(err)
@@ -262,6 +251,7 @@ func TestPartition(t *testing.T) {
 // TestRegionWithoutQuorum is the second half of case 17: one region has lost its quorum, and the
 // others, and watches on them alone, go on.
 func TestRegionWithoutQuorum(t *testing.T) {
+	parallel(t)
 	s := start(t, 5, layout{"many", "c,e,g,i,k,m,o,q,s,u,w"}, "--region-replicas=3")
 	var list struct {
 		Regions []struct {
@@ -271,6 +261,7 @@ func TestRegionWithoutQuorum(t *testing.T) {
 			} `json:"peers"`
 		} `json:"regions"`
 	}
+	s.pauseScheduler()
 	s.settled(0)
 	var pd struct {
 		Stores []struct {
@@ -355,9 +346,11 @@ func TestRegionWithoutQuorum(t *testing.T) {
 			if node := nodeOf[p.Store]; slices.Contains(up, node) && !watched {
 				watched = true
 				w := s.watch(within(t, time.Minute), node)
-				w.create(&pb.WatchCreateRequest{Key: key(region)})
+				// A new key, because this node may not have seen the puts above yet.
+				fresh := append(key(region), "/watched"...)
+				w.create(&pb.WatchCreateRequest{Key: fresh})
 				w.created()
-				r, err := s.kv(node).Put(within(t, time.Minute), &pb.PutRequest{Key: key(region), Value: []byte("watched")})
+				r, err := s.kv(node).Put(within(t, time.Minute), &pb.PutRequest{Key: fresh, Value: []byte("watched")})
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -55,6 +55,7 @@ func deleteAtCompaction(s *store) {
 	s.compact(gone)
 
 	for node := range s.Nodes {
+		s.awaitCompaction(node, gone)
 		for _, k := range threeKeys {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 			w := s.watch(ctx, node)
@@ -100,8 +101,15 @@ func deleteAtCompaction(s *store) {
 func progressNeverPasses(s *store) {
 	t := s.t
 	puts := scaled(1500, 10_000)
-	ctx := within(t, 2*time.Minute)
-	base := s.revision()
+	ctx := within(t, 5*time.Minute)
+	// A watch that has not reached its start may ignore progress requests. An event shows that it has.
+	quiet := s.watch(ctx, 1)
+	quiet.create(&pb.WatchCreateRequest{Key: []byte("y"), RangeEnd: []byte("z")})
+	quiet.created()
+	base := s.put("y", "")
+	if r := quiet.next(); len(r.Events) != 1 || r.Events[0].Kv.ModRevision != base {
+		t.Fatalf("got %v, want the event at %d", r, base)
+	}
 	busy := s.watch(ctx, 0)
 	busy.create(&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("z"), StartRevision: base + 1})
 	busy.created()
@@ -141,12 +149,9 @@ func progressNeverPasses(s *store) {
 	}()
 
 	// Meanwhile a range without events is asked every 100 ms.
-	quiet := s.watch(ctx, 1)
-	quiet.create(&pb.WatchCreateRequest{Key: []byte("y"), RangeEnd: []byte("z")})
-	created := quiet.created().Header.Revision
 	stop, polled := make(chan struct{}), make(chan error, 1)
 	var waits []time.Duration
-	go func() { polled <- pollQuiet(ctx, quiet, created, stop, &waits) }()
+	go func() { polled <- pollQuiet(ctx, quiet, base, stop, &waits) }()
 
 	for i := range puts {
 		k := threeKeys[i%len(threeKeys)]

@@ -45,6 +45,21 @@ var full = flag.Bool("full", false, "run the sizes of the reports instead of sma
 // etcdP99 is what `go run ./bench -mode storm -only etcd` says of this machine.
 var etcdP99 = flag.Duration("etcd-p99", 0, "p99 of puts to etcd on this machine during a storm of leases; without it a storm's bound is twice the store's own p99 before")
 
+func TestMain(m *testing.M) {
+	// The parallel tests mostly wait, so by default more of them run than a small machine has cores.
+	if err := flag.Set("test.parallel", "4"); err != nil {
+		panic(err)
+	}
+	m.Run()
+}
+
+// parallel marks a test that mostly waits. With -full, it measures and so runs alone.
+func parallel(t *testing.T) {
+	if !*full {
+		t.Parallel()
+	}
+}
+
 // scaled picks a size.
 func scaled(small, fullSize int) int {
 	if *full {
@@ -100,6 +115,10 @@ func start(t *testing.T, size int, l layout, args ...string) *store {
 	if err != nil {
 		t.Fatal(err)
 	}
+	if size == 1 && !*full {
+		// These tests bound memory growth. At small sizes, garbage would vary by as much as the bounds allow.
+		cluster.Nodes[0].Env = []string{"GOGC=50"}
+	}
 	t.Cleanup(func() {
 		if err := cluster.Kill(); err != nil {
 			t.Error(err)
@@ -133,8 +152,17 @@ func (s *store) revive(node int) {
 		s.t.Fatal(err)
 	}
 	s.conns[node].ResetConnectBackoff()
-	if _, err := s.kv(node).Range(within(s.t, time.Minute), &pb.RangeRequest{Key: []byte("a"), CountOnly: true}, grpc.WaitForReady(true)); err != nil {
-		s.t.Fatalf("node %d is back and does not answer: %v", node, err)
+	s.get(node, &pb.RangeRequest{Key: []byte("a"), CountOnly: true})
+}
+
+// whenAvailable repeats an idempotent request while it fails as any may during an election.
+func whenAvailable(ctx context.Context, request func(context.Context) error) (err error) {
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	for {
+		if err = request(ctx); status.Code(err) != codes.Unavailable || proc.Wait(ctx, 50*time.Millisecond) != nil {
+			return err
+		}
 	}
 }
 
@@ -189,7 +217,11 @@ func (s *store) compact(rev int64) {
 
 func (s *store) get(node int, r *pb.RangeRequest) *pb.RangeResponse {
 	s.t.Helper()
-	resp, err := s.kv(node).Range(within(s.t, 60*time.Second), r, unlimited)
+	var resp *pb.RangeResponse
+	err := whenAvailable(s.t.Context(), func(ctx context.Context) (err error) {
+		resp, err = s.kv(node).Range(ctx, r, unlimited)
+		return err
+	})
 	if err != nil {
 		s.t.Fatalf("range %v: %v", r, err)
 	}
@@ -277,7 +309,7 @@ func (s *store) braid(node int, into any, args ...string) error {
 	if into != nil {
 		args = append(args, "-o", "json")
 	}
-	cmd := exec.CommandContext(within(s.t, time.Minute), n.Bin, append(args, "--endpoints="+n.Endpoint())...)
+	cmd := exec.CommandContext(within(s.t, time.Minute), n.Bin, append(args, "--endpoints="+n.Endpoint(), "--command-timeout=50s")...)
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
@@ -288,6 +320,26 @@ func (s *store) braid(node int, into any, args ...string) error {
 		return nil
 	}
 	return json.Unmarshal(out, into)
+}
+
+// pauseScheduler keeps regions, replicas and leaders where they are.
+func (s *store) pauseScheduler() {
+	s.t.Helper()
+	if err := s.braid(0, nil, "scheduler", "pause"); err != nil {
+		s.t.Fatal(err)
+	}
+}
+
+// awaitCompaction waits until a node's watches know of a compaction that another node acknowledged.
+func (s *store) awaitCompaction(node int, rev int64) {
+	s.t.Helper()
+	if err := proc.Poll(within(s.t, time.Minute), 50*time.Millisecond, func() (bool, error) {
+		var pd struct{ CompactRevision int64 }
+		err := s.braid(node, &pd, "pd", "status")
+		return pd.CompactRevision >= rev, err
+	}); err != nil {
+		s.t.Fatalf("node %d has not learned of the compaction at %d: %v", node, rev, err)
+	}
 }
 
 // number is an integer that JSON may hold as a string.
@@ -405,6 +457,15 @@ func quantile(d []time.Duration, q float64) time.Duration {
 	}
 	slices.Sort(d)
 	return d[min(len(d)-1, int(q*float64(len(d))))]
+}
+
+// perLayoutParallel is perLayout for a test that mostly waits.
+func perLayoutParallel(t *testing.T, run func(t *testing.T, l layout)) {
+	parallel(t)
+	perLayout(t, func(t *testing.T, l layout) {
+		parallel(t)
+		run(t, l)
+	})
 }
 
 // perLayout runs a test once on each layout.

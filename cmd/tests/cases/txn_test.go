@@ -17,7 +17,7 @@ import (
 // TestTxnAllOrNothing is https://github.com/etcd-io/etcd/issues/7826: case 12. Transactions of 128
 // puts over the regions, with nodes killed at random, are in or out as a whole at every moment.
 func TestTxnAllOrNothing(t *testing.T) {
-	perLayout(t, func(t *testing.T, l layout) {
+	perLayoutParallel(t, func(t *testing.T, l layout) {
 		s := start(t, 3, l)
 		ops := func(n int, value string) []*pb.RequestOp {
 			var list []*pb.RequestOp
@@ -81,7 +81,7 @@ func TestTxnAllOrNothing(t *testing.T) {
 			}
 			value := fmt.Sprintf("try %d", i)
 			node := i % 3
-			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), bound(5*time.Second))
 			r, err := s.kv(node).Txn(ctx, &pb.TxnRequest{Success: ops(128, value)})
 			cancel()
 			if killed != nil {
