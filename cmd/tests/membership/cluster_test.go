@@ -120,17 +120,10 @@ func newCluster(t *testing.T, args ...string) *cluster {
 	return &cluster{t: t, dir: dir, bin: binary(t, braidBin), args: append(args, "--bcrypt-cost=4")}
 }
 
-// usedAddrs keeps parallel tests from taking the port of a node that is stopped.
-var usedAddrs sync.Map
-
 func freeAddr(t *testing.T) string {
-	for {
-		addrs, err := proc.FreeAddrs(1)
-		must(t, err)
-		if _, used := usedAddrs.LoadOrStore(addrs[0], true); !used {
-			return addrs[0]
-		}
-	}
+	addrs, err := proc.FreeAddrs(1)
+	must(t, err)
+	return addrs[0]
 }
 
 // newNode prepares a node that is not a member yet.
@@ -213,8 +206,13 @@ func (c *cluster) flags(nodes ...*proc.Node) []string {
 	return flags
 }
 
+// etcdctl runs etcdctl without its default timeouts, which a single election can exceed.
+func etcdctl(t *testing.T, args ...string) (string, error) {
+	return run(t, binary(t, etcdctlBin), append([]string{"--command-timeout=1m", "--dial-timeout=20s"}, args...)...)
+}
+
 func (c *cluster) ctlAt(n *proc.Node, args ...string) (string, error) {
-	return run(c.t, binary(c.t, etcdctlBin), append(c.flags(n), args...)...)
+	return etcdctl(c.t, append(c.flags(n), args...)...)
 }
 
 // temporary matches the errors after which an operator repeats a member command, as with etcd.
@@ -224,7 +222,7 @@ var temporary = regexp.MustCompile(`unhealthy cluster|in sync with leader`)
 func (c *cluster) tryCtl(args ...string) (out string, err error) {
 	c.t.Helper()
 	eventually(c.t, "etcdctl", func(context.Context) error {
-		out, err = run(c.t, binary(c.t, etcdctlBin), slices.Concat(c.flags(c.running()...), []string{"--command-timeout=1m", "--dial-timeout=20s"}, args)...)
+		out, err = etcdctl(c.t, append(c.flags(c.running()...), args...)...)
 		if err != nil && temporary.MatchString(err.Error()) {
 			return err
 		}
@@ -317,6 +315,9 @@ func (c *cluster) joinAsVoter(n *proc.Node) {
 	c.setVoters(append(c.voters, n))
 }
 
+// unknownOutcome also covers a member that removes itself and exits before it has responded.
+var unknownOutcome = regexp.MustCompile(`request timed out|server stopped|error reading from server`)
+
 // change runs a member command whose change outlives a timeout. A repeated command may then fail
 // with the error done.
 func (c *cluster) change(done, command, id string) {
@@ -327,7 +328,7 @@ func (c *cluster) change(done, command, id string) {
 		switch {
 		case err == nil, timedOut && strings.Contains(err.Error(), done):
 			return nil
-		case !strings.Contains(err.Error(), "request timed out"):
+		case !unknownOutcome.MatchString(err.Error()):
 			c.t.Fatal(err)
 		}
 		timedOut = true

@@ -3,22 +3,21 @@ package membership
 import (
 	"fmt"
 	"math/rand/v2"
-	"net"
 	"regexp"
 	"strings"
 	"testing"
+
+	"braid/cmd/tests/proc"
 )
 
 // freePorts returns the first of n consecutive free ports, below those of proc.FreeAddrs.
 func freePorts(t *testing.T, n int) int {
 	free := 0
 	for port := 10_000 + rand.IntN(1000); port < 12_000; port++ {
-		l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", port))
-		if err != nil {
+		if proc.Probe(fmt.Sprintf("127.0.0.1:%d", port)) != nil {
 			free = 0
 			continue
 		}
-		must(t, l.Close())
 		if free++; free == n {
 			return port - n + 1
 		}
@@ -44,7 +43,7 @@ func TestLocalCluster(t *testing.T) {
 	}
 	ctl := func(args ...string) string {
 		t.Helper()
-		out, err := run(t, binary(t, etcdctlBin), append(args, "--endpoints="+endpoints)...)
+		out, err := etcdctl(t, append(args, "--endpoints="+endpoints)...)
 		must(t, err)
 		return out
 	}

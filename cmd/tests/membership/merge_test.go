@@ -10,6 +10,7 @@ import (
 func TestMerge(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, multiGroup, "--region-replicas=3").bootstrap(4)
+	c.braid("scheduler", "pause") // only the test moves replicas
 	c.awaitReplicas(3)
 	id := func(i int) string { return fmt.Sprint(c.regions()[i].ID) }
 	refused(t, "not adjacent")(c.tryBraid("region", "merge", id(0), id(2)))

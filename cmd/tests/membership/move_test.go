@@ -56,6 +56,7 @@ func TestMoveAndDrain(t *testing.T) {
 	t.Parallel()
 	const size = 16 << 20
 	c := newCluster(t, multiGroup, "--region-replicas=3").bootstrap(5)
+	c.braid("scheduler", "pause") // only the test moves replicas
 	c.awaitReplicas(3)
 	c.fill("a/big/", size)
 	region := fmt.Sprint(c.regions()[0].ID)
@@ -101,8 +102,13 @@ func TestMoveAndDrain(t *testing.T) {
 	}
 	c.braid("region", "move", region, "--cancel")
 	c.start(holders[1:]...)
+	// The move's learner may have been proposed. It appears with the quorum, and is then dropped.
+	eventually(t, "a write to the region", func(context.Context) error {
+		_, err := c.ctlAt(c.voters[0], "put", "a/quorum", "restored")
+		return err
+	})
 	c.awaitReplicas(3)
-	if c.holds(spare) {
+	if !c.holds(holder) || slices.Contains(c.regions()[0].Peers, peer{c.store(spare).ID, "voter"}) {
 		t.Fatal("the canceled move took place")
 	}
 
@@ -116,9 +122,15 @@ func TestMoveAndDrain(t *testing.T) {
 	c.awaitTableBytes(spare, 0, size/4)
 
 	l.planned("drain "+holder.Name, func() { c.braid("store", "drain", holder.Name) })
-	if s := c.store(holder); s.Replicas != 0 || s.Leaders != 0 || s.State != "drained" || !s.Alive {
+	if s := c.store(holder); s.Replicas != 0 || s.State != "drained" || !s.Alive {
 		t.Errorf("after the drain: %+v", s)
 	}
+	eventually(t, "the leader count, which stores report", func(context.Context) error {
+		if s := c.store(holder); s.Leaders != 0 {
+			return fmt.Errorf("%+v", s)
+		}
+		return nil
+	})
 	c.awaitReplicas(3)
 	c.awaitTableBytes(holder, 0, size/4)
 	l.planned("undo the drain and move back", func() {

@@ -67,7 +67,7 @@ func TestUpgrade(t *testing.T) {
 				if v := c.stores().ClusterVersion; v != 1 {
 					t.Fatalf("the cluster version is %d, want 1", v)
 				}
-				refused(t, "cluster version")(c.ctlAt(c.voters[0], "member", "add", "x", "--learner", "--peer-urls=http://"+freeAddr(t), "--command-timeout=30s"))
+				refused(t, "cluster version")(c.ctlAt(c.voters[0], "member", "add", "x", "--learner", "--peer-urls=http://"+freeAddr(t)))
 			}
 			roll("upgrade", c.voters[1:], current, holdVersion)
 			checkVersion1()
