@@ -54,6 +54,8 @@ type Target struct {
 const (
 	startTimeout = 2 * time.Minute
 	callTimeout  = time.Minute
+
+	storageVersion = "3.7.0"
 )
 
 func startTarget(ctx context.Context, name, bin, dir string, args ...string) (*Target, error) {
@@ -77,6 +79,13 @@ func startMembers(ctx context.Context, name, bin, dir string, size int, args ...
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32)))
 	if err != nil {
 		return nil, errors.Join(err, cluster.Kill())
+	}
+	// etcd sets its storage version in the background, up to seconds after it is ready.
+	if err := proc.Poll(startCtx, 20*time.Millisecond, func() (bool, error) {
+		s, err := pb.NewMaintenanceClient(t.conn).Status(startCtx, &pb.StatusRequest{}, grpc.WaitForReady(true))
+		return s.GetStorageVersion() == storageVersion, err
+	}); err != nil {
+		return nil, errors.Join(fmt.Errorf("%s: waiting for storage version %s: %w", name, storageVersion, err), t.close())
 	}
 	return t, nil
 }
