@@ -254,9 +254,15 @@ func (c Braid) Leaders(ctx context.Context, node int) (Leaders, error) {
 	return leaders, nil
 }
 
+// PauseScheduler stops automatic moves, splits and transfers.
+func (c Braid) PauseScheduler(ctx context.Context) error {
+	_, err := c.run(ctx, 0, "scheduler", "pause", "--command-timeout=1m")
+	return err
+}
+
 // StartMove starts to move a region's replica between two nodes.
 func (c Braid) StartMove(ctx context.Context, region string, from, to int) error {
-	_, err := c.run(ctx, to, "region", "move", region, c.Cluster.Nodes[from].Name, c.Cluster.Nodes[to].Name, "--no-wait")
+	_, err := c.run(ctx, to, "region", "move", region, c.Cluster.Nodes[from].Name, c.Cluster.Nodes[to].Name, "--no-wait", "--command-timeout=1m")
 	return err
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"go.etcd.io/etcd/tests/v3/robustness/model"
 	"go.etcd.io/etcd/tests/v3/robustness/report"
+	"go.etcd.io/etcd/tests/v3/robustness/traffic"
 	"go.uber.org/zap"
 
 	"braid/cmd/tests/control"
@@ -20,6 +21,12 @@ import (
 	"braid/cmd/tests/netns"
 	"braid/cmd/tests/proc"
 )
+
+func TestMain(m *testing.M) {
+	// On a busy machine no request meets the suite's 200 ms. Faults still outlast this timeout.
+	traffic.RequestTimeout = time.Second
+	m.Run()
+}
 
 // TestPartition is a round of Kubernetes' traffic with the oracle's leader cut off, where namespaces
 // can be made.
@@ -55,7 +62,7 @@ func TestRound(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	r := &round{nodes: 5, bin: bin, profile: profiles[0], seed: 1, fault: fault.MoveAndKill, dir: t.TempDir()}
+	r := &round{nodes: 5, manual: true, bin: bin, profile: profiles[0], seed: 1, fault: fault.MoveAndKill, dir: t.TempDir()}
 	if err := r.run(context.Background()); err != nil {
 		t.Fatal(err)
 	}
@@ -80,7 +87,11 @@ func TestRound(t *testing.T) {
 		plant      func([]report.ClientReport, []model.EtcdRequest) ([]report.ClientReport, []model.EtcdRequest)
 	}{
 		{"a request lost from the record", "", func(r []report.ClientReport, q []model.EtcdRequest) ([]report.ClientReport, []model.EtcdRequest) {
-			return r, slices.Delete(q, len(q)/2, len(q)/2+1)
+			// A lost compaction changes no revision, and may go unnoticed.
+			i := len(q)/2 + slices.IndexFunc(q[len(q)/2:], func(q model.EtcdRequest) bool {
+				return q.Type == model.Txn && slices.ContainsFunc(q.Txn.OperationsOnSuccess, func(op model.EtcdOperation) bool { return op.Type == model.PutOperation })
+			})
+			return r, slices.Delete(q, i, i+1)
 		}},
 		{"an event lost", "Reliable", func(r []report.ClientReport, q []model.EtcdRequest) ([]report.ClientReport, []model.EtcdRequest) {
 			w := busiest(r)
@@ -89,7 +100,9 @@ func TestRound(t *testing.T) {
 		}},
 		{"an event twice", "Unique", func(r []report.ClientReport, q []model.EtcdRequest) ([]report.ClientReport, []model.EtcdRequest) {
 			w := busiest(r)
-			w.Responses = slices.Insert(w.Responses, len(w.Responses)/2, w.Responses[len(w.Responses)/2])
+			// Repeating a whole response of several revisions would be reported as a wrong order.
+			resp := &w.Responses[len(w.Responses)/2]
+			resp.Events = append(resp.Events, resp.Events[len(resp.Events)-1])
 			return r, q
 		}},
 		{"a stale read", "recorded order", func(r []report.ClientReport, q []model.EtcdRequest) ([]report.ClientReport, []model.EtcdRequest) {

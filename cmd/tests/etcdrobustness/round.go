@@ -39,6 +39,7 @@ const (
 type round struct {
 	nodes   int
 	churn   bool
+	manual  bool // pauses the scheduler, which may preempt or undo the move that a fault waits for
 	bin     string
 	net     *netns.Net // nil: on the loopback interface
 	profile profile
@@ -96,6 +97,11 @@ func (r *round) run(ctx context.Context) (err error) {
 	defer cancel()
 	if err := r.cluster.Start(startCtx); err != nil {
 		return err
+	}
+	if r.manual {
+		if err := (control.Braid{Cluster: r.cluster}).PauseScheduler(startCtx); err != nil {
+			return err
+		}
 	}
 	reports, err := r.drive(ctx)
 	if err != nil {

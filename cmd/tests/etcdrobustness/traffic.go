@@ -184,7 +184,12 @@ func (r *round) finalPut(ctx context.Context, clients *client.ClientSet) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, collectTimeout)
 	defer cancel()
-	_, err = c.Put(ctx, finalKey, "true")
+	// An election may fail an attempt. The validators tell attempts apart by their values.
+	for attempt := 0; ; attempt++ {
+		if _, err = c.Put(ctx, finalKey, fmt.Sprint("attempt", attempt)); err == nil || proc.Wait(ctx, 200*time.Millisecond) != nil {
+			break
+		}
+	}
 	if err != nil {
 		err = fmt.Errorf("the last operation failed, and the validators need its success: %w", err)
 	}
@@ -247,6 +252,15 @@ func (r *round) warm(ctx context.Context) error {
 			return nil
 		}
 		from = to
+	}
+	// A machine that is too slow for the rate must still leave the validators something to judge.
+	waitCtx, cancel := context.WithTimeout(ctx, readyTimeout)
+	defer cancel()
+	if err := proc.Poll(waitCtx, 200*time.Millisecond, func() (bool, error) {
+		rev, err := revision()
+		return rev > writesMin, err
+	}); err != nil {
+		return fmt.Errorf("waiting for %d writes: %w", writesMin, err)
 	}
 	return nil
 }
