@@ -255,8 +255,12 @@ func pdCommand() *cobra.Command {
 				if err := c.TransferPD(ctx, store); err != nil {
 					return err
 				}
+				sent := time.Now()
 				if err := until(ctx, func() (bool, error) {
 					pd, err := c.PD(ctx)
+					if err == nil && pd.LeaderStore != store && pd.LeaderStore != 0 && time.Since(sent) > transferRetryInterval {
+						sent, err = time.Now(), c.TransferPD(ctx, store)
+					}
 					return pd.LeaderStore == store, err
 				}); err != nil {
 					return fmt.Errorf("the transfer was started but store %s does not lead yet: %w", names(&pd).of(store), err)
