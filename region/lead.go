@@ -74,7 +74,7 @@ func (r *Replica) proposeQueue(h raftstore.Handle) (again bool, err error) {
 
 // gathering says that what is queued waits until the commands before it are applied, to go together with
 // what comes meanwhile, unless it fills an entry already. What applies them, or the loss of leadership, calls
-// Work again. Prepares and what placement orders do not count: they are proposed as they come, and while one
+// Work again. Prepares and what placement orders do not count: they are proposed separately, and while one
 // follows another none of them is the last.
 func (r *Replica) gathering() bool {
 	if len(r.queue) >= r.lim.PipelineCommandsMin ||
@@ -84,6 +84,26 @@ func (r *Replica) gathering() bool {
 	size := 0
 	for _, w := range r.queue {
 		size += w.size
+	}
+	return size < r.lim.EntryBytesMax
+}
+
+// gatheringPrepares is gathering for prepares. They hold locks, so they do not wait while another attempt does.
+func (r *Replica) gatheringPrepares(list []*Prepare) bool {
+	if len(list) >= r.lim.PipelineCommandsMin || len(r.locks.waiting) > 0 {
+		return false
+	}
+	inflight, size := 0, 0
+	for _, p := range r.inflight.list {
+		inflight += len(p.prepares)
+	}
+	if inflight <= r.lim.PipelinePreparesMax {
+		return false
+	}
+	for _, p := range list {
+		for i := range p.Request.Effects {
+			size += p.Request.Effects[i].Size()
+		}
 	}
 	return size < r.lim.EntryBytesMax
 }

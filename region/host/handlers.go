@@ -30,6 +30,8 @@ func (s *Server) Handlers() map[uint8]Handler {
 
 		rpcid.ReadBatch: decoding(regionpb.DecodeBatch, s.handleReadBatch),
 		rpcid.RenewLock: decoding(regionpb.DecodeReleaseRequest, s.handleRenew),
+
+		rpcid.PrepareDirect: decoding(regionpb.DecodeDirectRequest, s.handlePrepareDirect),
 	}
 }
 
