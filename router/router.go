@@ -181,6 +181,7 @@ type Router struct {
 	aboveFloor told
 	// bulkSeen is set once a leader has shown that the level is 2, which this node may learn later.
 	bulkSeen atomic.Bool
+	direct   txn.DirectBudget
 }
 
 // told is the highest revision in any answer of this node to a write or a linearizable read. Whoever

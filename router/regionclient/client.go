@@ -33,6 +33,7 @@ type Local interface {
 	Write(ctx context.Context, req *regionpb.WriteRequest, reply func(*pb.TxnResponse, error))
 	Lock(owner raftid.StoreID, req *regionpb.LockRequest, reply func(regionpb.LockGrant, error))
 	Prepare(req *regionpb.PrepareRequest, reply func(mvcc.Revision, error))
+	PrepareDirect(owner raftid.StoreID, req *regionpb.DirectRequest, reply func(mvcc.Revision, error))
 	Release(req *regionpb.ReleaseRequest)
 	Renew(req *regionpb.ReleaseRequest)
 	Split(req *regionpb.SplitRequest, reply func(error))
