@@ -52,6 +52,7 @@ func TestLogsShowStagesAndLeaders(t *testing.T) {
 	}
 	get := &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: []byte("a")}}}
 	c.nodes[0].awaitStages("a read", &pb.TxnRequest{Success: []*pb.RequestOp{get}}, "read-point", "read")
+	c.nodes[0].awaitStages("a cross-region transaction", &pb.TxnRequest{Success: []*pb.RequestOp{get, opPut("a", "2"), opPut("z", "2")}}, "txn-lock", "txn-evaluate", "txn-commit")
 
 	// Whoever leads now, the last lines must come to name a survivor.
 	old := c.replicaOf("a", true)
