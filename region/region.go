@@ -179,6 +179,7 @@ type Mutants struct {
 	SweepFromStart     bool // T9: an interrupted sweep ignores its cursor
 	SweepResolvesEarly bool // T9: a revision is readable during its sweep
 	SweepUnannounced   bool // T9: watchers are not sent to history
+	SweepKeepsCounts   bool // S7: cached key counts survive a large delete
 	RenameAnyLock      bool // T10: a prepare under a new id needs no lock
 
 	DropSeed     bool // V3: the position of the conversion lacks pd's first state
