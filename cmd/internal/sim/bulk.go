@@ -19,6 +19,8 @@ var bulkMutants = []Mutant{
 		func(m *mutants) { m.region.NoLockEscalation = true }},
 	{"sweepfromstart", "T9", "bulkleases", []string{"T8", "holds"},
 		func(m *mutants) { m.region.SweepFromStart = true }},
+	{"sweepkeepscounts", "S7", "bulk", []string{"counts"},
+		func(m *mutants) { m.region.SweepKeepsCounts = true }},
 	{"sweepresolves", "T9", "bulk", []string{"I4", "I7", "waits for revision"},
 		func(m *mutants) { m.region.SweepResolvesEarly = true }},
 	{"sweepunannounced", "T9", "bulk", []string{"I7", "waits for revision"},
