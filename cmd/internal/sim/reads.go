@@ -161,6 +161,9 @@ func (c *checker) serve(r *read) bool {
 
 // checkCount compares a count, which uses the key count cache, with the keys that were just read.
 func (c *checker) checkCount(g *group, block int, cut pdpb.Cut, read *regionpb.ReadResponse) {
+	if !g.replica.Owns(c.w.block(block)) {
+		return // the check of the read itself reports that (X4)
+	}
 	resp, err := g.replica.TryRead(&regionpb.ReadRequest{Region: g.id, Cut: cut, Rev: read.Rev, Span: c.w.block(block), CountOnly: true})
 	if err != nil {
 		c.w.fail("count at revision %d at store %d: %v", read.Rev, g.s.i, err)
