@@ -30,6 +30,7 @@ func TestOutOfReach(t *testing.T) {
 			cfg.InitialCluster["n0"] = types.URLs(cfg.InitialAdvertisePeerURLs) // all configurations have this map
 		}
 	})
+	c.tune.silenceMax = 0 // failure detection is under test
 	c.start(c.nodes...)
 	victim, others := c.nodes[0], c.nodes[1:]
 	leads := func() (n int) {
