@@ -113,6 +113,7 @@ func (a *appender) finish(reader *testNode) {
 func TestMergeUnderLoad(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 4, threeReplicas, splitAt("h", "p"), func(c *config.Config) { c.ElectionMs = 2000 })
+	c.tune.requestTimeout = time.Minute // conflicting transactions queue behind each merge
 	c.start(c.nodes...)
 	ctx, n := within(t), c.nodes[0]
 	cl := n.client()

@@ -250,6 +250,7 @@ func (c *testCluster) sameEverywhere() {
 // TestSplitWhileDown: a node that was down while regions were split gets them from the log, or, when that has been
 // cut meanwhile, in snapshots.
 func TestSplitWhileDown(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.start(c.nodes...)
