@@ -104,5 +104,4 @@ func (r *Replica) publishLeader() {
 	r.mu.Lock()
 	r.mu.leader = leader
 	r.mu.Unlock()
-	r.observeLeader(leader)
 }

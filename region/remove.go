@@ -12,7 +12,9 @@ func (r *Replica) Remove() {
 	r.mu.Lock()
 	r.mu.leading, r.mu.leader = false, 0
 	r.mu.Unlock()
-	r.counts.Close()
+	if t := r.cfg.Tallies; t != nil {
+		t.cache.Remove(r.tallyID())
+	}
 }
 
 // Owns reports whether the replica is running and its span covers span. A replica never regains keys, and they are

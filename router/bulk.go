@@ -151,3 +151,47 @@ func (e *evaluation) deleteSpan(ctx context.Context, span mvcc.Span, keep func(*
 	e.cleared.add(span)
 	return deleted, err
 }
+
+// revocation collects the effects of revoking leases, region by region.
+type revocation struct {
+	r       *Router
+	several bool // leases
+	effects []regionpb.Effect
+	bytes   int
+}
+
+// permitBytes is how many bytes of keys are authorized at a time.
+const permitBytes = 256 << 10
+
+// add deletes the keys of a region that are attached to the leases. It reads the newest state, as countLocked does.
+func (v *revocation) add(ctx context.Context, p point, span mvcc.Span, ids []int64) error {
+	var rest *regionpb.DeleteRange
+	var unchecked [][]byte
+	before, uncheckedBytes := v.bytes, 0
+	err := v.r.attached(ctx, p, span, ids, func(lease int64, key []byte) error {
+		switch full := v.r.listFull(len(v.effects), v.bytes); {
+		case rest != nil:
+			rest.Count++
+		case full && v.several, v.bytes-before > v.r.opts.PartBytesMax:
+			// Several leases are then revoked separately: a bulk effect cannot interleave their keys.
+			return regionpb.ErrorOf(regionpb.TooLarge)
+		case full:
+			markLong(ctx)
+			f := regionpb.BulkDelete(mvcc.Span{Start: bytes.Clone(key), End: span.End}, lease, 1)
+			v.effects, rest = append(v.effects, f), f.Range
+		default:
+			f := regionpb.Effect{Key: key, Delete: true, Detach: lease}
+			v.effects, v.bytes = append(v.effects, f), v.bytes+f.Size()
+		}
+		if unchecked, uncheckedBytes = append(unchecked, key), uncheckedBytes+len(key); uncheckedBytes < permitBytes {
+			return nil
+		}
+		keys := unchecked
+		unchecked, uncheckedBytes = nil, 0
+		return keysPermitted(ctx, keys)
+	})
+	if err != nil {
+		return err
+	}
+	return keysPermitted(ctx, unchecked)
+}

@@ -22,5 +22,4 @@ etcdrobustness:
 	$(GO) run ./etcdrobustness
 
 bench: ## the table of docs/bench/compare.md; hours
-	rm -f $(OUT)/compare.json
-	$(GO) run ./bench -out $(OUT)/compare.md -- --suite=summary
+	$(GO) run ./bench -out $(OUT)/compare.md

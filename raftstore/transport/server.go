@@ -92,6 +92,7 @@ func (t *Transport) accept(s grpc.ServerStream, f func(*peer, grpc.ServerStream)
 // that nobody can answer.
 func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 	defer p.lost(p.joined())
+	pong := []byte{framesVersion}
 	for {
 		var b []byte
 		if err := s.RecvMsg(&b); err != nil {
@@ -99,11 +100,11 @@ func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 		}
 		p.heard()
 		t.received(p.id, len(b))
-		var pong []byte
+		pings := 0
 		err := eachFrame(b, func(kind Kind, payload []byte) {
 			switch h := t.frames[kind]; {
 			case kind == kindPing:
-				pong = encodePong(payload)
+				pings++
 			case h == nil || kind.raft() && !p.alive.Load():
 			default:
 				h(p.id, payload)
@@ -112,7 +113,7 @@ func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 		if err != nil {
 			return status.Error(codes.InvalidArgument, err.Error())
 		}
-		if pong != nil && p.shouldPong() {
+		if pings > 0 && p.shouldPong() {
 			if err := s.SendMsg(pong); err != nil {
 				return err
 			}

@@ -33,7 +33,6 @@ type Options struct {
 	BasePort int      // node i serves clients on BasePort+2i and peers on the port above
 	Binary   string   // the program to run
 	Args     []string // further flags of every node
-	Env      []string // further variables of the nodes that this call starts
 	Out      io.Writer
 	// Given says which of Nodes, BasePort and Args were asked for explicitly; a cluster that
 	// exists already is not changed by the others' defaults.
@@ -81,7 +80,6 @@ func Start(ctx context.Context, o Options) (_ *State, err error) {
 	if err := s.save(dir); err != nil {
 		return nil, err
 	}
-	s.env = o.Env
 	var mine []*child
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
@@ -185,7 +183,7 @@ func (s *State) launch(dir string, n *Node) (*child, error) {
 		return nil, errors.Join(err, log.Close())
 	}
 	cmd := exec.Command(s.Binary, s.args(dir, n)...)
-	cmd.Env = append(withoutETCD(os.Environ()), s.env...)
+	cmd.Env = withoutETCD(os.Environ())
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	p, err := launch.Start(cmd, log)
 	if err != nil {

@@ -193,7 +193,6 @@ func TestConvertWithMemberDown(t *testing.T) {
 }
 
 func TestConvertSoleMember(t *testing.T) {
-	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 2, singleGroupMode)
 	n, joiner := c.nodes[0], c.nodes[1]
@@ -242,7 +241,6 @@ func TestConvertSoleMember(t *testing.T) {
 }
 
 func TestRecoverConverted(t *testing.T) {
-	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 3, singleGroupMode)
 	c.start(c.nodes...)
@@ -279,7 +277,6 @@ func TestRecoverConverted(t *testing.T) {
 }
 
 func TestConvertWithLearner(t *testing.T) {
-	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 2, singleGroupMode)
 	n, learner := c.nodes[0], c.nodes[1]

@@ -77,7 +77,6 @@ func (n *testNode) stateBytes() (size int64) {
 
 // Replicas move among four nodes, with splits and restarts, while a client writes, counts and watches.
 func TestMoveReplicas(t *testing.T) {
-	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 4, threeReplicas)
 	c.start(c.nodes...)
@@ -112,7 +111,12 @@ func TestMoveReplicas(t *testing.T) {
 			}
 		}
 	})
-	via.splitNow("m")
+	split := func(key string) {
+		via.splitNow(key)
+		c.eventually("the directory shows the split", func() bool { return string(via.regionOf(key).Span.Start) == key })
+	}
+
+	split("m")
 	if err := via.n.engine.Flush(); err != nil || via.stateBytes() < bigKeys*bigBytes {
 		t.Fatalf("%d bytes before the move (%v)", via.stateBytes(), err)
 	}
@@ -126,7 +130,7 @@ func TestMoveReplicas(t *testing.T) {
 	// While a node is down, one region leaves it for the node it left before, and the other splits and loses its child.
 	c.stop(restarted)
 	via.moveReplica("a", restarted, via)
-	via.splitNow("t")
+	split("t")
 	via.moveReplica("z", restarted, spare)
 	c.start(restarted)
 	restarted.awaitDiscarded(via.regionOf("a"))
@@ -164,7 +168,6 @@ func TestMoveReplicas(t *testing.T) {
 
 // Restored keys are in no log, so a new replica must get them from a snapshot (G4).
 func TestMoveAfterRestore(t *testing.T) {
-	skipIfShort(t)
 	t.Parallel()
 	source := newCluster(t, 1)
 	source.start(source.nodes...)

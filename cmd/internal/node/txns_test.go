@@ -209,7 +209,6 @@ func TestTooLargeLease(t *testing.T) {
 	c := newCluster(t, 1, splitAt("m"), func(c *config.Config) { c.HoldClusterVersion = true })
 	limits := lockLimits(100*time.Millisecond, 7*time.Second)
 	limits.PrepareBytesMax = 2000
-	limits.LockTicksMax, limits.AbortTicks = 1<<30, 1<<30 // a leaked lock would block the puts below
 	c.tune.limits = &limits
 	c.start(c.nodes...)
 	n := c.nodes[0]
@@ -234,10 +233,14 @@ func TestTooLargeLease(t *testing.T) {
 		if want := status.Convert(rpctypes.ErrGRPCRequestTooLarge); status.Code(err) != want.Code() || status.Convert(err).Message() != want.Message() {
 			t.Errorf("the end of %d keys: %v", keys, err)
 		}
+		began := time.Now()
 		for i := 20; i < keys; i++ {
 			put(key(i), 0)
 		}
 		put("z", id)
+		if took := time.Since(began); took > 2*time.Second {
+			t.Errorf("what the end had locked was free after %v", took)
+		}
 		if _, err := leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id}); err != nil {
 			t.Errorf("the end of fewer: %v", err)
 		}
@@ -250,16 +253,24 @@ func TestTooLargeLease(t *testing.T) {
 // TestLocksOfALostCoordinator: a lock request that nobody waits for any more is not granted later,
 // and what a store that went away had locked is free at once, not only when its locks run out.
 func TestLocksOfALostCoordinator(t *testing.T) {
-	t.Parallel()
-	c := newCluster(t, 3, splitAt("m"), slowElections)
+	c := newCluster(t, 3, splitAt("m"))
 	limits := lockLimits(50*time.Millisecond, 7*time.Second)
 	limits.LockTicksMax, limits.LockWaitTicksMax = 1<<30, 1<<30
 	c.tune.limits = &limits
 	c.start(c.nodes...)
 	c.nodes[0].put("k", "0")
 	d := c.nodes[0].n.oracle.Regions()[0]
-	leader := c.awaitLeadersTogether()
-	owner := c.nodes[(leader.i+1)%3]
+	var leader, owner *testNode
+	for _, n := range c.nodes {
+		if n.n.regions.Get(d.ID).Leading() {
+			leader = n
+		} else {
+			owner = n
+		}
+	}
+	if leader == nil || owner == nil {
+		t.Fatal("no leader")
+	}
 	st := owner.n.stores
 	lock := func(ctx context.Context) (pdpb.AttemptID, error) {
 		id, err := owner.n.oracle.Attempt(ctx, false)
@@ -315,7 +326,6 @@ func faultyLinks(t *testing.T) (*testCluster, map[string]*transporttest.Proxy) {
 	limits.LockTicksMax, limits.AbortTicks = 1<<30, 1<<30
 	c.tune.limits = &limits
 	c.start(c.nodes...)
-	c.awaitLeadersTogether()
 	c.nodes[0].put("k", "0")
 	return c, ways
 }
@@ -323,7 +333,6 @@ func faultyLinks(t *testing.T) (*testCluster, map[string]*transporttest.Proxy) {
 // TestReleaseOverAFaultyLink: a release that a link loses is sent again, when that comes back too soon for
 // its other end to be missed.
 func TestReleaseOverAFaultyLink(t *testing.T) {
-	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	c, ways := faultyLinks(t)
 	d := c.nodes[0].n.oracle.Regions()[0]
@@ -416,7 +425,6 @@ func TestAbandonOverAFaultyLink(t *testing.T) {
 // at a time over regions and in every order of naming them, a transaction over all of them gets
 // through again and again.
 func TestLargeTransactionIsNotStarved(t *testing.T) {
-	skipIfShort(t)
 	c := newCluster(t, 3, splitAt("d", "h", "m", "s"))
 	c.start(c.nodes...)
 	ctx, stop := context.WithCancel(within(t))
