@@ -17,7 +17,7 @@ BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xar
 # Packages with goroutines. The simulator and the planner have one, and would only be slow.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
 
-.PHONY: help build install uninstall dist run etcdctl test race sim fuzz soak bench lint staticcheck apidiff membership doctor status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes pgo ci
+.PHONY: help build install uninstall dist run etcdctl test race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes pgo ci
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -42,12 +42,23 @@ run: build ## a full store on this machine, data in default.braid
 etcdctl: ## bin/etcdctl, etcd's own client
 	cd cmd/tests && $(GO) build -o $(CURDIR)/bin/etcdctl go.etcd.io/etcd/etcdctl/v3
 
+# Cluster tests mostly wait, so four run at once even on two cores.
 test: ## units, rules, simulated and real clusters
 	$(GO) vet ./...
-	$(GO) test -timeout 15m ./...
+	$(GO) test -vet=off -parallel 4 -timeout 15m ./...
 
-race: ## the same with the race detector, random tests in short
-	$(GO) test -race -short -pgo=off -timeout 20m $(RACE_PKGS)
+# By default, every process built with the race detector sleeps for a second when it exits.
+RACE_TEST = GORACE="atexit_sleep_ms=0 $$GORACE" $(GO) test -race -vet=off -pgo=off
+
+race: ## the short tests with the race detector
+	$(RACE_TEST) -short -timeout 20m $(RACE_PKGS)
+
+race-full: ## the long ones too (RACE_PKGS)
+	$(RACE_TEST) -p 1 -timeout 60m $(RACE_PKGS)
+
+# Fills the build cache for race, without linking.
+race-compile:
+	@$(GO) list -race -pgo=off -export -test $(RACE_PKGS) >/dev/null
 
 # How much the simulator runs: SEEDS from SEED on, STEPS each; ranges of seeds can run side by side.
 SEED  ?= 1
@@ -73,6 +84,9 @@ membership: ## member changes, moves and upgrades under load; planned pauses und
 
 doctor: ## inject faults into real clusters and check what braid doctor finds; needs root (ARGS)
 	cd cmd/tests && $(GO) test ./doctor -count=1 -v -timeout 30m -run Doctor -enable $(ARGS)
+
+monitoring: ## check the dashboard and alert rules with a real Prometheus; needs root (ARGS)
+	cd cmd/tests && $(GO) test ./doctor -count=1 -v -timeout 30m -run Monitoring -enable $(ARGS)
 
 status-page: ## drive the status page in Chromium (ARGS)
 	cd cmd/tests && $(GO) test ./doctor -count=1 -v -timeout 30m -run Page -enable $(ARGS)

@@ -19,6 +19,8 @@ type Disk interface {
 	AdmitWrite(ctx context.Context, bytes int64) (done func(), err error)
 	// FileBytes is the size of the database's files.
 	FileBytes() int64
+	// GrowthBytes estimates how much the database can grow before the disk is full.
+	GrowthBytes() float64
 }
 
 // reportedSize adds the space that defragmentation could return to the total. Tools expect the total to be
@@ -29,6 +31,19 @@ func reportedSize(c Cluster) (total, inUse int64) {
 		total = max(total, d.FileBytes())
 	}
 	return total, inUse
+}
+
+// reportedQuota is the value of the quota metric. etcd's alerts compare the size with it, so without a quota it is
+// the limit that the disk sets.
+func reportedQuota(c Cluster) float64 {
+	if quota := c.DBSizeQuota(); quota != 0 {
+		return float64(quota)
+	}
+	if d, ok := c.(Disk); ok {
+		total, _ := reportedSize(c)
+		return float64(total) + d.GrowthBytes()
+	}
+	return quotaBytesDefault
 }
 
 // claimSpace is fits for requests that can be large. Without an error, done must be called when the request ends.

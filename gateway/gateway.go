@@ -99,6 +99,8 @@ type Config struct {
 
 	// Registry receives the metrics and is what /metrics shows. Nil: a new one.
 	Registry *prometheus.Registry
+	// Storage is registered with the gateway's own metrics. Nil: they stay zero.
+	Storage *StorageMetrics
 	// ExtensiveMetrics adds histograms of the handling time of every gRPC method.
 	ExtensiveMetrics bool
 
@@ -162,6 +164,9 @@ func (c *Config) fill() error {
 	}
 	if c.Registry == nil {
 		c.Registry = prometheus.NewRegistry()
+	}
+	if c.Storage == nil {
+		c.Storage = NewStorageMetrics()
 	}
 	if c.MaxRequestBytes <= 0 {
 		c.MaxRequestBytes = 1536 << 10
@@ -297,7 +302,6 @@ func (s *Server) buildGRPC() error {
 	}
 	prom := grpcprom.NewServerMetrics(popts...)
 	s.cfg.Registry.MustRegister(prom)
-	counters := rpcCounters{} // while it knows no method, the library counts
 
 	opts := []grpc.ServerOption{
 		grpc.Creds(connCredentials{&s.transfers}),
@@ -305,8 +309,8 @@ func (s *Server) buildGRPC() error {
 		grpc.MaxRecvMsgSize(s.cfg.MaxRequestBytes + grpcOverheadBytes),
 		grpc.MaxSendMsgSize(math.MaxInt32),
 		grpc.MaxConcurrentStreams(s.cfg.MaxConcurrentStreams),
-		grpc.ChainUnaryInterceptor(counters.unary(prom.UnaryServerInterceptor(), s.budgeted(s.unary))),
-		grpc.ChainStreamInterceptor(counters.stream(prom.StreamServerInterceptor()), s.stream),
+		grpc.ChainUnaryInterceptor(prom.UnaryServerInterceptor(), s.budgeted(s.unary)),
+		grpc.ChainStreamInterceptor(prom.StreamServerInterceptor(), s.stream),
 		grpc.UnknownServiceHandler(unknownService),
 		grpc.NumStreamWorkers(streamWorkers),
 		grpc.StaticStreamWindowSize(streamWindowBytes),
@@ -333,9 +337,6 @@ func (s *Server) buildGRPC() error {
 		s.cfg.Register(rootRegistrar{s})
 	}
 	prom.InitializeMetrics(s.grpc)
-	if !s.cfg.ExtensiveMetrics {
-		counters.find(prom)
-	}
 	return nil
 }
 
@@ -344,7 +345,7 @@ func (s *Server) serveOn(what string, err error) {
 	if err == nil || errors.Is(err, http.ErrServerClosed) || errors.Is(err, grpc.ErrServerStopped) || errors.Is(err, net.ErrClosed) {
 		return
 	}
-	s.cfg.Logger.Error("client server ended", zap.String("server", what), zap.Error(err))
+	s.cfg.Logger.Error("client server stopped unexpectedly", zap.String("server", what), zap.Error(err))
 }
 
 // Stop ends serving: no new connections, then a wait for requests in progress until ctx ends, then

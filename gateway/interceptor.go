@@ -3,15 +3,11 @@ package gateway
 import (
 	"context"
 	"strings"
-	"time"
 	"unicode/utf8"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/peer"
-	"google.golang.org/protobuf/proto"
 )
 
 // unary runs before every unary method.
@@ -22,13 +18,15 @@ func (s *Server) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	if usesLocks(info.FullMethod) {
 		ctx = asSender(ctx)
 	}
-	start := time.Now()
-	resp, err := handler(ctx, req)
-	took := time.Since(start)
+	trace := startStages(ctx, req)
+	resp, err := handler(trace, req)
+	stages := trace.Finish()
+	exportStages(ctx, req, stages)
+	took := stages.Took
 	s.metrics.observe(info.FullMethod, err, took)
 	if took > s.cfg.WarnDuration {
 		s.metrics.slow.Inc()
-		s.logSlow(ctx, info.FullMethod, req, resp, start, took, err)
+		s.logSlow(ctx, info.FullMethod, req, resp, stages, err)
 	}
 	return resp, err
 }
@@ -92,21 +90,4 @@ func (s *Server) checkMetadata(ctx context.Context, kind string) error {
 		return rpctypes.ErrGRPCNoLeader
 	}
 	return nil
-}
-
-// logSlow says what took long; never what keys or values were.
-func (s *Server) logSlow(ctx context.Context, method string, req, resp any, start time.Time, took time.Duration, err error) {
-	fields := []zap.Field{
-		zap.Time("start time", start), zap.Duration("time spent", took), zap.String("response type", method), zap.Error(err),
-	}
-	if p, ok := peer.FromContext(ctx); ok {
-		fields = append(fields, zap.String("remote", p.Addr.String()))
-	}
-	if m, ok := req.(proto.Message); ok {
-		fields = append(fields, zap.Int("request size", proto.Size(m)))
-	}
-	if m, ok := resp.(proto.Message); ok && err == nil {
-		fields = append(fields, zap.Int("response size", proto.Size(m)))
-	}
-	s.cfg.Logger.Warn("request stats", fields...)
 }

@@ -82,7 +82,7 @@ func (k *kvServer) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, 
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	k.s.metrics.puts.Inc()
+	k.s.metrics.countPut(r)
 	k.s.header.fill(resp.Header)
 	return resp, nil
 }
@@ -134,7 +134,7 @@ func (k *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	k.s.metrics.countTxn(resp)
+	k.s.metrics.countTxn(r, resp)
 	k.s.header.fill(resp.Header)
 	return resp, nil
 }

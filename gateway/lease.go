@@ -46,6 +46,8 @@ func (l *leaseServer) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest)
 	if err != nil {
 		return nil, toStatus(err)
 	}
+	l.s.metrics.leases.granted.Inc()
+	l.s.metrics.leases.ttl.Observe(float64(ttl))
 	return &pb.LeaseGrantResponse{Header: l.s.header.at(rev), ID: id, TTL: ttl}, nil
 }
 
@@ -65,6 +67,7 @@ func (l *leaseServer) LeaseRevoke(ctx context.Context, req *pb.LeaseRevokeReques
 	if err != nil {
 		return nil, toStatus(err)
 	}
+	l.s.metrics.leases.revoked.Add(1)
 	return &pb.LeaseRevokeResponse{Header: l.s.header.at(rev)}, nil
 }
 
@@ -147,7 +150,9 @@ func (l *leaseServer) keepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 		if err == nil {
 			resp.TTL, err = l.s.cfg.Leases.Renew(ctx, req.ID)
 		}
-		if errors.Is(err, leasesvc.ErrNotFound) {
+		if err == nil {
+			l.s.metrics.leases.renewed.Inc()
+		} else if errors.Is(err, leasesvc.ErrNotFound) {
 			resp.TTL, err = 0, nil
 		}
 		err = timeUp(err, ctx, stream.Context())

@@ -76,10 +76,12 @@ func (m *maintenanceServer) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.Ha
 	if err := m.s.check(ctx, asks.admin); err != nil {
 		return nil, toStatus(err)
 	}
+	began := time.Now()
 	h, err := m.s.cfg.KV.HashKV(ctx, 0)
 	if err != nil {
 		return nil, toStatus(err)
 	}
+	m.s.metrics.fullHashes.Observe(time.Since(began).Seconds())
 	resp := &pb.HashResponse{Header: &pb.ResponseHeader{Revision: int64(h.Revision)}, Hash: h.Hash}
 	m.s.header.fill(resp.Header)
 	return resp, nil
@@ -131,9 +133,13 @@ func (m *maintenanceServer) Defragment(ctx context.Context, _ *pb.DefragmentRequ
 	if err := m.s.check(ctx, asks.admin); err != nil {
 		return nil, toStatus(err)
 	}
+	m.s.metrics.defragging.Inc()
+	defer m.s.metrics.defragging.Dec()
+	began := time.Now()
 	if err := m.s.cfg.Cluster.Scrub(ctx); err != nil {
 		return nil, toStatus(err)
 	}
+	m.s.metrics.defrags.Observe(time.Since(began).Seconds())
 	return &pb.DefragmentResponse{}, nil
 }
 

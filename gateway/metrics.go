@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime"
+	"slices"
 	"strconv"
 	"sync"
 	"time"
@@ -14,6 +15,8 @@ import (
 	"go.etcd.io/etcd/api/v3/version"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"braid/gateway/auth"
 )
 
 // clientVersionsMax bounds the label values that clients may create by what they send.
@@ -30,10 +33,16 @@ type metrics struct {
 	slow, failed                  prometheus.Counter // requests that took long, writes whose fate is unknown
 	promotions                    prometheus.Counter
 	promoteFailures               *prometheus.CounterVec
-	hashes                        prometheus.Histogram
+	hashes, fullHashes            prometheus.Histogram
+	snapshots, defrags            prometheus.Histogram
+	defragging, putBytes          prometheus.Gauge
 	checks                        *prometheus.GaugeVec
 	checksTotal                   *prometheus.CounterVec
 
+	leases     *leaseMetrics
+	watchSends watchSendMetrics
+
+	rangeTime [2]prometheus.Observer            // [1] for success
 	durations map[string][2]prometheus.Observer // by full method; [1] for success
 	clients   *prometheus.CounterVec
 	known     sync.Map // clientKey -> prometheus.Counter
@@ -46,26 +55,42 @@ type metrics struct {
 
 type clientKey struct{ kind, version string }
 
+func newCounter(name, help string) prometheus.Counter {
+	return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
+}
+
+func newGauge(name, help string) prometheus.Gauge {
+	return prometheus.NewGauge(prometheus.GaugeOpts{Name: name, Help: help})
+}
+
+// newHistogram returns a histogram whose bucket bounds double.
+func newHistogram(name, help string, firstBound float64, buckets int) prometheus.Histogram {
+	return prometheus.NewHistogram(prometheus.HistogramOpts{Name: name, Help: help, Buckets: prometheus.ExponentialBuckets(firstBound, 2, buckets)})
+}
+
 func newMetrics(cfg *Config, limits *limits) (*metrics, error) {
-	counter := func(name, help string) prometheus.Counter {
-		return prometheus.NewCounter(prometheus.CounterOpts{Name: name, Help: help})
-	}
 	m := &metrics{
-		ranges:         counter("etcd_mvcc_range_total", "Total number of ranges of clients of this member."),
-		puts:           counter("etcd_mvcc_put_total", "Total number of puts of clients of this member."),
-		deletes:        counter("etcd_mvcc_delete_total", "Total number of deletes of clients of this member."),
-		txns:           counter("etcd_mvcc_txn_total", "Total number of transactions of more than one operation of clients of this member."),
-		sentBytes:      counter("etcd_network_client_grpc_sent_bytes_total", "The total number of bytes sent to grpc clients."),
-		receivedBytes:  counter("etcd_network_client_grpc_received_bytes_total", "The total number of bytes received from grpc clients."),
-		healthSuccess:  counter("etcd_server_health_success", "The total number of successful health checks"),
-		healthFailures: counter("etcd_server_health_failures", "The total number of failed health checks"),
-		slow:           counter("etcd_server_slow_apply_total", "The total number of unary requests that took longer than is normal."),
-		failed:         counter("etcd_server_proposals_failed_total", "The total number of writes that ended without an answer: no leader, or timed out."),
-		promotions:     counter("etcd_server_learner_promote_successes", "The total number of successful learner promotions requested from this member."),
+		ranges:         newCounter("etcd_mvcc_range_total", "Total number of ranges of clients of this member."),
+		puts:           newCounter("etcd_mvcc_put_total", "Total number of puts of clients of this member."),
+		deletes:        newCounter("etcd_mvcc_delete_total", "Total number of deletes of clients of this member."),
+		txns:           newCounter("etcd_mvcc_txn_total", "Total number of transactions of more than one operation of clients of this member."),
+		sentBytes:      newCounter("etcd_network_client_grpc_sent_bytes_total", "The total number of bytes sent to grpc clients."),
+		receivedBytes:  newCounter("etcd_network_client_grpc_received_bytes_total", "The total number of bytes received from grpc clients."),
+		healthSuccess:  newCounter("etcd_server_health_success", "The total number of successful health checks"),
+		healthFailures: newCounter("etcd_server_health_failures", "The total number of failed health checks"),
+		slow:           newCounter("etcd_server_slow_apply_total", "The total number of unary requests that took longer than is normal."),
+		failed:         newCounter("etcd_server_proposals_failed_total", "The total number of writes that ended without an answer: no leader, or timed out."),
+		promotions:     newCounter("etcd_server_learner_promote_successes", "The total number of successful learner promotions requested from this member."),
 		promoteFailures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "etcd_server_learner_promote_failures", Help: "The total number of failed learner promotions requested from this member."}, []string{"Reason"}),
-		hashes: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "etcd_mvcc_hash_rev_duration_seconds", Help: "The time that HashKV took.", Buckets: prometheus.ExponentialBuckets(.01, 2, 15)}),
+		hashes:     newHistogram("etcd_mvcc_hash_rev_duration_seconds", "The time that HashKV took.", .01, 15),
+		fullHashes: newHistogram("etcd_mvcc_hash_duration_seconds", "The time that Hash took.", .01, 15),
+		snapshots:  newHistogram("etcd_disk_backend_snapshot_duration_seconds", "Time to make a snapshot and send it to a client.", .01, 17),
+		defrags:    newHistogram("etcd_disk_backend_defrag_duration_seconds", "The time that Defragment took.", .1, 13),
+		defragging: newGauge("etcd_disk_defrag_inflight", "Defragment requests in progress."),
+		putBytes:   newGauge("etcd_debugging_mvcc_total_put_size_in_bytes", "Total size of the keys and values in puts of clients of this member."),
+		leases:     newLeaseMetrics(cfg.Leases),
+		watchSends: newWatchSendMetrics(),
 		checks: prometheus.NewGaugeVec(prometheus.GaugeOpts{
 			Name: "etcd_server_healthcheck", Help: "The result of each kind of healthcheck."}, []string{"type", "name"}),
 		checksTotal: prometheus.NewCounterVec(prometheus.CounterOpts{
@@ -87,9 +112,16 @@ func newMetrics(cfg *Config, limits *limits) (*metrics, error) {
 			durations.WithLabelValues(name, "false"), durations.WithLabelValues(name, "true"),
 		}
 	}
+	rangeTime := prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name: "etcd_server_range_duration_seconds", Help: "Latency of Range requests, including the wait for a read point.",
+		Buckets: prometheus.ExponentialBuckets(0.0001, 2, 20),
+	}, []string{"success"})
+	m.rangeTime = [2]prometheus.Observer{rangeTime.WithLabelValues("false"), rangeTime.WithLabelValues("true")}
 	err := register(cfg.Registry,
+		m.fullHashes, m.snapshots, m.defrags, m.defragging, m.putBytes, m.leases, rangeTime,
+		m.watchSends.response, m.watchSends.perEvent, m.watchSends.control, m.watchSends.progress,
 		m.ranges, m.puts, m.deletes, m.txns, m.sentBytes, m.receivedBytes, m.healthSuccess, m.healthFailures, m.promotions, m.promoteFailures,
-		m.slow, m.failed, m.hashes, m.checks, m.checksTotal, m.clients, durations, &clusterCollector{cluster: cfg.Cluster}, &watchCollector{hub: cfg.Watches},
+		m.slow, m.failed, m.hashes, m.checks, m.checksTotal, m.clients, durations, &clusterCollector{cluster: cfg.Cluster, auth: cfg.Auth}, &watchCollector{hub: cfg.Watches},
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "etcd_server_proposals_pending", Help: "The current number of requests being executed."},
 			func() float64 { return float64(limits.requests.Load()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "etcd_debugging_auth_revision", Help: "The current revision of auth store."},
@@ -99,7 +131,7 @@ func newMetrics(cfg *Config, limits *limits) (*metrics, error) {
 				}
 				return float64(cfg.Auth.Revision())
 			}))
-	err = errors.Join(err, register(cfg.Registry, processCollectors()...), register(cfg.Registry, silentCollectors()...))
+	err = errors.Join(err, register(cfg.Registry, slices.Concat(processCollectors(), silentCollectors(), cfg.Storage.collectors())...))
 	if err != nil {
 		return nil, fmt.Errorf("gateway: %w", err)
 	}
@@ -127,12 +159,14 @@ func (m *metrics) observe(method string, err error, took time.Duration) {
 	if !found {
 		return
 	}
+	success := 0
 	if err == nil {
-		o[1].Observe(took.Seconds())
-		return
+		success = 1
 	}
-	o[0].Observe(took.Seconds())
-	if code := status.Code(err); method != pb.KV_Range_FullMethodName && (code == codes.Unavailable || code == codes.DeadlineExceeded) {
+	o[success].Observe(took.Seconds())
+	if method == pb.KV_Range_FullMethodName {
+		m.rangeTime[success].Observe(took.Seconds())
+	} else if code := status.Code(err); code == codes.Unavailable || code == codes.DeadlineExceeded {
 		m.failed.Inc()
 	}
 }
@@ -157,26 +191,35 @@ func (m *metrics) countClient(kind, client string) {
 	c.Inc()
 }
 
+func (m *metrics) countPut(r *pb.PutRequest) {
+	m.puts.Inc()
+	m.putBytes.Add(float64(len(r.GetKey()) + len(r.GetValue())))
+}
+
 // countTxn counts what a transaction did, by its response.
-func (m *metrics) countTxn(resp *pb.TxnResponse) {
-	if n := m.countOps(resp); n > 1 {
+func (m *metrics) countTxn(req *pb.TxnRequest, resp *pb.TxnResponse) {
+	if n := m.countOps(req, resp); n > 1 {
 		m.txns.Inc()
 	}
 }
 
-func (m *metrics) countOps(resp *pb.TxnResponse) int {
+func (m *metrics) countOps(req *pb.TxnRequest, resp *pb.TxnResponse) int {
+	branch := req.GetFailure()
+	if resp.Succeeded {
+		branch = req.GetSuccess()
+	}
 	n := 0
-	for _, op := range resp.Responses {
+	for i, op := range resp.Responses[:min(len(resp.Responses), len(branch))] {
 		n++
 		switch o := op.Response.(type) {
 		case *pb.ResponseOp_ResponseRange:
 			m.ranges.Inc()
 		case *pb.ResponseOp_ResponsePut:
-			m.puts.Inc()
+			m.countPut(branch[i].GetRequestPut())
 		case *pb.ResponseOp_ResponseDeleteRange:
 			m.deletes.Inc()
 		case *pb.ResponseOp_ResponseTxn:
-			n += m.countOps(o.ResponseTxn) - 1
+			n += m.countOps(branch[i].GetRequestTxn(), o.ResponseTxn) - 1
 		}
 	}
 	return n
@@ -185,6 +228,7 @@ func (m *metrics) countOps(resp *pb.TxnResponse) int {
 // clusterCollector shows what the Cluster says at the moment of the scrape.
 type clusterCollector struct {
 	cluster Cluster
+	auth    *auth.Store // may be nil
 	changes leaderChanges
 }
 
@@ -201,7 +245,8 @@ var (
 	descGoVersion = desc("etcd_server_go_version", "Which Go version server is running with. 1 for 'server_go_version' label with current version.", "server_go_version")
 	descID        = desc("etcd_server_id", "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.", "server_id")
 	descCluster   = desc("etcd_cluster_version", "Which version is running. 1 for 'cluster_version' label with current cluster version", "cluster_version")
-	descQuota     = desc("etcd_server_quota_backend_bytes", "Current backend storage quota size in bytes.")
+	descQuota     = desc("etcd_server_quota_backend_bytes", "The quota in bytes; without one, the database size that would fill the disk.")
+	descAlarms    = desc("etcd_debugging_server_alarms", "1 for each active alarm.", "server_id", "alarm_type")
 	descCommitted = desc("etcd_server_proposals_committed_total", "The total number of consensus proposals committed, in the placement group.")
 	descApplied   = desc("etcd_server_proposals_applied_total", "The total number of consensus proposals applied, in the placement group.")
 	descSize      = desc("etcd_mvcc_db_total_size_in_bytes", "Total size of the data in bytes.")
@@ -214,7 +259,7 @@ var (
 func (c *clusterCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{
 		descHasLeader, descIsLeader, descIsLearner, descChanges, descVersion, descGoVersion, descID, descCluster, descQuota,
-		descCommitted, descApplied, descSize, descInUse, descRevision, descFloor, descKeys,
+		descCommitted, descApplied, descSize, descInUse, descRevision, descFloor, descKeys, descAlarms,
 	} {
 		ch <- d
 	}
@@ -241,11 +286,12 @@ func (c *clusterCollector) Collect(ch chan<- prometheus.Metric) {
 	if v := c.cluster.ClusterVersion(); v != "" {
 		gauge(descCluster, 1, version.Cluster(v))
 	}
-	quota := c.cluster.DBSizeQuota()
-	if quota == 0 {
-		quota = quotaBytesDefault
+	gauge(descQuota, reportedQuota(c.cluster))
+	if c.auth != nil {
+		for _, a := range c.auth.Alarms() {
+			gauge(descAlarms, 1, strconv.FormatUint(a.MemberID, 16), a.Alarm.String())
+		}
 	}
-	gauge(descQuota, float64(quota))
 	gauge(descCommitted, float64(c.cluster.RaftIndex()))
 	gauge(descApplied, float64(c.cluster.RaftAppliedIndex()))
 	total, inUse := reportedSize(c.cluster)

@@ -12,8 +12,7 @@ import (
 	"braid/gateway"
 )
 
-// TestRPCCounters: requests and messages are counted as the library counts them, which it does itself where
-// histograms are asked for.
+// TestRPCCounters: requests and messages are counted alike with and without histograms.
 func TestRPCCounters(t *testing.T) {
 	counted := func(extensive bool) (lines []string) {
 		f := start(t, func(c *gateway.Config) { c.ExtensiveMetrics = extensive })
@@ -40,11 +39,11 @@ func TestRPCCounters(t *testing.T) {
 		}
 		return lines
 	}
-	ours, library := counted(false), counted(true)
-	if !slices.Equal(ours, library) {
-		t.Errorf("counted:\n%sand by the library:\n%s", strings.Join(ours, ""), strings.Join(library, ""))
+	basic, extensive := counted(false), counted(true)
+	if !slices.Equal(basic, extensive) {
+		t.Errorf("basic:\n%sextensive:\n%s", strings.Join(basic, ""), strings.Join(extensive, ""))
 	}
-	if n := len(slices.DeleteFunc(ours, func(l string) bool { return strings.HasSuffix(l, " 0\n") })); n != 10 {
+	if n := len(slices.DeleteFunc(basic, func(l string) bool { return strings.HasSuffix(l, " 0\n") })); n != 10 {
 		t.Errorf("%d counters are not 0", n)
 	}
 }

@@ -83,7 +83,7 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 			log.Warn("failed to remove a database snapshot", zap.Error(cerr))
 		}
 	}()
-	log.Info("making a database snapshot")
+	log.Info("creating a database snapshot")
 	var meta dbfile.Meta
 	if !local {
 		meta, err = m.exportCurrent(ctx, file)
@@ -120,6 +120,7 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 	if err := stream.Send(&pb.SnapshotResponse{Blob: sum, Version: version}); err != nil {
 		return err
 	}
+	m.s.metrics.snapshots.Observe(time.Since(began).Seconds())
 	log.Info("successfully sent database snapshot to client", zap.Duration("took", time.Since(began)))
 	return nil
 }

@@ -48,6 +48,7 @@ type watchStream struct {
 	shared sharedEvents
 	quick  bool // the last response had no more than the events of the one before, and they are small
 	memory watchMemory
+	sent   uint // responses with events
 }
 
 // Watch serves one stream until the client goes, the node stops, or a leader is required and
@@ -193,12 +194,14 @@ func (ws *watchStream) send(received <-chan error) error {
 			}
 			received = nil
 		case <-progress.C:
+			began := time.Now()
 			for id, due := range ws.due {
 				if due {
 					ws.out.Progress(id)
 				}
 				ws.due[id] = true
 			}
+			ws.s.metrics.watchSends.progress.Observe(time.Since(began).Seconds())
 		case <-leaderless:
 			return rpctypes.ErrGRPCNoLeader
 		}
@@ -244,6 +247,12 @@ func (ws *watchStream) sendNext(ctx context.Context) (bool, error) {
 	}
 	if r.Unread != nil {
 		return true, ws.sendUnread(ctx, r, tag)
+	}
+	if len(r.Events) > 0 {
+		ws.sent++
+	}
+	if len(r.Events) == 0 || ws.sent%watchSendSampling == 1 {
+		defer ws.s.metrics.watchSends.observe(time.Now(), len(r.Events))
 	}
 	if err := ws.sendParts(ctx, r, tag, true); !errors.Is(err, errWatcherDropped) {
 		return true, err

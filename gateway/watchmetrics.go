@@ -1,10 +1,39 @@
 package gateway
 
 import (
+	"time"
+
 	"github.com/prometheus/client_golang/prometheus"
 
 	"braid/watchsvc"
 )
+
+// watchSendSampling is how many of a stream's responses with events share one measurement. One write can cause
+// thousands of responses.
+const watchSendSampling = 16
+
+// watchSendMetrics time the send loops of watch streams.
+type watchSendMetrics struct{ response, perEvent, control, progress prometheus.Histogram }
+
+func newWatchSendMetrics() watchSendMetrics {
+	const prefix = "etcd_debugging_server_watch_send_loop_"
+	return watchSendMetrics{
+		response: newHistogram(prefix+"watch_stream_duration_seconds", "Time to send a response with events, sampled.", .001, 14),
+		perEvent: newHistogram(prefix+"watch_stream_duration_per_event_seconds", "Time to send a response, divided by its events, sampled.", .001, 14),
+		control:  newHistogram(prefix+"control_stream_duration_seconds", "Time to send a response without events.", .001, 14),
+		progress: newHistogram(prefix+"progress_duration_seconds", "Time to queue a stream's periodic progress notifications.", .001, 14),
+	}
+}
+
+func (m *watchSendMetrics) observe(began time.Time, events int) {
+	took := time.Since(began).Seconds()
+	if events == 0 {
+		m.control.Observe(took)
+		return
+	}
+	m.response.Observe(took)
+	m.perEvent.Observe(took / float64(events))
+}
 
 // watchCollector shows the hub's counts of the moment of the scrape under etcd's names.
 type watchCollector struct{ hub *watchsvc.Hub }

@@ -91,6 +91,8 @@ type ScanOptions struct {
 	KeysOnly bool // Value is left nil; the other fields are filled in
 	// LeasesOnly promises only Key, Mod and Lease, which may save reading the value.
 	LeasesOnly bool
+	// NoMetadata promises only Key and Mod, which saves reading the value of a leased key too.
+	NoMetadata bool
 	// Tombstones lets the reader also pass on the deleted keys that it steps over, so that a caller can bound its time.
 	Tombstones bool
 }

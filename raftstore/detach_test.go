@@ -11,7 +11,7 @@ import (
 // timeouts, the group keeps its leader and its followers' appends, its store's other groups go on,
 // and it is not removed under the machine's feet.
 func TestParkedMachineKeepsItsGroup(t *testing.T) {
-	const tick = 10 * time.Millisecond
+	const tick = 50 * time.Millisecond // an election timeout must outlast a scheduling delay or a slow sync
 	c := newHosts(t, 3, 3, tick)
 	c.propose(2, "a")
 	c.same(2, "a")

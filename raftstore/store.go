@@ -57,6 +57,8 @@ type StoreConfig struct {
 	SnapshotsOut, SnapshotsIn int
 	// SnapshotRate (unlimited) bounds the bytes per second of all outgoing snapshots, and of all incoming ones.
 	SnapshotRate int64
+	// SnapshotPacer (none) lowers a SnapshotRate that the disk cannot sustain.
+	SnapshotPacer *SnapshotPacer
 	// RetainedBytes (128 MiB) bounds the entries that all groups keep for followers that are briefly away.
 	RetainedBytes uint64
 	// OnFatal is called once, when a machine or raft found that this replica cannot go on. The
@@ -484,7 +486,7 @@ func (s *Store) storeUp(store raftid.StoreID) {
 
 func (s *Store) fail(err error) {
 	s.fatal.Do(func() {
-		s.log.Error("a group cannot go on; the node must stop", zap.Error(err))
+		s.log.Error("fatal error in a Raft group; stopping node", zap.Error(err))
 		s.cfg.OnFatal(err)
 	})
 }

@@ -43,7 +43,7 @@ func (s *Store) sendSnapshot(r *replica, snap OutgoingSnapshot) {
 		}
 		if err != nil {
 			s.stats.snapshotsFailed.Add(1)
-			s.log.Info("snapshot was not sent", zap.Uint64("group", uint64(r.id)), zap.Uint64("to", uint64(to)), zap.Error(err))
+			s.log.Info("failed to send a Raft snapshot", zap.Uint64("group", uint64(r.id)), zap.Uint64("to", uint64(to)), zap.Error(err))
 		} else {
 			s.stats.snapshotsSent.Add(1)
 		}
@@ -57,7 +57,7 @@ func (s *Store) sendSnapshot(r *replica, snap OutgoingSnapshot) {
 	header := raftwire.AppendMessage([]byte{raftwire.Version}, snap.Message)
 	if !s.task(func() {
 		finish(s.cfg.Transport.SendSnapshot(r.ctx, store, r.id, header, func(w io.Writer) error {
-			return snap.Source.WriteTo(r.ctx, r.throttle(w, s.outRate))
+			return snap.Source.WriteTo(r.ctx, r.throttle(w, s.outRate, s.cfg.SnapshotPacer))
 		}))
 	}) {
 		finish(ErrClosed)
@@ -103,7 +103,7 @@ func (s *Store) receiveSnapshot(_ context.Context, from raftid.StoreID, group ra
 		r.endStaging()
 		return err
 	}
-	if _, err := io.Copy(r.throttle(sink, s.inRate), in); err != nil {
+	if _, err := io.Copy(r.throttle(sink, s.inRate, s.cfg.SnapshotPacer), in); err != nil {
 		r.endStaging()
 		s.closeSink(r, sink)
 		return err
@@ -155,6 +155,6 @@ func (r *replica) endInstall(result *Installed) {
 
 func (s *Store) closeSink(r *replica, sink SnapshotSink) {
 	if err := sink.Close(); err != nil {
-		s.log.Warn("closing a staged snapshot", zap.Uint64("group", uint64(r.id)), zap.Error(err))
+		s.log.Warn("failed to close a staged snapshot", zap.Uint64("group", uint64(r.id)), zap.Error(err))
 	}
 }

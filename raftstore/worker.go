@@ -265,7 +265,7 @@ func (b *outbox) send(to raftid.StoreID, batch *outBatch) {
 func (s *Store) receive(from raftid.StoreID, b []byte) {
 	batch, err := raftwire.NewBatch(b)
 	if err != nil {
-		s.log.Warn("batch of raft messages refused", zap.Stringer("from", from), zap.Error(err))
+		s.log.Warn("rejected a batch of Raft messages", zap.Stringer("from", from), zap.Error(err))
 		return
 	}
 	for {
@@ -285,7 +285,7 @@ func (s *Store) receive(from raftid.StoreID, b []byte) {
 		err = batch.Err()
 	}
 	if err != nil {
-		s.log.Warn("batch of raft messages cut short", zap.Stringer("from", from), zap.Error(err))
+		s.log.Warn("failed to decode the rest of a batch of Raft messages", zap.Stringer("from", from), zap.Error(err))
 	}
 }
 

@@ -143,6 +143,7 @@ func (r *Replica) applied(h raftstore.Handle) {
 	}
 	if born := r.born; born != nil {
 		r.born = nil
+		r.resetCounts()
 		if f := r.cfg.Observer.Split; f != nil {
 			f(born)
 		}
@@ -350,6 +351,7 @@ func (r *Replica) putEffects(batch mvcc.Batch, effects []regionpb.Effect, subs [
 		if err := batch.Put(&v); err != nil {
 			return fmt.Errorf("applying revision %d: %w", rev, err)
 		}
+		r.counts.Apply(&v)
 		if f.Delete && f.Detach != 0 {
 			r.ev.recent.forget(f.Key) // many end with their leases, and few come again
 		} else {

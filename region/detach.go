@@ -35,7 +35,7 @@ func (r *Replica) detachEvaluation(p *proposal, w *Write) {
 	l := &longCommand{w: w, p: p, e: regionpb.Entry{Term: p.term, Index: p.index, Fence: r.fence, Seals: r.in.Seals(r.sealed+1, r.lim.SealsMax)}}
 	r.long = l
 	r.detach = func() {
-		c := &command{reply: w.Reply}
+		c := &command{reply: w.Reply, trace: w.Trace}
 		r.ev.whole = true
 		l.v, l.err = r.evaluate(c, w)
 		r.ev.whole = false

@@ -9,10 +9,12 @@ import (
 
 	"braid/mvcc"
 	"braid/region/regionpb"
+	"braid/router/stage"
 )
 
 // command is one evaluated request: what it does, and the answer that waits for its revision.
 type command struct {
+	trace *stage.Trace // may be nil
 	reply func(*pb.TxnResponse, error)
 	num   number // its own revision, given at apply when it has effects
 	tmpl  template

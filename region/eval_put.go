@@ -3,6 +3,7 @@ package region
 import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/mvcc/etcdrule"
 	"braid/region/regionpb"
 )
 
@@ -14,7 +15,7 @@ func (e *evaluator) checkPut(r *pb.PutRequest) *regionpb.Error {
 			return fault
 		}
 	}
-	if r.GetIgnoreValue() || r.GetIgnoreLease() {
+	if etcdrule.PutNeedsKey(r) {
 		if _, ok := e.look(r.GetKey()); !ok {
 			return regionpb.ErrorOf(regionpb.KeyNotFound)
 		}
@@ -25,7 +26,7 @@ func (e *evaluator) checkPut(r *pb.PutRequest) *regionpb.Error {
 // put runs a put and fills in resp.
 func (e *evaluator) put(r *pb.PutRequest, resp *pb.PutResponse) {
 	read := e.look
-	if r.GetPrevKv() || r.GetIgnoreValue() {
+	if etcdrule.PutNeedsValue(r) {
 		read = e.get
 	}
 	prev, exists := read(r.GetKey())
@@ -33,25 +34,20 @@ func (e *evaluator) put(r *pb.PutRequest, resp *pb.PutResponse) {
 		return
 	}
 	own := revision{num: &e.cmd.num}
-	next := pending{mod: own, create: own, version: 1, lease: r.GetLease(), value: r.GetValue()}
+	next := pending{mod: own, create: own}
 	effect := regionpb.Effect{Key: r.GetKey(), CreateKind: regionpb.CreateNew}
+	var state etcdrule.KeyState
 	if exists {
-		next.version, next.create = prev.version+1, prev.create
+		state = etcdrule.KeyState{Version: prev.version, Lease: prev.lease, Value: prev.value}
+		next.create = prev.create
 		effect.CreateKind = regionpb.CreateResolve
 		if create, ok := prev.create.value(); ok {
 			effect.CreateKind, effect.Create = regionpb.CreateKnown, create
 		}
 	}
-	if r.GetIgnoreValue() {
-		next.value = prev.value
-	}
-	if r.GetIgnoreLease() {
-		next.lease = prev.lease // it is attached already, whatever is known of the lease here
-	}
-	effect.Version, effect.Value, effect.Lease = next.version, next.value, next.lease
-	if exists && prev.lease != next.lease {
-		effect.Detach = prev.lease
-	}
+	state, effect.Detach = etcdrule.Put(r, state)
+	next.version, next.value, next.lease = state.Version, state.Value, state.Lease
+	effect.Version, effect.Value, effect.Lease = state.Version, state.Value, state.Lease
 	if r.GetPrevKv() && exists {
 		resp.PrevKv = e.kv(r.GetKey(), &prev)
 	}

@@ -9,6 +9,7 @@ import (
 
 	"braid/mvcc"
 	"braid/region/regionpb"
+	"braid/router/stage"
 )
 
 // proposal is an entry that was proposed here and whose clients wait (E6): keyed by index and
@@ -20,6 +21,7 @@ type proposal struct {
 	meta        *metaWrite
 	split       *Split
 	bytes       int
+	stage       stage.Stage // of its commands
 }
 
 // fail answers all clients with err.

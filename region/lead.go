@@ -11,6 +11,7 @@ import (
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/region/regionpb"
+	"braid/router/stage"
 )
 
 // lead is what only a leader does: evaluate what is queued and propose it, and seal.
@@ -73,7 +74,7 @@ func (r *Replica) proposeQueue(h raftstore.Handle) (again bool, err error) {
 
 // gathering says that what is queued waits until the commands before it are applied, to go together with
 // what comes meanwhile, unless it fills an entry already. What applies them, or the loss of leadership, calls
-// Work again. Prepares and what placement orders do not count: they are proposed as they come, and while one
+// Work again. Prepares and what placement orders do not count: they are proposed separately, and while one
 // follows another none of them is the last.
 func (r *Replica) gathering() bool {
 	if len(r.queue) >= r.lim.PipelineCommandsMin ||
@@ -83,6 +84,26 @@ func (r *Replica) gathering() bool {
 	size := 0
 	for _, w := range r.queue {
 		size += w.size
+	}
+	return size < r.lim.EntryBytesMax
+}
+
+// gatheringPrepares is gathering for prepares. They hold locks, so they do not wait while another attempt does.
+func (r *Replica) gatheringPrepares(list []*Prepare) bool {
+	if len(list) >= r.lim.PipelineCommandsMin || len(r.locks.waiting) > 0 {
+		return false
+	}
+	inflight, size := 0, 0
+	for _, p := range r.inflight.list {
+		inflight += len(p.prepares)
+	}
+	if inflight <= r.lim.PipelinePreparesMax {
+		return false
+	}
+	for _, p := range list {
+		for i := range p.Request.Effects {
+			size += p.Request.Effects[i].Size()
+		}
 	}
 	return size < r.lim.EntryBytesMax
 }
@@ -181,7 +202,7 @@ func (r *Replica) proposeEntry(h raftstore.Handle) (bool, error) {
 			rest = append(rest, r.queue[i:]...)
 			break
 		}
-		c := &command{reply: w.Reply}
+		c := &command{reply: w.Reply, trace: w.Trace}
 		undo, fresh := r.ov.mark(), r.ev.left == r.lim.TurnKeysMax
 		v, err := r.evaluate(c, w)
 		if v == exhausted && err == nil {
@@ -293,6 +314,7 @@ func (r *Replica) proposeEncoded(h raftstore.Handle, p *proposal, e *regionpb.En
 	if len(p.cmds)+len(p.prepares) > 0 || p.split != nil {
 		r.ov.commit(index)
 		r.inflight.push(p)
+		p.enter(stage.RaftCommit)
 		r.idle = 0
 		r.count(func(s *Stats) { s.Evaluated += uint64(len(p.cmds)); s.Proposed++ })
 	}

@@ -25,6 +25,9 @@ type Limits struct {
 	// placement group, are the batch window of the next ones, because what they cost hardly depends on
 	// what they carry.
 	PipelineCommandsMin int
+	// PipelinePreparesMax is how many prepares may be unapplied before further ones wait to share an entry. PD holds
+	// a report of up to eight for the other participants, so below that two regions could delay each other.
+	PipelinePreparesMax int
 	// TurnKeysMax bounds the keys that evaluation looks at in one call of Work, a kilobyte of value
 	// counting as one more; a command that alone needs more is refused as Large, or at level 1
 	// evaluated beside the group.
@@ -82,7 +85,7 @@ var (
 		QueueCountMax: 16 << 10, QueueBytesMax: 64 << 20,
 		InflightEntriesMax: 1 << 10, InflightBytesMax: 64 << 20,
 		EntryCommandsMax: 512, EntryBytesMax: 512 << 10, CommandBytesMax: 192 << 20,
-		PipelineCommandsMin: 128, TurnKeysMax: 16 << 10, TurnBytesMax: 1 << 20, ProposalsMax: 8, SealsMax: 64, SealDelayTicks: 3,
+		PipelineCommandsMin: 128, PipelinePreparesMax: 8, TurnKeysMax: 16 << 10, TurnBytesMax: 1 << 20, ProposalsMax: 8, SealsMax: 64, SealDelayTicks: 3,
 		ApplyBytesMax: 4 << 20, WindowBytesMax: 32 << 20, ItemsMax: 64 << 10,
 		LocksMax: 4096, LockTicksMax: 30, LockWaitTicksMax: 50, AbortTicks: 20, StandBackTicks: 3, SplitWaitTicks: 5, PrepareBytesMax: 64 << 20, PreparedBytesMax: 64 << 20,
 		ReadBytesMax: 4 << 20, ReadKeysMax: 100_000, BulkKeys: 2048, BulkBytes: 4 << 20,
@@ -106,6 +109,7 @@ func (l Limits) withDefaults() Limits {
 		{&l.InflightEntriesMax, &d.InflightEntriesMax}, {&l.InflightBytesMax, &d.InflightBytesMax},
 		{&l.EntryCommandsMax, &d.EntryCommandsMax}, {&l.EntryBytesMax, &d.EntryBytesMax}, {&l.CommandBytesMax, &d.CommandBytesMax},
 		{&l.PipelineCommandsMin, &d.PipelineCommandsMin}, {&l.TurnKeysMax, &d.TurnKeysMax}, {&l.TurnBytesMax, &d.TurnBytesMax},
+		{&l.PipelinePreparesMax, &d.PipelinePreparesMax},
 		{&l.ProposalsMax, &d.ProposalsMax}, {&l.SealsMax, &d.SealsMax}, {&l.SealDelayTicks, &d.SealDelayTicks},
 		{&l.ApplyBytesMax, &d.ApplyBytesMax}, {&l.WindowBytesMax, &d.WindowBytesMax}, {&l.ItemsMax, &d.ItemsMax},
 		{&l.LocksMax, &d.LocksMax}, {&l.LockTicksMax, &d.LockTicksMax}, {&l.LockWaitTicksMax, &d.LockWaitTicksMax},

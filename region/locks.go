@@ -67,6 +67,7 @@ type lock struct {
 	whole  bool
 	split  *Split
 	freeze *freeze
+	direct *directPrepare
 	// attached are the keys of the leases that it ends, from the grant until the answer.
 	attached []regionpb.Attachment
 }

@@ -104,4 +104,5 @@ func (r *Replica) publishLeader() {
 	r.mu.Lock()
 	r.mu.leader = leader
 	r.mu.Unlock()
+	r.observeLeader(leader)
 }

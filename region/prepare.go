@@ -39,6 +39,8 @@ type Lock struct {
 	Fence   pdpb.Fence          // under which it was permitted (F5)
 	// Reply is called exactly once and must not block, when the locks are granted or never will be.
 	Reply func(regionpb.LockGrant, error)
+
+	direct *directPrepare // takes the grant instead of Reply
 }
 
 // Prepare asks the leader that granted a lock to prepare the attempt.
@@ -180,7 +182,9 @@ func (r *Replica) serveTxns(h raftstore.Handle, ticks int) {
 			r.takeRelease(q.release)
 		}
 	}
-	for len(prepares) > 0 {
+	prepares = append(prepares, r.grantLocks(h)...)
+	held := len(r.locks.held)
+	for len(prepares) > 0 && r.failed == nil && !r.gatheringPrepares(prepares) {
 		n := r.proposePrepares(h, prepares)
 		if n == 0 {
 			break
@@ -188,8 +192,16 @@ func (r *Replica) serveTxns(h raftstore.Handle, ticks int) {
 		prepares = prepares[n:]
 	}
 	for _, p := range prepares {
-		r.txns = append(r.txns, txnRequest{prepare: p}) // no room in flight, or the role is about to change
+		r.txns = append(r.txns, txnRequest{prepare: p}) // gathering, no room in flight, or the role is about to change
 	}
+	if len(r.locks.held) < held {
+		r.cfg.Wake() // a refused prepare has released its lock
+	}
+}
+
+// grantLocks serves the waiting lock requests, and returns the prepares of the direct ones.
+func (r *Replica) grantLocks(h raftstore.Handle) (prepares []*Prepare) {
+	r.ev.left = r.lim.TurnKeysMax
 	// Keys of which the bytes alone are more than a prepare may have need not all be looked up.
 	withKeys := func(spans []regionpb.LockSpan) ([]regionpb.LockSpan, []regionpb.Attachment, bool) {
 		return r.withKeys(spans, r.lim.PrepareBytesMax)
@@ -211,6 +223,12 @@ func (r *Replica) serveTxns(h raftstore.Handle, ticks int) {
 			r.proposeSplit(h, l)
 			continue
 		}
+		if l.direct != nil {
+			if p := r.evaluateDirect(l); p != nil {
+				prepares = append(prepares, p)
+			}
+			continue
+		}
 		for i := range l.spans {
 			if l.spans[i].Exclusive && !r.cfg.Mutants.LeaseTokensStay {
 				r.ev.leases.revokeToken(l.spans[i].Lease)
@@ -222,6 +240,7 @@ func (r *Replica) serveTxns(h raftstore.Handle, ticks int) {
 	if r.ev.err != nil {
 		r.fail(fmt.Errorf("granting locks: %w", r.ev.err))
 	}
+	return prepares
 }
 
 func (r *Replica) takeLock(q *Lock) {
@@ -239,7 +258,7 @@ func (r *Replica) takeLock(q *Lock) {
 		q.Reply(regionpb.LockGrant{}, regionpb.ErrorOf(regionpb.TooManyRequests))
 		return
 	}
-	if !r.locks.request(&lock{attempt: q.Attempt, age: q.Age, owner: q.Owner, since: r.clock, spans: q.Spans, heads: q.Heads, now: q.Now, fence: q.Fence, reply: q.Reply}) {
+	if !r.locks.request(&lock{attempt: q.Attempt, age: q.Age, owner: q.Owner, since: r.clock, spans: q.Spans, heads: q.Heads, now: q.Now, fence: q.Fence, direct: q.direct, reply: q.Reply}) {
 		q.Reply(regionpb.LockGrant{}, regionpb.ErrorOf(regionpb.LockLost))
 	}
 }
@@ -411,14 +430,16 @@ func (r *Replica) applyPrepares(e *regionpb.Entry, p *proposal) error {
 	if p != nil && len(p.prepares) != len(e.Prepares) {
 		return fmt.Errorf("%w: entry %d has %d prepares, %d were proposed", ErrDiverged, e.Index, len(e.Prepares), len(p.prepares))
 	}
+	if n := len(e.Prepares); n > 0 {
+		r.copyPrepared(n)
+	}
 	for i := range e.Prepares {
 		x := e.Prepares[i]
 		j, ok := r.prepared(x.Attempt)
 		if ok {
 			return fmt.Errorf("%w: attempt %d is prepared twice", ErrDiverged, x.Attempt)
 		}
-		next := make([]regionpb.Prepared, 0, len(r.pos.Prepared)+1)
-		r.pos.Prepared = append(append(append(next, r.pos.Prepared[:j]...), x), r.pos.Prepared[j:]...)
+		r.pos.Prepared = slices.Insert(r.pos.Prepared, j, x)
 		if pdpb.IsFreeze(x.Participants) {
 			r.applyFreeze(e.Index)
 		}
@@ -432,12 +453,20 @@ func (r *Replica) applyPrepares(e *regionpb.Entry, p *proposal) error {
 	return nil
 }
 
+// copyPrepared makes the prepared set safe to change: published positions share the old slice.
+func (r *Replica) copyPrepared(room int) {
+	r.pos.Prepared = append(make([]regionpb.Prepared, 0, len(r.pos.Prepared)+room), r.pos.Prepared...)
+}
+
 func (r *Replica) prepared(attempt pdpb.AttemptID) (int, bool) {
 	return slices.BinarySearchFunc(r.pos.Prepared, attempt, func(p regionpb.Prepared, id pdpb.AttemptID) int { return cmp.Compare(p.Attempt, id) })
 }
 
 // applyDecisions ends attempts, after the item's entries (P3).
 func (r *Replica) applyDecisions(batch mvcc.Batch, it *pdpb.Item) (bytes int, err error) {
+	if len(it.Decisions) > 0 {
+		r.copyPrepared(0)
+	}
 	for _, d := range it.Decisions {
 		i, ok := r.prepared(d.Attempt)
 		if !ok && r.cfg.Mutants.DecisionsFirst {
@@ -464,6 +493,7 @@ func (r *Replica) applyDecisions(batch mvcc.Batch, it *pdpb.Item) (bytes int, er
 			}
 		}
 		if f := r.cfg.Observer.Decided; f != nil {
+			p := p // only this copy escapes
 			if d.Commit && p.Bulk() {
 				if p, err = r.expanded(&p, d.Rev); err != nil {
 					return 0, err
@@ -471,8 +501,7 @@ func (r *Replica) applyDecisions(batch mvcc.Batch, it *pdpb.Item) (bytes int, er
 			}
 			f(it, &p, d)
 		}
-		next := make([]regionpb.Prepared, 0, len(r.pos.Prepared)-1)
-		r.pos.Prepared = append(append(next, r.pos.Prepared[:i]...), r.pos.Prepared[i+1:]...)
+		r.pos.Prepared = slices.Delete(r.pos.Prepared, i, i+1)
 		r.locks.release(d.Attempt)
 		for k := range r.deciding {
 			if w := r.deciding[k]; w.attempt == d.Attempt {

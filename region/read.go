@@ -11,6 +11,7 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
+	"braid/router/stage"
 )
 
 // appliedWaiter waits until an item, an index or a cut is applied. Whoever waits does so on its
@@ -68,6 +69,7 @@ func (r *Replica) completeFor(req *regionpb.ReadRequest) bool {
 
 // awaitComplete waits for what completeFor wants.
 func (r *Replica) awaitComplete(ctx context.Context, cut pdpb.Cut) error {
+	defer stage.Begin(ctx, stage.CatchUp).End()
 	if r.cfg.Orderer != nil {
 		// Single-group: the cut is this group's own, and applying it is completeness.
 		err := r.awaitApplied(ctx, appliedWaiter{cut: cut, whileOwn: true})
@@ -155,7 +157,7 @@ func (r *Replica) readNow(req *regionpb.ReadRequest) (*regionpb.ReadResponse, er
 	case req.Cut == 0 && rev > now:
 		return nil, regionpb.ErrorOf(regionpb.FutureRevision)
 	}
-	resp, err := r.readAt(req, applied.Descriptor.Span, rev)
+	resp, err := r.readAt(req, rev, min(rev, now))
 	// The span may have been discarded during the read (X4).
 	if lost := r.checkOwner(req.Span); lost != nil && !r.cfg.Mutants.NoOwnerRecheck {
 		return nil, lost
@@ -179,14 +181,15 @@ func (r *Replica) readNow(req *regionpb.ReadRequest) (*regionpb.ReadResponse, er
 	return resp, nil
 }
 
-// readAt reads applied state at rev; whole is the region's span.
-func (r *Replica) readAt(req *regionpb.ReadRequest, whole mvcc.Span, rev mvcc.Revision) (*regionpb.ReadResponse, error) {
+// readAt reads applied state at rev; nothing is applied between resolved and rev. Counts use resolved, so that a
+// request ahead of its cut cannot leave a wrong count in the cache (S7).
+func (r *Replica) readAt(req *regionpb.ReadRequest, rev, resolved mvcc.Revision) (*regionpb.ReadResponse, error) {
 	if req.Leases || req.Lease != 0 || len(req.Of) > 0 {
 		return r.readLeases(req)
 	}
 	resp := &regionpb.ReadResponse{}
 	if req.CountOnly {
-		n, err := r.countAt(whole, req.Span, rev)
+		n, err := r.countAt(req.Span, resolved)
 		if err != nil {
 			return nil, err
 		}
@@ -237,7 +240,7 @@ func (r *Replica) readAt(req *regionpb.ReadRequest, whole mvcc.Span, rev mvcc.Re
 	if req.WantCount {
 		resp.Count = seen
 		if !ended {
-			n, err := r.countAt(whole, rest, rev)
+			n, err := r.countAt(rest, resolved)
 			if err != nil {
 				return nil, err
 			}

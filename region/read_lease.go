@@ -198,3 +198,6 @@ func (r *Replica) scanAttached(lease int64, span mvcc.Span, rev mvcc.Revision, n
 	})
 	return keys, next, err
 }
+
+// errManyChanges ends a walk of the revision index where reading the keys themselves is cheaper.
+var errManyChanges = errors.New("region: too many changes")

@@ -35,6 +35,7 @@ import (
 	"braid/raftstore/raftid"
 	"braid/raftstore/reconfig"
 	"braid/region/regionpb"
+	"braid/router/stage"
 )
 
 // Position is a replica's applied position (D1).
@@ -114,6 +115,8 @@ type Observer struct {
 	// (revision, sub) order: the replica is complete through a revision, and feeds nothing at or
 	// below it any more (I7). The callee may keep the slices and must not change them.
 	Events func(events []mvcc.Version, through mvcc.Revision)
+	// Leader is called when the known leader, 0 for none, or the term may have changed.
+	Leader func(d *pdpb.Descriptor, leader raftid.StoreID, term uint64)
 	// LeaseTerm is called when this replica begins to lead a term and everything before it is
 	// applied, and with 0 when it does not lead any more.
 	LeaseTerm func(term uint64)
@@ -171,10 +174,12 @@ type Mutants struct {
 	TruncApplied     bool // D6: truncate to the applied position instead of the flushed one
 	NoOwnerRecheck   bool // X4: a read checks ownership only before it starts
 
+	DirectNoFallback   bool // T7: a participant whose compare fails prepares nevertheless
 	NoLockEscalation   bool // T8: the keys of a large lease are not locked
 	SweepFromStart     bool // T9: an interrupted sweep ignores its cursor
 	SweepResolvesEarly bool // T9: a revision is readable during its sweep
 	SweepUnannounced   bool // T9: watchers are not sent to history
+	SweepKeepsCounts   bool // S7: cached key counts survive a large delete
 	RenameAnyLock      bool // T10: a prepare under a new id needs no lock
 
 	DropSeed     bool // V3: the position of the conversion lacks pd's first state
@@ -216,6 +221,8 @@ type Write struct {
 	// queued then is dropped: a queue that stood still must not be executed long after its clients
 	// have given up, in front of those who have not.
 	Done <-chan struct{}
+	// Trace, if not nil, is told when the write is proposed, committed and ordered.
+	Trace *stage.Trace
 	// Reply is called exactly once and must not block: by the group's owner, or by Write itself
 	// when the request is refused at once. An error is a *regionpb.Error.
 	Reply func(*pb.TxnResponse, error)

@@ -12,9 +12,7 @@ func (r *Replica) Remove() {
 	r.mu.Lock()
 	r.mu.leading, r.mu.leader = false, 0
 	r.mu.Unlock()
-	if t := r.cfg.Tallies; t != nil {
-		t.cache.Remove(r.tallyID())
-	}
+	r.counts.Close()
 }
 
 // Owns reports whether the replica is running and its span covers span. A replica never regains keys, and they are

@@ -10,6 +10,7 @@ import (
 	"braid/raftstore"
 	"braid/raftstore/raftid"
 	"braid/raftstore/reconfig"
+	"braid/region/keycount"
 	"braid/region/regionpb"
 )
 
@@ -67,6 +68,7 @@ type Replica struct {
 	posBytes     []byte
 
 	needsCommit atomic.Bool
+	counts      *keycount.Index // any goroutine; may be nil
 
 	mu shared
 }
@@ -140,6 +142,7 @@ func NewReplica(cfg Config) (*Replica, error) {
 		return nil, fmt.Errorf("region %d: exactly one of Order and Orderer is needed", cfg.Position.Descriptor.ID)
 	}
 	r := &Replica{cfg: cfg, lim: cfg.Limits.withDefaults(), id: cfg.Position.Descriptor.ID, ov: newOverlay(), floor: -1}
+	r.counts = cfg.Tallies.newIndex()
 	r.in = NewIntake(&cfg.Position, &r.lim, cfg.SharedFsync, &r.cfg.Mutants)
 	r.peers = reconfig.NewDriver(cfg.Wake, cfg.Mutants.Reconfig)
 	if p := &cfg.Position; p.Descriptor.Origin.Region != 0 && p.Index == p.Descriptor.StartIndex {
@@ -155,6 +158,7 @@ func NewReplica(cfg Config) (*Replica, error) {
 func (r *Replica) adopt(p Position) error {
 	r.pos, r.splitIndex, r.sweep = p, p.Index, nil
 	r.publishLeader()
+	r.resetCounts()
 	r.in.Reset(&p)
 	r.ov.reset()
 	r.ev.recent = recentTerm{}
@@ -235,6 +239,7 @@ func (r *Replica) Work(h raftstore.Handle) (again bool) {
 			return false
 		}
 	}
+	r.advanceStages()
 	again, err := r.apply(h)
 	switch {
 	case r.detach != nil:
@@ -332,6 +337,13 @@ func (r *Replica) setRole(role raftstore.Role) {
 	r.mu.Lock()
 	r.mu.leading, r.mu.leader = role.Leading, hint
 	r.mu.Unlock()
+	r.observeLeader(hint)
+}
+
+func (r *Replica) observeLeader(leader raftid.StoreID) {
+	if f := r.cfg.Observer.Leader; f != nil {
+		f(&r.pos.Descriptor, leader, r.role.Term)
+	}
 }
 
 func (r *Replica) storeOf(replica raftid.ReplicaID) raftid.StoreID {

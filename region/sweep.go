@@ -102,6 +102,7 @@ func (r *Replica) beginSweep(s *sweep, it *pdpb.Item, commits []pdpb.Decision) {
 	if r.sweep = s; r.pos.Sweep != nil && !r.cfg.Mutants.SweepFromStart {
 		s.cursor = *r.pos.Sweep
 	}
+	r.invalidateCounts(s)
 	// Watchers advance to just before the item, so that a compaction at its revision does not cancel them.
 	before := it.Base
 	for _, d := range it.Decisions {

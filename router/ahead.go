@@ -77,7 +77,7 @@ func (w *wanted) operands(way *path) {
 	for _, op := range way.ops {
 		switch o := op.Request.(type) {
 		case *pb.RequestOp_RequestPut:
-			if p := o.RequestPut; p.PrevKv || p.IgnoreValue || p.IgnoreLease {
+			if p := o.RequestPut; etcdrule.PutNeedsValue(p) || p.IgnoreLease {
 				w.whole = append(w.whole, p.Key)
 			} else {
 				w.bare = append(w.bare, p.Key)
@@ -113,7 +113,7 @@ func headsSuffice(req *pb.TxnRequest) bool {
 		for _, op := range branch {
 			switch o := op.Request.(type) {
 			case *pb.RequestOp_RequestPut:
-				if p := o.RequestPut; p.PrevKv || p.IgnoreValue || p.Lease != 0 {
+				if p := o.RequestPut; etcdrule.PutNeedsValue(p) || p.Lease != 0 {
 					return false
 				}
 			case *pb.RequestOp_RequestTxn:

@@ -12,6 +12,7 @@ import (
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
 	"braid/router/budget"
+	"braid/router/stage"
 	"braid/router/txn"
 )
 
@@ -232,19 +233,27 @@ func (j *txnJob) between(ctx context.Context) (news bool, err error) {
 
 // attempts is a transaction over several regions: attempt after attempt, each with an id of its
 // own (T4), while they are certainly not executed. The first takes its locks everywhere at once;
-// where others are in the way, the next ones wait for theirs in the order of keys (T5).
+// where others are in the way, the next ones wait for theirs in the order of keys (T5). A direct
+// attempt may precede them (T7).
 func (r *Router) attempts(ctx context.Context, j job) (*pb.TxnResponse, error) {
+	defer stage.Enter(ctx, stage.Other)
 	var age pdpb.AttemptID
 	fresh, eager := false, true
 	var fence pdpb.Fence
 	keeper, furthest := &lockKeeper{r: r}, 0
-	for b := r.backoff(); ; {
+	for b, direct := r.backoff(), r.directTxn(j); ; direct = nil {
 		a := &attempt{r: r, job: j, eager: eager, keeper: keeper}
 		var err error
 		if a.fence, err = r.permitted(ctx, fence); err != nil {
 			return nil, err
 		}
-		resp, err := a.run(ctx, age, fresh, &furthest)
+		stage.Enter(ctx, stage.TxnLock)
+		var resp *pb.TxnResponse
+		if direct != nil {
+			resp, err = a.runDirect(ctx, direct)
+		} else {
+			resp, err = a.run(ctx, age, fresh, &furthest)
+		}
 		if err == nil || !a.again || codeOf(err) == regionpb.LeaseTermOver {
 			return resp, err
 		}
@@ -271,6 +280,9 @@ func (r *Router) attempts(ctx context.Context, j job) (*pb.TxnResponse, error) {
 			fence = a.fence + 1
 		}
 		fresh = codeOf(err) == regionpb.Aborted
+		if direct != nil {
+			continue
+		}
 		if werr := b.wait(ctx); werr != nil {
 			return nil, werr
 		}
@@ -390,9 +402,11 @@ func (a *attempt) run(ctx context.Context, age pdpb.AttemptID, fresh bool, furth
 				next = a.c.Locked(do.Part, g.ID, err)
 			}
 		case txn.Evaluate:
+			stage.Enter(ctx, stage.TxnEvaluate)
 			next = a.c.Evaluated(a.evaluate(context.WithValue(ctx, keeperKey{}, a.keeper)))
 			a.keeper.stop()
 		case txn.Prepare:
+			stage.Enter(ctx, stage.TxnCommit)
 			open++
 			go func() { replies <- a.prepare(pctx, do.Part) }()
 		case txn.AskAbort:
@@ -406,6 +420,11 @@ func (a *attempt) run(ctx context.Context, age pdpb.AttemptID, fresh bool, furth
 			a.release(do.Part)
 		}
 	}
+	return a.finish(ctx)
+}
+
+// finish turns the coordinator's result into a response.
+func (a *attempt) finish(ctx context.Context) (*pb.TxnResponse, error) {
 	switch res := a.c.Result(); res.Outcome {
 	case txn.Committed:
 		a.awaitSweeps(ctx)
@@ -421,7 +440,7 @@ func (a *attempt) run(ctx context.Context, age pdpb.AttemptID, fresh bool, furth
 	default:
 		// What is prepared would keep its locks until a region asks for itself (T6), much longer than
 		// clients wait. If all of it is prepared, the commit is on its way and comes before this.
-		r.oracle.Abandon(a.id)
+		a.r.oracle.Abandon(a.id)
 		return nil, unknown(res.Err)
 	}
 }

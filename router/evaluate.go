@@ -3,6 +3,7 @@ package router
 import (
 	"bytes"
 	"context"
+	"maps"
 	"math"
 	"slices"
 
@@ -16,8 +17,8 @@ import (
 	"braid/router/budget"
 )
 
-// evaluation is a transaction over several regions that may write, evaluated at one read point
-// while everything it names is locked. Its own revision is not known before it is committed, so
+// evaluation is a transaction over any number of regions, evaluated at one read point. If it may
+// write, everything it names is locked. Its own revision is not known before it is committed, so
 // what the answer shows of it is filled in afterwards (fill); no effect depends on it, because a
 // transaction's compares and checks look at the state before it.
 type evaluation struct {
@@ -59,12 +60,48 @@ func (r *Router) evaluate(ctx context.Context, p point, req *pb.TxnRequest, home
 	if err != nil {
 		return nil, err
 	}
-	var w wanted
-	w.operands(way)
-	if e.operands, err = r.readAhead(ctx, p.view(p.rev), w); err != nil {
+	if err := e.readOperands(ctx, way); err != nil {
 		return nil, err
 	}
 	return e, e.run(ctx, way)
+}
+
+// evaluateUnlocked runs a transaction without locks. It returns errWrites if the branch taken may write.
+func (r *Router) evaluateUnlocked(ctx context.Context, p point, req *pb.TxnRequest) (*pb.TxnResponse, error) {
+	var w wanted
+	gets := w.again(req)
+	way, compared, err := r.decide(ctx, p, w, req)
+	if err != nil {
+		return nil, err
+	}
+	if way.writes() {
+		return nil, errWrites
+	}
+	way.got = compared.only(gets)
+	e := &evaluation{r: r, p: p}
+	// Without puts the check needs no operands, so an invalid revision fails before they are read.
+	if err := e.check(ctx, way); err != nil {
+		return nil, err
+	}
+	if err := e.readOperands(ctx, way); err != nil {
+		return nil, err
+	}
+	if err := e.respond(ctx, way); err != nil {
+		return nil, err
+	}
+	return e.fill(p.rev), nil
+}
+
+// readOperands reads the single keys of a path's operations, except those read with the compares.
+func (e *evaluation) readOperands(ctx context.Context, way *path) (err error) {
+	var w wanted
+	w.operands(way)
+	if e.operands, err = e.r.readAhead(ctx, e.p.view(e.p.rev), w); e.operands == nil {
+		e.operands = way.got
+	} else {
+		maps.Copy(e.operands, way.got)
+	}
+	return err
 }
 
 // evaluateAhead runs a transaction for which heads suffice, and which has them all, without reading.
@@ -78,14 +115,18 @@ func (r *Router) evaluateAhead(ctx context.Context, heads ahead, req *pb.TxnRequ
 }
 
 // run does what is on the way taken.
-func (e *evaluation) run(ctx context.Context, way *path) (err error) {
+func (e *evaluation) run(ctx context.Context, way *path) error {
 	if err := e.check(ctx, way); err != nil {
 		return err
 	}
+	return e.respond(ctx, way)
+}
+
+// respond executes a checked path and builds the response.
+func (e *evaluation) respond(ctx context.Context, way *path) (err error) {
 	if e.resp, err = e.execute(ctx, way); err != nil {
 		return err
 	}
-	e.resp.Header = &pb.ResponseHeader{}
 	e.stamp(&e.resp.Header.Revision)
 	return nil
 }
@@ -124,7 +165,7 @@ func (e *evaluation) checkPut(ctx context.Context, req *pb.PutRequest) error {
 			return err
 		}
 	}
-	if req.IgnoreValue || req.IgnoreLease {
+	if etcdrule.PutNeedsKey(req) {
 		kv, err := e.get(ctx, req.Key)
 		if err == nil && kv == nil {
 			err = regionpb.ErrorOf(regionpb.KeyNotFound)
@@ -266,27 +307,22 @@ func (e *evaluation) put(ctx context.Context, req *pb.PutRequest) (*pb.PutRespon
 	if err != nil {
 		return nil, err
 	}
-	next := &mvccpb.KeyValue{Key: req.Key, Value: req.Value, Lease: req.Lease, Version: 1, CreateRevision: ownRev, ModRevision: ownRev}
+	next := &mvccpb.KeyValue{Key: req.Key, CreateRevision: ownRev, ModRevision: ownRev}
 	f := regionpb.Effect{Key: req.Key, CreateKind: regionpb.CreateNew}
+	var state etcdrule.KeyState
 	if prev != nil {
-		next.Version, next.CreateRevision = prev.Version+1, prev.CreateRevision
+		state = etcdrule.KeyState{Version: prev.Version, Lease: prev.Lease, Value: prev.Value}
+		next.CreateRevision = prev.CreateRevision
 		if prev.CreateRevision != ownRev {
 			f.CreateKind, f.Create = regionpb.CreateKnown, mvcc.Revision(prev.CreateRevision)
-		}
-		if req.IgnoreValue {
-			next.Value = prev.Value
-		}
-		if req.IgnoreLease {
-			next.Lease = prev.Lease
 		}
 		if req.PrevKv {
 			resp.PrevKv = e.show(prev)
 		}
 	}
-	f.Version, f.Value, f.Lease = next.Version, next.Value, next.Lease
-	if prev != nil && prev.Lease != next.Lease {
-		f.Detach = prev.Lease
-	}
+	state, f.Detach = etcdrule.Put(req, state)
+	next.Version, next.Value, next.Lease = state.Version, state.Value, state.Lease
+	f.Version, f.Value, f.Lease = state.Version, state.Value, state.Lease
 	if _, written := e.own[string(req.Key)]; req.IgnoreValue && prev != nil && !written && e.r.listFull(0, e.bytes) {
 		f.Value, f.KeepValue = nil, true
 	}

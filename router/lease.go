@@ -15,6 +15,7 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
+	"braid/router/txn"
 )
 
 // LeaseGrant makes a lease, at its place in the order, and returns the revision of the store there.
@@ -81,7 +82,7 @@ func (r *Router) expire(ctx context.Context, list []regionpb.LeaseLeft, term uin
 	}
 	rctx, cancel := r.deadline(ctx)
 	defer cancel()
-	resp, err := r.attempts(rctx, &revokeJob{r: r, leases: list, term: term, spans: spans})
+	resp, err := r.attempts(rctx, r.newRevokeJob(list, term, spans))
 	if err != nil {
 		return settle(ctx, err)
 	}
@@ -175,7 +176,7 @@ func (r *Router) LeaseLook(ctx context.Context, id int64, keys bool) (rec *regio
 		if !ok {
 			return ErrNoRegion
 		}
-		for _, span := range leaseSpans(home.Span, rec) {
+		for _, span := range txn.LeaseSpans(home.Span, rec) {
 			sel := selection{lease: id}
 			s := r.scan(p.view(p.rev), sel, span)
 			for !s.done {
@@ -191,24 +192,6 @@ func (r *Router) LeaseLook(ctx context.Context, id int64, keys bool) (rec *regio
 		return nil
 	})
 	return rec, attached, rev, settle(ctx, err)
-}
-
-// leaseSpans returns where keys of a lease may lie, in order and without overlaps: in its own
-// region and in what is registered (L1).
-func leaseSpans(home mvcc.Span, rec *regionpb.LeaseRecord) []mvcc.Span {
-	spans := append([]mvcc.Span{home}, rec.Spans...)
-	slices.SortFunc(spans, func(a, b mvcc.Span) int { return slices.Compare(a.Start, b.Start) })
-	out := spans[:1]
-	for _, s := range spans[1:] {
-		last := &out[len(out)-1]
-		switch {
-		case last.End != nil && slices.Compare(s.Start, last.End) > 0:
-			out = append(out, s)
-		case last.End != nil && (s.End == nil || slices.Compare(s.End, last.End) > 0):
-			last.End = s.End
-		}
-	}
-	return out
 }
 
 // leasesIn reads the records of leases that lie in a span.

@@ -48,15 +48,18 @@ func (s *endless) Read(_ context.Context, _ pdpb.Descriptor, req *regionpb.ReadR
 func TestEndReadsNoMoreThanFits(t *testing.T) {
 	s := &endless{}
 	r := New(s, s, Options{PartBytesMax: 10_000})
-	j := &revokeJob{r: r, leases: []regionpb.LeaseLeft{{ID: endlessLease}}}
-	parts := []participant{{region: s.Regions()[0], locks: []regionpb.LockSpan{{Lease: endlessLease, Exclusive: true}}}}
-	_, err := j.evaluate(t.Context(), point{cut: 1, rev: 1}, parts)
+	j := r.newRevokeJob([]regionpb.LeaseLeft{{ID: endlessLease}}, 0, []mvcc.Span{{}})
+	parts, err := j.participants(t.Context(), s.Regions())
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, err = j.evaluate(t.Context(), point{cut: 1, rev: 1}, parts)
 	f := regionpb.Effect{Key: make([]byte, 8), Delete: true, Detach: endlessLease}
 	if most := 10_000/f.Size() + endlessPage; codeOf(err) != regionpb.TooLarge || s.keys > most {
 		t.Errorf("%v, %d keys were read, of which at most %d fit", err, s.keys, most)
 	}
-	if j.leases[0].Grant != 1 {
-		t.Errorf("the end is of grant %d", j.leases[0].Grant)
+	if j.core.Leases[0].Grant != 1 {
+		t.Errorf("the end is of grant %d", j.core.Leases[0].Grant)
 	}
 }
 
@@ -73,8 +76,6 @@ func TestGranted(t *testing.T) {
 		return ids
 	}
 	ids := homes(low, 3) // recorded in the low region, with keys in both
-	locks := []regionpb.LockSpan{{Lease: ids[0], Exclusive: true}, {Lease: ids[1], Exclusive: true}, {Lease: ids[2], Exclusive: true}}
-	parts := []participant{{region: low, locks: locks}, {region: high, locks: locks}}
 	record := func(i int, grant uint64, spans ...mvcc.Span) regionpb.Lease {
 		return regionpb.Lease{ID: ids[i], Record: &regionpb.LeaseRecord{Grant: grant, TTL: 60, Spans: spans}}
 	}
@@ -85,10 +86,16 @@ func TestGranted(t *testing.T) {
 			{Whole: true, Attached: []regionpb.Attachment{{Lease: ids[0], Key: []byte("z")}, {Lease: ids[1], Key: []byte("y")}}},
 		}
 	}
-	job := func() *revokeJob {
-		return &revokeJob{r: New(nil, nil, Options{}), leases: []regionpb.LeaseLeft{{ID: ids[0], Grant: 10}, {ID: ids[1], Grant: 11}, {ID: ids[2], Grant: 12}}}
+	granted := func(planned mvcc.Span, grants []regionpb.LockGrant) (outcome, bool) {
+		leases := []regionpb.LeaseLeft{{ID: ids[0], Grant: 10}, {ID: ids[1], Grant: 11}, {ID: ids[2], Grant: 12}}
+		j := New(nil, nil, Options{}).newRevokeJob(leases, 0, []mvcc.Span{planned})
+		parts, err := j.participants(t.Context(), []pdpb.Descriptor{low, high})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return j.granted(t.Context(), parts, grants)
 	}
-	out, known := job().granted(t.Context(), parts, grants())
+	out, known := granted(high.Span, grants())
 	var keys string
 	for _, f := range out.effects {
 		keys += string(f.Key)
@@ -101,14 +108,14 @@ func TestGranted(t *testing.T) {
 	gone := grants()
 	gone[0].Records = gone[0].Records[2:]
 	for what, g := range map[string]struct {
-		parts  []participant
-		grants []regionpb.LockGrant
+		planned mvcc.Span
+		grants  []regionpb.LockGrant
 	}{
-		"a grant that does not say all":         {parts, part},
-		"keys in a region that is not locked":   {parts[:1], grants()[:1]},
-		"leases that have ended, says somebody": {parts, gone},
+		"a grant that does not say all":         {high.Span, part},
+		"keys in a region that is not locked":   {low.Span, grants()[:1]},
+		"leases that have ended, says somebody": {high.Span, gone},
 	} {
-		if _, known := job().granted(t.Context(), g.parts, g.grants); known {
+		if _, known := granted(g.planned, g.grants); known {
 			t.Errorf("%s: taken for known", what)
 		}
 	}

@@ -1,8 +1,8 @@
 package router
 
 import (
-	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 
@@ -11,6 +11,7 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
+	"braid/router/txn"
 )
 
 // missingLease says that the region of a key has to be registered for a lease first.
@@ -80,109 +81,55 @@ func (r *Router) attachable(ctx context.Context, p point, span mvcc.Span, lease 
 	return found, nil
 }
 
-// revokeJob ends leases whose keys lie in several regions, all at one revision: each is locked
-// exclusively where its record is and wherever keys may be attached to it, which locks its keys as
-// well; then the records are looked at (L2). They had been read before, to know whom to lock, in the order
-// of keys like everything else (T5), unless the caller knew; if that has changed, the attempt is repeated.
-//
-// Several are ended together only when their time is up: what an attempt costs hardly depends on what
-// it carries, and leases often end together. What there is of them in a region comes with its grant; where
-// that is too much, it is read with one question to each region.
-//
-// Whom it ends is settled by the first look: a lease that was granted anew since is another one, and is
-// passed over like one that has ended (L7).
+// revokeJob does the reads and permission checks of a txn.Revocation. Leases that expire together
+// share a job, because the cost of an attempt is mostly fixed.
 type revokeJob struct {
-	r      *Router
-	leases []regionpb.LeaseLeft
-	term   uint64
-	// spans, if known, are those of all their records: the first attempt takes that for granted.
+	r    *Router
+	core txn.Revocation
+	// spans, if known, are those of all the records. They spare the first attempt a read.
 	spans []mvcc.Span
 }
 
-// records reads the records of the leases that are meant; those that have ended are missing.
-func (j *revokeJob) records(ctx context.Context, p point) (map[int64]*regionpb.LeaseRecord, error) {
-	ids := make([]int64, len(j.leases))
-	for i := range j.leases {
-		ids[i] = j.leases[i].ID
-	}
-	records, err := j.r.records(ctx, p, ids)
-	if err != nil {
-		return nil, err
-	}
-	return j.meant(records), nil
+func (r *Router) newRevokeJob(leases []regionpb.LeaseLeft, term uint64, spans []mvcc.Span) *revokeJob {
+	core := txn.Revocation{Leases: leases, Term: term, ListFull: r.listFull, PartBytesMax: r.opts.PartBytesMax}
+	return &revokeJob{r: r, core: core, spans: spans}
 }
 
-// meant leaves of records those of the leases that are meant.
-func (j *revokeJob) meant(records map[int64]*regionpb.LeaseRecord) map[int64]*regionpb.LeaseRecord {
-	for i := range j.leases {
-		if l := &j.leases[i]; l.Means(records[l.ID]) {
-			l.Grant = records[l.ID].Grant
-		} else {
-			delete(records, l.ID)
-		}
+func (j *revokeJob) records(ctx context.Context, p point) (txn.LeaseRecords, error) {
+	ids := make([]int64, len(j.core.Leases))
+	for i, l := range j.core.Leases {
+		ids[i] = l.ID
 	}
-	return records
+	return j.r.records(ctx, p, ids)
 }
 
 func (j *revokeJob) participants(ctx context.Context, regions []pdpb.Descriptor) ([]participant, error) {
-	records, err := j.whom(ctx)
-	if err != nil {
+	plan, err := j.plan(ctx, func(s mvcc.Span) []pdpb.Descriptor { return overlapping(regions, s) })
+	if errors.Is(err, txn.ErrNoHome) {
+		return nil, ErrNoRegion
+	} else if err != nil {
 		return nil, err
 	}
-	byRegion := map[pdpb.RegionID]*participant{}
-	var list []*participant
-	for _, l := range j.leases {
-		id := l.ID
-		if records[id] == nil {
-			continue // it has ended
-		}
-		home, ok := find(regions, regionpb.LeasePlace(id))
-		if !ok {
-			return nil, ErrNoRegion
-		}
-		for _, span := range leaseSpans(home.Span, records[id]) {
-			for _, d := range overlapping(regions, span) {
-				p := byRegion[d.ID]
-				if p == nil {
-					p = &participant{region: d}
-					byRegion[d.ID] = p
-					list = append(list, p)
-				}
-				if n := len(p.locks); n == 0 || p.locks[n-1].Lease != id {
-					p.locks = append(p.locks, regionpb.LockSpan{Lease: id, Exclusive: true})
-				}
-				if d.ID == home.ID {
-					p.term = j.term
-				}
-			}
-		}
-	}
-	if len(list) == 0 {
-		return nil, regionpb.ErrorOf(regionpb.LeaseNotFound)
-	}
-	slices.SortFunc(list, func(a, b *participant) int { return bytes.Compare(a.region.Span.Start, b.region.Span.Start) })
-	parts := make([]participant, len(list))
-	for i, p := range list {
-		parts[i] = *p
+	parts := make([]participant, len(plan))
+	for i, p := range plan {
+		parts[i] = participant{region: p.Region, locks: p.Locks, term: p.Term}
 	}
 	return parts, nil
 }
 
-// whom returns the records by which is known whom to lock.
-func (j *revokeJob) whom(ctx context.Context) (records map[int64]*regionpb.LeaseRecord, err error) {
+func (j *revokeJob) plan(ctx context.Context, dir txn.Directory) ([]txn.RevocationPart, error) {
 	if len(j.spans) > 0 {
-		rec := &regionpb.LeaseRecord{Spans: j.spans}
-		records = make(map[int64]*regionpb.LeaseRecord, len(j.leases))
-		for i := range j.leases {
-			records[j.leases[i].ID] = rec
-		}
-		return records, nil
+		return j.core.PlanSpans(dir, j.spans)
 	}
-	err = j.r.at(ctx, false, nil, func(ctx context.Context, p point) (err error) {
+	var records txn.LeaseRecords
+	err := j.r.at(ctx, false, nil, func(ctx context.Context, p point) (err error) {
 		records, err = j.records(ctx, p)
 		return err
 	})
-	return records, err
+	if err != nil {
+		return nil, err
+	}
+	return j.core.Plan(dir, records)
 }
 
 func (j *revokeJob) evaluate(ctx context.Context, p point, parts []participant) (outcome, error) {
@@ -190,50 +137,69 @@ func (j *revokeJob) evaluate(ctx context.Context, p point, parts []participant) 
 	if err != nil {
 		return outcome{}, err
 	}
-	out, ids, err := j.end(parts, records)
-	if err != nil {
+	if err := j.core.Recheck(records); errors.Is(err, txn.ErrStalePlan) {
+		return outcome{}, fmt.Errorf("%w: %w", errAgain, err)
+	} else if err != nil {
 		return outcome{}, err
 	}
-	out.rev = p.rev
-	v := revocation{r: j.r, several: len(records) > 1}
 	for i := range parts {
-		if err := v.add(ctx, p, parts[i].region.Span, ids[i]); err != nil {
+		if err := j.deleteKeys(ctx, p, i, parts[i].region.Span); err != nil {
 			return outcome{}, err
 		}
 	}
-	out.effects = v.effects
-	out.inOrder()
+	out := j.outcome(len(parts))
+	out.rev = p.rev
 	return out, nil
 }
 
-// granted does the same with what the grants say, so that nothing is read again.
-func (j *revokeJob) granted(ctx context.Context, parts []participant, grants []regionpb.LockGrant) (outcome, bool) {
-	found := make(map[int64]*regionpb.LeaseRecord, len(j.leases))
-	keys := 0
-	for i := range grants {
-		if keys += len(grants[i].Attached); !grants[i].Whole || j.r.listFull(keys, 0) {
-			return outcome{}, false
+// permitBytes is how many bytes of keys are authorized at a time.
+const permitBytes = 256 << 10
+
+// deleteKeys passes a participant's attached keys to the core. It reads the newest state, as countLocked does.
+func (j *revokeJob) deleteKeys(ctx context.Context, p point, part int, span mvcc.Span) error {
+	var unchecked [][]byte
+	uncheckedBytes := 0
+	err := j.r.attached(ctx, p, span, j.core.Live(part), func(lease int64, key []byte) error {
+		startsBulk, err := j.core.Delete(part, lease, key)
+		if err != nil {
+			return err
 		}
-		for _, l := range grants[i].Records {
-			found[l.ID] = l.Record
+		if startsBulk {
+			markLong(ctx)
 		}
-	}
-	records := j.meant(found)
-	out, _, err := j.end(parts, records)
+		if unchecked, uncheckedBytes = append(unchecked, key), uncheckedBytes+len(key); uncheckedBytes < permitBytes {
+			return nil
+		}
+		keys := unchecked
+		unchecked, uncheckedBytes = nil, 0
+		return keysPermitted(ctx, keys)
+	})
 	if err != nil {
-		return outcome{}, false // it takes a read point to be sure
+		return err
 	}
-	deleted := make([][]byte, 0, keys)
-	for i := range grants {
-		for _, k := range grants[i].Attached {
-			if records[k.Lease] != nil {
-				out.effects = append(out.effects, regionpb.Effect{Key: k.Key, Delete: true, Detach: k.Lease})
-				deleted = append(deleted, k.Key)
-			}
-		}
+	return keysPermitted(ctx, unchecked)
+}
+
+func (j *revokeJob) granted(ctx context.Context, parts []participant, grants []regionpb.LockGrant) (outcome, bool) {
+	if !j.core.Granted(grants) {
+		return outcome{}, false
 	}
-	out.inOrder()
+	out := j.outcome(len(parts))
+	deleted := make([][]byte, len(out.effects))
+	for i := range out.effects {
+		deleted[i] = out.effects[i].Key
+	}
 	return out, keysPermitted(ctx, deleted) == nil // else evaluate says why
+}
+
+func (j *revokeJob) outcome(parts int) outcome {
+	records := make([][]regionpb.RecordEffect, parts)
+	for i := range records {
+		records[i] = j.core.Records(i)
+	}
+	return outcome{effects: j.core.Effects(), records: records, fill: func(rev mvcc.Revision) *pb.TxnResponse {
+		return &pb.TxnResponse{Header: &pb.ResponseHeader{Revision: int64(rev)}}
+	}}
 }
 
 // keysPermitted asks whether a revocation may delete some keys.
@@ -244,81 +210,6 @@ func keysPermitted(ctx context.Context, keys [][]byte) error {
 	}
 	_, err := permit(keys)(ctx, 0) // what this node knows is no older than the attempt's fence
 	return err
-}
-
-// inOrder makes deletions the events of their revision in the order of keys.
-func (o *outcome) inOrder() {
-	slices.SortFunc(o.effects, func(a, b regionpb.Effect) int { return bytes.Compare(a.Key, b.Key) })
-}
-
-// end is the outcome but for the keys, and by participant the leases whose keys go.
-func (j *revokeJob) end(parts []participant, records map[int64]*regionpb.LeaseRecord) (out outcome, ids [][]int64, err error) {
-	locked := make([]map[int64]bool, len(parts))
-	for i := range parts {
-		locked[i] = make(map[int64]bool, len(parts[i].locks))
-		for _, l := range parts[i].locks {
-			locked[i][l.Lease] = true
-		}
-	}
-	for _, l := range j.leases {
-		if records[l.ID] != nil {
-			if err := coversLease(parts, locked, l.ID, records[l.ID]); err != nil {
-				return outcome{}, nil, err
-			}
-		}
-	}
-	if len(records) == 0 {
-		return outcome{}, nil, regionpb.ErrorOf(regionpb.LeaseNotFound)
-	}
-	out = outcome{records: make([][]regionpb.RecordEffect, len(parts)), fill: func(rev mvcc.Revision) *pb.TxnResponse {
-		return &pb.TxnResponse{Header: &pb.ResponseHeader{Revision: int64(rev)}}
-	}}
-	ids = make([][]int64, len(parts))
-	for i := range parts {
-		d := &parts[i].region
-		for _, l := range parts[i].locks {
-			if records[l.Lease] == nil {
-				continue // it has ended
-			}
-			ids[i] = append(ids[i], l.Lease)
-			k := regionpb.RegisteredKey(d.Span.Start, l.Lease)
-			if d.Span.Contains(regionpb.LeasePlace(l.Lease)) {
-				k = regionpb.LeaseKey(l.Lease)
-			}
-			out.records[i] = append(out.records[i], regionpb.RecordEffect{Key: k})
-		}
-		// Neighbours one after the other, which is the quickest way to write them.
-		slices.SortFunc(out.records[i], func(a, b regionpb.RecordEffect) int { return a.Key.Compare(b.Key) })
-	}
-	return out, ids, nil
-}
-
-// coversLease says whether a lease is locked wherever its keys may be.
-func coversLease(parts []participant, locked []map[int64]bool, id int64, rec *regionpb.LeaseRecord) error {
-	at := func(key []byte) int {
-		i := slices.IndexFunc(parts, func(p participant) bool { return p.region.Span.Contains(key) })
-		if i >= 0 && !locked[i][id] {
-			return -1
-		}
-		return i
-	}
-	home := at(regionpb.LeasePlace(id))
-	if home < 0 {
-		return fmt.Errorf("%w: the record of a lease has moved", errAgain)
-	}
-	for _, span := range leaseSpans(parts[home].region.Span, rec) {
-		for !span.Empty() {
-			i := at(span.Start)
-			if i < 0 {
-				return fmt.Errorf("%w: a region registered meanwhile", errAgain)
-			}
-			if parts[i].region.Span.End == nil {
-				break
-			}
-			span.Start = parts[i].region.Span.End
-		}
-	}
-	return nil
 }
 
 // between: the record is read anew by each attempt but one that took it for known, and has changed only if

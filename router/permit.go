@@ -36,8 +36,6 @@ func (r *Router) permitted(ctx context.Context, least pdpb.Fence) (pdpb.Fence, e
 	if err == nil {
 		return fence, nil
 	}
-	ctx, cancel := r.deadline(ctx) // a first try has none
-	defer cancel()
 	if _, fence, err = r.confirmedPoint(ctx); err != nil {
 		return 0, err
 	}

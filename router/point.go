@@ -7,6 +7,7 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
+	"braid/router/stage"
 )
 
 // point is where a read looks: the cut through which replicas must be complete (0: whatever is
@@ -67,6 +68,7 @@ func (r *Router) readPoint(ctx context.Context) (point, error) {
 
 // confirmedPoint asks the oracle until the request's time is up; the fence is in force at the point.
 func (r *Router) confirmedPoint(ctx context.Context) (point, pdpb.Fence, error) {
+	defer stage.Begin(ctx, stage.ReadPoint).End()
 	p, err := r.oracle.ReadPoint(ctx)
 	if err != nil {
 		for b := r.backoff(); err != nil; p, err = r.oracle.ReadPoint(ctx) {
@@ -85,6 +87,7 @@ func (r *Router) confirmedPoint(ctx context.Context) (point, pdpb.Fence, error) 
 // serve by itself. It starts over when the read loses a race against removal; fn must therefore
 // not have given anything away when it returns errRaced.
 func (r *Router) at(ctx context.Context, serializable bool, spans []mvcc.Span, fn func(ctx context.Context, p point) error) error {
+	defer stage.Begin(ctx, stage.Read).End()
 	for i := 0; ; i++ {
 		var err error
 		if serializable {
@@ -116,7 +119,9 @@ func (r *Router) atLocal(ctx context.Context, spans []mvcc.Span, fn func(ctx con
 	m := r.oracle.Mark()
 	if told := mvcc.Revision(r.told.rev.Load()); m.Rev < told {
 		wctx, cancel := context.WithTimeout(ctx, r.opts.LocalWait)
+		wait := stage.Begin(ctx, stage.CatchUp)
 		err := r.oracle.WaitRevision(wctx, told)
+		wait.End()
 		late := wctx.Err() != nil && ctx.Err() == nil
 		cancel()
 		if err != nil && !late {

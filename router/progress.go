@@ -20,6 +20,9 @@ type idleContext struct {
 	working int
 }
 
+// workPolls is how often per timeout an overdue request checks whether its Work has ended.
+const workPolls = 64
+
 type idleKey struct{}
 
 func (c *idleContext) Value(key any) any {
@@ -36,10 +39,7 @@ func idleOf(ctx context.Context) *idleContext {
 
 // WithIdleTimeout returns a context that is canceled when a timeout has passed without progress.
 func WithIdleTimeout(ctx context.Context, timeout time.Duration) (context.Context, context.CancelFunc) {
-	return idleSince(ctx, time.Now(), timeout)
-}
-
-func idleSince(ctx context.Context, began time.Time, timeout time.Duration) (context.Context, context.CancelFunc) {
+	began := time.Now()
 	if d, ok := ctx.Deadline(); ok && d.Sub(began) <= timeout {
 		return ctx, func() {}
 	}
@@ -47,7 +47,7 @@ func idleSince(ctx context.Context, began time.Time, timeout time.Duration) (con
 	c.Context, c.cancel = context.WithCancelCause(ctx)
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.timer = time.AfterFunc(timeout-time.Since(began), c.check)
+	c.timer = time.AfterFunc(timeout, c.check)
 	return c, func() {
 		c.cancel(nil)
 		c.timer.Stop()
@@ -62,7 +62,7 @@ func (c *idleContext) check() {
 	case left > 0:
 		c.timer.Reset(left)
 	case c.working > 0:
-		c.timer.Reset(c.timeout / expirySteps)
+		c.timer.Reset(c.timeout / workPolls)
 	default:
 		c.cancel(context.DeadlineExceeded)
 	}

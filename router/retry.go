@@ -4,6 +4,8 @@ import (
 	"context"
 	"math/rand/v2"
 	"time"
+
+	"braid/router/stage"
 )
 
 // backoff is the series of pauses between the attempts of one request: doubling from min to max,
@@ -17,6 +19,7 @@ func (r *Router) backoff() backoff { return backoff{next: r.opts.RetryMin, max: 
 
 // wait pauses, and returns the error of ctx when that ends first.
 func (b *backoff) wait(ctx context.Context) error {
+	defer stage.Begin(ctx, stage.Backoff).End()
 	d := b.next - time.Duration(rand.Int64N(int64(b.next)/2+1))
 	b.next = min(2*b.next, b.max)
 	t := time.NewTimer(d)

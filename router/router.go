@@ -179,10 +179,9 @@ type Router struct {
 	told   told
 	// aboveFloor is one above the newest compaction that this node acknowledged. Its mark may lag.
 	aboveFloor told
-	// expiries are of first tries.
-	expiries expiries
 	// bulkSeen is set once a leader has shown that the level is 2, which this node may learn later.
 	bulkSeen atomic.Bool
+	direct   txn.DirectBudget
 }
 
 // told is the highest revision in any answer of this node to a write or a linearizable read. Whoever
@@ -201,7 +200,7 @@ func (t *told) raise(rev int64) {
 // New returns a router. It owns nothing that would have to be closed.
 func New(oracle Oracle, stores Stores, opts Options) *Router {
 	opts = opts.withDefaults()
-	return &Router{oracle: oracle, stores: stores, opts: opts, counts: newCounts(), expiries: expiries{after: opts.RequestTimeout}}
+	return &Router{oracle: oracle, stores: stores, opts: opts, counts: newCounts()}
 }
 
 // Told is the highest revision in any answer of this node to a write or a linearizable read; the mark

@@ -1,12 +1,10 @@
 package router
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -75,23 +73,12 @@ func only(resp *pb.TxnResponse) *pb.ResponseOp {
 	return resp.Responses[0]
 }
 
-// write executes a write within the time of a request. Nearly all succeed at the first try, for which
-// there is no timer.
+// write executes a write within the request timeout.
 func (r *Router) write(ctx context.Context, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
-	began := time.Now()
-	// Requests that share a channel meet at its lock, so one whose own time is up before does without.
-	var expired <-chan struct{}
-	if until, ok := ctx.Deadline(); !ok || until.Sub(began) > r.opts.RequestTimeout {
-		expired = r.expiries.of(began)
-	}
-	resp, err := r.proposeOnce(ctx, expired, w)
-	if err == nil {
-		r.told.raise(resp.Header.GetRevision())
-		return resp, nil
-	}
-	rctx, cancel := idleSince(ctx, began, r.opts.RequestTimeout)
+	rctx, cancel := r.deadline(ctx)
 	defer cancel()
-	if resp, err = r.conclude(rctx, w, resp, err); err != nil {
+	resp, err := r.propose(rctx, w)
+	if err != nil {
 		return nil, settle(ctx, err)
 	}
 	return resp, nil
@@ -110,14 +97,13 @@ func (r *Router) writeAtPoint(ctx context.Context, req *pb.TxnRequest) (*pb.TxnR
 // propose hands a write to the leader of its region, again and again as long as the answer says
 // that it was not executed and the request's time lasts.
 func (r *Router) propose(ctx context.Context, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
-	resp, err := r.proposeOnce(ctx, nil, w)
-	return r.conclude(ctx, w, resp, err)
-}
-
-// conclude takes the outcome of the first try of a write, and tries again as propose does.
-func (r *Router) conclude(ctx context.Context, w *regionpb.WriteRequest, resp *pb.TxnResponse, err error) (*pb.TxnResponse, error) {
 	tries := 0 // tokens that the last try had
-	for b := r.backoff(); ; resp, err = r.proposeOnce(ctx, nil, w) {
+	for b := r.backoff(); ; {
+		resp, err := r.proposeOnce(ctx, w)
+		if err == nil {
+			r.told.raise(resp.Header.GetRevision())
+			return resp, nil
+		}
 		large := codeOf(err) == regionpb.Large
 		if large {
 			r.bulkSeen.Store(true)
@@ -134,7 +120,7 @@ func (r *Router) conclude(ctx context.Context, w *regionpb.WriteRequest, resp *p
 		} else if errors.Is(err, errSeveral) || large && w.Lease == nil {
 			resp, err = r.attempts(ctx, &txnJob{r: r, req: w.Txn})
 		} else if codeOf(err) == regionpb.LeaseSpread || large {
-			resp, err = r.attempts(ctx, &revokeJob{r: r, leases: w.Lease.Leases(), term: w.Lease.Term})
+			resp, err = r.attempts(ctx, r.newRevokeJob(w.Lease.Leases(), w.Lease.Term, nil))
 		} else if t, ok := notRegistered(err); ok {
 			txn := w.Txn
 			if w, err = r.register(ctx, w, t); codeOf(err) == regionpb.LeaseNotFound && txn != nil && compares(txn) {
@@ -152,7 +138,7 @@ func (r *Router) conclude(ctx context.Context, w *regionpb.WriteRequest, resp *p
 			}
 			tries = len(w.Tokens)
 			continue
-		} else if err != nil && notExecuted(err) {
+		} else if notExecuted(err) {
 			if werr := b.wait(ctx); werr != nil {
 				return nil, werr
 			}
@@ -180,7 +166,7 @@ func (r *Router) decideWithLease(ctx context.Context, req *pb.TxnRequest, lease 
 	return resp, err
 }
 
-func (r *Router) proposeOnce(ctx context.Context, expired <-chan struct{}, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
+func (r *Router) proposeOnce(ctx context.Context, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
 	var d *pdpb.Descriptor
 	var err error
 	if w.Lease != nil {
@@ -195,7 +181,7 @@ func (r *Router) proposeOnce(ctx context.Context, expired <-chan struct{}, w *re
 		return nil, err
 	}
 	w.Region, w.Epoch = d.ID, d.Epoch
-	resp, err := r.stores.Write(ctx, expired, *d, w)
+	resp, err := r.stores.Write(ctx, nil, *d, w)
 	if err != nil {
 		return nil, unknown(err)
 	}
@@ -209,30 +195,9 @@ var errWrites = errors.New("router: the transaction writes")
 func (r *Router) readTxn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	serializable := serializableTxn(req)
 	var resp *pb.TxnResponse
-	err := r.at(ctx, serializable, spans(nil, req), func(ctx context.Context, p point) error {
-		var w wanted
-		gets := w.again(req)
-		path, a, err := r.decide(ctx, p, w, req)
-		if err != nil {
-			return err
-		}
-		path.got = a.only(gets)
-		if path.writes() {
-			return errWrites
-		}
-		if err := path.check(p); err != nil {
-			return err
-		}
-		var rest wanted
-		rest.operands(path)
-		if a, err = r.readAhead(ctx, p.view(p.rev), rest); err != nil {
-			return err
-		}
-		if resp, err = r.execute(ctx, p, path, a); err != nil {
-			return err
-		}
-		resp.Header.Revision = int64(p.rev)
-		return nil
+	err := r.at(ctx, serializable, spans(nil, req), func(ctx context.Context, p point) (err error) {
+		resp, err = r.evaluateUnlocked(ctx, p, req)
+		return err
 	})
 	return resp, err
 }
@@ -287,60 +252,4 @@ func (w *path) writes() bool {
 		}
 	}
 	return slices.ContainsFunc(w.nested, (*path).writes)
-}
-
-// check looks at the revisions on the way taken before anything is read.
-func (w *path) check(p point) error {
-	nested := w.nested
-	for _, op := range w.ops {
-		var err error
-		switch o := op.Request.(type) {
-		case *pb.RequestOp_RequestRange:
-			err = p.checkInner(o.RequestRange.Revision)
-		case *pb.RequestOp_RequestTxn:
-			err = nested[0].check(p)
-			nested = nested[1:]
-		}
-		if err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (r *Router) execute(ctx context.Context, p point, w *path, gets ahead) (*pb.TxnResponse, error) {
-	resp := &pb.TxnResponse{
-		Header:    &pb.ResponseHeader{},
-		Succeeded: w.succeeded,
-		Responses: make([]*pb.ResponseOp, len(w.ops)),
-	}
-	nested := w.nested
-	for i, op := range w.ops {
-		out := &pb.ResponseOp{}
-		resp.Responses[i] = out
-		switch o := op.Request.(type) {
-		case *pb.RequestOp_RequestRange:
-			if rr := cmp.Or(w.got.get(o.RequestRange, p.rev), gets.get(o.RequestRange, p.rev)); rr != nil {
-				out.Response = &pb.ResponseOp_ResponseRange{ResponseRange: rr}
-				continue
-			}
-			rev, err := p.resolve(o.RequestRange.Revision)
-			if err != nil {
-				return nil, err
-			}
-			rr, err := r.rangeAt(ctx, o.RequestRange, p, rev)
-			if err != nil {
-				return nil, err
-			}
-			out.Response = &pb.ResponseOp_ResponseRange{ResponseRange: rr}
-		case *pb.RequestOp_RequestTxn:
-			tr, err := r.execute(ctx, p, nested[0], gets)
-			if err != nil {
-				return nil, err
-			}
-			nested = nested[1:]
-			out.Response = &pb.ResponseOp_ResponseTxn{ResponseTxn: tr}
-		}
-	}
-	return resp, nil
 }

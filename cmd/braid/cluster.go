@@ -29,7 +29,7 @@ func clusterCommand() *cobra.Command {
 			"from it.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
-				return &config.UsageError{Msg: fmt.Sprintf("%s takes no argument but flags of the nodes after --, not %q", cmd.CommandPath(), args[0])}
+				return &config.UsageError{Msg: fmt.Sprintf("%s accepts only node flags after --, not %q", cmd.CommandPath(), args[0])}
 			}
 			if single && splitKeys != "" {
 				return &config.UsageError{Msg: "--single-group and --region-split-keys exclude each other: one group holds all keys"}
@@ -78,7 +78,7 @@ func clusterCommand() *cobra.Command {
 						state = "not ready: " + config.OneLine(err)
 					}
 				} else if n.Process.PID != 0 {
-					state = "ended by itself; see its log"
+					state = "exited; see its log"
 				}
 				if n.Pending != "" {
 					state += " (braid cluster " + n.Pending + " has not finished)"

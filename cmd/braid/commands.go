@@ -222,7 +222,7 @@ func keysToSplitAt(args []string) (keys [][]byte, err error) {
 			err = errors.New("a split key is empty")
 		}
 		if err != nil {
-			return nil, &config.UsageError{Msg: fmt.Sprintf("%q are no keys to split at: %v", arg, err)}
+			return nil, &config.UsageError{Msg: fmt.Sprintf("%q is not a valid list of split keys: %v", arg, err)}
 		}
 		keys = append(keys, some...)
 	}
@@ -255,8 +255,12 @@ func pdCommand() *cobra.Command {
 				if err := c.TransferPD(ctx, store); err != nil {
 					return err
 				}
+				sent := time.Now()
 				if err := until(ctx, func() (bool, error) {
 					pd, err := c.PD(ctx)
+					if err == nil && pd.LeaderStore != store && pd.LeaderStore != 0 && time.Since(sent) > transferRetryInterval {
+						sent, err = time.Now(), c.TransferPD(ctx, store)
+					}
 					return pd.LeaderStore == store, err
 				}); err != nil {
 					return fmt.Errorf("the transfer was started but store %s does not lead yet: %w", names(&pd).of(store), err)

@@ -1,13 +1,17 @@
 package main
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
+	"slices"
+	"strconv"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -16,91 +20,167 @@ import (
 	"braid/cmd/internal/config"
 )
 
+// compareFlags are the flags of `braid bench compare`.
+type compareFlags struct {
+	compare.Options
+	braid, etcd, before          string
+	keep, plot, markdown, output string
+	systems                      []string
+	quiet, render                bool
+}
+
 // compareCommand is `braid bench compare`.
 func compareCommand() *cobra.Command {
-	var o compare.Options
-	var etcd, before, keep, plot, output string
-	var systems []string
-	var quiet bool
+	f := &compareFlags{Options: compare.Options{Sizes: compare.DefaultSizes()}}
+	var stages strings.Builder
+	for _, suite := range compare.Suites() {
+		fmt.Fprintf(&stages, "\nStages of --suite %s:\n%s", suite, compare.StageHelp(suite))
+	}
 	c := &cobra.Command{
-		Use:   "compare",
+		Use:   "compare [-- NODE_FLAGS]",
 		Short: "compare multi-group mode, single-group mode and etcd on this machine",
 		Long: "Start local Braid clusters in multi-group and single-group mode, and optionally etcd (--etcd) and\n" +
 			"another Braid build (--before). Run a suite of workloads on each in turn and print one table.\n" +
-			"The readme suite has these stages:\n\n" + compare.StageHelp("readme") +
+			"The summary suite produces the published table. It adds etcd with Braid's GC and timer settings.\n" + stages.String() +
 			"\nWith --etcd, the table also shows the goals for multi-group mode, mostly as ratios to etcd, and\n" +
 			"whether they were met. `make binaries` in cmd/tests builds etcd and prints its path.\n" +
 			"\nServers and clients share the machine, so ratios are more reliable than absolute rates.",
-		Args: exactArgs(0),
+		Args: func(cmd *cobra.Command, args []string) error {
+			if dash := cmd.ArgsLenAtDash(); dash >= 0 {
+				args = args[:dash]
+			}
+			return exactArgs(0)(cmd, args)
+		},
+		RunE: f.run,
 	}
-	fs := c.Flags()
-	fs.StringVar(&o.Suite, "suite", "readme", "suite to run: "+strings.Join(compare.Suites(), ", "))
-	fs.StringSliceVar(&o.Stages, "stages", nil, "run only these stages")
-	fs.StringVar(&etcd, "etcd", "", "etcd binary to compare with")
-	fs.StringVar(&before, "before", "", "another build of braid to compare with")
-	fs.StringSliceVar(&systems, "systems", nil, "systems to measure: multi, single, before, etcd (default all; before and etcd if their binaries are given)")
-	fs.IntSliceVar(&o.Nodes, "nodes", []int{3, 1}, "sizes of the clusters")
-	fs.IntVar(&o.Rounds, "rounds", 5, "rounds of each system")
-	fs.Float64Var(&o.Scale, "scale", 1, "factor for durations and data sizes; 0.1 takes minutes instead of hours")
-	fs.StringVar(&o.Dir, "dir", "", "data directory, removed afterwards (default: a temporary one)")
-	fs.StringVar(&keep, "keep", "", "JSON file that accumulates results, so that stages can be run separately")
-	fs.StringVar(&plot, "plot", "", "plot the ratios to etcd (or else to single-group mode) in this SVG file")
-	fs.StringVarP(&output, "write-out", "o", "table", "output format: table, markdown or json")
-	fs.BoolVarP(&quiet, "quiet", "q", false, "print only the table")
-	c.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		if output != "table" && output != "json" && output != "markdown" {
-			return &config.UsageError{Msg: fmt.Sprintf("--write-out must be table, markdown or json, not %q", output)}
+	fs, z := c.Flags(), &f.Sizes
+	fs.StringVar(&f.Suite, "suite", "readme", "suite to run: "+strings.Join(compare.Suites(), ", "))
+	fs.StringSliceVar(&f.Stages, "stages", nil, "run only these stages")
+	fs.StringVar(&f.braid, "braid", "", "braid binary to measure (default: this one)")
+	fs.StringVar(&f.etcd, "etcd", "", "etcd binary to compare with")
+	fs.StringVar(&f.before, "before", "", "another build of braid to compare with")
+	fs.StringSliceVar(&f.systems, "systems", nil, "systems to measure: multi, single, before, etcd, etcd-tuned (default: those with a binary; etcd-tuned only in the summary)")
+	fs.IntSliceVar(&f.Nodes, "nodes", []int{3, 1}, "sizes of the clusters; 3 outside the readme suite")
+	fs.IntVar(&f.Rounds, "rounds", 5, "rounds of each system; 3 outside the readme suite")
+	fs.Float64Var(&f.Scale, "scale", 1, "factor for durations and data sizes; 0.1 takes minutes instead of hours")
+	fs.StringVar(&f.Dir, "dir", "", "data directory, removed afterwards (default: a temporary one)")
+	fs.StringVar(&f.keep, "keep", "", "JSON file that accumulates results as they arrive, so that stages can be run separately")
+	fs.StringVar(&f.plot, "plot", "", "plot the ratios to etcd (or else to single-group mode) in this SVG file")
+	fs.StringVar(&f.markdown, "markdown", "", "also write the table, and a link to the plot, to this Markdown file")
+	fs.BoolVar(&f.render, "render", false, "measure nothing; print and plot the results in --keep")
+	fs.StringVarP(&f.output, "write-out", "o", "table", "output format: table, markdown or json")
+	fs.BoolVarP(&f.quiet, "quiet", "q", false, "print only the table")
+	fs.Int64Var(&z.Keys, "keys", z.Keys, "summary, leases: number of keys")
+	fs.IntVar(&z.ValueSize, "value-size", z.ValueSize, "summary, leases, capacity: value size in bytes")
+	fs.DurationVar(&z.Duration, "duration", z.Duration, "summary, leases, capacity: time of a measurement")
+	fs.DurationVar(&z.Settle, "settle", z.Settle, "summary: longest wait for background work; capacity: pause after writing")
+	fs.IntVar(&z.Regions, "regions", z.Regions, "summary, leases, capacity: number of regions")
+	fs.IntVar(&z.Kube.Nodes, "kubernetes-nodes", z.Kube.Nodes, "summary: Kubernetes nodes of the first trial")
+	fs.IntVar(&z.Kube.MaxNodes, "kubernetes-max-nodes", z.Kube.MaxNodes, "summary: upper bound of the Kubernetes search")
+	fs.Float64Var(&z.Kube.Precision, "kubernetes-precision", z.Kube.Precision, "summary: precision of the Kubernetes search, as a fraction")
+	fs.DurationVar(&z.Kube.Duration, "kubernetes-duration", z.Kube.Duration, "summary: time of a Kubernetes trial")
+	fs.IntVar(&z.Clients, "clients", z.Clients, "leases, capacity: concurrent clients")
+	fs.IntVar(&z.Conns, "conns", z.Conns, "leases, capacity: shared connections")
+	fs.Int64Var(&z.Leases, "leases", z.Leases, "leases: number of leases")
+	fs.Float64Var(&z.Rate, "rate", z.Rate, "leases: keepalives per second")
+	fs.Float64Var(&z.GiB, "gib", z.GiB, "capacity: GiB of values to write, before replication")
+	return c
+}
+
+// prepare applies the suite's defaults and checks the flags.
+func (f *compareFlags) prepare(cmd *cobra.Command) (err error) {
+	if f.output != "table" && f.output != "json" && f.output != "markdown" {
+		return &config.UsageError{Msg: fmt.Sprintf("--write-out must be table, markdown or json, not %q", f.output)}
+	}
+	if f.Suite != "readme" {
+		unless(cmd, "nodes", func() { f.Nodes = []int{3} })
+		unless(cmd, "rounds", func() { f.Rounds = 3 })
+	} else if f.Sizes != compare.DefaultSizes() {
+		return &config.UsageError{Msg: "the readme suite is sized by --scale alone; choose another --suite"}
+	}
+	names := slices.Clone(f.systems)
+	for i, name := range names {
+		if slices.Contains(f.systems[:i], name) {
+			return &config.UsageError{Msg: fmt.Sprintf("--systems names %q twice", name)}
 		}
-		if o.Systems, err = compareSystems(systems, before, etcd); err != nil {
+		if name == compare.Tuned {
+			names[i] = compare.Etcd
+		}
+	}
+	if f.Systems, err = compareSystems(names, f.before, f.etcd); err != nil {
+		return err
+	}
+	tuned := compare.System{Name: compare.Tuned, Binary: f.etcd, TimerSlack: config.Default().TimerSlack,
+		Env: []string{"GOGC=" + cmp.Or(os.Getenv("GOGC"), strconv.Itoa(busyGCPercent))}}
+	if i := slices.Index(f.systems, compare.Tuned); i >= 0 {
+		f.Systems[i] = tuned
+	} else if len(names) == 0 && f.etcd != "" && f.Suite == compare.Summary {
+		f.Systems = append(f.Systems, tuned)
+	}
+	for i, s := range f.Systems {
+		if s.Name == compare.Multi || s.Name == compare.Single {
+			f.Systems[i].Binary = cmp.Or(f.braid, s.Binary)
+		}
+	}
+	if err := f.Validate(); err != nil {
+		return &config.UsageError{Msg: config.OneLine(err)}
+	}
+	return nil
+}
+
+func (f *compareFlags) run(cmd *cobra.Command, nodeFlags []string) (err error) {
+	if err := f.prepare(cmd); err != nil {
+		return err
+	}
+	t := &compare.Table{}
+	if f.keep != "" {
+		if t, err = compare.Load(f.keep); err != nil {
 			return err
 		}
-		if err := o.Validate(); err != nil {
-			return &config.UsageError{Msg: config.OneLine(err)}
+		f.Save = func() error { return t.Save(f.keep) }
+	}
+	if !f.render {
+		f.NodeFlags = nodeFlags
+		err = f.measure(cmd, t)
+	} else if len(t.Rows) == 0 {
+		err = &config.UsageError{Msg: "--render needs a --keep file with results"}
+	}
+	if len(t.Rows) == 0 && err != nil {
+		return err
+	}
+	// What was measured before an interrupt or a failure is shown all the same.
+	err = errors.Join(err, renderFile(f.plot, t.Plot), renderFile(f.markdown, func(w io.Writer) error { return t.Page(w, f.markdown, f.plot) }))
+	switch out := cmd.OutOrStdout(); f.output {
+	case "json":
+		return errors.Join(err, printJSON(out, t))
+	case "markdown":
+		return errors.Join(err, t.Markdown(out))
+	default:
+		return errors.Join(err, t.Print(out))
+	}
+}
+
+func (f *compareFlags) measure(cmd *cobra.Command, t *compare.Table) (err error) {
+	if f.Dir == "" {
+		if f.Dir, err = os.MkdirTemp("", "braid-compare-"); err != nil {
+			return err
 		}
-		t := &compare.Table{}
-		if keep != "" {
-			if t, err = compare.Load(keep); err != nil {
-				return err
-			}
-		}
-		if o.Dir == "" {
-			if o.Dir, err = os.MkdirTemp("", "braid-compare-"); err != nil {
-				return err
-			}
-			defer func() { err = errors.Join(err, os.RemoveAll(o.Dir)) }()
-		}
-		o.Command = commandLine(os.Args[1:])
-		o.Bar = bench.NewBar(cmd.ErrOrStderr())
-		if !quiet {
-			o.Note = func(line string) { fmt.Fprintln(cmd.ErrOrStderr(), line) }
-		}
-		ctx, stop := interruptible(cmd.Context())
-		defer stop()
-		runErr := compare.Run(ctx, o, t)
-		if ctx.Err() != nil && errors.Is(runErr, context.Canceled) {
-			runErr = errors.New("interrupted; stages that were not finished are missing")
-		}
-		if len(t.Rows) == 0 && runErr != nil {
-			return runErr
-		}
-		// What was measured before an interrupt or a failure is shown all the same.
-		if keep != "" {
-			runErr = errors.Join(runErr, t.Save(keep))
-		}
-		if plot != "" {
-			var picture bytes.Buffer
-			runErr = errors.Join(runErr, t.Plot(&picture), os.WriteFile(plot, picture.Bytes(), 0o644))
-		}
-		switch out := cmd.OutOrStdout(); output {
-		case "json":
-			return errors.Join(runErr, printJSON(out, t))
-		case "markdown":
-			return errors.Join(runErr, t.Markdown(out))
-		default:
-			return errors.Join(runErr, t.Print(out))
+		defer func() { err = errors.Join(err, os.RemoveAll(f.Dir)) }()
+	}
+	f.Command = commandLine(os.Args[1:])
+	f.Bar = bench.NewBar(cmd.ErrOrStderr())
+	if began := time.Now(); !f.quiet {
+		f.Note = func(line string) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "[%6s] %s\n", time.Since(began).Round(time.Second), line)
 		}
 	}
-	return c
+	relaxGeneratorGC()
+	ctx, stop := interruptible(cmd.Context())
+	defer stop()
+	if err = compare.Run(ctx, f.Options, t); ctx.Err() != nil && errors.Is(err, context.Canceled) {
+		err = errors.New("interrupted; stages that were not finished are missing")
+	}
+	return err
 }
 
 // commandLine is what a table says of its origin; where files lie on this machine is left out.
@@ -144,14 +224,14 @@ func compareSystems(names []string, before, etcd string) ([]compare.System, erro
 		case compare.Before, compare.Etcd:
 			binary := binaries[name]
 			if binary == "" {
-				return nil, &config.UsageError{Msg: fmt.Sprintf("--systems names %s: say with --%[1]s where its binary is", name)}
+				return nil, &config.UsageError{Msg: fmt.Sprintf("--systems names %s: set --%[1]s to its binary", name)}
 			}
 			if _, err := os.Stat(binary); err != nil {
 				return nil, &config.UsageError{Msg: fmt.Sprintf("--%s: %v", name, err)}
 			}
 			systems = append(systems, compare.System{Name: name, Binary: binary})
 		default:
-			return nil, &config.UsageError{Msg: fmt.Sprintf("there is no system %q: multi, single, before, etcd", name)}
+			return nil, &config.UsageError{Msg: fmt.Sprintf("unknown system %q; choose multi, single, before or etcd", name)}
 		}
 	}
 	return systems, nil

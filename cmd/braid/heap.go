@@ -10,6 +10,7 @@ import (
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/node"
 	"braid/cmd/internal/resources"
+	"braid/mvcc/engine"
 )
 
 const (
@@ -55,7 +56,7 @@ func (t *heapTuner) sample(allocated, live uint64) (percent int) {
 func (t *heapTuner) memoryLimit(p resources.Plan, outside, live int64) int64 {
 	planned := int64(32 << 20) // the program's code
 	if !t.engineOnHeap {
-		planned += p.EngineBytes()
+		planned += engine.Options{CacheBytes: p.BlockCache, MemTableBytes: p.MemTable}.MemoryBytes()
 	}
 	// The limit is soft, and a cgroup also counts socket buffers and dirty pages.
 	limit := p.Bytes - p.Bytes/8 - max(planned, outside)

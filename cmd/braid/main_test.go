@@ -142,7 +142,7 @@ func TestExitStatus(t *testing.T) {
 		{"idle", "region", 2, "", "needs a subcommand"},
 		{"idle", "region transfer 5", 2, "", "takes 2 argument(s)"},
 		{"idle", "region transfer x y", 2, "", "is not a region id"},
-		{"idle", "region split a,,b", 2, "", "are no keys to split at"},
+		{"idle", "region split a,,b", 2, "", "is not a valid list of split keys"},
 		{"idle", "region split", 2, "", "needs a key"},
 		{"idle", "pd status --endpoints=127.0.0.1:1", 1, "", "braid: 127.0.0.1:1: "},
 		{"idle", "cluster status", 1, "", "no cluster here (start one with: braid cluster start)"},
@@ -370,9 +370,9 @@ func TestKeysToSplitAt(t *testing.T) {
 	}{
 		{[]string{"g,n", "0x74"}, `["g" "n" "t"]`},
 		{[]string{`a\,b`, "c"}, `["a,b" "c"]`},
-		{[]string{""}, `"" are no keys to split at: a split key is empty`},
-		{[]string{"a", ""}, `"" are no keys to split at: a split key is empty`},
-		{[]string{`a\`, "b"}, `"a\\" are no keys to split at: bad escape`},
+		{[]string{""}, `"" is not a valid list of split keys: a split key is empty`},
+		{[]string{"a", ""}, `"" is not a valid list of split keys: a split key is empty`},
+		{[]string{`a\`, "b"}, `"a\\" is not a valid list of split keys: bad escape`},
 	} {
 		keys, err := keysToSplitAt(tc.args)
 		got := fmt.Sprintf("%q", keys)

@@ -80,7 +80,7 @@ func runServer(args, environ []string, stdout, stderr io.Writer) int {
 	setGRPCLog(cfg.LogLevel, lg)
 	announce(lg, p, args)
 	if slackErr != nil {
-		lg.Warn("timers keep the exactness that the process was started with; it takes more CPU", zap.Error(slackErr))
+		lg.Warn("failed to set timer slack; CPU usage will be higher", zap.Error(slackErr))
 	}
 	if err := cfg.Prepare(lg); err != nil {
 		return fail(err)
@@ -92,7 +92,7 @@ func runServer(args, environ []string, stdout, stderr io.Writer) int {
 	}
 	if err != nil {
 		if !logsToStderr(cfg) {
-			lg.Error("stopped by an error", zap.Error(err))
+			lg.Error("server stopped with an error", zap.Error(err))
 		}
 		return fail(explain(err, cfg))
 	}

@@ -147,7 +147,7 @@ func TestTimerSlack(t *testing.T) {
 			`"timer-slack":`:                 1, // one key of that name: the flag
 			"started with death signal 10\n": tc.starts,
 			"started with death":             tc.starts,
-			"timers keep the exactness":      map[bool]int{true: 1}[tc.start == "exec fails" || cmd.Args[0] == "/bin/sh"],
+			"failed to set timer slack":      map[bool]int{true: 1}[tc.start == "exec fails" || cmd.Args[0] == "/bin/sh"],
 		} {
 			if got := strings.Count(stderr.String(), s); got != n {
 				t.Errorf("%s: %q %d times, want %d, in\n%s", name, s, got, n, stderr.String())

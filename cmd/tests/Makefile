@@ -22,4 +22,5 @@ etcdrobustness:
 	$(GO) run ./etcdrobustness
 
 bench: ## the table of docs/bench/compare.md; hours
-	$(GO) run ./bench -out $(OUT)/compare.md
+	rm -f $(OUT)/compare.json
+	$(GO) run ./bench -out $(OUT)/compare.md -- --suite=summary

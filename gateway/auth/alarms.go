@@ -21,7 +21,7 @@ func (r *records) alarms(log *zap.Logger) []*pb.AlarmMember {
 	for _, name := range r.named(alarmPrefix) {
 		a := &pb.AlarmMember{}
 		if err := proto.Unmarshal([]byte(name[len(alarmPrefix):]), a); err != nil {
-			log.Warn("an alarm cannot be read and is ignored", zap.Binary("alarm", []byte(name[len(alarmPrefix):])), zap.Error(err))
+			log.Warn("ignoring an alarm that failed to decode", zap.String("alarm", strconv.Quote(name[len(alarmPrefix):])), zap.Error(err))
 			continue
 		}
 		list = append(list, a)

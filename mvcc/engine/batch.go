@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -20,7 +21,8 @@ type batch struct {
 	b     *pebble.Batch // versions and positions; with Commit all
 	parts [partsMax]*pebble.Batch
 	done  bool
-	delta totals // what the batch changes
+	began time.Time // set only for OnCommit
+	delta totals    // what the batch changes
 	// Slots are (Mod, Sub). Batches are normally written in slot order; only one that is not has
 	// to look for a slot it used twice.
 	lastMod, lastSub int64
@@ -62,6 +64,9 @@ var batches = sync.Pool{New: func() any { return new(batch) }}
 func (e *Engine) NewBatch() mvcc.Batch {
 	b := batches.Get().(*batch)
 	*b = batch{e: e, b: e.db.NewBatch()}
+	if e.o.OnCommit != nil {
+		b.began = time.Now()
+	}
 	return b
 }
 
@@ -139,6 +144,13 @@ func (b *batch) Commit() error {
 		return mvcc.ErrBatchDone
 	}
 	b.done = true
+	if observe := b.e.o.OnCommit; observe != nil {
+		built := time.Since(b.began)
+		defer func() {
+			total := time.Since(b.began)
+			observe(total, total-built)
+		}()
+	}
 	if err := b.checkSlots(); err != nil {
 		return err
 	}
@@ -168,6 +180,7 @@ func (e *Engine) commit(b *pebble.Batch, delta totals, maxMod int64) error {
 	}
 	e.count(delta)
 	e.wrote(n)
+	time.Sleep(e.throttle.delay(n, time.Now))
 	return nil
 }
 

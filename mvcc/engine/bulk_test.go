@@ -57,3 +57,14 @@ func TestEventsBetweenResumes(t *testing.T) {
 		t.Errorf("got pages %q, want %q", got, want)
 	}
 }
+
+func TestScanWithoutMetadataFetchesNoValues(t *testing.T) {
+	got := ""
+	err := tenKeys(t).Scan(mvcc.Span{End: []byte("3")}, 2, mvcc.ScanOptions{NoMetadata: true}, func(v *mvcc.Version) bool {
+		got += fmt.Sprintf("%s:%d ", v.Key, len(v.Value))
+		return true
+	})
+	if want := "0:0 1:0 2:0 "; err != nil || got != want {
+		t.Errorf("got %q, %v; want %q", got, err, want)
+	}
+}

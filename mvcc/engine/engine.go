@@ -49,6 +49,8 @@ type Options struct {
 	// OnFlush is called after each flush, one call at a time, from a goroutine of the engine.
 	// Flushes that end close together may share a call. It may read the engine.
 	OnFlush func()
+	// OnCommit is called after a batch is committed, with the time since NewBatch and the time that Commit took.
+	OnCommit func(total, commit time.Duration)
 	// OnFatal is called once, from any goroutine, when the engine can no longer promise to keep
 	// what it accepted (a failed write or sync, damage). The node must stop. When Pebble cannot
 	// go on at all the engine panics after OnFatal returns; without OnFatal it always panics.
@@ -137,6 +139,7 @@ type Engine struct {
 
 	diskOps  diskOps
 	pressure pressure
+	throttle throttle
 	flushes  flushes
 	notify   notifier
 
@@ -254,8 +257,8 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 			FlushEnd:           e.onFlushEnd,
 			BlobFileRewriteEnd: e.onBlobRewrite,
 			CompactionEnd:      func(pebble.CompactionInfo) { e.notify.kick() },
-			WriteStallBegin:    func(pebble.WriteStallBeginInfo) { e.pressure.stall(true) },
-			WriteStallEnd:      func() { e.pressure.stall(false); e.notify.kick() },
+			WriteStallBegin:    e.onStallBegin,
+			WriteStallEnd:      e.onStallEnd,
 		},
 	}
 	po.Experimental.ShortAttributeExtractor = valueAttribute

@@ -13,6 +13,9 @@ import (
 )
 
 func TestMiddle(t *testing.T) {
+	if testing.Short() {
+		t.Skip("CPU-bound")
+	}
 	rnd := rand.NewChaCha8([32]byte{})
 	long := strings.Repeat("registry/", 20)
 	for name, key := range map[string]func(i int) string{
@@ -74,6 +77,9 @@ func TestMiddle(t *testing.T) {
 }
 
 func TestBetween(t *testing.T) {
+	if testing.Short() {
+		t.Skip("CPU-bound")
+	}
 	rnd := rand.New(rand.NewPCG(1, 2))
 	for range 100_000 {
 		key := func() []byte {

@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
+	"go.uber.org/zap"
 )
 
 // Pebble stops writers outright when memtables or L0 sublevels reach their limit, for seconds on
@@ -34,6 +36,10 @@ type pressure struct {
 	behind  atomic.Bool  // flushes or compactions need more CPU
 	written atomic.Int64 // bytes committed since last looked at
 	growing atomic.Bool  // memtables have not reached their full size
+
+	// Of the current stall. Pebble calls its listener under a lock.
+	stallBegan  time.Time
+	stallReason string
 }
 
 func (p *pressure) stall(begin bool) {
@@ -43,6 +49,19 @@ func (p *pressure) stall(begin bool) {
 	} else {
 		p.stalls.Add(-1)
 	}
+}
+
+func (e *Engine) onStallBegin(info pebble.WriteStallBeginInfo) {
+	e.pressure.stallBegan, e.pressure.stallReason = time.Now(), info.Reason
+	e.pressure.stall(true)
+}
+
+func (e *Engine) onStallEnd() {
+	if took := time.Since(e.pressure.stallBegan); took >= time.Second {
+		e.o.Logger.Warn("LSM write stall ended", zap.String("reason", e.pressure.stallReason), zap.Duration("took", took))
+	}
+	e.pressure.stall(false)
+	e.notify.kick()
 }
 
 // Stalled says whether writers should hold back: Pebble stalls, or is close to it.
@@ -98,6 +117,7 @@ func (e *Engine) onFlushEnd(info pebble.FlushInfo) {
 func (e *Engine) onNotify(flushed bool) {
 	m := e.db.Metrics()
 	e.growth(m)
+	e.throttle.setSublevels(m.Levels[0].Sublevels)
 	e.pressure.high.Store(m.MemTable.Count >= memTablesHigh || m.Levels[0].Sublevels >= l0SublevelsHigh)
 	e.pressure.behind.Store(int64(m.MemTable.Size) >= memTablesHigh*e.o.MemTableBytes || m.Levels[0].Sublevels >= l0SublevelsBehind)
 	if flushed && e.o.OnFlush != nil {

@@ -181,7 +181,7 @@ func (r reader) Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, fn
 	var v mvcc.Version
 	it.First()
 	for settle(it, b, at) {
-		if opts.LeasesOnly && attributeOf(it) == attributeUnleased {
+		if keySuffices(it, opts) {
 			v = mvcc.Version{}
 			if v.Key, v.Mod, b.unescaped, err = decodeVersionKey(it.Key(), b.unescaped); err != nil || !fn(&v) {
 				break
@@ -239,6 +239,15 @@ func attributeOf(it *pebble.Iterator) pebble.ShortAttribute {
 	lazy := it.LazyValue()
 	a, _ := lazy.TryGetShortAttribute()
 	return a
+}
+
+// keySuffices reports whether the iterator is on a live version whose value a scan need not fetch.
+func keySuffices(it *pebble.Iterator, opts mvcc.ScanOptions) bool {
+	if !opts.LeasesOnly && !opts.NoMetadata {
+		return false
+	}
+	a := attributeOf(it)
+	return a == attributeUnleased || a == attributeAlive && opts.NoMetadata
 }
 
 // alive looks at a version's tombstone mark without fetching its value.

@@ -44,6 +44,8 @@ func (t *tables) writer(key []byte) (*sstable.Writer, error) {
 			return nil, fmt.Errorf("engine: stage: %w", err)
 		}
 		t.paths = append(t.paths, path)
+		// One sync of a whole table would hold up the WAL's syncs on the same disk.
+		f = vfs.NewSyncingFile(f, vfs.SyncingFileOptions{BytesPerSync: t.popt.BytesPerSync})
 		t.w = sstable.NewWriter(objstorageprovider.NewFileWritable(f), t.popt.MakeWriterOptions(0, t.format))
 		t.bytes = 0
 	}

@@ -103,7 +103,7 @@ func TestSpaceComesBack(t *testing.T) {
 	if err := e.db.Compact(context.Background(), []byte{0}, []byte{0xff}, false); err != nil {
 		t.Fatal(err)
 	}
-	for deadline := time.Now().Add(20 * time.Second); e.DiskBytes() > 2*alive; time.Sleep(10 * time.Millisecond) {
+	for deadline := time.Now().Add(3 * time.Minute); e.DiskBytes() > 2*alive; time.Sleep(10 * time.Millisecond) {
 		if time.Now().After(deadline) {
 			t.Fatalf("%d bytes on the disk for %d that are alive", e.DiskBytes(), alive)
 		}

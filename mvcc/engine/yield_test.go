@@ -12,6 +12,9 @@ import (
 
 // TestFlushYields: a flush lets others run after each block, not when the scheduler interrupts it.
 func TestFlushYields(t *testing.T) {
+	if testing.Short() {
+		t.Skip("CPU-bound")
+	}
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	e, err := Open(Options{Dir: "d", FS: vfs.NewMem()}) // no system calls, at which others run as well
 	if err != nil {

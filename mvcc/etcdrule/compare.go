@@ -1,5 +1,5 @@
 // Package etcdrule is what etcd's API means where more than one part of the store has to know it:
-// when a compare of a transaction holds, and how the keys of a range are filtered, sorted and cut.
+// when a compare holds, what a put stores, and how the keys of a range are filtered, sorted and cut.
 // The leader of a region evaluates them against state with revisions that are still to come, the
 // router against snapshots of many regions; the rules are the same and stand here.
 //

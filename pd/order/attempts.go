@@ -11,35 +11,59 @@ import (
 // A store takes attemptBlock ids from pd at a time and uses them for at most attemptBlockAge: ids tell
 // which attempt is older, and pd forgets old attempts.
 const (
-	attemptBlock    = 64
-	attemptBlockAge = 2 * time.Second
+	attemptBlock     = 64
+	busyAttemptBlock = 512 // for a store that uses up its blocks
+	attemptBlockAge  = 2 * time.Second
 )
 
 // AttemptIDs hands out ids for transaction attempts (T4). It is safe for concurrent use.
 type AttemptIDs struct {
 	// Alloc returns the first of n consecutive unused ids, as Client.AllocIDs does.
 	Alloc func(ctx context.Context, n uint64) (uint64, error)
+	// Prefetch is Alloc without blocking. It calls done only on success. Optional.
+	Prefetch func(n uint64, done func(first uint64))
 	// Now is a monotonic clock.
 	Now func() time.Duration
 
-	mu         sync.Mutex // held during Alloc: all other callers need the same block
-	next, left uint64
-	until      time.Duration
+	mu    sync.Mutex // held during Alloc: all other callers need the same block
+	block idBlock
+	spare chan idBlock // receives the successor of block; nil until that is requested
+}
+
+type idBlock struct {
+	first, size, used uint64
+	since             time.Duration
 }
 
 // Take returns an unused id. If fresh is set, the id is above all that pd allocated before the call.
 func (a *AttemptIDs) Take(ctx context.Context, fresh bool) (pdpb.AttemptID, error) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.left == 0 || fresh || a.Now() > a.until {
-		first, err := a.Alloc(ctx, attemptBlock)
+	b := &a.block
+	if b.used == b.size {
+		select {
+		case *b = <-a.spare:
+			a.spare = nil
+		default:
+		}
+	}
+	if b.used == b.size || fresh || a.Now()-b.since > attemptBlockAge {
+		size := uint64(attemptBlock)
+		if b.used == b.size && a.spare != nil {
+			size = busyAttemptBlock // demand has outrun the prefetch
+		}
+		first, err := a.Alloc(ctx, size)
 		if err != nil {
 			return 0, err
 		}
-		a.next, a.left, a.until = first, attemptBlock, a.Now()+attemptBlockAge
+		// An outstanding prefetch may hold lower ids.
+		*b, a.spare = idBlock{first: first, size: size, since: a.Now()}, nil
 	}
-	id := a.next
-	a.next++
-	a.left--
+	id := b.first + b.used
+	if b.used++; b.used == b.size/4 && a.Prefetch != nil {
+		spare, since := make(chan idBlock, 1), a.Now()
+		a.spare = spare
+		a.Prefetch(busyAttemptBlock, func(first uint64) { spare <- idBlock{first: first, size: busyAttemptBlock, since: since} })
+	}
 	return pdpb.AttemptID(id), nil
 }

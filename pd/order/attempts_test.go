@@ -29,3 +29,36 @@ func TestAttemptIDs(t *testing.T) {
 	now += attemptBlockAge + 1
 	expect(false, 4000)
 }
+
+func TestAttemptIDsPrefetch(t *testing.T) {
+	var next, waits uint64
+	var last pdpb.AttemptID
+	lost := false
+	alloc := func(n uint64) uint64 { next += n; return next - n + 1 }
+	a := AttemptIDs{
+		Now:   func() time.Duration { return 0 },
+		Alloc: func(_ context.Context, n uint64) (uint64, error) { waits++; return alloc(n), nil },
+		Prefetch: func(n uint64, done func(uint64)) {
+			if first := alloc(n); !lost {
+				done(first)
+			}
+		},
+	}
+	take := func(n int, fresh bool, wantWaits uint64) {
+		t.Helper()
+		for range n {
+			id, err := a.Take(t.Context(), fresh)
+			if err != nil || id <= last || uint64(id) > next {
+				t.Fatalf("got %d, %v after %d, with %d allocated", id, err, last, next)
+			}
+			last = id
+		}
+		if waits != wantWaits {
+			t.Fatalf("waited %d times, want %d", waits, wantWaits)
+		}
+	}
+	take(3*busyAttemptBlock, false, 1)
+	take(1, true, 2) // discards the spare block
+	lost = true
+	take(attemptBlock, false, 3)
+}

@@ -249,7 +249,7 @@ func (p *peer) open(ctx context.Context, method string, attempt int) (grpc.Clien
 	}
 	free := func() {
 		if err := conn.Close(); err != nil {
-			p.t.log.Debug("closing a connection", zap.Stringer("store", p.id), zap.Error(err))
+			p.t.log.Debug("failed to close a peer connection", zap.Stringer("store", p.id), zap.Error(err))
 		}
 	}
 	s, err := p.handshake(ctx, conn, method)
@@ -355,9 +355,9 @@ func (p *peer) say(method, said string, err error) string {
 	case err == nil:
 		p.t.log.Info("connected to a peer", zap.Stringer("store", p.id))
 	case refused:
-		p.t.log.Error("a peer refuses this node", zap.Stringer("store", p.id), zap.String("reason", what))
+		p.t.log.Error("peer refused this node", zap.Stringer("store", p.id), zap.String("reason", what))
 	default:
-		p.t.log.Warn("a peer cannot be reached", zap.Stringer("store", p.id), zap.Error(err))
+		p.t.log.Warn("peer is unreachable", zap.Stringer("store", p.id), zap.Error(err))
 	}
 	return what
 }
@@ -369,6 +369,7 @@ func (p *peer) sendFrames() {
 		// socket alone would notice after minutes.
 		dead := time.AfterFunc(p.t.cfg.DownAfter+5*time.Second, cancel)
 		defer dead.Stop()
+		origin := time.Now()
 		answers := make(chan error, 1)
 		go func() {
 			for {
@@ -379,22 +380,24 @@ func (p *peer) sendFrames() {
 					return
 				}
 				p.reached()
+				if took, ok := roundTrip(b, time.Since(origin)); ok && p.t.cfg.Metrics.RoundTrip != nil {
+					p.t.cfg.Metrics.RoundTrip(p.id, took)
+				}
 				dead.Reset(p.t.cfg.DownAfter + 5*time.Second)
 			}
 		}()
 		p.frames.setUp(true)
-		err := p.pump(ctx, s)
+		err := p.pump(ctx, s, origin)
 		p.frames.setUp(false)
 		cancel()
 		return errors.Join(err, <-answers)
 	})
 }
 
-func (p *peer) pump(ctx context.Context, s grpc.ClientStream) error {
+func (p *peer) pump(ctx context.Context, s grpc.ClientStream, origin time.Time) error {
 	ping := time.NewTicker(p.t.cfg.PingInterval)
 	defer ping.Stop()
-	beat := []byte{framesVersion, byte(kindPing), 0}
-	if err := s.SendMsg(beat); err != nil {
+	if err := s.SendMsg(encodePing(time.Since(origin))); err != nil {
 		return err
 	}
 	for {
@@ -402,7 +405,7 @@ func (p *peer) pump(ctx context.Context, s grpc.ClientStream) error {
 		case <-ctx.Done():
 			return nil
 		case <-ping.C:
-			if err := s.SendMsg(beat); err != nil {
+			if err := s.SendMsg(encodePing(time.Since(origin))); err != nil {
 				return err
 			}
 		case <-p.frames.some:

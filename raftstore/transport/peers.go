@@ -131,17 +131,25 @@ func (t *Transport) Recheck(id raftid.StoreID) {
 	if p == nil || t.ctx.Err() != nil || !p.greetedFresh.Swap(false) {
 		return
 	}
-	t.wg.Go(func() {
-		ctx, cancel := context.WithTimeout(p.ctx, connectTimeout)
-		defer cancel()
-		_, free, err := p.open(ctx, methodCalls, 0)
-		if err != nil {
-			t.log.Info("disconnecting a peer that failed a repeated handshake", zap.Stringer("store", id), zap.Error(err))
-			p.disconnect()
-			return
-		}
-		free()
-	})
+	t.wg.Go(p.recheck)
+}
+
+func (p *peer) recheck() {
+	ctx, cancel := context.WithTimeout(p.ctx, connectTimeout)
+	defer cancel()
+	fresh := p.t.cfg.Fresh
+	wasFresh := fresh != nil && fresh()
+	_, free, err := p.open(ctx, methodCalls, 0)
+	if err != nil && wasFresh && !fresh() {
+		// This store's own registration may have overtaken its greeting, which then looked like a wiped store's.
+		_, free, err = p.open(ctx, methodCalls, 0)
+	}
+	if err != nil {
+		p.t.log.Info("disconnecting a peer that failed a repeated handshake", zap.Stringer("store", p.id), zap.Error(err))
+		p.disconnect()
+		return
+	}
+	free()
 }
 
 func (p *peer) session() context.Context {

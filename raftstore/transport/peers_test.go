@@ -79,6 +79,27 @@ func TestRecheckDisconnectsWipedPeer(t *testing.T) {
 	eventually(t, "the end of the streams", separated(nodes[0], nodes[1]))
 }
 
+func TestRecheckOvertakenByOwnRegistration(t *testing.T) {
+	var registering, registered atomic.Bool
+	nodes := cluster(t, 2, func(i int, c *Config) {
+		c.Fresh = func() bool { return i == 0 && !registered.Load() }
+		c.Admit = func(raftid.StoreID) error {
+			if !registering.Load() {
+				return nil
+			}
+			registered.Store(true)
+			return errors.New("wiped")
+		}
+	}, serveEcho)
+	eventually(t, "a connection", connected(nodes[0], nodes[1]))
+	p := nodes[0].peer(2)
+	session := p.session()
+	registering.Store(true)
+	if p.recheck(); session.Err() != nil {
+		t.Error("a healthy peer was disconnected")
+	}
+}
+
 // versionGate accepts peers without introductions until strict is set.
 type versionGate struct{ strict atomic.Bool }
 

@@ -92,7 +92,6 @@ func (t *Transport) accept(s grpc.ServerStream, f func(*peer, grpc.ServerStream)
 // that nobody can answer.
 func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 	defer p.lost(p.joined())
-	pong := []byte{framesVersion}
 	for {
 		var b []byte
 		if err := s.RecvMsg(&b); err != nil {
@@ -100,11 +99,11 @@ func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 		}
 		p.heard()
 		t.received(p.id, len(b))
-		pings := 0
+		var pong []byte
 		err := eachFrame(b, func(kind Kind, payload []byte) {
 			switch h := t.frames[kind]; {
 			case kind == kindPing:
-				pings++
+				pong = encodePong(payload)
 			case h == nil || kind.raft() && !p.alive.Load():
 			default:
 				h(p.id, payload)
@@ -113,7 +112,7 @@ func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 		if err != nil {
 			return status.Error(codes.InvalidArgument, err.Error())
 		}
-		if pings > 0 && p.shouldPong() {
+		if pong != nil && p.shouldPong() {
 			if err := s.SendMsg(pong); err != nil {
 				return err
 			}

@@ -116,6 +116,8 @@ type Metrics struct {
 	Failed func(to raftid.StoreID)
 	// Dropped counts frames that found their queue full or their peer away.
 	Dropped func(to raftid.StoreID, kind Kind)
+	// RoundTrip is the time from a ping to its response, on the stream that carries Raft messages.
+	RoundTrip func(to raftid.StoreID, took time.Duration)
 }
 
 // maxMessageBytes bounds a gRPC message; a frame or request must be smaller.
@@ -346,7 +348,7 @@ func (t *Transport) watch() {
 }
 
 func (t *Transport) notifyDown(id raftid.StoreID) {
-	t.log.Warn("a store is down or was restarted", zap.Stringer("store", id))
+	t.log.Warn("peer is down or has restarted", zap.Stringer("store", id))
 	for _, f := range t.down {
 		f(id)
 	}

@@ -180,7 +180,7 @@ func TestQueueLimits(t *testing.T) {
 }
 
 func TestCalls(t *testing.T) {
-	block := make(chan struct{})
+	block, expired := make(chan struct{}), make(chan struct{})
 	cancelled := make(chan error, 1)
 	nodes := cluster(t, 2, nil, func(i int, tr *Transport) {
 		tr.HandleCall(32, func(_ context.Context, from raftid.StoreID, b []byte, reply func([]byte, error)) {
@@ -192,7 +192,10 @@ func TestCalls(t *testing.T) {
 			reply(nil, errors.New("a second answer is ignored"))
 		})
 		tr.HandleCall(33, func(ctx context.Context, _ raftid.StoreID, b []byte, reply func([]byte, error)) {
-			if string(b) == "wait" {
+			if string(b) == "expire" {
+				close(expired)
+			}
+			if string(b) == "wait" || string(b) == "expire" {
 				context.AfterFunc(ctx, func() { cancelled <- context.Cause(ctx) })
 			}
 			go func() { <-block; reply(b, nil) }()
@@ -234,16 +237,18 @@ func TestCalls(t *testing.T) {
 	}
 	<-cancelled
 	// A deadline travels.
-	dctx, cancel := context.WithTimeout(ctx, 20*time.Millisecond)
-	defer cancel()
-	if _, err := nodes[0].Call(dctx, 2, 33, []byte("wait")); !errors.Is(err, context.DeadlineExceeded) {
-		t.Fatalf("deadline: %v", err)
+	for timeout, sent := 20*time.Millisecond, false; !sent; timeout *= 2 { // a call may expire in the queue
+		dctx, cancel := context.WithTimeout(ctx, timeout)
+		_, err := nodes[0].Call(dctx, 2, 33, []byte("wait"))
+		cancel()
+		if !errors.As(err, &ce) || !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("deadline: %v", err)
+		}
+		sent = ce.Sent
 	}
 	<-cancelled
 	// So does the end of a time that several calls share, once it has come.
-	expired := make(chan struct{})
-	time.AfterFunc(20*time.Millisecond, func() { close(expired) })
-	if _, err := nodes[0].CallUntil(ctx, expired, 2, 33, []byte("wait")); !errors.As(err, &ce) || !errors.Is(err, context.DeadlineExceeded) {
+	if _, err := nodes[0].CallUntil(ctx, expired, 2, 33, []byte("expire")); !errors.As(err, &ce) || !errors.Is(err, context.DeadlineExceeded) {
 		t.Fatalf("expired: %v", err)
 	}
 	<-cancelled

@@ -59,7 +59,9 @@ type Options struct {
 	// OnSync is called from the writer's goroutine after each batch with the time its write and
 	// sync took.
 	OnSync func(d time.Duration, records, bytes int)
-	Logger *zap.Logger
+	// OnWrite is like OnSync, for the write alone.
+	OnWrite func(d time.Duration)
+	Logger  *zap.Logger
 }
 
 // SegmentBytesMin is the smallest allowed Options.SegmentBytes.

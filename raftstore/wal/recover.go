@@ -58,7 +58,7 @@ func (l *Log) load(run []*segment) (*replay, error) {
 		return nil, err
 	}
 	if end := (place{l.segs[r.at].num, uint32(r.off)}); !r.torn.less(end) {
-		l.o.Logger.Warn("the log's last batch is incomplete and cut off: it was being written when the process or the machine stopped, or is damaged",
+		l.o.Logger.Warn("truncating the last WAL batch; it was torn by a crash or is corrupt",
 			zap.String("file", l.path(segmentName(r.torn.seg))), zap.Uint32("offset", r.torn.off))
 	}
 	// Where the log ends, the writer goes on; what lies behind is for recycling.

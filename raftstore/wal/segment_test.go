@@ -178,7 +178,7 @@ func TestCutIsLogged(t *testing.T) {
 		if got := l.Group(1).LastIndex(); got != uint64(2-want) {
 			t.Errorf("damage at %d: last index %d", damage, got)
 		}
-		cut := logs.FilterMessageSnippet("incomplete and cut off").FilterField(zap.Uint32("offset", 4608))
+		cut := logs.FilterMessageSnippet("truncating the last WAL batch").FilterField(zap.Uint32("offset", 4608))
 		if cut.Len() != want || logs.Len() != want {
 			t.Errorf("damage at %d: logged %v", damage, logs.All())
 		}

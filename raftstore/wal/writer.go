@@ -140,6 +140,9 @@ func (l *Log) turn(oldest uint32, rotate bool) error {
 	if err := l.writeBatch(); err != nil {
 		return fmt.Errorf("wal: writing %s at %d: %w", l.path(segmentName(w.head.num)), w.off, err)
 	}
+	if l.o.OnWrite != nil {
+		l.o.OnWrite(time.Since(began))
+	}
 	if err := w.head.file.Sync(); err != nil {
 		return fmt.Errorf("wal: syncing %s: %w", l.path(segmentName(w.head.num)), err)
 	}

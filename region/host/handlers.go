@@ -9,6 +9,7 @@ import (
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
+	"braid/router/stage"
 )
 
 // Handler answers a call from another store. It does not block.
@@ -19,7 +20,7 @@ type replyFunc = func([]byte, error)
 // Handlers returns the server's handlers by method number.
 func (s *Server) Handlers() map[uint8]Handler {
 	return map[uint8]Handler{
-		rpcid.Write:   decoding(regionpb.DecodeWriteRequest, s.handleWrite),
+		rpcid.Write:   timed(decoding(regionpb.DecodeWriteRequest, s.handleWrite)),
 		rpcid.Read:    decoding(regionpb.DecodeReadRequest, s.handleRead),
 		rpcid.Lock:    decoding(regionpb.DecodeLockRequest, s.handleLock),
 		rpcid.Prepare: decoding(regionpb.DecodePrepareRequest, s.handlePrepare),
@@ -29,6 +30,8 @@ func (s *Server) Handlers() map[uint8]Handler {
 
 		rpcid.ReadBatch: decoding(regionpb.DecodeBatch, s.handleReadBatch),
 		rpcid.RenewLock: decoding(regionpb.DecodeReleaseRequest, s.handleRenew),
+
+		rpcid.PrepareDirect: decoding(regionpb.DecodeDirectRequest, s.handlePrepareDirect),
 	}
 }
 
@@ -39,6 +42,23 @@ func decoding[R any](decode func([]byte) (R, error), handle func(context.Context
 		} else {
 			handle(ctx, from, req, reply)
 		}
+	}
+}
+
+// timed adds stage times to the response of a write that asks for them.
+func timed(write Handler) Handler {
+	return func(ctx context.Context, from raftid.StoreID, payload []byte, reply replyFunc) {
+		if len(payload) == 0 || payload[0] != regionpb.TimedWrite {
+			write(ctx, from, payload, reply)
+			return
+		}
+		trace := stage.Start(ctx, stage.Queue)
+		write(trace, from, payload[1:], func(resp []byte, err error) {
+			if err == nil {
+				resp = append(regionpb.AppendStageTimes(make([]byte, 0, 24+len(resp)), trace.Finish().LeaderTimes()), resp...)
+			}
+			reply(resp, err)
+		})
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"braid/raftstore/raftid"
 	"braid/region"
 	"braid/region/regionpb"
+	"braid/router/stage"
 )
 
 // Server executes region requests on a host's replicas, for the local router and, through Handlers,
@@ -67,7 +68,7 @@ func (s *Server) Write(ctx context.Context, req *regionpb.WriteRequest, reply fu
 	}
 	r.Write(&region.Write{
 		Txn: req.Txn, Lease: req.Lease, Tokens: req.Tokens, Cut: req.Cut, Fence: req.Fence, IfWrites: req.IfWrites,
-		Done: ctx.Done(), Reply: reply,
+		Done: ctx.Done(), Trace: stage.From(ctx), Reply: reply,
 	})
 }
 

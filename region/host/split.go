@@ -81,7 +81,7 @@ func (h *Host) StartChildren(now time.Duration) (retry time.Duration, err error)
 			return 0, err
 		}
 		if !d.Merged() {
-			h.cfg.Logger.Info("a region was split", regionField(d.Origin.Region), zap.Uint64("new-region", uint64(d.ID)), zap.Binary("at", d.Span.Start))
+			h.cfg.Logger.Info("split region", regionField(d.Origin.Region), zap.Uint64("new-region", uint64(d.ID)), zap.Stringer("new-range", d.Span))
 		}
 		if c.campaign {
 			e.leaderless = append(e.leaderless, c.Replica)

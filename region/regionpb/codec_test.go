@@ -353,7 +353,13 @@ func FuzzDecode(f *testing.F) {
 	f.Add(AppendPrepareRequest(nil, &PrepareRequest{LockedAs: 3, Participants: testPrepares[0].Participants, Effects: bulk, Subs: []int64{0, 9}}))
 	p.Sweep = &SweepCursor{Effect: 1, Done: 2, Next: []byte("k")}
 	f.Add(p.Append(nil))
+	direct, err := EncodeDirectRequest(testDirect)
+	must(err)
+	f.Add(direct)
 	f.Fuzz(func(t *testing.T, data []byte) {
+		if req, err := DecodeDirectRequest(data); err == nil {
+			checkDirectRoundTrip(t, req)
+		}
 		checkHashMessages(t, data)
 		if l, err := DecodeLeaseRecord(data); err == nil {
 			if again, err := DecodeLeaseRecord(l.Append(nil)); err != nil || !reflect.DeepEqual(again, l) {

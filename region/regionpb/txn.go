@@ -40,7 +40,14 @@ type Prepared struct {
 // Encoded returns the encoding, which must not be changed. The value must not change any more.
 func (p *Prepared) Encoded() []byte {
 	if p.enc == nil {
-		p.enc = p.append(nil)
+		size := 32 + 4*len(p.Participants) // an estimate, so that values are copied once
+		for i := range p.Locks {
+			size += len(p.Locks[i].Span.Start) + len(p.Locks[i].Span.End) + 12
+		}
+		for i := range p.Effects {
+			size += p.Effects[i].Size() + 2
+		}
+		p.enc = p.append(make([]byte, 0, size))
 	}
 	return p.enc
 }

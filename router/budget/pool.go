@@ -15,6 +15,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"braid/router/stage"
 )
 
 var (
@@ -130,6 +132,7 @@ func (p *Pool) raise(ctx context.Context, a *Account, bytes int64) error {
 		p.refused++
 		return ErrBusy
 	}
+	defer stage.Begin(ctx, stage.Memory).End()
 	w := &waiter{a, bytes, make(chan struct{})}
 	at, _ := slices.BinarySearchFunc(p.waiters, a.ticket, func(w *waiter, t uint64) int { return cmp.Compare(w.account.ticket, t) })
 	p.waiters = slices.Insert(p.waiters, at, w)

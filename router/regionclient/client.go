@@ -33,6 +33,7 @@ type Local interface {
 	Write(ctx context.Context, req *regionpb.WriteRequest, reply func(*pb.TxnResponse, error))
 	Lock(owner raftid.StoreID, req *regionpb.LockRequest, reply func(regionpb.LockGrant, error))
 	Prepare(req *regionpb.PrepareRequest, reply func(mvcc.Revision, error))
+	PrepareDirect(owner raftid.StoreID, req *regionpb.DirectRequest, reply func(mvcc.Revision, error))
 	Release(req *regionpb.ReleaseRequest)
 	Renew(req *regionpb.ReleaseRequest)
 	Split(req *regionpb.SplitRequest, reply func(error))
@@ -46,13 +47,15 @@ type Network interface {
 	Call(ctx context.Context, expired <-chan struct{}, to raftid.StoreID, method uint8, payload []byte) ([]byte, error)
 }
 
-// Config configures a Client. All fields are required.
+// Config configures a Client. All fields but Level are required.
 type Config struct {
 	Self    raftid.StoreID
 	Local   Local
 	Network Network
 	// Regions returns the directory.
 	Regions func() []pdpb.Descriptor
+	// Level returns the format level of the cluster; nil means level 1.
+	Level func() pdpb.Level
 	// LockTime is how long a leader keeps an unused lock, and so how long a release is retried.
 	LockTime time.Duration
 	// Go runs a background task with a context that ends when the store stops.

@@ -12,6 +12,7 @@ import (
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
+	"braid/router/stage"
 )
 
 type result[T any] struct {
@@ -24,13 +25,24 @@ var writeResults = sync.Pool{New: func() any { return make(chan result[*pb.TxnRe
 
 // Write implements router.Stores.
 func (c *Client) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
+	trace := stage.From(ctx)
+	defer trace.Enter(stage.Other)
 	if leader, local := c.Leader(&d); !local {
-		payload, err := regionpb.AppendWriteRequest(nil, req)
+		trace.Route(uint64(d.ID), uint64(leader))
+		trace.Enter(stage.Forward)
+		payload, decode := make([]byte, 0, 16), regionpb.DecodeWriteResponse
+		if trace != nil && c.cfg.Level != nil && c.cfg.Level() >= pdpb.LevelMembership {
+			payload = append(payload, regionpb.TimedWrite)
+			decode = func(data []byte) (*pb.TxnResponse, error) { return decodeTimedWrite(trace, data) }
+		}
+		payload, err := regionpb.AppendWriteRequest(payload, req)
 		if err != nil {
 			return nil, err
 		}
-		return forward(ctx, c, &d, call{leader, rpcid.Write, payload, expired}, regionpb.DecodeWriteResponse)
+		return forward(ctx, c, &d, call{leader, rpcid.Write, payload, expired}, decode)
 	}
+	trace.Route(uint64(d.ID), uint64(c.cfg.Self))
+	trace.Enter(stage.Queue)
 	ch := writeResults.Get().(chan result[*pb.TxnResponse])
 	c.cfg.Local.Write(ctx, req, func(resp *pb.TxnResponse, err error) { ch <- result[*pb.TxnResponse]{resp, err} })
 	select {
@@ -44,6 +56,15 @@ func (c *Client) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Desc
 	}
 }
 
+func decodeTimedWrite(trace *stage.Trace, data []byte) (*pb.TxnResponse, error) {
+	times, data, err := regionpb.DecodeStageTimes(data)
+	if err != nil {
+		return nil, err
+	}
+	trace.Forwarded(times)
+	return regionpb.DecodeWriteResponse(data)
+}
+
 type call struct {
 	to      raftid.StoreID // 0 if no leader is known
 	method  uint8
@@ -54,6 +75,9 @@ type call struct {
 func (c *Client) send(ctx context.Context, q call) ([]byte, error) {
 	if q.to == 0 {
 		return nil, regionpb.ErrorOf(regionpb.NotLeader)
+	}
+	if q.method == rpcid.Read || q.method == rpcid.ReadBatch {
+		defer stage.Begin(ctx, stage.RemoteRead).End()
 	}
 	return c.cfg.Network.Call(ctx, q.expired, q.to, q.method, q.payload)
 }
@@ -76,6 +100,7 @@ func forward[T any](ctx context.Context, c *Client, d *pdpb.Descriptor, q call, 
 			return resp, err
 		}
 		q.to = re.Leader
+		stage.From(ctx).Route(uint64(d.ID), uint64(q.to))
 	}
 }
 

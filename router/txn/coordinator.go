@@ -13,6 +13,8 @@
 //	prepare   everybody at once, those who are only read too (T2)
 //	decided   by a cut of pd; the first participant that hears it tells (T3)
 //
+// A direct attempt leaves the first two steps to the participants (T7).
+//
 // There is no commit request and nothing to make durable here: a coordinator may vanish at any
 // step. Before the prepares its locks run out; after them the participants are committed if all
 // prepared, or have pd abort the attempt (T6).
@@ -97,6 +99,7 @@ type Coordinator struct {
 	parts  []partState
 	ids    []regionpb.LockID
 	eager  bool
+	direct bool
 	asked  bool
 	result Result
 
@@ -125,14 +128,18 @@ func (c *Coordinator) LockID(part int) regionpb.LockID { return c.ids[part] }
 
 // Start begins.
 func (c *Coordinator) Start() []Action {
-	if !c.eager {
+	if !c.eager && !c.direct {
 		c.parts[0] = locking
 		return []Action{{Lock, 0}}
 	}
+	state, kind := locking, Lock
+	if c.direct {
+		state, kind = preparing, Prepare
+	}
 	out := make([]Action, len(c.parts))
 	for i := range c.parts {
-		c.parts[i] = locking
-		out[i] = Action{Lock, i}
+		c.parts[i] = state
+		out[i] = Action{kind, i}
 	}
 	return out
 }
@@ -226,10 +233,9 @@ func (c *Coordinator) Prepared(part int, rev mvcc.Revision, err error) []Action 
 	if c.result.Err == nil || !slices.Contains(c.parts, refused) {
 		c.result.Err = err
 	}
-	for _, p := range c.parts {
-		if p == preparing {
-			return nil // somebody else may still tell
-		}
+	// A direct attempt has no grant to show that the store was alive, so the others may wait in vain.
+	if !c.direct && slices.Contains(c.parts, preparing) {
+		return nil // somebody else may still tell
 	}
 	return c.ask()
 }
@@ -266,6 +272,10 @@ func (c *Coordinator) Asked(rev mvcc.Revision, err error) []Action {
 			return c.end(c.notExecuted(cause))
 		}
 	}
+	if c.direct && slices.Contains(c.parts, preparing) {
+		c.asked = false
+		return nil // another store may still report the decision
+	}
 	// Decided and forgotten, or pd cannot be reached: never "aborted" (rules, section 3).
 	return c.end(Result{Outcome: Unknown, Err: cause})
 }
@@ -298,7 +308,7 @@ func (c *Coordinator) end(res Result) []Action {
 	c.result = res
 	var out []Action
 	for i, p := range c.parts {
-		if p != idle && res.Outcome != Committed {
+		if p != idle && res.Outcome != Committed && !c.direct {
 			out = append(out, Action{Release, i})
 		}
 	}

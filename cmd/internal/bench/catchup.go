@@ -47,11 +47,11 @@ func CatchUp(ctx context.Context, target Target, load Load, opts Options, behind
 	if history.Failed() > 0 || history.Interrupted {
 		return nil, fmt.Errorf("the history could not be written: %d puts failed", history.Failed())
 	}
-	conns, err := target.dial(ctx, 1)
+	conns, err := target.Dial(ctx, 1)
 	if err != nil {
 		return nil, err
 	}
-	defer closeAll(conns)
+	defer CloseAll(conns)
 
 	steady := opts
 	steady.Count, steady.Duration = 0, max(3*opts.WarmUp, catchUpBaseMin)

@@ -32,11 +32,11 @@ func Expiry(ctx context.Context, target Target, load Load, opts Options, leases 
 	if err := load.Keys.Validate(); err != nil {
 		return nil, err
 	}
-	conns, err := target.dial(ctx, min(opts.Connections, opts.Clients))
+	conns, err := target.Dial(ctx, min(opts.Connections, opts.Clients))
 	if err != nil {
 		return nil, err
 	}
-	defer closeAll(conns)
+	defer CloseAll(conns)
 	began := time.Now()
 	watchCtx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup

@@ -31,42 +31,37 @@ func fill(ctx context.Context, conns []*clientv3.Client, l *Load, progress func(
 
 // fillAll writes each key of the space once, in transactions of neighbours.
 func fillAll(ctx context.Context, conns []*clientv3.Client, l *Load, progress func(Progress)) error {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	k := &l.Keys
 	batch := int64(min(fillBatch, max(fillBytes/l.ValueSize, 1)))
 	batches := (k.Space + batch - 1) / batch
-	var next atomic.Int64
-	var mu sync.Mutex // progress is for one goroutine
-	var wg sync.WaitGroup
-	for i := range fillConcurrent {
-		wg.Go(func() {
-			rng := newRand()
-			for ctx.Err() == nil {
-				n := next.Add(1) - 1
-				if n >= batches {
-					return
-				}
-				// Transactions are taken from all over the space in turn, so that all regions work.
-				n = scatter(n, batches)
-				var ops []clientv3.Op
-				for key := n * batch; key < min((n+1)*batch, k.Space); key++ {
-					ops = append(ops, clientv3.OpPut(k.Key(key), l.value(rng, 0)))
-				}
-				if _, err := conns[i%len(conns)].Txn(ctx).Then(ops...).Commit(); err != nil {
-					cancel(fmt.Errorf("writing the key space: %w", err))
-					return
-				}
-				if progress != nil {
-					mu.Lock()
-					progress(Progress{Phase: PhaseFill, Done: float64(next.Load()) / float64(batches)})
-					mu.Unlock()
-				}
-			}
-		})
+	err := bulkWrite(ctx, conns, batches, progress, func(ctx context.Context, conn *clientv3.Client, n int64) error {
+		rng := newRand()
+		var ops []clientv3.Op
+		for key := n * batch; key < min((n+1)*batch, k.Space); key++ {
+			ops = append(ops, clientv3.OpPut(k.Key(key), l.value(rng, 0)))
+		}
+		_, err := conn.Txn(ctx).Then(ops...).Commit()
+		return err
+	})
+	if err != nil {
+		return fmt.Errorf("writing the key space: %w", err)
 	}
-	wg.Wait()
-	return context.Cause(ctx)
+	return nil
+}
+
+// bulkWrite sends numbered batches in scattered order, so that all regions work. It reports retries as failures.
+func bulkWrite(ctx context.Context, conns []*clientv3.Client, batches int64, progress func(Progress), send func(context.Context, *clientv3.Client, int64) error) error {
+	var failed atomic.Int64
+	var mu sync.Mutex // progress is for one goroutine
+	return Each(ctx, fillConcurrent, batches, func(ctx context.Context, worker int, n int64) error {
+		err := Retry(ctx, &failed, func(ctx context.Context) error { return send(ctx, conns[worker%len(conns)], scatter(n, batches)) })
+		if progress != nil {
+			mu.Lock()
+			defer mu.Unlock()
+			progress(Progress{Phase: PhaseFill, Done: float64(n+1) / float64(batches), Failed: failed.Swap(0)})
+		}
+		return err
+	})
 }
 
 // Fill writes each key of the load's key space once, whether it is there or not.
@@ -75,10 +70,10 @@ func Fill(ctx context.Context, target Target, load Load, progress func(Progress)
 	if err := load.Validate(); err != nil {
 		return err
 	}
-	conns, err := target.dial(ctx, fillConnections)
+	conns, err := target.Dial(ctx, fillConnections)
 	if err != nil {
 		return err
 	}
-	defer closeAll(conns)
+	defer CloseAll(conns)
 	return fillAll(ctx, conns, &load, progress)
 }

@@ -138,7 +138,8 @@ func del(ctx context.Context, c *client) (bool, error) {
 // span draws a range of the load's length that lies within the key space.
 func (c *client) span() (from, to string) {
 	l := c.load
-	first := min(c.choose.Next(), l.Keys.Space-l.RangeKeys)
+	// Scaled, because clamping would repeat the last range and measure a cache.
+	first := int64(float64(c.choose.Next()) / float64(l.Keys.Space) * float64(l.Keys.Space-l.RangeKeys+1))
 	return l.Keys.Key(first), l.Keys.end(first + l.RangeKeys)
 }
 
@@ -167,7 +168,9 @@ func list(ctx context.Context, c *client) (bool, error) {
 			return false, err
 		}
 		from = string(resp.Kvs[len(resp.Kvs)-1].Key) + "\x00"
-		revision = resp.Header.Revision
+		if revision == 0 { // later headers carry the current revision, not the list's
+			revision = resp.Header.Revision
+		}
 	}
 }
 
@@ -235,12 +238,14 @@ func grant(ctx context.Context, c *client) (bool, error) {
 	return false, err
 }
 
-func openKeepAlive(ctx context.Context, c *client) error {
-	resp, err := c.conn.Grant(ctx, c.load.LeaseTTL)
-	if err != nil {
-		return err
+func openKeepAlive(ctx context.Context, c *client) (err error) {
+	if !c.load.SharedLeases {
+		resp, err := c.conn.Grant(ctx, c.load.LeaseTTL)
+		if err != nil {
+			return err
+		}
+		c.lease = resp.ID
 	}
-	c.lease = resp.ID
 	// The stream outlives the request that opened it.
 	streamCtx, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	c.alive, err = pb.NewLeaseClient(c.conn.ActiveConnection()).LeaseKeepAlive(streamCtx)
@@ -255,7 +260,11 @@ func keepAlive(ctx context.Context, c *client) (bool, error) {
 	// A stream has no deadline of its own.
 	stop := context.AfterFunc(ctx, c.close)
 	defer stop()
-	if err := c.alive.Send(&pb.LeaseKeepAliveRequest{ID: int64(c.lease)}); err != nil && !errors.Is(err, io.EOF) {
+	id := int64(c.lease)
+	if c.load.SharedLeases {
+		id = c.choose.Next() + 1
+	}
+	if err := c.alive.Send(&pb.LeaseKeepAliveRequest{ID: id}); err != nil && !errors.Is(err, io.EOF) {
 		return false, err
 	}
 	resp, err := c.alive.Recv() // has the stream's error when Send has none

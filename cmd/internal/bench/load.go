@@ -20,6 +20,8 @@ type Load struct {
 	TxnKeys      int     // puts of the kind txn
 	TxnParts     int     // equal parts of the key space over which they are spread
 	LeaseTTL     int64   // seconds
+	// SharedLeases makes keepalives renew the existing leases 1 to Keys.Space, not one per client.
+	SharedLeases bool
 	// Watchers receive events while the requests are sent: watcher i watches part
 	// i modulo WatchParts of the key space.
 	Watchers   int

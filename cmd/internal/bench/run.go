@@ -22,6 +22,8 @@ type Options struct {
 	Timeout     time.Duration // of a request
 	// Fill puts the keys that are missing in the key space before a load that reads.
 	Fill bool
+	// Seed selects the sequence of keys. A run finds those of an earlier one with its seed in the caches.
+	Seed uint64
 }
 
 // Limits of the options.
@@ -142,11 +144,11 @@ func Run(ctx context.Context, target Target, load Load, opts Options, observe Ob
 	}
 	r.rec = newRecorder(names)
 
-	conns, err := target.dial(ctx, opts.Connections)
+	conns, err := target.Dial(ctx, opts.Connections)
 	if err != nil {
 		return nil, err
 	}
-	defer closeAll(conns)
+	defer CloseAll(conns)
 	if reads && opts.Fill {
 		if err := fill(ctx, conns, &load, observe.Progress); err != nil {
 			return nil, err
@@ -215,7 +217,7 @@ func (r *run) clients(ctx context.Context, conns []*clientv3.Client) ([]*client,
 	for i := range clients {
 		conn := conns[i%len(conns)]
 		c := &client{id: i, load: r.load, conn: conn, kv: clientv3.NewKV(conn),
-			choose: r.load.Keys.Chooser(uint64(i), next), rng: newRand(), seen: map[int64]int64{}}
+			choose: r.load.Keys.Chooser(r.opts.Seed+uint64(i), next), rng: newRand(), seen: map[int64]int64{}}
 		clients[i] = c
 	}
 	for _, s := range r.shares {

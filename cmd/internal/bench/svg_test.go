@@ -61,7 +61,7 @@ func TestPlot(t *testing.T) {
 		}
 	}
 	var b strings.Builder
-	if err := PlotRatios(&b, "ratios", []Bars{{Name: "x", Spread: Spread{0.5, 0.001, 900}, Goal: 1.1}}); err != nil {
+	if err := PlotRatios(&b, "ratios", []string{"a"}, []Bars{{Name: "x", Ratios: []Spread{{0.5, 0.001, 900}}}}, nil); err != nil {
 		t.Fatal(err)
 	}
 	wellFormed(t, b.String())

@@ -28,9 +28,9 @@ type Target struct {
 // dialTimeout bounds the wait for a store's first answer.
 const dialTimeout = 5 * time.Second
 
-// dial opens n connections, connection i to endpoint i modulo their number, and makes sure that
+// Dial opens n connections, connection i to endpoint i modulo their number, and makes sure that
 // each of these endpoints answers.
-func (t *Target) dial(ctx context.Context, n int) ([]*clientv3.Client, error) {
+func (t *Target) Dial(ctx context.Context, n int) ([]*clientv3.Client, error) {
 	if len(t.Endpoints) == 0 {
 		return nil, errors.New("no endpoints are given")
 	}
@@ -46,7 +46,7 @@ func (t *Target) dial(ctx context.Context, n int) ([]*clientv3.Client, error) {
 			Logger: zap.NewNop(),
 		})
 		if err != nil {
-			closeAll(conns)
+			CloseAll(conns)
 			return nil, fmt.Errorf("%s: %w", t.Endpoints[i%len(t.Endpoints)], err)
 		}
 		conns = append(conns, c)
@@ -72,14 +72,15 @@ func (t *Target) dial(ctx context.Context, n int) ([]*clientv3.Client, error) {
 	wg.Wait()
 	for _, err := range errs {
 		if err != nil {
-			closeAll(conns)
+			CloseAll(conns)
 			return nil, err // one says it; all would say the same
 		}
 	}
 	return conns, nil
 }
 
-func closeAll(conns []*clientv3.Client) {
+// CloseAll closes the connections of Dial.
+func CloseAll(conns []*clientv3.Client) {
 	for _, c := range conns {
 		_ = c.Close() // nothing is under way
 	}

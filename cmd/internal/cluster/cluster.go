@@ -73,6 +73,8 @@ type State struct {
 	Created int `json:"created"`
 	// Untried is set until a node has been ready: nothing that was asked for has worked yet.
 	Untried bool `json:"untried,omitempty"`
+
+	env []string // Options.Env, which is not saved
 }
 
 // ErrNone is returned when a directory holds no cluster.

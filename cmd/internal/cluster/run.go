@@ -33,6 +33,7 @@ type Options struct {
 	BasePort int      // node i serves clients on BasePort+2i and peers on the port above
 	Binary   string   // the program to run
 	Args     []string // further flags of every node
+	Env      []string // further variables of the nodes that this call starts
 	Out      io.Writer
 	// Given says which of Nodes, BasePort and Args were asked for explicitly; a cluster that
 	// exists already is not changed by the others' defaults.
@@ -80,6 +81,7 @@ func Start(ctx context.Context, o Options) (_ *State, err error) {
 	if err := s.save(dir); err != nil {
 		return nil, err
 	}
+	s.env = o.Env
 	var mine []*child
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
@@ -183,7 +185,7 @@ func (s *State) launch(dir string, n *Node) (*child, error) {
 		return nil, errors.Join(err, log.Close())
 	}
 	cmd := exec.Command(s.Binary, s.args(dir, n)...)
-	cmd.Env = withoutETCD(os.Environ())
+	cmd.Env = append(withoutETCD(os.Environ()), s.env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	p, err := launch.Start(cmd, log)
 	if err != nil {

@@ -150,11 +150,19 @@ type Config struct {
 	// TimerSlack is how late the kernel may wake this process's threads; not positive: as inherited.
 	TimerSlack time.Duration
 
+	// Tracing. The rate counts sampled requests per SamplingRateMax.
+	EnableTracing                                         bool
+	TracingAddress, TracingServiceName, TracingInstanceID string
+	TracingSamplingRate                                   int64
+
 	log *zap.Logger // set by Prepare
 
 	// Inert holds the flags that were given but mean nothing here, by name.
 	Inert map[string]string
 }
+
+// SamplingRateMax is the rate at which every request is traced.
+const SamplingRateMax = 1_000_000
 
 // Default returns the configuration of a single node without any flag.
 func Default() *Config {

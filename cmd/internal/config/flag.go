@@ -247,8 +247,8 @@ func size(at func(c *Config) *int64) value {
 	}, func(n int64) string { return strconv.FormatInt(max(n, 0), 10) }}
 }
 
-// byteCount is a size that is stored as given.
-func byteCount(at func(c *Config) *int64) value {
+// integer is a number that is stored as given.
+func integer(at func(c *Config) *int64) value {
 	return field[int64]{at, func(s string) (int64, error) { return strconv.ParseInt(s, 0, 64) }, func(n int64) string { return strconv.FormatInt(n, 10) }}
 }
 

@@ -36,7 +36,6 @@ const (
 	whyBolt      = "Braid does not use bbolt for storage"
 	whySnapshots = "the Raft log is truncated as the storage engine flushes, without snapshot files"
 	whyDowngrade = "etcd's downgrade API is not supported"
-	whyTracing   = "it tunes tracing, which is not built yet"
 	whyOldName   = "etcd accepts and ignores this name too"
 )
 
@@ -116,9 +115,9 @@ var Table = []Flag{
 	{Name: "region-snapshot-rate", Kind: Int, Default: "67108864", Usage: "Rate limit in bytes per second for sending, and for receiving, replica snapshots; at least 1048576 (0: unlimited).",
 		value: size(func(c *Config) *int64 { return &c.RegionSnapshotRate })},
 	{Name: "memory-budget-bytes", Kind: Int, Default: "0", Usage: "Memory from which caches, queues and the largest response are sized; at least 268435456. 0 means the cgroup's limit, or else a share of the machine.",
-		value: byteCount(func(c *Config) *int64 { return &c.MemoryBudgetBytes })},
+		value: integer(func(c *Config) *int64 { return &c.MemoryBudgetBytes })},
 	{Name: "block-cache-bytes", Kind: Int, Default: "0", Usage: "Size of the storage engine's block cache; at least 1048576. Allow about 4 bytes for each key on this member. 0 means a share of the memory budget.",
-		value: byteCount(func(c *Config) *int64 { return &c.BlockCacheBytes })},
+		value: integer(func(c *Config) *int64 { return &c.BlockCacheBytes })},
 	{Name: "region-replicas", Kind: Uint, Default: "5", Usage: "Voting replicas of each region: 3, 5 or 7, or one per member in a smaller cluster. Stored when the cluster is created or upgraded to version 2.",
 		value: number(func(c *Config) *int { return &c.RegionReplicas }, 8)},
 	{Name: "region-leaders", Default: LeadersTogether, Usage: "Placement of region leaders. together keeps them on the PD leader while every node holds every region and load is low; apart always spreads them over the nodes.",
@@ -208,7 +207,7 @@ var Table = []Flag{
 		value: oneOf(func(c *Config) *string { return &c.Metrics }, "basic", "extensive")},
 	{Name: "enable-grpc-gateway", Kind: Bool, Default: "true", Usage: "Serve the JSON API under /v3/.",
 		value: inverted(func(c *Config) *bool { return &c.DisableJSON })},
-	{Name: "warning-unary-request-duration", Kind: Duration, Default: "300ms", Usage: "Time after which a unary request is reported as slow.",
+	{Name: "warning-unary-request-duration", Kind: Duration, Default: "300ms", Usage: "Time after which a unary request is logged as slow, with its keys and its time per stage.",
 		value: duration(func(c *Config) *time.Duration { return &c.WarnUnaryRequest })},
 	{Name: "watch-progress-notify-interval", Kind: Duration, Default: "0s", Usage: "Interval of periodic watch progress notifications; 0 means 10 minutes.",
 		value: duration(func(c *Config) *time.Duration { return &c.WatchProgressNotifyInterval })},
@@ -216,6 +215,10 @@ var Table = []Flag{
 		value: text(func(c *Config) *string { return &c.AutoCompactionRetention })},
 	{Name: "auto-compaction-mode", Default: "periodic", Usage: "How to interpret --auto-compaction-retention: periodic (a duration) or revision (a count).",
 		value: text(func(c *Config) *string { return &c.AutoCompactionMode })},
+	{Name: "corrupt-check-time", Kind: Duration, Default: "0s", Usage: "Pause between hash comparisons of the replicas of all regions that this node leads; 0 disables them.",
+		value: duration(func(c *Config) *time.Duration { return &c.CorruptCheckTime })},
+	{Name: "compact-hash-check-time", Kind: Duration, Default: "1m0s", Usage: "With the CompactHashCheck feature gate, how often to compare replicas if there was a new compaction.",
+		value: duration(func(c *Config) *time.Duration { return &c.CompactHashCheckTime })},
 	{Name: "unsafe-no-fsync", Kind: Bool, Default: "false", Usage: "Do not fsync the WAL. Unsafe: a machine crash loses acknowledged writes.",
 		value: boolean(func(c *Config) *bool { return &c.UnsafeNoFsync })},
 	{Name: "timer-slack", Kind: Duration, Default: timerSlackFor(runtime.GOMAXPROCS(0)).String(), Usage: "Linux timer slack: how long the kernel may delay thread wake-ups. Saves CPU at the cost of timer precision. At most 10ms; 0 keeps the inherited value.",
@@ -262,10 +265,19 @@ var Table = []Flag{
 		value: text(func(c *Config) *string { return &c.Discovery.Password })},
 
 	// Tracing.
-	{Name: "enable-distributed-tracing", Kind: Bool, Default: "false", Fate: Later, Why: "tracing is not built yet", Usage: "Enable tracing with OpenTelemetry."},
+	{Name: "enable-distributed-tracing", Kind: Bool, Default: "false", Usage: "Export client requests and their stages as OpenTelemetry spans.",
+		value: boolean(func(c *Config) *bool { return &c.EnableTracing })},
+	{Name: "distributed-tracing-address", Default: "localhost:4317", Usage: "HOST:PORT of an OTLP gRPC collector.",
+		value: text(func(c *Config) *string { return &c.TracingAddress })},
+	{Name: "distributed-tracing-service-name", Default: "etcd", Usage: "Service name in traces; the same on all members.",
+		value: text(func(c *Config) *string { return &c.TracingServiceName })},
+	{Name: "distributed-tracing-instance-id", Usage: "Service instance id in traces; different on each member.",
+		value: text(func(c *Config) *string { return &c.TracingInstanceID })},
+	{Name: "distributed-tracing-sampling-rate", Kind: Int, Default: "0", Usage: "Sampled requests per million. A request with a trace context follows its caller's decision instead.",
+		value: integer(func(c *Config) *int64 { return &c.TracingSamplingRate })},
 
 	// Accepted without effect.
-	{Name: "warning-apply-duration", Kind: Duration, Default: "100ms", Fate: Inert, Why: "applying is not timed per request; see the metrics",
+	{Name: "warning-apply-duration", Kind: Duration, Default: "100ms", Fate: Inert, Why: "--warning-unary-request-duration logs the apply time of slow requests",
 		Usage: "Time after which an apply is reported as slow."},
 	{Name: "snapshot-count", Kind: Uint, Default: "10000", Fate: Inert, Why: whySnapshots, Usage: "Committed transactions that trigger a snapshot."},
 	{Name: "snapshot-catchup-entries", Kind: Uint, Default: "5000", Fate: Inert, Why: whySnapshots, Usage: "Entries kept for a slow follower."},
@@ -278,20 +290,12 @@ var Table = []Flag{
 	{Name: "memory-mlock", Kind: Bool, Default: "false", Fate: Inert, Why: whyBolt, Usage: "Keep the database in RAM."},
 	{Name: "compaction-batch-limit", Kind: Int, Default: "0", Fate: Inert, Why: "MVCC garbage collection is throttled automatically", Usage: "Revisions deleted per compaction batch."},
 	{Name: "compaction-sleep-interval", Kind: Duration, Default: "0s", Fate: Inert, Why: "MVCC garbage collection is throttled automatically", Usage: "Pause between compaction batches."},
-	{Name: "corrupt-check-time", Kind: Duration, Default: "0s", Usage: "Pause between hash comparisons of the replicas of all regions that this node leads; 0 disables them.",
-		value: duration(func(c *Config) *time.Duration { return &c.CorruptCheckTime })},
-	{Name: "compact-hash-check-time", Kind: Duration, Default: "1m0s", Usage: "With the CompactHashCheck feature gate, how often to compare replicas if there was a new compaction.",
-		value: duration(func(c *Config) *time.Duration { return &c.CompactHashCheckTime })},
 	{Name: "downgrade-check-time", Kind: Duration, Default: "5s", Fate: Inert, Why: whyDowngrade, Usage: "Interval of downgrade checks."},
 	{Name: "raft-read-timeout", Kind: Duration, Default: "5s", Fate: Inert, Why: "peers use gRPC streams with their own keepalive", Usage: "Read timeout of peer connections."},
 	{Name: "raft-write-timeout", Kind: Duration, Default: "5s", Fate: Inert, Why: "peers use gRPC streams with their own keepalive", Usage: "Write timeout of peer connections."},
 	{Name: "v2-deprecation", Default: "write-only-drop-data", enforced: "write-only", Fate: Inert, choices: []string{"write-only", "write-only-skip-check", "write-only-drop-data", "gone"}, Why: "there is no v2 store",
 		note: deprecated("--v2-deprecation is deprecated and scheduled for removal in v3.8. The default value is enforced, ignoring user input."), Usage: "Stage of the v2 store's removal."},
 	{Name: "discovery-fallback", Default: "exit", Fate: Inert, choices: []string{"exit", "proxy"}, Why: "a node always exits when discovery fails", Usage: "Action when discovery fails: exit or proxy."},
-	{Name: "distributed-tracing-address", Default: "localhost:4317", Fate: Inert, Why: whyTracing, Usage: "Address of the collector."},
-	{Name: "distributed-tracing-service-name", Default: "etcd", Fate: Inert, Why: whyTracing, Usage: "Service name in traces."},
-	{Name: "distributed-tracing-instance-id", Fate: Inert, Why: whyTracing, Usage: "Instance id in traces."},
-	{Name: "distributed-tracing-sampling-rate", Kind: Int, Default: "0", Fate: Inert, Why: whyTracing, Usage: "Samples per million spans."},
 
 	// Names that etcd itself accepts and ignores.
 	{Name: "cluster-active-size", Fate: Inert, Why: whyOldName},

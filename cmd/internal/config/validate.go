@@ -38,6 +38,9 @@ func (c *Config) ValidateRestart() error {
 			errs = append(errs, err)
 		}
 	}
+	if r := c.TracingSamplingRate; c.EnableTracing && (r < 0 || r > SamplingRateMax) {
+		add(fmt.Errorf("--distributed-tracing-sampling-rate[%d] must be between 0 and %d", r, SamplingRateMax))
+	}
 	if c.Name == "" {
 		add(errors.New("--name must not be empty"))
 	}
@@ -67,7 +70,7 @@ func (c *Config) ValidateRestart() error {
 		add(fmt.Errorf("--election-timeout[%vms] is too long, and should be set less than %vms", c.ElectionMs, electionMsMax))
 	}
 	if c.TimerSlack > timerSlackMax {
-		add(fmt.Errorf("--timer-slack[%v] must not be more than %v: leases end and elections begin this much later", c.TimerSlack, timerSlackMax))
+		add(fmt.Errorf("--timer-slack[%v] must not be more than %v: it delays lease expiry and elections", c.TimerSlack, timerSlackMax))
 	}
 	if _, err := c.AutoCompaction(); err != nil {
 		add(err)

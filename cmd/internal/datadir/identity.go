@@ -118,22 +118,5 @@ func writeIdentity(dir string, id Identity) error {
 	if err != nil {
 		return fmt.Errorf("identity: %w", err)
 	}
-	path := identityPath(dir)
-	tmp := path + ".tmp"
-	f, err := os.OpenFile(tmp, os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
-	if err != nil {
-		return fmt.Errorf("data directory is not writable: %w", err)
-	}
-	_, werr := f.Write(append(data, '\n'))
-	if err := errors.Join(werr, f.Sync(), f.Close()); err != nil {
-		return fmt.Errorf("identity: %w", err)
-	}
-	if err := os.Rename(tmp, path); err != nil {
-		return fmt.Errorf("identity: %w", err)
-	}
-	d, err := os.Open(dir)
-	if err != nil {
-		return fmt.Errorf("identity: %w", err)
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return ReplaceFile(identityPath(dir), append(data, '\n'))
 }

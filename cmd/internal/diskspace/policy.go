@@ -5,6 +5,7 @@ package diskspace
 
 import (
 	"cmp"
+	"time"
 
 	"braid/pd/placement"
 )
@@ -127,4 +128,15 @@ func (p *TrimPolicy) Due(written, wal, logical int64, short bool) bool {
 	}
 	p.tried = wal
 	return true
+}
+
+const (
+	rewriteHold     = time.Minute
+	rewriteBytesMin = 256 << 20
+)
+
+// HoldRewrite reports whether the engine should wait before it reclaims space. Replicas share blob files, so during
+// a rebalance it would rewrite the same values after every move, and compete with the moves for the disk.
+func HoldRewrite(sinceDrop time.Duration, engineBytes int64, short bool) bool {
+	return sinceDrop < rewriteHold && engineBytes >= rewriteBytesMin && !short
 }

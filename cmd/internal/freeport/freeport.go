@@ -13,11 +13,35 @@ import (
 const (
 	lowest = 12_000
 	end    = 32_000 // systems take from 32,768 or 49,152 on
+
+	blockPorts = 50
+	blocksMax  = 32 // held by one process
 )
 
 var next struct {
 	sync.Mutex
-	port int // 0 before the first call
+	port   int            // 0 before the first call
+	blocks []*net.UDPConn // oldest first
+}
+
+// reserve keeps other users of this package out of a port's block, even while no server listens there. The
+// reservation is a UDP socket on the block's first port, so it ends with the process.
+func reserve(port int) bool {
+	first := port - port%blockPorts
+	for _, b := range next.blocks {
+		if b.LocalAddr().(*net.UDPAddr).Port == first {
+			return true
+		}
+	}
+	b, err := net.ListenUDP("udp", &net.UDPAddr{IP: net.IPv4(127, 0, 0, 1), Port: first})
+	if err != nil {
+		return false
+	}
+	if next.blocks = append(next.blocks, b); len(next.blocks) > blocksMax {
+		next.blocks[0].Close()
+		next.blocks = next.blocks[1:]
+	}
+	return true
 }
 
 // Range returns the first of n ports in a row on which nobody listened on the loopback address a
@@ -34,7 +58,7 @@ func Range(n int) (first int, err error) {
 			next.port = lowest
 		}
 		first, busy := next.port, 0
-		for busy = first; busy < first+n; busy++ {
+		for busy = first; busy < first+n && reserve(busy); busy++ {
 			l, err := net.Listen("tcp", fmt.Sprintf("127.0.0.1:%d", busy))
 			if err != nil {
 				break

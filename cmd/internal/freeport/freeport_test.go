@@ -34,3 +34,18 @@ func TestRange(t *testing.T) {
 		t.Error("more ports than there are")
 	}
 }
+
+func TestReservedBlockIsSkipped(t *testing.T) {
+	first, err := Range(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	// Continue as another process that happens to begin at the same port.
+	for _, b := range next.blocks {
+		defer b.Close()
+	}
+	next.port, next.blocks = first, nil
+	if second, err := Range(1); err != nil || second/blockPorts == first/blockPorts {
+		t.Errorf("got port %d (%v) in the block of %d", second, err, first)
+	}
+}

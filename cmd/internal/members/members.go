@@ -72,6 +72,7 @@ type Service struct {
 	cfg     Config
 	origin  time.Time
 	serving chan struct{} // semaphore
+	metrics *metrics
 
 	mu     sync.Mutex // guards the rest
 	memory placement.Memory
@@ -80,7 +81,9 @@ type Service struct {
 
 // New returns a service. The node routes requests to ServeChange, ServeReports and SchedulerHandlers, and calls Run.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, origin: time.Now(), serving: make(chan struct{}, servingMax)}
+	s := &Service{cfg: cfg, origin: time.Now(), serving: make(chan struct{}, servingMax)}
+	s.metrics = newMetrics(s)
+	return s
 }
 
 func (s *Service) now() time.Duration { return time.Since(s.origin) }

@@ -79,6 +79,7 @@ func (s *Service) Run(ctx context.Context) {
 		if settled = nil; r.round(ctx, v) {
 			settled = v.Directory
 		}
+		s.metrics.rounds.Observe(time.Since(began).Seconds())
 		if c := v.Directory.Cluster; c != nil && slices.ContainsFunc(c.Merges, func(m pdpb.Merge) bool { return m.Attempt != 0 }) {
 			interval = roundMin // writes to frozen regions wait for the planner
 			continue

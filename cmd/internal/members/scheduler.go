@@ -119,6 +119,7 @@ func (r *runner) scheduleLocked(ctx context.Context, round *placement.Round) {
 		})
 	}
 	for _, o := range round.Finished {
+		r.metrics.countFinished(&o)
 		level := zap.InfoLevel
 		if o.Kind == placement.TransferLeader {
 			level = zap.DebugLevel // there can be thousands, and each new leader is logged anyway

@@ -34,6 +34,7 @@ func (n *testNode) clientOf(user string) *clientv3.Client {
 // TestRevokedAtOnce takes a permission away through one node, and at once uses it through the others, with a token
 // from before: nothing that comes after the answer is executed, in whichever region its keys are.
 func TestRevokedAtOnce(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	shapes(t, 3, func(t *testing.T, c *testCluster) {
 		ctx := within(t)
@@ -127,6 +128,7 @@ func (c *testCluster) enableAuth(ctx context.Context) {
 // TestRevokeAttachedMeanwhile has a user who may put nothing revoke a lease while root attaches a key to it: either the
 // revocation is refused, or the put finds no lease.
 func TestRevokeAttachedMeanwhile(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	shapes(t, 3, func(t *testing.T, c *testCluster) {
 		ctx := within(t)

@@ -68,6 +68,7 @@ func (c *testCluster) awaitPinsShared() {
 }
 
 func TestExportSurvivesCompaction(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("cluster test")
 	}
@@ -113,6 +114,7 @@ func TestExportSurvivesCompaction(t *testing.T) {
 }
 
 func TestPinEndsWithItsHolder(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, singleGroupMode)
 	c.start(c.nodes...)
 	c.awaitPinsShared()
@@ -133,6 +135,7 @@ func saveBackup(ctx context.Context, c *clientv3.Client, dir string) (*backup.Ma
 }
 
 func TestRestoreShares(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("cluster test")
 	}

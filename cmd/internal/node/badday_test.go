@@ -79,6 +79,8 @@ func TestPortInUse(t *testing.T) {
 // TestNoQuorum asks the last of three nodes: serializable reads are served, everything else gets
 // etcd's errors within etcd's time, and all is well when the others are back.
 func TestNoQuorum(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
 	for _, shape := range []string{"regions", "single-group"} {
 		t.Run(shape, func(t *testing.T) {
 			t.Parallel() // it mostly waits
@@ -152,11 +154,17 @@ func TestTooManyRequests(t *testing.T) {
 	const writers, each = 64, 20
 	var mu sync.Mutex
 	done, refused := 0, 0
+	ctx := within(t)
+	noneRefused := func() bool {
+		mu.Lock()
+		defer mu.Unlock()
+		return refused == 0 && !t.Failed()
+	}
 	var wg sync.WaitGroup
 	for range writers {
 		wg.Go(func() {
-			for range each {
-				_, err := n.kv.Put(context.Background(), &pb.PutRequest{Key: []byte("k")})
+			for i := 0; i < each || noneRefused(); i++ {
+				_, err := n.kv.Put(ctx, &pb.PutRequest{Key: []byte("k")})
 				mu.Lock()
 				switch {
 				case err == nil:
@@ -181,6 +189,7 @@ func TestTooManyRequests(t *testing.T) {
 // cut them. It learns of its regions from the directory alone: what the groups sent it before it
 // knew them was dropped (B6).
 func TestLateNode(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	c := newCluster(t, 3, splitAt("m"))
 	c.tiny()

@@ -4,6 +4,7 @@ import "testing"
 
 // TestFiveSurviveTwo: with default flags, every region of a new five-member cluster survives two failures.
 func TestFiveSurviveTwo(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 5, splitAt("b", "c", "d", "e"))
 	c.start(c.nodes...)

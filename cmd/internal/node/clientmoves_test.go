@@ -65,6 +65,7 @@ func TestClientsDuringMoves(t *testing.T) {
 
 // TestLearnerWithoutReplicasServesReads checks that a new member's first serializable read sees earlier writes.
 func TestLearnerWithoutReplicasServesReads(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	c := newCluster(t, 3, threeReplicas, splitAt("m"))
 	c.start(c.nodes...)
@@ -117,7 +118,11 @@ func (c *testCluster) moveLeaderReplica(key string, meanwhile func()) {
 // useUntil writes, reads and renews a lease until stop is closed or a request fails.
 func (n *testNode) useUntil(ctx context.Context, stop <-chan struct{}) error {
 	leases := pb.NewLeaseClient(n.conn)
-	lease, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: 3})
+	ttl := int64(3)
+	if testing.Short() {
+		ttl = 60 // the lease is renewed once per round, which can take seconds under the race detector
+	}
+	lease, err := leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{TTL: ttl})
 	if err != nil {
 		return err
 	}

@@ -54,6 +54,10 @@ func newCluster(t *testing.T, size int, change ...func(*config.Config)) *testClu
 	c.tune.pinTTL = 100 * time.Millisecond
 	c.tune.diskUsage = roomyDisk
 	c.tune.refusedFor = 200 * time.Millisecond
+	c.tune.silenceMax = 10 * time.Second // calls to a starved node must not fail; a stopped one closes its connections
+	// Otherwise the machine's speed and other tests' CPU use decide what the scheduler does; see hastenScheduler.
+	c.tune.scheduler.LoadFloor = 1e9
+	c.tune.cpuUsed = func() time.Duration { return 0 }
 	port, err := freeport.Range(2 * size)
 	if err != nil {
 		t.Fatal(err)
@@ -97,6 +101,14 @@ func newCluster(t *testing.T, size int, change ...func(*config.Config)) *testClu
 		}
 	})
 	return c
+}
+
+// skipIfShort keeps a test out of "make race", which has time for one small cluster test per concurrent feature.
+func skipIfShort(t *testing.T) {
+	t.Helper()
+	if testing.Short() {
+		t.Skip("long cluster test")
+	}
 }
 
 // splitAt gives a cluster regions.

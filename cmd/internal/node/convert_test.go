@@ -193,6 +193,7 @@ func TestConvertWithMemberDown(t *testing.T) {
 }
 
 func TestConvertSoleMember(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 2, singleGroupMode)
 	n, joiner := c.nodes[0], c.nodes[1]
@@ -241,6 +242,7 @@ func TestConvertSoleMember(t *testing.T) {
 }
 
 func TestRecoverConverted(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 3, singleGroupMode)
 	c.start(c.nodes...)
@@ -277,6 +279,7 @@ func TestRecoverConverted(t *testing.T) {
 }
 
 func TestConvertWithLearner(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 2, singleGroupMode)
 	n, learner := c.nodes[0], c.nodes[1]

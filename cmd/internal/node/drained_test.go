@@ -23,6 +23,7 @@ func TestMemberWithoutReplicas(t *testing.T) {
 		t.Skip("starts six nodes")
 	}
 	c := newCluster(t, 6, threeReplicas, splitAt("b", "c", "d"), func(c *config.Config) { c.QuotaBytes = 1 << 20 })
+	c.tune.requestTimeout = patience // the concurrent reads below queue
 	c.start(c.nodes...)
 	n, ctx := c.nodes[0], t.Context()
 	c.eventually("the drain is accepted", func() bool { return n.n.membership.DrainStore(within(t), uint64(n.n.self), true) == nil })

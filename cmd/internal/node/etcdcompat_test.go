@@ -51,6 +51,7 @@ func TestRKE2Layout(t *testing.T) {
 }
 
 func TestWALDir(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	disk := t.TempDir()
 	c := newCluster(t, 2, func(c *config.Config) { c.WALDir = filepath.Join(disk, c.Name) })

@@ -74,6 +74,7 @@ func (n *testNode) progress() string {
 
 // TestCollection removes what compactions superseded, on every node, once and for all.
 func TestCollection(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	for _, shape := range []func(int) *testCluster{
 		func(size int) *testCluster { return newCluster(t, size, splitAt("b", "c")) },
@@ -157,6 +158,7 @@ func (c *testCluster) tiny() {
 // TestLogIsBounded loads one region while another is idle: the idle one's log must not pin the
 // segments, and they must not grow with what was written.
 func TestLogIsBounded(t *testing.T) {
+	skipIfShort(t)
 	for _, change := range []func(*testCluster){nil} {
 		c := newCluster(t, 1, splitAt("m"))
 		c.tiny()
@@ -179,6 +181,7 @@ func TestLogIsBounded(t *testing.T) {
 // TestFollowerCatchesUpBySnapshot stops a node until the others' logs begin above what it has, and
 // starts it again while writes go on.
 func TestFollowerCatchesUpBySnapshot(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	for _, shape := range []string{"regions", "single-group"} {
 		t.Run(shape, func(t *testing.T) {

@@ -17,6 +17,7 @@ import (
 
 // TestLargeRegionsSplit: a region that grows is divided until no part of it is too large.
 func TestLargeRegionsSplit(t *testing.T) {
+	skipIfShort(t)
 	const most, keys, batch = 512 << 10, 10_000, 100
 	c := newCluster(t, 1, func(c *config.Config) { c.RegionSplitBytes = most })
 	c.hastenScheduler()

@@ -12,12 +12,7 @@ import (
 )
 
 const (
-	// handOverMax bounds how long a node that stops waits for its groups' new leaders. Nothing
-	// depends on it but the time in which others would have to miss this one.
-	handOverMax = 800 * time.Millisecond
-	// handOverRetry is when a group that still leads is offered to another replica.
-	handOverRetry = 250 * time.Millisecond
-	handOverLook  = 5 * time.Millisecond
+	handOverLook = 5 * time.Millisecond
 	// drainMax bounds how long a node that stops waits for the requests it has: without a quorum
 	// they would last as long as etcd's timeouts do.
 	drainMax = 2 * time.Second
@@ -28,9 +23,9 @@ const (
 // could lead and has heard of the new leaders, so that others have as well and send nothing here any
 // more, or after handOverMax.
 func (n *Node) handOver(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, handOverMax)
+	ctx, cancel := context.WithTimeout(ctx, n.tuning.handOverMax)
 	defer cancel()
-	retry := time.NewTicker(handOverRetry)
+	retry := time.NewTicker(n.tuning.handOverMax / 3)
 	defer retry.Stop()
 	look := time.NewTicker(handOverLook)
 	defer look.Stop()
@@ -49,7 +44,7 @@ func (n *Node) handOver(ctx context.Context) {
 		for again := false; !again; {
 			select {
 			case <-ctx.Done():
-				n.log.Warn("stopping while leading", zap.Int("groups", n.keeps(given, round)))
+				n.log.Warn("stopping before all leadership was transferred", zap.Int("groups", n.keeps(given, round)))
 				return
 			case <-retry.C:
 				again = true
@@ -114,7 +109,7 @@ func (n *Node) awaitLeaders(ctx context.Context) {
 		}
 		select {
 		case <-ctx.Done():
-			n.log.Warn("serving although not all regions have a leader", zap.Int("regions", unled))
+			n.log.Warn("serving clients while some regions have no leader", zap.Int("regions", unled))
 			return
 		case err := <-n.fatal:
 			n.fatal <- err // whoever waits for the node hears of it

@@ -18,9 +18,11 @@ import (
 // lead notice nothing. Without the other nodes there is nobody to hand over to, and nothing that
 // waits for a quorum keeps the last one from stopping.
 func TestCleanStopHandsOver(t *testing.T) {
+	t.Parallel()
 	// Nobody calls an election because the machine is slow: terms are counted below. A request that
 	// waits for its own time is told from one that the stop ends.
 	c := newCluster(t, 3, splitAt("h", "p"), func(c *config.Config) { c.ElectionMs = 5000 })
+	c.tune.handOverMax = 10 * time.Second
 	c.start(c.nodes...)
 	for i, key := range []string{"a", "k", "z"} {
 		c.nodes[i].put(key, "v") // each of the regions has a leader, and is awake
@@ -92,6 +94,7 @@ func TestCleanStopHandsOver(t *testing.T) {
 		_, err := kv.Range(within(t), &pb.RangeRequest{Key: []byte("a")})
 		answered <- err
 	}()
+	last.n.tuning.handOverMax = defaultTuning().handOverMax
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(context.Background(), patience)
 	defer cancel()

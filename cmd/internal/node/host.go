@@ -28,9 +28,9 @@ func (r *regions) startExisting() error {
 		Replica: region.Config{
 			Store: n.self, Life: n.identity.Starts, Fatal: n.fail, Stalled: n.engine.Stalled, SharedFsyncActive: r.sharedFsync,
 			Abort: r.abandon, Level: n.formatLevel, Limits: lockLimits(time.Duration(n.cfg.HeartbeatMs)*time.Millisecond, n.requestTimeout()),
-			Orderer: r.orderer, Meta: r.meta, Recent: n.newKeyCache(), Tallies: region.NewTallies(region.TallyOptions{}),
+			Orderer: r.orderer, Meta: r.meta, Recent: n.newKeyCache(), Tallies: region.NewTallies(region.TallyOptions{Bytes: n.memory.KeyCounts}),
 		},
-		Engine: hostEngine{n.engine}, Groups: groups, Logs: groups, Observe: n.observeReplica, Wake: r.wake, Logger: n.log,
+		Engine: hostEngine{n.engine, n.metrics}, Groups: groups, Logs: groups, Observe: n.observeReplica, Wake: r.wake, Logger: n.log,
 		Preferred: r.preferredLeader,
 		GC:        host.GCOptions{Grace: n.tuning.gcGrace, FloorWait: 10 * time.Second, Pacer: n.gcPacer},
 	}
@@ -51,6 +51,7 @@ func (n *Node) observeReplica(h *host.Replica) host.Observer {
 		n.recorded(h, &o)
 	}
 	n.leased(h, &o)
+	o.Leader = n.leaderLog.Region()
 	o.Mismatch = func(err error) {
 		n.log.Error("large transaction does not match this replica; a replica of the region is corrupt", zap.Uint64("region", uint64(h.ID())), zap.Error(err))
 	}
@@ -113,6 +114,7 @@ func (r *regions) collectLoop() {
 		began := time.Now()
 		rev, st, err := r.Collect(n.ctx, limit, began.Sub(origin))
 		if st.Visited > 0 {
+			n.metrics.onGC(st, time.Since(began))
 			n.log.Info("finished scheduled compaction", zap.Int64("compact-revision", int64(rev)),
 				zap.Duration("took", time.Since(began)), zap.Int64("removed-versions", st.Removed), zap.Int64("removed-bytes", st.Bytes))
 		}
@@ -134,7 +136,9 @@ func (r *regions) collectLoop() {
 func (n *Node) gcPacer(ctx context.Context) func() error {
 	began := time.Now()
 	return func() error {
-		err := pauseFor(ctx, min(time.Since(began), n.tuning.gcChunkPause))
+		took := time.Since(began)
+		n.metrics.storage.CompactionChunkMillis.Observe(1000 * took.Seconds())
+		err := pauseFor(ctx, min(took, n.tuning.gcChunkPause))
 		began = time.Now()
 		return err
 	}
@@ -163,12 +167,19 @@ func (r *regions) scrubbed(ctx context.Context, rev mvcc.Revision) error {
 }
 
 // hostEngine implements host.Engine.
-type hostEngine struct{ *engine.Engine }
+type hostEngine struct {
+	*engine.Engine
+	metrics *metrics
+}
 
 func (e hostEngine) Pin() (region.PinnedState, error) { return e.Snapshot() }
 
 func (e hostEngine) Import(group uint64, span mvcc.Span) (region.StateImport, error) {
-	return e.NewImport(group, span)
+	i, err := e.NewImport(group, span)
+	if err != nil {
+		return nil, err
+	}
+	return timedImport{i, e.metrics.storage, time.Now()}, nil
 }
 
 // hostGroups implements host.Groups and host.Logs.

@@ -144,7 +144,7 @@ func (n *Node) join(ctx context.Context) error {
 			}
 			what := "waiting for the placement group to elect a leader"
 			if quorum := len(voters)/2 + 1; here < quorum {
-				what = fmt.Sprintf("waiting for a quorum of the placement group: %d of its %d members are here, and it takes %d", here, len(voters), quorum)
+				what = fmt.Sprintf("waiting for a quorum of the placement group: %d of its %d members are reachable, and a quorum is %d", here, len(voters), quorum)
 			}
 			n.log.Warn(what, zap.Duration("waited", time.Since(began)))
 			continue
@@ -169,7 +169,7 @@ func (n *Node) join(ctx context.Context) error {
 			return ferr
 		default:
 		}
-		n.log.Warn("cannot register this node yet", zap.Duration("waited", time.Since(began)), zap.Error(err))
+		n.log.Warn("failed to register this member; retrying", zap.Duration("waited", time.Since(began)), zap.Error(err))
 		select {
 		case <-time.After(100 * time.Millisecond):
 		case <-ctx.Done():

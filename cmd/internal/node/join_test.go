@@ -122,6 +122,7 @@ func TestJoinRestoredClusterAndLeave(t *testing.T) {
 }
 
 func TestJoinWithWrongFlags(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	c := newCluster(t, 2)
 	founder, joiner := c.nodes[0], c.nodes[1]
@@ -143,6 +144,7 @@ func TestJoinWithWrongFlags(t *testing.T) {
 
 // The witness has no quorum and has just restarted: it can rely only on its identity file (N0).
 func TestLostDataIsRefusedWithoutQuorum(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.tiny()
@@ -176,6 +178,7 @@ func TestLostDataIsRefusedWithoutQuorum(t *testing.T) {
 
 // A copy from the member's latest run has the right history, so only its short log gives it away.
 func TestRegressedLogStopsMember(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	// A new leader would not know what the member had acknowledged, and would simply repair its log.
 	c := newCluster(t, 3, singleGroupMode, func(c *config.Config) { c.ElectionMs = 3000 })

@@ -51,10 +51,26 @@ func (c *testCluster) pdLeader() int {
 	return 0
 }
 
+// slowElections is for tests that need leaders to survive a stall of the machine.
+func slowElections(c *config.Config) { c.ElectionMs = 5000 }
+
+// awaitLeadersTogether returns the node that leads all groups. The scheduler then has no more transfers to make.
+func (c *testCluster) awaitLeadersTogether() *testNode {
+	c.t.Helper()
+	var i int
+	c.eventually("one node leads all groups", func() bool {
+		i = slices.IndexFunc(c.nodes, func(n *testNode) bool { return n.n.regions.policy.colocated.Load() })
+		return i >= 0
+	})
+	return c.nodes[i]
+}
+
 // TestLeadersTogether: the regions are led where the placement group is, follow it once, and stay where
 // an operator puts them after that.
 func TestLeadersTogether(t *testing.T) {
-	c := newCluster(t, 3, splitAt("c", "f", "i", "l", "o"))
+	skipIfShort(t)
+	t.Parallel()
+	c := newCluster(t, 3, splitAt("c", "f", "i", "l", "o"), slowElections)
 	c.start(c.nodes...)
 	at := c.pdLeader()
 	all := func(led []int) bool { return led[at] == 6 }
@@ -86,6 +102,7 @@ func TestLeadersTogether(t *testing.T) {
 
 // TestBusyNodeSharesOut: a node that is busy does not keep all regions.
 func TestBusyNodeSharesOut(t *testing.T) {
+	skipIfShort(t)
 	c := newCluster(t, 3, splitAt("c", "f", "i", "l", "o"))
 	c.hastenScheduler()
 	c.start(c.nodes...)
@@ -105,6 +122,8 @@ func TestBusyNodeSharesOut(t *testing.T) {
 // TestLeadersApart: with that flag they begin on all nodes, but for what a slow machine elects otherwise, and
 // do not follow the placement group.
 func TestLeadersApart(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
 	c := newCluster(t, 3, splitAt("c", "f", "i", "l", "o"), func(c *config.Config) { c.RegionLeaders = config.LeadersApart })
 	c.start(c.nodes...)
 	led := 0

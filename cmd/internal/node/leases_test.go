@@ -152,10 +152,11 @@ func TestLeaseKeys(t *testing.T) {
 		if _, err := cl.Revoke(ctx, -9); err != nil {
 			t.Fatal(err)
 		}
-		ls, err := cl.Leases(ctx)
-		for err == nil && len(ls.Leases) > 0 && ls.Leases[0].ID == -10 && len(ls.Leases) == 1 {
-			ls, err = cl.Leases(ctx) // until it expires
-		}
+		var ls *clientv3.LeaseLeasesResponse
+		c.eventually("the short lease expires", func() bool {
+			ls, err = cl.Leases(ctx)
+			return err != nil || len(ls.Leases) != 1 || ls.Leases[0].ID != -10
+		})
 		if err != nil || len(ls.Leases) != 0 {
 			t.Errorf("leases: %v %v", ls, err)
 		}
@@ -174,6 +175,8 @@ func TestLeaseKeys(t *testing.T) {
 // TestLeaseKeysAtOneRevision moves a key in each of two regions from lease to lease, both at once, and
 // asks meanwhile for what is attached: both keys are, or none.
 func TestLeaseKeysAtOneRevision(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
 	shapes(t, 3, func(t *testing.T, c *testCluster) {
 		ctx := within(t)
 		for id := range int64(2) {
@@ -181,7 +184,7 @@ func TestLeaseKeysAtOneRevision(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
-		stop := make(chan struct{})
+		stop, writer := make(chan struct{}), c.nodes[0].client()
 		var wg sync.WaitGroup
 		wg.Go(func() {
 			for i := 0; ; i++ {
@@ -191,7 +194,7 @@ func TestLeaseKeysAtOneRevision(t *testing.T) {
 				default:
 				}
 				lease := clientv3.WithLease(clientv3.LeaseID(1 + i%2))
-				if _, err := c.nodes[0].client().Txn(ctx).Then(clientv3.OpPut("a", "", lease), clientv3.OpPut("y", "", lease)).Commit(); err != nil {
+				if _, err := writer.Txn(ctx).Then(clientv3.OpPut("a", "", lease), clientv3.OpPut("y", "", lease)).Commit(); err != nil {
 					t.Error(err)
 					return
 				}
@@ -220,8 +223,11 @@ func TestLeaseKeysAtOneRevision(t *testing.T) {
 // TestLeasesExpireTogether ends many leases of one region at once, with keys in all regions: at one
 // revision, in the order of keys, and only as the leader of the term.
 func TestLeasesExpireTogether(t *testing.T) {
-	c := newCluster(t, 3, splitAt("d", "h", "m", "s"))
+	skipIfShort(t)
+	t.Parallel()
+	c := newCluster(t, 3, splitAt("d", "h", "m", "s"), slowElections)
 	c.start(c.nodes...)
+	leader := c.awaitLeadersTogether()
 	ctx := within(t)
 	n := c.nodes[0]
 	r := n.n.router.Load()
@@ -249,7 +255,7 @@ func TestLeasesExpireTogether(t *testing.T) {
 	}
 	slices.Sort(want)
 	before := n.put("x", "")
-	status, ok := n.n.store.Status(home.ID)
+	status, ok := leader.n.store.Status(home.ID)
 	if !ok {
 		t.Fatal("no replica of the leases' region")
 	}
@@ -304,6 +310,8 @@ func leaseNow(ctx context.Context, t *testing.T, r *router.Router, id int64) reg
 // TestLeaseGrantedAnew ends leases, and records what they have left, that a client has ended and granted
 // anew meanwhile, by one command or by an attempt, alone or with others: the new ones live (L7).
 func TestLeaseGrantedAnew(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
 	c := newCluster(t, 3, splitAt("d", "h", "m", "s"))
 	c.start(c.nodes...)
 	ctx := within(t)
@@ -383,7 +391,9 @@ func TestLeaseGrantedAnew(t *testing.T) {
 // TestLeaseEndRaces ends leases while keys are attached to them from everywhere: whatever was
 // acknowledged before the end is gone, and nothing is attached after it.
 func TestLeaseEndRaces(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3, splitAt("d", "h", "m", "s"))
+	c.tune.requestTimeout = time.Minute // a revocation competes with all writers
 	c.start(c.nodes...)
 	ctx := within(t)
 	for round := range 6 {
@@ -427,6 +437,7 @@ func TestLeaseEndRaces(t *testing.T) {
 // TestLeaseLeaders lets nodes go away while leases are renewed: none ends, and those that nobody
 // renews end.
 func TestLeaseLeaders(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	shapes(t, 3, func(t *testing.T, c *testCluster) {
 		ctx := within(t)
@@ -481,6 +492,7 @@ func TestLeaseLeaders(t *testing.T) {
 // TestLeasesWithoutReplica renews leases at nodes that have no replica of the region which keeps their time, wherever
 // that is led.
 func TestLeasesWithoutReplica(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 5, threeReplicas, splitAt("\x40", "\x80", "\xc0"))
 	c.start(c.nodes...)
@@ -515,13 +527,14 @@ func TestLeasesWithoutReplica(t *testing.T) {
 			}
 			return led == 4
 		})
-		for i, cl := range clients {
+		for i, n := range c.nodes {
+			// etcd's client would retry a failed renewal.
+			stream := mustDo[pb.Lease_LeaseKeepAliveClient](t)(pb.NewLeaseClient(n.conn).LeaseKeepAlive(ctx))
 			for _, id := range leases {
-				within, cancel := context.WithTimeout(ctx, 3*time.Second)
-				if _, err := cl.KeepAliveOnce(within, id); err != nil {
-					t.Errorf("led by peer %d: renewal of %x at node %d: %v", peer, id, i, err)
+				c.noError(stream.Send(&pb.LeaseKeepAliveRequest{ID: int64(id)}))
+				if resp, err := stream.Recv(); resp.GetTTL() != 600 {
+					t.Fatalf("led by peer %d: renewal of %x at node %d: %v, %v", peer, id, i, resp, err)
 				}
-				cancel()
 			}
 		}
 	}
@@ -529,6 +542,7 @@ func TestLeasesWithoutReplica(t *testing.T) {
 
 // TestSessions runs clientv3's mutexes and elections, which are sessions with leases and watches.
 func TestSessions(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	shapes(t, 3, func(t *testing.T, c *testCluster) {
 		ctx := within(t)

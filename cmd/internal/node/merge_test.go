@@ -18,6 +18,7 @@ import (
 
 	"braid/cmd/internal/config"
 	"braid/pd/pdpb"
+	"braid/region/host"
 )
 
 var maxPause = flag.Duration("max-pause", 0, "fail if splits or merges pause writes for longer; for idle machines")
@@ -112,6 +113,7 @@ func (a *appender) finish(reader *testNode) {
 func TestMergeUnderLoad(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 4, threeReplicas, splitAt("h", "p"), func(c *config.Config) { c.ElectionMs = 2000 })
+	c.tune.requestTimeout = time.Minute // conflicting transactions queue behind each merge
 	c.start(c.nodes...)
 	ctx, n := within(t), c.nodes[0]
 	cl := n.client()
@@ -168,6 +170,9 @@ func TestMergeUnderLoad(t *testing.T) {
 func TestLockAcrossSplitsAndMerges(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, func(c *config.Config) { c.ElectionMs = 1000 })
+	// The contenders' transactions conflict and run one by one. This also keeps region locks from expiring, so a
+	// leaked one fails the test.
+	c.tune.requestTimeout = patience
 	c.start(c.nodes...)
 	ctx, n := within(t), c.nodes[0]
 	cl := n.client()
@@ -222,7 +227,6 @@ func TestLockAcrossSplitsAndMerges(t *testing.T) {
 	var clients sync.WaitGroup
 	defer clients.Wait()
 	defer stopped.Store(true)
-	// Their first transactions conflict and run one by one, all within one request timeout.
 	contenders := 50
 	if testing.Short() {
 		contenders = 12 // for the race detector
@@ -244,6 +248,16 @@ func TestLockAcrossSplitsAndMerges(t *testing.T) {
 		n.splitNow(step[0])
 		n.mergeNow(step[1])
 		c.eventually("the lock is passed on", func() bool { return turns.Load() >= goal || t.Failed() })
+	}
+	stopped.Store(true)
+	clients.Wait()
+	for _, n := range c.nodes {
+		c.eventually("no region lock is left", func() bool {
+			return !slices.ContainsFunc(n.n.regions.All(), func(r *host.Replica) bool {
+				stats := r.Stats()
+				return stats.Locks+stats.Prepared > 0
+			})
+		})
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"braid/gateway"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/raftstore/raftid"
@@ -35,6 +36,10 @@ type metrics struct {
 	peerRecv     *prometheus.CounterVec
 	peerFailed   *prometheus.CounterVec
 	peerDrops    *prometheus.CounterVec
+	peerRTT      *prometheus.HistogramVec
+
+	readPointTime prometheus.Histogram
+	storage       *gateway.StorageMetrics
 
 	// The verdicts' counters, so that the hot path does not look labels up.
 	byVerdict [8]prometheus.Counter
@@ -64,13 +69,18 @@ func newMetrics(n *Node) *metrics {
 		peerRecv:     vec("etcd_network_peer_received_bytes_total", "The total number of bytes received from peers.", "From"),
 		peerFailed:   vec("etcd_network_peer_sent_failures_total", "The total number of send failures from peers.", "To"),
 		peerDrops:    vec("braid_raftstore_transport_dropped_total", "Frames that found their queue full or their peer away.", "To"),
+		peerRTT: prometheus.NewHistogramVec(prometheus.HistogramOpts{
+			Name: "etcd_network_peer_round_trip_time_seconds", Help: "Round-trip time of pings to a peer.", Buckets: seconds,
+		}, []string{"To"}),
+		readPointTime: hist("braid_order_read_point_duration_seconds", "Time that a linearizable read waited for its read point.", seconds),
+		storage:       gateway.NewStorageMetrics(),
 	}
 	for v := range m.byVerdict {
 		m.byVerdict[v] = m.verdicts.WithLabelValues(order.Verdict(v).String())
 	}
 	m.fsyncTime = hist("etcd_disk_wal_fsync_duration_seconds", "Time of one write and sync of the log.", prometheus.ExponentialBuckets(0.001, 2, 14))
 	n.registry.MustRegister(m.fsyncTime, m.writtenGauge, m.syncTime, m.syncBytes, m.syncCount, m.cutTime, m.cutRegions, m.cutBytes, m.cutRevs,
-		m.verdicts, m.peerSent, m.peerRecv, m.peerFailed, m.peerDrops)
+		m.verdicts, m.peerSent, m.peerRecv, m.peerFailed, m.peerDrops, m.peerRTT, m.readPointTime)
 	return m
 }
 
@@ -120,11 +130,16 @@ func (m *metrics) transport() transport.Metrics {
 		Received: func(from raftid.StoreID, bytes int) { of(from).recv.Add(float64(bytes)) },
 		Failed:   func(to raftid.StoreID) { of(to).failed.Inc() },
 		Dropped:  func(to raftid.StoreID, _ transport.Kind) { of(to).dropped.Inc() },
+		RoundTrip: func(to raftid.StoreID, took time.Duration) {
+			m.peerRTT.WithLabelValues(strconv.FormatUint(uint64(to), 16)).Observe(took.Seconds())
+		},
 	}
 }
 
 // registerStore adds what is read from the running parts at each scrape.
-func (m *metrics) registerStore() { m.n.registry.MustRegister(&storeCollector{n: m.n}) }
+func (m *metrics) registerStore() {
+	m.n.registry.MustRegister(&storeCollector{n: m.n}, m.n.membership.Metrics())
+}
 
 // storeCollector reads the parts' counters when asked.
 type storeCollector struct {
@@ -249,7 +264,7 @@ func (n *Node) logWrites() {
 	})
 	for _, h := range all[:min(len(all), writesLogged)] {
 		st := h.Stats()
-		n.log.Info("writes of a region", zap.Uint64("region", uint64(h.ID())),
+		n.log.Info("region write totals", zap.Uint64("region", uint64(h.ID())),
 			zap.Uint64("writes", st.Writes), zap.Uint64("cross-region-commits", st.Crossed))
 	}
 }

@@ -13,6 +13,7 @@ import (
 // TestModesDoNotMix starts one node of three with another mode: the others form the cluster, and the
 // odd one says why it cannot be part of it (A16).
 func TestModesDoNotMix(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	c := newCluster(t, 3)
 	c.nodes[2].cfg.SingleGroup = true
@@ -32,6 +33,7 @@ func TestModesDoNotMix(t *testing.T) {
 // TestWipedMember refuses a member that lost its data directory, however often it is started: it may
 // have voted.
 func TestWipedMember(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	for _, change := range []func(*config.Config){splitAt("m"), singleGroupMode} {
 		c := newCluster(t, 3, change)
@@ -76,6 +78,7 @@ func TestLostLog(t *testing.T) {
 // TestLostState: a lone node whose state is gone says so; nobody can give it back. One of three is
 // filled by the others.
 func TestLostState(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	for _, change := range []func(*config.Config){splitAt("m"), singleGroupMode} {
 		for _, size := range []int{1, 3} {
@@ -108,6 +111,7 @@ func TestLostState(t *testing.T) {
 // TestSplitKeysOfOne gives nodes different pre-split points: one list counts, the others are warned
 // of.
 func TestSplitKeysOfOne(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	c := newCluster(t, 3)
 	for i, keys := range []string{"a,b", "c", "d,e,f"} {
@@ -119,7 +123,7 @@ func TestSplitKeysOfOne(t *testing.T) {
 	c.start(c.nodes...)
 	warned := 0
 	for _, n := range c.nodes {
-		warned += n.logs.FilterMessageSnippet("other --region-split-keys").Len()
+		warned += n.logs.FilterMessageSnippet("ignoring --region-split-keys").Len()
 	}
 	if warned != 2 {
 		t.Errorf("%d nodes warned, want 2", warned)
@@ -133,7 +137,7 @@ func TestSplitKeysOfOne(t *testing.T) {
 	// Later the flag means nothing, so it is not worth a word.
 	c.restart(c.nodes...)
 	for _, n := range c.nodes {
-		warned -= n.logs.FilterMessageSnippet("other --region-split-keys").Len()
+		warned -= n.logs.FilterMessageSnippet("ignoring --region-split-keys").Len()
 	}
 	if warned != 0 {
 		t.Error("warned again after a restart")

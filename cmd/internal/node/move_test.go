@@ -77,6 +77,7 @@ func (n *testNode) stateBytes() (size int64) {
 
 // Replicas move among four nodes, with splits and restarts, while a client writes, counts and watches.
 func TestMoveReplicas(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 4, threeReplicas)
 	c.start(c.nodes...)
@@ -111,12 +112,7 @@ func TestMoveReplicas(t *testing.T) {
 			}
 		}
 	})
-	split := func(key string) {
-		via.splitNow(key)
-		c.eventually("the directory shows the split", func() bool { return string(via.regionOf(key).Span.Start) == key })
-	}
-
-	split("m")
+	via.splitNow("m")
 	if err := via.n.engine.Flush(); err != nil || via.stateBytes() < bigKeys*bigBytes {
 		t.Fatalf("%d bytes before the move (%v)", via.stateBytes(), err)
 	}
@@ -130,7 +126,7 @@ func TestMoveReplicas(t *testing.T) {
 	// While a node is down, one region leaves it for the node it left before, and the other splits and loses its child.
 	c.stop(restarted)
 	via.moveReplica("a", restarted, via)
-	split("t")
+	via.splitNow("t")
 	via.moveReplica("z", restarted, spare)
 	c.start(restarted)
 	restarted.awaitDiscarded(via.regionOf("a"))
@@ -168,6 +164,7 @@ func TestMoveReplicas(t *testing.T) {
 
 // Restored keys are in no log, so a new replica must get them from a snapshot (G4).
 func TestMoveAfterRestore(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	source := newCluster(t, 1)
 	source.start(source.nodes...)

@@ -50,11 +50,11 @@ func (n *Node) startGroups() error {
 	origin := time.Now()
 	now := func() time.Duration { return time.Since(origin) }
 	o := &oracle{node: n, changed: make(chan struct{}, 1), client: client}
-	o.attempts.Alloc, o.attempts.Now = o.allocIDs, now
+	o.attempts.Alloc, o.attempts.Prefetch, o.attempts.Now = o.allocIDs, o.prefetchIDs, now
 	n.oracle, n.regions.order, n.regions.abandon = o, client, o.Abandon
 	n.net.Handle(transport.KindOrder, func(from raftid.StoreID, payload []byte) {
 		if err := client.HandleFrameBytes(from, payload); err != nil {
-			n.log.Warn("damaged order frame", zap.Stringer("from", from), zap.Error(err))
+			n.log.Warn("failed to decode a PD stream message", zap.Stringer("from", from), zap.Error(err))
 		}
 	})
 	n.net.OnDown(client.HandleDown)

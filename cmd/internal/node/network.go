@@ -33,7 +33,7 @@ func (n *Node) dialConfig() (dial transport.Config, err error) {
 func (n *Node) openNetwork(dial transport.Config) error {
 	down := downAfter(time.Duration(n.cfg.ElectionMs) * time.Millisecond)
 	t, err := transport.New(transport.Config{
-		PingInterval: down / 4, DownAfter: down, Stalled: n.diskStalled,
+		PingInterval: down / 4, DownAfter: max(down, n.tuning.silenceMax), Stalled: n.diskStalled,
 		Self: n.self, ClusterID: n.cluster, TLS: dial.TLS, LocalAddr: dial.LocalAddr, Logger: n.log, Metrics: n.metrics.transport(),
 		QueueBytes: int(n.memory.Queue / 2), CallBytes: int(n.memory.Queue),
 		Linger: rpcid.Write, Lingered: n.batchDelay("forward"),

@@ -34,6 +34,7 @@ import (
 	"braid/cmd/internal/diskwatch"
 	"braid/cmd/internal/doctor/doctorpb"
 	"braid/cmd/internal/health"
+	"braid/cmd/internal/leaderlog"
 	"braid/cmd/internal/members"
 	"braid/cmd/internal/orderlog"
 	"braid/cmd/internal/peering"
@@ -75,6 +76,7 @@ type Node struct {
 	disk     *diskwatch.Monitor
 	net      *transport.Transport
 	store    *raftstore.Store
+	pacer    raftstore.SnapshotPacer
 	oracle   *oracle
 	settings *settings
 	users    *auth.Store
@@ -93,6 +95,7 @@ type Node struct {
 
 	health     *health.Monitor
 	corruption corruption
+	leaderLog  *leaderlog.Log
 
 	metrics *metrics
 	pages   pages
@@ -185,7 +188,7 @@ func (n *Node) fail(err error) {
 	select {
 	case n.fatal <- err:
 		if !errors.Is(err, admission.ErrRemoved) {
-			n.log.Error("the node cannot go on", zap.Error(err))
+			n.log.Error("fatal error; stopping node", zap.Error(err))
 		}
 	default:
 	}
@@ -238,6 +241,7 @@ func (n *Node) start(ctx context.Context) error {
 		return fmt.Errorf("cannot remove unfinished snapshots: %w", err)
 	}
 	n.metrics = newMetrics(n)
+	n.leaderLog = leaderlog.New(n.log, n.nameOrID)
 	n.settings = &settings{Node: n}
 	n.regions = newRegions(n) // before the engine, whose flushes it is told of
 	if err := n.openStorage(ctx); err != nil {
@@ -259,7 +263,8 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.store = raftstore.NewStore(raftstore.StoreConfig{
 		Transport: n.net, TickInterval: time.Duration(cfg.HeartbeatMs) * time.Millisecond,
-		OnFatal: n.fail, Logger: n.log, SnapshotRate: cfg.RegionSnapshotRate, MailboxBytes: int(n.memory.Queue / 2), RetainedBytes: 2 * uint64(n.space.wal.Status().BufferBytes()),
+		OnFatal: n.fail, Logger: n.log, SnapshotRate: cfg.RegionSnapshotRate, SnapshotPacer: &n.pacer,
+		MailboxBytes: int(n.memory.Queue / 2), RetainedBytes: 2 * uint64(n.space.wal.Status().BufferBytes()),
 	})
 	// Closed in reverse: the groups stop first, then nobody but us touches their replicas.
 	n.onClose(func(context.Context) error { n.regions.Stop(); return nil })
@@ -287,6 +292,7 @@ func (n *Node) start(ctx context.Context) error {
 	n.guardSpace()
 	n.shareDiskStatus()
 	n.wg.Go(n.clock)
+	n.wg.Go(n.logLeaders)
 	n.wg.Go(n.oracle.awaitConversion)
 	n.wg.Go(func() { n.membership.Run(n.ctx) })
 	n.wg.Go(func() { n.peering.Run(n.ctx) })
@@ -336,7 +342,7 @@ func (n *Node) openStorage(ctx context.Context) error {
 	}
 	log, err := wal.Open(filepath.Join(n.cfg.DataDir, "wal"), wal.Options{
 		OnFatal: func(err error) { n.fail(fmt.Errorf("the log cannot be written: %w", err)) },
-		OnSync:  n.onWALSync, Logger: n.log, FS: logFS,
+		OnSync:  n.onWALSync, OnWrite: n.metrics.onWALWrite, Logger: n.log, FS: logFS,
 		SegmentBytes: n.segmentBytes(), FirstSegmentBytes: firstSegmentBytes, AwaitSpace: n.space.wal.Await,
 		CacheBytes: n.logCacheBytes(), QueueBytesMax: n.memory.Queue,
 	})
@@ -352,8 +358,8 @@ func (n *Node) openStorage(ctx context.Context) error {
 		Dir: filepath.Join(n.cfg.DataDir, restore.StateDir), Logger: n.log,
 		MemTableBytes: min(n.memTableBytes(), n.space.unflushedBytesMax()), Space: n.space.data,
 		TableBytesMax: n.space.data.Status().TableBytes(), FS: n.tuning.stateFS,
-		CacheBytes: n.memory.BlockCache,
-		OnCorrupt:  n.corruption.onDamaged, TolerateCorruption: len(n.corruption.store.Unrepairable) > 0,
+		CacheBytes: n.memory.BlockCache, OnCommit: n.metrics.onCommit,
+		OnCorrupt: n.corruption.onDamaged, TolerateCorruption: len(n.corruption.store.Unrepairable) > 0,
 		OnFlush: func() { n.regions.Flushed() },
 		OnFatal: func(err error) { n.fail(fmt.Errorf("the state engine failed: %w", err)) },
 	})
@@ -365,7 +371,7 @@ func (n *Node) openStorage(ctx context.Context) error {
 	if n.corruption.dropped, err = n.corruption.store.DropDiverged(eng); err != nil {
 		return err
 	}
-	n.log.Info("recovered", zap.Int("groups", len(log.Groups())), zap.Duration("took", time.Since(began)))
+	n.log.Info("recovered Raft groups from the WAL", zap.Int("groups", len(log.Groups())), zap.Duration("took", time.Since(began)))
 	return nil
 }
 
@@ -422,6 +428,9 @@ func pauseFor(ctx context.Context, d time.Duration) error {
 
 // requestTimeout bounds a unary request: etcd's rule.
 func (n *Node) requestTimeout() time.Duration {
+	if n.tuning.requestTimeout > 0 {
+		return n.tuning.requestTimeout
+	}
 	return 5*time.Second + 2*time.Duration(n.cfg.ElectionMs)*time.Millisecond
 }
 
@@ -439,12 +448,16 @@ func (n *Node) serveClients(clients []clientPort) error {
 	} else if p.Enabled() {
 		n.wg.Go(func() { n.compactLoop(p) })
 	}
+	traced, err := n.startTracing()
+	if err != nil {
+		return err
+	}
 	gw, err := gateway.New(gateway.Config{
-		Auth: n.users, KV: r, Leases: n.leases, Cluster: &clusterView{n}, Membership: n.membership, Logger: n.log, Registry: n.registry,
+		Auth: n.users, KV: r, Leases: n.leases, Cluster: &clusterView{n}, Membership: n.membership, Logger: n.log, Registry: n.registry, Storage: n.metrics.storage,
 		ExtensiveMetrics: cfg.Metrics == "extensive", MaxRequestBytes: int(cfg.MaxRequestBytes), MaxTxnOps: int(cfg.MaxTxnOps),
 		MaxConcurrentStreams: cfg.MaxConcurrentStreams, RequestTimeout: timeout,
 		MaxInFlight: n.memory.Requests, MaxInFlightBytes: n.memory.Writes, Memory: n.gatewayMemory(),
-		ServerOptions: keepaliveOptions(cfg), Pprof: cfg.EnablePprof, HostWhitelist: cfg.HostWhitelist, CORS: cfg.CORS,
+		ServerOptions: append(keepaliveOptions(cfg), traced...), Pprof: cfg.EnablePprof, HostWhitelist: cfg.HostWhitelist, CORS: cfg.CORS,
 		DisableJSON: cfg.DisableJSON, ClientCertAuth: cfg.ClientTLS.ClientCertAuth, WarnDuration: cfg.WarnUnaryRequest,
 		Watches: n.watches, ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: time.Duration(cfg.ElectionMs) * time.Millisecond,
 		SnapshotDir: n.snapshotDir(), SnapshotSpace: n.snapshotSpace, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,

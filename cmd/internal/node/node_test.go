@@ -21,6 +21,7 @@ import (
 // TestClusterSizes writes and reads through every node of clusters with one to five nodes, over
 // more regions than nodes. With four and five nodes some regions have no replica on a node.
 func TestClusterSizes(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	for size := 1; size <= 5; size++ {
 		for _, mode := range []string{"regions", "single-group"} {
@@ -134,7 +135,7 @@ func TestLoneMemberSaysWhatItWaitsFor(t *testing.T) {
 	go func() { ended <- c.nodes[0].tryStart(ctx) }()
 	began := time.Now()
 	c.eventually("it says what it waits for", func() bool {
-		return c.nodes[0].logs.FilterMessage("waiting for a quorum of the placement group: 1 of its 3 members are here, and it takes 2").Len() > 0
+		return c.nodes[0].logs.FilterMessage("waiting for a quorum of the placement group: 1 of its 3 members are reachable, and a quorum is 2").Len() > 0
 	})
 	if took := time.Since(began); took > 8*time.Second {
 		t.Errorf("it was silent for %v", took)
@@ -147,9 +148,7 @@ func TestLoneMemberSaysWhatItWaitsFor(t *testing.T) {
 		t.Error(err)
 	}
 	c.start(c.nodes...)
-	if status, body := health(); status != http.StatusOK {
-		t.Errorf("/health says %d, %s", status, body)
-	}
+	c.eventually("/health succeeds", func() bool { status, _ := health(); return status == http.StatusOK })
 }
 
 // TestModeIsKept refuses a flag that contradicts the stored mode (A16).

@@ -63,6 +63,13 @@ func (o *oracle) RegionsVersion() uint64 {
 }
 
 func (o *oracle) ReadPoint(ctx context.Context) (pdpb.ReadPoint, error) {
+	began := time.Now()
+	p, err := o.readPoint(ctx)
+	o.node.metrics.onReadPoint(ctx, time.Since(began), err)
+	return p, err
+}
+
+func (o *oracle) readPoint(ctx context.Context) (pdpb.ReadPoint, error) {
 	if o.ReadsAtRegion() {
 		if p, err := o.singleReadPoint(ctx); o.ReadsAtRegion() {
 			return p, err

@@ -19,6 +19,7 @@ import (
 // wait for an election: two election timeouts at the least. They notice that it does not answer them,
 // and lead everything themselves before.
 func TestOutOfReach(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	var way *transporttest.Proxy
 	c := newCluster(t, 3, splitAt("h", "p"), func(cfg *config.Config) {
@@ -29,6 +30,7 @@ func TestOutOfReach(t *testing.T) {
 			cfg.InitialCluster["n0"] = types.URLs(cfg.InitialAdvertisePeerURLs) // all configurations have this map
 		}
 	})
+	c.tune.silenceMax = 0 // failure detection is under test
 	c.start(c.nodes...)
 	victim, others := c.nodes[0], c.nodes[1:]
 	leads := func() (n int) {

@@ -16,8 +16,9 @@ func TestReplaceAllPDVoters(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs eleven nodes")
 	}
-	t.Parallel() // it mostly waits
+	// Not parallel: the handshakes of 55 pairs of nodes would starve other tests.
 	c := newCluster(t, 11, threeReplicas, func(c *config.Config) { c.HeartbeatMs, c.ElectionMs = 100, 1000 })
+	c.tune.requestTimeout = patience
 	c.start(c.nodes...)
 	var old, others []*testNode
 	for _, n := range c.nodes {

@@ -21,18 +21,26 @@ func (r *regions) reclaimLoop(dropped <-chan time.Time) {
 	tick := time.NewTicker(n.tuning.reclaimEvery)
 	defer tick.Stop()
 	var trims diskspace.TrimPolicy
+	var lastDrop time.Time
+	reclaim := func() error {
+		if diskspace.HoldRewrite(time.Since(lastDrop), n.space.engineBytes.Load(), n.space.data.Short()) {
+			return nil
+		}
+		return n.engine.Reclaim(n.ctx)
+	}
 	for {
 		var err error
 		select {
 		case <-n.ctx.Done():
 			return
 		case <-dropped:
-			err = n.engine.Reclaim(n.ctx)
+			lastDrop = time.Now()
+			err = reclaim()
 		case <-tick.C:
 			if s := n.wal.Stats(); trims.Due(int64(s.Bytes), s.DiskBytes, n.engine.LogicalBytes(), n.space.wal.Short()) {
 				err = n.trimWAL(n.ctx)
 			}
-			err = errors.Join(err, n.engine.Reclaim(n.ctx))
+			err = errors.Join(err, reclaim())
 		case q := <-r.defrags:
 			q.done <- n.reclaimAll(q.ctx) // a stopping gateway cancels its requests
 		}

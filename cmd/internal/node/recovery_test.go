@@ -136,6 +136,7 @@ func TestForceNewCluster(t *testing.T) {
 
 // With three replicas on five members, no survivor has every region.
 func TestRecoverFromSeveralSurvivors(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 5, splitAt("b", "c", "d", "e"), func(c *config.Config) { c.RegionReplicas = 3 })
 	c.start(c.nodes...)

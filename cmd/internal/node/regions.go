@@ -128,7 +128,7 @@ func (r *regions) compareSplits(d *order.Directory) {
 		}
 	}
 	if want := r.node.cfg.SplitKeys; !slices.EqualFunc(have, want, bytes.Equal) {
-		r.node.log.Warn("the store was made with other --region-split-keys than this node was given; those of the store count",
+		r.node.log.Warn("ignoring --region-split-keys; the cluster was created with different keys",
 			zap.String("given", config.FormatSplitKeys(want)), zap.String("store", config.FormatSplitKeys(have)))
 	}
 }
@@ -172,7 +172,7 @@ func (r *regions) electFirst() (campaigns int) {
 		}
 		campaigns++
 		if err := r.node.store.Campaign(h.ID()); err != nil {
-			r.node.log.Warn("campaign", zap.Uint64("region", uint64(h.ID())), zap.Error(err))
+			r.node.log.Warn("failed to campaign", zap.Uint64("region", uint64(h.ID())), zap.Error(err))
 		}
 	}
 	return campaigns

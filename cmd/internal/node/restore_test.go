@@ -119,6 +119,8 @@ func TestRestore(t *testing.T) {
 
 // TestRestoreLate refuses a restored node in a store that was not made from its snapshot.
 func TestRestoreLate(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
 	from := newCluster(t, 1)
 	from.start(from.nodes...)
 	from.nodes[0].put("a", "1")
@@ -136,6 +138,7 @@ func TestRestoreLate(t *testing.T) {
 
 // TestRestoreUnlike restores one member of three from the same file with other options: the others form the cluster.
 func TestRestoreUnlike(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	from := newCluster(t, 1)
 	from.start(from.nodes...)
@@ -183,6 +186,8 @@ func TestRestoreUnfinished(t *testing.T) {
 
 // TestRestoreElsewhere: of more than three nodes each keeps the keys of its own regions only.
 func TestRestoreElsewhere(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
 	from := newCluster(t, 1)
 	from.start(from.nodes...)
 	const keys = 26

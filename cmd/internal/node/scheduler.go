@@ -32,7 +32,7 @@ type scheduledStore struct {
 
 func newScheduledStore(n *Node) *scheduledStore {
 	return &scheduledStore{
-		node: n, origin: time.Now(), cpu: cpuUsed(),
+		node: n, origin: time.Now(), cpu: n.tuning.cpuUsed(),
 		reporter: host.Reporter{Host: n.regions.Host, Sizer: n.engine, Interval: n.tuning.scheduler.Interval},
 	}
 }
@@ -43,7 +43,7 @@ func (s *scheduledStore) Stats(_ context.Context, req *statspb.StatsRequest) (*s
 	if err := s.node.ctx.Err(); err != nil {
 		return nil, err
 	}
-	now, cpu := time.Since(s.origin), cpuUsed()
+	now, cpu := time.Since(s.origin), s.node.tuning.cpuUsed()
 	stats, err := s.reporter.Stats(req, now)
 	if err != nil {
 		return nil, err

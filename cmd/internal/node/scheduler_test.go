@@ -40,6 +40,7 @@ func repeat(t *testing.T, request func(ctx context.Context, i int) error) (stop 
 }
 
 func TestRenewalsSplitAtLeasePlacesAndMergeAgain(t *testing.T) {
+	skipIfShort(t)
 	const leases = 60
 	c := newCluster(t, 3, splitAt("\xff"))
 	c.hastenScheduler()
@@ -72,6 +73,7 @@ func TestRenewalsSplitAtLeasePlacesAndMergeAgain(t *testing.T) {
 }
 
 func TestHotKeyIsExplainedOnEveryNode(t *testing.T) {
+	skipIfShort(t)
 	c := newCluster(t, 3)
 	c.hastenScheduler()
 	c.start(c.nodes...)

@@ -97,6 +97,7 @@ func (s *space) unflushedBytesMax() int64 {
 
 func (n *Node) onWALSync(took time.Duration, records, bytes int) {
 	n.metrics.onSync(took, records, bytes)
+	n.pacer.ObserveSync(time.Now(), took)
 	if n.space.data.Wrote(bytes); n.space.wal != n.space.data {
 		n.space.wal.Wrote(bytes)
 	}
@@ -117,6 +118,10 @@ func (c *clusterView) DiskFull() (available int64, full bool) {
 
 func (c *clusterView) DiskSampled() <-chan struct{} { return c.n.space.sampled }
 func (c *clusterView) FileBytes() int64             { return c.n.space.engineBytes.Load() }
+
+func (c *clusterView) GrowthBytes() float64 {
+	return c.n.space.data.Status().Growth(c.n.engine.LogicalBytes())
+}
 
 func (c *clusterView) AdmitWrite(ctx context.Context, bytes int64) (done func(), err error) {
 	return c.n.space.fuller().Admit(ctx, bytes)

@@ -8,33 +8,28 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/internal/admin"
-	"braid/region/regionpb"
 )
 
-// splitNow splits the region that holds a key, again while the region has no time for it.
+// splitNow splits the region that holds a key, and waits until this node knows.
 func (n *testNode) splitNow(key string) {
 	n.t.Helper()
-	ctx := within(n.t)
-	for {
-		_, _, err := n.n.split(ctx, []byte(key))
-		switch {
-		case err == nil:
-			return
-		case ctx.Err() != nil, errors.Is(err, regionpb.ErrorOf(regionpb.EpochMismatch)):
-			n.t.Fatalf("splitting at %s: %v", key, err)
-		}
+	if parent, _, err := n.n.Admin().SplitRegion(within(n.t), []byte(key)); err != nil {
+		n.t.Fatalf("splitting region %d at %s: %v", parent, key, err)
 	}
+	n.eventually("the directory shows the split", func() bool { return string(n.regionOf(key).Span.Start) == key })
 }
 
 // TestSplit: regions are split while clients count in keys, move between two of them in transactions, watch and
 // hold leases. Nobody sees anything of it, and nothing is lost when nodes restart.
 func TestSplit(t *testing.T) {
+	t.Parallel()
 	c := newCluster(t, 3)
 	c.start(c.nodes...)
 	keys := []string{"b", "d", "f", "h", "j", "l", "n"}
@@ -54,7 +49,7 @@ func TestSplit(t *testing.T) {
 	}
 	stop := make(chan struct{})
 	var wg, writers sync.WaitGroup
-	sums := make([]int, len(c.nodes))
+	var committed atomic.Int64
 	for i, n := range c.nodes {
 		cl := n.client()
 		writers.Go(func() {
@@ -72,7 +67,7 @@ func TestSplit(t *testing.T) {
 					return
 				}
 				if ok {
-					sums[i]++
+					committed.Add(1)
 				}
 			}
 		})
@@ -106,11 +101,14 @@ func TestSplit(t *testing.T) {
 		return &last
 	}
 	seen := []*map[string]int{watch(c.nodes[0], "", clientv3.WithPrefix()), watch(c.nodes[2], "c", clientv3.WithFromKey())}
-	pause := func() { time.Sleep(50 * time.Millisecond) }
-	pause()
+	progress := func() {
+		goal := committed.Load() + 10
+		c.eventually("transactions commit", func() bool { return committed.Load() >= goal || t.Failed() })
+	}
+	progress()
 	for i, at := range []string{"g", "c", "k", "e", "i", "m"} {
 		c.nodes[i%3].splitNow(at)
-		pause()
+		progress()
 	}
 	close(stop)
 	writers.Wait()
@@ -131,7 +129,7 @@ func TestSplit(t *testing.T) {
 			total += v
 		}
 	}
-	if n := 2 * (sums[0] + sums[1] + sums[2]); total != n || n == 0 {
+	if n := 2 * int(committed.Load()); total != n || n == 0 {
 		t.Errorf("the keys count %d, clients %d", total, n)
 	}
 	if !maps.Equal(*seen[0], want) {
@@ -142,9 +140,7 @@ func TestSplit(t *testing.T) {
 		t.Errorf("watched %v from c on, there is %v", *seen[1], want)
 	}
 	t.Logf("%d transactions", total/2)
-	if got := len(c.nodes[0].n.oracle.Regions()); got != 7 {
-		t.Errorf("%d regions", got)
-	}
+	c.eventually("the first node knows seven regions", func() bool { return len(c.nodes[0].n.oracle.Regions()) == 7 })
 	c.sameEverywhere()
 	c.restart(c.nodes...)
 	c.sameEverywhere()
@@ -159,6 +155,8 @@ func TestSplit(t *testing.T) {
 // TestSplitOneAfterAnother asks for splits as fast as they are answered, while new regions have no leader yet and nodes
 // have not heard of them, or have no replica; then while there is no quorum.
 func TestSplitOneAfterAnother(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
 	c := newCluster(t, 4, threeReplicas)
 	c.start(c.nodes...)
 	made := map[string]uint64{}
@@ -181,8 +179,7 @@ func TestSplitOneAfterAnother(t *testing.T) {
 	}
 
 	c.stop(c.nodes[1:]...)
-	ctx, cancel := context.WithTimeout(within(t), time.Second)
-	defer cancel()
+	ctx := announcedDeadline{within(t), time.Now().Add(time.Second)}
 	_, _, err := c.nodes[0].n.Admin().SplitRegion(ctx, []byte("e"))
 	if !errors.Is(err, admin.ErrUnavailable) || ctx.Err() != nil {
 		t.Errorf("without a quorum: %v, and the caller's time: %v", err, ctx.Err())
@@ -197,6 +194,15 @@ func TestSplitOneAfterAnother(t *testing.T) {
 		t.Errorf("while the quorum came back: %v", err)
 	}
 }
+
+// announcedDeadline reports a deadline that never fires. A derived context starts a timer only for an earlier
+// deadline, so a callee that returns has chosen to give up before its caller.
+type announcedDeadline struct {
+	context.Context
+	at time.Time
+}
+
+func (c announcedDeadline) Deadline() (time.Time, bool) { return c.at, true }
 
 // countUp adds one to each of two keys, or two to one; false when somebody was faster.
 func countUp(ctx context.Context, c *clientv3.Client, a, b string) (bool, error) {
@@ -244,6 +250,8 @@ func (c *testCluster) sameEverywhere() {
 // TestSplitWhileDown: a node that was down while regions were split gets them from the log, or, when that has been
 // cut meanwhile, in snapshots.
 func TestSplitWhileDown(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
 	c := newCluster(t, 3)
 	c.start(c.nodes...)
 	down, up := c.nodes[0], c.nodes[1]
@@ -282,6 +290,8 @@ func TestSplitWhileDown(t *testing.T) {
 
 // TestFirstStartAfterSplit starts a node for the first time when a region has lost keys already, twice.
 func TestFirstStartAfterSplit(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
 	c := newCluster(t, 3)
 	c.start(c.nodes[:2]...)
 	up, late := c.nodes[1], c.nodes[2]
@@ -324,6 +334,8 @@ func (c *testCluster) cutLogs(up *testNode) {
 // TestSnapshotBeforeSplit: a node learns of a new region when pd has ordered that it is split again, and its leader does
 // not know that yet, so that a snapshot of it has keys which have another replica here (D4). Watches hear of all.
 func TestSnapshotBeforeSplit(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
 	c := newCluster(t, 3)
 	c.start(c.nodes...)
 	down, up := c.nodes[0], c.nodes[1]
@@ -372,6 +384,8 @@ func TestSnapshotBeforeSplit(t *testing.T) {
 
 // TestSerializableWithoutState reads at a node whose replica of a new region waits for its state: another one answers.
 func TestSerializableWithoutState(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
 	c := newCluster(t, 3)
 	c.tune.localWait = time.Millisecond // as if the state took longer than the default to come
 	c.start(c.nodes...)

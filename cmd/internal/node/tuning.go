@@ -48,10 +48,19 @@ type tuning struct {
 	refusedFor time.Duration
 	// localWait is how long serializable reads wait for this node's replicas; 0 is the router's default.
 	localWait time.Duration
+	// requestTimeout replaces the one derived from the election timeout.
+	requestTimeout time.Duration
+	// silenceMax extends downAfter for a peer whose connection stays open.
+	silenceMax time.Duration
+	// handOverMax bounds how long a stopping node waits for its groups' new leaders. After a third of it, a
+	// group that is still led locally is offered to another replica.
+	handOverMax time.Duration
 	// bulkKeys and bulkBytes are the router's options; 0 is their default.
 	bulkKeys, bulkBytes int
 	// scheduler is the policy before flags are applied.
 	scheduler placement.Policy
+	// cpuUsed is the CPU time that the scheduler attributes to this node.
+	cpuUsed func() time.Duration
 	// health replaces the default limits of the health monitor.
 	health health.Limits
 }
@@ -60,6 +69,7 @@ func defaultTuning() tuning {
 	return tuning{
 		gcGrace: 5 * time.Second, pinTTL: 30 * time.Second, gcChunkPause: 20 * time.Millisecond, collectEvery: time.Second, reclaimEvery: 10 * time.Second,
 		idleFlush: 30 * time.Second, idleSegments: 2, refusedFor: 2 * time.Second, scheduler: placement.DefaultPolicy(),
+		handOverMax: 800 * time.Millisecond, cpuUsed: cpuUsed,
 	}
 }
 

@@ -41,6 +41,15 @@ func (o *oracle) allocIDs(ctx context.Context, n uint64) (uint64, error) {
 	return res.FirstID, err
 }
 
+// prefetchIDs ignores a failure: allocIDs then runs when the ids are needed, and reports its own.
+func (o *oracle) prefetchIDs(n uint64, done func(first uint64)) {
+	o.ProposeFunc(order.Event{Kind: order.EventAllocIDs, N: n}, func(res order.EventResult, err error) {
+		if err == nil && res.Err() == nil {
+			done(res.FirstID)
+		}
+	})
+}
+
 // Abort implements router.Oracle.
 func (o *oracle) Abort(ctx context.Context, attempt pdpb.AttemptID) (mvcc.Revision, error) {
 	res, err := o.Propose(ctx, order.Event{Kind: order.EventAbort, Attempt: attempt})

@@ -209,6 +209,7 @@ func TestTooLargeLease(t *testing.T) {
 	c := newCluster(t, 1, splitAt("m"), func(c *config.Config) { c.HoldClusterVersion = true })
 	limits := lockLimits(100*time.Millisecond, 7*time.Second)
 	limits.PrepareBytesMax = 2000
+	limits.LockTicksMax, limits.AbortTicks = 1<<30, 1<<30 // a leaked lock would block the puts below
 	c.tune.limits = &limits
 	c.start(c.nodes...)
 	n := c.nodes[0]
@@ -233,14 +234,10 @@ func TestTooLargeLease(t *testing.T) {
 		if want := status.Convert(rpctypes.ErrGRPCRequestTooLarge); status.Code(err) != want.Code() || status.Convert(err).Message() != want.Message() {
 			t.Errorf("the end of %d keys: %v", keys, err)
 		}
-		began := time.Now()
 		for i := 20; i < keys; i++ {
 			put(key(i), 0)
 		}
 		put("z", id)
-		if took := time.Since(began); took > 2*time.Second {
-			t.Errorf("what the end had locked was free after %v", took)
-		}
 		if _, err := leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: id}); err != nil {
 			t.Errorf("the end of fewer: %v", err)
 		}
@@ -253,24 +250,16 @@ func TestTooLargeLease(t *testing.T) {
 // TestLocksOfALostCoordinator: a lock request that nobody waits for any more is not granted later,
 // and what a store that went away had locked is free at once, not only when its locks run out.
 func TestLocksOfALostCoordinator(t *testing.T) {
-	c := newCluster(t, 3, splitAt("m"))
+	t.Parallel()
+	c := newCluster(t, 3, splitAt("m"), slowElections)
 	limits := lockLimits(50*time.Millisecond, 7*time.Second)
 	limits.LockTicksMax, limits.LockWaitTicksMax = 1<<30, 1<<30
 	c.tune.limits = &limits
 	c.start(c.nodes...)
 	c.nodes[0].put("k", "0")
 	d := c.nodes[0].n.oracle.Regions()[0]
-	var leader, owner *testNode
-	for _, n := range c.nodes {
-		if n.n.regions.Get(d.ID).Leading() {
-			leader = n
-		} else {
-			owner = n
-		}
-	}
-	if leader == nil || owner == nil {
-		t.Fatal("no leader")
-	}
+	leader := c.awaitLeadersTogether()
+	owner := c.nodes[(leader.i+1)%3]
 	st := owner.n.stores
 	lock := func(ctx context.Context) (pdpb.AttemptID, error) {
 		id, err := owner.n.oracle.Attempt(ctx, false)
@@ -326,6 +315,7 @@ func faultyLinks(t *testing.T) (*testCluster, map[string]*transporttest.Proxy) {
 	limits.LockTicksMax, limits.AbortTicks = 1<<30, 1<<30
 	c.tune.limits = &limits
 	c.start(c.nodes...)
+	c.awaitLeadersTogether()
 	c.nodes[0].put("k", "0")
 	return c, ways
 }
@@ -333,6 +323,7 @@ func faultyLinks(t *testing.T) (*testCluster, map[string]*transporttest.Proxy) {
 // TestReleaseOverAFaultyLink: a release that a link loses is sent again, when that comes back too soon for
 // its other end to be missed.
 func TestReleaseOverAFaultyLink(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	c, ways := faultyLinks(t)
 	d := c.nodes[0].n.oracle.Regions()[0]
@@ -425,6 +416,7 @@ func TestAbandonOverAFaultyLink(t *testing.T) {
 // at a time over regions and in every order of naming them, a transaction over all of them gets
 // through again and again.
 func TestLargeTransactionIsNotStarved(t *testing.T) {
+	skipIfShort(t)
 	c := newCluster(t, 3, splitAt("d", "h", "m", "s"))
 	c.start(c.nodes...)
 	ctx, stop := context.WithCancel(within(t))

@@ -42,6 +42,9 @@ func shapes(t *testing.T, size int, fn func(t *testing.T, c *testCluster), optio
 	for name, change := range map[string]func(*config.Config){
 		"one": splitAt(), "seven": splitAt("b", "d", "h", "k", "p", "t"), "single-group": singleGroupMode,
 	} {
+		if testing.Short() && name != "seven" {
+			continue
+		}
 		t.Run(name, func(t *testing.T) {
 			c := newCluster(t, size, append(slices.Clip(options), change, func(c *config.Config) { c.WatchProgressNotifyInterval = 100 * time.Millisecond })...)
 			c.start(c.nodes...)
@@ -161,8 +164,9 @@ func TestWatchShapes(t *testing.T) {
 			`id=1 rev=1 created`,
 		)
 		n.put("a", "1")
+		w.want(`id=0 rev=2 PUT(a=1@2 c2 v1)`)
 		n.put("z", "2")
-		w.want(`id=0 rev=2 PUT(a=1@2 c2 v1)`, `id=0 rev=3 PUT(z=2@3 c3 v1)`)
+		w.want(`id=0 rev=3 PUT(z=2@3 c3 v1)`)
 		w.progress() // one watcher begins in the future: no answer
 		w.create(&pb.WatchCreateRequest{Key: []byte("unused"), WatchId: 6})
 		w.want(`id=6 rev=3 created`)
@@ -342,10 +346,10 @@ func TestWatchProgressNotify(t *testing.T) {
 	shapes(t, 1, func(t *testing.T, c *testCluster) {
 		n := c.nodes[0]
 		w := n.watch()
-		w.create(&pb.WatchCreateRequest{Key: []byte("a"), ProgressNotify: true, WatchId: 7})
 		w.create(&pb.WatchCreateRequest{Key: []byte("a"), ProgressNotify: true, StartRevision: 1000})
 		w.create(&pb.WatchCreateRequest{Key: []byte("a")})
-		w.want(`id=7 rev=1 created`, `id=0 rev=1 created`, `id=1 rev=1 created`, `id=7 rev=1`)
+		w.create(&pb.WatchCreateRequest{Key: []byte("a"), ProgressNotify: true, WatchId: 7}) // last: it may be notified at once
+		w.want(`id=0 rev=1 created`, `id=1 rev=1 created`, `id=7 rev=1 created`, `id=7 rev=1`)
 		rev := n.put("t", "1")
 		for {
 			if r := w.next(); r.WatchId != 7 || len(r.Events) != 0 || r.Header.Revision > rev {
@@ -419,6 +423,8 @@ func TestWatchFragments(t *testing.T) {
 // TestWatchHistory: watchers from anywhere in the past, while others write, see every event of
 // their range once and in order, through restarts of the node.
 func TestWatchHistory(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
 	shapes(t, 1, func(t *testing.T, c *testCluster) {
 		n := c.nodes[0]
 		cl := n.client()
@@ -652,6 +658,7 @@ func watchersOfOneStream(t *testing.T, slow bool) {
 // TestWatchThreeNodes: every node serves watches of everything, and a stream whose node stops is
 // told so and goes on elsewhere without a gap.
 func TestWatchThreeNodes(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	c := newCluster(t, 3, splitAt("b", "d", "h", "k", "p", "t"))
 	c.start(c.nodes...)
@@ -712,7 +719,7 @@ func TestWatchThreeNodes(t *testing.T) {
 	}
 	// A node that lost the others tells those who require a leader.
 	w := c.nodes[0].watch(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
-	w.create(&pb.WatchCreateRequest{Key: []byte("a")})
+	w.create(&pb.WatchCreateRequest{Key: []byte("a"), StartRevision: next})
 	w.next()
 	c.stop(c.nodes[1], c.nodes[2])
 	if _, err := w.Recv(); errors.Is(err, io.EOF) || status.Code(err) != codes.Unavailable || !strings.Contains(err.Error(), "no leader") {
@@ -724,6 +731,7 @@ func TestWatchThreeNodes(t *testing.T) {
 // TestWatchAfterAnswer: a watch that begins now does not bring what its client was told of before, by the
 // same node, wherever the region is led.
 func TestWatchAfterAnswer(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	c := newCluster(t, 3, splitAt("b", "d", "h", "k", "p", "t"))
 	c.start(c.nodes...)

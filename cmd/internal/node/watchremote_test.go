@@ -55,6 +55,7 @@ func (s *seen) expect(t *testing.T, upto int64) {
 // TestWatchFiveNodes: every node serves watches of everything, history and live, also while the nodes
 // that it hears of events from stop and come back.
 func TestWatchFiveNodes(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	c := fiveNodes(t)
 	ctx, cancel := context.WithTimeout(t.Context(), 3*patience) // it is long with the race detector
@@ -107,6 +108,7 @@ func TestWatchFiveNodes(t *testing.T) {
 // TestWatchElsewhere: watches of regions that are on other nodes only, alone and with others, answer as
 // those that are not.
 func TestWatchElsewhere(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel() // it mostly waits
 	c := fiveNodes(t, func(c *config.Config) { c.WatchProgressNotifyInterval = 100 * time.Millisecond })
 	for _, n := range c.nodes {

@@ -27,7 +27,7 @@ func TestStopSaysWhatWasWritten(t *testing.T) {
 	c.stop(n)
 	type counts struct{ writes, crossed uint64 }
 	got := map[counts]int{}
-	for _, e := range n.logs.FilterMessage("writes of a region").All() {
+	for _, e := range n.logs.FilterMessage("region write totals").All() {
 		m := e.ContextMap()
 		got[counts{m["writes"].(uint64), m["cross-region-commits"].(uint64)}]++
 	}

@@ -13,6 +13,7 @@ import (
 
 // An operator replaces a lost directory with a copy of another member's.
 func TestAnotherMembersDirectoryIsRefused(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 3)
 	c.tune.segmentBytes = 1 << 20
@@ -29,6 +30,7 @@ func TestAnotherMembersDirectoryIsRefused(t *testing.T) {
 // A wiped member whose flags list only itself founds a cluster with the old ids. A former peer stops it, and only
 // a new generation lets it run again.
 func TestWipedSoleFounder(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 2)
 	founder, joiner := c.nodes[0], c.nodes[1]
@@ -68,6 +70,7 @@ func TestWipedSoleFounder(t *testing.T) {
 
 // Only its identity shows that a member outside the placement group has ever voted.
 func TestIdentityWithoutLogIsRefused(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 2, holdVersion)
 	c.start(c.nodes...)

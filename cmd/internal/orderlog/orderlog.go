@@ -244,7 +244,7 @@ func (r *Recorder) End(reason string) {
 		r.fail(fmt.Errorf("orderlog: %w", err))
 		return
 	}
-	r.log.Warn("the record of the committed order ends here; only its journal continues", zap.String("reason", reason))
+	r.log.Warn("stopped recording the commit order; only its journal continues", zap.String("reason", reason))
 }
 
 // PDApplied tells that this node's member of pd has applied a cut and that its events, if any,

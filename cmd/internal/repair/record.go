@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"time"
 
+	"braid/cmd/internal/datadir"
 	"braid/mvcc"
-	"braid/raftstore/wal"
 )
 
 // recordFile lies in the engine's folder, so that it is moved or replaced with the data that it describes.
@@ -55,16 +55,7 @@ func (r *Record) write(stateDir string) error {
 	if err != nil {
 		return err
 	}
-	path := filepath.Join(stateDir, recordFile)
-	f, err := os.OpenFile(path+".tmp", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
-	if err != nil {
-		return err
-	}
-	_, err = f.Write(append(data, '\n'))
-	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
-		return err
-	}
-	return rename(f.Name(), path)
+	return datadir.ReplaceFile(filepath.Join(stateDir, recordFile), append(data, '\n'))
 }
 
 // HasDiverged reports whether span overlaps a diverged one. A split or merge may have followed the verdict.
@@ -75,12 +66,4 @@ func (r *Record) HasDiverged(span mvcc.Span) bool {
 		}
 	}
 	return false
-}
-
-// rename is durable, within one directory.
-func rename(from, to string) error {
-	if err := os.Rename(from, to); err != nil {
-		return err
-	}
-	return wal.OS.SyncDir(filepath.Dir(to))
 }

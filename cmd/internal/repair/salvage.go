@@ -12,6 +12,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/datadir"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/region/host"
@@ -66,11 +67,11 @@ func (s *Store) salvage(ctx context.Context) error {
 	if err := s.withReserve(func() error { return s.record.write(s.salvageDir()) }); err != nil {
 		return err
 	}
-	if err := rename(s.stateDir(), filepath.Join(s.cfg.Dir, quarantine)); err != nil {
+	if err := datadir.Rename(s.stateDir(), filepath.Join(s.cfg.Dir, quarantine)); err != nil {
 		return err
 	}
 	s.cfg.Logger.Warn("quarantined the damaged state engine until its replicas are rebuilt", zap.String("folder", quarantine))
-	return rename(s.salvageDir(), s.stateDir())
+	return datadir.Rename(s.salvageDir(), s.stateDir())
 }
 
 // resumeSwap completes a salvage that was interrupted between its two renames.
@@ -82,7 +83,7 @@ func (s *Store) resumeSwap() error {
 	if err != nil || record.Repaired.IsZero() {
 		return err
 	}
-	return rename(s.salvageDir(), s.stateDir())
+	return datadir.Rename(s.salvageDir(), s.stateDir())
 }
 
 // lowSpace reports whether the disk lacks room for a second engine and a quarter more.

@@ -9,6 +9,7 @@ type Plan struct {
 	MemTable   int64
 	LogCache   int64
 	KeyCache   int64
+	KeyCounts  int64
 	// Queue is for each queue of writes: the WAL's, a region's and a peer's.
 	Queue int64
 
@@ -35,6 +36,7 @@ func (b Budget) Plan(blockCache, requestMax int64) Plan {
 		MemTable:   share(32, 64*MiB),
 		LogCache:   share(32, 64*MiB),
 		KeyCache:   share(128, 16*MiB),
+		KeyCounts:  share(64, 64*MiB),
 		Queue:      share(16, 64*MiB),
 
 		Requests:    int(share(96<<10, 20_000)),
@@ -56,6 +58,3 @@ func (b Budget) Plan(blockCache, requestMax int64) Plan {
 	}
 	return p
 }
-
-// EngineBytes is Pebble's memory. Further memtables take theirs from the block cache.
-func (p Plan) EngineBytes() int64 { return max(p.BlockCache+2*p.MemTable, p.BlockCache/4+5*p.MemTable) }

@@ -26,6 +26,7 @@ import (
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
+	"braid/raftstore/wal"
 )
 
 // Options are what may be asked for beside the file.
@@ -175,7 +176,7 @@ func makeRoom(dir string) error {
 // discard removes what there is of a restore. Its folder goes last: without it the rest would be somebody's data.
 func discard(dir string) error {
 	for _, name := range []string{fileName, StateDir, UnfinishedDir} {
-		if err := errors.Join(os.RemoveAll(filepath.Join(dir, name)), syncDir(dir)); err != nil {
+		if err := errors.Join(os.RemoveAll(filepath.Join(dir, name)), wal.OS.SyncDir(dir)); err != nil {
 			return err
 		}
 	}
@@ -226,7 +227,7 @@ func install(dir string, o Options, build func(staging string, res *Result) erro
 			err = errors.Join(err, discard(dir))
 		}
 	}()
-	if err := syncDir(dir); err != nil {
+	if err := wal.OS.SyncDir(dir); err != nil {
 		return nil, err
 	}
 	res := &Result{}
@@ -241,7 +242,7 @@ func install(dir string, o Options, build func(staging string, res *Result) erro
 		if err := os.Rename(filepath.Join(staging, name), filepath.Join(dir, name)); err != nil {
 			return nil, err
 		}
-		if err := syncDir(dir); err != nil {
+		if err := wal.OS.SyncDir(dir); err != nil {
 			return nil, err
 		}
 	}
@@ -280,13 +281,5 @@ func write(dir string, r *Restored) error {
 		return err
 	}
 	_, err = f.Write(append(data, '\n'))
-	return errors.Join(err, f.Sync(), f.Close(), syncDir(dir))
-}
-
-func syncDir(dir string) error {
-	d, err := os.Open(dir)
-	if err != nil {
-		return err
-	}
-	return errors.Join(d.Sync(), d.Close())
+	return errors.Join(err, f.Sync(), f.Close(), wal.OS.SyncDir(dir))
 }

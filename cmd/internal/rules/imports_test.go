@@ -34,15 +34,16 @@ type wall struct {
 	may   []string
 }
 
-// leaves are wire types, ids, memory accounts and the rules of etcd's API: everybody may import them.
-var leaves = []string{"raftstore/raftid", "raftstore/rpcid", "pd/pdpb", "pd/pdpb/statspb", "region/regionpb", "mvcc/etcdrule", "router/budget"}
+// leaves are wire types, ids, memory accounts, stage timers and the rules of etcd's API: everybody may import them.
+var leaves = []string{"raftstore/raftid", "raftstore/rpcid", "pd/pdpb", "pd/pdpb/statspb", "region/regionpb", "mvcc/etcdrule", "router/budget", "router/stage"}
 
 // walls are matched from the top; the first whose path covers a package holds.
 var walls = []wall{
 	// Leaves.
 	{"raftstore/raftid", false, nil},
 	{"raftstore/rpcid", false, nil},
-	{"router/budget", false, []string{"region/regionpb"}},
+	{"router/stage", false, nil},
+	{"router/budget", false, []string{"region/regionpb", "router/stage"}},
 	{"pd/pdpb", false, []string{"mvcc", "pd/pdpb/clusterpb", "raftstore/raftid"}},
 	{"region/regionpb", false, []string{"mvcc", "pd/pdpb", "raftstore/raftid", "region/regionpb/batchpb"}},
 	// Layer 0: neither knows the other, nor anything above.

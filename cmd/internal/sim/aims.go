@@ -48,6 +48,7 @@ type aim struct {
 	interrupt  int  // one in so many steps of a store that is converting is its last
 	tiny       bool // every bounded buffer overflows; see limits.go
 	bulk       bool // deletions and revocations use bulk effects; see bulk.go
+	direct     bool // most transactions begin with a direct attempt; see direct.go
 	watches    int  // of 1,000 steps
 	leases     int  // of 1,000 steps
 	anew       int  // of 100 leases whose time is up and that a client ends at the same moment, to grant them anew
@@ -92,7 +93,7 @@ func elastic(f func(*aim)) aim {
 }
 
 // aimNames are the aims in the order in which seeds use them.
-var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims)
+var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims)
 
 // memberAims change members and move replicas.
 var memberAims = []string{"convert", "convertcrash", "convertsnap", "members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers"}
@@ -277,6 +278,20 @@ var aims = map[string]aim{
 	"bulkmerge": merging(func(a *aim) {
 		a.bulk, a.wide, a.txns, a.stores, a.members, a.watches = true, 60, 50, []int{4, 5}, 25, 80
 	}),
+	// Direct attempts: with crashes and fences, with leases, while regions change, under contention, and in overload.
+	"directfence": vary(func(a *aim) {
+		a.direct, a.txns, a.regions, a.hot, a.writes, a.leases, a.transfer, a.fence = true, 200, 8, 0, 70, 3, 70, 40
+	}),
+	"directleases": vary(func(a *aim) { a.direct, a.txns, a.regions, a.live, a.leases, a.hot = true, 200, 3, 2, 60, 0 }),
+	"directsplit": vary(func(a *aim) {
+		a.direct, a.txns, a.splits, a.regions, a.flush, a.installs, a.checkpoint = true, 200, 100, 8, 120, 4, 8
+	}),
+	"directmerge": merging(func(a *aim) { a.direct, a.txns, a.stores, a.members = true, 100, []int{4, 5}, 25 }),
+	"directlocks": vary(func(a *aim) {
+		a.direct, a.quiet, a.wide, a.patience, a.live = true, 2600, 10, 20, 4
+		a.txns, a.hot, a.ops, a.leases, a.watches, a.reads = 200, 40, 100, 80, 5, 20
+	}),
+	"directtiny": vary(func(a *aim) { a.direct, a.tiny, a.txns, a.stores, a.flush = true, true, 100, []int{1, 3}, 6 }),
 	// Many requests for few keys: pipelined entries, compares that wait (E4).
 	"hot": vary(func(a *aim) { a.ops, a.burst, a.hot, a.logFlush = 400, 6, 85, 250 }),
 }

@@ -19,6 +19,8 @@ var bulkMutants = []Mutant{
 		func(m *mutants) { m.region.NoLockEscalation = true }},
 	{"sweepfromstart", "T9", "bulkleases", []string{"T8", "holds"},
 		func(m *mutants) { m.region.SweepFromStart = true }},
+	{"sweepkeepscounts", "S7", "bulk", []string{"counts"},
+		func(m *mutants) { m.region.SweepKeepsCounts = true }},
 	{"sweepresolves", "T9", "bulk", []string{"I4", "I7", "waits for revision"},
 		func(m *mutants) { m.region.SweepResolvesEarly = true }},
 	{"sweepunannounced", "T9", "bulk", []string{"I7", "waits for revision"},
@@ -82,13 +84,4 @@ func (t *crossTxn) clearingEffects(part int) (fx []regionpb.Effect, subs []int64
 		sub++
 	}
 	return fx, subs
-}
-
-// inBulk replaces the deletions of one lease's keys in a region by a bulk effect.
-func inBulk(req *regionpb.PrepareRequest, span mvcc.Span) {
-	fx := req.Effects
-	if len(fx) > 0 && !slices.ContainsFunc(fx, func(f regionpb.Effect) bool { return f.Detach != fx[0].Detach }) {
-		f := regionpb.BulkDelete(mvcc.Span{Start: fx[0].Key, End: span.End}, fx[0].Detach, int64(len(fx)))
-		req.Effects, req.Subs = []regionpb.Effect{f}, req.Subs[:1]
-	}
 }

@@ -1,10 +1,10 @@
 package sim
 
 import (
-	"bytes"
 	"cmp"
 	"encoding/binary"
 	"errors"
+	"math"
 	"slices"
 	"time"
 
@@ -19,9 +19,8 @@ import (
 )
 
 // leaseEnd ends a lease, or several whose time is up together, by one command or by an attempt over the
-// regions that may have keys of them. As with crossTxn the coordinator is the product's,
-// and its calls and its own life are simulated; what it locks and deletes follows package router's
-// revokeJob.
+// regions that may have keys of them. The decisions are those of txn.Revocation and txn.Coordinator;
+// only their calls and crashes are simulated.
 type leaseEnd struct {
 	leases []regionpb.LeaseLeft // those that are meant (L7)
 	ids    []int64              // of them
@@ -33,7 +32,9 @@ type leaseEnd struct {
 	begun  time.Duration
 
 	attempt pdpb.AttemptID
-	parts   []endPart
+	core    txn.Revocation
+	parts   []txn.RevocationPart
+	effects []regionpb.Effect    // once evaluated
 	grants  []regionpb.LockGrant // of each part, once locked
 	c       *txn.Coordinator
 	todo    []txn.Action
@@ -42,15 +43,9 @@ type leaseEnd struct {
 	want    bool // a read is wanted at point: of the records, and under the locks of the keys as well
 	pointed bool
 	point   pdpb.ReadPoint
-	records map[int64]*regionpb.LeaseRecord // nil: it is gone, or another one has its id
+	records txn.LeaseRecords
 	keys    map[leaseIn][][]byte
 	done    bool
-}
-
-// endPart is a region that takes part, for some of the leases, in the order of keys.
-type endPart struct {
-	region pdpb.Descriptor // as it was when the attempt began
-	ids    []int64
 }
 
 // leaseIn is a lease in a region.
@@ -66,10 +61,15 @@ const endsMax = 3
 func (c *checker) endLease(e *leaseEnd) {
 	e.begun = c.w.now
 	for i := range e.leases {
-		if c.w.mut.anyGrant {
+		if c.w.mut.revocation.AnyGrant {
 			e.leases[i].Grant = 0
 		}
 		e.ids = append(e.ids, e.leases[i].ID)
+	}
+	bulk := c.w.aim.bulk && len(e.leases) == 1
+	e.core = txn.Revocation{
+		Leases: e.leases, Term: e.term, Mutants: c.w.mut.revocation,
+		ListFull: func(int, int) bool { return bulk }, PartBytesMax: math.MaxInt,
 	}
 	c.leases.ends = append(c.leases.ends, e)
 	c.leaseCall(regionpb.ManyLeases(regionpb.LeaseRevoke, slices.Clone(e.leases), e.term), func(_ *pb.TxnResponse, err error) {
@@ -105,7 +105,7 @@ func (c *checker) readForEnd(e *leaseEnd) {
 		c.ended(e, errLost)
 		return
 	}
-	e.want, e.pointed, e.records, e.keys = true, false, map[int64]*regionpb.LeaseRecord{}, map[leaseIn][][]byte{}
+	e.want, e.pointed, e.records, e.keys = true, false, txn.LeaseRecords{}, map[leaseIn][][]byte{}
 	c.w.stores[e.store].oracle.ReadPointFunc(func(p pdpb.ReadPoint, err error) {
 		if err != nil {
 			c.ended(e, err)
@@ -129,7 +129,7 @@ func (c *checker) stepEnds() {
 
 func (c *checker) stepEnd(e *leaseEnd) {
 	for i := range e.parts {
-		if c.w.vanished(e.parts[i].region.ID) {
+		if c.w.vanished(e.parts[i].Region.ID) {
 			c.ended(e, errLost)
 			return
 		}
@@ -153,9 +153,12 @@ func (c *checker) stepEnd(e *leaseEnd) {
 	case txn.Evaluate:
 		e.todo = e.todo[1:]
 		// What was granted says as much as what is read under the locks.
-		if c.w.chance(4) || !c.takeGrants(e) {
+		if c.w.chance(4) || !e.core.Granted(e.grants) {
 			c.readForEnd(e)
+			return
 		}
+		c.w.stats.ByGrants++
+		e.evaluated(nil)
 	case txn.AskAbort:
 		e.todo = e.todo[1:]
 		c.w.stores[e.store].oracle.ProposeFunc(order.Event{Kind: order.EventAbort, Attempt: e.attempt}, func(r order.EventResult, err error) {
@@ -174,7 +177,7 @@ func (c *checker) stepEnd(e *leaseEnd) {
 		}
 		c.ended(e, errLost)
 	default:
-		at := c.replicaFor(e.parts[do.Part].region.ID)
+		at := c.replicaFor(e.parts[do.Part].Region.ID)
 		if at != nil {
 			e.todo = e.todo[1:]
 			c.callEnd(e, do, at)
@@ -233,7 +236,7 @@ func (c *checker) readEnd(e *leaseEnd) bool {
 				c.w.fail("record of lease %d: %v", id, err)
 				return false
 			}
-			c.found(e, id, rec)
+			e.records[id] = rec
 		}
 	}
 	if e.c == nil {
@@ -241,15 +244,19 @@ func (c *checker) readEnd(e *leaseEnd) bool {
 	}
 	for i := range e.parts {
 		p := &e.parts[i]
-		for rest := p.ids; len(rest) > 0; {
-			if _, ok := e.keys[leaseIn{p.region.ID, rest[0]}]; ok || e.records[rest[0]] == nil {
+		var rest []int64
+		for _, l := range p.Locks {
+			rest = append(rest, l.Lease)
+		}
+		for len(rest) > 0 {
+			if _, ok := e.keys[leaseIn{p.Region.ID, rest[0]}]; ok || e.records[rest[0]] == nil {
 				rest = rest[1:]
 				continue
 			}
-			resp, ok := c.readAt(e, &p.region, regionpb.ReadRequest{Of: rest})
+			resp, ok := c.readAt(e, &p.Region, regionpb.ReadRequest{Of: rest})
 			n := 1
 			if ok && resp.Count == 0 { // more than a reply holds
-				resp, ok = c.readAt(e, &p.region, regionpb.ReadRequest{Lease: rest[0]})
+				resp, ok = c.readAt(e, &p.Region, regionpb.ReadRequest{Lease: rest[0]})
 			} else if ok {
 				n = int(resp.Count)
 			}
@@ -257,10 +264,10 @@ func (c *checker) readEnd(e *leaseEnd) bool {
 				return false
 			}
 			for _, id := range rest[:n] {
-				e.keys[leaseIn{p.region.ID, id}] = nil
+				e.keys[leaseIn{p.Region.ID, id}] = nil
 			}
 			for _, x := range resp.KVs {
-				at := leaseIn{p.region.ID, cmp.Or(x.Lease, rest[0])}
+				at := leaseIn{p.Region.ID, cmp.Or(x.Lease, rest[0])}
 				e.keys[at] = append(e.keys[at], x.Key)
 			}
 			rest = rest[n:]
@@ -269,103 +276,53 @@ func (c *checker) readEnd(e *leaseEnd) bool {
 	return true
 }
 
-// found takes the record of a lease. The first look settles who is meant.
-func (c *checker) found(e *leaseEnd, id int64, rec *regionpb.LeaseRecord) {
-	if l := &e.leases[slices.Index(e.ids, id)]; l.Means(rec) {
-		e.records[id] = rec
-		if !c.w.mut.anyGrant {
-			l.Grant = rec.Grant
-		}
-	}
-}
-
-// takeGrants goes on with what the grants say of the leases; false when they do not say all.
-func (c *checker) takeGrants(e *leaseEnd) bool {
-	if slices.ContainsFunc(e.grants, func(g regionpb.LockGrant) bool { return !g.Whole }) {
-		return false
-	}
-	e.records, e.keys = map[int64]*regionpb.LeaseRecord{}, map[leaseIn][][]byte{}
-	for _, id := range e.ids {
-		e.records[id] = nil
-	}
-	for i := range e.grants {
-		for _, l := range e.grants[i].Records {
-			c.found(e, l.ID, l.Record)
-		}
-	}
-	for i := range e.grants {
-		for _, k := range e.grants[i].Attached {
-			if e.records[k.Lease] != nil {
-				at := leaseIn{e.parts[i].region.ID, k.Lease}
-				e.keys[at] = append(e.keys[at], k.Key)
-			}
-		}
-	}
-	c.w.stats.ByGrants++
-	c.haveRead(e)
-	return true
-}
-
-// partsOf are the regions that the records name, and their own.
-func (c *checker) partsOf(e *leaseEnd) (parts []endPart) {
-	for i := range c.w.regions {
-		d := &c.w.regions[i]
-		p := endPart{region: *d}
-		for _, id := range e.ids {
-			rec := e.records[id]
-			if rec != nil && (d.Span.Contains(regionpb.LeasePlace(id)) ||
-				slices.ContainsFunc(rec.Spans, func(s mvcc.Span) bool { return !s.Intersect(d.Span).Empty() })) {
-				p.ids = append(p.ids, id)
-			}
-		}
-		if len(p.ids) > 0 {
-			parts = append(parts, p)
-		}
-	}
-	return parts
-}
-
-// locked says whether everything that the records name now is locked.
-func (c *checker) locked(e *leaseEnd) bool {
-	for _, p := range c.partsOf(e) {
-		i := slices.IndexFunc(e.parts, func(x endPart) bool { return x.region.ID == p.region.ID && x.region.Epoch == p.region.Epoch })
-		for _, id := range p.ids {
-			if i < 0 || !slices.Contains(e.parts[i].ids, id) {
-				return false
-			}
-		}
-	}
-	return true
-}
-
-// haveRead goes on with what was read: who takes part, or what to prepare.
+// haveRead passes a finished read to the revocation: the first one plans, the one under the locks decides.
 func (c *checker) haveRead(e *leaseEnd) {
-	gone := len(c.partsOf(e)) == 0
+	if e.c != nil {
+		e.evaluated(e.decide())
+		return
+	}
+	var err error
+	e.parts, err = e.core.Plan(func(s mvcc.Span) []pdpb.Descriptor {
+		return slices.DeleteFunc(slices.Clone(c.w.regions), func(d pdpb.Descriptor) bool { return s.Intersect(d.Span).Empty() })
+	}, e.records)
 	switch {
-	case e.c == nil && gone:
+	case errors.Is(err, regionpb.ErrorOf(regionpb.LeaseNotFound)):
 		c.ended(e, nil)
-	case e.c == nil:
-		e.parts = c.partsOf(e)
+	case err != nil:
+		c.w.fail("failed to plan the revocation of leases %v: %v", e.ids, err)
+	default:
 		e.grants = make([]regionpb.LockGrant, len(e.parts))
 		e.attempt = c.newAttempt()
 		e.c = c.coordinator(len(e.parts), c.w.chance(2))
 		e.todo = e.c.Start()
-	case gone:
-		e.todo = append(e.todo, e.c.Evaluated(nil, regionpb.ErrorOf(regionpb.LeaseNotFound))...)
-	case !c.w.mut.noReread && !c.locked(e):
-		e.todo = append(e.todo, e.c.Evaluated(nil, errLost)...) // a region registered meanwhile
-	default:
-		writes := make([]bool, len(e.parts))
-		for i := range writes {
-			writes[i] = true
-		}
-		e.todo = append(e.todo, e.c.Evaluated(writes, nil)...)
 	}
+}
+
+func (e *leaseEnd) decide() error {
+	if err := e.core.Recheck(e.records); err != nil {
+		return err
+	}
+	for i := range e.parts {
+		for _, id := range e.core.Live(i) {
+			for _, key := range e.keys[leaseIn{e.parts[i].Region.ID, id}] {
+				if _, err := e.core.Delete(i, id, key); err != nil {
+					return err
+				}
+			}
+		}
+	}
+	return nil
+}
+
+func (e *leaseEnd) evaluated(err error) {
+	e.effects = e.core.Effects()
+	e.todo = append(e.todo, e.c.Evaluated(slices.Repeat([]bool{true}, len(e.parts)), err)...)
 }
 
 func (c *checker) callEnd(e *leaseEnd, do txn.Action, at *store) {
 	p := &e.parts[do.Part]
-	d := &p.region
+	d := &p.Region
 	r := at.groups[d.ID].replica
 	call := &txnCall{store: at.i}
 	switch do.Kind {
@@ -385,12 +342,7 @@ func (c *checker) callEnd(e *leaseEnd, do txn.Action, at *store) {
 		call.fail = func(err error) { end(regionpb.LockGrant{}, err) }
 		c.txns.calls = append(c.txns.calls, call)
 		l := &region.Lock{Attempt: e.attempt, Age: e.attempt, Owner: storeID(e.store), Epoch: d.Epoch, Now: e.c.Eager(), Fence: pdpb.AnyFence, Reply: end}
-		for _, id := range p.ids {
-			l.Spans = append(l.Spans, regionpb.LockSpan{Lease: id, Exclusive: true})
-			if d.Span.Contains(regionpb.LeasePlace(id)) {
-				l.Term = e.term // L5
-			}
-		}
+		l.Spans, l.Term = p.Locks, p.Term
 		r.Lock(l)
 	case txn.Prepare:
 		end := func(rev mvcc.Revision, err error) {
@@ -401,47 +353,26 @@ func (c *checker) callEnd(e *leaseEnd, do txn.Action, at *store) {
 		}
 		call.fail = func(err error) { end(0, err) }
 		c.txns.calls = append(c.txns.calls, call)
-		r.Prepare(&region.Prepare{Request: c.prepareOf(e, do.Part), Reply: end})
+		r.Prepare(&region.Prepare{Request: e.prepareOf(do.Part), Reply: end})
 	case txn.Release:
 		r.Release(e.attempt)
 	}
 }
 
-// prepareOf is what a part of an end does: its keys of all the leases go, in the order of keys, with
-// what records the leases here.
-func (c *checker) prepareOf(e *leaseEnd, part int) *regionpb.PrepareRequest {
-	d := &e.parts[part].region
-	req := &regionpb.PrepareRequest{Region: d.ID, Attempt: e.attempt, Lock: e.c.LockID(part)}
-	sub := int64(0)
-	for i, p := range e.parts {
-		req.Participants = append(req.Participants, p.region.ID)
-		var fx []regionpb.Effect
-		for _, id := range p.ids {
-			for _, key := range e.keys[leaseIn{p.region.ID, id}] {
-				fx = append(fx, regionpb.Effect{Key: key, Delete: true, Detach: id})
-			}
-			if i == part && e.records[id] != nil {
-				k := regionpb.RegisteredKey(d.Span.Start, id)
-				if d.Span.Contains(regionpb.LeasePlace(id)) {
-					k = regionpb.LeaseKey(id)
-				}
-				req.Records = append(req.Records, regionpb.RecordEffect{Key: k})
-			}
-		}
-		slices.SortFunc(fx, func(a, b regionpb.Effect) int { return bytes.Compare(a.Key, b.Key) })
-		for range fx {
-			if i == part {
-				req.Subs = append(req.Subs, sub)
-			}
-			sub++
-		}
-		if i == part {
-			req.Effects = fx
-		}
+// prepareOf returns a participant's share of the revocation.
+func (e *leaseEnd) prepareOf(part int) *regionpb.PrepareRequest {
+	d := &e.parts[part].Region
+	req := &regionpb.PrepareRequest{Region: d.ID, Attempt: e.attempt, Lock: e.c.LockID(part), Records: e.core.Records(part)}
+	for i := range e.parts {
+		req.Participants = append(req.Participants, e.parts[i].Region.ID)
 	}
 	slices.Sort(req.Participants)
-	if c.w.aim.bulk {
-		inBulk(req, d.Span)
+	sub := int64(0)
+	for _, f := range e.effects {
+		if d.Span.Contains(f.Key) {
+			req.Effects, req.Subs = append(req.Effects, f), append(req.Subs, sub)
+		}
+		sub += f.Events()
 	}
 	return req
 }

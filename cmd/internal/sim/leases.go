@@ -151,7 +151,7 @@ func (s *store) carryOut(list []leasesvc.Action) {
 		e.leases = append(e.leases, regionpb.LeaseLeft{ID: a.ID, Grant: a.Grant, Remaining: a.Remaining})
 	}
 	if first.Kind == leasesvc.Checkpoint {
-		if s.w.mut.anyGrant {
+		if s.w.mut.revocation.AnyGrant {
 			e.leases[0].Grant = 0
 		}
 		c.leaseCall(regionpb.ManyLeases(regionpb.LeaseCheckpoint, e.leases, term), func(_ *pb.TxnResponse, err error) { over(err) })

@@ -24,6 +24,9 @@ func (a *aim) regionLimits() region.Limits {
 			l.StandBackTicks *= n
 		}
 	}
+	if a.direct {
+		l.PipelinePreparesMax = 1
+	}
 	if a.bulk {
 		l.BulkKeys, l.TurnKeysMax = 1, 3
 	}

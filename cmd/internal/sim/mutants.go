@@ -8,6 +8,7 @@ import (
 	"braid/raftstore"
 	"braid/region"
 	"braid/region/host"
+	"braid/router/txn"
 	"braid/watchsvc"
 	"braid/watchsvc/remote"
 )
@@ -29,8 +30,7 @@ type mutants struct {
 	noExtend      bool
 	noConfirm     bool
 	renewEnding   bool
-	noReread      bool
-	anyGrant      bool
+	revocation    txn.RevocationMutants
 	noReplace     bool
 	unordered     bool
 	registerHeld  bool
@@ -139,7 +139,7 @@ var Mutants = slices.Concat([]Mutant{
 	{"leasenolock", "L2", "leases", []string{"L2"},
 		func(m *mutants) { m.region.LeaseNoLock = true }},
 	{"leasenoreread", "L2", "leases", []string{"L2"},
-		func(m *mutants) { m.noReread = true }},
+		func(m *mutants) { m.revocation.NoRecheck = true }},
 	{"leasetokens", "L3", "leases", []string{"L2"},
 		func(m *mutants) { m.region.LeaseTokensStay = true }},
 	{"leaseattachfirst", "L3", "leases", []string{"L2"},
@@ -163,8 +163,8 @@ var Mutants = slices.Concat([]Mutant{
 	{"splitempty", "D4", "splitsnap", []string{"I4", "I7", "entries are missing"},
 		func(m *mutants) { m.host.EmptyChild = true }},
 	{"leaseanygrant", "L7", "leases", []string{"L5"},
-		func(m *mutants) { m.anyGrant = true }},
-}, memberMutants, convertMutants, mergeMutants, bulkMutants)
+		func(m *mutants) { m.revocation.AnyGrant = true }},
+}, memberMutants, convertMutants, mergeMutants, bulkMutants, directMutants)
 
 func mutantByName(name string) (mutants, bool) {
 	m := mutants{}

@@ -144,7 +144,7 @@ func (c *checker) serve(r *read) bool {
 		case err == nil:
 			c.checkComplete(r, s, g)
 			r.got[i] = pageOf(resp.KVs)
-			c.checkCount(r, g, i)
+			c.checkCount(g, i, r.point.Cut, resp)
 			c.w.stats.Served++
 			c.w.event("read %d of region %d at %v, revision %d by s%d", r.id, d.ID, r.point, r.rev, s.i)
 		case errors.As(err, &re) && re.Code == regionpb.NotComplete, replicaGone(err):
@@ -159,13 +159,16 @@ func (c *checker) serve(r *read) bool {
 	return !r.served()
 }
 
-// checkCount compares a count, which uses the store's tallies, with the keys that were just read.
-func (c *checker) checkCount(r *read, g *group, block int) {
-	resp, err := g.replica.TryRead(&regionpb.ReadRequest{Region: g.id, Cut: r.point.Cut, Rev: r.rev, Span: c.w.block(block), CountOnly: true})
+// checkCount compares a count, which uses the key count cache, with the keys that were just read.
+func (c *checker) checkCount(g *group, block int, cut pdpb.Cut, read *regionpb.ReadResponse) {
+	if !g.replica.Owns(c.w.block(block)) {
+		return // the check of the read itself reports that (X4)
+	}
+	resp, err := g.replica.TryRead(&regionpb.ReadRequest{Region: g.id, Cut: cut, Rev: read.Rev, Span: c.w.block(block), CountOnly: true})
 	if err != nil {
-		c.w.fail("count of read %d at store %d: %v", r.id, g.s.i, err)
-	} else if n := len(r.got[block]); resp.Count != int64(n) {
-		c.w.fail("I4: store %d counts %d keys in block %d at revision %d, and read %d", g.s.i, resp.Count, block, r.rev, n)
+		c.w.fail("count at revision %d at store %d: %v", read.Rev, g.s.i, err)
+	} else if n := len(read.KVs); resp.Count != int64(n) {
+		c.w.fail("I4: store %d counts %d keys in block %d at revision %d, and read %d", g.s.i, resp.Count, block, read.Rev, n)
 	}
 }
 
@@ -230,6 +233,7 @@ func (c *checker) serializable() {
 	}
 	c.w.stats.Serializable++
 	c.locals = append(c.locals, &local{s.i, i, resp.Rev, pageOf(resp.KVs)})
+	c.checkCount(g, i, 0, resp)
 	at := sight{s.i, i, s.life}
 	if resp.Rev < c.seen[at] {
 		c.w.fail("I4: store %d answered a serializable read of region %d at revision %d after one at %d", s.i, d.ID, resp.Rev, c.seen[at])
@@ -247,6 +251,7 @@ func (c *checker) oldRead(s *store, i int, g *group) {
 	switch {
 	case err == nil:
 		c.w.stats.Serializable++
+		c.checkCount(g, i, 0, resp)
 		c.locals = append(c.locals, &local{s.i, i, rev, pageOf(resp.KVs)})
 	case errors.As(err, &re) && re.Code == regionpb.FutureRevision, replicaGone(err):
 	case errors.As(err, &re) && re.Code == regionpb.Compacted && rev < c.mark.Floor:

@@ -15,6 +15,7 @@ type Stats struct {
 	Reads, Served, Serializable, Compacted                    int
 	Cuts, Items, Fences, Compactions, GCs, Removed            int
 	Txns, Commits, Aborts, Sweeps                             int
+	Direct, DirectCommits, DirectLeased                       int
 	Watches, WatchEvents, WatchMoves, Histories               int
 	Progress, ProgressAsked, WatchesCompacted                 int
 	Revisions                                                 int
@@ -37,6 +38,7 @@ func (s *Stats) fields() []*int {
 		&s.Ops, &s.Acked, &s.Unknown, &s.Refused, &s.Void, &s.Deferred,
 		&s.Reads, &s.Served, &s.Serializable, &s.Compacted,
 		&s.Cuts, &s.Items, &s.Fences, &s.Compactions, &s.GCs, &s.Removed, &s.Txns, &s.Commits, &s.Aborts, &s.Sweeps, &s.Revisions,
+		&s.Direct, &s.DirectCommits, &s.DirectLeased,
 		&s.Watches, &s.WatchEvents, &s.WatchMoves, &s.Histories, &s.WatchesCompacted, &s.ProgressAsked, &s.Progress,
 		&s.Grants, &s.Renewals, &s.Revokes, &s.Expiries, &s.Registrations, &s.LeaseEnds, &s.SpreadEnds, &s.EndsTogether, &s.Looks, &s.Confirms, &s.Regrants, &s.ByGrants,
 		&s.Freezes, &s.Merges, &s.Splits, &s.PolicySplits, &s.PolicyTransfers, &s.PolicyMoves, &s.PolicyMerges, &s.Repairs,
@@ -51,6 +53,7 @@ var statNames = strings.Fields(`steps turns delivered lost duplicated
 	| ops acked unknown refused void deferred
 	| reads served serializable compacted
 	| cuts items fences compactions collections removed txns commits aborts sweeps revisions
+	| direct direct-commits direct-leased
 	| watches events moves histories compacted progress-asked progress
 	| grants renewals revokes expiries registrations ends spread-ends ends-together looks confirms granted-anew ends-by-grants
 	| freezes merges splits policy-splits policy-transfers policy-moves policy-merges repairs

@@ -27,6 +27,7 @@ type crossTxn struct {
 	begun   time.Duration  // the first attempt
 	due     time.Duration  // not before
 	eager   bool
+	direct  *directAttempt
 	store   int // where the coordinator runs
 	life    uint64
 	keys    []int
@@ -161,6 +162,9 @@ func (c *checker) attempt(t *crossTxn) {
 	t.sentRev, t.fence, t.permit, t.got = c.maxAcked, c.ackFence, c.w.stores[t.store].permitted(), map[int]kv{}
 	t.heads, t.evaluated = make([]page, len(t.parts)), math.MaxUint64
 	t.c = c.coordinator(len(t.parts), t.eager)
+	if t.direct = c.planDirect(t); t.direct != nil {
+		t.c = txn.NewDirect(len(t.direct.calls))
+	}
 	t.todo = t.c.Start()
 	c.txns.all = append(c.txns.all, t)
 	c.w.stats.Txns++
@@ -218,6 +222,11 @@ func (c *checker) stepTxn(s *store, t *crossTxn) {
 	do := t.todo[0]
 	switch do.Kind {
 	case txn.Lock, txn.Prepare, txn.Release:
+		if t.direct != nil {
+			t.todo = t.todo[1:]
+			c.callDirect(t, do.Part)
+			return
+		}
 		p := &t.parts[do.Part]
 		id := p.region.ID
 		at := c.replicaFor(id)
@@ -628,6 +637,12 @@ func (c *checker) checkTxns(h history) error {
 			return fmt.Errorf("txn %d was told that it is not executed (%v), and is committed at %d", t.id, res, d.d.Rev)
 		}
 		if !ok || !d.d.Commit {
+			continue
+		}
+		if t.direct != nil {
+			if err := c.checkDirect(h, t, d.d.Rev); err != nil {
+				return err
+			}
 			continue
 		}
 		for _, k := range t.keys {

@@ -1,4 +1,4 @@
-// Package doctor tests braid doctor and the status page against real processes.
+// Package doctor tests braid doctor, the alert rules, the dashboard and the status page against real processes.
 package doctor
 
 import (
@@ -42,7 +42,7 @@ func errorOf[T any](_ T, err error) error { return err }
 // newCluster prepares nodes without starting them.
 func newCluster(t *testing.T, size int, args ...string) *cluster {
 	if !*enable {
-		t.Skip("run by make doctor and make status-page")
+		t.Skip("run by make doctor, make monitoring and make status-page")
 	}
 	bin, err := binary()
 	must(t, err)

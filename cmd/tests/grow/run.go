@@ -51,9 +51,11 @@ func (r *run) all(ctx context.Context, dir string) error {
 	if err := r.grow(ctx, l); err != nil {
 		return err
 	}
+	balanced := time.Now()
 	if err := r.stayQuiet(ctx); err != nil {
 		return err
 	}
+	log.Printf("put p99 %v afterwards, which includes reclaiming disk space", l.p99(balanced, time.Now()))
 	failed, last := l.takeFailures()
 	r.check(failed == 0, "failed requests: %d (last: %v)", failed, last)
 	if err := r.loseNode(ctx); err != nil {

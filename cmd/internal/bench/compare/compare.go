@@ -1,10 +1,13 @@
 package compare
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
+	"os/exec"
 	"runtime"
 	"slices"
 	"strings"
@@ -26,11 +29,16 @@ type Options struct {
 	Bar     *bench.Bar
 	// Note is called with a line about what was just measured.
 	Note func(string)
+	// Save, if not nil, is called whenever the table has changed.
+	Save  func() error
+	Sizes Sizes
+	// NodeFlags are added to the flags of braid's nodes.
+	NodeFlags []string
 }
 
 // Validate says what is wrong with the options.
 func (o *Options) Validate() error {
-	var errs []error
+	errs := []error{o.Sizes.validate()}
 	suite, ok := suites[o.Suite]
 	if !ok {
 		errs = append(errs, fmt.Errorf("there is no suite %q: %s", o.Suite, strings.Join(Suites(), ", ")))
@@ -41,7 +49,11 @@ func (o *Options) Validate() error {
 		}
 	}
 	for _, n := range o.Nodes {
-		if n != 1 && n != 3 && n != 5 {
+		if o.Suite == "capacity" || o.Suite == "leases" {
+			if n < 1 || n > scaleNodesMax {
+				errs = append(errs, fmt.Errorf("a cluster must have 1 to %d nodes, not %d", scaleNodesMax, n))
+			}
+		} else if n != 1 && n != 3 && n != 5 {
 			errs = append(errs, fmt.Errorf("a cluster has 1, 3 or 5 nodes here, not %d", n))
 		}
 	}
@@ -76,15 +88,18 @@ func StageHelp(suite string) string {
 }
 
 // Run measures the suite and enters the results into the table, in place of the rows that it had
-// of the same stages. When ctx ends, or something fails, the table has what was measured before.
+// of the same stages. A failure is entered too, and the run goes on with the next stage. When ctx
+// ends, the table has what was measured before.
 func Run(ctx context.Context, o Options, t *Table) error {
 	if err := o.Validate(); err != nil {
 		return err
 	}
-	t.Machine, t.Date = machine(), time.Now().UTC().Format(time.DateOnly)
-	t.Runs = append(slices.DeleteFunc(t.Runs, func(run string) bool { return run == o.Command }), o.Command)
 	suite := suites[o.Suite]
 	defer t.sort(suite)
+	if err := o.describe(ctx, t); err != nil {
+		return err
+	}
+	var errs []error
 	for _, nodes := range o.Nodes {
 		var group []stage
 		for i, st := range suite {
@@ -95,20 +110,120 @@ func Run(ctx context.Context, o Options, t *Table) error {
 			if !last || len(group) == 0 {
 				continue
 			}
-			if err := o.runGroup(ctx, nodes, group, t); err != nil {
-				return err
+			run := o.runTurns
+			if st.life == together {
+				run = o.runGroup
+			}
+			if errs = append(errs, run(ctx, nodes, group, t)); ctx.Err() != nil {
+				return errors.Join(append(errs, ctx.Err())...)
 			}
 			group = nil
 		}
 	}
-	return nil
+	return errors.Join(errs...)
+}
+
+// describe records the builds and data sizes. Its save finds an unwritable file before any measurement.
+func (o *Options) describe(ctx context.Context, t *Table) error {
+	builds, changed := map[string]string{}, false
+	maps.Copy(builds, t.Builds)
+	for _, sys := range o.Systems {
+		out, err := exec.CommandContext(ctx, sys.Binary, "--version").Output()
+		if err != nil {
+			return fmt.Errorf("failed to run %s --version: %w", sys.Binary, err)
+		}
+		build, _, _ := strings.Cut(string(out), "\n")
+		if sys.Name == Tuned {
+			build += fmt.Sprintf(" with %s and %s of timer slack", strings.Join(sys.Env, " "), sys.TimerSlack)
+		}
+		changed = changed || cmp.Or(builds[sys.Name], build) != build
+		builds[sys.Name] = build
+	}
+	if o.Suite == Summary {
+		data := o.params(0).summaryData()
+		if len(t.Rows) > 0 && (changed || t.Data != data) {
+			return errors.New("nothing was measured: the kept results are of another build or other sizes; remove the file or name another")
+		}
+		t.Data = data
+	}
+	t.Builds = builds
+	t.Machine, t.Date = machine(), time.Now().UTC().Format(time.DateOnly)
+	t.Runs = append(slices.DeleteFunc(t.Runs, func(run string) bool { return run == o.Command }), o.Command)
+	return o.save(t)
+}
+
+func (o *Options) params(nodes int) params {
+	return params{nodes: nodes, scale: o.Scale, Sizes: o.Sizes.scaled(o.Scale)}
+}
+
+func (o *Options) save(t *Table) error {
+	if o.Save == nil {
+		return nil
+	}
+	t.sort(suites[o.Suite])
+	return o.Save()
+}
+
+func (o *Options) note(line string) {
+	o.Bar.Clear()
+	if o.Note != nil {
+		o.Note(line)
+	}
+}
+
+// fail enters an error into the table, unless the run was interrupted.
+func (o *Options) fail(ctx context.Context, t *Table, nodes int, stage string, err error) error {
+	if err == nil || ctx.Err() != nil {
+		return nil
+	}
+	f := Failure{Nodes: nodes, Stage: stage, Error: strings.Join(strings.Fields(err.Error()), " ")}
+	t.Failures = append(t.Failures, f)
+	o.note("FAILED: " + f.String())
+	return errors.Join(errors.New(f.String()), o.save(t))
+}
+
+// newSide starts a new cluster for the group of a stage.
+func (o *Options) newSide(ctx context.Context, sys System, nodes int, st stage) (*side, error) {
+	p := o.params(nodes)
+	keys := bench.Keys{Size: 16, Space: st.space(p)}
+	args := sys.args(keys.Splits(Regions), st.placed)
+	if !sys.isEtcd() {
+		if st.flags != nil && sys.Name != Single {
+			args = st.flags(p)
+		}
+		args = append(args, o.NodeFlags...)
+	}
+	dir, err := freshDir(o.Dir, fmt.Sprintf("%s-%d", sys.Name, nodes))
+	if err != nil {
+		return nil, err
+	}
+	srv, err := start(ctx, sys, nodes, dir, args)
+	if err != nil {
+		return nil, err
+	}
+	note := func(line string) { o.note("  " + sys.Name + ": " + line) }
+	return &side{servers: srv, params: p, space: keys.Space, show: o.Bar.Show, note: note}, nil
+}
+
+// measure runs one round of a stage on one system.
+func (o *Options) measure(ctx context.Context, st stage, s *side, round, rounds int) ([]value, error) {
+	title := fmt.Sprintf("%s, %s, round %d of %d, %s", st.name, nodesText(s.nodes), round+1, rounds, s.system.Name)
+	o.Bar.Title(title)
+	began := time.Now()
+	values, err := st.measure(ctx, s)
+	if err != nil {
+		return values, fmt.Errorf("round %d, %s: %w", round+1, s.system.Name, err)
+	}
+	first := values[0]
+	if first.unit == unitCount {
+		first.unit = ""
+	}
+	o.note(fmt.Sprintf("%s (%.0f s): %s: %s %s", title, time.Since(began).Seconds(), first.name, bench.FormatNumber(first.value), first.unit))
+	return values, nil
 }
 
 // runGroup starts a cluster of each system and runs stages on them.
 func (o *Options) runGroup(ctx context.Context, nodes int, stages []stage, t *Table) (err error) {
-	p := params{nodes: nodes, scale: o.Scale}
-	space := stages[0].space(p)
-	keys := bench.Keys{Size: 16, Space: space}
 	var sides []*side
 	defer func() {
 		o.Bar.Clear()
@@ -117,22 +232,18 @@ func (o *Options) runGroup(ctx context.Context, nodes int, stages []stage, t *Ta
 		}
 	}()
 	for _, sys := range o.Systems {
-		dir, err := freshDir(o.Dir, fmt.Sprintf("%s-%d", sys.Name, nodes))
+		s, err := o.newSide(ctx, sys, nodes, stages[0])
 		if err != nil {
-			return err
+			return o.fail(ctx, t, nodes, stages[0].name, err)
 		}
-		srv, err := start(ctx, sys, nodes, dir, sys.args(keys.Splits(Regions), stages[0].placed))
-		if err != nil {
-			return err
-		}
-		sides = append(sides, &side{servers: srv, params: p, space: space, show: o.Bar.Show})
+		sides = append(sides, s)
 	}
 	for _, st := range stages {
-		if err := o.runStage(ctx, st, sides, t); err != nil {
-			return fmt.Errorf("%s, %s: %w", st.name, nodesText(nodes), err)
+		if ctx.Err() == nil {
+			err = errors.Join(err, o.fail(ctx, t, nodes, st.name, o.runStage(ctx, st, sides, t)))
 		}
 	}
-	return nil
+	return err
 }
 
 // runStage lets the systems take rounds in turn; who begins changes from round to round.
@@ -154,18 +265,9 @@ func (o *Options) runStage(ctx context.Context, st stage, sides []*side, t *Tabl
 		values := make([][]value, len(sides))
 		for i := range sides {
 			at := (i + round) % len(sides)
-			s := sides[at]
-			o.Bar.Title(fmt.Sprintf("%s, %s, round %d of %d, %s", st.name, nodesText(nodes), round+1, rounds, s.system.Name))
-			began := time.Now()
 			var err error
-			if values[at], err = st.measure(ctx, s); err != nil {
-				return fmt.Errorf("%s: %w", s.system.Name, err)
-			}
-			o.Bar.Clear()
-			if o.Note != nil {
-				first := values[at][0]
-				o.Note(fmt.Sprintf("%s, %s, round %d, %s (%.0f s): %s %s %s", st.name, nodesText(nodes), round+1, s.system.Name,
-					time.Since(began).Seconds(), first.name, bench.FormatNumber(first.value), first.unit))
+			if values[at], err = o.measure(ctx, st, sides[at], round, rounds); err != nil {
+				return err
 			}
 		}
 		if round == 0 {
@@ -176,6 +278,9 @@ func (o *Options) runStage(ctx context.Context, st stage, sides []*side, t *Tabl
 			for _, v := range values[i] {
 				t.add(nodes, st.name, s.system.Name, v)
 			}
+		}
+		if err := o.save(t); err != nil {
+			return err
 		}
 	}
 	return nil

@@ -25,7 +25,7 @@ func TestParseCPU(t *testing.T) {
 	if cpu, err := processCPU(os.Getpid()); err != nil || cpu < 0 {
 		t.Error(cpu, err)
 	}
-	if rss, err := processRSS(os.Getpid()); err != nil || rss < 1<<20 {
+	if rss, err := processMemory(os.Getpid(), "VmRSS"); err != nil || rss < 1<<20 {
 		t.Error(rss, err)
 	}
 }
@@ -146,7 +146,7 @@ func TestTableWithoutEtcd(t *testing.T) {
 			t.Error(out)
 		}
 	}
-	for _, want := range []string{"rate, 1 node", "multiple of a single group", ">0.90<", "green: better;"} {
+	for _, want := range []string{">rate<", "against single-group", ">0.90×<"} {
 		if !strings.Contains(picture.String(), want) {
 			t.Errorf("%q is missing in\n%s", want, picture.String())
 		}
@@ -196,7 +196,7 @@ func TestDiskStageIsNotYoung(t *testing.T) {
 }
 
 func TestOptionsValidate(t *testing.T) {
-	good := Options{Suite: "readme", Nodes: []int{1}, Rounds: 1, Scale: 1, Systems: []System{{Name: Multi}}}
+	good := Options{Suite: "readme", Nodes: []int{1}, Rounds: 1, Scale: 1, Sizes: DefaultSizes(), Systems: []System{{Name: Multi}}}
 	if err := good.Validate(); err != nil {
 		t.Error(err)
 	}

@@ -3,9 +3,9 @@
 // loads against them in turn, and collects one table.
 //
 // A suite is a list of stages, a stage a few loads that need the same data. Run owns the clusters:
-// it starts those of a stage's group together, lets them take rounds in turn, and stops them and
-// removes their data before the next group. Servers are ordinary processes (package cluster); an
-// interrupted run stops them too and keeps the rows of all whole rounds.
+// it starts those of a stage's group, together or one at a time (see lifecycle), lets them take
+// rounds in turn, and removes them before the next group. Servers are ordinary processes (package
+// cluster); an interrupted run stops them too and keeps its results.
 //
 // RunScale compares cluster sizes instead, one cluster at a time.
 //

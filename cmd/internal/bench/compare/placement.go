@@ -7,8 +7,6 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/bench"
@@ -64,7 +62,7 @@ func placements(ctx context.Context, s *side) ([]value, error) {
 		t := s.target()
 		t.Endpoints = t.Endpoints[p.client : p.client+1]
 		o := bench.Options{Clients: 1, Connections: 1, WarmUp: s.seconds(1), Duration: s.seconds(3), Timeout: 30 * time.Second}
-		r, err := s.observe(ctx, func(ob bench.Observer) (*bench.Report, error) {
+		r, err := s.observe(ctx, s.usage, func(ob bench.Observer) (*bench.Report, error) {
 			return bench.Run(ctx, t, s.load(one("put")), o, ob)
 		})
 		if err != nil {
@@ -88,15 +86,15 @@ const placeTimeout = 20 * time.Second
 func (s *side) place(ctx context.Context, p placement) error {
 	ctx, cancel := context.WithTimeout(ctx, placeTimeout)
 	defer cancel()
-	if s.system.Name == Etcd {
+	if s.system.isEtcd() {
 		return s.placeEtcd(ctx, p.region)
 	}
-	conn, err := grpc.NewClient("passthrough:///"+s.target().Endpoints[0], grpc.WithTransportCredentials(insecure.NewCredentials()))
+	conns, err := s.dial(ctx, 1)
 	if err != nil {
 		return err
 	}
-	defer conn.Close()
-	c := admin.NewClient(conn)
+	defer bench.CloseAll(conns)
+	c := admin.NewClient(conns[0].ActiveConnection())
 	pd, err := c.PD(ctx)
 	if err != nil {
 		return err

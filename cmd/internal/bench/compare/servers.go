@@ -2,6 +2,7 @@ package compare
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -15,6 +16,8 @@ import (
 	"syscall"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"braid/cmd/internal/bench"
 	"braid/cmd/internal/cluster"
 	"braid/cmd/internal/freeport"
@@ -26,21 +29,26 @@ const (
 	Single = "single" // braid, one raft group
 	Before = "before" // another build of braid, many raft groups
 	Etcd   = "etcd"
+	Tuned  = "etcd-tuned" // etcd with the GC and timer settings of braid
 )
 
 // System is a program in a mode.
 type System struct {
-	Name   string // Multi, Single or Etcd
-	Binary string
+	Name       string
+	Binary     string
+	Env        []string
+	TimerSlack time.Duration // that its nodes inherit; 0 leaves it alone
 }
+
+func (s System) isEtcd() bool { return s.Name == Etcd || s.Name == Tuned }
 
 // args are the flags of its nodes. With placed its leaders stay where they are put.
 func (s System) args(splits []string, placed bool) []string {
 	switch {
 	case s.Name == Single:
 		return []string{"--single-group"}
-	case s.Name == Etcd:
-		return []string{"--quota-backend-bytes=8589934592"} // room for the larger loads
+	case s.isEtcd():
+		return []string{"--quota-backend-bytes=34359738368"} // most stages never compact
 	case len(splits) == 0:
 		return nil
 	}
@@ -65,11 +73,22 @@ func start(ctx context.Context, sys System, nodes int, dir string, args []string
 	if err != nil {
 		return nil, err
 	}
-	s := &servers{system: sys, dir: dir, opts: cluster.Options{Dir: dir, Nodes: nodes, BasePort: base, Binary: sys.Binary, Args: args, Out: io.Discard}}
-	if s.state, err = cluster.Start(ctx, s.opts); err != nil {
+	s := &servers{system: sys, dir: dir, opts: cluster.Options{Dir: dir, Nodes: nodes, BasePort: base, Binary: sys.Binary, Args: args, Env: sys.Env, Out: io.Discard}}
+	if err := s.launch(ctx); err != nil {
 		return nil, fmt.Errorf("starting %s: %w", sys.Name, errors.Join(err, os.RemoveAll(dir)))
 	}
 	return s, nil
+}
+
+// launch starts the nodes that do not run, and waits until all are ready.
+func (s *servers) launch(ctx context.Context) error {
+	return withTimerSlack(s.system.TimerSlack, func() error {
+		state, err := cluster.Start(ctx, s.opts)
+		if err == nil {
+			s.state = state
+		}
+		return err
+	})
 }
 
 // stop ends the nodes and removes their data; it does its work also when the run was interrupted.
@@ -122,11 +141,9 @@ func free(url string) bool {
 // restart starts killed nodes again and says how long it took until all were ready.
 func (s *servers) restart(ctx context.Context) (time.Duration, error) {
 	began := time.Now()
-	state, err := cluster.Start(ctx, s.opts)
-	if err != nil {
+	if err := s.launch(ctx); err != nil {
 		return 0, fmt.Errorf("restarting %s: %w", s.system.Name, err)
 	}
-	s.state = state
 	return time.Since(began), nil
 }
 
@@ -138,30 +155,51 @@ func (s *servers) target() bench.Target {
 	return t
 }
 
-// usage is what the servers have used so far, all nodes together.
-type usage struct {
-	cpu   time.Duration
-	syncs float64
-	rss   int64 // bytes, now
+func (s *servers) dial(ctx context.Context, conns int) ([]*clientv3.Client, error) {
+	t := s.target()
+	return t.Dial(ctx, conns)
 }
 
-func (s *servers) usage(ctx context.Context) (u usage, err error) {
-	for _, n := range s.state.Nodes {
-		cpu, err := processCPU(n.Process.PID)
-		if err != nil {
-			return u, err
-		}
-		rss, err := processRSS(n.Process.PID)
-		if err != nil {
-			return u, err
-		}
-		syncs, err := counter(ctx, n.Client+"/metrics", "braid_raftstore_wal_sync_duration_seconds_count", "etcd_disk_wal_fsync_duration_seconds_count")
-		if err != nil {
-			return u, err
-		}
-		u.cpu, u.rss, u.syncs = u.cpu+cpu, u.rss+rss, u.syncs+syncs
+// usage is what the servers have used so far, all nodes together.
+type usage struct {
+	cpu          time.Duration
+	syncs        float64
+	rss          int64         // bytes, now
+	generatorCPU time.Duration // of this process
+}
+
+func (s *servers) usage(ctx context.Context) (usage, error) {
+	u, err := s.processUsage(ctx)
+	if err == nil {
+		u.syncs, err = s.metric(ctx, "braid_raftstore_wal_sync_duration_seconds_count", "etcd_disk_wal_fsync_duration_seconds_count")
 	}
-	return u, nil
+	return u, err
+}
+
+// processUsage omits syncs. A saturated node serves its metrics too slowly for a short measurement.
+func (s *servers) processUsage(context.Context) (u usage, err error) {
+	for _, n := range s.state.Nodes {
+		cpu, errCPU := processCPU(n.Process.PID)
+		rss, errRSS := processMemory(n.Process.PID, "VmRSS")
+		if err := cmp.Or(errCPU, errRSS); err != nil {
+			return u, fmt.Errorf("failed to inspect the process of %s: %w", n.Name, err)
+		}
+		u.cpu, u.rss = u.cpu+cpu, u.rss+rss
+	}
+	u.generatorCPU, err = processCPU(os.Getpid())
+	return u, err
+}
+
+// metric sums the first of the named metrics that exists over the nodes.
+func (s *servers) metric(ctx context.Context, names ...string) (sum float64, err error) {
+	for _, n := range s.state.Nodes {
+		v, err := counter(ctx, n.Client+"/metrics", names...)
+		if err != nil {
+			return 0, err
+		}
+		sum += v
+	}
+	return sum, nil
 }
 
 // ticksPerSecond is the unit of /proc's times, the same on every port of Linux that Go has.
@@ -194,18 +232,18 @@ func parseCPU(stat string) (time.Duration, error) {
 	return time.Duration(ticks) * time.Second / ticksPerSecond, nil
 }
 
-// processRSS is the resident memory of a process, bytes.
-func processRSS(pid int) (int64, error) {
-	statm, err := os.ReadFile(fmt.Sprintf("/proc/%d/statm", pid))
+// processMemory reads a field of /proc/PID/status, in bytes.
+func processMemory(pid int, field string) (int64, error) {
+	status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
 	if err != nil {
 		return 0, err
 	}
-	fields := strings.Fields(string(statm))
-	if len(fields) < 2 {
-		return 0, fmt.Errorf("/proc statm line %q", statm)
+	_, rest, _ := strings.Cut(string(status), "\n"+field+":")
+	var kib int64
+	if _, err := fmt.Sscan(rest, &kib); err != nil {
+		return 0, fmt.Errorf("failed to read %s of process %d: %w", field, pid, err)
 	}
-	pages, err := strconv.ParseInt(fields[1], 10, 64)
-	return pages * int64(os.Getpagesize()), err
+	return kib << 10, nil
 }
 
 // counter reads the first of the named metrics that a node has, summed over its labels.
@@ -284,7 +322,7 @@ func (d device) written() (int64, error) {
 func (d device) settled(ctx context.Context, most time.Duration) (int64, error) {
 	last, err := d.written()
 	for end := time.Now().Add(most); err == nil && time.Now().Before(end); {
-		if err := pause(ctx, time.Second); err != nil {
+		if err := bench.Pause(ctx, time.Second); err != nil {
 			return 0, err
 		}
 		before := last

@@ -3,6 +3,7 @@ package compare
 import (
 	"context"
 	"fmt"
+	"math/rand/v2"
 	"slices"
 	"syscall"
 	"time"
@@ -12,6 +13,8 @@ import (
 
 // Regions is how many regions the key space has where braid has many groups.
 const Regions = 8
+
+const mib, gib = 1 << 20, 1 << 30
 
 // stage is a part of a suite.
 type stage struct {
@@ -24,6 +27,11 @@ type stage struct {
 	placed bool
 	// once says that one round is all, because a round destroys or needs a fresh cluster.
 	once bool
+	// life says how the group's clusters share the machine.
+	life lifecycle
+	// flags, when not nil, replaces the flags that divide the key space of a multi-group cluster.
+	flags     func(p params) []string
+	braidOnly bool
 	// prepare, when not nil, runs once a cluster before the first round.
 	prepare func(ctx context.Context, s *side) error
 	measure func(ctx context.Context, s *side) ([]value, error)
@@ -31,19 +39,23 @@ type stage struct {
 
 // value is one number of a round.
 type value struct {
-	name     string
-	unit     string
-	value    float64
-	higher   bool
-	goal     float64
-	absolute bool
-	failed   int64
+	name             string
+	unit             string
+	value            float64
+	higher           bool
+	goal             float64
+	absolute         bool
+	failed           int64
+	section          string
+	headline         bool // it is in the picture of a long table
+	generatorLimited bool
 }
 
 // params are what a suite is scaled by.
 type params struct {
 	nodes int
 	scale float64
+	Sizes
 }
 
 // secondsMin is the shortest time that is measured.
@@ -71,13 +83,20 @@ type side struct {
 	params
 	space int64
 	show  func(bench.Progress)
+	note  func(string)
+
+	turn    turn
+	loaded  []value // results of the summary's bulk load, until they are reported
+	plane   *bench.ControlPlane
+	largest int // result of the plane's last search
 }
 
 // result is a report with what the servers used meanwhile.
 type result struct {
 	*bench.Report
-	cpu   time.Duration
-	syncs float64
+	cpu          time.Duration
+	syncs        float64
+	generatorCPU time.Duration
 }
 
 // load is a load over the stage's key space.
@@ -92,26 +111,26 @@ func one(kind string) bench.Share { return bench.Share{Kind: kind, Weight: 1} }
 
 // run measures a load at the servers.
 func (s *side) run(ctx context.Context, l bench.Load, clients, conns int, duration time.Duration, change ...func(*bench.Options)) (*result, error) {
-	o := bench.Options{Clients: clients, Connections: conns, WarmUp: min(duration/2, 2*time.Second), Duration: duration, Timeout: 30 * time.Second, Fill: true}
+	o := bench.Options{Clients: clients, Connections: conns, WarmUp: min(duration/2, 2*time.Second), Duration: duration, Timeout: 30 * time.Second, Fill: true, Seed: rand.Uint64()}
 	for _, c := range change {
 		c(&o)
 	}
-	return s.observe(ctx, func(ob bench.Observer) (*bench.Report, error) { return bench.Run(ctx, s.target(), l, o, ob) })
+	return s.observe(ctx, s.usage, func(ob bench.Observer) (*bench.Report, error) { return bench.Run(ctx, s.target(), l, o, ob) })
 }
 
 // observe runs something that measures and adds up what the servers used.
-func (s *side) observe(ctx context.Context, measure func(bench.Observer) (*bench.Report, error)) (*result, error) {
+func (s *side) observe(ctx context.Context, sample func(context.Context) (usage, error), measure func(bench.Observer) (*bench.Report, error)) (*result, error) {
 	var before, after usage
 	rep, err := measure(bench.Observer{Progress: s.show,
-		Begin: func() (err error) { before, err = s.usage(ctx); return err },
-		End:   func() (err error) { after, err = s.usage(ctx); return err }})
+		Begin: func() (err error) { before, err = sample(ctx); return err },
+		End:   func() (err error) { after, err = sample(ctx); return err }})
 	if ctx.Err() != nil {
 		return nil, ctx.Err() // half a round is no round
 	}
 	if err != nil {
 		return nil, err
 	}
-	return &result{rep, after.cpu - before.cpu, after.syncs - before.syncs}, nil
+	return &result{rep, after.cpu - before.cpu, after.syncs - before.syncs, after.generatorCPU - before.generatorCPU}, nil
 }
 
 // count is what was answered of all kinds but events.
@@ -227,6 +246,7 @@ func kubernetes(ctx context.Context, s *side) ([]value, error) {
 	}
 	return []value{
 		{name: "Kubernetes mix, 200 watches", unit: "/s", value: r.perSecond(), higher: true, goal: 1.2, failed: r.Failed()},
+		{name: "successful updates in the mix", unit: "/s", value: r.Kind("cas").PerSecond, higher: true},
 		{name: "server CPU per 1,000 requests of the mix", unit: "s", value: r.cpuPer1000(r.count())},
 	}, nil
 }
@@ -306,7 +326,7 @@ func rewrite(ctx context.Context, s *side) error {
 func catchUp(ctx context.Context, s *side) ([]value, error) {
 	behind := s.count(500_000, 5_000)
 	o := bench.Options{Clients: 256, Connections: 16, Rate: 500, WarmUp: time.Second, Duration: 2 * time.Minute, Timeout: 30 * time.Second}
-	r, err := s.observe(ctx, func(ob bench.Observer) (*bench.Report, error) {
+	r, err := s.observe(ctx, s.usage, func(ob bench.Observer) (*bench.Report, error) {
 		return bench.CatchUp(ctx, s.target(), s.load(one("put")), o, behind, ob)
 	})
 	if err != nil {
@@ -340,7 +360,7 @@ func diskBytes(ctx context.Context, s *side) ([]value, error) {
 		return nil, err
 	}
 	began := time.Now()
-	if err := pause(ctx, most/10); err != nil {
+	if err := bench.Pause(ctx, most/10); err != nil {
 		return nil, err
 	}
 	from, err := dev.written()
@@ -392,17 +412,6 @@ func (s *side) flushed(ctx context.Context, dev device, most time.Duration) (int
 	return dev.settled(ctx, most)
 }
 
-func pause(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
-}
-
 // memory loads many keys, kills all nodes and starts them again.
 func memory(ctx context.Context, s *side) ([]value, error) {
 	began := time.Now()
@@ -425,7 +434,6 @@ func memory(ctx context.Context, s *side) ([]value, error) {
 	if err != nil {
 		return nil, err
 	}
-	const mib = 1 << 20
 	keys := fmt.Sprintf("%d keys: ", s.space)
 	return []value{
 		{name: keys + "loaded, 100 to a transaction", unit: "/s", value: float64(s.space) / loaded.Seconds(), higher: true},
@@ -441,6 +449,9 @@ func fillSpace(ctx context.Context, s *side) error {
 
 // Suites of loads.
 var suites = map[string][]stage{
+	Summary:    summarySuite(),
+	"leases":   leaseSuite(),
+	"capacity": capacitySuite(),
 	"readme": {
 		{name: "put-latency", about: "puts of one client, over all placements of client and leaders", group: "placed", placed: true, space: mainSpace, measure: placements},
 		{name: "puts", about: "puts of 1,000 clients on 100 connections", group: "main", space: mainSpace, measure: puts},
@@ -450,9 +461,9 @@ var suites = map[string][]stage{
 		{name: "kubernetes", about: "lists, gets, compare-and-puts and watches", group: "main", space: mainSpace, measure: kubernetes},
 		{name: "watch", about: "events to watchers", group: "main", space: mainSpace, measure: watches},
 		{name: "range", about: "ranges of 10,000 keys", group: "range", space: mainSpace, prepare: fillSpace, measure: ranges},
-		{name: "count", about: "the count of many keys, each written once", group: "count", space: func(p params) int64 { return p.count(1_000_000, 10_000) }, prepare: fillSpace, measure: counts("written once", 2)},
+		{name: "count", about: "one repeated (cached) count of many keys, each written once", group: "count", space: func(p params) int64 { return p.count(1_000_000, 10_000) }, prepare: fillSpace, measure: counts("written once", 2)},
 		{name: "count-versions", about: "the same, each written ten times", group: "count", space: func(p params) int64 { return p.count(1_000_000, 10_000) }, prepare: rewrite, measure: counts("written 10 times", 0)},
-		{name: "catch-up", about: "a watcher far behind", group: "catch-up", space: mainSpace, once: true, measure: catchUp},
+		{name: "catch-up", about: "a watcher far behind", group: "catch-up", space: mainSpace, measure: catchUp},
 		{name: "disk", about: "bytes written to the device by a store that is no longer young", group: "disk", space: diskSpace, prepare: fillSpace, measure: diskBytes},
 		{name: "memory", about: "memory with many keys, and restart", group: "memory", space: func(p params) int64 { return p.count(2_000_000, 20_000) }, once: true, measure: memory},
 	},

@@ -4,12 +4,9 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
 	"io/fs"
 	"os"
 	"slices"
-	"strings"
-	"text/tabwriter"
 
 	"braid/cmd/internal/bench"
 )
@@ -20,6 +17,21 @@ type Table struct {
 	Date    string   `json:"date"`
 	Runs    []string `json:"runs"` // commands that measured it
 	Rows    []*Row   `json:"rows"`
+
+	Data     string            `json:"data,omitempty"`   // sizes and durations
+	Builds   map[string]string `json:"builds,omitempty"` // by system
+	Failures []Failure         `json:"failures,omitempty"`
+}
+
+// Failure is a measurement that could not be made.
+type Failure struct {
+	Nodes int    `json:"nodes"`
+	Stage string `json:"stage"`
+	Error string `json:"error"`
+}
+
+func (f Failure) String() string {
+	return fmt.Sprintf("%s, %s: %s", f.Stage, nodesText(f.Nodes), f.Error)
 }
 
 // Row is one number of all systems.
@@ -35,6 +47,11 @@ type Row struct {
 	Absolute bool                 `json:"absolute,omitempty"`
 	Values   map[string][]float64 `json:"values"` // by system, one a round
 	Failed   map[string]int64     `json:"failed,omitempty"`
+
+	Section  string `json:"section,omitempty"`
+	Headline bool   `json:"headline,omitempty"`
+	// GeneratorLimited lists the systems that the load generator may have held back in some round.
+	GeneratorLimited []string `json:"generator_limited,omitempty"`
 }
 
 // Load reads a table that was kept; a new one when there is no such file.
@@ -49,6 +66,9 @@ func Load(path string) (*Table, error) {
 	t := &Table{}
 	if err := json.Unmarshal(b, t); err != nil {
 		return nil, fmt.Errorf("%s is not a table of a comparison: %w", path, err)
+	}
+	if slices.Contains(t.Rows, nil) {
+		return nil, fmt.Errorf("%s has an empty row", path)
 	}
 	return t, nil
 }
@@ -68,6 +88,7 @@ func (t *Table) Save(path string) error {
 // drop removes the rows of a stage, which has been measured anew.
 func (t *Table) drop(nodes int, stage string) {
 	t.Rows = slices.DeleteFunc(t.Rows, func(r *Row) bool { return r.Nodes == nodes && r.Stage == stage })
+	t.Failures = slices.DeleteFunc(t.Failures, func(f Failure) bool { return f.Nodes == nodes && f.Stage == stage })
 }
 
 // add enters a value of a round.
@@ -76,10 +97,13 @@ func (t *Table) add(nodes int, stage, system string, v value) {
 	if i < 0 {
 		i = len(t.Rows)
 		t.Rows = append(t.Rows, &Row{Nodes: nodes, Stage: stage, Name: v.name, Unit: v.unit, Higher: v.higher,
-			Goal: v.goal, Absolute: v.absolute, Values: map[string][]float64{}})
+			Goal: v.goal, Absolute: v.absolute, Section: v.section, Headline: v.headline, Values: map[string][]float64{}})
 	}
 	r := t.Rows[i]
 	r.Values[system] = append(r.Values[system], v.value)
+	if v.generatorLimited && !slices.Contains(r.GeneratorLimited, system) {
+		r.GeneratorLimited = append(r.GeneratorLimited, system)
+	}
 	if v.failed > 0 {
 		if r.Failed == nil {
 			r.Failed = map[string]int64{}
@@ -116,168 +140,21 @@ func (r *Row) Met() (met, ok bool) {
 	return v <= r.Goal, true
 }
 
-// Against is the spread of the ratios of multi to another system, round by round.
+// Against is the spread of the ratios of multi to another system, round by round. If a round is
+// missing or has no result, the others cannot stand for it, and it is the ratio of the medians.
 func (r *Row) Against(system string) bench.Spread {
-	return bench.RatioOf(r.Values[Multi], r.Values[system])
+	ours, theirs := r.Values[Multi], r.Values[system]
+	if len(ours) != len(theirs) || slices.Contains(ours, 0) || slices.Contains(theirs, 0) {
+		ours, theirs = []float64{bench.SpreadOf(ours).Median}, []float64{bench.SpreadOf(theirs).Median}
+	}
+	return bench.RatioOf(ours, theirs)
 }
 
-// withEtcd says whether etcd was measured; without it there is nothing that a goal is a multiple of.
-func (t *Table) withEtcd() bool { return slices.Contains(t.others(), Etcd) }
-
-// others are the systems beside Multi that have columns.
-func (t *Table) others() []string {
-	return slices.DeleteFunc([]string{Single, Before, Etcd}, func(system string) bool {
-		return !slices.ContainsFunc(t.Rows, func(r *Row) bool { return len(r.Values[system]) > 0 })
-	})
-}
-
-// cells are the columns of a row behind its name: values, the ratio to etcd with its goal, the other ratios.
-func (r *Row) cells(others []string) []string {
-	cells := []string{r.Unit}
-	for _, system := range append([]string{Multi}, others...) {
-		cell := "-"
-		if values := r.Values[system]; len(values) > 0 {
-			s := bench.SpreadOf(values)
-			cell = bench.FormatNumber(s.Median)
-			if len(values) > 1 {
-				cell += fmt.Sprintf(" (%s–%s)", bench.FormatNumber(s.Least), bench.FormatNumber(s.Most))
-			}
-			if n := r.Failed[system]; n > 0 {
-				cell += fmt.Sprintf(", %d failed", n)
-			}
-		}
-		cells = append(cells, cell)
+// advantage is Against, inverted for a cost, so that above 1 is always better.
+func (r *Row) advantage(system string) bench.Spread {
+	s := r.Against(system)
+	if r.Higher || s.Median == 0 {
+		return s
 	}
-	ratio := func(s bench.Spread) string {
-		switch {
-		case s.Median == 0:
-			return "-"
-		case s.Least == s.Most:
-			return fmt.Sprintf("%.2f", s.Median)
-		}
-		return fmt.Sprintf("%.2f (%.2f–%.2f)", s.Median, s.Least, s.Most)
-	}
-	if slices.Contains(others, Etcd) {
-		cells = append(cells, ratio(r.Against(Etcd)), r.goal())
-	}
-	for _, system := range others {
-		if system != Etcd {
-			cells = append(cells, ratio(r.Against(system)))
-		}
-	}
-	return cells
-}
-
-// goal says what the goal is and whether it was met.
-func (r *Row) goal() string {
-	goal := ""
-	if r.Goal > 0 {
-		sign, of := "≤ ", "×"
-		if r.Higher {
-			sign = "≥ "
-		}
-		if r.Absolute {
-			of = ""
-		}
-		goal = fmt.Sprintf("%s%g%s", sign, r.Goal, of)
-		switch met, ok := r.Met(); {
-		case !ok:
-			goal += " ?"
-		case met:
-			goal += " met"
-		default:
-			goal += " missed"
-		}
-	}
-	return goal
-}
-
-// titles of systems.
-var titles = map[string]string{Multi: "multi-group", Single: "single-group", Before: "before", Etcd: "etcd"}
-
-func headings(others []string) []string {
-	head := []string{"", "unit", titles[Multi]}
-	for _, system := range others {
-		head = append(head, titles[system])
-	}
-	if slices.Contains(others, Etcd) {
-		head = append(head, "multi/etcd", "goal")
-	}
-	for _, system := range others {
-		if system != Etcd {
-			head = append(head, "multi/"+system)
-		}
-	}
-	return head
-}
-
-// Print writes the table for people.
-func (t *Table) Print(w io.Writer) error {
-	fmt.Fprintf(w, "%s, %s: medians (least–most)\n", t.Date, t.Machine)
-	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
-	nodes, others := 0, t.others()
-	for _, r := range t.Rows {
-		if r.Nodes != nodes {
-			nodes = r.Nodes
-			fmt.Fprintf(tw, "\n%s\n%s\n", nodesText(nodes), strings.Join(headings(others), "\t"))
-		}
-		fmt.Fprintf(tw, "%s\t%s\n", r.Name, strings.Join(r.cells(others), "\t"))
-	}
-	return tw.Flush()
-}
-
-// Markdown writes the table for a document.
-func (t *Table) Markdown(w io.Writer) error {
-	nodes, others := 0, t.others()
-	head := headings(others)
-	for _, r := range t.Rows {
-		if r.Nodes != nodes {
-			nodes = r.Nodes
-			fmt.Fprintf(w, "\n### %s\n\n| %s |\n|%s\n", nodesText(nodes), strings.Join(head, " | "), strings.Repeat("---|", len(head)))
-		}
-		if _, err := fmt.Fprintf(w, "| %s | %s |\n", r.Name, strings.Join(r.cells(others), " | ")); err != nil {
-			return err
-		}
-	}
-	fmt.Fprintf(w, "\n%s, %s. Medians of the rounds, the least and the most in brackets; ratios are of values of the same round. Measured by:\n\n", t.Date, t.Machine)
-	for _, run := range t.Runs {
-		if _, err := fmt.Fprintf(w, "    %s\n", run); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func nodesText(n int) string {
-	if n == 1 {
-		return "1 node"
-	}
-	return fmt.Sprintf("%d nodes", n)
-}
-
-// Plot draws the ratios to etcd, or to a single group when etcd was not measured.
-func (t *Table) Plot(w io.Writer) error {
-	var bars []bench.Bars
-	for _, r := range t.Rows {
-		bar := bench.Bars{Name: fmt.Sprintf("%s, %s", r.Name, nodesText(r.Nodes))}
-		if t.withEtcd() {
-			if r.Absolute {
-				continue
-			}
-			met, ok := r.Met()
-			bar.Spread, bar.Goal = r.Against(Etcd), r.Goal
-			bar.Good = met || !ok && (bar.Spread.Median >= 1) == r.Higher
-		} else {
-			bar.Spread = r.Against(Single)
-			bar.Good = (bar.Spread.Median >= 1) == r.Higher
-		}
-		if bar.Spread.Median > 0 {
-			bars = append(bars, bar)
-		}
-	}
-	title := "braid with many groups, as a multiple of a single group"
-	if t.withEtcd() {
-		title = "braid with many groups, as a multiple of etcd"
-	}
-	return bench.PlotRatios(w, title, bars)
+	return bench.Spread{Median: 1 / s.Median, Least: 1 / s.Most, Most: 1 / s.Least}
 }

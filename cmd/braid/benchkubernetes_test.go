@@ -1,0 +1,71 @@
+package main
+
+import (
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"braid/cmd/internal/bench"
+	"braid/cmd/internal/bench/compare"
+)
+
+func TestBenchKubernetes(t *testing.T) {
+	target := bench.Target{Endpoints: []string{startStore(t)}}
+	args := []string{"kubernetes", "--endpoints=" + target.Endpoints[0], "--nodes=10", "--pod-churn=1s", "--warm-up=0s", "--duration=200ms",
+		"--write-p99=1m", "--watch-lag=1m", "--command-timeout=1m"}
+	conns, err := target.Dial(t.Context(), 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer bench.CloseAll(conns)
+	if _, err := conns[0].Put(t.Context(), "/registry/pods/a", "v"); err != nil {
+		t.Fatal(err)
+	}
+	var s bench.KubeSearch
+	benchJSON(t, &s, append(args, "--search", "--max-nodes=20", "-q")...)
+	if s.Nodes != 20 || len(s.Trials) != 2 {
+		t.Fatalf("%+v", s)
+	}
+	for _, k := range s.Trials[1].Report.Kinds {
+		if (k.Count == 0) != (k.Kind == "conflict") {
+			t.Errorf("%s: %d", k.Kind, k.Count)
+		}
+	}
+	for flag, want := range map[string]string{"--prefix=/registry/": "already holds 1 keys", "--write-p99=1ns": "write p99 over 1ns"} {
+		out, err := program(t, "real", append(append([]string{"bench"}, args...), flag)...).CombinedOutput()
+		if err == nil || !strings.Contains(string(out), want) {
+			t.Errorf("%s: %v\n%s", flag, err, out)
+		}
+	}
+	left, err := conns[0].Get(t.Context(), "/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
+	if err != nil || len(left.Kvs) != 1 || string(left.Kvs[0].Key) != "/registry/pods/a" {
+		t.Errorf("want only the key from before the runs: %v, %v", left, err)
+	}
+}
+
+// The disk stage fails without a stage that writes. Those around it are saved and can be rendered.
+func TestSummarySurvivesAFailedStage(t *testing.T) {
+	if testing.Short() {
+		t.Skip("restarts a cluster")
+	}
+	dir := t.TempDir()
+	keep, page := filepath.Join(dir, "table.json"), filepath.Join(dir, "table.md")
+	out, err := program(t, "real", "bench", "compare", "--suite=summary", "--systems=multi", "--stages=start,disk,count,memory", "--nodes=1", "--rounds=1",
+		"--keys=1000", "--duration=100ms", "--settle=0s", "--dir="+dir, "--keep="+keep).CombinedOutput()
+	table, errLoad := compare.Load(keep)
+	if err == nil || errLoad != nil || len(table.Failures) != 1 || table.Failures[0].Stage != "disk" {
+		t.Fatalf("%v, %v\n%s", err, errLoad, out)
+	}
+	if out, err := program(t, "idle", "bench", "compare", "--render", "--keep="+keep, "--markdown="+page).CombinedOutput(); err != nil {
+		t.Fatalf("%v\n%s", err, out)
+	}
+	text, err := os.ReadFile(page)
+	for _, want := range []string{"1,000 keys with 1,024-byte", "loaded in bulk", "new range of 200 keys", "| count | 8 |", "disk, 1 node"} {
+		if !strings.Contains(string(text), want) {
+			t.Errorf("%q is missing (%v) in\n%s", want, err, text)
+		}
+	}
+}

@@ -1,0 +1,53 @@
+package compare
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestSummaryDoesNotMixSizes(t *testing.T) {
+	o, table := Options{Suite: Summary, Scale: 1, Sizes: DefaultSizes()}, &Table{}
+	for _, keys := range []int64{5000, 5000, 6000} {
+		o.Sizes.Keys = keys
+		if err := o.describe(t.Context(), table); (err != nil) != (keys == 6000) || !strings.HasPrefix(table.Data, "5,000 keys") {
+			t.Errorf("%d keys: %v, %q", keys, err, table.Data)
+		}
+		table.add(3, "puts", Multi, value{})
+	}
+}
+
+func TestLossesAndFailuresAreShown(t *testing.T) {
+	table := &Table{Failures: []Failure{{3, "gets", "it broke"}}}
+	add := func(v value, system string, rounds ...float64) {
+		for _, v.value = range rounds {
+			table.add(3, "stage", system, v)
+		}
+	}
+	cost := value{name: "bytes", section: sectionCost, headline: true}
+	add(cost, Multi, 40, 40)
+	add(cost, Etcd, 10, 10)
+	add(cost, Tuned, 80)
+	nodes := value{name: "nodes", section: sectionKubernetes, unit: unitCount, higher: true, headline: true, generatorLimited: true}
+	add(nodes, Multi, 0, 0, 900)
+	add(nodes, Etcd, 100, 100, 100)
+	for i := range plotRowsMax {
+		add(value{name: fmt.Sprint("detail ", i)}, Multi, 1)
+	}
+	var page, picture strings.Builder
+	if err := errors.Join(table.Page(&page, "a/page.md", "a/b/the plot.svg"), table.Plot(&picture)); err != nil {
+		t.Fatal(err)
+	}
+	for _, want := range []string{"| **4.00** |", "| 0.50 |", "80.0, 1 of 2 rounds", "0 (0–900) †", "gets, 3 nodes: it broke", "detail 0", "(b/the%20plot.svg)"} {
+		if !strings.Contains(page.String(), want) {
+			t.Errorf("%q is missing in\n%s", want, &page)
+		}
+	}
+	// Costs are inverted, and one good round does not stand for two without a result.
+	for text, want := range map[string]bool{">0.25×<": true, ">2.00×<": true, "9.00×": false, "detail": false} {
+		if strings.Contains(picture.String(), text) != want {
+			t.Errorf("want %q: %v, in\n%s", text, want, &picture)
+		}
+	}
+}

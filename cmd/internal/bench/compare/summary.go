@@ -1,0 +1,388 @@
+package compare
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strconv"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"braid/cmd/internal/admin"
+	"braid/cmd/internal/bench"
+)
+
+// Summary is the suite of the published table. docs/bench/README.md describes its method.
+const Summary = "summary"
+
+const (
+	sectionKubernetes = "Kubernetes control plane"
+	sectionUncached   = "throughput over all keys (higher is better)"
+	sectionCached     = "throughput within the caches (higher is better)"
+	sectionLatency    = "latency (lower is better)"
+	sectionCost       = "cost (lower is better)"
+
+	unitCount = "count"
+	// backgroundRate is the puts per second beside counts and watches.
+	backgroundRate = 1000
+)
+
+var sectionOrder = []string{sectionKubernetes, sectionUncached, sectionCached, sectionLatency, sectionCost}
+
+func summarySuite() []stage {
+	// Light loads come first: after a heavy one, leaders stay spread for a minute. Reads follow the
+	// writes, so that they do not see a freshly loaded store.
+	stages := []stage{
+		{name: "start", about: "bulk load, and restart after kill -9", measure: startTimes},
+		{name: "latency", about: "puts and gets of one client, at each node", measure: loneClient},
+		{name: "watch", about: "watch latency at 1,000 puts/s", measure: watchLatency},
+		{name: "puts", about: "puts of 1,000 clients, to all keys and to a cached few", measure: summaryPuts},
+		{name: "txn", about: "transactions over regions", measure: summaryTxns},
+		{name: "disk", about: "bytes that the stages puts and txn wrote to the device", measure: deviceBytes},
+		{name: "gets", about: "linearizable gets of 1,000 clients, of all keys and of a cached few", measure: summaryGets},
+		{name: "list", about: "paged lists", measure: pagedLists},
+		{name: "count", about: "counts of new ranges during writes, and one repeated count", measure: summaryCounts},
+		{name: "memory", about: "memory and regions after the other stages", measure: footprint},
+	}
+	for i := range stages {
+		st := &stages[i]
+		st.group, st.life, st.space, st.flags, st.prepare = "store", resumed, keySpace, evenRegions, bulkLoad
+	}
+	return append([]stage{{
+		name: "kubernetes", about: "the largest cluster of `braid bench kubernetes`", group: "kubernetes", life: resumed, space: keySpace,
+		flags: func(p params) []string { o := p.Kube.options(); return splitAt(o.Splits()) }, measure: largestCluster,
+	}}, stages...)
+}
+
+// summaryData describes the sizes. The picture shows the first line.
+func (p params) summaryData() string {
+	return fmt.Sprintf("%s keys with %s-byte random values in %d regions; Kubernetes runs on its own data.\n"+
+		"Measurements last %s, or half that for counts, watches, cached keys and gets of one client, after a warm-up.\n"+
+		"Kubernetes trials last %s, and the search stops within %.3g%%.",
+		commas(p.Keys), commas(int64(p.ValueSize)), p.Regions, p.Duration, p.Kube.Duration, 100*p.Kube.Precision)
+}
+
+func commas(n int64) string {
+	if n < 1000 {
+		return strconv.FormatInt(n, 10)
+	}
+	return fmt.Sprintf("%s,%03d", commas(n/1000), n%1000)
+}
+
+// sized is a load of one kind over all keys, with the configured value size.
+func (s *side) sized(kind string) bench.Load {
+	l := s.load(one(kind))
+	l.ValueSize = s.ValueSize
+	return l
+}
+
+// cached is a load of few enough keys, from all regions, that a warm-up brings them into every cache.
+func (s *side) cached(kind string) bench.Load {
+	l := s.sized(kind)
+	l.Keys.Space, l.Keys.Step = keysMin, s.space/keysMin
+	return l
+}
+
+// options spread clients evenly over the nodes, about ten to a connection.
+func (s *side) options(clients int, d time.Duration) bench.Options {
+	return bench.Options{Clients: clients, Connections: max(clients/10/s.nodes, 1) * s.nodes, WarmUp: d / 3, Duration: d, Timeout: 10 * time.Second, Seed: rand.Uint64()}
+}
+
+func (s *side) send(ctx context.Context, l bench.Load, o bench.Options) (*result, error) {
+	r, err := s.observe(ctx, s.processUsage, func(ob bench.Observer) (*bench.Report, error) { return bench.Run(ctx, s.target(), l, o, ob) })
+	if err == nil && r.Failed() > 0 {
+		s.note(fmt.Sprintf("%s: errors: %v", l.Name, r.Errors))
+	}
+	return r, err
+}
+
+// throughput is a row of successful requests per second. A row with a goal is in the picture.
+func (r *result) throughput(section, name string, goal float64) value {
+	return value{section: section, name: name, unit: "/s", value: r.perSecond(), higher: true, goal: goal, headline: goal > 0,
+		failed: r.Failed(), generatorLimited: r.generatorCPU > r.cpu}
+}
+
+// saturated gives the throughput, p99 and CPU of a load over all keys.
+func (r *result) saturated(request, name string, goal float64) []value {
+	return []value{
+		r.throughput(sectionUncached, name, goal),
+		{section: sectionLatency, name: fmt.Sprintf("%s p99, %s clients", request, commas(int64(r.Clients))), unit: "ms", value: r.Kinds[0].Latency.P99},
+		{section: sectionCost, name: "server CPU per " + request, unit: "µs", value: 1000 * r.cpuPer1000(r.count())},
+	}
+}
+
+func bulkLoad(ctx context.Context, s *side) error {
+	v := value{section: sectionUncached, name: "keys loaded in bulk (one run)", unit: "/s", higher: true}
+	began, reported := time.Now(), 0.0
+	if err := bench.Fill(ctx, s.target(), s.sized("put"), func(p bench.Progress) {
+		s.show(p)
+		if v.failed += p.Failed; p.Done >= reported+0.25 {
+			reported += 0.25
+			s.note(fmt.Sprintf("%.0f%% loaded, %d retries", 100*reported, v.failed))
+		}
+	}); err != nil {
+		return err
+	}
+	v.value = float64(s.space) / time.Since(began).Seconds()
+	// etcd replays up to 10,000 entries at a restart and keeps them in memory. They should not be bulk transactions.
+	o := s.options(500, 0)
+	o.Count = min(12_000, s.space/10)
+	r, err := s.send(ctx, s.sized("put"), o)
+	if err != nil {
+		return err
+	}
+	v.failed += r.Failed()
+	s.loaded = []value{v}
+	return s.settle(ctx, 4*s.Settle)
+}
+
+func startTimes(_ context.Context, s *side) ([]value, error) {
+	values := append([]value{{section: sectionCost, name: "restart of all nodes after kill -9", unit: "s", value: s.turn.restart.Seconds()}}, s.loaded...)
+	s.loaded = nil
+	return values, nil
+}
+
+// loneClient averages over the nodes, so that the result does not depend on which one leads.
+func loneClient(ctx context.Context, s *side) ([]value, error) {
+	get := value{section: sectionUncached, name: "linearizable gets, one client", unit: "/s", higher: true}
+	put := value{section: sectionUncached, name: "puts, one client", unit: "/s", higher: true, goal: 0.9, headline: true}
+	for _, load := range []struct {
+		kind     string
+		duration time.Duration
+		into     *value
+	}{{"get", s.Duration / 2, &get}, {"put", s.Duration, &put}} {
+		for _, endpoint := range s.target().Endpoints {
+			r, err := s.observe(ctx, s.processUsage, func(ob bench.Observer) (*bench.Report, error) {
+				o := s.options(1, load.duration/time.Duration(s.nodes))
+				o.WarmUp /= 3
+				return bench.Run(ctx, bench.Target{Endpoints: []string{endpoint}}, s.sized(load.kind), o, ob)
+			})
+			if err != nil {
+				return nil, err
+			}
+			load.into.value += r.perSecond() / float64(s.nodes)
+			load.into.failed += r.Failed()
+		}
+	}
+	return []value{put, get}, nil
+}
+
+func watchLatency(ctx context.Context, s *side) ([]value, error) {
+	l, o := s.sized("put"), s.options(100, s.Duration/2)
+	l.Watchers, l.WatchParts, o.Rate, o.Clients = 100, 100, backgroundRate, backgroundRate
+	r, err := s.send(ctx, l, o)
+	if err != nil {
+		return nil, err
+	}
+	lag := r.Kind("watch event").Latency
+	if lag.Max == 0 {
+		return nil, errors.New("no event arrived in time")
+	}
+	return []value{
+		{section: sectionLatency, name: "watch latency p50 at 1,000 puts/s", unit: "ms", value: lag.P50, failed: r.Failed() + r.Unsent, headline: true},
+		{section: sectionLatency, name: "watch latency p99 at 1,000 puts/s", unit: "ms", value: lag.P99},
+	}, nil
+}
+
+// write sends a load and accounts for its bytes. Revisions count its requests, warm-up included.
+func (s *side) write(ctx context.Context, l bench.Load, o bench.Options, keysPerRequest int) (r *result, err error) {
+	before, err := s.revision(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.countDeviceBytes(func() error { r, err = s.send(ctx, l, o); return err }); err != nil {
+		return nil, err
+	}
+	after, err := s.revision(ctx)
+	if err != nil {
+		return nil, err
+	}
+	s.turn.payloadBytes += (after - before) * int64(keysPerRequest*(l.Keys.Size+l.ValueSize))
+	return r, nil
+}
+
+func (s *side) revision(ctx context.Context) (int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, goneTimeout)
+	defer cancel()
+	conns, err := s.dial(ctx, 1)
+	if err != nil {
+		return 0, err
+	}
+	defer bench.CloseAll(conns)
+	resp, err := conns[0].Get(ctx, "\x00")
+	if err != nil {
+		return 0, err
+	}
+	return resp.Header.Revision, nil
+}
+
+func summaryPuts(ctx context.Context, s *side) ([]value, error) {
+	o := s.options(1000, s.Duration/2)
+	o.WarmUp = o.Duration // the first heavy load after the restart grows heaps and stacks
+	few, err := s.write(ctx, s.cached("put"), o, 1)
+	if err != nil {
+		return nil, err
+	}
+	all, err := s.write(ctx, s.sized("put"), s.options(1000, s.Duration), 1)
+	if err != nil {
+		return nil, err
+	}
+	return append(all.saturated("put", "puts, 1,000 clients", 1.8), few.throughput(sectionCached, "puts to 1,000 keys, 1,000 clients", 0)), nil
+}
+
+func summaryTxns(ctx context.Context, s *side) ([]value, error) {
+	l := s.sized("txn")
+	l.TxnKeys, l.TxnParts = 10, 5
+	r, err := s.write(ctx, l, s.options(100, s.Duration), l.TxnKeys)
+	if err != nil {
+		return nil, err
+	}
+	return r.saturated("transaction", fmt.Sprintf("transactions of 10 puts over %d regions, 100 clients", min(l.TxnParts, s.Regions)), 1.1), nil
+}
+
+// deviceBytes includes the turn's restart, which flushed what the previous turn left in memory.
+func deviceBytes(ctx context.Context, s *side) ([]value, error) {
+	if err := s.countDeviceBytes(func() error { return s.settle(ctx, 2*s.Settle) }); err != nil {
+		return nil, err
+	}
+	if s.turn.deviceErr != nil {
+		return nil, s.turn.deviceErr
+	}
+	if s.turn.payloadBytes == 0 {
+		return nil, errors.New("nothing was written: run the stage puts or txn too")
+	}
+	return []value{{section: sectionCost, name: "bytes written to the device per byte put", unit: "B", headline: true,
+		value: float64(s.turn.deviceBytes) / float64(s.turn.payloadBytes)}}, nil
+}
+
+func summaryGets(ctx context.Context, s *side) ([]value, error) {
+	few, err := s.send(ctx, s.cached("get"), s.options(1000, s.Duration/2))
+	if err != nil {
+		return nil, err
+	}
+	all, err := s.send(ctx, s.sized("get"), s.options(1000, s.Duration))
+	if err != nil {
+		return nil, err
+	}
+	return append(all.saturated("get", "linearizable gets, 1,000 clients", 1.2), few.throughput(sectionCached, "linearizable gets of 1,000 keys, 1,000 clients", 0)), nil
+}
+
+func pagedLists(ctx context.Context, s *side) ([]value, error) {
+	l := s.sized("list")
+	l.RangeKeys = min(10_000, s.space/10)
+	r, err := s.send(ctx, l, s.options(4, s.Duration))
+	if err != nil {
+		return nil, err
+	}
+	return []value{r.throughput(sectionUncached, fmt.Sprintf("lists of %s keys in pages of %d, 4 clients", commas(l.RangeKeys), l.Page), 2.46)}, nil
+}
+
+func summaryCounts(ctx context.Context, s *side) (values []value, err error) {
+	l := s.sized("count")
+	puts := s.options(100, 0)
+	puts.Clients = backgroundRate // keeps the rate up to a second of latency
+	puts.Rate = backgroundRate
+	writes, err := s.duringPuts(ctx, puts, func() error {
+		for _, c := range []struct {
+			keys int64
+			goal float64
+		}{{s.space / 5, 1}, {s.space / 100, 0}} {
+			l.RangeKeys = c.keys
+			r, err := s.send(ctx, l, s.options(s.nodes, s.Duration/2))
+			if err != nil {
+				return err
+			}
+			values = append(values, r.throughput(sectionUncached, fmt.Sprintf("counts of a new range of %s keys during writes", commas(c.keys)), c.goal))
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	values = append(values, value{section: sectionLatency, name: "put p99 at 1,000 puts/s during counts", unit: "ms", value: writes.Kind("put").Latency.P99, failed: writes.Failed()})
+	l.RangeKeys = s.space
+	r, err := s.send(ctx, l, s.options(s.nodes, s.Duration/2))
+	if err != nil {
+		return values, err
+	}
+	return append(values, r.throughput(sectionCached, fmt.Sprintf("the same count of %s keys, no writes", commas(s.space)), 0)), nil
+}
+
+// duringPuts measures puts for as long as work runs.
+func (s *side) duringPuts(ctx context.Context, o bench.Options, work func() error) (*bench.Report, error) {
+	ctx, stop := context.WithCancel(ctx)
+	defer stop()
+	o.Duration = 24 * time.Hour
+	var worker errgroup.Group
+	rep, err := bench.Run(ctx, s.target(), s.sized("put"), o, bench.Observer{Begin: func() error {
+		worker.Go(func() error { defer stop(); return work() })
+		return nil
+	}})
+	return rep, errors.Join(err, worker.Wait())
+}
+
+// footprint reports anonymous memory first: etcd's RSS includes its mapped database, while Braid's
+// excludes the page cache that it reads through.
+func footprint(ctx context.Context, s *side) ([]value, error) {
+	values := []value{
+		{section: sectionCost, name: "memory per node, without file pages", unit: "MiB", headline: true},
+		{section: sectionCost, name: "peak RSS per node, with mapped files", unit: "MiB"},
+	}
+	for _, n := range s.state.Nodes {
+		for i, field := range []string{"RssAnon", "VmHWM"} {
+			bytes, err := processMemory(n.Process.PID, field)
+			if err != nil {
+				return nil, err
+			}
+			values[i].value += float64(bytes) / mib / float64(s.nodes)
+		}
+	}
+	if s.system.Name != Multi {
+		return values, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, goneTimeout)
+	defer cancel()
+	conns, err := s.dial(ctx, 1)
+	if err != nil {
+		return values, err
+	}
+	defer bench.CloseAll(conns)
+	regions := value{section: sectionCost, name: "regions at the end of a round", unit: unitCount}
+	if err := admin.NewClient(conns[0].ActiveConnection()).EachRegion(ctx, func(*admin.Region) error { regions.value++; return nil }); err != nil {
+		return values, err
+	}
+	return append(values, regions), nil
+}
+
+// largestCluster searches from the configured size in the first round, and then from the previous result.
+func largestCluster(ctx context.Context, s *side) (_ []value, err error) {
+	if s.plane == nil {
+		o := s.Kube.options()
+		o.Progress = s.show
+		o.Settle = func(ctx context.Context) error { return s.settle(ctx, s.Settle) }
+		o.Finished = func(t *bench.KubeTrial) {
+			if s.note(t.String()); t.Report.Failed() > 0 {
+				s.note(fmt.Sprintf("errors: %v", t.Report.Errors))
+			}
+		}
+		if s.plane, err = bench.NewControlPlane(s.target(), o); err != nil {
+			return nil, err
+		}
+	}
+	found, err := s.plane.Search(ctx, s.largest)
+	if err != nil {
+		return nil, err
+	}
+	s.largest = found.Nodes
+	nodes := value{section: sectionKubernetes, name: "Kubernetes nodes within the latency limits", unit: unitCount, value: float64(found.Nodes),
+		higher: true, goal: 2, headline: true, generatorLimited: found.GeneratorLimited || found.FailedNodes == 0}
+	writes := value{section: sectionKubernetes, name: "successful writes at that size", unit: "/s", higher: true}
+	for _, t := range found.Trials {
+		if nodes.failed += t.Report.Failed(); t.Nodes == found.Nodes {
+			writes.value = t.WritesPerSecond
+		}
+	}
+	return []value{nodes, writes}, nil
+}

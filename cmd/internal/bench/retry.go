@@ -1,0 +1,37 @@
+package bench
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+)
+
+// retryFor bounds a request together with its retries.
+const retryFor = 2 * time.Minute
+
+// Retry repeats an idempotent request while the store is overloaded or unavailable, and counts the failures.
+func Retry(ctx context.Context, failed *atomic.Int64, send func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, retryFor)
+	defer cancel()
+	for {
+		err := send(ctx)
+		if err == nil || !transient(err) || Pause(ctx, 100*time.Millisecond) != nil {
+			return err
+		}
+		failed.Add(1)
+	}
+}
+
+func transient(err error) bool {
+	err = rpctypes.Error(err)
+	code := status.Code(err)
+	if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
+		code = e.Code()
+	}
+	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, rpctypes.ErrTooManyRequests)
+}

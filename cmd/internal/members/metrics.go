@@ -1,0 +1,158 @@
+package members
+
+import (
+	"strconv"
+	"strings"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"braid/pd/membership"
+	"braid/pd/placement"
+)
+
+// Labels name stores but never regions, of which there can be many thousands.
+var (
+	descMembers   = prometheus.NewDesc("braid_members", "Members by whether this node reaches them.", []string{"state"}, nil)
+	descRegions   = prometheus.NewDesc("braid_regions", "Regions of the cluster.", nil, nil)
+	descDegraded  = prometheus.NewDesc("braid_regions_underreplicated", "Regions with fewer reachable voters than they should have.", nil, nil)
+	descReplicas  = prometheus.NewDesc("braid_region_replicas", "Replicas assigned to this node.", nil, nil)
+	descWaiting   = prometheus.NewDesc("braid_placement_waiting_groups", "Raft groups with an unfinished move, merge or membership change, on PD's leader.", nil, nil)
+	descActive    = prometheus.NewDesc("braid_scheduler_active", "1 if the scheduler runs on this node.", nil, nil)
+	descPaused    = prometheus.NewDesc("braid_scheduler_paused", "1 while the scheduler is paused.", nil, nil)
+	descRunning   = prometheus.NewDesc("braid_scheduler_operators_running", "Unfinished operators.", []string{"kind"}, nil)
+	descHotSpots  = prometheus.NewDesc("braid_scheduler_hot_spots", "Busy regions that no split would relieve.", nil, nil)
+	descStoreSize = prometheus.NewDesc("braid_scheduler_store_bytes", "Size of a store's voters once running operators finish.", []string{"store", "name"}, nil)
+	descStoreLoad = prometheus.NewDesc("braid_scheduler_store_load", "Requests per second on a store once running operators finish.", []string{"store", "name", "role"}, nil)
+)
+
+var operatorKinds = []placement.OperatorKind{placement.MoveReplica, placement.TransferLeader, placement.SplitRegion, placement.MergeRegions}
+
+// metrics reads placement state at each scrape, without asking other nodes.
+type metrics struct {
+	s        *Service
+	finished *prometheus.CounterVec
+	rounds   prometheus.Histogram
+}
+
+func newMetrics(s *Service) *metrics {
+	m := &metrics{
+		s: s,
+		finished: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "braid_scheduler_operators_total", Help: "Finished operators.",
+		}, []string{"kind", "result"}),
+		rounds: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name: "braid_placement_round_duration_seconds", Help: "Time of one planning round.", Buckets: prometheus.ExponentialBuckets(0.0001, 4, 8),
+		}),
+	}
+	for _, k := range operatorKinds {
+		m.finished.WithLabelValues(k.String(), "done")
+		m.finished.WithLabelValues(k.String(), "aborted")
+	}
+	return m
+}
+
+// Metrics returns the collector of the placement and scheduler metrics.
+func (s *Service) Metrics() prometheus.Collector { return s.metrics }
+
+func (m *metrics) countFinished(o *placement.Operator) {
+	result := "aborted"
+	if o.Result == placement.ResultDone {
+		result = "done"
+	}
+	m.finished.WithLabelValues(o.Kind.String(), result).Inc()
+}
+
+func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
+	m.finished.Describe(ch)
+	m.rounds.Describe(ch)
+	for _, d := range []*prometheus.Desc{
+		descMembers, descRegions, descDegraded, descReplicas, descWaiting, descActive, descPaused, descRunning, descHotSpots, descStoreSize, descStoreLoad,
+	} {
+		ch <- d
+	}
+}
+
+func (m *metrics) Collect(ch chan<- prometheus.Metric) {
+	m.finished.Collect(ch)
+	m.rounds.Collect(ch)
+	m.collectMembers(ch)
+	m.collectRegions(ch)
+	m.collectScheduler(ch)
+}
+
+func (m *metrics) collectMembers(ch chan<- prometheus.Metric) {
+	members, up := m.s.cfg.Table().Members, 0
+	for _, member := range members {
+		up += oneIf(m.s.cfg.Network.Alive(member.ID))
+	}
+	ch <- gauge(descMembers, up, "up")
+	ch <- gauge(descMembers, len(members)-up, "down")
+}
+
+func (m *metrics) collectRegions(ch chan<- prometheus.Metric) {
+	v, dynamic := m.s.view()
+	d := v.Directory
+	if d == nil {
+		return
+	}
+	var degraded, local int
+	for i := range d.Regions {
+		r := &d.Regions[i]
+		voters := r.Voters()
+		want, live := len(voters), 0
+		if dynamic {
+			want = min(membership.VotingMembers(d.Cluster), membership.VotersMax(d, r.ID))
+		}
+		for _, store := range voters {
+			live += oneIf(v.Alive(store))
+		}
+		_, assigned := r.PeerOn(m.s.cfg.Self)
+		degraded += oneIf(live < want)
+		local += oneIf(assigned)
+	}
+	ch <- gauge(descRegions, len(d.Regions))
+	ch <- gauge(descDegraded, degraded)
+	ch <- gauge(descReplicas, local)
+}
+
+func (m *metrics) collectScheduler(ch chan<- prometheus.Metric) {
+	m.s.mu.Lock()
+	status, active := m.s.memory.Status()
+	waits := m.s.waits
+	m.s.mu.Unlock()
+
+	waiting := map[uint64]bool{} // a group can wait for several reasons
+	for _, w := range waits {
+		waiting[uint64(w.Group)] = true
+	}
+	table := m.s.cfg.Table()
+	ch <- gauge(descWaiting, len(waiting))
+	ch <- gauge(descActive, oneIf(active))
+	ch <- gauge(descPaused, oneIf(table.Paused))
+	ch <- gauge(descHotSpots, len(status.HotSpots))
+	running := map[placement.OperatorKind]int{}
+	for _, o := range status.Operators {
+		running[o.Kind] += oneIf(o.Result == "")
+	}
+	for _, k := range operatorKinds {
+		ch <- gauge(descRunning, running[k], k.String())
+	}
+	for _, st := range status.Stores {
+		member, _ := table.Member(st.ID)
+		id, name := strconv.FormatUint(uint64(st.ID), 16), strings.ToValidUTF8(member.Name, "?")
+		ch <- gauge(descStoreSize, st.Bytes, id, name)
+		ch <- gauge(descStoreLoad, st.LeaderLoad, id, name, "leader")
+		ch <- gauge(descStoreLoad, st.ReplicaLoad, id, name, "replica")
+	}
+}
+
+func gauge[T int | uint64 | float64](d *prometheus.Desc, value T, labels ...string) prometheus.Metric {
+	return prometheus.MustNewConstMetric(d, prometheus.GaugeValue, float64(value), labels...)
+}
+
+func oneIf(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
+}

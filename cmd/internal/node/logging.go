@@ -1,0 +1,46 @@
+package node
+
+import (
+	"cmp"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"braid/cmd/internal/tracing"
+	"braid/raftstore/raftid"
+)
+
+// leaderLogPoll is how often PD's leader is sampled for the log.
+const leaderLogPoll = 250 * time.Millisecond
+
+// logLeaders has its own goroutine, so that a blocked log output delays no Raft tick.
+func (n *Node) logLeaders() {
+	origin := time.Now()
+	for stopped := false; !stopped; {
+		stopped = pauseFor(n.ctx, leaderLogPoll) != nil
+		leader, term := n.oracle.Leader()
+		if !stopped && n.cutOff() {
+			leader = 0
+		}
+		n.leaderLog.Tick(time.Since(origin), leader, term)
+	}
+	n.leaderLog.Flush()
+}
+
+func (n *Node) nameOrID(id raftid.StoreID) string {
+	m, _ := n.table().Member(id)
+	return cmp.Or(m.Name, id.String())
+}
+
+// startTracing returns the options that trace client requests, if that is enabled.
+func (n *Node) startTracing() ([]grpc.ServerOption, error) {
+	if !n.cfg.EnableTracing {
+		return nil, nil
+	}
+	exporter, err := tracing.Start(n.ctx, n.cfg, n.log)
+	if err != nil {
+		return nil, err
+	}
+	n.onClose(exporter.Close)
+	return []grpc.ServerOption{exporter.ServerOption()}, nil
+}

@@ -1,0 +1,139 @@
+package doctor
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"os"
+	"os/exec"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// expectQuiet also rules out pending alerts, because most would take longer to fire than the test runs.
+func (p *prometheus) expectQuiet() {
+	p.t.Helper()
+	p.expect("pending")
+	p.expect("firing")
+}
+
+func TestMonitoringHealthy(t *testing.T) {
+	for _, flag := range []string{"--region-split-keys=k3,k6", "--single-group", "--hold-cluster-version"} {
+		t.Run(flag, func(t *testing.T) {
+			c := newCluster(t, 3, flag).onVolumes().start()
+			p := c.monitor()
+			stop := c.load(1, 100*time.Millisecond, func(ctx context.Context, i int) error {
+				return errors.Join(c.putMany(ctx, i), errorOf(c.client.Get(ctx, "k1")), errorOf(c.client.Grant(ctx, 2)))
+			})
+			checked := 0
+			for _, query := range dashboardQueries(t) {
+				// A single group has neither an ordering round nor a scheduler.
+				if flag != "--single-group" || !strings.Contains(query, "braid_pd_cut_duration") && !strings.Contains(query, "braid_scheduler_store") {
+					p.await(query)
+					checked++
+				}
+			}
+			t.Logf("%d dashboard queries return data", checked)
+			p.await("sum(etcd_debugging_server_lease_expired_total) > 50")
+			p.expectQuiet()
+			stop()
+			// An idle cluster makes no cuts, which must not look like a stall.
+			p.await("sum(braid_leases + braid_order_lag_entries) == 0")
+			p.await(`absent_over_time(ALERTS{alertstate="firing"}[1h])`)
+		})
+	}
+}
+
+func TestMonitoringLostQuorum(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 5, "--region-replicas=3", "--region-split-keys=b,c,d,e").onVolumes().start()
+	p := c.monitor()
+	p.expectQuiet()
+
+	// The placement group keeps three of its five voters, so only regions lose their quorum.
+	must(t, errors.Join(c.Nodes[3].Kill(), c.Nodes[4].Kill()))
+	p.expect("firing", "BraidRegionsUnavailable")
+	p.expect("pending", "BraidNodeDown", "BraidRegionsUnderreplicated")
+
+	must(t, c.Nodes[2].Kill())
+	p.expect("firing", "BraidMajorityDown", "BraidNoPDLeader", "BraidRegionsUnavailable")
+
+	for _, n := range c.Nodes[2:] {
+		must(t, n.Launch())
+	}
+	p.expectQuiet()
+}
+
+func TestMonitoringDisk(t *testing.T) {
+	t.Parallel()
+	c := threeNodes(t)
+	p := c.monitor()
+	c.load(1, 200*time.Millisecond, c.putMany)
+	stop := c.inject(func(ctx context.Context) error { return c.Nodes[1].StallDisk(ctx, patience) })
+	p.await(`ALERTS{alertname="BraidDiskStalled", alertstate="firing", instance="` + c.Nodes[1].Endpoint() + `"}`)
+	stop()
+
+	must(t, c.volumes[2].Fill(volumeBytes/20))
+	p.expect("firing", "BraidNoSpaceAlarm")
+	p.await(`ALERTS{alertname="BraidDiskNearlyFull"}`)
+}
+
+// TestMonitoringRules gives each rule 70 minutes of synthetic series, on which it must fire and no other may.
+func TestMonitoringRules(t *testing.T) {
+	if !*enable {
+		t.Skip("run by make monitoring")
+	}
+	type series = map[string]string
+	const zero, one, rising = "0+0x70", "1+0x70", "0+10x70"
+	slow := func(name string) series {
+		return series{name + `_bucket{le="1"}`: zero, name + `_bucket{le="+Inf"}`: rising}
+	}
+	cases := map[string]series{
+		"NodeDown":               {`up{instance="a"}`: zero, `up{instance="b"}`: one, `up{instance="c"}`: one},
+		"MajorityDown":           {"up{}": "1+0x67 0 0 0"},
+		"RegionsUnavailable":     {"braid_regions_unavailable{}": one},
+		"ReplicasStalled":        {"braid_replicas_stalled{}": one},
+		"PeerLatencyHigh":        slow("etcd_network_peer_round_trip_time_seconds"),
+		"NoPDLeader":             {"etcd_server_has_leader{}": zero},
+		"OrderingStalled":        {"braid_order_lag_entries{}": one, "braid_order_cut{}": one},
+		"OrderingSlow":           slow("braid_pd_cut_duration_seconds"),
+		"RegionsUnderreplicated": {"braid_regions_underreplicated{}": one},
+		"PlacementStuck":         {"braid_placement_waiting_groups{}": one, `braid_raftstore_snapshots_total{result="installed"}`: one},
+		"OperatorsFailing":       {`braid_scheduler_operators_total{result="aborted"}`: rising, `braid_scheduler_operators_total{result="done"}`: one},
+		"SchedulerPaused":        {"braid_scheduler_paused{}": one},
+		"DiskStalled":            {"braid_disk_wait_seconds{}": rising},
+		"DiskSlow":               slow("braid_raftstore_wal_sync_duration_seconds"),
+		"DiskNearlyFull":         {"braid_disk_space_level{}": one},
+		"QuotaNearlyFull":        {"etcd_mvcc_db_total_size_in_use_in_bytes{}": "0.9+0x70", "etcd_server_quota_backend_bytes{}": one},
+		"NoSpaceAlarm":           {`etcd_debugging_server_alarms{alarm_type="NOSPACE"}`: one},
+		"WriteStalls":            {"braid_mvcc_engine_write_stalls_total{}": rising},
+		"MemoryPressure":         {"braid_memory_pool_refused_total{}": rising},
+		"Corruption":             {"braid_regions_corrupt{}": zero, `etcd_debugging_server_alarms{alarm_type="CORRUPT"}`: one},
+		"CorruptionRepaired":     {"braid_quarantined_states{}": zero, "braid_last_repair_timestamp_seconds{}": one},
+	}
+	path := shipped(t, "prometheus-alerts.yaml")
+	rules, err := os.ReadFile(path)
+	must(t, err)
+	var tests []object
+	for _, match := range regexp.MustCompile(`alert: (Braid(\w+))`).FindAllStringSubmatch(string(rules), -1) {
+		var input []object
+		for name, values := range cases[match[2]] {
+			input = append(input, object{"series": strings.Replace(name, "{", `{job="braid",`, 1), "values": values})
+		}
+		delete(cases, match[2])
+		tests = append(tests, object{"name": match[1], "interval": "1m", "input_series": input, "promql_expr_test": []object{{
+			"expr": `count by (alertname) (ALERTS{alertstate="firing"})`, "eval_time": "70m",
+			"exp_samples": []object{{"labels": `{alertname="` + match[1] + `"}`, "value": 1}},
+		}}})
+	}
+	if len(cases) > 0 {
+		t.Errorf("no rules for %v", slices.Sorted(maps.Keys(cases)))
+	}
+	file := writeYAML(t, object{"rule_files": []string{path}, "tests": tests})
+	if out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules", file).CombinedOutput(); err != nil {
+		t.Errorf("promtool: %v\n%s", err, out)
+	}
+}

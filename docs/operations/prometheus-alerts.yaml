@@ -1,0 +1,168 @@
+# Prometheus alert rules. Each cluster needs a scrape job of its own, with "braid" in the name. See alerts.md.
+groups:
+  - name: braid-availability
+    rules:
+      - alert: BraidNodeDown
+        expr: up{job=~".*braid.*"} == 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} serves no metrics."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#availability
+      - alert: BraidMajorityDown
+        expr: avg by (job) (up{job=~".*braid.*"}) <= 0.5
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Half or more of the nodes of {{ $labels.job }} serve no metrics."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#availability
+      - alert: BraidRegionsUnavailable
+        expr: max by (job) (braid_regions_unavailable) > 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $value }} region(s) of {{ $labels.job }} have no quorum or no working leader."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#availability
+      - alert: BraidReplicasStalled
+        expr: max by (job) (braid_replicas_stalled) > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Replicas of {{ $labels.job }} have stopped applying."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#availability
+      - alert: BraidPeerLatencyHigh
+        expr: histogram_quantile(0.9, rate(etcd_network_peer_round_trip_time_seconds_bucket{job=~".*braid.*"}[5m])) > 0.15
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Pings from {{ $labels.instance }} to member {{ $labels.To }} take {{ $value | humanizeDuration }}."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#availability
+
+  - name: braid-ordering
+    rules:
+      - alert: BraidNoPDLeader
+        expr: etcd_server_has_leader{job=~".*braid.*"} == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} knows no leader of the placement group."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#ordering
+      - alert: BraidOrderingStalled
+        expr: braid_order_lag_entries > 0 and changes(braid_order_cut[2m]) == 0
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "Committed writes on {{ $labels.instance }} wait, and no cut arrives."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#ordering
+      - alert: BraidOrderingSlow
+        expr: histogram_quantile(0.99, sum by (job, le) (rate(braid_pd_cut_duration_seconds_bucket[5m]))) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "Cuts of {{ $labels.job }} take {{ $value | humanizeDuration }}."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#ordering
+
+  - name: braid-placement
+    rules:
+      - alert: BraidRegionsUnderreplicated
+        expr: max by (job) (braid_regions_underreplicated) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} region(s) of {{ $labels.job }} lack a reachable voter."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#placement
+      - alert: BraidPlacementStuck
+        expr: |
+          max by (job) (braid_placement_waiting_groups) > 0
+          unless sum by (job) (increase(braid_raftstore_snapshots_total{result="installed"}[15m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $value }} Raft group(s) of {{ $labels.job }} wait for a change, and no copy completes."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#placement
+      - alert: BraidOperatorsFailing
+        expr: |
+          sum by (job, kind) (increase(braid_scheduler_operators_total{result="aborted"}[15m]))
+          > 3 + sum by (job, kind) (increase(braid_scheduler_operators_total{result="done"}[15m]))
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Most {{ $labels.kind }} operators of {{ $labels.job }} are aborted."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#placement
+      - alert: BraidSchedulerPaused
+        expr: max by (job) (braid_scheduler_paused) == 1
+        for: 1h
+        labels: {severity: warning}
+        annotations:
+          summary: "The scheduler of {{ $labels.job }} is paused, so lost replicas are not replaced."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#placement
+
+  - name: braid-resources
+    rules:
+      - alert: BraidDiskStalled
+        expr: braid_disk_wait_seconds > 2
+        for: 1m
+        labels: {severity: critical}
+        annotations:
+          summary: "A disk write on {{ $labels.instance }} has waited {{ $value | humanizeDuration }}."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#resources
+      - alert: BraidDiskSlow
+        expr: histogram_quantile(0.99, rate(braid_raftstore_wal_sync_duration_seconds_bucket[5m])) > 0.5
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "WAL syncs on {{ $labels.instance }} take {{ $value | humanizeDuration }}."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#resources
+      - alert: BraidDiskNearlyFull
+        expr: braid_disk_space_level > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The disk of {{ $labels.instance }} is nearly full."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#resources
+      - alert: BraidQuotaNearlyFull
+        expr: etcd_mvcc_db_total_size_in_use_in_bytes{job=~".*braid.*"} / etcd_server_quota_backend_bytes > 0.85
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota or usable disk space."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#resources
+      - alert: BraidNoSpaceAlarm
+        expr: max by (job, server_id) (etcd_debugging_server_alarms{job=~".*braid.*", alarm_type="NOSPACE"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "Member {{ $labels.server_id }} raised NOSPACE, so {{ $labels.job }} refuses puts."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#resources
+      - alert: BraidWriteStalls
+        expr: increase(braid_mvcc_engine_write_stalls_total[5m]) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "The storage engine of {{ $labels.instance }} keeps blocking writes."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#resources
+      - alert: BraidMemoryPressure
+        expr: increase(braid_memory_pool_refused_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing requests for lack of memory."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#resources
+
+  - name: braid-corruption
+    rules:
+      - alert: BraidCorruption
+        expr: |
+          max by (job) (braid_regions_corrupt) > 0
+          or max by (job) (etcd_debugging_server_alarms{job=~".*braid.*", alarm_type="CORRUPT"}) > 0
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has corruption that it cannot repair."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#corruption
+      - alert: BraidCorruptionRepaired
+        expr: |
+          braid_quarantined_states > 0
+          or (braid_last_repair_timestamp_seconds > 0) > time() - 24 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is rebuilding corrupt data, or did so in the last day."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#corruption

@@ -1,0 +1,54 @@
+package raftstore
+
+import (
+	"sync"
+	"time"
+)
+
+const (
+	// A WAL sync is slow if it takes both slowSyncMin and slowSyncFactor times the usual.
+	slowSyncMin    = 10 * time.Millisecond
+	slowSyncFactor = 4
+	// paceShareMin keeps repair going on a disk that is slow for other reasons.
+	paceShareMin  = 1.0 / 8
+	paceCutEvery  = 250 * time.Millisecond
+	paceRecovery  = time.Minute // from no share to the full rate
+	paceIdleAfter = 5 * time.Second
+)
+
+// SnapshotPacer lowers a store's snapshot rate while its WAL syncs are slow (K3), because no fixed rate suits every
+// disk. The zero value is ready for use from any goroutine.
+type SnapshotPacer struct {
+	mu     sync.Mutex
+	usual  time.Duration // moving average of the syncs without a snapshot
+	usedAt time.Time
+	cutAt  time.Time
+	cutTo  float64
+}
+
+// ObserveSync records a WAL sync that ended at now.
+func (p *SnapshotPacer) ObserveSync(now time.Time, took time.Duration) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	switch {
+	case now.Sub(p.usedAt) > paceIdleAfter:
+		p.usual += (took - p.usual) / 16
+	case took > max(slowSyncMin, slowSyncFactor*p.usual) && now.Sub(p.cutAt) >= paceCutEvery:
+		p.cutTo, p.cutAt = max(p.shareAt(now)/2, paceShareMin), now
+	}
+}
+
+// share records that a snapshot is in progress, and returns the part of the configured rate that it may use.
+func (p *SnapshotPacer) share(now time.Time) float64 {
+	if p == nil {
+		return 1
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.usedAt = now
+	return p.shareAt(now)
+}
+
+func (p *SnapshotPacer) shareAt(now time.Time) float64 {
+	return min(p.cutTo+max(now.Sub(p.cutAt), 0).Seconds()/paceRecovery.Seconds(), 1)
+}

@@ -1,0 +1,26 @@
+package transport
+
+import (
+	"testing"
+	"time"
+)
+
+func TestPingRoundTrip(t *testing.T) {
+	for name, c := range map[string]struct {
+		ping []byte
+		want time.Duration // zero: no sample
+	}{
+		"timestamp":     {encodePing(3 * time.Second), 2 * time.Second},
+		"first release": {[]byte{framesVersion, byte(kindPing), 0}, 0},
+		"future":        {encodePing(time.Minute), 0},
+		"negative":      {encodePing(-1), 0},
+	} {
+		var pong []byte
+		if err := eachFrame(c.ping, func(_ Kind, payload []byte) { pong = encodePong(payload) }); err != nil {
+			t.Fatal(err)
+		}
+		if got, ok := roundTrip(pong, 5*time.Second); ok != (c.want != 0) || ok && got != c.want {
+			t.Errorf("%s: got %v, %t; want %v", name, got, ok, c.want)
+		}
+	}
+}

@@ -1,0 +1,69 @@
+package region
+
+import (
+	"errors"
+	"fmt"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/region/regionpb"
+)
+
+// prepareDirect returns the refusal of a part, if there is one.
+func (h *host) prepareDirect(attempt pdpb.AttemptID, part regionpb.DirectPart) (refusal error) {
+	part.Subs = make([]int64, len(part.Puts))
+	req := &regionpb.DirectRequest{Attempt: attempt, Participants: []regionpb.RegionID{testDesc.ID, testDesc.ID + 1}}
+	h.r.PrepareDirect(1, req, &part, func(_ mvcc.Revision, err error) { refusal = err })
+	h.work()
+	return refusal
+}
+
+func TestRefusedDirectPrepareLeavesNothing(t *testing.T) {
+	h := newHost(1, testDesc, func(*Config) {})
+	h.lead(6)
+	h.commit(11)
+	type puts = []*pb.PutRequest
+	a, b := []byte("a"), []byte("b")
+	must(h.prepareDirect(1, regionpb.DirectPart{Puts: puts{{Key: a}}}))
+	last := h.log.LastIndex()
+	for name, tc := range map[string]struct {
+		part regionpb.DirectPart
+		want regionpb.Code
+	}{
+		"locked key":     {regionpb.DirectPart{Puts: puts{{Key: b}, {Key: a}}}, regionpb.LockBusy},
+		"locked compare": {regionpb.DirectPart{Compares: []*pb.Compare{{Key: a}}}, regionpb.LockBusy},
+		"wrong epoch":    {regionpb.DirectPart{Epoch: 99, Puts: puts{{Key: b}}}, regionpb.EpochMismatch},
+		"compare fails":  {regionpb.DirectPart{Compares: []*pb.Compare{{Key: b, Result: pb.Compare_GREATER}}}, regionpb.WritesNothing},
+		"unknown lease":  {regionpb.DirectPart{Puts: puts{{Key: b, Lease: 5}}}, regionpb.WritesNothing},
+		"missing key":    {regionpb.DirectPart{Puts: puts{{Key: b, IgnoreLease: true}}}, regionpb.WritesNothing},
+		"duplicate key":  {regionpb.DirectPart{Puts: puts{{Key: b}, {Key: b}}}, regionpb.WritesNothing},
+	} {
+		err := h.prepareDirect(2, tc.part)
+		if s := h.r.Stats(); !errors.Is(err, regionpb.ErrorOf(tc.want)) || s.Locks != 1 || s.OverlayKeys != 0 || h.log.LastIndex() != last {
+			t.Errorf("%s: %v with %+v, want %v", name, err, s, tc.want)
+		}
+	}
+}
+
+func TestPreparesShareAnEntry(t *testing.T) {
+	h := newHost(1, testDesc, func(c *Config) { c.Limits = Limits{PipelineCommandsMin: 8, PipelinePreparesMax: 1} })
+	h.lead(6)
+	h.commit(11)
+	for i := range pdpb.AttemptID(6) {
+		must(h.prepareDirect(i+1, regionpb.DirectPart{Puts: []*pb.PutRequest{{Key: fmt.Appendf(nil, "b%d", i)}}}))
+	}
+	order := newFakeOrder(&testDesc)
+	for _, want := range []int{2, 6} {
+		h.commit(h.log.LastIndex())
+		report, _ := h.r.BuildReport()
+		it, _ := order.order(&report, 0)
+		h.r.Deliver([]pdpb.Item{*it})
+		h.work()
+		if s := h.r.Stats(); s.Prepared != want || s.Proposed != 3 {
+			t.Fatalf("%d prepared, %d entries; want %d and 3", s.Prepared, s.Proposed, want)
+		}
+	}
+}

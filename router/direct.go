@@ -1,0 +1,75 @@
+package router
+
+import (
+	"context"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/region/regionpb"
+	"braid/router/stage"
+	"braid/router/txn"
+)
+
+// DirectStores is implemented by Stores that can lock, evaluate and prepare in one call (T7).
+type DirectStores interface {
+	// LeaderStore returns the store that presumably leads a region, or 0.
+	LeaderStore(region *pdpb.Descriptor) raftid.StoreID
+	// PrepareDirect sends a request without blocking. It calls reply once, with a result like that of Stores.Prepare,
+	// and possibly after ctx has ended. reply must not block.
+	PrepareDirect(ctx context.Context, store raftid.StoreID, req *regionpb.DirectRequest, reply func(mvcc.Revision, error))
+}
+
+// directTxn returns the job's transaction if it should begin with a direct attempt, or nil.
+func (r *Router) directTxn(j job) *pb.TxnRequest {
+	t, ok := j.(*txnJob)
+	if _, can := r.stores.(DirectStores); ok && can && r.bulkEnabled() && len(t.homes) == 0 && txn.CanPrepareDirect(t.req) && r.direct.Allow() {
+		return t.req
+	}
+	return nil
+}
+
+// runDirect is run for a direct attempt.
+func (a *attempt) runDirect(ctx context.Context, req *pb.TxnRequest) (_ *pb.TxnResponse, err error) {
+	r, stores := a.r, a.r.stores.(DirectStores)
+	if a.id, err = r.oracle.Attempt(ctx, false); err != nil {
+		a.again = readAgain(err)
+		return nil, err
+	}
+	a.lockID = a.id
+	regions := r.oracle.Regions()
+	calls := txn.PlanDirect(req, a.id, a.fence, func(key []byte) (*pdpb.Descriptor, bool) { return find(regions, key) }, stores.LeaderStore)
+	if calls == nil {
+		a.again = true
+		return nil, regionpb.ErrorOf(regionpb.NotLeader)
+	}
+	stage.Enter(ctx, stage.TxnCommit)
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	replies := make(chan reply, len(calls))
+	a.c = txn.NewDirect(len(calls))
+	for todo := a.c.Start(); a.c.Result().Outcome == txn.Open; {
+		if len(todo) == 0 {
+			select {
+			case p := <-replies:
+				todo = a.c.Prepared(p.part, p.rev, p.err)
+			case <-ctx.Done():
+				todo = a.c.GiveUp(ctx.Err())
+			}
+			continue
+		}
+		do := todo[0]
+		switch todo = todo[1:]; do.Kind {
+		case txn.Prepare:
+			call := &calls[do.Part]
+			stores.PrepareDirect(ctx, call.Store, &call.Request, func(rev mvcc.Revision, err error) { replies <- reply{part: do.Part, rev: rev, err: err} })
+		case txn.AskAbort:
+			todo = append(todo, a.c.Asked(a.abort(ctx))...)
+		}
+	}
+	r.direct.Record(a.c.Result().Outcome)
+	a.out.fill = func(rev mvcc.Revision) *pb.TxnResponse { return txn.DirectResponse(req, rev) }
+	return a.finish(ctx)
+}
