@@ -19,6 +19,7 @@ var (
 	// Except for N0, rules are numbered from 1 to 19, which leaves out LSM level zero and percentiles.
 	ruleName = regexp.MustCompile(`\b(?:N0|(?:[A-Z]|C-)(?:1[0-9]|[1-9]))\b`)
 	indexRow = regexp.MustCompile(`(?m)^\| (` + ruleName.String() + `) \| \S`)
+	pageRow  = regexp.MustCompile(`(?m)^\| \[.+\]\((\S+)\) \| (.+) \|$`)
 	docPath  = regexp.MustCompile(`\bdocs/[\w/-]+\.md\b`)
 )
 
@@ -47,6 +48,16 @@ func unresolvedCitations(repo fs.FS) ([]string, error) {
 	defined := map[string]bool{}
 	for _, row := range indexRow.FindAllSubmatch(index, -1) {
 		defined[string(row[1])] = true
+	}
+	// A rule listed beside a page counts only if that page states it.
+	for _, row := range pageRow.FindAllStringSubmatch(string(index), -1) {
+		page, err := fs.ReadFile(repo, path.Join(path.Dir(ruleIndex), row[1]))
+		if err != nil {
+			return nil, err
+		}
+		for _, name := range ruleName.FindAllString(row[2], -1) {
+			defined[name] = strings.Contains(string(page), "**"+name+". ")
+		}
 	}
 	var unresolved []string
 	err = fs.WalkDir(repo, ".", func(file string, d fs.DirEntry, err error) error {
@@ -96,12 +107,12 @@ func TestCitationsResolve(t *testing.T) {
 
 func TestUnresolvedCitationsAreFound(t *testing.T) {
 	got, err := unresolvedCitations(fstest.MapFS{
-		ruleIndex:            {Data: []byte("| P1 | Defined. |\n| C1 | Defined. |\n")},
-		"docs/design/new.md": {Data: []byte("**Q1. Not indexed.** See P1.")},
+		ruleIndex:            {Data: []byte("| P1 | Defined. |\n| C1 | Defined. |\n| [New](new.md) | Q2, Q3 |\n")},
+		"docs/design/new.md": {Data: []byte("**Q1. Not indexed.** See P1. **Q2. Indexed.**")},
 		"p/p.go": {Data: []byte(`package p // P1, P12, C-1, L0, P99
 			const Z1 = "// Z2" /* docs/design/new.md, docs/gone.md */`)},
 	})
-	want := []string{"docs/design/new.md: Q1", "p/p.go: P12", "p/p.go: C-1", "p/p.go: docs/gone.md"}
+	want := []string{"docs/design/new.md: Q1", ruleIndex + ": Q3", "p/p.go: P12", "p/p.go: C-1", "p/p.go: docs/gone.md"}
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
