@@ -22,10 +22,14 @@ type DirectStores interface {
 	PrepareDirect(ctx context.Context, store raftid.StoreID, req *regionpb.DirectRequest, reply func(mvcc.Revision, error))
 }
 
+func (r *Router) directEnabled() bool {
+	return r.opts.Level != nil && r.opts.Level() >= pdpb.LevelDirect
+}
+
 // directTxn returns the job's transaction if it should begin with a direct attempt, or nil.
 func (r *Router) directTxn(j job) *pb.TxnRequest {
 	t, ok := j.(*txnJob)
-	if _, can := r.stores.(DirectStores); ok && can && r.bulkEnabled() && len(t.homes) == 0 && txn.CanPrepareDirect(t.req) && r.direct.Allow() {
+	if _, can := r.stores.(DirectStores); ok && can && r.directEnabled() && len(t.homes) == 0 && txn.CanPrepareDirect(t.req) && r.direct.Allow() {
 		return t.req
 	}
 	return nil

@@ -17,8 +17,8 @@ const movesMax = 256
 func Apply(d *order.Directory, cmd *pdpb.Command, mutants order.Mutants) (*pdpb.Cluster, pdpb.Refusal) {
 	old := d.Cluster
 	switch {
-	case cmd.Kind == pdpb.RaiseLevel:
-		return raise(d, cmd)
+	case cmd.Kind == pdpb.RaiseLevel && cmd.Level <= pdpb.LevelMembership:
+		return createTable(d, cmd)
 	case old == nil:
 		return nil, pdpb.RefusedLevel
 	case cmd.IfVersion != 0 && cmd.IfVersion != old.Version:
@@ -28,6 +28,8 @@ func Apply(d *order.Directory, cmd *pdpb.Command, mutants order.Mutants) (*pdpb.
 	var refusal pdpb.Refusal
 	switch cmd.Kind {
 	case pdpb.ReadTable:
+	case pdpb.RaiseLevel:
+		refusal = raise(c, cmd.Level)
 	case pdpb.Convert:
 		refusal = convert(c)
 	case pdpb.PauseScheduler, pdpb.ResumeScheduler:
@@ -101,7 +103,15 @@ func find(c *pdpb.Cluster, id raftid.StoreID) (int, bool) {
 	return slices.BinarySearchFunc(c.Members, id, func(m pdpb.Member, id raftid.StoreID) int { return cmp.Compare(m.ID, id) })
 }
 
-func raise(d *order.Directory, cmd *pdpb.Command) (*pdpb.Cluster, pdpb.Refusal) {
+func raise(c *pdpb.Cluster, level pdpb.Level) pdpb.Refusal {
+	if level > min(c.Level+1, pdpb.LevelMax) {
+		return pdpb.RefusedInvalid
+	}
+	c.Level = max(c.Level, level)
+	return 0
+}
+
+func createTable(d *order.Directory, cmd *pdpb.Command) (*pdpb.Cluster, pdpb.Refusal) {
 	switch {
 	case cmd.Level != pdpb.LevelMembership || cmd.Replicas < 1 || len(d.Regions) == 0:
 		return d.Cluster, pdpb.RefusedInvalid

@@ -44,6 +44,8 @@ func TestRefusedCommandsChangeNothing(t *testing.T) {
 		{pdpb.Command{Kind: pdpb.RemoveMember, Member: 1, IfVersion: 6}, pdpb.RefusedStale},
 		{pdpb.Command{Kind: pdpb.FinishRemoval, Member: 4}, pdpb.RefusedUnfinished},
 		{pdpb.Command{Kind: pdpb.RaiseLevel, Level: pdpb.LevelMembership, Replicas: 5}, 0},
+		{pdpb.Command{Kind: pdpb.RaiseLevel, Level: pdpb.LevelDirect, IfVersion: 6}, pdpb.RefusedStale},
+		{pdpb.Command{Kind: pdpb.RaiseLevel, Level: pdpb.LevelMax + 1}, pdpb.RefusedInvalid},
 		{pdpb.Command{Kind: pdpb.ReadTable}, 0},
 		{pdpb.Command{Kind: 99, Member: 1}, pdpb.RefusedInvalid},
 		{move(8, 1, 4), pdpb.RefusedNoRegion},
@@ -57,6 +59,18 @@ func TestRefusedCommandsChangeNothing(t *testing.T) {
 		if got != tc.want || c != d.Cluster || !reflect.DeepEqual(d, testDirectory()) {
 			t.Errorf("%v: got %q, want %q, and the table is\n%v", &tc.cmd, got, tc.want, c)
 		}
+	}
+}
+
+func TestRaiseChangesOnlyTheLevel(t *testing.T) {
+	d, want := testDirectory(), testDirectory().Cluster
+	want.Version, want.Level = 8, pdpb.LevelDirect
+	for _, level := range []pdpb.Level{3, 3, 2} { // then a repeated and a late command
+		c, refusal := Apply(d, &pdpb.Command{Kind: pdpb.RaiseLevel, Level: level, Replicas: 5}, order.Mutants{})
+		if refusal != 0 || !reflect.DeepEqual(c, want) {
+			t.Fatalf("level %d: %q, and the table is\n%v", level, refusal, c)
+		}
+		d.Cluster = c
 	}
 }
 

@@ -16,8 +16,10 @@ const (
 	LevelStatic Level = 1
 	// LevelMembership adds the member table and replica moves.
 	LevelMembership Level = 2
+	// LevelDirect adds direct attempts and the stage times of forwarded writes.
+	LevelDirect Level = 3
 	// LevelMax is the highest level that this build supports.
-	LevelMax = LevelMembership
+	LevelMax = LevelDirect
 )
 
 // MemberState says whether a member may hold voting replicas.
@@ -136,6 +138,7 @@ type CommandKind uint32
 
 const (
 	// RaiseLevel creates the table from the registered stores: Level, Replicas, and PD in multi-group mode.
+	// Above LevelMembership it takes only Level, which must be the next one.
 	RaiseLevel CommandKind = iota + 1
 	// AddMember adds Member: PeerURLs, Learner, LearnersMax.
 	AddMember

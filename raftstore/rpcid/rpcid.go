@@ -16,7 +16,7 @@ const (
 	ReadBatch = 39 // read many regions of one store
 	RenewLock = 48 // extend the lock of a long attempt
 
-	PrepareDirect = 49 // lock, evaluate and prepare; cluster version 2
+	PrepareDirect = 49 // lock, evaluate and prepare; cluster version 3
 )
 
 // Requests to a store (64 to 79).

@@ -11,7 +11,7 @@ import (
 )
 
 // DirectRequest asks the leaders on one store to lock, evaluate and prepare their parts of an attempt (T7).
-// Its response is that of a PrepareRequest. Only at level 2.
+// Its response is that of a PrepareRequest. Only at level 3.
 type DirectRequest struct {
 	Attempt      pdpb.AttemptID
 	Fence        pdpb.Fence // under which it was permitted (F5)

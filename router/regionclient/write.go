@@ -31,7 +31,7 @@ func (c *Client) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Desc
 		trace.Route(uint64(d.ID), uint64(leader))
 		trace.Enter(stage.Forward)
 		payload, decode := make([]byte, 0, 16), regionpb.DecodeWriteResponse
-		if trace != nil && c.cfg.Level != nil && c.cfg.Level() >= pdpb.LevelMembership {
+		if trace != nil && c.cfg.Level != nil && c.cfg.Level() >= pdpb.LevelDirect {
 			payload = append(payload, regionpb.TimedWrite)
 			decode = func(data []byte) (*pb.TxnResponse, error) { return decodeTimedWrite(trace, data) }
 		}

@@ -119,10 +119,13 @@ func TestNextStep(t *testing.T) {
 		"down, removing":  {Participant{Member: started, Removing: true}, 2, Raise, ""},
 		"never started":   {Participant{}, 2, Raise, ""},
 	} {
-		self := Participant{Support: Support{Max: 2, Promised: tc.promised}, Alive: true}
+		self := Participant{Support: Support{Max: 3, Promised: tc.promised}, Alive: true}
 		self.ID, tc.other.ID = 1, 2
-		step, held := NextStep(1, []Participant{self, tc.other}, Mutants{})
-		if step != tc.step || step == Wait && *held != (LevelError{Member: 2, Obstacle: tc.obstacle}) {
+		if step, _ := NextStep(1, 3, []Participant{self, tc.other}, Mutants{}); step != Wait && tc.other.Max != 0 {
+			t.Errorf("%s: step %d towards a level that the other member lacks", name, step)
+		}
+		step, held := NextStep(1, 2, []Participant{self, tc.other}, Mutants{})
+		if step != tc.step || step == Wait && *held != (LevelError{Level: 2, Member: 2, Obstacle: tc.obstacle}) {
 			t.Errorf("%s: step %d, %v", name, step, held)
 		}
 	}
@@ -146,7 +149,7 @@ func upgradeWithRollbacks(seed uint64, mutants Mutants) (raised, unsafe bool) {
 			for k, s := range stores(1, 2, 3) {
 				members = append(members, Participant{Member: pdpb.Member{Store: s, Started: true}, Support: heard[i][k], Alive: true})
 			}
-			switch step, _ := NextStep(members[i].ID, members, mutants); step {
+			switch step, _ := NextStep(members[i].ID, 2, members, mutants); step {
 			case Promise:
 				actual[i].Promised = 2
 			case Raise:

@@ -48,31 +48,40 @@ const (
 
 // LevelError names a member that holds back the cluster version.
 type LevelError struct {
+	Level    pdpb.Level
 	Member   raftid.StoreID
 	Name     string
 	Obstacle Obstacle
 }
 
 func (e *LevelError) Error() string {
-	return fmt.Sprintf("cluster version %d is required, but member %s (%s) %s", pdpb.LevelMax, e.Member, e.Name, e.Obstacle)
+	return fmt.Sprintf("cluster version %d is required, but member %s (%s) %s", e.Level, e.Member, e.Name, e.Obstacle)
 }
 
-// NextStep decides how self advances the cluster to pdpb.LevelMax (V2). Wait comes with the reason.
+// CheckSupport refuses a peer whose release is too old for the level that this store has promised (V2).
+func CheckSupport(peer raftid.StoreID, supported, promised pdpb.Level) error {
+	if supported < promised {
+		return fmt.Errorf("member %s runs a release that does not support cluster version %d: upgrade it", peer, promised)
+	}
+	return nil
+}
+
+// NextStep decides how self advances the cluster to a level (V2). Wait comes with the reason.
 //
 // A member that is down is exempt if it has never started or is being removed: should it appear with an older
 // release, those who have promised refuse it.
-func NextStep(self raftid.StoreID, members []Participant, mutants Mutants) (Step, *LevelError) {
+func NextStep(self raftid.StoreID, level pdpb.Level, members []Participant, mutants Mutants) (Step, *LevelError) {
 	var unreachable, unpromised *LevelError
 	promised := false
 	for _, m := range members {
-		because := func(o Obstacle) *LevelError { return &LevelError{m.ID, m.Name, o} }
+		because := func(o Obstacle) *LevelError { return &LevelError{level, m.ID, m.Name, o} }
 		switch {
-		case m.Promised >= pdpb.LevelMax:
+		case m.Promised >= level:
 			promised = promised || m.ID == self
 		case !m.Alive && (m.Removing || !m.Started && m.Max == 0):
 		case !m.Alive || m.Max == 0:
 			unreachable = because(Unreachable)
-		case m.Max < pdpb.LevelMax:
+		case m.Max < level:
 			return Wait, because(OldRelease)
 		case m.Hold:
 			return Wait, because(Held)

@@ -54,9 +54,10 @@ func TestDirectTransactions(t *testing.T) {
 		want     string // the values of a, e and z
 	}{
 		{"level 1", pdpb.LevelStatic, nil, false, 0, "1", "101"},
-		{"compares hold", pdpb.LevelMembership, []*pb.Compare{is("a", "1"), is("e", "0")}, false, 1, "2", "202"},
-		{"one compare fails", pdpb.LevelMembership, []*pb.Compare{is("a", "2"), is("z", "1")}, false, 1, "3", "232"},
-		{"response lost", pdpb.LevelMembership, nil, true, 1, "4", "434"},
+		{"level 2", pdpb.LevelMembership, nil, false, 0, "1", "101"},
+		{"compares hold", pdpb.LevelDirect, []*pb.Compare{is("a", "1"), is("e", "0")}, false, 1, "2", "202"},
+		{"one compare fails", pdpb.LevelDirect, []*pb.Compare{is("a", "2"), is("z", "1")}, false, 1, "3", "232"},
+		{"response lost", pdpb.LevelDirect, nil, true, 1, "4", "434"},
 	} {
 		spy := &directSpy{stores: n.n.stores, lose: tc.lose}
 		r := router.New(n.n.oracle, spy, router.Options{RequestTimeout: time.Minute, Level: func() pdpb.Level { return tc.level }})

@@ -28,7 +28,7 @@ func (n *Node) founders() []pdpb.Store { return n.identity.Founders }
 
 // ensureLevel returns once the cluster version allows membership changes. exempt is a member being removed, or zero.
 func (n *Node) ensureLevel(ctx context.Context, exempt raftid.StoreID) error {
-	return n.peering.EnsureLevel(ctx, exempt)
+	return n.peering.EnsureLevel(ctx, pdpb.LevelMembership, exempt)
 }
 
 // openIdentity finds out which member this node is: from its data directory, its flags or a running cluster.
@@ -204,7 +204,7 @@ func (n *Node) raiseNewCluster(ctx context.Context) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
-	if err := n.ensureLevel(ctx, 0); err != nil {
-		n.log.Debug("new cluster starts at its initial version", zap.Error(err))
+	if err := n.peering.EnsureLevel(ctx, pdpb.LevelMax, 0); err != nil {
+		n.log.Debug("new cluster starts below the newest version", zap.Error(err))
 	}
 }

@@ -247,7 +247,7 @@ func TestDataDirectoryIsExclusiveAndPrivate(t *testing.T) {
 	dir := n.cfg.DataDir
 	c.noError(errors.Join(os.Mkdir(dir, 0o700), os.Chmod(dir, 0o755)))
 	c.start(n)
-	c.noError(n.n.ensureLevel(within(t), 0))
+	c.noError(n.n.peering.EnsureLevel(within(t), pdpb.LevelMax, 0))
 	n.put("a", "1")
 	c.noError(n.n.engine.Flush())
 	file := snapshot(t, n.client())

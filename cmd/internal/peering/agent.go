@@ -242,6 +242,8 @@ func (a *Agent) closeContradicted(old, next *datadir.Identity) {
 func (a *Agent) noteChangesLocked(old, next *pdpb.Cluster) {
 	if next.Level > old.Level {
 		a.log.Info("raised cluster version", zap.Uint32("from", uint32(old.Level)), zap.Uint32("to", uint32(next.Level)))
+	}
+	if old.Level == pdpb.LevelStatic {
 		a.checkReplicas(next)
 	}
 	for _, m := range next.Members {

@@ -3,7 +3,6 @@ package peering
 import (
 	"context"
 	"errors"
-	"fmt"
 	"sync"
 	"time"
 
@@ -118,8 +117,8 @@ func (a *Agent) Introduce(to raftid.StoreID, send func([]byte) ([]byte, error)) 
 func (a *Agent) Unintroduced(from raftid.StoreID) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if level := a.view.Load().id.Format; level > pdpb.LevelStatic {
-		return fmt.Errorf("member %s runs a release that does not support cluster version %d: upgrade it", from, level)
+	if err := admission.CheckSupport(from, pdpb.LevelStatic, a.view.Load().id.Format); err != nil {
+		return err
 	}
 	a.peers[from] = &peer{support: admission.Support{Max: pdpb.LevelStatic, Promised: pdpb.LevelStatic}}
 	return nil
@@ -194,6 +193,10 @@ func (a *Agent) meet(s *admissionpb.Status, dialed bool) error {
 	p := a.peers[id]
 	if _, member := a.Table().Member(id); p == nil && !member {
 		return nil
+	}
+	// Under mu, so that a concurrent promise either counts here or finds the peer and disconnects it.
+	if err := admission.CheckSupport(id, pdpb.Level(s.LevelMax), a.view.Load().id.Format); err != nil {
+		return err
 	}
 	if p == nil || p.run != run {
 		p = &peer{run: run, support: admission.Support{Max: pdpb.Level(s.LevelMax), Hold: s.Hold}}

@@ -23,7 +23,7 @@ func (a *Agent) upgrade(ctx context.Context) {
 	var logged admission.LevelError
 	for a.Table().Level < pdpb.LevelMax {
 		attempt, cancel := context.WithTimeout(ctx, callTimeout)
-		err := a.advance(attempt, false)
+		err := a.advance(attempt, pdpb.LevelMax, false)
 		cancel()
 		pause := idleInterval / 4
 		var held *admission.LevelError
@@ -43,20 +43,20 @@ func (a *Agent) upgrade(ctx context.Context) {
 	}
 }
 
-// EnsureLevel returns once the cluster is at pdpb.LevelMax, raising it if necessary. If a member prevents that,
+// EnsureLevel returns once the cluster has reached a level, raising it if necessary. If a member prevents that,
 // the error is an *admission.LevelError.
 //
 // removing, unless zero, is a member that the caller is about to remove. It need not agree if it is down. Nor
 // need those named by earlier calls, so that two dead members do not block each other's removal.
-func (a *Agent) EnsureLevel(ctx context.Context, removing raftid.StoreID) error {
+func (a *Agent) EnsureLevel(ctx context.Context, level pdpb.Level, removing raftid.StoreID) error {
 	_, removal := a.Table().Member(removing)
-	if removal && a.Table().Level < pdpb.LevelMax {
+	if removal && a.Table().Level < level {
 		a.mu.Lock()
 		a.removing[removing] = true
 		a.mu.Unlock()
 	}
 	for began := time.Now(); ; {
-		err := a.advance(ctx, removal)
+		err := a.advance(ctx, level, removal)
 		var held *admission.LevelError
 		switch {
 		case err == nil:
@@ -71,25 +71,31 @@ func (a *Agent) EnsureLevel(ctx context.Context, removing raftid.StoreID) error 
 	}
 }
 
-// advance takes the upgrade steps that are possible now (V2).
-func (a *Agent) advance(ctx context.Context, removal bool) error {
-	for synced := false; a.Table().Level < pdpb.LevelMax; {
-		if a.Joining() {
+// advance takes the steps towards goal that are possible now (V2). It raises one level at a time, so a cluster of
+// mixed releases reaches the highest level that all of them support.
+func (a *Agent) advance(ctx context.Context, goal pdpb.Level, removal bool) error {
+	var syncedFor pdpb.Level
+	for v := a.view.Load(); v.table.Level < goal; v = a.view.Load() {
+		if _, member := v.table.Member(a.self); !member {
+			return admission.ErrRemoved
+		}
+		if v.id.Joining {
 			return errors.New("this member has not joined the cluster yet")
 		}
 		var err error
-		switch step, held := admission.NextStep(a.self, a.participants(removal), admission.Mutants{}); {
+		next := v.table.Level + 1
+		switch step, held := admission.NextStep(a.self, next, a.participants(v, removal), admission.Mutants{}); {
 		case step == admission.Wait:
 			return held
-		case !synced: // a stale directory would exempt members that have started
-			synced, err = true, a.sync(ctx)
+		case syncedFor != next: // a stale directory would exempt members that have started
+			syncedFor, err = next, a.sync(ctx)
 		case step == admission.Promise:
 			err = a.update(func(id datadir.Identity) datadir.Identity {
-				id.Format = pdpb.LevelMax
+				id.Format = max(id.Format, next)
 				return id
 			})
 		default:
-			err = a.raise(ctx)
+			err = a.raise(ctx, v.table)
 		}
 		if err != nil {
 			return err
@@ -98,10 +104,9 @@ func (a *Agent) advance(ctx context.Context, removal bool) error {
 	return nil
 }
 
-func (a *Agent) participants(removal bool) []admission.Participant {
+func (a *Agent) participants(v *view, removal bool) []admission.Participant {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	v := a.view.Load()
 	list := make([]admission.Participant, len(v.table.Members))
 	for i, m := range v.table.Members {
 		list[i] = admission.Participant{Member: m, Alive: a.net.Alive(m.ID), Removing: removal && a.removing[m.ID]}
@@ -114,13 +119,16 @@ func (a *Agent) participants(removal bool) []admission.Participant {
 	return list
 }
 
-func (a *Agent) raise(ctx context.Context) error {
-	d := a.cfg.Placement.Directory()
-	refusal, err := a.propose(ctx, &pdpb.Command{
-		Kind: pdpb.RaiseLevel, Level: pdpb.LevelMax, PD: a.cfg.InitialPD,
-		Replicas: admission.Replicas(len(d.Stores), len(d.Regions[0].Peers), a.cfg.Replicas),
-	})
-	if refusal != 0 {
+// raise orders the level after that of table, whose members have promised it. If the table has changed meanwhile,
+// it only learns the new one: a member may have joined that has not promised.
+func (a *Agent) raise(ctx context.Context, table *pdpb.Cluster) error {
+	cmd := &pdpb.Command{Kind: pdpb.RaiseLevel, Level: table.Level + 1, IfVersion: table.Version}
+	if cmd.Level == pdpb.LevelMembership {
+		d := a.cfg.Placement.Directory()
+		cmd.PD, cmd.Replicas = a.cfg.InitialPD, admission.Replicas(len(d.Stores), len(d.Regions[0].Peers), a.cfg.Replicas)
+	}
+	refusal, err := a.propose(ctx, cmd)
+	if refusal != 0 && refusal != pdpb.RefusedStale {
 		return refusal
 	}
 	return err
