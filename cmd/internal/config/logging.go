@@ -79,11 +79,10 @@ func (c *Config) logSink() (zapcore.WriteSyncer, func(), error) {
 		if len(files) != 1 {
 			return nil, nil, errors.New("--log-outputs requires a single file path when --log-rotate-config-json is defined")
 		}
-		rot := &lumberjack.Logger{}
-		if err := json.Unmarshal([]byte(c.LogRotationJSON), rot); err != nil {
-			return nil, nil, fmt.Errorf("invalid log rotation config: %w", err)
+		rot, err := openRotatingLog(files[0], c.LogRotationJSON)
+		if err != nil {
+			return nil, nil, err
 		}
-		rot.Filename = files[0]
 		sinks = append(sinks, zapcore.AddSync(rot))
 		closeFiles = func() { _ = rot.Close() } // the last line is written; nobody is left to tell
 	case len(files) > 0:
@@ -95,6 +94,26 @@ func (c *Config) logSink() (zapcore.WriteSyncer, func(), error) {
 		closeFiles = closeAll
 	}
 	return zapcore.NewMultiWriteSyncer(sinks...), closeFiles, nil
+}
+
+// openRotatingLog opens the file at once, so that an unusable one fails the start instead of every log line.
+func openRotatingLog(path, settings string) (*lumberjack.Logger, error) {
+	rot := &lumberjack.Logger{}
+	if err := json.Unmarshal([]byte(settings), rot); err != nil {
+		return nil, fmt.Errorf("invalid log rotation config: %w", err)
+	}
+	if rot.MaxSize < 0 {
+		return nil, errors.New("invalid log rotation config: maxsize must not be negative")
+	}
+	// lumberjack renames whatever it cannot append to, even the data directory.
+	if info, err := os.Stat(path); err == nil && info.IsDir() {
+		return nil, fmt.Errorf("--log-outputs: %s is a directory; name a file in it", path)
+	}
+	rot.Filename = path
+	if _, err := rot.Write(nil); err != nil {
+		return nil, fmt.Errorf("--log-outputs: %w", err)
+	}
+	return rot, nil
 }
 
 // journalWriter sends each line to systemd's journal with the priority of its level. A line that
