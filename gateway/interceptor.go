@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"slices"
 	"strings"
 	"unicode/utf8"
 
@@ -24,7 +25,8 @@ func (s *Server) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 	exportStages(ctx, req, stages)
 	took := stages.Took
 	s.metrics.observe(info.FullMethod, err, took)
-	if took > s.cfg.WarnDuration {
+	// Administrative calls, such as the doctor's, wait by design.
+	if took > s.cfg.WarnDuration && !s.isRootOnly(info.FullMethod) {
 		s.metrics.slow.Inc()
 		s.logSlow(ctx, info.FullMethod, req, resp, stages, err)
 	}
@@ -59,15 +61,17 @@ func (r rootRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	r.s.grpc.RegisterService(desc, impl)
 }
 
+func (s *Server) isRootOnly(method string) bool {
+	return slices.ContainsFunc(s.rootOnly, func(service string) bool { return strings.HasPrefix(method, service) })
+}
+
 // checkCall looks at what can be known of a call by its method and its metadata. req is nil for streams.
 func (s *Server) checkCall(ctx context.Context, kind, method string, req any) error {
 	if err := s.checkMetadata(ctx, kind); err != nil {
 		return err
 	}
-	for _, service := range s.rootOnly {
-		if strings.HasPrefix(method, service) {
-			return toStatus(s.checkRoot(ctx, method))
-		}
+	if s.isRootOnly(method) {
+		return toStatus(s.checkRoot(ctx, method))
 	}
 	if s.cfg.Cluster.IsLearner() && !servedByLearner(method, req) {
 		return rpctypes.ErrGRPCNotSupportedForLearner

@@ -7,9 +7,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
-	"google.golang.org/grpc/peer"
 	"google.golang.org/protobuf/proto"
 
+	"braid/gateway/auth"
 	"braid/router/stage"
 )
 
@@ -33,10 +33,7 @@ func (s *Server) logSlow(ctx context.Context, method string, req, resp any, sum 
 	}
 	fields := []zap.Field{
 		zap.Time("start time", sum.Start), zap.Duration("time spent", sum.Took), zap.Dict("stages", stages...),
-		zap.String("response type", method), zap.Error(err),
-	}
-	if p, ok := peer.FromContext(ctx); ok {
-		fields = append(fields, zap.String("remote", p.Addr.String()))
+		zap.String("response type", method), zap.Error(err), zap.String("remote", auth.ClientAddress(ctx)),
 	}
 	if sum.Region != 0 {
 		fields = append(fields, zap.Uint64("region", sum.Region), zap.String("leader-id", fmt.Sprintf("%x", sum.Leader)))

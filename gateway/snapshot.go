@@ -13,9 +13,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
+	"braid/gateway/auth"
 	"braid/gateway/dbfile"
 )
 
@@ -40,8 +40,8 @@ func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenanc
 		return status.Errorf(codes.ResourceExhausted, "braid: this member is making %d snapshots already", snapshotsMax)
 	}
 	log := m.s.cfg.Logger
-	if p, ok := peer.FromContext(stream.Context()); ok {
-		log = log.With(zap.String("remote", p.Addr.String()))
+	if addr := auth.ClientAddress(stream.Context()); addr != "" {
+		log = log.With(zap.String("remote", addr))
 	}
 	// It takes long, so it does not hold up the end of the server.
 	ctx, cancel := context.WithCancelCause(stream.Context())

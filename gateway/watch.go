@@ -12,10 +12,10 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"braid/gateway/auth"
 	"braid/mvcc"
 	"braid/router/budget"
 	"braid/watchsvc"
@@ -62,8 +62,8 @@ func (w *watchServer) Watch(stream pb.Watch_WatchServer) error {
 	ws.memory = watchMemory{s: w.s, flow: w.s.flowOf(stream.Context()), account: budget.Account{Pool: w.s.pools.responses}}
 	defer ws.memory.release()
 	ws.out.SetMemory(&ws.memory)
-	if p, ok := peer.FromContext(stream.Context()); ok && p.Addr != nil {
-		ws.out.SetClient(p.Addr.String())
+	if addr := auth.ClientAddress(stream.Context()); addr != "" {
+		ws.out.SetClient(addr)
 	}
 	// gRPC ends Recv when this handler has returned, so the receiver outlives it by a moment; Stop
 	// waits for it.

@@ -59,7 +59,7 @@ func (s *Store) SetAlarm(ctx context.Context, a *pb.AlarmMember, raised bool, wh
 			what = "alarm raised"
 		}
 		s.cfg.Logger.Warn(what, append(why, zap.Stringer("alarm", a.Alarm), zap.String("member-id", strconv.FormatUint(a.MemberID, 16)),
-			zap.String("remote", remote(ctx)))...)
+			zap.String("remote", ClientAddress(ctx)))...)
 	}
 	return found, rev, err
 }

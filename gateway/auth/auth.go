@@ -180,7 +180,7 @@ func (s *Store) sender(ctx context.Context, v *View) (*etcdauth.AuthInfo, error)
 		info, err = v.named(ctx)
 	}
 	if err != nil {
-		s.cfg.Logger.Warn("invalid auth token", zap.String("remote", remote(ctx)))
+		s.cfg.Logger.Warn("invalid auth token", zap.String("remote", ClientAddress(ctx)))
 		return nil, err
 	}
 	if info == nil && s.cfg.ClientCert {
@@ -232,7 +232,7 @@ func (s *Store) Change(ctx context.Context, change func(etcdauth.AuthStore) erro
 		for i := range changes {
 			names[i] = changes[i].Name
 		}
-		s.cfg.Logger.Info("changed users or roles", zap.Strings("settings", names), zap.String("remote", remote(ctx)))
+		s.cfg.Logger.Info("changed users or roles", zap.Strings("settings", names), zap.String("remote", ClientAddress(ctx)))
 	}
 	return rev, err
 }
@@ -302,7 +302,7 @@ func (s *Store) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (to
 		}
 		if _, err := v.CheckPassword(r.Name, r.Password); err != nil {
 			if !errors.Is(err, etcdauth.ErrAuthNotEnabled) {
-				s.cfg.Logger.Warn("invalid authentication was requested", zap.String("user", r.Name), zap.String("remote", remote(ctx)), zap.Error(err))
+				s.cfg.Logger.Warn("invalid authentication was requested", zap.String("user", r.Name), zap.String("remote", ClientAddress(ctx)), zap.Error(err))
 			}
 			return "", 0, err
 		}
@@ -318,11 +318,4 @@ func (s *Store) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (to
 		}
 		// The password may have been changed since it was looked at.
 	}
-}
-
-func remote(ctx context.Context) string {
-	if p, ok := peer.FromContext(ctx); ok {
-		return p.Addr.String()
-	}
-	return ""
 }

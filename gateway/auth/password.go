@@ -17,7 +17,7 @@ func (s *Store) CheckRootPassword(ctx context.Context, user, password string) er
 		return nil
 	}
 	if err != nil {
-		s.cfg.Logger.Warn("invalid authentication was requested", zap.String("user", user), zap.String("remote", remote(ctx)), zap.Error(err))
+		s.cfg.Logger.Warn("invalid authentication was requested", zap.String("user", user), zap.String("remote", ClientAddress(ctx)), zap.Error(err))
 		return etcdauth.ErrAuthFailed
 	}
 	return v.IsAdminPermitted(&etcdauth.AuthInfo{Username: user, Revision: rev})
