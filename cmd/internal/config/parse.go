@@ -73,8 +73,20 @@ func Parse(args, environ []string) (*Parsed, error) {
 		return nil, err
 	}
 	c.Fill()
+	p.warnOfEtcdDefaultDir(c)
 	p.Config = c
 	return p, nil
+}
+
+// warnOfEtcdDefaultDir explains the empty store when Braid replaces an etcd that ran without --data-dir.
+func (p *Parsed) warnOfEtcdDefaultDir(c *Config) {
+	if p.given["data-dir"] != "" {
+		return
+	}
+	dir := c.Name + ".etcd"
+	if _, err := os.Stat(dir); err == nil {
+		p.warn("ignoring etcd's default data directory; to use its data, start with --data-dir="+dir, zap.String("data-dir", c.DataDir))
+	}
 }
 
 // collector is the pflag.Value of every flag: it notes what was given and decides nothing.
