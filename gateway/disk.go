@@ -33,7 +33,7 @@ func reportedSize(c Cluster) (total, inUse int64) {
 	return total, inUse
 }
 
-// reportedQuota is the value of the quota metric. etcd's alerts compare the size with it, so without a quota it is
+// reportedQuota is the quota in Status and in the metric. Alerts compare the size with it, so without a quota it is
 // the limit that the disk sets.
 func reportedQuota(c Cluster) float64 {
 	if quota := c.DBSizeQuota(); quota != 0 {

@@ -39,7 +39,7 @@ func (m *maintenanceServer) Status(ctx context.Context, _ *pb.StatusRequest) (*p
 	}
 	resp.DbSize, resp.DbSizeInUse = reportedSize(c)
 	if resp.DbSizeQuota == 0 {
-		resp.DbSizeQuota = quotaBytesDefault
+		resp.DbSizeQuota = int64(min(reportedQuota(c), 1<<62)) // infinite on a disk of unknown size
 	}
 	if resp.Leader == 0 {
 		resp.Errors = append(resp.Errors, rpctypes.ErrNoLeader.Error())

@@ -153,4 +153,9 @@ func TestEtcdMetricsHaveValues(t *testing.T) {
 	if got := n.scrapeValue("etcd_server_quota_backend_bytes"); got < available-2*headroom || got >= available {
 		t.Errorf("without a quota, the quota metric is %v; want about %d", got, int64(available-headroom))
 	}
+	st, err := maintenance.Status(ctx, &pb.StatusRequest{})
+	c.noError(err)
+	if got := st.DbSizeQuota; got < available-2*headroom || got >= available {
+		t.Errorf("without a quota, Status reports one of %d; want about %d", got, int64(available-headroom))
+	}
 }

@@ -40,7 +40,7 @@ func normalize(m proto.Message) proto.Message {
 		}
 		normalizeHeader(r.Header)
 		r.RaftTerm, r.RaftIndex, r.RaftAppliedIndex = present(r.RaftTerm), present(r.RaftIndex), present(r.RaftAppliedIndex)
-		r.DbSize, r.DbSizeInUse = 0, 0
+		r.DbSize, r.DbSizeInUse, r.DbSizeQuota = 0, 0, min(r.DbSizeQuota, 1)
 	case *pb.LeaseGrantResponse:
 		normalizeHeader(r.Header)
 	case *pb.LeaseRevokeResponse:
