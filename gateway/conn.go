@@ -112,7 +112,7 @@ func (s *Server) dispatch(conn net.Conn, port *Port) {
 		return
 	}
 	conn.Close()
-	if err != nil && !stopped && !errors.Is(err, io.EOF) {
+	if err != nil && !stopped && !errors.Is(err, io.EOF) && !errors.Is(err, errStarting) {
 		s.cfg.Logger.Warn("rejected connection on client endpoint",
 			zap.String("remote-addr", conn.RemoteAddr().String()), zap.Error(err))
 	}
@@ -147,6 +147,9 @@ func (s *Server) sniff(conn net.Conn, port *Port) (to *connListener, ready net.C
 			return nil, nil, err
 		}
 		ready = p
+	}
+	if (isGRPC || port.OnlyGRPC) && !s.gate.pass(context.Background()) {
+		return nil, nil, errStarting
 	}
 	to = s.httpConns
 	if port.OnlyGRPC || isGRPC && !port.OnlyHTTP {

@@ -144,6 +144,9 @@ type Config struct {
 	PasswordMethods []string
 	// StatusPage is served at /status/, only to root while authentication is enabled. May be nil.
 	StatusPage http.Handler
+	// Starting, if set, makes clients wait for Open. Until then only StatusPage is served, and only while Starting
+	// returns nil, which means that Auth knows the users well enough to authorize it.
+	Starting func() error
 
 	DisableJSON bool // no /v3/ paths
 	// ClientCertAuth says that certificates of clients name users, which requests by JSON cannot pass on.
@@ -224,6 +227,7 @@ type Server struct {
 	header  header
 	limits  limits
 	metrics *metrics
+	gate    startGate
 
 	pools     pools
 	transfers transfers
@@ -283,14 +287,9 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.serving.Go(func() { s.serveOn("grpc", s.grpc.Serve(s.grpcConns)) })
 	s.serving.Go(func() { s.serveOn("http", s.http.Serve(s.httpConns)) })
-	s.serving.Go(s.watchLeader)
-	if d, ok := cfg.Cluster.(Disk); ok && cfg.Auth != nil {
-		s.serving.Go(func() { s.watchDisk(d) })
-	}
-	s.serving.Go(s.evictStalled)
-	if cfg.Auth != nil && cfg.Cluster.DBSizeQuota() > 0 {
-		size, _ := cfg.Cluster.DBSize()
-		s.serving.Go(func() { s.watchQuota(size) })
+	s.gate.held, s.gate.release = context.WithCancel(context.Background())
+	if cfg.Starting == nil {
+		s.Open()
 	}
 	return s, nil
 }
@@ -363,6 +362,7 @@ func (s *Server) Stop(ctx context.Context) {
 		c.Close()
 	}
 	s.mu.Unlock()
+	s.gate.release()
 	s.accepting.Wait()
 	if !first {
 		s.serving.Wait()

@@ -52,7 +52,7 @@ func (s *Server) buildHTTP() error {
 		}
 	}
 	s.http = &http.Server{
-		Handler:           s.access(mux),
+		Handler:           s.gate.guard(s.access(mux)),
 		ConnContext:       s.httpConnContext,
 		ReadHeaderTimeout: 5 * time.Minute,
 		ErrorLog:          log.New(io.Discard, "", 0), // what clients do wrong is not our news

@@ -36,6 +36,12 @@ func (s *Server) checkRoot(ctx context.Context, method string) error {
 // serveStatusPage restricts the page to root, and to its own origin whatever --cors says.
 func (s *Server) serveStatusPage(w http.ResponseWriter, r *http.Request) {
 	w.Header().Del("Access-Control-Allow-Origin")
+	if !s.gate.open.Load() {
+		if err := s.cfg.Starting(); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+	}
 	if err := s.checkHTTPRoot(r); err != nil {
 		// Also for a user who is not root: after a 403, a browser would never prompt again.
 		w.Header().Set("WWW-Authenticate", `Basic realm="Braid", charset="UTF-8"`)

@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"context"
+	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
@@ -112,14 +113,21 @@ func (f *clientFlags) dial(endpoint string) (*grpc.ClientConn, error) {
 	}
 	creds := insecure.NewCredentials()
 	if secure {
-		tc, err := f.tls.ClientConfig()
+		tc, err := f.tlsConfig()
 		if err != nil {
 			return nil, err
 		}
-		tc.InsecureSkipVerify = f.insecureSkipVerify
 		creds = credentials.NewTLS(tc)
 	}
 	return grpc.NewClient(target, grpc.WithTransportCredentials(creds))
+}
+
+func (f *clientFlags) tlsConfig() (*tls.Config, error) {
+	tc, err := f.tls.ClientConfig()
+	if err == nil {
+		tc.InsecureSkipVerify = f.insecureSkipVerify
+	}
+	return tc, err
 }
 
 // identify takes name and password apart by etcdctl's rules: a password of its own leaves the name whole, and without

@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/connectivity"
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/bench"
@@ -32,6 +33,8 @@ const (
 	exitWarning  exitStatus = 3
 	exitCritical exitStatus = 4
 )
+
+const notBraid = "it is not the client URL of a braid node of this version"
 
 func doctorCommand() *cobra.Command {
 	var f clientFlags
@@ -134,15 +137,22 @@ func (f *clientFlags) examine(ctx context.Context, endpoint string) (*doctorpb.S
 		return nil, err
 	}
 	defer conn.Close()
-	s, err := doctorpb.NewDoctorClient(conn).Examine(ctx, &doctorpb.ExamineRequest{}, grpc.MaxCallRecvMsgSize(math.MaxInt32))
+	s, refusal := f.examineStarting(ctx, conn, endpoint)
+	if s != nil {
+		return s, nil
+	}
+	if refusal != "" && conn.GetState() != connectivity.Ready {
+		return nil, fmt.Errorf("%s: %s", endpoint, refusal)
+	}
+	s, err = doctorpb.NewDoctorClient(conn).Examine(ctx, &doctorpb.ExamineRequest{}, grpc.MaxCallRecvMsgSize(math.MaxInt32))
 	text := status.Convert(err).Message()
 	switch status.Code(err) {
 	case codes.OK:
 		return s, nil
 	case codes.Unimplemented:
-		text = "it is not the client URL of a braid node of this version"
+		text = notBraid
 	case codes.DeadlineExceeded:
-		text = "no response: the node hangs, is unreachable, or has had no quorum since it started"
+		text = "no response: the node hangs, is unreachable, or is starting"
 	case codes.Unavailable:
 		if reason, failed := bench.ConnectionError(text); failed {
 			text = "no connection: " + reason

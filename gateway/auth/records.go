@@ -27,6 +27,11 @@ const (
 	disabledName = "auth/disabled"
 )
 
+// AffectsAccess reports whether a setting holds a user, a role or the state of authentication.
+func AffectsAccess(s pdpb.Setting) bool {
+	return s.Name == enabledName || strings.HasPrefix(s.Name, userPrefix) || strings.HasPrefix(s.Name, rolePrefix)
+}
+
 // records is the state of users and roles as etcd's auth store wants to have it. Values do not change, they are
 // replaced.
 type records struct {

@@ -39,6 +39,6 @@ func (n *Node) pinPeers() (peers []raftid.StoreID) {
 // Pin implements router.PinningOracle.
 func (o *oracle) Pin() (release func()) { return o.node.pins.Pin(o.Mark().Rev) }
 
-func (n *Node) backupServer() *backup.Server {
-	return &backup.Server{ClusterID: n.cluster, Source: n.router.Load(), Auth: n.users.Settings, Logger: n.log}
+func (n *Node) backupServer(source backup.Source) *backup.Server {
+	return &backup.Server{ClusterID: n.cluster, Source: source, Auth: n.users.Settings, Logger: n.log}
 }

@@ -100,7 +100,9 @@ type Node struct {
 	metrics *metrics
 	pages   pages
 	survey  *survey.Service
-	serving atomic.Bool // gateway is set
+	serving atomic.Bool // gateway is open
+
+	loggedUsers loggedUsers // as of this start
 
 	identity datadir.Identity // as of this start; peering has the current one
 	peering  *peering.Agent
@@ -269,6 +271,7 @@ func (n *Node) start(ctx context.Context) error {
 	// Closed in reverse: the groups stop first, then nobody but us touches their replicas.
 	n.onClose(func(context.Context) error { n.regions.Stop(); return nil })
 	n.onClose(func(context.Context) error { n.store.Close(); return nil })
+	n.loggedUsers = readLoggedUsers(n.wal, n.initialMode())
 	if err := n.startGroups(); err != nil {
 		return err
 	}
@@ -310,6 +313,10 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.servePages(pages)
 	n.servePeers(peers)
+	r := n.newRouter()
+	if err := n.startGateway(clients, r); err != nil {
+		return err
+	}
 	if err := n.join(ctx); err != nil {
 		return err
 	}
@@ -323,7 +330,7 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.wg.Go(func() { n.health.Run(n.ctx) })
 	n.onClose(func(context.Context) error { n.logWrites(); return nil })
-	if err := n.serveClients(clients); err != nil {
+	if err := n.serveClients(r); err != nil {
 		return err
 	}
 	n.onClose(func(ctx context.Context) error { n.handOver(ctx); return nil }) // last, so first
@@ -434,20 +441,16 @@ func (n *Node) requestTimeout() time.Duration {
 	return 5*time.Second + 2*time.Duration(n.cfg.ElectionMs)*time.Millisecond
 }
 
-// serveClients opens the gateway.
-func (n *Node) serveClients(clients []clientPort) error {
-	cfg := n.cfg
-	timeout := n.requestTimeout()
-	r := router.New(watchedOracle{n.oracle, n.watches}, n.stores, router.Options{
-		RequestTimeout: timeout, LocalWait: n.tuning.localWait, PageBytes: n.memory.Page, Scrubbed: n.regions.scrubbed,
+func (n *Node) newRouter() *router.Router {
+	return router.New(watchedOracle{n.oracle, n.watches}, n.stores, router.Options{
+		RequestTimeout: n.requestTimeout(), LocalWait: n.tuning.localWait, PageBytes: n.memory.Page, Scrubbed: n.regions.scrubbed,
 		Level: n.formatLevel, BulkKeys: n.tuning.bulkKeys, BulkBytes: n.tuning.bulkBytes,
 	})
-	n.router.Store(r)
-	if p, err := cfg.AutoCompaction(); err != nil {
-		return err
-	} else if p.Enabled() {
-		n.wg.Go(func() { n.compactLoop(p) })
-	}
+}
+
+// startGateway accepts connections. Until serveClients, they get only diagnostics.
+func (n *Node) startGateway(clients []clientPort, r *router.Router) error {
+	cfg, timeout, began := n.cfg, n.requestTimeout(), time.Now()
 	traced, err := n.startTracing()
 	if err != nil {
 		return err
@@ -462,23 +465,18 @@ func (n *Node) serveClients(clients []clientPort) error {
 		Watches: n.watches, ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: time.Duration(cfg.ElectionMs) * time.Millisecond,
 		SnapshotDir: n.snapshotDir(), SnapshotSpace: n.snapshotSpace, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,
 		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.survey),
+		Starting: func() error { return n.checkDiagnosable(time.Since(began)) },
 		Register: func(s grpc.ServiceRegistrar) {
 			admin.Register(s, n.Admin())
 			doctorpb.RegisterDoctorServer(s, n.survey)
-			n.backupServer().Register(s)
+			n.backupServer(r).Register(s)
 		},
 	})
 	if err != nil {
 		return err
 	}
 	n.gateway = gw
-	n.serving.Store(true)
-	n.onClose(func(ctx context.Context) error {
-		ctx, cancel := context.WithTimeout(ctx, drainMax)
-		defer cancel()
-		gw.Stop(ctx)
-		return nil
-	})
+	n.onClose(n.stopGateway)
 	for _, l := range clients {
 		n.wg.Go(func() {
 			if err := gw.Serve(l.Listener, l.port); err != nil && n.ctx.Err() == nil {
@@ -486,7 +484,28 @@ func (n *Node) serveClients(clients []clientPort) error {
 			}
 		})
 	}
-	n.pages.ready(gw.MetricsHandler())
+	return nil
+}
+
+func (n *Node) stopGateway(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, drainMax)
+	defer cancel()
+	n.gateway.Stop(ctx)
+	return nil
+}
+
+// serveClients opens the gateway.
+func (n *Node) serveClients(r *router.Router) error {
+	n.router.Store(r)
+	if p, err := n.cfg.AutoCompaction(); err != nil {
+		return err
+	} else if p.Enabled() {
+		n.wg.Go(func() { n.compactLoop(p) })
+	}
+	n.serving.Store(true)
+	n.gateway.Open()
+	n.onClose(n.stopGateway) // again, so that it stops before what has started since
+	n.pages.ready(n.gateway.MetricsHandler())
 	n.onClose(n.pages.stop) // what the pages show is there as long as they are
 	return nil
 }

@@ -1,17 +1,22 @@
 package node
 
 import (
+	"context"
+	"io"
 	"net/http"
 	"slices"
+	"sync"
 	"testing"
 
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/proto"
 
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/doctor"
 	"braid/cmd/internal/doctor/doctorpb"
+	"braid/cmd/internal/statuspage"
 	"braid/gateway"
 )
 
@@ -68,5 +73,57 @@ func TestDiagnosticsWithoutQuorum(t *testing.T) {
 				}
 			}
 		}
+	})
+}
+
+func TestDiagnosticsAfterRestartWithoutQuorum(t *testing.T) {
+	skipIfShort(t)
+	inEachMode(t, func(t *testing.T, mode func(*config.Config)) {
+		c := newCluster(t, 3, mode)
+		c.start(c.nodes...)
+		c.enableAuth(within(t))
+		n := c.nodes[0]
+		root, log := n.clientOf("root"), n.n.wal.Group(n.n.oracle.Group())
+		enabled := log.LastIndex()
+		c.eventually("a later entry stores the commit index", func() bool {
+			return second(root.Put(within(t), "k", "v")) == nil && log.Hard().Commit >= enabled
+		})
+		c.stop(c.nodes...)
+
+		var starting sync.WaitGroup
+		defer starting.Wait()
+		ctx, cancel := context.WithCancel(within(t))
+		defer cancel()
+		starting.Go(func() {
+			if err := n.tryStart(ctx); ctx.Err() == nil {
+				t.Errorf("the start ended without a quorum: %v", err)
+			}
+		})
+		get := func(password string) (code int, body []byte) {
+			c.eventually("the node serves diagnostics", func() bool {
+				req, err := http.NewRequestWithContext(ctx, "GET", n.cfg.AdvertiseClientURLs[0].String()+statuspage.SurveyPath, nil)
+				c.noError(err)
+				req.Close = true
+				req.SetBasicAuth("root", password)
+				resp, err := http.DefaultClient.Do(req)
+				if err != nil {
+					return false
+				}
+				defer resp.Body.Close()
+				code = resp.StatusCode
+				body, err = io.ReadAll(resp.Body)
+				return err == nil && code != http.StatusServiceUnavailable
+			})
+			return code, body
+		}
+		if code, _ := get("wrong"); code != http.StatusUnauthorized {
+			t.Errorf("with a wrong password: status %d", code)
+		}
+		c.eventually("the lost quorum is named", func() bool {
+			var s doctorpb.Survey
+			_, body := get("pw")
+			c.noError(proto.Unmarshal(body, &s))
+			return slices.ContainsFunc(doctor.Diagnose(&s).Findings, func(f doctor.Finding) bool { return f.Code == "no-quorum" })
+		})
 	})
 }

@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"braid/cmd/internal/doctor"
 	"braid/cmd/internal/doctor/doctorpb"
 )
@@ -30,6 +32,9 @@ const (
 	refreshAge = 2 * time.Second
 	browseAge  = 30 * time.Second
 )
+
+// SurveyPath serves an encoded doctorpb.Survey. The doctor uses it while a node does not serve gRPC yet.
+const SurveyPath = "/status/survey"
 
 // Source examines the cluster. *survey.Service is one.
 type Source interface {
@@ -54,6 +59,7 @@ func New(source Source) http.Handler {
 	p := &page{source: source, examining: make(chan struct{}, 1)}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status/view", p.serveView)
+	mux.HandleFunc("GET "+SurveyPath, p.serveSurvey)
 	mux.HandleFunc("GET /status/{file...}", func(w http.ResponseWriter, r *http.Request) {
 		http.ServeFileFS(w, r, assets, "assets/"+cmp.Or(r.PathValue("file"), "index.html"))
 	})
@@ -63,6 +69,21 @@ func New(source Source) http.Handler {
 		w.Header().Set("Cache-Control", "no-store")
 		mux.ServeHTTP(w, r)
 	})
+}
+
+func (p *page) serveSurvey(w http.ResponseWriter, r *http.Request) {
+	survey, err := p.source.Examine(r.Context(), &doctorpb.ExamineRequest{})
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+		return
+	}
+	body, err := proto.Marshal(survey)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusInternalServerError)
+		return
+	}
+	w.Header().Set("Content-Type", "application/x-protobuf")
+	w.Write(body)
 }
 
 func (p *page) serveView(w http.ResponseWriter, r *http.Request) {

@@ -132,11 +132,15 @@ func TestDoctorRegionWithoutQuorum(t *testing.T) {
 func TestDoctorWithAuthAndNoQuorum(t *testing.T) {
 	c := threeNodes(t)
 	c.enableAuth()
+	c.run("region", "split", "m", "--user=root:secret") // so that the log does not end with the change of users
 	must(t, errors.Join(c.Nodes[1].Kill(), c.Nodes[2].Kill()))
 	c.expect("pd-no-quorum no-quorum node-down@n2 node-down@n3", "--user=root:secret")
 	if _, err := c.diagnose(); err == nil || !strings.Contains(err.Error(), "exit status 1") || !strings.Contains(err.Error(), "user name is empty") {
 		t.Errorf("without a user: %v", err)
 	}
+	must(t, c.Nodes[0].Kill())
+	must(t, c.Nodes[0].Launch())
+	c.expect("pd-no-quorum no-quorum node-starting@n1 node-down@n2 node-down@n3", "--user=root:secret")
 }
 
 func TestDoctorSlowWatcher(t *testing.T) {

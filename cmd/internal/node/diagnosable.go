@@ -1,0 +1,91 @@
+package node
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"go.etcd.io/raft/v3/raftpb"
+
+	"braid/gateway/auth"
+	"braid/pd"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/raftstore/wal"
+	"braid/region/regionpb"
+)
+
+// checkDiagnosable returns nil if a starting node may authorize diagnostics by its own copy of the users. A missing
+// or outdated copy could say that authentication is off, so it must be the newest that the node can get.
+func (n *Node) checkDiagnosable(waited time.Duration) error {
+	if leader, _ := n.oracle.Leader(); leader != 0 || waited < time.Duration(n.cfg.ElectionMs)*time.Millisecond {
+		return errors.New("the node is starting; try again, or ask another member")
+	}
+	if n.identity.Joining {
+		return errors.New("the node has not joined a cluster yet; its log says what it is waiting for")
+	}
+	group, applied := raftid.PDGroup, uint64(0)
+	if r := n.pdReplica(); r != nil {
+		applied = r.Status().Applied
+	} else if r := n.regions.Get(singleGroup); r != nil && !n.oracle.MultiGroup() {
+		group, applied = singleGroup, max(r.AppliedIndex(), r.Stats().AppliedIndex)
+	}
+	if applied == 0 || n.oracle.RegionsVersion() == 0 {
+		return errors.New("the node has no quorum and no copy of the cluster's metadata; ask a member of the placement group")
+	}
+	if st, ok := n.store.Status(group); !ok || applied < st.Committed {
+		return errors.New("the node is replaying its log; try again")
+	}
+	if fence, _ := n.settings.Settings(); fence < n.loggedUsers.fence {
+		return errors.New("the node has no quorum, and cannot authorize requests because its log ends with an unconfirmed change of users")
+	}
+	return n.loggedUsers.err
+}
+
+// loggedUsers is the newest change of users past the stored commit index. That index is written only with the next
+// entry, so a restarted node may have forgotten that such a change was acknowledged.
+type loggedUsers struct {
+	fence pdpb.Fence
+	err   error
+}
+
+// readLoggedUsers must run before the groups start.
+func readLoggedUsers(log *wal.Log, initial pdpb.Mode) (u loggedUsers) {
+	for _, id := range log.Groups() {
+		if id != raftid.PDGroup && (id != singleGroup || initial != pdpb.SingleGroup) {
+			continue
+		}
+		g := log.Group(id)
+		for i := max(g.Hard().Commit+1, g.FirstIndex()); i <= g.LastIndex(); i++ {
+			entries, err := g.Entries(i, i+1, 0)
+			if err == nil {
+				err = u.add(id, entries[0])
+			}
+			if err != nil {
+				return loggedUsers{err: fmt.Errorf("failed to read entry %d of group %d: %w", i, id, err)}
+			}
+		}
+	}
+	return u
+}
+
+func (u *loggedUsers) add(group raftid.GroupID, e *raftpb.Entry) (err error) {
+	var entry *pd.Entry
+	switch command, isCommand := regionpb.DecodeMeta(e.Data); {
+	case e.GetType() != raftpb.EntryNormal || len(e.Data) == 0:
+	case group == raftid.PDGroup:
+		entry, err = pd.DecodeEntry(e.Data)
+	case isCommand:
+		_, entry, err = pd.DecodeCommand(command)
+	}
+	if err != nil || entry == nil || entry.Cut == nil {
+		return err
+	}
+	for _, event := range entry.Cut.Events {
+		if slices.ContainsFunc(event.Settings, auth.AffectsAccess) {
+			u.fence = max(u.fence, event.Fence)
+		}
+	}
+	return nil
+}
