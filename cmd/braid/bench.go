@@ -40,7 +40,7 @@ func newBenchFlags() *benchFlags {
 
 // registerLoad registers the flags that every load has.
 func (f *benchFlags) registerLoad(cmd *cobra.Command) {
-	f.register(cmd)
+	f.registerCommon(cmd)
 	fs := cmd.PersistentFlags()
 	fs.Lookup("command-timeout").Usage = "timeout of a request"
 	fs.Lookup("endpoints").Usage = "nodes to send to"

@@ -28,7 +28,7 @@ The objects take about 47 KiB per node, under a --prefix that must be empty, and
 func benchKubernetesCommand() *cobra.Command {
 	f, o := &benchFlags{}, bench.DefaultKubeOptions()
 	c := &cobra.Command{Use: "kubernetes", Short: "simulate a Kubernetes control plane, or find the largest that fits", Long: kubernetesHelp, Args: exactArgs(0)}
-	f.register(c)
+	f.registerCommon(c)
 	c.PersistentFlags().Lookup("command-timeout").Usage = "timeout of a request"
 	c.PersistentFlags().Lookup("endpoints").Usage = "nodes to send to"
 	fs := c.Flags()

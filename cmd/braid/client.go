@@ -35,11 +35,18 @@ type clientFlags struct {
 	tls                transport.TLSInfo
 	insecureSkipVerify bool
 	timeout            time.Duration
+	dialTimeout        time.Duration
 	output             string
 	user, password     string // a name alone only after identify
 }
 
 func (f *clientFlags) register(cmd *cobra.Command) {
+	f.registerCommon(cmd)
+	cmd.PersistentFlags().DurationVar(&f.dialTimeout, "dial-timeout", 0, "time to connect to an endpoint before trying the next (default: derived from --command-timeout)")
+}
+
+// registerCommon registers the flags that also apply to benchmarks, which make their own connections.
+func (f *clientFlags) registerCommon(cmd *cobra.Command) {
 	fs := cmd.PersistentFlags()
 	cmd.SetGlobalNormalizationFunc(func(_ *pflag.FlagSet, name string) pflag.NormalizedName {
 		if name == "endpoint" {
@@ -54,7 +61,9 @@ func (f *clientFlags) register(cmd *cobra.Command) {
 	fs.BoolVar(&f.insecureSkipVerify, "insecure-skip-tls-verify", false, "skip server certificate verification")
 	f.registerUser(fs)
 	fs.DurationVar(&f.timeout, "command-timeout", 5*time.Second, "timeout of the command")
-	fs.StringVarP(&f.output, "write-out", "o", "table", "output format: table or json")
+	fs.StringVarP(&f.output, "write-out", "o", "table", "output format: table or json (also -w)")
+	// A flag can have only one shorthand, and etcdctl's is -w.
+	fs.VarPF(fs.Lookup("write-out").Value, "w", "w", "").Hidden = true
 }
 
 func (f *clientFlags) registerUser(fs *pflag.FlagSet) {
@@ -67,7 +76,7 @@ func (f *clientFlags) environment(fs *pflag.FlagSet) error {
 	var errs []error
 	fs.VisitAll(func(fl *pflag.Flag) {
 		key := "ETCDCTL_" + strings.ToUpper(strings.ReplaceAll(fl.Name, "-", "_"))
-		if v := os.Getenv(key); v != "" && !fl.Changed && fl.Name != "write-out" {
+		if v := os.Getenv(key); v != "" && !fl.Changed && fl.Name != "write-out" && fl.Name != "w" {
 			if err := fl.Value.Set(v); err != nil {
 				errs = append(errs, fmt.Errorf("%s=%q: %w", key, v, err))
 			}
@@ -84,11 +93,12 @@ func (f *clientFlags) environment(fs *pflag.FlagSet) error {
 
 // target turns an endpoint of etcdctl's forms into a gRPC target and says whether to use TLS.
 func (f *clientFlags) target(endpoint string) (target string, secure bool, err error) {
+	endpoint = strings.TrimSpace(endpoint)
 	scheme, rest, found := strings.Cut(endpoint, "://")
 	if !found {
 		scheme, rest = "", endpoint
 	}
-	if rest == "" {
+	if rest = strings.TrimSuffix(rest, "/"); rest == "" {
 		return "", false, fmt.Errorf("%q is not an endpoint", endpoint)
 	}
 	switch scheme {
@@ -107,6 +117,18 @@ func (f *clientFlags) target(endpoint string) (target string, secure bool, err e
 }
 
 func (f *clientFlags) dial(endpoint string) (*grpc.ClientConn, error) {
+	return f.dialWithin(endpoint, f.dialTimeout)
+}
+
+// dialTimeoutAt keeps a hung endpoint from using up the time of those after it.
+func (f *clientFlags) dialTimeoutAt(i int) time.Duration {
+	if f.dialTimeout == 0 && i < len(f.endpoints)-1 {
+		return f.timeout / 3
+	}
+	return f.dialTimeout
+}
+
+func (f *clientFlags) dialWithin(endpoint string, timeout time.Duration) (*grpc.ClientConn, error) {
 	target, secure, err := f.target(endpoint)
 	if err != nil {
 		return nil, err
@@ -119,7 +141,7 @@ func (f *clientFlags) dial(endpoint string) (*grpc.ClientConn, error) {
 		}
 		creds = credentials.NewTLS(tc)
 	}
-	return grpc.NewClient(target, grpc.WithTransportCredentials(creds))
+	return grpc.NewClient(target, append(connectTimeout(timeout).options(), grpc.WithTransportCredentials(creds))...)
 }
 
 func (f *clientFlags) tlsConfig() (*tls.Config, error) {
@@ -192,8 +214,8 @@ func (f *clientFlags) with(cmd *cobra.Command, fn func(ctx context.Context, c *a
 	ctx, cancel := context.WithTimeout(cmd.Context(), f.timeout)
 	defer cancel()
 	var errs []error
-	for _, ep := range f.endpoints {
-		conn, err := f.dial(ep)
+	for i, ep := range f.endpoints {
+		conn, err := f.dialWithin(ep, f.dialTimeoutAt(i))
 		if err != nil {
 			return err
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -16,6 +17,11 @@ import (
 	"braid/cmd/internal/config"
 )
 
+var etcdctlCommands = []string{
+	"alarm", "auth", "compaction", "defrag", "del", "elect", "endpoint", "get", "lease", "lock", "member", "move-leader",
+	"put", "role", "snapshot", "txn", "user", "watch",
+}
+
 // runCommand runs a subcommand and returns the exit status.
 func runCommand(args []string, stdout, stderr io.Writer) int {
 	root := &cobra.Command{
@@ -26,7 +32,11 @@ func runCommand(args []string, stdout, stderr io.Writer) int {
 		Args:              cobra.ArbitraryArgs, // or its own words for an unknown command, in several lines
 		RunE: func(cmd *cobra.Command, args []string) error {
 			msg := fmt.Sprintf("unknown command %q", args[0])
-			if near := nearest(args[0], subcommands(cmd)); near != "" {
+			if args[0] == "version" {
+				msg += `; run "braid --version"`
+			} else if slices.Contains(etcdctlCommands, args[0]) {
+				msg += fmt.Sprintf(`; etcdctl works with Braid: run "etcdctl %s"`, args[0])
+			} else if near := nearest(args[0], subcommands(cmd)); near != "" {
 				msg += fmt.Sprintf("; did you mean %s?", near)
 			} else {
 				msg += "; a node is started with flags alone, see braid --help"
@@ -37,6 +47,7 @@ func runCommand(args []string, stdout, stderr io.Writer) int {
 	if strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
 		config.AddCompletions(root.Flags())
 	}
+	root.FParseErrWhitelist.UnknownFlags = true // report an unknown command, not its flags
 	root.SetOut(stdout)
 	root.SetErr(stderr)
 	root.SetArgs(args)

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/bench"
+	"braid/cmd/internal/config"
 	"braid/cmd/internal/doctor"
 	"braid/cmd/internal/doctor/doctorpb"
 	"braid/cmd/internal/survey"
@@ -46,7 +47,7 @@ and the next command to run. It changes nothing and needs no quorum.
 Exit status: 0 healthy, 1 no node could be examined, 2 usage error, 3 warnings, 4 critical findings.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := f.environment(cmd.Flags()); err != nil {
-				return err
+				return &config.UsageError{Msg: err.Error()}
 			}
 			if err := f.identify(cmd); err != nil {
 				return err
@@ -69,6 +70,8 @@ Exit status: 0 healthy, 1 no node could be examined, 2 usage error, 3 warnings, 
 		},
 	}
 	f.register(cmd)
+	cmd.PersistentFlags().Lookup("endpoints").Usage = "client addresses of the nodes, all asked at once"
+	cmd.PersistentFlags().Lookup("dial-timeout").Usage = "time for connecting, added to --command-timeout"
 	return cmd
 }
 
@@ -117,7 +120,7 @@ func (f *clientFlags) mayFollow(url string) bool {
 
 // examineAll asks endpoints concurrently. It returns the surveys received, and an error or nil for each endpoint.
 func (f *clientFlags) examineAll(ctx context.Context, endpoints []string) ([]*doctorpb.Survey, []error) {
-	ctx, cancel := context.WithTimeout(ctx, survey.Observation+f.timeout)
+	ctx, cancel := context.WithTimeout(ctx, survey.Observation+f.timeout+f.dialTimeout)
 	defer cancel()
 	if f.user != "" {
 		ctx = gateway.WithPassword(ctx, f.user, f.password)
@@ -132,7 +135,7 @@ func (f *clientFlags) examineAll(ctx context.Context, endpoints []string) ([]*do
 }
 
 func (f *clientFlags) examine(ctx context.Context, endpoint string) (*doctorpb.Survey, error) {
-	conn, err := f.dial(endpoint)
+	conn, err := f.dialWithin(endpoint, 0)
 	if err != nil {
 		return nil, err
 	}

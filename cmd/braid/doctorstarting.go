@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/connectivity"
 	"google.golang.org/protobuf/proto"
 
 	"braid/cmd/internal/doctor"
@@ -25,7 +24,7 @@ const handshakePatience = 500 * time.Millisecond
 // examineStarting asks over HTTP for as long as the gRPC handshake is pending: a node completes none before it has
 // had a quorum. Without a survey, it returns the last reason that the node gave, if any.
 func (f *clientFlags) examineStarting(ctx context.Context, conn *grpc.ClientConn, endpoint string) (_ *doctorpb.Survey, reason string) {
-	for handshakePending(ctx, conn) {
+	for handshakePending(ctx, conn, handshakePatience) {
 		code, body, err := f.getSurvey(ctx, endpoint)
 		if err != nil {
 			break // the gRPC call reports connection failures
@@ -43,13 +42,6 @@ func (f *clientFlags) examineStarting(ctx context.Context, conn *grpc.ClientConn
 		}
 	}
 	return nil, reason
-}
-
-func handshakePending(ctx context.Context, conn *grpc.ClientConn) bool {
-	ctx, cancel := context.WithTimeout(ctx, handshakePatience)
-	defer cancel()
-	conn.Connect()
-	return !conn.WaitForStateChange(ctx, connectivity.Idle) || !conn.WaitForStateChange(ctx, connectivity.Connecting)
 }
 
 func (f *clientFlags) getSurvey(ctx context.Context, endpoint string) (code int, body []byte, err error) {
