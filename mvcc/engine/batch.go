@@ -180,7 +180,10 @@ func (e *Engine) commit(b *pebble.Batch, delta totals, maxMod int64) error {
 	}
 	e.count(delta)
 	e.wrote(n)
-	time.Sleep(e.throttle.delay(n, time.Now))
+	// Positions alone are written on Raft workers and under store-wide locks, where waits would add up.
+	if maxMod != 0 || delta != (totals{}) {
+		time.Sleep(e.throttle.delay(n, time.Now))
+	}
 	return nil
 }
 

@@ -1,8 +1,11 @@
 package engine
 
 import (
+	"errors"
 	"testing"
 	"time"
+
+	"braid/mvcc"
 )
 
 func TestThrottle(t *testing.T) {
@@ -31,6 +34,24 @@ func TestThrottle(t *testing.T) {
 		}
 		if th.setSublevels(0); th.delay(c.batch, clock) != 0 {
 			t.Errorf("%s: a write waits after compaction caught up", c.name)
+		}
+	}
+}
+
+func TestOnlyVersionsAreThrottled(t *testing.T) {
+	e := tenKeys(t)
+	e.notify.stop()                     // it would reset the rate
+	e.notify.quit = make(chan struct{}) // for Close
+	e.throttle.setSublevels(l0SublevelsMax)
+	for _, version := range []bool{false, true} {
+		b := e.NewBatch()
+		err := b.SetPosition(1, []byte("position"))
+		if version {
+			err = errors.Join(err, b.Put(&mvcc.Version{Key: []byte("0"), Mod: 3}))
+		}
+		err = errors.Join(err, b.Commit(), b.Close())
+		if throttled := !e.throttle.next.IsZero(); err != nil || throttled != version {
+			t.Errorf("with a version: %v; throttled: %v, %v", version, throttled, err)
 		}
 	}
 }
