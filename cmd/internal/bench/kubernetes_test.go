@@ -117,3 +117,16 @@ func TestRangesAreEquallyLikely(t *testing.T) {
 		}
 	}
 }
+
+// Braid begins to remove versions up to 7 s after a compaction, and etcd at once.
+func TestTrialIncludesDeferredCompaction(t *testing.T) {
+	o := DefaultKubeOptions()
+	o.Duration = 8 * time.Second
+	sources := (&trial{ControlPlane: &ControlPlane{opts: o}, nodes: 1000}).sources()
+	compactions := sources[len(sources)-1]
+	first := compactions.next() - o.WarmUp
+	compactions.sent++
+	if second := compactions.next() - o.WarmUp; first < 0 || first+7*time.Second >= o.Duration || second <= o.Duration {
+		t.Errorf("compactions at %v and %v of %v", first, second, o.Duration)
+	}
+}

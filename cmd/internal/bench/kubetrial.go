@@ -164,8 +164,9 @@ func (t *trial) sources() []*source {
 		s.offset += rand.N(min(s.due(1), o.Duration/2) + 1) // keeps sources of equal rate apart
 	}
 	if !o.NoCompact {
+		// Early, so that the trial includes the removal of versions in a store that defers it.
 		every := min(compactInterval, o.Duration)
-		sources = append(sources, &source{pace: pace{1 / every.Seconds()}, send: t.compact, offset: o.WarmUp + every/2})
+		sources = append(sources, &source{pace: pace{1 / every.Seconds()}, send: t.compact, offset: o.WarmUp + every/100})
 	}
 	return sources
 }

@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
 	"braid/cmd/internal/admin"
@@ -27,6 +29,8 @@ const (
 	unitCount = "count"
 	// backgroundRate is the puts per second beside counts and watches.
 	backgroundRate = 1000
+	// fairTrialMin is the shortest Kubernetes trial that outlasts Braid's grace period before MVCC GC.
+	fairTrialMin = 8 * time.Second
 )
 
 var sectionOrder = []string{sectionKubernetes, sectionUncached, sectionCached, sectionLatency, sectionCost}
@@ -42,6 +46,7 @@ func summarySuite() []stage {
 		{name: "txn", about: "transactions over regions", measure: summaryTxns},
 		{name: "disk", about: "bytes that the stages puts and txn wrote to the device", measure: deviceBytes},
 		{name: "gets", about: "linearizable gets of 1,000 clients, of all keys and of a cached few", measure: summaryGets},
+		{name: "first-count", about: "counts of keys that no count or list has covered, during writes", measure: firstCounts},
 		{name: "list", about: "paged lists", measure: pagedLists},
 		{name: "count", about: "counts of new ranges during writes, and one repeated count", measure: summaryCounts},
 		{name: "memory", about: "memory and regions after the other stages", measure: footprint},
@@ -58,10 +63,14 @@ func summarySuite() []stage {
 
 // summaryData describes the sizes. The picture shows the first line.
 func (p params) summaryData() string {
-	return fmt.Sprintf("%s keys with %s-byte random values in %d regions; Kubernetes runs on its own data.\n"+
+	text := fmt.Sprintf("%s keys with %s-byte random values in %d regions; Kubernetes runs on its own data.\n"+
 		"Measurements last %s, or half that for counts, watches, cached keys and gets of one client, after a warm-up.\n"+
 		"Kubernetes trials last %s, and the search stops within %.3g%%.",
 		commas(p.Keys), commas(int64(p.ValueSize)), p.Regions, p.Duration, p.Kube.Duration, 100*p.Kube.Precision)
+	if p.Kube.Duration < fairTrialMin {
+		text += "\nTrials this short favour Braid: they may end before it removes compacted versions."
+	}
+	return text
 }
 
 func commas(n int64) string {
@@ -279,12 +288,43 @@ func pagedLists(ctx context.Context, s *side) ([]value, error) {
 	return []value{r.throughput(sectionUncached, fmt.Sprintf("lists of %s keys in pages of %d, 4 clients", commas(l.RangeKeys), l.Page), 2.46)}, nil
 }
 
+// firstCounts misses Braid's key count cache, which is empty after the restart. Each node counts other keys, once.
+func firstCounts(ctx context.Context, s *side) ([]value, error) {
+	conns, err := s.dial(ctx, s.nodes)
+	if err != nil {
+		return nil, err
+	}
+	defer bench.CloseAll(conns)
+	keys, size := s.sized("count").Keys, s.space/5
+	var took time.Duration
+	writes, err := s.duringPuts(ctx, s.backgroundPuts(s.Duration/6), func() error {
+		ctx, cancel := context.WithTimeout(ctx, 5*time.Minute)
+		defer cancel()
+		began := time.Now()
+		for i, conn := range conns {
+			first := int64(i) * size
+			resp, err := conn.Get(ctx, keys.Key(first), clientv3.WithRange(keys.Key(first+size)), clientv3.WithCountOnly())
+			if err != nil {
+				return err
+			}
+			if resp.Count != size {
+				return fmt.Errorf("counted %d keys instead of %d", resp.Count, size)
+			}
+		}
+		took = time.Since(began)
+		return nil
+	})
+	if err = cmp.Or(err, ctx.Err()); err != nil {
+		return nil, err
+	}
+	return []value{{section: sectionUncached, name: fmt.Sprintf("first counts of %s keys during writes", commas(size)), unit: "/s",
+		value: float64(len(conns)) / took.Seconds(), higher: true, goal: 1, headline: true, failed: writes.Failed()}}, nil
+}
+
+// summaryCounts draws new bounds for each count, but earlier counts have covered most keys between them.
 func summaryCounts(ctx context.Context, s *side) (values []value, err error) {
 	l := s.sized("count")
-	puts := s.options(100, 0)
-	puts.Clients = backgroundRate // keeps the rate up to a second of latency
-	puts.Rate = backgroundRate
-	writes, err := s.duringPuts(ctx, puts, func() error {
+	writes, err := s.duringPuts(ctx, s.backgroundPuts(0), func() error {
 		for _, c := range []struct {
 			keys int64
 			goal float64
@@ -294,7 +334,7 @@ func summaryCounts(ctx context.Context, s *side) (values []value, err error) {
 			if err != nil {
 				return err
 			}
-			values = append(values, r.throughput(sectionUncached, fmt.Sprintf("counts of a new range of %s keys during writes", commas(c.keys)), c.goal))
+			values = append(values, r.throughput(sectionCached, fmt.Sprintf("cached counts of a new range of %s keys during writes", commas(c.keys)), c.goal))
 		}
 		return nil
 	})
@@ -308,6 +348,13 @@ func summaryCounts(ctx context.Context, s *side) (values []value, err error) {
 		return values, err
 	}
 	return append(values, r.throughput(sectionCached, fmt.Sprintf("the same count of %s keys, no writes", commas(s.space)), 0)), nil
+}
+
+func (s *side) backgroundPuts(warmUp time.Duration) bench.Options {
+	o := s.options(100, 0)
+	o.Clients = backgroundRate // keeps the rate up to a second of latency
+	o.Rate, o.WarmUp = backgroundRate, warmUp
+	return o
 }
 
 // duringPuts measures puts for as long as work runs.

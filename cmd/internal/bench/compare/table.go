@@ -131,7 +131,9 @@ func (r *Row) Met() (met, ok bool) {
 	if r.Absolute {
 		v = bench.SpreadOf(r.Values[Multi]).Median
 	}
-	if r.Goal == 0 || v == 0 {
+	// No throughput at all has no ratio, but is a result.
+	none := r.Higher && len(r.Values[Multi]) > 0 && bench.SpreadOf(r.Values[Etcd]).Median > 0
+	if r.Goal == 0 || v == 0 && !none {
 		return false, false
 	}
 	if r.Higher {

@@ -155,7 +155,7 @@ func (s *side) noteLogs(ctx context.Context) {
 // resume restarts a killed cluster and waits for its recovery work.
 func (s *side) resume(ctx context.Context) error {
 	began := time.Now()
-	if err := readFiles(ctx, s.dir); err != nil {
+	if err := s.readFiles(ctx); err != nil {
 		return err
 	}
 	s.turn = turn{}
@@ -199,17 +199,24 @@ func (s *side) settle(ctx context.Context, limit time.Duration) error {
 	return nil
 }
 
-// readFiles brings a cluster's data, except the WAL, back into the page cache after other systems' turns.
-func readFiles(ctx context.Context, dir string) error {
-	var paths []string
-	if err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+// cachedFiles lists what a cluster reads through the page cache. That includes etcd's WAL, all of which it reads
+// at a restart. Braid reads its own from the device.
+func (s *servers) cachedFiles() (paths []string, err error) {
+	err = filepath.WalkDir(s.dir, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.Type().IsRegular() {
 			paths = append(paths, path)
-		} else if err == nil && d.IsDir() && d.Name() == "wal" {
+		} else if err == nil && d.IsDir() && d.Name() == "wal" && !s.system.isEtcd() {
 			return fs.SkipDir
 		}
 		return err
-	}); err != nil {
+	})
+	return paths, err
+}
+
+// readFiles brings a cluster's files back into the page cache after other systems' turns.
+func (s *servers) readFiles(ctx context.Context) error {
+	paths, err := s.cachedFiles()
+	if err != nil {
 		return err
 	}
 	return bench.Each(ctx, 8, int64(len(paths)), func(ctx context.Context, _ int, n int64) error {
