@@ -110,18 +110,24 @@ func TestLeaseOfManyKeys(t *testing.T) {
 		w.create(&pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: s.revision() + 1, Fragment: true})
 		w.created()
 
-		reading, stop := context.WithCancel(t.Context())
-		defer stop()
-		bad := make(chan string, 3)
+		// Each node's reads span the expiry: the first precedes the last renewal, and the last finds no keys.
+		count := func(rev int64) *pb.RangeRequest {
+			return &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true, Revision: rev}
+		}
+		var counts [3][]*pb.RangeResponse
+		for node := range counts {
+			counts[node] = append(counts[node], s.get(node, count(0)))
+		}
+		reading := within(t, 3*time.Minute)
 		var reads sync.WaitGroup
-		for node := range 3 {
+		for node := range counts {
 			reads.Go(func() {
 				// Readers save their CPU time for the expiry.
 				for waitOr(reading.Done(), ttl*time.Second-200*time.Millisecond); reading.Err() == nil; {
-					r, err := s.kv(node).Range(t.Context(), &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true})
-					if err == nil && r.Count != 0 && r.Count != int64(n) {
-						bad <- fmt.Sprintf("node %d counted %d keys of %d", node, r.Count, n)
-						return
+					if r, err := s.kv(node).Range(reading, count(0)); err == nil {
+						if counts[node] = append(counts[node], r); r.Count == 0 {
+							return
+						}
 					}
 				}
 			})
@@ -155,19 +161,23 @@ func TestLeaseOfManyKeys(t *testing.T) {
 				t.Fatalf("fragment=%v after %d of %d events", r.Fragment, got, n)
 			}
 		}
-		stop()
 		reads.Wait()
-		select {
-		case msg := <-bad:
-			t.Error(msg)
-		default:
+		for node, seen := range counts {
+			if from, to := seen[0].Header.Revision, seen[len(seen)-1].Header.Revision; from >= rev || to < rev {
+				t.Errorf("node %d was read from revision %d to %d, but the lease ended at %d", node, from, to, rev)
+			}
+			for _, r := range seen {
+				if at := r.Header.Revision; at < rev && r.Count != int64(n) || at >= rev && r.Count != 0 {
+					t.Fatalf("node %d counted %d keys of %d at revision %d; the lease ended at %d", node, r.Count, n, at, rev)
+				}
+			}
+			if c := s.get(node, count(rev-1)).Count; c != int64(n) {
+				t.Errorf("node %d counts %d keys of %d just before the expiry", node, c, n)
+			}
 		}
 		info, err := s.leases(0).LeaseTimeToLive(within(t, time.Minute), &pb.LeaseTimeToLiveRequest{ID: id, Keys: true})
 		if err != nil || info.TTL != -1 || len(info.Keys) != 0 {
 			t.Errorf("the lease that ended: %v %v", info, err)
-		}
-		if c := s.get(2, &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, CountOnly: true}).Count; c != 0 {
-			t.Errorf("%d keys are left", c)
 		}
 	})
 }
