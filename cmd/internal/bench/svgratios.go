@@ -15,9 +15,21 @@ type Bars struct {
 // textWidth is a generous estimate, because the viewer chooses the font.
 func textWidth(text string) float64 { return 7 * float64(utf8.RuneCountInString(text)) }
 
+// ratioLabel spells out the direction, because "memory 0.5×" would read as a saving.
+func ratioLabel(ratio float64) string {
+	factor := fmt.Sprintf("%.2f×", max(ratio, 1/ratio))
+	switch {
+	case factor == "1.00×":
+		return "equal"
+	case ratio > 1:
+		return factor + " better"
+	}
+	return factor + " worse"
+}
+
 // PlotRatios draws ratios as bars from 1 on a logarithmic axis, with their spread as a line.
 func PlotRatios(w io.Writer, title string, series []string, rows []Bars, notes []string) error {
-	const margin, top, barHeight, gap, axisWidth, numberWidth, limit = 14.0, 62.0, 14.0, 12.0, 440.0, 56.0, 1000.0
+	const margin, top, barHeight, gap, axisWidth, numberWidth, limit = 14.0, 62.0, 14.0, 12.0, 400.0, 110.0, 1000.0
 	x := scale{least: 0.5, most: 2, log: true}
 	for _, row := range rows {
 		x.from = max(x.from, textWidth(row.Name))
@@ -51,7 +63,7 @@ func PlotRatios(w io.Writer, title string, series []string, rows []Bars, notes [
 	for _, t := range []float64{0.001, 0.01, 0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 100, 1000} {
 		if t >= x.least && t <= x.most {
 			s.line(pixel(t), top, pixel(t), bottom, "grid")
-			s.text(pixel(t), bottom+16, "middle", "", trimNumber(t)+"×")
+			s.text(pixel(t), bottom+16, "middle", "", trimNumber(max(t, 1/t))+"×")
 		}
 	}
 	one := pixel(1)
@@ -64,7 +76,7 @@ func PlotRatios(w io.Writer, title string, series []string, rows []Bars, notes [
 				end := pixel(r.Median)
 				s.rect(min(one, end), middle-barHeight/2+1, max(end-one, one-end, 1), barHeight-2, fill(j))
 				s.line(pixel(r.Least), middle, pixel(r.Most), middle, "axis")
-				label = fmt.Sprintf("%.2f×", r.Median)
+				label = ratioLabel(r.Median)
 			}
 			s.text(x.to+numberWidth, middle+4, "end", "", label)
 		}

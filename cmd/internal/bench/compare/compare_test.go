@@ -146,7 +146,7 @@ func TestTableWithoutEtcd(t *testing.T) {
 			t.Error(out)
 		}
 	}
-	for _, want := range []string{">rate<", "against single-group", ">0.90×<"} {
+	for _, want := range []string{">rate<", "against single-group", ">1.11× worse<"} {
 		if !strings.Contains(picture.String(), want) {
 			t.Errorf("%q is missing in\n%s", want, picture.String())
 		}

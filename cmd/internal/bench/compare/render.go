@@ -86,7 +86,9 @@ func (r *Row) cell(system string) string {
 	}
 	s := bench.SpreadOf(values)
 	cell := r.number(s.Median)
-	if len(values) > 1 {
+	// The summary has ten columns, so a range appears only once: with the ratio, if that has one.
+	ratio := r.Against(Etcd)
+	if len(values) > 1 && (r.Section == "" || ratio.Least == ratio.Most) {
 		cell += fmt.Sprintf(" (%s–%s)", r.number(s.Least), r.number(s.Most))
 	}
 	if slices.Contains(r.GeneratorLimited, system) {
@@ -144,7 +146,7 @@ func (r *Row) goal() string {
 func (t *Table) notes(lossMark string) []string {
 	notes := []string{
 		fmt.Sprintf("%s, %s.", t.Date, t.Machine),
-		"Cells are medians of the rounds, with the range in brackets and the total of failed requests, if any.",
+		"Cells are medians of the rounds, with the total of failed requests, if any. Brackets give the range.",
 	}
 	if len(t.measured(Single, Before, Etcd, Tuned)) > 0 {
 		notes = append(notes, "Ratios are medians of each round's ratio. "+lossMark+" marks those where multi-group mode is worse.")
@@ -154,7 +156,7 @@ func (t *Table) notes(lossMark string) []string {
 	}
 	for _, system := range t.measured(Multi, Single, Before, Etcd, Tuned) {
 		if build := t.Builds[system]; build != "" {
-			notes = append(notes, titles[system]+": "+build+".")
+			notes = append(notes, titles[system]+": "+strings.Replace(build, " Version:", "", 1)+".")
 		}
 	}
 	return notes
@@ -251,6 +253,7 @@ func (t *Table) Plot(w io.Writer) error {
 		title += ", " + nodesText(t.Rows[0].Nodes)
 	}
 	var rows []bench.Bars
+	limited := false
 	for _, s := range t.sections() {
 		for _, r := range s.rows {
 			if r.Absolute || onlyHeadlines && !r.Headline {
@@ -260,6 +263,9 @@ func (t *Table) Plot(w io.Writer) error {
 			if sizes {
 				row.Name += ", " + nodesText(r.Nodes)
 			}
+			if slices.ContainsFunc(r.GeneratorLimited, func(s string) bool { return s == Multi || slices.Contains(others, s) }) {
+				row.Name, limited = row.Name+" †", true
+			}
 			for _, system := range others {
 				row.Ratios = append(row.Ratios, r.advantage(system))
 			}
@@ -267,7 +273,13 @@ func (t *Table) Plot(w io.Writer) error {
 		}
 	}
 	data, _, _ := strings.Cut(t.Data, "\n")
-	return bench.PlotRatios(w, title, series, rows, []string{
-		"Bars are medians and lines span the rounds. Ratios of latency, memory and bytes are inverted.", t.Machine + ".", data,
-	})
+	legend := "Bars are medians and lines span the rounds."
+	if limited {
+		legend += " † The load generator was a limit."
+	}
+	notes := []string{legend, t.Machine + ".", data}
+	if len(t.Failures) > 0 {
+		notes = append(notes, "Some measurements failed; see the table.")
+	}
+	return bench.PlotRatios(w, title, series, rows, notes)
 }

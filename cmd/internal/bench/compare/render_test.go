@@ -26,7 +26,7 @@ func TestLossesAndFailuresAreShown(t *testing.T) {
 		}
 	}
 	cost := value{name: "bytes", section: sectionCost, headline: true}
-	add(cost, Multi, 40, 40)
+	add(cost, Multi, 30, 50)
 	add(cost, Etcd, 10, 10)
 	add(cost, Tuned, 80)
 	nodes := value{name: "nodes", section: sectionKubernetes, unit: unitCount, higher: true, headline: true, generatorLimited: true}
@@ -39,13 +39,13 @@ func TestLossesAndFailuresAreShown(t *testing.T) {
 	if err := errors.Join(table.Page(&page, "a/page.md", "a/b/the plot.svg"), table.Plot(&picture)); err != nil {
 		t.Fatal(err)
 	}
-	for _, want := range []string{"| **4.00** |", "| 0.50 |", "80.0, 1 of 2 rounds", "0 (0–900) †", "gets, 3 nodes: it broke", "detail 0", "(b/the%20plot.svg)"} {
+	for _, want := range []string{"| 40.0 |", "| **4.00** (3.00–5.00) |", "| 0.50 |", "80.0, 1 of 2 rounds", "0 (0–900) †", "gets, 3 nodes: it broke", "detail 0", "(b/the%20plot.svg)"} {
 		if !strings.Contains(page.String(), want) {
 			t.Errorf("%q is missing in\n%s", want, &page)
 		}
 	}
 	// Costs are inverted, and one good round does not stand for two without a result.
-	for text, want := range map[string]bool{">0.25×<": true, ">2.00×<": true, "9.00×": false, "detail": false} {
+	for text, want := range map[string]bool{">4.00× worse<": true, ">2.00× better<": true, ">nodes †<": true, "measurements failed": true, "9.00×": false, "detail": false} {
 		if strings.Contains(picture.String(), text) != want {
 			t.Errorf("want %q: %v, in\n%s", text, want, &picture)
 		}
