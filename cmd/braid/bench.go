@@ -177,6 +177,9 @@ func (f *benchFlags) runLoad(cmd *cobra.Command, measure bench.Measure) error {
 	if err := f.prepare(cmd); err != nil {
 		return err
 	}
+	if err := checkOutputs(cmd, "plot"); err != nil {
+		return err
+	}
 	target, err := f.benchTarget(f.endpoints)
 	if err != nil {
 		return err

@@ -19,7 +19,7 @@ const kubernetesHelp = `Send what --nodes kubelets and three API servers send to
 
 The load is open-loop. A trial passes if no request fails, and the p99 of writes and of watch lag
 stay under their limits. --search finds the largest cluster that passes, starting at --nodes.
-The exit status is 1 if no trial passes.
+The exit status is 1 if no trial passes or the run is interrupted.
 
 Use a test cluster: compaction discards the history of ALL keys, unless --no-compact is given.
 The objects take about 47 KiB per node, under a --prefix that must be empty, and are deleted at the end.`
@@ -50,7 +50,15 @@ func benchKubernetesCommand() *cobra.Command {
 			return &config.UsageError{Msg: err.Error()}
 		}
 		o.Timeout = f.timeout
-		unless(cmd, "max-nodes", func() { o.MaxNodes = max(o.MaxNodes, o.Nodes) })
+		switch {
+		case *search:
+			unless(cmd, "max-nodes", func() { o.MaxNodes = max(o.MaxNodes, o.Nodes) })
+			unless(cmd, "nodes", func() { o.Nodes = min(o.Nodes, o.MaxNodes) })
+		case fs.Changed("max-nodes") || fs.Changed("precision"):
+			return &config.UsageError{Msg: "--max-nodes and --precision need --search"}
+		case o.Nodes > 0:
+			o.MaxNodes = o.Nodes
+		}
 		if err := o.Validate(); err != nil {
 			return &config.UsageError{Msg: config.OneLine(err)}
 		}
@@ -82,6 +90,8 @@ func (f *benchFlags) runKubernetes(cmd *cobra.Command, o bench.KubeOptions, sear
 	defer func() {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Minute)
 		defer cancel()
+		notice := time.AfterFunc(2*time.Second, func() { fmt.Fprintf(cmd.ErrOrStderr(), "deleting the keys under %q\n", o.Prefix) })
+		defer notice.Stop()
 		err = errors.Join(err, plane.Delete(ctx))
 	}()
 	missed := errors.New("the cluster did not meet the limits")
@@ -100,10 +110,13 @@ func (f *benchFlags) runKubernetes(cmd *cobra.Command, o bench.KubeOptions, sear
 	}
 	t, err := plane.Run(ctx)
 	bar.Clear()
-	if err != nil {
+	if ctx.Err() != nil {
+		err = errors.New("interrupted before the trial finished")
+	}
+	if t == nil {
 		return err
 	}
-	if !t.Passed && !t.Report.Interrupted {
+	if err == nil && !t.Passed {
 		err = missed
 	}
 	return errors.Join(err, f.show(cmd, t, nil))

@@ -24,6 +24,10 @@ func TestBenchKubernetes(t *testing.T) {
 	if _, err := conns[0].Put(t.Context(), "/registry/pods/a", "v"); err != nil {
 		t.Fatal(err)
 	}
+	lease, err := conns[0].Grant(t.Context(), 3600)
+	if err != nil {
+		t.Fatal(err)
+	}
 	var s bench.KubeSearch
 	benchJSON(t, &s, append(args, "--search", "--max-nodes=20", "-q")...)
 	if s.Nodes != 20 || len(s.Trials) != 2 {
@@ -34,15 +38,51 @@ func TestBenchKubernetes(t *testing.T) {
 			t.Errorf("%s: %d", k.Kind, k.Count)
 		}
 	}
-	for flag, want := range map[string]string{"--prefix=/registry/": "already holds 1 keys", "--write-p99=1ns": "write p99 over 1ns"} {
+	for flag, want := range map[string]string{"--prefix=/registry/": "already holds 1 keys", "--write-p99=1ns": "write p99 over 1ns", "--max-nodes=20": "need --search"} {
 		out, err := program(t, "real", append(append([]string{"bench"}, args...), flag)...).CombinedOutput()
 		if err == nil || !strings.Contains(string(out), want) {
 			t.Errorf("%s: %v\n%s", flag, err, out)
 		}
 	}
+	if left, err := conns[0].Leases(t.Context()); err != nil || len(left.Leases) != 1 || left.Leases[0].ID != lease.ID {
+		t.Errorf("want only the lease from before the runs: %v, %v", left, err)
+	}
 	left, err := conns[0].Get(t.Context(), "/", clientv3.WithPrefix(), clientv3.WithKeysOnly())
 	if err != nil || len(left.Kvs) != 1 || string(left.Kvs[0].Key) != "/registry/pods/a" {
 		t.Errorf("want only the key from before the runs: %v, %v", left, err)
+	}
+}
+
+func TestBenchChecksOutputsFirst(t *testing.T) {
+	t.Chdir(t.TempDir())
+	if err := os.WriteFile("old", []byte("{}"), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for flag, want := range map[string]string{"--markdown=no/page": "no such file", "--markdown=.": "is a directory", "--markdown=./old": "the same file"} {
+		cmd := compareCommand()
+		if err := cmd.ParseFlags([]string{"--render", "--keep=old", "--plot=new", flag}); err != nil {
+			t.Fatal(err)
+		}
+		if err := cmd.RunE(cmd, nil); err == nil || !strings.Contains(err.Error(), want) {
+			t.Errorf("%s: %v, want %q", flag, err, want)
+		}
+	}
+	if old, err := os.ReadFile("old"); string(old) != "{}" {
+		t.Errorf("the existing file holds %q: %v", old, err)
+	}
+	if _, err := os.Stat("new"); !os.IsNotExist(err) {
+		t.Errorf("the check left a file: %v", err)
+	}
+}
+
+func TestBenchFindsBinariesInPath(t *testing.T) {
+	want := filepath.Join(t.TempDir(), "etcd")
+	if err := os.WriteFile(want, nil, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	t.Setenv("PATH", filepath.Dir(want))
+	if got, err := findBinary("etcd"); got != want {
+		t.Errorf("got %q, %v; want %q", got, err, want)
 	}
 }
 

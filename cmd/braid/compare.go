@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -63,7 +64,7 @@ func compareCommand() *cobra.Command {
 	fs.IntSliceVar(&f.Nodes, "nodes", []int{3, 1}, "sizes of the clusters; 3 outside the readme suite")
 	fs.IntVar(&f.Rounds, "rounds", 5, "rounds of each system; 3 outside the readme suite")
 	fs.Float64Var(&f.Scale, "scale", 1, "factor for durations and data sizes; 0.1 takes minutes instead of hours")
-	fs.StringVar(&f.Dir, "dir", "", "data directory, removed afterwards (default: a temporary one)")
+	fs.StringVar(&f.Dir, "dir", "", "directory in which each cluster gets a temporary folder (default: a temporary one)")
 	fs.StringVar(&f.keep, "keep", "", "JSON file that accumulates results as they arrive, so that stages can be run separately")
 	fs.StringVar(&f.plot, "plot", "", "plot the ratios to etcd (or else to single-group mode) in this SVG file")
 	fs.StringVar(&f.markdown, "markdown", "", "also write the table, and a link to the plot, to this Markdown file")
@@ -98,6 +99,7 @@ func (f *compareFlags) prepare(cmd *cobra.Command) (err error) {
 	} else if f.Sizes != compare.DefaultSizes() {
 		return &config.UsageError{Msg: "the readme suite is sized by --scale alone; choose another --suite"}
 	}
+	unless(cmd, "kubernetes-nodes", func() { f.Sizes.Kube.Nodes = min(f.Sizes.Kube.Nodes, f.Sizes.Kube.MaxNodes) })
 	names := slices.Clone(f.systems)
 	for i, name := range names {
 		if slices.Contains(f.systems[:i], name) {
@@ -110,8 +112,13 @@ func (f *compareFlags) prepare(cmd *cobra.Command) (err error) {
 	if f.Systems, err = compareSystems(names, f.before, f.etcd); err != nil {
 		return err
 	}
-	tuned := compare.System{Name: compare.Tuned, Binary: f.etcd, TimerSlack: config.Default().TimerSlack,
+	tuned := compare.System{Name: compare.Tuned, TimerSlack: config.Default().TimerSlack,
 		Env: []string{"GOGC=" + cmp.Or(os.Getenv("GOGC"), strconv.Itoa(busyGCPercent))}}
+	for _, s := range f.Systems {
+		if s.Name == compare.Etcd {
+			tuned.Binary = s.Binary
+		}
+	}
 	if i := slices.Index(f.systems, compare.Tuned); i >= 0 {
 		f.Systems[i] = tuned
 	} else if len(names) == 0 && f.etcd != "" && f.Suite == compare.Summary {
@@ -125,7 +132,7 @@ func (f *compareFlags) prepare(cmd *cobra.Command) (err error) {
 	if err := f.Validate(); err != nil {
 		return &config.UsageError{Msg: config.OneLine(err)}
 	}
-	return nil
+	return checkOutputs(cmd, "keep", "plot", "markdown")
 }
 
 func (f *compareFlags) run(cmd *cobra.Command, nodeFlags []string) (err error) {
@@ -200,6 +207,16 @@ func commandLine(args []string) string {
 	return line
 }
 
+// findBinary returns the absolute path of a program. It looks for a bare name in the working directory, then in PATH.
+func findBinary(name string) (string, error) {
+	if info, err := os.Stat(name); err != nil || info.IsDir() {
+		if name, err = exec.LookPath(name); err != nil {
+			return "", err
+		}
+	}
+	return filepath.Abs(name)
+}
+
 // compareSystems turns names into programs.
 func compareSystems(names []string, before, etcd string) ([]compare.System, error) {
 	binaries := map[string]string{compare.Before: before, compare.Etcd: etcd}
@@ -226,7 +243,8 @@ func compareSystems(names []string, before, etcd string) ([]compare.System, erro
 			if binary == "" {
 				return nil, &config.UsageError{Msg: fmt.Sprintf("--systems names %s: set --%[1]s to its binary", name)}
 			}
-			if _, err := os.Stat(binary); err != nil {
+			binary, err := findBinary(binary)
+			if err != nil {
 				return nil, &config.UsageError{Msg: fmt.Sprintf("--%s: %v", name, err)}
 			}
 			systems = append(systems, compare.System{Name: name, Binary: binary})

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -62,6 +61,9 @@ func scaleCommand() *cobra.Command {
 		if err := o.Validate(); err != nil {
 			return &config.UsageError{Msg: config.OneLine(err)}
 		}
+		if err := checkOutputs(cmd, "save", "plot"); err != nil {
+			return err
+		}
 		o.Command, o.Bar = commandLine(os.Args[1:]), bench.NewBar(io.Discard)
 		if !quiet {
 			o.Bar = bench.NewBar(cmd.ErrOrStderr())
@@ -84,16 +86,4 @@ func scaleCommand() *cobra.Command {
 		return errors.Join(err, show(cmd.OutOrStdout()), renderFile(save, asJSON), renderFile(plot, report.Plot))
 	}
 	return c
-}
-
-// renderFile writes a file unless its path is empty.
-func renderFile(path string, render func(io.Writer) error) error {
-	if path == "" {
-		return nil
-	}
-	var b bytes.Buffer
-	if err := render(&b); err != nil {
-		return err
-	}
-	return os.WriteFile(path, b.Bytes(), 0o644)
 }

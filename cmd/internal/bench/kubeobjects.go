@@ -112,7 +112,7 @@ func (c *ControlPlane) populate(ctx context.Context, conns []*clientv3.Client, n
 			return err
 		}
 		if resp.Count > 0 {
-			return fmt.Errorf("prefix %q already holds %d keys; choose an unused one", c.opts.Prefix, resp.Count)
+			return fmt.Errorf("prefix %q already holds %d keys; choose an unused one, or delete them if an earlier run left them", c.opts.Prefix, resp.Count)
 		}
 		c.owned = true
 	}
@@ -140,33 +140,13 @@ func (c *ControlPlane) populate(ctx context.Context, conns []*clientv3.Client, n
 	return nil
 }
 
-// Delete removes the keys that the control plane wrote. Its leases expire by themselves.
-func (c *ControlPlane) Delete(ctx context.Context) error {
-	if !c.owned {
-		return nil
-	}
-	conns, err := c.target.Dial(ctx, 1)
-	if err == nil {
-		defer CloseAll(conns)
-		for _, r := range resources {
-			if _, err = conns[0].Delete(ctx, c.opts.Prefix+r.dir, clientv3.WithPrefix()); err != nil {
-				break
-			}
-		}
-	}
-	if err != nil {
-		return fmt.Errorf("failed to delete the keys under %q: %w", c.opts.Prefix, err)
-	}
-	c.owned, c.objects = false, [resourceCount][]*object{}
-	return nil
-}
-
 // eventLease is the lease that one API server attaches to events, with kube-apiserver's defaults.
 type eventLease struct {
 	mu      sync.Mutex
 	id      int64
 	uses    int
 	granted time.Time
+	all     []clientv3.LeaseID // for Delete
 }
 
 func (l *eventLease) get(ctx context.Context, conn *clientv3.Client) (int64, error) {
@@ -179,6 +159,7 @@ func (l *eventLease) get(ctx context.Context, conn *clientv3.Client) (int64, err
 			return 0, err
 		}
 		l.id, l.uses, l.granted = int64(resp.ID), 0, time.Now()
+		l.all = append(l.all, resp.ID)
 	}
 	l.uses++
 	return l.id, nil

@@ -60,7 +60,9 @@ func (t *Target) Dial(ctx context.Context, n int) ([]*clientv3.Client, error) {
 		wg.Go(func() {
 			// Not through clientv3, which would try again until the time is up and forget why.
 			kv := pb.NewKVClient(c.ActiveConnection())
-			if _, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, CountOnly: true, Serializable: true}); err != nil {
+			_, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, CountOnly: true, Serializable: true})
+			// A user may have access only to the benchmark's prefix.
+			if err != nil && status.Code(err) != codes.PermissionDenied {
 				reason := errorText(err)
 				if ctx.Err() != nil {
 					reason = "timeout of the client"

@@ -1,0 +1,58 @@
+package bench
+
+import (
+	"context"
+	"net"
+	"slices"
+	"sync"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+)
+
+// refusingStore fails all reads and its first delete.
+type refusingStore struct {
+	pb.UnimplementedKVServer
+	readErr error
+	mu      sync.Mutex
+	deletes []string
+}
+
+func (s *refusingStore) Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
+	return nil, s.readErr
+}
+
+func (s *refusingStore) DeleteRange(_ context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.deletes = append(s.deletes, string(r.Key)); len(s.deletes) == 1 {
+		return nil, rpctypes.ErrGRPCTimeout
+	}
+	return &pb.DeleteRangeResponse{}, nil
+}
+
+// The first node has failed, the second is overloaded, and the user has access only to the prefix.
+func TestDeleteFailsOverAndRetries(t *testing.T) {
+	plane := &ControlPlane{opts: KubeOptions{Prefix: "/"}, owned: true}
+	second := &refusingStore{readErr: rpctypes.ErrGRPCPermissionDenied}
+	for _, store := range []*refusingStore{{readErr: rpctypes.ErrGRPCStopped}, second} {
+		l, err := net.Listen("tcp", "127.0.0.1:0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		server := grpc.NewServer()
+		pb.RegisterKVServer(server, store)
+		go func() { _ = server.Serve(l) }() // ends with Stop
+		defer server.Stop()
+		plane.target.Endpoints = append(plane.target.Endpoints, l.Addr().String())
+	}
+	err := plane.Delete(t.Context())
+	second.mu.Lock()
+	defer second.mu.Unlock()
+	want := []string{"/events/", "/events/", "/leases/kube-node-lease/", "/minions/", "/pods/"}
+	if err != nil || !slices.Equal(second.deletes, want) {
+		t.Errorf("deleted %q, %v; want %q", second.deletes, err, want)
+	}
+}
