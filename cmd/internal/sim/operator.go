@@ -51,6 +51,8 @@ func (w *World) stepOperator() {
 	case w.calm:
 	case w.table == nil:
 		via.command(pdpb.Command{Kind: pdpb.RaiseLevel, Level: pdpb.LevelMembership, Replicas: w.replicas, PD: w.pd}, nil)
+	case w.aim.direct && w.table.Level < pdpb.LevelDirect:
+		via.command(pdpb.Command{Kind: pdpb.RaiseLevel, Level: pdpb.LevelDirect, IfVersion: w.table.Version}, nil)
 	case w.single() && w.chance(w.aim.convert):
 		via.requestConversion()
 	case len(w.operator.evict) > 0:
