@@ -9,10 +9,13 @@ import (
 )
 
 // A store takes attemptBlock ids from pd at a time and uses them for at most attemptBlockAge: ids tell
-// which attempt is older, and pd forgets old attempts.
+// which attempt is older, and pd forgets old attempts. A busy store takes up to busyAttemptBlock, but
+// only as many as last about attemptBlockUse: until a block is used up, its attempts get contended
+// locks before those of stores with later blocks (T5).
 const (
 	attemptBlock     = 64
-	busyAttemptBlock = 512 // for a store that uses up its blocks
+	busyAttemptBlock = 512
+	attemptBlockUse  = 250 * time.Millisecond
 	attemptBlockAge  = 2 * time.Second
 )
 
@@ -50,7 +53,7 @@ func (a *AttemptIDs) Take(ctx context.Context, fresh bool) (pdpb.AttemptID, erro
 	if b.used == b.size || fresh || a.Now()-b.since > attemptBlockAge {
 		size := uint64(attemptBlock)
 		if b.used == b.size && a.spare != nil {
-			size = busyAttemptBlock // demand has outrun the prefetch
+			size = min(2*b.size, busyAttemptBlock) // demand has outrun the prefetch
 		}
 		first, err := a.Alloc(ctx, size)
 		if err != nil {
@@ -63,7 +66,11 @@ func (a *AttemptIDs) Take(ctx context.Context, fresh bool) (pdpb.AttemptID, erro
 	if b.used++; b.used == b.size/4 && a.Prefetch != nil {
 		spare, since := make(chan idBlock, 1), a.Now()
 		a.spare = spare
-		a.Prefetch(busyAttemptBlock, func(first uint64) { spare <- idBlock{first: first, size: busyAttemptBlock, since: since} })
+		size := min(2*b.size, busyAttemptBlock)
+		if since-b.since > attemptBlockUse {
+			size = max(b.size/2, attemptBlock)
+		}
+		a.Prefetch(size, func(first uint64) { spare <- idBlock{first: first, size: size, since: since} })
 	}
 	return pdpb.AttemptID(id), nil
 }

@@ -62,3 +62,28 @@ func TestAttemptIDsPrefetch(t *testing.T) {
 	lost = true
 	take(attemptBlock, false, 3)
 }
+
+// A store that is slowed by contention must not get large blocks, which would keep it ahead of the others for seconds.
+func TestAttemptBlocksFollowDemand(t *testing.T) {
+	var now time.Duration
+	var size uint64
+	a := AttemptIDs{
+		Now:      func() time.Duration { return now },
+		Alloc:    func(context.Context, uint64) (uint64, error) { return 1, nil },
+		Prefetch: func(n uint64, done func(uint64)) { size = n; done(1) },
+	}
+	for _, tc := range []struct {
+		interval time.Duration
+		want     uint64
+	}{{5 * time.Millisecond, attemptBlock}, {100 * time.Microsecond, busyAttemptBlock}, {5 * time.Millisecond, attemptBlock}} {
+		for range 4 * busyAttemptBlock {
+			now += tc.interval
+			if _, err := a.Take(t.Context(), false); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if size != tc.want {
+			t.Errorf("blocks of %d with an attempt every %v, want %d", size, tc.interval, tc.want)
+		}
+	}
+}
