@@ -67,3 +67,37 @@ func TestPreparesShareAnEntry(t *testing.T) {
 		}
 	}
 }
+
+func TestSharedLeaseLockPassesPendingPuts(t *testing.T) {
+	desc := testDesc
+	desc.Span = mvcc.Span{} // holds the lease's record
+	h := newHost(1, desc, func(*Config) {})
+	h.lead(6)
+	h.commit(11)
+	const lease = 5
+	write := func(w *Write) {
+		w.Reply = func(_ *pb.TxnResponse, err error) { must(err) }
+		h.r.Write(w)
+		h.work()
+	}
+	granted := func(attempt pdpb.AttemptID, exclusive bool) (ok bool) {
+		h.r.Lock(&Lock{Attempt: attempt, Spans: []regionpb.LockSpan{{Lease: lease, Exclusive: exclusive}},
+			Reply: func(_ regionpb.LockGrant, err error) { ok = err == nil }})
+		h.work()
+		h.r.Release(attempt)
+		h.work()
+		return ok
+	}
+	write(&Write{Lease: &regionpb.LeaseCommand{Op: regionpb.LeaseGrant, ID: lease, TTL: 60}})
+	if granted(1, false) {
+		t.Error("a shared lock did not wait for the lease's pending record")
+	}
+	h.commit(h.log.LastIndex())
+	report, _ := h.r.BuildReport()
+	it, _ := newFakeOrder(&desc).order(&report, 0)
+	h.r.Deliver([]pdpb.Item{*it})
+	write(&Write{Txn: regionpb.NewPut(&pb.PutRequest{Key: []byte("a"), Lease: lease}).Txn})
+	if shared, exclusive := granted(2, false), granted(3, true); !shared || exclusive {
+		t.Errorf("granted beside a pending put: shared %v, exclusive %v", shared, exclusive)
+	}
+}

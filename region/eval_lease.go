@@ -615,9 +615,10 @@ func (r *Replica) granted(l *lock) regionpb.LockGrant {
 	return g
 }
 
-// leasePending says whether what is in flight changes what a lease is here.
-func (o *overlay) leasePending(start []byte, id int64) bool {
-	if o.leased.pending(id) {
+// leasePending says whether what is in flight changes what a lease is here. Its keys matter only to an
+// exclusive lock. Puts do not yield to a shared one, so a stream of them would starve it.
+func (o *overlay) leasePending(start []byte, id int64, exclusive bool) bool {
+	if exclusive && o.leased.pending(id) {
 		return true
 	}
 	for _, k := range [...]mvcc.RecordKey{regionpb.LeaseKey(id), regionpb.RegisteredKey(start, id)} {

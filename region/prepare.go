@@ -293,7 +293,7 @@ func (r *Replica) inFlight(spans []regionpb.LockSpan) bool {
 		return true // what is attached to a lease is not known
 	}
 	for i := range spans {
-		if l := spans[i].Lease; l == 0 && r.ov.any(spans[i].Span) || l != 0 && r.ov.leasePending(r.pos.Descriptor.Span.Start, l) {
+		if l := spans[i].Lease; l == 0 && r.ov.any(spans[i].Span) || l != 0 && r.ov.leasePending(r.pos.Descriptor.Span.Start, l, spans[i].Exclusive) {
 			return true
 		}
 	}
