@@ -400,6 +400,7 @@ func FuzzDecode(f *testing.F) {
 		_, _ = Peek(data)
 		_, _ = DecodeMeta(data)
 		_, _ = DecodeBatch(data)
+		_, _, _ = DecodeStageTimes(data)
 		_, _ = DecodeSplitRequest(data)
 		_ = DecodeSplitResponse(data)
 		_, _ = DecodeLockRequest(data)
