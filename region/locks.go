@@ -35,7 +35,8 @@ type lockTable struct {
 	term    uint64 // whose locks these are; 0 when this replica does not lead
 	seq     uint64 // of the last grant
 	held    []*lock
-	waiting []*lock // ascending by age, then attempt
+	index   lockIndex // of held
+	waiting []*lock   // ascending by age, then attempt
 }
 
 type lockState uint8
@@ -97,7 +98,7 @@ func (t *lockTable) begin(term uint64, prepared []regionpb.Prepared, l *Limits) 
 	t.term = term
 	for i := range prepared {
 		p := &prepared[i]
-		t.held = append(t.held, &lock{attempt: p.Attempt, spans: p.Locks, set: newSpanSet(p.Locks), whole: pdpb.IsFreeze(p.Participants),
+		t.hold(&lock{attempt: p.Attempt, spans: p.Locks, set: newSpanSet(p.Locks), whole: pdpb.IsFreeze(p.Participants),
 			state: lockPrepared, ticks: l.AbortTicks - max(l.AbortTicks/4, 1)})
 	}
 }
@@ -118,7 +119,7 @@ func (t *lockTable) end() (waiting []*lock) {
 // fence drops what is not prepared: it was read, or would be prepared, under an older fence, and
 // what is in flight is void (F3). keepGranted is the mutant that keeps what is only granted.
 func (t *lockTable) fence(prepared []regionpb.Prepared, keepGranted bool) {
-	t.held = slices.DeleteFunc(t.held, func(l *lock) bool {
+	t.drop(func(l *lock) bool {
 		if keepGranted && l.state == lockGranted {
 			return false
 		}
@@ -208,7 +209,7 @@ func (t *lockTable) grant(rules grantRules) (granted, refused []*lock) {
 		t.seq++
 		w.attached = keys
 		w.state, w.ticks, w.id = lockGranted, 0, regionpb.LockID{Term: t.term, Seq: t.seq}
-		t.held = append(t.held, w)
+		t.hold(w)
 		granted = append(granted, w)
 	}
 	return granted, refused
@@ -228,22 +229,31 @@ func (t *lockTable) before(since int) int {
 
 // inFront says whether spans conflict with a holder or with one of the first n waiters.
 func (t *lockTable) inFront(spans []regionpb.LockSpan, n int) bool {
-	for _, l := range t.held {
-		if l.conflicts(spans) {
-			return true
+	return t.index.conflicts(t.held, spans) || anyConflict(t.waiting[:n], spans)
+}
+
+func (t *lockTable) hold(l *lock) {
+	t.held = append(t.held, l)
+	t.index.add(l)
+}
+
+// drop removes the held locks for which ends returns true.
+func (t *lockTable) drop(ends func(*lock) bool) {
+	t.held = slices.DeleteFunc(t.held, func(l *lock) bool {
+		if !ends(l) {
+			return false
 		}
-	}
-	for _, l := range t.waiting[:n] {
-		if l.conflicts(spans) {
-			return true
-		}
-	}
-	return false
+		t.index.remove(l)
+		return true
+	})
 }
 
 // release ends a lock that is held.
 func (t *lockTable) release(attempt pdpb.AttemptID) {
-	t.held = slices.DeleteFunc(t.held, func(l *lock) bool { return l.attempt == attempt })
+	if i := slices.IndexFunc(t.held, func(l *lock) bool { return l.attempt == attempt }); i >= 0 {
+		t.index.remove(t.held[i])
+		t.held = slices.Delete(t.held, i, i+1)
+	}
 }
 
 // renew restarts the lifetime of a granted lock.
@@ -284,7 +294,10 @@ func (t *lockTable) ownedBy(store raftid.StoreID) (list []pdpb.AttemptID) {
 // tick lets time pass. It returns the waiters that have waited too long, which leave the table,
 // and the prepared attempts of which pd must be asked for an abort (T6).
 func (t *lockTable) tick(ticks int, l *Limits) (late []*lock, orphans []pdpb.AttemptID) {
-	t.held = slices.DeleteFunc(t.held, func(x *lock) bool {
+	if ticks == 0 {
+		return nil, nil
+	}
+	t.drop(func(x *lock) bool {
 		before := x.ticks
 		x.ticks += ticks
 		switch x.state {

@@ -10,29 +10,30 @@ import (
 	"braid/region/regionpb"
 )
 
+func randomSpans(rng *rand.Rand) []regionpb.LockSpan {
+	list := make([]regionpb.LockSpan, rng.IntN(6))
+	for i := range list {
+		l := &list[i]
+		l.Exclusive = rng.IntN(2) == 0
+		start, end := fmt.Sprint(rng.IntN(8)), fmt.Sprint(rng.IntN(8))
+		switch rng.IntN(5) {
+		case 0:
+			l.Lease = 1 + rng.Int64N(4)
+		case 1:
+			l.Span = mvcc.Span{Start: []byte(min(start, end)), End: []byte(max(start, end) + "x")}
+		case 2:
+			l.Span = mvcc.Span{Start: []byte(start)}
+		default:
+			l.Span = mvcc.Key([]byte(start))
+		}
+	}
+	return list
+}
+
 // TestSpanSet compares the index with a look at every pair.
 func TestSpanSet(t *testing.T) {
 	t.Parallel()
 	rng := rand.New(rand.NewPCG(1, 2))
-	random := func() []regionpb.LockSpan {
-		list := make([]regionpb.LockSpan, rng.IntN(6))
-		for i := range list {
-			l := &list[i]
-			l.Exclusive = rng.IntN(2) == 0
-			start, end := fmt.Sprint(rng.IntN(8)), fmt.Sprint(rng.IntN(8))
-			switch rng.IntN(5) {
-			case 0:
-				l.Lease = 1 + rng.Int64N(4)
-			case 1:
-				l.Span = mvcc.Span{Start: []byte(min(start, end)), End: []byte(max(start, end) + "x")}
-			case 2:
-				l.Span = mvcc.Span{Start: []byte(start)}
-			default:
-				l.Span = mvcc.Key([]byte(start))
-			}
-		}
-		return list
-	}
 	pair := func(a, b regionpb.LockSpan) bool {
 		if !a.Exclusive && !b.Exclusive || a.Lease != b.Lease {
 			return false
@@ -41,7 +42,7 @@ func TestSpanSet(t *testing.T) {
 	}
 	counts := map[bool]int{}
 	for range 20_000 {
-		a, b := random(), random()
+		a, b := randomSpans(rng), randomSpans(rng)
 		want := slices.ContainsFunc(a, func(x regionpb.LockSpan) bool {
 			return slices.ContainsFunc(b, func(y regionpb.LockSpan) bool { return pair(x, y) })
 		})
@@ -62,7 +63,8 @@ func BenchmarkBehindLargeRevoke(b *testing.B) {
 	for i := range 20_000 {
 		spans = append(spans, regionpb.LockSpan{Span: mvcc.Key(fmt.Appendf(nil, "key%06d", i)), Exclusive: true})
 	}
-	t := lockTable{held: []*lock{{spans: spans, set: newSpanSet(spans)}}}
+	var t lockTable
+	t.hold(&lock{spans: spans, set: newSpanSet(spans)})
 	put := []regionpb.LockSpan{{Span: mvcc.Key([]byte("key010000x")), Exclusive: true}, {Lease: 2}}
 	for b.Loop() {
 		if t.inFront(put, 0) {
