@@ -127,18 +127,24 @@ func (c *Checker) pass(ctx context.Context) bool {
 			c.logInterrupted(ctx, err)
 			return false
 		}
-		for _, store := range v.outliers {
-			if store == c.cfg.Self {
-				err = c.suspect(d.ID)
-			} else {
-				_, err = c.call(ctx, store, rpcid.Suspect, &integritypb.SuspectRequest{Region: uint64(d.ID)})
-			}
-			if err != nil {
-				c.logFor(&d).Warn("failed to notify a diverged replica", zap.Stringer("member-id", store), zap.Error(err))
-			}
-		}
+		c.notify(ctx, &d, v.outliers)
 	}
 	return true
+}
+
+// notify tells replicas to check themselves (Q2).
+func (c *Checker) notify(ctx context.Context, d *pdpb.Descriptor, stores []raftid.StoreID) {
+	for _, store := range stores {
+		var err error
+		if store == c.cfg.Self {
+			err = c.suspect(d.ID)
+		} else {
+			_, err = c.call(ctx, store, rpcid.Suspect, &integritypb.SuspectRequest{Region: uint64(d.ID)})
+		}
+		if err != nil {
+			c.logFor(d).Warn("failed to notify a diverged replica", zap.Stringer("member-id", store), zap.Error(err))
+		}
+	}
 }
 
 // ServeSuspect handles rpcid.Suspect. It does not block.
@@ -216,6 +222,7 @@ func (c *Checker) compare(ctx context.Context, d *pdpb.Descriptor) (verdict, err
 			return verdict{}, err
 		}
 		v := judge(d, got)
+		v.complete = len(got) == len(d.Peers)
 		switch {
 		case v.mismatch():
 			c.mismatched.Inc()

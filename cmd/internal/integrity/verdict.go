@@ -17,6 +17,7 @@ type verdict struct {
 	majority bool             // of all voters has one hash
 	outliers []raftid.StoreID // differ from that majority
 	conflict bool             // voters differ and there is no majority
+	complete bool             // every replica responded
 }
 
 func (v verdict) mismatch() bool { return v.conflict || len(v.outliers) > 0 }

@@ -31,6 +31,8 @@ type corruption struct {
 	checker *integrity.Checker
 	dropped []pdpb.RegionID // diverged replicas that this start removed
 	restart atomic.Bool     // a repair is recorded for the next start
+
+	mismatches integrity.Mismatches
 }
 
 // openRepair runs a pending salvage, after the WAL is opened and before the engine is.
@@ -96,6 +98,7 @@ func (c *corruption) startChecks(ctx context.Context) error {
 	c.reportUnrepairable()
 	n.wg.Go(func() { c.checker.Run(n.ctx) })
 	n.wg.Go(func() { c.checker.RunSuspects(n.ctx) })
+	n.wg.Go(func() { c.checker.RunMismatches(n.ctx, &c.mismatches) })
 	return ctx.Err()
 }
 

@@ -377,3 +377,27 @@ func TestHealthyClusterIsNotCorrupt(t *testing.T) {
 		t.Errorf("the log was deleted: tombstones %v", dead)
 	}
 }
+
+// Periodic checks are off. The damaged replica either supplies the count or disagrees with it.
+func TestMiscountedDeleteHeals(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs clusters")
+	}
+	t.Parallel()
+	for _, leader := range []bool{true, false} {
+		t.Run(fmt.Sprint("leader=", leader), func(t *testing.T) {
+			t.Parallel()
+			c := startWithTinyBulk(t, 3)
+			for _, key := range "abcdefghz" {
+				c.nodes[0].putApplied(string(key), "right")
+			}
+			n := c.replicaOf("a", leader)
+			b := n.n.engine.NewBatch()
+			n.noError(errors.Join(b.Put(&mvcc.Version{Key: []byte("extra"), Create: 2, Mod: 2, Sub: 1, Version: 1}), b.Commit(), b.Close()))
+			c.eventually("the keys are deleted", func() bool {
+				return second(c.replicaOf("a", true).kv.DeleteRange(within(t), &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("z")})) == nil
+			})
+			c.eventually("the replica is rebuilt", func() bool { return n.repaired("z", "right") && n.n.engine.LiveKeys() == 1 })
+		})
+	}
+}

@@ -54,6 +54,7 @@ func (n *Node) observeReplica(h *host.Replica) host.Observer {
 	o.Leader = n.leaderLog.Region()
 	o.Mismatch = func(err error) {
 		n.log.Error("large transaction does not match this replica; a replica of the region is corrupt", zap.Uint64("region", uint64(h.ID())), zap.Error(err))
+		n.corruption.mismatches.Add(h.ID())
 	}
 	return o
 }
