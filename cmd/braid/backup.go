@@ -84,6 +84,9 @@ func printBackup(out io.Writer, format, verb string, m *backup.Manifest, took ti
 
 func verifyBackup(ctx context.Context, dir string, o backup.Options) (*backup.Manifest, error) {
 	r, err := backup.Open(dir)
+	if errors.Is(err, syscall.ENOTDIR) {
+		return nil, fmt.Errorf(`%s is not a backup directory; check a snapshot file with "etcdutl snapshot status"`, dir)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +109,7 @@ func (f *clientFlags) saveBackup(ctx context.Context, dir string, o backup.Optio
 		switch st.Code() {
 		case codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Aborted, codes.Canceled:
 		case codes.Unimplemented:
-			errs[len(errs)-1] = fmt.Errorf(`%s does not serve backups: for etcd or an older braid, use "etcdctl snapshot save"`, endpoint)
+			errs[len(errs)-1] = fmt.Errorf(`%s does not serve backups: check that it is a client URL; for etcd or an older braid, use "etcdctl snapshot save"`, endpoint)
 		default:
 			if !errors.Is(err, rpctypes.ErrGRPCNotSupportedForLearner) {
 				return nil, errors.Join(errs...)

@@ -2,9 +2,11 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"os/signal"
+	"path/filepath"
 	"syscall"
 	"time"
 
@@ -12,6 +14,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/backup"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/restore"
 	"braid/pd/pdpb"
@@ -47,7 +50,7 @@ Without it, every member receives all keys, and the flags of the first start def
 			r, err := restore.Run(ctx, args[0], dir, o)
 			finish()
 			if err != nil {
-				return err
+				return explainRestore(err, args[0], dir)
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "restored revision %d with %d keys, %d versions and %d leases into %s in %v\n",
 				r.Revision, r.Keys, r.Versions, r.Leases, dir, r.Took.Round(time.Millisecond))
@@ -65,6 +68,21 @@ Without it, every member receives all keys, and the flags of the first start def
 	f.Uint64("initial-memory-map-size", 0, "ignored; accepted for compatibility with etcdutl")
 	f.AddFlagSet(member)
 	return c
+}
+
+// explainRestore names causes that would otherwise read as damage in the source.
+func explainRestore(err error, source, dir string) error {
+	switch {
+	case errors.Is(err, context.Canceled):
+		return fmt.Errorf("restore cancelled: %w", err)
+	case errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT):
+		return fmt.Errorf("not enough disk space to restore into %s: %w", dir, err)
+	case filepath.Base(source) == "manifest.json" || filepath.Ext(source) == ".zst":
+		if _, openErr := backup.Open(filepath.Dir(source)); openErr == nil {
+			return fmt.Errorf("%s is one file of a backup: restore the directory %s", source, filepath.Dir(source))
+		}
+	}
+	return err
 }
 
 // memberFlags returns the node's flags that describe a restored member.

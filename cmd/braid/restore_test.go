@@ -2,10 +2,13 @@ package main
 
 import (
 	"bytes"
+	"context"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
 
+	"braid/cmd/internal/config"
 	"braid/cmd/internal/etcddir/etcdfixture"
 	"braid/cmd/internal/restore"
 )
@@ -26,6 +29,7 @@ func TestRestoreFlags(t *testing.T) {
 		{"restore snapshot.db --name b --region-replicas 2" + cluster, exitUsage, "must be 3, 5 or 7"},
 		{"restore snapshot.db --region-replicas 3", exitUsage, "needs --initial-cluster"},
 		{"restore killed", exitError, "is not a backup"},
+		{"backup snapshot.db --verify", exitError, "etcdutl snapshot status"},
 		{"backup killed --verify", exitError, "is not a backup"},
 	} {
 		var out bytes.Buffer
@@ -38,5 +42,18 @@ func TestRestoreFlags(t *testing.T) {
 	}
 	if r, err := restore.Read("a.braid"); err != nil || r.Cluster == nil || len(r.Cluster.Founders) != 2 {
 		t.Errorf("recorded %+v, %v; want two founders", r, err)
+	}
+}
+
+func TestFailuresNameTheirCause(t *testing.T) {
+	for want, err := range map[string]error{
+		"restore cancelled":             explainRestore(context.Canceled, "from", "to"),
+		"disk space to restore into to": explainRestore(syscall.ENOSPC, "from", "to"),
+		"plus the size of /data/wal":    explain(syscall.ENOSPC, &config.Config{DataDir: "/data"}),
+		"Do not delete":                 explain(syscall.EDQUOT, &config.Config{DataDir: "/data"}),
+	} {
+		if !strings.Contains(err.Error(), want) {
+			t.Errorf("%q lacks %q", err, want)
+		}
 	}
 }
