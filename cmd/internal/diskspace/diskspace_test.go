@@ -3,6 +3,7 @@ package diskspace
 import (
 	"context"
 	"testing"
+	"time"
 
 	"go.uber.org/zap"
 )
@@ -32,7 +33,7 @@ func TestAllows(t *testing.T) {
 	}{{50, 12, true, true}, {44, 12, false, true}, {0, 12, false, true}, {0, 3, false, false}} {
 		s := assess(Usage{400 * mib, c.available * mib}, 0)
 		s.Reserve = c.reserve * mib
-		if s.allows(mib, false, 12*mib) != c.newReplica || s.allows(mib, true, 12*mib) != c.rewrite {
+		if s.allows(mib, false, 3*mib) != c.newReplica || s.allows(mib, true, 3*mib) != c.rewrite {
 			t.Errorf("wrong decision for %+v", c)
 		}
 	}
@@ -71,5 +72,23 @@ func TestAdmit(t *testing.T) {
 			t.Error("a second write was admitted")
 		}
 		done()
+	}
+}
+
+func TestRewriteOnFullDisk(t *testing.T) {
+	g, err := New(Config{Dir: t.TempDir(), Logger: zap.NewNop(), Usage: func(string) (Usage, error) { return Usage{400 * mib, mib}, nil }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.Maintain(0, 0)
+	now, end := time.Now(), g.BeginReclaim()
+	if !g.Allows(mib/2, true) || g.Allows(mib/2, false) || g.Blocks(now, true) {
+		t.Error("a reclaim must admit the rewrite, and only that")
+	}
+	if end(); g.Allows(mib/2, true) {
+		t.Error("a background rewrite took the last quarter of the reserve")
+	}
+	if !g.Blocks(now, true) || g.Blocks(now, false) || g.Blocks(time.Now().Add(refusalMemory), true) {
+		t.Error("only a recent refusal must count as blocking, and only for a stalled engine")
 	}
 }

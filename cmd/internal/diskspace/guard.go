@@ -22,6 +22,9 @@ const (
 	warnEvery   = 30 * time.Second
 	// refillAfter keeps the reserve from taking back what it has just released.
 	refillAfter = 5 * time.Second
+	// These bridge the pause between two attempts of an LSM compaction that does not fit, and of a write.
+	refusalMemory = 2 * time.Second
+	waitMemory    = 10 * retryEvery
 
 	burstBytesMax = 4 << 30
 )
@@ -45,13 +48,16 @@ type Guard struct {
 	physical, reserveTarget atomic.Int64
 	written                 atomic.Int64 // since the last sample
 	wake                    chan struct{}
-	patient                 atomic.Bool // Await may wait
+	patient                 atomic.Bool  // Await may wait
+	reclaims                atomic.Int64 // see BeginReclaim
 	inFlight                *semaphore.Weighted
 	inFlightMax             int64
 
-	mu       sync.Mutex
-	lastFull time.Time // when a write last failed
-	warned   map[string]time.Time
+	mu          sync.Mutex
+	lastFull    time.Time // when a write last failed
+	lastWait    time.Time // when a write last found the reserve used up
+	lastRefusal time.Time // of a rewrite
+	warned      map[string]time.Time
 }
 
 // New takes the first sample. Until Run, a write that the reserve cannot cover fails.
@@ -194,9 +200,7 @@ func (g *Guard) Maintain(wal, engine int64) {
 // Await is called when a write has found the disk full. It releases part of the reserve or else waits briefly, and
 // reports whether to try again.
 func (g *Guard) Await(bytes int64) bool {
-	g.mu.Lock()
-	g.lastFull = time.Now()
-	g.mu.Unlock()
+	g.stamp(&g.lastFull)
 	released, err := datadir.ReleaseReserve(g.cfg.Dir, bytes)
 	g.Sample()
 	switch {
@@ -206,6 +210,7 @@ func (g *Guard) Await(bytes int64) bool {
 		return false
 	default:
 		g.warn("disk is full and the reserve is used up; writes wait until space is freed", err)
+		g.stamp(&g.lastWait)
 		time.Sleep(retryEvery)
 	}
 	return true
@@ -213,11 +218,34 @@ func (g *Guard) Await(bytes int64) bool {
 
 // Allows reports whether an LSM compaction or an incoming snapshot may write more.
 func (g *Guard) Allows(bytes int64, temporary bool) bool {
-	ok := g.Sample().allows(bytes, temporary, g.reserveTarget.Load())
+	ok := g.Sample().allows(bytes, temporary, reserveKept(g.reserveTarget.Load(), g.reclaims.Load() > 0))
 	if !ok {
+		if temporary {
+			g.stamp(&g.lastRefusal)
+		}
 		g.warn("not enough disk space for an LSM compaction or an incoming snapshot; it will be retried", nil)
 	}
 	return ok
+}
+
+// BeginReclaim lets rewrites use more of the reserve until end is called.
+func (g *Guard) BeginReclaim() (end func()) {
+	g.reclaims.Add(1)
+	return func() { g.reclaims.Add(-1) }
+}
+
+// Blocks reports whether writes wait for space: directly, or in an engine that is stalled because its LSM compactions
+// do not fit.
+func (g *Guard) Blocks(now time.Time, engineStalled bool) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return now.Sub(g.lastWait) < waitMemory || engineStalled && now.Sub(g.lastRefusal) < refusalMemory
+}
+
+func (g *Guard) stamp(t *time.Time) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	*t = time.Now()
 }
 
 // Short reports that a large LSM compaction could bring the disk to its headroom.

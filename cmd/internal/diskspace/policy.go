@@ -91,14 +91,23 @@ func (s Status) nextReserve(target int64) int64 {
 	return s.Reserve
 }
 
+// reserveKept returns the part of the reserve that rewrites leave for flushes and restarts. It is smaller while an
+// operator reclaims space, because only a rewrite can end the shortage.
+func reserveKept(target int64, reclaiming bool) int64 {
+	if reclaiming {
+		return target / 32
+	}
+	return target / 4
+}
+
 // allows decides on a write that can be abandoned. One that replaces other data may use most of the reserve; any
 // other must not cause NOSPACE.
-func (s Status) allows(bytes int64, temporary bool, reserveTarget int64) bool {
+func (s Status) allows(bytes int64, temporary bool, kept int64) bool {
 	if s.Capacity == 0 {
 		return true
 	}
 	if temporary {
-		return s.Available+s.Reserve-bytes >= reserveTarget/4
+		return s.Available+s.Reserve-bytes >= kept
 	}
 	return bytes <= s.Spare()
 }

@@ -123,10 +123,7 @@ func (c *clusterView) Scrub(ctx context.Context) error {
 	if p, err := c.n.oracle.ReadPoint(rctx); err == nil {
 		floor = p.Floor
 	}
-	if err := c.n.regions.scrubbed(ctx, floor); err != nil {
-		return err
-	}
-	return c.n.regions.defragment(ctx)
+	return c.n.regions.defragment(ctx, floor)
 }
 
 func (c *clusterView) CompactRevision() int64 { return int64(c.n.oracle.Mark().Floor) }

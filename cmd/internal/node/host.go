@@ -133,13 +133,17 @@ func (r *regions) collectLoop() {
 	}
 }
 
-// gcPacer pauses after each chunk for as long as the chunk took, up to gcChunkPause.
+// gcPacer pauses after each chunk for as long as the chunk took, up to gcChunkPause. It also waits while the
+// disk blocks the engine: further deletions would take the space that an LSM compaction needs, and then stop all writes.
 func (n *Node) gcPacer(ctx context.Context) func() error {
 	began := time.Now()
 	return func() error {
 		took := time.Since(began)
 		n.metrics.storage.CompactionChunkMillis.Observe(1000 * took.Seconds())
 		err := pauseFor(ctx, min(took, n.tuning.gcChunkPause))
+		for err == nil && n.outOfSpace() {
+			err = pauseFor(ctx, spacePoll)
+		}
 		began = time.Now()
 		return err
 	}
@@ -148,6 +152,10 @@ func (n *Node) gcPacer(ctx context.Context) func() error {
 // scrubbed waits until all local replicas are collected through rev, for a physical compaction. It does not wait
 // for pinned revisions (C4).
 func (r *regions) scrubbed(ctx context.Context, rev mvcc.Revision) error {
+	return r.node.reclaiming(ctx, func(ctx context.Context) error { return r.awaitCollected(ctx, rev) })
+}
+
+func (r *regions) awaitCollected(ctx context.Context, rev mvcc.Revision) error {
 	if rev = r.node.pins.UrgentLimit(ctx, rev); ctx.Err() != nil {
 		return ctx.Err()
 	}

@@ -3,15 +3,25 @@ package node
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/diskspace"
+	"braid/mvcc"
+	"braid/mvcc/engine"
+)
+
+const (
+	spacePoll = 100 * time.Millisecond
+	// spacePatience is below etcdctl's default timeout, so that the operator sees the cause.
+	spacePatience = 3 * time.Second
 )
 
 type defragRequest struct {
 	ctx  context.Context
+	run  func(context.Context) error
 	done chan error
 }
 
@@ -42,7 +52,7 @@ func (r *regions) reclaimLoop(dropped <-chan time.Time) {
 			}
 			err = errors.Join(err, reclaim())
 		case q := <-r.defrags:
-			q.done <- n.reclaimAll(q.ctx) // a stopping gateway cancels its requests
+			q.done <- q.run(q.ctx) // a stopping gateway cancels its requests
 		}
 		if err != nil && n.ctx.Err() == nil {
 			n.log.Warn("failed to reclaim disk space", zap.Error(err))
@@ -74,13 +84,61 @@ func (n *Node) trimWAL(ctx context.Context) error {
 	return n.wal.Trim(ctx)
 }
 
-// defragment returns all disk space that the node no longer needs.
-func (r *regions) defragment(ctx context.Context) error {
-	q := defragRequest{ctx, make(chan error, 1)}
+// defragment returns all disk space that the node no longer needs after a compaction at floor.
+func (r *regions) defragment(ctx context.Context, floor mvcc.Revision) error {
+	n := r.node
+	return n.reclaiming(ctx, func(ctx context.Context) error {
+		if n.space.wal.Status().Level == diskspace.Full { // MVCC GC needs space before it frees any
+			if err := r.inReclaimLoop(ctx, n.trimWAL); err != nil {
+				return err
+			}
+		}
+		if err := r.awaitCollected(ctx, floor); err != nil {
+			return err
+		}
+		return r.inReclaimLoop(ctx, n.reclaimAll)
+	})
+}
+
+// inReclaimLoop returns when ctx ends, even if run is blocked in the engine.
+func (r *regions) inReclaimLoop(ctx context.Context, run func(context.Context) error) error {
+	q := defragRequest{ctx, run, make(chan error, 1)}
 	select {
 	case r.defrags <- q:
-		return <-q.done
 	case <-ctx.Done():
 		return ctx.Err()
 	}
+	select {
+	case err := <-q.done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+// outOfSpace reports whether a full disk blocks the node's writes.
+func (n *Node) outOfSpace() bool {
+	now := time.Now()
+	return n.space.data.Blocks(now, n.engine.Stalled()) || n.space.wal.Blocks(now, false)
+}
+
+// reclaiming runs a client's request to free space, and fails it if the disk is too full for that.
+func (n *Node) reclaiming(ctx context.Context, run func(context.Context) error) error {
+	defer n.space.data.BeginReclaim()()
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	n.wg.Go(func() {
+		for unblocked := time.Now(); pauseFor(ctx, spacePoll) == nil; {
+			if !n.outOfSpace() {
+				unblocked = time.Now()
+			} else if time.Since(unblocked) >= spacePatience {
+				cancel(engine.ErrNoRoom)
+			}
+		}
+	})
+	err := run(ctx)
+	if err != nil && errors.Is(errors.Join(err, context.Cause(ctx)), engine.ErrNoRoom) {
+		return fmt.Errorf("%w to remove compacted data on member %s: free or add space outside its data directory, then defragment", engine.ErrNoRoom, n.cfg.Name)
+	}
+	return err
 }

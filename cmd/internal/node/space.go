@@ -11,6 +11,7 @@ import (
 
 	"braid/cmd/internal/datadir"
 	"braid/cmd/internal/diskspace"
+	"braid/cmd/internal/restore"
 	"braid/gateway"
 )
 
@@ -46,7 +47,10 @@ func (n *Node) openSpace() (err error) {
 	if err == nil && diskspace.Separate(n.cfg.DataDir, cfg.Dir) {
 		s.wal, err = diskspace.New(cfg)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+	return s.data.CheckStart(filepath.Join(n.cfg.DataDir, restore.StateDir))
 }
 
 // guardSpace starts the guards and exports their metrics.

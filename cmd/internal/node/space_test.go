@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path/filepath"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -187,6 +188,12 @@ func TestWritesWaitForDiskSpace(t *testing.T) {
 	flushed := make(chan error, 1)
 	go func() { flushed <- n.n.engine.Flush() }()
 	c.eventually("the flush waits", func() bool { return n.logs.FilterMessageSnippet("writes wait until space is freed").Len() > 0 })
+	if !testing.Short() {
+		_, err := n.client().Defragment(within(t), n.cfg.AdvertiseClientURLs[0].Host)
+		if err == nil || !strings.Contains(err.Error(), "not enough free disk space") {
+			t.Errorf("defragment must fail instead of waiting: %v", err)
+		}
+	}
 	disk.foreign.Store(0)
 	if err := <-flushed; err != nil || n.get("k") != "1" {
 		t.Errorf("flush: %v", err)
