@@ -228,13 +228,20 @@ func (g *Group) takeCommitted(c *Control) {
 }
 
 // findLeader wakes a sleeping leader for a learner that restarted or missed the quiesce control. A
-// voter does that with its pre-vote.
+// voter does that with its pre-vote, unless it has lost its state: then it has no configuration and
+// cannot campaign, while its log looks complete to the leader (D4).
 func (g *Group) findLeader(ticks int) {
 	if g.leaderSilence += ticks; g.leaderSilence < 2*g.cfg.ElectionTicks {
 		return
 	}
 	g.leaderSilence = 0
-	if !votes(g.conf, g.cfg.Replica) {
+	if g.uninitialized && g.last > 0 {
+		for _, a := range g.addresses {
+			if a.Replica != g.cfg.Replica {
+				g.sendCommitted(a.Replica)
+			}
+		}
+	} else if !votes(g.conf, g.cfg.Replica) {
 		for _, to := range g.peers {
 			g.sendCommitted(to)
 		}

@@ -111,6 +111,8 @@ func (e *env) run(d *datadriven.TestData) {
 			n.cfg.QuiesceTicks = int(arg("quiesce"))
 		}
 		n.start()
+	case "address": // as a region's descriptor provides it
+		n.g.learnAddresses([]Address{{raftid.ReplicaID(arg("of")), raftid.StoreID(arg("of"))}})
 	case "campaign":
 		n.in.Campaign = true
 		n.turn()
