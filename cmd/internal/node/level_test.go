@@ -21,13 +21,18 @@ import (
 // startAtLevel2 starts a cluster whose last member holds level 2, because its directory has promised that much.
 func (c *testCluster) startAtLevel2() (holder *testNode) {
 	holder = c.nodes[len(c.nodes)-1]
-	holdVersion(holder.cfg)
+	for _, n := range c.nodes { // the others would not wait for a holder that has never started
+		holdVersion(n.cfg)
+	}
 	c.start(c.nodes...)
-	c.stop(holder)
+	c.stop(c.nodes...)
+	for _, n := range c.nodes {
+		n.cfg.HoldClusterVersion = n == holder
+	}
 	id := holder.storedIdentity()
 	id.Format = pdpb.LevelMembership
 	c.noError(datadir.WriteIdentity(holder.cfg.DataDir, *id))
-	c.start(holder)
+	c.start(c.nodes...)
 	c.awaitLevel(pdpb.LevelMembership)
 	return holder
 }
