@@ -111,11 +111,19 @@ func (r *regions) collectLoop() {
 		case <-tick.C:
 		case <-r.wakeups[host.TaskCollect]:
 		}
+		if n.outOfSpace() { // even preparing a collection holds spans; see gcPacer
+			continue
+		}
 		limit := n.pins.Limit(n.ctx, n.oracle.Mark().Floor)
 		began := time.Now()
 		rev, st, err := r.Collect(n.ctx, limit, began.Sub(origin))
 		if st.Visited > 0 {
 			n.metrics.onGC(st, time.Since(began))
+		}
+		if errors.Is(err, engine.ErrNoRoom) {
+			continue
+		}
+		if st.Visited > 0 {
 			n.log.Info("finished scheduled compaction", zap.Int64("compact-revision", int64(rev)),
 				zap.Duration("took", time.Since(began)), zap.Int64("removed-versions", st.Removed), zap.Int64("removed-bytes", st.Bytes))
 		}
@@ -133,16 +141,17 @@ func (r *regions) collectLoop() {
 	}
 }
 
-// gcPacer pauses after each chunk for as long as the chunk took, up to gcChunkPause. It also waits while the
+// gcPacer pauses after each chunk for as long as the chunk took, up to gcChunkPause. It ends the collection if the
 // disk blocks the engine: further deletions would take the space that an LSM compaction needs, and then stop all writes.
+// Waiting instead would keep the spans held, so a replica that moves away could not free its data.
 func (n *Node) gcPacer(ctx context.Context) func() error {
 	began := time.Now()
 	return func() error {
 		took := time.Since(began)
 		n.metrics.storage.CompactionChunkMillis.Observe(1000 * took.Seconds())
 		err := pauseFor(ctx, min(took, n.tuning.gcChunkPause))
-		for err == nil && n.outOfSpace() {
-			err = pauseFor(ctx, spacePoll)
+		if err == nil && n.outOfSpace() {
+			err = engine.ErrNoRoom
 		}
 		began = time.Now()
 		return err

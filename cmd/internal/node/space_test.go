@@ -20,6 +20,7 @@ import (
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/diskspace"
+	"braid/mvcc/engine"
 	"braid/raftstore/wal"
 )
 
@@ -188,6 +189,7 @@ func TestWritesWaitForDiskSpace(t *testing.T) {
 	flushed := make(chan error, 1)
 	go func() { flushed <- n.n.engine.Flush() }()
 	c.eventually("the flush waits", func() bool { return n.logs.FilterMessageSnippet("writes wait until space is freed").Len() > 0 })
+	c.eventually("MVCC GC gives up instead of holding its spans", func() bool { return errors.Is(n.n.gcPacer(within(t))(), engine.ErrNoRoom) })
 	if !testing.Short() {
 		_, err := n.client().Defragment(within(t), n.cfg.AdvertiseClientURLs[0].Host)
 		if err == nil || !strings.Contains(err.Error(), "not enough free disk space") {
@@ -198,6 +200,7 @@ func TestWritesWaitForDiskSpace(t *testing.T) {
 	if err := <-flushed; err != nil || n.get("k") != "1" {
 		t.Errorf("flush: %v", err)
 	}
+	c.eventually("MVCC GC may continue", func() bool { return n.n.gcPacer(within(t))() == nil })
 }
 
 func TestReplicasLeaveFillingDisk(t *testing.T) {
