@@ -170,6 +170,12 @@ func (s *Store) Check(ctx context.Context, least pdpb.Fence, check func(*View, *
 // Revision counts the changes of users and roles that this node knows, as etcd does.
 func (s *Store) Revision() uint64 { return s.current().Revision() }
 
+// Enabled reports whether authentication is on in this node's copy of the settings, and the fence of that copy.
+func (s *Store) Enabled() (bool, pdpb.Fence) {
+	v := s.current()
+	return v.on, v.fence
+}
+
 // BcryptCost is that of new passwords.
 func (s *Store) BcryptCost() int { return s.view.Load().BcryptCost() }
 

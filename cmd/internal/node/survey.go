@@ -53,6 +53,8 @@ func (s surveyedNode) Counters() survey.Counters {
 	}
 }
 
+func (s surveyedNode) Auth() (bool, pdpb.Fence) { return s.n.users.Enabled() }
+
 func (s surveyedNode) memory() budget.Stats {
 	if !s.n.serving.Load() {
 		return budget.Stats{}

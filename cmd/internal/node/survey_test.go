@@ -31,7 +31,8 @@ func TestDiagnosticsWithoutQuorum(t *testing.T) {
 		await := func(what string, ok func(doctor.Diagnosis) bool) {
 			c.eventually(what, func() bool {
 				s, err := client.Examine(root, &doctorpb.ExamineRequest{})
-				return err == nil && ok(doctor.Diagnose(s))
+				authOff := func(m *doctorpb.Member) bool { return m.Report != nil && m.Report.AuthFence == 0 }
+				return err == nil && !slices.ContainsFunc(s.Members, authOff) && ok(doctor.Diagnose(s))
 			})
 		}
 		await("reports from all nodes", func(d doctor.Diagnosis) bool {

@@ -67,6 +67,9 @@ func (s *Service) observe() (*doctorpb.NodeReport, error) {
 	recent, compacted := s.recorder.recent()
 
 	r := s.cfg.Node.Gauges(s.ctx)
+	if enabled, fence := s.cfg.Node.Auth(); enabled {
+		r.AuthFence = uint64(fence)
+	}
 	r.Observed, r.Recent = after.since(before), after.since(recent)
 	r.Storage.WriteStalled = before.WriteStalled && after.WriteStalled
 	if r.Storage.CompactRevision = after.CompactRevision; after.CompactRevision == compacted.CompactRevision {

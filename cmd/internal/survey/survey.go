@@ -42,6 +42,8 @@ type Node interface {
 	// Layout returns the member table, and the directory or nil.
 	Layout() (*pdpb.Cluster, *order.Directory)
 	Counters() Counters
+	// Auth reports whether the node's copy of the settings enables authentication, and the version of that copy.
+	Auth() (enabled bool, fence pdpb.Fence)
 	// Gauges returns the parts of a report that need no observation, Disk and Storage among them.
 	Gauges(context.Context) *doctorpb.NodeReport
 }
@@ -134,6 +136,7 @@ func (s *Service) eachMember(f func(raftid.StoreID)) {
 
 // Examine implements doctorpb.DoctorServer. A member that fails to report has an error in its place.
 func (s *Service) Examine(ctx context.Context, req *doctorpb.ExamineRequest) (*doctorpb.Survey, error) {
+	enabled, fence := s.cfg.Node.Auth() // first, because the node may catch up during the observation
 	var mu sync.Mutex
 	reports, failures := map[uint64]*doctorpb.NodeReport{}, map[uint64]string{}
 	s.eachMember(func(id raftid.StoreID) {
@@ -155,11 +158,24 @@ func (s *Service) Examine(ctx context.Context, req *doctorpb.ExamineRequest) (*d
 	if len(reports) == 0 { // every member would seem to be down
 		return nil, fmt.Errorf("failed to examine any node: %s", failures[uint64(s.cfg.Self)])
 	}
+	if missedAuthEnable(enabled, fence, reports) {
+		return nil, errors.New("authentication is enabled, but this node's copy of the users is outdated; try again, or ask another member")
+	}
 	survey := s.layout() // now, so that it is as new as the reports
 	for _, m := range survey.Members {
 		m.Report, m.Error = reports[m.Id], failures[m.Id]
 	}
 	return survey, nil
+}
+
+// missedAuthEnable reports whether the local settings admit everybody while newer ones enable authentication.
+func missedAuthEnable(enabled bool, fence pdpb.Fence, reports map[uint64]*doctorpb.NodeReport) bool {
+	for _, r := range reports {
+		if !enabled && pdpb.Fence(r.AuthFence) > fence {
+			return true
+		}
+	}
+	return false
 }
 
 func (s *Service) layout() *doctorpb.Survey {

@@ -58,6 +58,23 @@ func TestRecorderIsBounded(t *testing.T) {
 	}
 }
 
+func TestMissedAuthEnable(t *testing.T) {
+	for name, tc := range map[string]struct {
+		enabled bool
+		peer    uint64
+		want    bool
+	}{
+		"off everywhere":                 {false, 0, false},
+		"the node missed auth enable":    {false, 6, true},
+		"the peer missed auth disable":   {false, 4, false},
+		"the node missed another change": {true, 6, false},
+	} {
+		if got := missedAuthEnable(tc.enabled, 5, map[uint64]*doctorpb.NodeReport{1: {}, 2: {AuthFence: tc.peer}}); got != tc.want {
+			t.Errorf("%s: got %t", name, got)
+		}
+	}
+}
+
 func TestHotKeyAmongMany(t *testing.T) {
 	var c keyCounter
 	for i := range 20_000 {

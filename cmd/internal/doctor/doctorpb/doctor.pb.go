@@ -369,6 +369,7 @@ type NodeReport struct {
 	Alarms        []*Alarm                         `protobuf:"bytes,17,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	Scheduler     *adminpb.SchedulerStatusResponse `protobuf:"bytes,18,opt,name=scheduler,proto3" json:"scheduler,omitempty"` // from the placement group's leader
 	Faults        []*ReplicaFault                  `protobuf:"bytes,19,rep,name=faults,proto3" json:"faults,omitempty"`
+	AuthFence     uint64                           `protobuf:"varint,20,opt,name=auth_fence,json=authFence,proto3" json:"auth_fence,omitempty"` // version of the node's settings if they enable authentication, or else zero
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -534,6 +535,13 @@ func (x *NodeReport) GetFaults() []*ReplicaFault {
 		return x.Faults
 	}
 	return nil
+}
+
+func (x *NodeReport) GetAuthFence() uint64 {
+	if x != nil {
+		return x.AuthFence
+	}
+	return 0
 }
 
 type Replica struct {
@@ -1452,7 +1460,7 @@ const file_cmd_internal_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x03 \x01(\fR\x06endKey\x12*\n" +
-	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xc2\x06\n" +
+	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xe1\x06\n" +
 	"\n" +
 	"NodeReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x12\n" +
@@ -1474,7 +1482,9 @@ const file_cmd_internal_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\bhot_keys\x18\x10 \x03(\v2\x18.braid.doctor.v1.KeyLoadR\ahotKeys\x12.\n" +
 	"\x06alarms\x18\x11 \x03(\v2\x16.braid.doctor.v1.AlarmR\x06alarms\x12E\n" +
 	"\tscheduler\x18\x12 \x01(\v2'.braid.admin.v1.SchedulerStatusResponseR\tscheduler\x125\n" +
-	"\x06faults\x18\x13 \x03(\v2\x1d.braid.doctor.v1.ReplicaFaultR\x06faults\"\x85\x02\n" +
+	"\x06faults\x18\x13 \x03(\v2\x1d.braid.doctor.v1.ReplicaFaultR\x06faults\x12\x1d\n" +
+	"\n" +
+	"auth_fence\x18\x14 \x01(\x04R\tauthFence\"\x85\x02\n" +
 	"\aReplica\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
