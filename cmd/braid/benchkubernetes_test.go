@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"os"
 	"path/filepath"
 	"strings"
@@ -72,6 +73,28 @@ func TestBenchChecksOutputsFirst(t *testing.T) {
 	}
 	if _, err := os.Stat("new"); !os.IsNotExist(err) {
 		t.Errorf("the check left a file: %v", err)
+	}
+}
+
+func TestCompareOutputExitStatus(t *testing.T) {
+	t.Chdir(t.TempDir())
+	table := compare.Table{Rows: []*compare.Row{{Nodes: 1, Name: "puts"}}}
+	// The directory keeps even root from saving the table.
+	if err := errors.Join(table.Save("old"), os.Chmod("old", 0o400), os.Mkdir("old.tmp", 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	for _, tc := range []struct {
+		args, text string
+		status     int
+	}{
+		{"--render --keep=old -o json", "puts", 0},
+		{"--keep=old --plot=no/plot", "--keep:", exitError},
+		{"--dir=out --keep=out/t.json --plot=no/plot", "--plot:", exitError}, // --keep is checked first
+	} {
+		var out strings.Builder
+		if got := runCommand(strings.Fields("bench compare "+tc.args), &out, &out); got != tc.status || !strings.Contains(out.String(), tc.text) {
+			t.Errorf("%s: status %d, %q; want %d, %q", tc.args, got, &out, tc.status, tc.text)
+		}
 	}
 }
 

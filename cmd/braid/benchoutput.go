@@ -15,6 +15,17 @@ import (
 
 // checkOutputs finds flags that name an unwritable file, or the same one, before a long measurement.
 func checkOutputs(cmd *cobra.Command, flags ...string) error {
+	for _, flag := range flags {
+		if path := cmd.Flag(flag).Value.String(); path != "" {
+			if err := checkWritable(path); err != nil {
+				return fmt.Errorf("--%s: %w", flag, err)
+			}
+		}
+	}
+	return checkDistinct(cmd, flags...)
+}
+
+func checkDistinct(cmd *cobra.Command, flags ...string) error {
 	seen := map[string]string{}
 	for _, flag := range flags {
 		path := cmd.Flag(flag).Value.String()
@@ -22,8 +33,8 @@ func checkOutputs(cmd *cobra.Command, flags ...string) error {
 			continue
 		}
 		abs, err := filepath.Abs(path)
-		if err = errors.Join(err, checkWritable(path)); err != nil {
-			return &config.UsageError{Msg: fmt.Sprintf("--%s: %v", flag, err)}
+		if err != nil {
+			return fmt.Errorf("--%s: %w", flag, err)
 		}
 		if other, ok := seen[abs]; ok {
 			return &config.UsageError{Msg: fmt.Sprintf("--%s and --%s name the same file", other, flag)}

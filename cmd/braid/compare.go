@@ -132,7 +132,24 @@ func (f *compareFlags) prepare(cmd *cobra.Command) (err error) {
 	if err := f.Validate(); err != nil {
 		return &config.UsageError{Msg: config.OneLine(err)}
 	}
-	return checkOutputs(cmd, "keep", "plot", "markdown")
+	return f.prepareOutputs(cmd)
+}
+
+func (f *compareFlags) prepareOutputs(cmd *cobra.Command) error {
+	if err := checkDistinct(cmd, "keep", "plot", "markdown"); err != nil {
+		return err
+	}
+	if !f.render && f.Dir != "" { // the outputs may be inside it
+		if err := os.MkdirAll(f.Dir, 0o700); err != nil {
+			return fmt.Errorf("--dir: %w", err)
+		}
+	}
+	if !f.render && f.keep != "" {
+		if err := checkWritable(f.keep + ".tmp"); err != nil { // Table.Save renames this file
+			return fmt.Errorf("--keep: %w", err)
+		}
+	}
+	return checkOutputs(cmd, "plot", "markdown")
 }
 
 func (f *compareFlags) run(cmd *cobra.Command, nodeFlags []string) (err error) {
