@@ -96,8 +96,8 @@ func verifyBackup(ctx context.Context, dir string, o backup.Options) (*backup.Ma
 // saveBackup tries the endpoints in turn.
 func (f *clientFlags) saveBackup(ctx context.Context, dir string, o backup.Options) (*backup.Manifest, error) {
 	var errs []error
-	for _, endpoint := range f.endpoints {
-		m, err := f.saveBackupFrom(ctx, endpoint, dir, o)
+	for i, endpoint := range f.endpoints {
+		m, err := f.saveBackupFrom(ctx, i, dir, o)
 		st, remote := status.FromError(err)
 		switch {
 		case err == nil || !remote:
@@ -119,7 +119,7 @@ func (f *clientFlags) saveBackup(ctx context.Context, dir string, o backup.Optio
 	return nil, errors.Join(errs...)
 }
 
-func (f *clientFlags) saveBackupFrom(ctx context.Context, endpoint, dir string, o backup.Options) (*backup.Manifest, error) {
+func (f *clientFlags) saveBackupFrom(ctx context.Context, endpoint int, dir string, o backup.Options) (*backup.Manifest, error) {
 	conn, err := f.dial(endpoint)
 	if err != nil {
 		return nil, err

@@ -116,8 +116,9 @@ func (f *clientFlags) target(endpoint string) (target string, secure bool, err e
 	return "", false, fmt.Errorf("%q: the scheme must be http, https, unix or unixs", endpoint)
 }
 
-func (f *clientFlags) dial(endpoint string) (*grpc.ClientConn, error) {
-	return f.dialWithin(endpoint, f.dialTimeout)
+// dial connects to endpoint i.
+func (f *clientFlags) dial(i int) (*grpc.ClientConn, error) {
+	return f.dialWithin(f.endpoints[i], f.dialTimeoutAt(i))
 }
 
 // dialTimeoutAt keeps a hung endpoint from using up the time of those after it.
@@ -215,7 +216,7 @@ func (f *clientFlags) with(cmd *cobra.Command, fn func(ctx context.Context, c *a
 	defer cancel()
 	var errs []error
 	for i, ep := range f.endpoints {
-		conn, err := f.dialWithin(ep, f.dialTimeoutAt(i))
+		conn, err := f.dial(i)
 		if err != nil {
 			return err
 		}

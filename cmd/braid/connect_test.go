@@ -5,6 +5,11 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"braid/cmd/internal/backup"
 )
 
 func TestCommandsSkipHungEndpoints(t *testing.T) {
@@ -21,7 +26,19 @@ func TestCommandsSkipHungEndpoints(t *testing.T) {
 			t.Errorf("%s: status %d, want both endpoints to time out:\n%s", args, got, &out)
 		}
 	}
-	f := clientFlags{endpoints: []string{"a", "b"}, timeout: 6 * time.Second}
+	// The default applies to backups and to waits. A starved process can reach the command's timeout first.
+	f := clientFlags{endpoints: []string{addr, addr}}
+	for name, call := range map[string]func() error{
+		"backup": func() error { _, err := f.saveBackupFrom(t.Context(), 0, t.TempDir(), backup.Options{}); return err },
+		"follow": func() error { return f.followAt(t.Context(), nil, 0, &operation{}) },
+	} {
+		for f.timeout = 30 * time.Millisecond; status.Code(call()) != codes.Unavailable; f.timeout *= 2 {
+			if f.timeout > 10*time.Second {
+				t.Fatalf("%s waits for the whole command timeout", name)
+			}
+		}
+	}
+	f.timeout = 6 * time.Second
 	if first, last := f.dialTimeoutAt(0), f.dialTimeoutAt(1); first != 2*time.Second || last != 0 {
 		t.Errorf("default dial timeouts are %v and %v, want 2s and none", first, last)
 	}

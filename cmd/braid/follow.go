@@ -43,7 +43,7 @@ func (f *clientFlags) follow(cmd *cobra.Command, op *operation) error {
 	defer stop()
 	op.answered = time.Now()
 	for i := 0; ; i++ {
-		err := f.followAt(ctx, cmd, f.endpoints[i%len(f.endpoints)], op)
+		err := f.followAt(ctx, cmd, i%len(f.endpoints), op)
 		if err == nil {
 			return nil
 		}
@@ -57,7 +57,7 @@ func (f *clientFlags) follow(cmd *cobra.Command, op *operation) error {
 }
 
 // followAt polls one node until op ends or a request fails.
-func (f *clientFlags) followAt(ctx context.Context, cmd *cobra.Command, endpoint string, op *operation) error {
+func (f *clientFlags) followAt(ctx context.Context, cmd *cobra.Command, endpoint int, op *operation) error {
 	conn, err := f.dial(endpoint)
 	if err != nil {
 		return err
@@ -75,7 +75,7 @@ func (f *clientFlags) followAt(ctx context.Context, cmd *cobra.Command, endpoint
 			return "", err
 		}
 		if st.TableVersion < op.since {
-			return "", fmt.Errorf("%s is behind the cluster", endpoint)
+			return "", fmt.Errorf("%s is behind the cluster", f.endpoints[endpoint])
 		}
 		op.since = st.TableVersion
 		return op.progress(ctx, client, st)
