@@ -470,13 +470,17 @@ func (c *ClientCore) Pulled(reports []pdpb.Report) {
 // Reported tells that these reports are about to be sent to the leader; false when there is
 // nothing to send or nobody to send to.
 func (c *ClientCore) Reported(reports []pdpb.Report) (Request, bool) {
-	if len(reports) == 0 || c.reports.id != 0 {
-		return Request{}, false
+	var req Request
+	var ok bool
+	if len(reports) > 0 && c.reports.id == 0 {
+		req, ok = c.toLeader(MethodReports)
 	}
-	req, ok := c.toLeader(MethodReports)
 	if !ok {
+		// Reports are built outside the lock, so another request may have started or a region may have left.
 		for i := range reports {
-			c.markDirty(c.subs[reports[i].Region])
+			if s := c.subs[reports[i].Region]; s != nil {
+				c.markDirty(s)
+			}
 		}
 		return Request{}, false
 	}
