@@ -12,6 +12,7 @@ import (
 	"braid/cmd/internal/config"
 	"braid/pd/order"
 	"braid/pd/pdpb"
+	"braid/pd/placement"
 	"braid/raftstore/raftid"
 	"braid/region"
 	"braid/region/host"
@@ -140,6 +141,7 @@ func (r *regions) policyLoop() {
 	began, pause := time.Now(), electFirstAfter
 	first := time.NewTimer(pause)
 	defer first.Stop()
+	var terms placement.LeaderlessTerms
 	for {
 		select {
 		case <-r.node.ctx.Done():
@@ -147,7 +149,8 @@ func (r *regions) policyLoop() {
 		case <-sample.C:
 			r.runPolicy()
 		case <-first.C:
-			campaigns := r.electFirst()
+			var campaigns int
+			terms, campaigns = r.electFirst(terms)
 			if pause = min(4*pause, time.Second); time.Since(began) < electFirstFor {
 				first.Reset(pause + time.Duration(campaigns)*time.Millisecond) // repeating an election aborts it
 			}
@@ -164,10 +167,18 @@ const (
 
 // electFirst campaigns where a region that is meant to be led here has no leader: at the first start
 // the other replicas may not have been there yet. PreVote keeps this from disturbing anybody.
-func (r *regions) electFirst() (campaigns int) {
+func (r *regions) electFirst(previous placement.LeaderlessTerms) (terms placement.LeaderlessTerms, campaigns int) {
+	terms = placement.LeaderlessTerms{}
 	for _, h := range r.All() {
-		leader, here := h.Leader()
-		if leader != 0 || here || !r.preferredLeader(h.Descriptor()) {
+		if leader, here := h.Leader(); leader != 0 || here {
+			continue
+		}
+		st, ok := r.node.store.Status(h.ID())
+		if !ok || st.Leader != 0 {
+			continue
+		}
+		terms[h.ID()] = st.Term
+		if !previous.MayCampaign(h.ID(), st.Term) || !r.preferredLeader(h.Descriptor()) {
 			continue
 		}
 		campaigns++
@@ -175,5 +186,5 @@ func (r *regions) electFirst() (campaigns int) {
 			r.node.log.Warn("failed to campaign", zap.Uint64("region", uint64(h.ID())), zap.Error(err))
 		}
 	}
-	return campaigns
+	return terms, campaigns
 }
