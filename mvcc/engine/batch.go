@@ -215,7 +215,9 @@ func (b *batch) checkSlots() (err error) {
 	if b.lastMod == 0 || b.minMod > maxMod {
 		return nil
 	}
-	it, err := b.e.db.NewIter(nil)
+	// The bounds keep the lookups out of all tables but those with the end of the index.
+	it, err := b.e.db.NewIter(&pebble.IterOptions{
+		LowerBound: appendIndexKey(nil, mvcc.Revision(b.minMod), 0), UpperBound: []byte{spaceIndex + 1}})
 	if err != nil {
 		return fmt.Errorf("engine: %w", err)
 	}

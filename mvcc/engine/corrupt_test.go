@@ -38,7 +38,7 @@ func blobVersion(i int) mvcc.Version {
 	return v
 }
 
-// closedStore returns a store with one table and one blob file, and the file with the suffix.
+// closedStore returns a store with three tables and one blob file, and the file with the suffix that holds the versions.
 func closedStore(t *testing.T, suffix string) (dir, file string) {
 	dir = t.TempDir()
 	e, err := Open(Options{Dir: dir, ReturnFailures: true})
@@ -49,7 +49,7 @@ func closedStore(t *testing.T, suffix string) (dir, file string) {
 	succeeds(t, e.Close())
 	files, err := filepath.Glob(filepath.Join(dir, "*"+suffix))
 	succeeds(t, err)
-	return dir, files[0]
+	return dir, files[len(files)-1]
 }
 
 // flipAt counts a negative offset from the end.
@@ -149,7 +149,7 @@ func TestInspectorFindsDamage(t *testing.T) {
 				}
 				in, err := Inspect(nil, dir)
 				succeeds(t, err)
-				if len(in.Files()) != 2 {
+				if len(in.Files()) != 4 {
 					t.Errorf("files: %v", in.Files())
 				}
 				for _, f := range in.Files() {

@@ -26,7 +26,6 @@ import (
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
-	"github.com/cockroachdb/pebble/v2/bloom"
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"go.uber.org/zap"
 
@@ -73,8 +72,6 @@ const (
 	memTableBytesDefault = 64 << 20
 	memTablesMax         = 4  // Pebble stops writes when so many wait for their flush
 	l0SublevelsMax       = 24 // ... or when reads would have to look into so many layers
-	filterBitsPerKey     = 10
-	blockBytes           = 32 << 10
 )
 
 // valuesApart says which values have files of their own. Merging moves keys then, and few values, so that less
@@ -263,18 +260,9 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 	}
 	po.Experimental.ShortAttributeExtractor = valueAttribute
 	po.Experimental.ValueSeparationPolicy = e.valuePolicy
-	for i := range po.Levels {
-		po.Levels[i].BlockSize = blockBytes
-		po.Levels[i].FilterPolicy = bloom.FilterPolicy(filterBitsPerKey)
-	}
+	layOutTables(po, e.o)
 	e.detectCorruption(po)
 	po.EnsureDefaults()
-	if limit := e.o.TableBytesMax; limit > 0 {
-		for i := range po.TargetFileSizes {
-			po.TargetFileSizes[i] = min(po.TargetFileSizes[i], limit)
-		}
-		po.FlushSplitBytes = min(po.FlushSplitBytes, 2*limit)
-	}
 	return po
 }
 

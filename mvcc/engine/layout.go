@@ -1,0 +1,49 @@
+package engine
+
+import (
+	"cmp"
+	"math"
+
+	"github.com/cockroachdb/pebble/v2"
+	"github.com/cockroachdb/pebble/v2/bloom"
+)
+
+const (
+	filterBitsPerKey = 10
+	blockBytes       = 32 << 10
+	// indexBlockBytes gives most tables a single index block, which saves a step in each lookup.
+	indexBlockBytes = 256 << 10
+	// tableBytesMin is Pebble's default for level 0.
+	tableBytesMin = 2 << 20
+)
+
+// layOutTables sets how keys are divided among tables, and what a table holds.
+func layOutTables(po *pebble.Options, o Options) {
+	// A table's size includes its values in blob files. At Pebble's default, a flush of 1 KiB values creates and
+	// syncs over 60 files, and lookups spread over hundreds of tiny tables.
+	limit := cmp.Or(o.TableBytesMax, math.MaxInt64)
+	for i := range po.TargetFileSizes {
+		po.TargetFileSizes[i] = min(max(o.MemTableBytes/4, tableBytesMin)<<i, limit)
+	}
+	for i := range po.Levels {
+		po.Levels[i].BlockSize = blockBytes
+		po.Levels[i].IndexBlockSize = indexBlockBytes
+		po.Levels[i].FilterPolicy = bloom.FilterPolicy(filterBitsPerKey)
+	}
+	po.Experimental.SpanPolicyFunc = isolateIndex
+	// Pebble compacts a table that overlaps others after about 100 MiB of reads, however many values that rewrites.
+	// Lists would make an idle store rewrite itself.
+	po.Experimental.ReadSamplingMultiplier = -1
+}
+
+// isolateIndex ends tables at both ends of the revision index. Every flush has positions, which sort before the index,
+// and appends to the index. A table with both would overlap all of it, and make each LSM compaction rewrite it.
+func isolateIndex(start []byte) (_ pebble.SpanPolicy, end []byte, _ error) {
+	switch {
+	case len(start) == 0 || start[0] < spaceIndex:
+		end = []byte{spaceIndex}
+	case start[0] == spaceIndex:
+		end = []byte{spaceIndex + 1}
+	}
+	return pebble.SpanPolicy{}, end, nil
+}
