@@ -200,21 +200,32 @@ func (c *gcChunk) walkIndex(index, versions *pebble.Iterator, cursor []byte) (ne
 
 // walkKeys is a gcWalk whose cursor is a user key.
 func (c *gcChunk) walkKeys(it, versions *pebble.Iterator, cursor []byte) (next []byte, err error) {
-	var key, scratch []byte
+	var newest, key, scratch []byte
 	for _, r := range rangesFrom(c.scanned, cursor) {
 		if r.Abandoned {
 			continue
 		}
 		span := r.Span.Intersect(mvcc.Span{Start: cursor})
 		it.SetBounds(appendUserLower(nil, span), appendUserUpper(nil, span))
-		for ok := it.First(); ok; ok = it.NextPrefix() {
-			if key, _, scratch, err = decodeVersionKey(it.Key(), scratch); err != nil {
+		for ok := it.First(); ok; {
+			newest = append(newest[:0], it.Key()...)
+			if key, _, scratch, err = decodeVersionKey(newest, scratch); err != nil {
 				return nil, err
 			}
 			if c.full() {
 				return append([]byte{}, key...), nil
 			}
 			c.visited++
+			live, err := alive(it)
+			if err != nil {
+				return nil, err
+			}
+			// Most keys have one live version, which a step shows for a fraction of the cost of a seek.
+			if ok = it.Next(); ok && hasPrefix(it.Key(), newest[:len(newest)-revisionLen]) {
+				ok = it.NextPrefix()
+			} else if live {
+				continue
+			}
 			if done, err := c.removeSuperseded(versions, key, r.To, r.To); !done || err != nil {
 				return append([]byte{}, key...), err
 			}

@@ -128,3 +128,16 @@ func TestGCRanges(t *testing.T) {
 		t.Errorf("%d ranges visit %d records, one visits %d", groups, visited[1], visited[2])
 	}
 }
+
+// A snapshot can hold a tombstone without the version that it deleted.
+func TestFirstGCRemovesLoneTombstone(t *testing.T) {
+	e, err := Open(Options{Dir: "d", FS: vfs.NewMem()})
+	succeeds(t, err)
+	defer func() { succeeds(t, e.Close()) }()
+	commitVersions(t, e, blobVersion(0), mvcc.Version{Key: blobVersion(1).Key, Mod: 3}, blobVersion(2))
+	st, err := e.GCRanges(t.Context(), []mvcc.GCRange{{To: 4}}, func() error { return nil })
+	succeeds(t, err)
+	if v, ok, err := e.Get(blobVersion(1).Key, mvcc.Latest); ok || err != nil || st.Removed != 1 {
+		t.Errorf("removed %d versions and left %+v: %v", st.Removed, v, err)
+	}
+}
