@@ -55,16 +55,19 @@ func TestPreparesShareAnEntry(t *testing.T) {
 	for i := range pdpb.AttemptID(6) {
 		must(h.prepareDirect(i+1, regionpb.DirectPart{Puts: []*pb.PutRequest{{Key: fmt.Appendf(nil, "b%d", i)}}}))
 	}
-	order := newFakeOrder(&testDesc)
-	for _, want := range []int{2, 6} {
-		h.commit(h.log.LastIndex())
-		report, _ := h.r.BuildReport()
-		it, _ := order.order(&report, 0)
-		h.r.Deliver([]pdpb.Item{*it})
-		h.work()
-		if s := h.r.Stats(); s.Prepared != want || s.Proposed != 3 {
-			t.Fatalf("%d prepared, %d entries; want %d and 3", s.Prepared, s.Proposed, want)
+	// The last four share an entry as soon as the first two are committed, so one cut can order all six.
+	for _, want := range []uint64{2, 3} {
+		if s := h.r.Stats(); s.Proposed != want {
+			t.Fatalf("%d entries, want %d", s.Proposed, want)
 		}
+		h.commit(h.log.LastIndex())
+	}
+	report, _ := h.r.BuildReport()
+	it, _ := newFakeOrder(&testDesc).order(&report, 0)
+	h.r.Deliver([]pdpb.Item{*it})
+	h.work()
+	if s := h.r.Stats(); s.Prepared != 6 || s.Proposed != 3 {
+		t.Fatalf("%d prepared, %d entries; want 6 and 3", s.Prepared, s.Proposed)
 	}
 }
 

@@ -89,13 +89,17 @@ func (r *Replica) gathering() bool {
 }
 
 // gatheringPrepares is gathering for prepares. They hold locks, so they do not wait while another attempt does.
+// They wait only for a commit: waiting for the order would spread a transaction's prepares over several cuts, and
+// every position written meanwhile repeats their effects.
 func (r *Replica) gatheringPrepares(list []*Prepare) bool {
 	if len(list) >= r.lim.PipelineCommandsMin || len(r.locks.waiting) > 0 {
 		return false
 	}
 	inflight, size := 0, 0
 	for _, p := range r.inflight.list {
-		inflight += len(p.prepares)
+		if p.index > r.in.committed {
+			inflight += len(p.prepares)
+		}
 	}
 	if inflight <= r.lim.PipelinePreparesMax {
 		return false

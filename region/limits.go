@@ -25,8 +25,7 @@ type Limits struct {
 	// placement group, are the batch window of the next ones, because what they cost hardly depends on
 	// what they carry.
 	PipelineCommandsMin int
-	// PipelinePreparesMax is how many prepares may be unapplied before further ones wait to share an entry. PD holds
-	// a report of up to eight for the other participants, so below that two regions could delay each other.
+	// PipelinePreparesMax is how many prepares may be uncommitted before further ones wait to share an entry.
 	PipelinePreparesMax int
 	// TurnKeysMax bounds the keys that evaluation looks at in one call of Work, a kilobyte of value
 	// counting as one more; a command that alone needs more is refused as Large, or at level 1
