@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math/rand/v2"
 	"os"
 	"os/signal"
 	"strings"
@@ -33,7 +34,8 @@ type benchFlags struct {
 
 // newBenchFlags has the defaults of what a load has no flag for.
 func newBenchFlags() *benchFlags {
-	f := &benchFlags{dist: bench.Uniform, options: bench.Options{Duration: 10 * time.Second}}
+	// With a fixed seed, a repeated run would find its keys in the caches.
+	f := &benchFlags{dist: bench.Uniform, options: bench.Options{Duration: 10 * time.Second, Seed: rand.Uint64()}}
 	f.load.Defaults()
 	return f
 }

@@ -23,6 +23,7 @@ func Against(ctx context.Context, names [2]string, targets [2]Target, load Load,
 	v := &Versus{Names: names}
 	for round := range rounds {
 		var pair [2]*Report
+		opts.Seed += uint64(opts.Clients) // or later rounds would find their keys in the caches
 		for i := range 2 {
 			side := (round + i) % 2
 			r, err := measure(ctx, targets[side], load, opts, observe(round, side))

@@ -267,6 +267,9 @@ func deviceBytes(ctx context.Context, s *side) ([]value, error) {
 }
 
 func summaryGets(ctx context.Context, s *side) ([]value, error) {
+	if err := s.readFiles(ctx); err != nil {
+		return nil, err
+	}
 	few, err := s.send(ctx, s.cached("get"), s.options(1000, s.Duration/2))
 	if err != nil {
 		return nil, err

@@ -213,7 +213,8 @@ func (s *servers) cachedFiles() (paths []string, err error) {
 	return paths, err
 }
 
-// readFiles brings a cluster's files back into the page cache after other systems' turns.
+// readFiles brings a cluster's files back into the page cache. Other systems' turns displace them, and some virtual
+// machines evict idle pages within a minute. A running cluster may delete files meanwhile.
 func (s *servers) readFiles(ctx context.Context) error {
 	paths, err := s.cachedFiles()
 	if err != nil {
@@ -221,7 +222,9 @@ func (s *servers) readFiles(ctx context.Context) error {
 	}
 	return bench.Each(ctx, 8, int64(len(paths)), func(ctx context.Context, _ int, n int64) error {
 		f, err := os.Open(paths[n])
-		if err != nil {
+		if errors.Is(err, fs.ErrNotExist) {
+			return nil
+		} else if err != nil {
 			return err
 		}
 		defer f.Close()
