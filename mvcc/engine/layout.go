@@ -13,17 +13,18 @@ const (
 	blockBytes       = 32 << 10
 	// indexBlockBytes gives most tables a single index block, which saves a step in each lookup.
 	indexBlockBytes = 256 << 10
-	// tableBytesMin is Pebble's default for level 0.
+	// tableBytesMin is Pebble's default for level 0, which doubles with each level.
 	tableBytesMin = 2 << 20
 )
 
 // layOutTables sets how keys are divided among tables, and what a table holds.
 func layOutTables(po *pebble.Options, o Options) {
 	// A table's size includes its values in blob files. At Pebble's default, a flush of 1 KiB values creates and
-	// syncs over 60 files, and lookups spread over hundreds of tiny tables.
+	// syncs over 60 files, and lookups spread over hundreds of tiny tables. Only the small upper levels are raised:
+	// ten tables must fit the disk reserve, and a filter must fit one shard of the block cache.
 	limit := cmp.Or(o.TableBytesMax, math.MaxInt64)
 	for i := range po.TargetFileSizes {
-		po.TargetFileSizes[i] = min(max(o.MemTableBytes/4, tableBytesMin)<<i, limit)
+		po.TargetFileSizes[i] = min(max(o.MemTableBytes/8, tableBytesMin<<i), limit)
 	}
 	for i := range po.Levels {
 		po.Levels[i].BlockSize = blockBytes

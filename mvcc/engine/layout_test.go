@@ -62,19 +62,20 @@ func TestRevisionIndexHasItsOwnTables(t *testing.T) {
 }
 
 func TestTableSizeFollowsMemTableAndDisk(t *testing.T) {
-	const keys = 6000 // that are too many for one table of Pebble's default size
+	const keys = 6000 // 6 MB
 	for _, tc := range []struct {
 		o           Options
 		least, most int
 	}{
 		{Options{}, 1, 1},
+		{Options{MemTableBytes: 16 << 20}, 3, 3},
 		{Options{TableBytesMax: 1 << 20}, 4, 8},
 	} {
 		e, write := layoutStore(t, tc.o)
 		write(keys)
 		tables := slices.DeleteFunc(allTables(t, e), func(t pebble.SSTableInfo) bool { return t.Smallest.UserKey[0] != spaceUser })
 		if len(tables) < tc.least || len(tables) > tc.most {
-			t.Errorf("limit %d: %d tables of versions, want %d to %d", tc.o.TableBytesMax, len(tables), tc.least, tc.most)
+			t.Errorf("memtable %d, limit %d: %d tables of versions, want %d to %d", tc.o.MemTableBytes, tc.o.TableBytesMax, len(tables), tc.least, tc.most)
 		}
 	}
 }

@@ -87,7 +87,10 @@ func (s *sustained) list(first, pages int) {
 // Unlike the other benchmarks it includes flushes and LSM compactions.
 func BenchmarkSustained(b *testing.B) {
 	const rounds, batch, listKeys = 15, 100, 10_000
-	keys := *sustainedKeys
+	keys := *sustainedKeys / batch * batch
+	if keys <= listKeys {
+		b.Fatalf("-sustained.keys must exceed %d", listKeys)
+	}
 	puts, gets, lists := keys/10/batch*batch, keys/100, max(keys/100_000, 1)
 	valuesApart.MinimumSize = 256 // tests change it
 	for b.Loop() {

@@ -81,6 +81,12 @@ func systemUsage(dir string) (Usage, error) {
 	return Usage{Capacity: int64(min(u.UsedBytes, most)) + available, Available: available}, err
 }
 
+// TableBytes is Status.TableBytes for an engine that is written in dir before a node uses it.
+func TableBytes(dir string) (int64, error) {
+	u, err := systemUsage(dir)
+	return assess(u, 0).TableBytes(), err
+}
+
 // Separate reports whether two directories exist and are on different file systems.
 func Separate(a, b string) bool {
 	var x, y syscall.Stat_t

@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/diskspace"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/region/regionpb"
@@ -46,7 +47,11 @@ func Write(dir string, r *Restored, fill func(*Writer) error) error {
 
 // writeState creates a flushed engine and returns the number of its live keys.
 func writeState(dir string, id uint64, log *zap.Logger, fill func(*Writer) error) (keys int64, err error) {
-	eng, err := engine.Open(engine.Options{Dir: dir, Logger: log, MemTableBytes: 64 << 20, ReturnFailures: true})
+	tableBytes, err := diskspace.TableBytes(filepath.Dir(dir))
+	if err != nil {
+		return 0, fmt.Errorf("failed to measure the disk: %w", err)
+	}
+	eng, err := engine.Open(engine.Options{Dir: dir, Logger: log, MemTableBytes: 64 << 20, TableBytesMax: tableBytes, ReturnFailures: true})
 	if err != nil {
 		return 0, err
 	}
