@@ -34,7 +34,6 @@ type benchFlags struct {
 
 // newBenchFlags has the defaults of what a load has no flag for.
 func newBenchFlags() *benchFlags {
-	// With a fixed seed, a repeated run would find its keys in the caches.
 	f := &benchFlags{dist: bench.Uniform, options: bench.Options{Duration: 10 * time.Second, Seed: rand.Uint64()}}
 	f.load.Defaults()
 	return f
@@ -48,6 +47,8 @@ func (f *benchFlags) registerLoad(cmd *cobra.Command) {
 	fs.Lookup("endpoints").Usage = "nodes to send to"
 	fs.IntVar(&f.options.Clients, "clients", 64, "number of concurrent clients")
 	fs.IntVar(&f.options.Connections, "conns", 8, "number of shared connections, spread over the endpoints")
+	fs.Uint64Var(&f.options.Seed, "seed", f.options.Seed, "seed of the key sequence; a repeated seed finds its keys in the caches")
+	fs.Lookup("seed").DefValue = "random"
 	fs.StringSliceVar(&f.against, "against", nil, "endpoints of a second cluster to compare with, in alternating rounds")
 	fs.IntVar(&f.rounds, "rounds", 5, "rounds per cluster (with --against)")
 	fs.StringVar(&f.plot, "plot", "", "plot the result in this SVG file")

@@ -207,6 +207,8 @@ func (s *servers) cachedFiles() (paths []string, err error) {
 			paths = append(paths, path)
 		} else if err == nil && d.IsDir() && d.Name() == "wal" && !s.system.isEtcd() {
 			return fs.SkipDir
+		} else if errors.Is(err, fs.ErrNotExist) && path != s.dir {
+			return nil
 		}
 		return err
 	})
