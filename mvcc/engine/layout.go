@@ -32,9 +32,6 @@ func layOutTables(po *pebble.Options, o Options) {
 		po.Levels[i].FilterPolicy = bloom.FilterPolicy(filterBitsPerKey)
 	}
 	po.Experimental.SpanPolicyFunc = isolateIndex
-	// Pebble compacts a table that overlaps others after about 100 MiB of reads, however many values that rewrites.
-	// Lists would make an idle store rewrite itself.
-	po.Experimental.ReadSamplingMultiplier = -1
 }
 
 // isolateIndex ends tables at both ends of the revision index. Every flush has positions, which sort before the index,

@@ -9,8 +9,6 @@ import (
 
 	"github.com/cockroachdb/pebble/v2"
 	"github.com/cockroachdb/pebble/v2/vfs"
-
-	"braid/mvcc"
 )
 
 // layoutStore returns a store and a function that overwrites keys with 1,000-byte values, as a replica does, and flushes.
@@ -77,18 +75,5 @@ func TestTableSizeFollowsMemTableAndDisk(t *testing.T) {
 		if len(tables) < tc.least || len(tables) > tc.most {
 			t.Errorf("memtable %d, limit %d: %d tables of versions, want %d to %d", tc.o.MemTableBytes, tc.o.TableBytesMax, len(tables), tc.least, tc.most)
 		}
-	}
-}
-
-func TestScansStartNoLSMCompaction(t *testing.T) {
-	e, write := layoutStore(t, Options{})
-	write(1000)
-	succeeds(t, e.db.Compact(t.Context(), []byte{0}, []byte{0xff}, false))
-	write(1000)
-	for range 500 {
-		succeeds(t, e.Scan(mvcc.Span{}, mvcc.Latest, mvcc.ScanOptions{}, func(*mvcc.Version) bool { return true }))
-	}
-	if n := e.db.Metrics().Compact.ReadCount; n != 0 {
-		t.Errorf("reads started %d LSM compactions", n)
 	}
 }
