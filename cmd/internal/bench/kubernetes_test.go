@@ -130,3 +130,16 @@ func TestTrialIncludesDeferredCompaction(t *testing.T) {
 		t.Errorf("compactions at %v and %v of %v", first, second, o.Duration)
 	}
 }
+
+func TestOnlyLateRequestsCountAsUnsent(t *testing.T) {
+	for slow, want := range []int64{1, 0} {
+		tr := &trial{ControlPlane: &ControlPlane{opts: KubeOptions{Timeout: time.Second}}, base: time.Now()}
+		tr.slow.Store(int64(slow))
+		queue := make(chan job, 1)
+		queue <- job{due: -time.Minute}
+		close(queue)
+		if tr.work(t.Context(), queue); tr.unsent.Load() != want {
+			t.Errorf("stopped early: %t; %d unsent, want %d", tr.abandoned(), tr.unsent.Load(), want)
+		}
+	}
+}

@@ -222,7 +222,10 @@ func (t *trial) work(ctx context.Context, queue <-chan job) {
 		if ctx.Err() != nil {
 			return
 		}
-		if t.abandoned() || t.now()-j.due > t.opts.Timeout {
+		if t.abandoned() {
+			continue // dropped by the search, not by a store that is behind
+		}
+		if t.now()-j.due > t.opts.Timeout {
 			t.unsent.Add(1)
 			continue
 		}
