@@ -141,15 +141,17 @@ func (r *regions) collectLoop() {
 	}
 }
 
-// gcPacer pauses after each chunk for as long as the chunk took, up to gcChunkPause. It ends the collection if the
+// gcPacer pauses after each chunk, briefly if a client waits for the result or space is short. It ends the collection if the
 // disk blocks the engine: further deletions would take the space that an LSM compaction needs, and then stop all writes.
 // Waiting instead would keep the spans held, so a replica that moves away could not free its data.
 func (n *Node) gcPacer(ctx context.Context) func() error {
-	began := time.Now()
+	start := time.Now()
+	began := start
 	return func() error {
 		took := time.Since(began)
 		n.metrics.storage.CompactionChunkMillis.Observe(1000 * took.Seconds())
-		err := pauseFor(ctx, min(took, n.tuning.gcChunkPause))
+		urgent := n.gcWaiters.Load() > 0 || n.space.data.Short()
+		err := pauseFor(ctx, host.GCPause(took, time.Since(start), urgent))
 		if err == nil && n.outOfSpace() {
 			err = engine.ErrNoRoom
 		}
@@ -165,6 +167,8 @@ func (r *regions) scrubbed(ctx context.Context, rev mvcc.Revision) error {
 }
 
 func (r *regions) awaitCollected(ctx context.Context, rev mvcc.Revision) error {
+	r.node.gcWaiters.Add(1)
+	defer r.node.gcWaiters.Add(-1)
 	if rev = r.node.pins.UrgentLimit(ctx, rev); ctx.Err() != nil {
 		return ctx.Err()
 	}

@@ -113,6 +113,8 @@ type Node struct {
 	wg      tasks
 	fatal   chan error // holds at most one
 	closers []func(ctx context.Context) error
+
+	gcWaiters atomic.Int64 // requests that wait for MVCC GC
 }
 
 const (

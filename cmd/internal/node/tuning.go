@@ -30,9 +30,6 @@ type tuning struct {
 	gcGrace time.Duration
 	// pinTTL is how long the pins of an unreachable member delay removal (C4).
 	pinTTL time.Duration
-	// gcChunkPause paces collection: after each chunk it rests as long as the chunk took, up to
-	// this, so that it takes half a core at most.
-	gcChunkPause time.Duration
 	// collectEvery is how often the collector looks whether there is something to do.
 	collectEvery time.Duration
 	// idleFlush is how often a store with more than idleSegments live log segments flushes, so
@@ -67,7 +64,7 @@ type tuning struct {
 
 func defaultTuning() tuning {
 	return tuning{
-		gcGrace: 5 * time.Second, pinTTL: 30 * time.Second, gcChunkPause: 20 * time.Millisecond, collectEvery: time.Second, reclaimEvery: 10 * time.Second,
+		gcGrace: 5 * time.Second, pinTTL: 30 * time.Second, collectEvery: time.Second, reclaimEvery: 10 * time.Second,
 		idleFlush: 30 * time.Second, idleSegments: 2, refusedFor: 2 * time.Second, scheduler: placement.DefaultPolicy(),
 		handOverMax: 800 * time.Millisecond, cpuUsed: cpuUsed,
 	}
