@@ -3,7 +3,7 @@ package host
 import "time"
 
 const (
-	// gcGentleFor bounds how far gentle pacing can put MVCC GC behind the writes.
+	// gcGentleFor lets a collection that is behind the writes return to full speed.
 	gcGentleFor    = time.Minute
 	gcGentleFactor = 4
 	gcGentlePause  = 500 * time.Millisecond

@@ -141,7 +141,7 @@ func (r *regions) collectLoop() {
 	}
 }
 
-// gcPacer pauses after each chunk, briefly if a client waits for the result or space is short. It ends the collection if the
+// gcPacer pauses after each chunk for as long as host.GCPause says. It ends the collection if the
 // disk blocks the engine: further deletions would take the space that an LSM compaction needs, and then stop all writes.
 // Waiting instead would keep the spans held, so a replica that moves away could not free its data.
 func (n *Node) gcPacer(ctx context.Context) func() error {
@@ -150,14 +150,19 @@ func (n *Node) gcPacer(ctx context.Context) func() error {
 	return func() error {
 		took := time.Since(began)
 		n.metrics.storage.CompactionChunkMillis.Observe(1000 * took.Seconds())
-		urgent := n.gcWaiters.Load() > 0 || n.space.data.Short()
-		err := pauseFor(ctx, host.GCPause(took, time.Since(start), urgent))
+		err := pauseFor(ctx, host.GCPause(took, time.Since(start), n.gcUrgent()))
 		if err == nil && n.outOfSpace() {
 			err = engine.ErrNoRoom
 		}
 		began = time.Now()
 		return err
 	}
+}
+
+// gcUrgent reports whether a client waits for MVCC GC, or a slow one could end in NOSPACE.
+func (n *Node) gcUrgent() bool {
+	quota := n.cfg.QuotaBytes
+	return n.gcWaiters.Load() > 0 || n.space.data.Short() || quota > 0 && n.engine.LogicalBytes() > quota/2
 }
 
 // scrubbed waits until all local replicas are collected through rev, for a physical compaction. It does not wait
