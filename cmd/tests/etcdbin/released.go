@@ -6,20 +6,38 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 )
 
-// Released returns the path of the released braid: $BRAID_RELEASED_BIN if set, else built once from
-// the commit that .ci/released names. A shallow clone may lack that commit.
-func Released() (string, error) {
-	if path := os.Getenv("BRAID_RELEASED_BIN"); path != "" {
-		return filepath.Abs(path)
-	}
+// Release is a released commit.
+type Release struct {
+	Commit string
+	// Binary returns the path of its braid, built once from the git history. A shallow clone may lack the commit.
+	Binary func() (string, error)
+}
+
+// Releases returns the commits in .ci/released, oldest first. $BRAID_RELEASED_BIN may name their binaries in that
+// order, separated as in $PATH; those that it leaves out are built.
+var Releases = sync.OnceValues(func() ([]Release, error) {
 	repo := filepath.Join(moduleDir(), "..", "..")
 	data, err := os.ReadFile(filepath.Join(repo, ".ci", "released"))
 	if err != nil {
-		return "", err
+		return nil, err
 	}
-	commit := strings.TrimSpace(string(data))
+	given := filepath.SplitList(os.Getenv("BRAID_RELEASED_BIN"))
+	var releases []Release
+	for i, commit := range strings.Fields(string(data)) {
+		releases = append(releases, Release{commit, sync.OnceValues(func() (string, error) {
+			if i < len(given) && given[i] != "" {
+				return filepath.Abs(given[i])
+			}
+			return buildCommit(repo, commit)
+		})})
+	}
+	return releases, nil
+})
+
+func buildCommit(repo, commit string) (string, error) {
 	dir, err := Dir()
 	if err != nil {
 		return "", err

@@ -40,9 +40,8 @@ const (
 var prefixes = []string{"a/", "b/", "c/", "d/"}
 
 var (
-	braidBin    = sync.OnceValues(etcdbin.Braid)
-	releasedBin = sync.OnceValues(etcdbin.Released)
-	etcdctlBin  = sync.OnceValues(etcdbin.Etcdctl)
+	braidBin   = sync.OnceValues(etcdbin.Braid)
+	etcdctlBin = sync.OnceValues(etcdbin.Etcdctl)
 )
 
 func must(t *testing.T, err error) {

@@ -21,7 +21,7 @@ func TestUpgradeFromVersion2(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			previous, current := *version2Bin, binary(t, braidBin)
 			c := newCluster(t, mode)
-			c.bin = binary(t, releasedBin)
+			c.bin = binary(t, releases(t)[0].Binary)
 			c.bootstrap(3)
 			c.bin = current
 			c.enableAuth()

@@ -9,12 +9,13 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
 )
 
 const holdVersion = "--hold-cluster-version"
 
-// TestUpgrade fills a cluster of the released build, upgrades it node by node under load, rolls it
+// TestUpgrade fills a cluster of the first release, upgrades it node by node under load, rolls it
 // back, upgrades it for good, and replaces a member.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
@@ -28,7 +29,7 @@ func TestUpgrade(t *testing.T) {
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
-			released, current := binary(t, releasedBin), binary(t, braidBin)
+			released, current := binary(t, releases(t)[0].Binary), binary(t, braidBin)
 			c := newCluster(t, tc.mode)
 			c.bin = released
 			c.bootstrap(tc.size)
@@ -40,26 +41,12 @@ func TestUpgrade(t *testing.T) {
 				}
 			}
 			old := c.writeOldData(split)
-			use := func(n *proc.Node, bin string, args ...string) { n.Bin, n.Args = bin, slices.Concat(c.args, args) }
-
-			// The new build's first start replays a log that the released build never flushed.
-			for _, n := range c.voters {
-				must(t, n.Kill())
-			}
-			use(c.voters[0], current, holdVersion)
-			c.start(c.voters...)
+			c.crashInto(current, holdVersion)
 			old.check(c)
 
 			l := c.startLoad()
 			roll := func(name string, nodes []*proc.Node, bin string, args ...string) {
-				for i, n := range nodes {
-					use(n, bin, args...)
-					if i == 1 {
-						l.step(name+" "+n.Name+" after a crash", func() { must(t, n.Kill()); c.start(n) })
-					} else {
-						l.planned(name+" "+n.Name, func() { must(t, n.Term(bounded(t))); c.start(n) })
-					}
-				}
+				l.roll(name, nodes, bin, args...)
 				old.check(c)
 			}
 			checkVersion1 := func() {
@@ -90,9 +77,9 @@ func TestUpgrade(t *testing.T) {
 			first := c.voters[0]
 			l.planned("refuse a late rollback", func() {
 				must(t, first.Term(bounded(t)))
-				use(first, released)
+				c.use(first, released)
 				refusesToStart(t, first, "format|version")
-				use(first, current)
+				c.use(first, current)
 				c.start(first)
 			})
 			l.planned("add a member", func() { c.joinAsLearner(c.newNode()) })
@@ -101,6 +88,84 @@ func TestUpgrade(t *testing.T) {
 			l.verify()
 			c.checkPermissions()
 		})
+	}
+}
+
+// TestUpgradeFromLaterReleases covers the releases that share this build's cluster version. Builds then mix freely:
+// members and regions change in a mixed cluster, and a rollback stays possible.
+func TestUpgradeFromLaterReleases(t *testing.T) {
+	t.Parallel()
+	for _, release := range releases(t)[1:] {
+		for _, tc := range []struct {
+			name, mode string
+			size       int
+		}{{"multi-group", multiGroup, 4}, {"single-group", singleGroup, 3}} {
+			t.Run(release.Commit[:7]+"/"+tc.name, func(t *testing.T) {
+				t.Parallel()
+				released, current := binary(t, release.Binary), binary(t, braidBin)
+				c := newCluster(t, tc.mode, "--region-replicas=3")
+				c.bin = released
+				c.bootstrap(tc.size)
+				c.enableAuth()
+				split := func(key string) {
+					if tc.mode == multiGroup {
+						c.braid("region", "split", key)
+					}
+				}
+				old := c.writeOldData(split)
+				c.crashInto(current)
+				old.check(c)
+
+				l := c.startLoad()
+				l.roll("upgrade", c.voters[1:2], current)
+				split("c/m")
+				if tc.mode == multiGroup {
+					l.planned("add a member of the release", func() { c.joinAsLearner(c.newNode()) })
+				}
+				old.check(c)
+				l.roll("roll back", c.voters[:2], released)
+				old.check(c)
+				l.roll("upgrade", c.voters, current)
+				old.check(c)
+				l.verify()
+				c.checkPermissions()
+			})
+		}
+	}
+}
+
+func releases(t *testing.T) []etcdbin.Release {
+	t.Helper()
+	list, err := etcdbin.Releases()
+	must(t, err)
+	return list
+}
+
+// use selects the build and the extra flags of a node's next start.
+func (c *cluster) use(n *proc.Node, bin string, args ...string) {
+	n.Bin, n.Args = bin, slices.Concat(c.args, args)
+}
+
+// crashInto kills all members and restarts the first with another build, which then replays a log that the previous
+// build never flushed.
+func (c *cluster) crashInto(bin string, args ...string) {
+	for _, n := range c.voters {
+		must(c.t, n.Kill())
+	}
+	c.use(c.voters[0], bin, args...)
+	c.start(c.voters...)
+}
+
+// roll restarts nodes one by one with another build. The second one crashes.
+func (l *load) roll(name string, nodes []*proc.Node, bin string, args ...string) {
+	c := l.c
+	for i, n := range nodes {
+		c.use(n, bin, args...)
+		if i == 1 {
+			l.step(name+" "+n.Name+" after a crash", func() { must(c.t, n.Kill()); c.start(n) })
+		} else {
+			l.planned(name+" "+n.Name, func() { must(c.t, n.Term(bounded(c.t))); c.start(n) })
+		}
 	}
 }
 
