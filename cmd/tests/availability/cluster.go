@@ -1,0 +1,235 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"braid/cmd/tests/control"
+	"braid/cmd/tests/netns"
+	"braid/cmd/tests/proc"
+)
+
+// stepTimeout bounds a start, a stop and the placement of leaders.
+const stepTimeout = 90 * time.Second
+
+// shape is a kind of cluster. Braid has as many regions as nodes; etcd only shares the size.
+type shape struct {
+	name    string
+	nodes   int
+	leaders string // --region-leaders
+}
+
+const nodesMax = 6
+
+var shapes = []shape{{"together", 3, "together"}, {"apart", 3, "apart"}, {"six", nodesMax, "apart"}}
+
+// system is a server under test.
+type system struct {
+	bin   string
+	braid bool
+}
+
+func (s system) name() string {
+	if s.braid {
+		return "braid"
+	}
+	return "etcd"
+}
+
+func (s system) flags(cell cell) []string {
+	var flags []string
+	if e := cell.condition.election; e > 0 {
+		flags = append(flags, fmt.Sprint("--election-timeout=", e.Milliseconds()), fmt.Sprint("--heartbeat-interval=", e.Milliseconds()/20))
+	}
+	if !s.braid {
+		return flags
+	}
+	var splits []string
+	for region := 1; region < cell.shape.nodes; region++ {
+		splits = append(splits, key(region, ""))
+	}
+	// Braid logs Raft's state changes, from which elections are counted, at the debug level.
+	return append(flags, "--region-replicas=3", "--region-leaders="+cell.shape.leaders,
+		"--region-split-keys="+strings.Join(splits, ","), "--log-level=debug")
+}
+
+func key(region int, name string) string { return fmt.Sprintf("r%d/%s", region, name) }
+
+// cluster is one system's nodes in one cell. One goroutine at a time uses it.
+type cluster struct {
+	*proc.Cluster
+	system  system
+	cell    cell
+	mesh    *netns.Mesh
+	clients []*client // by node
+
+	// The roles, as node numbers. target is -1 if the condition has none.
+	leader, follower, second, target int
+	// sharedRegion has replicas on follower and second.
+	sharedRegion int
+}
+
+// start returns when the leaders are placed and every node is ready.
+func (c *cluster) start(ctx context.Context, dir string) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	c.Cluster = proc.NewClusterAt(c.system.bin, dir, c.mesh.Places(), c.system.flags(c.cell)...)
+	if err := c.Start(ctx); err != nil {
+		return err
+	}
+	for _, node := range c.Nodes {
+		client, err := newClient(node, c.cell.condition.requestTimeout())
+		if err != nil {
+			return err
+		}
+		c.clients = append(c.clients, client)
+		if err := client.awaitReady(ctx); err != nil {
+			return err
+		}
+	}
+	_, err := c.placeLeaders(ctx)
+	return err
+}
+
+func (c *cluster) close() error {
+	var errs []error
+	for _, client := range c.clients {
+		errs = append(errs, client.close())
+	}
+	if c.Cluster != nil {
+		errs = append(errs, c.Kill())
+	}
+	return errors.Join(append(errs, c.mesh.Close())...)
+}
+
+// placeLeaders transfers leaders to where the shape wants them. The scheduler keeps running, as in production.
+func (c *cluster) placeLeaders(ctx context.Context) (leaders control.Leaders, err error) {
+	var ctl control.Control = control.Etcd{Cluster: c.Cluster}
+	if c.system.braid {
+		ctl = control.Braid{Cluster: c.Cluster}
+	}
+	var last error // commands fail during elections
+	err = proc.Poll(ctx, 300*time.Millisecond, func() (bool, error) {
+		if leaders, last = ctl.Leaders(ctx, 0); last != nil || !leaders.Known() {
+			return false, nil
+		}
+		group, to, found := misplaced(leaders, c.cell.shape)
+		if found {
+			last = ctl.Transfer(ctx, group, leaders[group], to)
+		}
+		return !found, nil
+	})
+	if err != nil {
+		return nil, fmt.Errorf("failed to place leaders (%v): %w", leaders, errors.Join(err, last))
+	}
+	return leaders, nil
+}
+
+// misplaced returns a region that should have another leader, and that leader.
+func misplaced(leaders control.Leaders, s shape) (group string, to int, found bool) {
+	led := regionsLed(leaders)
+	for _, group := range leaders.Regions() {
+		l := leaders[group]
+		for _, voter := range l.Voters {
+			if s.leaders == "together" && voter != l.Node && voter == leaders[control.Oracle].Node ||
+				s.leaders == "apart" && led[l.Node] > led[voter]+1 {
+				return group, voter, true
+			}
+		}
+	}
+	return "", 0, false
+}
+
+func regionsLed(leaders control.Leaders) map[int]int {
+	led := map[int]int{}
+	for _, group := range leaders.Regions() {
+		led[leaders[group].Node]++
+	}
+	return led
+}
+
+// assignRoles chooses the followers whose failure matters most: two that share a region and, if possible, lead one each.
+func (c *cluster) assignRoles(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	leaders, err := c.placeLeaders(ctx)
+	if err != nil {
+		return err
+	}
+	c.leader = leaders[control.Oracle].Node
+	led, best := regionsLed(leaders), -1
+	// Initial regions are numbered in key order.
+	groups := leaders.Regions()
+	slices.SortFunc(groups, func(a, b string) int { return cmp.Or(len(a)-len(b), cmp.Compare(a, b)) })
+	for region, group := range groups {
+		voters := slices.DeleteFunc(slices.Clone(leaders[group].Voters), func(n int) bool { return n == c.leader })
+		if len(voters) < 2 {
+			continue
+		}
+		slices.SortStableFunc(voters, func(a, b int) int { return led[b] - led[a] })
+		if score := min(led[voters[0]], 1) + min(led[voters[1]], 1); score > best {
+			best, c.follower, c.second, c.sharedRegion = score, voters[0], voters[1], region
+		}
+	}
+	if best < 0 {
+		return fmt.Errorf("no region has two voters besides the leader: %v", leaders)
+	}
+	c.target = [...]int{nobody: -1, leader: c.leader, follower: c.follower}[c.cell.condition.target]
+	return nil
+}
+
+// byRole lists all nodes, the leader last.
+func (c *cluster) byRole() []int {
+	nodes := []int{c.follower, c.second}
+	for n := range c.Nodes {
+		if n != c.leader && !slices.Contains(nodes, n) {
+			nodes = append(nodes, n)
+		}
+	}
+	return append(nodes, c.leader)
+}
+
+func (c *cluster) setBetween(a, b int, l netns.Link) {
+	c.mesh.Set(a, b, l)
+	c.mesh.Set(b, a, l)
+}
+
+func (c *cluster) setAround(node int, l netns.Link) {
+	for other := range c.Nodes {
+		c.setBetween(node, other, l)
+	}
+}
+
+func (c *cluster) setAll(l netns.Link) {
+	for node := range c.Nodes {
+		c.setAround(node, l)
+	}
+}
+
+// restart treats a node as an operator with a load balancer does: it gets no requests from shortly
+// before SIGTERM until /readyz succeeds.
+func (c *cluster) restart(ctx context.Context, node int, whileDown func() error) error {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	n, client := c.Nodes[node], c.clients[node]
+	client.drained.Store(true)
+	defer client.drained.Store(false)
+	if err := errors.Join(proc.Wait(ctx, round), n.Term(ctx)); err != nil {
+		return err
+	}
+	if err := whileDown(); err != nil {
+		return err
+	}
+	if err := n.Launch(); err != nil {
+		return err
+	}
+	if err := client.awaitReady(ctx); err != nil {
+		return errors.Join(err, n.CheckRunning())
+	}
+	return nil
+}

@@ -1,0 +1,86 @@
+package main
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"os"
+	"regexp"
+	"strconv"
+)
+
+// Both systems use go.etcd.io/raft, so its log messages count elections the same way in both.
+var (
+	becameLeader = regexp.MustCompile(`became leader at term (\d+)`)
+	timeoutNow   = regexp.MustCompile(`\[term (\d+)\] received MsgTimeoutNow from`)
+)
+
+// groupTerm is a term of a Raft group. etcd's only group is 0.
+type groupTerm struct{ group, term uint64 }
+
+// terms holds the terms that had a leader, and whether a leadership transfer began them.
+type terms map[groupTerm]bool
+
+func (c *cluster) readTerms() (terms, error) {
+	t := terms{}
+	for _, node := range c.Nodes {
+		log, err := os.ReadFile(node.LogPath())
+		if err != nil {
+			return nil, err
+		}
+		if err := t.add(log); err != nil {
+			return nil, fmt.Errorf("%s: %w", node.LogPath(), err)
+		}
+	}
+	if len(t) == 0 {
+		return nil, fmt.Errorf("cannot count elections: no log has a line that matches %q", becameLeader)
+	}
+	return t, nil
+}
+
+// add records the terms that one node won.
+func (t terms) add(log []byte) error {
+	asked := map[groupTerm]bool{}
+	for line := range bytes.Lines(log) {
+		won := becameLeader.FindSubmatch(line)
+		match := won
+		if match == nil {
+			match = timeoutNow.FindSubmatch(line)
+		}
+		if match == nil || !bytes.HasSuffix(line, []byte("\n")) { // the last line may be incomplete
+			continue
+		}
+		var entry struct{ Group uint64 }
+		if err := json.Unmarshal(line, &entry); err != nil {
+			return err
+		}
+		term, err := strconv.ParseUint(string(match[1]), 10, 64)
+		if err != nil {
+			return err
+		}
+		if won != nil {
+			t[groupTerm{entry.Group, term}] = asked[groupTerm{entry.Group, term}]
+		} else {
+			asked[groupTerm{entry.Group, term + 1}] = true
+		}
+	}
+	return nil
+}
+
+// since counts the new terms of the group that had the most. One failed node costs etcd one election,
+// and Braid one in each group that the node led, all at the same time.
+func (t terms) since(before terms) (elections, transfers int) {
+	elected, transferred := map[uint64]int{}, map[uint64]int{}
+	for gt, transfer := range t {
+		if _, old := before[gt]; old {
+			continue
+		}
+		if transfer {
+			transferred[gt.group]++
+		} else {
+			elected[gt.group]++
+		}
+		elections, transfers = max(elections, elected[gt.group]), max(transfers, transferred[gt.group])
+	}
+	return elections, transfers
+}
