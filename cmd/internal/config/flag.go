@@ -39,10 +39,11 @@ const (
 	Bool
 	Duration
 	List
+	Size // bytes, with an optional unit
 )
 
 func (k Kind) String() string {
-	return [...]string{"string", "int", "uint", "bool", "duration", "list"}[k]
+	return [...]string{"string", "int", "uint", "bool", "duration", "list", "size"}[k]
 }
 
 // Flag is one row of the table.
@@ -62,6 +63,9 @@ type Flag struct {
 	enforced string
 	// note says what the user has to know about a value, "" for nothing; may be nil.
 	note func(v string) string
+	// plausible is the smallest likely value: of a size, or of a duration written in nanoseconds. Below it, a unit
+	// was probably left out. Zero selects the default for the kind.
+	plausible int64
 	// hidden flags are for tests and left out of the help text.
 	hidden bool
 	// secret values are never logged.
@@ -96,6 +100,11 @@ func (f *Flag) check(v string) error {
 		_, err = strconv.ParseBool(v)
 	case Duration:
 		_, err = time.ParseDuration(v)
+	case Size:
+		_, err = ParseSize(v)
+	}
+	if _, notDuration := time.ParseDuration(v); err != nil && notDuration == nil && (f.Kind == Int || f.Kind == Uint) {
+		return fmt.Errorf("%w: give a whole number without a unit", parseError(err))
 	}
 	return parseError(err)
 }
@@ -117,7 +126,7 @@ func (f *Flag) apply(c *Config, v string) error {
 		c.Inert[f.Name] = cmp.Or(f.enforced, v)
 	}
 	if f.value != nil {
-		if err := f.value.set(c, v); err != nil {
+		if err := f.value.set(c, f.plain(v)); err != nil {
 			return fmt.Errorf("invalid value %q for --%s: %w", v, f.Name, parseError(err))
 		}
 	}
@@ -128,7 +137,7 @@ func (f *Flag) apply(c *Config, v string) error {
 func (f *Flag) field(v string) zap.Field {
 	v = f.loggable(v)
 	switch f.Kind {
-	case Int, Uint:
+	case Int, Uint, Size:
 		if n, err := strconv.ParseInt(v, 0, 64); err == nil {
 			return zap.Int64(f.Name, n)
 		}
@@ -327,10 +336,14 @@ func urlsMap(at func(c *Config) *types.URLsMap) value {
 		if strings.TrimSpace(s) == "" {
 			return nil, nil
 		}
-		return types.NewURLsMap(s)
+		members := strings.Split(s, ",")
+		for i := range members {
+			members[i] = strings.TrimSpace(members[i])
+		}
+		return types.NewURLsMap(strings.Join(members, ","))
 	}, func(m types.URLsMap) string { return m.String() }}
 }
 
 func splitKeys(at func(c *Config) *[][]byte) value {
-	return field[[][]byte]{at, ParseSplitKeys, FormatSplitKeys}
+	return field[[][]byte]{at, func(s string) ([][]byte, error) { return ParseSplitKeys(strings.Trim(s, blanks)) }, FormatSplitKeys}
 }

@@ -1,9 +1,11 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"sort"
 	"strings"
 
@@ -34,6 +36,8 @@ type Parsed struct {
 	Version bool
 
 	given map[string]string // by flag name, from any source
+	// retyped holds what YAML's types make of a file's strings, where that differs from what is written.
+	retyped map[string]string
 }
 
 // Parse reads the command line (without the program's name) and the environment ("K=V" strings).
@@ -45,7 +49,7 @@ func Parse(args, environ []string) (*Parsed, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Parsed{given: map[string]string{}}
+	p := &Parsed{given: map[string]string{}, retyped: map[string]string{}}
 	if given["help"] == "true" {
 		p.Help = true
 		return p, nil
@@ -64,7 +68,7 @@ func Parse(args, environ []string) (*Parsed, error) {
 		p.File = file
 		err = p.readFile(c, file)
 	} else {
-		err = p.readFlags(c, given, order, env)
+		err = cmp.Or(p.readFlags(c, given, order, env), p.refuseConfig(given))
 	}
 	if err == nil {
 		err = p.applyLegacy(c)
@@ -73,9 +77,38 @@ func Parse(args, environ []string) (*Parsed, error) {
 		return nil, err
 	}
 	c.Fill()
+	if err := p.checkRetypedDir(c); err != nil {
+		return nil, err
+	}
 	p.warnOfEtcdDefaultDir(c)
 	p.Config = c
 	return p, nil
+}
+
+// refuseConfig keeps a node from starting an empty store while its file goes unread. The variable may be meant for
+// another program, so it is refused only if nothing names a data directory.
+func (p *Parsed) refuseConfig(flags map[string]string) error {
+	if v, given := flags["config"]; given {
+		return &UsageError{fmt.Sprintf("--config %s would be ignored; did you mean --config-file?", v)}
+	}
+	if v := p.given["config"]; v != "" && p.given["data-dir"] == "" {
+		return fmt.Errorf("ETCD_CONFIG=%s would be ignored; did you mean ETCD_CONFIG_FILE? Otherwise unset it, or give --data-dir", v)
+	}
+	return nil
+}
+
+// IsNodeCommandLine reports whether args are well-formed flags of a node. It reads no file.
+func IsNodeCommandLine(args []string) bool {
+	_, _, err := parseFlags(args)
+	return err == nil
+}
+
+// FileHint suggests --config-file for a stray argument that names a YAML file. Otherwise it is empty.
+func FileHint(arg string) string {
+	if ext := strings.ToLower(filepath.Ext(arg)); ext == ".yaml" || ext == ".yml" || ext == ".conf" {
+		return fmt.Sprintf("; did you mean --config-file %s?", arg)
+	}
+	return ""
 }
 
 // warnOfEtcdDefaultDir explains the empty store when Braid replaces an etcd that ran without --data-dir.
@@ -131,11 +164,11 @@ func parseFlags(args []string) (map[string]string, []string, error) {
 	given := map[string]string{}
 	var order []string
 	fs := flagSet(given, &order)
-	if err := fs.Parse(longNames(args)); err != nil {
+	if err := fs.Parse(bareOldNames(longNames(args))); err != nil {
 		return nil, nil, usageError(err)
 	}
 	if fs.NArg() > 0 {
-		return nil, nil, &UsageError{fmt.Sprintf("%q is not a valid flag", fs.Arg(0))}
+		return nil, nil, &UsageError{fmt.Sprintf("%q is not a valid flag%s", fs.Arg(0), FileHint(fs.Arg(0)))}
 	}
 	return given, order, nil
 }
@@ -148,14 +181,26 @@ func longNames(args []string) []string {
 		if a == "--" {
 			break
 		}
-		if len(a) > 2 && a[0] == '-' && a[1] != '-' {
+		if len(a) > 1 && a[0] == '-' && a[1] != '-' {
 			name, _, _ := strings.Cut(a[1:], "=")
-			if name == "help" || Lookup(name) != nil || (name[0] != 'h' && Nearest(name) != "") {
+			if name == "help" || Lookup(name) != nil || (len(name) > 1 && name[0] != 'h' && Nearest(name) != "") {
 				out[i] = "-" + a
 			}
 		}
 	}
 	return out
+}
+
+// bareOldNames gives a value to the ignored names that lack one. They are booleans in etcd, and must not take the
+// next flag as their value.
+func bareOldNames(args []string) []string {
+	for i, a := range args {
+		name, isFlag := strings.CutPrefix(a, "--")
+		if f := Lookup(name); isFlag && f != nil && f.Why == whyOldName && (i+1 == len(args) || strings.HasPrefix(args[i+1], "-")) {
+			args[i] += "=true"
+		}
+	}
+	return args
 }
 
 func usageError(err error) error {
@@ -232,6 +277,9 @@ func (p *Parsed) annotate(f *Flag, v string) {
 	if f.Fate == Inert {
 		p.warn("flag is accepted but has no effect: "+f.Why, fields...)
 	}
+	if text := f.smallSizeNote(v); text != "" {
+		p.warn(text, fields...)
+	}
 	if f.note != nil {
 		if text := f.note(v); text != "" {
 			p.warn(text, fields...)
@@ -258,6 +306,9 @@ func environment(environ []string) map[string]string {
 // Nearest returns the flag whose name is closest to name, "" when none is close: at most two
 // edits, or a third of the name's length for long ones.
 func Nearest(name string) string {
+	if name != "" && strings.HasPrefix("configuration", name) {
+		return "config-file"
+	}
 	best, bestD := "", max(2, len(name)/3)+1
 	for i := range Table {
 		if f := &Table[i]; f.Why != whyOldName {

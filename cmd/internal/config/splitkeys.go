@@ -9,10 +9,12 @@ import (
 	"strings"
 )
 
+const blanks = " \t\r\n"
+
 // ParseSplitKeys reads --region-split-keys: keys separated by commas, in any order. A key that
 // begins with 0x is hexadecimal; any other is taken as it stands, except that a backslash
-// introduces \xNN (one byte), \, (a comma) or \\ (a backslash). The result is sorted; an empty
-// key and a key given twice are errors, because no region could lie between them.
+// introduces \xNN (one byte), \, (a comma) or \\ (a backslash). Blanks around the commas are dropped. The result is
+// sorted; an empty key and a key given twice are errors, because no region could lie between them.
 func ParseSplitKeys(s string) ([][]byte, error) {
 	if s == "" {
 		return nil, nil
@@ -25,7 +27,7 @@ func ParseSplitKeys(s string) ([][]byte, error) {
 		if err != nil {
 			return nil, err
 		}
-		keys = append(keys, key)
+		keys, rest = append(keys, key), strings.TrimLeft(rest, blanks)
 	}
 	slices.SortFunc(keys, bytes.Compare)
 	for i := 1; i < len(keys); i++ {
@@ -41,7 +43,7 @@ func nextSplitKey(s string) (key []byte, rest string, more bool, err error) {
 	if strings.HasPrefix(s, "0x") {
 		digits := s[2:]
 		if i := strings.IndexByte(digits, ','); i >= 0 {
-			digits, rest, more = digits[:i], digits[i+1:], true
+			digits, rest, more = strings.TrimRight(digits[:i], blanks), digits[i+1:], true
 		}
 		if key, err = hex.DecodeString(digits); err != nil || len(key) == 0 {
 			return nil, "", false, fmt.Errorf("%q is not a hexadecimal key", "0x"+digits)
@@ -51,7 +53,8 @@ func nextSplitKey(s string) (key []byte, rest string, more bool, err error) {
 	for i := 0; i < len(s); i++ {
 		switch {
 		case s[i] == ',':
-			rest, more = s[i+1:], true
+			trailing := i - len(strings.TrimRight(s[:i], blanks))
+			key, rest, more = key[:len(key)-trailing], s[i+1:], true
 		case s[i] != '\\':
 			key = append(key, s[i])
 			continue
@@ -88,7 +91,7 @@ func FormatSplitKeys(keys [][]byte) string {
 }
 
 func formatSplitKey(k []byte) string {
-	if bytes.HasPrefix(k, []byte("0x")) || bytes.ContainsFunc(k, func(r rune) bool {
+	if bytes.HasPrefix(k, []byte("0x")) || len(bytes.Trim(k, blanks)) < len(k) || bytes.ContainsFunc(k, func(r rune) bool {
 		return r < ' ' || r > '~' || r == ',' || r == '\\'
 	}) {
 		return "0x" + hex.EncodeToString(k)

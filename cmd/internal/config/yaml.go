@@ -3,15 +3,15 @@ package config
 import (
 	"bytes"
 	"cmp"
-	"encoding/json"
+	"errors"
 	"fmt"
 	"maps"
+	"os"
 	"slices"
-	"strconv"
 	"strings"
 
 	"go.uber.org/zap"
-	"sigs.k8s.io/yaml"
+	"go.yaml.in/yaml/v2"
 )
 
 // blocks are the nested mappings of etcd's file, with the prefix that turns their keys into flag names.
@@ -44,20 +44,19 @@ var irregularKeys = map[string]*Flag{
 
 // readYAML applies a configuration file. As in etcd, keys are case-insensitive, the last of repeated keys counts,
 // durations may be nanoseconds, and a file that sets only listen-client-urls still advertises the default.
+// Unlike in etcd, strings are read as written.
 func (p *Parsed) readYAML(c *Config, text []byte) error {
-	raw, err := yaml.YAMLToJSON(text)
-	if err != nil {
+	var file yamlValue
+	if err := yaml.Unmarshal(text, &file); err != nil {
 		return explainSyntax(text, err)
 	}
-	if _, err := yaml.YAMLToJSONStrict(text); err != nil {
+	if file.scalar != nil || file.list != nil {
+		return explainSyntax(text, errors.New("the file must be a mapping of flag names to values"))
+	}
+	if err := yaml.UnmarshalStrict(text, new(any)); err != nil {
 		p.warn("configuration file repeats a key; using its last value", zap.Error(err))
 	}
-	var top map[string]any
-	dec := json.NewDecoder(bytes.NewReader(raw))
-	dec.UseNumber() // a quota does not fit in a float
-	if err := dec.Decode(&top); err != nil {
-		return fmt.Errorf("the file must be a mapping of flag names to values: %w", err)
-	}
+	top := file.mapping
 	if len(top) == 0 {
 		p.warn("configuration file is empty; using the default for every flag")
 	}
@@ -83,18 +82,18 @@ func explainSyntax(text []byte, err error) error {
 }
 
 // readBlock applies the mapping at a dotted path, which is empty at the top level.
-func (p *Parsed) readBlock(c *Config, block string, m map[string]any) error {
+func (p *Parsed) readBlock(c *Config, block string, m map[string]yamlValue) error {
 	for _, key := range slices.Sorted(maps.Keys(m)) {
 		name := strings.ToLower(key)
 		path := strings.TrimPrefix(block+"."+name, ".")
 		_, isBlock := blocks[path]
 		var err error
-		switch nested, isMapping := m[key].(map[string]any); {
+		switch v := m[key]; {
 		case !isBlock:
-			err = p.readKey(c, path, blocks[block]+name, m[key])
-		case isMapping:
-			err = p.readBlock(c, path, nested)
-		case m[key] != nil:
+			err = p.readKey(c, path, blocks[block]+name, v)
+		case v.mapping != nil:
+			err = p.readBlock(c, path, v.mapping)
+		case !v.null():
 			err = fmt.Errorf("invalid %s: it must be a mapping", path)
 		}
 		if err != nil {
@@ -105,7 +104,7 @@ func (p *Parsed) readBlock(c *Config, block string, m map[string]any) error {
 }
 
 // readKey applies one key; flag is the name of the flag that it stands for.
-func (p *Parsed) readKey(c *Config, key, flag string, v any) error {
+func (p *Parsed) readKey(c *Config, key, flag string, v yamlValue) error {
 	f := cmp.Or(irregularKeys[key], Lookup(flag))
 	if f == nil || flag == "config-file" || flag == "version" {
 		msg := "unknown key in the configuration file is ignored"
@@ -115,46 +114,35 @@ func (p *Parsed) readKey(c *Config, key, flag string, v any) error {
 		p.warn(msg, zap.String("key", key))
 		return nil
 	}
-	s, err := scalar(f, v)
+	s, err := v.argument(f)
 	if err != nil {
 		return fmt.Errorf("%s: %w", key, err)
 	}
-	if s == "" && f.Kind != String && f.Kind != List || v == nil {
+	if s == "" && f.Kind != String && f.Kind != List || v.null() {
 		return nil // "key:" without a value
 	}
 	if s == "" && f.Default != "" {
 		return nil // etcd's sample file writes "" for "the default"
 	}
+	if f.Kind == String && v.typed() != s {
+		p.retyped[f.Name] = v.typed()
+	}
 	return p.apply(c, f, s)
 }
 
-// scalar writes a YAML value the way the command line would.
-func scalar(f *Flag, v any) (string, error) {
-	switch t := v.(type) {
-	case nil:
-		return "", nil
-	case string:
-		return t, nil
-	case bool:
-		return strconv.FormatBool(t), nil
-	case json.Number:
-		if f.Kind == Duration {
-			return t.String() + "ns", nil
-		}
-		return t.String(), nil
-	case []any:
-		if f.Kind != List {
-			return "", fmt.Errorf("must not be a list")
-		}
-		parts := make([]string, len(t))
-		for i, e := range t {
-			s, ok := e.(string)
-			if !ok {
-				return "", fmt.Errorf("must be a list of strings")
-			}
-			parts[i] = s
-		}
-		return strings.Join(parts, ","), nil
+// checkRetypedDir refuses to start an empty store beside the member's data. etcd and earlier releases read "name: 01"
+// as 1 and "data-dir: 010" as 8, and so used another directory.
+func (p *Parsed) checkRetypedDir(c *Config) error {
+	key, earlier := "data-dir", p.retyped["data-dir"]
+	if name, retyped := p.retyped["name"]; retyped && p.given["data-dir"] == "" {
+		key, earlier = "name", name+".braid"
 	}
-	return "", fmt.Errorf("must not be a mapping")
+	if _, err := os.Stat(c.DataDir); earlier == "" || err == nil {
+		return nil
+	}
+	if _, err := os.Stat(earlier); err != nil {
+		return nil
+	}
+	return fmt.Errorf("%s: %s: %s used to be read as %s, and the directory %s exists; write %q to keep its data, or %q to start without it",
+		p.File, key, p.given[key], p.retyped[key], earlier, p.retyped[key], p.given[key])
 }
