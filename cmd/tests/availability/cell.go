@@ -101,8 +101,12 @@ func (c *cluster) measure(ctx context.Context, r *result) error {
 		renewing.Go(func() { c.keepAlive(renewCtx, l, node) })
 	}
 
+	expiring, err := c.grantLeases(ctx, abandoned, abandonedTTLSeconds)
+	if err != nil {
+		return err
+	}
 	stopLoad := c.startLoad(ctx, r)
-	r.LeasesOverdue, err = c.inject(ctx)
+	r.LeasesOverdue, err = c.inject(ctx, expiring)
 	stopLoad()
 	for _, node := range c.Nodes {
 		err = errors.Join(err, node.CheckRunning())
@@ -119,12 +123,8 @@ func (c *cluster) measure(ctx context.Context, r *result) error {
 }
 
 // inject runs the fault, with leases that expire during it.
-func (c *cluster) inject(ctx context.Context) (overdue int, err error) {
+func (c *cluster) inject(ctx context.Context, leases []lease) (overdue int, err error) {
 	if err := proc.Wait(ctx, warmUp); err != nil {
-		return 0, err
-	}
-	leases, err := c.grantLeases(ctx, abandoned, abandonedTTLSeconds)
-	if err != nil {
 		return 0, err
 	}
 	var counting sync.WaitGroup

@@ -108,6 +108,9 @@ func restartAll(ctx context.Context, c *cluster) error {
 	return nil
 }
 
+// secondDownFor outlasts a request's timeout.
+const secondDownFor = 7 * time.Second
+
 // restartBehind restarts a follower that needs many seconds to catch up, and stops the next one as soon
 // as the first is ready. The links set the pace, because etcd has no flag for it.
 func restartBehind(ctx context.Context, c *cluster) error {
@@ -124,5 +127,5 @@ func restartBehind(ctx context.Context, c *cluster) error {
 	if err != nil {
 		return err
 	}
-	return c.restart(ctx, c.second, func() error { return proc.Wait(ctx, 7*time.Second) })
+	return c.restart(ctx, c.second, func() error { return proc.Wait(ctx, secondDownFor) })
 }

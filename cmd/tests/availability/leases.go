@@ -4,11 +4,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
 
 	"braid/cmd/tests/proc"
 )
@@ -26,27 +28,31 @@ type lease struct {
 	granted time.Time
 }
 
-// grantLeases grants one lease through each node.
+// grantLeases grants one lease through each node, all at once so that none expires meanwhile.
 func (c *cluster) grantLeases(ctx context.Context, kind string, ttlSeconds int64) ([]lease, error) {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	var leases []lease
+	leases := make([]lease, len(c.clients))
+	var grants errgroup.Group
 	for node, client := range c.clients {
-		resp, err := client.etcd.Grant(ctx, ttlSeconds)
-		if err != nil {
-			return nil, fmt.Errorf("failed to grant a lease: %w", err)
-		}
-		l := lease{id: resp.ID, name: fmt.Sprint(kind, "/", node), ttl: time.Duration(resp.TTL) * time.Second, granted: time.Now()}
-		var puts []clientv3.Op
-		for region := range c.Nodes {
-			puts = append(puts, clientv3.OpPut(key(region, l.name), "", clientv3.WithLease(l.id)))
-		}
-		if _, err := client.etcd.Txn(ctx).Then(puts...).Commit(); err != nil {
-			return nil, fmt.Errorf("failed to attach keys to a lease: %w", err)
-		}
-		leases = append(leases, l)
+		grants.Go(func() error {
+			resp, err := client.etcd.Grant(ctx, ttlSeconds)
+			if err != nil {
+				return fmt.Errorf("failed to grant a lease: %w", err)
+			}
+			l := lease{id: resp.ID, name: fmt.Sprint(kind, "/", node), ttl: time.Duration(resp.TTL) * time.Second, granted: time.Now()}
+			var puts []clientv3.Op
+			for region := range c.Nodes {
+				puts = append(puts, clientv3.OpPut(key(region, l.name), "", clientv3.WithLease(l.id)))
+			}
+			if _, err := client.etcd.Txn(ctx).Then(puts...).Commit(); err != nil {
+				return fmt.Errorf("failed to attach keys to a lease before the fault: %w", err)
+			}
+			leases[node] = l
+			return nil
+		})
 	}
-	return leases, nil
+	return leases, grants.Wait()
 }
 
 // keepAlive renews a lease until ctx ends or the lease is gone. After a failure it moves to the next
@@ -110,7 +116,8 @@ func (c *cluster) countOverdue(ctx context.Context, leases []lease) (int, error)
 	if election > faultDuration/4 {
 		return 0, nil // the cell is over before a lease could be overdue
 	}
-	if err := proc.Wait(ctx, time.Until(leases[len(leases)-1].overdueAt(election))); err != nil {
+	latest := slices.MaxFunc(leases, func(a, b lease) int { return a.granted.Compare(b.granted) })
+	if err := proc.Wait(ctx, time.Until(latest.overdueAt(election))); err != nil {
 		return 0, err
 	}
 	var mu sync.Mutex

@@ -1,0 +1,166 @@
+package main
+
+import (
+	"bytes"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+)
+
+// planted returns a result without any failure, changed by edit.
+func planted(edits ...func(*result)) *result {
+	r := &result{
+		Clients:     service{Nodes: 2, Requests: 400, PerRound: 14, Pause: 20 * time.Millisecond},
+		Target:      service{Nodes: 1, Requests: 200, PerRound: 7, Pause: 20 * time.Millisecond},
+		WrongProbes: map[string]int{},
+	}
+	for _, edit := range edits {
+		edit(r)
+	}
+	return r
+}
+
+func TestVerdict(t *testing.T) {
+	failover := func(failed int, pause time.Duration, elections int) *result {
+		return planted(func(r *result) { r.Clients.Failed, r.Clients.Pause, r.Elections = failed, pause, elections })
+	}
+	isolated := func(r *result) { r.Target.Failed, r.Target.Pause = 100, 12*time.Second }
+	wrong := func(path string, n int) *result { return planted(func(r *result) { r.WrongProbes[path] = n }) }
+	for _, tc := range []struct {
+		name        string
+		braid, etcd *result
+		want        []string
+	}{
+		{"equal", planted(), planted(), nil},
+		{"better", planted(), failover(30, 2*time.Second, 1), nil},
+		{"one failure where etcd has none", failover(1, 0, 0), planted(), []string{"failed"}},
+		{"an election where etcd has none", failover(0, 0, 1), planted(), []string{"elections"}},
+		{"pause within the resolution", failover(0, 1020*time.Millisecond, 0), planted(), nil},
+		{"pause beyond the resolution", failover(0, 1021*time.Millisecond, 0), planted(), []string{"pause"}},
+		{"at the limit of election jitter", failover(20+4*14, 3*time.Second, 2), failover(20, time.Second, 1), nil},
+		{"beyond election jitter", failover(21+4*14, 3001*time.Millisecond, 3), failover(20, time.Second, 1), []string{"failed", "pause", "elections"}},
+		{"the target hides nothing", planted(isolated, func(r *result) { r.Clients.Failed, r.Clients.Pause = 1, 5*time.Second }), planted(isolated), []string{"failed", "pause"}},
+		{"only the target", planted(isolated), planted(), []string{"target failed", "target pause"}},
+		{"lost lease", planted(func(r *result) { r.LeasesLost = 1 }), failover(20, time.Second, 1), []string{"leases lost"}},
+		{"overdue lease", planted(func(r *result) { r.LeasesOverdue = 1 }), planted(), []string{"leases overdue"}},
+		{"transfers", planted(func(r *result) { r.Transfers = 5 }), planted(), nil},
+		{"wrong on another endpoint", wrong(readyz, 1), wrong(health, 9), []string{readyz}},
+		{"both wrong", wrong(livez, 15), wrong(livez, 9), nil},
+		{"wrong for longer", wrong(livez, 16), wrong(livez, 9), []string{livez}},
+	} {
+		o := judge(cell{}, tc.braid, tc.etcd)
+		if !slices.Equal(o.Reasons, tc.want) || (o.Verdict == verdictWorse) != (tc.want != nil) {
+			t.Errorf("%s: %s %q, want %q", tc.name, o.Verdict, o.Reasons, tc.want)
+		}
+		if err := summarize([]outcome{o}); (err != nil) != (tc.want != nil) {
+			t.Errorf("%s: summary %v", tc.name, err)
+		}
+	}
+}
+
+func TestIncompleteCellDoesNotPass(t *testing.T) {
+	broken := &result{Error: "n1 exited"}
+	for _, o := range []outcome{judge(cell{}, broken, planted()), judge(cell{}, planted(), broken), judge(cell{}, broken, nil)} {
+		if o.Verdict != verdictError || summarize([]outcome{o}) == nil || !strings.Contains(o.String(), broken.Error) {
+			t.Errorf("got %s", o)
+		}
+	}
+	if o := judge(cell{}, planted(), nil); o.Verdict != verdictNone {
+		t.Errorf("one system: %s", o)
+	}
+}
+
+func TestMarkdown(t *testing.T) {
+	braid := planted(func(r *result) { r.Target.Failed, r.WrongProbes[readyz] = 3, 2 })
+	var out bytes.Buffer
+	if err := writeMarkdown(&out, []outcome{judge(cell{conditions[0], shapes[0]}, braid, planted())}); err != nil {
+		t.Fatal(err)
+	}
+	want := "| none/together | 0 (3) / 0 (0) | 0.0 (0.0) / 0.0 (0.0) | 0 / 0 | 0 / 0 | 0 / 0 | readyz 2 / 0 | worse: target failed, /readyz |\n"
+	if !strings.HasSuffix(out.String(), want) {
+		t.Errorf("got\n%s\nwant the last row\n%s", &out, want)
+	}
+}
+
+// script returns a history with one request per character and round: . succeeds at once, x fails and - is skipped.
+func script(operations ...string) (h history) {
+	for op, outcomes := range operations {
+		for i, c := range outcomes {
+			at := time.Duration(i) * round
+			r := request{Operation: string(rune('a' + op)), Start: at, End: at, Skipped: c == '-'}
+			if c == 'x' {
+				r.Error = "timeout"
+			}
+			h.Requests = append(h.Requests, r)
+		}
+	}
+	return h
+}
+
+func TestLongestPause(t *testing.T) {
+	for _, tc := range []struct {
+		name string
+		h    history
+		want time.Duration
+	}{
+		{"none", script("....."), 0},
+		{"one operation stalls", script(".......", ".x.xxx."), 3 * round},
+		{"never recovers", script("..xxxxx"), 4 * round},
+		{"a restart is no pause", script(".x----."), round},
+		{"slow success", history{Requests: []request{{Start: round, End: 9 * round}}}, 8 * round},
+		{"overtaken", history{Requests: []request{{Start: round, End: 9 * round}, {Start: 2 * round, End: 3 * round}}}, 2 * round},
+	} {
+		if got := tc.h.longestPause(); got != tc.want {
+			t.Errorf("%s: %v, want %v", tc.name, got, tc.want)
+		}
+	}
+}
+
+func TestWrongProbes(t *testing.T) {
+	const served, failing, changing = ".........", "xxxxxxxxx", "...xxxxxx"
+	for _, tc := range []struct {
+		name string
+		h    history
+		p    probe
+		want bool
+	}{
+		{"ready and serving", script(served), probe{Path: readyz}, false},
+		{"false alarm", script(served), probe{Path: health, Error: "503"}, true},
+		{"ready while one operation fails", script(served, failing), probe{Path: readyz}, true},
+		{"true alarm", script(served, failing), probe{Path: readyz, Error: "503"}, false},
+		{"ready during a change", script(changing), probe{Path: readyz}, false},
+		{"alarm during a change", script(changing), probe{Path: readyz, Error: "503"}, false},
+		{"alarm next to a restart", script("---......"), probe{Path: readyz, Error: "503"}, false},
+		{"live without a quorum", script(failing), probe{Path: livez}, false},
+		{"not live without a quorum", script(failing), probe{Path: livez, Error: "503"}, true},
+		{"not live while paused", script(failing), probe{Path: livez, Error: "timeout", Paused: true}, false},
+	} {
+		tc.p.Start = 4 * round
+		if got := tc.h.wrong(tc.p); got != tc.want {
+			t.Errorf("%s: wrong is %v", tc.name, got)
+		}
+	}
+}
+
+func TestElectionsExcludeTransfers(t *testing.T) {
+	const start = `{"msg":"1 became leader at term 2","group":1}` + "\n"
+	before, after := terms{}, terms{}
+	if err := before.add([]byte(start)); err != nil {
+		t.Fatal(err)
+	}
+	// Group 1 has an election and two transfers. Group 2 has a transfer that fails, and then an election.
+	if err := after.add([]byte(start + `{"msg":"1 became leader at term 4","group":1}
+{"msg":"1 [term 5] received MsgTimeoutNow from 2 and starts an election to get leadership.","group":1}
+{"msg":"1 became leader at term 6","group":1}
+{"msg":"1 [term 7] received MsgTimeoutNow from 2 and starts an election to get leadership.","group":1}
+{"msg":"1 became leader at term 8","group":1}
+{"msg":"1 [term 2] received MsgTimeoutNow from 2 and starts an election to get leadership.","group":2}
+{"msg":"1 became leader at term 6","group":2}
+{"msg":"1 became leader at term 9`)); err != nil {
+		t.Fatal(err)
+	}
+	if elections, transfers := after.since(before); elections != 1 || transfers != 2 {
+		t.Errorf("%d elections and %d transfers, want 1 and 2", elections, transfers)
+	}
+}
