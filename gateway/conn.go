@@ -47,7 +47,7 @@ type Port struct {
 // Serve accepts connections until Stop, or until the listener fails; once stopped, it accepts none.
 // It closes the listener.
 // Several Serve calls may run at a time.
-func (s *Server) Serve(l net.Listener, port Port) error {
+func (s *Front) Serve(l net.Listener, port Port) error {
 	s.mu.Lock()
 	if s.mu.stopped {
 		s.mu.Unlock()
@@ -102,7 +102,7 @@ func (s *Server) Serve(l net.Listener, port Port) error {
 }
 
 // dispatch finds out what a connection speaks and hands it to the server for that.
-func (s *Server) dispatch(conn net.Conn, port *Port) {
+func (s *Front) dispatch(conn net.Conn, port *Port) {
 	to, ready, err := s.sniff(conn, port)
 	s.mu.Lock()
 	delete(s.mu.sniffing, conn)
@@ -113,7 +113,7 @@ func (s *Server) dispatch(conn net.Conn, port *Port) {
 	}
 	conn.Close()
 	if err != nil && !stopped && !errors.Is(err, io.EOF) && !errors.Is(err, errStarting) {
-		s.cfg.Logger.Warn("rejected connection on client endpoint",
+		s.log.Warn("rejected connection on client endpoint",
 			zap.String("remote-addr", conn.RemoteAddr().String()), zap.Error(err))
 	}
 }
@@ -121,7 +121,7 @@ func (s *Server) dispatch(conn net.Conn, port *Port) {
 // tlsRecord begins every TLS connection: the type of a handshake record. No HTTP begins with it.
 var tlsRecord = []byte{22}
 
-func (s *Server) sniff(conn net.Conn, port *Port) (to *connListener, ready net.Conn, err error) {
+func (s *Front) sniff(conn net.Conn, port *Port) (to *connListener, ready net.Conn, err error) {
 	if err := conn.SetDeadline(time.Now().Add(sniffTimeout)); err != nil {
 		return nil, nil, err
 	}
@@ -151,7 +151,7 @@ func (s *Server) sniff(conn net.Conn, port *Port) (to *connListener, ready net.C
 	if (isGRPC || port.OnlyGRPC) && !s.gate.pass(context.Background()) {
 		return nil, nil, errStarting
 	}
-	to = s.httpConns
+	to = s.httpListener()
 	if port.OnlyGRPC || isGRPC && !port.OnlyHTTP {
 		to = s.grpcConns
 	}

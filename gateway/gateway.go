@@ -144,9 +144,11 @@ type Config struct {
 	PasswordMethods []string
 	// StatusPage is served at /status/, only to root while authentication is enabled. May be nil.
 	StatusPage http.Handler
-	// Starting, if set, makes clients wait for Open. Until then only StatusPage is served, and only while Starting
-	// returns nil, which means that Auth knows the users well enough to authorize it.
+	// Starting, if set, makes clients wait for Open. Until then only probes and StatusPage are served, the latter only while
+	// Starting returns nil, which means that Auth knows the users well enough to authorize it.
 	Starting func() error
+	// Front, if set, is already accepting the connections.
+	Front *Front
 
 	DisableJSON bool // no /v3/ paths
 	// ClientCertAuth says that certificates of clients name users, which requests by JSON cannot pass on.
@@ -223,11 +225,12 @@ const (
 
 // Server is the gateway of one node.
 type Server struct {
+	*Front
 	cfg     Config
 	header  header
 	limits  limits
 	metrics *metrics
-	gate    startGate
+	pages   http.Handler // metrics and health
 
 	pools     pools
 	transfers transfers
@@ -235,11 +238,9 @@ type Server struct {
 	jsonCalls atomic.Uint64
 
 	grpc       *grpc.Server
-	grpcConns  *connListener // connections that speak gRPC
-	rootOnly   []string      // what the methods begin with that only root may call; fixed once served
+	rootOnly   []string // what the methods begin with that only root may call; fixed once served
 	health     *health.Server
 	http       *http.Server
-	httpConns  *connListener // connections that speak HTTP
 	json       *grpc.ClientConn
 	locks      *clientv3.Client // of the Lock and Election services
 	serving    sync.WaitGroup   // the two servers above, and who looks for a leader
@@ -247,14 +248,6 @@ type Server struct {
 	receivers  sync.WaitGroup   // of watch streams
 	leaderless leaderless
 	snapshots  chan struct{} // one place for each that is being made or sent
-
-	mu struct {
-		sync.Mutex
-		stopped   bool
-		listeners map[net.Listener]struct{}
-		sniffing  map[net.Conn]struct{}
-	}
-	accepting sync.WaitGroup // Serve calls and the connections being looked at; grows under mu
 }
 
 // New builds a gateway. It accepts nothing yet; Stop must be called in the end.
@@ -267,13 +260,9 @@ func New(cfg Config) (*Server, error) {
 		header:    header{cluster: cfg.Cluster},
 		limits:    limits{requestsMax: int64(cfg.MaxInFlight), bytesMax: cfg.MaxInFlightBytes},
 		pools:     newPools(&cfg),
-		grpcConns: newConnListener(),
-		httpConns: newConnListener(),
 		stopping:  make(chan struct{}),
 		snapshots: make(chan struct{}, snapshotsMax),
 	}
-	s.mu.listeners = make(map[net.Listener]struct{})
-	s.mu.sniffing = make(map[net.Conn]struct{})
 	var err error
 	if s.metrics, err = newMetrics(&cfg, &s.limits); err != nil {
 		return nil, err
@@ -285,9 +274,12 @@ func New(cfg Config) (*Server, error) {
 	if err := s.buildHTTP(); err != nil {
 		return nil, err
 	}
+	if s.Front = cfg.Front; s.Front == nil {
+		s.Front = NewFront(cfg.Logger, cfg.HostWhitelist)
+	}
 	s.serving.Go(func() { s.serveOn("grpc", s.grpc.Serve(s.grpcConns)) })
 	s.serving.Go(func() { s.serveOn("http", s.http.Serve(s.httpConns)) })
-	s.gate.held, s.gate.release = context.WithCancel(context.Background())
+	s.attach(s)
 	if cfg.Starting == nil {
 		s.Open()
 	}
@@ -340,11 +332,11 @@ func (s *Server) buildGRPC() error {
 }
 
 // serveOn reports the end of one of the two servers, which is expected only after Stop.
-func (s *Server) serveOn(what string, err error) {
+func (s *Front) serveOn(what string, err error) {
 	if err == nil || errors.Is(err, http.ErrServerClosed) || errors.Is(err, grpc.ErrServerStopped) || errors.Is(err, net.ErrClosed) {
 		return
 	}
-	s.cfg.Logger.Error("client server stopped unexpectedly", zap.String("server", what), zap.Error(err))
+	s.log.Error("client server stopped unexpectedly", zap.String("server", what), zap.Error(err))
 }
 
 // Stop ends serving: no new connections, then a wait for requests in progress until ctx ends, then
@@ -352,19 +344,7 @@ func (s *Server) serveOn(what string, err error) {
 // called more than once.
 func (s *Server) Stop(ctx context.Context) {
 	s.health.Shutdown()
-	s.mu.Lock()
-	first := !s.mu.stopped
-	s.mu.stopped = true
-	for l := range s.mu.listeners {
-		l.Close()
-	}
-	for c := range s.mu.sniffing {
-		c.Close()
-	}
-	s.mu.Unlock()
-	s.gate.release()
-	s.accepting.Wait()
-	if !first {
+	if !s.stopAccepting() {
 		s.serving.Wait()
 		s.receivers.Wait()
 		return
@@ -376,6 +356,7 @@ func (s *Server) Stop(ctx context.Context) {
 		s.locks.Close()
 	}
 	var wg sync.WaitGroup
+	wg.Go(func() { s.Front.Close(ctx) })
 	wg.Go(func() {
 		if err := s.http.Shutdown(ctx); err != nil {
 			s.http.Close()

@@ -43,8 +43,7 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 	w.Write(body)
 }
 
-// NotReady answers for a node that has no quorum yet: /health as etcd's does, everything else that
-// MetricsHandler would answer with the same status.
+// NotReady responds to every GET as etcd's /health does without a leader.
 func NotReady() http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if onlyGet(w, r) {
@@ -80,6 +79,11 @@ func (s *Server) unhealthy(r *http.Request) string {
 	if err := s.readCheck(serializable)(r.Context()); err != nil {
 		return "RANGE ERROR:" + reasonOf(err)
 	}
+	if c, ok := s.cfg.Cluster.(CatchUpChecker); ok && !serializable {
+		if err := s.catchUpCheck(c)(r.Context()); err != nil {
+			return "REGION ERROR:" + reasonOf(err)
+		}
+	}
 	return ""
 }
 
@@ -104,6 +108,21 @@ type RegionChecker interface {
 	CheckRegions() error
 	// CheckWritable confirms the cluster's quorum, and fails if no region takes writes.
 	CheckWritable(context.Context) error
+}
+
+// CatchUpChecker is a Cluster whose member can serve clients through its peers while its own replicas lag.
+type CatchUpChecker interface {
+	// CheckCaughtUp fails from a start until the member's voters have caught up, so that stopping another member
+	// would not stop writes.
+	CheckCaughtUp(context.Context) error
+}
+
+func (s *Server) catchUpCheck(c CatchUpChecker) func(context.Context) error {
+	return func(ctx context.Context) error {
+		rctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
+		defer cancel()
+		return timeUp(c.CheckCaughtUp(rctx), rctx, ctx)
+	}
 }
 
 // readyCheck does not depend on any one region: its failure would take all members out of service together.
@@ -153,7 +172,7 @@ func (s *Server) livez() []check {
 }
 
 func (s *Server) readyz() []check {
-	return []check{
+	checks := []check{
 		{"data_corruption", func(context.Context) error {
 			for _, a := range s.alarms() {
 				if a.Alarm == pb.AlarmType_CORRUPT {
@@ -171,6 +190,10 @@ func (s *Server) readyz() []check {
 			return nil
 		}},
 	}
+	if c, ok := s.cfg.Cluster.(CatchUpChecker); ok {
+		checks = append(checks, check{"caught_up", s.catchUpCheck(c)})
+	}
+	return checks
 }
 
 // handleChecks installs a page for all checks of a kind and one for each of them.

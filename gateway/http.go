@@ -33,7 +33,10 @@ import (
 // form of the API.
 func (s *Server) buildHTTP() error {
 	mux := http.NewServeMux()
-	s.handlePages(mux)
+	s.pages = s.buildPages()
+	for _, path := range probePaths {
+		mux.Handle(path, s.pages)
+	}
 	mux.HandleFunc("/version", s.serveVersion)
 	mux.HandleFunc("/debug/vars", s.serveVars)
 	if s.cfg.StatusPage != nil {
@@ -52,7 +55,7 @@ func (s *Server) buildHTTP() error {
 		}
 	}
 	s.http = &http.Server{
-		Handler:           s.gate.guard(s.access(mux)),
+		Handler:           s.guard(s.access(mux)),
 		ConnContext:       s.httpConnContext,
 		ReadHeaderTimeout: 5 * time.Minute,
 		ErrorLog:          log.New(io.Discard, "", 0), // what clients do wrong is not our news
@@ -61,18 +64,21 @@ func (s *Server) buildHTTP() error {
 	return nil
 }
 
-func (s *Server) handlePages(mux *http.ServeMux) {
+func (s *Server) buildPages() http.Handler {
+	mux := http.NewServeMux()
 	mux.HandleFunc("/health", s.serveHealth)
 	s.handleChecks(mux, "livez", s.livez())
 	s.handleChecks(mux, "readyz", s.readyz())
-	mux.Handle("/metrics", promhttp.InstrumentMetricHandler(s.cfg.Registry, promhttp.HandlerFor(s.cfg.Registry, promhttp.HandlerOpts{})))
-}
-
-// MetricsHandler answers /metrics and the health pages only, for listeners of their own.
-func (s *Server) MetricsHandler() http.Handler {
-	mux := http.NewServeMux()
-	s.handlePages(mux)
-	return mux
+	metrics := promhttp.InstrumentMetricHandler(s.cfg.Registry, promhttp.HandlerFor(s.cfg.Registry, promhttp.HandlerOpts{}))
+	mux.Handle("/metrics", metrics)
+	starting := startingPages(metrics)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if s.gate.open.Load() {
+			mux.ServeHTTP(w, r)
+		} else {
+			starting.ServeHTTP(w, r)
+		}
+	})
 }
 
 func (s *Server) serveVersion(w http.ResponseWriter, r *http.Request) {
@@ -172,13 +178,10 @@ func (s *Server) access(next http.Handler) http.Handler {
 		if rest, ok := strings.CutPrefix(r.URL.Path, "/v3beta/"); ok {
 			r.URL.Path = "/v3/" + rest
 		}
-		if r.TLS == nil {
-			if host := hostOf(r.Host); !anyOf(s.cfg.HostWhitelist, host) {
-				// Otherwise a web page could reach a server inside by rebinding its own name.
-				http.Error(w, fmt.Sprintf("the host %q is not among the accepted ones (see --host-whitelist)", host), http.StatusMisdirectedRequest)
-				return
-			}
-		} else if s.cfg.ClientCertAuth && !s.cfg.DisableJSON && strings.HasPrefix(r.URL.Path, "/v3/") && namesClient(r.TLS) && s.authEnabled(r.Context()) {
+		if !acceptsHost(w, r, s.cfg.HostWhitelist) {
+			return
+		}
+		if r.TLS != nil && s.cfg.ClientCertAuth && !s.cfg.DisableJSON && strings.HasPrefix(r.URL.Path, "/v3/") && namesClient(r.TLS) && s.authEnabled(r.Context()) {
 			// The request would be nobody's, or that of its token, and not of whom the certificate names.
 			http.Error(w, "CommonName of client sending a request against gateway will be ignored and not used as expected", http.StatusBadRequest)
 			return
@@ -194,6 +197,17 @@ func (s *Server) access(next http.Handler) http.Handler {
 		}
 		next.ServeHTTP(w, r)
 	})
+}
+
+// acceptsHost refuses plain HTTP for other host names. Otherwise a web page could reach a server inside by rebinding
+// its own name.
+func acceptsHost(w http.ResponseWriter, r *http.Request, whitelist []string) bool {
+	host := hostOf(r.Host)
+	if r.TLS != nil || anyOf(whitelist, host) {
+		return true
+	}
+	http.Error(w, fmt.Sprintf("the host %q is not among the accepted ones (see --host-whitelist)", host), http.StatusMisdirectedRequest)
+	return false
 }
 
 // namesClient says whether a client's certificate has a common name.

@@ -225,6 +225,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	n.servePorts(clients, pages)
 	lock, err := datadir.Lock(cfg.DataDir)
 	if err != nil {
 		return err
@@ -313,10 +314,9 @@ func (n *Node) start(ctx context.Context) error {
 	if n.order != nil {
 		n.wg.Go(func() { n.order.Run(n.ctx, n.completeThrough) })
 	}
-	n.servePages(pages)
 	n.servePeers(peers)
 	r := n.newRouter()
-	if err := n.startGateway(clients, r); err != nil {
+	if err := n.startGateway(r); err != nil {
 		return err
 	}
 	if err := n.join(ctx); err != nil {
@@ -450,8 +450,8 @@ func (n *Node) newRouter() *router.Router {
 	})
 }
 
-// startGateway accepts connections. Until serveClients, they get only diagnostics.
-func (n *Node) startGateway(clients []clientPort, r *router.Router) error {
+// startGateway takes over the connections. Until serveClients, they get only diagnostics.
+func (n *Node) startGateway(r *router.Router) error {
 	cfg, timeout, began := n.cfg, n.requestTimeout(), time.Now()
 	traced, err := n.startTracing()
 	if err != nil {
@@ -467,7 +467,7 @@ func (n *Node) startGateway(clients []clientPort, r *router.Router) error {
 		Watches: n.watches, ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: time.Duration(cfg.ElectionMs) * time.Millisecond,
 		SnapshotDir: n.snapshotDir(), SnapshotSpace: n.snapshotSpace, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,
 		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.survey),
-		Starting: func() error { return n.checkDiagnosable(time.Since(began)) },
+		Front: n.pages.front, Starting: func() error { return n.checkDiagnosable(time.Since(began)) },
 		Register: func(s grpc.ServiceRegistrar) {
 			admin.Register(s, n.Admin())
 			doctorpb.RegisterDoctorServer(s, n.survey)
@@ -479,13 +479,7 @@ func (n *Node) startGateway(clients []clientPort, r *router.Router) error {
 	}
 	n.gateway = gw
 	n.onClose(n.stopGateway)
-	for _, l := range clients {
-		n.wg.Go(func() {
-			if err := gw.Serve(l.Listener, l.port); err != nil && n.ctx.Err() == nil {
-				n.fail(fmt.Errorf("serving clients on %s: %w", l.Addr(), err))
-			}
-		})
-	}
+	n.onClose(n.pages.stop) // what the pages show is there as long as they are
 	return nil
 }
 
@@ -507,7 +501,6 @@ func (n *Node) serveClients(r *router.Router) error {
 	n.serving.Store(true)
 	n.gateway.Open()
 	n.onClose(n.stopGateway) // again, so that it stops before what has started since
-	n.pages.ready(n.gateway.MetricsHandler())
-	n.onClose(n.pages.stop) // what the pages show is there as long as they are
+	n.onClose(n.pages.stop)
 	return nil
 }

@@ -6,29 +6,17 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"braid/gateway"
 )
 
-// pages serves metrics and health on listeners of their own, as in etcd also while there is no quorum
-// and nothing is served to clients.
+// pages holds the servers that run from the moment the ports are bound, so that probes get responses throughout a start.
 type pages struct {
-	handler atomic.Pointer[http.Handler] // nil while starting
-	servers []*http.Server               // written by the start only
+	front   *gateway.Front // of the client ports
+	servers []*http.Server // of --listen-metrics-urls; written by the start only
 }
-
-func (p *pages) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	if h := p.handler.Load(); h != nil {
-		(*h).ServeHTTP(w, r)
-		return
-	}
-	gateway.NotReady().ServeHTTP(w, r)
-}
-
-// ready says who answers from now on.
-func (p *pages) ready(h http.Handler) { p.handler.Store(&h) }
 
 // stop waits for requests in progress; it may be called more than once.
 func (p *pages) stop(ctx context.Context) error {
@@ -39,15 +27,30 @@ func (p *pages) stop(ctx context.Context) error {
 	return errors.Join(errs...)
 }
 
-func (n *Node) servePages(listeners []boundListener) {
-	for _, l := range listeners {
-		srv := &http.Server{Handler: &n.pages, ReadHeaderTimeout: 10 * time.Second}
+func (n *Node) servePorts(clients []clientPort, metrics []boundListener) {
+	front := gateway.NewFront(n.log, n.cfg.HostWhitelist)
+	n.pages.front = front
+	var wg sync.WaitGroup // these outlive the node's other goroutines
+	for _, l := range clients {
+		wg.Go(func() {
+			if err := front.Serve(l.Listener, l.port); err != nil && n.ctx.Err() == nil {
+				n.fail(fmt.Errorf("serving clients on %s: %w", l.Addr(), err))
+			}
+		})
+	}
+	for _, l := range metrics {
+		srv := &http.Server{Handler: front.MetricsHandler(), ReadHeaderTimeout: 10 * time.Second}
 		n.pages.servers = append(n.pages.servers, srv)
-		n.wg.Go(func() {
+		wg.Go(func() {
 			if err := srv.Serve(l.Listener); err != nil && !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
 				n.fail(fmt.Errorf("serving metrics on %s: %w", l.Addr(), err))
 			}
 		})
 	}
-	n.onClose(n.pages.stop)
+	n.onClose(func(ctx context.Context) error {
+		front.Close(ctx)
+		err := n.pages.stop(ctx)
+		wg.Wait()
+		return err
+	})
 }
