@@ -154,15 +154,15 @@ func TestReadFindsReplica(t *testing.T) {
 		want   stores
 		err    error
 	}{
-		{"local voter", region(pdpb.Voter), fake{epoch: epoch}, stores{self}, nil},
-		{"local voter is removed meanwhile", region(pdpb.Voter), fake{epoch: epoch, refusals: refusals{self: stopped}}, stores{self, 1}, nil},
+		{"local voter", region(pdpb.Voter), fake{epoch: epoch}, nil, nil},
+		{"local voter is removed meanwhile", region(pdpb.Voter), fake{epoch: epoch, refusals: refusals{self: stopped}}, stores{1}, nil},
 		{"local voter has no state", region(pdpb.Voter), fake{}, stores{1}, nil},
 		{"local learner is complete", region(pdpb.Learner), fake{epoch: epoch}, nil, nil},
 		{"local learner is behind", region(pdpb.Learner), fake{epoch: epoch, refusals: refusals{self: behind}}, stores{1}, nil},
 		{"remote learner comes last", region(), fake{down: 2, refusals: refusals{1: stopped, 3: notFound}}, stores{1, 3, 4}, nil},
 		{"revision of another replica", region(), fake{refusals: refusals{1: regionpb.ErrorOf(regionpb.FutureRevision)}}, stores{1, 3}, nil},
 		{"compacted is final", region(), fake{refusals: refusals{1: compacted}}, stores{1}, compacted},
-		{"local failure is reported", region(pdpb.Voter), fake{epoch: epoch, refusals: refusals{self: damaged}}, stores{self}, damaged},
+		{"local failure is reported", region(pdpb.Voter), fake{epoch: epoch, refusals: refusals{self: damaged}}, nil, damaged},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			f := &tc.fake

@@ -26,11 +26,11 @@ func probeOf(req *regionpb.ReadRequest) *regionpb.ReadRequest {
 }
 
 // readLocal reads the local replica, and waits for it to be resolved if wait is set.
-func (c *Client) readLocal(ctx context.Context, req *regionpb.ReadRequest, wait bool) (resp *regionpb.ReadResponse, err error) {
+func (c *Client) readLocal(ctx context.Context, req *regionpb.ReadRequest, wait waiter) (resp *regionpb.ReadResponse, err error) {
 	long := mayTakeLong(req)
 	switch {
-	case !long && wait:
-		return c.cfg.Local.Read(ctx, req)
+	case !long && wait != nil:
+		return wait(ctx, req)
 	case !long:
 		return c.cfg.Local.TryRead(req)
 	case ctx.Err() != nil:
@@ -40,8 +40,8 @@ func (c *Client) readLocal(ctx context.Context, req *regionpb.ReadRequest, wait 
 		resp, err = c.cfg.Local.TryRead(req)
 		return err
 	}
-	if err = router.Work(ctx, try); wait && errors.Is(err, errNotComplete) {
-		if _, err = c.cfg.Local.Read(ctx, probeOf(req)); err == nil {
+	if err = router.Work(ctx, try); wait != nil && errors.Is(err, errNotComplete) {
+		if _, err = wait(ctx, probeOf(req)); err == nil {
 			err = router.Work(ctx, try)
 		}
 	}

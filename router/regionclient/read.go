@@ -21,6 +21,8 @@ const (
 	// readTimeout bounds the wait for the first remote replica, which may be partitioned from the order
 	// while others are complete. It doubles after each timeout, in case all of them are behind.
 	readTimeout = time.Second
+	// localTimeout bounds the wait for the local voter, which may need a snapshot, if there is a peer to ask.
+	localTimeout = 500 * time.Millisecond
 	// avoidSlowFor is how long a store that timed out is asked last.
 	avoidSlowFor = 5 * time.Second
 	// readsPerSeed is how many reads of single keys prefer the same stores.
@@ -34,7 +36,16 @@ var (
 
 // Read implements router.Stores.
 func (c *Client) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.ReadRequest) (resp *regionpb.ReadResponse, err error) {
-	resp, err = c.readLocal(ctx, req, c.readsLocally(&d))
+	local, wait := c.readsLocally(&d), waiter(nil)
+	switch {
+	case !local:
+	case !slices.ContainsFunc(d.Peers, func(p pdpb.Peer) bool { return c.reachable(p.Store) }):
+		wait = c.cfg.Local.Read
+	case !c.isSlow(c.cfg.Self):
+		wait = c.waitBriefly
+	}
+	resp, err = c.readLocal(ctx, req, wait)
+	behind := local && (errors.Is(err, errSlow) || wait == nil && errors.Is(err, errNotComplete))
 	if _, refused := errors.AsType[*regionpb.Error](err); !refused || !tryAnother(err) {
 		return resp, err
 	}
@@ -58,6 +69,28 @@ func (c *Client) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.Read
 		if !tryAnother(err) || ctx.Err() != nil {
 			break
 		}
+	}
+	if behind && tryAnother(err) && ctx.Err() == nil { // the peers are no better
+		return c.readLocal(ctx, req, c.waitBriefly)
+	}
+	return resp, err
+}
+
+// waiter reads the local replica once it is resolved.
+type waiter func(context.Context, *regionpb.ReadRequest) (*regionpb.ReadResponse, error)
+
+// waitBriefly is a waiter that fails with errSlow after localTimeout. For a while, reads of other regions then do not
+// wait either, or a range over many lagging regions would time out.
+func (c *Client) waitBriefly(ctx context.Context, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+	if resp, err := c.cfg.Local.TryRead(req); !errors.Is(err, errNotComplete) {
+		return resp, err // most reads need no timer
+	}
+	limited, cancel := context.WithTimeout(ctx, localTimeout)
+	defer cancel()
+	resp, err := c.cfg.Local.Read(limited, req)
+	if errors.Is(err, context.DeadlineExceeded) && ctx.Err() == nil {
+		c.slow.Store(c.cfg.Self, time.Now())
+		return nil, errSlow
 	}
 	return resp, err
 }
