@@ -79,10 +79,16 @@ func (l *layout) follow(s *scheduler) {
 // steady is a quick test that a group is at its goal.
 func (l *layout) steady(g *pdpb.Descriptor) bool {
 	limit := membership.VotersMax(l.dir, g.ID)
-	if _, moving := l.moves[g.ID]; moving || len(g.Peers) != min(len(l.voting), limit) || len(l.voting) < limit && len(l.learners) > 0 {
+	if _, moving := l.moves[g.ID]; moving || len(g.Peers) != min(len(l.voting), limit) || len(l.learners) > 0 && l.onLearners(g) {
 		return false
 	}
 	return !slices.ContainsFunc(g.Peers, func(p pdpb.Peer) bool { return p.Role != pdpb.Voter || l.unfit[p.Store] })
+}
+
+// onLearners reports whether learner members get a replica of a group: if it will need their votes, or if every
+// voter holds every region. A learner is then a full copy, as in etcd.
+func (l *layout) onLearners(g *pdpb.Descriptor) bool {
+	return len(l.voting) < membership.VotersMax(l.dir, g.ID) || len(l.voting) <= l.dir.Cluster.Replicas
 }
 
 // goal is the configuration that a group should reach.
@@ -137,7 +143,7 @@ func (l *layout) preference(g *pdpb.Descriptor, m *pdpb.Member, move pdpb.Move) 
 func (l *layout) goal(g *pdpb.Descriptor) goal {
 	limit := membership.VotersMax(l.dir, g.ID)
 	o := goal{want: min(len(l.voting), limit), move: l.moves[g.ID]}
-	if len(l.voting) < limit {
+	if l.onLearners(g) {
 		o.learners = l.learners
 	}
 	for _, p := range g.Peers {

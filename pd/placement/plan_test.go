@@ -230,6 +230,26 @@ func TestSlowLearnerIsBoundedAndHoldsUpNobody(t *testing.T) {
 	m.settle()
 }
 
+func TestLearnerIsFullCopyWhileVotersAre(t *testing.T) {
+	const regions = 4
+	for _, tc := range []struct{ voters, replicas, want int }{
+		{1, 1, regions + 1}, {2, 3, regions + 1}, {3, 3, regions + 1}, {5, 5, regions + 1}, {4, 3, 1}, {5, 3, 0},
+	} {
+		m := newModel(t, tc.voters, tc.replicas, regions)
+		m.join(9, true)
+		m.settle()
+		held := 0
+		for g := range membership.Groups(&m.dir) {
+			held += boolToInt(g.HasRole(9, pdpb.Learner))
+		}
+		if held != tc.want {
+			t.Errorf("%d voters, %d replicas: the learner holds %d groups, want %d", tc.voters, tc.replicas, held, tc.want)
+		}
+		m.expect(pdpb.Command{Kind: pdpb.PromoteMember, Member: 9}, nil)
+		m.settle()
+	}
+}
+
 func TestDrainEmptiesAStoreEvenly(t *testing.T) {
 	m := newModel(t, 5, 3, 40)
 	m.expect(pdpb.Command{Kind: pdpb.DrainMember, Member: 1}, nil)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"sync"
 	"testing"
@@ -67,19 +66,11 @@ func TestClientsDuringMoves(t *testing.T) {
 func TestLearnerWithoutReplicasServesReads(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel() // it mostly waits
-	c := newCluster(t, 3, threeReplicas, splitAt("m"))
+	c := newCluster(t, 4, threeReplicas, splitAt("m"))
 	c.start(c.nodes...)
-	voter, learner := c.nodes[0], newCluster(t, 1).nodes[0]
-	voter.put("a", "1")
-	voter.put("x", "2")
-	cfg := learner.cfg
-	c.eventually("the learner is added", func() bool {
-		_, err := voter.n.membership.AddMember(within(t), urlStrings(cfg.InitialAdvertisePeerURLs), true)
-		return err == nil
-	})
-	cfg.Name, cfg.InitialClusterState, cfg.InitialCluster = "learner", "existing", maps.Clone(voter.cfg.InitialCluster)
-	cfg.InitialCluster[cfg.Name] = cfg.InitialAdvertisePeerURLs
-	learner.start(learner)
+	c.nodes[0].put("a", "1")
+	c.nodes[0].put("x", "2")
+	learner := c.startLearner()
 	resp, err := learner.kv.Range(within(t), &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: true})
 	if replicas := len(learner.n.regions.All()); err != nil || resp.Count != 2 || replicas != 0 {
 		t.Fatalf("a learner with %d replicas read %v, %v, want 2 keys", replicas, resp, err)
