@@ -148,7 +148,8 @@ type Group struct {
 	confProposed  uint64      // index of the newest change proposed in this term
 	peerMachine   PeerMachine // the machine, if it is one
 	polls         polling
-	leaderSilence int // ticks since the last heartbeat
+	leaderSilence int    // ticks since the last heartbeat
+	heartbeats    uint64 // received
 
 	hard    wal.HardState // as in the log
 	token   uint64        // of the last record that must be durable
@@ -456,8 +457,20 @@ func (g *Group) tick(n int) {
 	}
 	g.askForState(n)
 	g.succeed(n)
+	g.forgetSilentLeader(n)
 	g.findLeader(n)
 	g.tickPolls(n)
+}
+
+// forgetSilentLeader is for replicas that cannot campaign. Raft forgets a leader only by campaigning, so they would
+// report a dead one for ever. It must precede findLeader, which restarts the count and asks the peers for the leader.
+func (g *Group) forgetSilentLeader(ticks int) {
+	if g.lead == raft.None || g.state != raft.StateFollower || g.leaderSilence+ticks < 2*g.cfg.ElectionTicks || votes(g.conf, g.cfg.Replica) {
+		return
+	}
+	if err := g.rn.ForgetLeader(); err != nil {
+		g.cfg.Logger.Debugf("forgetting leader %d: %v", g.lead, err)
+	}
 }
 
 // accepted are the messages that may come from the network. MsgProp is not among them: a
@@ -499,6 +512,7 @@ func (g *Group) step(m *raftpb.Message) {
 		}
 	case raftpb.MsgHeartbeat:
 		g.leaderSilence = 0
+		g.heartbeats++
 		g.checkRegression(m)
 	case raftpb.MsgPreVote:
 		if g.asleep && g.state == raft.StateFollower && g.lead != raft.None && g.lead != m.GetFrom() {

@@ -20,6 +20,8 @@ type GroupStatus struct {
 	Committed uint64
 	First     uint64
 	Last      uint64
+	// Heartbeats counts those received. While it rises, the replica hears a leader and its worker runs.
+	Heartbeats uint64
 	// Quiesced: asleep. Uninitialized: without state. Installing: a snapshot is replacing it.
 	Quiesced, Uninitialized, Installing bool
 	Voters                              []uint64
@@ -31,7 +33,7 @@ func (g *Group) Status() GroupStatus {
 		ID: g.cfg.ID, Replica: g.cfg.Replica, Term: g.term, Vote: raftid.ReplicaID(g.vote),
 		Leader: raftid.ReplicaID(g.lead), Leading: g.state == raft.StateLeader, Committed: g.committed,
 		First: g.log.FirstIndex(), Last: g.last, Quiesced: g.asleep, Uninitialized: g.uninitialized,
-		Installing: g.install != nil, Voters: g.conf.GetVoters(),
+		Installing: g.install != nil, Voters: g.conf.GetVoters(), Heartbeats: g.heartbeats,
 	}
 	if s.Leading {
 		s.Open = g.open
@@ -56,4 +58,15 @@ func (s GroupStatus) String() string {
 		out += " installing"
 	}
 	return out
+}
+
+// ReceivingSnapshot reports whether a snapshot for a group's replica is being transferred or installed.
+func (s *Store) ReceivingSnapshot(id raftid.GroupID) bool {
+	r := s.replica(id)
+	if r == nil {
+		return false
+	}
+	r.mail.Lock()
+	defer r.mail.Unlock()
+	return r.mail.staging || r.mail.installing
 }

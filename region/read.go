@@ -44,6 +44,11 @@ func (r *Replica) TryRead(req *regionpb.ReadRequest) (*regionpb.ReadResponse, er
 	return r.readNow(req)
 }
 
+// ResolvedThrough reports whether the replica has applied all of its region's entries through a cut. Any goroutine.
+func (r *Replica) ResolvedThrough(cut pdpb.Cut) bool {
+	return r.completeFor(&regionpb.ReadRequest{Cut: cut})
+}
+
 // completeFor says whether everything of this region that was ordered at or before the request's
 // cut is applied here: either it has been found so before, or the stream says so for its mark and
 // its newest item of then is applied (S2).

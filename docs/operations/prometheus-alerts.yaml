@@ -30,6 +30,13 @@ groups:
         annotations:
           summary: "Replicas of {{ $labels.job }} have stopped applying."
           runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#availability
+      - alert: BraidReplicasBehind
+        expr: braid_replicas_catching_up > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Replicas on {{ $labels.instance }} have been catching up for a long time."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#availability
       - alert: BraidPeerLatencyHigh
         expr: histogram_quantile(0.9, rate(etcd_network_peer_round_trip_time_seconds_bucket{job=~".*braid.*"}[5m])) > 0.15
         for: 10m

@@ -85,14 +85,11 @@ spec:
             - {name: client, containerPort: 2379}
             - {name: peer, containerPort: 2380}
             - {name: metrics, containerPort: 2381}
-          startupProbe:
-            httpGet: {path: /livez, port: metrics}
-            periodSeconds: 5
-            failureThreshold: 120
           livenessProbe:
             httpGet: {path: /livez, port: metrics}
             timeoutSeconds: 10
             failureThreshold: 6
+          # Fails until the member has caught up, which holds back a rolling update.
           readinessProbe:
             httpGet: {path: /readyz, port: metrics}
             periodSeconds: 5

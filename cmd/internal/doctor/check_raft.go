@@ -50,6 +50,32 @@ func (c *Cluster) membership() (findings []Finding) {
 	return findings
 }
 
+// partialLearner warns those who keep a learner as a standby copy, as they could with etcd.
+func (c *Cluster) partialLearner(m *doctorpb.Member) *Finding {
+	if m.State != "learner" {
+		return nil
+	}
+	holds := func(g *doctorpb.Group) bool {
+		return slices.ContainsFunc(g.Peers, func(p *adminpb.Peer) bool { return p.Store == m.Id })
+	}
+	f := &Finding{
+		Code: "learner-partial", Severity: Warning, Area: Placement, Summary: "the learner " + name(m) + " is not a full copy of the cluster",
+		Next: []Step{{
+			"A learner receives every region only while there are at most --region-replicas voters. Otherwise promote it, and rely on backups.",
+			fmt.Sprintf("etcdctl member promote %x", m.Id),
+		}},
+	}
+	for _, g := range c.groups {
+		if !holds(g) {
+			c.addGroup(f, g.Id, "it has no replica")
+		}
+	}
+	if len(f.Evidence) == 0 {
+		return nil
+	}
+	return f
+}
+
 // partition attributes each broken link to the end that reaches fewer peers.
 func (c *Cluster) partition(m *doctorpb.Member) *Finding {
 	var lost []string
@@ -111,6 +137,8 @@ func (c *Cluster) voters(g *doctorpb.Group) string {
 	for _, p := range g.Peers {
 		switch {
 		case p.Role == adminpb.Peer_LEARNER:
+		case c.up[p.Store] && c.rebuilding[replicaKey{g.Id, p.Store}]:
+			list = append(list, c.Name(p.Store)+" up without data")
 		case c.up[p.Store]:
 			list = append(list, c.Name(p.Store)+" up")
 		default:
@@ -200,6 +228,13 @@ func (c *Cluster) rebuildingReplicas(m *doctorpb.Member) *Finding {
 	return c.faults(m, doctorpb.ReplicaFault_REBUILDING, &Finding{
 		Code: "replica-rebuilding", Severity: Warning, Area: Raft, Summary: name(m) + " is rebuilding data from its peers",
 		Next: []Step{readLog(name(m)), {"If the log reports corruption, look for hardware errors.", "dmesg --level=err,warn"}},
+	})
+}
+
+func (c *Cluster) catchingUpReplicas(m *doctorpb.Member) *Finding {
+	return c.faults(m, doctorpb.ReplicaFault_CATCHING_UP, &Finding{
+		Code: "replica-catching-up", Severity: Warning, Area: Raft, Summary: name(m) + " is catching up with its peers",
+		Next: []Step{{"Wait, and stop no member meanwhile. --region-snapshot-rate limits the speed.", metrics(m, "^braid_replicas_catching_up")}},
 	})
 }
 

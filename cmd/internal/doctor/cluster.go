@@ -14,12 +14,13 @@ import (
 // Cluster is an immutable index of a survey.
 type Cluster struct {
 	*doctorpb.Survey
-	members   []*doctorpb.Member // by name
-	reporters []*doctorpb.Member // those that have a report
-	up        map[uint64]bool
-	groups    []*doctorpb.Group // the placement group and the regions
-	byID      map[uint64]*doctorpb.Group
-	replicas  map[replicaKey]*doctorpb.Replica
+	members    []*doctorpb.Member // by name
+	reporters  []*doctorpb.Member // those that have a report
+	up         map[uint64]bool
+	groups     []*doctorpb.Group // the placement group and the regions
+	byID       map[uint64]*doctorpb.Group
+	replicas   map[replicaKey]*doctorpb.Replica
+	rebuilding map[replicaKey]bool // voters without state
 }
 
 type replicaKey struct{ group, store uint64 }
@@ -29,6 +30,7 @@ func NewCluster(s *doctorpb.Survey) *Cluster {
 	c := &Cluster{
 		Survey: s, members: slices.Clone(s.Members), groups: s.Regions,
 		up: map[uint64]bool{}, byID: map[uint64]*doctorpb.Group{}, replicas: map[replicaKey]*doctorpb.Replica{},
+		rebuilding: map[replicaKey]bool{},
 	}
 	slices.SortFunc(c.members, func(a, b *doctorpb.Member) int { return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Id, b.Id)) })
 	if s.Pd != nil {
@@ -47,6 +49,11 @@ func NewCluster(s *doctorpb.Survey) *Cluster {
 		}
 		for _, r := range m.Report.Replicas {
 			c.replicas[replicaKey{r.Group, m.Id}] = r
+		}
+		for _, f := range m.Report.Faults {
+			if f.Kind == doctorpb.ReplicaFault_REBUILDING {
+				c.rebuilding[replicaKey{f.Group, m.Id}] = true
+			}
 		}
 	}
 	for _, m := range c.reporters {
@@ -70,8 +77,19 @@ func (c *Cluster) Leader(g *doctorpb.Group) (store uint64, leader *doctorpb.Repl
 	return store, leader
 }
 
-// HasQuorum reports whether a majority of a group's voters is up, in both halves of a joint configuration.
+// HasQuorum reports whether a majority of a group's voters is up, in both halves of a joint configuration. If any
+// voter is down, another must have state, because a replica without state cannot be elected.
 func (c *Cluster) HasQuorum(g *doctorpb.Group) bool {
+	anyDown, canLead := false, false
+	for _, p := range g.Peers {
+		if p.Role != adminpb.Peer_LEARNER {
+			anyDown = anyDown || !c.up[p.Store]
+			canLead = canLead || c.up[p.Store] && !c.rebuilding[replicaKey{g.Id, p.Store}]
+		}
+	}
+	if anyDown && !canLead {
+		return false
+	}
 	majority := func(half adminpb.Peer_Role) bool {
 		voters, up := 0, 0
 		for _, p := range g.Peers {

@@ -75,7 +75,7 @@ func Diagnose(s *doctorpb.Survey) Diagnosis {
 	findings := slices.Concat(
 		c.membership(), c.perNode(diskLatency, diskSpace, quota, writeStall, memoryPressure),
 		c.corruption(), c.alarms(), c.quorums(),
-		c.perNode(c.partition, c.rebuildingReplicas, c.stalledApply, c.stalledOrder, c.laggingReplicas, slowWatchers),
+		c.perNode(c.partition, c.rebuildingReplicas, c.catchingUpReplicas, c.stalledApply, c.stalledOrder, c.laggingReplicas, c.partialLearner, slowWatchers),
 		c.compaction(), c.leaseStorm(), c.hotKeys(), c.scheduling(),
 	)
 	d := Diagnosis{

@@ -120,6 +120,14 @@ func TestFindings(t *testing.T) {
 			s.each(func(r *pb.NodeReport) { r.Faults = []*pb.ReplicaFault{{Group: 3, Kind: pb.ReplicaFault_CORRUPT}} })
 		}},
 		{"rebuild", "warning replica-rebuilding@n4[3]", fault(pb.ReplicaFault_REBUILDING)},
+		{"snapshot", "warning replica-catching-up@n4[3]", fault(pb.ReplicaFault_CATCHING_UP)},
+		{"only copy is down", "critical no-quorum[3] node-down@n5 replica-rebuilding@n3[3] replica-rebuilding@n4[3]", func(s fixture) {
+			fault(pb.ReplicaFault_REBUILDING)(s)
+			s.node(3).Faults = s.node(4).Faults
+			s.kill(5)
+		}},
+		{"learner without some regions", "warning learner-partial@n5[2]", func(s fixture) { s.Members[4].State = "learner" }},
+		{"learner with everything", "healthy", func(s fixture) { s.Members[2].State = "learner" }},
 		{"slow disk", "warning slow-disk@n2", func(s fixture) { s.node(2).Recent.SyncSeconds = 10 }},
 		{"one slow sync", "healthy", func(s fixture) { s.node(2).Observed = &pb.Activity{Syncs: 1, SyncSeconds: 0.2} }},
 		{"stalled disk and dead node", "critical disk-stalled@n4 no-quorum[3] node-down@n5", func(s fixture) {

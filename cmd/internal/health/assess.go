@@ -42,9 +42,13 @@ func (v *view) assessRegion(r *Report, d *pdpb.Descriptor) (writable bool) {
 	up := func(p pdpb.Peer) bool { return v.up[p.Store] }
 	// One partitioned replica without a leader says nothing about its region.
 	led := func(p pdpb.Peer) bool { return up(p) && !of(p).GetLeaderless() }
+	// A replica without state votes, but cannot be elected.
+	canLead := func(p pdpb.Peer) bool { return p.Role != pdpb.Learner && up(p) && !of(p).GetUninitialized() }
 	switch {
 	case !hasQuorum(d, up):
 		r.add(NoQuorum, d, 0, fmt.Sprintf("members %v are unreachable", votersWithout(d, up)))
+	case len(votersWithout(d, up)) > 0 && !slices.ContainsFunc(d.Peers, canLead):
+		r.add(NoQuorum, d, 0, fmt.Sprintf("members %v are unreachable, and the other voters have no data yet", votersWithout(d, up)))
 	case !hasQuorum(d, led):
 		r.add(NoLeader, d, 0, fmt.Sprintf("members %v know no leader or are unreachable", votersWithout(d, led)))
 	default:
@@ -65,11 +69,13 @@ func (v *view) assessRegion(r *Report, d *pdpb.Descriptor) (writable bool) {
 		case state.GetStalled():
 			r.add(Stalled, d, p.Store, "the replica is behind and makes no progress")
 		case state.GetUninitialized():
-			r.add(Rebuilding, d, p.Store, "the replica waits for a snapshot")
+			r.add(Rebuilding, d, p.Store, snapshotDetail(state))
 		case state.GetLeaderless() && writable:
 			// This node sends writes only to the leader that its own voter knows.
 			writable = false
 			r.add(NoLeader, d, p.Store, "the replica does not hear from a leader")
+		case state.GetReceivingSnapshot() || state.GetBehind():
+			r.add(CatchingUp, d, p.Store, snapshotDetail(state))
 		}
 	}
 	if lost {
@@ -79,6 +85,16 @@ func (v *view) assessRegion(r *Report, d *pdpb.Descriptor) (writable bool) {
 		r.add(Corrupt, d, 0, of(d.Peers[i]).Corruption)
 	}
 	return writable
+}
+
+func snapshotDetail(state *healthpb.Replica) string {
+	switch {
+	case state.ReceivingSnapshot:
+		return "a snapshot is arriving"
+	case state.Behind:
+		return "the replica waits for its leader to send entries or a snapshot"
+	}
+	return "the replica waits for a snapshot"
 }
 
 // hasQuorum reports whether ok holds for a majority of the voters, in both halves of a joint configuration.

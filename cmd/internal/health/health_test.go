@@ -19,6 +19,7 @@ func TestAssess(t *testing.T) {
 	states := map[rune]*healthpb.Replica{
 		'?': {Leaderless: true}, 's': {Stalled: true}, 'S': {Stalled: true, Leading: true},
 		'u': {Uninitialized: true}, 'U': {Uninitialized: true, Leaderless: true}, 'c': {Corruption: "evidence"},
+		'r': {ReceivingSnapshot: true}, 'b': {Behind: true},
 	}
 	for _, tc := range []struct {
 		roles  []pdpb.Role
@@ -42,6 +43,11 @@ func TestAssess(t *testing.T) {
 		{three, "u....", 1, "[rebuilding]"},
 		{three, "UU?..", 5, "[no-leader] unhealthy unready"},
 		{three, "UUU..", 5, "[no-leader] unhealthy unready lost"},
+		{three, "uux..", 5, "[no-quorum] unhealthy unready"},
+		{three, "u.x..", 5, "[]"},
+		{three, "r....", 5, "[]"},
+		{three, "r....", 1, "[catching-up] unhealthy"},
+		{three, "b....", 1, "[catching-up] unhealthy"},
 		{three, "cc...", 5, "[corrupt]"},
 	} {
 		d := pdpb.Descriptor{ID: 7, Span: mvcc.Span{Start: []byte("secret")}}
@@ -98,6 +104,30 @@ func TestTracker(t *testing.T) {
 		}
 		if got != want {
 			t.Errorf("%s: %s, want %s", samples, got, want)
+		}
+	}
+}
+
+func TestTrackerTellsLagFromStall(t *testing.T) {
+	for name, tc := range map[string]struct {
+		drained, heartbeats, snapshot bool
+		stalled, behind               bool
+	}{
+		"waits for entries":      {drained: true, heartbeats: true, behind: true},
+		"does not apply entries": {heartbeats: true, stalled: true},
+		"its worker hangs":       {drained: true, stalled: true},
+		"receives a snapshot":    {snapshot: true},
+	} {
+		tr := tracker{limits: Limits{Leaderless: time.Second, Stalled: 2 * time.Second}}
+		s := Sample{Region: 7, Initialized: true, HasLeader: true, Pending: true, Drained: tc.drained, ReceivingSnapshot: tc.snapshot}
+		var got []*healthpb.Replica
+		for range 5 {
+			if got = tr.observe(slices.Values([]Sample{s}), time.Second); tc.heartbeats {
+				s.Heartbeats++
+			}
+		}
+		if len(got) != 1 || got[0].Stalled != tc.stalled || got[0].Behind != tc.behind || got[0].ReceivingSnapshot != tc.snapshot {
+			t.Errorf("%s: %v", name, got)
 		}
 	}
 }

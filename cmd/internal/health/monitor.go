@@ -43,14 +43,19 @@ type Config struct {
 	// Samples yields the local replicas.
 	Samples iter.Seq[Sample]
 	// Alarmed reports whether the CORRUPT alarm is raised.
-	Alarmed  func() bool
+	Alarmed func() bool
+	// ReadPoint returns the newest cut, confirmed by a quorum. Unlike the other functions, it blocks.
+	ReadPoint func(context.Context) (pdpb.Cut, error)
+	// Lagging returns the groups in which this store votes and has not applied everything through a cut.
+	Lagging  func(pdpb.Cut) []raftid.GroupID
 	Registry prometheus.Registerer
 	Logger   *zap.Logger
 }
 
 // Monitor keeps a Report up to date. It is safe for concurrent use.
 type Monitor struct {
-	cfg Config
+	cfg     Config
+	catchUp catchUp
 
 	mu      sync.Mutex
 	notices map[raftid.StoreID]*notice // this store's included
@@ -75,6 +80,7 @@ func New(cfg Config) *Monitor {
 	gauge("braid_regions_unavailable", "Regions that take no writes through this node.", func(r *Report) int { return r.Unavailable })
 	gauge("braid_regions_corrupt", "Regions that are corrupt and have no copy to be repaired from.", count(Corrupt))
 	gauge("braid_replicas_stalled", "Local replicas and remote leaders that have stopped applying.", count(Stalled))
+	gauge("braid_replicas_catching_up", "Local voting replicas that are far behind and wait for their leader.", count(CatchingUp))
 	gauge("braid_replicas_rebuilding", "Local voting replicas that wait for a snapshot.", count(Rebuilding))
 	return m
 }
@@ -123,6 +129,9 @@ func (m *Monitor) Run(ctx context.Context) {
 	interval := m.cfg.Limits.Leaderless / samplesPerLimit
 	tick := time.NewTicker(interval)
 	defer tick.Stop()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { m.awaitCaughtUp(ctx, interval) })
 	t, log := tracker{limits: m.cfg.Limits}, problemLog{Logger: m.cfg.Logger}
 	for announced := false; ; {
 		select {
@@ -132,6 +141,7 @@ func (m *Monitor) Run(ctx context.Context) {
 		}
 		// Ticks are counted instead of time, so a suspended process does not find all its replicas stalled.
 		local := m.update(t.observe(m.cfg.Samples, interval))
+		m.catchUp.samples.Add(1)
 		log.note(m.Report(), time.Now())
 		if len(local) > 0 || announced {
 			m.announce(ctx, local, interval)

@@ -20,15 +20,17 @@ type Kind string
 
 // The kinds of problems.
 const (
-	NoQuorum   Kind = "no-quorum"  // too few voters are reachable
-	NoLeader   Kind = "no-leader"  // enough are, but they do not elect a leader
-	Stalled    Kind = "stalled"    // the local replica, or a remote leader, has work and does not apply it
-	Rebuilding Kind = "rebuilding" // the local voter waits for a snapshot; its peers serve meanwhile
-	Corrupt    Kind = "corrupt"    // there is no copy to repair the region from
+	NoQuorum   Kind = "no-quorum"   // too few voters are reachable, or none that has state
+	NoLeader   Kind = "no-leader"   // enough are, but they do not elect a leader
+	Stalled    Kind = "stalled"     // the local replica, or a remote leader, has work and does not apply it
+	Rebuilding Kind = "rebuilding"  // the local voter waits for a snapshot; its peers serve meanwhile
+	CatchingUp Kind = "catching-up" // the local voter has old state and waits for its leader, likewise
+	Corrupt    Kind = "corrupt"     // there is no copy to repair the region from
 )
 
 var predicates = map[Kind]string{
 	NoQuorum: "has no quorum", NoLeader: "has no leader", Stalled: "has stopped applying", Rebuilding: "is being rebuilt", Corrupt: "is corrupt",
+	CatchingUp: "is catching up",
 }
 
 // Problem is one finding about a region.
@@ -73,13 +75,14 @@ func (r *Report) add(kind Kind, d *pdpb.Descriptor, store raftid.StoreID, detail
 	}
 }
 
-// Err names the regions that take no writes or whose local replica is stalled. Corruption is left to its alarm.
+// Err names the regions that take no writes or whose local replica is stalled or far behind. Corruption is left
+// to its alarm.
 func (r *Report) Err() error {
 	if len(r.named) == 0 {
 		return nil
 	}
 	text := strings.Join(r.named, "; ")
-	if more := r.counts[NoQuorum] + r.counts[NoLeader] + r.counts[Stalled] - len(r.named); more > 0 {
+	if more := r.counts[NoQuorum] + r.counts[NoLeader] + r.counts[Stalled] + r.counts[CatchingUp] - len(r.named); more > 0 {
 		text += fmt.Sprintf("; and %d more", more)
 	}
 	return errors.New(text)

@@ -16,6 +16,11 @@ type Sample struct {
 	Pending bool
 	// Progress changes whenever it applies something.
 	Progress uint64
+	// Drained is set if it has applied all that its log has committed, so that pending work must come from the leader.
+	Drained bool
+	// Heartbeats changes while it hears from the leader.
+	Heartbeats        uint64
+	ReceivingSnapshot bool
 }
 
 // Limits say how long a condition may last before it is a problem.
@@ -36,13 +41,14 @@ type tracker struct {
 type history struct {
 	last                Sample
 	leaderless, stalled time.Duration
+	silent              time.Duration // since its last heartbeat
 }
 
 // observe takes a sample of every replica, elapsed after the previous ones, and returns those with problems.
 func (t *tracker) observe(samples iter.Seq[Sample], elapsed time.Duration) (problems []*healthpb.Replica) {
 	watched := map[pdpb.RegionID]history{}
 	for s := range samples {
-		if s.Initialized && s.HasLeader && !s.Pending {
+		if s.Initialized && s.HasLeader && !s.Pending && !s.ReceivingSnapshot {
 			continue
 		}
 		old, seen := t.watched[s.Region]
@@ -50,14 +56,19 @@ func (t *tracker) observe(samples iter.Seq[Sample], elapsed time.Duration) (prob
 		if seen && !s.HasLeader && !old.last.HasLeader {
 			h.leaderless = old.leaderless + elapsed
 		}
-		if s.Initialized && s.HasLeader && s.Pending && old.last.Pending && s.Progress == old.last.Progress {
+		if s.Initialized && s.HasLeader && s.Pending && !s.ReceivingSnapshot && old.last.Pending && s.Progress == old.last.Progress {
 			h.stalled = old.stalled + elapsed
+		}
+		if seen && s.Heartbeats == old.last.Heartbeats {
+			h.silent = old.silent + elapsed
 		}
 		watched[s.Region] = h
 		leaderless, stalled := h.leaderless >= t.limits.Leaderless, h.stalled >= t.limits.Stalled
-		if leaderless || stalled || !s.Initialized {
+		behind := stalled && s.Drained && !s.Leading && h.silent < t.limits.Stalled
+		if leaderless || stalled || !s.Initialized || s.ReceivingSnapshot {
 			problems = append(problems, &healthpb.Replica{
-				Region: uint64(s.Region), Leaderless: leaderless, Stalled: stalled, Leading: s.Leading, Uninitialized: !s.Initialized,
+				Region: uint64(s.Region), Leaderless: leaderless, Stalled: stalled && !behind, Leading: s.Leading, Uninitialized: !s.Initialized,
+				Behind: behind, ReceivingSnapshot: s.ReceivingSnapshot,
 			})
 		}
 	}

@@ -17,8 +17,8 @@ import (
 func (n *Node) openHealth() {
 	n.health = health.New(health.Config{
 		Self: n.self, Network: n.net, Table: n.table, Regions: n.knownRegions, Samples: n.sampleReplicas, Alarmed: n.corruptAlarm,
-		Limits:   cmp.Or(n.tuning.health, health.DefaultLimits(time.Duration(n.cfg.ElectionMs)*time.Millisecond)),
-		Registry: n.registry, Logger: n.log,
+		Limits:    cmp.Or(n.tuning.health, health.DefaultLimits(time.Duration(n.cfg.ElectionMs)*time.Millisecond)),
+		ReadPoint: n.confirmedCut, Lagging: n.laggingVoters, Registry: n.registry, Logger: n.log,
 	})
 	n.net.HandleCall(rpcid.HealthNotice, func(_ context.Context, from raftid.StoreID, payload []byte, reply func([]byte, error)) {
 		reply(nil, n.health.ServeNotice(from, payload))
@@ -45,11 +45,42 @@ func (n *Node) sampleReplicas(yield func(health.Sample) bool) {
 			Region: r.ID(), Initialized: r.Initialized(), HasLeader: group.Leader != 0, Leading: group.Leading,
 			Pending:  behind || unanswered,
 			Progress: pos.Index + pos.Item + stats.Applied + stats.Swept,
+			Drained:  group.Committed <= pos.Index, Heartbeats: group.Heartbeats, ReceivingSnapshot: n.store.ReceivingSnapshot(r.ID()),
 		}) {
 			return
 		}
 	}
 }
+
+func (n *Node) confirmedCut(ctx context.Context) (pdpb.Cut, error) {
+	p, err := n.oracle.ReadPoint(ctx)
+	if err == nil {
+		n.oracle.WantMark(p.Cut) // resolves the idle regions
+	}
+	return p.Cut, err
+}
+
+// laggingVoters goes by the directory, because a region that was split off meanwhile may have no local replica yet.
+func (n *Node) laggingVoters(cut pdpb.Cut) (groups []raftid.GroupID) {
+	votes := func(d *pdpb.Descriptor) bool { p, ok := d.PeerOn(n.self); return ok && p.Role != pdpb.Learner }
+	if d := n.pdGroup(); d.ID == raftid.PDGroup && votes(&d) {
+		if r := n.pdReplica(); r == nil || r.Status().Mark.Cut < cut {
+			groups = append(groups, d.ID)
+		}
+	}
+	regions := n.knownRegions()
+	for i := range regions {
+		if d := &regions[i]; votes(d) {
+			if r := n.regions.Served(d.ID); r == nil || !r.ResolvedThrough(cut) {
+				groups = append(groups, d.ID)
+			}
+		}
+	}
+	return groups
+}
+
+// CheckCaughtUp implements gateway.CatchUpChecker.
+func (c *clusterView) CheckCaughtUp(ctx context.Context) error { return c.n.health.CheckCaughtUp(ctx) }
 
 func (n *Node) corruptAlarm() bool {
 	return slices.ContainsFunc(n.users.Alarms(), func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_CORRUPT })

@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -116,4 +118,37 @@ func TestHealthNamesStalledReplica(t *testing.T) {
 	n.awaitProbe("/livez", http.StatusOK, "")
 	resume()
 	n.awaitProbe("/health", http.StatusOK, `"true"`)
+}
+
+func TestHealthNamesRegionWhoseOnlyCopyIsDown(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.hastenHealth()
+	c.start(c.nodes...)
+	holder, rest := c.nodes[0], c.nodes[1:]
+	holder.putApplied("a", "1")
+	holder.fillRegion("b")
+	region := holder.regionOf("a").ID
+	had, _ := holder.n.store.Status(region)
+	c.awaitTruncation(region, "c", had.Last)
+	for _, n := range rest {
+		c.stop(n)
+		c.noError(os.RemoveAll(filepath.Join(n.cfg.DataDir, "state")))
+		crawlingSnapshots(n.cfg)
+		c.start(n)
+	}
+	knowsLeader := func(n *testNode) bool { st, _ := n.n.store.Status(region); return st.Leader != 0 }
+	c.eventually("the replicas without state know their leader", func() bool { return knowsLeader(rest[0]) && knowsLeader(rest[1]) })
+	c.stop(holder)
+	for _, n := range rest {
+		n.awaitProbe("/health", http.StatusServiceUnavailable, fmt.Sprintf("region %d has no quorum", region))
+		if got := n.scrapeValue("braid_regions_unavailable"); got != 1 {
+			t.Errorf("%s counts %v unavailable regions", n.cfg.Name, got)
+		}
+		c.eventually("the leader is forgotten", func() bool { return !knowsLeader(n) })
+	}
+	if findings := rest[0].diagnosis(); !strings.Contains(findings, "no quorum in 1 region") || strings.Contains(findings, "member remove") {
+		t.Errorf("the doctor must name the region, and not suggest removing its only copy: %s", findings)
+	}
 }

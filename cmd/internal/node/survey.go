@@ -24,6 +24,7 @@ const schedulerPatience = 100 * time.Millisecond
 var faultKinds = map[health.Kind]doctorpb.ReplicaFault_Kind{
 	health.Stalled:    doctorpb.ReplicaFault_STALLED,
 	health.Corrupt:    doctorpb.ReplicaFault_CORRUPT,
+	health.CatchingUp: doctorpb.ReplicaFault_CATCHING_UP,
 	health.Rebuilding: doctorpb.ReplicaFault_REBUILDING,
 }
 

@@ -95,6 +95,7 @@ func TestMonitoringRules(t *testing.T) {
 		"NodeDown":               {`up{instance="a"}`: zero, `up{instance="b"}`: one, `up{instance="c"}`: one},
 		"MajorityDown":           {"up{}": "1+0x67 0 0 0"},
 		"RegionsUnavailable":     {"braid_regions_unavailable{}": one},
+		"ReplicasBehind":         {"braid_replicas_catching_up{}": one},
 		"ReplicasStalled":        {"braid_replicas_stalled{}": one},
 		"PeerLatencyHigh":        slow("etcd_network_peer_round_trip_time_seconds"),
 		"NoPDLeader":             {"etcd_server_has_leader{}": zero},

@@ -27,9 +27,10 @@ const (
 type ReplicaFault_Kind int32
 
 const (
-	ReplicaFault_STALLED    ReplicaFault_Kind = 0
-	ReplicaFault_CORRUPT    ReplicaFault_Kind = 1
-	ReplicaFault_REBUILDING ReplicaFault_Kind = 2
+	ReplicaFault_STALLED     ReplicaFault_Kind = 0
+	ReplicaFault_CORRUPT     ReplicaFault_Kind = 1
+	ReplicaFault_REBUILDING  ReplicaFault_Kind = 2
+	ReplicaFault_CATCHING_UP ReplicaFault_Kind = 3
 )
 
 // Enum value maps for ReplicaFault_Kind.
@@ -38,11 +39,13 @@ var (
 		0: "STALLED",
 		1: "CORRUPT",
 		2: "REBUILDING",
+		3: "CATCHING_UP",
 	}
 	ReplicaFault_Kind_value = map[string]int32{
-		"STALLED":    0,
-		"CORRUPT":    1,
-		"REBUILDING": 2,
+		"STALLED":     0,
+		"CORRUPT":     1,
+		"REBUILDING":  2,
+		"CATCHING_UP": 3,
 	}
 )
 
@@ -1499,16 +1502,17 @@ const file_cmd_internal_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\tPositions\x12\x1c\n" +
 	"\tcommitted\x18\x01 \x01(\x04R\tcommitted\x12\x18\n" +
 	"\aordered\x18\x02 \x01(\x04R\aordered\x12\x18\n" +
-	"\aapplied\x18\x03 \x01(\x04R\aapplied\"\xa6\x01\n" +
+	"\aapplied\x18\x03 \x01(\x04R\aapplied\"\xb7\x01\n" +
 	"\fReplicaFault\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x126\n" +
 	"\x04kind\x18\x02 \x01(\x0e2\".braid.doctor.v1.ReplicaFault.KindR\x04kind\x12\x16\n" +
-	"\x06detail\x18\x03 \x01(\tR\x06detail\"0\n" +
+	"\x06detail\x18\x03 \x01(\tR\x06detail\"A\n" +
 	"\x04Kind\x12\v\n" +
 	"\aSTALLED\x10\x00\x12\v\n" +
 	"\aCORRUPT\x10\x01\x12\x0e\n" +
 	"\n" +
-	"REBUILDING\x10\x02\"\xd4\x01\n" +
+	"REBUILDING\x10\x02\x12\x0f\n" +
+	"\vCATCHING_UP\x10\x03\"\xd4\x01\n" +
 	"\bActivity\x12\x18\n" +
 	"\aseconds\x18\x01 \x01(\x01R\aseconds\x12\x14\n" +
 	"\x05syncs\x18\x02 \x01(\x04R\x05syncs\x12!\n" +

@@ -76,9 +76,12 @@ type Replica struct {
 	Leading       bool                   `protobuf:"varint,4,opt,name=leading,proto3" json:"leading,omitempty"`
 	Uninitialized bool                   `protobuf:"varint,5,opt,name=uninitialized,proto3" json:"uninitialized,omitempty"`
 	// The evidence, if the region is corrupt and cannot be repaired.
-	Corruption    string `protobuf:"bytes,6,opt,name=corruption,proto3" json:"corruption,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Corruption string `protobuf:"bytes,6,opt,name=corruption,proto3" json:"corruption,omitempty"`
+	// The replica works, but has long lacked entries that its leader must send.
+	Behind            bool `protobuf:"varint,7,opt,name=behind,proto3" json:"behind,omitempty"`
+	ReceivingSnapshot bool `protobuf:"varint,8,opt,name=receiving_snapshot,json=receivingSnapshot,proto3" json:"receiving_snapshot,omitempty"`
+	unknownFields     protoimpl.UnknownFields
+	sizeCache         protoimpl.SizeCache
 }
 
 func (x *Replica) Reset() {
@@ -153,13 +156,27 @@ func (x *Replica) GetCorruption() string {
 	return ""
 }
 
+func (x *Replica) GetBehind() bool {
+	if x != nil {
+		return x.Behind
+	}
+	return false
+}
+
+func (x *Replica) GetReceivingSnapshot() bool {
+	if x != nil {
+		return x.ReceivingSnapshot
+	}
+	return false
+}
+
 var File_cmd_internal_health_healthpb_health_proto protoreflect.FileDescriptor
 
 const file_cmd_internal_health_healthpb_health_proto_rawDesc = "" +
 	"\n" +
 	")cmd/internal/health/healthpb/health.proto\x12\x0fbraid.health.v1\">\n" +
 	"\x06Notice\x124\n" +
-	"\breplicas\x18\x01 \x03(\v2\x18.braid.health.v1.ReplicaR\breplicas\"\xbb\x01\n" +
+	"\breplicas\x18\x01 \x03(\v2\x18.braid.health.v1.ReplicaR\breplicas\"\x82\x02\n" +
 	"\aReplica\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x1e\n" +
 	"\n" +
@@ -170,7 +187,9 @@ const file_cmd_internal_health_healthpb_health_proto_rawDesc = "" +
 	"\runinitialized\x18\x05 \x01(\bR\runinitialized\x12\x1e\n" +
 	"\n" +
 	"corruption\x18\x06 \x01(\tR\n" +
-	"corruptionB$Z\"braid/cmd/internal/health/healthpbb\x06proto3"
+	"corruption\x12\x16\n" +
+	"\x06behind\x18\a \x01(\bR\x06behind\x12-\n" +
+	"\x12receiving_snapshot\x18\b \x01(\bR\x11receivingSnapshotB$Z\"braid/cmd/internal/health/healthpbb\x06proto3"
 
 var (
 	file_cmd_internal_health_healthpb_health_proto_rawDescOnce sync.Once

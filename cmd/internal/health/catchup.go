@@ -1,0 +1,134 @@
+package health
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+)
+
+const (
+	// catchUpWait is how long a check waits for the replicas. Kubernetes' probes time out after a second by default.
+	catchUpWait = 300 * time.Millisecond
+	catchUpPoll = 20 * time.Millisecond
+)
+
+// catchUp is a store's progress from its start until its voters have applied a recent cut. It is not checked again
+// afterwards: under overload, all members could lag and leave their load balancer together.
+type catchUp struct {
+	done    atomic.Bool
+	samples atomic.Int64 // taken by the Monitor
+
+	mu     sync.Mutex
+	target pdpb.Cut
+	taken  time.Time // when target was confirmed
+}
+
+// CheckCaughtUp fails until the store's voters have caught up once, and then costs nothing.
+func (m *Monitor) CheckCaughtUp(ctx context.Context) error {
+	if m.catchUp.done.Load() {
+		return nil
+	}
+	target, err := m.catchUpTarget(ctx)
+	if err != nil {
+		return err
+	}
+	deadline := time.Now().Add(catchUpWait)
+	for {
+		lagging := m.lagging(target)
+		if len(lagging) == 0 {
+			m.catchUp.done.Store(true)
+			return nil
+		}
+		if time.Now().After(deadline) {
+			return laggingError(lagging)
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(catchUpPoll):
+		}
+	}
+}
+
+// catchUpTarget keeps a cut for a while, so that a busy follower can reach it. It then takes a new one, because much
+// log may have accumulated behind a snapshot.
+func (m *Monitor) catchUpTarget(ctx context.Context) (pdpb.Cut, error) {
+	c := &m.catchUp
+	c.mu.Lock()
+	target, taken := c.target, c.taken
+	c.mu.Unlock()
+	if time.Since(taken) < m.cfg.Limits.Leaderless {
+		return target, nil
+	}
+	target, err := m.cfg.ReadPoint(ctx)
+	if err != nil {
+		return 0, err
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.target, c.taken = target, time.Now()
+	return target, nil
+}
+
+// lagging leaves out the regions that have no leader to catch up with. A store that has just started does not know
+// yet which those are.
+func (m *Monitor) lagging(target pdpb.Cut) []raftid.GroupID {
+	groups := m.cfg.Lagging(target)
+	if len(groups) == 0 || m.catchUp.samples.Load() < samplesPerLimit {
+		return groups
+	}
+	leaderless := map[raftid.GroupID]bool{}
+	for _, p := range m.Report().Problems {
+		if p.Store == 0 && (p.Kind == NoQuorum || p.Kind == NoLeader) {
+			leaderless[p.Region] = true
+		}
+	}
+	return slices.DeleteFunc(groups, func(id raftid.GroupID) bool { return leaderless[id] })
+}
+
+func laggingError(groups []raftid.GroupID) error {
+	var names []string
+	for _, id := range groups[:min(len(groups), namedMax)] {
+		if id == raftid.PDGroup {
+			names = append(names, "the placement group")
+		} else {
+			names = append(names, fmt.Sprintf("region %d", id))
+		}
+	}
+	if more := len(groups) - namedMax; more > 0 {
+		names = append(names, fmt.Sprintf("and %d more", more))
+	}
+	return fmt.Errorf("this member has not caught up since it started: %s", strings.Join(names, ", "))
+}
+
+// awaitCaughtUp makes the result independent of when probes arrive.
+func (m *Monitor) awaitCaughtUp(ctx context.Context, interval time.Duration) {
+	var logged time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(interval):
+		}
+		err := m.CheckCaughtUp(ctx)
+		switch {
+		case ctx.Err() != nil:
+			return
+		case err == nil:
+			m.cfg.Logger.Info("local replicas have caught up")
+			return
+		case time.Since(logged) >= remindEvery:
+			logged = time.Now()
+			m.cfg.Logger.Info("not ready until local replicas have caught up", zap.Error(err))
+		}
+	}
+}

@@ -1,0 +1,83 @@
+package health
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+)
+
+// laggard is store 1 of three, with a voter of region 7.
+type laggard struct {
+	Network
+	newest, applied pdpb.Cut
+	alone           bool
+}
+
+func (l *laggard) Alive(s raftid.StoreID) bool { return s == 1 || !l.alone }
+
+func (l *laggard) monitor() *Monitor {
+	table, d := &pdpb.Cluster{Level: pdpb.LevelStatic}, pdpb.Descriptor{ID: 7}
+	for s := range raftid.StoreID(3) {
+		table.Members = append(table.Members, pdpb.Member{Store: pdpb.Store{ID: s + 1}})
+		d.Peers = append(d.Peers, pdpb.Peer{Store: s + 1})
+	}
+	return New(Config{
+		Self: 1, Limits: DefaultLimits(time.Second), Network: l, Registry: prometheus.NewRegistry(), Logger: zap.NewNop(),
+		Table: func() *pdpb.Cluster { return table }, Regions: func() []pdpb.Descriptor { return []pdpb.Descriptor{d} },
+		Samples:   func(func(Sample) bool) {},
+		ReadPoint: func(context.Context) (pdpb.Cut, error) { return l.newest, nil },
+		Lagging: func(cut pdpb.Cut) []raftid.GroupID {
+			if l.applied < cut {
+				return []raftid.GroupID{d.ID}
+			}
+			return nil
+		},
+	})
+}
+
+func TestCatchUp(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := &laggard{}
+		m := l.monitor()
+		for _, step := range []struct {
+			what            string
+			after           time.Duration
+			newest, applied pdpb.Cut
+			ready           bool
+		}{
+			{"behind at the start", 0, 100, 10, false},
+			{"at a target that is a minute old", time.Minute, 900, 100, false},
+			{"at a recent target", time.Second, 910, 900, true},
+			{"behind again", time.Minute, 2000, 900, true},
+		} {
+			time.Sleep(step.after)
+			l.newest, l.applied = step.newest, step.applied
+			if err := m.CheckCaughtUp(t.Context()); (err == nil) != step.ready {
+				t.Errorf("%s: %v", step.what, err)
+			}
+		}
+	})
+}
+
+func TestCatchUpSkipsRegionWithoutQuorum(t *testing.T) {
+	for _, alone := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			m := (&laggard{newest: 100, alone: alone}).monitor()
+			go m.Run(t.Context())
+			if m.CheckCaughtUp(t.Context()) == nil {
+				t.Error("ready before the peers had time to connect")
+			}
+			time.Sleep(time.Minute)
+			if err := m.CheckCaughtUp(t.Context()); (err == nil) != alone {
+				t.Errorf("peers down: %v; got %v", alone, err)
+			}
+		})
+	}
+}
