@@ -36,7 +36,7 @@ func TestShortMatrix(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	outcomes, err := runMatrix(t.Context(), cells, systems, len(cells), t.TempDir(), func(o outcome) { t.Log(o) })
+	outcomes, err := runMatrix(t.Context(), cells, systems, 2, t.TempDir(), func(o outcome) { t.Log(o) })
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -139,7 +139,7 @@ func (c *client) probe(ctx context.Context, origin time.Time, path string) {
 	if c.drained.Load() {
 		return
 	}
-	p.Paused = p.Paused || c.paused.Load()
+	p.End, p.Paused = time.Since(origin), p.Paused || c.paused.Load()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.history.Probes = append(c.history.Probes, p)

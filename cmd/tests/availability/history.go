@@ -24,10 +24,10 @@ type request struct {
 }
 
 type probe struct {
-	Path   string
-	Start  time.Duration
-	Error  string `json:",omitempty"`
-	Paused bool   `json:",omitempty"` // the process was stopped
+	Path       string
+	Start, End time.Duration
+	Error      string `json:",omitempty"`
+	Paused     bool   `json:",omitempty"` // the process was stopped
 }
 
 // longestPause is the longest time from the start of a request until it, or a later request of the same
@@ -54,26 +54,28 @@ func (h history) longestPause() (longest time.Duration) {
 // probe to be judged. An endpoint may take that long to notice a change.
 const healthMargin = 3 * round
 
-// wrong reports whether a probe contradicts the requests that started around it.
+// wrong reports whether a probe contradicts the requests that started around its response.
 func (h history) wrong(p probe) bool {
 	if p.Path == livez {
 		// No condition is cured by a restart, so a running process must not ask for one.
 		return p.Error != "" && !p.Paused
 	}
 	failed, succeeded := map[string]int{}, map[string]int{}
+	slow := false // a request that waited out the trouble does not make an alarm false
 	for _, r := range h.Requests {
 		switch {
-		case (r.Start - p.Start).Abs() > healthMargin:
+		case (r.Start - p.End).Abs() > healthMargin:
 		case r.Skipped:
 			return false
 		case r.Error != "":
 			failed[r.Operation]++
 		default:
 			succeeded[r.Operation]++
+			slow = slow || r.End-r.Start > healthMargin
 		}
 	}
 	if p.Error != "" {
-		return len(failed) == 0 && len(succeeded) > 0
+		return len(failed) == 0 && len(succeeded) > 0 && !slow
 	}
 	for operation, n := range failed {
 		if succeeded[operation] == 0 && n >= int(healthMargin/round) {

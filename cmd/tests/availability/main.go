@@ -35,7 +35,7 @@ func run() (err error) {
 	pattern := flag.String("run", "", "run only the cells (CONDITION/CLUSTER) that match this regular expression")
 	list := flag.Bool("list", false, "list the selected cells and exit")
 	which := flag.String("system", "both", "braid, etcd or both")
-	parallel := flag.Int("parallel", 3, "cells to run at the same time")
+	parallel := flag.Int("parallel", 2, "cells to run at the same time")
 	format := flag.String("format", "text", "text, markdown or json")
 	keep := flag.String("keep", "", "keep logs, requests, probes and results.json in this new directory")
 	flag.Parse()

@@ -129,6 +129,7 @@ func TestWrongProbes(t *testing.T) {
 		{"false alarm", script(served), probe{Path: health, Error: "503"}, true},
 		{"ready while one operation fails", script(served, failing), probe{Path: readyz}, true},
 		{"true alarm", script(served, failing), probe{Path: readyz, Error: "503"}, false},
+		{"alarm while requests wait", history{Requests: []request{{Start: 4 * round, End: 9 * round}}}, probe{Path: health, Error: "503"}, false},
 		{"ready during a change", script(changing), probe{Path: readyz}, false},
 		{"alarm during a change", script(changing), probe{Path: readyz, Error: "503"}, false},
 		{"alarm next to a restart", script("---......"), probe{Path: readyz, Error: "503"}, false},
@@ -136,7 +137,7 @@ func TestWrongProbes(t *testing.T) {
 		{"not live without a quorum", script(failing), probe{Path: livez, Error: "503"}, true},
 		{"not live while paused", script(failing), probe{Path: livez, Error: "timeout", Paused: true}, false},
 	} {
-		tc.p.Start = 4 * round
+		tc.p.End = 4 * round
 		if got := tc.h.wrong(tc.p); got != tc.want {
 			t.Errorf("%s: wrong is %v", tc.name, got)
 		}

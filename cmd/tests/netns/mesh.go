@@ -184,11 +184,10 @@ func (m *Mesh) forward(from int) {
 		}
 		w, now := m.wires[from][to], time.Now()
 		link := w.link.Load()
-		if link.Refuse && p.destinationPort() == peerPort {
+		// Resets pass, or the receiver would keep writing to a connection that the sender has lost.
+		if link.Refuse && p.destinationPort() == peerPort && !p.isReset() {
 			m.affected.Add(1)
-			if reset := p.reset(); reset != nil {
-				m.wires[to][from].enqueue(now, reset)
-			}
+			m.wires[to][from].enqueue(now, p.reset())
 			continue
 		}
 		due, delivered := w.schedule(link, now, n)

@@ -23,12 +23,11 @@ func (p packet) destination() netip.Addr { return netip.AddrFrom4([4]byte(p[16:2
 
 func (p packet) destinationPort() uint16 { return binary.BigEndian.Uint16(p[ipHeaderBytes+2:]) }
 
-// reset returns the response of a closed port (RFC 9293, 3.10.7.1), which is nil for a reset.
+func (p packet) isReset() bool { return p[ipHeaderBytes+13]&flagRST != 0 }
+
+// reset returns the response of a closed port (RFC 9293, 3.10.7.1).
 func (p packet) reset() packet {
 	in := p[ipHeaderBytes:]
-	if in[13]&flagRST != 0 {
-		return nil
-	}
 	r := make(packet, ipHeaderBytes+tcpHeaderBytes)
 	r[0], r[3], r[8], r[9] = 0x45, byte(len(r)), 64, protocolTCP
 	copy(r[12:16], p[16:20])
