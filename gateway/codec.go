@@ -23,6 +23,8 @@ func (c countingCodec) Marshal(v any) (mem.BufferSlice, error) {
 	switch e := v.(type) {
 	case *encodedWatch:
 		data = e.buffers()
+	case hugeMessage:
+		data = e.buffers()
 	case *encodedMessage:
 		data = e.buffers()
 	default:

@@ -7,6 +7,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
+
+	"braid/router"
 )
 
 // Disk is an optional interface of Cluster. With it, a nearly full disk raises NOSPACE.
@@ -16,6 +18,7 @@ type Disk interface {
 	// DiskSampled delivers a value whenever the result of DiskFull may have changed.
 	DiskSampled() <-chan struct{}
 	// AdmitWrite waits until few enough bytes are in flight that they cannot fill the disk unnoticed.
+	// It is first called with a context that has ended, and should succeed then if it need not wait.
 	AdmitWrite(ctx context.Context, bytes int64) (done func(), err error)
 	// FileBytes is the size of the database's files.
 	FileBytes() int64
@@ -46,18 +49,25 @@ func reportedQuota(c Cluster) float64 {
 	return quotaBytesDefault
 }
 
-// claimSpace is fits for requests that can be large. Without an error, done must be called when the request ends.
-func (s *Server) claimSpace(ctx context.Context, cost int64) (done func(), err error) {
-	done = func() {}
-	if d, ok := s.cfg.Cluster.(Disk); ok && cost > 0 {
-		if done, err = d.AdmitWrite(ctx, cost); err != nil {
-			return nil, toStatus(err)
+// noWait is a context that has ended.
+var noWait = func() context.Context {
+	ctx, cancel := context.WithCancel(context.Background())
+	cancel()
+	return ctx
+}()
+
+// claimSpace is fits for requests that can be large. A write that has to wait starts its request timeout here, so
+// that the wait counts against it. Others leave that to the router, which saves a timer.
+func (w *writeSlot) claimSpace(cost int64) (err error) {
+	if d, ok := w.s.cfg.Cluster.(Disk); ok && cost > 0 {
+		if w.unclaim, err = d.AdmitWrite(noWait, cost); err != nil {
+			w.ctx, w.cancel = router.WithIdleTimeout(w.client, w.s.cfg.RequestTimeout)
+			if w.unclaim, err = d.AdmitWrite(w.ctx, cost); err != nil {
+				return w.status(err)
+			}
 		}
 	}
-	if err = s.fits(ctx, cost); err != nil {
-		done()
-	}
-	return done, err
+	return w.s.fits(w.ctx, cost)
 }
 
 // fitsDisk refuses growth on a nearly full disk, and raises the alarm by which all members refuse.

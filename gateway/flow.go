@@ -75,6 +75,7 @@ func (s *Server) flowOf(ctx context.Context) *flow {
 type clientConn struct {
 	net.Conn
 	transfers *transfers
+	uploads   connUploads
 	closed    atomic.Bool
 }
 

@@ -214,15 +214,6 @@ const grpcOverheadBytes = 512 << 10
 // again each time. More requests than that at one time get goroutines of their own.
 const streamWorkers = 1024
 
-// Windows for what clients send. They are fixed, because gRPC finds the size of a window that grows by
-// pings: nearly one for each request of a connection with few requests at a time, two more system
-// calls on either side. A request of the greatest size needs two round trips; a connection cannot have
-// us hold more than its window of what has not been read yet.
-const (
-	streamWindowBytes = 1 << 20
-	connWindowBytes   = 4 << 20
-)
-
 // Server is the gateway of one node.
 type Server struct {
 	*Front
@@ -232,6 +223,8 @@ type Server struct {
 	metrics *metrics
 	pages   http.Handler // metrics and health
 
+	codec     countingCodec
+	uploads   *uploads
 	pools     pools
 	transfers transfers
 	jsonFlows sync.Map // of running JSON calls, by id
@@ -259,10 +252,11 @@ func New(cfg Config) (*Server, error) {
 		cfg:       cfg,
 		header:    header{cluster: cfg.Cluster},
 		limits:    limits{requestsMax: int64(cfg.MaxInFlight), bytesMax: cfg.MaxInFlightBytes},
-		pools:     newPools(&cfg),
+		uploads:   newUploads(&cfg),
 		stopping:  make(chan struct{}),
 		snapshots: make(chan struct{}, snapshotsMax),
 	}
+	s.pools = newPools(&cfg, s.uploads.pool)
 	var err error
 	if s.metrics, err = newMetrics(&cfg, &s.limits); err != nil {
 		return nil, err
@@ -294,36 +288,38 @@ func (s *Server) buildGRPC() error {
 	prom := grpcprom.NewServerMetrics(popts...)
 	s.cfg.Registry.MustRegister(prom)
 
+	s.codec = newCountingCodec(s.metrics)
 	opts := []grpc.ServerOption{
 		grpc.Creds(connCredentials{&s.transfers}),
-		grpc.ForceServerCodecV2(newCountingCodec(s.metrics)),
-		grpc.MaxRecvMsgSize(s.cfg.MaxRequestBytes + grpcOverheadBytes),
+		grpc.ForceServerCodecV2(s.codec),
+		grpc.MaxRecvMsgSize(s.messageBytesMax()),
 		grpc.MaxSendMsgSize(math.MaxInt32),
 		grpc.MaxConcurrentStreams(s.cfg.MaxConcurrentStreams),
 		grpc.ChainUnaryInterceptor(prom.UnaryServerInterceptor(), s.budgeted(s.unary)),
-		grpc.ChainStreamInterceptor(prom.StreamServerInterceptor(), s.stream),
+		grpc.ChainStreamInterceptor(s.receiving, prom.StreamServerInterceptor(), s.stream),
 		grpc.UnknownServiceHandler(unknownService),
 		grpc.NumStreamWorkers(streamWorkers),
-		grpc.StaticStreamWindowSize(streamWindowBytes),
+		grpc.StaticStreamWindowSize(int32(s.uploads.window)),
 		grpc.StaticConnWindowSize(connWindowBytes),
 	}
 	s.grpc = grpc.NewServer(append(opts, s.cfg.ServerOptions...)...)
 
-	pb.RegisterKVServer(s.grpc, &kvServer{s: s})
-	pb.RegisterMaintenanceServer(s.grpc, &maintenanceServer{s: s})
-	pb.RegisterClusterServer(s.grpc, &clusterServer{s: s})
-	pb.RegisterWatchServer(s.grpc, &watchServer{s: s})
+	services := receivingRegistrar{s}
+	pb.RegisterKVServer(services, &kvServer{s: s})
+	pb.RegisterMaintenanceServer(services, &maintenanceServer{s: s})
+	pb.RegisterClusterServer(services, &clusterServer{s: s})
+	pb.RegisterWatchServer(services, &watchServer{s: s})
 	if s.cfg.Leases != nil {
-		pb.RegisterLeaseServer(s.grpc, &leaseServer{s: s})
-		if err := s.registerLocks(s.grpc); err != nil {
+		pb.RegisterLeaseServer(services, &leaseServer{s: s})
+		if err := s.registerLocks(services); err != nil {
 			return err
 		}
 	}
 	if s.cfg.Auth != nil {
-		pb.RegisterAuthServer(s.grpc, authServer{s: s})
+		pb.RegisterAuthServer(services, authServer{s: s})
 	}
 	s.health = health.NewServer()
-	healthpb.RegisterHealthServer(s.grpc, s.health)
+	healthpb.RegisterHealthServer(services, s.health)
 	if s.cfg.Register != nil {
 		s.cfg.Register(rootRegistrar{s})
 	}

@@ -59,7 +59,7 @@ func (s *Server) buildHTTP() error {
 		ConnContext:       s.httpConnContext,
 		ReadHeaderTimeout: 5 * time.Minute,
 		ErrorLog:          log.New(io.Discard, "", 0), // what clients do wrong is not our news
-		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: int(min(s.cfg.MaxConcurrentStreams, math.MaxInt32))},
+		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: int(min(s.cfg.MaxConcurrentStreams, math.MaxInt32)), MaxReceiveBufferPerStream: httpStreamWindowBytes, MaxReceiveBufferPerConnection: httpConnWindowBytes},
 	}
 	return nil
 }

@@ -58,7 +58,7 @@ type rootRegistrar struct{ s *Server }
 // RegisterService implements grpc.ServiceRegistrar.
 func (r rootRegistrar) RegisterService(desc *grpc.ServiceDesc, impl any) {
 	r.s.rootOnly = append(r.s.rootOnly, "/"+desc.ServiceName+"/")
-	r.s.grpc.RegisterService(desc, impl)
+	receivingRegistrar(r).RegisterService(desc, impl)
 }
 
 func (s *Server) isRootOnly(method string) bool {

@@ -15,8 +15,6 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
-
-	"braid/router/budget"
 )
 
 // drainTime is how long the rest of a refused request is discarded. Many clients read the response
@@ -46,7 +44,12 @@ func (s *Server) boundJSON(routes *gw.ServeMux) http.Handler {
 		f.json, written = context.WithCancel(context.Background())
 		defer written()
 		// boundedMarshaler limits each message of a request stream.
-		if r.URL.Path != "/v3/watch" && r.URL.Path != "/v3/lease/keepalive" {
+		if r.URL.Path == "/v3/watch" || r.URL.Path == "/v3/lease/keepalive" {
+			ctx, cancel := context.WithCancel(r.Context())
+			defer cancel()
+			r = r.WithContext(ctx)
+			r.Body = &jsonStream{ReadCloser: r.Body, s: s, flow: f, ctx: ctx, cancel: cancel}
+		} else {
 			body, err := s.readJSON(r, f)
 			if err != nil {
 				refuseJSON(routes, w, r, err)
@@ -69,30 +72,58 @@ func (s *Server) readJSON(r *http.Request, f *flow) (*bytes.Buffer, error) {
 		return nil, jsonTooLarge(limit)
 	}
 	var body bytes.Buffer
-	var hold *budget.Hold
-	for {
-		f.beginWait()
-		_, err := io.CopyN(&body, r.Body, smallMessageBytes)
-		f.endWait()
-		switch {
-		case int64(body.Len()) > limit:
-			return nil, jsonTooLarge(limit)
-		case errors.Is(err, io.EOF):
-			hold.Resize(jsonCopies * int64(body.Len()))
-			return &body, nil
-		case err != nil:
-			return nil, status.Error(codes.InvalidArgument, err.Error())
-		case hold == nil:
-			size := r.ContentLength
-			if size <= 0 {
-				size = limit
-			}
-			if hold, err = s.pools.uploads.Acquire(r.Context(), jsonCopies*size); err != nil {
-				return nil, rpctypes.ErrGRPCRequestTooManyRequests
-			}
-			context.AfterFunc(f.json, s.transfers.start(f, s.pools.uploads, hold).end)
+	_, err := io.CopyN(&body, r.Body, smallMessageBytes)
+	if err == nil {
+		size := r.ContentLength
+		if size <= 0 {
+			size = limit
+		}
+		var u *upload
+		if u, err = s.beginUpload(r.Context(), f, size, jsonCopies*size); err != nil {
+			return nil, rpctypes.ErrGRPCRequestTooManyRequests
+		}
+		context.AfterFunc(f.json, u.release)
+		_, err = io.CopyN(&body, r.Body, limit+1-smallMessageBytes)
+		u.arrived()
+		u.hold.Resize(jsonCopies * int64(body.Len()))
+	}
+	switch {
+	case int64(body.Len()) > limit:
+		return nil, jsonTooLarge(limit)
+	case !errors.Is(err, io.EOF):
+		return nil, status.Error(codes.InvalidArgument, err.Error())
+	}
+	return &body, nil
+}
+
+// jsonStream is the body of a request stream. It admits each large message while that arrives.
+type jsonStream struct {
+	io.ReadCloser
+	s      *Server
+	flow   *flow
+	ctx    context.Context
+	cancel context.CancelFunc // ends the call; a failed read alone would leave it open, ignoring further requests
+	read   int                // bytes of the current message
+	upload *upload
+}
+
+func (j *jsonStream) Read(p []byte) (n int, err error) {
+	if j.upload == nil && j.read >= smallMessageBytes {
+		limit := j.s.jsonBytesMax()
+		if j.upload, err = j.s.beginUpload(j.ctx, j.flow, limit, jsonCopies*limit); err != nil {
+			j.cancel()
+			return 0, err
 		}
 	}
+	n, err = j.ReadCloser.Read(p[:min(len(p), smallMessageBytes)])
+	j.read += n
+	return n, err
+}
+
+func (j *jsonStream) endMessage() {
+	j.upload.arrived()
+	j.upload.release()
+	j.read, j.upload = 0, nil
 }
 
 // refuseJSON responds to a request whose body has not been read.
@@ -142,6 +173,9 @@ func (m boundedMarshaler) NewDecoder(r io.Reader) gw.Decoder {
 	return gw.DecoderFunc(func(v any) error {
 		in.N = m.limit + 1
 		err := decoder.Decode(v)
+		if stream, ok := r.(*jsonStream); ok {
+			stream.endMessage()
+		}
 		if err != nil && in.N == 0 {
 			return jsonTooLarge(m.limit)
 		}

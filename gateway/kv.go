@@ -1,7 +1,9 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
+	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -48,39 +50,63 @@ func (k *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServe
 	return toStatus(k.s.streamRange(ctx, r, stream))
 }
 
-// admit measures a write as etcd would propose it, and takes its place among the requests in
-// flight; the caller must leave with the returned size.
-func (s *Server) admit(r proto.Message) (int, error) {
-	size := s.sizer().write(r)
-	if !s.limits.enter(size) {
-		return 0, rpctypes.ErrTooManyRequests
+// writeSlot is a write's place among the requests in flight, and its claim on the disk.
+type writeSlot struct {
+	s       *Server
+	size    int
+	ctx     context.Context // for the rest of the request
+	client  context.Context
+	cancel  context.CancelFunc // of ctx; nil unless the write had to wait
+	unclaim func()
+}
+
+// admit takes a write's place among the requests in flight before anything can block. cost is how much the write
+// may grow the data, and invalid the result of its static check. Errors have the same precedence as in etcd.
+// Without an error, the caller must leave the slot.
+func (s *Server) admit(ctx context.Context, r proto.Message, cost int64, invalid error) (writeSlot, error) {
+	w := writeSlot{s: s, size: s.sizer().write(r), ctx: ctx, client: ctx}
+	if !s.limits.enter(w.size) {
+		return w, cmp.Or(invalid, rpctypes.ErrTooManyRequests)
 	}
-	if size > s.cfg.MaxRequestBytes {
-		s.limits.leave(size)
-		return 0, rpctypes.ErrGRPCRequestTooLarge
+	err := cmp.Or(w.claimSpace(cost), invalid)
+	if err == nil && w.size > s.cfg.MaxRequestBytes {
+		err = rpctypes.ErrGRPCRequestTooLarge
 	}
-	return size, nil
+	if err != nil {
+		w.leave()
+	}
+	return w, err
+}
+
+// status is toStatus for an error of the admitted write.
+func (w *writeSlot) status(err error) error {
+	if errors.Is(err, context.Canceled) {
+		err = timeUp(err, w.ctx, w.client)
+	}
+	return toStatus(err)
+}
+
+func (w *writeSlot) leave() {
+	if w.unclaim != nil {
+		w.unclaim()
+	}
+	if w.cancel != nil {
+		w.cancel()
+	}
+	w.s.limits.leave(w.size)
 }
 
 func (s *Server) sizer() sizer { return newSizer(s.cfg.Cluster.MemberID()) }
 
 func (k *kvServer) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
-	unclaim, err := k.s.claimSpace(ctx, costOfPut(r))
+	w, err := k.s.admit(ctx, r, costOfPut(r), checkPut(r))
 	if err != nil {
 		return nil, err
 	}
-	defer unclaim()
-	if err := checkPut(r); err != nil {
-		return nil, err
-	}
-	size, err := k.s.admit(r)
+	defer w.leave()
+	resp, err := k.s.cfg.KV.Put(k.s.permit(w.ctx, all(asks.room, func(a asks) error { return a.put(r) })), r)
 	if err != nil {
-		return nil, err
-	}
-	defer k.s.limits.leave(size)
-	resp, err := k.s.cfg.KV.Put(k.s.permit(ctx, all(asks.room, func(a asks) error { return a.put(r) })), r)
-	if err != nil {
-		return nil, toStatus(err)
+		return nil, w.status(err)
 	}
 	k.s.metrics.countPut(r)
 	k.s.header.fill(resp.Header)
@@ -88,14 +114,11 @@ func (k *kvServer) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, 
 }
 
 func (k *kvServer) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
-	if err := checkDelete(r); err != nil {
-		return nil, err
-	}
-	size, err := k.s.admit(r)
+	w, err := k.s.admit(ctx, r, 0, checkDelete(r))
 	if err != nil {
 		return nil, err
 	}
-	defer k.s.limits.leave(size)
+	defer w.leave()
 	resp, err := k.s.cfg.KV.DeleteRange(k.s.permit(ctx, all(asks.sound, func(a asks) error { return a.delete(r) })), r)
 	if err != nil {
 		return nil, toStatus(err)
@@ -106,33 +129,26 @@ func (k *kvServer) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*
 }
 
 func (k *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, error) {
-	unclaim, err := k.s.claimSpace(ctx, cost(r))
-	if err != nil {
-		return nil, err
-	}
-	defer unclaim()
-	if err := checkTxn(r, k.s.cfg.MaxTxnOps); err != nil {
-		return nil, err
-	}
-	size, alarms := 0, asks.sound
-	if cost(r) > 0 {
+	growth, invalid := cost(r), checkTxn(r, k.s.cfg.MaxTxnOps)
+	w, alarms := writeSlot{s: k.s, ctx: ctx, client: ctx}, asks.sound
+	if growth > 0 {
 		alarms = asks.room
 	}
-	if router.ReadOnly(r) { // never proposed in etcd, so its size is not limited
+	if invalid == nil && router.ReadOnly(r) { // never proposed in etcd, so its size is not limited
 		alarms = func(asks) error { return nil }
 		if !k.s.limits.enter(0) {
 			return nil, rpctypes.ErrTooManyRequests
 		}
 	} else {
 		var err error
-		if size, err = k.s.admit(r); err != nil {
+		if w, err = k.s.admit(ctx, r, growth, invalid); err != nil {
 			return nil, err
 		}
 	}
-	defer k.s.limits.leave(size)
-	resp, err := k.s.cfg.KV.Txn(k.s.permit(ctx, all(alarms, func(a asks) error { return a.txn(r) })), r)
+	defer w.leave()
+	resp, err := k.s.cfg.KV.Txn(k.s.permit(w.ctx, all(alarms, func(a asks) error { return a.txn(r) })), r)
 	if err != nil {
-		return nil, toStatus(err)
+		return nil, w.status(err)
 	}
 	k.s.metrics.countTxn(r, resp)
 	k.s.header.fill(resp.Header)
@@ -140,13 +156,13 @@ func (k *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 }
 
 func (k *kvServer) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
-	if err := k.s.confirmed(ctx, all(asks.admin, asks.sound)); err != nil {
-		return nil, toStatus(err)
-	}
 	if !k.s.limits.enter(0) {
 		return nil, rpctypes.ErrTooManyRequests
 	}
 	defer k.s.limits.leave(0)
+	if err := k.s.confirmed(ctx, all(asks.admin, asks.sound)); err != nil {
+		return nil, toStatus(err)
+	}
 	resp, err := k.s.cfg.KV.Compact(ctx, r)
 	if err != nil {
 		return nil, toStatus(err)

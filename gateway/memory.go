@@ -3,6 +3,7 @@ package gateway
 import (
 	"cmp"
 	"context"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -23,7 +24,7 @@ type MemoryLimits struct {
 	Responses int64
 	// Events is for watch responses that clients have not received. Default 256 MiB.
 	Events int64
-	// Uploads is for JSON requests. Default 128 MiB.
+	// Uploads is for large requests, and as much again for the beginnings of those that wait. Default 128 MiB.
 	Uploads int64
 }
 
@@ -43,15 +44,18 @@ var (
 // pools are separate so that no kind of message can starve another.
 type pools struct{ responses, events, uploads *budget.Pool }
 
-func newPools(cfg *Config) pools {
+// memoryWait is how long a request waits for memory. Once admitted, it needs time to finish.
+func memoryWait(cfg *Config) time.Duration { return cfg.RequestTimeout * 3 / 4 }
+
+func newPools(cfg *Config, uploads *budget.Pool) pools {
 	m := cfg.Memory
-	// An admitted request needs time to finish, and waiting ones must leave room for small requests.
-	wait, waiters := cfg.RequestTimeout*3/4, max(cfg.MaxInFlight/4, 1)
-	events, uploads := cmp.Or(m.Events, 256<<20), cmp.Or(m.Uploads, 128<<20)
+	// Waiting requests must leave room for small ones.
+	wait, waiters := memoryWait(cfg), max(cfg.MaxInFlight/4, 1)
+	events := cmp.Or(m.Events, 256<<20)
 	return pools{
 		responses: budget.NewPool(budget.Limits{Shared: cmp.Or(m.Responses, 128<<20), Max: cmp.Or(m.ResponseMax, 4<<30), Wait: wait, Waiters: waiters}),
 		events:    budget.NewPool(budget.Limits{Shared: events * 3 / 4, Max: events / 4}),
-		uploads:   budget.NewPool(budget.Limits{Shared: uploads / 2, Max: uploads / 2, Wait: wait, Waiters: waiters}),
+		uploads:   uploads,
 	}
 }
 
@@ -64,16 +68,20 @@ func (s *Server) ResponseMemory() budget.Stats { return s.pools.responses.Stats(
 
 func (s *Server) registerMemoryMetrics() {
 	for name, p := range s.pools.byName() {
+		stats := p.Stats
+		if p == s.uploads.pool {
+			stats = s.uploads.stats
+		}
 		labels := prometheus.Labels{"pool": name}
 		gauge := func(name, help string, value func() int64) prometheus.Collector {
 			return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help, ConstLabels: labels}, func() float64 { return float64(value()) })
 		}
 		s.cfg.Registry.MustRegister(
-			gauge("braid_memory_pool_capacity_bytes", "Memory available to large messages.", func() int64 { return p.Stats().Capacity }),
-			gauge("braid_memory_pool_used_bytes", "Memory held by large messages.", func() int64 { return p.Stats().Used }),
-			gauge("braid_memory_pool_waiting", "Messages that wait for memory.", func() int64 { return int64(p.Stats().Waiting) }),
+			gauge("braid_memory_pool_capacity_bytes", "Memory available to large messages.", func() int64 { return stats().Capacity }),
+			gauge("braid_memory_pool_used_bytes", "Memory held by large messages.", func() int64 { return stats().Used }),
+			gauge("braid_memory_pool_waiting", "Messages that wait for memory.", func() int64 { return int64(stats().Waiting) }),
 			prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "braid_memory_pool_refused_total", Help: "Requests refused for lack of memory.", ConstLabels: labels},
-				func() float64 { return float64(p.Stats().Refused) }),
+				func() float64 { return float64(stats().Refused) }),
 		)
 	}
 	s.cfg.Registry.MustRegister(prometheus.NewCounterFunc(
@@ -115,6 +123,9 @@ func (s *Server) budgeted(next grpc.UnaryServerInterceptor) grpc.UnaryServerInte
 			to.charged.Store(true)
 			context.AfterFunc(to.json, t.end)
 			return resp, nil
+		}
+		if onlyReads(req) && size > 4*pieceBytes { // a write's response may be shared with its region
+			return t.encodeHuge(m, size)
 		}
 		return t.encode(m, size)
 	}

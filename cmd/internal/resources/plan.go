@@ -44,7 +44,7 @@ func (b Budget) Plan(blockCache, requestMax int64) Plan {
 		Uploads:     share(16, 128*MiB),
 		Page:        share(1024, 2*MiB),
 		Responses:   share(16, 128*MiB),
-		ResponseMax: max(b.Bytes/16*3, 8*min(requestMax, 1<<31)),
+		ResponseMax: max(b.Bytes/2, 8*min(requestMax, 1<<31)),
 
 		WatchWindow: share(32, 64*MiB),
 		WatchQueues: share(32, 256*MiB),
