@@ -103,6 +103,9 @@ func toStatus(err error) error {
 			}
 		}
 	}
+	if errors.As(err, new(*router.NoSpaceError)) {
+		return status.Error(codes.ResourceExhausted, "braid: "+err.Error())
+	}
 	if errors.As(err, new(pdpb.Refusal)) {
 		return status.Error(codes.FailedPrecondition, "braid: "+err.Error())
 	}

@@ -32,16 +32,16 @@ type leaseServer struct {
 }
 
 func (l *leaseServer) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+	if !l.s.limits.enter(0) {
+		return nil, rpctypes.ErrTooManyRequests
+	}
+	defer l.s.limits.leave(0)
 	if err := l.s.fits(ctx, leaseOverhead); err != nil {
 		return nil, err
 	}
 	if req.TTL > leaseTTLMax {
 		return nil, rpctypes.ErrGRPCLeaseTTLTooLarge
 	}
-	if !l.s.limits.enter(0) {
-		return nil, rpctypes.ErrTooManyRequests
-	}
-	defer l.s.limits.leave(0)
 	id, ttl, rev, err := l.s.cfg.Leases.Grant(l.s.permit(ctx, all(asks.known, asks.room)), req.ID, req.TTL)
 	if err != nil {
 		return nil, toStatus(err)

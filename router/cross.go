@@ -305,6 +305,8 @@ type attempt struct {
 	out    outcome
 	work   []work // of each participant, once evaluated
 	again  bool   // it is certainly not executed, and a further attempt may fare better
+
+	claimed SpaceNeeds // nil unless it has asked for disk space
 }
 
 // work is a participant's part of the effects, with their places among all.
@@ -427,14 +429,17 @@ func (a *attempt) run(ctx context.Context, age pdpb.AttemptID, fresh bool, furth
 func (a *attempt) finish(ctx context.Context) (*pb.TxnResponse, error) {
 	switch res := a.c.Result(); res.Outcome {
 	case txn.Committed:
+		a.settleSpace(res.Rev)
 		a.awaitSweeps(ctx)
 		return a.out.fill(res.Rev), nil
 	case txn.Nothing:
 		return a.out.fill(a.out.rev), nil
 	case txn.Retry:
+		a.settleSpace(0)
 		a.again = true
 		return nil, res.Err
 	case txn.Failed:
+		a.settleSpace(0)
 		a.again = errors.Is(res.Err, errAgain)
 		return nil, res.Err
 	default:
@@ -524,6 +529,9 @@ func (a *attempt) evaluate(ctx context.Context) (writes []bool, err error) {
 		a.ids = append(a.ids, a.parts[i].region.ID)
 	}
 	slices.Sort(a.ids)
+	if err := a.claimSpace(ctx); err != nil {
+		return nil, err
+	}
 	if a.keeper.long.Load() && slices.Contains(writes, true) {
 		err = a.refreshID(ctx)
 	}

@@ -64,8 +64,12 @@ func (r *Router) LeaseExpire(ctx context.Context, list []regionpb.LeaseLeft, ter
 	}
 	// What lies together is read quickest in order.
 	list = slices.SortedFunc(slices.Values(list), func(a, b regionpb.LeaseLeft) int { return cmp.Compare(a.ID, b.ID) })
-	switch err := r.expire(ctx, list, term, spans); {
-	case codeOf(err) == regionpb.TooLarge && len(list) > 1:
+	err := r.expire(ctx, list, term, spans)
+	switch full, noSpace := errors.AsType[*NoSpaceError](err); {
+	case noSpace && len(list) == 1:
+		r.opts.Space.ExpiryPostponed(ctx, list[0].ID, full)
+		return err
+	case noSpace, codeOf(err) == regionpb.TooLarge && len(list) > 1:
 		n := len(list) / 2
 		return errors.Join(r.LeaseExpire(ctx, list[:n], term, spans), r.LeaseExpire(ctx, list[n:], term, spans))
 	case codeOf(err) != regionpb.LeaseNotFound:

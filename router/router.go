@@ -134,6 +134,8 @@ type Options struct {
 	LocalWait time.Duration
 	// RetryMin and RetryMax bound the pauses between attempts. Defaults 2 ms and 100 ms.
 	RetryMin, RetryMax time.Duration
+	// Space admits the tombstones of deletions. Nil: all fit.
+	Space Space
 	// Scrubbed waits until this node has removed what a compaction at rev superseded; it is
 	// what Compact with "physical" waits for. Nil: nothing to wait for.
 	Scrubbed func(ctx context.Context, rev mvcc.Revision) error

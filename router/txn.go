@@ -167,6 +167,9 @@ func (r *Router) decideWithLease(ctx context.Context, req *pb.TxnRequest, lease 
 }
 
 func (r *Router) proposeOnce(ctx context.Context, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
+	if r.mustClaim(w) {
+		return nil, regionpb.ErrorOf(regionpb.Large)
+	}
 	var d *pdpb.Descriptor
 	var err error
 	if w.Lease != nil {

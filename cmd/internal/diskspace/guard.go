@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -232,6 +233,16 @@ func (g *Guard) Allows(bytes int64, temporary bool) bool {
 		g.warn("not enough disk space for an LSM compaction or an incoming snapshot; it will be retried", nil)
 	}
 	return ok
+}
+
+// SpareForDeletions returns the bytes that tombstones and their removal may take. Half of the reserve is among them,
+// so that keys can be deleted on a disk that another program has filled.
+func (g *Guard) SpareForDeletions() int64 {
+	s := g.Sample()
+	if s.Capacity == 0 {
+		return math.MaxInt64
+	}
+	return s.Available + s.Reserve - g.reserveTarget.Load()/2
 }
 
 // BeginReclaim lets rewrites use more of the reserve until end is called.

@@ -447,6 +447,7 @@ func (n *Node) newRouter() *router.Router {
 	return router.New(watchedOracle{n.oracle, n.watches}, n.stores, router.Options{
 		RequestTimeout: n.requestTimeout(), LocalWait: n.tuning.localWait, PageBytes: n.memory.Page, Scrubbed: n.regions.scrubbed,
 		Level: n.formatLevel, BulkKeys: n.tuning.bulkKeys, BulkBytes: n.tuning.bulkBytes,
+		Space: n.claimClient(),
 	})
 }
 

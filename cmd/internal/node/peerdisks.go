@@ -1,6 +1,7 @@
 package node
 
 import (
+	"bytes"
 	"context"
 	"sync"
 	"time"
@@ -20,7 +21,12 @@ const peerDisksEvery = 400 * time.Millisecond
 // shareDiskStatus tells peers about this node's disk, and asks about theirs while it is slow.
 func (n *Node) shareDiskStatus() {
 	origin := time.Now()
-	n.net.HandleCall(rpcid.DiskStatus, func(_ context.Context, _ raftid.StoreID, _ []byte, reply func([]byte, error)) {
+	n.net.HandleCall(rpcid.DiskStatus, func(_ context.Context, _ raftid.StoreID, claim []byte, reply func([]byte, error)) {
+		if len(claim) > 0 {
+			claim = bytes.Clone(claim)
+			go func() { reply(n.serveClaim(claim)) }()
+			return
+		}
 		s := n.space.Status()
 		reply(proto.Marshal(&adminpb.StoreDisk{
 			LogicalBytes: uint64(max(n.engine.LogicalBytes(), 0)), PhysicalBytes: uint64(s.Physical), AvailableBytes: uint64(s.Available),

@@ -20,6 +20,7 @@ type space struct {
 	data, wal   *diskspace.Guard // the same, unless the WAL has a file system of its own
 	sampled     chan struct{}
 	engineBytes atomic.Int64 // cached, because a stalled engine cannot be asked
+	claims      spaceClaims
 }
 
 // Status describes the fuller disk, with the node's size on both.

@@ -6,7 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"io/fs"
-	"os"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -83,21 +82,7 @@ func deleteAndReclaim(t *testing.T, c *proc.Cluster, prefix string, defrag bool,
 func TestDiskFull(t *testing.T) {
 	valueBytes := *diskValueBytes
 	c := newCluster(t, *diskNodes)
-	var volumes []*proc.Volume
-	for _, n := range c.Nodes {
-		v, err := proc.Mount(t.TempDir(), *diskBytes)
-		if errors.Is(err, os.ErrPermission) {
-			t.Skip(err)
-		} else if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			if err := errors.Join(n.Kill(), v.Unmount()); err != nil {
-				t.Error(err)
-			}
-		})
-		n.Data, volumes = filepath.Join(v.Dir, "data"), append(volumes, v)
-	}
+	volumes := mountDisks(t, c, *diskBytes)
 	start(t, c)
 	t.Logf("an empty node takes %d KiB", largestDataDir(c)>>10)
 	cli := newClient(t, c.Endpoints()...)
