@@ -124,8 +124,7 @@ func (s *Server) beginUpload(ctx context.Context, from *flow, size, cost int64) 
 	if err != nil {
 		return nil, err
 	}
-	u := &upload{s.transfers.start(&flow{conn: from.conn}, s.uploads.pool, hold), arrived}
-	return u, nil
+	return &upload{s.transfers.start(&flow{conn: from.conn}, s.uploads.pool, hold), arrived}, nil
 }
 
 // arrived must be called once, when reading has ended.

@@ -2,6 +2,7 @@ package gateway_test
 
 import (
 	"context"
+	"crypto/tls"
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -44,7 +45,7 @@ func (f *tightFixture) uploads(metric string) int {
 	return int(value)
 }
 
-// sender counts the bytes that a client sends. Once slow is set, it sends about 10 kB a second.
+// sender counts the bytes that a client sends. While slow is true, it sends about 10 kB a second.
 type sender struct {
 	net.Conn
 	sent *atomic.Int64
@@ -261,5 +262,42 @@ func TestCompressedRequests(t *testing.T) {
 	}
 	if resp, err := f.kv.Range(t.Context(), firstKeys(1)); err != nil || len(resp.Kvs[0].Value) != len(largeValue) {
 		t.Errorf("the value was not stored: %v", err)
+	}
+}
+
+// On net/http's HTTP/2, waiting streams hold a part of the window that admitted ones need.
+func TestWaitingStreamsDoNotBlockTheirConnection(t *testing.T) {
+	f, disk := startBusy(t, func(c *gateway.Config) { smallUploads(c); c.RequestTimeout = time.Hour })
+	cert, roots := certificate(t, "")
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	go f.server.Serve(l, gateway.Port{TLS: &tls.Config{Certificates: []tls.Certificate{cert}}})
+	transport := &http.Transport{TLSClientConfig: &tls.Config{RootCAs: roots}, ForceAttemptHTTP2: true, MaxConnsPerHost: 1}
+	defer transport.CloseIdleConnections()
+	client := http.Client{Transport: transport, Timeout: 30 * time.Second}
+	body := `{"key":"aw==","value":"` + base64.StdEncoding.EncodeToString(largeValue[:400e3]) + `"}`
+	const writes = 40
+	results := make(chan int, writes)
+	for range writes {
+		go func() {
+			resp, err := client.Post("https://"+l.Addr().String()+"/v3/kv/put", "application/json", strings.NewReader(body))
+			if err != nil {
+				results <- 0
+				return
+			}
+			resp.Body.Close()
+			results <- resp.StatusCode
+		}()
+	}
+	f.until("each write to wait or return", func() bool { return int(disk.waiting.Load())+f.uploads("waiting")+len(results) == writes })
+	close(disk.open)
+	statuses := map[int]int{}
+	for range writes {
+		statuses[<-results]++
+	}
+	if ok := statuses[http.StatusOK]; ok < writes/2 || ok+statuses[http.StatusTooManyRequests] != writes {
+		t.Errorf("requests by status: %v", statuses)
 	}
 }

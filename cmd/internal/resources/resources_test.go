@@ -65,3 +65,11 @@ func TestBudget(t *testing.T) {
 		}
 	}
 }
+
+func TestResponseMayTakeHalfOfTheBudget(t *testing.T) {
+	for _, bytes := range []int64{MinBudgetBytes, 2 << 30, 64 << 30} {
+		if got := (Budget{Bytes: bytes}).Plan(0, 1536<<10).ResponseMax; got != bytes/2 {
+			t.Errorf("a response may take %d of %d bytes", got, bytes)
+		}
+	}
+}

@@ -26,7 +26,7 @@ import (
 var (
 	memoryCapMiB   = flag.Int("memory-cap-mib", 512, "memory of each node; JSON lists need at least 320")
 	memoryCgroup   = flag.Bool("memory-cgroup", false, "cap nodes with new child cgroups instead of --memory-budget-bytes")
-	memoryDataMiB  = flag.Int("memory-data-mib", 64, "size of the data; over a tenth of the cap")
+	memoryDataMiB  = flag.Int("memory-data-mib", 144, "size of the data; over a quarter of the cap")
 	memoryLists    = flag.Int("memory-lists", 30, "parallel lists of 8 MiB, and parallel oversized requests")
 	memoryWatchers = flag.Int("memory-watchers", 4, "stalled watchers, each on its own connection")
 	memoryNodes    = flag.Int("memory-nodes", 1, "cluster size; above 3, some reads are remote")
