@@ -3,6 +3,7 @@ package engine
 import (
 	"errors"
 	"fmt"
+	"math"
 	"syscall"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -81,5 +82,6 @@ func (e *Engine) detectCorruption(po *pebble.Options) {
 	}
 	if e.o.TolerateCorruption { // both would retry a damaged file without a pause
 		po.DisableAutomaticCompactions, po.DisableTableStats = true, true
+		po.L0StopWritesThreshold = math.MaxInt32 // no compaction would end the stall
 	}
 }

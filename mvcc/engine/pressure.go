@@ -117,9 +117,13 @@ func (e *Engine) onFlushEnd(info pebble.FlushInfo) {
 func (e *Engine) onNotify(flushed bool) {
 	m := e.db.Metrics()
 	e.growth(m)
-	e.throttle.setSublevels(m.Levels[0].Sublevels)
-	e.pressure.high.Store(m.MemTable.Count >= memTablesHigh || m.Levels[0].Sublevels >= l0SublevelsHigh)
-	e.pressure.behind.Store(int64(m.MemTable.Size) >= memTablesHigh*e.o.MemTableBytes || m.Levels[0].Sublevels >= l0SublevelsBehind)
+	sublevels := m.Levels[0].Sublevels
+	if e.o.TolerateCorruption { // there is no compaction to wait for
+		sublevels = 0
+	}
+	e.throttle.setSublevels(sublevels)
+	e.pressure.high.Store(m.MemTable.Count >= memTablesHigh || sublevels >= l0SublevelsHigh)
+	e.pressure.behind.Store(int64(m.MemTable.Size) >= memTablesHigh*e.o.MemTableBytes || sublevels >= l0SublevelsBehind)
 	if flushed && e.o.OnFlush != nil {
 		e.o.OnFlush()
 	}
