@@ -8,6 +8,7 @@ import (
 	"context"
 	"fmt"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -49,6 +50,8 @@ type Config struct {
 	Engine  *engine.Engine
 	Order   Order
 	Network Network
+	// Log returns the bounds of a region's local log.
+	Log func(pdpb.RegionID) LogBounds
 	// Supported reports whether the cluster version has the calls.
 	Supported func() bool
 	// Interval is the pause between passes. CompactInterval is how often to look for a new compaction, which also
@@ -66,9 +69,10 @@ type Config struct {
 
 // Checker runs and serves comparisons. It is safe for concurrent use.
 type Checker struct {
-	cfg      Config
-	scanning chan struct{} // admits one scan at a time
-	suspects chan pdpb.RegionID
+	cfg       Config
+	scanning  chan struct{} // admits one scan at a time
+	suspects  chan pdpb.RegionID
+	releasing atomic.Bool // the local replicas may be dropped, so they prove nothing
 
 	matched, mismatched, skipped prometheus.Counter
 }
@@ -244,21 +248,6 @@ func (c *Checker) compare(ctx context.Context, d *pdpb.Descriptor) (verdict, err
 			return verdict{}, err
 		}
 	}
-}
-
-// PeersIntact reports whether other stores have just read the whole region: a majority of its voters, or the other one
-// of two.
-func (c *Checker) PeersIntact(ctx context.Context, d *pdpb.Descriptor) bool {
-	if !c.cfg.Supported() {
-		return false
-	}
-	got, voters, intact := c.collect(ctx, d, pdpb.ReadPoint{}), d.Voters(), 0
-	for _, store := range voters {
-		if store != c.cfg.Self && got[store] != nil {
-			intact++
-		}
-	}
-	return intact > len(voters)/2 || intact == 1 && len(voters) == 2
 }
 
 func (c *Checker) call(ctx context.Context, to raftid.StoreID, method transport.Method, req proto.Message) ([]byte, error) {

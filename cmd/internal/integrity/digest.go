@@ -80,7 +80,7 @@ func (c *Checker) ServeDigest(ctx context.Context, payload []byte) ([]byte, erro
 // digest hashes the local replica, or fails if that cannot show the requested state (Q1).
 func (c *Checker) digest(ctx context.Context, req *integritypb.DigestRequest) (resp *integritypb.DigestResponse, err error) {
 	r := c.cfg.Host.Served(pdpb.RegionID(req.Region))
-	if r == nil {
+	if r == nil || c.releasing.Load() {
 		return nil, regionpb.ErrorOf(regionpb.RegionNotFound)
 	}
 	waiting, cancel := context.WithTimeout(ctx, waitMax)
@@ -109,6 +109,10 @@ func (c *Checker) digest(ctx context.Context, req *integritypb.DigestRequest) (r
 	case at > 0 && pos.Floor > max(floor, 0): // C1
 		return nil, regionpb.ErrorOf(regionpb.Compacted)
 	}
+	resp = &integritypb.DigestResponse{AppliedIndex: &pos.Index}
+	if req.SkipScan {
+		return resp, nil
+	}
 	atRest := len(pos.Prepared) == 0 && r.Stats().Window == 0 && r.Applied().Item == pos.Item
 
 	select {
@@ -126,7 +130,7 @@ func (c *Checker) digest(ctx context.Context, req *integritypb.DigestRequest) (r
 	if err != nil {
 		return nil, err
 	}
-	resp = &integritypb.DigestResponse{Versions: sum.Versions[:]}
+	resp.Versions, resp.LastIndex = sum.Versions[:], c.cfg.Log(r.ID()).Last
 	if atRest {
 		resp.Records, resp.Item = sum.Records[:], pos.Item
 	}

@@ -15,6 +15,7 @@ import (
 	"braid/cmd/internal/admission"
 	"braid/cmd/internal/integrity"
 	"braid/cmd/internal/repair"
+	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
@@ -62,6 +63,10 @@ func (c *corruption) openChecker() {
 	n := c.node
 	c.checker = integrity.New(integrity.Config{
 		Self: n.self, Host: n.regions.Host, Engine: n.engine, Order: n.oracle, Network: n.net, Registry: n.registry, Logger: n.log,
+		Log: func(id pdpb.RegionID) integrity.LogBounds {
+			group, _ := n.store.Status(id) // zero if the group does not run
+			return integrity.LogBounds{Start: n.wal.Group(id).Start().Index, Last: group.Last}
+		},
 		Supported: func() bool { return n.table().Level > pdpb.LevelStatic },
 		Interval:  n.cfg.CorruptCheckTime, CompactInterval: n.cfg.CompactHashCheckInterval(),
 		RetryPause: time.Duration(n.cfg.ElectionMs) * time.Millisecond,
@@ -142,7 +147,19 @@ func (c *corruption) reportUnrepairable() {
 	}
 }
 
-// followRepair keeps the alarm raised while a region has no intact copy, and deletes the quarantine once all have one.
+// onFailure turns damage that stops a postponed repair's engine into a restart. Every start would meet it again.
+func (c *corruption) onFailure(err error) error {
+	if c.store == nil || !c.store.Postponed() || !errors.Is(err, mvcc.ErrCorrupt) || errors.Is(err, repair.ErrRestart) {
+		return err
+	}
+	if recordErr := c.store.MarkUnusable(); recordErr != nil {
+		return errors.Join(err, recordErr)
+	}
+	c.restart.Store(true)
+	return fmt.Errorf("%w: %w", repair.ErrRestart, err)
+}
+
+// followRepair completes a repair, and keeps the alarm raised while it cannot.
 func (c *corruption) followRepair() {
 	n := c.node
 	select {
@@ -150,36 +167,38 @@ func (c *corruption) followRepair() {
 	case <-n.ctx.Done():
 		return
 	}
-	intact := map[pdpb.RegionID]bool{}
-	for len(c.store.Unrepairable)+len(c.store.Record().Quarantined) > 0 && pauseFor(n.ctx, n.tuning.collectEvery) == nil {
+	f := repair.Follower{Store: c.store, Peers: c.checker}
+	for f.Pending() && pauseFor(n.ctx, n.tuning.collectEvery) == nil {
 		c.reportUnrepairable()
 		for _, d := range n.health.Report().Lost {
 			c.raiseAlarm(0, d, "no replica has an intact copy")
 		}
-		if len(c.store.Unrepairable) > 0 || !c.quarantineRedundant(intact) {
-			continue
-		}
-		if err := c.store.DeleteQuarantine(); err != nil {
-			n.log.Error("failed to delete the quarantined state engine", zap.Error(err))
+		step, err := f.Step(n.ctx, n.knownRegions(), func(d *pdpb.Descriptor) bool {
+			r := n.regions.Served(d.ID)
+			return r != nil && r.Descriptor().Span.Covers(d.Span) // the directory may predate a split
+		})
+		switch {
+		case err != nil:
+		case step.Restart:
+			c.stop(errors.New("the postponed salvage can proceed"), nil)
 			return
+		case step.Stuck != nil:
+			c.raiseAlarm(n.self, *step.Stuck, fmt.Sprintf("member %s cannot repair itself: %s", n.cfg.Name, step.Advice))
+		case step.Disarm:
+			err = c.disarm()
 		}
-		n.log.Info("every region has an intact copy; deleted the quarantined state engine")
+		if err != nil && n.ctx.Err() == nil {
+			n.log.Error("failed to continue the repair; it will be retried", zap.Error(err))
+		}
 	}
 }
 
-// quarantineRedundant reports whether every local replica has state (Q4). If the quarantine occupies the space for
-// that, copies on the peers suffice; intact remembers those that were verified.
-func (c *corruption) quarantineRedundant(intact map[pdpb.RegionID]bool) bool {
+func (c *corruption) disarm() error {
 	n := c.node
-	regions := n.knownRegions()
-	for _, d := range regions {
-		if _, local := d.PeerOn(n.self); !local || intact[d.ID] || n.regions.Served(d.ID) != nil {
-			continue
-		}
-		if !c.store.Record().LowSpace || !c.checker.PeersIntact(n.ctx, &d) {
-			return false
-		}
-		intact[d.ID] = true
+	ctx, cancel := context.WithTimeout(n.ctx, n.requestTimeout())
+	defer cancel()
+	if _, _, err := n.users.SetAlarm(ctx, &pb.AlarmMember{MemberID: uint64(n.self), Alarm: pb.AlarmType_CORRUPT}, false); err != nil {
+		return err
 	}
-	return len(regions) > 0
+	return c.store.SetAlarmed(false)
 }

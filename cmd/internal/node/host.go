@@ -9,6 +9,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/repair"
 	"braid/cmd/internal/restore"
 	"braid/mvcc"
 	"braid/mvcc/engine"
@@ -30,7 +31,7 @@ func (r *regions) startExisting() error {
 			Abort: r.abandon, Level: n.formatLevel, Limits: lockLimits(time.Duration(n.cfg.HeartbeatMs)*time.Millisecond, n.requestTimeout()),
 			Orderer: r.orderer, Meta: r.meta, Recent: n.newKeyCache(), Tallies: region.NewTallies(region.TallyOptions{Bytes: n.memory.KeyCounts}),
 		},
-		Engine: hostEngine{n.engine, n.metrics}, Groups: groups, Logs: groups, Observe: n.observeReplica, Wake: r.wake, Logger: n.log,
+		Engine: hostEngine{n.engine, n.metrics, n.corruption.store}, Groups: groups, Logs: groups, Observe: n.observeReplica, Wake: r.wake, Logger: n.log,
 		Preferred: r.preferredLeader,
 		GC:        host.GCOptions{Grace: n.tuning.gcGrace, FloorWait: 10 * time.Second, Pacer: n.gcPacer},
 	}
@@ -193,15 +194,32 @@ func (r *regions) awaitCollected(ctx context.Context, rev mvcc.Revision) error {
 	}
 }
 
-// hostEngine implements host.Engine.
+// hostEngine implements host.Engine. It withholds damaged replicas while their repair is postponed (Q5).
 type hostEngine struct {
 	*engine.Engine
 	metrics *metrics
+	repair  *repair.Store
+}
+
+func (e hostEngine) Positions() (map[uint64][]byte, error) {
+	positions, err := e.Engine.Positions()
+	e.repair.HideWithheld(positions)
+	return positions, err
+}
+
+func (e hostEngine) Drop(span mvcc.Span, groups ...uint64) (dropped bool, err error) {
+	if e.repair.Withheld(span) {
+		return false, nil // the salvage leaves it behind
+	}
+	return e.Engine.Drop(span, groups...)
 }
 
 func (e hostEngine) Pin() (region.PinnedState, error) { return e.Snapshot() }
 
 func (e hostEngine) Import(group uint64, span mvcc.Span) (region.StateImport, error) {
+	if e.repair.Withheld(span) {
+		return nil, fmt.Errorf("%w to repair the damaged replica of %v", engine.ErrNoRoom, span)
+	}
 	i, err := e.NewImport(group, span)
 	if err != nil {
 		return nil, err

@@ -186,6 +186,7 @@ func (n *Node) Admin() admin.Backend { return &adminBackend{n} }
 
 // fail takes the first error that the node cannot survive.
 func (n *Node) fail(err error) {
+	err = n.corruption.onFailure(err)
 	if errors.Is(err, raftstore.ErrLogRegressed) {
 		err = fmt.Errorf("%w (%w)", &admission.LostDataError{Member: n.self, OldCopy: true}, err)
 	}
@@ -368,7 +369,7 @@ func (n *Node) openStorage(ctx context.Context) error {
 		MemTableBytes: min(n.memTableBytes(), n.space.unflushedBytesMax()), Space: n.space.data,
 		TableBytesMax: n.space.data.Status().TableBytes(), FS: n.tuning.stateFS,
 		CacheBytes: n.memory.BlockCache, OnCommit: n.metrics.onCommit,
-		OnCorrupt: n.corruption.onDamaged, TolerateCorruption: len(n.corruption.store.Unrepairable) > 0,
+		OnCorrupt: n.corruption.onDamaged, TolerateCorruption: n.corruption.store.Damaged(),
 		OnFlush: func() { n.regions.Flushed() },
 		OnFatal: func(err error) { n.fail(fmt.Errorf("the state engine failed: %w", err)) },
 	})

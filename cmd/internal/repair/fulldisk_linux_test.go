@@ -9,6 +9,7 @@ import (
 
 	"braid/cmd/internal/datadir"
 	"braid/cmd/internal/mounttest"
+	"braid/mvcc"
 	"braid/raftstore/raftid"
 )
 
@@ -35,6 +36,7 @@ func TestRepairOnFullDisk(t *testing.T) {
 
 		fill()
 		must(t, s.MarkDamaged(errors.New("checksum mismatch")))
+		must(t, s.Approve([]mvcc.Span{{}}))
 		fill()
 		s, err = Open(t.Context(), s.cfg)
 		must(t, err)

@@ -24,8 +24,15 @@ type Record struct {
 	Diverged []mvcc.Span `json:"diverged,omitempty"`
 	// Quarantined names the folders of this engine's damaged predecessors.
 	Quarantined []string `json:"quarantined,omitempty"`
-	// LowSpace is set if the disk cannot hold both those and the rebuilt replicas.
-	LowSpace bool      `json:"lowSpace,omitempty"`
+	// Missing are the spans that were not copied from them.
+	Missing []mvcc.Span `json:"missing,omitempty"`
+	// Approved lets a postponed salvage proceed without the Proved spans, of which peers have intact copies.
+	Approved bool        `json:"approved,omitempty"`
+	Proved   []mvcc.Span `json:"proved,omitempty"`
+	// Unusable is set if the damage keeps the engine from running, so that its salvage cannot be postponed.
+	Unusable bool `json:"unusable,omitempty"`
+	// Alarmed is set while the CORRUPT alarm may be raised because this repair cannot proceed.
+	Alarmed  bool      `json:"alarmed,omitempty"`
 	Repaired time.Time `json:"repaired,omitzero"`
 }
 
@@ -59,8 +66,13 @@ func (r *Record) write(stateDir string) error {
 }
 
 // HasDiverged reports whether span overlaps a diverged one. A split or merge may have followed the verdict.
-func (r *Record) HasDiverged(span mvcc.Span) bool {
-	for _, s := range r.Diverged {
+func (r *Record) HasDiverged(span mvcc.Span) bool { return overlaps(r.Diverged, span) }
+
+// Lacks reports whether a salvage left a part of span in the quarantine.
+func (r *Record) Lacks(span mvcc.Span) bool { return overlaps(r.Missing, span) }
+
+func overlaps(spans []mvcc.Span, span mvcc.Span) bool {
+	for _, s := range spans {
 		if !s.Intersect(span).Empty() {
 			return true
 		}

@@ -47,9 +47,10 @@ type Store struct {
 	// Unrepairable are the damaged regions that have no other voter. If there are any, the engine is still damaged.
 	Unrepairable []pdpb.Descriptor
 
-	cfg    Config
-	mu     sync.Mutex
-	record Record
+	cfg       Config
+	postponed *inventory // set by Open
+	mu        sync.Mutex
+	record    Record
 }
 
 // Open replaces a damaged engine. It must precede engine.Open, and can be interrupted at any point.
@@ -57,6 +58,9 @@ func Open(ctx context.Context, cfg Config) (s *Store, err error) {
 	s = &Store{cfg: cfg}
 	if err := s.resumeSwap(); err != nil {
 		return nil, fmt.Errorf("failed to complete an interrupted repair: %w", err)
+	}
+	if err := os.RemoveAll(s.trashDir()); err != nil {
+		return nil, err
 	}
 	if s.record, err = ReadRecord(s.stateDir()); err != nil {
 		return nil, err
@@ -144,7 +148,7 @@ func (s *Store) DropDiverged(e *engine.Engine) (dropped []pdpb.RegionID, err err
 	}
 	for i := range replicas {
 		d := &replicas[i].Descriptor
-		if !record.HasDiverged(d.Span) || s.onlyCopy(d) {
+		if !record.HasDiverged(d.Span) || s.onlyCopy(d) || s.Withheld(d.Span) {
 			continue
 		}
 		if _, err := e.Drop(d.Span, uint64(d.ID)); err != nil {
@@ -159,11 +163,35 @@ func (s *Store) DropDiverged(e *engine.Engine) (dropped []pdpb.RegionID, err err
 // DeleteQuarantine deletes the damaged engines. They must no longer hold the only copy of anything (Q4).
 func (s *Store) DeleteQuarantine() error {
 	for _, name := range s.Record().Quarantined {
-		if err := os.RemoveAll(filepath.Join(s.cfg.Dir, name)); err != nil {
+		// Renamed first, so that recovery never reads half an engine. Open completes the deletion.
+		err := s.withReserve(func() error { return datadir.Rename(filepath.Join(s.cfg.Dir, name), s.trashDir()) })
+		if err != nil && !errors.Is(err, os.ErrNotExist) {
+			return err
+		}
+		if err := os.RemoveAll(s.trashDir()); err != nil {
 			return err
 		}
 	}
-	return s.update(func(r *Record) { r.Quarantined, r.LowSpace = nil, false })
+	return s.update(func(r *Record) { r.Quarantined, r.Missing = nil, nil })
+}
+
+func (s *Store) trashDir() string { return filepath.Join(s.cfg.Dir, ".deleting") }
+
+// RebuildShortage estimates the bytes that the disk lacks to rebuild the engine next to its quarantine.
+func (s *Store) RebuildShortage() (uint64, error) {
+	free, freeErr := s.cfg.FreeBytes()
+	rebuilt, err := folderBytes(s.stateDir())
+	var need uint64
+	for _, name := range s.Record().Quarantined {
+		size, sizeErr := folderBytes(filepath.Join(s.cfg.Dir, name))
+		need, err = max(need, withMargin(size)), errors.Join(err, sizeErr)
+	}
+	return need - min(need, free+rebuilt), errors.Join(freeErr, err)
+}
+
+// SetAlarmed records whether the repair has raised the CORRUPT alarm.
+func (s *Store) SetAlarmed(raised bool) error {
+	return s.update(func(r *Record) { r.Alarmed = raised })
 }
 
 func (s *Store) onlyCopy(d *pdpb.Descriptor) bool {

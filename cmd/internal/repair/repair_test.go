@@ -68,11 +68,16 @@ func damage(t *testing.T, s *Store, key byte) {
 	must(t, errors.Join(os.WriteFile(path, data, 0o600), s.MarkDamaged(errors.New("checksum mismatch"))))
 }
 
+func damageWithRoom(t *testing.T, s *Store, free uint64) {
+	damage(t, s, 'b')
+	s.cfg.FreeBytes = func() (uint64, error) { return free, nil }
+}
+
 // restart returns the regions that have state after a start; ! follows a damaged one.
 func restart(t *testing.T, old *Store) (s *Store, regions string) {
 	s, err := Open(t.Context(), old.cfg)
 	must(t, err)
-	e, err := engine.Open(engine.Options{Dir: s.stateDir(), TolerateCorruption: len(s.Unrepairable) > 0})
+	e, err := engine.Open(engine.Options{Dir: s.stateDir(), TolerateCorruption: s.Damaged()})
 	must(t, err)
 	_, err = s.DropDiverged(e)
 	must(t, err)
@@ -105,9 +110,19 @@ func TestRepair(t *testing.T) {
 			must(t, s.MarkDiverged(mvcc.Key([]byte("a"))))
 			damage(t, s, 'b')
 		}},
-		{"low space", "c", 1, func(t *testing.T, s *Store) {
-			damage(t, s, 'b')
-			s.cfg.FreeBytes = func() (uint64, error) { return 100 << 10, nil }
+		{"room for the intact replicas", "ac", 1, func(t *testing.T, s *Store) { damageWithRoom(t, s, 100<<10) }},
+		{"no room and no proof", "ab!c", 0, func(t *testing.T, s *Store) { damageWithRoom(t, s, 10<<10) }},
+		{"no room and another proof", "ab!c", 0, func(t *testing.T, s *Store) {
+			damageWithRoom(t, s, 10<<10)
+			must(t, s.Approve([]mvcc.Span{mvcc.Key([]byte("b"))}))
+		}},
+		{"no room and proved", "c", 1, func(t *testing.T, s *Store) {
+			damageWithRoom(t, s, 10<<10)
+			must(t, s.Approve([]mvcc.Span{{Start: []byte("a")}}))
+		}},
+		{"no room and unusable", "c", 1, func(t *testing.T, s *Store) {
+			damageWithRoom(t, s, 10<<10)
+			must(t, s.MarkUnusable())
 		}},
 		{"interrupted copy", "ac", 1, func(t *testing.T, s *Store) {
 			damage(t, s, 'b')

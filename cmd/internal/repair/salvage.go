@@ -8,6 +8,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"syscall"
 	"time"
 
 	"go.uber.org/zap"
@@ -15,7 +16,7 @@ import (
 	"braid/cmd/internal/datadir"
 	"braid/mvcc"
 	"braid/mvcc/engine"
-	"braid/region/host"
+	"braid/pd/pdpb"
 	"braid/region/regionpb"
 )
 
@@ -41,29 +42,24 @@ func (s *Store) salvage(ctx context.Context) error {
 		return fmt.Errorf("the engine was damaged again after %d unfinished repairs; replace the disk: %s", quarantinesMax, s.record.Damage)
 	}
 	s.cfg.Logger.Warn("salvaging the damaged state engine", zap.String("damage", s.record.Damage))
-	var fresh *engine.Engine
-	err := s.withReserve(func() (err error) {
-		fresh, err = engine.Open(engine.Options{
-			Dir: s.salvageDir(), CacheBytes: salvageMemory, MemTableBytes: salvageMemory, ReturnFailures: true, Space: reserveSpace{s},
-		})
-		return err
-	})
-	if err != nil {
-		return errors.Join(err, os.RemoveAll(s.salvageDir()))
-	}
-	lowSpace, err := s.lowSpace()
-	if err == nil {
-		err = s.copyEngine(ctx, fresh, lowSpace)
-	}
-	switch err = errors.Join(err, fresh.Close()); {
+	missing, wait, err := s.build(ctx)
+	switch {
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case err != nil || len(s.Unrepairable) > 0:
 		return errors.Join(err, os.RemoveAll(s.salvageDir()))
+	case wait != nil:
+		if err := errors.Join(os.RemoveAll(s.salvageDir()), s.postpone(wait)); err != nil || s.Postponed() {
+			return err
+		}
+		return s.salvage(ctx) // unusable, so it is not postponed again
 	}
 	now := time.Now().UTC()
 	quarantine := quarantinePrefix + now.Format("20060102T150405.000")
-	s.record = Record{Diverged: s.record.Diverged, Quarantined: append(s.record.Quarantined, quarantine), LowSpace: lowSpace, Repaired: now}
+	s.record = Record{
+		Diverged: s.record.Diverged, Quarantined: append(s.record.Quarantined, quarantine), Missing: append(s.record.Missing, missing...),
+		Alarmed: s.record.Alarmed, Repaired: now,
+	}
 	if err := s.withReserve(func() error { return s.record.write(s.salvageDir()) }); err != nil {
 		return err
 	}
@@ -76,26 +72,25 @@ func (s *Store) salvage(ctx context.Context) error {
 
 // resumeSwap completes a salvage that was interrupted between its two renames.
 func (s *Store) resumeSwap() error {
-	if _, err := os.Stat(s.stateDir()); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	record, err := ReadRecord(s.salvageDir())
-	if err != nil || record.Repaired.IsZero() {
+	if interrupted, err := swapInterrupted(s.cfg.Dir); !interrupted {
 		return err
 	}
 	return datadir.Rename(s.salvageDir(), s.stateDir())
 }
 
-// lowSpace reports whether the disk lacks room for a second engine and a quarter more.
-func (s *Store) lowSpace() (bool, error) {
-	free, freeErr := s.cfg.FreeBytes()
-	size, sizeErr := folderBytes(s.stateDir())
-	copied, copiedErr := folderBytes(s.salvageDir())
-	return free+copied < size+size/4, errors.Join(freeErr, sizeErr, copiedErr)
+func swapInterrupted(dir string) (bool, error) {
+	if _, err := os.Stat(filepath.Join(dir, datadir.StateDir)); !errors.Is(err, fs.ErrNotExist) {
+		return false, err
+	}
+	record, err := ReadRecord(filepath.Join(dir, salvageFolder))
+	return !record.Repaired.IsZero(), err
 }
 
 func folderBytes(dir string) (total uint64, err error) {
 	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return 0, nil
+	}
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil {
 			total += uint64(info.Size())
@@ -106,85 +101,104 @@ func folderBytes(dir string) (total uint64, err error) {
 	return total, err
 }
 
-// copyEngine fills fresh with what is readable, or sets Unrepairable.
-func (s *Store) copyEngine(ctx context.Context, fresh *engine.Engine, lowSpace bool) (err error) {
-	var stored map[uint64][]byte
-	var replicas []regionpb.Position
-	old, err := engine.Inspect(nil, s.stateDir())
-	if err == nil {
-		defer func() { err = errors.Join(err, old.Close()) }()
-		if stored, err = old.Positions(); err == nil {
-			replicas, err = Replicas(stored)
-		}
-	}
+func isFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
+
+func (s *Store) openEngine(dir string, damaged bool) (e *engine.Engine, err error) {
+	err = s.withReserve(func() (err error) {
+		e, err = engine.Open(engine.Options{
+			Dir: dir, CacheBytes: salvageMemory, MemTableBytes: salvageMemory, ReturnFailures: true, Space: reserveSpace{s}, TolerateCorruption: damaged,
+		})
+		return err
+	})
+	return e, err
+}
+
+// build fills salvageFolder and returns the spans that it lacks. Instead it may set Unrepairable, or return the
+// inventory of a salvage that must wait.
+func (s *Store) build(ctx context.Context) (missing []mvcc.Span, wait *inventory, err error) {
+	old, err := openSource(s.stateDir())
 	switch {
 	case err == nil:
 	case !errors.Is(err, mvcc.ErrCorrupt):
-		return err
+		return nil, nil, err
 	case s.cfg.Unreplicated:
-		return fmt.Errorf("its list of regions is unreadable and no other member has a copy; the data was left as it is; restore a backup: %w", err)
+		return nil, nil, fmt.Errorf("its list of regions is unreadable and no other member has a copy; the data was left as it is; restore a backup: %w", err)
 	default:
 		s.cfg.Logger.Warn("the list of replicas is unreadable; their peers will rebuild all of them", zap.Error(err))
 	}
-	if lowSpace {
-		s.cfg.Logger.Warn("not enough disk space to copy intact replicas; their peers will rebuild them")
-		replicas = slices.DeleteFunc(replicas, func(p regionpb.Position) bool { return !s.onlyCopy(&p.Descriptor) })
+	defer func() { err = errors.Join(err, old.Close()) }()
+	free, freeErr := s.cfg.FreeBytes()
+	size, sizeErr := folderBytes(s.stateDir())
+	copied, copiedErr := folderBytes(s.salvageDir())
+	if err := errors.Join(freeErr, sizeErr, copiedErr); err != nil {
+		return nil, nil, err
 	}
+	wanted := old.replicas
+	if free += copied; free < withMargin(size) {
+		s.cfg.Logger.Warn("not enough disk space to copy the whole state engine; measuring its replicas")
+		v, err := s.takeInventory(ctx, old)
+		if err != nil || len(s.Unrepairable) > 0 {
+			return nil, nil, err
+		}
+		omitted, postpone := s.choose(v, free)
+		if postpone {
+			return nil, v, nil
+		}
+		for _, d := range v.damaged {
+			omitted = append(omitted, d.Span)
+		}
+		wanted = slices.DeleteFunc(wanted, func(p regionpb.Position) bool {
+			omit := covered(omitted, p.Descriptor.Span) && !s.onlyCopy(&p.Descriptor)
+			if omit {
+				missing = append(missing, p.Descriptor.Span)
+			}
+			return omit
+		})
+	}
+	fresh, err := s.openEngine(s.salvageDir(), false)
+	if err != nil {
+		return nil, nil, err
+	}
+	defer func() { err = errors.Join(err, fresh.Close()) }()
+	damaged, err := s.eachReplica(ctx, wanted, func(p *regionpb.Position) error { return old.copyReplica(ctx, fresh, &p.Descriptor) })
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, d := range damaged {
+		missing = append(missing, d.Span)
+	}
+	return missing, nil, forbidBootstrap(fresh, old.stored)
+}
+
+// eachReplica calls read for replicas. It returns the damaged ones that have other voters, and adds the rest to
+// Unrepairable.
+func (s *Store) eachReplica(ctx context.Context, replicas []regionpb.Position, read func(*regionpb.Position) error) (damaged []pdpb.Descriptor, err error) {
 	logged := time.Now()
 	for i := range replicas {
-		d := &replicas[i].Descriptor
-		switch err := s.copyReplica(ctx, old, fresh, &replicas[i], stored[uint64(d.ID)]); {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		p, d := &replicas[i], &replicas[i].Descriptor
+		if start := s.cfg.LogStart(d.ID); p.Index < start { // Pebble reads a damaged manifest up to the damage
+			err = fmt.Errorf("%w: the state ends at index %d and the log begins after %d", mvcc.ErrCorrupt, p.Index, start)
+		} else {
+			err = read(p)
+		}
+		switch {
 		case err == nil:
-		case !errors.Is(err, mvcc.ErrCorrupt) && !errors.Is(err, engine.ErrStream):
-			return err
+		case !isDamage(err):
+			return nil, err
 		case s.onlyCopy(d):
 			s.logFor(d).Error("the only copy of a region is damaged; keeping the engine as it is", zap.Error(err))
 			s.Unrepairable = append(s.Unrepairable, *d)
 		default:
 			s.logFor(d).Warn("replica is damaged; its peers will rebuild it", zap.Error(err))
+			damaged = append(damaged, *d)
 		}
 		if time.Since(logged) > progressEvery {
 			logged = time.Now()
 			s.cfg.Logger.Info("salvage in progress", zap.Int("done", i+1), zap.Int("replicas", len(replicas)))
 		}
 	}
-	return copyHostRecords(fresh, stored)
-}
-
-func (s *Store) copyReplica(ctx context.Context, old *engine.Inspector, fresh *engine.Engine, p *regionpb.Position, encoded []byte) (err error) {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	d := &p.Descriptor
-	if _, done, err := fresh.Position(uint64(d.ID)); done || err != nil {
-		return err
-	}
-	if start := s.cfg.LogStart(d.ID); p.Index < start { // Pebble reads a damaged manifest up to the damage
-		return fmt.Errorf("%w: the state ends at index %d and the log begins after %d", mvcc.ErrCorrupt, p.Index, start)
-	}
-	imp, err := fresh.NewImport(uint64(d.ID), d.Span)
-	if err != nil {
-		return err
-	}
-	defer func() { err = errors.Join(err, imp.Close()) }()
-	if err := old.Export(ctx, d.Span, imp); err != nil {
-		return err
-	}
-	return imp.Install(encoded)
-}
-
-func copyHostRecords(fresh *engine.Engine, stored map[uint64][]byte) error {
-	batch := fresh.NewBatch()
-	defer batch.Close()
-	for id, value := range stored {
-		if !host.IsReplicaPosition(id) {
-			if err := batch.SetPosition(id, value); err != nil {
-				return err
-			}
-		}
-	}
-	if err := host.ForbidBootstrap(batch); err != nil {
-		return err
-	}
-	return batch.Commit()
+	return damaged, nil
 }

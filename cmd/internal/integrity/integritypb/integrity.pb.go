@@ -31,8 +31,10 @@ type DigestRequest struct {
 	Cut             uint64 `protobuf:"varint,3,opt,name=cut,proto3" json:"cut,omitempty"`
 	Revision        int64  `protobuf:"varint,4,opt,name=revision,proto3" json:"revision,omitempty"`
 	CompactRevision int64  `protobuf:"varint,5,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
-	unknownFields   protoimpl.UnknownFields
-	sizeCache       protoimpl.SizeCache
+	// Asks only for the indexes. Release 0.2 hashes the replica all the same.
+	SkipScan      bool `protobuf:"varint,6,opt,name=skip_scan,json=skipScan,proto3" json:"skip_scan,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *DigestRequest) Reset() {
@@ -100,12 +102,22 @@ func (x *DigestRequest) GetCompactRevision() int64 {
 	return 0
 }
 
+func (x *DigestRequest) GetSkipScan() bool {
+	if x != nil {
+		return x.SkipScan
+	}
+	return false
+}
+
 type DigestResponse struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Versions []byte                 `protobuf:"bytes,1,opt,name=versions,proto3" json:"versions,omitempty"`
 	// The hash of the lease records after the order item. Empty while the replica has work in progress.
-	Records       []byte `protobuf:"bytes,2,opt,name=records,proto3" json:"records,omitempty"`
-	Item          uint64 `protobuf:"varint,3,opt,name=item,proto3" json:"item,omitempty"`
+	Records []byte `protobuf:"bytes,2,opt,name=records,proto3" json:"records,omitempty"`
+	Item    uint64 `protobuf:"varint,3,opt,name=item,proto3" json:"item,omitempty"`
+	// The Raft index of the state and the end of the log. Release 0.2 sends neither.
+	AppliedIndex  *uint64 `protobuf:"varint,4,opt,name=applied_index,json=appliedIndex,proto3,oneof" json:"applied_index,omitempty"`
+	LastIndex     uint64  `protobuf:"varint,5,opt,name=last_index,json=lastIndex,proto3" json:"last_index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -161,6 +173,20 @@ func (x *DigestResponse) GetItem() uint64 {
 	return 0
 }
 
+func (x *DigestResponse) GetAppliedIndex() uint64 {
+	if x != nil && x.AppliedIndex != nil {
+		return *x.AppliedIndex
+	}
+	return 0
+}
+
+func (x *DigestResponse) GetLastIndex() uint64 {
+	if x != nil {
+		return x.LastIndex
+	}
+	return 0
+}
+
 // Asks a store to compare its replica with the others.
 type SuspectRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -210,17 +236,22 @@ var File_cmd_internal_integrity_integritypb_integrity_proto protoreflect.FileDes
 
 const file_cmd_internal_integrity_integritypb_integrity_proto_rawDesc = "" +
 	"\n" +
-	"2cmd/internal/integrity/integritypb/integrity.proto\x12\x12braid.integrity.v1\"\x96\x01\n" +
+	"2cmd/internal/integrity/integritypb/integrity.proto\x12\x12braid.integrity.v1\"\xb3\x01\n" +
 	"\rDigestRequest\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x10\n" +
 	"\x03cut\x18\x03 \x01(\x04R\x03cut\x12\x1a\n" +
 	"\brevision\x18\x04 \x01(\x03R\brevision\x12)\n" +
-	"\x10compact_revision\x18\x05 \x01(\x03R\x0fcompactRevision\"Z\n" +
+	"\x10compact_revision\x18\x05 \x01(\x03R\x0fcompactRevision\x12\x1b\n" +
+	"\tskip_scan\x18\x06 \x01(\bR\bskipScan\"\xb5\x01\n" +
 	"\x0eDigestResponse\x12\x1a\n" +
 	"\bversions\x18\x01 \x01(\fR\bversions\x12\x18\n" +
 	"\arecords\x18\x02 \x01(\fR\arecords\x12\x12\n" +
-	"\x04item\x18\x03 \x01(\x04R\x04item\"(\n" +
+	"\x04item\x18\x03 \x01(\x04R\x04item\x12(\n" +
+	"\rapplied_index\x18\x04 \x01(\x04H\x00R\fappliedIndex\x88\x01\x01\x12\x1d\n" +
+	"\n" +
+	"last_index\x18\x05 \x01(\x04R\tlastIndexB\x10\n" +
+	"\x0e_applied_index\"(\n" +
 	"\x0eSuspectRequest\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06regionB*Z(braid/cmd/internal/integrity/integritypbb\x06proto3"
 
@@ -255,6 +286,7 @@ func file_cmd_internal_integrity_integritypb_integrity_proto_init() {
 	if File_cmd_internal_integrity_integritypb_integrity_proto != nil {
 		return
 	}
+	file_cmd_internal_integrity_integritypb_integrity_proto_msgTypes[1].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
