@@ -27,8 +27,9 @@ func recoverCommand() *cobra.Command {
 		Long: `Make a one-member cluster from the data directories that survive a lost quorum. Stop all members first.
 
 The member in --data-dir remains; the directories in --from are only read. The new cluster holds the keys at the
-highest revision through which all regions are complete, with leases, users and roles. The command shows what may be
-lost and asks before it changes anything. The old files are kept in a folder of --data-dir.`,
+highest revision through which all regions are complete, with leases, users and roles. It also reads quarantined
+engines, and leaves out damaged replicas. The command shows what may be lost and asks
+before it changes anything. The old files are kept in a folder of --data-dir.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.Dir == "" {
 				return &config.UsageError{Msg: "--data-dir is required"}
@@ -48,7 +49,7 @@ lost and asks before it changes anything. The old files are kept in a folder of 
 	f := c.Flags()
 	f.StringVar(&o.Dir, "data-dir", "", "data directory of the member that remains")
 	f.StringArrayVar(&o.From, "from", nil, "data directory of another survivor, or a copy of it; may be repeated")
-	f.UintSliceVar(&losses, "accept-loss", nil, "ids of regions to drop if they are missing or behind the others")
+	f.UintSliceVar(&losses, "accept-loss", nil, "ids of regions to drop if they are missing, damaged or behind the others")
 	f.BoolVar(&dryRun, "dry-run", false, "show what would be kept and lost, and change nothing")
 	f.BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return c

@@ -6,11 +6,13 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"braid/cmd/internal/datadir"
 	"braid/cmd/internal/diskspace"
 	"braid/cmd/internal/orderlog"
+	"braid/cmd/internal/repair"
 	"braid/raftstore/wal"
 )
 
@@ -97,7 +99,11 @@ func install(fsys wal.FS, dir string) error {
 		if err != nil {
 			return err
 		}
-		if err := moveParts(fsys, dir, outgoing, oldParts...); err != nil {
+		quarantines, err := repair.Leftovers(dir)
+		if err != nil {
+			return err
+		}
+		if err := moveParts(fsys, dir, outgoing, slices.Concat(oldParts, quarantines)...); err != nil {
 			return err
 		}
 		if err := move(fsys, outgoing, backupDir(dir, next.restored.ID)); err != nil {

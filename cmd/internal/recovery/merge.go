@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 
+	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region"
 )
@@ -37,7 +38,8 @@ func (s *survivor) completeMerge(i int, h *history) (merged bool, err error) {
 		err = batch.Commit()
 	}
 	if err != nil {
-		return false, fmt.Errorf("failed to complete the merge into region %d of %s: %w", attempt, s.dir, err)
+		return false, &replicaError{s, mvcc.Span{Start: left.Descriptor.Span.Start, End: right.Descriptor.Span.End},
+			fmt.Errorf("failed to complete the merge into region %d of %s: %w", attempt, s.stateDir, err)}
 	}
 	s.positions = append(slices.DeleteFunc(s.positions, frozen), pos)
 	return true, nil

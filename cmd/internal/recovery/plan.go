@@ -20,6 +20,8 @@ type Plan struct {
 	Behind []Range
 	// Lost are the ranges that are dropped with the operator's consent.
 	Lost []Range
+	// Damaged describes the copies that were left out because they cannot be read.
+	Damaged []string
 	// SettingsBehind is set if a change of users, roles or alarms is known to be missing.
 	SettingsBehind bool
 }
@@ -51,6 +53,9 @@ func (p *Plan) String() string {
 	fmt.Fprintf(&b, "Remaining member: %s %s\n", p.Member.ID, p.Member.Name)
 	for _, m := range p.Removed {
 		fmt.Fprintf(&b, "Removed member:   %s %s\n", m.ID, m.Name)
+	}
+	for _, d := range p.Damaged {
+		fmt.Fprintf(&b, "Damaged copy:     %s\n", d)
 	}
 	return b.String() + "\n" + strings.Join(p.Losses(), "\n") + "\n"
 }

@@ -49,7 +49,7 @@ type Options struct {
 	Dir string
 	// From are the data directories of other stopped members. They are only read.
 	From []string
-	// AcceptLoss names regions to drop if they are missing or behind the others.
+	// AcceptLoss names regions to drop if they are missing, damaged or behind the others.
 	AcceptLoss []pdpb.RegionID
 	Progress   Progress // optional
 }
@@ -64,6 +64,7 @@ type Recovery struct {
 	directory *order.Directory
 	mode      pdpb.Mode
 	cover     *cover
+	damage    damageList
 }
 
 // Prepare works out what can be recovered. It writes only scratch files, which Close removes.
@@ -80,7 +81,7 @@ func Prepare(ctx context.Context, o Options) (*Recovery, error) {
 		err = r.open(ctx)
 	}
 	if err == nil {
-		err = r.plan(ctx)
+		err = r.planAroundDamage(ctx)
 	}
 	if err != nil {
 		return nil, errors.Join(err, r.Close())
@@ -127,10 +128,11 @@ func (r *Recovery) identifyAll() error {
 	return r.checkNotSole(members)
 }
 
-// checkNotSole exempts an outdated directory, which cannot start again without a new generation.
+// checkNotSole exempts an outdated directory, which cannot start again without a new generation, and a
+// member that gives up damaged regions.
 func (r *Recovery) checkNotSole(members []pdpb.Store) error {
 	id := &r.survivors[0].identity
-	if len(r.o.From) == 0 && len(members) == 1 && members[0].ID == id.StoreID && !id.Outdated {
+	if len(r.o.From)+len(r.o.AcceptLoss) == 0 && len(members) == 1 && members[0].ID == id.StoreID && !id.Outdated {
 		return ErrSoleMember
 	}
 	return nil
@@ -139,19 +141,36 @@ func (r *Recovery) checkNotSole(members []pdpb.Store) error {
 func (r *Recovery) work(name string) string { return filepath.Join(r.o.Dir, workDir, name) }
 
 func (r *Recovery) open(ctx context.Context) error {
-	if err := os.Mkdir(r.work(""), 0o700); err != nil {
-		return err
-	}
-	for i, s := range r.survivors {
+	members := r.survivors
+	for i, s := range members {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		r.o.Progress("opening data directories", int64(i), int64(len(r.survivors)))
-		if err := s.open(r.work(fmt.Sprint("survivor-", i))); err != nil {
+		r.o.Progress("opening data directories", int64(i), int64(len(members)))
+		quarantines, err := s.open()
+		if err != nil {
 			return fmt.Errorf("failed to open %s: %w", s.dir, err)
 		}
+		r.survivors = append(r.survivors, quarantines...)
 	}
 	return nil
+}
+
+// load gives every survivor a new scratch copy of its state.
+func (r *Recovery) load(ctx context.Context) (err error) {
+	for _, s := range r.survivors {
+		err = errors.Join(err, s.unload())
+	}
+	if err := cmp.Or(err, os.RemoveAll(r.work("")), os.Mkdir(r.work(""), 0o700)); err != nil {
+		return err
+	}
+	for i, s := range r.survivors {
+		r.o.Progress("opening state engines", int64(i), int64(len(r.survivors)))
+		if err := s.load(ctx, r.work(fmt.Sprint("survivor-", i)), &r.damage); err != nil {
+			return fmt.Errorf("failed to open %s: %w", s.stateDir, err)
+		}
+	}
+	return ctx.Err()
 }
 
 func (r *Recovery) plan(ctx context.Context) error {
@@ -191,8 +210,13 @@ func (r *Recovery) plan(ctx context.Context) error {
 	if p.Revision < p.Newest {
 		p.Behind = r.cover.limiting
 	}
-	p.Contents, err = r.cover.read(ctx, mvcc.ScanOptions{KeysOnly: true},
+	// With values, so that damage shows before the operator confirms.
+	p.Contents, err = r.cover.read(ctx, mvcc.ScanOptions{},
 		r.reporting("counting keys", 0, func(*mvcc.Version) error { return nil }), func(_, _, _ int64) error { return nil })
+	if errors.Is(err, mvcc.ErrCorrupt) {
+		return errors.Join(err, r.findDamage(ctx))
+	}
+	p.Damaged = r.damage.describe()
 	r.Plan = p
 	return err
 }

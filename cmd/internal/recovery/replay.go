@@ -41,7 +41,7 @@ func replayMulti(ctx context.Context, survivors []*survivor, base *history, prog
 	for _, s := range survivors {
 		for i := 0; i < len(s.positions); i++ { // splits and merges append
 			if err := s.replay(ctx, i, h, survivors); err != nil {
-				return nil, fmt.Errorf("failed to replay region %d of %s: %w", s.positions[i].Descriptor.ID, s.dir, err)
+				return nil, s.replayFailed(&s.positions[i].Descriptor, err)
 			}
 			progress("replaying "+s.dir, int64(i+1), int64(len(s.positions)))
 			if merged, err := s.completeMerge(i, h); err != nil {
@@ -91,7 +91,9 @@ func combineHistories(ctx context.Context, survivors []*survivor, committed *his
 	var positions []region.Position
 	var best *wal.GroupLog
 	for _, s := range survivors {
-		positions = append(positions, s.positions...)
+		if positions = append(positions, s.positions...); s.quarantined {
+			continue
+		}
 		sealed := itemSet{}
 		if err := errors.Join(s.collectSeals(ctx, sealed), committed.items.mergeCommitted(sealed)); err != nil {
 			return nil, fmt.Errorf("%s: %w", s.dir, err)
@@ -197,7 +199,7 @@ func (s *survivor) replayOwn(ctx context.Context, from region.Position, log regi
 	})
 	reached, _, err = region.Replay{Engine: s.state, Position: from, Log: log, Orderer: single, Meta: single}.Run(ctx)
 	if err != nil {
-		err = fmt.Errorf("failed to replay %s: %w", s.dir, err)
+		err = s.replayFailed(&from.Descriptor, err)
 	}
 	return reached, m, err
 }

@@ -1,25 +1,25 @@
 package recovery
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 
 	"braid/cmd/internal/datadir"
 	"braid/cmd/internal/repair"
 	"braid/cmd/internal/restore"
+	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 	"braid/region"
-	"braid/region/host"
-	"braid/region/regionpb"
 )
 
-// survivor is the data directory of a stopped member.
+// survivor is the log of a stopped member with one of its engines.
 type survivor struct {
 	dir       string
 	identity  datadir.Identity
@@ -27,6 +27,9 @@ type survivor struct {
 	log       *wal.Reader
 	state     *engine.Engine    // a scratch copy
 	positions []region.Position // of the replicas that have state
+
+	stateDir    string
+	quarantined bool // stateDir is a quarantine, and another survivor owns the log
 }
 
 // identify reads whose data a directory holds.
@@ -62,40 +65,61 @@ func (s *survivor) sameCluster(other *survivor) error {
 	return nil
 }
 
-// open reads the log and forks the state into scratch. A diverged replica contributes only its log.
-func (s *survivor) open(scratch string) (err error) {
+// open reads the log, and returns a further survivor for each quarantined engine. These share the log.
+func (s *survivor) open() (quarantines []*survivor, err error) {
 	if s.log, err = wal.OpenReader(filepath.Join(s.dir, datadir.WALDir), wal.Options{}); err != nil {
+		return nil, err
+	}
+	folders, err := repair.Engines(s.dir)
+	if err != nil {
+		return nil, err
+	}
+	s.stateDir = folders[0]
+	for _, folder := range folders[1:] {
+		q := *s
+		q.stateDir, q.quarantined = folder, true
+		quarantines = append(quarantines, &q)
+	}
+	return quarantines, nil
+}
+
+// load forks the state into scratch. A diverged or damaged replica contributes only its log.
+func (s *survivor) load(ctx context.Context, scratch string, damage *damageList) (err error) {
+	record, err := repair.ReadRecord(s.stateDir)
+	if err != nil {
 		return err
 	}
-	if err := engine.Fork(filepath.Join(s.dir, datadir.StateDir), scratch); err != nil {
+	if err := engine.Fork(s.stateDir, scratch); err != nil {
 		return err
 	}
 	// Small, because all survivors are open at once.
 	const memoryBytes = 16 << 20
-	if s.state, err = engine.Open(engine.Options{Dir: scratch, CacheBytes: memoryBytes, MemTableBytes: memoryBytes, ReturnFailures: true}); err != nil {
-		return err
-	}
-	record, err := repair.ReadRecord(filepath.Join(s.dir, datadir.StateDir))
-	if err != nil {
-		return err
-	}
-	stored, err := s.state.Positions()
-	if err != nil {
-		return err
-	}
-	for _, id := range slices.Sorted(maps.Keys(stored)) {
-		if !host.IsReplicaPosition(id) {
-			continue
+	opts := engine.Options{Dir: scratch, CacheBytes: memoryBytes, MemTableBytes: memoryBytes, ReturnFailures: true, TolerateCorruption: true}
+	if s.state, err = engine.Open(opts); err != nil {
+		// Opening reads totals and an index, which no replica needs. Any other cause fails the copy as well.
+		if err = os.RemoveAll(scratch); err == nil {
+			s.state, err = engine.Open(opts)
 		}
-		p, err := regionpb.DecodePosition(stored[id])
-		if err != nil {
-			return fmt.Errorf("position of region %d: %w", id, err)
-		}
-		if !s.destroyed(&p.Descriptor) && !record.HasDiverged(p.Descriptor.Span) {
-			s.positions = append(s.positions, p)
+		if err == nil {
+			err = repair.CopyReadable(ctx, s.stateDir, s.state, func(span mvcc.Span, cause error) { damage.add(s, span, cause) })
 		}
 	}
-	return nil
+	var stored map[uint64][]byte
+	var replicas []region.Position
+	if err == nil {
+		stored, err = s.state.Positions()
+	}
+	if err == nil {
+		replicas, err = repair.Replicas(stored)
+	}
+	if errors.Is(err, mvcc.ErrCorrupt) {
+		damage.add(s, mvcc.Span{}, err)
+		return nil
+	}
+	s.positions = slices.DeleteFunc(replicas, func(p region.Position) bool {
+		return s.destroyed(&p.Descriptor) || record.HasDiverged(p.Descriptor.Span) || damage.overlaps(s, p.Descriptor.Span)
+	})
+	return err
 }
 
 // destroyed reports whether the local replica that d names has a tombstone (X2).
@@ -105,13 +129,19 @@ func (s *survivor) destroyed(d *pdpb.Descriptor) bool {
 	})
 }
 
-func (s *survivor) close() (err error) {
+func (s *survivor) unload() (err error) {
 	if s.state != nil {
 		err = s.state.Close()
 	}
-	if s.log != nil {
+	s.state, s.positions = nil, nil
+	return err
+}
+
+func (s *survivor) close() error {
+	err := s.unload()
+	if s.log != nil && !s.quarantined {
 		err = errors.Join(err, s.log.Close())
 	}
-	s.state, s.log = nil, nil
+	s.log = nil
 	return err
 }
