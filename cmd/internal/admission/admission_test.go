@@ -180,7 +180,10 @@ func TestRaiseExcludesRollback(t *testing.T) {
 
 func TestReplicas(t *testing.T) {
 	for _, tc := range [][4]int{{1, 1, 5, 5}, {2, 1, 5, 5}, {3, 3, 5, 5}, {3, 3, 3, 3}, {4, 3, 5, 3}, {4, 4, 3, 5}, {5, 5, 7, 7}, {7, 5, 7, 5}} {
-		if got := Replicas(tc[0], tc[1], tc[2]); got != tc[3] {
+		if got := Replicas(pdpb.SingleGroup, tc[0], tc[0], tc[2]); got != tc[2] {
+			t.Errorf("a single group of %d, flag %d: got %d", tc[0], tc[2], got)
+		}
+		if got := Replicas(pdpb.MultiGroup, tc[0], tc[1], tc[2]); got != tc[3] {
 			t.Errorf("%d members, %d peers, flag %d: got %d, want %d", tc[0], tc[1], tc[2], got, tc[3])
 		}
 	}

@@ -16,7 +16,7 @@ const JoinAdvice = `to join a running cluster, run "etcdctl member add" and star
 
 // Describe returns what a joining node needs to know.
 func Describe(id *datadir.Identity) *admissionpb.Description {
-	d := &admissionpb.Description{ClusterId: id.ClusterID, Terms: id.Terms, Mode: id.Mode}
+	d := &admissionpb.Description{ClusterId: id.ClusterID, Terms: id.Terms, Mode: id.Mode, WasSingleGroup: id.WasSingleGroup}
 	for _, s := range id.Founders {
 		_, started := id.Started[s.ID]
 		d.Founders = append(d.Founders, &admissionpb.Founder{Id: uint64(s.ID), Name: s.Name, PeerUrls: s.PeerURLs, Started: started || s.ID == id.StoreID})
@@ -29,7 +29,7 @@ func Describe(id *datadir.Identity) *admissionpb.Description {
 
 // Described returns the part of an identity that all members share.
 func Described(d *admissionpb.Description) (id datadir.Identity, err error) {
-	id = datadir.Identity{Format: pdpb.LevelStatic, ClusterID: d.GetClusterId(), Terms: d.GetTerms(), Mode: d.GetMode()}
+	id = datadir.Identity{Format: pdpb.LevelStatic, ClusterID: d.GetClusterId(), Terms: d.GetTerms(), Mode: d.GetMode(), WasSingleGroup: d.GetWasSingleGroup()}
 	for _, f := range d.GetFounders() {
 		id.Founders = append(id.Founders, pdpb.Store{ID: raftid.StoreID(f.Id), Name: f.Name, PeerURLs: f.PeerUrls})
 		if f.Started {

@@ -103,8 +103,11 @@ func NextStep(self raftid.StoreID, level pdpb.Level, members []Participant, muta
 
 // Replicas chooses N1's r for a cluster whose regions were bootstrapped with the given number of peers. Raising the
 // level never drops a copy. Nor does it add any where the regions are spread over more than three members, because
-// they may not fit.
-func Replicas(members, peers, configured int) int {
+// they may not fit. A single group has every member as a peer whatever r is, so its peers say nothing about r.
+func Replicas(mode pdpb.Mode, members, peers, configured int) int {
+	if mode == pdpb.SingleGroup {
+		return configured
+	}
 	if peers >= 3 && peers < members {
 		return peers
 	}

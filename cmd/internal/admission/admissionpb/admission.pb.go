@@ -282,9 +282,11 @@ type Description struct {
 	// The members that bootstrapped the cluster, if the sender is one of them.
 	Founders []*Founder `protobuf:"bytes,4,rep,name=founders,proto3" json:"founders,omitempty"`
 	// The encoded member table. Empty at cluster version 1.
-	Table         []byte `protobuf:"bytes,5,opt,name=table,proto3" json:"table,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Table []byte `protobuf:"bytes,5,opt,name=table,proto3" json:"table,omitempty"`
+	// The cluster was recovered from a converted one, so --single-group is ignored.
+	WasSingleGroup bool `protobuf:"varint,6,opt,name=was_single_group,json=wasSingleGroup,proto3" json:"was_single_group,omitempty"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *Description) Reset() {
@@ -350,6 +352,13 @@ func (x *Description) GetTable() []byte {
 		return x.Table
 	}
 	return nil
+}
+
+func (x *Description) GetWasSingleGroup() bool {
+	if x != nil {
+		return x.WasSingleGroup
+	}
+	return false
 }
 
 // Claim asks the recipient to bind a member id to the sender's data directory.
@@ -571,14 +580,15 @@ const file_cmd_internal_admission_admissionpb_admission_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +
 	"\tpeer_urls\x18\x03 \x03(\tR\bpeerUrls\x12\x18\n" +
-	"\astarted\x18\x04 \x01(\bR\astarted\"\xa5\x01\n" +
+	"\astarted\x18\x04 \x01(\bR\astarted\"\xcf\x01\n" +
 	"\vDescription\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x14\n" +
 	"\x05terms\x18\x02 \x01(\tR\x05terms\x12\x12\n" +
 	"\x04mode\x18\x03 \x01(\tR\x04mode\x127\n" +
 	"\bfounders\x18\x04 \x03(\v2\x1b.braid.admission.v1.FounderR\bfounders\x12\x14\n" +
-	"\x05table\x18\x05 \x01(\fR\x05table\"[\n" +
+	"\x05table\x18\x05 \x01(\fR\x05table\x12(\n" +
+	"\x10was_single_group\x18\x06 \x01(\bR\x0ewasSingleGroup\"[\n" +
 	"\x05Claim\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x1b\n" +
