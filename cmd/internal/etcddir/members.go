@@ -17,17 +17,29 @@ import (
 	"braid/raftstore/raftid"
 )
 
-// member is etcd's JSON record of a member.
+// member is etcd's JSON record of a member, or the context of a configuration change.
 type member struct {
-	ID       uint64
-	Name     string
-	PeerURLs []string
+	ID        uint64
+	Name      string
+	PeerURLs  []string
+	IsPromote bool
+}
+
+func parseMember(record []byte) (m member, err error) {
+	if len(record) == 0 {
+		return m, nil
+	}
+	if err := json.Unmarshal(record, &m); err != nil {
+		return m, fmt.Errorf("invalid member record: %w", err)
+	}
+	return m, nil
 }
 
 // Members returns the voters and learners, by id. An uncommitted addition counts; an uncommitted removal does not.
+// etcd logs a change before it validates it, so an addition that it provably refused does not count either.
 //
-// records are the values of the database's members bucket. They supply only names and URLs, which may be missing:
-// before etcd 3.6 that bucket is not authoritative.
+// records are the values of the database's members bucket. Before etcd 3.6 that bucket is not authoritative: it may
+// list former members, or be empty after a restore. So it never adds a member.
 func (l *Log) Members(records [][]byte) ([]pdpb.Store, error) {
 	conf, index, err := l.confState()
 	if err != nil {
@@ -37,31 +49,47 @@ func (l *Log) Members(records [][]byte) ([]pdpb.Store, error) {
 	for _, id := range slices.Concat(conf.GetVoters(), conf.GetLearners()) {
 		ids[id] = true
 	}
-	records = slices.Clone(records)
+	stored := map[uint64]member{}
+	for _, record := range records {
+		m, err := parseMember(record)
+		if err != nil {
+			return nil, err
+		}
+		stored[m.ID] = m
+	}
+	_, maintained := stored[l.MemberID]
+	known := maps.Clone(stored)
+	urlTaken := func(m member) bool {
+		for id := range ids {
+			if id != m.ID && slices.ContainsFunc(known[id].PeerURLs, func(u string) bool { return slices.Contains(m.PeerURLs, u) }) {
+				return true
+			}
+		}
+		return false
+	}
 	for _, e := range l.confChanges {
 		var change raftpb.ConfChange
 		if err := proto.Unmarshal(e.Data, &change); err != nil {
 			return nil, fmt.Errorf("WAL entry %d: %w", e.GetIndex(), err)
 		}
-		if len(change.Context) > 0 {
-			records = append(records, change.Context)
+		m, err := parseMember(change.Context)
+		if err != nil {
+			return nil, fmt.Errorf("WAL entry %d: %w", e.GetIndex(), err)
+		}
+		id, taken := change.GetNodeId(), urlTaken(m)
+		if len(m.PeerURLs) > 0 && !taken {
+			known[m.ID] = m
 		}
 		switch kind := change.GetType(); {
-		case e.GetIndex() <= index:
+		case e.GetIndex() <= index, m.IsPromote:
 		case kind == raftpb.ConfChangeAddNode, kind == raftpb.ConfChangeAddLearnerNode:
-			ids[change.GetNodeId()] = true
+			// The bucket shows the outcome of an applied addition. Any other is refused if its URL is in use.
+			_, accepted := stored[id]
+			if applied := e.GetIndex() <= l.applied; accepted || !taken && (!applied || !maintained) {
+				ids[id] = true
+			}
 		case kind == raftpb.ConfChangeRemoveNode && e.GetIndex() <= l.committed():
-			delete(ids, change.GetNodeId())
-		}
-	}
-	known := map[uint64]member{}
-	for _, data := range records {
-		var m member
-		if err := json.Unmarshal(data, &m); err != nil {
-			return nil, fmt.Errorf("invalid member record: %w", err)
-		}
-		if len(m.PeerURLs) > 0 { // a promotion has none
-			known[m.ID] = m
+			delete(ids, id)
 		}
 	}
 	var members []pdpb.Store
