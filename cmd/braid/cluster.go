@@ -9,6 +9,7 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
 
 	"github.com/spf13/cobra"
 
@@ -21,12 +22,13 @@ func clusterCommand() *cobra.Command {
 	var o cluster.Options
 	var splitKeys string
 	var single bool
+	var nodeFlags []string
 	start := &cobra.Command{
-		Use:   "start [-- NODE FLAGS]",
+		Use:   "start [NODE FLAGS]",
 		Short: "start a local cluster, or restart a stopped one",
 		Long: "Start the nodes as local processes and wait until they are ready. The\n" +
 			"directory keeps their data, their logs and a state file; a stopped cluster is restarted\n" +
-			"from it.",
+			"from it. A node's flags (braid --help), such as --region-replicas, are passed to every node.",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 && cmd.ArgsLenAtDash() != 0 {
 				return &config.UsageError{Msg: fmt.Sprintf("%s accepts only node flags after --, not %q", cmd.CommandPath(), args[0])}
@@ -48,7 +50,7 @@ func clusterCommand() *cobra.Command {
 			if single {
 				o.Args = append(o.Args, "--single-group")
 			}
-			o.Args = append(o.Args, args...)
+			o.Args = slices.Concat(o.Args, nodeFlags, args)
 			fs := cmd.Flags()
 			o.Given.Nodes, o.Given.BasePort, o.Given.Args = fs.Changed("nodes"), fs.Changed("base-port"), len(o.Args) > 0
 			s, err := cluster.Start(cmd.Context(), o)
@@ -62,6 +64,7 @@ func clusterCommand() *cobra.Command {
 	start.Flags().IntVar(&o.BasePort, "base-port", 2379, "first port; each node uses two")
 	start.Flags().StringVar(&splitKeys, "region-split-keys", "", "initial region boundaries of a new cluster")
 	start.Flags().BoolVar(&single, "single-group", false, "run the cluster as a single Raft group")
+	config.ForwardFlags(start.Flags(), &nodeFlags)
 	status := &cobra.Command{Use: "status", Short: "show which nodes are running and ready", Args: exactArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			s, err := cluster.Load(dir)

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 	"strings"
 	"time"
 
@@ -22,8 +21,7 @@ var etcdctlCommands = []string{
 	"put", "role", "snapshot", "txn", "user", "watch",
 }
 
-// runCommand runs a subcommand and returns the exit status.
-func runCommand(args []string, stdout, stderr io.Writer) int {
+func rootCommand() *cobra.Command {
 	root := &cobra.Command{
 		Use:               "braid",
 		SilenceUsage:      true,
@@ -31,29 +29,25 @@ func runCommand(args []string, stdout, stderr io.Writer) int {
 		DisableAutoGenTag: true,
 		Args:              cobra.ArbitraryArgs, // or its own words for an unknown command, in several lines
 		RunE: func(cmd *cobra.Command, args []string) error {
-			msg := fmt.Sprintf("unknown command %q", args[0])
-			if args[0] == "version" {
-				msg += `; run "braid --version"`
-			} else if slices.Contains(etcdctlCommands, args[0]) {
-				msg += fmt.Sprintf(`; etcdctl works with Braid: run "etcdctl %s"`, args[0])
-			} else if near := nearest(args[0], subcommands(cmd)); near != "" {
-				msg += fmt.Sprintf("; did you mean %s?", near)
-			} else {
-				msg += "; a node is started with flags alone, see braid --help"
-			}
-			return &config.UsageError{Msg: msg}
+			return &config.UsageError{Msg: fmt.Sprintf("unknown command %q%s", args[0], commandHint(cmd, args[0]))}
 		},
 	}
-	if strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
-		config.AddCompletions(root.Flags())
-	}
 	root.FParseErrWhitelist.UnknownFlags = true // report an unknown command, not its flags
-	root.SetOut(stdout)
-	root.SetErr(stderr)
-	root.SetArgs(args)
 	root.SetFlagErrorFunc(flagError)
 	root.AddCommand(doctorCommand(), regionCommand(), storeCommand(), operatorCommand(), schedulerCommand(), pdCommand(), clusterCommand(), backupCommand(), restoreCommand(), recoverCommand(), debugCommand(), benchCommand(), combineOrderCommand())
 	root.AddCommand(etcdProxyCommand("gateway"), etcdProxyCommand("grpc-proxy"))
+	return root
+}
+
+// runCommand runs a subcommand and returns the exit status.
+func runCommand(args []string, stdout, stderr io.Writer) int {
+	root := rootCommand()
+	if strings.HasPrefix(args[0], cobra.ShellCompRequestCmd) {
+		config.AddCompletions(root.Flags())
+	}
+	root.SetOut(stdout)
+	root.SetErr(stderr)
+	root.SetArgs(args)
 	err := root.ExecuteContext(context.Background())
 	if err == nil {
 		return exitOK

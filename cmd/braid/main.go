@@ -24,6 +24,7 @@ func main() { os.Exit(run(os.Args[1:])) }
 // run takes the arguments without the program's name. etcd's command line has flags only, so a
 // first argument that is a word is a subcommand of ours.
 func run(args []string) int {
+	args = commandFirst(args)
 	if len(args) > 0 && args[0] != "" && !strings.HasPrefix(args[0], "-") {
 		runtime.UnlockOSThread() // only a node has a use for the first thread
 		return runCommand(args, os.Stdout, os.Stderr)

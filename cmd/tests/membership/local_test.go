@@ -67,3 +67,20 @@ func TestLocalCluster(t *testing.T) {
 		t.Errorf("read %q", got)
 	}
 }
+
+func TestLocalClusterTakesNodeFlags(t *testing.T) {
+	t.Parallel()
+	bin, dir := binary(t, braidBin), t.TempDir()
+	port := freePorts(t, 2)
+	_, err := run(t, bin, "cluster", "start", "--dir", dir, "--region-replicas", "3", "--unsafe-no-fsync", "--nodes=1", fmt.Sprint("--base-port=", port), "--", "--zone=a")
+	must(t, err)
+	t.Cleanup(func() {
+		_, err := run(t, bin, "cluster", "stop", "--dir", dir)
+		must(t, err)
+	})
+	out, err := run(t, bin, "store", "list", "-o", "json", fmt.Sprint("--endpoints=127.0.0.1:", port))
+	must(t, err)
+	if !strings.Contains(out, `"regionReplicas": 3`) {
+		t.Errorf("the cluster ignored --region-replicas:\n%s", out)
+	}
+}
