@@ -310,7 +310,7 @@ func (s *Server) buildGRPC() error {
 	pb.RegisterClusterServer(services, &clusterServer{s: s})
 	pb.RegisterWatchServer(services, &watchServer{s: s})
 	if s.cfg.Leases != nil {
-		pb.RegisterLeaseServer(services, &leaseServer{s: s})
+		pb.RegisterLeaseServer(services, newLeaseServer(s))
 		if err := s.registerLocks(services); err != nil {
 			return err
 		}

@@ -3,14 +3,15 @@ package gateway
 import (
 	"context"
 	"errors"
-	"io"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	etcdauth "go.etcd.io/etcd/server/v3/auth"
 
+	"braid/gateway/keepalive"
 	"braid/leasesvc"
 	"braid/mvcc"
+	"braid/pd/pdpb"
 	"braid/router"
 )
 
@@ -28,7 +29,27 @@ const leaseTTLMax = 9_000_000_000
 
 type leaseServer struct {
 	pb.UnsafeLeaseServer
-	s *Server
+	s          *Server
+	keepAlives *keepalive.Server
+}
+
+// leaseLocator is the optional part of Leases that names the region of a lease's record.
+type leaseLocator interface {
+	Region(id int64) pdpb.RegionID
+}
+
+func newLeaseServer(s *Server) *leaseServer {
+	l := &leaseServer{s: s}
+	cfg := keepalive.Config{
+		Renew: l.renew, Go: s.receivers.Go, Region: func(int64) pdpb.RegionID { return 0 },
+		// Longer than a healthy renewal takes, and a sixth of the shortest TTL.
+		Overtake: s.cfg.ElectionTimeout / 4,
+	}
+	if locator, ok := s.cfg.Leases.(leaseLocator); ok {
+		cfg.Region = locator.Region
+	}
+	l.keepAlives = keepalive.New(cfg)
+	return l
 }
 
 func (l *leaseServer) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
@@ -114,13 +135,12 @@ func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest)
 	return resp, nil
 }
 
-// LeaseKeepAlive answers the renewals of a stream in order. Its client ends it, or the want
-// of a leader when it requires one.
+// LeaseKeepAlive serves a stream until its client ends it, or until a leader is required and missing.
 func (l *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
 	leaderless, done := l.s.leaderless.channel(stream.Context(), nil)
 	defer done()
 	ended := make(chan error, 1)
-	l.s.receivers.Go(func() { ended <- l.keepAlive(stream) })
+	l.s.receivers.Go(func() { ended <- l.keepAlives.Serve(stream) })
 	select {
 	case err := <-ended:
 		return err
@@ -133,37 +153,25 @@ func (l *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error
 	}
 }
 
-func (l *leaseServer) keepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
-	for {
-		req, err := stream.Recv()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-		// Before the renewal: a client that sees the lease end at a revision must not have seen it
-		// renewed at a later one.
-		resp := &pb.LeaseKeepAliveResponse{ID: req.ID, Header: l.s.header.local()}
-		ctx, cancel := context.WithTimeout(stream.Context(), l.s.cfg.RequestTimeout)
-		err = l.s.check(ctx, all(asks.known, func(a asks) error { return a.leasePuts(req.ID) }))
-		if err == nil {
-			resp.TTL, err = l.s.cfg.Leases.Renew(ctx, req.ID)
-		}
-		if err == nil {
-			l.s.metrics.leases.renewed.Inc()
-		} else if errors.Is(err, leasesvc.ErrNotFound) {
-			resp.TTL, err = 0, nil
-		}
-		err = timeUp(err, ctx, stream.Context())
-		cancel()
-		if err != nil {
-			return toStatus(err)
-		}
-		if err := stream.Send(resp); err != nil {
-			return err
-		}
+func (l *leaseServer) renew(client context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
+	// Before the renewal: a client that sees the lease end at a revision must not have seen it
+	// renewed at a later one.
+	resp := &pb.LeaseKeepAliveResponse{ID: id, Header: l.s.header.local()}
+	ctx, cancel := context.WithTimeout(client, l.s.cfg.RequestTimeout)
+	defer cancel()
+	err := l.s.check(ctx, all(asks.known, func(a asks) error { return a.leasePuts(id) }))
+	if err == nil {
+		resp.TTL, err = l.s.cfg.Leases.Renew(ctx, id)
 	}
+	switch {
+	case err == nil:
+		l.s.metrics.leases.renewed.Inc()
+	case errors.Is(err, leasesvc.ErrNotFound):
+		resp.TTL = 0
+	default:
+		return nil, toStatus(timeUp(err, ctx, client))
+	}
+	return resp, nil
 }
 
 // timeUp makes an error that came with the end of a request's own time etcd's error for that; what the

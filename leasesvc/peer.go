@@ -10,21 +10,18 @@ import (
 	"braid/raftstore/raftid"
 )
 
-// Questions to another node travel in batches, one at a time and no more often than batchEvery: what
-// comes meanwhile makes the next. So ten thousand renewals a second cost a few hundred messages, also
-// where an answer takes less time than the next question. One that comes after a pause goes at once.
+// Requests to another node travel in batches, one at a time: what arrives meanwhile makes the next. There is no
+// delay between batches, because it would limit a client that waits for each response.
 
 // batchMax bounds the questions of a batch, waitingMax those that wait for one; more are turned away
 // and come again after a pause.
 const (
 	batchMax   = 4096
 	waitingMax = 64 << 10
-	// callTimeout bounds a batch, so that a node that is cut off does not hold up what comes later.
-	callTimeout = 2 * time.Second
-	// batchEvery is what a renewal may wait for others that go the same way: nothing to a lease of
-	// seconds.
-	batchEvery = 5 * time.Millisecond
 )
+
+// callTimeout bounds a call to another node or to a quorum, so that one that is lost does not hold up later ones.
+func (s *Service) callTimeout() time.Duration { return 2 * max(s.cfg.Options.Extend, time.Second) }
 
 type peers struct {
 	s  *Service
@@ -80,8 +77,6 @@ func (p *peers) ask(ctx context.Context, to raftid.StoreID, q request) answer {
 
 // send sends batches until nothing waits.
 func (p *peers) send(to raftid.StoreID, q *peer) {
-	tick := time.NewTicker(batchEvery)
-	defer tick.Stop()
 	for {
 		q.mu.Lock()
 		batch := q.waiting[:min(len(q.waiting), batchMax)]
@@ -96,7 +91,7 @@ func (p *peers) send(to raftid.StoreID, q *peer) {
 		for _, a := range batch {
 			data = binary.AppendVarint(append(data, byte(a.q.kind)), a.q.id)
 		}
-		ctx, cancel := context.WithTimeout(p.s.ctx, callTimeout)
+		ctx, cancel := context.WithTimeout(p.s.ctx, p.s.callTimeout())
 		reply, err := p.s.cfg.Cluster.Call(ctx, to, data)
 		cancel()
 		answers, derr := decodeAnswers(reply, len(batch))
@@ -106,10 +101,6 @@ func (p *peers) send(to raftid.StoreID, q *peer) {
 			} else {
 				a.done <- answers[i]
 			}
-		}
-		select {
-		case <-tick.C:
-		case <-p.s.ctx.Done(): // what waits is told by that
 		}
 	}
 }

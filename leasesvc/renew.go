@@ -60,6 +60,12 @@ func (s *Service) Renew(ctx context.Context, id int64) (int64, error) {
 	}
 }
 
+// Region returns the region that has a lease's record, or 0 if that is not known yet.
+func (s *Service) Region(id int64) pdpb.RegionID {
+	d, _ := s.cfg.Store.LeaseHome(id)
+	return d.ID
+}
+
 // ask puts a question to the node that keeps the lease's time, wherever that is, until it is
 // answered with Renewed or Unknown.
 func (s *Service) ask(ctx context.Context, q request) (Outcome, int64, error) {
@@ -110,9 +116,10 @@ func (s *Service) here(q request) (answer, chan struct{}) {
 	if a.out != Wait {
 		return a, confirmed
 	}
-	ch := make(chan struct{})
-	s.mu.waiting[q.id] = append(s.mu.waiting[q.id], ch)
-	return a, ch
+	if s.mu.waiting[q.id] == nil {
+		s.mu.waiting[q.id] = make(chan struct{})
+	}
+	return a, s.mu.waiting[q.id]
 }
 
 // LoadCounter is the optional part of a Cluster that counts renewals and time-to-live queries as load on the
@@ -165,7 +172,7 @@ func (s *Service) confirmLocked(region pdpb.RegionID) {
 	done := make(chan struct{})
 	s.mu.confirming[region] = done
 	started := s.goLocked(func() {
-		ctx, cancel := context.WithTimeout(s.ctx, callTimeout)
+		ctx, cancel := context.WithTimeout(s.ctx, s.callTimeout())
 		defer cancel()
 		asked := s.now()
 		term, err := s.cfg.Cluster.Confirm(ctx, region)

@@ -86,7 +86,7 @@ type Service struct {
 		sync.Mutex
 		core    *Core
 		awake   map[pdpb.RegionID]bool
-		waiting map[int64][]chan struct{} // closed when something about a lease has changed
+		waiting map[int64]chan struct{} // closed when something about a lease has changed
 		// confirming has the regions whose terms are being confirmed; each channel is closed when that
 		// has succeeded.
 		confirming map[pdpb.RegionID]chan struct{}
@@ -109,7 +109,7 @@ func NewService(cfg Config) *Service {
 	s.peers.s, s.peers.byID = s, map[raftid.StoreID]*peer{}
 	s.mu.core = New(cfg.Options)
 	s.mu.awake = map[pdpb.RegionID]bool{}
-	s.mu.waiting = map[int64][]chan struct{}{}
+	s.mu.waiting = map[int64]chan struct{}{}
 	s.mu.confirming = map[pdpb.RegionID]chan struct{}{}
 	s.mu.pace = newPace(cfg.Workers)
 	return s
@@ -193,10 +193,10 @@ func (s *Service) keepAwakeLocked(region pdpb.RegionID, on bool) {
 }
 
 func (s *Service) wakeLocked(id int64) {
-	for _, ch := range s.mu.waiting[id] {
+	if ch := s.mu.waiting[id]; ch != nil {
 		close(ch)
+		delete(s.mu.waiting, id)
 	}
-	delete(s.mu.waiting, id)
 }
 
 func (s *Service) wakeAllLocked() {
