@@ -27,7 +27,7 @@ func (s *Stream) catchUp(ctx context.Context) error {
 	g := s.mostBehind()
 	if g == nil {
 		h.mu.Unlock()
-		return nil
+		return errNoneBehind
 	}
 	s.endCompacted(g)
 	from, members := s.members(g)
@@ -54,6 +54,9 @@ func (s *Stream) catchUp(ctx context.Context) error {
 	}
 	h.mu.Unlock()
 
+	if s.park(g, c.hull, to) {
+		return nil
+	}
 	if !s.looked.IsZero() && h.o.Rest != nil {
 		if err := h.o.Rest(ctx, h.o.Now().Sub(s.looked)); err != nil {
 			return err
@@ -105,7 +108,11 @@ func (s *Stream) catchUp(ctx context.Context) error {
 	return nil
 }
 
-var errEnough = errors.New("enough")
+var (
+	errEnough = errors.New("enough")
+	// errNoneBehind says that no watcher is behind, except in parked groups.
+	errNoneBehind = errors.New("no watcher is behind")
+)
 
 func cloneVersion(v *mvcc.Version) *mvcc.Version {
 	c := *v
@@ -124,7 +131,7 @@ func (s *Stream) mostBehind() *group {
 	var next mvcc.Revision
 	var id int64 // a tie must not depend on chance
 	for w := range s.late {
-		if g == nil || w.next < next || w.next == next && w.id < id {
+		if (g == nil || w.next < next || w.next == next && w.id < id) && !s.hub.parked[streamGroup{s, w.group}] {
 			g, next, id = w.group, w.next, w.id
 		}
 	}

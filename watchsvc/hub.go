@@ -160,6 +160,9 @@ type Hub struct {
 	asking map[*Stream]struct{} // have progress requests that wait
 	hint   mvcc.Revision        // compaction floor told by Compacted; guarded by mu
 
+	parked   map[streamGroup]bool // guarded by mu, like unparkAt
+	unparkAt time.Time
+
 	lateSince map[*Stream]time.Time // streams with watchers that are behind; guarded by mu
 
 	scratch struct { // of the pump

@@ -24,15 +24,15 @@ func (h *Hub) run() {
 	}
 }
 
-// Turn releases what may be released and looks after progress requests. It says whether some still
-// wait, which want another turn after a while even if nobody wakes the hub. One goroutine at a time.
+// Turn releases what may be released and looks after progress requests. It says whether some of those, or
+// parked groups, still wait, which want another turn after a while even if nobody wakes the hub. One goroutine at a time.
 func (h *Hub) Turn() (waiting bool) {
 	for h.pump() {
 	}
 	if waiting = h.resolve(h.o.Now()); waiting {
 		h.o.Demand()
 	}
-	return waiting
+	return h.unpark(h.o.Now()) || waiting
 }
 
 // pump brings every group up to what its regions are complete through; true when it stopped at

@@ -243,7 +243,10 @@ func (s *Stream) Next(ctx context.Context) (Response, bool, error) {
 			return Response{}, false, nil
 		}
 		s.taken = 0
-		if err := s.catchUp(ctx); err != nil {
+		if err := s.catchUp(ctx); errors.Is(err, errNoneBehind) {
+			r, ok := s.pop()
+			return r, ok, nil
+		} else if err != nil {
 			return Response{}, false, err
 		}
 	}

@@ -42,6 +42,13 @@ func (s *Service) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.
 	})
 }
 
+// Reachable implements watchsvc.HistoryLocator.
+func (s *Service) Reachable(span mvcc.Span, to mvcc.Revision) bool {
+	return !slices.ContainsFunc(s.newHistoryRead(span, to).remote, func(h remoteHistory) bool {
+		return s.pick(h.region, h.first, 0) == 0
+	})
+}
+
 // historyRead is one attempt to read a span's history, with fixed routes.
 type historyRead struct {
 	service  *Service

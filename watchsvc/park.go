@@ -1,0 +1,61 @@
+package watchsvc
+
+import (
+	"time"
+
+	"braid/mvcc"
+)
+
+// A stream reads history on the goroutine that sends its responses. Waiting there for a region whose replicas are
+// all unreachable would hold up the stream's other watchers, so such a group is parked, and tried again later.
+
+// parkFor is how long a group stays parked at most.
+const parkFor = 100 * time.Millisecond
+
+// HistoryLocator is the optional part of a History whose reads can depend on other nodes.
+type HistoryLocator interface {
+	// Reachable reports whether there is a live replica for each part of a span's history up to a revision.
+	// It does not block.
+	Reachable(span mvcc.Span, to mvcc.Revision) bool
+}
+
+// park parks a group whose history is unreachable, if the stream has other groups. Otherwise the read may as well
+// wait, and fail, which sends the client to another node.
+func (s *Stream) park(g *group, span mvcc.Span, to mvcc.Revision) bool {
+	h := s.hub
+	if l, ok := h.o.History.(HistoryLocator); !ok || l.Reachable(span, to) {
+		return false
+	}
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	for _, w := range s.watchers {
+		if w.group == nil || w.group == g {
+			continue
+		}
+		if len(h.parked) == 0 {
+			h.parked, h.unparkAt = map[streamGroup]bool{}, h.o.Now().Add(parkFor)
+			signal(h.wake)
+		}
+		h.parked[streamGroup{s, g}] = true
+		return true
+	}
+	return false
+}
+
+type streamGroup struct {
+	stream *Stream
+	group  *group
+}
+
+// unpark makes streams try their parked groups again if it is time, and says whether some remain parked.
+func (h *Hub) unpark(now time.Time) bool {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if !now.Before(h.unparkAt) {
+		for p := range h.parked {
+			signal(p.stream.ready)
+		}
+		h.parked = nil
+	}
+	return len(h.parked) > 0
+}

@@ -1,0 +1,58 @@
+package watchsvc
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"braid/mvcc"
+)
+
+// partialHistory cannot reach the history of "a" until it is healed.
+type partialHistory struct {
+	*store
+	healed *atomic.Bool
+}
+
+func (h partialHistory) Reachable(span mvcc.Span, _ mvcc.Revision) bool {
+	return h.healed.Load() || !span.Contains([]byte("a"))
+}
+
+func (h partialHistory) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
+	if !h.Reachable(span, to) {
+		return errors.New("no replica is reachable")
+	}
+	return h.store.Events(ctx, from, to, span, fn)
+}
+
+func TestUnreachableHistoryDelaysOnlyItsWatchers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLab(t, Options{})
+		history := partialHistory{l.s, new(atomic.Bool)}
+		l.hub.o.History = history
+		a, c := l.put(0, "a", false), l.put(2, "c", false) // unwatched, so only in history
+		s := l.hub.NewStream()
+		defer s.Close()
+		for _, key := range []string{"a", "c"} {
+			if err := s.Watch(t.Context(), Request{Span: mvcc.Key([]byte(key)), Start: 1}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		expect := func(key string, rev mvcc.Revision) {
+			t.Helper()
+			r := l.take(s)
+			for r.Created {
+				r = l.take(s)
+			}
+			if len(r.Events) != 1 || string(r.Events[0].Kv.Key) != key || r.Events[0].Kv.ModRevision != int64(rev) {
+				t.Fatalf("got %v, want %s at revision %d", r.Events, key, rev)
+			}
+		}
+		expect("c", c)
+		expect("c", l.put(2, "c", false))
+		history.healed.Store(true)
+		expect("a", a)
+	})
+}
