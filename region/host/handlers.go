@@ -87,9 +87,15 @@ func (s *Server) handleRead(ctx context.Context, from raftid.StoreID, req *regio
 	}
 	if _, single := req.Span.Single(); single {
 		s.Pool.Go(read)
-	} else {
-		s.Pool.Heavy(ctx, read)
+		return
 	}
+	// A replica that lags would otherwise fill the slots and the memory that all regions share.
+	s.Pool.heavyAfter(ctx, func() error {
+		if r := s.Host.Served(req.Region); r != nil {
+			return r.AwaitReadable(ctx, req)
+		}
+		return errNoReplica
+	}, read)
 }
 
 func (s *Server) handleLock(ctx context.Context, from raftid.StoreID, req *regionpb.LockRequest, reply replyFunc) {

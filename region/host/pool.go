@@ -43,7 +43,15 @@ func (p *Pool) Go(h BlockingHandler) {
 
 // Heavy is Go for a handler that may build a large response. It queues until ctx ends.
 func (p *Pool) Heavy(ctx context.Context, h BlockingHandler) {
+	p.heavyAfter(ctx, func() error { return nil }, h)
+}
+
+// heavyAfter is Heavy for a handler that first has to wait for something. It takes no slot until then.
+func (p *Pool) heavyAfter(ctx context.Context, await func() error, h BlockingHandler) {
 	p.Go(func(err error) {
+		if err == nil {
+			err = await()
+		}
 		if err == nil {
 			select {
 			case p.heavy <- struct{}{}:
