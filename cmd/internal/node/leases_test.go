@@ -393,7 +393,6 @@ func TestLeaseGrantedAnew(t *testing.T) {
 func TestLeaseEndRaces(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, splitAt("d", "h", "m", "s"))
-	c.tune.requestTimeout = time.Minute // a revocation competes with all writers
 	c.start(c.nodes...)
 	ctx := within(t)
 	for round := range 6 {
