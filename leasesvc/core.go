@@ -59,14 +59,17 @@ func (o Options) withDefaults() Options {
 // Core keeps the time of the leases whose regions are led here. It is pure: it is told the time,
 // what is applied and who leads, and says what to do. Times are monotonic from any origin.
 //
-// A lease may live longer than its time to live and never shorter (L5): its deadline is only ever
-// moved later, but by the end of the term, and what it says to end is ended only by the leader of
-// the term in which it was said. A leader that was deposed and does not know it promises nothing that
+// A lease may live longer than its time to live and never shorter (L5): a promised deadline only
+// moves later, and what it says to end is ended only by the leader of the term in which it
+// was said. A leader that was deposed and does not know it promises nothing that
 // its successors do not keep (L6).
 type Core struct {
 	o     Options
 	homes map[pdpb.RegionID]*home
 	next  homeQueue
+
+	tenures   map[pdpb.RegionID]*tenure
+	handovers map[pdpb.RegionID][]*Handover
 	// waiting are the groups with leases that wait for room; groups counts all there ever were.
 	waiting   []*group
 	groups    uint64
@@ -74,6 +77,7 @@ type Core struct {
 	// Mutants for tests.
 	NoExtend    bool // a new leader adds nothing
 	NoConfirm   bool // a leader renews without being confirmed
+	NoHandover  bool // a leader passes no timers to its successor
 	RenewEnding bool // renewals do not wait for an end that has begun
 }
 
@@ -84,7 +88,8 @@ type home struct {
 	queue  queue // of leases by when they are due
 	index  int   // in Core.next, -1 outside: its queue is empty
 	term   uint64
-	loaded bool // every record is known
+	loaded bool          // every record is known
+	began  time.Duration // when the first one was
 	// until is when the last confirmation of the term by a quorum ceases to cover renewals (L6).
 	until  time.Duration
 	leases map[int64]*lease
@@ -130,6 +135,8 @@ type lease struct {
 	// recording: a Checkpoint is on its way. A renewal waits for it, else the record could come to
 	// say less than what the client was promised.
 	recording bool
+	// estimated: the deadline comes from the record alone, so an inherited timer may lower it (L8).
+	estimated bool
 }
 
 type leaseState uint8
@@ -171,7 +178,8 @@ type Action struct {
 
 // New returns a core without leases.
 func New(o Options) *Core {
-	return &Core{o: o.withDefaults(), homes: map[pdpb.RegionID]*home{}}
+	return &Core{o: o.withDefaults(), homes: map[pdpb.RegionID]*home{},
+		tenures: map[pdpb.RegionID]*tenure{}, handovers: map[pdpb.RegionID][]*Handover{}}
 }
 
 // Lead begins a term of a region that is led here; its records come by Loaded, in any number of
@@ -199,18 +207,27 @@ func (c *Core) Loaded(region pdpb.RegionID, term uint64, id int64, rec *regionpb
 	if h == nil || h.term != term || h.loaded || h.leases[id] != nil || h.gone[id] {
 		return // what was applied meanwhile is newer
 	}
+	if t := c.tenures[region]; t != nil && !t.span.Contains(regionpb.LeasePlace(id)) {
+		return // handed over by a split
+	}
+	if len(h.leases) == 0 {
+		h.began = now
+	}
 	extend := c.o.Extend
 	if c.NoExtend {
 		extend = 0
 	}
 	c.add(h, id, rec, now+left(rec)+extend, now)
 	// All of a region begin at this moment; they do not come due together.
-	if l := h.leases[id]; l.checks > 0 {
+	l := h.leases[id]
+	if l.checks > 0 {
 		half := c.o.CheckpointEvery / 2
 		l.checks -= time.Duration(spread(id) % uint64(half))
 		l.due = min(l.due, l.checks)
 		c.set(l)
 	}
+	l.estimated = true
+	c.resume(l, c.inheritance(region, term))
 }
 
 // spread mixes ids, which may follow each other.
@@ -238,6 +255,7 @@ func (c *Core) ConfirmSoon(region pdpb.RegionID, now time.Duration) bool {
 func (c *Core) LoadedAll(region pdpb.RegionID, term uint64) {
 	if h := c.homes[region]; h != nil && h.term == term {
 		h.loaded, h.gone = true, nil
+		c.releaseInheritance(region)
 	}
 }
 
@@ -432,7 +450,7 @@ func (c *Core) Renew(region pdpb.RegionID, id int64, now time.Duration) (out Out
 		return Renewed, 0, Action{Kind: Checkpoint, Region: region, Term: h.term, ID: id, Grant: l.grant}
 	}
 	// Never earlier: a new leader's extension covers what the old one may still promise (L6).
-	l.deadline = max(l.deadline, now+l.ttl)
+	l.deadline, l.estimated = max(l.deadline, now+l.ttl), false
 	// The queue holds an earlier time and corrects itself when that comes.
 	return Renewed, int64(l.ttl / time.Second), forget
 }
@@ -451,6 +469,8 @@ func (c *Core) Remaining(region pdpb.RegionID, id int64, now time.Duration) (Out
 		return Unknown, 0
 	case now >= h.until && !c.NoConfirm:
 		return Unconfirmed, 0 // it may have been renewed elsewhere
+	case l.estimated && c.inheritance(region, h.term).open():
+		return Wait, 0 // the deadline may still be lowered
 	}
 	return Renewed, l.deadline - now
 }

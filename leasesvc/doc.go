@@ -10,8 +10,8 @@
 // The life of a lease's timer: the record's region begins to lead a term here (Lead), its records
 // are read (Loaded) while changes arrive (Changed); renewals move the deadline; at the deadline the
 // lease is revoked by a command that only the leader of this term may execute (L5), and is gone when
-// that is applied; when the term ends (End), the next leader begins anew, with more time, never
-// with less.
+// that is applied; when the term ends (End), the next leader continues the timer if the change
+// was planned (L8), and otherwise restarts it.
 //
 // Service owns its goroutines and the core, which is under its mutex; Close ends and awaits them.
 package leasesvc

@@ -66,6 +66,10 @@ type Config struct {
 	// OneByOne ends every lease by itself: a store of one group has no attempts, and its commands
 	// travel together anyway.
 	OneByOne bool
+	// FetchTimers sends a request to the ServeTimers of a node, which may be this one. Without it, leases
+	// restart with each leader. FetchFailed, which is optional, is told when they do so for lack of a response.
+	FetchTimers func(ctx context.Context, from raftid.StoreID, request []byte) ([]byte, error)
+	FetchFailed func(region pdpb.RegionID, err error)
 }
 
 // ErrNotFound says that there is no such lease.
@@ -225,6 +229,7 @@ func (s *Service) tick() bool {
 		return false
 	}
 	now := s.now()
+	s.mu.core.Prune(now)
 	s.mu.pace.tick(now)
 	s.mu.pace.nodes = min(s.cfg.Cluster.Nodes(), len(s.mu.awake))
 	s.lookLocked(now)

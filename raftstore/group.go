@@ -349,7 +349,7 @@ func (g *Group) Process(in *Input, out *Output) {
 		g.takeStaged(in.Staged)
 	}
 	for _, m := range in.Messages {
-		g.step(m)
+		g.stepNotingTransfer(m)
 	}
 	for i := range in.Controls {
 		g.control(&in.Controls[i])

@@ -73,6 +73,8 @@ type Update struct {
 	Committed uint64
 	// Role is set when term, leader or leadership changed.
 	Role *Role
+	// Transferred says that this replica lost its leadership while it was transferring it.
+	Transferred bool
 	// ReadStates answer Handle.ReadIndex.
 	ReadStates []raft.ReadState
 	// Installed is set when a snapshot replaced the machine's state; the machine re-reads its

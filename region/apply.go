@@ -137,6 +137,9 @@ func (r *Replica) applied(h raftstore.Handle) {
 		f(r.events, r.v)
 		r.events = nil
 	}
+	if f := r.cfg.Observer.LeasesSplit; f != nil && r.born != nil {
+		f(r.born.Descriptor.Span)
+	}
 	if len(r.leaseChanges) > 0 {
 		r.cfg.Observer.Leases(r.leaseChanges)
 		r.leaseChanges = r.leaseChanges[:0]

@@ -117,6 +117,12 @@ type Observer struct {
 	Events func(events []mvcc.Version, through mvcc.Revision)
 	// Leader is called when the known leader, 0 for none, or the term may have changed.
 	Leader func(d *pdpb.Descriptor, leader raftid.StoreID, term uint64)
+	// Elected is called when this replica wins a term, before LeaseTerm, with those of its predecessors that it knows.
+	Elected func(term uint64, span mvcc.Span, from []regionpb.Predecessor)
+	// Resigned is called when that term ends, before LeaseTerm. It was planned if by a transfer or a merge.
+	Resigned func(planned bool)
+	// LeasesSplit is called with the span that a split has removed, before Leases reports its records as gone.
+	LeasesSplit func(span mvcc.Span)
 	// LeaseTerm is called when this replica begins to lead a term and everything before it is
 	// applied, and with 0 when it does not lead any more.
 	LeaseTerm func(term uint64)

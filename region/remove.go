@@ -8,6 +8,7 @@ import (
 // Remove is Stop for a replica that leaves a running store. It also ends what the replica held as leader.
 func (r *Replica) Remove() {
 	r.Stop()
+	r.succession.resign(r, false)
 	r.endLeases()
 	r.mu.Lock()
 	r.mu.leading, r.mu.leader = false, 0

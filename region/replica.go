@@ -28,7 +28,10 @@ type Replica struct {
 	loaded bool  // the window holds the log
 	failed error // Fatal was called: do nothing more
 
-	role  raftstore.Role
+	role raftstore.Role
+
+	succession succession
+
 	stood bool          // leadership began or ended since the last publish
 	fence pdpb.Fence    // what a leader stamps (F2)
 	v     mvcc.Revision // E4's V
@@ -205,6 +208,7 @@ func (r *Replica) Update(h raftstore.Handle, u raftstore.Update) {
 	}
 	r.in.Commit(u.Committed)
 	if u.Role != nil {
+		r.succession.change(r, h, *u.Role, u.Transferred)
 		r.setRole(*u.Role)
 	}
 	r.readIdx.answered(u.ReadStates)

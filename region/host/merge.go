@@ -85,6 +85,7 @@ func (h *Host) merge(left, right *Replica) error {
 	if err != nil {
 		return err
 	}
+	region.InheritMerge(merged.Replica, left.Replica, right.Replica)
 	for _, r := range old {
 		h.disconnect(r)
 	}

@@ -47,6 +47,7 @@ func (r *Replica) onSplit(pos *region.Position) {
 		h.cfg.Replica.Fatal(err)
 		return
 	}
+	region.InheritSplit(c.Replica, r.Replica)
 	if err := c.inheritGC(r); err != nil {
 		h.cfg.Logger.Warn("failed to inherit MVCC GC progress; the new region is collected from the start", regionField(c.id), zap.Error(err))
 	}

@@ -4,6 +4,8 @@ import (
 	"context"
 	"time"
 
+	"go.uber.org/zap"
+
 	"braid/leasesvc"
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -76,6 +78,12 @@ func (n *Node) openLeases() {
 		Options:  leasesvc.Options{Extend: election},
 		// etcd's: one and a half election timeouts, in whole seconds.
 		MinTTL: int64((3*election/2 + time.Second - 1) / time.Second),
+		FetchTimers: func(ctx context.Context, from raftid.StoreID, request []byte) ([]byte, error) {
+			return n.net.Call(ctx, from, rpcid.LeaseTimers, request)
+		},
+		FetchFailed: func(id pdpb.RegionID, err error) {
+			n.log.Debug("failed to fetch lease timers from the previous leader; leases restart", zap.Uint64("region", uint64(id)), zap.Error(err))
+		},
 	})
 	n.onClose(func(context.Context) error { n.leases.Close(); return nil })
 }
@@ -83,6 +91,11 @@ func (n *Node) openLeases() {
 // serveLeases answers another node; it never waits.
 func (n *Node) serveLeases(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
 	reply(n.leases.Serve(payload))
+}
+
+// serveLeaseTimers responds to the next leader of a region.
+func (n *Node) serveLeaseTimers(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
+	n.leases.ServeTimers(payload, reply)
 }
 
 // leaseStore is the router, which is made after the replicas.
@@ -165,6 +178,11 @@ func (n *Node) leased(h *host.Replica, o *host.Observer) {
 			n.leases.Changed(h.ID(), changes[i].ID, changes[i].Record)
 		}
 	}
+	o.Elected = func(term uint64, span mvcc.Span, from []regionpb.Predecessor) {
+		n.leases.Elected(h.ID(), term, span, from)
+	}
+	o.Resigned = func(planned bool) { n.leases.Resigned(h.ID(), planned) }
+	o.LeasesSplit = func(span mvcc.Span) { n.leases.Split(h.ID(), span) }
 	o.LeaseTerm = func(term uint64) {
 		if term == 0 {
 			n.leases.End(h.ID())

@@ -42,6 +42,7 @@ func (s *stores) register() {
 	}
 	n.net.OnDown(s.server.StoreDown)
 	n.net.HandleCall(rpcid.Leases, n.serveLeases)
+	n.net.HandleCall(rpcid.LeaseTimers, n.serveLeaseTimers)
 	n.registerWatches()
 }
 

@@ -46,6 +46,7 @@ func (s *store) openLeases() {
 		Extend: leaseExtend, CheckpointEvery: 3 * time.Second, RetryAfter: time.Second, RetryMax: 2 * time.Second, EndingMax: 4,
 	})
 	s.leases.NoExtend, s.leases.NoConfirm, s.leases.RenewEnding = s.w.mut.noExtend, s.w.mut.noConfirm, s.w.mut.renewEnding
+	s.leases.NoHandover = s.w.mut.noHandover
 	s.origin = time.Duration(s.w.rng.IntN(1e6)) * time.Millisecond
 	s.loads, s.confirming, s.expiring = nil, map[pdpb.RegionID]bool{}, nil
 }
@@ -53,6 +54,7 @@ func (s *store) openLeases() {
 // feedLeases makes a replica tell the store's core what it applies and when it leads.
 func (s *store) feedLeases(r *host.Replica, o *host.Observer) {
 	id := r.ID()
+	s.feedHandovers(id, o)
 	o.Leases = func(changes []region.LeaseChange) {
 		for i := range changes {
 			s.leases.Changed(id, changes[i].ID, changes[i].Record, s.leaseTime())
@@ -84,6 +86,7 @@ func (w *World) stepLeases(s *store) {
 	if len(s.loads) > 0 && (w.calm || w.chance(3)) {
 		w.load(s, s.loads[0])
 	}
+	w.stepHandovers(s)
 	for _, a := range s.leases.Tick(s.leaseTime(), nil) {
 		w.event("s%d: %s", s.i, a.String())
 		// Sometimes leases of several groups: the groups are for speed.
@@ -176,6 +179,7 @@ type lease struct {
 	gone     bool          // somebody has applied its end
 	end      mvcc.Revision // of its end, or the last one before
 	took     bool          // the end took a revision
+	handed   *handedTimer  // nil once it is renewed or checked
 }
 
 // home says that a lease has keys only in its own region, so that one command ends it.
@@ -187,6 +191,8 @@ type leaseState struct {
 	ends  []*leaseEnd
 	looks []leaseLook
 	calls int // of commands on leases, unanswered
+
+	handovers handoverState
 }
 
 // leaseLook is what a region said of a lease's keys at a revision.
@@ -324,7 +330,7 @@ func (c *checker) renewLease(l *lease) {
 		if ttl != l.ttl {
 			w.fail("L5: store %d renews lease %d for %d s, it was granted %d s", s.i, l.id, ttl, l.ttl)
 		}
-		l.promised = max(l.promised, w.leaseTime()+w.seconds(ttl))
+		l.promised, l.handed = max(l.promised, w.leaseTime()+w.seconds(ttl)), nil
 	case w.chance(w.aim.leave):
 		l.via = w.anyStore().i
 	}

@@ -29,6 +29,7 @@ type mutants struct {
 	noIndex       bool
 	noExtend      bool
 	noConfirm     bool
+	noHandover    bool
 	renewEnding   bool
 	revocation    txn.RevocationMutants
 	noReplace     bool
@@ -150,6 +151,8 @@ var Mutants = slices.Concat([]Mutant{
 		func(m *mutants) { m.noExtend = true }},
 	{"leasenoconfirm", "L6", "deposed", []string{"L5", "L6"},
 		func(m *mutants) { m.noConfirm = true }},
+	{"leasenohandover", "L8", "leases", []string{"L8"},
+		func(m *mutants) { m.noHandover = true }},
 	{"leaseanyterm", "L5", "deposed", []string{"L5"},
 		func(m *mutants) { m.region.LeaseAnyTerm = true }},
 	{"leaserenewending", "L5", "leases", []string{"L5"},
