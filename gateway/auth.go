@@ -210,14 +210,14 @@ func (a asks) lease(id int64, check func(key []byte) error) error {
 	}
 	ctx, cancel := context.WithTimeout(a.ctx, a.s.cfg.RequestTimeout)
 	defer cancel()
-	info, _, err := a.s.cfg.Leases.TimeToLive(ctx, id, true)
+	keys, err := a.s.leaseKeys(ctx, id)
 	if errors.Is(err, leasesvc.ErrNotFound) {
 		return nil
 	}
 	if err != nil {
 		return timeUp(err, ctx, a.ctx)
 	}
-	return a.attached(info.Keys, check)
+	return a.attached(keys, check)
 }
 
 // authServer is etcd's Auth service.

@@ -38,6 +38,19 @@ type leaseLocator interface {
 	Region(id int64) pdpb.RegionID
 }
 
+// leaseKeyReader is the optional part of Leases that reads a lease's keys without asking for its time.
+type leaseKeyReader interface {
+	Keys(ctx context.Context, id int64) ([][]byte, error)
+}
+
+func (s *Server) leaseKeys(ctx context.Context, id int64) ([][]byte, error) {
+	if r, ok := s.cfg.Leases.(leaseKeyReader); ok {
+		return r.Keys(ctx, id)
+	}
+	info, _, err := s.cfg.Leases.TimeToLive(ctx, id, true)
+	return info.Keys, err
+}
+
 func newLeaseServer(s *Server) *leaseServer {
 	l := &leaseServer{s: s}
 	cfg := keepalive.Config{

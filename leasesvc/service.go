@@ -419,6 +419,15 @@ func (s *Service) TimeToLive(ctx context.Context, id int64, keys bool) (Info, mv
 	}
 }
 
+// Keys returns the keys of a lease. Unlike TimeToLive, it does not wait for the leader that keeps its time.
+func (s *Service) Keys(ctx context.Context, id int64) ([][]byte, error) {
+	rec, keys, _, err := s.cfg.Store.LeaseLook(ctx, id, true)
+	if err == nil && rec == nil {
+		err = ErrNotFound
+	}
+	return keys, err
+}
+
 // List returns the ids of all leases: first those whose time is kept here, by how long they have
 // left, then the others.
 func (s *Service) List(ctx context.Context) ([]int64, mvcc.Revision, error) {
