@@ -4,6 +4,9 @@ package engine
 
 import "syscall"
 
+// pebbleFilesMin is what Pebble uses at any setting: a cache of 64 tables, and 10 other files.
+const pebbleFilesMin = 74
+
 // openFilesMax gives Pebble a quarter of the process's descriptors. A large store has thousands of files, and with
 // Pebble's default of 1,000 most reads would open one.
 func openFilesMax() int {
@@ -11,5 +14,5 @@ func openFilesMax() int {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return 0 // the default
 	}
-	return int(min(max(limit.Cur/4, 1000), 1<<15))
+	return int(min(max(limit.Cur/4, pebbleFilesMin), 1<<15))
 }

@@ -13,7 +13,9 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/listeners"
 	"braid/gateway"
+	"braid/mvcc/engine"
 )
 
 // boundListener is a listener and, where it speaks TLS, the configuration for it.
@@ -22,9 +24,30 @@ type boundListener struct {
 	tls *tls.Config
 }
 
+// listenAllPorts binds the listeners for clients, peers and metrics.
+func (n *Node) listenAllPorts() (clients []clientPort, peers, pages []boundListener, err error) {
+	files, err := listeners.OpenFilesMax()
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	limits, err := listeners.NewLimits(files, engine.OpenFilesMax(), n.log)
+	if err != nil {
+		return nil, nil, nil, err
+	}
+	limits.Register(n.registry)
+	if clients, err = n.listenClients(limits.Clients); err != nil {
+		return nil, nil, nil, err
+	}
+	if peers, err = n.listenPeers(limits.Peers); err != nil {
+		return nil, nil, nil, err
+	}
+	pages, err = n.listenMetrics(limits.Metrics)
+	return clients, peers, pages, err
+}
+
 // listen binds a URL. The handshake is left to whoever serves the listener.
-func (n *Node) listen(u url.URL, info *etcdtransport.TLSInfo) (b boundListener, err error) {
-	if b.Listener, err = n.bind(u); err != nil || !config.Secure(u) {
+func (n *Node) listen(u url.URL, info *etcdtransport.TLSInfo, limit *listeners.Limit) (b boundListener, err error) {
+	if b.Listener, err = n.bind(u, limit); err != nil || !config.Secure(u) {
 		return b, err
 	}
 	b.tls, err = serverTLS(u, info)
@@ -32,7 +55,7 @@ func (n *Node) listen(u url.URL, info *etcdtransport.TLSInfo) (b boundListener, 
 }
 
 // bind opens a URL's socket, which lives as long as the node.
-func (n *Node) bind(u url.URL) (net.Listener, error) {
+func (n *Node) bind(u url.URL, limit *listeners.Limit) (net.Listener, error) {
 	l, err := etcdtransport.NewListenerWithOpts(config.Address(u), plainScheme(u.Scheme), etcdtransport.WithSocketOpts(&n.cfg.SocketOpts))
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen on %s: %w", u.String(), err)
@@ -42,7 +65,7 @@ func (n *Node) bind(u url.URL) (net.Listener, error) {
 		_ = l.Close()
 		return nil
 	})
-	return l, nil
+	return limit.Apply(l), nil
 }
 
 // serverTLS is the configuration for a URL with TLS.
@@ -66,10 +89,10 @@ func plainScheme(scheme string) string {
 	return "http"
 }
 
-func (n *Node) listenAll(urls []url.URL, info *etcdtransport.TLSInfo) ([]boundListener, error) {
+func (n *Node) listenAll(urls []url.URL, info *etcdtransport.TLSInfo, limit *listeners.Limit) ([]boundListener, error) {
 	var ls []boundListener
 	for _, u := range urls {
-		l, err := n.listen(u, info)
+		l, err := n.listen(u, info, limit)
 		if err != nil {
 			return nil, err
 		}
@@ -86,13 +109,13 @@ type clientPort struct {
 
 // listenClients binds the clients' listeners, one for each address: an address that is given with
 // and without TLS takes both.
-func (n *Node) listenClients() ([]clientPort, error) {
+func (n *Node) listenClients(limit *listeners.Limit) ([]clientPort, error) {
 	var ports []clientPort
 	at := map[string]int{} // in ports, by address
 	for i, u := range slices.Concat(n.cfg.ListenClientURLs, n.cfg.ListenClientHTTPURLs) {
 		k, bound := at[config.Address(u)]
 		if !bound {
-			l, err := n.bind(u)
+			l, err := n.bind(u, limit)
 			if err != nil {
 				return nil, err
 			}
@@ -117,22 +140,25 @@ func (n *Node) listenClients() ([]clientPort, error) {
 	return ports, nil
 }
 
-// listenPeers binds the peers' listeners. On TCP etcd's own listener does their handshakes, below
-// gRPC: it compares the addresses in a peer's certificate with where the peer calls from, unless
+// listenPeers binds the peers' listeners. On TCP their handshakes are done below
+// gRPC, by a listener that compares the addresses in a peer's certificate with where the peer calls from, unless
 // --peer-skip-client-san-verification, and refuses revoked certificates.
-func (n *Node) listenPeers() ([]boundListener, error) {
+func (n *Node) listenPeers(limit *listeners.Limit) ([]boundListener, error) {
 	var ls []boundListener
 	for _, u := range n.cfg.ListenPeerURLs {
 		if u.Scheme != "https" || n.cfg.PeerTLS.Empty() {
-			l, err := n.listen(u, &n.cfg.PeerTLS)
+			l, err := n.listen(u, &n.cfg.PeerTLS, limit)
 			if err != nil {
 				return nil, err
 			}
 			ls = append(ls, l)
 			continue
 		}
-		l, err := etcdtransport.NewListenerWithOpts(u.Host, u.Scheme, etcdtransport.WithSocketOpts(&n.cfg.SocketOpts), etcdtransport.WithTLSInfo(&n.cfg.PeerTLS))
+		l, err := n.bind(u, limit)
 		if err != nil {
+			return nil, err
+		}
+		if l, err = listeners.PeerTLS(l, &n.cfg.PeerTLS); err != nil {
 			return nil, fmt.Errorf("cannot listen on %s: %w", u.String(), err)
 		}
 		n.onClose(func(context.Context) error {
@@ -146,8 +172,8 @@ func (n *Node) listenPeers() ([]boundListener, error) {
 }
 
 // listenMetrics binds the pages' own listeners, whose handshakes are done below HTTP.
-func (n *Node) listenMetrics() ([]boundListener, error) {
-	ls, err := n.listenAll(n.cfg.ListenMetricsURLs, &n.cfg.ClientTLS)
+func (n *Node) listenMetrics(limit *listeners.Limit) ([]boundListener, error) {
+	ls, err := n.listenAll(n.cfg.ListenMetricsURLs, &n.cfg.ClientTLS, limit)
 	for i := range ls {
 		if ls[i].tls != nil {
 			ls[i].Listener = tls.NewListener(ls[i].Listener, ls[i].tls)

@@ -214,15 +214,7 @@ func (n *Node) Stop(ctx context.Context) error {
 func (n *Node) start(ctx context.Context) error {
 	cfg := n.cfg
 	// Ports first: one that is in use should cost neither a recovery nor a first start's directory.
-	clients, err := n.listenClients()
-	if err != nil {
-		return err
-	}
-	peers, err := n.listenPeers()
-	if err != nil {
-		return err
-	}
-	pages, err := n.listenMetrics()
+	clients, peers, pages, err := n.listenAllPorts()
 	if err != nil {
 		return err
 	}
