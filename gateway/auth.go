@@ -62,7 +62,8 @@ func (s *Server) permitIf(check func(asks) error) router.Permit {
 	}
 }
 
-// check is permit for what is not executed by the router; it looks at once.
+// check authorizes a request that the router does not execute, by this node's copy of the settings. authorityOf
+// says for which methods that copy has been confirmed.
 func (s *Server) check(ctx context.Context, check func(asks) error) error {
 	if s.cfg.Auth == nil {
 		return nil
@@ -73,17 +74,12 @@ func (s *Server) check(ctx context.Context, check func(asks) error) error {
 	return err
 }
 
-// confirmed is check for what is rare and weighs much: it looks at everything that was acknowledged before.
+// confirmed is check against every change that was acknowledged before the call.
 func (s *Server) confirmed(ctx context.Context, check func(asks) error) error {
-	if s.cfg.Auth == nil {
-		return nil
+	if err := s.confirm(ctx, s.cfg.RequestTimeout); err != nil {
+		return err
 	}
-	rctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
-	defer cancel()
-	_, err := s.cfg.Auth.Read(rctx, func(v *auth.View, info *etcdauth.AuthInfo) error {
-		return check(asks{s: s, ctx: rctx, view: v, info: info})
-	})
-	return timeUp(err, rctx, ctx)
+	return s.check(ctx, check)
 }
 
 // admin lets root pass, known whoever has a name.

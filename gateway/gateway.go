@@ -142,6 +142,9 @@ type Config struct {
 	// PasswordMethods are the full names of read-only methods of those services that also accept root's password
 	// (see WithPassword), because no token can be issued without a quorum.
 	PasswordMethods []string
+	// LocalMethods are further methods of those services that only show this node's view. Like PasswordMethods they
+	// are authorized by its own copy of the users; all others need a quorum.
+	LocalMethods []string
 	// StatusPage is served at /status/, only to root while authentication is enabled. May be nil.
 	StatusPage http.Handler
 	// Starting, if set, makes clients wait for Open. Until then only probes and StatusPage are served, the latter only while
@@ -234,6 +237,7 @@ type Server struct {
 	rootOnly   []string // what the methods begin with that only root may call; fixed once served
 	health     *health.Server
 	http       *http.Server
+	routes     *http.ServeMux
 	json       *grpc.ClientConn
 	locks      *clientv3.Client // of the Lock and Election services
 	serving    sync.WaitGroup   // the two servers above, and who looks for a leader

@@ -33,6 +33,7 @@ import (
 // form of the API.
 func (s *Server) buildHTTP() error {
 	mux := http.NewServeMux()
+	s.routes = mux
 	s.pages = s.buildPages()
 	for _, path := range probePaths {
 		mux.Handle(path, s.pages)

@@ -17,7 +17,7 @@ func (s *Server) unary(ctx context.Context, req any, info *grpc.UnaryServerInfo,
 		return nil, err
 	}
 	if usesLocks(info.FullMethod) {
-		ctx = asSender(ctx)
+		ctx = s.asSender(ctx)
 	}
 	trace := startStages(ctx, req)
 	resp, err := handler(trace, req)
@@ -39,7 +39,7 @@ func (s *Server) stream(srv any, ss grpc.ServerStream, info *grpc.StreamServerIn
 		return err
 	}
 	if usesLocks(info.FullMethod) {
-		ss = senderStream{ss, asSender(ss.Context())}
+		ss = senderStream{ss, s.asSender(ss.Context())}
 	}
 	return handler(srv, ss)
 }
@@ -71,12 +71,12 @@ func (s *Server) checkCall(ctx context.Context, kind, method string, req any) er
 		return err
 	}
 	if s.isRootOnly(method) {
-		return toStatus(s.checkRoot(ctx, method))
+		return toStatus(s.checkRoot(ctx, method, req == nil))
 	}
 	if s.cfg.Cluster.IsLearner() && !servedByLearner(method, req) {
 		return rpctypes.ErrGRPCNotSupportedForLearner
 	}
-	return nil
+	return s.confirmFor(ctx, method, req)
 }
 
 // checkMetadata looks at what etcd's clients send beside the request: the version of their API, and

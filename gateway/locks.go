@@ -2,11 +2,12 @@ package gateway
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math"
+	"net"
 	"strings"
 
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
@@ -14,7 +15,8 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/metadata"
+
+	"braid/gateway/auth"
 )
 
 // usesLocks says whether a method is served through the client of registerLocks.
@@ -25,13 +27,24 @@ func usesLocks(method string) bool {
 // asSender passes on whose a request is, in the name of which others are made. It must be done before the client sees
 // the context: requests share a watch stream, and with it the permissions of who opened it, when their outgoing metadata
 // are equal there.
-func asSender(ctx context.Context) context.Context {
-	for _, name := range [...]string{rpctypes.TokenFieldNameGRPC, rpctypes.TokenFieldNameSwagger} {
-		for _, v := range metadata.ValueFromIncomingContext(ctx, name) {
-			ctx = metadata.AppendToOutgoingContext(ctx, name, v)
-		}
+func (s *Server) asSender(ctx context.Context) context.Context {
+	if s.cfg.Auth == nil {
+		return ctx
 	}
-	return ctx
+	return s.cfg.Auth.Forward(ctx)
+}
+
+// forwarderConn is the server's end of the connection that carries the calls of asSender.
+type forwarderConn struct{ net.Conn }
+
+func (forwarderConn) RemoteAddr() net.Addr { return auth.ForwarderAddr{} }
+
+func (s *Server) dialAsForwarder(context.Context, string) (net.Conn, error) {
+	client, server := net.Pipe()
+	if !s.grpcConns.deliver(forwarderConn{server}) {
+		return nil, errors.Join(net.ErrClosed, client.Close(), server.Close())
+	}
+	return client, nil
 }
 
 // registerLocks adds etcd's Lock and Election services. They are etcd's own: all they need is a
@@ -41,7 +54,7 @@ func asSender(ctx context.Context) context.Context {
 func (s *Server) registerLocks(to grpc.ServiceRegistrar) error {
 	c, err := clientv3.New(clientv3.Config{
 		Endpoints:   []string{"gateway"},
-		DialOptions: []grpc.DialOption{grpc.WithContextDialer(s.dialPipe)},
+		DialOptions: []grpc.DialOption{grpc.WithContextDialer(s.dialAsForwarder)},
 		Logger:      zap.NewNop(), // what goes wrong is told to whoever asked
 
 		MaxUnaryRetries:    1, // attempts: whoever asked may ask again

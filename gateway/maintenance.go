@@ -104,7 +104,7 @@ func (m *maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.
 	if m.s.cfg.Auth == nil {
 		return nil, unavailable("Maintenance.Alarm other than GET")
 	}
-	if err := m.s.confirmed(ctx, asks.admin); err != nil {
+	if err := m.s.check(ctx, asks.admin); err != nil {
 		return nil, toStatus(err)
 	}
 	if r.Action != pb.AlarmRequest_ACTIVATE && r.Action != pb.AlarmRequest_DEACTIVATE {
@@ -145,7 +145,7 @@ func (m *maintenanceServer) Defragment(ctx context.Context, _ *pb.DefragmentRequ
 
 // MoveLeader moves the leadership of the placement group, which regions follow while it has time to spare.
 func (m *maintenanceServer) MoveLeader(ctx context.Context, r *pb.MoveLeaderRequest) (*pb.MoveLeaderResponse, error) {
-	if err := m.s.confirmed(ctx, asks.admin); err != nil {
+	if err := m.s.check(ctx, asks.admin); err != nil {
 		return nil, toStatus(err)
 	}
 	c := m.s.cfg.Cluster

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 
@@ -9,11 +10,14 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"google.golang.org/grpc/status"
+
+	"braid/pd/pdpb"
+	"braid/router"
 )
 
 // Membership changes the cluster's members. A method returns once Cluster.Members shows the change
 // on this node, or with a pdpb.Refusal if it changed nothing. A change may complete after ctx has
-// ended. Peer URLs arrive validated and sorted.
+// ended. Peer URLs arrive validated and sorted. A method must call router.CheckPermit before it changes anything.
 type Membership interface {
 	AddMember(ctx context.Context, peerURLs []string, learner bool) (id uint64, err error)
 	PromoteMember(ctx context.Context, id uint64) error
@@ -89,14 +93,29 @@ func (c *clusterServer) MemberRemove(ctx context.Context, r *pb.MemberRemoveRequ
 	return &pb.MemberRemoveResponse{Header: c.s.header.bare(), Members: members}, nil
 }
 
-// change runs a change for root and returns the members after it. As in etcd, permission is checked
-// against local state, so that a cluster without a quorum can still say why it refuses.
+// authorizeChange checks that root asks, and returns the context for the change. As in etcd, a cluster without a
+// quorum still says why it refuses. So if the settings cannot be confirmed soon, the local ones admit the request,
+// and the context's permit confirms them before anything is proposed.
+func (c *clusterServer) authorizeChange(ctx context.Context) (context.Context, error) {
+	switch err := c.s.confirm(ctx, c.s.cfg.ElectionTimeout); {
+	case errors.Is(err, rpctypes.ErrGRPCTimeout):
+		ctx = router.WithPermit(ctx, func(ctx context.Context, _ pdpb.Fence) (pdpb.Fence, error) {
+			return pdpb.AnyFence, c.s.confirmed(ctx, asks.admin)
+		})
+	case err != nil:
+		return nil, err
+	}
+	return ctx, c.s.check(ctx, asks.admin)
+}
+
+// change runs a change for root and returns the members after it.
 func (c *clusterServer) change(ctx context.Context, method string, do func(context.Context, Membership) error) ([]*pb.Member, error) {
 	cfg := &c.s.cfg
 	if cfg.Membership == nil {
 		return nil, unavailable("Cluster." + method)
 	}
-	if err := c.s.check(ctx, asks.admin); err != nil {
+	ctx, err := c.authorizeChange(ctx)
+	if err != nil {
 		return nil, toStatus(err)
 	}
 	rctx, cancel := context.WithTimeout(ctx, cfg.RequestTimeout)

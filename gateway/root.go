@@ -2,12 +2,15 @@ package gateway
 
 import (
 	"context"
+	"errors"
 	"net"
 	"net/http"
 	"net/netip"
 	"slices"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
@@ -24,11 +27,27 @@ func WithPassword(ctx context.Context, user, password string) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, userMetadata, user, passwordMetadata, password)
 }
 
+// streamConfirmTimeout lets a long operation, such as a backup, outlast elections and restarts from its start.
+const streamConfirmTimeout = time.Minute
+
 // checkRoot authorizes a call of a service added by Config.Register.
-func (s *Server) checkRoot(ctx context.Context, method string) error {
+func (s *Server) checkRoot(ctx context.Context, method string, stream bool) error {
 	user, password := metadata.ValueFromIncomingContext(ctx, userMetadata), metadata.ValueFromIncomingContext(ctx, passwordMetadata)
-	if s.cfg.Auth != nil && len(user) == 1 && len(password) == 1 && slices.Contains(s.cfg.PasswordMethods, method) {
-		return s.cfg.Auth.CheckRootPassword(ctx, user[0], password[0])
+	switch {
+	case slices.Contains(s.cfg.PasswordMethods, method):
+		if s.cfg.Auth != nil && len(user) == 1 && len(password) == 1 {
+			return s.cfg.Auth.CheckRootPassword(ctx, user[0], password[0])
+		}
+	case !slices.Contains(s.cfg.LocalMethods, method):
+		timeout := s.cfg.RequestTimeout
+		if stream {
+			timeout = max(timeout, streamConfirmTimeout)
+		}
+		if err := s.confirm(ctx, timeout); errors.Is(err, rpctypes.ErrGRPCTimeout) {
+			return status.Errorf(codes.Unavailable, "the cluster did not respond for %v; this request needs a quorum", timeout)
+		} else if err != nil {
+			return err
+		}
 	}
 	return s.check(ctx, asks.admin)
 }

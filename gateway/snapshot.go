@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"errors"
@@ -24,14 +25,30 @@ const (
 	snapshotChunkBytes = 32 << 10
 	// snapshotsMax bounds the snapshots that are made or sent at one time; each has a file.
 	snapshotsMax = 2
+	// snapshotStepTimeout is how long a snapshot waits for one page while the placement group has a quorum. It
+	// outlasts a region's large operation.
+	snapshotStepTimeout = 5 * time.Minute
 )
 
 // Snapshot sends the store as the database file of an etcd that was compacted at the revision of the
 // snapshot. The file is made first, from all regions, in a temporary folder.
 func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenance_SnapshotServer) error {
-	local, err := m.authorizeSnapshot(stream.Context())
+	// It takes long, so it does not hold up the end of the server.
+	ctx, cancel := context.WithCancelCause(stream.Context())
+	defer cancel(nil)
+	m.s.receivers.Go(func() {
+		select {
+		case <-m.s.stopping:
+			cancel(rpctypes.ErrGRPCStopped)
+		case <-ctx.Done():
+		}
+	})
+	local, err := m.orLocal(ctx, func(ctx context.Context) error { return m.s.confirm(ctx, snapshotStepTimeout) })
+	if err == nil {
+		err = m.s.check(ctx, asks.admin)
+	}
 	if err != nil {
-		return toStatus(err)
+		return toStatus(cmp.Or(context.Cause(ctx), err))
 	}
 	select {
 	case m.s.snapshots <- struct{}{}:
@@ -43,16 +60,6 @@ func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenanc
 	if addr := auth.ClientAddress(stream.Context()); addr != "" {
 		log = log.With(zap.String("remote", addr))
 	}
-	// It takes long, so it does not hold up the end of the server.
-	ctx, cancel := context.WithCancelCause(stream.Context())
-	defer cancel(nil)
-	m.s.receivers.Go(func() {
-		select {
-		case <-m.s.stopping:
-			cancel(rpctypes.ErrGRPCStopped)
-		case <-ctx.Done():
-		}
-	})
 	err = m.snapshot(ctx, stream, local, log)
 	if err == nil {
 		return nil
@@ -86,8 +93,10 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 	log.Info("creating a database snapshot")
 	var meta dbfile.Meta
 	if !local {
-		meta, err = m.exportCurrent(ctx, file)
-		local = m.useLocal(ctx, err)
+		local, err = m.orLocal(ctx, func(ctx context.Context) (err error) {
+			meta, err = m.exportCurrent(ctx, file)
+			return err
+		})
 	}
 	if local {
 		meta, err = m.exportLocal(ctx, file, log)
@@ -125,30 +134,30 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 	return nil
 }
 
-// useLocal reports whether err means that a quorum is missing, and the member's own state should do.
-func (m *maintenanceServer) useLocal(ctx context.Context, err error) bool {
-	return m.s.cfg.ExportLocal != nil && ctx.Err() == nil && status.Code(toStatus(err)) == codes.Unavailable
+// orLocal runs a step that needs the placement group. local means that the group has no quorum, and the member's
+// own state must do.
+func (m *maintenanceServer) orLocal(ctx context.Context, step func(context.Context) error) (local bool, err error) {
+	if err = m.s.whileQuorum(ctx, step); !errors.Is(err, errNoQuorum) {
+		return false, err
+	}
+	if m.s.cfg.ExportLocal == nil {
+		return false, rpctypes.ErrGRPCNoLeader
+	}
+	return true, nil
 }
 
-// authorizeSnapshot checks that root asks. Without a quorum it uses the users that this member knows.
-func (m *maintenanceServer) authorizeSnapshot(ctx context.Context) (local bool, err error) {
-	// Long enough for an election, so that a change of leader does not give a stale snapshot.
-	qctx, cancel := context.WithTimeout(ctx, min(leaderlessMax*m.s.cfg.ElectionTimeout, m.s.cfg.RequestTimeout))
-	defer cancel()
-	err = timeUp(m.s.confirmed(qctx, asks.admin), qctx, ctx)
-	if m.useLocal(ctx, err) {
-		return true, m.s.check(ctx, asks.admin)
-	}
-	return false, err
-}
+// patientFile implements router.PatientExport.
+type patientFile struct{ *dbfile.Writer }
+
+func (patientFile) PageTimeout() time.Duration { return snapshotStepTimeout }
 
 // exportCurrent fills the file with everything that was acknowledged before the call.
 func (m *maintenanceServer) exportCurrent(ctx context.Context, file *dbfile.Writer) (meta dbfile.Meta, err error) {
 	cfg := &m.s.cfg
-	if err := cfg.KV.Export(ctx, file); err != nil {
+	if err := cfg.KV.Export(ctx, patientFile{file}); err != nil {
 		return meta, err
 	}
-	mctx, cancel := context.WithTimeout(ctx, cfg.RequestTimeout)
+	mctx, cancel := context.WithTimeout(ctx, snapshotStepTimeout)
 	defer cancel()
 	meta.Members, err = cfg.Cluster.Members(mctx, true)
 	if err == nil && cfg.Auth != nil {
@@ -163,6 +172,10 @@ func (m *maintenanceServer) exportLocal(ctx context.Context, file *dbfile.Writer
 	rev, err := cfg.ExportLocal(ctx, file)
 	if err != nil {
 		return meta, fmt.Errorf("braid: no quorum, and this member cannot make a snapshot alone: %w", err)
+	}
+	// The member may have caught up since the request was authorized, and so have exported newer state.
+	if err := m.s.check(ctx, asks.admin); err != nil {
+		return meta, err
 	}
 	log.Warn("no quorum; the snapshot holds this member's local state and is possibly stale", zap.Int64("revision", rev))
 	if cfg.Auth != nil {

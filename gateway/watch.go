@@ -37,11 +37,12 @@ type watchServer struct {
 type watchTag struct{ prevKV, fragment, progress bool }
 
 // watchStream is one Watch call. The handler's goroutine sends, one other receives; they share
-// nothing but the watchsvc.Stream, so the order of what is sent is that of its queue.
+// only access and the watchsvc.Stream, so the order of what is sent is that of its queue.
 type watchStream struct {
-	s    *Server
-	grpc pb.Watch_WatchServer
-	out  *watchsvc.Stream
+	s      *Server
+	grpc   pb.Watch_WatchServer
+	out    *watchsvc.Stream
+	access *watchAccess
 	// due holds the watchers that asked for progress notifications; false skips the next, because
 	// events were sent meanwhile.
 	due    map[int64]bool
@@ -57,7 +58,7 @@ func (w *watchServer) Watch(stream pb.Watch_WatchServer) error {
 	if w.s.cfg.Watches == nil {
 		return unavailable("Watch")
 	}
-	ws := &watchStream{s: w.s, grpc: stream, out: w.s.cfg.Watches.NewStream(), due: map[int64]bool{}}
+	ws := &watchStream{s: w.s, grpc: stream, out: w.s.cfg.Watches.NewStream(), access: newWatchAccess(w.s), due: map[int64]bool{}}
 	defer ws.out.Close()
 	ws.memory = watchMemory{s: w.s, flow: w.s.flowOf(stream.Context()), account: budget.Account{Pool: w.s.pools.responses}}
 	defer ws.memory.release()
@@ -107,7 +108,7 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 	if r.StartRevision < 0 {
 		return ws.out.Refuse(ctx, rpctypes.ErrCompacted)
 	}
-	if err := ws.s.check(ctx, func(a asks) error { return a.read(watchKey(r.Key), r.RangeEnd) }); err != nil {
+	if err := ws.access.authorize(ctx, func(a asks) error { return a.read(watchKey(r.Key), r.RangeEnd) }); err != nil {
 		return ws.out.Refuse(ctx, watchRefusal(err))
 	}
 	req := watchsvc.Request{
@@ -202,6 +203,8 @@ func (ws *watchStream) send(received <-chan error) error {
 				ws.due[id] = true
 			}
 			ws.s.metrics.watchSends.progress.Observe(time.Since(began).Seconds())
+		case <-ws.access.failed:
+			return ws.ended(ws.access.err)
 		case <-leaderless:
 			return rpctypes.ErrGRPCNoLeader
 		}
@@ -265,6 +268,11 @@ var errWatcherDropped = errors.New("the watcher was canceled")
 // sendParts sends a response, in parts if its previous values exceed the memory budget. last is false if the
 // response ends within a revision.
 func (ws *watchStream) sendParts(ctx context.Context, r watchsvc.Response, tag watchTag, last bool) error {
+	if n := len(r.Events); n > 0 {
+		if err := ws.access.admit(ctx, r.Events[n-1].Kv.ModRevision); err != nil {
+			return err
+		}
+	}
 	wr, err := ws.response(ctx, &r, tag)
 	switch {
 	case err == nil && tag.fragment:

@@ -18,6 +18,12 @@ func WithPermit(ctx context.Context, p Permit) context.Context {
 	return context.WithValue(ctx, permitKey{}, p)
 }
 
+// CheckPermit asks for the permit of a request that the router does not execute.
+func CheckPermit(ctx context.Context) error {
+	_, err := permitted(ctx, 0)
+	return err
+}
+
 // KeysPermit returns the permit of a request that deletes some keys which it does not name.
 type KeysPermit func(keys [][]byte) Permit
 

@@ -22,8 +22,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	etcdauth "go.etcd.io/etcd/server/v3/auth"
 	"go.uber.org/zap"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/peer"
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -149,6 +147,18 @@ func (s *Store) newest(ctx context.Context) (*View, mvcc.Revision, error) {
 	return v, p.Rev, err
 }
 
+// Sync returns once Check sees every change that was acknowledged before the call. It needs a quorum.
+func (s *Store) Sync(ctx context.Context) error {
+	_, _, err := s.newest(ctx)
+	return err
+}
+
+// ConfirmedFence returns the fence that is in force. It needs a quorum.
+func (s *Store) ConfirmedFence(ctx context.Context) (pdpb.Fence, error) {
+	p, err := s.cfg.Settings.ReadPoint(ctx)
+	return p.Fence, err
+}
+
 // Check decides whether a request may be executed: by check, which is told who sends it; nobody is an Info without a
 // name. While authentication is off and there is no alarm everybody may do everything, and check is not called. It
 // returns the fence under which that is so, which is no lower than least.
@@ -189,12 +199,8 @@ func (s *Store) sender(ctx context.Context, v *View) (*etcdauth.AuthInfo, error)
 		s.cfg.Logger.Warn("invalid auth token", zap.String("remote", ClientAddress(ctx)))
 		return nil, err
 	}
-	if info == nil && s.cfg.ClientCert {
-		if p, ok := peer.FromContext(ctx); ok {
-			if _, ok := p.AuthInfo.(credentials.TLSInfo); ok { // etcd's own is sure of it
-				info = v.AuthInfoFromTLS(ctx)
-			}
-		}
+	if info == nil {
+		info = s.certified(ctx, v)
 	}
 	if info == nil {
 		info = &etcdauth.AuthInfo{}

@@ -228,3 +228,8 @@ func pdFromWire(w *adminpb.PDStatusResponse) PD {
 	}
 	return p
 }
+
+// LocalMethods are the methods that show the contacted node's view, and so work without a quorum.
+func LocalMethods() []string {
+	return []string{adminpb.Admin_ListRegions_FullMethodName, adminpb.Admin_PDStatus_FullMethodName, adminpb.Admin_ClusterStatus_FullMethodName}
+}

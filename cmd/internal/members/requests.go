@@ -15,6 +15,7 @@ import (
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/raftid"
+	"braid/router"
 )
 
 const (
@@ -168,6 +169,9 @@ func (s *Service) checkAndPropose(ctx context.Context, cmd *pdpb.Command) error 
 			if catchingUp && pause(ctx, proposeRetry) == nil || s.outdated(ctx, cmd.IfVersion) {
 				continue
 			}
+			return err
+		}
+		if err := router.CheckPermit(ctx); err != nil {
 			return err
 		}
 		res, repeated, err := s.propose(ctx, cmd)

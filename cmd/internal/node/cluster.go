@@ -116,14 +116,20 @@ func (c *clusterView) MoveLeader(ctx context.Context, to uint64) error {
 
 // Scrub implements gateway.Cluster.
 func (c *clusterView) Scrub(ctx context.Context) error {
-	floor := c.n.oracle.Mark().Floor
-	// Of a compaction at another node this one may not have heard yet. Without a quorum it does what it can.
-	rctx, cancel := context.WithTimeout(ctx, time.Second)
-	defer cancel()
-	if p, err := c.n.oracle.ReadPoint(rctx); err == nil {
-		floor = p.Floor
+	// This node may not have heard of a compaction at another one. Only without a leader does its own view suffice.
+	for c.Leader() != 0 {
+		rctx, cancel := context.WithTimeout(ctx, time.Duration(c.n.cfg.ElectionMs)*time.Millisecond)
+		p, err := c.n.settings.ReadPoint(rctx)
+		late := rctx.Err() != nil && ctx.Err() == nil
+		cancel()
+		if err == nil {
+			return c.n.regions.defragment(ctx, p.Floor)
+		}
+		if !late {
+			return err
+		}
 	}
-	return c.n.regions.defragment(ctx, floor)
+	return c.n.regions.defragment(ctx, c.n.oracle.Mark().Floor)
 }
 
 func (c *clusterView) CompactRevision() int64 { return int64(c.n.oracle.Mark().Floor) }

@@ -461,7 +461,8 @@ func (n *Node) startGateway(r *router.Router) error {
 		Watches: n.watches, ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: time.Duration(cfg.ElectionMs) * time.Millisecond,
 		SnapshotDir: n.snapshotDir(), SnapshotSpace: n.snapshotSpace, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,
 		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.survey),
-		Front: n.pages.front, Starting: func() error { return n.checkDiagnosable(time.Since(began)) },
+		LocalMethods: admin.LocalMethods(),
+		Front:        n.pages.front, Starting: func() error { return n.checkDiagnosable(time.Since(began)) },
 		Register: func(s grpc.ServiceRegistrar) {
 			admin.Register(s, n.Admin())
 			doctorpb.RegisterDoctorServer(s, n.survey)

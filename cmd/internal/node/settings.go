@@ -86,9 +86,12 @@ func (s *settings) ChangeSettings(ctx context.Context, fence pdpb.Fence, changes
 
 // openUsers makes what the gateway asks about users, and answers other nodes for its tokens.
 func (n *Node) openUsers() (err error) {
-	cfg := n.cfg
+	cfg, settings := n.cfg, auth.Settings(n.settings)
+	if n.tuning.wrapSettings != nil {
+		settings = n.tuning.wrapSettings(n.settings)
+	}
 	n.users, err = auth.New(auth.Config{
-		Settings: n.settings, Logger: n.log, Member: uint64(n.self), Owner: n.tokenOwner, Token: cfg.AuthToken,
+		Settings: settings, Logger: n.log, Member: uint64(n.self), Owner: n.tokenOwner, Token: cfg.AuthToken,
 		Peers: n.tokenPeers, Announce: n.announceToken,
 		TokenTTL: time.Duration(cfg.AuthTokenTTL) * time.Second, BcryptCost: int(cfg.BcryptCost), ClientCert: cfg.ClientTLS.ClientCertAuth,
 	})

@@ -9,6 +9,7 @@ import (
 	"braid/cmd/internal/admission"
 	"braid/cmd/internal/diskspace"
 	"braid/cmd/internal/health"
+	"braid/gateway/auth"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/wal"
@@ -19,6 +20,8 @@ import (
 // takes gigabytes or minutes in production happens in a second.
 type tuning struct {
 	onBound func() // see StartNotify; may be nil
+	// wrapSettings lets a test delay what the node knows of users and roles; may be nil.
+	wrapSettings func(*settings) auth.Settings
 
 	segmentBytes  int64          // of the log; 0 follows the size of the disk
 	memTableBytes int64          // of the state engine; 0 is the engine's default

@@ -1,0 +1,66 @@
+package gateway
+
+import (
+	"context"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// authority says which copy of the users and roles authorizes a call (docs/design/access.md).
+type authority int
+
+const (
+	// confirmedFirst calls wait, before their handler runs, until the node has every acknowledged change. It is the
+	// default, so that a new method cannot be authorized by an outdated copy.
+	confirmedFirst authority = iota
+	// confirmedByHandler calls are checked at their place in the order (F5), or confirm in a way of their own.
+	confirmedByHandler
+	// localOnly calls serve only this node's state, and work without a quorum.
+	localOnly
+)
+
+// authorityOf classifies the methods of etcd's services. req is nil for streams.
+func authorityOf(method string, req any) authority {
+	switch method {
+	case pb.KV_Range_FullMethodName, pb.KV_RangeStream_FullMethodName, pb.KV_Put_FullMethodName,
+		pb.KV_DeleteRange_FullMethodName, pb.KV_Txn_FullMethodName, pb.KV_Compact_FullMethodName,
+		pb.Lease_LeaseGrant_FullMethodName, pb.Lease_LeaseRevoke_FullMethodName,
+		pb.Watch_Watch_FullMethodName, pb.Maintenance_Snapshot_FullMethodName,
+		pb.Cluster_MemberAdd_FullMethodName, pb.Cluster_MemberPromote_FullMethodName,
+		pb.Cluster_MemberUpdate_FullMethodName, pb.Cluster_MemberRemove_FullMethodName:
+		return confirmedByHandler
+	case pb.Maintenance_Status_FullMethodName, pb.Maintenance_Defragment_FullMethodName:
+		return localOnly
+	case pb.Cluster_MemberList_FullMethodName:
+		if r, ok := req.(*pb.MemberListRequest); ok && !r.Linearizable {
+			return localOnly
+		}
+	}
+	switch {
+	case strings.HasPrefix(method, "/etcdserverpb.Auth/"), usesLocks(method):
+		return confirmedByHandler
+	case !strings.HasPrefix(method, "/etcdserverpb."): // gRPC's health service, and services that do not exist
+		return localOnly
+	}
+	return confirmedFirst
+}
+
+// confirmFor prepares the checks in the handler of one of etcd's methods.
+func (s *Server) confirmFor(ctx context.Context, method string, req any) error {
+	if authorityOf(method, req) != confirmedFirst {
+		return nil
+	}
+	return toStatus(s.confirm(ctx, s.cfg.RequestTimeout))
+}
+
+// confirm returns once check sees every change of users, roles and alarms that was acknowledged before the call.
+func (s *Server) confirm(ctx context.Context, timeout time.Duration) error {
+	if s.cfg.Auth == nil {
+		return nil
+	}
+	rctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return timeUp(s.cfg.Auth.Sync(rctx), rctx, ctx)
+}
