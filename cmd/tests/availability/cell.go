@@ -124,13 +124,12 @@ func (c *cluster) measure(ctx context.Context, r *result) error {
 
 // inject runs the fault, with leases that expire during it.
 func (c *cluster) inject(ctx context.Context, leases []lease) (overdue int, err error) {
-	if err := proc.Wait(ctx, warmUp); err != nil {
-		return 0, err
-	}
 	var counting sync.WaitGroup
 	var countErr error
 	counting.Go(func() { overdue, countErr = c.countOverdue(ctx, leases) })
-	err = errors.Join(c.cell.condition.inject(ctx, c), proc.Wait(ctx, recovery))
+	if err = proc.Wait(ctx, warmUp); err == nil {
+		err = errors.Join(c.cell.condition.inject(ctx, c), proc.Wait(ctx, recovery))
+	}
 	counting.Wait()
 	return overdue, errors.Join(err, countErr)
 }

@@ -66,20 +66,27 @@ type operation struct {
 }
 
 // operations returns a put and a linearizable get for each region, and a transaction over all regions.
-// Nodes use different keys, so that only the fault makes a request wait.
+// Every write has new keys, so that no request waits for another's locks.
 func (c *client) operations(node, regions int) []operation {
 	var ops []operation
-	add := func(name string, op clientv3.Op) {
-		ops = append(ops, operation{name, func(ctx context.Context) error { _, err := c.etcd.Do(ctx, op); return err }})
+	add := func(name string, op func() clientv3.Op) {
+		ops = append(ops, operation{name, func(ctx context.Context) error { _, err := c.etcd.Do(ctx, op()); return err }})
 	}
-	var puts []clientv3.Op
+	var written atomic.Int64
+	put := func(region int) clientv3.Op {
+		return clientv3.OpPut(key(region, fmt.Sprint("load/", node, "/", written.Add(1))), "value")
+	}
 	for region := range regions {
-		k := key(region, fmt.Sprint("put/", node))
-		add(fmt.Sprint("put r", region), clientv3.OpPut(k, "value"))
-		add(fmt.Sprint("get r", region), clientv3.OpGet(k))
-		puts = append(puts, clientv3.OpPut(key(region, fmt.Sprint("txn/", node)), "value"))
+		add(fmt.Sprint("put r", region), func() clientv3.Op { return put(region) })
+		add(fmt.Sprint("get r", region), func() clientv3.Op { return clientv3.OpGet(key(region, fmt.Sprint(kept, "/", node))) })
 	}
-	add("txn", clientv3.OpTxn(nil, puts, nil))
+	add("txn", func() clientv3.Op {
+		var puts []clientv3.Op
+		for region := range regions {
+			puts = append(puts, put(region))
+		}
+		return clientv3.OpTxn(nil, puts, nil)
+	})
 	return ops
 }
 

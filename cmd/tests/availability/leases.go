@@ -4,13 +4,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"golang.org/x/sync/errgroup"
 
 	"braid/cmd/tests/proc"
 )
@@ -22,37 +20,33 @@ const (
 
 // lease has a key in every region.
 type lease struct {
-	id      clientv3.LeaseID
-	name    string
-	ttl     time.Duration // as granted: servers raise it with the election timeout
-	granted time.Time
+	id   clientv3.LeaseID
+	name string
+	ttl  time.Duration // as granted: servers raise it with the election timeout
 }
 
-// grantLeases grants one lease through each node, all at once so that none expires meanwhile.
+// grantLeases grants one lease through each node, and renews them until all have their keys.
 func (c *cluster) grantLeases(ctx context.Context, kind string, ttlSeconds int64) ([]lease, error) {
+	var renewing sync.WaitGroup
+	defer renewing.Wait()
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	leases := make([]lease, len(c.clients))
-	var grants errgroup.Group
+	var leases []lease
 	for node, client := range c.clients {
-		grants.Go(func() error {
-			resp, err := client.etcd.Grant(ctx, ttlSeconds)
-			if err != nil {
-				return fmt.Errorf("failed to grant a lease: %w", err)
+		resp, err := client.etcd.Grant(ctx, ttlSeconds)
+		if err != nil {
+			return nil, fmt.Errorf("failed to grant a lease: %w", err)
+		}
+		l := lease{id: resp.ID, name: fmt.Sprint(kind, "/", node), ttl: time.Duration(resp.TTL) * time.Second}
+		renewing.Go(func() { c.keepAlive(ctx, l, node) })
+		for region := range c.Nodes {
+			if _, err := client.etcd.Put(ctx, key(region, l.name), "", clientv3.WithLease(l.id)); err != nil {
+				return nil, fmt.Errorf("failed to attach a key to a lease before the fault: %w", err)
 			}
-			l := lease{id: resp.ID, name: fmt.Sprint(kind, "/", node), ttl: time.Duration(resp.TTL) * time.Second, granted: time.Now()}
-			var puts []clientv3.Op
-			for region := range c.Nodes {
-				puts = append(puts, clientv3.OpPut(key(region, l.name), "", clientv3.WithLease(l.id)))
-			}
-			if _, err := client.etcd.Txn(ctx).Then(puts...).Commit(); err != nil {
-				return fmt.Errorf("failed to attach keys to a lease before the fault: %w", err)
-			}
-			leases[node] = l
-			return nil
-		})
+		}
+		leases = append(leases, l)
 	}
-	return leases, grants.Wait()
+	return leases, nil
 }
 
 // keepAlive renews a lease until ctx ends or the lease is gone. After a failure it moves to the next
@@ -103,21 +97,18 @@ func (c *cluster) countLost(ctx context.Context, leases []lease) (lost int, err 
 	return lost, nil
 }
 
-// overdueAt allows for one election just before the lease expires. The election takes up to two election
+// overdueAfter allows for one election just before the lease expires. The election takes up to two election
 // timeouts, etcd's new leader restarts the TTL and adds a third, and the fourth is for the revocation.
-func (l lease) overdueAt(election time.Duration) time.Time {
-	return l.granted.Add(2*l.ttl + 4*election)
-}
+func (l lease) overdueAfter(election time.Duration) time.Duration { return 2*l.ttl + 4*election }
 
-// countOverdue waits until the leases are overdue, and counts those of which any node still returns a key.
+// countOverdue waits until leases abandoned just now are overdue, and counts those of which any node still returns a key.
 // A failed read is no evidence; the load counts such failures.
 func (c *cluster) countOverdue(ctx context.Context, leases []lease) (int, error) {
 	election := c.cell.condition.electionTimeout()
 	if election > faultDuration/4 {
 		return 0, nil // the cell is over before a lease could be overdue
 	}
-	latest := slices.MaxFunc(leases, func(a, b lease) int { return a.granted.Compare(b.granted) })
-	if err := proc.Wait(ctx, time.Until(latest.overdueAt(election))); err != nil {
+	if err := proc.Wait(ctx, leases[0].overdueAfter(election)); err != nil {
 		return 0, err
 	}
 	var mu sync.Mutex
