@@ -250,7 +250,7 @@ func (f *accessFixture) run(state string, lagging bool, may func(credential, aud
 						f.enableAgain()
 					}
 				})
-				if row.method == disableMethod || isExport(row.method) {
+				if row.method == disableMethod || row.method == watchMethod || isExport(row.method) {
 					wg.Wait()
 				}
 			}
@@ -387,5 +387,28 @@ func TestWatchOnLaggingNode(t *testing.T) {
 	close(written)
 	if resp, err := w.Recv(); classify(err) != refused {
 		t.Errorf("got %v, %v", resp, err)
+	}
+}
+
+// An export reads the users, and so waits for a lagging node whether or not it was authorized by them. TestAccess
+// cannot tell the two apart; here the node catches up.
+func TestExportsOnLaggingNode(t *testing.T) {
+	t.Parallel()
+	for _, row := range accessRows {
+		if !isExport(row.method) {
+			continue
+		}
+		f := newAccessFixture(t, "simple")
+		check := func(c credential, missed func() error) {
+			f.lag.setOnWait(nil)
+			f.lagBehind(missed)
+			f.lag.setOnWait(func(context.Context) error { f.lag.catchUp(); return nil })
+			if got, detail := f.call("gRPC", row, c); got != refused {
+				t.Errorf("%s with %v: %s %s", row.method, c, got, detail)
+			}
+		}
+		check(credential{}, func() error { return second(f.auth.AuthEnable(within(t), &pb.AuthEnableRequest{})) })
+		f.login("revoked")
+		check(credential{token, "revoked"}, f.revoke)
 	}
 }

@@ -1,0 +1,62 @@
+package listeners
+
+import (
+	"crypto/tls"
+	"crypto/x509"
+	"net"
+	"testing"
+
+	"go.etcd.io/etcd/client/pkg/v3/transport"
+	"go.uber.org/zap"
+)
+
+func TestPeerTLS(t *testing.T) {
+	for _, tc := range []struct {
+		name, certified string
+		skip, ok        bool
+	}{
+		{"own address", "127.0.0.1:1", false, true},
+		{"other address", "192.0.2.1:1", false, false},
+		{"other address, unchecked", "192.0.2.1:1", true, true},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			must := func(err error) {
+				t.Helper()
+				if err != nil {
+					t.Fatal(err)
+				}
+			}
+			info, err := transport.SelfCert(zap.NewNop(), t.TempDir(), []string{tc.certified}, 1, x509.ExtKeyUsageClientAuth)
+			must(err)
+			info.TrustedCAFile, info.ClientCertAuth, info.SkipClientSANVerify = info.CertFile, true, tc.skip
+			plain, err := net.Listen("tcp", "127.0.0.1:0")
+			must(err)
+			limit := newLimit("peer", 2, zap.NewNop())
+			l, err := PeerTLS(limit.Apply(plain), &info)
+			must(err)
+			defer l.Close()
+
+			silent, err := net.Dial("tcp", l.Addr().String())
+			must(err)
+			defer silent.Close()
+			cert, err := tls.LoadX509KeyPair(info.CertFile, info.KeyFile)
+			must(err)
+			client, err := tls.Dial("tcp", l.Addr().String(), &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true})
+			must(err)
+			defer client.Close()
+			_, err = client.Write([]byte{1})
+			must(err)
+			server, err := l.Accept()
+			must(err)
+			defer server.Close()
+			_, readErr := server.Read(make([]byte, 1))
+			_, writeErr := server.Write([]byte{1})
+			if (readErr == nil) != tc.ok || (writeErr == nil) != tc.ok {
+				t.Errorf("read: %v, write: %v", readErr, writeErr)
+			}
+			if open := len(limit.slots); open != 2 {
+				t.Errorf("%d connections count, want 2 with the unfinished handshake", open)
+			}
+		})
+	}
+}
