@@ -39,6 +39,12 @@ type liveness interface {
 	OnUp(func(raftid.StoreID))
 }
 
+// heartbeatSender is optional for a Transport. With it, heartbeats and votes do not wait behind entries, which on a
+// narrow link would cause elections.
+type heartbeatSender interface {
+	SendHeartbeats(to raftid.StoreID, batch []byte) bool
+}
+
 // StoreConfig configures a Store. Zero numbers mean the defaults named.
 type StoreConfig struct {
 	Transport Transport // nil: a store without peers
@@ -99,7 +105,8 @@ type Store struct {
 		some   chan struct{} // of room for one
 	}
 
-	liveness        liveness // nil if the transport has none
+	liveness        liveness        // nil if the transport has none
+	heartbeats      heartbeatSender // likewise
 	outRate, inRate *rate.Limiter
 
 	out, in  chan struct{} // slots for snapshots
@@ -164,6 +171,7 @@ func NewStore(cfg StoreConfig) *Store {
 	s.groups.byID = make(map[raftid.GroupID]*replica)
 	s.awake.some = make(chan struct{}, 1)
 	s.life.idle = sync.NewCond(&s.life.Mutex)
+	s.heartbeats, _ = cfg.Transport.(heartbeatSender)
 	s.queue.init()
 	for range cfg.Workers {
 		s.wg.Go(s.work)

@@ -20,8 +20,9 @@ import (
 // forgotten it.
 
 // successionTicks is what a replica leaves to the one before it for winning its election, and how
-// often it tries again; the others may have noticed a little later.
-const successionTicks = 2
+// often it tries again; the others may have noticed a little later. It grows with the election timeout,
+// which is how operators describe a slow network.
+func (g *Group) successionTicks() int { return max(2, g.cfg.ElectionTicks/5) }
 
 // succession is a follower's part in replacing a leader whose store is down.
 type succession struct {
@@ -54,7 +55,7 @@ func (g *Group) storeDown(store raftid.StoreID) {
 	}
 	g.drain()
 	if rank, ok := g.rank(lost); ok {
-		g.heir = succession{next: rank * successionTicks, left: g.cfg.ElectionTicks}
+		g.heir = succession{next: rank * g.successionTicks(), left: g.cfg.ElectionTicks}
 		g.succeed(0)
 	}
 }
@@ -88,8 +89,10 @@ func (g *Group) succeed(ticks int) {
 		return
 	}
 	if g.heir.next -= ticks; g.heir.next <= 0 {
-		g.heir.next = successionTicks * max(len(g.conf.GetVoters())-1, 1)
-		g.startElection()
+		g.heir.next = g.successionTicks() * max(len(g.conf.GetVoters())-1, 1)
+		if g.state != raft.StateCandidate { // a new term would discard the votes that are on their way
+			g.startElection()
+		}
 	}
 	g.heir.left = max(g.heir.left-ticks, 0)
 }

@@ -94,10 +94,24 @@ const (
 // outbox collects a worker's messages by store, and what is left for the end of its round.
 type outbox struct {
 	store   *Store
-	batches map[raftid.StoreID]*outBatch
+	batches map[destination]*outBatch
 	later   []Deferred
 	since   time.Time // the first of later is there
 	out     Output
+}
+
+type destination struct {
+	store      raftid.StoreID
+	heartbeats bool // see heartbeatSender
+}
+
+// keepsLeader reports whether a message belongs to heartbeats or elections.
+func keepsLeader(t raftpb.MessageType) bool {
+	switch t {
+	case raftpb.MsgHeartbeat, raftpb.MsgHeartbeatResp, raftpb.MsgPreVote, raftpb.MsgPreVoteResp, raftpb.MsgVote, raftpb.MsgVoteResp:
+		return true
+	}
+	return false
 }
 
 type outBatch struct {
@@ -113,7 +127,7 @@ type unsent struct {
 }
 
 func (s *Store) work() {
-	box := &outbox{store: s, batches: make(map[raftid.StoreID]*outBatch)}
+	box := &outbox{store: s, batches: make(map[destination]*outBatch)}
 	defer func() {
 		if v := recover(); v != nil {
 			box.runLater() // of other groups
@@ -199,7 +213,7 @@ func (s *Store) turn(r *replica, box *outbox) {
 func (b *outbox) add(r *replica, out *Output) {
 	for _, m := range out.Messages {
 		to := raftid.ReplicaID(m.GetTo())
-		if batch := b.batch(r, to); batch != nil {
+		if batch := b.batch(r, to, keepsLeader(m.GetType())); batch != nil {
 			batch.b = raftwire.AppendItem(batch.b, r.id, m)
 			if m.GetType() == raftpb.MsgApp {
 				batch.apps = append(batch.apps, unsent{r, to})
@@ -208,7 +222,8 @@ func (b *outbox) add(r *replica, out *Output) {
 		}
 	}
 	for _, c := range out.Controls {
-		if batch := b.batch(r, c.To); batch != nil {
+		// A heartbeat that arrived after the request to sleep would wake the follower again.
+		if batch := b.batch(r, c.To, c.Kind == ControlQuiesce); batch != nil {
 			batch.b = appendControl(batch.b, r.id, c)
 			b.store.stats.messages.Add(1)
 		}
@@ -218,11 +233,12 @@ func (b *outbox) add(r *replica, out *Output) {
 	}
 }
 
-func (b *outbox) batch(r *replica, to raftid.ReplicaID) *outBatch {
-	id, ok := r.group.StoreOf(to)
+func (b *outbox) batch(r *replica, to raftid.ReplicaID, heartbeats bool) *outBatch {
+	store, ok := r.group.StoreOf(to)
 	if !ok || b.store.cfg.Transport == nil {
 		return nil
 	}
+	id := destination{store, heartbeats && b.store.heartbeats != nil}
 	batch := b.batches[id]
 	if batch == nil {
 		batch = new(outBatch)
@@ -246,9 +262,11 @@ func (b *outbox) flush() {
 	}
 }
 
-func (b *outbox) send(to raftid.StoreID, batch *outBatch) {
+func (b *outbox) send(to destination, batch *outBatch) {
 	b.store.stats.batches.Add(1)
-	if !b.store.cfg.Transport.SendRaft(to, batch.urgent, batch.b) {
+	if to.heartbeats {
+		b.store.heartbeats.SendHeartbeats(to.store, batch.b) // Raft repeats what is dropped
+	} else if !b.store.cfg.Transport.SendRaft(to.store, batch.urgent, batch.b) {
 		for _, u := range batch.apps {
 			u.r.post(func(m *mail) {
 				if len(m.in.Unreachable) < controlsMax {

@@ -8,11 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/mem"
 
 	"braid/raftstore/raftid"
-	"braid/raftstore/raftwire"
 )
 
 // A message of the request stream is a version byte and then items: kind byte, uvarint id, then
@@ -60,7 +58,7 @@ var (
 	ErrTooLarge = errors.New("transport: the message is too large")
 )
 
-// Call sends a request and waits for its reply, the context's end or the connection's. The error
+// Call sends a request and waits for its reply, the context's end or the loss of the peer. The error
 // is a *CallError.
 func (t *Transport) Call(ctx context.Context, to raftid.StoreID, method Method, payload []byte) ([]byte, error) {
 	return t.CallUntil(ctx, nil, to, method, payload)
@@ -223,6 +221,22 @@ func (q *callQueue) setUp(up bool) {
 	}
 }
 
+// suspend refuses new calls and keeps the open ones for the next stream.
+func (q *callQueue) suspend() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.up = false
+}
+
+// failIfSuspended fails the open calls unless a stream has been opened meanwhile.
+func (q *callQueue) failIfSuspended() {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	if !q.up {
+		q.failAll()
+	}
+}
+
 // setSilent says whether the peer has fallen silent on connections that still stand, as behind a cut
 // cable or in a process that hangs. Nobody should wait for what may never come: what is open fails,
 // and new calls are refused until the peer is heard again.
@@ -307,61 +321,5 @@ func (q *callQueue) answer(id uint64, state byte, payload []byte) {
 		q.finish(c, nil, &CallError{Err: fmt.Errorf("%w: %s", ErrRefused, payload)})
 	default:
 		q.finish(c, nil, &CallError{Sent: true, Remote: true, Err: errors.New(string(payload))})
-	}
-}
-
-// sendCalls keeps the stream of requests.
-func (p *peer) sendCalls() {
-	p.keep(methodCalls, p.retryCalls, func(ctx context.Context, cancel context.CancelFunc, s grpc.ClientStream) error {
-		answers := make(chan error, 1)
-		go func() {
-			answers <- p.takeReplies(s)
-			cancel()
-		}()
-		p.calls.setUp(true)
-		var err error
-		for err == nil && ctx.Err() == nil {
-			select {
-			case <-ctx.Done():
-			case <-p.calls.some:
-				gather()
-				if b, n, lingered := p.calls.take(); b != nil {
-					if lingered > 0 && p.t.cfg.Lingered != nil {
-						p.t.cfg.Lingered(lingered)
-					}
-					p.t.sent(p.id, n)
-					err = s.SendMsg(b)
-				}
-			}
-		}
-		cancel()
-		rerr := <-answers
-		p.calls.setUp(false)
-		return errors.Join(err, rerr)
-	})
-}
-
-func (p *peer) takeReplies(s grpc.ClientStream) error {
-	for {
-		var b []byte
-		if err := s.RecvMsg(&b); err != nil {
-			return err
-		}
-		p.t.received(p.id, len(b))
-		r := raftwire.NewReader(b)
-		r.Version(callsVersion)
-		for r.Len() > 0 {
-			kind, id := r.Byte(), r.Uvarint()
-			state, payload := r.Byte(), r.Bytes()
-			if kind != itemReply {
-				r.Fail()
-			}
-			if !r.Failed() {
-				p.calls.answer(id, state, payload)
-			}
-		}
-		if r.Failed() {
-			return errors.New("transport: malformed reply")
-		}
 	}
 }

@@ -23,6 +23,8 @@ func (rawCodec) Marshal(v any) (mem.BufferSlice, error) {
 	switch b := v.(type) {
 	case mem.Buffer:
 		return mem.BufferSlice{b}, nil
+	case mem.BufferSlice:
+		return b, nil
 	case []byte:
 		return mem.BufferSlice{mem.SliceBuffer(b)}, nil
 	}

@@ -35,6 +35,8 @@ func FuzzIncoming(f *testing.F) {
 	f.Add([]byte{framesVersion, byte(KindRaft), 2, 1, 2, 0, 0})
 	f.Add([]byte{callsVersion, itemCall, 1, 32, 0, 1, 7, itemCancel, 1})
 	f.Add([]byte{callsVersion, itemReply, 1, replyOK, 1, 7})
+	f.Add([]byte{0, callsVersion, itemCall, 1, 32, 0, 1, 7, '|', 0})
+	f.Add([]byte{probeTwoWay, 3, 200, 1})
 	f.Add([]byte{snapshotVersion, 2, 'h', '|', snapshotChunk, 'd', '|', snapshotEnd})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if h, err := decodeHello(b); err == nil && !bytes.Equal(h.encode(), b) {
@@ -61,8 +63,14 @@ func FuzzIncoming(f *testing.F) {
 		p := &peer{t: tr, calls: new(callQueue)}
 		stream := func() *scriptedStream { return &scriptedStream{messages: bytes.Split(b, []byte("|"))} }
 		server := &callServer{t: tr, p: p, ctx: t.Context(), running: map[uint64]context.CancelFunc{}}
-		_ = server.receive(stream())
-		_ = p.takeReplies(stream())
+		for _, id := range []uint64{0, 1} {
+			for _, handle := range []func([]byte) error{server.receive, p.takeReplies} {
+				a, _ := (&sequence{id: id}).attach()
+				_ = a.receive(stream(), handle)
+			}
+		}
+		_, _, _ = decodeProbe(b)
+		_, _ = receiveNumber(stream())
 		_ = tr.serveSnapshot(p, stream())
 	})
 }

@@ -45,7 +45,7 @@ func Introduce(ctx context.Context, cfg Config, url string, request []byte) ([]b
 	if err != nil {
 		return nil, fmt.Errorf("transport: peer URL %q: %w", url, err)
 	}
-	cfg.BackoffMin, cfg.BackoffMax = connectTimeout, connectTimeout
+	cfg.BackoffMin, cfg.BackoffMax = cfg.connectTimeout(), cfg.connectTimeout()
 	conn, err := cfg.dial(a)
 	if err != nil {
 		return nil, err

@@ -18,9 +18,11 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"braid/raftstore/raftid"
+	"braid/raftstore/route"
 )
 
 // The stream window lets a message of frames travel without waiting for the receiver; the
@@ -31,21 +33,31 @@ const (
 )
 
 // connectTimeout bounds one attempt to connect. A connection that nobody answers, as to a process that
-// is just being started, must not keep a peer away for longer than others would miss it.
-const connectTimeout = 2 * time.Second
+// is just being started, must not keep a peer away for much longer than others would miss it.
+func (c *Config) connectTimeout() time.Duration { return max(2*time.Second, 2*c.DownAfter) }
+
+// silentStreamMax ends a stream of frames that is silent although the peer is alive. Its pings wait behind
+// data, which takes long on a narrow link.
+const silentStreamMax = time.Minute
 
 // peer is another store: where it is, what is to be sent to it, and whether it lives.
 type peer struct {
 	t      *Transport
 	id     raftid.StoreID
-	addrs  atomic.Pointer[[]address] // never empty
+	addrs  atomic.Pointer[[]address] // empty if no URL is usable
 	frames *sendQueue
 	calls  *callQueue
 
+	links     links
+	routed    routedStreams
+	dialBacks dialBacks
+	served    servedCalls
+	direct    atomic.Bool // the direct route works and is in use
+
 	ctx    context.Context // ends when the peer is removed or the transport closes
 	remove context.CancelFunc
-	// retryFrames and retryCalls cut short the pause before the next attempt to connect.
-	retryFrames, retryCalls chan struct{}
+	// These cut short the pause before the next attempt to connect.
+	retryLink, retryFrames, retryCalls chan struct{}
 	// greetedFresh is set when a handshake says that the peer has no history, until Recheck.
 	greetedFresh atomic.Bool
 
@@ -77,8 +89,10 @@ type address struct {
 func newPeer(t *Transport, id raftid.StoreID) *peer {
 	p := &peer{
 		t: t, id: id, frames: newSendQueue(t.cfg.QueueBytes), calls: newCallQueue(t.cfg.CallBytes),
-		retryFrames: make(chan struct{}, 1), retryCalls: make(chan struct{}, 1),
+		retryLink: make(chan struct{}, 1), retryFrames: make(chan struct{}, 1), retryCalls: make(chan struct{}, 1),
 	}
+	p.links.outgoing = newSendQueue(linkQueueBytes)
+	p.routed.streams, p.dialBacks.waiting = map[*routedStream]struct{}{}, map[uint64]chan<- hop{}
 	p.ctx, p.remove = context.WithCancel(t.ctx)
 	p.life.session, p.life.endSession = context.WithCancel(p.ctx)
 	return p
@@ -114,106 +128,7 @@ func parseAddress(s string) (address, error) {
 	return address{}, fmt.Errorf("unknown scheme %q", u.Scheme)
 }
 
-// met notes a handshake: another incarnation is another process, so what the last one knew is
-// gone.
-func (p *peer) met(incarnation uint64) {
-	p.life.Lock()
-	another := p.life.incarnation != 0 && p.life.incarnation != incarnation
-	restarted := another && p.alive.Load()
-	if another {
-		// It has yet to be reached. Who is met for the first time may have been: one that is cut off at
-		// that moment must be missed all the same.
-		p.life.unanswered, p.life.answered = 0, false
-	}
-	if p.life.incarnation != incarnation {
-		p.life.incarnation, p.life.since = incarnation, time.Now()
-		p.retry()
-	}
-	p.life.Unlock()
-	if restarted {
-		p.t.notifyDown(p.id)
-	}
-	p.heard()
-}
-
-// heard notes a sign of life.
-func (p *peer) heard() {
-	p.life.Lock()
-	defer p.life.Unlock()
-	p.life.silence = 0
-	p.revive()
-}
-
-// reached notes that the peer answered a ping.
-func (p *peer) reached() {
-	p.life.Lock()
-	defer p.life.Unlock()
-	p.life.unanswered, p.life.answered = 0, true
-	p.revive()
-}
-
-// shouldPong reports whether to answer a ping. A stalled store still answers each process once,
-// because a peer counts unanswered pings only after the first answer.
-func (p *peer) shouldPong() bool {
-	stalled := p.t.cfg.Stalled != nil && p.t.cfg.Stalled()
-	p.life.Lock()
-	defer p.life.Unlock()
-	first := p.life.ponged != p.life.incarnation
-	p.life.ponged = p.life.incarnation
-	return first || !stalled
-}
-
-// revive makes a peer alive that is heard and reached; under life's lock.
-func (p *peer) revive() {
-	if !p.missed() && !p.alive.Swap(true) {
-		p.life.since = time.Now()
-		p.calls.setSilent(false)
-		p.revived.Store(true)
-	}
-}
-
-// missed says that the peer was not heard for too long, or not reached; under life's lock. One that
-// is heard and cannot be reached is as good as silent: as the leader of a group it would go on
-// telling its followers that it leads and hear none of them, so that nothing is committed and nobody
-// elects another.
-func (p *peer) missed() bool {
-	return p.life.silence > p.t.looksMax || p.life.unanswered > p.t.looksMax
-}
-
-// joined notes that the peer has opened a stream of frames, and returns its number for lost.
-func (p *peer) joined() uint64 {
-	p.life.Lock()
-	defer p.life.Unlock()
-	p.life.stream++
-	return p.life.stream
-}
-
-// lost notes that a stream of the peer broke: it has an interval to come back. It is back already if the
-// end of a stream that went dead is noticed after the peer has opened another.
-func (p *peer) lost(stream uint64) {
-	p.life.Lock()
-	defer p.life.Unlock()
-	if stream == p.life.stream {
-		p.life.silence = max(p.life.silence, p.t.looksMax-looksPerPing)
-	}
-}
-
-// look is called at regular intervals. It says, once, that the peer is down, and ends the calls to it.
-func (p *peer) look() (down bool) {
-	p.life.Lock()
-	defer p.life.Unlock()
-	p.life.silence++
-	if p.life.answered {
-		p.life.unanswered++
-	}
-	if !p.missed() || !p.alive.CompareAndSwap(true, false) {
-		return false
-	}
-	p.calls.setSilent(true)
-	return true
-}
-
-func (c *Config) dial(a address) (*grpc.ClientConn, error) {
+func (c *Config) dial(a address, extra ...grpc.DialOption) (*grpc.ClientConn, error) {
 	creds := insecure.NewCredentials()
 	if a.secure {
 		creds = credentials.NewTLS(c.TLS)
@@ -225,7 +140,7 @@ func (c *Config) dial(a address) (*grpc.ClientConn, error) {
 		grpc.WithInitialWindowSize(streamWindowBytes), grpc.WithInitialConnWindowSize(connWindowBytes),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: c.BackoffMin, Multiplier: 1.6, Jitter: 0.2, MaxDelay: c.BackoffMax},
-			MinConnectTimeout: connectTimeout,
+			MinConnectTimeout: c.connectTimeout(),
 		}),
 		grpc.WithDefaultCallOptions(grpc.CallContentSubtype(codecName),
 			grpc.MaxCallRecvMsgSize(maxMessageBytes), grpc.MaxCallSendMsgSize(maxMessageBytes)),
@@ -236,14 +151,34 @@ func (c *Config) dial(a address) (*grpc.ClientConn, error) {
 			return d.DialContext(ctx, "tcp", addr)
 		}))
 	}
-	return grpc.NewClient(a.target, opts...)
+	return grpc.NewClient(a.target, append(opts, extra...)...)
 }
 
-// open dials one of the peer's addresses and opens a stream on a connection of its own. Cancel
-// the context to end it; the returned function then frees the connection.
-func (p *peer) open(ctx context.Context, method string, attempt int) (grpc.ClientStream, func(), error) {
+func (p *peer) dial(r route.Route, attempt int) (*grpc.ClientConn, error) {
+	if r != route.Direct {
+		return p.t.cfg.dial(address{target: "passthrough:///tunnel"},
+			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return p.dialTunnel(ctx, r) }))
+	}
 	addrs := *p.addrs.Load()
-	conn, err := p.t.cfg.dial(addrs[attempt%len(addrs)])
+	if len(addrs) == 0 {
+		return nil, errors.New("transport: the peer has no usable URL")
+	}
+	return p.t.cfg.dial(addrs[attempt%len(addrs)])
+}
+
+// openAny is open with each of the peer's addresses in turn.
+func (p *peer) openAny(ctx context.Context, method string, r route.Route) (grpc.ClientStream, func(), error) {
+	s, free, err := p.open(ctx, method, r, 0)
+	for attempt := 1; err != nil && r == route.Direct && attempt < len(*p.addrs.Load()) && ctx.Err() == nil; attempt++ {
+		s, free, err = p.open(ctx, method, r, attempt)
+	}
+	return s, free, err
+}
+
+// open opens a stream on a connection of its own. Cancel the context to end it; the returned function
+// then frees the connection.
+func (p *peer) open(ctx context.Context, method string, r route.Route, attempt int) (grpc.ClientStream, func(), error) {
+	conn, err := p.dial(r, attempt)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -264,6 +199,9 @@ func (p *peer) handshake(ctx context.Context, conn *grpc.ClientConn, method stri
 	ctx, err := p.introduce(ctx, conn)
 	if err != nil {
 		return nil, err
+	}
+	if method == methodCalls {
+		ctx = metadata.AppendToOutgoingContext(ctx, resumableKey, "1")
 	}
 	s, err := conn.NewStream(ctx, &grpc.StreamDesc{ClientStreams: true, ServerStreams: true}, method)
 	if err != nil {
@@ -295,8 +233,12 @@ func (p *peer) keep(method string, retry <-chan struct{}, use func(ctx context.C
 		ctx, cancel := context.WithCancel(p.session())
 		began := time.Now()
 		// A peer that accepts the connection and says nothing must not hold the loop.
-		patience := time.AfterFunc(p.t.cfg.DownAfter+5*time.Second, cancel)
-		s, free, err := p.open(ctx, method, attempt)
+		patience := time.AfterFunc(p.t.cfg.connectTimeout()+5*p.t.cfg.DownAfter, cancel)
+		r, release := route.Direct, func() {}
+		if method != methodLink {
+			r, release = p.follow(cancel, false)
+		}
+		s, free, err := p.open(ctx, method, r, attempt)
 		patience.Stop()
 		if err == nil {
 			said = p.say(method, said, nil)
@@ -305,11 +247,12 @@ func (p *peer) keep(method string, retry <-chan struct{}, use func(ctx context.C
 			free()
 		}
 		cancel()
+		release()
 		if p.ctx.Err() != nil {
 			return
 		}
 		said = p.say(method, said, err)
-		if p.t.cfg.Metrics.Failed != nil {
+		if p.t.cfg.Metrics.Failed != nil && method != methodLink { // older peers refuse links
 			p.t.cfg.Metrics.Failed(p.id)
 		}
 		if time.Since(began) > p.t.cfg.BackoffMax {
@@ -367,9 +310,13 @@ func (p *peer) sendFrames() {
 	p.keep(methodFrames, p.retryFrames, func(ctx context.Context, cancel context.CancelFunc, s grpc.ClientStream) error {
 		// The peer answers each ping; silence means that the connection is dead, which a TCP
 		// socket alone would notice after minutes.
-		dead := time.AfterFunc(p.t.cfg.DownAfter+5*time.Second, cancel)
-		defer dead.Stop()
 		origin := time.Now()
+		var lastPong atomic.Int64 // since origin
+		var watchdog sync.WaitGroup
+		defer watchdog.Wait()
+		watchdog.Go(func() {
+			p.endIfSilent(ctx, func() time.Duration { return time.Since(origin) - time.Duration(lastPong.Load()) })
+		})
 		answers := make(chan error, 1)
 		go func() {
 			for {
@@ -383,7 +330,7 @@ func (p *peer) sendFrames() {
 				if took, ok := roundTrip(b, time.Since(origin)); ok && p.t.cfg.Metrics.RoundTrip != nil {
 					p.t.cfg.Metrics.RoundTrip(p.id, took)
 				}
-				dead.Reset(p.t.cfg.DownAfter + 5*time.Second)
+				lastPong.Store(int64(time.Since(origin)))
 			}
 		}()
 		p.frames.setUp(true)
@@ -410,14 +357,40 @@ func (p *peer) pump(ctx context.Context, s grpc.ClientStream, origin time.Time) 
 			}
 		case <-p.frames.some:
 			gather()
-			b, n := p.frames.take()
-			if b == nil {
-				continue
-			}
-			p.t.sent(p.id, n)
-			if err := s.SendMsg(b); err != nil {
+			if err := p.sendQueued(s, p.frames); err != nil {
 				return err
 			}
+		}
+	}
+}
+
+// sendQueued sends one message of frames, if there are any.
+func (p *peer) sendQueued(s messageStream, q *sendQueue) error {
+	b, n := q.take()
+	if b == nil {
+		return nil
+	}
+	p.t.sent(p.id, n)
+	return s.SendMsg(b)
+}
+
+// endIfSilent ends the stream of frames when its pings go unanswered. The stream of requests has no pings, and
+// is reopened with it: after a partition, TCP would retransmit on the old connection only much later.
+func (p *peer) endIfSilent(ctx context.Context, silence func() time.Duration) {
+	tick := time.NewTicker(p.t.cfg.DownAfter)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+		limit := 2 * p.t.cfg.DownAfter
+		if p.alive.Load() {
+			limit = max(limit, silentStreamMax)
+		}
+		if silence() > limit {
+			p.reopenStreams()
 		}
 	}
 }

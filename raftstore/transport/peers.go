@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -20,7 +21,8 @@ func (t *Transport) peer(id raftid.StoreID) *peer { return (*t.peers.Load())[id]
 // Changed URLs are used for the next connection. As in etcd, working streams stay open: a member's URL is updated
 // before the member moves, and a mistyped one must not cost the quorum that is needed to correct it.
 //
-// Unusable URLs are skipped and reported in the error; the rest takes effect.
+// Unusable URLs are skipped and reported in the error; the rest takes effect. A peer without a usable URL
+// is still accepted, and reached over connections that it or a relay opens.
 func (t *Transport) SetPeers(urls map[raftid.StoreID][]string) error {
 	removed, err := t.replacePeers(urls)
 	for _, p := range removed {
@@ -39,6 +41,7 @@ func (t *Transport) replacePeers(urls map[raftid.StoreID][]string) (removed []*p
 	defer t.peersMu.Unlock()
 	old := *t.peers.Load()
 	next := make(map[raftid.StoreID]*peer, len(urls))
+	var added []*peer
 	for id, list := range urls {
 		if id == t.cfg.Self {
 			continue
@@ -47,20 +50,21 @@ func (t *Transport) replacePeers(urls map[raftid.StoreID][]string) (removed []*p
 		err = errors.Join(err, invalid)
 		p := old[id]
 		switch {
-		case len(addrs) == 0:
 		case p == nil:
 			p = newPeer(t, id)
 			p.addrs.Store(&addrs)
-			t.connectLocked(p)
-		case !slices.Equal(addrs, *p.addrs.Load()):
+			added = append(added, p)
+		case len(addrs) > 0 && !slices.Equal(addrs, *p.addrs.Load()):
 			p.addrs.Store(&addrs)
 			p.retry()
 		}
-		if p != nil {
-			next[id] = p
-		}
+		next[id] = p
 	}
 	t.peers.Store(&next)
+	t.routes.setPeers(slices.Collect(maps.Keys(next)))
+	for _, p := range added {
+		t.connectLocked(p)
+	}
 	for id, p := range old {
 		if next[id] == nil {
 			removed = append(removed, p)
@@ -91,7 +95,9 @@ func (t *Transport) connectLocked(p *peer) {
 	if !t.watching {
 		t.watching = true
 		t.wg.Go(t.watch)
+		t.wg.Go(t.serveTunnels)
 	}
+	t.wg.Go(p.keepLink)
 	t.wg.Go(p.sendFrames)
 	t.wg.Go(p.sendCalls)
 }
@@ -135,14 +141,14 @@ func (t *Transport) Recheck(id raftid.StoreID) {
 }
 
 func (p *peer) recheck() {
-	ctx, cancel := context.WithTimeout(p.ctx, connectTimeout)
+	ctx, cancel := context.WithTimeout(p.ctx, p.t.cfg.connectTimeout())
 	defer cancel()
 	fresh := p.t.cfg.Fresh
 	wasFresh := fresh != nil && fresh()
-	_, free, err := p.open(ctx, methodCalls, 0)
+	_, free, err := p.openAny(ctx, methodCalls, p.t.Route(p.id))
 	if err != nil && wasFresh && !fresh() {
 		// This store's own registration may have overtaken its greeting, which then looked like a wiped store's.
-		_, free, err = p.open(ctx, methodCalls, 0)
+		_, free, err = p.openAny(ctx, methodCalls, p.t.Route(p.id))
 	}
 	if err != nil {
 		p.t.log.Info("disconnecting a peer that failed a repeated handshake", zap.Stringer("store", p.id), zap.Error(err))
@@ -166,6 +172,7 @@ func (p *peer) disconnect() {
 }
 
 func (p *peer) retry() {
+	signal(p.retryLink)
 	signal(p.retryFrames)
 	signal(p.retryCalls)
 }

@@ -3,18 +3,20 @@ package transport
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"sync"
 	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/mem"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"braid/raftstore/raftwire"
 )
 
-// callServer is one incoming stream of requests: those that are being handled and the replies
+// callServer is one incoming sequence of requests: those that are being handled and the replies
 // that wait to be sent.
 type callServer struct {
 	t      *Transport
@@ -22,6 +24,7 @@ type callServer struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	some   chan struct{}
+	seq    *sequence
 
 	mu      sync.Mutex
 	running map[uint64]context.CancelFunc
@@ -38,46 +41,118 @@ type reply struct {
 	payload []byte
 }
 
+// servedCalls holds the callServer that a peer may resume.
+type servedCalls struct {
+	mu     sync.Mutex
+	server *callServer
+}
+
+func (p *peer) newCallServer(parent context.Context, id uint64) *callServer {
+	c := &callServer{t: p.t, p: p, some: make(chan struct{}, 1), running: make(map[uint64]context.CancelFunc)}
+	c.seq = &sequence{id: id, some: c.some}
+	c.ctx, c.cancel = context.WithCancel(context.WithValue(parent, callServerKey{}, c))
+	context.AfterFunc(c.ctx, c.notifySent)
+	return c
+}
+
+// attachCalls finds or starts the sequence that a stream belongs to.
+func (p *peer) attachCalls(s grpc.ServerStream) (*callServer, *attachment, error) {
+	if md, _ := metadata.FromIncomingContext(s.Context()); !resumable(md) {
+		c := p.newCallServer(s.Context(), 0)
+		a, _ := c.seq.attach()
+		return c, a, nil
+	}
+	var id, received, next uint64
+	for _, n := range []*uint64{&id, &received, &next} {
+		var err error
+		if *n, err = receiveNumber(s); err != nil {
+			return nil, nil, err
+		}
+	}
+	if next == 0 {
+		return nil, nil, status.Error(codes.InvalidArgument, "malformed request stream")
+	}
+	p.served.mu.Lock()
+	defer p.served.mu.Unlock()
+	c := p.served.server
+	resumed := c != nil && c.seq.id == id && c.ctx.Err() == nil
+	if !resumed {
+		if c != nil {
+			c.cancel()
+		}
+		c, received = p.newCallServer(p.session(), next), 0
+		p.served.server = c
+	}
+	a, count := c.seq.attach()
+	if resumed {
+		count++
+	}
+	err := a.resumeAt(received)
+	if err == nil {
+		err = sendNumber(s, count)
+	}
+	if err != nil {
+		c.cancel()
+	}
+	return c, a, err
+}
+
 func (t *Transport) serveCalls(p *peer, s grpc.ServerStream) error {
-	c := &callServer{t: t, p: p, some: make(chan struct{}, 1), running: make(map[uint64]context.CancelFunc)}
-	c.ctx, c.cancel = context.WithCancel(context.WithValue(s.Context(), callServerKey{}, c))
-	defer c.notifySent()
+	c, a, err := p.attachCalls(s)
+	if err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancel(s.Context())
 	sender := make(chan error, 1)
-	go func() { sender <- c.send(s) }()
-	err := c.receive(s)
-	c.cancel() // ends the handlers' contexts and the sender
+	go func() {
+		sender <- a.send(ctx, s, func() mem.Buffer { b, _ := c.take(); return b }, func(bytes int) {
+			t.sent(p.id, bytes)
+			c.notifySent()
+		})
+	}()
+	err = a.receive(s, c.receive)
+	cancel()
+	if c.seq.id == 0 || errors.Is(err, errBadAck) || status.Code(err) == codes.InvalidArgument {
+		c.cancel()
+	} else {
+		time.AfterFunc(t.cfg.resumeTimeout(), func() {
+			p.served.mu.Lock()
+			defer p.served.mu.Unlock()
+			if a.current() {
+				c.cancel()
+			}
+		})
+	}
 	if serr := <-sender; err == nil {
 		err = serr
 	}
 	return err
 }
 
-func (c *callServer) receive(s grpc.ServerStream) error {
-	for {
-		var b []byte
-		if err := s.RecvMsg(&b); err != nil {
-			return err
-		}
-		c.t.received(c.p.id, len(b))
-		r := raftwire.NewReader(b)
-		r.Version(callsVersion)
-		for r.Len() > 0 {
-			switch kind, id := r.Byte(), r.Uvarint(); kind {
-			case itemCall:
-				method, ms, payload := Method(r.Byte()), r.Uvarint(), r.Bytes()
-				if !r.Failed() {
-					c.handle(id, method, ms, payload)
-				}
-			case itemCancel:
-				c.end(id)
-			default:
-				r.Fail()
+func (c *callServer) receive(b []byte) error {
+	if c.ctx.Err() != nil {
+		return errReplaced
+	}
+	c.t.received(c.p.id, len(b))
+	r := raftwire.NewReader(b)
+	r.Version(callsVersion)
+	for r.Len() > 0 {
+		switch kind, id := r.Byte(), r.Uvarint(); kind {
+		case itemCall:
+			method, ms, payload := Method(r.Byte()), r.Uvarint(), r.Bytes()
+			if !r.Failed() {
+				c.handle(id, method, ms, payload)
 			}
-		}
-		if r.Failed() {
-			return status.Error(codes.InvalidArgument, "malformed request stream")
+		case itemCancel:
+			c.end(id)
+		default:
+			r.Fail()
 		}
 	}
+	if r.Failed() {
+		return status.Error(codes.InvalidArgument, "malformed request stream")
+	}
+	return nil
 }
 
 // handle starts one request, or refuses it when too many run.
@@ -145,26 +220,6 @@ func (c *callServer) reply(r reply) {
 	c.replies = append(c.replies, r)
 	c.mu.Unlock()
 	signal(c.some)
-}
-
-func (c *callServer) send(s grpc.ServerStream) error {
-	for {
-		select {
-		case <-c.ctx.Done():
-			return nil
-		case <-c.some:
-		}
-		gather()
-		b, n := c.take()
-		if b == nil {
-			continue
-		}
-		c.t.sent(c.p.id, n)
-		if err := s.SendMsg(b); err != nil {
-			return err
-		}
-		c.notifySent()
-	}
 }
 
 func (c *callServer) take() (mem.Buffer, int) {

@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/keepalive"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 )
 
@@ -17,6 +18,8 @@ const (
 	methodFrames    = "/" + serviceName + "/Frames"
 	methodCalls     = "/" + serviceName + "/Calls"
 	methodSnapshot  = "/" + serviceName + "/Snapshot"
+	methodLink      = "/" + serviceName + "/Link"
+	methodTunnel    = "/" + serviceName + "/Tunnel"
 	methodIntroduce = "/" + serviceName + "/Introduce"
 )
 
@@ -45,6 +48,7 @@ func (t *Transport) Register(s grpc.ServiceRegistrar) {
 		HandlerType: (*peerServer)(nil),
 		Streams: []grpc.StreamDesc{
 			stream("Frames", t.serveFrames), stream("Calls", t.serveCalls), stream("Snapshot", t.serveSnapshot),
+			stream("Link", t.serveLink), stream("Tunnel", t.serveTunnel),
 			{StreamName: "Introduce", Handler: t.serveIntroduction},
 		},
 	}, t)
@@ -70,6 +74,9 @@ func (t *Transport) accept(s grpc.ServerStream, f func(*peer, grpc.ServerStream)
 				return err
 			}
 			defer context.AfterFunc(session, func() { close(disconnected) })()
+			if err := s.SetHeader(metadata.Pairs(resumableKey, "1")); err != nil {
+				return err
+			}
 			if err := s.SendMsg(t.hello(p.id)); err != nil {
 				return err
 			}
@@ -87,9 +94,7 @@ func (t *Transport) accept(s grpc.ServerStream, f func(*peer, grpc.ServerStream)
 	}
 }
 
-// serveFrames hands frames to their receivers, in order, and answers pings. What raft has to say on a
-// store that counts as down, because it does not answer us, is dropped: it would make a leader of it
-// that nobody can answer.
+// serveFrames hands frames to their receivers, in order, and answers pings.
 func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 	defer p.lost(p.joined())
 	for {
@@ -101,12 +106,10 @@ func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 		t.received(p.id, len(b))
 		var pong []byte
 		err := eachFrame(b, func(kind Kind, payload []byte) {
-			switch h := t.frames[kind]; {
-			case kind == kindPing:
+			if kind == kindPing {
 				pong = encodePong(payload)
-			case h == nil || kind.raft() && !p.alive.Load():
-			default:
-				h(p.id, payload)
+			} else {
+				p.deliver(kind, payload)
 			}
 		})
 		if err != nil {
@@ -117,6 +120,14 @@ func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 				return err
 			}
 		}
+	}
+}
+
+// deliver passes a frame to its handler. Raft messages from a store that counts as down are dropped: they would
+// keep it the leader although no response reaches it.
+func (p *peer) deliver(kind Kind, payload []byte) {
+	if h := p.t.frames[kind]; h != nil && (!kind.raft() || p.alive.Load()) {
+		h(p.id, payload)
 	}
 }
 

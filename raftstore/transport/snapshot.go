@@ -40,10 +40,9 @@ func (t *Transport) SendSnapshot(ctx context.Context, to raftid.StoreID, group r
 	stalled := errors.New("transport: the snapshot makes no progress")
 	watchdog := time.AfterFunc(t.cfg.SnapshotStall, func() { cancel(stalled) })
 	defer watchdog.Stop()
-	s, free, err := p.open(ctx, methodSnapshot, 0)
-	for attempt := 1; err != nil && attempt < len(*p.addrs.Load()) && ctx.Err() == nil; attempt++ {
-		s, free, err = p.open(ctx, methodSnapshot, attempt)
-	}
+	r, release := p.follow(func() { cancel(ErrLost) }, true)
+	defer release()
+	s, free, err := p.openAny(ctx, methodSnapshot, r)
 	if err != nil {
 		return errors.Join(err, context.Cause(ctx))
 	}

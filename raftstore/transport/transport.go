@@ -5,15 +5,16 @@
 // frame may be lost when a stream breaks or a queue is full, and what was sent on one stream in
 // one lane arrives in that order or not at all. Everything above repairs loss itself.
 //
-// Between two stores there are, in each direction, one stream of frames and one of requests, on
-// a connection each, so that a large answer never delays a heartbeat, and a third connection
-// while a snapshot is on its way. The side that has something to say dials; frames flow from the
-// dialer only, requests from the dialer and replies back. gRPC gives framing, flow control and
-// TLS; the messages are bytes of our own (no protobuf) under a codec that does not look at them.
+// Between two stores there are, in each direction, a stream of frames, one of requests and a link
+// for probes and heartbeats, on a connection each, so that data never delays a heartbeat, and a
+// fourth connection while a snapshot is on its way. The side that has something to say dials; frames
+// flow from the dialer only, requests from the dialer and replies back. Where dialing fails, the same
+// streams run through a tunnel on the route that package route chooses. gRPC gives framing, flow control
+// and TLS; the messages are bytes of our own (no protobuf) under a codec that does not look at them.
 // Every stream opens with a handshake that names cluster, stores, protocol version and the
 // process's incarnation; a mismatch is refused with a reason.
 //
-// Owners: a peer's two loops own its outgoing streams, a gRPC handler owns each incoming one;
+// Owners: a peer's three loops own its outgoing streams, a gRPC handler owns each incoming one;
 // queues have a lock each. Life: New, Handle…, Register on a server, Start, Close (after the
 // server stopped or not: it ends the streams itself).
 package transport
@@ -26,6 +27,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/netip"
 	"sync"
 	"sync/atomic"
@@ -34,6 +36,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/raftstore/raftid"
+	"braid/raftstore/route"
 )
 
 // Kind says whom a frame is for. Urgent kinds overtake the others.
@@ -83,7 +86,8 @@ type Config struct {
 	// Stalled reports that this store cannot write. It then leaves pings unanswered, so that its peers
 	// count it as down and replace its leaders. Optional; called on any goroutine.
 	Stalled func() bool
-	// TLS is what dialing https and unixs peers uses; nil: such peers are an error.
+	// TLS is what dialing https and unixs peers uses; nil: such peers are an error, and
+	// are reached only if they or a relay can dial.
 	TLS *tls.Config
 	// LocalAddr is the address that peers are dialed from over TCP; the zero value leaves the
 	// choice to the system.
@@ -97,8 +101,8 @@ type Config struct {
 	Linger   Method
 	Lingered func(time.Duration)
 	// PingInterval (500 ms) is how often stores prove that they are alive; DownAfter (4
-	// intervals) of silence, or of pings that it does not answer, or one interval after a stream
-	// broke, a store counts as down. Both directions count: see peer.missed.
+	// intervals) of silence, or of pings that it does not answer, or one interval after its streams
+	// broke, a store counts as down. A link that is silent for two intervals is routed around.
 	PingInterval, DownAfter time.Duration
 	// BackoffMin (50 ms) and BackoffMax (1 s) are the pauses between attempts to connect.
 	BackoffMin, BackoffMax time.Duration
@@ -140,6 +144,8 @@ type Transport struct {
 	incarnation uint64
 	looksMax    int        // looks of watch that a peer may miss
 	local       *sendQueue // frames to ourselves
+	routes      routes
+	tunnels     tunnelListener
 
 	// peers is replaced, never modified. peersMu orders SetPeers, Recheck, Start and Close.
 	peers    atomic.Pointer[map[raftid.StoreID]*peer]
@@ -198,6 +204,8 @@ func New(cfg Config) (*Transport, error) {
 	t.looksMax = max(looksPerPing, int(looksPerPing*cfg.DownAfter/cfg.PingInterval))
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	t.serving.idle = sync.NewCond(&t.serving.Mutex)
+	t.routes.table = route.NewTable(cfg.Self)
+	t.tunnels = tunnelListener{make(chan net.Conn), t.ctx.Done()}
 	t.local = newSendQueue(cfg.QueueBytes)
 	t.local.setUp(true)
 	if err := t.SetPeers(cfg.Peers); err != nil {
@@ -210,7 +218,7 @@ func New(cfg Config) (*Transport, error) {
 // Handle registers the receiver of a kind of frames. It is called on the stream's goroutine, must
 // not block long, and may keep the payload.
 func (t *Transport) Handle(kind Kind, f func(from raftid.StoreID, payload []byte)) {
-	if t.started.Load() || kind == kindPing || t.frames[kind] != nil {
+	if t.started.Load() || kind == kindPing || kind >= kindProbe || t.frames[kind] != nil {
 		panic(fmt.Sprintf("transport: kind %d is registered twice or too late", kind))
 	}
 	t.frames[kind] = f
@@ -218,7 +226,7 @@ func (t *Transport) Handle(kind Kind, f func(from raftid.StoreID, payload []byte
 
 // HandleCall registers the receiver of a method's requests. It is called on the stream's
 // goroutine and must not block; reply is called once, from any goroutine, and does not block.
-// The context ends with the caller's deadline, its cancellation or its connection.
+// The context ends with the caller's deadline, its cancellation, or a broken connection that is not resumed.
 func (t *Transport) HandleCall(method Method, f func(ctx context.Context, from raftid.StoreID, payload []byte, reply func([]byte, error))) {
 	if t.started.Load() || t.calls[method] != nil {
 		panic(fmt.Sprintf("transport: method %d is registered twice or too late", method))
@@ -334,8 +342,9 @@ func (t *Transport) watch() {
 			return
 		case <-tick.C:
 		}
+		t.routes.tick()
 		for _, p := range *t.peers.Load() {
-			if p.look() {
+			if p.look(p.reroute()) {
 				t.notifyDown(p.id)
 			}
 			if p.revived.Swap(false) {

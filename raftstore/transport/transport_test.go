@@ -437,7 +437,7 @@ func TestStaleStreamEnds(t *testing.T) {
 	p := tr.peer(2)
 	down := func() (down bool) {
 		for range looksPerPing + 1 {
-			down = down || p.look()
+			down = down || p.look(false)
 		}
 		return down
 	}
@@ -468,7 +468,7 @@ func TestReachedBeforeMet(t *testing.T) {
 	down := false
 	for range tr.looksMax + 1 {
 		p.heard()
-		down = down || p.look()
+		down = down || p.look(false)
 	}
 	if !down {
 		t.Error("alive without an answer")
@@ -480,12 +480,15 @@ func TestReachedBeforeMet(t *testing.T) {
 func TestOneWay(t *testing.T) {
 	var mu sync.Mutex
 	got := map[Kind]int{} // at store 1, from store 2
-	var way *transporttest.Proxy
+	var way, back *transporttest.Proxy
 	nodes := cluster(t, 2, func(i int, c *Config) {
 		c.DownAfter = 400 * time.Millisecond
 		if i == 0 { // what store 1 sends to store 2 goes through a proxy
 			way = transporttest.NewProxy(t, strings.TrimPrefix(c.Peers[2][0], "http://"))
 			c.Peers = map[raftid.StoreID][]string{1: c.Peers[1], 2: {"http://" + way.Addr()}}
+		} else {
+			back = transporttest.NewProxy(t, strings.TrimPrefix(c.Peers[1][0], "http://"))
+			c.Peers = map[raftid.StoreID][]string{1: {"http://" + back.Addr()}, 2: c.Peers[2]}
 		}
 	}, func(i int, tr *Transport) {
 		for _, k := range []Kind{KindRaft, KindRaftUrgent, KindOrder} {
@@ -520,14 +523,19 @@ func TestOneWay(t *testing.T) {
 	eventually(t, "a connection", func() bool { return nodes[0].Alive(2) && nodes[1].Alive(1) && reached() })
 	eventually(t, "raft is heard from a store that is alive", say)
 	way.Block()
+	back.BlockResponses()
 	eventually(t, "that the store is missed", func() bool { return !nodes[0].Alive(2) })
-	if say() {
+	// Store 2 soon closes its unanswered streams, so deliver the frames as they would.
+	before := count(KindRaft)
+	nodes[0].peer(2).heard()
+	if nodes[0].peer(2).deliver(KindRaft, nil); count(KindRaft) > before {
 		t.Error("raft is heard from a store that cannot be reached")
 	}
 	if _, err := nodes[0].Call(t.Context(), 2, 1, nil); !errors.Is(err, ErrUnavailable) {
 		t.Errorf("a call to a store that cannot be reached: %v", err)
 	}
 	way.Unblock()
+	back.Unblock()
 	eventually(t, "that the store is back and raft is heard", say)
 }
 

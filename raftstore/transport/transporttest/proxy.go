@@ -15,9 +15,12 @@ type Proxy struct {
 	l    net.Listener
 	done sync.WaitGroup
 
+	held sync.RWMutex // locked while traffic is delayed
+
 	mu      sync.Mutex
 	conns   []net.Conn
 	blocked bool
+	mute    bool // only responses are lost
 	closed  bool
 }
 
@@ -43,8 +46,8 @@ func NewProxy(t testing.TB, to string) *Proxy {
 			if !p.add(in, out) {
 				return
 			}
-			p.done.Go(func() { p.copy(in, out) })
-			p.done.Go(func() { p.copy(out, in) })
+			p.done.Go(func() { p.copy(in, out, true) })
+			p.done.Go(func() { p.copy(out, in, false) })
 		}
 	})
 	t.Cleanup(func() {
@@ -70,11 +73,24 @@ func (p *Proxy) Block() {
 	p.blocked = true
 }
 
+// BlockResponses begins to lose what the store sends to those who dial it.
+func (p *Proxy) BlockResponses() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.mute = true
+}
+
+// Hold delays all traffic until release is called. Nothing is lost.
+func (p *Proxy) Hold() (release func()) {
+	p.held.Lock()
+	return p.held.Unlock
+}
+
 // Unblock ends a block, and the connections that may have lost something.
 func (p *Proxy) Unblock() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.blocked = false
+	p.blocked, p.mute = false, false
 	for _, c := range p.conns {
 		_ = c.Close() // the other end may have been first
 	}
@@ -94,7 +110,7 @@ func (p *Proxy) add(conns ...net.Conn) bool {
 	return true
 }
 
-func (p *Proxy) copy(dst, src net.Conn) {
+func (p *Proxy) copy(dst, src net.Conn, responses bool) {
 	defer func() { _, _ = dst.Close(), src.Close() }()
 	b := make([]byte, 64<<10)
 	for {
@@ -102,9 +118,11 @@ func (p *Proxy) copy(dst, src net.Conn) {
 		if err != nil {
 			return
 		}
+		p.held.RLock()
 		p.mu.Lock()
-		blocked := p.blocked
+		blocked := p.blocked || p.mute && responses
 		p.mu.Unlock()
+		p.held.RUnlock()
 		if blocked {
 			continue
 		}

@@ -1,0 +1,118 @@
+package transport
+
+import "time"
+
+// met notes a handshake: another incarnation is another process, so what the last one knew is
+// gone.
+func (p *peer) met(incarnation uint64) {
+	p.life.Lock()
+	another := p.life.incarnation != 0 && p.life.incarnation != incarnation
+	restarted := another && p.alive.Load()
+	if another {
+		// It has yet to be reached. Who is met for the first time may have been: one that is cut off at
+		// that moment must be missed all the same.
+		p.life.unanswered, p.life.answered = 0, false
+	}
+	if p.life.incarnation != incarnation {
+		p.life.incarnation, p.life.since = incarnation, time.Now()
+		p.retry()
+	}
+	p.life.Unlock()
+	if restarted {
+		p.t.notifyDown(p.id)
+	}
+	p.heard()
+}
+
+// heard notes a sign of life.
+func (p *peer) heard() {
+	p.life.Lock()
+	defer p.life.Unlock()
+	p.life.silence = 0
+	p.revive()
+}
+
+// reached notes that the peer answered a ping.
+func (p *peer) reached() {
+	p.life.Lock()
+	defer p.life.Unlock()
+	p.life.unanswered, p.life.answered = 0, true
+	p.revive()
+}
+
+// shouldPong reports whether to answer a ping. A stalled store still answers each process once,
+// because a peer counts unanswered pings only after the first answer.
+func (p *peer) shouldPong() bool {
+	stalled := p.t.cfg.Stalled != nil && p.t.cfg.Stalled()
+	p.life.Lock()
+	defer p.life.Unlock()
+	first := p.life.ponged != p.life.incarnation
+	p.life.ponged = p.life.incarnation
+	return first || !stalled
+}
+
+// revive makes a peer alive that is heard and reached; under life's lock.
+func (p *peer) revive() {
+	if !p.missed(p.t.looksMax) && !p.alive.Swap(true) {
+		p.life.since = time.Now()
+		p.calls.setSilent(false)
+		p.revived.Store(true)
+	}
+}
+
+// missed says that the peer was not heard for too long, or not reached; under life's lock. One that
+// is heard and cannot be reached is as good as silent: as the leader of a group it would go on
+// telling its followers that it leads and hear none of them, so that nothing is committed and nobody
+// elects another.
+func (p *peer) missed(looks int) bool {
+	return p.life.silence > looks || p.life.unanswered > looks
+}
+
+// joined notes that the peer has opened a stream of frames, and returns its number for lost.
+func (p *peer) joined() uint64 {
+	p.life.Lock()
+	defer p.life.Unlock()
+	p.life.stream++
+	return p.life.stream
+}
+
+// lost notes that a stream of the peer broke. It is back already if the end of a stream that went dead
+// is noticed after the peer has opened another.
+func (p *peer) lost(stream uint64) {
+	p.life.Lock()
+	newest := stream == p.life.stream
+	p.life.Unlock()
+	if newest {
+		p.suspect()
+	}
+}
+
+// suspect leaves the peer one interval to be heard, if its links are closed too, as when its process has exited.
+func (p *peer) suspect() {
+	if p.links.anyOpen() {
+		return
+	}
+	p.life.Lock()
+	defer p.life.Unlock()
+	p.life.silence = max(p.life.silence, p.t.looksMax-looksPerPing)
+}
+
+// look is called at regular intervals. It says, once, that the peer is down, and ends the calls to it.
+// A working detour is evidence that the peer runs, so streams get as long again to move there.
+func (p *peer) look(detour bool) (down bool) {
+	p.life.Lock()
+	defer p.life.Unlock()
+	p.life.silence++
+	if p.life.answered {
+		p.life.unanswered++
+	}
+	looks := p.t.looksMax
+	if detour {
+		looks *= 2
+	}
+	if !p.missed(looks) || !p.alive.CompareAndSwap(true, false) {
+		return false
+	}
+	p.calls.setSilent(true)
+	return true
+}

@@ -1,0 +1,117 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"time"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/mem"
+
+	"braid/raftstore/raftwire"
+)
+
+// resumeTimeout is how long both ends keep a sequence without a stream.
+func (c *Config) resumeTimeout() time.Duration { return 2 * c.DownAfter }
+
+// sendCalls keeps the stream of requests.
+func (p *peer) sendCalls() {
+	defer p.calls.setUp(false)
+	abandon := time.AfterFunc(p.t.cfg.resumeTimeout(), p.calls.failIfSuspended)
+	defer abandon.Stop()
+	var seq *sequence
+	p.keep(methodCalls, p.retryCalls, func(ctx context.Context, cancel context.CancelFunc, s grpc.ClientStream) error {
+		session := p.session()
+		unanswered := time.AfterFunc(p.t.cfg.connectTimeout(), cancel)
+		a, err := p.resumeCalls(s, seq)
+		unanswered.Stop()
+		if err != nil {
+			return err
+		}
+		seq = a.sequence
+		received := make(chan error, 1)
+		go func() {
+			received <- a.receive(s, p.takeReplies)
+			cancel()
+		}()
+		p.calls.setUp(true)
+		err = a.send(ctx, s, p.takeCalls, func(bytes int) { p.t.sent(p.id, bytes) })
+		cancel()
+		err = errors.Join(err, <-received)
+		if seq.id == 0 || session.Err() != nil || errors.Is(err, errBadAck) || errors.Is(err, errMalformedReply) {
+			seq = nil
+			p.calls.setUp(false)
+		} else {
+			p.calls.suspend()
+			abandon.Reset(p.t.cfg.resumeTimeout())
+		}
+		return err
+	})
+}
+
+// resumeCalls continues seq on a new stream. If seq is nil or the peer no longer has it, the open calls fail and a
+// new sequence begins.
+func (p *peer) resumeCalls(s grpc.ClientStream, seq *sequence) (*attachment, error) {
+	header, err := s.Header()
+	if err != nil {
+		return nil, err
+	}
+	var id uint64
+	if resumable(header) {
+		var old *attachment
+		var received uint64
+		if seq != nil {
+			old, received = seq.attach()
+			id = seq.id
+		}
+		next := rand.Uint64() | 1
+		if err := errors.Join(sendNumber(s, id), sendNumber(s, received), sendNumber(s, next)); err != nil {
+			return nil, err
+		}
+		count, err := receiveNumber(s)
+		if err != nil {
+			return nil, err
+		}
+		if count > 0 {
+			if old == nil {
+				return nil, errBadAck
+			}
+			return old, old.resumeAt(count - 1)
+		}
+		id = next
+	}
+	p.calls.setUp(false)
+	a, _ := (&sequence{id: id, some: p.calls.some}).attach()
+	return a, nil
+}
+
+func (p *peer) takeCalls() mem.Buffer {
+	b, _, lingered := p.calls.take()
+	if lingered > 0 && p.t.cfg.Lingered != nil {
+		p.t.cfg.Lingered(lingered)
+	}
+	return b
+}
+
+var errMalformedReply = errors.New("transport: malformed reply")
+
+func (p *peer) takeReplies(b []byte) error {
+	p.t.received(p.id, len(b))
+	r := raftwire.NewReader(b)
+	r.Version(callsVersion)
+	for r.Len() > 0 {
+		kind, id := r.Byte(), r.Uvarint()
+		state, payload := r.Byte(), r.Bytes()
+		if kind != itemReply {
+			r.Fail()
+		}
+		if !r.Failed() {
+			p.calls.answer(id, state, payload)
+		}
+	}
+	if r.Failed() {
+		return errMalformedReply
+	}
+	return nil
+}
