@@ -9,6 +9,8 @@ type aim struct {
 	stores, replicas []int
 	// control runs failure detection and the planner on every store, and scheduler the scheduler too.
 	control, scheduler bool
+	// relays routes packets around cut links, and keeps some links cut while progress is checked; see routes.go.
+	relays bool
 	// chase makes the operator move only regions that have just split; see chaseSplit.
 	chase bool
 	// members is how many of 1,000 steps have a request of the operator, and moves how many of 100 requests
@@ -93,7 +95,7 @@ func elastic(f func(*aim)) aim {
 }
 
 // aimNames are the aims in the order in which seeds use them.
-var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims)
+var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks"})
 
 // memberAims change members and move replicas.
 var memberAims = []string{"convert", "convertcrash", "convertsnap", "members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers"}
@@ -168,6 +170,11 @@ var aims = map[string]aim{
 	"locks": vary(func(a *aim) {
 		a.quiet, a.wide, a.patience, a.live = 2600, 10, 20, 4
 		a.txns, a.hot, a.ops, a.leases, a.watches, a.reads = 200, 60, 100, 150, 5, 20
+	}),
+	// Links that stay cut must not stop any request.
+	"cutlinks": vary(func(a *aim) {
+		a.control, a.relays, a.stores, a.quiet, a.patience = true, true, []int{3, 3, 5}, 2400, 20
+		a.ops, a.txns, a.watches = 100, 30, 10
 	}),
 	// Many small transactions that seldom meet, and now and then one that meets them all.
 	"wide": vary(func(a *aim) {

@@ -4,12 +4,14 @@ import (
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/raftid"
+	"braid/raftstore/route"
 	"braid/region/host"
 )
 
 // control is the volatile state of a store's failure detector, planner and policies.
 type control struct {
 	heard    [storesMax]uint64 // the life of each store that counts as alive, else 0
+	routes   *route.Table      // nil unless the scenario has relays
 	memory   placement.Memory
 	round    placement.Round // the last one
 	reporter *host.Reporter
@@ -18,6 +20,9 @@ type control struct {
 }
 
 func (s *store) tickControl() {
+	if s.w.aim.relays {
+		s.probeLinks()
+	}
 	s.detectFailures()
 	if d := s.oracle.Directory(); d != nil && s.w.chance(2) {
 		s.cacheTable(d.Cluster)
@@ -59,7 +64,7 @@ func (s *store) detectFailures() {
 			continue
 		}
 		var life uint64
-		if o.up && s.knows(o) && !w.net.blocked[s.i][o.i] && !w.net.blocked[o.i][s.i] {
+		if o.up && s.knows(o) && w.connected(s.i, o.i) {
 			life = o.life
 			if !o.knows(s) || w.chance(4) {
 				s.cacheTable(o.table)

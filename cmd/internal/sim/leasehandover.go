@@ -116,7 +116,7 @@ func (w *World) stepHandovers(s *store) {
 
 func (w *World) fetchTimers(s *store, f *timerFetch) {
 	i := slices.IndexFunc(w.stores, func(o *store) bool { return o.id == f.from.Store })
-	if i >= 0 && w.stores[i].up && !w.net.blocked[s.i][i] && !w.net.blocked[i][s.i] {
+	if i >= 0 && w.stores[i].up && w.connected(s.i, i) {
 		old := w.stores[i]
 		timers, wait := old.leases.Handover(&f.from)
 		if wait {

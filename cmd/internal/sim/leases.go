@@ -358,7 +358,7 @@ func (w *World) timekeeper(s *store, id pdpb.RegionID) *store {
 		return s
 	}
 	for _, o := range w.stores {
-		if o.id == leader && o.up && !w.net.blocked[s.i][o.i] && !w.net.blocked[o.i][s.i] {
+		if o.id == leader && o.up && w.connected(s.i, o.i) {
 			return o
 		}
 	}

@@ -35,6 +35,7 @@ type mutants struct {
 	noReplace     bool
 	unordered     bool
 	registerHeld  bool
+	noRelay       bool
 }
 
 // Mutant is a rule dropped on purpose, the aim that shows its loss, and the symptoms by which the
@@ -97,6 +98,8 @@ var Mutants = slices.Concat([]Mutant{
 		func(m *mutants) { m.region.FactsAsLevel, m.pd.FactsAsLevel = true, true }},
 	{"decfirst", "P3", "txns", []string{"I1", "serializability", "which is not prepared here", "LIVENESS"},
 		func(m *mutants) { m.region.DecisionsFirst, m.pd.DecisionsFirst = true, true }},
+	{"norelay", "B14", "cutlinks", []string{"PROGRESS"},
+		func(m *mutants) { m.noRelay = true }},
 	{"lockunordered", "T5", "locks", []string{"PROGRESS"},
 		func(m *mutants) { m.unordered = true }},
 	{"lockanyage", "T5", "wide", []string{"PROGRESS"},

@@ -138,7 +138,7 @@ func (w *World) deliverDue() {
 	clear(n.packets[len(kept):])
 	n.packets = kept
 	for _, p := range due {
-		if n.blocked[p.from][p.to] || !w.stores[p.from].admits(w.stores[p.to]) {
+		if !w.carries(p.from, p.to) || !w.stores[p.from].admits(w.stores[p.to]) {
 			w.lose(p)
 			continue
 		}

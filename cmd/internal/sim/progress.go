@@ -28,6 +28,9 @@ func (w *World) beginQuiet() {
 	w.quiet, w.quietAt = true, w.now
 	w.stopped, w.deposed = -1, deposal{}
 	w.net.blocked = [storesMax][storesMax]bool{}
+	if w.aim.relays {
+		w.cutLinks()
+	}
 	for _, t := range w.check.txns.live {
 		t.gone = true
 	}

@@ -130,7 +130,7 @@ func (e watchEnv) Call(ctx context.Context, to raftid.StoreID, method uint8, pay
 	w := e.s.w
 	at := w.store(to)
 	switch {
-	case !at.up || !e.s.admits(at) || w.net.blocked[e.s.i][at.i] || w.net.blocked[at.i][e.s.i] || !w.calm && w.chance(10):
+	case !at.up || !e.s.admits(at) || !w.connected(e.s.i, at.i) || !w.calm && w.chance(10):
 		return nil, errRemote
 	case method == rpcid.WatchLookup && w.chance(4):
 		return nil, remote.ErrRefused
