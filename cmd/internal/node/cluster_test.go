@@ -54,7 +54,6 @@ func newCluster(t *testing.T, size int, change ...func(*config.Config)) *testClu
 	c.tune.pinTTL = 100 * time.Millisecond
 	c.tune.diskUsage = roomyDisk
 	c.tune.refusedFor = 200 * time.Millisecond
-	c.tune.silenceMax = 10 * time.Second // calls to a starved node must not fail; a stopped one closes its connections
 	// Otherwise the machine's speed and other tests' CPU use decide what the scheduler does; see hastenScheduler.
 	c.tune.scheduler.LoadFloor = 1e9
 	c.tune.cpuUsed = func() time.Duration { return 0 }

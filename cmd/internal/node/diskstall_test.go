@@ -41,7 +41,6 @@ func TestDiskStall(t *testing.T) {
 			t.Parallel()
 			c := newCluster(t, 3, tc.shape)
 			c.tune.segmentBytes = 1 << 20
-			c.tune.silenceMax = 0 // failure detection is under test
 			var gate stallGate
 			stalled, other := c.nodes[0], c.nodes[1]
 			stalled.testCluster = &testCluster{t: t, tune: c.tune, nodes: c.nodes}

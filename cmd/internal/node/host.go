@@ -28,7 +28,7 @@ func (r *regions) startExisting() error {
 	cfg := host.Config{
 		Replica: region.Config{
 			Store: n.self, Life: n.identity.Starts, Fatal: n.fail, Stalled: n.engine.Stalled, SharedFsyncActive: r.sharedFsync,
-			Abort: r.abandon, Level: n.formatLevel, Limits: lockLimits(time.Duration(n.cfg.HeartbeatMs)*time.Millisecond, n.requestTimeout()),
+			Abort: r.abandon, Level: n.formatLevel, Limits: lockLimits(time.Duration(n.cfg.HeartbeatMs)*time.Millisecond, n.requestTimeout(), downAfter(n.cfg)),
 			Orderer: r.orderer, Meta: r.meta, Recent: n.newKeyCache(), Tallies: region.NewTallies(region.TallyOptions{Bytes: n.memory.KeyCounts}),
 		},
 		Engine: hostEngine{n.engine, n.metrics, n.corruption.store}, Groups: groups, Logs: groups, Observe: n.observeReplica, Wake: r.wake, Logger: n.log,

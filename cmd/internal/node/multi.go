@@ -38,10 +38,12 @@ const sessionBits = 32
 // startGroups starts pd's member, if this node has one, its client, and the regions that are here.
 // In single-group mode the first two are idle until a conversion.
 func (n *Node) startGroups() error {
-	calls := order.NewCalls(orderCaller{n.net}, 3*time.Second)
+	// On a slow network, PD gets as much longer as Raft does.
+	timeout := 2 * downAfter(n.cfg)
+	calls := order.NewCalls(orderCaller{n.net}, timeout+time.Second)
 	n.onClose(func(context.Context) error { calls.Close(); return nil })
 	client := order.NewClient(order.ClientConfig{
-		ClientOptions: order.ClientOptions{Self: n.self, Session: n.identity.Starts << sessionBits},
+		ClientOptions: order.ClientOptions{Self: n.self, Session: n.identity.Starts << sessionBits, CallTimeout: timeout, StandstillAfter: timeout},
 		Net:           calls,
 		OnDirectory:   func(*order.Directory) { n.directoryChanged() },
 		OnMark:        n.markMoved,

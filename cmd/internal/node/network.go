@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
 
+	"braid/cmd/internal/config"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
@@ -31,9 +32,8 @@ func (n *Node) dialConfig() (dial transport.Config, err error) {
 
 // openNetwork builds the transport between stores. It neither dials nor accepts before servePeers.
 func (n *Node) openNetwork(dial transport.Config) error {
-	down := downAfter(time.Duration(n.cfg.ElectionMs) * time.Millisecond)
 	t, err := transport.New(transport.Config{
-		PingInterval: down / 4, DownAfter: max(down, n.tuning.silenceMax), Stalled: n.diskStalled,
+		PingInterval: pingInterval, DownAfter: downAfter(n.cfg), Stalled: n.diskStalled,
 		Self: n.self, ClusterID: n.cluster, TLS: dial.TLS, LocalAddr: dial.LocalAddr, Logger: n.log, Metrics: n.metrics.transport(),
 		QueueBytes: int(n.memory.Queue / 2), CallBytes: int(n.memory.Queue),
 		Linger: rpcid.Write, Lingered: n.batchDelay("forward"),
@@ -49,11 +49,13 @@ func (n *Node) openNetwork(dial transport.Config) error {
 	return n.peering.Attach(t)
 }
 
-// downAfter is how long a store may be missed before it counts as down, and its leaders are replaced: an
-// election timeout, as in etcd. A second at least, because more than one group depends on it, and
-// two at most, because who waits for a store that hangs should not wait longer.
-func downAfter(election time.Duration) time.Duration {
-	return min(max(election, time.Second), 2*time.Second)
+// pingInterval does not grow with the election timeout, because it decides how soon a failed link is routed around.
+const pingInterval = 250 * time.Millisecond
+
+// downAfter is how long a store may be silent before its leaders are replaced: an election timeout, as in etcd.
+// It is at least a second, because the verdict affects every group and request on the store.
+func downAfter(cfg *config.Config) time.Duration {
+	return max(time.Duration(cfg.ElectionMs)*time.Millisecond, time.Second)
 }
 
 // servePeers lets the other stores in and goes to meet them. Everything that handles frames and

@@ -235,7 +235,6 @@ func TestSharedStorageStall(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3)
 	var gate stallGate
-	c.tune.silenceMax = 0 // failure detection is under test
 	c.tune.stateFS = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
 		return gate.pass(op.Kind == errorfs.OpFileWrite)
 	}))

@@ -50,8 +50,6 @@ type tuning struct {
 	localWait time.Duration
 	// requestTimeout replaces the one derived from the election timeout.
 	requestTimeout time.Duration
-	// silenceMax extends downAfter for a peer whose connection stays open.
-	silenceMax time.Duration
 	// handOverMax bounds how long a stopping node waits for its groups' new leaders. After a third of it, a
 	// group that is still led locally is offered to another replica.
 	handOverMax time.Duration

@@ -17,11 +17,12 @@ func lockTime(request time.Duration) time.Duration { return request + time.Secon
 // lockLimits are the times of locks in ticks: seconds, however long a tick is. A lock lasts for longer
 // than a request may wait, and a long attempt renews it (T10). Where
 // its coordinator has gone it ends at once.
-func lockLimits(tick, request time.Duration) region.Limits {
+// The waits for a lock and for a decision grow with down, the time that a store may be silent.
+func lockLimits(tick, request, down time.Duration) region.Limits {
 	ticks := func(d time.Duration) int { return max(1, int(d/tick)) }
 	return region.Limits{
-		LockTicksMax: ticks(lockTime(request)), LockWaitTicksMax: ticks(5 * time.Second),
-		AbortTicks: ticks(2 * time.Second), StandBackTicks: ticks(300 * time.Millisecond),
+		LockTicksMax: ticks(lockTime(request)), LockWaitTicksMax: ticks(4*time.Second + down),
+		AbortTicks: ticks(2 * down), StandBackTicks: ticks(300 * time.Millisecond),
 		SplitWaitTicks: ticks(500 * time.Millisecond),
 	}
 }

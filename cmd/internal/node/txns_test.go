@@ -176,7 +176,7 @@ func checkSum(ctx context.Context, t *testing.T, n *testNode, rev int64) {
 // etcd's error and no effect, and leaves nothing locked.
 func TestTooLargeForARegion(t *testing.T) {
 	c := newCluster(t, 1, splitAt("m"), func(c *config.Config) { c.HoldClusterVersion = true })
-	limits := lockLimits(100*time.Millisecond, 7*time.Second)
+	limits := lockLimits(100*time.Millisecond, 7*time.Second, time.Second)
 	limits.PrepareBytesMax = 2000
 	limits.LockTicksMax, limits.LockWaitTicksMax, limits.AbortTicks = 1<<30, 1<<30, 1<<30 // what is left locked stays so
 	c.tune.limits = &limits
@@ -207,7 +207,7 @@ func TestTooLargeForARegion(t *testing.T) {
 // a few more it refuses the prepare.
 func TestTooLargeLease(t *testing.T) {
 	c := newCluster(t, 1, splitAt("m"), func(c *config.Config) { c.HoldClusterVersion = true })
-	limits := lockLimits(100*time.Millisecond, 7*time.Second)
+	limits := lockLimits(100*time.Millisecond, 7*time.Second, time.Second)
 	limits.PrepareBytesMax = 2000
 	limits.LockTicksMax, limits.AbortTicks = 1<<30, 1<<30 // a leaked lock would block the puts below
 	c.tune.limits = &limits
@@ -252,7 +252,7 @@ func TestTooLargeLease(t *testing.T) {
 func TestLocksOfALostCoordinator(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, splitAt("m"), slowElections)
-	limits := lockLimits(50*time.Millisecond, 7*time.Second)
+	limits := lockLimits(50*time.Millisecond, 7*time.Second, time.Second)
 	limits.LockTicksMax, limits.LockWaitTicksMax = 1<<30, 1<<30
 	c.tune.limits = &limits
 	c.start(c.nodes...)
@@ -311,7 +311,7 @@ func faultyLinks(t *testing.T) (*testCluster, map[string]*transporttest.Proxy) {
 		cfg.InitialAdvertisePeerURLs = []url.URL{{Scheme: "http", Host: way.Addr()}}
 		cfg.InitialCluster[cfg.Name] = types.URLs(cfg.InitialAdvertisePeerURLs)
 	})
-	limits := lockLimits(50*time.Millisecond, 7*time.Second)
+	limits := lockLimits(50*time.Millisecond, 7*time.Second, time.Second)
 	limits.LockTicksMax, limits.AbortTicks = 1<<30, 1<<30
 	c.tune.limits = &limits
 	c.start(c.nodes...)
