@@ -65,7 +65,8 @@ authenticating. A failed or cancelled backup is removed; a killed one keeps a fi
 			return printBackup(cmd.OutOrStdout(), f.output, done, m, time.Since(began))
 		}}
 	f.register(c)
-	c.Flags().Int64Var(&o.RangeBytes, "range-bytes", backup.DefaultRangeBytes, "uncompressed size of a range, which is one file and becomes one region when restored")
+	o.RangeBytes = backup.DefaultRangeBytes
+	c.Flags().Var((*config.SizeValue)(&o.RangeBytes), "range-bytes", "uncompressed size of a range, which is one file and becomes one region when restored")
 	c.Flags().BoolVar(&verify, "verify", false, "check the existing backup in DIR instead; needs no cluster")
 	return c
 }

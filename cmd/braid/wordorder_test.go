@@ -26,3 +26,10 @@ func TestMisplacedWords(t *testing.T) {
 		}
 	}
 }
+
+func TestBackupTakesSizeUnits(t *testing.T) {
+	flags := backupCommand().Flags()
+	if err := flags.Set("range-bytes", "64MiB"); err != nil || flags.Lookup("range-bytes").Value.String() != "67108864" {
+		t.Errorf("got %v, %v", flags.Lookup("range-bytes").Value, err)
+	}
+}

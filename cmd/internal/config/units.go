@@ -32,6 +32,18 @@ func ParseSize(s string) (int64, error) {
 	return 0, errors.New("must be a size below 8EiB, such as 1048576, 500MB or 1.5GiB")
 }
 
+// SizeValue is a size flag of a command. It implements pflag.Value.
+type SizeValue int64
+
+func (v *SizeValue) String() string { return strconv.FormatInt(int64(*v), 10) }
+func (v *SizeValue) Type() string   { return Size.String() }
+
+func (v *SizeValue) Set(s string) error {
+	n, err := ParseSize(s)
+	*v = SizeValue(n)
+	return err
+}
+
 // plain returns a checked value without its size unit.
 func (f *Flag) plain(v string) string {
 	if n, err := ParseSize(v); f.Kind == Size && err == nil {
