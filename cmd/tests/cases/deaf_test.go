@@ -27,7 +27,7 @@ func TestClientsThatDoNotRead(t *testing.T) {
 				deaf = append(deaf, dial(t, s.Nodes[0].Endpoint(), grpc.WithInitialWindowSize(64<<10), grpc.WithInitialConnWindowSize(16<<20)))
 			}
 			for i := range c.streams {
-				w := (&store{s.Cluster, t, deaf[i%len(deaf):]}).watch(ctx, 0, unlimited)
+				w := (&store{Cluster: s.Cluster, t: t, conns: deaf[i%len(deaf):]}).watch(ctx, 0, unlimited)
 				for range watchers / c.streams {
 					w.create(&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("z"), PrevKv: true})
 				}
@@ -74,7 +74,7 @@ func TestClientsThatDoNotRead(t *testing.T) {
 			if after-before > 250+int64(c.streams)/2 {
 				t.Errorf("memory grew by %d MiB", after-before)
 			}
-			if late > bound(time.Second) {
+			if late > time.Second {
 				t.Errorf("a watcher that reads got the last event %v after it was written", late)
 			}
 		})

@@ -27,28 +27,26 @@ func (s *store) grant(id, ttl int64) {
 
 // attach puts a key with a lease.
 func (s *store) attach(node int, key []byte, lease int64) error {
-	return whenAvailable(s.t.Context(), func(ctx context.Context) error {
-		_, err := s.kv(node).Put(ctx, &pb.PutRequest{Key: key, Lease: lease})
-		return err
-	})
+	_, err := s.kv(node).Put(s.t.Context(), &pb.PutRequest{Key: key, Lease: lease})
+	return err
 }
 
 // renew renews a lease once.
 func (s *store) renew(ctx context.Context, id int64) error {
-	return whenAvailable(ctx, func(ctx context.Context) error {
-		stream, err := s.leases(0).LeaseKeepAlive(ctx)
-		if err != nil {
-			return err
-		}
-		if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: id}); err != nil {
-			return err
-		}
-		r, err := stream.Recv()
-		if err == nil && r.TTL == 0 {
-			err = fmt.Errorf("lease %d has ended", id)
-		}
+	ctx, cancel := context.WithTimeout(ctx, time.Minute)
+	defer cancel()
+	stream, err := s.leases(0).LeaseKeepAlive(ctx)
+	if err != nil {
 		return err
-	})
+	}
+	if err := stream.Send(&pb.LeaseKeepAliveRequest{ID: id}); err != nil {
+		return err
+	}
+	r, err := stream.Recv()
+	if err == nil && r.TTL == 0 {
+		err = fmt.Errorf("lease %d has ended", id)
+	}
+	return err
 }
 
 // keepAlive renews a lease until stop is called.
@@ -124,10 +122,13 @@ func TestLeaseOfManyKeys(t *testing.T) {
 			reads.Go(func() {
 				// Readers save their CPU time for the expiry.
 				for waitOr(reading.Done(), ttl*time.Second-200*time.Millisecond); reading.Err() == nil; {
-					if r, err := s.kv(node).Range(reading, count(0)); err == nil {
-						if counts[node] = append(counts[node], r); r.Count == 0 {
-							return
-						}
+					r, err := s.kv(node).Range(reading, count(0))
+					if err != nil {
+						t.Errorf("node %d: %v", node, err)
+						return
+					}
+					if counts[node] = append(counts[node], r); r.Count == 0 {
+						return
 					}
 				}
 			})
@@ -260,14 +261,15 @@ func TestReattach(t *testing.T) {
 //
 // Where the writers keep every processor busy before the storm, what ends leases is taken from them. Then the
 // bound is what etcd's writers wait in such a storm on the same machine (-etcd-p99).
+//
+// In the second form, leaders move just before the time is up. The storms measure latency, so they run beside each
+// other but no other test.
 func TestLeaseStorm(t *testing.T) {
-	perLayoutParallel(t, func(t *testing.T, l layout) { leaseStorm(t, l, false) })
-}
-
-// TestLeaseStormMoves is the same with leaders that move just before the time is up. Every lease has all
-// of its time again then.
-func TestLeaseStormMoves(t *testing.T) {
-	perLayoutParallel(t, func(t *testing.T, l layout) { leaseStorm(t, l, true) })
+	for name, moves := range map[string]bool{"leaders stay": false, "leaders move": true} {
+		t.Run(name, func(t *testing.T) {
+			perLayoutParallel(t, func(t *testing.T, l layout) { leaseStorm(t, l, moves) })
+		})
+	}
 }
 
 func leaseStorm(t *testing.T, l layout, moves bool) {
@@ -291,14 +293,7 @@ func leaseStorm(t *testing.T, l layout, moves bool) {
 			}
 			left = max(left, shortest) // on a slow machine the storm lasts longer
 			until[i] = now.Add(left)
-			attempts := 0
-			err := whenAvailable(t.Context(), func(ctx context.Context) error {
-				_, err := s.leases(i%3).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: int64(left / time.Second)})
-				if attempts++; attempts > 1 && refused(err, codes.FailedPrecondition, "lease already exists") {
-					return nil
-				}
-				return err
-			})
+			_, err := s.leases(i%3).LeaseGrant(t.Context(), &pb.LeaseGrantRequest{ID: id, TTL: int64(left / time.Second)})
 			if err == nil {
 				err = s.attach(i/3%3, key(i), id)
 			}
@@ -322,7 +317,7 @@ func leaseStorm(t *testing.T, l layout, moves bool) {
 	if moves {
 		took := s.moveRegions()
 		t.Logf("all regions were moved in %v", took)
-		if took > bound(5*time.Second) {
+		if took > 5*time.Second {
 			t.Errorf("moving the regions took %v", took)
 		}
 		last = time.Now().Add(longest + 2*time.Second) // and what a new leader adds
@@ -351,16 +346,12 @@ func leaseStorm(t *testing.T, l layout, moves bool) {
 	pause(t, time.Second)
 	load.end()
 	load.check(t)
-	quiet := load.took(quietTo.Add(-time.Duration(scaled(2, 5))*time.Second), quietTo)
-	storm := load.took(due, end)
-	t.Logf("the last key was gone %v after its time, %d revisions; puts took %v, before %v", late, len(revs), storm, quiet)
-	if late > bound(5*time.Second) {
+	quiet := quantile(load.took(quietTo.Add(-time.Duration(scaled(2, 5))*time.Second), quietTo), .99)
+	t.Logf("the last key was gone %v after its time, %d revisions; the p99 of puts was %v before", late, len(revs), quiet)
+	if late > 5*time.Second {
 		t.Errorf("the last key was gone %v after its time", late)
 	}
-	// In small size other tests share the machine, and may have been idle before the storm.
-	if storm > bound(max(2*quiet, *etcdP99, time.Duration(scaled(100, 10))*time.Millisecond)) {
-		t.Errorf("puts take %v, it was %v", storm, quiet)
-	}
+	checkP99(t, "puts in the storm", load.took(due, end), 64, max(2*quiet, *etcdP99, time.Duration(scaled(100, 10))*time.Millisecond))
 	r, err := s.leases(2).LeaseLeases(within(t, time.Minute), &pb.LeaseLeasesRequest{})
 	if err != nil || len(r.Leases) != 0 {
 		t.Errorf("%d leases are left: %v", len(r.GetLeases()), err)

@@ -36,7 +36,7 @@ type writers struct {
 	mu    sync.Mutex
 	acks  []acked // guarded by mu
 	count atomic.Int64
-	bad   atomic.Pointer[error] // the first refusal that is not one of availability
+	bad   atomic.Pointer[error] // the first failure that no fault explains
 }
 
 // write starts n writers; value is what they put.
@@ -81,7 +81,7 @@ func (w *writers) run(client int, value string, pause time.Duration) {
 			w.mu.Unlock()
 			continue
 		}
-		if c := status.Code(err); c != codes.Unavailable && c != codes.DeadlineExceeded && c != codes.Canceled {
+		if c := status.Code(err); !w.s.faulty.Load() || c != codes.Unavailable && c != codes.DeadlineExceeded && c != codes.Canceled {
 			w.bad.CompareAndSwap(nil, &err)
 			return
 		}
@@ -123,13 +123,14 @@ func (w *writers) gap(from, to time.Time) time.Duration {
 	return max(longest, to.Sub(last))
 }
 
-// took is the quantile of the time that a put took which bounds are held against.
-func (w *writers) took(from, to time.Time) time.Duration {
-	var d []time.Duration
-	for _, a := range w.between(from, to) {
-		d = append(d, a.end.Sub(a.begin))
+// took returns the durations of the acknowledged puts that overlap a span of time.
+func (w *writers) took(from, to time.Time) (d []time.Duration) {
+	for _, a := range w.between(from, time.Now()) {
+		if a.begin.Before(to) {
+			d = append(d, a.end.Sub(a.begin))
+		}
 	}
-	return quantile(d, worst())
+	return d
 }
 
 // check holds the acknowledgements against what revisions promise: unique, rising for each client,
@@ -185,6 +186,7 @@ func TestOracleMoves(t *testing.T) {
 		waitPuts(t, w, w.count.Load()+100)
 		moved := w.gap(began, time.Now())
 
+		s.expectFaults()
 		killed := time.Now()
 		if err := s.Nodes[to].Kill(); err != nil {
 			t.Fatal(err)
@@ -195,7 +197,7 @@ func TestOracleMoves(t *testing.T) {
 		w.end()
 		w.check(t)
 		t.Logf("%d puts; longest gap %v at the transfer, %v at the kill", w.count.Load(), moved, lost)
-		if moved > bound(time.Second) || lost > bound(2*time.Second) {
+		if moved > time.Second || lost > 2*time.Second {
 			t.Errorf("no put was acknowledged for %v after the transfer, %v after the kill", moved, lost)
 		}
 
@@ -251,7 +253,7 @@ func TestManyWatchersOnOneStream(t *testing.T) {
 		ctx := within(t, 10*time.Minute)
 		// With a window that grows, the client's transport would buffer what the reader leaves.
 		slow := dial(t, s.Nodes[0].Endpoint(), grpc.WithStaticStreamWindowSize(64<<10), grpc.WithStaticConnWindowSize(64<<10))
-		w := (&store{s.Cluster, t, []*grpc.ClientConn{slow}}).watch(ctx, 0, unlimited)
+		w := (&store{Cluster: s.Cluster, t: t, conns: []*grpc.ClientConn{slow}}).watch(ctx, 0, unlimited)
 		from := s.revision() + 1
 		go func() {
 			for n := range watchers {
@@ -441,7 +443,7 @@ func TestWatcherFarBehind(t *testing.T) {
 		w := s.write(64, "v")
 		quietFrom := time.Now()
 		pause(t, time.Duration(scaled(2, 15))*time.Second)
-		quiet := w.took(quietFrom, time.Now())
+		quiet := quantile(w.took(quietFrom, time.Now()), .99)
 
 		ctx := within(t, 10*time.Minute)
 		began := time.Now()
@@ -465,14 +467,10 @@ func TestWatcherFarBehind(t *testing.T) {
 				stopAfter = time.Now().Add(time.Second)
 			}
 		}
-		loaded := w.took(began, began.Add(caught))
 		w.end()
 		w.check(t)
-		t.Logf("%d revisions in %v, then live; 64 writers' puts took %v without and %v with the watcher", tip, caught, quiet, loaded)
-		// In small size it catches up within a moment, which any pause of the machine fills.
-		if loaded > 2*quiet && (*full || loaded > bound(100*time.Millisecond)) {
-			t.Errorf("puts took %v, with the watcher that catches up %v", quiet, loaded)
-		}
+		t.Logf("%d revisions in %v, then live; the p99 of puts was %v before", tip, caught, quiet)
+		checkP99(t, "puts during the catch-up", w.took(began, began.Add(caught)), 64, max(2*quiet, time.Duration(scaled(100, 0))*time.Millisecond))
 	})
 }
 

@@ -165,6 +165,7 @@ func TestPartition(t *testing.T) {
 		if _, err := s.kv(out).Range(within(t, time.Minute), &pb.RangeRequest{Key: []byte("b")}); err != nil {
 			t.Fatal(err)
 		}
+		s.expectFaults()
 		n.cut(out)
 		began := time.Now()
 		type outcome struct {
@@ -186,19 +187,19 @@ func TestPartition(t *testing.T) {
 				}
 			}()
 		}
-		if r := <-read; status.Code(r.err) != codes.Unavailable || r.took > max(9*time.Second, bound(3*time.Second)) {
+		if r := <-read; status.Code(r.err) != codes.Unavailable || r.took > 9*time.Second {
 			t.Errorf("a read on the node that is cut off: %v after %v", r.err, r.took)
 		} else {
 			t.Logf("a linearizable read ended after %v: %v", r.took, r.err)
 		}
 		asked := time.Now()
-		if r, err := s.kv(out).Range(within(t, time.Minute), &pb.RangeRequest{Key: []byte("b"), Serializable: true}); err != nil || len(r.Kvs) != 1 || time.Since(asked) > bound(time.Second) {
+		if r, err := s.kv(out).Range(within(t, time.Minute), &pb.RangeRequest{Key: []byte("b"), Serializable: true}); err != nil || len(r.Kvs) != 1 || time.Since(asked) > time.Second {
 			t.Errorf("a serializable read on the node that is cut off: %v, %v after %v", r, err, time.Since(asked))
 		}
 		for range watches {
 			// A node notices within two election timeouts that it has no leader; then it waits for three.
 			r := <-ended
-			if !refused(r.err, codes.Unavailable, "etcdserver: no leader") || r.took > bound(6*electionTimeout) {
+			if !refused(r.err, codes.Unavailable, "etcdserver: no leader") || r.took > 6*electionTimeout {
 				t.Errorf("a watch on the node that is cut off ended with %v after %v", r.err, r.took)
 			} else {
 				t.Logf("a watch ended after %v", r.took)
@@ -209,7 +210,7 @@ func TestPartition(t *testing.T) {
 		w.end()
 		w.check(t)
 		t.Logf("%d puts, at most %v without one", w.count.Load(), gap)
-		if gap > bound(3*time.Second) {
+		if gap > 3*time.Second {
 			t.Errorf("no put for %v", gap)
 		}
 		highest := int64(0)
@@ -310,6 +311,7 @@ func TestRegionWithoutQuorum(t *testing.T) {
 	for i := range list.Regions {
 		s.put(string(key(i)), "before")
 	}
+	s.expectFaults()
 	for _, node := range pair {
 		if err := s.Nodes[node].Signal(syscall.SIGSTOP); err != nil {
 			t.Fatal(err)
@@ -369,7 +371,7 @@ func TestRegionWithoutQuorum(t *testing.T) {
 	// The dead region: an error in bounded time, no effect on anybody.
 	began := time.Now()
 	_, err := s.kv(up[0]).Put(within(t, time.Minute), &pb.PutRequest{Key: key(dead[0]), Value: []byte("lost")})
-	if status.Code(err) != codes.Unavailable || time.Since(began) > max(9*time.Second, bound(3*time.Second)) {
+	if status.Code(err) != codes.Unavailable || time.Since(began) > 9*time.Second {
 		t.Errorf("a put to the region without quorum: %v after %v", err, time.Since(began))
 	}
 	for _, node := range pair {

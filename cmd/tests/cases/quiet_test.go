@@ -28,7 +28,7 @@ func TestAnswers(t *testing.T) {
 			{"9 count and more", countAndMore},
 			{"10 historical read header", historicalHeader},
 		} {
-			t.Run(c.name, func(t *testing.T) { c.run(&store{s.Cluster, t, s.conns}) })
+			t.Run(c.name, func(t *testing.T) { c.run(&store{Cluster: s.Cluster, t: t, conns: s.conns}) })
 		}
 	})
 }
@@ -172,11 +172,8 @@ func progressNeverPasses(s *store) {
 	if err := <-polled; err != nil {
 		t.Fatal(err)
 	}
-	median, longest := quantile(waits, .5), quantile(waits, 1)
-	t.Logf("%d progress responses among %d events; %d requests on the quiet range: median %v, longest %v", confirmed, puts, len(waits), median, longest)
-	if median > bound(100*time.Millisecond) || *full && longest > bound(100*time.Millisecond) {
-		t.Errorf("a quiet range was told of progress after %v, at worst %v", median, longest)
-	}
+	t.Logf("%d progress responses among %d events", confirmed, puts)
+	checkP99(t, "progress requests on the quiet range", waits, 1, 100*time.Millisecond)
 
 	// The quiet range reaches a revision that was current a moment ago.
 	target := s.put("b", "last")
@@ -188,7 +185,7 @@ func progressNeverPasses(s *store) {
 		if quiet.next().Header.Revision >= target {
 			break
 		}
-		if time.Since(began) > bound(time.Second) {
+		if time.Since(began) > time.Second {
 			t.Fatalf("%d was not reached after %v", target, time.Since(began))
 		}
 		if err := waitFor(ctx, 100*time.Millisecond); err != nil {

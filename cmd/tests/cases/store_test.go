@@ -4,9 +4,8 @@
 // own terms; docs/differences.md names the places where another answer is followed.
 //
 // Sizes are small by default, so that the package runs with every change; -full runs the sizes of
-// the reports. Bounds of time hold on a quiet machine: -full checks them as they stand, also for the
-// worst request in a hundred. The small form allows for a busy one, which stands still now and then:
-// its bounds are wide, and of what is measured often the median counts.
+// the reports. Time bounds are the same in both forms, except as checkP99 says. No request may fail or
+// be retried until a test calls expectFaults.
 //
 // BRAID_BIN names the binary; without it braid is built from the repository.
 package cases
@@ -24,6 +23,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -68,20 +68,21 @@ func scaled(small, fullSize int) int {
 	return small
 }
 
-// bound is a limit of time: as it stands with -full, else with room for a busy machine.
-func bound(d time.Duration) time.Duration {
-	if *full {
-		return d
+// checkP99 fails if more than 1% of the times exceed the limit. A small run has so few that one stall of the machine
+// would decide, so there each client may exceed the limit twice, but never by a second.
+func checkP99(t *testing.T, what string, times []time.Duration, clients int, limit time.Duration) {
+	t.Helper()
+	slow, allowed := 0, max(len(times)/100, scaled(2*clients, 0))
+	for _, d := range times {
+		if d > limit {
+			slow++
+		}
 	}
-	return 6 * d
-}
-
-// worst is the quantile of many times that a bound is held against.
-func worst() float64 {
-	if *full {
-		return .99
+	longest := quantile(times, 1)
+	t.Logf("%d of %d %s took more than %v; the longest took %v", slow, len(times), what, limit, longest)
+	if len(times) == 0 || slow > allowed || !*full && longest > limit+time.Second {
+		t.Errorf("too many %s are slow (%d may be), one stalled, or there were none", what, allowed)
 	}
-	return .5
 }
 
 // layout is how the key space is cut at the start. The keys b, k and t lie in A, B and C of the
@@ -99,7 +100,12 @@ type store struct {
 	*proc.Cluster
 	t     *testing.T
 	conns []*grpc.ClientConn
+	// faulty is set once the test kills, pauses or partitions nodes.
+	faulty atomic.Bool
 }
+
+// expectFaults permits requests to fail as they may during an election.
+func (s *store) expectFaults() { s.faulty.Store(true) }
 
 // start runs a cluster of size nodes, which ends with the test.
 func start(t *testing.T, size int, l layout, args ...string) *store {
@@ -155,12 +161,12 @@ func (s *store) revive(node int) {
 	s.get(node, &pb.RangeRequest{Key: []byte("a"), CountOnly: true})
 }
 
-// whenAvailable repeats an idempotent request while it fails as any may during an election.
-func whenAvailable(ctx context.Context, request func(context.Context) error) (err error) {
+// whenAvailable repeats an idempotent request that faults make fail. Without faults it tries once.
+func (s *store) whenAvailable(ctx context.Context, request func(context.Context) error) (err error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
 	for {
-		if err = request(ctx); status.Code(err) != codes.Unavailable || proc.Wait(ctx, 50*time.Millisecond) != nil {
+		if err = request(ctx); status.Code(err) != codes.Unavailable || !s.faulty.Load() || proc.Wait(ctx, 50*time.Millisecond) != nil {
 			return err
 		}
 	}
@@ -218,7 +224,7 @@ func (s *store) compact(rev int64) {
 func (s *store) get(node int, r *pb.RangeRequest) *pb.RangeResponse {
 	s.t.Helper()
 	var resp *pb.RangeResponse
-	err := whenAvailable(s.t.Context(), func(ctx context.Context) (err error) {
+	err := s.whenAvailable(s.t.Context(), func(ctx context.Context) (err error) {
 		resp, err = s.kv(node).Range(ctx, r, unlimited)
 		return err
 	})

@@ -32,6 +32,7 @@ func TestTxnAllOrNothing(t *testing.T) {
 		}
 
 		watched := s.client().Watch(within(t, 15*time.Minute), "a", watchRange(2)...)
+		s.expectFaults()
 		tries := scaled(120, 1000)
 		stop := make(chan struct{})
 		var readers sync.WaitGroup
@@ -81,7 +82,7 @@ func TestTxnAllOrNothing(t *testing.T) {
 			}
 			value := fmt.Sprintf("try %d", i)
 			node := i % 3
-			ctx, cancel := context.WithTimeout(t.Context(), bound(5*time.Second))
+			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			r, err := s.kv(node).Txn(ctx, &pb.TxnRequest{Success: ops(128, value)})
 			cancel()
 			if killed != nil {
