@@ -113,7 +113,6 @@ func (a *appender) finish(reader *testNode) {
 func TestMergeUnderLoad(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 4, threeReplicas, splitAt("h", "p"), func(c *config.Config) { c.ElectionMs = 2000 })
-	c.tune.requestTimeout = time.Minute // conflicting transactions queue behind each merge
 	c.start(c.nodes...)
 	ctx, n := within(t), c.nodes[0]
 	cl := n.client()
@@ -170,9 +169,7 @@ func TestMergeUnderLoad(t *testing.T) {
 func TestLockAcrossSplitsAndMerges(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, func(c *config.Config) { c.ElectionMs = 1000 })
-	// The contenders' transactions conflict and run one by one. This also keeps region locks from expiring, so a
-	// leaked one fails the test.
-	c.tune.requestTimeout = patience
+	// A region lock outlasts the request timeout, so a leaked one fails the requests that wait for it.
 	c.start(c.nodes...)
 	ctx, n := within(t), c.nodes[0]
 	cl := n.client()

@@ -18,7 +18,6 @@ func TestReplaceAllPDVoters(t *testing.T) {
 	}
 	// Not parallel: the handshakes of 55 pairs of nodes would starve other tests.
 	c := newCluster(t, 11, threeReplicas, func(c *config.Config) { c.HeartbeatMs, c.ElectionMs = 100, 1000 })
-	c.tune.requestTimeout = patience
 	c.start(c.nodes...)
 	var old, others []*testNode
 	for _, n := range c.nodes {
