@@ -30,3 +30,34 @@ func TestAlertsHaveRunbooks(t *testing.T) {
 		}
 	}
 }
+
+// etcdctl aborts if a flag repeats an exported variable, and operators follow several runbooks in one shell.
+func TestRunbooksWorkInSequence(t *testing.T) {
+	pages, err := filepath.Glob(filepath.Join(root, "docs/operations/*.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	texts, exported := map[string]string{}, map[string]bool{}
+	for _, page := range append(pages, filepath.Join(root, "README.md")) {
+		data, err := os.ReadFile(page)
+		if err != nil {
+			t.Fatal(err)
+		}
+		texts[page] = strings.ReplaceAll(string(data), "\\\n", " ")
+		for _, m := range regexp.MustCompile(`export ETCDCTL_(\w+)=`).FindAllStringSubmatch(texts[page], -1) {
+			exported["--"+strings.ToLower(strings.ReplaceAll(m[1], "_", "-"))] = true
+		}
+	}
+	if !exported["--endpoints"] {
+		t.Fatal("no runbook exports the endpoints")
+	}
+	for page, text := range texts {
+		for _, command := range regexp.MustCompile("etcdctl [^`\n]*").FindAllString(text, -1) {
+			for flag := range exported {
+				if strings.Contains(command, flag) {
+					t.Errorf("%s: %q conflicts with the variable that runbooks export for %s", filepath.Base(page), command, flag)
+				}
+			}
+		}
+	}
+}
