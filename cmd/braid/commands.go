@@ -138,9 +138,15 @@ func exactArgs(n int) cobra.PositionalArgs {
 
 func regionCommand() *cobra.Command {
 	var f clientFlags
-	list := &cobra.Command{Use: "list", Short: "list the regions in key order, as seen by the endpoint", Args: exactArgs(0),
+	var replica string
+	list := &cobra.Command{Use: "list", Short: "list the regions in key order", Args: exactArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if replica != "" && replica != "leader" && replica != "local" {
+				return &config.UsageError{Msg: fmt.Sprintf("--replica must be leader or local, not %q", replica)}
+			}
 			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
+				// Programs that read the JSON expect the endpoint's own replicas.
+				c.FromLeaders = replica == "leader" || replica == "" && f.output == "table"
 				pd, err := c.PD(ctx)
 				if err != nil {
 					return err
@@ -155,6 +161,7 @@ func regionCommand() *cobra.Command {
 				return printRegions(cmd.OutOrStdout(), f.output, rs, names(&pd))
 			})
 		}}
+	list.Flags().StringVar(&replica, "replica", "", "whose size, term and position to show: leader, or local for the endpoint's (default: leader in a table, local in JSON)")
 	transfer := &cobra.Command{Use: "transfer REGION STORE", Short: "transfer a region's leadership to its replica on a store (name or id)", Args: exactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			id, err := regionID(args[0])

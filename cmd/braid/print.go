@@ -102,7 +102,7 @@ func printRegions(w io.Writer, format string, rs []admin.Region, n storeNames) e
 	}
 	rows := make([][]string, len(rs))
 	for i, r := range rs {
-		// An endpoint without a replica knows only the region's descriptor and leader.
+		// Without a local replica or a response from the leader, the endpoint knows only the descriptor.
 		local := func(value string) string {
 			if r.Term == 0 && r.AppliedIndex == 0 {
 				return "-"

@@ -75,3 +75,8 @@ const (
 	Digest       = 137 // hash a replica
 	Suspect      = 138 // the receiver's replica differs from the majority
 )
+
+// Administration (151 to 152).
+const (
+	DescribeReplicas = 151 // term, position and size of the receiver's replicas
+)

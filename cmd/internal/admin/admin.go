@@ -117,6 +117,9 @@ func (s *server) ListRegions(ctx context.Context, req *adminpb.ListRegionsReques
 	if err != nil {
 		return nil, toStatus(err)
 	}
+	if b, ok := s.backend.(LeaderDescriber); ok && req.GetFromLeaders() {
+		b.DescribeLeaders(ctx, rs)
+	}
 	resp := &adminpb.ListRegionsResponse{More: more}
 	for i := range rs {
 		resp.Regions = append(resp.Regions, regionToWire(&rs[i]))

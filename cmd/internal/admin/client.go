@@ -10,7 +10,11 @@ import (
 )
 
 // Client calls the service over a connection; it is a Backend itself, whose errors are gRPC's.
-type Client struct{ rpc adminpb.AdminClient }
+type Client struct {
+	rpc adminpb.AdminClient
+	// FromLeaders makes Regions describe the leaders' replicas. Older nodes ignore it.
+	FromLeaders bool
+}
 
 // NewClient uses conn, which stays the caller's to close.
 func NewClient(conn grpc.ClientConnInterface) *Client {
@@ -19,7 +23,7 @@ func NewClient(conn grpc.ClientConnInterface) *Client {
 
 // Regions is Backend.Regions.
 func (c *Client) Regions(ctx context.Context, from []byte, limit int) ([]Region, bool, error) {
-	resp, err := c.rpc.ListRegions(ctx, &adminpb.ListRegionsRequest{From: from, Limit: uint32(min(max(limit, 0), pageMax))})
+	resp, err := c.rpc.ListRegions(ctx, &adminpb.ListRegionsRequest{From: from, Limit: uint32(min(max(limit, 0), pageMax)), FromLeaders: c.FromLeaders})
 	if err != nil {
 		return nil, false, err
 	}

@@ -11,6 +11,8 @@ import (
 	"sort"
 	"time"
 
+	"go.uber.org/zap"
+
 	"braid/cmd/internal/admin"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -35,9 +37,11 @@ func (a *adminBackend) Regions(ctx context.Context, from []byte, limit int) (rs 
 	return rs, i+len(page) < len(list), nil
 }
 
-// remoteLeaders waits only briefly, so that a store that hangs does not fail the command.
+// leaderPollTimeout is brief, so that a store that hangs does not fail the command.
+const leaderPollTimeout = time.Second
+
 func (a *adminBackend) remoteLeaders(ctx context.Context, regions []pdpb.Descriptor) map[raftid.GroupID]raftid.StoreID {
-	ctx, cancel := context.WithTimeout(ctx, time.Second)
+	ctx, cancel := context.WithTimeout(ctx, leaderPollTimeout)
 	defer cancel()
 	return a.n.membership.RemoteLeaders(ctx, regions)
 }
@@ -56,12 +60,33 @@ func (a *adminBackend) region(d *pdpb.Descriptor, remote map[raftid.GroupID]raft
 	for _, p := range d.Peers {
 		r.Peers = append(r.Peers, admin.Peer{Replica: uint64(p.Replica), Store: uint64(p.Store), Role: p.Role})
 	}
-	h := a.n.regions.Get(d.ID)
 	r.LeaderStore = uint64(a.leader(d, remote))
+	a.describeReplica(&r)
+	return r
+}
+
+// DescribeLeaders implements admin.LeaderDescriber.
+func (a *adminBackend) DescribeLeaders(ctx context.Context, regions []admin.Region) {
+	ctx, cancel := context.WithTimeout(ctx, leaderPollTimeout)
+	defer cancel()
+	admin.FetchLeaders(regions, func(store uint64, request []byte) ([]byte, error) {
+		if raftid.StoreID(store) == a.n.self {
+			return nil, nil // regions describes the local replicas already
+		}
+		return a.n.net.Call(ctx, raftid.StoreID(store), rpcid.DescribeReplicas, request)
+	}, func(store uint64, err error) {
+		a.n.log.Debug("failed to fetch replica states", zap.Stringer("store", raftid.StoreID(store)), zap.Error(err))
+	})
+}
+
+// describeReplica adds the state of the local replica, and reports whether there is one.
+func (a *adminBackend) describeReplica(r *admin.Region) bool {
+	id := raftid.GroupID(r.ID)
+	h := a.n.regions.Get(id)
 	if h == nil {
-		return r
+		return false
 	}
-	if st, ok := a.n.store.Status(d.ID); ok {
+	if st, ok := a.n.store.Status(id); ok {
 		r.Term = st.Term
 	}
 	pos := h.Applied()
@@ -70,7 +95,7 @@ func (a *adminBackend) region(d *pdpb.Descriptor, remote map[raftid.GroupID]raft
 	if size, err := a.n.engine.SpanBytes(pos.Descriptor.Span); err == nil { // else it is not known
 		r.DiskBytes = size
 	}
-	return r
+	return true
 }
 
 // TransferRegion moves a region's leadership; the store that leads it is asked.
@@ -200,8 +225,13 @@ func (n *Node) handTo(group raftid.GroupID, to raftid.ReplicaID, offer bool) err
 
 const transferVersion = 2
 
-// registerAdmin takes other nodes' requests for a transfer.
+// registerAdmin takes other nodes' requests for a transfer, and for the state of replicas.
 func (n *Node) registerAdmin() {
+	n.net.HandleCall(rpcid.DescribeReplicas, func(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
+		request := bytes.Clone(payload)
+		// Sizes may need disk reads.
+		n.wg.Go(func() { reply(admin.DescribeReplicas(request, (&adminBackend{n}).describeReplica)) })
+	})
 	n.net.HandleCall(rpcid.Transfer, func(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
 		d := pdpb.NewDec(payload)
 		d.Version(transferVersion)

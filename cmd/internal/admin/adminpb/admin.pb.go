@@ -81,7 +81,9 @@ type ListRegionsRequest struct {
 	// Regions that end above this key; empty is the first region.
 	From []byte `protobuf:"bytes,1,opt,name=from,proto3" json:"from,omitempty"`
 	// At most so many regions; 0 or too many is the server's own limit.
-	Limit         uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	Limit uint32 `protobuf:"varint,2,opt,name=limit,proto3" json:"limit,omitempty"`
+	// Describe each region's leader replica instead of the answering node's, where the leader responds.
+	FromLeaders   bool `protobuf:"varint,3,opt,name=from_leaders,json=fromLeaders,proto3" json:"from_leaders,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -128,6 +130,13 @@ func (x *ListRegionsRequest) GetLimit() uint32 {
 		return x.Limit
 	}
 	return 0
+}
+
+func (x *ListRegionsRequest) GetFromLeaders() bool {
+	if x != nil {
+		return x.FromLeaders
+	}
+	return false
 }
 
 type ListRegionsResponse struct {
@@ -1933,10 +1942,11 @@ var File_cmd_internal_admin_adminpb_admin_proto protoreflect.FileDescriptor
 
 const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\n" +
-	"&cmd/internal/admin/adminpb/admin.proto\x12\x0ebraid.admin.v1\x1a*cmd/internal/admin/adminpb/scheduler.proto\">\n" +
+	"&cmd/internal/admin/adminpb/admin.proto\x12\x0ebraid.admin.v1\x1a*cmd/internal/admin/adminpb/scheduler.proto\"a\n" +
 	"\x12ListRegionsRequest\x12\x12\n" +
 	"\x04from\x18\x01 \x01(\fR\x04from\x12\x14\n" +
-	"\x05limit\x18\x02 \x01(\rR\x05limit\"[\n" +
+	"\x05limit\x18\x02 \x01(\rR\x05limit\x12!\n" +
+	"\ffrom_leaders\x18\x03 \x01(\bR\vfromLeaders\"[\n" +
 	"\x13ListRegionsResponse\x120\n" +
 	"\aregions\x18\x01 \x03(\v2\x16.braid.admin.v1.RegionR\aregions\x12\x12\n" +
 	"\x04more\x18\x02 \x01(\bR\x04more\"\xf0\x02\n" +
