@@ -57,9 +57,10 @@ const (
 )
 
 type link struct {
-	up     bool
-	silent int // ticks since the last probe
-	age    int // ticks since it came up, at most returnTicks
+	up       bool
+	timedOut bool // it went down by silence, and was not closed
+	silent   int  // ticks since the last probe
+	age      int  // ticks since it came up, at most returnTicks
 }
 
 func (l *link) settled() bool { return l.up && l.age >= settleTicks }
@@ -96,8 +97,16 @@ func (t *Table) SetPeers(ids []raftid.StoreID) {
 // Probed records that a link works in both directions, and the peer's own result of Missing.
 func (t *Table) Probed(id raftid.StoreID, d Direction, missing []raftid.StoreID) {
 	if p := t.peers[id]; p != nil {
-		p.links[d].up, p.links[d].silent = true, 0
+		p.links[d] = link{up: true, age: p.links[d].age}
 		p.missing = slices.Sorted(slices.Values(missing))
+	}
+}
+
+// Responded records a response on another connection that this store has opened. It keeps the outgoing link up,
+// because packet loss stalls one connection at a time.
+func (t *Table) Responded(id raftid.StoreID) {
+	if p := t.peers[id]; p != nil {
+		p.links[Outgoing].silent = 0
 	}
 }
 
@@ -123,8 +132,11 @@ func (t *Table) Tick() {
 	for _, p := range t.peers {
 		for d := range p.links {
 			l := &p.links[d]
-			if l.silent++; !l.up || l.silent > SuspectTicks {
-				*l = link{}
+			if !l.up {
+				continue
+			}
+			if l.silent++; l.silent > SuspectTicks {
+				*l = link{timedOut: true}
 			} else {
 				l.age = min(l.age+1, returnTicks)
 			}
@@ -139,8 +151,10 @@ func (t *Table) choose(id raftid.StoreID, p *peer) Route {
 	if t.Works(id, p.route) && p.links[Outgoing].age < returnTicks {
 		return p.route
 	}
-	if r := t.Hop(id); t.Works(id, r) {
-		return r
+	// If the outgoing link has timed out, the incoming one is probably about to. A relay is then the safer choice.
+	hop := t.Hop(id)
+	if t.Works(id, hop) && !(hop.Reverse && p.links[Outgoing].timedOut) {
+		return hop
 	}
 	// Each pair starts its search at another store, which spreads the relayed traffic.
 	first := int((uint64(t.self) + uint64(id)) % uint64(len(t.ids)))
@@ -149,7 +163,7 @@ func (t *Table) choose(id raftid.StoreID, p *peer) Route {
 			return r
 		}
 	}
-	return Direct
+	return hop
 }
 
 // Route returns the route chosen at the last tick. It is Direct if none works, or if the peer does not probe links.

@@ -50,10 +50,13 @@ func (l *links) anyOpen() bool {
 
 // SendHeartbeats is SendRaft for heartbeats and votes, which may overtake other batches.
 func (t *Transport) SendHeartbeats(to raftid.StoreID, batch []byte) bool {
-	if p := t.peer(to); p != nil && p.direct.Load() && p.links.outgoing.push(frame{KindRaftUrgent, batch}) {
-		return true
+	p := t.peer(to)
+	if p == nil {
+		return t.Send(to, KindRaftUrgent, batch)
 	}
-	return t.Send(to, KindRaftUrgent, batch)
+	// A suspect link may be only slow, so it still gets a copy.
+	queued := p.links.outgoing.push(frame{KindRaftUrgent, batch})
+	return queued && p.direct.Load() || t.Send(to, KindRaftUrgent, batch) || queued
 }
 
 func (t *Transport) probe(twoWay bool) frame {
@@ -85,7 +88,8 @@ func decodeProbe(b []byte) (flags byte, missing []raftid.StoreID, err error) {
 
 // keepLink maintains the outgoing link.
 func (p *peer) keepLink() {
-	p.keep(methodLink, p.retryLink, func(ctx context.Context, cancel context.CancelFunc, s grpc.ClientStream) error {
+	p.keep(methodLink, p.retryLink, func(c *connection) error {
+		ctx, cancel, s := c.ctx, c.cancel, c.stream
 		// After a partition, a new connection works sooner than TCP's next retransmission.
 		dead := time.AfterFunc(2*p.t.cfg.DownAfter, cancel)
 		defer dead.Stop()

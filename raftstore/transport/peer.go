@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"net/netip"
 	"net/url"
@@ -15,11 +14,9 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
-	"google.golang.org/grpc/status"
 
 	"braid/raftstore/raftid"
 	"braid/raftstore/route"
@@ -52,7 +49,7 @@ type peer struct {
 	routed    routedStreams
 	dialBacks dialBacks
 	served    servedCalls
-	direct    atomic.Bool // the direct route works and is in use
+	direct    atomic.Bool // the direct route works
 
 	ctx    context.Context // ends when the peer is removed or the transport closes
 	remove context.CancelFunc
@@ -225,89 +222,10 @@ func (p *peer) handshake(ctx context.Context, conn *grpc.ClientConn, method stri
 	return s, nil
 }
 
-// keep opens a stream again and again, with a pause after each failure, and lets use have it.
-func (p *peer) keep(method string, retry <-chan struct{}, use func(ctx context.Context, cancel context.CancelFunc, s grpc.ClientStream) error) {
-	pause := p.t.cfg.BackoffMin
-	said := "" // the failure that was logged last
-	for attempt := 0; p.ctx.Err() == nil; attempt++ {
-		ctx, cancel := context.WithCancel(p.session())
-		began := time.Now()
-		// A peer that accepts the connection and says nothing must not hold the loop.
-		patience := time.AfterFunc(p.t.cfg.connectTimeout()+5*p.t.cfg.DownAfter, cancel)
-		r, release := route.Direct, func() {}
-		if method != methodLink {
-			r, release = p.follow(cancel, false)
-		}
-		s, free, err := p.open(ctx, method, r, attempt)
-		patience.Stop()
-		if err == nil {
-			said = p.say(method, said, nil)
-			err = use(ctx, cancel, s)
-			cancel()
-			free()
-		}
-		cancel()
-		release()
-		if p.ctx.Err() != nil {
-			return
-		}
-		said = p.say(method, said, err)
-		if p.t.cfg.Metrics.Failed != nil && method != methodLink { // older peers refuse links
-			p.t.cfg.Metrics.Failed(p.id)
-		}
-		if time.Since(began) > p.t.cfg.BackoffMax {
-			pause = p.t.cfg.BackoffMin
-		}
-		wait := time.NewTimer(pause/2 + rand.N(pause))
-		select {
-		case <-p.ctx.Done():
-			wait.Stop()
-			return
-		case <-retry:
-			wait.Stop()
-		case <-wait.C:
-		}
-		pause = min(2*pause, p.t.cfg.BackoffMax)
-	}
-}
-
-// say logs why there is no stream, once as long as the reason is the same, and returns the reason.
-// Only the stream of frames speaks: the other fails with it. A refusal is an error of the
-// configuration, everything else passes.
-func (p *peer) say(method, said string, err error) string {
-	what := ""
-	if err != nil {
-		what = status.Convert(err).Message()
-	}
-	if method != methodFrames {
-		return what
-	}
-	refused := err != nil && status.Code(err) == codes.FailedPrecondition
-	if f := p.t.cfg.Refused; f != nil {
-		switch {
-		case refused:
-			f(p.id, what)
-		case err == nil:
-			f(p.id, "")
-		}
-	}
-	if what == said {
-		return what
-	}
-	switch {
-	case err == nil:
-		p.t.log.Info("connected to a peer", zap.Stringer("store", p.id))
-	case refused:
-		p.t.log.Error("peer refused this node", zap.Stringer("store", p.id), zap.String("reason", what))
-	default:
-		p.t.log.Warn("peer is unreachable", zap.Stringer("store", p.id), zap.Error(err))
-	}
-	return what
-}
-
 // sendFrames keeps the stream of frames.
 func (p *peer) sendFrames() {
-	p.keep(methodFrames, p.retryFrames, func(ctx context.Context, cancel context.CancelFunc, s grpc.ClientStream) error {
+	p.keep(methodFrames, p.retryFrames, func(c *connection) error {
+		ctx, cancel, s := c.ctx, c.cancel, c.stream
 		// The peer answers each ping; silence means that the connection is dead, which a TCP
 		// socket alone would notice after minutes.
 		origin := time.Now()
@@ -327,6 +245,9 @@ func (p *peer) sendFrames() {
 					return
 				}
 				p.reached()
+				if c.route == route.Direct {
+					p.t.routes.responded(p.id)
+				}
 				if took, ok := roundTrip(b, time.Since(origin)); ok && p.t.cfg.Metrics.RoundTrip != nil {
 					p.t.cfg.Metrics.RoundTrip(p.id, took)
 				}

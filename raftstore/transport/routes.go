@@ -4,8 +4,6 @@ import (
 	"context"
 	"sync"
 
-	"go.uber.org/zap"
-
 	"braid/raftstore/raftid"
 	"braid/raftstore/route"
 )
@@ -35,6 +33,12 @@ func (r *routes) probed(id raftid.StoreID, d route.Direction, missing []raftid.S
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.table.Probed(id, d, missing)
+}
+
+func (r *routes) responded(id raftid.StoreID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.table.Responded(id)
 }
 
 func (r *routes) broken(id raftid.StoreID, d route.Direction) {
@@ -73,60 +77,62 @@ func (t *Transport) Route(id raftid.StoreID) route.Route {
 type routedStreams struct {
 	mu      sync.Mutex
 	streams map[*routedStream]struct{}
-	logged  route.Route
+	chosen  route.Route
 }
 
 type routedStream struct {
 	route  route.Route
 	cancel context.CancelFunc
+	// move is signalled when an open stream should be replaced. It is nil while the stream opens, and for snapshots.
+	move chan struct{}
 	// A snapshot cannot resume, so it leaves its route only after that has failed for DownAfter.
 	snapshot bool
 	failed   int // consecutive looks
 }
 
-// follow returns the route for a new stream. Until release is called, reroute may end the stream with cancel.
-func (p *peer) follow(cancel context.CancelFunc, snapshot bool) (_ route.Route, release func()) {
-	s := &routedStream{route: p.t.Route(p.id), cancel: cancel, snapshot: snapshot}
+// follow lets reroute manage a stream until release is called.
+func (p *peer) follow(s *routedStream) (release func()) {
 	p.routed.mu.Lock()
 	defer p.routed.mu.Unlock()
 	p.routed.streams[s] = struct{}{}
-	return s.route, func() {
+	return func() {
 		p.routed.mu.Lock()
 		defer p.routed.mu.Unlock()
 		delete(p.routed.streams, s)
 	}
 }
 
-// reroute moves the streams to the current route, and reports whether that is a working detour. While no route
-// works, streams stay where they are: the network may be only slow.
+// better reports whether a stream should move from one route to another. While no route works, streams stay where
+// they are: the network may be only slow.
+func (p *peer) better(from, to route.Route) bool {
+	return to != from && p.t.routes.works(p.id, to) && (to == route.Direct || !p.t.routes.works(p.id, from))
+}
+
+// reroute moves the streams to the current route, and reports whether that is a working detour.
 func (p *peer) reroute() (detour bool) {
 	current := p.t.Route(p.id)
 	works := p.t.routes.works(p.id, current)
-	p.direct.Store(works && current == route.Direct)
-	if !works {
-		return false
-	}
+	p.direct.Store(p.t.routes.works(p.id, route.Direct))
 	p.routed.mu.Lock()
 	defer p.routed.mu.Unlock()
-	if current != p.routed.logged {
-		p.routed.logged = current
-		if current == route.Direct {
-			p.t.log.Info("direct connection to a peer restored", zap.Stringer("store", p.id))
-		} else {
-			p.t.log.Warn("no direct connection to a peer; using another route", zap.Stringer("store", p.id), zap.Stringer("route", current))
-		}
+	if works && current != p.routed.chosen {
+		p.routed.chosen = current
 		p.retry()
 	}
 	for s := range p.routed.streams {
 		if s.failed++; p.t.routes.works(p.id, s.route) {
 			s.failed = 0
 		}
-		if s.route != current && (!s.snapshot || s.failed > p.t.looksMax) {
+		switch {
+		case !p.better(s.route, current):
+		case s.move != nil:
+			signal(s.move)
+		case s.snapshot && s.failed > p.t.looksMax, !s.snapshot && s.failed > 0:
 			s.cancel()
 			p.retry()
 		}
 	}
-	return current != route.Direct
+	return works && current != route.Direct
 }
 
 // reopenStreams ends the streams of frames and requests.

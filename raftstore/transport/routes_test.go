@@ -46,7 +46,7 @@ func TestCallsSurviveRouteChanges(t *testing.T) {
 		cut  [][2]int
 		want route.Route
 	}{
-		"one store cannot dial":      {[][2]int{{0, 1}}, route.Route{Reverse: true}},
+		"one store cannot dial":      {[][2]int{{0, 1}, {0, 2}, {2, 0}}, route.Route{Reverse: true}},
 		"missing link":               {[][2]int{{0, 1}, {1, 0}}, route.Route{Via: 3}},
 		"only the relay can dial":    {[][2]int{{0, 1}, {1, 0}, {0, 2}, {1, 2}}, route.Route{Via: 3}},
 		"the relay cannot dial back": {[][2]int{{0, 1}, {1, 0}, {2, 0}, {2, 1}}, route.Route{Via: 3}},

@@ -1,7 +1,6 @@
 package transport
 
 import (
-	"context"
 	"errors"
 	"math/rand/v2"
 	"time"
@@ -21,7 +20,8 @@ func (p *peer) sendCalls() {
 	abandon := time.AfterFunc(p.t.cfg.resumeTimeout(), p.calls.failIfSuspended)
 	defer abandon.Stop()
 	var seq *sequence
-	p.keep(methodCalls, p.retryCalls, func(ctx context.Context, cancel context.CancelFunc, s grpc.ClientStream) error {
+	p.keep(methodCalls, p.retryCalls, func(c *connection) error {
+		ctx, cancel, s := c.ctx, c.cancel, c.stream
 		session := p.session()
 		unanswered := time.AfterFunc(p.t.cfg.connectTimeout(), cancel)
 		a, err := p.resumeCalls(s, seq)

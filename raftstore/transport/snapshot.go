@@ -40,8 +40,8 @@ func (t *Transport) SendSnapshot(ctx context.Context, to raftid.StoreID, group r
 	stalled := errors.New("transport: the snapshot makes no progress")
 	watchdog := time.AfterFunc(t.cfg.SnapshotStall, func() { cancel(stalled) })
 	defer watchdog.Stop()
-	r, release := p.follow(func() { cancel(ErrLost) }, true)
-	defer release()
+	r := t.Route(to)
+	defer p.follow(&routedStream{route: r, cancel: func() { cancel(ErrLost) }, snapshot: true})()
 	s, free, err := p.openAny(ctx, methodSnapshot, r)
 	if err != nil {
 		return errors.Join(err, context.Cause(ctx))

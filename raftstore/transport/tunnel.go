@@ -8,6 +8,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"time"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -98,10 +99,22 @@ func (p *peer) dialTunnel(ctx context.Context, r route.Route) (net.Conn, error) 
 
 // openHop asks p for a tunnel to target, which may be p itself.
 func (p *peer) openHop(ctx context.Context, target raftid.StoreID) (h hop, err error) {
-	if p.t.routes.hop(p.id).Reverse {
-		h, err = p.requestHop(ctx)
-	} else {
-		h, err = p.dialHop(ctx, 0)
+	for {
+		r := p.t.routes.hop(p.id)
+		attempt, cancel := context.WithCancel(ctx)
+		var watcher sync.WaitGroup
+		watcher.Go(func() { p.awaitOtherHop(attempt, r); cancel() })
+		if r.Reverse {
+			h, err = p.requestHop(attempt)
+		} else {
+			h, err = p.dialHop(attempt, 0)
+		}
+		outdated := attempt.Err() != nil && ctx.Err() == nil
+		cancel()
+		watcher.Wait()
+		if err == nil || !outdated {
+			break
+		}
 	}
 	if err != nil {
 		return hop{}, err
@@ -111,6 +124,20 @@ func (p *peer) openHop(ctx context.Context, target raftid.StoreID) (h hop, err e
 		return hop{}, err
 	}
 	return h, nil
+}
+
+// awaitOtherHop returns when ctx ends or a better hop than r is known. A tunnel is often requested just after a
+// failure, before this store has noticed that its own link has failed too.
+func (p *peer) awaitOtherHop(ctx context.Context, r route.Route) {
+	tick := time.NewTicker(p.t.cfg.PingInterval / looksPerPing)
+	defer tick.Stop()
+	for !p.better(r, p.t.routes.hop(p.id)) {
+		select {
+		case <-ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
 }
 
 func (p *peer) dialHop(ctx context.Context, token uint64) (hop, error) {

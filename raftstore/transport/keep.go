@@ -1,0 +1,156 @@
+package transport
+
+import (
+	"context"
+	"math/rand/v2"
+	"time"
+
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"braid/raftstore/route"
+)
+
+// connection is an outgoing stream that has passed the handshake.
+type connection struct {
+	routedStream
+	ctx    context.Context
+	stream grpc.ClientStream
+	close  func()
+}
+
+// connect opens a link directly, and other streams on the current route.
+func (p *peer) connect(method string, attempt int) (*connection, error) {
+	c, release := &connection{}, func() {}
+	c.ctx, c.cancel = context.WithCancel(p.session())
+	if method != methodLink {
+		c.route = p.t.Route(p.id)
+		release = p.follow(&c.routedStream)
+	}
+	// A peer that accepts the connection and says nothing must not hold the loop.
+	patience := time.AfterFunc(p.t.cfg.connectTimeout()+5*p.t.cfg.DownAfter, c.cancel)
+	s, free, err := p.open(c.ctx, method, c.route, attempt)
+	patience.Stop()
+	if err != nil {
+		c.cancel()
+		release()
+		return nil, err
+	}
+	c.stream, c.close = s, func() { c.cancel(); release(); free() }
+	p.routed.mu.Lock()
+	defer p.routed.mu.Unlock()
+	c.move = make(chan struct{}, 1)
+	return c, nil
+}
+
+// replace waits until c should move, and ends it only once its successor is open. So a wrong suspicion, as on a
+// lossy or slow network, interrupts nothing. It returns nil if c ends without a successor.
+func (p *peer) replace(c *connection, method string) *connection {
+	for attempt := 0; ; attempt++ {
+		select {
+		case <-c.ctx.Done():
+			return nil
+		case <-c.move:
+		}
+		next, err := p.connect(method, attempt)
+		switch {
+		case err != nil:
+			p.t.log.Debug("failed to open another route to a peer", zap.Stringer("store", p.id), zap.Error(err))
+		case c.ctx.Err() != nil || p.better(c.route, next.route):
+			c.cancel()
+			return next
+		default:
+			next.close()
+		}
+		select {
+		case <-c.move: // signalled meanwhile; reroute repeats it if it still holds
+		default:
+		}
+	}
+}
+
+// keep opens a stream again and again, with a pause after each failure, and lets use have it.
+func (p *peer) keep(method string, retry <-chan struct{}, use func(*connection) error) {
+	pause := p.t.cfg.BackoffMin
+	said, last := "", route.Direct // the failure and the route that were logged last
+	for attempt := 0; p.ctx.Err() == nil; attempt++ {
+		began := time.Now()
+		c, err := p.connect(method, attempt)
+		for c != nil {
+			said = p.say(method, said, nil)
+			if method == methodFrames && c.route != last {
+				last = c.route
+				p.logRoute(last)
+			}
+			next := make(chan *connection, 1)
+			go func(c *connection) { next <- p.replace(c, method) }(c)
+			err = use(c)
+			c.close()
+			c = <-next
+		}
+		if p.ctx.Err() != nil {
+			return
+		}
+		said = p.say(method, said, err)
+		if p.t.cfg.Metrics.Failed != nil && method != methodLink { // older peers refuse links
+			p.t.cfg.Metrics.Failed(p.id)
+		}
+		if time.Since(began) > p.t.cfg.BackoffMax {
+			pause = p.t.cfg.BackoffMin
+		}
+		wait := time.NewTimer(pause/2 + rand.N(pause))
+		select {
+		case <-p.ctx.Done():
+			wait.Stop()
+			return
+		case <-retry:
+			wait.Stop()
+		case <-wait.C:
+		}
+		pause = min(2*pause, p.t.cfg.BackoffMax)
+	}
+}
+
+func (p *peer) logRoute(r route.Route) {
+	if r == route.Direct {
+		p.t.log.Info("direct connection to a peer restored", zap.Stringer("store", p.id))
+		return
+	}
+	p.t.log.Warn("no direct connection to a peer; using another route", zap.Stringer("store", p.id), zap.Stringer("route", r))
+}
+
+// say logs why there is no stream, once as long as the reason is the same, and returns the reason.
+// Only the stream of frames speaks: the other fails with it. A refusal is an error of the
+// configuration, everything else passes.
+func (p *peer) say(method, said string, err error) string {
+	what := ""
+	if err != nil {
+		what = status.Convert(err).Message()
+	}
+	if method != methodFrames {
+		return what
+	}
+	refused := err != nil && status.Code(err) == codes.FailedPrecondition
+	if f := p.t.cfg.Refused; f != nil {
+		switch {
+		case refused:
+			f(p.id, what)
+		case err == nil:
+			f(p.id, "")
+		}
+	}
+	if what == said {
+		return what
+	}
+	switch {
+	case err == nil:
+		p.t.log.Info("connected to a peer", zap.Stringer("store", p.id))
+	case refused:
+		p.t.log.Error("peer refused this node", zap.Stringer("store", p.id), zap.String("reason", what))
+	default:
+		p.t.log.Warn("peer is unreachable", zap.Stringer("store", p.id), zap.Error(err))
+	}
+	return what
+}
