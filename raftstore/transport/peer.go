@@ -306,11 +306,12 @@ func (p *peer) endIfSilent(ctx context.Context, silence func() time.Duration) {
 			return
 		case <-tick.C:
 		}
-		limit := 2 * p.t.cfg.DownAfter
-		if p.alive.Load() {
+		// If the peer was down meanwhile, a new link may have revived it, which says nothing about this connection.
+		silent, limit := silence(), 2*p.t.cfg.DownAfter
+		if p.t.ConnectedFor(p.id) > silent {
 			limit = max(limit, silentStreamMax)
 		}
-		if silence() > limit {
+		if silent > limit {
 			p.reopenStreams()
 		}
 	}

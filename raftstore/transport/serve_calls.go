@@ -118,8 +118,12 @@ func (t *Transport) serveCalls(p *peer, s grpc.ServerStream) error {
 		time.AfterFunc(t.cfg.resumeTimeout(), func() {
 			p.served.mu.Lock()
 			defer p.served.mu.Unlock()
-			if a.current() {
-				c.cancel()
+			if !a.current() {
+				return
+			}
+			c.cancel()
+			if p.served.server == c {
+				p.served.server = nil // frees the replies of a caller that may never return
 			}
 		})
 	}

@@ -22,6 +22,8 @@ type Proxy struct {
 	blocked bool
 	mute    bool // only responses are lost
 	closed  bool
+
+	forgotten map[net.Conn]bool
 }
 
 // NewProxy returns a proxy to an address, which ends with the test.
@@ -31,7 +33,7 @@ func NewProxy(t testing.TB, to string) *Proxy {
 	if err != nil {
 		t.Fatal(err)
 	}
-	p := &Proxy{l: l}
+	p := &Proxy{l: l, forgotten: map[net.Conn]bool{}}
 	p.done.Go(func() {
 		for {
 			in, err := l.Accept()
@@ -80,6 +82,16 @@ func (p *Proxy) BlockResponses() {
 	p.mute = true
 }
 
+// Forget makes the open connections lose everything, even their end, as a firewall does that has lost its state.
+// New connections work.
+func (p *Proxy) Forget() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for _, c := range p.conns {
+		p.forgotten[c] = true
+	}
+}
+
 // Hold delays all traffic until release is called. Nothing is lost.
 func (p *Proxy) Hold() (release func()) {
 	p.held.Lock()
@@ -111,7 +123,13 @@ func (p *Proxy) add(conns ...net.Conn) bool {
 }
 
 func (p *Proxy) copy(dst, src net.Conn, responses bool) {
-	defer func() { _, _ = dst.Close(), src.Close() }()
+	defer func() {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if !p.forgotten[src] {
+			_, _ = dst.Close(), src.Close()
+		}
+	}()
 	b := make([]byte, 64<<10)
 	for {
 		n, err := src.Read(b)
@@ -120,7 +138,7 @@ func (p *Proxy) copy(dst, src net.Conn, responses bool) {
 		}
 		p.held.RLock()
 		p.mu.Lock()
-		blocked := p.blocked || p.mute && responses
+		blocked := p.blocked || p.mute && responses || p.forgotten[src]
 		p.mu.Unlock()
 		p.held.RUnlock()
 		if blocked {
