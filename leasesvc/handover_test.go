@@ -27,7 +27,7 @@ func newLeaders(t *testing.T, leases int64) *leaders {
 	l := &leaders{leases: leases}
 	for i := range l.nodes {
 		f := &fakeStore{}
-		l.nodes[i] = NewService(Config{Store: f, Cluster: f, FetchTimers: l.fetch})
+		l.nodes[i] = NewService(Config{Store: f, Cluster: f, Timers: &TimerSource{Fetch: l.fetch}})
 		t.Cleanup(l.nodes[i].Close)
 		time.Sleep(time.Hour)
 	}

@@ -19,14 +19,14 @@ const pageTimers = 16 << 10
 func (s *Service) Elected(region pdpb.RegionID, term uint64, span mvcc.Span, from []regionpb.Predecessor) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.cfg.FetchTimers == nil {
+	if s.cfg.Timers == nil {
 		from = nil
 	}
 	s.mu.core.Elected(region, term, span, len(from))
 	for _, p := range from {
 		s.goLocked(func() {
-			if err := s.inherit(region, term, &p); err != nil && s.ctx.Err() == nil && s.cfg.FetchFailed != nil {
-				s.cfg.FetchFailed(region, err)
+			if err := s.inherit(region, term, &p); err != nil && s.ctx.Err() == nil && s.cfg.Timers.Failed != nil {
+				s.cfg.Timers.Failed(region, err)
 			}
 			s.mu.Lock()
 			defer s.mu.Unlock()
@@ -58,7 +58,7 @@ func (s *Service) inherit(region pdpb.RegionID, term uint64, p *regionpb.Predece
 	giveUp := s.now() + handoverTimeouts*s.mu.core.o.Extend
 	for cursor, pause := 0, time.Millisecond; ; {
 		ctx, cancel := context.WithTimeout(s.ctx, s.callTimeout())
-		data, err := s.cfg.FetchTimers(ctx, p.Store, encodeFetch(p, cursor))
+		data, err := s.cfg.Timers.Fetch(ctx, p.Store, encodeFetch(p, cursor))
 		cancel()
 		if err != nil {
 			return err
@@ -88,7 +88,7 @@ func (s *Service) inherit(region pdpb.RegionID, term uint64, p *regionpb.Predece
 	}
 }
 
-// ServeTimers responds to Config.FetchTimers. It does not block; reply may be called on another goroutine.
+// ServeTimers responds to TimerSource.Fetch. It does not block; reply may be called on another goroutine.
 func (s *Service) ServeTimers(request []byte, reply func([]byte, error)) {
 	p, cursor, err := decodeFetch(request)
 	if err != nil {

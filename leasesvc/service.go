@@ -66,10 +66,16 @@ type Config struct {
 	// OneByOne ends every lease by itself: a store of one group has no attempts, and its commands
 	// travel together anyway.
 	OneByOne bool
-	// FetchTimers sends a request to the ServeTimers of a node, which may be this one. Without it, leases
-	// restart with each leader. FetchFailed, which is optional, is told when they do so for lack of a response.
-	FetchTimers func(ctx context.Context, from raftid.StoreID, request []byte) ([]byte, error)
-	FetchFailed func(region pdpb.RegionID, err error)
+	// Timers is optional. Without it, leases restart with each leader.
+	Timers *TimerSource
+}
+
+// TimerSource reaches the timers of a region's previous leaders.
+type TimerSource struct {
+	// Fetch sends a request to the ServeTimers of a node, which may be this one.
+	Fetch func(ctx context.Context, from raftid.StoreID, request []byte) ([]byte, error)
+	// Failed, which is optional, is told when leases restart for lack of a response.
+	Failed func(region pdpb.RegionID, err error)
 }
 
 // ErrNotFound says that there is no such lease.

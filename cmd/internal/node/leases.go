@@ -78,11 +78,13 @@ func (n *Node) openLeases() {
 		Options:  leasesvc.Options{Extend: election},
 		// etcd's: one and a half election timeouts, in whole seconds.
 		MinTTL: int64((3*election/2 + time.Second - 1) / time.Second),
-		FetchTimers: func(ctx context.Context, from raftid.StoreID, request []byte) ([]byte, error) {
-			return n.net.Call(ctx, from, rpcid.LeaseTimers, request)
-		},
-		FetchFailed: func(id pdpb.RegionID, err error) {
-			n.log.Debug("failed to fetch lease timers from the previous leader; leases restart", zap.Uint64("region", uint64(id)), zap.Error(err))
+		Timers: &leasesvc.TimerSource{
+			Fetch: func(ctx context.Context, from raftid.StoreID, request []byte) ([]byte, error) {
+				return n.net.Call(ctx, from, rpcid.LeaseTimers, request)
+			},
+			Failed: func(id pdpb.RegionID, err error) {
+				n.log.Debug("failed to fetch lease timers from the previous leader; leases restart", zap.Uint64("region", uint64(id)), zap.Error(err))
+			},
 		},
 	})
 	n.onClose(func(context.Context) error { n.leases.Close(); return nil })
