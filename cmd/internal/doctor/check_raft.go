@@ -90,7 +90,7 @@ func (c *Cluster) partition(m *doctorpb.Member) *Finding {
 	}
 	return &Finding{
 		Code: "partition", Severity: Warning, Area: Raft, Summary: fmt.Sprintf("%s cannot reach %s", name(m), Count(len(lost), "running peer")),
-		Evidence: []string{"it has no working connection with " + strings.Join(lost, ", ")},
+		Evidence: []string{"it has no working direct connection with " + strings.Join(lost, ", ")},
 		Next:     []Step{{"Check routes, firewalls and certificates for the peer URLs.", "etcdctl member list --consistency=s -w table"}},
 	}
 }

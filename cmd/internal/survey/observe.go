@@ -8,6 +8,7 @@ import (
 
 	"braid/cmd/internal/doctor/doctorpb"
 	"braid/raftstore/raftid"
+	"braid/raftstore/route"
 	"braid/region/host"
 	"braid/watchsvc"
 )
@@ -92,7 +93,8 @@ func (s *Service) observe() (*doctorpb.NodeReport, error) {
 	slices.SortFunc(r.Replicas, func(a, b *doctorpb.Replica) int { return cmp.Compare(a.Group, b.Group) })
 	table, _ := s.cfg.Node.Layout()
 	for _, m := range table.Members {
-		if s.cfg.Network.Alive(m.ID) {
+		// A detour keeps the cluster serving, but the operator should still repair the link.
+		if s.cfg.Network.Alive(m.ID) && s.cfg.Network.Route(m.ID) == route.Direct {
 			r.Reachable = append(r.Reachable, uint64(m.ID))
 		}
 	}
