@@ -60,7 +60,7 @@ func (c *Client) readBatch(ctx context.Context, store raftid.StoreID, b storeBat
 		if err != nil {
 			return err
 		}
-		if data, err = c.callReplica(ctx, call{to: store, method: rpcid.ReadBatch, payload: data}, readTimeout); err != nil {
+		if data, err = c.callReplica(ctx, call{to: store, method: rpcid.ReadBatch, payload: data}, c.timeout(readTimeout)); err != nil {
 			return err
 		}
 		items, err := regionpb.DecodeBatch(data)

@@ -47,7 +47,7 @@ type Network interface {
 	Call(ctx context.Context, expired <-chan struct{}, to raftid.StoreID, method uint8, payload []byte) ([]byte, error)
 }
 
-// Config configures a Client. All fields but Level are required.
+// Config configures a Client. All fields but Level and ElectionTimeout are required.
 type Config struct {
 	Self    raftid.StoreID
 	Local   Local
@@ -58,6 +58,8 @@ type Config struct {
 	Level func() pdpb.Level
 	// LockTime is how long a leader keeps an unused lock, and so how long a release is retried.
 	LockTime time.Duration
+	// ElectionTimeout, if above a second, replaces that as the timeout for one replica.
+	ElectionTimeout time.Duration
 	// Go runs a background task with a context that ends when the store stops.
 	Go     func(task func(context.Context))
 	Logger *zap.Logger
@@ -79,3 +81,6 @@ var _ router.Stores = (*Client)(nil)
 func New(cfg Config) *Client {
 	return &Client{cfg: cfg, notices: make(chan struct{}, noticesMax)}
 }
+
+// timeout lengthens a timeout where the election timeout says that the network is slow.
+func (c *Client) timeout(usual time.Duration) time.Duration { return max(usual, c.cfg.ElectionTimeout) }

@@ -71,7 +71,7 @@ func (c *Client) Renew(d pdpb.Descriptor, req *regionpb.ReleaseRequest) {
 	if store, local := c.lockStore(&d, req.Store); local {
 		c.cfg.Local.Renew(req)
 	} else {
-		c.notify(store, rpcid.RenewLock, req, noticeTimeout)
+		c.notify(store, rpcid.RenewLock, req, c.timeout(noticeTimeout))
 	}
 }
 
@@ -91,7 +91,7 @@ func (c *Client) notify(store raftid.StoreID, method uint8, req *regionpb.Releas
 		defer cancel()
 		payload := regionpb.AppendReleaseRequest(nil, req)
 		for {
-			attempt, cancel := context.WithTimeout(ctx, noticeTimeout)
+			attempt, cancel := context.WithTimeout(ctx, c.timeout(noticeTimeout))
 			_, err := c.send(attempt, call{to: store, method: method, payload: payload})
 			cancel()
 			if err == nil {

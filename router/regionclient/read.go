@@ -50,7 +50,7 @@ func (c *Client) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.Read
 		return resp, err
 	}
 	payload := regionpb.AppendReadRequest(nil, req)
-	timeout := readTimeout
+	timeout := c.timeout(readTimeout)
 	for _, store := range c.readOrder(&d, c.readSeed(&d, req.Span)) {
 		var data []byte
 		q, long := call{to: store, method: rpcid.Read, payload: payload}, mayTakeLong(req)

@@ -88,7 +88,7 @@ func (s *Service) getRemote(ctx context.Context, store raftid.StoreID, rt *route
 	if err != nil {
 		return 0, err
 	}
-	if data, err = s.cfg.Network.Call(ctx, store, rpcid.WatchLookup, data, readTimeout); err != nil {
+	if data, err = s.callStore(ctx, store, rpcid.WatchLookup, data); err != nil {
 		return 0, err
 	}
 	var resp remotepb.LookupResponse

@@ -55,7 +55,7 @@ func (s *Service) route(key []byte, through mvcc.Revision) route {
 // retry repeats a read, which must find its routes anew, while replicas move or are unavailable.
 // The read passes its argument to lostKeys.
 func (s *Service) retry(ctx context.Context, read func(losses uint64) error) error {
-	deadline := s.cfg.Clock.Now() + readPatience
+	deadline := s.cfg.Clock.Now() + s.timeouts.scaled(readPatience)
 	for {
 		switch err := read(s.losses.Load()); {
 		case errors.Is(err, errMoved):
@@ -89,7 +89,7 @@ func (s *Service) tryPeers(rt *route, read func(raftid.StoreID) error) error {
 
 // fetchPage requests a page whose events lie above after. The page covers at least one position.
 func (s *Service) fetchPage(ctx context.Context, store raftid.StoreID, method uint8, q *pageRequest, after mvcc.Revision) (*page, error) {
-	data, err := s.cfg.Network.Call(ctx, store, method, q.append(nil), readTimeout)
+	data, err := s.callStore(ctx, store, method, q.append(nil))
 	if err != nil {
 		return nil, err
 	}

@@ -80,7 +80,9 @@ type Config struct {
 	Level func() pdpb.Level
 	// PageBytes bounds a message, except that a revision is never divided. Default 1 MiB.
 	PageBytes int
-	Mutants   Mutants
+	// ElectionTimeout, if above a second, lengthens the timeouts in proportion.
+	ElectionTimeout time.Duration
+	Mutants         Mutants
 }
 
 // Mutants each disable a rule, so that tests can show that its absence is detected.
@@ -94,8 +96,9 @@ type Mutants struct {
 // Service feeds a store's hub and is its watchsvc.History. Except for Step, its methods may be
 // called from any goroutine.
 type Service struct {
-	cfg  Config
-	wake chan struct{}
+	cfg      Config
+	wake     chan struct{}
+	timeouts *timeouts
 
 	// mu guards the table and the subscriptions. It is taken before the hub's locks, so the
 	// callbacks of the hub use only atomics.
@@ -128,7 +131,7 @@ func New(cfg Config) *Service {
 	if cfg.PageBytes <= 0 {
 		cfg.PageBytes = 1 << 20
 	}
-	return &Service{cfg: cfg, wake: make(chan struct{}, 1), replicas: map[pdpb.RegionID]*replica{}}
+	return &Service{cfg: cfg, timeouts: newTimeouts(cfg.ElectionTimeout), wake: make(chan struct{}, 1), replicas: map[pdpb.RegionID]*replica{}}
 }
 
 // Bind makes the service the only feeder of a new hub.

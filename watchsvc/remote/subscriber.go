@@ -51,6 +51,7 @@ type poll struct {
 	segments []*segment // parallel to request.regions
 	urgent   bool
 	deadline time.Duration
+	slack    time.Duration // the part of the deadline after the wait for events
 	cancel   func()
 
 	done    bool
@@ -204,7 +205,8 @@ func (s *Service) startPoll(sub *subscription, current mvcc.Revision, now time.D
 		p.request.regions = append(p.request.regions, cursor{region: d.ID, epoch: d.Epoch, after: after})
 		g.upstream.poll = p
 	}
-	p.deadline = now + p.request.wait + pollSlack
+	p.slack = s.timeouts.of(sub.store, pollSlack)
+	p.deadline = now + p.request.wait + p.slack
 	sub.inflight = p
 	payload, decode := s.encodePoll(&p.request)
 	p.cancel = send(sub.store, payload, func(data []byte, err error) {
@@ -221,6 +223,7 @@ func (s *Service) startPoll(sub *subscription, current mvcc.Revision, now time.D
 
 // finish handles a poll that was answered, failed or timed out.
 func (s *Service) finish(store raftid.StoreID, p *poll, now time.Duration) {
+	s.timeouts.observe(store, now-(p.deadline-p.slack), p.slack)
 	if !p.done {
 		p.err = context.DeadlineExceeded
 	}
@@ -265,7 +268,7 @@ func (s *Service) apply(g *segment, u *update, now time.Duration) {
 		g.setSource(g.holder) // at most one poll behind; under load it may never be ahead
 	case u.through >= up.goal:
 		up.goal, up.goalAt = s.cfg.Order.Mark().Rev, now
-	case now-up.goalAt > lagMax:
+	case now-up.goalAt > s.timeouts.of(up.store, lagMax):
 		s.failOver(g)
 	}
 }

@@ -27,8 +27,9 @@ func newStores(n *Node) *stores {
 	s.server = &host.Server{Host: n.regions.Host, Pool: host.NewPool(), Memory: n.readMemory(), Pin: func() (host.HashState, error) { return n.engine.Snapshot() }}
 	s.Client = regionclient.New(regionclient.Config{
 		Self: n.self, Local: s.server, Network: regionNetwork{n.net}, LockTime: lockTime(n.requestTimeout()), Logger: n.log, Level: n.formatLevel,
-		Go:      func(task func(context.Context)) { n.wg.Go(func() { task(n.ctx) }) },
-		Regions: func() []pdpb.Descriptor { return n.oracle.Regions() },
+		ElectionTimeout: downAfter(n.cfg),
+		Go:              func(task func(context.Context)) { n.wg.Go(func() { task(n.ctx) }) },
+		Regions:         func() []pdpb.Descriptor { return n.oracle.Regions() },
 	})
 	n.onClose(func(context.Context) error { s.server.Pool.Close(); return nil })
 	return s

@@ -20,7 +20,7 @@ import (
 func (n *Node) openWatches() {
 	n.sources = remote.New(remote.Config{
 		Self: n.self, Order: watchOrder{n}, Network: watchNetwork{n}, Engine: n.engine, Logger: n.log,
-		Level: func() pdpb.Level { return n.table().Level },
+		Level: func() pdpb.Level { return n.table().Level }, ElectionTimeout: downAfter(n.cfg),
 	})
 	n.watches = watchsvc.NewHub(watchsvc.Options{
 		History: n.sources,
