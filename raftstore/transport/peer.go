@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/keepalive"
 	"google.golang.org/grpc/metadata"
 
 	"braid/raftstore/raftid"
@@ -134,6 +135,9 @@ func (c *Config) dial(a address, extra ...grpc.DialOption) (*grpc.ClientConn, er
 		grpc.WithTransportCredentials(creds),
 		grpc.WithDisableRetry(), // it would keep a copy of what is sent
 		grpc.WithNoProxy(),
+		// For its side effect: gRPC sets TCP_USER_TIMEOUT to Timeout, so the kernel closes a connection whose data is
+		// not acknowledged. Unlike a ping, that tells a dead connection from a narrow one.
+		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: time.Hour, Timeout: c.connectTimeout() + c.DownAfter}),
 		grpc.WithInitialWindowSize(streamWindowBytes), grpc.WithInitialConnWindowSize(connWindowBytes),
 		grpc.WithConnectParams(grpc.ConnectParams{
 			Backoff:           backoff.Config{BaseDelay: c.BackoffMin, Multiplier: 1.6, Jitter: 0.2, MaxDelay: c.BackoffMax},
