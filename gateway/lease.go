@@ -106,13 +106,13 @@ func (l *leaseServer) LeaseRevoke(ctx context.Context, req *pb.LeaseRevokeReques
 }
 
 func (l *leaseServer) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
-	if err := l.s.check(ctx, asks.known); err != nil {
-		return nil, toStatus(err)
-	}
 	if !l.s.limits.enter(0) {
 		return nil, rpctypes.ErrTooManyRequests
 	}
 	defer l.s.limits.leave(0)
+	if err := l.s.confirmed(ctx, asks.known); err != nil {
+		return nil, toStatus(err)
+	}
 	rctx, cancel := router.WithIdleTimeout(ctx, l.s.cfg.RequestTimeout)
 	defer cancel()
 	info, rev, err := l.s.cfg.Leases.TimeToLive(rctx, req.ID, req.Keys)
@@ -134,6 +134,9 @@ func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest)
 		return nil, rpctypes.ErrTooManyRequests
 	}
 	defer l.s.limits.leave(0)
+	if err := l.s.confirm(ctx, l.s.cfg.RequestTimeout); err != nil {
+		return nil, toStatus(err)
+	}
 	ids, rev, err := l.s.cfg.Leases.List(ctx)
 	if err != nil {
 		return nil, toStatus(err)

@@ -50,6 +50,8 @@ type watchStream struct {
 	quick  bool // the last response had no more than the events of the one before, and they are small
 	memory watchMemory
 	sent   uint // responses with events
+	// leaderless is closed once a required leader has been missing for too long. Only the sender uses it.
+	leaderless <-chan struct{}
 }
 
 // Watch serves one stream until the client goes, the node stops, or a leader is required and
@@ -164,6 +166,7 @@ func (ws *watchStream) send(received <-chan error) error {
 	defer progress.Stop()
 	leaderless, done := ws.s.leaderless.channel(ctx, ws.out.Led)
 	defer done()
+	ws.leaderless = leaderless
 	for sent := 1; ; sent++ {
 		more, err := ws.sendNext(ctx)
 		if err != nil {
@@ -269,7 +272,7 @@ var errWatcherDropped = errors.New("the watcher was canceled")
 // response ends within a revision.
 func (ws *watchStream) sendParts(ctx context.Context, r watchsvc.Response, tag watchTag, last bool) error {
 	if n := len(r.Events); n > 0 {
-		if err := ws.access.admit(ctx, r.Events[n-1].Kv.ModRevision); err != nil {
+		if err := ws.access.admit(ctx, r.Events[n-1].Kv.ModRevision, ws.leaderless); err != nil {
 			return err
 		}
 	}

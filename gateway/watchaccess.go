@@ -75,7 +75,7 @@ func (a *watchAccess) authorize(ctx context.Context, check func(asks) error) err
 	}
 	a.mu.Unlock()
 	if full {
-		return a.wait(ctx, batch)
+		return a.wait(ctx, batch, nil)
 	}
 	return nil
 }
@@ -126,8 +126,8 @@ func (a *watchAccess) confirm(ctx context.Context, batch *grantBatch) error {
 	return nil
 }
 
-// admit returns once events up to a revision may be sent to the watches that exist.
-func (a *watchAccess) admit(ctx context.Context, revision int64) error {
+// admit returns once events up to a revision may be sent to the watches that exist. It fails when leaderless is closed.
+func (a *watchAccess) admit(ctx context.Context, revision int64, leaderless <-chan struct{}) error {
 	if revision <= a.limit.Load() {
 		return nil
 	}
@@ -140,10 +140,10 @@ func (a *watchAccess) admit(ctx context.Context, revision int64) error {
 	if last == nil {
 		return nil
 	}
-	return a.wait(ctx, last)
+	return a.wait(ctx, last, leaderless)
 }
 
-func (a *watchAccess) wait(ctx context.Context, batch *grantBatch) error {
+func (a *watchAccess) wait(ctx context.Context, batch *grantBatch, leaderless <-chan struct{}) error {
 	select {
 	case <-batch.confirmed:
 		return nil
@@ -151,6 +151,8 @@ func (a *watchAccess) wait(ctx context.Context, batch *grantBatch) error {
 		return a.err
 	case <-ctx.Done():
 		return ctx.Err()
+	case <-leaderless:
+		return rpctypes.ErrGRPCNoLeader
 	case <-a.s.stopping:
 		return rpctypes.ErrGRPCStopped
 	}
