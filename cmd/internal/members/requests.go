@@ -143,6 +143,12 @@ func (s *Service) submit(ctx context.Context, cmd pdpb.Command) error {
 	var exempt raftid.StoreID
 	if cmd.Kind == pdpb.RemoveMember {
 		exempt = cmd.Member
+		// Raising the version without the member cannot be undone, so it needs the permit too.
+		if s.cfg.Table().Level < pdpb.LevelMembership {
+			if err := router.CheckPermit(ctx); err != nil {
+				return err
+			}
+		}
 	}
 	err := s.cfg.EnsureLevel(ctx, exempt)
 	if err == nil {
