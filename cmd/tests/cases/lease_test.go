@@ -274,7 +274,7 @@ func TestLeaseStorm(t *testing.T) {
 
 func leaseStorm(t *testing.T, l layout, moves bool) {
 	s := start(t, 3, l)
-	s.pauseScheduler() // each leader transfer restarts the leases' timers
+	s.pauseScheduler() // the test decides when leaders move
 	n := scaled(3000, 100_000)
 	ttl := time.Duration(scaled(8, 20)) * time.Second
 	// Granting takes longer than a lease may live: each is granted for as long as is missing to the
@@ -320,7 +320,7 @@ func leaseStorm(t *testing.T, l layout, moves bool) {
 		if took > 5*time.Second {
 			t.Errorf("moving the regions took %v", took)
 		}
-		last = time.Now().Add(longest + 2*time.Second) // and what a new leader adds
+		last = last.Add(time.Second) // a transfer may add an election timeout
 	}
 	revs := map[int64]bool{}
 	var end time.Time
