@@ -72,12 +72,15 @@ func (r *Replica) proposeQueue(h raftstore.Handle) (again bool, err error) {
 	return false, nil
 }
 
+// gatherTicksMax bounds the wait for a larger entry. On a slow network it would otherwise double a write's latency.
+const gatherTicksMax = 2
+
 // gathering says that what is queued waits until the commands before it are applied, to go together with
 // what comes meanwhile, unless it fills an entry already. What applies them, or the loss of leadership, calls
 // Work again. Prepares and what placement orders do not count: they are proposed separately, and while one
 // follows another none of them is the last.
 func (r *Replica) gathering() bool {
-	if len(r.queue) >= r.lim.PipelineCommandsMin ||
+	if len(r.queue) >= r.lim.PipelineCommandsMin || r.clock-r.queue[0].since >= gatherTicksMax ||
 		!slices.ContainsFunc(r.inflight.list, func(p *proposal) bool { return len(p.cmds) > 0 && len(p.prepares) == 0 }) {
 		return false
 	}
