@@ -144,16 +144,18 @@ type call struct {
 type callQueue struct {
 	some chan struct{}
 
-	mu      sync.Mutex
-	up      bool
-	silent  bool // up, but the peer was not heard of for a while
-	next    uint64
-	queued  []*call
-	cancels []uint64 // ids of sent calls that nobody waits for any more
-	open    map[uint64]*call
-	bytes   int // of queued
-	limit   int
-	linger  linger
+	mu           sync.Mutex
+	up           bool
+	silent       bool // up, but the peer was not heard of for a while
+	next         uint64
+	queued       []*call
+	cancels      []uint64 // ids of sent calls that nobody waits for any more
+	open         map[uint64]*call
+	bytes        int // of queued
+	limit        int
+	linger       linger
+	leavingUntil time.Time // the peer takes no lingering calls; see Leave
+	drained      func()    // called when none of them is open
 }
 
 func newCallQueue(limit int) *callQueue {
@@ -168,7 +170,7 @@ func (q *callQueue) start(c *call) error {
 	switch {
 	case n >= maxMessageBytes:
 		return ErrTooLarge // now and whenever it is tried
-	case !q.up || q.silent:
+	case !q.up || q.silent || c.lingers && !q.leavingUntil.IsZero() && time.Now().Before(q.leavingUntil):
 		return ErrUnavailable
 	case q.bytes+n > q.limit && q.bytes > 0:
 		return ErrOverloaded
@@ -192,6 +194,7 @@ func (q *callQueue) finish(c *call, reply []byte, err *CallError) {
 	delete(q.open, c.id)
 	if c.lingers {
 		q.linger.finished(time.Since(c.started))
+		q.checkDrained()
 	}
 	c.reply, c.err = reply, err
 	close(c.done)
@@ -217,6 +220,7 @@ func (q *callQueue) setUp(up bool) {
 	defer q.mu.Unlock()
 	q.up = up
 	if !up {
+		q.leavingUntil = time.Time{}
 		q.failAll()
 	}
 }

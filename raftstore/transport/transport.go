@@ -206,6 +206,7 @@ func New(cfg Config) (*Transport, error) {
 	t.serving.idle = sync.NewCond(&t.serving.Mutex)
 	t.routes.table = route.NewTable(cfg.Self)
 	t.tunnels = tunnelListener{make(chan net.Conn), t.ctx.Done()}
+	t.calls[methodLeave] = t.serveLeave
 	t.local = newSendQueue(cfg.QueueBytes)
 	t.local.setUp(true)
 	if err := t.SetPeers(cfg.Peers); err != nil {

@@ -9,6 +9,7 @@ import (
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/raftstore/raftid"
+	"braid/raftstore/transport"
 )
 
 const (
@@ -54,6 +55,15 @@ func (n *Node) handOver(ctx context.Context) {
 				}
 			}
 		}
+	}
+}
+
+// leavePeers lets the writes that peers have forwarded finish, and keeps further ones away.
+func leavePeers(ctx context.Context, net *transport.Transport, timeout time.Duration, log *zap.Logger) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if err := net.Leave(ctx); err != nil {
+		log.Warn("stopping before all forwarded writes have finished", zap.Error(err))
 	}
 }
 

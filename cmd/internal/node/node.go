@@ -328,6 +328,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.serveClients(r); err != nil {
 		return err
 	}
+	n.onClose(func(ctx context.Context) error { leavePeers(ctx, n.net, n.tuning.handOverMax, n.log); return nil })
 	n.onClose(func(ctx context.Context) error { n.handOver(ctx); return nil }) // last, so first
 	return nil
 }

@@ -1,0 +1,59 @@
+package transport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"braid/raftstore/raftid"
+)
+
+// methodLeave is the transport's own call: the caller is about to stop.
+const methodLeave Method = 0
+
+// Leave asks the peers to stop sending calls of the Config.Linger method, and waits until those in flight have
+// their responses. Otherwise a write that reaches this store as it closes has an unknown outcome, although the
+// store no longer leads and would have redirected it.
+func (t *Transport) Leave(ctx context.Context) error {
+	var calls sync.WaitGroup
+	var mu sync.Mutex
+	var failed error
+	for id := range *t.peers.Load() {
+		calls.Go(func() {
+			_, err := t.Call(ctx, id, methodLeave, nil)
+			// A call that was not sent went to a peer that is down, or to an older release.
+			if ce, ok := errors.AsType[*CallError](err); ok && ce.Sent {
+				mu.Lock()
+				defer mu.Unlock()
+				failed = errors.Join(failed, fmt.Errorf("store %s: %w", id, err))
+			}
+		})
+	}
+	calls.Wait()
+	return failed
+}
+
+func (t *Transport) serveLeave(_ context.Context, from raftid.StoreID, _ []byte, reply func([]byte, error)) {
+	p := t.peer(from)
+	if p == nil {
+		reply(nil, nil)
+		return
+	}
+	q := p.calls
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	// The next process clears this. It also expires, in case a paused store reads the call only after that.
+	q.leavingUntil = time.Now().Add(5 * t.cfg.DownAfter)
+	q.drained = func() { reply(nil, nil) }
+	q.checkDrained()
+}
+
+// checkDrained runs under the queue's lock.
+func (q *callQueue) checkDrained() {
+	if q.drained != nil && q.linger.open == 0 {
+		q.drained()
+		q.drained = nil
+	}
+}
