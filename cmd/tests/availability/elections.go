@@ -68,11 +68,18 @@ func (t terms) add(log []byte) error {
 }
 
 // since counts the new terms of the group that had the most. One failed node costs etcd one election,
-// and Braid one in each group that the node led, all at the same time.
+// and Braid one in each group that the node led, all at the same time. A region that a split creates
+// replaces no leader with its first one, so that is not counted.
 func (t terms) since(before terms) (elections, transfers int) {
 	elected, transferred := map[uint64]int{}, map[uint64]int{}
+	first := map[uint64]uint64{}
+	for gt := range t {
+		if term, ok := first[gt.group]; !ok || gt.term < term {
+			first[gt.group] = gt.term
+		}
+	}
 	for gt, transfer := range t {
-		if _, old := before[gt]; old {
+		if _, old := before[gt]; old || gt.term == first[gt.group] {
 			continue
 		}
 		if transfer {

@@ -145,7 +145,9 @@ func TestWrongProbes(t *testing.T) {
 }
 
 func TestElectionsExcludeTransfers(t *testing.T) {
-	const start = `{"msg":"1 became leader at term 2","group":1}` + "\n"
+	const start = `{"msg":"1 became leader at term 2","group":1}
+{"msg":"1 became leader at term 2","group":2}
+`
 	before, after := terms{}, terms{}
 	if err := before.add([]byte(start)); err != nil {
 		t.Fatal(err)
@@ -163,5 +165,8 @@ func TestElectionsExcludeTransfers(t *testing.T) {
 	}
 	if elections, transfers := after.since(before); elections != 1 || transfers != 2 {
 		t.Errorf("%d elections and %d transfers, want 1 and 2", elections, transfers)
+	}
+	if elections, _ := before.since(terms{}); elections != 0 {
+		t.Errorf("the first leaders of new groups count as %d elections", elections)
 	}
 }
