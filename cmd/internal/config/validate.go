@@ -206,4 +206,6 @@ func pairs(prefix string, t *transport.TLSInfo) (errs []error) {
 }
 
 // OneLine prints the errors of Validate in one line.
-func OneLine(err error) string { return strings.ReplaceAll(err.Error(), "\n", "; ") }
+func OneLine(err error) string {
+	return strings.NewReplacer(":\n  ", ": ", "\n  ", "; ", "\n", "; ").Replace(err.Error())
+}
