@@ -66,7 +66,7 @@ func TestNodeThatCannotBeDialed(t *testing.T) {
 	c.putEverywhere("before")
 	before := fmt.Sprint(c.terms())
 	proxies[leader.i].Block()
-	for i := range 20 {
+	for i := 0; i < 20 && !t.Failed(); i++ {
 		c.putEverywhere(fmt.Sprint(i))
 	}
 	if after := fmt.Sprint(c.terms()); after != before {
