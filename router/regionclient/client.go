@@ -72,14 +72,14 @@ type Client struct {
 	newHints atomic.Int64 // since the last pruning
 	slow     sync.Map     // raftid.StoreID -> time.Time of its last read timeout
 	keyReads atomic.Uint64
-	notices  chan struct{} // semaphore
+	notices  sync.Map // raftid.StoreID -> chan struct{}, a semaphore
 }
 
 var _ router.Stores = (*Client)(nil)
 
 // New returns a client.
 func New(cfg Config) *Client {
-	return &Client{cfg: cfg, notices: make(chan struct{}, noticesMax)}
+	return &Client{cfg: cfg}
 }
 
 // timeout lengthens a timeout where the election timeout says that the network is slow.

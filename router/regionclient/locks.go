@@ -15,8 +15,8 @@ import (
 )
 
 const (
-	// noticesMax bounds the releases and renewals in flight, of which an attempt sends one to each of its regions at
-	// once. Further ones are dropped and their locks expire.
+	// noticesMax bounds the releases and renewals in flight to one store, of which an attempt sends one to each of
+	// its regions at once. Further ones are dropped and their locks expire.
 	noticesMax    = 16 << 10
 	noticeTimeout = time.Second
 	noticePause   = 100 * time.Millisecond
@@ -75,18 +75,28 @@ func (c *Client) Renew(d pdpb.Descriptor, req *regionpb.ReleaseRequest) {
 	}
 }
 
+// noticeSlots returns a store's semaphore. A shared one would fill with the retries to a dead store.
+func (c *Client) noticeSlots(store raftid.StoreID) chan struct{} {
+	slots, ok := c.notices.Load(store)
+	if !ok {
+		slots, _ = c.notices.LoadOrStore(store, make(chan struct{}, noticesMax))
+	}
+	return slots.(chan struct{})
+}
+
 // notify sends a request about a lock in the background, until it arrives or patience has passed.
 func (c *Client) notify(store raftid.StoreID, method uint8, req *regionpb.ReleaseRequest, patience time.Duration) {
 	if store == 0 {
 		return // nobody was asked for the lock
 	}
+	slots := c.noticeSlots(store)
 	select {
-	case c.notices <- struct{}{}:
+	case slots <- struct{}{}:
 	default:
 		return
 	}
 	c.cfg.Go(func(ctx context.Context) {
-		defer func() { <-c.notices }()
+		defer func() { <-slots }()
 		ctx, cancel := context.WithTimeout(ctx, patience)
 		defer cancel()
 		payload := regionpb.AppendReleaseRequest(nil, req)
