@@ -90,12 +90,14 @@ func (s *Server) handleRead(ctx context.Context, from raftid.StoreID, req *regio
 		return
 	}
 	// A replica that lags would otherwise fill the slots and the memory that all regions share.
-	s.Pool.heavyAfter(ctx, func() error {
-		if r := s.Host.Served(req.Region); r != nil {
-			return r.AwaitReadable(ctx, req)
-		}
-		return errNoReplica
-	}, read)
+	s.Pool.heavyAfter(ctx, func() error { return s.awaitReadable(ctx, req) }, read)
+}
+
+func (s *Server) awaitReadable(ctx context.Context, req *regionpb.ReadRequest) error {
+	if r := s.Host.Served(req.Region); r != nil {
+		return r.AwaitReadable(ctx, req)
+	}
+	return errNoReplica
 }
 
 func (s *Server) handleLock(ctx context.Context, from raftid.StoreID, req *regionpb.LockRequest, reply replyFunc) {
