@@ -260,13 +260,28 @@ func (ws *watchStream) sendNext(ctx context.Context) (bool, error) {
 	if len(r.Events) == 0 || ws.sent%watchSendSampling == 1 {
 		defer ws.s.metrics.watchSends.observe(time.Now(), len(r.Events))
 	}
-	if err := ws.sendParts(ctx, r, tag, true); !errors.Is(err, errWatcherDropped) {
+	if err := ws.sendOrPostpone(ctx, r, tag); !errors.Is(err, errWatcherDropped) {
 		return true, err
 	}
 	return true, nil
 }
 
 var errWatcherDropped = errors.New("the watcher was canceled")
+
+// sendOrPostpone sends a response, unless waiting for its previous values would hold up other watchers.
+func (ws *watchStream) sendOrPostpone(ctx context.Context, r watchsvc.Response, tag watchTag) error {
+	if tag.prevKV {
+		err := ws.sendParts(ws.out.Brief(ctx), r, tag, true)
+		unreachable, ok := errors.AsType[*watchsvc.UnreachableError](err)
+		if !ok {
+			return err
+		}
+		if ws.memory.release(); ws.out.Postpone(&r, unreachable) {
+			return nil
+		}
+	}
+	return ws.sendParts(ctx, r, tag, true)
+}
 
 // sendParts sends a response, in parts if its previous values exceed the memory budget. last is false if the
 // response ends within a revision.
@@ -298,6 +313,7 @@ func (ws *watchStream) sendParts(ctx context.Context, r watchsvc.Response, tag w
 			return err
 		}
 	}
+	ctx = ws.grpc.Context() // not brief: a response that is partly sent cannot be postponed
 	first := r
 	first.Events, r.Events = r.Events[:at], r.Events[at:]
 	if err := ws.sendParts(ctx, first, tag, whole); err != nil {

@@ -77,7 +77,10 @@ func (s *Stream) catchUp(ctx context.Context) error {
 		}
 		return s.admit(ctx, c)
 	})
+	var unreachable *UnreachableError
 	switch {
+	case errors.As(err, &unreachable):
+		return s.parkSilent(c, g, unreachable)
 	case errors.Is(err, errLeftUnread):
 		s.leaveUnread(c, g)
 		return nil
@@ -131,7 +134,7 @@ func (s *Stream) mostBehind() *group {
 	var next mvcc.Revision
 	var id int64 // a tie must not depend on chance
 	for w := range s.late {
-		if (g == nil || w.next < next || w.next == next && w.id < id) && !s.hub.parked[streamGroup{s, w.group}] {
+		if (g == nil || w.next < next || w.next == next && w.id < id) && !s.hub.parked[streamGroup{s, w.group}] && s.probing[w.group] == nil {
 			g, next, id = w.group, w.next, w.id
 		}
 	}

@@ -146,7 +146,8 @@ type Stats struct {
 
 // Hub is the watches of one store.
 type Hub struct {
-	o Options
+	o          Options
+	background bool // may start goroutines
 
 	win struct {
 		sync.Mutex
@@ -213,6 +214,7 @@ func NewHub(o Options) *Hub {
 		o.Rest = rest
 	}
 	h := New(o)
+	h.background = true
 	h.wg.Go(h.run)
 	return h
 }

@@ -89,11 +89,20 @@ func (s *Stream) Drop(r *Response) {
 	h := s.hub
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if canceled := s.unqueue(r.ID); !canceled {
+		s.cancelTooLargeLocked(s.watchers[r.ID], mvcc.Revision(r.Events[len(r.Events)-1].Kv.ModRevision))
+	}
+}
+
+// unqueue removes a watcher's responses and the progress responses that speak for it. It stops at the watcher's
+// cancellation, after which the id may be another's, and reports whether there is one. Called with Hub.mu held.
+func (s *Stream) unqueue(id int64) (canceled bool) {
+	h := s.hub
 	s.mu.Lock()
-	canceled := false // from there on, the id may be another watcher's
+	defer s.mu.Unlock()
 	kept := slices.DeleteFunc(s.queue[s.head:], func(q Response) bool {
-		canceled = canceled || q.ID == r.ID && q.Canceled
-		if canceled || q.ID != r.ID && (q.ID != AllWatchers || q.Created) {
+		canceled = canceled || q.ID == id && q.Canceled
+		if canceled || q.ID != id && (q.ID != AllWatchers || q.Created) {
 			return false
 		}
 		s.bytes -= q.bytes
@@ -102,8 +111,6 @@ func (s *Stream) Drop(r *Response) {
 		return true
 	})
 	s.queue = s.queue[:s.head+len(kept)]
-	s.mu.Unlock()
-	if !canceled {
-		s.cancelTooLargeLocked(s.watchers[r.ID], mvcc.Revision(r.Events[len(r.Events)-1].Kv.ModRevision))
-	}
+	signal(s.room)
+	return canceled
 }

@@ -28,16 +28,23 @@ func (s *Stream) park(g *group, span mvcc.Span, to mvcc.Revision) bool {
 	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	if !s.watchesBeyond(g) {
+		return false
+	}
+	if len(h.parked) == 0 {
+		h.parked, h.unparkAt = map[streamGroup]bool{}, h.o.Now().Add(parkFor)
+		signal(h.wake)
+	}
+	h.parked[streamGroup{s, g}] = true
+	return true
+}
+
+// watchesBeyond reports whether the stream has a watcher in another group. Called with Hub.mu held.
+func (s *Stream) watchesBeyond(g *group) bool {
 	for _, w := range s.watchers {
-		if w.group == nil || w.group == g {
-			continue
+		if w.group != nil && w.group != g {
+			return true
 		}
-		if len(h.parked) == 0 {
-			h.parked, h.unparkAt = map[streamGroup]bool{}, h.o.Now().Add(parkFor)
-			signal(h.wake)
-		}
-		h.parked[streamGroup{s, g}] = true
-		return true
 	}
 	return false
 }

@@ -56,3 +56,34 @@ func TestUnreachableHistoryDelaysOnlyItsWatchers(t *testing.T) {
 		expect("a", a)
 	})
 }
+
+// slowHistory answers every read but a brief one, like a replica behind a narrow link.
+type slowHistory struct{ *store }
+
+func (h slowHistory) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
+	if IsBrief(ctx) {
+		return errSlow
+	}
+	return h.store.Events(ctx, from, to, span, fn)
+}
+
+var errSlow = &UnreachableError{Err: errors.New("timed out"), Probe: func(context.Context) error { return nil }}
+
+func TestSlowReadIsNotParkedForever(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := newLab(t, Options{})
+		l.hub.o.History = slowHistory{l.s}
+		l.put(0, "a", false)
+		s := l.hub.NewStream()
+		defer s.Close()
+		l.watch(s, 0, mvcc.Key([]byte("c")))
+		l.watch(s, 1, mvcc.Key([]byte("a")))
+		r := l.take(s)
+		if len(r.Events) != 1 || !s.Postpone(&r, errSlow) {
+			t.Fatalf("%v was not postponed", r.Events)
+		}
+		if r = l.take(s); len(r.Events) != 1 || s.Postpone(&r, errSlow) {
+			t.Fatalf("%v was postponed again although the probe succeeded", r.Events)
+		}
+	})
+}

@@ -68,9 +68,10 @@ type watcher struct {
 	stream   *Stream
 	group    *group // nil once it is over
 	next     mvcc.Revision
-	synced   bool // in group.synced: has everything in [next, frontier]
-	waiting  bool // behind
-	at       int  // in the set of its span that holds it
+	probed   mvcc.Revision // next, when a probe last succeeded
+	synced   bool          // in group.synced: has everything in [next, frontier]
+	waiting  bool          // behind
+	at       int           // in the set of its span that holds it
 
 	batch      []*mvccpb.Event // of the revision being dispatched
 	batchBytes int
@@ -111,6 +112,9 @@ type Stream struct {
 	nextID   int64
 	highest  mvcc.Revision // of all that was queued, progress of single watchers too
 	over     bool
+	probing  map[*group]context.CancelFunc // parked until their probes end
+
+	probes sync.WaitGroup
 
 	behind atomic.Int32 // len(late)
 	taken  int          // responses since the last look at the history; of Next's goroutine
@@ -243,7 +247,11 @@ func (s *Stream) Next(ctx context.Context) (Response, bool, error) {
 			return Response{}, false, nil
 		}
 		s.taken = 0
-		if err := s.catchUp(ctx); errors.Is(err, errNoneBehind) {
+		err := s.catchUp(s.Brief(ctx))
+		if errors.Is(err, errMustWait) {
+			err = s.catchUp(ctx)
+		}
+		if errors.Is(err, errNoneBehind) {
 			r, ok := s.pop()
 			return r, ok, nil
 		} else if err != nil {
@@ -491,7 +499,11 @@ func (s *Stream) Close() {
 		s.remove(w)
 	}
 	delete(h.asking, s)
+	for _, cancel := range s.probing {
+		cancel()
+	}
 	h.mu.Unlock()
+	s.probes.Wait()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.closed = true

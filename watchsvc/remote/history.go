@@ -19,7 +19,7 @@ const pageSharesMax = 16
 // revision, fn may block without pinning the engine's files and memtables.
 func (s *Service) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
 	next := startOf(from) // a retry continues here
-	return s.retry(ctx, func(losses uint64) error {
+	err := s.retry(ctx, func(losses uint64) error {
 		r := s.newHistoryRead(span, to)
 		r.buffered = from == to
 		moved := func() bool { return len(r.local) > 0 && s.lostKeys(losses) }
@@ -40,6 +40,10 @@ func (s *Service) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.
 		}
 		return err
 	})
+	if gaveUp(ctx, err) {
+		return s.unreachableEvents(err, next.Rev, to, span)
+	}
+	return err
 }
 
 // Reachable implements watchsvc.HistoryLocator.
@@ -114,7 +118,7 @@ func (r *historyRead) run(ctx context.Context, from mvcc.EventID, to mvcc.Revisi
 
 func (r *historyRead) fetch(ctx context.Context, h *remoteHistory, from mvcc.EventID, to mvcc.Revision) error {
 	s := r.service
-	return s.tryPeers(&h.route, func(store raftid.StoreID) error {
+	return s.tryPeers(ctx, &h.route, func(store raftid.StoreID) error {
 		q := pageRequest{region: h.region.ID, from: from.Rev, to: to, span: h.span, bytesMax: s.cfg.PageBytes / min(len(r.remote), pageSharesMax)}
 		if s.cfg.Level != nil && s.cfg.Level() >= pdpb.LevelMembership {
 			q.partial, q.fromSub = true, from.Sub

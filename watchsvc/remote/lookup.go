@@ -45,13 +45,16 @@ func (s *Service) GetAll(ctx context.Context, lookups []watchsvc.Lookup) error {
 				done, err = s.getLocal(&rt, batch, losses)
 				return err
 			}
-			return s.tryPeers(&rt, func(store raftid.StoreID) (err error) {
+			return s.tryPeers(ctx, &rt, func(store raftid.StoreID) (err error) {
 				if done, err = s.getRemote(ctx, store, &rt, batch); errors.Is(err, ErrRefused) {
 					done, err = s.getOneByOne(ctx, store, &rt, batch)
 				}
 				return err
 			})
 		})
+		if gaveUp(ctx, err) {
+			return s.unreachableLookups(err, pending)
+		}
 		if err != nil {
 			return err
 		}

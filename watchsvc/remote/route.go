@@ -11,6 +11,7 @@ import (
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/region/regionpb"
+	"braid/watchsvc"
 )
 
 const (
@@ -62,7 +63,7 @@ func (s *Service) retry(ctx context.Context, read func(losses uint64) error) err
 			if err := ctx.Err(); err != nil {
 				return err
 			}
-		case errors.Is(err, errUnavailable) && s.cfg.Clock.Now() < deadline:
+		case errors.Is(err, errUnavailable) && s.cfg.Clock.Now() < deadline && !watchsvc.IsBrief(ctx):
 			if err := s.cfg.Clock.Sleep(ctx, readRetry); err != nil {
 				return err
 			}
@@ -72,16 +73,30 @@ func (s *Service) retry(ctx context.Context, read func(losses uint64) error) err
 	}
 }
 
-// tryPeers calls read with each live peer of a remote route until one serves it.
-func (s *Service) tryPeers(rt *route, read func(raftid.StoreID) error) error {
-	var tried []raftid.StoreID
+// tryPeers calls read with each live peer of a remote route until one serves it. Peers whose last call timed out
+// come last. A brief read skips them, and ends at its first timeout.
+func (s *Service) tryPeers(ctx context.Context, rt *route, read func(raftid.StoreID) error) error {
+	var stores, silent []raftid.StoreID
+	for store := s.pick(rt.region, rt.first, 0); store != 0 && !slices.Contains(stores, store) && !slices.Contains(silent, store); store = s.pick(rt.region, store, 1) {
+		if s.timeouts.isSilent(store) {
+			silent = append(silent, store)
+		} else {
+			stores = append(stores, store)
+		}
+	}
+	brief := watchsvc.IsBrief(ctx)
+	if !brief {
+		stores = append(stores, silent...)
+	}
 	err := errors.New("no replica is reachable")
-	for store := s.pick(rt.region, rt.first, 0); store != 0 && !slices.Contains(tried, store); store = s.pick(rt.region, store, 1) {
+	for _, store := range stores {
 		if err = read(store); err == nil || errors.Is(err, errCompacted) {
 			rt.first = store
 			return err
 		}
-		tried = append(tried, store)
+		if brief && s.timeouts.isSilent(store) {
+			break
+		}
 	}
 	// Not wrapped: one store's timeout must not pass for the client's own deadline.
 	return fmt.Errorf("%w: failed to read the history of %v: %v", errUnavailable, rt.span, err)

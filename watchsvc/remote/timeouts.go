@@ -18,10 +18,11 @@ type timeouts struct {
 
 	mu      sync.Mutex
 	stretch map[raftid.StoreID]int
+	silent  map[raftid.StoreID]bool // the last read timed out
 }
 
 func newTimeouts(election time.Duration) *timeouts {
-	return &timeouts{scale: max(1, election.Seconds()), stretch: map[raftid.StoreID]int{}}
+	return &timeouts{scale: max(1, election.Seconds()), stretch: map[raftid.StoreID]int{}, silent: map[raftid.StoreID]bool{}}
 }
 
 // scaled adjusts a duration that suits the default election timeout.
@@ -49,10 +50,26 @@ func (t *timeouts) observe(store raftid.StoreID, took, timeout time.Duration) {
 	}
 }
 
+func (t *timeouts) isSilent(store raftid.StoreID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.silent[store]
+}
+
+func (t *timeouts) setSilent(store raftid.StoreID, silent bool) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.silent[store] = silent
+}
+
 // callStore calls a store for a page of history or previous values.
 func (s *Service) callStore(ctx context.Context, store raftid.StoreID, method uint8, request []byte) ([]byte, error) {
 	began, timeout := s.cfg.Clock.Now(), s.timeouts.of(store, readTimeout)
 	data, err := s.cfg.Network.Call(ctx, store, method, request, timeout)
-	s.timeouts.observe(store, s.cfg.Clock.Now()-began, timeout)
+	if ctx.Err() == nil { // a canceled call says nothing about the store
+		took := s.cfg.Clock.Now() - began
+		s.timeouts.observe(store, took, timeout)
+		s.timeouts.setSilent(store, err != nil && took >= timeout)
+	}
 	return data, err
 }
