@@ -1,6 +1,7 @@
 package transport
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -127,10 +128,7 @@ func (t *Transport) serveCalls(p *peer, s grpc.ServerStream) error {
 			}
 		})
 	}
-	if serr := <-sender; err == nil {
-		err = serr
-	}
-	return err
+	return cmp.Or(err, <-sender)
 }
 
 func (c *callServer) receive(b []byte) error {
