@@ -1,7 +1,7 @@
 # Braid. `make help` lists the targets.
 
 GO        ?= go
-VERSION   ?= $(shell git describe --tags --always --dirty 2>/dev/null || echo dev)
+VERSION   ?= $(shell sed -n 's/^const Release = "\(.*\)"$$/\1/p' cmd/internal/version/version.go)
 COMMIT    ?= $(shell git rev-parse HEAD 2>/dev/null)
 LDFLAGS   := -X braid/cmd/internal/version.version=$(VERSION) -X braid/cmd/internal/version.commit=$(COMMIT)
 BIN       := bin/braid

@@ -6,16 +6,21 @@ import (
 	"fmt"
 	"runtime"
 	"runtime/debug"
-	"strings"
 )
+
+// Release is Braid's release number. The Makefile reads this line to name the packages.
+const Release = "0.3"
 
 // Etcd is the version of etcd whose API and flags are served. Clients switch features on by it,
 // so a newer api module must not raise it by itself: a test compares the two.
 const Etcd = "3.7.3"
 
-// version and commit are set by the linker (make build); a plain go build leaves them empty, and
-// the commit is then taken from what the go command recorded, if it did.
-var version, commit string
+// The linker sets version and commit (make build). Without a commit, Get takes the one that the go
+// command recorded, if it did.
+var (
+	version = Release
+	commit  string
+)
 
 // Info describes a build.
 type Info struct {
@@ -40,12 +45,6 @@ func Get() Info {
 				i.Modified = s.Value == "true"
 			}
 		}
-		if i.Version == "" && b.Main.Version != "" && b.Main.Version != "(devel)" {
-			i.Version = strings.TrimPrefix(b.Main.Version, "v")
-		}
-	}
-	if i.Version == "" {
-		i.Version = "dev"
 	}
 	if i.Commit == "" {
 		i.Commit = "unknown"
