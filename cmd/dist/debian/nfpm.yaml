@@ -1,6 +1,7 @@
 name: braid
 arch: ${ARCH}
 version: ${VERSION}
+version_schema: none # semver would turn 1.0 into 1.0.0
 section: database
 maintainer: ${MAINTAINER}
 license: Apache-2.0
@@ -15,8 +16,7 @@ contents:
   - {src: "${STAGE}/share/bash-completion/completions/braid", dst: /usr/share/bash-completion/completions/braid, expand: true}
   - {src: "${STAGE}/share/zsh/site-functions/_braid", dst: /usr/share/zsh/vendor-completions/_braid, expand: true}
   - {src: "${STAGE}/share/fish/vendor_completions.d/braid.fish", dst: /usr/share/fish/vendor_completions.d/braid.fish, expand: true}
-  - {src: "${STAGE}/docs", dst: /usr/share/doc/braid/manual, type: tree, expand: true}
-  - {src: LICENSE, dst: /usr/share/doc/braid/copyright, file_info: {mode: 0644}}
+  - {src: "${DOC}", dst: /usr/share/doc/braid, type: tree, expand: true}
   - {src: cmd/dist/debian/braid.service, dst: /lib/systemd/system/braid.service, file_info: {mode: 0644}}
   - {src: cmd/dist/debian/braid.default, dst: /etc/default/braid, type: config, file_info: {mode: 0640}}
 scripts:

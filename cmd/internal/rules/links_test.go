@@ -76,35 +76,52 @@ func skipDir(name string) bool {
 	return strings.HasPrefix(name, ".") || name == "bin" || name == "testdata" || strings.HasSuffix(name, ".braid")
 }
 
-func TestDocumentLinks(t *testing.T) {
-	docs, links := 0, 0
-	err := filepath.WalkDir(root, func(path string, d fs.DirEntry, err error) error {
+// documents returns the Markdown files below dir.
+func documents(t *testing.T, dir string) []string {
+	t.Helper()
+	var paths []string
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil {
 			return err
 		}
-		if d.IsDir() && path != root && skipDir(d.Name()) {
+		if d.IsDir() && path != dir && skipDir(d.Name()) {
 			return fs.SkipDir
 		}
-		if d.IsDir() || !strings.HasSuffix(path, ".md") {
-			return nil
-		}
-		docs++
-		broken, n, err := brokenLinks(path)
-		if err != nil {
-			return err
-		}
-		links += n
-		for _, b := range broken {
-			t.Errorf("%s: %s leads nowhere", path, b)
+		if !d.IsDir() && strings.HasSuffix(path, ".md") {
+			paths = append(paths, path)
 		}
 		return nil
 	})
 	if err != nil {
 		t.Fatal(err)
 	}
-	if docs < 8 || links < 10 {
-		t.Errorf("only %d documents with %d links were found", docs, links)
+	if len(paths) < 8 {
+		t.Fatalf("only %d documents were found in %s", len(paths), dir)
 	}
+	return paths
+}
+
+// checkLinks reports the broken links of the documents below dir.
+func checkLinks(t *testing.T, dir string) {
+	t.Helper()
+	links := 0
+	for _, path := range documents(t, dir) {
+		broken, n, err := brokenLinks(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		links += n
+		for _, b := range broken {
+			t.Errorf("%s: %s leads nowhere", path, b)
+		}
+	}
+	if links < 10 {
+		t.Errorf("only %d links were found", links)
+	}
+}
+
+func TestDocumentLinks(t *testing.T) {
+	checkLinks(t, root)
 }
 
 // TestBrokenLinksAreSeen plants some.
