@@ -12,11 +12,11 @@ import (
 	"braid/raftstore/raftid"
 )
 
-// report is the outcome of asking one member.
-type report struct {
-	store  raftid.StoreID
-	failed bool
-	oldest mvcc.Revision // 0 if it has no pin
+// Report is the outcome of polling one member.
+type Report struct {
+	Store  raftid.StoreID
+	Failed bool
+	Oldest mvcc.Revision // 0 if it has no pin
 }
 
 // gate decides how far a store may collect. Time is an input.
@@ -37,12 +37,12 @@ type blocker struct {
 //
 // A member that fails to respond keeps its last reported pin for ttl. If it reported none, it may have taken one
 // since, and blocks collection for ttl. An urgent collection, which a client waits for, ignores that possibility.
-func (g *gate) advance(floor mvcc.Revision, reports []report, urgent bool, now time.Duration) {
+func (g *gate) advance(floor mvcc.Revision, reports []Report, urgent bool, now time.Duration) {
 	limit, blockers := floor, map[raftid.StoreID]blocker{}
 	for _, r := range reports {
-		b := blocker{oldest: r.oldest}
-		if r.failed {
-			if b = g.blockers[r.store]; !b.failing {
+		b := blocker{oldest: r.Oldest}
+		if r.Failed {
+			if b = g.blockers[r.Store]; !b.failing {
 				b.failing, b.since = true, now
 			}
 		}
@@ -55,7 +55,7 @@ func (g *gate) advance(floor mvcc.Revision, reports []report, urgent bool, now t
 		case !urgent:
 			limit = min(limit, g.limit)
 		}
-		blockers[r.store] = b
+		blockers[r.Store] = b
 	}
 	g.limit, g.blockers = max(g.limit, limit), blockers
 	if g.limit >= floor {

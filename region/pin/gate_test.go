@@ -3,6 +3,7 @@ package pin
 import (
 	"context"
 	"errors"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/mvcc"
+	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
 
@@ -32,11 +34,22 @@ func TestGate(t *testing.T) {
 	} {
 		g := gate{ttl: 30 * time.Second}
 		for i, p := range polls {
-			g.advance(p.floor, []report{{store: 1}, {store: 2, failed: p.pin == silent, oldest: max(p.pin, 0)}}, p.urgent, p.second*time.Second)
+			g.advance(p.floor, []Report{{Store: 1}, {Store: 2, Failed: p.pin == silent, Oldest: max(p.pin, 0)}}, p.urgent, p.second*time.Second)
 			if g.limit != p.want {
 				t.Errorf("%s, poll %d: limit %d, want %d", name, i, g.limit, p.want)
 			}
 		}
+	}
+}
+
+func TestPeers(t *testing.T) {
+	table := &pdpb.Cluster{Level: pdpb.LevelStatic, Members: []pdpb.Member{{Store: pdpb.Store{ID: 1}}, {Store: pdpb.Store{ID: 2}}, {Store: pdpb.Store{ID: 3}}}}
+	if got := slices.Concat(Peers(nil, 2), Peers(table, 2)); len(got) > 0 {
+		t.Errorf("polls %v at cluster version 1", got)
+	}
+	table.Level = pdpb.LevelMembership
+	if got := Peers(table, 2); !slices.Equal(got, []raftid.StoreID{1, 3}) {
+		t.Errorf("polls %v, want 1 and 3", got)
 	}
 }
 

@@ -2,7 +2,6 @@ package pin
 
 import (
 	"context"
-	"slices"
 	"sync"
 	"time"
 
@@ -28,49 +27,30 @@ type Config struct {
 	Logger *zap.Logger
 }
 
-// Service holds a store's pins and polls those of the others. It is safe for concurrent use.
+// Service polls the members for a Table. It is safe for concurrent use.
 type Service struct {
 	cfg    Config
 	origin time.Time
+	table  *Table
 
 	mu     sync.Mutex
-	held   []mvcc.Revision
-	gate   gate
 	logged mvcc.Revision // the newest compaction that was logged as delayed
 }
 
 // New returns a service without pins.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, origin: time.Now(), gate: gate{ttl: cfg.TTL}}
+	return &Service{cfg: cfg, origin: time.Now(), table: NewTable(cfg.Self, cfg.TTL)}
 }
 
-// Pin keeps every read point taken after this call readable until release. rev is a revision that the cluster has
-// already reached.
-func (s *Service) Pin(rev mvcc.Revision) (release func()) {
-	rev = max(rev, 1)
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.held = append(s.held, rev)
-	return sync.OnceFunc(func() {
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		i := slices.Index(s.held, rev)
-		s.held = slices.Delete(s.held, i, i+1)
-	})
-}
+// Pin is Table.Pin.
+func (s *Service) Pin(rev mvcc.Revision) (release func()) { return s.table.Pin(rev) }
 
-func (s *Service) oldest() mvcc.Revision {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if len(s.held) == 0 {
-		return 0
-	}
-	return slices.Min(s.held)
-}
+// Allowed is Table.Allowed.
+func (s *Service) Allowed() mvcc.Revision { return s.table.Allowed() }
 
 // Respond serves another store's poll.
 func (s *Service) Respond() ([]byte, error) {
-	return proto.Marshal(&pinpb.OldestResponse{Revision: int64(s.oldest())})
+	return proto.Marshal(&pinpb.OldestResponse{Revision: int64(s.table.Oldest())})
 }
 
 // Limit returns how far this store may collect after a committed compaction at floor. It polls the members unless
@@ -86,35 +66,29 @@ func (s *Service) UrgentLimit(ctx context.Context, floor mvcc.Revision) mvcc.Rev
 }
 
 func (s *Service) limit(ctx context.Context, floor mvcc.Revision, urgent bool) mvcc.Revision {
-	s.mu.Lock()
-	allowed := floor <= s.gate.limit
-	s.mu.Unlock()
-	if allowed {
+	if floor <= s.Allowed() {
 		return floor
 	}
 	reports := s.poll(ctx)
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if ctx.Err() == nil { // otherwise the failures say nothing about the members
-		s.gate.advance(floor, reports, urgent, time.Since(s.origin))
-	}
-	for _, r := range reports {
-		if r.oldest > 0 && r.oldest < floor && s.logged < floor {
+		if blocking := s.table.Advance(floor, reports, urgent, time.Since(s.origin)); len(blocking) > 0 && s.logged < floor {
 			s.logged = floor
-			s.cfg.Logger.Info("MVCC GC is waiting for a snapshot or backup", zap.Stringer("member-id", r.store),
-				zap.Int64("pinned-revision", int64(r.oldest)), zap.Int64("compact-revision", int64(floor)))
+			s.cfg.Logger.Info("MVCC GC is waiting for a snapshot or backup", zap.Stringer("member-id", blocking[0].Store),
+				zap.Int64("pinned-revision", int64(blocking[0].Oldest)), zap.Int64("compact-revision", int64(floor)))
 		}
 	}
-	return min(floor, s.gate.limit)
+	return min(floor, s.Allowed())
 }
 
-func (s *Service) poll(ctx context.Context) []report {
+func (s *Service) poll(ctx context.Context) []Report {
 	// Not derived from ctx's deadline: a peer could time out on that just before ctx does.
 	callCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), callTimeout)
 	defer cancel()
 	defer context.AfterFunc(ctx, cancel)()
 	peers := s.cfg.Peers()
-	reports := make([]report, len(peers))
+	reports := make([]Report, len(peers))
 	var wg sync.WaitGroup
 	for i, peer := range peers {
 		wg.Go(func() {
@@ -123,9 +97,9 @@ func (s *Service) poll(ctx context.Context) []report {
 			if err == nil {
 				err = proto.Unmarshal(data, &resp)
 			}
-			reports[i] = report{store: peer, failed: err != nil, oldest: mvcc.Revision(resp.Revision)}
+			reports[i] = Report{Store: peer, Failed: err != nil, Oldest: mvcc.Revision(resp.Revision)}
 		})
 	}
 	wg.Wait()
-	return append(reports, report{store: s.cfg.Self, oldest: s.oldest()})
+	return reports
 }
