@@ -110,6 +110,14 @@ type GCOptions struct {
 	FloorWait time.Duration
 	// Pacer returns a function to call between the chunks of one collection; optional. It may sleep.
 	Pacer func(context.Context) func() error
+	// Pins hold collection back for exports (C4); optional.
+	Pins Pins
+}
+
+// Pins is pin.Table or pin.Service. The host's owner polls the members before it calls Collect.
+type Pins interface {
+	// Allowed returns how far the store may collect. It does not block.
+	Allowed() mvcc.Revision
 }
 
 // Mutants each disable one rule, so that tests can show that its absence is detected.
@@ -125,4 +133,7 @@ type Mutants struct {
 	NoSweep            bool // X2: data without a claimant survives a restart
 	IgnoreTombstones   bool // X2, X3: a restart, an old directory or a replayed split revives a removed replica
 	NoDiscardClaim     bool // X3: a replica is created in a span that is about to be discarded
+	TransferLocked     bool // T10: leadership is transferred on request during a long attempt
+	ReconcileStale     bool // Q3: a store with orphans reconciles against any directory
+	IgnorePins         bool // C4: versions are collected while an export reads them
 }

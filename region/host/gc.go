@@ -64,10 +64,19 @@ func (c *collector) due(floor mvcc.Revision, now, grace time.Duration) mvcc.Revi
 	return c.threshold
 }
 
-// Collect removes the versions that compactions have superseded. floor is the cluster's compaction revision, and
-// now is monotonic from any origin. It returns the threshold it used. The next call repeats whatever failed.
+// unpinned limits a compaction revision to what no export still reads (C4).
+func (h *Host) unpinned(floor mvcc.Revision) mvcc.Revision {
+	if h.cfg.GC.Pins == nil || h.cfg.Mutants.IgnorePins {
+		return floor
+	}
+	return min(floor, h.cfg.GC.Pins.Allowed())
+}
+
+// Collect removes the versions that compactions have superseded, as far as pins allow. floor is the cluster's
+// compaction revision, and now is monotonic from any origin. It returns the threshold it used. The next call repeats
+// whatever failed.
 func (h *Host) Collect(ctx context.Context, floor mvcc.Revision, now time.Duration) (threshold mvcc.Revision, total mvcc.GCStats, err error) {
-	if threshold = h.gc.due(floor, now, h.cfg.GC.Grace); threshold <= 0 {
+	if threshold = h.gc.due(h.unpinned(floor), now, h.cfg.GC.Grace); threshold <= 0 {
 		return 0, total, nil
 	}
 	c := &h.gc

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"braid/mvcc"
+	"braid/region/pin"
 )
 
 // GC lags behind each compaction by the grace period, however frequent they are, unless a caller waits for it.
@@ -28,4 +29,25 @@ func TestGCThreshold(t *testing.T) {
 			t.Errorf("expedited threshold = %d, want 2000", got)
 		}
 	}
+}
+
+func TestPinsLimitCollection(t *testing.T) {
+	pins := pin.NewTable(localStore, time.Minute)
+	s := newTestStore(t, Config{GC: GCOptions{Pins: pins}})
+	s.gc.urgent = 100 // no grace period
+	expect := func(when string, want mvcc.Revision) {
+		t.Helper()
+		if got, _, err := s.Collect(t.Context(), 100, 0); err != nil || got != want {
+			t.Errorf("%s: threshold %d, %v; want %d", when, got, err, want)
+		}
+	}
+	expect("before a poll", 0)
+	release := pins.Pin(30)
+	pins.Advance(100, []pin.Report{{Store: 1, Oldest: 50}}, false, 0)
+	expect("local pin", 30)
+	release()
+	pins.Advance(100, []pin.Report{{Store: 1, Oldest: 50}}, false, 0)
+	expect("remote pin", 50)
+	pins.Advance(100, []pin.Report{{Store: 1}}, false, 0)
+	expect("no pin", 100)
 }

@@ -31,6 +31,7 @@ type Host struct {
 		swept     bool // data that belongs to no replica has been looked for
 		elections elections
 		orphans   map[pdpb.RegionID]bool
+		currency  currency
 	}
 	mu struct {
 		sync.RWMutex

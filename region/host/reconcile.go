@@ -30,7 +30,7 @@ func (e *LostStateError) Error() string {
 // Reconcile completes merges (M6), removes the replicas that a directory proves removed (X1), and creates those
 // that it places on this store (G4).
 // regions are all regions of the directory, which may be older than the replicas or than that of an
-// earlier call.
+// earlier call. The first call waits for MayReconcile.
 func (h *Host) Reconcile(regions []pdpb.Descriptor) error {
 	if len(regions) == 0 {
 		return nil
