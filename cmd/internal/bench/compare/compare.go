@@ -125,8 +125,9 @@ func Run(ctx context.Context, o Options, t *Table) error {
 
 // describe records the builds and data sizes. Its save finds an unwritable file before any measurement.
 func (o *Options) describe(ctx context.Context, t *Table) error {
-	builds, changed := map[string]string{}, false
+	builds, commits, changed := map[string]string{}, map[string]string{}, false
 	maps.Copy(builds, t.Builds)
+	maps.Copy(commits, t.Commits)
 	for _, sys := range o.Systems {
 		out, err := exec.CommandContext(ctx, sys.Binary, "--version").Output()
 		if err != nil {
@@ -136,8 +137,11 @@ func (o *Options) describe(ctx context.Context, t *Table) error {
 		if sys.Name == Tuned {
 			build += fmt.Sprintf(" with %s and %s of timer slack", strings.Join(sys.Env, " "), sys.TimerSlack)
 		}
-		changed = changed || cmp.Or(builds[sys.Name], build) != build
-		builds[sys.Name] = build
+		// All builds of a release have the same first line.
+		_, commit, _ := strings.Cut(string(out), "\nGit SHA: ")
+		commit, _, _ = strings.Cut(commit, "\n")
+		changed = changed || cmp.Or(builds[sys.Name], build) != build || cmp.Or(commits[sys.Name], commit) != commit
+		builds[sys.Name], commits[sys.Name] = build, commit
 	}
 	if o.Suite == Summary {
 		data := o.params(0).summaryData()
@@ -146,7 +150,7 @@ func (o *Options) describe(ctx context.Context, t *Table) error {
 		}
 		t.Data = data
 	}
-	t.Builds = builds
+	t.Builds, t.Commits = builds, commits
 	t.Machine, t.Date = machine(), time.Now().UTC().Format(time.DateOnly)
 	t.Runs = append(slices.DeleteFunc(t.Runs, func(run string) bool { return run == o.Command }), o.Command)
 	return o.save(t)

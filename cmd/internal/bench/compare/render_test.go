@@ -3,6 +3,8 @@ package compare
 import (
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -15,6 +17,29 @@ func TestSummaryDoesNotMixSizes(t *testing.T) {
 			t.Errorf("%d keys: %v, %q", keys, err, table.Data)
 		}
 		table.add(3, "puts", Multi, value{})
+	}
+}
+
+func TestSummaryNamesTheReleaseAndDoesNotMixItsBuilds(t *testing.T) {
+	table := &Table{}
+	for _, commit := range []string{"aaaaaaa", "aaaaaaa", "bbbbbbb"} {
+		binary := filepath.Join(t.TempDir(), "braid")
+		script := "#!/bin/sh\nprintf 'braid Version: 9.1\\nGit SHA: " + commit + "\\nGo Version: go1\\n'\n"
+		if err := os.WriteFile(binary, []byte(script), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		o := Options{Suite: Summary, Scale: 1, Sizes: DefaultSizes(), Systems: []System{{Name: Multi, Binary: binary}}}
+		if err := o.describe(t.Context(), table); (err != nil) != (commit == "bbbbbbb") || table.Commits[Multi] != "aaaaaaa" {
+			t.Errorf("commit %s: %v, kept %q", commit, err, table.Commits)
+		}
+		table.add(3, "puts", Multi, value{})
+	}
+	var page strings.Builder
+	if err := table.Markdown(&page); err != nil {
+		t.Fatal(err)
+	}
+	if text := page.String(); !strings.Contains(text, "multi-group: braid 9.1.") || strings.Contains(text, "aaaaaaa") {
+		t.Errorf("want the release without the commit in\n%s", text)
 	}
 }
 

@@ -18,8 +18,9 @@ type Table struct {
 	Runs    []string `json:"runs"` // commands that measured it
 	Rows    []*Row   `json:"rows"`
 
-	Data     string            `json:"data,omitempty"`   // sizes and durations
-	Builds   map[string]string `json:"builds,omitempty"` // by system
+	Data     string            `json:"data,omitempty"`    // sizes and durations
+	Builds   map[string]string `json:"builds,omitempty"`  // by system
+	Commits  map[string]string `json:"commits,omitempty"` // by system; reports name only the release
 	Failures []Failure         `json:"failures,omitempty"`
 }
 
