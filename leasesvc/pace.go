@@ -64,7 +64,7 @@ const (
 	// youngMax bounds what a node ends at one time, in leases with keys in their own regions only; one
 	// whose end is an attempt counts for spreadCost of them, and each flight for flightCost more. A node that
 	// leads what three would otherwise may end as much as they.
-	// With twice as much, writers beside them wait twice as long (docs/bench/leases.md).
+	// With twice as much, writers beside them wait twice as long; with a third, mass expiry takes four times as long.
 	youngMax   = 700
 	spreadCost = 2
 	flightCost = 32

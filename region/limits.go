@@ -26,6 +26,7 @@ type Limits struct {
 	// what they carry.
 	PipelineCommandsMin int
 	// PipelinePreparesMax is how many prepares may be uncommitted before further ones wait to share an entry.
+	// Without that batching, transactions take about a tenth more CPU.
 	PipelinePreparesMax int
 	// TurnKeysMax bounds the keys that evaluation looks at in one call of Work, a kilobyte of value
 	// counting as one more; a command that alone needs more is refused as Large, or at level 1

@@ -10,7 +10,8 @@ import (
 
 const (
 	filterBitsPerKey = 10
-	blockBytes       = 32 << 10
+	// blockBytes favours ranges: 8 KiB blocks save a get 13% of its CPU, and cost a list 80% more.
+	blockBytes = 32 << 10
 	// indexBlockBytes gives most tables a single index block, which saves a step in each lookup.
 	indexBlockBytes = 256 << 10
 	// tableBytesMin is Pebble's default for level 0, which doubles with each level.

@@ -44,7 +44,8 @@ type Lease struct {
 }
 
 // LeasePlace is where in the key space a lease's record lies. Ids are mixed, so that records spread
-// over regions however ids are chosen.
+// over regions however ids are chosen. Adjacent places for consecutive ids would make inserts cheaper,
+// but send a burst of grants to one region.
 func LeasePlace(id int64) []byte {
 	x := uint64(id) + 0x9e3779b97f4a7c15
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
