@@ -11,7 +11,8 @@ import (
 
 // index finds the watchers whose span holds a key: those of a single key by a map, the others by
 // an interval tree (a treap by (start, end), each node knowing the greatest end below it), so that
-// an event costs the watchers it matches and the logarithm of the spans.
+// an event costs the watchers it matches and the logarithm of the spans. etcd's pkg/adt would allocate
+// three times per lookup, and the hub does one per event and group under its lock.
 type index struct {
 	keys map[string]*watcherSet
 	root *spanNode

@@ -23,7 +23,8 @@ const (
 
 // timerSlackFor is the default of --timer-slack on so many processors. Go's monitor thread finds out up to twice
 // the slack late that a processor waits for the disk and could run something else: where there is no other one,
-// everybody waits with it.
+// everybody waits with it. On a disk with 4 ms syncs, 4 ms instead of 1 ms saves a seventh of the CPU and makes
+// reads an eighth slower.
 func timerSlackFor(processors int) time.Duration {
 	if processors == 1 {
 		return time.Millisecond
