@@ -10,7 +10,7 @@ import (
 	"braid/cmd/tests/proc"
 )
 
-var version2Bin = flag.String("version2-bin", "", "absolute path of a braid that supports only cluster version 2")
+var version2Bin = flag.String("version2-bin", "", "absolute path of a braid that supports only cluster version 2, such as commit 8c7b2a1")
 
 // TestUpgradeFromVersion2 takes a cluster under load through all three builds.
 func TestUpgradeFromVersion2(t *testing.T) {
