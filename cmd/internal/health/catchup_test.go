@@ -9,18 +9,23 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/peercall"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
+	"braid/raftstore/transport"
 )
 
 // laggard is store 1 of three, with a voter of region 7.
 type laggard struct {
-	Network
+	peercall.Network
 	newest, applied pdpb.Cut
 	alone           bool
 }
 
 func (l *laggard) Alive(s raftid.StoreID) bool { return s == 1 || !l.alone }
+
+func (*laggard) HandleCall(transport.Method, func(context.Context, raftid.StoreID, []byte, func([]byte, error))) {
+}
 
 func (l *laggard) monitor() *Monitor {
 	table, d := &pdpb.Cluster{Level: pdpb.LevelStatic}, pdpb.Descriptor{ID: 7}
@@ -29,8 +34,9 @@ func (l *laggard) monitor() *Monitor {
 		d.Peers = append(d.Peers, pdpb.Peer{Store: s + 1})
 	}
 	return New(Config{
-		Self: 1, Limits: DefaultLimits(time.Second), Network: l, Registry: prometheus.NewRegistry(), Logger: zap.NewNop(),
-		Table: func() *pdpb.Cluster { return table }, Regions: func() []pdpb.Descriptor { return []pdpb.Descriptor{d} },
+		Peers:  &peercall.Endpoint{Self: 1, Network: l, Table: func() *pdpb.Cluster { return table }},
+		Limits: DefaultLimits(time.Second), Registry: prometheus.NewRegistry(), Logger: zap.NewNop(),
+		Regions:   func() []pdpb.Descriptor { return []pdpb.Descriptor{d} },
 		Samples:   func(func(Sample) bool) {},
 		ReadPoint: func(context.Context) (pdpb.Cut, error) { return l.newest, nil },
 		Lagging: func(cut pdpb.Cut) []raftid.GroupID {

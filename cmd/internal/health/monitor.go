@@ -10,13 +10,12 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
-	"google.golang.org/protobuf/proto"
 
 	"braid/cmd/internal/health/healthpb"
+	"braid/cmd/internal/peercall"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
-	"braid/raftstore/transport"
 )
 
 const (
@@ -27,18 +26,14 @@ const (
 	remindEvery       = 30 * time.Second
 )
 
-// Network reaches other stores.
-type Network interface {
-	Alive(raftid.StoreID) bool
-	Call(ctx context.Context, to raftid.StoreID, method transport.Method, payload []byte) ([]byte, error)
+var noticeCall = peercall.Method[*healthpb.Notice, peercall.None]{
+	ID: rpcid.HealthNotice, Level: pdpb.LevelMembership, Request: peercall.Proto[healthpb.Notice](), Response: peercall.Empty(),
 }
 
 // Config connects a Monitor to its store. The functions must not block.
 type Config struct {
-	Self    raftid.StoreID
+	Peers   *peercall.Endpoint
 	Limits  Limits
-	Network Network
-	Table   func() *pdpb.Cluster
 	Regions func() []pdpb.Descriptor
 	// Samples yields the local replicas.
 	Samples iter.Seq[Sample]
@@ -82,19 +77,20 @@ func New(cfg Config) *Monitor {
 	gauge("braid_replicas_stalled", "Local replicas and remote leaders that have stopped applying.", count(Stalled))
 	gauge("braid_replicas_catching_up", "Local voting replicas that are far behind and wait for their leader.", count(CatchingUp))
 	gauge("braid_replicas_rebuilding", "Local voting replicas that wait for a snapshot.", count(Rebuilding))
+	noticeCall.HandleInline(cfg.Peers, m.serveNotice)
 	return m
 }
 
 // Report returns the last assessment, or a new one if a store has gone down or come up since.
 func (m *Monitor) Report() *Report {
 	up := map[raftid.StoreID]bool{}
-	for _, member := range m.cfg.Table().Members {
-		up[member.ID] = m.cfg.Network.Alive(member.ID)
+	for _, member := range m.cfg.Peers.Table().Members {
+		up[member.ID] = m.cfg.Peers.Alive(member.ID)
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.report == nil || !maps.Equal(up, m.up) {
-		v := view{self: m.cfg.Self, regions: m.cfg.Regions(), up: up, troubled: map[replicaID]*healthpb.Replica{}}
+		v := view{self: m.cfg.Peers.Self, regions: m.cfg.Regions(), up: up, troubled: map[replicaID]*healthpb.Replica{}}
 		for store, n := range m.notices {
 			for i := 0; i < len(n.replicas) && up[store]; i++ {
 				v.troubled[replicaID{pdpb.RegionID(n.replicas[i].Region), store}] = n.replicas[i]
@@ -112,16 +108,11 @@ func (m *Monitor) SetCorrupt(id pdpb.RegionID, evidence string) {
 	m.corrupt[id] = evidence
 }
 
-// ServeNotice handles rpcid.HealthNotice.
-func (m *Monitor) ServeNotice(from raftid.StoreID, payload []byte) error {
-	msg := &healthpb.Notice{}
-	if err := proto.Unmarshal(payload, msg); err != nil {
-		return err
-	}
+func (m *Monitor) serveNotice(from raftid.StoreID, msg *healthpb.Notice, reply func(peercall.None, error)) {
 	m.mu.Lock()
-	defer m.mu.Unlock()
 	m.notices[from] = &notice{replicas: msg.Replicas}
-	return nil
+	m.mu.Unlock()
+	reply(peercall.None{}, nil)
 }
 
 // Run samples the local replicas until ctx ends.
@@ -170,34 +161,17 @@ func (m *Monitor) update(local []*healthpb.Replica) []*healthpb.Replica {
 			delete(m.notices, store)
 		}
 	}
-	m.notices[m.cfg.Self], m.report = &notice{replicas: local}, nil
+	m.notices[m.cfg.Peers.Self], m.report = &notice{replicas: local}, nil
 	return local
 }
 
 func (m *Monitor) announce(ctx context.Context, local []*healthpb.Replica, timeout time.Duration) {
-	table := m.cfg.Table()
-	if table.Level == pdpb.LevelStatic {
-		return
-	}
-	payload, err := proto.Marshal(&healthpb.Notice{Replicas: local[:min(len(local), noticeReplicasMax)]})
-	if err != nil {
-		m.cfg.Logger.Warn("failed to encode a health notice", zap.Error(err))
-		return
-	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	var wg sync.WaitGroup
-	for _, member := range table.Members {
-		if member.ID == m.cfg.Self || !m.cfg.Network.Alive(member.ID) {
-			continue
-		}
-		wg.Go(func() {
-			if _, err := m.cfg.Network.Call(ctx, member.ID, rpcid.HealthNotice, payload); err != nil {
-				m.cfg.Logger.Debug("failed to send a health notice", zap.Stringer("member-id", member.ID), zap.Error(err))
-			}
-		})
+	_, failures := noticeCall.CallAll(ctx, m.cfg.Peers, m.cfg.Peers.LivePeers(), &healthpb.Notice{Replicas: local[:min(len(local), noticeReplicasMax)]})
+	for id, err := range failures {
+		m.cfg.Logger.Debug("failed to send a health notice", zap.Stringer("member-id", id), zap.Error(err))
 	}
-	wg.Wait()
 }
 
 // problemLog writes one line per kind of problem, however many regions have it.

@@ -13,15 +13,15 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
-	"google.golang.org/protobuf/proto"
 
 	"braid/cmd/internal/integrity/integritypb"
+	"braid/cmd/internal/peercall"
+	"braid/cmd/internal/task"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
-	"braid/raftstore/transport"
 	"braid/region/host"
 )
 
@@ -32,28 +32,30 @@ const (
 	suspectsMax = 256
 )
 
+var (
+	digestCall = peercall.Method[*integritypb.DigestRequest, *integritypb.DigestResponse]{
+		ID: rpcid.Digest, Level: pdpb.LevelMembership, Timeout: digestTimeout,
+		Request: peercall.Proto[integritypb.DigestRequest](), Response: peercall.Proto[integritypb.DigestResponse](),
+	}
+	suspectCall = peercall.Method[*integritypb.SuspectRequest, peercall.None]{
+		ID: rpcid.Suspect, Level: pdpb.LevelMembership, Request: peercall.Proto[integritypb.SuspectRequest](), Response: peercall.Empty(),
+	}
+)
+
 // Order is the store's view of PD.
 type Order interface {
 	ReadPoint(context.Context) (pdpb.ReadPoint, error)
 	Mark() pdpb.Mark
 }
 
-// Network calls other stores.
-type Network interface {
-	Call(ctx context.Context, to raftid.StoreID, method transport.Method, payload []byte) ([]byte, error)
-}
-
 // Config connects a Checker to its store.
 type Config struct {
-	Self    raftid.StoreID
-	Host    *host.Host
-	Engine  *engine.Engine
-	Order   Order
-	Network Network
+	Peers  *peercall.Endpoint
+	Host   *host.Host
+	Engine *engine.Engine
+	Order  Order
 	// Log returns the bounds of a region's local log.
 	Log func(pdpb.RegionID) LogBounds
-	// Supported reports whether the cluster version has the calls.
-	Supported func() bool
 	// Interval is the pause between passes. CompactInterval is how often to look for a new compaction, which also
 	// starts a pass. Zero disables either.
 	Interval, CompactInterval time.Duration
@@ -83,10 +85,15 @@ func New(cfg Config) *Checker {
 		Name: "braid_corruption_checks_total", Help: "Comparisons of a region's replicas that this node ran.",
 	}, []string{"result"})
 	cfg.Registry.MustRegister(checks)
-	return &Checker{
+	c := &Checker{
 		cfg: cfg, scanning: make(chan struct{}, 1), suspects: make(chan pdpb.RegionID, suspectsMax),
 		matched: checks.WithLabelValues("match"), mismatched: checks.WithLabelValues("mismatch"), skipped: checks.WithLabelValues("skipped"),
 	}
+	digestCall.Handle(cfg.Peers, c.digest)
+	suspectCall.HandleInline(cfg.Peers, func(_ raftid.StoreID, req *integritypb.SuspectRequest, reply func(peercall.None, error)) {
+		reply(peercall.None{}, c.suspect(pdpb.RegionID(req.Region)))
+	})
+	return c
 }
 
 // Run checks the regions that this store leads, until ctx ends.
@@ -139,25 +146,10 @@ func (c *Checker) pass(ctx context.Context) bool {
 // notify tells replicas to check themselves (Q2).
 func (c *Checker) notify(ctx context.Context, d *pdpb.Descriptor, stores []raftid.StoreID) {
 	for _, store := range stores {
-		var err error
-		if store == c.cfg.Self {
-			err = c.suspect(d.ID)
-		} else {
-			_, err = c.call(ctx, store, rpcid.Suspect, &integritypb.SuspectRequest{Region: uint64(d.ID)})
-		}
-		if err != nil {
+		if _, err := suspectCall.Call(ctx, c.cfg.Peers, store, &integritypb.SuspectRequest{Region: uint64(d.ID)}); err != nil {
 			c.logFor(d).Warn("failed to notify a diverged replica", zap.Stringer("member-id", store), zap.Error(err))
 		}
 	}
-}
-
-// ServeSuspect handles rpcid.Suspect. It does not block.
-func (c *Checker) ServeSuspect(payload []byte) error {
-	req := &integritypb.SuspectRequest{}
-	if err := proto.Unmarshal(payload, req); err != nil {
-		return err
-	}
-	return c.suspect(pdpb.RegionID(req.Region))
 }
 
 func (c *Checker) suspect(id pdpb.RegionID) error {
@@ -194,7 +186,7 @@ func (c *Checker) CheckLocal(ctx context.Context, replicas []*host.Replica) {
 			c.logInterrupted(ctx, err)
 			break
 		}
-		if slices.Contains(v.outliers, c.cfg.Self) {
+		if slices.Contains(v.outliers, c.cfg.Peers.Self) {
 			diverged = append(diverged, d)
 		}
 		if time.Since(logged) > 10*time.Second {
@@ -209,7 +201,7 @@ func (c *Checker) CheckLocal(ctx context.Context, replicas []*host.Replica) {
 
 // compare judges a region and reports a lasting conflict. An error means that no region can be compared now.
 func (c *Checker) compare(ctx context.Context, d *pdpb.Descriptor) (verdict, error) {
-	if d.Joint() || !c.cfg.Supported() {
+	if d.Joint() || !digestCall.Supported(c.cfg.Peers) {
 		c.skipped.Inc()
 		return verdict{}, nil
 	}
@@ -244,18 +236,10 @@ func (c *Checker) compare(ctx context.Context, d *pdpb.Descriptor) (verdict, err
 			c.cfg.Conflict(*d, fmt.Sprintf("no majority for a hash at revision %d (%s)", point.Rev, got.describe(d)))
 			return v, nil
 		}
-		if err := sleep(ctx, c.cfg.RetryPause); err != nil {
+		if err := task.Sleep(ctx, c.cfg.RetryPause); err != nil {
 			return verdict{}, err
 		}
 	}
-}
-
-func (c *Checker) call(ctx context.Context, to raftid.StoreID, method transport.Method, req proto.Message) ([]byte, error) {
-	payload, err := proto.Marshal(req)
-	if err != nil {
-		return nil, err
-	}
-	return c.cfg.Network.Call(ctx, to, method, payload)
 }
 
 func (c *Checker) logInterrupted(ctx context.Context, err error) {

@@ -3,17 +3,15 @@ package integrity
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	"go.uber.org/zap"
-	"google.golang.org/protobuf/proto"
 
 	"braid/cmd/internal/integrity/integritypb"
+	"braid/cmd/internal/task"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 )
 
@@ -28,53 +26,17 @@ const (
 
 // collect asks all replicas at once, so that they pin their state before a compaction can pass the point.
 func (c *Checker) collect(ctx context.Context, d *pdpb.Descriptor, point pdpb.ReadPoint) digests {
-	ctx, cancel := context.WithTimeout(ctx, digestTimeout)
-	defer cancel()
-	req := &integritypb.DigestRequest{
-		Region: uint64(d.ID), Epoch: d.Epoch, Cut: uint64(point.Cut), Revision: int64(point.Rev), CompactRevision: int64(point.Floor),
-	}
-	got := digests{}
-	var mu sync.Mutex
-	var wg sync.WaitGroup
+	var stores []raftid.StoreID
 	for _, p := range d.Peers {
-		wg.Go(func() {
-			resp, err := c.digestOf(ctx, p.Store, req)
-			if err != nil {
-				c.logFor(d).Debug("replica did not provide a hash", zap.Stringer("member-id", p.Store), zap.Error(err))
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			got[p.Store] = resp
-		})
+		stores = append(stores, p.Store)
 	}
-	wg.Wait()
+	got, failures := digestCall.CallAll(ctx, c.cfg.Peers, stores, &integritypb.DigestRequest{
+		Region: uint64(d.ID), Epoch: d.Epoch, Cut: uint64(point.Cut), Revision: int64(point.Rev), CompactRevision: int64(point.Floor),
+	})
+	for store, err := range failures {
+		c.logFor(d).Debug("replica did not provide a hash", zap.Stringer("member-id", store), zap.Error(err))
+	}
 	return got
-}
-
-func (c *Checker) digestOf(ctx context.Context, store raftid.StoreID, req *integritypb.DigestRequest) (*integritypb.DigestResponse, error) {
-	if store == c.cfg.Self {
-		return c.digest(ctx, req)
-	}
-	data, err := c.call(ctx, store, rpcid.Digest, req)
-	if err != nil {
-		return nil, err
-	}
-	resp := &integritypb.DigestResponse{}
-	return resp, proto.Unmarshal(data, resp)
-}
-
-// ServeDigest handles rpcid.Digest. It blocks while the replica is read.
-func (c *Checker) ServeDigest(ctx context.Context, payload []byte) ([]byte, error) {
-	req := &integritypb.DigestRequest{}
-	if err := proto.Unmarshal(payload, req); err != nil {
-		return nil, err
-	}
-	resp, err := c.digest(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	return proto.Marshal(resp)
 }
 
 // digest hashes the local replica, or fails if that cannot show the requested state (Q1).
@@ -123,7 +85,7 @@ func (c *Checker) digest(ctx context.Context, req *integritypb.DigestRequest) (r
 	}
 	began := time.Now()
 	sum, err := state.Digest(pos.Descriptor.Span, floor, at, func() error {
-		err := sleep(ctx, min(time.Since(began), pauseMax))
+		err := task.Sleep(ctx, min(time.Since(began), pauseMax))
 		began = time.Now()
 		return err
 	})
@@ -135,12 +97,4 @@ func (c *Checker) digest(ctx context.Context, req *integritypb.DigestRequest) (r
 		resp.Records, resp.Item = sum.Records[:], pos.Item
 	}
 	return resp, nil
-}
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-	case <-ctx.Done():
-	}
-	return ctx.Err()
 }

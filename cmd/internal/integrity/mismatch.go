@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/task"
 	"braid/pd/pdpb"
 )
 
@@ -47,7 +48,7 @@ func (m *Mismatches) moveTo(pending map[pdpb.RegionID]retry) {
 // or still deleting, so a comparison is repeated until all of them respond and agree.
 func (c *Checker) RunMismatches(ctx context.Context, m *Mismatches) {
 	pending := map[pdpb.RegionID]retry{}
-	for sleep(ctx, c.cfg.RetryPause) == nil {
+	for task.Sleep(ctx, c.cfg.RetryPause) == nil {
 		m.moveTo(pending)
 		for id, r := range pending {
 			switch {

@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/integrity/integritypb"
+	"braid/cmd/internal/task"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
@@ -36,7 +37,7 @@ func (c *Checker) Prove(ctx context.Context, d *pdpb.Descriptor) []raftid.StoreI
 	if c.cfg.Host.Served(d.ID) == nil {
 		log.Last = 0 // a replica without state cannot lead, so dropping data costs no election
 	}
-	if !c.cfg.Supported() || c.ask(ctx, d, d.Voters(), true, LogBounds{Start: log.Start}) == nil {
+	if !digestCall.Supported(c.cfg.Peers) || c.ask(ctx, d, d.Voters(), true, LogBounds{Start: log.Start}) == nil {
 		return nil // without making a stale replica read its data
 	}
 	return c.ask(ctx, d, d.Voters(), false, log)
@@ -48,10 +49,10 @@ func (c *Checker) ask(ctx context.Context, d *pdpb.Descriptor, stores []raftid.S
 	defer cancel()
 	var responses []*integritypb.DigestResponse
 	for _, store := range stores {
-		if store == c.cfg.Self {
+		if store == c.cfg.Peers.Self {
 			continue
 		}
-		resp, err := c.digestOf(ctx, store, &integritypb.DigestRequest{Region: uint64(d.ID), Epoch: d.Epoch, SkipScan: skipScan})
+		resp, err := digestCall.Call(ctx, c.cfg.Peers, store, &integritypb.DigestRequest{Region: uint64(d.ID), Epoch: d.Epoch, SkipScan: skipScan})
 		if err != nil {
 			c.logFor(d).Debug("replica did not prove its copy", zap.Stringer("member-id", store), zap.Error(err))
 			continue
@@ -73,7 +74,7 @@ func (c *Checker) ask(ctx context.Context, d *pdpb.Descriptor, stores []raftid.S
 // calls drop. Of two stores that rely on each other, at least one therefore sees the other's refusal (Q5). It returns
 // the regions whose proofs no longer hold. Unless drop succeeds, the store vouches again.
 func (c *Checker) Release(ctx context.Context, regions []pdpb.Descriptor, provers map[pdpb.RegionID][]raftid.StoreID, drop func() error) (void []pdpb.RegionID, err error) {
-	if err := sleep(ctx, rand.N(c.cfg.RetryPause/4+1)); err != nil { // or both would refuse each other again
+	if err := task.Sleep(ctx, rand.N(c.cfg.RetryPause/4+1)); err != nil { // or both would refuse each other again
 		return nil, err
 	}
 	c.releasing.Store(true)

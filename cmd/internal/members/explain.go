@@ -10,11 +10,11 @@ import (
 
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/peercall"
+	"braid/cmd/internal/task"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
-	"braid/raftstore/transport"
 )
 
 var (
@@ -40,12 +40,12 @@ func (s *Service) PauseScheduler(ctx context.Context, pause bool) error {
 
 // SchedulerStatus returns the operators, the stores' statistics and the hot spots.
 func (s *Service) SchedulerStatus(ctx context.Context) (*adminpb.SchedulerStatusResponse, error) {
-	return askScheduler(ctx, s, rpcid.SchedulerStatus, s.localStatus, &adminpb.SchedulerStatusRequest{})
+	return askScheduler(ctx, s, &schedulerStatusCall, &adminpb.SchedulerStatusRequest{})
 }
 
 // ExplainRegion says why the region that holds a key is where it is.
 func (s *Service) ExplainRegion(ctx context.Context, key []byte) (*adminpb.ExplainRegionResponse, error) {
-	return askScheduler(ctx, s, rpcid.ExplainRegion, s.localExplain, &adminpb.ExplainRegionRequest{Key: key})
+	return askScheduler(ctx, s, &explainRegionCall, &adminpb.ExplainRegionRequest{Key: key})
 }
 
 // HoldRegion asks the scheduler not to undo a manual leadership transfer. A failure is only logged, because
@@ -53,28 +53,27 @@ func (s *Service) ExplainRegion(ctx context.Context, key []byte) (*adminpb.Expla
 func (s *Service) HoldRegion(ctx context.Context, region uint64) {
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
-	_, err := askScheduler(ctx, s, rpcid.HoldRegion, s.localHold, &adminpb.HoldRegionRequest{Region: region})
+	_, err := askScheduler(ctx, s, &holdRegionCall, &adminpb.HoldRegionRequest{Region: region})
 	if err != nil && !errors.Is(err, errNoScheduler) {
 		s.cfg.Logger.Warn("failed to tell the scheduler of a leadership transfer, which it may undo", zap.Uint64("region", region), zap.Error(err))
 	}
 }
 
 // askScheduler calls the leader of the placement group, and outlasts an election.
-func askScheduler[T any, Req proto.Message, Resp message[T]](ctx context.Context, s *Service, m transport.Method,
-	local func(context.Context, Req) (Resp, error), req Req) (resp Resp, err error) {
+func askScheduler[Req, Resp proto.Message](ctx context.Context, s *Service, m *peercall.Method[Req, Resp], req Req) (resp Resp, err error) {
 	if s.singleGroup() {
-		return nil, errNoScheduler
+		return resp, errNoScheduler
 	}
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
 	for {
 		if leader, _ := s.cfg.Oracle.Leader(); leader == 0 {
 			err = errors.New("the placement group has no leader")
-		} else if resp, err = invoke(ctx, s, leader, m, local, req); err == nil {
+		} else if resp, err = m.Call(ctx, s.cfg.Peers, leader, req); err == nil {
 			return resp, nil
 		}
-		if pause(ctx, proposeRetry) != nil {
-			return nil, fmt.Errorf("%v: %w", err, admin.ErrUnavailable)
+		if task.Sleep(ctx, proposeRetry) != nil {
+			return resp, fmt.Errorf("%v: %w", err, admin.ErrUnavailable)
 		}
 	}
 }

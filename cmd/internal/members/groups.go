@@ -4,45 +4,28 @@ import (
 	"context"
 	"errors"
 	"sync"
-	"time"
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/peercall"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
-	"braid/raftstore/transport"
 )
-
-// callTimeout bounds a request to a group's leader, which may wait an election timeout for a silent replica.
-const callTimeout = 3 * time.Second
 
 var errNotLeader = errors.New("the group is not led by this store")
 
-// ServeChange handles rpcid.ChangePeers. It does not block.
-func (s *Service) ServeChange(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
-	d := pdpb.NewDec(payload)
-	c := d.PeerChange()
-	if err := d.Done(); err != nil {
-		reply(nil, err)
-	} else if g := s.cfg.LedGroup(c.Group); g == nil {
-		reply(nil, errNotLeader)
+func (s *Service) serveChange(_ raftid.StoreID, c pdpb.PeerChange, reply func(peercall.None, error)) {
+	if g := s.cfg.LedGroup(c.Group); g == nil {
+		reply(peercall.None{}, errNotLeader)
 	} else {
-		g.ChangePeers(c, func(err error) { reply(nil, err) })
+		g.ChangePeers(c, func(err error) { reply(peercall.None{}, err) })
 	}
 }
 
-// ServeReports handles rpcid.ReportPeers. It does not block.
-func (s *Service) ServeReports(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
-	d := pdpb.NewDec(payload)
-	ids := d.ReportRequest()
-	if err := d.Done(); err != nil {
-		reply(nil, err)
-		return
-	}
+func (s *Service) serveReports(_ raftid.StoreID, ids []raftid.GroupID, reply func([]pdpb.GroupReport, error)) {
 	var led []Group
 	for _, id := range ids {
 		if g := s.cfg.LedGroup(id); g != nil {
@@ -50,7 +33,7 @@ func (s *Service) ServeReports(_ context.Context, _ raftid.StoreID, payload []by
 		}
 	}
 	if len(led) == 0 {
-		reply(pdpb.AppendGroupReports(nil, nil), nil)
+		reply(nil, nil)
 		return
 	}
 	var mu sync.Mutex
@@ -64,44 +47,24 @@ func (s *Service) ServeReports(_ context.Context, _ raftid.StoreID, payload []by
 				reports = append(reports, r)
 			}
 			if pending--; pending == 0 {
-				reply(pdpb.AppendGroupReports(nil, reports), nil)
+				reply(reports, nil)
 			}
 		})
 	}
 }
 
-type handler func(ctx context.Context, from raftid.StoreID, payload []byte, reply func([]byte, error))
-
-// call sends a request to a store; local is the method's handler, for this store.
-func (s *Service) call(ctx context.Context, to raftid.StoreID, m transport.Method, local handler, payload []byte) ([]byte, error) {
-	ctx, cancel := context.WithTimeout(ctx, callTimeout)
-	defer cancel()
-	if to != s.cfg.Self {
-		return s.cfg.Network.Call(ctx, to, m, payload)
-	}
-	var data []byte
-	done := make(chan error, 1)
-	local(ctx, to, payload, func(b []byte, err error) { data = b; done <- err })
-	select {
-	case err := <-done:
-		return data, err
-	case <-ctx.Done():
-		return nil, ctx.Err()
-	}
-}
-
 // poll returns a store's reports. A store that does not respond has none, which permits no step.
 func (s *Service) poll(ctx context.Context, p placement.Poll) []pdpb.GroupReport {
-	data, err := s.call(ctx, p.Store, rpcid.ReportPeers, s.ServeReports, pdpb.AppendReportRequest(nil, p.Groups))
-	if err == nil {
-		d := pdpb.NewDec(data)
-		reports := d.GroupReports()
-		if err = d.Done(); err == nil {
-			return reports
-		}
+	reports, err := reportPeersCall.Call(ctx, s.cfg.Peers, p.Store, p.Groups)
+	if err != nil {
+		s.logFailedPoll(p.Store, err)
+		return nil
 	}
-	s.cfg.Logger.Debug("failed to fetch replica progress", zap.Stringer("store", p.Store), zap.Error(err))
-	return nil
+	return reports
+}
+
+func (s *Service) logFailedPoll(store raftid.StoreID, err error) {
+	s.cfg.Logger.Debug("failed to fetch replica progress", zap.Stringer("store", store), zap.Error(err))
 }
 
 // allReports returns the reports of every reachable leader.
@@ -109,19 +72,17 @@ func (s *Service) allReports(ctx context.Context, d *order.Directory) (all []pdp
 	groups := map[raftid.StoreID][]raftid.GroupID{}
 	for g := range membership.Groups(d) {
 		for _, p := range g.Peers {
-			groups[p.Store] = append(groups[p.Store], g.ID)
+			if s.cfg.Peers.Alive(p.Store) {
+				groups[p.Store] = append(groups[p.Store], g.ID)
+			}
 		}
 	}
-	results := make(chan []pdpb.GroupReport)
-	pending := 0
-	for store, ids := range groups {
-		if s.cfg.Network.Alive(store) {
-			pending++
-			go func() { results <- s.poll(ctx, placement.Poll{Store: store, Groups: ids}) }()
-		}
+	responses, failures := reportPeersCall.CallEach(ctx, s.cfg.Peers, groups)
+	for store, err := range failures {
+		s.logFailedPoll(store, err)
 	}
-	for range pending {
-		all = append(all, <-results...)
+	for _, reports := range responses {
+		all = append(all, reports...)
 	}
 	return all
 }
@@ -131,7 +92,7 @@ func (s *Service) allReports(ctx context.Context, d *order.Directory) (all []pdp
 func (s *Service) RemoteLeaders(ctx context.Context, regions []pdpb.Descriptor) map[raftid.GroupID]raftid.StoreID {
 	var remote order.Directory
 	for _, r := range regions {
-		if _, local := r.PeerOn(s.cfg.Self); !local {
+		if _, local := r.PeerOn(s.cfg.Peers.Self); !local {
 			remote.Regions = append(remote.Regions, r)
 		}
 	}
@@ -150,5 +111,5 @@ func (s *Service) Inspect(ctx context.Context, d *order.Directory) ([]pdpb.Group
 	}
 	var memory placement.Memory
 	memory.Observe(reports)
-	return reports, placement.Plan(placement.View{Directory: d, Alive: s.cfg.Network.Alive}, &memory, 0).Waits
+	return reports, placement.Plan(placement.View{Directory: d, Alive: s.cfg.Peers.Alive}, &memory, 0).Waits
 }

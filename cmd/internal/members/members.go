@@ -12,12 +12,14 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/peercall"
+	"braid/cmd/internal/task"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
+	"braid/pd/pdpb/statspb"
 	"braid/pd/placement"
 	"braid/raftstore/raftid"
-	"braid/raftstore/transport"
 )
 
 // Oracle is the placement group.
@@ -29,26 +31,23 @@ type Oracle interface {
 	Propose(ctx context.Context, e order.Event) (order.EventResult, error)
 }
 
-// Network reaches the other stores.
-type Network interface {
-	Alive(raftid.StoreID) bool
-	Call(ctx context.Context, to raftid.StoreID, m transport.Method, payload []byte) ([]byte, error)
-}
-
 // Group is a local replica of a region or of the placement group. Each method calls done once.
 type Group interface {
 	ChangePeers(c pdpb.PeerChange, done func(error))
 	ReportPeers(done func(report pdpb.GroupReport, leading bool))
 }
 
+// Store is the local store as the scheduler uses it. Its methods may block.
+type Store interface {
+	Stats(context.Context, *statspb.StatsRequest) (*statspb.StoreStats, error)
+	Split(context.Context, *statspb.SplitRequest) (*statspb.SplitResponse, error)
+}
+
 // Config is what a Service needs from its node. All functions may be called from any goroutine.
 type Config struct {
-	Self      raftid.StoreID
+	Peers     *peercall.Endpoint
 	Oracle    Oracle
-	Network   Network
 	Connected membership.Connected
-	// Table returns the newest member table that the node knows. It may be ahead of the directory's.
-	Table func() *pdpb.Cluster
 	// Changed signals a new directory.
 	Changed <-chan struct{}
 	// LedGroup returns the local replica of a group if it leads, else nil.
@@ -63,15 +62,12 @@ type Config struct {
 
 	Policy *placement.Policy
 	Store  Store
-	// Go runs a function in the background. The node waits for it when it stops.
-	Go func(func())
 }
 
 // Service is safe for concurrent use.
 type Service struct {
 	cfg     Config
 	origin  time.Time
-	serving chan struct{} // semaphore
 	metrics *metrics
 
 	mu     sync.Mutex // guards the rest
@@ -79,10 +75,17 @@ type Service struct {
 	waits  []placement.Wait // of the last round
 }
 
-// New returns a service. The node routes requests to ServeChange, ServeReports and SchedulerHandlers, and calls Run.
+// New returns a service that serves its peers. The node calls Run.
 func New(cfg Config) *Service {
-	s := &Service{cfg: cfg, origin: time.Now(), serving: make(chan struct{}, servingMax)}
+	s := &Service{cfg: cfg, origin: time.Now()}
 	s.metrics = newMetrics(s)
+	changePeersCall.HandleInline(cfg.Peers, s.serveChange)
+	reportPeersCall.HandleInline(cfg.Peers, s.serveReports)
+	storeStatsCall.Handle(cfg.Peers, cfg.Store.Stats)
+	autoSplitCall.Handle(cfg.Peers, cfg.Store.Split)
+	schedulerStatusCall.Handle(cfg.Peers, s.localStatus)
+	explainRegionCall.Handle(cfg.Peers, s.localExplain)
+	holdRegionCall.Handle(cfg.Peers, s.localHold)
 	return s
 }
 
@@ -91,23 +94,13 @@ func (s *Service) now() time.Duration { return time.Since(s.origin) }
 // view returns false at level 1.
 func (s *Service) view() (placement.View, bool) {
 	d := s.cfg.Oracle.Directory()
-	return placement.View{Directory: d, Alive: s.cfg.Network.Alive}, d != nil && d.Cluster != nil
-}
-
-// pause waits for a while, or until ctx ends.
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
-	}
+	return placement.View{Directory: d, Alive: s.cfg.Peers.Alive}, d != nil && d.Cluster != nil
 }
 
 // await polls a condition on local state. Requests are rare, and the conditions span several sources of change.
 func await(ctx context.Context, done func() bool) error {
 	for !done() {
-		if err := pause(ctx, 5*time.Millisecond); err != nil {
+		if err := task.Sleep(ctx, 5*time.Millisecond); err != nil {
 			return err
 		}
 	}

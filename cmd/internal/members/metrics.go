@@ -81,9 +81,9 @@ func (m *metrics) Collect(ch chan<- prometheus.Metric) {
 }
 
 func (m *metrics) collectMembers(ch chan<- prometheus.Metric) {
-	members, up := m.s.cfg.Table().Members, 0
+	members, up := m.s.cfg.Peers.Table().Members, 0
 	for _, member := range members {
-		up += oneIf(m.s.cfg.Network.Alive(member.ID))
+		up += oneIf(m.s.cfg.Peers.Alive(member.ID))
 	}
 	ch <- gauge(descMembers, up, "up")
 	ch <- gauge(descMembers, len(members)-up, "down")
@@ -106,7 +106,7 @@ func (m *metrics) collectRegions(ch chan<- prometheus.Metric) {
 		for _, store := range voters {
 			live += oneIf(v.Alive(store))
 		}
-		_, assigned := r.PeerOn(m.s.cfg.Self)
+		_, assigned := r.PeerOn(m.s.cfg.Peers.Self)
 		degraded += oneIf(live < want)
 		local += oneIf(assigned)
 	}
@@ -125,7 +125,7 @@ func (m *metrics) collectScheduler(ch chan<- prometheus.Metric) {
 	for _, w := range waits {
 		waiting[uint64(w.Group)] = true
 	}
-	table := m.s.cfg.Table()
+	table := m.s.cfg.Peers.Table()
 	ch <- gauge(descWaiting, len(waiting))
 	ch <- gauge(descActive, oneIf(active))
 	ch <- gauge(descPaused, oneIf(table.Paused))

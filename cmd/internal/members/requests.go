@@ -10,6 +10,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/task"
 	"braid/pd/membership"
 	"braid/pd/order"
 	"braid/pd/pdpb"
@@ -50,7 +51,7 @@ func (s *Service) PromoteMember(ctx context.Context, id uint64) error {
 	listed := true
 	err := await(ctx, func() bool {
 		var m pdpb.Member
-		m, listed = s.cfg.Table().Member(cmd.Member)
+		m, listed = s.cfg.Peers.Table().Member(cmd.Member)
 		return !listed || m.State == pdpb.MemberVoter
 	})
 	if !listed {
@@ -65,7 +66,7 @@ func (s *Service) RemoveMember(ctx context.Context, id uint64) error {
 	if err := s.submit(ctx, cmd); err != nil {
 		return err
 	}
-	return await(ctx, func() bool { return s.cfg.Table().IsRemoved(cmd.Member) })
+	return await(ctx, func() bool { return s.cfg.Peers.Table().IsRemoved(cmd.Member) })
 }
 
 // DrainStore starts or ends the draining of a store. It does not wait for replicas to move.
@@ -111,7 +112,7 @@ func (s *Service) EnsurePDVoter(ctx context.Context, store raftid.StoreID) error
 		return err
 	}
 	return await(ctx, func() bool {
-		_, moving := s.cfg.Table().MoveOf(move.Group)
+		_, moving := s.cfg.Peers.Table().MoveOf(move.Group)
 		return !moving
 	})
 }
@@ -133,8 +134,8 @@ func (s *Service) awaitTable(ctx context.Context, c *pdpb.Cluster) error {
 	}
 	return await(ctx, func() bool {
 		v, ok := s.view()
-		table := s.cfg.Table()
-		return ok && min(v.Directory.Cluster.Version, table.Version) >= c.Version || table.IsRemoved(s.cfg.Self)
+		table := s.cfg.Peers.Table()
+		return ok && min(v.Directory.Cluster.Version, table.Version) >= c.Version || table.IsRemoved(s.cfg.Peers.Self)
 	})
 }
 
@@ -144,7 +145,7 @@ func (s *Service) submit(ctx context.Context, cmd pdpb.Command) error {
 	if cmd.Kind == pdpb.RemoveMember {
 		exempt = cmd.Member
 		// Raising the version without the member cannot be undone, so it needs the permit too.
-		if s.cfg.Table().Level < pdpb.LevelMembership {
+		if s.cfg.Peers.Table().Level < pdpb.LevelMembership {
 			if err := router.CheckPermit(ctx); err != nil {
 				return err
 			}
@@ -172,7 +173,7 @@ func (s *Service) checkAndPropose(ctx context.Context, cmd *pdpb.Command) error 
 		cmd.IfVersion = v.Directory.Cluster.Version
 		if err := s.check(ctx, v, cmd); err != nil {
 			catchingUp := errors.Is(err, pdpb.RefusedLearnerNotReady) && v.Alive(cmd.Member) && time.Since(began) < promoteGrace
-			if catchingUp && pause(ctx, proposeRetry) == nil || s.outdated(ctx, cmd.IfVersion) {
+			if catchingUp && task.Sleep(ctx, proposeRetry) == nil || s.outdated(ctx, cmd.IfVersion) {
 				continue
 			}
 			return err
@@ -198,7 +199,7 @@ func (s *Service) checkAndPropose(ctx context.Context, cmd *pdpb.Command) error 
 
 func (s *Service) check(ctx context.Context, v placement.View, cmd *pdpb.Command) error {
 	if s.cfg.Strict {
-		if err := membership.CheckStrict(v.Directory.Cluster, cmd, s.cfg.Self, s.cfg.Connected); err != nil {
+		if err := membership.CheckStrict(v.Directory.Cluster, cmd, s.cfg.Peers.Self, s.cfg.Connected); err != nil {
 			return err
 		}
 	}
@@ -223,10 +224,10 @@ func (s *Service) propose(ctx context.Context, cmd *pdpb.Command) (res order.Eve
 		if res, err = s.cfg.Oracle.Propose(ctx, event); err == nil {
 			return res, repeated, nil
 		}
-		if table := s.cfg.Table(); table.IsRemoved(s.cfg.Self) && membership.InEffect(table, cmd) {
+		if table := s.cfg.Peers.Table(); table.IsRemoved(s.cfg.Peers.Self) && membership.InEffect(table, cmd) {
 			return order.EventResult{Cluster: table}, true, nil // nobody responds to a removed member
 		}
-		if ended := pause(ctx, proposeRetry); ended != nil {
+		if ended := task.Sleep(ctx, proposeRetry); ended != nil {
 			return res, repeated, fmt.Errorf("%w (last attempt: %v)", ended, err)
 		}
 		repeated = true

@@ -7,15 +7,17 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/peercall/peercalltest"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/router"
 )
 
 func TestForbiddenRemovalDoesNotRaiseClusterVersion(t *testing.T) {
+	c := peercalltest.New(t, 2)
+	c.Table.Level = pdpb.LevelStatic
 	s := New(Config{
-		Logger: zap.NewNop(),
-		Table:  func() *pdpb.Cluster { return &pdpb.Cluster{Level: pdpb.LevelStatic} },
+		Logger: zap.NewNop(), Peers: c.Endpoints[1], Store: struct{ Store }{},
 		EnsureLevel: func(context.Context, raftid.StoreID) error {
 			return errors.New("tried to raise the cluster version")
 		},

@@ -9,11 +9,11 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/task"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 )
 
 const (
@@ -66,7 +66,7 @@ func (s *Service) Run(ctx context.Context) {
 		v, _ := s.view()
 		v.Policy = s.cfg.Policy
 		v.Self, v.Term = s.cfg.Oracle.Leader()
-		leading := v.Self == s.cfg.Self && v.Directory != nil && len(v.Directory.Regions) > 0
+		leading := v.Self == s.cfg.Peers.Self && v.Directory != nil && len(v.Directory.Regions) > 0
 		if !leading {
 			settled = nil
 			r.forget()
@@ -84,7 +84,7 @@ func (s *Service) Run(ctx context.Context) {
 			interval = roundMin // writes to frozen regions wait for the planner
 			continue
 		}
-		if pause(ctx, min(planShare*time.Since(began), time.Second)) != nil {
+		if task.Sleep(ctx, min(planShare*time.Since(began), time.Second)) != nil {
 			return
 		}
 	}
@@ -162,7 +162,7 @@ func (r *runner) execute(ctx context.Context, step placement.Step) (err error) {
 		defer cancel()
 		err = r.cfg.Transfer(ctx, step.Leader, step.Group, step.TransferTo, step.Optional)
 	} else {
-		_, err = r.call(ctx, step.Leader, rpcid.ChangePeers, r.ServeChange, step.Change.Append(nil))
+		_, err = changePeersCall.Call(ctx, r.cfg.Peers, step.Leader, step.Change)
 	}
 	r.cfg.Logger.Debug("placement step", zap.Stringer("step", step), zap.Error(err))
 	return err
@@ -179,4 +179,42 @@ func (r *runner) finish(ctx context.Context, cmd *pdpb.Command) error {
 		r.cfg.Logger.Info("membership change completed", zap.Stringer("change", cmd))
 	}
 	return res.Err()
+}
+
+// scheduleLocked starts the scheduler's part of a round.
+func (r *runner) scheduleLocked(ctx context.Context, round *placement.Round) {
+	for _, p := range round.Stats {
+		r.startLocked(requestKey{stats: p.Store}, func() error {
+			stats, err := storeStatsCall.Call(ctx, r.cfg.Peers, p.Store, p.Request)
+			if err != nil {
+				r.cfg.Logger.Debug("failed to fetch store statistics", zap.Stringer("store", p.Store), zap.Error(err))
+				return err
+			}
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.memory.ObserveStats(p.Store, stats)
+			return nil
+		})
+	}
+	for _, x := range round.Splits {
+		r.startLocked(requestKey{split: raftid.GroupID(x.Request.Region)}, func() error {
+			resp, err := autoSplitCall.Call(ctx, r.cfg.Peers, x.Store, x.Request)
+			if err != nil {
+				r.cfg.Logger.Info("failed to split a region; will retry", zap.Uint64("region", x.Request.Region), zap.Error(err))
+				return err
+			}
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.memory.ObserveSplit(x.Request, resp)
+			return nil
+		})
+	}
+	for _, o := range round.Finished {
+		r.metrics.countFinished(&o)
+		level := zap.InfoLevel
+		if o.Kind == placement.TransferLeader {
+			level = zap.DebugLevel // there can be thousands, and each new leader is logged anyway
+		}
+		r.cfg.Logger.Log(level, "operator finished", zap.Stringer("operator", &o), zap.String("result", o.Result), zap.Duration("took", r.now()-o.Began))
+	}
 }

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/admin"
+	"braid/cmd/internal/task"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
@@ -149,7 +150,7 @@ func (a *adminBackend) SplitRegion(ctx context.Context, key []byte) (region, mad
 			last = fmt.Errorf("no region begins at %q yet: region %d: %w", key, d.ID, err)
 		}
 		// A try that waited for locks in vain kept writers waiting: they get as much time before the next one.
-		if pauseFor(ctx, max(pause, time.Since(began))) != nil {
+		if task.Sleep(ctx, max(pause, time.Since(began))) != nil {
 			return 0, 0, fmt.Errorf("%w: %w", last, admin.ErrUnavailable)
 		}
 	}
@@ -230,7 +231,7 @@ func (n *Node) registerAdmin() {
 	n.net.HandleCall(rpcid.DescribeReplicas, func(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
 		request := bytes.Clone(payload)
 		// Sizes may need disk reads.
-		n.wg.Go(func() { reply(admin.DescribeReplicas(request, (&adminBackend{n}).describeReplica)) })
+		n.tasks.Go(func(context.Context) { reply(admin.DescribeReplicas(request, (&adminBackend{n}).describeReplica)) })
 	})
 	n.net.HandleCall(rpcid.Transfer, func(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
 		d := pdpb.NewDec(payload)

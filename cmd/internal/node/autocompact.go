@@ -25,7 +25,7 @@ func (n *Node) compactLoop(p autocompact.Policy) {
 		if at == 0 {
 			return
 		}
-		ctx, cancel := context.WithTimeout(n.ctx, compactionTimeout)
+		ctx, cancel := context.WithTimeout(n.tasks.Context(), compactionTimeout)
 		defer cancel()
 		_, err := n.router.Load().Compact(ctx, &pb.CompactionRequest{Revision: at})
 		if err != nil && !errors.Is(err, regionpb.ErrorOf(regionpb.Compacted)) {
@@ -40,7 +40,7 @@ func (n *Node) compactLoop(p autocompact.Policy) {
 		t := time.NewTimer(core.Next() - time.Since(origin))
 		select {
 		case <-t.C:
-		case <-n.ctx.Done():
+		case <-n.tasks.Context().Done():
 			t.Stop()
 			return
 		}

@@ -2,38 +2,38 @@ package node
 
 import (
 	"context"
+	"time"
+
+	"go.uber.org/zap"
 
 	"braid/cmd/internal/backup"
+	"braid/cmd/internal/peercall"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/region/pin"
 )
 
-func (n *Node) openPins() {
-	n.pins = pin.New(pin.Config{
-		Self: n.self, Peers: n.pinPeers, TTL: n.tuning.pinTTL, Logger: n.log,
-		Call: func(ctx context.Context, to raftid.StoreID) ([]byte, error) {
-			return n.net.Call(ctx, to, rpcid.OldestPin, nil)
-		},
-	})
-	n.net.HandleCall(rpcid.OldestPin, func(_ context.Context, _ raftid.StoreID, _ []byte, reply func([]byte, error)) {
-		reply(n.pins.Respond())
-	})
+var oldestPinCall = peercall.Method[peercall.None, []byte]{
+	ID: rpcid.OldestPin, Level: pdpb.LevelMembership, Request: peercall.Empty(), Response: peercall.Bytes(),
 }
 
-// pinPeers returns none at cluster version 1, where a peer may not know the call.
-func (n *Node) pinPeers() (peers []raftid.StoreID) {
-	table := n.table()
-	if table.Level < pdpb.LevelMembership {
-		return nil
-	}
-	for _, m := range table.Members {
-		if m.ID != n.self {
-			peers = append(peers, m.ID)
-		}
-	}
-	return peers
+// newPins returns the store's pins, which its peers can poll.
+func newPins(peers *peercall.Endpoint, ttl time.Duration, log *zap.Logger) *pin.Service {
+	pins := pin.New(pin.Config{
+		Self: peers.Self, TTL: ttl, Logger: log,
+		Peers: func() []raftid.StoreID {
+			if !oldestPinCall.Supported(peers) {
+				return nil
+			}
+			return peers.Peers()
+		},
+		Call: func(ctx context.Context, to raftid.StoreID) ([]byte, error) {
+			return oldestPinCall.Call(ctx, peers, to, peercall.None{})
+		},
+	})
+	oldestPinCall.HandleInline(peers, func(_ raftid.StoreID, _ peercall.None, reply func([]byte, error)) { reply(pins.Respond()) })
+	return pins
 }
 
 // Pin implements router.PinningOracle.

@@ -63,7 +63,7 @@ func (n *testNode) awaitCollected(rev int64) {
 // awaitPinsShared waits until every node polls the others.
 func (c *testCluster) awaitPinsShared() {
 	for _, n := range c.nodes {
-		c.eventually("the cluster version has risen", func() bool { return len(n.n.pinPeers()) == len(c.nodes)-1 })
+		c.eventually("the cluster version has risen", func() bool { return oldestPinCall.Supported(n.n.peers) && len(n.n.peers.Peers()) == len(c.nodes)-1 })
 	}
 }
 

@@ -15,10 +15,10 @@ import (
 	"braid/cmd/internal/admission"
 	"braid/cmd/internal/integrity"
 	"braid/cmd/internal/repair"
+	"braid/cmd/internal/task"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 	"braid/region/host"
 )
 
@@ -62,27 +62,15 @@ func (n *Node) openRepair(ctx context.Context) (err error) {
 func (c *corruption) openChecker() {
 	n := c.node
 	c.checker = integrity.New(integrity.Config{
-		Self: n.self, Host: n.regions.Host, Engine: n.engine, Order: n.oracle, Network: n.net, Registry: n.registry, Logger: n.log,
+		Peers: n.peers, Host: n.regions.Host, Engine: n.engine, Order: n.oracle, Registry: n.registry, Logger: n.log,
 		Log: func(id pdpb.RegionID) integrity.LogBounds {
 			group, _ := n.store.Status(id) // zero if the group does not run
 			return integrity.LogBounds{Start: n.wal.Group(id).Start().Index, Last: group.Last}
 		},
-		Supported: func() bool { return n.table().Level > pdpb.LevelStatic },
-		Interval:  n.cfg.CorruptCheckTime, CompactInterval: n.cfg.CompactHashCheckInterval(),
+		Interval: n.cfg.CorruptCheckTime, CompactInterval: n.cfg.CompactHashCheckInterval(),
 		RetryPause: time.Duration(n.cfg.ElectionMs) * time.Millisecond,
 		Diverged:   c.onDiverged,
 		Conflict:   func(d pdpb.Descriptor, evidence string) { c.raiseAlarm(0, d, evidence) }, // etcd's id for "no majority"
-	})
-	n.net.HandleCall(rpcid.Suspect, func(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
-		reply(nil, c.checker.ServeSuspect(payload))
-	})
-	n.net.HandleCall(rpcid.Digest, func(ctx context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
-		n.wg.Go(func() {
-			ctx, cancel := context.WithCancel(ctx)
-			defer cancel()
-			defer context.AfterFunc(n.ctx, cancel)()
-			reply(c.checker.ServeDigest(ctx, payload))
-		})
 	})
 }
 
@@ -101,9 +89,9 @@ func (c *corruption) startChecks(ctx context.Context) error {
 		return repair.ErrRestart
 	}
 	c.reportUnrepairable()
-	n.wg.Go(func() { c.checker.Run(n.ctx) })
-	n.wg.Go(func() { c.checker.RunSuspects(n.ctx) })
-	n.wg.Go(func() { c.checker.RunMismatches(n.ctx, &c.mismatches) })
+	n.tasks.Go(c.checker.Run)
+	n.tasks.Go(c.checker.RunSuspects)
+	n.tasks.Go(func(context.Context) { c.checker.RunMismatches(n.tasks.Context(), &c.mismatches) })
 	return ctx.Err()
 }
 
@@ -131,7 +119,7 @@ func (c *corruption) raiseAlarm(member raftid.StoreID, d pdpb.Descriptor, eviden
 	n := c.node
 	if !n.corruptAlarm() {
 		why := []zap.Field{zap.Uint64("region", uint64(d.ID)), zap.Stringer("range", d.Span), zap.String("evidence", evidence)}
-		ctx, cancel := context.WithTimeout(n.ctx, n.requestTimeout())
+		ctx, cancel := context.WithTimeout(n.tasks.Context(), n.requestTimeout())
 		defer cancel()
 		alarm := &pb.AlarmMember{MemberID: uint64(member), Alarm: pb.AlarmType_CORRUPT}
 		if _, _, err := n.users.SetAlarm(ctx, alarm, true, why...); err != nil {
@@ -164,16 +152,16 @@ func (c *corruption) followRepair() {
 	n := c.node
 	select {
 	case <-n.regions.ready:
-	case <-n.ctx.Done():
+	case <-n.tasks.Context().Done():
 		return
 	}
 	f := repair.Follower{Store: c.store, Peers: c.checker}
-	for f.Pending() && pauseFor(n.ctx, n.tuning.collectEvery) == nil {
+	for f.Pending() && task.Sleep(n.tasks.Context(), n.tuning.collectEvery) == nil {
 		c.reportUnrepairable()
 		for _, d := range n.health.Report().Lost {
 			c.raiseAlarm(0, d, "no replica has an intact copy")
 		}
-		step, err := f.Step(n.ctx, n.knownRegions(), func(d *pdpb.Descriptor) bool {
+		step, err := f.Step(n.tasks.Context(), n.knownRegions(), func(d *pdpb.Descriptor) bool {
 			r := n.regions.Served(d.ID)
 			return r != nil && r.Descriptor().Span.Covers(d.Span) // the directory may predate a split
 		})
@@ -187,7 +175,7 @@ func (c *corruption) followRepair() {
 		case step.Disarm:
 			err = c.disarm()
 		}
-		if err != nil && n.ctx.Err() == nil {
+		if err != nil && n.tasks.Context().Err() == nil {
 			n.log.Error("failed to continue the repair; it will be retried", zap.Error(err))
 		}
 	}
@@ -195,7 +183,7 @@ func (c *corruption) followRepair() {
 
 func (c *corruption) disarm() error {
 	n := c.node
-	ctx, cancel := context.WithTimeout(n.ctx, n.requestTimeout())
+	ctx, cancel := context.WithTimeout(n.tasks.Context(), n.requestTimeout())
 	defer cancel()
 	if _, _, err := n.users.SetAlarm(ctx, &pb.AlarmMember{MemberID: uint64(n.self), Alarm: pb.AlarmType_CORRUPT}, false); err != nil {
 		return err

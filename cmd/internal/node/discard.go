@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"time"
 
 	"braid/region/host"
@@ -18,10 +19,10 @@ func (r *regions) discardLoop() {
 	var again <-chan time.Time
 	reclaim := time.NewTimer(reclaimDelay) // a restart may have interrupted it
 	defer reclaim.Stop()
-	n.wg.Go(func() { r.reclaimLoop(reclaim.C) })
+	n.tasks.Go(func(context.Context) { r.reclaimLoop(reclaim.C) })
 	for {
 		select {
-		case <-n.ctx.Done():
+		case <-n.tasks.Context().Done():
 			return
 		case <-r.wakeups[host.TaskDiscard]:
 		case <-again:
@@ -44,7 +45,7 @@ func (r *regions) discardLoop() {
 func (r *regions) flushLoop() {
 	for {
 		select {
-		case <-r.node.ctx.Done():
+		case <-r.node.tasks.Context().Done():
 			return
 		case <-r.wakeups[host.TaskFlush]:
 		}

@@ -11,17 +11,13 @@ import (
 	"braid/cmd/internal/health"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 )
 
 func (n *Node) openHealth() {
 	n.health = health.New(health.Config{
-		Self: n.self, Network: n.net, Table: n.table, Regions: n.knownRegions, Samples: n.sampleReplicas, Alarmed: n.corruptAlarm,
+		Peers: n.peers, Regions: n.knownRegions, Samples: n.sampleReplicas, Alarmed: n.corruptAlarm,
 		Limits:    cmp.Or(n.tuning.health, health.DefaultLimits(time.Duration(n.cfg.ElectionMs)*time.Millisecond)),
 		ReadPoint: n.confirmedCut, Lagging: n.laggingVoters, Registry: n.registry, Logger: n.log,
-	})
-	n.net.HandleCall(rpcid.HealthNotice, func(_ context.Context, from raftid.StoreID, payload []byte, reply func([]byte, error)) {
-		reply(nil, n.health.ServeNotice(from, payload))
 	})
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"braid/cmd/internal/repair"
 	"braid/cmd/internal/restore"
+	"braid/cmd/internal/task"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/order"
@@ -82,7 +83,7 @@ func (r *regions) splitLoop() {
 	var again <-chan time.Time
 	for {
 		select {
-		case <-r.node.ctx.Done():
+		case <-r.node.tasks.Context().Done():
 			return
 		case <-r.wakeups[host.TaskStartChildren]:
 		case <-again:
@@ -107,7 +108,7 @@ func (r *regions) collectLoop() {
 	lastFlush := origin
 	for {
 		select {
-		case <-n.ctx.Done():
+		case <-n.tasks.Context().Done():
 			return
 		case <-tick.C:
 		case <-r.wakeups[host.TaskCollect]:
@@ -115,9 +116,9 @@ func (r *regions) collectLoop() {
 		if n.outOfSpace() { // even preparing a collection holds spans; see gcPacer
 			continue
 		}
-		limit := n.pins.Limit(n.ctx, n.oracle.Mark().Floor)
+		limit := n.pins.Limit(n.tasks.Context(), n.oracle.Mark().Floor)
 		began := time.Now()
-		rev, st, err := r.Collect(n.ctx, limit, began.Sub(origin))
+		rev, st, err := r.Collect(n.tasks.Context(), limit, began.Sub(origin))
 		if st.Visited > 0 {
 			n.metrics.onGC(st, time.Since(began))
 		}
@@ -128,7 +129,7 @@ func (r *regions) collectLoop() {
 			n.log.Info("finished scheduled compaction", zap.Int64("compact-revision", int64(rev)),
 				zap.Duration("took", time.Since(began)), zap.Int64("removed-versions", st.Removed), zap.Int64("removed-bytes", st.Bytes))
 		}
-		if err != nil && n.ctx.Err() == nil {
+		if err != nil && n.tasks.Context().Err() == nil {
 			n.log.Warn("MVCC GC was interrupted and will be retried", zap.Int64("compact-revision", int64(rev)), zap.Error(err))
 		}
 		if time.Since(lastFlush) > n.tuning.idleFlush {
@@ -151,7 +152,7 @@ func (n *Node) gcPacer(ctx context.Context) func() error {
 	return func() error {
 		took := time.Since(began)
 		n.metrics.storage.CompactionChunkMillis.Observe(1000 * took.Seconds())
-		err := pauseFor(ctx, host.GCPause(took, time.Since(start), n.gcUrgent()))
+		err := task.Sleep(ctx, host.GCPause(took, time.Since(start), n.gcUrgent()))
 		if err == nil && n.outOfSpace() {
 			err = engine.ErrNoRoom
 		}
@@ -188,8 +189,8 @@ func (r *regions) awaitCollected(ctx context.Context, rev mvcc.Revision) error {
 		case <-time.After(100 * time.Millisecond): // the compaction's mark may not have arrived yet
 		case <-ctx.Done():
 			return ctx.Err()
-		case <-r.node.ctx.Done():
-			return r.node.ctx.Err()
+		case <-r.node.tasks.Context().Done():
+			return r.node.tasks.Context().Err()
 		}
 	}
 }

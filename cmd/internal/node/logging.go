@@ -6,6 +6,7 @@ import (
 
 	"google.golang.org/grpc"
 
+	"braid/cmd/internal/task"
 	"braid/cmd/internal/tracing"
 	"braid/raftstore/raftid"
 )
@@ -17,7 +18,7 @@ const leaderLogPoll = 250 * time.Millisecond
 func (n *Node) logLeaders() {
 	origin := time.Now()
 	for stopped := false; !stopped; {
-		stopped = pauseFor(n.ctx, leaderLogPoll) != nil
+		stopped = task.Sleep(n.tasks.Context(), leaderLogPoll) != nil
 		leader, term := n.oracle.Leader()
 		if !stopped && n.cutOff() {
 			leader = 0
@@ -37,7 +38,7 @@ func (n *Node) startTracing() ([]grpc.ServerOption, error) {
 	if !n.cfg.EnableTracing {
 		return nil, nil
 	}
-	exporter, err := tracing.Start(n.ctx, n.cfg, n.log)
+	exporter, err := tracing.Start(n.tasks.Context(), n.cfg, n.log)
 	if err != nil {
 		return nil, err
 	}

@@ -11,15 +11,14 @@ import (
 	"braid/cmd/internal/members"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
-	"braid/raftstore/rpcid"
 )
 
 func (n *Node) openMembership() {
 	n.membership = members.New(members.Config{
-		Self: n.self, Oracle: n.oracle, Network: n.net, Table: n.table, Changed: n.replan, LedGroup: n.ledGroup, Logger: n.log,
+		Peers: n.peers, Oracle: n.oracle, Changed: n.replan, LedGroup: n.ledGroup, Logger: n.log,
 		Strict: !n.cfg.DisableStrictReconfigCheck, LearnersMax: n.cfg.MaxLearners(),
 		Connected: func(id raftid.StoreID) (time.Duration, bool) { return n.net.ConnectedFor(id), n.net.Alive(id) },
-		Transfer:  n.transfer, Policy: n.schedulerPolicy(), Store: newScheduledStore(n), Go: n.wg.Go,
+		Transfer:  n.transfer, Policy: n.schedulerPolicy(), Store: newScheduledStore(n),
 		EnsureLevel: func(ctx context.Context, exempt raftid.StoreID) error {
 			err := n.ensureLevel(ctx, exempt)
 			if _, held := errors.AsType[*admission.LevelError](err); held {
@@ -28,11 +27,6 @@ func (n *Node) openMembership() {
 			return err
 		},
 	})
-	n.net.HandleCall(rpcid.ChangePeers, n.membership.ServeChange)
-	n.net.HandleCall(rpcid.ReportPeers, n.membership.ServeReports)
-	for method, handler := range n.membership.SchedulerHandlers() {
-		n.net.HandleCall(method, handler)
-	}
 }
 
 func (n *Node) ledGroup(id raftid.GroupID) members.Group {

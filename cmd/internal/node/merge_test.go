@@ -17,6 +17,7 @@ import (
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/task"
 	"braid/pd/pdpb"
 	"braid/region/host"
 )
@@ -129,7 +130,7 @@ func TestMergeUnderLoad(t *testing.T) {
 	for _, n := range c.nodes {
 		cl := n.client()
 		readers.Go(func() {
-			for pauseFor(reading, 5*time.Millisecond) == nil {
+			for task.Sleep(reading, 5*time.Millisecond) == nil {
 				acked := writes.acked.Load()
 				_, stale := cl.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithCountOnly(), clientv3.WithSerializable())
 				_, txn := cl.Txn(ctx).Then(clientv3.OpPut("b", ""), clientv3.OpPut("i", ""), clientv3.OpPut("y", "")).Commit()
@@ -271,7 +272,7 @@ func TestSplitWhileHot(t *testing.T) {
 	n := c.nodes[0]
 	largest := func() (size uint64) {
 		// Sizes count flushed data, and this threshold is far below the size of a memtable.
-		if err := errors.Join(pauseFor(t.Context(), 100*time.Millisecond), n.n.engine.Flush()); err != nil {
+		if err := errors.Join(task.Sleep(t.Context(), 100*time.Millisecond), n.n.engine.Flush()); err != nil {
 			t.Fatal(err)
 		}
 		for _, r := range n.n.regions.All() {

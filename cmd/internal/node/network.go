@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/peercall"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
@@ -44,7 +45,7 @@ func (n *Node) openNetwork(dial transport.Config) error {
 	if err != nil {
 		return err
 	}
-	n.net = t
+	n.net, n.peers = t, &peercall.Endpoint{Self: n.self, Network: t, Table: n.table, Tasks: n.tasks}
 	n.onClose(func(context.Context) error { t.Close(); return nil })
 	return n.peering.Attach(t)
 }
@@ -73,8 +74,8 @@ func (n *Node) servePeers(peers []boundListener) {
 		srv := grpc.NewServer(opts...)
 		n.net.Register(srv)
 		n.onClose(func(context.Context) error { srv.Stop(); return nil })
-		n.wg.Go(func() {
-			if err := srv.Serve(l.Listener); err != nil && n.ctx.Err() == nil && !errors.Is(err, grpc.ErrServerStopped) {
+		n.tasks.Go(func(context.Context) {
+			if err := srv.Serve(l.Listener); err != nil && n.tasks.Context().Err() == nil && !errors.Is(err, grpc.ErrServerStopped) {
 				n.fail(fmt.Errorf("serving peers on %s: %w", l.Addr(), err))
 			}
 		})

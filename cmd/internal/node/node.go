@@ -37,12 +37,14 @@ import (
 	"braid/cmd/internal/leaderlog"
 	"braid/cmd/internal/members"
 	"braid/cmd/internal/orderlog"
+	"braid/cmd/internal/peercall"
 	"braid/cmd/internal/peering"
 	"braid/cmd/internal/repair"
 	"braid/cmd/internal/resources"
 	"braid/cmd/internal/restore"
 	"braid/cmd/internal/statuspage"
 	"braid/cmd/internal/survey"
+	"braid/cmd/internal/task"
 	"braid/gateway"
 	"braid/gateway/auth"
 	"braid/leasesvc"
@@ -75,6 +77,7 @@ type Node struct {
 	space    space
 	disk     *diskwatch.Monitor
 	net      *transport.Transport
+	peers    *peercall.Endpoint
 	store    *raftstore.Store
 	pacer    raftstore.SnapshotPacer
 	oracle   *oracle
@@ -108,9 +111,7 @@ type Node struct {
 	peering  *peering.Agent
 	refusals refusals
 
-	ctx     context.Context // of the node's own goroutines
-	stop    context.CancelFunc
-	wg      tasks
+	tasks   *task.Group
 	fatal   chan error // holds at most one
 	closers []func(ctx context.Context) error
 
@@ -162,10 +163,9 @@ func start(ctx context.Context, cfg *config.Config, t tuning) (*Node, error) {
 
 func startOnce(ctx context.Context, cfg *config.Config, t tuning) (*Node, error) {
 	n := &Node{
-		cfg: cfg, tuning: t, log: cfg.Log(),
+		cfg: cfg, tuning: t, log: cfg.Log(), tasks: task.NewGroup(),
 		registry: prometheus.NewRegistry(), fatal: make(chan error, 1), replan: make(chan struct{}, 1),
 	}
-	n.ctx, n.stop = context.WithCancel(context.Background())
 	n.planResources()
 	if err := n.start(ctx); err != nil {
 		if n.corruption.restart.Load() && !errors.Is(err, repair.ErrRestart) {
@@ -273,7 +273,7 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.stores = newStores(n)
 	n.stores.register()
-	n.openPins()
+	n.pins = newPins(n.peers, n.tuning.pinTTL, n.log)
 	if err := n.openUsers(); err != nil {
 		return err
 	}
@@ -282,30 +282,26 @@ func (n *Node) start(ctx context.Context) error {
 	n.openHealth()
 	n.corruption.openChecker()
 	n.metrics.registerStore()
-	n.onClose(func(context.Context) error {
-		n.stop()
-		n.wg.Close()
-		return nil
-	})
+	n.onClose(func(context.Context) error { n.tasks.Close(); return nil })
 	n.startSurvey()
 	n.guardSpace()
 	n.shareDiskStatus()
-	n.wg.Go(n.clock)
-	n.wg.Go(n.logLeaders)
-	n.wg.Go(n.oracle.awaitConversion)
-	n.wg.Go(func() { n.membership.Run(n.ctx) })
-	n.wg.Go(func() { n.peering.Run(n.ctx) })
-	n.wg.Go(func() { n.sources.Run(n.ctx) })
-	n.wg.Go(n.regions.reconcileLoop)
-	n.wg.Go(n.regions.policyLoop)
-	n.wg.Go(n.regions.splitLoop)
-	n.wg.Go(n.regions.collectLoop)
-	n.wg.Go(n.regions.discardLoop)
-	n.wg.Go(n.regions.orphanLoop)
-	n.wg.Go(n.regions.flushLoop)
-	n.wg.Go(n.corruption.followRepair)
+	n.tasks.Go(func(context.Context) { n.clock() })
+	n.tasks.Go(func(context.Context) { n.logLeaders() })
+	n.tasks.Go(func(context.Context) { n.oracle.awaitConversion() })
+	n.tasks.Go(n.membership.Run)
+	n.tasks.Go(n.peering.Run)
+	n.tasks.Go(n.sources.Run)
+	n.tasks.Go(func(context.Context) { n.regions.reconcileLoop() })
+	n.tasks.Go(func(context.Context) { n.regions.policyLoop() })
+	n.tasks.Go(func(context.Context) { n.regions.splitLoop() })
+	n.tasks.Go(func(context.Context) { n.regions.collectLoop() })
+	n.tasks.Go(func(context.Context) { n.regions.discardLoop() })
+	n.tasks.Go(func(context.Context) { n.regions.orphanLoop() })
+	n.tasks.Go(func(context.Context) { n.regions.flushLoop() })
+	n.tasks.Go(func(context.Context) { n.corruption.followRepair() })
 	if n.order != nil {
-		n.wg.Go(func() { n.order.Run(n.ctx, n.completeThrough) })
+		n.tasks.Go(func(context.Context) { n.order.Run(n.tasks.Context(), n.completeThrough) })
 	}
 	n.servePeers(peers)
 	r := n.newRouter()
@@ -323,7 +319,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.corruption.startChecks(ctx); err != nil {
 		return err
 	}
-	n.wg.Go(func() { n.health.Run(n.ctx) })
+	n.tasks.Go(n.health.Run)
 	n.onClose(func(context.Context) error { n.logWrites(); return nil })
 	if err := n.serveClients(r); err != nil {
 		return err
@@ -401,7 +397,7 @@ func (n *Node) clock() {
 	var lastRaft, lastClient time.Duration
 	for {
 		select {
-		case <-n.ctx.Done():
+		case <-n.tasks.Context().Done():
 			return
 		case <-tick.C:
 		}
@@ -416,16 +412,6 @@ func (n *Node) clock() {
 			lastRaft = now
 			n.regions.Tick()
 		}
-	}
-}
-
-// pauseFor sleeps for d or until ctx ends.
-func pauseFor(ctx context.Context, d time.Duration) error {
-	select {
-	case <-time.After(d):
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }
 
@@ -492,7 +478,7 @@ func (n *Node) serveClients(r *router.Router) error {
 	if p, err := n.cfg.AutoCompaction(); err != nil {
 		return err
 	} else if p.Enabled() {
-		n.wg.Go(func() { n.compactLoop(p) })
+		n.tasks.Go(func(context.Context) { n.compactLoop(p) })
 	}
 	n.serving.Store(true)
 	n.gateway.Open()

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"braid/cmd/internal/task"
 	"braid/mvcc"
 	"braid/pd"
 	"braid/pd/order"
@@ -108,7 +109,7 @@ func (o *oracle) Propose(ctx context.Context, e order.Event) (order.EventResult,
 			}
 			return res, orderError(err)
 		}
-		if err := pauseFor(ctx, proposeRetry); err != nil {
+		if err := task.Sleep(ctx, proposeRetry); err != nil {
 			return order.EventResult{}, fmt.Errorf("%w: %w", order.ErrNoLeader, err)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/orderlog"
+	"braid/cmd/internal/task"
 	"braid/mvcc"
 	"braid/pd"
 	"braid/pd/order"
@@ -108,7 +109,7 @@ func (n *Node) awaitLocalReplicas(ctx context.Context, cut pdpb.Cut) error {
 				if !errors.Is(err, regionpb.ErrorOf(regionpb.NotComplete)) && !errors.Is(err, region.ErrStopped) {
 					return err
 				}
-				if err := pauseFor(ctx, 20*time.Millisecond); err != nil { // a new region is not known to pd's client yet
+				if err := task.Sleep(ctx, 20*time.Millisecond); err != nil { // a new region is not known to pd's client yet
 					return err
 				}
 			}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"braid/cmd/internal/task"
 	"braid/pd/pdpb"
 )
 
@@ -15,9 +16,9 @@ func (r *regions) awaitCurrentDirectory() error {
 		return nil
 	}
 	var started pdpb.ReadPoint
-	for known := false; pauseFor(n.ctx, proposeRetry) == nil; {
+	for known := false; task.Sleep(n.tasks.Context(), proposeRetry) == nil; {
 		if !known {
-			ctx, cancel := context.WithTimeout(n.ctx, n.requestTimeout())
+			ctx, cancel := context.WithTimeout(n.tasks.Context(), n.requestTimeout())
 			point, err := n.oracle.ReadPoint(ctx)
 			cancel()
 			started, known = point, err == nil
@@ -26,19 +27,19 @@ func (r *regions) awaitCurrentDirectory() error {
 		}
 		n.oracle.WantMark(started.Cut)
 	}
-	return n.ctx.Err()
+	return n.tasks.Context().Err()
 }
 
 // orphanLoop deletes the logs that a crash left without state, if their regions have merged since.
 func (r *regions) orphanLoop() {
 	n := r.node
 	var started pdpb.ReadPoint
-	for known := false; r.HasOrphans() && pauseFor(n.ctx, time.Second) == nil; {
+	for known := false; r.HasOrphans() && task.Sleep(n.tasks.Context(), time.Second) == nil; {
 		if !n.oracle.MultiGroup() {
 			continue
 		}
 		if !known {
-			point, err := n.oracle.ReadPoint(n.ctx) // fails while pd has no quorum
+			point, err := n.oracle.ReadPoint(n.tasks.Context()) // fails while pd has no quorum
 			started, known = point, err == nil
 		} else if d, ok := r.order.DirectoryThrough(started.Cut); ok {
 			r.DiscardEndedOrphans(d.Regions)

@@ -33,7 +33,7 @@ func (n *Node) servePorts(clients []clientPort, metrics []boundListener) {
 	var wg sync.WaitGroup // these outlive the node's other goroutines
 	for _, l := range clients {
 		wg.Go(func() {
-			if err := front.Serve(l.Listener, l.port); err != nil && n.ctx.Err() == nil {
+			if err := front.Serve(l.Listener, l.port); err != nil && n.tasks.Context().Err() == nil {
 				n.fail(fmt.Errorf("serving clients on %s: %w", l.Addr(), err))
 			}
 		})

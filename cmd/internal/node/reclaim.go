@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/diskspace"
+	"braid/cmd/internal/task"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 )
@@ -36,25 +37,25 @@ func (r *regions) reclaimLoop(dropped <-chan time.Time) {
 		if diskspace.HoldRewrite(time.Since(lastDrop), n.space.engineBytes.Load(), n.space.data.Short()) {
 			return nil
 		}
-		return n.engine.Reclaim(n.ctx)
+		return n.engine.Reclaim(n.tasks.Context())
 	}
 	for {
 		var err error
 		select {
-		case <-n.ctx.Done():
+		case <-n.tasks.Context().Done():
 			return
 		case <-dropped:
 			lastDrop = time.Now()
 			err = reclaim()
 		case <-tick.C:
 			if s := n.wal.Stats(); trims.Due(int64(s.Bytes), s.DiskBytes, n.engine.LogicalBytes(), n.space.wal.Short()) {
-				err = n.trimWAL(n.ctx)
+				err = n.trimWAL(n.tasks.Context())
 			}
 			err = errors.Join(err, reclaim())
 		case q := <-r.defrags:
 			q.done <- q.run(q.ctx) // a stopping gateway cancels its requests
 		}
-		if err != nil && n.ctx.Err() == nil {
+		if err != nil && n.tasks.Context().Err() == nil {
 			n.log.Warn("failed to reclaim disk space", zap.Error(err))
 		}
 	}
@@ -127,8 +128,8 @@ func (n *Node) reclaiming(ctx context.Context, run func(context.Context) error) 
 	defer n.space.data.BeginReclaim()()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	n.wg.Go(func() {
-		for unblocked := time.Now(); pauseFor(ctx, spacePoll) == nil; {
+	n.tasks.Go(func(context.Context) {
+		for unblocked := time.Now(); task.Sleep(ctx, spacePoll) == nil; {
 			if !n.outOfSpace() {
 				unblocked = time.Now()
 			} else if time.Since(unblocked) >= spacePatience {

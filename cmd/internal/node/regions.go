@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/task"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
@@ -84,11 +85,11 @@ func (r *regions) reconcileLoop() {
 			r.node.fail(err)
 			return
 		}
-		if pauseFor(r.node.ctx, time.Duration(len(r.node.oracle.Regions()))*reconcilePause) != nil {
+		if task.Sleep(r.node.tasks.Context(), time.Duration(len(r.node.oracle.Regions()))*reconcilePause) != nil {
 			return
 		}
 		select {
-		case <-r.node.ctx.Done():
+		case <-r.node.tasks.Context().Done():
 			return
 		case <-r.wakeups[host.TaskReconcile]:
 		}
@@ -144,7 +145,7 @@ func (r *regions) policyLoop() {
 	var terms placement.LeaderlessTerms
 	for {
 		select {
-		case <-r.node.ctx.Done():
+		case <-r.node.tasks.Context().Done():
 			return
 		case <-sample.C:
 			r.runPolicy()

@@ -40,7 +40,7 @@ func newScheduledStore(n *Node) *scheduledStore {
 func (s *scheduledStore) Stats(_ context.Context, req *statspb.StatsRequest) (*statspb.StoreStats, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := s.node.ctx.Err(); err != nil {
+	if err := s.node.tasks.Context().Err(); err != nil {
 		return nil, err
 	}
 	now, cpu := time.Since(s.origin), s.node.tuning.cpuUsed()
@@ -60,7 +60,7 @@ func (s *scheduledStore) Stats(_ context.Context, req *statspb.StatsRequest) (*s
 
 func (s *scheduledStore) Split(ctx context.Context, req *statspb.SplitRequest) (*statspb.SplitResponse, error) {
 	n := s.node
-	if err := n.ctx.Err(); err != nil {
+	if err := n.tasks.Context().Err(); err != nil {
 		return nil, err
 	}
 	resp, err := s.reporter.SplitKeys(req, time.Since(s.origin))
@@ -69,7 +69,7 @@ func (s *scheduledStore) Split(ctx context.Context, req *statspb.SplitRequest) (
 	}
 	ctx, cancel := context.WithTimeout(ctx, n.requestTimeout())
 	defer cancel()
-	defer context.AfterFunc(n.ctx, cancel)()
+	defer context.AfterFunc(n.tasks.Context(), cancel)()
 	d := n.oracle.Directory()
 	// From the right, so that each split is of the old region, which has a leader.
 	for i := len(resp.Keys) - 1; i >= 0; i-- {

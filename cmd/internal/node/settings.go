@@ -6,11 +6,11 @@ import (
 	"sync"
 	"time"
 
+	"braid/cmd/internal/task"
 	"braid/gateway/auth"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 )
 
@@ -69,7 +69,7 @@ func (s *settings) ReadPoint(ctx context.Context) (pdpb.ReadPoint, error) {
 		if !errors.As(err, &re) || re.Code != regionpb.NotLeader {
 			return p, err
 		}
-		if err := pauseFor(ctx, 10*time.Millisecond); err != nil {
+		if err := task.Sleep(ctx, 10*time.Millisecond); err != nil {
 			return p, err
 		}
 	}
@@ -90,16 +90,16 @@ func (n *Node) openUsers() (err error) {
 	if n.tuning.wrapSettings != nil {
 		settings = n.tuning.wrapSettings(n.settings)
 	}
+	tokens := tokenPeers{n.peers, n.oracle.Directory}
 	n.users, err = auth.New(auth.Config{
-		Settings: settings, Logger: n.log, Member: uint64(n.self), Owner: n.tokenOwner, Token: cfg.AuthToken,
-		Peers: n.tokenPeers, Announce: n.announceToken,
+		Settings: settings, Logger: n.log, Member: uint64(n.self), Owner: tokens.owner, Token: cfg.AuthToken,
+		Peers: tokens.live, Announce: tokens.announce,
 		TokenTTL: time.Duration(cfg.AuthTokenTTL) * time.Second, BcryptCost: int(cfg.BcryptCost), ClientCert: cfg.ClientTLS.ClientCertAuth,
 	})
 	if err != nil {
 		return err
 	}
 	n.onClose(func(context.Context) error { return n.users.Close() })
-	n.handleTokenCall(rpcid.Token, n.users.Owner)
-	n.handleTokenCall(rpcid.TokenIssued, n.users.Learn)
+	tokens.serve(n.users)
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"braid/cmd/internal/task"
 	"braid/mvcc"
 	"braid/pd"
 	"braid/pd/order"
@@ -122,7 +123,7 @@ func (o *oracle) awaitConversion() {
 	for !o.MultiGroup() {
 		select {
 		case <-o.changed:
-		case <-n.ctx.Done():
+		case <-n.tasks.Context().Done():
 			return
 		}
 	}
@@ -135,7 +136,7 @@ func (o *oracle) awaitConversion() {
 			n.fail(err)
 			return
 		}
-		if pauseFor(n.ctx, pause) != nil {
+		if task.Sleep(n.tasks.Context(), pause) != nil {
 			return
 		}
 	}

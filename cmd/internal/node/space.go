@@ -58,9 +58,11 @@ func (n *Node) openSpace() (err error) {
 func (n *Node) guardSpace() {
 	s := &n.space
 	s.data.Maintain(n.dataSizes())
-	n.wg.Go(func() { s.data.Run(n.ctx, n.dataSizes) })
+	n.tasks.Go(func(context.Context) { s.data.Run(n.tasks.Context(), n.dataSizes) })
 	if s.wal != s.data {
-		n.wg.Go(func() { s.wal.Run(n.ctx, func() (int64, int64) { return n.wal.Stats().DiskBytes, 0 }) })
+		n.tasks.Go(func(context.Context) {
+			s.wal.Run(n.tasks.Context(), func() (int64, int64) { return n.wal.Stats().DiskBytes, 0 })
+		})
 	}
 	for kind, value := range map[string]func() int64{
 		"capacity":  func() int64 { return s.Status().Capacity },

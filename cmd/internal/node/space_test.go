@@ -168,7 +168,7 @@ func TestSpaceReturnsWhenIdle(t *testing.T) {
 	n.fillDisk(64)
 	c.restart(n)
 	sizes := func(ok func(int64) bool) bool {
-		d := n.n.storeDisks(t.Context(), patience)[uint64(n.n.self)]
+		d := n.n.storeDisks(t.Context(), patience)[n.n.self]
 		s, err := n.client().Status(within(t), n.cfg.AdvertiseClientURLs[0].Host)
 		return err == nil && ok(s.DbSize) && ok(s.DbSizeInUse) && ok(int64(d.PhysicalBytes)) && ok(int64(d.LogicalBytes))
 	}

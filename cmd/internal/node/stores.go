@@ -2,16 +2,13 @@ package node
 
 import (
 	"context"
-	"errors"
-	"fmt"
 
+	"braid/cmd/internal/peercall"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/raftstore/transport"
 	"braid/region/host"
-	"braid/region/regionpb"
-	"braid/router"
 	"braid/router/regionclient"
 )
 
@@ -28,7 +25,7 @@ func newStores(n *Node) *stores {
 	s.Client = regionclient.New(regionclient.Config{
 		Self: n.self, Local: s.server, Network: regionNetwork{n.net}, LockTime: lockTime(n.requestTimeout()), Logger: n.log, Level: n.formatLevel,
 		ElectionTimeout: downAfter(n.cfg),
-		Go:              func(task func(context.Context)) { n.wg.Go(func() { task(n.ctx) }) },
+		Go:              n.tasks.Go,
 		Regions:         func() []pdpb.Descriptor { return n.oracle.Regions() },
 	})
 	n.onClose(func(context.Context) error { s.server.Pool.Close(); return nil })
@@ -52,33 +49,17 @@ type regionNetwork struct{ *transport.Transport }
 
 func (t regionNetwork) Call(ctx context.Context, expired <-chan struct{}, to raftid.StoreID, method uint8, payload []byte) ([]byte, error) {
 	data, err := t.CallUntil(ctx, expired, to, transport.Method(method), payload)
-	return data, callError(err)
+	return data, peercall.RouterError(err)
 }
 
 // call calls another store and reports errors as router.Stores does.
 func (s *stores) call(ctx context.Context, to raftid.StoreID, m transport.Method, payload []byte) ([]byte, error) {
 	data, err := s.node.net.Call(ctx, to, m, payload)
-	return data, callError(err)
-}
-
-// callError says of a call that was not sent that it may be sent again, unless it is larger than any
-// connection takes: that will not change, so it is the region's refusal, and the client's answer.
-func callError(err error) error {
-	if err == nil {
-		return nil
-	}
-	var ce *transport.CallError
-	switch {
-	case !errors.As(err, &ce) || ce.Sent:
-		return err
-	case errors.Is(err, transport.ErrTooLarge):
-		return fmt.Errorf("%w: %w", regionpb.ErrorOf(regionpb.TooLarge), err)
-	}
-	return fmt.Errorf("%w: %w", router.ErrNotSent, err)
+	return data, peercall.RouterError(err)
 }
 
 // serve runs the handler of another store's request; see host.Pool.Heavy.
-func (s *stores) serve(h host.BlockingHandler) { s.server.Pool.Heavy(s.node.ctx, h) }
+func (s *stores) serve(h host.BlockingHandler) { s.server.Pool.Heavy(s.node.tasks.Context(), h) }
 
 // split splits the region that holds key; see regionclient.Client.Split.
 func (n *Node) split(ctx context.Context, key []byte) (pdpb.Descriptor, pdpb.RegionID, error) {

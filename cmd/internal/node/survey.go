@@ -29,9 +29,9 @@ var faultKinds = map[health.Kind]doctorpb.ReplicaFault_Kind{
 }
 
 func (n *Node) startSurvey() {
-	n.survey = survey.Start(n.ctx, survey.Config{
-		Self: n.self, ClusterID: n.cluster, Node: surveyedNode{n}, Network: n.net, Raft: n.store, Host: n.regions.Host,
-		Sizer: n.engine, Watches: n.watches, Go: n.wg.Go,
+	n.survey = survey.Start(survey.Config{
+		Peers: n.peers, ClusterID: n.cluster, Node: surveyedNode{n}, Network: n.net, Raft: n.store, Host: n.regions.Host,
+		Sizer: n.engine, Watches: n.watches,
 	})
 }
 

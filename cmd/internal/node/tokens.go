@@ -3,71 +3,89 @@ package node
 import (
 	"context"
 	"encoding/binary"
+	"errors"
 	"slices"
 	"time"
 
+	"braid/cmd/internal/peercall"
+	"braid/gateway/auth"
+	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
-	"braid/raftstore/transport"
 )
 
-// tokenVersion begins the request of rpcid.Token, which rpcid.TokenIssued shares.
-const tokenVersion = 1
+const (
+	tokenVersion = 1
+	// tokenTimeout bounds a call about a token. A client whose token is rejected authenticates again.
+	tokenTimeout = time.Second
+)
 
-// tokenTimeout bounds a call about a token. A client whose token is rejected authenticates again.
-const tokenTimeout = time.Second
-
-// handleTokenCall serves a method whose response is the token's user.
-func (n *Node) handleTokenCall(method transport.Method, handle func(context.Context, string, pdpb.Fence) (string, error)) {
-	n.net.HandleCall(method, func(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
-		d := pdpb.NewDec(payload)
-		d.Version(tokenVersion)
-		fence, token := pdpb.Fence(d.Uvarint()), string(d.Bytes())
-		if err := d.Done(); err != nil {
-			reply(nil, err)
-			return
-		}
-		// Not in the worker pool: members that announce tokens to each other would hold the workers that the other's
-		// lookups need. The callers' request limits and the timeout bound these goroutines.
-		n.wg.Go(func() {
-			ctx, cancel := context.WithTimeout(n.ctx, tokenTimeout)
-			defer cancel()
-			user, err := handle(ctx, token, fence)
-			reply([]byte(user), err)
-		})
-	})
+type tokenRequest struct {
+	fence pdpb.Fence
+	token string
 }
 
-func (n *Node) tokenCall(ctx context.Context, method transport.Method, member uint64, token string, fence pdpb.Fence) (string, error) {
+var tokenCodec = peercall.Binary(
+	func(b []byte, r tokenRequest) []byte {
+		return pdpb.AppendBytes(binary.AppendUvarint(append(b, tokenVersion), uint64(r.fence)), []byte(r.token))
+	},
+	func(d *pdpb.Dec) tokenRequest {
+		d.Version(tokenVersion)
+		return tokenRequest{pdpb.Fence(d.Uvarint()), string(d.Bytes())}
+	})
+
+// tokenMethod responds with the token's user.
+type tokenMethod = peercall.Method[tokenRequest, []byte]
+
+// These have no shared limit: members that announce tokens to each other would use up what the other's lookups need.
+// The callers' request limits and the timeout bound them.
+var (
+	tokenOwnerCall  = tokenMethod{ID: rpcid.Token, Timeout: tokenTimeout, Request: tokenCodec, Response: peercall.Bytes()}
+	tokenIssuedCall = tokenMethod{ID: rpcid.TokenIssued, Level: pdpb.LevelMembership, Timeout: tokenTimeout, Request: tokenCodec, Response: peercall.Bytes()}
+)
+
+// tokenPeers shares auth tokens between members.
+type tokenPeers struct {
+	peers     *peercall.Endpoint
+	directory func() *order.Directory
+}
+
+func (t tokenPeers) serve(users *auth.Store) {
+	for m, serve := range map[*tokenMethod]func(context.Context, string, pdpb.Fence) (string, error){&tokenOwnerCall: users.Owner, &tokenIssuedCall: users.Learn} {
+		m.Handle(t.peers, func(_ context.Context, r tokenRequest) ([]byte, error) {
+			// An announced token is worth learning even if the announcer has stopped waiting.
+			ctx, cancel := context.WithTimeout(t.peers.Tasks.Context(), tokenTimeout)
+			defer cancel()
+			user, err := serve(ctx, r.token, r.fence)
+			return []byte(user), err
+		})
+	}
+}
+
+func (t tokenPeers) call(ctx context.Context, m *tokenMethod, member uint64, r tokenRequest) (string, error) {
 	to := raftid.StoreID(member)
-	if d := n.oracle.Directory(); d == nil || !slices.ContainsFunc(d.Stores, func(s pdpb.Store) bool { return s.ID == to }) {
+	if d := t.directory(); d == nil || !slices.ContainsFunc(d.Stores, func(s pdpb.Store) bool { return s.ID == to }) {
 		return "", nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, tokenTimeout)
-	defer cancel()
-	payload := pdpb.AppendBytes(binary.AppendUvarint([]byte{tokenVersion}, uint64(fence)), []byte(token))
-	user, err := n.stores.call(ctx, to, method, payload)
-	return string(user), err
+	user, err := m.Call(ctx, t.peers, to, r)
+	return string(user), peercall.RouterError(err)
 }
 
-func (n *Node) tokenOwner(ctx context.Context, member uint64, token string, fence pdpb.Fence) (string, error) {
-	return n.tokenCall(ctx, rpcid.Token, member, token, fence)
+func (t tokenPeers) owner(ctx context.Context, member uint64, token string, fence pdpb.Fence) (string, error) {
+	return t.call(ctx, &tokenOwnerCall, member, tokenRequest{fence, token})
 }
 
-func (n *Node) announceToken(ctx context.Context, member uint64, token string, fence pdpb.Fence) error {
-	if n.table().Level < pdpb.LevelMembership {
-		return nil
+func (t tokenPeers) announce(ctx context.Context, member uint64, token string, fence pdpb.Fence) error {
+	if _, err := t.call(ctx, &tokenIssuedCall, member, tokenRequest{fence, token}); !errors.Is(err, peercall.ErrUnsupported) {
+		return err
 	}
-	_, err := n.tokenCall(ctx, rpcid.TokenIssued, member, token, fence)
-	return err
+	return nil
 }
 
-func (n *Node) tokenPeers() (peers []uint64) {
-	for _, m := range n.table().Members {
-		if m.ID != n.self && n.storeAlive(m.ID) {
-			peers = append(peers, uint64(m.ID))
-		}
+func (t tokenPeers) live() (ids []uint64) {
+	for _, id := range t.peers.LivePeers() {
+		ids = append(ids, uint64(id))
 	}
-	return peers
+	return ids
 }

@@ -319,12 +319,3 @@ func (a *Agent) Run(ctx context.Context) {
 		}
 	}
 }
-
-func sleep(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
-}

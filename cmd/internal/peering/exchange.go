@@ -12,6 +12,7 @@ import (
 	"braid/cmd/internal/admission"
 	"braid/cmd/internal/admission/admissionpb"
 	"braid/cmd/internal/datadir"
+	"braid/cmd/internal/task"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -52,7 +53,7 @@ func (a *Agent) exchangeWithPeers(ctx context.Context, wg *sync.WaitGroup) {
 				if a.view.Load() != before {
 					pause = time.Millisecond
 				}
-				if !a.stillOutOfSync(id, p) || sleep(ctx, pause) != nil {
+				if !a.stillOutOfSync(id, p) || task.Sleep(ctx, pause) != nil {
 					return
 				}
 			}

@@ -15,6 +15,7 @@ import (
 	"braid/cmd/internal/admission/admissionpb"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/datadir"
+	"braid/cmd/internal/task"
 	"braid/pd/pdpb"
 	"braid/raftstore/transport"
 )
@@ -52,7 +53,7 @@ func (s *Startup) join(ctx context.Context, claim uint64) (datadir.Identity, err
 		case !time.Now().Before(giveUp):
 			return id, err
 		}
-		if err := sleep(ctx, pause); err != nil {
+		if err := task.Sleep(ctx, pause); err != nil {
 			return id, err
 		}
 	}

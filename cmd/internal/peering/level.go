@@ -10,6 +10,7 @@ import (
 
 	"braid/cmd/internal/admission"
 	"braid/cmd/internal/datadir"
+	"braid/cmd/internal/task"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
@@ -37,7 +38,7 @@ func (a *Agent) upgrade(ctx context.Context) {
 			a.log.Info("cluster version is not raised yet", zap.Uint32("cluster-version", uint32(a.Table().Level)),
 				zap.String("reason", fmt.Sprintf("member %s (%s) %s", held.Member, held.Name, held.Obstacle)))
 		}
-		if sleep(ctx, pause) != nil {
+		if task.Sleep(ctx, pause) != nil {
 			return
 		}
 	}
@@ -65,7 +66,7 @@ func (a *Agent) EnsureLevel(ctx context.Context, level pdpb.Level, removing raft
 		case held.Obstacle != admission.Unreachable, time.Since(began) > connectPatience:
 			return err
 		}
-		if ctxErr := sleep(ctx, retryInterval); ctxErr != nil {
+		if ctxErr := task.Sleep(ctx, retryInterval); ctxErr != nil {
 			return fmt.Errorf("failed to raise the cluster version: %v: %w", err, ctxErr)
 		}
 	}

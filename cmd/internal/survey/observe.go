@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/doctor/doctorpb"
+	"braid/cmd/internal/task"
 	"braid/raftstore/raftid"
 	"braid/raftstore/route"
 	"braid/region/host"
@@ -27,14 +28,14 @@ type observation struct {
 }
 
 // report joins the running observation, or starts one.
-func (s *Service) report(ctx context.Context) (*doctorpb.NodeReport, error) {
+func (s *Service) report(ctx context.Context, _ *doctorpb.ExamineRequest) (*doctorpb.NodeReport, error) {
 	s.mu.Lock()
 	o := s.running
 	if o == nil {
 		o = &observation{done: make(chan struct{})}
 		s.running = o
-		s.cfg.Go(func() {
-			o.report, o.err = s.observe()
+		s.cfg.Peers.Tasks.Go(func(ctx context.Context) {
+			o.report, o.err = s.observe(ctx)
 			s.mu.Lock()
 			s.running = nil
 			s.mu.Unlock()
@@ -47,27 +48,23 @@ func (s *Service) report(ctx context.Context) (*doctorpb.NodeReport, error) {
 		return o.report, o.err
 	case <-ctx.Done():
 		return nil, ctx.Err()
-	case <-s.ctx.Done():
-		return nil, s.ctx.Err()
 	}
 }
 
 // observe compares the node's state at two moments. That gives rates, and tells what is stuck from what is in flight.
-func (s *Service) observe() (*doctorpb.NodeReport, error) {
+func (s *Service) observe(ctx context.Context) (*doctorpb.NodeReport, error) {
 	before, replicas, backlogs := reading{time.Now(), s.cfg.Node.Counters()}, s.replicas(), s.cfg.Watches.Backlogs()
 	var keys keyCounter
 	stop := s.cfg.Host.TapKeys(keys.sample)
 	defer stop()
-	select {
-	case <-time.After(Observation):
-	case <-s.ctx.Done():
-		return nil, s.ctx.Err()
+	if err := task.Sleep(ctx, Observation); err != nil {
+		return nil, err
 	}
 	stop()
 	after, current := reading{time.Now(), s.cfg.Node.Counters()}, s.replicas()
 	recent, compacted := s.recorder.recent()
 
-	r := s.cfg.Node.Gauges(s.ctx)
+	r := s.cfg.Node.Gauges(ctx)
 	if enabled, fence := s.cfg.Node.Auth(); enabled {
 		r.AuthFence = uint64(fence)
 	}

@@ -3,6 +3,7 @@ package survey
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"fmt"
 	"slices"
 	"sort"
@@ -65,12 +66,12 @@ type recorder struct {
 }
 
 // record ends periods at multiples of Period on the wall clock, so that those of all nodes coincide.
-func (s *Service) record() {
+func (s *Service) record(ctx context.Context) {
 	last, next := map[*host.Replica]uint64{}, map[*host.Replica]uint64{}
 	for {
 		select {
 		case <-time.After(time.Until(time.Now().Add(Period / 10).Truncate(Period).Add(Period))):
-		case <-s.ctx.Done():
+		case <-ctx.Done():
 			return
 		}
 		var cells []cell

@@ -5,19 +5,18 @@
 package survey
 
 import (
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"sync"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/doctor/doctorpb"
+	"braid/cmd/internal/peercall"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore"
@@ -33,8 +32,19 @@ const (
 	Observation = 2 * time.Second
 	// responseTimeout is how much longer a node may take to respond.
 	responseTimeout = 3 * time.Second
-	// servingMax bounds the peers' requests in progress.
-	servingMax = 64
+)
+
+var (
+	diagnosticLimit = &peercall.Limit{Name: "diagnostic", Max: 64}
+
+	nodeReportCall = peercall.Method[*doctorpb.ExamineRequest, *doctorpb.NodeReport]{
+		ID: rpcid.NodeReport, Level: pdpb.LevelMembership, Timeout: Observation + responseTimeout, Limit: diagnosticLimit,
+		Request: peercall.Proto[doctorpb.ExamineRequest](), Response: peercall.Proto[doctorpb.NodeReport](),
+	}
+	loadHistoryCall = peercall.Method[*doctorpb.HistoryRequest, *doctorpb.History]{
+		ID: rpcid.LoadHistory, Level: pdpb.LevelMembership, Timeout: responseTimeout, Limit: diagnosticLimit,
+		Request: peercall.Proto[doctorpb.HistoryRequest](), Response: peercall.Proto[doctorpb.History](),
+	}
 )
 
 // Node is the local node. Its methods must not wait for a quorum or a stalled disk.
@@ -50,7 +60,7 @@ type Node interface {
 
 // Config is what a Service needs from its node.
 type Config struct {
-	Self      raftid.StoreID
+	Peers     *peercall.Endpoint
 	ClusterID uint64
 	Node      Node
 	Network   *transport.Transport
@@ -58,16 +68,12 @@ type Config struct {
 	Host      *host.Host
 	Sizer     host.Sizer
 	Watches   *watchsvc.Hub
-	// Go runs a function in the background. The node waits for it when it stops.
-	Go func(func())
 }
 
 // Service is safe for concurrent use.
 type Service struct {
 	doctorpb.UnimplementedDoctorServer
 	cfg      Config
-	ctx      context.Context
-	serving  chan struct{} // semaphore
 	recorder recorder
 	sizes    sizeCache // owned by the running observation
 
@@ -75,101 +81,44 @@ type Service struct {
 	running *observation
 }
 
-// Start registers the handlers for peers and records load until ctx ends.
-func Start(ctx context.Context, cfg Config) *Service {
-	s := &Service{cfg: cfg, ctx: ctx, serving: make(chan struct{}, servingMax)}
-	s.handle(rpcid.NodeReport, func(ctx context.Context, _ []byte) (proto.Message, error) { return s.report(ctx) })
-	s.handle(rpcid.LoadHistory, func(_ context.Context, payload []byte) (proto.Message, error) {
-		var req doctorpb.HistoryRequest
-		if err := proto.Unmarshal(payload, &req); err != nil {
-			return nil, err
-		}
-		return s.recorder.history(&req)
+// Start registers the handlers for peers and records load until the node stops.
+func Start(cfg Config) *Service {
+	s := &Service{cfg: cfg}
+	nodeReportCall.Handle(cfg.Peers, s.report)
+	loadHistoryCall.Handle(cfg.Peers, func(_ context.Context, req *doctorpb.HistoryRequest) (*doctorpb.History, error) {
+		return s.recorder.history(req)
 	})
 	s.recorder.add(time.Now(), cfg.Node.Counters(), nil)
-	cfg.Go(s.record)
+	cfg.Peers.Tasks.Go(s.record)
 	return s
-}
-
-func (s *Service) handle(m transport.Method, serve func(context.Context, []byte) (proto.Message, error)) {
-	s.cfg.Network.HandleCall(m, func(ctx context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
-		select {
-		case s.serving <- struct{}{}:
-		default:
-			reply(nil, errors.New("too many diagnostic requests"))
-			return
-		}
-		payload = bytes.Clone(payload)
-		s.cfg.Go(func() {
-			defer func() { <-s.serving }()
-			if resp, err := serve(ctx, payload); err != nil {
-				reply(nil, err)
-			} else {
-				reply(proto.Marshal(resp))
-			}
-		})
-	})
-}
-
-func (s *Service) call(ctx context.Context, to raftid.StoreID, m transport.Method, req, resp proto.Message) error {
-	data, err := proto.Marshal(req)
-	if err == nil {
-		data, err = s.cfg.Network.Call(ctx, to, m, data)
-	}
-	if err != nil {
-		return err
-	}
-	return proto.Unmarshal(data, resp)
-}
-
-// eachMember calls f concurrently for the members that may be asked: below level 2, only this one (V1).
-func (s *Service) eachMember(f func(raftid.StoreID)) {
-	table, _ := s.cfg.Node.Layout()
-	var wg sync.WaitGroup
-	for _, m := range table.Members {
-		if m.ID == s.cfg.Self || table.Level >= pdpb.LevelMembership {
-			wg.Go(func() { f(m.ID) })
-		}
-	}
-	wg.Wait()
 }
 
 // Examine implements doctorpb.DoctorServer. A member that fails to report has an error in its place.
 func (s *Service) Examine(ctx context.Context, req *doctorpb.ExamineRequest) (*doctorpb.Survey, error) {
 	enabled, fence := s.cfg.Node.Auth() // first, because the node may catch up during the observation
-	var mu sync.Mutex
-	reports, failures := map[uint64]*doctorpb.NodeReport{}, map[uint64]string{}
-	s.eachMember(func(id raftid.StoreID) {
-		ctx, cancel := context.WithTimeout(ctx, Observation+responseTimeout)
-		defer cancel()
-		report := &doctorpb.NodeReport{}
-		err := s.call(ctx, id, rpcid.NodeReport, req, report)
-		mu.Lock()
-		defer mu.Unlock()
-		if err != nil {
-			failures[uint64(id)] = strings.ToValidUTF8(fmt.Sprintf("peer request: %v", err), "?")
-		} else {
-			reports[uint64(id)] = report
-		}
-	})
+	reports, errs := nodeReportCall.CallAll(ctx, s.cfg.Peers, s.cfg.Peers.Members(), req)
+	failures := map[raftid.StoreID]string{}
+	for id, err := range errs {
+		failures[id] = strings.ToValidUTF8(fmt.Sprintf("peer request: %v", err), "?")
+	}
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 	if len(reports) == 0 { // every member would seem to be down
-		return nil, fmt.Errorf("failed to examine any node: %s", failures[uint64(s.cfg.Self)])
+		return nil, fmt.Errorf("failed to examine any node: %s", failures[s.cfg.Peers.Self])
 	}
 	if missedAuthEnable(enabled, fence, reports) {
 		return nil, errors.New("authentication is enabled, but this node's copy of the users is outdated; try again, or ask another member")
 	}
 	survey := s.layout() // now, so that it is as new as the reports
 	for _, m := range survey.Members {
-		m.Report, m.Error = reports[m.Id], failures[m.Id]
+		m.Report, m.Error = reports[raftid.StoreID(m.Id)], failures[raftid.StoreID(m.Id)]
 	}
 	return survey, nil
 }
 
 // missedAuthEnable reports whether the local settings admit everybody while newer ones enable authentication.
-func missedAuthEnable(enabled bool, fence pdpb.Fence, reports map[uint64]*doctorpb.NodeReport) bool {
+func missedAuthEnable(enabled bool, fence pdpb.Fence, reports map[raftid.StoreID]*doctorpb.NodeReport) bool {
 	for _, r := range reports {
 		if !enabled && pdpb.Fence(r.AuthFence) > fence {
 			return true
@@ -213,16 +162,7 @@ func group(d *pdpb.Descriptor) *doctorpb.Group {
 }
 
 // History returns the past load of each member that responds.
-func (s *Service) History(ctx context.Context, req *doctorpb.HistoryRequest) (histories []*doctorpb.History) {
-	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
-	defer cancel()
-	var mu sync.Mutex
-	s.eachMember(func(id raftid.StoreID) {
-		if h := (&doctorpb.History{}); s.cfg.Network.Alive(id) && s.call(ctx, id, rpcid.LoadHistory, req, h) == nil {
-			mu.Lock()
-			defer mu.Unlock()
-			histories = append(histories, h)
-		}
-	})
-	return histories
+func (s *Service) History(ctx context.Context, req *doctorpb.HistoryRequest) []*doctorpb.History {
+	histories, _ := loadHistoryCall.CallAll(ctx, s.cfg.Peers, s.cfg.Peers.LiveMembers(), req) // Examine reports the failures
+	return slices.Collect(maps.Values(histories))
 }

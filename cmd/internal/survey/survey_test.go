@@ -8,6 +8,7 @@ import (
 
 	"braid/cmd/internal/doctor/doctorpb"
 	"braid/mvcc"
+	"braid/raftstore/raftid"
 	"braid/region/load"
 )
 
@@ -69,7 +70,7 @@ func TestMissedAuthEnable(t *testing.T) {
 		"the peer missed auth disable":   {false, 4, false},
 		"the node missed another change": {true, 6, false},
 	} {
-		if got := missedAuthEnable(tc.enabled, 5, map[uint64]*doctorpb.NodeReport{1: {}, 2: {AuthFence: tc.peer}}); got != tc.want {
+		if got := missedAuthEnable(tc.enabled, 5, map[raftid.StoreID]*doctorpb.NodeReport{1: {}, 2: {AuthFence: tc.peer}}); got != tc.want {
 			t.Errorf("%s: got %t", name, got)
 		}
 	}

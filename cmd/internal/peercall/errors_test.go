@@ -1,4 +1,4 @@
-package node
+package peercall
 
 import (
 	"context"
@@ -27,7 +27,7 @@ func TestCallErrors(t *testing.T) {
 		{&transport.CallError{Err: transport.ErrTooLarge, Sent: true}, false, false},
 		{context.Canceled, false, false},
 	} {
-		err := callError(x.err)
+		err := RouterError(x.err)
 		if got := errors.Is(err, router.ErrNotSent); got != x.notSent {
 			t.Errorf("%v: not sent: %v", x.err, got)
 		}
