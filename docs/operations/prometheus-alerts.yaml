@@ -59,14 +59,14 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "Committed writes on {{ $labels.instance }} wait, and no cut arrives."
+          summary: "Committed writes on {{ $labels.instance }} wait, and PD gives them no revisions."
           runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#ordering
       - alert: BraidOrderingSlow
         expr: histogram_quantile(0.99, sum by (job, le) (rate(braid_pd_cut_duration_seconds_bucket[5m]))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Cuts of {{ $labels.job }} take {{ $value | humanizeDuration }}."
+          summary: "Ordering rounds of {{ $labels.job }} take {{ $value | humanizeDuration }}."
           runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#ordering
 
   - name: braid-placement
