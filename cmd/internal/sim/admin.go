@@ -89,7 +89,9 @@ func (c *checker) collect(s *store) {
 			c.checkFloor(s, g)
 		}
 	}
-	_, _, err := s.host.Collect(context.Background(), s.oracle.Mark().Floor, c.w.now)
+	floor := s.oracle.Mark().Floor
+	s.pollPins(floor)
+	_, _, err := s.host.Collect(context.Background(), floor, c.w.now)
 	s.must(err)
 }
 

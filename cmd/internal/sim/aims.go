@@ -1,6 +1,9 @@
 package sim
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 // aim biases a schedule. Rules that random schedules seldom touch have one of their own. Numbers
 // of faults are chances of 10,000 steps, those of work are of 1,000.
@@ -68,6 +71,10 @@ type aim struct {
 	regions               int  // 0: as many as elsewhere
 	live                  int  // transactions over regions at a time
 	writes                int  // of 100 keys of a transaction over regions; the others are only read
+
+	counting time.Duration // how long a large deletion counts keys; see long.go
+	repairs  int           // one in so many restarts drops the state of a replica; see orphans.go
+	exports  int           // one in so many steps begins an export; see exports.go
 }
 
 var plain = aim{
@@ -95,7 +102,7 @@ func elastic(f func(*aim)) aim {
 }
 
 // aimNames are the aims in the order in which seeds use them.
-var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks"})
+var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"})
 
 // memberAims change members and move replicas.
 var memberAims = []string{"convert", "convertcrash", "convertsnap", "members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers"}
@@ -284,6 +291,20 @@ var aims = map[string]aim{
 	"bulkconvert": converting(func(a *aim) { a.bulk, a.wide, a.txns, a.convert, a.interrupt = true, 60, 60, 6, 100 }),
 	"bulkmerge": merging(func(a *aim) {
 		a.bulk, a.wide, a.txns, a.stores, a.members, a.watches = true, 60, 50, []int{4, 5}, 25, 80
+	}),
+	// Large deletions that outlast the time between two requests for a leadership transfer.
+	"bulklong": vary(func(a *aim) {
+		a.bulk, a.wide, a.counting, a.live, a.txns, a.quiet, a.patience = true, 100, 250*time.Millisecond, 1, 10, 2000, 20
+		a.ops, a.leases, a.watches, a.reads = 40, 0, 5, 20
+	}),
+	// Replicas that move and then lose their state, on stores that replay old directories when they start.
+	"repair": elastic(func(a *aim) {
+		a.stores, a.replicas, a.members, a.moves, a.regions = []int{4}, []int{3}, 80, 100, 3
+		a.repairs, a.crash, a.restart, a.partition, a.checkpoint, a.reconcile = 1, 80, 80, 5, 1000, 1
+	}),
+	// Slow exports among frequent compactions, while replicas move.
+	"export": elastic(func(a *aim) {
+		a.stores, a.replicas, a.moves, a.exports, a.compact = []int{3, 4, 5}, []int{3}, 100, 100, 150
 	}),
 	// Direct attempts: with crashes and fences, with leases, while regions change, under contention, and in overload.
 	"directfence": vary(func(a *aim) {

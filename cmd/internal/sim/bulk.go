@@ -12,7 +12,7 @@ import (
 
 // With aim.bulk two keys make a large operation, and a sweep writes one key per batch.
 
-var bulkAims = []string{"bulk", "bulkleases", "bulksnap", "bulkone", "bulkconvert", "bulkmerge"}
+var bulkAims = []string{"bulk", "bulkleases", "bulksnap", "bulkone", "bulkconvert", "bulkmerge", "bulklong"}
 
 var bulkMutants = []Mutant{
 	{"noescalation", "T8", "bulkleases", []string{"T8", "L2", "R1"},
@@ -27,6 +27,8 @@ var bulkMutants = []Mutant{
 		func(m *mutants) { m.region.SweepUnannounced = true }},
 	{"renameanylock", "T10", "bulk", []string{"T8", "serializability", "evaluated on another state"},
 		func(m *mutants) { m.region.RenameAnyLock = true }},
+	{"transferlocked", "T10", "bulklong", []string{"PROGRESS: attempt"},
+		func(m *mutants) { m.host.TransferLocked = true }},
 }
 
 // regionLevel is what replicas take for the cluster's level. Other aims keep the paths of level 1 covered.

@@ -43,7 +43,8 @@ type checker struct {
 	ops       []*op
 	open      []*op // not answered
 	reads     []*read
-	pending   []*read // not served whole
+	pending   []*read   // not served whole
+	exports   []*export // running
 	locals    []*local
 	events    []*eventCall
 	maxAcked  mvcc.Revision

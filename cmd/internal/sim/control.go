@@ -148,16 +148,25 @@ func (s *store) plan() {
 }
 
 func (g *group) execute(step placement.Step) {
-	if step.Optional {
-		g.in.Offer, g.ready = step.TransferTo, true
-		return
-	}
 	if step.TransferTo != 0 {
-		g.in.Transfer, g.ready = step.TransferTo, true
+		g.requestTransfer(step.TransferTo, step.Optional)
 		return
 	}
 	g.s.w.check.requested[step.Change] = true
 	g.machine.(reconfigurable).ChangePeers(step.Change, func(err error) { g.s.w.event("s%d %v: %v", g.s.i, step, err) })
+}
+
+// requestTransfer serves a request of the planner or of an administrator.
+func (g *group) requestTransfer(to raftid.ReplicaID, optional bool) {
+	switch err := g.s.host.CheckTransfer(g.id); {
+	case err != nil:
+		g.s.w.stats.TransfersRefused++
+		g.s.w.event("s%d refuses a transfer: %v", g.s.i, err)
+	case optional:
+		g.in.Offer, g.ready = to, true
+	default:
+		g.in.Transfer, g.ready = to, true
+	}
 }
 
 func (s *store) localView() *placement.LocalView {

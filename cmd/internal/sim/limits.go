@@ -37,6 +37,9 @@ func (a *aim) regionLimits() region.Limits {
 }
 
 func (a *aim) pdLimits() (pd.Limits, order.CutterOptions) {
+	if a.repairs > 0 { // a slow replay shows each old directory (Q3)
+		return pd.Limits{CheckpointEvery: a.checkpoint, ApplyBytesMax: 1}, order.CutterOptions{}
+	}
 	if !a.tiny {
 		return pd.Limits{CheckpointEvery: a.checkpoint}, order.CutterOptions{}
 	}

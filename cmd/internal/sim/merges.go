@@ -157,16 +157,6 @@ func (c *checker) checkRegistrations(s *store, id pdpb.RegionID) {
 	}))
 }
 
-// discardOrphans lets the host delete the logs of merged regions, once the directory is as new as the store's start.
-func (s *store) discardOrphans() {
-	if !s.oracle.MultiGroup() || len(s.w.ended) == 0 || !s.host.HasOrphans() {
-		return
-	}
-	if d, ok := s.client.DirectoryThrough(s.started); ok {
-		s.host.DiscardEndedOrphans(d.Regions)
-	}
-}
-
 // vanished reports whether a region has merged and no store runs it any more.
 func (w *World) vanished(id pdpb.RegionID) bool {
 	return w.ended[id] != nil && !slices.ContainsFunc(w.stores, func(s *store) bool { return s.up && s.groups[id] != nil })

@@ -2,6 +2,7 @@ package sim
 
 import (
 	"errors"
+	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"google.golang.org/protobuf/proto"
@@ -120,6 +121,46 @@ func (w *World) snapshotSent(p *packet, ok bool) {
 // post runs f when a message from s reaches another store. Like any message it may be lost, late or duplicated.
 func (s *store) post(to *store, f func()) {
 	s.w.send(&packet{kind: funcPacket, from: s.i, to: to.i, run: f})
+}
+
+// callTimeout ends a call whose request or response was lost.
+const callTimeout = 100 * time.Millisecond
+
+// timer is a function that a store runs at a time, unless it crashes first.
+type timer struct {
+	at  time.Duration
+	run func()
+}
+
+// expect returns a function that passes the first response to done. If none comes within callTimeout, done gets
+// false. It is called once, unless the store crashes.
+func expect[T any](s *store, done func(response T, ok bool)) (respond func(T)) {
+	life, ended := s.life, false
+	end := func(response T, ok bool) {
+		if !ended && s.up && s.life == life {
+			ended = true
+			done(response, ok)
+		}
+	}
+	s.timers = append(s.timers, timer{s.w.now + callTimeout, func() {
+		var none T
+		end(none, false)
+	}})
+	return func(response T) { end(response, true) }
+}
+
+// call runs serve at another store, and passes its reply to done as expect does.
+func call[T any](s, at *store, serve func(reply func(T)), done func(response T, ok bool)) {
+	respond := expect(s, done)
+	s.post(at, func() { serve(func(response T) { at.post(s, func() { respond(response) }) }) })
+}
+
+func (s *store) runTimers() {
+	for len(s.timers) > 0 && s.timers[0].at <= s.w.now {
+		run := s.timers[0].run
+		s.timers = s.timers[1:]
+		run()
+	}
 }
 
 // deliverDue delivers what has arrived by now. What that makes the stores send waits for the next

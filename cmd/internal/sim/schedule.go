@@ -39,6 +39,7 @@ func (w *World) step() {
 	w.check.stepEnds()
 	w.check.stepTxns()
 	w.check.stepWatches()
+	w.check.stepExports()
 	first := w.rng.IntN(len(w.stores))
 	for i := range w.stores {
 		w.storeStep(w.stores[(first+i)%len(w.stores)])
@@ -296,6 +297,9 @@ func (w *World) restart(s *store) {
 	}
 	w.event("s%d restarts", s.i)
 	w.stats.Restarts++
+	if !w.calm && w.chance(w.aim.repairs) {
+		s.dropReplica()
+	}
 	if err := s.start(); err != nil {
 		w.fail("store %d does not start: %v", s.i, err)
 	}
@@ -313,6 +317,7 @@ func (w *World) tick(s *store) {
 			g.ready = true
 		}
 	}
+	s.runTimers()
 	s.host.Tick()
 	s.oracle.Tick(w.now)
 	if !w.delaysPD() {

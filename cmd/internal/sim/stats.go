@@ -26,6 +26,7 @@ type Stats struct {
 	Freezes, Merges, Splits, PolicySplits, PolicyTransfers    int
 	Joins, Promotions, Removals, Drains, Moves, LostDisks     int
 	PeerChanges, Destroyed, ShrunkToOne, Conversions          int
+	TransfersRefused, Dropped, PinnedPages                    int
 	// Slowest is how many steps anything took that had nothing to wait for but others (see progress).
 	Slowest int
 }
@@ -43,6 +44,7 @@ func (s *Stats) fields() []*int {
 		&s.Grants, &s.Renewals, &s.Revokes, &s.Expiries, &s.Registrations, &s.LeaseEnds, &s.SpreadEnds, &s.EndsTogether, &s.Looks, &s.Confirms, &s.Regrants, &s.ByGrants,
 		&s.Freezes, &s.Merges, &s.Splits, &s.PolicySplits, &s.PolicyTransfers, &s.PolicyMoves, &s.PolicyMerges, &s.Repairs,
 		&s.Joins, &s.Promotions, &s.Removals, &s.Drains, &s.Moves, &s.LostDisks, &s.PeerChanges, &s.Destroyed, &s.ShrunkToOne, &s.Conversions,
+		&s.TransfersRefused, &s.Dropped, &s.PinnedPages,
 	}
 }
 
@@ -57,7 +59,8 @@ var statNames = strings.Fields(`steps turns delivered lost duplicated
 	| watches events moves histories compacted progress-asked progress
 	| grants renewals revokes expiries registrations ends spread-ends ends-together looks confirms granted-anew ends-by-grants
 	| freezes merges splits policy-splits policy-transfers policy-moves policy-merges repairs
-	| joins promotions removals drains replica-moves lost-disks peer-changes destroyed shrunk-to-one conversions`)
+	| joins promotions removals drains replica-moves lost-disks peer-changes destroyed shrunk-to-one conversions
+	| transfers-refused dropped-replicas pinned-pages`)
 
 // Add adds up.
 func (s *Stats) Add(o Stats) {

@@ -12,6 +12,7 @@ import (
 	"braid/raftstore/raftid"
 	"braid/region"
 	"braid/region/host"
+	"braid/region/pin"
 	"braid/region/regionpb"
 	"braid/watchsvc"
 	"braid/watchsvc/remote"
@@ -51,7 +52,10 @@ type store struct {
 	sources    *remote.Service // feeds hub
 	sourcesDue time.Duration   // on its own clock
 
-	started  pdpb.Cut // the newest cut when it started
+	pins        pinState
+	timers      []timer // in order of time
+	awaitsPoint bool    // see resolveOrphans
+
 	ticks    int
 	todo     []*group // room for work
 	later    []raftstore.Deferred
@@ -91,7 +95,8 @@ func (s *store) start() error {
 	w := s.w
 	s.up = true
 	s.life++
-	s.started = w.check.mark.Cut
+	s.timers, s.awaitsPoint = nil, false
+	s.pins = pinState{Table: pin.NewTable(s.id, pinTTL), failing: map[raftid.StoreID]time.Duration{}}
 	s.groups, s.ids = map[raftid.GroupID]*group{}, nil
 	s.calls = map[uint64]func([]byte, error){}
 	s.doomed, s.ackFloor = 0, order.NoFloor
@@ -110,6 +115,7 @@ func (s *store) start() error {
 		Engine: stateEngine{s.engine, s}, Groups: raftStore{s}, Logs: raftStore{s}, Observe: s.observe, Mutants: w.mut.host,
 		Preferred: func(d pdpb.Descriptor) bool { return s.localView().PreferredLeader(&d, false) == s.id },
 		Wake:      func(t host.Task) { s.tasks[t] = true },
+		GC:        host.GCOptions{Pins: s.pins.Table},
 	}
 	if err := s.startOracle(&cfg); err != nil {
 		return err
@@ -139,7 +145,7 @@ func (s *store) stepHost(all bool) {
 		s.tasks[t] = false
 		return true
 	}
-	if due(host.TaskReconcile, s.w.aim.reconcile) {
+	if s.host.MayReconcile(s.oracle) && due(host.TaskReconcile, s.w.aim.reconcile) {
 		if s.own != nil && !s.table.MultiGroup() {
 			s.must(s.host.Reconcile([]pdpb.Descriptor{s.own.descriptor()}))
 		}
@@ -147,7 +153,7 @@ func (s *store) stepHost(all bool) {
 			s.must(s.host.Reconcile(d.Regions))
 		}
 	}
-	s.discardOrphans()
+	s.resolveOrphans()
 	if due(host.TaskStartChildren, 4) {
 		retry, err := s.host.StartChildren(s.w.now)
 		s.must(err)

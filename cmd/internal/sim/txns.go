@@ -26,6 +26,7 @@ type crossTxn struct {
 	clears  bool           // a long one; see clearingEffects
 	begun   time.Duration  // the first attempt
 	due     time.Duration  // not before
+	count   count
 	eager   bool
 	direct  *directAttempt
 	store   int // where the coordinator runs
@@ -57,6 +58,7 @@ type crossTxn struct {
 type txnPart struct {
 	region     pdpb.Descriptor // as it was when the attempt began
 	keys       []int           // indexes of crossTxn.keys
+	locked     *store          // that granted the lock
 	attachable bool
 }
 
@@ -212,7 +214,7 @@ func (c *checker) stepTxn(s *store, t *crossTxn) {
 	if t.pointed {
 		c.readTxn(t)
 	}
-	if len(t.todo) == 0 {
+	if len(t.todo) == 0 || t.todo[0].Kind == txn.Evaluate && c.counting(t) {
 		return
 	}
 	if !c.w.calm && !c.w.quiet && c.w.chance(60) {
@@ -280,7 +282,7 @@ func (c *checker) callTxn(t *crossTxn, do txn.Action, at *store, r *region.Repli
 			default:
 				if err == nil {
 					t.heads[do.Part], t.evaluated = pageOf(g.Heads), min(t.evaluated, c.mark.Fence)
-					if t.clears {
+					if p.locked = at; t.clears {
 						r.Renew(t.lockID)
 					}
 				}
