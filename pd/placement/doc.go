@@ -6,5 +6,6 @@
 //
 // Plan has two layers. Once per tick the scheduler (schedule.go) turns store statistics into operators: repairs,
 // moves, leadership transfers, splits and merges. In every round the planner (plan.go) turns those and the member
-// table's requests into steps. LocalView holds the few decisions that a store must make without pd.
+// table's requests into steps. Runner turns rounds into requests and tracks those in flight. LocalView holds the few
+// decisions that a store must make without pd.
 package placement

@@ -1,7 +1,6 @@
 package members
 
 import (
-	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -13,7 +12,6 @@ import (
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 )
 
 const (
@@ -22,8 +20,6 @@ const (
 	roundMax = 250 * time.Millisecond
 	// planShare keeps planning, which is linear in regions, below this fraction of a core.
 	planShare = 10
-	// requestsMax bounds the planner's requests in flight. The rest are dropped, and planned again.
-	requestsMax = 2048
 	// progressEvery is how often unfinished work is logged.
 	progressEvery = 10 * time.Second
 )
@@ -35,23 +31,13 @@ type runner struct {
 	logged time.Time // when progress was last logged, or there was no work
 
 	// Guarded by Service.mu.
-	inFlight map[requestKey]bool
-	lastErr  error // of a step, since progress was last logged
-}
-
-// requestKey names a request of which only one is in flight.
-type requestKey struct {
-	command      pdpb.CommandKind
-	stats        raftid.StoreID
-	split        raftid.GroupID
-	poll, member raftid.StoreID
-	group        raftid.GroupID
-	epoch        uint64
+	core    *placement.Runner
+	lastErr error // of a step, since progress was last logged
 }
 
 // Run moves replicas as the member table and the scheduler ask, whenever this node leads the placement group, until ctx ends.
 func (s *Service) Run(ctx context.Context) {
-	r := &runner{Service: s, logged: time.Now(), inFlight: map[requestKey]bool{}}
+	r := &runner{Service: s, logged: time.Now(), core: placement.NewRunner(s.cfg.Peers.Self, &s.memory)}
 	defer r.wg.Wait()
 	var settled *order.Directory
 	for interval := roundMin; ; {
@@ -66,10 +52,9 @@ func (s *Service) Run(ctx context.Context) {
 		v, _ := s.view()
 		v.Policy = s.cfg.Policy
 		v.Self, v.Term = s.cfg.Oracle.Leader()
-		leading := v.Self == s.cfg.Peers.Self && v.Directory != nil && len(v.Directory.Regions) > 0
+		leading := r.active(v)
 		if !leading {
 			settled = nil
-			r.forget()
 		}
 		if !leading || v.Directory == settled && r.untilTick() > 0 {
 			r.logged, interval = time.Now(), roundMax
@@ -100,34 +85,33 @@ func (r *runner) untilTick() time.Duration {
 	return roundMax
 }
 
-func (r *runner) forget() {
+func (r *runner) active(v placement.View) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.memory, r.waits = placement.Memory{}, nil
+	active := r.core.Active(v)
+	if !active {
+		r.waits = nil
+	}
+	return active
 }
 
 func (r *runner) round(ctx context.Context, v placement.View) (idle bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	round := placement.Plan(v, &r.memory, r.now())
+	round, requests := r.core.Next(v, r.now())
 	r.waits = round.Waits
-	r.scheduleLocked(ctx, &round)
-	for _, p := range round.Polls {
-		r.startLocked(requestKey{poll: p.Store}, func() error {
-			reports := r.poll(ctx, p)
+	for _, q := range requests {
+		r.wg.Go(func() {
+			resp, err := r.send(ctx, q)
 			r.mu.Lock()
 			defer r.mu.Unlock()
-			r.memory.Observe(reports)
-			return nil
+			r.core.Complete(q, resp)
+			if err != nil {
+				r.lastErr = err
+			}
 		})
 	}
-	for _, cmd := range round.Commands {
-		key := requestKey{command: cmd.Kind, member: cmd.Member, group: cmp.Or(cmd.Merge.Left, cmd.Move.Group)}
-		r.startLocked(key, func() error { return r.finish(ctx, &cmd) })
-	}
-	for _, step := range round.Steps {
-		r.startLocked(requestKey{group: step.Group, epoch: step.Change.Epoch}, func() error { return r.execute(ctx, step) })
-	}
+	r.logFinished(round.Finished)
 	if round.Idle() {
 		r.logged, r.lastErr = time.Now(), nil
 	} else if len(round.Waits) > 0 && time.Since(r.logged) >= progressEvery {
@@ -139,21 +123,29 @@ func (r *runner) round(ctx context.Context, v placement.View) (idle bool) {
 	return round.Idle()
 }
 
-// startLocked runs a request in the background, so that a slow store holds up no other.
-func (r *runner) startLocked(key requestKey, request func() error) {
-	if r.inFlight[key] || len(r.inFlight) >= requestsMax {
-		return
-	}
-	r.inFlight[key] = true
-	r.wg.Go(func() {
-		err := request()
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		delete(r.inFlight, key)
+// send returns when a request has its response or has timed out.
+func (r *runner) send(ctx context.Context, q placement.Request) (placement.Response, error) {
+	switch {
+	case q.Stats != nil:
+		stats, err := storeStatsCall.Call(ctx, r.cfg.Peers, q.Stats.Store, q.Stats.Request)
 		if err != nil {
-			r.lastErr = err
+			r.cfg.Logger.Debug("failed to fetch store statistics", zap.Stringer("store", q.Stats.Store), zap.Error(err))
+			return placement.Response{}, err
 		}
-	})
+		return placement.Response{Stats: stats}, nil
+	case q.Split != nil:
+		split, err := autoSplitCall.Call(ctx, r.cfg.Peers, q.Split.Store, q.Split.Request)
+		if err != nil {
+			r.cfg.Logger.Info("failed to split a region; will retry", zap.Uint64("region", q.Split.Request.Region), zap.Error(err))
+			return placement.Response{}, err
+		}
+		return placement.Response{Split: split}, nil
+	case q.Poll != nil:
+		return placement.Response{Reports: r.poll(ctx, *q.Poll)}, nil
+	case q.Command != nil:
+		return placement.Response{}, r.finish(ctx, q.Command)
+	}
+	return placement.Response{}, r.execute(ctx, *q.Step)
 }
 
 func (r *runner) execute(ctx context.Context, step placement.Step) (err error) {
@@ -181,35 +173,8 @@ func (r *runner) finish(ctx context.Context, cmd *pdpb.Command) error {
 	return res.Err()
 }
 
-// scheduleLocked starts the scheduler's part of a round.
-func (r *runner) scheduleLocked(ctx context.Context, round *placement.Round) {
-	for _, p := range round.Stats {
-		r.startLocked(requestKey{stats: p.Store}, func() error {
-			stats, err := storeStatsCall.Call(ctx, r.cfg.Peers, p.Store, p.Request)
-			if err != nil {
-				r.cfg.Logger.Debug("failed to fetch store statistics", zap.Stringer("store", p.Store), zap.Error(err))
-				return err
-			}
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			r.memory.ObserveStats(p.Store, stats)
-			return nil
-		})
-	}
-	for _, x := range round.Splits {
-		r.startLocked(requestKey{split: raftid.GroupID(x.Request.Region)}, func() error {
-			resp, err := autoSplitCall.Call(ctx, r.cfg.Peers, x.Store, x.Request)
-			if err != nil {
-				r.cfg.Logger.Info("failed to split a region; will retry", zap.Uint64("region", x.Request.Region), zap.Error(err))
-				return err
-			}
-			r.mu.Lock()
-			defer r.mu.Unlock()
-			r.memory.ObserveSplit(x.Request, resp)
-			return nil
-		})
-	}
-	for _, o := range round.Finished {
+func (r *runner) logFinished(finished []placement.Operator) {
+	for _, o := range finished {
 		r.metrics.countFinished(&o)
 		level := zap.InfoLevel
 		if o.Kind == placement.TransferLeader {
