@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/raftid"
@@ -12,7 +13,7 @@ import (
 type control struct {
 	heard    [storesMax]uint64 // the life of each store that counts as alive, else 0
 	routes   *route.Table      // nil unless the scenario has relays
-	memory   placement.Memory
+	runner   *placement.Runner
 	round    placement.Round // the last one
 	reporter *host.Reporter
 	stall    placement.Stall
@@ -115,45 +116,87 @@ func (s *store) view() (placement.View, bool) {
 	return placement.View{Directory: d, Alive: s.alive}, d != nil && d.Cluster != nil
 }
 
-// plan carries out a round of the planner if the store believes that it leads pd.
+// plan sends the requests of a round if the store believes that it leads pd. Each is delayed or lost on its own.
 func (s *store) plan() {
 	v, _ := s.view()
-	if g := s.groups[s.oracle.Group()]; v.Directory == nil || len(v.Directory.Regions) == 0 || g == nil || !g.leading {
+	v.Policy = s.w.policy()
+	v.Self, v.Term = s.oracle.Leader()
+	runner := s.control.runner
+	if !runner.Active(v) {
 		return
 	}
-	v.Policy, v.Self = s.w.policy(), s.id
-	_, v.Term = s.oracle.Leader()
-	round := placement.Plan(v, &s.control.memory, s.w.now)
+	round, requests := runner.Next(v, s.w.now)
 	s.control.round = round
-	s.schedule(&round)
-	for _, p := range round.Polls {
-		for _, id := range p.Groups {
-			s.postToGroup(p.Store, id, func(g *group) {
-				g.machine.(reconfigurable).ReportPeers(func(r pdpb.GroupReport, ok bool) {
-					if ok {
-						s.w.operator.observe(r)
-						g.s.post(s, func() { s.control.memory.Observe([]pdpb.GroupReport{r}) })
-					}
-				})
-			})
-		}
-	}
-	for _, step := range round.Steps {
-		s.w.event("s%d plans %v", s.i, step)
-		s.postToGroup(step.Leader, step.Group, func(g *group) { g.execute(step) })
-	}
-	for _, cmd := range round.Commands {
-		s.command(cmd, nil)
+	s.countOperators(round.Finished)
+	for _, q := range requests {
+		s.send(q, func(resp placement.Response, _ bool) { runner.Complete(q, resp) })
 	}
 }
 
-func (g *group) execute(step placement.Step) {
-	if step.TransferTo != 0 {
+func (s *store) send(q placement.Request, done func(placement.Response, bool)) {
+	w := s.w
+	to := func(id raftid.StoreID, serve func(at *store, reply func(placement.Response))) {
+		at := w.store(id)
+		call(s, at, func(reply func(placement.Response)) { serve(at, reply) }, done)
+	}
+	switch {
+	case q.Stats != nil:
+		to(q.Stats.Store, func(at *store, reply func(placement.Response)) {
+			reply(placement.Response{Stats: at.statistics(q.Stats.Request)})
+		})
+	case q.Split != nil:
+		to(q.Split.Store, func(at *store, reply func(placement.Response)) {
+			reply(placement.Response{Split: at.autoSplit(q.Split.Request)})
+		})
+	case q.Poll != nil:
+		to(q.Poll.Store, func(at *store, reply func(placement.Response)) { at.reportPeers(q.Poll.Groups, reply) })
+	case q.Step != nil:
+		w.event("s%d plans %v", s.i, q.Step)
+		to(q.Step.Leader, func(at *store, reply func(placement.Response)) { at.execute(*q.Step, reply) })
+	default:
+		respond := expect(s, done)
+		w.check.propose(s, order.Event{Kind: order.EventCluster, Command: q.Command}, func(order.EventResult, error) {
+			respond(placement.Response{})
+		})
+	}
+}
+
+// reportPeers replies when all local replicas of the groups have reported.
+func (s *store) reportPeers(ids []raftid.GroupID, reply func(placement.Response)) {
+	var resp placement.Response
+	pending := len(ids)
+	report := func(r pdpb.GroupReport, leading bool) {
+		if leading {
+			s.w.operator.observe(r)
+			resp.Reports = append(resp.Reports, r)
+		}
+		if pending--; pending == 0 {
+			reply(resp)
+		}
+	}
+	for _, id := range ids {
+		if g := s.groups[id]; g != nil {
+			g.machine.(reconfigurable).ReportPeers(report)
+		} else {
+			report(pdpb.GroupReport{}, false)
+		}
+	}
+}
+
+func (s *store) execute(step placement.Step, reply func(placement.Response)) {
+	switch g := s.groups[step.Group]; {
+	case g == nil:
+	case step.TransferTo != 0:
 		g.requestTransfer(step.TransferTo, step.Optional)
+	default:
+		s.w.check.requested[step.Change] = true
+		g.machine.(reconfigurable).ChangePeers(step.Change, func(err error) {
+			s.w.event("s%d %v: %v", s.i, step, err)
+			reply(placement.Response{})
+		})
 		return
 	}
-	g.s.w.check.requested[step.Change] = true
-	g.machine.(reconfigurable).ChangePeers(step.Change, func(err error) { g.s.w.event("s%d %v: %v", g.s.i, step, err) })
+	reply(placement.Response{})
 }
 
 // requestTransfer serves a request of the planner or of an administrator.

@@ -38,31 +38,23 @@ func (w *World) policy() *placement.Policy {
 	return &p
 }
 
-// schedule carries out the scheduler's part of a round.
-func (s *store) schedule(round *placement.Round) {
+// autoSplit returns nil if the store does not serve the region.
+func (s *store) autoSplit(req *statspb.SplitRequest) *statspb.SplitResponse {
+	g := s.groups[pdpb.RegionID(req.Region)]
+	if g == nil || s.host.Served(g.id) == nil {
+		return nil
+	}
+	resp, err := s.reporter().SplitKeys(req, s.w.now)
+	s.must(err)
+	if resp.Outcome == statspb.SplitResponse_SPLIT {
+		g.splitNear(resp.Keys)
+	}
+	return resp
+}
+
+func (s *store) countOperators(finished []placement.Operator) {
 	w := s.w
-	for _, p := range round.Stats {
-		at := w.store(p.Store)
-		s.post(at, func() {
-			stats := at.statistics(p.Request)
-			at.post(s, func() { s.control.memory.ObserveStats(p.Store, stats) })
-		})
-	}
-	for _, x := range round.Splits {
-		id := pdpb.RegionID(x.Request.Region)
-		s.postToGroup(x.Store, id, func(g *group) {
-			if g.s.host.Served(id) == nil {
-				return
-			}
-			resp, err := g.s.reporter().SplitKeys(x.Request, w.now)
-			g.s.must(err)
-			if resp.Outcome == statspb.SplitResponse_SPLIT {
-				g.splitNear(resp.Keys)
-			}
-			g.s.post(s, func() { s.control.memory.ObserveSplit(x.Request, resp) })
-		})
-	}
-	for _, o := range round.Finished {
+	for _, o := range finished {
 		w.event("s%d operator %v: %s", s.i, &o, o.Result)
 		switch {
 		case o.Result != placement.ResultDone:

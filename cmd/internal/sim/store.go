@@ -8,6 +8,7 @@ import (
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
+	"braid/pd/placement"
 	"braid/raftstore"
 	"braid/raftstore/raftid"
 	"braid/region"
@@ -100,7 +101,8 @@ func (s *store) start() error {
 	s.groups, s.ids = map[raftid.GroupID]*group{}, nil
 	s.calls = map[uint64]func([]byte, error){}
 	s.doomed, s.ackFloor = 0, order.NoFloor
-	s.host, s.tasks, s.control = host.New(), [host.NumTasks]bool{host.TaskReconcile: true}, control{}
+	s.host, s.tasks = host.New(), [host.NumTasks]bool{host.TaskReconcile: true}
+	s.control = control{runner: placement.NewRunner(s.id, &placement.Memory{})}
 	s.openHub()
 	s.openLeases()
 	cfg := host.Config{
