@@ -187,7 +187,7 @@ func (g *group) turn() {
 		}
 	}
 	if g.out.Again {
-		g.ready = true
+		g.wake()
 	}
 }
 
