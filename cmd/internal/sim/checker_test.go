@@ -140,6 +140,16 @@ func TestCheckersCanFail(t *testing.T) {
 			w.check.mark.Floor = -5
 			w.check.checkFloor(w.stores[0], w.stores[0].groups[w.region(0).ID])
 		}},
+		{"an export whose revision is collected", "C4", func(t *testing.T, w *World) {
+			w.check.propose(w.stores[0], order.Event{Kind: order.EventCompact, Rev: w.check.mark.Rev}, func(order.EventResult, error) {})
+			for round := range 100 {
+				w.calmRound(round)
+				for _, s := range w.stores {
+					w.check.collect(s)
+				}
+			}
+			w.check.exportPage(&export{read: &read{rev: 1, got: map[int]page{}}})
+		}},
 		{"a lease that ends before its time", "L5", func(t *testing.T, w *World) {
 			id := int64(1e6)
 			w.check.leases.byID[id] = &lease{id: id, grant: 1, recorded: true, promised: w.leaseTime() + 1}
