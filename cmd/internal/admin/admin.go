@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/store"
 	"braid/pd/pdpb"
 )
 
@@ -25,9 +26,9 @@ const pageMax = 1000
 // Errors of a Backend; wrap them with %w and say which region or store is meant. Any other error
 // is reported as Unknown with its text.
 var (
-	ErrNotFound    = errors.New("not found")              // no such region or store
-	ErrRefused     = errors.New("refused")                // cannot be done in the present state
-	ErrUnavailable = errors.New("unavailable, try later") // the leader cannot be reached
+	ErrNotFound    = errors.New("not found") // no such region or store
+	ErrRefused     = errors.New("refused")   // cannot be done in the present state
+	ErrUnavailable = store.ErrUnavailable    // the leader cannot be reached
 )
 
 // Peer is a replica of a region.

@@ -239,6 +239,16 @@ func (c *Config) Log() *zap.Logger {
 	return c.log
 }
 
+// ElectionTimeout is --election-timeout.
+func (c *Config) ElectionTimeout() time.Duration {
+	return time.Duration(c.ElectionMs) * time.Millisecond
+}
+
+// HeartbeatInterval is --heartbeat-interval.
+func (c *Config) HeartbeatInterval() time.Duration {
+	return time.Duration(c.HeartbeatMs) * time.Millisecond
+}
+
 // ElectionTicks is the election timeout in heartbeats.
 func (c *Config) ElectionTicks() int { return int(c.ElectionMs / c.HeartbeatMs) }
 

@@ -39,17 +39,20 @@ import (
 	"google.golang.org/protobuf/types/dynamicpb"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/oracle"
 	"braid/gateway"
 	"braid/gateway/auth"
 	"braid/pd/pdpb"
 )
+
+type settings = auth.Settings
 
 var errLagging = errors.New("the test holds the settings back")
 
 // laggingSettings holds back a node's copy of the users, while its read points and regions stay current: the state
 // of a node that has just reconnected. A request that waits for the copy fails with errLagging.
 type laggingSettings struct {
-	*settings
+	settings
 	mu     sync.Mutex
 	held   bool
 	fence  pdpb.Fence
@@ -154,7 +157,7 @@ func newAccessFixture(t *testing.T, tokens string) *accessFixture {
 		cfg.ClientTLS.CertFile, cfg.ClientTLS.KeyFile = writeCertificate(t, dir, ca)
 		cfg.ClientTLS.TrustedCAFile, cfg.ClientTLS.ClientCertAuth = cfg.ClientTLS.CertFile, true
 	})
-	c.tune.wrapSettings = func(s *settings) auth.Settings { f.lag.settings = s; return f.lag }
+	c.tune.wrapSettings = func(s *oracle.Settings) auth.Settings { f.lag.settings = s; return f.lag }
 	c.start(c.nodes...)
 	f.n = c.nodes[0]
 

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"cmp"
 	"context"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"slices"
@@ -14,6 +13,8 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/store"
 	"braid/cmd/internal/task"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -49,7 +50,7 @@ func (a *adminBackend) remoteLeaders(ctx context.Context, regions []pdpb.Descrip
 
 // leader returns the store that reported leading a region, or else the router's choice.
 func (a *adminBackend) leader(d *pdpb.Descriptor, remote map[raftid.GroupID]raftid.StoreID) raftid.StoreID {
-	leader, local := a.n.stores.Leader(d)
+	leader, local := a.n.store.Client.Leader(d)
 	if local {
 		return a.n.self
 	}
@@ -83,11 +84,11 @@ func (a *adminBackend) DescribeLeaders(ctx context.Context, regions []admin.Regi
 // describeReplica adds the state of the local replica, and reports whether there is one.
 func (a *adminBackend) describeReplica(r *admin.Region) bool {
 	id := raftid.GroupID(r.ID)
-	h := a.n.regions.Get(id)
+	h := a.n.host.Get(id)
 	if h == nil {
 		return false
 	}
-	if st, ok := a.n.store.Status(id); ok {
+	if st, ok := a.n.raft.Status(id); ok {
 		r.Term = st.Term
 	}
 	pos := h.Applied()
@@ -116,7 +117,7 @@ func (a *adminBackend) TransferRegion(ctx context.Context, region, store uint64)
 	}
 	a.n.membership.HoldRegion(ctx, region)
 	leader := a.leader(d, a.remoteLeaders(ctx, list[i:i+1]))
-	return a.n.transfer(ctx, leader, d.ID, to, false)
+	return a.n.store.Leaders.Transfer(ctx, leader, d.ID, to, false)
 }
 
 // A split that fails is tried again after pauses that double.
@@ -137,13 +138,13 @@ func (a *adminBackend) SplitRegion(ctx context.Context, key []byte) (region, mad
 	var last error
 	for pause := splitAgainAfter; ; pause = min(2*pause, splitAgainAfterMax) {
 		began := time.Now()
-		d, child, err := a.n.split(ctx, key)
+		d, child, err := a.n.store.Split(ctx, key)
 		switch {
 		case err == nil:
 			return uint64(d.ID), uint64(child), nil
 		case errors.Is(err, regionpb.ErrorOf(regionpb.EpochMismatch)):
 			return 0, uint64(d.ID), nil // maybe by a try of which the outcome was not known
-		case errors.Is(err, errOneRegion), errors.Is(err, regionpb.ErrorOf(regionpb.TooLarge)):
+		case errors.Is(err, store.ErrOneRegion), errors.Is(err, regionpb.ErrorOf(regionpb.TooLarge)):
 			return 0, 0, fmt.Errorf("%w: %w", err, admin.ErrRefused)
 		}
 		if last == nil || ctx.Err() == nil {
@@ -164,13 +165,13 @@ func (a *adminBackend) TransferPD(ctx context.Context, store uint64) error {
 		}
 		return err
 	}
-	group := a.n.pdGroup()
-	to, _ := peerOn(group, raftid.StoreID(store))
+	group := a.n.oracle.PDGroup()
+	to, _ := peerOn(*group, raftid.StoreID(store))
 	if !slices.Contains(group.Voters(), raftid.StoreID(store)) {
 		return fmt.Errorf("store %x has no member of the placement group: %w", store, admin.ErrRefused)
 	}
 	leader, _ := a.n.oracle.Leader()
-	return a.n.transfer(ctx, leader, a.n.oracle.Group(), to, false)
+	return a.n.store.Leaders.Transfer(ctx, leader, a.n.oracle.Group(), to, false)
 }
 
 func (a *adminBackend) PD(context.Context) (admin.PD, error) {
@@ -187,44 +188,15 @@ func (a *adminBackend) PD(context.Context) (admin.PD, error) {
 		return pd, nil
 	}
 	pd.Regions = uint64(len(d.Regions))
-	voters := n.pdVoters()
+	voters := n.oracle.PDGroup().Voters()
 	for _, s := range d.Stores {
 		pd.Stores = append(pd.Stores, admin.Store{
 			ID: uint64(s.ID), Name: s.Name, PeerURLs: s.PeerURLs, ClientURLs: s.ClientURLs,
-			PDVoter: slices.Contains(voters, s.ID), Alive: n.storeAlive(s.ID),
+			PDVoter: slices.Contains(voters, s.ID), Alive: n.net.Alive(s.ID),
 		})
 	}
 	return pd, nil
 }
-
-// transfer asks the leader of a group to hand over; with offer only to a replica that keeps up.
-func (n *Node) transfer(ctx context.Context, leader raftid.StoreID, group raftid.GroupID, to raftid.ReplicaID, offer bool) error {
-	switch leader {
-	case 0:
-		return fmt.Errorf("group %d has no known leader: %w", group, admin.ErrUnavailable)
-	case n.self:
-		return n.handTo(group, to, offer)
-	}
-	payload := pdpb.AppendBool([]byte{transferVersion}, offer)
-	payload = binary.AppendUvarint(payload, uint64(group))
-	payload = binary.AppendUvarint(payload, uint64(to))
-	if _, err := n.net.Call(ctx, leader, rpcid.Transfer, payload); err != nil {
-		return fmt.Errorf("store %s: %w: %w", leader, err, admin.ErrUnavailable)
-	}
-	return nil
-}
-
-func (n *Node) handTo(group raftid.GroupID, to raftid.ReplicaID, offer bool) error {
-	if r := n.regions.Get(group); r != nil && r.Stats().Pinned {
-		return fmt.Errorf("region %d is locked by a large operation: %w", group, admin.ErrUnavailable) // T10
-	}
-	if offer {
-		return n.store.Offer(group, to)
-	}
-	return n.store.Transfer(group, to)
-}
-
-const transferVersion = 2
 
 // registerAdmin takes other nodes' requests for a transfer, and for the state of replicas.
 func (n *Node) registerAdmin() {
@@ -233,14 +205,40 @@ func (n *Node) registerAdmin() {
 		// Sizes may need disk reads.
 		n.tasks.Go(func(context.Context) { reply(admin.DescribeReplicas(request, (&adminBackend{n}).describeReplica)) })
 	})
-	n.net.HandleCall(rpcid.Transfer, func(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
-		d := pdpb.NewDec(payload)
-		d.Version(transferVersion)
-		offer, group, to := d.Bool(), raftid.GroupID(d.Uvarint()), raftid.ReplicaID(d.Uvarint())
-		err := d.Done()
-		if err == nil {
-			err = n.handTo(group, to, offer)
+}
+
+func peerOn(d pdpb.Descriptor, store raftid.StoreID) (raftid.ReplicaID, bool) {
+	for _, p := range d.Peers {
+		if p.Store == store {
+			return p.Replica, true
 		}
-		reply(nil, err)
-	})
+	}
+	return 0, false
+}
+
+// Convert implements admin.Converter.
+func (a *adminBackend) Convert(ctx context.Context) (bool, error) { return a.n.membership.Convert(ctx) }
+
+var _ admin.Scheduler = (*adminBackend)(nil)
+
+func (a *adminBackend) PauseScheduler(ctx context.Context, pause bool) error {
+	return a.n.membership.PauseScheduler(ctx, pause)
+}
+
+func (a *adminBackend) SchedulerStatus(ctx context.Context) (*adminpb.SchedulerStatusResponse, error) {
+	return a.n.membership.SchedulerStatus(ctx)
+}
+
+func (a *adminBackend) ExplainRegion(ctx context.Context, key []byte) (*adminpb.ExplainRegionResponse, error) {
+	return a.n.membership.ExplainRegion(ctx, key)
+}
+
+var _ admin.Disks = (*adminBackend)(nil)
+
+func (a *adminBackend) StoreDisks(ctx context.Context) map[uint64]*adminpb.StoreDisk {
+	disks := map[uint64]*adminpb.StoreDisk{}
+	for id, d := range a.n.store.Disk.OfMembers(ctx, time.Second) {
+		disks[uint64(id)] = d
+	}
+	return disks
 }

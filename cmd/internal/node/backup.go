@@ -36,9 +36,6 @@ func newPins(peers *peercall.Endpoint, ttl time.Duration, log *zap.Logger) *pin.
 	return pins
 }
 
-// Pin implements router.PinningOracle.
-func (o *oracle) Pin() (release func()) { return o.node.pins.Pin(o.Mark().Rev) }
-
 func (n *Node) backupServer(source backup.Source) *backup.Server {
 	return &backup.Server{ClusterID: n.cluster, Source: source, Auth: n.users.Settings, Logger: n.log}
 }

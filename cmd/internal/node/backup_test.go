@@ -53,7 +53,7 @@ func (e *pausedExport) PageTimeout() time.Duration { return patience }
 func (n *testNode) awaitCollected(rev int64) {
 	n.t.Helper()
 	n.eventually(fmt.Sprintf("%s has collected through %d", n.cfg.Name, rev), func() bool {
-		return !slices.ContainsFunc(n.n.regions.All(), func(r *host.Replica) bool {
+		return !slices.ContainsFunc(n.n.host.All(), func(r *host.Replica) bool {
 			through, err := r.Collected()
 			return err != nil || int64(through) < rev
 		})

@@ -148,7 +148,7 @@ func TestTooManyRequests(t *testing.T) {
 	c := newCluster(t, 1)
 	limits := region.DefaultLimits
 	limits.QueueCountMax, limits.InflightEntriesMax, limits.EntryCommandsMax = 4, 2, 2
-	c.tune.limits = &limits
+	c.tune.Limits = &limits
 	c.start(c.nodes...)
 	n := c.nodes[0]
 	const writers, each = 64, 20

@@ -30,7 +30,7 @@ func proxyPeers(t *testing.T, proxies *[]*transporttest.Proxy) func(*config.Conf
 func (c *testCluster) terms() map[uint64]uint64 {
 	terms := map[uint64]uint64{}
 	for _, n := range c.nodes {
-		for _, st := range n.n.store.Statuses() {
+		for _, st := range n.n.raft.Statuses() {
 			terms[uint64(st.ID)] = max(terms[uint64(st.ID)], st.Term)
 		}
 	}

@@ -9,18 +9,18 @@ import (
 )
 
 // batchDelay registers the metric of one stage's batching delays and returns its observer.
-func (n *Node) batchDelay(stage string) func(time.Duration) {
+func (m *metrics) batchDelay(stage string) func(time.Duration) {
 	h := prometheus.NewHistogram(prometheus.HistogramOpts{
 		Name: "braid_batch_delay_seconds", Help: "Time that a batch was held back to collect more requests.",
 		ConstLabels: prometheus.Labels{"stage": stage}, Buckets: prometheus.ExponentialBuckets(0.0005, 2, 7),
 	})
-	n.registry.MustRegister(h)
+	m.registry.MustRegister(h)
 	return func(d time.Duration) { h.Observe(d.Seconds()) }
 }
 
-func (n *Node) pdPacing() pd.Pacing {
+func (m *metrics) pdPacing() pd.Pacing {
 	return pd.Pacing{
 		After:    func(d time.Duration, wake func()) { time.AfterFunc(d, wake) },
-		CutDelay: n.batchDelay("cut"), ReadDelay: n.batchDelay("read_point"),
+		CutDelay: m.batchDelay("cut"), ReadDelay: m.batchDelay("read_point"),
 	}
 }

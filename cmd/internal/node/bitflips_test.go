@@ -84,7 +84,7 @@ func newFlipCluster(t *testing.T, size int) *flipCluster {
 	for _, n := range c.nodes {
 		c.eventually("every replica has applied the writes", func() bool { return n.n.engine.LiveKeys() == int64(len(flipRegions)*flipKeys) })
 	}
-	c.headroom = first.n.space.data.Sample().Headroom
+	c.headroom = first.n.space.Data.Sample().Headroom
 	c.stop(c.nodes...)
 	return c
 }

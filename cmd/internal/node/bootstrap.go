@@ -4,7 +4,6 @@ import (
 	"braid/pd"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
-	"braid/raftstore/raftid"
 )
 
 // bootstrap describes the new cluster; it is nil on a node that joined later. Every founder computes
@@ -39,20 +38,4 @@ func (n *Node) initialPD() pdpb.Descriptor {
 	default:
 		return placement.InitialPD(founders)
 	}
-}
-
-// pdGroup returns the newest known configuration of pd, or of the one region in single-group mode.
-func (n *Node) pdGroup() pdpb.Descriptor {
-	group := n.table().PD
-	if n.oracle != nil {
-		if d := n.oracle.Directory(); d != nil && d.Cluster != nil && d.Cluster.PD.Epoch > group.Epoch {
-			return d.Cluster.PD
-		}
-	}
-	return group
-}
-
-func (n *Node) pdVoters() []raftid.StoreID {
-	group := n.pdGroup()
-	return group.Voters()
 }

@@ -72,7 +72,7 @@ func TestLearnerWithoutReplicasServesReads(t *testing.T) {
 	c.nodes[0].put("x", "2")
 	learner := c.startLearner()
 	resp, err := learner.kv.Range(within(t), &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: true})
-	if replicas := len(learner.n.regions.All()); err != nil || resp.Count != 2 || replicas != 0 {
+	if replicas := len(learner.n.host.All()); err != nil || resp.Count != 2 || replicas != 0 {
 		t.Fatalf("a learner with %d replicas read %v, %v, want 2 keys", replicas, resp, err)
 	}
 }
@@ -89,7 +89,7 @@ func (c *testCluster) moveLeaderReplica(key string, meanwhile func()) {
 	from, to := -1, slices.IndexFunc(c.nodes, func(n *testNode) bool { return !d.HasRole(n.n.self, pdpb.Voter) })
 	c.eventually("the region has a leader", func() bool {
 		from = slices.IndexFunc(c.nodes, func(n *testNode) bool {
-			r := n.n.regions.Get(d.ID)
+			r := n.n.host.Get(d.ID)
 			return r != nil && r.Leading()
 		})
 		return from >= 0

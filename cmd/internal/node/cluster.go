@@ -3,14 +3,12 @@ package node
 import (
 	"context"
 	"errors"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/cmd/internal/admin"
 	"braid/gateway"
 	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 // clusterVersion is the API level that all nodes speak: etcd's.
@@ -18,7 +16,10 @@ const clusterVersion = "3.7.0"
 
 // clusterView is what the gateway knows of the cluster. Where etcd means its one raft group, the
 // group of the placement machine is meant.
-type clusterView struct{ n *Node }
+type clusterView struct {
+	gateway.Disk
+	n *Node
+}
 
 func (c *clusterView) ClusterID() uint64 { return c.n.cluster }
 func (c *clusterView) MemberID() uint64  { return uint64(c.n.self) }
@@ -59,11 +60,11 @@ func (c *clusterView) syncMembers(ctx context.Context) error {
 	if table := c.n.table(); table.Level > pdpb.LevelStatic && !table.PD.HasRole(c.n.self, pdpb.Voter) {
 		return c.n.membership.Sync(ctx)
 	}
-	p, err := c.n.settings.ReadPoint(ctx)
+	p, err := c.n.oracle.Settings.ReadPoint(ctx)
 	if err != nil {
 		return err
 	}
-	return c.n.awaitCut(ctx, p.Cut)
+	return c.n.oracle.AwaitCut(ctx, p.Cut)
 }
 
 // IsLearner stays true until the member's promotion is complete (N2).
@@ -72,16 +73,10 @@ func (c *clusterView) IsLearner() bool {
 	return m.State != pdpb.MemberVoter
 }
 
-func (c *clusterView) Leader() uint64 {
-	if c.n.cutOff() {
-		return 0
-	}
-	l, _ := c.n.oracle.Leader()
-	return uint64(l)
-}
+func (c *clusterView) Leader() uint64 { return uint64(c.n.oracle.KnownLeader()) }
 
 func (c *clusterView) RaftTerm() uint64 {
-	if st, ok := c.n.store.Status(c.n.oracle.Group()); ok {
+	if st, ok := c.n.raft.Status(c.n.oracle.Group()); ok {
 		return st.Term
 	}
 	_, term := c.n.oracle.Leader()
@@ -89,7 +84,7 @@ func (c *clusterView) RaftTerm() uint64 {
 }
 
 func (c *clusterView) RaftIndex() uint64 {
-	if st, ok := c.n.store.Status(c.n.oracle.Group()); ok {
+	if st, ok := c.n.raft.Status(c.n.oracle.Group()); ok {
 		return st.Committed
 	}
 	return uint64(c.n.oracle.Mark().Cut) // no member here: what the cuts that came say of it
@@ -116,30 +111,13 @@ func (c *clusterView) MoveLeader(ctx context.Context, to uint64) error {
 
 // Scrub implements gateway.Cluster.
 func (c *clusterView) Scrub(ctx context.Context) error {
-	// This node may not have heard of a compaction at another one. Only without a leader does its own view suffice.
-	for c.Leader() != 0 {
-		rctx, cancel := context.WithTimeout(ctx, time.Duration(c.n.cfg.ElectionMs)*time.Millisecond)
-		p, err := c.n.settings.ReadPoint(rctx)
-		late := rctx.Err() != nil && ctx.Err() == nil
-		cancel()
-		if err == nil {
-			return c.n.regions.defragment(ctx, p.Floor)
-		}
-		if !late {
-			return err
-		}
-	}
-	return c.n.regions.defragment(ctx, c.n.oracle.Mark().Floor)
+	return c.n.store.GC.Defragment(ctx, c.n.cfg.ElectionTimeout())
 }
 
 func (c *clusterView) CompactRevision() int64 { return int64(c.n.oracle.Mark().Floor) }
 
-// emptyBytes is the size of a store without data, as in etcd, whose file is never empty: the JSON
-// form of Status leaves zeros out, and dashboards take them for a member that does not answer.
-const emptyBytes = 20 << 10
-
 func (c *clusterView) DBSize() (total, inUse int64) {
-	b := emptyBytes + c.n.engine.LogicalBytes()
+	b := c.n.store.Disk.DBSize()
 	return b, b
 }
 
@@ -148,25 +126,3 @@ func (c *clusterView) Keys() int64 { return c.n.engine.LiveKeys() }
 func (c *clusterView) DBSizeQuota() int64     { return max(c.n.cfg.QuotaBytes, 0) }
 func (c *clusterView) ClusterVersion() string { return clusterVersion }
 func (c *clusterView) StorageVersion() string { return clusterVersion }
-
-// awaitCut waits until the stream from pd has brought everything through a cut. On a node with a
-// member of pd the directory of that time comes before it; others fetch it right after.
-func (n *Node) awaitCut(ctx context.Context, cut pdpb.Cut) error {
-	if n.oracle.Mark().Cut >= cut {
-		return nil
-	}
-	n.oracle.WantMark(cut)
-	poll := time.NewTicker(5 * time.Millisecond)
-	defer poll.Stop()
-	for n.oracle.Mark().Cut < cut {
-		select {
-		case <-poll.C:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	return nil
-}
-
-// storeAlive says whether a store is up as far as this node knows.
-func (n *Node) storeAlive(id raftid.StoreID) bool { return n.net.Alive(id) }

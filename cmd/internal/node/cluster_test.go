@@ -50,13 +50,13 @@ type testNode struct {
 func newCluster(t *testing.T, size int, change ...func(*config.Config)) *testCluster {
 	t.Helper()
 	c := &testCluster{t: t, tune: defaultTuning()}
-	c.tune.gcGrace, c.tune.collectEvery = 100*time.Millisecond, 20*time.Millisecond
+	c.tune.GCGrace, c.tune.CollectEvery = 100*time.Millisecond, 20*time.Millisecond
 	c.tune.pinTTL = 100 * time.Millisecond
 	c.tune.diskUsage = roomyDisk
 	c.tune.refusedFor = 200 * time.Millisecond
 	// Otherwise the machine's speed and other tests' CPU use decide what the scheduler does; see hastenScheduler.
 	c.tune.scheduler.LoadFloor = 1e9
-	c.tune.cpuUsed = func() time.Duration { return 0 }
+	c.tune.CPUUsed = func() time.Duration { return 0 }
 	port, err := freeport.Range(2 * size)
 	if err != nil {
 		t.Fatal(err)

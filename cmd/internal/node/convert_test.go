@@ -226,7 +226,7 @@ func TestConvertSoleMember(t *testing.T) {
 	}
 	errIs(t, "a read without a user", second(client.Get(ctx, "a")), rpctypes.ErrUserEmpty)
 	c.noError(second(root.AuthDisable(ctx)))
-	if !n.n.oracle.host.SharedFsync() {
+	if !n.n.oracle.SharedFsync() {
 		t.Error("a sole member does not share its fsync")
 	}
 	for range 2 { // with and without pd's first state in the position
@@ -236,8 +236,8 @@ func TestConvertSoleMember(t *testing.T) {
 	joiner.cfg.SingleGroup = false
 	n.addVoter(8, joiner)
 	c.start(joiner)
-	if rev := joiner.put("b", "2"); rev != 4 || n.n.oracle.host.SharedFsync() {
-		t.Errorf("revision %d, shared fsync %v", rev, n.n.oracle.host.SharedFsync())
+	if rev := joiner.put("b", "2"); rev != 4 || n.n.oracle.SharedFsync() {
+		t.Errorf("revision %d, shared fsync %v", rev, n.n.oracle.SharedFsync())
 	}
 }
 
@@ -290,8 +290,8 @@ func TestConvertWithLearner(t *testing.T) {
 	c.start(learner)
 	n.put("a", "1")
 	learner.convert()
-	if pd := learner.n.pdGroup(); pd.ID != raftid.PDGroup || !pd.HasRole(learner.n.self, pdpb.Learner) || n.n.oracle.host.SharedFsync() {
-		t.Errorf("placement group %v, shared fsync %v", &pd, n.n.oracle.host.SharedFsync())
+	if pd := learner.n.oracle.PDGroup(); pd.ID != raftid.PDGroup || !pd.HasRole(learner.n.self, pdpb.Learner) || n.n.oracle.SharedFsync() {
+		t.Errorf("placement group %v, shared fsync %v", &pd, n.n.oracle.SharedFsync())
 	}
 	c.eventually("the learner is promoted", func() bool { return learner.n.membership.PromoteMember(within(t), id) == nil })
 	if rev := learner.put("b", "2"); rev != 3 {

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -43,7 +42,7 @@ func (n *Node) openRepair(ctx context.Context) (err error) {
 	if c.store, err = repair.Open(ctx, repair.Config{
 		Dir: n.cfg.DataDir, Self: n.self, Logger: n.log,
 		FreeBytes: func() (uint64, error) {
-			return uint64(max(n.space.data.Sample().Spare(), 0)), nil
+			return uint64(max(n.space.Data.Sample().Spare(), 0)), nil
 		},
 		Unreplicated: len(admission.Members(&n.identity)) <= 1 || table != nil && table.Replicas == 1,
 		LogStart:     func(id raftid.GroupID) uint64 { return n.wal.Group(id).Start().Index },
@@ -62,13 +61,13 @@ func (n *Node) openRepair(ctx context.Context) (err error) {
 func (c *corruption) openChecker() {
 	n := c.node
 	c.checker = integrity.New(integrity.Config{
-		Peers: n.peers, Host: n.regions.Host, Engine: n.engine, Order: n.oracle, Registry: n.registry, Logger: n.log,
+		Peers: n.peers, Host: n.host, Engine: n.engine, Order: n.oracle, Registry: n.registry, Logger: n.log,
 		Log: func(id pdpb.RegionID) integrity.LogBounds {
-			group, _ := n.store.Status(id) // zero if the group does not run
+			group, _ := n.raft.Status(id) // zero if the group does not run
 			return integrity.LogBounds{Start: n.wal.Group(id).Start().Index, Last: group.Last}
 		},
 		Interval: n.cfg.CorruptCheckTime, CompactInterval: n.cfg.CompactHashCheckInterval(),
-		RetryPause: time.Duration(n.cfg.ElectionMs) * time.Millisecond,
+		RetryPause: n.cfg.ElectionTimeout(),
 		Diverged:   c.onDiverged,
 		Conflict:   func(d pdpb.Descriptor, evidence string) { c.raiseAlarm(0, d, evidence) }, // etcd's id for "no majority"
 	})
@@ -80,7 +79,7 @@ func (c *corruption) startChecks(ctx context.Context) error {
 	n := c.node
 	if n.cfg.InitialCorruptCheck() || len(c.dropped) > 0 {
 		n.log.Info("starting initial corruption check")
-		c.checker.CheckLocal(ctx, slices.DeleteFunc(n.regions.All(), func(r *host.Replica) bool {
+		c.checker.CheckLocal(ctx, slices.DeleteFunc(n.host.All(), func(r *host.Replica) bool {
 			return !r.Initialized() || slices.Contains(c.dropped, r.ID())
 		}))
 		n.log.Info("finished initial corruption check")
@@ -100,7 +99,7 @@ func (c *corruption) onDamaged(cause error) { c.stop(cause, c.store.MarkDamaged(
 func (c *corruption) onDiverged(regions []pdpb.Descriptor) {
 	var err error
 	for _, d := range regions {
-		err = errors.Join(err, c.store.MarkDiverged(d.Span), c.node.regions.Suspend(d.ID))
+		err = errors.Join(err, c.store.MarkDiverged(d.Span), c.node.host.Suspend(d.ID))
 	}
 	c.stop(fmt.Errorf("the replica of region %d %v differs from the majority", regions[0].ID, regions[0].Span), err)
 }
@@ -148,21 +147,21 @@ func (c *corruption) onFailure(err error) error {
 }
 
 // followRepair completes a repair, and keeps the alarm raised while it cannot.
-func (c *corruption) followRepair() {
+func (c *corruption) followRepair(context.Context) {
 	n := c.node
 	select {
-	case <-n.regions.ready:
+	case <-n.store.Ready():
 	case <-n.tasks.Context().Done():
 		return
 	}
 	f := repair.Follower{Store: c.store, Peers: c.checker}
-	for f.Pending() && task.Sleep(n.tasks.Context(), n.tuning.collectEvery) == nil {
+	for f.Pending() && task.Sleep(n.tasks.Context(), n.tuning.CollectEvery) == nil {
 		c.reportUnrepairable()
 		for _, d := range n.health.Report().Lost {
 			c.raiseAlarm(0, d, "no replica has an intact copy")
 		}
-		step, err := f.Step(n.tasks.Context(), n.knownRegions(), func(d *pdpb.Descriptor) bool {
-			r := n.regions.Served(d.ID)
+		step, err := f.Step(n.tasks.Context(), n.oracle.KnownRegions(), func(d *pdpb.Descriptor) bool {
+			r := n.host.Served(d.ID)
 			return r != nil && r.Descriptor().Span.Covers(d.Span) // the directory may predate a split
 		})
 		switch {

@@ -19,25 +19,25 @@ import (
 // checkDiagnosable returns nil if a starting node may authorize diagnostics by its own copy of the users. A missing
 // or outdated copy could say that authentication is off, so it must be the newest that the node can get.
 func (n *Node) checkDiagnosable(waited time.Duration) error {
-	if leader, _ := n.oracle.Leader(); leader != 0 || waited < time.Duration(n.cfg.ElectionMs)*time.Millisecond {
+	if leader, _ := n.oracle.Leader(); leader != 0 || waited < n.cfg.ElectionTimeout() {
 		return errors.New("the node is starting; try again, or ask another member")
 	}
 	if n.identity.Joining {
 		return errors.New("the node has not joined a cluster yet; its log says what it is waiting for")
 	}
 	group, applied := raftid.PDGroup, uint64(0)
-	if r := n.pdReplica(); r != nil {
+	if r := n.oracle.PDReplica(); r != nil {
 		applied = r.Status().Applied
-	} else if r := n.regions.Get(singleGroup); r != nil && !n.oracle.MultiGroup() {
-		group, applied = singleGroup, max(r.AppliedIndex(), r.Stats().AppliedIndex)
+	} else if r := n.host.Get(raftid.FirstRegion); r != nil && !n.oracle.MultiGroup() {
+		group, applied = raftid.FirstRegion, max(r.AppliedIndex(), r.Stats().AppliedIndex)
 	}
 	if applied == 0 || n.oracle.RegionsVersion() == 0 {
 		return errors.New("the node has no quorum and no copy of the cluster's metadata; ask a member of the placement group")
 	}
-	if st, ok := n.store.Status(group); !ok || applied < st.Committed {
+	if st, ok := n.raft.Status(group); !ok || applied < st.Committed {
 		return errors.New("the node is replaying its log; try again")
 	}
-	if fence, _ := n.settings.Settings(); fence < n.loggedUsers.fence {
+	if fence, _ := n.oracle.Settings.Settings(); fence < n.loggedUsers.fence {
 		return errors.New("the node has no quorum, and cannot authorize requests because its log ends with an unconfirmed change of users")
 	}
 	return n.loggedUsers.err
@@ -53,7 +53,7 @@ type loggedUsers struct {
 // readLoggedUsers must run before the groups start.
 func readLoggedUsers(log *wal.Log, initial pdpb.Mode) (u loggedUsers) {
 	for _, id := range log.Groups() {
-		if id != raftid.PDGroup && (id != singleGroup || initial != pdpb.SingleGroup) {
+		if id != raftid.PDGroup && (id != raftid.FirstRegion || initial != pdpb.SingleGroup) {
 			continue
 		}
 		g := log.Group(id)

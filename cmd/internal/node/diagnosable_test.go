@@ -14,7 +14,7 @@ import (
 )
 
 func TestUnconfirmedChangeOfUsersIsFound(t *testing.T) {
-	for mode, group := range map[pdpb.Mode]raftid.GroupID{pdpb.MultiGroup: raftid.PDGroup, pdpb.SingleGroup: singleGroup} {
+	for mode, group := range map[pdpb.Mode]raftid.GroupID{pdpb.MultiGroup: raftid.PDGroup, pdpb.SingleGroup: raftid.FirstRegion} {
 		log, err := wal.Open(t.TempDir(), wal.Options{SegmentBytes: 1 << 20, OnFatal: func(err error) { t.Error(err) }})
 		if err != nil {
 			t.Fatal(err)

@@ -14,18 +14,19 @@ import (
 	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 	"braid/router"
+	"braid/router/regionclient"
 )
 
 // directSpy counts direct calls, and can lose their responses.
 type directSpy struct {
-	*stores
+	*regionclient.Client
 	calls int
 	lose  bool
 }
 
 func (s *directSpy) PrepareDirect(ctx context.Context, store raftid.StoreID, req *regionpb.DirectRequest, reply func(mvcc.Revision, error)) {
 	s.calls++
-	s.stores.PrepareDirect(ctx, store, req, func(rev mvcc.Revision, err error) {
+	s.Client.PrepareDirect(ctx, store, req, func(rev mvcc.Revision, err error) {
 		if s.lose {
 			rev, err = 0, errors.New("lost")
 		}
@@ -59,7 +60,7 @@ func TestDirectTransactions(t *testing.T) {
 		{"one compare fails", pdpb.LevelDirect, []*pb.Compare{is("a", "2"), is("z", "1")}, false, 1, "3", "232"},
 		{"response lost", pdpb.LevelDirect, nil, true, 1, "4", "434"},
 	} {
-		spy := &directSpy{stores: n.n.stores, lose: tc.lose}
+		spy := &directSpy{Client: n.n.store.Client, lose: tc.lose}
 		r := router.New(n.n.oracle, spy, router.Options{RequestTimeout: time.Minute, Level: func() pdpb.Level { return tc.level }})
 		resp, err := r.Txn(ctx, &pb.TxnRequest{Compare: tc.compares,
 			Success: []*pb.RequestOp{opPut("z", tc.value), opPut("a", tc.value)}, Failure: []*pb.RequestOp{opPut("e", tc.value)}})

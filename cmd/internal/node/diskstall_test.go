@@ -82,7 +82,7 @@ func TestDiskStall(t *testing.T) {
 				}
 			})
 			c.eventually("the others lead and write", func() bool {
-				return !other.n.storeAlive(stalled.n.self) && !leads() && writes(other)
+				return !other.n.net.Alive(stalled.n.self) && !leads() && writes(other)
 			})
 			c.eventually("the stall is logged", func() bool { return stalled.logs.FilterMessageSnippet("disk stalled").Len() > 0 })
 			for _, path := range []string{"/health", "/readyz"} {
@@ -97,7 +97,7 @@ func TestDiskStall(t *testing.T) {
 
 			resume()
 			c.eventually("the node is back", func() bool {
-				return other.n.storeAlive(stalled.n.self) && page("/readyz").Code == http.StatusOK && writes(stalled)
+				return other.n.net.Alive(stalled.n.self) && page("/readyz").Code == http.StatusOK && writes(stalled)
 			})
 		})
 	}

@@ -27,7 +27,7 @@ func TestMemberWithoutReplicas(t *testing.T) {
 	c.start(c.nodes...)
 	n, ctx := c.nodes[0], t.Context()
 	c.eventually("the drain is accepted", func() bool { return n.n.membership.DrainStore(within(t), uint64(n.n.self), true) == nil })
-	c.eventually("the member is empty", func() bool { return len(n.n.regions.All()) == 0 && n.n.pdReplica() == nil })
+	c.eventually("the member is empty", func() bool { return len(n.n.host.All()) == 0 && n.n.oracle.PDReplica() == nil })
 	cli := n.client()
 
 	var rev int64
@@ -40,7 +40,7 @@ func TestMemberWithoutReplicas(t *testing.T) {
 
 	point, err := n.n.oracle.ReadPoint(ctx)
 	c.noError(err)
-	for i, resp := range n.n.stores.ReadRemote(ctx, n.n.oracle.Regions(), func(d *pdpb.Descriptor) *regionpb.ReadRequest {
+	for i, resp := range n.n.store.Client.ReadRemote(ctx, n.n.oracle.Regions(), func(d *pdpb.Descriptor) *regionpb.ReadRequest {
 		return &regionpb.ReadRequest{Region: d.ID, Cut: point.Cut, Rev: point.Rev, Span: d.Span}
 	}) {
 		if resp == nil || len(resp.KVs) != 1 || resp.KVs[0].Key[0] != "abcd"[i] {

@@ -46,7 +46,7 @@ func (n *testNode) compact(rev int64, physical bool) {
 func (n *testNode) collected() mvcc.Revision {
 	n.t.Helper()
 	least := mvcc.Latest
-	for _, h := range n.n.regions.All() {
+	for _, h := range n.n.host.All() {
 		rev, err := h.Collected()
 		if err != nil {
 			n.t.Fatal(err)
@@ -62,7 +62,7 @@ func (n *testNode) progress() string {
 	n.t.Helper()
 	const progressBit = 1 << 63 // part of the stored format
 	var b strings.Builder
-	for _, h := range n.n.regions.All() {
+	for _, h := range n.n.host.All() {
 		p, ok, err := n.n.engine.Position(uint64(h.ID()) | progressBit)
 		if err != nil {
 			n.t.Fatal(err)
@@ -150,9 +150,9 @@ func (c *testCluster) churn(n *testNode, key string, rounds int) {
 // tiny makes a few megabytes of writes fill segments and memtables many times over.
 func (c *testCluster) tiny() {
 	c.tune.segmentBytes, c.tune.memTableBytes = 256<<10, 256<<10
-	c.tune.idleFlush, c.tune.idleSegments = 0, 2
+	c.tune.IdleFlush, c.tune.IdleSegments = 0, 2
 	limits := region.DefaultLimits
-	c.tune.limits = &limits
+	c.tune.Limits = &limits
 }
 
 // TestLogIsBounded loads one region while another is idle: the idle one's log must not pin the
@@ -195,10 +195,10 @@ func TestFollowerCatchesUpBySnapshot(t *testing.T) {
 			c.nodes[0].put("z", "1")
 			c.churn(c.nodes[0], "a", 160)
 			down := c.nodes[2]
-			id, has := down.n.regions.byKey("a").ID(), uint64(0)
+			id, has := replicaOf(down.n.host, "a").ID(), uint64(0)
 			c.stop(down)
 			for _, n := range c.nodes[:2] { // it has no more than they have now
-				st, _ := n.n.store.Status(id)
+				st, _ := n.n.raft.Status(id)
 				has = max(has, st.Last)
 			}
 			c.churn(c.nodes[0], "a", 1440)
@@ -207,7 +207,7 @@ func TestFollowerCatchesUpBySnapshot(t *testing.T) {
 			c.eventually("the others' logs begin above what it has", func() bool {
 				c.churn(c.nodes[0], "a", 160)
 				for _, n := range c.nodes[:2] {
-					if st, ok := n.n.store.Status(id); !ok || st.First <= has+1 {
+					if st, ok := n.n.raft.Status(id); !ok || st.First <= has+1 {
 						return false
 					}
 				}
@@ -229,7 +229,7 @@ func TestFollowerCatchesUpBySnapshot(t *testing.T) {
 				}
 			})
 			c.start(down)
-			installed := func() bool { return down.n.store.Stats().SnapshotsInstalled > 0 }
+			installed := func() bool { return down.n.raft.Stats().SnapshotsInstalled > 0 }
 			c.eventually("a snapshot is installed", installed)
 			close(stop)
 			wg.Wait()
@@ -269,7 +269,7 @@ func TestWayOutOfQuota(t *testing.T) {
 		if !errors.Is(full, rpctypes.ErrNoSpace) {
 			t.Fatal(full)
 		}
-		c.eventually("MVCC GC is urgent near the quota", func() bool { return c.nodes[1].n.gcUrgent() })
+		c.eventually("MVCC GC is urgent near the quota", func() bool { return c.nodes[1].n.store.GC.Urgent() })
 		d, err := cl.Delete(ctx, "", clientv3.WithFromKey())
 		if err != nil {
 			t.Fatal(err)

@@ -40,7 +40,7 @@ func TestLargeRegionsSplit(t *testing.T) {
 	}
 	c.eventually("no region is too large", func() bool {
 		list := n.n.oracle.Regions()
-		return len(list) > 3 && !slices.ContainsFunc(n.n.regions.All(), func(h *host.Replica) bool {
+		return len(list) > 3 && !slices.ContainsFunc(n.n.host.All(), func(h *host.Replica) bool {
 			size, err := n.n.engine.SpanBytes(h.Descriptor().Span)
 			return err != nil || size > most
 		})

@@ -28,7 +28,7 @@ func TestCleanStopHandsOver(t *testing.T) {
 		c.nodes[i].put(key, "v") // each of the regions has a leader, and is awake
 	}
 	c.eventually("one node leads all and knows it", func() bool {
-		return slices.ContainsFunc(c.nodes, func(n *testNode) bool { return n.n.regions.nodes() == 3 })
+		return slices.ContainsFunc(c.nodes, func(n *testNode) bool { return n.n.store.Leaders.Nodes() == 3 })
 	})
 	leader, _ := c.nodes[0].n.oracle.Leader()
 	var victim *testNode
@@ -42,7 +42,7 @@ func TestCleanStopHandsOver(t *testing.T) {
 	}
 	before := map[raftid.GroupID]raftstore.GroupStatus{}
 	led := 0
-	for _, st := range victim.n.store.Statuses() {
+	for _, st := range victim.n.raft.Statuses() {
 		before[st.ID] = st
 		if st.Leading {
 			led++
@@ -56,7 +56,7 @@ func TestCleanStopHandsOver(t *testing.T) {
 	for id, was := range before {
 		found := false
 		for _, n := range others {
-			st, ok := n.n.store.Status(id)
+			st, ok := n.n.raft.Status(id)
 			if !ok || !st.Leading {
 				continue
 			}

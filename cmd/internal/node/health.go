@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"slices"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -15,25 +14,17 @@ import (
 
 func (n *Node) openHealth() {
 	n.health = health.New(health.Config{
-		Peers: n.peers, Regions: n.knownRegions, Samples: n.sampleReplicas, Alarmed: n.corruptAlarm,
-		Limits:    cmp.Or(n.tuning.health, health.DefaultLimits(time.Duration(n.cfg.ElectionMs)*time.Millisecond)),
+		Peers: n.peers, Regions: n.oracle.KnownRegions, Samples: n.sampleReplicas, Alarmed: n.corruptAlarm,
+		Limits:    cmp.Or(n.tuning.health, health.DefaultLimits(n.cfg.ElectionTimeout())),
 		ReadPoint: n.confirmedCut, Lagging: n.laggingVoters, Registry: n.registry, Logger: n.log,
 	})
 }
 
-// knownRegions also works while the single group's replica, which holds the directory, has no state.
-func (n *Node) knownRegions() []pdpb.Descriptor {
-	if d := n.pdGroup(); d.ID == singleGroup {
-		return []pdpb.Descriptor{d}
-	}
-	return n.oracle.Regions()
-}
-
 // sampleReplicas reads only published state. The order stream shows pending work even if a group's worker hangs.
 func (n *Node) sampleReplicas(yield func(health.Sample) bool) {
-	for _, r := range n.regions.All() {
-		group, _ := n.store.Status(r.ID()) // no leader if the group does not run
-		_, newest, subscribed := n.regions.order.State(r.ID())
+	for _, r := range n.host.All() {
+		group, _ := n.raft.Status(r.ID()) // no leader if the group does not run
+		_, newest, subscribed := n.oracle.Client.State(r.ID())
 		pos, stats := r.Applied(), r.Stats()
 		behind := subscribed && newest > pos.Item || group.Committed > pos.Index
 		unanswered := group.Leading && (group.Last > pos.Index || group.Quiesced && stats.Queued > 0)
@@ -41,7 +32,7 @@ func (n *Node) sampleReplicas(yield func(health.Sample) bool) {
 			Region: r.ID(), Initialized: r.Initialized(), HasLeader: group.Leader != 0, Leading: group.Leading,
 			Pending:  behind || unanswered,
 			Progress: pos.Index + pos.Item + stats.Applied + stats.Swept,
-			Drained:  group.Committed <= pos.Index, Heartbeats: group.Heartbeats, ReceivingSnapshot: n.store.ReceivingSnapshot(r.ID()),
+			Drained:  group.Committed <= pos.Index, Heartbeats: group.Heartbeats, ReceivingSnapshot: n.raft.ReceivingSnapshot(r.ID()),
 		}) {
 			return
 		}
@@ -59,15 +50,15 @@ func (n *Node) confirmedCut(ctx context.Context) (pdpb.Cut, error) {
 // laggingVoters goes by the directory, because a region that was split off meanwhile may have no local replica yet.
 func (n *Node) laggingVoters(cut pdpb.Cut) (groups []raftid.GroupID) {
 	votes := func(d *pdpb.Descriptor) bool { p, ok := d.PeerOn(n.self); return ok && p.Role != pdpb.Learner }
-	if d := n.pdGroup(); d.ID == raftid.PDGroup && votes(&d) {
-		if r := n.pdReplica(); r == nil || r.Status().Mark.Cut < cut {
+	if d := n.oracle.PDGroup(); d.ID == raftid.PDGroup && votes(d) {
+		if r := n.oracle.PDReplica(); r == nil || r.Status().Mark.Cut < cut {
 			groups = append(groups, d.ID)
 		}
 	}
-	regions := n.knownRegions()
+	regions := n.oracle.KnownRegions()
 	for i := range regions {
 		if d := &regions[i]; votes(d) {
-			if r := n.regions.Served(d.ID); r == nil || !r.ResolvedThrough(cut) {
+			if r := n.host.Served(d.ID); r == nil || !r.ResolvedThrough(cut) {
 				groups = append(groups, d.ID)
 			}
 		}

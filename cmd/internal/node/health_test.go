@@ -49,7 +49,7 @@ func (c *testCluster) replicaOf(key string, leading bool) *testNode {
 	var i int
 	c.eventually("there is such a replica", func() bool {
 		i = slices.IndexFunc(c.nodes, func(n *testNode) bool {
-			r := n.n.regions.Served(n.regionOf(key).ID)
+			r := n.n.host.Served(n.regionOf(key).ID)
 			return r != nil && r.Leading() == leading
 		})
 		return i >= 0
@@ -68,7 +68,7 @@ func TestHealthNamesUnavailableRegion(t *testing.T) {
 	c.eventually("the scheduler is paused", func() bool { return c.nodes[0].n.membership.PauseScheduler(within(t), true) == nil })
 	holders, outsider := c.nodes[0].holders("a")
 	region := outsider.regionOf("a").ID
-	c.eventually("all members vote in PD", func() bool { return len(outsider.n.pdVoters()) == 5 })
+	c.eventually("all members vote in PD", func() bool { return len(outsider.n.oracle.PDGroup().Voters()) == 5 })
 	expect := func(problem string) {
 		t.Helper()
 		for _, n := range []*testNode{holders[2], outsider} {
@@ -82,9 +82,9 @@ func TestHealthNamesUnavailableRegion(t *testing.T) {
 		}
 	}
 	for _, n := range holders[:2] { // their stores stay up
-		c.noError(n.n.regions.Suspend(region))
+		c.noError(n.n.host.Suspend(region))
 	}
-	c.noError(holders[2].n.store.Campaign(region)) // wakes it
+	c.noError(holders[2].n.raft.Campaign(region)) // wakes it
 	expect("has no leader")
 	c.stop(holders[:2]...)
 	expect("has no quorum")
@@ -94,7 +94,7 @@ func TestHealthNamesUnavailableRegion(t *testing.T) {
 	}
 	c.eventually("probes let the regions sleep", func() bool {
 		healthy := holders[2].probePage("/health").Code == http.StatusOK && holders[2].probePage("/readyz").Code == http.StatusOK
-		status, _ := holders[2].n.store.Status(region)
+		status, _ := holders[2].n.raft.Status(region)
 		return healthy && status.Quiesced
 	})
 }
@@ -110,7 +110,7 @@ func TestHealthNamesStalledReplica(t *testing.T) {
 	release := make(chan struct{})
 	resume := sync.OnceFunc(func() { close(release) })
 	defer resume()
-	n.n.regions.Get(region).ReadIndex(func(uint64, error) { <-release }) // blocks the group's worker
+	n.n.host.Get(region).ReadIndex(func(uint64, error) { <-release }) // blocks the group's worker
 	c.eventually("the stall is reported", func() bool {
 		return second(other.kv.Put(within(t), &pb.PutRequest{Key: []byte("z")})) == nil && n.scrapeValue("braid_replicas_stalled") > 0
 	})
@@ -130,7 +130,7 @@ func TestHealthNamesRegionWhoseOnlyCopyIsDown(t *testing.T) {
 	holder.putApplied("a", "1")
 	holder.fillRegion("b")
 	region := holder.regionOf("a").ID
-	had, _ := holder.n.store.Status(region)
+	had, _ := holder.n.raft.Status(region)
 	c.awaitTruncation(region, "c", had.Last)
 	for _, n := range rest {
 		c.stop(n)
@@ -138,7 +138,7 @@ func TestHealthNamesRegionWhoseOnlyCopyIsDown(t *testing.T) {
 		crawlingSnapshots(n.cfg)
 		c.start(n)
 	}
-	knowsLeader := func(n *testNode) bool { st, _ := n.n.store.Status(region); return st.Leader != 0 }
+	knowsLeader := func(n *testNode) bool { st, _ := n.n.raft.Status(region); return st.Leader != 0 }
 	c.eventually("the replicas without state know their leader", func() bool { return knowsLeader(rest[0]) && knowsLeader(rest[1]) })
 	c.stop(holder)
 	for _, n := range rest {

@@ -68,7 +68,7 @@ func (n *Node) openPeering(ctx context.Context, s *peering.Startup) (err error) 
 	}
 	n.peering = peering.NewAgent(peering.Config{
 		Dir: n.cfg.DataDir, Identity: n.identity, InitialPD: n.initialPD(), Hold: n.cfg.HoldClusterVersion, Replicas: n.initialReplicas(),
-		Placement: peeringPlacement{n}, OnTable: n.directoryChanged, Stop: n.fail, Logger: n.log,
+		Placement: peeringPlacement{n}, OnTable: func() { n.oracle.DirectoryChanged() }, Stop: n.fail, Logger: n.log,
 	})
 	n.onClose(func(context.Context) error { n.peering.Close(); return nil })
 	return n.checkLogKept()
@@ -85,7 +85,7 @@ func (p peeringPlacement) Propose(ctx context.Context, e order.Event) (order.Eve
 
 func (p peeringPlacement) Sync(ctx context.Context) error {
 	select {
-	case <-p.n.regions.ready: // there is a directory
+	case <-p.n.store.Ready(): // there is a directory
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -93,7 +93,7 @@ func (p peeringPlacement) Sync(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return p.n.awaitCut(ctx, point.Cut)
+	return p.n.oracle.AwaitCut(ctx, point.Cut)
 }
 
 // checkLogKept refuses a member whose log is gone: with it went its votes and what it acknowledged
@@ -107,7 +107,7 @@ func (n *Node) checkLogKept() error {
 	if err != nil {
 		return fmt.Errorf("cannot read the state engine: %w", err)
 	}
-	if !slices.ContainsFunc(slices.Collect(maps.Keys(positions)), host.IsReplicaPosition) && !slices.Contains(n.pdVoters(), n.self) {
+	if !slices.ContainsFunc(slices.Collect(maps.Keys(positions)), host.IsReplicaPosition) && !slices.Contains(n.table().PD.Voters(), n.self) {
 		return nil // it had no replica yet
 	}
 	return fmt.Errorf("the log in %s is gone, and with it this member's votes and acknowledged writes: bring it back as it was, or %s",
@@ -123,7 +123,7 @@ func (n *Node) join(ctx context.Context) error {
 	began := time.Now()
 	for {
 		select {
-		case <-n.regions.ready:
+		case <-n.store.Ready():
 		case <-look.C:
 			if err := n.checkRefusals(); err != nil {
 				return err
@@ -135,10 +135,10 @@ func (n *Node) join(ctx context.Context) error {
 			return ctx.Err()
 		case <-warn.C:
 			warn.Reset(10 * time.Second)
-			voters := n.pdVoters()
+			voters := n.oracle.PDGroup().Voters()
 			here := 0
 			for _, id := range voters {
-				if n.storeAlive(id) {
+				if n.net.Alive(id) {
 					here++
 				}
 			}
@@ -206,5 +206,29 @@ func (n *Node) raiseNewCluster(ctx context.Context) {
 	defer cancel()
 	if err := n.peering.EnsureLevel(ctx, pdpb.LevelMax, 0); err != nil {
 		n.log.Debug("new cluster starts below the newest version", zap.Error(err))
+	}
+}
+
+// awaitLeaders waits until the local replicas know their leaders, as etcd's server waits for its first one. It is
+// bounded, because a region without a quorum must not keep the others from being served.
+func (n *Node) awaitLeaders(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, time.Second+3*n.cfg.ElectionTimeout())
+	defer cancel()
+	poll := time.NewTicker(10 * time.Millisecond)
+	defer poll.Stop()
+	for {
+		leaderless := n.store.Leaders.Leaderless()
+		if leader, _ := n.oracle.Leader(); leader != 0 && leaderless == 0 {
+			return
+		}
+		select {
+		case <-ctx.Done():
+			n.log.Warn("serving clients while some regions have no leader", zap.Int("regions", leaderless))
+			return
+		case err := <-n.fatal:
+			n.fatal <- err // for whoever waits for the node
+			return
+		case <-poll.C:
+		}
 	}
 }

@@ -251,7 +251,7 @@ func TestDataDirectoryIsExclusiveAndPrivate(t *testing.T) {
 	n.put("a", "1")
 	c.noError(n.n.engine.Flush())
 	file := snapshot(t, n.client())
-	unfinished := filepath.Join(n.n.snapshotDir(), "unfinished")
+	unfinished := filepath.Join(snapshotDir(n.n.cfg), "unfinished")
 	c.noError(os.WriteFile(unfinished, nil, 0o600))
 	before, err := os.ReadFile(filepath.Join(dir, datadir.IdentityFile))
 	c.noError(err)

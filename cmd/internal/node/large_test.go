@@ -19,6 +19,7 @@ import (
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 	"braid/region"
 	"braid/region/regionpb"
 )
@@ -26,17 +27,17 @@ import (
 // startWithTinyBulk starts a cluster in which a few keys make a large operation.
 func startWithTinyBulk(t *testing.T, size int, change ...func(*config.Config)) *testCluster {
 	c := newCluster(t, size, change...)
-	c.tune.limits = &region.Limits{TurnKeysMax: 4, BulkKeys: 3, BulkBytes: 256, LockTicksMax: 1 << 20}
+	c.tune.Limits = &region.Limits{TurnKeysMax: 4, BulkKeys: 3, BulkBytes: 256, LockTicksMax: 1 << 20}
 	c.tune.bulkKeys, c.tune.bulkBytes = 2, 24
 	c.start(c.nodes...)
 	for _, n := range c.nodes {
-		c.eventually("the level is raised", func() bool { return n.n.formatLevel() >= pdpb.LevelMembership })
+		c.eventually("the level is raised", func() bool { return n.n.oracle.Level() >= pdpb.LevelMembership })
 	}
 	return c
 }
 
 func (n *testNode) swept() uint64 {
-	_, total := n.n.regions.Totals()
+	_, total := n.n.host.Totals()
 	return total.Swept
 }
 
@@ -122,7 +123,7 @@ func TestBulkEffectsEqualListedOnes(t *testing.T) {
 					t.Fatalf("result %d is\n%s\nwant\n%s", i, got, want[i])
 				}
 			}
-			if state := n.n.regions.Get(singleGroup).Applied().Meta; len(state) > 0 {
+			if state := n.n.host.Get(raftid.FirstRegion).Applied().Meta; len(state) > 0 {
 				m := mustDo[*pd.Machine](t)(pd.LoadMachine(state, order.Mutants{}))
 				kept := m.Core().String()
 				if m.Core().ForgetDecisions(32); m.Core().String() != kept {
@@ -231,7 +232,7 @@ func TestTombstonesMakeCommandLarge(t *testing.T) {
 		}
 	}
 	txn := &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: all}}}}
-	if _, err := n.n.stores.Write(within(t), nil, d, &regionpb.WriteRequest{Region: d.ID, Fence: pdpb.AnyFence, Txn: txn}); !errors.Is(err, regionpb.ErrorOf(regionpb.Large)) {
+	if _, err := n.n.store.Client.Write(within(t), nil, d, &regionpb.WriteRequest{Region: d.ID, Fence: pdpb.AnyFence, Txn: txn}); !errors.Is(err, regionpb.ErrorOf(regionpb.Large)) {
 		t.Errorf("the leader returned %v", err)
 	}
 }
@@ -242,11 +243,13 @@ func TestRenewedLockPinsLeader(t *testing.T) {
 	n.put("a", "")
 	d := n.regionOf("a")
 	req := &regionpb.LockRequest{Region: d.ID, Epoch: d.Epoch, Attempt: 1, Age: 1, Fence: pdpb.AnyFence, Locks: []regionpb.LockSpan{{Span: mvcc.Key([]byte("a"))}}}
-	lock := &regionpb.ReleaseRequest{Region: d.ID, Attempt: 1, Store: mustDo[regionpb.LockGrant](t)(n.n.stores.Lock(within(t), d, req)).Store}
-	refused := func() bool { return errors.Is(n.n.handTo(d.ID, d.Peers[0].Replica, false), admin.ErrUnavailable) }
-	n.n.stores.Renew(d, lock)
+	lock := &regionpb.ReleaseRequest{Region: d.ID, Attempt: 1, Store: mustDo[regionpb.LockGrant](t)(n.n.store.Client.Lock(within(t), d, req)).Store}
+	refused := func() bool {
+		return errors.Is(n.n.store.Leaders.Transfer(within(t), n.n.self, d.ID, d.Peers[0].Replica, false), admin.ErrUnavailable)
+	}
+	n.n.store.Client.Renew(d, lock)
 	n.eventually("transfers are refused", refused)
-	n.n.stores.Release(d, lock)
+	n.n.store.Client.Release(d, lock)
 	n.eventually("transfers are accepted", func() bool { return !refused() })
 }
 

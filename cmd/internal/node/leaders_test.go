@@ -19,7 +19,7 @@ func (c *testCluster) ledAt() []int {
 		if n.n == nil {
 			continue
 		}
-		for _, h := range n.n.regions.All() {
+		for _, h := range n.n.host.All() {
 			if h.Leading() {
 				led[i]++
 			}
@@ -59,7 +59,7 @@ func (c *testCluster) awaitLeadersTogether() *testNode {
 	c.t.Helper()
 	var i int
 	c.eventually("one node leads all groups", func() bool {
-		i = slices.IndexFunc(c.nodes, func(n *testNode) bool { return n.n.regions.policy.colocated.Load() })
+		i = slices.IndexFunc(c.nodes, func(n *testNode) bool { return n.n.store.Leaders.Nodes() > 1 })
 		return i >= 0
 	})
 	return c.nodes[i]
@@ -83,10 +83,10 @@ func TestLeadersTogether(t *testing.T) {
 	}
 	at = next
 	c.awaitLed("after the placement group moved", func(led []int) bool {
-		return all(led) && c.nodes[at].n.regions.nodes() == 3 // it has seen that, so that all have followed
+		return all(led) && c.nodes[at].n.store.Leaders.Nodes() == 3 // it has seen that, so that all have followed
 	})
 
-	moved := c.nodes[at].n.regions.All()[0]
+	moved := c.nodes[at].n.host.All()[0]
 	if err := admin.TransferRegion(within(t), uint64(moved.ID()), uint64(c.nodes[(at+1)%3].n.self)); err != nil {
 		t.Fatal(err)
 	}

@@ -32,7 +32,7 @@ func TestLearnerOutlivesVoters(t *testing.T) {
 	learner := c.startLearner()
 	rev := mvcc.Revision(c.nodes[0].put("x", "2"))
 	c.eventually("the learner holds PD's state and both regions", func() bool {
-		replicas, pd := learner.n.regions.All(), learner.n.pdReplica()
+		replicas, pd := learner.n.host.All(), learner.n.oracle.PDReplica()
 		return pd != nil && pd.Status().Mark.Rev >= rev &&
 			len(replicas) == 2 && replicas[0].CompleteThrough() >= rev && replicas[1].CompleteThrough() >= rev
 	})

@@ -22,12 +22,12 @@ type leaseCluster struct{ n *Node }
 
 // Leader implements leasesvc.Cluster.
 func (c leaseCluster) Leader(d *pdpb.Descriptor) (raftid.StoreID, bool) {
-	return c.n.stores.Leader(d)
+	return c.n.store.Client.Leader(d)
 }
 
 // Learn implements leasesvc.Cluster.
 func (c leaseCluster) Learn(region pdpb.RegionID, leader raftid.StoreID) {
-	c.n.stores.Learn(region, leader)
+	c.n.store.Client.Learn(region, leader)
 }
 
 // Call implements leasesvc.Cluster.
@@ -37,7 +37,7 @@ func (c leaseCluster) Call(ctx context.Context, to raftid.StoreID, batch []byte)
 
 // Confirm implements leasesvc.Cluster.
 func (c leaseCluster) Confirm(ctx context.Context, id pdpb.RegionID) (uint64, error) {
-	h := c.n.regions.Get(id)
+	h := c.n.host.Get(id)
 	if h == nil {
 		return 0, nil
 	}
@@ -56,11 +56,19 @@ func (c leaseCluster) Confirm(ctx context.Context, id pdpb.RegionID) (uint64, er
 }
 
 // Nodes implements leasesvc.Cluster.
-func (c leaseCluster) Nodes() int { return c.n.regions.nodes() }
+func (c leaseCluster) Nodes() int { return c.n.store.Leaders.Nodes() }
+
+var _ leasesvc.LoadCounter = leaseCluster{}
+
+func (c leaseCluster) CountRequest(region pdpb.RegionID, lease int64) {
+	if r := c.n.host.Get(region); r != nil && r.Leading() {
+		r.CountRenewal(lease)
+	}
+}
 
 // KeepAwake implements leasesvc.Cluster.
 func (c leaseCluster) KeepAwake(id pdpb.RegionID, on bool) {
-	if h := c.n.regions.Get(id); h != nil {
+	if h := c.n.host.Get(id); h != nil {
 		h.KeepAwake(on)
 		if on {
 			h.Wake()
@@ -70,7 +78,7 @@ func (c leaseCluster) KeepAwake(id pdpb.RegionID, on bool) {
 
 // openLeases starts the lease service. It comes before the first replica, which tells it of terms.
 func (n *Node) openLeases() {
-	election := time.Duration(n.cfg.ElectionMs) * time.Millisecond
+	election := n.cfg.ElectionTimeout()
 	n.leases = leasesvc.NewService(leasesvc.Config{
 		Store: leaseStore{n}, Cluster: leaseCluster{n},
 		// The record of the committed order is in etcd's terms, where each lease ends at a revision of its own.
@@ -87,7 +95,8 @@ func (n *Node) openLeases() {
 			},
 		},
 	})
-	n.onClose(func(context.Context) error { n.leases.Close(); return nil })
+	n.net.HandleCall(rpcid.Leases, n.serveLeases)
+	n.net.HandleCall(rpcid.LeaseTimers, n.serveLeaseTimers)
 }
 
 // serveLeases answers another node; it never waits.

@@ -255,7 +255,7 @@ func TestLeasesExpireTogether(t *testing.T) {
 	}
 	slices.Sort(want)
 	before := n.put("x", "")
-	status, ok := leader.n.store.Status(home.ID)
+	status, ok := leader.n.raft.Status(home.ID)
 	if !ok {
 		t.Fatal("no replica of the leases' region")
 	}
@@ -513,13 +513,13 @@ func TestLeasesWithoutReplica(t *testing.T) {
 		c.eventually("all regions are led by one of their peers", func() bool {
 			led := 0
 			for _, n := range c.nodes {
-				for _, st := range n.n.store.Statuses() {
-					if !st.Leading || n.n.regions.Get(st.ID) == nil {
+				for _, st := range n.n.raft.Statuses() {
+					if !st.Leading || n.n.host.Get(st.ID) == nil {
 						continue
 					}
 					if to := raftid.ReplicaID(st.Voters[peer]); to == st.Replica {
 						led++
-					} else if err := n.n.store.Transfer(st.ID, to); err != nil {
+					} else if err := n.n.raft.Transfer(st.ID, to); err != nil {
 						t.Error(err)
 					}
 				}

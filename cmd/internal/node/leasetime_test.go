@@ -49,7 +49,7 @@ func TestSchedulingKeepsLeaseTime(t *testing.T) {
 		c.eventually("the leader has changed", func() bool {
 			leader := c.replicaOf(key, true)
 			if leader != to {
-				c.noError(leader.n.store.Transfer(d.ID, peer.Replica))
+				c.noError(leader.n.raft.Transfer(d.ID, peer.Replica))
 			}
 			return leader == to
 		})

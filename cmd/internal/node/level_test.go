@@ -16,6 +16,7 @@ import (
 	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 	"braid/router"
+	"braid/router/regionclient"
 )
 
 // startAtLevel2 starts a cluster whose last member holds level 2, because its directory has promised that much.
@@ -40,7 +41,7 @@ func (c *testCluster) startAtLevel2() (holder *testNode) {
 func (c *testCluster) awaitLevel(level pdpb.Level) {
 	c.t.Helper()
 	for _, n := range c.nodes {
-		c.eventually("the level is reached", func() bool { return n.n.formatLevel() >= level })
+		c.eventually("the level is reached", func() bool { return n.n.oracle.Level() >= level })
 		if got := n.storedIdentity().Format; got != level {
 			c.t.Fatalf("%s has format %d, want %d", n.cfg.Name, got, level)
 		}
@@ -74,7 +75,7 @@ func TestHoldAtLevel2(t *testing.T) {
 
 // delayedPrepare withholds the prepares of one region until a direct attempt has had its response.
 type delayedPrepare struct {
-	*stores
+	*regionclient.Client
 	region   pdpb.RegionID
 	released context.Context
 	release  context.CancelFunc
@@ -88,11 +89,11 @@ func (s *delayedPrepare) Prepare(ctx context.Context, d pdpb.Descriptor, req *re
 			return 0, ctx.Err()
 		}
 	}
-	return s.stores.Prepare(ctx, d, req)
+	return s.Client.Prepare(ctx, d, req)
 }
 
 func (s *delayedPrepare) PrepareDirect(ctx context.Context, store raftid.StoreID, req *regionpb.DirectRequest, reply func(mvcc.Revision, error)) {
-	s.stores.PrepareDirect(ctx, store, req, func(rev mvcc.Revision, err error) {
+	s.Client.PrepareDirect(ctx, store, req, func(rev mvcc.Revision, err error) {
 		s.release()
 		reply(rev, err)
 	})
@@ -106,10 +107,10 @@ func TestPendingPrepareAcrossRaise(t *testing.T) {
 	n, ctx := c.startAtLevel2(), within(t)
 	n.put("a", "0")
 	base := n.put("z", "0")
-	s := &delayedPrepare{stores: n.n.stores, region: n.regionOf("z").ID}
+	s := &delayedPrepare{Client: n.n.store.Client, region: n.regionOf("z").ID}
 	s.released, s.release = context.WithCancel(ctx)
 	defer s.release()
-	r := router.New(n.n.oracle, s, router.Options{RequestTimeout: patience, Level: n.n.formatLevel})
+	r := router.New(n.n.oracle, s, router.Options{RequestTimeout: patience, Level: n.n.oracle.Level})
 	write := func(value string) (int64, error) {
 		resp, err := r.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{opPut("a", value), opPut("z", value)}})
 		return resp.GetHeader().GetRevision(), err
@@ -121,7 +122,7 @@ func TestPendingPrepareAcrossRaise(t *testing.T) {
 		first, err = write("1")
 		done <- err
 	}()
-	c.eventually("one part is prepared", func() bool { return n.n.regions.Get(n.regionOf("a").ID).Stats().Prepared > 0 })
+	c.eventually("one part is prepared", func() bool { return n.n.host.Get(n.regionOf("a").ID).Stats().Prepared > 0 })
 
 	n.orderCommand(pdpb.Command{Kind: pdpb.RaiseLevel, Level: pdpb.LevelDirect})
 	second, err := write("2")

@@ -2,6 +2,7 @@ package node
 
 import (
 	"cmp"
+	"context"
 	"time"
 
 	"google.golang.org/grpc"
@@ -15,12 +16,12 @@ import (
 const leaderLogPoll = 250 * time.Millisecond
 
 // logLeaders has its own goroutine, so that a blocked log output delays no Raft tick.
-func (n *Node) logLeaders() {
+func (n *Node) logLeaders(ctx context.Context) {
 	origin := time.Now()
 	for stopped := false; !stopped; {
-		stopped = task.Sleep(n.tasks.Context(), leaderLogPoll) != nil
+		stopped = task.Sleep(ctx, leaderLogPoll) != nil
 		leader, term := n.oracle.Leader()
-		if !stopped && n.cutOff() {
+		if _, stalled := n.oracle.StandsStillSince(); stalled && !stopped {
 			leader = 0
 		}
 		n.leaderLog.Tick(time.Since(origin), leader, term)

@@ -8,8 +8,10 @@ import (
 
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admission"
+	"braid/cmd/internal/config"
 	"braid/cmd/internal/members"
 	"braid/pd/pdpb"
+	"braid/pd/placement"
 	"braid/raftstore/raftid"
 )
 
@@ -18,7 +20,7 @@ func (n *Node) openMembership() {
 		Peers: n.peers, Oracle: n.oracle, Changed: n.replan, LedGroup: n.ledGroup, Logger: n.log,
 		Strict: !n.cfg.DisableStrictReconfigCheck, LearnersMax: n.cfg.MaxLearners(),
 		Connected: func(id raftid.StoreID) (time.Duration, bool) { return n.net.ConnectedFor(id), n.net.Alive(id) },
-		Transfer:  n.transfer, Policy: n.schedulerPolicy(), Store: newScheduledStore(n),
+		Transfer:  n.store.Leaders.Transfer, Policy: n.schedulerPolicy(), Store: n.store.Load,
 		EnsureLevel: func(ctx context.Context, exempt raftid.StoreID) error {
 			err := n.ensureLevel(ctx, exempt)
 			if _, held := errors.AsType[*admission.LevelError](err); held {
@@ -31,10 +33,10 @@ func (n *Node) openMembership() {
 
 func (n *Node) ledGroup(id raftid.GroupID) members.Group {
 	if id == raftid.PDGroup {
-		if r := n.pdReplica(); r != nil && r.Status().Role.Leading {
+		if r := n.oracle.PDReplica(); r != nil && r.Status().Role.Leading {
 			return r
 		}
-	} else if r := n.regions.Served(id); r != nil && r.Leading() {
+	} else if r := n.host.Served(id); r != nil && r.Leading() {
 		return r
 	}
 	return nil
@@ -94,4 +96,10 @@ func (a *adminBackend) Inspect(ctx context.Context) (admin.View, error) {
 		v.Waiting = append(v.Waiting, admin.Wait{Group: uint64(w.Group), Store: uint64(w.Store), Reason: w.Reason})
 	}
 	return v, nil
+}
+
+func (n *Node) schedulerPolicy() *placement.Policy {
+	p := n.tuning.scheduler
+	p.SplitBytes, p.RepairAfter, p.Colocate = uint64(max(0, n.cfg.RegionSplitBytes)), max(0, n.cfg.StoreRepairAfter), n.cfg.RegionLeaders == config.LeadersTogether
+	return &p
 }

@@ -7,9 +7,6 @@ import (
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/resources"
 	"braid/gateway"
-	"braid/raftstore/transport"
-	"braid/region"
-	"braid/region/host"
 )
 
 // MemoryPlan returns how a node divides its memory. The plan is usable even with an error.
@@ -45,21 +42,4 @@ func (n *Node) planResources() {
 func (n *Node) gatewayMemory() gateway.MemoryLimits {
 	p := n.memory
 	return gateway.MemoryLimits{ResponseMax: p.ResponseMax, Responses: p.Responses, Events: p.WatchEvents, Uploads: p.Uploads}
-}
-
-// readMemory keeps pages well below a peer's reply queue, which also carries the replies to writes.
-func (n *Node) readMemory() *host.ReadMemory {
-	return &host.ReadMemory{PeerBytes: n.memory.Queue / 4, AfterSent: transport.AfterSent}
-}
-
-func (n *Node) limitRegionMemory(l *region.Limits) {
-	queue := int(n.memory.Queue)
-	l.QueueBytesMax, l.InflightBytesMax, l.WindowBytesMax = queue, queue, queue/2
-}
-
-// newKeyCache also keeps Go GC rare on a node with little other live heap. Each cycle halves the stacks
-// of idle goroutines, which their next request doubles again.
-func (n *Node) newKeyCache() *region.Recent {
-	const entryBytes = 64
-	return region.NewRecent(int(n.memory.KeyCache / entryBytes))
 }

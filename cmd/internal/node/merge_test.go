@@ -162,7 +162,7 @@ func TestMergeUnderLoad(t *testing.T) {
 		if n.all() != want {
 			t.Errorf("%s has other keys after a restart", n.cfg.Name)
 		}
-		c.eventually("only the merged region is left", func() bool { return len(n.n.regions.All()) <= 1 && !n.n.regions.Busy() })
+		c.eventually("only the merged region is left", func() bool { return len(n.n.host.All()) <= 1 && !n.n.host.Busy() })
 	}
 }
 
@@ -251,7 +251,7 @@ func TestLockAcrossSplitsAndMerges(t *testing.T) {
 	clients.Wait()
 	for _, n := range c.nodes {
 		c.eventually("no region lock is left", func() bool {
-			return !slices.ContainsFunc(n.n.regions.All(), func(r *host.Replica) bool {
+			return !slices.ContainsFunc(n.n.host.All(), func(r *host.Replica) bool {
 				stats := r.Stats()
 				return stats.Locks+stats.Prepared > 0
 			})
@@ -275,7 +275,7 @@ func TestSplitWhileHot(t *testing.T) {
 		if err := errors.Join(task.Sleep(t.Context(), 100*time.Millisecond), n.n.engine.Flush()); err != nil {
 			t.Fatal(err)
 		}
-		for _, r := range n.n.regions.All() {
+		for _, r := range n.n.host.All() {
 			size = max(size, mustDo[uint64](t)(n.n.engine.SpanBytes(r.Descriptor().Span)))
 		}
 		return size

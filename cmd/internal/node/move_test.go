@@ -61,7 +61,7 @@ func (n *testNode) awaitDiscarded(d pdpb.Descriptor) {
 	n.eventually(n.cfg.Name+" has discarded the region", func() bool {
 		_, hasPosition, err := n.n.engine.Position(uint64(d.ID))
 		keys := mustDo[int64](n.t)(n.n.engine.Count(d.Span, mvcc.Latest))
-		return err == nil && !hasPosition && keys == 0 && n.n.regions.Get(d.ID) == nil && !slices.Contains(n.n.wal.Groups(), d.ID)
+		return err == nil && !hasPosition && keys == 0 && n.n.host.Get(d.ID) == nil && !slices.Contains(n.n.wal.Groups(), d.ID)
 	})
 }
 

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/keepalive"
@@ -34,10 +35,10 @@ func (n *Node) dialConfig() (dial transport.Config, err error) {
 // openNetwork builds the transport between stores. It neither dials nor accepts before servePeers.
 func (n *Node) openNetwork(dial transport.Config) error {
 	t, err := transport.New(transport.Config{
-		PingInterval: pingInterval, DownAfter: downAfter(n.cfg), Stalled: n.diskStalled,
-		Self: n.self, ClusterID: n.cluster, TLS: dial.TLS, LocalAddr: dial.LocalAddr, Logger: n.log, Metrics: n.metrics.transport(),
+		PingInterval: pingInterval, DownAfter: downAfter(n.cfg), Stalled: n.disk.Withdrawn,
+		Self: n.self, ClusterID: n.cluster, TLS: dial.TLS, LocalAddr: dial.LocalAddr, Logger: n.log, Metrics: n.metrics.transport(n.table().Members),
 		QueueBytes: int(n.memory.Queue / 2), CallBytes: int(n.memory.Queue),
-		Linger: rpcid.Write, Lingered: n.batchDelay("forward"),
+		Linger: rpcid.Write, Lingered: n.metrics.batchDelay("forward"),
 		// A store that numbers its entries itself must not vote with one that waits for cuts (A16).
 		Terms:      n.identity.Terms,
 		Gatekeeper: n.peering, Fresh: n.peering.Joining, Admit: n.peering.Admit, Refused: n.refusals.note,
@@ -46,7 +47,6 @@ func (n *Node) openNetwork(dial transport.Config) error {
 		return err
 	}
 	n.net, n.peers = t, &peercall.Endpoint{Self: n.self, Network: t, Table: n.table, Tasks: n.tasks}
-	n.onClose(func(context.Context) error { t.Close(); return nil })
 	return n.peering.Attach(t)
 }
 
@@ -56,7 +56,7 @@ const pingInterval = 250 * time.Millisecond
 // downAfter is how long a store may be silent before its leaders are replaced: an election timeout, as in etcd.
 // It is at least a second, because the verdict affects every group and request on the store.
 func downAfter(cfg *config.Config) time.Duration {
-	return max(time.Duration(cfg.ElectionMs)*time.Millisecond, time.Second)
+	return max(cfg.ElectionTimeout(), time.Second)
 }
 
 // servePeers lets the other stores in and goes to meet them. Everything that handles frames and
@@ -137,4 +137,13 @@ func (r *refusals) hopeless(table *pdpb.Cluster, after time.Duration) error {
 		return nil
 	}
 	return fmt.Errorf("%d of %d members refuse this node: %s", count, members, reason)
+}
+
+// leavePeers lets the writes that peers have forwarded finish, and keeps further ones away.
+func leavePeers(ctx context.Context, net *transport.Transport, timeout time.Duration, log *zap.Logger) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if err := net.Leave(ctx); err != nil {
+		log.Warn("stopping before all forwarded writes have finished", zap.Error(err))
+	}
 }

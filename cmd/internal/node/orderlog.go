@@ -43,7 +43,6 @@ func (n *Node) openOrderLog() error {
 	if n.initialMode() == pdpb.SingleGroup {
 		n.order.PDStarted(math.MaxUint64) // its events come with the entries
 	}
-	n.onClose(func(context.Context) error { return n.order.Close() })
 	return nil
 }
 
@@ -79,7 +78,7 @@ func recordEvents(r *orderlog.Recorder, e *pd.Entry, res pd.Result) {
 // completeThrough waits until every region of the store is complete here through a cut.
 func (n *Node) completeThrough(ctx context.Context, cut pdpb.Cut) error {
 	select {
-	case <-n.regions.ready:
+	case <-n.store.Ready():
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -95,7 +94,7 @@ func (n *Node) completeThrough(ctx context.Context, cut pdpb.Cut) error {
 
 func (n *Node) awaitLocalReplicas(ctx context.Context, cut pdpb.Cut) error {
 	for known := []*host.Replica(nil); ; { // again for those that splits and merges made on the way to the cut
-		all := n.regions.All()
+		all := n.host.All()
 		if slices.Equal(all, known) {
 			return nil
 		}
@@ -103,7 +102,7 @@ func (n *Node) awaitLocalReplicas(ctx context.Context, cut pdpb.Cut) error {
 		for _, h := range all {
 			for {
 				err := h.AwaitCut(ctx, cut)
-				if n.regions.Get(h.ID()) != h || err == nil {
+				if n.host.Get(h.ID()) != h || err == nil {
 					break
 				}
 				if !errors.Is(err, regionpb.ErrorOf(regionpb.NotComplete)) && !errors.Is(err, region.ErrStopped) {

@@ -22,7 +22,7 @@ func TestReplaceAllPDVoters(t *testing.T) {
 	var old, others []*testNode
 	for _, n := range c.nodes {
 		c.eventually("the cluster version is raised", func() bool { return n.n.table().Version > 0 })
-		if slices.Contains(n.n.pdVoters(), n.n.self) {
+		if slices.Contains(n.n.oracle.PDGroup().Voters(), n.n.self) {
 			old = append(old, n)
 		} else {
 			others = append(others, n)
@@ -50,7 +50,7 @@ func TestReplaceAllPDVoters(t *testing.T) {
 	c.start(others...)
 	c.start(old[0])
 	for _, n := range []*testNode{sleeper, old[0]} {
-		if rev++; n.put("k", "v") != rev || n.n.pdReplica() != nil {
+		if rev++; n.put("k", "v") != rev || n.n.oracle.PDReplica() != nil {
 			t.Errorf("%s missed revision %d, or runs a replica of pd", n.cfg.Name, rev)
 		}
 	}

@@ -118,7 +118,7 @@ func TestReadinessWaitsForCatchUp(t *testing.T) {
 	up, late := c.nodes[0], c.nodes[2]
 	up.putApplied("a", "old")
 	region := up.regionOf("a").ID
-	had, _ := late.n.store.Status(region)
+	had, _ := late.n.raft.Status(region)
 	c.stop(late)
 	up.putApplied("a", "new")
 	up.fillRegion("b")
@@ -162,8 +162,8 @@ func (c *testCluster) awaitTruncation(region raftid.GroupID, prefix string, inde
 			if n.n == nil {
 				continue
 			}
-			c.noError(n.n.regions.Flush())
-			if st, _ := n.n.store.Status(region); st.First <= index {
+			c.noError(n.n.host.Flush())
+			if st, _ := n.n.raft.Status(region); st.First <= index {
 				return false
 			}
 		}

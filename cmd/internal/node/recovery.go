@@ -24,10 +24,10 @@ func (n *Node) recoverDataDir(ctx context.Context) error {
 // exportLocal serves snapshots without a quorum.
 func (n *Node) exportLocal(ctx context.Context, to router.Export) (int64, error) {
 	local := recovery.Local{Engine: n.engine, Regions: n.oracle.Regions(), PD: n.wal.Group(raftid.PDGroup)}
-	if status, ok := n.store.Status(raftid.PDGroup); ok {
+	if status, ok := n.raft.Status(raftid.PDGroup); ok {
 		local.PDCommitted = status.Committed
 	}
-	for _, r := range n.regions.All() {
+	for _, r := range n.host.All() {
 		local.Replicas = append(local.Replicas, r.Replica)
 	}
 	rev, err := local.Export(ctx, to)

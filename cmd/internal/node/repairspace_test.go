@@ -13,7 +13,7 @@ func TestRepairRespectsHeadroom(t *testing.T) {
 	disk := n.limitDisk(100 << 30)
 	c.start(n)
 	n.put("k", "v")
-	headroom := n.n.space.data.Sample().Headroom
+	headroom := n.n.space.Data.Sample().Headroom
 	for _, available := range []int64{2 * headroom, headroom} {
 		c.noError(n.n.corruption.store.MarkDamaged(errors.New("found by a read")))
 		c.stop(n)

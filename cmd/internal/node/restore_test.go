@@ -211,7 +211,7 @@ func TestRestoreElsewhere(t *testing.T) {
 		for _, n := range c.nodes {
 			want := int64(0)
 			for i := range keys {
-				for _, h := range n.n.regions.All() {
+				for _, h := range n.n.host.All() {
 					if h.Descriptor().Span.Contains([]byte{'a' + byte(i)}) {
 						want++
 					}

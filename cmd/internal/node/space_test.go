@@ -120,7 +120,7 @@ func TestFullDisk(t *testing.T) {
 		}
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			c := newCluster(t, size, shape)
-			c.tune.reclaimEvery = time.Hour
+			c.tune.ReclaimEvery = time.Hour
 			first, last := c.nodes[0], c.nodes[size-1]
 			disk := last.limitDisk(256 << 20)
 			disk.foreign.Store(198 << 20)
@@ -161,14 +161,14 @@ func TestSpaceReturnsWhenIdle(t *testing.T) {
 	}
 	t.Parallel()
 	c := newCluster(t, 1)
-	c.tune.reclaimEvery = 100 * time.Millisecond
+	c.tune.ReclaimEvery = 100 * time.Millisecond
 	n := c.nodes[0]
 	disk := n.limitDisk(100 << 30)
 	c.start(n)
 	n.fillDisk(64)
 	c.restart(n)
 	sizes := func(ok func(int64) bool) bool {
-		d := n.n.storeDisks(t.Context(), patience)[n.n.self]
+		d := n.n.store.Disk.OfMembers(t.Context(), patience)[n.n.self]
 		s, err := n.client().Status(within(t), n.cfg.AdvertiseClientURLs[0].Host)
 		return err == nil && ok(s.DbSize) && ok(s.DbSizeInUse) && ok(int64(d.PhysicalBytes)) && ok(int64(d.LogicalBytes))
 	}
@@ -189,7 +189,7 @@ func TestWritesWaitForDiskSpace(t *testing.T) {
 	flushed := make(chan error, 1)
 	go func() { flushed <- n.n.engine.Flush() }()
 	c.eventually("the flush waits", func() bool { return n.logs.FilterMessageSnippet("writes wait until space is freed").Len() > 0 })
-	c.eventually("MVCC GC gives up instead of holding its spans", func() bool { return errors.Is(n.n.gcPacer(within(t))(), engine.ErrNoRoom) })
+	c.eventually("MVCC GC gives up instead of holding its spans", func() bool { return errors.Is(n.n.store.GC.Pacer(within(t))(), engine.ErrNoRoom) })
 	if !testing.Short() {
 		_, err := n.client().Defragment(within(t), n.cfg.AdvertiseClientURLs[0].Host)
 		if err == nil || !strings.Contains(err.Error(), "not enough free disk space") {
@@ -200,7 +200,7 @@ func TestWritesWaitForDiskSpace(t *testing.T) {
 	if err := <-flushed; err != nil || n.get("k") != "1" {
 		t.Errorf("flush: %v", err)
 	}
-	c.eventually("MVCC GC may continue", func() bool { return n.n.gcPacer(within(t))() == nil })
+	c.eventually("MVCC GC may continue", func() bool { return n.n.store.GC.Pacer(within(t))() == nil })
 }
 
 func TestReplicasLeaveFillingDisk(t *testing.T) {
@@ -216,13 +216,13 @@ func TestReplicasLeaveFillingDisk(t *testing.T) {
 	for _, key := range []string{"a", "b", "c"} {
 		filling.put(key, "1")
 	}
-	if len(filling.n.regions.All()) == 0 {
+	if len(filling.n.host.All()) == 0 {
 		t.Fatal("the node has no replica to move")
 	}
 	disk.foreign.Store(995 << 30)
-	c.eventually("the replicas have left", func() bool { return len(filling.n.regions.All()) == 0 })
+	c.eventually("the replicas have left", func() bool { return len(filling.n.host.All()) == 0 })
 	disk.foreign.Store(disk.capacity - 100<<20)
-	if filling.n.space.data.Sample().Level != diskspace.Full || filling.fillDisk(1) != 1 {
+	if filling.n.space.Data.Sample().Level != diskspace.Full || filling.fillDisk(1) != 1 {
 		t.Error("a full node without replicas must not raise NOSPACE")
 	}
 }
@@ -259,7 +259,7 @@ func TestSharedStorageStall(t *testing.T) {
 	for i, n := range c.nodes {
 		c.eventually("a stalled node stays up", func() bool {
 			_, wait := n.n.disk.Longest()
-			return wait > 4*time.Second && !n.n.diskStalled() && c.nodes[(i+1)%3].n.storeAlive(n.n.self)
+			return wait > 4*time.Second && !n.n.disk.Withdrawn() && c.nodes[(i+1)%3].n.net.Alive(n.n.self)
 		})
 	}
 }

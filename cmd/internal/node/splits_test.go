@@ -281,8 +281,8 @@ func TestSplitWhileDown(t *testing.T) {
 				}
 			}
 		}
-		c.eventually("all regions have a local replica", func() bool { return len(down.n.regions.All()) == len(up.n.regions.All()) })
-		if n := down.n.store.Stats().SnapshotsInstalled; snapshots && n == 0 {
+		c.eventually("all regions have a local replica", func() bool { return len(down.n.host.All()) == len(up.n.host.All()) })
+		if n := down.n.raft.Stats().SnapshotsInstalled; snapshots && n == 0 {
 			t.Error("no snapshot was needed")
 		}
 	}
@@ -322,7 +322,7 @@ func (c *testCluster) cutLogs(up *testNode) {
 			if n.n == nil {
 				continue
 			}
-			if err := n.n.regions.Flush(); err != nil {
+			if err := n.n.host.Flush(); err != nil {
 				c.t.Fatal(err)
 			}
 			truncated = truncated && n.n.wal.Group(id).FirstIndex() > last+1
@@ -347,24 +347,24 @@ func TestSnapshotBeforeSplit(t *testing.T) {
 	var lead *testNode
 	c.eventually("a leader", func() bool {
 		for _, n := range c.nodes[1:] {
-			if h := n.n.regions.Get(d.ID); h != nil && h.Leading() {
+			if h := n.n.host.Get(d.ID); h != nil && h.Leading() {
 				lead = n
 			}
 		}
 		return lead != nil
 	})
-	h := lead.n.regions.Get(d.ID)
-	lead.n.regions.order.Unregister(d.ID) // its stream stands still for a while
+	h := lead.n.host.Get(d.ID)
+	lead.n.oracle.Client.Unregister(d.ID) // its stream stands still for a while
 	split := make(chan error, 1)
 	go func() {
-		_, _, err := lead.n.split(within(t), []byte("t"))
+		_, _, err := lead.n.store.Split(within(t), []byte("t"))
 		split <- err
 	}()
 	c.eventually("the split to be ordered", func() bool { return len(up.n.oracle.Regions()) == 3 })
 	c.start(down)
-	c.eventually("a replica without state", func() bool { return down.n.regions.Get(d.ID) != nil })
+	c.eventually("a replica without state", func() bool { return down.n.host.Get(d.ID) != nil })
 	time.Sleep(300 * time.Millisecond) // for a snapshot that must not be taken
-	lead.n.regions.order.Register(d.ID, h)
+	lead.n.oracle.Client.Register(d.ID, h)
 	if err := <-split; err != nil {
 		t.Fatal(err)
 	}
@@ -403,6 +403,6 @@ func TestSerializableWithoutState(t *testing.T) {
 			t.Errorf("p is gone at revision %d", r.Header.Revision)
 			return true
 		}
-		return down.n.regions.Served(d.ID) != nil
+		return down.n.host.Served(d.ID) != nil
 	})
 }

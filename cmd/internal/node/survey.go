@@ -30,7 +30,7 @@ var faultKinds = map[health.Kind]doctorpb.ReplicaFault_Kind{
 
 func (n *Node) startSurvey() {
 	n.survey = survey.Start(survey.Config{
-		Peers: n.peers, ClusterID: n.cluster, Node: surveyedNode{n}, Network: n.net, Raft: n.store, Host: n.regions.Host,
+		Peers: n.peers, ClusterID: n.cluster, Node: surveyedNode{n}, Network: n.net, Raft: n.raft, Host: n.host,
 		Sizer: n.engine, Watches: n.watches,
 	})
 }
@@ -40,7 +40,7 @@ type surveyedNode struct{ n *Node }
 
 func (s surveyedNode) Layout() (*pdpb.Cluster, *order.Directory) {
 	table := *s.n.table()
-	table.PD = s.n.pdGroup()
+	table.PD = *s.n.oracle.PDGroup()
 	return &table, s.n.oracle.Directory()
 }
 

@@ -9,38 +9,29 @@ import (
 	"braid/cmd/internal/admission"
 	"braid/cmd/internal/diskspace"
 	"braid/cmd/internal/health"
+	"braid/cmd/internal/oracle"
+	"braid/cmd/internal/store"
 	"braid/gateway/auth"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/wal"
-	"braid/region"
 )
 
 // tuning are the sizes and times of a node that no flag sets. Tests make them tiny, so that what
 // takes gigabytes or minutes in production happens in a second.
 type tuning struct {
+	store.Tuning
+
 	onBound func() // see StartNotify; may be nil
 	// wrapSettings lets a test delay what the node knows of users and roles; may be nil.
-	wrapSettings func(*settings) auth.Settings
+	wrapSettings func(*oracle.Settings) auth.Settings
 
-	segmentBytes  int64          // of the log; 0 follows the size of the disk
-	memTableBytes int64          // of the state engine; 0 is the engine's default
-	limits        *region.Limits // of replicas; nil are the package's
-	logFS         wal.FS         // below the log; nil is the operating system's
-	stateFS       vfs.FS         // below the state engine, likewise
-	// gcGrace is how long removal lags behind the logical floor, so that reads which took their
-	// point before a compaction can finish (C2). One that still loses takes a new point.
-	gcGrace time.Duration
+	segmentBytes  int64  // of the log; 0 follows the size of the disk
+	memTableBytes int64  // of the state engine; 0 is the engine's default
+	logFS         wal.FS // below the log; nil is the operating system's
+	stateFS       vfs.FS // below the state engine, likewise
 	// pinTTL is how long the pins of an unreachable member delay removal (C4).
 	pinTTL time.Duration
-	// collectEvery is how often the collector looks whether there is something to do.
-	collectEvery time.Duration
-	// idleFlush is how often a store with more than idleSegments live log segments flushes, so
-	// that quiet groups do not keep old log for ever.
-	idleFlush    time.Duration
-	idleSegments int
-	// reclaimEvery is how often the node looks for disk space to return.
-	reclaimEvery time.Duration
 	// diskUsage measures a file system; nil asks the operating system.
 	diskUsage func(dir string) (diskspace.Usage, error)
 	// refusedFor is how long a peer's refusal must have lasted to count: what it knows may be a
@@ -50,24 +41,20 @@ type tuning struct {
 	localWait time.Duration
 	// requestTimeout replaces the one derived from the election timeout.
 	requestTimeout time.Duration
-	// handOverMax bounds how long a stopping node waits for its groups' new leaders. After a third of it, a
-	// group that is still led locally is offered to another replica.
+	// handOverMax bounds how long a stopping node waits for its groups' new leaders.
 	handOverMax time.Duration
 	// bulkKeys and bulkBytes are the router's options; 0 is their default.
 	bulkKeys, bulkBytes int
 	// scheduler is the policy before flags are applied.
 	scheduler placement.Policy
-	// cpuUsed is the CPU time that the scheduler attributes to this node.
-	cpuUsed func() time.Duration
 	// health replaces the default limits of the health monitor.
 	health health.Limits
 }
 
 func defaultTuning() tuning {
 	return tuning{
-		gcGrace: 5 * time.Second, pinTTL: 30 * time.Second, collectEvery: time.Second, reclaimEvery: 10 * time.Second,
-		idleFlush: 30 * time.Second, idleSegments: 2, refusedFor: 2 * time.Second, scheduler: placement.DefaultPolicy(),
-		handOverMax: 800 * time.Millisecond, cpuUsed: cpuUsed,
+		Tuning: store.DefaultTuning(), scheduler: placement.DefaultPolicy(),
+		pinTTL: 30 * time.Second, refusedFor: 2 * time.Second, handOverMax: 800 * time.Millisecond,
 	}
 }
 

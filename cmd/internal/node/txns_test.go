@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/store"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore"
@@ -176,10 +177,10 @@ func checkSum(ctx context.Context, t *testing.T, n *testNode, rev int64) {
 // etcd's error and no effect, and leaves nothing locked.
 func TestTooLargeForARegion(t *testing.T) {
 	c := newCluster(t, 1, splitAt("m"), func(c *config.Config) { c.HoldClusterVersion = true })
-	limits := lockLimits(100*time.Millisecond, 7*time.Second, time.Second)
+	limits := store.LockLimits(100*time.Millisecond, 7*time.Second, time.Second)
 	limits.PrepareBytesMax = 2000
 	limits.LockTicksMax, limits.LockWaitTicksMax, limits.AbortTicks = 1<<30, 1<<30, 1<<30 // what is left locked stays so
-	c.tune.limits = &limits
+	c.tune.Limits = &limits
 	c.start(c.nodes...)
 	n := c.nodes[0]
 	for i := range 100 {
@@ -207,10 +208,10 @@ func TestTooLargeForARegion(t *testing.T) {
 // a few more it refuses the prepare.
 func TestTooLargeLease(t *testing.T) {
 	c := newCluster(t, 1, splitAt("m"), func(c *config.Config) { c.HoldClusterVersion = true })
-	limits := lockLimits(100*time.Millisecond, 7*time.Second, time.Second)
+	limits := store.LockLimits(100*time.Millisecond, 7*time.Second, time.Second)
 	limits.PrepareBytesMax = 2000
 	limits.LockTicksMax, limits.AbortTicks = 1<<30, 1<<30 // a leaked lock would block the puts below
-	c.tune.limits = &limits
+	c.tune.Limits = &limits
 	c.start(c.nodes...)
 	n := c.nodes[0]
 	ctx := within(t)
@@ -252,15 +253,15 @@ func TestTooLargeLease(t *testing.T) {
 func TestLocksOfALostCoordinator(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, splitAt("m"), slowElections)
-	limits := lockLimits(50*time.Millisecond, 7*time.Second, time.Second)
+	limits := store.LockLimits(50*time.Millisecond, 7*time.Second, time.Second)
 	limits.LockTicksMax, limits.LockWaitTicksMax = 1<<30, 1<<30
-	c.tune.limits = &limits
+	c.tune.Limits = &limits
 	c.start(c.nodes...)
 	c.nodes[0].put("k", "0")
 	d := c.nodes[0].n.oracle.Regions()[0]
 	leader := c.awaitLeadersTogether()
 	owner := c.nodes[(leader.i+1)%3]
-	st := owner.n.stores
+	st := owner.n.store.Client
 	lock := func(ctx context.Context) (pdpb.AttemptID, error) {
 		id, err := owner.n.oracle.Attempt(ctx, false)
 		if err != nil {
@@ -275,7 +276,7 @@ func TestLocksOfALostCoordinator(t *testing.T) {
 		t.Fatal(err)
 	}
 	locks := func(n int) func() bool {
-		return func() bool { return leader.n.regions.Get(d.ID).Stats().Locks == n }
+		return func() bool { return leader.n.host.Get(d.ID).Stats().Locks == n }
 	}
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error)
@@ -311,9 +312,9 @@ func faultyLinks(t *testing.T) (*testCluster, map[string]*transporttest.Proxy) {
 		cfg.InitialAdvertisePeerURLs = []url.URL{{Scheme: "http", Host: way.Addr()}}
 		cfg.InitialCluster[cfg.Name] = types.URLs(cfg.InitialAdvertisePeerURLs)
 	})
-	limits := lockLimits(50*time.Millisecond, 7*time.Second, time.Second)
+	limits := store.LockLimits(50*time.Millisecond, 7*time.Second, time.Second)
 	limits.LockTicksMax, limits.AbortTicks = 1<<30, 1<<30
-	c.tune.limits = &limits
+	c.tune.Limits = &limits
 	c.start(c.nodes...)
 	c.awaitLeadersTogether()
 	c.nodes[0].put("k", "0")
@@ -329,23 +330,23 @@ func TestReleaseOverAFaultyLink(t *testing.T) {
 	d := c.nodes[0].n.oracle.Regions()[0]
 	// once says whether one node led from the lock to its end: what is granted in a term ends with it.
 	once := func() bool {
-		i := slices.IndexFunc(c.nodes, func(n *testNode) bool { return n.n.regions.Get(d.ID).Leading() })
+		i := slices.IndexFunc(c.nodes, func(n *testNode) bool { return n.n.host.Get(d.ID).Leading() })
 		if i < 0 {
 			return false
 		}
 		leader, owner := c.nodes[i], c.nodes[(i+1)%3]
-		hosted := leader.n.regions.Get(d.ID)
+		hosted := leader.n.host.Get(d.ID)
 		id, err := owner.n.oracle.Attempt(within(t), false)
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, err := owner.n.stores.Lock(within(t), d, &regionpb.LockRequest{Region: d.ID, Epoch: d.Epoch, Attempt: id, Age: id,
+		if _, err := owner.n.store.Client.Lock(within(t), d, &regionpb.LockRequest{Region: d.ID, Epoch: d.Epoch, Attempt: id, Age: id,
 			Locks: []regionpb.LockSpan{{Span: mvcc.Key([]byte("k")), Exclusive: true}}}); err != nil {
 			return false
 		}
 		way := ways[leader.n.cfg.Name]
 		way.Block()
-		owner.n.stores.Release(d, &regionpb.ReleaseRequest{Region: d.ID, Attempt: id})
+		owner.n.store.Client.Release(d, &regionpb.ReleaseRequest{Region: d.ID, Attempt: id})
 		time.Sleep(200 * time.Millisecond) // over a link that works it would have come by then
 		held := hosted.Stats().Locks
 		way.Unblock()
@@ -369,7 +370,7 @@ func TestAbandonOverAFaultyLink(t *testing.T) {
 	regions := c.nodes[0].n.oracle.Regions()
 	d := regions[0]
 	pd := slices.IndexFunc(c.nodes, func(n *testNode) bool {
-		return slices.ContainsFunc(n.n.store.Statuses(), func(st raftstore.GroupStatus) bool { return st.ID == raftid.PDGroup && st.Leading })
+		return slices.ContainsFunc(n.n.raft.Statuses(), func(st raftstore.GroupStatus) bool { return st.ID == raftid.PDGroup && st.Leading })
 	})
 	if pd < 0 {
 		t.Fatal("pd has no leader")
@@ -381,7 +382,7 @@ func TestAbandonOverAFaultyLink(t *testing.T) {
 	}
 	var grant regionpb.LockGrant
 	c.eventually("the lock is granted", func() bool {
-		grant, err = owner.n.stores.Lock(within(t), d, &regionpb.LockRequest{Region: d.ID, Epoch: d.Epoch, Attempt: id, Age: id,
+		grant, err = owner.n.store.Client.Lock(within(t), d, &regionpb.LockRequest{Region: d.ID, Epoch: d.Epoch, Attempt: id, Age: id,
 			Locks: []regionpb.LockSpan{{Span: mvcc.Key([]byte("k")), Exclusive: true}}})
 		return err == nil
 	})
@@ -389,13 +390,13 @@ func TestAbandonOverAFaultyLink(t *testing.T) {
 	defer cancel()
 	ended := make(chan error, 1)
 	go func() {
-		_, err := owner.n.stores.Prepare(ctx, d, &regionpb.PrepareRequest{Region: d.ID, Attempt: id, Lock: grant.ID, Participants: []pdpb.RegionID{d.ID, regions[1].ID}})
+		_, err := owner.n.store.Client.Prepare(ctx, d, &regionpb.PrepareRequest{Region: d.ID, Attempt: id, Lock: grant.ID, Participants: []pdpb.RegionID{d.ID, regions[1].ID}})
 		ended <- err
 	}()
 	prepared := func(n int) func() bool {
 		return func() bool {
 			return slices.ContainsFunc(c.nodes, func(tn *testNode) bool {
-				h := tn.n.regions.Get(d.ID)
+				h := tn.n.host.Get(d.ID)
 				return h.Leading() && h.Stats().Prepared == n
 			})
 		}

@@ -30,7 +30,7 @@ func (n *Node) openWatches() {
 		WindowBytes: int(n.memory.WatchWindow), TotalQueueBytes: int(n.memory.WatchQueues),
 	})
 	n.sources.Bind(n.watches)
-	n.onClose(func(context.Context) error { n.watches.Close(); return nil })
+	n.registerWatches()
 }
 
 // current is the newest revision this node has heard of, be it only in an answer that it passed on: who
@@ -51,22 +51,8 @@ func (n *Node) demandMark() {
 	if !n.oracle.MultiGroup() {
 		return
 	}
-	n.oracle.WantMark(n.regions.NewestCut())
-	n.wantRevision(n.current())
-	n.sources.OrderAdvanced()
-}
-
-// wantRevision asks for a mark at or above a revision of which somebody has told, so that there is a
-// cut that gave it.
-func (n *Node) wantRevision(rev mvcc.Revision) {
-	if mark := n.oracle.Mark(); rev > mark.Rev {
-		n.oracle.WantMark(mark.Cut + 1)
-	}
-}
-
-// markMoved is called when pd's stream has brought a mark.
-func (n *Node) markMoved() {
-	n.watches.Poke()
+	n.oracle.WantMark(n.host.NewestCut())
+	n.oracle.WantRevision(n.current())
 	n.sources.OrderAdvanced()
 }
 
@@ -77,7 +63,7 @@ func (n *Node) registerWatches() {
 	})
 	for _, method := range remote.ReadMethods() {
 		n.net.HandleCall(transport.Method(method), func(ctx context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
-			n.stores.serve(func(refused error) {
+			n.store.Serve(func(refused error) {
 				if refused != nil {
 					reply(nil, refused)
 					return
@@ -95,7 +81,7 @@ func (o watchOrder) Regions() []pdpb.Descriptor     { return o.n.oracle.Regions(
 func (o watchOrder) RegionsVersion() uint64         { return o.n.oracle.RegionsVersion() }
 func (o watchOrder) Mark() pdpb.Mark                { return o.n.oracle.Mark() }
 func (o watchOrder) Current() mvcc.Revision         { return o.n.current() }
-func (o watchOrder) WantRevision(rev mvcc.Revision) { o.n.wantRevision(rev) }
+func (o watchOrder) WantRevision(rev mvcc.Revision) { o.n.oracle.WantRevision(rev) }
 
 // watchNetwork implements remote.Network.
 type watchNetwork struct{ n *Node }
@@ -126,11 +112,4 @@ func (o watchedOracle) Compact(ctx context.Context, rev int64, hash pdpb.Compact
 		o.hub.Compacted(mvcc.Revision(rev))
 	}
 	return at, err
-}
-
-// cutOff says whether this node has heard of no leader of the placement group for so long that it
-// must not claim to know one.
-func (n *Node) cutOff() bool {
-	_, still := n.oracle.StandsStillSince()
-	return still
 }

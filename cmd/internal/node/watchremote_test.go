@@ -19,7 +19,7 @@ func fiveNodes(t *testing.T, change ...func(*config.Config)) *testCluster {
 	c := newCluster(t, 5, append(change, threeReplicas, splitAt("b", "d", "h", "k", "p", "t"))...)
 	c.start(c.nodes...)
 	for _, n := range c.nodes {
-		if here, elsewhere := n.n.regions.Partition(n.n.oracle.Regions()); len(here) == 0 || len(elsewhere) == 0 {
+		if here, elsewhere := n.n.host.Partition(n.n.oracle.Regions()); len(here) == 0 || len(elsewhere) == 0 {
 			t.Fatalf("%s has %d regions, and %d are elsewhere", n.cfg.Name, len(here), len(elsewhere))
 		}
 	}
@@ -180,8 +180,8 @@ func TestWatchElsewhere(t *testing.T) {
 	c.stop(c.nodes...)
 }
 
-// byKey is the replica here of a key's region, for tests.
-func (r *regions) byKey(key string) *host.Replica {
+// replicaOf returns the local replica of the region that holds a key.
+func replicaOf(r *host.Host, key string) *host.Replica {
 	for _, h := range r.All() {
 		if h.Descriptor().Span.Contains([]byte(key)) {
 			return h

@@ -89,3 +89,22 @@ func (t tokenPeers) live() (ids []uint64) {
 	}
 	return ids
 }
+
+// openUsers makes what the gateway asks about users, and answers other nodes for its tokens.
+func (n *Node) openUsers() (err error) {
+	cfg, settings := n.cfg, auth.Settings(n.oracle.Settings)
+	if n.tuning.wrapSettings != nil {
+		settings = n.tuning.wrapSettings(n.oracle.Settings)
+	}
+	tokens := tokenPeers{n.peers, n.oracle.Directory}
+	n.users, err = auth.New(auth.Config{
+		Settings: settings, Logger: n.log, Member: uint64(n.self), Owner: tokens.owner, Token: cfg.AuthToken,
+		Peers: tokens.live, Announce: tokens.announce,
+		TokenTTL: time.Duration(cfg.AuthTokenTTL) * time.Second, BcryptCost: int(cfg.BcryptCost), ClientCert: cfg.ClientTLS.ClientCertAuth,
+	})
+	if err != nil {
+		return err
+	}
+	tokens.serve(n.users)
+	return nil
+}

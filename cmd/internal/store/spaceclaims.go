@@ -1,4 +1,4 @@
-package node
+package store
 
 import (
 	"context"
@@ -19,30 +19,31 @@ type spaceClaims struct {
 }
 
 // serveClaim may block on a stalled disk.
-func (n *Node) serveClaim(r spaceclaim.Request) (room int64) {
-	c := &n.space.claims
+func (d *Disk) serveClaim(r spaceclaim.Request) (room int64) {
+	c := &d.claims
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	return c.ledger.Handle(r, time.Now(), spaceclaim.Disk{
-		Spare: n.space.data.SpareForDeletions(),
+		Spare: d.cfg.Space.Data.SpareForDeletions(),
 		Applied: func(id pdpb.RegionID, rev mvcc.Revision) bool {
-			h := n.regions.Get(id)
+			h := d.cfg.Host.Get(id)
 			return h == nil || !h.Initialized() || h.CompleteThrough() >= rev
 		},
 	})
 }
 
-func (n *Node) claimClient() *spaceclaim.Client {
+// Claims returns the router's client for claims on the members' disks.
+func (d *Disk) Claims(alarms spaceclaim.Alarms) *spaceclaim.Client {
 	return &spaceclaim.Client{
 		Call: func(ctx context.Context, to raftid.StoreID, r spaceclaim.Request) (int64, error) {
-			d, err := diskStatusCall.Call(ctx, n.peers, to, &r)
-			return int64(d.GetAvailableBytes()), err
+			disk, err := diskStatusCall.Call(ctx, d.cfg.Peers, to, &r)
+			return int64(disk.GetAvailableBytes()), err
 		},
 		Alive: func(id raftid.StoreID) bool {
-			return id == n.self || diskStatusCall.Supported(n.peers) && n.storeAlive(id)
+			return id == d.cfg.Peers.Self || diskStatusCall.Supported(d.cfg.Peers) && d.cfg.Peers.Alive(id)
 		},
-		Full:   func() bool { return n.space.data.Status().Level == diskspace.Full },
-		Go:     n.tasks.Go,
-		Alarms: n.users, Timeout: n.requestTimeout(), Logger: n.log,
+		Full:   func() bool { return d.cfg.Space.Data.Status().Level == diskspace.Full },
+		Go:     d.cfg.Peers.Tasks.Go,
+		Alarms: alarms, Timeout: d.cfg.RequestTimeout, Logger: d.cfg.Logger,
 	}
 }

@@ -1,0 +1,81 @@
+package node
+
+import (
+	"context"
+	"time"
+
+	"google.golang.org/grpc"
+
+	"braid/cmd/internal/admin"
+	"braid/cmd/internal/doctor/doctorpb"
+	"braid/cmd/internal/statuspage"
+	"braid/gateway"
+	"braid/router"
+)
+
+// drainMax bounds how long a stopping node waits for its requests. Without a quorum they would last until they time out.
+const drainMax = 2 * time.Second
+
+func (n *Node) newRouter() *router.Router {
+	return router.New(watchedOracle{n.oracle, n.watches}, n.store.Client, router.Options{
+		RequestTimeout: n.requestTimeout(), LocalWait: n.tuning.localWait, PageBytes: n.memory.Page, Scrubbed: n.store.GC.Scrubbed,
+		Level: n.oracle.Level, BulkKeys: n.tuning.bulkKeys, BulkBytes: n.tuning.bulkBytes,
+		Space: n.store.Disk.Claims(n.users),
+	})
+}
+
+// startGateway takes over the connections. Until serveClients, they get only diagnostics.
+func (n *Node) startGateway(r *router.Router) error {
+	cfg, timeout, began := n.cfg, n.requestTimeout(), time.Now()
+	traced, err := n.startTracing()
+	if err != nil {
+		return err
+	}
+	gw, err := gateway.New(gateway.Config{
+		Auth: n.users, KV: r, Leases: n.leases, Cluster: &clusterView{n.store.Disk, n}, Membership: n.membership, Logger: n.log, Registry: n.registry, Storage: n.metrics.storage,
+		ExtensiveMetrics: cfg.Metrics == "extensive", MaxRequestBytes: int(cfg.MaxRequestBytes), MaxTxnOps: int(cfg.MaxTxnOps),
+		MaxConcurrentStreams: cfg.MaxConcurrentStreams, RequestTimeout: timeout,
+		MaxInFlight: n.memory.Requests, MaxInFlightBytes: n.memory.Writes, Memory: n.gatewayMemory(),
+		ServerOptions: append(keepaliveOptions(cfg), traced...), Pprof: cfg.EnablePprof, HostWhitelist: cfg.HostWhitelist, CORS: cfg.CORS,
+		DisableJSON: cfg.DisableJSON, ClientCertAuth: cfg.ClientTLS.ClientCertAuth, WarnDuration: cfg.WarnUnaryRequest,
+		Watches: n.watches, ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: cfg.ElectionTimeout(),
+		SnapshotDir: snapshotDir(n.cfg), SnapshotSpace: n.space.SnapshotBytesMax, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,
+		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.survey),
+		LocalMethods: admin.LocalMethods(),
+		Front:        n.pages.front, Starting: func() error { return n.checkDiagnosable(time.Since(began)) },
+		Register: func(s grpc.ServiceRegistrar) {
+			admin.Register(s, n.Admin())
+			doctorpb.RegisterDoctorServer(s, n.survey)
+			n.backupServer(r).Register(s)
+		},
+	})
+	if err != nil {
+		return err
+	}
+	n.gateway = gw
+	n.onClose(n.stopGateway)
+	n.onClose(n.pages.stop) // what the pages show is there as long as they are
+	return nil
+}
+
+func (n *Node) stopGateway(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, drainMax)
+	defer cancel()
+	n.gateway.Stop(ctx)
+	return nil
+}
+
+// serveClients opens the gateway.
+func (n *Node) serveClients(r *router.Router) error {
+	n.router.Store(r)
+	if p, err := n.cfg.AutoCompaction(); err != nil {
+		return err
+	} else if p.Enabled() {
+		n.tasks.Go(func(context.Context) { n.compactLoop(p) })
+	}
+	n.serving.Store(true)
+	n.gateway.Open()
+	n.onClose(n.stopGateway) // again, so that it stops before what has started since
+	n.onClose(n.pages.stop)
+	return nil
+}

@@ -1,0 +1,148 @@
+package node
+
+import (
+	"context"
+	"errors"
+
+	"go.uber.org/zap"
+
+	"braid/cmd/internal/config"
+	"braid/cmd/internal/oracle"
+	"braid/cmd/internal/store"
+	"braid/cmd/internal/task"
+	"braid/pd"
+	"braid/raftstore"
+	"braid/raftstore/transport"
+	"braid/region/host"
+)
+
+// openServices connects the components between storage and the gateway, and starts the Raft groups.
+func (n *Node) openServices(dial transport.Config) error {
+	if n.cfg.CommittedOrder {
+		if err := n.openOrderLog(); err != nil {
+			return err
+		}
+	}
+	if err := n.openNetwork(dial); err != nil {
+		return err
+	}
+	n.openWatches()
+	n.openLeases()
+	n.raft = raftstore.NewStore(raftstore.StoreConfig{
+		Transport: n.net, TickInterval: n.cfg.HeartbeatInterval(),
+		OnFatal: n.fail, Logger: n.log, SnapshotRate: n.cfg.RegionSnapshotRate, SnapshotPacer: &n.pacer,
+		MailboxBytes: int(n.memory.Queue / 2), RetainedBytes: 2 * uint64(n.space.WAL.Status().BufferBytes()),
+	})
+	n.pins = newPins(n.peers, n.tuning.pinTTL, n.log)
+	if err := n.openOracle(); err != nil {
+		return err
+	}
+	n.openStore()
+	n.loggedUsers = readLoggedUsers(n.wal, n.initialMode())
+	if err := n.oracle.Start(); err != nil {
+		return err
+	}
+	if err := n.store.Start(); err != nil {
+		return err
+	}
+	if err := n.openUsers(); err != nil {
+		return err
+	}
+	n.registerAdmin()
+	n.openMembership()
+	n.openHealth()
+	n.corruption.openChecker()
+	n.registry.MustRegister(n.membership.Metrics())
+	n.startSurvey()
+	return nil
+}
+
+// closeServices stops what openServices has created. Requests end first, then the Raft groups, and last what the
+// replicas report to.
+func (n *Node) closeServices(context.Context) (err error) {
+	n.tasks.Close()
+	if n.users != nil {
+		err = n.users.Close()
+	}
+	if n.store != nil {
+		n.store.Close()
+	}
+	if n.oracle != nil {
+		n.oracle.Close()
+	}
+	if n.raft != nil {
+		n.raft.Close()
+		n.host.Stop()
+	}
+	if n.net != nil {
+		n.net.Close()
+	}
+	if n.leases != nil {
+		n.leases.Close()
+	}
+	if n.order != nil {
+		err = errors.Join(err, n.order.Close())
+	}
+	if n.watches != nil {
+		n.watches.Close()
+	}
+	return err
+}
+
+func (n *Node) openOracle() (err error) {
+	cfg := oracle.Config{
+		Self: n.self, Starts: n.identity.Starts, InitialMode: n.initialMode(), Bootstrap: n.bootstrap(), InitialPD: n.initialPD(), Table: n.table,
+		Network: n.net, Raft: n.raft, WAL: n.wal, Host: n.host, Pins: n.pins,
+		ElectionTicks: n.cfg.ElectionTicks(), DownAfter: downAfter(n.cfg), RequestTimeout: n.requestTimeout(),
+		Pacing: n.metrics.pdPacing(), Metrics: n.metrics.pd(), OnReadPoint: n.metrics.onReadPoint, Fail: n.fail, Logger: n.log,
+		OnDirectory: func() {
+			n.store.DirectoryChanged()
+			n.peering.Wake()
+			n.sources.DirectoryChanged()
+			task.Wake(n.replan)
+		},
+		OnMark: func() {
+			n.watches.Poke()
+			n.sources.OrderAdvanced()
+		},
+		OnMultiGroup: func() { n.leases.SetOneByOne(n.cfg.CommittedOrder) },
+	}
+	if n.order != nil {
+		cfg.OnStart, cfg.OnApply = n.order.PDStarted, func(e *pd.Entry, res pd.Result) { recordEvents(n.order, e, res) }
+	}
+	n.oracle, err = oracle.New(cfg)
+	return err
+}
+
+func (n *Node) openStore() {
+	cfg := store.Config{
+		Name: n.cfg.Name, DataDir: n.cfg.DataDir, Zone: n.cfg.Zone, ClusterID: n.cluster, Starts: n.identity.Starts,
+		Colocate: n.cfg.RegionLeaders == config.LeadersTogether, QuotaBytes: n.cfg.QuotaBytes, Memory: n.memory, CPUs: n.cpus,
+		Tick: n.cfg.HeartbeatInterval(), ElectionTicks: n.cfg.ElectionTicks(), DownAfter: downAfter(n.cfg), RequestTimeout: n.requestTimeout(),
+		StatsInterval: n.tuning.scheduler.Interval, Tuning: n.tuning.Tuning,
+		Host: n.host, Oracle: n.oracle, Raft: n.raft, WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk,
+		Network: n.net, Peers: n.peers, Pins: n.pins, Repair: n.corruption.store,
+		Observe: n.observeReplica, Fail: n.fail, Metrics: n.metrics.storage, Registry: n.registry, Logger: n.log,
+	}
+	if n.identity.Joining {
+		cfg.SplitKeys = n.cfg.SplitKeys
+	}
+	if n.restored != nil {
+		cfg.Restored = &host.Restored{Revision: n.restored.Revision, Floor: n.restored.Floor}
+	}
+	n.store = store.New(cfg)
+}
+
+func (n *Node) observeReplica(h *host.Replica) host.Observer {
+	o := host.WatchObserver(h, n.sources)
+	if n.order != nil {
+		n.recorded(h, &o)
+	}
+	n.leased(h, &o)
+	o.Leader = n.leaderLog.Region()
+	o.Mismatch = func(err error) {
+		n.log.Error("large transaction does not match this replica; a replica of the region is corrupt", zap.Uint64("region", uint64(h.ID())), zap.Error(err))
+		n.corruption.mismatches.Add(h.ID())
+	}
+	return o
+}

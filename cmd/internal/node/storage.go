@@ -1,0 +1,102 @@
+package node
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"path/filepath"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/cmd/internal/config"
+	"braid/cmd/internal/datadir"
+	"braid/cmd/internal/diskspace"
+	"braid/cmd/internal/diskwatch"
+	"braid/cmd/internal/peering"
+	"braid/cmd/internal/restore"
+	"braid/cmd/internal/store"
+	"braid/mvcc/engine"
+	"braid/raftstore/wal"
+)
+
+const firstSegmentBytes = 1 << 20
+
+// openDataDir locks and prepares the data directory, and finds out which member this node is.
+func (n *Node) openDataDir(ctx context.Context) (*peering.Startup, error) {
+	lock, err := datadir.Lock(n.cfg.DataDir)
+	if err != nil {
+		return nil, err
+	}
+	n.onClose(func(context.Context) error { return lock.Close() })
+	if n.tuning.onBound != nil {
+		n.tuning.onBound()
+	}
+	if err := n.recoverDataDir(ctx); err != nil {
+		return nil, err
+	}
+	startup, err := n.openIdentity(ctx)
+	if err != nil {
+		return nil, err
+	}
+	datadir.Restrict(n.cfg.DataDir, n.log)
+	if err := os.RemoveAll(snapshotDir(n.cfg)); err != nil {
+		return nil, fmt.Errorf("cannot remove unfinished snapshots: %w", err)
+	}
+	return startup, nil
+}
+
+// snapshotDir is where snapshots for clients are made. Its content belongs to one run of the process.
+func snapshotDir(cfg *config.Config) string { return filepath.Join(cfg.DataDir, "snapshots") }
+
+// openStorage recovers the log and the state engine.
+func (n *Node) openStorage(ctx context.Context) (err error) {
+	disk := diskspace.Config{Dir: n.cfg.DataDir, Headroom: max(n.cfg.DiskHeadroomBytes, 0), Usage: n.tuning.diskUsage, Logger: n.log}
+	if n.space, err = store.OpenSpace(disk, n.tuning.segmentBytes); err != nil {
+		return err
+	}
+	began := time.Now()
+	logFS := n.tuning.logFS
+	if n.cfg.UnsafeNoFsync {
+		logFS = wal.NoSync(logFS)
+	}
+	log, err := wal.Open(filepath.Join(n.cfg.DataDir, "wal"), wal.Options{
+		OnFatal: func(err error) { n.fail(fmt.Errorf("the log cannot be written: %w", err)) },
+		OnSync: func(took time.Duration, records, bytes int) {
+			n.metrics.onSync(took, records, bytes)
+			n.pacer.ObserveSync(time.Now(), took)
+			n.space.Wrote(bytes)
+		},
+		OnWrite: n.metrics.onWALWrite, Logger: n.log, FS: logFS,
+		SegmentBytes: n.space.SegmentBytes(), FirstSegmentBytes: firstSegmentBytes, AwaitSpace: n.space.WAL.Await,
+		CacheBytes: n.logCacheBytes(), QueueBytesMax: n.memory.Queue,
+	})
+	if err != nil {
+		return fmt.Errorf("cannot open the log: %w", err)
+	}
+	n.wal = log
+	n.onClose(func(context.Context) error { return log.Close() })
+	if err := n.openRepair(ctx); err != nil {
+		return err
+	}
+	eng, err := engine.Open(engine.Options{
+		Dir: filepath.Join(n.cfg.DataDir, restore.StateDir), Logger: n.log,
+		MemTableBytes: min(n.memTableBytes(), n.space.UnflushedBytesMax()), Space: n.space.Data,
+		TableBytesMax: n.space.Data.Status().TableBytes(), FS: n.tuning.stateFS,
+		CacheBytes: n.memory.BlockCache, OnCommit: n.metrics.onCommit,
+		OnCorrupt: n.corruption.onDamaged, TolerateCorruption: n.corruption.store.Damaged(),
+		OnFlush: n.host.Flushed,
+		OnFatal: func(err error) { n.fail(fmt.Errorf("the state engine failed: %w", err)) },
+	})
+	if err != nil {
+		return fmt.Errorf("cannot open the state engine: %w", err)
+	}
+	n.engine = eng
+	n.onClose(func(context.Context) error { return eng.Close() })
+	if n.corruption.dropped, err = n.corruption.store.DropDiverged(eng); err != nil {
+		return err
+	}
+	n.log.Info("recovered Raft groups from the WAL", zap.Int("groups", len(log.Groups())), zap.Duration("took", time.Since(began)))
+	n.disk = diskwatch.New(n.cfg.ElectionTimeout(), n.log, diskwatch.Source{Name: "wal", Wait: log.DiskWait}, diskwatch.Source{Name: "engine", Wait: eng.DiskWait})
+	return nil
+}

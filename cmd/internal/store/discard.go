@@ -1,0 +1,53 @@
+package store
+
+import (
+	"context"
+	"time"
+
+	"braid/region/host"
+)
+
+const (
+	discardRetry = 20 * time.Millisecond
+	// reclaimDelay lets replicas that leave together share one rewrite of the engine's files.
+	reclaimDelay = time.Second
+)
+
+// discardLoop drops the data of removed replicas and resets the timer for reclaiming its disk space.
+func (s *Store) discardLoop(ctx context.Context, reclaim *time.Timer) {
+	var again <-chan time.Time
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.wakeups[host.TaskDiscard]:
+		case <-again:
+		}
+		dropped, err := s.cfg.Host.Discard()
+		if err != nil {
+			s.cfg.Fail(err)
+			return
+		}
+		if dropped {
+			reclaim.Reset(reclaimDelay)
+		}
+		if s.cfg.Host.Busy() {
+			again = time.After(discardRetry)
+		}
+	}
+}
+
+// flushLoop flushes the engine when a replica asks for it.
+func (s *Store) flushLoop(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-s.wakeups[host.TaskFlush]:
+		}
+		if err := s.cfg.Host.Flush(); err != nil {
+			s.cfg.Fail(err)
+			return
+		}
+	}
+}

@@ -1,0 +1,83 @@
+package store
+
+import (
+	"context"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/pd/pdpb"
+	"braid/raftstore"
+	"braid/raftstore/raftid"
+)
+
+const handOverPoll = 5 * time.Millisecond
+
+// TransferAll transfers the leadership of every group before the node stops, so that nobody has to wait for an
+// election. It returns once this node knows the new leaders, because its peers then do too. After a third of the
+// timeout, a group that is still led locally is offered to another replica.
+func (l *Leaders) TransferAll(ctx context.Context, timeout time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	retry := time.NewTicker(timeout / 3)
+	defer retry.Stop()
+	look := time.NewTicker(handOverPoll)
+	defer look.Stop()
+	given := map[raftid.GroupID]bool{}
+	for round := 0; ; round++ {
+		for _, st := range l.cfg.Raft.Statuses() {
+			if to, ok := l.successor(&st, round); ok {
+				if err := l.cfg.Raft.Transfer(st.ID, to); err == nil {
+					given[st.ID] = true
+				}
+			}
+		}
+		if len(given) == 0 {
+			return
+		}
+		for again := false; !again; {
+			select {
+			case <-ctx.Done():
+				l.cfg.Logger.Warn("stopping before all leadership was transferred", zap.Int("groups", l.keeps(given, round)))
+				return
+			case <-retry.C:
+				again = true
+			case <-look.C:
+				if l.keeps(given, round) == 0 {
+					return
+				}
+			}
+		}
+	}
+}
+
+// keeps counts the groups led here that another replica could lead, and those given away of which no new
+// leader is known.
+func (l *Leaders) keeps(given map[raftid.GroupID]bool, round int) (count int) {
+	for _, st := range l.cfg.Raft.Statuses() {
+		if _, ok := l.successor(&st, round); ok || given[st.ID] && st.Leader == 0 {
+			count++
+		}
+	}
+	return count
+}
+
+// successor returns the replica that should take over a locally led group.
+func (l *Leaders) successor(st *raftstore.GroupStatus, round int) (raftid.ReplicaID, bool) {
+	if !st.Leading {
+		return 0, false
+	}
+	p, ok := l.storeView().Successor(l.descriptorOf(st.ID), round, l.colocated.Load())
+	return p.Replica, ok
+}
+
+// descriptorOf returns the descriptor of a local group, or an empty one.
+func (l *Leaders) descriptorOf(group raftid.GroupID) *pdpb.Descriptor {
+	if group == raftid.PDGroup {
+		return l.cfg.Oracle.PDGroup()
+	}
+	if h := l.cfg.Host.Get(group); h != nil {
+		return new(h.Descriptor())
+	}
+	return &pdpb.Descriptor{}
+}

@@ -1,0 +1,65 @@
+package store
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"braid/pd/pdpb/statspb"
+	"braid/region/host"
+	"braid/router/regionclient"
+)
+
+// Load serves the scheduler's requests.
+type Load struct {
+	cfg      *Config
+	client   *regionclient.Client
+	disk     *Disk
+	reporter host.Reporter
+	origin   time.Time
+
+	mu           sync.Mutex
+	sampled, cpu time.Duration // when the process's CPU time was last read, and its value
+}
+
+func newLoad(cfg *Config, client *regionclient.Client, disk *Disk) *Load {
+	return &Load{
+		cfg: cfg, client: client, disk: disk, origin: time.Now(), cpu: cfg.CPUUsed(),
+		reporter: host.Reporter{Host: cfg.Host, Sizer: cfg.Engine, Interval: cfg.StatsInterval},
+	}
+}
+
+// Stats reports the load and size of the store and its regions.
+func (s *Load) Stats(_ context.Context, req *statspb.StatsRequest) (*statspb.StoreStats, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	now, cpu := time.Since(s.origin), s.cfg.CPUUsed()
+	stats, err := s.reporter.Stats(req, now)
+	if err != nil {
+		return nil, err
+	}
+	stats.Zone = s.cfg.Zone
+	stats.DiskUsed, stats.DiskCapacity = s.cfg.Space.Status().ForScheduler()
+	stats.LogicalBytes, stats.QuotaBytes = uint64(max(s.disk.DBSize(), 0)), uint64(max(s.cfg.QuotaBytes, 0))
+	stats.Cpu = float64(cpu-s.cpu) / float64(max(now-s.sampled, 1)) / s.cfg.CPUs
+	s.sampled, s.cpu = now, cpu
+	return stats, nil
+}
+
+// Split chooses keys and splits a region at them.
+func (s *Load) Split(ctx context.Context, req *statspb.SplitRequest) (*statspb.SplitResponse, error) {
+	resp, err := s.reporter.SplitKeys(req, time.Since(s.origin))
+	if err != nil || resp.Outcome != statspb.SplitResponse_SPLIT {
+		return resp, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
+	defer cancel()
+	d := s.cfg.Oracle.Directory()
+	// From the right, so that each split is of the old region, which has a leader.
+	for i := len(resp.Keys) - 1; i >= 0; i-- {
+		if _, _, err := s.client.Split(ctx, s.cfg.Oracle.Client, resp.Keys[i], d != nil && d.Cluster != nil); err != nil {
+			return nil, err
+		}
+	}
+	return resp, nil
+}
