@@ -22,12 +22,7 @@ var oldestPinCall = peercall.Method[peercall.None, []byte]{
 func newPins(peers *peercall.Endpoint, ttl time.Duration, log *zap.Logger) *pin.Service {
 	pins := pin.New(pin.Config{
 		Self: peers.Self, TTL: ttl, Logger: log,
-		Peers: func() []raftid.StoreID {
-			if !oldestPinCall.Supported(peers) {
-				return nil
-			}
-			return peers.Peers()
-		},
+		Peers: func() []raftid.StoreID { return pin.Peers(peers.Table(), peers.Self) },
 		Call: func(ctx context.Context, to raftid.StoreID) ([]byte, error) {
 			return oldestPinCall.Call(ctx, peers, to, peercall.None{})
 		},

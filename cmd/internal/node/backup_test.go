@@ -25,6 +25,7 @@ import (
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/region/host"
+	"braid/region/pin"
 )
 
 // pausedExport calls meanwhile after the export has chosen its revision and before it reads a key.
@@ -63,7 +64,7 @@ func (n *testNode) awaitCollected(rev int64) {
 // awaitPinsShared waits until every node polls the others.
 func (c *testCluster) awaitPinsShared() {
 	for _, n := range c.nodes {
-		c.eventually("the cluster version has risen", func() bool { return oldestPinCall.Supported(n.n.peers) && len(n.n.peers.Peers()) == len(c.nodes)-1 })
+		c.eventually("the cluster version has risen", func() bool { return len(pin.Peers(n.n.table(), n.n.self)) == len(c.nodes)-1 })
 	}
 }
 

@@ -44,6 +44,14 @@ func (o *Oracle) KnownRegions() []pdpb.Descriptor {
 	return o.Regions()
 }
 
+// RegionsThrough implements host.Oracle.
+func (o *Oracle) RegionsThrough(cut pdpb.Cut) ([]pdpb.Descriptor, bool) {
+	if d, ok := o.Client.DirectoryThrough(cut); ok {
+		return d.Regions, true
+	}
+	return nil, false
+}
+
 // KnownLeader is Leader, but zero once PD's stream has stalled: the node may be partitioned.
 func (o *Oracle) KnownLeader() raftid.StoreID {
 	if _, stalled := o.StandsStillSince(); stalled {

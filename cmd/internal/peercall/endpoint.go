@@ -42,11 +42,6 @@ func (e *Endpoint) Members() []raftid.StoreID {
 // LiveMembers returns the members that are up, including the local store.
 func (e *Endpoint) LiveMembers() []raftid.StoreID { return e.members(e.Alive) }
 
-// Peers returns the other members.
-func (e *Endpoint) Peers() []raftid.StoreID {
-	return e.members(func(id raftid.StoreID) bool { return id != e.Self })
-}
-
 // LivePeers returns the other members that are up.
 func (e *Endpoint) LivePeers() []raftid.StoreID {
 	return e.members(func(id raftid.StoreID) bool { return id != e.Self && e.Alive(id) })

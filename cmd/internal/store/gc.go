@@ -38,9 +38,10 @@ func (c *Collector) collectLoop(ctx context.Context, wake <-chan struct{}) {
 		if c.disk.outOfSpace() { // even preparing a collection holds spans; see Pacer
 			continue
 		}
-		limit := c.cfg.Pins.Limit(ctx, c.cfg.Oracle.Mark().Floor)
+		floor := c.cfg.Oracle.Mark().Floor
+		c.cfg.Pins.Limit(ctx, floor) // polls the members; Collect obeys the result
 		began := time.Now()
-		rev, st, err := c.cfg.Host.Collect(ctx, limit, began.Sub(origin))
+		rev, st, err := c.cfg.Host.Collect(ctx, floor, began.Sub(origin))
 		if st.Visited > 0 {
 			c.observe(st, time.Since(began))
 		}

@@ -31,7 +31,7 @@ func (s *Store) hostConfig() host.Config {
 		},
 		Engine: hostEngine{c.Engine, c.Metrics, c.Repair}, Groups: groups, Logs: groups, Subscriber: hostSubscriber{c.Oracle.Client},
 		Observe: c.Observe, Wake: s.wake, Preferred: s.Leaders.preferred, Restored: c.Restored, Logger: c.Logger,
-		GC: host.GCOptions{Grace: c.GCGrace, FloorWait: 10 * time.Second, Pacer: s.GC.Pacer},
+		GC: host.GCOptions{Grace: c.GCGrace, FloorWait: 10 * time.Second, Pacer: s.GC.Pacer, Pins: c.Pins},
 	}
 	c.Oracle.ConfigureReplica(&cfg.Replica)
 	return cfg

@@ -52,8 +52,8 @@ func (l *Leaders) Transfer(ctx context.Context, leader raftid.StoreID, group raf
 }
 
 func (l *Leaders) transferLocal(t transfer) error {
-	if r := l.cfg.Host.Get(t.group); r != nil && r.Stats().Pinned {
-		return fmt.Errorf("region %d is locked by a large operation: %w", t.group, ErrUnavailable) // T10
+	if err := l.cfg.Host.CheckTransfer(t.group); err != nil {
+		return fmt.Errorf("%w: %w", err, ErrUnavailable)
 	}
 	if t.offer {
 		return l.cfg.Raft.Offer(t.group, t.to)
