@@ -24,7 +24,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/bench"
 )
 
@@ -205,7 +205,7 @@ func (f *clientFlags) authenticate(ctx context.Context, conn *grpc.ClientConn) (
 }
 
 // with calls fn with a client of the first endpoint that answers.
-func (f *clientFlags) with(cmd *cobra.Command, fn func(ctx context.Context, c *admin.Client) error) error {
+func (f *clientFlags) with(cmd *cobra.Command, fn func(ctx context.Context, c adminpb.AdminClient) error) error {
 	if err := f.environment(cmd.Flags()); err != nil {
 		return err
 	}
@@ -222,7 +222,7 @@ func (f *clientFlags) with(cmd *cobra.Command, fn func(ctx context.Context, c *a
 		}
 		uctx, err := f.authenticate(ctx, conn)
 		if err == nil {
-			err = fn(uctx, admin.NewClient(conn))
+			err = fn(uctx, adminpb.NewAdminClient(conn))
 		}
 		_ = conn.Close() // nothing is written through it any more
 		code := status.Code(err)

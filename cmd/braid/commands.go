@@ -12,6 +12,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/cluster"
 	"braid/cmd/internal/config"
 )
@@ -144,21 +145,21 @@ func regionCommand() *cobra.Command {
 			if replica != "" && replica != "leader" && replica != "local" {
 				return &config.UsageError{Msg: fmt.Sprintf("--replica must be leader or local, not %q", replica)}
 			}
-			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
+			return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
 				// Programs that read the JSON expect the endpoint's own replicas.
-				c.FromLeaders = replica == "leader" || replica == "" && f.output == "table"
-				pd, err := c.PD(ctx)
+				fromLeaders := replica == "leader" || replica == "" && f.output == "table"
+				pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
 				if err != nil {
 					return err
 				}
-				var rs []admin.Region
-				if err := c.EachRegion(ctx, func(r *admin.Region) error {
-					rs = append(rs, *r)
+				var rs []*adminpb.Region
+				if err := admin.EachRegion(ctx, c, fromLeaders, func(r *adminpb.Region) error {
+					rs = append(rs, r)
 					return nil
 				}); err != nil {
 					return err
 				}
-				return printRegions(cmd.OutOrStdout(), f.output, rs, names(&pd))
+				return printRegions(cmd.OutOrStdout(), f.output, rs, names(pd))
 			})
 		}}
 	list.Flags().StringVar(&replica, "replica", "", "whose size, term and position to show: leader, or local for the endpoint's (default: leader in a table, local in JSON)")
@@ -168,29 +169,30 @@ func regionCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
-				pd, err := c.PD(ctx)
+			return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
+				pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
 				if err != nil {
 					return err
 				}
-				store, err := storeID(&pd, args[1])
+				store, err := storeID(pd, args[1])
 				if err != nil {
 					return err
 				}
-				if err := c.TransferRegion(ctx, id, store); err != nil {
+				if _, err := c.TransferRegion(ctx, &adminpb.TransferRegionRequest{Region: id, Store: store}); err != nil {
 					return err
 				}
 				sent := time.Now()
 				if err := until(ctx, func() (bool, error) {
 					r, err := findRegion(ctx, c, id)
-					if err == nil && r.LeaderStore != store && r.LeaderStore != 0 && time.Since(sent) > transferRetryInterval {
-						sent, err = time.Now(), c.TransferRegion(ctx, id, store)
+					if err == nil && r.GetLeaderStore() != store && r.GetLeaderStore() != 0 && time.Since(sent) > transferRetryInterval {
+						sent = time.Now()
+						_, err = c.TransferRegion(ctx, &adminpb.TransferRegionRequest{Region: id, Store: store})
 					}
-					return r.LeaderStore == store, err
+					return r.GetLeaderStore() == store, err
 				}); err != nil {
-					return fmt.Errorf("region %d: the transfer was started but store %s does not lead yet: %w", id, names(&pd).of(store), err)
+					return fmt.Errorf("region %d: the transfer was started but store %s does not lead yet: %w", id, names(pd).of(store), err)
 				}
-				fmt.Fprintf(cmd.OutOrStdout(), "region %d is led by %s\n", id, names(&pd).of(store))
+				fmt.Fprintf(cmd.OutOrStdout(), "region %d is led by %s\n", id, names(pd).of(store))
 				return nil
 			})
 		}}
@@ -200,13 +202,13 @@ func regionCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
+			return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
 				for len(keys) > 0 { // those that are left when another node is asked
-					of, made, err := c.SplitRegion(ctx, keys[0])
+					resp, err := c.SplitRegion(ctx, &adminpb.SplitRegionRequest{Key: keys[0]})
 					if err != nil {
 						return err
 					}
-					at := config.FormatSplitKeys(keys[:1])
+					of, made, at := resp.Region, resp.NewRegion, config.FormatSplitKeys(keys[:1])
 					if of == 0 {
 						fmt.Fprintf(cmd.OutOrStdout(), "region %d begins at %s already\n", made, at)
 					} else {
@@ -245,39 +247,40 @@ func pdCommand() *cobra.Command {
 	var f clientFlags
 	status := &cobra.Command{Use: "status", Short: "show the placement group and the stores, as seen by the endpoint", Args: exactArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
-				pd, err := c.PD(ctx)
+			return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
+				pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
 				if err != nil {
 					return err
 				}
-				return printPD(cmd.OutOrStdout(), f.output, &pd)
+				return printPD(cmd.OutOrStdout(), f.output, pd)
 			})
 		}}
 	transfer := &cobra.Command{Use: "transfer STORE", Short: "transfer the placement group's leadership to a store (name or id)", Args: exactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
-				pd, err := c.PD(ctx)
+			return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
+				pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
 				if err != nil {
 					return err
 				}
-				store, err := storeID(&pd, args[0])
+				store, err := storeID(pd, args[0])
 				if err != nil {
 					return err
 				}
-				if err := c.TransferPD(ctx, store); err != nil {
+				if _, err := c.TransferPD(ctx, &adminpb.TransferPDRequest{Store: store}); err != nil {
 					return err
 				}
 				sent := time.Now()
 				if err := until(ctx, func() (bool, error) {
-					pd, err := c.PD(ctx)
+					pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
 					if err == nil && pd.LeaderStore != store && pd.LeaderStore != 0 && time.Since(sent) > transferRetryInterval {
-						sent, err = time.Now(), c.TransferPD(ctx, store)
+						sent = time.Now()
+						_, err = c.TransferPD(ctx, &adminpb.TransferPDRequest{Store: store})
 					}
-					return pd.LeaderStore == store, err
+					return pd.GetLeaderStore() == store, err
 				}); err != nil {
-					return fmt.Errorf("the transfer was started but store %s does not lead yet: %w", names(&pd).of(store), err)
+					return fmt.Errorf("the transfer was started but store %s does not lead yet: %w", names(pd).of(store), err)
 				}
-				fmt.Fprintf(cmd.OutOrStdout(), "the placement group is led by %s\n", names(&pd).of(store))
+				fmt.Fprintf(cmd.OutOrStdout(), "the placement group is led by %s\n", names(pd).of(store))
 				return nil
 			})
 		}}
@@ -314,11 +317,11 @@ func until(ctx context.Context, fn func() (bool, error)) error {
 
 // storeID finds a store by name, or by id as people see it (hexadecimal) or as JSON has it
 // (decimal). It has to exist, so that one number cannot be taken for another.
-func storeID(pd *admin.PD, s string) (uint64, error) {
+func storeID(pd *adminpb.PDStatusResponse, s string) (uint64, error) {
 	var ids []uint64
 	for _, st := range pd.Stores {
-		if st.Name == s && s != "" || fmt.Sprintf("%x", st.ID) == s || fmt.Sprint(st.ID) == s {
-			ids = append(ids, st.ID)
+		if st.Name == s && s != "" || fmt.Sprintf("%x", st.Id) == s || fmt.Sprint(st.Id) == s {
+			ids = append(ids, st.Id)
 		}
 	}
 	switch len(ids) {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/config"
 	"braid/pd/pdpb"
 )
@@ -21,8 +21,8 @@ func convertCommand(f *clientFlags) *cobra.Command {
 			if args[0] != mode {
 				return &config.UsageError{Msg: fmt.Sprintf("a cluster can be converted only to %s, not to %q", mode, args[0])}
 			}
-			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
-				converted, err := c.Convert(ctx)
+			return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
+				resp, err := c.Convert(ctx, &adminpb.ConvertRequest{})
 				if err != nil {
 					return err
 				}
@@ -30,10 +30,10 @@ func convertCommand(f *clientFlags) *cobra.Command {
 					return printJSON(cmd.OutOrStdout(), struct {
 						Mode      string `json:"mode"`
 						Converted bool   `json:"converted"`
-					}{mode, converted})
+					}{mode, resp.Converted})
 				}
 				line := "the cluster is already in multi-group mode"
-				if converted {
+				if resp.Converted {
 					line = "converted the cluster to multi-group mode; --single-group is now ignored and can be removed"
 				}
 				_, err = fmt.Fprintln(cmd.OutOrStdout(), line)

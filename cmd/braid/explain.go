@@ -8,7 +8,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/config"
 )
@@ -20,16 +19,16 @@ func explainCommand(f *clientFlags) *cobra.Command {
 			if err != nil || len(keys) != 1 {
 				return &config.UsageError{Msg: fmt.Sprintf(`%q is not one key; 0x... is hexadecimal, \xNN a byte, \, a comma`, args[0])}
 			}
-			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
-				pd, err := c.PD(ctx)
+			return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
+				pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
 				if err != nil {
 					return err
 				}
-				x, err := c.ExplainRegion(ctx, keys[0])
+				x, err := c.ExplainRegion(ctx, &adminpb.ExplainRegionRequest{Key: keys[0]})
 				if err != nil {
 					return err
 				}
-				return printExplanation(cmd.OutOrStdout(), f.output, x, names(&pd))
+				return printExplanation(cmd.OutOrStdout(), f.output, x, names(pd))
 			})
 		}}
 }

@@ -11,7 +11,6 @@ import (
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
 )
 
@@ -30,7 +29,7 @@ type operation struct {
 	// would make it look finished.
 	since uint64
 	// progress describes what is happening, or returns "" once the operation has ended.
-	progress func(context.Context, *admin.Client, *adminpb.ClusterStatusResponse) (string, error)
+	progress func(context.Context, adminpb.AdminClient, *adminpb.ClusterStatusResponse) (string, error)
 
 	printed  string
 	answered time.Time
@@ -66,11 +65,11 @@ func (f *clientFlags) followAt(ctx context.Context, cmd *cobra.Command, endpoint
 	if ctx, err = f.authenticate(ctx, conn); err != nil {
 		return err
 	}
-	client := admin.NewClient(conn)
+	client := adminpb.NewAdminClient(conn)
 	poll := func() (string, error) {
 		ctx, cancel := context.WithTimeout(ctx, f.timeout)
 		defer cancel()
-		st, err := client.ClusterStatus(ctx)
+		st, err := client.ClusterStatus(ctx, &adminpb.ClusterStatusRequest{})
 		if err != nil {
 			return "", err
 		}

@@ -17,8 +17,10 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/cluster"
 	"braid/cmd/internal/config"
 )
@@ -260,47 +262,50 @@ func TestSecondSignal(t *testing.T) {
 	}
 }
 
-// two is a backend of two regions whose leaders move at once.
+// two is a server of two regions whose leaders move at once.
 type two struct {
+	adminpb.UnimplementedAdminServer
 	leader   [2]uint64
 	pdLeader uint64
 }
 
-func (b *two) Regions(context.Context, []byte, int) ([]admin.Region, bool, error) {
-	peers := []admin.Peer{{Replica: 1, Store: 0xa1}, {Replica: 2, Store: 0xb2}}
-	return []admin.Region{
-		{ID: 2, End: []byte("m"), Peers: peers, LeaderStore: b.leader[0], Epoch: 1, Term: 5, AppliedIndex: 17, Revision: 40, DiskBytes: 3 << 29},
-		{ID: 3, Start: []byte("m"), Peers: peers, LeaderStore: b.leader[1], Epoch: 1, Term: 6, AppliedIndex: 21, Revision: 40, ItemsRetained: 1},
-	}, false, nil
+func (b *two) ListRegions(context.Context, *adminpb.ListRegionsRequest) (*adminpb.ListRegionsResponse, error) {
+	peers := []*adminpb.Peer{{Replica: 1, Store: 0xa1}, {Replica: 2, Store: 0xb2}}
+	return &adminpb.ListRegionsResponse{Regions: []*adminpb.Region{
+		{Id: 2, EndKey: []byte("m"), Peers: peers, LeaderStore: b.leader[0], Epoch: 1, Term: 5, AppliedIndex: 17, Revision: 40, DiskBytes: 3 << 29},
+		{Id: 3, StartKey: []byte("m"), Peers: peers, LeaderStore: b.leader[1], Epoch: 1, Term: 6, AppliedIndex: 21, Revision: 40, ItemsRetained: 1},
+	}}, nil
 }
 
-func (b *two) TransferRegion(_ context.Context, region, store uint64) error {
-	if region < 2 || region > 3 {
-		return fmt.Errorf("region %d: %w", region, admin.ErrNotFound)
+func (b *two) TransferRegion(_ context.Context, req *adminpb.TransferRegionRequest) (*adminpb.TransferRegionResponse, error) {
+	if req.Region < 2 || req.Region > 3 {
+		return nil, status.Errorf(codes.NotFound, "region %d: not found", req.Region)
 	}
-	b.leader[region-2] = store
-	return nil
+	b.leader[req.Region-2] = req.Store
+	return &adminpb.TransferRegionResponse{}, nil
 }
 
-func (b *two) SplitRegion(ctx context.Context, key []byte) (uint64, uint64, error) {
-	switch string(key) {
+func (b *two) SplitRegion(ctx context.Context, req *adminpb.SplitRegionRequest) (*adminpb.SplitRegionResponse, error) {
+	switch string(req.Key) {
 	case "m":
-		return 0, 3, nil
+		return &adminpb.SplitRegionResponse{NewRegion: 3}, nil
 	case "stuck":
 		<-ctx.Done()
-		return 0, 0, ctx.Err()
+		return nil, ctx.Err()
 	}
-	return 3, 70 + uint64(key[0]), nil
+	return &adminpb.SplitRegionResponse{Region: 3, NewRegion: 70 + uint64(req.Key[0])}, nil
 }
 
-func (b *two) PD(context.Context) (admin.PD, error) {
-	return admin.PD{ClusterID: 0xc1, LeaderStore: b.pdLeader, Term: 2, Cut: 9, Revision: 40, CompactRevision: -1, Regions: 2, Stores: []admin.Store{
-		{ID: 0xa1, Name: "n1", PeerURLs: []string{"http://127.0.0.1:2380"}, PDVoter: true, Alive: true}, {ID: 0xb2, Name: "n2", PDVoter: true}}}, nil
+func (b *two) PDStatus(context.Context, *adminpb.PDStatusRequest) (*adminpb.PDStatusResponse, error) {
+	return &adminpb.PDStatusResponse{
+		ClusterId: 0xc1, Mode: "multi-group", LeaderStore: b.pdLeader, Term: 2, Cut: 9, Revision: 40, CompactRevision: -1, Regions: 2,
+		Stores: []*adminpb.Store{{Id: 0xa1, Name: "n1", PeerUrls: []string{"http://127.0.0.1:2380"}, PdVoter: true, Alive: true}, {Id: 0xb2, Name: "n2", PdVoter: true}},
+	}, nil
 }
 
-func (b *two) TransferPD(_ context.Context, store uint64) error {
-	b.pdLeader = store
-	return nil
+func (b *two) TransferPD(_ context.Context, req *adminpb.TransferPDRequest) (*adminpb.TransferPDResponse, error) {
+	b.pdLeader = req.Store
+	return &adminpb.TransferPDResponse{}, nil
 }
 
 func TestAdminCommands(t *testing.T) {
@@ -309,7 +314,7 @@ func TestAdminCommands(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := grpc.NewServer()
-	admin.Register(s, &two{leader: [2]uint64{0xa1, 0xa1}, pdLeader: 0xa1})
+	adminpb.RegisterAdminServer(s, &two{leader: [2]uint64{0xa1, 0xa1}, pdLeader: 0xa1})
 	served := make(chan error, 1)
 	go func() { served <- s.Serve(lis) }()
 	defer func() {
@@ -352,8 +357,8 @@ func TestAdminCommands(t *testing.T) {
 }
 
 func TestRegionListWithoutALocalReplica(t *testing.T) {
-	regions := []admin.Region{{ID: 2, Epoch: 7, LeaderStore: 1, Peers: []admin.Peer{{Store: 1}}}}
-	stores := names(&admin.PD{Stores: []admin.Store{{ID: 1, Name: "n1"}}})
+	regions := []*adminpb.Region{{Id: 2, Epoch: 7, LeaderStore: 1, Peers: []*adminpb.Peer{{Store: 1}}}}
+	stores := names(&adminpb.PDStatusResponse{Stores: []*adminpb.Store{{Id: 1, Name: "n1"}}})
 	for format, want := range map[string]string{"table": "n1 n1 - 7 - - - -", "json": `"term": 0, "appliedIndex": 0`} {
 		var out strings.Builder
 		err := printRegions(&out, format, regions, stores)

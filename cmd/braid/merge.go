@@ -70,32 +70,32 @@ func (r mergeResult) print(cmd *cobra.Command, f *clientFlags) error {
 }
 
 func mergeRegions(cmd *cobra.Command, f *clientFlags, ids [2]uint64, wait bool) error {
-	var pair [2]admin.Region
+	var pair [2]*adminpb.Region
 	var st *adminpb.ClusterStatusResponse
-	if err := f.with(cmd, func(ctx context.Context, c *admin.Client) (err error) {
+	if err := f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) (err error) {
 		for i, id := range ids {
 			if pair[i], err = findRegion(ctx, c, id); err != nil {
 				return err
 			}
-			if pair[i].ID == 0 {
+			if pair[i] == nil {
 				return fmt.Errorf("region %d not found; braid region list shows the regions", id)
 			}
 		}
-		slices.SortFunc(pair[:], func(a, b admin.Region) int { return bytes.Compare(a.Start, b.Start) })
-		if err := c.MergeRegions(ctx, pair[0].ID, pair[1].ID); err != nil {
+		slices.SortFunc(pair[:], func(a, b *adminpb.Region) int { return bytes.Compare(a.StartKey, b.StartKey) })
+		if _, err := c.MergeRegions(ctx, &adminpb.MergeRegionsRequest{Left: pair[0].Id, Right: pair[1].Id}); err != nil {
 			return err
 		}
-		st, err = c.ClusterStatus(ctx)
+		st, err = c.ClusterStatus(ctx, &adminpb.ClusterStatusRequest{})
 		return err
 	}); err != nil {
 		return err
 	}
-	r := mergeResult{Left: pair[0].ID, Right: pair[1].ID, State: "started"}
+	r := mergeResult{Left: pair[0].Id, Right: pair[1].Id, State: "started"}
 	if !wait {
 		return r.print(cmd, f)
 	}
 	if err := f.follow(cmd, &operation{name: "merge", cancel: fmt.Sprintf("braid region merge %d --cancel", r.Left), since: st.TableVersion,
-		progress: func(ctx context.Context, c *admin.Client, st *adminpb.ClusterStatusResponse) (line string, err error) {
+		progress: func(ctx context.Context, c adminpb.AdminClient, st *adminpb.ClusterStatusResponse) (line string, err error) {
 			m := mergeOf(st, r.Left)
 			if m == nil || m.Right != r.Right {
 				r.Region, err = successorOf(ctx, c, pair)
@@ -119,13 +119,13 @@ func mergeRegions(cmd *cobra.Command, f *clientFlags, ids [2]uint64, wait bool) 
 }
 
 // successorOf returns the region that has the first key of a pair, or zero if either of the two still exists.
-func successorOf(ctx context.Context, c *admin.Client, pair [2]admin.Region) (id uint64, err error) {
-	err = c.EachRegion(ctx, func(r *admin.Region) error {
-		if r.ID == pair[0].ID || r.ID == pair[1].ID {
+func successorOf(ctx context.Context, c adminpb.AdminClient, pair [2]*adminpb.Region) (id uint64, err error) {
+	err = admin.EachRegion(ctx, c, false, func(r *adminpb.Region) error {
+		if r.Id == pair[0].Id || r.Id == pair[1].Id {
 			return errFound
 		}
-		if bytes.Compare(r.Start, pair[0].Start) <= 0 {
-			id = r.ID
+		if bytes.Compare(r.StartKey, pair[0].StartKey) <= 0 {
+			id = r.Id
 		}
 		return nil
 	})
@@ -136,13 +136,13 @@ func successorOf(ctx context.Context, c *admin.Client, pair [2]admin.Region) (id
 }
 
 func cancelMerge(cmd *cobra.Command, f *clientFlags, region uint64) error {
-	return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
-		st, err := c.ClusterStatus(ctx)
+	return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
+		st, err := c.ClusterStatus(ctx, &adminpb.ClusterStatusRequest{})
 		if err != nil {
 			return err
 		}
 		// Sent in any case: this node may not have heard of the merge yet.
-		if err := c.CancelMerge(ctx, region); err != nil {
+		if _, err := c.CancelMerge(ctx, &adminpb.CancelMergeRequest{Region: region}); err != nil {
 			return err
 		}
 		m := mergeOf(st, region)
@@ -152,7 +152,7 @@ func cancelMerge(cmd *cobra.Command, f *clientFlags, region uint64) error {
 		switch after, err := findRegion(ctx, c, region); {
 		case err != nil:
 			return err
-		case after.ID == 0:
+		case after == nil:
 			return fmt.Errorf("too late to cancel, regions %d and %d have merged", m.Left, m.Right)
 		}
 		return mergeResult{Left: m.Left, Right: m.Right, State: "canceled"}.print(cmd, f)

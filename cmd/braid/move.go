@@ -15,7 +15,6 @@ import (
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/config"
-	"braid/pd/pdpb"
 )
 
 func moveCommand(f *clientFlags) *cobra.Command {
@@ -66,21 +65,21 @@ func (r moveResult) print(cmd *cobra.Command, f *clientFlags, n storeNames) erro
 func moveReplica(cmd *cobra.Command, f *clientFlags, region uint64, from, to string, wait bool) error {
 	r := moveResult{Region: region, State: "started"}
 	var st *adminpb.ClusterStatusResponse
-	if err := f.with(cmd, func(ctx context.Context, c *admin.Client) error {
-		pd, err := c.PD(ctx)
+	if err := f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
+		pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
 		if err != nil {
 			return err
 		}
-		if r.From, err = storeID(&pd, from); err != nil {
+		if r.From, err = storeID(pd, from); err != nil {
 			return err
 		}
-		if r.To, err = storeID(&pd, to); err != nil {
+		if r.To, err = storeID(pd, to); err != nil {
 			return err
 		}
-		if err := c.MoveRegion(ctx, region, r.From, r.To); err != nil {
+		if _, err := c.MoveRegion(ctx, &adminpb.MoveRegionRequest{Region: region, FromStore: r.From, ToStore: r.To}); err != nil {
 			return explainRefusedMove(ctx, c, r, to, err)
 		}
-		st, err = c.ClusterStatus(ctx)
+		st, err = c.ClusterStatus(ctx, &adminpb.ClusterStatusRequest{})
 		return err
 	}); err != nil {
 		return err
@@ -89,9 +88,9 @@ func moveReplica(cmd *cobra.Command, f *clientFlags, region uint64, from, to str
 	if !wait {
 		return r.print(cmd, f, n)
 	}
-	var after admin.Region
+	var after *adminpb.Region
 	if err := f.follow(cmd, &operation{name: "move", cancel: fmt.Sprintf("braid region move %d --cancel", region), since: st.TableVersion,
-		progress: func(ctx context.Context, c *admin.Client, st *adminpb.ClusterStatusResponse) (line string, err error) {
+		progress: func(ctx context.Context, c adminpb.AdminClient, st *adminpb.ClusterStatusResponse) (line string, err error) {
 			m := moveOf(st, region)
 			if m == nil || m.FromStore != r.From || m.ToStore != r.To {
 				after, err = findRegion(ctx, c, region)
@@ -105,8 +104,8 @@ func moveReplica(cmd *cobra.Command, f *clientFlags, region uint64, from, to str
 		}}); err != nil {
 		return err
 	}
-	if !votes(&after, r.To) || votes(&after, r.From) {
-		return fmt.Errorf("region %d: the move was canceled; its replicas are on %s", region, peerList(after.Peers, n))
+	if !votes(after, r.To) || votes(after, r.From) {
+		return fmt.Errorf("region %d: the move was canceled; its replicas are on %s", region, peerList(after.GetPeers(), n))
 	}
 	r.State = "finished"
 	return r.print(cmd, f, n)
@@ -114,12 +113,12 @@ func moveReplica(cmd *cobra.Command, f *clientFlags, region uint64, from, to str
 
 // explainRefusedMove tells a user who repeats an interrupted command that the move has finished. It stays an error,
 // because swapped arguments look the same.
-func explainRefusedMove(ctx context.Context, c *admin.Client, r moveResult, to string, refusal error) error {
+func explainRefusedMove(ctx context.Context, c adminpb.AdminClient, r moveResult, to string, refusal error) error {
 	if status.Code(refusal) != codes.FailedPrecondition {
 		return refusal
 	}
 	now, err := findRegion(ctx, c, r.Region)
-	if err != nil || !votes(&now, r.To) || votes(&now, r.From) {
+	if err != nil || !votes(now, r.To) || votes(now, r.From) {
 		return refusal
 	}
 	return status.Errorf(codes.FailedPrecondition, "%s; region %d is already on %s: an earlier move has finished, or FROM and TO are swapped",
@@ -127,13 +126,13 @@ func explainRefusedMove(ctx context.Context, c *admin.Client, r moveResult, to s
 }
 
 func cancelMove(cmd *cobra.Command, f *clientFlags, region uint64) error {
-	return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
-		st, err := c.ClusterStatus(ctx)
+	return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
+		st, err := c.ClusterStatus(ctx, &adminpb.ClusterStatusRequest{})
 		if err != nil {
 			return err
 		}
 		// Sent in any case: this node may not have heard of the move yet.
-		if err := c.CancelMove(ctx, region); err != nil {
+		if _, err := c.CancelMove(ctx, &adminpb.CancelMoveRequest{Region: region}); err != nil {
 			return err
 		}
 		m, n := moveOf(st, region), statusNames(st)
@@ -144,16 +143,16 @@ func cancelMove(cmd *cobra.Command, f *clientFlags, region uint64) error {
 		if err != nil {
 			return err
 		}
-		if votes(&after, m.ToStore) {
+		if votes(after, m.ToStore) {
 			return fmt.Errorf("region %d: too late to cancel, the replica on %s already votes", region, n.of(m.ToStore))
 		}
 		return moveResult{region, m.FromStore, m.ToStore, "canceled"}.print(cmd, f, n)
 	})
 }
 
-func votes(r *admin.Region, store uint64) bool {
-	return slices.ContainsFunc(r.Peers, func(p admin.Peer) bool {
-		return p.Store == store && (p.Role == pdpb.Voter || p.Role == pdpb.Incoming)
+func votes(r *adminpb.Region, store uint64) bool {
+	return slices.ContainsFunc(r.GetPeers(), func(p *adminpb.Peer) bool {
+		return p.Store == store && (p.Role == adminpb.Peer_VOTER || p.Role == adminpb.Peer_INCOMING)
 	})
 }
 
@@ -184,13 +183,13 @@ func regionID(arg string) (uint64, error) {
 	return id, nil
 }
 
-// findRegion returns the zero Region if there is none with the id.
-func findRegion(ctx context.Context, c *admin.Client, id uint64) (found admin.Region, err error) {
-	err = c.EachRegion(ctx, func(r *admin.Region) error {
-		if r.ID != id {
+// findRegion returns nil if there is none with the id.
+func findRegion(ctx context.Context, c adminpb.AdminClient, id uint64) (found *adminpb.Region, err error) {
+	err = admin.EachRegion(ctx, c, false, func(r *adminpb.Region) error {
+		if r.Id != id {
 			return nil
 		}
-		found = *r
+		found = r
 		return errFound
 	})
 	if errors.Is(err, errFound) {

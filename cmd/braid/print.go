@@ -9,18 +9,18 @@ import (
 
 	"github.com/dustin/go-humanize"
 
-	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
 	"braid/pd/pdpb"
 )
 
 // storeNames maps store ids to names.
 type storeNames map[uint64]string
 
-func names(pd *admin.PD) storeNames {
+func names(pd *adminpb.PDStatusResponse) storeNames {
 	m := storeNames{}
 	for _, s := range pd.Stores {
 		if s.Name != "" {
-			m[s.ID] = s.Name
+			m[s.Id] = s.Name
 		}
 	}
 	return m
@@ -67,7 +67,7 @@ func table(w io.Writer, heading string, rows [][]string) error {
 	return tw.Flush()
 }
 
-func printRegions(w io.Writer, format string, rs []admin.Region, n storeNames) error {
+func printRegions(w io.Writer, format string, rs []*adminpb.Region, n storeNames) error {
 	if format == "json" {
 		type peer struct {
 			Replica uint64 `json:"replica"`
@@ -92,9 +92,9 @@ func printRegions(w io.Writer, format string, rs []admin.Region, n storeNames) e
 		for i, r := range rs {
 			peers := make([]peer, len(r.Peers))
 			for j, p := range r.Peers {
-				peers[j] = peer{p.Replica, p.Store, p.Role.String()}
+				peers[j] = peer{p.Replica, p.Store, pdpb.Role(p.Role).String()}
 			}
-			out[i] = region{r.ID, r.Start, r.End, r.Epoch, r.Incarnation, peers, r.LeaderStore, r.Term, r.AppliedIndex, r.Revision, r.ItemsRetained, r.DiskBytes}
+			out[i] = region{r.Id, r.StartKey, r.EndKey, r.Epoch, r.Incarnation, peers, r.LeaderStore, r.Term, r.AppliedIndex, r.Revision, r.ItemsRetained, r.DiskBytes}
 		}
 		return printJSON(w, struct {
 			Regions []region `json:"regions"`
@@ -109,29 +109,25 @@ func printRegions(w io.Writer, format string, rs []admin.Region, n storeNames) e
 			}
 			return value
 		}
-		rows[i] = []string{fmt.Sprint(r.ID), printKey(r.Start, "(first)"), printKey(r.End, "(end)"), n.of(r.LeaderStore), peerList(r.Peers, n),
+		rows[i] = []string{fmt.Sprint(r.Id), printKey(r.StartKey, "(first)"), printKey(r.EndKey, "(end)"), n.of(r.LeaderStore), peerList(r.Peers, n),
 			local(strings.ReplaceAll(humanize.IBytes(r.DiskBytes), " ", "")), fmt.Sprint(r.Epoch), local(fmt.Sprint(r.Term)), local(fmt.Sprint(r.AppliedIndex)), local(fmt.Sprint(r.Revision)), local(fmt.Sprint(r.ItemsRetained))}
 	}
 	return table(w, "REGION START END LEADER REPLICAS SIZE EPOCH TERM APPLIED REVISION RETAINED", rows)
 }
 
 // peerList names the stores of replicas, with every role other than voter.
-func peerList(peers []admin.Peer, n storeNames) string {
+func peerList(peers []*adminpb.Peer, n storeNames) string {
 	list := make([]string, len(peers))
 	for i, p := range peers {
 		list[i] = n.of(p.Store)
-		if p.Role != pdpb.Voter {
-			list[i] += "(" + p.Role.String() + ")"
+		if p.Role != adminpb.Peer_VOTER {
+			list[i] += "(" + pdpb.Role(p.Role).String() + ")"
 		}
 	}
 	return strings.Join(list, ",")
 }
 
-func printPD(w io.Writer, format string, pd *admin.PD) error {
-	mode := "multi-group"
-	if pd.SingleGroup {
-		mode = "single-group"
-	}
+func printPD(w io.Writer, format string, pd *adminpb.PDStatusResponse) error {
 	if format == "json" {
 		type store struct {
 			ID         uint64   `json:"id"`
@@ -143,7 +139,7 @@ func printPD(w io.Writer, format string, pd *admin.PD) error {
 		}
 		stores := make([]store, len(pd.Stores))
 		for i, s := range pd.Stores {
-			stores[i] = store(s)
+			stores[i] = store{s.Id, s.Name, s.PeerUrls, s.ClientUrls, s.PdVoter, s.Alive}
 		}
 		return printJSON(w, struct {
 			ClusterID       uint64  `json:"clusterID"`
@@ -158,18 +154,18 @@ func printPD(w io.Writer, format string, pd *admin.PD) error {
 			Regions         uint64  `json:"regions"`
 			ItemsRetained   uint64  `json:"itemsRetained"`
 			Stores          []store `json:"stores"`
-		}{pd.ClusterID, mode, pd.LeaderStore, pd.Term, pd.AppliedIndex, pd.Cut, pd.Revision, pd.CompactRevision, pd.Fence, pd.Regions, pd.ItemsRetained, stores})
+		}{pd.ClusterId, pd.Mode, pd.LeaderStore, pd.Term, pd.AppliedIndex, pd.Cut, pd.Revision, pd.CompactRevision, pd.Fence, pd.Regions, pd.ItemsRetained, stores})
 	}
 	n := names(pd)
 	if err := table(w, "CLUSTER MODE LEADER TERM APPLIED CUT REVISION COMPACTED FENCE REGIONS RETAINED", [][]string{{
-		fmt.Sprintf("%x", pd.ClusterID), mode, n.of(pd.LeaderStore), fmt.Sprint(pd.Term), fmt.Sprint(pd.AppliedIndex), fmt.Sprint(pd.Cut),
+		fmt.Sprintf("%x", pd.ClusterId), pd.Mode, n.of(pd.LeaderStore), fmt.Sprint(pd.Term), fmt.Sprint(pd.AppliedIndex), fmt.Sprint(pd.Cut),
 		fmt.Sprint(pd.Revision), fmt.Sprint(pd.CompactRevision), fmt.Sprint(pd.Fence), fmt.Sprint(pd.Regions), fmt.Sprint(pd.ItemsRetained)}}); err != nil {
 		return err
 	}
 	fmt.Fprintln(w)
 	rows := make([][]string, len(pd.Stores))
 	for i, s := range pd.Stores {
-		rows[i] = []string{fmt.Sprintf("%x", s.ID), s.Name, fmt.Sprint(s.Alive), fmt.Sprint(s.PDVoter), strings.Join(s.PeerURLs, ","), strings.Join(s.ClientURLs, ",")}
+		rows[i] = []string{fmt.Sprintf("%x", s.Id), s.Name, fmt.Sprint(s.Alive), fmt.Sprint(s.PdVoter), strings.Join(s.PeerUrls, ","), strings.Join(s.ClientUrls, ",")}
 	}
 	return table(w, "STORE NAME ALIVE PD-VOTER PEER-URLS CLIENT-URLS", rows)
 }

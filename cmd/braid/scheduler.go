@@ -9,7 +9,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
 )
 
@@ -17,8 +16,8 @@ func schedulerCommand() *cobra.Command {
 	var f clientFlags
 	setPaused := func(pause bool) func(*cobra.Command, []string) error {
 		return func(cmd *cobra.Command, _ []string) error {
-			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
-				if err := c.PauseScheduler(ctx, pause); err != nil {
+			return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
+				if _, err := c.PauseScheduler(ctx, &adminpb.PauseSchedulerRequest{Resume: !pause}); err != nil {
 					return err
 				}
 				if f.output == "json" {
@@ -55,16 +54,16 @@ func operatorCommand() *cobra.Command {
 
 func withSchedulerStatus(f *clientFlags, show func(io.Writer, string, *adminpb.SchedulerStatusResponse, storeNames) error) func(*cobra.Command, []string) error {
 	return func(cmd *cobra.Command, _ []string) error {
-		return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
-			pd, err := c.PD(ctx)
+		return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
+			pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
 			if err != nil {
 				return err
 			}
-			st, err := c.SchedulerStatus(ctx)
+			st, err := c.SchedulerStatus(ctx, &adminpb.SchedulerStatusRequest{})
 			if err != nil {
 				return err
 			}
-			return show(cmd.OutOrStdout(), f.output, st, names(&pd))
+			return show(cmd.OutOrStdout(), f.output, st, names(pd))
 		})
 	}
 }

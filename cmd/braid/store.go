@@ -18,8 +18,8 @@ func storeCommand() *cobra.Command {
 	var f clientFlags
 	list := &cobra.Command{Use: "list", Short: "list the stores, their replicas, and unfinished moves", Args: exactArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			return f.with(cmd, func(ctx context.Context, c *admin.Client) error {
-				st, err := c.ClusterStatus(ctx)
+			return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
+				st, err := c.ClusterStatus(ctx, &adminpb.ClusterStatusRequest{})
 				if err != nil {
 					return err
 				}
@@ -48,25 +48,25 @@ func storeCommand() *cobra.Command {
 func drainStore(cmd *cobra.Command, f *clientFlags, name string, drain, wait bool) error {
 	var id uint64
 	var last *adminpb.ClusterStatusResponse
-	if err := f.with(cmd, func(ctx context.Context, c *admin.Client) error {
-		pd, err := c.PD(ctx)
+	if err := f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
+		pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
 		if err != nil {
 			return err
 		}
-		if id, err = storeID(&pd, name); err != nil {
+		if id, err = storeID(pd, name); err != nil {
 			return err
 		}
-		if err := c.DrainStore(ctx, id, drain); err != nil {
+		if _, err := c.DrainStore(ctx, &adminpb.DrainStoreRequest{Store: id, Undo: !drain}); err != nil {
 			return err
 		}
-		last, err = c.ClusterStatus(ctx)
+		last, err = c.ClusterStatus(ctx, &adminpb.ClusterStatusRequest{})
 		return err
 	}); err != nil {
 		return err
 	}
 	if wait {
 		if err := f.follow(cmd, &operation{name: "drain", cancel: "braid store drain " + name + " --undo", since: last.TableVersion,
-			progress: func(_ context.Context, _ *admin.Client, st *adminpb.ClusterStatusResponse) (string, error) {
+			progress: func(_ context.Context, _ adminpb.AdminClient, st *adminpb.ClusterStatusResponse) (string, error) {
 				last = st
 				return drainProgress(st, id), nil
 			}}); err != nil {

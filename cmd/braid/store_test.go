@@ -8,12 +8,16 @@ import (
 	"testing"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
 	"braid/pd/pdpb"
+	"braid/pd/placement"
 )
 
-// replay is a backend that shows the next of its views at each inspection, and stays at the last.
+// replay is a server that shows the next of its views at each inspection, and stays at the last.
 type replay struct {
 	two
 	mu      sync.Mutex
@@ -21,41 +25,46 @@ type replay struct {
 	current admin.View
 }
 
-func (r *replay) MoveRegion(_ context.Context, _, from, _ uint64) error {
-	if from != 0xa1 {
-		return pdpb.RefusedNoSource
+func (r *replay) MoveRegion(_ context.Context, req *adminpb.MoveRegionRequest) (*adminpb.MoveRegionResponse, error) {
+	if req.FromStore != 0xa1 {
+		return nil, status.Error(codes.FailedPrecondition, pdpb.RefusedNoSource.Error())
 	}
-	return nil
+	return &adminpb.MoveRegionResponse{}, nil
 }
-func (r *replay) CancelMove(context.Context, uint64) error           { return nil }
-func (r *replay) MergeRegions(context.Context, uint64, uint64) error { return nil }
-func (r *replay) CancelMerge(context.Context, uint64) error          { return nil }
-func (r *replay) DrainStore(context.Context, uint64, bool) error     { return nil }
 
-func (r *replay) Convert(context.Context) (bool, error) {
+func (r *replay) CancelMove(context.Context, *adminpb.CancelMoveRequest) (*adminpb.CancelMoveResponse, error) {
+	return &adminpb.CancelMoveResponse{}, nil
+}
+
+func (r *replay) DrainStore(context.Context, *adminpb.DrainStoreRequest) (*adminpb.DrainStoreResponse, error) {
+	return &adminpb.DrainStoreResponse{}, nil
+}
+
+func (r *replay) Convert(context.Context, *adminpb.ConvertRequest) (*adminpb.ConvertResponse, error) {
 	if len(r.current.Cluster.Moves) > 0 {
-		return false, pdpb.RefusedChanging
+		return nil, status.Errorf(codes.FailedPrecondition, "the cluster was not converted: %v", pdpb.RefusedChanging)
 	}
-	return r.current.Cluster.Version == 1, nil
+	return &adminpb.ConvertResponse{Converted: r.current.Cluster.Version == 1}, nil
 }
 
-func (r *replay) Inspect(context.Context) (admin.View, error) {
+func (r *replay) ClusterStatus(ctx context.Context, _ *adminpb.ClusterStatusRequest) (*adminpb.ClusterStatusResponse, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if len(r.views) > 0 {
 		r.current, r.views = r.views[0], r.views[1:]
 	}
-	return r.current, nil
+	pd, err := r.PDStatus(ctx, nil)
+	return r.current.Status(pd), err
 }
 
-func (r *replay) Regions(context.Context, []byte, int) ([]admin.Region, bool, error) {
+func (r *replay) ListRegions(context.Context, *adminpb.ListRegionsRequest) (*adminpb.ListRegionsResponse, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	region := admin.Region{ID: 2}
+	region := &adminpb.Region{Id: 2}
 	for _, p := range r.current.Regions[0].Peers {
-		region.Peers = append(region.Peers, admin.Peer{Store: uint64(p.Store), Role: p.Role})
+		region.Peers = append(region.Peers, &adminpb.Peer{Store: uint64(p.Store), Role: adminpb.Peer_Role(p.Role)})
 	}
-	return []admin.Region{region}, false, nil
+	return &adminpb.ListRegionsResponse{Regions: []*adminpb.Region{region}}, nil
 }
 
 func TestPlacementCommands(t *testing.T) {
@@ -78,7 +87,7 @@ func TestPlacementCommands(t *testing.T) {
 	}
 	copying, joint := moving(pdpb.Learner), moving(pdpb.Incoming)
 	copying.Reports = []pdpb.GroupReport{{Group: 2, Leader: 0xa1, Peers: []pdpb.PeerReport{{Store: 0xb2, SnapshotBytes: 3 << 20}}}}
-	copying.Waiting = []admin.Wait{{Group: 2, Store: 0xb2, Reason: "store is down"}}
+	copying.Waiting = []placement.Wait{{Group: 2, Store: 0xb2, Reason: "store is down"}}
 	type views = []admin.View
 	for _, tc := range []struct {
 		args   string
@@ -120,7 +129,7 @@ func TestPlacementCommands(t *testing.T) {
 			t.Fatal(err)
 		}
 		s := grpc.NewServer()
-		admin.Register(s, &replay{two: two{pdLeader: 0xb2}, views: tc.views, current: tc.views[0]})
+		adminpb.RegisterAdminServer(s, &replay{two: two{pdLeader: 0xb2}, views: tc.views, current: tc.views[0]})
 		var serving sync.WaitGroup
 		serving.Go(func() { s.Serve(lis) })
 		var out strings.Builder
@@ -134,7 +143,7 @@ func TestPlacementCommands(t *testing.T) {
 }
 
 func TestAmbiguousStoreName(t *testing.T) {
-	pd := admin.PD{Stores: []admin.Store{{ID: 1, Name: "default"}, {ID: 2, Name: "default"}, {ID: 3}}}
+	pd := adminpb.PDStatusResponse{Stores: []*adminpb.Store{{Id: 1, Name: "default"}, {Id: 2, Name: "default"}, {Id: 3}}}
 	for _, name := range []string{"default", ""} {
 		if id, err := storeID(&pd, name); err == nil {
 			t.Errorf("%q selects store %d", name, id)

@@ -9,7 +9,7 @@ import (
 
 	"google.golang.org/grpc"
 
-	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
 )
 
 // abandoning accepts the first transfer of PD's leadership without carrying it out.
@@ -18,11 +18,11 @@ type abandoning struct {
 	requests atomic.Int32
 }
 
-func (b *abandoning) TransferPD(ctx context.Context, store uint64) error {
+func (b *abandoning) TransferPD(ctx context.Context, req *adminpb.TransferPDRequest) (*adminpb.TransferPDResponse, error) {
 	if b.requests.Add(1) == 1 {
-		return nil
+		return &adminpb.TransferPDResponse{}, nil
 	}
-	return b.two.TransferPD(ctx, store)
+	return b.two.TransferPD(ctx, req)
 }
 
 func TestAbandonedPDTransferIsRepeated(t *testing.T) {
@@ -31,7 +31,7 @@ func TestAbandonedPDTransferIsRepeated(t *testing.T) {
 		t.Fatal(err)
 	}
 	s := grpc.NewServer()
-	admin.Register(s, &abandoning{two: two{pdLeader: 0xa1}})
+	adminpb.RegisterAdminServer(s, &abandoning{two: two{pdLeader: 0xa1}})
 	go s.Serve(lis)
 	defer s.Stop()
 	var out strings.Builder

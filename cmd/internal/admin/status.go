@@ -5,6 +5,7 @@ import (
 
 	"braid/cmd/internal/admin/adminpb"
 	"braid/pd/pdpb"
+	"braid/pd/placement"
 	"braid/raftstore/raftid"
 )
 
@@ -22,21 +23,16 @@ type View struct {
 	Cluster *pdpb.Cluster      // nil at cluster version 1
 	Regions []pdpb.Descriptor  // from the same directory
 	Reports []pdpb.GroupReport // from the leaders that could be reached
-	Waiting []Wait
+	Waiting []placement.Wait
 }
 
-// Wait says why the reconfiguration of a group is not advancing. Store may be zero.
-type Wait struct {
-	Group, Store uint64
-	Reason       string
-}
-
-func (v *View) status(pd *PD) *adminpb.ClusterStatusResponse {
-	resp := &adminpb.ClusterStatusResponse{ClusterVersion: uint32(pdpb.LevelStatic), SingleGroup: pd.SingleGroup}
+// Status summarizes the view by store.
+func (v *View) Status(pd *adminpb.PDStatusResponse) *adminpb.ClusterStatusResponse {
+	resp := &adminpb.ClusterStatusResponse{ClusterVersion: uint32(pdpb.LevelStatic), SingleGroup: pd.Mode == pdpb.SingleGroup.String()}
 	stores := map[raftid.StoreID]*adminpb.StoreStatus{}
 	for _, s := range pd.Stores {
-		st := &adminpb.StoreStatus{Id: s.ID, Name: s.Name, Alive: s.Alive, PdRole: v.pdRole(pd, &s)}
-		stores[raftid.StoreID(s.ID)] = st
+		st := &adminpb.StoreStatus{Id: s.Id, Name: s.Name, Alive: s.Alive, PdRole: v.pdRole(pd, s)}
+		stores[raftid.StoreID(s.Id)] = st
 		resp.Stores = append(resp.Stores, st)
 	}
 	reports := map[raftid.GroupID]pdpb.GroupReport{}
@@ -77,20 +73,20 @@ func (v *View) status(pd *PD) *adminpb.ClusterStatusResponse {
 		}
 	}
 	for _, w := range v.Waiting[:min(len(v.Waiting), waitsMax)] {
-		resp.Waits = append(resp.Waits, &adminpb.Wait{Group: w.Group, Store: w.Store, Reason: w.Reason})
+		resp.Waits = append(resp.Waits, &adminpb.Wait{Group: uint64(w.Group), Store: uint64(w.Store), Reason: w.Reason})
 	}
 	return resp
 }
 
-func (v *View) pdRole(pd *PD, s *Store) string {
+func (v *View) pdRole(pd *adminpb.PDStatusResponse, s *adminpb.Store) string {
 	switch {
-	case s.ID == pd.LeaderStore:
+	case s.Id == pd.LeaderStore:
 		return "leader"
 	case v.Cluster != nil:
-		if p, ok := v.Cluster.PD.PeerOn(raftid.StoreID(s.ID)); ok {
+		if p, ok := v.Cluster.PD.PeerOn(raftid.StoreID(s.Id)); ok {
 			return p.Role.String()
 		}
-	case s.PDVoter:
+	case s.PdVoter:
 		return pdpb.Voter.String()
 	}
 	return ""
@@ -135,6 +131,19 @@ func moveStatus(m pdpb.Move, g *pdpb.Descriptor, report pdpb.GroupReport) *admin
 		st.Phase = "sending a snapshot"
 	default:
 		st.Phase = "catching up"
+	}
+	return st
+}
+
+func mergeStatus(m pdpb.Merge, left, right *pdpb.Descriptor) *adminpb.MergeStatus {
+	st := &adminpb.MergeStatus{Left: uint64(m.Left), Right: uint64(m.Right), Aborts: uint32(m.Aborts)}
+	switch {
+	case m.Attempt != 0:
+		st.Phase = "freezing and flushing"
+	case left.Colocated(right):
+		st.Phase = "checking replicas"
+	default:
+		st.Phase = "moving replicas"
 	}
 	return st
 }

@@ -46,7 +46,7 @@ func TestClientsDuringMoves(t *testing.T) {
 			}
 			n := c.nodes[i%len(c.nodes)]
 			spawn(&watchers, n, func() error { return n.watchEveryRevision(ctx) })
-			if _, _, err := n.n.Admin().SplitRegion(ctx, []byte(key+"2")); err != nil {
+			if _, _, err := n.splitRegion(ctx, []byte(key+"2")); err != nil {
 				t.Fatal(err)
 			}
 		})

@@ -102,7 +102,7 @@ func (c *clusterView) ReadLocal() error {
 
 // MoveLeader implements gateway.Cluster.
 func (c *clusterView) MoveLeader(ctx context.Context, to uint64) error {
-	err := c.n.Admin().TransferPD(ctx, to)
+	err := c.n.admin.MoveLeader(ctx, to)
 	if errors.Is(err, admin.ErrRefused) {
 		return gateway.ErrBadTransferee
 	}

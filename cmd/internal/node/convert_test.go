@@ -17,7 +17,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/datadir"
 	"braid/pd/pdpb"
@@ -26,14 +26,14 @@ import (
 
 func (n *testNode) convert() {
 	n.t.Helper()
-	if converted, err := admin.NewClient(n.conn).Convert(within(n.t)); err != nil || !converted {
-		n.t.Fatalf("converting through %s: %v, %v", n.cfg.Name, converted, err)
+	if resp, err := adminpb.NewAdminClient(n.conn).Convert(within(n.t), &adminpb.ConvertRequest{}); err != nil || !resp.Converted {
+		n.t.Fatalf("converting through %s: %v, %v", n.cfg.Name, resp, err)
 	}
 }
 
 func (n *testNode) splitConverted(key string) {
 	n.t.Helper()
-	_, _, err := n.n.Admin().SplitRegion(within(n.t), []byte(key))
+	_, _, err := n.splitRegion(within(n.t), []byte(key))
 	n.noError(err)
 }
 
@@ -199,7 +199,7 @@ func TestConvertSoleMember(t *testing.T) {
 	n, joiner := c.nodes[0], c.nodes[1]
 	refused := func(want string) {
 		t.Helper()
-		if _, err := admin.NewClient(n.conn).Convert(within(t)); err == nil || !strings.Contains(err.Error(), want) || n.n.oracle.MultiGroup() {
+		if _, err := adminpb.NewAdminClient(n.conn).Convert(within(t), &adminpb.ConvertRequest{}); err == nil || !strings.Contains(err.Error(), want) || n.n.oracle.MultiGroup() {
 			t.Fatalf("got %v, want a refusal with %q", err, want)
 		}
 	}
@@ -216,12 +216,12 @@ func TestConvertSoleMember(t *testing.T) {
 		second(client.UserAdd(ctx, "root", "pw")), second(client.UserGrantRole(ctx, "root", "root")),
 		second(client.UserAdd(ctx, "user", "pw")), second(client.AuthEnable(ctx))))
 	refused(rpctypes.ErrUserEmpty.Error())
-	_, err := admin.NewClient(n.clientOf("user").ActiveConnection()).Convert(ctx)
+	_, err := adminpb.NewAdminClient(n.clientOf("user").ActiveConnection()).Convert(ctx, &adminpb.ConvertRequest{})
 	errIs(t, "a conversion by another user than root", rpctypes.Error(err), rpctypes.ErrPermissionDenied)
 	root := n.clientOf("root")
 	for _, want := range []bool{true, false} {
-		if converted, err := admin.NewClient(root.ActiveConnection()).Convert(ctx); err != nil || converted != want {
-			t.Fatalf("got %v, %v, want %v", converted, err, want)
+		if resp, err := adminpb.NewAdminClient(root.ActiveConnection()).Convert(ctx, &adminpb.ConvertRequest{}); err != nil || resp.Converted != want {
+			t.Fatalf("got %v, %v, want %v", resp, err, want)
 		}
 	}
 	errIs(t, "a read without a user", second(client.Get(ctx, "a")), rpctypes.ErrUserEmpty)

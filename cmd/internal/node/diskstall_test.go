@@ -56,7 +56,7 @@ func TestDiskStall(t *testing.T) {
 			c.start(c.nodes...)
 			leads := func() bool { id, _ := other.n.oracle.Leader(); return id == stalled.n.self }
 			c.eventually("the first node leads", func() bool {
-				return stalled.n.Admin().TransferPD(within(t), uint64(stalled.n.self)) == nil && leads()
+				return stalled.n.admin.MoveLeader(within(t), uint64(stalled.n.self)) == nil && leads()
 			})
 			writes := func(n *testNode) bool {
 				ctx, cancel := context.WithTimeout(t.Context(), time.Second)

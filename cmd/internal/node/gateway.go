@@ -7,6 +7,7 @@ import (
 	"google.golang.org/grpc"
 
 	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/doctor/doctorpb"
 	"braid/cmd/internal/statuspage"
 	"braid/gateway"
@@ -44,7 +45,7 @@ func (n *Node) startGateway(r *router.Router) error {
 		LocalMethods: admin.LocalMethods(),
 		Front:        n.pages.front, Starting: func() error { return n.checkDiagnosable(time.Since(began)) },
 		Register: func(s grpc.ServiceRegistrar) {
-			admin.Register(s, n.Admin())
+			adminpb.RegisterAdminServer(s, n.admin)
 			doctorpb.RegisterDoctorServer(s, n.survey)
 			n.backupServer(r).Register(s)
 		},

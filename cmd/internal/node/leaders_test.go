@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/config"
 )
 
@@ -77,8 +78,8 @@ func TestLeadersTogether(t *testing.T) {
 	c.awaitLed("a new store", all)
 
 	next := (at + 1) % 3
-	admin := c.nodes[at].n.Admin()
-	if err := admin.TransferPD(within(t), uint64(c.nodes[next].n.self)); err != nil {
+	admin := c.nodes[at].n.admin
+	if err := admin.MoveLeader(within(t), uint64(c.nodes[next].n.self)); err != nil {
 		t.Fatal(err)
 	}
 	at = next
@@ -87,7 +88,7 @@ func TestLeadersTogether(t *testing.T) {
 	})
 
 	moved := c.nodes[at].n.host.All()[0]
-	if err := admin.TransferRegion(within(t), uint64(moved.ID()), uint64(c.nodes[(at+1)%3].n.self)); err != nil {
+	if _, err := admin.TransferRegion(within(t), &adminpb.TransferRegionRequest{Region: uint64(moved.ID()), Store: uint64(c.nodes[(at+1)%3].n.self)}); err != nil {
 		t.Fatal(err)
 	}
 	c.awaitLed("a region that was moved by hand", func(led []int) bool { return led[at] == 5 && led[(at+1)%3] == 1 })

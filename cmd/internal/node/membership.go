@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"time"
 
-	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admission"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/members"
@@ -61,41 +60,6 @@ func (n *Node) awaitPromotion(ctx context.Context) error {
 			return ctx.Err()
 		}
 	}
-}
-
-var _ admin.Placement = (*adminBackend)(nil)
-
-func (a *adminBackend) MoveRegion(ctx context.Context, region, from, to uint64) error {
-	return a.n.membership.MoveRegion(ctx, region, from, to)
-}
-
-func (a *adminBackend) CancelMove(ctx context.Context, region uint64) error {
-	return a.n.membership.CancelMove(ctx, region)
-}
-
-func (a *adminBackend) MergeRegions(ctx context.Context, left, right uint64) error {
-	return a.n.membership.MergeRegions(ctx, left, right)
-}
-
-func (a *adminBackend) CancelMerge(ctx context.Context, region uint64) error {
-	return a.n.membership.CancelMerge(ctx, region)
-}
-
-func (a *adminBackend) DrainStore(ctx context.Context, store uint64, drain bool) error {
-	return a.n.membership.DrainStore(ctx, store, drain)
-}
-
-func (a *adminBackend) Inspect(ctx context.Context) (admin.View, error) {
-	d := a.n.oracle.Directory()
-	if d == nil {
-		return admin.View{}, admin.ErrUnavailable
-	}
-	reports, waits := a.n.membership.Inspect(ctx, d)
-	v := admin.View{Cluster: d.Cluster, Regions: d.Regions, Reports: reports}
-	for _, w := range waits {
-		v.Waiting = append(v.Waiting, admin.Wait{Group: uint64(w.Group), Store: uint64(w.Store), Reason: w.Reason})
-	}
-	return v, nil
 }
 
 func (n *Node) schedulerPolicy() *placement.Policy {

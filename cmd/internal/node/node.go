@@ -89,6 +89,7 @@ type Node struct {
 	leases  *leasesvc.Service
 	router  atomic.Pointer[router.Router] // nil while starting
 
+	admin      *admin.Server
 	membership *members.Service
 	replan     chan struct{} // tells membership of a new directory
 
@@ -169,9 +170,6 @@ func startOnce(ctx context.Context, cfg *config.Config, t tuning) (*Node, error)
 
 // Done delivers the error that made the node stop working. The process must end then.
 func (n *Node) Done() <-chan error { return n.fatal }
-
-// Admin is what the admin service shows and does.
-func (n *Node) Admin() admin.Backend { return &adminBackend{n} }
 
 // fail takes the first error that the node cannot survive.
 func (n *Node) fail(err error) {

@@ -228,7 +228,7 @@ func TestRestoreElsewhere(t *testing.T) {
 			if err := n.n.engine.Records(mvcc.RecordLease, mvcc.Span{}, func(mvcc.RecordKey, []byte) bool { has = true; return true }); err != nil {
 				t.Error(err)
 			}
-			if _, here := peerOn(home, n.n.self); has != here {
+			if _, here := home.PeerOn(n.n.self); has != here {
 				t.Errorf("node %d has the lease: %v; its region: %v", n.i, has, here)
 			}
 		}

@@ -6,6 +6,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/admin"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/oracle"
 	"braid/cmd/internal/store"
@@ -48,8 +49,11 @@ func (n *Node) openServices(dial transport.Config) error {
 	if err := n.openUsers(); err != nil {
 		return err
 	}
-	n.registerAdmin()
 	n.openMembership()
+	n.admin = admin.NewServer(admin.Config{
+		ClusterID: n.cluster, Peers: n.peers, Oracle: n.oracle, Store: n.store, Sizer: n.engine, Placement: n.membership,
+		RequestTimeout: n.requestTimeout(), Logger: n.log,
+	})
 	n.openHealth()
 	n.corruption.openChecker()
 	n.registry.MustRegister(n.membership.Metrics())

@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -13,14 +12,16 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
 )
 
 // splitNow splits the region that holds a key, and waits until this node knows.
 func (n *testNode) splitNow(key string) {
 	n.t.Helper()
-	if parent, _, err := n.n.Admin().SplitRegion(within(n.t), []byte(key)); err != nil {
+	if parent, _, err := n.splitRegion(within(n.t), []byte(key)); err != nil {
 		n.t.Fatalf("splitting region %d at %s: %v", parent, key, err)
 	}
 	n.eventually("the directory shows the split", func() bool { return string(n.regionOf(key).Span.Start) == key })
@@ -161,13 +162,13 @@ func TestSplitOneAfterAnother(t *testing.T) {
 	c.start(c.nodes...)
 	made := map[string]uint64{}
 	for i, key := range []string{"g", "n", "t", "c", "p", "w"} {
-		of, id, err := c.nodes[i%4].n.Admin().SplitRegion(within(t), []byte(key))
+		of, id, err := c.nodes[i%4].splitRegion(within(t), []byte(key))
 		if err != nil || of == 0 {
 			t.Fatalf("splitting at %s: %d %d %v", key, of, id, err)
 		}
 		made[key] = id
 		for _, n := range c.nodes {
-			if of, again, err := n.n.Admin().SplitRegion(within(t), []byte(key)); err != nil || of != 0 || again != id {
+			if of, again, err := n.splitRegion(within(t), []byte(key)); err != nil || of != 0 || again != id {
 				t.Fatalf("splitting at %s again, on %s: %d %d %v, want 0 %d", key, n.cfg.Name, of, again, err, id)
 			}
 		}
@@ -180,13 +181,13 @@ func TestSplitOneAfterAnother(t *testing.T) {
 
 	c.stop(c.nodes[1:]...)
 	ctx := announcedDeadline{within(t), time.Now().Add(time.Second)}
-	_, _, err := c.nodes[0].n.Admin().SplitRegion(ctx, []byte("e"))
-	if !errors.Is(err, admin.ErrUnavailable) || ctx.Err() != nil {
+	_, _, err := c.nodes[0].splitRegion(ctx, []byte("e"))
+	if status.Code(err) != codes.Unavailable || ctx.Err() != nil {
 		t.Errorf("without a quorum: %v, and the caller's time: %v", err, ctx.Err())
 	}
 	split := make(chan error, 1)
 	go func() {
-		_, _, err := c.nodes[0].n.Admin().SplitRegion(within(t), []byte("e"))
+		_, _, err := c.nodes[0].splitRegion(within(t), []byte("e"))
 		split <- err
 	}()
 	c.start(c.nodes[1:]...)
@@ -405,4 +406,10 @@ func TestSerializableWithoutState(t *testing.T) {
 		}
 		return down.n.host.Served(d.ID) != nil
 	})
+}
+
+// splitRegion returns the region that held the key, or zero, and the one that begins with it.
+func (n *testNode) splitRegion(ctx context.Context, key []byte) (of, made uint64, err error) {
+	resp, err := n.n.admin.SplitRegion(ctx, &adminpb.SplitRegionRequest{Key: key})
+	return resp.GetRegion(), resp.GetNewRegion(), err
 }

@@ -12,7 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
-	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/doctor"
 	"braid/cmd/internal/doctor/doctorpb"
@@ -44,7 +44,7 @@ func TestDiagnosticsWithoutQuorum(t *testing.T) {
 		await("the lost quorum to be named", func(d doctor.Diagnosis) bool {
 			return slices.ContainsFunc(d.Findings, func(f doctor.Finding) bool { return f.Code == "no-quorum" })
 		})
-		if _, err := admin.NewClient(n.conn).PD(root); status.Code(err) != codes.InvalidArgument {
+		if _, err := adminpb.NewAdminClient(n.conn).PDStatus(root, &adminpb.PDStatusRequest{}); status.Code(err) != codes.InvalidArgument {
 			t.Errorf("the admin service, with a password instead of a token: %v", err)
 		}
 		get := func(path, user, password string) *http.Response {

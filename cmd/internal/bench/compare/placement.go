@@ -9,7 +9,9 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/bench"
+	"braid/pd/pdpb"
 )
 
 // placement says on which node are the client's connection, the regions' leaders and the placement
@@ -94,26 +96,26 @@ func (s *side) place(ctx context.Context, p placement) error {
 		return err
 	}
 	defer bench.CloseAll(conns)
-	c := admin.NewClient(conns[0].ActiveConnection())
-	pd, err := c.PD(ctx)
+	c := adminpb.NewAdminClient(conns[0].ActiveConnection())
+	pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
 	if err != nil {
 		return err
 	}
 	store := func(node int) uint64 {
 		for _, st := range pd.Stores {
 			if st.Name == s.state.Nodes[node].Name {
-				return st.ID
+				return st.Id
 			}
 		}
 		return 0
 	}
 	return until(ctx, func() (bool, error) {
 		done := true
-		if !pd.SingleGroup {
-			err := c.EachRegion(ctx, func(r *admin.Region) error {
+		if pd.Mode != pdpb.SingleGroup.String() {
+			err := admin.EachRegion(ctx, c, false, func(r *adminpb.Region) error {
 				if want := store(p.region); r.LeaderStore != want {
 					done = false
-					_ = c.TransferRegion(ctx, r.ID, want) // asked again until it is there
+					_, _ = c.TransferRegion(ctx, &adminpb.TransferRegionRequest{Region: r.Id, Store: want}) // asked again until it is there
 				}
 				return nil
 			})
@@ -121,13 +123,13 @@ func (s *side) place(ctx context.Context, p placement) error {
 				return false, err
 			}
 		}
-		now, err := c.PD(ctx)
+		now, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
 		if err != nil {
 			return false, err
 		}
 		if want := store(p.pd); now.LeaderStore != want {
 			done = false
-			_ = c.TransferPD(ctx, want) // likewise
+			_, _ = c.TransferPD(ctx, &adminpb.TransferPDRequest{Store: want}) // likewise
 		}
 		return done, nil
 	})

@@ -13,6 +13,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"braid/cmd/internal/admin"
+	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/bench"
 )
 
@@ -400,7 +401,7 @@ func footprint(ctx context.Context, s *side) ([]value, error) {
 	}
 	defer bench.CloseAll(conns)
 	regions := value{section: sectionCost, name: "regions at the end of a round", unit: unitCount}
-	if err := admin.NewClient(conns[0].ActiveConnection()).EachRegion(ctx, func(*admin.Region) error { regions.value++; return nil }); err != nil {
+	if err := admin.EachRegion(ctx, adminpb.NewAdminClient(conns[0].ActiveConnection()), false, func(*adminpb.Region) error { regions.value++; return nil }); err != nil {
 		return values, err
 	}
 	return append(values, regions), nil
