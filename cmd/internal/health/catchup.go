@@ -69,7 +69,7 @@ func (m *Monitor) catchUpTarget(ctx context.Context) (pdpb.Cut, error) {
 	if time.Since(taken) < m.cfg.Limits.Leaderless {
 		return target, nil
 	}
-	target, err := m.cfg.ReadPoint(ctx)
+	target, err := m.cfg.Local.ReadPoint(ctx)
 	if err != nil {
 		return 0, err
 	}
@@ -82,7 +82,7 @@ func (m *Monitor) catchUpTarget(ctx context.Context) (pdpb.Cut, error) {
 // lagging leaves out the regions that have no leader to catch up with. A store that has just started does not know
 // yet which those are.
 func (m *Monitor) lagging(target pdpb.Cut) []raftid.GroupID {
-	groups := m.cfg.Lagging(target)
+	groups := m.cfg.Local.Lagging(target)
 	if len(groups) == 0 || m.catchUp.samples.Load() < samplesPerLimit {
 		return groups
 	}

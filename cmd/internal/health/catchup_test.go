@@ -19,6 +19,7 @@ import (
 type laggard struct {
 	peercall.Network
 	newest, applied pdpb.Cut
+	region          pdpb.Descriptor
 	alone           bool
 }
 
@@ -33,19 +34,24 @@ func (l *laggard) monitor() *Monitor {
 		table.Members = append(table.Members, pdpb.Member{Store: pdpb.Store{ID: s + 1}})
 		d.Peers = append(d.Peers, pdpb.Peer{Store: s + 1})
 	}
+	l.region = d
 	return New(Config{
 		Peers:  &peercall.Endpoint{Self: 1, Network: l, Table: func() *pdpb.Cluster { return table }},
 		Limits: DefaultLimits(time.Second), Registry: prometheus.NewRegistry(), Logger: zap.NewNop(),
-		Regions:   func() []pdpb.Descriptor { return []pdpb.Descriptor{d} },
-		Samples:   func(func(Sample) bool) {},
-		ReadPoint: func(context.Context) (pdpb.Cut, error) { return l.newest, nil },
-		Lagging: func(cut pdpb.Cut) []raftid.GroupID {
-			if l.applied < cut {
-				return []raftid.GroupID{d.ID}
-			}
-			return nil
-		},
+		Local: l,
 	})
+}
+
+func (l *laggard) Regions() []pdpb.Descriptor                  { return []pdpb.Descriptor{l.region} }
+func (*laggard) Samples(func(Sample) bool)                     {}
+func (*laggard) Alarmed() bool                                 { return false }
+func (l *laggard) ReadPoint(context.Context) (pdpb.Cut, error) { return l.newest, nil }
+
+func (l *laggard) Lagging(cut pdpb.Cut) []raftid.GroupID {
+	if l.applied < cut {
+		return []raftid.GroupID{l.region.ID}
+	}
+	return nil
 }
 
 func TestCatchUp(t *testing.T) {

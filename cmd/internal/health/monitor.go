@@ -2,7 +2,6 @@ package health
 
 import (
 	"context"
-	"iter"
 	"maps"
 	"slices"
 	"sync"
@@ -30,19 +29,11 @@ var noticeCall = peercall.Method[*healthpb.Notice, peercall.None]{
 	ID: rpcid.HealthNotice, Level: pdpb.LevelMembership, Request: peercall.Proto[healthpb.Notice](), Response: peercall.Empty(),
 }
 
-// Config connects a Monitor to its store. The functions must not block.
+// Config connects a Monitor to its store.
 type Config struct {
-	Peers   *peercall.Endpoint
-	Limits  Limits
-	Regions func() []pdpb.Descriptor
-	// Samples yields the local replicas.
-	Samples iter.Seq[Sample]
-	// Alarmed reports whether the CORRUPT alarm is raised.
-	Alarmed func() bool
-	// ReadPoint returns the newest cut, confirmed by a quorum. Unlike the other functions, it blocks.
-	ReadPoint func(context.Context) (pdpb.Cut, error)
-	// Lagging returns the groups in which this store votes and has not applied everything through a cut.
-	Lagging  func(pdpb.Cut) []raftid.GroupID
+	Peers    *peercall.Endpoint
+	Limits   Limits
+	Local    Local
 	Registry prometheus.Registerer
 	Logger   *zap.Logger
 }
@@ -90,7 +81,7 @@ func (m *Monitor) Report() *Report {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.report == nil || !maps.Equal(up, m.up) {
-		v := view{self: m.cfg.Peers.Self, regions: m.cfg.Regions(), up: up, troubled: map[replicaID]*healthpb.Replica{}}
+		v := view{self: m.cfg.Peers.Self, regions: m.cfg.Local.Regions(), up: up, troubled: map[replicaID]*healthpb.Replica{}}
 		for store, n := range m.notices {
 			for i := 0; i < len(n.replicas) && up[store]; i++ {
 				v.troubled[replicaID{pdpb.RegionID(n.replicas[i].Region), store}] = n.replicas[i]
@@ -131,7 +122,7 @@ func (m *Monitor) Run(ctx context.Context) {
 		case <-tick.C:
 		}
 		// Ticks are counted instead of time, so a suspended process does not find all its replicas stalled.
-		local := m.update(t.observe(m.cfg.Samples, interval))
+		local := m.update(t.observe(m.cfg.Local.Samples, interval))
 		m.catchUp.samples.Add(1)
 		log.note(m.Report(), time.Now())
 		if len(local) > 0 || announced {
@@ -145,7 +136,7 @@ func (m *Monitor) Run(ctx context.Context) {
 func (m *Monitor) update(local []*healthpb.Replica) []*healthpb.Replica {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.corrupt) > 0 && !m.cfg.Alarmed() {
+	if len(m.corrupt) > 0 && !m.cfg.Local.Alarmed() {
 		clear(m.corrupt)
 	}
 	rest := maps.Clone(m.corrupt)

@@ -126,3 +126,17 @@ func (c *clusterView) Keys() int64 { return c.n.engine.LiveKeys() }
 func (c *clusterView) DBSizeQuota() int64     { return max(c.n.cfg.QuotaBytes, 0) }
 func (c *clusterView) ClusterVersion() string { return clusterVersion }
 func (c *clusterView) StorageVersion() string { return clusterVersion }
+
+// CheckCaughtUp implements gateway.CatchUpChecker.
+func (c *clusterView) CheckCaughtUp(ctx context.Context) error { return c.n.health.CheckCaughtUp(ctx) }
+
+// CheckRegions implements gateway.RegionChecker.
+func (c *clusterView) CheckRegions() error { return c.n.health.Report().Err() }
+
+// CheckWritable implements gateway.RegionChecker.
+func (c *clusterView) CheckWritable(ctx context.Context) error {
+	if _, err := c.n.oracle.ReadPoint(ctx); err != nil {
+		return err
+	}
+	return c.n.health.Report().WriteErr()
+}

@@ -12,6 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/admission"
+	"braid/cmd/internal/health"
 	"braid/cmd/internal/integrity"
 	"braid/cmd/internal/repair"
 	"braid/cmd/internal/task"
@@ -116,7 +117,7 @@ func (c *corruption) stop(cause, recordErr error) {
 
 func (c *corruption) raiseAlarm(member raftid.StoreID, d pdpb.Descriptor, evidence string) {
 	n := c.node
-	if !n.corruptAlarm() {
+	if !(health.Node{Users: n.users}).Alarmed() {
 		why := []zap.Field{zap.Uint64("region", uint64(d.ID)), zap.Stringer("range", d.Span), zap.String("evidence", evidence)}
 		ctx, cancel := context.WithTimeout(n.tasks.Context(), n.requestTimeout())
 		defer cancel()

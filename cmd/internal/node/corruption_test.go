@@ -127,7 +127,7 @@ func (n *testNode) awaitCorruptAlarm(span mvcc.Span) {
 	n.eventually("CORRUPT is raised and names the range", func() bool {
 		for _, e := range n.logs.FilterMessage("region is corrupt").All() {
 			if e.ContextMap()["range"] == span.String() {
-				return n.n.corruptAlarm()
+				return slices.ContainsFunc(n.n.users.Alarms(), func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_CORRUPT })
 			}
 		}
 		return false

@@ -43,7 +43,7 @@ func (n *Node) startGateway(r *router.Router) error {
 		SnapshotDir: snapshotDir(n.cfg), SnapshotSpace: n.space.SnapshotBytesMax, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,
 		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.survey),
 		LocalMethods: admin.LocalMethods(),
-		Front:        n.pages.front, Starting: func() error { return n.checkDiagnosable(time.Since(began)) },
+		Front:        n.pages.front, Starting: func() error { return n.gate.Check(time.Since(began)) },
 		Register: func(s grpc.ServiceRegistrar) {
 			adminpb.RegisterAdminServer(s, n.admin)
 			doctorpb.RegisterDoctorServer(s, n.survey)

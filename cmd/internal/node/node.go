@@ -100,9 +100,8 @@ type Node struct {
 	metrics *metrics
 	pages   pages
 	survey  *survey.Service
+	gate    *survey.Gate
 	serving atomic.Bool // gateway is open
-
-	loggedUsers loggedUsers // as of this start
 
 	identity datadir.Identity // as of this start; peering has the current one
 	peering  *peering.Agent

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -8,13 +9,16 @@ import (
 
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/health"
 	"braid/cmd/internal/oracle"
 	"braid/cmd/internal/store"
+	"braid/cmd/internal/survey"
 	"braid/cmd/internal/task"
 	"braid/pd"
 	"braid/raftstore"
 	"braid/raftstore/transport"
 	"braid/region/host"
+	"braid/router/budget"
 )
 
 // openServices connects the components between storage and the gateway, and starts the Raft groups.
@@ -39,7 +43,10 @@ func (n *Node) openServices(dial transport.Config) error {
 		return err
 	}
 	n.openStore()
-	n.loggedUsers = readLoggedUsers(n.wal, n.initialMode())
+	n.gate = survey.NewGate(survey.GateConfig{
+		Joining: n.identity.Joining, InitialMode: n.initialMode(), ElectionTimeout: n.cfg.ElectionTimeout(),
+		Oracle: n.oracle, Store: n.store, Raft: n.raft, WAL: n.wal,
+	})
 	if err := n.oracle.Start(); err != nil {
 		return err
 	}
@@ -54,10 +61,9 @@ func (n *Node) openServices(dial transport.Config) error {
 		ClusterID: n.cluster, Peers: n.peers, Oracle: n.oracle, Store: n.store, Sizer: n.engine, Placement: n.membership,
 		RequestTimeout: n.requestTimeout(), Logger: n.log,
 	})
-	n.openHealth()
+	n.openDiagnostics()
 	n.corruption.openChecker()
 	n.registry.MustRegister(n.membership.Metrics())
-	n.startSurvey()
 	return nil
 }
 
@@ -149,4 +155,22 @@ func (n *Node) observeReplica(h *host.Replica) host.Observer {
 		n.corruption.mismatches.Add(h.ID())
 	}
 	return o
+}
+
+func (n *Node) openDiagnostics() {
+	n.health = health.New(health.Config{
+		Peers: n.peers, Local: health.Node{Self: n.self, Oracle: n.oracle, Store: n.store, Host: n.host, Users: n.users},
+		Limits: cmp.Or(n.tuning.health, health.DefaultLimits(n.cfg.ElectionTimeout())), Registry: n.registry, Logger: n.log,
+	})
+	n.survey = survey.Start(survey.Config{
+		ClusterID: n.cluster, Flags: n.cfg, Peers: n.peers, Network: n.net, Oracle: n.oracle, Store: n.store, Raft: n.raft, Host: n.host,
+		WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk, Watches: n.watches, Leases: n.leases, Users: n.users,
+		Health: n.health, Logger: n.log, Serving: n.serving.Load, Revision: n.current, Scheduler: n.membership.SchedulerStatus,
+		Memory: func() budget.Stats {
+			if !n.serving.Load() { // the gateway may not exist yet
+				return budget.Stats{}
+			}
+			return n.gateway.ResponseMemory()
+		},
+	})
 }

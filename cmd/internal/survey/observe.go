@@ -8,6 +8,7 @@ import (
 
 	"braid/cmd/internal/doctor/doctorpb"
 	"braid/cmd/internal/task"
+	"braid/raftstore"
 	"braid/raftstore/raftid"
 	"braid/raftstore/route"
 	"braid/region/host"
@@ -53,7 +54,7 @@ func (s *Service) report(ctx context.Context, _ *doctorpb.ExamineRequest) (*doct
 
 // observe compares the node's state at two moments. That gives rates, and tells what is stuck from what is in flight.
 func (s *Service) observe(ctx context.Context) (*doctorpb.NodeReport, error) {
-	before, replicas, backlogs := reading{time.Now(), s.cfg.Node.Counters()}, s.replicas(), s.cfg.Watches.Backlogs()
+	before, replicas, backlogs := reading{time.Now(), s.counters()}, s.replicas(), s.cfg.Watches.Backlogs()
 	var keys keyCounter
 	stop := s.cfg.Host.TapKeys(keys.sample)
 	defer stop()
@@ -61,11 +62,11 @@ func (s *Service) observe(ctx context.Context) (*doctorpb.NodeReport, error) {
 		return nil, err
 	}
 	stop()
-	after, current := reading{time.Now(), s.cfg.Node.Counters()}, s.replicas()
+	after, current := reading{time.Now(), s.counters()}, s.replicas()
 	recent, compacted := s.recorder.recent()
 
-	r := s.cfg.Node.Gauges(ctx)
-	if enabled, fence := s.cfg.Node.Auth(); enabled {
+	r := s.gauges(ctx)
+	if enabled, fence := s.cfg.Users.Enabled(); enabled {
 		r.AuthFence = uint64(fence)
 	}
 	r.Observed, r.Recent = after.since(before), after.since(recent)
@@ -76,7 +77,7 @@ func (s *Service) observe(ctx context.Context) (*doctorpb.NodeReport, error) {
 	r.HotKeys = keys.busiest(r.Observed.Seconds)
 	r.Watchers, r.WatchBacklogs = uint64(s.cfg.Watches.Stats().Watchers), lastingBacklogs(backlogs, s.cfg.Watches.Backlogs())
 	if r.Disk.WaitSeconds < sizingTime.Seconds() { // measuring reads the disk
-		s.sizes.refresh(s.cfg.Host.All(), s.cfg.Sizer)
+		s.sizes.refresh(s.cfg.Host.All(), s.cfg.Engine)
 	}
 	for id, now := range current {
 		was, known := replicas[id]
@@ -88,8 +89,7 @@ func (s *Service) observe(ctx context.Context) (*doctorpb.NodeReport, error) {
 		r.Replicas = append(r.Replicas, now.Replica)
 	}
 	slices.SortFunc(r.Replicas, func(a, b *doctorpb.Replica) int { return cmp.Compare(a.Group, b.Group) })
-	table, _ := s.cfg.Node.Layout()
-	for _, m := range table.Members {
+	for _, m := range s.cfg.Peers.Table().Members {
 		// A detour keeps the cluster serving, but the operator should still repair the link.
 		if s.cfg.Network.Alive(m.ID) && s.cfg.Network.Route(m.ID) == route.Direct {
 			r.Reachable = append(r.Reachable, uint64(m.ID))
@@ -103,36 +103,22 @@ type replicaState struct {
 	traffic uint64
 }
 
-// replicas reads published state, so it neither wakes idle groups nor waits for stuck ones.
+// replicas describes the groups that run.
 func (s *Service) replicas() map[raftid.GroupID]replicaState {
-	statuses := s.cfg.Raft.Statuses()
-	states := make(map[raftid.GroupID]replicaState, len(statuses))
-	for _, st := range statuses {
-		// The placement group's entries wait for no order.
-		p := &doctorpb.Positions{Committed: st.Committed, Ordered: st.Committed}
-		state := replicaState{Replica: &doctorpb.Replica{Group: uint64(st.ID), Term: st.Term, Leading: st.Leading, Leaderless: st.Leader == 0, Positions: p}}
-		if st.ID == raftid.PDGroup {
-			p.Applied = min(s.cfg.Node.Counters().PDApplied, p.Ordered)
-		} else if r := s.cfg.Host.Get(st.ID); r != nil {
-			stats := r.Stats()
-			p.Applied = max(stats.AppliedIndex, r.AppliedIndex())
-			// An order item can reach a follower before the commit index does, or even before the entries.
-			p.Ordered = max(min(stats.OrderedIndex, st.Committed), p.Applied)
-			p.Committed = max(p.Committed, p.Ordered)
-			state.traffic = traffic(r)
-		} else {
-			continue
+	states := map[raftid.GroupID]replicaState{}
+	add := func(g *raftstore.GroupStatus, ordered, applied, traffic uint64) {
+		p := &doctorpb.Positions{Committed: max(g.Committed, ordered), Ordered: ordered, Applied: applied}
+		states[g.ID] = replicaState{&doctorpb.Replica{Group: uint64(g.ID), Term: g.Term, Leading: g.Leading, Leaderless: g.Leader == 0, Positions: p}, traffic}
+	}
+	if g, ok := s.cfg.Raft.Status(raftid.PDGroup); ok { // its entries wait for no order
+		add(&g, g.Committed, min(s.cfg.Oracle.AppliedIndex(), g.Committed), 0)
+	}
+	for r := range s.cfg.Store.ReplicaStatuses() {
+		if r.Running {
+			add(&r.Group, r.Ordered(), r.Applied(), r.Requests)
 		}
-		states[st.ID] = state
 	}
 	return states
-}
-
-func traffic(r *host.Replica) (sum uint64) {
-	for _, n := range r.Traffic() {
-		sum += n
-	}
-	return sum
 }
 
 func lastingBacklogs(before, after map[*watchsvc.Stream]watchsvc.Backlog) (list []*doctorpb.WatchBacklog) {

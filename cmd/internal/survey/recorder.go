@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/doctor/doctorpb"
+	"braid/cmd/internal/store"
 	"braid/mvcc"
 	"braid/region/host"
 )
@@ -34,7 +35,6 @@ type Counters struct {
 	LeasesGranted, LeasesExpired uint64
 	MemoryRefusals               uint64
 	CompactRevision              int64
-	PDApplied                    uint64
 	WriteStalled                 bool
 }
 
@@ -76,7 +76,7 @@ func (s *Service) record(ctx context.Context) {
 		}
 		var cells []cell
 		for _, r := range s.cfg.Host.All() {
-			total := traffic(r)
+			total := store.Requests(r)
 			if total == 0 {
 				continue
 			}
@@ -86,7 +86,7 @@ func (s *Service) record(ctx context.Context) {
 		}
 		last, next = next, last
 		clear(next)
-		s.recorder.add(time.Now(), s.cfg.Node.Counters(), cells)
+		s.recorder.add(time.Now(), s.counters(), cells)
 	}
 }
 

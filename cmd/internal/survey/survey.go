@@ -14,16 +14,29 @@ import (
 	"sync"
 	"time"
 
+	"go.uber.org/zap"
+
 	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/config"
+	"braid/cmd/internal/diskwatch"
 	"braid/cmd/internal/doctor/doctorpb"
+	"braid/cmd/internal/health"
+	"braid/cmd/internal/oracle"
 	"braid/cmd/internal/peercall"
+	"braid/cmd/internal/store"
+	"braid/gateway/auth"
+	"braid/leasesvc"
+	"braid/mvcc"
+	"braid/mvcc/engine"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/raftstore/transport"
+	"braid/raftstore/wal"
 	"braid/region/host"
+	"braid/router/budget"
 	"braid/watchsvc"
 )
 
@@ -47,27 +60,31 @@ var (
 	}
 )
 
-// Node is the local node. Its methods must not wait for a quorum or a stalled disk.
-type Node interface {
-	// Layout returns the member table, and the directory or nil.
-	Layout() (*pdpb.Cluster, *order.Directory)
-	Counters() Counters
-	// Auth reports whether the node's copy of the settings enables authentication, and the version of that copy.
-	Auth() (enabled bool, fence pdpb.Fence)
-	// Gauges returns the parts of a report that need no observation, Disk and Storage among them.
-	Gauges(context.Context) *doctorpb.NodeReport
-}
-
-// Config is what a Service needs from its node.
+// Config is what a Service reports on.
 type Config struct {
-	Peers     *peercall.Endpoint
 	ClusterID uint64
-	Node      Node
+	Flags     *config.Config
+	Peers     *peercall.Endpoint
 	Network   *transport.Transport
+	Oracle    *oracle.Oracle
+	Store     *store.Store
 	Raft      *raftstore.Store
 	Host      *host.Host
-	Sizer     host.Sizer
+	WAL       *wal.Log
+	Engine    *engine.Engine
+	Space     *store.Space
+	Stalls    *diskwatch.Monitor
 	Watches   *watchsvc.Hub
+	Leases    *leasesvc.Service
+	Users     *auth.Store
+	Health    *health.Monitor
+	Logger    *zap.Logger
+
+	// Serving reports whether the node serves clients, and Memory what their responses take.
+	Serving   func() bool
+	Memory    func() budget.Stats
+	Revision  func() mvcc.Revision
+	Scheduler func(context.Context) (*adminpb.SchedulerStatusResponse, error)
 }
 
 // Service is safe for concurrent use.
@@ -88,14 +105,14 @@ func Start(cfg Config) *Service {
 	loadHistoryCall.Handle(cfg.Peers, func(_ context.Context, req *doctorpb.HistoryRequest) (*doctorpb.History, error) {
 		return s.recorder.history(req)
 	})
-	s.recorder.add(time.Now(), cfg.Node.Counters(), nil)
+	s.recorder.add(time.Now(), s.counters(), nil)
 	cfg.Peers.Tasks.Go(s.record)
 	return s
 }
 
 // Examine implements doctorpb.DoctorServer. A member that fails to report has an error in its place.
 func (s *Service) Examine(ctx context.Context, req *doctorpb.ExamineRequest) (*doctorpb.Survey, error) {
-	enabled, fence := s.cfg.Node.Auth() // first, because the node may catch up during the observation
+	enabled, fence := s.cfg.Users.Enabled() // first, because the node may catch up during the observation
 	reports, errs := nodeReportCall.CallAll(ctx, s.cfg.Peers, s.cfg.Peers.Members(), req)
 	failures := map[raftid.StoreID]string{}
 	for id, err := range errs {
@@ -128,13 +145,13 @@ func missedAuthEnable(enabled bool, fence pdpb.Fence, reports map[raftid.StoreID
 }
 
 func (s *Service) layout() *doctorpb.Survey {
-	table, dir := s.cfg.Node.Layout()
+	table, dir := s.cfg.Peers.Table(), s.cfg.Oracle.Directory()
 	if dir == nil {
 		dir = &order.Directory{}
 	}
 	survey := &doctorpb.Survey{ClusterId: s.cfg.ClusterID, DirectoryVersion: dir.Version, SingleGroup: dir.Mode == pdpb.SingleGroup}
 	if !survey.SingleGroup {
-		survey.Pd = group(&table.PD)
+		survey.Pd = group(s.cfg.Oracle.PDGroup())
 	}
 	for i := range dir.Regions {
 		survey.Regions = append(survey.Regions, group(&dir.Regions[i]))

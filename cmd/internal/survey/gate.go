@@ -1,4 +1,4 @@
-package node
+package survey
 
 import (
 	"errors"
@@ -8,39 +8,63 @@ import (
 
 	"go.etcd.io/raft/v3/raftpb"
 
+	"braid/cmd/internal/oracle"
+	"braid/cmd/internal/store"
 	"braid/gateway/auth"
 	"braid/pd"
 	"braid/pd/pdpb"
+	"braid/raftstore"
 	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 	"braid/region/regionpb"
 )
 
-// checkDiagnosable returns nil if a starting node may authorize diagnostics by its own copy of the users. A missing
+// Gate decides whether a starting node may serve diagnostics.
+type Gate struct {
+	cfg    GateConfig
+	logged loggedUsers // as of this start
+}
+
+// GateConfig is what a Gate needs from its node.
+type GateConfig struct {
+	Joining         bool // the node has not completed its first start
+	InitialMode     pdpb.Mode
+	ElectionTimeout time.Duration
+	Oracle          *oracle.Oracle
+	Store           *store.Store
+	Raft            *raftstore.Store
+	WAL             *wal.Log
+}
+
+// NewGate must be called before the Raft groups start.
+func NewGate(cfg GateConfig) *Gate { return &Gate{cfg, readLoggedUsers(cfg.WAL, cfg.InitialMode)} }
+
+// Check returns nil if a starting node may authorize diagnostics by its own copy of the users. A missing
 // or outdated copy could say that authentication is off, so it must be the newest that the node can get.
-func (n *Node) checkDiagnosable(waited time.Duration) error {
-	if leader, _ := n.oracle.Leader(); leader != 0 || waited < n.cfg.ElectionTimeout() {
+func (g *Gate) Check(waited time.Duration) error {
+	c := &g.cfg
+	if leader, _ := c.Oracle.Leader(); leader != 0 || waited < c.ElectionTimeout {
 		return errors.New("the node is starting; try again, or ask another member")
 	}
-	if n.identity.Joining {
+	if c.Joining {
 		return errors.New("the node has not joined a cluster yet; its log says what it is waiting for")
 	}
 	group, applied := raftid.PDGroup, uint64(0)
-	if r := n.oracle.PDReplica(); r != nil {
+	if r := c.Oracle.PDReplica(); r != nil {
 		applied = r.Status().Applied
-	} else if r := n.host.Get(raftid.FirstRegion); r != nil && !n.oracle.MultiGroup() {
-		group, applied = raftid.FirstRegion, max(r.AppliedIndex(), r.Stats().AppliedIndex)
+	} else if r := c.Store.ReplicaStatus(raftid.FirstRegion); r != nil && !c.Oracle.MultiGroup() {
+		group, applied = raftid.FirstRegion, r.Applied()
 	}
-	if applied == 0 || n.oracle.RegionsVersion() == 0 {
+	if applied == 0 || c.Oracle.RegionsVersion() == 0 {
 		return errors.New("the node has no quorum and no copy of the cluster's metadata; ask a member of the placement group")
 	}
-	if st, ok := n.raft.Status(group); !ok || applied < st.Committed {
+	if st, ok := c.Raft.Status(group); !ok || applied < st.Committed {
 		return errors.New("the node is replaying its log; try again")
 	}
-	if fence, _ := n.oracle.Settings.Settings(); fence < n.loggedUsers.fence {
+	if fence, _ := c.Oracle.Settings.Settings(); fence < g.logged.fence {
 		return errors.New("the node has no quorum, and cannot authorize requests because its log ends with an unconfirmed change of users")
 	}
-	return n.loggedUsers.err
+	return g.logged.err
 }
 
 // loggedUsers is the newest change of users past the stored commit index. That index is written only with the next
@@ -50,7 +74,6 @@ type loggedUsers struct {
 	err   error
 }
 
-// readLoggedUsers must run before the groups start.
 func readLoggedUsers(log *wal.Log, initial pdpb.Mode) (u loggedUsers) {
 	for _, id := range log.Groups() {
 		if id != raftid.PDGroup && (id != raftid.FirstRegion || initial != pdpb.SingleGroup) {
