@@ -92,6 +92,9 @@ func (m *Monitor) Report() *Report {
 	return m.report
 }
 
+// Lost returns the regions in which no voter has state.
+func (m *Monitor) Lost() []pdpb.Descriptor { return m.Report().Lost }
+
 // SetCorrupt names a region as a cause of the CORRUPT alarm, until that is disarmed.
 func (m *Monitor) SetCorrupt(id pdpb.RegionID, evidence string) {
 	m.mu.Lock()

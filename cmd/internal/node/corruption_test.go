@@ -109,7 +109,7 @@ func (n *testNode) restartIfAsked() {
 // repaired reports whether a repair is complete and the node's own engine has the value.
 func (n *testNode) repaired(key, want string) bool {
 	n.restartIfAsked()
-	if r := n.n.corruption.store.Record(); r.Repaired.IsZero() || len(r.Quarantined) > 0 {
+	if r := n.n.repair.Store.Record(); r.Repaired.IsZero() || len(r.Quarantined) > 0 {
 		return false
 	}
 	v, _, err := n.n.engine.Get([]byte(key), mvcc.Latest)
@@ -206,7 +206,7 @@ func TestCorruptionFeatureGates(t *testing.T) {
 	n.diverge("z", "wrong")
 	c.eventually("a start finds the difference", func() bool { // a check is skipped during an election
 		c.restart(n)
-		return !n.n.corruption.store.Record().Repaired.IsZero()
+		return !n.n.repair.Store.Record().Repaired.IsZero()
 	})
 	c.eventually("the replica is rebuilt", func() bool { return n.readsBack("z", "right") && n.repaired("z", "right") })
 
@@ -238,7 +238,7 @@ func TestRepairKeepsAcknowledgedLog(t *testing.T) {
 	c.start(damaged, stale)
 	stale.awaitProbe("/health", http.StatusServiceUnavailable, "has no leader")
 	stale.awaitProbe("/readyz", http.StatusServiceUnavailable, "no region is writable")
-	if len(damaged.n.corruption.store.Record().Quarantined) != 1 {
+	if len(damaged.n.repair.Store.Record().Quarantined) != 1 {
 		t.Error("the damaged engine was not kept")
 	}
 	c.start(intact)
@@ -259,7 +259,7 @@ func TestNoMajorityRaisesCorrupt(t *testing.T) {
 	c.nodes[1].diverge("z", "n1")
 	for _, n := range c.nodes {
 		n.awaitCorruptAlarm(n.regionOf("z").Span)
-		if v, _, err := n.n.engine.Get([]byte("z"), mvcc.Latest); string(v.Value) != n.cfg.Name || n.n.corruption.restart.Load() {
+		if v, _, err := n.n.engine.Get([]byte("z"), mvcc.Latest); string(v.Value) != n.cfg.Name || n.n.repair.Restarting() {
 			t.Errorf("%s gave up its copy: %q, %v", n.cfg.Name, v.Value, err)
 		}
 	}
@@ -280,7 +280,7 @@ func TestLastCopiesAreKept(t *testing.T) {
 			first.putApplied("a", "intact")
 			first.putApplied("z", z)
 			for _, n := range c.nodes {
-				c.noError(n.n.corruption.store.MarkDamaged(errors.New("found by a read")))
+				c.noError(n.n.repair.Store.MarkDamaged(errors.New("found by a read")))
 			}
 			c.stop(c.nodes...)
 			for _, n := range c.nodes {

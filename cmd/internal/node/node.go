@@ -93,9 +93,9 @@ type Node struct {
 	membership *members.Service
 	replan     chan struct{} // tells membership of a new directory
 
-	health     *health.Monitor
-	corruption corruption
-	leaderLog  *leaderlog.Log
+	health    *health.Monitor
+	repair    repair.Supervisor
+	leaderLog *leaderlog.Log
 
 	metrics *metrics
 	pages   pages
@@ -136,6 +136,9 @@ func StartNotify(ctx context.Context, cfg *config.Config, bound func()) (*Node, 
 	return start(ctx, cfg, t)
 }
 
+// repairStartsMax bounds the attempts of a start that keeps finding corruption.
+const repairStartsMax = 4
+
 // start begins again if it finds corruption, which the next attempt repairs.
 func start(ctx context.Context, cfg *config.Config, t tuning) (*Node, error) {
 	for attempt := 1; ; attempt++ {
@@ -157,7 +160,7 @@ func startOnce(ctx context.Context, cfg *config.Config, t tuning) (*Node, error)
 	}
 	n.planResources()
 	if err := n.start(ctx); err != nil {
-		if n.corruption.restart.Load() && !errors.Is(err, repair.ErrRestart) {
+		if n.repair.Restarting() && !errors.Is(err, repair.ErrRestart) {
 			err = fmt.Errorf("%w: %w", repair.ErrRestart, err)
 		}
 		sctx, cancel := context.WithTimeout(context.Background(), 5*time.Second)
@@ -172,7 +175,7 @@ func (n *Node) Done() <-chan error { return n.fatal }
 
 // fail takes the first error that the node cannot survive.
 func (n *Node) fail(err error) {
-	err = n.corruption.onFailure(err)
+	err = n.repair.Failure(err)
 	if errors.Is(err, raftstore.ErrLogRegressed) {
 		err = fmt.Errorf("%w (%w)", &admission.LostDataError{Member: n.self, OldCopy: true}, err)
 	}
@@ -235,7 +238,7 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.awaitLeaders(ctx)
-	if err := n.corruption.startChecks(ctx); err != nil {
+	if err := n.repair.StartChecks(ctx); err != nil {
 		return err
 	}
 	n.tasks.Go(n.health.Run)
@@ -254,7 +257,7 @@ func (n *Node) start(ctx context.Context) error {
 // run starts the background work.
 func (n *Node) run() {
 	for _, run := range []func(context.Context){
-		n.clock, n.logLeaders, n.oracle.Run, n.membership.Run, n.peering.Run, n.sources.Run, n.store.Run, n.corruption.followRepair,
+		n.clock, n.logLeaders, n.oracle.Run, n.membership.Run, n.peering.Run, n.sources.Run, n.store.Run, n.repair.Run,
 	} {
 		n.tasks.Go(run)
 	}

@@ -15,7 +15,7 @@ func TestRepairRespectsHeadroom(t *testing.T) {
 	n.put("k", "v")
 	headroom := n.n.space.Data.Sample().Headroom
 	for _, available := range []int64{2 * headroom, headroom} {
-		c.noError(n.n.corruption.store.MarkDamaged(errors.New("found by a read")))
+		c.noError(n.n.repair.Store.MarkDamaged(errors.New("found by a read")))
 		c.stop(n)
 		disk.foreign.Add(disk.available() - available)
 		c.start(n)

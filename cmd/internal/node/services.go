@@ -10,11 +10,14 @@ import (
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/health"
+	"braid/cmd/internal/integrity"
 	"braid/cmd/internal/oracle"
+	"braid/cmd/internal/repair"
 	"braid/cmd/internal/store"
 	"braid/cmd/internal/survey"
 	"braid/cmd/internal/task"
 	"braid/pd"
+	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/raftstore/transport"
 	"braid/region/host"
@@ -62,7 +65,7 @@ func (n *Node) openServices(dial transport.Config) error {
 		RequestTimeout: n.requestTimeout(), Logger: n.log,
 	})
 	n.openDiagnostics()
-	n.corruption.openChecker()
+	n.superviseRepair()
 	n.registry.MustRegister(n.membership.Metrics())
 	return nil
 }
@@ -131,7 +134,7 @@ func (n *Node) openStore() {
 		Tick: n.cfg.HeartbeatInterval(), ElectionTicks: n.cfg.ElectionTicks(), DownAfter: downAfter(n.cfg), RequestTimeout: n.requestTimeout(),
 		StatsInterval: n.tuning.scheduler.Interval, Tuning: n.tuning.Tuning,
 		Host: n.host, Oracle: n.oracle, Raft: n.raft, WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk,
-		Network: n.net, Peers: n.peers, Pins: n.pins, Repair: n.corruption.store,
+		Network: n.net, Peers: n.peers, Pins: n.pins, Repair: n.repair.Store,
 		Observe: n.observeReplica, Fail: n.fail, Metrics: n.metrics.storage, Registry: n.registry, Logger: n.log,
 	}
 	if n.identity.Joining {
@@ -152,7 +155,7 @@ func (n *Node) observeReplica(h *host.Replica) host.Observer {
 	o.Leader = n.leaderLog.Region()
 	o.Mismatch = func(err error) {
 		n.log.Error("large transaction does not match this replica; a replica of the region is corrupt", zap.Uint64("region", uint64(h.ID())), zap.Error(err))
-		n.corruption.mismatches.Add(h.ID())
+		n.repair.Mismatches.Add(h.ID())
 	}
 	return o
 }
@@ -171,6 +174,21 @@ func (n *Node) openDiagnostics() {
 				return budget.Stats{}
 			}
 			return n.gateway.ResponseMemory()
+		},
+	})
+}
+
+func (n *Node) superviseRepair() {
+	n.repair.Attach(repair.Node{
+		Name: n.cfg.Name, InitialCheck: n.cfg.InitialCorruptCheck(), StepEvery: n.tuning.CollectEvery, RequestTimeout: n.requestTimeout(),
+		Ready: n.store.Ready(), Regions: n.oracle.KnownRegions, Alarms: n.users, Health: n.health,
+		Checks: integrity.Config{
+			Peers: n.peers, Host: n.host, Engine: n.engine, Order: n.oracle, Registry: n.registry, Logger: n.log,
+			Interval: n.cfg.CorruptCheckTime, CompactInterval: n.cfg.CompactHashCheckInterval(), RetryPause: n.cfg.ElectionTimeout(),
+			Log: func(id pdpb.RegionID) integrity.LogBounds {
+				group, _ := n.raft.Status(id) // zero if the group does not run
+				return integrity.LogBounds{Start: n.wal.Group(id).Start().Index, Last: group.Last}
+			},
 		},
 	})
 }

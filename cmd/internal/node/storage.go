@@ -9,14 +9,17 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/admission"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/datadir"
 	"braid/cmd/internal/diskspace"
 	"braid/cmd/internal/diskwatch"
 	"braid/cmd/internal/peering"
+	"braid/cmd/internal/repair"
 	"braid/cmd/internal/restore"
 	"braid/cmd/internal/store"
 	"braid/mvcc/engine"
+	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 )
 
@@ -76,7 +79,7 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 	}
 	n.wal = log
 	n.onClose(func(context.Context) error { return log.Close() })
-	if err := n.openRepair(ctx); err != nil {
+	if err := n.repair.Open(ctx, n.repairConfig(), n.registry, n.fail); err != nil {
 		return err
 	}
 	eng, err := engine.Open(engine.Options{
@@ -84,7 +87,7 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 		MemTableBytes: min(n.memTableBytes(), n.space.UnflushedBytesMax()), Space: n.space.Data,
 		TableBytesMax: n.space.Data.Status().TableBytes(), FS: n.tuning.stateFS,
 		CacheBytes: n.memory.BlockCache, OnCommit: n.metrics.onCommit,
-		OnCorrupt: n.corruption.onDamaged, TolerateCorruption: n.corruption.store.Damaged(),
+		OnCorrupt: n.repair.OnDamaged, TolerateCorruption: n.repair.Store.Damaged(),
 		OnFlush: n.host.Flushed,
 		OnFatal: func(err error) { n.fail(fmt.Errorf("the state engine failed: %w", err)) },
 	})
@@ -93,10 +96,20 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 	}
 	n.engine = eng
 	n.onClose(func(context.Context) error { return eng.Close() })
-	if n.corruption.dropped, err = n.corruption.store.DropDiverged(eng); err != nil {
+	if err := n.repair.DropDiverged(eng); err != nil {
 		return err
 	}
 	n.log.Info("recovered Raft groups from the WAL", zap.Int("groups", len(log.Groups())), zap.Duration("took", time.Since(began)))
 	n.disk = diskwatch.New(n.cfg.ElectionTimeout(), n.log, diskwatch.Source{Name: "wal", Wait: log.DiskWait}, diskwatch.Source{Name: "engine", Wait: eng.DiskWait})
 	return nil
+}
+
+func (n *Node) repairConfig() repair.Config {
+	table := n.identity.Table
+	return repair.Config{
+		Dir: n.cfg.DataDir, Self: n.self, Logger: n.log,
+		FreeBytes:    func() (uint64, error) { return uint64(max(n.space.Data.Sample().Spare(), 0)), nil },
+		Unreplicated: len(admission.Members(&n.identity)) <= 1 || table != nil && table.Replicas == 1,
+		LogStart:     func(id raftid.GroupID) uint64 { return n.wal.Group(id).Start().Index },
+	}
 }
