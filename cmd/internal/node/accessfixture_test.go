@@ -225,7 +225,7 @@ func (f *accessFixture) peerURL() string { return f.n.cfg.InitialAdvertisePeerUR
 
 // write puts the key k past the gateway, as a client of another node would.
 func (f *accessFixture) write() {
-	f.n.noError(second(f.n.n.router.Load().Put(within(f.t), &pb.PutRequest{Key: []byte("k")})))
+	f.n.noError(second(f.n.n.router.Put(within(f.t), &pb.PutRequest{Key: []byte("k")})))
 }
 
 // lagBehind commits a change of users that the node does not learn.

@@ -17,7 +17,7 @@ const compactionTimeout = 10 * time.Second
 
 // compactLoop compacts the store by itself, on the node where the placement group is led. The others
 // remember revisions, so that they can go on when leadership moves.
-func (n *Node) compactLoop(p autocompact.Policy) {
+func (n *Node) compactLoop(ctx context.Context, p autocompact.Policy) {
 	core, origin := autocompact.New(p), time.Now()
 	look := func() {
 		leader, _ := n.oracle.Leader()
@@ -25,9 +25,9 @@ func (n *Node) compactLoop(p autocompact.Policy) {
 		if at == 0 {
 			return
 		}
-		ctx, cancel := context.WithTimeout(n.tasks.Context(), compactionTimeout)
+		ctx, cancel := context.WithTimeout(ctx, compactionTimeout)
 		defer cancel()
-		_, err := n.router.Load().Compact(ctx, &pb.CompactionRequest{Revision: at})
+		_, err := n.router.Compact(ctx, &pb.CompactionRequest{Revision: at})
 		if err != nil && !errors.Is(err, regionpb.ErrorOf(regionpb.Compacted)) {
 			n.log.Warn("automatic compaction failed", zap.Int64("revision", at), zap.Error(err))
 			return
@@ -40,7 +40,7 @@ func (n *Node) compactLoop(p autocompact.Policy) {
 		t := time.NewTimer(core.Next() - time.Since(origin))
 		select {
 		case <-t.C:
-		case <-n.tasks.Context().Done():
+		case <-ctx.Done():
 			t.Stop()
 			return
 		}

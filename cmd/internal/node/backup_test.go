@@ -106,7 +106,7 @@ func TestExportSurvivesCompaction(t *testing.T) {
 		holder.moveReplica("z", other, holder)
 		c.restart(other)
 	}}
-	if err := holder.n.router.Load().Export(within(t), export); err != nil || fmt.Sprint(export.kvs) != want {
+	if err := holder.n.router.Export(within(t), export); err != nil || fmt.Sprint(export.kvs) != want {
 		t.Fatalf("exported %v, %v; want %v", export.kvs, err, want)
 	}
 	for _, n := range c.nodes {

@@ -8,6 +8,7 @@ import (
 
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/backup"
 	"braid/cmd/internal/doctor/doctorpb"
 	"braid/cmd/internal/statuspage"
 	"braid/gateway"
@@ -26,14 +27,14 @@ func (n *Node) newRouter() *router.Router {
 }
 
 // startGateway takes over the connections. Until serveClients, they get only diagnostics.
-func (n *Node) startGateway(r *router.Router) error {
+func (n *Node) startGateway() error {
 	cfg, timeout, began := n.cfg, n.requestTimeout(), time.Now()
 	traced, err := n.startTracing()
 	if err != nil {
 		return err
 	}
 	gw, err := gateway.New(gateway.Config{
-		Auth: n.users, KV: r, Leases: n.leases, Cluster: &clusterView{n.store.Disk, n}, Membership: n.membership, Logger: n.log, Registry: n.registry, Storage: n.metrics.storage,
+		Auth: n.users, KV: n.router, Leases: n.leases, Cluster: &clusterView{n.store.Disk, n}, Membership: n.membership, Logger: n.log, Registry: n.registry, Storage: n.metrics.storage,
 		ExtensiveMetrics: cfg.Metrics == "extensive", MaxRequestBytes: int(cfg.MaxRequestBytes), MaxTxnOps: int(cfg.MaxTxnOps),
 		MaxConcurrentStreams: cfg.MaxConcurrentStreams, RequestTimeout: timeout,
 		MaxInFlight: n.memory.Requests, MaxInFlightBytes: n.memory.Writes, Memory: n.gatewayMemory(),
@@ -47,7 +48,8 @@ func (n *Node) startGateway(r *router.Router) error {
 		Register: func(s grpc.ServiceRegistrar) {
 			adminpb.RegisterAdminServer(s, n.admin)
 			doctorpb.RegisterDoctorServer(s, n.survey)
-			n.backupServer(r).Register(s)
+			backups := &backup.Server{ClusterID: n.cluster, Source: n.router, Auth: n.users.Settings, Logger: n.log}
+			backups.Register(s)
 		},
 	})
 	if err != nil {
@@ -67,12 +69,11 @@ func (n *Node) stopGateway(ctx context.Context) error {
 }
 
 // serveClients opens the gateway.
-func (n *Node) serveClients(r *router.Router) error {
-	n.router.Store(r)
+func (n *Node) serveClients() error {
 	if p, err := n.cfg.AutoCompaction(); err != nil {
 		return err
 	} else if p.Enabled() {
-		n.tasks.Go(func(context.Context) { n.compactLoop(p) })
+		n.tasks.Go(func(ctx context.Context) { n.compactLoop(ctx, p) })
 	}
 	n.serving.Store(true)
 	n.gateway.Open()

@@ -12,8 +12,8 @@ import (
 
 	"braid/cmd/internal/admission"
 	"braid/cmd/internal/datadir"
+	"braid/cmd/internal/oracle"
 	"braid/cmd/internal/peering"
-	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/region/host"
@@ -68,32 +68,29 @@ func (n *Node) openPeering(ctx context.Context, s *peering.Startup) (err error) 
 	}
 	n.peering = peering.NewAgent(peering.Config{
 		Dir: n.cfg.DataDir, Identity: n.identity, InitialPD: n.initialPD(), Hold: n.cfg.HoldClusterVersion, Replicas: n.initialReplicas(),
-		Placement: peeringPlacement{n}, OnTable: func() { n.oracle.DirectoryChanged() }, Stop: n.fail, Logger: n.log,
+		Stop: n.fail, Logger: n.log,
 	})
 	n.onClose(func(context.Context) error { n.peering.Close(); return nil })
 	return n.checkLogKept()
 }
 
-// peeringPlacement implements peering.Placement. The oracle is created after the agent.
-type peeringPlacement struct{ n *Node }
-
-func (p peeringPlacement) Directory() *order.Directory { return p.n.oracle.Directory() }
-
-func (p peeringPlacement) Propose(ctx context.Context, e order.Event) (order.EventResult, error) {
-	return p.n.oracle.Propose(ctx, e)
+// peeringPlacement implements peering.Placement.
+type peeringPlacement struct {
+	*oracle.Oracle
+	ready <-chan struct{}
 }
 
 func (p peeringPlacement) Sync(ctx context.Context) error {
 	select {
-	case <-p.n.store.Ready(): // there is a directory
+	case <-p.ready: // there is a directory
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	point, err := p.n.oracle.ReadPoint(ctx)
+	point, err := p.ReadPoint(ctx)
 	if err != nil {
 		return err
 	}
-	return p.n.oracle.AwaitCut(ctx, point.Cut)
+	return p.AwaitCut(ctx, point.Cut)
 }
 
 // checkLogKept refuses a member whose log is gone: with it went its votes and what it acknowledged

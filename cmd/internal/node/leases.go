@@ -2,42 +2,49 @@ package node
 
 import (
 	"context"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/store"
 	"braid/leasesvc"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
+	"braid/raftstore/transport"
 	"braid/region"
 	"braid/region/host"
 	"braid/region/regionpb"
 	"braid/router"
 )
 
-// leaseCluster is the node as the lease service sees it.
-type leaseCluster struct{ n *Node }
+// leaseCluster implements leasesvc.Cluster.
+type leaseCluster struct {
+	store *store.Store
+	host  *host.Host
+	net   *transport.Transport
+}
 
 // Leader implements leasesvc.Cluster.
 func (c leaseCluster) Leader(d *pdpb.Descriptor) (raftid.StoreID, bool) {
-	return c.n.store.Client.Leader(d)
+	return c.store.Client.Leader(d)
 }
 
 // Learn implements leasesvc.Cluster.
 func (c leaseCluster) Learn(region pdpb.RegionID, leader raftid.StoreID) {
-	c.n.store.Client.Learn(region, leader)
+	c.store.Client.Learn(region, leader)
 }
 
 // Call implements leasesvc.Cluster.
 func (c leaseCluster) Call(ctx context.Context, to raftid.StoreID, batch []byte) ([]byte, error) {
-	return c.n.net.Call(ctx, to, rpcid.Leases, batch)
+	return c.net.Call(ctx, to, rpcid.Leases, batch)
 }
 
 // Confirm implements leasesvc.Cluster.
 func (c leaseCluster) Confirm(ctx context.Context, id pdpb.RegionID) (uint64, error) {
-	h := c.n.host.Get(id)
+	h := c.host.Get(id)
 	if h == nil {
 		return 0, nil
 	}
@@ -56,19 +63,19 @@ func (c leaseCluster) Confirm(ctx context.Context, id pdpb.RegionID) (uint64, er
 }
 
 // Nodes implements leasesvc.Cluster.
-func (c leaseCluster) Nodes() int { return c.n.store.Leaders.Nodes() }
+func (c leaseCluster) Nodes() int { return c.store.Leaders.Nodes() }
 
 var _ leasesvc.LoadCounter = leaseCluster{}
 
 func (c leaseCluster) CountRequest(region pdpb.RegionID, lease int64) {
-	if r := c.n.host.Get(region); r != nil && r.Leading() {
+	if r := c.host.Get(region); r != nil && r.Leading() {
 		r.CountRenewal(lease)
 	}
 }
 
 // KeepAwake implements leasesvc.Cluster.
 func (c leaseCluster) KeepAwake(id pdpb.RegionID, on bool) {
-	if h := c.n.host.Get(id); h != nil {
+	if h := c.host.Get(id); h != nil {
 		h.KeepAwake(on)
 		if on {
 			h.Wake()
@@ -80,7 +87,7 @@ func (c leaseCluster) KeepAwake(id pdpb.RegionID, on bool) {
 func (n *Node) openLeases() {
 	election := n.cfg.ElectionTimeout()
 	n.leases = leasesvc.NewService(leasesvc.Config{
-		Store: leaseStore{n}, Cluster: leaseCluster{n},
+		Store: leaseStore{n.router, &n.serving}, Cluster: leaseCluster{n.store, n.host, n.net},
 		// The record of the committed order is in etcd's terms, where each lease ends at a revision of its own.
 		OneByOne: n.initialMode() == pdpb.SingleGroup || n.cfg.CommittedOrder,
 		Options:  leasesvc.Options{Extend: election},
@@ -95,91 +102,27 @@ func (n *Node) openLeases() {
 			},
 		},
 	})
-	n.net.HandleCall(rpcid.Leases, n.serveLeases)
-	n.net.HandleCall(rpcid.LeaseTimers, n.serveLeaseTimers)
+	n.net.HandleCall(rpcid.Leases, func(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
+		reply(n.leases.Serve(payload))
+	})
+	n.net.HandleCall(rpcid.LeaseTimers, func(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
+		n.leases.ServeTimers(payload, reply)
+	})
 }
 
-// serveLeases answers another node; it never waits.
-func (n *Node) serveLeases(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
-	reply(n.leases.Serve(payload))
-}
-
-// serveLeaseTimers responds to the next leader of a region.
-func (n *Node) serveLeaseTimers(_ context.Context, _ raftid.StoreID, payload []byte, reply func([]byte, error)) {
-	n.leases.ServeTimers(payload, reply)
-}
-
-// leaseStore is the router, which is made after the replicas.
-type leaseStore struct{ n *Node }
-
-func (s leaseStore) router() (*router.Router, error) {
-	if r := s.n.router.Load(); r != nil {
-		return r, nil
-	}
-	return nil, regionpb.ErrorOf(regionpb.NotLeader)
-}
-
-// LeaseGrant implements leasesvc.Store.
-func (s leaseStore) LeaseGrant(ctx context.Context, id, ttl int64) (mvcc.Revision, error) {
-	r, err := s.router()
-	if err != nil {
-		return 0, err
-	}
-	return r.LeaseGrant(ctx, id, ttl)
-}
-
-// LeaseRevoke implements leasesvc.Store.
-func (s leaseStore) LeaseRevoke(ctx context.Context, id int64) (mvcc.Revision, error) {
-	r, err := s.router()
-	if err != nil {
-		return 0, err
-	}
-	return r.LeaseRevoke(ctx, id)
+// leaseStore lets no lease expire before the node serves: its holder could not have renewed it here, and the replica
+// may still fail its initial corruption check.
+type leaseStore struct {
+	*router.Router
+	serving *atomic.Bool
 }
 
 // LeaseExpire implements leasesvc.Store.
 func (s leaseStore) LeaseExpire(ctx context.Context, list []regionpb.LeaseLeft, term uint64, spans []mvcc.Span) error {
-	r, err := s.router()
-	if err != nil {
-		return err
+	if !s.serving.Load() {
+		return regionpb.ErrorOf(regionpb.NotLeader)
 	}
-	return r.LeaseExpire(ctx, list, term, spans)
-}
-
-// LeaseCheckpoint implements leasesvc.Store.
-func (s leaseStore) LeaseCheckpoint(ctx context.Context, left []regionpb.LeaseLeft, term uint64) error {
-	r, err := s.router()
-	if err != nil {
-		return err
-	}
-	return r.LeaseCheckpoint(ctx, left, term)
-}
-
-// LeaseLook implements leasesvc.Store.
-func (s leaseStore) LeaseLook(ctx context.Context, id int64, keys bool) (*regionpb.LeaseRecord, [][]byte, mvcc.Revision, error) {
-	r, err := s.router()
-	if err != nil {
-		return nil, nil, 0, err
-	}
-	return r.LeaseLook(ctx, id, keys)
-}
-
-// Leases implements leasesvc.Store.
-func (s leaseStore) Leases(ctx context.Context) ([]regionpb.Lease, mvcc.Revision, error) {
-	r, err := s.router()
-	if err != nil {
-		return nil, 0, err
-	}
-	return r.Leases(ctx)
-}
-
-// LeaseHome implements leasesvc.Store.
-func (s leaseStore) LeaseHome(id int64) (pdpb.Descriptor, bool) {
-	r, err := s.router()
-	if err != nil {
-		return pdpb.Descriptor{}, false
-	}
-	return r.LeaseHome(id)
+	return s.Router.LeaseExpire(ctx, list, term, spans)
 }
 
 // leased makes a replica tell the lease service what it applies and when it leads.

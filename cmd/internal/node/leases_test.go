@@ -230,7 +230,7 @@ func TestLeasesExpireTogether(t *testing.T) {
 	leader := c.awaitLeadersTogether()
 	ctx := within(t)
 	n := c.nodes[0]
-	r := n.n.router.Load()
+	r := n.n.router
 	home, ok := r.LeaseHome(1)
 	if !ok {
 		t.Fatal("no region")
@@ -316,7 +316,7 @@ func TestLeaseGrantedAnew(t *testing.T) {
 	c.start(c.nodes...)
 	ctx := within(t)
 	n := c.nodes[0]
-	r := n.n.router.Load()
+	r := n.n.router
 	leases := pb.NewLeaseClient(n.conn)
 	home, ok := r.LeaseHome(1)
 	if !ok {

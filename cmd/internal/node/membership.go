@@ -28,6 +28,7 @@ func (n *Node) openMembership() {
 			return err
 		},
 	})
+	n.registry.MustRegister(n.membership.Metrics())
 }
 
 func (n *Node) ledGroup(id raftid.GroupID) members.Group {

@@ -47,7 +47,7 @@ func (n *Node) openNetwork(dial transport.Config) error {
 		return err
 	}
 	n.net, n.peers = t, &peercall.Endpoint{Self: n.self, Network: t, Table: n.table, Tasks: n.tasks}
-	return n.peering.Attach(t)
+	return nil
 }
 
 // pingInterval does not grow with the election timeout, because it decides how soon a failed link is routed around.

@@ -87,7 +87,7 @@ type Node struct {
 	sources *remote.Service    // feeds watches
 	order   *orderlog.Recorder // nil unless a test asked for the record
 	leases  *leasesvc.Service
-	router  atomic.Pointer[router.Router] // nil while starting
+	router  *router.Router
 
 	admin      *admin.Server
 	membership *members.Service
@@ -224,10 +224,11 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.openServices(startup.Dial); err != nil {
 		return err
 	}
-	n.run()
+	if err := n.startServices(); err != nil {
+		return err
+	}
 	n.servePeers(peers)
-	r := n.newRouter()
-	if err := n.startGateway(r); err != nil {
+	if err := n.startGateway(); err != nil {
 		return err
 	}
 	if err := n.join(ctx); err != nil {
@@ -243,7 +244,7 @@ func (n *Node) start(ctx context.Context) error {
 	}
 	n.tasks.Go(n.health.Run)
 	n.onClose(func(context.Context) error { n.store.LogWrites(); return nil })
-	if err := n.serveClients(r); err != nil {
+	if err := n.serveClients(); err != nil {
 		return err
 	}
 	n.onClose(func(ctx context.Context) error { // last, so first
@@ -252,18 +253,6 @@ func (n *Node) start(ctx context.Context) error {
 		return nil
 	})
 	return nil
-}
-
-// run starts the background work.
-func (n *Node) run() {
-	for _, run := range []func(context.Context){
-		n.clock, n.logLeaders, n.oracle.Run, n.membership.Run, n.peering.Run, n.sources.Run, n.store.Run, n.repair.Run,
-	} {
-		n.tasks.Go(run)
-	}
-	if n.order != nil {
-		n.tasks.Go(func(ctx context.Context) { n.order.Run(ctx, n.completeThrough) })
-	}
 }
 
 // initialMode is the mode that the cluster was created in. The oracle knows the current one.

@@ -223,7 +223,7 @@ func TestRestoreElsewhere(t *testing.T) {
 			if got, err := n.client().Get(ctx, "", clientv3.WithPrefix()); err != nil || len(got.Kvs) != keys {
 				t.Errorf("node %d reads %v, %v", n.i, got, err)
 			}
-			home, _ := leaseStore{n.n}.LeaseHome(int64(lease.ID))
+			home, _ := n.n.router.LeaseHome(int64(lease.ID))
 			has := false
 			if err := n.n.engine.Records(mvcc.RecordLease, mvcc.Span{}, func(mvcc.RecordKey, []byte) bool { has = true; return true }); err != nil {
 				t.Error(err)

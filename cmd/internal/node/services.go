@@ -24,7 +24,8 @@ import (
 	"braid/router/budget"
 )
 
-// openServices connects the components between storage and the gateway, and starts the Raft groups.
+// openServices creates the components between storage and the gateway, each after those that it uses. Only callbacks
+// point to later ones, and none fires before startServices.
 func (n *Node) openServices(dial transport.Config) error {
 	if n.cfg.CommittedOrder {
 		if err := n.openOrderLog(); err != nil {
@@ -34,8 +35,6 @@ func (n *Node) openServices(dial transport.Config) error {
 	if err := n.openNetwork(dial); err != nil {
 		return err
 	}
-	n.openWatches()
-	n.openLeases()
 	n.raft = raftstore.NewStore(raftstore.StoreConfig{
 		Transport: n.net, TickInterval: n.cfg.HeartbeatInterval(),
 		OnFatal: n.fail, Logger: n.log, SnapshotRate: n.cfg.RegionSnapshotRate, SnapshotPacer: &n.pacer,
@@ -46,19 +45,12 @@ func (n *Node) openServices(dial transport.Config) error {
 		return err
 	}
 	n.openStore()
-	n.gate = survey.NewGate(survey.GateConfig{
-		Joining: n.identity.Joining, InitialMode: n.initialMode(), ElectionTimeout: n.cfg.ElectionTimeout(),
-		Oracle: n.oracle, Store: n.store, Raft: n.raft, WAL: n.wal,
-	})
-	if err := n.oracle.Start(); err != nil {
-		return err
-	}
-	if err := n.store.Start(); err != nil {
-		return err
-	}
+	n.openWatches()
 	if err := n.openUsers(); err != nil {
 		return err
 	}
+	n.router = n.newRouter()
+	n.openLeases()
 	n.openMembership()
 	n.admin = admin.NewServer(admin.Config{
 		ClusterID: n.cluster, Peers: n.peers, Oracle: n.oracle, Store: n.store, Sizer: n.engine, Placement: n.membership,
@@ -66,7 +58,29 @@ func (n *Node) openServices(dial transport.Config) error {
 	})
 	n.openDiagnostics()
 	n.superviseRepair()
-	n.registry.MustRegister(n.membership.Metrics())
+	return nil
+}
+
+// startServices starts the Raft groups and then the background work.
+func (n *Node) startServices() error {
+	if err := n.peering.Attach(n.net, peeringPlacement{n.oracle, n.store.Ready()}); err != nil {
+		return err
+	}
+	if err := n.oracle.Start(); err != nil {
+		return err
+	}
+	if err := n.store.Start(); err != nil {
+		return err
+	}
+	n.survey.Start()
+	for _, run := range []func(context.Context){
+		n.clock, n.logLeaders, n.oracle.Run, n.membership.Run, n.peering.Run, n.sources.Run, n.store.Run, n.repair.Run,
+	} {
+		n.tasks.Go(run)
+	}
+	if n.order != nil {
+		n.tasks.Go(func(ctx context.Context) { n.order.Run(ctx, n.completeThrough) })
+	}
 	return nil
 }
 
@@ -165,7 +179,11 @@ func (n *Node) openDiagnostics() {
 		Peers: n.peers, Local: health.Node{Self: n.self, Oracle: n.oracle, Store: n.store, Host: n.host, Users: n.users},
 		Limits: cmp.Or(n.tuning.health, health.DefaultLimits(n.cfg.ElectionTimeout())), Registry: n.registry, Logger: n.log,
 	})
-	n.survey = survey.Start(survey.Config{
+	n.gate = survey.NewGate(survey.GateConfig{
+		Joining: n.identity.Joining, InitialMode: n.initialMode(), ElectionTimeout: n.cfg.ElectionTimeout(),
+		Oracle: n.oracle, Store: n.store, Raft: n.raft, WAL: n.wal,
+	})
+	n.survey = survey.New(survey.Config{
 		ClusterID: n.cluster, Flags: n.cfg, Peers: n.peers, Network: n.net, Oracle: n.oracle, Store: n.store, Raft: n.raft, Host: n.host,
 		WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk, Watches: n.watches, Leases: n.leases, Users: n.users,
 		Health: n.health, Logger: n.log, Serving: n.serving.Load, Revision: n.current, Scheduler: n.membership.SchedulerStatus,

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"braid/cmd/internal/oracle"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -19,8 +20,8 @@ import (
 // openWatches starts the hub that all replicas of this node feed, and what is heard of others.
 func (n *Node) openWatches() {
 	n.sources = remote.New(remote.Config{
-		Self: n.self, Order: watchOrder{n}, Network: watchNetwork{n}, Engine: n.engine, Logger: n.log,
-		Level: func() pdpb.Level { return n.table().Level }, ElectionTimeout: downAfter(n.cfg),
+		Self: n.self, Order: watchOrder{n.oracle, n.current}, Network: watchNetwork{n.net}, Engine: n.engine, Logger: n.log,
+		Level: n.oracle.Level, ElectionTimeout: downAfter(n.cfg),
 	})
 	n.watches = watchsvc.NewHub(watchsvc.Options{
 		History: n.sources,
@@ -37,11 +38,7 @@ func (n *Node) openWatches() {
 // got it and begins to watch here has no use for what came before, as in etcd, where a member answers
 // after applying.
 func (n *Node) current() mvcc.Revision {
-	rev := n.oracle.Mark().Rev
-	if r := n.router.Load(); r != nil {
-		rev = max(rev, r.Told())
-	}
-	return rev
+	return max(n.oracle.Mark().Rev, n.router.Told())
 }
 
 // demandMark asks pd's stream for a mark as new as the newest item that any replica here has
@@ -74,24 +71,21 @@ func (n *Node) registerWatches() {
 	}
 }
 
-// watchOrder implements remote.Order. The oracle is created after the watch service.
-type watchOrder struct{ n *Node }
+// watchOrder implements remote.Order.
+type watchOrder struct {
+	*oracle.Oracle
+	current func() mvcc.Revision
+}
 
-func (o watchOrder) Regions() []pdpb.Descriptor     { return o.n.oracle.Regions() }
-func (o watchOrder) RegionsVersion() uint64         { return o.n.oracle.RegionsVersion() }
-func (o watchOrder) Mark() pdpb.Mark                { return o.n.oracle.Mark() }
-func (o watchOrder) Current() mvcc.Revision         { return o.n.current() }
-func (o watchOrder) WantRevision(rev mvcc.Revision) { o.n.oracle.WantRevision(rev) }
+func (o watchOrder) Current() mvcc.Revision { return o.current() }
 
 // watchNetwork implements remote.Network.
-type watchNetwork struct{ n *Node }
-
-func (w watchNetwork) Alive(store raftid.StoreID) bool { return w.n.net.Alive(store) }
+type watchNetwork struct{ *transport.Transport }
 
 func (w watchNetwork) Call(ctx context.Context, to raftid.StoreID, method uint8, payload []byte, timeout time.Duration) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	data, err := w.n.net.Call(ctx, to, transport.Method(method), payload)
+	data, err := w.Transport.Call(ctx, to, transport.Method(method), payload)
 	if errors.Is(err, transport.ErrRefused) {
 		err = fmt.Errorf("%w: %w", remote.ErrRefused, err)
 	}

@@ -42,6 +42,8 @@ const (
 type Placement interface {
 	// Directory is nil until the cluster is known to exist.
 	Directory() *order.Directory
+	// DirectoryChanged is called when Table has changed. It must not block.
+	DirectoryChanged()
 	// Sync waits until Directory includes everything that was committed before the call.
 	Sync(ctx context.Context) error
 	Propose(ctx context.Context, e order.Event) (order.EventResult, error)
@@ -55,9 +57,6 @@ type Config struct {
 	InitialPD pdpb.Descriptor
 	Hold      bool // --hold-cluster-version
 	Replicas  int  // --region-replicas
-	Placement Placement
-	// OnTable is called when Table has changed. It must not block.
-	OnTable func()
 	// Stop receives the reason why the node must stop.
 	Stop   func(error)
 	Logger *zap.Logger
@@ -65,12 +64,13 @@ type Config struct {
 
 // Agent owns a running node's identity. Its methods are safe for concurrent use.
 type Agent struct {
-	cfg   Config
-	log   *zap.Logger
-	self  raftid.StoreID
-	net   *transport.Transport
-	wake  chan struct{}
-	calls sync.WaitGroup // of serveStatus
+	cfg       Config
+	log       *zap.Logger
+	self      raftid.StoreID
+	net       *transport.Transport
+	placement Placement
+	wake      chan struct{}
+	calls     sync.WaitGroup // of serveStatus
 
 	view atomic.Pointer[view]
 	// updateMu orders changes of view, and guards the fields below it. It is held while the identity is synced.
@@ -111,11 +111,11 @@ func (a *Agent) tableOf(id *datadir.Identity) *pdpb.Cluster {
 	return &pdpb.Cluster{Level: pdpb.LevelStatic, Members: admission.Members(id), PD: a.cfg.InitialPD}
 }
 
-// Attach connects the agent to a transport that has not been started.
-func (a *Agent) Attach(net *transport.Transport) error {
+// Attach connects the agent to PD and to a transport that has not been started.
+func (a *Agent) Attach(net *transport.Transport, placement Placement) error {
 	a.updateMu.Lock()
 	defer a.updateMu.Unlock()
-	a.net = net
+	a.net, a.placement = net, placement
 	net.HandleCall(rpcid.MemberStatus, a.serveStatus)
 	if a.Joining() {
 		return net.SetPeers(a.urlsLocked(a.Table()))
@@ -154,7 +154,7 @@ func (a *Agent) Learn(table *pdpb.Cluster) error {
 }
 
 func (a *Agent) readDirectory() error {
-	d := a.cfg.Placement.Directory()
+	d := a.placement.Directory()
 	if d == nil || d.ClusterID != a.cfg.Identity.ClusterID {
 		return nil
 	}
@@ -164,7 +164,7 @@ func (a *Agent) readDirectory() error {
 }
 
 func (a *Agent) sync(ctx context.Context) error {
-	if err := a.cfg.Placement.Sync(ctx); err != nil {
+	if err := a.placement.Sync(ctx); err != nil {
 		return err
 	}
 	return a.readDirectory()
@@ -210,7 +210,7 @@ func (a *Agent) update(change func(datadir.Identity) datadir.Identity) error {
 	a.closeContradicted(&old.id, &next.id)
 	if next.table != old.table {
 		close(old.changed)
-		a.cfg.OnTable()
+		a.placement.DirectoryChanged()
 	}
 	if next.id.Format > old.id.Format {
 		a.logPromise(next.id.Format)

@@ -166,7 +166,7 @@ func (a *Agent) claim(ctx context.Context, c *admissionpb.Claim) (pdpb.Refusal, 
 }
 
 func (a *Agent) propose(ctx context.Context, cmd *pdpb.Command) (pdpb.Refusal, error) {
-	res, err := a.cfg.Placement.Propose(ctx, order.Event{Kind: order.EventCluster, Command: cmd})
+	res, err := a.placement.Propose(ctx, order.Event{Kind: order.EventCluster, Command: cmd})
 	if err == nil && res.Refusal == 0 {
 		err = res.Err()
 	}

@@ -125,7 +125,7 @@ func (a *Agent) participants(v *view, removal bool) []admission.Participant {
 func (a *Agent) raise(ctx context.Context, table *pdpb.Cluster) error {
 	cmd := &pdpb.Command{Kind: pdpb.RaiseLevel, Level: table.Level + 1, IfVersion: table.Version}
 	if cmd.Level == pdpb.LevelMembership {
-		d := a.cfg.Placement.Directory()
+		d := a.placement.Directory()
 		cmd.PD, cmd.Replicas = a.cfg.InitialPD, admission.Replicas(d.Mode, len(d.Stores), len(d.Regions[0].Peers), a.cfg.Replicas)
 	}
 	refusal, err := a.propose(ctx, cmd)

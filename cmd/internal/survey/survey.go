@@ -98,16 +98,20 @@ type Service struct {
 	running *observation
 }
 
-// Start registers the handlers for peers and records load until the node stops.
-func Start(cfg Config) *Service {
+// New registers the handlers for peers.
+func New(cfg Config) *Service {
 	s := &Service{cfg: cfg}
 	nodeReportCall.Handle(cfg.Peers, s.report)
 	loadHistoryCall.Handle(cfg.Peers, func(_ context.Context, req *doctorpb.HistoryRequest) (*doctorpb.History, error) {
 		return s.recorder.history(req)
 	})
-	s.recorder.add(time.Now(), s.counters(), nil)
-	cfg.Peers.Tasks.Go(s.record)
 	return s
+}
+
+// Start records load until the node stops. It must precede the first request.
+func (s *Service) Start() {
+	s.recorder.add(time.Now(), s.counters(), nil)
+	s.cfg.Peers.Tasks.Go(s.record)
 }
 
 // Examine implements doctorpb.DoctorServer. A member that fails to report has an error in its place.

@@ -6,7 +6,6 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/backup"
 	"braid/cmd/internal/peercall"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -29,8 +28,4 @@ func newPins(peers *peercall.Endpoint, ttl time.Duration, log *zap.Logger) *pin.
 	})
 	oldestPinCall.HandleInline(peers, func(_ raftid.StoreID, _ peercall.None, reply func([]byte, error)) { reply(pins.Respond()) })
 	return pins
-}
-
-func (n *Node) backupServer(source backup.Source) *backup.Server {
-	return &backup.Server{ClusterID: n.cluster, Source: source, Auth: n.users.Settings, Logger: n.log}
 }
