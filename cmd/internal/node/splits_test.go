@@ -6,15 +6,16 @@ import (
 	"maps"
 	"math/rand/v2"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
 )
 
@@ -182,7 +183,7 @@ func TestSplitOneAfterAnother(t *testing.T) {
 	c.stop(c.nodes[1:]...)
 	ctx := announcedDeadline{within(t), time.Now().Add(time.Second)}
 	_, _, err := c.nodes[0].splitRegion(ctx, []byte("e"))
-	if status.Code(err) != codes.Unavailable || ctx.Err() != nil {
+	if !strings.HasSuffix(status.Convert(err).Message(), admin.ErrUnavailable.Error()) || ctx.Err() != nil {
 		t.Errorf("without a quorum: %v, and the caller's time: %v", err, ctx.Err())
 	}
 	split := make(chan error, 1)
