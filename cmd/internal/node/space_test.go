@@ -101,8 +101,8 @@ func (n *testNode) fillDisk(count int) (stored int) {
 
 func (n *testNode) deleteAndCompact() {
 	n.t.Helper()
+	cl := n.client()
 	n.eventually("the keys are deleted and compacted", func() bool {
-		cl := n.client()
 		d, err := cl.Delete(within(n.t), "big/", clientv3.WithPrefix())
 		if err == nil {
 			_, err = cl.Compact(within(n.t), d.Header.Revision)
@@ -120,7 +120,7 @@ func TestFullDisk(t *testing.T) {
 		}
 		t.Run(fmt.Sprint(size), func(t *testing.T) {
 			c := newCluster(t, size, shape)
-			c.tune.ReclaimEvery = time.Hour
+			c.tune.ReclaimEvery, c.tune.IdleFlush = time.Hour, time.Hour
 			first, last := c.nodes[0], c.nodes[size-1]
 			disk := last.limitDisk(256 << 20)
 			disk.foreign.Store(198 << 20)
@@ -140,7 +140,7 @@ func TestFullDisk(t *testing.T) {
 			if last.logs.FilterMessageSnippet("using the reserve").Len() == 0 || len(want) == 0 || last.get("big/15") != want {
 				t.Error("the node did not start from its reserve with its data")
 			}
-			last.deleteAndCompact()
+			last.deleteAndCompact() // neither periodic trims nor idle flushes help it
 			cl, endpoint := last.client(), last.cfg.AdvertiseClientURLs[0].Host
 			c.eventually("defragmentation returns the space", func() bool {
 				_, err := cl.Defragment(within(t), endpoint)

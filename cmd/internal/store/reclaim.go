@@ -45,7 +45,11 @@ func (c *Collector) reclaimLoop(ctx context.Context, dropped <-chan time.Time) {
 			return
 		case <-dropped:
 			lastDrop = time.Now()
-			err = reclaim()
+			// A start flushes the WAL into the reserve. Deletions are refused until the WAL gives that space back.
+			if c.cfg.Space.WAL.Status().Level == diskspace.Full {
+				err = c.trimWAL(ctx)
+			}
+			err = errors.Join(err, reclaim())
 		case <-tick.C:
 			if s := c.cfg.WAL.Stats(); trims.Due(int64(s.Bytes), s.DiskBytes, c.cfg.Engine.LogicalBytes(), c.cfg.Space.WAL.Short()) {
 				err = c.trimWAL(ctx)
