@@ -2,16 +2,20 @@ package node
 
 import (
 	"context"
+	"errors"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/autocompact"
 	"braid/cmd/internal/backup"
 	"braid/cmd/internal/doctor/doctorpb"
 	"braid/cmd/internal/statuspage"
 	"braid/gateway"
+	"braid/region/regionpb"
 	"braid/router"
 )
 
@@ -73,7 +77,19 @@ func (n *Node) serveClients() error {
 	if p, err := n.cfg.AutoCompaction(); err != nil {
 		return err
 	} else if p.Enabled() {
-		n.tasks.Go(func(ctx context.Context) { n.compactLoop(ctx, p) })
+		n.tasks.Go(autocompact.Runner{
+			Policy: p, Logger: n.log,
+			Sample: func() (int64, bool) {
+				leader, _ := n.oracle.Leader()
+				return int64(n.oracle.Mark().Rev), leader == n.self
+			},
+			Compact: func(ctx context.Context, rev int64) error {
+				if _, err := n.router.Compact(ctx, &pb.CompactionRequest{Revision: rev}); !errors.Is(err, regionpb.ErrorOf(regionpb.Compacted)) {
+					return err
+				}
+				return nil
+			},
+		}.Run)
 	}
 	n.serving.Store(true)
 	n.gateway.Open()

@@ -10,6 +10,7 @@ import (
 	"braid/cmd/internal/store"
 	"braid/leasesvc"
 	"braid/mvcc"
+	"braid/mvcc/engine"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
@@ -125,34 +126,41 @@ func (s leaseStore) LeaseExpire(ctx context.Context, list []regionpb.LeaseLeft, 
 	return s.Router.LeaseExpire(ctx, list, term, spans)
 }
 
-// leased makes a replica tell the lease service what it applies and when it leads.
-func (n *Node) leased(h *host.Replica, o *host.Observer) {
+// leaseFeed connects replicas to the lease service.
+type leaseFeed struct {
+	leases *leasesvc.Service
+	engine *engine.Engine
+	fail   func(error)
+}
+
+// observe makes a replica tell the lease service what it applies and when it leads.
+func (f leaseFeed) observe(h *host.Replica, o *host.Observer) {
 	o.Leases = func(changes []region.LeaseChange) {
 		for i := range changes {
-			n.leases.Changed(h.ID(), changes[i].ID, changes[i].Record)
+			f.leases.Changed(h.ID(), changes[i].ID, changes[i].Record)
 		}
 	}
 	o.Elected = func(term uint64, span mvcc.Span, from []regionpb.Predecessor) {
-		n.leases.Elected(h.ID(), term, span, from)
+		f.leases.Elected(h.ID(), term, span, from)
 	}
-	o.Resigned = func(planned bool) { n.leases.Resigned(h.ID(), planned) }
-	o.LeasesSplit = func(span mvcc.Span) { n.leases.Split(h.ID(), span) }
+	o.Resigned = func(planned bool) { f.leases.Resigned(h.ID(), planned) }
+	o.LeasesSplit = func(span mvcc.Span) { f.leases.Split(h.ID(), span) }
 	o.LeaseTerm = func(term uint64) {
 		if term == 0 {
-			n.leases.End(h.ID())
+			f.leases.End(h.ID())
 			return
 		}
 		span := h.Descriptor().Span
-		n.leases.Lead(h.ID(), term, func(ctx context.Context, fn func(id int64, rec *regionpb.LeaseRecord)) error {
-			return n.readLeases(ctx, span, fn)
+		f.leases.Lead(h.ID(), term, func(ctx context.Context, fn func(id int64, rec *regionpb.LeaseRecord)) error {
+			return f.readLeases(ctx, span, fn)
 		})
 	}
 }
 
 // readLeases reads the records of leases in a span as they are applied.
-func (n *Node) readLeases(ctx context.Context, span mvcc.Span, fn func(id int64, rec *regionpb.LeaseRecord)) error {
+func (f leaseFeed) readLeases(ctx context.Context, span mvcc.Span, fn func(id int64, rec *regionpb.LeaseRecord)) error {
 	var bad error
-	err := n.engine.Records(mvcc.RecordLease, span, func(k mvcc.RecordKey, value []byte) bool {
+	err := f.engine.Records(mvcc.RecordLease, span, func(k mvcc.RecordKey, value []byte) bool {
 		rec, err := regionpb.DecodeLeaseRecord(append([]byte(nil), value...))
 		if err == nil {
 			err = ctx.Err()
@@ -167,7 +175,7 @@ func (n *Node) readLeases(ctx context.Context, span mvcc.Span, fn func(id int64,
 		err = bad
 	}
 	if err != nil && ctx.Err() == nil {
-		n.fail(err)
+		f.fail(err)
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"net/url"
 	"slices"
 
+	"github.com/prometheus/client_golang/prometheus"
 	etcdtransport "go.etcd.io/etcd/client/pkg/v3/transport"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/keepalive"
@@ -24,30 +25,45 @@ type boundListener struct {
 	tls *tls.Config
 }
 
-// listenAllPorts binds the listeners for clients, peers and metrics.
-func (n *Node) listenAllPorts() (clients []clientPort, peers, pages []boundListener, err error) {
+// ports are a node's listening sockets.
+type ports struct {
+	cfg            *config.Config
+	clients        []clientPort
+	peers, metrics []boundListener
+	opened         []net.Listener
+}
+
+// open binds the listeners for clients, peers and metrics. close must follow, even after an error.
+func (p *ports) open(registry prometheus.Registerer) error {
 	files, err := listeners.OpenFilesMax()
 	if err != nil {
-		return nil, nil, nil, err
+		return err
 	}
-	limits, err := listeners.NewLimits(files, engine.OpenFilesMax(), n.log)
+	limits, err := listeners.NewLimits(files, engine.OpenFilesMax(), p.cfg.Log())
 	if err != nil {
-		return nil, nil, nil, err
+		return err
 	}
-	limits.Register(n.registry)
-	if clients, err = n.listenClients(limits.Clients); err != nil {
-		return nil, nil, nil, err
+	limits.Register(registry)
+	if p.clients, err = p.listenClients(limits.Clients); err != nil {
+		return err
 	}
-	if peers, err = n.listenPeers(limits.Peers); err != nil {
-		return nil, nil, nil, err
+	if p.peers, err = p.listenPeers(limits.Peers); err != nil {
+		return err
 	}
-	pages, err = n.listenMetrics(limits.Metrics)
-	return clients, peers, pages, err
+	p.metrics, err = p.listenMetrics(limits.Metrics)
+	return err
+}
+
+func (p *ports) close(context.Context) error {
+	for _, l := range slices.Backward(p.opened) {
+		_ = l.Close() // closed by its server already, if that was started
+	}
+	return nil
 }
 
 // listen binds a URL. The handshake is left to whoever serves the listener.
-func (n *Node) listen(u url.URL, info *etcdtransport.TLSInfo, limit *listeners.Limit) (b boundListener, err error) {
-	if b.Listener, err = n.bind(u, limit); err != nil || !config.Secure(u) {
+func (p *ports) listen(u url.URL, info *etcdtransport.TLSInfo, limit *listeners.Limit) (b boundListener, err error) {
+	if b.Listener, err = p.bind(u, limit); err != nil || !config.Secure(u) {
 		return b, err
 	}
 	b.tls, err = serverTLS(u, info)
@@ -55,16 +71,12 @@ func (n *Node) listen(u url.URL, info *etcdtransport.TLSInfo, limit *listeners.L
 }
 
 // bind opens a URL's socket, which lives as long as the node.
-func (n *Node) bind(u url.URL, limit *listeners.Limit) (net.Listener, error) {
-	l, err := etcdtransport.NewListenerWithOpts(config.Address(u), plainScheme(u.Scheme), etcdtransport.WithSocketOpts(&n.cfg.SocketOpts))
+func (p *ports) bind(u url.URL, limit *listeners.Limit) (net.Listener, error) {
+	l, err := etcdtransport.NewListenerWithOpts(config.Address(u), plainScheme(u.Scheme), etcdtransport.WithSocketOpts(&p.cfg.SocketOpts))
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen on %s: %w", u.String(), err)
 	}
-	n.onClose(func(context.Context) error {
-		// Closed by its server already, if that was started.
-		_ = l.Close()
-		return nil
-	})
+	p.opened = append(p.opened, l)
 	return limit.Apply(l), nil
 }
 
@@ -89,10 +101,10 @@ func plainScheme(scheme string) string {
 	return "http"
 }
 
-func (n *Node) listenAll(urls []url.URL, info *etcdtransport.TLSInfo, limit *listeners.Limit) ([]boundListener, error) {
+func (p *ports) listenAll(urls []url.URL, info *etcdtransport.TLSInfo, limit *listeners.Limit) ([]boundListener, error) {
 	var ls []boundListener
 	for _, u := range urls {
-		l, err := n.listen(u, info, limit)
+		l, err := p.listen(u, info, limit)
 		if err != nil {
 			return nil, err
 		}
@@ -109,20 +121,20 @@ type clientPort struct {
 
 // listenClients binds the clients' listeners, one for each address: an address that is given with
 // and without TLS takes both.
-func (n *Node) listenClients(limit *listeners.Limit) ([]clientPort, error) {
+func (p *ports) listenClients(limit *listeners.Limit) ([]clientPort, error) {
 	var ports []clientPort
 	at := map[string]int{} // in ports, by address
-	for i, u := range slices.Concat(n.cfg.ListenClientURLs, n.cfg.ListenClientHTTPURLs) {
+	for i, u := range slices.Concat(p.cfg.ListenClientURLs, p.cfg.ListenClientHTTPURLs) {
 		k, bound := at[config.Address(u)]
 		if !bound {
-			l, err := n.bind(u, limit)
+			l, err := p.bind(u, limit)
 			if err != nil {
 				return nil, err
 			}
-			onlyHTTP := i >= len(n.cfg.ListenClientURLs)
+			onlyHTTP := i >= len(p.cfg.ListenClientURLs)
 			k = len(ports)
 			ports = append(ports, clientPort{l, gateway.Port{
-				OnlyHTTP: onlyHTTP, OnlyGRPC: !onlyHTTP && len(n.cfg.ListenClientHTTPURLs) > 0,
+				OnlyHTTP: onlyHTTP, OnlyGRPC: !onlyHTTP && len(p.cfg.ListenClientHTTPURLs) > 0,
 			}})
 			if _, port, err := net.SplitHostPort(u.Host); err != nil || port != "0" {
 				at[config.Address(u)] = k // port 0 is another one each time
@@ -133,7 +145,7 @@ func (n *Node) listenClients(limit *listeners.Limit) ([]clientPort, error) {
 			continue
 		}
 		var err error
-		if ports[k].port.TLS, err = serverTLS(u, &n.cfg.ClientTLS); err != nil {
+		if ports[k].port.TLS, err = serverTLS(u, &p.cfg.ClientTLS); err != nil {
 			return nil, err
 		}
 	}
@@ -143,37 +155,33 @@ func (n *Node) listenClients(limit *listeners.Limit) ([]clientPort, error) {
 // listenPeers binds the peers' listeners. On TCP their handshakes are done below
 // gRPC, by a listener that compares the addresses in a peer's certificate with where the peer calls from, unless
 // --peer-skip-client-san-verification, and refuses revoked certificates.
-func (n *Node) listenPeers(limit *listeners.Limit) ([]boundListener, error) {
+func (p *ports) listenPeers(limit *listeners.Limit) ([]boundListener, error) {
 	var ls []boundListener
-	for _, u := range n.cfg.ListenPeerURLs {
-		if u.Scheme != "https" || n.cfg.PeerTLS.Empty() {
-			l, err := n.listen(u, &n.cfg.PeerTLS, limit)
+	for _, u := range p.cfg.ListenPeerURLs {
+		if u.Scheme != "https" || p.cfg.PeerTLS.Empty() {
+			l, err := p.listen(u, &p.cfg.PeerTLS, limit)
 			if err != nil {
 				return nil, err
 			}
 			ls = append(ls, l)
 			continue
 		}
-		l, err := n.bind(u, limit)
+		l, err := p.bind(u, limit)
 		if err != nil {
 			return nil, err
 		}
-		if l, err = listeners.PeerTLS(l, &n.cfg.PeerTLS); err != nil {
+		if l, err = listeners.PeerTLS(l, &p.cfg.PeerTLS); err != nil {
 			return nil, fmt.Errorf("cannot listen on %s: %w", u.String(), err)
 		}
-		n.onClose(func(context.Context) error {
-			// Closed by its server already, if that was started.
-			_ = l.Close()
-			return nil
-		})
+		p.opened = append(p.opened, l)
 		ls = append(ls, boundListener{Listener: l})
 	}
 	return ls, nil
 }
 
 // listenMetrics binds the pages' own listeners, whose handshakes are done below HTTP.
-func (n *Node) listenMetrics(limit *listeners.Limit) ([]boundListener, error) {
-	ls, err := n.listenAll(n.cfg.ListenMetricsURLs, &n.cfg.ClientTLS, limit)
+func (p *ports) listenMetrics(limit *listeners.Limit) ([]boundListener, error) {
+	ls, err := p.listenAll(p.cfg.ListenMetricsURLs, &p.cfg.ClientTLS, limit)
 	for i := range ls {
 		if ls[i].tls != nil {
 			ls[i].Listener = tls.NewListener(ls[i].Listener, ls[i].tls)

@@ -1,16 +1,9 @@
-// Package node assembles one node of a cluster from top to bottom: the state engine and the log,
-// the raft groups of its store, its member of the placement group, the replicas of its regions,
-// the way to other nodes, and the gateway that clients talk to.
+// Package node assembles one node of a cluster. It only wires: it owns the listeners, the clock, and the order in
+// which the components start and stop.
 //
-// It is wiring: what is decided is decided in the packages it puts together. What it owns are the
-// listeners, the goroutines that bring the time, flush, collect garbage and create replicas, and
-// the order in which everything starts and stops.
-//
-// The life of a node: the ports are bound, the data directory is checked, the log and the engine recover, the groups
-// that were here start again; the peer listener opens; once the cluster's directory is known the
-// replicas that belong here and are missing are created; the node registers itself, and that
-// answer (given by a quorum of pd) is when the gateway begins to serve, once the leaders of the
-// regions here are known. A node that stops hands over what it leads before anything else.
+// A node binds its ports, checks its data directory, and recovers the WAL and the engine. It then creates all
+// components, starts the stored Raft groups, and opens the peer listener. It serves clients once a quorum of PD has
+// registered it and its replicas know their leaders. A stopping node transfers leadership before anything else.
 package node
 
 import (
@@ -202,11 +195,12 @@ func (n *Node) Stop(ctx context.Context) error {
 
 func (n *Node) start(ctx context.Context) error {
 	// Ports first: one that is in use should cost neither a recovery nor a first start's directory.
-	clients, peers, pages, err := n.listenAllPorts()
-	if err != nil {
+	ports := &ports{cfg: n.cfg}
+	n.onClose(ports.close)
+	if err := ports.open(n.registry); err != nil {
 		return err
 	}
-	n.servePorts(clients, pages)
+	n.servePorts(ports.clients, ports.metrics)
 	startup, err := n.openDataDir(ctx)
 	if err != nil {
 		return err
@@ -227,7 +221,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.startServices(); err != nil {
 		return err
 	}
-	n.servePeers(peers)
+	n.servePeers(ports.peers)
 	if err := n.startGateway(); err != nil {
 		return err
 	}

@@ -8,12 +8,15 @@ import (
 	"slices"
 	"time"
 
+	"braid/cmd/internal/oracle"
 	"braid/cmd/internal/orderlog"
+	"braid/cmd/internal/store"
 	"braid/cmd/internal/task"
 	"braid/mvcc"
 	"braid/pd"
 	"braid/pd/order"
 	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 	"braid/region"
 	"braid/region/host"
 	"braid/region/regionpb"
@@ -46,9 +49,8 @@ func (n *Node) openOrderLog() error {
 	return nil
 }
 
-// recorded makes a replica tell the record what it applies.
-func (n *Node) recorded(h *host.Replica, o *host.Observer) {
-	r := n.order
+// recordReplica makes a replica tell the record what it applies.
+func recordReplica(r *orderlog.Recorder, h *host.Replica, o *host.Observer) {
 	o.Applied = func(index, _ uint64, it *pdpb.Item, e *regionpb.Entry, rev mvcc.Revision, void bool) {
 		r.Applied(h.ID(), index, it, e, rev, void)
 	}
@@ -75,26 +77,34 @@ func recordEvents(r *orderlog.Recorder, e *pd.Entry, res pd.Result) {
 	r.PDApplied(res.Cut.Mark.Cut)
 }
 
+// recordedStore tells the record how far the local replicas have applied.
+type recordedStore struct {
+	self   raftid.StoreID
+	oracle *oracle.Oracle
+	store  *store.Store
+	host   *host.Host
+}
+
 // completeThrough waits until every region of the store is complete here through a cut.
-func (n *Node) completeThrough(ctx context.Context, cut pdpb.Cut) error {
+func (s recordedStore) completeThrough(ctx context.Context, cut pdpb.Cut) error {
 	select {
-	case <-n.store.Ready():
+	case <-s.store.Ready():
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	err := n.awaitLocalReplicas(ctx, cut)
+	err := s.awaitLocalReplicas(ctx, cut)
 	// Checked after the wait, during which a replica may have been removed.
-	for _, d := range n.oracle.Directory().Regions {
-		if _, local := d.PeerOn(n.self); !local || d.NextReplica != 0 {
+	for _, d := range s.oracle.Directory().Regions {
+		if _, local := d.PeerOn(s.self); !local || d.NextReplica != 0 {
 			return fmt.Errorf("%w: region %d is remote or its replicas have changed", orderlog.ErrPartial, d.ID)
 		}
 	}
 	return err
 }
 
-func (n *Node) awaitLocalReplicas(ctx context.Context, cut pdpb.Cut) error {
+func (s recordedStore) awaitLocalReplicas(ctx context.Context, cut pdpb.Cut) error {
 	for known := []*host.Replica(nil); ; { // again for those that splits and merges made on the way to the cut
-		all := n.host.All()
+		all := s.host.All()
 		if slices.Equal(all, known) {
 			return nil
 		}
@@ -102,7 +112,7 @@ func (n *Node) awaitLocalReplicas(ctx context.Context, cut pdpb.Cut) error {
 		for _, h := range all {
 			for {
 				err := h.AwaitCut(ctx, cut)
-				if n.host.Get(h.ID()) != h || err == nil {
+				if s.host.Get(h.ID()) != h || err == nil {
 					break
 				}
 				if !errors.Is(err, regionpb.ErrorOf(regionpb.NotComplete)) && !errors.Is(err, region.ErrStopped) {

@@ -79,7 +79,9 @@ func (n *Node) startServices() error {
 		n.tasks.Go(run)
 	}
 	if n.order != nil {
-		n.tasks.Go(func(ctx context.Context) { n.order.Run(ctx, n.completeThrough) })
+		n.tasks.Go(func(ctx context.Context) {
+			n.order.Run(ctx, recordedStore{n.self, n.oracle, n.store, n.host}.completeThrough)
+		})
 	}
 	return nil
 }
@@ -163,9 +165,9 @@ func (n *Node) openStore() {
 func (n *Node) observeReplica(h *host.Replica) host.Observer {
 	o := host.WatchObserver(h, n.sources)
 	if n.order != nil {
-		n.recorded(h, &o)
+		recordReplica(n.order, h, &o)
 	}
-	n.leased(h, &o)
+	leaseFeed{n.leases, n.engine, n.fail}.observe(h, &o)
 	o.Leader = n.leaderLog.Region()
 	o.Mismatch = func(err error) {
 		n.log.Error("large transaction does not match this replica; a replica of the region is corrupt", zap.Uint64("region", uint64(h.ID())), zap.Error(err))
