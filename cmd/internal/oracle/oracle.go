@@ -30,6 +30,9 @@ import (
 const (
 	// TickInterval is how often Tick is due: as rarely as the client's timeouts allow, for idle nodes.
 	TickInterval = 100 * time.Millisecond
+	// tickGapMax is the most that one tick counts for. A process that was suspended has not read its messages yet, so
+	// the gap says nothing about PD.
+	tickGapMax = 3 * TickInterval
 	// replicaTick is how often PD's replica sends idle marks.
 	replicaTick = 500 * time.Millisecond
 	// proposeRetry is the pause before an event is proposed again, typically during an election.
@@ -86,7 +89,10 @@ type Oracle struct {
 	attempts order.AttemptIDs
 	abandons atomic.Int32  // requests of Abandon in flight
 	changed  chan struct{} // tells Run of a new directory
-	ticks    int
+
+	// Owned by the caller of Tick.
+	ticks           int
+	ticked, running time.Duration // the last tick's time, and how much of it the process ran
 }
 
 // Tick brings the time, monotonic from any origin.
@@ -95,7 +101,9 @@ func (o *Oracle) Tick(now time.Duration) {
 		o.cfg.Fail(err)
 		return
 	}
-	o.Oracle.Tick(now)
+	o.running += min(now-o.ticked, tickGapMax)
+	o.ticked = now
+	o.Oracle.Tick(o.running)
 	r := o.host.Replica()
 	if r == nil {
 		return
