@@ -18,9 +18,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/backup"
-	"braid/cmd/internal/backup/backuppb"
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/rescue/backup"
+	"braid/cmd/internal/rescue/backup/backuppb"
 )
 
 const (

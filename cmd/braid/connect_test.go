@@ -9,7 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/backup"
+	"braid/cmd/internal/rescue/backup"
 )
 
 func TestCommandsSkipHungEndpoints(t *testing.T) {

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/config"
-	"braid/cmd/internal/recovery"
-	"braid/cmd/internal/verify"
+	"braid/cmd/internal/rescue/recovery"
+	"braid/cmd/internal/rescue/verify"
 )
 
 const exitDamaged exitStatus = 3

@@ -19,9 +19,9 @@ import (
 
 	"braid/cmd/internal/bench"
 	"braid/cmd/internal/config"
-	"braid/cmd/internal/doctor"
-	"braid/cmd/internal/doctor/doctorpb"
-	"braid/cmd/internal/survey"
+	"braid/cmd/internal/diagnose/doctor"
+	"braid/cmd/internal/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/diagnose/survey"
 	"braid/gateway"
 )
 

@@ -13,9 +13,9 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
-	"braid/cmd/internal/doctor"
-	"braid/cmd/internal/doctor/doctorpb"
-	"braid/cmd/internal/statuspage"
+	"braid/cmd/internal/diagnose/doctor"
+	"braid/cmd/internal/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/diagnose/statuspage"
 )
 
 // handshakePatience is how long a gRPC handshake may take before the node is assumed to be starting.

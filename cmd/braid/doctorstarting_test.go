@@ -8,8 +8,8 @@ import (
 
 	"google.golang.org/protobuf/proto"
 
-	"braid/cmd/internal/doctor/doctorpb"
-	"braid/cmd/internal/statuspage"
+	"braid/cmd/internal/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/diagnose/statuspage"
 )
 
 func TestDoctorExaminesStartingNode(t *testing.T) {

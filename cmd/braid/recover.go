@@ -14,8 +14,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/config"
-	"braid/cmd/internal/datadir"
-	"braid/cmd/internal/recovery"
+	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/rescue/recovery"
 	"braid/pd/pdpb"
 )
 

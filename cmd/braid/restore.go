@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/pflag"
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/backup"
 	"braid/cmd/internal/config"
-	"braid/cmd/internal/restore"
+	"braid/cmd/internal/rescue/backup"
+	"braid/cmd/internal/rescue/restore"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )

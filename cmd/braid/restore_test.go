@@ -9,8 +9,8 @@ import (
 	"testing"
 
 	"braid/cmd/internal/config"
-	"braid/cmd/internal/etcddir/etcdfixture"
-	"braid/cmd/internal/restore"
+	"braid/cmd/internal/rescue/etcddir/etcdfixture"
+	"braid/cmd/internal/rescue/restore"
 )
 
 func TestRestoreFlags(t *testing.T) {

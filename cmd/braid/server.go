@@ -20,10 +20,10 @@ import (
 	"go.uber.org/zap/zapgrpc"
 	"google.golang.org/grpc/grpclog"
 
-	"braid/cmd/internal/admission"
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/member/admission"
 	"braid/cmd/internal/node"
-	"braid/cmd/internal/repair"
+	"braid/cmd/internal/rescue/repair"
 	"braid/cmd/internal/version"
 )
 

@@ -14,7 +14,7 @@ import (
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/node"
-	"braid/cmd/internal/repair"
+	"braid/cmd/internal/rescue/repair"
 )
 
 // stopTimeout bounds leadership transfer and the wait for running requests.

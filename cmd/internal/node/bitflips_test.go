@@ -22,8 +22,8 @@ import (
 	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 
-	"braid/cmd/internal/recovery"
-	"braid/cmd/internal/repair"
+	"braid/cmd/internal/rescue/recovery"
+	"braid/cmd/internal/rescue/repair"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/pdpb"

@@ -19,7 +19,7 @@ import (
 
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/config"
-	"braid/cmd/internal/datadir"
+	"braid/cmd/internal/disk/datadir"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )

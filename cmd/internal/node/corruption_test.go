@@ -17,8 +17,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"braid/cmd/internal/config"
-	"braid/cmd/internal/repair"
-	"braid/cmd/internal/verify"
+	"braid/cmd/internal/rescue/repair"
+	"braid/cmd/internal/rescue/verify"
 	"braid/mvcc"
 )
 

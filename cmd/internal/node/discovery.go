@@ -3,8 +3,8 @@ package node
 import (
 	"context"
 
-	"braid/cmd/internal/datadir"
-	"braid/cmd/internal/discovery"
+	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/member/discovery"
 )
 
 // discover fills in the initial cluster. A member that has joined restarts without DNS or the discovery service.

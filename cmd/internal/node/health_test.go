@@ -15,7 +15,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"braid/cmd/internal/health"
+	"braid/cmd/internal/diagnose/health"
 )
 
 func (c *testCluster) hastenHealth() {

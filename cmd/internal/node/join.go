@@ -10,10 +10,10 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/admission"
-	"braid/cmd/internal/datadir"
+	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/member/admission"
+	"braid/cmd/internal/member/peering"
 	"braid/cmd/internal/oracle"
-	"braid/cmd/internal/peering"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/region/host"

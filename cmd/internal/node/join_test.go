@@ -12,10 +12,10 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 
-	"braid/cmd/internal/admission"
 	"braid/cmd/internal/config"
-	"braid/cmd/internal/datadir"
-	"braid/cmd/internal/restore"
+	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/member/admission"
+	"braid/cmd/internal/rescue/restore"
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"

@@ -8,9 +8,9 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"braid/cmd/internal/admission"
 	"braid/cmd/internal/config"
-	"braid/cmd/internal/datadir"
+	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/member/admission"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"

@@ -7,8 +7,8 @@ import (
 
 	"google.golang.org/grpc"
 
+	"braid/cmd/internal/diagnose/tracing"
 	"braid/cmd/internal/task"
-	"braid/cmd/internal/tracing"
 	"braid/raftstore/raftid"
 )
 

@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"braid/cmd/internal/admission"
 	"braid/cmd/internal/config"
-	"braid/cmd/internal/members"
+	"braid/cmd/internal/member/admission"
+	"braid/cmd/internal/member/members"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/raftid"

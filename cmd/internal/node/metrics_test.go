@@ -12,7 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"braid/cmd/internal/diskspace"
+	"braid/cmd/internal/disk/diskspace"
 )
 
 var (

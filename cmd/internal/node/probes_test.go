@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 
 	"braid/cmd/internal/config"
-	"braid/cmd/internal/doctor"
-	"braid/cmd/internal/doctor/doctorpb"
+	"braid/cmd/internal/diagnose/doctor"
+	"braid/cmd/internal/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/freeport"
 	"braid/raftstore/raftid"
 )

@@ -3,8 +3,8 @@ package node
 import (
 	"context"
 
-	"braid/cmd/internal/datadir"
-	"braid/cmd/internal/recovery"
+	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/rescue/recovery"
 	"braid/raftstore/raftid"
 	"braid/router"
 )

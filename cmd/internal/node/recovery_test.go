@@ -14,8 +14,8 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/internal/config"
-	"braid/cmd/internal/recovery"
-	"braid/cmd/internal/restore"
+	"braid/cmd/internal/rescue/recovery"
+	"braid/cmd/internal/rescue/restore"
 )
 
 func listKeys(t *testing.T, c *clientv3.Client) (string, int64) {

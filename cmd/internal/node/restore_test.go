@@ -15,7 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/restore"
+	"braid/cmd/internal/rescue/restore"
 	"braid/mvcc"
 )
 

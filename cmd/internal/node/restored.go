@@ -9,9 +9,9 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/datadir"
-	"braid/cmd/internal/etcddir"
-	"braid/cmd/internal/restore"
+	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/rescue/etcddir"
+	"braid/cmd/internal/rescue/restore"
 )
 
 // mayListMembers reports whether dir may make the cluster flags irrelevant. If it does not, a first start checks them.

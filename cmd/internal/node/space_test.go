@@ -19,7 +19,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/internal/config"
-	"braid/cmd/internal/diskspace"
+	"braid/cmd/internal/disk/diskspace"
 	"braid/mvcc/engine"
 	"braid/raftstore/wal"
 )

@@ -10,7 +10,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"braid/cmd/internal/diskspace"
+	"braid/cmd/internal/disk/diskspace"
 	"braid/pd/pdpb"
 )
 

@@ -14,9 +14,9 @@ import (
 
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/config"
-	"braid/cmd/internal/doctor"
-	"braid/cmd/internal/doctor/doctorpb"
-	"braid/cmd/internal/statuspage"
+	"braid/cmd/internal/diagnose/doctor"
+	"braid/cmd/internal/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/diagnose/statuspage"
 	"braid/gateway"
 )
 

@@ -6,9 +6,9 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"braid/cmd/internal/admission"
-	"braid/cmd/internal/diskspace"
-	"braid/cmd/internal/health"
+	"braid/cmd/internal/diagnose/health"
+	"braid/cmd/internal/disk/diskspace"
+	"braid/cmd/internal/member/admission"
 	"braid/cmd/internal/oracle"
 	"braid/cmd/internal/store"
 	"braid/gateway/auth"

@@ -7,8 +7,8 @@ import (
 	"path/filepath"
 	"testing"
 
-	"braid/cmd/internal/admission"
-	"braid/cmd/internal/datadir"
+	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/member/admission"
 )
 
 // An operator replaces a lost directory with a copy of another member's.

@@ -10,7 +10,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/diskwatch"
+	"braid/cmd/internal/disk/diskwatch"
 	"braid/cmd/internal/oracle"
 	"braid/cmd/internal/peercall"
 	"braid/cmd/internal/resources"

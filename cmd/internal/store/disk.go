@@ -7,7 +7,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"braid/cmd/internal/diskspace"
+	"braid/cmd/internal/disk/diskspace"
 	"braid/gateway"
 )
 

@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/disk/spaceclaim"
 	"braid/cmd/internal/peercall"
-	"braid/cmd/internal/spaceclaim"
 	"braid/cmd/internal/task"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"

@@ -8,7 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
-	"braid/cmd/internal/diskspace"
+	"braid/cmd/internal/disk/diskspace"
 	"braid/cmd/internal/task"
 	"braid/mvcc"
 	"braid/mvcc/engine"

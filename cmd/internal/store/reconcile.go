@@ -12,7 +12,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/config"
-	"braid/cmd/internal/datadir"
+	"braid/cmd/internal/disk/datadir"
 	"braid/cmd/internal/task"
 	"braid/pd/order"
 	"braid/pd/pdpb"

@@ -5,8 +5,8 @@ import (
 	"path/filepath"
 	"sync/atomic"
 
-	"braid/cmd/internal/datadir"
-	"braid/cmd/internal/diskspace"
+	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/disk/diskspace"
 )
 
 // Space guards the node's disks.

@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"braid/cmd/internal/diskspace"
-	"braid/cmd/internal/spaceclaim"
+	"braid/cmd/internal/disk/diskspace"
+	"braid/cmd/internal/disk/spaceclaim"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"

@@ -11,9 +11,9 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"braid/cmd/internal/datadir"
-	"braid/cmd/internal/diskspace"
-	"braid/cmd/internal/diskwatch"
+	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/disk/diskspace"
+	"braid/cmd/internal/disk/diskwatch"
 	"braid/cmd/internal/oracle/oracletest"
 	"braid/cmd/internal/peercall"
 	"braid/cmd/internal/resources"

@@ -1,0 +1,135 @@
+// Package doctor turns the nodes' reports into findings, each with its evidence and the next commands to run.
+//
+// Diagnose is a pure function of a survey, which package survey collects. braid doctor and the status page both
+// use it.
+package doctor
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+
+	"braid/cmd/internal/diagnose/doctor/doctorpb"
+)
+
+// Severity says how urgent a finding is.
+type Severity string
+
+// The severities.
+const (
+	Healthy  Severity = "healthy" // only for a diagnosis
+	Warning  Severity = "warning"
+	Critical Severity = "critical" // requests fail, or data is at risk
+)
+
+// Area is the part of the system where the trouble is.
+type Area string
+
+// The areas.
+const (
+	Raft      Area = "raft"
+	Disk      Area = "disk"
+	Ordering  Area = "ordering"
+	MVCC      Area = "mvcc"
+	Memory    Area = "memory"
+	Watch     Area = "watch"
+	Lease     Area = "lease"
+	Placement Area = "placement"
+)
+
+// Finding is one problem. Its texts are free of control characters.
+type Finding struct {
+	Code     string   `json:"code"`
+	Severity Severity `json:"severity"`
+	Area     Area     `json:"area"`
+	Node     string   `json:"node,omitempty"`
+	Regions  []uint64 `json:"regions,omitempty"`
+	Summary  string   `json:"summary"`
+	Evidence []string `json:"evidence"`
+	Next     []Step   `json:"next"`
+}
+
+// Step is advice with a command for a POSIX shell.
+type Step struct {
+	Advice  string `json:"advice"`
+	Command string `json:"command"`
+}
+
+// Diagnosis is the state of a cluster.
+type Diagnosis struct {
+	ClusterID string    `json:"clusterID"`
+	Status    Severity  `json:"status"` // of the worst finding
+	Revision  int64     `json:"revision"`
+	Regions   int       `json:"regions"`
+	Nodes     []Node    `json:"nodes"`
+	Findings  []Finding `json:"findings"` // critical ones first
+}
+
+// evidenceMax bounds the evidence of a finding: one dead node can affect thousands of regions.
+const evidenceMax = 6
+
+// Diagnose applies every check to a survey.
+func Diagnose(s *doctorpb.Survey) Diagnosis {
+	c := NewCluster(s)
+	// Causes come before their symptoms.
+	findings := slices.Concat(
+		c.membership(), c.perNode(diskLatency, diskSpace, quota, writeStall, memoryPressure),
+		c.corruption(), c.alarms(), c.quorums(),
+		c.perNode(c.partition, c.rebuildingReplicas, c.catchingUpReplicas, c.stalledApply, c.stalledOrder, c.laggingReplicas, c.partialLearner, slowWatchers),
+		c.compaction(), c.leaseStorm(), c.hotKeys(), c.scheduling(),
+	)
+	d := Diagnosis{
+		ClusterID: fmt.Sprintf("%x", s.ClusterId), Status: Healthy, Revision: c.newest().GetRevision(), Regions: len(s.Regions),
+		Findings: []Finding{},
+	}
+	for _, severity := range []Severity{Critical, Warning} {
+		for _, f := range findings {
+			if f.Severity != severity {
+				continue
+			}
+			if n := len(f.Evidence); n > evidenceMax {
+				f.Evidence = append(f.Evidence[:evidenceMax-1], fmt.Sprintf("and %d more", n-evidenceMax+1))
+			}
+			d.Findings = append(d.Findings, f)
+			d.Status = d.Findings[0].Severity
+		}
+	}
+	for _, m := range c.members {
+		d.Nodes = append(d.Nodes, c.node(m))
+	}
+	return d
+}
+
+// perNode runs checks on each member that reported. A check returns nil if it finds nothing.
+func (c *Cluster) perNode(checks ...func(*doctorpb.Member) *Finding) (findings []Finding) {
+	for _, check := range checks {
+		for _, m := range c.reporters {
+			if f := check(m); f != nil {
+				f.Node = name(m)
+				findings = append(findings, *f)
+			}
+		}
+	}
+	return findings
+}
+
+// Merge combines surveys from different nodes, which may be on different sides of a partition. It adds the others'
+// reports to the survey with the newest layout and returns that one. There must be at least one.
+func Merge(surveys []*doctorpb.Survey) (*doctorpb.Survey, error) {
+	merged := slices.MaxFunc(surveys, func(a, b *doctorpb.Survey) int { return cmp.Compare(a.DirectoryVersion, b.DirectoryVersion) })
+	reports := map[uint64]*doctorpb.NodeReport{}
+	for _, s := range surveys {
+		if s.ClusterId != merged.ClusterId {
+			return nil, fmt.Errorf("the endpoints belong to different clusters, %x and %x", merged.ClusterId, s.ClusterId)
+		}
+		for _, m := range s.Members {
+			reports[m.Id] = cmp.Or(reports[m.Id], m.Report)
+		}
+	}
+	for _, m := range merged.Members {
+		if m.Report = reports[m.Id]; m.Report != nil {
+			m.Error = ""
+		}
+	}
+	return merged, nil
+}

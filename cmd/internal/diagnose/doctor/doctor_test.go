@@ -1,0 +1,213 @@
+package doctor
+
+import (
+	"bytes"
+	"fmt"
+	"os/exec"
+	"slices"
+	"strings"
+	"testing"
+	"unicode"
+
+	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/config"
+	pb "braid/cmd/internal/diagnose/doctor/doctorpb"
+)
+
+// fixture has five nodes. The placement group and region 2 are on n1 to n3, region 3 is on n3 to n5.
+type fixture struct{ *pb.Survey }
+
+func healthy() fixture {
+	s := fixture{&pb.Survey{ClusterId: 1}}
+	for id := uint64(1); id <= 5; id++ {
+		s.Members = append(s.Members, &pb.Member{Id: id, Name: fmt.Sprint("n", id), Report: &pb.NodeReport{
+			Serving: true, Reachable: []uint64{1, 2, 3, 4, 5}, Revision: 100, Disk: &pb.Disk{Capacity: 100, Available: 50}, Storage: &pb.Storage{CompactRevision: -1},
+			Recent: &pb.Activity{Seconds: 30, Syncs: 100, SyncSeconds: 0.5},
+		}})
+	}
+	group := func(id uint64, start, end string, stores ...uint64) *pb.Group {
+		g := &pb.Group{Id: id, StartKey: []byte(start), EndKey: []byte(end)}
+		for i, store := range stores {
+			g.Peers = append(g.Peers, &adminpb.Peer{Store: store})
+			s.node(store).Replicas = append(s.node(store).Replicas, &pb.Replica{Group: id, Term: 2, Leading: i == 0, Before: at(10, 9, 8), Positions: at(30, 20, 10)})
+		}
+		return g
+	}
+	s.Pd, s.Regions = group(1, "", "", 1, 2, 3), []*pb.Group{group(2, "", "m", 1, 2, 3), group(3, "m", "", 3, 4, 5)}
+	return s
+}
+
+func at(committed, ordered, applied uint64) *pb.Positions {
+	return &pb.Positions{Committed: committed, Ordered: ordered, Applied: applied}
+}
+
+func (s fixture) node(id uint64) *pb.NodeReport { return s.Members[id-1].Report }
+
+func (s fixture) replica(group, store uint64) *pb.Replica {
+	return NewCluster(s.Survey).Replica(group, store)
+}
+
+func (s fixture) each(change func(*pb.NodeReport)) {
+	for _, m := range s.Members {
+		if m.Report != nil {
+			change(m.Report)
+		}
+	}
+}
+
+func (s fixture) kill(ids ...uint64) {
+	for _, id := range ids {
+		s.Members[id-1].Report = nil
+	}
+	s.each(func(r *pb.NodeReport) {
+		r.Reachable = slices.DeleteFunc(r.Reachable, func(id uint64) bool { return slices.Contains(ids, id) })
+	})
+}
+
+func TestFindings(t *testing.T) {
+	history := func(storage *pb.Storage) func(fixture) {
+		return func(s fixture) { s.each(func(r *pb.NodeReport) { r.Revision, r.Storage = 500_000, storage }) }
+	}
+	backlog := func(seconds float64, before, after int64) func(fixture) {
+		return func(s fixture) {
+			s.node(2).WatchBacklogs = []*pb.WatchBacklog{{Seconds: seconds, RevisionsBefore: before, Revisions: after}}
+		}
+	}
+	key := func(rate float64, total float32) func(fixture) {
+		return func(s fixture) {
+			s.replica(3, 3).Load = total
+			s.node(3).HotKeys = []*pb.KeyLoad{{Key: []byte("m"), Writes: rate / 2}}
+			s.node(4).HotKeys = []*pb.KeyLoad{{Key: []byte("m"), Reads: rate / 2}}
+		}
+	}
+	fault := func(kind pb.ReplicaFault_Kind) func(fixture) {
+		return func(s fixture) { s.node(4).Faults = []*pb.ReplicaFault{{Group: 3, Kind: kind}} }
+	}
+	operator := func(o *adminpb.Operator) func(fixture) {
+		return func(s fixture) {
+			s.node(1).Scheduler = &adminpb.SchedulerStatusResponse{Operators: []*adminpb.Operator{o}}
+		}
+	}
+	for _, tc := range []struct {
+		name, want string // want is the status, then each finding's code, node and regions
+		change     func(fixture)
+	}{
+		{"writes in flight", "healthy", func(fixture) {}},
+		{"dead node", "warning node-down@n5", func(s fixture) { s.kill(5) }},
+		{"region without quorum", "critical no-quorum[3] node-down@n4 node-down@n5", func(s fixture) { s.kill(4, 5) }},
+		{"PD without quorum", "critical pd-no-quorum no-quorum[2] node-down@n1 node-down@n2", func(s fixture) { s.kill(1, 2) }},
+		{"old half of a joint configuration", "critical no-quorum[3] node-down@n4 node-down@n5", func(s fixture) {
+			g := s.Regions[1]
+			g.Peers[2].Role, g.Peers = adminpb.Peer_DEMOTING, append(g.Peers, &adminpb.Peer{Store: 1, Role: adminpb.Peer_INCOMING})
+			s.kill(4, 5)
+		}},
+		{"members not asked", "healthy", func(s fixture) { s.Members[2].Report, s.Members[3].Report = nil, nil }},
+		{"silent member", "warning no-report@n3", func(s fixture) { s.Members[2].Report, s.Members[2].Error = nil, "timeout" }},
+		{"starting member", "warning node-starting@n3", func(s fixture) { s.node(3).Serving = false }},
+		{"broken link", "warning partition@n1", func(s fixture) { s.node(1).Reachable = []uint64{1, 2, 3, 4} }},
+		{"one follower without a leader", "healthy", func(s fixture) { s.replica(3, 4).Leaderless = true }},
+		{"no leader", "critical no-leader[3]", func(s fixture) {
+			s.replica(3, 3).Leaderless, s.replica(3, 4).Leaderless, s.replica(3, 5).Leaderless = true, true, true
+		}},
+		{"lagging voter and learner", "warning replica-lag@n4[3]", func(s fixture) {
+			s.replica(3, 3).Positions = at(9000, 9000, 9000)
+			s.replica(3, 3).Before, s.Regions[1].Peers[2].Role = at(9000, 9000, 9000), adminpb.Peer_LEARNER
+		}},
+		{"no order items", "warning ordering-stalled@n4[3]", func(s fixture) { s.replica(3, 4).Positions = at(30, 9, 9) }},
+		{"long apply", "healthy", func(s fixture) { s.replica(3, 4).Positions = at(30, 9, 8) }},
+		{"stalled apply", "critical apply-stalled@n4[3]", fault(pb.ReplicaFault_STALLED)},
+		{"corruption", "critical corrupt-region[3]", func(s fixture) {
+			s.each(func(r *pb.NodeReport) { r.Faults = []*pb.ReplicaFault{{Group: 3, Kind: pb.ReplicaFault_CORRUPT}} })
+		}},
+		{"rebuild", "warning replica-rebuilding@n4[3]", fault(pb.ReplicaFault_REBUILDING)},
+		{"snapshot", "warning replica-catching-up@n4[3]", fault(pb.ReplicaFault_CATCHING_UP)},
+		{"only copy is down", "critical no-quorum[3] node-down@n5 replica-rebuilding@n3[3] replica-rebuilding@n4[3]", func(s fixture) {
+			fault(pb.ReplicaFault_REBUILDING)(s)
+			s.node(3).Faults = s.node(4).Faults
+			s.kill(5)
+		}},
+		{"learner without some regions", "warning learner-partial@n5[2]", func(s fixture) { s.Members[4].State = "learner" }},
+		{"learner with everything", "healthy", func(s fixture) { s.Members[2].State = "learner" }},
+		{"slow disk", "warning slow-disk@n2", func(s fixture) { s.node(2).Recent.SyncSeconds = 10 }},
+		{"one slow sync", "healthy", func(s fixture) { s.node(2).Observed = &pb.Activity{Syncs: 1, SyncSeconds: 0.2} }},
+		{"stalled disk and dead node", "critical disk-stalled@n4 no-quorum[3] node-down@n5", func(s fixture) {
+			s.node(4).Disk = &pb.Disk{Stalled: true, WaitSeconds: 9}
+			s.kill(5)
+		}},
+		{"filling disk", "warning disk-nearly-full@n2", func(s fixture) { s.node(2).Disk.Filling = true }},
+		{"quota", "warning quota-nearly-full@n2", func(s fixture) { s.node(2).Storage = &pb.Storage{LogicalBytes: 90, QuotaBytes: 100} }},
+		{"write stall", "warning write-stall@n2", func(s fixture) { s.node(2).Storage.WriteStalled = true }},
+		{"memory", "warning memory-pressure@n2", func(s fixture) { s.node(2).Recent.MemoryRefusals = 3 }},
+		{"alarm", "critical alarm@n2", func(s fixture) {
+			s.each(func(r *pb.NodeReport) { r.Alarms = []*pb.Alarm{{Member: 2, Type: "NOSPACE"}} })
+		}},
+		{"never compacted", "warning no-compaction", history(&pb.Storage{LiveKeys: 100_000})},
+		{"compactions stopped", "warning no-compaction", history(&pb.Storage{CompactRevision: 5, CompactAgeSeconds: 7200})},
+		{"compacted by a client", "healthy", history(&pb.Storage{CompactRevision: 5, CompactAgeSeconds: 300})},
+		{"automatic compaction", "healthy", history(&pb.Storage{AutoCompaction: true})},
+		{"bulk load", "healthy", history(&pb.Storage{LiveKeys: 300_000})},
+		{"slow watcher", "warning slow-watcher@n2", backlog(9, 50, 50)},
+		{"watcher catching up", "healthy", backlog(9, 50, 40)},
+		{"watcher in a burst", "healthy", backlog(3, 50, 60)},
+		{"mass expiry", "warning lease-storm", func(s fixture) { s.each(func(r *pb.NodeReport) { r.Recent.LeasesExpired = 1000 }) }},
+		{"overdue leases", "warning lease-storm", func(s fixture) { s.node(1).LeasesOverdue = 1000 }},
+		{"many quiet leases", "healthy", func(s fixture) { s.node(1).Leases, s.node(1).Recent.LeasesExpired = 1e6, 1000 }},
+		{"hot key", "warning hot-key[3]", key(800, 1000)},
+		{"one of many busy keys", "healthy", key(800, 50_000)},
+		{"only key of a quiet cluster", "healthy", key(100, 100)},
+		{"pause", "warning scheduler-paused", func(s fixture) { s.node(1).Scheduler = &adminpb.SchedulerStatusResponse{Paused: true} }},
+		{"old operator", "warning operator-stuck[2]", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600})},
+		{"finished operator", "healthy", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600, Result: "done"})},
+		{"sparse report", "healthy", func(s fixture) { s.node(1).Disk, s.node(1).Storage, s.node(1).Recent = nil, nil, nil }},
+	} {
+		s := healthy()
+		tc.change(s)
+		d := Diagnose(s.Survey)
+		got := string(d.Status)
+		for _, f := range d.Findings {
+			got += " " + strings.TrimSuffix(f.Code+"@"+f.Node, "@") + strings.TrimSuffix(fmt.Sprint(f.Regions), "[]")
+			if len(f.Evidence) == 0 || len(f.Next) == 0 || f.Next[0].Command == "" {
+				t.Errorf("%s: incomplete finding %+v", tc.name, f)
+			}
+		}
+		if got != tc.want {
+			t.Errorf("%s: got %q, want %q", tc.name, got, tc.want)
+		}
+	}
+}
+
+func TestKeysSurviveTheShell(t *testing.T) {
+	for _, key := range []string{"/a/b", "a b", "it's", "$(echo x)", "`echo x`; echo y", "a\nb", "\x1b[2J", "--help", "0x41", "a,b", `a\`, "*", "~", `"`, "\xff\u202e"} {
+		s := healthy()
+		s.Regions[0].EndKey, s.Regions[1].StartKey = []byte(key), []byte(key)
+		s.node(1).HotKeys = []*pb.KeyLoad{{Key: []byte(key), Writes: 1000}}
+		f := Diagnose(s.Survey).Findings[0]
+		if text := fmt.Sprint(f); strings.ContainsFunc(text, func(r rune) bool { return !unicode.IsPrint(r) }) {
+			t.Errorf("unprintable finding %q", text)
+		}
+		out, err := exec.Command("sh", "-c", `braid() { [ $# = 3 ] && printf %s "$3"; }; `+f.Next[0].Command).Output()
+		if err != nil {
+			t.Fatalf("%s: %v", f.Next[0].Command, err)
+		}
+		if keys, err := config.ParseSplitKeys(string(out)); err != nil || len(keys) != 1 || !bytes.Equal(keys[0], []byte(key)) || out[0] == '-' {
+			t.Errorf("%s passes %q (%v), want %q", f.Next[0].Command, keys, err, key)
+		}
+	}
+}
+
+func TestMergeTellsPartitionFromDeath(t *testing.T) {
+	majority, minority := healthy(), healthy()
+	majority.kill(5)
+	minority.kill(1, 2, 3, 4)
+	majority.DirectoryVersion, minority.Regions = 2, minority.Regions[:1]
+	merged, err := Merge([]*pb.Survey{minority.Survey, majority.Survey})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if d := Diagnose(merged); d.Regions != 2 || len(d.Findings) != 1 || d.Findings[0].Code != "partition" || d.Findings[0].Node != "n5" {
+		t.Errorf("got %+v", d)
+	}
+	if _, err := Merge([]*pb.Survey{merged, {ClusterId: 2}}); err == nil {
+		t.Error("merged two clusters")
+	}
+}

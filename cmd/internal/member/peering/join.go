@@ -1,0 +1,172 @@
+package peering
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/cmd/internal/config"
+	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/member/admission"
+	"braid/cmd/internal/member/admission/admissionpb"
+	"braid/cmd/internal/task"
+	"braid/pd/pdpb"
+	"braid/raftstore/transport"
+)
+
+const (
+	joinRetryInterval = 200 * time.Millisecond
+	// cofounderTimeout is short because founders that start together wait for each other until it expires.
+	cofounderTimeout = time.Second
+)
+
+// errClaimPending means that the cluster expects this node but could not order its claim, as without a quorum.
+var errClaimPending = errors.New("failed to claim the member ID")
+
+// join obtains an identity from a running cluster (N4). claim is that of an interrupted attempt, or zero.
+// Nothing is written, locally or in the cluster, until the flags match the cluster's members.
+func (s *Startup) join(ctx context.Context, claim uint64) (datadir.Identity, error) {
+	if claim == 0 {
+		claim = max(rand.Uint64(), 1)
+	}
+	applicant := &admission.Applicant{
+		Name: s.Flags.Name, Mode: s.Mode.String(), Terms: s.terms(s.Mode.String()), Listed: s.listed(),
+		LearnersMax: s.Flags.MaxLearners(), Claim: claim, SameURLs: config.SameURLs,
+	}
+	giveUp := time.Now().Add(s.Patience)
+	for began := time.Now(); ; {
+		id, err := s.joinOnce(ctx, applicant)
+		pause := joinRetryInterval
+		switch {
+		case err == nil:
+			return id, nil
+		case errors.Is(err, errClaimPending):
+			s.Flags.Log().Warn("waiting for the cluster to accept this member", zap.Duration("waited", time.Since(began)), zap.Error(err))
+			pause = idleInterval
+			giveUp = time.Now().Add(pause + s.Patience) // one failed attempt must not end a long wait
+		case !time.Now().Before(giveUp):
+			return id, err
+		}
+		if err := task.Sleep(ctx, pause); err != nil {
+			return id, err
+		}
+	}
+}
+
+// joinOnce tries each listed peer. If all fail, it reports the attempt that got furthest.
+func (s *Startup) joinOnce(ctx context.Context, applicant *admission.Applicant) (datadir.Identity, error) {
+	var failure error
+	unreachable := errors.New("--initial-cluster lists no other member")
+	for r := range s.describePeers(ctx) {
+		if r.err != nil {
+			unreachable = fmt.Errorf("%s: %w", r.url, r.err)
+			if errors.Is(r.err, transport.ErrNoIntroductions) {
+				unreachable = fmt.Errorf("%s is not a peer URL, or its member runs an older release", r.url)
+			}
+			continue
+		}
+		id, err := s.adoptMode(*applicant, r).Identify(r.description)
+		if err == nil && id.Claim != 0 {
+			id, err = s.claim(ctx, r.url, id)
+		}
+		if err == nil {
+			return id, nil
+		}
+		if !errors.Is(failure, errClaimPending) {
+			failure = err
+		}
+	}
+	if failure == nil {
+		failure = fmt.Errorf("cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs (%w); --initial-cluster-state is existing, and %s holds no data of this member",
+			unreachable, s.Flags.DataDir)
+	}
+	return datadir.Identity{}, failure
+}
+
+// checkCofounder refuses to found a cluster of two with a member of another cluster, as when a second member is
+// started without --initial-cluster-state=existing. Such a cluster bootstraps with one placement voter, so this node
+// could accept writes alone. Larger clusters need a quorum, which refuses the node.
+func (s *Startup) checkCofounder(ctx context.Context) error {
+	if len(s.listed()) != 2 || s.Restored != nil {
+		return nil
+	}
+	probe, cancel := context.WithTimeout(ctx, cofounderTimeout)
+	defer cancel()
+	for r := range s.describePeers(probe) {
+		if other := r.description.GetClusterId(); r.err == nil && other != s.Flags.ClusterID() {
+			return fmt.Errorf("cluster ID mismatch: the flags describe the new cluster %x, but %s belongs to cluster %x; %s",
+				s.Flags.ClusterID(), r.url, other, admission.JoinAdvice)
+		}
+	}
+	return ctx.Err()
+}
+
+// claim binds the member id to this directory. The number is synced first, so a crash can repeat the claim.
+func (s *Startup) claim(ctx context.Context, url string, id datadir.Identity) (datadir.Identity, error) {
+	if err := datadir.WriteIdentity(s.Flags.DataDir, id); err != nil {
+		return id, err
+	}
+	response, err := s.request(ctx, url, &admissionpb.Request{Claim: &admissionpb.Claim{ClusterId: id.ClusterID, MemberId: uint64(id.StoreID), Number: id.Claim}})
+	switch refusal := pdpb.Refusal(response.GetClaimRefusal()); {
+	case err != nil:
+		return id, fmt.Errorf("%w through %s: %w", errClaimPending, url, err)
+	case refusal == pdpb.RefusedClaimed:
+		return id, &admission.LostDataError{Member: id.StoreID}
+	case refusal != 0:
+		return id, fmt.Errorf("failed to join as member %s: %w", id.StoreID, refusal)
+	}
+	cluster, err := admission.Described(response.Description)
+	id.Joining = false
+	return admission.LearnTable(id, cluster.Table, admission.Mutants{}), err
+}
+
+type peerDescription struct {
+	url         string
+	description *admissionpb.Description
+	err         error
+}
+
+// describePeers asks all listed peers at once, so that one that hangs delays nothing, and yields their responses
+// as they arrive.
+func (s *Startup) describePeers(ctx context.Context) iter.Seq[peerDescription] {
+	var urls []string
+	for _, m := range s.listed() {
+		if m.Name != s.Flags.Name {
+			urls = append(urls, m.PeerURLs...)
+		}
+	}
+	return s.describe(ctx, urls)
+}
+
+func (s *Startup) describe(ctx context.Context, urls []string) iter.Seq[peerDescription] {
+	return func(yield func(peerDescription) bool) {
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		ctx, cancel := context.WithCancel(ctx)
+		defer cancel()
+		results := make(chan peerDescription, len(urls))
+		for _, url := range urls {
+			wg.Go(func() {
+				response, err := s.request(ctx, url, &admissionpb.Request{})
+				results <- peerDescription{url, response.GetDescription(), err}
+			})
+		}
+		for range urls {
+			if !yield(<-results) {
+				return
+			}
+		}
+	}
+}
+
+func (s *Startup) request(ctx context.Context, url string, request *admissionpb.Request) (*admissionpb.Response, error) {
+	ctx, cancel := context.WithTimeout(ctx, callTimeout)
+	defer cancel()
+	return roundTrip(request, func(data []byte) ([]byte, error) { return transport.Introduce(ctx, s.Dial, url, data) })
+}

@@ -1,0 +1,288 @@
+// Package recovery turns what survives of a cluster that lost a quorum into a new cluster of one
+// member.
+//
+// Forcing each Raft group to go on alone would keep half a transaction wherever one region is ahead
+// of another. Instead Prepare replays the survivors' logs into scratch copies of their state and
+// finds the highest revision through which every key range is complete (U1). Commit restores the
+// keys at that revision, with leases, users and roles, as a new generation that old members cannot
+// join (U2). Nothing in a data directory changes before that, and no old file is deleted.
+//
+// Local.Export applies the same rule to a running member, for snapshots without a quorum.
+package recovery
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/rescue/restore"
+	"braid/mvcc"
+	"braid/pd/order"
+	"braid/pd/pdpb"
+	"braid/raftstore/wal"
+)
+
+// revisionBump puts the new cluster above any revision that clients may have seen. It is compacted
+// there, so that watchers list again instead of keeping lost writes (U2).
+const revisionBump = 1_000_000_000
+
+// ErrSoleMember means that the cluster has no other member, so it cannot have lost a quorum.
+var ErrSoleMember = errors.New("this member is already the only one of its cluster")
+
+// Progress reports how far a stage has come. Total is zero if unknown. Calls may be frequent.
+type Progress func(stage string, done, total int64)
+
+// progressKeys is the number of keys between two reports.
+const progressKeys = 1024
+
+// Options describe a recovery.
+type Options struct {
+	// Dir is the data directory of the member that remains. The caller holds its lock and has
+	// called Resume.
+	Dir string
+	// From are the data directories of other stopped members. They are only read.
+	From []string
+	// AcceptLoss names regions to drop if they are missing, damaged or behind the others.
+	AcceptLoss []pdpb.RegionID
+	Progress   Progress // optional
+}
+
+// Recovery is a prepared recovery. It must be closed.
+type Recovery struct {
+	Plan Plan
+
+	o         Options
+	locks     []io.Closer
+	survivors []*survivor // Options.Dir first
+	directory *order.Directory
+	mode      pdpb.Mode
+	cover     *cover
+	damage    damageList
+}
+
+// Prepare works out what can be recovered. It writes only scratch files, which Close removes.
+func Prepare(ctx context.Context, o Options) (*Recovery, error) {
+	if o.Progress == nil {
+		o.Progress = func(string, int64, int64) {}
+	}
+	r := &Recovery{o: o}
+	err := r.identifyAll()
+	if err == nil {
+		err = checkMovable(o.Dir)
+	}
+	if err == nil {
+		err = r.open(ctx)
+	}
+	if err == nil {
+		err = r.planAroundDamage(ctx)
+	}
+	if err != nil {
+		return nil, errors.Join(err, r.Close())
+	}
+	return r, nil
+}
+
+func (r *Recovery) identifyAll() error {
+	var seen []os.FileInfo
+	for i, dir := range append([]string{r.o.Dir}, r.o.From...) {
+		info, err := os.Stat(dir)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(seen, func(o os.FileInfo) bool { return os.SameFile(o, info) }) {
+			return fmt.Errorf("data directory %s is named twice", dir)
+		}
+		seen = append(seen, info)
+		if i > 0 {
+			lock, err := datadir.Lock(dir)
+			if err != nil {
+				return err
+			}
+			r.locks = append(r.locks, lock)
+		}
+		s, err := identify(dir)
+		if err != nil {
+			return err
+		}
+		r.survivors = append(r.survivors, s)
+		if err := r.survivors[0].sameCluster(s); err != nil {
+			return err
+		}
+	}
+	// Decided without a replay where possible: --force-new-cluster is often left on for restarts.
+	id := &r.survivors[0].identity
+	members := id.Founders
+	if id.Table != nil {
+		members = nil
+		for _, m := range id.Table.Members {
+			members = append(members, m.Store)
+		}
+	}
+	return r.checkNotSole(members)
+}
+
+// checkNotSole exempts an outdated directory, which cannot start again without a new generation, and a
+// member that gives up damaged regions.
+func (r *Recovery) checkNotSole(members []pdpb.Store) error {
+	id := &r.survivors[0].identity
+	if len(r.o.From)+len(r.o.AcceptLoss) == 0 && len(members) == 1 && members[0].ID == id.StoreID && !id.Outdated {
+		return ErrSoleMember
+	}
+	return nil
+}
+
+func (r *Recovery) work(name string) string { return filepath.Join(r.o.Dir, workDir, name) }
+
+func (r *Recovery) open(ctx context.Context) error {
+	members := r.survivors
+	for i, s := range members {
+		if err := ctx.Err(); err != nil {
+			return err
+		}
+		r.o.Progress("opening data directories", int64(i), int64(len(members)))
+		quarantines, err := s.open()
+		if err != nil {
+			return fmt.Errorf("failed to open %s: %w", s.dir, err)
+		}
+		r.survivors = append(r.survivors, quarantines...)
+	}
+	return nil
+}
+
+// load gives every survivor a new scratch copy of its state.
+func (r *Recovery) load(ctx context.Context) (err error) {
+	for _, s := range r.survivors {
+		err = errors.Join(err, s.unload())
+	}
+	if err := cmp.Or(err, os.RemoveAll(r.work("")), os.Mkdir(r.work(""), 0o700)); err != nil {
+		return err
+	}
+	for i, s := range r.survivors {
+		r.o.Progress("opening state engines", int64(i), int64(len(r.survivors)))
+		if err := s.load(ctx, r.work(fmt.Sprint("survivor-", i)), &r.damage); err != nil {
+			return fmt.Errorf("failed to open %s: %w", s.stateDir, err)
+		}
+	}
+	return ctx.Err()
+}
+
+func (r *Recovery) plan(ctx context.Context) error {
+	id := &r.survivors[0].identity
+	h, mode, err := replayCluster(ctx, r.survivors, r.o.Progress)
+	if err != nil {
+		return err
+	}
+	r.directory, r.mode = h.machine.Directory(), mode
+	if id.Table == nil {
+		if err := r.checkNotSole(r.directory.Stores); err != nil {
+			return err
+		}
+	}
+	p := Plan{ClusterID: id.ClusterID, Member: pdpb.Store{ID: id.StoreID, Name: id.Name}, Newest: h.newest()}
+	for _, m := range r.directory.Stores {
+		if m.ID == id.StoreID {
+			p.Member.PeerURLs = m.PeerURLs
+		} else {
+			p.Removed = append(p.Removed, m)
+		}
+	}
+	var replicas []replica
+	for _, s := range r.survivors {
+		for i := range s.positions {
+			at := &s.positions[i]
+			through := h.completeThrough(at)
+			replicas = append(replicas, replica{s.state, at.Descriptor.Span, at.Floor, through})
+			p.Newest = max(p.Newest, through)
+			p.SettingsBehind = p.SettingsBehind || at.Fence > h.machine.Core().Mark().Fence
+		}
+	}
+	if r.cover, err = choose(r.directory.Regions, replicas, r.o.AcceptLoss); err != nil {
+		return err
+	}
+	p.Revision, p.Lost = r.cover.revision, r.cover.lost
+	if p.Revision < p.Newest {
+		p.Behind = r.cover.limiting
+	}
+	// With values, so that damage shows before the operator confirms.
+	p.Contents, err = r.cover.read(ctx, mvcc.ScanOptions{},
+		r.reporting("counting keys", 0, func(*mvcc.Version) error { return nil }), func(_, _, _ int64) error { return nil })
+	if errors.Is(err, mvcc.ErrCorrupt) {
+		return errors.Join(err, r.findDamage(ctx))
+	}
+	p.Damaged = r.damage.describe()
+	r.Plan = p
+	return err
+}
+
+// reporting adds progress reports to a visitor of keys.
+func (r *Recovery) reporting(stage string, total int64, visit func(*mvcc.Version) error) func(*mvcc.Version) error {
+	r.o.Progress(stage, 0, total)
+	var done int64
+	return func(v *mvcc.Version) error {
+		if done++; done%progressKeys == 0 || done == total {
+			r.o.Progress(stage, done, total)
+		}
+		return visit(v)
+	}
+}
+
+// Commit builds the new cluster and installs it in Options.Dir. It returns the folder that holds the
+// old files. If ctx ends before the new state is complete, the directory is unchanged.
+func (r *Recovery) Commit(ctx context.Context) (backup string, err error) {
+	built, generation := r.work("new"), max(rand.Uint64(), 1)
+	if err := r.build(ctx, built, generation); err != nil {
+		return "", fmt.Errorf("failed to build the recovered state; %s is unchanged: %w", r.o.Dir, err)
+	}
+	if err := cmp.Or(r.closeSurvivors(), ctx.Err()); err != nil {
+		return "", err
+	}
+	return backupDir(r.o.Dir, generation), commit(wal.OS, r.o.Dir, built)
+}
+
+// build writes a complete data directory. Its restore id is the generation: peers compare it in
+// their handshake. The cluster and the member keep their ids, as in etcd.
+func (r *Recovery) build(ctx context.Context, dir string, generation uint64) error {
+	if err := os.Mkdir(dir, 0o700); err != nil {
+		return err
+	}
+	first := r.Plan.FirstRevision()
+	restored := &restore.Restored{Restored: pdpb.Restored{ID: generation, Revision: first, Floor: first}, Settings: r.directory.Settings}
+	for _, d := range r.directory.Regions[1:] {
+		restored.SplitKeys = append(restored.SplitKeys, d.Span.Start)
+	}
+	if err := restore.Write(dir, restored, func(w *restore.Writer) error {
+		_, err := r.cover.read(ctx, mvcc.ScanOptions{}, r.reporting("copying keys", r.Plan.Keys, w.Put), w.Lease)
+		return err
+	}); err != nil {
+		return err
+	}
+	old := &r.survivors[0].identity
+	return datadir.WriteIdentity(dir, datadir.Identity{
+		Format: pdpb.LevelMembership, ClusterID: old.ClusterID, StoreID: old.StoreID, Name: old.Name, Mode: r.mode.String(),
+		Starts: old.Starts, Joining: true, Founders: []pdpb.Store{r.Plan.Member},
+		WasSingleGroup: old.WasSingleGroup || old.Mode != r.mode.String(),
+	})
+}
+
+func (r *Recovery) closeSurvivors() (err error) {
+	for _, s := range r.survivors {
+		err = errors.Join(err, s.close())
+	}
+	return err
+}
+
+// Close removes the scratch files and unlocks the directories in Options.From.
+func (r *Recovery) Close() error {
+	err := errors.Join(r.closeSurvivors(), os.RemoveAll(r.work("")))
+	for _, lock := range r.locks {
+		err = errors.Join(err, lock.Close())
+	}
+	return err
+}

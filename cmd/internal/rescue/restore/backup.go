@@ -1,0 +1,113 @@
+package restore
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"sort"
+	"strings"
+
+	"braid/cmd/internal/rescue/backup"
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/pd/placement"
+	"braid/region/regionpb"
+)
+
+// fromBackup restores a backup directory. Each of its ranges becomes a region.
+func fromBackup(ctx context.Context, source, dir string, o Options) (*Result, error) {
+	b, err := backup.Open(source)
+	if err != nil {
+		return nil, err
+	}
+	return install(dir, o, func(staging string, res *Result) (err error) {
+		res.Revision, res.Floor = mvcc.Revision(b.Revision), mvcc.Revision(b.Revision)
+		if err := o.adjust(&res.Restored.Restored); err != nil {
+			return err
+		}
+		if res.Settings, err = backupSettings(ctx, b); err != nil {
+			return err
+		}
+		for _, r := range b.Ranges[1:] {
+			res.SplitKeys = append(res.SplitKeys, r.Start)
+		}
+		if o.Cluster != nil && o.Replicas < len(o.Cluster.Founders) {
+			res.Replicas = o.Replicas
+		}
+		// Members that divided the ranges differently must refuse each other. The cluster id covers the founders.
+		sum := sha256.Sum256(fmt.Appendf(nil, "%s %d", b.Checksum, res.Replicas))
+		res.ID = idOf(sum[:])
+		res.Keys, err = writeState(filepath.Join(staging, StateDir), res.ID, o.Logger, func(w *Writer) error {
+			return writeShare(ctx, b, w, o, res)
+		})
+		return err
+	})
+}
+
+func backupSettings(ctx context.Context, b *backup.Reader) ([]pdpb.Setting, error) {
+	settings, err := b.ReadAuth(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range settings {
+		bucket, key, _ := strings.Cut(s.Name, "/")
+		err := checkSetting(bucket, []byte(key), s.Value)
+		if !slices.Contains(settingBuckets, bucket) {
+			err = errors.New("unknown bucket")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("invalid auth record %q: %w", s.Name, err)
+		}
+	}
+	slices.SortFunc(settings, func(a, b pdpb.Setting) int { return strings.Compare(a.Name, b.Name) })
+	return settings, nil
+}
+
+// share reports for each range whether this member gets a replica of it at bootstrap.
+func (r *Restored) share() []bool {
+	local := slices.Repeat([]bool{true}, len(r.SplitKeys)+1)
+	if r.Replicas > 0 {
+		for i, d := range placement.InitialRegions(r.Cluster.Founders, r.SplitKeys, r.Replicas) {
+			_, local[i] = d.PeerOn(r.Cluster.Self)
+		}
+	}
+	return local
+}
+
+// writeShare writes this member's keys and lease records. It does not open the files of other ranges.
+func writeShare(ctx context.Context, b *backup.Reader, w *Writer, o Options, res *Result) error {
+	local := res.share()
+	var total int64
+	for i, r := range b.Ranges {
+		if local[i] {
+			res.Ranges++
+			total += r.Records
+		}
+	}
+	put := func(v *mvcc.Version) error {
+		if res.Versions++; w.bytes == 0 && o.Progress != nil {
+			o.Progress(res.Versions, total)
+		}
+		return w.putSole(v)
+	}
+	for i := range b.Ranges {
+		if !local[i] {
+			continue
+		}
+		if err := b.ReadRange(ctx, i, put); err != nil {
+			return err
+		}
+	}
+	return b.ReadLeases(ctx, func(id int64, rec regionpb.LeaseRecord) error {
+		place := regionpb.LeasePlace(id)
+		if !local[sort.Search(len(res.SplitKeys), func(i int) bool { return bytes.Compare(res.SplitKeys[i], place) > 0 })] {
+			return nil
+		}
+		res.Leases++
+		return w.putLease(id, rec)
+	})
+}

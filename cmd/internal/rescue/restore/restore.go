@@ -1,0 +1,285 @@
+// Package restore makes a data directory from a snapshot file, a backup, or the files of a stopped etcd.
+//
+// Every member of a new store is restored from the same file, and then started as ever: what the file says of keys, with
+// their revisions, versions and history, goes into the state engine, and the rest into Restored, from which the first
+// leader of the placement group makes the cluster. There is no log yet: with the first start it begins.
+//
+// It works in a folder of the directory, which may be the root of a file system, and moves the parts into place at its
+// end, restored.json last. Until that is there no node starts on them, and a new restore clears them away.
+package restore
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/cmd/internal/disk/datadir"
+	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
+	"braid/raftstore/wal"
+)
+
+// Options are what may be asked for beside the file.
+type Options struct {
+	// Bump is added to the revision, so that it is above all that the lost cluster gave out after the snapshot; Compacted
+	// makes all history below it count as compacted, so that watches begin anew. Etcd's --bump-revision and
+	// --mark-compacted.
+	Bump      int64
+	Compacted bool
+	// SkipHash takes a database file without a checksum, as it lies in an etcd's data directory.
+	SkipHash bool
+	// Cluster is optional. With it, Replicas limits the restore of a backup to this member's ranges; 0 restores all.
+	Cluster  *Cluster
+	Replicas int
+	// Progress, if not nil, is called after every few megabytes, with bytes of a database or keys of a backup.
+	Progress func(done, total int64)
+	Logger   *zap.Logger
+}
+
+// Result is what was restored.
+type Result struct {
+	Restored
+	Versions, Keys, Leases int64
+	// Ranges is how many ranges of a backup this member received.
+	Ranges int
+	Took   time.Duration
+}
+
+// Restored is what a restored directory says of itself besides its keys.
+type Restored struct {
+	pdpb.Restored
+	Settings []pdpb.Setting
+	// SplitKeys are the region boundaries of a recovered cluster or a backup. A snapshot has none.
+	SplitKeys [][]byte
+	Origin
+}
+
+// Origin holds the facts of a restore or an import that constrain a start.
+type Origin struct {
+	// Cluster, if set, replaces the initial cluster flags.
+	Cluster *Cluster `json:",omitempty"`
+	// Replicas is set if the directory holds only the ranges that placement.InitialRegions assigns to this member
+	// for that number of replicas. The cluster must then bootstrap with exactly that layout.
+	Replicas int `json:",omitempty"`
+	// EtcdFingerprint identifies the state of an imported etcd database.
+	EtcdFingerprint string `json:",omitempty"`
+}
+
+// Cluster describes the new cluster and this member of it.
+type Cluster struct {
+	ID       uint64
+	Self     raftid.StoreID
+	Founders []pdpb.Store // by id
+}
+
+// Terms are what all members of a cluster must agree on: one that began with other keys, or numbers its entries
+// differently, must not vote. r is nil for a cluster that began empty. Released builds compare the exact text.
+func Terms(mode string, r *pdpb.Restored) string {
+	terms := mode + " mode"
+	if r != nil {
+		terms += fmt.Sprintf(" from snapshot %x, restored at revision %d and compacted at %d", r.ID, r.Revision, max(r.Floor, 0))
+	}
+	return terms
+}
+
+// record is the form of Restored in its file.
+type record struct {
+	Format int
+	pdpb.Restored
+	// Settings are encoded, because names of alarms are no text, and a JSON string would damage them.
+	Settings  []byte
+	SplitKeys [][]byte `json:",omitempty"`
+	Origin
+}
+
+const (
+	fileName     = datadir.RestoredFile
+	recordFormat = 1
+	// shareFormat is for a record with Replicas. A release that ignored the field would serve missing ranges as empty.
+	shareFormat = 2
+	// StateDir is the folder of the state engine in a data directory.
+	StateDir = datadir.StateDir
+	// UnfinishedDir is the folder of a restore that runs, or was cut short.
+	UnfinishedDir = datadir.RestoringDir
+)
+
+// Read returns what a data directory was restored from, nil if it was not.
+func Read(dir string) (*Restored, error) {
+	data, err := os.ReadFile(filepath.Join(dir, fileName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
+	var r *Restored
+	if err == nil {
+		r, err = decode(data)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", filepath.Join(dir, fileName), err)
+	}
+	return r, nil
+}
+
+func decode(data []byte) (*Restored, error) {
+	var version struct{ Format int }
+	if err := json.Unmarshal(data, &version); err != nil {
+		return nil, err
+	}
+	if version.Format != recordFormat && version.Format != shareFormat {
+		return nil, fmt.Errorf("it has version %d and this binary reads versions 1 to %d: use the binary that wrote it", version.Format, shareFormat)
+	}
+	var rec record
+	if err := json.Unmarshal(data, &rec); err != nil {
+		return nil, err
+	}
+	d := pdpb.NewDec(rec.Settings)
+	r := &Restored{Restored: rec.Restored, Settings: d.Settings(), SplitKeys: rec.SplitKeys, Origin: rec.Origin}
+	return r, d.Done()
+}
+
+// makeRoom looks whether dir, which need not exist, has room for a store. It removes what an unfinished restore left
+// there, and nothing else.
+func makeRoom(dir string) error {
+	entries, err := os.ReadDir(dir)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	left := false
+	for _, e := range entries {
+		switch name := e.Name(); {
+		case name == "lost+found" || name == "fixtures": // as at a first start
+		case name == UnfinishedDir:
+			left = true // the first one in order
+		case name == StateDir && left:
+		default:
+			return fmt.Errorf("data directory %s is not empty (%s): name another one", dir, name)
+		}
+	}
+	if !left {
+		return nil
+	}
+	return discard(dir)
+}
+
+// discard removes what there is of a restore. Its folder goes last: without it the rest would be somebody's data.
+func discard(dir string) error {
+	for _, name := range []string{fileName, StateDir, UnfinishedDir} {
+		if err := errors.Join(os.RemoveAll(filepath.Join(dir, name)), wal.OS.SyncDir(dir)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Run makes a data directory from a snapshot file or a backup directory. It must not exist, or be empty but for an unfinished restore.
+func Run(ctx context.Context, source, dir string, o Options) (*Result, error) {
+	_, err := os.Stat(dir)
+	made := errors.Is(err, fs.ErrNotExist)
+	lock, err := datadir.Lock(dir)
+	if err != nil {
+		return nil, err
+	}
+	res, err := runLocked(ctx, source, dir, o)
+	if err != nil && made {
+		err = errors.Join(err, os.Remove(dir))
+	}
+	return res, errors.Join(err, lock.Close())
+}
+
+func runLocked(ctx context.Context, source, dir string, o Options) (*Result, error) {
+	if err := makeRoom(dir); err != nil {
+		return nil, err
+	}
+	from := fromSnapshot
+	if info, err := os.Stat(source); err == nil && info.IsDir() {
+		from = fromBackup
+	}
+	began := time.Now()
+	res, err := from(ctx, source, dir, o)
+	if err != nil {
+		return nil, err
+	}
+	res.Took = time.Since(began)
+	return res, nil
+}
+
+// install lets build create the state engine in a staging folder, and then moves the result into dir.
+func install(dir string, o Options, build func(staging string, res *Result) error) (_ *Result, err error) {
+	datadir.Restrict(dir, cmp.Or(o.Logger, zap.NewNop()))
+	staging := filepath.Join(dir, UnfinishedDir)
+	if err := os.MkdirAll(staging, 0o700); err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, discard(dir))
+		}
+	}()
+	if err := wal.OS.SyncDir(dir); err != nil {
+		return nil, err
+	}
+	res := &Result{}
+	res.Cluster = o.Cluster
+	if err := build(staging, res); err != nil {
+		return nil, err
+	}
+	if err := write(staging, &res.Restored); err != nil {
+		return nil, err
+	}
+	for _, name := range []string{StateDir, fileName} {
+		if err := os.Rename(filepath.Join(staging, name), filepath.Join(dir, name)); err != nil {
+			return nil, err
+		}
+		if err := wal.OS.SyncDir(dir); err != nil {
+			return nil, err
+		}
+	}
+	return res, os.Remove(staging)
+}
+
+// revisionMax leaves a new store as many revisions as an etcd ever has, whatever it begins with.
+const revisionMax = mvcc.Revision(1) << 62
+
+// adjust applies Bump and Compacted.
+func (o *Options) adjust(r *pdpb.Restored) error {
+	if bump := mvcc.Revision(o.Bump); bump < 0 || bump > revisionMax-r.Revision {
+		return fmt.Errorf("--bump-revision=%d: the file is at revision %d, and a store may begin at %d at most", bump, r.Revision, revisionMax)
+	}
+	r.Revision += mvcc.Revision(o.Bump)
+	if o.Compacted {
+		r.Floor = r.Revision
+	}
+	return nil
+}
+
+// idOf turns a SHA-256 into a restore's id, which is never 0.
+func idOf(sum []byte) uint64 { return max(binary.BigEndian.Uint64(sum), 1) }
+
+func write(dir string, r *Restored) error {
+	format := recordFormat
+	if r.Replicas > 0 {
+		format = shareFormat
+	}
+	data, err := json.MarshalIndent(record{format, r.Restored, pdpb.AppendSettings(nil, r.Settings), r.SplitKeys, r.Origin}, "", "  ")
+	if err != nil {
+		return err
+	}
+	f, err := os.OpenFile(filepath.Join(dir, fileName), os.O_CREATE|os.O_WRONLY|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(append(data, '\n'))
+	return errors.Join(err, f.Sync(), f.Close(), wal.OS.SyncDir(dir))
+}
