@@ -69,8 +69,10 @@ func askScheduler[Req, Resp proto.Message](ctx context.Context, s *Service, m *p
 	for {
 		if leader, _ := s.cfg.Oracle.Leader(); leader == 0 {
 			err = errors.New("the placement group has no leader")
-		} else if resp, err = m.Call(ctx, s.cfg.Peers, leader, req); err == nil {
+		} else if resp, callErr := m.Call(ctx, s.cfg.Peers, leader, req); callErr == nil {
 			return resp, nil
+		} else if err == nil || ctx.Err() == nil { // the deadline explains less than an earlier cause
+			err = callErr
 		}
 		if task.Sleep(ctx, proposeRetry) != nil {
 			return resp, fmt.Errorf("%v: %w", err, admin.ErrUnavailable)
