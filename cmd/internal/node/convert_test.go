@@ -291,7 +291,7 @@ func TestConvertWithLearner(t *testing.T) {
 	n.put("a", "1")
 	learner.convert()
 	if pd := learner.n.oracle.PDGroup(); pd.ID != raftid.PDGroup || !pd.HasRole(learner.n.self, pdpb.Learner) || n.n.oracle.SharedFsync() {
-		t.Errorf("placement group %v, shared fsync %v", &pd, n.n.oracle.SharedFsync())
+		t.Errorf("placement group %v, shared fsync %v", pd, n.n.oracle.SharedFsync())
 	}
 	c.eventually("the learner is promoted", func() bool { return learner.n.membership.PromoteMember(within(t), id) == nil })
 	if rev := learner.put("b", "2"); rev != 3 {

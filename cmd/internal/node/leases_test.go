@@ -610,3 +610,20 @@ func TestSessions(t *testing.T) {
 		}
 	})
 }
+
+func TestNoLeaseExpiresBeforeTheNodeServes(t *testing.T) {
+	t.Parallel() // it mostly waits
+	c := newCluster(t, 1)
+	n := c.nodes[0]
+	c.start(n)
+	n.n.serving.Store(false) // as during a long start; the gateway stays open for the test
+	cl := n.client()
+	lease := mustDo[*clientv3.LeaseGrantResponse](t)(cl.Grant(within(t), 1))
+	mustDo[*clientv3.PutResponse](t)(cl.Put(within(t), "k", "v", clientv3.WithLease(lease.ID)))
+	time.Sleep(time.Duration(lease.TTL)*time.Second + time.Second)
+	if n.get("k") != "v" {
+		t.Fatal("the lease expired before the node served")
+	}
+	n.n.serving.Store(true)
+	c.eventually("the lease expires", func() bool { return n.get("k") == "" })
+}
