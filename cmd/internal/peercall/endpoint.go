@@ -56,7 +56,7 @@ func (e *Endpoint) members(keep func(raftid.StoreID) bool) (ids []raftid.StoreID
 	return ids
 }
 
-// Limit bounds the peers' requests that a store serves at a time, over all methods that share it. More are refused.
+// Limit bounds the requests that a store serves at a time, over all methods that share it. More are refused.
 type Limit struct {
 	Name string // for the error
 	Max  int

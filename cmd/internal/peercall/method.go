@@ -24,7 +24,7 @@ type Method[Req, Resp any] struct {
 	Level pdpb.Level
 	// Timeout bounds each call, unless it is zero.
 	Timeout time.Duration
-	// Limit is optional and applies to Handle. Local calls do not count, because their callers bound them.
+	// Limit is optional and applies to Handle. Local calls count too, because a handler can outlast its call.
 	Limit *Limit
 }
 
@@ -35,9 +35,8 @@ func (m *Method[Req, Resp]) Supported(e *Endpoint) bool {
 
 // Handle serves each request on a goroutine. Its context ends with the call or when the store stops.
 func (m *Method[Req, Resp]) Handle(e *Endpoint, serve func(context.Context, Req) (Resp, error)) {
-	m.handle(e, func(ctx context.Context, from raftid.StoreID, req Req, reply func(Resp, error)) {
-		limited := m.Limit != nil && from != e.Self
-		if limited && !e.acquire(m.Limit) {
+	m.handle(e, func(ctx context.Context, _ raftid.StoreID, req Req, reply func(Resp, error)) {
+		if m.Limit != nil && !e.acquire(m.Limit) {
 			var none Resp
 			reply(none, fmt.Errorf("too many %s requests", m.Limit.Name))
 			return
@@ -47,7 +46,7 @@ func (m *Method[Req, Resp]) Handle(e *Endpoint, serve func(context.Context, Req)
 			defer cancel()
 			defer context.AfterFunc(running, cancel)()
 			resp, err := serve(ctx, req)
-			if limited {
+			if m.Limit != nil {
 				e.release(m.Limit)
 			}
 			reply(resp, err)

@@ -64,11 +64,10 @@ func TestSharedLimit(t *testing.T) {
 		done := make(chan error)
 		go func() { _, err := slow.Call(t.Context(), client, 2, &number{}); done <- err }()
 		synctest.Wait()
-		if _, err := quick.Call(t.Context(), client, 2, &number{}); err == nil || err.Error() != "too many test requests" {
-			t.Errorf("over the limit: %v", err)
-		}
-		if _, err := quick.Call(t.Context(), server, 2, &number{}); err != nil {
-			t.Errorf("local call: %v", err)
+		for _, from := range c.Endpoints {
+			if _, err := quick.Call(t.Context(), from, 2, &number{}); err == nil || err.Error() != "too many test requests" {
+				t.Errorf("over the limit, from store %s: %v", from.Self, err)
+			}
 		}
 		if err := <-done; !errors.Is(err, context.DeadlineExceeded) {
 			t.Errorf("slow call: %v", err)
