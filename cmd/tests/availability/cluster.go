@@ -211,6 +211,16 @@ func (c *cluster) setAll(l netns.Link) {
 	}
 }
 
+// terminate kills an etcd that hangs after SIGTERM, as an orchestrator would. For Braid that is an error.
+func (c *cluster) terminate(ctx context.Context, n *proc.Node) error {
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	if err := n.Term(ctx); c.system.braid || n.Running() || !errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+	return nil
+}
+
 // restart treats a node as an operator with a load balancer does: it gets no requests from shortly
 // before SIGTERM until /readyz succeeds.
 func (c *cluster) restart(ctx context.Context, node int, whileDown func() error) error {
@@ -219,7 +229,7 @@ func (c *cluster) restart(ctx context.Context, node int, whileDown func() error)
 	n, client := c.Nodes[node], c.clients[node]
 	client.drained.Store(true)
 	defer client.drained.Store(false)
-	if err := errors.Join(proc.Wait(ctx, round), n.Term(ctx)); err != nil {
+	if err := errors.Join(proc.Wait(ctx, round), c.terminate(ctx, n)); err != nil {
 		return err
 	}
 	if err := whileDown(); err != nil {
