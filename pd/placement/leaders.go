@@ -59,7 +59,10 @@ func (s *scheduler) canTransfer(r *regionState) bool {
 		r.leader.transfersAway < transfersPerStore && s.count[TransferLeader] < transfersMax
 }
 
-func (s *scheduler) canLead(st *storeState) bool { return s.weight(st, leaderCount) > 0 }
+// canLead excludes a store that is catching up, because writes to its regions would queue behind that traffic.
+func (s *scheduler) canLead(st *storeState) bool {
+	return !st.catchingUp && s.weight(st, leaderCount) > 0
+}
 
 func (s *scheduler) transfer(r *regionState, to *storeState, reason string) {
 	s.start(r, Operator{Kind: TransferLeader, from: r.leader, to: to, Reason: reason})
@@ -69,7 +72,7 @@ func (s *scheduler) placeLeaders() {
 	self := s.storeByID[s.self]
 	if s.colocation.on {
 		for _, r := range s.regions {
-			if s.colocation.calm >= sustainTicks && r.leader != self && s.canTransfer(r) {
+			if s.colocation.calm >= sustainTicks && !self.catchingUp && r.leader != self && s.canTransfer(r) {
 				s.transfer(r, self, "colocation with the PD leader")
 			}
 		}

@@ -217,6 +217,27 @@ func TestColocation(t *testing.T) {
 	}
 }
 
+func TestStoreGetsNoLeadersUntilItHasCaughtUp(t *testing.T) {
+	for _, tc := range []struct {
+		colocate bool
+		store    raftid.StoreID
+		led      float64
+	}{{false, 2, 2}, {true, 1, 6}} {
+		w := newWorld(t, 3, 6, simRegion{})
+		w.policy.Colocate, w.store(tc.store).CatchingUp = tc.colocate, true
+		for _, d := range w.dir.Regions {
+			w.leaders[d.ID] = 3
+		}
+		if w.advance(time.Minute); w.holdings()[tc.store][leaderCount] != 0 {
+			t.Errorf("%+v: while catching up: %v", tc, w.holdings())
+		}
+		w.store(tc.store).CatchingUp = false
+		if w.advance(time.Minute); w.holdings()[tc.store][leaderCount] != tc.led {
+			t.Errorf("%+v: afterwards: %v", tc, w.holdings())
+		}
+	}
+}
+
 func TestMergesKeepManualBoundaries(t *testing.T) {
 	w := newWorld(t, 6, 2, simRegion{bytes: 10 << 20, load: Load{Writes: 9000}})
 	manual := w.dir.Regions[1].Span.Start

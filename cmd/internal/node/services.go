@@ -151,7 +151,8 @@ func (n *Node) openStore() {
 		StatsInterval: n.tuning.scheduler.Interval, Tuning: n.tuning.Tuning,
 		Host: n.host, Oracle: n.oracle, Raft: n.raft, WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk,
 		Network: n.net, Peers: n.peers, Pins: n.pins, Repair: n.repair.Store,
-		Observe: n.observeReplica, Fail: n.fail, Metrics: n.metrics.storage, Registry: n.registry, Logger: n.log,
+		CaughtUp: func() bool { return n.health.CaughtUp() },
+		Observe:  n.observeReplica, Fail: n.fail, Metrics: n.metrics.storage, Registry: n.registry, Logger: n.log,
 	}
 	if n.identity.Joining {
 		cfg.SplitKeys = n.cfg.SplitKeys

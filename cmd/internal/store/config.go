@@ -59,6 +59,8 @@ type Config struct {
 	Pins    *pin.Service
 	Repair  Repair
 
+	// CaughtUp reports whether the local voters have caught up since the start.
+	CaughtUp func() bool
 	// Observe returns the observer of a replica that is about to start.
 	Observe  func(*host.Replica) host.Observer
 	Fail     func(error)

@@ -38,7 +38,7 @@ func (s *Load) Stats(_ context.Context, req *statspb.StatsRequest) (*statspb.Sto
 	if err != nil {
 		return nil, err
 	}
-	stats.Zone = s.cfg.Zone
+	stats.Zone, stats.CatchingUp = s.cfg.Zone, !s.cfg.CaughtUp()
 	stats.DiskUsed, stats.DiskCapacity = s.cfg.Space.Status().ForScheduler()
 	stats.LogicalBytes, stats.QuotaBytes = uint64(max(s.disk.DBSize(), 0)), uint64(max(s.cfg.QuotaBytes, 0))
 	stats.Cpu = float64(cpu-s.cpu) / float64(max(now-s.sampled, 1)) / s.cfg.CPUs

@@ -139,8 +139,10 @@ type StoreStats struct {
 	// The share of its processors that the process used since the last response.
 	Cpu float64 `protobuf:"fixed64,7,opt,name=cpu,proto3" json:"cpu,omitempty"`
 	// The uncompressed size of the data, and the size that raises NOSPACE; zero for no quota.
-	LogicalBytes  uint64 `protobuf:"varint,8,opt,name=logical_bytes,json=logicalBytes,proto3" json:"logical_bytes,omitempty"`
-	QuotaBytes    uint64 `protobuf:"varint,9,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`
+	LogicalBytes uint64 `protobuf:"varint,8,opt,name=logical_bytes,json=logicalBytes,proto3" json:"logical_bytes,omitempty"`
+	QuotaBytes   uint64 `protobuf:"varint,9,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`
+	// The store's voters have not caught up since it started.
+	CatchingUp    bool `protobuf:"varint,10,opt,name=catching_up,json=catchingUp,proto3" json:"catching_up,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -236,6 +238,13 @@ func (x *StoreStats) GetQuotaBytes() uint64 {
 		return x.QuotaBytes
 	}
 	return 0
+}
+
+func (x *StoreStats) GetCatchingUp() bool {
+	if x != nil {
+		return x.CatchingUp
+	}
+	return false
 }
 
 // RegionStats describes one replica. That of a removed replica has only the region.
@@ -452,7 +461,7 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\n" +
 	"\x1bpd/pdpb/statspb/stats.proto\x12\x0ebraid.stats.v1\"$\n" +
 	"\fStatsRequest\x12\x14\n" +
-	"\x05since\x18\x01 \x01(\x04R\x05since\"\xa1\x02\n" +
+	"\x05since\x18\x01 \x01(\x04R\x05since\"\xc2\x02\n" +
 	"\n" +
 	"StoreStats\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x12\n" +
@@ -464,7 +473,10 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\x03cpu\x18\a \x01(\x01R\x03cpu\x12#\n" +
 	"\rlogical_bytes\x18\b \x01(\x04R\flogicalBytes\x12\x1f\n" +
 	"\vquota_bytes\x18\t \x01(\x04R\n" +
-	"quotaBytes\"\xc0\x01\n" +
+	"quotaBytes\x12\x1f\n" +
+	"\vcatching_up\x18\n" +
+	" \x01(\bR\n" +
+	"catchingUp\"\xc0\x01\n" +
 	"\vRegionStats\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +

@@ -32,6 +32,9 @@ type catchUp struct {
 	taken  time.Time // when target was confirmed
 }
 
+// CaughtUp reports whether a check has succeeded. It does not block.
+func (m *Monitor) CaughtUp() bool { return m.catchUp.done.Load() }
+
 // CheckCaughtUp fails until the store's voters have caught up once, and then costs nothing.
 func (m *Monitor) CheckCaughtUp(ctx context.Context) error {
 	if m.catchUp.done.Load() {
