@@ -238,6 +238,23 @@ func TestStoreGetsNoLeadersUntilItHasCaughtUp(t *testing.T) {
 	}
 }
 
+func TestReportFromBeforeARestartAttractsNoLeaders(t *testing.T) {
+	for ticks := range time.Duration(staleTicks) {
+		w := newWorld(t, 3, 6, simRegion{})
+		w.policy.Colocate = false
+		w.advance(time.Minute)
+		w.down[2], w.store(2).CatchingUp = true, true
+		for _, d := range w.dir.Regions {
+			w.leaders[d.ID] = 3
+		}
+		w.advance((ticks + 1) * w.policy.Interval)
+		w.down[2] = false
+		if w.advance(time.Minute); w.holdings()[2][leaderCount] != 0 {
+			t.Errorf("down for %d ticks: %v", ticks+1, w.holdings())
+		}
+	}
+}
+
 func TestMergesKeepManualBoundaries(t *testing.T) {
 	w := newWorld(t, 6, 2, simRegion{bytes: 10 << 20, load: Load{Writes: 9000}})
 	manual := w.dir.Regions[1].Span.Start

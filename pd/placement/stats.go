@@ -190,6 +190,8 @@ func (s *scheduler) trackStores(alive func(raftid.StoreID) bool) {
 		if st.alive = alive(m.ID); st.alive {
 			st.aliveAt = s.now
 			s.round.Stats = append(s.round.Stats, StatsPoll{m.ID, &statspb.StatsRequest{Since: st.sequence}})
+		} else {
+			st.catchingUp = true // its last report may still count as fresh when it returns
 		}
 		st.staying = m.CanVote() && !m.Draining
 		st.fresh = st.alive && st.generation > 0 && s.tick-st.reportedTick <= staleTicks
