@@ -41,7 +41,7 @@ func summarySuite() []stage {
 	// writes, so that they do not see a freshly loaded store.
 	stages := []stage{
 		{name: "start", about: "bulk load, and restart after kill -9", measure: startTimes},
-		{name: "latency", about: "puts and gets of one client, at each node", measure: loneClient},
+		{name: "latency", about: "puts and gets of one client, at each node, and puts of 16", measure: loneClient},
 		{name: "watch", about: "watch latency at 1,000 puts/s", measure: watchLatency},
 		{name: "puts", about: "puts of 1,000 clients, to all keys and to a cached few", measure: summaryPuts},
 		{name: "txn", about: "transactions over regions", measure: summaryTxns},
@@ -65,9 +65,9 @@ func summarySuite() []stage {
 // summaryData describes the sizes. The picture shows the first line.
 func (p params) summaryData() string {
 	text := fmt.Sprintf("%s keys with %s-byte random values in %d regions; Kubernetes runs on its own data.\n"+
-		"Measurements last %s, or half that for counts, watches, cached keys and gets of one client, after a warm-up.\n"+
+		"Puts, gets, transactions and lists send a fixed number of requests; counts and watches last %s.\n"+
 		"Kubernetes trials last %s, and the search stops within %.3g%%.",
-		commas(p.Keys), commas(int64(p.ValueSize)), p.Regions, p.Duration, p.Kube.Duration, 100*p.Kube.Precision)
+		commas(p.Keys), commas(int64(p.ValueSize)), p.Regions, p.Duration/2, p.Kube.Duration, 100*p.Kube.Precision)
 	if p.Kube.Duration < fairTrialMin {
 		text += "\nTrials this short favour Braid: they may end before it removes compacted versions."
 	}
@@ -101,7 +101,11 @@ func (s *side) options(clients int, d time.Duration) bench.Options {
 }
 
 func (s *side) send(ctx context.Context, l bench.Load, o bench.Options) (*result, error) {
-	r, err := s.observe(ctx, s.processUsage, func(ob bench.Observer) (*bench.Report, error) { return bench.Run(ctx, s.target(), l, o, ob) })
+	return s.sendTo(ctx, s.target(), l, o)
+}
+
+func (s *side) sendTo(ctx context.Context, target bench.Target, l bench.Load, o bench.Options) (*result, error) {
+	r, err := s.observe(ctx, s.processUsage, func(ob bench.Observer) (*bench.Report, error) { return bench.Run(ctx, target, l, o, ob) })
 	if err == nil && r.Failed() > 0 {
 		s.note(fmt.Sprintf("%s: errors: %v", l.Name, r.Errors))
 	}
@@ -157,18 +161,15 @@ func startTimes(_ context.Context, s *side) ([]value, error) {
 // loneClient averages over the nodes, so that the result does not depend on which one leads.
 func loneClient(ctx context.Context, s *side) ([]value, error) {
 	get := value{section: sectionUncached, name: "linearizable gets, one client", unit: "/s", higher: true}
-	put := value{section: sectionUncached, name: "puts, one client", unit: "/s", higher: true, goal: 0.9, headline: true}
+	put := value{section: sectionUncached, name: "puts, one client", unit: "/s", higher: true, goal: 1, headline: true}
 	for _, load := range []struct {
-		kind     string
-		duration time.Duration
-		into     *value
-	}{{"get", s.Duration / 2, &get}, {"put", s.Duration, &put}} {
+		kind string
+		into *value
+	}{{"get", &get}, {"put", &put}} {
 		for _, endpoint := range s.target().Endpoints {
-			r, err := s.observe(ctx, s.processUsage, func(ob bench.Observer) (*bench.Report, error) {
-				o := s.options(1, load.duration/time.Duration(s.nodes))
-				o.WarmUp /= 3
-				return bench.Run(ctx, bench.Target{Endpoints: []string{endpoint}}, s.sized(load.kind), o, ob)
-			})
+			j := s.job(s.sized(load.kind), 1, 0.001)
+			j.target = bench.Target{Endpoints: []string{endpoint}}
+			r, err := s.complete(ctx, j)
 			if err != nil {
 				return nil, err
 			}
@@ -176,7 +177,11 @@ func loneClient(ctx context.Context, s *side) ([]value, error) {
 			load.into.failed += r.Failed()
 		}
 	}
-	return []value{put, get}, nil
+	few, err := s.complete(ctx, s.job(s.sized("put"), 16, 0.02))
+	if err != nil {
+		return nil, err
+	}
+	return []value{put, get, few.throughput(sectionUncached, "puts, 16 clients", 1.2)}, nil
 }
 
 func watchLatency(ctx context.Context, s *side) ([]value, error) {
@@ -196,20 +201,20 @@ func watchLatency(ctx context.Context, s *side) ([]value, error) {
 	}, nil
 }
 
-// write sends a load and accounts for its bytes. Revisions count its requests, warm-up included.
-func (s *side) write(ctx context.Context, l bench.Load, o bench.Options, keysPerRequest int) (r *result, err error) {
+// write completes a job and accounts for its bytes. Revisions count its requests, warm-up included.
+func (s *side) write(ctx context.Context, j job, keysPerRequest int) (r *result, err error) {
 	before, err := s.revision(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if err := s.countDeviceBytes(func() error { r, err = s.send(ctx, l, o); return err }); err != nil {
+	if err := s.countDeviceBytes(func() error { r, err = s.complete(ctx, j); return err }); err != nil {
 		return nil, err
 	}
 	after, err := s.revision(ctx)
 	if err != nil {
 		return nil, err
 	}
-	s.turn.payloadBytes += (after - before) * int64(keysPerRequest*(l.Keys.Size+l.ValueSize))
+	s.turn.payloadBytes += (after - before) * int64(keysPerRequest*(j.load.Keys.Size+j.load.ValueSize))
 	return r, nil
 }
 
@@ -229,23 +234,25 @@ func (s *side) revision(ctx context.Context) (int64, error) {
 }
 
 func summaryPuts(ctx context.Context, s *side) ([]value, error) {
-	o := s.options(1000, s.Duration/2)
-	o.WarmUp = o.Duration // the first heavy load after the restart grows heaps and stacks
-	few, err := s.write(ctx, s.cached("put"), o, 1)
+	j := s.job(s.cached("put"), 1000, 0.04)
+	j.warmUp = j.requests / 2 // the first heavy load after the restart grows heaps and stacks
+	few, err := s.write(ctx, j, 1)
 	if err != nil {
 		return nil, err
 	}
-	all, err := s.write(ctx, s.sized("put"), s.options(1000, s.Duration), 1)
+	j = s.job(s.sized("put"), 1000, 0.2)
+	j.warmUp = 0
+	all, err := s.write(ctx, j, 1)
 	if err != nil {
 		return nil, err
 	}
-	return append(all.saturated("put", "puts, 1,000 clients", 1.8), few.throughput(sectionCached, "puts to 1,000 keys, 1,000 clients", 0)), nil
+	return append(all.saturated("put", "puts, 1,000 clients", 1.5), few.throughput(sectionCached, "puts to 1,000 keys, 1,000 clients", 0)), nil
 }
 
 func summaryTxns(ctx context.Context, s *side) ([]value, error) {
 	l := s.sized("txn")
 	l.TxnKeys, l.TxnParts = 10, 5
-	r, err := s.write(ctx, l, s.options(100, s.Duration), l.TxnKeys)
+	r, err := s.write(ctx, s.job(l, 100, 0.015), l.TxnKeys)
 	if err != nil {
 		return nil, err
 	}
@@ -271,25 +278,27 @@ func summaryGets(ctx context.Context, s *side) ([]value, error) {
 	if err := s.readFiles(ctx); err != nil {
 		return nil, err
 	}
-	few, err := s.send(ctx, s.cached("get"), s.options(1000, s.Duration/2))
+	few, err := s.complete(ctx, s.job(s.cached("get"), 1000, 0.1))
 	if err != nil {
 		return nil, err
 	}
-	all, err := s.send(ctx, s.sized("get"), s.options(1000, s.Duration))
+	j := s.job(s.sized("get"), 1000, 0.1)
+	j.warmUp = j.requests // fills a block cache, which the restart has emptied
+	all, err := s.complete(ctx, j)
 	if err != nil {
 		return nil, err
 	}
-	return append(all.saturated("get", "linearizable gets, 1,000 clients", 1.2), few.throughput(sectionCached, "linearizable gets of 1,000 keys, 1,000 clients", 0)), nil
+	return append(all.saturated("get", "linearizable gets, 1,000 clients", 1.2), few.throughput(sectionCached, "linearizable gets of 1,000 keys, 1,000 clients", 1.2)), nil
 }
 
 func pagedLists(ctx context.Context, s *side) ([]value, error) {
 	l := s.sized("list")
 	l.RangeKeys = min(10_000, s.space/10)
-	r, err := s.send(ctx, l, s.options(4, s.Duration))
+	r, err := s.complete(ctx, s.job(l, 4, 0.0001))
 	if err != nil {
 		return nil, err
 	}
-	return []value{r.throughput(sectionUncached, fmt.Sprintf("lists of %s keys in pages of %d, 4 clients", commas(l.RangeKeys), l.Page), 2.46)}, nil
+	return []value{r.throughput(sectionUncached, fmt.Sprintf("lists of %s keys in pages of %d, 4 clients", commas(l.RangeKeys), l.Page), 2)}, nil
 }
 
 // firstCounts misses Braid's key count cache, which is empty after the restart. Each node counts other keys, once.
@@ -428,7 +437,7 @@ func largestCluster(ctx context.Context, s *side) (_ []value, err error) {
 	}
 	s.largest = found.Nodes
 	nodes := value{section: sectionKubernetes, name: "Kubernetes nodes within the latency limits", unit: unitCount, value: float64(found.Nodes),
-		higher: true, goal: 2, headline: true, generatorLimited: found.GeneratorLimited || found.FailedNodes == 0}
+		higher: true, goal: 2.5, headline: true, generatorLimited: found.GeneratorLimited || found.FailedNodes == 0}
 	writes := value{section: sectionKubernetes, name: "successful writes at that size", unit: "/s", higher: true}
 	for _, t := range found.Trials {
 		if nodes.failed += t.Report.Failed(); t.Nodes == found.Nodes {
