@@ -242,7 +242,9 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 		L0StopWritesThreshold: l0SublevelsMax,
 		LBaseMaxBytes:         max(4*e.o.MemTableBytes, 1<<20),
 		CompactionConcurrencyRange: func() (int, int) {
-			return 1, min(max(runtime.GOMAXPROCS(0)-1, 2), 4)
+			// Pebble goes beyond one only while it is behind. Large machines then give it half of their cores.
+			cores := runtime.GOMAXPROCS(0)
+			return 1, max(min(cores-1, 4), min(cores/2, 16), 2)
 		},
 		Logger: pebbleLogger{e},
 		EventListener: &pebble.EventListener{

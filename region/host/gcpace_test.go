@@ -22,3 +22,13 @@ func TestGCPause(t *testing.T) {
 		}
 	}
 }
+
+func TestGCPaceFollowsTheCores(t *testing.T) {
+	const ms = time.Millisecond
+	for cpus, want := range map[float64][2]time.Duration{0.5: {40 * ms, 10 * ms}, 4: {15 * ms, 0}, 10: {0, 0}, 64: {0, 0}} {
+		p := GCPace{cpus}
+		if got := [2]time.Duration{p.Pause(10*ms, 0, false), p.Pause(10*ms, 0, true)}; got != want {
+			t.Errorf("%v cores: gentle and urgent pauses %v, want %v", cpus, got, want)
+		}
+	}
+}

@@ -29,10 +29,12 @@ type Plan struct {
 // largest write, which must remain readable.
 func (b Budget) Plan(blockCache, requestMax int64) Plan {
 	const MiB = 1 << 20
+	// Beyond this the other shares hardly grow, so the block cache takes a quarter of the rest.
+	const sharedBytes = 4096 * MiB
 	share := func(divisor, most int64) int64 { return min(b.Bytes/divisor, most) }
 	p := Plan{
 		Budget:     b,
-		BlockCache: share(8, 128*MiB),
+		BlockCache: b.Bytes/8 + max(b.Bytes-sharedBytes, 0)/8,
 		MemTable:   share(32, 64*MiB),
 		LogCache:   share(32, 64*MiB),
 		KeyCache:   share(128, 16*MiB),
@@ -50,11 +52,8 @@ func (b Budget) Plan(blockCache, requestMax int64) Plan {
 		WatchQueues: share(32, 256*MiB),
 		WatchEvents: share(16, 256*MiB),
 	}
-	switch {
-	case blockCache > 0:
+	if blockCache > 0 {
 		p.BlockCache = blockCache
-	case b.Source == FromFlag: // only then is the memory known to be this node's alone
-		p.BlockCache = b.Bytes / 8
 	}
 	return p
 }

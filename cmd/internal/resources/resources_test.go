@@ -49,12 +49,13 @@ func TestBudget(t *testing.T) {
 		flag, cgroup, machine, budget, cache int64 // MiB
 		source                               Source
 	}{
-		{0, 1 << 40, 65536, 16384, 128, FromMachine},
-		{0, 1 << 40, 6000, 2048, 128, FromMachine},
+		{0, 1 << 40, 65536, 16384, 3584, FromMachine},
+		{0, 1 << 40, 6000, 2048, 256, FromMachine},
 		{0, 1 << 40, 1024, 512, 64, FromMachine},
 		{0, 512, 65536, 512, 64, FromCgroup},
 		{0, 100, 65536, 256, 32, FromCgroup},
-		{8192, 16384, 65536, 8192, 1024, FromFlag},
+		{8192, 16384, 65536, 8192, 1536, FromFlag},
+		{0, 4096, 65536, 4096, 512, FromCgroup},
 	} {
 		b := chooseBudget(c.flag<<20, float64(c.cgroup<<20), c.machine<<20)
 		if p := b.Plan(0, 0); p.Bytes != c.budget<<20 || p.Source != c.source || p.BlockCache != c.cache<<20 {

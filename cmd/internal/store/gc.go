@@ -66,7 +66,7 @@ func (c *Collector) collectLoop(ctx context.Context, wake <-chan struct{}) {
 	}
 }
 
-// Pacer pauses after each chunk for as long as host.GCPause says. It ends the collection if the
+// Pacer pauses after each chunk for as long as host.GCPace says. It ends the collection if the
 // disk blocks the engine: further deletions would take the space that an LSM compaction needs, and then stop all writes.
 // Waiting instead would keep the spans held, so a replica that moves away could not free its data.
 func (c *Collector) Pacer(ctx context.Context) func() error {
@@ -75,7 +75,7 @@ func (c *Collector) Pacer(ctx context.Context) func() error {
 	return func() error {
 		took := time.Since(began)
 		c.cfg.Metrics.CompactionChunkMillis.Observe(1000 * took.Seconds())
-		err := task.Sleep(ctx, host.GCPause(took, time.Since(start), c.Urgent()))
+		err := task.Sleep(ctx, host.GCPace{CPUs: c.cfg.CPUs}.Pause(took, time.Since(start), c.Urgent()))
 		if err == nil && c.disk.outOfSpace() {
 			err = engine.ErrNoRoom
 		}
