@@ -18,7 +18,7 @@ func (f field[T]) where(c *Config) uintptr { return reflect.ValueOf(f.at(c)).Poi
 // called implemented and read by nobody would be a lie.
 func TestImplementedFlagsAreRead(t *testing.T) {
 	read := map[string]bool{}
-	for _, dir := range []string{".", "../node", "../peering", "../tracing", "../../braid"} {
+	for _, dir := range []string{".", "../node", "../member/peering", "../diagnose/tracing", "../../braid"} {
 		entries, err := os.ReadDir(dir)
 		if err != nil {
 			t.Fatal(err)
