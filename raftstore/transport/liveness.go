@@ -68,33 +68,32 @@ func (p *peer) missed(looks int) bool {
 	return p.life.silence > looks || p.life.unanswered > looks
 }
 
-// joined notes that the peer has opened a stream of frames, and returns its number for lost.
-func (p *peer) joined() uint64 {
+// joined notes that the peer has opened a stream of frames.
+func (p *peer) joined() {
 	p.life.Lock()
 	defer p.life.Unlock()
-	p.life.stream++
-	return p.life.stream
+	p.life.streams++
 }
 
-// lost notes that a stream of the peer broke. It is back already if the end of a stream that went dead
-// is noticed after the peer has opened another.
-func (p *peer) lost(stream uint64) {
+// lost notes that such a stream has ended. The peer may have opened another already.
+func (p *peer) lost() {
 	p.life.Lock()
-	newest := stream == p.life.stream
+	p.life.streams--
 	p.life.Unlock()
-	if newest {
-		p.suspect()
-	}
+	p.suspect()
 }
 
-// suspect leaves the peer one interval to be heard, if its links are closed too, as when its process has exited.
+// suspect leaves the peer one interval to be heard if its links and its streams of frames are closed, as when its
+// process has exited. Links alone prove nothing: a stream may run through a tunnel.
 func (p *peer) suspect() {
 	if p.links.anyOpen() {
 		return
 	}
 	p.life.Lock()
 	defer p.life.Unlock()
-	p.life.silence = max(p.life.silence, p.t.looksMax-looksPerPing)
+	if p.life.streams == 0 {
+		p.life.silence = max(p.life.silence, p.t.looksMax-looksPerPing)
+	}
 }
 
 // look is called at regular intervals. It says, once, that the peer is down, and ends the calls to it.

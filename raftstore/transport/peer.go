@@ -70,7 +70,7 @@ type peer struct {
 		answered            bool
 		incarnation         uint64    // zero before the first handshake
 		ponged              uint64    // the incarnation whose ping was last answered
-		stream              uint64    // counts its streams of frames
+		streams             int       // its open streams of frames
 		since               time.Time // when this incarnation last became alive
 		// session is the parent of all streams to and from the peer. disconnect replaces it.
 		session    context.Context

@@ -34,7 +34,8 @@ func proxied(t *testing.T, n int, setup func(i int, tr *Transport)) (nodes []*no
 			ways[a][b] = transporttest.NewProxy(t, l.Addr().String())
 			peers[raftid.StoreID(b+1)] = []string{"http://" + ways[a][b].Addr()}
 		}
-		cfg := Config{Self: raftid.StoreID(a + 1), ClusterID: 77, Peers: peers, PingInterval: 20 * time.Millisecond, DownAfter: 5 * time.Second, BackoffMax: 50 * time.Millisecond}
+		// The production interval: with one near the scheduler's delays, links would fail by themselves.
+		cfg := Config{Self: raftid.StoreID(a + 1), ClusterID: 77, Peers: peers, PingInterval: 250 * time.Millisecond, DownAfter: 5 * time.Second, BackoffMax: 50 * time.Millisecond}
 		nodes = append(nodes, start(t, cfg, listeners[a], func(tr *Transport) { setup(a, tr) }))
 	}
 	return nodes, ways
@@ -52,6 +53,7 @@ func TestCallsSurviveRouteChanges(t *testing.T) {
 		"the relay cannot dial back": {[][2]int{{0, 1}, {1, 0}, {2, 0}, {2, 1}}, route.Route{Via: 3}},
 	} {
 		t.Run(name, func(t *testing.T) {
+			t.Parallel()
 			var executed sync.Map
 			var downs, frames, snapshotBytes atomic.Int64
 			nodes, ways := proxied(t, 3, func(_ int, tr *Transport) {
@@ -142,4 +144,15 @@ func TestSequenceFreesAcknowledgedMessages(t *testing.T) {
 		defer seq.mu.Unlock()
 		return seq.acked == uint64(received.Load()) && len(seq.unacked) == 0
 	})
+}
+
+func TestClosedLinksDoNotOutweighAnOpenTunnel(t *testing.T) {
+	p := &peer{t: &Transport{looksMax: 100}}
+	p.joined()
+	if p.suspect(); p.life.silence != 0 { // its last link has closed
+		t.Errorf("with an open stream, the peer counts as silent for %d polls", p.life.silence)
+	}
+	if p.lost(); p.life.silence != 100-looksPerPing {
+		t.Errorf("with everything closed, the peer counts as silent for %d polls", p.life.silence)
+	}
 }

@@ -96,7 +96,8 @@ func (t *Transport) accept(s grpc.ServerStream, f func(*peer, grpc.ServerStream)
 
 // serveFrames hands frames to their receivers, in order, and answers pings.
 func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
-	defer p.lost(p.joined())
+	p.joined()
+	defer p.lost()
 	for {
 		var b []byte
 		if err := s.RecvMsg(&b); err != nil {

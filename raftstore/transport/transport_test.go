@@ -441,14 +441,15 @@ func TestStaleStreamEnds(t *testing.T) {
 		}
 		return down
 	}
-	old, young := p.joined(), p.joined()
+	p.joined()
+	p.joined()
 	p.heard()
-	p.lost(old)
+	p.lost()
 	if down() {
 		t.Error("down, because a stream ended that another one had followed")
 	}
 	p.heard()
-	p.lost(young)
+	p.lost()
 	if !down() {
 		t.Error("alive for more than an interval after its stream broke")
 	}
