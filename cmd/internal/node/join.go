@@ -208,7 +208,7 @@ func (n *Node) raiseNewCluster(ctx context.Context) {
 
 // awaitLeaders waits until the local replicas know their leaders, as etcd's server waits for its first one. It is
 // bounded, because a region without a quorum must not keep the others from being served.
-func (n *Node) awaitLeaders(ctx context.Context) {
+func (n *Node) awaitLeaders(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, time.Second+3*n.cfg.ElectionTimeout())
 	defer cancel()
 	poll := time.NewTicker(10 * time.Millisecond)
@@ -216,15 +216,14 @@ func (n *Node) awaitLeaders(ctx context.Context) {
 	for {
 		leaderless := n.store.Leaders.Leaderless()
 		if leader, _ := n.oracle.Leader(); leader != 0 && leaderless == 0 {
-			return
+			return nil
 		}
 		select {
 		case <-ctx.Done():
 			n.log.Warn("serving clients while some regions have no leader", zap.Int("regions", leaderless))
-			return
+			return nil
 		case err := <-n.fatal:
-			n.fatal <- err // for whoever waits for the node
-			return
+			return err
 		case <-poll.C:
 		}
 	}

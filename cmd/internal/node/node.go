@@ -232,7 +232,9 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.awaitPromotion(ctx); err != nil {
 		return err
 	}
-	n.awaitLeaders(ctx)
+	if err := n.awaitLeaders(ctx); err != nil {
+		return err
+	}
 	if err := n.repair.StartChecks(ctx); err != nil {
 		return err
 	}
