@@ -15,6 +15,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -302,7 +303,7 @@ func (s *Store) LocalSettings() []pdpb.Setting { return s.current().settings() }
 func (v *View) settings() []pdpb.Setting {
 	edit := v.records.edit()
 	edit.before = nil
-	return slices.DeleteFunc(edit.changes(), func(x pdpb.Setting) bool { return x.Name == disabledName })
+	return slices.DeleteFunc(edit.changes(), func(x pdpb.Setting) bool { return !IsRecord(x.Name) && !strings.HasPrefix(x.Name, alarmPrefix) })
 }
 
 // Authenticate returns a token for a user with a password, and the revision of the store.

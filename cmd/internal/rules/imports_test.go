@@ -72,13 +72,13 @@ var outside = []struct {
 	{"go.etcd.io/raft/v3", []string{"raftstore", "pd", "region", "cmd"}},
 	{"google.golang.org/grpc", []string{"raftstore/transport", "router", "gateway", "watchsvc", "leasesvc", "cmd"}},
 	{"github.com/spf13", []string{"cmd"}},
-	{"go.etcd.io/bbolt", []string{"gateway/dbfile", "cmd/internal/rescue/restore"}},
+	{"go.etcd.io/bbolt", []string{"gateway/dbfile", "cmd/internal/rescue/restore", "cmd/internal/rescue/snapfile"}},
 	// etcd's server would bring its own storage and its process-wide metrics along. The first prefix
 	// that fits decides: two services need nothing but a client, one package is only a message, and users and
 	// roles are checked over a backend that is handed in.
 	{"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock", []string{"gateway", "cmd/internal/node"}},
 	{"go.etcd.io/etcd/server/v3/etcdserver/api/v3election", []string{"gateway", "cmd/internal/node"}},
-	{"go.etcd.io/etcd/server/v3/lease/leasepb", []string{"gateway/dbfile", "cmd/internal/rescue/restore"}},
+	{"go.etcd.io/etcd/server/v3/lease/leasepb", []string{"gateway/dbfile", "cmd/internal/rescue", "cmd/internal/standby"}},
 	{"go.etcd.io/etcd/server/v3/auth", []string{"gateway", "cmd/internal/rescue/etcddir"}},
 	// An import replays etcd's WAL with etcd's own storage, whose metrics stay in a registry that is not served.
 	{"go.etcd.io/etcd/server/v3/etcdserver/api/v3discovery", []string{"cmd/internal/member/discovery"}},

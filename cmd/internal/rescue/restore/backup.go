@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"braid/cmd/internal/rescue/backup"
+	"braid/cmd/internal/rescue/snapfile"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
@@ -56,8 +57,8 @@ func backupSettings(ctx context.Context, b *backup.Reader) ([]pdpb.Setting, erro
 	}
 	for _, s := range settings {
 		bucket, key, _ := strings.Cut(s.Name, "/")
-		err := checkSetting(bucket, []byte(key), s.Value)
-		if !slices.Contains(settingBuckets, bucket) {
+		err := snapfile.CheckSetting(bucket, []byte(key), s.Value)
+		if !slices.Contains(snapfile.SettingBuckets, bucket) {
 			err = errors.New("unknown bucket")
 		}
 		if err != nil {

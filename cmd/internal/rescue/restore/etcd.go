@@ -19,6 +19,7 @@ import (
 
 	"braid/cmd/internal/disk/datadir"
 	"braid/cmd/internal/rescue/etcddir"
+	"braid/cmd/internal/rescue/snapfile"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
@@ -82,7 +83,7 @@ func (im *Import) checkUnchanged(r *Restored) error {
 
 func (im *Import) run(ctx context.Context) error {
 	began := time.Now()
-	db, err := open(im.Dir.Database()) // its shared lock keeps etcd from starting
+	db, err := snapfile.Open(im.Dir.Database()) // its shared lock keeps etcd from starting
 	if err != nil {
 		return fmt.Errorf(`%w; to use a snapshot instead, run "braid restore SNAPSHOT --data-dir NEW" and start with --data-dir NEW`, err)
 	}
@@ -116,7 +117,7 @@ func (im *Import) run(ctx context.Context) error {
 		if err := log.Replay(ctx, path, im.Logger); err != nil {
 			return err
 		}
-		replayed, err := open(path)
+		replayed, err := snapfile.Open(path)
 		if err != nil {
 			return err
 		}
@@ -173,7 +174,7 @@ const migrationSteps = `to migrate, (1) run the etcd cluster with its clients st
 
 // raftState returns a database's consistent index and member records.
 func raftState(db *bbolt.DB) (applied uint64, members [][]byte, err error) {
-	err = view(db, func(tx *bbolt.Tx) error {
+	err = snapfile.View(db, func(tx *bbolt.Tx) error {
 		if meta := tx.Bucket([]byte("meta")); meta != nil {
 			if v := meta.Get([]byte("consistent_index")); len(v) == 8 {
 				applied = binary.BigEndian.Uint64(v)
@@ -191,8 +192,8 @@ func raftState(db *bbolt.DB) (applied uint64, members [][]byte, err error) {
 func contentID(ctx context.Context, db *bbolt.DB) (uint64, error) {
 	sum := sha256.New()
 	var buf []byte
-	err := view(db, func(tx *bbolt.Tx) error {
-		for i, bucket := range append([]string{"key", "lease"}, settingBuckets...) {
+	err := snapfile.View(db, func(tx *bbolt.Tx) error {
+		for i, bucket := range append([]string{"key", "lease"}, snapfile.SettingBuckets...) {
 			if err := forEach(tx, bucket, func(k, v []byte) error {
 				buf = pdpb.AppendBytes(pdpb.AppendBytes(append(buf[:0], byte(i)), k), v)
 				sum.Write(buf)

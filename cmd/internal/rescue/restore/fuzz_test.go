@@ -2,6 +2,7 @@ package restore
 
 import (
 	"bytes"
+	"errors"
 	"os"
 	"path/filepath"
 	"testing"
@@ -9,6 +10,7 @@ import (
 	"go.etcd.io/bbolt"
 
 	"braid/cmd/internal/rescue/etcddir/etcdfixture"
+	"braid/cmd/internal/rescue/snapfile"
 	"braid/mvcc"
 )
 
@@ -40,7 +42,7 @@ func FuzzSnapshotRecords(f *testing.F) {
 	db, err := bbolt.Open(filepath.Join(dir, "snapshot.db"), 0o600, nil)
 	check(f, err)
 	defer db.Close()
-	buckets := append([]string{"key", "lease", "meta"}, settingBuckets...)
+	buckets := append([]string{"key", "lease", "meta"}, snapfile.SettingBuckets...)
 	for i, bucket := range buckets {
 		var seeds [][2][]byte
 		check(f, db.View(func(tx *bbolt.Tx) error {
@@ -60,11 +62,15 @@ func FuzzSnapshotRecords(f *testing.F) {
 		if tx.Bucket([]byte(buckets[int(bucket)%len(buckets)])).Put(key, value) != nil {
 			return // bbolt cannot store this key
 		}
-		r, w := reader{ctx: t.Context(), tx: tx, o: &Options{}, res: &Result{}}, newWriter(1, mvcc.NewMemStore())
-		if r.run(w) != nil || w.batch.Commit() != nil {
+		res, w := &Result{}, newWriter(1, mvcc.NewMemStore())
+		err = snapfile.ReadTx(tx, func(c *snapfile.Content) error {
+			res.Revision, res.Floor = c.Revision, c.Floor
+			return errors.Join(new(Options).adjust(&res.Restored.Restored), copyDatabase(t.Context(), c, w, Options{}, res))
+		})
+		if err != nil || w.batch.Commit() != nil {
 			return
 		}
-		if res := r.res; res.Revision < 1 || res.Revision > revisionMax || res.Floor > res.Revision {
+		if res.Revision < 1 || res.Revision > revisionMax || res.Floor > res.Revision {
 			t.Fatalf("accepted revision %d, compacted at %d", res.Revision, res.Floor)
 		}
 	})

@@ -1,0 +1,154 @@
+package changes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"braid/cmd/internal/rescue/backup/backuppb"
+	"braid/cmd/internal/rescue/snapfile"
+	"braid/gateway/auth"
+	"braid/pd/pdpb"
+)
+
+// Scratch is where a snapshot is kept while it is read.
+type Scratch struct {
+	// Dir is created when needed. A killed process leaves a file in it.
+	Dir string
+	// Free returns the bytes that may still be written to Dir. Nil means no limit.
+	Free func() (uint64, error)
+	// Progress, if set, receives the bytes that have been downloaded.
+	Progress func(done, total int64)
+}
+
+// Snapshot downloads a snapshot that has everything acknowledged before the call, verifies it, and passes it to read.
+func (s *Source) Snapshot(ctx context.Context, o Scratch, read func(*snapfile.Content) error) (err error) {
+	if err := os.MkdirAll(o.Dir, 0o700); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(o.Dir, "source-*.db")
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, f.Close(), os.Remove(f.Name())) }()
+	err = s.Transfer(ctx, func(ctx context.Context, conn *grpc.ClientConn) error { return download(ctx, conn, f, o) })
+	if err != nil {
+		return fmt.Errorf("failed to download a snapshot: %w", err)
+	}
+	if _, err := snapfile.Checksum(f.Name(), false); err != nil {
+		return err
+	}
+	db, err := snapfile.Open(f.Name())
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	return snapfile.Read(db, read)
+}
+
+// downloadStall is how long a download that has begun may pause. Before that, Braid sorts its keys.
+const downloadStall = time.Minute
+
+func download(ctx context.Context, conn *grpc.ClientConn, f *os.File, o Scratch) error {
+	if err := f.Truncate(0); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	defer cancel(nil)
+	stream, err := pb.NewMaintenanceClient(conn).Snapshot(ctx, &pb.SnapshotRequest{})
+	if err != nil {
+		return err
+	}
+	var watchdog *time.Timer
+	for done := int64(0); ; {
+		resp, err := stream.Recv()
+		switch {
+		case errors.Is(err, io.EOF):
+			return nil
+		case ctx.Err() != nil:
+			return context.Cause(ctx)
+		case err != nil:
+			return err
+		}
+		if watchdog == nil {
+			if err := checkRoom(o, resp.RemainingBytes); err != nil {
+				return err
+			}
+			watchdog = time.AfterFunc(downloadStall, func() { cancel(fmt.Errorf("no data for %v", downloadStall)) })
+			defer watchdog.Stop()
+		}
+		watchdog.Reset(downloadStall)
+		if _, err := f.WriteAt(resp.Blob, done); err != nil {
+			return err
+		}
+		if done += int64(len(resp.Blob)); o.Progress != nil {
+			o.Progress(done, done+int64(resp.RemainingBytes))
+		}
+	}
+}
+
+func checkRoom(o Scratch, bytes uint64) error {
+	if o.Free == nil {
+		return nil
+	}
+	free, err := o.Free()
+	if err == nil && free < bytes {
+		err = fmt.Errorf("the snapshot has %d bytes, and %s has room for %d", bytes, o.Dir, free)
+	}
+	return err
+}
+
+// AuthState returns what changes whenever the source's users or roles do.
+func (s *Source) AuthState(ctx context.Context) (state auth.State, err error) {
+	err = s.Call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
+		resp, err := pb.NewAuthClient(conn).AuthStatus(ctx, &pb.AuthStatusRequest{})
+		state = auth.State{Enabled: resp.GetEnabled(), Revision: max(resp.GetAuthRevision(), 1)}
+		return err
+	})
+	return state, err
+}
+
+// Users returns the records of etcd's auth buckets, by name. Password hashes are in no response, so from etcd this
+// downloads a whole snapshot.
+func (s *Source) Users(ctx context.Context, o Scratch) (users []pdpb.Setting, err error) {
+	exported := false
+	err = s.Transfer(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
+		stream, err := backuppb.NewBackupClient(conn).Export(ctx, &backuppb.ExportRequest{})
+		if err != nil {
+			return err
+		}
+		resp, err := stream.Recv()
+		if status.Code(err) == codes.Unimplemented {
+			return nil
+		}
+		for _, x := range resp.GetHeader().GetAuth() {
+			users = append(users, pdpb.Setting{Name: string(x.Name), Value: append([]byte{}, x.Value...)})
+		}
+		exported = err == nil
+		return err
+	})
+	if err == nil && !exported {
+		err = s.Snapshot(ctx, o, func(c *snapfile.Content) (err error) {
+			users, err = c.Settings()
+			return err
+		})
+	}
+	return OnlyUsers(users), err
+}
+
+// OnlyUsers removes alarms from settings, and sorts the rest.
+func OnlyUsers(settings []pdpb.Setting) []pdpb.Setting {
+	settings = slices.DeleteFunc(settings, func(s pdpb.Setting) bool { return !auth.IsRecord(s.Name) })
+	slices.SortFunc(settings, func(a, b pdpb.Setting) int { return strings.Compare(a.Name, b.Name) })
+	return settings
+}

@@ -1,0 +1,276 @@
+package changes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"braid/cmd/internal/task"
+	"braid/mvcc"
+)
+
+const (
+	// headEvery is how often a stream reads the source's revision, which measures the lag and detects a member that
+	// is partitioned from its cluster.
+	headEvery = 250 * time.Millisecond
+	// stallAfter is how long a watch may deliver nothing while the source is ahead.
+	stallAfter = 30 * time.Second
+	// reconnectAfter is the pause after every member has failed.
+	reconnectAfter = 200 * time.Millisecond
+	// samplesMax bounds the remembered revisions of the source. Beyond it, every other one is dropped.
+	samplesMax = 4096
+)
+
+// Stream delivers every revision after a cursor, whole and in order. It reads ahead into a spool, because a watcher
+// that lags is expensive for etcd and can be overtaken by a compaction. It reconnects until it meets a final error.
+// Next and SkipTo belong to one goroutine.
+type Stream struct {
+	source *Source
+	spool  *spool
+	tasks  *task.Group
+	// last is the revision that Next returned last, if it is known.
+	last *Revision
+
+	mu       sync.Mutex
+	received mvcc.Revision
+	waiting  bool      // for room in the spool
+	heard    time.Time // of the last watch response
+	verified bool
+	problem  error
+	samples  []sample // ascending
+}
+
+// sample says that the source had no revision above head at a time.
+type sample struct {
+	head mvcc.Revision
+	at   time.Time
+}
+
+// Follow streams the revisions after from. The stream must be closed.
+func (s *Source) Follow(from Cursor, o SpoolOptions) *Stream {
+	st := &Stream{source: s, spool: newSpool(o), tasks: task.NewGroup(), received: from.Revision}
+	st.tasks.Go(func(ctx context.Context) { st.spool.end(st.run(ctx, from)) })
+	return st
+}
+
+// FollowHead streams the revisions after the source's newest. Call it before taking a snapshot, and SkipTo afterwards.
+func (s *Source) FollowHead(ctx context.Context, o SpoolOptions) (*Stream, error) {
+	for {
+		head, err := s.Head(ctx)
+		if err != nil {
+			return nil, err
+		}
+		r, cursor, err := s.Read(ctx, head)
+		if errors.Is(err, ErrCompacted) {
+			continue // nothing depends on that revision yet
+		}
+		if err != nil {
+			return nil, err
+		}
+		st := s.Follow(cursor, o)
+		st.last = &r
+		return st, nil
+	}
+}
+
+// Close ends the stream and removes its spool.
+func (st *Stream) Close() error {
+	st.tasks.Close()
+	return st.spool.close()
+}
+
+// Next waits for revisions, and returns at least one and about bytesMax at most. An error of ctx leaves the stream
+// usable. Any other error comes after all revisions that were received, and ends it.
+func (st *Stream) Next(ctx context.Context, bytesMax int) ([]Revision, error) {
+	list, err := st.spool.take(ctx, bytesMax)
+	if err == nil {
+		st.last = new(list[len(list)-1])
+	}
+	return list, err
+}
+
+// SkipTo discards the revisions through rev, and returns the last of them. The stream must come from FollowHead. If rev
+// is the revision that it began at, and the source's compaction revision too, deletions may be missing.
+func (st *Stream) SkipTo(ctx context.Context, rev mvcc.Revision) (Revision, error) {
+	for st.last.Number < rev {
+		if _, err := st.Next(ctx, 0); err != nil {
+			return Revision{}, err
+		}
+	}
+	if st.last.Number > rev {
+		return Revision{}, fmt.Errorf("%w: it went back from revision %d to %d", ErrDiverged, st.last.Number, rev)
+	}
+	return *st.last, nil
+}
+
+// State describes a stream to a reader that has stored a revision.
+type State struct {
+	// Head is the source's newest known revision.
+	Head mvcc.Revision
+	// CurrentAt is the last time at which the source was seen to have nothing newer than the reader has now. It is
+	// zero if there was none.
+	CurrentAt time.Time
+	// Verified says that the stream is connected to a source that continues the cursor.
+	Verified bool
+	// Problem is why the last connection failed, until another has been verified.
+	Problem error
+}
+
+// State returns the state for a reader that has stored a revision. That must not fall between calls.
+func (st *Stream) State(stored mvcc.Revision) State {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	s := State{Head: st.received, Verified: st.verified, Problem: st.problem}
+	if n := len(st.samples); n > 0 {
+		s.Head = max(s.Head, st.samples[n-1].head)
+	}
+	for len(st.samples) > 1 && st.samples[1].head <= stored {
+		st.samples = st.samples[1:]
+	}
+	if len(st.samples) > 0 && st.samples[0].head <= stored {
+		s.CurrentAt = st.samples[0].at
+	}
+	return s
+}
+
+func (st *Stream) update(change func()) {
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	change()
+}
+
+// run returns the error that ends the stream.
+func (st *Stream) run(ctx context.Context, cursor Cursor) error {
+	for {
+		var spoolErr error
+		err := st.source.each(ctx, func(m *member) error {
+			err := st.connect(ctx, m, &cursor)
+			if _, local := errors.AsType[*spoolError](err); local {
+				spoolErr = err
+				return nil
+			}
+			st.update(func() { st.verified, st.problem = false, &MemberError{m.endpoint, err} })
+			return err
+		})
+		if spoolErr != nil {
+			return spoolErr
+		}
+		st.update(func() { st.problem = err })
+		if IsFinal(err) {
+			return err
+		}
+		if err := task.Sleep(ctx, reconnectAfter); err != nil {
+			return err
+		}
+	}
+}
+
+// connect reads from one member until that fails. It reads the cursor's revision again, and compares it (H2).
+func (st *Stream) connect(ctx context.Context, m *member, cursor *Cursor) error {
+	st.update(func() { st.heard = time.Now() })
+	if err := st.sample(ctx, m); err != nil {
+		return err
+	}
+	ctx, cancel := context.WithCancelCause(ctx)
+	var sampler sync.WaitGroup
+	defer sampler.Wait()
+	defer cancel(nil)
+	sampler.Go(func() {
+		for task.Sleep(ctx, headEvery) == nil {
+			if err := st.sample(ctx, m); err != nil {
+				cancel(err)
+			}
+		}
+	})
+	var last *Revision
+	defer func() {
+		if last != nil {
+			*cursor = last.Cursor()
+		}
+	}()
+	next, verified := cursor.Revision+1, false
+	err := m.watch(ctx, cursor.Revision, func(list []Revision) error {
+		if !verified && len(list) > 0 {
+			if err := verify(ctx, m, *cursor, list); err != nil {
+				return err
+			}
+			list, verified = list[1:], true
+			st.source.current.Store(int64(slices.Index(st.source.members, m)))
+		}
+		for i := range list {
+			if want := next + mvcc.Revision(i); list[i].Number != want {
+				return fmt.Errorf("the watch delivered revision %d instead of %d", list[i].Number, want)
+			}
+		}
+		st.update(func() { st.waiting = true })
+		err := st.spool.put(ctx, list)
+		if err == nil && len(list) > 0 {
+			last, next = &list[len(list)-1], next+mvcc.Revision(len(list))
+		}
+		st.update(func() {
+			st.waiting, st.heard, st.received, st.verified = false, time.Now(), next-1, verified
+			if verified {
+				st.problem = nil
+			}
+		})
+		return err
+	})
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	return err
+}
+
+// verify compares the first revision of a watch with the cursor.
+func verify(ctx context.Context, m *member, cursor Cursor, list []Revision) error {
+	if list[0].Cursor().Matches(cursor) {
+		return nil
+	}
+	have, err := m.cursorAt(ctx, &list[0])
+	switch {
+	case err != nil || have.Matches(cursor):
+		return err
+	case len(list) == 1 && len(list[0].Versions) == 0: // only a progress notification says so, which may be premature
+		return fmt.Errorf("the watch delivered no events for revision %d", cursor.Revision)
+	}
+	return fmt.Errorf("%w: revision %d has other changes than before", ErrDiverged, cursor.Revision)
+}
+
+// sample reads the source's revision.
+func (st *Stream) sample(ctx context.Context, m *member) error {
+	var before mvcc.Revision
+	st.update(func() { before = st.received })
+	began := time.Now()
+	head, err := m.head(ctx)
+	if err != nil {
+		return err
+	}
+	if head < before {
+		return fmt.Errorf("%w: it went back from revision %d to %d", ErrDiverged, before, head)
+	}
+	st.mu.Lock()
+	defer st.mu.Unlock()
+	if st.verified && head <= st.received {
+		st.heard = time.Now()
+	} else if !st.waiting && time.Since(st.heard) > stallAfter {
+		return fmt.Errorf("the watch delivered nothing for %v", stallAfter)
+	}
+	if !st.verified {
+		return nil
+	}
+	if n := len(st.samples); n > 0 && st.samples[n-1].head >= head {
+		st.samples[n-1].at = began
+		return nil
+	}
+	if len(st.samples) == samplesMax {
+		for i := range samplesMax / 2 {
+			st.samples[i] = st.samples[2*i]
+		}
+		st.samples = st.samples[:samplesMax/2]
+	}
+	st.samples = append(st.samples, sample{head, began})
+	return nil
+}

@@ -1,0 +1,148 @@
+package snapfile
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"iter"
+
+	"go.etcd.io/bbolt"
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/server/v3/lease/leasepb"
+	"google.golang.org/protobuf/proto"
+
+	"braid/mvcc"
+	"braid/pd/pdpb"
+)
+
+// SettingBuckets hold users, roles and alarms.
+var SettingBuckets = []string{"alarm", "auth", "authRoles", "authUsers"}
+
+// Content is what a database holds.
+type Content struct {
+	// Revision is the newest revision, and Floor the compaction revision or -1.
+	Revision, Floor mvcc.Revision
+
+	tx   *bbolt.Tx
+	keys *bbolt.Bucket
+	read int64 // bytes
+}
+
+// Read calls read with the content of a database. It is valid during the call, on the calling goroutine.
+func Read(db *bbolt.DB, read func(*Content) error) error {
+	return View(db, func(tx *bbolt.Tx) error { return ReadTx(tx, read) })
+}
+
+// ReadTx is Read in a transaction of the caller, without protection against damaged pages.
+func ReadTx(tx *bbolt.Tx, read func(*Content) error) error {
+	c := &Content{Revision: 1, Floor: -1, tx: tx, keys: tx.Bucket([]byte("key"))}
+	if c.keys == nil {
+		return errors.New("the file has no keys of an etcd 3")
+	}
+	if k, value := c.keys.Cursor().Last(); k != nil {
+		v, err := version(k, value)
+		if err != nil {
+			return err
+		}
+		if v.Mod < 0 { // the highest, as they are sorted
+			return fmt.Errorf("the file is damaged: %x is no revision", k)
+		}
+		c.Revision = max(c.Revision, v.Mod)
+	}
+	if meta := tx.Bucket([]byte("meta")); meta != nil {
+		for _, name := range []string{"scheduledCompactRev", "finishedCompactRev"} {
+			if v := meta.Get([]byte(name)); len(v) >= 8 {
+				c.Floor = max(c.Floor, mvcc.Revision(binary.BigEndian.Uint64(v)))
+			}
+		}
+	}
+	c.Revision = max(c.Revision, c.Floor)
+	return read(c)
+}
+
+// Versions yields all versions in the order of their revisions. The caller may keep them.
+func (c *Content) Versions() iter.Seq2[mvcc.Version, error] {
+	return func(yield func(mvcc.Version, error) bool) {
+		c.read = 0
+		cursor := c.keys.Cursor()
+		for k, value := cursor.First(); k != nil; k, value = cursor.Next() {
+			c.read += int64(len(k) + len(value))
+			v, err := version(k, value)
+			if err == nil && len(v.Key) == 0 {
+				continue // marks the revision of a snapshot, or of etcdutl's --bump-revision
+			}
+			if !yield(v, err) || err != nil {
+				return
+			}
+		}
+	}
+}
+
+// Progress returns how many bytes Versions has read, and the size of the database.
+func (c *Content) Progress() (done, total int64) { return min(c.read, c.tx.Size()), c.tx.Size() }
+
+// version reads a change as etcd keeps it: under MAIN_SUB, with a t behind it for a deletion.
+func version(key, value []byte) (v mvcc.Version, err error) {
+	if len(key) != 17 && (len(key) != 18 || key[17] != 't') || key[8] != '_' {
+		return v, fmt.Errorf("the file is damaged: %.20x is no revision", key)
+	}
+	kv := &mvccpb.KeyValue{}
+	if err := proto.Unmarshal(value, kv); err != nil {
+		return v, fmt.Errorf("the file is damaged at revision %x: %w", key, err)
+	}
+	v = mvcc.Version{Key: kv.Key, Mod: mvcc.Revision(binary.BigEndian.Uint64(key)), Sub: int64(binary.BigEndian.Uint64(key[9:]))}
+	if len(key) == 17 {
+		v.Create, v.Version, v.Lease, v.Value = mvcc.Revision(kv.CreateRevision), kv.Version, kv.Lease, kv.Value
+	}
+	return v, nil
+}
+
+// Leases visits the leases.
+func (c *Content) Leases(visit func(*leasepb.Lease) error) error {
+	bucket := c.tx.Bucket([]byte("lease"))
+	if bucket == nil {
+		return nil
+	}
+	return bucket.ForEach(func(_, value []byte) error {
+		l := &leasepb.Lease{}
+		if err := proto.Unmarshal(value, l); err != nil {
+			return fmt.Errorf("the file is damaged: a lease: %w", err)
+		}
+		return visit(l)
+	})
+}
+
+// Settings returns the records of SettingBuckets.
+func (c *Content) Settings() (settings []pdpb.Setting, err error) {
+	for _, name := range SettingBuckets {
+		b := c.tx.Bucket([]byte(name))
+		if b == nil {
+			continue
+		}
+		if err := b.ForEach(func(k, v []byte) error {
+			if err := CheckSetting(name, k, v); err != nil {
+				return fmt.Errorf("the file is damaged: record %q of %s: %w", k, name, err)
+			}
+			settings = append(settings, pdpb.Setting{Name: name + "/" + string(k), Value: append([]byte{}, v...)})
+			return nil
+		}); err != nil {
+			return nil, err
+		}
+	}
+	return settings, nil
+}
+
+// CheckSetting refuses what the nodes could not read: they learn of it when it is in the log of the placement group.
+func CheckSetting(bucket string, key, value []byte) error {
+	switch bucket {
+	case "alarm":
+		return proto.Unmarshal(key, &pb.AlarmMember{}) // the key is all there is
+	case "authRoles":
+		return proto.Unmarshal(value, &authpb.Role{})
+	case "authUsers":
+		return proto.Unmarshal(value, &authpb.User{})
+	}
+	return nil
+}
