@@ -1,19 +1,32 @@
 // Command build puts etcd, etcdctl and braid into the cache directory and prints where they are.
+// With -older it builds the servers of etcd's earlier lines instead.
 package main
 
 import (
+	"flag"
 	"fmt"
 	"os"
 
 	"braid/cmd/tests/etcdbin"
 )
 
+type program struct {
+	name  string
+	build func() (string, error)
+}
+
 func main() {
+	older := flag.Bool("older", false, "build the servers of etcd's earlier lines instead")
+	flag.Parse()
+	programs := []program{{"etcd", etcdbin.Etcd}, {"etcdctl", etcdbin.Etcdctl}, {"braid", etcdbin.Braid}}
+	if *older {
+		programs = nil
+		for _, version := range etcdbin.OlderVersions {
+			programs = append(programs, program{"etcd-" + version, func() (string, error) { return etcdbin.OlderEtcd(version) }})
+		}
+	}
 	status := 0
-	for _, program := range []struct {
-		name  string
-		build func() (string, error)
-	}{{"etcd", etcdbin.Etcd}, {"etcdctl", etcdbin.Etcdctl}, {"braid", etcdbin.Braid}} {
+	for _, program := range programs {
 		path, err := program.build()
 		if err != nil {
 			fmt.Fprintln(os.Stderr, err)
