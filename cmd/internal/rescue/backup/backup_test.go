@@ -13,7 +13,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"testing/fstest"
 	"testing/synctest"
 
 	"github.com/klauspost/compress/zstd"
@@ -22,6 +21,8 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/rescue/backup/backuppb"
+	"braid/cmd/internal/rescue/objstore"
+	"braid/cmd/internal/rescue/objstore/objstoretest"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
@@ -75,7 +76,7 @@ func saved(t testing.TB, list []*response) *Reader {
 func TestRoundTrip(t *testing.T) {
 	for _, keys := range []int{0, 1, 21} {
 		r := saved(t, append(sample(5, 6), sample(9, keys)...)) // the export restarts once
-		files, err := os.ReadDir(r.dir)
+		files, err := os.ReadDir(r.store.String())
 		check(t, err)
 		if want := max(1, (keys+1)/2); r.Revision != 9 || len(r.Ranges) != want || len(files) != want+3 {
 			t.Errorf("%d keys: revision %d, %d ranges, files %v", keys, r.Revision, len(r.Ranges), files)
@@ -155,7 +156,7 @@ func TestInvalidExport(t *testing.T) {
 }
 
 func TestDamageIsDetected(t *testing.T) {
-	dir := saved(t, sample(5, 3)).dir
+	dir := saved(t, sample(5, 3)).store.String()
 	verify := func() error {
 		r, err := Open(dir)
 		if err != nil {
@@ -272,7 +273,7 @@ func FuzzRecords(f *testing.F) {
 	defer dec.Close()
 	seed := saved(f, sample(5, 2))
 	for name, records := range map[string]int8{authFile: 1, leasesFile: 1, rangeFile(0): 2} {
-		data, err := fs.ReadFile(seed.files, name)
+		data, err := objstore.Get(f.Context(), seed.store, name)
 		check(f, err)
 		raw, err := dec.DecodeAll(data, nil)
 		check(f, err)
@@ -282,10 +283,11 @@ func FuzzRecords(f *testing.F) {
 	f.Fuzz(func(t *testing.T, data []byte, records int8) {
 		for _, data := range [][]byte{data, enc.EncodeAll(data, nil)} {
 			file := File{Records: int64(records), Bytes: int64(len(data)), SHA256: checksum(data)}
-			r := &Reader{
-				Manifest: Manifest{Revision: 5, Auth: file, Leases: file, Ranges: []Range{{File: file}}},
-				files:    fstest.MapFS{authFile: {Data: data}, leasesFile: {Data: data}, rangeFile(0): {Data: data}},
+			store := &objstoretest.Memory{}
+			for _, name := range []string{authFile, leasesFile, rangeFile(0)} {
+				store.Set(name, data)
 			}
+			r := &Reader{Manifest: Manifest{Revision: 5, Auth: file, Leases: file, Ranges: []Range{{File: file}}}, store: store}
 			counted := func(n int, err error) {
 				if err == nil && n != int(records) {
 					t.Fatalf("accepted %d of %d records", n, records)

@@ -11,10 +11,11 @@ import (
 	"hash"
 	"io"
 	"math"
-	"os"
 
 	"github.com/klauspost/compress/zstd"
 	"google.golang.org/protobuf/proto"
+
+	"braid/cmd/internal/rescue/objstore"
 )
 
 // A record file is a Zstandard stream of Protocol Buffers messages, each preceded by its length as a varint.
@@ -40,7 +41,7 @@ func (d *digest) file(records int64) File {
 }
 
 type fileWriter struct {
-	file    *os.File
+	file    objstore.Writer
 	zstd    *zstd.Encoder
 	digest  digest
 	records int64
@@ -48,12 +49,12 @@ type fileWriter struct {
 	buf     []byte
 }
 
-func newFileWriter(f *os.File) (w *fileWriter, err error) {
+func newFileWriter(f objstore.Writer) (w *fileWriter, err error) {
 	w = &fileWriter{file: f, digest: digest{sum: sha256.New()}}
 	w.zstd, err = zstd.NewWriter(io.MultiWriter(f, &w.digest), zstd.WithEncoderLevel(zstd.SpeedFastest),
 		zstd.WithEncoderConcurrency(1), zstd.WithWindowSize(windowBytes), zstd.WithEncoderCRC(false))
 	if err != nil {
-		return nil, errors.Join(err, f.Close())
+		return nil, errors.Join(err, f.Abort())
 	}
 	return w, nil
 }
@@ -69,10 +70,12 @@ func (w *fileWriter) add(m proto.Message) (err error) {
 	return err
 }
 
-// finish syncs and closes the file.
+// finish commits the file, or else discards it.
 func (w *fileWriter) finish() (File, error) {
-	err := errors.Join(w.zstd.Close(), w.file.Sync(), w.file.Close())
-	return w.digest.file(w.records), err
+	if err := w.zstd.Close(); err != nil {
+		return File{}, errors.Join(err, w.file.Abort())
+	}
+	return w.digest.file(w.records), w.file.Commit()
 }
 
 // readRecords decodes each record into m and calls visit. It verifies the checksum last, so after an error the

@@ -1,5 +1,5 @@
-// Package backup streams a cluster's keys, leases and users at one revision into a directory, and reads them back.
-// The format is described in docs/design/backup.md.
+// Package backup streams a cluster's keys, leases and users at one revision into a directory or an object store, and
+// reads them back. The format is described in docs/design/backup.md.
 package backup
 
 import (

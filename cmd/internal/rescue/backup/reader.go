@@ -6,12 +6,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
-	"os"
-	"path/filepath"
 
 	"google.golang.org/protobuf/proto"
 
 	"braid/cmd/internal/rescue/backup/backuppb"
+	"braid/cmd/internal/rescue/objstore"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
@@ -26,37 +25,44 @@ type Reader struct {
 	// Checksum identifies the backup and covers all of it.
 	Checksum string
 
-	dir   string
-	files fs.FS
+	store objstore.Store // decrypts
 }
 
-// Open reads the manifest.
+// Open reads the manifest of an unencrypted backup in a directory.
 func Open(dir string) (*Reader, error) {
-	r := &Reader{dir: dir, files: os.DirFS(dir)}
-	data, err := fs.ReadFile(r.files, manifestFile)
+	return OpenIn(context.Background(), objstore.Dir(dir), objstore.Keys{})
+}
+
+// OpenIn reads the manifest of the backup in s.
+func OpenIn(ctx context.Context, s objstore.Store, keys objstore.Keys) (*Reader, error) {
+	r := &Reader{store: objstore.Encrypted(s, keys)}
+	data, err := objstore.Get(ctx, r.store, manifestFile)
 	if errors.Is(err, fs.ErrNotExist) {
-		if _, err := fs.Stat(r.files, incompleteFile); err == nil {
-			return nil, fmt.Errorf("%s: %w", dir, ErrIncomplete)
+		switch _, err := objstore.Get(ctx, s, incompleteFile); {
+		case err == nil:
+			return nil, fmt.Errorf("%s: %w", s, ErrIncomplete)
+		case !errors.Is(err, fs.ErrNotExist):
+			return nil, err
 		}
-		return nil, fmt.Errorf("%s is not a backup: it has no %s", dir, manifestFile)
+		return nil, fmt.Errorf("%s is not a backup: it has no %s", s, manifestFile)
 	}
 	if err == nil {
 		r.Manifest, r.Checksum, err = decodeManifest(data)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("failed to read %s: %w", filepath.Join(dir, manifestFile), err)
+		return nil, fmt.Errorf("failed to read %s: %w", objstore.Path(s, manifestFile), err)
 	}
 	return r, nil
 }
 
 func (r *Reader) read(ctx context.Context, name string, want File, m proto.Message, visit func() error) error {
-	f, err := r.files.Open(name)
+	f, err := r.store.Open(ctx, name)
 	if err == nil {
 		defer f.Close()
 		err = readRecords(ctx, f, want, m, visit)
 	}
 	if err != nil {
-		return fmt.Errorf("%s: %w", filepath.Join(r.dir, name), err)
+		return fmt.Errorf("%s: %w", objstore.Path(r.store, name), err)
 	}
 	return nil
 }

@@ -3,21 +3,20 @@ package backup
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"time"
 
 	"google.golang.org/protobuf/proto"
 
 	"braid/cmd/internal/rescue/backup/backuppb"
+	"braid/cmd/internal/rescue/objstore"
 	"braid/mvcc"
-	"braid/raftstore/wal"
 )
 
 // DefaultRangeBytes is half the default split size, so restored regions have room to grow.
@@ -26,21 +25,39 @@ const DefaultRangeBytes = 128 << 20
 // leaseSpansMax bounds the spans of a lease. It has one for each range with its keys; the last may cover several.
 const leaseSpansMax = 8
 
+// removeTimeout bounds the removal of one file, which may follow a cancellation.
+const removeTimeout = 15 * time.Second
+
 // Options configure a backup. All are optional.
 type Options struct {
 	// RangeBytes is the uncompressed size at which a new range begins.
 	RangeBytes int64
 	// Progress receives the number of keys written and an estimate of the total, which is 0 if unknown.
 	Progress func(done, total int64)
+	// Keys encrypt every file, the manifest included.
+	Keys objstore.Keys
 }
 
 // Save writes the responses of an Export call, up to io.EOF, to dir, which must be absent or empty. After an error
 // it removes what it wrote.
-func Save(dir string, recv func() (*backuppb.ExportResponse, error), o Options) (m *Manifest, err error) {
+func Save(dir string, recv func() (*backuppb.ExportResponse, error), o Options) (*Manifest, error) {
 	w, err := Create(dir, o)
 	if err != nil {
 		return nil, err
 	}
+	return w.save(recv)
+}
+
+// SaveIn is Save for a store, which must be empty.
+func SaveIn(ctx context.Context, s objstore.Store, recv func() (*backuppb.ExportResponse, error), o Options) (*Manifest, error) {
+	w, err := CreateIn(ctx, s, o)
+	if err != nil {
+		return nil, err
+	}
+	return w.save(recv)
+}
+
+func (w *Writer) save(recv func() (*backuppb.ExportResponse, error)) (m *Manifest, err error) {
 	defer func() {
 		if closeErr := w.Close(); closeErr != nil {
 			m, err = nil, errors.Join(err, closeErr)
@@ -64,11 +81,11 @@ var errNoHeader = errors.New("the export has no header")
 
 // Writer writes one backup. It keeps the leases in memory, and must be closed.
 type Writer struct {
+	ctx       context.Context
 	options   Options
-	dir       string
-	madeDir   bool
-	marker    *os.File
-	created   []string // paths, the marker first
+	store     objstore.Store // encrypts
+	madeDir   string         // removed with an incomplete backup
+	created   []string       // names that may exist, the marker first
 	committed bool
 
 	manifest       Manifest
@@ -79,40 +96,60 @@ type Writer struct {
 	leases         map[int64]*backuppb.Lease
 }
 
-// Create starts a backup in dir, which must be absent or empty.
-func Create(dir string, o Options) (*Writer, error) {
-	entries, err := os.ReadDir(dir)
-	absent := errors.Is(err, fs.ErrNotExist)
-	if absent {
-		err = wal.OS.MkdirAll(filepath.Clean(dir))
-	}
-	if err != nil {
+// CreateIn starts a backup in s, which must be empty. ctx governs the writer, apart from Close.
+func CreateIn(ctx context.Context, s objstore.Store, o Options) (*Writer, error) {
+	if err := checkEmpty(ctx, s, ""); err != nil {
 		return nil, err
 	}
-	for _, e := range entries {
-		if e.Name() != "lost+found" {
-			return nil, fmt.Errorf("backup directory %s is not empty (%s): remove it or name another one", dir, e.Name())
-		}
+	w := newWriter(ctx, s, o)
+	err := w.mark(s)
+	if err == nil {
+		// Another backup may have begun and finished since the first check.
+		err = checkEmpty(ctx, s, incompleteFile)
 	}
-	o.RangeBytes = cmp.Or(o.RangeBytes, DefaultRangeBytes)
-	w := &Writer{options: o, dir: dir, madeDir: absent}
-	// Creating the marker also keeps a second backup out of the directory.
-	if w.marker, err = w.create(incompleteFile); err != nil {
+	if err != nil {
 		return nil, errors.Join(err, w.Close())
 	}
 	return w, nil
 }
 
+func checkEmpty(ctx context.Context, s objstore.Store, except string) error {
+	for o, err := range s.List(ctx, "", "") {
+		if err != nil {
+			return err
+		}
+		if o.Name != except {
+			return fmt.Errorf("backup destination %s is not empty (%q): remove its objects or name another one", s, o.Name)
+		}
+	}
+	return nil
+}
+
+func newWriter(ctx context.Context, s objstore.Store, o Options) *Writer {
+	o.RangeBytes = cmp.Or(o.RangeBytes, DefaultRangeBytes)
+	return &Writer{ctx: ctx, options: o, store: objstore.Encrypted(s, o.Keys)}
+}
+
+// mark creates the empty marker, which also keeps a second backup out. After an error it may be another writer's.
+func (w *Writer) mark(plain objstore.Store) error {
+	err := objstore.Put(w.ctx, plain, incompleteFile, nil)
+	if err == nil {
+		w.created = []string{incompleteFile}
+	}
+	return err
+}
+
 // Close removes the backup unless it is committed.
-func (w *Writer) Close() (err error) {
-	if w.marker != nil {
-		err = w.marker.Close()
-	}
+func (w *Writer) Close() error {
 	if w.committed {
-		return err
+		if err := w.remove(incompleteFile); err != nil {
+			return fmt.Errorf("the backup is complete, but its %s marker remains: %w", incompleteFile, err)
+		}
+		return nil
 	}
-	if err = errors.Join(err, w.truncate(0)); err == nil && w.madeDir {
-		err = os.Remove(w.dir)
+	err := w.truncate(0)
+	if err == nil && w.madeDir != "" {
+		err = os.Remove(w.madeDir)
 	}
 	if err != nil {
 		return fmt.Errorf("failed to remove the incomplete backup: %w", err)
@@ -233,7 +270,7 @@ func (w *Writer) Commit() (*Manifest, error) {
 	return &w.manifest, nil
 }
 
-// commit turns the marker into the manifest with one rename, after everything else is durable.
+// commit writes the manifest, after everything else is durable.
 func (w *Writer) commit() (err error) {
 	if err := errors.Join(w.closeRange(), w.manifest.check()); err != nil {
 		return err
@@ -246,24 +283,37 @@ func (w *Writer) commit() (err error) {
 	if err != nil {
 		return err
 	}
-	_, err = w.marker.Write(data)
-	if err := errors.Join(err, w.marker.Sync(), wal.OS.SyncDir(w.dir)); err != nil {
+	f, err := w.create(manifestFile)
+	if err != nil {
 		return err
 	}
-	path := filepath.Join(w.dir, manifestFile)
-	if err := os.Rename(w.marker.Name(), path); err != nil {
-		return err
+	if _, err := f.Write(data); err != nil {
+		return errors.Join(err, f.Abort())
 	}
-	w.created = append(w.created[1:], path)
-	return wal.OS.SyncDir(w.dir)
+	return f.Commit()
 }
 
-func (w *Writer) create(name string) (*os.File, error) {
-	f, err := os.OpenFile(filepath.Join(w.dir, name), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
-	if err == nil {
-		w.created = append(w.created, f.Name())
+func (w *Writer) create(name string) (objstore.Writer, error) {
+	f, err := w.store.Create(w.ctx, name)
+	if err != nil {
+		return nil, err
 	}
-	return f, err
+	return trackedFile{f, w, name}, nil
+}
+
+// trackedFile records its name for removal. A failed commit counts, because it may have taken effect.
+type trackedFile struct {
+	objstore.Writer
+	backup *Writer
+	name   string
+}
+
+func (f trackedFile) Commit() error {
+	err := f.Writer.Commit()
+	if !errors.Is(err, objstore.ErrExists) {
+		f.backup.created = append(f.backup.created, f.name)
+	}
+	return err
 }
 
 func (w *Writer) createRecords(name string) (*fileWriter, error) {
@@ -281,20 +331,29 @@ func writeAll[M proto.Message](w *Writer, name string, records []M) (File, error
 	}
 	for _, m := range records {
 		if err := f.add(m); err != nil {
-			return File{}, errors.Join(err, f.file.Close())
+			return File{}, errors.Join(err, f.file.Abort())
 		}
 	}
 	return f.finish()
 }
 
-// truncate removes all but the first keep files, newest first.
+// truncate removes all but the first keep files, newest first. It stops at a failure, so that a manifest keeps its
+// files, and files keep their marker.
 func (w *Writer) truncate(keep int) (err error) {
 	if w.current != nil {
-		err, w.current = w.current.file.Close(), nil
+		err, w.current = w.current.file.Abort(), nil
 	}
-	for _, path := range slices.Backward(w.created[keep:]) {
-		err = errors.Join(err, os.Remove(path))
+	for err == nil && len(w.created) > keep {
+		last := len(w.created) - 1
+		if err = w.remove(w.created[last]); err == nil {
+			w.created = w.created[:last]
+		}
 	}
-	w.created = w.created[:keep]
 	return err
+}
+
+func (w *Writer) remove(name string) error {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.ctx), removeTimeout)
+	defer cancel()
+	return w.store.Delete(ctx, name)
 }
