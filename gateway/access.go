@@ -79,6 +79,11 @@ func (s *Server) checkCall(ctx context.Context, kind, method string, req any) er
 	if err := s.checkMetadata(ctx, kind); err != nil {
 		return err
 	}
+	if g := s.cfg.Guard; g != nil {
+		if err := g.Admit(ctx, method, req); err != nil {
+			return err
+		}
+	}
 	if s.isRootOnly(method) {
 		return toStatus(s.checkRoot(ctx, method, req == nil))
 	}

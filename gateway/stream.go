@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 
@@ -19,22 +20,25 @@ type streamCall struct {
 	ctx      context.Context
 	in       receiver
 	counters *rpcCounters
+	ends     context.Context // see Guard.Watches; may be nil
 }
 
 // serveStream intercepts every streaming method, and those that do not exist.
 func (s *Server) serveStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	ctx, name := ss.Context(), info.FullMethod
-	c := &streamCall{ss, ctx, receiver{s: s, ctx: ctx, single: !info.IsClientStream}, s.streams[name]}
+	c := &streamCall{ss, ctx, receiver{s: s, ctx: ctx, single: !info.IsClientStream}, s.streams[name], nil}
 	if c.counters == nil {
 		c.counters = s.rpcs.unknown()
 	}
 	began := c.counters.begin()
+	defer c.guard(s.cfg.Guard, name)()
 	err := s.checkCall(ctx, "stream", name, nil)
 	if err == nil {
 		if usesLocks(name) {
 			c.ctx = s.asSender(ctx)
 		}
 		err = handler(srv, c)
+		err = cmp.Or(c.ended(), err)
 	}
 	c.counters.end(began, err)
 	return err
@@ -54,6 +58,9 @@ func (c *streamCall) RecvMsg(m any) error {
 }
 
 func (c *streamCall) SendMsg(m any) error {
+	if err := c.ended(); err != nil {
+		return err
+	}
 	defer c.counters.sent.Inc()
 	return c.ServerStream.SendMsg(m)
 }

@@ -150,6 +150,12 @@ type PositionDeleter interface {
 	DeletePosition(group uint64) error
 }
 
+// KeyCounter is a Batch of a store that keeps a running count of live keys. That of the engine is one.
+type KeyCounter interface {
+	// AddKeys corrects the count; see Version.Miscount.
+	AddKeys(n int64)
+}
+
 // Store is the state of all replicas of one node.
 type Store interface {
 	Reader

@@ -58,3 +58,15 @@ func (v *Version) clone() *Version {
 	c.Value = buf[len(v.Key):]
 	return &c
 }
+
+// Miscount returns what must be added to a count of live keys that has taken the version at face value: a first version
+// as a new key, and a tombstone as one that is gone. That is wrong if the version's predecessor was not written.
+func (v *Version) Miscount(wasLive bool) int64 {
+	switch {
+	case wasLive && v.Version == 1:
+		return -1
+	case !wasLive && v.Version != 1:
+		return 1
+	}
+	return 0
+}

@@ -115,6 +115,7 @@ func (r *Replica) apply(h raftstore.Handle) (again bool, err error) {
 	if err := r.writePosition(batch); err != nil {
 		return false, err
 	}
+	swept, r.unannounced = swept || r.unannounced, false
 	if f := r.cfg.Observer.Swept; swept && f != nil && !r.cfg.Mutants.SweepUnannounced {
 		r.events = nil
 		f(&r.pos)
@@ -275,6 +276,16 @@ func (r *Replica) applyItem(h raftstore.Handle, batch mvcc.Batch, it *pdpb.Item,
 			if p != nil {
 				r.answerAll(p, regionpb.VoidByFence)
 			}
+			continue
+		}
+		if m := r.entry.Import; m != nil {
+			if err := r.applyImport(batch, m, rev); err != nil {
+				return err
+			}
+			if rev += mvcc.Revision(m.Count); p != nil {
+				r.reply(p.cmds[0].settle(rev))
+			}
+			r.entry.Import = nil
 			continue
 		}
 		if err := r.applyPrepares(&r.entry, p); err != nil {

@@ -146,6 +146,9 @@ func (r *Replica) full() bool {
 // proposeEntry evaluates requests into one entry and proposes it in the same step (E1). It
 // returns false when nothing could be proposed now.
 func (r *Replica) proposeEntry(h raftstore.Handle) (bool, error) {
+	if r.queue[0].Import != nil {
+		return r.proposeImport(h), nil
+	}
 	r.beginEvaluation()
 	p := &proposal{index: h.LastIndex() + 1, term: r.role.Term}
 	e := regionpb.Entry{Term: p.term, Index: p.index, Fence: r.fence}
@@ -164,7 +167,7 @@ func (r *Replica) proposeEntry(h raftstore.Handle) (bool, error) {
 	most := min(len(r.queue), r.lim.EntryCommandsMax)
 	p.cmds, e.Commands, taken = make([]*command, 0, most), make([]regionpb.Command, 0, most), make([]*Write, 0, most)
 	for i, w := range r.queue {
-		if len(p.cmds) >= r.lim.EntryCommandsMax || size >= r.lim.EntryBytesMax || blocked.full() {
+		if len(p.cmds) >= r.lim.EntryCommandsMax || size >= r.lim.EntryBytesMax || blocked.full() || w.Import != nil {
 			rest = append(rest, r.queue[i:]...)
 			break
 		}
@@ -408,7 +411,12 @@ func (r *Replica) count(f func(*Stats)) {
 }
 
 // writeSize is what a request counts for in the queue.
-func writeSize(w *Write) int { return 64 + proto.Size(w.Txn) }
+func writeSize(w *Write) int {
+	if w.Import != nil {
+		return 64 + w.Import.Size()
+	}
+	return 64 + proto.Size(w.Txn)
+}
 
 // raiseFloors writes removal floors into the position (C1): the batch that holds it is before
 // any deletion in the engine's order, so no crash keeps a deletion and loses the floor.

@@ -135,7 +135,7 @@ type Observer struct {
 	// Installed is called when a snapshot has replaced the state, before Applied moves: the events
 	// up to its revision were not all fed (W3).
 	Installed func(p *Position)
-	// Swept replaces the events of an item with bulk effects, which must be read from history (T9). It is called
+	// Swept replaces the events of an item with bulk effects or a sparse import, which must be read from history (T9). It is called
 	// before Applied moves.
 	Swept func(p *Position)
 	// Mismatch is called when a bulk effect does not match this replica's state: some replica is damaged.
@@ -219,9 +219,11 @@ var ErrDiverged = errors.New("region: replica diverged from the order")
 
 // Write is a transaction, or a command on a lease, for the region's leader.
 type Write struct {
-	Txn    *pb.TxnRequest         // must not change any more
-	Lease  *regionpb.LeaseCommand // instead of Txn; its answer is a header
-	Tokens []regionpb.LeaseToken  // of leases that the region is to be registered for
+	Txn   *pb.TxnRequest         // must not change any more
+	Lease *regionpb.LeaseCommand // instead of Txn; its answer is a header
+	// Import is instead of Txn too. Its response is empty, and its error may also be ErrImportMisplaced or ErrImportInvalid.
+	Import *regionpb.Import
+	Tokens []regionpb.LeaseToken // of leases that the region is to be registered for
 	// Cut: evaluate only when complete through it; 0 for none (C-1).
 	Cut pdpb.Cut
 	// Fence is the one under which it was permitted; with a higher one in force it is refused (F5).

@@ -57,7 +57,9 @@ type Replica struct {
 	detach   func()       // what this call of Work leaves to be done beside the group (detach.go)
 	long     *longCommand // what was evaluated there
 	sweep    *sweep       // of the next item, until that is applied
-	born     *Position    // of the region that the batch being applied has split off
+	// unannounced says that the batch being built has a sparse import.
+	unannounced bool
+	born        *Position // of the region that the batch being applied has split off
 
 	peers      *reconfig.Driver
 	splitIndex uint64 // at or after the last applied split

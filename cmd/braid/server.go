@@ -307,6 +307,7 @@ Usage:
                                 run a local multi-node cluster for experiments
   braid backup DIR              stream the cluster's keys, leases and users to a directory
   braid restore FILE | DIR      make a data directory from a snapshot of etcd or Braid, or from a backup
+  braid standby status|promote  watch or promote a cluster that follows a running etcd (--standby-of)
   braid recover                 make a one-member cluster from the survivors of a lost quorum
   braid debug verify            check a stopped member's data directory for corruption
   braid statefulset ...         keep members in step with the pods of a StatefulSet; run by the Helm chart

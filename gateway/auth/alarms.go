@@ -6,10 +6,12 @@ import (
 	"strconv"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
 	"braid/mvcc"
+	"braid/pd/pdpb"
 )
 
 // alarmPrefix begins the names of alarms, which go on with the alarm itself, as in etcd's database.
@@ -62,4 +64,16 @@ func (s *Store) SetAlarm(ctx context.Context, a *pb.AlarmMember, raised bool, wh
 			zap.String("remote", ClientAddress(ctx)))...)
 	}
 	return found, rev, err
+}
+
+// CheckSound is the permit of a write that no client sends. It is refused during a CORRUPT alarm.
+func (s *Store) CheckSound(ctx context.Context, least pdpb.Fence) (pdpb.Fence, error) {
+	v, err := s.at(ctx, least)
+	if err != nil {
+		return 0, err
+	}
+	if v.Raised(pb.AlarmType_CORRUPT) {
+		return 0, rpctypes.ErrGRPCCorrupt
+	}
+	return v.fence, nil
 }

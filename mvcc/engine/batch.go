@@ -127,6 +127,9 @@ func (b *batch) putVersion(v *mvcc.Version) error {
 	return op.Finish()
 }
 
+// AddKeys implements mvcc.KeyCounter.
+func (b *batch) AddKeys(n int64) { b.delta.keys += n }
+
 // SetPosition implements mvcc.Batch.
 func (b *batch) SetPosition(group uint64, position []byte) error {
 	if b.done {

@@ -23,8 +23,10 @@ const (
 	LevelMetadata Level = 4
 	// LevelRecovery adds online recovery and changes of the replica setting.
 	LevelRecovery Level = 5
+	// LevelImport adds the log entries and the peer call of a standby.
+	LevelImport Level = 6
 	// LevelMax is the highest level that this build supports.
-	LevelMax = LevelRecovery
+	LevelMax = LevelImport
 )
 
 // MemberState says whether a member may hold voting replicas.

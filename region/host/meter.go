@@ -22,7 +22,7 @@ const (
 func (r *Replica) Write(w *region.Write) {
 	if w.Lease != nil {
 		r.countLease(load.Write, w.Lease.ID)
-	} else if r.meter.Count(load.Write, writeUnits(w.Txn)) {
+	} else if w.Import == nil && r.meter.Count(load.Write, writeUnits(w.Txn)) {
 		var keys extent
 		keys.addTxn(w.Txn)
 		r.meter.Record(load.Request(keys))

@@ -35,6 +35,7 @@ const (
 	entSplit    = 1 << 4 // there is a split
 	entAuto     = 1 << 5 // and it is automatic (level 2)
 	entBulk     = 1 << 6 // a prepare has a bulk effect (level 2)
+	entImport   = 1 << 7 // an import takes the place of commands and prepares (level 6)
 
 	effDelete   = 1 << 0
 	effLease    = 1 << 1
@@ -71,6 +72,9 @@ func (e *Entry) Size() int {
 	}
 	if e.Split != nil {
 		n += uvarintLen(uint64(e.Split.Child)) + bytesLen(e.Split.Key)
+	}
+	if e.Import != nil {
+		n += e.Import.Size()
 	}
 	records := e.records()
 	for i := range e.Commands {
@@ -165,6 +169,9 @@ func (e *Entry) appendHead(b []byte) []byte {
 			flags |= entAuto
 		}
 	}
+	if e.Import != nil {
+		flags |= entImport
+	}
 	b = append(b, kindEntry, flags)
 	b = binary.AppendUvarint(b, e.Term)
 	b = binary.AppendUvarint(b, e.Index)
@@ -211,6 +218,9 @@ func (e *Entry) appendHead(b []byte) []byte {
 
 // appendBody appends the commands and the prepares.
 func (e *Entry) appendBody(b []byte) []byte {
+	if e.Import != nil {
+		return e.Import.append(b)
+	}
 	records := e.records()
 	for i := range e.Commands {
 		b = binary.AppendUvarint(b, uint64(len(e.Commands[i].Effects)))
@@ -279,6 +289,7 @@ type Summary struct {
 	Resolves    bool // an effect is of CreateResolve
 	Records     bool // commands have records of the system space
 	Bulk        bool // a prepare has a bulk effect
+	Import      bool
 	Seals       []pdpb.Item
 	Facts       []pdpb.Fact // prepares, or a split; without index and stamp
 
@@ -286,7 +297,7 @@ type Summary struct {
 }
 
 // Silent says whether the entry has nothing to order (O2). An empty payload is silent.
-func (s *Summary) Silent() bool { return s.Commands == 0 && len(s.Facts) == 0 && !s.Meta }
+func (s *Summary) Silent() bool { return s.Commands == 0 && len(s.Facts) == 0 && !s.Meta && !s.Import }
 
 // Peek reads the head of a payload. An empty payload (the entry that opens a term) gives an
 // empty summary.
@@ -312,11 +323,11 @@ func Peek(data []byte) (Summary, error) {
 func (d *decoder) head(s *Summary) (effects int) {
 	d.Version(kindEntry)
 	flags := d.Byte()
-	if flags&^(entResolves|entPrepares|entRecords|entPacked|entSplit|entAuto|entBulk) != 0 || flags&(entSplit|entAuto) == entAuto {
+	if flags&entImport != 0 && flags&^entPacked != entImport || flags&(entSplit|entAuto) == entAuto {
 		d.Fail("entry flags")
 	}
 	s.Resolves, s.Records, s.packed = flags&entResolves != 0, flags&entRecords != 0, flags&entPacked != 0
-	s.Bulk = flags&entBulk != 0
+	s.Bulk, s.Import = flags&entBulk != 0, flags&entImport != 0
 	s.Term, s.Index, s.Fence, s.Count = d.Uvarint(), d.Uvarint(), pdpb.Fence(d.Uvarint()), d.Uvarint()
 	s.Commands, effects = int(d.Uvarint()), int(d.Uvarint()) // DecodeEntry holds them against the body
 	if n := d.Len(8); n > 0 {
@@ -366,7 +377,7 @@ func DecodeEntry(data []byte, e *Entry) error {
 		d.unpack()
 	}
 	// Each command takes a byte at least, and each effect two.
-	if uint(s.Commands) > uint(len(d.Rest())) || uint(total) > uint(len(d.Rest())/2) {
+	if uint(s.Commands) > uint(len(d.Rest())) || uint(total) > uint(len(d.Rest())/2) || s.Import && s.Commands > 0 {
 		d.Fail("count")
 	}
 	if d.Err() != nil {
@@ -404,7 +415,10 @@ func DecodeEntry(data []byte, e *Entry) error {
 	if len(free) != 0 {
 		d.Fail("effects")
 	}
-	e.Prepares, e.Split = nil, nil // what is prepared outlives the entry
+	e.Prepares, e.Split, e.Import = nil, nil, nil // what is prepared outlives the entry
+	if s.Import {
+		e.Import = d.imported(s.Count)
+	}
 	for i := range s.Facts {
 		f := &s.Facts[i]
 		if f.Child != 0 {

@@ -58,6 +58,7 @@ type Entry struct {
 	Commands    []Command
 	Prepares    []Prepared // they consume no revision here; the commit does
 	Split       *Split     // alone in its entry
+	Import      *Import    // likewise
 
 	arena []Effect // where DecodeEntry keeps the effects of all commands
 }
@@ -70,10 +71,15 @@ type Split struct {
 }
 
 // Silent says whether the entry has nothing to order.
-func (e *Entry) Silent() bool { return len(e.Commands) == 0 && len(e.Prepares) == 0 && e.Split == nil }
+func (e *Entry) Silent() bool {
+	return len(e.Commands) == 0 && len(e.Prepares) == 0 && e.Split == nil && e.Import == nil
+}
 
 // Count is the number of revisions the entry consumes when it is not void.
 func (e *Entry) Count() uint64 {
+	if e.Import != nil {
+		return e.Import.Count
+	}
 	var n uint64
 	for i := range e.Commands {
 		if len(e.Commands[i].Effects) > 0 {

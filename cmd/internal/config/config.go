@@ -104,6 +104,7 @@ type Config struct {
 	// StoreRepairAfter is how long a store is unreachable before its replicas are replaced; negative for never.
 	StoreRepairAfter time.Duration
 	SingleGroup      bool
+	Standby          Standby
 	// CommittedOrder records the committed order for checkers (orderlog); for tests.
 	CommittedOrder bool
 

@@ -133,6 +133,22 @@ var Table = []Flag{
 		Usage: "For tests only: record the commit order in the data directory, in etcd's WAL format. Must be set from the first start.",
 		value: boolean(func(c *Config) *bool { return &c.CommittedOrder })},
 
+	// Standby: our own flags.
+	{Name: "standby-of", Kind: List, Usage: "Client URLs of an etcd or Braid cluster. A new cluster copies and follows it, and refuses writes until \"braid standby promote\". Ignored afterwards.",
+		value: urls(func(c *Config) *[]url.URL { return &c.Standby.Source }, true)},
+	{Name: "standby-cacert", Usage: "CA bundle that verifies the certificates of --standby-of.",
+		value: text(func(c *Config) *string { return &c.Standby.TLS.TrustedCAFile })},
+	{Name: "standby-cert", Usage: "TLS client certificate for --standby-of.",
+		value: text(func(c *Config) *string { return &c.Standby.TLS.CertFile })},
+	{Name: "standby-key", Usage: "Key of --standby-cert.",
+		value: text(func(c *Config) *string { return &c.Standby.TLS.KeyFile })},
+	{Name: "standby-insecure-skip-tls-verify", Kind: Bool, Default: "false", Usage: "Do not verify the certificates of --standby-of.",
+		value: boolean(func(c *Config) *bool { return &c.Standby.TLS.InsecureSkipVerify })},
+	{Name: "standby-user", secret: true, Usage: "NAME[:PASSWORD] of a user with the root role on --standby-of.",
+		value: text(func(c *Config) *string { return &c.Standby.User })},
+	{Name: "standby-password-file", Usage: "File with the password of --standby-user.",
+		value: text(func(c *Config) *string { return &c.Standby.PasswordFile })},
+
 	// Security.
 	{Name: "cert-file", Usage: "Path to the client server TLS cert file.",
 		value: text(func(c *Config) *string { return &c.ClientTLS.CertFile })},

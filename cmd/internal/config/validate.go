@@ -102,6 +102,7 @@ func (c *Config) ValidateRestart() error {
 		add(errors.New("--single-group and --region-split-keys exclude each other: one group holds all keys"))
 	}
 	add(c.checkDiscovery())
+	add(c.checkStandby())
 	errs = append(errs, c.checkTLS()...)
 	return errors.Join(errs...)
 }

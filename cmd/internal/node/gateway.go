@@ -14,6 +14,7 @@ import (
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/diagnose/statuspage"
 	"braid/cmd/internal/rescue/backup"
+	"braid/cmd/internal/standby/standbypb"
 	"braid/gateway"
 	"braid/region/regionpb"
 	"braid/router"
@@ -38,7 +39,7 @@ func (n *Node) startGateway() error {
 		return err
 	}
 	gw, err := gateway.New(gateway.Config{
-		Auth: n.users, KV: n.router, Leases: n.leases, Cluster: &clusterView{n.store.Disk, n}, Membership: n.membership, Logger: n.log, Registry: n.registry, Storage: n.metrics.storage,
+		Auth: n.users, KV: n.router, Leases: n.leases, Cluster: &clusterView{n.store.Disk, n}, Membership: n.membership, Guard: n.standby, Logger: n.log, Registry: n.registry, Storage: n.metrics.storage,
 		ExtensiveMetrics: cfg.Metrics == "extensive", MaxRequestBytes: int(cfg.MaxRequestBytes), MaxTxnOps: int(cfg.MaxTxnOps),
 		MaxConcurrentStreams: cfg.MaxConcurrentStreams, RequestTimeout: timeout,
 		MaxInFlight: n.memory.Requests, MaxInFlightBytes: n.memory.Writes, Memory: n.gatewayMemory(),
@@ -47,7 +48,7 @@ func (n *Node) startGateway() error {
 		Watches: n.watches, ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: cfg.ElectionTimeout(),
 		SnapshotDir: snapshotDir(n.cfg), SnapshotSpace: n.space.SnapshotBytesMax, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,
 		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.survey),
-		LocalMethods: admin.LocalMethods(), ObserveKV: n.latency.Observe,
+		LocalMethods: append(admin.LocalMethods(), standbypb.Standby_Status_FullMethodName), ObserveKV: n.latency.Observe,
 		Front: n.pages.front, Starting: func() error { return n.gate.Check(time.Since(began)) },
 		Register: func(s grpc.ServiceRegistrar) {
 			adminpb.RegisterAdminServer(s, n.admin)
@@ -55,6 +56,7 @@ func (n *Node) startGateway() error {
 			backups := &backup.Server{ClusterID: n.cluster, Source: n.router, Auth: n.users.Settings, Regions: n.oracle.Regions, Logger: n.log}
 			backups.Register(s)
 			n.recovery.Register(s)
+			n.standby.Register(s)
 		},
 	})
 	if err != nil {
@@ -82,7 +84,7 @@ func (n *Node) serveClients() error {
 			Policy: p, Logger: n.log,
 			Sample: func() (int64, bool) {
 				leader, _ := n.oracle.Leader()
-				return int64(n.oracle.Mark().Rev), leader == n.self
+				return int64(n.oracle.Mark().Rev), leader == n.self && n.standby.Writable()
 			},
 			Compact: func(ctx context.Context, rev int64) error {
 				if _, err := n.router.Compact(ctx, &pb.CompactionRequest{Revision: rev}); !errors.Is(err, regionpb.ErrorOf(regionpb.Compacted)) {

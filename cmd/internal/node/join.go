@@ -40,7 +40,7 @@ func (n *Node) openIdentity(ctx context.Context) (s *peering.Startup, err error)
 		return nil, err
 	}
 	s = &peering.Startup{Flags: n.cfg, Patience: n.tuning.refusedFor}
-	if n.cfg.SingleGroup {
+	if n.cfg.SingleGroup || n.cfg.Standby.Enabled() || n.restored.IsStandby() {
 		s.Mode = pdpb.SingleGroup
 	}
 	if s.Dial, err = n.dialConfig(); err != nil {

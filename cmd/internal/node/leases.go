@@ -8,7 +8,9 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/oracle"
+	"braid/cmd/internal/standby"
 	"braid/cmd/internal/store"
+	"braid/gateway/auth"
 	"braid/leasesvc"
 	"braid/mvcc"
 	"braid/mvcc/engine"
@@ -111,7 +113,7 @@ func (c leaseCluster) KeepAwake(id pdpb.RegionID, on bool) {
 func (n *Node) openLeases() {
 	election := n.cfg.ElectionTimeout()
 	n.leases = leasesvc.NewService(leasesvc.Config{
-		Store: leaseStore{n.router, &n.serving}, Cluster: leaseCluster{n.store, n.host, n.net, n.oracle},
+		Store: leaseStore{n.router, n.users, &n.serving}, Cluster: leaseCluster{n.store, n.host, n.net, n.oracle},
 		// The record of the committed order is in etcd's terms, where each lease ends at a revision of its own.
 		OneByOne: n.initialMode() == pdpb.SingleGroup || n.cfg.CommittedOrder,
 		Options:  leaseOptions(election),
@@ -135,9 +137,10 @@ func (n *Node) openLeases() {
 }
 
 // leaseStore lets no lease expire before the node serves: its holder could not have renewed it here, and the replica
-// may still fail its initial corruption check.
+// may still fail its initial corruption check. As in etcd, none expires during a CORRUPT alarm.
 type leaseStore struct {
 	*router.Router
+	users   *auth.Store
 	serving *atomic.Bool
 }
 
@@ -146,14 +149,15 @@ func (s leaseStore) LeaseExpire(ctx context.Context, list []regionpb.LeaseLeft, 
 	if !s.serving.Load() {
 		return regionpb.ErrorOf(regionpb.NotLeader)
 	}
-	return s.Router.LeaseExpire(ctx, list, term, spans)
+	return s.Router.LeaseExpire(router.WithPermit(ctx, s.users.CheckSound), list, term, spans)
 }
 
 // leaseFeed connects replicas to the lease service.
 type leaseFeed struct {
-	leases *leasesvc.Service
-	engine *engine.Engine
-	fail   func(error)
+	leases  *leasesvc.Service
+	engine  *engine.Engine
+	standby *standby.Service
+	fail    func(error)
 }
 
 // observe makes a replica tell the lease service what it applies and when it leads.
@@ -170,12 +174,15 @@ func (f leaseFeed) observe(h *host.Replica, o *host.Observer) {
 	o.LeasesSplit = func(span mvcc.Span) { f.leases.Split(h.ID(), span) }
 	o.LeaseTerm = func(term uint64) {
 		if term == 0 {
+			f.standby.WhenWritable(h.ID(), nil)
 			f.leases.End(h.ID())
 			return
 		}
 		span := h.Descriptor().Span
-		f.leases.Lead(h.ID(), term, func(ctx context.Context, fn func(id int64, rec *regionpb.LeaseRecord)) error {
-			return f.readLeases(ctx, span, fn)
+		f.standby.WhenWritable(h.ID(), func() {
+			f.leases.Lead(h.ID(), term, func(ctx context.Context, fn func(id int64, rec *regionpb.LeaseRecord)) error {
+				return f.readLeases(ctx, span, fn)
+			})
 		})
 	}
 }

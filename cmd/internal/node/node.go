@@ -35,6 +35,7 @@ import (
 	"braid/cmd/internal/rescue/repair"
 	"braid/cmd/internal/rescue/restore"
 	"braid/cmd/internal/resources"
+	"braid/cmd/internal/standby"
 	"braid/cmd/internal/store"
 	"braid/cmd/internal/task"
 	"braid/gateway"
@@ -88,6 +89,7 @@ type Node struct {
 	admin      *admin.Server
 	membership *members.Service
 	recovery   *online.Service
+	standby    *standby.Service
 	replan     chan struct{} // tells membership of a new directory
 
 	health    *health.Monitor
@@ -232,6 +234,9 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	if err := n.join(ctx); err != nil {
+		return err
+	}
+	if err := n.standby.CheckFlags(); err != nil {
 		return err
 	}
 	n.raiseNewCluster(ctx)

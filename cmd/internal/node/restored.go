@@ -25,6 +25,9 @@ func mayListMembers(dir string) bool {
 
 // openRestored reads what the locked data directory was restored or imported from.
 func (n *Node) openRestored(ctx context.Context) (err error) {
+	if err := prepareStandby(n.cfg); err != nil {
+		return err
+	}
 	if err := n.importEtcd(ctx); err != nil {
 		return err
 	}

@@ -62,6 +62,9 @@ func (n *Node) openServices(dial transport.Config) error {
 		Peers: n.peers, Oracle: n.oracle, Host: n.host, Router: n.router, Repair: n.repair.Store, Logger: n.log,
 		Delay: leaseOptions(n.cfg.ElectionTimeout()).RecoveryDelay(),
 	})
+	if err := n.openStandby(); err != nil {
+		return err
+	}
 	n.openDiagnostics()
 	n.superviseRepair()
 	return nil
@@ -81,6 +84,7 @@ func (n *Node) startServices() error {
 	n.survey.Start()
 	for _, run := range []func(context.Context){
 		n.clock, n.logLeaders, n.oracle.Run, n.membership.Run, n.peering.Run, n.sources.Run, n.store.Run, n.repair.Run, n.zones.Run, n.recovery.Run,
+		n.standby.Run,
 	} {
 		n.tasks.Go(run)
 	}
@@ -131,6 +135,7 @@ func (n *Node) openOracle() (err error) {
 		ElectionTicks: n.cfg.ElectionTicks(), DownAfter: downAfter(n.cfg), RequestTimeout: n.requestTimeout(),
 		Pacing: n.metrics.pdPacing(), Metrics: n.metrics.pd(), OnReadPoint: n.metrics.onReadPoint, Fail: n.fail, Logger: n.log,
 		OnDirectory: func() {
+			n.standby.DirectoryChanged()
 			n.store.DirectoryChanged()
 			n.peering.Wake()
 			n.sources.DirectoryChanged()
@@ -174,7 +179,7 @@ func (n *Node) observeReplica(h *host.Replica) host.Observer {
 	if n.order != nil {
 		recordReplica(n.order, h, &o)
 	}
-	leaseFeed{n.leases, n.engine, n.fail}.observe(h, &o)
+	leaseFeed{n.leases, n.engine, n.standby, n.fail}.observe(h, &o)
 	o.Leader = n.leaderLog.Region()
 	o.Mismatch = func(err error) {
 		n.log.Error("large transaction does not match this replica; a replica of the region is corrupt", zap.Uint64("region", uint64(h.ID())), zap.Error(err))

@@ -15,13 +15,13 @@ import (
 
 // rows lists the folders of cmd/internal from the bottom up. A package imports only from lower rows or its own folder.
 var rows = [][]string{
-	{"admin/adminpb", "task"},
+	{"admin/adminpb", "standby/standbypb", "task"},
 	{"autocompact", "freeport", "launch", "listeners", "mounttest", "orderlog", "resources", "version"},
 	{"config", "disk", "peercall"},
 	{"oracle"},
 	{"store"},
 	{"admin", "rescue"},
-	{"diagnose", "member"},
+	{"diagnose", "member", "standby"},
 	{"cluster", "node", "rules", "sim"},
 	{"bench"},
 }

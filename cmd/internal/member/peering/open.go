@@ -62,7 +62,7 @@ func (s *Startup) Open(ctx context.Context) (datadir.Identity, error) {
 	if id.Claim == 0 {
 		id.Terms = s.terms(id.Mode)
 	}
-	if id.Converted() && s.Mode == pdpb.SingleGroup {
+	if id.Converted() && s.Flags.SingleGroup {
 		s.Flags.Log().Warn("ignoring --single-group: the cluster was converted to multi-group mode; remove the flag")
 	}
 	id.CountStart(rand.Uint64())

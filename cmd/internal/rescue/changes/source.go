@@ -161,13 +161,15 @@ func (m *member) authenticate(ctx context.Context, refused *string) error {
 	return nil
 }
 
+// Denied reports whether a member has refused the credentials.
+func Denied(err error) bool {
+	return Is(err, rpctypes.ErrUserEmpty) || Is(err, rpctypes.ErrPermissionDenied) || Is(err, rpctypes.ErrAuthFailed)
+}
+
 // Is reports whether err is, or wraps, one of the errors in etcd's rpctypes.
 func Is(err, target error) bool {
-	var remote interface {
-		error
-		GRPCStatus() *status.Status
-	}
-	return errors.As(err, &remote) && rpctypes.Error(remote.GRPCStatus().Err()) == target
+	// errors.Is visits the failure of every member, and gRPC's errors are equal if their codes and messages are.
+	return errors.Is(err, status.Error(target.(rpctypes.EtcdError).Code(), target.Error()))
 }
 
 // MemberError is the failure of one endpoint.

@@ -31,6 +31,7 @@ type Stream struct {
 	source *Source
 	spool  *spool
 	tasks  *task.Group
+	start  mvcc.Revision
 	// last is the revision that Next returned last, if it is known.
 	last *Revision
 
@@ -51,7 +52,7 @@ type sample struct {
 
 // Follow streams the revisions after from. The stream must be closed.
 func (s *Source) Follow(from Cursor, o SpoolOptions) *Stream {
-	st := &Stream{source: s, spool: newSpool(o), tasks: task.NewGroup(), received: from.Revision}
+	st := &Stream{source: s, spool: newSpool(o), tasks: task.NewGroup(), start: from.Revision, received: from.Revision}
 	st.tasks.Go(func(ctx context.Context) { st.spool.end(st.run(ctx, from)) })
 	return st
 }
@@ -75,6 +76,9 @@ func (s *Source) FollowHead(ctx context.Context, o SpoolOptions) (*Stream, error
 		return st, nil
 	}
 }
+
+// Start returns the revision after which the stream began.
+func (st *Stream) Start() mvcc.Revision { return st.start }
 
 // Close ends the stream and removes its spool.
 func (st *Stream) Close() error {

@@ -92,7 +92,9 @@ type Cluster struct {
 // differently, must not vote. r is nil for a cluster that began empty. Released builds compare the exact text.
 func Terms(mode string, r *pdpb.Restored) string {
 	terms := mode + " mode"
-	if r != nil {
+	if r != nil && r.ID == standbyID {
+		terms += " as a standby (--standby-of)"
+	} else if r != nil {
 		terms += fmt.Sprintf(" from snapshot %x, restored at revision %d and compacted at %d", r.ID, r.Revision, max(r.Floor, 0))
 	}
 	return terms

@@ -1,0 +1,153 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"braid/cmd/internal/diagnose/doctor"
+	"braid/cmd/internal/standby/standbypb"
+)
+
+func standbyCommand() *cobra.Command {
+	var f clientFlags
+	status := &cobra.Command{Use: "status", Short: "show the standby's phase and how far it lags behind its source", Args: exactArgs(0),
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return f.withConn(cmd, func(ctx context.Context, conn *grpc.ClientConn) error {
+				resp, err := standbypb.NewStandbyClient(conn).Status(ctx, &standbypb.StatusRequest{})
+				if err != nil {
+					return err
+				}
+				return printStandby(cmd.OutOrStdout(), f.output, resp)
+			})
+		}}
+	abort := &cobra.Command{Use: "abort", Short: "end a cut-over that has not promoted, and let the source serve again", Args: exactArgs(0),
+		Long: `End the running cut-over, and then disarm its alarm on the source. Other alarms stay. Clients that were switched
+to the standby must be switched back. Without this command, the standby does the same when --fence-timeout has passed.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			resp, err := f.abortCutOver(cmd, 0)
+			switch {
+			case err != nil:
+				return err
+			case resp.State.Writable() || resp.State.Forced:
+				return errors.New("the cluster is promoted, which cannot be undone; leave the source fenced")
+			case resp.DisarmError != "":
+				return fmt.Errorf("no cut-over is running, but %s", disarmPending(resp))
+			case f.output == "json":
+				return printJSON(cmd.OutOrStdout(), struct {
+					Phase string `json:"phase"`
+				}{resp.State.Phase.Name()})
+			}
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), "no cut-over is running, and the source has no alarm of this standby")
+			return err
+		}}
+	cmd := group("standby", "watch and promote a cluster that was started with --standby-of", status, promoteCommand(&f), abort)
+	f.register(cmd)
+	return cmd
+}
+
+// standbyCallTimeout is the least time for a call in which a member waits for the source, or for an election.
+const standbyCallTimeout = time.Minute
+
+// withStandby is withConn for such calls.
+func (f clientFlags) withStandby(cmd *cobra.Command, call func(context.Context, standbypb.StandbyClient) error) error {
+	f.dialTimeout = cmp.Or(f.dialTimeout, f.timeout/3)
+	f.timeout = max(f.timeout, standbyCallTimeout)
+	return f.withConn(cmd, func(ctx context.Context, conn *grpc.ClientConn) error {
+		return call(ctx, standbypb.NewStandbyClient(conn))
+	})
+}
+
+func (f *clientFlags) abortCutOver(cmd *cobra.Command, attempt uint64) (resp *standbypb.AbortResponse, err error) {
+	err = f.withStandby(cmd, func(ctx context.Context, c standbypb.StandbyClient) (err error) {
+		resp, err = c.Abort(ctx, &standbypb.AbortRequest{Attempt: attempt})
+		return err
+	})
+	return resp, err
+}
+
+func disarmPending(resp *standbypb.AbortResponse) string {
+	return fmt.Sprintf("the source may still be fenced: %s; the standby keeps trying to disarm its alarm", resp.DisarmError)
+}
+
+func printStandby(out io.Writer, format string, r *standbypb.StatusResponse) error {
+	s, cluster := r.State, ""
+	if s.SourceCluster != 0 {
+		cluster = fmt.Sprintf("%x", s.SourceCluster)
+	}
+	if format == "json" {
+		return printJSON(out, struct {
+			Phase           string   `json:"phase"`
+			Source          []string `json:"source"`
+			SourceClusterID string   `json:"sourceClusterID"`
+			Revision        int64    `json:"revision"`
+			SourceRevision  int64    `json:"sourceRevision"`
+			LagRevisions    int64    `json:"lagRevisions"`
+			LagSeconds      float64  `json:"lagSeconds"`
+			Leases          int64    `json:"leases"`
+			UsersCurrent    bool     `json:"usersCurrent"`
+			Problem         string   `json:"problem"`
+			Step            string   `json:"step,omitempty"`
+			DoneBytes       int64    `json:"doneBytes,omitempty"`
+			TotalBytes      int64    `json:"totalBytes,omitempty"`
+			LastRevision    int64    `json:"lastSourceRevision,omitempty"`
+			Forced          bool     `json:"forced,omitempty"`
+		}{s.Phase.Name(), append([]string{}, r.Source...), cluster, r.Revision, r.SourceRevision, r.LagRevisions(), r.LagSeconds, r.Leases, r.UsersCurrent, r.Problem,
+			r.Step, r.DoneBytes, r.TotalBytes, s.LastRevision, s.Forced})
+	}
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	row := func(name, format string, args ...any) {
+		fmt.Fprintf(w, "%s:\t%s\n", name, doctor.Printable(fmt.Sprintf(format, args...)))
+	}
+	switch {
+	case s.Writable() && s.Forced:
+		row("phase", "promoted by force, with the source's revisions through %d", s.LastRevision)
+	case s.Writable():
+		row("phase", "promoted at revision %d", s.LastRevision)
+	case s.Phase == standbypb.Phase_CUTOVER:
+		row("phase", "cutover; the source is fenced by the alarm of member %x", s.Attempt)
+	case r.TotalBytes > 0:
+		row("phase", "%s the snapshot, %s of %s", r.Step, humanize.IBytes(uint64(r.DoneBytes)), humanize.IBytes(uint64(r.TotalBytes)))
+	default:
+		row("phase", "%s", s.Phase.Name())
+	}
+	if s.Writable() {
+		return w.Flush()
+	}
+	row("source", "%s", strings.Join(r.Source, ","))
+	row("revision", "%d", r.Revision)
+	if r.SourceRevision > 0 {
+		row("source revision", "%d", r.SourceRevision)
+	}
+	if s.Complete() {
+		row("lag", "%s, %d revisions", lagText(r), r.LagRevisions())
+	}
+	if s.Complete() && s.Follows() {
+		row("leases", "%d", r.Leases)
+		row("users", "%s", map[bool]string{true: "current", false: "not confirmed"}[r.UsersCurrent])
+	}
+	if r.Problem != "" {
+		row("problem", "%s", r.Problem)
+	}
+	if s.Phase == standbypb.Phase_FAILED {
+		row("next", "start a new standby on empty data directories")
+	}
+	return w.Flush()
+}
+
+func lagText(r *standbypb.StatusResponse) string {
+	lag := time.Duration(r.LagSeconds * float64(time.Second)).Round(100 * time.Millisecond).String()
+	if !r.LagMeasured {
+		return "more than " + lag
+	}
+	return lag
+}

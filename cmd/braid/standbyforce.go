@@ -1,0 +1,66 @@
+package main
+
+import (
+	"context"
+	"fmt"
+
+	"braid/cmd/internal/standby/standbypb"
+)
+
+// runForced promotes first and switches afterwards: there is no source to go back to.
+func (p *promotion) runForced(ctx context.Context) error {
+	call := func(dryRun bool) (resp *standbypb.ForceResponse, err error) {
+		p.cmd.SetContext(ctx)
+		err = p.withStandby(p.cmd, func(ctx context.Context, c standbypb.StandbyClient) (err error) {
+			resp, err = c.Force(ctx, &standbypb.ForceRequest{DryRun: dryRun, SingleGroup: p.singleGroup})
+			return err
+		})
+		return resp, err
+	}
+	p.say("checking that the source does not respond")
+	plan, err := call(true)
+	if err != nil {
+		return err
+	}
+	before, resp := plan.Before, plan
+	if !before.State.Forced {
+		p.describeLoss(plan)
+	}
+	if !p.dryRun {
+		if !p.yes && !before.State.Forced {
+			if err := p.confirm(ctx, "Is the source stopped for good?"); err != nil {
+				return err
+			}
+		}
+		if resp, err = call(false); err != nil {
+			return fmt.Errorf("%w\nthe promotion may have begun; repeat the command", err)
+		}
+		if p.switchCommand != "" {
+			if err := p.shell(ctx, "--switch-command", p.switchCommand); err != nil {
+				return fmt.Errorf("the cluster is promoted, but the clients must be switched by hand: %w", err)
+			}
+		}
+	}
+	switch out := p.cmd.OutOrStdout(); {
+	case p.output == "json":
+		return printJSON(out, promotionJSON{Promoted: !p.dryRun, Forced: true, Revision: resp.Revision, LastSourceRevision: resp.Before.Revision,
+			Leases: before.Leases, Mode: modeName(resp.MultiGroup), MissingRevisions: before.LagRevisions(), LagSeconds: before.LagSeconds})
+	case p.dryRun:
+		_, err = fmt.Fprintln(out, "the standby can be promoted by force; nothing was changed")
+	default:
+		_, err = fmt.Fprintf(out, "promoted by force with the source's revisions through %d; raised and compacted to revision %d, in %s mode\nNever start the source again.\n",
+			resp.Before.Revision, resp.Revision, modeName(resp.MultiGroup))
+	}
+	return err
+}
+
+func (p *promotion) describeLoss(plan *standbypb.ForceResponse) {
+	r := plan.Before
+	p.say("The standby has the source's revisions through %d, and was last known to be current %s ago.", r.Revision, lagText(r))
+	if n := r.LagRevisions(); n > 0 {
+		p.say("At least %d later revisions are missing.", n)
+	}
+	p.say("Any later writes are lost, and so may be recent changes of leases, users and roles.")
+	p.say("The revision will be raised to %d and compacted, so watchers must list again.", plan.Revision)
+	p.say("The source cannot be fenced. If it is only unreachable, or starts again, there are two writable clusters.")
+}

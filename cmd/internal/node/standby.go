@@ -1,0 +1,72 @@
+package node
+
+import (
+	"fmt"
+	"os"
+
+	"braid/cmd/internal/config"
+	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/rescue/changes"
+	"braid/cmd/internal/rescue/etcddir"
+	"braid/cmd/internal/rescue/restore"
+	"braid/cmd/internal/standby"
+	"braid/raftstore/raftid"
+)
+
+// prepareStandby makes the empty, locked data directory of a founder that of a standby. It refuses one with other data.
+func prepareStandby(cfg *config.Config) error {
+	if !cfg.Standby.Enabled() {
+		return nil
+	}
+	if _, err := standby.SourceConfig(&cfg.Standby); err != nil {
+		return err
+	}
+	restored, err := restore.Read(cfg.DataDir)
+	if err != nil || restored.IsStandby() {
+		return err
+	}
+	id, err := datadir.ReadIdentity(cfg.DataDir)
+	if err != nil || id != nil {
+		return err // the cluster's settings tell whether it is a standby
+	}
+	if _, err := os.Stat(etcddir.Dir{Data: cfg.DataDir}.Database()); err == nil || restored != nil {
+		return standby.ErrNotNew
+	}
+	if !cfg.NewCluster() {
+		return nil
+	}
+	settings, err := standby.InitialSettings()
+	if err != nil {
+		return err
+	}
+	return restore.Standby(cfg.DataDir, settings, cfg.Log())
+}
+
+func (n *Node) openStandby() error {
+	source, err := standby.SourceConfig(&n.cfg.Standby)
+	if err != nil {
+		return err
+	}
+	n.standby = standby.New(standby.Config{
+		ClusterID: n.cluster, Source: source, SingleGroup: n.cfg.SingleGroup,
+		Scratch:  changes.Scratch{Dir: snapshotDir(n.cfg), Free: n.space.SnapshotBytesMax},
+		Settings: n.oracle.Settings, Cluster: n.oracle, Engine: n.engine, Keys: n.engine.LiveKeys, Convert: n.membership.Convert,
+		Peers: n.peers, Leader: n.oracle.KnownLeader, RequestTimeout: n.requestTimeout(), Registry: n.registry, Logger: n.log,
+		Replica: func() standby.Replica {
+			if r := n.host.Served(raftid.FirstRegion); r != nil {
+				return r
+			}
+			return nil
+		},
+		Room: func() error {
+			if available, full := n.store.Disk.DiskFull(); full {
+				return fmt.Errorf("member %s has only %d bytes of disk space left", n.self, available)
+			}
+			if alarms := n.users.Alarms(); len(alarms) > 0 {
+				return fmt.Errorf("the standby has a %s alarm for member %x", alarms[0].Alarm, alarms[0].MemberID)
+			}
+			return nil
+		},
+	})
+	return nil
+}

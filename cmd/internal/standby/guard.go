@@ -1,0 +1,157 @@
+package standby
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
+	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/rescue/backup/backuppb"
+	"braid/cmd/internal/standby/standbypb"
+	"braid/pd/pdpb"
+)
+
+// need is what a call needs of a standby.
+type need int
+
+const (
+	needsPromotion need = iota // the default, so that a new method is refused
+	needsData
+	needsNothing
+)
+
+func needOf(method string, req any) need {
+	switch method {
+	case pb.KV_Range_FullMethodName:
+		if r, ok := req.(*pb.RangeRequest); ok && r.Serializable {
+			return needsData
+		}
+	case pb.KV_Txn_FullMethodName:
+		if r, ok := req.(*pb.TxnRequest); ok && serializable(r) {
+			return needsData
+		}
+	case pb.Watch_Watch_FullMethodName, pb.Lease_LeaseLeases_FullMethodName, pb.Maintenance_Snapshot_FullMethodName,
+		pb.Maintenance_Hash_FullMethodName, pb.Maintenance_HashKV_FullMethodName, backuppb.Backup_Export_FullMethodName:
+		return needsData
+	case pb.Maintenance_Status_FullMethodName, pb.Maintenance_Alarm_FullMethodName, pb.Maintenance_Defragment_FullMethodName,
+		pb.Maintenance_MoveLeader_FullMethodName, pb.Auth_Authenticate_FullMethodName, pb.Auth_AuthStatus_FullMethodName,
+		pb.Auth_UserGet_FullMethodName, pb.Auth_UserList_FullMethodName, pb.Auth_RoleGet_FullMethodName, pb.Auth_RoleList_FullMethodName:
+		return needsNothing
+	case adminpb.Admin_Convert_FullMethodName:
+	default:
+		if strings.HasPrefix(method, "/etcdserverpb.Cluster/") || strings.HasPrefix(method, "/braid.") || strings.HasPrefix(method, "/grpc.") {
+			return needsNothing
+		}
+	}
+	return needsPromotion
+}
+
+// serializable reports whether a transaction has operations, and all are serializable reads.
+func serializable(r *pb.TxnRequest) bool {
+	ops := slices.Concat(r.Success, r.Failure)
+	return len(ops) > 0 && !slices.ContainsFunc(ops, func(op *pb.RequestOp) bool { return !op.GetRequestRange().GetSerializable() })
+}
+
+// heldMax bounds the requests that wait for a cut-over on one node.
+const heldMax = 16 << 10
+
+var (
+	errStandby = status.Error(codes.FailedPrecondition, "braid: this cluster is a standby, and serves only serializable reads and watches until it is promoted")
+	errLoading = status.Error(codes.FailedPrecondition, "braid: this standby has not loaded its source's data")
+	// Clients reopen a watch after Unavailable.
+	errPromoting = status.Error(codes.Unavailable, "braid: this standby is being promoted")
+)
+
+// Admit implements gateway.Guard. The local settings suffice, because a promotion is final (H4). During a cut-over,
+// requests wait: the clients arrive just before the promotion.
+func (s *Service) Admit(ctx context.Context, method string, req any) error {
+	if s.writable.Load() {
+		return nil
+	}
+	need := needOf(method, req)
+	if need == needsNothing {
+		return nil
+	}
+	if s.cfg.Cluster.Directory() == nil {
+		return rpctypes.ErrGRPCNoLeader
+	}
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
+	defer cancel()
+	defer s.held.Add(-1)
+	for mayWait := s.held.Add(1) <= heldMax; ; {
+		v, err := s.store.local()
+		switch {
+		case err != nil:
+			return status.Error(codes.Internal, err.Error())
+		case v.state.Writable():
+			return nil
+		case !v.state.Complete():
+			return errLoading
+		case need == needsData && v.state.Phase != standbypb.Phase_FORCING:
+			return nil
+		case v.state.Phase != standbypb.Phase_CUTOVER && v.state.Phase != standbypb.Phase_FORCING:
+			return errStandby
+		case !mayWait || s.cfg.Settings.WaitSettings(ctx, v.fence+1) != nil:
+			return errPromoting
+		}
+	}
+}
+
+// Watches implements gateway.Guard.
+func (s *Service) Watches() context.Context {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.watches
+}
+
+// Writable reports whether the node knows that clients may write.
+func (s *Service) Writable() bool { return s.writable.Load() }
+
+// DirectoryChanged must be called for each new directory, before later entries are applied. It does not block.
+func (s *Service) DirectoryChanged() {
+	if s.writable.Load() || s.cfg.Cluster.Directory() == nil {
+		return
+	}
+	v, err := s.store.local()
+	if err != nil {
+		s.cfg.Logger.Error("refusing clients", zap.Error(err))
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if v.state.GetForced() && !s.forced {
+		// A watcher that waits for a revision which the standby never got would skip it silently (H7).
+		s.forced = true
+		s.endWatches(errPromoting)
+		s.watches, s.endWatches = context.WithCancelCause(context.Background())
+	}
+	if !v.state.Writable() {
+		return
+	}
+	s.writable.Store(true)
+	for _, lead := range s.leads {
+		lead()
+	}
+	clear(s.leads)
+}
+
+// WhenWritable runs lead, which starts a term's lease timers, now or at the promotion. Every lease then has its full
+// TTL. Nil means that the term has ended.
+func (s *Service) WhenWritable(region pdpb.RegionID, lead func()) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	switch {
+	case lead == nil:
+		delete(s.leads, region)
+	case s.writable.Load():
+		lead()
+	default:
+		s.leads[region] = lead
+	}
+}

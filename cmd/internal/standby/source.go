@@ -1,0 +1,42 @@
+package standby
+
+import (
+	"fmt"
+	"strings"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/credentials/insecure"
+
+	"braid/cmd/internal/config"
+	"braid/cmd/internal/rescue/changes"
+)
+
+// SourceConfig reads the files that the flags name.
+func SourceConfig(flags *config.Standby) (c changes.Config, err error) {
+	if !flags.Enabled() {
+		return c, nil
+	}
+	if c.User, c.Password, err = flags.Credentials(); err != nil {
+		return c, err
+	}
+	tls, err := flags.TLS.ClientConfig()
+	if err != nil {
+		return c, fmt.Errorf("--standby-cacert, --standby-cert or --standby-key: %w", err)
+	}
+	for _, u := range flags.Source {
+		c.Endpoints = append(c.Endpoints, u.String())
+	}
+	c.Dial = func(endpoint string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
+		scheme, address, _ := strings.Cut(endpoint, "://")
+		target, creds := "passthrough:///"+address, insecure.NewCredentials()
+		if scheme == "unix" || scheme == "unixs" {
+			target = "unix:" + address
+		}
+		if scheme == "https" || scheme == "unixs" {
+			creds = credentials.NewTLS(tls)
+		}
+		return grpc.NewClient(target, append(options, grpc.WithTransportCredentials(creds))...)
+	}
+	return c, nil
+}
