@@ -9,8 +9,11 @@ import (
 	"sync"
 	"time"
 
+	"braid/cmd/tests/kube"
 	"braid/cmd/tests/proc"
 )
+
+type object = kube.Object
 
 const (
 	crowd       = "crowd" // the namespace
@@ -35,11 +38,11 @@ func controllers(ctx context.Context, o options) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, c.stop()) }()
-	if err := c.startControllers(o); err != nil {
+	defer func() { err = errors.Join(err, c.Stop()) }()
+	if err := errors.Join(c.StartControllerManager(), c.StartScheduler()); err != nil {
 		return err
 	}
-	k := &kubelets{api: c.api}
+	k := &kubelets{api: c.API}
 	for i := range fakeNodes {
 		k.nodes = append(k.nodes, fmt.Sprintf("fake-%d", i+1))
 	}
@@ -49,7 +52,7 @@ func controllers(ctx context.Context, o options) (err error) {
 	beside, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	var kubeletErr, killErr error
-	m := meter{api: c.api}
+	m := meter{api: c.API}
 	kill := killer{cluster: s.cluster}
 	wg.Go(func() { kubeletErr = k.run(beside) })
 	wg.Go(func() { m.run(beside) })
@@ -69,7 +72,7 @@ func controllers(ctx context.Context, o options) (err error) {
 }
 
 // live is what happens to the pods.
-func live(ctx context.Context, o options, c *control) error {
+func live(ctx context.Context, o options, c *kube.ControlPlane) error {
 	base := "/apis/apps/v1/namespaces/" + crowd + "/deployments"
 	name := func(i int) string { return fmt.Sprintf("d%d", i+1) }
 	if err := persist(ctx, c, http.MethodPost, "/api/v1/namespaces", object{"metadata": object{"name": crowd}}); err != nil {
@@ -115,8 +118,8 @@ func live(ctx context.Context, o options, c *control) error {
 		}
 		return await(ctx, c, func(ctx context.Context) (bool, error) {
 			for _, path := range []string{base, "/apis/apps/v1/namespaces/" + crowd + "/replicasets", "/api/v1/namespaces/" + crowd + "/pods"} {
-				var left list[struct{}]
-				if err := c.api.do(ctx, http.MethodGet, path, nil, &left); err != nil || len(left.Items) > 0 {
+				var left kube.List[struct{}]
+				if err := c.API.Do(ctx, http.MethodGet, path, nil, &left); err != nil || len(left.Items) > 0 {
 					return false, nil // asked again
 				}
 			}
@@ -132,16 +135,16 @@ func live(ctx context.Context, o options, c *control) error {
 			return err
 		}
 		return await(ctx, c, func(ctx context.Context) (bool, error) {
-			return isStatus(c.api.do(ctx, http.MethodGet, path, nil, nil), http.StatusNotFound), nil
+			return kube.IsStatus(c.API.Do(ctx, http.MethodGet, path, nil, nil), http.StatusNotFound), nil
 		})
 	})
 }
 
 // running says whether exactly want pods are there, all of them bound and running and none ending.
 // More bound pods than a node has room for are an error: the scheduler counted with old data.
-func running(ctx context.Context, c *control, want int) (bool, error) {
-	var pods list[pod]
-	if err := c.api.do(ctx, http.MethodGet, "/api/v1/namespaces/"+crowd+"/pods", nil, &pods); err != nil {
+func running(ctx context.Context, c *kube.ControlPlane, want int) (bool, error) {
+	var pods kube.List[pod]
+	if err := c.API.Do(ctx, http.MethodGet, "/api/v1/namespaces/"+crowd+"/pods", nil, &pods); err != nil {
 		return false, nil // asked again
 	}
 	settled := len(pods.Items) == want
@@ -159,7 +162,7 @@ func running(ctx context.Context, c *control, want int) (bool, error) {
 }
 
 // step runs f within the limit of a step and prints how long it took.
-func step(ctx context.Context, c *control, what string, f func(context.Context) error) error {
+func step(ctx context.Context, c *kube.ControlPlane, what string, f func(context.Context) error) error {
 	started := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
@@ -167,13 +170,13 @@ func step(ctx context.Context, c *control, what string, f func(context.Context) 
 		return fmt.Errorf("%s: %w", what, err)
 	}
 	fmt.Printf("%-48s %6.1f s\n", what, time.Since(started).Seconds())
-	return c.alive()
+	return c.Alive()
 }
 
 // await polls check while all programs run.
-func await(ctx context.Context, c *control, check func(context.Context) (bool, error)) error {
+func await(ctx context.Context, c *kube.ControlPlane, check func(context.Context) (bool, error)) error {
 	return proc.Poll(ctx, 500*time.Millisecond, func() (bool, error) {
-		if err := c.alive(); err != nil {
+		if err := c.Alive(); err != nil {
 			return false, err
 		}
 		return check(ctx)
@@ -182,18 +185,18 @@ func await(ctx context.Context, c *control, check func(context.Context) (bool, e
 
 // persist sends a request until it is answered by success, or by what says that an earlier try
 // succeeded; a node that is killed takes answers with it.
-func persist(ctx context.Context, c *control, method, path string, in any) error {
+func persist(ctx context.Context, c *kube.ControlPlane, method, path string, in any) error {
 	first := true
 	return await(ctx, c, func(ctx context.Context) (bool, error) {
-		err := c.api.do(ctx, method, path, in, nil)
+		err := c.API.Do(ctx, method, path, in, nil)
 		again := !first
 		first = false
 		switch {
 		case err == nil,
-			again && method == http.MethodPost && isStatus(err, http.StatusConflict),
-			again && method == http.MethodDelete && isStatus(err, http.StatusNotFound, http.StatusConflict):
+			again && method == http.MethodPost && kube.IsStatus(err, http.StatusConflict),
+			again && method == http.MethodDelete && kube.IsStatus(err, http.StatusNotFound, http.StatusConflict):
 			return true, nil
-		case isStatus(err, http.StatusBadRequest, http.StatusForbidden, http.StatusUnprocessableEntity):
+		case kube.IsStatus(err, http.StatusBadRequest, http.StatusForbidden, http.StatusUnprocessableEntity):
 			return false, err
 		}
 		return false, nil

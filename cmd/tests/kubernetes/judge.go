@@ -6,6 +6,8 @@ import (
 	"regexp"
 	"strconv"
 	"strings"
+
+	"braid/cmd/tests/kube"
 )
 
 // tally is what a load says of itself: the key=value pairs of each of its steps, and the rest.
@@ -149,7 +151,7 @@ type reads struct{ cache, store int }
 // parseReads sums apiserver_watch_cache_consistent_read_total over all resources.
 func parseReads(metrics string) reads {
 	var r reads
-	for labels, value := range samples(metrics, "apiserver_watch_cache_consistent_read_total") {
+	for labels, value := range kube.Samples(metrics, "apiserver_watch_cache_consistent_read_total") {
 		if strings.Contains(labels, `fallback="true"`) {
 			r.store += value
 		} else {
@@ -167,7 +169,7 @@ var kindLabels = regexp.MustCompile(`group="([^"]*)",resource="([^"]*)",status="
 func judgeCaches(metrics string) error {
 	equal, other := map[string]bool{}, map[string]string{}
 	count := map[string]int{}
-	for labels, n := range samples(metrics, "apiserver_storage_consistency_checks_total") {
+	for labels, n := range kube.Samples(metrics, "apiserver_storage_consistency_checks_total") {
 		m := kindLabels.FindStringSubmatch(labels)
 		if m == nil || n == 0 {
 			continue
@@ -192,21 +194,4 @@ func judgeCaches(metrics string) error {
 		errs = append(errs, errors.New("the cache of configmaps was not compared"))
 	}
 	return errors.Join(errs...)
-}
-
-// samples yields the labels and the value of each sample of a counter.
-func samples(metrics, name string) func(func(string, int) bool) {
-	return func(yield func(string, int) bool) {
-		for line := range strings.Lines(metrics) {
-			rest, ok := strings.CutPrefix(line, name+"{")
-			if !ok {
-				continue
-			}
-			labels, text, ok := strings.Cut(rest, "} ")
-			value, err := strconv.ParseFloat(strings.TrimSpace(text), 64)
-			if ok && err == nil && !yield(labels, int(value)) {
-				return
-			}
-		}
-	}
 }

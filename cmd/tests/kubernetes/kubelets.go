@@ -9,6 +9,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"braid/cmd/tests/kube"
 	"braid/cmd/tests/proc"
 )
 
@@ -18,8 +19,19 @@ import (
 //
 // Its life: register, then run until its context ends.
 type kubelets struct {
-	api   *api
+	api   *kube.API
 	nodes []string
+}
+
+// pod is what is read of a pod.
+type pod struct {
+	Metadata kube.Meta `json:"metadata"`
+	Spec     struct {
+		NodeName string `json:"nodeName"`
+	} `json:"spec"`
+	Status struct {
+		Phase string `json:"phase"`
+	} `json:"status"`
 }
 
 const (
@@ -45,7 +57,7 @@ func (k *kubelets) register(ctx context.Context) error {
 					"lastHeartbeatTime": now(), "lastTransitionTime": now()}},
 			},
 		}
-		if err := k.api.do(ctx, http.MethodPost, "/api/v1/nodes", node, nil); err != nil {
+		if err := k.api.Do(ctx, http.MethodPost, "/api/v1/nodes", node, nil); err != nil {
 			return err
 		}
 	}
@@ -87,9 +99,9 @@ func (k *kubelets) heartbeat(ctx context.Context) error {
 		for _, name := range k.nodes {
 			path := "/apis/coordination.k8s.io/v1/namespaces/kube-node-lease/leases"
 			spec := object{"holderIdentity": name, "leaseDurationSeconds": 40, "renewTime": time.Now().UTC().Format("2006-01-02T15:04:05.000000Z")}
-			err := k.api.do(ctx, http.MethodPatch, path+"/"+name, object{"spec": spec}, nil)
-			if isStatus(err, http.StatusNotFound) {
-				_ = k.api.do(ctx, http.MethodPost, path, object{"metadata": object{"name": name}, "spec": spec}, nil)
+			err := k.api.Do(ctx, http.MethodPatch, path+"/"+name, object{"spec": spec}, nil)
+			if kube.IsStatus(err, http.StatusNotFound) {
+				_ = k.api.Do(ctx, http.MethodPost, path, object{"metadata": object{"name": name}, "spec": spec}, nil)
 			}
 		}
 		if err := proc.Wait(ctx, leaseEvery); err != nil {
@@ -114,8 +126,8 @@ func (k *kubelets) follow(ctx context.Context, work chan<- pod) error {
 			return ctx.Err()
 		}
 	}
-	var pods list[pod]
-	if err := k.api.do(ctx, http.MethodGet, "/api/v1/pods", nil, &pods); err != nil {
+	var pods kube.List[pod]
+	if err := k.api.Do(ctx, http.MethodGet, "/api/v1/pods", nil, &pods); err != nil {
 		return err
 	}
 	for _, p := range pods.Items {
@@ -123,7 +135,7 @@ func (k *kubelets) follow(ctx context.Context, work chan<- pod) error {
 			return err
 		}
 	}
-	return k.api.watch(ctx, "/api/v1/pods?watch=1&resourceVersion="+pods.Metadata.ResourceVersion, func(kind string, p pod) error {
+	return kube.Watch(ctx, k.api, "/api/v1/pods?watch=1&resourceVersion="+pods.Metadata.ResourceVersion, func(kind string, p pod) error {
 		switch kind {
 		case "ADDED", "MODIFIED":
 			return hand(p)
@@ -141,7 +153,7 @@ func (k *kubelets) handle(ctx context.Context, p pod) error {
 	case p.Spec.NodeName == "":
 		return nil
 	case p.Metadata.DeletionTimestamp != "":
-		return k.api.do(ctx, http.MethodDelete, path, object{
+		return k.api.Do(ctx, http.MethodDelete, path, object{
 			"kind": "DeleteOptions", "apiVersion": "v1", "gracePeriodSeconds": 0, "preconditions": object{"uid": p.Metadata.UID},
 		}, nil)
 	case p.Status.Phase == "Running":
@@ -151,7 +163,7 @@ func (k *kubelets) handle(ctx context.Context, p pod) error {
 	for _, kind := range []string{"PodScheduled", "Initialized", "ContainersReady", "Ready"} {
 		conditions = append(conditions, object{"type": kind, "status": "True", "lastTransitionTime": now()})
 	}
-	return k.api.do(ctx, http.MethodPatch, path+"/status", object{
+	return k.api.Do(ctx, http.MethodPatch, path+"/status", object{
 		"metadata": object{"uid": p.Metadata.UID},
 		"status": object{
 			"phase": "Running", "startTime": now(), "conditions": conditions,

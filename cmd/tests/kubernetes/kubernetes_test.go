@@ -10,6 +10,8 @@ import (
 	"strings"
 	"sync"
 	"testing"
+
+	"braid/cmd/tests/kube"
 )
 
 // good is what a load of 3,000 objects printed.
@@ -143,7 +145,7 @@ func TestKubelets(t *testing.T) {
 	var calls []string // guarded by mu
 	server := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case r.Header.Get("Authorization") != "Bearer "+token:
+		case r.Header.Get("Authorization") != "Bearer "+kube.Token:
 			w.WriteHeader(http.StatusUnauthorized)
 		case strings.HasSuffix(r.URL.Path, "/leases/fake-1"):
 			fmt.Fprint(w, "{}")
@@ -169,7 +171,7 @@ func TestKubelets(t *testing.T) {
 		}
 	}))
 	defer server.Close()
-	k := kubelets{api: newAPI(strings.TrimPrefix(server.URL, "https://")), nodes: []string{"fake-1"}}
+	k := kubelets{api: kube.NewAPI(strings.TrimPrefix(server.URL, "https://")), nodes: []string{"fake-1"}}
 	if err := k.run(ctx); err != nil {
 		t.Error(err)
 	}

@@ -13,6 +13,7 @@ import (
 	"syscall"
 	"time"
 
+	"braid/cmd/tests/kube"
 	"braid/cmd/tests/proc"
 )
 
@@ -70,7 +71,7 @@ func loadOnce(ctx context.Context, o options, s *store, out string, env []string
 	var wg sync.WaitGroup
 	meters := make([]meter, len(loadAPIs))
 	for i, addr := range loadAPIs {
-		meters[i].api = newAPI(addr)
+		meters[i].api = kube.NewAPI(addr)
 		wg.Go(func() { meters[i].run(beside) })
 	}
 	var killErr error
@@ -148,7 +149,7 @@ func killWhileCounting(ctx context.Context, k *killer, s *store, logPath string)
 // meter asks a kube-apiserver for consistent lists all the time, of a kind whose watch covers many
 // regions, and reads what all consistent reads were answered from.
 type meter struct {
-	api          *api
+	api          *kube.API
 	asked, stale int // lists; and those with an earlier revision than one before
 	failed       int
 	seen         reads
@@ -164,8 +165,8 @@ const (
 func (m *meter) run(ctx context.Context) {
 	var last uint64
 	for i := 0; proc.Wait(ctx, meterEvery) == nil; i++ {
-		var configs list[struct{}]
-		err := m.api.do(ctx, http.MethodGet, "/api/v1/namespaces/default/configmaps", nil, &configs)
+		var configs kube.List[struct{}]
+		err := m.api.Do(ctx, http.MethodGet, "/api/v1/namespaces/default/configmaps", nil, &configs)
 		if err == nil {
 			var revision uint64
 			if _, err := fmt.Sscan(configs.Metadata.ResourceVersion, &revision); err != nil || revision < last {
@@ -184,7 +185,7 @@ func (m *meter) run(ctx context.Context) {
 
 // look reads the counters; a kube-apiserver that was started again begins at zero.
 func (m *meter) look(ctx context.Context) {
-	if text, err := m.api.text(ctx, "/metrics"); err == nil {
+	if text, err := m.api.Text(ctx, "/metrics"); err == nil {
 		now := parseReads(text)
 		m.seen = reads{cache: max(m.seen.cache, now.cache), store: max(m.seen.store, now.store)}
 	}
@@ -196,7 +197,7 @@ func (m *meter) judge() error {
 		return nil // it did not run
 	}
 	fmt.Printf("%s: %d consistent reads from the watch cache, %d from the store; of ours %d were answered and %d not\n",
-		m.api.url, m.seen.cache, m.seen.store, m.asked, m.failed)
+		m.api.URL, m.seen.cache, m.seen.store, m.asked, m.failed)
 	var errs []error
 	if m.seen.store > 0 {
 		errs = append(errs, fmt.Errorf("%d consistent reads fell back to the store", m.seen.store))
@@ -221,17 +222,17 @@ func consistency(ctx context.Context, o options) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, c.stop()) }()
+	defer func() { err = errors.Join(err, c.Stop()) }()
 	until := time.Now().Add(o.duration)
 	for i := 1; time.Now().Before(until); i++ {
 		if err := loadOnce(ctx, o, s, filepath.Join(o.dir, fmt.Sprintf("load-%d", i)), []string{checker}); err != nil {
 			return err
 		}
-		if err := c.alive(); err != nil {
+		if err := c.Alive(); err != nil {
 			return err
 		}
 	}
-	text, err := c.api.text(ctx, "/metrics")
+	text, err := c.API.Text(ctx, "/metrics")
 	if err != nil {
 		return err
 	}

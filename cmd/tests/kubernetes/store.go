@@ -25,6 +25,7 @@ type store struct {
 
 const (
 	startTimeout = time.Minute
+	askTimeout   = 30 * time.Second
 	// loadWithin is how many seconds after the start of the store a load may begin and still find a
 	// boundary in the midst of its objects; it costs a region for each.
 	loadWithin = 40

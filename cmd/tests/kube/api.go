@@ -1,4 +1,4 @@
-package main
+package kube
 
 import (
 	"bytes"
@@ -12,25 +12,27 @@ import (
 	"time"
 )
 
-// object is a Kubernetes object as JSON has it.
-type object = map[string]any
+// Object is a Kubernetes object as JSON has it.
+type Object = map[string]any
 
-// api talks to a kube-apiserver in plain JSON, so that this module does not need Kubernetes' client.
-type api struct {
-	url    string // https://host:port
+// API talks to a kube-apiserver in plain JSON, so that this module does not need Kubernetes' client.
+type API struct {
+	URL    string // https://host:port
 	client *http.Client
 }
 
 const (
-	token = "admintoken"
+	// Token identifies the administrator.
+	Token = "admintoken"
 	// askTimeout bounds a request that is not a watch.
 	askTimeout = 30 * time.Second
 )
 
-func newAPI(addr string) *api {
+// NewAPI returns a client of the kube-apiserver at host:port.
+func NewAPI(addr string) *API {
 	// kube-apiserver makes its own certificate, which nobody has signed.
 	transport := &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, ForceAttemptHTTP2: true}
-	return &api{url: "https://" + addr, client: &http.Client{Transport: transport}}
+	return &API{URL: "https://" + addr, client: &http.Client{Transport: transport}}
 }
 
 // statusError is an answer other than 2xx.
@@ -41,8 +43,8 @@ type statusError struct {
 
 func (e *statusError) Error() string { return fmt.Sprintf("%d %s", e.code, e.text) }
 
-// isStatus says whether err is an answer with one of the codes.
-func isStatus(err error, codes ...int) bool {
+// IsStatus says whether err is an answer with one of the codes.
+func IsStatus(err error, codes ...int) bool {
 	var s *statusError
 	if !errors.As(err, &s) {
 		return false
@@ -55,7 +57,7 @@ func isStatus(err error, codes ...int) bool {
 	return false
 }
 
-func (a *api) send(ctx context.Context, method, path string, in any) (*http.Response, error) {
+func (a *API) send(ctx context.Context, method, path string, in any) (*http.Response, error) {
 	var body io.Reader
 	if in != nil {
 		data, err := json.Marshal(in)
@@ -64,11 +66,11 @@ func (a *api) send(ctx context.Context, method, path string, in any) (*http.Resp
 		}
 		body = bytes.NewReader(data)
 	}
-	req, err := http.NewRequestWithContext(ctx, method, a.url+path, body)
+	req, err := http.NewRequestWithContext(ctx, method, a.URL+path, body)
 	if err != nil {
 		return nil, err
 	}
-	req.Header.Set("Authorization", "Bearer "+token)
+	req.Header.Set("Authorization", "Bearer "+Token)
 	req.Header.Set("Content-Type", "application/json")
 	if method == http.MethodPatch {
 		req.Header.Set("Content-Type", "application/merge-patch+json")
@@ -85,8 +87,8 @@ func (a *api) send(ctx context.Context, method, path string, in any) (*http.Resp
 	return resp, nil
 }
 
-// do sends in, if it is not nil, and decodes the answer into out, if that is not nil.
-func (a *api) do(ctx context.Context, method, path string, in, out any) error {
+// Do sends in, if it is not nil, and decodes the answer into out, if that is not nil.
+func (a *API) Do(ctx context.Context, method, path string, in, out any) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	resp, err := a.send(ctx, method, path, in)
@@ -101,8 +103,8 @@ func (a *api) do(ctx context.Context, method, path string, in, out any) error {
 	return json.NewDecoder(resp.Body).Decode(out)
 }
 
-// text is the answer to a GET as it came.
-func (a *api) text(ctx context.Context, path string) (string, error) {
+// Text is the answer to a GET as it came.
+func (a *API) Text(ctx context.Context, path string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 	resp, err := a.send(ctx, http.MethodGet, path, nil)
@@ -114,8 +116,8 @@ func (a *api) text(ctx context.Context, path string) (string, error) {
 	return string(data), err
 }
 
-// meta is what is read of every object.
-type meta struct {
+// Meta is what is read of every object.
+type Meta struct {
 	Name              string `json:"name"`
 	Namespace         string `json:"namespace"`
 	UID               string `json:"uid"`
@@ -123,26 +125,15 @@ type meta struct {
 	DeletionTimestamp string `json:"deletionTimestamp"`
 }
 
-// pod is what is read of a pod.
-type pod struct {
-	Metadata meta `json:"metadata"`
-	Spec     struct {
-		NodeName string `json:"nodeName"`
-	} `json:"spec"`
-	Status struct {
-		Phase string `json:"phase"`
-	} `json:"status"`
-}
-
-// list is a list of anything that is read as T.
-type list[T any] struct {
-	Metadata meta `json:"metadata"`
+// List is a list of anything that is read as T.
+type List[T any] struct {
+	Metadata Meta `json:"metadata"`
 	Items    []T  `json:"items"`
 }
 
-// watch calls f with every event at path (which has a resourceVersion) until the server ends the
+// Watch calls f with every event at path (which has a resourceVersion) until the server ends the
 // watch, f returns an error, or ctx ends.
-func (a *api) watch(ctx context.Context, path string, f func(kind string, p pod) error) error {
+func Watch[T any](ctx context.Context, a *API, path string, f func(kind string, object T) error) error {
 	resp, err := a.send(ctx, http.MethodGet, path, nil)
 	if err != nil {
 		return err
@@ -151,7 +142,7 @@ func (a *api) watch(ctx context.Context, path string, f func(kind string, p pod)
 	for d := json.NewDecoder(resp.Body); ; {
 		var event struct {
 			Type   string `json:"type"`
-			Object pod    `json:"object"`
+			Object T      `json:"object"`
 		}
 		if err := d.Decode(&event); err != nil {
 			if errors.Is(err, io.EOF) {
