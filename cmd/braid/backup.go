@@ -32,20 +32,33 @@ const (
 func backupCommand() *cobra.Command {
 	var f clientFlags
 	var o backup.Options
-	var verify bool
-	c := &cobra.Command{Use: "backup DIR", Short: "stream the cluster's keys, leases and users to a directory", Args: exactArgs(1),
-		Long: `Stream the cluster's keys, leases, users and roles at one revision to DIR, which must be absent or empty.
-Writes and compactions continue meanwhile, and no node needs space for a copy. "braid restore DIR" reads the result.
+	var d destinationFlags
+	var verify, newKey bool
+	c := &cobra.Command{Use: "backup DEST", Short: "stream the cluster's keys, leases and users to a directory or to S3", Args: exactArgs(1),
+		Long: `Stream the cluster's keys, leases, users and roles at one revision to DEST, which is a directory or
+s3://BUCKET/PREFIX and must be absent or empty. Writes and compactions continue meanwhile, and no node needs space for
+a copy. "braid restore DEST" reads the result.
+
+To encrypt, make a key with "braid backup --generate-key FILE", and pass the public key that it prints to --encrypt-to.
+Verifying and restoring then need --identity-file FILE.
 
 If a node fails, the backup starts over at the next endpoint. --command-timeout bounds only connecting and
 authenticating. A failed or cancelled backup is removed; a killed one keeps a file named INCOMPLETE.`,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if newKey {
+				return generateKey(cmd.OutOrStdout(), args[0])
+			}
 			if o.RangeBytes < rangeBytesMin {
 				return &config.UsageError{Msg: fmt.Sprintf("--range-bytes must be at least %d", rangeBytesMin)}
 			}
 			if err := f.environment(cmd.PersistentFlags()); err != nil {
 				return err
 			}
+			dest, err := d.open(args[0])
+			if err != nil {
+				return err
+			}
+			o.Keys = dest.keys
 			run, doing, done := f.saveBackup, "backing up", "saved"
 			if verify {
 				run, doing, done = verifyBackup, "verifying", "verified"
@@ -57,17 +70,20 @@ authenticating. A failed or cancelled backup is removed; a killed one keeps a fi
 			began := time.Now()
 			var finish func()
 			o.Progress, finish = showProgress(cmd.ErrOrStderr(), doing)
-			m, err := run(ctx, args[0], o)
+			m, err := run(ctx, dest, o)
 			finish()
 			if err != nil {
-				return err
+				return explainKeys(err)
 			}
 			return printBackup(cmd.OutOrStdout(), f.output, done, m, time.Since(began))
 		}}
 	f.register(c)
+	d.register(c)
 	o.RangeBytes = backup.DefaultRangeBytes
 	c.Flags().Var((*config.SizeValue)(&o.RangeBytes), "range-bytes", "uncompressed size limit of a range, which is one file and becomes one region when restored")
-	c.Flags().BoolVar(&verify, "verify", false, "check the existing backup in DIR instead; needs no cluster")
+	c.Flags().BoolVar(&verify, "verify", false, "check the existing backup in DEST instead; needs no cluster")
+	c.Flags().BoolVar(&newKey, "generate-key", false, "write a new private key to the file DEST instead, and print its public key")
+	c.MarkFlagsMutuallyExclusive("verify", "generate-key")
 	return c
 }
 
@@ -83,10 +99,10 @@ func printBackup(out io.Writer, format, verb string, m *backup.Manifest, took ti
 	return err
 }
 
-func verifyBackup(ctx context.Context, dir string, o backup.Options) (*backup.Manifest, error) {
-	r, err := backup.Open(dir)
+func verifyBackup(ctx context.Context, dest destination, o backup.Options) (*backup.Manifest, error) {
+	r, err := backup.OpenIn(ctx, dest.store, dest.keys)
 	if errors.Is(err, syscall.ENOTDIR) {
-		return nil, fmt.Errorf(`%s is not a backup directory; check a snapshot file with "etcdutl snapshot status"`, dir)
+		return nil, fmt.Errorf(`%s is not a backup directory; check a snapshot file with "etcdutl snapshot status"`, dest.dir)
 	}
 	if err != nil {
 		return nil, err
@@ -95,12 +111,14 @@ func verifyBackup(ctx context.Context, dir string, o backup.Options) (*backup.Ma
 }
 
 // saveBackup tries the endpoints in turn.
-func (f *clientFlags) saveBackup(ctx context.Context, dir string, o backup.Options) (*backup.Manifest, error) {
+func (f *clientFlags) saveBackup(ctx context.Context, dest destination, o backup.Options) (*backup.Manifest, error) {
 	var errs []error
 	for i, endpoint := range f.endpoints {
-		m, err := f.saveBackupFrom(ctx, i, dir, o)
+		m, err := f.saveBackupFrom(ctx, i, dest, o)
 		st, remote := status.FromError(err)
 		switch {
+		case errors.Is(err, context.Canceled) && !remote:
+			return nil, fmt.Errorf("backup cancelled: %w", err)
 		case err == nil || !remote:
 			return m, err
 		case ctx.Err() != nil:
@@ -120,12 +138,13 @@ func (f *clientFlags) saveBackup(ctx context.Context, dir string, o backup.Optio
 	return nil, errors.Join(errs...)
 }
 
-func (f *clientFlags) saveBackupFrom(ctx context.Context, endpoint int, dir string, o backup.Options) (*backup.Manifest, error) {
+func (f *clientFlags) saveBackupFrom(ctx context.Context, endpoint int, dest destination, o backup.Options) (*backup.Manifest, error) {
 	conn, err := f.dial(endpoint)
 	if err != nil {
 		return nil, err
 	}
 	defer conn.Close()
+	storeCtx := ctx
 	if ctx, err = f.authenticate(ctx, conn); err != nil {
 		return nil, err
 	}
@@ -139,12 +158,16 @@ func (f *clientFlags) saveBackupFrom(ctx context.Context, endpoint int, dir stri
 	if err != nil {
 		return nil, err
 	}
-	return backup.Save(dir, func() (*backuppb.ExportResponse, error) {
+	recv := func() (*backuppb.ExportResponse, error) {
 		watchdog.Reset(backupSilenceMax)
 		resp, err := stream.Recv()
 		if !watchdog.Stop() {
 			err = status.Errorf(codes.DeadlineExceeded, "no data for %v", backupSilenceMax)
 		}
 		return resp, err
-	}, o)
+	}
+	if dest.dir != "" {
+		return backup.Save(dest.dir, recv, o)
+	}
+	return backup.SaveIn(storeCtx, dest.store, recv, o)
 }

@@ -31,7 +31,10 @@ func TestCommandsSkipHungEndpoints(t *testing.T) {
 	// The default applies to backups and to waits. A starved process can reach the command's timeout first.
 	f := clientFlags{endpoints: []string{addr, addr}}
 	for name, call := range map[string]func() error{
-		"backup": func() error { _, err := f.saveBackupFrom(t.Context(), 0, t.TempDir(), backup.Options{}); return err },
+		"backup": func() error {
+			_, err := f.saveBackupFrom(t.Context(), 0, destination{dir: t.TempDir()}, backup.Options{})
+			return err
+		},
 		"follow": func() error { return f.followAt(t.Context(), nil, 0, &operation{}) },
 	} {
 		for f.timeout = 30 * time.Millisecond; status.Code(call()) != codes.Unavailable; f.timeout *= 2 {

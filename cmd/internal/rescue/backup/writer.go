@@ -107,6 +107,10 @@ func CreateIn(ctx context.Context, s objstore.Store, o Options) (*Writer, error)
 		// Another backup may have begun and finished since the first check.
 		err = checkEmpty(ctx, s, incompleteFile)
 	}
+	if err == nil {
+		// Deleting a killed backup's objects leaves its unfinished upload.
+		err = s.Sweep(ctx, "", time.Now())
+	}
 	if err != nil {
 		return nil, errors.Join(err, w.Close())
 	}

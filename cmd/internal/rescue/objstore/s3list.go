@@ -1,0 +1,138 @@
+package objstore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+)
+
+const pageSize = 1000
+
+// List implements Store.
+func (s *S3) List(ctx context.Context, prefix, after string) iter.Seq2[Info, error] {
+	return func(yield func(Info, error) bool) {
+		// Consoles create objects that end with a slash to show folders.
+		err := s.list(ctx, prefix, after, func(o Info) bool {
+			return isProbe(o.Name) || strings.HasSuffix("/"+o.Name, "/") || yield(o, nil)
+		})
+		if err != nil {
+			yield(Info{}, fmt.Errorf("failed to list %s: %w", Path(s, prefix), err))
+		}
+	}
+}
+
+func isProbe(name string) bool { return strings.HasPrefix(path.Base(name), probePrefix) }
+
+// list visits objects while visit returns true. After a failure it resumes behind the last one.
+func (s *S3) list(ctx context.Context, prefix, after string, visit func(Info) bool) error {
+	o := minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true, MaxKeys: pageSize, FetchOwner: new(false)}
+	if after != "" {
+		o.StartAfter = s.prefix + after
+	}
+	for done := false; !done; {
+		err := s.retry(ctx, func() error {
+			start := o.StartAfter
+			for object := range s.client.ListObjectsIter(ctx, s.bucket, o) {
+				switch {
+				case object.Err != nil && o.StartAfter != start:
+					return nil // after progress, resume with a new timeout
+				case object.Err != nil:
+					return object.Err
+				case object.Key <= o.StartAfter || !strings.HasPrefix(object.Key, o.Prefix):
+					return permanent{fmt.Errorf("the server listed %q after %q, which is not S3's order", object.Key, o.StartAfter)}
+				}
+				o.StartAfter = object.Key
+				if done = !visit(Info{object.Key[len(s.prefix):], object.Size, object.LastModified}); done {
+					return nil
+				}
+			}
+			// The client ends a cancelled listing as if it were complete.
+			done = true
+			return ctx.Err()
+		})
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Sweep implements Store.
+func (s *S3) Sweep(ctx context.Context, prefix string, before time.Time) error {
+	err := s.sweepUploads(ctx, prefix, before)
+	if err == nil {
+		err = s.sweepProbes(ctx, before)
+	}
+	if err != nil {
+		return fmt.Errorf("failed to discard unfinished uploads in %s: %w", Path(s, prefix), err)
+	}
+	return nil
+}
+
+func (s *S3) sweepProbes(ctx context.Context, before time.Time) error {
+	var deleteErr error
+	err := s.list(ctx, probePrefix, "", func(o Info) bool {
+		if o.Modified.Before(before.Add(-probeAge)) {
+			deleteErr = s.delete(ctx, o.Name)
+		}
+		return deleteErr == nil
+	})
+	return errors.Join(err, deleteErr)
+}
+
+func (s *S3) sweepUploads(ctx context.Context, prefix string, before time.Time) error {
+	for key, id := "", ""; ; {
+		var page minio.ListMultipartUploadsResult
+		err := s.retry(ctx, func() (err error) {
+			page, err = s.client.ListMultipartUploads(ctx, s.bucket, s.prefix+prefix, key, id, "", pageSize)
+			return err
+		})
+		if err != nil {
+			return err
+		}
+		for _, u := range page.Uploads {
+			if strings.HasPrefix(u.Key, s.prefix+prefix) {
+				if err := s.sweepUpload(ctx, u, before); err != nil {
+					return err
+				}
+			}
+		}
+		if !page.IsTruncated {
+			return nil
+		}
+		if page.NextKeyMarker == key && page.NextUploadIDMarker == id {
+			return errors.New("the server's list of uploads does not advance")
+		}
+		key, id = page.NextKeyMarker, page.NextUploadIDMarker
+	}
+}
+
+// sweepUpload keeps an upload of unknown age. It has no parts, and so takes no space.
+func (s *S3) sweepUpload(ctx context.Context, u minio.ObjectMultipartInfo, before time.Time) error {
+	if isProbe(u.Key) {
+		before = before.Add(-probeAge)
+	}
+	began := u.Initiated
+	if began.IsZero() { // SeaweedFS omits it
+		err := s.retry(ctx, func() error {
+			list, err := s.client.ListObjectParts(ctx, s.bucket, u.Key, u.UploadID, 0, pageSize)
+			if len(list.ObjectParts) > 0 {
+				began = list.ObjectParts[0].LastModified
+			}
+			return err
+		})
+		if err != nil && errorCode(err) != minio.NoSuchUpload {
+			return err
+		}
+	}
+	if began.IsZero() || !began.Before(before) {
+		return nil
+	}
+	return s.abortUpload(ctx, u.Key, u.UploadID)
+}

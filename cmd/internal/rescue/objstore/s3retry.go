@@ -1,0 +1,106 @@
+package objstore
+
+import (
+	"context"
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net/http"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+)
+
+const (
+	backoffMin = 50 * time.Millisecond
+	backoffMax = 2 * time.Second
+	// cleanupTimeout bounds a removal that may follow a cancellation.
+	cleanupTimeout = 15 * time.Second
+)
+
+// permanent is an error that a repeated request would not cure.
+type permanent struct{ error }
+
+// retry repeats request until it succeeds, fails permanently, or has been failing for RetryTimeout.
+func (s *S3) retry(ctx context.Context, request func() error) error {
+	var deadline time.Time
+	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
+		err := request()
+		if err == nil {
+			return nil
+		}
+		if ctx.Err() != nil {
+			return ctx.Err()
+		}
+		if p, ok := errors.AsType[permanent](err); ok {
+			return p.error
+		}
+		if !transient(err) {
+			return s.describe(err)
+		}
+		if deadline.IsZero() {
+			deadline = time.Now().Add(s.options.RetryTimeout)
+		} else if time.Now().After(deadline) {
+			return fmt.Errorf("gave up after %v: %w", s.options.RetryTimeout, s.describe(err))
+		}
+		if s.options.OnRetry != nil {
+			s.options.OnRetry(s.describe(err))
+		}
+		select {
+		case <-time.After(backoff/2 + rand.N(backoff/2)):
+		case <-ctx.Done():
+			return fmt.Errorf("%w; the last attempt: %w", ctx.Err(), s.describe(err))
+		}
+	}
+}
+
+func transient(err error) bool {
+	r, responded := errors.AsType[minio.ErrorResponse](err)
+	if !responded {
+		_, untrusted := errors.AsType[*tls.CertificateVerificationError](err)
+		return !untrusted && !errors.Is(err, http.ErrSchemeMismatch)
+	}
+	switch r.Code {
+	case "InternalError", "SlowDown", "RequestTimeout", "IncompleteBody", "BadDigest", "ConditionalRequestConflict", "OperationAborted":
+		return true
+	}
+	// An error can also arrive in the body of a response that began as a success.
+	return r.StatusCode >= 500 && r.StatusCode != http.StatusNotImplemented || r.StatusCode == http.StatusOK ||
+		r.StatusCode == http.StatusTooManyRequests || r.StatusCode == http.StatusRequestTimeout
+}
+
+// requestError is a failed request. It wraps nothing: a missing token file, for example, must not read as a missing
+// object.
+type requestError struct{ code, text string }
+
+func (e requestError) Error() string { return e.text }
+
+func (s *S3) describe(err error) error {
+	r, responded := errors.AsType[minio.ErrorResponse](err)
+	if !responded {
+		return requestError{text: err.Error()}
+	}
+	what := "the S3 request failed"
+	switch {
+	case r.Code == minio.NoSuchBucket:
+		what = fmt.Sprintf("bucket %s does not exist at %s", s.bucket, s.client.EndpointURL())
+	case r.Code == "InvalidAccessKeyId" || r.Code == "SignatureDoesNotMatch" || r.Code == "ExpiredToken":
+		what = "the S3 server rejected the credentials"
+	case r.Code == minio.AccessDenied:
+		what = "access denied: check the S3 credentials and their permissions"
+	case r.Region != "" && (r.StatusCode == http.StatusMovedPermanently || r.Code == minio.AuthorizationHeaderMalformed):
+		what = fmt.Sprintf("bucket %s is in region %q", s.bucket, r.Region)
+	}
+	return requestError{r.Code, fmt.Sprintf("%s (%.300q)", what, r.Code+": "+r.Error())}
+}
+
+// errorCode returns S3's code for an error of retry.
+func errorCode(err error) string {
+	e, _ := errors.AsType[requestError](err)
+	return e.code
+}
+
+func cleanupContext(ctx context.Context) (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.WithoutCancel(ctx), cleanupTimeout)
+}
