@@ -222,7 +222,7 @@ func (r *Replica) applyItem(h raftstore.Handle, batch mvcc.Batch, it *pdpb.Item,
 	track := resolves(entries)
 	rev := it.Base
 	if r.cfg.Observer.Events != nil {
-		r.events = slices.Grow(r.events, int(it.Count)) // most commands have one event
+		r.events = slices.Grow(r.events, int(min(it.Count, effectsKeptMax))) // most commands have one event; an import may have none
 	}
 	if r.cfg.Mutants.DecisionsFirst {
 		if _, err := r.applyDecisions(batch, it); err != nil {

@@ -170,6 +170,9 @@ func printDiagnosis(w io.Writer, format string, d *doctor.Diagnosis) error {
 	}
 	var out strings.Builder
 	fmt.Fprintf(&out, "cluster %s: %s, %s, revision %d\n\n", d.ClusterID, doctor.Count(len(d.Nodes), "node"), doctor.Count(d.Regions, "region"), d.Revision)
+	if d.Standby != nil {
+		fmt.Fprintf(&out, "standby: %s\n\n", d.Standby.Summary)
+	}
 	var rows [][]string
 	for _, n := range d.Nodes {
 		figures := slices.Repeat([]string{"-"}, 7)

@@ -55,6 +55,8 @@ type Config struct {
 	// Peers returns the other members that are reachable. Announce calls Learn on one of them. Both may be nil.
 	Peers    func() []uint64
 	Announce func(ctx context.Context, member uint64, token string, fence pdpb.Fence) error
+	// AnonymousTokens reports whether simple tokens may leave out their issuer. Optional.
+	AnonymousTokens func() bool
 	// Token is etcd's --auth-token, TokenTTL for how long a token lasts that is not used.
 	Token    string
 	TokenTTL time.Duration
@@ -323,7 +325,7 @@ func (s *Store) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (to
 		if err != nil {
 			return "", 0, err
 		}
-		if token, ok, err := s.assign(v, prefix, s.cfg.Member, r.Name); ok || err != nil {
+		if token, ok, err := s.assign(v, prefix, s.tokenNumber(), r.Name); ok || err != nil {
 			if ok {
 				s.announce(ctx, token, v.fence)
 			}

@@ -13,7 +13,16 @@ import (
 	"braid/pd/pdpb"
 )
 
-// A simple token looks like etcd's, LETTERS.NUMBER, with the member that gave it out as its number.
+// A simple token looks like etcd's, LETTERS.NUMBER, with the member that gave it out as its number, or 0.
+
+// tokenNumber is 0 where all members can look such a token up. etcd takes the number for a log index and waits until it
+// has applied that, so a client that returns to etcd with a member id there would hang instead of logging in again.
+func (s *Store) tokenNumber() uint64 {
+	if s.cfg.AnonymousTokens != nil && s.cfg.AnonymousTokens() {
+		return 0
+	}
+	return s.cfg.Member
+}
 
 // assign makes a token valid here; false when there is another view by now, in which its user may be gone.
 func (s *Store) assign(v *View, prefix string, member uint64, user string) (token string, ok bool, err error) {

@@ -133,6 +133,10 @@ var accessRows = []accessRow{
 	{adminService + "Convert", `{}`, rootUser, false},
 	{"/braid.recovery.v1.Recovery/Step", `{"lost":[99]}`, rootUser, false},
 	{"/braid.backup.v1.Backup/Export", `{}`, rootUser, false},
+	{"/braid.standby.v1.Standby/Status", `{}`, rootUser, true},
+	{"/braid.standby.v1.Standby/CutOver", `{}`, rootUser, false},
+	{"/braid.standby.v1.Standby/Abort", `{}`, rootUser, false},
+	{"/braid.standby.v1.Standby/Force", `{}`, rootUser, false},
 	{doctorMethod, `{}`, rootUser, true},
 
 	{"/grpc.health.v1.Health/Check", `{}`, everybody, true},

@@ -99,7 +99,7 @@ func (n *Node) openUsers() (err error) {
 	tokens := tokenPeers{n.peers, n.oracle.Directory}
 	n.users, err = auth.New(auth.Config{
 		Settings: settings, Logger: n.log, Member: uint64(n.self), Owner: tokens.owner, Token: cfg.AuthToken,
-		Peers: tokens.live, Announce: tokens.announce,
+		Peers: tokens.live, Announce: tokens.announce, AnonymousTokens: func() bool { return n.table().Level >= pdpb.LevelImport },
 		TokenTTL: time.Duration(cfg.AuthTokenTTL) * time.Second, BcryptCost: int(cfg.BcryptCost), ClientCert: cfg.ClientTLS.ClientCertAuth,
 	})
 	if err != nil {

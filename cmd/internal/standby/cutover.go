@@ -254,6 +254,10 @@ func (c *cutOver) checkAlarms(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	return c.checkOwn(ctx, raised)
+}
+
+func (c *cutOver) checkOwn(ctx context.Context, raised []uint64) error {
 	v, err := c.s.store.confirmed(ctx)
 	if err != nil {
 		return err
@@ -369,6 +373,9 @@ func (c *cutOver) checkFence(ctx context.Context, last mvcc.Revision) error {
 	}
 	if !slices.Contains(raised, c.start.Attempt) {
 		return standbypb.Refusal("the fence's alarm was disarmed on the source")
+	}
+	if err := c.checkOwn(ctx, raised); err != nil { // of two standbys that raise their alarms at once, one sees both
+		return err
 	}
 	head, err := c.source.Head(ctx)
 	if err != nil {

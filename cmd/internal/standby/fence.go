@@ -78,21 +78,24 @@ func (s *Service) Abort(ctx context.Context, req *standbypb.AbortRequest) (*stan
 	return resp, toStatus(err)
 }
 
+// recheckAlarmsEvery is how often the leader looks for an alarm that a delayed request has raised.
+const recheckAlarmsEvery = 5 * time.Second
+
 // superviseFence makes the leader return the source to service when a cut-over has lost its command and its member.
 // An abort is safe at any time, so a timeout may cause it.
 func (s *Service) superviseFence(ctx context.Context) {
 	var running uint64
-	var since, logged time.Time
+	var since, logged, clean time.Time
 	for task.Sleep(ctx, time.Second) == nil {
 		v, err := s.store.local()
 		if err != nil || v.state == nil {
 			continue // Run reports the error
 		}
 		if v.state.Attempt != running {
-			running, since = v.state.Attempt, time.Now()
+			running, since, clean = v.state.Attempt, time.Now(), time.Time{}
 		}
 		expired := v.state.Phase == standbypb.Phase_CUTOVER && time.Since(since) > time.Duration(v.state.FenceTimeoutMs)*time.Millisecond
-		if !s.leading() || !expired && !mayDisarm(v.state) {
+		if !s.leading() || !expired && (!mayDisarm(v.state) || time.Since(clean) < recheckAlarmsEvery) {
 			continue
 		}
 		attempt := running
@@ -105,7 +108,9 @@ func (s *Service) superviseFence(ctx context.Context) {
 		if err == nil && resp.DisarmError != "" {
 			err = errors.New(resp.DisarmError)
 		}
-		if err != nil && ctx.Err() == nil && time.Since(logged) > time.Minute {
+		if err == nil {
+			clean = time.Now()
+		} else if ctx.Err() == nil && time.Since(logged) > time.Minute {
 			logged = time.Now()
 			s.cfg.Logger.Warn("failed to check that the source has no alarm of an aborted cut-over; retrying", zap.Error(err))
 		}

@@ -4,9 +4,9 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
@@ -61,12 +61,24 @@ func serializable(r *pb.TxnRequest) bool {
 // heldMax bounds the requests that wait for a cut-over on one node.
 const heldMax = 16 << 10
 
-var (
-	errStandby = status.Error(codes.FailedPrecondition, "braid: this cluster is a standby, and serves only serializable reads and watches until it is promoted")
-	errLoading = status.Error(codes.FailedPrecondition, "braid: this standby has not loaded its source's data")
-	// Clients reopen a watch after Unavailable.
-	errPromoting = status.Error(codes.Unavailable, "braid: this standby is being promoted")
+// renewalWait is how long a keep-alive stream waits for a promotion, also after an abort. Patroni gives up its primary
+// after any error of a renewal, but repeats one that timed out or whose connection was closed by the switch back.
+const renewalWait = time.Minute
+
+const (
+	whyStandby = "braid: this cluster is a standby, and serves only serializable reads and watches until it is promoted"
+	whyLoading = "braid: this standby has not loaded its source's data"
+	whyWaited  = "braid: this standby is not promoted yet"
 )
+
+// refusal is Unavailable for a call that may have been caught in a cut-over, so that clients repeat what is safe to
+// repeat. It is for streams too: after any other code, clientv3 closes its watches for good.
+func refusal(why string, req any) error {
+	if why == whyWaited || req == nil {
+		return status.Error(codes.Unavailable, why)
+	}
+	return status.Error(codes.FailedPrecondition, why)
+}
 
 // Admit implements gateway.Guard. The local settings suffice, because a promotion is final (H4). During a cut-over,
 // requests wait: the clients arrive just before the promotion.
@@ -79,11 +91,16 @@ func (s *Service) Admit(ctx context.Context, method string, req any) error {
 		return nil
 	}
 	if s.cfg.Cluster.Directory() == nil {
-		return rpctypes.ErrGRPCNoLeader
+		return refusal(whyLoading, req)
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
+	renewal, timeout := method == pb.Lease_LeaseKeepAlive_FullMethodName, s.cfg.RequestTimeout
+	if renewal {
+		timeout = renewalWait
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	defer s.held.Add(-1)
+	why := whyStandby
 	for mayWait := s.held.Add(1) <= heldMax; ; {
 		v, err := s.store.local()
 		switch {
@@ -92,14 +109,15 @@ func (s *Service) Admit(ctx context.Context, method string, req any) error {
 		case v.state.Writable():
 			return nil
 		case !v.state.Complete():
-			return errLoading
+			return refusal(whyLoading, req)
 		case need == needsData && v.state.Phase != standbypb.Phase_FORCING:
 			return nil
-		case v.state.Phase != standbypb.Phase_CUTOVER && v.state.Phase != standbypb.Phase_FORCING:
-			return errStandby
+		case !renewal && v.state.Phase != standbypb.Phase_CUTOVER && v.state.Phase != standbypb.Phase_FORCING:
+			return refusal(why, req)
 		case !mayWait || s.cfg.Settings.WaitSettings(ctx, v.fence+1) != nil:
-			return errPromoting
+			return refusal(whyWaited, req)
 		}
+		why = whyWaited
 	}
 }
 
@@ -128,7 +146,7 @@ func (s *Service) DirectoryChanged() {
 	if v.state.GetForced() && !s.forced {
 		// A watcher that waits for a revision which the standby never got would skip it silently (H7).
 		s.forced = true
-		s.endWatches(errPromoting)
+		s.endWatches(refusal(whyWaited, nil))
 		s.watches, s.endWatches = context.WithCancelCause(context.Background())
 	}
 	if !v.state.Writable() {

@@ -132,8 +132,12 @@ func (s *Service) CheckFlags() error {
 // ErrNotNew refuses --standby-of for a cluster with data of its own.
 var ErrNotNew = errors.New("--standby-of needs a new cluster on empty data directories, and this cluster is not a standby: remove the flag, or name another --data-dir")
 
-// pollEvery is how often a member of a standby looks whether it leads.
-const pollEvery = 50 * time.Millisecond
+const (
+	// pollEvery is how often a member of a standby looks whether it leads.
+	pollEvery = 50 * time.Millisecond
+	// quietFor is how long a new cluster may take to raise its version before that is worth a warning.
+	quietFor = 3 * time.Second
+)
 
 // Run follows the source while the local replica leads. It returns once the cluster is promoted and converted.
 func (s *Service) Run(ctx context.Context) {
@@ -143,7 +147,7 @@ func (s *Service) Run(ctx context.Context) {
 	defer cancel()
 	tasks.Go(func() { s.pollLeader(ctx) })
 	tasks.Go(func() { s.superviseFence(ctx) })
-	logged := ""
+	logged, began := "", time.Now()
 	for task.Sleep(ctx, pollEvery) == nil {
 		v, err := s.store.local()
 		switch {
@@ -162,7 +166,7 @@ func (s *Service) Run(ctx context.Context) {
 		if err == nil || ctx.Err() != nil {
 			continue
 		}
-		if s.lag.setProblem(err); err.Error() != logged {
+		if s.lag.setProblem(err); err.Error() != logged && time.Since(began) > quietFor {
 			logged = err.Error()
 			s.cfg.Logger.Warn("standby failed to follow its source", zap.Error(err))
 		}

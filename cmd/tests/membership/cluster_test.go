@@ -408,12 +408,12 @@ func (c *cluster) regions() []region {
 	return list.Regions
 }
 
-// awaitReplicas waits for cluster version 5 with the given number of voters, and no other replica,
+// awaitReplicas waits for cluster version 6 with the given number of voters, and no other replica,
 // in every region.
 func (c *cluster) awaitReplicas(voters int) {
 	c.t.Helper()
 	eventually(c.t, "replica counts", func(context.Context) error {
-		if v := c.stores().ClusterVersion; v != 5 {
+		if v := c.stores().ClusterVersion; v != 6 {
 			return fmt.Errorf("cluster version %d", v)
 		}
 		for _, r := range c.regions() {

@@ -64,7 +64,7 @@ func TestUpgradeFromVersion2(t *testing.T) {
 				n := c.voters[0]
 				must(t, n.Term(bounded(t)))
 				n.Bin = previous
-				refusesToStart(t, n, "layout version 5")
+				refusesToStart(t, n, "layout version 6")
 				n.Bin = current
 				c.start(n)
 			})
@@ -72,7 +72,7 @@ func TestUpgradeFromVersion2(t *testing.T) {
 				n := c.newNode()
 				c.add(n)
 				n.Bin = previous
-				refusesToStart(t, n, "cluster version 5")
+				refusesToStart(t, n, "cluster version 6")
 				n.Bin = current
 				c.start(n)
 				c.setVoters(append(c.voters, n))

@@ -141,7 +141,7 @@ func TestUpgradeFromLaterReleases(t *testing.T) {
 					n := c.voters[0]
 					must(t, n.Term(bounded(t)))
 					c.use(n, released)
-					refusesToStart(t, n, "layout version 5")
+					refusesToStart(t, n, "layout version 6")
 					c.use(n, current)
 					c.start(n)
 				})

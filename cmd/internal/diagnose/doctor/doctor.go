@@ -35,6 +35,7 @@ const (
 	Watch     Area = "watch"
 	Lease     Area = "lease"
 	Placement Area = "placement"
+	Migration Area = "migration"
 )
 
 // Finding is one problem. Its texts are free of control characters.
@@ -64,6 +65,8 @@ type Diagnosis struct {
 	Regions   int       `json:"regions"`
 	Nodes     []Node    `json:"nodes"`
 	Findings  []Finding `json:"findings"` // critical ones first
+	// Standby is nil unless the cluster is one.
+	Standby *Standby `json:"standby,omitempty"`
 }
 
 // evidenceMax bounds the evidence of a finding: one dead node can affect thousands of regions.
@@ -77,11 +80,11 @@ func Diagnose(s *doctorpb.Survey) Diagnosis {
 		c.membership(), c.perNode(diskLatency, diskSpace, quota, writeStall, memoryPressure),
 		c.corruption(), c.alarms(), c.quorums(),
 		c.perNode(c.partition, c.rebuildingReplicas, c.catchingUpReplicas, c.stalledApply, c.stalledOrder, c.laggingReplicas, c.partialLearner, slowWatchers),
-		c.compaction(), c.leaseStorm(), c.hotKeys(), c.scheduling(), c.zoneRisks(),
+		c.compaction(), c.leaseStorm(), c.hotKeys(), c.scheduling(), c.zoneRisks(), c.standbyFindings(),
 	)
 	d := Diagnosis{
 		ClusterID: fmt.Sprintf("%x", s.ClusterId), Status: Healthy, Revision: c.newest().GetRevision(), Regions: len(s.Regions),
-		Findings: []Finding{},
+		Findings: []Finding{}, Standby: c.standby(),
 	}
 	for _, severity := range []Severity{Critical, Warning} {
 		for _, f := range findings {

@@ -25,6 +25,7 @@ import (
 	"braid/cmd/internal/disk/diskwatch"
 	"braid/cmd/internal/oracle"
 	"braid/cmd/internal/peercall"
+	"braid/cmd/internal/standby/standbypb"
 	"braid/cmd/internal/store"
 	"braid/gateway/auth"
 	"braid/leasesvc"
@@ -93,6 +94,7 @@ type Config struct {
 	Serving   func() bool
 	Memory    func() budget.Stats
 	Revision  func() mvcc.Revision
+	Standby   func() *standbypb.StatusResponse
 	Scheduler func(context.Context) (*adminpb.SchedulerStatusResponse, error)
 }
 

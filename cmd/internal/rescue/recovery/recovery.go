@@ -25,6 +25,7 @@ import (
 	"braid/cmd/internal/disk/datadir"
 	"braid/cmd/internal/rescue/backup"
 	"braid/cmd/internal/rescue/restore"
+	"braid/cmd/internal/standby/standbypb"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
@@ -196,6 +197,11 @@ func (r *Recovery) plan(ctx context.Context) error {
 		return err
 	}
 	r.directory, r.mode = h.machine.Directory(), mode
+	if state, err := standbypb.Find(r.directory.Settings); err != nil {
+		return err
+	} else if !state.Writable() { // the result would be writable beside the source, or never
+		return errors.New(`the cluster is a standby: start a new one; if its source is lost too, start this member, run "etcdctl snapshot save" on it, and restore that`)
+	}
 	if id.Table == nil {
 		if err := r.checkNotSole(r.directory.Stores); err != nil {
 			return err

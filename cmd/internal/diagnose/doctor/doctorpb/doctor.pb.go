@@ -10,6 +10,7 @@ package doctorpb
 
 import (
 	adminpb "braid/cmd/internal/admin/adminpb"
+	standbypb "braid/cmd/internal/standby/standbypb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -407,6 +408,7 @@ type NodeReport struct {
 	Faults        []*ReplicaFault                  `protobuf:"bytes,19,rep,name=faults,proto3" json:"faults,omitempty"`
 	AuthFence     uint64                           `protobuf:"varint,20,opt,name=auth_fence,json=authFence,proto3" json:"auth_fence,omitempty"` // version of the node's settings if they enable authentication, or else zero
 	Cpus          float64                          `protobuf:"fixed64,21,opt,name=cpus,proto3" json:"cpus,omitempty"`                           // cores that the process may use
+	Standby       *standbypb.StatusResponse        `protobuf:"bytes,22,opt,name=standby,proto3" json:"standby,omitempty"`                       // absent if the cluster never was a standby
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -586,6 +588,13 @@ func (x *NodeReport) GetCpus() float64 {
 		return x.Cpus
 	}
 	return 0
+}
+
+func (x *NodeReport) GetStandby() *standbypb.StatusResponse {
+	if x != nil {
+		return x.Standby
+	}
+	return nil
 }
 
 type Replica struct {
@@ -1628,7 +1637,7 @@ var File_cmd_internal_diagnose_doctor_doctorpb_doctor_proto protoreflect.FileDes
 
 const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\n" +
-	"2cmd/internal/diagnose/doctor/doctorpb/doctor.proto\x12\x0fbraid.doctor.v1\x1a&cmd/internal/admin/adminpb/admin.proto\x1a*cmd/internal/admin/adminpb/scheduler.proto\"\x10\n" +
+	"2cmd/internal/diagnose/doctor/doctorpb/doctor.proto\x12\x0fbraid.doctor.v1\x1a&cmd/internal/admin/adminpb/admin.proto\x1a*cmd/internal/admin/adminpb/scheduler.proto\x1a,cmd/internal/standby/standbypb/standby.proto\"\x10\n" +
 	"\x0eExamineRequest\"\xef\x02\n" +
 	"\x06Survey\x12\x1d\n" +
 	"\n" +
@@ -1654,7 +1663,7 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x03 \x01(\fR\x06endKey\x12*\n" +
-	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xf5\x06\n" +
+	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xb1\a\n" +
 	"\n" +
 	"NodeReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x12\n" +
@@ -1679,7 +1688,8 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x06faults\x18\x13 \x03(\v2\x1d.braid.doctor.v1.ReplicaFaultR\x06faults\x12\x1d\n" +
 	"\n" +
 	"auth_fence\x18\x14 \x01(\x04R\tauthFence\x12\x12\n" +
-	"\x04cpus\x18\x15 \x01(\x01R\x04cpus\"\x85\x02\n" +
+	"\x04cpus\x18\x15 \x01(\x01R\x04cpus\x12:\n" +
+	"\astandby\x18\x16 \x01(\v2 .braid.standby.v1.StatusResponseR\astandby\"\x85\x02\n" +
 	"\aReplica\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
@@ -1809,6 +1819,7 @@ var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(*History_Period)(nil),                  // 20: braid.doctor.v1.History.Period
 	(*adminpb.Peer)(nil),                    // 21: braid.admin.v1.Peer
 	(*adminpb.SchedulerStatusResponse)(nil), // 22: braid.admin.v1.SchedulerStatusResponse
+	(*standbypb.StatusResponse)(nil),        // 23: braid.standby.v1.StatusResponse
 }
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
 	3,  // 0: braid.doctor.v1.Survey.members:type_name -> braid.doctor.v1.Member
@@ -1827,19 +1838,20 @@ var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
 	15, // 13: braid.doctor.v1.NodeReport.alarms:type_name -> braid.doctor.v1.Alarm
 	22, // 14: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
 	8,  // 15: braid.doctor.v1.NodeReport.faults:type_name -> braid.doctor.v1.ReplicaFault
-	7,  // 16: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
-	7,  // 17: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
-	0,  // 18: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
-	20, // 19: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
-	18, // 20: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
-	19, // 21: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
-	1,  // 22: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
-	2,  // 23: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
-	23, // [23:24] is the sub-list for method output_type
-	22, // [22:23] is the sub-list for method input_type
-	22, // [22:22] is the sub-list for extension type_name
-	22, // [22:22] is the sub-list for extension extendee
-	0,  // [0:22] is the sub-list for field type_name
+	23, // 16: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
+	7,  // 17: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
+	7,  // 18: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
+	0,  // 19: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
+	20, // 20: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
+	18, // 21: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
+	19, // 22: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
+	1,  // 23: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
+	2,  // 24: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
+	24, // [24:25] is the sub-list for method output_type
+	23, // [23:24] is the sub-list for method input_type
+	23, // [23:23] is the sub-list for extension type_name
+	23, // [23:23] is the sub-list for extension extendee
+	0,  // [0:23] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_init() }

@@ -52,6 +52,7 @@ function showSummary(view) {
   const up = view.nodes.filter(n => n.health === 'up').length;
   const total = (name, format = number) => format(view.nodes.reduce((sum, n) => sum + (n.figures?.[name] ?? 0), 0));
   fill('#summary', ...[
+    ...view.standby ? [['Standby', view.standby.summary, view.standby.phase === 'failed']] : [],
     ['Nodes up', `${up} of ${view.nodes.length}`, up < view.nodes.length],
     ['Regions', number(view.regions)],
     ['Data, all replicas', total('logicalBytes', bytes)],

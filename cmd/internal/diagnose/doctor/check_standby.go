@@ -1,0 +1,78 @@
+package doctor
+
+import (
+	"fmt"
+
+	"braid/cmd/internal/standby/standbypb"
+)
+
+// standbyLagSecondsMax is the lag from which a standby is reported. A healthy one lags by less than a second.
+const standbyLagSecondsMax = 30
+
+// Standby is the state of a cluster that follows a source.
+type Standby struct {
+	Phase        string  `json:"phase"`
+	LagSeconds   float64 `json:"lagSeconds"`
+	LagRevisions int64   `json:"lagRevisions"`
+	// Summary is the phase, with the progress of the load or the lag.
+	Summary string `json:"summary"`
+}
+
+// standbyReport prefers the leader's, since the others repeat it. It is nil if the cluster is writable.
+func (c *Cluster) standbyReport() *standbypb.StatusResponse {
+	report := c.newest().GetStandby()
+	if len(c.Regions) == 1 {
+		leader, _ := c.Leader(c.Regions[0])
+		for _, m := range c.reporters {
+			if m.Id == leader {
+				report = m.Report.Standby
+			}
+		}
+	}
+	if report.GetState().Writable() {
+		return nil
+	}
+	return report
+}
+
+func (c *Cluster) standby() *Standby {
+	r := c.standbyReport()
+	if r == nil {
+		return nil
+	}
+	s := &Standby{Phase: r.State.Phase.Name(), LagSeconds: r.LagSeconds, LagRevisions: r.LagRevisions()}
+	switch s.Summary = s.Phase; {
+	case r.TotalBytes > 0:
+		s.Summary = fmt.Sprintf("%s, %d%%", Printable(r.Step), 100*r.DoneBytes/r.TotalBytes)
+	case r.State.Phase == standbypb.Phase_FOLLOWING:
+		s.Summary = fmt.Sprintf("%.1f s behind", r.LagSeconds)
+	}
+	return s
+}
+
+func (c *Cluster) standbyFindings() []Finding {
+	r := c.standbyReport()
+	if r == nil {
+		return nil
+	}
+	f := Finding{Code: "standby-lagging", Severity: Warning, Area: Migration, Next: []Step{{"See docs/operations/migration.md.", "braid standby status"}}}
+	switch lagging := r.State.Complete() && r.LagSeconds > standbyLagSecondsMax; {
+	case r.State.Phase == standbypb.Phase_FAILED:
+		f.Code, f.Severity, f.Summary = "standby-failed", Critical, "the standby has stopped following its source for good"
+		f.Next[0].Advice = "Start a new standby on empty data directories."
+	case r.State.Phase == standbypb.Phase_CUTOVER:
+		f.Code, f.Summary = "standby-cutover", "a cut-over is running, so the source refuses writes"
+		f.Next = []Step{{"If no promote command is running, let the source serve again.", "braid standby abort"}}
+	case lagging:
+		f.Summary = fmt.Sprintf("the standby is %v behind its source", duration(r.LagSeconds))
+	case r.Problem != "":
+		f.Summary = "the standby cannot follow its source"
+	default:
+		return nil
+	}
+	if r.Problem != "" {
+		f.Evidence = append(f.Evidence, Printable(r.Problem))
+	}
+	f.Evidence = append(f.Evidence, fmt.Sprintf("it is at revision %d, and lacks at least %s", r.Revision, Count(int(r.LagRevisions()), "revision")))
+	return []Finding{f}
+}

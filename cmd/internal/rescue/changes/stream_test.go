@@ -1,0 +1,275 @@
+package changes
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"net"
+	"os"
+	"reflect"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials/insecure"
+	"google.golang.org/grpc/test/bufconn"
+
+	"braid/mvcc"
+)
+
+// fake is a source whose watches send one event per fragment, and break after a few.
+type fake struct {
+	pb.UnimplementedKVServer
+	pb.UnimplementedWatchServer
+
+	mu         sync.Mutex
+	cluster    uint64
+	history    [][]*mvccpb.Event // by revision
+	floor      int64
+	breakAfter int   // events; zero means never
+	omit       int64 // a revision that watches leave out
+}
+
+func newFake(t *testing.T) (*fake, *Source) {
+	f := &fake{cluster: 7, history: make([][]*mvccpb.Event, 2)}
+	listener, server := bufconn.Listen(1<<20), grpc.NewServer()
+	pb.RegisterKVServer(server, f)
+	pb.RegisterWatchServer(server, f)
+	go server.Serve(listener)
+	source, err := Open(Config{Endpoints: []string{"a", "b"}, Timeout: time.Minute, Dial: func(_ string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
+		return grpc.NewClient("passthrough:///fake", append(options, grpc.WithTransportCredentials(insecure.NewCredentials()),
+			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }))...)
+	}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { source.Close(); server.Stop() })
+	return f, source
+}
+
+func (f *fake) locked(change func()) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	change()
+}
+
+// write adds a revision. "-k" deletes k, and "k=v" puts it.
+func (f *fake) write(changes ...string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	rev := int64(len(f.history))
+	var events []*mvccpb.Event
+	for _, c := range changes {
+		key, value, _ := strings.Cut(c, "=")
+		e := &mvccpb.Event{Kv: &mvccpb.KeyValue{Key: []byte(key), Value: []byte(value), ModRevision: rev, CreateRevision: rev, Version: 1}}
+		if key, deleted := strings.CutPrefix(c, "-"); deleted {
+			e = &mvccpb.Event{Type: mvccpb.Event_DELETE, Kv: &mvccpb.KeyValue{Key: []byte(key), ModRevision: rev}}
+		}
+		events = append(events, e)
+	}
+	f.history = append(f.history, events)
+}
+
+func (f *fake) header() *pb.ResponseHeader {
+	return &pb.ResponseHeader{ClusterId: f.cluster, Revision: int64(len(f.history) - 1)}
+}
+
+func (f *fake) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if r.Revision > 0 && r.Revision < f.floor {
+		return nil, rpctypes.ErrGRPCCompacted
+	}
+	return &pb.RangeResponse{Header: f.header()}, nil
+}
+
+func (f *fake) Watch(stream pb.Watch_WatchServer) error {
+	req, err := stream.Recv()
+	if err != nil {
+		return err
+	}
+	next, sent := req.GetCreateRequest().StartRevision, 0
+	for created := true; stream.Context().Err() == nil; created = false {
+		f.mu.Lock()
+		header, history, floor, limit, omit := f.header(), f.history, f.floor, f.breakAfter, f.omit
+		f.mu.Unlock()
+		if next < floor {
+			return stream.Send(&pb.WatchResponse{Header: header, Canceled: true, CompactRevision: floor})
+		}
+		if created || next == int64(len(history)) {
+			if err := stream.Send(&pb.WatchResponse{Header: header, Created: created}); err != nil {
+				return err
+			}
+			time.Sleep(time.Millisecond)
+		}
+		for ; next < int64(len(history)); next++ {
+			for i, e := range history[next] {
+				if sent++; sent == limit {
+					return rpctypes.ErrGRPCNoLeader
+				}
+				if next != omit {
+					stream.Send(&pb.WatchResponse{Header: header, Events: []*mvccpb.Event{e}, Fragment: i < len(history[next])-1})
+				}
+			}
+		}
+	}
+	return nil
+}
+
+func patient(t *testing.T) context.Context {
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	t.Cleanup(cancel)
+	return ctx
+}
+
+func follow(t *testing.T, source *Source, from Cursor, o SpoolOptions) *Stream {
+	st := source.Follow(from, o)
+	t.Cleanup(func() {
+		if err := st.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return st
+}
+
+func eventually(t *testing.T, ok func() bool) {
+	t.Helper()
+	for ctx := patient(t); !ok(); time.Sleep(time.Millisecond) {
+		if ctx.Err() != nil {
+			t.Fatal("timed out")
+		}
+	}
+}
+
+func describe(r Revision) (changes []string) {
+	for _, v := range r.Versions {
+		if v.Tombstone() {
+			changes = append(changes, "-"+string(v.Key))
+		} else {
+			changes = append(changes, fmt.Sprintf("%s=%s", v.Key, v.Value))
+		}
+	}
+	return changes
+}
+
+func TestRevisionsArriveWholeThroughBrokenWatchesAndTheSpool(t *testing.T) {
+	for name, o := range map[string]SpoolOptions{
+		"memory":       {},
+		"disk":         {MemoryBytes: 1 << 10, Dir: t.TempDir()},
+		"no disk":      {MemoryBytes: 1 << 10},
+		"disk is full": {MemoryBytes: 1 << 10, Dir: t.TempDir(), Free: func() (uint64, error) { return 0, nil }},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f, source := newFake(t)
+			f.breakAfter = 61
+			random := rand.New(rand.NewPCG(1, 2))
+			var want [][]string
+			for i := range 100 {
+				changes := []string{fmt.Sprint("a=", i), "-b", fmt.Sprint("c=", i)}[:1+random.IntN(3)]
+				want = append(want, changes)
+				f.write(append([]string{"-a"}, changes...)...)
+			}
+			st := follow(t, source, Cursor{Revision: 1}, o)
+			if name == "disk" {
+				eventually(t, func() (all bool) { st.update(func() { all = st.received == 101 }); return all })
+				if files, err := os.ReadDir(o.Dir); len(files) == 0 {
+					t.Fatalf("nothing was spooled: %v", err)
+				}
+			}
+			for next := mvcc.Revision(2); next <= 101; {
+				list, err := st.Next(patient(t), random.IntN(2000))
+				if err != nil {
+					t.Fatal(err)
+				}
+				for _, r := range list {
+					if got := describe(r); r.Number != next || !reflect.DeepEqual(got, want[next-2]) || r.Versions[0].Sub != 1 {
+						t.Fatalf("revision %d is %q, want %d with %q", r.Number, got, next, want[next-2])
+					}
+					next++
+				}
+			}
+			eventually(t, func() bool { return !st.State(101).CurrentAt.IsZero() })
+			if files, _ := os.ReadDir(o.Dir); len(files) > 0 {
+				t.Errorf("%d files are left", len(files))
+			}
+		})
+	}
+}
+
+func TestSourceThatCannotContinue(t *testing.T) {
+	for name, tc := range map[string]struct {
+		change  func(*fake)
+		final   error
+		problem string
+	}{
+		"compacted":     {change: func(f *fake) { f.write("d=4"); f.floor = 4 }, final: ErrCompacted},
+		"went back":     {change: func(f *fake) { f.history = f.history[:3] }, final: ErrDiverged},
+		"overtook":      {change: func(f *fake) { f.history = f.history[:3]; f.write("b=other", "-a"); f.write("c=3") }, final: ErrDiverged},
+		"other deletes": {change: func(f *fake) { f.history = f.history[:3]; f.write("b=2"); f.write("c=3") }, final: ErrDiverged},
+		"gap":           {change: func(f *fake) { f.write("c=3"); f.write("d=4"); f.omit = 4 }, problem: "revision 5 instead of 4"},
+		"other cluster": {change: func(f *fake) { f.write("c=3"); f.cluster++ }, problem: "another cluster"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f, source := newFake(t)
+			f.write("a=1")
+			f.write("b=2", "-a")
+			_, cursor, err := source.Read(patient(t), 3)
+			if err != nil {
+				t.Fatal(err)
+			}
+			other := &fake{cluster: f.cluster, history: append(f.history[:0:0], f.history...)}
+			tc.change(other)
+			f.locked(func() { f.cluster, f.history, f.floor, f.omit = other.cluster, other.history, other.floor, other.omit })
+			st, ctx := follow(t, source, cursor, SpoolOptions{}), patient(t)
+			if tc.final == nil {
+				eventually(t, func() bool { return strings.Contains(fmt.Sprint(st.State(3).Problem), tc.problem) })
+				var cancel func()
+				ctx, cancel = context.WithCancel(ctx)
+				cancel()
+				tc.final = context.Canceled
+			}
+			if list, err := st.Next(ctx, 1<<20); !errors.Is(err, tc.final) {
+				t.Fatalf("%v, %v", list, err)
+			}
+		})
+	}
+}
+
+// Early etcd 3.5 releases drop the deletions at the compaction revision.
+func TestCompactionAtTheCursor(t *testing.T) {
+	f, source := newFake(t)
+	f.write("a=1")
+	f.write("-a")
+	_, cursor, err := source.Read(patient(t), 3)
+	if err != nil {
+		t.Fatal(err)
+	}
+	f.locked(func() { f.floor, f.omit = 3, 3 })
+	f.write("b=2")
+	if list, err := follow(t, source, cursor, SpoolOptions{}).Next(patient(t), 0); err != nil || list[0].Number != 4 {
+		t.Fatalf("%v, %v", list, err)
+	}
+}
+
+func TestCompactionRevision(t *testing.T) {
+	f, source := newFake(t)
+	for range 20 {
+		f.write("a=1")
+	}
+	for floor := mvcc.Revision(2); floor <= 21; floor++ {
+		f.locked(func() { f.floor = int64(floor) })
+		for _, known := range []mvcc.Revision{-1, floor - 1, floor, 21} {
+			if got, err := source.Compaction(patient(t), known); got != max(floor, known) || err != nil {
+				t.Fatalf("compacted at %d, known %d: %d, %v", floor, known, got, err)
+			}
+		}
+	}
+}
