@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"testing"
 )
@@ -25,12 +26,12 @@ const (
 	LoseResponse          // cut after the server has responded
 	CutResponse           // after half of the response's body
 	StallResponse         // after half of the response's body
-	IgnoreCondition       // forward the request without If-None-Match
+	IgnoreCondition       // let a conditional write replace the object
 )
 
 // Proxy forwards requests to a server. It is safe for concurrent use.
 type Proxy struct {
-	target    string
+	server    *Server
 	front     *httptest.Server
 	caFile    string
 	transport *http.Transport
@@ -59,7 +60,7 @@ func (s *Server) TLSProxy(t testing.TB) *Proxy {
 }
 
 func (s *Server) newProxy(t testing.TB) *Proxy {
-	p := &Proxy{target: s.addrs["s3.port"], transport: &http.Transport{DisableCompression: true}, closing: make(chan struct{})}
+	p := &Proxy{server: s, transport: &http.Transport{DisableCompression: true}, closing: make(chan struct{})}
 	p.front = httptest.NewUnstartedServer(http.HandlerFunc(p.serve))
 	t.Cleanup(func() {
 		close(p.closing)
@@ -106,7 +107,7 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(r.Body)
 	cutIf(err != nil || fault == CutRequest && len(body) == 0)
 	out := r.Clone(r.Context()) // keeps the Host header, which is signed
-	out.RequestURI, out.URL.Scheme, out.URL.Host = "", "http", p.target
+	out.RequestURI, out.URL.Scheme, out.URL.Host = "", "http", p.server.addrs["s3.port"]
 	switch fault {
 	case Unavailable:
 		http.Error(w, "injected fault", http.StatusServiceUnavailable)
@@ -116,7 +117,9 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request) {
 	case CutRequest:
 		body = body[:len(body)/2] // the transport closes the connection after a short body
 	case IgnoreCondition:
-		out.Header.Del("If-None-Match")
+		if r.Header.Get("If-None-Match") != "" { // it is signed, and so cannot be removed
+			cutIf(p.server.Delete(strings.TrimPrefix(r.URL.Path, "/"+Bucket+"/")) != nil)
+		}
 	}
 	if out.Body = http.NoBody; out.ContentLength != 0 {
 		out.Body = io.NopCloser(bytes.NewReader(body))

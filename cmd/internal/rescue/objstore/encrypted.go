@@ -87,6 +87,9 @@ func (e encrypted) decrypt(r *bufio.Reader) (io.Reader, error) {
 	if _, wrong := errors.AsType[*age.NoIdentityMatchError](err); wrong {
 		return nil, ErrWrongKey
 	}
+	if errors.Is(err, io.EOF) {
+		err = io.ErrUnexpectedEOF // callers take io.EOF for a regular end
+	}
 	if err != nil {
 		return nil, fmt.Errorf("failed to decrypt: %w", err)
 	}

@@ -8,6 +8,7 @@ import (
 	"path"
 	"strings"
 	"time"
+	"unicode/utf8"
 
 	"github.com/minio/minio-go/v7"
 )
@@ -31,24 +32,24 @@ func isProbe(name string) bool { return strings.HasPrefix(path.Base(name), probe
 
 // list visits objects while visit returns true. After a failure it resumes behind the last one.
 func (s *S3) list(ctx context.Context, prefix, after string, visit func(Info) bool) error {
-	o := minio.ListObjectsOptions{Prefix: s.prefix + prefix, Recursive: true, MaxKeys: pageSize, FetchOwner: new(false)}
-	if after != "" {
-		o.StartAfter = s.prefix + after
-	}
 	for done := false; !done; {
 		err := s.retry(ctx, func() error {
-			start := o.StartAfter
-			for object := range s.client.ListObjectsIter(ctx, s.bucket, o) {
+			start, previous := after, ""
+			for o := range s.client.ListObjectsIter(ctx, s.bucket, s.listOptions(prefix, after)) {
+				name, inside := strings.CutPrefix(o.Key, s.prefix)
 				switch {
-				case object.Err != nil && o.StartAfter != start:
+				case o.Err != nil && after != start:
 					return nil // after progress, resume with a new timeout
-				case object.Err != nil:
-					return object.Err
-				case object.Key <= o.StartAfter || !strings.HasPrefix(object.Key, o.Prefix):
-					return permanent{fmt.Errorf("the server listed %q after %q, which is not S3's order", object.Key, o.StartAfter)}
+				case o.Err != nil:
+					return o.Err
+				case !inside || o.Key <= previous:
+					return permanent{fmt.Errorf("the server listed %q after %q, which is not S3's order", o.Key, previous)}
 				}
-				o.StartAfter = object.Key
-				if done = !visit(Info{object.Key[len(s.prefix):], object.Size, object.LastModified}); done {
+				if previous = o.Key; name <= after || name < prefix {
+					continue
+				}
+				after = name
+				if done = !strings.HasPrefix(name, prefix) || !visit(Info{name, o.Size, o.LastModified}); done {
 					return nil
 				}
 			}
@@ -61,6 +62,22 @@ func (s *S3) list(ctx context.Context, prefix, after string, visit func(Info) bo
 		}
 	}
 	return nil
+}
+
+// listOptions asks for slightly more than is wanted. SeaweedFS silently omits objects if the prefix ends inside an
+// element, or if the start is the name of a directory.
+func (s *S3) listOptions(prefix, after string) minio.ListObjectsOptions {
+	dir, _ := path.Split(prefix)
+	o := minio.ListObjectsOptions{Prefix: s.prefix + dir, Recursive: true, MaxKeys: pageSize, FetchOwner: new(false)}
+	if start := max(prefix, after); start != dir {
+		if last, size := utf8.DecodeLastRuneInString(start); last != '/' {
+			if start = start[:len(start)-size]; last > '!' {
+				start += "!"
+			}
+		}
+		o.StartAfter = s.prefix + start
+	}
+	return o
 }
 
 // Sweep implements Store.

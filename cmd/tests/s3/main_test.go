@@ -1,0 +1,238 @@
+// Package s3 tests one-off backups against a real S3 server; see README.md.
+package s3
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"braid/cmd/tests/etcdbin"
+	"braid/cmd/tests/proc"
+	"braid/cmd/tests/s3server"
+)
+
+var mib = flag.Int("mib", 10, "MiB of random values in the source; at least 9, for a multipart upload")
+
+// The tests share these. Each uses its own prefix, and none changes the source.
+var (
+	bin    string
+	server *s3server.Server
+	source *proc.Node
+)
+
+func TestMain(m *testing.M) {
+	flag.Parse()
+	code, err := runSuite(m)
+	if errors.Is(err, s3server.ErrNotInstalled) {
+		fmt.Println("skipping all tests:", err)
+	} else if err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		code = 1
+	}
+	os.Exit(code)
+}
+
+func runSuite(m *testing.M) (code int, err error) {
+	dir, err := os.MkdirTemp("", "braid-s3-")
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	if server, err = s3server.New(dir); err != nil {
+		return 0, err
+	}
+	defer server.Kill()
+	if bin, err = etcdbin.Braid(); err != nil {
+		return 0, err
+	}
+	cluster, err := proc.NewCluster(bin, filepath.Join(dir, "source"), 1)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, cluster.Kill()) }()
+	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)
+	defer cancel()
+	source = cluster.Nodes[0]
+	if err := cluster.Start(ctx); err != nil {
+		return 0, err
+	}
+	if err := fill(ctx); err != nil {
+		return 0, err
+	}
+	return m.Run(), nil
+}
+
+func connect(n *proc.Node) (*clientv3.Client, error) {
+	return clientv3.New(clientv3.Config{Endpoints: []string{n.Endpoint()}, Logger: zap.NewNop()})
+}
+
+func fill(ctx context.Context) error {
+	c, err := connect(source)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	lease, err := c.Grant(ctx, 100_000)
+	if err != nil {
+		return err
+	}
+	random, value := rand.NewChaCha8([32]byte{}), make([]byte, 256<<10)
+	for i := range *mib * 4 {
+		random.Read(value)
+		if _, err := c.Put(ctx, fmt.Sprintf("/confidential/%06d", i), string(value), clientv3.WithLease(lease.ID*clientv3.LeaseID(i%2))); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func check(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatal(err)
+	}
+}
+
+// site is a test's backup location, reached through a proxy.
+type site struct {
+	t      *testing.T
+	prefix string
+	proxy  *s3server.Proxy
+	url    string
+	flags  []string
+	env    []string
+}
+
+func newSite(t *testing.T) *site {
+	s := &site{t: t, prefix: fmt.Sprintf("%s-%x", t.Name(), rand.Uint32()), proxy: server.Proxy(t), env: server.Env()}
+	s.url, s.flags = server.URL(s.prefix), s.proxy.Flags()
+	return s
+}
+
+// process is a running command of braid.
+type process struct {
+	t   *testing.T
+	cmd *exec.Cmd
+	out bytes.Buffer
+}
+
+func (s *site) start(verb string, args ...string) *process {
+	s.t.Helper()
+	p := &process{t: s.t, cmd: exec.CommandContext(s.t.Context(), bin, slices.Concat([]string{verb, s.url}, s.flags, args)...)}
+	p.cmd.Dir = s.t.TempDir()
+	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = append([]string{"HOME=" + p.cmd.Dir}, s.env...), &p.out, &p.out
+	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	check(s.t, p.cmd.Start())
+	return p
+}
+
+func (s *site) backup(args ...string) *process {
+	return s.start("backup", append(args, "--endpoints="+source.Endpoint(), "--command-timeout=1m")...)
+}
+
+func (s *site) verify(args ...string) *process { return s.start("backup", append(args, "--verify")...) }
+
+func (p *process) succeeds() string {
+	p.t.Helper()
+	if err := p.cmd.Wait(); err != nil {
+		p.t.Fatalf("%v: %v\n%s", p.cmd.Args[1:], err, &p.out)
+	}
+	return p.out.String()
+}
+
+func (p *process) fails(want string) {
+	p.t.Helper()
+	err := p.cmd.Wait()
+	if out := p.out.String(); err == nil || !strings.Contains(out, want) || strings.Contains(out, s3server.SecretKey) {
+		p.t.Fatalf("%v: %v, want a failure with %q\n%s", p.cmd.Args[1:], err, want, out)
+	}
+	p.t.Log(strings.TrimSpace(p.out.String()))
+}
+
+// unreadable expects both verification and a restore to fail, and the restore to leave nothing.
+func (s *site) unreadable(want string, args ...string) {
+	s.t.Helper()
+	s.verify(args...).fails(want)
+	parent := s.t.TempDir()
+	s.start("restore", append(args, "--data-dir="+filepath.Join(parent, "data"))...).fails(want)
+	if left, err := os.ReadDir(parent); err != nil || len(left) > 0 {
+		s.t.Errorf("the failed restore left %v: %v", left, err)
+	}
+}
+
+// restores compares a node on the restored backup with the source.
+func (s *site) restores(args ...string) {
+	t := s.t
+	t.Helper()
+	cluster, err := proc.NewCluster(bin, t.TempDir(), 1)
+	check(t, err)
+	s.start("restore", append(args, "--data-dir="+cluster.Nodes[0].DataDir())...).succeeds()
+	defer func() { check(t, cluster.Kill()) }()
+	check(t, cluster.Start(t.Context()))
+	original, err := connect(source)
+	check(t, err)
+	defer original.Close()
+	restored, err := connect(cluster.Nodes[0])
+	check(t, err)
+	defer restored.Close()
+	for key := "\x00"; ; {
+		want, err := original.Get(t.Context(), key, clientv3.WithFromKey(), clientv3.WithLimit(64))
+		check(t, err)
+		got, err := restored.Get(t.Context(), key, clientv3.WithFromKey(), clientv3.WithLimit(64))
+		check(t, err)
+		if got.Header.Revision != want.Header.Revision || got.Count != want.Count || !slices.EqualFunc(got.Kvs, want.Kvs, equal) {
+			t.Fatalf("from %q: %d keys at revision %d differ from the source's %d at %d", key, got.Count, got.Header.Revision, want.Count, want.Header.Revision)
+		}
+		if !want.More {
+			return
+		}
+		key = string(want.Kvs[len(want.Kvs)-1].Key) + "\x00"
+	}
+}
+
+func equal(a, b *mvccpb.KeyValue) bool {
+	return bytes.Equal(a.Key, b.Key) && bytes.Equal(a.Value, b.Value) && a.CreateRevision == b.CreateRevision &&
+		a.ModRevision == b.ModRevision && a.Version == b.Version && a.Lease == b.Lease
+}
+
+// contents returns the names of the objects, and the number of unfinished uploads.
+func (s *site) contents() (names []string, uploads int) {
+	s.t.Helper()
+	names, err := server.List(s.prefix)
+	check(s.t, err)
+	for i := range names {
+		names[i] = strings.TrimPrefix(names[i], s.prefix+"/")
+	}
+	keys, err := server.Uploads(s.prefix)
+	check(s.t, err)
+	return names, len(keys)
+}
+
+func (s *site) expectEmpty() {
+	s.t.Helper()
+	if names, uploads := s.contents(); len(names)+uploads > 0 {
+		s.t.Fatalf("%q and %d uploads remain", names, uploads)
+	}
+}
+
+// newKey returns the flags for writing and for reading.
+func newKey(t *testing.T) (encrypt, decrypt string) {
+	file := filepath.Join(t.TempDir(), "key")
+	public := (&site{t: t, url: file}).start("backup", "--generate-key").succeeds()
+	return "--encrypt-to=" + strings.TrimSpace(public), "--identity-file=" + file
+}
