@@ -106,6 +106,9 @@ func TestLongOutage(t *testing.T) {
 
 // It is not parallel, because the other tests share the server.
 func TestServerKilledDuringUpload(t *testing.T) {
+	if testing.Short() {
+		t.Skip("the server's restart takes 15 seconds")
+	}
 	s := newSite(t)
 	wait := s.interrupt(secondPart, s3server.Unavailable)
 	p := s.backup()

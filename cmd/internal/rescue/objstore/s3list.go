@@ -32,6 +32,9 @@ func isProbe(name string) bool { return strings.HasPrefix(path.Base(name), probe
 
 // list visits objects while visit returns true. After a failure it resumes behind the last one.
 func (s *S3) list(ctx context.Context, prefix, after string, visit func(Info) bool) error {
+	if after > prefix && !strings.HasPrefix(after, prefix) {
+		return ctx.Err() // no name can match
+	}
 	for done := false; !done; {
 		err := s.retry(ctx, func() error {
 			start, previous := after, ""
