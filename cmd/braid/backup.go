@@ -33,6 +33,7 @@ func backupCommand() *cobra.Command {
 	var f clientFlags
 	var o backup.Options
 	var d destinationFlags
+	var follow continuousFlags
 	var verify, newKey bool
 	c := &cobra.Command{Use: "backup DEST", Short: "stream the cluster's keys, leases and users to a directory or to S3", Args: exactArgs(1),
 		Long: `Stream the cluster's keys, leases, users and roles at one revision to DEST, which is a directory or
@@ -45,6 +46,9 @@ Verifying and restoring then need --identity-file FILE.
 If a node fails, the backup starts over at the next endpoint. --command-timeout bounds only connecting and
 authenticating. A failed or cancelled backup is removed; a killed one keeps a file named INCOMPLETE.`,
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if err := follow.check(); err != nil {
+				return err
+			}
 			if newKey {
 				return generateKey(cmd.OutOrStdout(), args[0])
 			}
@@ -67,6 +71,16 @@ authenticating. A failed or cancelled backup is removed; a killed one keeps a fi
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
+			if follow.enabled {
+				return follow.run(ctx, &f, dest, o.RangeBytes)
+			}
+			if verify {
+				if repo, err := openRepository(ctx, dest); err != nil {
+					return err
+				} else if repo != nil {
+					return verifyRepository(ctx, cmd, repo, f.output)
+				}
+			}
 			began := time.Now()
 			var finish func()
 			o.Progress, finish = showProgress(cmd.ErrOrStderr(), doing)
@@ -84,6 +98,7 @@ authenticating. A failed or cancelled backup is removed; a killed one keeps a fi
 	c.Flags().BoolVar(&verify, "verify", false, "check the existing backup in DEST instead; needs no cluster")
 	c.Flags().BoolVar(&newKey, "generate-key", false, "write a new private key to the file DEST instead, and print its public key")
 	c.MarkFlagsMutuallyExclusive("verify", "generate-key")
+	follow.register(c)
 	return c
 }
 

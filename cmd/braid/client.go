@@ -132,7 +132,7 @@ func (f *clientFlags) dialTimeoutAt(i int) time.Duration {
 	return f.dialTimeout
 }
 
-func (f *clientFlags) dialWithin(endpoint string, timeout time.Duration) (*grpc.ClientConn, error) {
+func (f *clientFlags) dialWithin(endpoint string, timeout time.Duration, options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	target, secure, err := f.target(endpoint)
 	if err != nil {
 		return nil, err
@@ -145,7 +145,8 @@ func (f *clientFlags) dialWithin(endpoint string, timeout time.Duration) (*grpc.
 		}
 		creds = credentials.NewTLS(tc)
 	}
-	return grpc.NewClient(target, append(connectTimeout(timeout).options(), grpc.WithTransportCredentials(creds))...)
+	options = append(connectTimeout(timeout).options(), options...)
+	return grpc.NewClient(target, append(options, grpc.WithTransportCredentials(creds))...)
 }
 
 func (f *clientFlags) tlsConfig() (*tls.Config, error) {

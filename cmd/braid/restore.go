@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"os/signal"
 	"path/filepath"
 	"syscall"
@@ -24,31 +25,57 @@ import (
 func restoreCommand() *cobra.Command {
 	o := restore.Options{Logger: zap.NewNop()}
 	var dir string
+	var d destinationFlags
+	var point pointFlags
 	member := memberFlags()
-	c := &cobra.Command{Use: "restore FILE|DIR", Short: "make a data directory from a snapshot file or a backup", Args: exactArgs(1),
+	c := &cobra.Command{Use: "restore FILE|DEST", Short: "make a data directory from a snapshot file or a backup", Args: exactArgs(1),
 		Long: `Make a data directory from a file written by "etcdctl snapshot save", of etcd or Braid, or from a directory
-written by "braid backup".
+or s3://BUCKET/PREFIX written by "braid backup".
 
 Restore the same source on every founding member, with the same flags apart from the member's own name, URLs and
 directory. Then start the members. Keys keep their revisions, versions and leases; users and roles are restored.
 A backup also restores the region boundaries that an operator chose.
 
 With --initial-cluster, the directory records the members, and a member receives only its share of a backup.
-Without it, every member receives all keys, and the flags of the first start define the cluster.`,
+Without it, every member receives all keys, and the flags of the first start define the cluster.
+
+From the repository of a continuous backup, it restores the newest state, or that of --to-revision or --to-time.
+Clients may have seen later revisions, so the revision is raised and compacted unless --keep-revision is given.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.Bump < 0 {
 				return &config.UsageError{Msg: fmt.Sprintf("--bump-revision=%d: revisions cannot go back", o.Bump)}
 			}
 			name, err := applyMemberFlags(member, &o)
+			if err == nil {
+				err = point.parse(&o)
+			}
 			if err != nil {
 				return &config.UsageError{Msg: config.OneLine(err)}
+			}
+			source, err := d.open(args[0])
+			if err != nil {
+				return err
 			}
 			dir = cmp.Or(dir, name+".braid")
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
+			repo, err := openRepository(ctx, source)
+			switch {
+			case err != nil:
+				return explainRestore(err, args[0], dir)
+			case repo == nil && point.given() != "":
+				return fmt.Errorf(`--%s needs a repository of "braid backup --continuous", and there is none at %s`, point.given(), args[0])
+			case point.list:
+				return printPoints(cmd.OutOrStdout(), point.output, repo.Catalog)
+			}
 			var finish func()
 			o.Progress, finish = showProgress(cmd.ErrOrStderr(), "restoring")
-			r, err := restore.Run(ctx, args[0], dir, o)
+			var r *restore.Result
+			if repo != nil {
+				r, err = point.restore(ctx, cmd.OutOrStdout(), repo, dir, o)
+			} else {
+				r, err = restoreBackup(ctx, source, dir, o)
+			}
 			finish()
 			if err != nil {
 				return explainRestore(err, args[0], dir)
@@ -57,6 +84,9 @@ Without it, every member receives all keys, and the flags of the first start def
 				r.Revision, r.Keys, r.Versions, r.Leases, dir, r.Took.Round(time.Millisecond))
 			if r.Replicas > 0 {
 				fmt.Fprintf(cmd.OutOrStdout(), "this member holds %d of %d ranges\n", r.Ranges, len(r.SplitKeys)+1)
+			}
+			if r.UnknownLeases > 0 {
+				fmt.Fprintf(cmd.OutOrStdout(), "%d leases had ended before the backup could read their TTL, and now have %d seconds\n", r.UnknownLeases, restore.UnknownLeaseTTL)
 			}
 			return nil
 		}}
@@ -68,7 +98,24 @@ Without it, every member receives all keys, and the flags of the first start def
 	f.String("wal-dir", "", "ignored: the WAL is created at the first start, so pass this flag there")
 	f.Uint64("initial-memory-map-size", 0, "ignored; accepted for compatibility with etcdutl")
 	f.AddFlagSet(member)
+	d.register(c)
+	point.register(c, &o)
 	return c
+}
+
+// restoreBackup restores a one-off backup or a snapshot file.
+func restoreBackup(ctx context.Context, source destination, dir string, o restore.Options) (*restore.Result, error) {
+	if info, err := os.Stat(source.dir); source.dir != "" && (err != nil || !info.IsDir()) {
+		if err == nil && source.keys.Encrypts() {
+			return nil, fmt.Errorf("%s is a file, and --identity-file applies only to backups", source.dir)
+		}
+		return restore.Run(ctx, source.dir, dir, o)
+	}
+	b, err := backup.OpenIn(ctx, source.store, source.keys)
+	if err != nil {
+		return nil, err
+	}
+	return restore.RunBackup(ctx, b, dir, o)
 }
 
 // explainRestore names causes that would otherwise read as damage in the source.
@@ -83,7 +130,7 @@ func explainRestore(err error, source, dir string) error {
 			return fmt.Errorf("%s is one file of a backup: restore the directory %s", source, filepath.Dir(source))
 		}
 	}
-	return err
+	return explainKeys(err)
 }
 
 // memberFlags returns the node's flags that describe a restored member.

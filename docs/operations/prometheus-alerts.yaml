@@ -3,14 +3,14 @@ groups:
   - name: braid-availability
     rules:
       - alert: BraidNodeDown
-        expr: up{job=~".*braid.*"} == 0
+        expr: up{job=~".*braid.*", job!~".*braid-backup"} == 0
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: "{{ $labels.instance }} serves no metrics."
           runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#availability
       - alert: BraidMajorityDown
-        expr: avg by (job) (up{job=~".*braid.*"}) <= 0.5
+        expr: avg by (job) (up{job=~".*braid.*", job!~".*braid-backup"}) <= 0.5
         for: 1m
         labels: {severity: critical}
         annotations:
@@ -181,3 +181,38 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is rebuilding corrupt data, or did so in the last day."
           runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#corruption
+
+  - name: braid-backup
+    rules:
+      - alert: BraidBackupStale
+        expr: min by (job) (braid_backup_age_seconds) > 60
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The newest restore point of {{ $labels.job }} is more than a minute old."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#continuous-backup
+      - alert: BraidBackupGone
+        # The second part is for a target that service discovery has removed.
+        expr: |
+          (
+            max by (job) (up{job=~".*braid-backup"})
+            or max by (job) (max_over_time(braid_backup_revision[7d]))
+          ) unless on (job) braid_backup_revision
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup process of {{ $labels.job }} is not running."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#continuous-backup
+      - alert: BraidBackupFullFailing
+        expr: increase(braid_backup_failures_total{operation="full"}[30m]) > 0
+        for: 45m
+        labels: {severity: warning}
+        annotations:
+          summary: "The full backups of {{ $labels.job }} keep failing."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#continuous-backup
+      - alert: BraidBackupPointsLost
+        expr: braid_backup_last_loss_timestamp_seconds > 0 and braid_backup_last_loss_timestamp_seconds > time() - 24 * 3600
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} recorded a hole or found a damaged object in the last day."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#continuous-backup

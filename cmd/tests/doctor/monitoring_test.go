@@ -123,6 +123,10 @@ func TestMonitoringRules(t *testing.T) {
 		"MemoryPressure":         {"braid_memory_pool_refused_total{}": rising},
 		"Corruption":             {"braid_regions_corrupt{}": zero, `etcd_debugging_server_alarms{alarm_type="CORRUPT"}`: one},
 		"CorruptionRepaired":     {"braid_quarantined_states{}": zero, "braid_last_repair_timestamp_seconds{}": one},
+		"BackupStale":            {"braid_backup_age_seconds{}": rising},
+		"BackupGone":             {"braid_backup_revision{}": "1+0x55 stale"},
+		"BackupFullFailing":      {`braid_backup_failures_total{operation="full"}`: rising},
+		"BackupPointsLost":       {"braid_backup_last_loss_timestamp_seconds{}": one},
 	}
 	path := shipped(t, "prometheus-alerts.yaml")
 	rules, err := os.ReadFile(path)

@@ -16,33 +16,18 @@ import (
 	"braid/region/regionpb"
 )
 
-// fromBackup restores a backup directory. Each of its ranges becomes a region, or several with Options.SplitKeys.
-func fromBackup(ctx context.Context, source, dir string, o Options) (*Result, error) {
-	b, err := backup.Open(source)
-	if err != nil {
-		return nil, err
-	}
+// RunBackup is Run for a backup in any store.
+func RunBackup(ctx context.Context, b *backup.Reader, dir string, o Options) (*Result, error) {
+	return run(dir, func() (*Result, error) { return fromBackup(ctx, b, dir, o) })
+}
+
+// fromBackup restores a backup. Each of its ranges becomes a region, or several with Options.SplitKeys.
+func fromBackup(ctx context.Context, b *backup.Reader, dir string, o Options) (*Result, error) {
 	return install(dir, o, func(staging string, res *Result) (err error) {
 		res.Revision, res.Floor = mvcc.Revision(b.Revision), mvcc.Revision(b.Revision)
-		if err := o.adjust(&res.Restored.Restored); err != nil {
+		if err := res.describe(ctx, b, b.Checksum, o); err != nil {
 			return err
 		}
-		if res.Settings, err = backupSettings(ctx, b); err != nil {
-			return err
-		}
-		for _, r := range b.Ranges[1:] {
-			res.SplitKeys = append(res.SplitKeys, r.Start)
-			if r.BySize {
-				res.AutoSplitKeys = append(res.AutoSplitKeys, r.Start)
-			}
-		}
-		if o.Cluster != nil && o.Replicas < len(o.Cluster.Founders) {
-			res.Replicas = o.Replicas
-		}
-		// Members that divided the ranges differently must refuse each other. The cluster id covers the founders.
-		sum := sha256.Sum256(fmt.Appendf(nil, "%s %d", b.Checksum, res.Replicas))
-		res.ID = idOf(sum[:])
-		res.addSplitKeys(o.SplitKeys)
 		res.Keys, err = writeState(filepath.Join(staging, StateDir), res.ID, o.Logger, func(w *Writer) error {
 			return writeShare(ctx, b, w, o, res)
 		})
@@ -50,11 +35,48 @@ func fromBackup(ctx context.Context, source, dir string, o Options) (*Result, er
 	})
 }
 
-func backupSettings(ctx context.Context, b *backup.Reader) ([]pdpb.Setting, error) {
-	settings, err := b.ReadAuth(ctx)
-	if err != nil {
-		return nil, err
+// describe applies the options to the revisions, and takes the users and the layout from a backup. content identifies
+// the keys.
+func (res *Result) describe(ctx context.Context, b *backup.Reader, content string, o Options) error {
+	if err := o.adjust(&res.Restored.Restored); err != nil {
+		return err
 	}
+	settings, err := b.ReadAuth(ctx)
+	if err == nil {
+		res.Settings, err = checkSettings(settings)
+	}
+	if err != nil {
+		return err
+	}
+	for _, r := range b.Ranges[1:] {
+		res.SplitKeys = append(res.SplitKeys, r.Start)
+		if r.BySize {
+			res.AutoSplitKeys = append(res.AutoSplitKeys, r.Start)
+		}
+	}
+	if o.Cluster != nil && o.Replicas < len(o.Cluster.Founders) {
+		res.Replicas = o.Replicas
+	}
+	// Members that divided the ranges differently must refuse each other. The cluster id covers the founders.
+	sum := sha256.Sum256(fmt.Appendf(nil, "%s %d", content, res.Replicas))
+	res.ID = idOf(sum[:])
+	res.addSplitKeys(o.SplitKeys)
+	return nil
+}
+
+// hold returns this member's share, and counts it.
+func (res *Result) hold() []bool {
+	local := res.share()
+	for _, held := range local {
+		if held {
+			res.Ranges++
+		}
+	}
+	return local
+}
+
+// checkSettings validates and sorts users and roles.
+func checkSettings(settings []pdpb.Setting) ([]pdpb.Setting, error) {
 	for _, s := range settings {
 		bucket, key, _ := strings.Cut(s.Name, "/")
 		err := snapfile.CheckSetting(bucket, []byte(key), s.Value)
@@ -71,12 +93,7 @@ func backupSettings(ctx context.Context, b *backup.Reader) ([]pdpb.Setting, erro
 
 // writeShare writes this member's keys and lease records. It does not open files that have none of its keys.
 func writeShare(ctx context.Context, b *backup.Reader, w *Writer, o Options, res *Result) error {
-	local := res.share()
-	for _, held := range local {
-		if held {
-			res.Ranges++
-		}
-	}
+	local := res.hold()
 	var files []int
 	var done, total int64
 	for i, r := range b.Ranges {

@@ -1,4 +1,5 @@
-// Package restore makes a data directory from a snapshot file, a backup, or the files of a stopped etcd.
+// Package restore makes a data directory from a snapshot file, a backup, a point of a continuous backup, or the files of
+// a stopped etcd.
 //
 // Every member of a new store is restored from the same file, and then started as ever: what the file says of keys, with
 // their revisions, versions and history, goes into the state engine, and the rest into Restored, from which the first
@@ -23,6 +24,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/rescue/backup"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -36,6 +38,8 @@ type Options struct {
 	// --mark-compacted.
 	Bump      int64
 	Compacted bool
+	// KeepRevision makes RunPoint keep the point's revision, and the history since its full backup.
+	KeepRevision bool
 	// SkipHash takes a database file without a checksum, as it lies in an etcd's data directory.
 	SkipHash bool
 	// Cluster is optional. With it, Replicas limits the restore of a backup to this member's ranges; 0 restores all.
@@ -52,6 +56,8 @@ type Options struct {
 type Result struct {
 	Restored
 	Versions, Keys, Leases int64
+	// UnknownLeases is how many of the leases got UnknownLeaseTTL.
+	UnknownLeases int64
 	// Ranges is how many of the ranges between SplitKeys this member received.
 	Ranges int
 	Took   time.Duration
@@ -195,29 +201,39 @@ func discard(dir string) error {
 
 // Run makes a data directory from a snapshot file or a backup directory. It must not exist, or be empty but for an unfinished restore.
 func Run(ctx context.Context, source, dir string, o Options) (*Result, error) {
+	return run(dir, func() (*Result, error) {
+		if info, err := os.Stat(source); err != nil || !info.IsDir() {
+			return fromSnapshot(ctx, source, dir, o)
+		}
+		b, err := backup.Open(source)
+		if err != nil {
+			return nil, err
+		}
+		return fromBackup(ctx, b, dir, o)
+	})
+}
+
+// run calls restore with dir locked and empty.
+func run(dir string, restore func() (*Result, error)) (*Result, error) {
 	_, err := os.Stat(dir)
 	made := errors.Is(err, fs.ErrNotExist)
 	lock, err := datadir.Lock(dir)
 	if err != nil {
 		return nil, err
 	}
-	res, err := runLocked(ctx, source, dir, o)
+	res, err := runLocked(dir, restore)
 	if err != nil && made {
 		err = errors.Join(err, os.Remove(dir))
 	}
 	return res, errors.Join(err, lock.Close())
 }
 
-func runLocked(ctx context.Context, source, dir string, o Options) (*Result, error) {
+func runLocked(dir string, restore func() (*Result, error)) (*Result, error) {
 	if err := makeRoom(dir); err != nil {
 		return nil, err
 	}
-	from := fromSnapshot
-	if info, err := os.Stat(source); err == nil && info.IsDir() {
-		from = fromBackup
-	}
 	began := time.Now()
-	res, err := from(ctx, source, dir, o)
+	res, err := restore()
 	if err != nil {
 		return nil, err
 	}

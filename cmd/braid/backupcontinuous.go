@@ -1,0 +1,147 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"go.uber.org/zap"
+	"google.golang.org/grpc"
+
+	"braid/cmd/internal/config"
+	"braid/cmd/internal/rescue/changes"
+	"braid/cmd/internal/rescue/continuous"
+	"braid/cmd/internal/rescue/repository"
+)
+
+// continuousFlags are those of "braid backup --continuous".
+type continuousFlags struct {
+	enabled bool
+	only    *pflag.FlagSet // need --continuous
+	options continuous.Options
+	metrics string
+}
+
+const continuousHelp = `
+
+With --continuous, DEST is a repository that receives a full backup and then every revision, until the command is
+stopped. A later run continues it. "braid restore DEST --list" shows what it can restore. The cluster may also be etcd.`
+
+func (f *continuousFlags) register(cmd *cobra.Command) {
+	cmd.Long += continuousHelp
+	f.only = pflag.NewFlagSet("", pflag.ContinueOnError)
+	o := &f.options
+	f.only.DurationVar(&o.Interval, "interval", 2*time.Second, "with --continuous: time between uploads of changes")
+	f.only.DurationVar(&o.FullInterval, "full-interval", 24*time.Hour, "with --continuous: time between full backups")
+	f.only.DurationVar(&o.Retention, "retention", 7*24*time.Hour, "with --continuous: how far back to keep restore points; 0 keeps all")
+	f.only.BoolVar(&o.NewTimeline, "new-timeline", false, "with --continuous: accept a cluster that was restored or replaced since the last run")
+	f.only.StringVar(&o.WorkDir, "work-dir", "", "with --continuous: directory for changes that wait for DEST, and for etcd's snapshots (default: $TMPDIR or /tmp)")
+	f.only.StringVar(&f.metrics, "listen-metrics", "", "with --continuous: HOST:PORT on which to serve /metrics")
+	cmd.Flags().AddFlagSet(f.only)
+	cmd.Flags().BoolVar(&f.enabled, "continuous", false, "keep backing up every revision, for point-in-time restores")
+	cmd.MarkFlagsMutuallyExclusive("continuous", "verify", "generate-key")
+}
+
+func (f *continuousFlags) check() error {
+	var problem string
+	switch o := &f.options; {
+	case !f.enabled:
+		f.only.VisitAll(func(fl *pflag.Flag) {
+			if fl.Changed {
+				problem = "--" + fl.Name + " needs --continuous"
+			}
+		})
+	case o.Interval < 10*time.Millisecond:
+		problem = "--interval must be at least 10ms"
+	case o.FullInterval < time.Second:
+		problem = "--full-interval must be at least 1s"
+	case o.Retention < 0:
+		problem = "--retention must not be negative"
+	}
+	if problem != "" {
+		return &config.UsageError{Msg: problem}
+	}
+	return nil
+}
+
+// run backs up until ctx ends.
+func (f *continuousFlags) run(ctx context.Context, client *clientFlags, dest destination, rangeBytes int64) (err error) {
+	o := f.options
+	o.Store, o.Keys, o.RangeBytes = dest.store, dest.keys, rangeBytes
+	if o.WorkDir == "" {
+		o.WorkDir = os.TempDir()
+	}
+	var closeLog func()
+	if o.Logger, closeLog, err = config.Default().BuildLogger(); err != nil {
+		return err
+	}
+	defer closeLog()
+	o.Source, err = changes.Open(changes.Config{Endpoints: client.endpoints, User: client.user, Password: client.password, Timeout: client.timeout,
+		Dial: func(endpoint string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
+			return client.dialWithin(endpoint, 0, options...)
+		}})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, o.Source.Close()) }()
+	registry := prometheus.NewRegistry()
+	registry.MustRegister(collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}))
+	if o.Metrics = registry; f.metrics != "" {
+		stop, err := serveMetrics(f.metrics, registry, o.Logger)
+		if err != nil {
+			return err
+		}
+		defer stop()
+	}
+	switch err = continuous.Run(ctx, o); {
+	case errors.Is(err, continuous.ErrOtherHistory):
+		return fmt.Errorf("%w; check --endpoints, and if the cluster was restored or replaced, run once with --new-timeline", err)
+	case errors.Is(err, repository.ErrNotRepository):
+		return fmt.Errorf("%w; name one, or an empty destination", err)
+	}
+	return explainKeys(err)
+}
+
+func serveMetrics(address string, metrics prometheus.Gatherer, log *zap.Logger) (stop func(), err error) {
+	listener, err := net.Listen("tcp", strings.TrimPrefix(address, "http://"))
+	if err != nil {
+		return nil, fmt.Errorf("--listen-metrics: %w", err)
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", promhttp.HandlerFor(metrics, promhttp.HandlerOpts{}))
+	server, done := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}, make(chan struct{})
+	go func() {
+		defer close(done)
+		if err := server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+			log.Error("failed to serve metrics", zap.Error(err))
+		}
+	}()
+	return func() {
+		_ = server.Close() // a scrape that is cut off loses nothing
+		<-done
+	}, nil
+}
+
+// verifyRepository reads all of a repository, and then lists it.
+func verifyRepository(ctx context.Context, cmd *cobra.Command, r *repository.Reader, format string) error {
+	began := time.Now()
+	progress, finish := showProgress(cmd.ErrOrStderr(), "verifying")
+	err := r.Verify(ctx, progress)
+	if finish(); err != nil {
+		return explainKeys(err)
+	}
+	if format != "json" {
+		fmt.Fprintf(cmd.OutOrStdout(), "verified all restore points in %v\n", time.Since(began).Round(time.Millisecond))
+	}
+	return printPoints(cmd.OutOrStdout(), format, r.Catalog)
+}

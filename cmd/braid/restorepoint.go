@@ -1,0 +1,195 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/dustin/go-humanize"
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"braid/cmd/internal/config"
+	"braid/cmd/internal/rescue/repository"
+	"braid/cmd/internal/rescue/restore"
+	"braid/mvcc"
+)
+
+// pointFlags choose what to restore from the repository of a continuous backup.
+type pointFlags struct {
+	set    *pflag.FlagSet
+	target repository.Target
+	time   string
+	list   bool
+	output string
+}
+
+func (f *pointFlags) register(cmd *cobra.Command, o *restore.Options) {
+	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
+	fs.BoolVar(&f.list, "list", false, "show what a repository can restore instead; needs no key")
+	fs.StringVarP(&f.output, "write-out", "o", "table", "output format of --list: table or json")
+	fs.Int64Var((*int64)(&f.target.Revision), "to-revision", 0, "restore a repository to this revision")
+	fs.StringVar(&f.time, "to-time", "", "restore a repository to this time, such as 2026-03-01T14:30:00Z")
+	fs.Int64Var((*int64)(&f.target.Position), "to-position", 0, "restore a repository to the exact point that another member's restore printed")
+	fs.IntVar(&f.target.Timeline, "timeline", 0, "timeline of the target, if a repository has it on several")
+	fs.Int64Var((*int64)(&f.target.Full), "from-full", 0, "revision of the full backup to start from (default: the newest before the target)")
+	fs.BoolVar(&o.KeepRevision, "keep-revision", false, "keep the target's revision and the history since the full backup, instead of raising and compacting it")
+	f.set = fs
+	cmd.Flags().AddFlagSet(fs)
+}
+
+// given returns the name of one of the flags that was set, if any.
+func (f *pointFlags) given() (name string) {
+	f.set.VisitAll(func(fl *pflag.Flag) {
+		if fl.Changed && name == "" {
+			name = fl.Name
+		}
+	})
+	return name
+}
+
+func (f *pointFlags) targets() (n int) {
+	for _, name := range []string{"to-revision", "to-time", "to-position"} {
+		if f.set.Changed(name) {
+			n++
+		}
+	}
+	return n
+}
+
+func (f *pointFlags) parse(o *restore.Options) (err error) {
+	for _, name := range []string{"to-revision", "to-position", "timeline", "from-full"} {
+		if text := f.set.Lookup(name).Value.String(); f.set.Changed(name) && (text == "0" || strings.HasPrefix(text, "-")) {
+			return fmt.Errorf("--%s must be at least 1", name)
+		}
+	}
+	switch {
+	case f.targets() > 1 || f.targets() == 1 && f.list:
+		return errors.New("--to-revision, --to-time, --to-position and --list exclude each other")
+	case o.KeepRevision && (o.Bump != 0 || o.Compacted):
+		return errors.New("--keep-revision excludes --bump-revision and --mark-compacted")
+	case f.set.Changed("write-out") && !f.list:
+		return errors.New("--write-out needs --list")
+	case f.output != "table" && f.output != "json":
+		return fmt.Errorf("--write-out must be table or json, not %q", f.output)
+	case f.set.Changed("to-time"):
+		if f.target.Time, err = time.Parse(time.RFC3339, strings.Replace(f.time, " ", "T", 1)); err != nil || f.target.Time.IsZero() {
+			return fmt.Errorf("--to-time=%q: give a date, a time and a zone, such as 2026-03-01T14:30:00Z or 2026-03-01T15:30:00+01:00", f.time)
+		}
+	}
+	return nil
+}
+
+// openRepository returns nil if a destination holds something else, or nothing.
+func openRepository(ctx context.Context, dest destination) (*repository.Reader, error) {
+	if info, err := os.Stat(dest.dir); dest.dir != "" && (err != nil || !info.IsDir()) {
+		return nil, nil // reading it as a file reports the error
+	}
+	r, err := repository.Open(ctx, dest.store, dest.keys)
+	if errors.Is(err, repository.ErrEmpty) || errors.Is(err, repository.ErrNotRepository) {
+		return nil, nil
+	}
+	return r, err
+}
+
+// restore restores the target, and says how to restore the same on other members.
+func (f *pointFlags) restore(ctx context.Context, out io.Writer, r *repository.Reader, dir string, o restore.Options) (*restore.Result, error) {
+	p, err := r.Resolve(ctx, f.target)
+	switch {
+	case errors.Is(err, repository.ErrAmbiguous):
+		return nil, fmt.Errorf("%w; choose with --timeline or --to-position", err)
+	case errors.Is(err, repository.ErrNoPoint):
+		return nil, fmt.Errorf("%w (--list shows what can be restored)", err)
+	case err != nil:
+		return nil, err
+	}
+	same := fmt.Sprintf("--to-position %d --from-full %d", p.Position, p.Full.Revision)
+	if o.KeepRevision {
+		same += " --keep-revision"
+	} else {
+		if o.Bump == 0 {
+			o.Bump = restore.DefaultBump(r.Catalog, p)
+		}
+		same += fmt.Sprintf(" --bump-revision %d", o.Bump)
+	}
+	if f.targets() == 0 && o.Cluster != nil && len(o.Cluster.Founders) > 1 {
+		return nil, &config.UsageError{Msg: fmt.Sprintf("all members need the same target, and the repository may grow; for its newest state, revision %d, pass: %s", p.Revision, same)}
+	}
+	fmt.Fprintf(out, "restoring revision %d of timeline %d, last changed at %s\nto restore exactly this on other members, pass: %s\n",
+		p.Revision, p.Timeline, repository.FormatTime(p.Time), same)
+	return restore.RunPoint(ctx, r, p, dir, o)
+}
+
+// restoreRange is an unbroken range of restore points.
+type restoreRange struct {
+	Timeline     int           `json:"timeline"`
+	ClusterID    string        `json:"clusterID"`
+	FromRevision mvcc.Revision `json:"fromRevision"`
+	ToRevision   mvcc.Revision `json:"toRevision"`
+	FromTime     time.Time     `json:"fromTime"`
+	ToTime       time.Time     `json:"toTime"`
+	// AfterHole says that revisions are missing between the timeline's previous range and this one.
+	AfterHole bool         `json:"afterHole"`
+	Fulls     []listedFull `json:"fullBackups"`
+}
+
+type listedFull struct {
+	Revision mvcc.Revision `json:"revision"`
+	Time     time.Time     `json:"time"`
+	Keys     int64         `json:"keys"`
+	Bytes    int64         `json:"bytes"`
+}
+
+func printPoints(out io.Writer, format string, c *repository.Catalog) error {
+	ranges := []restoreRange{}
+	for _, l := range c.Restorable() {
+		// Rounded inwards, so that the printed times are valid targets.
+		from, to := l.Fulls[0].Time.Add(time.Millisecond-1).Truncate(time.Millisecond), l.Through().Truncate(time.Millisecond)
+		if from.After(to) {
+			from = to
+		}
+		r := restoreRange{Timeline: l.Timeline, ClusterID: fmt.Sprintf("%x", l.Cluster), FromRevision: l.Fulls[0].Revision, ToRevision: l.Tip.Cursor.Revision,
+			FromTime: from.UTC(), ToTime: to.UTC(), AfterHole: len(ranges) > 0 && ranges[len(ranges)-1].Timeline == l.Timeline}
+		for _, f := range l.Fulls {
+			r.Fulls = append(r.Fulls, listedFull{f.Revision, f.Time.UTC(), f.Keys, f.Bytes})
+		}
+		ranges = append(ranges, r)
+	}
+	pending := c.Last() == nil || len(c.Last().Fulls) == 0
+	if format == "json" {
+		return printJSON(out, struct {
+			Ranges    []restoreRange `json:"ranges"`
+			Pending   bool           `json:"awaitsFullBackup"`
+			Encrypted bool           `json:"encrypted"`
+		}{ranges, pending, len(c.Recipients) > 0})
+	}
+	var rows, fulls [][]string
+	for i, r := range ranges {
+		timeline := strconv.Itoa(r.Timeline)
+		if r.AfterHole {
+			rows = append(rows, []string{timeline, "(hole)", "", repository.FormatTime(ranges[i-1].ToTime), repository.FormatTime(r.FromTime)})
+		}
+		rows = append(rows, []string{timeline, fmt.Sprintf("%d-%d", r.FromRevision, r.ToRevision), r.ClusterID, repository.FormatTime(r.FromTime), repository.FormatTime(r.ToTime)})
+		for _, f := range r.Fulls {
+			fulls = append(fulls, []string{timeline, fmt.Sprint(f.Revision), repository.FormatTime(f.Time), fmt.Sprint(f.Keys), humanize.IBytes(uint64(f.Bytes))})
+		}
+	}
+	var text strings.Builder
+	if len(ranges) > 0 {
+		err := table(&text, "TIMELINE REVISIONS CLUSTER FROM TO", rows)
+		text.WriteString("\nFull backups:\n")
+		if err := errors.Join(err, table(&text, "TIMELINE REVISION COMPLETED KEYS SIZE", fulls)); err != nil {
+			return err
+		}
+	}
+	if pending {
+		text.WriteString("The newest revisions cannot be restored until a full backup is complete.\n")
+	}
+	_, err := io.WriteString(out, text.String())
+	return err
+}

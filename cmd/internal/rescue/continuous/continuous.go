@@ -1,0 +1,207 @@
+// Package continuous keeps a repository up to date with a running cluster; see docs/design/repository.md.
+//
+// The recorder turns the source's changes into updates, and never waits for the store. The uploader commits them from
+// a spool. Full backups, polls of leases and users, and the deletion of old objects run beside both.
+package continuous
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+	"golang.org/x/time/rate"
+
+	"braid/cmd/internal/rescue/changes"
+	"braid/cmd/internal/rescue/extsort"
+	"braid/cmd/internal/rescue/objstore"
+	"braid/cmd/internal/rescue/repository"
+	"braid/cmd/internal/task"
+)
+
+const (
+	// stopGrace is how long a cancelled backup may take to store what it has read.
+	stopGrace  = 10 * time.Second
+	retryAfter = time.Second
+	sweepEvery = time.Hour
+	// uploadBytes is about the most that one commit takes from the spool.
+	uploadBytes = 8 << 20
+)
+
+// Options configure a backup.
+type Options struct {
+	Source *changes.Source
+	Store  objstore.Store
+	Keys   objstore.Keys
+	// Interval is the time between checkpoints, and FullInterval between full backups.
+	Interval, FullInterval time.Duration
+	// Retention is how far back the repository can restore. Zero keeps everything.
+	Retention  time.Duration
+	RangeBytes int64
+	// NewTimeline lets a start accept a source that does not continue the repository.
+	NewTimeline bool
+	// WorkDir takes the spool, and the snapshots of an etcd.
+	WorkDir string
+	Metrics prometheus.Registerer
+	Logger  *zap.Logger
+}
+
+// service is what the goroutines of a backup share.
+type service struct {
+	Options
+	writer  *repository.Writer
+	spool   *spool
+	metrics *metrics
+	sweep   chan struct{}
+	// damaged asks for a full backup, because the existing ones may not reach the newest revision.
+	damaged atomic.Bool
+}
+
+// Run backs up until ctx ends, which is no error. It outlasts failures of the source and the store, except at its start.
+func Run(ctx context.Context, o Options) (err error) {
+	file, err := extsort.TempFile(o.WorkDir)
+	if err != nil {
+		return fmt.Errorf("cannot write to the work directory: %w", err)
+	}
+	s := &service{Options: o, spool: newSpool(file, o.WorkDir), sweep: make(chan struct{}, 1)}
+	defer func() { err = errors.Join(err, s.spool.close()) }()
+	s.metrics = newMetrics(s.spool)
+	start, err := s.claim(ctx)
+	if ctx.Err() != nil {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	if err := s.metrics.register(o.Metrics, s.writer.Catalog); err != nil {
+		return err
+	}
+
+	tasks := task.NewGroup()
+	defer tasks.Close()
+	recording, stop := context.WithCancel(ctx)
+	defer stop()
+	uploaded := make(chan error, 1)
+	tasks.Go(s.runSweeps)
+	tasks.Go(func(ctx context.Context) {
+		uploaded <- s.upload(ctx)
+		stop()
+	})
+	if err = s.record(recording, start); errors.Is(err, context.Canceled) && recording.Err() != nil {
+		err = nil
+	} else {
+		s.Logger.Error("stopping after the spool is stored", zap.Error(err))
+	}
+	s.spool.end()
+	var uploadErr error
+	select {
+	case uploadErr = <-uploaded:
+	case <-ctx.Done():
+		select {
+		case uploadErr = <-uploaded:
+		case <-time.After(stopGrace):
+			uploadErr = errors.New("stopped before the newest changes were stored; the next run reads them from the source again")
+		}
+	}
+	return errors.Join(err, uploadErr)
+}
+
+// claim takes the repository over, unless the source does not fit it: a mistake must not stop a running backup.
+func (s *service) claim(ctx context.Context) (start, error) {
+	c, err := repository.Load(ctx, s.Store)
+	if errors.Is(err, repository.ErrEmpty) {
+		c, err = &repository.Catalog{}, nil
+	}
+	if err == nil {
+		_, err = s.plan(ctx, c.Last())
+	}
+	if err != nil {
+		return start{}, err
+	}
+	retrying, report := s.warner("store"), s.warner("store")
+	s.writer, err = repository.Claim(ctx, s.Store, repository.WriterOptions{
+		Keys:      s.Keys,
+		Retention: repository.Retention{Period: s.Retention, FullsMin: int(s.Retention / s.FullInterval)},
+		Retry: func(ctx context.Context, err error) error {
+			retrying("failed to update the repository; spooling changes and retrying", err)
+			return task.Sleep(ctx, retryAfter)
+		},
+		Report: func(err error) {
+			if errors.Is(err, repository.ErrDamaged) {
+				s.reportDamage(err)
+			} else {
+				report("failed to delete unused objects", err)
+			}
+		},
+	})
+	if err != nil {
+		return start{}, err
+	}
+	return s.plan(ctx, s.writer.Catalog().Last())
+}
+
+// warner returns a function that counts every failure, and logs some.
+func (s *service) warner(operation string) func(string, error) {
+	sometimes := &rate.Sometimes{Interval: 30 * time.Second}
+	failures := s.metrics.failures.WithLabelValues(operation)
+	return func(message string, err error) {
+		failures.Inc()
+		sometimes.Do(func() { s.Logger.Warn(message, zap.Error(err)) })
+	}
+}
+
+func (s *service) reportDamage(err error) {
+	s.metrics.loss.SetToCurrentTime()
+	s.damaged.Store(true)
+	s.Logger.Error("some restore points are lost; taking a new full backup", zap.Error(err))
+}
+
+// upload commits the spool until it has ended.
+func (s *service) upload(ctx context.Context) error {
+	for {
+		updates, err := s.spool.take(ctx, uploadBytes)
+		if err != nil || len(updates) == 0 {
+			return err
+		}
+		if err := s.writer.Append(ctx, updates); err != nil {
+			return err
+		}
+		for _, u := range updates {
+			if f := u.Full; f != nil {
+				s.Logger.Info("stored full backup", zap.Int64("revision", int64(f.Revision)), zap.Int64("keys", f.Keys), zap.Int64("bytes", f.Bytes))
+			}
+		}
+		expired, err := s.writer.Tidy(ctx, time.Now())
+		if err != nil {
+			return err
+		}
+		if expired {
+			task.Wake(s.sweep)
+		}
+	}
+}
+
+// runSweeps deletes what the retention, failed full backups and earlier runs have left.
+func (s *service) runSweeps(ctx context.Context) {
+	warn := s.warner("store")
+	// Damage stays until the retention removes it, and one new full backup is enough.
+	reported := map[string]bool{}
+	for {
+		switch err := s.writer.Sweep(ctx, time.Now()); {
+		case err == nil || ctx.Err() != nil:
+		case !errors.Is(err, repository.ErrDamaged):
+			warn("failed to delete unused objects", err)
+		case !reported[err.Error()]:
+			reported[err.Error()] = true
+			s.reportDamage(err)
+		}
+		select {
+		case <-s.sweep:
+		case <-time.After(sweepEvery):
+		case <-ctx.Done():
+			return
+		}
+	}
+}

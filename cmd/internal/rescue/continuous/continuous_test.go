@@ -1,0 +1,150 @@
+package continuous
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"strings"
+	"testing"
+	"time"
+
+	"braid/cmd/internal/rescue/changes"
+	"braid/cmd/internal/rescue/extsort"
+	"braid/cmd/internal/rescue/repository"
+	"braid/mvcc"
+)
+
+func TestDecide(t *testing.T) {
+	end := changes.Cursor{Revision: 10, Puts: 1}
+	last := &repository.Log{Origin: repository.Origin{Timeline: 2, Cluster: 7}, Tip: repository.Tip{Cursor: end}}
+	for _, tc := range []struct {
+		o    observed
+		want string
+	}{
+		{observed{cluster: 7, head: 10, cursor: end}, "continues"},
+		{observed{cluster: 7, head: 2 * raisedMin, cursor: end}, "continues"},
+		{observed{cluster: 7, head: 50, compacted: true}, "hole"},
+		{observed{cluster: 8, head: 50}, "it is cluster 8"},
+		{observed{cluster: 7, head: 9}, "went back"},
+		{observed{cluster: 7, head: 1_000_000_003, compacted: true}, "was raised"},
+		{observed{cluster: 7, head: 50, cursor: changes.Cursor{Revision: 10, Puts: 2}}, "other changes"},
+	} {
+		at, err := decide(last, tc.o, false)
+		allowed, allowedErr := decide(last, tc.o, true)
+		got, want := map[bool]string{true: "continues", false: "hole"}[at.continues], start{last.Origin, last, at.continues}
+		if errors.Is(err, ErrOtherHistory) {
+			got, want.origin = err.Error(), repository.Origin{Timeline: 3, Cluster: tc.o.cluster}
+		}
+		if !strings.Contains(got, tc.want) || allowed != want || allowedErr != nil {
+			t.Errorf("%+v: %q, want %q; with a new timeline %+v, %v", tc.o, got, tc.want, allowed, allowedErr)
+		}
+	}
+}
+
+func TestLeaseBook(t *testing.T) {
+	var b leaseBook
+	expect := func(want string, got ...any) {
+		t.Helper()
+		if text := fmt.Sprint(got...); text != want {
+			t.Errorf("got %s, want %s", text, want)
+		}
+	}
+	poll := func(from mvcc.Revision, ttl map[int64]int64) string {
+		return fmt.Sprint(b.listed(changes.Leases{TTL: ttl, From: from, Through: from + 1}))
+	}
+	list := []changes.Revision{{Number: 5, Versions: []mvcc.Version{{Lease: 2}, {}, {Lease: 1}, {Lease: 2}}}}
+	expect("[1 2]", b.unknown(list))
+	expect("[{2 20 false}]", b.named(&list[0], map[int64]int64{2: 20}))
+	expect("[1]", b.unknown(list))
+	// Lease 2 may be newer than this poll.
+	expect("[{2 20 false} {3 30 false}] true", poll(4, map[int64]int64{3: 30}))
+	expect("[] false", poll(4, map[int64]int64{3: 30}))
+	expect("[{2 20 true} {4 40 false}] false", poll(5, map[int64]int64{3: 30, 4: 40}))
+	expect("[{3 30 true} {4 40 true}] false", poll(5, nil))
+}
+
+func TestFullSchedule(t *testing.T) {
+	s, now := fullSchedule{interval: time.Hour}, time.Unix(1e9, 0)
+	for i, step := range []struct {
+		wait           time.Duration
+		request, start bool
+		result         string
+	}{
+		{0, false, true, ""},
+		{2 * time.Hour, false, false, "failed"},
+		{0, false, false, ""},
+		{time.Second, false, true, "failed"},
+		{time.Second, false, false, ""},
+		{time.Second, false, true, "done"},
+		{59 * time.Minute, false, false, ""},
+		{time.Minute, false, true, ""},
+		{0, true, false, "done"}, // the running one may need the damaged object
+		{0, false, true, "done"},
+		{0, false, false, ""},
+		{-2 * time.Hour, false, true, ""},
+	} {
+		now = now.Add(step.wait)
+		if got := s.start(now, step.request); got != step.start {
+			t.Fatalf("step %d: started %t", i, got)
+		}
+		if step.result != "" {
+			s.finished(now, step.result == "done")
+		}
+	}
+}
+
+func TestSpool(t *testing.T) {
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	dir := t.TempDir()
+	file, err := extsort.TempFile(dir)
+	check(err)
+	s, free := newSpool(file, dir), uint64(1<<30)
+	s.memoryMax, s.free = 100, func() (uint64, error) { return free, nil }
+	segment := func(p repository.Position) []byte { return bytes.Repeat([]byte{byte(p)}, 1+int(p)%70) }
+	var put, taken repository.Position
+	add := func() {
+		put++
+		s.put(repository.Update{Segment: segment(put), Tip: repository.Tip{Position: put}})
+		s.put(repository.Update{Tip: repository.Tip{Position: put, Current: time.Unix(int64(put), 0)}})
+	}
+	take := func() int {
+		updates, err := s.take(t.Context(), 150)
+		check(err)
+		for _, u := range updates {
+			if taken++; !bytes.Equal(u.Segment, segment(taken)) || u.Tip.Current.Unix() != int64(taken) {
+				t.Fatalf("update %d is %+v", taken, u)
+			}
+		}
+		return len(updates)
+	}
+	rng, spilled := rand.New(rand.NewPCG(1, 0)), false
+	for range 2000 {
+		if taken < put && rng.IntN(4) == 0 {
+			take()
+		} else if add(); s.awaitRoom(t.Context(), nil) != nil || s.memory > s.memoryMax {
+			t.Fatalf("%d bytes in memory", s.memory)
+		}
+		spilled = spilled || s.stored > 0
+	}
+	for free = 0; s.memory <= s.memoryMax; {
+		add()
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	if err := s.awaitRoom(ctx, func(string, error) { cancel() }); !errors.Is(err, context.Canceled) {
+		t.Errorf("on a full disk: %v", err)
+	}
+	for s.end(); take() > 0; {
+	}
+	if info, err := file.Stat(); err != nil || !spilled || taken != put || s.bytes() != 0 || info.Size() != 0 {
+		t.Errorf("took %d of %d; spilled %t; %d bytes left; %v", taken, put, spilled, s.bytes(), err)
+	}
+	check(s.close())
+}

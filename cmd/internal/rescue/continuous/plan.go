@@ -1,0 +1,154 @@
+package continuous
+
+import (
+	"context"
+	"errors"
+	"fmt"
+
+	"go.uber.org/zap"
+
+	"braid/cmd/internal/rescue/changes"
+	"braid/cmd/internal/rescue/repository"
+	"braid/cmd/internal/task"
+	"braid/mvcc"
+)
+
+// ErrOtherHistory reports a source that does not continue the repository's newest timeline.
+var ErrOtherHistory = errors.New("the source does not continue the repository")
+
+// raisedMin is a gap that a restore or a recovery has made (U2). Smaller ones count as writes that were missed.
+const raisedMin = 900_000_000
+
+// start says how recording begins.
+type start struct {
+	origin repository.Origin
+	// last is the repository's newest log, if any.
+	last *repository.Log
+	// continues says that the source still has its last revision. Otherwise another log begins.
+	continues bool
+}
+
+// observed is what the source says about the end of a log.
+type observed struct {
+	cluster   uint64
+	head      mvcc.Revision
+	compacted bool
+	cursor    changes.Cursor // unless it is compacted, or beyond head
+}
+
+// decide chooses between continuing a log, a hole, and a new timeline (J9).
+func decide(last *repository.Log, o observed, newTimeline bool) (start, error) {
+	if last == nil {
+		return start{origin: repository.Origin{Timeline: 1, Cluster: o.cluster}}, nil
+	}
+	var reason string
+	switch end := last.Tip.Cursor; {
+	case o.cluster != last.Cluster:
+		reason = fmt.Sprintf("it is cluster %x, and timeline %d is of cluster %x", o.cluster, last.Timeline, last.Cluster)
+	case o.head < end.Revision:
+		reason = fmt.Sprintf("it went back from revision %d to %d, as after a restore", end.Revision, o.head)
+	case o.compacted && o.head-end.Revision >= raisedMin:
+		reason = fmt.Sprintf("its revision was raised from %d to %d, as after a restore", end.Revision, o.head)
+	case !o.compacted && !o.cursor.Matches(end):
+		reason = fmt.Sprintf("its revision %d has other changes than before, as after a restore", end.Revision)
+	default:
+		return start{origin: last.Origin, last: last, continues: !o.compacted}, nil
+	}
+	if !newTimeline {
+		return start{}, fmt.Errorf("%w: %s", ErrOtherHistory, reason)
+	}
+	return start{origin: repository.Origin{Timeline: last.Timeline + 1, Cluster: o.cluster}, last: last}, nil
+}
+
+func (s *service) plan(ctx context.Context, last *repository.Log) (start, error) {
+	o, err := s.observe(ctx, last)
+	if err != nil {
+		return start{}, fmt.Errorf("failed to read the source: %w", err)
+	}
+	return decide(last, o, s.NewTimeline)
+}
+
+func (s *service) observe(ctx context.Context, last *repository.Log) (o observed, err error) {
+	o.head, err = s.Source.Head(ctx)
+	if o.cluster = s.Source.Cluster(); err != nil || last == nil || o.cluster != last.Cluster || o.head < last.Tip.Cursor.Revision {
+		return o, err
+	}
+	if _, o.cursor, err = s.Source.Read(ctx, last.Tip.Cursor.Revision); errors.Is(err, changes.ErrCompacted) {
+		o.compacted, err = true, nil
+	}
+	return o, err
+}
+
+// record runs one recorder after another, because each hole begins a log.
+func (s *service) record(ctx context.Context, at start) error {
+	warn := s.warner("source")
+	for {
+		r, err := persist(ctx, warn, func() (*recorder, error) { return s.newRecorder(ctx, at) })
+		if err != nil {
+			return err
+		}
+		last, err := r.run(ctx)
+		if errors.Is(err, changes.ErrDiverged) || errors.Is(err, changes.ErrOtherCluster) {
+			return fmt.Errorf("%w: %w", ErrOtherHistory, err)
+		} else if !errors.Is(err, changes.ErrCompacted) {
+			return err
+		}
+		head, err := persist(ctx, warn, func() (mvcc.Revision, error) { return s.Source.Head(ctx) })
+		if err == nil {
+			at, err = decide(last, observed{cluster: last.Cluster, head: head, compacted: true}, false)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// persist repeats a request to the source until it succeeds or ctx ends.
+func persist[T any](ctx context.Context, warn func(string, error), request func() (T, error)) (T, error) {
+	for {
+		result, err := request()
+		if err == nil {
+			return result, nil
+		} else if ctx.Err() != nil {
+			return result, ctx.Err()
+		}
+		warn("failed to read the source; retrying", err)
+		if err := task.Sleep(ctx, retryAfter); err != nil {
+			return result, err
+		}
+	}
+}
+
+func (s *service) newRecorder(ctx context.Context, at start) (*recorder, error) {
+	timeline := zap.Int("timeline", at.origin.Timeline)
+	if at.continues {
+		s.Logger.Info("continuing backup", timeline, zap.Int64("revision", int64(at.last.Tip.Cursor.Revision)))
+		return &recorder{service: s, log: *at.last, builder: repository.ContinueLog(at.last.Tip)}, nil
+	}
+	// The first full backup comes later, so it has these users or newer ones.
+	users, err := s.Source.AuthState(ctx)
+	if err != nil {
+		return nil, err
+	}
+	head, err := s.Source.Head(ctx)
+	if err != nil {
+		return nil, err
+	}
+	first, cursor, err := s.Source.Read(ctx, head)
+	if err != nil {
+		return nil, err
+	}
+	var end repository.Tip
+	if at.last != nil {
+		end = at.last.Tip
+	}
+	if at.last != nil && at.last.Origin == at.origin {
+		s.metrics.loss.SetToCurrentTime()
+		s.Logger.Warn("the source compacted revisions before they were read; they cannot be restored", timeline,
+			zap.Int64("after-revision", int64(end.Cursor.Revision)), zap.Int64("before-revision", int64(head)))
+	} else {
+		s.Logger.Info("starting timeline", timeline, zap.Int64("revision", int64(head)))
+	}
+	return &recorder{service: s, log: repository.Log{Origin: at.origin, Tip: repository.Tip{Cursor: cursor, Auth: users}},
+		builder: repository.BeginLog(at.origin, end.Position, &first, cursor, users)}, nil
+}

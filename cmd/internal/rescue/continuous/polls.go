@@ -1,0 +1,189 @@
+package continuous
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+
+	"braid/cmd/internal/rescue/changes"
+	"braid/cmd/internal/rescue/repository"
+	"braid/cmd/internal/task"
+	"braid/gateway/auth"
+	"braid/mvcc"
+	"braid/pd/pdpb"
+)
+
+const (
+	// pollEvery is the shortest pause between polls. After a slow one, the pause is pollPause times as long as it took.
+	pollEvery = time.Second
+	pollPause = 10
+	// lookupTimeout bounds how long leases delay the revisions that name them. A later poll supplies the rest.
+	lookupTimeout = time.Second
+	lookupsMax    = 32
+)
+
+// poll calls read until ctx ends, and sends what it returns.
+func poll[T any](ctx context.Context, s *service, what string, out chan<- T, read func() (*T, error)) {
+	warn := s.warner("source")
+	for {
+		began := time.Now()
+		result, err := read()
+		pause := min(pollEvery, s.Interval)
+		if err == nil {
+			pause = max(pause, min(pollPause*time.Since(began), time.Minute))
+		} else if ctx.Err() == nil {
+			warn("failed to read the source's "+what, err)
+		}
+		if err == nil && result != nil {
+			select {
+			case out <- *result:
+			case <-ctx.Done():
+			}
+		}
+		if task.Sleep(ctx, pause) != nil {
+			return
+		}
+	}
+}
+
+func (s *service) pollLeases(ctx context.Context, out chan<- changes.Leases) {
+	var known map[int64]int64
+	poll(ctx, s, "leases", out, func() (*changes.Leases, error) {
+		l, err := s.Source.Leases(ctx, known)
+		if err == nil {
+			known = l.TTL
+		}
+		return &l, err
+	})
+}
+
+// usersPoll is the users and roles, which had changed by a revision.
+type usersPoll struct {
+	users   []pdpb.Setting
+	through mvcc.Revision
+}
+
+func (s *service) pollUsers(ctx context.Context, recorded auth.State, out chan<- usersPoll) {
+	poll(ctx, s, "users", out, func() (*usersPoll, error) {
+		state, err := s.Source.AuthState(ctx)
+		if err != nil || state == recorded {
+			return nil, err
+		}
+		var u usersPoll
+		err = s.withScratch(func(o changes.Scratch) (err error) {
+			u.users, err = s.Source.Users(ctx, o)
+			return err
+		})
+		if err == nil {
+			u.through, err = s.Source.Head(ctx)
+		}
+		if err == nil {
+			recorded = auth.StateOf(u.users)
+		}
+		return &u, err
+	})
+}
+
+// lookUp returns the TTL of those leases that the source still has.
+func (r *recorder) lookUp(ctx context.Context, ids []int64) map[int64]int64 {
+	if len(ids) == 0 {
+		return nil
+	}
+	lookups, cancel := context.WithTimeout(ctx, lookupTimeout)
+	defer cancel()
+	ttls := make([]int64, len(ids))
+	var group errgroup.Group
+	group.SetLimit(lookupsMax)
+	for i := 0; i < len(ids) && lookups.Err() == nil; i++ {
+		group.Go(func() error {
+			return r.Source.Call(lookups, func(ctx context.Context, conn *grpc.ClientConn) error {
+				resp, err := pb.NewLeaseClient(conn).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: ids[i]})
+				ttls[i] = resp.GetGrantedTTL()
+				return err
+			})
+		})
+	}
+	if err := group.Wait(); err != nil && ctx.Err() == nil {
+		r.warn("failed to look up new leases", err)
+	}
+	granted := map[int64]int64{}
+	for i, ttl := range ttls {
+		if ttl > 0 {
+			granted[ids[i]] = ttl
+		}
+	}
+	return granted
+}
+
+// leaseBook knows which leases a log has, and decides what to add to it.
+type leaseBook struct {
+	leases map[int64]bookedLease
+	// complete says that this run has recorded a whole list. Leases may have ended before it started.
+	complete bool
+}
+
+type bookedLease struct {
+	ttl int64
+	// named is the revision that caused its lookup, if any.
+	named mvcc.Revision
+}
+
+// unknown returns the leases that revisions name and the log lacks.
+func (b *leaseBook) unknown(list []changes.Revision) (ids []int64) {
+	for _, r := range list {
+		for i := range r.Versions {
+			if id := r.Versions[i].Lease; id != 0 && b.leases[id].ttl == 0 {
+				ids = append(ids, id)
+			}
+		}
+	}
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
+
+// named returns the grants to record before a revision.
+func (b *leaseBook) named(r *changes.Revision, granted map[int64]int64) (grants []repository.Lease) {
+	for i := range r.Versions {
+		if id := r.Versions[i].Lease; granted[id] > 0 && b.leases[id].ttl == 0 {
+			b.set(id, bookedLease{granted[id], r.Number})
+			grants = append(grants, repository.Lease{ID: id, TTL: granted[id]})
+		}
+	}
+	return grants
+}
+
+func (b *leaseBook) set(id int64, l bookedLease) {
+	if b.leases == nil {
+		b.leases = map[int64]bookedLease{}
+	}
+	b.leases[id] = l
+}
+
+// listed returns what to record for a poll whose revisions the log has, and whether that is a complete list.
+func (b *leaseBook) listed(poll changes.Leases) (list []repository.Lease, all bool) {
+	all, b.complete = !b.complete, true
+	for id, l := range b.leases {
+		switch _, listed := poll.TTL[id]; {
+		case listed:
+		case l.named <= poll.From:
+			delete(b.leases, id)
+			list = append(list, repository.Lease{ID: id, TTL: l.ttl, Ended: true})
+		case all: // it may have been granted after the poll
+			list = append(list, repository.Lease{ID: id, TTL: l.ttl})
+		}
+	}
+	for id, ttl := range poll.TTL {
+		if all || b.leases[id].ttl == 0 {
+			ttl = cmp.Or(b.leases[id].ttl, ttl)
+			b.set(id, bookedLease{ttl: ttl})
+			list = append(list, repository.Lease{ID: id, TTL: ttl})
+		}
+	}
+	slices.SortFunc(list, func(a, b repository.Lease) int { return cmp.Compare(a.ID, b.ID) })
+	return list, all
+}

@@ -1,0 +1,200 @@
+package restore
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"path/filepath"
+
+	"braid/cmd/internal/rescue/backup"
+	"braid/cmd/internal/rescue/extsort"
+	"braid/cmd/internal/rescue/repository"
+	"braid/mvcc"
+	"braid/region/regionpb"
+)
+
+// revisionStep is the least by which a restore of a point raises the revision (U2).
+const revisionStep = 1_000_000_000
+
+// DefaultBump raises a point far above every timeline. The result is rounded, so that members agree on it while the
+// repository grows.
+func DefaultBump(c *repository.Catalog, p repository.Point) int64 {
+	return int64((c.Newest()/revisionStep+2)*revisionStep - p.Revision)
+}
+
+// RunPoint makes a data directory from a point of a continuous backup. Unless Options.KeepRevision is set, it raises
+// the revision by Options.Bump, or else by DefaultBump, and compacts there.
+func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir string, o Options) (*Result, error) {
+	if !o.KeepRevision {
+		o.Bump, o.Compacted = cmp.Or(o.Bump, DefaultBump(r.Catalog, p)), true
+	}
+	return run(dir, func() (*Result, error) {
+		b, err := r.OpenFull(ctx, p.Full)
+		if err != nil {
+			return nil, err
+		}
+		return install(dir, o, func(staging string, res *Result) (err error) {
+			res.Revision, res.Floor = p.Revision, p.Full.Revision
+			if err := res.describe(ctx, b, fmt.Sprintf("%s at %d", b.Checksum, p.Position), o); err != nil {
+				return err
+			}
+			m := &merger{ctx: ctx, o: o, res: res, full: b, local: res.hold(), total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
+				changes: extsort.Sorter{Dir: staging, LastOnly: !o.KeepRevision}, leases: leaseSorter{records: extsort.Sorter{Dir: staging}}}
+			defer func() { err = errors.Join(err, m.changes.Close(), m.leases.records.Close()) }()
+			if err := m.readLog(r.Changes(ctx, p, o.KeepRevision)); err != nil {
+				return err
+			}
+			res.Keys, err = writeState(filepath.Join(staging, StateDir), res.ID, o.Logger, m.write)
+			return err
+		})
+	})
+}
+
+// merger sorts a log's changes by key, and merges them with a full backup. Every member reads all of both, because a
+// lease's record depends on keys in other ranges.
+type merger struct {
+	ctx         context.Context
+	o           Options
+	res         *Result
+	full        *backup.Reader
+	local       []bool
+	done, total int64
+
+	changes extsort.Sorter
+	leases  leaseSorter
+
+	w *Writer
+	// key and lease are those of the last version.
+	key   []byte
+	lease int64
+}
+
+func (m *merger) holds(key []byte) bool { return m.local[m.res.rangeOf(key)] }
+
+func (m *merger) holdsLease(id int64) bool { return m.holds(regionpb.LeasePlace(id)) }
+
+func (m *merger) step() {
+	if m.done++; m.done%1024 == 0 && m.o.Progress != nil {
+		m.o.Progress(m.done, m.total)
+	}
+}
+
+func (m *merger) readLog(log iter.Seq2[*repository.Record, error]) error {
+	err := m.full.ReadLeases(m.ctx, func(id int64, rec regionpb.LeaseRecord) error {
+		return m.addLease(0, repository.Lease{ID: id, TTL: rec.TTL})
+	})
+	if err != nil {
+		return err
+	}
+	for r, err := range log {
+		if err != nil {
+			return err
+		}
+		switch r.Kind {
+		case repository.KindRevision:
+			m.step()
+		case repository.KindVersion:
+			err = m.changes.AddVersion(m.ctx, &r.Version)
+		case repository.KindAllLeases:
+			m.leases.listed = r.Position
+		case repository.KindLease:
+			err = m.addLease(r.Position, r.Lease)
+		case repository.KindUsers:
+			m.res.Settings, err = checkSettings(r.Users)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (m *merger) addLease(at repository.Position, l repository.Lease) error {
+	if !m.holdsLease(l.ID) {
+		return nil
+	}
+	return m.leases.add(m.ctx, at, l)
+}
+
+func (m *merger) write(w *Writer) error {
+	m.w = w
+	if err := m.writeKeys(); err != nil {
+		return err
+	}
+	return m.leases.each(m.ctx, m.res.rangeOf, func(id int64, rec regionpb.LeaseRecord) error {
+		if m.res.Leases++; rec.TTL == 0 {
+			rec.TTL = UnknownLeaseTTL
+			m.res.UnknownLeases++
+		}
+		return w.putLease(id, rec)
+	})
+}
+
+func (m *merger) writeKeys() error {
+	next, stop := iter.Pull2(m.changes.Versions(m.ctx))
+	defer stop()
+	change, err, more := next()
+	// putChanges writes the changes of keys below limit, or all.
+	putChanges := func(limit []byte) error {
+		for ; more && err == nil && (limit == nil || bytes.Compare(change.Key, limit) < 0); change, err, more = next() {
+			if change.Tombstone() && !m.o.KeepRevision {
+				continue
+			}
+			if err := m.put(change); err != nil {
+				return err
+			}
+		}
+		return err
+	}
+	for i := range m.full.Ranges {
+		if err := m.full.ReadRange(m.ctx, i, func(v *mvcc.Version) error {
+			m.step()
+			if err := putChanges(v.Key); err != nil {
+				return err
+			}
+			// The log's copy of the backup's own revision has the source's order (J6).
+			changed := more && bytes.Equal(change.Key, v.Key)
+			if changed && (!m.o.KeepRevision || v.Mod == change.Mod) {
+				return nil
+			}
+			return m.put(v)
+		}); err != nil {
+			return err
+		}
+	}
+	if err := putChanges(nil); err != nil {
+		return err
+	}
+	return m.finishKey()
+}
+
+// put takes the versions by key, and oldest first.
+func (m *merger) put(v *mvcc.Version) error {
+	if !bytes.Equal(v.Key, m.key) {
+		if err := m.finishKey(); err != nil {
+			return err
+		}
+		m.key, m.lease = append(m.key[:0], v.Key...), 0
+	}
+	before := m.lease
+	if m.lease = v.Lease; !m.holds(v.Key) {
+		return nil
+	}
+	if before != 0 && before != v.Lease {
+		if err := m.w.batch.Detach(before, v.Key); err != nil {
+			return err
+		}
+	}
+	m.res.Versions++
+	return m.w.putSole(v)
+}
+
+func (m *merger) finishKey() error {
+	if m.lease == 0 || !m.holdsLease(m.lease) {
+		return nil
+	}
+	return m.leases.attach(m.ctx, m.lease, m.key)
+}
