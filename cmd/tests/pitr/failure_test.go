@@ -1,0 +1,207 @@
+package pitr
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+	"time"
+
+	"braid/cmd/tests/proc"
+)
+
+func objects(t *testing.T, r *repository, pattern string) []string {
+	t.Helper()
+	names := get(filepath.Glob(filepath.Join(r.location, pattern)))(t)
+	if len(names) == 0 {
+		t.Fatalf("no object matches %s", pattern)
+	}
+	return names
+}
+
+// newKey returns an identity file and its public key.
+func newKey(t *testing.T) (file, recipient string) {
+	key := &repository{t: t, location: filepath.Join(t.TempDir(), "key")}
+	return key.location, strings.TrimSpace(key.run("backup", "--generate-key"))
+}
+
+func TestCompactedSource(t *testing.T) {
+	source, r := newBraid(t, 1).start(), newRepository(t)
+	before := source.put("k", "before")
+	r.backup(source).await(before).kill()
+	lost := source.put("k", "lost")
+	after := source.put("k", "after")
+	get(source.client.Compact(t.Context(), after))(t)
+	b := r.backup(source).await(after)
+	b.awaitMetric("braid_backup_last_loss_timestamp_seconds", patience, func(v float64) bool { return v > 0 })
+	if ranges := r.list(); len(ranges) != 2 || !ranges[1].AfterHole || !strings.Contains(r.run("restore", "--list"), "(hole)") {
+		t.Errorf("listed %+v", ranges)
+	}
+	r.refusesRestore("in the hole", toRevision(lost))
+	r.expect("k=before", toRevision(before))
+	r.expect("k=after")
+
+	// The same while it runs: it is paused across a restart, so that the source has sent nothing ahead.
+	b.signal(syscall.SIGSTOP)
+	source.stop()
+	lost = source.start().put("k", "lost")
+	after = source.put("k", "again")
+	get(source.client.Compact(t.Context(), after))(t)
+	b.signal(syscall.SIGCONT)
+	b.await(after)
+	r.refusesRestore("in the hole", toRevision(lost))
+	r.expect("k=again")
+}
+
+func TestRestoredSource(t *testing.T) {
+	long(t)
+	for _, tc := range []struct {
+		name, flag string
+		writes     int
+		reason     string
+	}{
+		{"behind", "--keep-revision", 0, "went back"},
+		{"overtaken", "--keep-revision", 5, "has other changes than before"},
+		{"raised", "--mark-compacted", 1, "was raised"},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			source, r := newBraid(t, 1).start(), newRepository(t)
+			good := source.put("k", "good")
+			b := r.backup(source).await(good)
+			bad := source.put("k", "bad")
+			b.await(bad).signal(syscall.SIGSTOP)
+			source.wipe() // it comes back with the same cluster id
+			r.run("restore", toRevision(good), tc.flag, "--data-dir", source.Nodes[0].DataDir())
+			source.start()
+			want := "k=good"
+			for range tc.writes {
+				source.put("n", "new")
+				want = "k=good n=new"
+			}
+			b.signal(syscall.SIGCONT)
+			b.exits(1, tc.reason)
+			r.refuses(tc.reason, "backup", continuous(source)...)
+
+			b = r.backup(source, "--new-timeline")
+			eventually(t, patience, func() error {
+				if ranges := r.list(); len(ranges) != 2 || ranges[1].Timeline != 2 || ranges[1].AfterHole {
+					return fmt.Errorf("listed %+v", ranges)
+				}
+				return nil
+			})
+			b.stop()
+			r.expect(want)
+			r.expect("k=bad", "--timeline=1")
+			r.expect("k=bad", toRevision(bad))
+			if tc.writes == 0 {
+				r.refusesRestore("several timelines", toRevision(good))
+			}
+			// The flag does nothing while the source continues.
+			r.backup(source, "--new-timeline").await(source.put("k", "newer")).stop()
+			if ranges := r.list(); len(ranges) != 2 {
+				t.Errorf("listed %+v", ranges)
+			}
+		})
+	}
+}
+
+func TestTwoWriters(t *testing.T) {
+	source, r := newBraid(t, 1).start(), newRepository(t)
+	first := r.backup(source).await(source.put("a", "1"))
+	r.refuses("--new-timeline", "backup", continuous(newBraid(t, 1).start())...)
+	first.await(source.put("b", "2")).signal(syscall.SIGSTOP)
+	second := r.backup(source).await(source.put("c", "3"))
+	second.awaitNow()
+	first.signal(syscall.SIGCONT)
+	first.exits(1, "another process has taken over")
+	third := r.backup(source)
+	second.exits(1, "another process has taken over")
+	third.await(source.put("d", "4")).stop()
+	r.run("backup", "--verify")
+	r.expect("a=1 b=2 c=3 d=4")
+}
+
+func TestKeysAndDamage(t *testing.T) {
+	source, r := newBraid(t, 1).start(), newRepository(t)
+	identity, recipient := newKey(t)
+	other, _ := newKey(t)
+	b := r.backup(source, "--encrypt-to", recipient).await(source.put("a", "1"))
+	b.await(source.put("b", "2")).stop()
+	r.refusesRestore("--identity-file")
+	r.refusesRestore("wrong key", "--identity-file", other)
+	r.refuses("wrong key", "backup", "--verify", "--identity-file", other)
+	r.refuses("wrong key", "backup", continuous(source)...)
+	r.refuses("is not empty", "backup", "--endpoints", source.Endpoints()[0])
+	r.flags = []string{"--identity-file", identity}
+	r.expect("a=1 b=2")
+
+	parts := objects(t, r, "log/*/*")
+	newest := parts[len(parts)-1]
+	for _, name := range append(objects(t, r, "full/*/*"), newest) {
+		data := get(os.ReadFile(name))(t)
+		must(t, os.Remove(name))
+		r.refusesRestore(filepath.Base(name))
+		data[len(data)-1] ^= 1
+		must(t, os.WriteFile(name, data, 0o600))
+		r.refusesRestore(filepath.Base(name))
+		r.refuses(filepath.Base(name), "backup", "--verify")
+		data[len(data)-1] ^= 1
+		must(t, os.WriteFile(name, data, 0o600))
+	}
+
+	// A running backup notices the loss, and makes the newest state restorable again.
+	must(t, os.Remove(newest))
+	b = r.backup(source)
+	eventually(t, patience, func() error {
+		if ranges := r.list(); len(ranges[0].FullBackups) < 2 {
+			return fmt.Errorf("listed %+v", ranges)
+		}
+		return nil
+	})
+	b.stop()
+	r.expect("a=1 b=2")
+
+	for _, name := range objects(t, r, "checkpoints/*") {
+		must(t, os.Remove(name))
+	}
+	r.refusesRestore("has no checkpoint")
+	r.refuses("has no checkpoint", "backup", continuous(source)...)
+}
+
+func TestTimeWhileTheBackupWasStopped(t *testing.T) {
+	long(t)
+	source, r := newBraid(t, 1).start(), newRepository(t)
+	r.backup(source).await(source.put("k", "1")).stop()
+	source.put("k", "2")
+	must(t, proc.Wait(t.Context(), 5100*time.Millisecond)) // longer than a restore tolerates
+	unseen := time.Now()
+	r.backup(source).await(source.revision()).stop()
+	r.refusesRestore("is unknown", toTime(unseen))
+}
+
+func TestWrongUse(t *testing.T) {
+	source, r := newBraid(t, 1).start(), newRepository(t)
+	r.refusesRestore("there is none at", "--list")
+	r.refusesRestore("exclude each other", "--to-revision=1", "--to-time=2030-01-01T00:00:00Z")
+	r.refusesRestore("must be at least 1", "--to-revision=0")
+	r.refusesRestore("a zone", "--to-time=2030-01-01T00:00:00")
+	r.refusesRestore("a zone", "--to-time=")
+	r.refusesRestore("excludes", "--keep-revision", "--bump-revision=5")
+	r.refuses("needs --continuous", "backup", "--retention=1h")
+	r.refuses("must not be negative", "backup", continuous(source, "--retention=-1h")...)
+	r.refuses("work directory", "backup", continuous(source, "--work-dir", r.location)...)
+	r.refuses("--listen-metrics", "backup", continuous(source, "--listen-metrics", source.Endpoints()[0])...)
+
+	identity, recipient := newKey(t)
+	source.put("k", "v")
+	r.run("backup", "--endpoints", source.Endpoints()[0], "--encrypt-to", recipient)
+	r.refuses("not the repository of a continuous backup", "backup", continuous(source)...)
+	r.refusesRestore("there is none at", "--to-revision=2")
+	r.refusesRestore("--identity-file")
+	r.expect("k=v", "--identity-file", identity)
+
+	source.stop()
+	newRepository(t).refuses("failed to read the source", "backup", continuous(source)...)
+}

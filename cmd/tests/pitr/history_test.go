@@ -1,0 +1,128 @@
+package pitr
+
+import (
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+
+	"braid/cmd/tests/etcdbin"
+	"braid/cmd/tests/proc"
+	"braid/cmd/tests/randomhistory"
+)
+
+var (
+	seed   = flag.Uint64("pitr.seed", 1, "seed of the random histories")
+	phases = flag.Int("pitr.phases", 4, "phases of 100 steps in a random history")
+	points = flag.Int("pitr.points", 3, "random revisions to restore from each phase")
+)
+
+// compareHistory restores the end of a recording with its history, and compares every revision that both have.
+func compareHistory(r *repository, want randomhistory.Recording, args ...string) (revisions int64, err error) {
+	r.t.Helper()
+	c := r.restore(append(args, toRevision(want.Revision), "--keep-revision")...)
+	defer c.wipe()
+	got := c.record()
+	from := max(want.Oldest, got.Oldest)
+	return want.Revision - from + 1, randomhistory.Diff(want.Since(from), got.Since(from))
+}
+
+func TestRandomHistory(t *testing.T) {
+	t.Run("braid", func(t *testing.T) {
+		testRandomHistory(t, newBraid(t, 1, "--region-split-keys="+randomhistory.SplitKeys).start())
+	})
+	t.Run("etcd", func(t *testing.T) {
+		long(t)
+		testRandomHistory(t, newCluster(t, get(etcdbin.Etcd())(t), 1).start())
+	})
+}
+
+func testRandomHistory(t *testing.T, source *cluster) {
+	ctx, rng := t.Context(), rand.New(rand.NewPCG(*seed, 0))
+	must(t, randomhistory.EnableAuth(ctx, source.client))
+	g, r := randomhistory.New(source.client, *seed), newRepository(t)
+	phases, points := *phases, *points
+	if g.NoLarge = testing.Short(); testing.Short() {
+		phases, points = 1, 1
+	}
+	must(t, g.Run(ctx, 30))
+	b := r.backup(source, "--full-interval=2s").await(source.revision())
+	g.CompactLimit = func() int64 {
+		rev, _ := b.metric("braid_backup_revision") // 0 while it starts
+		return int64(rev)
+	}
+	var recordings []randomhistory.Recording
+	for phase := range phases {
+		g.NoCompaction = phase%2 == 0
+		cut := rng.IntN(randomhistory.DeckSize)
+		must(t, g.Run(ctx, cut))
+		b.kill()
+		must(t, g.Run(ctx, 5))
+		b = r.backup(source, "--full-interval=2s")
+		must(t, g.Run(ctx, randomhistory.DeckSize-cut))
+		must(t, g.Settle(ctx))
+		want := source.record()
+		b.await(want.Revision)
+		// Leases and users are polled, so they may arrive later. The keys must be right at once.
+		eventually(t, patience, func() error {
+			c := r.restore(toRevision(want.Revision))
+			defer c.wipe()
+			got := c.record()
+			must(t, randomhistory.DiffAt(want, want.Revision, got, got.Revision))
+			return randomhistory.DiffLeasesAndAuth(want, got)
+		})
+		recordings = append(recordings, want)
+		source.put("/phase", fmt.Sprint(phase))
+	}
+	b.await(source.revision()).stop()
+	source.stop()
+	r.run("backup", "--verify")
+	ranges := r.list()
+	if len(ranges) != 1 {
+		t.Fatalf("the repository has a hole: %+v", ranges)
+	}
+	for _, want := range recordings {
+		revisions, err := compareHistory(r, want, fmt.Sprint("--from-full=", ranges[0].FromRevision))
+		must(t, err)
+		known := slices.DeleteFunc(slices.Sorted(maps.Keys(want.Ranges)), func(rev int64) bool { return rev < ranges[0].FromRevision })
+		for range points {
+			rev := known[rng.IntN(len(known))]
+			c := r.restore(toRevision(rev))
+			got := c.record()
+			if must(t, randomhistory.DiffAt(want, rev, got, got.Revision)); got.Revision < want.Revision+1e9 || got.Oldest != got.Revision {
+				t.Errorf("revision %d was restored as %d, compacted at %d", rev, got.Revision, got.Oldest)
+			}
+			c.wipe()
+		}
+		t.Logf("seed %d: %d revisions are equal, with %d full backups: %s", *seed, revisions, len(ranges[0].FullBackups), want.Summary())
+	}
+}
+
+func TestSourceIsKilled(t *testing.T) {
+	long(t)
+	ctx, rng := t.Context(), rand.New(rand.NewPCG(*seed, 0))
+	source, r := newBraid(t, 3, "--region-split-keys="+randomhistory.SplitKeys).start(), newRepository(t)
+	b := r.backup(source, "--full-interval=3s").await(1)
+	g := randomhistory.New(source.client, *seed)
+	g.Faults, g.NoCompaction, g.NoAuth, g.NoLarge = true, true, true, true
+	for _, victims := range [][]*proc.Node{source.Nodes[:1], source.Nodes[1:2], source.Nodes} {
+		done := make(chan error, 1)
+		go func() { done <- g.Run(ctx, 60) }()
+		must(t, proc.Wait(ctx, time.Duration(rng.IntN(300))*time.Millisecond))
+		down := &proc.Cluster{Nodes: victims}
+		must(t, down.Kill())
+		must(t, down.Start(ctx))
+		must(t, <-done)
+	}
+	must(t, g.Settle(ctx))
+	b.await(source.revision())
+	one := get(randomhistory.Store{Endpoints: source.Endpoints()[:1]}.Dial(ctx))(t)
+	defer one.Close()
+	want := get(randomhistory.RecordKeys(ctx, one))(t)
+	revisions, err := compareHistory(r, want, "--from-full=1")
+	must(t, err)
+	t.Logf("%d revisions are equal", revisions)
+}
