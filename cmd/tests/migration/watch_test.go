@@ -1,0 +1,103 @@
+package migration
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"sync"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"braid/cmd/tests/kube"
+)
+
+// recording holds the events of one watch. Nothing reopens a watch that ends.
+type recording struct {
+	mu     sync.Mutex
+	events history
+	ended  error
+}
+
+func record(t *testing.T, watch func(context.Context, *recording) error) *recording {
+	r := &recording{}
+	var wg sync.WaitGroup
+	wg.Go(func() {
+		err := errors.Join(errors.New("the watch ended"), watch(t.Context(), r))
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.ended = err
+	})
+	t.Cleanup(wg.Wait)
+	return r
+}
+
+func (r *recording) add(e event) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.events = append(r.events, e)
+}
+
+func (r *recording) read() (history, error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Clip(r.events), r.ended
+}
+
+// through waits for an event at or after the revision, or for the end of the watch.
+func (r *recording) through(t *testing.T, revision int64) (h history, ended error) {
+	await(t, "a watch", func(context.Context) error {
+		if h, ended = r.read(); ended == nil && (len(h) == 0 || h[len(h)-1].revision < revision) {
+			return fmt.Errorf("no event at revision %d or later", revision)
+		}
+		return nil
+	})
+	return h, ended
+}
+
+// watchStore watches all keys. It requires a leader, as kube-apiserver's watches do.
+func watchStore(t *testing.T, client *clientv3.Client, first int64) *recording {
+	return record(t, func(ctx context.Context, r *recording) error {
+		for resp := range client.Watch(clientv3.WithRequireLeader(ctx), "", clientv3.WithPrefix(), clientv3.WithRev(first), clientv3.WithPrevKV()) {
+			if err := resp.Err(); err != nil {
+				return err
+			}
+			for _, e := range resp.Events {
+				if !e.IsCreate() && e.PrevKv == nil {
+					return fmt.Errorf("%s has no previous value at revision %d", e.Kv.Key, e.Kv.ModRevision)
+				}
+				r.add(event{change{string(e.Kv.Key), e.Kv.ModRevision, e.Type == clientv3.EventTypeDelete}, e.Kv.Version, time.Now()})
+			}
+		}
+		return ctx.Err()
+	})
+}
+
+// configMap is a ConfigMap, or the Status of a failed watch or of a delete.
+type configMap struct {
+	Metadata kube.Meta
+	Message  string
+}
+
+func (c configMap) change(deleted bool) (change, error) {
+	revision, err := strconv.ParseInt(c.Metadata.ResourceVersion, 10, 64)
+	return change{configMapPrefix + c.Metadata.Name, revision, deleted}, err
+}
+
+// watchAPI watches the load's ConfigMaps in kube-apiserver's watch cache.
+func watchAPI(t *testing.T, api *kube.API, first int64) *recording {
+	return record(t, func(ctx context.Context, r *recording) error {
+		path := fmt.Sprintf("%s?watch=1&timeoutSeconds=86400&resourceVersion=%d", configMaps, first-1)
+		return kube.Watch(ctx, api, path, func(kind string, object configMap) error {
+			if kind == "ERROR" {
+				return errors.New(object.Message)
+			}
+			c, err := object.change(kind == "DELETED")
+			r.add(event{change: c})
+			return err
+		})
+	})
+}
