@@ -33,7 +33,7 @@ func Await(ctx context.Context, want Recording, c *clientv3.Client) error {
 	var last error
 	if err := proc.Poll(ctx, 50*time.Millisecond, func() (bool, error) {
 		var err error
-		if got, err = readHead(ctx, c, want.KeysOnly); err == nil {
+		if got, err = readHead(ctx, c, want.KeysOnly, want.noTTLs); err == nil {
 			err = diffHead(want, got)
 		}
 		if ctx.Err() == nil {
@@ -50,14 +50,14 @@ func Await(ctx context.Context, want Recording, c *clientv3.Client) error {
 }
 
 func record(ctx context.Context, c *clientv3.Client, keysOnly bool) (Recording, error) {
-	r, err := readHead(ctx, c, keysOnly)
+	r, err := readHead(ctx, c, keysOnly, false)
 	if err == nil {
 		err = r.readHistory(ctx, c)
 	}
 	return r, err
 }
 
-func readHead(ctx context.Context, c *clientv3.Client, keysOnly bool) (r Recording, err error) {
+func readHead(ctx context.Context, c *clientv3.Client, keysOnly, noTTLs bool) (r Recording, err error) {
 	resp, err := c.Get(ctx, "a", clientv3.WithSerializable())
 	if err != nil {
 		return r, fmt.Errorf("failed to read the revision: %w", err)
@@ -77,7 +77,7 @@ func readHead(ctx context.Context, c *clientv3.Client, keysOnly bool) (r Recordi
 	if keysOnly {
 		return r, nil
 	}
-	if r.Leases, err = readLeases(ctx, c); err != nil {
+	if r.Leases, err = readLeases(ctx, c, noTTLs); err != nil {
 		return r, fmt.Errorf("failed to read the leases: %w", err)
 	}
 	if r.Auth, err = readAuth(ctx, c); err != nil {
@@ -167,13 +167,17 @@ func changedAgain(kv *mvccpb.KeyValue, later []*clientv3.Event) bool {
 	return false
 }
 
-func readLeases(ctx context.Context, c *clientv3.Client) ([]string, error) {
+func readLeases(ctx context.Context, c *clientv3.Client, noTTLs bool) ([]string, error) {
 	list, err := c.Leases(ctx)
 	if err != nil {
 		return nil, err
 	}
 	var lines []string
 	for _, l := range list.Leases {
+		if noTTLs {
+			lines = append(lines, fmt.Sprint("lease ", l.ID))
+			continue
+		}
 		resp, err := c.TimeToLive(ctx, l.ID, clientv3.WithAttachedKeys())
 		if err != nil {
 			return nil, err

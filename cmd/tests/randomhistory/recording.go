@@ -5,6 +5,7 @@ import (
 	"hash/crc32"
 	"maps"
 	"slices"
+	"strings"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 )
@@ -25,6 +26,19 @@ type Recording struct {
 	Leases, Auth []string
 	// KeysOnly says that Leases and Auth are unknown, and not to be compared.
 	KeysOnly bool
+	// noTTLs says that Leases has only the ids.
+	noTTLs bool
+}
+
+// WithoutTTLs returns the recording as Await can compare it with a standby, which lists its leases but refuses to
+// describe them. Their keys still show in the ranges.
+func (r Recording) WithoutTTLs() Recording {
+	r.Leases, r.noTTLs = slices.Clone(r.Leases), true
+	for i, line := range r.Leases {
+		r.Leases[i], _, _ = strings.Cut(line, " granted")
+	}
+	slices.Sort(r.Leases)
+	return r
 }
 
 // Until returns the history up to rev. Leases and users have no history, so they are left out.

@@ -1,0 +1,151 @@
+package standby
+
+import (
+	"math/rand/v2"
+	"os"
+	"strings"
+	"testing"
+	"time"
+
+	"braid/cmd/tests/proc"
+)
+
+// crashes are kills during a cut-over. Each returns the nodes that it left stopped.
+var crashes = map[string]func(*standby) []*proc.Node{
+	"standby leader": func(s *standby) []*proc.Node { n := s.leader(); s.kill(n); return []*proc.Node{n} },
+	"standby":        func(s *standby) []*proc.Node { s.crash(s.Nodes...); return nil },
+	"source leader":  func(s *standby) []*proc.Node { n := s.source.leader(); s.source.kill(n); return []*proc.Node{n} },
+	"source member":  func(s *standby) []*proc.Node { s.source.kill(s.source.Nodes[0]); return s.source.Nodes[:1] },
+	"source":         func(s *standby) []*proc.Node { s.source.crash(s.source.Nodes...); return nil },
+}
+
+// finishAfterCrash accepts either outcome of a cut-over that met a crash, if the command reports it truly.
+func finishAfterCrash(s *standby, w *writers, c cutover, stopped []*proc.Node) {
+	s.t.Helper()
+	status := c.wait()
+	s.t.Logf("exit status %d: %s", status, c.command)
+	for _, n := range stopped {
+		must(s.t, n.Start(bounded(s.t)))
+	}
+	if status != 0 {
+		if s.awaitPhase("following", "cutover", "promoted").Phase != "promoted" {
+			s.abortIfUnknown(c)
+			w.checkOnlySource()
+		} else if c.back.started() {
+			s.t.Error("clients were switched back to the source of a promoted cluster")
+		}
+		s.promoteNow().succeeds()
+	}
+	s.checkMode("multi-group")
+	w.checkMoved()
+}
+
+// abortIfUnknown does an operator's part after a command that could not reach the standby to abort.
+func (s *standby) abortIfUnknown(c cutover) bool {
+	s.t.Helper()
+	if !strings.Contains(c.output(), "outcome is unknown") {
+		return false
+	}
+	if c.back.started() {
+		s.t.Error("clients were switched back, although the standby might have been promoted")
+	}
+	s.run("standby", "abort").succeeds()
+	return true
+}
+
+// TestCrashInSwitch kills members while the switch command runs, which then succeeds or fails.
+func TestCrashInSwitch(t *testing.T) {
+	t.Parallel()
+	for name, crash := range crashes {
+		t.Run(name, func(t *testing.T) {
+			if name == "standby leader" {
+				inShort(t)
+			} else {
+				inLong(t)
+			}
+			s, w := startMove(t, etcd, 3, 3)
+			c := s.beginCutover()
+			stopped := crash(s)
+			c.to.exit(1)
+			if c.fails(); !s.abortIfUnknown(c) {
+				c.checkAborted()
+			} else if name != "standby" {
+				t.Error("the command could not abort, although the standby had a quorum")
+			}
+			w.checkOnlySource()
+			for _, n := range stopped {
+				must(t, n.Start(bounded(t)))
+			}
+
+			c = s.beginCutover()
+			stopped = crash(s)
+			c.to.exit(0)
+			finishAfterCrash(s, w, c, stopped)
+		})
+	}
+}
+
+// TestCrashAtRandom kills members, or the command, a random moment after the fence or the switch.
+func TestCrashAtRandom(t *testing.T) {
+	t.Parallel()
+	for i, name := range []string{"standby leader", "standby", "source leader", "command"} {
+		for j, after := range []string{"fence", "switch"} {
+			t.Run(name+" after "+after, func(t *testing.T) {
+				inLong(t)
+				rng := rand.New(rand.NewPCG(*seed, uint64(2*i+j)))
+				s, w := startMove(t, etcd, 3, 3)
+				c := s.startCutover()
+				if after == "switch" {
+					c.to.await(c.command)
+				}
+				c.to.exit(0)
+				ctx := bounded(t)
+				must(t, proc.Poll(ctx, 2*time.Millisecond, func() (bool, error) {
+					status, err := s.source.memberStatus(ctx, s.source.Nodes[0])
+					return len(status.GetErrors()) > 0 || c.done(), err
+				}))
+				must(t, proc.Wait(ctx, time.Duration(rng.IntN(120))*time.Millisecond))
+				if name != "command" {
+					finishAfterCrash(s, w, c, crashes[name](s))
+					return
+				}
+				c.signal(os.Kill).wait()
+				s.promoteNow().succeeds()
+				s.checkMode("multi-group")
+				w.checkMoved()
+			})
+		}
+	}
+}
+
+// TestAbandonedCutover loses both the command and the standby. The restarted standby must lift the fence by itself.
+func TestAbandonedCutover(t *testing.T) {
+	inLong(t)
+	s, w := startMove(t, etcd, 1, 1)
+	c := s.beginCutover("--fence-timeout=10s")
+	s.kill(s.Nodes...)
+	c.signal(os.Kill).wait()
+	s.source.checkFenced()
+	s.start(s.Nodes...)
+	w.awaitWrite(&w.onSource)
+	w.checkOnlySource()
+	s.promoteNow().succeeds()
+	w.checkMoved()
+}
+
+// TestPausedMember pauses the member that runs a cut-over until the others have aborted it. It then finds the command's
+// request to promote.
+func TestPausedMember(t *testing.T) {
+	inLong(t)
+	s, w := startMove(t, etcd, 1, 3)
+	n := s.leader()
+	c := s.beginCutover("--fence-timeout=10s", "--endpoints="+n.ClientURL())
+	must(t, n.Pause())
+	c.to.exit(0)
+	w.awaitWrite(&w.onSource)
+	must(t, n.Resume())
+	c.checkAborted()
+	w.checkOnlySource()
+	s.promoteNow().succeeds()
+	w.checkMoved()
+}

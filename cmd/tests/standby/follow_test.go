@@ -1,0 +1,318 @@
+package standby
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"braid/cmd/tests/proc"
+	"braid/cmd/tests/randomhistory"
+)
+
+// slowly takes steps in the background, at a pace that keeps a history short enough to compare.
+func slowly(t *testing.T, g *randomhistory.Generator) (stop func()) {
+	return repeat(t, func(ctx context.Context) error {
+		return errors.Join(g.Run(ctx, 1), proc.Wait(ctx, 30*time.Millisecond))
+	})
+}
+
+// TestHistories writes a history before the standby exists, while it loads, and while it follows.
+func TestHistories(t *testing.T) {
+	forSources(t, []program{etcd, braid}, func(t *testing.T, p program) {
+		source := startSource(t, p, 1)
+		g := source.history()
+		must(t, g.Run(t.Context(), *steps))
+
+		s := newStandby(source, 3)
+		g.NoCompaction, g.NoLarge = true, true
+		stop := slowly(t, g)
+		s.load()
+		stop()
+		g.NoLarge = false
+		must(t, g.Run(t.Context(), *steps))
+		must(t, g.Settle(bounded(t)))
+		s.checkEqual(source.record())
+
+		g.NoCompaction, g.CompactLimit = false, s.compactLimit()
+		must(t, g.Run(t.Context(), *steps))
+		source.enableAuth()
+		must(t, g.Settle(bounded(t)))
+		want := source.record()
+		s.checkEqual(want)
+		s.checkReadOnly()
+		s.await("no lag", func(r report) bool {
+			return r.Revision == want.Revision && r.SourceRevision == want.Revision && r.LagRevisions == 0 && r.UsersCurrent && r.Problem == ""
+		})
+
+		s.promoteNow().succeeds()
+		s.checkMode("multi-group")
+		s.checkEqual(want)
+		s.checkPromoted()
+		s.checkRevocations()
+	})
+}
+
+// checkRevocations splits a promoted cluster and revokes its leases: the keys that it copied must go with them.
+func (s *standby) checkRevocations() {
+	s.t.Helper()
+	s.run("region", "split", "f", "--command-timeout=1m").succeeds()
+	leases, err := s.kv().Leases(bounded(s.t))
+	must(s.t, err)
+	before := s.get("", clientv3.WithPrefix())
+	for _, l := range leases.Leases {
+		must(s.t, errOf(s.kv().Revoke(bounded(s.t), l.ID)))
+	}
+	s.sync()
+	left := map[string]bool{}
+	for _, kv := range s.get("", clientv3.WithPrefix()).Kvs {
+		left[string(kv.Key)] = true
+	}
+	for _, kv := range before.Kvs {
+		if left[string(kv.Key)] != (kv.Lease == 0) {
+			s.t.Errorf("after all leases were revoked, %q with lease %d exists: %t", kv.Key, kv.Lease, left[string(kv.Key)])
+		}
+	}
+}
+
+// TestFaultsWhileFollowing writes a history through faults on both sides, and compares after each.
+func TestFaultsWhileFollowing(t *testing.T) {
+	forSources(t, nil, func(t *testing.T, p program) {
+		source := startSource(t, p, 3)
+		g := source.history()
+		g.NoLarge = true
+		must(t, g.Run(t.Context(), *steps))
+		s := startStandby(source, 3)
+		g.CompactLimit = s.compactLimit()
+		// The standby must follow while the member is away, not only after it is back.
+		progress := func(c *cluster) {
+			client := c.dial(urls(c.running())...)
+			var rev int64
+			eventually(t, "writing to the source", func(ctx context.Context) error {
+				resp, err := client.Put(ctx, "/progress", "")
+				if err == nil {
+					rev = resp.Header.Revision
+				}
+				return err
+			})
+			s.await(fmt.Sprint("revision ", rev), func(r report) bool { return r.Revision >= rev })
+		}
+		without := func(c *cluster, n *proc.Node) {
+			c.kill(n)
+			progress(source)
+			c.start(n)
+		}
+		for _, fault := range []struct {
+			name   string
+			inject func()
+		}{
+			{"kill of the standby's leader", func() { without(s.cluster, s.leader()) }},
+			{"kill of the standby", func() { s.crash(s.Nodes...) }},
+			{"leader change of the source", func() { source.moveLeader(source.follower()) }},
+			{"kill of each member of the source", func() {
+				for _, n := range source.Nodes {
+					without(source, n)
+				}
+			}},
+			{"pause of each member of the source", func() {
+				for i, n := range source.Nodes {
+					must(t, n.Pause())
+					others := *source
+					others.Cluster = &proc.Cluster{Nodes: []*proc.Node{source.Nodes[(i+1)%3], source.Nodes[(i+2)%3]}}
+					progress(&others)
+					must(t, n.Resume())
+				}
+			}},
+			{"pause of the standby's leader", func() {
+				leader, follower := s.leader(), s.follower()
+				client := s.client(follower)
+				must(t, leader.Pause())
+				rev := source.put("/progress", "")
+				eventually(t, "following without the leader", func(ctx context.Context) error {
+					return errOf(client.Get(ctx, "a", clientv3.WithSerializable(), clientv3.WithRev(max(rev, source.sync()))))
+				})
+				must(t, leader.Resume())
+			}},
+			{"kill of the source", func() { source.crash(source.Nodes...) }},
+		} {
+			t.Log(fault.name)
+			stop := slowly(t, g)
+			progress(source)
+			fault.inject()
+			progress(source)
+			stop()
+			must(t, g.Settle(bounded(t)))
+			s.checkEqual(source.record())
+		}
+		want := source.record()
+		s.promoteNow().succeeds()
+		s.checkEqual(want)
+	})
+}
+
+// TestResume stops a standby at revisions that are hard to read again.
+func TestResume(t *testing.T) {
+	forSources(t, []program{etcd}, func(t *testing.T, p program) {
+		source := startSource(t, p, 1)
+		source.put("a", "")
+		s := startStandby(source, 1)
+		deletion := clientv3.OpDelete("a")
+		for _, last := range []clientv3.Op{
+			deletion,
+			clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut("k", ""), deletion, clientv3.OpPut("b", "")}, nil),
+		} {
+			source.put("a", "")
+			must(t, errOf(source.kv().Do(bounded(t), last)))
+			cursor := s.catchUp()
+			s.kill(s.Nodes...)
+			source.put("a", "later")
+			source.compact(cursor) // nothing that the standby needs is gone
+			s.start(s.Nodes...)
+			s.checkEqual(source.record())
+		}
+	})
+}
+
+// TestEmptySource follows a source from its first revision, which has no events.
+func TestEmptySource(t *testing.T) {
+	forSources(t, nil, func(t *testing.T, p program) {
+		source := startSource(t, p, 1)
+		s := newStandby(source, 1)
+		s.start(s.Nodes...)
+		s.awaitPhase("following")
+		s.promoteNow("--dry-run").succeeds()
+		s.crash(s.Nodes...)
+		source.put("a", "")
+		s.checkEqual(source.record())
+		s.promoteNow().succeeds()
+		s.checkPromoted()
+	})
+}
+
+// TestKillDuringLoad interrupts the initial load, and then deletes and compacts away part of what was loaded.
+func TestKillDuringLoad(t *testing.T) {
+	t.Parallel()
+	for name, victims := range map[string]func(*standby, *proc.Node) []*proc.Node{
+		"leader": func(_ *standby, leader *proc.Node) []*proc.Node { return []*proc.Node{leader} },
+		"all":    func(s *standby, _ *proc.Node) []*proc.Node { return s.Nodes },
+	} {
+		t.Run(name, func(t *testing.T) {
+			inLong(t)
+			source := startSource(t, etcd, 1)
+			g := source.history()
+			g.NoLarge, g.NoAuthSwitch = true, true
+			must(t, g.Run(t.Context(), *steps))
+			must(t, g.Settle(bounded(t)))
+			const keys, valueBytes = 600, 64 << 10
+			lease, value := source.grant(10_000), make([]byte, valueBytes)
+			quarter := source.sync() + keys/4
+			for i := range keys {
+				rand.Read(value)
+				source.put(fmt.Sprintf("/bulk/%04d", i), string(value), clientv3.WithLease(lease))
+			}
+			// The link is cut with the kill, so that a new leader cannot load before the source has changed.
+			link := startProxy(t, nil)
+			s := newStandby(source, 3, "--standby-of="+link.url())
+			s.start(s.Nodes...)
+			leader := s.leader()
+			link.switchTo(source.Nodes[0])
+			s.awaitLoaded(leader, quarter)
+			nodes := victims(s, leader)
+			s.kill(nodes...)
+			link.switchTo(nil)
+
+			must(t, errOf(source.kv().Delete(bounded(t), "/bulk/0010", clientv3.WithRange("/bulk/0595"))))
+			must(t, errOf(source.kv().Delete(bounded(t), "a", clientv3.WithRange("f"))))
+			source.put("/bulk/0001", "without its lease")
+			source.put("/bulk/0597", "without its lease")
+			must(t, errOf(source.kv().Revoke(bounded(t), lease)))
+			source.compact(source.put("/compacted", ""))
+			must(t, g.Run(t.Context(), *steps))
+			must(t, g.Settle(bounded(t)))
+
+			s.start(nodes...)
+			if r := s.awaitPhase("loading", "following"); r.Phase != "loading" {
+				t.Fatalf("the kill came after the load: %+v", r)
+			}
+			for _, n := range s.Nodes {
+				if resp, err := s.client(n).Get(within(t, probeTimeout), "", clientv3.WithPrefix(), clientv3.WithSerializable(), clientv3.WithCountOnly()); err == nil {
+					t.Errorf("%s serves a partial load: %v", n.Name, resp)
+				}
+			}
+			s.promoteNow().fails("still loading")
+			link.switchTo(source.Nodes[0])
+			want := source.record()
+			s.checkEqual(want)
+			s.promoteNow().succeeds()
+			s.checkEqual(want)
+		})
+	}
+}
+
+// awaitLoaded waits until a load has passed a revision. It polls fast, so that a fault can follow at once.
+func (s *standby) awaitLoaded(n *proc.Node, rev int64) {
+	s.t.Helper()
+	ctx := bounded(s.t)
+	must(s.t, proc.Poll(ctx, 2*time.Millisecond, func() (bool, error) {
+		status, err := s.memberStatus(ctx, n)
+		return status.GetHeader().GetRevision() >= rev, err
+	}))
+}
+
+// TestAddMember grows a standby from one member to three, and lets a new member follow.
+func TestAddMember(t *testing.T) {
+	inLong(t)
+	source := startSource(t, etcd, 1)
+	g := source.history()
+	must(t, g.Run(t.Context(), *steps))
+	s := startStandby(source, 1)
+	g.CompactLimit, g.NoLarge = s.compactLimit(), true
+	stop := slowly(t, g)
+	s.join()
+	s.moveLeader(s.join())
+	s.catchUp()
+	s.kill(s.Nodes[0])
+	stop()
+	must(t, g.Run(t.Context(), *steps))
+	must(t, g.Settle(bounded(t)))
+	s.start(s.Nodes[0])
+	want := source.record()
+	s.checkEqual(want)
+	s.checkReadOnly()
+	s.promoteNow().succeeds()
+	s.join()
+	s.checkEqual(want)
+	s.checkPromoted()
+}
+
+// TestLag checks that the status and the metrics show a standby that cannot follow.
+func TestLag(t *testing.T) {
+	inShort(t)
+	source := startSource(t, etcd, 1)
+	link := startProxy(t, source.Nodes[0])
+	s := startStandby(source, 1, "--standby-of="+link.url())
+	s.catchUp()
+	awaitMetric := func(name string, ok func(float64) bool) {
+		t.Helper()
+		eventually(t, name, func(ctx context.Context) error {
+			value, err := metric(ctx, s.Nodes[0], name)
+			if err == nil && !ok(value) {
+				err = fmt.Errorf("it is %v", value)
+			}
+			return err
+		})
+	}
+	link.switchTo(nil)
+	source.put("a", "")
+	s.await("a lag", func(r report) bool { return r.LagSeconds > 2 && r.Problem != "" })
+	awaitMetric("braid_standby_lag_seconds", func(v float64) bool { return v > 2 })
+	link.switchTo(source.Nodes[0])
+	rev := s.catchUp()
+	s.await("no lag", func(r report) bool { return r.LagSeconds < 2 && r.SourceRevision == rev && r.Problem == "" })
+	awaitMetric("braid_standby_lag_seconds", func(v float64) bool { return v < 2 })
+	awaitMetric("braid_standby_lag_revisions", func(v float64) bool { return v == 0 })
+}

@@ -1,0 +1,70 @@
+package standby
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+)
+
+// TestRestarts restarts a standby without its flags, and the promoted cluster with and without them.
+func TestRestarts(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []string{"single-group", "multi-group"} {
+		t.Run(mode, func(t *testing.T) {
+			inLong(t)
+			source := startSource(t, etcd, 1)
+			g := source.history()
+			g.NoLarge = true
+			must(t, g.Run(t.Context(), *steps))
+			s := startStandby(source, 3)
+			must(t, g.Settle(bounded(t)))
+			want := source.record()
+			s.checkEqual(want)
+			flags := s.Nodes[0].Args
+			restoreFlags := func() {
+				for _, n := range s.Nodes {
+					n.Args = flags
+				}
+			}
+
+			s.kill(s.Nodes...)
+			s.dropFlags()
+			s.checkNotWritableWithoutFlags()
+			restoreFlags()
+			s.start(s.Nodes...)
+			s.promoteNow(fmt.Sprintf("--single-group=%t", mode == "single-group")).succeeds()
+			s.checkEqual(want)
+
+			// The source serves again, and must no longer be followed.
+			source.alarm(pb.AlarmRequest_DEACTIVATE, source.alarms()[0])
+			for _, change := range []func(){func() {}, s.dropFlags, restoreFlags} {
+				s.put("/promoted", "")
+				source.put("/abandoned", "")
+				want = s.record()
+				change()
+				s.crash(s.Nodes...)
+				s.checkMode(mode)
+				s.checkEqual(want)
+			}
+			s.put("/promoted", "")
+			if s.get("/abandoned").Count != 0 {
+				t.Error("the promoted cluster still follows")
+			}
+		})
+	}
+}
+
+// checkNotWritableWithoutFlags starts stopped members. They may refuse to start, but must not become a plain cluster.
+func (s *standby) checkNotWritableWithoutFlags() {
+	s.t.Helper()
+	if err := s.Start(bounded(s.t)); err == nil {
+		s.checkReadOnly()
+	} else if errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "--standby-of") {
+		s.t.Fatal(err)
+	}
+	must(s.t, s.Kill())
+}
