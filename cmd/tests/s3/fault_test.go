@@ -37,7 +37,6 @@ func TestEveryRequestFailsOnce(t *testing.T) {
 		"unavailable": s3server.Unavailable, "cutRequest": s3server.CutRequest, "loseResponse": s3server.LoseResponse, "cutResponse": s3server.CutResponse,
 	} {
 		t.Run(name, func(t *testing.T) {
-			t.Parallel()
 			s, seen := newSite(t), map[string]bool{}
 			rule := func(r *http.Request) s3server.Fault {
 				request := r.Method + r.URL.String() + r.Header.Get("X-Amz-Meta-Braid-Writer")
@@ -57,7 +56,9 @@ func TestEveryRequestFailsOnce(t *testing.T) {
 	}
 }
 
+// Only this test and the next are parallel: a node serves two backups at a time.
 func TestStalls(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	const timeout = "--s3-retry-timeout=10s"
 	s, stalls := newSite(t), make(chan struct{}, 2)
@@ -83,6 +84,7 @@ func TestStalls(t *testing.T) {
 }
 
 func TestLongOutage(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	const timeout = "--s3-retry-timeout=2s"
 	s := newSite(t)
@@ -101,14 +103,11 @@ func TestLongOutage(t *testing.T) {
 		}
 		return s3server.Pass
 	})
-	s.unreadable("gave up after 2s", timeout)
+	s.unreadable("range-000000.zst: gave up after 2s", timeout)
 }
 
-// It is not parallel, because the other tests share the server.
 func TestServerKilledDuringUpload(t *testing.T) {
-	if testing.Short() {
-		t.Skip("the server's restart takes 15 seconds")
-	}
+	skipIfShort(t)
 	s := newSite(t)
 	wait := s.interrupt(secondPart, s3server.Unavailable)
 	p := s.backup()

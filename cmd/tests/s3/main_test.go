@@ -108,6 +108,12 @@ func check(t *testing.T, err error) {
 	}
 }
 
+func skipIfShort(t *testing.T) {
+	if testing.Short() {
+		t.Skip("takes over ten seconds")
+	}
+}
+
 // site is a test's backup location, reached through a proxy.
 type site struct {
 	t      *testing.T

@@ -3,6 +3,7 @@ package backup
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -82,7 +83,8 @@ func (w *fileWriter) finish() (File, error) {
 // caller must discard what it has received.
 func readRecords(ctx context.Context, file io.Reader, want File, m proto.Message, visit func() error) error {
 	d := digest{sum: sha256.New()}
-	z, err := zstd.NewReader(io.TeeReader(file, &d), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(windowBytes))
+	source := &sourceReader{Reader: file}
+	z, err := zstd.NewReader(io.TeeReader(source, &d), zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxWindow(windowBytes))
 	if err != nil {
 		return err
 	}
@@ -94,7 +96,7 @@ func readRecords(ctx context.Context, file io.Reader, want File, m proto.Message
 			return err
 		}
 		if err := readRecord(r, &buf, m); err != nil {
-			return fmt.Errorf("record %d is damaged or missing: %w", i, err)
+			return cmp.Or(source.failure, fmt.Errorf("record %d is damaged or missing: %w", i, err))
 		}
 		if err := visit(); err != nil {
 			return err
@@ -109,6 +111,20 @@ func readRecords(ctx context.Context, file io.Reader, want File, m proto.Message
 		return errChecksum
 	}
 	return nil
+}
+
+// sourceReader remembers a failure to read, such as an outage, which must not be reported as damage.
+type sourceReader struct {
+	io.Reader
+	failure error
+}
+
+func (r *sourceReader) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
+		r.failure = err
+	}
+	return n, err
 }
 
 // readRecord grows buf as data arrives, so that a damaged length cannot cause a huge allocation.

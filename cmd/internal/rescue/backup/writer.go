@@ -120,7 +120,7 @@ func CreateIn(ctx context.Context, s objstore.Store, o Options) (*Writer, error)
 func checkEmpty(ctx context.Context, s objstore.Store, except string) error {
 	for o, err := range s.List(ctx, "", "") {
 		if err != nil {
-			return err
+			return fmt.Errorf("failed to list %s: %w", s, err)
 		}
 		if o.Name != except {
 			return fmt.Errorf("backup destination %s is not empty (%q): remove its objects or name another one", s, o.Name)

@@ -23,7 +23,7 @@ func (s *S3) List(ctx context.Context, prefix, after string) iter.Seq2[Info, err
 			return isProbe(o.Name) || strings.HasSuffix("/"+o.Name, "/") || yield(o, nil)
 		})
 		if err != nil {
-			yield(Info{}, fmt.Errorf("failed to list %s: %w", Path(s, prefix), err))
+			yield(Info{}, err)
 		}
 	}
 }
