@@ -59,10 +59,13 @@ to the standby must be switched back. Without this command, the standby does the
 const standbyCallTimeout = time.Minute
 
 // withStandby is withConn for such calls.
-func (f clientFlags) withStandby(cmd *cobra.Command, call func(context.Context, standbypb.StandbyClient) error) error {
-	f.dialTimeout = cmp.Or(f.dialTimeout, f.timeout/3)
-	f.timeout = max(f.timeout, standbyCallTimeout)
-	return f.withConn(cmd, func(ctx context.Context, conn *grpc.ClientConn) error {
+func (f *clientFlags) withStandby(cmd *cobra.Command, call func(context.Context, standbypb.StandbyClient) error) error {
+	if err := cmp.Or(f.environment(cmd.Flags()), f.identify(cmd)); err != nil {
+		return err
+	}
+	patient := *f
+	patient.dialTimeout, patient.timeout = cmp.Or(f.dialTimeout, f.timeout/3), max(f.timeout, standbyCallTimeout)
+	return patient.withConn(cmd, func(ctx context.Context, conn *grpc.ClientConn) error {
 		return call(ctx, standbypb.NewStandbyClient(conn))
 	})
 }

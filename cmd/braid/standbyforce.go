@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"braid/cmd/internal/diagnose/doctor"
 	"braid/cmd/internal/standby/standbypb"
 )
 
@@ -56,6 +57,10 @@ func (p *promotion) runForced(ctx context.Context) error {
 
 func (p *promotion) describeLoss(plan *standbypb.ForceResponse) {
 	r := plan.Before
+	p.say("The source did not respond: %s", doctor.Printable(plan.SourceError))
+	if members := int(r.State.SourceMembers); members > len(r.Source) {
+		p.say("WARNING: it has %d members, and --standby-of names only %d. The others may still be serving.", members, len(r.Source))
+	}
 	p.say("The standby has the source's revisions through %d, and was last known to be current %s ago.", r.Revision, lagText(r))
 	if n := r.LagRevisions(); n > 0 {
 		p.say("At least %d later revisions are missing.", n)

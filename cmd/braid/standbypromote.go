@@ -10,6 +10,7 @@ import (
 	"os/exec"
 	"os/signal"
 	"strings"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -38,6 +39,9 @@ type promotion struct {
 	attempt uint64
 	// proceeded says that the source may be fenced, and switched that clients may be on the standby.
 	proceeded, switched bool
+	// decided says that the member was told to promote, and released that it has lifted the fence instead.
+	decided  bool
+	released atomic.Bool
 }
 
 func promoteCommand(f *clientFlags) *cobra.Command {
@@ -152,6 +156,7 @@ func (p *promotion) shell(ctx context.Context, flag, command string) error {
 // cutOver uses the first endpoint that responds. It returns the last event: ready for a dry run, or else promoted.
 func (p *promotion) cutOver(ctx context.Context) (*standbypb.CutOverEvent, error) {
 	var errs []error
+	again := p.proceeded
 	for i, endpoint := range p.endpoints {
 		event, err := p.cutOverAt(ctx, i)
 		st, remote := status.FromError(err)
@@ -162,7 +167,7 @@ func (p *promotion) cutOver(ctx context.Context) (*standbypb.CutOverEvent, error
 		if st.Code() == codes.Unimplemented {
 			errs[len(errs)-1] = fmt.Errorf("%s is not a standby: --endpoints must name the new cluster, not its source", endpoint)
 		}
-		if p.proceeded || st.Code() != codes.Unavailable && st.Code() != codes.DeadlineExceeded && !errors.Is(err, rpctypes.ErrGRPCNotSupportedForLearner) {
+		if p.proceeded != again || st.Code() != codes.Unavailable && st.Code() != codes.DeadlineExceeded && !errors.Is(err, rpctypes.ErrGRPCNotSupportedForLearner) {
 			break
 		}
 	}
@@ -194,6 +199,10 @@ func (p *promotion) cutOverAt(ctx context.Context, endpoint int) (*standbypb.Cut
 			if err != nil {
 				cancel(err)
 				return
+			}
+			if event.Kind == standbypb.CutOverEvent_RELEASED {
+				p.released.Store(true)
+				continue
 			}
 			select {
 			case events <- event:
@@ -234,6 +243,7 @@ func (p *promotion) cutOverAt(ctx context.Context, endpoint int) (*standbypb.Cut
 		case standbypb.CutOverEvent_FENCED:
 			p.say("the source is fenced at revision %d, and equal to the standby", event.Revision)
 			err = p.switchClients(ctx)
+			p.decided = err == nil
 		default:
 			return event, nil
 		}
@@ -260,18 +270,26 @@ func (p *promotion) switchClients(ctx context.Context) error {
 func (p *promotion) giveUp(cause error) (*standbypb.CutOverEvent, error) {
 	p.say("aborting the cut-over")
 	resp, err := p.abortCutOver(p.cmd, p.attempt)
+	outcome := "the cut-over was aborted, and the source accepts writes again"
 	switch {
+	case err != nil && p.released.Load():
+		outcome = fmt.Sprintf("the source accepts writes again, but the standby has not recorded the abort: %v", err)
+	case err != nil && !p.decided:
+		outcome = fmt.Sprintf(`nothing was promoted, but the standby has not recorded the abort: %v; if "etcdctl alarm list" on the source `+
+			"still shows member %d, disarm that alarm", err, p.attempt)
 	case err != nil:
 		return nil, fmt.Errorf("%w\nthe abort failed, so the source stays fenced and the outcome is unknown: %w\n"+
 			`when the standby responds again, run "braid standby status"; do not disarm the source's alarm by hand before that`, cause, err)
 	case resp.State.Writable() && resp.State.Attempt == p.attempt && !resp.State.Forced:
 		p.say("the promotion had already taken effect (%v)", cause)
-		return &standbypb.CutOverEvent{Kind: standbypb.CutOverEvent_PROMOTED, Revision: resp.State.LastRevision, MultiGroup: !resp.State.SingleGroup}, nil
+		event, err := p.cutOver(p.cmd.Context()) // completes the conversion
+		if err != nil {
+			err = fmt.Errorf("the cluster is promoted, so leave the source fenced; repeat the command to check its mode: %w", err)
+		}
+		return event, err
 	case resp.State.Attempt != 0 || resp.State.Forced:
 		return nil, fmt.Errorf("%w\nanother command is promoting the standby, or has; the clients were not switched back", cause)
-	}
-	outcome := "the cut-over was aborted, and the source accepts writes again"
-	if resp.DisarmError != "" {
+	case resp.DisarmError != "" && !p.released.Load():
 		outcome = "the cut-over was aborted, but " + disarmPending(resp)
 	}
 	if p.switched && p.switchBack == "" {

@@ -62,9 +62,7 @@ func (n *Node) openServices(dial transport.Config) error {
 		Peers: n.peers, Oracle: n.oracle, Host: n.host, Router: n.router, Repair: n.repair.Store, Logger: n.log,
 		Delay: leaseOptions(n.cfg.ElectionTimeout()).RecoveryDelay(),
 	})
-	if err := n.openStandby(); err != nil {
-		return err
-	}
+	n.openStandby()
 	n.openDiagnostics()
 	n.superviseRepair()
 	return nil

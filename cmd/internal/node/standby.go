@@ -10,6 +10,7 @@ import (
 	"braid/cmd/internal/rescue/etcddir"
 	"braid/cmd/internal/rescue/restore"
 	"braid/cmd/internal/standby"
+	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
 
@@ -18,22 +19,22 @@ func prepareStandby(cfg *config.Config) error {
 	if !cfg.Standby.Enabled() {
 		return nil
 	}
-	if _, err := standby.SourceConfig(&cfg.Standby); err != nil {
-		return err
-	}
 	restored, err := restore.Read(cfg.DataDir)
 	if err != nil || restored.IsStandby() {
 		return err
 	}
 	id, err := datadir.ReadIdentity(cfg.DataDir)
+	if err == nil && id != nil && id.Mode != pdpb.SingleGroup.String() {
+		return standby.ErrNotNew
+	}
 	if err != nil || id != nil {
 		return err // the cluster's settings tell whether it is a standby
 	}
 	if _, err := os.Stat(etcddir.Dir{Data: cfg.DataDir}.Database()); err == nil || restored != nil {
 		return standby.ErrNotNew
 	}
-	if !cfg.NewCluster() {
-		return nil
+	if _, err := standby.SourceConfig(&cfg.Standby); err != nil || !cfg.NewCluster() {
+		return err
 	}
 	settings, err := standby.InitialSettings()
 	if err != nil {
@@ -42,13 +43,10 @@ func prepareStandby(cfg *config.Config) error {
 	return restore.Standby(cfg.DataDir, settings, cfg.Log())
 }
 
-func (n *Node) openStandby() error {
+func (n *Node) openStandby() {
 	source, err := standby.SourceConfig(&n.cfg.Standby)
-	if err != nil {
-		return err
-	}
 	n.standby = standby.New(standby.Config{
-		ClusterID: n.cluster, Source: source, SingleGroup: n.cfg.SingleGroup,
+		ClusterID: n.cluster, Source: source, SourceError: err, SingleGroup: n.cfg.SingleGroup,
 		Scratch:  changes.Scratch{Dir: snapshotDir(n.cfg), Free: n.space.SnapshotBytesMax},
 		Settings: n.oracle.Settings, Cluster: n.oracle, Engine: n.engine, Keys: n.engine.LiveKeys, Convert: n.membership.Convert,
 		Peers: n.peers, Leader: n.oracle.KnownLeader, RequestTimeout: n.requestTimeout(), Registry: n.registry, Logger: n.log,
@@ -68,5 +66,4 @@ func (n *Node) openStandby() error {
 			return nil
 		},
 	})
-	return nil
 }

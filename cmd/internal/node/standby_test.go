@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"path/filepath"
 	"strings"
 	"testing"
 
@@ -14,9 +15,12 @@ import (
 
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/rescue/recovery"
+	"braid/cmd/internal/rescue/restore"
 	"braid/cmd/internal/standby"
 	"braid/cmd/internal/standby/standbypb"
 	"braid/mvcc"
+	"braid/region/regionpb"
 )
 
 // newStandby starts a source with two regions and a few revisions, and a standby that has caught up with it.
@@ -54,7 +58,7 @@ func (n *testNode) cutOver(attempt uint64, fenced func()) (*standbypb.CutOverEve
 		switch {
 		case err != nil || event.Kind == standbypb.CutOverEvent_PROMOTED:
 			return event, err
-		case event.Kind == standbypb.CutOverEvent_PROGRESS:
+		case event.Kind == standbypb.CutOverEvent_PROGRESS || event.Kind == standbypb.CutOverEvent_RELEASED:
 			continue
 		case event.Kind == standbypb.CutOverEvent_FENCED:
 			fenced()
@@ -131,9 +135,8 @@ func TestStandby(t *testing.T) {
 	}
 	c.noError(<-held)
 
-	for _, n := range c.nodes {
-		n.cfg.Standby = config.Standby{}
-	}
+	c.nodes[0].cfg.Standby = config.Standby{}
+	c.nodes[1].cfg.Standby.User, c.nodes[1].cfg.Standby.PasswordFile = "root", filepath.Join(t.TempDir(), "deleted")
 	c.restart(c.nodes...)
 	if got := n.all(); got != want {
 		t.Errorf("%s, want %s", got, want)
@@ -166,18 +169,80 @@ func TestCutOverFindsDifferences(t *testing.T) {
 
 func TestStandbyFlagOnOtherData(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, 1, singleGroupMode)
-	n := c.nodes[0]
-	c.start(n)
-	n.put("k", "v")
-	c.stop(n)
-	n.cfg.Standby.Source = n.cfg.ListenClientURLs
-	if err := n.tryStart(within(t)); !errors.Is(err, standby.ErrNotNew) {
+	for _, mode := range []func(*config.Config){singleGroupMode, splitAt("m")} {
+		c := newCluster(t, 1, mode)
+		n := c.nodes[0]
+		c.start(n)
+		n.put("k", "v")
+		c.stop(n)
+		n.cfg.Standby.Source = n.cfg.ListenClientURLs
+		if err := n.tryStart(within(t)); !errors.Is(err, standby.ErrNotNew) {
+			t.Fatal(err)
+		}
+		n.cfg.Standby.Source = nil
+		if c.start(n); n.get("k") != "v" {
+			t.Error("the key is gone")
+		}
+	}
+}
+
+func TestCutOverWithoutAQuorumReleasesTheSource(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	source, c := newStandby(t, 3)
+	if event, err := c.nodes[0].cutOver(1, func() { c.stop(c.nodes[1:]...) }); err == nil {
+		t.Fatal(event)
+	}
+	last := source.put("still", "writable")
+	c.start(c.nodes[1:]...)
+	if event, err := c.nodes[1].cutOver(2, func() {}); err != nil || event.Revision != last {
+		t.Fatalf("%v, %v", event, err)
+	}
+}
+
+func TestCutOverRefusesAKeyWithoutItsLease(t *testing.T) {
+	t.Parallel()
+	source, c := newStandby(t, 1)
+	leases := pb.NewLeaseClient(source.conn)
+	c.noError(second(leases.LeaseGrant(within(t), &pb.LeaseGrantRequest{ID: 99, TTL: 600})))
+	c.noError(second(source.kv.Put(within(t), &pb.PutRequest{Key: []byte("o"), Lease: 99})))
+	b := source.n.engine.NewBatch()
+	c.noError(errors.Join(b.SetRecord(regionpb.LeaseKey(99), nil), b.Commit(), b.Close()))
+	c.awaitStandby(8)
+	if _, err := c.nodes[0].cutOver(1, func() { t.Error("the source was fenced") }); !strings.Contains(fmt.Sprint(err), `key "o" names lease 63`) {
 		t.Fatal(err)
 	}
-	n.cfg.Standby.Source = nil
-	if c.start(n); n.get("k") != "v" {
-		t.Error("the key is gone")
+}
+
+func TestStandbyWithoutTheUsersRefusesReads(t *testing.T) {
+	t.Parallel()
+	source, c := newStandby(t, 1)
+	read := func() error {
+		return second(c.nodes[0].kv.Range(within(t), &pb.RangeRequest{Key: []byte("a"), Serializable: true}))
+	}
+	c.noError(read())
+	source.enableAuth(within(t))
+	c.eventually("reads are refused", func() bool { return strings.Contains(fmt.Sprint(read()), "current users") })
+	force := &standbypb.ForceRequest{DryRun: true}
+	if _, err := standbypb.NewStandbyClient(c.nodes[0].conn).Force(within(t), force); !strings.Contains(fmt.Sprint(err), "cannot log in") {
+		t.Fatal(err)
+	}
+}
+
+func TestLostStandbyIsRecoveredToABackup(t *testing.T) {
+	t.Parallel()
+	_, c := newStandby(t, 3)
+	c.stop(c.nodes...)
+	o := recovery.Options{Dir: c.nodes[0].cfg.DataDir}
+	if _, err := recovery.Prepare(within(t), o); !strings.Contains(fmt.Sprint(err), "--to-backup") {
+		t.Fatal(err)
+	}
+	o.Backup = filepath.Join(t.TempDir(), "backup")
+	r, err := recovery.Prepare(within(t), o)
+	c.noError(err)
+	c.noError(errors.Join(second(r.SaveBackup(within(t))), r.Close()))
+	if res, err := restore.Run(within(t), o.Backup, t.TempDir(), restore.Options{}); err != nil || res.Keys != 2 {
+		t.Fatalf("%+v, %v", res, err)
 	}
 }
 

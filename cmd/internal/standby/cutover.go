@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -15,12 +16,14 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"braid/cmd/internal/peercall"
 	"braid/cmd/internal/rescue/changes"
 	"braid/cmd/internal/standby/standbypb"
 	"braid/cmd/internal/task"
 	"braid/gateway/auth"
 	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 )
 
 const (
@@ -51,6 +54,8 @@ type cutOver struct {
 	proof   *proof
 	log     *zap.Logger
 
+	// proposed says that the promotion may take effect.
+	proposed bool
 	step     string
 	reported time.Time
 	result   *standbypb.CutOverEvent
@@ -211,6 +216,10 @@ func (c *cutOver) prepare(ctx context.Context) (err error) {
 	if c.result.Keys, err = c.proof.compareKeys(ctx, func(keys int64) { c.result.Keys = keys; c.progress("comparing keys") }); err != nil {
 		return err
 	}
+	c.progress("checking leases")
+	if err := c.proof.checkLeases(ctx); err != nil {
+		return err
+	}
 	c.result.Revision, c.result.Leases = c.proof.compared.Load(), c.s.Report().GetLeases()
 	if err := c.ask(ctx, standbypb.CutOverEvent_READY, "waiting for confirmation"); err != nil {
 		return err
@@ -233,7 +242,9 @@ func (c *cutOver) catchUp(ctx context.Context) error {
 			return cmp.Or(context.Cause(ctx), err)
 		}
 		drain, stop := context.WithTimeout(ctx, drainMax)
-		err = c.proof.await(drain, head)
+		if err = c.proof.await(drain, head); err == nil {
+			err = c.awaitMembers(drain, head)
+		}
 		if stop(); err == nil {
 			if err = c.checkUsers(ctx); !errors.Is(err, errUsersDiffer) {
 				return err
@@ -245,26 +256,42 @@ func (c *cutOver) catchUp(ctx context.Context) error {
 	}
 }
 
+// awaitMembers waits for the other members that respond, because one that lags would refuse the switched clients.
+func (c *cutOver) awaitMembers(ctx context.Context, head mvcc.Revision) error {
+	for {
+		reports, _ := statusCall.CallAll(ctx, c.s.cfg.Peers, c.s.cfg.Peers.LivePeers(), peercall.None{})
+		maps.DeleteFunc(reports, func(_ raftid.StoreID, r *standbypb.StatusResponse) bool {
+			return r.State.Complete() && r.Revision >= int64(head)
+		})
+		if len(reports) == 0 {
+			return nil
+		}
+		if err := task.Sleep(ctx, pollEvery); err != nil {
+			return err
+		}
+	}
+}
+
 // checkAlarms refuses a source that is corrupt, or fenced by another standby, and a standby that could not serve.
 func (c *cutOver) checkAlarms(ctx context.Context) error {
 	if err := c.s.cfg.Room(); err != nil {
 		return standbypb.Refusal(err.Error())
 	}
-	raised, err := alarm(ctx, c.source, pb.AlarmRequest_GET, 0)
+	raised, err := listAlarms(ctx, c.source)
 	if err != nil {
 		return err
 	}
 	return c.checkOwn(ctx, raised)
 }
 
-func (c *cutOver) checkOwn(ctx context.Context, raised []uint64) error {
+func (c *cutOver) checkOwn(ctx context.Context, raised []*pb.AlarmMember) error {
 	v, err := c.s.store.confirmed(ctx)
 	if err != nil {
 		return err
 	}
-	for _, member := range raised {
-		if member != v.state.Attempt && !slices.Contains(v.state.Aborted, member) {
-			return standbypb.Refusal(fmt.Sprintf("the source has a CORRUPT alarm for member %x, which this standby did not raise", member))
+	for _, a := range raised {
+		if a.Alarm == pb.AlarmType_CORRUPT && a.MemberID != v.state.Attempt && !slices.Contains(v.state.Aborted, a.MemberID) {
+			return standbypb.Refusal(fmt.Sprintf("the source has a CORRUPT alarm for member %x, which this standby did not raise", a.MemberID))
 		}
 	}
 	return nil
@@ -284,7 +311,7 @@ func (c *cutOver) checkUsers(ctx context.Context) error {
 	return err
 }
 
-// fenceAndPromote ends with a promotion or an abort, unless the standby has no quorum.
+// fenceAndPromote leaves the source fenced only after a promotion, or if it cannot learn whether there was one.
 func (c *cutOver) fenceAndPromote(ctx context.Context) (*standbypb.State, error) {
 	timeout := time.Duration(c.start.FenceTimeoutMs) * time.Millisecond
 	fenced, cancel := context.WithTimeoutCause(ctx, timeout, standbypb.Refusal(fmt.Sprintf("the fence timeout of %v has passed", timeout)))
@@ -296,7 +323,15 @@ func (c *cutOver) fenceAndPromote(ctx context.Context) (*standbypb.State, error)
 	}
 	err = c.explain(fenced, err)
 	c.log.Warn("cut-over failed; aborting it", zap.Error(err))
-	resp, abortErr := c.s.abort(context.WithoutCancel(ctx), c.start.Attempt)
+	ctx = context.WithoutCancel(ctx)
+	if v, localErr := c.s.store.local(); !c.proposed && localErr == nil && !v.state.Forced { // this needs no quorum (H5)
+		if err := setFence(ctx, c.source, c.start.Attempt, false); err != nil {
+			c.log.Warn("failed to disarm the source's alarm", zap.Error(err))
+		} else {
+			_ = c.send(standbypb.CutOverEvent_RELEASED) // the client may have gone
+		}
+	}
+	resp, abortErr := c.s.abort(ctx, c.start.Attempt)
 	switch {
 	case abortErr != nil:
 		return nil, fmt.Errorf("%w; the abort failed too: %w", err, abortErr)
@@ -314,7 +349,7 @@ func (c *cutOver) promote(ctx context.Context) (*standbypb.State, error) {
 	}
 	c.log.Warn("fencing the standby's source with a CORRUPT alarm")
 	began := time.Now()
-	if _, err := alarm(ctx, c.source, pb.AlarmRequest_ACTIVATE, attempt); err != nil {
+	if err := setFence(ctx, c.source, attempt, true); err != nil {
 		return nil, err
 	}
 	last, err := c.drain(ctx)
@@ -330,6 +365,7 @@ func (c *cutOver) promote(ctx context.Context) (*standbypb.State, error) {
 	}
 	c.progress("promoting")
 	state, err := c.s.store.update(ctx, func(v view) ([]pdpb.Setting, error) {
+		c.proposed = true
 		if v.state.Phase == standbypb.Phase_CUTOVER && v.revision != last {
 			return nil, differs("it is at revision %d, not %d", v.revision, last)
 		}
@@ -367,15 +403,20 @@ func (c *cutOver) drain(ctx context.Context) (last mvcc.Revision, err error) {
 
 // checkFence confirms that the source has not changed. The alarm does not stop changes of users, nor its own removal.
 func (c *cutOver) checkFence(ctx context.Context, last mvcc.Revision) error {
-	raised, err := alarm(ctx, c.source, pb.AlarmRequest_GET, 0)
+	raised, err := listAlarms(ctx, c.source)
 	if err != nil {
 		return err
 	}
-	if !slices.Contains(raised, c.start.Attempt) {
+	if !slices.ContainsFunc(raised, func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_CORRUPT && a.MemberID == c.start.Attempt }) {
 		return standbypb.Refusal("the fence's alarm was disarmed on the source")
 	}
 	if err := c.checkOwn(ctx, raised); err != nil { // of two standbys that raise their alarms at once, one sees both
 		return err
+	}
+	if refused, err := refusesWrites(ctx, c.source); err != nil {
+		return err
+	} else if !refused {
+		return standbypb.Refusal("the source accepts writes despite the fence's alarm")
 	}
 	head, err := c.source.Head(ctx)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
@@ -21,27 +22,60 @@ import (
 // NOSPACE would let deletions and expiry pass. Each attempt has its own alarm, so that a delayed request for one
 // attempt cannot lift the fence of another (H5).
 
-func alarm(ctx context.Context, source *changes.Source, action pb.AlarmRequest_AlarmAction, attempt uint64) (members []uint64, err error) {
+func listAlarms(ctx context.Context, source *changes.Source) (raised []*pb.AlarmMember, err error) {
 	err = source.Call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
-		// The read checks the cluster id before anything is changed.
-		if _, err := pb.NewMaintenanceClient(conn).Status(ctx, &pb.StatusRequest{}); err != nil {
+		resp, err := pb.NewMaintenanceClient(conn).Alarm(ctx, &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
+		raised = resp.GetAlarms()
+		return err
+	})
+	return raised, err
+}
+
+// setFence raises or disarms an attempt's alarms.
+//
+// etcd 3.5 obeys only the type of alarm that last appeared, and none after a type has disappeared. A put that reaches
+// its quota would lift the fence, so there a NOSPACE alarm of the attempt comes first and goes last.
+func setFence(ctx context.Context, source *changes.Source, attempt uint64, raise bool) error {
+	return source.Call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
+		client := pb.NewMaintenanceClient(conn)
+		member, err := client.Status(ctx, &pb.StatusRequest{}) // also checks the cluster id before anything is changed
+		if err != nil {
 			return err
 		}
-		resp, err := pb.NewMaintenanceClient(conn).Alarm(ctx, &pb.AlarmRequest{Action: action, MemberID: attempt, Alarm: pb.AlarmType_CORRUPT})
-		for _, a := range resp.GetAlarms() {
-			members = append(members, a.MemberID)
+		action, types := pb.AlarmRequest_DEACTIVATE, []pb.AlarmType{pb.AlarmType_CORRUPT, pb.AlarmType_NOSPACE}
+		if raise {
+			action, types = pb.AlarmRequest_ACTIVATE, types[:1]
+			if member.StorageVersion == "" || strings.HasPrefix(member.StorageVersion, "3.5.") { // as with any member on 3.5
+				types = []pb.AlarmType{pb.AlarmType_NOSPACE, pb.AlarmType_CORRUPT}
+			}
+		}
+		for _, t := range types {
+			if _, err := client.Alarm(ctx, &pb.AlarmRequest{Action: action, MemberID: attempt, Alarm: t}); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// refusesWrites tries a write that can change nothing: no lease has the id 0.
+func refusesWrites(ctx context.Context, source *changes.Source) (refused bool, err error) {
+	err = source.Call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
+		_, err := pb.NewLeaseClient(conn).LeaseRevoke(ctx, &pb.LeaseRevokeRequest{})
+		if refused = changes.Is(err, rpctypes.ErrCorrupt); refused || changes.Is(err, rpctypes.ErrLeaseNotFound) {
+			return nil
 		}
 		return err
 	})
-	return members, err
+	return refused, err
 }
 
 // disarm lifts the fences of the aborted attempts. state must be committed.
 func disarm(ctx context.Context, source *changes.Source, state *standbypb.State) error {
-	raised, err := alarm(ctx, source, pb.AlarmRequest_GET, 0)
-	for _, attempt := range raised {
-		if err == nil && slices.Contains(state.Aborted, attempt) {
-			_, err = alarm(ctx, source, pb.AlarmRequest_DEACTIVATE, attempt)
+	raised, err := listAlarms(ctx, source)
+	for _, a := range raised {
+		if err == nil && slices.Contains(state.Aborted, a.MemberID) {
+			err = setFence(ctx, source, a.MemberID, false)
 		}
 	}
 	return err

@@ -9,13 +9,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
 
 	"braid/cmd/internal/rescue/changes"
 	"braid/cmd/internal/standby/standbypb"
 	"braid/cmd/internal/task"
-	"braid/gateway/auth"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
@@ -68,23 +69,38 @@ func (s *Service) follow(ctx context.Context) error {
 			}
 		}
 	})
-	err := s.runFollower(run)
+	f := &follower{s: s}
+	err := f.run(run)
 	switch {
 	case changes.IsFinal(err) || errors.Is(err, errTooLarge):
-		s.cfg.Logger.Error("standby has stopped following its source for good; start a new one on empty data directories", zap.Error(err))
-		_, err := s.store.edit(ctx, func(state *standbypb.State) error { state.Fail(err); return nil })
-		return err
+		return f.fail(ctx, err)
 	case run.Err() != nil || errors.Is(err, errStopped) || !s.leading():
 		return nil
 	}
 	return err
 }
 
-func (s *Service) runFollower(ctx context.Context) (err error) {
+// fail stops the standby for good, unless another follower could go on.
+func (f *follower) fail(ctx context.Context, cause error) error {
+	state, err := f.s.store.update(ctx, func(v view) ([]pdpb.Setting, error) {
+		// A deposed leader's cursor proves nothing, and a load can resume from a new snapshot (H9).
+		if v.revision != f.writer.applied() || !v.state.Loaded && errors.Is(cause, changes.ErrCompacted) {
+			return nil, cause
+		}
+		v.state.Fail(cause)
+		return nil, nil
+	})
+	if err == nil && state.Phase == standbypb.Phase_FAILED {
+		f.s.cfg.Logger.Error("standby has stopped following its source for good; start a new one on empty data directories", zap.Error(cause))
+	}
+	return err
+}
+
+func (f *follower) run(ctx context.Context) (err error) {
+	s := f.s
 	if level := s.cfg.Peers.Table().Level; level < pdpb.LevelImport {
 		return fmt.Errorf("a standby needs cluster version %d, and has %d: start all members, without --hold-cluster-version", pdpb.LevelImport, level)
 	}
-	f := &follower{s: s}
 	if f.writer, err = newWriter(ctx, &s.cfg, s.store, (*standbypb.State).Follows); err != nil {
 		return err
 	}
@@ -120,6 +136,7 @@ func (s *Service) runFollower(ctx context.Context) (err error) {
 	group.Go(func() error { return f.followLeases(ctx) })
 	group.Go(func() error { return f.followUsers(ctx) })
 	group.Go(func() error { return f.followCompaction(ctx) })
+	group.Go(func() error { return f.countMembers(ctx) })
 	group.Go(func() error { return f.logProblems(ctx) })
 	return group.Wait()
 }
@@ -236,8 +253,11 @@ func (f *follower) cuttingOver() bool {
 }
 
 func (f *follower) followLeases(ctx context.Context) error {
-	var known map[int64]int64
-	for {
+	known, err := localLeases(f.s.cfg.Engine)
+	if err != nil {
+		return err
+	}
+	for known = listedOnly(known); ; {
 		lookups := lookupsPerPoll
 		if f.cuttingOver() {
 			lookups = lookupsFenced
@@ -262,45 +282,25 @@ func (f *follower) followLeases(ctx context.Context) error {
 	}
 }
 
-func (f *follower) followUsers(ctx context.Context) error {
-	for {
-		v, err := f.s.store.local()
-		if err != nil {
-			return err
-		}
-		var users []pdpb.Setting
-		changed, began := false, time.Now()
-		if f.poll("read the source's users", func() error {
-			state, err := f.source.AuthState(ctx)
-			changed = state != auth.StateOf(v.settings)
-			if f.usersCurrent.Store(err == nil && !changed); err == nil && changed {
-				users, err = f.source.Users(ctx, f.s.cfg.Scratch)
-			}
-			return err
-		}) && changed {
-			if err := f.mirrorUsers(ctx, users); err != nil {
+// countMembers records the size of the source, so that a forced promotion can say if it has asked only a part of it.
+func (f *follower) countMembers(ctx context.Context) error {
+	for pause := time.Duration(0); task.Sleep(ctx, pause) == nil; {
+		var members int32
+		if pause = retryAfter; !f.poll("list the source's members", func() error {
+			return f.source.Call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
+				resp, err := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})
+				members = int32(len(resp.GetMembers()))
 				return err
-			}
-			f.s.cfg.Logger.Info("copied the source's users and roles", zap.Duration("took", time.Since(began)))
+			})
+		}) {
+			continue
 		}
-		if err := task.Sleep(ctx, usersEvery); err != nil {
+		if _, err := f.edit(ctx, func(s *standbypb.State) { s.SourceMembers = members }); err != nil {
 			return err
 		}
+		pause = time.Minute
 	}
-}
-
-// mirrorUsers ignores an older state, which a deposed leader may have read.
-func (f *follower) mirrorUsers(ctx context.Context, users []pdpb.Setting) error {
-	_, err := f.s.store.update(ctx, func(v view) ([]pdpb.Setting, error) {
-		switch {
-		case !v.state.Follows():
-			return nil, errStopped
-		case auth.StateOf(users).Before(auth.StateOf(v.settings)):
-			return nil, nil
-		}
-		return auth.Mirror(v.settings, users), nil
-	})
-	return err
+	return ctx.Err()
 }
 
 func (f *follower) followCompaction(ctx context.Context) error {

@@ -4,11 +4,15 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"strings"
+	"time"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/rescue/changes"
 	"braid/cmd/internal/standby/standbypb"
+	"braid/cmd/internal/task"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 )
@@ -34,7 +38,7 @@ func (s *Service) force(ctx context.Context, req *standbypb.ForceRequest) (*stan
 		if err := begin(v.state); err != nil {
 			return nil, err
 		}
-		if err := s.checkSourceGone(ctx, v.state); err != nil || req.DryRun {
+		if resp.SourceError, err = s.checkSourceGone(ctx, v.state); err != nil || req.DryRun {
 			return resp, err
 		}
 		if _, err := s.store.edit(ctx, begin); err != nil {
@@ -59,21 +63,31 @@ func (s *Service) force(ctx context.Context, req *standbypb.ForceRequest) (*stan
 	return resp, err
 }
 
-// checkSourceGone refuses if the source shows that it has a quorum. Silence proves nothing; the operator must know.
-func (s *Service) checkSourceGone(ctx context.Context, state *standbypb.State) error {
+// electionWait is how long a source without a leader gets to elect one.
+const electionWait = 5 * time.Second
+
+// checkSourceGone refuses if the source seems to run, and otherwise returns how it fails. That proves nothing, so the
+// operator must see it and decide.
+func (s *Service) checkSourceGone(ctx context.Context, state *standbypb.State) (failure string, err error) {
 	source, err := s.openSource(state)
 	if err != nil {
-		return err
+		return "", err
 	}
 	defer source.Close()
-	head, err := source.Head(ctx)
-	if err == nil {
-		return standbypb.Refusal(fmt.Sprintf("the source is running, at revision %d: promote without --force, or stop it for good first", head))
+	for began := time.Now(); ; {
+		head, err := source.Head(ctx)
+		switch {
+		case err == nil:
+			return "", standbypb.Refusal(fmt.Sprintf("the source is running, at revision %d: promote without --force, or stop it for good first", head))
+		case changes.Denied(err) || strings.Contains(err.Error(), "tls: "): // gRPC keeps only the text of a failed handshake
+			return "", standbypb.Refusal(fmt.Sprintf("the source is running, but the standby cannot log in (%v): correct that, or stop it for good first", err))
+		case !changes.Is(err, rpctypes.ErrNoLeader) || time.Since(began) > electionWait:
+			return strings.ToValidUTF8(err.Error(), "?"), ctx.Err()
+		}
+		if err := task.Sleep(ctx, pollEvery); err != nil {
+			return "", err
+		}
 	}
-	if changes.Denied(err) {
-		return standbypb.Refusal(fmt.Sprintf("the source is running, and refuses the standby's credentials (%v): correct them, or stop it for good first", err))
-	}
-	return ctx.Err()
 }
 
 // finishForce raises the revision, compacts there, and promotes (H7). Each step can be repeated by the next leader.

@@ -21,10 +21,13 @@ import (
 type need int
 
 const (
-	needsPromotion need = iota // the default, so that a new method is refused
+	needsPromotion need = iota // the default, so that a new method of etcd is refused
 	needsData
 	needsNothing
 )
+
+// openServices neither read nor write keys.
+var openServices = []string{"/etcdserverpb.Cluster/", "/braid.admin.v1.", "/braid.doctor.v1.", "/braid.standby.v1.", "/grpc."}
 
 func needOf(method string, req any) need {
 	switch method {
@@ -45,7 +48,7 @@ func needOf(method string, req any) need {
 		return needsNothing
 	case adminpb.Admin_Convert_FullMethodName:
 	default:
-		if strings.HasPrefix(method, "/etcdserverpb.Cluster/") || strings.HasPrefix(method, "/braid.") || strings.HasPrefix(method, "/grpc.") {
+		if slices.ContainsFunc(openServices, func(service string) bool { return strings.HasPrefix(method, service) }) {
 			return needsNothing
 		}
 	}
@@ -68,6 +71,7 @@ const renewalWait = time.Minute
 const (
 	whyStandby = "braid: this cluster is a standby, and serves only serializable reads and watches until it is promoted"
 	whyLoading = "braid: this standby has not loaded its source's data"
+	whyUsers   = "braid: this standby has not got its source's current users"
 	whyWaited  = "braid: this standby is not promoted yet"
 )
 
@@ -108,8 +112,10 @@ func (s *Service) Admit(ctx context.Context, method string, req any) error {
 			return status.Error(codes.Internal, err.Error())
 		case v.state.Writable():
 			return nil
-		case !v.state.Complete():
+		case !renewal && !v.state.Complete():
 			return refusal(whyLoading, req)
+		case need == needsData && v.state.UsersUnsafe:
+			return refusal(whyUsers, req)
 		case need == needsData && v.state.Phase != standbypb.Phase_FORCING:
 			return nil
 		case !renewal && v.state.Phase != standbypb.Phase_CUTOVER && v.state.Phase != standbypb.Phase_FORCING:

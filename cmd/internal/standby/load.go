@@ -14,11 +14,15 @@ import (
 	"braid/cmd/internal/rescue/changes"
 	"braid/cmd/internal/rescue/snapfile"
 	"braid/cmd/internal/standby/standbypb"
+	"braid/cmd/internal/task"
 	"braid/mvcc"
 )
 
 // load imports a snapshot of the source, and returns the stream that continues it.
 func (f *follower) load(ctx context.Context) (_ *changes.Stream, err error) {
+	if err := task.Sleep(ctx, downloadPause(f.s.failedLoads)); err != nil {
+		return nil, err
+	}
 	stream, err := f.source.FollowHead(ctx, f.s.spool())
 	if err != nil {
 		return nil, err
@@ -35,6 +39,7 @@ func (f *follower) load(ctx context.Context) (_ *changes.Stream, err error) {
 	scratch := f.s.cfg.Scratch
 	scratch.Progress = func(done, total int64) { f.step.Store(&step{"downloading", done, total}) }
 	scratch.Progress(0, 0)
+	f.s.failedLoads++
 	f.s.lag.setProblem(nil)
 	f.s.cfg.Logger.Info("downloading a snapshot of the standby's source")
 	var floor mvcc.Revision
@@ -58,6 +63,7 @@ func (f *follower) load(ctx context.Context) (_ *changes.Stream, err error) {
 	if err != nil {
 		return nil, err
 	}
+	f.s.failedLoads = 0
 	_, err = f.edit(ctx, func(s *standbypb.State) { s.Loaded, s.LoadedFloor = true, int64(floor) })
 	return stream, err
 }

@@ -6,6 +6,7 @@ import (
 	"context"
 	"fmt"
 	"maps"
+	"slices"
 	"sync/atomic"
 	"time"
 
@@ -152,26 +153,61 @@ func (p *proof) comparePage(ctx context.Context, from []byte, rev mvcc.Revision)
 	return int64(len(local)), next, nil
 }
 
+// checkLeases refuses a source with a key whose lease does not exist. Its copy has one (H8), and would expire.
+func (p *proof) checkLeases(ctx context.Context) error {
+	local, err := localLeases(p.engine)
+	if err != nil {
+		return err
+	}
+	listed, err := p.source.Leases(ctx, listedOnly(maps.Clone(local)))
+	if err == nil {
+		err = p.await(ctx, listed.Through)
+	}
+	if err != nil {
+		return err
+	}
+	maps.DeleteFunc(local, func(id, _ int64) bool { return listed.TTL[id] > 0 })
+	var orphan error
+	err = p.engine.Attached(slices.Sorted(maps.Keys(local)), mvcc.Span{}, func(id int64, key []byte) bool {
+		var head mvcc.Version
+		if head, _, orphan = mvcc.Head(p.engine, key, mvcc.Latest); orphan == nil && head.Lease == id && head.Mod <= listed.From {
+			orphan = standbypb.Refusal(fmt.Sprintf("the source's key %.200q names lease %x, which does not exist there: delete the key, or put it again", key, uint64(id)))
+		}
+		return orphan == nil
+	})
+	return cmp.Or(err, orphan)
+}
+
 // awaitLeases returns the number of leases, once the local records are those of the fenced source.
 func (p *proof) awaitLeases(ctx context.Context) (int, error) {
-	known, err := localLeases(p.engine)
+	began := time.Now()
+	local, err := localLeases(p.engine)
 	if err != nil {
 		return 0, err
 	}
-	if len(known) <= lookupsFenced {
-		known = nil
-	} else {
-		maps.DeleteFunc(known, func(_, ttl int64) bool { return ttl == unlistedTTL })
+	if len(local) <= lookupsFenced {
+		local = nil
 	}
-	listed, err := p.source.Leases(ctx, known)
-	for err == nil {
-		var local map[int64]int64
-		if local, err = localLeases(p.engine); err == nil && maps.Equal(local, listed.TTL) {
-			return len(local), nil
+	listed, err := p.source.Leases(ctx, listedOnly(local))
+	// The follower may have to finish one listing, and then make another.
+	for end := time.Now().Add(3*time.Second + 4*time.Since(began)); err == nil; err = task.Sleep(ctx, 2*waitEvery) {
+		if local, err = localLeases(p.engine); err != nil || maps.Equal(local, listed.TTL) {
+			return len(local), err
 		}
-		if err == nil {
-			err = task.Sleep(ctx, 2*waitEvery)
+		if time.Now().After(end) {
+			return 0, differs("lease %x is missing on one side, or has another TTL", uint64(firstDifference(local, listed.TTL)))
 		}
 	}
 	return 0, err
+}
+
+func firstDifference(a, b map[int64]int64) int64 {
+	for _, leases := range []map[int64]int64{a, b} {
+		for id := range leases {
+			if a[id] != b[id] {
+				return id
+			}
+		}
+	}
+	return 0
 }

@@ -51,6 +51,8 @@ type Config struct {
 	ClusterID uint64
 	// Source has no endpoints on a node without --standby-of.
 	Source changes.Config
+	// SourceError is why Source is incomplete. It matters only until the promotion.
+	SourceError error
 	// SingleGroup keeps the cluster in single-group mode if this node promotes it.
 	SingleGroup bool
 	// Scratch holds snapshots and the spool.
@@ -85,6 +87,8 @@ type Service struct {
 	writable atomic.Bool
 	held     atomic.Int64 // requests that wait for a cut-over
 	follower atomic.Pointer[follower]
+	// failedLoads belongs to Run.
+	failedLoads int
 
 	mu         sync.Mutex
 	watches    context.Context
@@ -116,7 +120,7 @@ func InitialSettings() ([]pdpb.Setting, error) {
 func (s *Service) CheckFlags() error {
 	s.DirectoryChanged()
 	v, err := s.store.local()
-	switch given := len(s.cfg.Source.Endpoints) > 0; {
+	switch given := len(s.cfg.Source.Endpoints) > 0 || s.cfg.SourceError != nil; {
 	case err != nil:
 		return err
 	case given && v.state == nil:
@@ -125,6 +129,8 @@ func (s *Service) CheckFlags() error {
 		s.cfg.Logger.Info("ignoring --standby-of: the cluster was promoted; remove the standby flags")
 	case !given && !v.state.Writable():
 		s.cfg.Logger.Warn("the cluster is a standby, and cannot follow its source while this member leads: add --standby-of")
+	default:
+		return s.cfg.SourceError
 	}
 	return nil
 }

@@ -27,6 +27,8 @@ const (
 	recordsMax = 4096
 	// unlistedTTL is given, in seconds, to a lease that a key names before the source has listed it.
 	unlistedTTL = 60
+	// unlisted stands for the TTL of such a lease, and unlistedGrant marks its record.
+	unlisted, unlistedGrant = -1, 1
 )
 
 // errStopped says that the state no longer allows what a writer does.
@@ -77,11 +79,19 @@ func localLeases(engine mvcc.Reader) (leases map[int64]int64, err error) {
 	err = engine.Records(mvcc.RecordLease, mvcc.Span{}, func(k mvcc.RecordKey, value []byte) bool {
 		var rec *regionpb.LeaseRecord
 		if rec, invalid = regionpb.DecodeLeaseRecord(value); invalid == nil {
-			leases[k.ID] = rec.TTL
+			if leases[k.ID] = rec.TTL; rec.Grant == unlistedGrant {
+				leases[k.ID] = unlisted
+			}
 		}
 		return invalid == nil
 	})
 	return leases, errors.Join(err, invalid)
+}
+
+// listedOnly removes the leases whose TTL is not known.
+func listedOnly(leases map[int64]int64) map[int64]int64 {
+	maps.DeleteFunc(leases, func(_, ttl int64) bool { return ttl == unlisted })
+	return leases
 }
 
 // propose commits an import under a fence whose state allows it (H3).
@@ -153,7 +163,7 @@ func (w *writer) write(ctx context.Context, list []changes.Revision, through mvc
 			}
 			m.Versions = append(m.Versions, imported)
 			if _, known := w.leases[v.Lease]; v.Lease != 0 && !known {
-				m.Records = append(m.Records, w.setLease(v.Lease, unlistedTTL)) // H8
+				m.Records = append(m.Records, w.setLease(v.Lease, unlisted)) // H8
 			}
 		}
 	}
@@ -163,9 +173,13 @@ func (w *writer) write(ctx context.Context, list []changes.Revision, through mvc
 // setLease returns the effect that records a lease, or removes it for a TTL of zero.
 func (w *writer) setLease(id, ttl int64) regionpb.RecordEffect {
 	effect := regionpb.RecordEffect{Key: regionpb.LeaseKey(id)}
-	if delete(w.leases, id); ttl > 0 {
-		w.leases[id] = ttl
-		effect.Value = (&regionpb.LeaseRecord{Grant: max(rand.Uint64(), 1), TTL: ttl}).Append(nil)
+	switch w.leases[id] = ttl; ttl {
+	case 0:
+		delete(w.leases, id)
+	case unlisted:
+		effect.Value = (&regionpb.LeaseRecord{Grant: unlistedGrant, TTL: unlistedTTL}).Append(nil)
+	default:
+		effect.Value = (&regionpb.LeaseRecord{Grant: max(rand.Uint64(), unlistedGrant+1), TTL: ttl}).Append(nil)
 	}
 	w.leaseCount.Store(int64(len(w.leases)))
 	return effect

@@ -87,7 +87,7 @@ func (a *Applicant) Identify(d *admissionpb.Description) (datadir.Identity, erro
 	case id.Format > pdpb.LevelMax:
 		return id, fmt.Errorf("incompatible with current running cluster: it has cluster version %d, and this release supports only %d", id.Format, pdpb.LevelMax)
 	case id.Mode != a.Mode:
-		return id, fmt.Errorf("incompatible with current running cluster: it runs in %s mode; set --single-group on all members or on none", id.Mode)
+		return id, fmt.Errorf("incompatible with current running cluster: it runs in %s mode; set --single-group, or for a standby --standby-of, on all members or on none", id.Mode)
 	case id.Table == nil && !founder:
 		return id, fmt.Errorf("incompatible with current running cluster: it was started in %s; restore this member from the same snapshot", id.Terms)
 	case learners > a.LearnersMax:

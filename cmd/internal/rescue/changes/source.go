@@ -227,14 +227,14 @@ func (s *Source) Call(ctx context.Context, call func(context.Context, *grpc.Clie
 // delay the watch. The member has applied everything that was acknowledged before.
 func (s *Source) Transfer(ctx context.Context, call func(context.Context, *grpc.ClientConn) error) error {
 	return s.each(ctx, func(m *member) error {
-		if _, err := m.head(ctx); err != nil {
-			return err
-		}
 		conn, err := m.dial()
 		if err != nil {
 			return err
 		}
 		defer conn.Close()
+		if _, err := s.headAt(ctx, conn); err != nil { // behind a proxy, another connection may reach another member
+			return err
+		}
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		return call(ctx, conn)
@@ -254,9 +254,13 @@ func (s *Source) Head(ctx context.Context) (head mvcc.Revision, err error) {
 var probeKey = []byte{0}
 
 func (m *member) head(ctx context.Context) (mvcc.Revision, error) {
-	ctx, cancel := context.WithTimeout(ctx, m.source.cfg.Timeout)
+	return m.source.headAt(ctx, m.conn)
+}
+
+func (s *Source) headAt(ctx context.Context, conn *grpc.ClientConn) (mvcc.Revision, error) {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 	defer cancel()
-	resp, err := pb.NewKVClient(m.conn).Range(ctx, &pb.RangeRequest{Key: probeKey, CountOnly: true})
+	resp, err := pb.NewKVClient(conn).Range(ctx, &pb.RangeRequest{Key: probeKey, CountOnly: true})
 	return mvcc.Revision(resp.GetHeader().GetRevision()), err
 }
 

@@ -197,10 +197,14 @@ func (r *Recovery) plan(ctx context.Context) error {
 		return err
 	}
 	r.directory, r.mode = h.machine.Directory(), mode
-	if state, err := standbypb.Find(r.directory.Settings); err != nil {
+	switch state, err := standbypb.Find(r.directory.Settings); {
+	case err != nil:
 		return err
-	} else if !state.Writable() { // the result would be writable beside the source, or never
-		return errors.New(`the cluster is a standby: start a new one; if its source is lost too, start this member, run "etcdctl snapshot save" on it, and restore that`)
+	case state.Writable():
+	case !state.Complete():
+		return errors.New("the cluster is a standby that had not loaded its source's data: start a new one")
+	case r.o.Backup == "": // the result would be writable beside the source, or never
+		return errors.New(`the cluster is a standby: start a new one, or if its source is lost too, run "braid recover --to-backup DIR" and restore that`)
 	}
 	if id.Table == nil {
 		if err := r.checkNotSole(r.directory.Stores); err != nil {

@@ -92,6 +92,8 @@ const (
 	CutOverEvent_READY            CutOverEvent_Kind = 2
 	CutOverEvent_FENCED           CutOverEvent_Kind = 3
 	CutOverEvent_PROMOTED         CutOverEvent_Kind = 4
+	// The attempt has failed, can never promote, and has disarmed its alarm. The error follows.
+	CutOverEvent_RELEASED CutOverEvent_Kind = 5
 )
 
 // Enum value maps for CutOverEvent_Kind.
@@ -102,6 +104,7 @@ var (
 		2: "READY",
 		3: "FENCED",
 		4: "PROMOTED",
+		5: "RELEASED",
 	}
 	CutOverEvent_Kind_value = map[string]int32{
 		"KIND_UNSPECIFIED": 0,
@@ -109,6 +112,7 @@ var (
 		"READY":            2,
 		"FENCED":           3,
 		"PROMOTED":         4,
+		"RELEASED":         5,
 	}
 )
 
@@ -159,7 +163,11 @@ type State struct {
 	LastRevision int64 `protobuf:"varint,9,opt,name=last_revision,json=lastRevision,proto3" json:"last_revision,omitempty"`
 	Forced       bool  `protobuf:"varint,10,opt,name=forced,proto3" json:"forced,omitempty"`
 	// The cluster stays in single-group mode.
-	SingleGroup   bool `protobuf:"varint,11,opt,name=single_group,json=singleGroup,proto3" json:"single_group,omitempty"`
+	SingleGroup bool `protobuf:"varint,11,opt,name=single_group,json=singleGroup,proto3" json:"single_group,omitempty"`
+	// The source may deny what the standby's users allow, so reads are refused.
+	UsersUnsafe bool `protobuf:"varint,12,opt,name=users_unsafe,json=usersUnsafe,proto3" json:"users_unsafe,omitempty"`
+	// How many members the source had when it was last asked.
+	SourceMembers int32 `protobuf:"varint,13,opt,name=source_members,json=sourceMembers,proto3" json:"source_members,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -269,6 +277,20 @@ func (x *State) GetSingleGroup() bool {
 		return x.SingleGroup
 	}
 	return false
+}
+
+func (x *State) GetUsersUnsafe() bool {
+	if x != nil {
+		return x.UsersUnsafe
+	}
+	return false
+}
+
+func (x *State) GetSourceMembers() int32 {
+	if x != nil {
+		return x.SourceMembers
+	}
+	return 0
 }
 
 type StatusRequest struct {
@@ -746,10 +768,12 @@ func (x *ForceRequest) GetSingleGroup() bool {
 }
 
 type ForceResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Before        *StatusResponse        `protobuf:"bytes,1,opt,name=before,proto3" json:"before,omitempty"`
-	Revision      int64                  `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"` // to which the cluster is raised and compacted
-	MultiGroup    bool                   `protobuf:"varint,3,opt,name=multi_group,json=multiGroup,proto3" json:"multi_group,omitempty"`
+	state      protoimpl.MessageState `protogen:"open.v1"`
+	Before     *StatusResponse        `protobuf:"bytes,1,opt,name=before,proto3" json:"before,omitempty"`
+	Revision   int64                  `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"` // to which the cluster is raised and compacted
+	MultiGroup bool                   `protobuf:"varint,3,opt,name=multi_group,json=multiGroup,proto3" json:"multi_group,omitempty"`
+	// How the source failed to respond.
+	SourceError   string `protobuf:"bytes,4,opt,name=source_error,json=sourceError,proto3" json:"source_error,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -803,6 +827,13 @@ func (x *ForceResponse) GetMultiGroup() bool {
 		return x.MultiGroup
 	}
 	return false
+}
+
+func (x *ForceResponse) GetSourceError() string {
+	if x != nil {
+		return x.SourceError
+	}
+	return ""
 }
 
 type CutOverRequest_Start struct {
@@ -869,7 +900,7 @@ var File_cmd_internal_standby_standbypb_standby_proto protoreflect.FileDescripto
 
 const file_cmd_internal_standby_standbypb_standby_proto_rawDesc = "" +
 	"\n" +
-	",cmd/internal/standby/standbypb/standby.proto\x12\x10braid.standby.v1\"\xf0\x02\n" +
+	",cmd/internal/standby/standbypb/standby.proto\x12\x10braid.standby.v1\"\xba\x03\n" +
 	"\x05State\x12-\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x17.braid.standby.v1.PhaseR\x05phase\x12%\n" +
 	"\x0esource_cluster\x18\x02 \x01(\x04R\rsourceCluster\x12\x16\n" +
@@ -882,7 +913,9 @@ const file_cmd_internal_standby_standbypb_standby_proto_rawDesc = "" +
 	"\rlast_revision\x18\t \x01(\x03R\flastRevision\x12\x16\n" +
 	"\x06forced\x18\n" +
 	" \x01(\bR\x06forced\x12!\n" +
-	"\fsingle_group\x18\v \x01(\bR\vsingleGroup\"\x0f\n" +
+	"\fsingle_group\x18\v \x01(\bR\vsingleGroup\x12!\n" +
+	"\fusers_unsafe\x18\f \x01(\bR\vusersUnsafe\x12%\n" +
+	"\x0esource_members\x18\r \x01(\x05R\rsourceMembers\"\x0f\n" +
 	"\rStatusRequest\"\xac\x03\n" +
 	"\x0eStatusResponse\x12-\n" +
 	"\x05state\x18\x01 \x01(\v2\x17.braid.standby.v1.StateR\x05state\x12\x16\n" +
@@ -908,7 +941,7 @@ const file_cmd_internal_standby_standbypb_standby_proto_rawDesc = "" +
 	"\x05Start\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\x04R\aattempt\x12!\n" +
 	"\fsingle_group\x18\x02 \x01(\bR\vsingleGroup\x12(\n" +
-	"\x10fence_timeout_ms\x18\x03 \x01(\x03R\x0efenceTimeoutMs\"\xd1\x02\n" +
+	"\x10fence_timeout_ms\x18\x03 \x01(\x03R\x0efenceTimeoutMs\"\xdf\x02\n" +
 	"\fCutOverEvent\x127\n" +
 	"\x04kind\x18\x01 \x01(\x0e2#.braid.standby.v1.CutOverEvent.KindR\x04kind\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\tR\x04step\x12\x1a\n" +
@@ -919,14 +952,15 @@ const file_cmd_internal_standby_standbypb_standby_proto_rawDesc = "" +
 	"\x06leases\x18\x06 \x01(\x03R\x06leases\x12\x1b\n" +
 	"\tfenced_ms\x18\a \x01(\x03R\bfencedMs\x12\x1f\n" +
 	"\vmulti_group\x18\b \x01(\bR\n" +
-	"multiGroup\"O\n" +
+	"multiGroup\"]\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bPROGRESS\x10\x01\x12\t\n" +
 	"\x05READY\x10\x02\x12\n" +
 	"\n" +
 	"\x06FENCED\x10\x03\x12\f\n" +
-	"\bPROMOTED\x10\x04\"(\n" +
+	"\bPROMOTED\x10\x04\x12\f\n" +
+	"\bRELEASED\x10\x05\"(\n" +
 	"\fAbortRequest\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\x04R\aattempt\"a\n" +
 	"\rAbortResponse\x12-\n" +
@@ -934,12 +968,13 @@ const file_cmd_internal_standby_standbypb_standby_proto_rawDesc = "" +
 	"\fdisarm_error\x18\x02 \x01(\tR\vdisarmError\"J\n" +
 	"\fForceRequest\x12\x17\n" +
 	"\adry_run\x18\x01 \x01(\bR\x06dryRun\x12!\n" +
-	"\fsingle_group\x18\x02 \x01(\bR\vsingleGroup\"\x86\x01\n" +
+	"\fsingle_group\x18\x02 \x01(\bR\vsingleGroup\"\xa9\x01\n" +
 	"\rForceResponse\x128\n" +
 	"\x06before\x18\x01 \x01(\v2 .braid.standby.v1.StatusResponseR\x06before\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12\x1f\n" +
 	"\vmulti_group\x18\x03 \x01(\bR\n" +
-	"multiGroup*n\n" +
+	"multiGroup\x12!\n" +
+	"\fsource_error\x18\x04 \x01(\tR\vsourceError*n\n" +
 	"\x05Phase\x12\x15\n" +
 	"\x11PHASE_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aLOADING\x10\x01\x12\r\n" +
