@@ -107,6 +107,18 @@ func TestRestoredSource(t *testing.T) {
 	}
 }
 
+func TestSourceIsReplaced(t *testing.T) {
+	long(t)
+	source, r := newBraid(t, 1).start(), newRepository(t)
+	b := r.backup(source).await(source.put("k", "old"))
+	source.wipe()
+	source.Nodes[0].Token = "another"
+	for source.start(); source.put("k", "new") < 5; {
+	}
+	b.exits(1, "another cluster")
+	r.expect("k=old")
+}
+
 func TestTwoWriters(t *testing.T) {
 	source, r := newBraid(t, 1).start(), newRepository(t)
 	first := r.backup(source).await(source.put("a", "1"))

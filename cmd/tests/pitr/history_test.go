@@ -51,8 +51,9 @@ func testRandomHistory(t *testing.T, source *cluster) {
 	must(t, g.Run(ctx, 30))
 	b := r.backup(source, "--full-interval=2s").await(source.revision())
 	g.CompactLimit = func() int64 {
-		rev, _ := b.metric("braid_backup_revision") // 0 while it starts
-		return int64(rev)
+		rev := source.revision()
+		b.await(rev)
+		return rev
 	}
 	var recordings []randomhistory.Recording
 	for phase := range phases {
@@ -60,7 +61,9 @@ func testRandomHistory(t *testing.T, source *cluster) {
 		cut := rng.IntN(randomhistory.DeckSize)
 		must(t, g.Run(ctx, cut))
 		b.kill()
+		g.NoCompaction = true
 		must(t, g.Run(ctx, 5))
+		g.NoCompaction = phase%2 == 0
 		b = r.backup(source, "--full-interval=2s")
 		must(t, g.Run(ctx, randomhistory.DeckSize-cut))
 		must(t, g.Settle(ctx))

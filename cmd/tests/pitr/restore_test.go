@@ -1,7 +1,10 @@
 package pitr
 
 import (
+	"encoding/json"
 	"fmt"
+	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"testing"
@@ -36,6 +39,16 @@ func TestToTime(t *testing.T) {
 		t.Errorf("restored the users %q", got)
 	}
 	r.expect("k=2", toTime(second))
+	// Members compare this id, and the two states have the same revision.
+	id := func(target string) (record struct{ ID uint64 }) {
+		dir := filepath.Join(t.TempDir(), "data")
+		r.run("restore", target, "--data-dir", dir)
+		must(t, json.Unmarshal(get(os.ReadFile(filepath.Join(dir, "restored.json")))(t), &record))
+		return record
+	}
+	if id(toTime(first)) == id(toRevision(2)) {
+		t.Error("members with and without the user would accept each other")
+	}
 	r.refusesRestore("after the end of timeline 1", toTime(second.AddDate(0, 0, 1)))
 	r.refusesRestore("before the oldest full backup", toTime(second.AddDate(0, 0, -1)))
 }
@@ -140,6 +153,13 @@ func TestMembersAgreeWhileTheRepositoryGrows(t *testing.T) {
 			})
 		}
 		c.start().expect("a=1 d=2 f=1 h=1 z=1")
+		hashes := map[uint32]bool{}
+		for _, endpoint := range c.Endpoints() {
+			hashes[get(c.client.HashKV(ctx, endpoint, 0))(t).Hash] = true
+		}
+		if len(hashes) != 1 {
+			t.Errorf("the members have the hashes %v", hashes)
+		}
 		get(c.client.Revoke(ctx, lease))(t)
 		c.expect("d=2")
 		c.wipe()
