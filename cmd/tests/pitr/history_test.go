@@ -50,6 +50,7 @@ func testRandomHistory(t *testing.T, source *cluster) {
 	}
 	must(t, g.Run(ctx, 30))
 	b := r.backup(source, "--full-interval=2s").await(source.revision())
+	oldest := fmt.Sprint("--from-full=", r.list()[0].FromRevision)
 	g.CompactLimit = func() int64 {
 		rev := source.revision()
 		b.await(rev)
@@ -70,13 +71,16 @@ func testRandomHistory(t *testing.T, source *cluster) {
 		want := source.record()
 		b.await(want.Revision)
 		// Leases and users are polled, so they may arrive later. The keys must be right at once.
-		eventually(t, patience, func() error {
-			c := r.restore(toRevision(want.Revision))
-			defer c.wipe()
-			got := c.record()
-			must(t, randomhistory.DiffAt(want, want.Revision, got, got.Revision))
-			return randomhistory.DiffLeasesAndAuth(want, got)
-		})
+		// A new full backup can have them before the log does.
+		for _, base := range [][]string{{oldest}, nil} {
+			eventually(t, patience, func() error {
+				c := r.restore(append(base, toRevision(want.Revision))...)
+				defer c.wipe()
+				got := c.record()
+				must(t, randomhistory.DiffAt(want, want.Revision, got, got.Revision))
+				return randomhistory.DiffLeasesAndAuth(want, got)
+			})
+		}
 		recordings = append(recordings, want)
 		source.put("/phase", fmt.Sprint(phase))
 	}
@@ -88,7 +92,7 @@ func testRandomHistory(t *testing.T, source *cluster) {
 		t.Fatalf("the repository has a hole: %+v", ranges)
 	}
 	for _, want := range recordings {
-		revisions, err := compareHistory(r, want, fmt.Sprint("--from-full=", ranges[0].FromRevision))
+		revisions, err := compareHistory(r, want, oldest)
 		must(t, err)
 		known := slices.DeleteFunc(slices.Sorted(maps.Keys(want.Ranges)), func(rev int64) bool { return rev < ranges[0].FromRevision })
 		for range points {
