@@ -62,7 +62,8 @@ func TestLeaseBook(t *testing.T) {
 	expect("[{2 20 false} {3 30 false}] true", poll(4, map[int64]int64{3: 30}))
 	expect("[] false", poll(4, map[int64]int64{3: 30}))
 	expect("[{2 20 true} {4 40 false}] false", poll(5, map[int64]int64{3: 30, 4: 40}))
-	expect("[{3 30 true} {4 40 true}] false", poll(5, nil))
+	expect("[{3 33 false}] false", poll(5, map[int64]int64{3: 33, 4: 40}))
+	expect("[{3 33 true} {4 40 true}] false", poll(5, nil))
 }
 
 func TestFullSchedule(t *testing.T) {

@@ -19,6 +19,9 @@ var ErrOtherHistory = errors.New("the source does not continue the repository")
 // raisedMin is a gap that a restore or a recovery has made (U2). Smaller ones count as writes that were missed.
 const raisedMin = 900_000_000
 
+// startAttempts is few, so that wrong endpoints or credentials fail the start.
+const startAttempts = 4
+
 // start says how recording begins.
 type start struct {
 	origin repository.Origin
@@ -62,6 +65,10 @@ func decide(last *repository.Log, o observed, newTimeline bool) (start, error) {
 
 func (s *service) plan(ctx context.Context, last *repository.Log) (start, error) {
 	o, err := s.observe(ctx, last)
+	// A change of users can end the token between two requests.
+	for attempt := 1; err != nil && attempt < startAttempts && task.Sleep(ctx, tick) == nil; attempt++ {
+		o, err = s.observe(ctx, last)
+	}
 	if err != nil {
 		return start{}, fmt.Errorf("failed to read the source: %w", err)
 	}

@@ -3,6 +3,7 @@ package continuous
 import (
 	"cmp"
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -25,6 +26,7 @@ const (
 	// lookupTimeout bounds how long leases delay the revisions that name them. A later poll supplies the rest.
 	lookupTimeout = time.Second
 	lookupsMax    = 32
+	rechecksMax   = 64
 )
 
 // poll calls read until ctx ends, and sends what it returns.
@@ -56,10 +58,22 @@ func (s *service) pollLeases(ctx context.Context, out chan<- changes.Leases) {
 	poll(ctx, s, "leases", out, func() (*changes.Leases, error) {
 		l, err := s.Source.Leases(ctx, known)
 		if err == nil {
-			known = l.TTL
+			known = forgetSome(l.TTL)
 		}
 		return &l, err
 	})
+}
+
+// forgetSome makes the next poll look up a sample again: an id can be revoked and granted with another TTL between two
+// polls. The order of a map is random.
+func forgetSome(ttls map[int64]int64) map[int64]int64 {
+	known := maps.Clone(ttls)
+	for id := range ttls {
+		if delete(known, id); len(ttls)-len(known) == rechecksMax {
+			break
+		}
+	}
+	return known
 }
 
 // usersPoll is the users and roles, which had changed by a revision.
@@ -178,10 +192,14 @@ func (b *leaseBook) listed(poll changes.Leases) (list []repository.Lease, all bo
 		}
 	}
 	for id, ttl := range poll.TTL {
-		if all || b.leases[id].ttl == 0 {
-			ttl = cmp.Or(b.leases[id].ttl, ttl)
-			b.set(id, bookedLease{ttl: ttl})
-			list = append(list, repository.Lease{ID: id, TTL: ttl})
+		l := b.leases[id]
+		changed := l.ttl != ttl && l.named <= poll.From
+		if changed {
+			l.ttl = ttl
+			b.set(id, l)
+		}
+		if all || changed {
+			list = append(list, repository.Lease{ID: id, TTL: l.ttl})
 		}
 	}
 	slices.SortFunc(list, func(a, b repository.Lease) int { return cmp.Compare(a.ID, b.ID) })
