@@ -216,3 +216,21 @@ groups:
         annotations:
           summary: "{{ $labels.job }} recorded a hole or found a damaged object in the last day."
           runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#continuous-backup
+
+  - name: braid-standby
+    rules:
+      - alert: BraidStandbyLagging
+        expr: |
+          min by (job) (braid_standby_lag_seconds) > 60
+          unless on (job) braid_standby_phase{phase=~"loading|failed"} == 1
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The standby {{ $labels.job }} is more than a minute behind its source."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#standby
+      - alert: BraidStandbyFailed
+        expr: max by (job) (braid_standby_phase{phase="failed"}) == 1
+        labels: {severity: critical}
+        annotations:
+          summary: "The standby {{ $labels.job }} can no longer follow its source."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#standby

@@ -123,6 +123,8 @@ func TestMonitoringRules(t *testing.T) {
 		"MemoryPressure":         {"braid_memory_pool_refused_total{}": rising},
 		"Corruption":             {"braid_regions_corrupt{}": zero, `etcd_debugging_server_alarms{alarm_type="CORRUPT"}`: one},
 		"CorruptionRepaired":     {"braid_quarantined_states{}": zero, "braid_last_repair_timestamp_seconds{}": one},
+		"StandbyLagging":         {"braid_standby_lag_seconds{}": rising, `braid_standby_phase{phase="loading"}`: zero},
+		"StandbyFailed":          {"braid_standby_lag_seconds{}": rising, `braid_standby_phase{phase="failed"}`: one},
 		"BackupStale":            {"braid_backup_age_seconds{}": rising},
 		"BackupGone":             {"braid_backup_revision{}": "1+0x55 stale"},
 		"BackupFullFailing":      {`braid_backup_failures_total{operation="full"}`: rising},
