@@ -363,6 +363,16 @@ func (c *cluster) alarm(action pb.AlarmRequest_AlarmAction, a *pb.AlarmMember) {
 	must(c.t, err)
 }
 
+// disarm does what etcdctl alarm disarm does, and returns the alarms.
+func (c *cluster) disarm() []*pb.AlarmMember {
+	c.t.Helper()
+	alarms := c.alarms()
+	for _, a := range alarms {
+		c.alarm(pb.AlarmRequest_DEACTIVATE, a)
+	}
+	return alarms
+}
+
 // join starts a new member with the flags of the first.
 func (c *cluster) join() *proc.Node {
 	c.t.Helper()

@@ -29,7 +29,7 @@ func finishAfterCrash(s *standby, w *writers, c cutover, stopped []*proc.Node) {
 	}
 	if status != 0 {
 		if s.awaitPhase("following", "cutover", "promoted").Phase != "promoted" {
-			s.abortIfUnknown(c)
+			s.completeAbort(c)
 			w.checkOnlySource()
 		} else if c.back.started() {
 			s.t.Error("clients were switched back to the source of a promoted cluster")
@@ -40,13 +40,14 @@ func finishAfterCrash(s *standby, w *writers, c cutover, stopped []*proc.Node) {
 	w.checkMoved()
 }
 
-// abortIfUnknown does an operator's part after a command that could not reach the standby to abort.
-func (s *standby) abortIfUnknown(c cutover) bool {
+// completeAbort does an operator's part after a command that could not reach the standby to abort.
+func (s *standby) completeAbort(c cutover) bool {
 	s.t.Helper()
-	if !strings.Contains(c.output(), "outcome is unknown") {
+	unknown := strings.Contains(c.output(), "outcome is unknown")
+	if !unknown && !strings.Contains(c.output(), "has not recorded the abort") {
 		return false
 	}
-	if c.back.started() {
+	if unknown && c.back.started() {
 		s.t.Error("clients were switched back, although the standby might have been promoted")
 	}
 	s.run("standby", "abort").succeeds()
@@ -67,7 +68,7 @@ func TestCrashInSwitch(t *testing.T) {
 			c := s.beginCutover()
 			stopped := crash(s)
 			c.to.exit(1)
-			if c.fails(); !s.abortIfUnknown(c) {
+			if c.fails(); !s.completeAbort(c) {
 				c.checkAborted()
 			} else if name != "standby" {
 				t.Error("the command could not abort, although the standby had a quorum")
@@ -116,6 +117,23 @@ func TestCrashAtRandom(t *testing.T) {
 			})
 		}
 	}
+}
+
+// TestQuorumLostInSwitch checks that a standby without a quorum does not keep the source fenced.
+func TestQuorumLostInSwitch(t *testing.T) {
+	inLong(t)
+	s, w := startMove(t, etcd, 1, 3)
+	c := s.beginCutover()
+	lost := s.Nodes[1:] // the first endpoint runs the cut-over
+	s.kill(lost...)
+	c.to.exit(1)
+	w.awaitWrite(&w.onSource)
+	s.start(lost...)
+	c.checkAborted("accepts writes again")
+	s.completeAbort(c)
+	w.checkOnlySource()
+	s.promoteNow().succeeds()
+	w.checkMoved()
 }
 
 // TestAbandonedCutover loses both the command and the standby. The restarted standby must lift the fence by itself.

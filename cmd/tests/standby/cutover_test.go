@@ -2,14 +2,18 @@ package standby
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"os"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"braid/cmd/tests/proc"
 	"braid/cmd/tests/randomhistory"
@@ -163,17 +167,19 @@ func TestBrokenFence(t *testing.T) {
 		s, w := startMove(t, p, 1, 1)
 		source := s.source
 		lifted := func(change func()) {
-			fence := source.alarms()[0]
-			source.alarm(pb.AlarmRequest_DEACTIVATE, fence)
+			fence := source.disarm()
 			change()
-			source.alarm(pb.AlarmRequest_ACTIVATE, fence)
+			slices.SortFunc(fence, func(a, b *pb.AlarmMember) int { return int(a.Alarm - b.Alarm) }) // etcd 3.5 obeys the last
+			for _, a := range fence {
+				source.alarm(pb.AlarmRequest_ACTIVATE, a)
+			}
 		}
 		for _, breach := range []struct {
 			message string
 			commit  func()
 		}{
 			{"users or roles have changed", func() { must(t, errOf(source.kv().UserAdd(bounded(t), "ann", "first"))) }},
-			{"was disarmed", func() { source.alarm(pb.AlarmRequest_DEACTIVATE, source.alarms()[0]) }},
+			{"was disarmed", func() { source.disarm() }},
 			{"despite the fence", func() { lifted(func() { source.put("/unfenced", "") }) }},
 		} {
 			c := s.beginCutover()
@@ -219,19 +225,51 @@ func TestForeignAlarm(t *testing.T) {
 
 // TestFullSource moves away from an etcd that is out of space. It must stay fenced when that alarm is disarmed.
 func TestFullSource(t *testing.T) {
-	inLong(t)
-	source := startSource(t, etcd, 1)
-	source.put("a", "")
-	full := &pb.AlarmMember{MemberID: source.get("a").Header.MemberId, Alarm: pb.AlarmType_NOSPACE}
-	source.alarm(pb.AlarmRequest_ACTIVATE, full)
-	s := startStandby(source, 1)
-	s.promoteNow().succeeds()
-	s.checkPromoted()
-	if !slices.ContainsFunc(source.alarms(), func(a *pb.AlarmMember) bool { return a.Alarm == full.Alarm }) {
-		t.Error("the source's own alarm is gone")
-	}
-	source.alarm(pb.AlarmRequest_DEACTIVATE, full)
-	source.checkFenced()
+	forSources(t, nil, func(t *testing.T, p program) {
+		source := startSource(t, p, 1)
+		source.put("a", "")
+		full := &pb.AlarmMember{MemberID: source.get("a").Header.MemberId, Alarm: pb.AlarmType_NOSPACE}
+		source.alarm(pb.AlarmRequest_ACTIVATE, full)
+		s := startStandby(source, 1)
+		s.promoteNow().succeeds()
+		s.checkPromoted()
+		if !slices.ContainsFunc(source.alarms(), func(a *pb.AlarmMember) bool { return a.MemberID == full.MemberID }) {
+			t.Error("the source's own alarm is gone")
+		}
+		source.alarm(pb.AlarmRequest_DEACTIVATE, full)
+		source.checkFenced()
+	})
+}
+
+// TestQuotaDuringFence sends a fenced source a put above its quota. On etcd 3.5 a new NOSPACE alarm replaces the
+// CORRUPT alarm, and lets deletions pass.
+func TestQuotaDuringFence(t *testing.T) {
+	forSources(t, nil, func(t *testing.T, p program) {
+		source := startSource(t, p, 1, "--quota-backend-bytes=1048576")
+		source.put("a", "")
+		s := startStandby(source, 1)
+		checkHolds := func() {
+			t.Helper()
+			if _, err := source.kv().Put(bounded(t), "large", strings.Repeat("x", 1<<20+1)); err == nil {
+				t.Fatal("the source took a put above its quota")
+			}
+			if _, err := source.kv().Delete(bounded(t), "a"); !errors.Is(err, rpctypes.ErrCorrupt) {
+				t.Fatalf("a deletion on the fenced source returned %v", err)
+			}
+		}
+		c := s.beginCutover()
+		checkHolds()
+		c.to.exit(1)
+		c.checkAborted()
+		for _, a := range source.disarm() {
+			if a.Alarm != pb.AlarmType_NOSPACE || a.MemberID != source.get("a").Header.MemberId {
+				t.Errorf("the abort left the alarm %v", a)
+			}
+		}
+		s.checkSourceServes()
+		s.promoteNow().succeeds()
+		checkHolds()
+	})
 }
 
 // TestTwoStandbys checks that one standby's cut-over cannot rely on, or lift, the fence of another.

@@ -5,10 +5,13 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"os"
+	"strings"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
 
 	"braid/cmd/tests/proc"
 	"braid/cmd/tests/randomhistory"
@@ -207,13 +210,8 @@ func TestKillDuringLoad(t *testing.T) {
 			g.NoLarge, g.NoAuthSwitch = true, true
 			must(t, g.Run(t.Context(), *steps))
 			must(t, g.Settle(bounded(t)))
-			const keys, valueBytes = 600, 64 << 10
-			lease, value := source.grant(10_000), make([]byte, valueBytes)
-			quarter := source.sync() + keys/4
-			for i := range keys {
-				rand.Read(value)
-				source.put(fmt.Sprintf("/bulk/%04d", i), string(value), clientv3.WithLease(lease))
-			}
+			lease, quarter := source.grant(10_000), source.sync()+bulkKeys/4
+			source.putBulk(clientv3.WithLease(lease))
 			// The link is cut with the kill, so that a new leader cannot load before the source has changed.
 			link := startProxy(t, nil)
 			s := newStandby(source, 3, "--standby-of="+link.url())
@@ -251,6 +249,93 @@ func TestKillDuringLoad(t *testing.T) {
 			s.checkEqual(want)
 		})
 	}
+}
+
+const bulkKeys = 600
+
+// putBulk writes 37 MiB, which is many entries of a load, and more than a Raft log keeps for an absent member.
+func (c *cluster) putBulk(opts ...clientv3.OpOption) {
+	c.t.Helper()
+	value := make([]byte, 64<<10)
+	for i := range bulkKeys {
+		rand.Read(value)
+		c.put(fmt.Sprintf("/bulk/%04d", i), string(value), opts...)
+	}
+}
+
+// TestAbsentMember stops a member before the load, so that it needs a Raft snapshot when it returns.
+func TestAbsentMember(t *testing.T) {
+	t.Parallel()
+	for _, returns := range []string{"before the promotion", "after the promotion"} {
+		t.Run(returns, func(t *testing.T) {
+			inLong(t)
+			source := startSource(t, etcd, 1)
+			source.putBulk()
+			source.compact(source.put("a", ""))
+			g := source.history()
+			g.NoLarge, g.NoCompaction = true, true
+			link := startProxy(t, nil)
+			s := newStandby(source, 3, "--standby-of="+link.url(), "--memory-budget-bytes=268435456") // small memtables
+			s.start(s.Nodes...)
+			s.awaitProblem(link.addr) // the cluster version is set, which needs all members
+			absent := s.Nodes[2]
+			s.kill(absent)
+			link.switchTo(source.Nodes[0])
+			s.awaitPhase("following")
+			source.putBulk()
+			must(t, errOf(source.kv().Delete(bounded(t), "/bulk/0010", clientv3.WithRange("/bulk/0595"))))
+			source.compact(s.catchUp())
+			must(t, g.Run(t.Context(), *steps))
+			must(t, g.Settle(bounded(t)))
+			want := source.record()
+			if returns == "before the promotion" {
+				s.start(absent)
+				s.checkEqual(want)
+				s.checkReadOnly()
+				s.moveLeader(absent)
+				s.promoteNow().succeeds()
+			} else {
+				s.promoteNow().succeeds()
+				s.start(absent)
+			}
+			s.checkEqual(want)
+			must(t, errOf(s.client(absent).Put(bounded(t), "/absent", "")))
+			if log, err := os.ReadFile(absent.LogPath()); err != nil || !strings.Contains(string(log), "snapshot received") {
+				t.Errorf("the member needed no snapshot (%v)", err)
+			}
+		})
+	}
+}
+
+// TestBacklog restarts a standby that is several of etcd's catch-up responses behind a source that is still changing.
+func TestBacklog(t *testing.T) {
+	forSources(t, nil, func(t *testing.T, p program) {
+		source := startSource(t, p, 1)
+		g := source.history()
+		g.NoCompaction, g.NoAuthSwitch = true, true
+		source.put("a", "")
+		s := startStandby(source, 1)
+		s.kill(s.Nodes...)
+		var writers errgroup.Group
+		client := source.kv()
+		for i := range 16 {
+			writers.Go(func() (err error) {
+				for n := 0; n < 300 && err == nil; n++ {
+					_, err = client.Put(t.Context(), fmt.Sprint("/backlog/", i%4), fmt.Sprint(i, n))
+				}
+				return err
+			})
+		}
+		must(t, writers.Wait())
+		must(t, g.Run(t.Context(), *steps))
+		g.NoLarge = true
+		stop := slowly(t, g)
+		s.start(s.Nodes...)
+		s.catchUp()
+		stop()
+		must(t, g.Settle(bounded(t)))
+		s.checkEqual(source.record())
+	})
 }
 
 // awaitLoaded waits until a load has passed a revision. It polls fast, so that a fault can follow at once.

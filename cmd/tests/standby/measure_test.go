@@ -4,6 +4,7 @@ import (
 	"context"
 	"flag"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"sync"
@@ -20,6 +21,7 @@ var (
 	measure     = flag.Duration("measure", 0, "run TestMeasure, with stages of this length")
 	measureSize = flag.Int("measure.members", 3, "members of each cluster")
 	measureKeys = flag.Int("measure.keys", 100_000, "keys that the load overwrites")
+	measureWait = flag.Duration("measure.catch-up", time.Minute, "time after which a standby that has not caught up fails the test")
 	measureLen  = flag.Int("measure.value-bytes", 256, "size of a value")
 )
 
@@ -183,18 +185,17 @@ type tracker struct {
 // sample returns how long the standby takes to show the last acknowledged revision, and how far behind it was.
 func (f *tracker) sample(ctx context.Context) (lag time.Duration, behind int64, err error) {
 	target, began := f.load.revision.Load(), time.Now()
-	ctx, cancel := context.WithTimeout(ctx, 5*timeout)
+	ctx, cancel := context.WithTimeout(ctx, *measureWait)
 	defer cancel()
-	var last error
+	var reached int64
 	if proc.Poll(ctx, 10*time.Millisecond, func() (bool, error) {
-		var resp *clientv3.GetResponse
-		if resp, last = f.client.Get(ctx, "a", clientv3.WithSerializable()); last != nil {
-			return false, nil
+		if resp, err := f.client.Get(ctx, "a", clientv3.WithSerializable()); err == nil { // members restart
+			reached = resp.Header.Revision
+			behind = max(behind, target-reached)
 		}
-		behind = max(behind, target-resp.Header.Revision)
-		return resp.Header.Revision >= target, nil
+		return reached >= target, nil
 	}) != nil {
-		return 0, 0, fmt.Errorf("the standby did not reach revision %d: %v", target, last)
+		return 0, 0, fmt.Errorf("the standby has not caught up: it is at revision %d, and etcd at %d", reached, f.load.revision.Load())
 	}
 	return time.Since(began), behind, nil
 }
@@ -203,7 +204,7 @@ func (f *tracker) sample(ctx context.Context) (lag time.Duration, behind int64, 
 func (f *tracker) catchUp(began time.Time) time.Duration {
 	t := f.load.source.t
 	t.Helper()
-	ctx, before := within(t, 10*timeout), f.load.revision.Load()
+	ctx, before := within(t, *measureWait), f.load.revision.Load()
 	must(t, proc.Poll(ctx, 10*time.Millisecond, func() (bool, error) {
 		if f.load.revision.Load() <= before {
 			return false, nil
@@ -216,6 +217,6 @@ func (f *tracker) catchUp(began time.Time) time.Duration {
 
 func quantiles(values []float64) string {
 	sorted := slices.Sorted(slices.Values(values))
-	at := func(q float64) float64 { return sorted[int(q*float64(len(sorted)-1))] }
-	return fmt.Sprintf("median %.6g, p99 %.6g, max %.6g", at(0.5), at(0.99), at(1))
+	at := func(q float64) float64 { return sorted[int(math.Ceil(q*float64(len(sorted))))-1] }
+	return fmt.Sprintf("median %.3f, p99 %.3f, max %.3f", at(0.5), at(0.99), at(1))
 }

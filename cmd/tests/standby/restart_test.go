@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"strings"
 	"testing"
-
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
 // TestRestarts restarts a standby without its flags, and the promoted cluster with and without them.
@@ -40,7 +38,7 @@ func TestRestarts(t *testing.T) {
 			s.checkEqual(want)
 
 			// The source serves again, and must no longer be followed.
-			source.alarm(pb.AlarmRequest_DEACTIVATE, source.alarms()[0])
+			source.disarm()
 			for _, change := range []func(){func() {}, s.dropFlags, restoreFlags} {
 				s.put("/promoted", "")
 				source.put("/abandoned", "")
