@@ -66,6 +66,7 @@ func (p *promotion) describeLoss(plan *standbypb.ForceResponse) {
 		p.say("At least %d later revisions are missing.", n)
 	}
 	p.say("Any later writes are lost, and so may be recent changes of leases, users and roles.")
+	p.say("A lease whose TTL the standby had not read yet gets 60 seconds.")
 	p.say("The revision will be raised to %d and compacted, so watchers must list again.", plan.Revision)
 	p.say("The source cannot be fenced. If it is only unreachable, or starts again, there are two writable clusters.")
 }

@@ -163,28 +163,16 @@ func (l *loader) run(ctx context.Context, c *snapfile.Content, write func(list [
 // revisions yields the snapshot's revisions that have versions, and in any case its newest.
 func (l *loader) revisions(c *snapfile.Content) iter.Seq2[changes.Revision, error] {
 	return func(yield func(changes.Revision, error) bool) {
-		var r changes.Revision
-		begin := func(number mvcc.Revision) bool {
-			r.Normalize()
-			more := len(r.Versions) == 0 || yield(r, nil)
-			r = changes.Revision{Number: number}
-			return more
-		}
-		for v, err := range c.Versions() {
-			if err != nil {
-				yield(r, err)
+		var puts uint64
+		for r, err := range changes.Revisions(c, 0) {
+			if err == nil && r.Number == c.Revision {
+				puts = r.Cursor().Puts
+			} else if !yield(r, err) || err != nil {
 				return
 			}
-			if v.Mod != r.Number && !begin(v.Mod) {
-				return
-			}
-			r.Versions = append(r.Versions, v)
 		}
-		if r.Number != c.Revision && !begin(c.Revision) {
-			return
-		}
-		if r.Normalize(); r.Cursor().Puts != l.last.Cursor().Puts {
-			yield(r, fmt.Errorf("its snapshot and its watch differ at revision %d", r.Number))
+		if puts != l.last.Cursor().Puts {
+			yield(l.last, fmt.Errorf("the source's snapshot and its watch differ at revision %d", c.Revision))
 			return
 		}
 		yield(l.last, nil)

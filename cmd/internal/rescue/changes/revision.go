@@ -27,7 +27,7 @@ func IsFinal(err error) bool { return errors.Is(err, ErrCompacted) || errors.Is(
 // Revision is all changes of one revision.
 type Revision struct {
 	Number mvcc.Revision
-	// Seen is when the revision arrived, by the local clock.
+	// Seen is when the stream had the revision and all before it, by the local clock.
 	Seen time.Time
 	// Versions has the last change of each key. Sub is its position among the source's events.
 	Versions []mvcc.Version

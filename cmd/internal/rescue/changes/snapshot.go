@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"os"
 	"slices"
 	"strings"
@@ -18,6 +19,7 @@ import (
 	"braid/cmd/internal/rescue/backup/backuppb"
 	"braid/cmd/internal/rescue/snapfile"
 	"braid/gateway/auth"
+	"braid/mvcc"
 	"braid/pd/pdpb"
 )
 
@@ -54,6 +56,29 @@ func (s *Source) Snapshot(ctx context.Context, o Scratch, read func(*snapfile.Co
 	}
 	defer db.Close()
 	return snapfile.Read(db, read)
+}
+
+// Revisions yields a snapshot's revisions that have versions, from one on. Those up to its compaction revision are not whole.
+func Revisions(c *snapfile.Content, from mvcc.Revision) iter.Seq2[Revision, error] {
+	return func(yield func(Revision, error) bool) {
+		var r Revision
+		for v, err := range c.Versions(from) {
+			if err != nil {
+				yield(Revision{}, err)
+				return
+			}
+			if v.Mod != r.Number {
+				if r.Normalize(); len(r.Versions) > 0 && !yield(r, nil) {
+					return
+				}
+				r = Revision{Number: v.Mod}
+			}
+			r.Versions = append(r.Versions, v)
+		}
+		if r.Normalize(); len(r.Versions) > 0 {
+			yield(r, nil)
+		}
+	}
 }
 
 // downloadStall is how long a download that has begun may pause. Before that, Braid sorts its keys.

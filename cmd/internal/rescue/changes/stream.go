@@ -8,6 +8,9 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+
 	"braid/cmd/internal/task"
 	"braid/mvcc"
 )
@@ -37,8 +40,9 @@ type Stream struct {
 
 	mu       sync.Mutex
 	received mvcc.Revision
-	waiting  bool      // for room in the spool
-	heard    time.Time // of the last watch response
+	head     mvcc.Revision // as last read, also from a member that is not verified
+	waiting  bool          // for room in the spool, or for a snapshot
+	heard    time.Time     // of the last watch response
 	verified bool
 	problem  error
 	samples  []sample // ascending
@@ -172,10 +176,14 @@ func (st *Stream) run(ctx context.Context, cursor Cursor) error {
 	}
 }
 
-// connect reads from one member until that fails. It reads the cursor's revision again, and compares it (H2).
+// connect reads from one member until that fails.
 func (st *Stream) connect(ctx context.Context, m *member, cursor *Cursor) error {
 	st.update(func() { st.heard = time.Now() })
 	if err := st.sample(ctx, m); err != nil {
+		return err
+	}
+	etcd, err := m.isEtcd(ctx)
+	if err != nil {
 		return err
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -184,47 +192,69 @@ func (st *Stream) connect(ctx context.Context, m *member, cursor *Cursor) error 
 	defer cancel(nil)
 	sampler.Go(func() {
 		for task.Sleep(ctx, headEvery) == nil {
-			if err := st.sample(ctx, m); err != nil {
+			began := time.Now()
+			err := st.sample(ctx, m)
+			st.update(func() {
+				if status.Code(err) == codes.DeadlineExceeded && st.heard.After(began) { // busy, but it delivers
+					err = nil
+				}
+			})
+			if err != nil {
 				cancel(err)
 			}
 		}
 	})
-	var last *Revision
-	defer func() {
-		if last != nil {
-			*cursor = last.Cursor()
+	for err = errLagging; errors.Is(err, errLagging); {
+		r := &round{st: st, m: m, etcd: etcd, from: *cursor, next: cursor.Revision + 1}
+		if err = r.run(ctx); r.last != nil {
+			*cursor = r.last.Cursor()
 		}
-	}()
-	next, verified := cursor.Revision+1, false
-	err := m.watch(ctx, cursor.Revision, func(list []Revision) error {
-		if !verified && len(list) > 0 {
-			if err := verify(ctx, m, *cursor, list); err != nil {
-				return err
-			}
-			list, verified = list[1:], true
-			st.source.current.Store(int64(slices.Index(st.source.members, m)))
-		}
-		for i := range list {
-			if want := next + mvcc.Revision(i); list[i].Number != want {
-				return fmt.Errorf("the watch delivered revision %d instead of %d", list[i].Number, want)
-			}
-		}
-		st.update(func() { st.waiting = true })
-		err := st.spool.put(ctx, list)
-		if err == nil && len(list) > 0 {
-			last, next = &list[len(list)-1], next+mvcc.Revision(len(list))
-		}
-		st.update(func() {
-			st.waiting, st.heard, st.received, st.verified = false, time.Now(), next-1, verified
-			if verified {
-				st.problem = nil
-			}
-		})
-		return err
-	})
+	}
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
+	return err
+}
+
+// round reads from a cursor, whose revision it reads again and compares (H2).
+type round struct {
+	st   *Stream
+	m    *member
+	etcd bool
+	from Cursor
+
+	verified bool
+	next     mvcc.Revision
+	last     *Revision
+}
+
+// deliver passes revisions on to the reader. The first is the cursor's.
+func (r *round) deliver(ctx context.Context, list []Revision) error {
+	st := r.st
+	if !r.verified && len(list) > 0 {
+		if err := verify(ctx, r.m, r.from, list); err != nil {
+			return err
+		}
+		list, r.verified = list[1:], true
+		st.source.current.Store(int64(slices.Index(st.source.members, r.m)))
+	}
+	now := time.Now()
+	for i := range list {
+		if want := r.next + mvcc.Revision(i); list[i].Number != want {
+			return fmt.Errorf("the watch delivered revision %d instead of %d", list[i].Number, want)
+		}
+		list[i].Seen = now
+	}
+	st.update(func() { st.waiting = true })
+	err := st.spool.put(ctx, list)
+	if err == nil && len(list) > 0 {
+		r.last, r.next = &list[len(list)-1], r.next+mvcc.Revision(len(list))
+	}
+	st.update(func() {
+		if st.waiting, st.heard, st.received = false, time.Now(), r.next-1; r.verified {
+			st.verified, st.problem = true, nil
+		}
+	})
 	return err
 }
 
@@ -257,7 +287,7 @@ func (st *Stream) sample(ctx context.Context, m *member) error {
 	}
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	if st.verified && head <= st.received {
+	if st.head = head; st.verified && head <= st.received {
 		st.heard = time.Now()
 	} else if !st.waiting && time.Since(st.heard) > stallAfter {
 		return fmt.Errorf("the watch delivered nothing for %v", stallAfter)

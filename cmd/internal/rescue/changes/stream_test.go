@@ -34,6 +34,8 @@ type fake struct {
 	floor      int64
 	breakAfter int   // events; zero means never
 	omit       int64 // a revision that watches leave out
+	// onePass lets a watch that starts behind by more than a pass deliver only that, as a busy etcd in effect does.
+	onePass bool
 }
 
 func newFake(t *testing.T) (*fake, *Source) {
@@ -95,14 +97,19 @@ func (f *fake) Watch(stream pb.Watch_WatchServer) error {
 		return err
 	}
 	next, sent := req.GetCreateRequest().StartRevision, 0
+	var began int64
+	f.locked(func() { began = f.header().Revision })
 	for created := true; stream.Context().Err() == nil; created = false {
 		f.mu.Lock()
 		header, history, floor, limit, omit := f.header(), f.history, f.floor, f.breakAfter, f.omit
 		f.mu.Unlock()
+		if start := req.GetCreateRequest().StartRevision; f.onePass && start+passRevisions <= began {
+			history = history[:start+passRevisions]
+		}
 		if next < floor {
 			return stream.Send(&pb.WatchResponse{Header: header, Canceled: true, CompactRevision: floor})
 		}
-		if created || next == int64(len(history)) {
+		if created || next >= int64(len(history)) {
 			if err := stream.Send(&pb.WatchResponse{Header: header, Created: created}); err != nil {
 				return err
 			}
@@ -198,6 +205,37 @@ func TestRevisionsArriveWholeThroughBrokenWatchesAndTheSpool(t *testing.T) {
 			eventually(t, func() bool { return !st.State(101).CurrentAt.IsZero() })
 			if files, _ := os.ReadDir(o.Dir); len(files) > 0 {
 				t.Errorf("%d files are left", len(files))
+			}
+		})
+	}
+}
+
+func TestBacklogIsReadByManyWatchers(t *testing.T) {
+	for name, o := range map[string]SpoolOptions{"disk": {MemoryBytes: 4 << 20, Dir: t.TempDir()}, "no disk": {MemoryBytes: 1 << 20}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			f, source := newFake(t)
+			f.onePass = true
+			st, next := (*Stream)(nil), mvcc.Revision(2)
+			for _, revisions := range []int{4500, 1, 2500} { // the last reach the watch that began in the future
+				for range revisions {
+					f.write("k=v")
+				}
+				if st == nil {
+					st = follow(t, source, Cursor{Revision: 1}, o)
+				}
+				for end, seen := next+mvcc.Revision(revisions), (time.Time{}); next < end; {
+					list, err := st.Next(patient(t), 1<<20)
+					if err != nil {
+						t.Fatalf("at revision %d: %v", next, err)
+					}
+					for _, r := range list {
+						if r.Number != next || r.Seen.Before(seen) {
+							t.Fatalf("revision %d at %v, want %d after %v", r.Number, r.Seen, next, seen)
+						}
+						next, seen = next+1, r.Seen
+					}
+				}
 			}
 		})
 	}

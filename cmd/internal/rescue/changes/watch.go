@@ -47,9 +47,9 @@ func (a *assembler) add(resp *pb.WatchResponse, now time.Time) (whole []Revision
 // 3.5 releases report progress before they have sent all events, so it must not ask at once.
 const emptyAfter = time.Second
 
-// watch delivers all revisions from one that exists, until deliver fails. The first one is always delivered, and is
-// empty if it has no events, as after a restore that raised the revision. deliver is called for every response.
-func (m *member) watch(ctx context.Context, from mvcc.Revision, deliver func([]Revision) error) error {
+// watch delivers all revisions from one on, until deliver fails. deliver is called for every response. If that revision
+// exists, it is always delivered, and is empty if it has no events, as after a restore that raised the revision.
+func (m *member) watch(ctx context.Context, from mvcc.Revision, exists bool, deliver func([]Revision) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	stream, err := pb.NewWatchClient(m.conn).Watch(ctx)
@@ -63,10 +63,12 @@ func (m *member) watch(ctx context.Context, from mvcc.Revision, deliver func([]R
 	defer func() { cancel(); <-asked }()
 	go func() {
 		defer close(asked)
-		askProgress(ctx, stream, started)
+		if exists {
+			askProgress(ctx, stream, started)
+		}
 	}()
 	var a assembler
-	for first := true; ; {
+	for first := exists; ; {
 		resp, err := stream.Recv()
 		if err == nil {
 			err = m.source.checkHeader(resp.Header)
@@ -119,7 +121,7 @@ func (s *Source) Read(ctx context.Context, rev mvcc.Revision) (r Revision, c Cur
 		if _, err := m.head(ctx); err != nil {
 			return err
 		}
-		err := m.watch(ctx, rev, func(list []Revision) error {
+		err := m.watch(ctx, rev, true, func(list []Revision) error {
 			if len(list) == 0 {
 				return nil
 			}

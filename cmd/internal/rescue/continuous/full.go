@@ -113,7 +113,7 @@ func (s *service) withScratch(use func(changes.Scratch) error) error {
 func (s *service) saveSnapshot(ctx context.Context, c *snapfile.Content, store objstore.Store, o backup.Options) (_ *backup.Manifest, err error) {
 	newest := extsort.Sorter{Dir: s.WorkDir, LastOnly: true}
 	defer func() { err = errors.Join(err, newest.Close()) }()
-	for v, err := range c.Versions() {
+	for v, err := range c.Versions(0) {
 		if err == nil {
 			err = newest.AddVersion(ctx, &v)
 		}

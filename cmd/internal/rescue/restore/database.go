@@ -43,7 +43,7 @@ func readDatabase(ctx context.Context, db *bbolt.DB, staging string, o Options, 
 }
 
 func copyDatabase(ctx context.Context, c *snapfile.Content, w *Writer, o Options, res *Result) error {
-	for v, err := range c.Versions() {
+	for v, err := range c.Versions(0) {
 		if err == nil {
 			err = w.Put(&v)
 		}

@@ -62,12 +62,16 @@ func ReadTx(tx *bbolt.Tx, read func(*Content) error) error {
 	return read(c)
 }
 
-// Versions yields all versions in the order of their revisions. The caller may keep them.
-func (c *Content) Versions() iter.Seq2[mvcc.Version, error] {
+// Versions yields the versions from a revision on, in order. The caller may keep them.
+func (c *Content) Versions(from mvcc.Revision) iter.Seq2[mvcc.Version, error] {
 	return func(yield func(mvcc.Version, error) bool) {
 		c.read = 0
 		cursor := c.keys.Cursor()
-		for k, value := cursor.First(); k != nil; k, value = cursor.Next() {
+		k, value := cursor.First()
+		if from > 0 {
+			k, value = cursor.Seek(binary.BigEndian.AppendUint64(nil, uint64(from)))
+		}
+		for ; k != nil; k, value = cursor.Next() {
 			c.read += int64(len(k) + len(value))
 			v, err := version(k, value)
 			if err == nil && len(v.Key) == 0 {
