@@ -119,6 +119,14 @@ func (g *Generator) compact(ctx context.Context) error {
 	if rev <= g.compacted {
 		return nil
 	}
+	// If a key was deleted and put again in the compaction revision, etcd drops the put and exits when the key is read.
+	created, err := g.client.Get(ctx, "z", clientv3.WithFromKey(), clientv3.WithRev(rev), clientv3.WithMinCreateRev(rev), clientv3.WithKeysOnly())
+	if err != nil {
+		return except(err, rpctypes.ErrCompacted)
+	}
+	if len(created.Kvs) > 0 {
+		rev--
+	}
 	g.compacted = rev
 	var opts []clientv3.CompactOption
 	if physical {
