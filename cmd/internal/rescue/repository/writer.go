@@ -106,9 +106,11 @@ func (w *Writer) nextID() ID {
 
 // BeginFull returns where to write a full backup. It is kept from Sweep until an update adds it, or AbandonFull.
 func (w *Writer) BeginFull() (ID, objstore.Store) {
-	id := w.nextID()
+	// In one step: a commit and a sweep in between would take the ID for garbage.
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	w.counter++
+	id := newID(w.epoch, w.counter)
 	w.pending[id] = true
 	return id, fullStore(w.store, id)
 }
@@ -224,7 +226,9 @@ func (w *Writer) commit(ctx context.Context, next *Catalog) error {
 	}
 	switch {
 	case len(listed) > 0 && listed[0] > next.Sequence:
-		w.delete(ctx, checkpointNames(next.Sequence))
+		if listed[0] > next.Sequence+1 { // the writer of the next one may have yet to see this one (J3)
+			w.delete(ctx, checkpointNames(next.Sequence))
+		}
 		return fmt.Errorf("%s: %w", w.store, ErrSuperseded)
 	case !slices.Contains(listed, next.Sequence) || next.Sequence > 1 && !slices.Contains(listed, next.Sequence-1):
 		return damaged(w.store, checkpointsDir, "lacks a checkpoint that was just written: it was deleted, or the store's listings are not consistent")

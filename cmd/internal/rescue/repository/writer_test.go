@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"maps"
 	"math/rand/v2"
 	"path/filepath"
@@ -158,6 +159,49 @@ func TestSecondWriterAtEveryWrite(t *testing.T) {
 		must(t, second.full(1))
 		check(t, s, objstore.Keys{}, max(first.acked, second.acked))
 	}
+}
+
+// beforeListing lets a test act when a writer has stored its checkpoint, and is about to list.
+type beforeListing struct {
+	objstore.Store
+	stored bool
+	act    func()
+}
+
+func (s *beforeListing) Create(ctx context.Context, name string) (objstore.Writer, error) {
+	s.stored = strings.HasPrefix(name, checkpointsDir)
+	return s.Store.Create(ctx, name)
+}
+
+func (s *beforeListing) List(ctx context.Context, prefix, after string) iter.Seq2[objstore.Info, error] {
+	if act := s.act; s.stored && act != nil {
+		s.act = nil
+		act()
+	}
+	return s.Store.List(ctx, prefix, after)
+}
+
+func TestTakeoverDuringACommitLeavesOneWriter(t *testing.T) {
+	s := &objstoretest.Memory{}
+	firstStore, secondStore := &beforeListing{Store: s}, &beforeListing{Store: s}
+	first, second := newDriver(t, firstStore), newDriver(t, secondStore)
+	must(t, first.claim())
+	must(t, first.full(1))
+	stored, stopped, claimed := make(chan struct{}), make(chan struct{}), make(chan error)
+	secondStore.act = func() { close(stored); <-stopped }
+	firstStore.stored, firstStore.act = false, func() {
+		go func() { claimed <- second.claim() }()
+		<-stored
+	}
+	first.add(1)
+	if err := first.commit(); !errors.Is(err, ErrSuperseded) {
+		t.Errorf("the first writer got %v", err)
+	}
+	close(stopped)
+	must(t, <-claimed)
+	must(t, second.commit())
+	checkNoGarbage(t, second, s)
+	check(t, s, objstore.Keys{}, first.acked)
 }
 
 func TestWriterStopsWhenTheRepositoryIsEmptied(t *testing.T) {
