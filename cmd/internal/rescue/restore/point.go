@@ -20,9 +20,10 @@ import (
 const revisionStep = 1_000_000_000
 
 // DefaultBump raises a point far above every timeline. The result is rounded, so that members agree on it while the
-// repository grows.
+// repository grows. Its last digits differ between points: a raised revision has no changes to compare (H2), so a
+// reader of one restore would otherwise continue with another.
 func DefaultBump(c *repository.Catalog, p repository.Point) int64 {
-	return int64((c.Newest()/revisionStep+2)*revisionStep - p.Revision)
+	return int64((c.Newest()/revisionStep+2)*revisionStep-p.Revision) + int64(p.Position%(revisionStep/100))
 }
 
 // RunPoint makes a data directory from a point of a continuous backup. Unless Options.KeepRevision is set, it raises
@@ -38,7 +39,9 @@ func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir
 		}
 		return install(dir, o, func(staging string, res *Result) (err error) {
 			res.Revision, res.Floor = p.Revision, p.Full.Revision
-			if err := res.describe(ctx, b, fmt.Sprintf("%s at %d", b.Checksum, p.Position), o); err != nil {
+			// The time tells copies of a repository apart that were continued separately.
+			content := fmt.Sprintf("%s at %d, revision %d, seen %d", b.Checksum, p.Position, p.Revision, p.Time.UnixNano())
+			if err := res.describe(ctx, b, content, o); err != nil {
 				return err
 			}
 			m := &merger{ctx: ctx, o: o, res: res, full: b, local: res.hold(), total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
