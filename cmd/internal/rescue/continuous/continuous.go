@@ -66,6 +66,9 @@ func Run(ctx context.Context, o Options) (err error) {
 	if err != nil {
 		return fmt.Errorf("cannot write to the work directory: %w", err)
 	}
+	if err := removeAbandoned(o.WorkDir); err != nil {
+		o.Logger.Warn("failed to remove the snapshots of earlier runs", zap.Error(err))
+	}
 	s := &service{Options: o, spool: newSpool(file, o.WorkDir), sweep: make(chan struct{}, 1)}
 	defer func() { err = errors.Join(err, s.spool.close()) }()
 	s.metrics = newMetrics(s.spool)

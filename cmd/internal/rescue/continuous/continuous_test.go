@@ -6,6 +6,8 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
@@ -26,6 +28,7 @@ func TestDecide(t *testing.T) {
 		{observed{cluster: 7, head: 10, cursor: end}, "continues"},
 		{observed{cluster: 7, head: 2 * raisedMin, cursor: end}, "continues"},
 		{observed{cluster: 7, head: 50, compacted: true}, "hole"},
+		{observed{cluster: 7, head: 50, cursor: end, skips: true}, "skips revision 11"},
 		{observed{cluster: 8, head: 50}, "it is cluster 8"},
 		{observed{cluster: 7, head: 9}, "went back"},
 		{observed{cluster: 7, head: 1_000_000_003, compacted: true}, "was raised"},
@@ -33,9 +36,12 @@ func TestDecide(t *testing.T) {
 	} {
 		at, err := decide(last, tc.o, false)
 		allowed, allowedErr := decide(last, tc.o, true)
-		got, want := map[bool]string{true: "continues", false: "hole"}[at.continues], start{last.Origin, last, at.continues}
+		got, want := map[bool]string{true: "continues", false: "hole"}[at.continues], start{last.Origin, last, at.continues, at.hole}
 		if errors.Is(err, ErrOtherHistory) {
 			got, want.origin = err.Error(), repository.Origin{Timeline: 3, Cluster: tc.o.cluster}
+		}
+		if tc.want == "hole" {
+			want.origin.Timeline, want.hole = 3, true
 		}
 		if !strings.Contains(got, tc.want) || allowed != want || allowedErr != nil {
 			t.Errorf("%+v: %q, want %q; with a new timeline %+v, %v", tc.o, got, tc.want, allowed, allowedErr)
@@ -148,4 +154,29 @@ func TestSpool(t *testing.T) {
 		t.Errorf("took %d of %d; spilled %t; %d bytes left; %v", taken, put, spilled, s.bytes(), err)
 	}
 	check(s.close())
+}
+
+func TestAbandonedSnapshotsAreRemoved(t *testing.T) {
+	s := &service{Options: Options{WorkDir: t.TempDir()}}
+	kept := map[string]bool{
+		filepath.Join(s.WorkDir, scratchPrefix+"killed", "source-1.db"): false,
+		filepath.Join(s.WorkDir, scratchPrefix+"monday", "saved.db"):    true,
+		filepath.Join(s.WorkDir, "other", "source-1.db"):                true,
+	}
+	err := s.withScratch(func(running changes.Scratch) (err error) {
+		kept[filepath.Join(running.Dir, "source-2.db")] = true
+		for file := range kept {
+			err = errors.Join(err, os.MkdirAll(filepath.Dir(file), 0o700), os.WriteFile(file, nil, 0o600))
+		}
+		err = errors.Join(err, removeAbandoned(s.WorkDir))
+		for file, want := range kept {
+			if _, err := os.Stat(file); (err == nil) != want {
+				t.Errorf("%s: %v", file, err)
+			}
+		}
+		return err
+	})
+	if left, listErr := os.ReadDir(s.WorkDir); err != nil || listErr != nil || len(left) != 2 {
+		t.Errorf("left %v: %v, %v", left, err, listErr)
+	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"time"
 
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
@@ -98,15 +97,6 @@ func (s *service) saveFull(ctx context.Context, store objstore.Store, o backup.O
 		})
 	})
 	return m, err
-}
-
-// withScratch provides a directory for a snapshot.
-func (s *service) withScratch(use func(changes.Scratch) error) error {
-	dir, err := os.MkdirTemp(s.WorkDir, "braid-snapshot-")
-	if err != nil {
-		return err
-	}
-	return errors.Join(use(changes.Scratch{Dir: dir, Free: func() (uint64, error) { return freeBytes(dir) }}), os.RemoveAll(dir))
 }
 
 // saveSnapshot sorts a snapshot's versions by key, and saves the newest of each.

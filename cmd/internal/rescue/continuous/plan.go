@@ -29,6 +29,8 @@ type start struct {
 	last *repository.Log
 	// continues says that the source still has its last revision. Otherwise another log begins.
 	continues bool
+	// hole says that it has compacted that revision, so that restore points may be lost.
+	hole bool
 }
 
 // observed is what the source says about the end of a log.
@@ -37,6 +39,7 @@ type observed struct {
 	head      mvcc.Revision
 	compacted bool
 	cursor    changes.Cursor // unless it is compacted, or beyond head
+	skips     bool           // the next revision has no changes
 }
 
 // decide chooses between continuing a log, a hole, and a new timeline (J9).
@@ -54,8 +57,12 @@ func decide(last *repository.Log, o observed, newTimeline bool) (start, error) {
 		reason = fmt.Sprintf("its revision was raised from %d to %d, as after a restore", end.Revision, o.head)
 	case !o.compacted && !o.cursor.Matches(end):
 		reason = fmt.Sprintf("its revision %d has other changes than before, as after a restore", end.Revision)
+	case o.skips:
+		reason = skipReason(end.Revision)
+	case o.compacted && newTimeline: // a small raise looks like missed writes, so only the operator knows
+		return start{origin: repository.Origin{Timeline: last.Timeline + 1, Cluster: o.cluster}, last: last, hole: true}, nil
 	default:
-		return start{origin: last.Origin, last: last, continues: !o.compacted}, nil
+		return start{origin: last.Origin, last: last, continues: !o.compacted, hole: o.compacted}, nil
 	}
 	if !newTimeline {
 		return start{}, fmt.Errorf("%w: %s", ErrOtherHistory, reason)
@@ -80,10 +87,26 @@ func (s *service) observe(ctx context.Context, last *repository.Log) (o observed
 	if o.cluster = s.Source.Cluster(); err != nil || last == nil || o.cluster != last.Cluster || o.head < last.Tip.Cursor.Revision {
 		return o, err
 	}
-	if _, o.cursor, err = s.Source.Read(ctx, last.Tip.Cursor.Revision); errors.Is(err, changes.ErrCompacted) {
+	if _, o.cursor, err = s.Source.Read(ctx, last.Tip.Cursor.Revision); err == nil {
+		o.skips, err = s.skips(ctx, last.Tip.Cursor.Revision)
+	}
+	if errors.Is(err, changes.ErrCompacted) {
 		o.compacted, err = true, nil
 	}
 	return o, err
+}
+
+// skips reports whether the source was raised at a revision without a compaction. No stream can pass that gap (H1).
+func (s *service) skips(ctx context.Context, end mvcc.Revision) (bool, error) {
+	if head, err := s.Source.Head(ctx); err != nil || head <= end {
+		return false, err
+	}
+	next, cursor, err := s.Source.Read(ctx, end+1)
+	return err == nil && len(next.Versions) == 0 && !cursor.Compacted, err
+}
+
+func skipReason(end mvcc.Revision) string {
+	return fmt.Sprintf("it skips revision %d, as after a restore", end+1)
 }
 
 // record runs one recorder after another, because each hole begins a log.
@@ -149,7 +172,7 @@ func (s *service) newRecorder(ctx context.Context, at start) (*recorder, error) 
 	if at.last != nil {
 		end = at.last.Tip
 	}
-	if at.last != nil && at.last.Origin == at.origin {
+	if at.hole {
 		s.metrics.loss.SetToCurrentTime()
 		s.Logger.Warn("the source compacted revisions before they were read; they cannot be restored", timeline,
 			zap.Int64("after-revision", int64(end.Cursor.Revision)), zap.Int64("before-revision", int64(head)))

@@ -3,6 +3,7 @@ package continuous
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"braid/cmd/internal/rescue/changes"
@@ -17,6 +18,8 @@ const (
 	segmentBytes = 4 << 20
 	// otherClusterAfter is how long another cluster may be all that responds. One wrong endpoint must not end a backup.
 	otherClusterAfter = 10 * time.Second
+	// gapEvery is the pause between looks for a gap while the stream fails, and the time limit of each.
+	gapEvery = 5 * time.Second
 )
 
 // recorder writes one log to the spool. Its goroutine owns all fields.
@@ -36,6 +39,7 @@ type recorder struct {
 
 	stamped, sealed    time.Time
 	warned, otherSince time.Time
+	probed             time.Time
 	warn, warnSpool    func(string, error)
 }
 
@@ -100,7 +104,7 @@ func (r *recorder) step(ctx context.Context) error {
 	}
 	r.addRevisions(ctx, list)
 	state := r.confirm()
-	if err := r.checkSource(state); err != nil {
+	if err := r.checkSource(ctx, state); err != nil {
 		return err
 	}
 	// Polls and full backups count only once the stream has shown that the source continues the log.
@@ -147,7 +151,7 @@ func (r *recorder) stamp(t time.Time) time.Time {
 	return r.stamped
 }
 
-func (r *recorder) checkSource(state changes.State) error {
+func (r *recorder) checkSource(ctx context.Context, state changes.State) error {
 	if state.Problem == nil {
 		r.otherSince = time.Time{}
 		return nil
@@ -162,6 +166,21 @@ func (r *recorder) checkSource(state changes.State) error {
 		r.otherSince = time.Now()
 	case time.Since(r.otherSince) > otherClusterAfter:
 		return state.Problem
+	}
+	return r.checkGap(ctx)
+}
+
+// checkGap ends the log at a gap in the source's revisions, which the stream would retry forever.
+func (r *recorder) checkGap(ctx context.Context) error {
+	if time.Since(r.probed) < gapEvery {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, gapEvery)
+	defer cancel()
+	_, end := r.builder.End()
+	skips, _ := r.skips(ctx, end) // the stream reports failures of the source
+	if r.probed = time.Now(); skips {
+		return fmt.Errorf("%w: %s", ErrOtherHistory, skipReason(end))
 	}
 	return nil
 }
