@@ -49,14 +49,14 @@ authenticating. A failed or cancelled backup is removed; a killed one keeps a fi
 			if err := follow.check(); err != nil {
 				return err
 			}
-			if newKey {
-				return generateKey(cmd.OutOrStdout(), args[0])
-			}
 			if o.RangeBytes < rangeBytesMin {
 				return &config.UsageError{Msg: fmt.Sprintf("--range-bytes must be at least %d", rangeBytesMin)}
 			}
 			if err := f.environment(cmd.PersistentFlags()); err != nil {
 				return err
+			}
+			if newKey {
+				return generateKey(cmd.OutOrStdout(), f.output, args[0])
 			}
 			dest, err := d.open(args[0])
 			if err != nil {

@@ -88,7 +88,7 @@ func (f *continuousFlags) run(ctx context.Context, client *clientFlags, dest des
 	defer closeLog()
 	o.Source, err = changes.Open(changes.Config{Endpoints: client.endpoints, User: client.user, Password: client.password, Timeout: client.timeout,
 		Dial: func(endpoint string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
-			return client.dialWithin(endpoint, 0, options...)
+			return client.dialWithin(endpoint, client.dialTimeout, options...)
 		}})
 	if err != nil {
 		return err

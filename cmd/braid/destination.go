@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"regexp"
 	"strings"
 	"time"
@@ -75,6 +76,9 @@ func (f *destinationFlags) open(location string) (d destination, err error) {
 
 func (f *destinationFlags) check(location string) (err error) {
 	flags, scheme := f.cmd.Flags(), urlScheme.FindString(location)
+	if _, err := os.Stat(location); err == nil && scheme != objstore.S3Scheme {
+		scheme = "" // release 0.2 took any URL for a path
+	}
 	switch {
 	case location == "":
 		return errors.New("the path or URL is empty")
@@ -111,10 +115,13 @@ func explainKeys(err error) error {
 	return err
 }
 
-func generateKey(out io.Writer, file string) error {
+func generateKey(out io.Writer, format, file string) error {
 	recipient, err := objstore.GenerateKey(file)
 	if err != nil {
 		return fmt.Errorf("failed to write the identity file: %w", err)
+	}
+	if format == "json" {
+		return printJSON(out, map[string]string{"publicKey": recipient})
 	}
 	_, err = fmt.Fprintln(out, recipient)
 	return err
