@@ -107,6 +107,58 @@ func TestRestoredSource(t *testing.T) {
 	}
 }
 
+// The source has the log's last revision, so only the gap behind it shows the restore.
+func TestSourceIsRaisedWithoutCompaction(t *testing.T) {
+	long(t)
+	source, r, oneOff := newBraid(t, 1).start(), newRepository(t), newRepository(t)
+	b := r.backup(source).await(source.put("k", "old"))
+	oneOff.run("backup", "--endpoints", source.Endpoints()[0])
+	source.wipe()
+	oneOff.run("restore", "--bump-revision=1000", "--data-dir", source.Nodes[0].DataDir())
+	raised := source.start().put("n", "new")
+	b.exits(1, "skips revision")
+	r.refuses("skips revision", "backup", continuous(source)...)
+	r.backup(source, "--new-timeline").await(raised).stop()
+	r.expect("k=old n=new")
+	r.expect("k=old", "--timeline=1")
+}
+
+// A raised revision has no changes by which the backup could tell two restores apart.
+func TestSourceIsRestoredTwice(t *testing.T) {
+	long(t)
+	source, old, r := newBraid(t, 1).start(), newRepository(t), newRepository(t)
+	good := source.put("k", "good")
+	old.backup(source).await(good).await(source.put("k", "bad")).stop()
+	source.wipe()
+	old.run("restore", "--data-dir", source.Nodes[0].DataDir())
+	r.backup(source.start()).await(source.revision()).stop()
+	source.wipe()
+	old.run("restore", toRevision(good), "--data-dir", source.Nodes[0].DataDir())
+	r.refuses("as after a restore", "backup", continuous(source.start())...)
+}
+
+// Copies of a repository share their full backup and their positions.
+func TestCopiesThatDivergedRestoreDifferentStores(t *testing.T) {
+	long(t)
+	source, r, other := newBraid(t, 1).start(), newRepository(t), newRepository(t)
+	start := source.put("k", "start")
+	r.backup(source).await(start).stop()
+	must(t, os.CopyFS(other.location, os.DirFS(r.location)))
+	var identities []string
+	for _, r := range []*repository{r, other} {
+		source.wipe()
+		r.run("restore", "--keep-revision", "--data-dir", source.Nodes[0].DataDir())
+		source.start().put("k", r.location)
+		r.backup(source).await(source.put("k", "last")).stop()
+		dir := filepath.Join(t.TempDir(), "data")
+		r.run("restore", toRevision(start+1), "--data-dir", dir)
+		identities = append(identities, string(get(os.ReadFile(filepath.Join(dir, "restored.json")))(t)))
+	}
+	if identities[0] == identities[1] {
+		t.Errorf("members with different keys would accept each other: %s", identities[0])
+	}
+}
+
 func TestSourceIsReplaced(t *testing.T) {
 	long(t)
 	source, r := newBraid(t, 1).start(), newRepository(t)

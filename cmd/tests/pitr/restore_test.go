@@ -32,8 +32,7 @@ func TestToTime(t *testing.T) {
 		}
 		return nil
 	})
-	source.put("k", "2")
-	second := b.awaitNow()
+	second := b.await(source.put("k", "2")).awaitNow() // a revision counts from when the backup has seen it
 	b.await(source.put("k", "3")).stop()
 	if got := users(toTime(first)); fmt.Sprint(got) != "[alice]" {
 		t.Errorf("restored the users %q", got)
