@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
 )
 
@@ -156,6 +157,22 @@ func TestCopiesThatDivergedRestoreDifferentStores(t *testing.T) {
 	}
 	if identities[0] == identities[1] {
 		t.Errorf("members with different keys would accept each other: %s", identities[0])
+	}
+}
+
+func TestBacklogOnEtcd(t *testing.T) {
+	long(t)
+	source, r, work := newCluster(t, get(etcdbin.Etcd())(t), 1, "--unsafe-no-fsync").start(), newRepository(t), t.TempDir()
+	start := source.put("k", "0")
+	r.backup(source, "--work-dir", work).await(start).stop()
+	const backlog = 4000 // too long for a single watch (H11)
+	for i := range backlog {
+		source.put("k", fmt.Sprint(i+1))
+	}
+	r.backup(source, "--work-dir", work).await(start + backlog).stop()
+	r.expect("k=2500", toRevision(start+2500))
+	if left := get(os.ReadDir(work))(t); len(left) > 0 {
+		t.Errorf("the work directory has %v", left)
 	}
 }
 

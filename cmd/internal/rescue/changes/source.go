@@ -297,3 +297,14 @@ func (m *member) compacted(ctx context.Context, rev mvcc.Revision) (bool, error)
 	}
 	return false, err
 }
+
+// IsEtcd reports whether the source is etcd rather than Braid.
+func (s *Source) IsEtcd(ctx context.Context) (etcd bool, err error) {
+	err = s.each(ctx, func(m *member) (err error) {
+		if _, err = m.head(ctx); err == nil { // logs in
+			etcd, err = m.isEtcd(ctx)
+		}
+		return err
+	})
+	return etcd, err
+}

@@ -43,7 +43,7 @@ type Options struct {
 	RangeBytes int64
 	// NewTimeline lets a start accept a source that does not continue the repository.
 	NewTimeline bool
-	// WorkDir takes the spool, and the snapshots of an etcd.
+	// WorkDir takes the spool, and the snapshots and backlog of an etcd.
 	WorkDir string
 	Metrics prometheus.Registerer
 	Logger  *zap.Logger

@@ -160,6 +160,7 @@ func TestAbandonedSnapshotsAreRemoved(t *testing.T) {
 	s := &service{Options: Options{WorkDir: t.TempDir()}}
 	kept := map[string]bool{
 		filepath.Join(s.WorkDir, scratchPrefix+"killed", "source-1.db"): false,
+		filepath.Join(s.WorkDir, scratchPrefix+"killed", "spool-1"):     false,
 		filepath.Join(s.WorkDir, scratchPrefix+"monday", "saved.db"):    true,
 		filepath.Join(s.WorkDir, "other", "source-1.db"):                true,
 	}

@@ -112,12 +112,16 @@ func skipReason(end mvcc.Revision) string {
 // record runs one recorder after another, because each hole begins a log.
 func (s *service) record(ctx context.Context, at start) error {
 	warn := s.warner("source")
+	etcd, err := persist(ctx, warn, func() (bool, error) { return s.Source.IsEtcd(ctx) })
+	if err != nil {
+		return err
+	}
 	for {
 		r, err := persist(ctx, warn, func() (*recorder, error) { return s.newRecorder(ctx, at) })
 		if err != nil {
 			return err
 		}
-		last, err := r.run(ctx)
+		last, err := r.run(ctx, etcd)
 		if errors.Is(err, changes.ErrDiverged) || errors.Is(err, changes.ErrOtherCluster) {
 			return fmt.Errorf("%w: %w", ErrOtherHistory, err)
 		} else if !errors.Is(err, changes.ErrCompacted) {

@@ -68,14 +68,26 @@ func (in *inbox[T]) take(due func(*T) bool) *T {
 }
 
 // run records until an error. It returns the origin and the tip of what it has spooled.
-func (r *recorder) run(ctx context.Context) (_ *repository.Log, err error) {
+func (r *recorder) run(ctx context.Context, etcd bool) (*repository.Log, error) {
+	o := changes.SpoolOptions{MemoryBytes: 4 * segmentBytes}
+	if !etcd {
+		return &r.log, r.follow(ctx, o)
+	}
+	// Only a backlog on etcd needs the disk (H11), where it is not encrypted.
+	return &r.log, r.withScratch(func(scratch changes.Scratch) error {
+		o.Dir, o.Free = scratch.Dir, scratch.Free
+		return r.follow(ctx, o)
+	})
+}
+
+func (r *recorder) follow(ctx context.Context, o changes.SpoolOptions) (err error) {
 	r.warn, r.warnSpool, r.tasks = r.warner("source"), r.warner("store"), task.NewGroup()
 	r.leases.results, r.users.results, r.full.results = make(chan changes.Leases), make(chan usersPoll), make(chan fullResult, 1)
 	r.fulls = fullSchedule{interval: r.FullInterval}
 	if n := len(r.log.Fulls); n > 0 {
 		r.fulls.last = r.log.Fulls[n-1].Time
 	}
-	r.stream = r.Source.Follow(r.log.Tip.Cursor, changes.SpoolOptions{MemoryBytes: 4 * segmentBytes})
+	r.stream = r.Source.Follow(r.log.Tip.Cursor, o)
 	recorded := r.log.Tip.Auth
 	r.tasks.Go(func(ctx context.Context) { r.pollLeases(ctx, r.leases.results) })
 	r.tasks.Go(func(ctx context.Context) { r.pollUsers(ctx, recorded, r.users.results) })
@@ -89,7 +101,7 @@ func (r *recorder) run(ctx context.Context) (_ *repository.Log, err error) {
 	if sealErr := errors.Join(r.seal(), r.stream.Close()); sealErr != nil {
 		err = sealErr
 	}
-	return &r.log, err
+	return err
 }
 
 func (r *recorder) step(ctx context.Context) error {

@@ -5,16 +5,17 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 
 	"braid/cmd/internal/rescue/changes"
 )
 
-// scratchPrefix names the directories of snapshots. Each is locked for as long as its owner has files in it.
+// scratchPrefix names the directories of snapshots and backlogs. Each is locked for as long as its owner has files in it.
 const scratchPrefix = "braid-snapshot-"
 
-// withScratch provides a directory for a snapshot.
+// withScratch provides a directory for a snapshot or a backlog.
 func (s *service) withScratch(use func(changes.Scratch) error) error {
 	dir, err := os.MkdirTemp(s.WorkDir, scratchPrefix)
 	if err != nil {
@@ -23,7 +24,7 @@ func (s *service) withScratch(use func(changes.Scratch) error) error {
 	lock, err := lockDir(dir, 0)
 	if err == nil {
 		defer lock.Close()
-		err = use(changes.Scratch{Dir: dir, Free: func() (uint64, error) { return freeBytes(dir) }})
+		err = use(changes.Scratch{Dir: dir, Free: func() (uint64, error) { return freeBytes(s.WorkDir) }})
 	}
 	return errors.Join(err, os.RemoveAll(dir))
 }
@@ -39,7 +40,7 @@ func lockDir(dir string, flags int) (*os.File, error) {
 	return f, nil
 }
 
-// removeAbandoned deletes the unencrypted snapshots of killed processes. Others may share the work directory.
+// removeAbandoned deletes the unencrypted files of killed processes. Others may share the work directory.
 func removeAbandoned(workDir string) error {
 	entries, err := os.ReadDir(workDir)
 	for _, e := range entries {
@@ -58,12 +59,16 @@ func removeIfAbandoned(dir string) error {
 		return err
 	}
 	defer lock.Close()
-	// The owner of an empty one may be about to lock it. Anything but a download is not ours.
+	// The owner of an empty one may be about to lock it. Files of other names are not ours.
 	files, err := os.ReadDir(dir)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	} else if err != nil || len(files) != 1 || !strings.HasPrefix(files[0].Name(), "source-") {
+	} else if err != nil || len(files) == 0 || slices.ContainsFunc(files, isForeign) {
 		return err
 	}
-	return errors.Join(os.Remove(filepath.Join(dir, files[0].Name())), os.Remove(dir))
+	return os.RemoveAll(dir)
+}
+
+func isForeign(file fs.DirEntry) bool {
+	return file.IsDir() || !strings.HasPrefix(file.Name(), "source-") && !strings.HasPrefix(file.Name(), "spool-")
 }
