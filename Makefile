@@ -17,7 +17,7 @@ BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xar
 # Packages with goroutines. The simulator and the planner have one, and would only be slow.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
 
-.PHONY: help build install uninstall dist run etcdctl test race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership recovery availability doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes helm pgo ci
+.PHONY: help build install uninstall dist run etcdctl test race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership recovery standby migration pitr availability doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes helm pgo ci
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -84,6 +84,15 @@ membership: ## member changes, moves and upgrades under load; planned pauses und
 
 recovery: ## lose two of nine nodes with 3 GiB under load; writable again within 30 s (ARGS)
 	cd cmd/tests && $(GO) test ./recovery -count=1 -v -timeout 60m -run 'TestUnderLoad$$' -nodes 9 -mib 3072 -max-recovery 30s $(ARGS)
+
+standby: ## follow etcd 3.5 to 3.7 and braid, and cut over, under faults (ARGS)
+	cd cmd/tests && $(GO) test ./standby -count=1 -parallel 3 -timeout 60m -long $(ARGS)
+
+migration: ## move Kubernetes and Patroni from an etcd with 2 GiB (KUBERNETES_PROGRAMS, ARGS)
+	cd cmd/tests && $(GO) test ./migration -count=1 -v -timeout 90m -enable -run TestMove $(ARGS)
+
+pitr: ## continuous backups, restores and S3, with SeaweedFS (ARGS)
+	cd cmd/tests && $(GO) test ./pitr ./s3 -count=1 -p 1 -timeout 30m $(ARGS)
 
 availability: ## bad links, slow disks, pauses and restarts on braid and on etcd; needs root (ARGS)
 	cd cmd/tests && $(GO) run ./availability $(ARGS)

@@ -335,6 +335,7 @@ func FuzzDecode(f *testing.F) {
 	f.Add(AppendPrepareRequest(nil, &PrepareRequest{Participants: testPrepares[0].Participants, Effects: testPrepares[0].Effects, Subs: testPrepares[0].Subs}))
 	f.Add(AppendLockRequest(nil, &LockRequest{Locks: testPrepares[0].Locks}))
 	f.Add(EncodeMeta([]byte("x")))
+	f.Add((&Entry{Import: &Import{Base: 1, Count: 2, Versions: []ImportedVersion{{Version: mvcc.Version{Key: []byte("k"), Mod: 3}}}}}).Encode())
 	p := Position{Descriptor: testDescriptor}
 	f.Add(p.Append(nil))
 	f.Add(AppendReadRequest(nil, &ReadRequest{Limit: 4, MinMod: 3}))
