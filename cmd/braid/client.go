@@ -208,6 +208,17 @@ func (f *clientFlags) authenticate(ctx context.Context, conn *grpc.ClientConn) (
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, resp.Token), nil
 }
 
+// withLoginHint adds what to do to a message that has one of etcd's refusals.
+func withLoginHint(message string) string {
+	switch {
+	case strings.Contains(message, rpctypes.ErrUserEmpty.Error()):
+		return message + " (authentication is enabled: pass --user, or set ETCDCTL_USER)"
+	case strings.Contains(message, rpctypes.ErrPermissionDenied.Error()):
+		return message + " (the user needs the root role)"
+	}
+	return message
+}
+
 // with calls fn with a client of the first endpoint that answers.
 func (f *clientFlags) with(cmd *cobra.Command, fn func(ctx context.Context, c adminpb.AdminClient) error) error {
 	return f.withConn(cmd, func(ctx context.Context, conn *grpc.ClientConn) error { return fn(ctx, adminpb.NewAdminClient(conn)) })
@@ -252,7 +263,7 @@ func (f *clientFlags) withConn(cmd *cobra.Command, fn func(ctx context.Context, 
 		case codes.DeadlineExceeded: // what the nodes before had to say is why there was no time left
 			return errors.Join(append(errs, fmt.Errorf("%s: %s", ep, status.Convert(err).Message()))...)
 		default:
-			return fmt.Errorf("%s: %s", ep, status.Convert(err).Message())
+			return fmt.Errorf("%s: %s", ep, withLoginHint(status.Convert(err).Message()))
 		}
 	}
 	return errors.Join(errs...)

@@ -44,10 +44,15 @@ to the standby must be switched back. Without this command, the standby does the
 				return fmt.Errorf("no cut-over is running, but %s", disarmPending(resp))
 			case f.output == "json":
 				return printJSON(cmd.OutOrStdout(), struct {
-					Phase string `json:"phase"`
-				}{resp.State.Phase.Name()})
+					Phase   string `json:"phase"`
+					Aborted bool   `json:"aborted"`
+				}{resp.State.Phase.Name(), resp.Aborted})
 			}
-			_, err = fmt.Fprintln(cmd.OutOrStdout(), "no cut-over is running, and the source has no alarm of this standby")
+			line := "no cut-over is running, and the source has no alarm of this standby"
+			if resp.Aborted {
+				line = "aborted the cut-over, and the source accepts writes again; switch any clients that use the standby back to it"
+			}
+			_, err = fmt.Fprintln(cmd.OutOrStdout(), line)
 			return err
 		}}
 	cmd := group("standby", "watch and promote a cluster that was started with --standby-of", status, promoteCommand(&f), abort)

@@ -27,6 +27,8 @@ import (
 // The defaults of --fence-timeout, for a command and for a person.
 const fenceTimeout, fenceTimeoutManual = 30 * time.Second, 10 * time.Minute
 
+const startAnew = "a new migration needs empty data directories"
+
 // promotion is one run of "braid standby promote".
 type promotion struct {
 	*clientFlags
@@ -99,6 +101,9 @@ func (p *promotion) run(cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
+	if p.dryRun && result.Kind == standbypb.CutOverEvent_PROMOTED {
+		return fmt.Errorf("the cluster was already promoted, at revision %d; %s", result.Revision, startAnew)
+	}
 	return p.print(result)
 }
 
@@ -130,7 +135,7 @@ func (p *promotion) confirm(ctx context.Context, question string) error {
 	select {
 	case line := <-answer:
 		if line != "yes" {
-			return errors.New("not confirmed (--yes skips the question)")
+			return errors.New(`not confirmed: the answer must be "yes" (--yes skips the question)`)
 		}
 		return nil
 	case <-ctx.Done():
@@ -163,7 +168,7 @@ func (p *promotion) cutOver(ctx context.Context) (*standbypb.CutOverEvent, error
 		if err == nil || !remote {
 			return event, err
 		}
-		errs = append(errs, fmt.Errorf("%s: %s", endpoint, st.Message()))
+		errs = append(errs, fmt.Errorf("%s: %s", endpoint, withLoginHint(st.Message())))
 		if st.Code() == codes.Unimplemented {
 			errs[len(errs)-1] = fmt.Errorf("%s is not a standby: --endpoints must name the new cluster, not its source", endpoint)
 		}
@@ -230,6 +235,9 @@ func (p *promotion) cutOverAt(ctx context.Context, endpoint int) (*standbypb.Cut
 			continue
 		case standbypb.CutOverEvent_READY:
 			finish()
+			for _, warning := range event.Warnings {
+				p.say("WARNING: %s", warning)
+			}
 			if p.say("the standby and the source have the same %d keys at revision %d", event.Keys, event.Revision); p.dryRun {
 				return event, nil
 			}
@@ -260,9 +268,8 @@ func (p *promotion) switchClients(ctx context.Context) error {
 	case p.switchCommand != "":
 		return p.shell(ctx, "--switch-command", p.switchCommand)
 	case !p.yes:
-		return p.confirm(ctx, "Send the clients to the standby, and close their connections to the source.")
+		return p.confirm(ctx, fmt.Sprintf("Writes are paused. Within %v, send the clients to the standby and close their connections to the source.", p.fenceTimeout))
 	}
-	p.say("no --switch-command: clients that are still connected to the source get stale reads")
 	return nil
 }
 
@@ -335,11 +342,15 @@ func (p *promotion) print(e *standbypb.CutOverEvent) (err error) {
 	case !promoted:
 		_, err = fmt.Fprintln(out, "the standby can be promoted; nothing was changed")
 	case !p.proceeded:
-		_, err = fmt.Fprintf(out, "the cluster was already promoted, at revision %d, and is in %s mode\n", e.Revision, modeName(e.MultiGroup))
+		_, err = fmt.Fprintf(out, "the cluster was already promoted, at revision %d, and is in %s mode\nNothing was compared, and no clients were switched; %s.\n",
+			e.Revision, modeName(e.MultiGroup), startAnew)
 	default:
 		_, err = fmt.Fprintf(out, "promoted at revision %d, in %s mode", e.Revision, modeName(e.MultiGroup))
 		if fenced > 0 {
 			fmt.Fprintf(out, "; writes paused for %v", fenced)
+		}
+		if p.yes && p.switchCommand == "" {
+			fmt.Fprint(out, "\nSwitch the clients now: those that are connected to the source get stale reads.")
 		}
 		fmt.Fprintln(out, "\nStop the source for good. Until then, do not disarm its CORRUPT alarm.")
 	}

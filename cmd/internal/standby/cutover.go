@@ -220,11 +220,31 @@ func (c *cutOver) prepare(ctx context.Context) (err error) {
 	if err := c.proof.checkLeases(ctx); err != nil {
 		return err
 	}
+	if err := c.addWarnings(ctx); err != nil {
+		return err
+	}
 	c.result.Revision, c.result.Leases = c.proof.compared.Load(), c.s.Report().GetLeases()
 	if err := c.ask(ctx, standbypb.CutOverEvent_READY, "waiting for confirmation"); err != nil {
 		return err
 	}
 	return c.catchUp(ctx)
+}
+
+func (c *cutOver) addWarnings(ctx context.Context) error {
+	members, err := c.source.Members(ctx)
+	if err != nil {
+		return err
+	}
+	if !slices.ContainsFunc(members, func(m *pb.Member) bool {
+		return slices.ContainsFunc(m.ClientURLs, func(u string) bool { return slices.Contains(c.s.cfg.Source.Endpoints, u) })
+	}) {
+		c.result.Warnings = append(c.result.Warnings, "--standby-of has none of the client URLs that the source advertises. "+
+			"If it names an address that the switch changes, the cut-over will fail with the source fenced.")
+	}
+	if c.s.Report().GetState().GetPhase() == standbypb.Phase_CUTOVER {
+		c.result.Warnings = append(c.result.Warnings, "another cut-over is running and has fenced the source. This one would replace it.")
+	}
+	return nil
 }
 
 // catchUp waits until a fence would be short: the standby is close to the source, and has its users.
@@ -291,7 +311,7 @@ func (c *cutOver) checkOwn(ctx context.Context, raised []*pb.AlarmMember) error 
 	}
 	for _, a := range raised {
 		if a.Alarm == pb.AlarmType_CORRUPT && a.MemberID != v.state.Attempt && !slices.Contains(v.state.Aborted, a.MemberID) {
-			return standbypb.Refusal(fmt.Sprintf("the source has a CORRUPT alarm for member %x, which this standby did not raise", a.MemberID))
+			return standbypb.Refusal(fmt.Sprintf("the source has a CORRUPT alarm for member %x, which this standby did not raise: it is corrupt, or fenced by another standby", a.MemberID))
 		}
 	}
 	return nil

@@ -83,12 +83,17 @@ func disarm(ctx context.Context, source *changes.Source, state *standbypb.State)
 
 // abort commits the end of an attempt, and only then lifts its fence (H5).
 func (s *Service) abort(ctx context.Context, attempt uint64) (*standbypb.AbortResponse, error) {
-	state, err := s.store.edit(ctx, func(state *standbypb.State) error { state.Abort(attempt); return nil })
+	resp := &standbypb.AbortResponse{}
+	state, err := s.store.edit(ctx, func(state *standbypb.State) error {
+		before := state.Phase
+		state.Abort(attempt)
+		resp.Aborted = state.Phase != before
+		return nil
+	})
 	if err != nil {
 		return nil, err
 	}
-	resp := &standbypb.AbortResponse{State: state}
-	if !mayDisarm(state) {
+	if resp.State = state; !mayDisarm(state) {
 		return resp, nil
 	}
 	source, err := s.openSource(state)
@@ -96,7 +101,7 @@ func (s *Service) abort(ctx context.Context, attempt uint64) (*standbypb.AbortRe
 		err = errors.Join(disarm(ctx, source, state), source.Close())
 	}
 	if err != nil {
-		resp.DisarmError = strings.ToValidUTF8(err.Error(), "?")
+		resp.DisarmError = describe(err)
 	}
 	return resp, nil
 }

@@ -12,7 +12,6 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
-	"google.golang.org/grpc"
 
 	"braid/cmd/internal/rescue/changes"
 	"braid/cmd/internal/standby/standbypb"
@@ -285,17 +284,11 @@ func (f *follower) followLeases(ctx context.Context) error {
 // countMembers records the size of the source, so that a forced promotion can say if it has asked only a part of it.
 func (f *follower) countMembers(ctx context.Context) error {
 	for pause := time.Duration(0); task.Sleep(ctx, pause) == nil; {
-		var members int32
-		if pause = retryAfter; !f.poll("list the source's members", func() error {
-			return f.source.Call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
-				resp, err := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})
-				members = int32(len(resp.GetMembers()))
-				return err
-			})
-		}) {
+		var members []*pb.Member
+		if pause = retryAfter; !f.poll("list the source's members", func() (err error) { members, err = f.source.Members(ctx); return err }) {
 			continue
 		}
-		if _, err := f.edit(ctx, func(s *standbypb.State) { s.SourceMembers = members }); err != nil {
+		if _, err := f.edit(ctx, func(s *standbypb.State) { s.SourceMembers = int32(len(members)) }); err != nil {
 			return err
 		}
 		pause = time.Minute

@@ -1,6 +1,7 @@
 package standby
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
@@ -39,4 +40,18 @@ func SourceConfig(flags *config.Standby) (c changes.Config, err error) {
 		return grpc.NewClient(target, append(options, grpc.WithTransportCredentials(creds))...)
 	}
 	return c, nil
+}
+
+// describe returns an error as valid UTF-8, with advice on the usual mistakes in the flags.
+func describe(err error) string {
+	text := strings.ToValidUTF8(err.Error(), "?")
+	switch {
+	case errors.Is(err, changes.ErrOtherCluster):
+		return text + " (if --standby-of names a proxy, switch that back to the source, and name the source's members instead)"
+	case changes.Denied(err):
+		return text + " (--standby-user or --standby-cert must name a user with the root role)"
+	case strings.Contains(text, "unknown service") || strings.Contains(text, "http2: frame too large"):
+		return text + " (is it a client URL, with the right scheme?)"
+	}
+	return text
 }

@@ -126,7 +126,7 @@ func (s *Service) CheckFlags() error {
 	case given && v.state == nil:
 		return ErrNotNew
 	case given && v.state.Writable():
-		s.cfg.Logger.Info("ignoring --standby-of: the cluster was promoted; remove the standby flags")
+		s.cfg.Logger.Warn("ignoring --standby-of: the cluster was promoted and is writable; remove the flag, or for a new standby use empty data directories")
 	case !given && !v.state.Writable():
 		s.cfg.Logger.Warn("the cluster is a standby, and cannot follow its source while this member leads: add --standby-of")
 	default:

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -38,7 +37,7 @@ func (l *lag) setProblem(err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.problem = ""; err != nil {
-		l.problem = err.Error()
+		l.problem = describe(err)
 	}
 }
 
@@ -89,7 +88,7 @@ func (s *Service) Report() *standbypb.StatusResponse {
 			r.Step, r.DoneBytes, r.TotalBytes = step.name, step.done, step.total
 		}
 		if err := f.problem(); err != nil {
-			r.Problem = err.Error()
+			r.Problem = describe(err)
 		}
 	} else if leader != nil && !s.leading() {
 		r.UsersCurrent, r.Leases, r.Step, r.DoneBytes, r.TotalBytes = leader.UsersCurrent, leader.Leases, leader.Step, leader.DoneBytes, leader.TotalBytes
@@ -100,7 +99,6 @@ func (s *Service) Report() *standbypb.StatusResponse {
 	if r.SourceRevision > 0 {
 		r.SourceRevision = max(r.SourceRevision, r.Revision)
 	}
-	r.Problem = strings.ToValidUTF8(r.Problem, "?")
 	return r
 }
 

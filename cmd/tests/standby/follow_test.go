@@ -1,6 +1,7 @@
 package standby
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -308,6 +309,40 @@ func TestAbsentMember(t *testing.T) {
 }
 
 // TestBacklog restarts a standby that is several of etcd's catch-up responses behind a source that is still changing.
+// From 250,000 revisions on, the standby reads the backlog from a snapshot.
+func TestLongBacklog(t *testing.T) {
+	inLong(t)
+	source := startSource(t, etcd, 1)
+	source.put("a", "")
+	s := startStandby(source, 1)
+	s.kill(s.Nodes...)
+	var writers errgroup.Group
+	client := source.kv()
+	for i := range 512 {
+		writers.Go(func() (err error) {
+			for n := 0; n < 500 && err == nil; n++ {
+				_, err = client.Put(t.Context(), fmt.Sprint("/backlog/", i), fmt.Sprint(n))
+			}
+			return err
+		})
+	}
+	must(t, writers.Wait())
+	s.start(s.Nodes...)
+	last := s.catchUp()
+	log, err := os.ReadFile(source.Nodes[0].LogPath())
+	must(t, err)
+	if n := bytes.Count(log, []byte("successfully sent database snapshot")); n != 2 {
+		t.Errorf("the source sent %d snapshots", n)
+	}
+	want, err := client.HashKV(t.Context(), source.Nodes[0].ClientURL(), last)
+	must(t, err)
+	got, err := s.client(s.Nodes[0]).HashKV(t.Context(), s.Nodes[0].ClientURL(), last)
+	must(t, err)
+	if got.Hash != want.Hash {
+		t.Errorf("the history's hash is %x, and the source's %x", got.Hash, want.Hash)
+	}
+}
+
 func TestBacklog(t *testing.T) {
 	forSources(t, nil, func(t *testing.T, p program) {
 		source := startSource(t, p, 1)

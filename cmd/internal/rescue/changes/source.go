@@ -250,6 +250,16 @@ func (s *Source) Head(ctx context.Context) (head mvcc.Revision, err error) {
 	return head, err
 }
 
+// Members lists the source's members.
+func (s *Source) Members(ctx context.Context) (members []*pb.Member, err error) {
+	err = s.Call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
+		resp, err := pb.NewClusterClient(conn).MemberList(ctx, &pb.MemberListRequest{})
+		members = resp.GetMembers()
+		return err
+	})
+	return members, err
+}
+
 // probeKey is the smallest key. Reading it costs little, whether or not it exists.
 var probeKey = []byte{0}
 

@@ -523,11 +523,12 @@ type CutOverEvent struct {
 	Step     string                 `protobuf:"bytes,2,opt,name=step,proto3" json:"step,omitempty"`
 	Revision int64                  `protobuf:"varint,3,opt,name=revision,proto3" json:"revision,omitempty"`
 	// Compared so far, and an estimate of all.
-	Keys          int64 `protobuf:"varint,4,opt,name=keys,proto3" json:"keys,omitempty"`
-	TotalKeys     int64 `protobuf:"varint,5,opt,name=total_keys,json=totalKeys,proto3" json:"total_keys,omitempty"`
-	Leases        int64 `protobuf:"varint,6,opt,name=leases,proto3" json:"leases,omitempty"`
-	FencedMs      int64 `protobuf:"varint,7,opt,name=fenced_ms,json=fencedMs,proto3" json:"fenced_ms,omitempty"` // from the fence to the promotion
-	MultiGroup    bool  `protobuf:"varint,8,opt,name=multi_group,json=multiGroup,proto3" json:"multi_group,omitempty"`
+	Keys          int64    `protobuf:"varint,4,opt,name=keys,proto3" json:"keys,omitempty"`
+	TotalKeys     int64    `protobuf:"varint,5,opt,name=total_keys,json=totalKeys,proto3" json:"total_keys,omitempty"`
+	Leases        int64    `protobuf:"varint,6,opt,name=leases,proto3" json:"leases,omitempty"`
+	FencedMs      int64    `protobuf:"varint,7,opt,name=fenced_ms,json=fencedMs,proto3" json:"fenced_ms,omitempty"` // from the fence to the promotion
+	MultiGroup    bool     `protobuf:"varint,8,opt,name=multi_group,json=multiGroup,proto3" json:"multi_group,omitempty"`
+	Warnings      []string `protobuf:"bytes,9,rep,name=warnings,proto3" json:"warnings,omitempty"` // with ready
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -618,6 +619,13 @@ func (x *CutOverEvent) GetMultiGroup() bool {
 	return false
 }
 
+func (x *CutOverEvent) GetWarnings() []string {
+	if x != nil {
+		return x.Warnings
+	}
+	return nil
+}
+
 type AbortRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Attempt       uint64                 `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"` // zero means the running one
@@ -666,7 +674,9 @@ type AbortResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	State *State                 `protobuf:"bytes,1,opt,name=state,proto3" json:"state,omitempty"`
 	// Why an alarm may still be raised on the source. The leader keeps trying to disarm it.
-	DisarmError   string `protobuf:"bytes,2,opt,name=disarm_error,json=disarmError,proto3" json:"disarm_error,omitempty"`
+	DisarmError string `protobuf:"bytes,2,opt,name=disarm_error,json=disarmError,proto3" json:"disarm_error,omitempty"`
+	// A running attempt was ended.
+	Aborted       bool `protobuf:"varint,3,opt,name=aborted,proto3" json:"aborted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -713,6 +723,13 @@ func (x *AbortResponse) GetDisarmError() string {
 		return x.DisarmError
 	}
 	return ""
+}
+
+func (x *AbortResponse) GetAborted() bool {
+	if x != nil {
+		return x.Aborted
+	}
+	return false
 }
 
 type ForceRequest struct {
@@ -941,7 +958,7 @@ const file_cmd_internal_standby_standbypb_standby_proto_rawDesc = "" +
 	"\x05Start\x12\x18\n" +
 	"\aattempt\x18\x01 \x01(\x04R\aattempt\x12!\n" +
 	"\fsingle_group\x18\x02 \x01(\bR\vsingleGroup\x12(\n" +
-	"\x10fence_timeout_ms\x18\x03 \x01(\x03R\x0efenceTimeoutMs\"\xdf\x02\n" +
+	"\x10fence_timeout_ms\x18\x03 \x01(\x03R\x0efenceTimeoutMs\"\xfb\x02\n" +
 	"\fCutOverEvent\x127\n" +
 	"\x04kind\x18\x01 \x01(\x0e2#.braid.standby.v1.CutOverEvent.KindR\x04kind\x12\x12\n" +
 	"\x04step\x18\x02 \x01(\tR\x04step\x12\x1a\n" +
@@ -952,7 +969,8 @@ const file_cmd_internal_standby_standbypb_standby_proto_rawDesc = "" +
 	"\x06leases\x18\x06 \x01(\x03R\x06leases\x12\x1b\n" +
 	"\tfenced_ms\x18\a \x01(\x03R\bfencedMs\x12\x1f\n" +
 	"\vmulti_group\x18\b \x01(\bR\n" +
-	"multiGroup\"]\n" +
+	"multiGroup\x12\x1a\n" +
+	"\bwarnings\x18\t \x03(\tR\bwarnings\"]\n" +
 	"\x04Kind\x12\x14\n" +
 	"\x10KIND_UNSPECIFIED\x10\x00\x12\f\n" +
 	"\bPROGRESS\x10\x01\x12\t\n" +
@@ -962,10 +980,11 @@ const file_cmd_internal_standby_standbypb_standby_proto_rawDesc = "" +
 	"\bPROMOTED\x10\x04\x12\f\n" +
 	"\bRELEASED\x10\x05\"(\n" +
 	"\fAbortRequest\x12\x18\n" +
-	"\aattempt\x18\x01 \x01(\x04R\aattempt\"a\n" +
+	"\aattempt\x18\x01 \x01(\x04R\aattempt\"{\n" +
 	"\rAbortResponse\x12-\n" +
 	"\x05state\x18\x01 \x01(\v2\x17.braid.standby.v1.StateR\x05state\x12!\n" +
-	"\fdisarm_error\x18\x02 \x01(\tR\vdisarmError\"J\n" +
+	"\fdisarm_error\x18\x02 \x01(\tR\vdisarmError\x12\x18\n" +
+	"\aaborted\x18\x03 \x01(\bR\aaborted\"J\n" +
 	"\fForceRequest\x12\x17\n" +
 	"\adry_run\x18\x01 \x01(\bR\x06dryRun\x12!\n" +
 	"\fsingle_group\x18\x02 \x01(\bR\vsingleGroup\"\xa9\x01\n" +

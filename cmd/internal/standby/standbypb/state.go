@@ -59,7 +59,7 @@ func (r Refusal) Error() string { return string(r) }
 const ErrPromoted Refusal = "the cluster is already promoted"
 
 // ErrAborted says that an attempt is no longer the running one.
-const ErrAborted Refusal = "the cut-over was aborted, timed out or was replaced by another"
+const ErrAborted Refusal = "another command, or the fence timeout, has ended this cut-over"
 
 // CheckCutOver returns why no cut-over can begin.
 func (s *State) CheckCutOver() error {
