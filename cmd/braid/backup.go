@@ -127,6 +127,10 @@ func verifyBackup(ctx context.Context, dest destination, o backup.Options) (*bac
 
 // saveBackup tries the endpoints in turn.
 func (f *clientFlags) saveBackup(ctx context.Context, dest destination, o backup.Options) (*backup.Manifest, error) {
+	// Whatever else is wrong with the destination is reported below. The advice there would be to delete a repository.
+	if repo, err := openRepository(ctx, dest); err == nil && repo != nil {
+		return nil, fmt.Errorf("%s is the repository of a continuous backup: add --continuous to continue it, or name another destination", dest.store)
+	}
 	var errs []error
 	for i, endpoint := range f.endpoints {
 		m, err := f.saveBackupFrom(ctx, i, dest, o)

@@ -106,6 +106,8 @@ func (f *continuousFlags) run(ctx context.Context, client *clientFlags, dest des
 	switch err = continuous.Run(ctx, o); {
 	case errors.Is(err, continuous.ErrOtherHistory):
 		return fmt.Errorf("%w; check --endpoints, and if the cluster was restored or replaced, run once with --new-timeline", err)
+	case changes.Denied(err):
+		return errors.New(withLoginHint(err.Error()))
 	case errors.Is(err, repository.ErrNotRepository):
 		return fmt.Errorf("%w; name one, or an empty destination", err)
 	}

@@ -122,9 +122,12 @@ func (f *pointFlags) restore(ctx context.Context, out io.Writer, r *repository.R
 	if f.targets() == 0 && o.Cluster != nil && len(o.Cluster.Founders) > 1 {
 		return nil, &config.UsageError{Msg: fmt.Sprintf("all members need the same target, and the repository may grow; for its newest state, revision %d, pass: %s", p.Revision, same)}
 	}
-	fmt.Fprintf(out, "restoring revision %d of timeline %d, last changed at %s\nto restore exactly this on other members, pass: %s\n",
-		p.Revision, p.Timeline, repository.FormatTime(p.Time), same)
-	return restore.RunPoint(ctx, r, p, dir, o)
+	fmt.Fprintf(out, "restoring revision %d of timeline %d, last changed at %s\n", p.Revision, p.Timeline, repository.FormatTime(p.Time))
+	res, err := restore.RunPoint(ctx, r, p, dir, o)
+	if err == nil {
+		fmt.Fprintf(out, "to restore exactly this on other members, leave out the target and pass: %s\n", same)
+	}
+	return res, err
 }
 
 // restoreRange is an unbroken range of restore points.

@@ -178,6 +178,9 @@ func (n *Node) join(ctx context.Context) error {
 // checkRefusals returns an error if too many members refuse this node for it to join.
 func (n *Node) checkRefusals() error {
 	err := n.refusals.hopeless(n.table(), n.tuning.refusedFor)
+	if err != nil && n.identity.Joining && n.restored != nil && !n.restored.IsStandby() {
+		return fmt.Errorf("%w; founders need the same cluster flags, and the same restore: if this member's differs, empty its data directory and restore it like the others", err)
+	}
 	if err != nil && n.identity.Joining {
 		return fmt.Errorf("%w; founders need the same cluster flags; %s", err, admission.JoinAdvice)
 	}

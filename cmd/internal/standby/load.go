@@ -20,7 +20,7 @@ import (
 
 // load imports a snapshot of the source, and returns the stream that continues it.
 func (f *follower) load(ctx context.Context) (_ *changes.Stream, err error) {
-	if err := task.Sleep(ctx, downloadPause(f.s.failedLoads)); err != nil {
+	if err := task.Sleep(ctx, changes.DownloadPause(f.s.failedLoads)); err != nil {
 		return nil, err
 	}
 	stream, err := f.source.FollowHead(ctx, f.s.spool())

@@ -14,11 +14,6 @@ import (
 	"braid/pd/pdpb"
 )
 
-// downloadPause is the wait before a snapshot after some that failed, so that the source is not kept busy with them.
-func downloadPause(failures int) time.Duration {
-	return min(time.Second<<min(failures, 6)-time.Second, time.Minute)
-}
-
 // followUsers copies the source's users and roles. While it knows that its copy may admit more than the source does,
 // the standby refuses reads (H10).
 func (f *follower) followUsers(ctx context.Context) error {
@@ -50,7 +45,7 @@ func (f *follower) followUsers(ctx context.Context) error {
 			failures++
 		}
 		if err == nil {
-			err = task.Sleep(ctx, usersEvery+downloadPause(failures))
+			err = task.Sleep(ctx, usersEvery+changes.DownloadPause(failures))
 		}
 		if err != nil {
 			return err

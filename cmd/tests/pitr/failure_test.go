@@ -214,7 +214,7 @@ func TestKeysAndDamage(t *testing.T) {
 	r.refusesRestore("wrong key", "--identity-file", other)
 	r.refuses("wrong key", "backup", "--verify", "--identity-file", other)
 	r.refuses("wrong key", "backup", continuous(source)...)
-	r.refuses("is not empty", "backup", "--endpoints", source.Endpoints()[0])
+	r.refuses("add --continuous", "backup", "--endpoints", source.Endpoints()[0])
 	r.flags = []string{"--identity-file", identity}
 	r.expect("a=1 b=2")
 

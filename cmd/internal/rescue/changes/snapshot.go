@@ -81,6 +81,11 @@ func Revisions(c *snapfile.Content, from mvcc.Revision) iter.Seq2[Revision, erro
 	}
 }
 
+// DownloadPause is the wait before a snapshot after some that failed, so that the source is not kept busy with them.
+func DownloadPause(failures int) time.Duration {
+	return min(time.Second<<min(failures, 6)-time.Second, time.Minute)
+}
+
 // downloadStall is how long a download that has begun may pause. Before that, Braid sorts its keys.
 const downloadStall = time.Minute
 

@@ -83,9 +83,13 @@ type usersPoll struct {
 }
 
 func (s *service) pollUsers(ctx context.Context, recorded auth.State, out chan<- usersPoll) {
+	failures := 0
 	poll(ctx, s, "users", out, func() (*usersPoll, error) {
 		state, err := s.Source.AuthState(ctx)
 		if err != nil || state == recorded {
+			return nil, err
+		}
+		if err := task.Sleep(ctx, changes.DownloadPause(failures)); err != nil {
 			return nil, err
 		}
 		var u usersPoll
@@ -96,8 +100,8 @@ func (s *service) pollUsers(ctx context.Context, recorded auth.State, out chan<-
 		if err == nil {
 			u.through, err = s.Source.Head(ctx)
 		}
-		if err == nil {
-			recorded = auth.StateOf(u.users)
+		if failures++; err == nil {
+			recorded, failures = auth.StateOf(u.users), 0
 		}
 		return &u, err
 	})

@@ -36,7 +36,7 @@ func LoadKeys(recipients []string, identityFile string) (Keys, error) {
 		// The text stays out of the error: it may be a private key.
 		parsed, err := age.ParseRecipients(strings.NewReader(text))
 		if err != nil || len(parsed) != 1 || strings.TrimSpace(text) != text {
-			return Keys{}, errors.New(`a recipient is not a valid age public key, which starts with "age1"`)
+			return Keys{}, errors.New(`a recipient is not a valid age public key, which starts with "age1"; give the key itself, not a file`)
 		}
 		k.recipients = append(k.recipients, parsed...)
 	}

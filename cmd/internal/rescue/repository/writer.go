@@ -57,9 +57,11 @@ func (c *Catalog) CheckKeys(keys objstore.Keys) error {
 		return nil
 	case len(c.Recipients) == 0:
 		return fmt.Errorf("the repository cannot be continued: %w", objstore.ErrNotEncrypted)
+	case len(have) == 0:
+		return fmt.Errorf("wrong key: none was given, and the repository is encrypted; pass --encrypt-to %s", strings.Join(c.Recipients, " --encrypt-to "))
 	default:
 		return fmt.Errorf("wrong key: the repository is encrypted to %s, and the given keys are %s; to change keys, start another repository",
-			strings.Join(c.Recipients, ", "), cmp.Or(strings.Join(have, ", "), "none"))
+			strings.Join(c.Recipients, ", "), strings.Join(have, ", "))
 	}
 }
 
