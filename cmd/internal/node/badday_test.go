@@ -37,7 +37,7 @@ func TestRefusedDirectories(t *testing.T) {
 		{"somebody's", func(c *config.Config) { write(c.DataDir, "snapshots/notes.txt", "") }, "is not empty (snapshots)"},
 		{"a file", func(c *config.Config) { write(filepath.Dir(c.DataDir), filepath.Base(c.DataDir), "") }, "cannot create data directory"},
 		{"damaged", func(c *config.Config) { write(c.DataDir, "identity.json", "{") }, "is damaged"},
-		{"newer", func(c *config.Config) { write(c.DataDir, "identity.json", `{"format": 6}`) }, "has layout version 6 and this binary reads versions 1 to 5"},
+		{"newer", func(c *config.Config) { write(c.DataDir, "identity.json", `{"format": 7}`) }, "has layout version 7 and this binary reads versions 1 to 6"},
 		{"an identity without a log", func(c *config.Config) {
 			write(c.DataDir, "identity.json", `{"format": 1, "clusterID": 5, "storeID": 7, "mode": "multi-group"}`)
 		}, "etcdctl member remove 7"},

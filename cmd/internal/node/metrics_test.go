@@ -26,6 +26,16 @@ func (c *testCluster) manualFile(name string) string {
 	return strings.ReplaceAll(string(data), `\"`, `"`)
 }
 
+// alertGroups returns the text of some groups of the shipped alert rules.
+func (c *testCluster) alertGroups(keep func(name string) bool) (text string) {
+	for group := range strings.SplitSeq(c.manualFile("prometheus-alerts.yaml"), "  - name: ") {
+		if name, _, _ := strings.Cut(group, "\n"); keep(name) {
+			text += group
+		}
+	}
+	return text
+}
+
 // awaitSeries waits until each selector in text has matched a series of some node.
 func (c *testCluster) awaitSeries(text string, nonzero bool) {
 	c.t.Helper()
@@ -84,7 +94,8 @@ func TestClusterMetrics(t *testing.T) {
 		})
 	}
 	c.awaitSeries(c.manualFile("grafana-dashboard.json"), false)
-	c.awaitSeries(c.manualFile("prometheus-alerts.yaml"), false)
+	// Only a continuous backup and a standby have the series of those groups; their tests check them.
+	c.awaitSeries(c.alertGroups(func(name string) bool { return name != "braid-backup" && name != "braid-standby" }), false)
 
 	expectDown := func(count float64) {
 		t.Helper()

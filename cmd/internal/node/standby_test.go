@@ -229,6 +229,16 @@ func TestStandbyWithoutTheUsersRefusesReads(t *testing.T) {
 	}
 }
 
+func TestAlertsSeeAFailedStandby(t *testing.T) {
+	t.Parallel()
+	source, c := newStandby(t, 1)
+	c.stop(c.nodes...)
+	source.put("a", "2")
+	c.noError(second(source.kv.Compact(within(t), &pb.CompactionRequest{Revision: source.put("a", "3")})))
+	c.start(c.nodes...)
+	c.awaitSeries(c.alertGroups(func(name string) bool { return name == "braid-standby" }), true)
+}
+
 func TestLostStandbyIsRecoveredToABackup(t *testing.T) {
 	t.Parallel()
 	_, c := newStandby(t, 3)
