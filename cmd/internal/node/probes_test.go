@@ -118,11 +118,11 @@ func TestReadinessWaitsForCatchUp(t *testing.T) {
 	up, late := c.nodes[0], c.nodes[2]
 	up.putApplied("a", "old")
 	region := up.regionOf("a").ID
-	had, _ := late.n.raft.Status(region)
 	c.stop(late)
 	up.putApplied("a", "new")
+	missed, _ := up.n.raft.Status(region) // not the log of late before its stop, which grows as it transfers leadership
 	up.fillRegion("b")
-	c.awaitTruncation(region, "c", had.Last+1)
+	c.awaitTruncation(region, "c", missed.Last)
 
 	crawlingSnapshots(late.cfg)
 	c.start(late)
