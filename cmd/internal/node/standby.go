@@ -61,7 +61,8 @@ func (n *Node) openStandby() {
 				return fmt.Errorf("member %s has only %d bytes of disk space left", n.self, available)
 			}
 			if alarms := n.users.Alarms(); len(alarms) > 0 {
-				return fmt.Errorf("the standby has a %s alarm for member %x", alarms[0].Alarm, alarms[0].MemberID)
+				return fmt.Errorf(`the standby has a %s alarm for member %x: remove its cause, then run "etcdctl alarm disarm" against the standby, not its source`,
+					alarms[0].Alarm, alarms[0].MemberID)
 			}
 			return nil
 		},

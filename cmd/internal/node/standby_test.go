@@ -229,6 +229,23 @@ func TestStandbyWithoutTheUsersRefusesReads(t *testing.T) {
 	}
 }
 
+func TestStandbyPausesDuringItsOwnAlarm(t *testing.T) {
+	t.Parallel()
+	source, c := newStandby(t, 1)
+	n := c.nodes[0]
+	alarm := func(action pb.AlarmRequest_AlarmAction) {
+		c.noError(second(pb.NewMaintenanceClient(n.conn).Alarm(within(t), &pb.AlarmRequest{Action: action, MemberID: 9, Alarm: pb.AlarmType_NOSPACE})))
+	}
+	alarm(pb.AlarmRequest_ACTIVATE)
+	last := source.put("c", "1")
+	c.eventually("the standby pauses or writes", func() bool { r := n.n.standby.Report(); return r.Problem != "" || r.Revision == last })
+	if r := n.n.standby.Report(); r.Revision == last || !strings.Contains(r.Problem, "alarm disarm") {
+		t.Fatal(r)
+	}
+	alarm(pb.AlarmRequest_DEACTIVATE)
+	c.awaitStandby(last)
+}
+
 func TestAlertsSeeAFailedStandby(t *testing.T) {
 	t.Parallel()
 	source, c := newStandby(t, 1)
