@@ -161,11 +161,12 @@ func regionList(ranges []recovery.Range) string {
 	return strings.Join(ids, ",")
 }
 
+// readsYes reads one line. To ask again on the same input, pass the same *bufio.Reader.
 func readsYes(ctx context.Context, in io.Reader) bool {
 	answer := make(chan bool, 1)
 	go func() { // a read cannot be interrupted; it ends with the process
-		line := bufio.NewScanner(in)
-		answer <- line.Scan() && strings.TrimSpace(line.Text()) == "yes"
+		line, _ := bufio.NewReader(in).ReadString('\n') // after an error, the line is incomplete or empty
+		answer <- strings.TrimSpace(line) == "yes"
 	}()
 	select {
 	case ok := <-answer:

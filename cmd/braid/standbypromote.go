@@ -127,21 +127,14 @@ func (p *promotion) say(format string, args ...any) {
 // confirm asks for the word "yes".
 func (p *promotion) confirm(ctx context.Context, question string) error {
 	fmt.Fprintf(p.cmd.ErrOrStderr(), `%s Type "yes" to continue: `, question)
-	answer := make(chan string, 1)
-	go func() {
-		line, _ := p.answers.ReadString('\n') // the end of the input is no confirmation
-		answer <- strings.TrimSpace(line)
-	}()
-	select {
-	case line := <-answer:
-		if line != "yes" {
-			return errors.New(`not confirmed: the answer must be "yes" (--yes skips the question)`)
-		}
+	switch {
+	case readsYes(ctx, p.answers):
 		return nil
-	case <-ctx.Done():
+	case ctx.Err() != nil:
 		p.say("")
 		return context.Cause(ctx)
 	}
+	return errors.New(`not confirmed: the answer must be "yes" (--yes skips the question)`)
 }
 
 // shell runs an operator's command, and kills all that it started if ctx ends first.
