@@ -78,7 +78,7 @@ var outside = []struct {
 	// roles are checked over a backend that is handed in.
 	{"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock", []string{"gateway", "cmd/internal/node"}},
 	{"go.etcd.io/etcd/server/v3/etcdserver/api/v3election", []string{"gateway", "cmd/internal/node"}},
-	{"go.etcd.io/etcd/server/v3/lease/leasepb", []string{"gateway/dbfile", "cmd/internal/rescue", "cmd/internal/standby"}},
+	{"go.etcd.io/etcd/server/v3/lease/leasepb", []string{"gateway/dbfile", "cmd/internal/rescue/restore", "cmd/internal/rescue/snapfile", "cmd/internal/rescue/continuous", "cmd/internal/standby"}},
 	{"go.etcd.io/etcd/server/v3/auth", []string{"gateway", "cmd/internal/rescue/etcddir"}},
 	// An import replays etcd's WAL with etcd's own storage, whose metrics stay in a registry that is not served.
 	{"go.etcd.io/etcd/server/v3/etcdserver/api/v3discovery", []string{"cmd/internal/member/discovery"}},
