@@ -23,9 +23,9 @@ import (
 // watchers at once, and one that starts at a future revision does not lag.
 const (
 	passRevisions = 1000
-	// waveWatchers read the backlog at once. Each lengthens a pass by a few percent.
+	// waveWatchers read the backlog at once. Each lengthens a pass, which offers every event to every watcher.
 	waveWatchers = 64
-	// snapshotBacklog is the number of revisions from which a pass would stall the source for about a second.
+	// snapshotBacklog is the number of revisions from which a snapshot is read instead, because a pass grows with them.
 	snapshotBacklog = 250_000
 	// laggingSamples is for how many samples in a row a watch must be two passes behind to count as lagging.
 	laggingSamples = 4
