@@ -9,7 +9,7 @@ import (
 )
 
 // Release is Braid's release number. The Makefile reads this line to name the packages.
-const Release = "0.3"
+const Release = "0.4"
 
 // Etcd is the version of etcd whose API and flags are served. Clients switch features on by it,
 // so a newer api module must not raise it by itself: a test compares the two.
