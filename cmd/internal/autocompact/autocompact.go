@@ -10,6 +10,8 @@ import (
 	"fmt"
 	"strconv"
 	"time"
+
+	"braid/cmd/internal/notation"
 )
 
 // Mode says what the retention counts.
@@ -53,7 +55,7 @@ func Parse(mode, retention string) (Policy, error) {
 	n, err := strconv.Atoi(retention)
 	var d time.Duration
 	if err != nil || n < 0 {
-		if d, err = time.ParseDuration(retention); err != nil {
+		if d, err = notation.ParseDuration(retention); err != nil {
 			return p, fmt.Errorf("error parsing --auto-compaction-retention: %w", err)
 		}
 		if d < 0 {

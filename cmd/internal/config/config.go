@@ -190,6 +190,7 @@ func (c *Config) Fill() {
 		f.Set(dv.Field(i))
 	}
 	c.adoptDefaultHost()
+	c.Standby.addSchemes()
 	if c.DataDir == "" {
 		c.DataDir = c.Name + ".braid"
 	}

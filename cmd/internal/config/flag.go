@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"net/url"
+	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -12,6 +13,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/types"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
+
+	"braid/cmd/internal/endpoint"
 )
 
 // Fate says what giving a flag does.
@@ -66,6 +69,8 @@ type Flag struct {
 	// plausible is the smallest likely value: of a size, or of a duration written in nanoseconds. Below it, a unit
 	// was probably left out. Zero selects the default for the kind.
 	plausible int64
+	// decimal is set for numbers that etcd has no flag for. In the others, a leading zero means octal, as in etcd.
+	decimal bool
 	// hidden flags are for tests and left out of the help text.
 	hidden bool
 	// secret values are never logged.
@@ -90,29 +95,28 @@ func (f *Flag) check(v string) error {
 	if len(f.choices) > 0 && !slices.Contains(f.choices, v) {
 		return fmt.Errorf("invalid value %q", v)
 	}
-	var err error
-	switch f.Kind {
-	case Int:
-		_, err = strconv.ParseInt(v, 0, 64)
-	case Uint:
-		_, err = strconv.ParseUint(v, 0, 64)
-	case Bool:
-		_, err = strconv.ParseBool(v)
-	case Duration:
-		_, err = time.ParseDuration(v)
-	case Size:
-		_, err = ParseSize(v)
-	}
-	if _, notDuration := time.ParseDuration(v); err != nil && notDuration == nil && (f.Kind == Int || f.Kind == Uint) {
-		return fmt.Errorf("%w: give a whole number without a unit", parseError(err))
-	}
-	return parseError(err)
+	_, err := f.plain(v)
+	return err
+}
+
+// valueError is a value that a flag does not accept.
+type valueError struct {
+	flag  *Flag
+	value string
+	err   error
+}
+
+// userInfo matches the name and password in a URL.
+var userInfo = regexp.MustCompile(`://[^,]*@`)
+
+func (e *valueError) Error() string {
+	return fmt.Sprintf("invalid value %q for --%s: %v", userInfo.ReplaceAllString(e.value, "://"+redacted+"@"), e.flag.Name, parseError(e.err))
 }
 
 // apply gives the flag the value v.
 func (f *Flag) apply(c *Config, v string) error {
 	if err := f.check(v); err != nil {
-		return fmt.Errorf("invalid value %q for --%s: %w", v, f.Name, err)
+		return &valueError{f, v, err}
 	}
 	switch f.Fate {
 	case Later:
@@ -126,8 +130,9 @@ func (f *Flag) apply(c *Config, v string) error {
 		c.Inert[f.Name] = cmp.Or(f.enforced, v)
 	}
 	if f.value != nil {
-		if err := f.value.set(c, f.plain(v)); err != nil {
-			return fmt.Errorf("invalid value %q for --%s: %w", v, f.Name, parseError(err))
+		plain, _ := f.plain(v) // checked above
+		if err := f.value.set(c, plain); err != nil {
+			return &valueError{f, v, err}
 		}
 	}
 	return nil
@@ -329,6 +334,29 @@ func urls(at func(c *Config) *[]url.URL, mayBeEmpty bool) value {
 		}
 		return slices.CompactFunc([]url.URL(us), func(a, b url.URL) bool { return a.String() == b.String() }), nil
 	}, func(us []url.URL) string { return types.URLs(us).String() }}
+}
+
+// endpoints is a list of another cluster's client addresses, sorted and without repetitions. Fill adds missing schemes.
+func endpoints(at func(c *Config) *[]url.URL) value {
+	f := urls(at, true).(field[[]url.URL])
+	f.parse = func(s string) (us []url.URL, _ error) {
+		for item := range strings.SplitSeq(s, ",") {
+			if strings.TrimSpace(item) == "" {
+				continue
+			}
+			e, err := endpoint.Parse(item)
+			if err != nil {
+				return nil, err
+			}
+			us = append(us, e.URL())
+		}
+		if len(us) == 0 && strings.TrimSpace(s) != "" {
+			return nil, fmt.Errorf("at least one endpoint is needed")
+		}
+		(*types.URLs)(&us).Sort()
+		return slices.Compact(us), nil
+	}
+	return f
 }
 
 func urlsMap(at func(c *Config) *types.URLsMap) value {

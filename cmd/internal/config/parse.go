@@ -45,6 +45,9 @@ type Parsed struct {
 // its last value. With --config-file or ETCD_CONFIG_FILE all other flags and variables are
 // ignored, as in etcd.
 func Parse(args, environ []string) (*Parsed, error) {
+	if len(args) == 1 && args[0] == "-v" { // beside other flags it is etcd's log verbosity, which is ignored
+		return &Parsed{Version: true}, nil
+	}
 	given, order, err := parseFlags(args)
 	if err != nil {
 		return nil, err
@@ -223,7 +226,10 @@ func usageError(err error) error {
 // readFlags applies the command line and the environment.
 func (p *Parsed) readFlags(c *Config, given map[string]string, order []string, env map[string]string) error {
 	for _, name := range order {
-		if err := p.apply(c, Lookup(name), given[name]); err != nil {
+		err := p.apply(c, Lookup(name), given[name])
+		if _, invalid := errors.AsType[*valueError](err); invalid {
+			return &UsageError{err.Error()}
+		} else if err != nil {
 			return err
 		}
 	}
@@ -277,7 +283,7 @@ func (p *Parsed) annotate(f *Flag, v string) {
 	if f.Fate == Inert {
 		p.warn("flag is accepted but has no effect: "+f.Why, fields...)
 	}
-	if text := f.smallSizeNote(v); text != "" {
+	if text := cmp.Or(f.octalNote(v), f.smallSizeNote(v)); text != "" {
 		p.warn(text, fields...)
 	}
 	if f.note != nil {

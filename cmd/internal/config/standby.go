@@ -4,10 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"net/url"
-	"os"
 	"strings"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
+
+	"braid/cmd/internal/endpoint"
+	"braid/cmd/internal/notation"
 )
 
 // Standby names the cluster that a standby follows.
@@ -22,17 +24,41 @@ type Standby struct {
 // Enabled reports whether --standby-of was given.
 func (s *Standby) Enabled() bool { return len(s.Source) > 0 }
 
+// addSchemes completes the source's endpoints once all flags are known.
+func (s *Standby) addSchemes() {
+	for i, u := range s.Source {
+		if u.Scheme == "" {
+			s.Source[i].Scheme = endpoint.DefaultScheme(s.TLS.CertFile != "" || s.TLS.TrustedCAFile != "" || s.TLS.InsecureSkipVerify)
+		}
+	}
+}
+
 // Credentials returns the user and the password, which it may read from a file.
 func (s *Standby) Credentials() (user, password string, err error) {
 	if s.PasswordFile == "" {
 		user, password, _ = strings.Cut(s.User, ":")
 		return user, password, nil
 	}
-	data, err := os.ReadFile(s.PasswordFile)
+	text, err := notation.ReadText(s.PasswordFile)
 	if err != nil {
 		return "", "", fmt.Errorf("--standby-password-file: %w", err)
 	}
-	return s.User, strings.TrimRight(strings.TrimPrefix(string(data), "\ufeff"), "\r\n"), nil
+	return s.User, strings.TrimRight(text, "\r\n"), nil
+}
+
+// PasswordHint says what looks wrong with a password from a file, for when a login fails. Spaces are not removed,
+// because a password may have them.
+func (s *Standby) PasswordHint(password string) string {
+	switch {
+	case s.PasswordFile == "":
+	case password == "":
+		return "--standby-password-file is empty"
+	case strings.TrimSpace(password) != password:
+		return "--standby-password-file has spaces or blank lines around the password, which count as part of it"
+	case strings.ContainsAny(password, "\r\n"):
+		return "--standby-password-file has several lines, which all count as the password"
+	}
+	return ""
 }
 
 func (c *Config) checkStandby() error {

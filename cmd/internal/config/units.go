@@ -2,14 +2,12 @@ package config
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"math"
 	"regexp"
 	"strconv"
 	"time"
 
-	"github.com/dustin/go-humanize"
+	"braid/cmd/internal/notation"
 )
 
 // The defaults of Flag.plausible.
@@ -18,19 +16,8 @@ const (
 	plausibleDuration = time.Millisecond
 )
 
-// sizeWithUnit is stricter than humanize, which reads 1,5GB as 15 GB and 1.000 as one byte.
-var sizeWithUnit = regexp.MustCompile(`^(?i)(\d+ ?b|\d+(\.\d+)? ?[kmgtpe]i?b?)$`)
-
-// ParseSize reads a whole number of bytes, or a number with a decimal (MB, M) or binary (MiB, Mi) unit.
-func ParseSize(s string) (int64, error) {
-	if n, err := strconv.ParseInt(s, 0, 64); err == nil {
-		return n, nil
-	}
-	if n, err := humanize.ParseBytes(s); err == nil && n <= math.MaxInt64 && sizeWithUnit.MatchString(s) {
-		return int64(n), nil
-	}
-	return 0, errors.New("must be a size below 8EiB, such as 1048576, 500MB or 1.5GiB")
-}
+// octal matches the numbers that etcd reads as octal, though they look decimal.
+var octal = regexp.MustCompile(`^\s*([-+]?)0([\d_]+)\s*$`)
 
 // SizeValue is a size flag of a command. It implements pflag.Value.
 type SizeValue int64
@@ -39,22 +26,49 @@ func (v *SizeValue) String() string { return strconv.FormatInt(int64(*v), 10) }
 func (v *SizeValue) Type() string   { return Size.String() }
 
 func (v *SizeValue) Set(s string) error {
-	n, err := ParseSize(s)
+	n, err := notation.ParseSize(s)
 	*v = SizeValue(n)
 	return err
 }
 
-// plain returns a checked value without its size unit.
-func (f *Flag) plain(v string) string {
-	if n, err := ParseSize(v); f.Kind == Size && err == nil {
-		return strconv.FormatInt(n, 10)
+// plain parses v by the flag's kind, and returns it as Go writes it: a number in decimal and without a unit.
+func (f *Flag) plain(v string) (string, error) {
+	number := v
+	if !f.decimal {
+		number = octal.ReplaceAllString(v, "${1}0o$2")
 	}
-	return v
+	switch f.Kind {
+	case Int:
+		return printed(notation.ParseInt(number))
+	case Uint:
+		return printed(notation.ParseUint(number))
+	case Size:
+		return printed(notation.ParseSize(number))
+	case Duration:
+		return printed(notation.ParseDuration(v))
+	case Bool:
+		return printed(strconv.ParseBool(v))
+	}
+	return v, nil
+}
+
+func printed[T int64 | uint64 | time.Duration | bool](v T, err error) (string, error) {
+	return fmt.Sprint(v), parseError(err)
+}
+
+// octalNote warns of a leading zero that changes a number's value.
+func (f *Flag) octalNote(v string) string {
+	plain, err := f.plain(v)
+	if n, notNumber := notation.ParseInt(v); err != nil || notNumber != nil || plain == v || plain == fmt.Sprint(n) || f.Kind == Bool || f.Kind == Duration {
+		return ""
+	}
+	return fmt.Sprintf("--%s=%s is octal, as in etcd, and means %s; remove the leading zero for a decimal number", f.Name, v, plain)
 }
 
 // smallSizeNote warns of a size that probably lacks its unit. It is no error, because tests use such sizes.
 func (f *Flag) smallSizeNote(v string) string {
-	n, err := ParseSize(v)
+	plain, _ := f.plain(v) // the value has been checked
+	n, err := notation.ParseInt(plain)
 	if f.Kind != Size || err != nil || n <= 0 || n >= cmp.Or(f.plausible, plausibleSize) {
 		return ""
 	}

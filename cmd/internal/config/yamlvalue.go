@@ -75,6 +75,8 @@ func (v yamlValue) argument(f *Flag) (string, error) {
 		return v.text, nil
 	case f.Kind == Duration:
 		return v.typed() + "ns", f.checkNanoseconds(v.typed())
+	case f.Kind != String && f.Kind != Bool && octal.MatchString(v.text) && f.check(v.text) == nil:
+		return v.text, nil // the flag decides what a leading zero means
 	}
 	return v.typed(), nil
 }

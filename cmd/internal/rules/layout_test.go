@@ -15,10 +15,10 @@ import (
 
 // rows lists the folders of cmd/internal from the bottom up. A package imports only from lower rows or its own folder.
 var rows = [][]string{
-	{"admin/adminpb", "standby/standbypb", "task"},
+	{"admin/adminpb", "endpoint", "notation", "standby/standbypb", "task"},
 	{"autocompact", "freeport", "launch", "listeners", "mounttest", "orderlog", "resources", "version"},
 	{"config", "disk", "peercall"},
-	{"oracle"},
+	{"cli", "oracle"},
 	{"store"},
 	{"admin", "rescue"},
 	{"diagnose", "member", "standby"},

@@ -1,7 +1,6 @@
 package objstore
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -12,6 +11,7 @@ import (
 
 	"filippo.io/age"
 
+	"braid/cmd/internal/notation"
 	"braid/raftstore/wal"
 )
 
@@ -24,7 +24,10 @@ type Keys struct {
 
 // LoadKeys parses public keys and, unless identityFile is empty, reads private keys. Objects are encrypted to all.
 func LoadKeys(recipients []string, identityFile string) (Keys, error) {
-	k := Keys{public: slices.Clone(recipients)}
+	var k Keys
+	for _, text := range recipients {
+		k.public = append(k.public, strings.TrimSpace(text))
+	}
 	if identityFile != "" {
 		if err := k.readIdentities(identityFile); err != nil {
 			return Keys{}, err
@@ -35,7 +38,7 @@ func LoadKeys(recipients []string, identityFile string) (Keys, error) {
 	for _, text := range k.public {
 		// The text stays out of the error: it may be a private key.
 		parsed, err := age.ParseRecipients(strings.NewReader(text))
-		if err != nil || len(parsed) != 1 || strings.TrimSpace(text) != text {
+		if err != nil || len(parsed) != 1 {
 			return Keys{}, errors.New(`a recipient is not a valid age public key, which starts with "age1"; give the key itself, not a file`)
 		}
 		k.recipients = append(k.recipients, parsed...)
@@ -52,12 +55,17 @@ func (k *Keys) readIdentities(file string) error {
 	if strings.Contains(strings.ToUpper(file), "AGE-SECRET-KEY-") {
 		return errors.New("got a private key instead of the name of an identity file")
 	}
-	data, err := os.ReadFile(file)
+	text, err := notation.ReadText(file)
 	if err != nil {
 		return fmt.Errorf("failed to read the identity file: %w", err)
 	}
+	// The parser takes spaces for part of a key.
+	lines := strings.FieldsFunc(text, func(r rune) bool { return r == '\r' || r == '\n' })
+	for i := range lines {
+		lines[i] = strings.TrimSpace(lines[i])
+	}
 	// The parser's error may quote the file.
-	if k.identities, err = age.ParseIdentities(bytes.NewReader(data)); err != nil {
+	if k.identities, err = age.ParseIdentities(strings.NewReader(strings.Join(lines, "\n"))); err != nil {
 		return fmt.Errorf(`%s is not an age identity file: it must have only private keys ("AGE-SECRET-KEY-...") and comments`, file)
 	}
 	for _, id := range k.identities {
