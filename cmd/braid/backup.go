@@ -35,7 +35,7 @@ func backupCommand() *cobra.Command {
 	var d destinationFlags
 	var follow continuousFlags
 	var verify, newKey bool
-	c := &cobra.Command{Use: "backup DEST", Short: "stream the cluster's keys, leases and users to a directory or to S3", Args: exactArgs(1),
+	c := &cobra.Command{Use: "backup DEST", Short: "back up keys, leases and users to a directory or to S3, once or with --continuous", Args: exactArgs(1),
 		Long: `Stream the cluster's keys, leases, users and roles at one revision to DEST, which is a directory or
 s3://BUCKET/PREFIX and must be absent or empty. Writes and compactions continue meanwhile, and no node needs space for
 a copy. "braid restore DEST" reads the result.

@@ -20,7 +20,7 @@ func expectCommand(t *testing.T, args string, status int, output string) []byte 
 
 func TestGenerateKeyPrintsJSON(t *testing.T) {
 	t.Chdir(t.TempDir())
-	expectCommand(t, "backup key --generate-key -o yaml", exitError, "table or json")
+	expectCommand(t, "backup key --generate-key -o yaml", exitUsage, "table or json")
 	var printed struct{ PublicKey string }
 	if err := json.Unmarshal(expectCommand(t, "backup key --generate-key -o json", exitOK, ""), &printed); err != nil || !strings.HasPrefix(printed.PublicKey, "age1") {
 		t.Errorf("printed %+v: %v", printed, err)

@@ -18,6 +18,7 @@ import (
 
 	"braid/cmd/internal/bench"
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/endpoint"
 )
 
 // benchFlags are the flags of a load; each load registers those that it heeds.
@@ -118,14 +119,14 @@ func (f *benchFlags) registerWatchers(fs *pflag.FlagSet, watchers, parts int) {
 
 // target makes the target of the endpoints.
 func (f *benchFlags) benchTarget(endpoints []string) (bench.Target, error) {
-	t := bench.Target{Endpoints: endpoints, Username: f.user, Password: f.password}
+	t := bench.Target{Username: f.user, Password: f.password}
 	secure := f.tls.CertFile != "" || f.tls.TrustedCAFile != "" || f.insecureSkipVerify
-	for _, ep := range endpoints {
-		_, s, err := f.clientFlags.target(ep)
+	for _, text := range endpoints {
+		e, err := endpoint.Parse(text)
 		if err != nil {
-			return t, &config.UsageError{Msg: err.Error()}
+			return t, usage(err)
 		}
-		secure = secure || s
+		t.Endpoints, secure = append(t.Endpoints, e.String()), secure || e.Secure()
 	}
 	if secure {
 		tc, err := f.tls.ClientConfig()
@@ -141,7 +142,7 @@ func (f *benchFlags) benchTarget(endpoints []string) (bench.Target, error) {
 // prepare checks all flags, so that what is wrong is said before anything is sent.
 func (f *benchFlags) prepare(cmd *cobra.Command) error {
 	if err := f.environment(cmd.Flags()); err != nil {
-		return &config.UsageError{Msg: err.Error()}
+		return err
 	}
 	var err error
 	if f.load.Keys.Dist, err = bench.ParseDist(f.dist); err != nil {

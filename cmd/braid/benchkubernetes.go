@@ -54,7 +54,7 @@ func benchKubernetesCommand() *cobra.Command {
 	quiet := fs.BoolP("quiet", "q", false, "do not print each trial of a search")
 	c.RunE = func(cmd *cobra.Command, _ []string) error {
 		if err := f.environment(cmd.Flags()); err != nil {
-			return &config.UsageError{Msg: err.Error()}
+			return err
 		}
 		o.Timeout = f.timeout
 		if o.Profile == bench.RealisticProfile && fs.Changed("pod-churn") {

@@ -2,12 +2,14 @@ package main
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"strings"
 	"time"
 
@@ -19,13 +21,13 @@ import (
 	"golang.org/x/term"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/bench"
+	"braid/cmd/internal/cli"
+	"braid/cmd/internal/endpoint"
 )
 
 // clientFlags say which nodes to ask and how; they have etcdctl's names, and like etcdctl's they
@@ -62,9 +64,7 @@ func (f *clientFlags) registerCommon(cmd *cobra.Command) {
 	fs.BoolVar(&f.insecureSkipVerify, "insecure-skip-tls-verify", false, "skip server certificate verification")
 	f.registerUser(fs)
 	fs.DurationVar(&f.timeout, "command-timeout", 5*time.Second, "timeout of the command")
-	fs.StringVarP(&f.output, "write-out", "o", "table", "output format: table or json (also -w)")
-	// A flag can have only one shorthand, and etcdctl's is -w.
-	fs.VarPF(fs.Lookup("write-out").Value, "w", "w", "").Hidden = true
+	cli.OutputFlag(fs, &f.output)
 }
 
 func (f *clientFlags) registerUser(fs *pflag.FlagSet) {
@@ -85,38 +85,26 @@ func (f *clientFlags) environment(fs *pflag.FlagSet) error {
 			}
 		}
 	})
-	if len(f.endpoints) == 0 {
+	if f.endpoints = slices.DeleteFunc(f.endpoints, func(e string) bool { return strings.TrimSpace(e) == "" }); len(f.endpoints) == 0 {
 		errs = append(errs, errors.New("--endpoints is empty"))
 	}
-	if f.output != "table" && f.output != "json" {
-		errs = append(errs, fmt.Errorf("--write-out must be table or json, not %q", f.output))
+	if f.timeout < 0 {
+		errs = append(errs, errors.New("--command-timeout must not be negative"))
 	}
-	return errors.Join(errs...)
+	return usage(errors.Join(errs...))
 }
 
-// target turns an endpoint of etcdctl's forms into a gRPC target and says whether to use TLS.
-func (f *clientFlags) target(endpoint string) (target string, secure bool, err error) {
-	endpoint = strings.TrimSpace(endpoint)
-	scheme, rest, found := strings.Cut(endpoint, "://")
-	if !found {
-		scheme, rest = "", endpoint
-	}
-	if rest = strings.TrimSuffix(rest, "/"); rest == "" {
-		return "", false, fmt.Errorf("%q is not an endpoint", endpoint)
-	}
-	switch scheme {
-	case "":
-		return "passthrough:///" + rest, f.tls.CertFile != "" || f.tls.TrustedCAFile != "" || f.insecureSkipVerify, nil
-	case "http":
-		return "passthrough:///" + rest, false, nil
-	case "https":
-		return "passthrough:///" + rest, true, nil
-	case "unix":
-		return "unix:" + rest, false, nil
-	case "unixs":
-		return "unix:" + rest, true, nil
-	}
-	return "", false, fmt.Errorf("%q: the scheme must be http, https, unix or unixs", endpoint)
+// parseEndpoint returns an endpoint that has a scheme.
+func (f *clientFlags) parseEndpoint(text string) (endpoint.Endpoint, error) {
+	e, err := endpoint.Parse(text)
+	e.Scheme = cmp.Or(e.Scheme, endpoint.DefaultScheme(f.tls.CertFile != "" || f.tls.TrustedCAFile != "" || f.insecureSkipVerify))
+	return e, usage(err)
+}
+
+// target returns an endpoint's gRPC target, and whether to use TLS.
+func (f *clientFlags) target(text string) (target string, secure bool, err error) {
+	e, err := f.parseEndpoint(text)
+	return e.Target(), e.Secure(), err
 }
 
 // dial connects to endpoint i.
@@ -132,21 +120,16 @@ func (f *clientFlags) dialTimeoutAt(i int) time.Duration {
 	return f.dialTimeout
 }
 
-func (f *clientFlags) dialWithin(endpoint string, timeout time.Duration, options ...grpc.DialOption) (*grpc.ClientConn, error) {
-	target, secure, err := f.target(endpoint)
+func (f *clientFlags) dialWithin(address string, timeout time.Duration, options ...grpc.DialOption) (*grpc.ClientConn, error) {
+	e, err := f.parseEndpoint(address)
+	var tc *tls.Config
+	if err == nil && e.Secure() {
+		tc, err = f.tlsConfig()
+	}
 	if err != nil {
 		return nil, err
 	}
-	creds := insecure.NewCredentials()
-	if secure {
-		tc, err := f.tlsConfig()
-		if err != nil {
-			return nil, err
-		}
-		creds = credentials.NewTLS(tc)
-	}
-	options = append(connectTimeout(timeout).options(), options...)
-	return grpc.NewClient(target, append(options, grpc.WithTransportCredentials(creds))...)
+	return e.Dial(tc, append(connectTimeout(timeout).options(), options...)...)
 }
 
 func (f *clientFlags) tlsConfig() (*tls.Config, error) {

@@ -13,12 +13,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"braid/cmd/internal/cli"
 	"braid/cmd/internal/cluster"
 	"braid/cmd/internal/config"
 )
 
 func clusterCommand() *cobra.Command {
-	var dir string
+	var dir, output string
 	var o cluster.Options
 	var splitKeys string
 	var single bool
@@ -36,6 +37,7 @@ func clusterCommand() *cobra.Command {
 			if single && splitKeys != "" {
 				return &config.UsageError{Msg: "--single-group and --region-split-keys exclude each other: one group holds all keys"}
 			}
+			printResult := reserveStdout[clusterJSON](cmd, output)
 			bin, err := os.Executable()
 			if err != nil {
 				return fmt.Errorf("cannot find this program: %w", err)
@@ -57,7 +59,7 @@ func clusterCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return explainCluster(cmd.OutOrStdout(), s, dir)
+			return errors.Join(explainCluster(cmd.OutOrStdout(), s, dir), printResult(describeCluster(cmd.Context(), s, dir)))
 		},
 	}
 	start.Flags().IntVar(&o.Nodes, "nodes", 3, "number of nodes")
@@ -71,48 +73,56 @@ func clusterCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			c := describeCluster(cmd.Context(), s, dir)
+			if output == "json" {
+				return printJSON(cmd.OutOrStdout(), c)
+			}
 			var rows [][]string
-			for i := range s.Nodes {
-				n := &s.Nodes[i]
-				pid, state := "-", "stopped"
-				if n.Process.Alive() {
-					pid, state = fmt.Sprint(n.Process.PID), "ready"
-					if err := cluster.Ready(cmd.Context(), n.Client); err != nil {
-						state = "not ready: " + config.OneLine(err)
-					}
-				} else if n.Process.PID != 0 {
-					state = "exited; see its log"
+			for _, n := range c.Nodes {
+				pid, state := "-", n.State
+				if n.PID != 0 {
+					pid = fmt.Sprint(n.PID)
+				}
+				if n.Problem != "" {
+					state += ": " + n.Problem
+				} else if n.State == "exited" {
+					state += "; see its log"
 				}
 				if n.Pending != "" {
 					state += " (braid cluster " + n.Pending + " has not finished)"
 				}
-				rows = append(rows, []string{n.Name, pid, n.Client, n.Peer, filepath.Join(dir, n.Log), state})
+				rows = append(rows, []string{n.Name, pid, n.ClientURL, n.PeerURL, n.Log, state})
 			}
 			return table(cmd.OutOrStdout(), "NODE PROCESS CLIENTS PEERS LOG STATE", rows)
 		}}
 	stop := &cobra.Command{Use: "stop", Short: "stop the nodes and keep their data", Args: exactArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			printResult := reserveStdout[map[string]int](cmd, output)
 			n, err := cluster.Stop(cmd.Context(), dir, cmd.OutOrStdout())
-			if err == nil && n == 0 {
+			if err != nil {
+				return err
+			}
+			if n == 0 {
 				fmt.Fprintln(cmd.OutOrStdout(), "no node runs")
 			}
-			return err
+			return printResult(map[string]int{"stopped": n})
 		}}
-	add := changeCommand("add", "add a node to the running cluster, or finish an interrupted add", 0, &dir,
+	add := changeCommand("add", "add a node to the running cluster, or finish an interrupted add", 0, &dir, &output,
 		func(ctx context.Context, c cluster.Change, _ []string) (*cluster.State, error) {
 			return cluster.Add(ctx, c)
 		})
-	remove := changeCommand("remove NODE", "remove a node from the running cluster and delete its data", 1, &dir,
+	remove := changeCommand("remove NODE", "remove a node from the running cluster and delete its data", 1, &dir, &output,
 		func(ctx context.Context, c cluster.Change, args []string) (*cluster.State, error) {
 			return cluster.Remove(ctx, c, args[0])
 		})
 	cmd := group("cluster", "run a local multi-node cluster for experiments", start, status, add, remove, stop)
 	cmd.PersistentFlags().StringVar(&dir, "dir", cluster.DefaultDir, "directory of the cluster")
+	cli.OutputFlag(cmd.PersistentFlags(), &output)
 	return cmd
 }
 
 // changeCommand is a command that changes the members of the local cluster.
-func changeCommand(use, short string, args int, dir *string, change func(context.Context, cluster.Change, []string) (*cluster.State, error)) *cobra.Command {
+func changeCommand(use, short string, args int, dir, output *string, change func(context.Context, cluster.Change, []string) (*cluster.State, error)) *cobra.Command {
 	var f clientFlags
 	cmd := &cobra.Command{Use: use, Short: short, Args: exactArgs(args), RunE: func(cmd *cobra.Command, args []string) error {
 		f.user, f.password = cmp.Or(f.user, os.Getenv("ETCDCTL_USER")), cmp.Or(f.password, os.Getenv("ETCDCTL_PASSWORD"))
@@ -123,6 +133,7 @@ func changeCommand(use, short string, args int, dir *string, change func(context
 		if err != nil {
 			return fmt.Errorf("cannot find this program: %w", err)
 		}
+		printResult := reserveStdout[clusterJSON](cmd, *output)
 		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt)
 		defer stop()
 		s, err := change(ctx, cluster.Change{Dir: *dir, Binary: bin, User: f.user, Password: f.password, Out: cmd.OutOrStdout()}, args)
@@ -133,10 +144,43 @@ func changeCommand(use, short string, args int, dir *string, change func(context
 			return err
 		}
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nThe endpoints have changed:\n\n  export ETCDCTL_ENDPOINTS=%s\n", s.Endpoints())
-		return err
+		return errors.Join(err, printResult(describeCluster(ctx, s, *dir)))
 	}}
 	f.registerUser(cmd.Flags())
 	return cmd
+}
+
+type clusterJSON struct {
+	Endpoints string          `json:"endpoints"` // for ETCDCTL_ENDPOINTS
+	Nodes     []localNodeJSON `json:"nodes"`
+}
+
+type localNodeJSON struct {
+	Name      string `json:"name"`
+	PID       int    `json:"pid,omitempty"`
+	ClientURL string `json:"clientURL"`
+	PeerURL   string `json:"peerURL"`
+	Log       string `json:"log"`
+	State     string `json:"state"`             // ready, not ready, stopped or exited
+	Problem   string `json:"problem,omitempty"` // why it is not ready
+	Pending   string `json:"pending,omitempty"` // an unfinished add or remove
+}
+
+func describeCluster(ctx context.Context, s *cluster.State, dir string) clusterJSON {
+	c := clusterJSON{Endpoints: s.Endpoints()}
+	for _, n := range s.Nodes {
+		out := localNodeJSON{Name: n.Name, ClientURL: n.Client, PeerURL: n.Peer, Log: filepath.Join(dir, n.Log), State: "stopped", Pending: n.Pending}
+		if n.Process.Alive() {
+			out.PID, out.State = n.Process.PID, "ready"
+			if err := cluster.Ready(ctx, n.Client); err != nil {
+				out.State, out.Problem = "not ready", config.OneLine(err)
+			}
+		} else if n.Process.PID != 0 {
+			out.State = "exited"
+		}
+		c.Nodes = append(c.Nodes, out)
+	}
+	return c
 }
 
 // explainCluster says how to use what was started.

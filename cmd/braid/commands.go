@@ -13,6 +13,7 @@ import (
 
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/cli"
 	"braid/cmd/internal/cluster"
 	"braid/cmd/internal/config"
 )
@@ -38,6 +39,7 @@ func rootCommand() *cobra.Command {
 	root.AddCommand(doctorCommand(), regionCommand(), storeCommand(), operatorCommand(), schedulerCommand(), pdCommand(), clusterCommand(), backupCommand(), restoreCommand(), recoverCommand(), debugCommand(), benchCommand(), combineOrderCommand())
 	root.AddCommand(standbyCommand(), statefulSetCommand())
 	root.AddCommand(etcdProxyCommand("gateway"), etcdProxyCommand("grpc-proxy"))
+	cli.UseNotation(root)
 	return root
 }
 
@@ -49,8 +51,7 @@ func runCommand(args []string, stdout, stderr io.Writer) int {
 	}
 	root.SetOut(stdout)
 	root.SetErr(stderr)
-	root.SetArgs(args)
-	err := root.ExecuteContext(context.Background())
+	err := cli.Execute(root, args)
 	if err == nil {
 		return exitOK
 	}
@@ -64,17 +65,18 @@ func runCommand(args []string, stdout, stderr io.Writer) int {
 			fmt.Fprintln(stderr, line)
 		}
 	}
-	var usage *config.UsageError
-	if errors.As(err, &usage) || !knownCommand(root, args) {
+	if _, ok := errors.AsType[*config.UsageError](err); ok {
 		return exitUsage
 	}
 	return exitError
 }
 
-// knownCommand says whether the arguments name a command that exists and can be run.
-func knownCommand(root *cobra.Command, args []string) bool {
-	c, _, err := root.Find(args)
-	return err == nil && c.Runnable()
+// usage makes an error, if there is one, a usage error.
+func usage(err error) error {
+	if err == nil {
+		return nil
+	}
+	return &config.UsageError{Msg: config.OneLine(err)}
 }
 
 // group is a command that only has subcommands; a wrong or missing one is a usage error that
@@ -170,32 +172,7 @@ func regionCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
-				pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
-				if err != nil {
-					return err
-				}
-				store, err := storeID(pd, args[1])
-				if err != nil {
-					return err
-				}
-				if _, err := c.TransferRegion(ctx, &adminpb.TransferRegionRequest{Region: id, Store: store}); err != nil {
-					return err
-				}
-				sent := time.Now()
-				if err := until(ctx, func() (bool, error) {
-					r, err := findRegion(ctx, c, id)
-					if err == nil && r.GetLeaderStore() != store && r.GetLeaderStore() != 0 && time.Since(sent) > transferRetryInterval {
-						sent = time.Now()
-						_, err = c.TransferRegion(ctx, &adminpb.TransferRegionRequest{Region: id, Store: store})
-					}
-					return r.GetLeaderStore() == store, err
-				}); err != nil {
-					return fmt.Errorf("region %d: the transfer was started but store %s does not lead yet: %w", id, names(pd).of(store), err)
-				}
-				fmt.Fprintf(cmd.OutOrStdout(), "region %d is led by %s\n", id, names(pd).of(store))
-				return nil
-			})
+			return transferLeader(cmd, &f, id, args[1])
 		}}
 	split := &cobra.Command{Use: "split KEY ...", Short: "split regions at the given keys (same syntax as --region-split-keys)",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -203,26 +180,42 @@ func regionCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
-				for len(keys) > 0 { // those that are left when another node is asked
-					resp, err := c.SplitRegion(ctx, &adminpb.SplitRegionRequest{Key: keys[0]})
-					if err != nil {
-						return err
-					}
-					of, made, at := resp.Region, resp.NewRegion, config.FormatSplitKeys(keys[:1])
-					if of == 0 {
-						fmt.Fprintf(cmd.OutOrStdout(), "region %d begins at %s already\n", made, at)
-					} else {
-						fmt.Fprintf(cmd.OutOrStdout(), "region %d begins at %s, where region %d ends now\n", made, at, of)
-					}
-					keys = keys[1:]
-				}
-				return nil
-			})
+			return splitRegions(cmd, &f, keys)
 		}}
 	cmd := group("region", "list, split, merge and move regions, or transfer their leadership", list, split, transfer, moveCommand(&f), explainCommand(&f), mergeCommand(&f))
 	f.register(cmd)
 	return cmd
+}
+
+// splitRegions also prints the splits that were made before an error.
+func splitRegions(cmd *cobra.Command, f *clientFlags, keys [][]byte) error {
+	type split struct {
+		Key    []byte `json:"key"`
+		Region uint64 `json:"region"`               // begins at the key
+		Left   uint64 `json:"leftRegion,omitempty"` // was split; absent if the boundary existed
+	}
+	var done []split
+	err := f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
+		for _, key := range keys[len(done):] { // another node may have made some
+			resp, err := c.SplitRegion(ctx, &adminpb.SplitRegionRequest{Key: key})
+			if err != nil {
+				return err
+			}
+			done = append(done, split{key, resp.NewRegion, resp.Region})
+			switch at := config.FormatSplitKeys([][]byte{key}); {
+			case f.output == "json":
+			case resp.Region == 0:
+				fmt.Fprintf(cmd.OutOrStdout(), "region %d begins at %s already\n", resp.NewRegion, at)
+			default:
+				fmt.Fprintf(cmd.OutOrStdout(), "region %d begins at %s, where region %d ends now\n", resp.NewRegion, at, resp.Region)
+			}
+		}
+		return nil
+	})
+	if f.output == "json" && len(done) > 0 {
+		err = errors.Join(err, printJSON(cmd.OutOrStdout(), map[string][]split{"splits": done}))
+	}
+	return err
 }
 
 // keysToSplitAt reads arguments of which each has one key or several. They are not joined first: a backslash at the
@@ -257,34 +250,7 @@ func pdCommand() *cobra.Command {
 			})
 		}}
 	transfer := &cobra.Command{Use: "transfer STORE", Short: "transfer the placement group's leadership to a store (name or id)", Args: exactArgs(1),
-		RunE: func(cmd *cobra.Command, args []string) error {
-			return f.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
-				pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
-				if err != nil {
-					return err
-				}
-				store, err := storeID(pd, args[0])
-				if err != nil {
-					return err
-				}
-				if _, err := c.TransferPD(ctx, &adminpb.TransferPDRequest{Store: store}); err != nil {
-					return err
-				}
-				sent := time.Now()
-				if err := until(ctx, func() (bool, error) {
-					pd, err := c.PDStatus(ctx, &adminpb.PDStatusRequest{})
-					if err == nil && pd.LeaderStore != store && pd.LeaderStore != 0 && time.Since(sent) > transferRetryInterval {
-						sent = time.Now()
-						_, err = c.TransferPD(ctx, &adminpb.TransferPDRequest{Store: store})
-					}
-					return pd.GetLeaderStore() == store, err
-				}); err != nil {
-					return fmt.Errorf("the transfer was started but store %s does not lead yet: %w", names(pd).of(store), err)
-				}
-				fmt.Fprintf(cmd.OutOrStdout(), "the placement group is led by %s\n", names(pd).of(store))
-				return nil
-			})
-		}}
+		RunE: func(cmd *cobra.Command, args []string) error { return transferLeader(cmd, &f, 0, args[0]) }}
 	cmd := group("pd", "show the placement group (PD), transfer its leadership, or convert a single-group cluster", status, transfer, convertCommand(&f))
 	f.register(cmd)
 	return cmd
@@ -295,9 +261,6 @@ var errFound = errors.New("found")
 
 // pollInterval is how often an outcome is looked up.
 const pollInterval = 50 * time.Millisecond
-
-// transferRetryInterval is when a transfer is requested again. Raft abandons one after an election timeout.
-const transferRetryInterval = 2 * time.Second
 
 // until calls fn until it says true or fails, or ctx ends.
 func until(ctx context.Context, fn func() (bool, error)) error {

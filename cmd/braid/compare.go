@@ -19,6 +19,7 @@ import (
 	"braid/cmd/internal/bench"
 	"braid/cmd/internal/bench/compare"
 	"braid/cmd/internal/bench/delay"
+	"braid/cmd/internal/cli"
 	"braid/cmd/internal/config"
 )
 
@@ -73,7 +74,7 @@ func compareCommand() *cobra.Command {
 	fs.StringVar(&f.plot, "plot", "", "plot the ratios to etcd (or else to single-group mode) in this SVG file")
 	fs.StringVar(&f.markdown, "markdown", "", "also write the table, and a link to the plot, to this Markdown file")
 	fs.BoolVar(&f.render, "render", false, "measure nothing; print and plot the results in --keep")
-	fs.StringVarP(&f.output, "write-out", "o", "table", "output format: table, markdown or json")
+	cli.OutputFlag(fs, &f.output, "markdown")
 	fs.BoolVarP(&f.quiet, "quiet", "q", false, "print only the table")
 	fs.Int64Var(&z.Keys, "keys", z.Keys, "summary, leases: number of keys")
 	fs.IntVar(&z.ValueSize, "value-size", z.ValueSize, "summary, leases, capacity: value size in bytes")
@@ -104,9 +105,6 @@ func delayHelperCommand() *cobra.Command {
 
 // prepare applies the suite's defaults and checks the flags.
 func (f *compareFlags) prepare(cmd *cobra.Command) (err error) {
-	if f.output != "table" && f.output != "json" && f.output != "markdown" {
-		return &config.UsageError{Msg: fmt.Sprintf("--write-out must be table, markdown or json, not %q", f.output)}
-	}
 	if f.Suite != "readme" {
 		unless(cmd, "nodes", func() { f.Nodes = []int{3} })
 		unless(cmd, "rounds", func() { f.Rounds = 3 })

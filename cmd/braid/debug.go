@@ -6,8 +6,10 @@ import (
 	"os/signal"
 	"syscall"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
+	"braid/cmd/internal/cli"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/rescue/recovery"
 	"braid/cmd/internal/rescue/verify"
@@ -27,11 +29,8 @@ revision index. Nothing is written. Progress goes to stderr.
 
 Exit status: 0 intact, 1 the check could not be completed, 2 usage error, 3 damage found.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			switch {
-			case dir == "":
+			if dir == "" {
 				return &config.UsageError{Msg: "--data-dir is required"}
-			case output != "table" && output != "json":
-				return &config.UsageError{Msg: fmt.Sprintf("--write-out must be table or json, not %q", output)}
 			}
 			ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 			defer stop()
@@ -55,12 +54,12 @@ Exit status: 0 intact, 1 the check could not be completed, 2 usage error, 3 dama
 			return nil
 		}}
 	c.Flags().StringVar(&dir, "data-dir", "", "data directory of a stopped member")
-	c.Flags().StringVarP(&output, "write-out", "o", "table", "output format: table or json")
+	cli.OutputFlag(c.Flags(), &output)
 	return c
 }
 
 func printVerified(w io.Writer, r *verify.Result) {
-	fmt.Fprintf(w, "Checked %d logs, %d files (%d bytes), %d replicas and %d versions.\n", r.Logs, r.Files, r.Bytes, r.Replicas, r.Versions)
+	fmt.Fprintf(w, "Checked %d logs, %d files (%s), %d replicas and %d versions.\n", r.Logs, r.Files, humanize.IBytes(uint64(r.Bytes)), r.Replicas, r.Versions)
 	if len(r.Uninitialized) > 0 {
 		fmt.Fprintf(w, "Regions %v have a log but no state yet.\n", r.Uninitialized)
 	}

@@ -55,6 +55,9 @@ func (f *destinationFlags) open(location string) (d destination, err error) {
 	if err := f.check(location); err != nil {
 		return d, &config.UsageError{Msg: err.Error()}
 	}
+	if _, err := objstore.LoadKeys(f.recipients, ""); err != nil { // unlike an unreadable file, a usage error
+		return d, usage(err)
+	}
 	if d.keys, err = objstore.LoadKeys(f.recipients, f.identityFile); err != nil {
 		return d, err
 	}

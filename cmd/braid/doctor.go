@@ -18,7 +18,6 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/bench"
-	"braid/cmd/internal/config"
 	"braid/cmd/internal/diagnose/doctor"
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/diagnose/survey"
@@ -47,7 +46,7 @@ and the next command to run. It changes nothing and needs no quorum.
 Exit status: 0 healthy, 1 no node could be examined, 2 usage error, 3 warnings, 4 critical findings.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := f.environment(cmd.Flags()); err != nil {
-				return &config.UsageError{Msg: err.Error()}
+				return err
 			}
 			if err := f.identify(cmd); err != nil {
 				return err

@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/admin/adminpb"
@@ -35,18 +36,24 @@ func explainCommand(f *clientFlags) *cobra.Command {
 
 func printExplanation(w io.Writer, format string, x *adminpb.ExplainRegionResponse, n storeNames) error {
 	if format == "json" {
+		voterHex, voterNames := []string{}, []string{}
+		for _, id := range x.VoterStores {
+			voterHex, voterNames = append(voterHex, hexID(id)), append(voterNames, n[id])
+		}
 		return printJSON(w, struct {
-			Region  uint64   `json:"region"`
-			Start   []byte   `json:"startKey"`
-			End     []byte   `json:"endKey"`
-			Voters  []uint64 `json:"voterStores"`
-			Leader  uint64   `json:"leaderStore"`
+			Region     uint64   `json:"region"`
+			Start      []byte   `json:"startKey"`
+			End        []byte   `json:"endKey"`
+			Voters     []uint64 `json:"voterStores"`
+			VoterHex   []string `json:"voterStoresHex"`
+			VoterNames []string `json:"voterStoresNames"`
+			leaderJSON
 			Bytes   uint64   `json:"bytes"`
 			Writes  float64  `json:"writesPerSecond"`
 			Reads   float64  `json:"readsPerSecond"`
 			Leases  float64  `json:"leaseRequestsPerSecond"`
 			Reasons []string `json:"reasons"`
-		}{x.Region, x.StartKey, x.EndKey, x.VoterStores, x.LeaderStore, x.Bytes, x.Writes, x.Reads, x.Leases, x.Reasons})
+		}{x.Region, x.StartKey, x.EndKey, x.VoterStores, voterHex, voterNames, n.leader(x.LeaderStore), x.Bytes, x.Writes, x.Reads, x.Leases, x.Reasons})
 	}
 	var voters []string
 	for _, store := range x.VoterStores {
@@ -57,7 +64,7 @@ func printExplanation(w io.Writer, format string, x *adminpb.ExplainRegionRespon
 		voters = append(voters, name)
 	}
 	text := fmt.Sprintf("region %d [%s, %s) on %s\n%s; per second %.0f writes, %.0f reads, %.0f lease requests\n", x.Region,
-		printKey(x.StartKey, "-inf"), printKey(x.EndKey, "+inf"), strings.Join(voters, ", "), mebibytes(x.Bytes), x.Writes, x.Reads, x.Leases)
+		printKey(x.StartKey, "-inf"), printKey(x.EndKey, "+inf"), strings.Join(voters, ", "), humanize.IBytes(x.Bytes), x.Writes, x.Reads, x.Leases)
 	for _, reason := range x.Reasons {
 		text += "- " + reason + "\n"
 	}

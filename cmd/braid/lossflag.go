@@ -3,9 +3,9 @@ package main
 import (
 	"fmt"
 	"slices"
-	"strconv"
 	"strings"
 
+	"braid/cmd/internal/notation"
 	"braid/pd/pdpb"
 )
 
@@ -29,7 +29,7 @@ func (l *lossFlag) Set(value string) error {
 	}
 	var ids []pdpb.RegionID
 	for field := range strings.SplitSeq(value, ",") {
-		id, err := strconv.ParseUint(field, 10, 64)
+		id, err := notation.ParseUint(field)
 		if err != nil {
 			return fmt.Errorf("%q is not the id of a region", field)
 		}

@@ -125,8 +125,10 @@ func TestExitStatus(t *testing.T) {
 	}{
 		{"idle", "--version", 0, "etcd Version: 3.7.3\n", ""},
 		{"idle", "--help", 0, "--listen-client-urls", ""},
-		{"idle", "--help", 0, "braid region list|explain|split|merge|transfer|move\n", ""},
-		{"idle", "--help", 0, "braid restore FILE ", ""},
+		{"idle", "-v", 0, "etcd Version: 3.7.3\n", ""},
+		{"fails", "-v --name=a", 1, "", "braid: wal: sync failed"},
+		{"idle", "--log-level=loud", 2, "", `invalid value "loud" for --log-level`},
+		{"idle", "--listen-client-urls=nowhere", 2, "", `invalid value "nowhere"`},
 		{"idle", "--dta-dir=x", 2, "", "braid: unknown flag --dta-dir; did you mean --data-dir?"},
 		{"idle", "--max-txn-ops=x", 2, "", `braid: invalid value "x" for flag -max-txn-ops`},
 		{"idle", "--name=a positional", 2, "", `"positional" is not a valid flag`},
@@ -330,9 +332,9 @@ func TestAdminCommands(t *testing.T) {
 		status int
 		want   string
 	}{
-		{"region list", 0, "REGION  START    END    LEADER  REPLICAS  SIZE    EPOCH  TERM  APPLIED  REVISION  RETAINED\n" +
-			"2       (first)  \"m\"    n1      n1,n2     1.5GiB  1      5     17       40        0\n" +
-			"3       \"m\"      (end)  n1      n1,n2     0B      1      6     21       40        1\n"},
+		{"region list", 0, "REGION  START    END    LEADER  REPLICAS  SIZE     EPOCH  TERM  APPLIED  REVISION  RETAINED\n" +
+			"2       (first)  \"m\"    n1      n1,n2     1.5 GiB  1      5     17       40        0\n" +
+			"3       \"m\"      (end)  n1      n1,n2     0 B      1      6     21       40        1\n"},
 		{"region transfer 3 n2", 0, "region 3 is led by n2\n"},
 		{"region transfer 2 b2", 0, "region 2 is led by n2\n"},
 		{"region transfer 2 161", 0, "region 2 is led by n1\n"},
@@ -346,7 +348,7 @@ func TestAdminCommands(t *testing.T) {
 		{"pd transfer n2", 0, "the placement group is led by n2\n"},
 		{"pd status", 0, "c1       multi-group  n2"},
 		{"pd status -o json", 0, `"cut": 9`},
-		{"pd status -o xml", 1, "--write-out must be table or json"},
+		{"pd status -o xml", 2, "--write-out must be table or json"},
 	} {
 		var stdout, stderr strings.Builder
 		got := runCommand(append(strings.Fields(tc.args), eps), &stdout, &stderr)

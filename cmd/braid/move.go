@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strconv"
 
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
@@ -15,6 +14,7 @@ import (
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/notation"
 )
 
 func moveCommand(f *clientFlags) *cobra.Command {
@@ -49,13 +49,13 @@ func moveCommand(f *clientFlags) *cobra.Command {
 // moveResult is what region move prints.
 type moveResult struct {
 	Region uint64 `json:"region"`
-	From   uint64 `json:"fromStore"`
-	To     uint64 `json:"toStore"`
-	State  string `json:"state"` // started, finished or canceled
+	fromToJSON
+	State string `json:"state"` // started, finished or canceled
 }
 
 func (r moveResult) print(cmd *cobra.Command, f *clientFlags, n storeNames) error {
 	if f.output == "json" {
+		r.fromToJSON = n.fromTo(r.From, r.To)
 		return printJSON(cmd.OutOrStdout(), r)
 	}
 	_, err := fmt.Fprintf(cmd.OutOrStdout(), "region %d: move from %s to %s %s\n", r.Region, n.of(r.From), n.of(r.To), r.State)
@@ -146,7 +146,7 @@ func cancelMove(cmd *cobra.Command, f *clientFlags, region uint64) error {
 		if votes(after, m.ToStore) {
 			return fmt.Errorf("region %d: too late to cancel, the replica on %s already votes", region, n.of(m.ToStore))
 		}
-		return moveResult{region, m.FromStore, m.ToStore, "canceled"}.print(cmd, f, n)
+		return moveResult{region, n.fromTo(m.FromStore, m.ToStore), "canceled"}.print(cmd, f, n)
 	})
 }
 
@@ -176,7 +176,7 @@ func moveProgress(m *adminpb.MoveStatus) string {
 }
 
 func regionID(arg string) (uint64, error) {
-	id, err := strconv.ParseUint(arg, 10, 64)
+	id, err := notation.ParseUint(arg)
 	if err != nil || id == 0 {
 		return 0, &config.UsageError{Msg: fmt.Sprintf("%q is not a region id; braid region list shows them", arg)}
 	}

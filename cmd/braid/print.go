@@ -1,7 +1,6 @@
 package main
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
@@ -51,12 +50,6 @@ func printKey(k []byte, none string) string {
 	return s
 }
 
-func printJSON(w io.Writer, v any) error {
-	enc := json.NewEncoder(w)
-	enc.SetIndent("", "  ")
-	return enc.Encode(v)
-}
-
 // table prints rows under a heading, aligned.
 func table(w io.Writer, heading string, rows [][]string) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -71,17 +64,17 @@ func printRegions(w io.Writer, format string, rs []*adminpb.Region, n storeNames
 	if format == "json" {
 		type peer struct {
 			Replica uint64 `json:"replica"`
-			Store   uint64 `json:"store"`
-			Role    string `json:"role"`
+			onStoreJSON
+			Role string `json:"role"`
 		}
 		type region struct {
-			ID            uint64 `json:"id"`
-			Start         []byte `json:"startKey"`
-			End           []byte `json:"endKey"` // null: no upper bound
-			Epoch         uint64 `json:"epoch"`
-			Incarnation   uint32 `json:"incarnation"`
-			Peers         []peer `json:"peers"`
-			Leader        uint64 `json:"leaderStore"`
+			ID          uint64 `json:"id"`
+			Start       []byte `json:"startKey"`
+			End         []byte `json:"endKey"` // null: no upper bound
+			Epoch       uint64 `json:"epoch"`
+			Incarnation uint32 `json:"incarnation"`
+			Peers       []peer `json:"peers"`
+			leaderJSON
 			Term          uint64 `json:"term"`
 			AppliedIndex  uint64 `json:"appliedIndex"`
 			Revision      int64  `json:"revision"`
@@ -92,9 +85,9 @@ func printRegions(w io.Writer, format string, rs []*adminpb.Region, n storeNames
 		for i, r := range rs {
 			peers := make([]peer, len(r.Peers))
 			for j, p := range r.Peers {
-				peers[j] = peer{p.Replica, p.Store, pdpb.Role(p.Role).String()}
+				peers[j] = peer{p.Replica, n.on(p.Store), pdpb.Role(p.Role).String()}
 			}
-			out[i] = region{r.Id, r.StartKey, r.EndKey, r.Epoch, r.Incarnation, peers, r.LeaderStore, r.Term, r.AppliedIndex, r.Revision, r.ItemsRetained, r.DiskBytes}
+			out[i] = region{r.Id, r.StartKey, r.EndKey, r.Epoch, r.Incarnation, peers, n.leader(r.LeaderStore), r.Term, r.AppliedIndex, r.Revision, r.ItemsRetained, r.DiskBytes}
 		}
 		return printJSON(w, struct {
 			Regions []region `json:"regions"`
@@ -110,7 +103,7 @@ func printRegions(w io.Writer, format string, rs []*adminpb.Region, n storeNames
 			return value
 		}
 		rows[i] = []string{fmt.Sprint(r.Id), printKey(r.StartKey, "(first)"), printKey(r.EndKey, "(end)"), n.of(r.LeaderStore), peerList(r.Peers, n),
-			local(strings.ReplaceAll(humanize.IBytes(r.DiskBytes), " ", "")), fmt.Sprint(r.Epoch), local(fmt.Sprint(r.Term)), local(fmt.Sprint(r.AppliedIndex)), local(fmt.Sprint(r.Revision)), local(fmt.Sprint(r.ItemsRetained))}
+			local(humanize.IBytes(r.DiskBytes)), fmt.Sprint(r.Epoch), local(fmt.Sprint(r.Term)), local(fmt.Sprint(r.AppliedIndex)), local(fmt.Sprint(r.Revision)), local(fmt.Sprint(r.ItemsRetained))}
 	}
 	return table(w, "REGION START END LEADER REPLICAS SIZE EPOCH TERM APPLIED REVISION RETAINED", rows)
 }
@@ -128,10 +121,10 @@ func peerList(peers []*adminpb.Peer, n storeNames) string {
 }
 
 func printPD(w io.Writer, format string, pd *adminpb.PDStatusResponse) error {
+	n := names(pd)
 	if format == "json" {
 		type store struct {
-			ID         uint64   `json:"id"`
-			Name       string   `json:"name"`
+			memberJSON
 			PeerURLs   []string `json:"peerURLs"`
 			ClientURLs []string `json:"clientURLs"`
 			PDVoter    bool     `json:"pdVoter"`
@@ -139,12 +132,13 @@ func printPD(w io.Writer, format string, pd *adminpb.PDStatusResponse) error {
 		}
 		stores := make([]store, len(pd.Stores))
 		for i, s := range pd.Stores {
-			stores[i] = store{s.Id, s.Name, s.PeerUrls, s.ClientUrls, s.PdVoter, s.Alive}
+			stores[i] = store{newMemberJSON(s.Id, s.Name), s.PeerUrls, s.ClientUrls, s.PdVoter, s.Alive}
 		}
 		return printJSON(w, struct {
-			ClusterID       uint64  `json:"clusterID"`
-			Mode            string  `json:"mode"`
-			Leader          uint64  `json:"leaderStore"`
+			ClusterID    uint64 `json:"clusterID"`
+			ClusterIDHex string `json:"clusterIDHex"`
+			Mode         string `json:"mode"`
+			leaderJSON
 			Term            uint64  `json:"term"`
 			AppliedIndex    uint64  `json:"appliedIndex"`
 			Cut             uint64  `json:"cut"`
@@ -154,9 +148,8 @@ func printPD(w io.Writer, format string, pd *adminpb.PDStatusResponse) error {
 			Regions         uint64  `json:"regions"`
 			ItemsRetained   uint64  `json:"itemsRetained"`
 			Stores          []store `json:"stores"`
-		}{pd.ClusterId, pd.Mode, pd.LeaderStore, pd.Term, pd.AppliedIndex, pd.Cut, pd.Revision, pd.CompactRevision, pd.Fence, pd.Regions, pd.ItemsRetained, stores})
+		}{pd.ClusterId, hexID(pd.ClusterId), pd.Mode, n.leader(pd.LeaderStore), pd.Term, pd.AppliedIndex, pd.Cut, pd.Revision, pd.CompactRevision, pd.Fence, pd.Regions, pd.ItemsRetained, stores})
 	}
-	n := names(pd)
 	if err := table(w, "CLUSTER MODE LEADER TERM APPLIED CUT REVISION COMPACTED FENCE REGIONS RETAINED", [][]string{{
 		fmt.Sprintf("%x", pd.ClusterId), pd.Mode, n.of(pd.LeaderStore), fmt.Sprint(pd.Term), fmt.Sprint(pd.AppliedIndex), fmt.Sprint(pd.Cut),
 		fmt.Sprint(pd.Revision), fmt.Sprint(pd.CompactRevision), fmt.Sprint(pd.Fence), fmt.Sprint(pd.Regions), fmt.Sprint(pd.ItemsRetained)}}); err != nil {

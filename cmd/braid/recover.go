@@ -24,7 +24,7 @@ func recoverCommand() *cobra.Command {
 	var losses lossFlag
 	var dryRun, yes bool
 	online := onlineRecovery{}
-	c := &cobra.Command{Use: "recover {--lost MEMBER,... | --data-dir DIR}", Short: "recover from a lost quorum, online or offline",
+	c := &cobra.Command{Use: "recover {--lost MEMBER,... | --data-dir DIR}", Short: "recover from a lost quorum, online with --lost or offline with --data-dir",
 		Args: func(cmd *cobra.Command, args []string) error { return exactArgs(0)(cmd, losses.takeValues(args)) },
 		Long: `Recover from the loss of most replicas of a region, or of the placement group. The command shows what would be
 lost, and asks before it changes anything.
@@ -55,8 +55,6 @@ then gives each member of a new cluster its share, so that none needs room for a
 				return &config.UsageError{Msg: "--to-backup needs a directory"}
 			case losses.bare > 0:
 				return &config.UsageError{Msg: "with --data-dir, --accept-loss needs the ids of regions"}
-			case online.client.output != "table":
-				return &config.UsageError{Msg: "--write-out applies only to --lost"}
 			}
 			o.AcceptLoss = losses.regions
 			o.Progress = recovery.Throttle(func(stage string, done, total int64) {
@@ -66,7 +64,11 @@ then gives each member of a new cluster its share, so that none needs room for a
 					fmt.Fprintf(cmd.ErrOrStderr(), "%s: %d so far\n", stage, done)
 				}
 			})
-			return runRecover(cmd, o, dryRun, yes)
+			printResult, report := reserveStdout[offlineReport](cmd, online.client.output), offlineReport{DryRun: dryRun}
+			if err := runRecover(cmd, o, &report, yes); err != nil {
+				return err
+			}
+			return printResult(report)
 		}}
 	online.client.register(c)
 	f := c.Flags()
@@ -80,7 +82,40 @@ then gives each member of a new cluster its share, so that none needs room for a
 	return c
 }
 
-func runRecover(cmd *cobra.Command, o recovery.Options, dryRun, yes bool) (err error) {
+// offlineReport is the JSON output of an offline recovery. It has no plan if there was nothing to do.
+type offlineReport struct {
+	DryRun    bool         `json:"dryRun"`
+	Recovered bool         `json:"recovered"` // the data directory starts as a one-member cluster
+	Backup    string       `json:"backup,omitempty"`
+	OldFiles  string       `json:"oldFiles,omitempty"`
+	Plan      *offlinePlan `json:"plan,omitempty"`
+}
+
+type offlinePlan struct {
+	ClusterID     string       `json:"clusterID"`
+	Revision      int64        `json:"revision"`
+	Newest        int64        `json:"newestRevision"`
+	FirstRevision int64        `json:"firstRevision"`
+	Keys          int64        `json:"keys"`
+	Leases        int64        `json:"leases"`
+	Member        memberJSON   `json:"member,omitzero"`
+	Removed       []memberJSON `json:"removedMembers,omitempty"`
+	Damaged       []string     `json:"damaged,omitempty"`
+	Losses        []string     `json:"losses"`
+}
+
+func (r *offlineReport) describe(p *recovery.Plan) {
+	r.Plan = &offlinePlan{ClusterID: hexID(p.ClusterID), Revision: int64(p.Revision), Newest: int64(p.Newest), FirstRevision: int64(p.FirstRevision()),
+		Keys: p.Keys, Leases: p.Leases, Damaged: p.Damaged, Losses: p.Losses()}
+	if !p.ToBackup {
+		r.Plan.Member = newMemberJSON(uint64(p.Member.ID), p.Member.Name)
+		for _, m := range p.Removed {
+			r.Plan.Removed = append(r.Plan.Removed, newMemberJSON(uint64(m.ID), m.Name))
+		}
+	}
+}
+
+func runRecover(cmd *cobra.Command, o recovery.Options, report *offlineReport, yes bool) (err error) {
 	ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM)
 	defer stop()
 	context.AfterFunc(ctx, stop) // a second signal ends the process, which is safe at any step
@@ -99,6 +134,7 @@ func runRecover(cmd *cobra.Command, o recovery.Options, dryRun, yes bool) (err e
 	case committed && o.Backup != "":
 		return fmt.Errorf("no backup was written: an interrupted recovery of %s is already committed; start the member to complete it", o.Dir)
 	case committed:
+		report.Recovered = true
 		fmt.Fprintln(out, "An interrupted recovery is already committed. Start the member to complete it.")
 		return nil
 	case o.Backup == "":
@@ -119,11 +155,12 @@ func runRecover(cmd *cobra.Command, o recovery.Options, dryRun, yes bool) (err e
 	}
 	defer func() { err = errors.Join(err, r.Close()) }()
 	fmt.Fprintln(out, &r.Plan)
-	if dryRun {
+	if report.describe(&r.Plan); report.DryRun {
 		fmt.Fprintln(out, "Dry run: nothing was changed.")
 		return nil
 	}
 	if o.Backup != "" { // nothing is given up yet, so there is no question
+		report.Backup = o.Backup
 		return saveRecovered(ctx, out, r, o.Backup)
 	}
 	if !yes {
@@ -136,6 +173,7 @@ func runRecover(cmd *cobra.Command, o recovery.Options, dryRun, yes bool) (err e
 	if err != nil {
 		return err
 	}
+	report.Recovered, report.OldFiles = true, backup
 	fmt.Fprintf(out, "Recovered. Start the member with its usual flags.\nThe old files are in %s; delete them after checking the data.\n", backup)
 	return nil
 }

@@ -15,7 +15,7 @@ type recoveryReport struct {
 	DryRun bool `json:"dryRun"`
 	// Recovered says that the command changed the cluster and that every region has a leader.
 	Recovered       bool              `json:"recovered"`
-	LostMembers     []recoveryMember  `json:"lostMembers"`
+	LostMembers     []memberJSON      `json:"lostMembers"`
 	Regions         []recoveredRegion `json:"regions"`
 	Loss            bool              `json:"loss"`
 	CompactRevision int64             `json:"compactRevision,omitempty"`
@@ -23,25 +23,20 @@ type recoveryReport struct {
 	committed int // of Regions; the others are only planned
 }
 
-type recoveryMember struct {
-	ID   uint64 `json:"id"`
-	Name string `json:"name"`
-}
-
 type recoveredRegion struct {
-	ID        uint64         `json:"id"`
-	Start     []byte         `json:"startKey"`
-	End       []byte         `json:"endKey"` // null: no upper bound
-	Source    string         `json:"source"` // complete, behind or none
-	Store     recoveryMember `json:"store"`
-	FirstLost int64          `json:"firstLostRevision,omitempty"`
-	LastLost  int64          `json:"lastLostRevision,omitempty"`
+	ID        uint64     `json:"id"`
+	Start     []byte     `json:"startKey"`
+	End       []byte     `json:"endKey"` // null: no upper bound
+	Source    string     `json:"source"` // complete, behind or none
+	Store     memberJSON `json:"store"`
+	FirstLost int64      `json:"firstLostRevision,omitempty"`
+	LastLost  int64      `json:"lastLostRevision,omitempty"`
 }
 
 func newRecoveryReport(lost []uint64, n storeNames, dryRun bool) recoveryReport {
-	r := recoveryReport{DryRun: dryRun, LostMembers: []recoveryMember{}, Regions: []recoveredRegion{}}
+	r := recoveryReport{DryRun: dryRun, LostMembers: []memberJSON{}, Regions: []recoveredRegion{}}
 	for _, id := range lost {
-		r.LostMembers = append(r.LostMembers, recoveryMember{id, n.of(id)})
+		r.LostMembers = append(r.LostMembers, newMemberJSON(id, n.of(id)))
 	}
 	return r
 }
@@ -51,7 +46,7 @@ func (r *recoveryReport) propose(plan *onlinepb.StepResponse, n storeNames) {
 	r.Regions = r.Regions[:r.committed]
 	for _, x := range plan.Regions {
 		r.Regions = append(r.Regions, recoveredRegion{
-			x.Id, x.StartKey, x.EndKey, pdpb.Source(x.Source).String(), recoveryMember{x.Store, n.of(x.Store)}, x.FirstLost, x.LastLost,
+			x.Id, x.StartKey, x.EndKey, pdpb.Source(x.Source).String(), newMemberJSON(x.Store, n.of(x.Store)), x.FirstLost, x.LastLost,
 		})
 	}
 	r.Loss = slices.ContainsFunc(r.Regions, func(x recoveredRegion) bool { return x.Source != pdpb.SourceComplete.String() })

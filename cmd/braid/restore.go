@@ -28,7 +28,7 @@ func restoreCommand() *cobra.Command {
 	var d destinationFlags
 	var point pointFlags
 	member := memberFlags()
-	c := &cobra.Command{Use: "restore FILE|DEST", Short: "make a data directory from a snapshot file or a backup", Args: exactArgs(1),
+	c := &cobra.Command{Use: "restore FILE|DEST", Short: "make a data directory from a snapshot file, a backup, or a point in a continuous backup", Args: exactArgs(1),
 		Long: `Make a data directory from a file written by "etcdctl snapshot save", of etcd or Braid, or from a directory
 or s3://BUCKET/PREFIX written by "braid backup".
 
@@ -68,6 +68,7 @@ Clients may have seen later revisions, so the revision is raised and compacted u
 			case point.list:
 				return printPoints(cmd.OutOrStdout(), point.output, repo.Catalog)
 			}
+			printResult := reserveStdout[restoreJSON](cmd, point.output)
 			var finish func()
 			o.Progress, finish = showProgress(cmd.ErrOrStderr(), "restoring")
 			var r *restore.Result
@@ -88,7 +89,8 @@ Clients may have seen later revisions, so the revision is raised and compacted u
 			if r.UnknownLeases > 0 {
 				fmt.Fprintf(cmd.OutOrStdout(), "%d leases had ended before the backup could read their TTL, and now have %d seconds\n", r.UnknownLeases, restore.UnknownLeaseTTL)
 			}
-			return nil
+			return printResult(restoreJSON{DataDir: dir, Revision: int64(r.Revision), Keys: r.Keys, Versions: r.Versions, Leases: r.Leases,
+				UnknownLeases: r.UnknownLeases, Ranges: r.Ranges, TotalRanges: len(r.SplitKeys) + 1, Point: point.restored})
 		}}
 	f := c.Flags()
 	f.StringVar(&dir, "data-dir", "", "directory to make; it must not exist, or be empty (default <name>.braid)")
@@ -101,6 +103,18 @@ Clients may have seen later revisions, so the revision is raised and compacted u
 	d.register(c)
 	point.register(c, &o)
 	return c
+}
+
+type restoreJSON struct {
+	DataDir       string         `json:"dataDir"`
+	Revision      int64          `json:"revision"`
+	Keys          int64          `json:"keys"`
+	Versions      int64          `json:"versions"`
+	Leases        int64          `json:"leases"`
+	UnknownLeases int64          `json:"leasesWithUnknownTTL"`
+	Ranges        int            `json:"ranges"` // that this member holds
+	TotalRanges   int            `json:"totalRanges"`
+	Point         *restoredPoint `json:"point,omitempty"`
 }
 
 // restoreBackup restores a one-off backup or a snapshot file.

@@ -14,7 +14,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"braid/cmd/internal/cli"
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/notation"
 	"braid/cmd/internal/rescue/repository"
 	"braid/cmd/internal/rescue/restore"
 	"braid/mvcc"
@@ -25,21 +27,25 @@ type pointFlags struct {
 	set    *pflag.FlagSet
 	target repository.Target
 	time   string
-	list   bool
-	output string
+	// relative says that the time was given as a duration before now.
+	relative bool
+	list     bool
+	output   string
+	// restored describes the point once it has been restored.
+	restored *restoredPoint
 }
 
 func (f *pointFlags) register(cmd *cobra.Command, o *restore.Options) {
 	fs := pflag.NewFlagSet("", pflag.ContinueOnError)
 	fs.BoolVar(&f.list, "list", false, "show what a repository can restore instead; needs no key")
-	fs.StringVarP(&f.output, "write-out", "o", "table", "output format of --list: table or json")
 	fs.Int64Var((*int64)(&f.target.Revision), "to-revision", 0, "restore a repository to this revision")
-	fs.StringVar(&f.time, "to-time", "", "restore a repository to this time, such as 2026-03-01T14:30:00Z")
+	fs.StringVar(&f.time, "to-time", "", "restore a repository to this time, such as 2026-03-01T14:30:00Z or \"10m ago\"")
 	fs.Int64Var((*int64)(&f.target.Position), "to-position", 0, "restore a repository to the exact point that another member's restore printed")
 	fs.IntVar(&f.target.Timeline, "timeline", 0, "timeline of the target, if a repository has it on several")
 	fs.Int64Var((*int64)(&f.target.Full), "from-full", 0, "revision of the full backup to start from (default: the newest before the target)")
 	fs.BoolVar(&o.KeepRevision, "keep-revision", false, "keep the target's revision and the history since the full backup, instead of raising and compacting it")
 	f.set = fs
+	cli.OutputFlag(cmd.Flags(), &f.output)
 	cmd.Flags().AddFlagSet(fs)
 }
 
@@ -75,13 +81,9 @@ func (f *pointFlags) parse(o *restore.Options) (err error) {
 		return errors.New("--list shows all timelines, and takes no --timeline, --from-full or --keep-revision")
 	case o.KeepRevision && (o.Bump != 0 || o.Compacted):
 		return errors.New("--keep-revision excludes --bump-revision and --mark-compacted")
-	case f.set.Changed("write-out") && !f.list:
-		return errors.New("--write-out needs --list")
-	case f.output != "table" && f.output != "json":
-		return fmt.Errorf("--write-out must be table or json, not %q", f.output)
 	case f.set.Changed("to-time"):
-		if f.target.Time, err = time.Parse(time.RFC3339, strings.Replace(f.time, " ", "T", 1)); err != nil || f.target.Time.IsZero() {
-			return fmt.Errorf("--to-time=%q: give a date, a time and a zone, such as 2026-03-01T14:30:00Z or 2026-03-01T15:30:00+01:00", f.time)
+		if f.target.Time, f.relative, err = notation.ParseTime(f.time, time.Now()); err != nil {
+			return fmt.Errorf("--to-time=%q: %w", f.time, err)
 		}
 	}
 	return nil
@@ -101,6 +103,13 @@ func openRepository(ctx context.Context, dest destination) (*repository.Reader, 
 
 // restore restores the target, and says how to restore the same on other members.
 func (f *pointFlags) restore(ctx context.Context, out io.Writer, r *repository.Reader, dir string, o restore.Options) (*restore.Result, error) {
+	if f.relative {
+		at := repository.FormatTime(f.target.Time)
+		if o.Cluster != nil && len(o.Cluster.Founders) > 1 {
+			return nil, &config.UsageError{Msg: fmt.Sprintf("all members need the same target, and %q would differ on each; pass: --to-time %s", f.time, at)}
+		}
+		fmt.Fprintf(out, "--to-time %q is %s\n", f.time, at)
+	}
 	p, err := r.Resolve(ctx, f.target)
 	switch {
 	case errors.Is(err, repository.ErrAmbiguous):
@@ -125,9 +134,19 @@ func (f *pointFlags) restore(ctx context.Context, out io.Writer, r *repository.R
 	fmt.Fprintf(out, "restoring revision %d of timeline %d, last changed at %s\n", p.Revision, p.Timeline, repository.FormatTime(p.Time))
 	res, err := restore.RunPoint(ctx, r, p, dir, o)
 	if err == nil {
+		f.restored = &restoredPoint{p.Revision, p.Timeline, p.Time.UTC(), f.target.Time.UTC(), strings.Fields(same)}
 		fmt.Fprintf(out, "to restore exactly this on other members, leave out the target and pass: %s\n", same)
 	}
 	return res, err
+}
+
+type restoredPoint struct {
+	Revision mvcc.Revision `json:"revision"`
+	Timeline int           `json:"timeline"`
+	Time     time.Time     `json:"time"`
+	ToTime   time.Time     `json:"toTime,omitzero"`
+	// Flags restore exactly the same on other members.
+	Flags []string `json:"flags"`
 }
 
 // restoreRange is an unbroken range of restore points.

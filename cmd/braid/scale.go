@@ -11,6 +11,7 @@ import (
 
 	"braid/cmd/internal/bench"
 	"braid/cmd/internal/bench/compare"
+	"braid/cmd/internal/cli"
 	"braid/cmd/internal/config"
 )
 
@@ -51,12 +52,9 @@ func scaleCommand() *cobra.Command {
 	fs.StringVar(&save, "save", "", "also write the results to this JSON file")
 	fs.StringVar(&o.Keep, "keep", "", "JSON file that gets the results after each cluster; clusters in it are not measured again")
 	fs.StringVar(&plot, "plot", "", "plot the results to this SVG file")
-	fs.StringVarP(&output, "write-out", "o", "table", "output format: table or json")
+	cli.OutputFlag(fs, &output)
 	fs.BoolVarP(&quiet, "quiet", "q", false, "print nothing but the results")
 	c.RunE = func(cmd *cobra.Command, _ []string) (err error) {
-		if output != "table" && output != "json" {
-			return &config.UsageError{Msg: fmt.Sprintf("--write-out must be table or json, not %q", output)}
-		}
 		if fs.Changed("clients") && (fs.Changed("clients-per-node") || o.Clients == 0) {
 			return &config.UsageError{Msg: "--clients must be above 0, and replaces --clients-per-node"}
 		}

@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/admin/adminpb"
@@ -78,10 +79,9 @@ func schedulerState(paused bool) string {
 
 func printOperators(w io.Writer, format string, st *adminpb.SchedulerStatusResponse, n storeNames) error {
 	type operator struct {
-		Kind    string  `json:"kind"`
-		Region  uint64  `json:"region"`
-		From    uint64  `json:"fromStore"`
-		To      uint64  `json:"toStore"`
+		Kind   string `json:"kind"`
+		Region uint64 `json:"region"`
+		fromToJSON
 		Right   uint64  `json:"rightRegion"`
 		Reason  string  `json:"reason"`
 		Age     float64 `json:"ageSeconds"`
@@ -95,7 +95,7 @@ func printOperators(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 	}{st.Paused, st.OperatorsStarted, []operator{}}
 	var rows [][]string
 	for _, o := range st.Operators {
-		out.Operators = append(out.Operators, operator{o.Kind, o.Region, o.FromStore, o.ToStore, o.RightRegion, o.Reason, o.AgeSeconds, o.Result, o.Waiting})
+		out.Operators = append(out.Operators, operator{o.Kind, o.Region, n.fromTo(o.FromStore, o.ToStore), o.RightRegion, o.Reason, o.AgeSeconds, o.Result, o.Waiting})
 		change, age := "-", "-"
 		if o.ToStore != 0 {
 			change = n.of(o.FromStore) + " to " + n.of(o.ToStore)
@@ -118,7 +118,7 @@ func printOperators(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 
 func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusResponse, n storeNames) error {
 	type store struct {
-		ID          uint64  `json:"id"`
+		memberJSON
 		Zone        string  `json:"zone"`
 		State       string  `json:"state"`
 		DiskShare   float64 `json:"diskShare"`
@@ -142,8 +142,8 @@ func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 	var rows [][]string
 	slices.SortStableFunc(st.Stores, func(a, b *adminpb.StoreLoad) int { return cmp.Compare(n.of(a.Id), n.of(b.Id)) })
 	for _, s := range st.Stores {
-		out.Stores = append(out.Stores, store{s.Id, s.Zone, s.State, s.DiskShare, s.Bytes, s.Leaders, s.ReplicaLoad, s.LeaderLoad})
-		rows = append(rows, []string{n.of(s.Id), cmp.Or(s.Zone, "-"), s.State, fmt.Sprintf("%.0f%%", 100*s.DiskShare), mebibytes(s.Bytes),
+		out.Stores = append(out.Stores, store{newMemberJSON(s.Id, n[s.Id]), s.Zone, s.State, s.DiskShare, s.Bytes, s.Leaders, s.ReplicaLoad, s.LeaderLoad})
+		rows = append(rows, []string{n.of(s.Id), cmp.Or(s.Zone, "-"), s.State, fmt.Sprintf("%.0f%%", 100*s.DiskShare), humanize.IBytes(s.Bytes),
 			fmt.Sprint(s.Leaders), fmt.Sprintf("%.0f/s", s.ReplicaLoad), fmt.Sprintf("%.0f/s", s.LeaderLoad)})
 	}
 	for _, h := range st.HotSpots {
@@ -157,8 +157,6 @@ func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 	}
 	return printSchedulerSummary(w, st)
 }
-
-func mebibytes(n uint64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
 
 func printSchedulerSummary(w io.Writer, st *adminpb.SchedulerStatusResponse) error {
 	text := "\n" + schedulerState(st.Paused) + "\n"

@@ -30,7 +30,7 @@ func TestSchedulerOutput(t *testing.T) {
 		{status, "", `900 requests/s and is not split because of a single hot key: "k"`},
 		{status, "json", `"bytes": 1048576, "leaders": 2, "replicaLoad": 30, "leaderLoad": 10`},
 		{explain, "", `region 7 [-inf, "m") on n1, n2 (leader)`},
-		{explain, "json", `"voterStores": [ 1, 2 ], "leaderStore": 2`},
+		{explain, "json", `"voterStores": [ 1, 2 ], "voterStoresHex": [ "1", "2" ], "voterStoresNames": [ "n1", "n2" ], "leaderStore": 2`},
 	} {
 		var b strings.Builder
 		if err := c.show(&b, c.format); err != nil || !strings.Contains(strings.Join(strings.Fields(b.String()), " "), c.want) {

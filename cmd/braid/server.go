@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
-	"strings"
 	"syscall"
 	"time"
 
@@ -20,6 +19,7 @@ import (
 	"go.uber.org/zap/zapgrpc"
 	"google.golang.org/grpc/grpclog"
 
+	"braid/cmd/internal/cli"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/member/admission"
 	"braid/cmd/internal/node"
@@ -290,31 +290,17 @@ func reraise(sig os.Signal) int {
 
 // helpText is the text of --help.
 func helpText() string {
-	return strings.TrimSpace(`
-braid runs a node of a key-value store that implements etcd's v3 API.
+	return `braid runs a node of a key-value store that implements etcd's v3 API.
 
 Usage:
-  braid [flags]                 run a node; without flags, a single-member cluster
-  braid doctor                  examine every node; say what is wrong and what to run next
-  braid region list|explain|split|merge|transfer|move
-                                list, split, merge and move regions, or transfer their leadership
-  braid store list|drain        list stores, or move all replicas off one
-  braid scheduler status|...    show the stores' load; pause or resume automatic placement
-  braid operator list           list the scheduler's running operations
-  braid pd status|transfer      show the placement group (PD), or transfer its leadership
-  braid pd convert multi-group  convert a running single-group cluster
-  braid cluster start|status|add|remove|stop
-                                run a local multi-node cluster for experiments
-  braid backup DIR              stream the cluster's keys, leases and users to a directory
-  braid restore FILE | DIR      make a data directory from a snapshot of etcd or Braid, or from a backup
-  braid standby status|promote  watch or promote a cluster that follows a running etcd (--standby-of)
-  braid recover                 make a one-member cluster from the survivors of a lost quorum
-  braid debug verify            check a stopped member's data directory for corruption
-  braid statefulset ...         keep members in step with the pods of a StatefulSet; run by the Helm chart
-  braid bench put|get|...       benchmark an etcd-compatible cluster
-  braid --version
+  braid [flags]                     run a node; without flags, a single-member cluster
+  braid --version, braid -v         print the version
+  braid COMMAND --help              describe a command and its flags
 
-Every flag can be given as an environment variable (--data-dir is ETCD_DATA_DIR) or as a key of
-the YAML file named by --config-file.
-`) + "\n\n" + config.Usage()
+Commands:
+` + cli.Commands(rootCommand()) + `
+Every flag of a node can be given as an environment variable (--data-dir is ETCD_DATA_DIR) or as a
+key of the YAML file named by --config-file.
+
+` + config.Usage()
 }

@@ -129,7 +129,7 @@ func shrinkCommand() *cobra.Command {
 			}
 			client, err := statefulset.ParseAddress(f.endpoints[0])
 			if err != nil {
-				return fmt.Errorf("--endpoints: %w", err)
+				return usage(fmt.Errorf("--endpoints: %w", err))
 			}
 			log, err := logutil.CreateDefaultZapLogger(zap.InfoLevel)
 			if err != nil {

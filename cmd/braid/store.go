@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 
+	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/admin"
@@ -154,7 +155,7 @@ func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 		row := []string{fmt.Sprintf("%x", s.Id), cmp.Or(s.Name, "-"), s.State, fmt.Sprint(s.Alive),
 			fmt.Sprint(s.Replicas), fmt.Sprint(s.Learners), fmt.Sprint(s.Leaders), cmp.Or(s.PdRole, "-")}
 		if d := s.Disk; d != nil {
-			row = append(row, mebibytes(d.LogicalBytes), mebibytes(d.PhysicalBytes), mebibytes(d.AvailableBytes))
+			row = append(row, humanize.IBytes(d.LogicalBytes), humanize.IBytes(d.PhysicalBytes), humanize.IBytes(d.AvailableBytes))
 		} else if sized {
 			row = append(row, "-", "-", "-")
 		}
@@ -187,8 +188,7 @@ func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 }
 
 type storeJSON struct {
-	ID       uint64         `json:"id"`
-	Name     string         `json:"name"`
+	memberJSON
 	State    string         `json:"state"`
 	Alive    bool           `json:"alive"`
 	Replicas uint64         `json:"replicas"`
@@ -209,7 +209,7 @@ func storeToJSON(s *adminpb.StoreStatus) storeJSON {
 	if d := s.Disk; d != nil {
 		disk = &storeDiskJSON{d.LogicalBytes, d.PhysicalBytes, d.AvailableBytes}
 	}
-	return storeJSON{s.Id, s.Name, s.State, s.Alive, s.Replicas, s.Learners, s.Leaders, s.PdRole, disk}
+	return storeJSON{newMemberJSON(s.Id, s.Name), s.State, s.Alive, s.Replicas, s.Learners, s.Leaders, s.PdRole, disk}
 }
 
 // printStoresJSON prints ids as numbers, like the other commands and unlike protojson.
@@ -221,18 +221,18 @@ func printStoresJSON(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 		Aborts uint32 `json:"aborts"`
 	}
 	type move struct {
-		Region        uint64 `json:"region"`
-		From          uint64 `json:"fromStore"`
-		To            uint64 `json:"toStore"`
+		Region uint64 `json:"region"`
+		fromToJSON
 		Phase         string `json:"phase"`
 		SnapshotBytes uint64 `json:"snapshotBytes"`
 		Lag           uint64 `json:"lag"`
 	}
 	type wait struct {
-		Group  uint64 `json:"group"`
-		Store  uint64 `json:"store"`
+		Group uint64 `json:"group"`
+		onStoreJSON
 		Reason string `json:"reason"`
 	}
+	n := statusNames(st)
 	out := struct {
 		ClusterVersion uint32      `json:"clusterVersion"`
 		RegionReplicas uint32      `json:"regionReplicas"`
@@ -249,10 +249,10 @@ func printStoresJSON(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 		out.Merges = append(out.Merges, merge{m.Left, m.Right, m.Phase, m.Aborts})
 	}
 	for _, m := range st.Moves {
-		out.Moves = append(out.Moves, move{m.Region, m.FromStore, m.ToStore, m.Phase, m.SnapshotBytes, m.Lag})
+		out.Moves = append(out.Moves, move{m.Region, n.fromTo(m.FromStore, m.ToStore), m.Phase, m.SnapshotBytes, m.Lag})
 	}
 	for _, x := range st.Waits {
-		out.Waits = append(out.Waits, wait{x.Group, x.Store, x.Reason})
+		out.Waits = append(out.Waits, wait{x.Group, n.on(x.Store), x.Reason})
 	}
 	return printJSON(w, out)
 }

@@ -18,6 +18,7 @@ import (
 	"path/filepath"
 	"strings"
 
+	"braid/cmd/internal/config"
 	"braid/cmd/internal/launch"
 )
 
@@ -133,10 +134,10 @@ func (s *State) save(dir string) error {
 // plan describes a new cluster.
 func plan(o Options) (*State, error) {
 	if o.Nodes < 1 || o.Nodes > nodesMax {
-		return nil, fmt.Errorf("--nodes must be between 1 and %d", nodesMax)
+		return nil, &config.UsageError{Msg: fmt.Sprintf("--nodes must be between 1 and %d", nodesMax)}
 	}
 	if o.BasePort < 1 || o.BasePort+2*o.Nodes > 65536 {
-		return nil, fmt.Errorf("--base-port must leave room for %d ports below 65536", 2*o.Nodes)
+		return nil, &config.UsageError{Msg: fmt.Sprintf("--base-port must leave room for %d ports below 65536", 2*o.Nodes)}
 	}
 	abs, err := filepath.Abs(o.Dir)
 	if err != nil {
