@@ -58,13 +58,13 @@ func TestUpgradeFromVersion2(t *testing.T) {
 			l.step("remove a member while held", func() { c.remove(c.voters[0]) })
 			roll("roll back", 2, c.voters, previous)
 			roll("upgrade", 2, c.voters[:2], current)
-			roll("upgrade", 4, c.voters[2:], current)
+			roll("upgrade", newestVersion, c.voters[2:], current)
 
 			l.step("refuse a late rollback", func() {
 				n := c.voters[0]
 				must(t, n.Term(bounded(t)))
 				n.Bin = previous
-				refusesToStart(t, n, "layout version 6")
+				refusesToStart(t, n, fmt.Sprint("layout version ", newestVersion))
 				n.Bin = current
 				c.start(n)
 			})
@@ -72,7 +72,7 @@ func TestUpgradeFromVersion2(t *testing.T) {
 				n := c.newNode()
 				c.add(n)
 				n.Bin = previous
-				refusesToStart(t, n, "cluster version 6")
+				refusesToStart(t, n, fmt.Sprint("cluster version ", newestVersion))
 				n.Bin = current
 				c.start(n)
 				c.setVoters(append(c.voters, n))

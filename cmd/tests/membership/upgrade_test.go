@@ -20,6 +20,11 @@ import (
 
 const holdVersion = "--hold-cluster-version"
 
+// newestVersion is the cluster version that this build reaches, and releasedVersions those of the releases.
+const newestVersion = 6
+
+var releasedVersions = []int{1, 3, 6}
+
 // TestUpgrade fills a cluster of the first release, upgrades it node by node under load, rolls it
 // back, upgrades it for good, and replaces a member.
 func TestUpgrade(t *testing.T) {
@@ -98,10 +103,11 @@ func TestUpgrade(t *testing.T) {
 }
 
 // TestUpgradeFromLaterReleases covers the releases from 0.2 on. Members and regions change in a mixed cluster, and a
-// rollback stays possible while the cluster version is held. Then the engines migrate under load.
+// rollback stays possible until the cluster version rises. Then the engines migrate under load.
 func TestUpgradeFromLaterReleases(t *testing.T) {
 	t.Parallel()
-	for _, release := range releases(t)[1:] {
+	for i, release := range releases(t)[1:] {
+		version := releasedVersions[i+1]
 		for _, tc := range []struct {
 			name, mode string
 			size       int
@@ -130,19 +136,20 @@ func TestUpgradeFromLaterReleases(t *testing.T) {
 				}
 				old.check(c)
 				l.roll("upgrade and hold", c.voters, current, holdVersion)
-				if v := c.stores().ClusterVersion; v != 3 {
-					t.Fatalf("the cluster version is %d, want 3", v)
+				if v := c.stores().ClusterVersion; v != version {
+					t.Fatalf("the cluster version is %d, want %d", v, version)
 				}
 				l.roll("roll back", c.voters[:2], released)
 				old.check(c)
 				l.roll("upgrade", c.voters, current)
 				l.planned("migrate the engines", c.awaitMigrated)
-				l.planned("refuse a late rollback", func() {
+				l.planned("roll back late", func() {
 					n := c.voters[0]
 					must(t, n.Term(bounded(t)))
-					c.use(n, released)
-					refusesToStart(t, n, "layout version 6")
-					c.use(n, current)
+					if c.use(n, released); version < newestVersion {
+						refusesToStart(t, n, fmt.Sprint("layout version ", newestVersion))
+						c.use(n, current)
+					}
 					c.start(n)
 				})
 				old.check(c)
