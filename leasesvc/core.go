@@ -20,6 +20,8 @@ type Options struct {
 	// RegionWindow, unless zero, is how long a leader renews after it has begun to ask pd whether its region still
 	// exists (U7). It must exceed Extend, and be the same on all nodes.
 	RegionWindow time.Duration
+	// Probes stops the timers while pd does not respond (L9). The caller must then use Probe and Probed.
+	Probes bool
 	// CheckpointEvery is how often what a lease has left is recorded. Default 5 min.
 	CheckpointEvery time.Duration
 	// RetryAfter is when an end that failed, or a checkpoint, is tried again. Default 500 ms. An end that
@@ -77,10 +79,12 @@ type Core struct {
 	waiting   []*group
 	groups    uint64
 	recording int // of all homes
+	probe     probe
 	// Mutants for tests.
 	NoExtend    bool // a new leader adds nothing
 	NoConfirm   bool // a leader renews without being confirmed
 	NoHandover  bool // a leader passes no timers to its successor
+	NoGrace     bool // leases get no time after an outage of pd
 	RenewEnding bool // renewals do not wait for an end that has begun
 }
 
@@ -480,6 +484,8 @@ func (c *Core) Remaining(region pdpb.RegionID, id int64, now time.Duration) (Out
 		return Unconfirmed, 0 // it may have been renewed elsewhere
 	case l.estimated && c.inheritance(region, h.term).open():
 		return Wait, 0 // the deadline may still be lowered
+	case c.inOutage(now):
+		return Wait, 0 // it is about to be raised
 	}
 	return Renewed, l.deadline - now
 }
@@ -516,6 +522,7 @@ const failedMax = 32
 // the ends of others waits meanwhile; Due says whether there are more. What has no room comes when an end
 // has made some.
 func (c *Core) Tick(now time.Duration, dst []Action) []Action {
+	now = c.clock(now)
 	for n := 0; n < tickMax && c.Due(now); n++ {
 		h := c.next[0]
 		l := h.queue[0]
@@ -552,7 +559,9 @@ const tickMax = 1024
 
 // Due says whether there are leases to look at now. A lease that was renewed is looked at once in its time
 // to live all the same, so whoever leaves them for later falls behind, and leases end late that were not.
-func (c *Core) Due(now time.Duration) bool { return len(c.next) > 0 && c.next[0].queue[0].due <= now }
+func (c *Core) Due(now time.Duration) bool {
+	return len(c.next) > 0 && c.next[0].queue[0].due <= c.clock(now)
+}
 
 // Stands says whether an action that has waited is still to be done. Its term may be over, or a client has
 // ended the lease meanwhile.

@@ -35,9 +35,15 @@ type stoppedTimer struct {
 }
 
 // resumed returns the deadline of a timer that runs again from some time. An outage counts against a lease
-// for one election timeout at most, because its client could not renew it.
+// for one election timeout at most, because its client could not renew it. A longer one than a planned change
+// explains is like an outage of pd (L9).
 func (t *stoppedTimer) resumed(at, extend time.Duration) time.Duration {
-	return t.deadline + max(0, at-t.since-extend)
+	outage := at - t.since
+	deadline := t.deadline + max(0, outage-extend)
+	if outage > 2*extend {
+		return max(deadline, at+grace(outage, extend)+extend)
+	}
+	return deadline
 }
 
 // inheritance is what the predecessors of one term have sent. It does not change once pending is 0.
@@ -126,7 +132,8 @@ func (c *Core) Split(region pdpb.RegionID, span mvcc.Span, now time.Duration) {
 }
 
 func (c *Core) handOver(region pdpb.RegionID, t *tenure, span mvcc.Span, leases map[int64]*lease, now time.Duration) {
-	if len(leases) == 0 && t.inherited == nil || c.NoHandover {
+	// The successor may not notice an outage of pd that is going on, so it keeps its estimates (L9).
+	if len(leases) == 0 && t.inherited == nil || c.inOutage(now) || c.NoHandover {
 		return
 	}
 	o := &Handover{

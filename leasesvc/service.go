@@ -68,6 +68,9 @@ type Config struct {
 	OneByOne bool
 	// Timers is optional. Without it, leases restart with each leader.
 	Timers *TimerSource
+	// Probe returns nil once pd has had a quorum at some moment after the call. It is optional, and decides
+	// Options.Probes. Without it, leases also run out during an outage of pd.
+	Probe func(ctx context.Context) error
 }
 
 // TimerSource reaches the timers of a region's previous leaders.
@@ -116,6 +119,7 @@ func NewService(cfg Config) *Service {
 	if cfg.Workers <= 0 {
 		cfg.Workers = 256
 	}
+	cfg.Options.Probes = cfg.Probe != nil
 	s := &Service{cfg: cfg, origin: time.Now()}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.peers.s, s.peers.byID = s, map[raftid.StoreID]*peer{}
@@ -221,6 +225,11 @@ func (s *Service) wakeAllLocked() {
 // Tick lets time pass. Any goroutine; a few times a second. It does not keep its caller, whose clock may be
 // that of others, for longer than looksMax looks at the core take.
 func (s *Service) Tick() {
+	s.probe()
+	s.runTimers()
+}
+
+func (s *Service) runTimers() {
 	for n := 0; n < looksMax && s.tick(); n++ {
 	}
 }

@@ -84,6 +84,15 @@ func (c leaseCluster) ConfirmRegion(ctx context.Context, id pdpb.RegionID) bool 
 	}
 }
 
+// probe implements leasesvc.Config.Probe.
+func (c leaseCluster) probe(ctx context.Context) error {
+	if !c.order.MultiGroup() {
+		return nil // pd's outage is the region's, and its next leader restarts the leases
+	}
+	_, err := c.order.Client.ReadPoint(ctx)
+	return err
+}
+
 func leaseOptions(election time.Duration) leasesvc.Options {
 	return leasesvc.Options{Extend: election, RegionWindow: leasesvc.RegionWindow(election)}
 }
@@ -112,8 +121,9 @@ func (c leaseCluster) KeepAwake(id pdpb.RegionID, on bool) {
 // openLeases starts the lease service. It comes before the first replica, which tells it of terms.
 func (n *Node) openLeases() {
 	election := n.cfg.ElectionTimeout()
+	cluster := leaseCluster{n.store, n.host, n.net, n.oracle}
 	n.leases = leasesvc.NewService(leasesvc.Config{
-		Store: leaseStore{n.router, n.users, &n.serving}, Cluster: leaseCluster{n.store, n.host, n.net, n.oracle},
+		Store: leaseStore{n.router, n.users, &n.serving}, Cluster: cluster, Probe: cluster.probe,
 		// The record of the committed order is in etcd's terms, where each lease ends at a revision of its own.
 		OneByOne: n.initialMode() == pdpb.SingleGroup || n.cfg.CommittedOrder,
 		Options:  leaseOptions(election),

@@ -86,6 +86,9 @@ type aim struct {
 	// writes would be lost. With it there are no leases, because the router repairs those.
 	recovery, acceptLoss bool
 	cutOff               bool // lost stores always keep running
+
+	// probes stops the timers of leases while pd does not respond, and outages takes its quorum away; see leaseoutage.go.
+	probes, outages bool
 }
 
 var plain = aim{
@@ -113,7 +116,7 @@ func elastic(f func(*aim)) aim {
 }
 
 // aimNames are the aims in the order in which seeds use them.
-var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"}, aheadAims, earlyAims, recoveryAims)
+var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"}, aheadAims, earlyAims, recoveryAims, []string{"leaseoutage"})
 
 // memberAims change members and move replicas.
 var memberAims = []string{"convert", "convertcrash", "convertsnap", "members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers", "replicas"}
@@ -176,6 +179,11 @@ var aims = map[string]aim{
 	"leases": vary(func(a *aim) {
 		a.leases, a.transfer, a.partition, a.stopClock, a.crash, a.ops, a.txns = 150, 80, 60, 0, 30, 250, 60
 		a.anew = 20
+	}),
+	// Leases whose regions keep their leaders while pd has no quorum.
+	"leaseoutage": vary(func(a *aim) {
+		a.probes, a.outages, a.stores, a.replicas, a.regions = true, true, []int{5, 6, 7}, []int{3}, 6
+		a.leases, a.ops, a.txns, a.watches, a.reads, a.crash, a.partition, a.stopClock = 100, 30, 5, 3, 5, 3, 3, 0
 	}),
 	// The same, and leaders that are deposed while they are cut off and their clocks stand still: they
 	// do not hear of it, and their clients go on to talk to them.
@@ -281,7 +289,9 @@ var aims = map[string]aim{
 	// Regions that split and merge under transactions and watches.
 	"merge": merging(func(a *aim) { a.txns, a.watches, a.flush = 50, 60, 8 }),
 	// The same with many leases.
-	"mergeleases": merging(func(a *aim) { a.stores, a.regions, a.leases, a.ops, a.txns = []int{3}, 4, 150, 200, 10 }),
+	"mergeleases": merging(func(a *aim) {
+		a.stores, a.regions, a.leases, a.ops, a.txns, a.probes = []int{3}, 4, 150, 200, 10, true
+	}),
 	// The same with compactions, short logs and streams that cross the network.
 	"mergesnap": merging(func(a *aim) {
 		a.stores, a.remote, a.flush, a.checkpoint, a.compact, a.locals, a.reads = []int{3}, true, 120, 8, 150, 2, 150
@@ -364,7 +374,7 @@ var aims = map[string]aim{
 	"recover": recovering(func(a *aim) { a.members, a.txns = 3, 50 }),
 	"recoverleases": recovering(func(a *aim) {
 		a.members, a.leases, a.leave, a.ops, a.txns, a.watches = 3, 250, 200, 20, 5, 3
-		a.cutOff = true
+		a.cutOff, a.probes = true, true
 	}),
 	"recovermoves": recovering(func(a *aim) { a.members, a.regions, a.splits, a.merges = 30, 6, 60, 80 }),
 	"recoverloss":  recovering(func(a *aim) { a.members, a.acceptLoss, a.leases = 3, true, 0 }),

@@ -87,7 +87,7 @@ func (s *store) deadline(id pdpb.RegionID, l *lease) (time.Duration, bool) {
 func (s *store) noteHanded(id pdpb.RegionID, span mvcc.Span) {
 	state := &s.w.check.leases
 	for _, l := range state.all {
-		if deadline, ok := s.deadline(id, l); ok && span.Contains(regionpb.LeasePlace(l.id)) {
+		if deadline, ok := s.deadline(id, l); ok && span.Contains(regionpb.LeasePlace(l.id)) && !s.probeOverdue() {
 			from := leaseTerm{id, state.handovers.leading[storeRegion{s.i, id}].term}
 			l.handed = &handedTimer{from: from, store: s.i, life: s.life, deadline: deadline, at: s.w.leaseTime()}
 		}

@@ -44,6 +44,10 @@ func (w *World) leaseOptions() leasesvc.Options {
 	o := leasesvc.Options{
 		// Less than a deposed leader may take to hear of it when its clock stands still.
 		Extend: leaseExtend, CheckpointEvery: 3 * time.Second, RetryAfter: time.Second, RetryMax: 2 * time.Second, EndingMax: 4,
+		Probes: w.aim.probes && !w.mut.noProbes,
+	}
+	if w.aim.outages {
+		o.CheckpointEvery = time.Minute // the checker expects a whole TTL after an outage
 	}
 	if w.aim.recovery {
 		o.CheckpointEvery *= 3 // a checkpoint that cannot be ordered ends renewals by itself
@@ -59,7 +63,7 @@ func (w *World) leaseOptions() leasesvc.Options {
 func (s *store) openLeases() {
 	s.leases, s.confirmingRegion = leasesvc.New(s.w.leaseOptions()), map[pdpb.RegionID]bool{}
 	s.leases.NoExtend, s.leases.NoConfirm, s.leases.RenewEnding = s.w.mut.noExtend, s.w.mut.noConfirm, s.w.mut.renewEnding
-	s.leases.NoHandover = s.w.mut.noHandover
+	s.leases.NoHandover, s.leases.NoGrace, s.probing = s.w.mut.noHandover, s.w.mut.noGrace, false
 	s.origin = time.Duration(s.w.rng.IntN(1e6)) * time.Millisecond
 	s.loads, s.confirming, s.expiring = nil, map[pdpb.RegionID]bool{}, nil
 }
@@ -100,6 +104,7 @@ func (w *World) stepLeases(s *store) {
 		w.load(s, s.loads[0])
 	}
 	w.stepHandovers(s)
+	s.probe()
 	for _, a := range s.leases.Tick(s.leaseTime(), nil) {
 		w.event("s%d: %s", s.i, a.String())
 		// Sometimes leases of several groups: the groups are for speed.
@@ -188,6 +193,7 @@ type lease struct {
 	begun    time.Duration // when that was, in the onlookers' time
 	begin    mvcc.Revision // the last one before its place
 	promised time.Duration // it may not end before, in the onlookers' time
+	spared   time.Duration // the same, by the end of an outage of pd
 	revoking bool          // a client has asked for its end: nothing is promised any more
 	gone     bool          // somebody has applied its end
 	end      mvcc.Revision // of its end, or the last one before
@@ -554,6 +560,9 @@ func (c *checker) leaseRecorded(list []regionpb.RecordEffect, rev mvcc.Revision,
 			c.w.stats.LeaseEnds++
 			if left := l.promised - c.w.leaseTime(); left > 0 && !l.revoking {
 				c.w.fail("L5: lease %d ends %v before the time that was promised", l.id, left)
+			}
+			if left := l.spared - c.w.leaseTime(); left > 0 && !l.revoking {
+				c.w.fail("L9: lease %d ends %v too early after an outage of pd", l.id, left)
 			}
 			l.gone, l.end, l.took = true, rev, took
 		}

@@ -31,6 +31,8 @@ type mutants struct {
 	noExtend      bool
 	noConfirm     bool
 	noHandover    bool
+	noProbes      bool
+	noGrace       bool
 	renewEnding   bool
 	revocation    txn.RevocationMutants
 	noReplace     bool
@@ -178,7 +180,7 @@ var Mutants = slices.Concat([]Mutant{
 		func(m *mutants) { m.host.EmptyChild = true }},
 	{"leaseanygrant", "L7", "leases", []string{"L5"},
 		func(m *mutants) { m.revocation.AnyGrant = true }},
-}, memberMutants, convertMutants, mergeMutants, bulkMutants, directMutants, aheadMutants, earlyMutants, recoveryMutants)
+}, memberMutants, convertMutants, mergeMutants, bulkMutants, directMutants, aheadMutants, earlyMutants, recoveryMutants, outageMutants)
 
 func mutantByName(name string) (mutants, bool) {
 	m := mutants{}

@@ -19,6 +19,7 @@ func (w *World) step() {
 	} else {
 		w.faults()
 		w.stepDeposed()
+		w.stepOutage()
 	}
 	if w.rng.IntN(1000) < a.ops {
 		w.check.clientOps(1 + w.rng.IntN(a.burst))

@@ -85,6 +85,7 @@ type World struct {
 
 	conversion conversion
 	disaster   disaster
+	outage     pdOutage
 }
 
 // Run runs one schedule and checks it.

@@ -1,0 +1,107 @@
+package leasesvc
+
+import (
+	"testing"
+	"time"
+
+	"braid/mvcc"
+	"braid/region/regionpb"
+)
+
+const outageRegion, outageTerm, outageLease = 2, 1, 7
+
+// probingCore leads a region with one lease, which was granted at time 0.
+func probingCore(ttl int64) *Core {
+	c := New(Options{Probes: true})
+	c.Elected(outageRegion, outageTerm, mvcc.Span{}, 0)
+	c.Lead(outageRegion, outageTerm)
+	c.LoadedAll(outageRegion, outageTerm)
+	c.Changed(outageRegion, outageLease, &regionpb.LeaseRecord{Grant: 1, TTL: ttl}, 0)
+	return c
+}
+
+// firstAction runs the timers from a time on, with pd responding at once unless it is down.
+func firstAction(c *Core, from time.Duration, down func(time.Duration) bool) (time.Duration, Action) {
+	open := false
+	for now := from; now < time.Hour; now += 100 * time.Millisecond {
+		if open = open || c.Probe(now); open && !down(now) {
+			open = false
+			c.Probed(now)
+		}
+		if list := c.Tick(now, nil); len(list) > 0 {
+			return now, list[0]
+		}
+	}
+	return time.Hour, Action{}
+}
+
+func between(from, to time.Duration) func(time.Duration) bool {
+	return func(now time.Duration) bool { return from <= now && now < to }
+}
+
+func TestOutageOfPD(t *testing.T) {
+	const s = time.Second
+	for _, tc := range []struct {
+		name string
+		ttl  int64
+		down func(time.Duration) bool
+		kind ActionKind
+		want time.Duration
+	}{
+		{"none", 10, between(0, 0), Expire, 10 * s},
+		{"beyond the deadline", 10, between(2*s, 27*s), Expire, 38 * s},
+		{"ends just before the deadline", 10, between(2*s, 9*s), Expire, 20 * s},
+		{"begins just before the deadline", 10, between(10*s-1, 30*s), Expire, 41 * s},
+		{"short", 10, between(8*s, 11*s), Expire, 15 * s},
+		{"stalls do not add up", 60, func(now time.Duration) bool { return now%(20*s) < 2*s }, Expire, 65 * s},
+		{"no checkpoint counts it", 3600, between(200*s, 3000*s), Checkpoint, 3000*s + s/10},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			at, a := firstAction(probingCore(tc.ttl), 0, tc.down)
+			if at != tc.want || a.Kind != tc.kind || a.Kind == Checkpoint && a.Remaining != tc.ttl {
+				t.Errorf("at %v: %v; want kind %d at %v", at, &a, tc.kind, tc.want)
+			}
+		})
+	}
+}
+
+// An expiry that has failed may still take effect.
+func TestOutageRevivesNoExpiredLease(t *testing.T) {
+	c := probingCore(10)
+	at, expiry := firstAction(c, 0, between(0, 0))
+	c.Ended(expiry, at)
+	c.Probe(at + time.Second)
+	c.Probed(time.Minute)
+	c.Confirmed(outageRegion, outageTerm, time.Minute)
+	if out, _, _ := c.Renew(outageRegion, outageLease, time.Minute); out != Wait {
+		t.Errorf("the renewal has outcome %d", out)
+	}
+}
+
+func TestOutageAcrossHandover(t *testing.T) {
+	for _, tc := range []struct {
+		name             string
+		resigned, loaded time.Duration
+		want             time.Duration
+	}{
+		{"the old leader has noticed", 9 * time.Second, 9 * time.Second, 20 * time.Second},
+		{"the new leader starts after it", 2 * time.Second, 9 * time.Second, 20 * time.Second},
+	} {
+		t.Run(tc.name, func(t *testing.T) {
+			old, next := probingCore(10), New(Options{Probes: true})
+			old.Probe(2 * time.Second)
+			old.Resigned(outageRegion, true, tc.resigned)
+			next.Elected(outageRegion, outageTerm+1, mvcc.Span{}, 1)
+			if o, _ := old.Handover(&regionpb.Predecessor{Region: outageRegion, Term: outageTerm}); o != nil {
+				page, _ := o.Page(mvcc.Span{}, 0, 1, tc.resigned)
+				next.Inherit(outageRegion, outageTerm+1, page, tc.resigned)
+			}
+			next.Inherited(outageRegion, outageTerm+1)
+			next.Lead(outageRegion, outageTerm+1)
+			next.Loaded(outageRegion, outageTerm+1, outageLease, &regionpb.LeaseRecord{Grant: 1, TTL: 10}, tc.loaded)
+			if at, _ := firstAction(next, tc.loaded, between(0, 0)); at != tc.want {
+				t.Errorf("the lease expires at %v, want %v", at, tc.want)
+			}
+		})
+	}
+}
