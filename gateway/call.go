@@ -88,7 +88,7 @@ func callOf(ctx context.Context) *call { return ctx.Value(callKey{}).(*call) }
 
 // serve is the method's grpc.MethodHandler. The generated handler calls begin to decode, and then the service.
 func (m *method) serve(srv any, ctx context.Context, _ func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
-	c := &call{Context: ctx, method: m, in: receiver{s: m.s, ctx: ctx, single: true}}
+	c := &call{Context: ctx, method: m, in: receiver{s: m.s, ctx: ctx, single: true, unary: true}}
 	defer c.in.release()
 	resp, err := m.handler(srv, c, c.begin, interceptor)
 	if c.running {

@@ -30,6 +30,7 @@ type receiver struct {
 	s      *Server
 	ctx    context.Context
 	single bool    // the client must send exactly one request
+	unary  bool    // and is served without waiting for the end of its stream
 	upload *upload // of the last request
 	header [5]byte
 }
@@ -49,7 +50,7 @@ func (r *receiver) receive(m any) error {
 		return receiveError(err)
 	}
 	err := r.readMessage(wire, m)
-	if err == nil && r.single {
+	if err == nil && r.single && !r.unary {
 		if err = wire.ReadMessageHeader(r.header[:]); err == nil {
 			err = status.Error(codes.Internal, "cardinality violation: received multiple request messages for non-client-streaming RPC")
 		} else if err == io.EOF {
