@@ -166,22 +166,32 @@ type helloConn struct {
 
 // sniffingConfig makes a server's configuration note in helloConn what the client offers.
 func sniffingConfig(config *tls.Config) *tls.Config {
-	c := config.Clone()
-	for _, proto := range []string{"h2", "http/1.1"} {
-		if !slices.Contains(c.NextProtos, proto) {
-			c.NextProtos = append(slices.Clip(c.NextProtos), proto)
-		}
-	}
+	c := withHTTP(config)
 	inner := c.GetConfigForClient
 	c.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if h, ok := hello.Conn.(*helloConn); ok {
 			h.onlyHTTP2 = slices.Contains(hello.SupportedProtos, "h2") &&
 				!slices.Contains(hello.SupportedProtos, "http/1.1")
 		}
-		if inner != nil {
-			return inner(hello)
+		if inner == nil {
+			return nil, nil
 		}
-		return nil, nil
+		chosen, err := inner(hello)
+		if chosen != nil {
+			chosen = withHTTP(chosen)
+		}
+		return chosen, err
+	}
+	return c
+}
+
+// withHTTP returns a copy of a configuration that offers both versions of HTTP.
+func withHTTP(config *tls.Config) *tls.Config {
+	c := config.Clone()
+	for _, proto := range []string{"h2", "http/1.1"} {
+		if !slices.Contains(c.NextProtos, proto) {
+			c.NextProtos = append(slices.Clip(c.NextProtos), proto)
+		}
 	}
 	return c
 }

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -17,6 +18,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/rescue/changes"
@@ -86,6 +88,7 @@ func (f *continuousFlags) run(ctx context.Context, client *clientFlags, dest des
 		return err
 	}
 	defer closeLog()
+	client.sharedCredentials = sync.OnceValues(func() (credentials.TransportCredentials, error) { return client.credentials(o.Logger) })
 	o.Source, err = changes.Open(changes.Config{Endpoints: client.endpoints, User: client.user, Password: client.password, Timeout: client.timeout,
 		Dial: func(endpoint string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
 			return client.dialWithin(endpoint, client.dialTimeout, options...)

@@ -18,9 +18,11 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
+	"go.uber.org/zap"
 	"golang.org/x/term"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
@@ -28,6 +30,7 @@ import (
 	"braid/cmd/internal/bench"
 	"braid/cmd/internal/cli"
 	"braid/cmd/internal/endpoint"
+	"braid/cmd/internal/trust"
 )
 
 // clientFlags say which nodes to ask and how; they have etcdctl's names, and like etcdctl's they
@@ -40,7 +43,9 @@ type clientFlags struct {
 	dialTimeout        time.Duration
 	output             string
 	user, password     string // a name alone only after identify
-	environmentRead    bool
+	// sharedCredentials, if set, serve all connections, so that they keep the last complete CA file.
+	sharedCredentials func() (credentials.TransportCredentials, error)
+	environmentRead   bool
 }
 
 func (f *clientFlags) register(cmd *cobra.Command) {
@@ -122,14 +127,26 @@ func (f *clientFlags) dialTimeoutAt(i int) time.Duration {
 
 func (f *clientFlags) dialWithin(address string, timeout time.Duration, options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	e, err := f.parseEndpoint(address)
-	var tc *tls.Config
-	if err == nil && e.Secure() {
-		tc, err = f.tlsConfig()
+	var creds credentials.TransportCredentials
+	switch {
+	case err != nil || !e.Secure():
+	case f.sharedCredentials != nil:
+		creds, err = f.sharedCredentials()
+	default:
+		creds, err = f.credentials(nil)
 	}
 	if err != nil {
 		return nil, err
 	}
-	return e.Dial(tc, append(connectTimeout(timeout).options(), options...)...)
+	return e.Dial(creds, append(connectTimeout(timeout).options(), options...)...)
+}
+
+func (f *clientFlags) credentials(log *zap.Logger) (credentials.TransportCredentials, error) {
+	tc, err := f.tlsConfig()
+	if err != nil {
+		return nil, err
+	}
+	return trust.Credentials(tc, f.tls.TrustedCAFile, log), nil
 }
 
 func (f *clientFlags) tlsConfig() (*tls.Config, error) {

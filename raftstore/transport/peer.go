@@ -99,7 +99,7 @@ func newPeer(t *Transport, id raftid.StoreID) *peer {
 // address parses a peer URL and checks that it can be dialed.
 func (c *Config) address(u string) (address, error) {
 	a, err := parseAddress(u)
-	if err == nil && a.secure && c.TLS == nil {
+	if err == nil && a.secure && c.TLS == nil && c.Credentials == nil {
 		err = errors.New("no TLS configuration for peers")
 	}
 	return a, err
@@ -128,7 +128,9 @@ func parseAddress(s string) (address, error) {
 
 func (c *Config) dial(a address, extra ...grpc.DialOption) (*grpc.ClientConn, error) {
 	creds := insecure.NewCredentials()
-	if a.secure {
+	if a.secure && c.Credentials != nil {
+		creds = c.Credentials
+	} else if a.secure {
 		creds = credentials.NewTLS(c.TLS)
 	}
 	opts := []grpc.DialOption{

@@ -34,6 +34,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"google.golang.org/grpc/credentials"
 
 	"braid/raftstore/raftid"
 	"braid/raftstore/route"
@@ -89,6 +90,8 @@ type Config struct {
 	// TLS is what dialing https and unixs peers uses; nil: such peers are an error, and
 	// are reached only if they or a relay can dial.
 	TLS *tls.Config
+	// Credentials, if set, take the place of TLS.
+	Credentials credentials.TransportCredentials
 	// LocalAddr is the address that peers are dialed from over TCP; the zero value leaves the
 	// choice to the system.
 	LocalAddr netip.Addr

@@ -20,12 +20,12 @@ import (
 
 const probeTimeout = 2 * time.Second
 
-// Dial returns a client connection, which uses config if the endpoint is secure. If the scheme is wrong for the
+// Dial returns a client connection, which uses secure if the endpoint is secure. If the scheme is wrong for the
 // server, the errors of its calls say so.
-func (e Endpoint) Dial(config *tls.Config, options ...grpc.DialOption) (*grpc.ClientConn, error) {
+func (e Endpoint) Dial(secure credentials.TransportCredentials, options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	creds := insecure.NewCredentials()
 	if e.Secure() {
-		creds = credentials.NewTLS(config)
+		creds = secure
 	}
 	return grpc.NewClient(e.Target(), append(options, grpc.WithTransportCredentials(schemeCheck{creds, e.Secure()}))...)
 }

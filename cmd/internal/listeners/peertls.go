@@ -13,49 +13,73 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
+
+	"braid/cmd/internal/trust"
 )
 
-// lookupTimeout bounds the DNS lookups for one connection.
-const lookupTimeout = 30 * time.Second
+const (
+	// handshakeTimeout is etcd's.
+	handshakeTimeout = 10 * time.Second
+	// lookupTimeout bounds the DNS lookups for one connection.
+	lookupTimeout = 30 * time.Second
+)
 
 // PeerTLS does the handshakes of peers as etcd does: it refuses revoked certificates and, unless info says otherwise,
-// those that do not name the caller's address. etcd offers the second check only on a socket that it opens itself,
-// where no Limit can be applied.
+// those that do not name the caller's address. etcd's listener reads the CA file only once, and offers the second
+// check only on a socket that it opens itself, where no Limit can be applied.
 func PeerTLS(l net.Listener, info *transport.TLSInfo) (net.Listener, error) {
-	l, err := transport.NewTLSListener(l, info)
-	if err != nil || info.SkipClientSANVerify {
-		return l, err
+	config, err := trust.ServerConfig(info)
+	if err != nil {
+		return nil, err
 	}
-	return originListener{l, info.HandshakeFailure}, nil
+	ctx, cancel := context.WithCancel(context.Background())
+	return &peerListener{l, config, info, ctx, cancel}, nil
 }
 
-type originListener struct {
+type peerListener struct {
 	net.Listener
-	failed func(*tls.Conn, error) // may be nil
+	config *tls.Config
+	info   *transport.TLSInfo
+	ctx    context.Context // of the unfinished handshakes
+	cancel func()
 }
 
-func (l originListener) Accept() (net.Conn, error) {
+func (l *peerListener) Close() error {
+	l.cancel()
+	return l.Listener.Close()
+}
+
+func (l *peerListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
 	if err != nil {
 		return nil, err
 	}
-	tc := conn.(*tls.Conn) // after its handshake
-	return originConn{conn, sync.OnceValue(func() error {
-		certs := tc.ConnectionState().PeerCertificates
-		if len(certs) == 0 {
-			return nil
-		}
-		ctx, cancel := context.WithTimeout(context.Background(), lookupTimeout)
-		defer cancel()
-		err := checkOrigin(ctx, net.DefaultResolver, certs[0], conn.RemoteAddr().String())
-		if err != nil && l.failed != nil {
-			l.failed(tc, err)
+	tc := tls.Server(conn, l.config)
+	return originConn{tc, sync.OnceValue(func() error {
+		err := l.check(tc)
+		if err != nil && l.info.HandshakeFailure != nil && l.ctx.Err() == nil {
+			l.info.HandshakeFailure(tc, err)
 		}
 		return err
 	})}, nil
 }
 
-// originConn is checked at its first use, so that a slow lookup delays no other connection.
+func (l *peerListener) check(conn *tls.Conn) error {
+	ctx, cancel := context.WithTimeout(l.ctx, handshakeTimeout)
+	defer cancel()
+	if err := conn.HandshakeContext(ctx); err != nil {
+		return err
+	}
+	certs := conn.ConnectionState().PeerCertificates
+	if len(certs) == 0 || l.info.SkipClientSANVerify {
+		return nil
+	}
+	ctx, cancel = context.WithTimeout(l.ctx, lookupTimeout)
+	defer cancel()
+	return checkOrigin(ctx, net.DefaultResolver, certs[0], conn.RemoteAddr().String())
+}
+
+// originConn is checked at its first use, so that a slow handshake or lookup delays no other connection.
 type originConn struct {
 	net.Conn
 	check func() error

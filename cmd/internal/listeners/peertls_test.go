@@ -1,8 +1,10 @@
 package listeners
 
 import (
+	"context"
 	"crypto/tls"
 	"crypto/x509"
+	"errors"
 	"net"
 	"testing"
 
@@ -41,21 +43,32 @@ func TestPeerTLS(t *testing.T) {
 			defer silent.Close()
 			cert, err := tls.LoadX509KeyPair(info.CertFile, info.KeyFile)
 			must(err)
-			client, err := tls.Dial("tcp", l.Addr().String(), &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true})
+			unfinished, err := l.Accept()
 			must(err)
-			defer client.Close()
-			_, err = client.Write([]byte{1})
+			defer unfinished.Close()
+			conn, err := net.Dial("tcp", l.Addr().String())
 			must(err)
+			defer conn.Close()
+			sent := make(chan error, 1)
+			go func() {
+				_, err := tls.Client(conn, &tls.Config{Certificates: []tls.Certificate{cert}, InsecureSkipVerify: true}).Write([]byte{1})
+				sent <- err
+			}()
 			server, err := l.Accept()
 			must(err)
 			defer server.Close()
 			_, readErr := server.Read(make([]byte, 1))
 			_, writeErr := server.Write([]byte{1})
+			must(<-sent)
 			if (readErr == nil) != tc.ok || (writeErr == nil) != tc.ok {
 				t.Errorf("read: %v, write: %v", readErr, writeErr)
 			}
 			if open := len(limit.slots); open != 2 {
 				t.Errorf("%d connections count, want 2 with the unfinished handshake", open)
+			}
+			must(l.Close())
+			if _, err := unfinished.Read(make([]byte, 1)); !errors.Is(err, context.Canceled) {
+				t.Errorf("closing the listener ended a handshake with %v", err)
 			}
 		})
 	}

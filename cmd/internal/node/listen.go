@@ -15,6 +15,7 @@ import (
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/listeners"
+	"braid/cmd/internal/trust"
 	"braid/gateway"
 	"braid/mvcc/engine"
 )
@@ -85,11 +86,10 @@ func serverTLS(u url.URL, info *etcdtransport.TLSInfo) (*tls.Config, error) {
 	if info.Empty() {
 		return nil, fmt.Errorf("cannot listen on %s: no certificate is configured", u.String())
 	}
-	c, err := info.ServerConfig()
+	c, err := trust.ServerConfig(info)
 	if err != nil {
 		return nil, fmt.Errorf("cannot listen on %s: %w", u.String(), err)
 	}
-	info.ConfigureCRLVerification(c)
 	return c, nil
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/peercall"
+	"braid/cmd/internal/trust"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
@@ -25,9 +26,11 @@ import (
 func (n *Node) dialConfig() (dial transport.Config, err error) {
 	dial.LocalAddr = n.cfg.PeerLocalAddr()
 	if !n.cfg.PeerTLS.Empty() {
-		if dial.TLS, err = n.cfg.PeerTLS.ClientConfig(); err != nil {
+		tls, err := n.cfg.PeerTLS.ClientConfig()
+		if err != nil {
 			return dial, fmt.Errorf("TLS between peers: %w", err)
 		}
+		dial.Credentials = trust.Credentials(tls, n.cfg.PeerTLS.TrustedCAFile, n.log)
 	}
 	return dial, nil
 }
@@ -36,7 +39,7 @@ func (n *Node) dialConfig() (dial transport.Config, err error) {
 func (n *Node) openNetwork(dial transport.Config) error {
 	t, err := transport.New(transport.Config{
 		PingInterval: pingInterval, DownAfter: downAfter(n.cfg), Stalled: n.disk.Withdrawn,
-		Self: n.self, ClusterID: n.cluster, TLS: dial.TLS, LocalAddr: dial.LocalAddr, Logger: n.log, Metrics: n.metrics.transport(n.table().Members),
+		Self: n.self, ClusterID: n.cluster, Credentials: dial.Credentials, LocalAddr: dial.LocalAddr, Logger: n.log, Metrics: n.metrics.transport(n.table().Members),
 		QueueBytes: int(n.memory.Queue / 2), CallBytes: int(n.memory.Queue),
 		Linger: rpcid.Write, Lingered: n.metrics.batchDelay("forward"),
 		// A store that numbers its entries itself must not vote with one that waits for cuts (A16).
@@ -67,9 +70,7 @@ func (n *Node) servePeers(peers []boundListener) {
 		opts := append(transport.ServerOptions(),
 			grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Second, PermitWithoutStream: true}))
 		if l.tls != nil {
-			cfg := l.tls.Clone()
-			cfg.NextProtos = []string{"h2"}
-			opts = append(opts, grpc.Creds(credentials.NewTLS(cfg)))
+			opts = append(opts, grpc.Creds(credentials.NewTLS(l.tls)))
 		}
 		srv := grpc.NewServer(opts...)
 		n.net.Register(srv)

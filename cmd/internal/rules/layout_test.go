@@ -15,7 +15,7 @@ import (
 
 // rows lists the folders of cmd/internal from the bottom up. A package imports only from lower rows or its own folder.
 var rows = [][]string{
-	{"admin/adminpb", "endpoint", "notation", "standby/standbypb", "task"},
+	{"admin/adminpb", "endpoint", "notation", "standby/standbypb", "task", "trust"},
 	{"autocompact", "freeport", "launch", "listeners", "mounttest", "orderlog", "resources", "version"},
 	{"config", "disk", "peercall"},
 	{"cli", "oracle"},
