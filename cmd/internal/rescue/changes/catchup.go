@@ -4,15 +4,12 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
-
-	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/rescue/snapfile"
 	"braid/cmd/internal/task"
 	"braid/mvcc"
@@ -27,21 +24,15 @@ const (
 	waveWatchers = 64
 	// snapshotBacklog is the number of revisions from which a snapshot is read instead, because a pass grows with them.
 	snapshotBacklog = 250_000
+	// backlogBytes bounds the responses of one wave together. Each is in memory several times while it is decoded.
+	backlogBytes = 32 << 20
+	// liveBytes bounds a response to a watcher that does not lag, which is one revision.
+	liveBytes = 256 << 20
 	// laggingSamples is for how many samples in a row a watch must be two passes behind to count as lagging.
 	laggingSamples = 4
 )
 
 var errLagging = errors.New("the watch lags")
-
-func (m *member) isEtcd(ctx context.Context) (bool, error) {
-	ctx, cancel := context.WithTimeout(ctx, m.source.cfg.Timeout)
-	defer cancel()
-	_, err := adminpb.NewAdminClient(m.conn).PDStatus(ctx, &adminpb.PDStatusRequest{})
-	if status.Code(err) == codes.Unimplemented {
-		return true, nil
-	}
-	return false, err
-}
 
 func (st *Stream) newestHead() (head mvcc.Revision) {
 	st.update(func() { head = st.head })
@@ -51,34 +42,65 @@ func (st *Stream) newestHead() (head mvcc.Revision) {
 // run returns errLagging if another round should follow.
 func (r *round) run(ctx context.Context) (err error) {
 	deliver := func(list []Revision) error { return r.deliver(ctx, list) }
-	if !r.etcd || r.st.newestHead()-r.from.Revision < passRevisions {
-		return r.tail(ctx, r.from.Revision, true, deliver)
+	if !r.etcd {
+		return r.m.watch(ctx, watchRequest{from: r.from.Revision, exists: true}, deliver)
 	}
 	head, err := r.m.head(ctx)
 	if err != nil {
 		return err
 	}
-	ahead := head + 2*passRevisions // still in the future when the watch is created
-	live := r.startPart(ctx, r.st.spool.o, func(ctx context.Context, put func([]Revision) error) error { return r.tail(ctx, ahead, false, put) })
-	defer func() { err = errors.Join(err, live.close()) }()
-	if head-r.from.Revision >= snapshotBacklog && r.st.spool.o.Dir != "" {
-		if err := r.readSnapshot(ctx, ahead); err != nil {
-			return err
-		}
+	ahead := head + 1
+	if head-r.from.Revision >= passRevisions {
+		ahead = head + 2*passRevisions // still in the future when the watch is created, however busy the source is
 	}
-	for r.next < ahead {
-		if err := r.readWave(ctx, ahead); err != nil {
-			return err
-		}
+	created := make(chan struct{})
+	live := r.startPart(ctx, r.st.spool.o, func(ctx context.Context, put func([]Revision) error) error {
+		signal := sync.OnceFunc(func() { close(created) })
+		defer signal()
+		return r.tail(ctx, ahead, func(list []Revision) error { signal(); return put(list) })
+	})
+	defer func() { err = errors.Join(err, live.close()) }()
+	<-created // before a pass delays it
+	if err := r.readBacklog(ctx, ahead); err != nil {
+		return err
 	}
 	return live.forward(ctx, deliver)
 }
 
-// tail watches until the watch fails, or falls behind on etcd although its revisions are taken.
-func (r *round) tail(ctx context.Context, from mvcc.Revision, exists bool, deliver func([]Revision) error) error {
-	if !r.etcd {
-		return r.m.watch(ctx, from, exists, deliver)
+// needed returns the revision that deliver expects next.
+func (r *round) needed() mvcc.Revision {
+	if !r.verified {
+		return r.from.Revision
 	}
+	return r.next
+}
+
+// readBacklog delivers the revisions below end. Large revisions make the waves narrower, and a backlog that would then
+// take many passes is read from a snapshot (H13).
+func (r *round) readBacklog(ctx context.Context, end mvcc.Revision) error {
+	for width, snapshots := waveWatchers, 0; r.needed() < end; {
+		from := r.needed()
+		if width == 0 || snapshots == 0 && int(end-from) >= snapshotBacklog*width/waveWatchers {
+			if err := r.readSnapshot(ctx, end, DownloadPause(snapshots)); err != nil {
+				return err
+			}
+			if snapshots++; r.needed() > from {
+				width = waveWatchers
+			}
+			continue
+		}
+		switch watchers, err := r.readWave(ctx, end, width); {
+		case errors.Is(err, errTooLarge):
+			width = (watchers + 2) / 4 // zero only after a single watcher
+		case err != nil:
+			return err
+		}
+	}
+	return nil
+}
+
+// tail watches etcd until the watch fails, or falls behind although its revisions are taken.
+func (r *round) tail(ctx context.Context, from mvcc.Revision, deliver func([]Revision) error) error {
 	var monitor sync.WaitGroup
 	defer monitor.Wait()
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -97,7 +119,7 @@ func (r *round) tail(ctx context.Context, from mvcc.Revision, exists bool, deliv
 		}
 		cancel(errLagging)
 	})
-	err := r.m.watch(ctx, from, exists, func(list []Revision) error {
+	err := r.m.watch(ctx, watchRequest{from: from, etcd: true, bytesMax: liveBytes}, func(list []Revision) error {
 		if len(list) > 0 {
 			received.Store(int64(list[len(list)-1].Number))
 		}
@@ -105,6 +127,9 @@ func (r *round) tail(ctx context.Context, from mvcc.Revision, exists bool, deliv
 		defer delivering.Store(false)
 		return deliver(list)
 	})
+	if errors.Is(err, errTooLarge) {
+		return errLagging // the next round reads it as a backlog
+	}
 	return cmp.Or(context.Cause(ctx), err)
 }
 
@@ -147,24 +172,31 @@ func (p *part) close() error {
 	return nil
 }
 
-// readWave delivers the next revisions below end, with one watcher for each pass's worth of them.
-func (r *round) readWave(ctx context.Context, end mvcc.Revision) (err error) {
+// readWave delivers the next revisions below end, with one watcher for each pass's worth of them, and at most width.
+// It returns how many watchers shared backlogBytes.
+func (r *round) readWave(ctx context.Context, end mvcc.Revision, width int) (watchers int, err error) {
+	head, err := r.m.head(ctx)
+	if err != nil {
+		return 0, err
+	}
 	o := r.st.spool.o
 	o.MemoryBytes = max(o.MemoryBytes/waveWatchers, 1)
-	first := r.next
-	if !r.verified {
-		first = r.from.Revision
-	}
+	first := r.needed()
+	watchers = min(width, 1+int(max(min(head, end-1)-first, 0)/passRevisions))
 	var parts []*part
 	defer func() {
 		for _, p := range parts {
 			err = errors.Join(err, p.close())
 		}
 	}()
-	for from := first; from < end && len(parts) < waveWatchers; from += passRevisions {
-		last, exists := min(from+passRevisions, end)-1, from == r.from.Revision
+	for from := first; from < end && (len(parts) < watchers || from > head); {
+		w, last := watchRequest{from: from, exists: from == r.from.Revision, etcd: true, bytesMax: liveBytes}, end-1
+		if from <= head {
+			w.bytesMax, last = backlogBytes/watchers, min(last, head, from+passRevisions-1)
+		}
+		from = last + 1
 		parts = append(parts, r.startPart(ctx, o, func(ctx context.Context, put func([]Revision) error) error {
-			return r.m.watch(ctx, from, exists, func(list []Revision) error {
+			return r.m.watch(ctx, w, func(list []Revision) error {
 				n := len(list)
 				if n == 0 || list[n-1].Number < last {
 					return put(list)
@@ -175,33 +207,40 @@ func (r *round) readWave(ctx context.Context, end mvcc.Revision) (err error) {
 	}
 	for _, p := range parts {
 		if err := p.forward(ctx, func(list []Revision) error { return r.deliver(ctx, list) }); !errors.Is(err, errEnough) {
-			return err
+			return watchers, err
 		}
 	}
-	return nil
+	return watchers, nil
 }
 
-// readSnapshot delivers the revisions below end from the history in a snapshot, which takes no lock. It delivers none
-// if there is no snapshot with all of them; watches then do the work, or find out why they cannot.
-func (r *round) readSnapshot(ctx context.Context, end mvcc.Revision) (err error) {
+// readSnapshot delivers the revisions below end from the history in a snapshot, which takes no lock. If there is no
+// snapshot, it reports the problem and delivers none.
+func (r *round) readSnapshot(ctx context.Context, end mvcc.Revision, pause time.Duration) (err error) {
 	r.st.update(func() { r.st.waiting = true })
 	defer r.st.update(func() { r.st.waiting, r.st.heard = false, time.Now() })
-	failure := r.st.source.Snapshot(ctx, Scratch{Dir: r.st.spool.o.Dir, Free: r.st.spool.o.Free}, func(c *snapfile.Content) error {
-		if c.Floor >= r.from.Revision {
+	if err := task.Sleep(ctx, pause); err != nil {
+		return err
+	}
+	from, failure := r.needed(), errors.New("there is no directory for it")
+	if o := r.st.spool.o; o.Dir != "" {
+		failure = r.st.source.Snapshot(ctx, Scratch{Dir: o.Dir, Free: o.Free}, func(c *snapfile.Content) error {
+			for rev, readErr := range history(c, from) {
+				if readErr != nil || rev.Number >= end {
+					return readErr
+				}
+				if err = r.deliver(ctx, []Revision{rev}); err != nil {
+					break
+				}
+			}
 			return nil
-		}
-		for rev, readErr := range Revisions(c, r.from.Revision) {
-			if readErr != nil || rev.Number >= end || !r.verified && rev.Number != r.from.Revision {
-				return readErr
-			}
-			if err = r.deliver(ctx, []Revision{rev}); err != nil {
-				break
-			}
-		}
-		return nil
-	})
-	if failure != nil {
-		r.st.update(func() { r.st.problem = failure })
+		})
+	}
+	if IsFinal(failure) {
+		return failure
+	} else if failure != nil {
+		r.st.update(func() {
+			r.st.problem = fmt.Errorf("the changes from revision %d on are so large that they need a snapshot: %w", from, failure)
+		})
 	}
 	return err
 }

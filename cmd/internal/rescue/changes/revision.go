@@ -21,6 +21,10 @@ var (
 	ErrDiverged = errors.New("the source's history has changed, as after a restore")
 )
 
+func compactedAt(floor mvcc.Revision) error {
+	return fmt.Errorf("%w: its compaction revision is %d", ErrCompacted, floor)
+}
+
 // IsFinal reports whether err is ErrCompacted or ErrDiverged.
 func IsFinal(err error) bool { return errors.Is(err, ErrCompacted) || errors.Is(err, ErrDiverged) }
 
@@ -67,7 +71,7 @@ func (r *Revision) add(e *mvccpb.Event) error {
 		v.Create, v.Version, v.Lease, v.Value = mvcc.Revision(kv.GetCreateRevision()), kv.GetVersion(), kv.GetLease(), kv.GetValue()
 	}
 	if len(v.Key) == 0 || v.Check() != nil || v.Tombstone() != (e.Type == mvccpb.Event_DELETE) {
-		return fmt.Errorf("invalid event for key %.64q at revision %d", v.Key, r.Number)
+		return fmt.Errorf("%w an invalid event for key %.64q at revision %d", errUnusable, v.Key, r.Number)
 	}
 	r.Versions = append(r.Versions, v)
 	return nil

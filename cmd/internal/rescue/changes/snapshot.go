@@ -81,6 +81,27 @@ func Revisions(c *snapfile.Content, from mvcc.Revision) iter.Seq2[Revision, erro
 	}
 }
 
+// history yields what a watch from a revision would deliver, as far as a snapshot has it. That revision comes first
+// even if it has no versions.
+func history(c *snapfile.Content, from mvcc.Revision) iter.Seq2[Revision, error] {
+	return func(yield func(Revision, error) bool) {
+		if c.Floor > from {
+			yield(Revision{}, compactedAt(c.Floor))
+			return
+		}
+		first := true
+		for r, err := range Revisions(c, from) {
+			if first && err == nil && r.Number > from && !yield(Revision{Number: from}, nil) || !yield(r, err) {
+				return
+			}
+			first = false
+		}
+		if first && from <= c.Revision {
+			yield(Revision{Number: from}, nil)
+		}
+	}
+}
+
 // DownloadPause is the wait before a snapshot after some that failed, so that the source is not kept busy with them.
 func DownloadPause(failures int) time.Duration {
 	return min(time.Second<<min(failures, 6)-time.Second, time.Minute)
@@ -140,8 +161,10 @@ func checkRoom(o Scratch, bytes uint64) error {
 
 // AuthState returns what changes whenever the source's users or roles do.
 func (s *Source) AuthState(ctx context.Context) (state auth.State, err error) {
-	err = s.Call(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
-		resp, err := pb.NewAuthClient(conn).AuthStatus(ctx, &pb.AuthStatusRequest{})
+	err = s.eachSupported(ctx, func(m *member) error {
+		ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
+		defer cancel()
+		resp, err := pb.NewAuthClient(m.conn).AuthStatus(ctx, &pb.AuthStatusRequest{})
 		state = auth.State{Enabled: resp.GetEnabled(), Revision: max(resp.GetAuthRevision(), 1)}
 		return err
 	})

@@ -42,6 +42,8 @@ type Source struct {
 	members []*member
 	current atomic.Int64 // the member that responded last
 	cluster atomic.Uint64
+
+	surveyed atomic.Bool // no endpoint is known to run an unsupported release
 }
 
 // member is one endpoint. Its token is its own, because another member may not have applied the login yet.
@@ -52,6 +54,8 @@ type member struct {
 
 	login sync.Mutex
 	token atomic.Pointer[string]
+
+	admitted atomic.Bool // its release is supported
 }
 
 // ErrOtherCluster reports a response from another cluster than the expected one.
@@ -131,6 +135,9 @@ func (m *member) unary(ctx context.Context, method string, req, resp any, conn *
 			err = invoke(m.authorized(ctx, m.token.Load()), method, req, resp, conn, opts...)
 		}
 	}
+	if status.Code(err) == codes.Unavailable {
+		m.admitted.Store(false) // it may return as another release
+	}
 	if r, ok := resp.(interface{ GetHeader() *pb.ResponseHeader }); ok && err == nil {
 		err = m.source.checkHeader(r.GetHeader())
 	}
@@ -202,7 +209,7 @@ func (s *Source) each(ctx context.Context, call func(*member) error) error {
 			return context.Cause(ctx)
 		}
 		failure := &MemberError{s.members[at].endpoint, err}
-		if status.Code(err) == codes.OutOfRange || IsFinal(err) {
+		if status.Code(err) == codes.OutOfRange || IsFinal(err) || errors.Is(err, errTooLarge) {
 			return failure
 		}
 		if failures == nil {
@@ -226,7 +233,7 @@ func (s *Source) Call(ctx context.Context, call func(context.Context, *grpc.Clie
 // Transfer is Call for long streams: there is no timeout, and call has a connection of its own, so that it does not
 // delay the watch. The member has applied everything that was acknowledged before.
 func (s *Source) Transfer(ctx context.Context, call func(context.Context, *grpc.ClientConn) error) error {
-	return s.each(ctx, func(m *member) error {
+	return s.eachSupported(ctx, func(m *member) error {
 		conn, err := m.dial()
 		if err != nil {
 			return err
@@ -306,15 +313,4 @@ func (m *member) compacted(ctx context.Context, rev mvcc.Revision) (bool, error)
 		return true, nil
 	}
 	return false, err
-}
-
-// IsEtcd reports whether the source is etcd rather than Braid.
-func (s *Source) IsEtcd(ctx context.Context) (etcd bool, err error) {
-	err = s.each(ctx, func(m *member) (err error) {
-		if _, err = m.head(ctx); err == nil { // logs in
-			etcd, err = m.isEtcd(ctx)
-		}
-		return err
-	})
-	return etcd, err
 }

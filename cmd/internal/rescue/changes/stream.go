@@ -23,9 +23,14 @@ const (
 	stallAfter = 30 * time.Second
 	// reconnectAfter is the pause after every member has failed.
 	reconnectAfter = 200 * time.Millisecond
+	// doublingsMax bounds how often watches that lead nowhere double that pause, to almost a minute.
+	doublingsMax = 8
 	// samplesMax bounds the remembered revisions of the source. Beyond it, every other one is dropped.
 	samplesMax = 4096
 )
+
+// errUnusable marks the failures that cost the source a read of its history, and that a new watch is likely to repeat.
+var errUnusable = errors.New("the watch delivered")
 
 // Stream delivers every revision after a cursor, whole and in order. It reads ahead into a spool, because a watcher
 // that lags is expensive for etcd and can be overtaken by a compaction. It reconnects until it meets a final error.
@@ -152,10 +157,12 @@ func (st *Stream) update(change func()) {
 
 // run returns the error that ends the stream.
 func (st *Stream) run(ctx context.Context, cursor Cursor) error {
-	for {
+	for doublings := 0; ; {
 		var spoolErr error
-		err := st.source.each(ctx, func(m *member) error {
+		before, unusable := cursor.Revision, false
+		err := st.source.eachSupported(ctx, func(m *member) error {
 			err := st.connect(ctx, m, &cursor)
+			unusable = unusable || errors.Is(err, errUnusable)
 			if _, local := errors.AsType[*spoolError](err); local {
 				spoolErr = err
 				return nil
@@ -170,7 +177,10 @@ func (st *Stream) run(ctx context.Context, cursor Cursor) error {
 		if IsFinal(err) {
 			return err
 		}
-		if err := task.Sleep(ctx, reconnectAfter); err != nil {
+		if doublings = min(doublings+1, doublingsMax); !unusable || cursor.Revision > before {
+			doublings = 0
+		}
+		if err := task.Sleep(ctx, reconnectAfter<<doublings); err != nil {
 			return err
 		}
 	}
@@ -193,13 +203,7 @@ func (st *Stream) connect(ctx context.Context, m *member, cursor *Cursor) error 
 	sampler.Go(func() {
 		for task.Sleep(ctx, headEvery) == nil {
 			began := time.Now()
-			err := st.sample(ctx, m)
-			st.update(func() {
-				if status.Code(err) == codes.DeadlineExceeded && st.heard.After(began) { // busy, but it delivers
-					err = nil
-				}
-			})
-			if err != nil {
+			if err := st.sample(ctx, m); err != nil && (status.Code(err) != codes.DeadlineExceeded || !st.busy(ctx, m, began)) {
 				cancel(err)
 			}
 		}
@@ -214,6 +218,14 @@ func (st *Stream) connect(ctx context.Context, m *member, cursor *Cursor) error 
 		return context.Cause(ctx)
 	}
 	return err
+}
+
+// busy reports whether a member keeps its watch although a read has timed out. Reads wait for a large deletion, and a
+// new watch would lose it to a compaction.
+func (st *Stream) busy(ctx context.Context, m *member, began time.Time) bool {
+	var heard time.Time
+	st.update(func() { heard = st.heard })
+	return heard.After(began) || time.Since(heard) < stallAfter && m.hasLeader(ctx)
 }
 
 // round reads from a cursor, whose revision it reads again and compares (H2).
@@ -241,7 +253,7 @@ func (r *round) deliver(ctx context.Context, list []Revision) error {
 	now := time.Now()
 	for i := range list {
 		if want := r.next + mvcc.Revision(i); list[i].Number != want {
-			return fmt.Errorf("the watch delivered revision %d instead of %d", list[i].Number, want)
+			return fmt.Errorf("%w revision %d instead of %d", errUnusable, list[i].Number, want)
 		}
 		list[i].Seen = now
 	}
@@ -268,7 +280,7 @@ func verify(ctx context.Context, m *member, cursor Cursor, list []Revision) erro
 	case err != nil || have.Matches(cursor):
 		return err
 	case len(list) == 1 && len(list[0].Versions) == 0: // only a progress notification says so, which may be premature
-		return fmt.Errorf("the watch delivered no events for revision %d", cursor.Revision)
+		return fmt.Errorf("%w no events for revision %d", errUnusable, cursor.Revision)
 	}
 	return fmt.Errorf("%w: revision %d has other changes than before", ErrDiverged, cursor.Revision)
 }
@@ -290,7 +302,7 @@ func (st *Stream) sample(ctx context.Context, m *member) error {
 	if st.head = head; st.verified && head <= st.received {
 		st.heard = time.Now()
 	} else if !st.waiting && time.Since(st.heard) > stallAfter {
-		return fmt.Errorf("the watch delivered nothing for %v", stallAfter)
+		return fmt.Errorf("%w nothing for %v", errUnusable, stallAfter)
 	}
 	if !st.verified {
 		return nil

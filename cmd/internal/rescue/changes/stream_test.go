@@ -20,15 +20,19 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/test/bufconn"
 
+	"braid/cmd/internal/admin/adminpb"
 	"braid/mvcc"
 )
 
-// fake is a source whose watches send one event per fragment, and break after a few.
+// fake is an etcd or a Braid. Its watches send one event per fragment if they may, and can break after a few.
 type fake struct {
 	pb.UnimplementedKVServer
 	pb.UnimplementedWatchServer
+	pb.UnimplementedMaintenanceServer
+	adminpb.UnimplementedAdminServer
 
 	mu         sync.Mutex
+	braid      bool
 	cluster    uint64
 	history    [][]*mvccpb.Event // by revision
 	floor      int64
@@ -36,6 +40,8 @@ type fake struct {
 	omit       int64 // a revision that watches leave out
 	// onePass lets a watch that starts behind by more than a pass deliver only that, as a busy etcd in effect does.
 	onePass bool
+	// fragmenting counts the watches that asked for fragments.
+	fragmenting int
 }
 
 func newFake(t *testing.T) (*fake, *Source) {
@@ -43,6 +49,8 @@ func newFake(t *testing.T) (*fake, *Source) {
 	listener, server := bufconn.Listen(1<<20), grpc.NewServer()
 	pb.RegisterKVServer(server, f)
 	pb.RegisterWatchServer(server, f)
+	pb.RegisterMaintenanceServer(server, f)
+	adminpb.RegisterAdminServer(server, f)
 	go server.Serve(listener)
 	source, err := Open(Config{Endpoints: []string{"a", "b"}, Timeout: time.Minute, Dial: func(_ string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
 		return grpc.NewClient("passthrough:///fake", append(options, grpc.WithTransportCredentials(insecure.NewCredentials()),
@@ -91,6 +99,17 @@ func (f *fake) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, 
 	return &pb.RangeResponse{Header: f.header()}, nil
 }
 
+func (f *fake) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
+	return &pb.StatusResponse{Version: "3.7.0", Leader: 1}, nil
+}
+
+func (f *fake) PDStatus(ctx context.Context, r *adminpb.PDStatusRequest) (*adminpb.PDStatusResponse, error) {
+	if f.braid {
+		return &adminpb.PDStatusResponse{}, nil
+	}
+	return f.UnimplementedAdminServer.PDStatus(ctx, r)
+}
+
 func (f *fake) Watch(stream pb.Watch_WatchServer) error {
 	req, err := stream.Recv()
 	if err != nil {
@@ -98,7 +117,12 @@ func (f *fake) Watch(stream pb.Watch_WatchServer) error {
 	}
 	next, sent := req.GetCreateRequest().StartRevision, 0
 	var began int64
-	f.locked(func() { began = f.header().Revision })
+	fragment := req.GetCreateRequest().Fragment
+	f.locked(func() {
+		if began = f.header().Revision; fragment {
+			f.fragmenting++
+		}
+	})
 	for created := true; stream.Context().Err() == nil; created = false {
 		f.mu.Lock()
 		header, history, floor, limit, omit := f.header(), f.history, f.floor, f.breakAfter, f.omit
@@ -120,8 +144,12 @@ func (f *fake) Watch(stream pb.Watch_WatchServer) error {
 				if sent++; sent == limit {
 					return rpctypes.ErrGRPCNoLeader
 				}
-				if next != omit {
-					stream.Send(&pb.WatchResponse{Header: header, Events: []*mvccpb.Event{e}, Fragment: i < len(history[next])-1})
+				switch last := i == len(history[next])-1; {
+				case next == omit:
+				case fragment:
+					stream.Send(&pb.WatchResponse{Header: header, Events: []*mvccpb.Event{e}, Fragment: !last})
+				case last:
+					stream.Send(&pb.WatchResponse{Header: header, Events: history[next]})
 				}
 			}
 		}
@@ -175,7 +203,7 @@ func TestRevisionsArriveWholeThroughBrokenWatchesAndTheSpool(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			f, source := newFake(t)
-			f.breakAfter = 61
+			f.breakAfter, f.braid = 61, name != "no disk"
 			random := rand.New(rand.NewPCG(1, 2))
 			var want [][]string
 			for i := range 100 {

@@ -4,10 +4,16 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math"
+	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
+	"braid/cmd/internal/rescue/snapfile"
 	"braid/mvcc"
 )
 
@@ -17,7 +23,7 @@ type assembler struct{ open Revision }
 func (a *assembler) add(resp *pb.WatchResponse, now time.Time) (whole []Revision, err error) {
 	switch {
 	case resp.CompactRevision != 0:
-		return nil, fmt.Errorf("%w: its compaction revision is %d", ErrCompacted, resp.CompactRevision)
+		return nil, compactedAt(mvcc.Revision(resp.CompactRevision))
 	case resp.Canceled:
 		return nil, fmt.Errorf("the watch was canceled: %s", resp.CancelReason)
 	}
@@ -43,20 +49,37 @@ func (a *assembler) add(resp *pb.WatchResponse, now time.Time) (whole []Revision
 	return whole, nil
 }
 
-// emptyAfter is how long a watch waits for its first revision before it asks whether that has any events. Early etcd
-// 3.5 releases report progress before they have sent all events, so it must not ask at once.
+// emptyAfter is how long a watch waits for its first revision before it asks whether that has any events.
 const emptyAfter = time.Second
 
-// watch delivers all revisions from one on, until deliver fails. deliver is called for every response. If that revision
-// exists, it is always delivered, and is empty if it has no events, as after a restore that raised the revision.
-func (m *member) watch(ctx context.Context, from mvcc.Revision, exists bool, deliver func([]Revision) error) error {
+var errTooLarge = errors.New("a watch response is too large")
+
+// watchRequest describes a watch of all keys.
+type watchRequest struct {
+	from mvcc.Revision
+	// exists says that the source has reached from. That revision is then always delivered, and is empty if it has no
+	// events, as after a restore that raised the revision.
+	exists bool
+	// etcd gets no request for fragments, because it needs quadratic time to cut them: minutes for 100,000 events.
+	// Its response beyond bytesMax is refused unread, with errTooLarge (H13).
+	etcd     bool
+	bytesMax int
+}
+
+// watch delivers all revisions from one on, until deliver fails. deliver is called for every response.
+func (m *member) watch(ctx context.Context, w watchRequest, deliver func([]Revision) error) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream, err := pb.NewWatchClient(m.conn).Watch(ctx)
+	from, exists := w.from, w.exists
+	var options []grpc.CallOption
+	if w.etcd {
+		options = append(options, grpc.MaxCallRecvMsgSize(w.bytesMax))
+	}
+	stream, err := pb.NewWatchClient(m.conn).Watch(ctx, options...)
 	if err != nil {
 		return err
 	}
-	create := &pb.WatchCreateRequest{Key: probeKey, RangeEnd: []byte{0}, StartRevision: int64(from), Fragment: true}
+	create := &pb.WatchCreateRequest{Key: probeKey, RangeEnd: []byte{0}, StartRevision: int64(from), Fragment: !w.etcd}
 	// After a failed Send, Recv returns the reason.
 	_ = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: create}})
 	started, asked := make(chan struct{}), make(chan struct{})
@@ -72,6 +95,8 @@ func (m *member) watch(ctx context.Context, from mvcc.Revision, exists bool, del
 		resp, err := stream.Recv()
 		if err == nil {
 			err = m.source.checkHeader(resp.Header)
+		} else if s := status.Convert(err); s.Code() == codes.ResourceExhausted && strings.Contains(s.Message(), "larger than max") {
+			err = fmt.Errorf("%w: %s", errTooLarge, s.Message()) // for the receiver, or beyond 2 GiB for the sender
 		}
 		if err != nil {
 			return err
@@ -113,15 +138,41 @@ func askProgress(ctx context.Context, stream pb.Watch_WatchClient, started <-cha
 
 var errEnough = errors.New("read enough")
 
-// Read returns one revision that the source has reached, and a cursor at it.
-func (s *Source) Read(ctx context.Context, rev mvcc.Revision) (r Revision, c Cursor, err error) {
-	err = s.each(ctx, func(m *member) error {
+// Read returns one of the source's newest revisions, and a cursor at it.
+func (s *Source) Read(ctx context.Context, rev mvcc.Revision) (Revision, Cursor, error) {
+	return s.read(ctx, rev, math.MaxInt32)
+}
+
+// CursorAt returns the cursor of any revision that the source has reached. etcd responds with the next thousand
+// revisions too; if those are large, the revision is taken from a snapshot.
+func (s *Source) CursorAt(ctx context.Context, rev mvcc.Revision, o Scratch) (Cursor, error) {
+	_, cursor, err := s.read(ctx, rev, backlogBytes)
+	if !errors.Is(err, errTooLarge) {
+		return cursor, err
+	}
+	err = s.Snapshot(ctx, o, func(c *snapfile.Content) error {
+		for r, err := range history(c, rev) {
+			cursor = r.Cursor()
+			cursor.Compacted = c.Floor == rev
+			return err
+		}
+		return fmt.Errorf("the snapshot ends before revision %d", rev)
+	})
+	return cursor, err
+}
+
+func (s *Source) read(ctx context.Context, rev mvcc.Revision, bytesMax int) (r Revision, c Cursor, err error) {
+	err = s.eachSupported(ctx, func(m *member) error {
 		ctx, cancel := context.WithTimeout(ctx, stallAfter)
 		defer cancel()
 		if _, err := m.head(ctx); err != nil {
 			return err
 		}
-		err := m.watch(ctx, rev, true, func(list []Revision) error {
+		etcd, err := m.isEtcd(ctx)
+		if err != nil {
+			return err
+		}
+		err = m.watch(ctx, watchRequest{from: rev, exists: true, etcd: etcd, bytesMax: bytesMax}, func(list []Revision) error {
 			if len(list) == 0 {
 				return nil
 			}

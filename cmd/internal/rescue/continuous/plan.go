@@ -83,11 +83,18 @@ func (s *service) plan(ctx context.Context, last *repository.Log) (start, error)
 }
 
 func (s *service) observe(ctx context.Context, last *repository.Log) (o observed, err error) {
+	if _, err := s.Source.IsEtcd(ctx); err != nil { // refuses an unsupported release
+		return o, err
+	}
 	o.head, err = s.Source.Head(ctx)
 	if o.cluster = s.Source.Cluster(); err != nil || last == nil || o.cluster != last.Cluster || o.head < last.Tip.Cursor.Revision {
 		return o, err
 	}
-	if _, o.cursor, err = s.Source.Read(ctx, last.Tip.Cursor.Revision); err == nil {
+	err = s.withScratch(func(scratch changes.Scratch) (err error) {
+		o.cursor, err = s.Source.CursorAt(ctx, last.Tip.Cursor.Revision, scratch)
+		return err
+	})
+	if err == nil {
 		o.skips, err = s.skips(ctx, last.Tip.Cursor.Revision)
 	}
 	if errors.Is(err, changes.ErrCompacted) {
@@ -98,6 +105,10 @@ func (s *service) observe(ctx context.Context, last *repository.Log) (o observed
 
 // skips reports whether the source was raised at a revision without a compaction. No stream can pass that gap (H1).
 func (s *service) skips(ctx context.Context, end mvcc.Revision) (bool, error) {
+	// etcdutl refuses such a raise, and the watch would make etcd decode the whole backlog.
+	if etcd, err := s.Source.IsEtcd(ctx); err != nil || etcd {
+		return false, err
+	}
 	if head, err := s.Source.Head(ctx); err != nil || head <= end {
 		return false, err
 	}

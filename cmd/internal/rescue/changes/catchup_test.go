@@ -1,0 +1,59 @@
+package changes
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+
+	"braid/mvcc"
+)
+
+func TestOnlyBraidIsAskedForFragments(t *testing.T) {
+	for _, braid := range []bool{false, true} {
+		f, source := newFake(t)
+		f.braid = braid
+		for range 2500 {
+			f.write("k=v")
+		}
+		if _, _, err := source.Read(patient(t), 2501); err != nil {
+			t.Fatal(err)
+		}
+		cursor, err := source.CursorAt(patient(t), 2, Scratch{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		st := follow(t, source, cursor, SpoolOptions{})
+		f.write("-k")
+		for last := mvcc.Revision(0); last < 2502; {
+			list, err := st.Next(patient(t), 1<<20)
+			if err != nil {
+				t.Fatal(err)
+			}
+			last = list[len(list)-1].Number
+		}
+		f.locked(func() {
+			if asked := f.fragmenting > 0; asked != braid {
+				t.Errorf("braid: %v; %d watches asked for fragments", braid, f.fragmenting)
+			}
+		})
+	}
+}
+
+// A revision beyond one watcher's share of a wave needs a narrower wave, and one beyond the whole wave a snapshot.
+func TestLargeRevisionsInTheBacklog(t *testing.T) {
+	f, source := newFake(t)
+	f.write("k=" + strings.Repeat("v", backlogBytes/2))
+	for range 2500 {
+		f.write("k=v")
+	}
+	f.write("k=" + strings.Repeat("v", backlogBytes))
+	st := follow(t, source, Cursor{Revision: 1}, SpoolOptions{MemoryBytes: 8 * backlogBytes})
+	eventually(t, func() bool {
+		return strings.Contains(fmt.Sprint(st.State(1).Problem), "from revision 2503 on are so large that they need a snapshot")
+	})
+	for next := mvcc.Revision(2); next <= 2502; next++ {
+		if list, err := st.Next(patient(t), 0); err != nil || list[0].Number != next {
+			t.Fatalf("revision %d: %v", next, err)
+		}
+	}
+}
