@@ -1,8 +1,10 @@
 package changes
 
 import (
+	"cmp"
 	"context"
 	"slices"
+	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"golang.org/x/sync/errgroup"
@@ -37,41 +39,59 @@ func (m *member) leases(ctx context.Context, known map[int64]int64) (l Leases, e
 	if l.From, err = m.head(ctx); err != nil {
 		return l, err
 	}
-	client, timeout := pb.NewLeaseClient(m.conn), m.source.cfg.Timeout
-	lctx, cancel := context.WithTimeout(ctx, 6*timeout)
+	lctx, cancel := context.WithTimeout(ctx, 6*m.source.cfg.Timeout)
 	defer cancel()
-	list, err := client.LeaseLeases(lctx, &pb.LeaseLeasesRequest{})
+	list, err := pb.NewLeaseClient(m.conn).LeaseLeases(lctx, &pb.LeaseLeasesRequest{})
 	if err != nil {
 		return l, err
 	}
 	l.TTL = make(map[int64]int64, len(list.Leases))
-	unknown := slices.DeleteFunc(list.Leases, func(x *pb.LeaseStatus) bool {
-		ttl, ok := known[x.ID]
-		if ok {
+	var unknown []int64
+	for _, x := range list.Leases {
+		if ttl, ok := known[x.ID]; ok {
 			l.TTL[x.ID] = ttl
+		} else {
+			unknown = append(unknown, x.ID)
 		}
-		return ok
-	})
-	granted := make([]int64, len(unknown))
-	group, gctx := errgroup.WithContext(ctx)
-	group.SetLimit(lookupsMax)
-	for i := 0; i < len(unknown) && gctx.Err() == nil; i++ {
-		group.Go(func() error {
-			ctx, cancel := context.WithTimeout(gctx, timeout)
-			defer cancel()
-			resp, err := client.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: unknown[i].ID})
-			granted[i] = resp.GetGrantedTTL() // TTL is also -1 for a lease that is overdue
-			return err
-		})
 	}
-	if err := group.Wait(); err != nil {
+	if err := m.lookUp(ctx, unknown, l.TTL); err != nil {
 		return l, err
 	}
-	for i, ttl := range granted {
-		if ttl > 0 {
-			l.TTL[unknown[i].ID] = ttl
+	for _, id := range unknown {
+		if l.TTL[id] == 0 {
+			delete(l.TTL, id)
 		}
 	}
 	l.Through, err = m.head(ctx)
 	return l, err
+}
+
+// LeaseTTLs returns the granted time of each lease in seconds, or 0 if the source no longer has it. With an error, the
+// map lacks the leases that were not read.
+func (s *Source) LeaseTTLs(ctx context.Context, ids []int64) (map[int64]int64, error) {
+	ttls := make(map[int64]int64, len(ids))
+	return ttls, s.each(ctx, func(m *member) error { return m.lookUp(ctx, ids, ttls) })
+}
+
+// lookUp adds the leases that ttls lacks.
+func (m *member) lookUp(ctx context.Context, ids []int64, ttls map[int64]int64) error {
+	ids = slices.DeleteFunc(slices.Clone(ids), func(id int64) bool { _, read := ttls[id]; return read })
+	client := pb.NewLeaseClient(m.conn)
+	var mu sync.Mutex
+	group, gctx := errgroup.WithContext(ctx)
+	group.SetLimit(lookupsMax)
+	for i := 0; i < len(ids) && gctx.Err() == nil; i++ {
+		group.Go(func() error {
+			ctx, cancel := context.WithTimeout(gctx, m.source.cfg.Timeout)
+			defer cancel()
+			resp, err := client.LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: ids[i]})
+			if err == nil {
+				mu.Lock()
+				defer mu.Unlock()
+				ttls[ids[i]] = max(resp.GrantedTTL, 0) // TTL is also -1 for a lease that is overdue
+			}
+			return err
+		})
+	}
+	return cmp.Or(group.Wait(), ctx.Err())
 }

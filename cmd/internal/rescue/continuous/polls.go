@@ -7,10 +7,6 @@ import (
 	"slices"
 	"time"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"golang.org/x/sync/errgroup"
-	"google.golang.org/grpc"
-
 	"braid/cmd/internal/rescue/changes"
 	"braid/cmd/internal/rescue/repository"
 	"braid/cmd/internal/task"
@@ -23,9 +19,8 @@ const (
 	// pollEvery is the shortest pause between polls. After a slow one, the pause is pollPause times as long as it took.
 	pollEvery = time.Second
 	pollPause = 10
-	// lookupTimeout bounds how long leases delay the revisions that name them. A later poll supplies the rest.
+	// lookupTimeout bounds how long a silent source delays the revisions that name new leases. A later poll supplies those.
 	lookupTimeout = time.Second
-	lookupsMax    = 32
 	rechecksMax   = 64
 )
 
@@ -107,33 +102,21 @@ func (s *service) pollUsers(ctx context.Context, recorded auth.State, out chan<-
 	})
 }
 
-// lookUp returns the TTL of those leases that the source still has.
+// lookUp returns the TTL of leases, or 0 for those that have ended. It leaves out the rest once the source stops responding.
 func (r *recorder) lookUp(ctx context.Context, ids []int64) map[int64]int64 {
-	if len(ids) == 0 {
-		return nil
-	}
-	lookups, cancel := context.WithTimeout(ctx, lookupTimeout)
-	defer cancel()
-	ttls := make([]int64, len(ids))
-	var group errgroup.Group
-	group.SetLimit(lookupsMax)
-	for i := 0; i < len(ids) && lookups.Err() == nil; i++ {
-		group.Go(func() error {
-			return r.Source.Call(lookups, func(ctx context.Context, conn *grpc.ClientConn) error {
-				resp, err := pb.NewLeaseClient(conn).LeaseTimeToLive(ctx, &pb.LeaseTimeToLiveRequest{ID: ids[i]})
-				ttls[i] = resp.GetGrantedTTL()
-				return err
-			})
-		})
-	}
-	if err := group.Wait(); err != nil && ctx.Err() == nil {
-		r.warn("failed to look up new leases", err)
-	}
 	granted := map[int64]int64{}
-	for i, ttl := range ttls {
-		if ttl > 0 {
-			granted[ids[i]] = ttl
+	for len(ids) > 0 {
+		round, cancel := context.WithTimeout(ctx, lookupTimeout)
+		ttls, err := r.Source.LeaseTTLs(round, ids)
+		cancel()
+		if len(ttls) == 0 {
+			if ctx.Err() == nil {
+				r.warn("failed to look up new leases", err)
+			}
+			break
 		}
+		maps.Copy(granted, ttls)
+		ids = slices.DeleteFunc(ids, func(id int64) bool { _, read := ttls[id]; return read })
 	}
 	return granted
 }
