@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"strings"
 
+	"braid/cmd/internal/rescue/raise"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 )
@@ -29,7 +30,7 @@ type Plan struct {
 }
 
 // FirstRevision is where the new cluster starts and is compacted.
-func (p *Plan) FirstRevision() mvcc.Revision { return p.Newest + revisionBump }
+func (p *Plan) FirstRevision() mvcc.Revision { return raise.Above(p.Newest) }
 
 // Losses describes each known or possible loss.
 func (p *Plan) Losses() []string {
@@ -46,7 +47,8 @@ func (p *Plan) Losses() []string {
 	if p.SettingsBehind {
 		losses = append(losses, "The latest changes of users, roles or alarms are lost.")
 	}
-	return append(losses, fmt.Sprintf("History is discarded: the cluster restarts at revision %d, compacted there.", p.FirstRevision()))
+	return append(losses, fmt.Sprintf("History is discarded: the cluster restarts at revision %d, compacted there.", p.FirstRevision()),
+		fmt.Sprintf("Warning: %s, recover with --to-backup and restore that with --bump-revision %d.", raise.Unseen, raise.Step))
 }
 
 func (p *Plan) String() string {

@@ -32,10 +32,6 @@ import (
 	"braid/raftstore/wal"
 )
 
-// revisionBump puts the new cluster above any revision that clients may have seen. It is compacted
-// there, so that watchers list again instead of keeping lost writes (U2).
-const revisionBump = 1_000_000_000
-
 // ErrSoleMember means that the cluster has no other member, so it cannot have lost a quorum.
 var ErrSoleMember = errors.New("this member is already the only one of its cluster")
 
