@@ -2,21 +2,45 @@ package gateway
 
 import (
 	"context"
+	"net/http"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
 )
 
 // Guard refuses calls by the state of the whole cluster, whoever makes them. A standby has one.
 type Guard interface {
-	// Admit returns a gRPC error to refuse a call, and may wait. req is nil for streams.
+	// Admit returns a gRPC error to refuse a call, and may wait. req is nil for streams. For the status page,
+	// method is "/status/".
 	Admit(ctx context.Context, method string, req any) error
-	// Watches returns a context whose end ends the watch streams that are open, with its cause. It is called before Admit.
+	// Watches returns a context whose end ends the watches, snapshots and exports that are open, with its cause. It is
+	// called before Admit.
 	Watches() context.Context
 }
 
-// guard ties a watch stream to Guard.Watches, and returns the function that unties it.
-func (c *streamCall) guard(g Guard, method string) (release func()) {
-	if g == nil || method != pb.Watch_Watch_FullMethodName {
+// sendsData reports whether a stream goes on sending keys after it was admitted.
+func (s *Server) sendsData(info *grpc.StreamServerInfo) bool {
+	name := info.FullMethod
+	return name == pb.Watch_Watch_FullMethodName || name == pb.Maintenance_Snapshot_FullMethodName || !info.IsClientStream && s.isRootOnly(name)
+}
+
+// admitPage passes a request for the status page on, unless the guard refuses it.
+func (s *Server) admitPage(next http.HandlerFunc) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if g := s.cfg.Guard; g != nil {
+			if err := g.Admit(r.Context(), "/status/", r); err != nil {
+				http.Error(w, status.Convert(err).Message(), http.StatusServiceUnavailable)
+				return
+			}
+		}
+		next(w, r)
+	}
+}
+
+// guard ties a stream that sends data to Guard.Watches, and returns the function that unties it.
+func (c *streamCall) guard(g Guard, sendsData bool) (release func()) {
+	if g == nil || !sendsData {
 		return func() {}
 	}
 	c.ends = g.Watches()

@@ -41,7 +41,7 @@ func (s *Server) buildHTTP() error {
 	mux.HandleFunc("/version", s.serveVersion)
 	mux.HandleFunc("/debug/vars", s.serveVars)
 	if s.cfg.StatusPage != nil {
-		mux.HandleFunc("/status/", s.serveStatusPage)
+		mux.HandleFunc("/status/", s.admitPage(s.serveStatusPage))
 	}
 	if s.cfg.Pprof {
 		mux.HandleFunc("/debug/pprof/", pprof.Index)

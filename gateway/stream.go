@@ -31,7 +31,7 @@ func (s *Server) serveStream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 		c.counters = s.rpcs.unknown()
 	}
 	began := c.counters.begin()
-	defer c.guard(s.cfg.Guard, name)()
+	defer c.guard(s.cfg.Guard, s.sendsData(info))()
 	err := s.checkCall(ctx, "stream", name, nil)
 	if err == nil {
 		if usesLocks(name) {

@@ -20,6 +20,7 @@ import (
 
 func standbyCommand() *cobra.Command {
 	var f clientFlags
+	var switchedBack bool
 	status := &cobra.Command{Use: "status", Short: "show the standby's phase and how far it lags behind its source", Args: exactArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return f.withConn(cmd, func(ctx context.Context, conn *grpc.ClientConn) error {
@@ -34,7 +35,7 @@ func standbyCommand() *cobra.Command {
 		Long: `End the running cut-over, and then disarm its alarm on the source. Other alarms stay. Clients that were switched
 to the standby must be switched back. Without this command, the standby does the same when --fence-timeout has passed.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := f.abortCutOver(cmd, 0)
+			resp, err := f.abortCutOver(cmd, &standbypb.AbortRequest{SwitchedBack: switchedBack})
 			switch {
 			case err != nil:
 				return err
@@ -44,17 +45,22 @@ to the standby must be switched back. Without this command, the standby does the
 				return fmt.Errorf("no cut-over is running, but %s", disarmPending(resp))
 			case f.output == "json":
 				return printJSON(cmd.OutOrStdout(), struct {
-					Phase   string `json:"phase"`
-					Aborted bool   `json:"aborted"`
-				}{resp.State.Phase.Name(), resp.Aborted})
+					Phase           string `json:"phase"`
+					Aborted         bool   `json:"aborted"`
+					ClientsSwitched bool   `json:"clientsSwitched,omitempty"`
+				}{resp.State.Phase.Name(), resp.Aborted, resp.State.ClientsSwitched})
 			}
 			line := "no cut-over is running, and the source has no alarm of this standby"
 			if resp.Aborted {
-				line = "aborted the cut-over, and the source accepts writes again; switch any clients that use the standby back to it"
+				line = "aborted the cut-over, and the source accepts writes again"
+			}
+			if resp.State.ClientsSwitched {
+				line += "; " + switchBackAdvice
 			}
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), line)
 			return err
 		}}
+	abort.Flags().BoolVar(&switchedBack, "switched-back", false, "record that the clients use the source again, so that the status stops asking for it")
 	cmd := group("standby", "watch and promote a cluster that was started with --standby-of", status, promoteCommand(&f), abort)
 	f.register(cmd)
 	return cmd
@@ -75,9 +81,9 @@ func (f *clientFlags) withStandby(cmd *cobra.Command, call func(context.Context,
 	})
 }
 
-func (f *clientFlags) abortCutOver(cmd *cobra.Command, attempt uint64) (resp *standbypb.AbortResponse, err error) {
+func (f *clientFlags) abortCutOver(cmd *cobra.Command, req *standbypb.AbortRequest) (resp *standbypb.AbortResponse, err error) {
 	err = f.withStandby(cmd, func(ctx context.Context, c standbypb.StandbyClient) (err error) {
-		resp, err = c.Abort(ctx, &standbypb.AbortRequest{Attempt: attempt})
+		resp, err = c.Abort(ctx, req)
 		return err
 	})
 	return resp, err
@@ -85,6 +91,25 @@ func (f *clientFlags) abortCutOver(cmd *cobra.Command, attempt uint64) (resp *st
 
 func disarmPending(resp *standbypb.AbortResponse) string {
 	return fmt.Sprintf("the source may still be fenced: %s; the standby keeps trying to disarm its alarm", resp.DisarmError)
+}
+
+const switchBackAdvice = `switch any clients that use the standby back to the source: run the --switch-back-command of "braid standby promote", ` +
+	`and then "braid standby abort --switched-back"`
+
+// nextSteps says what the operator has to do, also after a command that was killed.
+func nextSteps(r *standbypb.StatusResponse) (steps []string) {
+	switch s := r.State; {
+	case s.Writable() || s.Forced:
+		return []string{"if any client still uses the source, run the --switch-command; stop the source for good, and never disarm its alarm"}
+	case s.Phase == standbypb.Phase_CUTOVER:
+		return []string{`if "braid standby promote" is no longer running, run "braid standby abort", and then its --switch-back-command`}
+	case s.ClientsSwitched:
+		steps = append(steps, "a cut-over was aborted during its switch; "+switchBackAdvice)
+	}
+	if r.State.Phase == standbypb.Phase_FAILED {
+		steps = append(steps, "start a new standby on empty data directories")
+	}
+	return steps
 }
 
 func printStandby(out io.Writer, format string, r *standbypb.StatusResponse) error {
@@ -109,8 +134,10 @@ func printStandby(out io.Writer, format string, r *standbypb.StatusResponse) err
 			TotalBytes      int64    `json:"totalBytes,omitempty"`
 			LastRevision    int64    `json:"lastSourceRevision,omitempty"`
 			Forced          bool     `json:"forced,omitempty"`
+			UsersOutdated   bool     `json:"usersOutdated"`
+			Next            []string `json:"next,omitempty"`
 		}{s.Phase.Name(), append([]string{}, r.Source...), cluster, r.Revision, r.SourceRevision, r.LagRevisions(), r.LagSeconds, r.Leases, r.UsersCurrent, r.Problem,
-			r.Step, r.DoneBytes, r.TotalBytes, s.LastRevision, s.Forced})
+			r.Step, r.DoneBytes, r.TotalBytes, s.LastRevision, s.Forced, r.UsersOutdated, nextSteps(r)})
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	row := func(name, format string, args ...any) {
@@ -128,8 +155,14 @@ func printStandby(out io.Writer, format string, r *standbypb.StatusResponse) err
 	default:
 		row("phase", "%s", s.Phase.Name())
 	}
-	if s.Writable() {
+	finish := func() error {
+		for _, step := range nextSteps(r) {
+			row("next", "%s", step)
+		}
 		return w.Flush()
+	}
+	if s.Writable() {
+		return finish()
 	}
 	row("source", "%s", strings.Join(r.Source, ","))
 	row("revision", "%d", r.Revision)
@@ -141,15 +174,16 @@ func printStandby(out io.Writer, format string, r *standbypb.StatusResponse) err
 	}
 	if s.Complete() && s.Follows() {
 		row("leases", "%d", r.Leases)
+	}
+	if r.UsersOutdated {
+		row("users", "outdated or unknown; members without --standby-accept-outdated-users refuse all clients")
+	} else if s.Complete() {
 		row("users", "%s", map[bool]string{true: "current", false: "not confirmed"}[r.UsersCurrent])
 	}
 	if r.Problem != "" {
 		row("problem", "%s", r.Problem)
 	}
-	if s.Phase == standbypb.Phase_FAILED {
-		row("next", "start a new standby on empty data directories")
-	}
-	return w.Flush()
+	return finish()
 }
 
 func lagText(r *standbypb.StatusResponse) string {

@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"fmt"
+	"strings"
 
 	"braid/cmd/internal/diagnose/doctor"
 	"braid/cmd/internal/standby/standbypb"
@@ -36,6 +37,9 @@ func (p *promotion) runForced(ctx context.Context) error {
 		if resp, err = call(false); err != nil {
 			return fmt.Errorf("%w\nthe promotion may have begun; repeat the command", err)
 		}
+		if resp.UnknownLeases != plan.UnknownLeases || before.State.Forced {
+			p.describeLeases(resp)
+		}
 		if p.switchCommand != "" {
 			if err := p.shell(ctx, "--switch-command", p.switchCommand); err != nil {
 				return fmt.Errorf("the cluster is promoted, but the clients must be switched by hand: %w", err)
@@ -45,7 +49,8 @@ func (p *promotion) runForced(ctx context.Context) error {
 	switch out := p.cmd.OutOrStdout(); {
 	case p.output == "json":
 		return printJSON(out, promotionJSON{Promoted: !p.dryRun, Forced: true, Revision: resp.Revision, LastSourceRevision: resp.Before.Revision,
-			Leases: before.Leases, Mode: modeName(resp.MultiGroup), MissingRevisions: before.LagRevisions(), LagSeconds: before.LagSeconds})
+			Leases: before.Leases, Mode: modeName(resp.MultiGroup), MissingRevisions: before.LagRevisions(), LagSeconds: before.LagSeconds,
+			UnknownLeases: resp.UnknownLeases, UnknownLeaseIDs: leaseIDs(resp.UnknownLeaseIds), AssumedTTL: resp.AssumedTtl, UsersOutdated: before.UsersOutdated})
 	case p.dryRun:
 		_, err = fmt.Fprintln(out, "the standby can be promoted by force; nothing was changed")
 	default:
@@ -58,15 +63,39 @@ func (p *promotion) runForced(ctx context.Context) error {
 func (p *promotion) describeLoss(plan *standbypb.ForceResponse) {
 	r := plan.Before
 	p.say("The source did not respond: %s", doctor.Printable(plan.SourceError))
-	if members := int(r.State.SourceMembers); members > len(r.Source) {
+	if members := int(r.State.SourceMembers); members > len(r.Source) && len(r.State.SourceUrls) == 0 {
 		p.say("WARNING: it has %d members, and --standby-of names only %d. The others may still be serving.", members, len(r.Source))
+	} else if members > len(r.Source) {
+		p.say("WARNING: it has %d members, and --standby-of names only %d. The others were asked only at the URLs that they advertised, "+
+			"and may still be serving.", members, len(r.Source))
 	}
 	p.say("The standby has the source's revisions through %d, and was last known to be current %s ago.", r.Revision, lagText(r))
 	if n := r.LagRevisions(); n > 0 {
 		p.say("At least %d later revisions are missing.", n)
 	}
 	p.say("Any later writes are lost, and so may be recent changes of leases, users and roles.")
-	p.say("A lease whose TTL the standby had not read yet gets 60 seconds.")
-	p.say("The revision will be raised to %d and compacted, so watchers must list again.", plan.Revision)
+	if r.UsersOutdated {
+		p.say("WARNING: the standby's users are outdated. Once promoted, it admits clients that the source refused, perhaps without authentication.")
+	}
+	p.describeLeases(plan)
+	p.say("The revision will be raised to %d and compacted, so watchers must list again. This assumes that no client has seen a higher one.", plan.Revision)
 	p.say("The source cannot be fenced. If it is only unreachable, or starts again, there are two writable clusters.")
+}
+
+func (p *promotion) describeLeases(r *standbypb.ForceResponse) {
+	switch ids := r.UnknownLeaseIds; {
+	case r.AssumedTtl == 0: // release 0.3 does not list them
+		p.say("A lease whose TTL the standby had not read yet gets 60 seconds.")
+	case r.UnknownLeases > 0:
+		p.say("WARNING: the TTL of %s is unknown. Each gets %d seconds, and then loses its keys unless it is renewed. The first are %s; -o json lists more.",
+			doctor.Count(int(r.UnknownLeases), "lease"), r.AssumedTtl, strings.Join(leaseIDs(ids[:min(len(ids), 10)]), ", "))
+	}
+}
+
+// leaseIDs spells ids as etcdctl does.
+func leaseIDs(ids []int64) (list []string) {
+	for _, id := range ids {
+		list = append(list, fmt.Sprintf("%016x", id))
+	}
+	return list
 }

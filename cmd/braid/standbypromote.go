@@ -7,9 +7,8 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os/exec"
+	"os"
 	"os/signal"
-	"strings"
 	"sync/atomic"
 	"syscall"
 	"time"
@@ -88,9 +87,11 @@ func (p *promotion) run(cmd *cobra.Command) error {
 		return err
 	}
 	p.cmd, p.answers, p.attempt = cmd, bufio.NewReader(cmd.InOrStdin()), max(rand.Uint64(), 1)
-	ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
+	// Only this process can switch the clients back, so it outlives its output and any number of signals: a closed
+	// terminal sends two. SIGPIPE is caught, because the commands would inherit an ignored one.
+	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
+	ctx, stop := signal.NotifyContext(cmd.Context(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP, syscall.SIGQUIT)
 	defer stop()
-	context.AfterFunc(ctx, stop) // a second signal ends the process; the standby then aborts by itself
 	if p.force {
 		return p.runForced(ctx)
 	}
@@ -105,19 +106,6 @@ func (p *promotion) run(cmd *cobra.Command) error {
 		return fmt.Errorf("the cluster was already promoted, at revision %d; %s", result.Revision, startAnew)
 	}
 	return p.print(result)
-}
-
-// checkCommands finds syntax errors before the source is fenced.
-func (p *promotion) checkCommands() error {
-	for flag, command := range map[string]string{"--switch-command": p.switchCommand, "--switch-back-command": p.switchBack} {
-		if command == "" {
-			continue
-		}
-		if out, err := exec.Command("sh", "-n", "-c", command).CombinedOutput(); err != nil {
-			return fmt.Errorf("%s cannot be run: %w: %s", flag, err, strings.TrimSpace(string(out)))
-		}
-	}
-	return nil
 }
 
 func (p *promotion) say(format string, args ...any) {
@@ -135,20 +123,6 @@ func (p *promotion) confirm(ctx context.Context, question string) error {
 		return context.Cause(ctx)
 	}
 	return errors.New(`not confirmed: the answer must be "yes" (--yes skips the question)`)
-}
-
-// shell runs an operator's command, and kills all that it started if ctx ends first.
-func (p *promotion) shell(ctx context.Context, flag, command string) error {
-	p.say("running %s", flag)
-	c := exec.CommandContext(ctx, "sh", "-c", command)
-	c.Stdout, c.Stderr = p.cmd.ErrOrStderr(), p.cmd.ErrOrStderr()
-	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGKILL) }
-	c.WaitDelay = 100 * time.Millisecond // a daemon that it starts may keep the output open
-	if err := c.Run(); err != nil && !errors.Is(err, exec.ErrWaitDelay) {
-		return cmp.Or(context.Cause(ctx), fmt.Errorf("%s failed: %w", flag, err))
-	}
-	return nil
 }
 
 // cutOver uses the first endpoint that responds. It returns the last event: ready for a dry run, or else promoted.
@@ -269,7 +243,7 @@ func (p *promotion) switchClients(ctx context.Context) error {
 // giveUp aborts the attempt through any member. That is also the only way to learn that it has promoted after all.
 func (p *promotion) giveUp(cause error) (*standbypb.CutOverEvent, error) {
 	p.say("aborting the cut-over")
-	resp, err := p.abortCutOver(p.cmd, p.attempt)
+	resp, err := p.abortCutOver(p.cmd, &standbypb.AbortRequest{Attempt: p.attempt})
 	outcome := "the cut-over was aborted, and the source accepts writes again"
 	switch {
 	case err != nil && p.released.Load():
@@ -299,6 +273,10 @@ func (p *promotion) giveUp(cause error) (*standbypb.CutOverEvent, error) {
 		defer cancel()
 		if err := p.shell(ctx, "--switch-back-command", p.switchBack); err != nil {
 			outcome += fmt.Sprintf("; switch the clients back by hand: %v", err)
+		} else if resp != nil {
+			if _, err := p.abortCutOver(p.cmd, &standbypb.AbortRequest{Attempt: p.attempt, SwitchedBack: true}); err != nil {
+				outcome += fmt.Sprintf("; the clients are switched back, but the standby has not recorded that: %v", err)
+			}
 		}
 	}
 	return nil, fmt.Errorf("%w\n%s", cause, outcome)
@@ -317,6 +295,11 @@ type promotionJSON struct {
 	// What a forced promotion may have lost.
 	MissingRevisions int64   `json:"missingRevisions,omitempty"`
 	LagSeconds       float64 `json:"lagSeconds,omitempty"`
+	// The leases whose TTL was never read, with their ids in hexadecimal, and the TTL that they got.
+	UnknownLeases   int64    `json:"unknownLeases,omitempty"`
+	UnknownLeaseIDs []string `json:"unknownLeaseIDs,omitempty"`
+	AssumedTTL      int64    `json:"assumedTTL,omitempty"`
+	UsersOutdated   bool     `json:"usersOutdated,omitempty"`
 }
 
 func modeName(multiGroup bool) string {

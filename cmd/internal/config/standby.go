@@ -19,6 +19,8 @@ type Standby struct {
 	// User is NAME or NAME:PASSWORD. Read it through Credentials.
 	User         string
 	PasswordFile string
+	// AcceptOutdatedUsers is a flag of the node, because no user can be trusted to decide it.
+	AcceptOutdatedUsers bool
 }
 
 // Enabled reports whether --standby-of was given.

@@ -148,6 +148,8 @@ var Table = []Flag{
 		value: text(func(c *Config) *string { return &c.Standby.User })},
 	{Name: "standby-password-file", Usage: "File with the password of --standby-user.",
 		value: text(func(c *Config) *string { return &c.Standby.PasswordFile })},
+	{Name: "standby-accept-outdated-users", Kind: Bool, Default: "false", Usage: "Serve clients, and allow a forced promotion, although the standby lacks its source's current users. Unsafe: authentication may be off.",
+		value: boolean(func(c *Config) *bool { return &c.Standby.AcceptOutdatedUsers })},
 
 	// Security.
 	{Name: "cert-file", Usage: "Path to the client server TLS cert file.",

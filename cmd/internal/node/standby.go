@@ -1,6 +1,7 @@
 package node
 
 import (
+	"context"
 	"fmt"
 	"os"
 
@@ -10,6 +11,7 @@ import (
 	"braid/cmd/internal/rescue/etcddir"
 	"braid/cmd/internal/rescue/restore"
 	"braid/cmd/internal/standby"
+	"braid/gateway/auth"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
@@ -46,7 +48,11 @@ func prepareStandby(cfg *config.Config) error {
 func (n *Node) openStandby() {
 	source, err := standby.SourceConfig(&n.cfg.Standby)
 	n.standby = standby.New(standby.Config{
-		ClusterID: n.cluster, Source: source, SourceError: err, SingleGroup: n.cfg.SingleGroup,
+		ClusterID: n.cluster, Source: source, SourceError: err, SingleGroup: n.cfg.SingleGroup, AcceptOutdatedUsers: n.cfg.Standby.AcceptOutdatedUsers,
+		CheckRoot: func(ctx context.Context) error {
+			_, err := n.users.Check(ctx, 0, (*auth.View).IsAdminPermitted)
+			return err
+		},
 		Scratch:  changes.Scratch{Dir: snapshotDir(n.cfg), Free: n.space.SnapshotBytesMax},
 		Settings: n.oracle.Settings, Cluster: n.oracle, Engine: n.engine, Keys: n.engine.LiveKeys, Convert: n.membership.Convert,
 		Peers: n.peers, Leader: n.oracle.KnownLeader, RequestTimeout: n.requestTimeout(), Registry: n.registry, Logger: n.log,

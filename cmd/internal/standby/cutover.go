@@ -325,10 +325,16 @@ func (c *cutOver) checkUsers(ctx context.Context) error {
 		return err
 	}
 	v, err := c.s.store.confirmed(ctx)
-	if err == nil && state != auth.StateOf(v.settings) {
+	if err != nil {
+		return err
+	}
+	if state != auth.StateOf(v.settings) {
 		return errUsersDiffer
 	}
-	return err
+	if err := c.s.cfg.CheckRoot(ctx); err != nil { // the gateway may have admitted the caller under earlier users
+		return standbypb.Refusal(fmt.Sprintf("%v: %v", errUsersDiffer, err))
+	}
+	return nil
 }
 
 // fenceAndPromote leaves the source fenced only after a promotion, or if it cannot learn whether there was one.
@@ -351,7 +357,7 @@ func (c *cutOver) fenceAndPromote(ctx context.Context) (*standbypb.State, error)
 			_ = c.send(standbypb.CutOverEvent_RELEASED) // the client may have gone
 		}
 	}
-	resp, abortErr := c.s.abort(ctx, c.start.Attempt)
+	resp, abortErr := c.s.abort(ctx, &standbypb.AbortRequest{Attempt: c.start.Attempt})
 	switch {
 	case abortErr != nil:
 		return nil, fmt.Errorf("%w; the abort failed too: %w", err, abortErr)
@@ -374,6 +380,9 @@ func (c *cutOver) promote(ctx context.Context) (*standbypb.State, error) {
 	}
 	last, err := c.drain(ctx)
 	if err != nil {
+		return nil, err
+	}
+	if _, err := c.s.store.edit(ctx, func(s *standbypb.State) error { return s.BeginSwitch(attempt) }); err != nil {
 		return nil, err
 	}
 	if err := c.ask(ctx, standbypb.CutOverEvent_FENCED, "switching the clients"); err != nil {

@@ -82,12 +82,14 @@ func disarm(ctx context.Context, source *changes.Source, state *standbypb.State)
 }
 
 // abort commits the end of an attempt, and only then lifts its fence (H5).
-func (s *Service) abort(ctx context.Context, attempt uint64) (*standbypb.AbortResponse, error) {
+func (s *Service) abort(ctx context.Context, req *standbypb.AbortRequest) (*standbypb.AbortResponse, error) {
 	resp := &standbypb.AbortResponse{}
 	state, err := s.store.edit(ctx, func(state *standbypb.State) error {
 		before := state.Phase
-		state.Abort(attempt)
-		resp.Aborted = state.Phase != before
+		state.Abort(req.Attempt)
+		if resp.Aborted = state.Phase != before; req.SwitchedBack && state.Attempt == 0 {
+			state.ClientsSwitched = false
+		}
 		return nil
 	})
 	if err != nil {
@@ -113,7 +115,7 @@ func mayDisarm(state *standbypb.State) bool {
 
 // Abort implements standbypb.StandbyServer.
 func (s *Service) Abort(ctx context.Context, req *standbypb.AbortRequest) (*standbypb.AbortResponse, error) {
-	resp, err := s.abort(ctx, req.Attempt)
+	resp, err := s.abort(ctx, req)
 	return resp, toStatus(err)
 }
 
@@ -143,7 +145,7 @@ func (s *Service) superviseFence(ctx context.Context) {
 		} else {
 			attempt = v.state.Aborted[len(v.state.Aborted)-1]
 		}
-		resp, err := s.abort(ctx, attempt)
+		resp, err := s.abort(ctx, &standbypb.AbortRequest{Attempt: attempt})
 		if err == nil && resp.DisarmError != "" {
 			err = errors.New(resp.DisarmError)
 		}

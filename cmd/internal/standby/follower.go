@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -39,10 +40,9 @@ type follower struct {
 	source *changes.Source
 	writer *writer
 
-	stream       atomic.Pointer[changes.Stream]
-	step         atomic.Pointer[step]
-	usersCurrent atomic.Bool
-	problems     sync.Map // the last error of each kind of work, by its name
+	stream   atomic.Pointer[changes.Stream]
+	step     atomic.Pointer[step]
+	problems sync.Map // the last error of each kind of work, by its name
 }
 
 // step is the progress of a load, in bytes.
@@ -135,7 +135,7 @@ func (f *follower) run(ctx context.Context) (err error) {
 	group.Go(func() error { return f.followLeases(ctx) })
 	group.Go(func() error { return f.followUsers(ctx) })
 	group.Go(func() error { return f.followCompaction(ctx) })
-	group.Go(func() error { return f.countMembers(ctx) })
+	group.Go(func() error { return f.followMembers(ctx) })
 	group.Go(func() error { return f.logProblems(ctx) })
 	return group.Wait()
 }
@@ -281,14 +281,19 @@ func (f *follower) followLeases(ctx context.Context) error {
 	}
 }
 
-// countMembers records the size of the source, so that a forced promotion can say if it has asked only a part of it.
-func (f *follower) countMembers(ctx context.Context) error {
+// followMembers records the source's members, so that a forced promotion can ask those that --standby-of lacks.
+func (f *follower) followMembers(ctx context.Context) error {
 	for pause := time.Duration(0); task.Sleep(ctx, pause) == nil; {
 		var members []*pb.Member
 		if pause = retryAfter; !f.poll("list the source's members", func() (err error) { members, err = f.source.Members(ctx); return err }) {
 			continue
 		}
-		if _, err := f.edit(ctx, func(s *standbypb.State) { s.SourceMembers = int32(len(members)) }); err != nil {
+		var urls []string
+		for _, m := range members {
+			urls = append(urls, m.ClientURLs...)
+		}
+		slices.Sort(urls)
+		if _, err := f.edit(ctx, func(s *standbypb.State) { s.SourceMembers, s.SourceUrls = int32(len(members)), slices.Compact(urls) }); err != nil {
 			return err
 		}
 		pause = time.Minute

@@ -3,7 +3,10 @@ package standby
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"time"
 
@@ -32,16 +35,27 @@ func (s *Service) force(ctx context.Context, req *standbypb.ForceRequest) (*stan
 		return nil, err
 	}
 	s.askLeader(ctx)
-	resp := &standbypb.ForceResponse{Before: s.Report(), Revision: cmp.Or(v.state.LastRevision, int64(v.revision)) + forceBump}
-	if !v.state.Forced {
-		begin := func(state *standbypb.State) error { return state.BeginForce(req.SingleGroup || s.cfg.SingleGroup) }
-		if err := begin(v.state); err != nil {
-			return nil, err
+	resp := &standbypb.ForceResponse{Before: s.Report()}
+	if err := s.listUnknownLeases(resp); err != nil {
+		return nil, err
+	}
+	if resp.Revision = raisedRevision(v); !v.state.Forced {
+		begin := func(v view) ([]pdpb.Setting, error) {
+			v.state.SourceRevision = max(v.state.SourceRevision, resp.Before.SourceRevision)
+			if err := v.state.BeginForce(req.SingleGroup || s.cfg.SingleGroup); err != nil || !s.refuses(v) {
+				return nil, err
+			}
+			return nil, errOutdatedUsers
 		}
-		if resp.SourceError, err = s.checkSourceGone(ctx, v.state); err != nil || req.DryRun {
-			return resp, err
+		_, refused := begin(v)
+		if refused != nil && refused != errOutdatedUsers { // a source that runs is the better reason
+			return nil, refused
 		}
-		if _, err := s.store.edit(ctx, begin); err != nil {
+		resp.Revision = raisedRevision(v)
+		if resp.SourceError, err = s.checkSourceGone(ctx, v.state); err != nil || refused != nil || req.DryRun {
+			return resp, cmp.Or(err, refused)
+		}
+		if _, err := s.store.update(ctx, begin); err != nil {
 			return nil, err
 		}
 	} else if req.DryRun {
@@ -58,9 +72,30 @@ func (s *Service) force(ctx context.Context, req *standbypb.ForceRequest) (*stan
 			return nil, fmt.Errorf("the promotion is decided, and completes when the standby has a leader: %w", err)
 		}
 	}
-	err = s.convert(ctx, v.state)
-	resp.Before.Revision, resp.Revision, resp.MultiGroup = v.state.LastRevision, v.state.LastRevision+forceBump, s.cfg.Cluster.MultiGroup()
+	err = errors.Join(s.convert(ctx, v.state), s.listUnknownLeases(resp))
+	resp.Before.Revision, resp.Revision, resp.MultiGroup = v.state.LastRevision, raisedRevision(v), s.cfg.Cluster.MultiGroup()
 	return resp, err
+}
+
+const errOutdatedUsers standbypb.Refusal = "the standby has not got its source's current users, and once promoted it would admit " +
+	"clients that the source refused, perhaps without any authentication: keep clients away from all members, restart one with " +
+	"--standby-accept-outdated-users, repeat the command against it, and then set up users, roles and authentication again"
+
+// raisedRevision is above every revision of the source that the standby has heard of (H7).
+func raisedRevision(v view) int64 {
+	return max(cmp.Or(v.state.LastRevision, int64(v.revision)), v.state.SourceRevision) + forceBump
+}
+
+// unknownLeasesListed bounds the ids in a response.
+const unknownLeasesListed = 10_000
+
+// listUnknownLeases names the leases that a key has, and no listing of the source had (H8).
+func (s *Service) listUnknownLeases(resp *standbypb.ForceResponse) error {
+	leases, err := localLeases(s.cfg.Engine)
+	maps.DeleteFunc(leases, func(_, ttl int64) bool { return ttl != unlisted })
+	ids := slices.Sorted(maps.Keys(leases))
+	resp.UnknownLeases, resp.UnknownLeaseIds, resp.AssumedTtl = int64(len(ids)), ids[:min(len(ids), unknownLeasesListed)], unlistedTTL
+	return err
 }
 
 // electionWait is how long a source without a leader gets to elect one.
@@ -79,15 +114,41 @@ func (s *Service) checkSourceGone(ctx context.Context, state *standbypb.State) (
 		switch {
 		case err == nil:
 			return "", standbypb.Refusal(fmt.Sprintf("the source is running, at revision %d: promote without --force, or stop it for good first", head))
-		case changes.Denied(err) || strings.Contains(err.Error(), "tls: "): // gRPC keeps only the text of a failed handshake
+		case refusesLogin(err):
 			return "", standbypb.Refusal(fmt.Sprintf("the source is running, but the standby cannot log in (%v): correct that, or stop it for good first", err))
 		case !changes.Is(err, rpctypes.ErrNoLeader) || time.Since(began) > electionWait:
-			return strings.ToValidUTF8(err.Error(), "?"), ctx.Err()
+			others, refusal := s.checkOtherMembers(ctx, state)
+			return strings.ToValidUTF8(err.Error()+others, "?"), cmp.Or(refusal, ctx.Err())
 		}
 		if err := task.Sleep(ctx, pollEvery); err != nil {
 			return "", err
 		}
 	}
+}
+
+// checkOtherMembers asks the addresses that the source advertised and --standby-of lacks. They may belong to another
+// cluster by now, so only a response with the source's id counts.
+func (s *Service) checkOtherMembers(ctx context.Context, state *standbypb.State) (failure string, err error) {
+	cfg := s.cfg.Source
+	cfg.Endpoints = slices.DeleteFunc(slices.Clone(state.SourceUrls), func(url string) bool {
+		scheme, _, _ := strings.Cut(url, "://") // a password that is meant for TLS must not go without it
+		return slices.Contains(s.cfg.Source.Endpoints, url) || !strings.HasPrefix(s.cfg.Source.Endpoints[0], scheme+"://")
+	})
+	if len(cfg.Endpoints) == 0 {
+		return "", nil
+	}
+	source, err := changes.Open(cfg)
+	if err != nil {
+		return "", err
+	}
+	defer source.Close()
+	source.Expect(state.SourceCluster)
+	head, err := source.Head(ctx)
+	if err != nil {
+		return "; " + err.Error(), nil
+	}
+	return "", standbypb.Refusal(fmt.Sprintf("the source is running, at revision %d, on one of %s, which --standby-of lacks: "+
+		"add them and promote without --force, or stop it for good first", head, strings.Join(cfg.Endpoints, ",")))
 }
 
 // finishForce raises the revision, compacts there, and promotes (H7). Each step can be repeated by the next leader.
@@ -106,7 +167,7 @@ func (s *Service) finishForce(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	raised := mvcc.Revision(state.LastRevision + forceBump)
+	raised := mvcc.Revision(raisedRevision(view{state: state}))
 	if err := w.write(ctx, nil, raised, true); err != nil {
 		return err
 	}

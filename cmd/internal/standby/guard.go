@@ -14,6 +14,7 @@ import (
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/rescue/backup/backuppb"
 	"braid/cmd/internal/standby/standbypb"
+	"braid/gateway/auth"
 	"braid/pd/pdpb"
 )
 
@@ -23,11 +24,15 @@ type need int
 const (
 	needsPromotion need = iota // the default, so that a new method of etcd is refused
 	needsData
+	needsUsers // the call is authorized by the standby's users, and neither reads nor writes keys
 	needsNothing
 )
 
-// openServices neither read nor write keys.
-var openServices = []string{"/etcdserverpb.Cluster/", "/braid.admin.v1.", "/braid.doctor.v1.", "/braid.standby.v1.", "/grpc."}
+var (
+	adminServices = []string{"/etcdserverpb.Cluster/", "/braid.admin.v1.", "/braid.doctor.v1.", "/status/"}
+	// The standby's own service explains a refusal. Its promotions check the users themselves.
+	openServices = []string{"/braid.standby.v1.", "/grpc."}
+)
 
 func needOf(method string, req any) need {
 	switch method {
@@ -43,12 +48,17 @@ func needOf(method string, req any) need {
 		pb.Maintenance_Hash_FullMethodName, pb.Maintenance_HashKV_FullMethodName, backuppb.Backup_Export_FullMethodName:
 		return needsData
 	case pb.Maintenance_Status_FullMethodName, pb.Maintenance_Alarm_FullMethodName, pb.Maintenance_Defragment_FullMethodName,
-		pb.Maintenance_MoveLeader_FullMethodName, pb.Auth_Authenticate_FullMethodName, pb.Auth_AuthStatus_FullMethodName,
+		pb.Maintenance_MoveLeader_FullMethodName,
 		pb.Auth_UserGet_FullMethodName, pb.Auth_UserList_FullMethodName, pb.Auth_RoleGet_FullMethodName, pb.Auth_RoleList_FullMethodName:
+		return needsUsers
+	case pb.Auth_Authenticate_FullMethodName, pb.Auth_AuthStatus_FullMethodName:
 		return needsNothing
 	case adminpb.Admin_Convert_FullMethodName:
 	default:
-		if slices.ContainsFunc(openServices, func(service string) bool { return strings.HasPrefix(method, service) }) {
+		switch has := func(service string) bool { return strings.HasPrefix(method, service) }; {
+		case slices.ContainsFunc(adminServices, has):
+			return needsUsers
+		case slices.ContainsFunc(openServices, has):
 			return needsNothing
 		}
 	}
@@ -71,7 +81,7 @@ const renewalWait = time.Minute
 const (
 	whyStandby = "braid: this cluster is a standby, and serves only serializable reads and watches until it is promoted"
 	whyLoading = "braid: this standby has not loaded its source's data"
-	whyUsers   = "braid: this standby has not got its source's current users"
+	whyUsers   = `braid: this standby has not got its source's current users, so it refuses all clients; see "braid standby status"`
 	whyWaited  = "braid: this standby is not promoted yet"
 )
 
@@ -91,10 +101,10 @@ func (s *Service) Admit(ctx context.Context, method string, req any) error {
 		return nil
 	}
 	need := needOf(method, req)
-	if need == needsNothing {
+	switch starting := s.cfg.Cluster.Directory() == nil; {
+	case need == needsNothing, starting && need == needsUsers: // any node may be asked why it does not start
 		return nil
-	}
-	if s.cfg.Cluster.Directory() == nil {
+	case starting:
 		return refusal(whyLoading, req)
 	}
 	renewal, timeout := method == pb.Lease_LeaseKeepAlive_FullMethodName, s.cfg.RequestTimeout
@@ -104,6 +114,13 @@ func (s *Service) Admit(ctx context.Context, method string, req any) error {
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	defer s.held.Add(-1)
+	if need != needsPromotion {
+		select {
+		case <-s.firstPoll: // the users may have changed while this member was down
+		case <-ctx.Done():
+			return refusal(whyUsers, nil)
+		}
+	}
 	why := whyStandby
 	for mayWait := s.held.Add(1) <= heldMax; ; {
 		v, err := s.store.local()
@@ -112,11 +129,11 @@ func (s *Service) Admit(ctx context.Context, method string, req any) error {
 			return status.Error(codes.Internal, err.Error())
 		case v.state.Writable():
 			return nil
-		case !renewal && !v.state.Complete():
+		case !renewal && need != needsUsers && !v.state.Complete():
 			return refusal(whyLoading, req)
-		case need == needsData && v.state.UsersUnsafe:
+		case need != needsPromotion && s.refuses(v):
 			return refusal(whyUsers, req)
-		case need == needsData && v.state.Phase != standbypb.Phase_FORCING:
+		case need == needsUsers, need == needsData && v.state.Phase != standbypb.Phase_FORCING:
 			return nil
 		case !renewal && v.state.Phase != standbypb.Phase_CUTOVER && v.state.Phase != standbypb.Phase_FORCING:
 			return refusal(why, req)
@@ -137,6 +154,35 @@ func (s *Service) Watches() context.Context {
 // Writable reports whether the node knows that clients may write.
 func (s *Service) Writable() bool { return s.writable.Load() }
 
+// access is what decides whether a stream is admitted. When it changes, clients must open their streams again.
+type access struct {
+	users auth.State // zero while authentication is off
+	// A watcher that waits for a revision which the standby never got would skip it silently (H7).
+	forced bool
+}
+
+// endOutdatedStreams is called whenever the settings or the last poll have changed.
+func (s *Service) endOutdatedStreams() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	v, err := s.store.local()
+	if err != nil || v.state == nil || s.writable.Load() {
+		return // DirectoryChanged logs the error
+	}
+	now, why := access{forced: v.state.Forced}, whyUsers
+	if users := auth.StateOf(v.settings); users.Enabled {
+		now.users = users
+	}
+	if now.forced {
+		why = whyWaited
+	}
+	if now != s.access || !v.state.Writable() && s.refuses(v) {
+		s.endWatches(refusal(why, nil))
+		s.watches, s.endWatches = context.WithCancelCause(context.Background())
+	}
+	s.access = now
+}
+
 // DirectoryChanged must be called for each new directory, before later entries are applied. It does not block.
 func (s *Service) DirectoryChanged() {
 	if s.writable.Load() || s.cfg.Cluster.Directory() == nil {
@@ -147,17 +193,11 @@ func (s *Service) DirectoryChanged() {
 		s.cfg.Logger.Error("refusing clients", zap.Error(err))
 		return
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if v.state.GetForced() && !s.forced {
-		// A watcher that waits for a revision which the standby never got would skip it silently (H7).
-		s.forced = true
-		s.endWatches(refusal(whyWaited, nil))
-		s.watches, s.endWatches = context.WithCancelCause(context.Background())
-	}
-	if !v.state.Writable() {
+	if s.endOutdatedStreams(); !v.state.Writable() {
 		return
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	s.writable.Store(true)
 	for _, lead := range s.leads {
 		lead()

@@ -74,9 +74,6 @@ func (f *follower) loadSettings(ctx context.Context, c *snapfile.Content) error 
 	if err != nil {
 		return err
 	}
-	if _, err := f.edit(ctx, func(s *standbypb.State) { s.SourceCluster = f.source.Cluster() }); err != nil {
-		return err
-	}
 	if err := f.mirrorUsers(ctx, settings); err != nil {
 		return err
 	}

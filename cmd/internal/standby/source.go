@@ -42,6 +42,11 @@ func SourceConfig(flags *config.Standby) (c changes.Config, err error) {
 	return c, nil
 }
 
+// refusesLogin reports whether the source runs, but does not let the standby in.
+func refusesLogin(err error) bool {
+	return err != nil && (changes.Denied(err) || strings.Contains(err.Error(), "tls: ")) // gRPC keeps only the text of a failed handshake
+}
+
 // describe returns an error as valid UTF-8, with advice on the usual mistakes in the flags.
 func describe(err error) string {
 	text := strings.ToValidUTF8(err.Error(), "?")

@@ -55,6 +55,8 @@ type Config struct {
 	SourceError error
 	// SingleGroup keeps the cluster in single-group mode if this node promotes it.
 	SingleGroup bool
+	// AcceptOutdatedUsers makes this member serve, and promote by force, with users that the source no longer has.
+	AcceptOutdatedUsers bool
 	// Scratch holds snapshots and the spool.
 	Scratch changes.Scratch
 
@@ -65,6 +67,8 @@ type Config struct {
 	Keys func() int64
 	// Replica returns nil while there is no initialized replica.
 	Replica func() Replica
+	// CheckRoot authorizes a call by the current users.
+	CheckRoot func(context.Context) error
 	// Room returns an error while the cluster must not grow.
 	Room    func() error
 	Convert func(context.Context) (bool, error)
@@ -87,19 +91,23 @@ type Service struct {
 	writable atomic.Bool
 	held     atomic.Int64 // requests that wait for a cut-over
 	follower atomic.Pointer[follower]
+	polled   atomic.Pointer[poll]
+	// firstPoll is closed once this member has tried to reach the source, or knows that it will not.
+	firstPoll chan struct{}
 	// failedLoads belongs to Run.
 	failedLoads int
 
 	mu         sync.Mutex
 	watches    context.Context
 	endWatches context.CancelCauseFunc
-	forced     bool                     // watches were ended
+	access     access                   // under which the open watches were admitted
 	leads      map[pdpb.RegionID]func() // start the lease timers, once writable
 }
 
 // New also registers the handler for peers, and the metrics.
 func New(cfg Config) *Service {
-	s := &Service{cfg: cfg, store: store{cfg.Settings, cfg.RequestTimeout}, leads: map[pdpb.RegionID]func(){}}
+	s := &Service{cfg: cfg, store: store{cfg.Settings, cfg.RequestTimeout}, leads: map[pdpb.RegionID]func(){}, firstPoll: make(chan struct{})}
+	s.polled.Store(&poll{})
 	s.lag.currentAt = time.Now()
 	s.watches, s.endWatches = context.WithCancelCause(context.Background())
 	statusCall.Handle(cfg.Peers, s.serveStatus)
@@ -152,6 +160,7 @@ func (s *Service) Run(ctx context.Context) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	tasks.Go(func() { s.pollLeader(ctx) })
+	tasks.Go(func() { s.pollSource(ctx) })
 	tasks.Go(func() { s.superviseFence(ctx) })
 	logged, began := "", time.Now()
 	for task.Sleep(ctx, pollEvery) == nil {

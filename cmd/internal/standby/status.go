@@ -73,17 +73,20 @@ func (s *Service) Report() *standbypb.StatusResponse {
 	if v.state.Writable() {
 		return r
 	}
+	last := s.polled.Load()
+	r.UsersOutdated = last.outdated(v)
+	r.UsersCurrent = !r.UsersOutdated && last.current(v)
 	f := s.follower.Load()
 	if f != nil {
 		s.lag.observe(f)
 	}
 	s.lag.mu.Lock()
-	r.Source, r.SourceRevision, r.Problem = s.cfg.Source.Endpoints, s.lag.head, s.lag.problem
+	r.Source, r.SourceRevision, r.Problem = s.cfg.Source.Endpoints, max(s.lag.head, int64(last.head), v.state.SourceRevision), s.lag.problem
 	r.LagSeconds, r.LagMeasured = time.Since(s.lag.currentAt).Seconds(), s.lag.measured
 	leader := s.lag.remote
 	s.lag.mu.Unlock()
 	if f != nil {
-		r.UsersCurrent, r.Leases = f.usersCurrent.Load(), f.writer.leaseCount.Load()
+		r.Leases = f.writer.leaseCount.Load()
 		if step := f.step.Load(); step != nil {
 			r.Step, r.DoneBytes, r.TotalBytes = step.name, step.done, step.total
 		}
@@ -91,10 +94,16 @@ func (s *Service) Report() *standbypb.StatusResponse {
 			r.Problem = describe(err)
 		}
 	} else if leader != nil && !s.leading() {
-		r.UsersCurrent, r.Leases, r.Step, r.DoneBytes, r.TotalBytes = leader.UsersCurrent, leader.Leases, leader.Step, leader.DoneBytes, leader.TotalBytes
+		r.Leases, r.Step, r.DoneBytes, r.TotalBytes = leader.Leases, leader.Step, leader.DoneBytes, leader.TotalBytes
+		if len(r.Source) == 0 {
+			r.UsersCurrent = !r.UsersOutdated && leader.UsersCurrent
+		}
 	}
 	if v.state.Phase == standbypb.Phase_FAILED {
 		r.Problem = v.state.Failure
+	}
+	if r.Problem == "" && r.UsersOutdated && last.err != nil {
+		r.Problem = describe(last.err)
 	}
 	if r.SourceRevision > 0 {
 		r.SourceRevision = max(r.SourceRevision, r.Revision)

@@ -2,95 +2,59 @@ package standby
 
 import (
 	"context"
-	"fmt"
 	"time"
 
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/rescue/changes"
-	"braid/cmd/internal/standby/standbypb"
 	"braid/cmd/internal/task"
 	"braid/gateway/auth"
 	"braid/pd/pdpb"
 )
 
-// followUsers copies the source's users and roles. While it knows that its copy may admit more than the source does,
-// the standby refuses reads (H10).
+const copyingUsers = "copy the source's users"
+
+// followUsers copies the source's users and roles whenever a poll has found newer ones.
 func (f *follower) followUsers(ctx context.Context) error {
-	for failures := 0; ; {
+	failures := 0
+	for pause := time.Duration(0); task.Sleep(ctx, pause) == nil; {
 		v, err := f.s.store.local()
 		if err != nil {
 			return err
 		}
-		local := auth.StateOf(v.settings)
-		var remote auth.State
-		var failure error
-		read := f.poll("read the source's users", func() error { remote, failure = f.source.AuthState(ctx); return failure })
-		f.usersCurrent.Store(read && remote == local)
-		switch {
-		case changes.Denied(failure) || changes.Denied(f.state().Problem):
-			err = f.markUsers(ctx, true)
-		case !read:
-		case remote == local:
-			failures, err = 0, f.markUsers(ctx, false)
+		local, last := auth.StateOf(v.settings), f.s.polled.Load()
+		if pause = pollEvery; !f.report("read the source's users", last.err) || !last.responded {
+			continue
+		}
+		if !local.Before(last.users) || !f.state().Verified {
+			failures = 0
 			f.report(copyingUsers, nil)
-		case remote.Before(local):
-			f.report(copyingUsers, fmt.Errorf("their revision has fallen from %d to %d", local.Revision, remote.Revision))
-		default:
-			var copied bool
-			if copied, err = f.copyUsers(ctx, failures > 0 || remote.Enabled && !local.Enabled); copied {
-				failures = 0
-				continue
+			continue
+		}
+		var users []pdpb.Setting
+		began := time.Now()
+		if failures++; f.poll(copyingUsers, func() (err error) { users, err = f.source.Users(ctx, f.s.cfg.Scratch); return err }) {
+			if err := f.mirrorUsers(ctx, users); err != nil {
+				return err
 			}
-			failures++
+			failures = 0
+			f.s.cfg.Logger.Info("copied the source's users and roles", zap.Duration("took", time.Since(began)))
 		}
-		if err == nil {
-			err = task.Sleep(ctx, usersEvery+changes.DownloadPause(failures))
-		}
-		if err != nil {
-			return err
-		}
+		pause = usersEvery + changes.DownloadPause(failures)
 	}
+	return ctx.Err()
 }
 
-const copyingUsers = "copy the source's users"
-
-func (f *follower) copyUsers(ctx context.Context, unsafe bool) (copied bool, err error) {
-	if unsafe {
-		if err := f.markUsers(ctx, true); err != nil {
-			return false, err
-		}
-	}
-	var users []pdpb.Setting
-	began := time.Now()
-	if !f.poll(copyingUsers, func() (err error) { users, err = f.source.Users(ctx, f.s.cfg.Scratch); return err }) {
-		return false, nil
-	}
-	if err := f.mirrorUsers(ctx, users); err != nil {
-		return false, err
-	}
-	f.s.cfg.Logger.Info("copied the source's users and roles", zap.Duration("took", time.Since(began)))
-	return true, task.Sleep(ctx, usersEvery)
-}
-
-func (f *follower) markUsers(ctx context.Context, unsafe bool) error {
-	v, err := f.s.store.local()
-	if err == nil && v.state.UsersUnsafe != unsafe {
-		_, err = f.edit(ctx, func(s *standbypb.State) { s.UsersUnsafe = unsafe })
-	}
-	return err
-}
-
-// mirrorUsers ignores an older state, which a deposed leader may have read.
+// mirrorUsers ignores an older state, which a deposed leader may have read. It leaves UsersUnsafe to the next poll,
+// because the users may have changed again during the download.
 func (f *follower) mirrorUsers(ctx context.Context, users []pdpb.Setting) error {
 	_, err := f.s.store.update(ctx, func(v view) ([]pdpb.Setting, error) {
-		switch {
-		case !v.state.Follows():
+		if !v.state.Follows() {
 			return nil, errStopped
-		case auth.StateOf(users).Before(auth.StateOf(v.settings)):
+		}
+		if v.state.SourceCluster = f.source.Cluster(); auth.StateOf(users).Before(auth.StateOf(v.settings)) {
 			return nil, nil
 		}
-		v.state.UsersUnsafe = false
 		return auth.Mirror(v.settings, users), nil
 	})
 	return err

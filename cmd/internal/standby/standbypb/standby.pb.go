@@ -164,12 +164,18 @@ type State struct {
 	Forced       bool  `protobuf:"varint,10,opt,name=forced,proto3" json:"forced,omitempty"`
 	// The cluster stays in single-group mode.
 	SingleGroup bool `protobuf:"varint,11,opt,name=single_group,json=singleGroup,proto3" json:"single_group,omitempty"`
-	// The source may deny what the standby's users allow, so reads are refused.
+	// The source may deny what the standby's users allow, so clients are refused.
 	UsersUnsafe bool `protobuf:"varint,12,opt,name=users_unsafe,json=usersUnsafe,proto3" json:"users_unsafe,omitempty"`
 	// How many members the source had when it was last asked.
 	SourceMembers int32 `protobuf:"varint,13,opt,name=source_members,json=sourceMembers,proto3" json:"source_members,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// The client URLs that those members advertised.
+	SourceUrls []string `protobuf:"bytes,14,rep,name=source_urls,json=sourceUrls,proto3" json:"source_urls,omitempty"`
+	// A revision that the source had, and the cluster may lack. A forced promotion ends above it.
+	SourceRevision int64 `protobuf:"varint,15,opt,name=source_revision,json=sourceRevision,proto3" json:"source_revision,omitempty"`
+	// A cut-over has begun to switch the clients, and nobody has reported them back on the source.
+	ClientsSwitched bool `protobuf:"varint,16,opt,name=clients_switched,json=clientsSwitched,proto3" json:"clients_switched,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *State) Reset() {
@@ -293,6 +299,27 @@ func (x *State) GetSourceMembers() int32 {
 	return 0
 }
 
+func (x *State) GetSourceUrls() []string {
+	if x != nil {
+		return x.SourceUrls
+	}
+	return nil
+}
+
+func (x *State) GetSourceRevision() int64 {
+	if x != nil {
+		return x.SourceRevision
+	}
+	return 0
+}
+
+func (x *State) GetClientsSwitched() bool {
+	if x != nil {
+		return x.ClientsSwitched
+	}
+	return false
+}
+
 type StatusRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -347,7 +374,9 @@ type StatusResponse struct {
 	TotalBytes int64  `protobuf:"varint,11,opt,name=total_bytes,json=totalBytes,proto3" json:"total_bytes,omitempty"`
 	MultiGroup bool   `protobuf:"varint,12,opt,name=multi_group,json=multiGroup,proto3" json:"multi_group,omitempty"`
 	// Without it, lag_seconds counts from the start of a member.
-	LagMeasured   bool `protobuf:"varint,13,opt,name=lag_measured,json=lagMeasured,proto3" json:"lag_measured,omitempty"`
+	LagMeasured bool `protobuf:"varint,13,opt,name=lag_measured,json=lagMeasured,proto3" json:"lag_measured,omitempty"`
+	// The source may refuse clients that the standby's users admit.
+	UsersOutdated bool `protobuf:"varint,14,opt,name=users_outdated,json=usersOutdated,proto3" json:"users_outdated,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -469,6 +498,13 @@ func (x *StatusResponse) GetMultiGroup() bool {
 func (x *StatusResponse) GetLagMeasured() bool {
 	if x != nil {
 		return x.LagMeasured
+	}
+	return false
+}
+
+func (x *StatusResponse) GetUsersOutdated() bool {
+	if x != nil {
+		return x.UsersOutdated
 	}
 	return false
 }
@@ -627,8 +663,10 @@ func (x *CutOverEvent) GetWarnings() []string {
 }
 
 type AbortRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Attempt       uint64                 `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"` // zero means the running one
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Attempt uint64                 `protobuf:"varint,1,opt,name=attempt,proto3" json:"attempt,omitempty"` // zero means the running one
+	// The clients use the source again.
+	SwitchedBack  bool `protobuf:"varint,2,opt,name=switched_back,json=switchedBack,proto3" json:"switched_back,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -668,6 +706,13 @@ func (x *AbortRequest) GetAttempt() uint64 {
 		return x.Attempt
 	}
 	return 0
+}
+
+func (x *AbortRequest) GetSwitchedBack() bool {
+	if x != nil {
+		return x.SwitchedBack
+	}
+	return false
 }
 
 type AbortResponse struct {
@@ -790,9 +835,13 @@ type ForceResponse struct {
 	Revision   int64                  `protobuf:"varint,2,opt,name=revision,proto3" json:"revision,omitempty"` // to which the cluster is raised and compacted
 	MultiGroup bool                   `protobuf:"varint,3,opt,name=multi_group,json=multiGroup,proto3" json:"multi_group,omitempty"`
 	// How the source failed to respond.
-	SourceError   string `protobuf:"bytes,4,opt,name=source_error,json=sourceError,proto3" json:"source_error,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	SourceError string `protobuf:"bytes,4,opt,name=source_error,json=sourceError,proto3" json:"source_error,omitempty"`
+	// The leases whose TTL the standby never read: their number, the lowest ids, and the TTL that they get.
+	UnknownLeases   int64   `protobuf:"varint,5,opt,name=unknown_leases,json=unknownLeases,proto3" json:"unknown_leases,omitempty"`
+	UnknownLeaseIds []int64 `protobuf:"varint,6,rep,packed,name=unknown_lease_ids,json=unknownLeaseIds,proto3" json:"unknown_lease_ids,omitempty"`
+	AssumedTtl      int64   `protobuf:"varint,7,opt,name=assumed_ttl,json=assumedTtl,proto3" json:"assumed_ttl,omitempty"`
+	unknownFields   protoimpl.UnknownFields
+	sizeCache       protoimpl.SizeCache
 }
 
 func (x *ForceResponse) Reset() {
@@ -851,6 +900,27 @@ func (x *ForceResponse) GetSourceError() string {
 		return x.SourceError
 	}
 	return ""
+}
+
+func (x *ForceResponse) GetUnknownLeases() int64 {
+	if x != nil {
+		return x.UnknownLeases
+	}
+	return 0
+}
+
+func (x *ForceResponse) GetUnknownLeaseIds() []int64 {
+	if x != nil {
+		return x.UnknownLeaseIds
+	}
+	return nil
+}
+
+func (x *ForceResponse) GetAssumedTtl() int64 {
+	if x != nil {
+		return x.AssumedTtl
+	}
+	return 0
 }
 
 type CutOverRequest_Start struct {
@@ -917,7 +987,7 @@ var File_cmd_internal_standby_standbypb_standby_proto protoreflect.FileDescripto
 
 const file_cmd_internal_standby_standbypb_standby_proto_rawDesc = "" +
 	"\n" +
-	",cmd/internal/standby/standbypb/standby.proto\x12\x10braid.standby.v1\"\xba\x03\n" +
+	",cmd/internal/standby/standbypb/standby.proto\x12\x10braid.standby.v1\"\xaf\x04\n" +
 	"\x05State\x12-\n" +
 	"\x05phase\x18\x01 \x01(\x0e2\x17.braid.standby.v1.PhaseR\x05phase\x12%\n" +
 	"\x0esource_cluster\x18\x02 \x01(\x04R\rsourceCluster\x12\x16\n" +
@@ -932,8 +1002,12 @@ const file_cmd_internal_standby_standbypb_standby_proto_rawDesc = "" +
 	" \x01(\bR\x06forced\x12!\n" +
 	"\fsingle_group\x18\v \x01(\bR\vsingleGroup\x12!\n" +
 	"\fusers_unsafe\x18\f \x01(\bR\vusersUnsafe\x12%\n" +
-	"\x0esource_members\x18\r \x01(\x05R\rsourceMembers\"\x0f\n" +
-	"\rStatusRequest\"\xac\x03\n" +
+	"\x0esource_members\x18\r \x01(\x05R\rsourceMembers\x12\x1f\n" +
+	"\vsource_urls\x18\x0e \x03(\tR\n" +
+	"sourceUrls\x12'\n" +
+	"\x0fsource_revision\x18\x0f \x01(\x03R\x0esourceRevision\x12)\n" +
+	"\x10clients_switched\x18\x10 \x01(\bR\x0fclientsSwitched\"\x0f\n" +
+	"\rStatusRequest\"\xd3\x03\n" +
 	"\x0eStatusResponse\x12-\n" +
 	"\x05state\x18\x01 \x01(\v2\x17.braid.standby.v1.StateR\x05state\x12\x16\n" +
 	"\x06source\x18\x02 \x03(\tR\x06source\x12\x1a\n" +
@@ -952,7 +1026,8 @@ const file_cmd_internal_standby_standbypb_standby_proto_rawDesc = "" +
 	"totalBytes\x12\x1f\n" +
 	"\vmulti_group\x18\f \x01(\bR\n" +
 	"multiGroup\x12!\n" +
-	"\flag_measured\x18\r \x01(\bR\vlagMeasured\"\xbe\x01\n" +
+	"\flag_measured\x18\r \x01(\bR\vlagMeasured\x12%\n" +
+	"\x0eusers_outdated\x18\x0e \x01(\bR\rusersOutdated\"\xbe\x01\n" +
 	"\x0eCutOverRequest\x12<\n" +
 	"\x05start\x18\x01 \x01(\v2&.braid.standby.v1.CutOverRequest.StartR\x05start\x1an\n" +
 	"\x05Start\x12\x18\n" +
@@ -978,22 +1053,27 @@ const file_cmd_internal_standby_standbypb_standby_proto_rawDesc = "" +
 	"\n" +
 	"\x06FENCED\x10\x03\x12\f\n" +
 	"\bPROMOTED\x10\x04\x12\f\n" +
-	"\bRELEASED\x10\x05\"(\n" +
+	"\bRELEASED\x10\x05\"M\n" +
 	"\fAbortRequest\x12\x18\n" +
-	"\aattempt\x18\x01 \x01(\x04R\aattempt\"{\n" +
+	"\aattempt\x18\x01 \x01(\x04R\aattempt\x12#\n" +
+	"\rswitched_back\x18\x02 \x01(\bR\fswitchedBack\"{\n" +
 	"\rAbortResponse\x12-\n" +
 	"\x05state\x18\x01 \x01(\v2\x17.braid.standby.v1.StateR\x05state\x12!\n" +
 	"\fdisarm_error\x18\x02 \x01(\tR\vdisarmError\x12\x18\n" +
 	"\aaborted\x18\x03 \x01(\bR\aaborted\"J\n" +
 	"\fForceRequest\x12\x17\n" +
 	"\adry_run\x18\x01 \x01(\bR\x06dryRun\x12!\n" +
-	"\fsingle_group\x18\x02 \x01(\bR\vsingleGroup\"\xa9\x01\n" +
+	"\fsingle_group\x18\x02 \x01(\bR\vsingleGroup\"\x9d\x02\n" +
 	"\rForceResponse\x128\n" +
 	"\x06before\x18\x01 \x01(\v2 .braid.standby.v1.StatusResponseR\x06before\x12\x1a\n" +
 	"\brevision\x18\x02 \x01(\x03R\brevision\x12\x1f\n" +
 	"\vmulti_group\x18\x03 \x01(\bR\n" +
 	"multiGroup\x12!\n" +
-	"\fsource_error\x18\x04 \x01(\tR\vsourceError*n\n" +
+	"\fsource_error\x18\x04 \x01(\tR\vsourceError\x12%\n" +
+	"\x0eunknown_leases\x18\x05 \x01(\x03R\runknownLeases\x12*\n" +
+	"\x11unknown_lease_ids\x18\x06 \x03(\x03R\x0funknownLeaseIds\x12\x1f\n" +
+	"\vassumed_ttl\x18\a \x01(\x03R\n" +
+	"assumedTtl*n\n" +
 	"\x05Phase\x12\x15\n" +
 	"\x11PHASE_UNSPECIFIED\x10\x00\x12\v\n" +
 	"\aLOADING\x10\x01\x12\r\n" +

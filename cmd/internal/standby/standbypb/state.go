@@ -102,6 +102,15 @@ func (s *State) Abort(attempt uint64) {
 	}
 }
 
+// BeginSwitch records that the running attempt is about to switch the clients.
+func (s *State) BeginSwitch(attempt uint64) error {
+	if s.Attempt != attempt || s.Phase != Phase_CUTOVER {
+		return ErrAborted
+	}
+	s.ClientsSwitched = true
+	return nil
+}
+
 // Promote completes the running attempt.
 func (s *State) Promote(attempt uint64, revision int64, singleGroup bool) error {
 	if s.Attempt != attempt || s.Phase != Phase_CUTOVER && (s.Phase != Phase_PROMOTED || s.Forced) {
