@@ -2,7 +2,9 @@ package doctor
 
 import (
 	"fmt"
+	"slices"
 
+	"braid/cmd/internal/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/standby/standbypb"
 )
 
@@ -75,4 +77,24 @@ func (c *Cluster) standbyFindings() []Finding {
 	}
 	f.Evidence = append(f.Evidence, fmt.Sprintf("it is at revision %d, and lacks at least %s", r.Revision, Count(int(r.LagRevisions()), "revision")))
 	return []Finding{f}
+}
+
+// isFence reports whether an alarm is that of a standby's cut-over, which names an id that no member has.
+func (c *Cluster) isFence(a *doctorpb.Alarm) bool {
+	return a.Type == "CORRUPT" && !slices.ContainsFunc(c.members, func(m *doctorpb.Member) bool { return m.Id == a.Member })
+}
+
+func fenceFinding(a *doctorpb.Alarm) Finding {
+	return Finding{
+		Code: "fenced", Severity: Critical, Area: Migration, Summary: "the cluster is fenced by a standby's cut-over: writes are refused",
+		Evidence: []string{
+			fmt.Sprintf("the CORRUPT alarm names %x, which is not a member", a.Member),
+			"do not lift it: if the standby was promoted, both clusters would take writes",
+		},
+		Next: []Step{
+			{"Ask the standby. If it is promoted, send the clients there and stop this cluster for good.", "braid standby status --endpoints STANDBY"},
+			{"If it is not, let it lift its own fence. If there never was a standby, the alarm is that of a removed member; see docs/operations/corruption.md.",
+				"braid standby abort --endpoints STANDBY"},
+		},
+	}
 }

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/dustin/go-humanize"
@@ -108,7 +109,12 @@ func writeStall(m *doctorpb.Member) *Finding {
 }
 
 func (c *Cluster) alarms() (findings []Finding) {
+	fenced := slices.ContainsFunc(c.Alarms(), c.isFence)
 	for _, a := range c.Alarms() {
+		if c.isFence(a) {
+			findings = append(findings, fenceFinding(a))
+			continue
+		}
 		f := Finding{
 			Code: "alarm", Severity: Critical, Area: MVCC, Node: c.Name(a.Member), Summary: "the " + a.Type + " alarm is raised: writes are refused",
 			Evidence: []string{"raised for member " + c.Name(a.Member)}, Next: []Step{readLog(c.Name(a.Member))},
@@ -116,7 +122,9 @@ func (c *Cluster) alarms() (findings []Finding) {
 		if a.Type == "NOSPACE" {
 			f.Area, f.Next = Disk, append(compactSteps(c.newest()), Step{"Return free space to the file system.", "etcdctl defrag --cluster"})
 		}
-		f.Next = append(f.Next, Step{"Once the cause is fixed, allow writes again.", "etcdctl alarm disarm"})
+		if !fenced { // the command lifts all alarms
+			f.Next = append(f.Next, Step{"Once the cause is fixed, allow writes again.", "etcdctl alarm disarm"})
+		}
 		findings = append(findings, f)
 	}
 	return findings
