@@ -274,7 +274,7 @@ func TestQuotaDuringFence(t *testing.T) {
 
 // TestTwoStandbys checks that one standby's cut-over cannot rely on, or lift, the fence of another.
 func TestTwoStandbys(t *testing.T) {
-	inLong(t)
+	inShort(t)
 	s, w := startMove(t, etcd, 1, 1)
 	other := startStandby(s.source, 1)
 	s.promoteNow().succeeds()
@@ -286,7 +286,7 @@ func TestTwoStandbys(t *testing.T) {
 
 // TestTwoStandbysAtOnce confirms the cut-overs of two standbys together, so that neither sees a fence beforehand.
 func TestTwoStandbysAtOnce(t *testing.T) {
-	inLong(t)
+	inShort(t)
 	source := startSource(t, etcd, 1)
 	source.put("a", "")
 	standbys := []*standby{startStandby(source, 1), startStandby(source, 1)}

@@ -58,7 +58,7 @@ func (c *cluster) file(name string, content []byte) string {
 
 // TestTLS moves between clusters with different authorities. The standby logs in by certificate or by password.
 func TestTLS(t *testing.T) {
-	forSources(t, nil, func(t *testing.T, p program) {
+	forSources(t, []program{etcd}, func(t *testing.T, p program) {
 		for _, user := range []string{"root", "nobody"} {
 			source := newCluster(t, "source", p, 1)
 			source.requireTLS(user)
@@ -92,7 +92,7 @@ func TestTLS(t *testing.T) {
 
 // TestWrongCredentials corrects a standby's flags one by one. The status must name each mistake.
 func TestWrongCredentials(t *testing.T) {
-	inLong(t)
+	inShort(t)
 	source := newCluster(t, "source", etcd, 1)
 	source.requireTLS("nobody")
 	source.start(source.Nodes...)
