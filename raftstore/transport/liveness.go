@@ -112,6 +112,7 @@ func (p *peer) look(detour bool) (down bool) {
 	if !p.missed(looks) || !p.alive.CompareAndSwap(true, false) {
 		return false
 	}
+	p.life.since = time.Now()
 	p.calls.setSilent(true)
 	return true
 }

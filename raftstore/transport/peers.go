@@ -120,6 +120,20 @@ func (t *Transport) ConnectedFor(id raftid.StoreID) time.Duration {
 	return max(time.Since(p.life.since), 1)
 }
 
+// DownSince returns when a peer was declared down. It is zero for one that is alive, or was never heard in this run.
+func (t *Transport) DownSince(id raftid.StoreID) time.Time {
+	p := t.peer(id)
+	if p == nil {
+		return time.Time{}
+	}
+	p.life.Lock()
+	defer p.life.Unlock()
+	if p.alive.Load() {
+		return time.Time{}
+	}
+	return p.life.since
+}
+
 // Disconnect ends all streams to and from a peer, which then has to pass the handshake again.
 func (t *Transport) Disconnect(id raftid.StoreID) {
 	if p := t.peer(id); p != nil {

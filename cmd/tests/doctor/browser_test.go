@@ -124,23 +124,41 @@ func (b *browser) overChart(x int) object {
 	return object{"type": "pointerMove", "origin": b.find("canvas"), "x": x, "y": 0}
 }
 
+// holds fails unless a JavaScript expression is true.
+func (b *browser) holds(expression string, args ...string) error {
+	var text *string
+	script := "return (" + expression + ") ? null : document.body.innerText"
+	must(b.t, b.call("POST", "/execute/sync", object{"script": script, "args": append([]string{}, args...)}, &text))
+	if text != nil {
+		return fmt.Errorf("%s %q is false on this page:\n%s", expression, args, *text)
+	}
+	return nil
+}
+
 // await waits until a JavaScript expression is true.
 func (b *browser) await(expression string, args ...string) {
 	b.t.Helper()
-	eventually(b.t, func() error {
-		var text *string
-		script := "return (" + expression + ") ? null : document.body.innerText"
-		must(b.t, b.call("POST", "/execute/sync", object{"script": script, "args": append([]string{}, args...)}, &text))
-		if text != nil {
-			return fmt.Errorf("%s %q is false on this page:\n%s", expression, args, *text)
-		}
-		return nil
-	})
+	eventually(b.t, func() error { return b.holds(expression, args...) })
 }
+
+// expect is await without waiting, and lets the test continue.
+func (b *browser) expect(expression string, args ...string) {
+	b.t.Helper()
+	if err := b.holds(expression, args...); err != nil {
+		b.t.Error(err)
+	}
+}
+
+const hasText = "document.querySelector(arguments[0])?.textContent.includes(arguments[1])"
 
 func (b *browser) awaitText(selector, text string) {
 	b.t.Helper()
-	b.await("document.querySelector(arguments[0])?.textContent.includes(arguments[1])", selector, text)
+	b.await(hasText, selector, text)
+}
+
+func (b *browser) expectText(selector, text string) {
+	b.t.Helper()
+	b.expect(hasText, selector, text)
 }
 
 // checkConsole fails on script errors, failed requests and policy violations.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
@@ -29,6 +30,9 @@ func (c *Cluster) membership() (findings []Finding) {
 			}
 			f.Code, f.Summary = "node-down", f.Node+" is down"
 			f.Evidence = []string{"no reporting node hears from it", fmt.Sprintf("its state is %s; it holds %s", m.State, Count(replicas, "region replica"))}
+			if since := c.DownSince(m.Id); !since.IsZero() {
+				f.Evidence[0] = "no reporting node has heard from it since " + since.Format(time.RFC3339)
+			}
 			f.Next[0].Advice = "Find out on " + f.Node + " why it is not running, and start it."
 			if !slices.ContainsFunc(c.groups, func(g *doctorpb.Group) bool { return !c.HasQuorum(g) }) {
 				f.Next = append(f.Next, Step{"Only if it is gone for good, remove it.", fmt.Sprintf("etcdctl member remove %x", m.Id)})

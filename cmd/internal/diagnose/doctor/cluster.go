@@ -6,9 +6,11 @@ import (
 	"fmt"
 	"slices"
 	"sort"
+	"time"
 
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/standby/standbypb"
 )
 
 // Cluster is an immutable index of a survey.
@@ -104,6 +106,21 @@ func (c *Cluster) HasQuorum(g *doctorpb.Group) bool {
 	}
 	return majority(adminpb.Peer_INCOMING) && majority(adminpb.Peer_DEMOTING)
 }
+
+// DownSince returns when the last reporting node lost a member. It is zero if the member is up, or if no node knows.
+func (c *Cluster) DownSince(store uint64) time.Time {
+	var latest int64
+	for _, m := range c.reporters {
+		latest = max(latest, m.Report.DownSince[store])
+	}
+	if latest == 0 || c.up[store] {
+		return time.Time{}
+	}
+	return time.UnixMilli(latest).UTC()
+}
+
+// StandbyStatus returns the status of a standby, or nil if the cluster is writable.
+func (c *Cluster) StandbyStatus() *standbypb.StatusResponse { return c.standbyReport() }
 
 // Find returns the index of the region that holds a key, or -1 if no regions are known.
 func (c *Cluster) Find(key []byte) int {

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"fmt"
+	"time"
 
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
 )
@@ -14,6 +15,8 @@ type Node struct {
 	Health  string   `json:"health"`            // up, starting, stalled or down
 	Zone    string   `json:"zone,omitempty"`    // without a report, the last known one
 	Figures *Figures `json:"figures,omitempty"` // nil without a report
+	// DownSince is left out if no reporting node saw the member go down.
+	DownSince time.Time `json:"downSince,omitzero"`
 }
 
 // Figures summarize a node's report.
@@ -44,7 +47,7 @@ type Figures struct {
 }
 
 func (c *Cluster) node(m *doctorpb.Member) Node {
-	n, r := Node{ID: fmt.Sprintf("%x", m.Id), Name: name(m), State: m.State, Health: "up", Zone: Printable(zone(m))}, m.Report
+	n, r := Node{ID: fmt.Sprintf("%x", m.Id), Name: name(m), State: m.State, Health: "up", Zone: Printable(zone(m)), DownSince: c.DownSince(m.Id)}, m.Report
 	switch {
 	case r.GetDisk().GetStalled():
 		n.Health = "stalled"

@@ -24,6 +24,7 @@ type view struct {
 	doctor.Diagnosis
 	Time        time.Time `json:"time"`
 	SingleGroup bool      `json:"singleGroup"`
+	Notice      string    `json:"standbyNotice,omitempty"`
 	Alarms      []string  `json:"alarms"`
 	Moves       []move    `json:"moves"` // running ones, then the last finished ones
 	Running     int       `json:"running"`
@@ -39,14 +40,16 @@ type view struct {
 
 // column is one or more adjacent regions on the key axis.
 type column struct {
-	First    uint64           `json:"first"`
-	Last     uint64           `json:"last"`
-	Regions  int              `json:"regions"`
-	Start    string           `json:"start"`
-	End      string           `json:"end"`
-	Bytes    uint64           `json:"bytes"`
-	NoQuorum int              `json:"noQuorum"`
-	Nodes    map[string]share `json:"nodes"`
+	First    uint64 `json:"first"`
+	Last     uint64 `json:"last"`
+	Regions  int    `json:"regions"`
+	Start    string `json:"start"`
+	End      string `json:"end"`
+	Bytes    uint64 `json:"bytes"`
+	NoQuorum int    `json:"noQuorum"`
+	// NoQuorumSeconds is for how long a region has certainly had no quorum.
+	NoQuorumSeconds float64          `json:"noQuorumSeconds,omitempty"`
+	Nodes           map[string]share `json:"nodes"`
 }
 
 // share is a node's part in a column.
@@ -113,7 +116,7 @@ func byZone(a, b doctor.Node) int {
 
 // view returns a view without what happened over time, and the request for that.
 func (s *snapshot) view(q query) (*view, *doctorpb.HistoryRequest) {
-	v := &view{Diagnosis: s.diagnosis, Time: s.at, SingleGroup: s.SingleGroup}
+	v := &view{Diagnosis: s.diagnosis, Time: s.at, SingleGroup: s.SingleGroup, Notice: standbyNotice(s.StandbyStatus())}
 	for _, a := range s.Alarms() {
 		v.Alarms = append(v.Alarms, a.Type+" on "+s.Name(a.Member))
 	}
@@ -143,12 +146,29 @@ func (s *snapshot) view(q query) (*view, *doctorpb.HistoryRequest) {
 func parts(n, size int) int { return max(1, (n+size-1)/size) }
 
 func (s *snapshot) region(g *doctorpb.Group) region {
+	if !s.HasQuorum(g) { // a leader may not have noticed yet, and older releases count retries as load
+		return region{Group: g}
+	}
 	store, leader := s.Leader(g)
 	r := region{Group: g, leader: store, bytes: leader.GetBytes()}
 	for _, p := range g.Peers {
 		r.load += float64(s.Replica(g.Id, p.Store).GetLoad())
 	}
 	return r
+}
+
+// outage returns how long ago a group's last replica went down, or zero if that is unknown.
+func (s *snapshot) outage(g *doctorpb.Group) time.Duration {
+	var last time.Time
+	for _, p := range g.Peers {
+		if since := s.DownSince(p.Store); since.After(last) {
+			last = since
+		}
+	}
+	if last.IsZero() {
+		return 0
+	}
+	return max(s.at.Sub(last), 0)
 }
 
 func (s *snapshot) column(regions []region) column {
@@ -160,7 +180,7 @@ func (s *snapshot) column(regions []region) column {
 	for _, r := range regions {
 		c.Bytes += r.bytes
 		if !s.HasQuorum(r.Group) {
-			c.NoQuorum++
+			c.NoQuorum, c.NoQuorumSeconds = c.NoQuorum+1, max(c.NoQuorumSeconds, s.outage(r.Group).Seconds())
 		}
 		for _, p := range r.Peers {
 			id := nodeID(p.Store)

@@ -84,12 +84,18 @@ func (s *Service) observe(ctx context.Context) (*doctorpb.NodeReport, error) {
 		if now.Leaderless = now.Leaderless && was.GetLeaderless(); known {
 			now.Before = was.Positions
 		}
-		now.Load = float32(float64(now.traffic-min(was.traffic, now.traffic)) / r.Observed.Seconds)
+		if !now.Leaderless { // otherwise its traffic is retries that fail
+			now.Load = float32(float64(now.traffic-min(was.traffic, now.traffic)) / r.Observed.Seconds)
+		}
 		now.Bytes = s.sizes.byRegion[id].bytes
 		r.Replicas = append(r.Replicas, now.Replica)
 	}
 	slices.SortFunc(r.Replicas, func(a, b *doctorpb.Replica) int { return cmp.Compare(a.Group, b.Group) })
+	r.DownSince = map[uint64]int64{}
 	for _, m := range s.cfg.Peers.Table().Members {
+		if since := s.cfg.Network.DownSince(m.ID); !since.IsZero() {
+			r.DownSince[uint64(m.ID)] = since.UnixMilli()
+		}
 		// A detour keeps the cluster serving, but the operator should still repair the link.
 		if s.cfg.Network.Alive(m.ID) && s.cfg.Network.Route(m.ID) == route.Direct {
 			r.Reachable = append(r.Reachable, uint64(m.ID))

@@ -86,7 +86,11 @@ func (s *Service) record(ctx context.Context) {
 			if total == 0 {
 				continue
 			}
-			if next[r] = total; total > last[r] {
+			if next[r] = total; total <= last[r] {
+				continue
+			}
+			// Without a leader, the traffic is retries that fail, and would make a dead region the hottest.
+			if g, _ := s.cfg.Raft.Status(r.ID()); g.Leader != 0 {
 				cells = append(cells, cell{r.Descriptor().Span, total - last[r]})
 			}
 		}

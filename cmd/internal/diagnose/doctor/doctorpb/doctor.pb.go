@@ -406,9 +406,10 @@ type NodeReport struct {
 	Alarms        []*Alarm                         `protobuf:"bytes,17,rep,name=alarms,proto3" json:"alarms,omitempty"`
 	Scheduler     *adminpb.SchedulerStatusResponse `protobuf:"bytes,18,opt,name=scheduler,proto3" json:"scheduler,omitempty"` // from the placement group's leader
 	Faults        []*ReplicaFault                  `protobuf:"bytes,19,rep,name=faults,proto3" json:"faults,omitempty"`
-	AuthFence     uint64                           `protobuf:"varint,20,opt,name=auth_fence,json=authFence,proto3" json:"auth_fence,omitempty"` // version of the node's settings if they enable authentication, or else zero
-	Cpus          float64                          `protobuf:"fixed64,21,opt,name=cpus,proto3" json:"cpus,omitempty"`                           // cores that the process may use
-	Standby       *standbypb.StatusResponse        `protobuf:"bytes,22,opt,name=standby,proto3" json:"standby,omitempty"`                       // absent if the cluster never was a standby
+	AuthFence     uint64                           `protobuf:"varint,20,opt,name=auth_fence,json=authFence,proto3" json:"auth_fence,omitempty"`                                                                            // version of the node's settings if they enable authentication, or else zero
+	Cpus          float64                          `protobuf:"fixed64,21,opt,name=cpus,proto3" json:"cpus,omitempty"`                                                                                                      // cores that the process may use
+	Standby       *standbypb.StatusResponse        `protobuf:"bytes,22,opt,name=standby,proto3" json:"standby,omitempty"`                                                                                                  // absent if the cluster never was a standby
+	DownSince     map[uint64]int64                 `protobuf:"bytes,23,rep,name=down_since,json=downSince,proto3" json:"down_since,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by member: when the node lost it, in Unix milliseconds
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -593,6 +594,13 @@ func (x *NodeReport) GetCpus() float64 {
 func (x *NodeReport) GetStandby() *standbypb.StatusResponse {
 	if x != nil {
 		return x.Standby
+	}
+	return nil
+}
+
+func (x *NodeReport) GetDownSince() map[uint64]int64 {
+	if x != nil {
+		return x.DownSince
 	}
 	return nil
 }
@@ -1598,7 +1606,7 @@ type History_Period struct {
 
 func (x *History_Period) Reset() {
 	*x = History_Period{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1610,7 +1618,7 @@ func (x *History_Period) String() string {
 func (*History_Period) ProtoMessage() {}
 
 func (x *History_Period) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1663,7 +1671,7 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x03 \x01(\fR\x06endKey\x12*\n" +
-	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xb1\a\n" +
+	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xba\b\n" +
 	"\n" +
 	"NodeReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x12\n" +
@@ -1689,7 +1697,12 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\n" +
 	"auth_fence\x18\x14 \x01(\x04R\tauthFence\x12\x12\n" +
 	"\x04cpus\x18\x15 \x01(\x01R\x04cpus\x12:\n" +
-	"\astandby\x18\x16 \x01(\v2 .braid.standby.v1.StatusResponseR\astandby\"\x85\x02\n" +
+	"\astandby\x18\x16 \x01(\v2 .braid.standby.v1.StatusResponseR\astandby\x12I\n" +
+	"\n" +
+	"down_since\x18\x17 \x03(\v2*.braid.doctor.v1.NodeReport.DownSinceEntryR\tdownSince\x1a<\n" +
+	"\x0eDownSinceEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x85\x02\n" +
 	"\aReplica\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
@@ -1794,7 +1807,7 @@ func file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP() []byt
 }
 
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 20)
+var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(ReplicaFault_Kind)(0),                  // 0: braid.doctor.v1.ReplicaFault.Kind
 	(*ExamineRequest)(nil),                  // 1: braid.doctor.v1.ExamineRequest
@@ -1816,17 +1829,18 @@ var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(*History)(nil),                         // 17: braid.doctor.v1.History
 	(*RequestHistory)(nil),                  // 18: braid.doctor.v1.RequestHistory
 	(*Requests)(nil),                        // 19: braid.doctor.v1.Requests
-	(*History_Period)(nil),                  // 20: braid.doctor.v1.History.Period
-	(*adminpb.Peer)(nil),                    // 21: braid.admin.v1.Peer
-	(*adminpb.SchedulerStatusResponse)(nil), // 22: braid.admin.v1.SchedulerStatusResponse
-	(*standbypb.StatusResponse)(nil),        // 23: braid.standby.v1.StatusResponse
+	nil,                                     // 20: braid.doctor.v1.NodeReport.DownSinceEntry
+	(*History_Period)(nil),                  // 21: braid.doctor.v1.History.Period
+	(*adminpb.Peer)(nil),                    // 22: braid.admin.v1.Peer
+	(*adminpb.SchedulerStatusResponse)(nil), // 23: braid.admin.v1.SchedulerStatusResponse
+	(*standbypb.StatusResponse)(nil),        // 24: braid.standby.v1.StatusResponse
 }
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
 	3,  // 0: braid.doctor.v1.Survey.members:type_name -> braid.doctor.v1.Member
 	4,  // 1: braid.doctor.v1.Survey.pd:type_name -> braid.doctor.v1.Group
 	4,  // 2: braid.doctor.v1.Survey.regions:type_name -> braid.doctor.v1.Group
 	5,  // 3: braid.doctor.v1.Member.report:type_name -> braid.doctor.v1.NodeReport
-	21, // 4: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
+	22, // 4: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
 	6,  // 5: braid.doctor.v1.NodeReport.replicas:type_name -> braid.doctor.v1.Replica
 	9,  // 6: braid.doctor.v1.NodeReport.observed:type_name -> braid.doctor.v1.Activity
 	9,  // 7: braid.doctor.v1.NodeReport.recent:type_name -> braid.doctor.v1.Activity
@@ -1836,22 +1850,23 @@ var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
 	13, // 11: braid.doctor.v1.NodeReport.watch_backlogs:type_name -> braid.doctor.v1.WatchBacklog
 	14, // 12: braid.doctor.v1.NodeReport.hot_keys:type_name -> braid.doctor.v1.KeyLoad
 	15, // 13: braid.doctor.v1.NodeReport.alarms:type_name -> braid.doctor.v1.Alarm
-	22, // 14: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
+	23, // 14: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
 	8,  // 15: braid.doctor.v1.NodeReport.faults:type_name -> braid.doctor.v1.ReplicaFault
-	23, // 16: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
-	7,  // 17: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
-	7,  // 18: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
-	0,  // 19: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
-	20, // 20: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
-	18, // 21: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
-	19, // 22: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
-	1,  // 23: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
-	2,  // 24: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
-	24, // [24:25] is the sub-list for method output_type
-	23, // [23:24] is the sub-list for method input_type
-	23, // [23:23] is the sub-list for extension type_name
-	23, // [23:23] is the sub-list for extension extendee
-	0,  // [0:23] is the sub-list for field type_name
+	24, // 16: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
+	20, // 17: braid.doctor.v1.NodeReport.down_since:type_name -> braid.doctor.v1.NodeReport.DownSinceEntry
+	7,  // 18: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
+	7,  // 19: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
+	0,  // 20: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
+	21, // 21: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
+	18, // 22: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
+	19, // 23: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
+	1,  // 24: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
+	2,  // 25: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
+	25, // [25:26] is the sub-list for method output_type
+	24, // [24:25] is the sub-list for method input_type
+	24, // [24:24] is the sub-list for extension type_name
+	24, // [24:24] is the sub-list for extension extendee
+	0,  // [0:24] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_init() }
@@ -1865,7 +1880,7 @@ func file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc), len(file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   20,
+			NumMessages:   21,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -101,18 +101,25 @@ export class Chart {
     const peak = Math.max(0, ...this.#columns.map(c => c.bytes)), bottom = top + sizeHeight;
     this.#title('Estimated size on disk, colored by leader', top);
     if (peak) this.#label(bytes(peak), top + 6);
-    else this.#text('No data has been flushed yet.', gutter, top + sizeHeight / 2, Infinity);
+    else if (!this.#columns.some(c => c.noQuorum)) this.#text('No data has been flushed yet.', gutter, top + sizeHeight / 2, Infinity);
     this.#label('0', bottom - 5);
     this.#fill(theme('line'), [gutter, bottom, this.#width - gutter, 1]);
     this.#columns.forEach((column, i) => {
       let y = bottom;
+      if (column.noQuorum) this.#drawOutage(this.#box(i, top, sizeHeight + 4), column.noQuorum === column.regions ? 'size unknown' : '');
       this.#view.nodes.forEach((node, n) => {
         const height = (column.nodes[node.id]?.bytes ?? 0) / (peak || 1) * sizeHeight;
         y -= height;
         this.#fill(nodeColor(n), this.#box(i, y, height));
       });
-      if (column.noQuorum) this.#fill(theme('critical'), this.#box(i, top, sizeHeight));
     });
+  }
+
+  // drawOutage marks an area without a quorum. It is pale, so that it does not read as a bar or as load.
+  #drawOutage([x, y, width, height], text) {
+    this.#fill(theme('critical'), [x, y, width, height], 0.15);
+    this.#fill(theme('critical'), [x, y + height - 3, width, 3]);
+    if (width > 80 && height > 14) this.#text(text, x + width / 2, y + height / 2 - 1, width, {align: 'center', color: 'critical'});
   }
 
   #drawLanes(top) {
@@ -154,7 +161,7 @@ export class Chart {
     this.#title(nodes < members ? `Load over time, from ${nodes} of ${members} nodes` : 'Load over time', top);
     this.#fill(theme('page'), [gutter, top, this.#width - gutter, heatHeight]);
     this.#fill(heatColor(0), [gutter, top, this.#width - gutter, y(periods.length) - top]);
-    this.#columns.forEach((_, i) => {
+    this.#columns.forEach((column, i) => {
       let load = 0; // where periods share a pixel, the busiest shows
       periods.forEach((loads, age) => {
         load = Math.max(load, loads?.[i] ?? 0);
@@ -163,6 +170,11 @@ export class Chart {
         this.#fill(heatColor(Math.sqrt(load / peak)), [this.#x(i), y(age), this.#x(i + 1) - this.#x(i), y(age + 1) - y(age)]);
         load = 0;
       });
+      if (!column.noQuorum) return;
+      const outage = Math.max(1, Math.min(Math.round((column.noQuorumSeconds ?? 0) / periodSeconds), periods.length));
+      const box = [this.#x(i), top, this.#x(i + 1) - this.#x(i), Math.max(y(outage) - top, 6)], whole = column.noQuorum === column.regions;
+      if (whole) this.#fill(theme('card'), box); // otherwise the column's other regions have load to show
+      this.#drawOutage(box, whole ? 'no quorum' : '');
     });
     const step = [15, 30, 60, 120, 300, 600].find(seconds => 5 * seconds >= this.#periods * periodSeconds) / periodSeconds;
     this.#label('now', top + 6);

@@ -14,12 +14,16 @@ export const count = (n, noun) => `${number(n)} ${noun}${n === 1 ? '' : 's'}`;
 
 export function bytes(n) {
   const unit = Math.min(Math.floor(Math.log2(Math.max(n, 1)) / 10), 4);
-  return `${number(n / 1024 ** unit)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][unit]}`;
+  const scaled = Math.round(10 * n / 1024 ** unit) / 10; // as the commands print sizes
+  return `${scaled.toFixed(unit && scaled < 10 ? 1 : 0)} ${['B', 'KiB', 'MiB', 'GiB', 'TiB'][unit]}`;
 }
 
 export const micros = n => n < 1e6 ? `${Number((n / 1000).toPrecision(2))} ms` : `${number(n / 1e6)} s`;
 
 export const ago = seconds => seconds < 120 ? `${seconds} s ago` : `${number(seconds / 60)} min ago`;
+
+// clock shows the date too, unless it is that of now.
+export const clock = (time, now) => time.toDateString() === now.toDateString() ? time.toLocaleTimeString() : time.toLocaleString();
 
 // bound shows a region's start or end key, or a word if it has none.
 export const bound = (key, word) => key ? el('code', '', key) : el('span', 'note', word);

@@ -1,5 +1,5 @@
 // Everything on the page except the plots.
-import {$, bound, bytes, count, el, isDead, nodeColor, number, zoneHeading} from './format.js';
+import {$, bound, bytes, clock, count, el, isDead, nodeColor, number, zoneHeading} from './format.js';
 
 const badge = (tone, text) => el('span', `badge ${tone}`, text);
 
@@ -46,7 +46,12 @@ export function showStatus(tone, text) {
 }
 
 function showSummary(view) {
-  showStatus(view.status, view.findings.length ? `${view.status}: ${count(view.findings.length, 'finding')}` : view.status);
+  const health = view.findings.length ? `${view.status}: ${count(view.findings.length, 'finding')}` : view.status;
+  if (!view.standby) showStatus(view.status, health);
+  else if (view.findings.length) showStatus(view.status, `standby, ${health}`);
+  else showStatus('active', `standby, ${view.standby.phase}`);
+  $('#standby').hidden = !view.standbyNotice;
+  fill('#standby', view.standbyNotice ?? '');
   $('#cluster').textContent = `cluster ${view.clusterID} · ${view.singleGroup ? 'single-group' : 'multi-group'}`;
   $('#updated').textContent = `as of ${new Date(view.time).toLocaleTimeString()}`;
   const up = view.nodes.filter(n => n.health === 'up').length;
@@ -55,7 +60,7 @@ function showSummary(view) {
     ...view.standby ? [['Standby', view.standby.summary, view.standby.phase === 'failed']] : [],
     ['Nodes up', `${up} of ${view.nodes.length}`, up < view.nodes.length],
     ['Regions', number(view.regions)],
-    ['Data, all replicas', total('logicalBytes', bytes)],
+    [view.nodes.every(n => n.figures) ? 'Data, all replicas' : 'Data on live nodes', total('logicalBytes', bytes)],
     ['Requests/s', total('requestsPerSecond')],
     ['Revision', number(view.revision)],
     ['Watchers', total('watchers')],
@@ -90,9 +95,10 @@ function showNodes(view) {
   const share = (used, limit) => el('span', '', used, el('span', 'note', ` of ${limit}`));
   const figure = (title, cell) => [title, 'number', n => n.figures ? cell(n.figures) : '–'];
   const details = n => [n.state, n.figures?.pdLeader && 'PD leader'].filter(Boolean).join(' · ');
+  const since = n => n.downSince ? ` since ${clock(new Date(n.downSince), new Date(view.time))}` : n.health === 'down' ? ' for an unknown time' : '';
   table('#nodes', view.nodes, [
     ['Node', '', n => el('span', '', nodeLabel(view, n.id), el('span', 'note', ` ${details(n)}`))],
-    ['Health', '', n => badge({up: 'healthy', starting: 'warning'}[n.health] ?? 'critical', n.health)],
+    ['Health', '', n => badge({up: 'healthy', starting: 'warning'}[n.health] ?? 'critical', n.health + since(n))],
     figure('Replicas', f => number(f.replicas)),
     figure('Leaders', f => number(f.leaders)),
     figure('Requests/s', f => number(f.requestsPerSecond)),
@@ -129,7 +135,7 @@ function showRegions(view) {
     ['Leader', '', r => r.quorum ? nodeLabel(view, r.leader) || '–' : badge('critical', 'no quorum')],
     ['Replicas', '', r => el('span', '', ...replicas(r))],
     ['Size', 'number', r => r.leader ? bytes(r.bytes) : '–'],
-    ['Requests/s', 'number', r => number(r.load)],
+    ['Requests/s', 'number', r => r.quorum ? number(r.load) : '–'],
     position('Committed', 'committed'),
     position('Ordered', 'ordered'),
     position('Applied', 'applied'),
