@@ -12,7 +12,7 @@ import (
 	"github.com/dustin/go-humanize"
 )
 
-var leadingZeros = regexp.MustCompile(`^([-+]?)[0_]+(\d)`)
+var leadingZeros = regexp.MustCompile(`^([-+]?)0[0_]*(\d)`)
 
 // decimal removes the zeros that would make strconv read octal. The prefixes 0x, 0o and 0b remain.
 func decimal(s string) string { return leadingZeros.ReplaceAllString(strings.TrimSpace(s), "$1$2") }
