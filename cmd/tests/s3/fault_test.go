@@ -156,8 +156,7 @@ func TestCancelledDuringUpload(t *testing.T) {
 }
 
 func TestServerIgnoresConditions(t *testing.T) {
-	// PUT writes a small object, and POST completes a multipart upload.
-	for _, method := range []string{http.MethodPut, http.MethodPost} {
+	ignore := func(method string) *site {
 		s := newSite(t)
 		s.proxy.SetRule(func(r *http.Request) s3server.Fault {
 			if r.Method == method {
@@ -165,7 +164,32 @@ func TestServerIgnoresConditions(t *testing.T) {
 			}
 			return s3server.Pass
 		})
-		s.backup().fails("does not support conditional writes")
-		s.expectEmpty()
+		return s
+	}
+	// PUT writes a small object, and POST completes a multipart upload.
+	s := ignore(http.MethodPut)
+	s.backup().fails("does not support conditional writes")
+	s.expectEmpty()
+	s = ignore(http.MethodPost)
+	s.backup().succeeds()
+	s.verify().succeeds()
+}
+
+// After a conflict, Amazon S3 never completes that upload.
+func TestConflictStartsOver(t *testing.T) {
+	s, conflicted := newSite(t), ""
+	s.proxy.SetRule(func(r *http.Request) s3server.Fault {
+		id := r.URL.Query().Get("uploadId")
+		if r.Method != http.MethodPost || id == "" || !strings.HasSuffix(r.URL.Path, ".zst") || conflicted != "" && id != conflicted {
+			return s3server.Pass
+		}
+		conflicted = id
+		return s3server.Conflict
+	})
+	s.backup("--s3-retry-timeout=10s").succeeds()
+	s.proxy.SetRule(nil)
+	s.verify().succeeds()
+	if _, uploads := s.contents(); conflicted == "" || uploads > 0 {
+		t.Errorf("upload %q had a conflict, and %d remain", conflicted, uploads)
 	}
 }

@@ -26,6 +26,7 @@ const (
 	LoseResponse          // cut after the server has responded
 	CutResponse           // after half of the response's body
 	StallResponse         // after half of the response's body
+	Conflict              // respond with status 409, as after a concurrent write
 	IgnoreCondition       // let a conditional write replace the object
 )
 
@@ -106,6 +107,10 @@ func (p *Proxy) serve(w http.ResponseWriter, r *http.Request) {
 	fault := p.choose(r)
 	body, err := io.ReadAll(r.Body)
 	cutIf(err != nil || fault == CutRequest && len(body) == 0)
+	if fault == Conflict {
+		http.Error(w, "<Error><Code>ConditionalRequestConflict</Code></Error>", http.StatusConflict)
+		return
+	}
 	out := r.Clone(r.Context()) // keeps the Host header, which is signed
 	out.RequestURI, out.URL.Scheme, out.URL.Host = "", "http", p.server.addrs["s3.port"]
 	switch fault {

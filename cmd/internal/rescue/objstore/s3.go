@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/encrypt"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
@@ -34,6 +35,8 @@ type S3Options struct {
 	// InstanceCredentials takes credentials from the machine's, container's or pod's role instead of from the
 	// environment or the shared files. Nothing else contacts a metadata service.
 	InstanceCredentials bool
+	// SSE asks the server to encrypt, with "AES256" or "aws:kms". KMSKey is optional, and only for the latter.
+	SSE, KMSKey string
 	// RetryTimeout is how long a request is repeated after its first failure.
 	RetryTimeout time.Duration
 	// OnRetry, if set, receives each error that is retried. Calls may be concurrent.
@@ -42,7 +45,11 @@ type S3Options struct {
 
 // S3 is the store below a prefix of a bucket.
 type S3 struct {
-	client   *minio.Core
+	core atomic.Pointer[minio.Core]
+	// connect makes a client for a region. guessed is the first client, if nothing has named the region.
+	connect  func(region string) (*minio.Core, error)
+	guessed  *minio.Core
+	sse      encrypt.ServerSide
 	bucket   string
 	prefix   string // empty, or ends with a slash
 	options  S3Options
@@ -56,13 +63,24 @@ func NewS3(location string, o S3Options) (*S3, error) {
 	if err := s.parseLocation(location); err != nil {
 		return nil, err
 	}
-	endpoint, err := parseEndpoint(cmp.Or(o.Endpoint, os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"), "https://s3.amazonaws.com"))
+	named := cmp.Or(o.Endpoint, os.Getenv("AWS_ENDPOINT_URL_S3"), os.Getenv("AWS_ENDPOINT_URL"))
+	endpoint, err := parseEndpoint(cmp.Or(named, "https://s3.amazonaws.com"))
 	if err != nil {
 		return nil, err
 	}
-	client := &minio.Options{
+	switch {
+	case o.SSE == "aws:kms":
+		s.sse, err = encrypt.NewSSEKMS(o.KMSKey, nil)
+	case o.SSE == "AES256" && o.KMSKey == "":
+		s.sse = encrypt.NewSSE()
+	case o.SSE != "" || o.KMSKey != "":
+		err = errors.New(`invalid server-side encryption: it is "AES256" or "aws:kms", and only the latter takes a key`)
+	}
+	if err != nil {
+		return nil, err
+	}
+	client := minio.Options{
 		Secure:     endpoint.Scheme == "https",
-		Region:     cmp.Or(o.Region, os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION")),
 		MaxRetries: 1, // counts attempts; retry repeats by time, and also covers response bodies
 	}
 	if o.PathStyle != nil {
@@ -76,11 +94,37 @@ func NewS3(location string, o S3Options) (*S3, error) {
 	if client.Creds, err = findCredentials(o.InstanceCredentials); err != nil {
 		return nil, err
 	}
-	if s.client, err = minio.NewCore(endpoint.Host, client); err != nil {
-		return nil, fmt.Errorf("invalid S3 endpoint: %w", err)
+	hostRegion := s3utils.GetRegionFromURL(*endpoint)
+	s.connect = func(region string) (*minio.Core, error) {
+		options := client
+		options.Region = region
+		c, err := minio.NewCore(endpoint.Host, &options)
+		if err != nil {
+			return nil, fmt.Errorf("invalid S3 endpoint: %w", err)
+		}
+		// The client replaces Amazon's host names with dual-stack ones from its own table, which lacks new regions.
+		// Only its setting for acceleration keeps a name as it is, and that refuses buckets with dots.
+		c.SetS3EnableDualstack(named == "" || strings.Contains(endpoint.Host, "dualstack"))
+		if region != "" && region == hostRegion && !strings.Contains(s.bucket, ".") && !s3utils.IsAmazonExpressRegionalEndpoint(*endpoint) {
+			c.SetS3TransferAccelerate(endpoint.Host)
+		}
+		return c, nil
+	}
+	region := cmp.Or(o.Region, os.Getenv("AWS_REGION"), os.Getenv("AWS_DEFAULT_REGION"), hostRegion)
+	first, err := s.connect(region)
+	if err != nil {
+		return nil, err
+	}
+	if s.core.Store(first); region == "" {
+		s.guessed = first
 	}
 	return s, nil
 }
+
+func (s *S3) client() *minio.Core { return s.core.Load() }
+
+// Endpoint returns the server's URL.
+func (s *S3) Endpoint() string { return s.client().EndpointURL().String() }
 
 func (s *S3) parseLocation(location string) error {
 	rest, isS3 := strings.CutPrefix(location, S3Scheme)
@@ -135,7 +179,9 @@ func (s *S3) Delete(ctx context.Context, name string) error {
 }
 
 func (s *S3) delete(ctx context.Context, name string) error {
-	err := s.retry(ctx, func() error { return s.client.RemoveObject(ctx, s.bucket, s.prefix+name, minio.RemoveObjectOptions{}) })
+	err := s.retry(ctx, func() error {
+		return s.client().RemoveObject(ctx, s.bucket, s.prefix+name, minio.RemoveObjectOptions{})
+	})
 	if err != nil && errorCode(err) != minio.NoSuchKey {
 		return fmt.Errorf("failed to delete %s: %w", Path(s, name), err)
 	}

@@ -38,7 +38,7 @@ func (s *S3) list(ctx context.Context, prefix, after string, visit func(Info) bo
 	for done := false; !done; {
 		err := s.retry(ctx, func() error {
 			start, previous := after, ""
-			for o := range s.client.ListObjectsIter(ctx, s.bucket, s.listOptions(prefix, after)) {
+			for o := range s.client().ListObjectsIter(ctx, s.bucket, s.listOptions(prefix, after)) {
 				name, inside := strings.CutPrefix(o.Key, s.prefix)
 				switch {
 				case o.Err != nil && after != start:
@@ -85,7 +85,13 @@ func (s *S3) listOptions(prefix, after string) minio.ListObjectsOptions {
 
 // Sweep implements Store.
 func (s *S3) Sweep(ctx context.Context, prefix string, before time.Time) error {
-	err := s.sweepUploads(ctx, prefix, before)
+	listed, err := s.sweepUploads(ctx, s.prefix+prefix, prefix, before)
+	if err == nil && !listed && s.prefix+prefix != "" {
+		// MinIO lists the uploads of one exact name, or those of the whole bucket. A policy may forbid the latter.
+		if listed, err = s.sweepUploads(ctx, "", prefix, before); !listed && errorCode(err) == minio.AccessDenied {
+			err = nil
+		}
+	}
 	if err == nil {
 		err = s.sweepProbes(ctx, before)
 	}
@@ -106,28 +112,31 @@ func (s *S3) sweepProbes(ctx context.Context, before time.Time) error {
 	return errors.Join(err, deleteErr)
 }
 
-func (s *S3) sweepUploads(ctx context.Context, prefix string, before time.Time) error {
+// sweepUploads discards the old uploads under prefix among those that the server lists for a query. It reports whether
+// any was under prefix.
+func (s *S3) sweepUploads(ctx context.Context, query, prefix string, before time.Time) (listed bool, _ error) {
 	for key, id := "", ""; ; {
 		var page minio.ListMultipartUploadsResult
 		err := s.retry(ctx, func() (err error) {
-			page, err = s.client.ListMultipartUploads(ctx, s.bucket, s.prefix+prefix, key, id, "", pageSize)
+			page, err = s.client().ListMultipartUploads(ctx, s.bucket, query, key, id, "", pageSize)
 			return err
 		})
 		if err != nil {
-			return err
+			return listed, err
 		}
 		for _, u := range page.Uploads {
 			if strings.HasPrefix(u.Key, s.prefix+prefix) {
+				listed = true
 				if err := s.sweepUpload(ctx, u, before); err != nil {
-					return err
+					return listed, err
 				}
 			}
 		}
 		if !page.IsTruncated {
-			return nil
+			return listed, nil
 		}
 		if page.NextKeyMarker == key && page.NextUploadIDMarker == id {
-			return errors.New("the server's list of uploads does not advance")
+			return listed, errors.New("the server's list of uploads does not advance")
 		}
 		key, id = page.NextKeyMarker, page.NextUploadIDMarker
 	}
@@ -141,7 +150,7 @@ func (s *S3) sweepUpload(ctx context.Context, u minio.ObjectMultipartInfo, befor
 	began := u.Initiated
 	if began.IsZero() { // SeaweedFS omits it
 		err := s.retry(ctx, func() error {
-			list, err := s.client.ListObjectParts(ctx, s.bucket, u.Key, u.UploadID, 0, pageSize)
+			list, err := s.client().ListObjectParts(ctx, s.bucket, u.Key, u.UploadID, 0, pageSize)
 			if len(list.ObjectParts) > 0 {
 				began = list.ObjectParts[0].LastModified
 			}

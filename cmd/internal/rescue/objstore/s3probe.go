@@ -1,6 +1,7 @@
 package objstore
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/s3utils"
 )
 
 const (
@@ -20,7 +22,7 @@ const (
 // ErrUnsafeServer reports a server on which two writers could overwrite each other.
 var ErrUnsafeServer = errors.New("the S3 server does not support conditional writes (If-None-Match), so two writers could overwrite each other")
 
-// probe writes one name three times, and expects the server to refuse the second and the third.
+// probe writes one name twice, and expects the server to refuse the second write.
 func (s *S3) probe(ctx context.Context) error {
 	// Some servers would create a mistyped bucket at the first write.
 	if err := s.list(ctx, probePrefix, "", func(Info) bool { return false }); err != nil {
@@ -29,7 +31,9 @@ func (s *S3) probe(ctx context.Context) error {
 	first := s.newWriter(ctx, probePrefix+rand.Text())
 	first.buf = []byte("probe")
 	err := first.putWhole()
-	if err == nil {
+	if errorCode(err) == minio.AccessDenied && s.sse == nil {
+		err = fmt.Errorf("%w; if the bucket's policy requires server-side encryption, pass --s3-sse", err)
+	} else if err == nil {
 		err = s.probeTaken(first)
 		cleanup, cancel := cleanupContext(ctx)
 		defer cancel()
@@ -37,6 +41,9 @@ func (s *S3) probe(ctx context.Context) error {
 	}
 	if errorCode(err) == minio.NotImplemented {
 		err = fmt.Errorf("%w: %w", ErrUnsafeServer, err)
+	}
+	if err != nil && s3utils.IsGoogleEndpoint(*s.client().EndpointURL()) {
+		err = fmt.Errorf("%w; Google Cloud Storage is not supported", err)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot write to %s: %w", s, err)
@@ -55,18 +62,10 @@ func (s *S3) probeTaken(first *s3Writer) error {
 	if err != nil {
 		return err
 	}
-	for _, write := range []func(*s3Writer) error{(*s3Writer).putWhole, (*s3Writer).completeParts} {
-		w := s.newWriter(first.ctx, first.name)
-		w.buf = []byte("second writer")
-		err := write(w)
-		if err == nil {
-			err = ErrUnsafeServer
-		} else if errors.Is(err, ErrExists) {
-			err = nil
-		}
-		if err := errors.Join(err, w.Abort()); err != nil {
-			return err
-		}
+	second := s.newWriter(first.ctx, first.name)
+	second.buf = []byte("second writer")
+	if err := second.putWhole(); !errors.Is(err, ErrExists) {
+		return cmp.Or(err, ErrUnsafeServer)
 	}
 	return nil
 }

@@ -18,7 +18,7 @@ func (s *S3) Open(ctx context.Context, name string) (io.ReadCloser, error) {
 	}
 	r := &s3Reader{ctx: ctx, store: s, key: s.prefix + name}
 	err := s.retry(ctx, func() error {
-		body, info, _, err := s.client.GetObject(ctx, s.bucket, r.key, minio.GetObjectOptions{})
+		body, info, _, err := s.client().GetObject(ctx, s.bucket, r.key, minio.GetObjectOptions{})
 		r.body, r.etag, r.size = body, info.ETag, info.Size
 		return err
 	})
@@ -79,7 +79,7 @@ func (r *s3Reader) resume() error {
 	if r.offset > 0 {
 		o.Set("Range", fmt.Sprintf("bytes=%d-", r.offset))
 	}
-	body, info, header, err := r.store.client.GetObject(r.ctx, r.store.bucket, r.key, o)
+	body, info, header, err := r.store.client().GetObject(r.ctx, r.store.bucket, r.key, o)
 	if err != nil {
 		return err
 	}

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"strings"
+	"syscall"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -26,6 +28,7 @@ type permanent struct{ error }
 func (s *S3) retry(ctx context.Context, request func() error) error {
 	var deadline time.Time
 	for backoff := backoffMin; ; backoff = min(2*backoff, backoffMax) {
+		client := s.client()
 		err := request()
 		if err == nil {
 			return nil
@@ -35,6 +38,15 @@ func (s *S3) retry(ctx context.Context, request func() error) error {
 		}
 		if p, ok := errors.AsType[permanent](err); ok {
 			return p.error
+		}
+		if region := otherRegion(err); region != "" && client == s.guessed {
+			// Without the permission s3:GetBucketLocation, only a refusal names the region.
+			located, err := s.connect(region)
+			if err != nil {
+				return err
+			}
+			s.core.CompareAndSwap(client, located)
+			continue
 		}
 		if !transient(err) {
 			return s.describe(err)
@@ -55,6 +67,21 @@ func (s *S3) retry(ctx context.Context, request func() error) error {
 	}
 }
 
+// otherRegion returns the bucket's region, if a request was refused because it was meant for another.
+func otherRegion(err error) string {
+	r, _ := errors.AsType[minio.ErrorResponse](err)
+	if r.StatusCode == http.StatusMovedPermanently || r.StatusCode == http.StatusTemporaryRedirect ||
+		r.Code == minio.AuthorizationHeaderMalformed || r.Code == minio.InvalidRegion {
+		return r.Region
+	}
+	return ""
+}
+
+// full recognizes the refusals of Ceph and MinIO.
+func full(r minio.ErrorResponse) bool {
+	return r.StatusCode == http.StatusInsufficientStorage || strings.HasSuffix(r.Code, "QuotaExceeded")
+}
+
 func transient(err error) bool {
 	r, responded := errors.AsType[minio.ErrorResponse](err)
 	if !responded {
@@ -66,15 +93,20 @@ func transient(err error) bool {
 		return true
 	}
 	// An error can also arrive in the body of a response that began as a success.
-	return r.StatusCode >= 500 && r.StatusCode != http.StatusNotImplemented || r.StatusCode == http.StatusOK ||
+	return r.StatusCode >= 500 && r.StatusCode != http.StatusNotImplemented && !full(r) || r.StatusCode == http.StatusOK ||
 		r.StatusCode == http.StatusTooManyRequests || r.StatusCode == http.StatusRequestTimeout
 }
 
 // requestError is a failed request. It wraps nothing: a missing token file, for example, must not read as a missing
 // object.
-type requestError struct{ code, text string }
+type requestError struct {
+	code, text string
+	full       bool
+}
 
 func (e requestError) Error() string { return e.text }
+
+func (e requestError) Is(target error) bool { return e.full && target == syscall.ENOSPC }
 
 func (s *S3) describe(err error) error {
 	r, responded := errors.AsType[minio.ErrorResponse](err)
@@ -84,15 +116,15 @@ func (s *S3) describe(err error) error {
 	what := "the S3 request failed"
 	switch {
 	case r.Code == minio.NoSuchBucket:
-		what = fmt.Sprintf("bucket %s does not exist at %s", s.bucket, s.client.EndpointURL())
+		what = fmt.Sprintf("bucket %s does not exist at %s", s.bucket, s.client().EndpointURL())
 	case r.Code == "InvalidAccessKeyId" || r.Code == "SignatureDoesNotMatch" || r.Code == "ExpiredToken":
 		what = "the S3 server rejected the credentials"
 	case r.Code == minio.AccessDenied:
 		what = "access denied: check the S3 credentials and their permissions"
-	case r.Region != "" && (r.StatusCode == http.StatusMovedPermanently || r.Code == minio.AuthorizationHeaderMalformed):
+	case otherRegion(err) != "":
 		what = fmt.Sprintf("bucket %s is in region %q", s.bucket, r.Region)
 	}
-	return requestError{r.Code, fmt.Sprintf("%s (%.300q)", what, r.Code+": "+r.Error())}
+	return requestError{r.Code, fmt.Sprintf("%s (%.300q)", what, r.Code+": "+r.Error()), full(r)}
 }
 
 // errorCode returns S3's code for an error of retry.

@@ -2,6 +2,7 @@ package objstore
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/md5"
 	"crypto/rand"
@@ -75,7 +76,8 @@ func (w *s3Writer) Write(p []byte) (n int, err error) {
 
 func (w *s3Writer) options() minio.PutObjectOptions {
 	// This disables chunked signatures, which not all servers have. The request still signs the content's hash.
-	return minio.PutObjectOptions{UserMetadata: map[string]string{writerHeader: w.token}, DisableContentSha256: true}
+	return minio.PutObjectOptions{UserMetadata: map[string]string{writerHeader: w.token}, DisableContentSha256: true,
+		ServerSideEncryption: w.store.sse}
 }
 
 func (w *s3Writer) checksums() (md5Base64, sha256Hex string) {
@@ -90,7 +92,7 @@ func (w *s3Writer) sendPart() error {
 	}
 	if w.uploadID == "" {
 		err := s.retry(w.ctx, func() (err error) {
-			w.uploadID, err = s.client.NewMultipartUpload(w.ctx, s.bucket, w.key, w.options())
+			w.uploadID, err = s.client().NewMultipartUpload(w.ctx, s.bucket, w.key, w.options())
 			return err
 		})
 		if err != nil {
@@ -100,7 +102,7 @@ func (w *s3Writer) sendPart() error {
 	o := minio.PutObjectPartOptions{DisableContentSha256: true}
 	o.Md5Base64, o.Sha256Hex = w.checksums()
 	return s.retry(w.ctx, func() error {
-		part, err := s.client.PutObjectPart(w.ctx, s.bucket, w.key, w.uploadID, len(w.parts)+1, bytes.NewReader(w.buf), int64(len(w.buf)), o)
+		part, err := s.client().PutObjectPart(w.ctx, s.bucket, w.key, w.uploadID, len(w.parts)+1, bytes.NewReader(w.buf), int64(len(w.buf)), o)
 		if err == nil {
 			w.parts = append(w.parts, minio.CompletePart{PartNumber: part.PartNumber, ETag: part.ETag})
 		}
@@ -125,7 +127,7 @@ func (w *s3Writer) putWhole() error {
 	o.SetMatchETagExcept("*")
 	md5Base64, sha256Hex := w.checksums()
 	return w.publish(func() error {
-		_, err := s.client.PutObject(w.ctx, s.bucket, w.key, bytes.NewReader(w.buf), int64(len(w.buf)), md5Base64, sha256Hex, o)
+		_, err := s.client().PutObject(w.ctx, s.bucket, w.key, bytes.NewReader(w.buf), int64(len(w.buf)), md5Base64, sha256Hex, o)
 		return err
 	})
 }
@@ -134,12 +136,26 @@ func (w *s3Writer) completeParts() error {
 	if err := w.sendPart(); err != nil {
 		return err
 	}
+	// Some servers ignore or refuse the condition here. Callers reserve the names of large objects with a small one.
+	err := w.store.retry(w.ctx, func() error {
+		if _, err := w.ownsObject(); minio.ToErrorResponse(err).Code != minio.NoSuchKey {
+			return cmp.Or(err, error(permanent{ErrExists}))
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
 	var o minio.PutObjectOptions
 	o.SetMatchETagExcept("*")
-	err := w.publish(func() error {
-		_, err := w.store.client.CompleteMultipartUpload(w.ctx, w.store.bucket, w.key, w.uploadID, w.parts, o)
+	complete := func() error {
+		_, err := w.store.client().CompleteMultipartUpload(w.ctx, w.store.bucket, w.key, w.uploadID, w.parts, o)
 		return err
-	})
+	}
+	if err = w.publish(complete); errorCode(err) == minio.NotImplemented {
+		o = minio.PutObjectOptions{}
+		err = w.publish(complete)
+	}
 	if err == nil {
 		w.uploadID = ""
 	}
@@ -152,7 +168,8 @@ func (w *s3Writer) publish(request func() error) error {
 	return w.store.retry(w.ctx, func() error {
 		err := request()
 		code := minio.ToErrorResponse(err).Code
-		if code != minio.PreconditionFailed && code != minio.NoSuchUpload && code != minio.InvalidPart {
+		lost := code == "ConditionalRequestConflict" && w.uploadID != "" // Amazon S3 never completes that upload
+		if !lost && code != minio.PreconditionFailed && code != minio.NoSuchUpload && code != minio.InvalidPart {
 			return err
 		}
 		switch own, statErr := w.ownsObject(); {
@@ -162,6 +179,8 @@ func (w *s3Writer) publish(request func() error) error {
 			return permanent{ErrExists}
 		case minio.ToErrorResponse(statErr).Code != minio.NoSuchKey:
 			return statErr
+		case lost:
+			return permanent{ErrUploadLost}
 		case code == minio.PreconditionFailed:
 			// Someone has deleted it since. If it was ours, another attempt would bring it back.
 			return permanent{errors.New("the name was taken, by an object that has been deleted since")}
@@ -171,7 +190,7 @@ func (w *s3Writer) publish(request func() error) error {
 }
 
 func (w *s3Writer) ownsObject() (bool, error) {
-	info, err := w.store.client.StatObject(w.ctx, w.store.bucket, w.key, minio.StatObjectOptions{})
+	info, err := w.store.client().StatObject(w.ctx, w.store.bucket, w.key, minio.StatObjectOptions{})
 	return err == nil && info.Metadata.Get(writerHeader) == w.token, err
 }
 
@@ -190,7 +209,7 @@ func (w *s3Writer) Abort() error {
 }
 
 func (s *S3) abortUpload(ctx context.Context, key, id string) error {
-	err := s.retry(ctx, func() error { return s.client.AbortMultipartUpload(ctx, s.bucket, key, id) })
+	err := s.retry(ctx, func() error { return s.client().AbortMultipartUpload(ctx, s.bucket, key, id) })
 	if errorCode(err) == minio.NoSuchUpload {
 		return nil
 	}

@@ -10,11 +10,19 @@ import (
 	"io/fs"
 	"iter"
 	"strings"
+	"syscall"
 	"time"
 )
 
-// ErrExists reports that another writer has taken an object's name.
-var ErrExists = errors.New("the object already exists")
+var (
+	// ErrExists reports that another writer has taken an object's name.
+	ErrExists = errors.New("the object already exists")
+	// ErrUploadLost reports an object that was not stored, and has to be written again from its start.
+	ErrUploadLost = errors.New("the server discarded the upload after a conflicting request")
+)
+
+// IsFull reports whether a write failed for lack of space or quota.
+func IsFull(err error) bool { return errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) }
 
 // Store is a set of objects. A name is a path with slashes, of which no element is empty or starts with a dot.
 // All methods are safe for concurrent use.
@@ -38,7 +46,8 @@ type Store interface {
 type Writer interface {
 	io.Writer
 	// Commit makes the whole object visible and durable, or fails with ErrExists. After another error the object
-	// is either whole or absent, and may still appear.
+	// is either whole or absent, and may still appear. Of writers that race for one name with more than 8 MiB each,
+	// several may succeed.
 	Commit() error
 	// Abort discards the upload, even if the context has ended. It does nothing after Commit or Abort.
 	Abort() error
