@@ -8,6 +8,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -43,7 +44,12 @@ type Options struct {
 	RangeBytes int64
 	// NewTimeline lets a start accept a source that does not continue the repository.
 	NewTimeline bool
-	// WorkDir takes the spool, and the snapshots and backlog of an etcd.
+	// NewRepository lets a start accept a store that lacks the last run's repository. RequireRepository refuses an
+	// empty store even if no run is known.
+	NewRepository, RequireRepository bool
+	// Location names the store the same way in every run.
+	Location string
+	// WorkDir takes the record of the last run, the spool, and the snapshots and backlog of an etcd.
 	WorkDir string
 	Metrics prometheus.Registerer
 	Logger  *zap.Logger
@@ -56,6 +62,8 @@ type service struct {
 	spool   *spool
 	metrics *metrics
 	sweep   chan struct{}
+	lastRun lastRun
+	unsaved sync.Once
 	// damaged asks for a full backup, because the existing ones may not reach the newest revision.
 	damaged atomic.Bool
 }
@@ -69,7 +77,7 @@ func Run(ctx context.Context, o Options) (err error) {
 	if err := removeAbandoned(o.WorkDir); err != nil {
 		o.Logger.Warn("failed to remove the snapshots of earlier runs", zap.Error(err))
 	}
-	s := &service{Options: o, spool: newSpool(file, o.WorkDir), sweep: make(chan struct{}, 1)}
+	s := &service{Options: o, spool: newSpool(file, o.WorkDir), sweep: make(chan struct{}, 1), lastRun: newLastRun(o.WorkDir, o.Location)}
 	defer func() { err = errors.Join(err, s.spool.close()) }()
 	s.metrics = newMetrics(s.spool)
 	start, err := s.claim(ctx)
@@ -113,9 +121,22 @@ func Run(ctx context.Context, o Options) (err error) {
 
 // claim takes the repository over, unless the source does not fit it: a mistake must not stop a running backup.
 func (s *service) claim(ctx context.Context) (start, error) {
+	known, err := s.lastRun.load()
+	if err != nil {
+		s.Logger.Warn("failed to read which repository the last run used", zap.Error(err))
+	}
+	accept := func(found repository.Identity) error {
+		if err := found.Follows(known); err != nil && (s.RequireRepository && found.Sequence == 0 || known.Sequence > 0 && !s.NewRepository) {
+			return fmt.Errorf("%s: %w", s.Store, err)
+		}
+		return nil
+	}
 	c, err := repository.Load(ctx, s.Store)
 	if errors.Is(err, repository.ErrEmpty) {
 		c, err = &repository.Catalog{}, nil
+	}
+	if err == nil {
+		err = accept(c.Identity)
 	}
 	if err == nil {
 		_, err = s.plan(ctx, c.Last())
@@ -126,6 +147,7 @@ func (s *service) claim(ctx context.Context) (start, error) {
 	retrying, report := s.warner("store"), s.warner("store")
 	s.writer, err = repository.Claim(ctx, s.Store, repository.WriterOptions{
 		Keys:      s.Keys,
+		Accept:    accept,
 		Retention: repository.Retention{Period: s.Retention, FullsMin: int(s.Retention / s.FullInterval)},
 		Retry: func(ctx context.Context, err error) error {
 			retrying("failed to update the repository; spooling changes and retrying", err)
@@ -142,7 +164,23 @@ func (s *service) claim(ctx context.Context) (start, error) {
 	if err != nil {
 		return start{}, err
 	}
+	switch location := zap.String("destination", s.Location); {
+	case s.writer.Catalog().Sequence == 1:
+		s.Logger.Warn("the destination was empty; assuming that it is new, and not a volume that is not mounted", location)
+	case known.Repository != "" && c.Repository == "":
+		s.Logger.Warn("the repository was last written by an older release; assuming that it is the last run's", location)
+	}
+	s.remember()
 	return s.plan(ctx, s.writer.Catalog().Last())
+}
+
+// remember records the newest checkpoint for the next run.
+func (s *service) remember() {
+	if err := s.lastRun.save(s.writer.Catalog().Identity); err != nil {
+		s.unsaved.Do(func() {
+			s.Logger.Warn("failed to record the repository; the next run may not notice if it is missing or replaced", zap.Error(err))
+		})
+	}
 }
 
 // warner returns a function that counts every failure, and logs some.
@@ -171,6 +209,7 @@ func (s *service) upload(ctx context.Context) error {
 		if err := s.writer.Append(ctx, updates); err != nil {
 			return err
 		}
+		s.remember()
 		for _, u := range updates {
 			if f := u.Full; f != nil {
 				s.Logger.Info("stored full backup", zap.Int64("revision", int64(f.Revision)), zap.Int64("keys", f.Keys), zap.Int64("bytes", f.Bytes))
@@ -180,7 +219,7 @@ func (s *service) upload(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if expired {
+		if s.remember(); expired {
 			task.Wake(s.sweep)
 		}
 	}

@@ -1,6 +1,7 @@
 package objstore
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,8 +22,17 @@ import (
 // uploadPrefix starts the name of a file that is being written.
 const uploadPrefix = ".upload-"
 
-// Dir is the store in a directory, which the first Create makes. Writing needs a file system with hard links.
+// Dir is the store in a directory, which only Prepare makes: a missing one may be on a volume that is not mounted.
+// Writing needs a file system with hard links.
 type Dir string
+
+// Prepare makes a new store's directory, if it has one.
+func Prepare(s Store) error {
+	if d, ok := s.(Dir); ok {
+		return wal.OS.MkdirAll(filepath.Clean(string(d)))
+	}
+	return nil
+}
 
 func (d Dir) String() string { return string(d) }
 
@@ -36,12 +46,12 @@ func (d Dir) Create(ctx context.Context, name string) (Writer, error) {
 	target := d.path(name)
 	for attempt := 1; ; attempt++ {
 		var f *os.File
-		err := wal.OS.MkdirAll(filepath.Dir(target))
+		err := d.mkdir(path.Dir(name))
 		if err == nil {
 			f, err = os.CreateTemp(filepath.Dir(target), uploadPrefix)
 		}
 		if err == nil {
-			return &dirWriter{ctx: ctx, file: f, target: target}, nil
+			return &dirWriter{ctx: ctx, dir: d, name: name, file: f, target: target}, nil
 		}
 		// A Delete may have removed the directory while it was empty.
 		if !errors.Is(err, fs.ErrNotExist) || attempt == 10 {
@@ -50,8 +60,24 @@ func (d Dir) Create(ctx context.Context, name string) (Writer, error) {
 	}
 }
 
+// mkdir makes a subdirectory and its parents, but not the root.
+func (d Dir) mkdir(dir string) error {
+	if _, err := os.Stat(d.path(dir)); err == nil || dir == "." {
+		return err
+	}
+	if err := d.mkdir(path.Dir(dir)); err != nil {
+		return err
+	}
+	if err := os.Mkdir(d.path(dir), 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
+		return err
+	}
+	return wal.OS.SyncDir(d.path(path.Dir(dir)))
+}
+
 type dirWriter struct {
 	ctx    context.Context
+	dir    Dir
+	name   string
 	file   *os.File
 	target string
 	err    error // the first failure, or fs.ErrClosed
@@ -76,10 +102,11 @@ func (w *dirWriter) Commit() error {
 	if err == nil {
 		err = w.link()
 	}
-	if err := errors.Join(err, w.Abort()); err != nil {
+	if err = errors.Join(err, w.Abort()); err != nil && !errors.Is(err, ErrExists) {
 		return err
 	}
-	return wal.OS.SyncDir(filepath.Dir(w.target))
+	// An existing object may be the caller's own, from an attempt that failed here.
+	return cmp.Or(wal.OS.SyncDir(filepath.Dir(w.target)), err)
 }
 
 // link gives the file its name. A rename would replace another writer's object.
@@ -105,6 +132,7 @@ func (w *dirWriter) Abort() error {
 		return nil
 	}
 	w.closed, w.err = true, fs.ErrClosed
+	defer w.dir.prune(path.Dir(w.name))
 	return errors.Join(w.file.Close(), removeFile(w.file.Name()))
 }
 

@@ -72,7 +72,20 @@ func begin(ctx context.Context, t *testing.T, s objstore.Store, name string, dat
 }
 
 func TestDir(t *testing.T) {
-	testStore(t, func(t *testing.T) objstore.Store { return objstore.Dir(filepath.Join(t.TempDir(), "new")) }, 100)
+	testStore(t, func(t *testing.T) objstore.Store {
+		s := objstore.Dir(filepath.Join(t.TempDir(), "new", "dir"))
+		check(t, objstore.Prepare(s))
+		return s
+	}, 100)
+}
+
+// A missing directory may be on a volume that is not mounted.
+func TestDirIsNotMadeByAWrite(t *testing.T) {
+	parent := t.TempDir()
+	err := objstore.Put(t.Context(), objstore.Dir(filepath.Join(parent, "gone")), "a/b", nil)
+	if left := must(os.ReadDir(parent))(t); !errors.Is(err, fs.ErrNotExist) || len(left) > 0 {
+		t.Errorf("got %v, and made %v", err, left)
+	}
 }
 
 func TestMemory(t *testing.T) {

@@ -20,7 +20,7 @@ import (
 type Position int64
 
 // ID names a part or a full backup. It is the sequence number of its writer's first checkpoint and a counter, so it
-// is never used twice, and later IDs sort higher.
+// is never used twice, and later IDs sort higher. The counter starts at random, so other repositories do not use it.
 type ID string
 
 func newID(epoch, n uint64) ID { return ID(fmt.Sprintf("%012d-%012d", epoch, n)) }
@@ -36,7 +36,7 @@ func partName(id ID) string { return logDir + string(id[:max(len(id)-3, 0)]+"/"+
 
 // Catalog is the content of a checkpoint.
 type Catalog struct {
-	Sequence uint64 `json:"sequence"`
+	Identity
 	// Writer is a random name, which tells two writers' checkpoints of one sequence number apart.
 	Writer string `json:"writer"`
 	// Recipients are the public keys that the data is encrypted to.

@@ -89,7 +89,11 @@ func readCheckpoint(ctx context.Context, s objstore.Store, sequence uint64, suff
 }
 
 // listCheckpoints returns the newest sequence numbers, descending.
-func listCheckpoints(ctx context.Context, s objstore.Store) (sequences []uint64, err error) {
+func listCheckpoints(ctx context.Context, s objstore.Store) ([]uint64, error) {
+	return listCheckpointsUpTo(ctx, s, listedMax)
+}
+
+func listCheckpointsUpTo(ctx context.Context, s objstore.Store, limit int) (sequences []uint64, err error) {
 	for o, err := range s.List(ctx, checkpointsDir, "") {
 		if err != nil {
 			return nil, fmt.Errorf("failed to list %s: %w", objstore.Path(s, checkpointsDir), err)
@@ -98,7 +102,7 @@ func listCheckpoints(ctx context.Context, s objstore.Store) (sequences []uint64,
 		if n, err := strconv.ParseUint(digits, 10, 64); err == nil && len(digits) == 12 && slices.Contains(copies[:], "."+suffix) {
 			sequences = append(sequences, sequenceMax-n)
 		}
-		if len(sequences) == listedMax {
+		if len(sequences) == limit {
 			break
 		}
 	}

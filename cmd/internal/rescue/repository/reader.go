@@ -153,8 +153,13 @@ func (r *Reader) fetch(ctx context.Context, log Position, want func(Span) bool) 
 			}
 		}
 		newest, loadErr := Load(ctx, r.store)
-		if loadErr != nil {
+		if errors.Is(loadErr, ErrEmpty) {
+			newest = &Catalog{}
+		} else if loadErr != nil {
 			return nil, nil, err
+		}
+		if err := newest.Follows(r.newest.Identity); err != nil {
+			return nil, nil, fmt.Errorf("%s: %w", r.store, err)
 		}
 		r.newest, failed, failure = newest, p.ID, err
 	}

@@ -44,11 +44,26 @@ func (r Retention) expire(c *Catalog, now time.Time) (changed bool) {
 
 // Tidy merges small parts and applies the retention. If that removed anything, it returns true, and Sweep frees the space.
 func (w *Writer) Tidy(ctx context.Context, now time.Time) (expired bool, err error) {
-	next := w.Catalog().clone()
+	err = w.withRoom(ctx, func() (err error) {
+		expired, err = w.tidy(ctx, now)
+		return err
+	})
+	return expired, err
+}
+
+// expire returns the last checkpoint without what the retention removes.
+func (w *Writer) expire(ctx context.Context, now time.Time) (next *Catalog, expired bool, err error) {
+	next = w.Catalog().clone()
 	if expired = w.o.Retention.expire(next, now); expired {
-		if err := w.trim(ctx, &next.Logs[0]); err != nil {
-			return false, err
-		}
+		err = w.trim(ctx, &next.Logs[0])
+	}
+	return next, expired, err
+}
+
+func (w *Writer) tidy(ctx context.Context, now time.Time) (bool, error) {
+	next, expired, err := w.expire(ctx, now)
+	if err != nil {
+		return false, err
 	}
 	var garbage []string
 	merged := false

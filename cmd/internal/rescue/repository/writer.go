@@ -7,9 +7,13 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"math"
+	mathrand "math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/errgroup"
 
@@ -19,8 +23,12 @@ import (
 // ErrSuperseded ends a writer whose checkpoint is no longer the newest.
 var ErrSuperseded = errors.New("another process has taken over the repository")
 
-// requestsMax is how many objects are read or deleted at once.
-const requestsMax = 8
+const (
+	// requestsMax is how many objects are read or deleted at once.
+	requestsMax = 8
+	// quotaRetries bounds the wait of a start for a server that is slow to notice deletions.
+	quotaRetries = 300
+)
 
 // WriterOptions configure a writer. All are optional.
 type WriterOptions struct {
@@ -33,14 +41,30 @@ type WriterOptions struct {
 	Retry func(context.Context, error) error
 	// Report receives failures that do not stop the writer. After ErrDamaged, a new full backup is needed.
 	Report func(error)
+	// Accept can refuse what Claim has found, before anything is written. An empty store has the zero Identity.
+	Accept func(Identity) error
+	// Now is the clock for the retention while the store is full.
+	Now func() time.Time
 }
 
 // Writer is the only process that may extend a repository. Append and Tidy belong to one goroutine, and must not be
 // called again after an error. The other methods are safe for concurrent use.
 type Writer struct {
-	store objstore.Store
-	o     WriterOptions
-	epoch uint64
+	raw     objstore.Store
+	store   objstore.Store // guarded
+	o       WriterOptions
+	epoch   uint64
+	name    string
+	started time.Time
+	lost    atomic.Bool // the last check failed
+
+	// These belong to the goroutine of Append.
+	claimed bool
+	stale   []uint64      // checkpoints to delete, oldest first
+	unnamed map[string]ID // parts that were stored since the last commit, by checksum
+	swept   time.Time
+
+	sweeping sync.Mutex
 
 	mu      sync.Mutex
 	catalog *Catalog // committed, and never changed
@@ -48,6 +72,8 @@ type Writer struct {
 	// settled is the first ID that was unused at the last commit. What is below it and not in catalog or pending is garbage.
 	settled ID
 	pending map[ID]bool // full backups that may yet be added
+	// released have expired, and may be deleted although catalog names them. The map is never changed.
+	released map[ID]bool
 }
 
 // CheckKeys refuses keys other than the repository's: no single key could then restore it.
@@ -68,28 +94,64 @@ func (c *Catalog) CheckKeys(keys objstore.Keys) error {
 // Claim creates a repository in an empty store, or takes one over. A running writer fails at its next commit (J2).
 func Claim(ctx context.Context, s objstore.Store, o WriterOptions) (w *Writer, err error) {
 	o.Fanout, o.PartBytes = cmp.Or(o.Fanout, 16), cmp.Or(o.PartBytes, 16<<20)
+	if o.Now == nil {
+		o.Now = time.Now
+	}
 	for range racesMax {
-		c, err := Load(ctx, s)
-		if errors.Is(err, ErrEmpty) {
+		var c *Catalog
+		if c, err = Load(ctx, s); errors.Is(err, ErrEmpty) {
 			c, err = &Catalog{Recipients: o.Keys.Recipients()}, nil
+		}
+		if err == nil && o.Accept != nil {
+			err = o.Accept(c.Identity)
 		}
 		if err == nil {
 			err = c.CheckKeys(o.Keys)
 		}
+		if err == nil && c.Sequence == 0 {
+			err = objstore.Prepare(s)
+		}
 		if err != nil {
 			return nil, err
 		}
-		w = &Writer{store: s, o: o, epoch: c.Sequence + 1, pending: map[ID]bool{}}
-		w.o.Retry, c.Writer = nil, rand.Text() // a store that cannot be written at all must fail the start
-		if err = w.commit(ctx, c); errors.Is(err, ErrSuperseded) {
-			continue
-		} else if err != nil {
-			return nil, err
+		w = newWriter(s, c, o)
+		if err = w.claim(ctx); err == nil {
+			return w, nil
+		} else if !errors.Is(err, ErrSuperseded) {
+			break
 		}
-		w.o.Retry = o.Retry
-		return w, nil
 	}
-	return nil, fmt.Errorf("%s: %w", s, ErrSuperseded)
+	return nil, err
+}
+
+func newWriter(s objstore.Store, c *Catalog, o WriterOptions) *Writer {
+	w := &Writer{raw: s, o: o, epoch: c.Sequence + 1, name: rand.Text(), started: o.Now(), catalog: c,
+		counter: 1000 * mathrand.Uint64N(900_000_000), pending: map[ID]bool{}, unnamed: map[string]ID{}}
+	w.store = guarded{s, w}
+	// The last writer may still be running, but it commits nothing that is older than its newest full backup.
+	for _, l := range c.Restorable() {
+		w.settled = l.Fulls[len(l.Fulls)-1].ID
+	}
+	return w
+}
+
+// claim commits the writer's first checkpoint.
+func (w *Writer) claim(ctx context.Context) error {
+	retry := w.o.Retry
+	w.o.Retry = nil // a store that cannot be written at all must fail the start
+	defer func() { w.o.Retry = retry }()
+	err := w.commit(ctx, w.catalog.clone())
+	for i := 0; objstore.IsFull(err); i++ {
+		if i > 0 {
+			if len(w.released) == 0 || retry == nil || i > quotaRetries {
+				return explainFull(err)
+			} else if err := retry(ctx, explainFull(err)); err != nil {
+				return err
+			}
+		}
+		_, err = w.makeRoom(ctx)
+	}
+	return err
 }
 
 // Catalog returns the last checkpoint, which must not be changed.
@@ -128,6 +190,10 @@ func fullStore(s objstore.Store, id ID) objstore.Store { return objstore.Sub(s, 
 
 // Append stores updates, in one part for each log, and then a checkpoint.
 func (w *Writer) Append(ctx context.Context, updates []Update) error {
+	return w.withRoom(ctx, func() error { return w.append(ctx, updates) })
+}
+
+func (w *Writer) append(ctx context.Context, updates []Update) error {
 	next := w.Catalog().clone()
 	var data []byte
 	var span Span
@@ -171,9 +237,17 @@ func (c *Catalog) apply(u Update) error {
 	return nil
 }
 
+// putPart stores a part, unless an attempt that ran out of room has stored it.
 func (w *Writer) putPart(ctx context.Context, data []byte, p Part) (Part, error) {
-	p.ID, p.SHA256, p.Bytes = w.nextID(), checksum(data), int64(len(data))
-	return p, w.put(ctx, partName(p.ID), data)
+	p.SHA256, p.Bytes = checksum(data), int64(len(data))
+	if p.ID = w.unnamed[p.SHA256]; p.ID == "" {
+		p.ID = w.nextID()
+		if err := w.put(ctx, partName(p.ID), data); err != nil {
+			return p, err
+		}
+		w.unnamed[p.SHA256] = p.ID
+	}
+	return p, nil
 }
 
 // put creates an object. An earlier attempt that seemed to fail may have created it.
@@ -183,7 +257,7 @@ func (w *Writer) put(ctx context.Context, name string, data []byte) error {
 		if errors.Is(err, objstore.ErrExists) {
 			var have []byte
 			if have, err = get(ctx, w.store, name); errors.Is(err, ErrDamaged) || err == nil && !bytes.Equal(have, data) {
-				return fmt.Errorf("%s: %w", w.store, ErrSuperseded)
+				return cmp.Or(w.check(ctx), fmt.Errorf("%s: %w", w.store, ErrSuperseded))
 			}
 		}
 		if err != nil {
@@ -193,11 +267,12 @@ func (w *Writer) put(ctx context.Context, name string, data []byte) error {
 	})
 }
 
-// persist repeats a request while the store fails.
+// persist repeats a request while the store fails or is absent. A full store is left to withRoom.
 func (w *Writer) persist(ctx context.Context, request func() error) error {
 	for {
 		err := request()
-		if err == nil || w.o.Retry == nil || errors.Is(err, ErrSuperseded) || errors.Is(err, ErrDamaged) || ctx.Err() != nil {
+		final := errors.Is(err, ErrSuperseded) || errors.Is(err, ErrReplaced) || errors.Is(err, ErrDamaged) || objstore.IsFull(err)
+		if err == nil || w.o.Retry == nil || final || ctx.Err() != nil {
 			return err
 		}
 		if err := w.o.Retry(ctx, err); err != nil {
@@ -208,33 +283,26 @@ func (w *Writer) persist(ctx context.Context, request func() error) error {
 
 // commit makes next the newest checkpoint, and deletes the older ones.
 func (w *Writer) commit(ctx context.Context, next *Catalog) error {
-	next.Sequence++
+	last := w.Catalog()
+	next.Sequence, next.Writer, next.Repository = last.Sequence+1, w.name, cmp.Or(last.Repository, w.name)
 	data, err := next.encode()
+	if err == nil {
+		err = w.put(ctx, checkpointName(next.Sequence, copies[0]), data)
+	}
 	if err != nil {
 		return err
 	}
-	for _, suffix := range copies {
-		if err := w.put(ctx, checkpointName(next.Sequence, suffix), data); err != nil {
-			return err
-		}
+	second := checkpointName(next.Sequence, copies[1])
+	copyErr := w.put(ctx, second, data)
+	if copyErr != nil && !objstore.IsFull(copyErr) {
+		return copyErr
 	}
-	// The name may have been free only because another writer has passed it and deleted it (J2).
-	var listed []uint64
-	if err := w.persist(ctx, func() (err error) {
-		listed, err = listCheckpoints(ctx, w.store)
-		return err
-	}); err != nil {
+	if w.claimed {
+		w.stale = append(w.stale, last.Sequence)
+	} else if w.stale, err = w.confirmClaim(ctx); err != nil {
 		return err
 	}
-	switch {
-	case len(listed) > 0 && listed[0] > next.Sequence:
-		if listed[0] > next.Sequence+1 { // the writer of the next one may have yet to see this one (J3)
-			w.delete(ctx, checkpointNames(next.Sequence))
-		}
-		return fmt.Errorf("%s: %w", w.store, ErrSuperseded)
-	case !slices.Contains(listed, next.Sequence) || next.Sequence > 1 && !slices.Contains(listed, next.Sequence-1):
-		return damaged(w.store, checkpointsDir, "lacks a checkpoint that was just written: it was deleted, or the store's listings are not consistent")
-	}
+	w.claimed, w.unnamed = true, map[string]ID{}
 	w.mu.Lock()
 	w.catalog, w.settled = next, newID(w.epoch, w.counter+1)
 	for _, l := range next.Logs {
@@ -243,8 +311,33 @@ func (w *Writer) commit(ctx context.Context, next *Catalog) error {
 		}
 	}
 	w.mu.Unlock()
-	w.delete(ctx, checkpointNames(listed[1:]...))
+	// In order: a paused writer must lose its checkpoint before the next name becomes free (J2).
+	for i := 0; i < listedMax && len(w.stale) > 0; i++ {
+		if err := deleteAll(ctx, w.raw, checkpointNames(w.stale[0])); err != nil {
+			w.report(err)
+			break
+		}
+		w.stale = w.stale[1:]
+	}
+	if copyErr != nil { // the deletion may have made room
+		w.report(objstore.Put(ctx, w.store, second, data))
+	}
 	return nil
+}
+
+// confirmClaim checks that the writer's first checkpoint is the newest, and returns the others, oldest first.
+func (w *Writer) confirmClaim(ctx context.Context) ([]uint64, error) {
+	switch listed, err := listCheckpointsUpTo(ctx, w.store, math.MaxInt); {
+	case err != nil:
+		return nil, err
+	case len(listed) == 0 || listed[0] < w.epoch:
+		return nil, damaged(w.store, checkpointsDir, "lacks a checkpoint that was just written: it was deleted, or the store's listings are not consistent")
+	case listed[0] > w.epoch:
+		return nil, fmt.Errorf("%s: %w", w.store, ErrSuperseded)
+	default:
+		slices.Reverse(listed)
+		return listed[:len(listed)-1], nil
+	}
 }
 
 func checkpointNames(sequences ...uint64) (names []string) {
@@ -258,9 +351,7 @@ func checkpointNames(sequences ...uint64) (names []string) {
 
 // delete removes garbage. What it fails to remove is found again later.
 func (w *Writer) delete(ctx context.Context, names []string) {
-	if err := deleteAll(ctx, w.store, names); err != nil && ctx.Err() == nil {
-		w.report(err)
-	}
+	w.report(deleteAll(ctx, w.store, names))
 }
 
 func deleteAll(ctx context.Context, s objstore.Store, names []string) error {
@@ -278,7 +369,7 @@ func deleteAll(ctx context.Context, s objstore.Store, names []string) error {
 }
 
 func (w *Writer) report(err error) {
-	if w.o.Report != nil {
+	if err != nil && !errors.Is(err, context.Canceled) && w.o.Report != nil {
 		w.o.Report(err)
 	}
 }

@@ -5,7 +5,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"iter"
 	"maps"
 	"math/rand/v2"
 	"path/filepath"
@@ -161,40 +160,41 @@ func TestSecondWriterAtEveryWrite(t *testing.T) {
 	}
 }
 
-// beforeListing lets a test act when a writer has stored its checkpoint, and is about to list.
-type beforeListing struct {
+// afterCheckpoint lets a test act when a writer has stored the first copy of its checkpoint, and is about to check.
+type afterCheckpoint struct {
 	objstore.Store
-	stored bool
-	act    func()
+	act func()
 }
 
-func (s *beforeListing) Create(ctx context.Context, name string) (objstore.Writer, error) {
-	s.stored = strings.HasPrefix(name, checkpointsDir)
-	return s.Store.Create(ctx, name)
-}
-
-func (s *beforeListing) List(ctx context.Context, prefix, after string) iter.Seq2[objstore.Info, error] {
-	if act := s.act; s.stored && act != nil {
-		s.act = nil
-		act()
-	}
-	return s.Store.List(ctx, prefix, after)
+func (s *afterCheckpoint) Create(ctx context.Context, name string) (objstore.Writer, error) {
+	return &lateWriter{commit: func(data []byte) error {
+		err := objstore.Put(ctx, s.Store, name, data)
+		if act := s.act; act != nil && strings.HasPrefix(name, checkpointsDir) {
+			s.act = nil
+			act()
+		}
+		return err
+	}}, nil
 }
 
 func TestTakeoverDuringACommitLeavesOneWriter(t *testing.T) {
 	s := &objstoretest.Memory{}
-	firstStore, secondStore := &beforeListing{Store: s}, &beforeListing{Store: s}
+	firstStore, secondStore := &afterCheckpoint{Store: s}, &afterCheckpoint{Store: s}
 	first, second := newDriver(t, firstStore), newDriver(t, secondStore)
 	must(t, first.claim())
 	must(t, first.full(1))
 	stored, stopped, claimed := make(chan struct{}), make(chan struct{}), make(chan error)
 	secondStore.act = func() { close(stored); <-stopped }
-	firstStore.stored, firstStore.act = false, func() {
+	firstStore.act = func() {
 		go func() { claimed <- second.claim() }()
 		<-stored
 	}
 	first.add(1)
-	if err := first.commit(); !errors.Is(err, ErrSuperseded) {
+	err := first.commit() // the second writer builds on this checkpoint, so it may succeed
+	if err == nil {
+		err = first.commit()
+	}
+	if !errors.Is(err, ErrSuperseded) {
 		t.Errorf("the first writer got %v", err)
 	}
 	close(stopped)
@@ -210,8 +210,8 @@ func TestWriterStopsWhenTheRepositoryIsEmptied(t *testing.T) {
 	must(t, d.claim())
 	must(t, d.full(1))
 	must(t, deleteAll(t.Context(), s, slices.Collect(maps.Keys(s.Objects()))))
-	if err := d.commit(); !errors.Is(err, ErrDamaged) {
-		t.Errorf("got %v", err)
+	if err := d.commit(); !errors.Is(err, ErrAbsent) || len(s.Objects()) > 0 {
+		t.Errorf("got %v, and %d objects", err, len(s.Objects()))
 	}
 }
 
@@ -277,14 +277,14 @@ func TestRepositoryStaysSmall(t *testing.T) {
 		t.Errorf("%d objects", objects)
 	}
 	var reads int
-	s.SetFault(func(op objstoretest.Op, _ string) error {
-		if op == objstoretest.Open {
+	s.SetFault(func(op objstoretest.Op, name string) error {
+		if op == objstoretest.Open && !strings.HasPrefix(name, checkpointsDir) {
 			reads++
 		}
 		return nil
 	})
-	if must(t, d.claim()); reads != 1 {
-		t.Errorf("a start read %d objects", reads)
+	if must(t, d.claim()); reads > 0 {
+		t.Errorf("a start read %d objects beside the checkpoint", reads)
 	}
 	s.SetFault(nil)
 	check(t, s, objstore.Keys{}, d.acked)
