@@ -21,6 +21,7 @@ import (
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/rescue/backup"
 	"braid/cmd/internal/rescue/backup/backuppb"
+	"braid/cmd/internal/rescue/objstore"
 )
 
 const (
@@ -80,6 +81,8 @@ authenticating. A failed or cancelled backup is removed; a killed one keeps a fi
 				} else if repo != nil {
 					return verifyRepository(ctx, cmd, repo, f.output)
 				}
+			} else {
+				dest.noteMissingParent(cmd.ErrOrStderr())
 			}
 			began := time.Now()
 			var finish func()
@@ -134,6 +137,9 @@ func (f *clientFlags) saveBackup(ctx context.Context, dest destination, o backup
 	var errs []error
 	for i, endpoint := range f.endpoints {
 		m, err := f.saveBackupFrom(ctx, i, dest, o)
+		if errors.Is(err, objstore.ErrUploadLost) { // the file's data is gone, so the backup starts over
+			m, err = f.saveBackupFrom(ctx, i, dest, o)
+		}
 		st, remote := status.FromError(err)
 		switch {
 		case errors.Is(err, context.Canceled) && !remote:

@@ -47,7 +47,9 @@ func (f *continuousFlags) register(cmd *cobra.Command) {
 	f.only.DurationVar(&o.FullInterval, "full-interval", 24*time.Hour, "with --continuous: time between full backups")
 	f.only.DurationVar(&o.Retention, "retention", 7*24*time.Hour, "with --continuous: how far back to keep restore points; 0 keeps all")
 	f.only.BoolVar(&o.NewTimeline, "new-timeline", false, "with --continuous: accept a cluster that was restored or replaced since the last run")
-	f.only.StringVar(&o.WorkDir, "work-dir", "", "with --continuous: directory for changes that wait for DEST, and for etcd's snapshots (default: $TMPDIR or /tmp)")
+	f.only.BoolVar(&o.NewRepository, "new-repository", false, "with --continuous: accept a DEST that has become empty, or has another or an older repository than at the last run")
+	f.only.BoolVar(&o.RequireRepository, "require-repository", false, "with --continuous: refuse an empty DEST, even if no earlier run is known")
+	f.only.StringVar(&o.WorkDir, "work-dir", "", "with --continuous: directory for changes that wait for DEST, etcd's snapshots, and the record of the last run (default: $TMPDIR or /tmp)")
 	f.only.StringVar(&f.metrics, "listen-metrics", "", "with --continuous: HOST:PORT on which to serve /metrics")
 	cmd.Flags().AddFlagSet(f.only)
 	cmd.Flags().BoolVar(&f.enabled, "continuous", false, "keep backing up every revision, for point-in-time restores")
@@ -79,7 +81,7 @@ func (f *continuousFlags) check() error {
 // run backs up until ctx ends.
 func (f *continuousFlags) run(ctx context.Context, client *clientFlags, dest destination, rangeBytes int64) (err error) {
 	o := f.options
-	o.Store, o.Keys, o.RangeBytes = dest.store, dest.keys, rangeBytes
+	o.Store, o.Location, o.Keys, o.RangeBytes = dest.store, dest.location, dest.keys, rangeBytes
 	if o.WorkDir == "" {
 		o.WorkDir = os.TempDir()
 	}
@@ -111,6 +113,10 @@ func (f *continuousFlags) run(ctx context.Context, client *clientFlags, dest des
 		return fmt.Errorf("%w; check --endpoints, and if the cluster was restored or replaced, run once with --new-timeline", err)
 	case changes.Denied(err):
 		return errors.New(withLoginHint(err.Error()))
+	case errors.Is(err, repository.ErrAbsent) && o.RequireRepository:
+		return fmt.Errorf("%w; bring it back, or to start a new one, run once with --new-repository in place of --require-repository", err)
+	case errors.Is(err, repository.ErrAbsent) || errors.Is(err, repository.ErrReplaced):
+		return fmt.Errorf("%w; bring it back, or to use what is there now, run once with --new-repository", err)
 	case errors.Is(err, repository.ErrNotRepository):
 		return fmt.Errorf("%w; name one, or an empty destination", err)
 	}

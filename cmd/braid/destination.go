@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"regexp"
 	"strings"
 	"time"
@@ -31,6 +32,8 @@ type destination struct {
 	store objstore.Store // does not encrypt
 	keys  objstore.Keys
 	dir   string // empty for a bucket
+	// location also names the server, or is absolute.
+	location string
 }
 
 func (f *destinationFlags) register(cmd *cobra.Command) {
@@ -44,6 +47,8 @@ func (f *destinationFlags) register(cmd *cobra.Command) {
 	fs.DurationVar(&f.s3.RetryTimeout, "s3-retry-timeout", objstore.DefaultRetryTimeout, "how long to repeat a failing S3 request")
 	fs.StringVar(&f.identityFile, "identity-file", "", "file with the age private key of an encrypted backup")
 	if cmd.Name() == "backup" {
+		fs.StringVar(&f.s3.SSE, "s3-sse", "", "ask the S3 server to encrypt each object: AES256 or aws:kms")
+		fs.StringVar(&f.s3.KMSKey, "s3-sse-kms-key-id", "", "with --s3-sse aws:kms: the key to use (default: the server's)")
 		fs.StringSliceVar(&f.recipients, "encrypt-to", nil, "encrypt to these age public keys, and to those of --identity-file")
 	}
 }
@@ -63,18 +68,29 @@ func (f *destinationFlags) open(location string) (d destination, err error) {
 	}
 	if !strings.HasPrefix(location, objstore.S3Scheme) {
 		d.store, d.dir = objstore.Dir(location), location
-		return d, nil
+		d.location, err = filepath.Abs(location)
+		return d, err
 	}
 	o := f.s3
 	if f.cmd.Flags().Changed("s3-path-style") {
 		o.PathStyle = &f.pathStyle
 	}
 	o.OnRetry = reportRetries(f.cmd.ErrOrStderr())
-	d.store, err = objstore.NewS3(location, o)
+	bucket, err := objstore.NewS3(location, o)
 	if errors.Is(err, objstore.ErrNoCredentials) {
-		err = fmt.Errorf("%w; to use an AWS role, pass --s3-instance-credentials", err)
+		return d, fmt.Errorf("%w; to use an AWS role, pass --s3-instance-credentials", err)
+	} else if err != nil {
+		return d, err
 	}
-	return d, err
+	d.store, d.location = bucket, bucket.String()+" at "+bucket.Endpoint()
+	return d, nil
+}
+
+// noteMissingParent says what a one-off backup assumes when it has more to make than its own directory.
+func (d destination) noteMissingParent(out io.Writer) {
+	if _, err := os.Stat(filepath.Dir(d.location)); d.dir != "" && errors.Is(err, os.ErrNotExist) {
+		fmt.Fprintf(out, "%s does not exist; assuming that it is new, and not on a volume that is not mounted\n", filepath.Dir(d.location))
+	}
 }
 
 func (f *destinationFlags) check(location string) (err error) {
@@ -89,10 +105,12 @@ func (f *destinationFlags) check(location string) (err error) {
 		return fmt.Errorf("%s is not supported: name a path or s3://BUCKET/PREFIX", scheme)
 	case f.s3.RetryTimeout < time.Second:
 		return errors.New("--s3-retry-timeout must be at least 1s")
+	case f.s3.SSE != "aws:kms" && (f.s3.KMSKey != "" || f.s3.SSE != "" && f.s3.SSE != "AES256"):
+		return errors.New("--s3-sse is AES256 or aws:kms, and --s3-sse-kms-key-id needs the latter")
 	}
 	flags.Visit(func(fl *pflag.Flag) {
 		// An unset shell variable must not turn encryption off, or send the data to Amazon.
-		empty := fl.Value.String() == "" && (fl.Name == "identity-file" || fl.Name == "s3-endpoint")
+		empty := fl.Value.String() == "" && (fl.Name == "identity-file" || fl.Name == "s3-endpoint" || strings.HasPrefix(fl.Name, "s3-sse"))
 		if empty || fl.Name == "encrypt-to" && len(f.recipients) == 0 {
 			err = fmt.Errorf("--%s is empty", fl.Name)
 		} else if scheme == "" && strings.HasPrefix(fl.Name, "s3-") {

@@ -171,7 +171,7 @@ func TestBacklogOnEtcd(t *testing.T) {
 	}
 	r.backup(source, "--work-dir", work).await(start + backlog).stop()
 	r.expect("k=2500", toRevision(start+2500))
-	if left := get(os.ReadDir(work))(t); len(left) > 0 {
+	if left := get(os.ReadDir(work))(t); len(left) != 1 || !strings.HasPrefix(left[0].Name(), "braid-repository-") {
 		t.Errorf("the work directory has %v", left)
 	}
 }

@@ -166,7 +166,6 @@ func TestMembersAgreeWhileTheRepositoryGrows(t *testing.T) {
 }
 
 func TestRetention(t *testing.T) {
-	long(t)
 	source, r := newBraid(t, 1).start(), newRepository(t)
 	first := source.put("k", "old")
 	b := r.backup(source, "--full-interval=1s", "--retention=2s").await(first)

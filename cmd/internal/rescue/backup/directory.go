@@ -32,7 +32,7 @@ func Create(dir string, o Options) (*Writer, error) {
 	if absent {
 		w.madeDir = dir
 	}
-	if err := w.mark(d); err != nil {
+	if err := w.mark(); err != nil {
 		return nil, errors.Join(err, w.Close())
 	}
 	return w, nil
@@ -45,7 +45,7 @@ type directory struct{ objstore.Dir }
 func (d directory) Create(_ context.Context, name string) (objstore.Writer, error) {
 	dir := d.String()
 	if name == manifestFile {
-		f, err := os.OpenFile(filepath.Join(dir, incompleteFile), os.O_WRONLY, 0)
+		f, err := os.OpenFile(filepath.Join(dir, incompleteFile), os.O_WRONLY|os.O_TRUNC, 0)
 		return markerFile{&directFile{File: f}}, err
 	}
 	f, err := os.OpenFile(filepath.Join(dir, name), os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
@@ -70,7 +70,12 @@ func (f *directFile) Abort() error {
 		return nil
 	}
 	f.closed = true
-	return errors.Join(f.Close(), os.Remove(f.Name()))
+	own, err := f.Stat()
+	err = errors.Join(err, f.Close())
+	if found, statErr := os.Stat(f.Name()); statErr != nil || !os.SameFile(own, found) {
+		return errors.Join(err, statErr) // the directory was replaced
+	}
+	return errors.Join(err, os.Remove(f.Name()))
 }
 
 // markerFile turns the marker into the manifest with one rename, after everything else is durable.

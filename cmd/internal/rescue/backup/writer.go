@@ -4,9 +4,11 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"crypto/rand"
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"maps"
 	"os"
 	"slices"
@@ -84,8 +86,10 @@ type Writer struct {
 	ctx       context.Context
 	options   Options
 	store     objstore.Store // encrypts
-	madeDir   string         // removed with an incomplete backup
-	created   []string       // names that may exist, the marker first
+	plain     objstore.Store
+	token     []byte   // in the marker, until the manifest may have replaced it
+	madeDir   string   // removed with an incomplete backup
+	created   []string // names that may exist, the marker first
 	committed bool
 
 	manifest       Manifest
@@ -102,7 +106,7 @@ func CreateIn(ctx context.Context, s objstore.Store, o Options) (*Writer, error)
 		return nil, err
 	}
 	w := newWriter(ctx, s, o)
-	err := w.mark(s)
+	err := w.mark()
 	if err == nil {
 		// Another backup may have begun and finished since the first check.
 		err = checkEmpty(ctx, s, incompleteFile)
@@ -131,16 +135,45 @@ func checkEmpty(ctx context.Context, s objstore.Store, except string) error {
 
 func newWriter(ctx context.Context, s objstore.Store, o Options) *Writer {
 	o.RangeBytes = cmp.Or(o.RangeBytes, DefaultRangeBytes)
-	return &Writer{ctx: ctx, options: o, store: objstore.Encrypted(s, o.Keys)}
+	return &Writer{ctx: ctx, options: o, store: objstore.Encrypted(s, o.Keys), plain: s, token: []byte(rand.Text())}
 }
 
-// mark creates the empty marker, which also keeps a second backup out. After an error it may be another writer's.
-func (w *Writer) mark(plain objstore.Store) error {
-	err := objstore.Put(w.ctx, plain, incompleteFile, nil)
+// mark creates the marker, which also keeps a second backup out. After an error it may be another writer's.
+func (w *Writer) mark() error {
+	err := objstore.Put(w.ctx, w.plain, incompleteFile, w.token)
 	if err == nil {
 		w.created = []string{incompleteFile}
 	}
 	return err
+}
+
+var errDisplaced = errors.New("the destination was unmounted, emptied or replaced during the backup")
+
+// checkMarker keeps the writer out of a destination that is no longer the one that it marked.
+func (w *Writer) checkMarker(ctx context.Context) error {
+	if w.token == nil {
+		return nil
+	}
+	data, err := objstore.Get(ctx, w.plain, incompleteFile)
+	if errors.Is(err, fs.ErrNotExist) || err == nil && !bytes.Equal(data, w.token) {
+		return fmt.Errorf("%s: %w", w.plain, errDisplaced)
+	}
+	return err
+}
+
+// checkFiles finds a file that was deleted, or went to another volume.
+func (w *Writer) checkFiles() error {
+	stored := map[string]bool{}
+	for o, err := range w.plain.List(w.ctx, "", "") {
+		if err != nil {
+			return fmt.Errorf("failed to list %s: %w", w.plain, err)
+		}
+		stored[o.Name] = true
+	}
+	if i := slices.IndexFunc(w.created, func(name string) bool { return !stored[name] }); i >= 0 {
+		return fmt.Errorf("%s is missing: %w", objstore.Path(w.plain, w.created[i]), errDisplaced)
+	}
+	return nil
 }
 
 // Close removes the backup unless it is committed.
@@ -283,6 +316,9 @@ func (w *Writer) commit() (err error) {
 	if w.manifest.Leases, err = writeAll(w, leasesFile, leases); err != nil {
 		return err
 	}
+	if err := w.checkFiles(); err != nil {
+		return err
+	}
 	data, err := w.manifest.encode()
 	if err != nil {
 		return err
@@ -291,6 +327,7 @@ func (w *Writer) commit() (err error) {
 	if err != nil {
 		return err
 	}
+	w.token = nil
 	if _, err := f.Write(data); err != nil {
 		return errors.Join(err, f.Abort())
 	}
@@ -298,6 +335,9 @@ func (w *Writer) commit() (err error) {
 }
 
 func (w *Writer) create(name string) (objstore.Writer, error) {
+	if err := w.checkMarker(w.ctx); err != nil {
+		return nil, err
+	}
 	f, err := w.store.Create(w.ctx, name)
 	if err != nil {
 		return nil, err
@@ -359,5 +399,8 @@ func (w *Writer) truncate(keep int) (err error) {
 func (w *Writer) remove(name string) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(w.ctx), removeTimeout)
 	defer cancel()
+	if err := w.checkMarker(ctx); err != nil {
+		return err
+	}
 	return w.store.Delete(ctx, name)
 }
