@@ -35,7 +35,7 @@ func prepareStandby(cfg *config.Config) error {
 	if _, err := os.Stat(etcddir.Dir{Data: cfg.DataDir}.Database()); err == nil || restored != nil {
 		return standby.ErrNotNew
 	}
-	if _, err := standby.SourceConfig(&cfg.Standby); err != nil || !cfg.NewCluster() {
+	if _, err := standby.SourceConfig(&cfg.Standby, nil); err != nil || !cfg.NewCluster() {
 		return err
 	}
 	settings, err := standby.InitialSettings()
@@ -46,7 +46,7 @@ func prepareStandby(cfg *config.Config) error {
 }
 
 func (n *Node) openStandby() {
-	source, err := standby.SourceConfig(&n.cfg.Standby)
+	source, err := standby.SourceConfig(&n.cfg.Standby, n.log)
 	n.standby = standby.New(standby.Config{
 		ClusterID: n.cluster, Source: source, SourceError: err, SingleGroup: n.cfg.SingleGroup, AcceptOutdatedUsers: n.cfg.Standby.AcceptOutdatedUsers,
 		CheckRoot: func(ctx context.Context) error {

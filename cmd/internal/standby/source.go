@@ -5,16 +5,17 @@ import (
 	"fmt"
 	"strings"
 
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/rescue/changes"
+	"braid/cmd/internal/trust"
 )
 
 // SourceConfig reads the files that the flags name.
-func SourceConfig(flags *config.Standby) (c changes.Config, err error) {
+func SourceConfig(flags *config.Standby, log *zap.Logger) (c changes.Config, err error) {
 	if !flags.Enabled() {
 		return c, nil
 	}
@@ -25,6 +26,7 @@ func SourceConfig(flags *config.Standby) (c changes.Config, err error) {
 	if err != nil {
 		return c, fmt.Errorf("--standby-cacert, --standby-cert or --standby-key: %w", err)
 	}
+	secure := trust.Credentials(tls, flags.TLS.TrustedCAFile, log)
 	for _, u := range flags.Source {
 		c.Endpoints = append(c.Endpoints, u.String())
 	}
@@ -35,7 +37,7 @@ func SourceConfig(flags *config.Standby) (c changes.Config, err error) {
 			target = "unix:" + address
 		}
 		if scheme == "https" || scheme == "unixs" {
-			creds = credentials.NewTLS(tls)
+			creds = secure
 		}
 		return grpc.NewClient(target, append(options, grpc.WithTransportCredentials(creds))...)
 	}
