@@ -78,6 +78,14 @@ groups:
         annotations:
           summary: "{{ $value }} region(s) of {{ $labels.job }} lack a reachable voter."
           runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#placement
+      - alert: BraidRegionLacksVoters
+        # The range bridges a change of PD's leader, and of a copy's target.
+        expr: max by (job, region, reason) (max_over_time(braid_region_missing_voters[2m])) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Region {{ $labels.region }} of {{ $labels.job }} lacks {{ $value }} voter(s): {{ $labels.reason }}."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#placement
       - alert: BraidZoneRisk
         # The range bridges a change of PD's leader.
         expr: max by (job, zone, remedy) (max_over_time(braid_zone_vulnerable_groups[2m])) > 0

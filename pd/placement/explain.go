@@ -25,6 +25,7 @@ type StoreStatus struct {
 	DiskShare               float64
 	Bytes, Leaders          uint64
 	ReplicaLoad, LeaderLoad float64
+	RefusesCopies           bool // for lack of disk space
 }
 
 // HotSpot is a busy region that no split would relieve.
@@ -65,7 +66,7 @@ func (m *Memory) Status() (Status, bool) {
 	for _, st := range s.stores {
 		status.Stores = append(status.Stores, StoreStatus{
 			ID: st.id, Zone: st.zoneName, State: st.state(), DiskShare: st.usedShare(), Bytes: sizes[st], Leaders: uint64(st.held[leaderCount]),
-			ReplicaLoad: max(0, st.held[replicaLoad]), LeaderLoad: max(0, st.held[leaderLoad]),
+			ReplicaLoad: max(0, st.held[replicaLoad]), LeaderLoad: max(0, st.held[leaderLoad]), RefusesCopies: st.refusesCopies,
 		})
 	}
 	return status, true

@@ -51,6 +51,27 @@ type Wait struct {
 	Reason string
 }
 
+// Reasons of a Wait that other packages tell apart.
+const (
+	WaitCopying = "copying data"
+	WaitQueued  = "queued behind other copies to the target store"
+	// WaitNoSpace takes the place of those two, if the plan has a scheduler's statistics.
+	WaitNoSpace = "the target store has no disk space for a copy"
+	WaitNoStore = "no running store can take a replica"
+)
+
+// MainWaits returns one wait for each group: the last that needs an operator, or else the last.
+func MainWaits(waits []Wait) map[raftid.GroupID]Wait {
+	stuck := func(w Wait) bool { return w.Reason == WaitNoSpace || w.Reason == WaitNoStore }
+	main := map[raftid.GroupID]Wait{}
+	for _, w := range waits {
+		if stuck(w) || !stuck(main[w.Group]) {
+			main[w.Group] = w
+		}
+	}
+	return main
+}
+
 // Round is the result of Plan. Any part of it may be dropped: a later round repeats what is still needed.
 type Round struct {
 	Polls    []Poll
@@ -203,7 +224,7 @@ func (p *planner) group(g *pdpb.Descriptor) {
 		case !p.alive[store]:
 			p.wait(g, store, "the target store is down")
 		case p.filling[store] >= fillsMax:
-			p.wait(g, store, "queued behind other copies to the target store")
+			p.waitForCopy(g, store, WaitQueued)
 		default:
 			if p.change(g, pdpb.AddLearner, store, 0) {
 				p.filling[store]++
@@ -221,7 +242,7 @@ func (p *planner) explainShortfall(g *pdpb.Descriptor, o *goal) {
 	}
 	draining := slices.ContainsFunc(o.voters, func(s raftid.StoreID) bool { return p.members[s].Draining })
 	if len(o.voters) < o.want || draining && slices.ContainsFunc(p.voting, func(m *pdpb.Member) bool { return !m.Draining && !slices.Contains(o.voters, m.ID) }) {
-		p.wait(g, 0, "no running store can take a replica")
+		p.wait(g, 0, WaitNoStore)
 	}
 }
 
@@ -241,8 +262,10 @@ func (p *planner) changeVoters(g *pdpb.Descriptor, o *goal) bool {
 	for _, store := range add {
 		switch {
 		case !g.HasRole(store, pdpb.Learner):
+		case !report.Peer(store).Copy && !p.liveQuorum(voters):
+			p.wait(g, 0, "the group has no quorum")
 		case !report.Peer(store).Copy:
-			p.wait(g, store, "copying data")
+			p.waitForCopy(g, store, WaitCopying)
 		default:
 			if store == o.move.To && slices.Contains(drop, o.move.From) {
 				victim = o.move.From
@@ -327,6 +350,13 @@ func (p *planner) poll(g *pdpb.Descriptor) {
 			p.polls[peer.Store] = append(p.polls[peer.Store], g.ID)
 		}
 	}
+}
+
+func (p *planner) waitForCopy(g *pdpb.Descriptor, store raftid.StoreID, reason string) {
+	if s := p.scheduler; s != nil && s.storeByID[store] != nil && s.storeByID[store].refusesCopies {
+		reason = WaitNoSpace
+	}
+	p.wait(g, store, reason)
 }
 
 func (p *planner) wait(g *pdpb.Descriptor, store raftid.StoreID, reason string) {

@@ -39,6 +39,7 @@ type storeState struct {
 	logicalBytes, quota    float64
 	cpu                    float64
 	catchingUp             bool
+	refusesCopies          bool
 
 	aliveAt    time.Duration
 	avoidUntil int // a tick, after a learner stalled here
@@ -149,7 +150,7 @@ func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
 		st.generation++
 	}
 	st.sequence, st.reportedTick, st.zoneName, st.cpu = stats.Sequence, s.tick, stats.Zone, stats.Cpu
-	st.catchingUp = stats.CatchingUp
+	st.catchingUp, st.refusesCopies = stats.CatchingUp, stats.RefusesCopies
 	st.diskUsed, st.diskCapacity = float64(stats.DiskUsed), float64(stats.DiskCapacity)
 	st.logicalBytes, st.quota = float64(stats.LogicalBytes), float64(stats.QuotaBytes)
 	for _, x := range stats.Regions {

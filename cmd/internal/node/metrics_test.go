@@ -95,7 +95,9 @@ func TestClusterMetrics(t *testing.T) {
 	}
 	c.awaitSeries(c.manualFile("grafana-dashboard.json"), false)
 	// Only a continuous backup and a standby have the series of those groups; their tests check them.
-	c.awaitSeries(c.alertGroups(func(name string) bool { return name != "braid-backup" && name != "braid-standby" }), false)
+	alerts := c.alertGroups(func(name string) bool { return name != "braid-backup" && name != "braid-standby" })
+	// Likewise the recovery suite, which has a region with too few voters.
+	c.awaitSeries(strings.ReplaceAll(alerts, "braid_region_missing_voters", ""), false)
 
 	expectDown := func(count float64) {
 		t.Helper()

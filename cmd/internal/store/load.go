@@ -40,6 +40,7 @@ func (s *Load) Stats(_ context.Context, req *statspb.StatsRequest) (*statspb.Sto
 	}
 	stats.Zone, stats.CatchingUp = s.cfg.Zone, !s.cfg.CaughtUp()
 	stats.DiskUsed, stats.DiskCapacity = s.cfg.Space.Status().ForScheduler()
+	stats.RefusesCopies = s.cfg.Space.Data.RefusesCopies(time.Now())
 	stats.LogicalBytes, stats.QuotaBytes = uint64(max(s.disk.DBSize(), 0)), uint64(max(s.cfg.QuotaBytes, 0))
 	stats.Cpu = float64(cpu-s.cpu) / float64(max(now-s.sampled, 1)) / s.cfg.CPUs
 	s.sampled, s.cpu = now, cpu

@@ -110,6 +110,7 @@ func TestMonitoringRules(t *testing.T) {
 		"OrderingStalled":        {"braid_order_lag_entries{}": one, "braid_order_cut{}": one},
 		"OrderingSlow":           slow("braid_pd_cut_duration_seconds"),
 		"RegionsUnderreplicated": {"braid_regions_underreplicated{}": one},
+		"RegionLacksVoters":      {`braid_region_missing_voters{region="5",reason="copying data"}`: "1+0x64 stale 1+0x4"},
 		"PlacementStuck":         {"braid_placement_waiting_groups{}": one, `braid_raftstore_snapshots_total{result="installed"}`: one},
 		"OperatorsFailing":       {`braid_scheduler_operators_total{result="aborted"}`: rising, `braid_scheduler_operators_total{result="done"}`: one},
 		"ZoneRisk":               {`braid_zone_vulnerable_groups{zone="a",remedy="add-zone"}`: "1+0x64 stale 1+0x4"}, // PD changes its leader

@@ -142,7 +142,9 @@ type StoreStats struct {
 	LogicalBytes uint64 `protobuf:"varint,8,opt,name=logical_bytes,json=logicalBytes,proto3" json:"logical_bytes,omitempty"`
 	QuotaBytes   uint64 `protobuf:"varint,9,opt,name=quota_bytes,json=quotaBytes,proto3" json:"quota_bytes,omitempty"`
 	// The store's voters have not caught up since it started.
-	CatchingUp    bool `protobuf:"varint,10,opt,name=catching_up,json=catchingUp,proto3" json:"catching_up,omitempty"`
+	CatchingUp bool `protobuf:"varint,10,opt,name=catching_up,json=catchingUp,proto3" json:"catching_up,omitempty"`
+	// The store has recently refused a new replica's snapshot for lack of disk space.
+	RefusesCopies bool `protobuf:"varint,11,opt,name=refuses_copies,json=refusesCopies,proto3" json:"refuses_copies,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -243,6 +245,13 @@ func (x *StoreStats) GetQuotaBytes() uint64 {
 func (x *StoreStats) GetCatchingUp() bool {
 	if x != nil {
 		return x.CatchingUp
+	}
+	return false
+}
+
+func (x *StoreStats) GetRefusesCopies() bool {
+	if x != nil {
+		return x.RefusesCopies
 	}
 	return false
 }
@@ -461,7 +470,7 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\n" +
 	"\x1bpd/pdpb/statspb/stats.proto\x12\x0ebraid.stats.v1\"$\n" +
 	"\fStatsRequest\x12\x14\n" +
-	"\x05since\x18\x01 \x01(\x04R\x05since\"\xc2\x02\n" +
+	"\x05since\x18\x01 \x01(\x04R\x05since\"\xe9\x02\n" +
 	"\n" +
 	"StoreStats\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x12\n" +
@@ -476,7 +485,8 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"quotaBytes\x12\x1f\n" +
 	"\vcatching_up\x18\n" +
 	" \x01(\bR\n" +
-	"catchingUp\"\xc0\x01\n" +
+	"catchingUp\x12%\n" +
+	"\x0erefuses_copies\x18\v \x01(\bR\rrefusesCopies\"\xc0\x01\n" +
 	"\vRegionStats\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +

@@ -618,6 +618,7 @@ type PDStatusResponse struct {
 	Regions         uint64                 `protobuf:"varint,10,opt,name=regions,proto3" json:"regions,omitempty"`
 	ItemsRetained   uint64                 `protobuf:"varint,11,opt,name=items_retained,json=itemsRetained,proto3" json:"items_retained,omitempty"` // over all regions
 	Stores          []*Store               `protobuf:"bytes,12,rep,name=stores,proto3" json:"stores,omitempty"`
+	RemovedStores   []*Store               `protobuf:"bytes,13,rep,name=removed_stores,json=removedStores,proto3" json:"removed_stores,omitempty"` // only ids, and the names that the answering node remembers
 	unknownFields   protoimpl.UnknownFields
 	sizeCache       protoimpl.SizeCache
 }
@@ -732,6 +733,13 @@ func (x *PDStatusResponse) GetItemsRetained() uint64 {
 func (x *PDStatusResponse) GetStores() []*Store {
 	if x != nil {
 		return x.Stores
+	}
+	return nil
+}
+
+func (x *PDStatusResponse) GetRemovedStores() []*Store {
+	if x != nil {
+		return x.RemovedStores
 	}
 	return nil
 }
@@ -1881,67 +1889,6 @@ func (x *MoveStatus) GetLag() uint64 {
 	return 0
 }
 
-// Wait says why the reconfiguration of a group is not advancing.
-type Wait struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Group         uint64                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
-	Store         uint64                 `protobuf:"varint,2,opt,name=store,proto3" json:"store,omitempty"` // 0: no store in particular
-	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
-}
-
-func (x *Wait) Reset() {
-	*x = Wait{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[30]
-	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-	ms.StoreMessageInfo(mi)
-}
-
-func (x *Wait) String() string {
-	return protoimpl.X.MessageStringOf(x)
-}
-
-func (*Wait) ProtoMessage() {}
-
-func (x *Wait) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[30]
-	if x != nil {
-		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
-		if ms.LoadMessageInfo() == nil {
-			ms.StoreMessageInfo(mi)
-		}
-		return ms
-	}
-	return mi.MessageOf(x)
-}
-
-// Deprecated: Use Wait.ProtoReflect.Descriptor instead.
-func (*Wait) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{30}
-}
-
-func (x *Wait) GetGroup() uint64 {
-	if x != nil {
-		return x.Group
-	}
-	return 0
-}
-
-func (x *Wait) GetStore() uint64 {
-	if x != nil {
-		return x.Store
-	}
-	return 0
-}
-
-func (x *Wait) GetReason() string {
-	if x != nil {
-		return x.Reason
-	}
-	return ""
-}
-
 type ConvertRequest struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	unknownFields protoimpl.UnknownFields
@@ -1950,7 +1897,7 @@ type ConvertRequest struct {
 
 func (x *ConvertRequest) Reset() {
 	*x = ConvertRequest{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[31]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1962,7 +1909,7 @@ func (x *ConvertRequest) String() string {
 func (*ConvertRequest) ProtoMessage() {}
 
 func (x *ConvertRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[31]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1975,7 +1922,7 @@ func (x *ConvertRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvertRequest.ProtoReflect.Descriptor instead.
 func (*ConvertRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{31}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{30}
 }
 
 type ConvertResponse struct {
@@ -1988,7 +1935,7 @@ type ConvertResponse struct {
 
 func (x *ConvertResponse) Reset() {
 	*x = ConvertResponse{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[32]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2000,7 +1947,7 @@ func (x *ConvertResponse) String() string {
 func (*ConvertResponse) ProtoMessage() {}
 
 func (x *ConvertResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[32]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2013,7 +1960,7 @@ func (x *ConvertResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvertResponse.ProtoReflect.Descriptor instead.
 func (*ConvertResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{32}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{31}
 }
 
 func (x *ConvertResponse) GetConverted() bool {
@@ -2069,7 +2016,7 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x1d\n" +
 	"\n" +
 	"new_region\x18\x02 \x01(\x04R\tnewRegion\"\x11\n" +
-	"\x0fPDStatusRequest\"\x80\x03\n" +
+	"\x0fPDStatusRequest\"\xbe\x03\n" +
 	"\x10PDStatusResponse\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x12\n" +
@@ -2084,7 +2031,8 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\aregions\x18\n" +
 	" \x01(\x04R\aregions\x12%\n" +
 	"\x0eitems_retained\x18\v \x01(\x04R\ritemsRetained\x12-\n" +
-	"\x06stores\x18\f \x03(\v2\x15.braid.admin.v1.StoreR\x06stores\"\x9a\x01\n" +
+	"\x06stores\x18\f \x03(\v2\x15.braid.admin.v1.StoreR\x06stores\x12<\n" +
+	"\x0eremoved_stores\x18\r \x03(\v2\x15.braid.admin.v1.StoreR\rremovedStores\"\x9a\x01\n" +
 	"\x05Store\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +
@@ -2163,11 +2111,7 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\bto_store\x18\x03 \x01(\x04R\atoStore\x12\x14\n" +
 	"\x05phase\x18\x04 \x01(\tR\x05phase\x12%\n" +
 	"\x0esnapshot_bytes\x18\x05 \x01(\x04R\rsnapshotBytes\x12\x10\n" +
-	"\x03lag\x18\x06 \x01(\x04R\x03lag\"J\n" +
-	"\x04Wait\x12\x14\n" +
-	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x14\n" +
-	"\x05store\x18\x02 \x01(\x04R\x05store\x12\x16\n" +
-	"\x06reason\x18\x03 \x01(\tR\x06reason\"\x10\n" +
+	"\x03lag\x18\x06 \x01(\x04R\x03lag\"\x10\n" +
 	"\x0eConvertRequest\"/\n" +
 	"\x0fConvertResponse\x12\x1c\n" +
 	"\tconverted\x18\x01 \x01(\bR\tconverted2\xa5\v\n" +
@@ -2206,7 +2150,7 @@ func file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_cmd_internal_admin_adminpb_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cmd_internal_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
+var file_cmd_internal_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
 var file_cmd_internal_admin_adminpb_admin_proto_goTypes = []any{
 	(Peer_Role)(0),                    // 0: braid.admin.v1.Peer.Role
 	(*ListRegionsRequest)(nil),        // 1: braid.admin.v1.ListRegionsRequest
@@ -2239,9 +2183,9 @@ var file_cmd_internal_admin_adminpb_admin_proto_goTypes = []any{
 	(*StoreStatus)(nil),               // 28: braid.admin.v1.StoreStatus
 	(*StoreDisk)(nil),                 // 29: braid.admin.v1.StoreDisk
 	(*MoveStatus)(nil),                // 30: braid.admin.v1.MoveStatus
-	(*Wait)(nil),                      // 31: braid.admin.v1.Wait
-	(*ConvertRequest)(nil),            // 32: braid.admin.v1.ConvertRequest
-	(*ConvertResponse)(nil),           // 33: braid.admin.v1.ConvertResponse
+	(*ConvertRequest)(nil),            // 31: braid.admin.v1.ConvertRequest
+	(*ConvertResponse)(nil),           // 32: braid.admin.v1.ConvertResponse
+	(*Wait)(nil),                      // 33: braid.admin.v1.Wait
 	(*PauseSchedulerRequest)(nil),     // 34: braid.admin.v1.PauseSchedulerRequest
 	(*SetRegionReplicasRequest)(nil),  // 35: braid.admin.v1.SetRegionReplicasRequest
 	(*SchedulerStatusRequest)(nil),    // 36: braid.admin.v1.SchedulerStatusRequest
@@ -2256,49 +2200,50 @@ var file_cmd_internal_admin_adminpb_admin_proto_depIdxs = []int32{
 	4,  // 1: braid.admin.v1.Region.peers:type_name -> braid.admin.v1.Peer
 	0,  // 2: braid.admin.v1.Peer.role:type_name -> braid.admin.v1.Peer.Role
 	11, // 3: braid.admin.v1.PDStatusResponse.stores:type_name -> braid.admin.v1.Store
-	28, // 4: braid.admin.v1.ClusterStatusResponse.stores:type_name -> braid.admin.v1.StoreStatus
-	30, // 5: braid.admin.v1.ClusterStatusResponse.moves:type_name -> braid.admin.v1.MoveStatus
-	31, // 6: braid.admin.v1.ClusterStatusResponse.waits:type_name -> braid.admin.v1.Wait
-	22, // 7: braid.admin.v1.ClusterStatusResponse.merges:type_name -> braid.admin.v1.MergeStatus
-	27, // 8: braid.admin.v1.ClusterStatusResponse.voter_counts:type_name -> braid.admin.v1.VoterCounts
-	29, // 9: braid.admin.v1.StoreStatus.disk:type_name -> braid.admin.v1.StoreDisk
-	1,  // 10: braid.admin.v1.Admin.ListRegions:input_type -> braid.admin.v1.ListRegionsRequest
-	5,  // 11: braid.admin.v1.Admin.TransferRegion:input_type -> braid.admin.v1.TransferRegionRequest
-	7,  // 12: braid.admin.v1.Admin.SplitRegion:input_type -> braid.admin.v1.SplitRegionRequest
-	9,  // 13: braid.admin.v1.Admin.PDStatus:input_type -> braid.admin.v1.PDStatusRequest
-	12, // 14: braid.admin.v1.Admin.TransferPD:input_type -> braid.admin.v1.TransferPDRequest
-	14, // 15: braid.admin.v1.Admin.MoveRegion:input_type -> braid.admin.v1.MoveRegionRequest
-	16, // 16: braid.admin.v1.Admin.CancelMove:input_type -> braid.admin.v1.CancelMoveRequest
-	18, // 17: braid.admin.v1.Admin.MergeRegions:input_type -> braid.admin.v1.MergeRegionsRequest
-	20, // 18: braid.admin.v1.Admin.CancelMerge:input_type -> braid.admin.v1.CancelMergeRequest
-	23, // 19: braid.admin.v1.Admin.DrainStore:input_type -> braid.admin.v1.DrainStoreRequest
-	25, // 20: braid.admin.v1.Admin.ClusterStatus:input_type -> braid.admin.v1.ClusterStatusRequest
-	34, // 21: braid.admin.v1.Admin.PauseScheduler:input_type -> braid.admin.v1.PauseSchedulerRequest
-	35, // 22: braid.admin.v1.Admin.SetRegionReplicas:input_type -> braid.admin.v1.SetRegionReplicasRequest
-	36, // 23: braid.admin.v1.Admin.SchedulerStatus:input_type -> braid.admin.v1.SchedulerStatusRequest
-	37, // 24: braid.admin.v1.Admin.ExplainRegion:input_type -> braid.admin.v1.ExplainRegionRequest
-	32, // 25: braid.admin.v1.Admin.Convert:input_type -> braid.admin.v1.ConvertRequest
-	2,  // 26: braid.admin.v1.Admin.ListRegions:output_type -> braid.admin.v1.ListRegionsResponse
-	6,  // 27: braid.admin.v1.Admin.TransferRegion:output_type -> braid.admin.v1.TransferRegionResponse
-	8,  // 28: braid.admin.v1.Admin.SplitRegion:output_type -> braid.admin.v1.SplitRegionResponse
-	10, // 29: braid.admin.v1.Admin.PDStatus:output_type -> braid.admin.v1.PDStatusResponse
-	13, // 30: braid.admin.v1.Admin.TransferPD:output_type -> braid.admin.v1.TransferPDResponse
-	15, // 31: braid.admin.v1.Admin.MoveRegion:output_type -> braid.admin.v1.MoveRegionResponse
-	17, // 32: braid.admin.v1.Admin.CancelMove:output_type -> braid.admin.v1.CancelMoveResponse
-	19, // 33: braid.admin.v1.Admin.MergeRegions:output_type -> braid.admin.v1.MergeRegionsResponse
-	21, // 34: braid.admin.v1.Admin.CancelMerge:output_type -> braid.admin.v1.CancelMergeResponse
-	24, // 35: braid.admin.v1.Admin.DrainStore:output_type -> braid.admin.v1.DrainStoreResponse
-	26, // 36: braid.admin.v1.Admin.ClusterStatus:output_type -> braid.admin.v1.ClusterStatusResponse
-	38, // 37: braid.admin.v1.Admin.PauseScheduler:output_type -> braid.admin.v1.PauseSchedulerResponse
-	39, // 38: braid.admin.v1.Admin.SetRegionReplicas:output_type -> braid.admin.v1.SetRegionReplicasResponse
-	40, // 39: braid.admin.v1.Admin.SchedulerStatus:output_type -> braid.admin.v1.SchedulerStatusResponse
-	41, // 40: braid.admin.v1.Admin.ExplainRegion:output_type -> braid.admin.v1.ExplainRegionResponse
-	33, // 41: braid.admin.v1.Admin.Convert:output_type -> braid.admin.v1.ConvertResponse
-	26, // [26:42] is the sub-list for method output_type
-	10, // [10:26] is the sub-list for method input_type
-	10, // [10:10] is the sub-list for extension type_name
-	10, // [10:10] is the sub-list for extension extendee
-	0,  // [0:10] is the sub-list for field type_name
+	11, // 4: braid.admin.v1.PDStatusResponse.removed_stores:type_name -> braid.admin.v1.Store
+	28, // 5: braid.admin.v1.ClusterStatusResponse.stores:type_name -> braid.admin.v1.StoreStatus
+	30, // 6: braid.admin.v1.ClusterStatusResponse.moves:type_name -> braid.admin.v1.MoveStatus
+	33, // 7: braid.admin.v1.ClusterStatusResponse.waits:type_name -> braid.admin.v1.Wait
+	22, // 8: braid.admin.v1.ClusterStatusResponse.merges:type_name -> braid.admin.v1.MergeStatus
+	27, // 9: braid.admin.v1.ClusterStatusResponse.voter_counts:type_name -> braid.admin.v1.VoterCounts
+	29, // 10: braid.admin.v1.StoreStatus.disk:type_name -> braid.admin.v1.StoreDisk
+	1,  // 11: braid.admin.v1.Admin.ListRegions:input_type -> braid.admin.v1.ListRegionsRequest
+	5,  // 12: braid.admin.v1.Admin.TransferRegion:input_type -> braid.admin.v1.TransferRegionRequest
+	7,  // 13: braid.admin.v1.Admin.SplitRegion:input_type -> braid.admin.v1.SplitRegionRequest
+	9,  // 14: braid.admin.v1.Admin.PDStatus:input_type -> braid.admin.v1.PDStatusRequest
+	12, // 15: braid.admin.v1.Admin.TransferPD:input_type -> braid.admin.v1.TransferPDRequest
+	14, // 16: braid.admin.v1.Admin.MoveRegion:input_type -> braid.admin.v1.MoveRegionRequest
+	16, // 17: braid.admin.v1.Admin.CancelMove:input_type -> braid.admin.v1.CancelMoveRequest
+	18, // 18: braid.admin.v1.Admin.MergeRegions:input_type -> braid.admin.v1.MergeRegionsRequest
+	20, // 19: braid.admin.v1.Admin.CancelMerge:input_type -> braid.admin.v1.CancelMergeRequest
+	23, // 20: braid.admin.v1.Admin.DrainStore:input_type -> braid.admin.v1.DrainStoreRequest
+	25, // 21: braid.admin.v1.Admin.ClusterStatus:input_type -> braid.admin.v1.ClusterStatusRequest
+	34, // 22: braid.admin.v1.Admin.PauseScheduler:input_type -> braid.admin.v1.PauseSchedulerRequest
+	35, // 23: braid.admin.v1.Admin.SetRegionReplicas:input_type -> braid.admin.v1.SetRegionReplicasRequest
+	36, // 24: braid.admin.v1.Admin.SchedulerStatus:input_type -> braid.admin.v1.SchedulerStatusRequest
+	37, // 25: braid.admin.v1.Admin.ExplainRegion:input_type -> braid.admin.v1.ExplainRegionRequest
+	31, // 26: braid.admin.v1.Admin.Convert:input_type -> braid.admin.v1.ConvertRequest
+	2,  // 27: braid.admin.v1.Admin.ListRegions:output_type -> braid.admin.v1.ListRegionsResponse
+	6,  // 28: braid.admin.v1.Admin.TransferRegion:output_type -> braid.admin.v1.TransferRegionResponse
+	8,  // 29: braid.admin.v1.Admin.SplitRegion:output_type -> braid.admin.v1.SplitRegionResponse
+	10, // 30: braid.admin.v1.Admin.PDStatus:output_type -> braid.admin.v1.PDStatusResponse
+	13, // 31: braid.admin.v1.Admin.TransferPD:output_type -> braid.admin.v1.TransferPDResponse
+	15, // 32: braid.admin.v1.Admin.MoveRegion:output_type -> braid.admin.v1.MoveRegionResponse
+	17, // 33: braid.admin.v1.Admin.CancelMove:output_type -> braid.admin.v1.CancelMoveResponse
+	19, // 34: braid.admin.v1.Admin.MergeRegions:output_type -> braid.admin.v1.MergeRegionsResponse
+	21, // 35: braid.admin.v1.Admin.CancelMerge:output_type -> braid.admin.v1.CancelMergeResponse
+	24, // 36: braid.admin.v1.Admin.DrainStore:output_type -> braid.admin.v1.DrainStoreResponse
+	26, // 37: braid.admin.v1.Admin.ClusterStatus:output_type -> braid.admin.v1.ClusterStatusResponse
+	38, // 38: braid.admin.v1.Admin.PauseScheduler:output_type -> braid.admin.v1.PauseSchedulerResponse
+	39, // 39: braid.admin.v1.Admin.SetRegionReplicas:output_type -> braid.admin.v1.SetRegionReplicasResponse
+	40, // 40: braid.admin.v1.Admin.SchedulerStatus:output_type -> braid.admin.v1.SchedulerStatusResponse
+	41, // 41: braid.admin.v1.Admin.ExplainRegion:output_type -> braid.admin.v1.ExplainRegionResponse
+	32, // 42: braid.admin.v1.Admin.Convert:output_type -> braid.admin.v1.ConvertResponse
+	27, // [27:43] is the sub-list for method output_type
+	11, // [11:27] is the sub-list for method input_type
+	11, // [11:11] is the sub-list for extension type_name
+	11, // [11:11] is the sub-list for extension extendee
+	0,  // [0:11] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_admin_adminpb_admin_proto_init() }
@@ -2313,7 +2258,7 @@ func file_cmd_internal_admin_adminpb_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_admin_adminpb_admin_proto_rawDesc), len(file_cmd_internal_admin_adminpb_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   33,
+			NumMessages:   32,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

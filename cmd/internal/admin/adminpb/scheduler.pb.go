@@ -235,6 +235,7 @@ type SchedulerStatusResponse struct {
 	Stores           []*StoreLoad           `protobuf:"bytes,4,rep,name=stores,proto3" json:"stores,omitempty"`
 	HotSpots         []*HotSpot             `protobuf:"bytes,5,rep,name=hot_spots,json=hotSpots,proto3" json:"hot_spots,omitempty"`
 	RegionReplicas   uint32                 `protobuf:"varint,6,opt,name=region_replicas,json=regionReplicas,proto3" json:"region_replicas,omitempty"` // 0 at cluster version 1
+	Waits            []*Wait                `protobuf:"bytes,7,rep,name=waits,proto3" json:"waits,omitempty"`                                          // one for each group that waits
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -311,6 +312,74 @@ func (x *SchedulerStatusResponse) GetRegionReplicas() uint32 {
 	return 0
 }
 
+func (x *SchedulerStatusResponse) GetWaits() []*Wait {
+	if x != nil {
+		return x.Waits
+	}
+	return nil
+}
+
+// Wait says why the reconfiguration of a group is not advancing.
+type Wait struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Group         uint64                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
+	Store         uint64                 `protobuf:"varint,2,opt,name=store,proto3" json:"store,omitempty"` // 0: no store in particular
+	Reason        string                 `protobuf:"bytes,3,opt,name=reason,proto3" json:"reason,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Wait) Reset() {
+	*x = Wait{}
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Wait) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Wait) ProtoMessage() {}
+
+func (x *Wait) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Wait.ProtoReflect.Descriptor instead.
+func (*Wait) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Wait) GetGroup() uint64 {
+	if x != nil {
+		return x.Group
+	}
+	return 0
+}
+
+func (x *Wait) GetStore() uint64 {
+	if x != nil {
+		return x.Store
+	}
+	return 0
+}
+
+func (x *Wait) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
 type Operator struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Kind          string                 `protobuf:"bytes,1,opt,name=kind,proto3" json:"kind,omitempty"` // move, transfer, split or merge
@@ -328,7 +397,7 @@ type Operator struct {
 
 func (x *Operator) Reset() {
 	*x = Operator{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[6]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -340,7 +409,7 @@ func (x *Operator) String() string {
 func (*Operator) ProtoMessage() {}
 
 func (x *Operator) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[6]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -353,7 +422,7 @@ func (x *Operator) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operator.ProtoReflect.Descriptor instead.
 func (*Operator) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{6}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Operator) GetKind() string {
@@ -430,13 +499,14 @@ type StoreLoad struct {
 	Leaders       uint64                 `protobuf:"varint,6,opt,name=leaders,proto3" json:"leaders,omitempty"`
 	ReplicaLoad   float64                `protobuf:"fixed64,7,opt,name=replica_load,json=replicaLoad,proto3" json:"replica_load,omitempty"` // requests per second
 	LeaderLoad    float64                `protobuf:"fixed64,8,opt,name=leader_load,json=leaderLoad,proto3" json:"leader_load,omitempty"`
+	RefusesCopies bool                   `protobuf:"varint,9,opt,name=refuses_copies,json=refusesCopies,proto3" json:"refuses_copies,omitempty"` // for lack of disk space
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StoreLoad) Reset() {
 	*x = StoreLoad{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[7]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -448,7 +518,7 @@ func (x *StoreLoad) String() string {
 func (*StoreLoad) ProtoMessage() {}
 
 func (x *StoreLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[7]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -461,7 +531,7 @@ func (x *StoreLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreLoad.ProtoReflect.Descriptor instead.
 func (*StoreLoad) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{7}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *StoreLoad) GetId() uint64 {
@@ -520,6 +590,13 @@ func (x *StoreLoad) GetLeaderLoad() float64 {
 	return 0
 }
 
+func (x *StoreLoad) GetRefusesCopies() bool {
+	if x != nil {
+		return x.RefusesCopies
+	}
+	return false
+}
+
 // HotSpot is a busy region that no split would relieve.
 type HotSpot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -533,7 +610,7 @@ type HotSpot struct {
 
 func (x *HotSpot) Reset() {
 	*x = HotSpot{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[8]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -545,7 +622,7 @@ func (x *HotSpot) String() string {
 func (*HotSpot) ProtoMessage() {}
 
 func (x *HotSpot) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[8]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -558,7 +635,7 @@ func (x *HotSpot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotSpot.ProtoReflect.Descriptor instead.
 func (*HotSpot) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{8}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *HotSpot) GetRegion() uint64 {
@@ -598,7 +675,7 @@ type ExplainRegionRequest struct {
 
 func (x *ExplainRegionRequest) Reset() {
 	*x = ExplainRegionRequest{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[9]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -610,7 +687,7 @@ func (x *ExplainRegionRequest) String() string {
 func (*ExplainRegionRequest) ProtoMessage() {}
 
 func (x *ExplainRegionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[9]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -623,7 +700,7 @@ func (x *ExplainRegionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRegionRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRegionRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{9}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ExplainRegionRequest) GetKey() []byte {
@@ -651,7 +728,7 @@ type ExplainRegionResponse struct {
 
 func (x *ExplainRegionResponse) Reset() {
 	*x = ExplainRegionResponse{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[10]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -663,7 +740,7 @@ func (x *ExplainRegionResponse) String() string {
 func (*ExplainRegionResponse) ProtoMessage() {}
 
 func (x *ExplainRegionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[10]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -676,7 +753,7 @@ func (x *ExplainRegionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRegionResponse.ProtoReflect.Descriptor instead.
 func (*ExplainRegionResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{10}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ExplainRegionResponse) GetRegion() uint64 {
@@ -759,7 +836,7 @@ type HoldRegionRequest struct {
 
 func (x *HoldRegionRequest) Reset() {
 	*x = HoldRegionRequest{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[11]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -771,7 +848,7 @@ func (x *HoldRegionRequest) String() string {
 func (*HoldRegionRequest) ProtoMessage() {}
 
 func (x *HoldRegionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[11]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -784,7 +861,7 @@ func (x *HoldRegionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRegionRequest.ProtoReflect.Descriptor instead.
 func (*HoldRegionRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{11}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *HoldRegionRequest) GetRegion() uint64 {
@@ -802,7 +879,7 @@ type HoldRegionResponse struct {
 
 func (x *HoldRegionResponse) Reset() {
 	*x = HoldRegionResponse{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[12]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -814,7 +891,7 @@ func (x *HoldRegionResponse) String() string {
 func (*HoldRegionResponse) ProtoMessage() {}
 
 func (x *HoldRegionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[12]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -827,7 +904,7 @@ func (x *HoldRegionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRegionResponse.ProtoReflect.Descriptor instead.
 func (*HoldRegionResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{12}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{13}
 }
 
 // ReplicaRoomRequest asks the scheduler, between nodes, whether so many replicas of each region would fit.
@@ -840,7 +917,7 @@ type ReplicaRoomRequest struct {
 
 func (x *ReplicaRoomRequest) Reset() {
 	*x = ReplicaRoomRequest{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[13]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -852,7 +929,7 @@ func (x *ReplicaRoomRequest) String() string {
 func (*ReplicaRoomRequest) ProtoMessage() {}
 
 func (x *ReplicaRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[13]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -865,7 +942,7 @@ func (x *ReplicaRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRoomRequest.ProtoReflect.Descriptor instead.
 func (*ReplicaRoomRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{13}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *ReplicaRoomRequest) GetReplicas() uint32 {
@@ -886,7 +963,7 @@ type ReplicaRoomResponse struct {
 
 func (x *ReplicaRoomResponse) Reset() {
 	*x = ReplicaRoomResponse{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[14]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -898,7 +975,7 @@ func (x *ReplicaRoomResponse) String() string {
 func (*ReplicaRoomResponse) ProtoMessage() {}
 
 func (x *ReplicaRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[14]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -911,7 +988,7 @@ func (x *ReplicaRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRoomResponse.ProtoReflect.Descriptor instead.
 func (*ReplicaRoomResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{14}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *ReplicaRoomResponse) GetKnown() bool {
@@ -947,14 +1024,19 @@ const file_cmd_internal_admin_adminpb_scheduler_proto_rawDesc = "" +
 	"\breplicas\x18\x01 \x01(\rR\breplicas\"7\n" +
 	"\x19SetRegionReplicasResponse\x12\x1a\n" +
 	"\bprevious\x18\x01 \x01(\rR\bprevious\"\x18\n" +
-	"\x16SchedulerStatusRequest\"\xa8\x02\n" +
+	"\x16SchedulerStatusRequest\"\xd4\x02\n" +
 	"\x17SchedulerStatusResponse\x12\x16\n" +
 	"\x06paused\x18\x01 \x01(\bR\x06paused\x12+\n" +
 	"\x11operators_started\x18\x02 \x01(\x04R\x10operatorsStarted\x126\n" +
 	"\toperators\x18\x03 \x03(\v2\x18.braid.admin.v1.OperatorR\toperators\x121\n" +
 	"\x06stores\x18\x04 \x03(\v2\x19.braid.admin.v1.StoreLoadR\x06stores\x124\n" +
 	"\thot_spots\x18\x05 \x03(\v2\x17.braid.admin.v1.HotSpotR\bhotSpots\x12'\n" +
-	"\x0fregion_replicas\x18\x06 \x01(\rR\x0eregionReplicas\"\xfe\x01\n" +
+	"\x0fregion_replicas\x18\x06 \x01(\rR\x0eregionReplicas\x12*\n" +
+	"\x05waits\x18\a \x03(\v2\x14.braid.admin.v1.WaitR\x05waits\"J\n" +
+	"\x04Wait\x12\x14\n" +
+	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x14\n" +
+	"\x05store\x18\x02 \x01(\x04R\x05store\x12\x16\n" +
+	"\x06reason\x18\x03 \x01(\tR\x06reason\"\xfe\x01\n" +
 	"\bOperator\x12\x12\n" +
 	"\x04kind\x18\x01 \x01(\tR\x04kind\x12\x16\n" +
 	"\x06region\x18\x02 \x01(\x04R\x06region\x12\x1d\n" +
@@ -966,7 +1048,7 @@ const file_cmd_internal_admin_adminpb_scheduler_proto_rawDesc = "" +
 	"\vage_seconds\x18\a \x01(\x01R\n" +
 	"ageSeconds\x12\x16\n" +
 	"\x06result\x18\b \x01(\tR\x06result\x12\x18\n" +
-	"\awaiting\x18\t \x01(\tR\awaiting\"\xd8\x01\n" +
+	"\awaiting\x18\t \x01(\tR\awaiting\"\xff\x01\n" +
 	"\tStoreLoad\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\x12\x14\n" +
@@ -977,7 +1059,8 @@ const file_cmd_internal_admin_adminpb_scheduler_proto_rawDesc = "" +
 	"\aleaders\x18\x06 \x01(\x04R\aleaders\x12!\n" +
 	"\freplica_load\x18\a \x01(\x01R\vreplicaLoad\x12\x1f\n" +
 	"\vleader_load\x18\b \x01(\x01R\n" +
-	"leaderLoad\"_\n" +
+	"leaderLoad\x12%\n" +
+	"\x0erefuses_copies\x18\t \x01(\bR\rrefusesCopies\"_\n" +
 	"\aHotSpot\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x10\n" +
@@ -1019,7 +1102,7 @@ func file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP() []byte {
 	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescData
 }
 
-var file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 15)
+var file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_cmd_internal_admin_adminpb_scheduler_proto_goTypes = []any{
 	(*PauseSchedulerRequest)(nil),     // 0: braid.admin.v1.PauseSchedulerRequest
 	(*PauseSchedulerResponse)(nil),    // 1: braid.admin.v1.PauseSchedulerResponse
@@ -1027,25 +1110,27 @@ var file_cmd_internal_admin_adminpb_scheduler_proto_goTypes = []any{
 	(*SetRegionReplicasResponse)(nil), // 3: braid.admin.v1.SetRegionReplicasResponse
 	(*SchedulerStatusRequest)(nil),    // 4: braid.admin.v1.SchedulerStatusRequest
 	(*SchedulerStatusResponse)(nil),   // 5: braid.admin.v1.SchedulerStatusResponse
-	(*Operator)(nil),                  // 6: braid.admin.v1.Operator
-	(*StoreLoad)(nil),                 // 7: braid.admin.v1.StoreLoad
-	(*HotSpot)(nil),                   // 8: braid.admin.v1.HotSpot
-	(*ExplainRegionRequest)(nil),      // 9: braid.admin.v1.ExplainRegionRequest
-	(*ExplainRegionResponse)(nil),     // 10: braid.admin.v1.ExplainRegionResponse
-	(*HoldRegionRequest)(nil),         // 11: braid.admin.v1.HoldRegionRequest
-	(*HoldRegionResponse)(nil),        // 12: braid.admin.v1.HoldRegionResponse
-	(*ReplicaRoomRequest)(nil),        // 13: braid.admin.v1.ReplicaRoomRequest
-	(*ReplicaRoomResponse)(nil),       // 14: braid.admin.v1.ReplicaRoomResponse
+	(*Wait)(nil),                      // 6: braid.admin.v1.Wait
+	(*Operator)(nil),                  // 7: braid.admin.v1.Operator
+	(*StoreLoad)(nil),                 // 8: braid.admin.v1.StoreLoad
+	(*HotSpot)(nil),                   // 9: braid.admin.v1.HotSpot
+	(*ExplainRegionRequest)(nil),      // 10: braid.admin.v1.ExplainRegionRequest
+	(*ExplainRegionResponse)(nil),     // 11: braid.admin.v1.ExplainRegionResponse
+	(*HoldRegionRequest)(nil),         // 12: braid.admin.v1.HoldRegionRequest
+	(*HoldRegionResponse)(nil),        // 13: braid.admin.v1.HoldRegionResponse
+	(*ReplicaRoomRequest)(nil),        // 14: braid.admin.v1.ReplicaRoomRequest
+	(*ReplicaRoomResponse)(nil),       // 15: braid.admin.v1.ReplicaRoomResponse
 }
 var file_cmd_internal_admin_adminpb_scheduler_proto_depIdxs = []int32{
-	6, // 0: braid.admin.v1.SchedulerStatusResponse.operators:type_name -> braid.admin.v1.Operator
-	7, // 1: braid.admin.v1.SchedulerStatusResponse.stores:type_name -> braid.admin.v1.StoreLoad
-	8, // 2: braid.admin.v1.SchedulerStatusResponse.hot_spots:type_name -> braid.admin.v1.HotSpot
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	7, // 0: braid.admin.v1.SchedulerStatusResponse.operators:type_name -> braid.admin.v1.Operator
+	8, // 1: braid.admin.v1.SchedulerStatusResponse.stores:type_name -> braid.admin.v1.StoreLoad
+	9, // 2: braid.admin.v1.SchedulerStatusResponse.hot_spots:type_name -> braid.admin.v1.HotSpot
+	6, // 3: braid.admin.v1.SchedulerStatusResponse.waits:type_name -> braid.admin.v1.Wait
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_admin_adminpb_scheduler_proto_init() }
@@ -1059,7 +1144,7 @@ func file_cmd_internal_admin_adminpb_scheduler_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_admin_adminpb_scheduler_proto_rawDesc), len(file_cmd_internal_admin_adminpb_scheduler_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   15,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

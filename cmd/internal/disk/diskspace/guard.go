@@ -26,6 +26,8 @@ const (
 	// These bridge the pause between two attempts of an LSM compaction that does not fit, and of a write.
 	refusalMemory = 2 * time.Second
 	waitMemory    = 10 * retryEvery
+	// copyMemory is the same for a snapshot, which may run for a while before it reaches the limit again.
+	copyMemory = time.Minute
 
 	burstBytesMax = 4 << 30
 )
@@ -58,6 +60,7 @@ type Guard struct {
 	lastFull    time.Time // when a write last failed
 	lastWait    time.Time // when a write last found the reserve used up
 	lastRefusal time.Time // of a rewrite
+	refusedCopy time.Time // when a new replica last did not fit
 	warned      map[string]time.Time
 }
 
@@ -235,6 +238,8 @@ func (g *Guard) Allows(bytes int64, temporary bool) bool {
 	if !ok {
 		if temporary {
 			g.stamp(&g.lastRefusal)
+		} else {
+			g.stamp(&g.refusedCopy)
 		}
 		g.warn("not enough disk space for an LSM compaction or an incoming snapshot; it will be retried", nil)
 	}
@@ -263,6 +268,13 @@ func (g *Guard) Blocks(now time.Time, engineStalled bool) bool {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	return now.Sub(g.lastWait) < waitMemory || engineStalled && now.Sub(g.lastRefusal) < refusalMemory
+}
+
+// RefusesCopies reports whether a new replica has recently not fit.
+func (g *Guard) RefusesCopies(now time.Time) bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return now.Sub(g.refusedCopy) < copyMemory
 }
 
 func (g *Guard) stamp(t *time.Time) {

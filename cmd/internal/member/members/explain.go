@@ -124,9 +124,9 @@ func (s *Service) localStatus(context.Context, *adminpb.SchedulerStatusRequest) 
 		return nil, errNotScheduler
 	}
 	resp := &adminpb.SchedulerStatusResponse{OperatorsStarted: status.Started}
-	waits, merging := map[raftid.GroupID]string{}, map[raftid.GroupID]bool{}
-	for _, w := range s.waits {
-		waits[w.Group] = w.Reason
+	waits, merging := placement.MainWaits(s.waits), map[raftid.GroupID]bool{}
+	for _, w := range waits {
+		resp.Waits = append(resp.Waits, &adminpb.Wait{Group: uint64(w.Group), Store: uint64(w.Store), Reason: w.Reason})
 	}
 	now := s.now()
 	add := func(o placement.Operator) {
@@ -135,7 +135,7 @@ func (s *Service) localStatus(context.Context, *adminpb.SchedulerStatusRequest) 
 			Reason: o.Reason, AgeSeconds: (now - o.Began).Seconds(), Result: o.Result,
 		}
 		if o.Result == "" {
-			x.Waiting, merging[o.Group] = waits[o.Group], o.Kind == placement.MergeRegions
+			x.Waiting, merging[o.Group] = waits[o.Group].Reason, o.Kind == placement.MergeRegions
 		}
 		resp.Operators = append(resp.Operators, x)
 	}
@@ -156,7 +156,7 @@ func (s *Service) localStatus(context.Context, *adminpb.SchedulerStatusRequest) 
 	for _, st := range status.Stores {
 		resp.Stores = append(resp.Stores, &adminpb.StoreLoad{
 			Id: uint64(st.ID), Zone: st.Zone, State: st.State, DiskShare: st.DiskShare, Bytes: st.Bytes, Leaders: st.Leaders,
-			ReplicaLoad: st.ReplicaLoad, LeaderLoad: st.LeaderLoad,
+			ReplicaLoad: st.ReplicaLoad, LeaderLoad: st.LeaderLoad, RefusesCopies: st.RefusesCopies,
 		})
 	}
 	for _, h := range status.HotSpots {

@@ -3,10 +3,12 @@ package members
 import (
 	"context"
 	"errors"
+	"slices"
 	"sync"
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/peercall"
 	"braid/pd/membership"
 	"braid/pd/order"
@@ -111,5 +113,29 @@ func (s *Service) Inspect(ctx context.Context, d *order.Directory) ([]pdpb.Group
 	}
 	var memory placement.Memory
 	memory.Observe(reports)
-	return reports, placement.Plan(placement.View{Directory: d, Alive: s.cfg.Peers.Alive}, &memory, 0).Waits
+	waits := placement.Plan(placement.View{Directory: d, Alive: s.cfg.Peers.Alive}, &memory, 0).Waits
+	s.noteRefusedCopies(ctx, waits)
+	return reports, waits
+}
+
+// noteRefusedCopies corrects the waits for stores without disk space, of which only the scheduler knows.
+func (s *Service) noteRefusedCopies(ctx context.Context, waits []placement.Wait) {
+	copying := func(w placement.Wait) bool {
+		return w.Reason == placement.WaitCopying || w.Reason == placement.WaitQueued
+	}
+	if s.singleGroup() || !slices.ContainsFunc(waits, copying) {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
+	defer cancel()
+	status, err := s.SchedulerStatus(ctx)
+	for i, w := range waits {
+		switch {
+		case !copying(w):
+		case err != nil:
+			waits[i].Reason += ", unless it lacks disk space; the scheduler does not respond"
+		case slices.ContainsFunc(status.Stores, func(st *adminpb.StoreLoad) bool { return st.Id == uint64(w.Store) && st.RefusesCopies }):
+			waits[i].Reason = placement.WaitNoSpace
+		}
+	}
 }

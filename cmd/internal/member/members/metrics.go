@@ -1,6 +1,7 @@
 package members
 
 import (
+	"cmp"
 	"strconv"
 	"strings"
 
@@ -8,6 +9,7 @@ import (
 
 	"braid/pd/membership"
 	"braid/pd/placement"
+	"braid/raftstore/raftid"
 )
 
 // Labels name stores but never regions, of which there can be many thousands.
@@ -15,6 +17,7 @@ var (
 	descMembers   = prometheus.NewDesc("braid_members", "Members by whether this node reaches them.", []string{"state"}, nil)
 	descRegions   = prometheus.NewDesc("braid_regions", "Regions of the cluster.", nil, nil)
 	descDegraded  = prometheus.NewDesc("braid_regions_underreplicated", "Regions with fewer reachable voters than they should have.", nil, nil)
+	descMissing   = prometheus.NewDesc("braid_region_missing_voters", "Voters that a region lacks, and what it waits for, on PD's leader.", []string{"region", "reason"}, nil)
 	descReplicas  = prometheus.NewDesc("braid_region_replicas", "Replicas assigned to this node.", nil, nil)
 	descWaiting   = prometheus.NewDesc("braid_placement_waiting_groups", "Raft groups with an unfinished move, merge or membership change, on PD's leader.", nil, nil)
 	descActive    = prometheus.NewDesc("braid_scheduler_active", "1 if the scheduler runs on this node.", nil, nil)
@@ -66,7 +69,7 @@ func (m *metrics) Describe(ch chan<- *prometheus.Desc) {
 	m.finished.Describe(ch)
 	m.rounds.Describe(ch)
 	for _, d := range []*prometheus.Desc{
-		descMembers, descRegions, descDegraded, descReplicas, descWaiting, descActive, descPaused, descRunning, descHotSpots, descStoreSize, descStoreLoad,
+		descMembers, descRegions, descDegraded, descMissing, descReplicas, descWaiting, descActive, descPaused, descRunning, descHotSpots, descStoreSize, descStoreLoad,
 	} {
 		ch <- d
 	}
@@ -121,9 +124,14 @@ func (m *metrics) collectScheduler(ch chan<- prometheus.Metric) {
 	waits := m.s.waits
 	m.s.mu.Unlock()
 
-	waiting := map[uint64]bool{} // a group can wait for several reasons
-	for _, w := range waits {
-		waiting[uint64(w.Group)] = true
+	waiting := placement.MainWaits(waits)
+	if d := m.s.cfg.Oracle.Directory(); active && d.Cluster != nil {
+		want := membership.VotersWanted(d, raftid.FirstRegion)
+		for i := range d.Regions {
+			if r := &d.Regions[i]; len(r.Voters()) < want {
+				ch <- gauge(descMissing, want-len(r.Voters()), strconv.FormatUint(uint64(r.ID), 10), cmp.Or(waiting[r.ID].Reason, "a change is in progress"))
+			}
+		}
 	}
 	table := m.s.cfg.Peers.Table()
 	ch <- gauge(descWaiting, len(waiting))
