@@ -36,6 +36,7 @@ func TestRecoverAfterKill(t *testing.T) {
 			a.kill()
 			b.kill()
 			recoverWith("", true, "at revision 2, with 1 keys", "--dry-run", "--yes", "--from", flag(b, "--data-dir"))
+			recoverWith("", true, "Restart every client that holds a lock", "--dry-run")
 			saved := filepath.Join(t.TempDir(), "backup")
 			recoverWith("", false, "needs a directory", "--to-backup=", "--yes")
 			recoverWith("", true, "Dry run", "--to-backup", saved, "--dry-run")

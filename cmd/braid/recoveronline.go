@@ -79,28 +79,33 @@ func (r *onlineRecovery) resolveMembers(cmd *cobra.Command) error {
 		}
 		return err
 	}
-	r.names = names(pd)
+	r.names = names(&adminpb.PDStatusResponse{Stores: slices.Concat(pd.Stores, pd.RemovedStores)})
 	var unknown error
 	for _, name := range r.lost {
-		name = strings.TrimSpace(name)
-		id, err := storeID(pd, name)
-		switch {
-		case err != nil && slices.ContainsFunc(pd.Stores, func(s *adminpb.Store) bool { return s.Name == name }):
-			return err // it is ambiguous
-		case err != nil:
-			unknown = errors.Join(unknown, err)
-		case !slices.Contains(r.request.Lost, id):
+		id, err := lostMember(cmd, pd, strings.TrimSpace(name))
+		if unknown = errors.Join(unknown, err); err == nil && !slices.Contains(r.request.Lost, id) {
 			r.request.Lost = append(r.request.Lost, id)
 		}
 	}
-	if _, err := r.checkQuorum(pd); err != nil || unknown == nil {
-		return err
+	_, err = r.checkQuorum(pd)
+	return errors.Join(unknown, err)
+}
+
+// lostMember also finds a member that an interrupted run has removed, unless a present member has its name.
+func lostMember(cmd *cobra.Command, pd *adminpb.PDStatusResponse, name string) (uint64, error) {
+	named := func(s *adminpb.Store) bool {
+		_, err := storeID(&adminpb.PDStatusResponse{Stores: []*adminpb.Store{s}}, name)
+		return err == nil
 	}
-	// The name of a removed member is forgotten, and an interrupted command may have removed some of them.
-	if repeated, err := r.allLeaving(cmd); err != nil || !repeated {
-		return errors.Join(unknown, err, errors.New("leave out members that an earlier run has removed; if it removed all, --lost= checks that their regions have leaders"))
+	id, err := storeID(pd, name)
+	if slices.ContainsFunc(pd.Stores, named) {
+		return id, err
 	}
-	return nil
+	if i := slices.IndexFunc(pd.RemovedStores, named); i >= 0 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "member %q has already been removed\n", name)
+		return pd.RemovedStores[i].Id, nil
+	}
+	return 0, fmt.Errorf("%w\nif an earlier run removed it, this endpoint does not remember its name: leave it out; --lost= alone checks that the recovered regions have leaders", err)
 }
 
 func (r *onlineRecovery) pdStatus(cmd *cobra.Command) (pd *adminpb.PDStatusResponse, err error) {
@@ -109,21 +114,6 @@ func (r *onlineRecovery) pdStatus(cmd *cobra.Command) (pd *adminpb.PDStatusRespo
 		return err
 	})
 	return pd, err
-}
-
-// allLeaving reports whether there are lost members, and the removal of each has begun.
-func (r *onlineRecovery) allLeaving(cmd *cobra.Command) (all bool, err error) {
-	if len(r.request.Lost) == 0 {
-		return false, nil
-	}
-	err = r.client.with(cmd, func(ctx context.Context, c adminpb.AdminClient) error {
-		st, err := c.ClusterStatus(ctx, &adminpb.ClusterStatusRequest{})
-		all = !slices.ContainsFunc(st.GetStores(), func(s *adminpb.StoreStatus) bool {
-			return slices.Contains(r.request.Lost, s.Id) && s.State != "leaving"
-		})
-		return err
-	})
-	return all, err
 }
 
 // checkQuorum fails if the placement group has lost its quorum to the lost members. If it only lacks one now, the result
@@ -223,7 +213,9 @@ func (r *onlineRecovery) nextPlan(cmd *cobra.Command) (*onlinepb.StepResponse, e
 		code := codes.Unavailable // unless a call is made
 		err := r.client.withConn(cmd, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
 			resp, err = onlinepb.NewRecoveryClient(conn).Step(ctx, &r.request)
-			code = status.Code(err)
+			if code = status.Code(err); err != nil && r.request.Commit {
+				r.report.mayHaveCommitted = true
+			}
 			return err
 		})
 		reason := resp.GetWaiting()

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"braid/cmd/internal/rescue/online/onlinepb"
+	"braid/cmd/internal/rescue/recovery"
 	"braid/pd/pdpb"
 )
 
@@ -19,8 +20,12 @@ type recoveryReport struct {
 	Regions         []recoveredRegion `json:"regions"`
 	Loss            bool              `json:"loss"`
 	CompactRevision int64             `json:"compactRevision,omitempty"`
+	// Warnings are the sentences that the text has about a loss.
+	Warnings []string `json:"warnings,omitempty"`
 
 	committed int // of Regions; the others are only planned
+	// mayHaveCommitted says that a request to carry out the planned regions got no response.
+	mayHaveCommitted bool
 }
 
 type recoveredRegion struct {
@@ -43,13 +48,29 @@ func newRecoveryReport(lost []uint64, n storeNames, dryRun bool) recoveryReport 
 
 // propose replaces the regions that are only planned.
 func (r *recoveryReport) propose(plan *onlinepb.StepResponse, n storeNames) {
-	r.Regions = r.Regions[:r.committed]
+	// After a request without a response, the planned regions that are gone have been replaced.
+	planned := slices.Clone(r.Regions[r.committed:])
+	r.Regions = append(r.Regions[:r.committed], slices.DeleteFunc(planned, func(old recoveredRegion) bool {
+		return !r.mayHaveCommitted || slices.ContainsFunc(plan.Regions, func(x *onlinepb.Region) bool { return x.Id == old.ID })
+	})...)
+	r.committed, r.mayHaveCommitted = len(r.Regions), false
 	for _, x := range plan.Regions {
 		r.Regions = append(r.Regions, recoveredRegion{
 			x.Id, x.StartKey, x.EndKey, pdpb.Source(x.Source).String(), newMemberJSON(x.Store, n.of(x.Store)), x.FirstLost, x.LastLost,
 		})
 	}
 	r.Loss = slices.ContainsFunc(r.Regions, func(x recoveredRegion) bool { return x.Source != pdpb.SourceComplete.String() })
+	if r.Warnings = nil; r.Loss {
+		r.Warnings = lossWarnings(plan, n)
+	}
+}
+
+func lossWarnings(plan *onlinepb.StepResponse, n storeNames) []string {
+	warnings := []string{recovery.LockWarning}
+	for _, id := range plan.Unheard {
+		warnings = append(warnings, fmt.Sprintf("Member %s did not respond. This report assumes that it has no quarantined copy of these ranges.", n.of(id)))
+	}
+	return warnings
 }
 
 func (r *recoveryReport) commit(plan *onlinepb.StepResponse, n storeNames) {
@@ -70,8 +91,12 @@ func (r *recoveryReport) printOutcome(w io.Writer) {
 		return
 	}
 	fmt.Fprintf(w, "Recovered %d region(s). Every region that had a replica on a lost member has a leader.\n", len(r.Regions))
-	if r.CompactRevision != 0 {
-		fmt.Fprintf(w, "The cluster is compacted at revision %d. Keys whose leases were lost are being deleted.\n", r.CompactRevision)
+	if r.Loss {
+		at := "" // unknown if the response to the commit was lost
+		if r.CompactRevision != 0 {
+			at = fmt.Sprint(" at revision ", r.CompactRevision)
+		}
+		fmt.Fprintf(w, "The cluster is compacted%s. Keys whose leases were lost are being deleted.\n%s\n", at, recovery.LockWarning)
 	}
 	fmt.Fprintln(w, "The cluster now copies the missing replicas and removes the lost members; braid store list shows the progress.")
 }
@@ -80,8 +105,10 @@ func printRecoveryPlan(w io.Writer, plan *onlinepb.StepResponse, n storeNames) e
 	var rows [][]string
 	lossy := 0
 	for _, x := range plan.Regions {
-		lost := "nothing"
+		lost := "unknown to this release"
 		switch {
+		case x.Source == onlinepb.Source_SOURCE_COMPLETE:
+			lost = "nothing"
 		case x.Source == onlinepb.Source_SOURCE_NONE:
 			lost = "all keys and leases; no replica survives"
 		case x.Source == onlinepb.Source_SOURCE_BEHIND && x.LastLost < x.FirstLost:
@@ -102,6 +129,7 @@ func printRecoveryPlan(w io.Writer, plan *onlinepb.StepResponse, n storeNames) e
 	if lossy > 0 {
 		fmt.Fprintf(w, "%d region(s) would lose acknowledged writes, so a transaction may be kept in part. All history would be\n"+
 			"compacted, watches of these ranges canceled, and keys whose leases are lost deleted.\n", lossy)
+		fmt.Fprintln(w, strings.Join(lossWarnings(plan, n), "\n"))
 	} else if len(rows) > 0 {
 		fmt.Fprintln(w, "Nothing is lost: the survivors hold every acknowledged write.")
 	}

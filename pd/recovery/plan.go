@@ -17,6 +17,9 @@ type Plan struct {
 	// Remove are the lost members whose removal has not begun.
 	Remove  []raftid.StoreID
 	Regions []Region // in key order
+	// Unheard are the other members that did not respond, if there is a loss. The plan assumes that they have no
+	// quarantined copy of what is lost.
+	Unheard []raftid.StoreID
 }
 
 // Region is the outcome for one region.
@@ -79,6 +82,13 @@ func (r *Round) Plan(read *order.Positions) (*Plan, error) {
 		}
 		assigned[x.Store]++
 		plan.Regions = append(plan.Regions, x)
+	}
+	if len(plan.Losses()) > 0 {
+		for _, m := range r.dir.Cluster.Members {
+			if _, responded := r.inspections[m.ID]; !responded && m.Started && r.survives(m.ID) {
+				plan.Unheard = append(plan.Unheard, m.ID)
+			}
+		}
 	}
 	return plan, nil
 }

@@ -100,6 +100,17 @@ func TestPlans(t *testing.T) {
 	}
 }
 
+func TestLossNamesUnheardMembers(t *testing.T) {
+	for lacks, want := range map[uint64]string{6: "[5 7]", 10: "[]"} {
+		p, err := plan([]raftid.StoreID{1, 2}, responses{4: {}, 6: {}, 3: holds(
+			pdpb.Survivor{Region: 2, Holder: 2, Item: lacks, Lacks: pdpb.LacksEntry}, pdpb.Survivor{Region: 3, Holder: 3, Item: 10},
+		)})
+		if err != nil || fmt.Sprint(p.Unheard) != want {
+			t.Errorf("at item %d: %+v, %v", lacks, p, err)
+		}
+	}
+}
+
 func TestCommandNeedsConsentToThisLoss(t *testing.T) {
 	behindAt := func(first mvcc.Revision) *Plan {
 		p, err := plan([]raftid.StoreID{1, 2}, responses{3: holds(

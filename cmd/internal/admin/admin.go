@@ -63,6 +63,7 @@ type Config struct {
 	Store          *store.Store
 	Sizer          host.Sizer
 	Placement      Placement
+	NameOf         func(raftid.StoreID) string // of a removed member
 	RequestTimeout time.Duration
 	Logger         *zap.Logger
 }

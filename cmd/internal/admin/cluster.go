@@ -45,6 +45,11 @@ func (s *Server) pdStatus() *adminpb.PDStatusResponse {
 			PdVoter: slices.Contains(voters, st.ID), Alive: s.cfg.Peers.Alive(st.ID),
 		})
 	}
+	if d.Cluster != nil {
+		for _, id := range d.Cluster.Removed {
+			pd.RemovedStores = append(pd.RemovedStores, &adminpb.Store{Id: uint64(id), Name: s.cfg.NameOf(id)})
+		}
+	}
 	return pd
 }
 

@@ -115,14 +115,14 @@ func TestLoss(t *testing.T) {
 			fmt.Sprintf(`region\(s\) %d, %d; .*--accept-loss; nothing was changed`, ids[3].ID, ids[4].ID))
 		c.recover(lost, "--yes", fmt.Sprintf("--accept-loss=%d", ids[3].ID)).fails(fmt.Sprintf(`region\(s\) %d; `, ids[4].ID))
 		c.recover(lost, "--accept-loss").answer("no").fails("not confirmed")
-		c.recover(lost, "--yes", "--accept-loss", "--dry-run").succeeds("Dry run")
+		c.recover(lost, "--yes", "--accept-loss", "--dry-run").succeeds("Dry run", "Restart every client that holds a lock")
 		refused := parseReport(t, c.recover(lost, "--yes", "-o", "json").fails())
 		if checkReport(refused); refused.Recovered {
 			t.Error("a refused recovery is reported as done")
 		}
 	})
 
-	r := parseReport(t, c.recover(lost, "--yes", "--accept-loss", "-o", "json").succeeds())
+	r := parseReport(t, c.recover(lost, "--yes", "--accept-loss", "-o", "json").succeeds(`(?s)Recovered 3 .*Restart every client that holds a lock`, `"warnings":\s*\[\s*"Restart every`))
 	if checkReport(r); !r.Recovered || r.CompactRevision != lastLost+2 {
 		t.Fatalf("want a recovery at revision %d: %+v", lastLost+2, r)
 	}

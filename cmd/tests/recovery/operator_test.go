@@ -115,13 +115,14 @@ func TestInterrupted(t *testing.T) {
 	c.kill(survivor)
 	cmd.signal(os.Kill).exits(-1)
 
-	// No region of the stopped survivor lists this member, so its removal goes on, and its name is forgotten.
+	// No region of the stopped survivor lists this member, so its removal goes on.
 	eventually(t, "removing "+lost[1].Name, func() error {
 		if stores := c.stores().Stores; len(stores) != 5 {
 			return fmt.Errorf("the stores are %+v", stores)
 		}
 		return nil
 	})
+	c.start("recover", "--lost="+lost[0].Name+",nobody", "--yes").fails(`no store has the name or id "nobody"`)
 	// The command cannot finish without the survivor, and must not give up its writes.
 	cmd = c.recover(lost, "--yes", "--accept-loss").awaitOutput(fmt.Sprintf("member %q has a replica", survivor.Name))
 	must(t, survivor.Start(bounded(t)))
@@ -129,9 +130,33 @@ func TestInterrupted(t *testing.T) {
 	c.checkIntact(values)
 	c.awaitRefilled(timeout, lost)
 	c.unchangedBy(func() {
-		c.recover(lost, "--yes").fails("an earlier run has removed")
+		c.recover(lost, "--yes").succeeds("Nothing to do")
 		c.recover(nil, "--yes").succeeds("every recovered region has a leader")
 	})
+}
+
+// TestRepeatedAfterRemoval interrupts the command while the regions have no leaders. The members are removed first.
+func TestRepeatedAfterRemoval(t *testing.T) {
+	t.Parallel()
+	c := startCluster(t, 6, 6)
+	lost, values := c.loseTwo()
+	cmd := c.recover(lost, "--yes")
+	c.awaitLog("replaced the regions without a quorum")
+	cmd.signal(os.Interrupt).fails("repeat the command")
+	eventually(t, "removing the members", func() error {
+		if stores := c.stores().Stores; len(stores) != 4 {
+			return fmt.Errorf("the stores are %+v", stores)
+		}
+		return nil
+	})
+	// The endpoint remembers the names through a restart.
+	c.kill(c.ring[1])
+	must(t, c.ring[1].Start(bounded(t)))
+	delete(c.clients, c.ring[1])
+	endpoint := "--endpoints=" + c.ring[1].Endpoint()
+	c.start("recover", "--lost="+lost[0].Name+",nobody", "--yes", endpoint).fails(`no store has the name or id "nobody"`)
+	c.recover(lost, "--yes", endpoint).succeeds(fmt.Sprintf("%q has already been removed", lost[0].Name), "Nothing to do")
+	c.checkIntact(values)
 }
 
 func TestPDWithoutQuorum(t *testing.T) {

@@ -45,6 +45,8 @@ type Identity struct {
 	Runs []Run `json:"runs,omitempty"`
 	// Started holds the other members that are known to have started (N0), with their latest run if it is known.
 	Started map[raftid.StoreID]Run `json:"started,omitempty"`
+	// RemovedNames has the names of the members that this one has seen removed. The table keeps only their ids.
+	RemovedNames map[raftid.StoreID]string `json:"removedNames,omitempty"`
 	// Outdated is set once the cluster is known to have seen a newer directory of this member.
 	Outdated bool `json:"outdated,omitempty"`
 	// WasSingleGroup is set in a cluster recovered from a converted one, whose flags may still say --single-group.

@@ -168,6 +168,15 @@ func LearnTable(id datadir.Identity, table *pdpb.Cluster, mutants Mutants) datad
 	if table == nil || id.Table != nil && table.Version <= id.Table.Version {
 		return id
 	}
+	if id.Table != nil {
+		for _, m := range id.Table.Members {
+			if table.IsRemoved(m.ID) && m.Name != "" {
+				names := map[raftid.StoreID]string{m.ID: m.Name}
+				maps.Copy(names, id.RemovedNames)
+				id.RemovedNames = names
+			}
+		}
+	}
 	id.Table, id.Format = table, max(id.Format, table.Level)
 	id.Started = maps.Clone(id.Started)
 	maps.DeleteFunc(id.Started, func(s raftid.StoreID, _ datadir.Run) bool { return table.IsRemoved(s) })

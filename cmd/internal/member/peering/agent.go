@@ -127,6 +127,15 @@ func (a *Agent) Attach(net *transport.Transport, placement Placement) error {
 // Table returns the newest known member table without blocking. At level 1 it has version 0 and lists the founders.
 func (a *Agent) Table() *pdpb.Cluster { return a.view.Load().table }
 
+// NameOf returns the name of a present or removed member, or "" if this node has never known it.
+func (a *Agent) NameOf(id raftid.StoreID) string {
+	v := a.view.Load()
+	if m, ok := v.table.Member(id); ok {
+		return m.Name
+	}
+	return v.id.RemovedNames[id]
+}
+
 // Changed returns a channel that is closed at the next change of Table. Call it before Table.
 func (a *Agent) Changed() <-chan struct{} { return a.view.Load().changed }
 

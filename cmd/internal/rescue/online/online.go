@@ -188,6 +188,9 @@ func describe(plan *recovery.Plan) *onlinepb.StepResponse {
 	for _, id := range plan.Remove {
 		resp.Remove = append(resp.Remove, uint64(id))
 	}
+	for _, id := range plan.Unheard {
+		resp.Unheard = append(resp.Unheard, uint64(id))
+	}
 	for _, r := range plan.Regions {
 		resp.Regions = append(resp.Regions, &onlinepb.Region{
 			Id: uint64(r.Region), StartKey: r.Span.Start, EndKey: r.Span.End, Source: onlinepb.Source(r.Source), Store: uint64(r.Store),

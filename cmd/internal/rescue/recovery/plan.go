@@ -48,7 +48,7 @@ func (p *Plan) Losses() []string {
 		losses = append(losses, "The latest changes of users, roles or alarms are lost.")
 	}
 	return append(losses, fmt.Sprintf("History is discarded: the cluster restarts at revision %d, compacted there.", p.FirstRevision()),
-		fmt.Sprintf("Warning: %s, recover with --to-backup and restore that with --bump-revision %d.", raise.Unseen, raise.Step))
+		fmt.Sprintf("Warning: %s, recover with --to-backup and restore that with --bump-revision %d.", raise.Unseen, raise.Step), LockWarning)
 }
 
 func (p *Plan) String() string {

@@ -151,7 +151,9 @@ type StepResponse struct {
 	// The revision to which that raised and compacted the cluster, if writes were lost.
 	CompactRevision int64 `protobuf:"varint,5,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	// With waiting: how long a recovered region waits before its first election.
-	DelayMs       int64 `protobuf:"varint,6,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
+	DelayMs int64 `protobuf:"varint,6,opt,name=delay_ms,json=delayMs,proto3" json:"delay_ms,omitempty"`
+	// With a loss: members that are not lost and did not respond. One might have a quarantined copy.
+	Unheard       []uint64 `protobuf:"varint,7,rep,packed,name=unheard,proto3" json:"unheard,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -226,6 +228,13 @@ func (x *StepResponse) GetDelayMs() int64 {
 		return x.DelayMs
 	}
 	return 0
+}
+
+func (x *StepResponse) GetUnheard() []uint64 {
+	if x != nil {
+		return x.Unheard
+	}
+	return nil
 }
 
 type Region struct {
@@ -338,14 +347,15 @@ const file_cmd_internal_rescue_online_onlinepb_online_proto_rawDesc = "" +
 	"\vStepRequest\x12\x12\n" +
 	"\x04lost\x18\x01 \x03(\x04R\x04lost\x12\x16\n" +
 	"\x06commit\x18\x02 \x01(\bR\x06commit\x125\n" +
-	"\baccepted\x18\x03 \x03(\v2\x19.braid.recovery.v1.RegionR\baccepted\"\xd9\x01\n" +
+	"\baccepted\x18\x03 \x03(\v2\x19.braid.recovery.v1.RegionR\baccepted\"\xf3\x01\n" +
 	"\fStepResponse\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\tR\awaiting\x123\n" +
 	"\aregions\x18\x02 \x03(\v2\x19.braid.recovery.v1.RegionR\aregions\x12\x16\n" +
 	"\x06remove\x18\x03 \x03(\x04R\x06remove\x12\x1c\n" +
 	"\tcommitted\x18\x04 \x01(\bR\tcommitted\x12)\n" +
 	"\x10compact_revision\x18\x05 \x01(\x03R\x0fcompactRevision\x12\x19\n" +
-	"\bdelay_ms\x18\x06 \x01(\x03R\adelayMs\"\xf4\x01\n" +
+	"\bdelay_ms\x18\x06 \x01(\x03R\adelayMs\x12\x18\n" +
+	"\aunheard\x18\a \x03(\x04R\aunheard\"\xf4\x01\n" +
 	"\x06Region\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +

@@ -1,0 +1,33 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"braid/cmd/internal/rescue/online/onlinepb"
+)
+
+// The first commit's response is lost, and a second region turns out to need recovery.
+func TestRecoveryReportKeepsUnacknowledgedCommit(t *testing.T) {
+	r := newRecoveryReport(nil, nil, false)
+	r.propose(&onlinepb.StepResponse{Regions: []*onlinepb.Region{{Id: 5, Source: onlinepb.Source_SOURCE_BEHIND}}}, nil)
+	r.mayHaveCommitted = true
+	r.commit(&onlinepb.StepResponse{Regions: []*onlinepb.Region{{Id: 6, Source: onlinepb.Source_SOURCE_COMPLETE}}}, nil)
+	r.finish(true)
+	var out strings.Builder
+	r.printOutcome(&out)
+	if text := out.String(); !r.Loss || !strings.Contains(text, "Recovered 2 region(s)") || !strings.Contains(text, "is compacted.") || !strings.Contains(text, "holds a lock") {
+		t.Errorf("%+v\n%s", r, text)
+	}
+}
+
+func TestRecoveryPlanSaysWhatIsUnknown(t *testing.T) {
+	var out strings.Builder
+	plan := &onlinepb.StepResponse{Regions: []*onlinepb.Region{{Id: 5, Source: 99}}, Unheard: []uint64{6}}
+	if err := printRecoveryPlan(&out, plan, storeNames{6: "m6"}); err != nil {
+		t.Fatal(err)
+	}
+	if text := out.String(); strings.Contains(text, "nothing") || !strings.Contains(text, "Member m6 did not respond") {
+		t.Error(text)
+	}
+}
