@@ -86,11 +86,11 @@ Clients may have seen later revisions, so the revision is raised and compacted u
 			if r.Replicas > 0 {
 				fmt.Fprintf(cmd.OutOrStdout(), "this member holds %d of %d ranges\n", r.Ranges, len(r.SplitKeys)+1)
 			}
-			if r.UnknownLeases > 0 {
-				fmt.Fprintf(cmd.OutOrStdout(), "%d leases had ended before the backup could read their TTL, and now have %d seconds\n", r.UnknownLeases, restore.UnknownLeaseTTL)
+			for _, warning := range r.Warnings {
+				fmt.Fprintln(cmd.OutOrStdout(), "warning:", warning)
 			}
 			return printResult(restoreJSON{DataDir: dir, Revision: int64(r.Revision), Keys: r.Keys, Versions: r.Versions, Leases: r.Leases,
-				UnknownLeases: r.UnknownLeases, Ranges: r.Ranges, TotalRanges: len(r.SplitKeys) + 1, Point: point.restored})
+				UnknownLeases: r.UnknownLeases, Ranges: r.Ranges, TotalRanges: len(r.SplitKeys) + 1, Point: point.restored, Warnings: r.Warnings})
 		}}
 	f := c.Flags()
 	f.StringVar(&dir, "data-dir", "", "directory to make; it must not exist, or be empty (default <name>.braid)")
@@ -115,6 +115,7 @@ type restoreJSON struct {
 	Ranges        int            `json:"ranges"` // that this member holds
 	TotalRanges   int            `json:"totalRanges"`
 	Point         *restoredPoint `json:"point,omitempty"`
+	Warnings      []string       `json:"warnings,omitempty"`
 }
 
 // restoreBackup restores a one-off backup or a snapshot file.
@@ -137,6 +138,8 @@ func explainRestore(err error, source, dir string) error {
 	switch {
 	case errors.Is(err, context.Canceled):
 		return fmt.Errorf("restore cancelled: %w", err)
+	case errors.Is(err, restore.ErrUnknownUsers):
+		return fmt.Errorf("%w; let the backup read them, name an earlier target, or pass --accept-unknown-users and check the users before clients can connect", err)
 	case errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT):
 		return fmt.Errorf("not enough disk space to restore into %s: %w", dir, err)
 	case filepath.Base(source) == "manifest.json" || filepath.Ext(source) == ".zst":

@@ -44,6 +44,7 @@ func (f *pointFlags) register(cmd *cobra.Command, o *restore.Options) {
 	fs.IntVar(&f.target.Timeline, "timeline", 0, "timeline of the target, if a repository has it on several")
 	fs.Int64Var((*int64)(&f.target.Full), "from-full", 0, "revision of the full backup to start from (default: the newest before the target)")
 	fs.BoolVar(&o.KeepRevision, "keep-revision", false, "keep the target's revision and the history since the full backup, instead of raising and compacting it")
+	fs.BoolVar(&o.AcceptUnknownUsers, "accept-unknown-users", false, "restore a target whose users are unknown, although that may admit clients that the source refused")
 	f.set = fs
 	cli.OutputFlag(cmd.Flags(), &f.output)
 	cmd.Flags().AddFlagSet(fs)
@@ -128,6 +129,9 @@ func (f *pointFlags) restore(ctx context.Context, out io.Writer, r *repository.R
 		}
 		same += fmt.Sprintf(" --bump-revision %d", o.Bump)
 	}
+	if o.AcceptUnknownUsers {
+		same += " --accept-unknown-users"
+	}
 	if f.targets() == 0 && o.Cluster != nil && len(o.Cluster.Founders) > 1 {
 		return nil, &config.UsageError{Msg: fmt.Sprintf("all members need the same target, and the repository may grow; for its newest state, revision %d, pass: %s", p.Revision, same)}
 	}
@@ -185,12 +189,14 @@ func printPoints(out io.Writer, format string, c *repository.Catalog) error {
 		ranges = append(ranges, r)
 	}
 	pending := c.Last() == nil || len(c.Last().Fulls) == 0
+	usersUnknown := !pending && c.Last().Tip.Users.Outdated
 	if format == "json" {
 		return printJSON(out, struct {
-			Ranges    []restoreRange `json:"ranges"`
-			Pending   bool           `json:"awaitsFullBackup"`
-			Encrypted bool           `json:"encrypted"`
-		}{ranges, pending, len(c.Recipients) > 0})
+			Ranges       []restoreRange `json:"ranges"`
+			Pending      bool           `json:"awaitsFullBackup"`
+			Encrypted    bool           `json:"encrypted"`
+			UsersUnknown bool           `json:"usersUnknown"`
+		}{ranges, pending, len(c.Recipients) > 0, usersUnknown})
 	}
 	var rows, fulls [][]string
 	for i, r := range ranges {
@@ -213,6 +219,9 @@ func printPoints(out io.Writer, format string, c *repository.Catalog) error {
 	}
 	if pending {
 		text.WriteString("The newest revisions cannot be restored until a full backup is complete.\n")
+	}
+	if usersUnknown {
+		text.WriteString("The users of the newest revisions are unknown: the source changed them or denied the backup, which has not read them since.\n")
 	}
 	_, err := io.WriteString(out, text.String())
 	return err

@@ -3,6 +3,7 @@ package pitr
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -136,6 +137,8 @@ type repository struct {
 	t          *testing.T
 	location   string
 	flags, env []string
+	// bin, if set, replaces the build under test.
+	bin string
 }
 
 func newRepository(t *testing.T) *repository {
@@ -143,7 +146,7 @@ func newRepository(t *testing.T) *repository {
 }
 
 func (r *repository) command(name string, args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(r.t.Context(), get(etcdbin.Braid())(r.t), slices.Concat([]string{name, r.location}, r.flags, args)...)
+	cmd := exec.CommandContext(r.t.Context(), cmp.Or(r.bin, get(etcdbin.Braid())(r.t)), slices.Concat([]string{name, r.location}, r.flags, args)...)
 	cmd.Env = append([]string{"TMPDIR=" + r.t.TempDir()}, r.env...)
 	return cmd
 }
@@ -197,6 +200,17 @@ func (r *repository) expect(want string, args ...string) {
 	c := r.restore(args...)
 	c.expect(want)
 	c.wipe()
+}
+
+// checkpoints returns the text of the checkpoints that a running backup has not replaced meanwhile.
+func (r *repository) checkpoints() (text string) {
+	for _, path := range get(filepath.Glob(r.location + "/checkpoints/*"))(r.t) {
+		data, err := os.ReadFile(path)
+		if !errors.Is(err, os.ErrNotExist) {
+			text += string(get(data, err)(r.t))
+		}
+	}
+	return text
 }
 
 func toRevision(rev int64) string { return fmt.Sprint("--to-revision=", rev) }

@@ -74,7 +74,7 @@ func testRandomHistory(t *testing.T, source *cluster) {
 		// A new full backup can have them before the log does.
 		for _, base := range [][]string{{oldest}, nil} {
 			eventually(t, patience, func() error {
-				c := r.restore(append(base, toRevision(want.Revision))...)
+				c := r.restore(append(base, toRevision(want.Revision), "--accept-unknown-users")...)
 				defer c.wipe()
 				got := c.record()
 				must(t, randomhistory.DiffAt(want, want.Revision, got, got.Revision))

@@ -93,7 +93,7 @@ func TestReleasedRepositories(t *testing.T) {
 				source.put("/recorded", "")
 				want := source.record()
 				listed(want.Revision)
-				eventually(t, patience, func() error { return reader.checkRestored(want, toRevision(want.Revision)) })
+				eventually(t, patience, func() error { return reader.checkRestored(want, toRevision(want.Revision), "--accept-unknown-users") })
 				return want
 			}
 			listed(first)

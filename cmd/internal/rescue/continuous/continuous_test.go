@@ -58,9 +58,9 @@ func TestLeaseBook(t *testing.T) {
 		}
 	}
 	poll := func(from mvcc.Revision, ttl map[int64]int64) string {
-		return fmt.Sprint(b.listed(changes.Leases{TTL: ttl, From: from, Through: from + 1}))
+		return fmt.Sprint(b.listed(leasesPoll{changes.Leases{TTL: ttl, From: from, Through: from + 1}, map[int64]bool{3: true}}))
 	}
-	list := []changes.Revision{{Number: 5, Versions: []mvcc.Version{{Lease: 2}, {}, {Lease: 1}, {Lease: 2}}}}
+	list := []changes.Revision{{Number: 5, Versions: []mvcc.Version{{Key: []byte("a"), Lease: 2}, {}, {Lease: 1}, {Lease: 2}}}}
 	expect("[1 2]", b.unknown(list))
 	expect("[{2 20 false}]", b.named(&list[0], map[int64]int64{2: 20}))
 	expect("[1]", b.unknown(list))
@@ -69,7 +69,18 @@ func TestLeaseBook(t *testing.T) {
 	expect("[] false", poll(4, map[int64]int64{3: 30}))
 	expect("[{2 20 true} {4 40 false}] false", poll(5, map[int64]int64{3: 30, 4: 40}))
 	expect("[{3 33 false}] false", poll(5, map[int64]int64{3: 33, 4: 40}))
-	expect("[{3 33 true} {4 40 true}] false", poll(5, nil))
+	// Lease 4 is looked up for its first key, and again once it may have been revoked.
+	change := func(rev mvcc.Revision, key string, lease int64) changes.Revision {
+		return changes.Revision{Number: rev, Versions: []mvcc.Version{{Key: []byte(key), Lease: lease}}}
+	}
+	list = []changes.Revision{change(6, "b", 4), change(7, "c", 4), change(8, "b", 0), change(9, "d", 4)}
+	expect("[4]", b.unknown(list[:1]))
+	expect("[{4 40 false}]", b.named(&list[0], map[int64]int64{4: 40}))
+	expect("[] [4]", b.unknown(list[1:3]), b.unknown(list[1:]))
+	again := map[int64]int64{4: 44}
+	expect("[] [] [{4 44 false}]", b.named(&list[1], again), b.named(&list[2], again), b.named(&list[3], again))
+	expect("[] false", poll(9, map[int64]int64{3: 33, 4: 40}))
+	expect("[{3 33 true} {4 44 true}] false", poll(9, nil))
 }
 
 func TestFullSchedule(t *testing.T) {

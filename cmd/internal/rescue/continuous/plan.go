@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/rescue/changes"
+	"braid/cmd/internal/rescue/raise"
 	"braid/cmd/internal/rescue/repository"
 	"braid/cmd/internal/task"
 	"braid/mvcc"
@@ -17,7 +18,7 @@ import (
 var ErrOtherHistory = errors.New("the source does not continue the repository")
 
 // raisedMin is a gap that a restore or a recovery has made (U2). Smaller ones count as writes that were missed.
-const raisedMin = 900_000_000
+const raisedMin = raise.Step * 9 / 10
 
 // startAttempts is few, so that wrong endpoints or credentials fail the start.
 const startAttempts = 4
@@ -168,7 +169,7 @@ func (s *service) newRecorder(ctx context.Context, at start) (*recorder, error) 
 	timeline := zap.Int("timeline", at.origin.Timeline)
 	if at.continues {
 		s.Logger.Info("continuing backup", timeline, zap.Int64("revision", int64(at.last.Tip.Cursor.Revision)))
-		return &recorder{service: s, log: *at.last, builder: repository.ContinueLog(at.last.Tip)}, nil
+		return &recorder{service: s, log: *at.last, builder: repository.ContinueLog(at.last.CheckedTip())}, nil
 	}
 	// The first full backup comes later, so it has these users or newer ones.
 	users, err := s.Source.AuthState(ctx)

@@ -3,6 +3,7 @@ package continuous
 import (
 	"cmp"
 	"context"
+	"hash/maphash"
 	"maps"
 	"slices"
 	"time"
@@ -10,9 +11,7 @@ import (
 	"braid/cmd/internal/rescue/changes"
 	"braid/cmd/internal/rescue/repository"
 	"braid/cmd/internal/task"
-	"braid/gateway/auth"
 	"braid/mvcc"
-	"braid/pd/pdpb"
 )
 
 const (
@@ -48,14 +47,27 @@ func poll[T any](ctx context.Context, s *service, what string, out chan<- T, rea
 	}
 }
 
-func (s *service) pollLeases(ctx context.Context, out chan<- changes.Leases) {
+// leasesPoll is a list of leases, and those of them whose TTL it has read itself.
+type leasesPoll struct {
+	changes.Leases
+	fresh map[int64]bool
+}
+
+func (s *service) pollLeases(ctx context.Context, out chan<- leasesPoll) {
 	var known map[int64]int64
-	poll(ctx, s, "leases", out, func() (*changes.Leases, error) {
+	poll(ctx, s, "leases", out, func() (*leasesPoll, error) {
 		l, err := s.Source.Leases(ctx, known)
-		if err == nil {
-			known = forgetSome(l.TTL)
+		if err != nil {
+			return nil, err
 		}
-		return &l, err
+		fresh := map[int64]bool{}
+		for id := range l.TTL {
+			if known[id] == 0 {
+				fresh[id] = true
+			}
+		}
+		known = forgetSome(l.TTL)
+		return &leasesPoll{l, fresh}, nil
 	})
 }
 
@@ -69,37 +81,6 @@ func forgetSome(ttls map[int64]int64) map[int64]int64 {
 		}
 	}
 	return known
-}
-
-// usersPoll is the users and roles, which had changed by a revision.
-type usersPoll struct {
-	users   []pdpb.Setting
-	through mvcc.Revision
-}
-
-func (s *service) pollUsers(ctx context.Context, recorded auth.State, out chan<- usersPoll) {
-	failures := 0
-	poll(ctx, s, "users", out, func() (*usersPoll, error) {
-		state, err := s.Source.AuthState(ctx)
-		if err != nil || state == recorded {
-			return nil, err
-		}
-		if err := task.Sleep(ctx, changes.DownloadPause(failures)); err != nil {
-			return nil, err
-		}
-		var u usersPoll
-		err = s.withScratch(func(o changes.Scratch) (err error) {
-			u.users, err = s.Source.Users(ctx, o)
-			return err
-		})
-		if err == nil {
-			u.through, err = s.Source.Head(ctx)
-		}
-		if failures++; err == nil {
-			recorded, failures = auth.StateOf(u.users), 0
-		}
-		return &u, err
-	})
 }
 
 // lookUp returns the TTL of leases, or 0 for those that have ended. It leaves out the rest once the source stops responding.
@@ -126,20 +107,32 @@ type leaseBook struct {
 	leases map[int64]bookedLease
 	// complete says that this run has recorded a whole list. Leases may have ended before it started.
 	complete bool
+	// holders has one key of each lease that was looked up. While the key stays, the id has not been revoked and granted
+	// again. The keys are hashed, to bound the memory for each lease.
+	holders map[uint64]int64
 }
+
+var holderSeed = maphash.MakeSeed()
 
 type bookedLease struct {
 	ttl int64
 	// named is the revision that caused its lookup, if any.
 	named mvcc.Revision
+	// held says that holders has a key of it.
+	held bool
 }
 
-// unknown returns the leases that revisions name and the log lacks.
+// unknown returns the leases that revisions name, and that the log lacks or may have from an earlier grant.
 func (b *leaseBook) unknown(list []changes.Revision) (ids []int64) {
+	released := map[int64]bool{}
 	for _, r := range list {
 		for i := range r.Versions {
-			if id := r.Versions[i].Lease; id != 0 && b.leases[id].ttl == 0 {
-				ids = append(ids, id)
+			v := &r.Versions[i]
+			if id := b.holders[maphash.Bytes(holderSeed, v.Key)]; id != v.Lease {
+				released[id] = true
+			}
+			if v.Lease != 0 && (!b.leases[v.Lease].held || released[v.Lease]) {
+				ids = append(ids, v.Lease)
 			}
 		}
 	}
@@ -150,9 +143,18 @@ func (b *leaseBook) unknown(list []changes.Revision) (ids []int64) {
 // named returns the grants to record before a revision.
 func (b *leaseBook) named(r *changes.Revision, granted map[int64]int64) (grants []repository.Lease) {
 	for i := range r.Versions {
-		if id := r.Versions[i].Lease; granted[id] > 0 && b.leases[id].ttl == 0 {
-			b.set(id, bookedLease{granted[id], r.Number})
-			grants = append(grants, repository.Lease{ID: id, TTL: granted[id]})
+		v := &r.Versions[i]
+		key := maphash.Bytes(holderSeed, v.Key)
+		if id := b.holders[key]; id != 0 && id != v.Lease {
+			delete(b.holders, key)
+			if l, booked := b.leases[id]; booked {
+				b.set(id, bookedLease{ttl: l.ttl, named: l.named})
+			}
+		}
+		if ttl := granted[v.Lease]; ttl > 0 && !b.leases[v.Lease].held {
+			b.set(v.Lease, bookedLease{ttl, r.Number, true})
+			b.holders[key] = v.Lease
+			grants = append(grants, repository.Lease{ID: v.Lease, TTL: ttl})
 		}
 	}
 	return grants
@@ -160,13 +162,13 @@ func (b *leaseBook) named(r *changes.Revision, granted map[int64]int64) (grants 
 
 func (b *leaseBook) set(id int64, l bookedLease) {
 	if b.leases == nil {
-		b.leases = map[int64]bookedLease{}
+		b.leases, b.holders = map[int64]bookedLease{}, map[uint64]int64{}
 	}
 	b.leases[id] = l
 }
 
 // listed returns what to record for a poll whose revisions the log has, and whether that is a complete list.
-func (b *leaseBook) listed(poll changes.Leases) (list []repository.Lease, all bool) {
+func (b *leaseBook) listed(poll leasesPoll) (list []repository.Lease, all bool) {
 	all, b.complete = !b.complete, true
 	for id, l := range b.leases {
 		switch _, listed := poll.TTL[id]; {
@@ -180,7 +182,8 @@ func (b *leaseBook) listed(poll changes.Leases) (list []repository.Lease, all bo
 	}
 	for id, ttl := range poll.TTL {
 		l := b.leases[id]
-		changed := l.ttl != ttl && l.named <= poll.From
+		// A poll repeats the TTL that it has read before, which may be that of an earlier grant.
+		changed := l.ttl != ttl && l.named <= poll.From && (l.ttl == 0 || poll.fresh[id])
 		if changed {
 			l.ttl = ttl
 			b.set(id, l)

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync/atomic"
 	"time"
 
 	"braid/cmd/internal/rescue/changes"
@@ -33,9 +34,15 @@ type recorder struct {
 	book    leaseBook
 	fulls   fullSchedule
 
-	leases inbox[changes.Leases]
+	leases inbox[leasesPoll]
 	users  inbox[usersPoll]
 	full   inbox[fullResult]
+
+	// position is the log's end, for the poll of users.
+	position atomic.Int64
+	// doubted is when the users were last found outdated. interrupted says that the source was not read for a while.
+	doubted     time.Time
+	interrupted bool
 
 	stamped, sealed    time.Time
 	warned, otherSince time.Time
@@ -82,15 +89,17 @@ func (r *recorder) run(ctx context.Context, etcd bool) (*repository.Log, error) 
 
 func (r *recorder) follow(ctx context.Context, o changes.SpoolOptions) (err error) {
 	r.warn, r.warnSpool, r.tasks = r.warner("source"), r.warner("store"), task.NewGroup()
-	r.leases.results, r.users.results, r.full.results = make(chan changes.Leases), make(chan usersPoll), make(chan fullResult, 1)
+	r.leases.results, r.users.results, r.full.results = make(chan leasesPoll), make(chan usersPoll), make(chan fullResult, 1)
 	r.fulls = fullSchedule{interval: r.FullInterval}
 	if n := len(r.log.Fulls); n > 0 {
 		r.fulls.last = r.log.Fulls[n-1].Time
 	}
 	r.stream = r.Source.Follow(r.log.Tip.Cursor, o)
 	recorded := r.log.Tip.Auth
+	r.interrupted = true
+	r.position.Store(int64(r.builder.Tip().Position))
 	r.tasks.Go(func(ctx context.Context) { r.pollLeases(ctx, r.leases.results) })
-	r.tasks.Go(func(ctx context.Context) { r.pollUsers(ctx, recorded, r.users.results) })
+	r.tasks.Go(func(ctx context.Context) { r.pollUsers(ctx, recorded) })
 	for err == nil {
 		err = r.step(ctx)
 	}
@@ -120,12 +129,14 @@ func (r *recorder) step(ctx context.Context) error {
 		return err
 	}
 	// Polls and full backups count only once the stream has shown that the source continues the log.
-	if state.Verified && !state.CurrentAt.IsZero() {
+	continues := state.Verified && !state.CurrentAt.IsZero()
+	if r.addUsers(continues); continues {
 		if err := r.addResults(); err != nil {
 			return err
 		}
 		r.startFull()
 	}
+	r.position.Store(int64(r.builder.Tip().Position))
 	if r.builder.Size() >= segmentBytes || time.Since(r.sealed) >= r.Interval {
 		return r.seal()
 	}
@@ -133,6 +144,9 @@ func (r *recorder) step(ctx context.Context) error {
 }
 
 func (r *recorder) addRevisions(ctx context.Context, list []changes.Revision) {
+	if len(list) > 0 {
+		r.checkUsers(ctx)
+	}
 	granted := r.lookUp(ctx, r.book.unknown(list))
 	for i := range list {
 		rev := &list[i]
@@ -168,6 +182,9 @@ func (r *recorder) checkSource(ctx context.Context, state changes.State) error {
 		r.otherSince = time.Time{}
 		return nil
 	}
+	if r.interrupted = true; changes.Denied(state.Problem) {
+		r.doubtUsers(time.Now(), true)
+	}
 	if time.Since(r.warned) >= retryAfter {
 		r.warned = time.Now()
 		r.warn("failed to read the source; retrying", state.Problem)
@@ -199,13 +216,10 @@ func (r *recorder) checkGap(ctx context.Context) error {
 
 func (r *recorder) addResults() error {
 	_, end := r.builder.End()
-	if l := r.leases.take(func(l *changes.Leases) bool { return l.Through <= end }); l != nil {
+	if l := r.leases.take(func(l *leasesPoll) bool { return l.Through <= end }); l != nil {
 		if list, all := r.book.listed(*l); all || len(list) > 0 {
 			r.builder.Leases(r.stamp(time.Now()), list, all)
 		}
-	}
-	if u := r.users.take(func(u *usersPoll) bool { return u.through <= end }); u != nil {
-		r.builder.Users(r.stamp(time.Now()), u.users)
 	}
 	f := r.full.take(func(f *fullResult) bool { return f.Revision <= end })
 	if f == nil {
@@ -231,7 +245,7 @@ func (r *recorder) startFull() {
 func (r *recorder) seal() error {
 	r.sealed = time.Now()
 	u, err := r.builder.Seal(r.Keys)
-	if err != nil || len(u.Segment) == 0 && u.Tip.Current.Equal(r.log.Tip.Current) {
+	if err != nil || len(u.Segment) == 0 && u.Tip.Current.Equal(r.log.Tip.Current) && u.Tip.Users == r.log.Tip.Users {
 		return err
 	}
 	r.log.Tip = u.Tip

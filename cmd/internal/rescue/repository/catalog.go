@@ -69,6 +69,7 @@ type Tip struct {
 	Time     time.Time      `json:"time"`
 	Cursor   changes.Cursor `json:"cursor"`
 	Auth     auth.State     `json:"auth"`
+	Users    UsersCheck     `json:"users,omitzero"`
 	// Current is when the source last had no newer revision.
 	Current time.Time `json:"current"`
 }

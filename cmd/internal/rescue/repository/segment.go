@@ -34,6 +34,8 @@ const (
 	KindUsers     Kind = 'U'
 	// KindFull marks the completion of a full backup.
 	KindFull Kind = 'F'
+	// kindUsersCheck follows KindUsers. It is stored as the end of lease 0, which release 0.3 reads and ignores.
+	kindUsersCheck Kind = 'u'
 )
 
 func (k Kind) beginsEntry() bool { return k < 'a' }
@@ -62,6 +64,7 @@ type Record struct {
 	Version mvcc.Version
 	Lease   Lease
 	Users   []pdpb.Setting
+	check   UsersCheck
 }
 
 // Update is what a Builder has collected.
@@ -84,7 +87,7 @@ type Builder struct {
 
 // BeginLog starts a log after a position, with a revision that was read from the source.
 func BeginLog(o Origin, after Position, first *changes.Revision, cursor changes.Cursor, users auth.State) *Builder {
-	b := ContinueLog(Tip{Position: after, Time: first.Seen, Current: first.Seen, Auth: users})
+	b := ContinueLog(Tip{Position: after, Time: first.Seen, Current: first.Seen, Auth: users, Users: UsersCheck{Confirmed: after + 1}})
 	b.Revision(first)
 	b.update.Begin, b.update.Tip.Cursor, b.last = &o, cursor, nil
 	return b
@@ -97,6 +100,9 @@ func ContinueLog(tip Tip) *Builder { return &Builder{update: Update{Tip: tip}} }
 func (b *Builder) End() (Position, mvcc.Revision) {
 	return b.update.Tip.Position, b.update.Tip.Cursor.Revision
 }
+
+// Tip returns the end of the log. Its cursor is complete only after Seal.
+func (b *Builder) Tip() Tip { return b.update.Tip }
 
 // Size returns the uncompressed bytes since the last Seal.
 func (b *Builder) Size() int { return len(b.raw) }
@@ -126,18 +132,41 @@ func (b *Builder) Leases(at time.Time, leases []Lease, all bool) {
 	b.entry(kind, at)
 	b.emit()
 	for _, l := range leases {
-		b.record(KindLease, l.ID, l.TTL)
-		b.buf = pdpb.AppendBool(b.buf, l.Ended)
-		b.emit()
+		b.lease(l)
 	}
 }
 
-// Users adds all users and roles.
+func (b *Builder) lease(l Lease) {
+	b.record(KindLease, l.ID, l.TTL)
+	b.buf = pdpb.AppendBool(b.buf, l.Ended)
+	b.emit()
+}
+
+// ConfirmUsers notes that the source reported the log's users after an entry was seen.
+func (b *Builder) ConfirmUsers(after Position) {
+	b.update.Tip.Users = UsersCheck{Confirmed: max(after, b.update.Tip.Users.Confirmed)}
+}
+
+// DoubtUsers notes that the source has other users, or has denied the backup.
+func (b *Builder) DoubtUsers(at time.Time, denied bool) {
+	check := &b.update.Tip.Users
+	if !check.Outdated {
+		b.Leases(at, nil, false) // ends the last confirmed point, also on an idle source
+	}
+	check.Outdated, check.Denied = true, check.Denied || denied
+}
+
+// Users adds all users and roles, and how far those before them were confirmed.
 func (b *Builder) Users(at time.Time, users []pdpb.Setting) {
 	b.update.Tip.Auth = auth.StateOf(users)
 	b.entry(KindUsers, at)
 	b.buf = pdpb.AppendSettings(b.buf, users)
 	b.emit()
+	check := Lease{TTL: int64(b.update.Tip.Users.Confirmed) << 1, Ended: true}
+	if b.update.Tip.Users.Denied {
+		check.TTL |= 1
+	}
+	b.lease(check)
 }
 
 // Full adds a full backup whose revision the log has. Seal must come before another.
@@ -264,7 +293,9 @@ func (d *decoder) next(r *Record, first Position) error {
 			in.Fail("invalid change at revision %d", r.Revision)
 		}
 	case KindLease:
-		r.Lease = Lease{ID: in.Varint(), TTL: in.Varint(), Ended: in.Bool()}
+		if r.Lease = (Lease{ID: in.Varint(), TTL: in.Varint(), Ended: in.Bool()}); r.Lease.ID == 0 {
+			r.Kind, r.check = kindUsersCheck, UsersCheck{Confirmed: Position(r.Lease.TTL >> 1), Denied: r.Lease.TTL&1 != 0}
+		}
 	case KindUsers:
 		r.Users = in.Settings()
 	case KindRevision, KindLeases, KindAllLeases, KindFull:

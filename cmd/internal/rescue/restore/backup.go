@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
-	"path/filepath"
 	"slices"
 	"strings"
 
@@ -23,24 +22,20 @@ func RunBackup(ctx context.Context, b *backup.Reader, dir string, o Options) (*R
 
 // fromBackup restores a backup. Each of its ranges becomes a region, or several with Options.SplitKeys.
 func fromBackup(ctx context.Context, b *backup.Reader, dir string, o Options) (*Result, error) {
-	return install(dir, o, func(staging string, res *Result) (err error) {
+	return install(dir, o, func(staging string, res *Result) error {
 		res.Revision, res.Floor = mvcc.Revision(b.Revision), mvcc.Revision(b.Revision)
+		if err := res.adjust(o, res.Revision); err != nil {
+			return err
+		}
 		if err := res.describe(ctx, b, b.Checksum, o); err != nil {
 			return err
 		}
-		res.Keys, err = writeState(filepath.Join(staging, StateDir), res.ID, o.Logger, func(w *Writer) error {
-			return writeShare(ctx, b, w, o, res)
-		})
-		return err
+		return res.fill(staging, o, func(w *Writer) error { return writeShare(ctx, b, w, o, res) })
 	})
 }
 
-// describe applies the options to the revisions, and takes the users and the layout from a backup. content identifies
-// the keys.
+// describe takes the users and the layout from a backup. content identifies the keys.
 func (res *Result) describe(ctx context.Context, b *backup.Reader, content string, o Options) error {
-	if err := o.adjust(&res.Restored.Restored); err != nil {
-		return err
-	}
 	settings, err := b.ReadAuth(ctx)
 	if err == nil {
 		res.Settings, err = checkSettings(settings)

@@ -2,7 +2,6 @@ package restore
 
 import (
 	"context"
-	"path/filepath"
 
 	"go.etcd.io/bbolt"
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
@@ -30,15 +29,12 @@ func fromSnapshot(ctx context.Context, file, dir string, o Options) (*Result, er
 
 // readDatabase writes the state engine into staging and completes res, whose ID is set.
 func readDatabase(ctx context.Context, db *bbolt.DB, staging string, o Options, res *Result) error {
-	return snapfile.Read(db, func(c *snapfile.Content) (err error) {
+	return snapfile.Read(db, func(c *snapfile.Content) error {
 		res.Revision, res.Floor = c.Revision, c.Floor
-		if err := o.adjust(&res.Restored.Restored); err != nil {
+		if err := res.adjust(o, c.Revision); err != nil {
 			return err
 		}
-		res.Keys, err = writeState(filepath.Join(staging, StateDir), res.ID, o.Logger, func(w *Writer) error {
-			return copyDatabase(ctx, c, w, o, res)
-		})
-		return err
+		return res.fill(staging, o, func(w *Writer) error { return copyDatabase(ctx, c, w, o, res) })
 	})
 }
 

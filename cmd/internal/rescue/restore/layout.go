@@ -2,7 +2,6 @@ package restore
 
 import (
 	"bytes"
-	"crypto/sha256"
 	"fmt"
 	"slices"
 
@@ -17,8 +16,8 @@ func (r *Restored) addSplitKeys(keys [][]byte) {
 	if len(all) == len(r.SplitKeys) && len(auto) == len(r.AutoSplitKeys) {
 		return
 	}
-	sum := sha256.Sum256(fmt.Appendf(nil, "%d %x %x", r.ID, all, auto))
-	r.ID, r.SplitKeys, r.AutoSplitKeys = idOf(sum[:]), all, auto
+	r.distinguish(fmt.Sprintf("%x %x", all, auto))
+	r.SplitKeys, r.AutoSplitKeys = all, auto
 }
 
 // withSplitKeys returns SplitKeys and AutoSplitKeys as they are with an operator's ascending boundaries.

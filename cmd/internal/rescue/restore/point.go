@@ -7,23 +7,22 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"path/filepath"
 
 	"braid/cmd/internal/rescue/backup"
 	"braid/cmd/internal/rescue/extsort"
+	"braid/cmd/internal/rescue/raise"
 	"braid/cmd/internal/rescue/repository"
+	"braid/gateway/auth"
 	"braid/mvcc"
 	"braid/region/regionpb"
 )
 
-// revisionStep is the least by which a restore of a point raises the revision (U2).
-const revisionStep = 1_000_000_000
+// ErrUnknownUsers reports a point whose restore could admit clients that the source refused.
+var ErrUnknownUsers = errors.New("the users at the target are unknown")
 
-// DefaultBump raises a point far above every timeline. The result is rounded, so that members agree on it while the
-// repository grows. Its last digits differ between points: a raised revision has no changes to compare (H2), so a
-// reader of one restore would otherwise continue with another.
+// DefaultBump raises a point far above every timeline.
 func DefaultBump(c *repository.Catalog, p repository.Point) int64 {
-	return int64((c.Newest()/revisionStep+2)*revisionStep-p.Revision) + int64(p.Position%(revisionStep/100))
+	return int64(raise.Rounded(c.Newest(), int64(p.Position)) - p.Revision)
 }
 
 // RunPoint makes a data directory from a point of a continuous backup. Unless Options.KeepRevision is set, it raises
@@ -39,6 +38,9 @@ func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir
 		}
 		return install(dir, o, func(staging string, res *Result) (err error) {
 			res.Revision, res.Floor = p.Revision, p.Full.Revision
+			if err := res.adjust(o, r.Newest()); err != nil {
+				return err
+			}
 			// The time tells copies of a repository apart that were continued separately.
 			content := fmt.Sprintf("%s at %d, revision %d, seen %d", b.Checksum, p.Position, p.Revision, p.Time.UnixNano())
 			if err := res.describe(ctx, b, content, o); err != nil {
@@ -50,10 +52,45 @@ func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir
 			if err := m.readLog(r.Changes(ctx, p, o.KeepRevision)); err != nil {
 				return err
 			}
-			res.Keys, err = writeState(filepath.Join(staging, StateDir), res.ID, o.Logger, m.write)
-			return err
+			if err := res.chooseUsers(ctx, r, p, o); err != nil {
+				return err
+			}
+			return res.fill(staging, o, func(w *Writer) error { return m.write(w, r.After(ctx, p)) })
 		})
 	})
+}
+
+// chooseUsers replaces the last users before a point if they may have changed by then (J12).
+func (res *Result) chooseUsers(ctx context.Context, r *repository.Reader, p repository.Point, o Options) error {
+	u, err := r.Users(ctx, p, res.Settings)
+	if err != nil {
+		return err
+	}
+	state, risk := auth.StateOf(u.Settings), ""
+	chosen := "with authentication disabled"
+	if state.Enabled {
+		chosen = "with authentication enabled"
+	}
+	switch u.Certainty {
+	case repository.UsersUnconfirmed:
+		res.warn("the backup did not confirm the users at the target; assumed the last known ones, %s", chosen)
+	case repository.UsersMissing:
+		risk = "the source changed them or denied the backup, which has not read them since"
+		res.warn("%v; restored the last known ones, %s", ErrUnknownUsers, chosen)
+	case repository.UsersNext:
+		if u.Denied && !state.Enabled {
+			risk = "the source denied the backup, and the next known ones have authentication disabled"
+		}
+		res.warn("%v; restored the next known ones, %s", ErrUnknownUsers, chosen)
+	}
+	if risk != "" && !o.AcceptUnknownUsers {
+		return fmt.Errorf("%w: %s", ErrUnknownUsers, risk)
+	}
+	if state != auth.StateOf(res.Settings) { // this depends on how far the repository has grown
+		res.distinguish(fmt.Sprintf("users %t %d", state.Enabled, state.Revision))
+	}
+	res.Settings, err = checkSettings(u.Settings)
+	return err
 }
 
 // merger sorts a log's changes by key, and merges them with a full backup. Every member reads all of both, because a
@@ -77,8 +114,6 @@ type merger struct {
 
 func (m *merger) holds(key []byte) bool { return m.local[m.res.rangeOf(key)] }
 
-func (m *merger) holdsLease(id int64) bool { return m.holds(regionpb.LeasePlace(id)) }
-
 func (m *merger) step() {
 	if m.done++; m.done%1024 == 0 && m.o.Progress != nil {
 		m.o.Progress(m.done, m.total)
@@ -87,7 +122,7 @@ func (m *merger) step() {
 
 func (m *merger) readLog(log iter.Seq2[*repository.Record, error]) error {
 	err := m.full.ReadLeases(m.ctx, func(id int64, rec regionpb.LeaseRecord) error {
-		return m.addLease(0, repository.Lease{ID: id, TTL: rec.TTL})
+		return m.leases.add(m.ctx, 0, repository.Lease{ID: id, TTL: rec.TTL})
 	})
 	if err != nil {
 		return err
@@ -104,7 +139,7 @@ func (m *merger) readLog(log iter.Seq2[*repository.Record, error]) error {
 		case repository.KindAllLeases:
 			m.leases.listed = r.Position
 		case repository.KindLease:
-			err = m.addLease(r.Position, r.Lease)
+			err = m.leases.add(m.ctx, r.Position, r.Lease)
 		case repository.KindUsers:
 			m.res.Settings, err = checkSettings(r.Users)
 		}
@@ -115,23 +150,25 @@ func (m *merger) readLog(log iter.Seq2[*repository.Record, error]) error {
 	return nil
 }
 
-func (m *merger) addLease(at repository.Position, l repository.Lease) error {
-	if !m.holdsLease(l.ID) {
-		return nil
-	}
-	return m.leases.add(m.ctx, at, l)
-}
-
-func (m *merger) write(w *Writer) error {
+// write fills the state. later is the log after the point.
+func (m *merger) write(w *Writer, later iter.Seq2[*repository.Record, error]) error {
 	m.w = w
 	if err := m.writeKeys(); err != nil {
 		return err
 	}
+	ttls, err := m.leases.findLater(m.ctx, later)
+	if err != nil {
+		return err
+	}
+	if len(ttls) > 0 { // this depends on how far the repository has grown
+		m.res.distinguish(fmt.Sprint("leases ", ttls))
+	}
 	return m.leases.each(m.ctx, m.res.rangeOf, func(id int64, rec regionpb.LeaseRecord) error {
-		if m.res.Leases++; rec.TTL == 0 {
-			rec.TTL = UnknownLeaseTTL
-			m.res.UnknownLeases++
+		if !m.holds(regionpb.LeasePlace(id)) {
+			return nil
 		}
+		m.res.Leases++
+		rec.TTL = cmp.Or(rec.TTL, ttls[id])
 		return w.putLease(id, rec)
 	})
 }
@@ -196,7 +233,7 @@ func (m *merger) put(v *mvcc.Version) error {
 }
 
 func (m *merger) finishKey() error {
-	if m.lease == 0 || !m.holdsLease(m.lease) {
+	if m.lease == 0 {
 		return nil
 	}
 	return m.leases.attach(m.ctx, m.lease, m.key)

@@ -4,6 +4,9 @@ import (
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
+	"iter"
+	"time"
 
 	"braid/cmd/internal/rescue/extsort"
 	"braid/cmd/internal/rescue/repository"
@@ -11,9 +14,6 @@ import (
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
 )
-
-// UnknownLeaseTTL is given, in seconds, to a lease that has keys but ended before the backup could look it up.
-const UnknownLeaseTTL = 60
 
 // leaseSorter gathers what is known of each lease: its changes in order, and then its keys in order.
 type leaseSorter struct {
@@ -64,7 +64,7 @@ func (s *leaseSorter) each(ctx context.Context, rangeOf func([]byte) int, visit 
 			if err := finish(); err != nil {
 				return err
 			}
-			id, rec = next, regionpb.LeaseRecord{}
+			id, rec, alive = next, regionpb.LeaseRecord{}, false
 		}
 		d := pdpb.NewDec(r.Value)
 		if d.Byte() == leaseChange {
@@ -73,6 +73,9 @@ func (s *leaseSorter) each(ctx context.Context, rangeOf func([]byte) int, visit 
 			alive = !d.Bool() && at >= s.listed
 		} else {
 			key := bytes.Clone(d.Bytes())
+			if !alive { // an end follows the deletion of the lease's keys, so this is another grant of its id
+				rec.TTL = 0
+			}
 			if n := len(rec.Spans); n == 0 || n < spansMax && rangeOf(rec.Spans[n-1].Start) != rangeOf(key) {
 				rec.Spans = append(rec.Spans, mvcc.Span{Start: key})
 			}
@@ -83,4 +86,57 @@ func (s *leaseSorter) each(ctx context.Context, rangeOf func([]byte) int, visit 
 		}
 	}
 	return finish()
+}
+
+// searchFor is how long a current backup may need to poll a lease. A pause of the log counts as searchPause at most.
+const (
+	searchFor   = 5 * time.Minute
+	searchPause = 5 * time.Second
+)
+
+// findLater returns the TTLs that are unknown at a point, and that the log after it has (J8).
+func (s *leaseSorter) findLater(ctx context.Context, later iter.Seq2[*repository.Record, error]) (map[int64]int64, error) {
+	// held says that the lease's first key is still there, so that its id cannot have been granted again.
+	held, holders, ttls := map[int64]bool{}, map[string]int64{}, map[int64]int64{}
+	err := s.each(ctx, func([]byte) int { return 0 }, func(id int64, rec regionpb.LeaseRecord) error {
+		if rec.TTL == 0 && len(rec.Spans) > 0 {
+			held[id], holders[string(rec.Spans[0].Start)] = true, id
+		}
+		return nil
+	})
+	if err != nil || len(held) == 0 {
+		return nil, err
+	}
+	var entry repository.Entry
+	var complete, listed bool // the entry is the first complete list; there has been one
+	var searched time.Duration
+	for r, err := range later {
+		if errors.Is(err, repository.ErrDamaged) { // the remaining leases are reported as unknown
+			break
+		} else if err != nil {
+			return nil, err
+		}
+		if r.Position != entry.Position {
+			entry, complete = r.Entry, r.Kind == repository.KindAllLeases && !listed
+			if listed = listed || complete; time.Duration(r.Time-r.After) < searchPause {
+				searched += min(time.Duration(r.Time-r.Previous), searchPause)
+			}
+		}
+		switch r.Kind {
+		case repository.KindVersion:
+			if id := holders[string(r.Version.Key)]; held[id] && r.Version.Lease != id {
+				held[id] = false
+			}
+		case repository.KindLease:
+			// The list with which a run begins comes from the same time as its lookups.
+			if same, wanted := held[r.Lease.ID]; same || wanted && complete {
+				ttls[r.Lease.ID] = r.Lease.TTL
+			}
+			delete(held, r.Lease.ID)
+		}
+		if len(held) == 0 || searched > searchFor {
+			break
+		}
+	}
+	return ttls, nil
 }

@@ -12,6 +12,7 @@ package restore
 import (
 	"cmp"
 	"context"
+	"crypto/sha256"
 	"encoding/binary"
 	"encoding/json"
 	"errors"
@@ -25,6 +26,7 @@ import (
 
 	"braid/cmd/internal/disk/datadir"
 	"braid/cmd/internal/rescue/backup"
+	"braid/cmd/internal/rescue/raise"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -40,6 +42,8 @@ type Options struct {
 	Compacted bool
 	// KeepRevision makes RunPoint keep the point's revision, and the history since its full backup.
 	KeepRevision bool
+	// AcceptUnknownUsers lets RunPoint restore users that may admit more clients than the source did.
+	AcceptUnknownUsers bool
 	// SkipHash takes a database file without a checksum, as it lies in an etcd's data directory.
 	SkipHash bool
 	// Cluster is optional. With it, Replicas limits the restore of a backup to this member's ranges; 0 restores all.
@@ -58,6 +62,8 @@ type Result struct {
 	Versions, Keys, Leases int64
 	// UnknownLeases is how many of the leases got UnknownLeaseTTL.
 	UnknownLeases int64
+	// Warnings say what the restore could not know, and what it assumed.
+	Warnings []string
 	// Ranges is how many of the ranges between SplitKeys this member received.
 	Ranges int
 	Took   time.Duration
@@ -278,16 +284,36 @@ func install(dir string, o Options, build func(staging string, res *Result) erro
 // revisionMax leaves a new store as many revisions as an etcd ever has, whatever it begins with.
 const revisionMax = mvcc.Revision(1) << 62
 
-// adjust applies Bump and Compacted.
-func (o *Options) adjust(r *pdpb.Restored) error {
-	if bump := mvcc.Revision(o.Bump); bump < 0 || bump > revisionMax-r.Revision {
-		return fmt.Errorf("--bump-revision=%d: the file is at revision %d, and a store may begin at %d at most", bump, r.Revision, revisionMax)
+// adjust applies Bump and Compacted. newest is the highest revision that the source is known to have reached.
+func (res *Result) adjust(o Options, newest mvcc.Revision) error {
+	from, bump := res.Revision, mvcc.Revision(o.Bump)
+	if bump < 0 || bump > revisionMax-from {
+		return fmt.Errorf("--bump-revision=%d: the file is at revision %d, and a store may begin at %d at most", bump, from, revisionMax)
 	}
-	r.Revision += mvcc.Revision(o.Bump)
-	if o.Compacted {
-		r.Floor = r.Revision
+	if res.Revision += bump; o.Compacted {
+		res.Floor = res.Revision
+	}
+	switch {
+	case bump == 0:
+	case res.Revision <= newest:
+		res.warn("revision %d is not above %d, which clients may have seen, so their watches would miss changes; pass --bump-revision %d",
+			res.Revision, newest, raise.Above(newest)-from)
+	default:
+		// Rounded exceeds the default of an earlier restore of a point.
+		res.warn("%s, pass --bump-revision %d, and %d more for each further one", raise.Unseen,
+			raise.Above(res.Revision, raise.Rounded(newest, 0))-from, raise.Step)
 	}
 	return nil
+}
+
+func (res *Result) warn(format string, args ...any) {
+	res.Warnings = append(res.Warnings, fmt.Sprintf(format, args...))
+}
+
+// distinguish adds a choice to the id, so that members that chose differently refuse each other.
+func (r *Restored) distinguish(choice string) {
+	sum := sha256.Sum256(fmt.Appendf(nil, "%d %s", r.ID, choice))
+	r.ID = idOf(sum[:])
 }
 
 // idOf turns a SHA-256 into a restore's id, which is never 0.

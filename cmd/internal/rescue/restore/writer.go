@@ -7,6 +7,7 @@ import (
 	"maps"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"go.uber.org/zap"
 
@@ -22,6 +23,12 @@ const batchBytes = 4 << 20
 // spansMax is how many keys of a lease are named one by one in its record; of more it names all between them.
 const spansMax = 8
 
+// UnknownLeaseTTL is given, in seconds, to a lease that had ended before the backup could read its TTL.
+const UnknownLeaseTTL = 60
+
+// unknownShown is how many of those leases a warning names.
+const unknownShown = 20
+
 // Writer fills the state of a new cluster: first all versions, then the leases.
 type Writer struct {
 	id    uint64 // of the restore
@@ -31,6 +38,9 @@ type Writer struct {
 	// leased are the keys that are attached to a lease now.
 	leased map[string]int64
 	spans  map[int64][]mvcc.Span // where the keys of each lease are; made for the first lease
+	// unknown counts the leases that got UnknownLeaseTTL, and unknownIDs names the first.
+	unknown    int64
+	unknownIDs []string
 }
 
 func newWriter(id uint64, store mvcc.Store) *Writer {
@@ -43,6 +53,18 @@ func Write(dir string, r *Restored, fill func(*Writer) error) error {
 		return err
 	}
 	return write(dir, r)
+}
+
+// fill writes the state engine into staging.
+func (res *Result) fill(staging string, o Options, fill func(*Writer) error) (err error) {
+	res.Keys, err = writeState(filepath.Join(staging, StateDir), res.ID, o.Logger, func(w *Writer) error {
+		err := fill(w)
+		if res.UnknownLeases = w.unknown; w.unknown > 0 {
+			res.warn("the TTL of %d leases is unknown; they now have %d seconds: %s", w.unknown, UnknownLeaseTTL, strings.Join(w.unknownIDs, " "))
+		}
+		return err
+	})
+	return err
 }
 
 // writeState creates a flushed engine and returns the number of its live keys.
@@ -106,7 +128,14 @@ func (w *Writer) putSole(v *mvcc.Version) error {
 	return w.added(len(v.Key) + len(v.Value))
 }
 
+// putLease takes a TTL of 0 as unknown.
 func (w *Writer) putLease(id int64, rec regionpb.LeaseRecord) error {
+	if rec.TTL == 0 {
+		rec.TTL = UnknownLeaseTTL
+		if w.unknown++; w.unknown <= unknownShown {
+			w.unknownIDs = append(w.unknownIDs, fmt.Sprintf("%016x", uint64(id)))
+		}
+	}
 	rec.Grant = max(w.id^uint64(id), 1) // the same on all members (L7)
 	value := rec.Append(nil)
 	if err := w.batch.SetRecord(regionpb.LeaseKey(id), value); err != nil {
