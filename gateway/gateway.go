@@ -161,6 +161,9 @@ type Config struct {
 	// ClientCertAuth says that certificates of clients name users, which requests by JSON cannot pass on.
 	ClientCertAuth bool
 	Pprof          bool // /debug/pprof/
+	// Cmdline is the command line that /debug/vars and /debug/pprof/cmdline show to everybody. It must have no secrets.
+	// The default is the program's name alone.
+	Cmdline []string
 	// HostWhitelist are the Host names that plain HTTP accepts; empty, or holding "*": any.
 	HostWhitelist []string
 	// CORS are the accepted origins; empty, or holding "*": any.

@@ -13,6 +13,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/pprof"
+	"os"
 	"slices"
 	"strconv"
 	"strings"
@@ -45,7 +46,7 @@ func (s *Server) buildHTTP() error {
 	}
 	if s.cfg.Pprof {
 		mux.HandleFunc("/debug/pprof/", pprof.Index)
-		mux.HandleFunc("/debug/pprof/cmdline", pprof.Cmdline)
+		mux.HandleFunc("/debug/pprof/cmdline", s.serveCmdline)
 		mux.HandleFunc("/debug/pprof/profile", pprof.Profile)
 		mux.HandleFunc("/debug/pprof/symbol", pprof.Symbol)
 		mux.HandleFunc("/debug/pprof/trace", pprof.Trace)
@@ -119,8 +120,28 @@ func (s *Server) serveVars(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
 	fmt.Fprintf(w, "{\n%q: %s", "raft.status", raft)
-	expvar.Do(func(kv expvar.KeyValue) { fmt.Fprintf(w, ",\n%q: %s", kv.Key, kv.Value) })
+	expvar.Do(func(kv expvar.KeyValue) {
+		if kv.Key == "cmdline" {
+			kv.Value = expvar.Func(func() any { return s.cmdline() })
+		}
+		fmt.Fprintf(w, ",\n%q: %s", kv.Key, kv.Value)
+	})
 	fmt.Fprint(w, "\n}\n")
+}
+
+// cmdline replaces os.Args, which may hold a password.
+func (s *Server) cmdline() []string {
+	if s.cfg.Cmdline == nil {
+		return os.Args[:1]
+	}
+	return s.cfg.Cmdline
+}
+
+// serveCmdline has the format of pprof.Cmdline.
+func (s *Server) serveCmdline(w http.ResponseWriter, _ *http.Request) {
+	w.Header().Set("X-Content-Type-Options", "nosniff")
+	w.Header().Set("Content-Type", "text/plain; charset=utf-8")
+	fmt.Fprint(w, strings.Join(s.cmdline(), "\x00"))
 }
 
 // handleJSON installs etcd's JSON mapping. Its requests go to the gRPC server through a pipe, so

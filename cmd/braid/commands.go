@@ -58,7 +58,7 @@ func runCommand(args []string, stdout, stderr io.Writer) int {
 	if status, ok := errors.AsType[exitStatus](err); ok {
 		return int(status)
 	}
-	fmt.Fprintf(stderr, "braid: %s\n", config.OneLine(err))
+	fmt.Fprintf(stderr, "braid: %s\n", config.RedactError(err, args))
 	var node *cluster.NodeError
 	if errors.As(err, &node) {
 		for _, line := range node.Last {

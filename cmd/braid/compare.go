@@ -242,7 +242,7 @@ func (f *compareFlags) measure(cmd *cobra.Command, t *compare.Table) (err error)
 // commandLine is what a table says of its origin; where files lie on this machine is left out.
 func commandLine(args []string) string {
 	line := "braid"
-	for _, a := range args {
+	for _, a := range config.RedactArgs(args) {
 		flag, path, found := strings.Cut(a, "=")
 		if !found {
 			flag, path = "", a

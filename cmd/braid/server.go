@@ -48,7 +48,7 @@ type server interface {
 // runServer runs a node until it is told to stop or fails, and returns the exit status.
 func runServer(args, environ []string, stdout, stderr io.Writer) int {
 	fail := func(err error) int {
-		fmt.Fprintf(stderr, "braid: %s\n", config.OneLine(err))
+		fmt.Fprintf(stderr, "braid: %s\n", config.RedactError(err, args))
 		var usage *config.UsageError
 		if errors.As(err, &usage) {
 			return exitUsage

@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"time"
 
+	"braid/cmd/internal/config"
 	"braid/cmd/internal/launch"
 )
 
@@ -126,7 +127,7 @@ func (s *State) sameAs(o Options) error {
 		diff = append(diff, "it serves clients from "+s.Nodes[0].Client)
 	}
 	if o.Given.Args && !slices.Equal(s.Args, o.Args) && s.anyAlive() {
-		diff = append(diff, fmt.Sprintf("its nodes run with the flags %q", s.Args))
+		diff = append(diff, fmt.Sprintf("its nodes run with the flags %q", config.RedactArgs(s.Args)))
 	} else if made := creating(s.Args, true); o.Given.Args && len(creating(o.Args, true)) > 0 && !slices.Equal(creating(o.Args, true), made) {
 		diff = append(diff, fmt.Sprintf("it was made with the flags %q", made))
 	}

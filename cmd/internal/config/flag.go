@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"fmt"
 	"net/url"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -106,11 +105,11 @@ type valueError struct {
 	err   error
 }
 
-// userInfo matches the name and password in a URL.
-var userInfo = regexp.MustCompile(`://[^,]*@`)
-
 func (e *valueError) Error() string {
-	return fmt.Sprintf("invalid value %q for --%s: %v", userInfo.ReplaceAllString(e.value, "://"+redacted+"@"), e.flag.Name, parseError(e.err))
+	if mayHaveUser(e.flag.Name, e.value) { // the parser's error may quote a part of the password
+		return fmt.Sprintf("invalid value for --%s: an address cannot hold a user or a password", e.flag.Name)
+	}
+	return fmt.Sprintf("invalid value %q for --%s: %v", e.flag.loggable(e.value), e.flag.Name, parseError(e.err))
 }
 
 // apply gives the flag the value v.
@@ -131,7 +130,11 @@ func (f *Flag) apply(c *Config, v string) error {
 	}
 	if f.value != nil {
 		plain, _ := f.plain(v) // checked above
-		if err := f.value.set(c, plain); err != nil {
+		plain, err := f.withoutSecrets(plain)
+		if err == nil {
+			err = f.value.set(c, plain)
+		}
+		if err != nil {
 			return &valueError{f, v, err}
 		}
 	}

@@ -286,6 +286,9 @@ func (p *Parsed) annotate(f *Flag, v string) {
 	if text := cmp.Or(f.octalNote(v), f.smallSizeNote(v)); text != "" {
 		p.warn(text, fields...)
 	}
+	if mayHaveUser(f.Name, v) {
+		p.warn("ignoring the user and password in a URL", fields...)
+	}
 	if f.note != nil {
 		if text := f.note(v); text != "" {
 			p.warn(text, fields...)

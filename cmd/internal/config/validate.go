@@ -206,7 +206,7 @@ func pairs(prefix string, t *transport.TLSInfo) (errs []error) {
 	return errs
 }
 
-// OneLine prints the errors of Validate in one line.
+// OneLine prints the errors of Validate in one line, without recognizable secrets.
 func OneLine(err error) string {
-	return strings.NewReplacer(":\n  ", ": ", "\n  ", "; ", "\n", "; ").Replace(err.Error())
+	return strings.NewReplacer(":\n  ", ": ", "\n  ", "; ", "\n", "; ").Replace(Redact(err.Error()))
 }

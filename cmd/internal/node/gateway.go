@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 	"errors"
+	"os"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -11,6 +12,7 @@ import (
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/autocompact"
+	"braid/cmd/internal/config"
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/diagnose/statuspage"
 	"braid/cmd/internal/rescue/backup"
@@ -43,7 +45,7 @@ func (n *Node) startGateway() error {
 		ExtensiveMetrics: cfg.Metrics == "extensive", MaxRequestBytes: int(cfg.MaxRequestBytes), MaxTxnOps: int(cfg.MaxTxnOps),
 		MaxConcurrentStreams: cfg.MaxConcurrentStreams, RequestTimeout: timeout,
 		MaxInFlight: n.memory.Requests, MaxInFlightBytes: n.memory.Writes, Memory: n.gatewayMemory(),
-		ServerOptions: append(keepaliveOptions(cfg), traced...), Pprof: cfg.EnablePprof, HostWhitelist: cfg.HostWhitelist, CORS: cfg.CORS,
+		ServerOptions: append(keepaliveOptions(cfg), traced...), Pprof: cfg.EnablePprof, Cmdline: config.RedactArgs(os.Args), HostWhitelist: cfg.HostWhitelist, CORS: cfg.CORS,
 		DisableJSON: cfg.DisableJSON, ClientCertAuth: cfg.ClientTLS.ClientCertAuth, WarnDuration: cfg.WarnUnaryRequest,
 		Watches: n.watches, ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: cfg.ElectionTimeout(),
 		SnapshotDir: snapshotDir(n.cfg), SnapshotSpace: n.space.SnapshotBytesMax, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,
