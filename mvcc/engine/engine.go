@@ -232,8 +232,9 @@ func (e *Engine) load() error {
 }
 
 func (e *Engine) pebbleOptions() *pebble.Options {
+	yielding := yieldingFS{bufferedFS{e.o.FS}, &e.pressure.behind, new(atomic.Int64)}
 	po := &pebble.Options{
-		FS:       yieldingFS{bufferedFS{e.o.FS}, &e.pressure.behind},
+		FS:       yielding,
 		Comparer: comparer,
 		Merger:   sumMerger,
 		// Pinned: Open upgrades the directory to this format, after which older builds cannot read it.
@@ -270,7 +271,7 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 			WriteStallEnd:      e.onStallEnd,
 		},
 	}
-	po.Experimental.ShortAttributeExtractor = valueAttribute
+	po.Experimental.ShortAttributeExtractor = yielding.countValues(valueAttribute)
 	po.Experimental.ValueSeparationPolicy = e.valuePolicy
 	layOutTables(po, e.o)
 	e.detectCorruption(po)

@@ -23,7 +23,7 @@ func TestFlushYields(t *testing.T) {
 	defer e.Close()
 	e.pressure.growing.Store(false) // or early flushes leave an unknown share for the last one
 	const batches, puts, valueBytes = 100, 100, 1000
-	const blocks = batches * puts * valueBytes / writeBufferBytes
+	const blocks = batches * puts * valueBytes / blockBytes
 	value := make([]byte, valueBytes)
 	for i := range value {
 		value[i] = byte(i * i)
@@ -49,7 +49,7 @@ func TestFlushYields(t *testing.T) {
 	for turns := 0; ; turns++ {
 		select {
 		case err := <-flushed:
-			// A turn for every third: after half of them it is another goroutine of the flush that goes on.
+			// A turn for every third block, however well the values compress.
 			if err != nil || turns < blocks/3 {
 				t.Errorf("%d turns beside a flush of %d blocks: %v", turns, blocks, err)
 			}
