@@ -138,7 +138,7 @@ func (f *clientFlags) dialWithin(address string, timeout time.Duration, options 
 	if err != nil {
 		return nil, err
 	}
-	return e.Dial(creds, append(connectTimeout(timeout).options(), options...)...)
+	return e.Dial(creds, append(endpoint.ConnectTimeout(timeout).Options(), options...)...)
 }
 
 func (f *clientFlags) credentials(log *zap.Logger) (credentials.TransportCredentials, error) {

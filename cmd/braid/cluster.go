@@ -8,7 +8,6 @@ import (
 	"io"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"slices"
 
 	"github.com/spf13/cobra"
@@ -37,7 +36,7 @@ func clusterCommand() *cobra.Command {
 			if single && splitKeys != "" {
 				return &config.UsageError{Msg: "--single-group and --region-split-keys exclude each other: one group holds all keys"}
 			}
-			printResult := reserveStdout[clusterJSON](cmd, output)
+			printResult := reserveStdout[cluster.Status](cmd, output)
 			bin, err := os.Executable()
 			if err != nil {
 				return fmt.Errorf("cannot find this program: %w", err)
@@ -59,7 +58,7 @@ func clusterCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return errors.Join(explainCluster(cmd.OutOrStdout(), s, dir), printResult(describeCluster(cmd.Context(), s, dir)))
+			return errors.Join(explainCluster(cmd.OutOrStdout(), s, dir), printResult(s.Status(cmd.Context(), dir)))
 		},
 	}
 	start.Flags().IntVar(&o.Nodes, "nodes", 3, "number of nodes")
@@ -73,7 +72,7 @@ func clusterCommand() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			c := describeCluster(cmd.Context(), s, dir)
+			c := s.Status(cmd.Context(), dir)
 			if output == "json" {
 				return printJSON(cmd.OutOrStdout(), c)
 			}
@@ -133,7 +132,7 @@ func changeCommand(use, short string, args int, dir, output *string, change func
 		if err != nil {
 			return fmt.Errorf("cannot find this program: %w", err)
 		}
-		printResult := reserveStdout[clusterJSON](cmd, *output)
+		printResult := reserveStdout[cluster.Status](cmd, *output)
 		ctx, stop := signal.NotifyContext(cmd.Context(), os.Interrupt)
 		defer stop()
 		s, err := change(ctx, cluster.Change{Dir: *dir, Binary: bin, User: f.user, Password: f.password, Out: cmd.OutOrStdout()}, args)
@@ -144,43 +143,10 @@ func changeCommand(use, short string, args int, dir, output *string, change func
 			return err
 		}
 		_, err = fmt.Fprintf(cmd.OutOrStdout(), "\nThe endpoints have changed:\n\n  export ETCDCTL_ENDPOINTS=%s\n", s.Endpoints())
-		return errors.Join(err, printResult(describeCluster(ctx, s, *dir)))
+		return errors.Join(err, printResult(s.Status(ctx, *dir)))
 	}}
 	f.registerUser(cmd.Flags())
 	return cmd
-}
-
-type clusterJSON struct {
-	Endpoints string          `json:"endpoints"` // for ETCDCTL_ENDPOINTS
-	Nodes     []localNodeJSON `json:"nodes"`
-}
-
-type localNodeJSON struct {
-	Name      string `json:"name"`
-	PID       int    `json:"pid,omitempty"`
-	ClientURL string `json:"clientURL"`
-	PeerURL   string `json:"peerURL"`
-	Log       string `json:"log"`
-	State     string `json:"state"`             // ready, not ready, stopped or exited
-	Problem   string `json:"problem,omitempty"` // why it is not ready
-	Pending   string `json:"pending,omitempty"` // an unfinished add or remove
-}
-
-func describeCluster(ctx context.Context, s *cluster.State, dir string) clusterJSON {
-	c := clusterJSON{Endpoints: s.Endpoints()}
-	for _, n := range s.Nodes {
-		out := localNodeJSON{Name: n.Name, ClientURL: n.Client, PeerURL: n.Peer, Log: filepath.Join(dir, n.Log), State: "stopped", Pending: n.Pending}
-		if n.Process.Alive() {
-			out.PID, out.State = n.Process.PID, "ready"
-			if err := cluster.Ready(ctx, n.Client); err != nil {
-				out.State, out.Problem = "not ready", config.OneLine(err)
-			}
-		} else if n.Process.PID != 0 {
-			out.State = "exited"
-		}
-		c.Nodes = append(c.Nodes, out)
-	}
-	return c
 }
 
 // explainCluster says how to use what was started.

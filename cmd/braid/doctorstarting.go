@@ -16,6 +16,7 @@ import (
 	"braid/cmd/internal/diagnose/doctor"
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/diagnose/statuspage"
+	"braid/cmd/internal/endpoint"
 )
 
 // handshakePatience is how long a gRPC handshake may take before the node is assumed to be starting.
@@ -23,9 +24,9 @@ const handshakePatience = 500 * time.Millisecond
 
 // examineStarting asks over HTTP for as long as the gRPC handshake is pending: a node completes none before it has
 // had a quorum. Without a survey, it returns the last reason that the node gave, if any.
-func (f *clientFlags) examineStarting(ctx context.Context, conn *grpc.ClientConn, endpoint string) (_ *doctorpb.Survey, reason string) {
-	for handshakePending(ctx, conn, handshakePatience) {
-		code, body, err := f.getSurvey(ctx, endpoint)
+func (f *clientFlags) examineStarting(ctx context.Context, conn *grpc.ClientConn, address string) (_ *doctorpb.Survey, reason string) {
+	for endpoint.HandshakePending(ctx, conn, handshakePatience) {
+		code, body, err := f.getSurvey(ctx, address)
 		if err != nil {
 			break // the gRPC call reports connection failures
 		}

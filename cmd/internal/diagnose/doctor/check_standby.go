@@ -75,7 +75,11 @@ func (c *Cluster) standbyFindings() []Finding {
 	if r.Problem != "" {
 		f.Evidence = append(f.Evidence, Printable(r.Problem))
 	}
-	f.Evidence = append(f.Evidence, fmt.Sprintf("it is at revision %d, and lacks at least %s", r.Revision, Count(int(r.LagRevisions()), "revision")))
+	position := fmt.Sprintf("it is at revision %d", r.Revision)
+	if lag := r.LagRevisions(); lag > 0 {
+		position += ", and lacks at least " + Count(int(lag), "revision")
+	}
+	f.Evidence = append(f.Evidence, position)
 	return []Finding{f}
 }
 

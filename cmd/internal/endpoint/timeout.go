@@ -1,4 +1,4 @@
-package main
+package endpoint
 
 import (
 	"context"
@@ -10,25 +10,26 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// connectTimeout makes calls fail as Unavailable if connecting takes longer. A node that hangs, or waits for its
+// ConnectTimeout makes calls fail as Unavailable if connecting takes longer. A node that hangs, or waits for its
 // first quorum, accepts TCP connections but completes no handshake.
-type connectTimeout time.Duration
+type ConnectTimeout time.Duration
 
-func (t connectTimeout) options() []grpc.DialOption {
+// Options returns the options for Dial.
+func (t ConnectTimeout) Options() []grpc.DialOption {
 	if t <= 0 {
 		return nil
 	}
 	return []grpc.DialOption{grpc.WithUnaryInterceptor(t.unary), grpc.WithStreamInterceptor(t.stream)}
 }
 
-func (t connectTimeout) unary(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+func (t ConnectTimeout) unary(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 	if err := t.await(ctx, conn); err != nil {
 		return err
 	}
 	return invoke(ctx, method, req, resp, conn, opts...)
 }
 
-func (t connectTimeout) stream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+func (t ConnectTimeout) stream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
 	if err := t.await(ctx, conn); err != nil {
 		return nil, err
 	}
@@ -36,15 +37,15 @@ func (t connectTimeout) stream(ctx context.Context, desc *grpc.StreamDesc, conn 
 }
 
 // await leaves it to the call to report a failed connection or an ended context.
-func (t connectTimeout) await(ctx context.Context, conn *grpc.ClientConn) error {
-	if handshakePending(ctx, conn, time.Duration(t)) && ctx.Err() == nil {
+func (t ConnectTimeout) await(ctx context.Context, conn *grpc.ClientConn) error {
+	if HandshakePending(ctx, conn, time.Duration(t)) && ctx.Err() == nil {
 		return status.Errorf(codes.Unavailable, "no connection within %v", time.Duration(t).Round(time.Millisecond))
 	}
 	return nil
 }
 
-// handshakePending connects, and reports whether the attempt has neither succeeded nor failed after wait.
-func handshakePending(ctx context.Context, conn *grpc.ClientConn, wait time.Duration) bool {
+// HandshakePending connects, and reports whether the attempt has neither succeeded nor failed after wait.
+func HandshakePending(ctx context.Context, conn *grpc.ClientConn, wait time.Duration) bool {
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
 	conn.Connect()
