@@ -93,7 +93,7 @@ func (s *Stream) catchUp(ctx context.Context) error {
 		// Records and versions that disagree at a floor that has just risen are no damage, and what
 		// needs them ends here, or was canceled meanwhile.
 		h.mu.Lock()
-		ended := s.endCompacted(g) || from < h.floorLocked(g.sources)
+		ended := s.endCompacted(g) || from < h.collectedLocked(g.sources)
 		h.mu.Unlock()
 		if ended {
 			return nil
@@ -143,12 +143,12 @@ func (s *Stream) mostBehind() *group {
 
 // endCompacted cancels the group's watchers whose history is compacted, and says whether there
 // were any. Only watchers that are behind are concerned: one that has everything survives any
-// compaction. Called with Hub.mu held.
+// compaction, and a held one until its history is collected. Called with Hub.mu held.
 func (s *Stream) endCompacted(g *group) bool {
 	floor := s.hub.floorLocked(g.sources)
 	var over []*watcher
 	for w := range s.late {
-		if w.group == g && w.next < floor {
+		if w.group == g && w.next < floor && (!s.holds(w.held) || w.next < s.hub.collectedLocked(g.sources)) {
 			over = append(over, w)
 		}
 	}
@@ -202,7 +202,7 @@ func (s *Stream) finish(c *catchup, g *group, end mvcc.Revision) {
 		if b := c.found[w]; b != nil {
 			b.close(&s.hub.o)
 			for _, r := range b.done {
-				r.ID, r.Tag, r.Revision, r.prefetchDue = w.id, w.tag, g.frontier, w.prevKV
+				r.ID, r.Tag, r.Revision, r.prefetchDue, r.held = w.id, w.tag, g.frontier, w.prevKV, w.held
 				s.control(r)
 				s.highest = max(s.highest, mvcc.Revision(r.Events[len(r.Events)-1].Kv.ModRevision))
 			}

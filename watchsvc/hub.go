@@ -175,6 +175,8 @@ type Hub struct {
 	unparkAt time.Time
 
 	lateSince map[*Stream]time.Time // streams with watchers that are behind; guarded by mu
+	holding   map[*Stream]struct{}  // streams that may have holds; guarded by mu
+	origin    time.Time
 
 	scratch struct { // of the pump
 		events  []*Event
@@ -251,8 +253,9 @@ func rest(ctx context.Context, took time.Duration) error {
 func New(o Options) *Hub {
 	h := &Hub{
 		o: o.withDefaults(), groups: map[groupKey]*group{}, asking: map[*Stream]struct{}{}, lateSince: map[*Stream]time.Time{},
-		hint: -1, wake: make(chan struct{}, 1), done: make(chan struct{}),
+		holding: map[*Stream]struct{}{}, hint: -1, wake: make(chan struct{}, 1), done: make(chan struct{}),
 	}
+	h.origin = h.o.Now()
 	h.win.m = NewMerger(h.o.WindowBytes)
 	h.win.m.mut = h.o.Mutants
 	return h
@@ -438,11 +441,12 @@ func (h *Hub) settleLocked(w *watcher) {
 			panic(fmt.Sprintf("watchsvc: nothing covers %v any more", w.span))
 		}
 		if w.next = next; w.next <= w.group.frontier {
+			w.stream.hold(w)
 			w.stream.addBehind(w)
 			return
 		}
 	}
-	w.synced = true
+	w.synced, w.held = true, 0
 	w.group.synced.add(w)
 }
 

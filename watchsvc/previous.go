@@ -20,6 +20,7 @@ type Lookup struct {
 	Found   bool
 
 	read bool // by a prefetch
+	held bool // for a watcher that outlasts a compaction (W5)
 }
 
 func (l *Lookup) size() int { return len(l.Key) + len(l.Version.Value) + eventOverheadBytes }
@@ -38,6 +39,7 @@ func (r *Response) TakeLookup(i int) (Lookup, bool) {
 			l, *p = *p, Lookup{}
 		}
 	}
+	l.held = r.held != 0
 	return l, ok
 }
 
@@ -67,7 +69,7 @@ func (h *Hub) Lookup(ctx context.Context, lookups []Lookup) error {
 	for i := range lookups {
 		// The floor is checked after the read: it rises before the first removal (C1).
 		l := &lookups[i]
-		l.Found = l.Found && !l.Version.Tombstone() && h.retains(l.Key, l.At)
+		l.Found = l.Found && !l.Version.Tombstone() && h.retains(l.Key, l.At, l.held)
 	}
 	return nil
 }
@@ -109,11 +111,11 @@ func (h *Hub) getAll(ctx context.Context, lookups []Lookup) (err error) {
 }
 
 // retains reports whether a key's state at a revision is certainly not compacted.
-func (h *Hub) retains(key []byte, at mvcc.Revision) bool {
+func (h *Hub) retains(key []byte, at mvcc.Revision, held bool) bool {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.win.Lock()
 	sources, covered := h.win.m.Cover(mvcc.Key(key))
 	h.win.Unlock()
-	return covered && at >= h.floorLocked(sources)
+	return covered && at >= h.limitLocked(sources, held)
 }

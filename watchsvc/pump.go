@@ -131,6 +131,9 @@ func (h *Hub) dispatch(g *group, events []*Event) {
 // fallBehind makes a watcher, which the caller takes off the index, read again from next. Called
 // with mu held.
 func (h *Hub) fallBehind(w *watcher, next mvcc.Revision) {
+	if w.synced {
+		w.stream.hold(w)
+	}
 	w.synced, w.next = false, next
 	w.stream.addBehind(w)
 }

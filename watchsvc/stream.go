@@ -56,6 +56,7 @@ type Response struct {
 	Tag               any
 
 	bytes       int
+	held        instant // as the watcher was when its events were read
 	prefetchDue bool
 	prefetched  []Lookup // of the first Events
 }
@@ -76,6 +77,7 @@ type watcher struct {
 	probed   mvcc.Revision // next, when a probe last succeeded
 	synced   bool          // in group.synced: has everything in [next, frontier]
 	waiting  bool          // behind
+	held     instant       // when it fell behind, if it was current before (W5)
 	at       int           // in the set of its span that holds it
 
 	batch      []*mvccpb.Event // of the revision being dispatched
@@ -134,6 +136,10 @@ type Stream struct {
 	ready  chan struct{}
 	room   chan struct{}
 	closed bool
+
+	sending heldRevision // of the last response that was taken; written by Next's goroutine
+	active  instant      // when the client last took something, while there were holds
+	lapsed  instant      // holds up to this one have ended by a stall
 }
 
 // NewStream returns a stream without watchers.
@@ -202,9 +208,11 @@ func (s *Stream) pop() (Response, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.head == len(s.queue) {
+		s.sending = heldRevision{}
 		return Response{}, false
 	}
 	r := s.queue[s.head]
+	s.sending = r.heldRevision()
 	s.queue[s.head] = Response{}
 	if s.head++; s.head == len(s.queue) {
 		s.queue, s.head = s.queue[:0], 0
@@ -245,6 +253,9 @@ const livePerScan = 16
 func (s *Stream) Next(ctx context.Context) (Response, bool, error) {
 	for {
 		behind := s.behind.Load() > 0
+		if behind || s.sending.held != 0 {
+			s.renew()
+		}
 		if !behind || s.taken < livePerScan || s.waiting() > s.hub.o.QueueMax/2 {
 			s.prefetch(ctx)
 			if r, ok := s.pop(); ok {
@@ -290,6 +301,9 @@ func (s *Stream) Watch(ctx context.Context, req Request) error {
 	s.control(Response{ID: w.id, Revision: current, Created: true, Tag: req.Tag})
 	s.highest = max(s.highest, current)
 	if w.next <= w.group.frontier || req.Start > 0 && req.Start < h.floorLocked(w.group.sources) {
+		if req.Start == 0 || req.Start > current {
+			s.hold(w) // the frontier has moved since current was read
+		}
 		s.addBehind(w)
 	} else {
 		w.synced = true
@@ -508,6 +522,7 @@ func (s *Stream) Close() {
 		s.remove(w)
 	}
 	delete(h.asking, s)
+	delete(h.holding, s)
 	for _, cancel := range s.probing {
 		cancel()
 	}

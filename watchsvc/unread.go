@@ -26,6 +26,7 @@ var ErrCompactedMidway = errors.New("braid: a revision was compacted while it wa
 type Unread struct {
 	watcher *watcher
 	rev     mvcc.Revision
+	held    instant
 }
 
 // leaveUnread delivers what precedes the revision being read, and an Unread to each watcher that accepts fragments
@@ -45,7 +46,7 @@ func (s *Stream) leaveUnread(c *catchup, g *group) {
 	s.finish(c, g, c.whole)
 	for _, w := range takers {
 		if w.group == g && w.waiting && w.next == c.rev {
-			s.control(Response{ID: w.id, Revision: g.frontier, Tag: w.tag, Unread: &Unread{w, c.rev}})
+			s.control(Response{ID: w.id, Revision: g.frontier, Tag: w.tag, Unread: &Unread{w, c.rev, w.held}, held: w.held})
 			s.highest = max(s.highest, c.rev)
 			if w.next++; w.next > g.frontier {
 				s.goLive(w)
@@ -69,13 +70,14 @@ func (u *Unread) Read(ctx context.Context, send func(events []*mvccpb.Event, las
 			if err := send(part, false); err != nil {
 				return err
 			}
+			w.stream.renew()
 			part, bytes = nil, 0
 		}
 		part, bytes = append(part, toProto(cloneVersion(v))), bytes+len(v.Key)+len(v.Value)+eventOverheadBytes
 		return nil
 	})
 	switch {
-	case h.floorOf(w.span) > u.rev: // after the read, as C1 requires
+	case h.floorOf(w.span, w.stream.holds(u.held)) > u.rev: // after the read, as C1 requires
 		return ErrCompactedMidway
 	case err != nil:
 		return fmt.Errorf("watchsvc: failed to send revision %d: %w", u.rev, err)
@@ -84,12 +86,12 @@ func (u *Unread) Read(ctx context.Context, send func(events []*mvccpb.Event, las
 	return send(part, true)
 }
 
-func (h *Hub) floorOf(span mvcc.Span) mvcc.Revision {
+func (h *Hub) floorOf(span mvcc.Span, held bool) mvcc.Revision {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	h.win.Lock()
 	sources, _ := h.win.m.Cover(span)
 	sources = append([]*source(nil), sources...)
 	h.win.Unlock()
-	return h.floorLocked(sources)
+	return h.limitLocked(sources, held)
 }

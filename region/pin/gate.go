@@ -3,6 +3,8 @@
 // A pin exists only in its holder's memory. A store that has learned of a compaction asks every member for its
 // oldest pin before it collects. The holder pins before it takes its read point, so either the store sees the pin,
 // or the compaction precedes the read point and removes nothing that the export reads.
+//
+// The same poll reports what a member's current watchers have yet to read, which delays GC for a limited time (W5).
 package pin
 
 import (
@@ -17,7 +19,12 @@ type Report struct {
 	Store  raftid.StoreID
 	Failed bool
 	Oldest mvcc.Revision // 0 if it has no pin
+	// Watched is the oldest revision that its current watchers may need, or 0.
+	Watched mvcc.Revision
 }
+
+// watchedMax is how long watchers may delay the collection of a compaction.
+const watchedMax = time.Minute
 
 // gate decides how far a store may collect. Time is an input.
 type gate struct {
@@ -25,6 +32,9 @@ type gate struct {
 	limit mvcc.Revision // never decreases
 	// blockers are the members that had a pin or failed to respond in the last poll.
 	blockers map[raftid.StoreID]blocker
+	// awaited is the oldest compaction that watchers may still delay. Later ones share the next period.
+	awaited mvcc.Revision
+	since   time.Duration
 }
 
 type blocker struct {
@@ -38,7 +48,7 @@ type blocker struct {
 // A member that fails to respond keeps its last reported pin for ttl. If it reported none, it may have taken one
 // since, and blocks collection for ttl. An urgent collection, which a client waits for, ignores that possibility.
 func (g *gate) advance(floor mvcc.Revision, reports []Report, urgent bool, now time.Duration) {
-	limit, blockers := floor, map[raftid.StoreID]blocker{}
+	limit, blockers := g.unwatched(floor, reports, now), map[raftid.StoreID]blocker{}
 	for _, r := range reports {
 		b := blocker{oldest: r.Oldest}
 		if r.Failed {
@@ -61,4 +71,23 @@ func (g *gate) advance(floor mvcc.Revision, reports []Report, urgent bool, now t
 	if g.limit >= floor {
 		g.blockers = nil // polling stops until the next compaction, so they would become stale
 	}
+}
+
+// unwatched returns how far the watchers allow collection.
+func (g *gate) unwatched(floor mvcc.Revision, reports []Report, now time.Duration) mvcc.Revision {
+	limit := floor
+	for _, r := range reports {
+		if r.Watched > 0 {
+			limit = min(limit, r.Watched)
+		}
+	}
+	if g.awaited > 0 && now-g.since >= watchedMax {
+		limit = max(limit, min(g.awaited, floor))
+	}
+	if reached := max(limit, g.limit); reached >= g.awaited {
+		if g.awaited = 0; reached < floor {
+			g.awaited, g.since = floor, now
+		}
+	}
+	return limit
 }

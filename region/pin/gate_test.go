@@ -80,3 +80,43 @@ func TestService(t *testing.T) {
 		expect(100)
 	})
 }
+
+func TestWatchersDelayCollectionForALimitedTime(t *testing.T) {
+	type poll struct {
+		second               time.Duration
+		floor, watched, want mvcc.Revision
+	}
+	for name, polls := range map[string][]poll{
+		"catches up":                 {{0, 10, 5, 5}, {1, 10, 8, 8}, {2, 10, 10, 10}},
+		"stuck":                      {{0, 10, 5, 5}, {59, 10, 5, 5}, {60, 10, 5, 10}},
+		"slow":                       {{0, 10, 5, 5}, {59, 10, 7, 7}, {60, 10, 8, 10}},
+		"stuck under compactions":    {{0, 10, 5, 5}, {30, 20, 5, 5}, {60, 30, 5, 10}, {119, 40, 5, 10}, {120, 50, 5, 30}},
+		"always a little behind":     {{0, 10, 5, 5}, {50, 20, 15, 15}, {100, 30, 25, 25}},
+		"each delay has its own end": {{0, 10, 5, 5}, {1, 10, 0, 10}, {300, 20, 15, 15}},
+	} {
+		var g gate
+		for i, p := range polls {
+			if g.advance(p.floor, []Report{{Store: 1}, {Store: 2, Watched: p.watched}}, false, p.second*time.Second); g.limit != p.want {
+				t.Errorf("%s, poll %d: limit %d, want %d", name, i, g.limit, p.want)
+			}
+		}
+	}
+}
+
+func TestUrgentCollectionAwaitsWatchers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		holder, began := New(Config{Self: 2}), time.Now()
+		holder.BindWatchers(func() mvcc.Revision { return 5 + mvcc.Revision(time.Since(began)/time.Second) })
+		s := New(Config{Self: 1, Logger: zap.NewNop(), Peers: func() []raftid.StoreID { return []raftid.StoreID{2} },
+			Call: func(context.Context, raftid.StoreID) ([]byte, error) { return holder.Respond() }})
+		for _, step := range []struct {
+			patience, returns time.Duration
+			want              mvcc.Revision
+		}{{2 * time.Second, 2 * time.Second, 7}, {time.Hour, 5 * time.Second, 10}} {
+			s.AwaitWatchers(t.Context(), 10, step.patience)
+			if got, at := s.UrgentLimit(t.Context(), 10), time.Since(began); got != step.want || at != step.returns {
+				t.Errorf("limit %d after %v, want %d after %v", got, at, step.want, step.returns)
+			}
+		}
+	})
+}

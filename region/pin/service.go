@@ -2,6 +2,7 @@ package pin
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -13,7 +14,11 @@ import (
 	"braid/region/pin/pinpb"
 )
 
-const callTimeout = 3 * time.Second
+const (
+	callTimeout = 3 * time.Second
+	// watchersEvery is how often AwaitWatchers polls.
+	watchersEvery = 20 * time.Millisecond
+)
 
 // Config connects a Service to its store.
 type Config struct {
@@ -32,6 +37,8 @@ type Service struct {
 	cfg    Config
 	origin time.Time
 	table  *Table
+	// watched returns this store's Report.Watched.
+	watched func() mvcc.Revision
 
 	mu     sync.Mutex
 	logged mvcc.Revision // the newest compaction that was logged as delayed
@@ -39,8 +46,11 @@ type Service struct {
 
 // New returns a service without pins.
 func New(cfg Config) *Service {
-	return &Service{cfg: cfg, origin: time.Now(), table: NewTable(cfg.Self, cfg.TTL)}
+	return &Service{cfg: cfg, origin: time.Now(), table: NewTable(cfg.Self, cfg.TTL), watched: func() mvcc.Revision { return 0 }}
 }
+
+// BindWatchers sets the source of this store's Report.Watched. It must precede all polls.
+func (s *Service) BindWatchers(oldest func() mvcc.Revision) { s.watched = oldest }
 
 // Pin is Table.Pin.
 func (s *Service) Pin(rev mvcc.Revision) (release func()) { return s.table.Pin(rev) }
@@ -50,7 +60,7 @@ func (s *Service) Allowed() mvcc.Revision { return s.table.Allowed() }
 
 // Respond serves another store's poll.
 func (s *Service) Respond() ([]byte, error) {
-	return proto.Marshal(&pinpb.OldestResponse{Revision: int64(s.table.Oldest())})
+	return proto.Marshal(&pinpb.OldestResponse{Revision: int64(s.table.Oldest()), Watched: int64(s.watched())})
 }
 
 // Limit returns how far this store may collect after a committed compaction at floor. It polls the members unless
@@ -63,6 +73,21 @@ func (s *Service) Limit(ctx context.Context, floor mvcc.Revision) mvcc.Revision 
 // is known to hold a pin.
 func (s *Service) UrgentLimit(ctx context.Context, floor mvcc.Revision) mvcc.Revision {
 	return s.limit(ctx, floor, true)
+}
+
+// AwaitWatchers returns once no current watcher needs history below floor, or after patience. It precedes UrgentLimit,
+// which would leave that history to the background GC.
+func (s *Service) AwaitWatchers(ctx context.Context, floor mvcc.Revision, patience time.Duration) {
+	ctx, cancel := context.WithTimeout(ctx, min(patience, watchedMax))
+	defer cancel()
+	needs := func(r Report) bool { return r.Watched > 0 && r.Watched < floor }
+	for floor > s.Allowed() && slices.ContainsFunc(s.poll(ctx), needs) {
+		select {
+		case <-time.After(watchersEvery):
+		case <-ctx.Done():
+			return
+		}
+	}
 }
 
 func (s *Service) limit(ctx context.Context, floor mvcc.Revision, urgent bool) mvcc.Revision {
@@ -97,9 +122,9 @@ func (s *Service) poll(ctx context.Context) []Report {
 			if err == nil {
 				err = proto.Unmarshal(data, &resp)
 			}
-			reports[i] = Report{Store: peer, Failed: err != nil, Oldest: mvcc.Revision(resp.Revision)}
+			reports[i] = Report{Store: peer, Failed: err != nil, Oldest: mvcc.Revision(resp.Revision), Watched: mvcc.Revision(resp.Watched)}
 		})
 	}
 	wg.Wait()
-	return reports
+	return append(reports, Report{Store: s.cfg.Self, Watched: s.watched()})
 }

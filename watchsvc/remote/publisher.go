@@ -139,7 +139,7 @@ func (s *Service) updateFor(c cursor, budget int) update {
 		u.status = statusStale
 		return u
 	}
-	u.hasLeader, u.floor = r.hasLeader(), max(pos.Floor, s.cfg.Order.Mark().Floor)
+	u.hasLeader, u.floor = r.hasLeader(), pos.Floor
 	if budget <= 0 {
 		return u
 	}

@@ -45,12 +45,13 @@ func (s *Service) holding(id pdpb.RegionID) holding {
 	return holding{}
 }
 
-// recheck follows a read. Ownership ends before a discard (X4) and the compaction revision rises
-// before versions are removed (C1), so only their later values vouch for what was read.
+// recheck follows a read. Ownership ends before a discard (X4) and the GC threshold rises
+// before versions are removed (C1), so only their later values vouch for what was read. The reader's hub
+// applies the compaction revision, which current watchers outlast (W5).
 func (s *Service) recheck(h holding) (floor mvcc.Revision, owned bool) {
 	now := s.holding(h.replica.id)
 	owned = now.replica == h.replica && now.span.Covers(h.span) || s.cfg.Mutants.NoOwnershipCheck
-	return max(h.replica.Applied().Floor, s.cfg.Order.Mark().Floor), owned
+	return h.replica.Applied().Floor, owned
 }
 
 func (s *Service) servePage(ctx context.Context, payload []byte, read func(context.Context, *pageRequest) (*page, error)) ([]byte, error) {

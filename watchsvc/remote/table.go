@@ -50,7 +50,7 @@ type segment struct {
 	source     atomic.Pointer[replica]
 	watched    atomic.Bool
 	leaderless atomic.Bool // as the remote source reported, or it failed
-	floor      watermark   // the highest that other sources reported
+	floor      watermark   // the highest GC threshold that other sources reported
 
 	// Guarded by Service.mu.
 	span mvcc.Span
@@ -75,11 +75,16 @@ func (g *segment) CompleteThrough() mvcc.Revision {
 
 // Floor implements watchsvc.Source.
 func (g *segment) Floor() mvcc.Revision {
-	floor := g.service.cfg.Order.Mark().Floor
+	return max(g.service.cfg.Order.Mark().Floor, g.Collected())
+}
+
+// Collected implements watchsvc.CollectedSource.
+func (g *segment) Collected() mvcc.Revision {
+	floor := g.floor.load()
 	if r := g.source.Load(); r != nil {
 		floor = max(floor, r.Applied().Floor)
 	}
-	return max(floor, g.floor.load())
+	return floor
 }
 
 // Led implements watchsvc.Source.
@@ -303,7 +308,7 @@ func (s *Service) regionOf(key []byte) *pdpb.Descriptor {
 	return &s.regions[i-1]
 }
 
-// raiseFloor records the compaction revision of a replica that was read, for the hub to check (C1).
+// raiseFloor records the GC threshold of a replica that was read, for the hub to check (C1).
 func (s *Service) raiseFloor(span mvcc.Span, floor mvcc.Revision) {
 	s.mu.Lock()
 	defer s.mu.Unlock()

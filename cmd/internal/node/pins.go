@@ -26,6 +26,6 @@ func newPins(peers *peercall.Endpoint, ttl time.Duration, log *zap.Logger) *pin.
 			return oldestPinCall.Call(ctx, peers, to, peercall.None{})
 		},
 	})
-	oldestPinCall.HandleInline(peers, func(_ raftid.StoreID, _ peercall.None, reply func([]byte, error)) { reply(pins.Respond()) })
+	oldestPinCall.Handle(peers, func(context.Context, peercall.None) ([]byte, error) { return pins.Respond() })
 	return pins
 }

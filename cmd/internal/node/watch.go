@@ -31,6 +31,7 @@ func (n *Node) openWatches() {
 		WindowBytes: int(n.memory.WatchWindow), TotalQueueBytes: int(n.memory.WatchQueues),
 	})
 	n.sources.Bind(n.watches)
+	n.pins.BindWatchers(n.watches.Oldest)
 	n.registerWatches()
 }
 

@@ -97,12 +97,16 @@ func (c *Collector) Urgent() bool {
 }
 
 // Scrubbed waits until all local replicas are collected through rev, for a physical compaction. It does not wait
-// for pinned revisions (C4).
+// for pinned revisions (C4), and only briefly for watchers (W5): its client may be the one that has to read.
 func (c *Collector) Scrubbed(ctx context.Context, rev mvcc.Revision) error {
-	return c.reclaiming(ctx, func(ctx context.Context) error { return c.awaitCollected(ctx, rev) })
+	return c.reclaiming(ctx, func(ctx context.Context) error { return c.awaitCollected(ctx, rev, scrubPatience) })
 }
 
-func (c *Collector) awaitCollected(ctx context.Context, rev mvcc.Revision) error {
+const scrubPatience = 2 * time.Second
+
+// awaitCollected waits up to patience for watchers that still read the history.
+func (c *Collector) awaitCollected(ctx context.Context, rev mvcc.Revision, patience time.Duration) error {
+	c.cfg.Pins.AwaitWatchers(ctx, rev, patience)
 	c.waiters.Add(1)
 	defer c.waiters.Add(-1)
 	if rev = c.cfg.Pins.UrgentLimit(ctx, rev); ctx.Err() != nil {

@@ -96,7 +96,7 @@ func (c *Collector) defragment(ctx context.Context, floor mvcc.Revision) error {
 				return err
 			}
 		}
-		if err := c.awaitCollected(ctx, floor); err != nil {
+		if err := c.awaitCollected(ctx, floor, time.Minute); err != nil {
 			return err
 		}
 		return c.inReclaimLoop(ctx, c.reclaimAll)

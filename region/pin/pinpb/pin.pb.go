@@ -26,6 +26,7 @@ const (
 type OldestResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Revision      int64                  `protobuf:"varint,1,opt,name=revision,proto3" json:"revision,omitempty"` // the lowest revision that the store has pinned; 0 if none
+	Watched       int64                  `protobuf:"varint,2,opt,name=watched,proto3" json:"watched,omitempty"`   // the lowest revision whose history its current watchers may need; 0 if none
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -67,13 +68,21 @@ func (x *OldestResponse) GetRevision() int64 {
 	return 0
 }
 
+func (x *OldestResponse) GetWatched() int64 {
+	if x != nil {
+		return x.Watched
+	}
+	return 0
+}
+
 var File_region_pin_pinpb_pin_proto protoreflect.FileDescriptor
 
 const file_region_pin_pinpb_pin_proto_rawDesc = "" +
 	"\n" +
-	"\x1aregion/pin/pinpb/pin.proto\x12\fbraid.pin.v1\",\n" +
+	"\x1aregion/pin/pinpb/pin.proto\x12\fbraid.pin.v1\"F\n" +
 	"\x0eOldestResponse\x12\x1a\n" +
-	"\brevision\x18\x01 \x01(\x03R\brevisionB\x18Z\x16braid/region/pin/pinpbb\x06proto3"
+	"\brevision\x18\x01 \x01(\x03R\brevision\x12\x18\n" +
+	"\awatched\x18\x02 \x01(\x03R\awatchedB\x18Z\x16braid/region/pin/pinpbb\x06proto3"
 
 var (
 	file_region_pin_pinpb_pin_proto_rawDescOnce sync.Once
