@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"syscall"
 
 	"go.etcd.io/bbolt"
 	"go.etcd.io/etcd/api/v3/authpb"
@@ -71,8 +72,11 @@ func (c *Content) Versions(from mvcc.Revision) iter.Seq2[mvcc.Version, error] {
 		if from > 0 {
 			k, value = cursor.Seek(binary.BigEndian.AppendUint64(nil, uint64(from)))
 		}
-		for ; k != nil; k, value = cursor.Next() {
-			c.read += int64(len(k) + len(value))
+		for unmapped := int64(0); k != nil; k, value = cursor.Next() {
+			if c.read += int64(len(k) + len(value)); c.read-unmapped >= mappedBytes {
+				c.unmap()
+				unmapped = c.read
+			}
 			v, err := version(k, value)
 			if err == nil && len(v.Key) == 0 {
 				continue // marks the revision of a snapshot, or of etcdutl's --bump-revision
@@ -82,6 +86,15 @@ func (c *Content) Versions(from mvcc.Revision) iter.Seq2[mvcc.Version, error] {
 			}
 		}
 	}
+}
+
+// mappedBytes is how much Versions reads between calls of unmap.
+const mappedBytes = 8 << 20
+
+// unmap takes the pages that were read out of the process's resident memory. bbolt's mapping is read-only and shared,
+// so they return when they are needed. A failure only leaves them resident.
+func (c *Content) unmap() {
+	_, _, _ = syscall.Syscall(syscall.SYS_MADVISE, c.tx.DB().Info().Data, uintptr(c.tx.Size()), syscall.MADV_DONTNEED)
 }
 
 // Progress returns how many bytes Versions has read, and the size of the database.
