@@ -17,6 +17,8 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/encrypt"
 	"github.com/minio/minio-go/v7/pkg/s3utils"
+
+	"braid/cmd/internal/trust"
 )
 
 // S3Scheme starts the URL of a store in a bucket.
@@ -155,6 +157,7 @@ func newTransport(o S3Options) (http.RoundTripper, error) {
 	if err != nil {
 		return nil, err
 	}
+	var next http.RoundTripper = t
 	if file := cmp.Or(o.CAFile, os.Getenv("AWS_CA_BUNDLE")); file != "" {
 		pem, err := os.ReadFile(file)
 		if err != nil {
@@ -164,8 +167,9 @@ func newTransport(o S3Options) (http.RoundTripper, error) {
 		if !t.TLSClientConfig.RootCAs.AppendCertsFromPEM(pem) {
 			return nil, fmt.Errorf("the S3 CA bundle %s has no PEM certificate", file)
 		}
+		next = trust.Transport(t, file, nil)
 	}
-	return stallGuard{t, min(stallTimeoutMax, o.RetryTimeout/2)}, nil
+	return stallGuard{next, min(stallTimeoutMax, o.RetryTimeout/2)}, nil
 }
 
 func (s *S3) String() string { return strings.TrimSuffix(S3Scheme+s.bucket+"/"+s.prefix, "/") }
