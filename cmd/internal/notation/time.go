@@ -80,7 +80,7 @@ func ParseTime(s string, now time.Time) (t time.Time, relative bool, err error) 
 			switch {
 			case err != nil || t.IsZero():
 			case utc == "" && hours == "":
-				return time.Time{}, false, errors.New("the time has no zone: add Z for UTC, or an offset such as +01:00")
+				return time.Time{}, false, errors.New("the time has no zone: add a zone, such as Z for UTC or +01:00")
 			default:
 				return t, false, nil
 			}

@@ -1,15 +1,17 @@
 package standby
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"strings"
 
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/endpoint"
 	"braid/cmd/internal/rescue/changes"
 	"braid/cmd/internal/trust"
 )
@@ -30,18 +32,26 @@ func SourceConfig(flags *config.Standby, log *zap.Logger) (c changes.Config, err
 	for _, u := range flags.Source {
 		c.Endpoints = append(c.Endpoints, u.String())
 	}
-	c.Dial = func(endpoint string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
-		scheme, address, _ := strings.Cut(endpoint, "://")
-		target, creds := "passthrough:///"+address, insecure.NewCredentials()
-		if scheme == "unix" || scheme == "unixs" {
-			target = "unix:" + address
+	hint := grpc.WithChainUnaryInterceptor(explainLogin(flags.PasswordHint(c.Password)))
+	c.Dial = func(address string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
+		e, err := endpoint.Parse(address)
+		if err != nil {
+			return nil, err
 		}
-		if scheme == "https" || scheme == "unixs" {
-			creds = secure
-		}
-		return grpc.NewClient(target, append(options, grpc.WithTransportCredentials(creds))...)
+		return e.Dial(secure, append(options, hint)...)
 	}
 	return c, nil
+}
+
+// explainLogin adds a hint, if there is one, to the refusal of a password.
+func explainLogin(hint string) grpc.UnaryClientInterceptor {
+	return func(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+		err := invoke(ctx, method, req, resp, conn, opts...)
+		if hint != "" && changes.Is(err, rpctypes.ErrAuthFailed) {
+			return fmt.Errorf("%w; %s", err, hint)
+		}
+		return err
+	}
 }
 
 // refusesLogin reports whether the source runs, but does not let the standby in.
