@@ -320,7 +320,9 @@ func (w *Writer) commit(ctx context.Context, next *Catalog) error {
 		w.stale = w.stale[1:]
 	}
 	if copyErr != nil { // the deletion may have made room
-		w.report(objstore.Put(ctx, w.store, second, data))
+		if err := objstore.Put(ctx, w.store, second, data); err != nil {
+			w.report(fmt.Errorf("the checkpoint has only one copy: %w", err))
+		}
 	}
 	return nil
 }
