@@ -6,9 +6,9 @@ import (
 	"braid/mvcc"
 )
 
-// A current watcher falls behind when a large deletion bypasses the window, or a burst fills its queue. It is then
-// held (W5): a compaction cancels it only once the history is collected, and Oldest asks MVCC GC to wait. A hold ends
-// when the watcher has caught up, or its client has stalled.
+// A current watcher falls behind when a large deletion bypasses the window, or large revisions fill its queue. It is
+// then held (W5): a compaction cancels it only once the history is collected, and Oldest asks MVCC GC to wait. A hold
+// ends when the watcher has caught up, or its client has stalled.
 
 // stallAfter is how long a client may take nothing without losing its holds.
 const stallAfter = 10 * time.Second
@@ -44,6 +44,14 @@ func (r *Response) heldRevision() heldRevision {
 func (s *Stream) hold(w *watcher) {
 	w.held = s.hub.instant()
 	s.hub.holding[s] = struct{}{}
+}
+
+// swamped reports whether a queue that refused a response is full because of large ones. Otherwise the client is
+// slow, and etcd would not keep its watcher either.
+func (s *Stream) swamped(refusedBytes int) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.sendingBytes+s.bytes+refusedBytes > s.hub.o.ScanBytes
 }
 
 // lapseLocked ends the holds under which the client has stalled. Called with Stream.mu held.

@@ -3,6 +3,7 @@ package watchsvc
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -132,5 +133,27 @@ func TestWatcherFromThePastIsNotHeld(t *testing.T) {
 	l.watch(s, 42, mvcc.Span{})
 	if r := l.take(s); !r.Canceled || r.Compacted != 43 {
 		t.Fatalf("%+v", r)
+	}
+}
+
+func TestOnlyLargeResponsesExcuseAFullQueue(t *testing.T) {
+	for keyBytes, held := range map[int]bool{1: false, tiny.ScanBytes: true} {
+		l := newHoldLab(t, false)
+		l.stream.Close()
+		s := l.hub.NewStream()
+		l.watch(s, 0, mvcc.Span{})
+		l.put(0, strings.Repeat("k", keyBytes), false)
+		for range tiny.QueueMax + 1 {
+			l.hub.Turn()
+			l.lab.s.floor = l.put(0, "k", false)
+		}
+		l.hub.Turn()
+		r := l.take(s)
+		for !r.Canceled && r.Events[len(r.Events)-1].Kv.ModRevision < int64(l.lab.s.floor) {
+			r = l.take(s)
+		}
+		if s.Close(); r.Canceled == held {
+			t.Errorf("after a key of %d bytes: %+v", keyBytes, r)
+		}
 	}
 }

@@ -51,6 +51,7 @@ func (s *Stream) Postpone(r *Response, cause *UnreachableError) bool {
 		return true
 	}
 	if w.synced {
+		s.hold(w)
 		w.group.synced.remove(w)
 	}
 	s.hub.fallBehind(w, first)

@@ -82,7 +82,10 @@ func (h *Hub) release(g *group) (more bool) {
 	if !ok {
 		// The window has moved on, or a snapshot came: everybody reads the history.
 		next := g.frontier + 1
-		g.synced.each(func(w *watcher) { h.fallBehind(w, max(w.next, next)) })
+		g.synced.each(func(w *watcher) {
+			w.stream.hold(w)
+			h.fallBehind(w, max(w.next, next))
+		})
 		g.synced = index{}
 		g.frontier = upto
 		return false
@@ -117,6 +120,9 @@ func (h *Hub) dispatch(g *group, events []*Event) {
 			if w.stream.push(w.response(rev)) {
 				w.stream.highest = max(w.stream.highest, rev)
 			} else {
+				if w.stream.swamped(w.batchBytes) {
+					w.stream.hold(w)
+				}
 				g.synced.remove(w)
 				h.fallBehind(w, rev)
 			}
@@ -131,9 +137,6 @@ func (h *Hub) dispatch(g *group, events []*Event) {
 // fallBehind makes a watcher, which the caller takes off the index, read again from next. Called
 // with mu held.
 func (h *Hub) fallBehind(w *watcher, next mvcc.Revision) {
-	if w.synced {
-		w.stream.hold(w)
-	}
 	w.synced, w.next = false, next
 	w.stream.addBehind(w)
 }

@@ -137,9 +137,12 @@ type Stream struct {
 	room   chan struct{}
 	closed bool
 
-	sending heldRevision // of the last response that was taken; written by Next's goroutine
-	active  instant      // when the client last took something, while there were holds
-	lapsed  instant      // holds up to this one have ended by a stall
+	// sending describes the last response that was taken. Next's goroutine writes it.
+	sending      heldRevision
+	sendingBytes int
+
+	active instant // when the client last took something, while there were holds
+	lapsed instant // holds up to this one have ended by a stall
 }
 
 // NewStream returns a stream without watchers.
@@ -208,11 +211,11 @@ func (s *Stream) pop() (Response, bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.head == len(s.queue) {
-		s.sending = heldRevision{}
+		s.sending, s.sendingBytes = heldRevision{}, 0
 		return Response{}, false
 	}
 	r := s.queue[s.head]
-	s.sending = r.heldRevision()
+	s.sending, s.sendingBytes = r.heldRevision(), r.bytes
 	s.queue[s.head] = Response{}
 	if s.head++; s.head == len(s.queue) {
 		s.queue, s.head = s.queue[:0], 0
