@@ -67,8 +67,8 @@ func TestCompactionAfterLargeDeletion(t *testing.T) {
 	r.expect("k=1", toRevision(deleted))
 }
 
-// catchUp lets a backup read a backlog of large values on etcd, and returns its peak memory in MiB.
-func catchUp(t *testing.T, r *repository, mib, valueBytes int) int {
+// readBacklog lets a backup read a backlog of large values on etcd, and returns its peak memory in MiB.
+func readBacklog(t *testing.T, r *repository, mib, valueBytes int) int {
 	source := newCluster(t, get(etcdbin.Etcd())(t), 1, "--quota-backend-bytes=68719476736", "--unsafe-no-fsync").start()
 	defer source.wipe()
 	r.backup(source).await(source.put("k", "first")).stop()
@@ -91,13 +91,13 @@ func catchUp(t *testing.T, r *repository, mib, valueBytes int) int {
 // etcd would send this backlog as one response, which is refused, so it has to come from a snapshot.
 func TestBacklogOfLargeValues(t *testing.T) {
 	r := newRepository(t)
-	catchUp(t, r, 36, 1<<20)
+	readBacklog(t, r, 36, 1<<20)
 	r.expect("k=last")
 }
 
 func TestMeasureBacklog(t *testing.T) {
 	open := measured(t)
 	for size := range strings.SplitSeq(*sizes, ",") {
-		t.Logf("a backlog of %s MiB: peak memory %d MiB", size, catchUp(t, open(), get(strconv.Atoi(size))(t), *backlogValue))
+		t.Logf("a backlog of %s MiB: peak memory %d MiB", size, readBacklog(t, open(), get(strconv.Atoi(size))(t), *backlogValue))
 	}
 }
