@@ -193,6 +193,9 @@ func (st *Stream) connect(ctx context.Context, m *member, cursor *Cursor) error 
 		return err
 	}
 	etcd, err := m.isEtcd(ctx)
+	if err == nil {
+		err = m.checkNotRaised(ctx, cursor.Revision, st.newestHead())
+	}
 	if err != nil {
 		return err
 	}
