@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"braid/cmd/internal/diagnose/doctor"
+	"braid/cmd/internal/rescue/raise"
 	"braid/cmd/internal/standby/standbypb"
 )
 
@@ -78,7 +79,8 @@ func (p *promotion) describeLoss(plan *standbypb.ForceResponse) {
 		p.say("WARNING: the standby's users are outdated. Once promoted, it admits clients that the source refused, perhaps without authentication.")
 	}
 	p.describeLeases(plan)
-	p.say("The revision will be raised to %d and compacted, so watchers must list again. This assumes that no client has seen a higher one.", plan.Revision)
+	p.say("The revision will be raised to %d and compacted, so watchers must list again.", plan.Revision)
+	p.say("Warning: %s, back the promoted cluster up and restore that with --bump-revision %d --mark-compacted.", raise.Unseen, raise.Step)
 	p.say("The source cannot be fenced. If it is only unreachable, or starts again, there are two writable clusters.")
 }
 

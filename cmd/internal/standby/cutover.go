@@ -241,6 +241,10 @@ func (c *cutOver) addWarnings(ctx context.Context) error {
 		c.result.Warnings = append(c.result.Warnings, "--standby-of has none of the client URLs that the source advertises. "+
 			"If it names an address that the switch changes, the cut-over will fail with the source fenced.")
 	}
+	if n := c.s.Report().GetLeases(); n > lookupsFenced {
+		c.result.Warnings = append(c.result.Warnings, fmt.Sprintf("the source has %d leases, too many to read every TTL again behind the fence. "+
+			"An id that was revoked and granted again, and got no key until just before the fence, may keep its earlier TTL.", n))
+	}
 	if c.s.Report().GetState().GetPhase() == standbypb.Phase_CUTOVER {
 		c.result.Warnings = append(c.result.Warnings, "another cut-over is running and has fenced the source. This one would replace it.")
 	}

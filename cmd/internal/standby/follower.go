@@ -29,7 +29,7 @@ const (
 	leasesEvery, usersEvery, compactionEvery = 500 * time.Millisecond, time.Second, time.Second
 	// lookupsPerPoll known leases are looked up again with each listing, and lookupsFenced during a cut-over, because
 	// an id can be granted again with another TTL.
-	lookupsPerPoll, lookupsFenced = 16, 1024
+	lookupsPerPoll, lookupsFenced = 16, 10_000
 )
 
 var errNotLeading = errors.New("this member no longer leads")
@@ -252,11 +252,8 @@ func (f *follower) cuttingOver() bool {
 }
 
 func (f *follower) followLeases(ctx context.Context) error {
-	known, err := localLeases(f.s.cfg.Engine)
-	if err != nil {
-		return err
-	}
-	for known = listedOnly(known); ; {
+	for known := map[int64]int64{}; ; { // any id may have been granted again while no follower ran
+		f.writer.forgetAttached(known)
 		lookups := lookupsPerPoll
 		if f.cuttingOver() {
 			lookups = lookupsFenced

@@ -14,14 +14,12 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/rescue/changes"
+	"braid/cmd/internal/rescue/raise"
 	"braid/cmd/internal/standby/standbypb"
 	"braid/cmd/internal/task"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 )
-
-// forceBump puts a forced cluster above any revision that clients may have seen on the source (U2).
-const forceBump = 1_000_000_000
 
 // Force implements standbypb.StandbyServer. It only records the decision; the leader carries it out.
 func (s *Service) Force(ctx context.Context, req *standbypb.ForceRequest) (*standbypb.ForceResponse, error) {
@@ -83,7 +81,7 @@ const errOutdatedUsers standbypb.Refusal = "the standby has not got its source's
 
 // raisedRevision is above every revision of the source that the standby has heard of (H7).
 func raisedRevision(v view) int64 {
-	return max(cmp.Or(v.state.LastRevision, int64(v.revision)), v.state.SourceRevision) + forceBump
+	return int64(raise.Above(cmp.Or(mvcc.Revision(v.state.LastRevision), v.revision), mvcc.Revision(v.state.SourceRevision)))
 }
 
 // unknownLeasesListed bounds the ids in a response.

@@ -2,6 +2,7 @@ package standby
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -78,7 +79,7 @@ func (f *follower) loadSettings(ctx context.Context, c *snapfile.Content) error 
 		return err
 	}
 	leases := map[int64]int64{}
-	if err := c.Leases(func(l *leasepb.Lease) error { leases[l.ID] = l.TTL; return nil }); err != nil {
+	if err := c.Leases(func(l *leasepb.Lease) error { leases[l.ID] = cmp.Or(l.TTL, unlisted); return nil }); err != nil {
 		return err
 	}
 	return f.writer.setLeases(ctx, leases)

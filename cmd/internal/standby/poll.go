@@ -10,6 +10,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/rescue/changes"
+	"braid/cmd/internal/rescue/raise"
 	"braid/cmd/internal/task"
 	"braid/gateway/auth"
 	"braid/mvcc"
@@ -124,7 +125,7 @@ func (s *Service) record(ctx context.Context, v view, p *poll) error {
 		state.UsersUnsafe = true
 	}
 	// A forced promotion makes up for ordinary lag, but not for a source whose revision was raised.
-	if state.SourceCluster != 0 && int64(p.head) > max(knownHead, int64(s.cfg.Cluster.Mark().Rev))+forceBump/100 {
+	if state.SourceCluster != 0 && int64(p.head) > max(knownHead, int64(s.cfg.Cluster.Mark().Rev))+raise.Step/100 {
 		state.SourceRevision = int64(p.head)
 	}
 	// News is committed even if the flag is set, which voids an older poll that is about to clear it.

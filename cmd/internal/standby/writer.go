@@ -48,11 +48,13 @@ type writer struct {
 
 	mu     sync.Mutex
 	leases map[int64]int64 // the TTLs in the records
+	// attached are the leases that got a key since forgetAttached. Any of them may be a new grant of a known id.
+	attached map[int64]bool
 }
 
 // newWriter first commits an empty import. All earlier ones are then applied or void, so the state is stable.
 func newWriter(ctx context.Context, cfg *Config, st store, allowed func(*standbypb.State) bool) (*writer, error) {
-	w := &writer{replica: cfg.Replica(), engine: cfg.Engine, store: st, allowed: allowed}
+	w := &writer{replica: cfg.Replica(), engine: cfg.Engine, store: st, allowed: allowed, attached: map[int64]bool{}}
 	if w.replica == nil {
 		return nil, regionpb.ErrorOf(regionpb.NotLeader)
 	}
@@ -159,7 +161,7 @@ func (w *writer) write(ctx context.Context, list []changes.Revision, through mvc
 			newest[string(v.Key)] = v
 			imported := regionpb.ImportedVersion{Version: *v, WasLive: !before.Tombstone()}
 			if before.Lease != v.Lease {
-				imported.Detach = before.Lease
+				imported.Detach, w.attached[v.Lease] = before.Lease, true
 			}
 			m.Versions = append(m.Versions, imported)
 			if _, known := w.leases[v.Lease]; v.Lease != 0 && !known {
@@ -168,6 +170,16 @@ func (w *writer) write(ctx context.Context, list []changes.Revision, through mvc
 		}
 	}
 	return w.propose(ctx, m)
+}
+
+// forgetAttached removes from known the leases whose TTL must be read again.
+func (w *writer) forgetAttached(known map[int64]int64) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	for id := range w.attached {
+		delete(known, id)
+	}
+	w.attached = map[int64]bool{}
 }
 
 // setLease returns the effect that records a lease, or removes it for a TTL of zero.

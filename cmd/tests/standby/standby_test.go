@@ -71,6 +71,7 @@ type report struct {
 	Revision, SourceRevision, LagRevisions int64
 	LagSeconds                             float64
 	UsersCurrent                           bool
+	Leases                                 int
 }
 
 func (s *standby) status() (r report, err error) {

@@ -1,0 +1,188 @@
+package standby
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	"google.golang.org/protobuf/types/known/emptypb"
+)
+
+// TestForceAboveRaisedSource restores the source with a raised revision, which the standby sees but cannot follow.
+func TestForceAboveRaisedSource(t *testing.T) {
+	t.Parallel()
+	for problem, flags := range map[string][]string{"has compacted": {"--mark-compacted"}, "was raised": nil} {
+		t.Run(problem, func(t *testing.T) {
+			inShort(t)
+			source := startSource(t, program{name: "single", bin: braidBin}, 1)
+			n, backup := source.Nodes[0], filepath.Join(t.TempDir(), "backup")
+			source.put("a", "")
+			s := startStandby(source, 1)
+			startCommand(t, "backup", backup, "--endpoints="+n.ClientURL()).succeeds()
+			s.kill(s.Nodes...)
+			source.kill(n)
+			must(t, os.RemoveAll(n.DataDir()))
+			startCommand(t, append([]string{"restore", backup, "--data-dir=" + n.DataDir(), "--name=" + n.Name, "--initial-cluster=" + n.InitialCluster,
+				"--bump-revision=3000000000"}, flags...)...).succeeds()
+			source.start(n)
+			seen := source.put("b", "")
+			s.start(s.Nodes...)
+			s.awaitProblem(problem)
+			s.awaitPhase("failed")
+			s.get("a") // waits for the first poll of the source
+			source.kill(n)
+			s.crash(s.Nodes...)
+			s.promote("--force").succeeds()
+			if rev := s.put("c", ""); rev <= seen {
+				t.Errorf("a new write has revision %d, and clients have seen %d", rev, seen)
+			}
+		})
+	}
+}
+
+// TestForceAsksAllMembers partitions a standby from the only address in --standby-of, while the source serves on its own.
+func TestForceAsksAllMembers(t *testing.T) {
+	inShort(t)
+	source := startSource(t, etcd, 1)
+	link := startProxy(t, source.Nodes[0])
+	s := startStandby(source, 1, "--standby-of="+link.url())
+	source.grant(1000)
+	s.checkEqual(source.record()) // by now, the standby has listed the members too
+	link.switchTo(nil)
+	s.promote("--force").fails("source is running", source.Nodes[0].ClientURL())
+	s.checkReadOnly()
+}
+
+func grantID(ctx context.Context, conn *grpc.ClientConn, id, ttl int64) error {
+	return errOf(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: ttl}))
+}
+
+// TestLeaseGrantedAgain gives ids another TTL, among far more leases than one poll looks up again.
+func TestLeaseGrantedAgain(t *testing.T) {
+	t.Parallel()
+	const leases, changed = 2500, 8
+	for _, forced := range []bool{false, true} {
+		t.Run(fmt.Sprint("forced=", forced), func(t *testing.T) {
+			inShort(t)
+			source := startSource(t, etcd, 1)
+			ctx, conn := bounded(t), source.kv().ActiveConnection()
+			var grants errgroup.Group
+			grants.SetLimit(128)
+			for id := range int64(leases) {
+				grants.Go(func() error { return grantID(ctx, conn, id+1, 3600) })
+			}
+			must(t, grants.Wait())
+			s := startStandby(source, 1)
+			source.grant(3600)
+			s.awaitLeases(leases + 1)
+
+			must(t, s.Nodes[0].Pause()) // so that no listing falls between a revocation and its grant
+			for id := range int64(changed) {
+				must(t, errOf(source.kv().Revoke(ctx, clientv3.LeaseID(id+1))))
+				must(t, grantID(ctx, conn, id+1, 7200))
+				if forced {
+					source.put(fmt.Sprint(id), "", clientv3.WithLease(clientv3.LeaseID(id+1)))
+				}
+			}
+			must(t, s.Nodes[0].Resume())
+			if s.catchUp(); forced {
+				for i := range 2 { // the second listing begins after the keys have arrived
+					source.grant(3600)
+					s.awaitLeases(leases + 2 + i)
+				}
+				source.kill(source.Nodes...)
+				s.promote("--force").succeeds()
+			} else {
+				s.promoteNow().succeeds()
+			}
+			for id := range int64(changed) {
+				if resp, err := s.kv().TimeToLive(bounded(t), clientv3.LeaseID(id+1)); err != nil || resp.GrantedTTL != 7200 {
+					t.Errorf("lease %d: %#v, %v", id+1, resp, err)
+				}
+			}
+		})
+	}
+}
+
+func (s *standby) awaitLeases(n int) {
+	s.t.Helper()
+	s.await(fmt.Sprint(n, " leases"), func(r report) bool { return r.Leases == n })
+}
+
+// TestForceNamesUnknownLeases loses the source when the standby has a key, but not the TTL of its lease.
+func TestForceNamesUnknownLeases(t *testing.T) {
+	inShort(t)
+	source := startSource(t, etcd, 1)
+	source.put("known", "", withLease(source, 3600))
+	s := startStandby(source, 1)
+	s.kill(s.Nodes...)
+	lease := source.grant(3600)
+	rev := source.put("unknown", "", clientv3.WithLease(lease))
+	link := startLeaselessProxy(t, source)
+	s.dropFlags()
+	s.Nodes[0].Args = append(s.Nodes[0].Args, "--standby-of="+link)
+	s.start(s.Nodes...)
+	s.await("the key", func(r report) bool { return r.Revision == rev })
+	source.kill(source.Nodes...)
+
+	id := fmt.Sprintf("%016x", int64(lease))
+	var result struct {
+		UnknownLeaseIDs []string
+		AssumedTTL      int
+	}
+	must(t, json.Unmarshal([]byte(s.promote("--force", "-o", "json").succeeds("TTL of 1 lease is unknown.*"+id)), &result))
+	if !slices.Equal(result.UnknownLeaseIDs, []string{id}) || result.AssumedTTL != 60 {
+		t.Errorf("%+v, want only %s", result, id)
+	}
+}
+
+// startLeaselessProxy forwards to the source all calls but those about leases, and returns its URL.
+func startLeaselessProxy(t *testing.T, source *cluster) string {
+	conn := anonymous(t, source.Nodes[0])
+	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, in grpc.ServerStream) error {
+		method, _ := grpc.MethodFromServerStream(in)
+		if strings.HasPrefix(method, "/etcdserverpb.Lease/") {
+			return status.Error(codes.Unavailable, "no leases")
+		}
+		out, err := conn.NewStream(in.Context(), &grpc.StreamDesc{ServerStreams: true, ClientStreams: true}, method)
+		if err != nil {
+			return err
+		}
+		go func() {
+			// An empty message keeps all fields as unknown ones.
+			for m := new(emptypb.Empty); in.RecvMsg(m) == nil && out.SendMsg(m) == nil; m = new(emptypb.Empty) {
+			}
+			_ = out.CloseSend() // never fails
+		}()
+		for {
+			m := new(emptypb.Empty)
+			if err := out.RecvMsg(m); errors.Is(err, io.EOF) {
+				return nil
+			} else if err != nil {
+				return err
+			}
+			if err := in.SendMsg(m); err != nil {
+				return err
+			}
+		}
+	}))
+	listener, err := net.Listen("tcp", "127.0.0.1:0")
+	must(t, err)
+	go server.Serve(listener)
+	t.Cleanup(server.Stop)
+	return "http://" + listener.Addr().String()
+}
