@@ -5,6 +5,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 )
@@ -36,6 +37,7 @@ func CheckUnused(dir string) error {
 		switch name := e.Name(); {
 		case !reserved(name), restored && (name == "member" || slices.Contains(restoredNames, name)):
 		case name == WALDir && isEmpty(filepath.Join(dir, name)): // a mount point
+		case name == WALDir && restored && !HasWAL(dir): // the --wal-dir of an imported etcd
 		case name == RestoringDir:
 			return fmt.Errorf("data directory %s holds a restore that has not finished: wait for it, or run braid restore again if it was cut short", dir)
 		case name == "member":
@@ -48,10 +50,30 @@ func CheckUnused(dir string) error {
 	return nil
 }
 
-// HasWAL reports whether dir has a WAL folder that is not just an empty mount point.
+// HasWAL reports whether dir has a WAL of Braid, or may have. The folder may also be an empty mount point, or the
+// --wal-dir of an etcd, whose files have other names.
 func HasWAL(dir string) bool {
-	_, err := os.Lstat(filepath.Join(dir, WALDir))
-	return err == nil && !isEmpty(filepath.Join(dir, WALDir))
+	folder := filepath.Join(dir, WALDir)
+	if _, err := os.Lstat(folder); err != nil {
+		return false
+	}
+	entries, err := os.ReadDir(folder)
+	return err != nil || slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" && !etcdWALFile.MatchString(e.Name()) })
+}
+
+// etcdWALFile matches etcd's segments, the one that it has allocated in advance, and the copy that it makes in a repair.
+var etcdWALFile = regexp.MustCompile(`^([0-9a-f]{16}-[0-9a-f]{16}\.wal(\.broken)?|[0-9]+\.tmp)$`)
+
+// Claims reports whether path is a folder of dir that Braid writes or deletes, or lies in one. The WAL's own folder does
+// not count, because it can be shared.
+func Claims(dir, path string) bool {
+	path, err := filepath.Abs(path)
+	for below := false; err == nil && path != filepath.Dir(path); path, below = filepath.Dir(path), true {
+		if name := filepath.Base(path); sameFile(filepath.Dir(path), dir) {
+			return reserved(name) && name != "member" && (name != WALDir || below)
+		}
+	}
+	return false
 }
 
 func isEmpty(dir string) bool {

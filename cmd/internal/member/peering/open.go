@@ -144,10 +144,10 @@ func (s *Startup) checkLogExists(id *datadir.Identity) error {
 		return nil // the first start may have ended before it created the log
 	}
 	dir := filepath.Join(s.Flags.DataDir, datadir.WALDir)
-	switch files, err := os.ReadDir(dir); {
+	switch _, err := os.ReadDir(dir); {
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return err
-	case len(files) == 0:
+	case err != nil || !datadir.HasWAL(s.Flags.DataDir):
 		return fmt.Errorf("the log in %s is gone, and with it this member's votes and acknowledged writes: bring it back as it was, or %s", dir, admission.ReplaceAdvice(id.StoreID))
 	}
 	return nil

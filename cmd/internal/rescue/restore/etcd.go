@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"time"
 
 	"go.etcd.io/bbolt"
@@ -48,14 +49,26 @@ func (im *Import) Run(ctx context.Context) error {
 	if !exists(im.Dir.Database()) {
 		return nil
 	}
+	if im.Dir.WAL != "" && datadir.Claims(dir, im.Dir.WAL) {
+		return fmt.Errorf("etcd's --wal-dir %s is in a folder that Braid needs: move it to %s, and leave out --wal-dir", im.Dir.WAL, filepath.Join(im.Dir.Member(), "wal"))
+	}
 	if datadir.HasWAL(dir) || exists(dir, StateDir) && !exists(dir, UnfinishedDir) {
 		return fmt.Errorf("data directory %s holds etcd's files and a store without %s: bring that file back, or move %s and %s away to import etcd's files",
-			dir, datadir.IdentityFile, datadir.WALDir, StateDir)
+			dir, datadir.IdentityFile, im.ownWAL(), StateDir)
 	}
 	if err := im.run(ctx); err != nil {
 		return fmt.Errorf("data directory %s was written by etcd and cannot be imported: %w", dir, err)
 	}
 	return nil
+}
+
+// ownWAL names Braid's WAL in advice to move it away. etcd's WAL, which may be in the same folder, must stay.
+func (im *Import) ownWAL() string {
+	entries, _ := os.ReadDir(filepath.Join(im.Dir.Data, datadir.WALDir)) // a folder that cannot be read is named whole
+	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return strings.Contains(e.Name(), "-") && filepath.Ext(e.Name()) == ".wal" }) {
+		return "the files in " + datadir.WALDir + " without a hyphen in their names"
+	}
+	return datadir.WALDir
 }
 
 // exists reports true if in doubt, so that the next access returns the error.
@@ -67,7 +80,7 @@ func exists(path ...string) bool {
 // checkUnchanged refuses to choose between two histories if etcd ran or was restored after the import.
 func (im *Import) checkUnchanged(r *Restored) error {
 	advice := fmt.Sprintf("to keep Braid's data, move %s away; to import etcd's, move %s, %s, %s and %s out of %s on every member",
-		im.Dir.Member(), datadir.IdentityFile, fileName, StateDir, datadir.WALDir, im.Dir.Data)
+		im.Dir.Member(), datadir.IdentityFile, fileName, StateDir, im.ownWAL(), im.Dir.Data)
 	if r == nil || r.EtcdFingerprint == "" {
 		if exists(im.Dir.Database()) {
 			im.Logger.Warn("ignoring etcd's database in a data directory that is already initialized", zap.String("advice", advice))

@@ -216,6 +216,18 @@ func TestImportFaults(t *testing.T) {
 			im.Dir.WAL = walDir
 			checkImport(t, im, want, 0)
 		},
+		"WAL in Braid's folders": func(t *testing.T, im *Import, want *pb.RangeResponse) {
+			im.Dir.WAL = filepath.Join(im.Dir.Data, StateDir)
+			check(t, os.Rename(filepath.Join(im.Dir.Member(), "wal"), im.Dir.WAL))
+			checkRefusal(t, im, "is in a folder that Braid needs")
+			im.Dir.WAL = filepath.Join(im.Dir.Data, "wal")
+			check(t, os.Rename(filepath.Join(im.Dir.Data, StateDir), im.Dir.WAL))
+			own := filepath.Join(im.Dir.WAL, "0000000000000001.wal")
+			check(t, os.WriteFile(own, nil, 0o600))
+			checkRefusal(t, im, "without a hyphen")
+			check(t, os.Remove(own))
+			checkImport(t, im, want, 0)
+		},
 		"damaged WAL": func(t *testing.T, im *Import, _ *pb.RangeResponse) {
 			editWAL(t, im, func(data []byte) []byte { return bytes.Replace(data, []byte("allowed"), []byte("Allowed"), 1) })
 			checkRefusal(t, im, "crc mismatch")
