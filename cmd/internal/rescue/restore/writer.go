@@ -4,9 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"maps"
 	"path/filepath"
-	"slices"
 	"strings"
 
 	"go.uber.org/zap"
@@ -19,6 +17,12 @@ import (
 
 // batchBytes is how much goes into the engine at a time.
 const batchBytes = 4 << 20
+
+// The engine's memory fills as the data grows, and a restore reads little of it back. So it gets less than a node's.
+const (
+	memTableBytes = 16 << 20
+	cacheBytes    = 16 << 20
+)
 
 // spansMax is how many keys of a lease are named one by one in its record; of more it names all between them.
 const spansMax = 8
@@ -35,16 +39,15 @@ type Writer struct {
 	eng   mvcc.Store
 	batch mvcc.Batch
 	bytes int // in batch
-	// leased are the keys that are attached to a lease now.
-	leased map[string]int64
-	spans  map[int64][]mvcc.Span // where the keys of each lease are; made for the first lease
+	// recent has the lease of each key in batch. It is nil until a version has a lease.
+	recent map[string]int64
 	// unknown counts the leases that got UnknownLeaseTTL, and unknownIDs names the first.
 	unknown    int64
 	unknownIDs []string
 }
 
 func newWriter(id uint64, store mvcc.Store) *Writer {
-	return &Writer{id: id, eng: store, batch: store.NewBatch(), leased: map[string]int64{}}
+	return &Writer{id: id, eng: store, batch: store.NewBatch()}
 }
 
 // Write durably creates the parts of a restored data directory in the empty directory dir.
@@ -73,7 +76,8 @@ func writeState(dir string, id uint64, log *zap.Logger, fill func(*Writer) error
 	if err != nil {
 		return 0, fmt.Errorf("failed to measure the disk: %w", err)
 	}
-	eng, err := engine.Open(engine.Options{Dir: dir, Logger: log, MemTableBytes: 64 << 20, TableBytesMax: tableBytes, ReturnFailures: true})
+	eng, err := engine.Open(engine.Options{Dir: dir, Logger: log, MemTableBytes: memTableBytes, CacheBytes: cacheBytes,
+		TableBytesMax: tableBytes, ReturnFailures: true})
 	if err != nil {
 		return 0, err
 	}
@@ -96,31 +100,58 @@ func (w *Writer) Put(v *mvcc.Version) error {
 	if err := w.batch.Put(v); err != nil {
 		return fmt.Errorf("revision %d: %w", v.Mod, err)
 	}
-	if old := w.leased[string(v.Key)]; old != 0 && old != v.Lease {
-		delete(w.leased, string(v.Key))
-		if err := w.batch.Detach(old, v.Key); err != nil {
+	if w.recent == nil && v.Lease != 0 {
+		w.recent = map[string]int64{}
+	}
+	if w.recent != nil {
+		if err := w.detach(v); err != nil {
 			return err
 		}
-	}
-	if v.Lease != 0 {
-		w.leased[string(v.Key)] = v.Lease
+		w.recent[string(v.Key)] = v.Lease
 	}
 	return w.added(len(v.Key) + len(v.Value))
 }
 
+// detach takes a key from the lease of its previous version, unless v keeps it.
+func (w *Writer) detach(v *mvcc.Version) error {
+	old, inBatch := w.recent[string(v.Key)]
+	if !inBatch && v.Version != 1 {
+		head, _, err := mvcc.Head(w.eng, v.Key, mvcc.Latest)
+		if err != nil {
+			return err
+		}
+		old = head.Lease
+	}
+	if old == 0 || old == v.Lease {
+		return nil
+	}
+	return w.batch.Detach(old, v.Key)
+}
+
 // Lease records a lease with the spans of its keys (L1). Times are in seconds.
 func (w *Writer) Lease(id, ttl, remaining int64) error {
-	if w.spans == nil {
-		w.spans = w.leaseSpans()
+	if len(w.recent) > 0 {
+		if err := w.commit(); err != nil {
+			return err
+		}
+	}
+	var spans []mvcc.Span
+	if err := w.eng.Attached([]int64{id}, mvcc.Span{}, func(_ int64, key []byte) bool {
+		if spans = append(spans, mvcc.Key(bytes.Clone(key))); len(spans) > spansMax {
+			spans = append(spans[:0], mvcc.Span{Start: spans[0].Start, End: spans[spansMax].End})
+		}
+		return true
+	}); err != nil {
+		return err
 	}
 	rec := regionpb.LeaseRecord{TTL: ttl, Remaining: remaining}
-	for _, s := range w.spans[id] {
+	for _, s := range spans {
 		rec.AddSpan(s)
 	}
 	return w.putLease(id, rec)
 }
 
-// putSole adds the only version of a key. Unlike Put, it keeps nothing in memory, so its lease needs putLease.
+// putSole adds the only version of a key. Unlike Put, it looks for no earlier one. Its lease needs putLease.
 func (w *Writer) putSole(v *mvcc.Version) error {
 	if err := w.batch.Put(v); err != nil {
 		return err
@@ -131,7 +162,7 @@ func (w *Writer) putSole(v *mvcc.Version) error {
 // putLease takes a TTL of 0 as unknown.
 func (w *Writer) putLease(id int64, rec regionpb.LeaseRecord) error {
 	if rec.TTL == 0 {
-		rec.TTL = UnknownLeaseTTL
+		rec.TTL, rec.Remaining = UnknownLeaseTTL, 0
 		if w.unknown++; w.unknown <= unknownShown {
 			w.unknownIDs = append(w.unknownIDs, fmt.Sprintf("%016x", uint64(id)))
 		}
@@ -149,29 +180,12 @@ func (w *Writer) added(size int) error {
 	if w.bytes += size + 64; w.bytes < batchBytes {
 		return nil
 	}
-	err := errors.Join(w.batch.Commit(), w.batch.Close())
-	w.batch, w.bytes = w.eng.NewBatch(), 0
-	return err
+	return w.commit()
 }
 
-func (w *Writer) leaseSpans() map[int64][]mvcc.Span {
-	spans := map[int64][]mvcc.Span{}
-	for _, key := range slices.Sorted(maps.Keys(w.leased)) { // replicas must get identical records
-		id := w.leased[key]
-		list := append(spans[id], mvcc.Key([]byte(key)))
-		if len(list) > spansMax {
-			all := list[0]
-			for _, s := range list[1:] {
-				if bytes.Compare(s.Start, all.Start) < 0 {
-					all.Start = s.Start
-				}
-				if bytes.Compare(s.End, all.End) > 0 {
-					all.End = s.End
-				}
-			}
-			list = []mvcc.Span{all}
-		}
-		spans[id] = list
-	}
-	return spans
+func (w *Writer) commit() error {
+	err := errors.Join(w.batch.Commit(), w.batch.Close())
+	w.batch, w.bytes = w.eng.NewBatch(), 0
+	clear(w.recent)
+	return err
 }

@@ -1,0 +1,47 @@
+//go:build !race
+
+package restore
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"os/exec"
+	"regexp"
+	"strconv"
+	"testing"
+
+	"braid/mvcc"
+)
+
+// TestMemory writes leased keys in no order, as a snapshot has them. It runs in a process of its own, for the peak.
+func TestMemory(t *testing.T) {
+	const child, keys, peakMiB = "BRAID_TEST_RESTORE_MEMORY", 300_000, 300
+	if os.Getenv(child) == "" {
+		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestMemory$", "-test.v")
+		cmd.Env = append(os.Environ(), child+"=1", "GOMAXPROCS=2")
+		out, err := cmd.CombinedOutput()
+		if t.Logf("%s", out); err != nil {
+			t.Fatal(err)
+		}
+		return
+	}
+	random, value := rand.NewChaCha8([32]byte{}), make([]byte, 1<<10)
+	_, err := writeState(t.TempDir(), 1, nil, func(w *Writer) error {
+		for i := range mvcc.Revision(keys) {
+			_, _ = random.Read(value) // never fails
+			if err := w.Put(&mvcc.Version{Key: fmt.Appendf(nil, "/%0128x", random.Uint64()), Value: value, Create: i + 2, Mod: i + 2, Version: 1, Lease: 1}); err != nil {
+				return err
+			}
+		}
+		return w.Lease(1, 60, 0)
+	})
+	check(t, err)
+	status, err := os.ReadFile("/proc/self/status")
+	check(t, err)
+	kiB, err := strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(status)[1]))
+	check(t, err)
+	if t.Logf("the peak is %d MiB", kiB>>10); kiB>>10 > peakMiB {
+		t.Errorf("want at most %d MiB", peakMiB)
+	}
+}

@@ -1,0 +1,38 @@
+package restore
+
+import (
+	"fmt"
+	"testing"
+
+	"braid/mvcc"
+	"braid/mvcc/engine"
+)
+
+func TestWriterDetachesAcrossBatches(t *testing.T) {
+	for _, size := range []int{0, batchBytes} {
+		dir := t.TempDir()
+		_, err := writeState(dir, 1, nil, func(w *Writer) error {
+			for i, v := range []mvcc.Version{
+				{Key: []byte("a"), Version: 1, Lease: 1}, {Key: []byte("b"), Version: 1, Lease: 1}, {Key: []byte("c"), Version: 1, Lease: 1},
+				{Key: []byte("a"), Version: 2, Lease: 2}, {Key: []byte("b")}, {Key: []byte("c"), Version: 2}, {Key: []byte("c"), Version: 3, Lease: 1},
+			} {
+				if v.Mod = mvcc.Revision(i + 2); v.Version > 0 {
+					v.Create, v.Value = 2, make([]byte, size)
+				}
+				check(t, w.Put(&v))
+			}
+			return nil
+		})
+		check(t, err)
+		eng, err := engine.Open(engine.Options{Dir: dir})
+		check(t, err)
+		got := ""
+		check(t, eng.Attached([]int64{1, 2}, mvcc.Span{}, func(lease int64, key []byte) bool {
+			got += fmt.Sprintf("%d:%s ", lease, key)
+			return true
+		}))
+		if check(t, eng.Close()); got != "1:c 2:a " {
+			t.Errorf("with values of %d bytes, the leases have %s", size, got)
+		}
+	}
+}
