@@ -18,11 +18,15 @@ import (
 
 	"braid/gateway/auth"
 	"braid/gateway/dbfile"
+	"braid/mvcc"
+	"braid/watchsvc"
 )
 
 const (
 	// snapshotChunkBytes is etcd's.
 	snapshotChunkBytes = 32 << 10
+	// snapshotDeletedBytesMax bounds the memory for the deletions of a snapshot's revision.
+	snapshotDeletedBytesMax = 32 << 20
 	// snapshotsMax bounds the snapshots that are made or sent at one time; each has a file.
 	snapshotsMax = 2
 	// snapshotStepTimeout is how long a snapshot waits for one page while the placement group has a quorum. It
@@ -105,6 +109,7 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 		return err
 	}
 	version := cfg.Cluster.StorageVersion()
+	meta.Auth = auth.Records(meta.Auth)
 	meta.Index, meta.Term, meta.Version = cfg.Cluster.RaftAppliedIndex(), cfg.Cluster.RaftTerm(), version
 	if err := file.Finish(ctx, meta); err != nil {
 		return err
@@ -146,15 +151,44 @@ func (m *maintenanceServer) orLocal(ctx context.Context, step func(context.Conte
 	return true, nil
 }
 
-// patientFile implements router.PatientExport.
-type patientFile struct{ *dbfile.Writer }
+// exportedFile implements router.PatientExport and router.ExactExport.
+type exportedFile struct {
+	*dbfile.Writer
+	ctx context.Context
+	cfg *Config
+}
 
-func (patientFile) PageTimeout() time.Duration { return snapshotStepTimeout }
+func (exportedFile) PageTimeout() time.Duration { return snapshotStepTimeout }
+
+// EndedLease records a TTL of 0, which etcd raises to its minimum.
+func (f exportedFile) EndedLease(id, remaining int64) error { return f.Lease(id, 0, remaining) }
+
+func (f exportedFile) Begin(rev mvcc.Revision) error {
+	if err := f.Writer.Begin(rev); err != nil || f.cfg.Watches == nil {
+		return err
+	}
+	keys, err := Deletions(f.cfg.Watches, f.cfg.Auth)(f.ctx, rev, snapshotDeletedBytesMax)
+	if err != nil {
+		f.cfg.Logger.Info("the snapshot lacks the deletions of its revision; a watch from it will be canceled as compacted", zap.Error(err))
+		return nil
+	}
+	return f.Deletions(keys)
+}
+
+// Deletions returns a function that reads the keys that an export's revision deleted (W6). users may be nil.
+func Deletions(hub *watchsvc.Hub, users *auth.Store) func(ctx context.Context, rev mvcc.Revision, bytesMax int) ([][]byte, error) {
+	return func(ctx context.Context, rev mvcc.Revision, bytesMax int) ([][]byte, error) {
+		if users != nil && users.PartialRevision() == rev {
+			return nil, errors.New("the cluster was restored without them")
+		}
+		return hub.Deletions(ctx, rev, bytesMax)
+	}
+}
 
 // exportCurrent fills the file with everything that was acknowledged before the call.
 func (m *maintenanceServer) exportCurrent(ctx context.Context, file *dbfile.Writer) (meta dbfile.Meta, err error) {
 	cfg := &m.s.cfg
-	if err := cfg.KV.Export(ctx, patientFile{file}); err != nil {
+	if err := cfg.KV.Export(ctx, exportedFile{file, ctx, cfg}); err != nil {
 		return meta, err
 	}
 	mctx, cancel := context.WithTimeout(ctx, snapshotStepTimeout)

@@ -12,6 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
@@ -124,6 +125,10 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 		case pb.WatchCreateRequest_NODELETE:
 			req.NoDelete = true
 		}
+	}
+	if users := ws.s.cfg.Auth; users != nil && req.Start > 0 && req.Start == users.PartialRevision() &&
+		len(metadata.ValueFromIncomingContext(ctx, auth.PartialHeader)) == 0 {
+		return ws.out.WatchCompacted(ctx, req)
 	}
 	return ws.out.Watch(ctx, req)
 }

@@ -41,6 +41,13 @@ type PatientExport interface {
 	PageTimeout() time.Duration
 }
 
+// ExactExport is an Export that tells an unknown TTL from a short one.
+type ExactExport interface {
+	Export
+	// EndedLease takes the place of Lease for one that ended before its record could be read.
+	EndedLease(id, remaining int64) error
+}
+
 // endedLeaseTTL is given, in seconds, to a lease that ended before its record could be read. Its keys expire right
 // after a restore, as they did right after the export's revision.
 const endedLeaseTTL = 2
@@ -75,7 +82,7 @@ func (r *Router) Export(ctx context.Context, to Export) error {
 // exportedLease is what an export must know of a lease.
 type exportedLease struct {
 	ttl, remaining int64
-	given          bool
+	given, ended   bool
 }
 
 func (r exporter) export(ctx context.Context, to Export) error {
@@ -106,6 +113,9 @@ func (r exporter) export(ctx context.Context, to Export) error {
 			return nil
 		}
 		l.given = true
+		if exact, ok := to.(ExactExport); ok && l.ended {
+			return exact.EndedLease(id, l.ttl)
+		}
 		return to.Lease(id, l.ttl, l.remaining)
 	}
 	for id, l := range leases {
@@ -127,7 +137,7 @@ func (r exporter) export(ctx context.Context, to Export) error {
 				if !r.pinned {
 					return errRaced
 				}
-				l = &exportedLease{ttl: endedLeaseTTL}
+				l = &exportedLease{ttl: endedLeaseTTL, ended: true}
 				before[kv.Lease] = l
 			}
 			if err := give(kv.Lease, l); err != nil {

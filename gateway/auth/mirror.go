@@ -1,7 +1,11 @@
 package auth
 
 import (
+	"slices"
 	"strings"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
 
 	"braid/pd/pdpb"
 )
@@ -26,6 +30,23 @@ func (s State) Before(o State) bool {
 // IsRecord reports whether a setting is a record of one of etcd's auth buckets.
 func IsRecord(name string) bool {
 	return name == enabledName || name == revisionName || strings.HasPrefix(name, userPrefix) || strings.HasPrefix(name, rolePrefix)
+}
+
+// Records returns the users and roles among settings, by name. That is all of them that a copy of a cluster gets: alarms
+// are about the original's members.
+func Records(settings []pdpb.Setting) []pdpb.Setting {
+	settings = slices.DeleteFunc(slices.Clone(settings), func(s pdpb.Setting) bool { return !IsRecord(s.Name) })
+	slices.SortFunc(settings, func(a, b pdpb.Setting) int { return strings.Compare(a.Name, b.Name) })
+	return settings
+}
+
+// AlarmOf returns the alarm that a setting raises, or nil.
+func AlarmOf(s pdpb.Setting) *pb.AlarmMember {
+	a := &pb.AlarmMember{}
+	if name, ok := strings.CutPrefix(s.Name, alarmPrefix); !ok || proto.Unmarshal([]byte(name), a) != nil {
+		return nil
+	}
+	return a
 }
 
 // Mirror returns the changes that give current the users and roles of source.

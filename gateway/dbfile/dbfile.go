@@ -46,6 +46,9 @@ const (
 	fillPercent = 0.9
 )
 
+// WholeKey is in the meta bucket of a file that has the deletions of its revision.
+const WholeKey = "braidWholeRevision"
+
 // Meta is what the file says of the cluster that it comes from. A restore replaces the members.
 type Meta struct {
 	Index, Term uint64 // of the log
@@ -62,6 +65,9 @@ type Writer struct {
 	rev    mvcc.Revision
 	runs   *runs
 	leases []lease
+	// whole says that the first deletions changes of the revision are all of its deletions.
+	whole     bool
+	deletions int64
 	// runBytes is runBytesMax, or less in tests.
 	runBytes int
 
@@ -106,7 +112,7 @@ func (w *Writer) Begin(rev mvcc.Revision) error {
 			return err
 		}
 	}
-	w.rev, w.leases = rev, nil
+	w.rev, w.leases, w.whole, w.deletions = rev, nil, false, 0
 	var err error
 	w.runs, err = newRuns(filepath.Join(w.dir, "runs"), w.runBytes, w.room)
 	return err
@@ -119,6 +125,17 @@ func (w *Writer) Keys(kvs []*mvccpb.KeyValue) error {
 			return err
 		}
 	}
+	return nil
+}
+
+// Deletions adds all keys that the revision deleted. It must directly follow Begin.
+func (w *Writer) Deletions(keys [][]byte) error {
+	for _, key := range keys {
+		if err := w.runs.add(&mvccpb.KeyValue{Key: key, ModRevision: int64(w.rev)}); err != nil {
+			return err
+		}
+	}
+	w.whole, w.deletions = true, int64(len(keys))
 	return nil
 }
 
@@ -207,6 +224,11 @@ func (w *Writer) writeMeta(tx *bbolt.Tx, m Meta) error {
 			return err
 		}
 	}
+	if w.whole {
+		if err := put("meta", WholeKey, []byte{1}); err != nil {
+			return err
+		}
+	}
 	compacted := revisionKey(int64(w.rev), 0)
 	return errors.Join(
 		put("meta", "consistent_index", be(m.Index)),
@@ -265,7 +287,11 @@ func (w *Writer) writeKeys(ctx context.Context) error {
 		if sub++; rev != main {
 			main, sub = rev, 0
 		}
-		return b.put(ctx, revisionKey(main, sub), value)
+		key := revisionKey(main, sub)
+		if main == int64(w.rev) && sub < w.deletions { // they were added first
+			key = append(key, 't')
+		}
+		return b.put(ctx, key, value)
 	})
 	// etcdutl takes the newest record for the snapshot's revision. If that revision only deleted keys, a tombstone
 	// stands in for them. It has the empty key, which no client can read or watch.

@@ -55,7 +55,8 @@ func (n *Node) startGateway() error {
 		Register: func(s grpc.ServiceRegistrar) {
 			adminpb.RegisterAdminServer(s, n.admin)
 			doctorpb.RegisterDoctorServer(s, n.survey)
-			backups := &backup.Server{ClusterID: n.cluster, Source: n.router, Auth: n.users.Settings, Regions: n.oracle.Regions, Logger: n.log}
+			backups := &backup.Server{ClusterID: n.cluster, Source: n.router, Auth: n.users.Settings, Regions: n.oracle.Regions,
+				Deletions: gateway.Deletions(n.watches, n.users), Logger: n.log}
 			backups.Register(s)
 			n.recovery.Register(s)
 			n.standby.Register(s)

@@ -134,6 +134,12 @@ func (r *Recording) readEvents(ctx context.Context, c *clientv3.Client) error {
 				return err
 			}
 		case resp, ok := <-watch:
+			// A copy that may lack deletions of its oldest revision must not deliver the rest of it.
+			if r.EventsFrom == r.Oldest && resp.CompactRevision == r.Oldest+1 {
+				r.EventsFrom, seen = r.Oldest+1, r.Oldest
+				watch = watcher.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(r.EventsFrom), clientv3.WithPrevKV(), clientv3.WithFragment())
+				continue
+			}
 			if !ok || resp.Err() != nil {
 				return errors.Join(fmt.Errorf("the watch ended after revision %d", seen), resp.Err(), ctx.Err())
 			}

@@ -8,6 +8,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"braid/mvcc"
@@ -33,6 +34,9 @@ type Manifest struct {
 	Leases    File      `json:"leases"`
 	// Ranges cover the key space in order. There is at least one.
 	Ranges []Range `json:"ranges"`
+	// Whole says that Deleted has all keys that the revision deleted. Releases before 0.4 have neither.
+	Whole   bool     `json:"whole,omitempty"`
+	Deleted [][]byte `json:"deleted,omitempty"`
 }
 
 // File describes one file of records.
@@ -113,7 +117,10 @@ func (m *Manifest) check() error {
 	if len(m.Ranges) == 0 || len(m.Ranges[0].Start) > 0 {
 		return errors.New("the ranges do not cover the key space")
 	}
-	var keys int64
+	if slices.ContainsFunc(m.Deleted, func(key []byte) bool { return len(key) == 0 }) {
+		return errors.New("a deleted key is empty")
+	}
+	keys := int64(len(m.Deleted))
 	for i, r := range m.Ranges {
 		if i > 0 && bytes.Compare(m.Ranges[i-1].Start, r.Start) >= 0 {
 			return fmt.Errorf("range %d is out of order", i)

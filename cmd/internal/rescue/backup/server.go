@@ -22,6 +22,8 @@ import (
 const (
 	exportsMax        = 2
 	leasesPerResponse = 4096
+	// deletedBytesMax keeps the header and the manifest small.
+	deletedBytesMax = 1 << 20
 	// PageTimeout is how long an export waits for a region. It outlasts elections and restarts.
 	PageTimeout = time.Minute
 	// stallTimeout keeps a client that has stopped reading from pinning a revision indefinitely.
@@ -43,6 +45,8 @@ type Server struct {
 	Source    Source
 	Auth      func(context.Context) ([]pdpb.Setting, error)
 	Regions   func() []pdpb.Descriptor // by start key
+	// Deletions, if set, returns the keys that a revision deleted, unless they exceed a size.
+	Deletions func(ctx context.Context, rev mvcc.Revision, bytesMax int) ([][]byte, error)
 	Logger    *zap.Logger
 
 	running atomic.Int32
@@ -101,7 +105,7 @@ func (s *Server) export(ctx context.Context, out chan<- *backuppb.ExportResponse
 	return status.Error(codes.Aborted, err.Error())
 }
 
-// export implements router.PatientExport.
+// export implements router.PatientExport and router.ExactExport.
 type export struct {
 	server *Server
 	ctx    context.Context
@@ -123,6 +127,12 @@ func (e *export) Begin(rev mvcc.Revision) error {
 	keys := e.estimateKeys()
 	h := NewHeader(s.ClusterID, rev, settings, s.Regions())
 	h.EstimatedKeys = keys
+	if s.Deletions != nil {
+		h.Deleted, err = s.Deletions(ctx, rev, deletedBytesMax)
+		if h.Whole = err == nil; err != nil {
+			s.Logger.Info("the backup lacks the deletions of its revision; a watch from it will be canceled as compacted", zap.Error(err))
+		}
+	}
 	e.leases = nil
 	return e.send(&backuppb.ExportResponse{Header: h})
 }
@@ -152,6 +162,8 @@ func (e *export) Lease(id, ttl, remaining int64) error {
 	}
 	return e.send(&backuppb.ExportResponse{})
 }
+
+func (e *export) EndedLease(id, remaining int64) error { return e.Lease(id, 0, remaining) }
 
 func (e *export) send(resp *backuppb.ExportResponse) error {
 	resp.Leases, e.leases = e.leases, nil

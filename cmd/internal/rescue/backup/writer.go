@@ -222,7 +222,8 @@ func (w *Writer) begin(h *backuppb.Header) (err error) {
 	if err := w.truncate(1); err != nil {
 		return err
 	}
-	w.manifest = Manifest{ClusterID: fmt.Sprintf("%x", h.ClusterId), Revision: h.Revision, Created: time.Now().UTC().Truncate(time.Second)}
+	w.manifest = Manifest{ClusterID: fmt.Sprintf("%x", h.ClusterId), Revision: h.Revision, Created: time.Now().UTC().Truncate(time.Second),
+		Whole: h.Whole, Deleted: h.Deleted}
 	w.lastKey, w.keys, w.estimate, w.leases = nil, 0, h.EstimatedKeys, map[int64]*backuppb.Lease{}
 	w.splitKeys = h.SplitKeys
 	if w.manifest.Auth, err = writeAll(w, authFile, h.Auth); err != nil {

@@ -7,8 +7,6 @@ import (
 	"io"
 	"iter"
 	"os"
-	"slices"
-	"strings"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -196,12 +194,5 @@ func (s *Source) Users(ctx context.Context, o Scratch) (users []pdpb.Setting, er
 			return err
 		})
 	}
-	return OnlyUsers(users), err
-}
-
-// OnlyUsers removes alarms from settings, and sorts the rest.
-func OnlyUsers(settings []pdpb.Setting) []pdpb.Setting {
-	settings = slices.DeleteFunc(settings, func(s pdpb.Setting) bool { return !auth.IsRecord(s.Name) })
-	slices.SortFunc(settings, func(a, b pdpb.Setting) int { return strings.Compare(a.Name, b.Name) })
-	return settings
+	return auth.Records(users), err
 }

@@ -22,6 +22,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
+	"braid/gateway/auth"
 	"braid/mvcc"
 )
 
@@ -112,7 +113,8 @@ func (m *member) dial() (*grpc.ClientConn, error) {
 
 // authorized adds the token, and asks a member without a leader to refuse instead of waiting.
 func (m *member) authorized(ctx context.Context, token *string) context.Context {
-	md := metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader)
+	md := metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader,
+		auth.PartialHeader, "accept") // a cursor at the compaction revision expects that
 	if token != nil && *token != "" {
 		md.Set(rpctypes.TokenFieldNameGRPC, *token)
 	}

@@ -115,7 +115,7 @@ func (s *service) saveSnapshot(ctx context.Context, c *snapfile.Content, store o
 	if err != nil {
 		return nil, err
 	}
-	head := &backuppb.ExportResponse{Header: backup.NewHeader(s.Source.Cluster(), c.Revision, changes.OnlyUsers(settings), nil)}
+	head := &backuppb.ExportResponse{Header: backup.NewHeader(s.Source.Cluster(), c.Revision, settings, nil)}
 	leases := map[int64]bool{0: true}
 	if err := c.Leases(func(l *leasepb.Lease) error {
 		head.Leases, leases[l.ID] = append(head.Leases, &backuppb.Lease{Id: l.ID, Ttl: l.TTL, Remaining: l.RemainingTTL}), true

@@ -26,6 +26,7 @@ import (
 	"braid/cmd/internal/rescue/backup"
 	"braid/cmd/internal/rescue/restore"
 	"braid/cmd/internal/standby/standbypb"
+	"braid/gateway/auth"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
@@ -281,7 +282,12 @@ func (r *Recovery) build(ctx context.Context, dir string, generation uint64) err
 		return err
 	}
 	first := r.Plan.FirstRevision()
-	restored := &restore.Restored{Restored: pdpb.Restored{ID: generation, Revision: first, Floor: first}, Settings: r.directory.Settings}
+	restored := &restore.Restored{Restored: pdpb.Restored{ID: generation, Revision: first, Floor: first}}
+	// The member's own alarms stay, and so does a standby's fence, which names no member.
+	restored.Settings = slices.DeleteFunc(slices.Clone(r.directory.Settings), func(s pdpb.Setting) bool {
+		a := auth.AlarmOf(s)
+		return a != nil && slices.ContainsFunc(r.Plan.Removed, func(m pdpb.Store) bool { return uint64(m.ID) == a.MemberID })
+	})
 	restored.Recovered = true
 	for _, d := range r.directory.Regions[1:] {
 		restored.SplitKeys = append(restored.SplitKeys, d.Span.Start)

@@ -9,13 +9,10 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
-	"slices"
 
 	"braid/cmd/internal/rescue/backup"
 	"braid/cmd/internal/rescue/backup/backuppb"
-	"braid/cmd/internal/standby/standbypb"
 	"braid/mvcc"
-	"braid/pd/pdpb"
 )
 
 func (r *Recovery) createBackup() (err error) {
@@ -80,8 +77,8 @@ func (r *Recovery) export(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	settings := slices.DeleteFunc(slices.Clone(r.directory.Settings), func(s pdpb.Setting) bool { return s.Name == standbypb.SettingName })
-	first := &backuppb.ExportResponse{Header: backup.NewHeader(r.Plan.ClusterID, r.Plan.FirstRevision(), settings, r.directory.Regions)}
+	first := &backuppb.ExportResponse{Header: backup.NewHeader(r.Plan.ClusterID, r.Plan.FirstRevision(), r.directory.Settings, r.directory.Regions)}
+	first.Header.Whole = true // a raised revision has no changes
 	for id, l := range leases {
 		first.Leases = append(first.Leases, &backuppb.Lease{Id: id, Ttl: l.ttl, Remaining: l.remaining})
 	}

@@ -10,6 +10,7 @@ import (
 
 	"braid/cmd/internal/rescue/backup"
 	"braid/cmd/internal/rescue/snapfile"
+	"braid/gateway/auth"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
@@ -24,11 +25,14 @@ func RunBackup(ctx context.Context, b *backup.Reader, dir string, o Options) (*R
 func fromBackup(ctx context.Context, b *backup.Reader, dir string, o Options) (*Result, error) {
 	return install(dir, o, func(staging string, res *Result) error {
 		res.Revision, res.Floor = mvcc.Revision(b.Revision), mvcc.Revision(b.Revision)
-		if err := res.adjust(o, res.Revision); err != nil {
+		if err := res.raise(o, res.Revision); err != nil {
 			return err
 		}
 		if err := res.describe(ctx, b, b.Checksum, o); err != nil {
 			return err
+		}
+		if !b.Whole {
+			res.markPartial(mvcc.Revision(b.Revision))
 		}
 		return res.fill(staging, o, func(w *Writer) error { return writeShare(ctx, b, w, o, res) })
 	})
@@ -70,7 +74,7 @@ func (res *Result) hold() []bool {
 	return local
 }
 
-// checkSettings validates and sorts users and roles.
+// checkSettings validates settings, and returns the users and roles. Backups before release 0.4 also have alarms.
 func checkSettings(settings []pdpb.Setting) ([]pdpb.Setting, error) {
 	for _, s := range settings {
 		bucket, key, _ := strings.Cut(s.Name, "/")
@@ -82,15 +86,14 @@ func checkSettings(settings []pdpb.Setting) ([]pdpb.Setting, error) {
 			return nil, fmt.Errorf("invalid auth record %q: %w", s.Name, err)
 		}
 	}
-	slices.SortFunc(settings, func(a, b pdpb.Setting) int { return strings.Compare(a.Name, b.Name) })
-	return settings, nil
+	return auth.Records(settings), nil
 }
 
 // writeShare writes this member's keys and lease records. It does not open files that have none of its keys.
 func writeShare(ctx context.Context, b *backup.Reader, w *Writer, o Options, res *Result) error {
 	local := res.hold()
 	var files []int
-	var done, total int64
+	done, total := int64(0), int64(len(b.Deleted))
 	for i, r := range b.Ranges {
 		end := len(local)
 		if i+1 < len(b.Ranges) {
@@ -112,6 +115,12 @@ func writeShare(ctx context.Context, b *backup.Reader, w *Writer, o Options, res
 	}
 	for _, i := range files {
 		if err := b.ReadRange(ctx, i, put); err != nil {
+			return err
+		}
+	}
+	keys, _ := b.Size()
+	for i, key := range b.Deleted {
+		if err := put(&mvcc.Version{Key: key, Mod: mvcc.Revision(b.Revision), Sub: keys + int64(i)}); err != nil {
 			return err
 		}
 	}

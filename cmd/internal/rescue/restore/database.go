@@ -2,11 +2,14 @@ package restore
 
 import (
 	"context"
+	"slices"
 
 	"go.etcd.io/bbolt"
 	"go.etcd.io/etcd/server/v3/lease/leasepb"
 
 	"braid/cmd/internal/rescue/snapfile"
+	"braid/gateway/auth"
+	"braid/pd/pdpb"
 )
 
 // fromSnapshot restores a snapshot file.
@@ -23,15 +26,31 @@ func fromSnapshot(ctx context.Context, file, dir string, o Options) (*Result, er
 	return install(dir, o, func(staging string, res *Result) error {
 		res.ID = idOf(sum)
 		res.addSplitKeys(o.SplitKeys)
-		return readDatabase(ctx, db, staging, o, res)
+		if err := readDatabase(ctx, db, staging, o, res); err != nil {
+			return err
+		}
+		return snapfile.Read(db, res.checkAlarms)
 	})
+}
+
+// checkAlarms keeps a snapshot's alarms, as etcdutl does, unless it is compacted at its last revision, as Braid's are.
+func (res *Result) checkAlarms(c *snapfile.Content) error {
+	generated := c.Revision > 1 && c.Floor == c.Revision
+	res.Settings = slices.DeleteFunc(res.Settings, func(s pdpb.Setting) bool {
+		a := auth.AlarmOf(s)
+		if a != nil && !generated {
+			res.warn(`the snapshot's %v alarm is restored, and refuses writes until "etcdctl alarm disarm"`, a.Alarm)
+		}
+		return a != nil && generated
+	})
+	return nil
 }
 
 // readDatabase writes the state engine into staging and completes res, whose ID is set.
 func readDatabase(ctx context.Context, db *bbolt.DB, staging string, o Options, res *Result) error {
 	return snapfile.Read(db, func(c *snapfile.Content) error {
 		res.Revision, res.Floor = c.Revision, c.Floor
-		if err := res.adjust(o, c.Revision); err != nil {
+		if err := res.raise(o, c.Revision); err != nil {
 			return err
 		}
 		return res.fill(staging, o, func(w *Writer) error { return copyDatabase(ctx, c, w, o, res) })
@@ -62,6 +81,13 @@ func copyDatabase(ctx context.Context, c *snapfile.Content, w *Writer, o Options
 	})
 	if err == nil {
 		res.Settings, err = c.Settings()
+	}
+	if err != nil {
+		return err
+	}
+	partial, err := c.Partial()
+	if partial {
+		res.markPartial(c.Floor)
 	}
 	return err
 }

@@ -38,7 +38,7 @@ func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir
 		}
 		return install(dir, o, func(staging string, res *Result) (err error) {
 			res.Revision, res.Floor = p.Revision, p.Full.Revision
-			if err := res.adjust(o, r.Newest()); err != nil {
+			if err := res.raise(o, r.Newest()); err != nil {
 				return err
 			}
 			// The time tells copies of a repository apart that were continued separately.

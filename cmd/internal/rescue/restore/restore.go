@@ -20,6 +20,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
+	"strings"
 	"time"
 
 	"go.uber.org/zap"
@@ -27,6 +29,7 @@ import (
 	"braid/cmd/internal/disk/datadir"
 	"braid/cmd/internal/rescue/backup"
 	"braid/cmd/internal/rescue/raise"
+	"braid/gateway/auth"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -284,17 +287,26 @@ func install(dir string, o Options, build func(staging string, res *Result) erro
 // revisionMax leaves a new store as many revisions as an etcd ever has, whatever it begins with.
 const revisionMax = mvcc.Revision(1) << 62
 
-// adjust applies Bump and Compacted. newest is the highest revision that the source is known to have reached.
-func (res *Result) adjust(o Options, newest mvcc.Revision) error {
-	from, bump := res.Revision, mvcc.Revision(o.Bump)
-	if bump < 0 || bump > revisionMax-from {
-		return fmt.Errorf("--bump-revision=%d: the file is at revision %d, and a store may begin at %d at most", bump, from, revisionMax)
+// adjust applies Bump and Compacted.
+func (o *Options) adjust(r *pdpb.Restored) error {
+	if bump := mvcc.Revision(o.Bump); bump < 0 || bump > revisionMax-r.Revision {
+		return fmt.Errorf("--bump-revision=%d: the file is at revision %d, and a store may begin at %d at most", bump, r.Revision, revisionMax)
 	}
-	if res.Revision += bump; o.Compacted {
-		res.Floor = res.Revision
+	r.Revision += mvcc.Revision(o.Bump)
+	if o.Compacted {
+		r.Floor = r.Revision
+	}
+	return nil
+}
+
+// raise is adjust with warnings. newest is the highest revision that the source is known to have reached.
+func (res *Result) raise(o Options, newest mvcc.Revision) error {
+	from := res.Revision
+	if err := o.adjust(&res.Restored.Restored); err != nil {
+		return err
 	}
 	switch {
-	case bump == 0:
+	case o.Bump == 0:
 	case res.Revision <= newest:
 		res.warn("revision %d is not above %d, which clients may have seen, so their watches would miss changes; pass --bump-revision %d",
 			res.Revision, newest, raise.Above(newest)-from)
@@ -304,6 +316,14 @@ func (res *Result) adjust(o Options, newest mvcc.Revision) error {
 			raise.Above(res.Revision, raise.Rounded(newest, 0))-from, raise.Step)
 	}
 	return nil
+}
+
+// markPartial keeps watchers from a part of a revision (W6), unless that is compacted.
+func (res *Result) markPartial(rev mvcc.Revision) {
+	if rev > 1 && rev >= res.Floor {
+		res.Settings = append(res.Settings, auth.PartialSetting(rev))
+		slices.SortFunc(res.Settings, func(a, b pdpb.Setting) int { return strings.Compare(a.Name, b.Name) })
+	}
 }
 
 func (res *Result) warn(format string, args ...any) {

@@ -127,6 +127,9 @@ type Header struct {
 	EstimatedKeys int64                  `protobuf:"varint,3,opt,name=estimated_keys,json=estimatedKeys,proto3" json:"estimated_keys,omitempty"` // for progress; 0 if unknown
 	Auth          []*Setting             `protobuf:"bytes,4,rep,name=auth,proto3" json:"auth,omitempty"`
 	SplitKeys     [][]byte               `protobuf:"bytes,5,rep,name=split_keys,json=splitKeys,proto3" json:"split_keys,omitempty"` // the region boundaries that an operator chose, ascending
+	// Whole says that deleted has all keys that the revision deleted.
+	Whole         bool     `protobuf:"varint,6,opt,name=whole,proto3" json:"whole,omitempty"`
+	Deleted       [][]byte `protobuf:"bytes,7,rep,name=deleted,proto3" json:"deleted,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -192,6 +195,20 @@ func (x *Header) GetAuth() []*Setting {
 func (x *Header) GetSplitKeys() [][]byte {
 	if x != nil {
 		return x.SplitKeys
+	}
+	return nil
+}
+
+func (x *Header) GetWhole() bool {
+	if x != nil {
+		return x.Whole
+	}
+	return false
+}
+
+func (x *Header) GetDeleted() [][]byte {
+	if x != nil {
+		return x.Deleted
 	}
 	return nil
 }
@@ -283,7 +300,7 @@ func (x *Key) GetLease() int64 {
 type Lease struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Id            int64                  `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
-	Ttl           int64                  `protobuf:"varint,2,opt,name=ttl,proto3" json:"ttl,omitempty"`             // seconds
+	Ttl           int64                  `protobuf:"varint,2,opt,name=ttl,proto3" json:"ttl,omitempty"`             // seconds; 0 if the lease ended before it could be read
 	Remaining     int64                  `protobuf:"varint,3,opt,name=remaining,proto3" json:"remaining,omitempty"` // seconds at the last checkpoint; 0 means ttl
 	Spans         []*Span                `protobuf:"bytes,4,rep,name=spans,proto3" json:"spans,omitempty"`          // cover the attached keys; set only in files
 	unknownFields protoimpl.UnknownFields
@@ -462,7 +479,7 @@ const file_cmd_internal_rescue_backup_backuppb_backup_proto_rawDesc = "" +
 	"\x0eExportResponse\x12/\n" +
 	"\x06header\x18\x01 \x01(\v2\x17.braid.backup.v1.HeaderR\x06header\x12(\n" +
 	"\x04keys\x18\x02 \x03(\v2\x14.braid.backup.v1.KeyR\x04keys\x12.\n" +
-	"\x06leases\x18\x03 \x03(\v2\x16.braid.backup.v1.LeaseR\x06leases\"\xb7\x01\n" +
+	"\x06leases\x18\x03 \x03(\v2\x16.braid.backup.v1.LeaseR\x06leases\"\xe7\x01\n" +
 	"\x06Header\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12\x1a\n" +
@@ -470,7 +487,9 @@ const file_cmd_internal_rescue_backup_backuppb_backup_proto_rawDesc = "" +
 	"\x0eestimated_keys\x18\x03 \x01(\x03R\restimatedKeys\x12,\n" +
 	"\x04auth\x18\x04 \x03(\v2\x18.braid.backup.v1.SettingR\x04auth\x12\x1d\n" +
 	"\n" +
-	"split_keys\x18\x05 \x03(\fR\tsplitKeys\"\xa9\x01\n" +
+	"split_keys\x18\x05 \x03(\fR\tsplitKeys\x12\x14\n" +
+	"\x05whole\x18\x06 \x01(\bR\x05whole\x12\x18\n" +
+	"\adeleted\x18\a \x03(\fR\adeleted\"\xa9\x01\n" +
 	"\x03Key\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12'\n" +
 	"\x0fcreate_revision\x18\x02 \x01(\x03R\x0ecreateRevision\x12!\n" +
