@@ -7,7 +7,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"strings"
 	"sync"
 	"time"
 
@@ -21,6 +20,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/endpoint"
 	"braid/cmd/internal/rescue/changes"
 	"braid/cmd/internal/rescue/continuous"
 	"braid/cmd/internal/rescue/repository"
@@ -71,6 +71,11 @@ func (f *continuousFlags) check() error {
 		problem = "--full-interval must be at least 1s"
 	case o.Retention < 0:
 		problem = "--retention must not be negative"
+	case f.metrics != "":
+		e, err := endpoint.Parse(f.metrics)
+		if f.metrics = e.Address; err != nil || e.Scheme != "" && e.Scheme != "http" {
+			problem = "--listen-metrics must be HOST:PORT or http://HOST:PORT"
+		}
 	}
 	if problem != "" {
 		return &config.UsageError{Msg: problem}
@@ -124,7 +129,7 @@ func (f *continuousFlags) run(ctx context.Context, client *clientFlags, dest des
 }
 
 func serveMetrics(address string, metrics prometheus.Gatherer, log *zap.Logger) (stop func(), err error) {
-	listener, err := net.Listen("tcp", strings.TrimPrefix(address, "http://"))
+	listener, err := net.Listen("tcp", address)
 	if err != nil {
 		return nil, fmt.Errorf("--listen-metrics: %w", err)
 	}

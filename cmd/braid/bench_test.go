@@ -251,11 +251,12 @@ func TestBenchRefuses(t *testing.T) {
 			t.Errorf("braid %s: status %d, %q, want %q", args, cmd.ProcessState.ExitCode(), stderr.String(), want)
 		}
 	}
+	const noPort = "braid: \"foo\": an endpoint is HOST:PORT without a path, such as 10.0.0.1:2379 or https://[::1]:2379\n"
 	for args, want := range map[string]string{
 		"bench put --endpoints=127.0.0.1:1": "braid: 127.0.0.1:1 does not answer: connection refused\n",
-		"bench put --endpoints=foo":         "braid: foo does not answer: missing port in address\n",
+		"bench put --endpoints=foo":         noPort,
 		"pd status --endpoints=127.0.0.1:1": "braid: 127.0.0.1:1: no connection: connection refused\n",
-		"pd status --endpoints=foo":         "braid: foo: no connection: missing port in address\n",
+		"pd status --endpoints=foo":         noPort,
 	} {
 		out, err := program(t, "idle", strings.Fields(args)...).CombinedOutput()
 		if err == nil || string(out) != want {

@@ -79,6 +79,8 @@ func (f *destinationFlags) open(location string) (d destination, err error) {
 	bucket, err := objstore.NewS3(location, o)
 	if errors.Is(err, objstore.ErrNoCredentials) {
 		return d, fmt.Errorf("%w; to use an AWS role, pass --s3-instance-credentials", err)
+	} else if _, wrong := errors.AsType[objstore.OptionError](err); wrong {
+		return d, usage(err)
 	} else if err != nil {
 		return d, err
 	}

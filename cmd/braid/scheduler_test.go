@@ -25,7 +25,7 @@ func TestSchedulerOutput(t *testing.T) {
 		format, want string
 	}{
 		{operators, "", "region 7 move n1 to n2 repair 3s copying data the scheduler is paused"},
-		{operators, "json", `"kind": "move", "region": 7, "fromStore": 1, "toStore": 2`},
+		{operators, "json", `"kind": "move", "region": 7, "fromStore": 1, "fromStoreHex": "1", "fromStoreName": "n1", "toStore": 2`},
 		{status, "", "n1 a lost 50% 1.0 MiB 2 30/s 10/s"},
 		{status, "", `900 requests/s and is not split because of a single hot key: "k"`},
 		{status, "json", `"bytes": 1048576, "leaders": 2, "replicaLoad": 30, "leaderLoad": 10`},

@@ -73,7 +73,7 @@ var examples = []string{
 	"bench lease expiry --leases=1 --ttl=1",
 	"bench kubernetes --nodes=1 --warm-up=0 --duration=100ms --write-p99=1m --watch-lag=1m",
 	"bench compare --render --keep=$DOCS/compare.json",
-	"bench scale --nodes=3 --systems=single --clients=3 --keys=1000 --settle=0 --duration=100ms --no-cpu-quota --dir=.",
+	"bench scale --nodes=3 --systems=single --clients=30 --keys=1000 --settle=0 --duration=1s --no-cpu-quota --dir=.",
 	"backup saved",
 	"+ backup saved --verify",
 	"restore saved",
@@ -141,6 +141,12 @@ func TestCommandTree(t *testing.T) {
 		if has && (cmd.Flag("write-out") == nil || cmd.Flag("write-out").Shorthand != "o" || cmd.Flag("w") == nil) {
 			t.Errorf("%s lacks -o or -w", path)
 		}
+	}
+	for _, line := range []string{
+		"cluster start --nodes=0", "backup unused --encrypt-to=x", "backup unused --verify --generate-key", "backup unused --continuous --listen-metrics=x",
+		"restore s3://", "restore s3://bucket --s3-endpoint=x", "store list --command-timeout=-1s", "store list --endpoints=127.0.0.1",
+	} {
+		expectUsageError(t, line)
 	}
 	for _, example := range examples {
 		line := strings.TrimLeft(example, "+? ")

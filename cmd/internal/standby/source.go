@@ -43,12 +43,20 @@ func SourceConfig(flags *config.Standby, log *zap.Logger) (c changes.Config, err
 	return c, nil
 }
 
+type refusedPassword struct {
+	cause error
+	hint  string
+}
+
+func (e refusedPassword) Error() string { return rpctypes.ErrAuthFailed.Error() + "; " + e.hint }
+func (e refusedPassword) Unwrap() error { return e.cause }
+
 // explainLogin adds a hint, if there is one, to the refusal of a password.
 func explainLogin(hint string) grpc.UnaryClientInterceptor {
 	return func(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
 		err := invoke(ctx, method, req, resp, conn, opts...)
 		if hint != "" && changes.Is(err, rpctypes.ErrAuthFailed) {
-			return fmt.Errorf("%w; %s", err, hint)
+			return refusedPassword{err, hint}
 		}
 		return err
 	}

@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
@@ -58,6 +57,11 @@ type S3 struct {
 	verified atomic.Bool // the server honours conditional writes
 }
 
+// OptionError is a location or an option that is wrong as written.
+type OptionError string
+
+func (e OptionError) Error() string { return string(e) }
+
 // NewS3 returns the store at s3://BUCKET/PREFIX. It does not contact the server.
 func NewS3(location string, o S3Options) (*S3, error) {
 	o.RetryTimeout = cmp.Or(o.RetryTimeout, DefaultRetryTimeout)
@@ -76,7 +80,7 @@ func NewS3(location string, o S3Options) (*S3, error) {
 	case o.SSE == "AES256" && o.KMSKey == "":
 		s.sse = encrypt.NewSSE()
 	case o.SSE != "" || o.KMSKey != "":
-		err = errors.New(`invalid server-side encryption: it is "AES256" or "aws:kms", and only the latter takes a key`)
+		err = OptionError(`invalid server-side encryption: it is "AES256" or "aws:kms", and only the latter takes a key`)
 	}
 	if err != nil {
 		return nil, err
@@ -133,10 +137,10 @@ func (s *S3) parseLocation(location string) error {
 	s.bucket, s.prefix, _ = strings.Cut(strings.TrimSuffix(rest, "/"), "/")
 	// The text stays out of the error: it may have credentials.
 	if !isS3 || strings.Contains(s.bucket, ":") || s3utils.CheckValidBucketName(s.bucket) != nil {
-		return errors.New("invalid bucket name: the form is s3://BUCKET/PREFIX, without a host or credentials")
+		return OptionError("invalid bucket name: the form is s3://BUCKET/PREFIX, without a host or credentials")
 	}
 	if strings.Contains(s.prefix, "?") || s.prefix != "" && CheckName(s.prefix) != nil {
-		return errors.New(`invalid prefix in the s3:// URL: it takes no "?" parameters, and no element may be empty or start with a dot`)
+		return OptionError(`invalid prefix in the s3:// URL: it takes no "?" parameters, and no element may be empty or start with a dot`)
 	}
 	if s.prefix != "" {
 		s.prefix += "/"
@@ -147,7 +151,7 @@ func (s *S3) parseLocation(location string) error {
 func parseEndpoint(text string) (*url.URL, error) {
 	u, err := url.Parse(text)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || u.User != nil || strings.Trim(u.Path, "/") != "" || u.RawQuery != "" {
-		return nil, errors.New("invalid S3 endpoint: the form is https://HOST[:PORT] or http://HOST[:PORT], without a bucket or credentials")
+		return nil, OptionError("invalid S3 endpoint: the form is https://HOST[:PORT] or http://HOST[:PORT], without a bucket or credentials")
 	}
 	return u, nil
 }
