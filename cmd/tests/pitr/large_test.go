@@ -6,7 +6,9 @@ import (
 	"math/rand/v2"
 	"strconv"
 	"strings"
+	"syscall"
 	"testing"
+	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
@@ -17,6 +19,9 @@ import (
 var backlogValue = flag.Int("pitr.value", 16<<10, "bytes of each value in the measured backlog")
 
 const bulkOps = 5000
+
+// slowRequests lengthens etcd's request timeout, which a large deletion exceeds on a busy machine.
+const slowRequests = "--election-timeout=30000"
 
 var bulkTransactions = fmt.Sprint("--max-txn-ops=", bulkOps)
 
@@ -47,21 +52,25 @@ func (r *repository) expectNoHole() {
 
 // Asked for fragments, etcd would need minutes for each watch of the deletion.
 func TestLargeDeletionOnEtcd(t *testing.T) {
-	source, r := newCluster(t, get(etcdbin.Etcd())(t), 1, bulkTransactions).start(), newRepository(t)
+	source, r := newCluster(t, get(etcdbin.Etcd())(t), 1, bulkTransactions, slowRequests).start(), newRepository(t)
 	b := r.backup(source).await(source.put("k", "1"))
-	source.putMany("/deleted/", 100_000)
+	b.await(source.putMany("/deleted/", 100_000))
+	before := source.cpu()
 	b.await(source.deletePrefix("/deleted/")).stop()
 	r.backup(source).await(source.put("k", "2")).stop()
+	t.Logf("etcd used %v of CPU for the keys, and %v for the deletion and a restart of the backup", before, source.cpu()-before)
 	r.expectNoHole()
 	r.expect("k=2")
 }
 
 func TestCompactionAfterLargeDeletion(t *testing.T) {
 	source, r := newBraid(t, 1, bulkTransactions).start(), newRepository(t)
+	source.putMany("/deleted/", 30_000)
 	b := r.backup(source).await(source.put("k", "1"))
-	b.await(source.putMany("/deleted/", 30_000))
+	b.signal(syscall.SIGSTOP) // so that the compaction always comes first
 	deleted := source.deletePrefix("/deleted/")
-	get(source.client.Compact(t.Context(), source.put("k", "2"), clientv3.WithCompactPhysical()))(t)
+	get(source.client.Compact(t.Context(), source.put("k", "2")))(t)
+	b.signal(syscall.SIGCONT)
 	b.await(source.put("k", "3")).stop()
 	r.expectNoHole()
 	r.expect("k=1", toRevision(deleted))
@@ -69,7 +78,7 @@ func TestCompactionAfterLargeDeletion(t *testing.T) {
 
 // readBacklog lets a backup read a backlog of large values on etcd, and returns its peak memory in MiB.
 func readBacklog(t *testing.T, r *repository, mib, valueBytes int) int {
-	source := newCluster(t, get(etcdbin.Etcd())(t), 1, "--quota-backend-bytes=68719476736", "--unsafe-no-fsync").start()
+	source := newCluster(t, get(etcdbin.Etcd())(t), 1, "--quota-backend-bytes=68719476736", "--unsafe-no-fsync", slowRequests).start()
 	defer source.wipe()
 	r.backup(source).await(source.put("k", "first")).stop()
 	random := rand.NewChaCha8([32]byte{})
@@ -81,7 +90,8 @@ func readBacklog(t *testing.T, r *repository, mib, valueBytes int) int {
 	}
 	must(t, group.Wait())
 	last := source.put("k", "last")
-	b := r.backup(source).await(last)
+	b := r.backup(source)
+	b.awaitMetric("braid_backup_revision", patience*time.Duration(1+mib/32), func(v float64) bool { return v >= float64(last) })
 	peak := peakMiB(b.cmd.Process.Pid)
 	b.stop()
 	r.expectNoHole()

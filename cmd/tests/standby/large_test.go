@@ -9,6 +9,9 @@ import (
 
 const bulkOps = 5000
 
+// slowRequests lengthens etcd's request timeout, which a large deletion exceeds on a busy machine.
+const slowRequests = "--election-timeout=30000"
+
 var bulkTransactions = fmt.Sprint("--max-txn-ops=", bulkOps)
 
 // putMany writes a multiple of bulkOps keys.
@@ -37,7 +40,7 @@ func TestLargeDeletionOnEtcd(t *testing.T) {
 		if p.name == braid.name {
 			t.Skip("see TestCompactionAfterLargeDeletion")
 		}
-		source := startSource(t, p, 1, bulkTransactions)
+		source := startSource(t, p, 1, bulkTransactions, slowRequests)
 		source.putMany("/deleted/", 100_000)
 		lease := source.grant(3600)
 		source.putMany("/leased/", 60_000, clientv3.WithLease(lease))
@@ -61,11 +64,14 @@ func TestCompactionAfterLargeDeletion(t *testing.T) {
 	forSources(t, []program{braid}, func(t *testing.T, p program) {
 		source := startSource(t, p, 1, bulkTransactions)
 		source.putMany("/deleted/", 30_000)
+		source.put("/before", "")
 		s := startStandby(source, 1)
 		source.put("/before", "")
 		s.catchUp()
+		must(t, s.Nodes[0].Pause()) // so that the compaction always comes first
 		must(t, errOf(source.kv().Delete(bounded(t), "/deleted/", clientv3.WithPrefix())))
 		source.compact(source.put("/after", ""))
+		must(t, s.Nodes[0].Resume())
 		s.checkKeys(2)
 	})
 }
