@@ -121,6 +121,28 @@ func TestS3(t *testing.T) {
 		r.refusesRestore("is missing")
 	})
 
+	t.Run("emptied bucket", func(t *testing.T) {
+		r, _ := open(t, "emptied")
+		source, work := newBraid(t, 1).start(), "--work-dir="+t.TempDir()
+		b := r.backup(source, work).await(source.put("k", "1"))
+		eventually(t, patience, func() error {
+			left := get(server.List("emptied"))(t)
+			for _, key := range left {
+				if err := server.Delete(key); err != nil {
+					return err
+				}
+			}
+			if len(left) > 0 || !strings.Contains(b.log(), "the repository has disappeared") {
+				return fmt.Errorf("the backup still writes: %q", left)
+			}
+			return nil
+		})
+		b.kill()
+		r.refuses("has disappeared", "backup", continuous(source, work)...)
+		r.backup(source, work, "--new-repository").await(source.put("k", "2")).stop()
+		r.expect("k=2")
+	})
+
 	t.Run("one-off backup", func(t *testing.T) {
 		r, _ := open(t, "once")
 		source := newBraid(t, 1).start()

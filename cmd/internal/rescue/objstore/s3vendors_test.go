@@ -66,7 +66,7 @@ func TestS3KeepsAnAmazonEndpoint(t *testing.T) {
 	}
 }
 
-func TestS3ServerSideEncryption(t *testing.T) {
+func TestS3EncryptionHeader(t *testing.T) {
 	for _, c := range [][2]string{{"AES256", ""}, {"aws:kms", ""}, {"aws:kms", "alias/backups"}} {
 		m := newMock(t, func(w http.ResponseWriter, r *http.Request) bool {
 			var want [2]string
