@@ -227,6 +227,14 @@ func TestStandbyWithoutTheUsersRefusesReads(t *testing.T) {
 	if _, err := standbypb.NewStandbyClient(c.nodes[0].conn).Force(within(t), force); !strings.Contains(fmt.Sprint(err), "cannot log in") {
 		t.Fatal(err)
 	}
+
+	c.eventually("the refusal is recorded", func() bool { return c.nodes[0].n.standby.Report().State.UsersUnsafe })
+	c.stop(c.nodes...)
+	r, err := recovery.Prepare(within(t), recovery.Options{Dir: c.nodes[0].cfg.DataDir, Backup: filepath.Join(t.TempDir(), "backup")})
+	c.noError(err)
+	if c.noError(r.Close()); !strings.Contains(r.Plan.String(), "users are outdated") {
+		t.Error(r.Plan.String())
+	}
 }
 
 func TestStandbyPausesDuringItsOwnAlarm(t *testing.T) {

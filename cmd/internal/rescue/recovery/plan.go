@@ -5,6 +5,7 @@ import (
 	"strings"
 
 	"braid/cmd/internal/rescue/raise"
+	"braid/cmd/internal/standby/standbypb"
 	"braid/mvcc"
 	"braid/pd/pdpb"
 )
@@ -27,6 +28,8 @@ type Plan struct {
 	Damaged []string
 	// SettingsBehind is set if a change of users, roles or alarms is known to be missing.
 	SettingsBehind bool
+	// standby is set if the cluster is one.
+	standby *standbypb.State
 }
 
 // FirstRevision is where the new cluster starts and is compacted.
@@ -46,6 +49,12 @@ func (p *Plan) Losses() []string {
 	}
 	if p.SettingsBehind {
 		losses = append(losses, "The latest changes of users, roles or alarms are lost.")
+	}
+	if p.standby != nil {
+		losses = append(losses, "The cluster is a standby: a lease whose TTL it had not read gets 60 seconds.")
+	}
+	if p.standby.GetUsersUnsafe() {
+		losses = append(losses, "Warning: the standby's users are outdated. A restore admits clients that its source refused, perhaps without authentication.")
 	}
 	return append(losses, fmt.Sprintf("History is discarded: the cluster restarts at revision %d, compacted there.", p.FirstRevision()),
 		fmt.Sprintf("Warning: %s, recover with --to-backup and restore that with --bump-revision %d.", raise.Unseen, raise.Step), LockWarning)

@@ -194,7 +194,8 @@ func (r *Recovery) plan(ctx context.Context) error {
 		return err
 	}
 	r.directory, r.mode = h.machine.Directory(), mode
-	switch state, err := standbypb.Find(r.directory.Settings); {
+	state, err := standbypb.Find(r.directory.Settings)
+	switch {
 	case err != nil:
 		return err
 	case state.Writable():
@@ -209,6 +210,9 @@ func (r *Recovery) plan(ctx context.Context) error {
 		}
 	}
 	p := Plan{ClusterID: id.ClusterID, Member: pdpb.Store{ID: id.StoreID, Name: id.Name}, Newest: h.newest(), ToBackup: r.backup != nil}
+	if !state.Writable() {
+		p.standby, p.Newest = state, max(p.Newest, mvcc.Revision(state.SourceRevision))
+	}
 	for _, m := range r.directory.Stores {
 		if m.ID == id.StoreID {
 			p.Member.PeerURLs = m.PeerURLs
