@@ -54,6 +54,8 @@ type cutOver struct {
 	proof   *proof
 	log     *zap.Logger
 
+	// users is the source's state at the last check.
+	users auth.State
 	// proposed says that the promotion may take effect.
 	proposed bool
 	step     string
@@ -332,7 +334,7 @@ func (c *cutOver) checkUsers(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if state != auth.StateOf(v.settings) {
+	if c.users = state; state != auth.StateOf(v.settings) {
 		return errUsersDiffer
 	}
 	if err := c.s.cfg.CheckRoot(ctx); err != nil { // the gateway may have admitted the caller under earlier users
@@ -458,5 +460,9 @@ func (c *cutOver) checkFence(ctx context.Context, last mvcc.Revision) error {
 	if head != last {
 		return standbypb.Refusal(fmt.Sprintf("the source went from revision %d to %d despite the fence", last, head))
 	}
-	return c.checkUsers(ctx)
+	before := c.users
+	if err := c.checkUsers(ctx); err != nil || c.users == before {
+		return err
+	}
+	return errUsersDiffer // also if the follower has already copied the change
 }

@@ -24,12 +24,14 @@ type need int
 const (
 	needsPromotion need = iota // the default, so that a new method of etcd is refused
 	needsData
-	needsUsers // the call is authorized by the standby's users, and neither reads nor writes keys
+	needsUsers     // the call is authorized by the standby's users, and neither reads nor writes keys
+	needsNoRefusal // the same for a report, which may also say why the source has never responded
 	needsNothing
 )
 
 var (
-	adminServices = []string{"/etcdserverpb.Cluster/", "/braid.admin.v1.", "/braid.doctor.v1.", "/status/"}
+	adminServices  = []string{"/etcdserverpb.Cluster/", "/braid.admin.v1."}
+	reportServices = []string{"/braid.doctor.v1.", "/status/"}
 	// The standby's own service explains a refusal. Its promotions check the users themselves.
 	openServices = []string{"/braid.standby.v1.", "/grpc."}
 )
@@ -58,6 +60,8 @@ func needOf(method string, req any) need {
 		switch has := func(service string) bool { return strings.HasPrefix(method, service) }; {
 		case slices.ContainsFunc(adminServices, has):
 			return needsUsers
+		case slices.ContainsFunc(reportServices, has):
+			return needsNoRefusal
 		case slices.ContainsFunc(openServices, has):
 			return needsNothing
 		}
@@ -101,8 +105,9 @@ func (s *Service) Admit(ctx context.Context, method string, req any) error {
 		return nil
 	}
 	need := needOf(method, req)
+	keyless := need == needsUsers || need == needsNoRefusal
 	switch starting := s.cfg.Cluster.Directory() == nil; {
-	case need == needsNothing, starting && need == needsUsers: // any node may be asked why it does not start
+	case need == needsNothing, starting && keyless: // any node may be asked why it does not start
 		return nil
 	case starting:
 		return refusal(whyLoading, req)
@@ -127,13 +132,13 @@ func (s *Service) Admit(ctx context.Context, method string, req any) error {
 		switch {
 		case err != nil:
 			return status.Error(codes.Internal, err.Error())
-		case v.state.Writable():
+		case v.state.Writable(), need == needsNoRefusal && s.polled.Load().unknown(v):
 			return nil
-		case !renewal && need != needsUsers && !v.state.Complete():
+		case !renewal && !keyless && !v.state.Complete():
 			return refusal(whyLoading, req)
 		case need != needsPromotion && s.refuses(v):
 			return refusal(whyUsers, req)
-		case need == needsUsers, need == needsData && v.state.Phase != standbypb.Phase_FORCING:
+		case keyless, need == needsData && v.state.Phase != standbypb.Phase_FORCING:
 			return nil
 		case !renewal && v.state.Phase != standbypb.Phase_CUTOVER && v.state.Phase != standbypb.Phase_FORCING:
 			return refusal(why, req)

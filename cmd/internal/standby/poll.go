@@ -58,8 +58,12 @@ func (p poll) next(local, remote auth.State, head mvcc.Revision, err error) *pol
 // outdated reports whether the users in v may admit a client that the source refuses. Before its first snapshot a
 // standby has no users, which is safe only if the source is known to have authentication off.
 func (p *poll) outdated(v view) bool {
-	unknown := v.state.SourceCluster == 0 && !p.responded
-	return unknown || v.state.UsersUnsafe || p.least.Enabled && auth.StateOf(v.settings).Before(p.least)
+	return p.unknown(v) || v.state.UsersUnsafe || p.least.Enabled && auth.StateOf(v.settings).Before(p.least)
+}
+
+// unknown reports whether the standby has nothing from its source yet, not even a refusal.
+func (p *poll) unknown(v view) bool {
+	return v.state.SourceCluster == 0 && !v.state.UsersUnsafe && !p.responded && !p.least.Enabled
 }
 
 // current reports whether the last request found the users in v.
