@@ -57,3 +57,22 @@ func TestLargeRevisionsInTheBacklog(t *testing.T) {
 		}
 	}
 }
+
+// Reads wait for a large deletion. A new watch would not be current, and lose it to a compaction.
+func TestWatchOutlastsReadsThatTimeOut(t *testing.T) {
+	f, source := newFake(t)
+	f.braid = true
+	st := follow(t, source, Cursor{Revision: 1}, SpoolOptions{})
+	eventually(t, func() bool { return st.State(1).Verified })
+	f.locked(func() { f.timeouts = 2 })
+	eventually(t, func() (over bool) { f.locked(func() { over = f.timeouts == 0 }); return over })
+	f.write("k=v")
+	if _, err := st.Next(patient(t), 0); err != nil {
+		t.Fatal(err)
+	}
+	f.locked(func() {
+		if f.fragmenting != 1 {
+			t.Errorf("%d watches were opened", f.fragmenting)
+		}
+	})
+}

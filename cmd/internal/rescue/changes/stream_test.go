@@ -42,6 +42,8 @@ type fake struct {
 	onePass bool
 	// fragmenting counts the watches that asked for fragments.
 	fragmenting int
+	// timeouts is how many of the next reads time out.
+	timeouts int
 }
 
 func newFake(t *testing.T) (*fake, *Source) {
@@ -93,6 +95,10 @@ func (f *fake) header() *pb.ResponseHeader {
 func (f *fake) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	if f.timeouts > 0 {
+		f.timeouts--
+		return nil, context.DeadlineExceeded
+	}
 	if r.Revision > 0 && r.Revision < f.floor {
 		return nil, rpctypes.ErrGRPCCompacted
 	}
