@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/health/grpc_health_v1"
 )
 
@@ -51,7 +52,7 @@ func TestWrongSchemeIsNamed(t *testing.T) {
 		{"https", plain.Listener.Addr().String()}: "use http://",
 		{"http", hangsUp.Addr().String()}:         "",
 	} {
-		conn, err := e.Dial(&tls.Config{})
+		conn, err := e.Dial(credentials.NewTLS(&tls.Config{}))
 		if err != nil {
 			t.Fatal(err)
 		}
