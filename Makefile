@@ -17,7 +17,7 @@ BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xar
 # Packages with goroutines. The simulator and the planner have one, and would only be slow.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
 
-.PHONY: help build install uninstall dist run etcdctl test race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership recovery standby migration pitr availability doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes helm pgo ci
+.PHONY: help build install uninstall dist run etcdctl test race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership recovery standby migration pitr operator-day availability doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes helm pgo ci
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -93,6 +93,9 @@ migration: ## move Kubernetes and Patroni from an etcd with 2 GiB (KUBERNETES_PR
 
 pitr: ## continuous backups, restores and S3, with SeaweedFS (ARGS)
 	cd cmd/tests && $(GO) test ./pitr ./s3 -count=1 -p 1 -timeout 30m $(ARGS)
+
+operator-day: ## a standby and a continuous backup through a long random day; Linux (ARGS)
+	cd cmd/tests && $(GO) test ./operatorday -count=1 -v -timeout 2h -decks 3 -members 3 -points 0 $(ARGS)
 
 availability: ## bad links, slow disks, pauses and restarts on braid and on etcd; needs root (ARGS)
 	cd cmd/tests && $(GO) run ./availability $(ARGS)
