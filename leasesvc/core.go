@@ -141,6 +141,7 @@ type lease struct {
 	checks time.Duration // when what is left is recorded next; 0 never
 	state  leaseState
 	failed uint8 // how often an Expire did, or the most that this can count
+	graces uint8 // short outages of pd that have extended it since its last renewal (L9)
 	// recording: a Checkpoint is on its way. A renewal waits for it, else the record could come to
 	// say less than what the client was promised.
 	recording bool
@@ -463,7 +464,7 @@ func (c *Core) Renew(region pdpb.RegionID, id int64, now time.Duration) (out Out
 		return Renewed, 0, Action{Kind: Checkpoint, Region: region, Term: h.term, ID: id, Grant: l.grant}
 	}
 	// Never earlier: a new leader's extension covers what the old one may still promise (L6).
-	l.deadline, l.estimated = max(l.deadline, now+l.ttl), false
+	l.deadline, l.estimated, l.graces = max(l.deadline, now+l.ttl), false, 0
 	// The queue holds an earlier time and corrects itself when that comes.
 	return Renewed, int64(l.ttl / time.Second), forget
 }

@@ -18,6 +18,10 @@ type probe struct {
 // restartTimeouts is after how many election timeouts of an outage leases restart, as after an election in etcd.
 const restartTimeouts = 5
 
+// gracesMax is how many short outages extend a lease between two renewals. Otherwise no lease would expire while pd
+// is only slow, and responds to every probe late.
+const gracesMax = 5
+
 // grace is the least time that a lease has after an outage, before the limit of its TTL. A short outage gives only
 // its own length, so that occasional stalls do not keep long leases alive for ever.
 func grace(outage, extend time.Duration) time.Duration {
@@ -51,13 +55,19 @@ func (c *Core) Probe(now time.Duration) bool {
 // Probed tells that pd has responded to the open probe.
 func (c *Core) Probed(now time.Duration) {
 	if c.inOutage(now) && !c.NoGrace {
-		most := grace(now-c.probe.sent, c.o.Extend)
+		outage := now - c.probe.sent
+		most, short := grace(outage, c.o.Extend), outage < restartTimeouts*c.o.Extend
 		for _, h := range c.next {
 			for _, l := range h.queue {
 				// An expiry that has failed may still be executed, so its lease must not be renewed (L5).
-				if l.failed == 0 {
-					l.deadline, l.estimated = max(l.deadline, now+min(l.left(), most)+c.o.Extend), false
+				if l.failed > 0 || short && l.graces == gracesMax {
+					continue
 				}
+				least := now + min(l.left(), most) + c.o.Extend
+				if short && least > l.deadline {
+					l.graces++
+				}
+				l.deadline, l.estimated = max(l.deadline, least), false
 			}
 		}
 	}

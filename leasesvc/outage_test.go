@@ -65,6 +65,31 @@ func TestOutageOfPD(t *testing.T) {
 	}
 }
 
+// An overloaded pd responds to every probe late. Only the lease that is renewed outlasts that.
+func TestSlowPDDelaysExpiryOnly(t *testing.T) {
+	const renewed, latency = outageLease + 1, 1500 * time.Millisecond
+	c := probingCore(2)
+	c.Changed(outageRegion, renewed, &regionpb.LeaseRecord{Grant: 1, TTL: 2}, 0)
+	var expired []int64
+	for now := time.Second; now < time.Minute; {
+		if !c.Probe(now) {
+			t.Fatalf("no probe at %v", now)
+		}
+		now += latency
+		c.Probed(now)
+		for _, a := range c.Tick(now, nil) {
+			expired = append(expired, a.ID)
+		}
+		c.Confirmed(outageRegion, outageTerm, now)
+		if out, _, _ := c.Renew(outageRegion, renewed, now); out != Renewed {
+			t.Fatalf("at %v the renewal has outcome %d", now, out)
+		}
+	}
+	if len(expired) != 1 || expired[0] != outageLease {
+		t.Errorf("leases %v expired, want only %d", expired, outageLease)
+	}
+}
+
 // An expiry that has failed may still take effect.
 func TestOutageRevivesNoExpiredLease(t *testing.T) {
 	c := probingCore(10)
