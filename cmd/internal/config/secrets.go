@@ -21,8 +21,11 @@ var (
 	privateKey = regexp.MustCompile(`(?is)AGE-SECRET-KEY-[\w-]{20,}|-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*-----|$)`)
 	// urlUser matches the user info of a URL in any text.
 	urlUser = regexp.MustCompile(`://[^\s,"/]*(:[^\s,"]*)?@`)
-	// addressUser matches the user info in a list of addresses, which may lack their schemes or have members' names.
-	addressUser = regexp.MustCompile(`(^|,)(\s*(?:[^,=:@]*=)?(?:\w+://)?)[^,]*@`)
+	// addressUser matches the user info in a list of addresses, which may lack their schemes.
+	addressUser = regexp.MustCompile(`(^|,)(\s*(?:\w+://)?)[^,]*@`)
+	// memberName and memberUser match the parts of --initial-cluster, where a name may have an at sign too.
+	memberName  = regexp.MustCompile(`(^|,)[^,=/]*=`)
+	memberUser  = regexp.MustCompile(`(^|,)([^,=/]*=\s*\w+://)[^,]*@`)
 	addressFlag = regexp.MustCompile(`-urls$|endpoints?$|-address$|^(initial-cluster|standby-of|listen-metrics)$`)
 	// yamlAlias matches the parser's error for an unquoted value that begins with an asterisk.
 	yamlAlias = regexp.MustCompile(`unknown anchor '[^']*'`)
@@ -42,6 +45,9 @@ func holdsSecret(flag string) bool {
 
 // mayHaveUser reports whether a flag's value is a list of addresses with user info. The path of a socket is not.
 func mayHaveUser(flag, v string) bool {
+	if flag == "initial-cluster" {
+		v = memberName.ReplaceAllString(v, "$1")
+	}
 	return addressFlag.MatchString(flag) && strings.Contains(v, "@") && !strings.Contains(v, "unix:") && !strings.Contains(v, "unixs:")
 }
 
@@ -68,7 +74,10 @@ func (f *Flag) withoutSecrets(v string) (string, error) {
 	case f.secret:
 	case privateKey.MatchString(v):
 		return "", errors.New("give the name of the key's file, not the key")
-	case mayHaveUser(f.Name, v) && f.Name != "standby-of":
+	case !mayHaveUser(f.Name, v) || f.Name == "standby-of":
+	case f.Name == "initial-cluster":
+		return memberUser.ReplaceAllString(v, "$1$2"), nil
+	default:
 		return addressUser.ReplaceAllString(v, "$1$2"), nil
 	}
 	return v, nil

@@ -29,6 +29,18 @@ func TestLeadingZeros(t *testing.T) {
 	}
 }
 
+// A member's name may have an at sign, as that of a systemd instance does.
+func TestMemberNameIsNoUserInfo(t *testing.T) {
+	const want = "etcd@1=http://a:2380,etcd@2=http://b:2380"
+	for value, warns := range map[string]bool{want: false, "etcd@1=http://u:p=@w@a:2380,etcd@2=http://u@b:2380": true} {
+		p := parse(t, []string{"--initial-cluster=" + value})
+		warned := slices.ContainsFunc(p.Notices, func(n Notice) bool { return strings.Contains(n.Text, "password") })
+		if got := Lookup("initial-cluster").value.get(p.Config); got != want || warned != warns {
+			t.Errorf("%s: got %s; warned: %v", value, got, warned)
+		}
+	}
+}
+
 func TestEveryDurationTakesDays(t *testing.T) {
 	for i := range Table {
 		if f := &Table[i]; f.Kind == Duration && f.Fate == Implemented {
