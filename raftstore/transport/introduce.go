@@ -39,7 +39,7 @@ func introduced(ctx context.Context) bool {
 }
 
 // Introduce sends a request to the Gatekeeper at a peer URL. It is for stores that do not know their id yet, and
-// needs only cfg.TLS and cfg.LocalAddr.
+// needs only cfg.TLS or cfg.Credentials, and cfg.LocalAddr.
 func Introduce(ctx context.Context, cfg Config, url string, request []byte) ([]byte, error) {
 	a, err := cfg.address(url)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 	"braid/raftstore/raftid"
 )
 
-// Labels name stores but never regions, of which there can be many thousands.
+// There can be many thousands of regions, so labels name only those that lack voters.
 var (
 	descMembers   = prometheus.NewDesc("braid_members", "Members by whether this node reaches them.", []string{"state"}, nil)
 	descRegions   = prometheus.NewDesc("braid_regions", "Regions of the cluster.", nil, nil)
