@@ -19,7 +19,9 @@ type Endpoint struct {
 func Parse(s string) (Endpoint, error) {
 	s = strings.TrimSpace(s)
 	scheme, address, found := strings.Cut(s, "://")
-	if !found {
+	if !found && strings.HasPrefix(s, "unixs:") {
+		scheme, address, _ = strings.Cut(s, ":")
+	} else if !found {
 		scheme, address = "", s
 	}
 	e := Endpoint{strings.ToLower(scheme), strings.TrimRight(address, "/")}

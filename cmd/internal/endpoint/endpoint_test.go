@@ -18,6 +18,7 @@ func TestParse(t *testing.T) {
 	for text, want := range map[string]string{
 		"n1:2379": "passthrough:///n1:2379", " HTTPS://n1:2379/ ": "passthrough:///n1:2379", "[::1]:2379/": "passthrough:///[::1]:2379",
 		":2379": "passthrough:///:2379", "unix:///run/s": "unix:/run/s", "unixs://n1:1": "unix:n1:1", "unix:s": "passthrough:///unix:s",
+		"unixs:/run/s": "unix:/run/s", "unixs:s": "unix:s",
 		"": "", "http://": "", "n1": "", "n1:": "", "n1:99999": "", "::1:2379": "", "ftp://n1:1": "", "http://n1:1/v3": "", "n1:1 n2:1": "",
 		"http://root:secret@n1:1": "",
 	} {
