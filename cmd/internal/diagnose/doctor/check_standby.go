@@ -20,8 +20,8 @@ type Standby struct {
 	Summary string `json:"summary"`
 }
 
-// standbyReport prefers the leader's, since the others repeat it. It is nil if the cluster is writable.
-func (c *Cluster) standbyReport() *standbypb.StatusResponse {
+// StandbyStatus prefers the leader's, since the others repeat it. It is nil if the cluster is writable.
+func (c *Cluster) StandbyStatus() *standbypb.StatusResponse {
 	report := c.newest().GetStandby()
 	if len(c.Regions) == 1 {
 		leader, _ := c.Leader(c.Regions[0])
@@ -38,7 +38,7 @@ func (c *Cluster) standbyReport() *standbypb.StatusResponse {
 }
 
 func (c *Cluster) standby() *Standby {
-	r := c.standbyReport()
+	r := c.StandbyStatus()
 	if r == nil {
 		return nil
 	}
@@ -53,7 +53,7 @@ func (c *Cluster) standby() *Standby {
 }
 
 func (c *Cluster) standbyFindings() []Finding {
-	r := c.standbyReport()
+	r := c.StandbyStatus()
 	if r == nil {
 		return nil
 	}

@@ -10,7 +10,6 @@ import (
 
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
-	"braid/cmd/internal/standby/standbypb"
 )
 
 // Cluster is an immutable index of a survey.
@@ -118,9 +117,6 @@ func (c *Cluster) DownSince(store uint64) time.Time {
 	}
 	return time.UnixMilli(latest).UTC()
 }
-
-// StandbyStatus returns the status of a standby, or nil if the cluster is writable.
-func (c *Cluster) StandbyStatus() *standbypb.StatusResponse { return c.standbyReport() }
 
 // Find returns the index of the region that holds a key, or -1 if no regions are known.
 func (c *Cluster) Find(key []byte) int {
