@@ -8,6 +8,7 @@ import (
 	"os"
 	"os/exec"
 	"regexp"
+	"runtime"
 	"strconv"
 	"testing"
 
@@ -16,18 +17,20 @@ import (
 
 // TestMemory writes leased keys in no order, as a snapshot has them. It runs in a process of its own, for the peak.
 func TestMemory(t *testing.T) {
-	const child, keys, peakMiB = "BRAID_TEST_RESTORE_MEMORY", 300_000, 300
+	const child, peakMiB = "BRAID_TEST_RESTORE_KEYS", 300
 	if os.Getenv(child) == "" {
 		cmd := exec.CommandContext(t.Context(), os.Args[0], "-test.run=^TestMemory$", "-test.v")
-		cmd.Env = append(os.Environ(), child+"=1", "GOMAXPROCS=2")
+		cmd.Env = append(os.Environ(), child+"=300000", "GOMAXPROCS=2")
 		out, err := cmd.CombinedOutput()
 		if t.Logf("%s", out); err != nil {
 			t.Fatal(err)
 		}
 		return
 	}
+	keys, err := strconv.Atoi(os.Getenv(child))
+	check(t, err)
 	random, value := rand.NewChaCha8([32]byte{}), make([]byte, 1<<10)
-	_, err := writeState(t.TempDir(), 1, nil, func(w *Writer) error {
+	_, err = writeState(t.TempDir(), 1, nil, func(w *Writer) error {
 		for i := range mvcc.Revision(keys) {
 			_, _ = random.Read(value) // never fails
 			if err := w.Put(&mvcc.Version{Key: fmt.Appendf(nil, "/%0128x", random.Uint64()), Value: value, Create: i + 2, Mod: i + 2, Version: 1, Lease: 1}); err != nil {
@@ -41,7 +44,9 @@ func TestMemory(t *testing.T) {
 	check(t, err)
 	kiB, err := strconv.Atoi(string(regexp.MustCompile(`VmHWM:\s*(\d+)`).FindSubmatch(status)[1]))
 	check(t, err)
-	if t.Logf("the peak is %d MiB", kiB>>10); kiB>>10 > peakMiB {
+	var heap runtime.MemStats
+	runtime.ReadMemStats(&heap)
+	if t.Logf("the peak is %d MiB, of which Go's heap has %d", kiB>>10, heap.HeapSys>>20); kiB>>10 > peakMiB {
 		t.Errorf("want at most %d MiB", peakMiB)
 	}
 }
