@@ -1,11 +1,13 @@
 package pitr
 
 import (
+	"errors"
 	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -74,10 +76,13 @@ func testRandomHistory(t *testing.T, source *cluster) {
 		// A new full backup can have them before the log does.
 		for _, base := range [][]string{{oldest}, nil} {
 			eventually(t, patience, func() error {
-				c := r.restore(append(base, toRevision(want.Revision), "--accept-unknown-users")...)
+				c := newBraid(t, 1)
 				defer c.wipe()
-				got := c.record()
-				must(t, randomhistory.DiffAt(want, want.Revision, got, got.Revision))
+				out := r.run("restore", append(base, toRevision(want.Revision), "--accept-unknown-users", "--data-dir", c.Nodes[0].DataDir())...)
+				got := c.start().record()
+				if must(t, randomhistory.DiffAt(want, want.Revision, got, got.Revision)); strings.Contains(out, "the users at the target") {
+					return errors.New(out)
+				}
 				return randomhistory.DiffLeasesAndAuth(want, got)
 			})
 		}

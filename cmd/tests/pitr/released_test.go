@@ -102,8 +102,8 @@ func TestReleasedRepositories(t *testing.T) {
 			must(t, old.Wait())
 			reader.run("backup", "--verify")
 
-			source.put("/upgraded", "")
-			b := r.backup(source, flags...)
+			upgraded := source.put("/upgraded", "")
+			b := r.backup(source, flags...).await(upgraded) // and has confirmed the release's users before they change
 			continued := record()
 			b.stop()
 			reader.run("backup", "--verify")

@@ -40,6 +40,8 @@ type recorder struct {
 
 	// position is the log's end, for the poll of users.
 	position atomic.Int64
+	// revised is the entry of the last revision that this recorder has added.
+	revised repository.Position
 	// doubted is when the users were last found outdated. interrupted says that the source was not read for a while.
 	doubted     time.Time
 	interrupted bool
@@ -156,6 +158,7 @@ func (r *recorder) addRevisions(ctx context.Context, list []changes.Revision) {
 			r.builder.Leases(rev.Seen, grants, false)
 		}
 		r.builder.Revision(rev)
+		r.revised, _ = r.builder.End()
 	}
 }
 

@@ -70,6 +70,9 @@ func (r *recorder) addUsers(continues bool) {
 	default:
 		if u.downloaded {
 			r.builder.Users(r.stamp(time.Now()), u.users)
+			if r.revised <= u.position { // they were read at the log's last revision
+				u.position, _ = r.builder.End()
+			}
 		}
 		if !u.began.Before(r.doubted) {
 			r.builder.ConfirmUsers(u.position)
@@ -96,5 +99,7 @@ func (r *recorder) checkUsers(ctx context.Context) {
 	state, err := r.Source.AuthState(ctx)
 	if r.interrupted = false; changes.Denied(err) || err == nil && state != tip.Auth { // the poll reports other errors
 		r.doubtUsers(began, err != nil)
+	} else if err == nil {
+		r.builder.ConfirmUsers(tip.Position)
 	}
 }

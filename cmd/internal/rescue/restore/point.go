@@ -52,7 +52,9 @@ func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir
 			if err := m.readLog(r.Changes(ctx, p, o.KeepRevision)); err != nil {
 				return err
 			}
-			if err := res.chooseUsers(ctx, r, p, o); err != nil {
+			settled := p
+			settled.Position = max(m.settled, p.Full.Began)
+			if err := res.chooseUsers(ctx, r, settled, o); err != nil {
 				return err
 			}
 			return res.fill(staging, o, func(w *Writer) error { return m.write(w, r.After(ctx, p)) })
@@ -105,6 +107,9 @@ type merger struct {
 
 	changes extsort.Sorter
 	leases  leaseSorter
+	// settled is the last entry that matters to the users: a revision, users, or the empty list of leases that marks a
+	// doubt about them. Users that were confirmed after it are those of the point's keys.
+	settled repository.Position
 
 	w *Writer
 	// key and lease are those of the last version.
@@ -127,20 +132,26 @@ func (m *merger) readLog(log iter.Seq2[*repository.Record, error]) error {
 	if err != nil {
 		return err
 	}
+	var beforeLeases repository.Position
 	for r, err := range log {
 		if err != nil {
 			return err
 		}
 		switch r.Kind {
 		case repository.KindRevision:
+			m.settled = r.Position
 			m.step()
 		case repository.KindVersion:
 			err = m.changes.AddVersion(m.ctx, &r.Version)
 		case repository.KindAllLeases:
-			m.leases.listed = r.Position
+			beforeLeases, m.leases.listed = m.settled, r.Position
+		case repository.KindLeases:
+			beforeLeases, m.settled = m.settled, r.Position
 		case repository.KindLease:
+			m.settled = beforeLeases
 			err = m.leases.add(m.ctx, r.Position, r.Lease)
 		case repository.KindUsers:
+			m.settled = r.Position
 			m.res.Settings, err = checkSettings(r.Users)
 		}
 		if err != nil {
