@@ -54,8 +54,8 @@ type cutOver struct {
 	proof   *proof
 	log     *zap.Logger
 
-	// users is the source's state at the last check.
-	users auth.State
+	// users is the source's state at the last check, and authorized the standby's under which the caller was root.
+	users, authorized auth.State
 	// proposed says that the promotion may take effect.
 	proposed bool
 	step     string
@@ -110,7 +110,7 @@ func (c *cutOver) run(ctx context.Context, cancel context.CancelCauseFunc) (_ *s
 	if v.state.Writable() {
 		return v.state, nil
 	}
-	if err := v.state.CheckCutOver(); err != nil {
+	if err := cmp.Or(v.state.CheckCutOver(), c.authorize(ctx, v)); err != nil {
 		return nil, err
 	}
 	if c.source, err = c.s.openSource(v.state); err != nil {
@@ -337,8 +337,16 @@ func (c *cutOver) checkUsers(ctx context.Context) error {
 	if c.users = state; state != auth.StateOf(v.settings) {
 		return errUsersDiffer
 	}
-	if err := c.s.cfg.CheckRoot(ctx); err != nil { // the gateway may have admitted the caller under earlier users
-		return standbypb.Refusal(fmt.Sprintf("%v: %v", errUsersDiffer, err))
+	return c.authorize(ctx, v)
+}
+
+// authorize checks the caller once for each state of the users, because its token may expire during a long cut-over.
+func (c *cutOver) authorize(ctx context.Context, v view) error {
+	if users := auth.StateOf(v.settings); users != c.authorized {
+		if err := c.s.cfg.CheckRoot(ctx); err != nil {
+			return standbypb.Refusal(fmt.Sprintf("%v: %v", errUsersDiffer, err))
+		}
+		c.authorized = users
 	}
 	return nil
 }

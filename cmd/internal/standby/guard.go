@@ -118,7 +118,6 @@ func (s *Service) Admit(ctx context.Context, method string, req any) error {
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	defer s.held.Add(-1)
 	if need != needsPromotion {
 		select {
 		case <-s.firstPoll: // the users may have changed while this member was down
@@ -126,6 +125,7 @@ func (s *Service) Admit(ctx context.Context, method string, req any) error {
 			return refusal(whyUsers, nil)
 		}
 	}
+	defer s.held.Add(-1)
 	why := whyStandby
 	for mayWait := s.held.Add(1) <= heldMax; ; {
 		v, err := s.store.local()

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -209,6 +210,18 @@ func TestCutoverOutlivesItsUsers(t *testing.T) {
 	cmd.fails("user name is empty")
 	clear(s.clients)
 	s.checkSourceServes()
+}
+
+// TestCutoverOutlivesItsToken lets the operator hesitate for longer than an unused token lives.
+func TestCutoverOutlivesItsToken(t *testing.T) {
+	inShort(t)
+	source := startSource(t, etcd, 1)
+	source.enableAuth()
+	s := startStandby(source, 1, "--auth-token-ttl=4")
+	cmd := s.run("standby", "promote", "--switch-command=true").awaitOutput("to continue")
+	time.Sleep(6 * time.Second) // any look at the token would renew it
+	must(t, errOf(fmt.Fprintln(cmd.stdin, "yes")))
+	cmd.succeeds("promoted at revision")
 }
 
 // TestNoUsersBeforeTheSnapshot starts a standby that cannot log in. It has no keys, but anybody could add a member.
