@@ -224,6 +224,11 @@ func (r *round) readSnapshot(ctx context.Context, end mvcc.Revision, pause time.
 	from, failure := r.needed(), errors.New("there is no directory for it")
 	if o := r.st.spool.o; o.Dir != "" {
 		failure = r.st.source.Snapshot(ctx, Scratch{Dir: o.Dir, Free: o.Free}, func(c *snapfile.Content) error {
+			if r.verified && c.Floor == from { // only the cursor's revision may lack its deletions (H1)
+				if partial, err := c.Partial(); partial || err != nil {
+					return cmp.Or(err, compactedAt(c.Floor))
+				}
+			}
 			for rev, readErr := range history(c, from) {
 				if readErr != nil || rev.Number >= end {
 					return readErr

@@ -1,10 +1,14 @@
 package changes
 
 import (
+	"bytes"
+	"crypto/sha256"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
 
+	"braid/gateway/dbfile"
 	"braid/mvcc"
 )
 
@@ -54,6 +58,40 @@ func TestLargeRevisionsInTheBacklog(t *testing.T) {
 	for next := mvcc.Revision(2); next <= 2502; next++ {
 		if list, err := st.Next(patient(t), 0); err != nil || list[0].Number != next {
 			t.Fatalf("revision %d: %v", next, err)
+		}
+	}
+}
+
+// A large revision is compacted before its snapshot is read. Older releases of etcd then remove its deletions.
+func TestSnapshotCompactedAtTheNextRevision(t *testing.T) {
+	for _, whole := range []bool{true, false} {
+		f, source := newFake(t)
+		f.write("k=v")
+		f.write("-k", "large="+strings.Repeat("v", backlogBytes))
+		file, err := dbfile.New(t.TempDir(), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err = file.Begin(3); whole {
+			err = errors.Join(err, file.Deletions([][]byte{[]byte("k")}))
+		}
+		if err := errors.Join(err, file.Finish(t.Context(), dbfile.Meta{})); err != nil {
+			t.Fatal(err)
+		}
+		var db bytes.Buffer
+		if _, err := file.WriteTo(&db); errors.Join(err, file.Close()) != nil {
+			t.Fatal("failed to write the snapshot", err)
+		}
+		sum := sha256.Sum256(db.Bytes())
+		f.snapshot = append(db.Bytes(), sum[:]...)
+
+		st := follow(t, source, Cursor{Revision: 1}, SpoolOptions{Dir: t.TempDir()})
+		if _, err := st.Next(patient(t), 0); err != nil {
+			t.Fatal(err)
+		}
+		list, err := st.Next(patient(t), 0)
+		if whole && (err != nil || len(list[0].Versions) != 1) || !whole && !errors.Is(err, ErrCompacted) {
+			t.Errorf("whole: %v; got %v, %v", whole, list, err)
 		}
 	}
 }

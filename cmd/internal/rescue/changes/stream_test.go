@@ -44,6 +44,7 @@ type fake struct {
 	fragmenting int
 	// timeouts is how many of the next reads time out.
 	timeouts int
+	snapshot []byte
 }
 
 func newFake(t *testing.T) (*fake, *Source) {
@@ -107,6 +108,10 @@ func (f *fake) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, 
 
 func (f *fake) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
 	return &pb.StatusResponse{Version: "3.7.0", Leader: 1}, nil
+}
+
+func (f *fake) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenance_SnapshotServer) error {
+	return stream.Send(&pb.SnapshotResponse{Blob: f.snapshot})
 }
 
 func (f *fake) PDStatus(ctx context.Context, r *adminpb.PDStatusRequest) (*adminpb.PDStatusResponse, error) {
