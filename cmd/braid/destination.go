@@ -107,8 +107,6 @@ func (f *destinationFlags) check(location string) (err error) {
 		return fmt.Errorf("%s is not supported: name a path or s3://BUCKET/PREFIX", scheme)
 	case f.s3.RetryTimeout < time.Second:
 		return errors.New("--s3-retry-timeout must be at least 1s")
-	case f.s3.SSE != "aws:kms" && (f.s3.KMSKey != "" || f.s3.SSE != "" && f.s3.SSE != "AES256"):
-		return errors.New("--s3-sse is AES256 or aws:kms, and --s3-sse-kms-key-id needs the latter")
 	}
 	flags.Visit(func(fl *pflag.Flag) {
 		// An unset shell variable must not turn encryption off, or send the data to Amazon.

@@ -54,7 +54,7 @@ to the standby must be switched back. Without this command, the standby does the
 			if resp.Aborted {
 				line = "aborted the cut-over, and the source accepts writes again"
 			}
-			if resp.State.ClientsSwitched {
+			if resp.State.ClientsSwitched || resp.Aborted && !switchedBack { // release 0.3 records no switch
 				line += "; " + switchBackAdvice
 			}
 			_, err = fmt.Fprintln(cmd.OutOrStdout(), line)

@@ -83,10 +83,10 @@ func (p *promotion) run(cmd *cobra.Command) error {
 	if err := cmp.Or(p.environment(cmd.Flags()), p.identify(cmd)); err != nil {
 		return err
 	}
+	p.cmd, p.answers, p.attempt = cmd, bufio.NewReader(cmd.InOrStdin()), max(rand.Uint64(), 1)
 	if err := p.checkCommands(); err != nil {
 		return err
 	}
-	p.cmd, p.answers, p.attempt = cmd, bufio.NewReader(cmd.InOrStdin()), max(rand.Uint64(), 1)
 	// Only this process can switch the clients back, so it outlives its output and any number of signals: a closed
 	// terminal sends two. SIGPIPE is caught, because the commands would inherit an ignored one.
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)

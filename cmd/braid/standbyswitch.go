@@ -14,7 +14,8 @@ import (
 	"time"
 )
 
-// checkCommands finds syntax errors and missing programs before the source is fenced.
+// checkCommands finds syntax errors and missing programs before the source is fenced. A missing program fails only a
+// dry run, because the switch itself may create it.
 func (p *promotion) checkCommands() error {
 	for _, c := range []struct{ flag, command string }{{"--switch-command", p.switchCommand}, {"--switch-back-command", p.switchBack}} {
 		if c.command == "" {
@@ -23,8 +24,10 @@ func (p *promotion) checkCommands() error {
 		if out, err := exec.Command("sh", "-n", "-c", c.command).CombinedOutput(); err != nil {
 			return fmt.Errorf("%s cannot be run: %w: %s", c.flag, err, strings.TrimSpace(string(out)))
 		}
-		if err := checkPrograms(c.command); err != nil {
+		if err := checkPrograms(c.command); err != nil && p.dryRun {
 			return fmt.Errorf("%s cannot be run: %w", c.flag, err)
+		} else if err != nil {
+			p.say("WARNING: %s may fail: %v", c.flag, err)
 		}
 	}
 	return nil
@@ -59,7 +62,7 @@ func checkPrograms(script string) error {
 				if _, err := exec.LookPath(found); err != nil {
 					return err
 				}
-			} else if !slices.Contains([]string{"echo", "printf", "true", ":", "test", "[", "set", "kill"}, found) {
+			} else if !slices.Contains([]string{"echo", "printf", "true", ":", "set", "kill"}, found) {
 				return nil
 			}
 		}

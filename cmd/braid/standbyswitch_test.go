@@ -28,6 +28,7 @@ func TestCheckPrograms(t *testing.T) {
 		"PATH=DIR 'my switch'":                    false,
 		"f () { true; }; f":                       false,
 		"for h in a b; do true; done":             false,
+		"test -x DIR/none && DIR/none; true":      false,
 		"true || no-such-program":                 false,
 		"$(: >DIR/ran)":                           false,
 		">DIR/ran true":                           false,

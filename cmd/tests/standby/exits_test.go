@@ -76,8 +76,10 @@ func TestMissingSwitchCommand(t *testing.T) {
 	inShort(t)
 	s := startStandby(startSource(t, etcd, 1), 1)
 	s.promote("--dry-run", "--switch-command=no-such-switch braid").fails("--switch-command.*no-such-switch")
-	s.promoteNow("--switch-back-command=no-such-switch etcd").fails("--switch-back-command.*no-such-switch")
+	s.promoteNow("--dry-run", "--switch-back-command=no-such-switch etcd").fails("--switch-back-command.*no-such-switch")
 	s.checkSourceServes()
+	undo := filepath.Join(t.TempDir(), "undo")
+	s.promote("--switch-command=echo true >"+undo+" && chmod +x "+undo, "--switch-back-command="+undo).succeeds("WARNING: --switch-back-command")
 }
 
 // TestDoctorOnFencedSource also gives the source an alarm of its own, whose usual remedy would lift the fence.
