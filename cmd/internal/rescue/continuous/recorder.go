@@ -45,6 +45,8 @@ type recorder struct {
 	// doubted is when the users were last found outdated. interrupted says that the source was not read for a while.
 	doubted     time.Time
 	interrupted bool
+	// doubtDue says that the log does not have that doubt yet.
+	doubtDue bool
 
 	stamped, sealed    time.Time
 	warned, otherSince time.Time
@@ -127,6 +129,9 @@ func (r *recorder) step(ctx context.Context) error {
 	}
 	r.addRevisions(ctx, list)
 	state := r.confirm()
+	if len(list) > 0 || state.CurrentAt.After(r.doubted) {
+		r.markDoubt(false)
+	}
 	if err := r.checkSource(ctx, state); err != nil {
 		return err
 	}

@@ -75,6 +75,7 @@ func (r *recorder) addUsers(continues bool) {
 			}
 		}
 		if !u.began.Before(r.doubted) {
+			r.doubtDue = false
 			r.builder.ConfirmUsers(u.position)
 		}
 	}
@@ -84,13 +85,24 @@ func (r *recorder) doubtUsers(at time.Time, denied bool) {
 	if at.After(r.doubted) {
 		r.doubted = at
 	}
-	r.builder.DoubtUsers(r.stamp(time.Now()), denied)
+	if r.doubtDue = true; denied || r.revised > r.builder.Tip().Users.Confirmed {
+		r.markDoubt(denied)
+	}
+}
+
+// markDoubt records a doubt that is due. After a confirmed revision, it waits for the next one or for proof that there
+// is none: the users may have changed much later, and a restore to that revision should keep its own.
+func (r *recorder) markDoubt(denied bool) {
+	if r.doubtDue {
+		r.doubtDue = false
+		r.builder.DoubtUsers(r.stamp(time.Now()), denied)
+	}
 }
 
 // checkUsers precedes the first revisions after an interruption, which the poll could otherwise follow by a commit.
 func (r *recorder) checkUsers(ctx context.Context) {
 	tip := r.builder.Tip()
-	if !r.interrupted || tip.Users.Outdated {
+	if !r.interrupted || tip.Users.Outdated || r.doubtDue {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, lookupTimeout)
