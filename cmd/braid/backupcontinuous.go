@@ -117,11 +117,13 @@ func (f *continuousFlags) run(ctx context.Context, client *clientFlags, dest des
 	case errors.Is(err, continuous.ErrOtherHistory):
 		return fmt.Errorf("%w; check --endpoints, and if the cluster was restored or replaced, run once with --new-timeline", err)
 	case changes.Denied(err):
-		return errors.New(withLoginHint(err.Error()))
+		return fmt.Errorf("%w%s", err, loginHint(err.Error()))
 	case errors.Is(err, repository.ErrAbsent) && o.RequireRepository:
 		return fmt.Errorf("%w; bring it back, or to start a new one, run once with --new-repository in place of --require-repository", err)
-	case errors.Is(err, repository.ErrAbsent) || errors.Is(err, repository.ErrReplaced):
-		return fmt.Errorf("%w; bring it back, or to use what is there now, run once with --new-repository", err)
+	case errors.Is(err, repository.ErrAbsent):
+		return fmt.Errorf("%w; bring it back, or to start a new one, run once with --new-repository", err)
+	case errors.Is(err, repository.ErrReplaced):
+		return fmt.Errorf("%w; bring the right one back, or to continue the one that is there, run once with --new-repository", err)
 	case errors.Is(err, repository.ErrNotRepository):
 		return fmt.Errorf("%w; name one, or an empty destination", err)
 	}

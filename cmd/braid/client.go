@@ -208,15 +208,24 @@ func (f *clientFlags) authenticate(ctx context.Context, conn *grpc.ClientConn) (
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, resp.Token), nil
 }
 
-// withLoginHint adds what to do to a message that has one of etcd's refusals.
-func withLoginHint(message string) string {
+// loginHint says what to do if a message has one of etcd's refusals of the command's own user.
+func loginHint(message string) string {
 	switch {
 	case strings.Contains(message, rpctypes.ErrUserEmpty.Error()):
-		return message + " (authentication is enabled: pass --user, or set ETCDCTL_USER)"
+		return " (authentication is enabled: pass --user, or set ETCDCTL_USER)"
 	case strings.Contains(message, rpctypes.ErrPermissionDenied.Error()):
-		return message + " (the user needs the root role)"
+		return " (the user needs the root role)"
 	}
-	return message
+	return ""
+}
+
+// withLoginHint adds that to a node's response. A standby also quotes its source's refusals, which --user cannot correct.
+func withLoginHint(message string) string {
+	hint := loginHint(message)
+	if hint != "" && strings.Contains(message, "the source") {
+		hint = " (restart the standby with a --standby-user or --standby-cert that has the root role on the source)"
+	}
+	return message + hint
 }
 
 // with calls fn with a client of the first endpoint that answers.
