@@ -70,11 +70,22 @@ func checkPrograms(script string) error {
 	return nil
 }
 
-// shell runs an operator's command, and kills all that it started if ctx ends first. The output passes through a file,
-// so that the command does not fail with a closed pipe or terminal.
+// watchedScript runs $1 beside a watchdog, which kills the process group if descriptor 3 ends without a line. The
+// watchdog is no child of the command, which might wait for it, and outlasts the signals that a script sends its group.
+const watchedScript = `(trap '' HUP INT QUIT TERM; { read -r line <&3 || kill -s KILL 0; } >/dev/null 2>&1 &) && exec sh -c "$1" 3<&-`
+
+// shell runs an operator's command, and kills all that it started if ctx or this process ends first. The output passes
+// through a file, so that the command does not fail with a closed pipe or terminal.
 func (p *promotion) shell(ctx context.Context, flag, command string) error {
 	p.say("running %s", flag)
-	c := exec.CommandContext(ctx, "sh", "-c", command)
+	watched, release, err := os.Pipe()
+	if err != nil {
+		return fmt.Errorf("%s cannot be run: %w", flag, err)
+	}
+	defer watched.Close()
+	defer release.Close()
+	c := exec.CommandContext(ctx, "sh", "-c", watchedScript, "sh", command)
+	c.ExtraFiles = []*os.File{watched}
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGKILL) }
 	show := func() {}
@@ -90,7 +101,11 @@ func (p *promotion) shell(ctx context.Context, flag, command string) error {
 		c.Stdout, c.Stderr = output, output
 	}
 	done := make(chan error, 1)
-	go func() { done <- c.Run() }()
+	go func() {
+		err := c.Run()
+		_, releaseErr := release.WriteString("\n") // at once, to spare a daemon that the command has started
+		done <- cmp.Or(err, releaseErr)
+	}()
 	for {
 		select {
 		case <-time.After(100 * time.Millisecond):

@@ -14,8 +14,8 @@ import (
 	"testing"
 )
 
-// command is a started braid command. Its output goes to files, because a switch command can outlive it and would
-// keep a pipe open.
+// command is a started braid command. Its output goes to files, because what a switch command starts can outlive it
+// and would keep a pipe open.
 type command struct {
 	*exec.Cmd
 	t      *testing.T

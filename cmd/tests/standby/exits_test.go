@@ -1,6 +1,7 @@
 package standby
 
 import (
+	"context"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -70,6 +71,23 @@ func TestAdviceAfterKill(t *testing.T) {
 	s.run("standby", "abort").succeeds("--switch-back-command")
 	s.run("standby", "abort", "--switched-back").succeeds()
 	s.checkNoAdvice()
+}
+
+// TestSwitchEndsWithCommand checks that a switch cannot undo the operator's switch back after the command was killed,
+// and that a daemon outlives the switch that started it.
+func TestSwitchEndsWithCommand(t *testing.T) {
+	inShort(t)
+	s, to, daemon := startStandby(startSource(t, etcd, 1), 1), newHook(t), newHook(t)
+	cmd := s.promote("--fence-timeout="+timeout.String(), "--switch-command=trap : TERM; kill 0; "+to.script())
+	to.await(cmd)
+	cmd.signal(os.Kill).exits(-1)
+	to.checkEnded()
+	s.awaitPhase("following")
+
+	survived := filepath.Join(t.TempDir(), "survived")
+	s.promote("--switch-command=wait; { " + daemon.script() + "; : >" + survived + "; } &").succeeds()
+	daemon.exit(0)
+	eventually(t, "waiting for the daemon", func(context.Context) error { return errOf(os.Stat(survived)) })
 }
 
 func TestMissingSwitchCommand(t *testing.T) {
