@@ -57,6 +57,14 @@ func (c *Cluster) standbyFindings() []Finding {
 	if r == nil {
 		return nil
 	}
+	var findings []Finding
+	if s := r.State; s.ClientsSwitched && s.Phase != standbypb.Phase_CUTOVER && !s.Forced {
+		findings = append(findings, Finding{
+			Code: "standby-clients-switched", Severity: Warning, Area: Migration, Summary: "clients may still use the standby, which refuses writes",
+			Evidence: []string{"a cut-over was aborted during its switch, and no switch back has been recorded"},
+			Next:     []Step{{"Switch the clients back to the source, as the --switch-back-command does, and then record that.", "braid standby abort --switched-back"}},
+		})
+	}
 	f := Finding{Code: "standby-lagging", Severity: Warning, Area: Migration, Next: []Step{{"See docs/operations/migration.md.", "braid standby status"}}}
 	switch lagging := r.State.Complete() && r.LagSeconds > standbyLagSecondsMax; {
 	case r.State.Phase == standbypb.Phase_FAILED:
@@ -70,7 +78,7 @@ func (c *Cluster) standbyFindings() []Finding {
 	case r.Problem != "":
 		f.Summary = "the standby cannot follow its source"
 	default:
-		return nil
+		return findings
 	}
 	if r.Problem != "" {
 		f.Evidence = append(f.Evidence, Printable(r.Problem))
@@ -80,7 +88,7 @@ func (c *Cluster) standbyFindings() []Finding {
 		position += ", and lacks at least " + Count(int(lag), "revision")
 	}
 	f.Evidence = append(f.Evidence, position)
-	return []Finding{f}
+	return append(findings, f)
 }
 
 // isFence reports whether an alarm is that of a standby's cut-over, which names an id that no member has.

@@ -11,6 +11,9 @@ func TestStandby(t *testing.T) {
 	state := func(phase standbypb.Phase) *standbypb.State {
 		return &standbypb.State{Phase: phase, Loaded: phase != standbypb.Phase_LOADING}
 	}
+	switched := func(phase standbypb.Phase) *standbypb.State {
+		return &standbypb.State{Phase: phase, Loaded: true, ClientsSwitched: true, Forced: phase == standbypb.Phase_FORCING}
+	}
 	for report, want := range map[*standbypb.StatusResponse]want{
 		{State: state(standbypb.Phase_LOADING), Step: "downloading", DoneBytes: 1, TotalBytes: 4, LagSeconds: 99}: {"downloading, 25%", ""},
 		{State: state(standbypb.Phase_LOADING), Problem: "refused"}:                                               {"loading", "standby-lagging"},
@@ -19,6 +22,12 @@ func TestStandby(t *testing.T) {
 		{State: state(standbypb.Phase_CUTOVER)}:                                                                   {"cutover", "standby-cutover"},
 		{State: state(standbypb.Phase_FAILED), Problem: "compacted"}:                                              {"failed", "standby-failed"},
 		{State: state(standbypb.Phase_PROMOTED), LagSeconds: 99}:                                                  {},
+
+		{State: switched(standbypb.Phase_FOLLOWING)}: {"0.0 s behind", "standby-clients-switched"},
+		{State: switched(standbypb.Phase_FAILED)}:    {"failed", "standby-failed" + "standby-clients-switched"},
+		{State: switched(standbypb.Phase_CUTOVER)}:   {"cutover", "standby-cutover"},
+		{State: switched(standbypb.Phase_FORCING)}:   {"forcing", ""},
+		{State: switched(standbypb.Phase_PROMOTED)}:  {},
 	} {
 		s := healthy()
 		for _, m := range s.Members {
