@@ -99,7 +99,9 @@ const switchBackAdvice = `switch any clients that use the standby back to the so
 // nextSteps says what the operator has to do, also after a command that was killed.
 func nextSteps(r *standbypb.StatusResponse) (steps []string) {
 	switch s := r.State; {
-	case s.Writable() || s.Forced:
+	case s.Forced:
+		return []string{"if any client still uses the source, run the --switch-command; never start the source again"}
+	case s.Writable():
 		return []string{"if any client still uses the source, run the --switch-command; stop the source for good, and never disarm its alarm"}
 	case s.Phase == standbypb.Phase_CUTOVER:
 		return []string{`if "braid standby promote" is no longer running, run "braid standby abort", and then its --switch-back-command`}
@@ -169,7 +171,9 @@ func printStandby(out io.Writer, format string, r *standbypb.StatusResponse) err
 	if r.SourceRevision > 0 {
 		row("source revision", "%d", r.SourceRevision)
 	}
-	if s.Complete() {
+	if s.Complete() && !r.LagMeasured && r.LagRevisions() == 0 {
+		row("lag", "unknown")
+	} else if s.Complete() {
 		row("lag", "%s, %d revisions", lagText(r), r.LagRevisions())
 	}
 	if s.Complete() && s.Follows() {
@@ -187,9 +191,8 @@ func printStandby(out io.Writer, format string, r *standbypb.StatusResponse) err
 }
 
 func lagText(r *standbypb.StatusResponse) string {
-	lag := time.Duration(r.LagSeconds * float64(time.Second)).Round(100 * time.Millisecond).String()
 	if !r.LagMeasured {
-		return "more than " + lag
+		return "an unknown time"
 	}
-	return lag
+	return time.Duration(r.LagSeconds * float64(time.Second)).Round(100 * time.Millisecond).String()
 }

@@ -70,7 +70,11 @@ func (p *promotion) describeLoss(plan *standbypb.ForceResponse) {
 		p.say("WARNING: it has %d members, and --standby-of names only %d. The others were asked only at the URLs that they advertised, "+
 			"and may still be serving.", members, len(r.Source))
 	}
-	p.say("The standby has the source's revisions through %d, and was last known to be current %s ago.", r.Revision, lagText(r))
+	if r.LagMeasured {
+		p.say("The standby has the source's revisions through %d, and was last known to be current %s ago.", r.Revision, lagText(r))
+	} else {
+		p.say("The standby has the source's revisions through %d. When it was last current is unknown: it has not caught up since it started.", r.Revision)
+	}
 	if n := r.LagRevisions(); n > 0 {
 		p.say("At least %d later revisions are missing.", n)
 	}

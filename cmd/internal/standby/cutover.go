@@ -119,8 +119,10 @@ func (c *cutOver) run(ctx context.Context, cancel context.CancelCauseFunc) (_ *s
 	defer c.source.Close()
 	defer c.s.cfg.Cluster.Pin()()
 	stream, err := c.source.FollowHead(ctx, c.s.spool())
-	if err != nil {
+	if refusesLogin(err) {
 		return nil, fmt.Errorf("failed to reach the source: %w", err)
+	} else if err != nil {
+		return nil, fmt.Errorf("failed to reach the source: %w; only if it is stopped for good, promote with --force, which may lose its newest writes", err)
 	}
 	if c.proof = (&proof{source: c.source, replica: c.s.cfg.Replica(), engine: c.s.cfg.Engine}); c.proof.replica == nil {
 		return nil, errors.Join(errors.New("this member has no replica yet"), stream.Close())

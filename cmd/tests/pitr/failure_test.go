@@ -213,7 +213,7 @@ func TestKeysAndDamage(t *testing.T) {
 	r.refusesRestore("--identity-file")
 	r.refusesRestore("wrong key", "--identity-file", other)
 	r.refuses("wrong key", "backup", "--verify", "--identity-file", other)
-	r.refuses("wrong key", "backup", continuous(source)...)
+	r.refuses("wrong key: none was given, and the repository is encrypted; pass --encrypt-to with the public keys from your own records", "backup", continuous(source)...)
 	r.refuses("add --continuous", "backup", "--endpoints", source.Endpoints()[0])
 	r.flags = []string{"--identity-file", identity}
 	r.expect("a=1 b=2")

@@ -68,7 +68,9 @@ func lockOut(source *cluster, r *repository) int64 {
 		}
 		return nil
 	})
-	b.stop()
+	if b.stop(); r.bin == "" && !strings.Contains(b.log(), "restart the backup with a --user") {
+		t.Errorf("the denied backup gave no advice:\n%s", b.log())
+	}
 	return rev
 }
 

@@ -100,6 +100,14 @@ func TestVolumeIsMountedLate(t *testing.T) {
 	v.expect("k=first", toRevision(first))
 }
 
+func TestNewRepositoryAssumesNothing(t *testing.T) {
+	source, v := newBraid(t, 1).start(), newVolume(t)
+	b := v.backup(source, v.work, "--new-repository").await(source.put("k", "1"))
+	if b.stop(); strings.Contains(b.log(), "assuming") {
+		t.Error(b.log())
+	}
+}
+
 func TestVolumeIsAnOlderCopy(t *testing.T) {
 	source, v, older := newBraid(t, 1).start(), newVolume(t), t.TempDir()
 	v.backup(source, v.work).await(source.put("k", "1")).stop()

@@ -54,6 +54,21 @@ func TestForceAboveRaisedSource(t *testing.T) {
 	}
 }
 
+// TestAdviceWithoutSource restarts a standby whose source is dead, so that it cannot know its lag.
+func TestAdviceWithoutSource(t *testing.T) {
+	inShort(t)
+	source := startSource(t, etcd, 1)
+	s := startStandby(source, 1)
+	source.kill(source.Nodes...)
+	s.crash(s.Nodes...)
+	s.promoteNow().fails("only if it is stopped for good, promote with --force")
+	s.run("standby", "status").succeeds("lag: +unknown")
+	s.promote("--force").succeeds("When it was last current is unknown")
+	if status := s.run("standby", "status").succeeds("never start the source again"); strings.Contains(status, "alarm") {
+		t.Errorf("the source has no alarm, but the status is\n%s", status)
+	}
+}
+
 // TestForceAsksAllMembers partitions a standby from the only address in --standby-of, while the source serves on its own.
 func TestForceAsksAllMembers(t *testing.T) {
 	inShort(t)

@@ -165,6 +165,8 @@ func (s *service) claim(ctx context.Context) (start, error) {
 		return start{}, err
 	}
 	switch location := zap.String("destination", s.Location); {
+	case s.writer.Catalog().Sequence == 1 && s.NewRepository:
+		s.Logger.Info("started a new repository", location)
 	case s.writer.Catalog().Sequence == 1:
 		s.Logger.Warn("the destination was empty; assuming that it is new, and not a volume that is not mounted", location)
 	case known.Repository != "" && c.Repository == "":
@@ -189,6 +191,9 @@ func (s *service) warner(operation string) func(string, error) {
 	failures := s.metrics.failures.WithLabelValues(operation)
 	return func(message string, err error) {
 		failures.Inc()
+		if changes.Denied(err) {
+			err = fmt.Errorf("%w (restart the backup with a --user or --cert that has the root role on the source)", err)
+		}
 		sometimes.Do(func() { s.Logger.Warn(message, zap.Error(err)) })
 	}
 }

@@ -84,7 +84,8 @@ func (c *Catalog) CheckKeys(keys objstore.Keys) error {
 	case len(c.Recipients) == 0:
 		return fmt.Errorf("the repository cannot be continued: %w", objstore.ErrNotEncrypted)
 	case len(have) == 0:
-		return fmt.Errorf("wrong key: none was given, and the repository is encrypted; pass --encrypt-to %s", strings.Join(c.Recipients, " --encrypt-to "))
+		// Whoever can write to the store can put a key of their own in the catalog.
+		return errors.New("wrong key: none was given, and the repository is encrypted; pass --encrypt-to with the public keys from your own records, not from the repository")
 	default:
 		return fmt.Errorf("wrong key: the repository is encrypted to %s, and the given keys are %s; to change keys, start another repository",
 			strings.Join(c.Recipients, ", "), strings.Join(have, ", "))
