@@ -66,6 +66,8 @@ type service struct {
 	unsaved sync.Once
 	// damaged asks for a full backup, because the existing ones may not reach the newest revision.
 	damaged atomic.Bool
+	// denied says that the source has denied some request, and the log does not say so yet (J12).
+	denied atomic.Bool
 }
 
 // Run backs up until ctx ends, which is no error. It outlasts failures of the source and the store, except at its start.
@@ -192,6 +194,7 @@ func (s *service) warner(operation string) func(string, error) {
 	return func(message string, err error) {
 		failures.Inc()
 		if changes.Denied(err) {
+			s.denied.Store(true)
 			err = fmt.Errorf("%w (restart the backup with a --user or --cert that has the root role on the source)", err)
 		}
 		sometimes.Do(func() { s.Logger.Warn(message, zap.Error(err)) })

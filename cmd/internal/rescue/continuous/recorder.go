@@ -251,7 +251,9 @@ func (r *recorder) startFull() {
 
 // seal spools an update, unless nothing has changed.
 func (r *recorder) seal() error {
-	r.sealed = time.Now()
+	if r.sealed = time.Now(); r.denied.Swap(false) {
+		r.doubtUsers(r.sealed, true)
+	}
 	u, err := r.builder.Seal(r.Keys)
 	if err != nil || len(u.Segment) == 0 && u.Tip.Current.Equal(r.log.Tip.Current) && u.Tip.Users == r.log.Tip.Users {
 		return err
