@@ -90,7 +90,7 @@ func (s *Service) probe() {
 		return
 	}
 	s.goLocked(func() {
-		for s.cfg.Probe(s.ctx) != nil {
+		for s.cfg.Prober.Probe(s.ctx) != nil {
 			select {
 			case <-time.After(pauseMax):
 			case <-s.ctx.Done():

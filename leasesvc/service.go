@@ -53,6 +53,12 @@ type Cluster interface {
 	KeepAwake(region pdpb.RegionID, on bool)
 }
 
+// Prober asks pd for a sign of its quorum.
+type Prober interface {
+	// Probe returns nil once pd has had a quorum at some moment after the call.
+	Probe(ctx context.Context) error
+}
+
 // Config makes a Service.
 type Config struct {
 	Store   Store
@@ -68,9 +74,8 @@ type Config struct {
 	OneByOne bool
 	// Timers is optional. Without it, leases restart with each leader.
 	Timers *TimerSource
-	// Probe returns nil once pd has had a quorum at some moment after the call. It is optional, and decides
-	// Options.Probes. Without it, leases also run out during an outage of pd.
-	Probe func(ctx context.Context) error
+	// Prober is optional, and decides Options.Probes. Without it, leases also run out during an outage of pd.
+	Prober Prober
 }
 
 // TimerSource reaches the timers of a region's previous leaders.
@@ -119,7 +124,7 @@ func NewService(cfg Config) *Service {
 	if cfg.Workers <= 0 {
 		cfg.Workers = 256
 	}
-	cfg.Options.Probes = cfg.Probe != nil
+	cfg.Options.Probes = cfg.Prober != nil
 	s := &Service{cfg: cfg, origin: time.Now()}
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.peers.s, s.peers.byID = s, map[raftid.StoreID]*peer{}

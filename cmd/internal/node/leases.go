@@ -84,8 +84,8 @@ func (c leaseCluster) ConfirmRegion(ctx context.Context, id pdpb.RegionID) bool 
 	}
 }
 
-// probe implements leasesvc.Config.Probe.
-func (c leaseCluster) probe(ctx context.Context) error {
+// Probe implements leasesvc.Prober.
+func (c leaseCluster) Probe(ctx context.Context) error {
 	if !c.order.MultiGroup() {
 		return nil // pd's outage is the region's, and its next leader restarts the leases
 	}
@@ -123,7 +123,7 @@ func (n *Node) openLeases() {
 	election := n.cfg.ElectionTimeout()
 	cluster := leaseCluster{n.store, n.host, n.net, n.oracle}
 	n.leases = leasesvc.NewService(leasesvc.Config{
-		Store: leaseStore{n.router, n.users, &n.serving}, Cluster: cluster, Probe: cluster.probe,
+		Store: leaseStore{n.router, n.users, &n.serving}, Cluster: cluster, Prober: cluster,
 		// The record of the committed order is in etcd's terms, where each lease ends at a revision of its own.
 		OneByOne: n.initialMode() == pdpb.SingleGroup || n.cfg.CommittedOrder,
 		Options:  leaseOptions(election),
