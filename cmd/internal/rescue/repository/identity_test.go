@@ -116,6 +116,7 @@ func TestWriterLeavesOtherStoresAlone(t *testing.T) {
 				m := &mountPoint{Memory: copyOf(own), other: copyOf(other)}
 				d := newDriver(t, m)
 				d.now, d.o.Retention.Period = first.now, 4*time.Second
+				d.o.deletionsMax = 1 // another deletion's check could change the store in that instant
 				must(t, d.claim())
 				before := m.other.Objects()
 				m.set(swap)

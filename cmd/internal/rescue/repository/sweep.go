@@ -61,7 +61,7 @@ func (w *Writer) sweepObjects(ctx context.Context) error {
 			}
 		}
 	}
-	if err := deleteAll(ctx, w.store, garbage); err != nil {
+	if err := w.deleteAll(ctx, w.store, garbage); err != nil {
 		return err
 	}
 	if maps.DeleteFunc(unseen, func(id ID, objects int) bool { return objects <= 0 || released[id] }); len(unseen) > 0 {

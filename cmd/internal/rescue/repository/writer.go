@@ -45,6 +45,8 @@ type WriterOptions struct {
 	Accept func(Identity) error
 	// Now is the clock for the retention while the store is full.
 	Now func() time.Time
+
+	deletionsMax int // at once; a test may lower it
 }
 
 // Writer is the only process that may extend a repository. Append and Tidy belong to one goroutine, and must not be
@@ -314,7 +316,7 @@ func (w *Writer) commit(ctx context.Context, next *Catalog) error {
 	w.mu.Unlock()
 	// In order: a paused writer must lose its checkpoint before the next name becomes free (J2).
 	for i := 0; i < listedMax && len(w.stale) > 0; i++ {
-		if err := deleteAll(ctx, w.raw, checkpointNames(w.stale[0])); err != nil {
+		if err := w.deleteAll(ctx, w.raw, checkpointNames(w.stale[0])); err != nil {
 			w.report(err)
 			break
 		}
@@ -354,12 +356,12 @@ func checkpointNames(sequences ...uint64) (names []string) {
 
 // delete removes garbage. What it fails to remove is found again later.
 func (w *Writer) delete(ctx context.Context, names []string) {
-	w.report(deleteAll(ctx, w.store, names))
+	w.report(w.deleteAll(ctx, w.store, names))
 }
 
-func deleteAll(ctx context.Context, s objstore.Store, names []string) error {
+func (w *Writer) deleteAll(ctx context.Context, s objstore.Store, names []string) error {
 	group, ctx := errgroup.WithContext(ctx)
-	group.SetLimit(requestsMax)
+	group.SetLimit(cmp.Or(w.o.deletionsMax, requestsMax))
 	for _, name := range names {
 		group.Go(func() error {
 			if err := s.Delete(ctx, name); err != nil {

@@ -209,7 +209,7 @@ func TestWriterStopsWhenTheRepositoryIsEmptied(t *testing.T) {
 	d := newDriver(t, s)
 	must(t, d.claim())
 	must(t, d.full(1))
-	must(t, deleteAll(t.Context(), s, slices.Collect(maps.Keys(s.Objects()))))
+	must(t, d.w.deleteAll(t.Context(), s, slices.Collect(maps.Keys(s.Objects()))))
 	if err := d.commit(); !errors.Is(err, ErrAbsent) || len(s.Objects()) > 0 {
 		t.Errorf("got %v, and %d objects", err, len(s.Objects()))
 	}
@@ -340,7 +340,7 @@ func TestEveryObjectIsChecked(t *testing.T) {
 			s.Set(name, data)
 		}
 	}
-	must(t, deleteAll(t.Context(), s, checkpointNames(d.w.Catalog().Sequence)))
+	must(t, d.w.deleteAll(t.Context(), s, checkpointNames(d.w.Catalog().Sequence)))
 	if err := newest(); !errors.Is(err, ErrDamaged) {
 		t.Errorf("without a checkpoint: restore: %v", err)
 	}
