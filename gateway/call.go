@@ -133,7 +133,7 @@ func (c *call) begin(req any) error {
 // finish records the handler's result, and returns what gRPC is to send.
 func (c *call) finish(resp any, err error) (any, error) {
 	s, ctx := c.s, c.in.ctx
-	c.slot.leave(&s.limits)
+	c.slot.leave(s.limits, err)
 	stages := c.trace.Finish()
 	exportStages(ctx, c.req, stages)
 	c.took = stages.Took

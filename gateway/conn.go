@@ -274,10 +274,13 @@ func (localAddr) Network() string { return "local" }
 func (localAddr) String() string  { return "gateway" }
 
 // connCredentials tells gRPC about TLS that has been negotiated already.
-type connCredentials struct{ transfers *transfers }
+type connCredentials struct {
+	transfers *transfers
+	turnstile *turnstile
+}
 
 func (cc connCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	c := &clientConn{Conn: raw, transfers: cc.transfers}
+	c := &clientConn{Conn: pacedConn{raw, cc.turnstile}, transfers: cc.transfers}
 	if tc, ok := raw.(*tls.Conn); ok {
 		return c, credentials.TLSInfo{
 			State:          tc.ConnectionState(),

@@ -97,32 +97,3 @@ func TestErrorTable(t *testing.T) {
 		t.Error("no error became one")
 	}
 }
-
-// TestLimits fills both limits and empties them again.
-func TestLimits(t *testing.T) {
-	l := limits{requestsMax: 2, bytesMax: 100}
-	for _, c := range []struct {
-		enter, leave int // -1: none
-		ok           bool
-	}{
-		{500, -1, true}, // larger than the limit, but alone
-		{1, -1, false},  // bytes
-		{0, 0, true},    // which a read does not have
-		{1, 500, false}, // still; then the 500 leave
-		{60, -1, true},
-		{40, -1, true},
-		{0, -1, false}, // requests
-	} {
-		if got := l.enter(c.enter); got != c.ok {
-			t.Errorf("%+v: %v", c, got)
-		}
-		if c.leave >= 0 {
-			l.leave(c.leave)
-		}
-	}
-	l.leave(60)
-	l.leave(40)
-	if l.requests.Load() != 0 || l.bytes.Load() != 0 {
-		t.Errorf("%d requests and %d bytes are left", l.requests.Load(), l.bytes.Load())
-	}
-}

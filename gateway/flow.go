@@ -101,6 +101,9 @@ func (c *clientConn) Close() error {
 // evict closes the socket and reports whether it was open.
 func (c *clientConn) evict() bool {
 	socket := c.Conn
+	if paced, ok := socket.(pacedConn); ok {
+		socket = paced.Conn
+	}
 	if tc, ok := socket.(*tls.Conn); ok {
 		socket = tc.NetConn() // a TLS close would wait for the client
 	}

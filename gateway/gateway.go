@@ -8,8 +8,7 @@
 //
 // Its life: New builds the services; Serve runs them on a listener, as often as there are
 // listeners; Stop ends everything that Serve started and waits for it. Requests run on gRPC's own
-// goroutines. The only state that changes is in the limits and the metrics, both of atomic
-// counters.
+// goroutines. The only state that changes is in the limits and the metrics.
 package gateway
 
 import (
@@ -108,9 +107,9 @@ type Config struct {
 	MaxRequestBytes      int    // of a write as etcd would propose it; default 1.5 MiB
 	MaxTxnOps            int    // default 128
 	MaxConcurrentStreams uint32 // per connection; default no limit
-	// MaxInFlight and MaxInFlightBytes bound the requests being executed and the bytes of the
-	// writes among them. Beyond, requests are refused with "too many requests". Defaults 20,000
-	// and 256 MiB.
+	// MaxInFlight and MaxInFlightBytes bound the requests that wait or are being executed, and the
+	// bytes of the writes among them. Beyond, requests are refused with "too many requests".
+	// Defaults 20,000 and 256 MiB.
 	MaxInFlight      int
 	MaxInFlightBytes int64
 	Memory           MemoryLimits
@@ -230,7 +229,8 @@ type Server struct {
 	*Front
 	cfg     Config
 	header  header
-	limits  limits
+	limits  *limits
+	slowLog *logBudget
 	metrics *metrics
 	pages   http.Handler // metrics and health
 
@@ -265,7 +265,8 @@ func New(cfg Config) (*Server, error) {
 	s := &Server{
 		cfg:       cfg,
 		header:    header{cluster: cfg.Cluster},
-		limits:    limits{requestsMax: int64(cfg.MaxInFlight), bytesMax: cfg.MaxInFlightBytes},
+		limits:    newLimits(&cfg),
+		slowLog:   newLogBudget(),
 		uploads:   newUploads(&cfg),
 		streams:   map[string]*rpcCounters{},
 		stopping:  make(chan struct{}),
@@ -273,7 +274,7 @@ func New(cfg Config) (*Server, error) {
 	}
 	s.pools = newPools(&cfg, s.uploads.pool)
 	var err error
-	if s.metrics, err = newMetrics(&cfg, &s.limits); err != nil {
+	if s.metrics, err = newMetrics(&cfg, s.limits); err != nil {
 		return nil, err
 	}
 	s.registerMemoryMetrics()
@@ -302,7 +303,7 @@ func (s *Server) buildGRPC() error {
 	}
 	s.codec = newCountingCodec(s.metrics)
 	opts := []grpc.ServerOption{
-		grpc.Creds(connCredentials{&s.transfers}),
+		grpc.Creds(connCredentials{&s.transfers, newTurnstile()}),
 		grpc.ForceServerCodecV2(s.codec),
 		grpc.MaxRecvMsgSize(s.messageBytesMax()),
 		grpc.MaxSendMsgSize(math.MaxInt32),

@@ -4,8 +4,8 @@ import (
 	"context"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"braid/gateway/internal/admission"
 	"braid/router"
 )
 
@@ -22,7 +22,7 @@ func (k *kvServer) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	if err := checkRange(r); err != nil {
 		return nil, err
 	}
-	if err := c.admit(0); err != nil {
+	if err := c.admit(admission.FlowOf(r.Key)); err != nil {
 		return nil, err
 	}
 	resp, err := k.s.cfg.KV.Range(c.permitted(ctx), r)
@@ -38,10 +38,11 @@ func (k *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServe
 	if err := checkRangeStream(r); err != nil {
 		return err
 	}
-	if !k.s.limits.enter(0) {
-		return rpctypes.ErrTooManyRequests
+	var place admission.Request
+	if err := k.s.limits.enter(stream.Context(), admission.FlowOf(r.Key), &place); err != nil {
+		return err
 	}
-	defer k.s.limits.leave(0)
+	defer k.s.limits.gate.Leave(&place, false)
 	k.s.metrics.ranges.Inc()
 	ctx := k.s.permit(stream.Context(), func(a asks) error { return a.read(r.Key, r.RangeEnd) })
 	return toStatus(k.s.streamRange(ctx, r, stream))
@@ -83,7 +84,8 @@ func (k *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	c, invalid := callOf(ctx), checkTxn(r, k.s.cfg.MaxTxnOps)
 	var err error
 	if invalid == nil && router.ReadOnly(r) { // never proposed in etcd, so its size is not limited
-		err = c.admit(0)
+		key, _ := firstKey(r)
+		err = c.admit(admission.FlowOf(key))
 	} else {
 		ctx, err = c.admitWrite(ctx, r, cost(r), invalid)
 	}
@@ -100,7 +102,7 @@ func (k *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 }
 
 func (k *kvServer) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
-	if err := callOf(ctx).admit(0); err != nil {
+	if err := callOf(ctx).admit(compactionFlow); err != nil {
 		return nil, err
 	}
 	if err := k.s.confirmed(ctx, all(asks.admin, asks.sound)); err != nil {

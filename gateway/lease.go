@@ -66,10 +66,9 @@ func newLeaseServer(s *Server) *leaseServer {
 }
 
 func (l *leaseServer) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
-	if !l.s.limits.enter(0) {
-		return nil, rpctypes.ErrTooManyRequests
+	if err := callOf(ctx).admitLeaseWrite(req.ID); err != nil {
+		return nil, err
 	}
-	defer l.s.limits.leave(0)
 	if err := l.s.fits(ctx, leaseOverhead); err != nil {
 		return nil, err
 	}
@@ -86,10 +85,9 @@ func (l *leaseServer) LeaseGrant(ctx context.Context, req *pb.LeaseGrantRequest)
 }
 
 func (l *leaseServer) LeaseRevoke(ctx context.Context, req *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
-	if !l.s.limits.enter(0) {
-		return nil, rpctypes.ErrTooManyRequests
+	if err := callOf(ctx).admitLeaseWrite(req.ID); err != nil {
+		return nil, err
 	}
-	defer l.s.limits.leave(0)
 	// Who may do everything need not wait for a look at the keys.
 	rev, err := l.s.cfg.Leases.Revoke(l.s.permit(ctx, all(asks.known, asks.sound, asks.admin)), req.ID)
 	if errors.Is(err, etcdauth.ErrPermissionDenied) {
@@ -106,10 +104,9 @@ func (l *leaseServer) LeaseRevoke(ctx context.Context, req *pb.LeaseRevokeReques
 }
 
 func (l *leaseServer) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
-	if !l.s.limits.enter(0) {
-		return nil, rpctypes.ErrTooManyRequests
+	if err := callOf(ctx).admit(leaseFlow); err != nil {
+		return nil, err
 	}
-	defer l.s.limits.leave(0)
 	if err := l.s.confirmed(ctx, asks.known); err != nil {
 		return nil, toStatus(err)
 	}
@@ -130,10 +127,9 @@ func (l *leaseServer) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLi
 }
 
 func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
-	if !l.s.limits.enter(0) {
-		return nil, rpctypes.ErrTooManyRequests
+	if err := callOf(ctx).admit(leaseFlow); err != nil {
+		return nil, err
 	}
-	defer l.s.limits.leave(0)
 	if err := l.s.confirm(ctx, l.s.cfg.RequestTimeout); err != nil {
 		return nil, toStatus(err)
 	}

@@ -4,54 +4,118 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"sync/atomic"
+	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+
+	"braid/gateway/auth"
+	"braid/gateway/internal/admission"
+	"braid/pd/pdpb"
+	"braid/router"
 )
 
-// limits counts what is being executed. When it is full, requests are refused with etcd's "too
-// many requests" rather than queued: a client that is told can wait, memory cannot.
+// bytesPerUnit makes a write's work what the scheduler counts: one unit for each operation, and one for each 4 KiB.
+const bytesPerUnit = 4 << 10
+
+// The flows of requests without a key. No key's flow has these names, since they do not end in a slash.
+var leaseFlow, compactionFlow = []byte("(leases)"), []byte("(compaction)")
+
+// regionLocator is the optional part of KV that names the region of a key.
+type regionLocator interface {
+	RegionOf(key []byte) pdpb.RegionID
+}
+
+var _ regionLocator = (*router.Router)(nil)
+
+// limits admits the key-value and lease requests of a gateway (docs/design/overload.md).
 type limits struct {
-	requestsMax, bytesMax int64
-
-	requests atomic.Int64
-	bytes    atomic.Int64 // of writes
+	gate     *admission.Gate
+	patience time.Duration
+	waits    prometheus.Histogram
+	refusals *prometheus.CounterVec
 }
 
-// enter admits a request that holds so many bytes; leave must follow when it returns true. A
-// single request is always admitted, whatever its size: that has a limit of its own. Small writes
-// may exceed the limit by a quarter, so that large ones cannot keep them out.
-func (l *limits) enter(bytes int) bool {
-	if l.requests.Add(1) > l.requestsMax {
-		l.requests.Add(-1)
-		return false
+func newLimits(cfg *Config) *limits {
+	return &limits{
+		gate:     admission.NewGate(admission.Limits{Requests: int64(cfg.MaxInFlight), Bytes: cfg.MaxInFlightBytes, RoundTripMax: cfg.ElectionTimeout / 4}),
+		patience: memoryWait(cfg),
+		waits:    newHistogram("braid_admission_wait_seconds", "Time that writes waited at the gateway, for those that had to.", .001, 14),
+		refusals: prometheus.NewCounterVec(prometheus.CounterOpts{
+			Name: "braid_admission_refused_total", Help: "Requests that the gateway refused because they had waited too long, or because it was full."}, []string{"reason"}),
 	}
-	bytesMax := l.bytesMax
-	if bytes <= smallMessageBytes {
-		bytesMax += bytesMax / 4
-	}
-	if held := l.bytes.Add(int64(bytes)); bytes > 0 && held > bytesMax && held != int64(bytes) {
-		l.leave(bytes)
-		return false
-	}
-	return true
 }
 
-func (l *limits) leave(bytes int) {
-	l.bytes.Add(-int64(bytes))
-	l.requests.Add(-1)
+func (l *limits) collectors() []prometheus.Collector {
+	gauge := func(name, help string, value func(admission.Stats) float64) prometheus.Collector {
+		return prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help}, func() float64 { return value(l.gate.Stats()) })
+	}
+	l.refusals.WithLabelValues("waited")
+	l.refusals.WithLabelValues("full")
+	return []prometheus.Collector{
+		l.waits, l.refusals,
+		gauge("etcd_server_proposals_pending", "The current number of requests that wait or are being executed.", func(s admission.Stats) float64 { return float64(s.Requests) }),
+		gauge("braid_admission_waiting", "Writes that wait at the gateway.", func(s admission.Stats) float64 { return float64(s.Waiting) }),
+		gauge("braid_admission_window_units", "Work that may be in flight: one unit for each write operation and each 4 KiB.", func(s admission.Stats) float64 { return float64(s.Window) }),
+	}
+}
+
+// Overload describes the writes that wait at a gateway.
+type Overload struct {
+	Waiting int
+	// Prefix has the longest queue, whose first write has waited for Wait. It is empty for keys without a slash.
+	Prefix string
+	Wait   time.Duration
+}
+
+// Overload returns the current state. Writes that wait for a region without progress are left out.
+func (s *Server) Overload() Overload {
+	stats := s.limits.gate.Stats()
+	return Overload{Waiting: stats.Waiting, Prefix: stats.Flow, Wait: stats.Wait}
+}
+
+// enter waits until a request may start. The gate's Leave must follow if it succeeds.
+func (l *limits) enter(ctx context.Context, flow []byte, r *admission.Request) error {
+	patience := l.patience
+	if deadline, ok := ctx.Deadline(); ok && r.Units > 0 {
+		// A write that its client's deadline interrupts has an unknown outcome, so it needs time to finish.
+		left := time.Until(deadline)
+		patience = min(patience, max(left/2, left-l.patience/3))
+	}
+	if p, ok := peer.FromContext(ctx); ok {
+		// A lock would stay held if the lock service could not delete its key.
+		r.Vital = p.Addr == auth.ForwarderAddr{}
+	}
+	waited, err := l.gate.Enter(ctx, flow, r, patience)
+	if waited > 0 {
+		l.waits.Observe(waited.Seconds())
+	}
+	switch {
+	case !errors.Is(err, admission.ErrRefused):
+		return err
+	case r.State() == admission.Expired:
+		l.refusals.WithLabelValues("waited").Inc()
+	default:
+		l.refusals.WithLabelValues("full").Inc()
+	}
+	return rpctypes.ErrTooManyRequests
 }
 
 // slot is a call's place among the requests in flight, and a write's claim on the disk.
 type slot struct {
+	admission.Request
 	taken   bool
-	bytes   int
 	unclaim func()
 	cancel  context.CancelFunc // of the timeout of a write that had to wait
 }
 
-func (s *slot) leave(l *limits) {
+// leave takes the call's result.
+func (s *slot) leave(l *limits, err error) {
 	if s.unclaim != nil {
 		s.unclaim()
 	}
@@ -59,23 +123,47 @@ func (s *slot) leave(l *limits) {
 		s.cancel()
 	}
 	if s.taken {
-		l.leave(s.bytes)
+		l.gate.Leave(&s.Request, served(err))
 	}
 }
 
-// admit takes the call's place among the requests in flight, until its handler returns.
-func (c *call) admit(bytes int) error {
-	if c.slot.taken, c.slot.bytes = c.s.limits.enter(bytes), bytes; !c.slot.taken {
-		return rpctypes.ErrTooManyRequests
+// served reports whether a result came from the cluster at work, as opposed to a timeout or a full queue.
+func served(err error) bool {
+	switch status.Code(err) {
+	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.Unknown:
+		return false
 	}
-	return nil
+	return true
+}
+
+// admit takes the call's place among the requests in flight, until its handler returns. Only writes wait for it.
+func (c *call) admit(flow []byte) error {
+	err := c.s.limits.enter(c, flow, &c.slot.Request)
+	c.slot.taken = err == nil
+	return err
+}
+
+// admitLeaseWrite admits a grant or a revocation.
+func (c *call) admitLeaseWrite(id int64) error {
+	c.slot.Units = 1
+	if l, ok := c.s.cfg.Leases.(leaseLocator); ok && id != 0 {
+		c.slot.Region = uint64(l.Region(id))
+	}
+	return c.admit(leaseFlow)
 }
 
 // admitWrite admits a write before anything can block, and returns the context for the rest of it. cost is how much
 // the write may grow the data, and invalid the result of its static check. Errors have the same precedence as in etcd.
 func (c *call) admitWrite(ctx context.Context, r proto.Message, cost int64, invalid error) (context.Context, error) {
 	size := c.s.sizer().write(r)
-	if err := c.admit(size); err != nil {
+	key, ops := firstKey(r)
+	if c.slot.Bytes = int64(size); invalid == nil && size <= c.s.cfg.MaxRequestBytes {
+		c.slot.Units = int64(max(ops, 1) + size/bytesPerUnit)
+	}
+	if l, ok := c.s.cfg.KV.(regionLocator); ok {
+		c.slot.Region = uint64(l.RegionOf(key))
+	}
+	if err := c.admit(admission.FlowOf(key)); err != nil {
 		return nil, cmp.Or(invalid, err)
 	}
 	ctx, err := c.claimSpace(ctx, cost)
@@ -83,6 +171,44 @@ func (c *call) admitWrite(ctx context.Context, r proto.Message, cost int64, inva
 		err = rpctypes.ErrGRPCRequestTooLarge
 	}
 	return ctx, err
+}
+
+// firstKey returns the first key that a request names, and the operations of its longer branch.
+func firstKey(req proto.Message) (key []byte, ops int) {
+	switch r := req.(type) {
+	case *pb.TxnRequest:
+		if len(r.GetCompare()) > 0 {
+			key = r.Compare[0].GetKey()
+		}
+		for _, branch := range [...][]*pb.RequestOp{r.GetSuccess(), r.GetFailure()} {
+			n := 0
+			for _, op := range branch {
+				k, inner := firstKey(requestOf(op))
+				if n += inner; len(key) == 0 {
+					key = k
+				}
+			}
+			ops = max(ops, n)
+		}
+		return key, ops
+	case interface{ GetKey() []byte }:
+		return r.GetKey(), 1
+	}
+	return nil, 0
+}
+
+func requestOf(op *pb.RequestOp) proto.Message {
+	switch o := op.GetRequest().(type) {
+	case *pb.RequestOp_RequestRange:
+		return o.RequestRange
+	case *pb.RequestOp_RequestPut:
+		return o.RequestPut
+	case *pb.RequestOp_RequestDeleteRange:
+		return o.RequestDeleteRange
+	case *pb.RequestOp_RequestTxn:
+		return o.RequestTxn
+	}
+	return nil
 }
 
 // writeStatus is toStatus for an error of a write that ran in the context from admitWrite.

@@ -23,10 +23,3 @@ func TestJSONStreamIsLimitedPerMessage(t *testing.T) {
 		t.Errorf("got %v with %d bytes unread", err, in.Len())
 	}
 }
-
-func TestLargeWritesLeaveRoomForSmallOnes(t *testing.T) {
-	l := limits{requestsMax: 10, bytesMax: 1 << 20}
-	if full, large, small := l.enter(1<<20), l.enter(smallMessageBytes+1), l.enter(smallMessageBytes); !full || large || !small {
-		t.Errorf("admitted: %v, %v, %v", full, large, small)
-	}
-}

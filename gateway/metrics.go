@@ -121,8 +121,6 @@ func newMetrics(cfg *Config, limits *limits) (*metrics, error) {
 		m.watchSends.response, m.watchSends.perEvent, m.watchSends.control, m.watchSends.progress,
 		m.ranges, m.puts, m.deletes, m.txns, m.sentBytes, m.receivedBytes, m.healthSuccess, m.healthFailures, m.promotions, m.promoteFailures,
 		m.slow, m.failed, m.hashes, m.checks, m.checksTotal, m.clients, durations, &clusterCollector{cluster: cfg.Cluster, auth: cfg.Auth}, &watchCollector{hub: cfg.Watches},
-		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "etcd_server_proposals_pending", Help: "The current number of requests being executed."},
-			func() float64 { return float64(limits.requests.Load()) }),
 		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "etcd_debugging_auth_revision", Help: "The current revision of auth store."},
 			func() float64 {
 				if cfg.Auth == nil {
@@ -130,7 +128,7 @@ func newMetrics(cfg *Config, limits *limits) (*metrics, error) {
 				}
 				return float64(cfg.Auth.Revision())
 			}))
-	err = errors.Join(err, register(cfg.Registry, slices.Concat(processCollectors(), silentCollectors(), cfg.Storage.collectors())...))
+	err = errors.Join(err, register(cfg.Registry, slices.Concat(limits.collectors(), processCollectors(), silentCollectors(), cfg.Storage.collectors())...))
 	if err != nil {
 		return nil, fmt.Errorf("gateway: %w", err)
 	}

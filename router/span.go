@@ -29,6 +29,14 @@ func find(regions []pdpb.Descriptor, key []byte) (*pdpb.Descriptor, bool) {
 	return &regions[i-1], true
 }
 
+// RegionOf returns the region that holds a key according to the local directory, or 0.
+func (r *Router) RegionOf(key []byte) pdpb.RegionID {
+	if d, ok := find(r.oracle.Regions(), key); ok {
+		return d.ID
+	}
+	return 0
+}
+
 // overlapping returns the regions that share keys with span, as a part of the directory's slice.
 func overlapping(regions []pdpb.Descriptor, span mvcc.Span) []pdpb.Descriptor {
 	if span.Empty() {

@@ -1,0 +1,392 @@
+// Package admission decides when a gateway starts a request; see docs/design/overload.md.
+//
+// Writes beyond a window wait here, so that the queues inside the cluster stay short. Flows, which are key prefixes,
+// share the window and the room for waiting requests equally. A Queue is the deterministic core, and takes time as an
+// input. A Gate runs one for goroutines.
+package admission
+
+import (
+	"cmp"
+	"hash/fnv"
+	"time"
+
+	"github.com/google/btree"
+)
+
+// Limits size a Queue.
+type Limits struct {
+	// Requests and Bytes bound what waits or runs. One request is admitted whatever its size.
+	Requests, Bytes int64
+	// RoundTripMax bounds the estimate of an unloaded write's latency, which other gateways' load can inflate.
+	RoundTripMax time.Duration
+}
+
+// State is the stage of a Request.
+type State uint8
+
+// A Request is Idle before Arrive and after Finish.
+const (
+	Idle State = iota
+	Waiting
+	Running
+	// Expired and Displaced requests are refused, and have not run. The first waited too long, and the second found no room.
+	Expired
+	Displaced
+)
+
+// Request is one request in a Queue. The caller sets the exported fields before Arrive.
+type Request struct {
+	// Units is a write's work. A request with none never waits.
+	Units int64
+	Bytes int64
+	// Region is where a write will probably go. A wrong guess affects only how soon it starts.
+	Region uint64
+	// StartBy is when a waiting request expires.
+	StartBy time.Duration
+	// Vital requests wait like others, but are never refused.
+	Vital bool
+
+	state           State
+	seq             uint64
+	flow            *flow
+	lane            *lane
+	next, previous  *Request      // among its lane's that run
+	since           time.Duration // in this state
+	light, unloaded bool
+	parked          bool
+	woken           chan struct{} // the Gate's
+}
+
+// State returns the request's stage.
+func (r *Request) State() State { return r.state }
+
+// flow is the requests of one prefix. It exists while it has any.
+type flow struct {
+	hash uint64
+	name []byte
+	// requests, bytes and units are of all its requests; a request without units counts as one.
+	requests, bytes, units int64
+	running                int64 // units that count against the window
+	turn                   uint64
+	waiters                *btree.BTreeG[*Request] // without those that are parked
+}
+
+func (f *flow) waiting() int {
+	if f == nil || f.waiters == nil {
+		return 0
+	}
+	return f.waiters.Len()
+}
+
+const (
+	// A flow is light if it holds at most this fraction of what the average flow holds.
+	lightShare = 8
+	// lightUnitsMax bounds the units of light flows that run beside the window.
+	lightUnitsMax = 4 * baseUnits
+	smallBytes    = 32 << 10
+	treeDegree    = 16
+)
+
+// Queue admits requests. It is not safe for concurrent use, and time must not go back.
+type Queue struct {
+	limits Limits
+	// decided is told of each waiting request that starts or is refused.
+	decided func(*Request)
+	window  window
+
+	flows                  map[uint64]*flow
+	spareFlows             []*flow
+	requests, bytes, units int64 // sums over the flows
+	waiting                int
+	running, lightRunning  int64 // units; those of stalled regions do not count
+	seq                    uint64
+
+	// turns has the flows with waiters, the one with the fewest running units first.
+	turns    *btree.BTreeG[*flow]
+	longest  *flow // the flow with the most waiters, when one of them last arrived
+	expiries *btree.BTreeG[*Request]
+
+	lanes      map[uint64]*lane
+	spareLanes []*lane
+}
+
+// NewQueue returns an empty queue. decided must not call it.
+func NewQueue(l Limits, decided func(*Request)) *Queue {
+	return &Queue{
+		limits: l, decided: decided, window: window{roundTripMax: l.RoundTripMax}, flows: map[uint64]*flow{}, lanes: map[uint64]*lane{},
+		turns: btree.NewG(treeDegree, func(a, b *flow) bool {
+			return cmp.Or(cmp.Compare(a.running, b.running), cmp.Compare(a.turn, b.turn)) < 0
+		}),
+		expiries: btree.NewG(treeDegree, func(a, b *Request) bool {
+			return cmp.Or(cmp.Compare(a.StartBy, b.StartBy), cmp.Compare(a.seq, b.seq)) < 0
+		}),
+	}
+}
+
+func byArrival(a, b *Request) bool { return a.seq < b.seq }
+
+// Arrive adds a request of a flow, and returns Running, Waiting or Displaced. Finish must follow the first two.
+func (q *Queue) Arrive(now time.Duration, name []byte, r *Request) State {
+	q.seq++
+	r.seq, r.since, r.flow, r.light = q.seq, now, q.flowOf(name), false
+	q.hold(r, 1)
+	f := r.flow
+	light := f.units*lightShare*int64(len(q.flows)) <= q.units
+	if !q.makeRoom(r, light) {
+		q.leave(r, Displaced)
+		return r.state
+	}
+	if light && q.running > baseUnits {
+		q.window.sharedUntil = now + lightFor
+	}
+	if r.Units == 0 {
+		r.state = Running
+		return r.state
+	}
+	r.lane = q.laneOf(r.Region)
+	switch r.lane.requests++; {
+	case r.lane.full():
+		q.enqueue(r)
+	case q.turns.Len() == 0 && q.hasWindow(now):
+		q.start(now, r)
+	case light && f.waiting() == 0 && f.running < baseUnits && q.lightRunning < lightUnitsMax:
+		r.light = true
+		q.start(now, r)
+	default:
+		q.enqueue(r)
+	}
+	return r.state
+}
+
+// Finish removes a request that has ended, or whose client has gone. served says that the cluster responded to it,
+// which is evidence of progress.
+func (q *Queue) Finish(now time.Duration, r *Request, served bool) {
+	switch {
+	case r.state == Waiting:
+		q.dequeue(r)
+	case r.state != Running:
+		return
+	case r.Units > 0:
+		q.stop(now, r, served)
+	}
+	q.leave(r, Idle)
+	q.dispatch(now)
+}
+
+// Tick must be called regularly while requests wait.
+func (q *Queue) Tick(now time.Duration) {
+	for r, ok := q.expiries.Min(); ok && r.StartBy <= now; r, ok = q.expiries.Min() {
+		q.refuse(r, Expired)
+	}
+	q.findStalls(now)
+	q.dispatch(now)
+}
+
+func (q *Queue) flowOf(name []byte) *flow {
+	h := fnv.New64a()
+	h.Write(name)
+	hash := h.Sum64()
+	f := q.flows[hash]
+	if f == nil {
+		f = reuse(&q.spareFlows)
+		f.hash, f.name, q.flows[hash] = hash, append(f.name[:0], name...), f
+	}
+	return f
+}
+
+// sparesMax bounds what is kept for reuse, which saves a lone client two allocations for each request.
+const sparesMax = 64
+
+func reuse[T any](spares *[]*T) *T {
+	n := len(*spares)
+	if n == 0 {
+		return new(T)
+	}
+	v := (*spares)[n-1]
+	*spares = (*spares)[:n-1]
+	return v
+}
+
+func keep[T any](spares *[]*T, v *T) {
+	if len(*spares) < sparesMax {
+		*spares = append(*spares, v)
+	}
+}
+
+// hold adds a request to the sums, or removes it for a sign of -1.
+func (q *Queue) hold(r *Request, sign int64) {
+	f, bytes, units := r.flow, sign*r.Bytes, sign*max(r.Units, 1)
+	f.requests, f.bytes, f.units = f.requests+sign, f.bytes+bytes, f.units+units
+	q.requests, q.bytes, q.units = q.requests+sign, q.bytes+bytes, q.units+units
+}
+
+func (q *Queue) leave(r *Request, state State) {
+	if q.hold(r, -1); r.flow.requests == 0 {
+		delete(q.flows, r.flow.hash)
+		keep(&q.spareFlows, r.flow)
+	}
+	if l := r.lane; l != nil {
+		if l.requests--; l.requests == 0 {
+			q.dropLane(l)
+		}
+	}
+	r.state, r.flow, r.lane = state, nil, nil
+}
+
+// makeRoom reports whether a request that the sums already include may stay. It refuses the newest waiters of a longer
+// queue first. Requests that run cannot be refused, so a light flow may exceed the limits by a quarter. So may the
+// bytes of a small write, which the large ones of its own flow would otherwise keep out.
+func (q *Queue) makeRoom(r *Request, light bool) bool {
+	over := func(extra bool) bool {
+		l := q.limits
+		if extra {
+			l.Requests += l.Requests / 4
+		}
+		if extra || r.Bytes <= smallBytes {
+			l.Bytes += l.Bytes / 4
+		}
+		return q.requests > l.Requests || r.Bytes > 0 && q.bytes > max(r.Bytes, l.Bytes)
+	}
+	for over(false) && q.longest.waiting() > 0 && q.longest.units > r.flow.units {
+		victim, _ := q.longest.waiters.Max()
+		if victim.Vital {
+			break
+		}
+		q.refuse(victim, Displaced)
+	}
+	return r.Vital || !over(light)
+}
+
+func (q *Queue) refuse(r *Request, why State) {
+	q.dequeue(r)
+	q.leave(r, why)
+	q.decided(r)
+}
+
+// change applies a change of a flow's waiters or running units, which decide its place in the turns.
+func (q *Queue) change(f *flow, apply func()) {
+	if f.waiting() > 0 {
+		q.turns.Delete(f)
+	}
+	if apply(); f.waiting() > 0 {
+		q.turns.ReplaceOrInsert(f)
+	}
+}
+
+func (q *Queue) enqueue(r *Request) {
+	r.state = Waiting
+	if q.waiting++; !r.Vital {
+		q.expiries.ReplaceOrInsert(r)
+	}
+	if r.lane.full() {
+		r.lane.park(r)
+	} else {
+		q.line(r)
+	}
+}
+
+// line makes a waiter eligible to start.
+func (q *Queue) line(r *Request) {
+	f := r.flow
+	if f.waiters == nil {
+		f.waiters = btree.NewG(treeDegree, byArrival)
+	}
+	q.change(f, func() {
+		if f.waiters.ReplaceOrInsert(r); f.waiters.Len() == 1 {
+			q.seq++
+			f.turn = q.seq
+		}
+	})
+	if q.longest.waiting() == 0 || f.units > q.longest.units {
+		q.longest = f
+	}
+}
+
+func (q *Queue) dequeue(r *Request) {
+	q.waiting--
+	if q.expiries.Delete(r); r.parked {
+		r.lane.unpark(r)
+	} else {
+		q.change(r.flow, func() { r.flow.waiters.Delete(r) })
+	}
+}
+
+func (q *Queue) hasWindow(now time.Duration) bool {
+	return q.running < baseUnits || q.running < q.window.size(now)
+}
+
+// dispatch starts waiters while the window has room. The last may exceed it, so that no size of write starves.
+func (q *Queue) dispatch(now time.Duration) {
+	for q.turns.Len() > 0 && q.hasWindow(now) {
+		f, _ := q.turns.Min()
+		switch r, _ := f.waiters.Min(); {
+		case !r.Vital && r.StartBy <= now:
+			q.refuse(r, Expired)
+		case r.lane.full():
+			q.change(f, func() { f.waiters.Delete(r) })
+			r.lane.park(r)
+		default:
+			q.dequeue(r)
+			q.start(now, r)
+			q.decided(r)
+		}
+	}
+}
+
+func (q *Queue) start(now time.Duration, r *Request) {
+	q.window.started(now - r.since)
+	r.state, r.since, r.unloaded = Running, now, q.running+r.Units <= baseUnits
+	if r.lane.add(now, r); !r.lane.stalled {
+		q.count(r, 1)
+	}
+}
+
+func (q *Queue) stop(now time.Duration, r *Request, served bool) {
+	l := r.lane
+	if l.remove(r); !l.stalled {
+		q.count(r, -1)
+	}
+	if served {
+		// The time for which its region was stalled says nothing about the load.
+		q.window.completed(now, now-max(r.since, l.resumed), r.Units, r.unloaded && !l.stalled && r.since >= l.resumed)
+	}
+	q.settle(now, l, served)
+}
+
+// count adds a running write to the window, or removes it for a sign of -1.
+func (q *Queue) count(r *Request, sign int64) {
+	units := sign * r.Units
+	if q.running += units; r.light {
+		q.lightRunning += units
+	}
+	q.change(r.flow, func() {
+		if r.flow.running += units; sign > 0 {
+			q.seq++
+			r.flow.turn = q.seq
+		}
+	})
+}
+
+// Stats describe a Queue.
+type Stats struct {
+	// Requests wait or run. Waiting leaves out those that wait for a stalled region, which is no overload.
+	Requests, Waiting int
+	// Window is the units of writes that may be in flight.
+	Window int64
+	// Flow has the longest queue, whose first request has waited for Wait.
+	Flow string
+	Wait time.Duration
+}
+
+// Stats takes time in proportion to the flows and regions that have requests.
+func (q *Queue) Stats(now time.Duration) Stats {
+	s, most := Stats{Requests: int(q.requests), Window: q.window.size(now)}, int64(0)
+	q.turns.Ascend(func(f *flow) bool {
+		if s.Waiting += f.waiting(); f.units > most {
+			first, _ := f.waiters.Min()
+			most, s.Flow, s.Wait = f.units, string(f.name), now-first.since
+		}
+		return true
+	})
+	return s
+}

@@ -1,0 +1,352 @@
+package admission
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+)
+
+const (
+	ms       = time.Millisecond
+	patience = 5250 * ms
+)
+
+var testLimits = Limits{Requests: 20_000, Bytes: 256 << 20, RoundTripMax: 250 * ms}
+
+// load is clients that each send a request after the last one has ended, and then pause.
+type load struct {
+	gateway int
+	flow    string
+	clients int
+	units   int64
+	pause   time.Duration
+	regions []uint64 // drawn for each request; none means region 0
+	// hop is added to each request's time, as for a remote leader.
+	hop time.Duration
+
+	served, refused int
+	latencies       []time.Duration
+}
+
+func (l *load) p99() time.Duration {
+	slices.Sort(l.latencies)
+	return l.latencies[len(l.latencies)*99/100]
+}
+
+type client struct {
+	Request
+	*load
+	sent, due time.Duration
+}
+
+// cluster is gateways before one first-in, first-out server. A dead region's writes time out.
+type cluster struct {
+	rate      float64 // units per second
+	roundTrip time.Duration
+	dead      map[uint64]bool
+
+	now, busyUntil time.Duration
+	queues         []*Queue
+	clients        map[*Request]*client
+	due            map[time.Duration][]*client
+	rng            *rand.Rand
+	// delayMax is the longest that a write has waited inside the cluster.
+	delayMax time.Duration
+}
+
+func newCluster(rate float64, roundTrip time.Duration, limits Limits, loads ...*load) *cluster {
+	c := &cluster{rate: rate, roundTrip: roundTrip, clients: map[*Request]*client{}, due: map[time.Duration][]*client{}, rng: rand.New(rand.NewPCG(1, 2))}
+	for _, l := range loads {
+		for len(c.queues) <= l.gateway {
+			c.queues = append(c.queues, NewQueue(limits, func(r *Request) { c.decided(c.clients[r]) }))
+		}
+		for range l.clients {
+			x := &client{load: l}
+			c.clients[&x.Request] = x
+			c.schedule(x, 0)
+		}
+	}
+	return c
+}
+
+func (c *cluster) schedule(x *client, at time.Duration) {
+	x.due = max(at.Truncate(ms), c.now) + ms
+	c.due[x.due] = append(c.due[x.due], x)
+}
+
+func (c *cluster) decided(x *client) {
+	switch {
+	case x.state != Running:
+		x.refused++
+		c.schedule(x, c.now+x.pause)
+	case c.dead[x.Region]:
+		c.schedule(x, c.now+7*time.Second)
+	default:
+		c.busyUntil = max(c.busyUntil, c.now) + time.Duration(float64(x.Units)/c.rate*float64(time.Second))
+		c.delayMax = max(c.delayMax, c.busyUntil-c.now)
+		c.schedule(x, c.busyUntil+c.roundTrip+x.hop)
+	}
+}
+
+// run starts new counts, and lets time pass.
+func (c *cluster) run(d time.Duration) {
+	for _, x := range c.clients {
+		x.served, x.refused, x.latencies, c.delayMax = 0, 0, nil, 0
+	}
+	for end := c.now + d; c.now < end; {
+		c.now += ms
+		for _, x := range c.due[c.now] {
+			q := c.queues[x.gateway]
+			if x.state == Running {
+				if q.Finish(c.now, &x.Request, !c.dead[x.Region]); !c.dead[x.Region] {
+					x.served, x.latencies = x.served+1, append(x.latencies, c.now-x.sent)
+				}
+				c.schedule(x, c.now+x.pause)
+				continue
+			}
+			x.sent, x.Request = c.now, Request{Units: max(x.units, 1), Bytes: 256, StartBy: c.now + patience}
+			if len(x.regions) > 0 {
+				x.Region = x.regions[c.rng.IntN(len(x.regions))]
+			}
+			if q.Arrive(c.now, []byte(x.load.flow), &x.Request) != Waiting {
+				c.decided(x)
+			}
+		}
+		if delete(c.due, c.now); c.now%tickEvery == 0 {
+			for _, q := range c.queues {
+				q.Tick(c.now)
+			}
+		}
+	}
+}
+
+func TestFlowOf(t *testing.T) {
+	for key, want := range map[string]string{
+		"": "", "/": "", "key": "", "/key": "", "/a/key": "/a/", "a/key": "a/", "a/b/c/d": "a/b/", "//": "//", "///a": "///",
+		"/registry/events/default/x": "/registry/events/", "/registry/events/": "/registry/events/", "/a/" + string(make([]byte, 200)) + "/": "/a/",
+	} {
+		if got := string(FlowOf([]byte(key))); got != want {
+			t.Errorf("the flow of %q is %q, want %q", key, got, want)
+		}
+	}
+}
+
+func TestExcessWaitsAtTheGateway(t *testing.T) {
+	for _, roundTrip := range []time.Duration{2 * ms, 200 * ms} {
+		for _, clients := range []int{600, 3000, 18_000} {
+			flood := &load{clients: clients}
+			c := newCluster(2000, roundTrip, testLimits, flood)
+			c.run(10 * time.Second)
+			c.run(10 * time.Second)
+			if flood.served < 19_000 || c.delayMax > 1500*ms || (flood.refused > 0) != (clients > 10_000) {
+				t.Errorf("%d clients, round trip %v: %d of 20,000 served, %d refused, delay inside %v", clients, roundTrip, flood.served, flood.refused, c.delayMax)
+			}
+		}
+	}
+}
+
+func TestWindowOpensForAFastCluster(t *testing.T) {
+	flood := &load{clients: 1000}
+	c := newCluster(50_000, 2*ms, testLimits, flood)
+	c.run(200 * ms)
+	if s := c.queues[0].Stats(c.now); s.Waiting > 0 || flood.served < 9000 {
+		t.Errorf("%d of 10,000 served: %+v", flood.served, s)
+	}
+}
+
+func TestLightFlowDoesNotWait(t *testing.T) {
+	for _, flood := range []*load{{flow: "/flood/", clients: 3000}, {flow: "/flood/", clients: 192, units: 33}} {
+		bystander := &load{flow: "/other/", clients: 2, pause: 30 * ms}
+		c := newCluster(10_000, 2*ms, testLimits, flood, bystander)
+		c.run(2 * time.Second)
+		c.run(5 * time.Second)
+		if got := int64(flood.served) * max(flood.units, 1); bystander.p99() > 40*ms || got < 45_000 || bystander.refused > 0 {
+			t.Errorf("beside %d clients: p99 %v, and the flood got %d of 50,000 units", flood.clients, bystander.p99(), got)
+		}
+		if s := c.queues[0].Stats(c.now); s.Flow != "/flood/" || s.Wait < 100*ms || s.Waiting < flood.clients*3/4 {
+			t.Errorf("the statistics are %+v", s)
+		}
+	}
+}
+
+func TestHeavyFlowsShareEqually(t *testing.T) {
+	loads := []*load{{flow: "a/", clients: 6000}, {flow: "b/", clients: 1500}, {flow: "c/", clients: 200, units: 33}}
+	c := newCluster(3000, 2*ms, testLimits, loads...)
+	c.run(10 * time.Second)
+	c.run(10 * time.Second)
+	for _, l := range loads {
+		if got := int64(l.served) * max(l.units, 1); got < 8500 || got > 11_500 {
+			t.Errorf("%s got %d of 30,000 units", l.flow, got)
+		}
+	}
+}
+
+func TestManyFlowsShareOneWindow(t *testing.T) {
+	var loads []*load
+	for i := range 5000 {
+		loads = append(loads, &load{flow: fmt.Sprint(i, "/"), clients: 1})
+	}
+	c := newCluster(2000, 2*ms, testLimits, loads...)
+	c.run(10 * time.Second)
+	if i := slices.IndexFunc(loads, func(l *load) bool { return l.served < 2 || l.refused > 0 }); i >= 0 || c.delayMax > time.Second {
+		t.Errorf("flow %d starved, or the delay inside was %v", i, c.delayMax)
+	}
+}
+
+func TestRemoteGatewayGetsItsShare(t *testing.T) {
+	local, remote := &load{clients: 1000}, &load{gateway: 1, clients: 1000, hop: 150 * ms}
+	c := newCluster(1500, 20*ms, testLimits, local, remote)
+	c.run(20 * time.Second)
+	c.run(10 * time.Second)
+	if 2*remote.served < local.served || remote.refused > 0 {
+		t.Errorf("the local gateway served %d, and the remote one %d with %d refused", local.served, remote.served, remote.refused)
+	}
+}
+
+func TestDeadRegionDoesNotBlockItsFlow(t *testing.T) {
+	stuck, others := &load{clients: 500, regions: []uint64{1}}, &load{clients: 50, regions: []uint64{2, 3}}
+	c := newCluster(5000, 2*ms, testLimits, stuck, others)
+	c.run(time.Second)
+	c.dead = map[uint64]bool{1: true}
+	c.run(time.Second)
+	c.run(20 * time.Second)
+	if others.served < 95_000 || others.p99() > 20*ms || c.queues[0].Stats(c.now).Waiting > 50 {
+		t.Errorf("other regions served %d of 100,000, with p99 %v: %+v", others.served, others.p99(), c.queues[0].Stats(c.now))
+	}
+	if n := c.queues[0].lanes[1].units; n > baseUnits {
+		t.Errorf("the dead region has %d writes in flight", n)
+	}
+	c.dead = nil
+	c.run(8 * time.Second)
+	if c.run(time.Second); stuck.served < 4000 || stuck.refused > 0 {
+		t.Errorf("the region served %d after its return, and %d were refused", stuck.served, stuck.refused)
+	}
+}
+
+func TestFullQueueRefusesTheLongest(t *testing.T) {
+	flood, bystander := &load{flow: "/flood/", clients: 3000, pause: 50 * ms}, &load{flow: "/other/", clients: 100}
+	c := newCluster(2000, 2*ms, Limits{Requests: 1000, Bytes: 1 << 30}, flood, bystander)
+	c.run(time.Second)
+	if c.run(2 * time.Second); flood.refused == 0 || bystander.refused > 0 || bystander.p99() > 500*ms {
+		t.Errorf("the flood had %d refused, and the bystander %d with p99 %v", flood.refused, bystander.refused, bystander.p99())
+	}
+}
+
+func TestLimits(t *testing.T) {
+	q := NewQueue(Limits{Requests: 2, Bytes: 100}, func(*Request) {})
+	requests := map[int64]*Request{}
+	for _, c := range []struct {
+		enter, leave int64 // bytes; -1 is none
+		want         State
+	}{
+		{500, -1, Running}, // larger than the limit, but alone
+		{1, -1, Displaced},
+		{0, 0, Running}, // a read has no bytes
+		{1, 500, Displaced},
+		{60, -1, Running},
+		{40, -1, Running},
+		{0, -1, Displaced}, // too many
+	} {
+		requests[c.enter] = &Request{Bytes: c.enter}
+		if got := q.Arrive(0, nil, requests[c.enter]); got != c.want {
+			t.Errorf("%+v: %v", c, got)
+		}
+		if c.leave >= 0 {
+			q.Finish(0, requests[c.leave], true)
+		}
+	}
+}
+
+func TestLargeWritesLeaveRoomForSmallOnes(t *testing.T) {
+	q := NewQueue(Limits{Requests: 100, Bytes: 1 << 20}, func(*Request) {})
+	arrive := func(bytes int64) State { return q.Arrive(0, nil, &Request{Bytes: bytes}) }
+	if full, large, small := arrive(1<<20), arrive(smallBytes+1), arrive(smallBytes); full != Running || large != Displaced || small != Running {
+		t.Errorf("got the states %v, %v and %v", full, large, small)
+	}
+}
+
+// Reads never wait, so a flood of them can be limited but not displaced.
+func TestReadsLeaveRoomForLightFlows(t *testing.T) {
+	q := NewQueue(Limits{Requests: 100, Bytes: 1000}, func(*Request) { t.Error("a read waited") })
+	admitted := func(flow string, n int) (running int) {
+		for range n {
+			if q.Arrive(0, []byte(flow), &Request{}) == Running {
+				running++
+			}
+		}
+		return running
+	}
+	if flood, other := admitted("/flood/", 200), admitted("/other/", 5); flood != 100 || other != 5 {
+		t.Errorf("%d of the flood and %d others run", flood, other)
+	}
+	for i := range 100 {
+		admitted(fmt.Sprint(i, "/"), 1)
+	}
+	if q.requests > 125 {
+		t.Errorf("%d requests run", q.requests)
+	}
+}
+
+// TestRandomOperations checks the sums after every step, and that everything ends.
+func TestRandomOperations(t *testing.T) {
+	for seed := range uint64(50) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		var now time.Duration
+		var live []*Request
+		q := NewQueue(Limits{Requests: 120, Bytes: 40_000, RoundTripMax: 250 * ms}, func(r *Request) {
+			if r.Vital && r.state != Running || r.state == Running && !r.Vital && now >= r.StartBy {
+				t.Fatalf("seed %d: decided %+v at %v", seed, r, now)
+			}
+		})
+		for step := 0; step < 3000 || len(live) > 0; step++ {
+			switch n := rng.IntN(100); {
+			case step > 100_000:
+				t.Fatalf("seed %d: %d requests never end", seed, len(live))
+			case n < 55 && step < 3000:
+				r := &Request{Units: []int64{0, 1, 1, 1, 9, 400}[rng.IntN(6)], Bytes: rng.Int64N(700), Region: rng.Uint64N(3),
+					StartBy: now + time.Duration(rng.IntN(3000))*ms, Vital: rng.IntN(30) == 0}
+				if q.Arrive(now, fmt.Append(nil, rng.IntN(1+rng.IntN(6))), r) == Displaced && r.Vital {
+					t.Fatalf("seed %d: a vital request was refused", seed)
+				}
+				live = append(live, r)
+			case n < 90 && len(live) > 0:
+				// In the end no client leaves, so each waiter must start or expire.
+				if r := live[rng.IntN(len(live))]; step < 3000 || r.state == Running {
+					q.Finish(now, r, r.Region != seed%4)
+				}
+			default:
+				now += time.Duration(rng.IntN(100)) * ms
+				q.Tick(now)
+			}
+			live = slices.DeleteFunc(live, func(r *Request) bool { return r.state != Waiting && r.state != Running })
+			var bytes, running int64
+			waiting := 0
+			for _, r := range live {
+				if bytes += r.Bytes; r.state == Waiting {
+					waiting++
+				} else if r.Units > 0 && !r.lane.stalled {
+					running += r.Units
+				}
+			}
+			if q.requests != int64(len(live)) || q.bytes != bytes || q.running != running || q.waiting != waiting {
+				t.Fatalf("seed %d, step %d: %d requests with %d bytes, %d units running and %d waiting; the queue has %+v", seed, step, len(live), bytes, running, waiting, q)
+			}
+		}
+		if len(q.flows)+len(q.lanes)+q.turns.Len()+q.expiries.Len() > 0 || q.units != 0 || q.lightRunning != 0 {
+			t.Fatalf("seed %d: the empty queue has %+v", seed, q)
+		}
+	}
+}
+
+func BenchmarkEnterLeave(b *testing.B) {
+	g, flow := NewGate(testLimits), []byte("/registry/pods/")
+	for b.Loop() {
+		r := Request{Units: 1}
+		if _, err := g.Enter(b.Context(), flow, &r, patience); err != nil {
+			b.Fatal(err)
+		}
+		g.Leave(&r, true)
+	}
+}
