@@ -62,8 +62,8 @@ type Limits struct {
 	AbortTicks int
 	// StandBackTicks is how long a command stands back for attempts that wait for locks and came after it.
 	StandBackTicks int
-	// SplitWaitTicks is how long a split waits for what is under way in the region, while everybody else waits
-	// for it; then it is given up.
+	// SplitWaitTicks is how long a split waits for lock holders that make no progress, while everybody else
+	// waits for it; then it is given up.
 	SplitWaitTicks int
 	// PrepareBytesMax bounds one attempt's part here: a larger one is refused for good (TooLarge). It
 	// is one entry, and it is in the position, which is written with every batch, until it is decided.

@@ -27,7 +27,7 @@ func TestLockIndex(t *testing.T) {
 		case 1:
 			table.fence([]regionpb.Prepared{{Attempt: id - 1}}, false)
 		case 2, 3, 4:
-			table.tick(4, &TinyLimits)
+			table.tick(4, true, &TinyLimits)
 		case 5, 6, 7, 8, 9, 10:
 			table.release(id - pdpb.AttemptID(rng.IntN(4)))
 		default:

@@ -34,6 +34,7 @@ import (
 type lockTable struct {
 	term    uint64 // whose locks these are; 0 when this replica does not lead
 	seq     uint64 // of the last grant
+	ended   uint64 // counts the locks that were held and have ended
 	held    []*lock
 	index   lockIndex // of held
 	waiting []*lock   // ascending by age, then attempt
@@ -56,7 +57,9 @@ type lock struct {
 	set     spanSet // of spans
 	state   lockState
 	id      regionpb.LockID
-	ticks   int        // in this state
+	ticks   int // in this state
+	stuck   int // ticks of waiting in which nothing was in flight and the table's ended stayed as below
+	ended   uint64
 	since   int        // the owner's clock when it was asked for
 	heads   bool       // the grant is to say what single keys are
 	now     bool       // refused rather than made to wait for others
@@ -245,6 +248,7 @@ func (t *lockTable) drop(ends func(*lock) bool) {
 			return false
 		}
 		t.index.remove(l)
+		t.ended++
 		return true
 	})
 }
@@ -253,6 +257,7 @@ func (t *lockTable) drop(ends func(*lock) bool) {
 func (t *lockTable) release(attempt pdpb.AttemptID) {
 	if i := slices.IndexFunc(t.held, func(l *lock) bool { return l.attempt == attempt }); i >= 0 {
 		t.index.remove(t.held[i])
+		t.ended++
 		t.held = slices.Delete(t.held, i, i+1)
 	}
 }
@@ -293,8 +298,8 @@ func (t *lockTable) ownedBy(store raftid.StoreID) (list []pdpb.AttemptID) {
 }
 
 // tick lets time pass. It returns the waiters that have waited too long, which leave the table,
-// and the prepared attempts of which pd must be asked for an abort (T6).
-func (t *lockTable) tick(ticks int, l *Limits) (late []*lock, orphans []pdpb.AttemptID) {
+// and the prepared attempts of which pd must be asked for an abort (T6). quiet says that no entry is in flight.
+func (t *lockTable) tick(ticks int, quiet bool, l *Limits) (late []*lock, orphans []pdpb.AttemptID) {
 	if ticks == 0 {
 		return nil, nil
 	}
@@ -312,11 +317,11 @@ func (t *lockTable) tick(ticks int, l *Limits) (late []*lock, orphans []pdpb.Att
 		return false
 	})
 	t.waiting = slices.DeleteFunc(t.waiting, func(x *lock) bool {
-		most := l.LockWaitTicksMax
-		if x.whole {
-			most = l.SplitWaitTicks
+		// Entries in flight end by themselves, however slowly, so only a holder that is stuck makes a split give up early.
+		if x.stuck += ticks; !quiet || x.ended != t.ended {
+			x.stuck, x.ended = 0, t.ended
 		}
-		if x.ticks += ticks; x.ticks > most {
+		if x.ticks += ticks; x.ticks > l.LockWaitTicksMax || x.whole && x.stuck > l.SplitWaitTicks {
 			late = append(late, x)
 			return true
 		}

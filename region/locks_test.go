@@ -83,7 +83,7 @@ func TestLocks(t *testing.T) {
 			case "fence":
 				table.fence([]regionpb.Prepared{{Attempt: attempt("prepared")}}, false)
 			case "tick":
-				late, orphans := table.tick(int(attempt("n")), &lim)
+				late, orphans := table.tick(int(attempt("n")), true, &lim)
 				for _, l := range late {
 					out += fmt.Sprintf("too late t%d\n", l.attempt)
 				}

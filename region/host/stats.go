@@ -17,8 +17,9 @@ const (
 	sizeIntervals = 3
 	idleSizes     = 32
 	sizesMax      = 512
-	// A sample lasts sampleIntervals, or up to sampleIntervalsMax until it is half full. It is dropped if nobody
-	// has asked for it after twice that.
+	// A sample lasts sampleIntervals, or up to sampleIntervalsMax until it has samplePerPart for each part or is
+	// half full. It is dropped if nobody has asked for it after twice that.
+	samplePerPart      = 512
 	sampleIntervals    = 2
 	sampleIntervalsMax = 8
 	// rateTolerance is the relative change of a rate that is not worth reporting.
@@ -162,7 +163,7 @@ func (p *Reporter) SplitKeys(req *statspb.SplitRequest, now time.Duration) (*sta
 		}
 		return &statspb.SplitResponse{Outcome: statspb.SplitResponse_SPLIT, Keys: [][]byte{key}}, err
 	}
-	sample, done := p.sample(r, d.Epoch, now)
+	sample, done := p.sample(r, d.Epoch, int(req.LoadParts), now)
 	if !done {
 		return &statspb.SplitResponse{}, nil
 	}
@@ -170,7 +171,7 @@ func (p *Reporter) SplitKeys(req *statspb.SplitRequest, now time.Duration) (*sta
 }
 
 // sample starts to sample a replica's requests, or returns the finished sample.
-func (p *Reporter) sample(r *Replica, epoch uint64, now time.Duration) ([]load.Request, bool) {
+func (p *Reporter) sample(r *Replica, epoch uint64, parts int, now time.Duration) ([]load.Request, bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s, length := &r.stats, sampleIntervals*p.Interval
@@ -179,7 +180,7 @@ func (p *Reporter) sample(r *Replica, epoch uint64, now time.Duration) ([]load.R
 		rate := s.sent.rates[load.Write] + s.sent.rates[load.Read] + s.sent.rates[load.Lease]
 		r.meter.StartSample(uint64(float64(rate) * length.Seconds()))
 	}
-	if age := now - s.sampleBegan; age < length || age < sampleIntervalsMax*p.Interval && r.meter.Sampled() < load.SampleMax/2 {
+	if age := now - s.sampleBegan; age < length || age < sampleIntervalsMax*p.Interval && r.meter.Sampled() < min(parts*samplePerPart, load.SampleMax/2) {
 		return nil, false
 	}
 	s.sampleEpoch = 0
