@@ -49,7 +49,8 @@ type Operator struct {
 	region    *regionState
 	from, to  *storeState
 	beganTick int
-	loadParts int // of a split; zero for one by size
+	loadParts int  // of a split; zero for one by size
+	responded bool // the store has split at all its keys
 }
 
 // String prints the operator in one stable line.
@@ -142,8 +143,13 @@ func (s *scheduler) result(o *Operator) string {
 	r, age := o.region, s.tick-o.beganTick
 	gone, requested := r.listedTick != s.tick, r.requestedTick == s.tick
 	switch {
-	case o.Kind == MergeRegions && gone, o.Kind == TransferLeader && r.leader == o.to, o.Kind == SplitRegion && r.spanTick > o.beganTick:
+	case o.Kind == MergeRegions && gone, o.Kind == TransferLeader && r.leader == o.to:
 		return ResultDone
+	case o.Kind == SplitRegion && r.spanTick > o.beganTick:
+		// The store splits at one key after another. A transfer or a move meanwhile would end that halfway.
+		if o.responded || o.loadParts <= 2 || s.tick-r.spanTick >= nextKeyTicks {
+			return ResultDone
+		}
 	case o.Kind == MergeRegions:
 		if !requested && age >= staleTicks {
 			return "the merge was refused or canceled"
@@ -179,7 +185,7 @@ func moveResult(o *Operator, age int) string {
 // requestOperators repeats the requests of unfinished transfers and splits.
 func (s *scheduler) requestOperators() {
 	for _, o := range s.running {
-		if o.Kind == SplitRegion {
+		if o.Kind == SplitRegion && o.region.spanTick <= o.beganTick {
 			s.requestSplit(o)
 		} else if to, ok := o.region.PeerOn(o.To); ok && o.Kind == TransferLeader {
 			s.round.Steps = append(s.round.Steps, Step{Group: o.Group, Leader: o.From, TransferTo: to.Replica, Optional: true})

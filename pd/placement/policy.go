@@ -52,6 +52,7 @@ const (
 	sustainTicks   = 3   // an imbalance lasts this long before it counts
 	transferTicks  = 5   // for a leadership transfer, and between two of one region
 	refineTicks    = 7   // without an operator before a region is split because none can move
+	nextKeyTicks   = 4   // for the next key of a split into many parts
 	splitTicks     = 30  // for a split
 	retryTicks     = 60  // before a region that could not be split is tried again, or leaders gather again
 	stallTicks     = 120 // without progress before a learner is dropped (K3), and until its store is chosen again

@@ -45,12 +45,16 @@ var splitFailures = map[statspb.SplitResponse_Outcome]string{
 
 // ObserveSplit takes the response to a Split. Success shows in the directory.
 func (m *Memory) ObserveSplit(req *statspb.SplitRequest, resp *statspb.SplitResponse) {
-	reason, failed := splitFailures[resp.Outcome]
-	if !failed || m.scheduler == nil {
+	if m.scheduler == nil {
 		return
 	}
 	r := m.scheduler.region(raftid.GroupID(req.Region))
-	if o := r.operator; o != nil && o.Kind == SplitRegion && o.loadParts == int(req.LoadParts) && r.Epoch == req.Epoch {
+	o := r.operator
+	if o == nil || o.Kind != SplitRegion || o.loadParts != int(req.LoadParts) {
+		return
+	}
+	o.responded = resp.Outcome == statspb.SplitResponse_SPLIT
+	if reason, failed := splitFailures[resp.Outcome]; failed && r.Epoch == req.Epoch {
 		f, cause := &failedSplit{reason: reason, tick: m.scheduler.tick}, bySize
 		if len(resp.Keys) > 0 {
 			f.key = resp.Keys[0]
@@ -108,8 +112,12 @@ func (s *scheduler) splitRegions() {
 	uneven := s.balance[leaderLoad].active || s.balance[replicaLoad].active && s.canMove()
 	part := max(s.storeLoad(), s.policy.partLoadMin())
 	for _, r := range s.regions {
+		shares := 1.5
+		if r.AutoSplit && s.tick-r.spanTick < smoothingTicks {
+			shares = 3 // under overload, a new part's first rates are far from its lasting share
+		}
 		switch load := r.load.total(); {
-		case uneven && load >= max(1.5*part, 2*s.policy.partLoadMin()) && r.regular && s.measured(r) && s.canSplit(r, byLoad):
+		case uneven && load >= max(shares*part, 2*s.policy.partLoadMin()) && r.regular && s.measured(r) && s.canSplit(r, byLoad):
 			s.splitByLoad(r, min(int(math.Round(load/part)), loadPartsMax))
 		case s.policy.SplitBytes > 0 && r.bytes > s.policy.SplitBytes && s.canSplit(r, bySize):
 			s.splitBySize(r, "size")

@@ -53,12 +53,12 @@ func (s *Load) Split(ctx context.Context, req *statspb.SplitRequest) (*statspb.S
 	if err != nil || resp.Outcome != statspb.SplitResponse_SPLIT {
 		return resp, err
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
-	defer cancel()
 	d := s.cfg.Oracle.Directory()
 	// From the right, so that each split is of the old region, which has a leader.
 	for i := len(resp.Keys) - 1; i >= 0; i-- {
-		if _, _, err := s.client.Split(ctx, s.cfg.Oracle.Client, resp.Keys[i], d != nil && d.Cluster != nil); err != nil {
+		ctx, cancel := context.WithTimeout(ctx, s.cfg.RequestTimeout)
+		_, _, err := s.client.Split(ctx, s.cfg.Oracle.Client, resp.Keys[i], d != nil && d.Cluster != nil)
+		if cancel(); err != nil {
 			return nil, err
 		}
 	}

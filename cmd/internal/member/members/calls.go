@@ -15,7 +15,7 @@ const (
 	// callTimeout bounds a request to a group's leader, which may wait an election timeout for a silent replica.
 	callTimeout = 3 * time.Second
 	// splitTimeout bounds the split of a region into all its parts.
-	splitTimeout = 10 * time.Second
+	splitTimeout = 30 * time.Second
 )
 
 // The scheduler repeats a request that is refused.
