@@ -76,7 +76,7 @@ type Overload struct {
 // Overload returns the current state. Writes that wait for a region without progress are left out.
 func (s *Server) Overload() Overload {
 	stats := s.limits.gate.Stats()
-	return Overload{Waiting: stats.Waiting, Prefix: stats.Flow, Wait: stats.Wait}
+	return Overload{Waiting: stats.Excess, Prefix: stats.Flow, Wait: stats.Wait}
 }
 
 // enter waits until a request may start. The gate's Leave must follow if it succeeds.

@@ -2,7 +2,6 @@ package gateway_test
 
 import (
 	"context"
-	"sync/atomic"
 	"testing"
 	"time"
 
@@ -14,43 +13,34 @@ import (
 	"braid/gateway"
 )
 
-// heldKV holds the puts of one prefix until it is released, and counts them.
-type heldKV struct {
-	gateway.KV
-	started atomic.Int64
-	release chan struct{}
-}
-
-func (h *heldKV) Put(ctx context.Context, r *pb.PutRequest) (*pb.PutResponse, error) {
-	if string(r.Key) == "/flood/a/key" {
-		h.started.Add(1)
-		<-h.release
-	}
-	return h.KV.Put(ctx, r)
-}
-
 func TestRefusedWritesHaveNotRun(t *testing.T) {
-	const writes = 200
-	held := &heldKV{release: make(chan struct{})}
-	f := &tightFixture{t: t, fixture: start(t, func(c *gateway.Config) { held.KV, c.KV, c.RequestTimeout = c.KV, held, 2*time.Second })}
-	kv, results := pb.NewKVClient(f.conn), make(chan error, writes)
-	for range writes {
-		go func() {
-			_, err := kv.Put(t.Context(), &pb.PutRequest{Key: []byte("/flood/a/key")})
-			results <- rpctypes.Error(err)
-		}()
-	}
-	f.until("each write to start or return", func() bool { return int(held.started.Load())+len(results) == writes })
-	started, refused := held.started.Load(), len(results)
-	close(held.release)
+	const writes = 1000
+	f, disk := startBusy(t, func(*gateway.Config) {})
+	// The gateway refuses a write in time for its client's deadline.
+	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
+	defer cancel()
+	results := make(chan error, writes)
 	for i := range writes {
-		if err := <-results; i < refused && err != rpctypes.ErrTooManyRequests || i >= refused && err != nil {
+		go func() { results <- write(ctx, f.kv, i, nil) }()
+	}
+	f.until("each write to start or return", func() bool { return int(disk.waiting.Load())+len(results) == writes })
+	started := disk.waiting.Load()
+	refused := writes - int(started)
+	close(disk.open)
+	served := int64(0)
+	for i := range writes {
+		if err := <-results; i < refused && err != rpctypes.ErrTooManyRequests {
 			t.Fatalf("result %d, with %d refused: %v", i, refused, err)
+		} else if err == nil {
+			served++
 		}
 	}
-	resp, err := kv.Range(t.Context(), &pb.RangeRequest{Key: []byte("/flood/a/key")})
-	if err != nil || started > 64 || resp.Kvs[0].Version != started {
-		t.Errorf("%d writes started, and the key is %v (%v)", started, resp, err)
+	resp, err := f.kv.Range(t.Context(), &pb.RangeRequest{Key: []byte("k")})
+	if err != nil || started > writes/4 || resp.Kvs[0].Version < served || resp.Kvs[0].Version > started {
+		t.Errorf("%d writes started and %d were served, and the key is %v (%v)", started, served, resp, err)
+	}
+	if counted := f.metric(`braid_admission_refused_total{reason="waited"}`); counted != refused {
+		t.Errorf("%d writes were refused, and %d counted", refused, counted)
 	}
 }
 

@@ -34,9 +34,16 @@ var largeValue = make([]byte, 1e6)
 func smallUploads(c *gateway.Config) { c.Memory.Uploads = testUploadBytes }
 
 func (f *tightFixture) uploads(metric string) int {
+	return f.metric("braid_memory_pool_" + metric + `{pool="uploads"}`)
+}
+
+// queued returns the number of writes that have arrived and wait for admission.
+func (f *tightFixture) queued() int { return f.metric("braid_admission_waiting") }
+
+func (f *tightFixture) metric(name string) int {
 	page := httptest.NewRecorder()
 	f.server.MetricsHandler().ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
-	_, rest, _ := strings.Cut(page.Body.String(), "\nbraid_memory_pool_"+metric+`{pool="uploads"} `)
+	_, rest, _ := strings.Cut(page.Body.String(), "\n"+name+" ")
 	text, _, _ := strings.Cut(rest, "\n")
 	value, err := strconv.ParseFloat(text, 64)
 	if err != nil {
@@ -92,7 +99,7 @@ func TestArrivingRequestsAreBounded(t *testing.T) {
 					go func() { results <- write(t.Context(), kv, i, largeValue) }()
 				}
 			}
-			f.until("each write to wait or return", func() bool { return int(disk.waiting.Load())+f.uploads("waiting")+len(results) == writes })
+			f.until("each write to wait or return", func() bool { return int(disk.waiting.Load())+f.queued()+f.uploads("waiting")+len(results) == writes })
 			// Every stream may send its first window unasked.
 			if most := int64(testUploadBytes + writes*100<<10); sent.Load() > most {
 				t.Fatalf("the server accepted %d bytes, want at most %d", sent.Load(), most)
@@ -129,7 +136,7 @@ func TestStreamedRequestsWaitForMemory(t *testing.T) {
 			}
 		})
 	}
-	f.until("the writes to wait", func() bool { return int(disk.waiting.Load())+f.uploads("waiting") == writes })
+	f.until("the writes to wait", func() bool { return int(disk.waiting.Load())+f.queued()+f.uploads("waiting") == writes })
 	before := f.uploads("waiting")
 	var created atomic.Int64
 	wg.Go(func() {
@@ -291,7 +298,7 @@ func TestWaitingStreamsDoNotBlockTheirConnection(t *testing.T) {
 			results <- resp.StatusCode
 		}()
 	}
-	f.until("each write to wait or return", func() bool { return int(disk.waiting.Load())+f.uploads("waiting")+len(results) == writes })
+	f.until("each write to wait or return", func() bool { return int(disk.waiting.Load())+f.queued()+f.uploads("waiting")+len(results) == writes })
 	close(disk.open)
 	statuses := map[int]int{}
 	for range writes {

@@ -9,22 +9,26 @@ import (
 	"github.com/google/btree"
 )
 
-// stallAfter is how long a region with writes in flight may complete none before they stop counting.
-const stallAfter = 2 * aloneDelay
+const (
+	// stallAfter is how long a region with writes in flight may serve none before they stop counting.
+	stallAfter = 2 * aloneDelay
+	// probesMax writes may start for a stalled region in each such period.
+	probesMax = 32
+)
 
 // lane is the writes for one region. It exists while there are any.
 //
-// The writes of a stalled region leave the window, so that the other regions of their flows go on. It gets at most
-// baseUnits, and further writes are parked: a region that is merely slow must not get all that wait.
+// The writes of a stalled region leave the window, so that the other regions of their flows go on. A few more start
+// as probes, since only some keys may be blocked. The rest are parked: a region that is merely slow must not get all.
 type lane struct {
 	region   uint64
-	requests int // waiting or running
-	units    int64
-	running  *Request // the first of a list
-	// progress is when a write was last served, or when the first of those that run started.
-	progress, resumed time.Duration
-	stalled           bool
-	parked            *btree.BTreeG[*Request]
+	requests int      // waiting or running
+	counted  *Request // the first of those that count against the window
+	// since is when a write was last served, the first counted one started, or the last period of a stall began.
+	since   time.Duration
+	stalled bool
+	probes  int
+	parked  *btree.BTreeG[*Request]
 }
 
 func (q *Queue) laneOf(region uint64) *lane {
@@ -41,16 +45,15 @@ func (q *Queue) dropLane(l *lane) {
 	keep(&q.spareLanes, l)
 }
 
-func (l *lane) full() bool { return l.stalled && l.units >= baseUnits }
+func (l *lane) full() bool { return l.stalled && l.probes >= probesMax }
 
 func (l *lane) add(now time.Duration, r *Request) {
-	if r.next, r.previous = l.running, nil; l.running == nil {
-		l.progress = now
+	if r.next, r.previous = l.counted, nil; l.counted == nil {
+		l.since = now
 	} else {
-		l.running.previous = r
+		l.counted.previous = r
 	}
-	l.running = r
-	l.units += r.Units
+	l.counted = r
 }
 
 func (l *lane) remove(r *Request) {
@@ -60,10 +63,9 @@ func (l *lane) remove(r *Request) {
 	if r.previous != nil {
 		r.previous.next = r.next
 	} else {
-		l.running = r.next
+		l.counted = r.next
 	}
 	r.next, r.previous = nil, nil
-	l.units -= r.Units
 }
 
 func (l *lane) park(r *Request) {
@@ -79,43 +81,31 @@ func (l *lane) unpark(r *Request) {
 	l.parked.Delete(r)
 }
 
-func (q *Queue) setStalled(l *lane, stalled bool) {
-	sign := int64(1)
-	if l.stalled = stalled; stalled {
-		sign = -1
-	}
-	for r := l.running; r != nil; r = r.next {
-		q.count(r, sign)
-	}
-}
-
 func (q *Queue) findStalls(now time.Duration) {
 	after := max(stallAfter, 2*q.window.target(now))
 	for _, l := range slices.SortedFunc(maps.Values(q.lanes), func(a, b *lane) int { return cmp.Compare(a.region, b.region) }) {
-		if !l.stalled && l.running != nil && now-l.progress >= after {
-			q.setStalled(l, true)
+		if now-l.since < after || l.counted == nil && !l.stalled {
+			continue
 		}
-		q.release(l)
+		for l.counted != nil {
+			q.discount(l.counted)
+		}
+		l.since, l.stalled, l.probes = now, true, 0
+		q.release(l, probesMax)
 	}
 }
 
-// settle follows the end of a running write.
-func (q *Queue) settle(now time.Duration, l *lane, served bool) {
-	if served {
-		if l.progress = now; l.stalled {
-			l.resumed = now
-			q.setStalled(l, false)
-		}
-	}
-	q.release(l)
+// served notes a region's progress.
+func (q *Queue) served(now time.Duration, l *lane) {
+	l.since, l.stalled = now, false
+	q.release(l, l.requests)
 }
 
-// release returns parked writes to their flows: all once the region has resumed, and otherwise as many as it may get.
-func (q *Queue) release(l *lane) {
-	for room := baseUnits - l.units; l.parked != nil && l.parked.Len() > 0 && (!l.stalled || room > 0); {
+// release returns up to n parked writes to their flows.
+func (q *Queue) release(l *lane, n int) {
+	for ; n > 0 && l.parked != nil && l.parked.Len() > 0; n-- {
 		r, _ := l.parked.Min()
 		l.unpark(r)
 		q.line(r)
-		room -= r.Units
 	}
 }

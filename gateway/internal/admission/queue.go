@@ -50,10 +50,10 @@ type Request struct {
 	seq             uint64
 	flow            *flow
 	lane            *lane
-	next, previous  *Request      // among its lane's that run
+	next, previous  *Request      // among its lane's that count
 	since           time.Duration // in this state
 	light, unloaded bool
-	parked          bool
+	parked, counted bool
 	woken           chan struct{} // the Gate's
 }
 
@@ -336,21 +336,29 @@ func (q *Queue) dispatch(now time.Duration) {
 func (q *Queue) start(now time.Duration, r *Request) {
 	q.window.started(now - r.since)
 	r.state, r.since, r.unloaded = Running, now, q.running+r.Units <= baseUnits
-	if r.lane.add(now, r); !r.lane.stalled {
+	if r.counted = !r.lane.stalled; r.counted {
+		r.lane.add(now, r)
 		q.count(r, 1)
+	} else {
+		r.lane.probes++
 	}
 }
 
 func (q *Queue) stop(now time.Duration, r *Request, served bool) {
-	l := r.lane
-	if l.remove(r); !l.stalled {
-		q.count(r, -1)
-	}
 	if served {
-		// The time for which its region was stalled says nothing about the load.
-		q.window.completed(now, now-max(r.since, l.resumed), r.Units, r.unloaded && !l.stalled && r.since >= l.resumed)
+		// The time for which its region was stalled says nothing about an idle cluster.
+		q.window.completed(now, now-r.since, r.Units, r.unloaded && r.counted)
+		q.served(now, r.lane)
 	}
-	q.settle(now, l, served)
+	if r.counted {
+		q.discount(r)
+	}
+}
+
+func (q *Queue) discount(r *Request) {
+	r.counted = false
+	r.lane.remove(r)
+	q.count(r, -1)
 }
 
 // count adds a running write to the window, or removes it for a sign of -1.
@@ -369,8 +377,8 @@ func (q *Queue) count(r *Request, sign int64) {
 
 // Stats describe a Queue.
 type Stats struct {
-	// Requests wait or run. Waiting leaves out those that wait for a stalled region, which is no overload.
-	Requests, Waiting int
+	// Requests wait or run. Excess is those that wait for the window; the others wait for a stalled region.
+	Requests, Waiting, Excess int
 	// Window is the units of writes that may be in flight.
 	Window int64
 	// Flow has the longest queue, whose first request has waited for Wait.
@@ -380,9 +388,9 @@ type Stats struct {
 
 // Stats takes time in proportion to the flows and regions that have requests.
 func (q *Queue) Stats(now time.Duration) Stats {
-	s, most := Stats{Requests: int(q.requests), Window: q.window.size(now)}, int64(0)
+	s, most := Stats{Requests: int(q.requests), Waiting: q.waiting, Window: q.window.size(now)}, int64(0)
 	q.turns.Ascend(func(f *flow) bool {
-		if s.Waiting += f.waiting(); f.units > most {
+		if s.Excess += f.waiting(); f.units > most {
 			first, _ := f.waiters.Min()
 			most, s.Flow, s.Wait = f.units, string(f.name), now-first.since
 		}

@@ -25,6 +25,8 @@ type load struct {
 	regions []uint64 // drawn for each request; none means region 0
 	// hop is added to each request's time, as for a remote leader.
 	hop time.Duration
+	// blocked requests time out in a region that serves others, as behind a lock.
+	blocked bool
 
 	served, refused int
 	latencies       []time.Duration
@@ -39,6 +41,7 @@ type client struct {
 	Request
 	*load
 	sent, due time.Duration
+	timesOut  bool
 }
 
 // cluster is gateways before one first-in, first-out server. A dead region's writes time out.
@@ -77,11 +80,11 @@ func (c *cluster) schedule(x *client, at time.Duration) {
 }
 
 func (c *cluster) decided(x *client) {
-	switch {
+	switch x.timesOut = x.blocked || c.dead[x.Region]; {
 	case x.state != Running:
 		x.refused++
 		c.schedule(x, c.now+x.pause)
-	case c.dead[x.Region]:
+	case x.timesOut:
 		c.schedule(x, c.now+7*time.Second)
 	default:
 		c.busyUntil = max(c.busyUntil, c.now) + time.Duration(float64(x.Units)/c.rate*float64(time.Second))
@@ -100,7 +103,7 @@ func (c *cluster) run(d time.Duration) {
 		for _, x := range c.due[c.now] {
 			q := c.queues[x.gateway]
 			if x.state == Running {
-				if q.Finish(c.now, &x.Request, !c.dead[x.Region]); !c.dead[x.Region] {
+				if q.Finish(c.now, &x.Request, !x.timesOut); !x.timesOut {
 					x.served, x.latencies = x.served+1, append(x.latencies, c.now-x.sent)
 				}
 				c.schedule(x, c.now+x.pause)
@@ -206,22 +209,32 @@ func TestRemoteGatewayGetsItsShare(t *testing.T) {
 }
 
 func TestDeadRegionDoesNotBlockItsFlow(t *testing.T) {
-	stuck, others := &load{clients: 500, regions: []uint64{1}}, &load{clients: 50, regions: []uint64{2, 3}}
+	stuck, others := &load{clients: 1000, regions: []uint64{1}}, &load{clients: 50, regions: []uint64{2, 3}}
 	c := newCluster(5000, 2*ms, testLimits, stuck, others)
 	c.run(time.Second)
 	c.dead = map[uint64]bool{1: true}
 	c.run(time.Second)
 	c.run(20 * time.Second)
-	if others.served < 95_000 || others.p99() > 20*ms || c.queues[0].Stats(c.now).Waiting > 50 {
+	if others.served < 95_000 || others.p99() > 20*ms || c.queues[0].Stats(c.now).Excess > 50 {
 		t.Errorf("other regions served %d of 100,000, with p99 %v: %+v", others.served, others.p99(), c.queues[0].Stats(c.now))
 	}
-	if n := c.queues[0].lanes[1].units; n > baseUnits {
-		t.Errorf("the dead region has %d writes in flight", n)
+	if stuck.refused < 1000 {
+		t.Errorf("only %d writes for the dead region were kept back", stuck.refused)
 	}
 	c.dead = nil
 	c.run(8 * time.Second)
 	if c.run(time.Second); stuck.served < 4000 || stuck.refused > 0 {
 		t.Errorf("the region served %d after its return, and %d were refused", stuck.served, stuck.refused)
+	}
+}
+
+func TestBlockedKeysDoNotBlockTheirRegion(t *testing.T) {
+	for _, blocked := range []*load{{clients: 1, units: 400, blocked: true}, {clients: 100, blocked: true}} {
+		others := &load{clients: 5, pause: 10 * ms}
+		c := newCluster(5000, 2*ms, testLimits, blocked, others)
+		if c.run(21 * time.Second); others.served < 5000 || others.refused > 0 {
+			t.Errorf("beside %d blocked clients, %d of 7,000 were served and %d refused", blocked.clients, others.served, others.refused)
+		}
 	}
 }
 
@@ -326,7 +339,7 @@ func TestRandomOperations(t *testing.T) {
 			for _, r := range live {
 				if bytes += r.Bytes; r.state == Waiting {
 					waiting++
-				} else if r.Units > 0 && !r.lane.stalled {
+				} else if r.counted {
 					running += r.Units
 				}
 			}
