@@ -11,6 +11,7 @@ import (
 	"sync"
 	"time"
 
+	"braid/cmd/tests/elections"
 	"braid/cmd/tests/netns"
 	"braid/cmd/tests/proc"
 )
@@ -85,7 +86,7 @@ func (c *cluster) run(ctx context.Context, dir string, awaitOthers func(), r *re
 }
 
 func (c *cluster) measure(ctx context.Context, r *result) error {
-	before, err := c.readTerms()
+	before, err := elections.Read(c.Nodes)
 	if err != nil {
 		return err
 	}
@@ -117,8 +118,8 @@ func (c *cluster) measure(ctx context.Context, r *result) error {
 	if r.LeasesLost, err = c.countLost(ctx, held); err != nil {
 		return err
 	}
-	after, err := c.readTerms()
-	r.Elections, r.Transfers = after.since(before)
+	after, err := elections.Read(c.Nodes)
+	r.Elections, r.Transfers = after.Since(before)
 	return err
 }
 

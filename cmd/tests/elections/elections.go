@@ -1,4 +1,5 @@
-package main
+// Package elections counts the elections of a cluster from its logs. Braid must run with --log-level=debug.
+package elections
 
 import (
 	"bytes"
@@ -7,6 +8,8 @@ import (
 	"os"
 	"regexp"
 	"strconv"
+
+	"braid/cmd/tests/proc"
 )
 
 // Both systems use go.etcd.io/raft, so its log messages count elections the same way in both.
@@ -18,12 +21,13 @@ var (
 // groupTerm is a term of a Raft group. etcd's only group is 0.
 type groupTerm struct{ group, term uint64 }
 
-// terms holds the terms that had a leader, and whether a leadership transfer began them.
-type terms map[groupTerm]bool
+// Terms holds the terms that had a leader, and whether a leadership transfer began them.
+type Terms map[groupTerm]bool
 
-func (c *cluster) readTerms() (terms, error) {
-	t := terms{}
-	for _, node := range c.Nodes {
+// Read returns the terms so far.
+func Read(nodes []*proc.Node) (Terms, error) {
+	t := Terms{}
+	for _, node := range nodes {
 		log, err := os.ReadFile(node.LogPath())
 		if err != nil {
 			return nil, err
@@ -39,7 +43,7 @@ func (c *cluster) readTerms() (terms, error) {
 }
 
 // add records the terms that one node won.
-func (t terms) add(log []byte) error {
+func (t Terms) add(log []byte) error {
 	asked := map[groupTerm]bool{}
 	for line := range bytes.Lines(log) {
 		won := becameLeader.FindSubmatch(line)
@@ -67,10 +71,10 @@ func (t terms) add(log []byte) error {
 	return nil
 }
 
-// since counts the new terms of the group that had the most. One failed node costs etcd one election,
+// Since counts the new terms of the group that had the most. One failed node costs etcd one election,
 // and Braid one in each group that the node led, all at the same time. A region that a split creates
 // replaces no leader with its first one, so that is not counted.
-func (t terms) since(before terms) (elections, transfers int) {
+func (t Terms) Since(before Terms) (elections, transfers int) {
 	elected, transferred := map[uint64]int{}, map[uint64]int{}
 	first := map[uint64]uint64{}
 	for gt := range t {
