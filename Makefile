@@ -17,7 +17,7 @@ BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xar
 # Packages with goroutines. The simulator and the planner have one, and would only be slow.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
 
-.PHONY: help build install uninstall dist run etcdctl test race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership recovery standby migration pitr operator-day availability doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes helm pgo ci
+.PHONY: help build install uninstall dist run etcdctl test race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership recovery standby migration pitr operator-day availability overload doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes helm pgo ci
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -99,6 +99,9 @@ operator-day: ## a standby and a continuous backup through a long random day; Li
 
 availability: ## bad links, slow disks, pauses and restarts on braid and on etcd; needs root (ARGS)
 	cd cmd/tests && $(GO) run ./availability $(ARGS)
+
+overload: ## floods, bystanders and slow readers on braid and on etcd; small nodes need cgroups (ARGS)
+	cd cmd/tests && $(GO) run ./overload $(ARGS)
 
 doctor: ## inject faults into real clusters and check what braid doctor finds; needs root (ARGS)
 	cd cmd/tests && $(GO) test ./doctor -count=1 -v -timeout 30m -run Doctor -enable $(ARGS)

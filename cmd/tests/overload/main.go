@@ -1,0 +1,167 @@
+// Command overload sends Braid and etcd more than they can serve, and prints what their clients experience.
+// README.md describes the method.
+package main
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"regexp"
+	"runtime/debug"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"braid/cmd/tests/cpuquota"
+	"braid/cmd/tests/etcdbin"
+)
+
+// options are the settings of a run.
+type options struct {
+	duration, warmUp, joinTime time.Duration
+	scale                      float64 // of the number of a flood's clients
+	clientsPerConnection       int
+	cores                      float64 // of a small node
+	cgroup                     string
+	braidFlags                 []string
+	note                       func(format string, args ...any)
+}
+
+func defaults() options {
+	return options{duration: 12 * time.Second, warmUp: 3 * time.Second, joinTime: 100 * time.Second, scale: 1, clientsPerConnection: 10, cores: 0.135}
+}
+
+func (o options) clients(n int) int { return max(int(float64(n)*o.scale), 1) }
+
+func main() {
+	if err := run(); err != nil {
+		fmt.Fprintln(os.Stderr, "overload:", err)
+		os.Exit(1)
+	}
+}
+
+func run() (err error) {
+	o := defaults()
+	pattern := flag.String("run", "", "run only the inputs that match this regular expression")
+	list := flag.Bool("list", false, "list the selected inputs and exit")
+	which := flag.String("system", "both", "braid, etcd or both")
+	format := flag.String("format", "text", "text, markdown or json")
+	keep := flag.String("keep", "", "keep logs, the doctor's reports and results.json in this new directory")
+	braidFlags := flag.String("braid-flags", "", "further flags of Braid's nodes, separated by spaces")
+	flag.DurationVar(&o.duration, "duration", o.duration, "time of each measurement")
+	flag.DurationVar(&o.warmUp, "warm-up", o.warmUp, "time under load before each measurement")
+	flag.DurationVar(&o.joinTime, "join-time", o.joinTime, "time under load after the first node is added")
+	flag.Float64Var(&o.scale, "scale", o.scale, "factor on the number of every flood's clients and watchers")
+	flag.IntVar(&o.clientsPerConnection, "clients-per-connection", o.clientsPerConnection, "clients of a flood that share a connection")
+	flag.Float64Var(&o.cores, "cpu-quota", o.cores, "cores of a small node")
+	flag.StringVar(&o.cgroup, "cgroup", "", "directory of the cgroup in which to create one child per small node (default: this process's)")
+	flag.Parse()
+
+	matching, err := regexp.Compile(*pattern)
+	if err != nil {
+		return fmt.Errorf("-run: %w", err)
+	}
+	selected := slices.DeleteFunc(slices.Clone(inputs), func(in input) bool { return !matching.MatchString(in.name) || in.braidOnly && *which == etcd })
+	write := formats[*format]
+	switch {
+	case flag.NArg() > 0:
+		return fmt.Errorf("unexpected argument %q; select inputs with -run", flag.Arg(0))
+	case len(selected) == 0:
+		return fmt.Errorf("no input for -system %s matches %q; -list shows them", *which, *pattern)
+	case write == nil:
+		return fmt.Errorf("-format must be text, markdown or json, not %q", *format)
+	case o.duration < time.Second || o.warmUp < 0 || o.joinTime < joinWindow:
+		return fmt.Errorf("-duration must be at least 1s, -warm-up at least 0s, and -join-time at least %s", joinWindow)
+	case !(o.scale > 0 && o.scale <= 100) || o.clientsPerConnection < 1 || !(o.cores >= cpuquota.Min):
+		return fmt.Errorf("-scale must be above 0 and at most 100, -clients-per-connection at least 1, and -cpu-quota at least %g", cpuquota.Min)
+	case *list:
+		for _, in := range selected {
+			fmt.Printf("%-13s %s\n", in.name, in.about)
+		}
+		return nil
+	}
+	if slices.ContainsFunc(selected, func(in input) bool { return in.small }) {
+		if _, err := o.quotas(); err != nil {
+			return fmt.Errorf("%w; -run '^[CDE]' selects the inputs that need none", err)
+		}
+	}
+	systems, err := findSystems(*which)
+	if err != nil {
+		return err
+	}
+	dir := *keep
+	if dir == "" {
+		if dir, err = os.MkdirTemp("", "braid-overload-"); err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
+	} else if err := os.Mkdir(dir, 0o755); err != nil { // old logs would be counted
+		return fmt.Errorf("-keep: %w", err)
+	}
+	if dir, err = filepath.Abs(dir); err != nil {
+		return err
+	}
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	debug.SetGCPercent(400) // the clients share the CPU with the nodes
+	began := time.Now()
+	o.braidFlags = strings.Fields(*braidFlags)
+	o.note = func(format string, args ...any) {
+		fmt.Fprintf(os.Stderr, "[%3.0f s] %s\n", time.Since(began).Seconds(), fmt.Sprintf(format, args...))
+	}
+	outcomes := runAll(ctx, selected, systems, o, dir)
+	return errors.Join(ctx.Err(), write(os.Stdout, outcomes), saveResults(dir, outcomes), summarize(outcomes))
+}
+
+// runAll runs one cluster at a time. If ctx ends, it returns the finished inputs.
+func runAll(ctx context.Context, selected []input, systems []system, o options, dir string) (outcomes []outcome) {
+	for _, in := range selected {
+		results := map[string]*result{}
+		for _, s := range systems {
+			if s.name == braid || !in.braidOnly {
+				results[s.name] = in.measure(ctx, s, o, filepath.Join(dir, in.name, s.name))
+			}
+			if ctx.Err() != nil {
+				return outcomes
+			}
+		}
+		outcomes = append(outcomes, judge(in, results[braid], results[etcd]))
+	}
+	return outcomes
+}
+
+const braid, etcd = "braid", "etcd"
+
+// system is a server under test.
+type system struct{ name, bin string }
+
+func findSystems(which string) (systems []system, err error) {
+	find := map[string]func() (string, error){braid: etcdbin.Braid, etcd: etcdbin.Etcd}
+	for _, name := range []string{braid, etcd} {
+		if which == "both" || which == name {
+			bin, err := find[name]()
+			if err != nil {
+				return nil, err
+			}
+			systems = append(systems, system{name, bin})
+		}
+	}
+	if systems == nil {
+		return nil, fmt.Errorf("-system must be braid, etcd or both, not %q", which)
+	}
+	return systems, nil
+}
+
+func saveResults(dir string, outcomes []outcome) error {
+	f, err := os.Create(filepath.Join(dir, "results.json"))
+	if err != nil {
+		return err
+	}
+	return errors.Join(writeJSON(f, outcomes), f.Close())
+}

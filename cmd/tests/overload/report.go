@@ -1,0 +1,85 @@
+package main
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+)
+
+var formats = map[string]func(io.Writer, []outcome) error{"text": writeText, "markdown": writeMarkdown, "json": writeJSON}
+
+func (r row) verdict() string {
+	switch {
+	case r.Target == "":
+		return ""
+	case r.Missed:
+		return "MISSED"
+	}
+	return "met"
+}
+
+// writeText puts details below each table, where they do not widen its columns.
+func writeText(out io.Writer, outcomes []outcome) error {
+	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
+	for _, o := range outcomes {
+		fmt.Fprintf(w, "%s: %s\n\tbraid\tetcd\ttarget\t\n", o.Input, o.About)
+		var notes strings.Builder
+		for _, r := range o.Rows {
+			cell := func(system, text string) string {
+				first, rest, _ := strings.Cut(text, "\n")
+				if r.Measure == string(measured) && text != "" {
+					first, rest = "failed", text
+				}
+				for line := range strings.Lines(rest) {
+					fmt.Fprintf(&notes, "  %s, %s: %s\n", system, r.Measure, strings.TrimSpace(line))
+				}
+				return first
+			}
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", r.Measure, cell(braid, r.Braid), cell(etcd, r.Etcd), r.Target, r.verdict())
+		}
+		fmt.Fprintln(w, notes.String())
+	}
+	return w.Flush()
+}
+
+func writeMarkdown(out io.Writer, outcomes []outcome) error {
+	cell := strings.NewReplacer("\n", "; ", "|", `\|`, "<", "&lt;").Replace
+	var b strings.Builder
+	b.WriteString("| Input | Measure | Braid | etcd | Target | |\n|---|---|---|---|---|---|\n")
+	for _, o := range outcomes {
+		for _, r := range o.Rows {
+			fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s |\n", o.Input, r.Measure, cell(r.Braid), cell(r.Etcd), cell(r.Target), r.verdict())
+		}
+	}
+	_, err := io.WriteString(out, b.String())
+	return err
+}
+
+func writeJSON(out io.Writer, outcomes []outcome) error {
+	enc := json.NewEncoder(out)
+	enc.SetIndent("", "  ")
+	enc.SetEscapeHTML(false)
+	return enc.Encode(outcomes)
+}
+
+// summarize returns an error if a target was missed, or an input could not be measured.
+func summarize(outcomes []outcome) error {
+	var missed []string
+	for _, o := range outcomes {
+		count := 0
+		for _, r := range o.Rows {
+			if r.Missed {
+				count++
+			}
+		}
+		if count > 0 {
+			missed = append(missed, fmt.Sprintf("%d in %s", count, o.Input))
+		}
+	}
+	if missed != nil {
+		return fmt.Errorf("targets missed: %s", strings.Join(missed, ", "))
+	}
+	return nil
+}
