@@ -75,7 +75,9 @@ type State struct {
 	// Untried is set until a node has been ready: nothing that was asked for has worked yet.
 	Untried bool `json:"untried,omitempty"`
 
-	env []string // Options.Env, which is not saved
+	// From Options, and not saved.
+	env  []string
+	wrap func() ([]string, error)
 }
 
 // ErrNone is returned when a directory holds no cluster.

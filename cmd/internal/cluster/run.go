@@ -35,7 +35,9 @@ type Options struct {
 	Binary   string   // the program to run
 	Args     []string // further flags of every node
 	Env      []string // further variables of the nodes that this call starts
-	Out      io.Writer
+	// Wrap, if not nil, returns a command to put before a node's, which it must replace itself by.
+	Wrap func() ([]string, error)
+	Out  io.Writer
 	// Given says which of Nodes, BasePort and Args were asked for explicitly; a cluster that
 	// exists already is not changed by the others' defaults.
 	Given struct{ Nodes, BasePort, Args bool }
@@ -82,7 +84,7 @@ func Start(ctx context.Context, o Options) (_ *State, err error) {
 	if err := s.save(dir); err != nil {
 		return nil, err
 	}
-	s.env = o.Env
+	s.env, s.wrap = o.Env, o.Wrap
 	var mine []*child
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
@@ -177,6 +179,14 @@ type child struct {
 
 // launch starts one node, detached from this process and its terminal.
 func (s *State) launch(dir string, n *Node) (*child, error) {
+	words := append([]string{s.Binary}, s.args(dir, n)...)
+	if s.wrap != nil {
+		wrap, err := s.wrap()
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", n.Name, err)
+		}
+		words = append(wrap, words...)
+	}
 	log, err := os.OpenFile(filepath.Join(dir, n.Log), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
 	if err != nil {
 		return nil, err
@@ -185,7 +195,7 @@ func (s *State) launch(dir string, n *Node) (*child, error) {
 	if err != nil {
 		return nil, errors.Join(err, log.Close())
 	}
-	cmd := exec.Command(s.Binary, s.args(dir, n)...)
+	cmd := exec.Command(words[0], words[1:]...)
 	cmd.Env = append(withoutETCD(os.Environ()), s.env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	p, err := launch.Start(cmd, log)
