@@ -18,13 +18,14 @@ import (
 const scaleHelp = `Start local clusters of several sizes with three replicas, one after another, and load each with
 puts and linearizable gets. A single Raft group, and etcd if --etcd names it, run on three nodes.
 
-Clients grow with the nodes, and puts run until the scheduler has finished spreading them.
+Clients grow with the nodes, and puts run until the scheduler has finished spreading them. The report
+says how long that took, and how many puts had an unknown outcome.
 
-The nodes share this machine, so every node is held to the same CPU quota. That needs permission to
-create child cgroups with the CPU controller, and is skipped with a note otherwise. With cgroup v2, give
---cgroup a cgroup that has no processes and lists cpu in cgroup.subtree_control.
+The nodes share this machine, so every node is held to the same CPU quota from its start. That needs
+permission to create child cgroups with the CPU controller, and is skipped with a note otherwise. With
+cgroup v2, give --cgroup a cgroup that has no processes and lists cpu in cgroup.subtree_control.
 
-The defaults take about five minutes. Linux only.`
+The defaults take five to fifteen minutes. Linux only.`
 
 // scaleCommand is `braid bench scale`.
 func scaleCommand() *cobra.Command {

@@ -28,10 +28,22 @@ func Retry(ctx context.Context, failed *atomic.Int64, send func(context.Context)
 }
 
 func transient(err error) bool {
-	err = rpctypes.Error(err)
-	code := status.Code(err)
-	if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
-		code = e.Code()
+	code := codeOf(err)
+	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(rpctypes.Error(err), rpctypes.ErrTooManyRequests)
+}
+
+// OutcomeUnknown reports whether a write that returned err may or may not have happened.
+func OutcomeUnknown(err error) bool {
+	switch codeOf(err) {
+	case codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.Unknown, codes.Internal:
+		return true
 	}
-	return code == codes.Unavailable || code == codes.DeadlineExceeded || errors.Is(err, rpctypes.ErrTooManyRequests)
+	return false
+}
+
+func codeOf(err error) codes.Code {
+	if e, ok := errors.AsType[rpctypes.EtcdError](rpctypes.Error(err)); ok {
+		return e.Code()
+	}
+	return status.Code(err)
 }

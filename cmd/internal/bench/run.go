@@ -70,6 +70,8 @@ type Observer struct {
 	Begin, End func() error
 	// Warm is asked once a second after the warm-up time, which lasts until it returns true.
 	Warm func() (bool, error)
+	// Ended is told how each request ended, in every phase. Unlike the others, it is called by the clients' goroutines.
+	Ended func(error)
 }
 
 // progressInterval is how often an observer is told.
@@ -408,6 +410,9 @@ func (r *run) one(ctx context.Context, c *client, s *share, began time.Duration)
 	now := time.Since(r.base)
 	if err != nil && ctx.Err() != nil {
 		return true // the run was interrupted, and it with it
+	}
+	if r.observe.Ended != nil {
+		r.observe.Ended(err)
 	}
 	o := outcome{kind: s.first, latency: now - began, timed: int64(began) >= r.from.Load(), ended: r.inside(now)}
 	if r.opts.Count > 0 {

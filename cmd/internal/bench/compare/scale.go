@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/bench"
+	"braid/cmd/internal/bench/cpuquota"
 	"braid/cmd/internal/resources"
 )
 
@@ -28,7 +29,7 @@ const (
 	scaleValueSize            = 256
 	scaleClientsPerConnection = 10
 	scaleWarmUp               = 2 * time.Second
-	// scaleUnlimited is the longest measurement without the quota, if one with it follows.
+	// scaleUnlimited is the longest measurement without the quota, if there is one with it.
 	scaleUnlimited = 3 * time.Second
 	scaleIdleWait  = 20 * time.Second
 	// serverShare is the part of the machine that default quotas give to the largest cluster. The
@@ -79,7 +80,7 @@ func (o *ScaleOptions) Validate() error {
 	require(o.SchedulerTimeout >= 0, "the scheduler's timeout cannot be negative")
 	require(o.Keys >= scaleKeysMin && o.Keys <= 1e9, "there must be between %d and a billion keys", scaleKeysMin)
 	require(o.RegionsPerNode >= 0 && o.RegionsPerNode <= 64, "there must be between 0 and 64 regions per node")
-	require(o.Quota == 0 || o.Quota >= quotaMin && o.Quota <= float64(runtime.NumCPU()), "the CPU quota must be between %g and %d cores", quotaMin, runtime.NumCPU())
+	require(o.Quota == 0 || o.Quota >= cpuquota.Min && o.Quota <= float64(runtime.NumCPU()), "the CPU quota must be between %g and %d cores", cpuquota.Min, runtime.NumCPU())
 	return errors.Join(errs...)
 }
 
@@ -98,7 +99,7 @@ func RunScale(ctx context.Context, o ScaleOptions) (*ScaleReport, error) {
 	quotas, err := o.quotas()
 	switch {
 	case err == nil:
-		r.QuotaCores = quotas.cores
+		r.QuotaCores = quotas.Cores
 	case !o.NoQuota && (o.Quota != 0 || o.Cgroup != ""):
 		return r, err
 	default:
@@ -136,7 +137,8 @@ func (o *ScaleOptions) resume(ctx context.Context, r *ScaleReport) error {
 	if err != nil {
 		return err
 	}
-	same := r.settings() == kept.settings()
+	// Earlier releases applied the quota only after the load was spread.
+	same := r.settings() == kept.settings() && !slices.ContainsFunc(kept.Clusters, func(c ScaleCluster) bool { return c.Start == nil })
 	r.Builds = map[string]string{}
 	maps.Copy(r.Builds, kept.Builds)
 	for _, sys := range o.Systems {
@@ -157,19 +159,19 @@ func (o *ScaleOptions) resume(ctx context.Context, r *ScaleReport) error {
 func (o *ScaleOptions) clients(nodes int) int { return cmp.Or(o.Clients, o.ClientsPerNode*nodes) }
 
 // quotas returns nil and the reason if nodes cannot be limited.
-func (o *ScaleOptions) quotas() (q *cpuQuotas, err error) {
+func (o *ScaleOptions) quotas() (q *cpuquota.Quotas, err error) {
 	if o.NoQuota {
 		return nil, errors.New("turned off")
 	}
-	q = &cpuQuotas{parent: o.Cgroup, cores: o.Quota}
-	if q.cores == 0 {
-		q.cores = max(serverShare*float64(runtime.GOMAXPROCS(0))/float64(slices.Max(o.Nodes)), quotaMin)
+	q = &cpuquota.Quotas{Parent: o.Cgroup, Cores: o.Quota}
+	if q.Cores == 0 {
+		q.Cores = max(serverShare*float64(runtime.GOMAXPROCS(0))/float64(slices.Max(o.Nodes)), cpuquota.Min)
 	}
-	if q.parent == "" {
-		q.parent, err = resources.CgroupDir("cpu")
+	if q.Parent == "" {
+		q.Parent, err = resources.CgroupDir("cpu")
 	}
 	if err == nil {
-		err = q.check()
+		err = q.Check()
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cgroups are not available: %w", err)
@@ -177,7 +179,7 @@ func (o *ScaleOptions) quotas() (q *cpuQuotas, err error) {
 	return q, nil
 }
 
-func (o *ScaleOptions) runCluster(ctx context.Context, sys System, quotas *cpuQuotas, c *ScaleCluster) (err error) {
+func (o *ScaleOptions) runCluster(ctx context.Context, sys System, quotas *cpuquota.Quotas, c *ScaleCluster) (err error) {
 	puts, gets := o.load("put", 1), o.load("get", scaleReadStep)
 	args := sys.args(puts.Keys.Splits(o.RegionsPerNode*c.Nodes), true)
 	if sys.Name == Multi {
@@ -187,63 +189,89 @@ func (o *ScaleOptions) runCluster(ctx context.Context, sys System, quotas *cpuQu
 	if err != nil {
 		return err
 	}
-	s, err := start(ctx, sys, c.Nodes, dir, args, nil)
+	var limit func(*servers) error
+	if quotas != nil {
+		limit = func(s *servers) error { s.opts.Wrap = quotas.Wrap; return nil }
+		defer func() { err = errors.Join(err, quotas.Remove()) }()
+	}
+	s, err := start(ctx, sys, c.Nodes, dir, args, limit)
 	if err != nil {
 		return err
 	}
+	log := &putLog{began: time.Now()}
 	defer func() {
 		o.Bar.Clear()
-		if err = errors.Join(err, s.stop()); quotas != nil {
-			err = errors.Join(err, quotas.remove())
-		}
+		c.FailedPuts, c.UnknownOutcomes = log.failed, log.unknown
+		err = errors.Join(err, s.stop())
 	}()
+	warmUp, unlimited, limited := min(scaleWarmUp, o.Duration), o.Duration, c.name()+", CPU quota"
+	// Puts go first, so that the scheduler has to spread them while the nodes are saturated.
+	if quotas == nil {
+		c.Put, err = o.firstPuts(ctx, s, c, c.name(), log)
+	} else if c.QuotaPut, err = o.firstPuts(ctx, s, c, limited, log); err == nil {
+		if err := quotas.Enforce(false); err != nil {
+			return err
+		}
+		unlimited = min(scaleUnlimited, o.Duration)
+		c.Put, err = o.measure(ctx, s, c.name(), puts, o.runOptions(c.Nodes, warmUp, unlimited), bench.Observer{Ended: log.add})
+	}
+	if err != nil {
+		return err
+	}
 	o.Bar.Title(c.name())
 	if err := bench.Fill(ctx, s.target(), gets, o.Bar.Show); err != nil {
 		return err
 	}
-	warmUp, unlimited := min(scaleWarmUp, o.Duration), o.Duration
-	if quotas != nil {
-		unlimited = min(scaleUnlimited, o.Duration)
-	}
-	// Without the quota, the scheduler finishes sooner.
-	if c.Put, err = o.measure(ctx, s, c.name(), puts, o.runOptions(c.Nodes, o.Settle, unlimited), o.schedulerWait(ctx, s, c, schedulerQuiet)); err != nil {
+	if c.Get, err = o.measure(ctx, s, c.name(), gets, o.runOptions(c.Nodes, warmUp/2, unlimited), bench.Observer{}); err != nil || quotas == nil {
 		return err
 	}
-	if c.Get, err = o.measure(ctx, s, c.name(), gets, o.runOptions(c.Nodes, warmUp/2, unlimited), nil); err != nil || quotas == nil {
-		return err
-	}
-	if err := (&side{servers: s, note: o.note}).settle(ctx, scaleIdleWait); err != nil {
-		return err
-	}
-	for _, n := range s.state.Nodes {
-		if err := quotas.limit(n.Process.PID); err != nil {
-			return fmt.Errorf("failed to limit the CPU of %s: %w", n.Name, err)
-		}
-	}
-	// Gets go first, because the LSM compactions that puts leave behind would use up their quota.
-	title, run := c.name()+", CPU quota", o.runOptions(c.Nodes, warmUp, o.Duration)
-	if err := undisturbed(readMachineCPU, o.note, func() (err error) {
-		c.QuotaGet, err = o.measure(ctx, s, title, gets, run, nil)
-		return err
-	}); err != nil {
+	// The LSM compactions that puts leave behind would use up the gets' quota.
+	if err := errors.Join((&side{servers: s, note: o.note}).settle(ctx, scaleIdleWait), quotas.Enforce(true)); err != nil {
 		return err
 	}
 	return undisturbed(readMachineCPU, o.note, func() (err error) {
-		c.QuotaPut, err = o.measure(ctx, s, title, puts, run, o.schedulerWait(ctx, s, c, warmUp))
+		c.QuotaGet, err = o.measure(ctx, s, limited, gets, o.runOptions(c.Nodes, warmUp, o.Duration), bench.Observer{})
 		return err
 	})
 }
 
-// schedulerWait returns a bench.Observer's Warm that is true once the scheduler has done nothing for the quiet time.
-func (o *ScaleOptions) schedulerWait(ctx context.Context, s *servers, c *ScaleCluster, quiet time.Duration) func() (bool, error) {
-	if c.System != Multi && c.System != Before || o.SchedulerTimeout == 0 {
+// firstPuts loads a new cluster, and measures it once the scheduler has finished.
+func (o *ScaleOptions) firstPuts(ctx context.Context, s *servers, c *ScaleCluster, title string, log *putLog) (r *ScaleResult, err error) {
+	err = undisturbed(readMachineCPU, o.note, func() (err error) {
+		observe := bench.Observer{Ended: log.add}
+		if c.Start == nil {
+			observe.Warm = o.schedulerWait(ctx, s, c)
+		}
+		if r, err = o.measure(ctx, s, title, o.load("put", 1), o.runOptions(c.Nodes, o.Settle, o.Duration), observe); err != nil || c.Start != nil {
+			return err
+		}
+		if c.Start = (&ScaleStart{Puts: slices.Clone(log.bySecond)}); !c.hasRegions() {
+			return nil
+		}
+		c.Start.NodesWithReplicas, err = s.nodesWithReplicas(ctx)
+		c.Start.judge(c.Nodes, r.PerSecond)
+		return err
+	})
+	return r, err
+}
+
+// schedulerWait returns a bench.Observer's Warm that is true once every node has a replica, and the scheduler is quiet.
+func (o *ScaleOptions) schedulerWait(ctx context.Context, s *servers, c *ScaleCluster) func() (bool, error) {
+	if !c.hasRegions() || o.SchedulerTimeout == 0 {
 		return nil
 	}
-	w, began, noted := &schedulerWatch{quiet: quiet}, time.Now(), time.Now()
+	w, began, noted := &schedulerWatch{quiet: schedulerQuiet}, time.Now(), time.Now()
 	return func() (bool, error) {
+		// A saturated cluster may not answer, and its scheduler may be quiet because it gets nothing done.
 		finished, err := s.pollScheduler(ctx, w)
+		state := fmt.Sprintf("%d operators so far", w.started)
+		if finished {
+			var used int
+			used, err = s.nodesWithReplicas(ctx)
+			finished, state = err == nil && used == c.Nodes, fmt.Sprintf("%s, and %d nodes have replicas", state, used)
+		}
 		if err != nil {
-			return false, err
+			state = err.Error()
 		}
 		waited := time.Since(began).Round(time.Second)
 		switch {
@@ -251,11 +279,11 @@ func (o *ScaleOptions) schedulerWait(ctx context.Context, s *servers, c *ScaleCl
 			o.note(fmt.Sprintf("%s: the scheduler has finished after %s and %d operators", c.name(), waited, w.started))
 		case waited >= o.Settle+o.SchedulerTimeout:
 			c.SchedulerBusy = true
-			o.note(fmt.Sprintf("%s: the scheduler has not finished after %s; measuring anyway", c.name(), waited))
+			o.note(fmt.Sprintf("%s: the scheduler has not finished after %s (%s); measuring anyway", c.name(), waited, state))
 			return true, nil
 		case time.Since(noted) > 2*schedulerQuiet:
 			noted = time.Now()
-			o.note(fmt.Sprintf("%s: waiting for the scheduler; %d operators so far", c.name(), w.started))
+			o.note(fmt.Sprintf("%s: waiting for the scheduler; %s", c.name(), state))
 		}
 		return finished, nil
 	}
@@ -281,7 +309,7 @@ func (o *ScaleOptions) runOptions(nodes int, warmUp, duration time.Duration) ben
 	return bench.Options{Clients: clients, Connections: conns, WarmUp: warmUp, Duration: duration, Timeout: 30 * time.Second, Seed: rand.Uint64()}
 }
 
-func (o *ScaleOptions) measure(ctx context.Context, s *servers, title string, load bench.Load, run bench.Options, warm func() (bool, error)) (*ScaleResult, error) {
+func (o *ScaleOptions) measure(ctx context.Context, s *servers, title string, load bench.Load, run bench.Options, observe bench.Observer) (*ScaleResult, error) {
 	o.Bar.Title(title + ", " + load.Name)
 	used := make([]time.Duration, len(s.state.Nodes))
 	// The first call stores each node's total and the second the difference.
@@ -295,7 +323,8 @@ func (o *ScaleOptions) measure(ctx context.Context, s *servers, title string, lo
 		}
 		return nil
 	}
-	rep, err := bench.Run(ctx, s.target(), load, run, bench.Observer{Progress: o.Bar.Show, Warm: warm, Begin: sample, End: sample})
+	observe.Progress, observe.Begin, observe.End = o.Bar.Show, sample, sample
+	rep, err := bench.Run(ctx, s.target(), load, run, observe)
 	o.Bar.Clear()
 	if err = errors.Join(ctx.Err(), err); err != nil {
 		return nil, err

@@ -1,12 +1,16 @@
 package compare
 
 import (
+	"context"
 	"math"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/bench"
@@ -50,7 +54,7 @@ func scaleCluster(t *testing.T, system string, perSecond float64, seconds ...tim
 		}
 		return res
 	}
-	return ScaleCluster{System: system, Nodes: len(seconds), Put: result(), Get: result(), QuotaPut: result(), QuotaGet: result()}
+	return ScaleCluster{System: system, Nodes: len(seconds), Put: result(), Get: result(), QuotaPut: result(), QuotaGet: result(), Start: &ScaleStart{}}
 }
 
 func TestScaleEstimateIsOnlyInJSON(t *testing.T) {
@@ -89,6 +93,43 @@ func TestScaleOutIsAgainstTheBetterMode(t *testing.T) {
 	}
 	if err := o.resume(t.Context(), other); err == nil {
 		t.Error("results under another quota were merged")
+	}
+	r.Clusters[0].Start = nil
+	if err := r.save(o.Keep); err != nil {
+		t.Fatal(err)
+	}
+	if err := o.resume(t.Context(), same); err == nil {
+		t.Error("results with a late quota were merged")
+	}
+}
+
+func TestScaleReportsWhenTheLoadWasSpread(t *testing.T) {
+	nine := scaleCluster(t, Multi, 1000, 1, 1, 1, 1, 1, 1, 1, 1, 1)
+	// One good second is not yet a rate.
+	nine.Start.Puts = slices.Concat([]int64{2000}, slices.Repeat([]int64{200}, 29), slices.Repeat([]int64{1000}, 20))
+	nine.UnknownOutcomes, nine.FailedPuts = 5, 8
+	r := ScaleReport{QuotaCores: 0.1, Clusters: []ScaleCluster{scaleCluster(t, Multi, 200, 1, 1, 1), scaleCluster(t, Single, 250, 1, 1, 1), nine}}
+	r.compare()
+	for _, tc := range []struct {
+		used int
+		want string
+	}{{4, "9 nodes never: 4 nodes have replicas 8 5"}, {9, "9 nodes 39 s 8 5"}, {9, "first reached the goal after 36 s"}} {
+		nine.Start.NodesWithReplicas = tc.used
+		nine.Start.judge(9, 1000)
+		var table strings.Builder
+		if err := r.Print(&table); err != nil || !strings.Contains(strings.Join(strings.Fields(table.String()), " "), tc.want) {
+			t.Errorf("no %q (%v) in:\n%s", tc.want, err, &table)
+		}
+	}
+}
+
+func TestRefusalsHaveAKnownOutcome(t *testing.T) {
+	log := putLog{began: time.Now()}
+	for _, err := range []error{nil, rpctypes.ErrTooManyRequests, rpctypes.ErrNoSpace, rpctypes.ErrTimeout, rpctypes.ErrGRPCLeaderChanged, context.DeadlineExceeded} {
+		log.add(err)
+	}
+	if log.failed != 5 || log.unknown != 3 {
+		t.Errorf("%d failed and %d unknown, want 5 and 3", log.failed, log.unknown)
 	}
 }
 

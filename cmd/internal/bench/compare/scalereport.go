@@ -44,6 +44,8 @@ type ScaleOut struct {
 	AgainstMode float64 `json:"against_better_mode"`
 	AgainstEtcd float64 `json:"against_etcd,omitempty"`
 	Goal        float64 `json:"goal,omitempty"`
+	// GoalSeconds is when the cluster's puts first reached the goal; 0 if they never did.
+	GoalSeconds int `json:"goal_seconds,omitempty"`
 }
 
 func (s *ScaleOut) String() string {
@@ -54,6 +56,9 @@ func (s *ScaleOut) String() string {
 	}
 	if s.AgainstEtcd > 0 {
 		text += fmt.Sprintf(", and %.2f× those of etcd", s.AgainstEtcd)
+	}
+	if s.GoalSeconds > 0 {
+		text += fmt.Sprintf(". They first reached the goal after %d s", s.GoalSeconds)
 	}
 	return text + "."
 }
@@ -109,6 +114,23 @@ type ScaleCluster struct {
 	Get           *ScaleResult `json:"get"`
 	QuotaPut      *ScaleResult `json:"quota_put,omitempty"`
 	QuotaGet      *ScaleResult `json:"quota_get,omitempty"`
+
+	Start *ScaleStart `json:"start,omitempty"`
+	// FailedPuts and UnknownOutcomes, which are among them, include the puts between measurements.
+	FailedPuts      int64 `json:"failed_puts"`
+	UnknownOutcomes int64 `json:"unknown_outcomes"`
+}
+
+func (c *ScaleCluster) hasRegions() bool { return c.System == Multi || c.System == Before }
+
+func (c *ScaleCluster) spreadText() string {
+	switch {
+	case c.Start == nil || !c.hasRegions():
+		return "-"
+	case c.Start.SpreadSeconds == 0:
+		return fmt.Sprintf("never: %d nodes have replicas", c.Start.NodesWithReplicas)
+	}
+	return fmt.Sprintf("%d s", c.Start.SpreadSeconds)
 }
 
 // ScaleResult is one load on one cluster. Rates count successful requests only.
@@ -201,7 +223,9 @@ func (r *ScaleReport) compare() {
 		}
 	}
 	if out.Nodes == scaleGoalNodes && against[Multi] > 0 && against[Single] > 0 {
-		out.Goal = scaleGoal
+		if out.Goal = scaleGoal; largest.Start != nil {
+			out.GoalSeconds = largest.Start.reached(scaleGoal * largest.QuotaPut.PerSecond / out.AgainstMode)
+		}
 	}
 	if out.Mode != "" && out.Nodes > scaleReplicas {
 		r.ScaleOut = out
@@ -248,6 +272,11 @@ func (r *ScaleReport) Print(out io.Writer) error {
 		}
 		fmt.Fprintln(w)
 	}
+	fmt.Fprintln(w, "From the first put\ncluster\tspread after\tfailed puts\twith unknown outcome")
+	for _, c := range r.Clusters {
+		fmt.Fprintf(w, "%s\t%s\t%d\t%d\n", c.name(), c.spreadText(), c.FailedPuts, c.UnknownOutcomes)
+	}
+	fmt.Fprintln(w)
 	if r.ScaleOut != nil {
 		fmt.Fprintln(w, r.ScaleOut)
 	}

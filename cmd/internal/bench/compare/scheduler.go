@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/bench"
 )
@@ -52,6 +53,25 @@ func (s *servers) pollScheduler(ctx context.Context, w *schedulerWatch) (finishe
 		return nil
 	})
 	return finished, err
+}
+
+// nodesWithReplicas counts the nodes that vote in a region.
+func (s *servers) nodesWithReplicas(ctx context.Context) (int, error) {
+	stores := map[uint64]bool{}
+	err := s.withAdmin(ctx, func(ctx context.Context, c adminpb.AdminClient) error {
+		return admin.EachRegion(ctx, c, false, func(r *adminpb.Region) error {
+			for _, p := range r.Peers {
+				if p.Role == adminpb.Peer_VOTER {
+					stores[p.Store] = true
+				}
+			}
+			return nil
+		})
+	})
+	if err != nil {
+		return 0, fmt.Errorf("failed to list the regions: %w", err)
+	}
+	return len(stores), nil
 }
 
 func (s *servers) pauseScheduler(ctx context.Context, pause bool) error {
