@@ -22,10 +22,11 @@ const retryAfter = 5 * time.Millisecond
 type flood struct {
 	cluster *cluster
 	request request
-	// served counts what the flood is for: its successful requests, or its watchers' events.
-	served     *atomic.Int64
-	ok, events atomic.Int64
-	stopped    atomic.Bool
+	// served counts what the flood is for: its successful requests, unless watch or countBytes replaced that.
+	served      func() float64
+	ok          atomic.Int64
+	dialOptions []grpc.DialOption
+	stopped     atomic.Bool
 
 	clients           int
 	links             []*link
@@ -44,12 +45,12 @@ type link struct {
 
 func (c *cluster) newFlood(r request) *flood {
 	f := &flood{cluster: c, request: r, unwatch: func() {}}
-	f.served = &f.ok
+	f.served = func() float64 { return float64(f.ok.Load()) }
 	return f
 }
 
 func (f *flood) connect(l *link, n *proc.Node) error {
-	conn, err := f.cluster.dial(n)
+	conn, err := f.cluster.dial(n, f.dialOptions...)
 	l.node = n
 	l.conn.Store(conn)
 	return err
@@ -103,12 +104,20 @@ func (f *flood) share(joined *proc.Node) error {
 	return nil
 }
 
+// countBytes makes responses count as they arrive. Large ones finish together, too seldom for a steady rate.
+func (f *flood) countBytes(perResponse int) {
+	var received atomic.Int64
+	f.dialOptions = []grpc.DialOption{metered(&received, false)}
+	f.served = func() float64 { return float64(received.Load()) / float64(perResponse) }
+}
+
 // watch returns when the watchers exist. Each gets every event of the flood's prefix.
 func (f *flood) watch(ctx context.Context, watchers int) error {
 	const perStream = 100
 	ctx, f.unwatch = context.WithCancel(ctx)
 	defer time.AfterFunc(stepTimeout, f.unwatch).Stop()
-	f.served = &f.events
+	var events atomic.Int64
+	f.served = func() float64 { return float64(events.Load()) }
 	create := &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
 		Key: []byte(floodPrefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(floodPrefix)),
 	}}}
@@ -135,12 +144,12 @@ func (f *flood) watch(ctx context.Context, watchers int) error {
 				return fmt.Errorf("a watcher was refused: %s", resp.CancelReason)
 			}
 		}
-		f.watching.Go(func() { f.receive(ctx, stream) })
+		f.watching.Go(func() { f.receive(ctx, stream, &events) })
 	}
 	return nil
 }
 
-func (f *flood) receive(ctx context.Context, stream pb.Watch_WatchClient) {
+func (f *flood) receive(ctx context.Context, stream pb.Watch_WatchClient, events *atomic.Int64) {
 	for {
 		resp, err := stream.Recv()
 		if err != nil {
@@ -152,15 +161,15 @@ func (f *flood) receive(ctx context.Context, stream pb.Watch_WatchClient) {
 		if resp.Canceled {
 			f.fail(fmt.Errorf("a watcher was canceled: %s", resp.CancelReason), false)
 		}
-		f.events.Add(int64(len(resp.Events)))
+		events.Add(int64(len(resp.Events)))
 	}
 }
 
 // rate returns what was served per second while during ran.
 func (f *flood) rate(during func() error) (float64, error) {
-	began, before := time.Now(), f.served.Load()
+	began, before := time.Now(), f.served()
 	err := during()
-	return float64(f.served.Load()-before) / time.Since(began).Seconds(), err
+	return (f.served() - before) / time.Since(began).Seconds(), err
 }
 
 // stop starts no further request. Those in flight are not canceled, which would leave their outcome unknown.

@@ -31,7 +31,8 @@ type input struct {
 type load func(context.Context, *cluster, *result) error
 
 const (
-	keySpace = 1_800_000
+	keySpace                      = 1_800_000
+	floodListKeys, floodListValue = 5000, 4000
 	// joinWindow is how long a rate must last to count.
 	joinWindow = 10 * time.Second
 )
@@ -53,7 +54,10 @@ var inputs = []input{
 	{name: "D-small-puts", about: "a bystander beside 3,000 clients that put 1 KiB", targets: fairness,
 		load: beside(3000, puts(floodPrefix, keySpace, 1<<10), nil)},
 	{name: "D-lists", about: "a bystander beside 24 clients that list 20 MB", targets: fairness,
-		load: beside(24, lists(floodPrefix, 5000, 4000), func(ctx context.Context, f *flood) error { return f.cluster.fill(ctx, floodPrefix, 5000, 4000) })},
+		load: beside(24, lists(floodPrefix, floodListKeys, floodListValue), func(ctx context.Context, f *flood) error {
+			f.countBytes(floodListKeys * floodListValue)
+			return f.cluster.fill(ctx, floodPrefix, floodListKeys, floodListValue)
+		})},
 	{name: "D-watchers", about: "a bystander beside 5,000 watchers of what 8 clients put", targets: fairness,
 		load: beside(8, smallPuts, func(ctx context.Context, f *flood) error { return f.watch(ctx, f.cluster.clients(5000)) })},
 	{name: "E", about: "a client gets 100 KB beside four that list 35 MB over 10 Mbit/s", load: slowReaders, targets: []measure{bystanderFailures, bystanderDelay}},
@@ -189,7 +193,7 @@ func slowReaders(ctx context.Context, c *cluster, r *result) error {
 	}()
 	list := lists(floodPrefix, listKeys, listValue)
 	for range c.clients(readers) {
-		conn, err := c.dial(c.nodes[0], slowLink(&received))
+		conn, err := c.dial(c.nodes[0], metered(&received, true))
 		if err != nil {
 			return err
 		}

@@ -238,14 +238,15 @@ func (o *ScaleOptions) runCluster(ctx context.Context, sys System, quotas *cpuqu
 // firstPuts loads a new cluster, and measures it once the scheduler has finished.
 func (o *ScaleOptions) firstPuts(ctx context.Context, s *servers, c *ScaleCluster, title string, log *putLog) (r *ScaleResult, err error) {
 	err = undisturbed(readMachineCPU, o.note, func() (err error) {
-		observe := bench.Observer{Ended: log.add}
-		if c.Start == nil {
+		observe, first := bench.Observer{Ended: log.add}, c.Start == nil
+		if first {
+			c.Start = &ScaleStart{}
 			observe.Warm = o.schedulerWait(ctx, s, c)
 		}
-		if r, err = o.measure(ctx, s, title, o.load("put", 1), o.runOptions(c.Nodes, o.Settle, o.Duration), observe); err != nil || c.Start != nil {
+		if r, err = o.measure(ctx, s, title, o.load("put", 1), o.runOptions(c.Nodes, o.Settle, o.Duration), observe); err != nil || !first {
 			return err
 		}
-		if c.Start = (&ScaleStart{Puts: slices.Clone(log.bySecond)}); !c.hasRegions() {
+		if c.Start.Puts = slices.Clone(log.bySecond); !c.hasRegions() {
 			return nil
 		}
 		c.Start.NodesWithReplicas, err = s.nodesWithReplicas(ctx)
@@ -265,10 +266,13 @@ func (o *ScaleOptions) schedulerWait(ctx context.Context, s *servers, c *ScaleCl
 		// A saturated cluster may not answer, and its scheduler may be quiet because it gets nothing done.
 		finished, err := s.pollScheduler(ctx, w)
 		state := fmt.Sprintf("%d operators so far", w.started)
-		if finished {
+		if err == nil && c.Start.PlacedSeconds == 0 {
 			var used int
-			used, err = s.nodesWithReplicas(ctx)
-			finished, state = err == nil && used == c.Nodes, fmt.Sprintf("%s, and %d nodes have replicas", state, used)
+			if used, err = s.nodesWithReplicas(ctx); used == c.Nodes {
+				c.Start.PlacedSeconds = int(time.Since(began)/time.Second) + 1
+			} else {
+				finished, state = false, fmt.Sprintf("%s, and %d nodes have replicas", state, used)
+			}
 		}
 		if err != nil {
 			state = err.Error()

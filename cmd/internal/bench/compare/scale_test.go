@@ -111,10 +111,10 @@ func TestScaleReportsWhenTheLoadWasSpread(t *testing.T) {
 	r := ScaleReport{QuotaCores: 0.1, Clusters: []ScaleCluster{scaleCluster(t, Multi, 200, 1, 1, 1), scaleCluster(t, Single, 250, 1, 1, 1), nine}}
 	r.compare()
 	for _, tc := range []struct {
-		used int
-		want string
-	}{{4, "9 nodes never: 4 nodes have replicas 8 5"}, {9, "9 nodes 39 s 8 5"}, {9, "first reached the goal after 36 s"}} {
-		nine.Start.NodesWithReplicas = tc.used
+		used, placed int
+		want         string
+	}{{4, 0, "9 nodes never: 4 nodes have replicas 8 5"}, {9, 20, "9 nodes 39 s 8 5"}, {9, 44, "9 nodes 44 s"}, {9, 20, "first reached the goal after 36 s"}} {
+		nine.Start.NodesWithReplicas, nine.Start.PlacedSeconds = tc.used, tc.placed
 		nine.Start.judge(9, 1000)
 		var table strings.Builder
 		if err := r.Print(&table); err != nil || !strings.Contains(strings.Join(strings.Fields(table.String()), " "), tc.want) {

@@ -224,7 +224,7 @@ func (r *ScaleReport) compare() {
 	}
 	if out.Nodes == scaleGoalNodes && against[Multi] > 0 && against[Single] > 0 {
 		if out.Goal = scaleGoal; largest.Start != nil {
-			out.GoalSeconds = largest.Start.reached(scaleGoal * largest.QuotaPut.PerSecond / out.AgainstMode)
+			out.GoalSeconds = largest.Start.reached(scaleGoal*largest.QuotaPut.PerSecond/out.AgainstMode, 0)
 		}
 	}
 	if out.Mode != "" && out.Nodes > scaleReplicas {

@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"cmp"
 	"sync"
 	"time"
 
@@ -19,32 +20,33 @@ type ScaleStart struct {
 	Puts []int64 `json:"puts_by_second"` // successful ones
 	// NodesWithReplicas counts the nodes that had a voting replica of a region at the end; 0 without regions.
 	NodesWithReplicas int `json:"nodes_with_replicas,omitempty"`
-	// SpreadSeconds is when the puts reached spreadShare of their measured rate; 0 unless every node had a replica.
+	// PlacedSeconds is when every node was first seen to have one.
+	PlacedSeconds int `json:"placed_seconds,omitempty"`
+	// SpreadSeconds is when, from then on, the puts reached spreadShare of their measured rate; 0 if that never was.
 	SpreadSeconds int `json:"spread_seconds,omitempty"`
 }
 
-// reached returns the end of the first window with at least this rate, in seconds, or 0.
-func (s *ScaleStart) reached(perSecond float64) int {
+// reached returns the end of the first window with at least this rate that ends at or after a second, or 0.
+func (s *ScaleStart) reached(perSecond float64, from int) int {
 	var sum int64
 	for i, n := range s.Puts {
 		if sum += n; i >= spreadWindow {
 			sum -= s.Puts[i-spreadWindow]
 		}
-		if i+1 >= spreadWindow && float64(sum) >= perSecond*spreadWindow {
+		if i+1 >= max(from, spreadWindow) && float64(sum) >= perSecond*spreadWindow {
 			return i + 1
 		}
 	}
 	return 0
 }
 
-// judge sets SpreadSeconds. A rate that lasted less than a window counts from the end.
+// judge sets SpreadSeconds. What was seen only at the end counts from there.
 func (s *ScaleStart) judge(nodes int, finalPerSecond float64) {
 	if s.NodesWithReplicas < nodes {
 		return
 	}
-	if s.SpreadSeconds = s.reached(spreadShare * finalPerSecond); s.SpreadSeconds == 0 {
-		s.SpreadSeconds = len(s.Puts)
-	}
+	s.PlacedSeconds = cmp.Or(s.PlacedSeconds, len(s.Puts))
+	s.SpreadSeconds = cmp.Or(s.reached(spreadShare*finalPerSecond, s.PlacedSeconds), len(s.Puts))
 }
 
 // putLog counts all puts to a cluster, including those of warm-ups.
