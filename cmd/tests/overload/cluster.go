@@ -138,14 +138,22 @@ func (c *cluster) serving() []*proc.Node {
 	return c.nodes
 }
 
-// dial returns a connection that close closes. It bypasses clientv3, whose retries would hide failures.
-func (c *cluster) dial(n *proc.Node, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
-	conn, err := grpc.NewClient(n.Endpoint(), append(opts, grpc.WithTransportCredentials(insecure.NewCredentials()),
+// dial bypasses clientv3, whose retries would hide failures.
+func dial(endpoint string, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
+	conn, err := grpc.NewClient(endpoint, append(opts, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithNoProxy(), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))...)
+	if err == nil {
+		conn.Connect()
+	}
+	return conn, err
+}
+
+// dial returns a connection that close closes.
+func (c *cluster) dial(n *proc.Node, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
+	conn, err := dial(n.Endpoint(), opts...)
 	if err != nil {
 		return nil, err
 	}
-	conn.Connect()
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.conns = append(c.conns, conn)

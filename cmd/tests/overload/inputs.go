@@ -1,9 +1,11 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -31,14 +33,13 @@ type input struct {
 type load func(context.Context, *cluster, *result) error
 
 const (
-	keySpace                      = 1_800_000
-	floodListKeys, floodListValue = 5000, 4000
+	keySpace = 1_800_000
 	// joinWindow is how long a rate must last to count.
 	joinWindow = 10 * time.Second
 )
 
 var (
-	smallPuts   = puts(floodPrefix, keySpace, smallValue)
+	smallPuts   = Traffic{Keys: keySpace, ValueBytes: smallValue}
 	stability   = []measure{unplanned, leasesLost, wrongProbes, wrongDoctor, logLines, recoveryTime}
 	fairness    = []measure{bystanderFailures, bystanderP99, floodKept}
 	leastRAM    = []string{"--memory-budget-bytes=268435456"}
@@ -50,20 +51,17 @@ var inputs = []input{
 		targets: append([]measure{goodput, otherErrors, unknownOutcomes, memory}, stability...)},
 	{name: "C", about: "three nodes with a budget of 256 MiB; 12,000 clients", flags: leastRAM, load: longer(2, ramp(12_000)), targets: stability},
 	{name: "D-large-puts", about: "a bystander beside 192 clients that put 128 KiB", targets: fairness,
-		load: beside(192, puts(floodPrefix, 10_000, 128<<10), nil)},
+		load: beside(192, Traffic{Keys: 10_000, ValueBytes: 128 << 10}, 0)},
 	{name: "D-small-puts", about: "a bystander beside 3,000 clients that put 1 KiB", targets: fairness,
-		load: beside(3000, puts(floodPrefix, keySpace, 1<<10), nil)},
+		load: beside(3000, Traffic{Keys: keySpace, ValueBytes: 1 << 10}, 0)},
 	{name: "D-lists", about: "a bystander beside 24 clients that list 20 MB", targets: fairness,
-		load: beside(24, lists(floodPrefix, floodListKeys, floodListValue), func(ctx context.Context, f *flood) error {
-			f.countBytes(floodListKeys * floodListValue)
-			return f.cluster.fill(ctx, floodPrefix, floodListKeys, floodListValue)
-		})},
+		load: beside(24, Traffic{Lists: true, Keys: 5000, ValueBytes: 4000}, 0)},
 	{name: "D-watchers", about: "a bystander beside 5,000 watchers of what 8 clients put", targets: fairness,
-		load: beside(8, smallPuts, func(ctx context.Context, f *flood) error { return f.watch(ctx, f.cluster.clients(5000)) })},
+		load: beside(8, smallPuts, 5000)},
 	{name: "E", about: "a client gets 100 KB beside four that list 35 MB over 10 Mbit/s", load: slowReaders, targets: []measure{bystanderFailures, bystanderDelay}},
 	{name: "join", about: "six small nodes join three that have 3,000 clients", small: true, flags: threeCopies, joining: 6, braidOnly: true,
 		load: join(3000), targets: []measure{growth, unknownOutcomes},
-		baseline: &input{name: "single group", small: true, flags: []string{"--single-group"}, load: ramp(3000)}},
+		baseline: &input{name: "join's single group", small: true, flags: []string{"--single-group"}, load: ramp(3000)}},
 }
 
 // measure runs the input on a new cluster, and leaves its logs in dir.
@@ -103,17 +101,6 @@ func longer(times time.Duration, l load) load {
 	}
 }
 
-// step grows the flood, lets it warm up, and records its rate while during runs.
-func (f *flood) step(ctx context.Context, clients int, r *result, during func() error) error {
-	if err := errors.Join(f.grow(ctx, f.cluster.clients(clients)), proc.Wait(ctx, f.cluster.warmUp)); err != nil {
-		return err
-	}
-	rate, err := f.rate(during)
-	r.Steps = append(r.Steps, step{f.clients, rate})
-	f.cluster.note("%d clients, %.0f per second", f.clients, rate)
-	return err
-}
-
 // ramp measures small puts from more and more clients, and then the time until latency is normal again.
 func ramp(clients ...int) load {
 	return func(ctx context.Context, c *cluster, r *result) error {
@@ -121,51 +108,56 @@ func ramp(clients ...int) load {
 		if err != nil {
 			return err
 		}
-		canary := bystander{conns, []request{smallPuts}}
-		normal := normalWithin(canary.run(ctx, idleTime)()[smallPuts.name])
+		put := smallPuts.request()
+		canary := bystander{conns, []request{put}}
+		normal := normalWithin(canary.run(ctx, idleTime)()[put.name])
 		return c.monitored(ctx, r, func(m *monitor) error {
-			f := c.newFlood(smallPuts)
-			defer func() { r.Flood = f.finish() }()
-			for _, n := range clients {
-				m.callDoctor(ctx, c.warmUp)
-				if err := f.step(ctx, n, r, func() error { return proc.Wait(ctx, c.duration) }); err != nil {
-					return err
+			return c.flooded(ctx, smallPuts, r, func(f *flood) error {
+				for _, n := range clients {
+					m.callDoctor(ctx, c.warmUp+c.duration/3)
+					if err := f.step(ctx, n, r, waiting(ctx, c.duration)); err != nil {
+						return err
+					}
 				}
-			}
-			f.stop()
-			r.Recovery = new(canary.recovery(ctx, normal).Seconds())
-			return ctx.Err()
+				err := f.stop()
+				r.Recovery = new(canary.recovery(ctx, normal).Seconds())
+				return errors.Join(err, ctx.Err())
+			})
 		})
 	}
 }
 
 // beside measures a bystander beside a flood. The flood is measured alone before and after, so that a drift cancels out.
-func beside(clients int, req request, prepare func(context.Context, *flood) error) load {
+func beside(clients int, t Traffic, watchers int) load {
 	return func(ctx context.Context, c *cluster, r *result) error {
 		b, err := c.newBystander(ctx)
 		if err != nil {
 			return err
 		}
 		r.Idle = b.run(ctx, idleTime)()
-		f := c.newFlood(req)
-		defer func() { r.Flood = f.finish() }()
-		if prepare != nil {
-			if err := prepare(ctx, f); err != nil {
+		if t.Lists {
+			if err := c.fill(ctx, floodPrefix, t.Keys, t.ValueBytes); err != nil {
 				return err
 			}
 		}
-		if err := errors.Join(f.grow(ctx, c.clients(clients)), proc.Wait(ctx, c.warmUp)); err != nil {
-			return err
-		}
-		alone := func() error { return proc.Wait(ctx, c.duration/3) }
-		var finish func() map[string]summary
-		before, err1 := f.rate(alone)
-		together, err2 := f.rate(func() error { finish = b.run(ctx, c.duration); return ctx.Err() })
-		r.Bystander = finish()
-		after, err3 := f.rate(alone)
-		r.FloodAlone, r.FloodBeside = (before+after)/2, together
-		c.note("the flood got %.0f per second alone, %.0f beside the bystander, and %.0f alone again", before, together, after)
-		return errors.Join(err1, err2, err3)
+		return c.flooded(ctx, t, r, func(f *flood) error {
+			if watchers > 0 {
+				if err := f.watch(c.clients(watchers)); err != nil {
+					return err
+				}
+			}
+			if err := f.warmUp(ctx, c.clients(clients)); err != nil {
+				return err
+			}
+			var finish func() map[string]summary
+			before, err1 := f.rate(waiting(ctx, c.duration/3))
+			together, err2 := f.rate(func() error { finish = b.run(ctx, c.duration); return ctx.Err() })
+			r.Bystander = finish()
+			after, err3 := f.rate(waiting(ctx, c.duration/3))
+			r.FloodAlone, r.FloodBeside = (before+after)/2, together
+			c.note("the flood got %.1f per second alone, %.1f beside the bystander, and %.1f alone again", before, together, after)
+			return cmp.Or(err1, err2, err3)
+		})
 	}
 }
 
@@ -189,7 +181,7 @@ func slowReaders(ctx context.Context, c *cluster, r *result) error {
 	defer func() {
 		cancel()
 		reading.Wait()
-		r.Flood = slow.summary().failures
+		r.Flood = slow.summary().Failures
 	}()
 	list := lists(floodPrefix, listKeys, listValue)
 	for range c.clients(readers) {
@@ -214,51 +206,63 @@ func slowReaders(ctx context.Context, c *cluster, r *result) error {
 	return ctx.Err()
 }
 
-// join adds the spare nodes under load, and samples the rate every second.
+// join measures three nodes, and then adds the spare ones under the same load.
 func join(clients int) load {
 	return func(ctx context.Context, c *cluster, r *result) error {
-		conn, err := c.dial(c.nodes[0])
+		return c.monitored(ctx, r, func(m *monitor) error {
+			return c.flooded(ctx, smallPuts, r, func(f *flood) error {
+				m.callDoctor(ctx, c.warmUp+c.duration/3)
+				if err := f.step(ctx, clients, r, waiting(ctx, c.duration)); err != nil {
+					return err
+				}
+				m.callDoctor(ctx, c.joinTime-joinWindow)
+				r.Join = &joinReport{}
+				return c.grow(ctx, f, r.Join)
+			})
+		})
+	}
+}
+
+// grow adds the spare nodes, and samples the flood every second until joinTime is over.
+func (c *cluster) grow(ctx context.Context, f *flood, j *joinReport) error {
+	conn, err := c.dial(c.nodes[0])
+	if err != nil {
+		return err
+	}
+	last, err := f.sample()
+	if err != nil {
+		return err
+	}
+	began := time.Now()
+	var joining sync.WaitGroup
+	defer joining.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	joining.Go(func() {
+		for len(c.spare) > 0 {
+			n, err := c.join(ctx, pb.NewClusterClient(conn))
+			if err == nil {
+				err = f.share(n)
+			}
+			if err != nil {
+				j.Stopped, _, _ = strings.Cut(err.Error(), ":\n") // without the log
+				return
+			}
+			j.Ready = append(j.Ready, time.Since(began).Seconds())
+			c.note("%s is ready", n.Name)
+		}
+	})
+	for second := time.Second; second <= c.joinTime; second += time.Second {
+		if err := proc.Wait(ctx, time.Until(began.Add(second))); err != nil {
+			return err
+		}
+		now, err := f.sample()
 		if err != nil {
 			return err
 		}
-		return c.monitored(ctx, r, func(m *monitor) error {
-			f := c.newFlood(smallPuts)
-			defer func() { r.Flood = f.finish() }()
-			m.callDoctor(ctx, c.warmUp)
-			if err := f.step(ctx, clients, r, func() error { return proc.Wait(ctx, c.duration) }); err != nil {
-				return err
-			}
-			r.Join = &joinReport{}
-			m.callDoctor(ctx, c.joinTime-joinWindow)
-			began := time.Now()
-			joinCtx, cancel := context.WithCancel(ctx)
-			var joining sync.WaitGroup
-			defer joining.Wait()
-			defer cancel()
-			joining.Go(func() {
-				for len(c.spare) > 0 {
-					n, err := c.join(joinCtx, pb.NewClusterClient(conn))
-					if err == nil {
-						err = f.share(n)
-					}
-					if err != nil {
-						r.Join.Stopped = err.Error()
-						return
-					}
-					r.Join.Ready = append(r.Join.Ready, time.Since(began).Seconds())
-					c.note("%s is ready", n.Name)
-				}
-			})
-			for second := time.Second; second <= c.joinTime; second += time.Second {
-				rate, err := f.rate(func() error { return proc.Wait(ctx, time.Until(began.Add(second))) })
-				if err != nil {
-					return err
-				}
-				if r.Join.PerSecond = append(r.Join.PerSecond, rate); second%joinWindow == 0 {
-					c.note("%.0f per second after %s", r.Join.rateAt(len(r.Join.PerSecond)), second)
-				}
-			}
-			return nil
-		})
+		if j.PerSecond, last = append(j.PerSecond, now.Served-last.Served), now; second%joinWindow == 0 {
+			c.note("%.0f per second after %s", j.rateAt(len(j.PerSecond)), second)
+		}
 	}
+	return nil
 }

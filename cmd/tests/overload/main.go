@@ -11,7 +11,6 @@ import (
 	"os/signal"
 	"path/filepath"
 	"regexp"
-	"runtime/debug"
 	"slices"
 	"strings"
 	"syscall"
@@ -39,6 +38,7 @@ func defaults() options {
 func (o options) clients(n int) int { return max(int(float64(n)*o.scale), 1) }
 
 func main() {
+	exitIfFlood()
 	if err := run(); err != nil {
 		fmt.Fprintln(os.Stderr, "overload:", err)
 		os.Exit(1)
@@ -109,7 +109,6 @@ func run() (err error) {
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	debug.SetGCPercent(400) // the clients share the CPU with the nodes
 	began := time.Now()
 	o.braidFlags = strings.Fields(*braidFlags)
 	o.note = func(format string, args ...any) {

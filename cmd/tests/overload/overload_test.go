@@ -7,6 +7,11 @@ import (
 	"time"
 )
 
+func TestMain(m *testing.M) {
+	exitIfFlood()
+	m.Run()
+}
+
 // crowd is one step of small puts, with a monitor and a bystander beside it.
 func crowd(clients int) load {
 	return func(ctx context.Context, c *cluster, r *result) error {
@@ -15,12 +20,16 @@ func crowd(clients int) load {
 			return err
 		}
 		return c.monitored(ctx, r, func(m *monitor) error {
-			f := c.newFlood(smallPuts)
-			m.callDoctor(ctx, c.duration/2)
-			finish := func() map[string]summary { return nil }
-			err := f.step(ctx, clients, r, func() error { finish = b.run(ctx, c.duration); return ctx.Err() })
-			r.Flood, r.Bystander = f.finish(), finish()
-			return err
+			return c.flooded(ctx, smallPuts, r, func(f *flood) error {
+				m.callDoctor(ctx, c.duration/2)
+				var finish func() map[string]summary
+				if err := f.step(ctx, clients, r, func() error { finish = b.run(ctx, c.duration); return ctx.Err() }); err != nil {
+					return err
+				}
+				err := f.stop()
+				r.Bystander = finish()
+				return err
+			})
 		})
 	}
 }

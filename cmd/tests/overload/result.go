@@ -7,7 +7,7 @@ type result struct {
 	Steps    []step      `json:"steps,omitempty"`
 	Baseline float64     `json:"baseline_per_second,omitempty"`
 	Join     *joinReport `json:"join,omitempty"`
-	Flood    failures    `json:"flood"`
+	Flood    Failures    `json:"flood"`
 	Recovery *float64    `json:"recovery,omitempty"`
 
 	Idle               map[string]summary `json:"bystander_idle,omitempty"` // by kind of request

@@ -14,14 +14,14 @@ import (
 
 var refusal = rpctypes.ErrTooManyRequests.Error()
 
-// failures counts errors by their text.
-type failures struct {
+// Failures counts errors by their text.
+type Failures struct {
 	Errors map[string]int `json:"errors,omitempty"`
 	// Unknown has the errors after which a write may or may not have happened. They are not in Errors.
 	Unknown map[string]int `json:"unknown_outcomes,omitempty"`
 }
 
-func (f *failures) add(err error, write bool) {
+func (f *Failures) add(err error, write bool) {
 	s, texts := status.Convert(err), &f.Errors
 	if write && slices.Contains([]codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.Unknown, codes.Internal}, s.Code()) {
 		texts = &f.Unknown
@@ -37,7 +37,7 @@ func (f *failures) add(err error, write bool) {
 	(*texts)[text]++
 }
 
-func (f failures) count() int { return sum(f.Errors) + sum(f.Unknown) }
+func (f Failures) count() int { return sum(f.Errors) + sum(f.Unknown) }
 
 func sum(counts map[string]int) (total int) {
 	for _, n := range counts {
@@ -52,7 +52,7 @@ type tally struct {
 
 	mu        sync.Mutex
 	latencies []time.Duration
-	failed    failures
+	failed    Failures
 }
 
 // add records a failed request's time too, so that failing cannot improve a latency.
@@ -72,13 +72,13 @@ type summary struct {
 	P50      float64 `json:"p50"`
 	P99      float64 `json:"p99"`
 	Max      float64 `json:"max"`
-	failures
+	Failures
 }
 
 func (t *tally) summary() summary {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	s := summary{Requests: len(t.latencies), failures: failures{maps.Clone(t.failed.Errors), maps.Clone(t.failed.Unknown)}}
+	s := summary{Requests: len(t.latencies), Failures: Failures{maps.Clone(t.failed.Errors), maps.Clone(t.failed.Unknown)}}
 	if s.Requests > 0 {
 		slices.Sort(t.latencies)
 		at := func(share float64) float64 { return t.latencies[int(math.Ceil(share*float64(s.Requests)))-1].Seconds() }

@@ -108,7 +108,11 @@ func (r *result) readings(other *result) (all []reading) {
 			limit = p99Max * other.Bystander[kind].P99
 			target = fmt.Sprintf("≤ %.3f s, a fifth of etcd's", limit)
 		}
-		add(bystanderP99, "of a "+kind, target, s.P99 <= limit, "%.3f s (idle %.3f s)", s.P99, idle.P99)
+		text := fmt.Sprintf("%.3f s", s.P99)
+		if idle.Requests > 0 {
+			text += fmt.Sprintf(" (idle %.3f s)", idle.P99)
+		}
+		add(bystanderP99, "of a "+kind, target, s.P99 <= limit, "%s", text)
 	}
 	if r.SlowBytesPerSecond > 0 {
 		add(shown, "slow readers' throughput", "", false, "%.1f Mbit/s", r.SlowBytesPerSecond*8/1e6)

@@ -13,12 +13,12 @@ func TestEveryTargetCanBeMissed(t *testing.T) {
 	good := func() *result {
 		return &result{
 			Steps: []step{{300, 500}, {3000, 1000}, {9000, 810}}, Baseline: 1200, Join: &joinReport{PerSecond: slices.Repeat([]float64{3100}, 100)},
-			Flood: failures{Errors: map[string]int{refusal: 9}}, Recovery: new(4.0), Leases: 9, Transfers: 2,
+			Flood: Failures{Errors: map[string]int{refusal: 9}}, Recovery: new(4.0), Leases: 9, Transfers: 2,
 			Probes: map[string]summary{"/livez": {Requests: 5}}, Doctor: []diagnosis{{Findings: []finding{{Code: "hot-key"}}}},
 			Bystander: map[string]summary{"put": {Requests: 5, P99: 0.19, Max: 0.4}}, Nodes: []nodeReport{{PeakRSS: 1, Budget: 2, LogLines: 999}},
 		}
 	}
-	failed := summary{Requests: 5, failures: failures{Errors: map[string]int{refusal: 1}}}
+	failed := summary{Requests: 5, Failures: Failures{Errors: map[string]int{refusal: 1}}}
 	etcd := &result{Bystander: map[string]summary{"put": {P99: 1}}, Nodes: []nodeReport{{}}}
 	for want, spoil := range map[measure]func(*result){
 		shown:             func(*result) {},
