@@ -23,7 +23,8 @@ type Failures struct {
 
 func (f *Failures) add(err error, write bool) {
 	s, texts := status.Convert(err), &f.Errors
-	if write && slices.Contains([]codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.Unknown, codes.Internal}, s.Code()) {
+	// Both stores send most refusals with the code Unknown.
+	if write && s.Message() != refusal && slices.Contains([]codes.Code{codes.Unavailable, codes.DeadlineExceeded, codes.Canceled, codes.Unknown, codes.Internal}, s.Code()) {
 		texts = &f.Unknown
 	}
 	if *texts == nil {

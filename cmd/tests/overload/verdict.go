@@ -62,7 +62,7 @@ func (r *result) readings(other *result) (all []reading) {
 	for _, s := range r.Steps {
 		peak = max(peak, s.PerSecond)
 		add(goodput, fmt.Sprintf("from %d clients", s.Clients), fmt.Sprintf("> %g%% of the peak", 100*goodputMin), s.PerSecond > goodputMin*peak,
-			"%.0f/s (%.0f%%)", s.PerSecond, 100*s.PerSecond/peak)
+			"%.0f/s (%.0f%%)", s.PerSecond, 100*s.PerSecond/cmp.Or(peak, 1))
 	}
 	if j := r.Join; j != nil {
 		base, reached, text := max(r.Baseline, r.peak()), 0, "never"
@@ -118,7 +118,7 @@ func (r *result) readings(other *result) (all []reading) {
 		add(shown, "slow readers' throughput", "", false, "%.1f Mbit/s", r.SlowBytesPerSecond*8/1e6)
 	} else if r.Bystander != nil && r.Steps == nil {
 		add(floodKept, "", fmt.Sprintf("≥ %g%% of its own", 100*floodKeptMin), r.FloodBeside > 0 && r.FloodBeside >= floodKeptMin*r.FloodAlone,
-			"%.1f/s of %.1f/s (%.0f%%)", r.FloodBeside, r.FloodAlone, 100*r.FloodBeside/r.FloodAlone)
+			"%.1f/s of %.1f/s (%.0f%%)", r.FloodBeside, r.FloodAlone, 100*r.FloodBeside/cmp.Or(r.FloodAlone, 1))
 	}
 
 	largest := slices.MaxFunc(r.Nodes, func(a, b nodeReport) int { return cmp.Compare(a.PeakRSS, b.PeakRSS) })

@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
 
@@ -21,7 +22,7 @@ func TestEveryTargetCanBeMissed(t *testing.T) {
 	failed := summary{Requests: 5, Failures: Failures{Errors: map[string]int{refusal: 1}}}
 	etcd := &result{Bystander: map[string]summary{"put": {P99: 1}}, Nodes: []nodeReport{{}}}
 	for want, spoil := range map[measure]func(*result){
-		shown:             func(*result) {},
+		shown:             func(r *result) { r.Flood.add(status.Error(codes.Unknown, refusal), true) },
 		measured:          func(r *result) { r.Error = "n1 exited" },
 		goodput:           func(r *result) { r.Steps[2].PerSecond = 790 },
 		growth:            func(r *result) { r.Baseline = 1300 },

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/bench"
@@ -125,7 +127,7 @@ func TestScaleReportsWhenTheLoadWasSpread(t *testing.T) {
 
 func TestRefusalsHaveAKnownOutcome(t *testing.T) {
 	log := putLog{began: time.Now()}
-	for _, err := range []error{nil, rpctypes.ErrTooManyRequests, rpctypes.ErrNoSpace, rpctypes.ErrTimeout, rpctypes.ErrGRPCLeaderChanged, context.DeadlineExceeded} {
+	for _, err := range []error{nil, status.Error(codes.Unknown, rpctypes.ErrTooManyRequests.Error()), rpctypes.ErrNoSpace, rpctypes.ErrTimeout, rpctypes.ErrGRPCLeaderChanged, context.DeadlineExceeded} {
 		log.add(err)
 	}
 	if log.failed != 5 || log.unknown != 3 {
