@@ -3,6 +3,7 @@ package budget
 import (
 	"context"
 	"sync"
+	"time"
 )
 
 // SmallBytes is what an account may use without being charged or delayed.
@@ -12,13 +13,18 @@ const SmallBytes = 64 << 10
 // It is safe for concurrent use. A nil Account admits everything.
 type Account struct {
 	Pool *Pool
+	// Client receives the response. Accounts without one share a client that may use the whole pool.
+	Client *Client
 
 	mu    sync.Mutex // held while waiting; taken before Pool.mu
 	bytes int64
+	flow  uint32 // 0 if it takes no turns
 
 	// Guarded by Pool.mu.
 	charged int64 // bytes, or 0 while that is small
-	ticket  uint64
+	waiter  *waiter
+	turn    *time.Timer // ends the turn that it has
+	hadTurn bool
 }
 
 type accountKey struct{}
@@ -57,14 +63,16 @@ func (a *Account) Bytes() int64 {
 }
 
 // Grow waits for n more bytes. It fails with ErrTooLarge, ErrBusy or context.Canceled.
-func (a *Account) Grow(ctx context.Context, n int64) error {
+func (a *Account) Grow(ctx context.Context, n int64) error { return a.grow(ctx, n, false) }
+
+func (a *Account) grow(ctx context.Context, n int64, page bool) error {
 	if a == nil || n <= 0 {
 		return nil
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if a.bytes+n > SmallBytes {
-		if err := a.Pool.raise(ctx, a, a.bytes+n); err != nil {
+		if err := a.Pool.raise(ctx, claim{a, a.bytes + n, page, 1}); err != nil {
 			return err
 		}
 	}
@@ -73,13 +81,15 @@ func (a *Account) Grow(ctx context.Context, n int64) error {
 }
 
 // TryGrow adds n bytes if they are free.
-func (a *Account) TryGrow(n int64) bool {
+func (a *Account) TryGrow(n int64) bool { return a.tryGrow(n, false) }
+
+func (a *Account) tryGrow(n int64, page bool) bool {
 	if a == nil || n <= 0 {
 		return true
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.bytes+n > SmallBytes && !a.Pool.try(a, a.bytes+n) {
+	if a.bytes+n > SmallBytes && !a.Pool.try(claim{a, a.bytes + n, page, 1}) {
 		return false
 	}
 	a.bytes += n

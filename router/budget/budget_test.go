@@ -47,7 +47,7 @@ func TestGrowingAccountsFinish(t *testing.T) {
 			})
 		}
 		wg.Wait()
-		if s := p.Stats(); s.Used != 0 || s.Waiting != 0 || p.backlog != 0 || p.priority != nil {
+		if s := p.Stats(); s.Used != 0 || s.Waiting != 0 || p.common.backlog != 0 || p.priority != nil {
 			t.Errorf("the pool is not empty: %+v", s)
 		}
 	})

@@ -6,10 +6,12 @@
 // Accounts wait while they hold memory, so they could deadlock. To prevent that, all but one of them
 // stay within Limits.Shared. The remaining one has priority and may grow to Limits.Max: it waits only
 // for holds. The owner of a hold must therefore not need the pool in order to release it.
+//
+// A hold lasts as long as its receiver likes, so the pool keeps each Client to a share, and lets no
+// message take the memory that smaller ones need.
 package budget
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -31,7 +33,8 @@ type Limits struct {
 	Shared  int64         // bytes of all growing accounts but one
 	Max     int64         // bytes of one account
 	Wait    time.Duration // for an account's first bytes; 0 is no limit
-	Waiters int           // accounts that wait; 0 is no limit
+	Waiters int           // places for accounts that wait; 0 is no limit
+	Turns   int           // accounts of one flow that read full pages at a time; 0 is no limit
 }
 
 // Stats describe a Pool.
@@ -50,21 +53,41 @@ type Pool struct {
 	mu       sync.Mutex
 	growing  int64 // bytes of accounts
 	sealed   int64 // bytes of holds
-	backlog  int64 // sum of the holds' weights
+	slow     int64 // bytes of holds that are marked slow
 	priority *Account
-	waiters  []*waiter // by ticket
-	tickets  uint64
-	refused  uint64
+	common   Client  // of accounts and holds that name none
+	turns    []int32 // taken, by the hash of a flow
+
+	queue   []*Client // that have waiters, in the order of service
+	waiting int
+	growers int  // waiters that hold memory
+	places  int  // of all waiters
+	drain   bool // a waiter needs memory that is about to be free, so no other account may start
+	refused uint64
+}
+
+// A claim asks for a higher charge.
+type claim struct {
+	account *Account
+	bytes   int64 // the account's new charge
+	page    bool  // it is for a full page, and so needs a turn
+	places  int   // that it takes in the queue
 }
 
 type waiter struct {
-	account *Account
-	bytes   int64 // the account's new charge
-	granted chan struct{}
+	claim
+	grower bool          // the account holds memory
+	done   chan struct{} // closed when it is granted or pushed out
 }
 
 // NewPool returns an empty pool.
-func NewPool(l Limits) *Pool { return &Pool{limits: l} }
+func NewPool(l Limits) *Pool {
+	p := &Pool{limits: l}
+	if l.Turns > 0 {
+		p.turns = make([]int32, flowsMax+1)
+	}
+	return p
+}
 
 func (p *Pool) capacity() int64 { return p.limits.Shared + p.limits.Max }
 
@@ -72,86 +95,86 @@ func (p *Pool) capacity() int64 { return p.limits.Shared + p.limits.Max }
 func (p *Pool) Stats() Stats {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	s := Stats{Capacity: p.capacity(), Used: p.growing + p.sealed, Waiting: len(p.waiters), Refused: p.refused}
-	s.Starved = s.Used > s.Capacity || s.Waiting > 0 && !p.hasRoomLocked(p.waiters[0].account, p.waiters[0].bytes)
+	s := Stats{Capacity: p.capacity(), Used: p.growing + p.sealed, Waiting: p.waiting, Refused: p.refused}
+	s.Starved = s.Used > s.Capacity || p.exceededLocked(&p.common)
+	for _, c := range p.queue {
+		s.Starved = s.Starved || slices.ContainsFunc(c.waiters, func(w *waiter) bool {
+			return p.withinShareLocked(w.account) && !p.fitsLocked(w.claim, p.sealed)
+		})
+	}
 	return s
 }
 
-// hasRoomLocked also keeps new accounts out while clients receive more slowly than responses are built.
-func (p *Pool) hasRoomLocked(a *Account, bytes int64) bool {
-	return p.growing+p.sealed+bytes-a.charged <= p.capacity() && (a.charged > 0 || p.backlog < p.limits.Shared)
+// fitsLocked reports whether a claim fits beside so many bytes of holds. Only holds can keep its
+// margin from being free, or the priority could wait for other accounts.
+func (p *Pool) fitsLocked(c claim, sealed int64) bool {
+	return p.growing+sealed+c.bytes-c.account.charged+min(p.marginLocked(c), sealed) <= p.capacity()
 }
 
 // grantLocked raises an account's charge if it can. With promote, the account may take the priority.
-func (p *Pool) grantLocked(a *Account, bytes int64, promote bool) bool {
-	if !p.hasRoomLocked(a, bytes) {
+func (p *Pool) grantLocked(c claim, promote bool) bool {
+	a := c.account
+	if p.drain && a.charged == 0 || !p.withinShareLocked(a) || !p.mayTurnLocked(c) || !p.fitsLocked(c, p.sealed) {
 		return false
 	}
-	shared := p.growing + bytes - a.charged
+	shared := p.growing + c.bytes - a.charged
 	if p.priority != nil {
 		shared -= p.priority.charged
 	}
-	if a != p.priority && shared > p.limits.Shared {
-		if !promote || p.priority != nil {
-			return false
-		}
-		p.priority, a.ticket = a, 0 // ahead of all waiters
+	beyond := a != p.priority && shared+p.marginLocked(c) > p.limits.Shared
+	if beyond && (!promote || p.priority != nil) {
+		return false
 	}
-	p.growing += bytes - a.charged
-	a.charged = bytes
+	if p.takeTurnLocked(c); beyond {
+		p.priority = a
+	}
+	p.chargeLocked(a, c.bytes)
 	return true
 }
 
-// tryLocked grants without overtaking an older account.
-func (p *Pool) tryLocked(a *Account, bytes int64, promote bool) bool {
-	if a.charged == 0 {
-		p.tickets++
-		a.ticket = p.tickets
-	}
-	return (len(p.waiters) == 0 || a.ticket < p.waiters[0].account.ticket) && p.grantLocked(a, bytes, promote)
-}
-
-func (p *Pool) try(a *Account, bytes int64) bool {
+func (p *Pool) try(c claim) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	return bytes <= p.limits.Max && p.tryLocked(a, bytes, false)
+	return c.bytes <= p.limits.Max && p.grantLocked(c, false)
 }
 
 // raise waits until an account's charge can be raised.
-func (p *Pool) raise(ctx context.Context, a *Account, bytes int64) error {
+func (p *Pool) raise(ctx context.Context, c claim) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	first := a.charged == 0
+	a := c.account
 	switch {
-	case bytes > p.limits.Max:
+	case c.bytes > p.limits.Max:
 		p.refused++
 		return ErrTooLarge
-	case p.tryLocked(a, bytes, true):
+	case p.grantLocked(c, true):
 		return nil
-	case first && p.limits.Waiters > 0 && len(p.waiters) >= p.limits.Waiters:
-		p.refused++
-		return ErrBusy
 	}
 	defer stage.Begin(ctx, stage.Memory).End()
-	w := &waiter{a, bytes, make(chan struct{})}
-	at, _ := slices.BinarySearchFunc(p.waiters, a.ticket, func(w *waiter, t uint64) int { return cmp.Compare(w.account.ticket, t) })
-	p.waiters = slices.Insert(p.waiters, at, w)
+	w := &waiter{c, a.charged > 0, make(chan struct{})}
 	var expired <-chan time.Time
-	if first && p.limits.Wait > 0 {
+	if p.limits.Wait > 0 && (!w.grower || !p.mayTurnLocked(c)) {
 		expired = time.After(p.limits.Wait)
 	}
+	if !p.withinShareLocked(a) {
+		p.endTurnLocked(a) // its client must not hold up the flow
+	}
+	p.enqueueLocked(w)
+	p.wakeLocked()
 	p.mu.Unlock()
 	select {
-	case <-w.granted:
+	case <-w.done:
 	case <-expired:
 	case <-ctx.Done():
 	}
 	p.mu.Lock()
-	if a.charged == bytes {
+	if a.charged == c.bytes {
 		return nil
 	}
-	p.waiters = slices.DeleteFunc(p.waiters, func(o *waiter) bool { return o == w })
-	p.wakeLocked()
+	if a.waiter != nil {
+		p.dequeueLocked(w)
+		p.wakeLocked()
+	}
 	if ctx.Err() != nil && !errors.Is(context.Cause(ctx), context.DeadlineExceeded) {
 		return ctx.Err()
 	}
@@ -159,58 +182,75 @@ func (p *Pool) raise(ctx context.Context, a *Account, bytes int64) error {
 	return ErrBusy
 }
 
-func (p *Pool) wakeLocked() {
-	for len(p.waiters) > 0 && p.grantLocked(p.waiters[0].account, p.waiters[0].bytes, true) {
-		close(p.waiters[0].granted)
-		p.waiters[0], p.waiters = nil, p.waiters[1:]
-	}
-}
-
 // lower reduces an account's charge.
 func (p *Pool) lower(a *Account, bytes int64) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.lowerLocked(a, bytes)
+	p.chargeLocked(a, bytes)
 	p.wakeLocked()
 }
 
-func (p *Pool) lowerLocked(a *Account, bytes int64) {
-	p.growing -= a.charged - bytes
-	if a.charged = bytes; bytes == 0 && p.priority == a {
+func (p *Pool) chargeLocked(a *Account, bytes int64) {
+	p.growing += bytes - a.charged
+	p.client(a.Client).growing += bytes - a.charged
+	if a.charged = bytes; bytes > 0 {
+		return
+	}
+	if p.priority == a {
 		p.priority = nil
 	}
+	p.endTurnLocked(a)
+	a.hadTurn = false
+}
+
+// roomy reports whether accounts use at most a quarter of the shared part.
+func (p *Pool) roomy() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.growing <= p.limits.Shared/4
 }
 
 // seal replaces an account's charge by a hold in one step.
 func (p *Pool) seal(a *Account, bytes int64) *Hold {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.lowerLocked(a, 0)
-	h := &Hold{pool: p}
-	p.resizeLocked(h, bytes)
+	p.chargeLocked(a, 0)
+	h := &Hold{pool: p, client: p.client(a.Client)}
+	h.setLocked(bytes)
+	p.wakeLocked()
 	return h
 }
 
 // Hold is the memory of a complete message. A nil Hold is empty.
 type Hold struct {
-	pool  *Pool
-	bytes int64 // guarded by pool.mu
+	pool *Pool
+
+	// Guarded by pool.mu.
+	client *Client
+	bytes  int64
+	slow   bool
 }
 
 // Hold charges memory that is already allocated, even beyond the capacity.
-func (p *Pool) Hold(bytes int64) *Hold {
-	h := &Hold{pool: p}
-	h.Resize(bytes)
-	return h
-}
+func (p *Pool) Hold(bytes int64) *Hold { return p.HoldFor(nil, bytes) }
+
+// HoldFor is Hold on behalf of a client, which may be nil.
+func (p *Pool) HoldFor(c *Client, bytes int64) *Hold { return p.seal(&Account{Client: c}, bytes) }
 
 // Acquire waits for room for a message of known size. One above Limits.Max waits for that much.
 func (p *Pool) Acquire(ctx context.Context, bytes int64) (*Hold, error) {
-	a := Account{Pool: p}
-	if err := a.Grow(ctx, min(bytes, p.limits.Max)); err != nil {
-		return nil, err
+	return p.AcquireFor(ctx, nil, bytes, 1)
+}
+
+// AcquireFor is Acquire on behalf of a client, which may be nil. It takes so many of Limits.Waiters while it waits.
+func (p *Pool) AcquireFor(ctx context.Context, c *Client, bytes int64, places int) (*Hold, error) {
+	a := &Account{Client: c}
+	if wanted := min(bytes, p.limits.Max); wanted > SmallBytes {
+		if err := p.raise(ctx, claim{account: a, bytes: wanted, places: places}); err != nil {
+			return nil, err
+		}
 	}
-	return a.Seal(bytes), nil
+	return p.seal(a, bytes), nil
 }
 
 // Resize changes the charge without waiting.
@@ -221,15 +261,22 @@ func (h *Hold) Resize(bytes int64) {
 	p := h.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	p.resizeLocked(h, bytes)
+	h.setLocked(bytes)
+	p.wakeLocked()
 }
 
-func (p *Pool) resizeLocked(h *Hold, bytes int64) {
-	weightMax := p.limits.Shared / 4 // one long download must not keep all others out
-	p.backlog += min(bytes, weightMax) - min(h.bytes, weightMax)
+func (h *Hold) setLocked(bytes int64) {
+	p, c := h.pool, h.client
+	weightMax := p.limits.Shared / 4 // one long download must not keep the client's others out
+	c.backlog += min(bytes, weightMax) - min(h.bytes, weightMax)
+	c.sealed += bytes - h.bytes
 	p.sealed += bytes - h.bytes
+	if h.slow {
+		p.slow += bytes - h.bytes
+	} else if bytes == 0 && c.slow && time.Since(c.slowAt) > slowMemory {
+		c.slow = false
+	}
 	h.bytes = bytes
-	p.wakeLocked()
 }
 
 // Release frees the memory. It may be called more than once.

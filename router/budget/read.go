@@ -28,7 +28,7 @@ type ReadFunc func(*regionpb.ReadRequest) (*regionpb.ReadResponse, error)
 
 // Read reads a page and grows the account by its Cost.
 //
-// If a full page cannot be reserved at once, a small one is read, so that small responses never
+// If a full page and a turn cannot be had at once, a small page is read, so that small responses never
 // queue behind large ones. A request that must wait drops that page and reads again afterwards.
 func (a *Account) Read(ctx context.Context, req *regionpb.ReadRequest, read ReadFunc) (*regionpb.ReadResponse, error) {
 	if a == nil || req.CountOnly {
@@ -39,25 +39,15 @@ func (a *Account) Read(ctx context.Context, req *regionpb.ReadRequest, read Read
 	if single {
 		reserved = 0
 	}
-	if reserved == 0 || !a.TryGrow(reserved) {
-		if single || a.Bytes() <= SmallBytes {
-			probe := req
-			if !single && req.MaxBytes > probeBytes {
-				probe = new(*req)
-				probe.MaxBytes = probeBytes
-			}
-			resp, err := read(probe)
-			if err != nil {
-				return nil, err
-			}
-			// A partial page is worth keeping only for its count, which may have been expensive.
-			cost := Cost(resp.KVs...)
-			if (!resp.More || req.WantCount) && a.TryGrow(cost) {
-				return resp, nil
+	if reserved == 0 || !a.tryGrow(reserved, true) {
+		if single || a.Bytes() <= max(SmallBytes, shortBytes(req)) {
+			resp, cost, err := a.probe(req, read, single)
+			if resp != nil || err != nil {
+				return resp, err
 			}
 			reserved = max(reserved, cost)
 		}
-		if err := a.Grow(ctx, reserved); err != nil {
+		if err := a.grow(ctx, reserved, !single); err != nil {
 			return nil, err
 		}
 	}
@@ -71,4 +61,32 @@ func (a *Account) Read(ctx context.Context, req *regionpb.ReadRequest, read Read
 	}
 	a.Shrink(reserved)
 	return nil, err
+}
+
+// shortBytes is the page size of a read that has memory but no turn.
+func shortBytes(req *regionpb.ReadRequest) int64 { return min(req.MaxBytes/2, 256<<10) }
+
+// probe reads without waiting. It returns the page if the account has grown by it, and otherwise only its cost.
+func (a *Account) probe(req *regionpb.ReadRequest, read ReadFunc, single bool) (_ *regionpb.ReadResponse, cost int64, _ error) {
+	var reserved int64
+	if !single && req.MaxBytes > probeBytes {
+		short := shortBytes(req)
+		req = new(*req)
+		if req.MaxBytes = probeBytes; short > probeBytes && a.TryGrow(2*short) {
+			req.MaxBytes, reserved = short, 2*short
+		}
+	}
+	resp, err := read(req)
+	if err != nil {
+		a.Shrink(reserved)
+		return nil, 0, err
+	}
+	// A partial page is worth keeping only for its count, which may have been expensive.
+	cost = Cost(resp.KVs...)
+	if (!resp.More || req.WantCount && (reserved == 0 || a.Pool.roomy())) && a.TryGrow(cost-reserved) {
+		a.Shrink(reserved - cost)
+		return resp, cost, nil
+	}
+	a.Shrink(reserved)
+	return nil, cost, nil
 }

@@ -1,0 +1,192 @@
+package budget
+
+import (
+	"slices"
+	"time"
+)
+
+const (
+	// A client that has memory gets more only while half of the pool, and so many times what it has, is free.
+	shareFactor = 4
+	// A claim leaves so many times its size free, up to Limits.Shared.
+	marginFactor, slowMarginFactor = 2, 8
+	// slowMemory is how long a client counts as slow after its last slow hold.
+	slowMemory = 5 * time.Second
+)
+
+// Client is one receiver's or sender's part of one Pool. The zero value is ready.
+type Client struct {
+	// Guarded by Pool.mu.
+	growing, sealed int64
+	backlog         int64 // sum of the holds' weights
+	slow            bool
+	slowAt          time.Time
+	waiters         []*waiter // those that hold memory first
+	places          int
+}
+
+func (p *Pool) client(c *Client) *Client {
+	if c == nil {
+		return &p.common
+	}
+	return c
+}
+
+// withinShareLocked reports whether an account's client may have more. A client that has nothing always may. An
+// account that holds memory does not wait for other accounts, which might be waiting for it.
+func (p *Pool) withinShareLocked(a *Account) bool {
+	c := p.client(a.Client)
+	has := c.sealed
+	if a.charged == 0 {
+		if c.backlog >= p.limits.Shared && has > 0 { // it receives more slowly than responses are built
+			return false
+		}
+		has += c.growing
+	}
+	return has == 0 || a == p.priority || c == &p.common || p.growing+p.sealed+shareFactor*has <= p.capacity()/2
+}
+
+// marginLocked is what a claim must leave free. However many slow clients there are, a smaller message then fits, and
+// so does an equal one of a client that keeps up.
+func (p *Pool) marginLocked(c claim) int64 {
+	switch client := c.account.Client; {
+	case client == nil:
+		return 0
+	case client.slow:
+		return min(slowMarginFactor*c.bytes, p.limits.Shared)
+	}
+	return min(marginFactor*c.bytes, p.limits.Shared)
+}
+
+func (p *Pool) exceededLocked(c *Client) bool {
+	return len(c.waiters) > 0 && !p.withinShareLocked(c.waiters[len(c.waiters)-1].account)
+}
+
+// Exceeded reports whether a client has used up its share and waits for more.
+func (p *Pool) Exceeded(c *Client) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.exceededLocked(p.client(c))
+}
+
+// MarkSlow says that the hold is waiting for its client, so that nobody should queue for its memory.
+func (h *Hold) MarkSlow() {
+	p := h.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if h.client == &p.common {
+		return
+	}
+	if h.client.slow, h.client.slowAt = true, time.Now(); !h.slow {
+		h.slow = true
+		if p.slow += h.bytes; p.drain {
+			p.wakeLocked()
+		}
+	}
+}
+
+// Detach takes the hold out of its client's share, because its end no longer depends on the client.
+func (h *Hold) Detach() {
+	p := h.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	bytes := h.bytes
+	h.setLocked(0)
+	h.client, h.slow = &p.common, false
+	h.setLocked(bytes)
+	p.wakeLocked()
+}
+
+// enqueueLocked adds a waiter. If the queue is then too long, the client with the most waiters loses its newest.
+func (p *Pool) enqueueLocked(w *waiter) {
+	c := p.client(w.account.Client)
+	if len(c.waiters) == 0 {
+		p.queue = append(p.queue, c)
+	}
+	at := len(c.waiters)
+	if w.grower {
+		for at > 0 && !c.waiters[at-1].grower {
+			at--
+		}
+	}
+	c.waiters, w.account.waiter = slices.Insert(c.waiters, at, w), w
+	p.countLocked(w, 1)
+	for !w.grower && w.account.waiter != nil && p.limits.Waiters > 0 && p.places > p.limits.Waiters && p.waiting > 1 {
+		longest := c
+		for _, o := range p.queue {
+			if o.places > longest.places && !o.waiters[len(o.waiters)-1].grower {
+				longest = o
+			}
+		}
+		p.dequeueLocked(longest.waiters[len(longest.waiters)-1])
+	}
+}
+
+// dequeueLocked ends a wait.
+func (p *Pool) dequeueLocked(w *waiter) {
+	c := p.client(w.account.Client)
+	if c.waiters = remove(c.waiters, w); len(c.waiters) == 0 {
+		c.waiters, p.queue = nil, remove(p.queue, c)
+	}
+	p.countLocked(w, -1)
+	w.account.waiter = nil
+	close(w.done)
+}
+
+func remove[T comparable](list []T, v T) []T {
+	at := slices.Index(list, v)
+	return slices.Delete(list, at, at+1)
+}
+
+func (p *Pool) countLocked(w *waiter, sign int) {
+	p.waiting += sign
+	p.places += sign * w.places
+	p.client(w.account.Client).places += sign * w.places
+	if w.grower {
+		p.growers += sign
+	}
+}
+
+// wakeLocked serves the priority, and then the clients in turn.
+func (p *Pool) wakeLocked() {
+	p.drain = false
+	if a := p.priority; a != nil && a.waiter != nil {
+		p.serveLocked(a.waiter)
+	}
+	for i := 0; i < len(p.queue) && (!p.drain || p.growers > 0); {
+		if c := p.queue[i]; !p.serveClientLocked(c) {
+			i++
+		} else if len(c.waiters) > 0 {
+			p.queue = append(slices.Delete(p.queue, i, i+1), c)
+		}
+	}
+}
+
+// serveClientLocked grants the first of a client's claims that can be granted.
+func (p *Pool) serveClientLocked(c *Client) bool {
+	for _, w := range c.waiters {
+		if !w.grower && (p.drain || !p.withinShareLocked(w.account)) {
+			break // the same holds for the rest
+		}
+		if p.serveLocked(w) {
+			return true
+		}
+	}
+	return false
+}
+
+// serveLocked grants a waiter's claim if it can. Others overtake a waiter, unless it needs only memory that will
+// soon be free: a stream of small messages must not keep a large one out.
+func (p *Pool) serveLocked(w *waiter) bool {
+	if !p.mayTurnLocked(w.claim) || !p.withinShareLocked(w.account) {
+		return false
+	}
+	if p.grantLocked(w.claim, true) {
+		p.dequeueLocked(w)
+		return true
+	}
+	if !p.client(w.account.Client).slow && !p.fitsLocked(w.claim, p.sealed) && p.fitsLocked(w.claim, p.slow) {
+		p.drain = true
+	}
+	return false
+}
