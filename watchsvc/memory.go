@@ -38,9 +38,15 @@ func (s *Stream) admit(ctx context.Context, c *catchup) error {
 	step := 2 * s.hub.o.ScanBytes
 	switch used := c.bytes + c.refs*8; {
 	case s.memory == nil:
-	case c.admitted == 0:
+	case c.admitted == 0: // a short read must not wait for the memory of a long one
+		c.admitted = 4 * min(c.bytesMax, step/4)
+		return s.memory.Reserve(ctx, c.admitted)
+	case c.admitted < step && used > c.admitted:
 		c.admitted = step
-		return s.memory.Reserve(ctx, step)
+		if err := s.memory.Reserve(ctx, step); err != nil {
+			return err
+		}
+		return s.admit(ctx, c)
 	case c.bytes > step && used > c.admitted:
 		step += used - c.admitted
 		c.admitted += step
