@@ -86,7 +86,9 @@ func start(t *testing.T, change func(*gateway.Config), splits ...string) *fixtur
 	if change != nil {
 		change(&cfg)
 	}
-	cfg.KV = router.New(f.store, f.store, router.Options{RequestTimeout: cfg.RequestTimeout, RetryMin: time.Millisecond})
+	if cfg.KV == nil {
+		cfg.KV = router.New(f.store, f.store, router.Options{RequestTimeout: cfg.RequestTimeout, RetryMin: time.Millisecond})
+	}
 	f.auth = cfg.Auth
 	if f.server, err = gateway.New(cfg); err != nil {
 		t.Fatal(err)

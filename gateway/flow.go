@@ -11,6 +11,8 @@ import (
 
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
+
+	"braid/router/budget"
 )
 
 // A flow is the data of one call to or from its client. It tells a slow client from a stalled one.
@@ -19,8 +21,9 @@ type flow struct {
 	// overHTTP means that net/http serves the call, which waits for the client only in Read and Write.
 	overHTTP bool
 	json     context.Context // of a JSON call, otherwise nil; it ends when the response is written
+	written  chan struct{}   // signals that a large JSON message has been written
 
-	charged   atomic.Bool // a transfer covers the whole JSON response
+	charged   atomic.Bool // a transfer covers the JSON that is being written
 	transfers atomic.Int32
 	waiting   atomic.Int64 // since when, as an offset from clockOrigin; 0 if not
 }
@@ -57,10 +60,8 @@ func (s *Server) flowOf(ctx context.Context) *flow {
 	if f, ok := ctx.Value(flowKey{}).(*flow); ok {
 		return f
 	}
-	if p, ok := peer.FromContext(ctx); ok {
-		if addr, ok := p.LocalAddr.(connAddr); ok && addr.Network() != "pipe" {
-			return &flow{conn: addr.conn}
-		}
+	if conn := grpcConn(ctx); conn != nil {
+		return &flow{conn: conn}
 	}
 	// Ours is the last: a client's headers can add values before it.
 	if ids := metadata.ValueFromIncomingContext(ctx, flowMetadata); len(ids) > 0 {
@@ -71,11 +72,35 @@ func (s *Server) flowOf(ctx context.Context) *flow {
 	return &flow{}
 }
 
+// grpcConn returns the connection of a call on gRPC's own transport, or nil.
+func grpcConn(ctx context.Context) *clientConn {
+	if p, ok := peer.FromContext(ctx); ok {
+		if addr, ok := p.LocalAddr.(connAddr); ok && addr.Network() != "pipe" {
+			return addr.conn
+		}
+	}
+	return nil
+}
+
+// clientOf returns a connection's part of a pool, or nil within the process.
+func (ps *pools) clientOf(c *clientConn, pool *budget.Pool) *budget.Client {
+	switch {
+	case c == nil:
+		return nil
+	case pool == ps.responses:
+		return &c.shares.responses
+	case pool == ps.events:
+		return &c.shares.events
+	}
+	return &c.shares.uploads
+}
+
 // clientConn is a connection that can be evicted.
 type clientConn struct {
 	net.Conn
 	transfers *transfers
-	uploads   connUploads
+	shares    struct{ responses, events, uploads budget.Client }
+	uploading atomic.Int64 // requests that wait to be read over net/http
 	closed    atomic.Bool
 }
 

@@ -43,6 +43,7 @@ func (s *Server) boundJSON(routes *gw.ServeMux) http.Handler {
 		var written context.CancelFunc
 		f.json, written = context.WithCancel(context.Background())
 		defer written()
+		f.written = make(chan struct{}, 1)
 		// boundedMarshaler limits each message of a request stream.
 		if r.URL.Path == "/v3/watch" || r.URL.Path == "/v3/lease/keepalive" {
 			ctx, cancel := context.WithCancel(r.Context())
@@ -155,10 +156,19 @@ type jsonWriter struct {
 }
 
 func (w jsonWriter) Write(p []byte) (int, error) {
-	if pool := w.s.pools.events; len(p) > smallMessageBytes && !w.flow.charged.Load() {
-		defer w.s.transfers.start(w.flow, pool, pool.Hold(2*int64(len(p)))).end()
+	if len(p) <= smallMessageBytes {
+		return w.flowWriter.Write(p)
 	}
-	return w.flowWriter.Write(p)
+	// The JSON of a small message is not charged either: nothing has admitted it.
+	if len(p) > 4*smallMessageBytes && !w.flow.charged.Load() {
+		defer w.s.charge(w.flow, w.s.pools.events, 2*int64(len(p))).end()
+	}
+	n, err := w.flowWriter.Write(p)
+	select {
+	case w.flow.written <- struct{}{}:
+	default:
+	}
+	return n, err
 }
 
 // boundedMarshaler limits the input that is read for each message.

@@ -3,6 +3,7 @@ package gateway
 import (
 	"cmp"
 	"context"
+	"runtime"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -11,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
+	"braid/gateway/internal/admission"
 	"braid/router"
 	"braid/router/budget"
 )
@@ -52,9 +54,12 @@ func newPools(cfg *Config, uploads *budget.Pool) pools {
 	wait, waiters := memoryWait(cfg), max(cfg.MaxInFlight/4, 1)
 	events := cmp.Or(m.Events, 256<<20)
 	return pools{
-		responses: budget.NewPool(budget.Limits{Shared: cmp.Or(m.Responses, 128<<20), Max: cmp.Or(m.ResponseMax, 4<<30), Wait: wait, Waiters: waiters}),
-		events:    budget.NewPool(budget.Limits{Shared: events * 3 / 4, Max: events / 4}),
-		uploads:   uploads,
+		responses: budget.NewPool(budget.Limits{
+			Shared: cmp.Or(m.Responses, 128<<20), Max: cmp.Or(m.ResponseMax, 4<<30),
+			Wait: wait, Waiters: waiters, Turns: max(runtime.GOMAXPROCS(0)/2, 1),
+		}),
+		events:  budget.NewPool(budget.Limits{Shared: events * 3 / 4, Max: events / 4}),
+		uploads: uploads,
 	}
 }
 
@@ -86,6 +91,34 @@ func (s *Server) registerMemoryMetrics() {
 	s.cfg.Registry.MustRegister(prometheus.NewCounterFunc(
 		prometheus.CounterOpts{Name: "braid_memory_stalled_clients_closed_total", Help: "Stalled client connections that were closed to free memory."},
 		func() float64 { return float64(s.transfers.evicted.Load()) }))
+}
+
+// openAccount prepares the account of a gRPC call's response. req may be nil.
+func (s *Server) openAccount(ctx context.Context, a *budget.Account, req any) {
+	conn := grpcConn(ctx)
+	if conn == nil {
+		conn = s.flowOf(ctx).conn
+	}
+	a.Pool, a.Client = s.pools.responses, s.pools.clientOf(conn, s.pools.responses)
+	switch r := req.(type) {
+	case *pb.RangeRequest:
+		a.SetFlow(admission.FlowOf(r.Key))
+	case *pb.TxnRequest:
+		if router.ReadOnly(r) { // any other may hold locks
+			a.SetFlow(admission.FlowOf(firstRead(r)))
+		}
+	}
+}
+
+// firstRead returns the first key of a read-only transaction.
+func firstRead(r *pb.TxnRequest) []byte {
+	switch {
+	case len(r.Compare) > 0:
+		return r.Compare[0].GetKey()
+	case len(r.Success) > 0:
+		return r.Success[0].GetRequestRange().GetKey()
+	}
+	return nil
 }
 
 // chargeResponse keeps a large response charged until it is sent, and returns it encoded.
@@ -136,6 +169,7 @@ func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.
 	pool, to := s.pools.responses, s.flowOf(ctx)
 	call := budget.NewContext(ctx, pool)
 	account := &call.Account
+	s.openAccount(ctx, account, r)
 	defer account.Reset()
 	var whole *transfer // a sorted range is read completely before its first chunk
 	err := s.cfg.KV.RangeStream(call, r, func(resp *pb.RangeResponse) error {
@@ -152,7 +186,7 @@ func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.
 			to.progress()
 			return stream.Send(m)
 		}
-		return s.transfers.start(to, pool, account.Seal(grpcCopies*int64(size))).send(stream, m, size)
+		return s.send(s.transfers.start(to, pool, account.Seal(grpcCopies*int64(size))), stream, m, size)
 	})
 	if whole != nil {
 		whole.end()

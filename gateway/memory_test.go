@@ -69,14 +69,14 @@ func (f *tightFixture) awaitFree() {
 	f.until("memory to be freed", func() bool { return f.server.ResponseMemory().Used == 0 })
 }
 
-// stall leaves enough lists unread to block further ones.
+// stall leaves enough lists unread to use up a connection's share.
 func (f *tightFixture) stall(ctx context.Context) *grpc.ClientConn {
 	conn, err := grpc.NewClient(f.addr, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStaticStreamWindowSize(64<<10))
 	if err != nil {
 		f.t.Fatal(err)
 	}
 	f.t.Cleanup(func() { conn.Close() })
-	for range 4 {
+	for range 3 {
 		f.until("a response to begin", func() bool {
 			s, err := conn.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Range_FullMethodName)
 			if err != nil || s.SendMsg(firstKeys(7)) != nil {
@@ -143,19 +143,20 @@ func TestListsWaitForUnsentResponses(t *testing.T) {
 	for _, disconnect := range []bool{false, true} {
 		ctx, cancel := context.WithCancel(t.Context())
 		conn := f.stall(ctx)
+		kv := pb.NewKVClient(conn)
 		var wg sync.WaitGroup
 		for range 10 {
 			wg.Go(func() {
-				if resp, err := f.kv.Range(t.Context(), firstKeys(20)); len(resp.GetKvs()) != 20 {
+				if resp, err := kv.Range(t.Context(), firstKeys(20)); len(resp.GetKvs()) != 20 && !disconnect {
 					t.Errorf("list: %v", err)
 				}
 			})
 		}
 		f.until("the lists to queue", func() bool { return f.server.ResponseMemory().Waiting == 10 })
-		if _, err := f.kv.Put(ctx, &pb.PutRequest{Key: []byte("a")}); err != nil {
+		if _, err := kv.Put(ctx, &pb.PutRequest{Key: []byte("a")}); err != nil {
 			t.Error(err)
 		}
-		if resp, err := f.kv.Range(ctx, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")}); len(resp.GetKvs()) != 1 {
+		if resp, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("b")}); len(resp.GetKvs()) != 1 {
 			t.Errorf("small list: %v", err)
 		}
 		if disconnect {
@@ -169,9 +170,9 @@ func TestListsWaitForUnsentResponses(t *testing.T) {
 
 func TestStalledClientIsEvicted(t *testing.T) {
 	f := startTight(t, func(c *gateway.Config) { c.RequestTimeout = time.Second })
-	f.stall(t.Context())
+	kv := pb.NewKVClient(f.stall(t.Context()))
 	f.until("a list", func() bool {
-		_, err := f.kv.Range(t.Context(), firstKeys(2))
+		_, err := kv.Range(t.Context(), firstKeys(2))
 		return err == nil
 	})
 	f.until("the eviction to be counted", func() bool {

@@ -18,10 +18,11 @@ import (
 
 // A transfer is memory that stays charged until a client has received or sent a large message.
 type transfer struct {
-	all  *transfers
-	flow *flow
-	pool *budget.Pool
-	hold *budget.Hold
+	all   *transfers
+	flow  *flow
+	pool  *budget.Pool
+	hold  *budget.Hold
+	began time.Time
 }
 
 // transfers is the set of a server's unfinished transfers.
@@ -31,12 +32,17 @@ type transfers struct {
 }
 
 func (ts *transfers) start(f *flow, pool *budget.Pool, hold *budget.Hold) *transfer {
-	t := &transfer{ts, f, pool, hold}
+	t := &transfer{ts, f, pool, hold, time.Now()}
 	if f.transfers.Add(1) == 1 {
 		f.progress()
 	}
 	ts.active.Store(t, nil)
 	return t
+}
+
+// charge starts a transfer of memory that is already allocated.
+func (s *Server) charge(f *flow, pool *budget.Pool, bytes int64) *transfer {
+	return s.transfers.start(f, pool, pool.HoldFor(s.pools.clientOf(f.conn, pool), bytes))
 }
 
 func (ts *transfers) each(yield func(*transfer) bool) {
@@ -51,11 +57,14 @@ func (t *transfer) end() {
 	t.hold.Release()
 }
 
-// evictStalled closes the connections of stalled clients whose memory others need. gRPC has no way to
-// drop the queued data of a single stream.
+// slowAfter is the age at which a transfer is slow, and how often transfers are looked at.
+const slowAfter = 100 * time.Millisecond
+
+// evictStalled tells the pools which transfers are slow, and closes the connections of stalled clients whose memory
+// other calls need. gRPC has no way to drop the queued data of a single stream.
 func (s *Server) evictStalled() {
 	stallMax := s.cfg.RequestTimeout / 2 // less than requests wait for memory
-	tick := time.NewTicker(max(stallMax/4, time.Millisecond))
+	tick := time.NewTicker(max(min(stallMax/4, slowAfter), time.Millisecond))
 	defer tick.Stop()
 	for {
 		select {
@@ -64,12 +73,15 @@ func (s *Server) evictStalled() {
 		case <-tick.C:
 		}
 		for name, pool := range s.pools.byName() {
-			if !pool.Stats().Starved {
-				continue
-			}
+			starved := sync.OnceValue(func() bool { return pool.Stats().Starved })
 			for t := range s.transfers.each {
 				c, stalled := t.flow.conn, t.flow.stalledFor()
-				if t.pool != pool || c == nil || stalled < stallMax {
+				if t.pool != pool || c == nil || time.Since(t.began) < min(slowAfter, stallMax) {
+					continue
+				}
+				t.hold.MarkSlow()
+				// An upload counts as stalled even while it arrives, so only other clients' need ends it.
+				if stalled < stallMax || !starved() && (pool == s.pools.uploads || !pool.Exceeded(s.pools.clientOf(c, pool))) {
 					continue
 				}
 				if c.evict() {
@@ -122,13 +134,38 @@ func (t *transfer) encode(m proto.Message, size int) (*encodedMessage, error) {
 	return e, nil
 }
 
-func (t *transfer) send(stream grpc.ServerStream, m proto.Message, size int) error {
-	defer t.pool.Hold(int64(size)).Release() // the caller keeps m while SendMsg blocks
+func (s *Server) send(t *transfer, stream grpc.ServerStream, m proto.Message, size int) error {
+	defer s.charge(t.flow, t.pool, int64(size)).end() // the caller keeps m while SendMsg blocks
+	return s.sendCharged(t, stream, m, size)
+}
+
+// sendCharged is send for a message whose decoded form is charged already. A JSON stream stays charged until the
+// message is written: it leaves the pipe at once, and the next would be admitted as if the client had received it.
+func (s *Server) sendCharged(t *transfer, stream grpc.ServerStream, m proto.Message, size int) error {
+	f := t.flow
 	e, err := t.encode(m, size)
 	if err != nil {
 		return err
 	}
-	return stream.SendMsg(e)
+	if f.json == nil {
+		return stream.SendMsg(e)
+	}
+	defer s.charge(f, t.pool, 3*int64(size)).end()
+	f.charged.Store(true)
+	defer f.charged.Store(false)
+	select {
+	case <-f.written:
+	default:
+	}
+	if err := stream.SendMsg(e); err != nil {
+		return err
+	}
+	select {
+	case <-f.written:
+		return nil
+	case <-stream.Context().Done():
+		return stream.Context().Err()
+	}
 }
 
 // buffers gives the remainder to the last chunk, because gRPC does not return tiny buffers.

@@ -3,12 +3,9 @@ package gateway
 import (
 	"cmp"
 	"context"
-	"sync"
 	"sync/atomic"
-	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"golang.org/x/sync/semaphore"
 
 	"braid/router/budget"
 )
@@ -31,107 +28,55 @@ const (
 // uploads admits large requests before they are read. A request gets all of its memory at once and holds none while
 // it waits, so requests cannot deadlock. It is safe for concurrent use.
 type uploads struct {
-	pool      *budget.Pool
-	wait      time.Duration
-	window    int64 // of a gRPC stream
-	connShare int64 // bytes that may be arriving on one connection
-	queuedMax int64
-
-	queued  atomic.Int64 // bytes that waiting requests may have sent
-	waiting atomic.Int64
-	refused atomic.Uint64
+	pool    *budget.Pool
+	window  int64         // of a gRPC stream
+	refused atomic.Uint64 // before they reached the pool
 }
 
-// connUploads is a connection's part of uploads.
-type connUploads struct {
-	once     sync.Once
-	arriving *semaphore.Weighted
-	waiting  atomic.Int64
-}
+// placeBytes is what a waiting request may have sent for each place that it takes in the queue.
+const placeBytes = 1 << 10
 
 func newUploads(cfg *Config) *uploads {
 	bytes := cmp.Or(cfg.Memory.Uploads, 128<<20)
 	return &uploads{
-		pool:      budget.NewPool(budget.Limits{Shared: bytes / 2, Max: bytes / 2}),
-		wait:      memoryWait(cfg),
-		window:    min(max(bytes/512, streamWindowMin), streamWindowMax),
-		connShare: max(bytes/8, 1),
-		queuedMax: bytes,
+		pool:   budget.NewPool(budget.Limits{Shared: bytes / 2, Max: bytes / 2, Wait: memoryWait(cfg), Waiters: int(max(bytes/placeBytes, 1))}),
+		window: min(max(bytes/512, streamWindowMin), streamWindowMax),
 	}
 }
 
-// stats includes the requests that wait for their connection's share.
 func (u *uploads) stats() budget.Stats {
 	s := u.pool.Stats()
-	s.Waiting, s.Refused = int(u.waiting.Load()), u.refused.Load()
+	s.Refused += u.refused.Load()
 	return s
 }
 
-// admit waits until a request of size bytes, which takes cost bytes of memory, may be read. The caller must call
-// arrived once it has stopped reading, and release the hold when the request's memory is free.
-func (u *uploads) admit(ctx context.Context, from *flow, size, cost int64) (hold *budget.Hold, arrived func(), err error) {
-	conn := new(connUploads)
-	if from.conn != nil {
-		conn = &from.conn.uploads
-	}
-	conn.once.Do(func() { conn.arriving = semaphore.NewWeighted(u.connShare) })
-
-	buffered := min(size, smallMessageBytes+u.window)
-	queued, connWaiting := u.queued.Add(buffered), conn.waiting.Add(1)
-	defer u.queued.Add(-buffered)
-	defer conn.waiting.Add(-1)
-	queuedMax := u.queuedMax
-	if connWaiting == 1 { // so that one connection cannot fill the queue for all others
-		queuedMax += queuedMax / 4
-	}
-	if queued > max(queuedMax, buffered) || from.overHTTP && connWaiting > httpConnWaitersMax {
-		return nil, nil, u.refuse(ctx)
-	}
-	u.waiting.Add(1)
-	defer u.waiting.Add(-1)
-
-	wctx, cancel := context.WithTimeout(ctx, u.wait)
-	defer cancel()
-	share := min(size, u.connShare)
-	if conn.arriving.Acquire(wctx, share) != nil {
-		return nil, nil, u.refuse(ctx)
-	}
-	if hold, err = u.pool.Acquire(wctx, cost); err != nil {
-		conn.arriving.Release(share)
-		return nil, nil, u.refuse(ctx)
-	}
-	return hold, func() { conn.arriving.Release(share) }, nil
-}
-
-func (u *uploads) refuse(ctx context.Context) error {
-	if err := ctx.Err(); err != nil {
-		return err
-	}
-	u.refused.Add(1)
-	return rpctypes.ErrTooManyRequests
-}
-
 // upload is a large request that has been admitted. A nil upload is a small one.
-type upload struct {
-	*transfer
-	returnShare func()
-}
+type upload struct{ *transfer }
 
-// beginUpload admits a request. Until it has arrived, it counts as stalled: a sender that merely trickles would
-// otherwise keep its memory from others for as long as it liked.
+// beginUpload waits until a request of size bytes, which takes cost bytes of memory, may be read. Until it has arrived,
+// it counts as stalled: a sender that merely trickles would otherwise keep its memory from others for as long as it liked.
 func (s *Server) beginUpload(ctx context.Context, from *flow, size, cost int64) (*upload, error) {
-	hold, arrived, err := s.uploads.admit(ctx, from, size, cost)
-	if err != nil {
-		return nil, err
+	u := s.uploads
+	if from.overHTTP && from.conn != nil {
+		defer from.conn.uploading.Add(-1)
+		if from.conn.uploading.Add(1) > httpConnWaitersMax {
+			u.refused.Add(1)
+			return nil, rpctypes.ErrTooManyRequests
+		}
 	}
-	return &upload{s.transfers.start(&flow{conn: from.conn}, s.uploads.pool, hold), arrived}, nil
+	places := int(min(size, smallMessageBytes+u.window) / placeBytes)
+	hold, err := u.pool.AcquireFor(ctx, s.pools.clientOf(from.conn, u.pool), cost, places)
+	if err != nil {
+		return nil, cmp.Or(ctx.Err(), rpctypes.ErrTooManyRequests)
+	}
+	return &upload{s.transfers.start(&flow{conn: from.conn}, u.pool, hold)}, nil
 }
 
 // arrived must be called once, when reading has ended.
 func (u *upload) arrived() {
 	if u != nil {
 		u.flow.endWait()
-		u.returnShare()
+		u.hold.Detach()
 	}
 }
 

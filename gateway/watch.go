@@ -18,7 +18,6 @@ import (
 
 	"braid/gateway/auth"
 	"braid/mvcc"
-	"braid/router/budget"
 	"braid/watchsvc"
 )
 
@@ -63,7 +62,8 @@ func (w *watchServer) Watch(stream pb.Watch_WatchServer) error {
 	}
 	ws := &watchStream{s: w.s, grpc: stream, out: w.s.cfg.Watches.NewStream(), access: newWatchAccess(w.s), due: map[int64]bool{}}
 	defer ws.out.Close()
-	ws.memory = watchMemory{s: w.s, flow: w.s.flowOf(stream.Context()), account: budget.Account{Pool: w.s.pools.responses}}
+	ws.memory = watchMemory{s: w.s, flow: w.s.flowOf(stream.Context())}
+	w.s.openAccount(stream.Context(), &ws.memory.account, nil)
 	defer ws.memory.release()
 	ws.out.SetMemory(&ws.memory)
 	if addr := auth.ClientAddress(stream.Context()); addr != "" {

@@ -30,7 +30,8 @@ type watchMemory struct {
 // Reserve implements watchsvc.Memory.
 func (m *watchMemory) Reserve(ctx context.Context, bytes int) (err error) {
 	m.release()
-	m.reserved, err = m.s.pools.events.Acquire(ctx, int64(bytes))
+	pool := m.s.pools.events
+	m.reserved, err = pool.AcquireFor(ctx, m.s.pools.clientOf(m.flow.conn, pool), int64(bytes), 1)
 	return err
 }
 
@@ -87,11 +88,7 @@ func (ws *watchStream) sendResponse(wr *pb.WatchResponse) error {
 	}
 	ws.quick = false
 	if m.huge != nil {
-		e, err := ws.s.transfers.start(m.flow, pools.responses, pools.responses.Hold(int64(size))).encode(wr, size)
-		if err != nil {
-			return err
-		}
-		return ws.grpc.SendMsg(e)
+		return ws.s.sendCharged(ws.s.charge(m.flow, pools.responses, int64(size)), ws.grpc, wr, size)
 	}
 	if m.reserved == nil {
 		if err := m.Reserve(ws.grpc.Context(), grpcCopies*size); err != nil {
@@ -100,7 +97,7 @@ func (ws *watchStream) sendResponse(wr *pb.WatchResponse) error {
 	}
 	t := ws.s.transfers.start(m.flow, pools.events, m.reserved)
 	m.reserved = nil
-	return t.send(ws.grpc, wr, size)
+	return ws.s.send(t, ws.grpc, wr, size)
 }
 
 // eventNumbersBytes bounds the encoded numbers of an event.

@@ -1,0 +1,211 @@
+package gateway_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/tls"
+	"encoding/binary"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"braid/gateway"
+	"braid/mvcc"
+	"braid/router"
+	"braid/watchsvc"
+)
+
+// putHistory has one put of 64 KiB at each revision.
+type putHistory struct{ bulkHistory }
+
+func (putHistory) Events(_ context.Context, from, to mvcc.Revision, _ mvcc.Span, fn func(*mvcc.Version) error) error {
+	for rev := from; rev <= to; rev++ {
+		if err := fn(&mvcc.Version{Key: []byte("w"), Value: bulkValue, Mod: rev, Create: 1, Version: int64(rev)}); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// crowd is a gateway with small pools in a node's proportions. It evicts nobody, so a client that stalls stands for one
+// that is as slow as it likes.
+type crowd struct {
+	*tightFixture
+	secureAddr string
+	tls        *tls.Config
+}
+
+func startCrowd(t *testing.T) *crowd {
+	const share = 16 << 20
+	hub := watchsvc.NewHub(watchsvc.Options{History: putHistory{}, Current: putHistory{}.CompleteThrough, TotalQueueBytes: share / 2})
+	t.Cleanup(hub.Close)
+	hub.Attach(mvcc.Span{}, putHistory{}.CompleteThrough(), putHistory{})
+	c := &crowd{tightFixture: &tightFixture{t: t, fixture: start(t, func(c *gateway.Config) {
+		c.Memory = gateway.MemoryLimits{ResponseMax: 2 * share, Responses: share, Events: share, Uploads: share}
+		c.Watches, c.RequestTimeout, c.MaxInFlight = hub, time.Hour, 400
+		store := c.Cluster.(*cluster).store
+		c.KV = router.New(store, store, router.Options{RequestTimeout: time.Hour, PageBytes: share / 64})
+	})}}
+	c.kv = pb.NewKVClient(c.conn)
+	for i := range 64 {
+		c.put(t, fmt.Sprintf("/a/slow/%02d", i), string(bulkValue))
+	}
+	for i := range 8 {
+		c.put(t, fmt.Sprintf("/a/other/%d", i), strings.Repeat("v", 100e3))
+	}
+	cert, roots := certificate(t, "")
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	go c.server.Serve(l, gateway.Port{TLS: &tls.Config{Certificates: []tls.Certificate{cert}}})
+	c.secureAddr, c.tls = l.Addr().String(), &tls.Config{RootCAs: roots}
+	return c
+}
+
+// A slowCall sends its body, and then neither sends nor reads any more.
+type slowCall struct {
+	pool, path string
+	body       []byte
+	unfinished bool // the request goes on
+	secure     bool // served by net/http
+}
+
+func grpcFrame(m proto.Message) []byte {
+	data, err := proto.Marshal(m)
+	if err != nil {
+		panic(err)
+	}
+	return append(binary.BigEndian.AppendUint32([]byte{0}, uint32(len(data))), data...)
+}
+
+// connect makes calls on a new connection.
+func (c *crowd) connect(call slowCall, streams int) {
+	transport := &http.Transport{Protocols: new(http.Protocols), MaxConnsPerHost: 1, HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: 64 << 10}}
+	url := "http://" + c.addr
+	if call.secure {
+		url, transport.TLSClientConfig = "https://"+c.secureAddr, c.tls.Clone()
+	}
+	transport.Protocols.SetUnencryptedHTTP2(!call.secure)
+	transport.Protocols.SetHTTP2(call.secure)
+	transport.Protocols.SetHTTP1(call.secure)
+	c.t.Cleanup(transport.CloseIdleConnections)
+	for range streams {
+		var body io.Reader = bytes.NewReader(call.body)
+		if call.unfinished {
+			rest, w := io.Pipe()
+			c.t.Cleanup(func() { w.Close() })
+			body = io.MultiReader(body, rest)
+		}
+		req, err := http.NewRequestWithContext(c.t.Context(), http.MethodPost, url+call.path, body)
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		if !strings.HasPrefix(call.path, "/v3/") {
+			req.Header.Set("Content-Type", "application/grpc")
+		}
+		go func() {
+			if resp, err := transport.RoundTrip(req); err == nil { // a slow client may be refused
+				<-req.Context().Done()
+				resp.Body.Close()
+			}
+		}()
+	}
+}
+
+// settle waits until a pool has waiters and has stopped changing.
+func (c *crowd) settle(pool string) {
+	last, same := "", 0
+	c.until("the slow clients to use up their memory", func() bool {
+		time.Sleep(20 * time.Millisecond)
+		page := httptest.NewRecorder()
+		c.server.MetricsHandler().ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+		state := ""
+		for line := range strings.Lines(page.Body.String()) {
+			if strings.Contains(line, `{pool="`+pool+`"}`) {
+				state += line
+			}
+		}
+		if same++; state != last {
+			last, same = state, 0
+		}
+		return same >= 5 && !strings.Contains(state, `waiting{pool="`+pool+`"} 0`)
+	})
+}
+
+// bystand needs each of the pools.
+func (c *crowd) bystand() {
+	t := c.t
+	ctx, cancel := context.WithTimeout(t.Context(), 15*time.Second)
+	defer cancel()
+	if resp, err := c.kv.Range(ctx, &pb.RangeRequest{Key: []byte("/a/other/0")}); len(resp.GetKvs()) != 1 {
+		t.Fatalf("get: %v, %+v", err, c.server.ResponseMemory())
+	}
+	if resp, err := c.kv.Range(ctx, &pb.RangeRequest{Key: []byte("/a/other/"), RangeEnd: []byte("/a/other0")}); len(resp.GetKvs()) != 8 {
+		t.Fatalf("list: %v, %+v", err, c.server.ResponseMemory())
+	}
+	puts := make(chan error, 3)
+	for range cap(puts) {
+		go func() { puts <- write(ctx, c.kv, 0, largeValue[:200e3]) }()
+	}
+	for range cap(puts) {
+		if err := <-puts; err != nil {
+			t.Fatalf("put: %v", err)
+		}
+	}
+	stream, err := pb.NewWatchClient(c.conn).Watch(ctx)
+	if err == nil {
+		err = stream.Send(watchFrom(124))
+	}
+	for events := 0; err == nil && events < 10; {
+		var resp *pb.WatchResponse
+		resp, err = stream.Recv()
+		events += len(resp.GetEvents())
+	}
+	if err != nil {
+		t.Fatalf("watch: %v", err)
+	}
+}
+
+func watchFrom(rev int64) *pb.WatchRequest {
+	return &pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("w"), StartRevision: rev}}}
+}
+
+func TestSlowClientsLeaveRoomForOthers(t *testing.T) {
+	list := grpcFrame(&pb.RangeRequest{Key: []byte("/a/slow/"), RangeEnd: []byte("/a/slow0")})
+	put := grpcFrame(&pb.PutRequest{Key: []byte("k"), Value: largeValue})[:40<<10]
+	for name, call := range map[string]slowCall{
+		"list":            {pool: "responses", path: pb.KV_Range_FullMethodName, body: list},
+		"list over HTTP":  {pool: "responses", path: pb.KV_Range_FullMethodName, body: list, secure: true},
+		"list as JSON":    {pool: "responses", path: "/v3/kv/range", body: []byte(`{"key":"L2Evc2xvdy8=","range_end":"L2Evc2xvdzA=","limit":16}`), secure: true},
+		"streamed list":   {pool: "responses", path: pb.KV_RangeStream_FullMethodName, body: list},
+		"watch":           {pool: "events", path: pb.Watch_Watch_FullMethodName, body: grpcFrame(watchFrom(2)), unfinished: true},
+		"watch over HTTP": {pool: "events", path: pb.Watch_Watch_FullMethodName, body: grpcFrame(watchFrom(2)), unfinished: true, secure: true},
+		"watch as JSON":   {pool: "events", path: "/v3/watch", body: []byte(`{"create_request":{"key":"dw==","start_revision":2}}`), unfinished: true, secure: true},
+		"put":             {pool: "uploads", path: pb.KV_Put_FullMethodName, body: put, unfinished: true},
+		"put over HTTP":   {pool: "uploads", path: pb.KV_Put_FullMethodName, body: put, unfinished: true, secure: true},
+	} {
+		for _, conns := range []int{1, 24} {
+			t.Run(fmt.Sprintf("%s, %d connections", name, conns), func(t *testing.T) {
+				t.Parallel()
+				c := startCrowd(t)
+				for range conns {
+					c.connect(call, 240/conns)
+				}
+				c.settle(call.pool)
+				c.bystand()
+				if s := c.server.ResponseMemory(); s.Used > s.Capacity {
+					t.Errorf("%+v", s)
+				}
+			})
+		}
+	}
+}
