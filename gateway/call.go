@@ -122,7 +122,8 @@ func (c *call) begin(req any) error {
 		ctx = s.asSender(ctx)
 	}
 	if put, ok := req.(*pb.PutRequest); !ok || put.PrevKv {
-		c.memory.Context, c.memory.Account.Pool = ctx, s.pools.responses
+		c.memory.Context = ctx
+		s.openAccount(ctx, &c.memory.Account, req)
 		ctx = &c.memory
 	}
 	startStages(ctx, &c.trace, req)
