@@ -69,13 +69,19 @@ func (f *tightFixture) awaitFree() {
 	f.until("memory to be freed", func() bool { return f.server.ResponseMemory().Used == 0 })
 }
 
-// stall leaves enough lists unread to use up a connection's share.
-func (f *tightFixture) stall(ctx context.Context) *grpc.ClientConn {
+// dialStalling returns a connection whose streams receive little before they are read.
+func (f *tightFixture) dialStalling() *grpc.ClientConn {
 	conn, err := grpc.NewClient(f.addr, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStaticStreamWindowSize(64<<10))
 	if err != nil {
 		f.t.Fatal(err)
 	}
 	f.t.Cleanup(func() { conn.Close() })
+	return conn
+}
+
+// stall leaves enough lists unread to use up a connection's share.
+func (f *tightFixture) stall(ctx context.Context) *grpc.ClientConn {
+	conn := f.dialStalling()
 	for range 3 {
 		f.until("a response to begin", func() bool {
 			s, err := conn.NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Range_FullMethodName)

@@ -209,3 +209,22 @@ func TestSlowClientsLeaveRoomForOthers(t *testing.T) {
 		}
 	}
 }
+
+func TestStalledSnapshotGivesUpItsPlace(t *testing.T) {
+	dir := t.TempDir()
+	c := startTight(t, func(c *gateway.Config) { c.SnapshotDir, c.RequestTimeout = dir, 2*time.Second })
+	for range 2 {
+		conn := c.dialStalling()
+		c.until("a snapshot to begin", func() bool {
+			stream, err := pb.NewMaintenanceClient(conn).Snapshot(t.Context(), &pb.SnapshotRequest{})
+			if err == nil {
+				_, err = stream.Recv()
+			}
+			return err == nil
+		})
+	}
+	c.until("a third snapshot", func() bool {
+		_, err := c.save(t)
+		return err == nil
+	})
+}

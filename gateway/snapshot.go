@@ -54,12 +54,10 @@ func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenanc
 	if err != nil {
 		return toStatus(cmp.Or(context.Cause(ctx), err))
 	}
-	select {
-	case m.s.snapshots <- struct{}{}:
-		defer func() { <-m.s.snapshots }()
-	default:
+	if !m.s.beginSnapshot(ctx) {
 		return status.Errorf(codes.ResourceExhausted, "braid: this member is making %d snapshots already", snapshotsMax)
 	}
+	defer func() { <-m.s.snapshots }()
 	log := m.s.cfg.Logger
 	if addr := auth.ClientAddress(stream.Context()); addr != "" {
 		log = log.With(zap.String("remote", addr))
@@ -116,7 +114,10 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 	}
 	log = log.With(zap.Int64("total-bytes", file.Size()), zap.String("storage-version", version))
 	log.Info("sending database snapshot to client", zap.Duration("made-in", time.Since(began)))
+	to := m.s.flowOf(ctx)
+	defer m.s.transfers.start(to, nil, nil).end()
 	send := func(r *pb.SnapshotResponse) error {
+		to.progress()
 		if err := ctx.Err(); err != nil {
 			return err
 		}

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"context"
 	"fmt"
 	"math/bits"
 	"runtime"
@@ -20,7 +21,7 @@ import (
 type transfer struct {
 	all   *transfers
 	flow  *flow
-	pool  *budget.Pool
+	pool  *budget.Pool // nil for a snapshot
 	hold  *budget.Hold
 	began time.Time
 }
@@ -63,7 +64,7 @@ const slowAfter = 100 * time.Millisecond
 // evictStalled tells the pools which transfers are slow, and closes the connections of stalled clients whose memory
 // other calls need. gRPC has no way to drop the queued data of a single stream.
 func (s *Server) evictStalled() {
-	stallMax := s.cfg.RequestTimeout / 2 // less than requests wait for memory
+	stallMax := s.stallMax()
 	tick := time.NewTicker(max(min(stallMax/4, slowAfter), time.Millisecond))
 	defer tick.Stop()
 	for {
@@ -84,15 +85,45 @@ func (s *Server) evictStalled() {
 				if stalled < stallMax || !starved() && (pool == s.pools.uploads || !pool.Exceeded(s.pools.clientOf(c, pool))) {
 					continue
 				}
-				if c.evict() {
-					s.transfers.evicted.Add(1)
-					s.cfg.Logger.Warn("closed a stalled client connection to free memory",
-						zap.Stringer("remote-addr", c.RemoteAddr()), zap.String("pool", name), zap.Duration("stalled", stalled))
-				}
-				t.end()
+				s.evict(t, name)
 			}
 		}
 	}
+}
+
+// stallMax is less than requests wait for memory.
+func (s *Server) stallMax() time.Duration { return s.cfg.RequestTimeout / 2 }
+
+func (s *Server) evict(t *transfer, pool string) {
+	if c, stalled := t.flow.conn, t.flow.stalledFor(); c.evict() {
+		s.transfers.evicted.Add(1)
+		s.cfg.Logger.Warn("closed a stalled client connection to free memory",
+			zap.Stringer("remote-addr", c.RemoteAddr()), zap.String("pool", pool), zap.Duration("stalled", stalled))
+	}
+	t.end()
+}
+
+// beginSnapshot takes a place for a snapshot, if need be from one whose client has stalled.
+func (s *Server) beginSnapshot(ctx context.Context) bool {
+	select {
+	case s.snapshots <- struct{}{}:
+		return true
+	default:
+	}
+	for t := range s.transfers.each {
+		if t.pool != nil || t.flow.conn == nil || t.flow.stalledFor() < s.stallMax() {
+			continue
+		}
+		s.evict(t, "snapshots")
+		select {
+		case s.snapshots <- struct{}{}:
+			return true
+		case <-time.After(s.cfg.RequestTimeout):
+		case <-ctx.Done():
+		}
+		break
+	}
+	return false
 }
 
 // chunkBytes is the unit in which the progress of a transfer is observed.

@@ -1,0 +1,232 @@
+package budget
+
+import (
+	"context"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"braid/region/regionpb"
+)
+
+// list reads a response of so many bytes, and takes a millisecond for each 64 KiB.
+func list(ctx context.Context, a *Account, bytes int64) error {
+	for bytes > 0 {
+		resp, err := a.Read(ctx, &regionpb.ReadRequest{MaxBytes: MiB / 4}, func(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+			n := min(bytes, req.MaxBytes)
+			time.Sleep(time.Duration(n) * time.Millisecond >> 16)
+			return &regionpb.ReadResponse{KVs: []*mvccpb.KeyValue{{Value: zeros[:n]}}, More: n < bytes}, nil
+		})
+		if err != nil {
+			return err
+		}
+		bytes -= int64(len(resp.KVs[0].Value))
+	}
+	return nil
+}
+
+var zeros [MiB]byte
+
+func account(p *Pool, c *Client, flow string) *Account {
+	a := &Account{Pool: p, Client: c}
+	a.SetFlow([]byte(flow))
+	return a
+}
+
+// smallest are the limits of a node with a budget of 256 MiB and two cores.
+var smallest = Limits{Shared: 16 * MiB, Max: 128 * MiB, Wait: 5 * time.Second, Waiters: 100, Turns: 1}
+
+// Lists of 35 MiB over 10 Mbit/s, far more of them than fit.
+func TestSlowReceiversDelayNobodyElse(t *testing.T) {
+	for _, c := range []struct{ clients, streams int }{{4, 1}, {1, 200}, {48, 1}, {48, 4}} {
+		synctest.Test(t, func(t *testing.T) {
+			p := NewPool(smallest)
+			ctx, cancel := context.WithCancel(t.Context())
+			var wg sync.WaitGroup
+			received := make(chan struct{}, 1000)
+			for range c.clients {
+				client := new(Client)
+				for range c.streams {
+					wg.Go(func() {
+						for ; ctx.Err() == nil; time.Sleep(100 * time.Millisecond) {
+							a := account(p, client, "slow")
+							if list(ctx, a, 35*MiB) == nil {
+								h := a.Seal(35 * MiB)
+								time.Sleep(200 * time.Millisecond)
+								h.MarkSlow()
+								time.Sleep(28 * time.Second)
+								h.Release()
+								received <- struct{}{}
+							}
+							a.Reset()
+						}
+					})
+				}
+			}
+			other := new(Client)
+			for range 300 {
+				time.Sleep(200 * time.Millisecond)
+				for flow, bytes := range map[string]int64{"slow": 100 << 10, "other": MiB} {
+					a, began := account(p, other, flow), time.Now()
+					if err := list(ctx, a, bytes); err != nil || time.Since(began) > 500*time.Millisecond {
+						t.Errorf("%+v: %d bytes took %v: %v, %+v", c, bytes, time.Since(began), err, p.Stats())
+					}
+					a.Reset()
+				}
+				if s := p.Stats(); s.Used > s.Capacity || t.Failed() {
+					t.Errorf("%+v", s)
+					break
+				}
+			}
+			if len(received) == 0 {
+				t.Errorf("%+v: no slow client got its list", c)
+			}
+			cancel()
+			wg.Wait()
+		})
+	}
+}
+
+func TestFlowsTakeTurns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, client := NewPool(smallest), new(Client)
+		var wg sync.WaitGroup
+		for range 12 {
+			wg.Go(func() {
+				a := account(p, client, "flood")
+				defer a.Reset()
+				if err := list(t.Context(), a, 20*MiB); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		time.Sleep(10 * time.Millisecond)
+		if s := p.Stats(); s.Waiting != 11 || s.Used > 2*MiB || s.Starved {
+			t.Errorf("one list should be read while the others hold nothing: %+v", s)
+		}
+		for name, a := range map[string]*Account{"another flow": account(p, client, "other"), "no flow": {Pool: p, Client: client}} {
+			began := time.Now()
+			if err := list(t.Context(), a, MiB); err != nil || time.Since(began) != 16*time.Millisecond {
+				t.Errorf("%s: %v after %v", name, err, time.Since(began))
+			}
+			a.Reset()
+		}
+		wg.Wait()
+	})
+}
+
+func TestStuckReadLosesItsTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(smallest)
+		stuck, next := account(p, nil, "a"), account(p, nil, "a")
+		began := time.Now()
+		if err := errors.Join(list(t.Context(), stuck, MiB), list(t.Context(), next, MiB)); err != nil || time.Since(began) < turnMax {
+			t.Errorf("%v after %v", err, time.Since(began))
+		}
+		stuck.Reset()
+		next.Reset()
+	})
+}
+
+func TestSmallMessagesDoNotKeepALargeOneOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(Limits{Shared: 8 * MiB, Max: 8 * MiB, Wait: time.Second})
+		var wg sync.WaitGroup
+		for i := range 400 {
+			wg.Go(func() {
+				client := new(Client)
+				for range 100 {
+					h, err := p.AcquireFor(t.Context(), client, 128<<10, 1)
+					if err != nil {
+						t.Error(err)
+					}
+					time.Sleep(20*time.Millisecond + time.Duration(i)*50*time.Microsecond)
+					h.Release()
+				}
+			})
+		}
+		time.Sleep(100 * time.Millisecond)
+		h, err := p.AcquireFor(t.Context(), new(Client), 2*MiB, 1)
+		if h.Release(); err != nil {
+			t.Error(err)
+		}
+		wg.Wait()
+	})
+}
+
+func TestFullQueueRefusesTheLongest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(Limits{Shared: MiB, Max: MiB, Waiters: 4})
+		full := p.Hold(2 * MiB)
+		results := make(chan string, 6)
+		many, few := new(Client), new(Client)
+		for i, c := range []*Client{many, many, many, many, few, many} {
+			go func() {
+				h, err := p.AcquireFor(t.Context(), c, MiB/4, 1)
+				if h.Release(); errors.Is(err, ErrBusy) {
+					results <- string(rune('0' + i))
+				}
+			}()
+			synctest.Wait()
+		}
+		full.Release()
+		synctest.Wait()
+		if len(results) != 2 || <-results+<-results != "35" || p.Stats().Waiting != 0 {
+			t.Errorf("the wrong waiters were refused: %+v", p.Stats())
+		}
+	})
+}
+
+// Shares, margins and turns must not make accounts wait for each other in a circle.
+func TestClientsAndFlowsFinish(t *testing.T) {
+	for seed := range uint64(20) {
+		synctest.Test(t, func(t *testing.T) {
+			p := NewPool(Limits{Shared: 4 * MiB, Max: 9 * MiB, Turns: 1 + int(seed%3)})
+			clients := []*Client{nil, {}, {}, {}, {}}
+			var wg sync.WaitGroup
+			for i := range uint64(150) {
+				wg.Go(func() {
+					rng := rand.New(rand.NewPCG(seed, i))
+					a := account(p, clients[rng.IntN(len(clients))], string(rune('a'+rng.IntN(4))))
+					defer a.Reset()
+					ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+					defer cancel()
+					if i%5 == 0 {
+						defer time.AfterFunc(time.Duration(rng.Int64N(1e9)), cancel).Stop()
+					}
+					err := a.Grow(ctx, rng.Int64N(2)*2*MiB)
+					if err == nil {
+						err = list(ctx, a, rng.Int64N(3*MiB))
+					}
+					if s := p.Stats(); s.Used > s.Capacity+150*SmallBytes || err != nil && i%5 != 0 {
+						t.Errorf("seed %d: %v, %+v", seed, err, s)
+					}
+					h := a.Seal(a.Bytes() / 2)
+					defer h.Release()
+					for _, step := range []func(){h.MarkSlow, h.Detach} {
+						if time.Sleep(time.Duration(rng.Int64N(1e8))); rng.IntN(2) == 0 {
+							step()
+						}
+					}
+				})
+			}
+			wg.Wait()
+			left := p.growing + p.sealed + p.slow + int64(p.waiting+p.growers+p.places+len(p.queue))
+			for _, c := range clients {
+				c = p.client(c)
+				left += c.growing + c.sealed + c.backlog + int64(c.places)
+			}
+			for _, n := range p.turns {
+				left += int64(n)
+			}
+			if left != 0 || p.priority != nil || p.drain {
+				t.Errorf("seed %d: the pool is not empty", seed)
+			}
+		})
+	}
+}
