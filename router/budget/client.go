@@ -41,7 +41,11 @@ func (p *Pool) withinShareLocked(a *Account) bool {
 		if c.backlog >= p.limits.Shared && has > 0 { // it receives more slowly than responses are built
 			return false
 		}
-		has += c.growing
+		if a.flow == 0 {
+			has += c.growing
+		} else { // a list that waits for memory must not keep its client's other reads out
+			has += max(c.growing-p.limits.Shared/4, 0)
+		}
 	}
 	return has == 0 || a == p.priority || c == &p.common || p.growing+p.sealed+shareFactor*has <= p.capacity()/2
 }
@@ -52,7 +56,7 @@ func (p *Pool) marginLocked(c claim) int64 {
 	switch client := c.account.Client; {
 	case client == nil:
 		return 0
-	case client.slow:
+	case client.slow && c.account.charged == 0:
 		return min(slowMarginFactor*c.bytes, p.limits.Shared)
 	}
 	return min(marginFactor*c.bytes, p.limits.Shared)
