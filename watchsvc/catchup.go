@@ -23,7 +23,9 @@ import (
 // catchUp makes one step for the watcher that is furthest behind, and those in its group.
 func (s *Stream) catchUp(ctx context.Context) error {
 	h := s.hub
+	h.turnstile.Lock()
 	h.mu.Lock()
+	h.turnstile.Unlock()
 	g := s.mostBehind()
 	if g == nil {
 		h.mu.Unlock()

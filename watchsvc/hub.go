@@ -164,6 +164,10 @@ type Hub struct {
 		m        *Merger
 		followed bool // somebody has called Feed.Since
 	}
+	waker *waker // nil unless background
+	// turnstile lets one stream that is behind wait for mu, so that live events do not wait behind thousands.
+	turnstile sync.Mutex
+
 	mu     sync.Mutex
 	groups map[groupKey]*group
 	order  []*group // the same, in an order that does not depend on chance
@@ -230,6 +234,8 @@ func NewHub(o Options) *Hub {
 	if local, ok := o.History.(LocalHistory); ok && h.o.Prefetchers > 1 {
 		h.local, h.prefetchers = local, semaphore.NewWeighted(int64(prefetchingStreams*h.o.Prefetchers))
 	}
+	h.waker = newWaker()
+	h.wg.Go(func() { h.waker.run(h.done) })
 	h.wg.Go(h.run)
 	return h
 }

@@ -117,7 +117,8 @@ func (h *Hub) dispatch(g *group, events []*Event) {
 			})
 		}
 		for j, w := range touched {
-			if w.stream.push(w.response(rev)) {
+			if w.stream.pushQuietly(w.response(rev)) {
+				h.waker.wake(w.stream, len(touched))
 				w.stream.highest = max(w.stream.highest, rev)
 			} else {
 				if w.stream.swamped(w.batchBytes) {

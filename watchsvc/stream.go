@@ -123,6 +123,7 @@ type Stream struct {
 
 	probes sync.WaitGroup
 
+	asleep atomic.Bool  // in the hub's waker
 	behind atomic.Int32 // len(late)
 	taken  int          // responses since the last look at the history; of Next's goroutine
 	// looked is when the last look at the history began, if others wrote meanwhile, else zero; of
@@ -166,6 +167,12 @@ func signal(ch chan struct{}) {
 
 // push queues a live response; false when there is no room.
 func (s *Stream) push(r Response) bool {
+	defer signal(s.ready)
+	return s.pushQuietly(r)
+}
+
+// pushQuietly leaves it to the caller to wake the stream.
+func (s *Stream) pushQuietly(r Response) bool {
 	o := &s.hub.o
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -186,6 +193,7 @@ func (s *Stream) control(r Response) {
 	defer s.mu.Unlock()
 	if !s.closed {
 		s.put(r)
+		signal(s.ready)
 	}
 }
 
@@ -198,7 +206,6 @@ func (s *Stream) put(r Response) {
 	s.queue = append(s.queue, r)
 	s.addBytesLocked(r.bytes)
 	s.hub.pending.Add(int64(len(r.Events)))
-	signal(s.ready)
 }
 
 func (s *Stream) addBytesLocked(n int) {
