@@ -41,7 +41,7 @@ func (a *Account) Read(ctx context.Context, req *regionpb.ReadRequest, read Read
 	}
 	if reserved == 0 || !a.tryGrow(reserved, true) {
 		if single || a.Bytes() <= max(SmallBytes, shortBytes(req)) {
-			resp, cost, err := a.probe(req, read, single)
+			resp, cost, err := a.probe(ctx, req, read)
 			if resp != nil || err != nil {
 				return resp, err
 			}
@@ -66,15 +66,29 @@ func (a *Account) Read(ctx context.Context, req *regionpb.ReadRequest, read Read
 // shortBytes is the page size of a read that has memory but no turn.
 func shortBytes(req *regionpb.ReadRequest) int64 { return min(req.MaxBytes/2, 256<<10) }
 
-// probe reads without waiting. It returns the page if the account has grown by it, and otherwise only its cost.
-func (a *Account) probe(req *regionpb.ReadRequest, read ReadFunc, single bool) (_ *regionpb.ReadResponse, cost int64, _ error) {
-	var reserved int64
-	if !single && req.MaxBytes > probeBytes {
-		short := shortBytes(req)
-		req = new(*req)
-		if req.MaxBytes = probeBytes; short > probeBytes && a.TryGrow(2*short) {
-			req.MaxBytes, reserved = short, 2*short
+// probe reads without a turn. It returns the page if the account has grown by it, and otherwise only its cost.
+func (a *Account) probe(ctx context.Context, req *regionpb.ReadRequest, read ReadFunc) (*regionpb.ReadResponse, int64, error) {
+	short := shortBytes(req)
+	if _, single := req.Span.Single(); single || short <= probeBytes {
+		return a.readAtMost(req, read, probeBytes, 0)
+	}
+	if !a.TryGrow(2 * short) {
+		if resp, cost, err := a.readAtMost(req, read, probeBytes, 0); resp != nil || err != nil || a.flow == 0 {
+			return resp, cost, err
 		}
+		// Memory may be free long before a turn is.
+		if err := a.Grow(ctx, 2*short); err != nil {
+			return nil, 0, err
+		}
+	}
+	return a.readAtMost(req, read, short, 2*short)
+}
+
+// readAtMost is one attempt of probe. It uses up or gives back what has been reserved.
+func (a *Account) readAtMost(req *regionpb.ReadRequest, read ReadFunc, pageBytes, reserved int64) (*regionpb.ReadResponse, int64, error) {
+	if _, single := req.Span.Single(); !single && req.MaxBytes > pageBytes {
+		req = new(*req)
+		req.MaxBytes = pageBytes
 	}
 	resp, err := read(req)
 	if err != nil {
@@ -82,7 +96,7 @@ func (a *Account) probe(req *regionpb.ReadRequest, read ReadFunc, single bool) (
 		return nil, 0, err
 	}
 	// A partial page is worth keeping only for its count, which may have been expensive.
-	cost = Cost(resp.KVs...)
+	cost := Cost(resp.KVs...)
 	if (!resp.More || req.WantCount && (reserved == 0 || a.Pool.roomy())) && a.TryGrow(cost-reserved) {
 		a.Shrink(reserved - cost)
 		return resp, cost, nil
