@@ -230,3 +230,24 @@ func TestClientsAndFlowsFinish(t *testing.T) {
 		})
 	}
 }
+
+func TestListIsNotRefusedForLackOfATurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(Limits{Shared: 128 << 20, Max: 128 << 20, Wait: 3 * turnMax / 2, Turns: 1})
+		var wg sync.WaitGroup
+		for range 5 {
+			wg.Go(func() {
+				a := &Account{Pool: p, Client: new(Client)}
+				a.SetFlow([]byte("/a/b/"))
+				defer a.Reset()
+				for range 2 {
+					if err := a.grow(t.Context(), 1<<20, true); err != nil {
+						t.Errorf("with memory free: %v", err)
+					}
+					time.Sleep(turnMax) // a distant region
+				}
+			})
+		}
+		wg.Wait()
+	})
+}

@@ -168,6 +168,11 @@ func (p *Pool) raise(ctx context.Context, c claim) error {
 	case <-ctx.Done():
 	}
 	p.mu.Lock()
+	if a.waiter != nil && ctx.Err() == nil && !p.mayTurnLocked(c) && p.growing+p.sealed+c.bytes-a.charged <= p.limits.Shared {
+		// The turns may be held by reads that wait for the network, so ample memory is enough after this long.
+		w.page = false
+		a.hadTurn = p.serveLocked(w)
+	}
 	if a.charged == c.bytes {
 		return nil
 	}
