@@ -170,7 +170,10 @@ func (p *Pool) wakeLocked() {
 func (p *Pool) serveClientLocked(c *Client) bool {
 	for _, w := range c.waiters {
 		if !w.grower && (p.drain || !p.withinShareLocked(w.account)) {
-			break // the same holds for the rest
+			if p.drain || w.account.flow != 0 {
+				break // the same holds for the rest
+			}
+			continue // a list has a larger share
 		}
 		if p.serveLocked(w) {
 			return true

@@ -251,3 +251,23 @@ func TestListIsNotRefusedForLackOfATurn(t *testing.T) {
 		wg.Wait()
 	})
 }
+
+func TestWaitingWriteDoesNotHoldUpItsClientsLists(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, c := NewPool(Limits{Shared: 128 << 20, Max: 32 << 20, Turns: 1}), new(Client)
+		long, first, second := &Account{Pool: p, Client: c}, &Account{Pool: p, Client: new(Client)}, &Account{Pool: p, Client: c}
+		first.SetFlow([]byte("/a/b/"))
+		second.SetFlow([]byte("/a/b/"))
+		if !long.TryGrow(20<<20) || !first.tryGrow(1<<20, true) {
+			t.Fatal("an empty pool refused")
+		}
+		go (&Account{Pool: p, Client: c}).Grow(t.Context(), 1<<20) // beyond the client's share
+		synctest.Wait()
+		go second.grow(t.Context(), 1<<20, true)
+		synctest.Wait()
+		first.Reset()
+		if synctest.Wait(); p.Stats().Waiting != 1 {
+			t.Errorf("%d wait, but the list has its turn and its share", p.Stats().Waiting)
+		}
+	})
+}
