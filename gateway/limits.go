@@ -87,10 +87,6 @@ func (l *limits) enter(ctx context.Context, flow []byte, r *admission.Request) e
 		left := time.Until(deadline)
 		patience = min(patience, max(left/2, left-l.patience/3))
 	}
-	if p, ok := peer.FromContext(ctx); ok {
-		// A lock would stay held if the lock service could not delete its key.
-		r.Vital = p.Addr == auth.ForwarderAddr{}
-	}
 	waited, err := l.gate.Enter(ctx, flow, r, patience)
 	if waited > 0 {
 		l.waits.Observe(waited.Seconds())
@@ -110,6 +106,7 @@ func (l *limits) enter(ctx context.Context, flow []byte, r *admission.Request) e
 type slot struct {
 	admission.Request
 	taken   bool
+	grows   bool // it puts a key
 	unclaim func()
 	cancel  context.CancelFunc // of the timeout of a write that had to wait
 }
@@ -138,6 +135,10 @@ func served(err error) bool {
 
 // admit takes the call's place among the requests in flight, until its handler returns. Only writes wait for it.
 func (c *call) admit(flow []byte) error {
+	if p, ok := peer.FromContext(c); ok && !c.slot.grows {
+		// A lock would stay held if the lock service could not delete its key. Only a new attempt may be refused.
+		c.slot.Vital = p.Addr == auth.ForwarderAddr{}
+	}
 	err := c.s.limits.enter(c, flow, &c.slot.Request)
 	c.slot.taken = err == nil
 	return err
@@ -157,7 +158,7 @@ func (c *call) admitLeaseWrite(id int64) error {
 func (c *call) admitWrite(ctx context.Context, r proto.Message, cost int64, invalid error) (context.Context, error) {
 	size := c.s.sizer().write(r)
 	key, ops := firstKey(r)
-	if c.slot.Bytes = int64(size); invalid == nil && size <= c.s.cfg.MaxRequestBytes {
+	if c.slot.Bytes, c.slot.grows = int64(size), cost > 0; invalid == nil && size <= c.s.cfg.MaxRequestBytes {
 		c.slot.Units = int64(max(ops, 1) + size/bytesPerUnit)
 	}
 	if l, ok := c.s.cfg.KV.(regionLocator); ok {

@@ -298,7 +298,8 @@ func (t *lockTable) ownedBy(store raftid.StoreID) (list []pdpb.AttemptID) {
 }
 
 // tick lets time pass. It returns the waiters that have waited too long, which leave the table,
-// and the prepared attempts of which pd must be asked for an abort (T6). quiet says that no entry is in flight.
+// and the prepared attempts of which pd must be asked for an abort (T6). quiet says that no entry in flight
+// will end soon: there is none, or a large operation is being applied.
 func (t *lockTable) tick(ticks int, quiet bool, l *Limits) (late []*lock, orphans []pdpb.AttemptID) {
 	if ticks == 0 {
 		return nil, nil

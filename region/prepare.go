@@ -159,7 +159,7 @@ func (r *Replica) serveTxns(h raftstore.Handle, ticks int) {
 		return
 	}
 	r.beginEvaluation()
-	late, orphans := r.locks.tick(ticks, r.inflight.empty(), &r.lim)
+	late, orphans := r.locks.tick(ticks, r.inflight.empty() || r.sweep != nil, &r.lim)
 	for _, l := range late {
 		l.reply(regionpb.LockGrant{}, regionpb.ErrorOf(regionpb.LockLost))
 	}

@@ -53,7 +53,7 @@ func (m *Memory) ObserveSplit(req *statspb.SplitRequest, resp *statspb.SplitResp
 	if o == nil || o.Kind != SplitRegion || o.loadParts != int(req.LoadParts) {
 		return
 	}
-	o.responded = resp.Outcome == statspb.SplitResponse_SPLIT
+	o.responded = o.responded || resp.Outcome == statspb.SplitResponse_SPLIT
 	if reason, failed := splitFailures[resp.Outcome]; failed && r.Epoch == req.Epoch {
 		f, cause := &failedSplit{reason: reason, tick: m.scheduler.tick}, bySize
 		if len(resp.Keys) > 0 {

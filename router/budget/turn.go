@@ -16,6 +16,20 @@ const (
 // A request that holds locks must not have a flow.
 func (a *Account) SetFlow(name []byte) { a.flow = 1 + crc32.ChecksumIEEE(name)%flowsMax }
 
+// EndTurn lets the flow's next large read start while this one waits for the network, which takes no local CPU.
+func (a *Account) EndTurn() {
+	if a == nil || a.flow == 0 {
+		return
+	}
+	p := a.Pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if a.turn != nil {
+		p.endTurnLocked(a)
+		p.wakeLocked()
+	}
+}
+
 // needsTurnLocked exempts the priority, for which the holders of the turns may be waiting.
 func (p *Pool) needsTurnLocked(c claim) bool {
 	a := c.account

@@ -12,6 +12,7 @@ import (
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
+	"braid/router/budget"
 	"braid/router/stage"
 )
 
@@ -77,6 +78,7 @@ func (c *Client) send(ctx context.Context, q call) ([]byte, error) {
 		return nil, regionpb.ErrorOf(regionpb.NotLeader)
 	}
 	if q.method == rpcid.Read || q.method == rpcid.ReadBatch {
+		budget.From(ctx).EndTurn()
 		defer stage.Begin(ctx, stage.RemoteRead).End()
 	}
 	return c.cfg.Network.Call(ctx, q.expired, q.to, q.method, q.payload)

@@ -85,6 +85,13 @@ func (q *Queue) findStalls(now time.Duration) {
 	after := max(stallAfter, 2*q.window.target(now))
 	for _, l := range slices.SortedFunc(maps.Values(q.lanes), func(a, b *lane) int { return cmp.Compare(a.region, b.region) }) {
 		if now-l.since < after || l.counted == nil && !l.stalled {
+			// The region serves others, so a write this old is blocked.
+			for r := l.counted; r != nil; {
+				old := r
+				if r = r.next; now-old.since >= 2*after {
+					q.discount(old)
+				}
+			}
 			continue
 		}
 		for l.counted != nil {

@@ -145,6 +145,8 @@ func (q *Queue) Arrive(now time.Duration, name []byte, r *Request) State {
 	}
 	r.lane = q.laneOf(r.Region)
 	switch r.lane.requests++; {
+	case r.lane.full() && light && f.requests <= probesMax:
+		q.start(now, r) // a probe: the keys that are blocked may all be another flow's
 	case r.lane.full():
 		q.enqueue(r)
 	case q.turns.Len() == 0 && q.hasWindow(now):
@@ -335,7 +337,7 @@ func (q *Queue) dispatch(now time.Duration) {
 
 func (q *Queue) start(now time.Duration, r *Request) {
 	q.window.started(now - r.since)
-	r.state, r.since, r.unloaded = Running, now, q.running+r.Units <= baseUnits
+	r.state, r.since, r.unloaded = Running, now, q.running+r.Units <= max(baseUnits, 4*r.Units)
 	if r.counted = !r.lane.stalled; r.counted {
 		r.lane.add(now, r)
 		q.count(r, 1)

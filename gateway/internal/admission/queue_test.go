@@ -238,6 +238,28 @@ func TestBlockedKeysDoNotBlockTheirRegion(t *testing.T) {
 	}
 }
 
+func TestBlockedKeysDoNotBlockOtherFlows(t *testing.T) {
+	blocked := &load{flow: "/a/", clients: 500, regions: []uint64{1}, blocked: true}
+	beside := &load{flow: "/b/", clients: 1, regions: []uint64{1}, pause: 20 * ms}
+	elsewhere := &load{flow: "/c/", clients: 100, regions: []uint64{2}}
+	c := newCluster(5000, 2*ms, testLimits, blocked, beside, elsewhere)
+	c.run(5 * time.Second)
+	if c.run(20 * time.Second); elsewhere.served < 80_000 || elsewhere.refused+beside.refused > 0 || beside.p99() > 100*ms {
+		t.Errorf("another region served %d of 100,000 and refused %d; another flow of the region had %d refused, and p99 %v",
+			elsewhere.served, elsewhere.refused, beside.refused, beside.p99())
+	}
+}
+
+func TestQuickErrorDoesNotCloseTheWindow(t *testing.T) {
+	w := window{roundTripMax: 250 * ms}
+	for range 100 {
+		w.completed(0, 100*ms, 1, true)
+	}
+	if w.completed(0, ms/10, 1, true); w.roundTrip < 90*ms {
+		t.Errorf("the round trip fell to %v", w.roundTrip)
+	}
+}
+
 func TestFullQueueRefusesTheLongest(t *testing.T) {
 	flood, bystander := &load{flow: "/flood/", clients: 3000, pause: 50 * ms}, &load{flow: "/other/", clients: 100}
 	c := newCluster(2000, 2*ms, Limits{Requests: 1000, Bytes: 1 << 30}, flood, bystander)

@@ -63,7 +63,7 @@ func (w *window) completed(now, took time.Duration, units int64, unloaded bool) 
 	w.rate += float64(units) / w.horizon(now)
 	w.latency += (min(took, 4*aloneDelay) - w.latency) / 16
 	if unloaded {
-		// It falls at once and rises slowly, because other gateways' writes inflate a sample.
-		w.roundTrip = min(took, w.roundTrip+(took-w.roundTrip)/16, w.roundTripMax)
+		// One quick sample, such as a local error, must not close the window: under load no other may follow.
+		w.roundTrip = min(w.roundTrip+(took-w.roundTrip)/16, w.roundTripMax)
 	}
 }
