@@ -73,6 +73,12 @@ func (t *Transport) Route(id raftid.StoreID) route.Route {
 	return t.routes.table.Route(id)
 }
 
+// Direct reports whether a peer is alive and this store's own link to it works. The route may still be a detour,
+// which outlasts a late probe by seconds.
+func (t *Transport) Direct(id raftid.StoreID) bool {
+	return t.Alive(id) && (t.Route(id) == route.Direct || t.routes.works(id, route.Direct))
+}
+
 // routedStreams are the outgoing streams to a peer that follow its route.
 type routedStreams struct {
 	mu      sync.Mutex

@@ -109,6 +109,9 @@ func TestCallsSurviveRouteChanges(t *testing.T) {
 				ways[w[0]][w[1]].Block()
 			}
 			progress(c.want)
+			if a.Direct(2) {
+				t.Error("a blocked link counts as direct")
+			}
 			eventually(t, "a heartbeat", func() bool { return a.SendHeartbeats(2, []byte("x")) && frames.Load() > 0 })
 			err := a.SendSnapshot(t.Context(), 2, 1, nil, func(w io.Writer) error { _, err := w.Write(make([]byte, 9<<20)); return err })
 			if err != nil || snapshotBytes.Load() != 9<<20 {
@@ -117,6 +120,7 @@ func TestCallsSurviveRouteChanges(t *testing.T) {
 			for _, w := range c.cut {
 				ways[w[0]][w[1]].Unblock()
 			}
+			eventually(t, "a direct link beside the detour", func() bool { return a.Direct(2) && a.Route(2) != route.Direct })
 			progress(route.Direct)
 			if n := downs.Load(); n != 0 {
 				t.Errorf("%d peers were reported down", n)
