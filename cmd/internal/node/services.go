@@ -18,6 +18,7 @@ import (
 	"braid/cmd/internal/rescue/repair"
 	"braid/cmd/internal/store"
 	"braid/cmd/internal/task"
+	"braid/gateway"
 	"braid/pd"
 	"braid/pd/pdpb"
 	"braid/raftstore"
@@ -207,6 +208,12 @@ func (n *Node) openDiagnostics() {
 				return budget.Stats{}
 			}
 			return n.gateway.ResponseMemory()
+		},
+		Overload: func() gateway.Overload {
+			if !n.serving.Load() {
+				return gateway.Overload{}
+			}
+			return n.gateway.Overload()
 		},
 	})
 }

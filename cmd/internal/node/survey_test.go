@@ -32,6 +32,11 @@ func TestDiagnosticsWithoutQuorum(t *testing.T) {
 			c.eventually(what, func() bool {
 				s, err := client.Examine(root, &doctorpb.ExamineRequest{})
 				authOff := func(m *doctorpb.Member) bool { return m.Report != nil && m.Report.AuthFence == 0 }
+				for _, m := range s.GetMembers() {
+					if m.Report != nil && m.Report.Overload == nil {
+						t.Errorf("%s does not report its waiting writes", m.Name)
+					}
+				}
 				return err == nil && !slices.ContainsFunc(s.Members, authOff) && ok(doctor.Diagnose(s))
 			})
 		}

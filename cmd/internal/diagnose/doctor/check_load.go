@@ -1,13 +1,16 @@
 package doctor
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/dustin/go-humanize"
 
+	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
 )
 
@@ -25,6 +28,9 @@ const (
 	hotShare = 0.2
 
 	operatorPatience = 15 * time.Minute
+
+	overloadWait = 500 * time.Millisecond
+	cpuSaturated = 0.8 // of the cores that a node may use
 )
 
 func slowWatchers(m *doctorpb.Member) *Finding {
@@ -83,9 +89,9 @@ func (c *Cluster) leaseStorm() []Finding {
 	}}
 }
 
-func (c *Cluster) hotKeys() (findings []Finding) {
-	var total float64
-	writes, reads := map[string]float64{}, map[string]float64{}
+// keyLoads returns the requests per second of the cluster and of its busiest keys.
+func (c *Cluster) keyLoads() (total float64, writes, reads map[string]float64) {
+	writes, reads = map[string]float64{}, map[string]float64{}
 	for _, m := range c.reporters {
 		total += c.node(m).Figures.Load
 		for _, k := range m.Report.HotKeys {
@@ -93,6 +99,11 @@ func (c *Cluster) hotKeys() (findings []Finding) {
 			reads[string(k.Key)] += k.Reads
 		}
 	}
+	return total, writes, reads
+}
+
+func (c *Cluster) hotKeys() (findings []Finding) {
+	total, writes, reads := c.keyLoads()
 	for _, k := range slices.Sorted(maps.Keys(writes)) {
 		key, rate := []byte(k), writes[k]+reads[k]
 		if rate < max(hotRate, hotShare*total) {
@@ -140,4 +151,91 @@ func (c *Cluster) scheduling() (findings []Finding) {
 		findings = append(findings, f)
 	}
 	return findings
+}
+
+// flowNames describe the queues that have no key prefix.
+var flowNames = map[string]string{"": "keys without a slash", "(leases)": "leases", "(compaction)": "compactions"}
+
+func overloaded(m *doctorpb.Member) bool {
+	return m.Report.GetOverload().GetWaitSeconds() >= overloadWait.Seconds()
+}
+
+func flow(m *doctorpb.Member) string {
+	return cmp.Or(flowNames[string(m.Report.Overload.Prefix)], "prefix "+quoteKey(m.Report.Overload.Prefix))
+}
+
+// cpuDoubt returns evidence that a node's timings may not be the fault of its disk or network, if there is any.
+func cpuDoubt(m *doctorpb.Member) []string {
+	if a, cpus := m.Report.Observed, m.Report.Cpus; cpus > 0 && a.GetCpuSeconds() > cpuSaturated*cpus*a.GetSeconds() {
+		return []string{fmt.Sprintf("%s uses %.0f%% of its CPU: waiting for the CPU may be the cause", name(m), 100*a.CpuSeconds/a.Seconds/cpus)}
+	}
+	if overloaded(m) {
+		return []string{name(m) + " is overloaded: its timings include any wait for the CPU"}
+	}
+	return nil
+}
+
+func (c *Cluster) overload() []Finding {
+	busy := slices.DeleteFunc(slices.Clone(c.reporters), func(m *doctorpb.Member) bool { return !overloaded(m) })
+	if len(busy) == 0 {
+		return nil
+	}
+	slices.SortStableFunc(busy, func(a, b *doctorpb.Member) int {
+		return cmp.Compare(b.Report.Overload.Waiting, a.Report.Overload.Waiting)
+	})
+	f := Finding{
+		Code: "overloaded", Severity: Warning, Area: Placement, Summary: "the cluster is overloaded, most of all by writes to " + flow(busy[0]),
+		Next: []Step{c.moreNodes(), {"Meanwhile, have those clients write less. Watch the waits and refusals.", metrics(busy[0], "^braid_admission")}},
+	}
+	spreads := func(o *adminpb.Operator) bool { return o.Result == "" && strings.Contains(o.Reason, "load") }
+	if slices.ContainsFunc(c.Scheduler().GetOperators(), spreads) {
+		f.Evidence = append(f.Evidence, "the scheduler is spreading the load now")
+	}
+	if n := len(slices.DeleteFunc(slices.Clone(c.members), func(m *doctorpb.Member) bool { return m.Report.GetOverload() != nil })); n > 0 {
+		f.Evidence = append(f.Evidence, "the waits on "+Count(n, "node")+" are unknown: no report, or an older release")
+	}
+	for _, m := range busy {
+		o := m.Report.Overload
+		f.Evidence = append(f.Evidence, fmt.Sprintf("%s has %s; those to %s wait %v", name(m), Count(int(o.Waiting), "waiting write"), flow(m), duration(o.WaitSeconds)))
+	}
+	return []Finding{f}
+}
+
+// moreNodes says whether more nodes would relieve an overload.
+func (c *Cluster) moreNodes() Step {
+	const status = "braid scheduler status"
+	s, voters := c.Scheduler(), slices.DeleteFunc(slices.Clone(c.members), func(m *doctorpb.Member) bool { return m.State != "voter" })
+	switch spot := c.unsplittable(len(voters)); {
+	case spot != "":
+		return Step{"More nodes would not help: " + spot + ". Change the application's keys.", "braid region list"}
+	case c.SingleGroup:
+		return Step{"More nodes would not help a single group. Convert it first, which cannot be undone.", "braid pd convert multi-group"}
+	case s.GetPaused():
+		return Step{"More nodes would not help while the scheduler is paused.", "braid scheduler resume"}
+	case slices.ContainsFunc(voters, func(m *doctorpb.Member) bool { return !c.up[m.Id] }):
+		return Step{"Bring back the nodes that are down or stalled before adding any.", "braid store list"}
+	case s.GetRegionReplicas() == 0:
+		return Step{"It is unknown whether more nodes would help: the scheduler did not report, or the cluster version is 1.", status}
+	case len(voters) <= int(s.RegionReplicas):
+		return Step{fmt.Sprintf("More nodes would help only above %d, the replicas of each region: add at least %s.",
+			s.RegionReplicas, Count(int(s.RegionReplicas)+1-len(voters), "node")), status}
+	}
+	return Step{"More nodes should help, if the overload remains once the scheduler has spread the load.", status}
+}
+
+// unsplittable describes a key or region that has well over one node's share of the load, or returns "".
+func (c *Cluster) unsplittable(nodes int) string {
+	total, writes, _ := c.keyLoads()
+	limit := total * 1.5 / float64(max(nodes, 3))
+	for _, key := range slices.Sorted(maps.Keys(writes)) {
+		if writes[key] > 0 && writes[key] >= limit {
+			return "no split can spread the writes to key " + quoteKey([]byte(key))
+		}
+	}
+	for _, h := range c.Scheduler().GetHotSpots() {
+		if h.Load >= limit {
+			return c.describe(h.Region) + " cannot be split because of " + Printable(h.Reason)
+		}
+	}
+	return ""
 }

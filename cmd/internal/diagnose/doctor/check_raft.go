@@ -83,10 +83,11 @@ func (c *Cluster) partialLearner(m *doctorpb.Member) *Finding {
 // partition attributes each broken link to the end that reaches fewer peers.
 func (c *Cluster) partition(m *doctorpb.Member) *Finding {
 	var lost []string
+	doubts := cpuDoubt(m)
 	for _, peer := range c.reporters {
 		broken := !slices.Contains(m.Report.Reachable, peer.Id) || !slices.Contains(peer.Report.Reachable, m.Id)
 		if peer != m && c.up[peer.Id] && broken && len(m.Report.Reachable) <= len(peer.Report.Reachable) {
-			lost = append(lost, name(peer))
+			lost, doubts = append(lost, name(peer)), append(doubts, cpuDoubt(peer)...)
 		}
 	}
 	if len(lost) == 0 || !c.up[m.Id] {
@@ -94,7 +95,7 @@ func (c *Cluster) partition(m *doctorpb.Member) *Finding {
 	}
 	return &Finding{
 		Code: "partition", Severity: Warning, Area: Raft, Summary: fmt.Sprintf("%s cannot reach %s", name(m), Count(len(lost), "running peer")),
-		Evidence: []string{"it has no working direct connection with " + strings.Join(lost, ", ")},
+		Evidence: append([]string{"it has no working direct connection with " + strings.Join(lost, ", ")}, doubts...),
 		Next:     []Step{{"Check routes, firewalls and certificates for the peer URLs.", "etcdctl member list --consistency=s -w table"}},
 	}
 }

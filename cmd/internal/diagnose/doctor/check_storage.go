@@ -58,6 +58,9 @@ func diskLatency(m *doctorpb.Member) *Finding {
 	if len(f.Evidence) == 0 {
 		return nil
 	}
+	if doubt := cpuDoubt(m); doubt != nil && !r.Disk.GetStalled() {
+		f.Summary, f.Evidence = "the disk of "+name(m)+" is slow, or the node lacks CPU", append(f.Evidence, doubt...)
+	}
 	return f
 }
 
@@ -103,7 +106,7 @@ func writeStall(m *doctorpb.Member) *Finding {
 	}
 	return &Finding{
 		Code: "write-stall", Severity: Warning, Area: MVCC, Summary: "LSM flushes or compactions on " + name(m) + " are not keeping up",
-		Evidence: []string{"the storage engine was blocking writes at both ends of the observation"},
+		Evidence: append([]string{"the storage engine was blocking writes at both ends of the observation"}, cpuDoubt(m)...),
 		Next:     []Step{{"Look at the engine's backlog.", metrics(m, "^braid_mvcc_engine")}, checkDevice(m)},
 	}
 }

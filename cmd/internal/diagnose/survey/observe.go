@@ -8,15 +8,16 @@ import (
 
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/task"
+	"braid/gateway"
 	"braid/raftstore"
 	"braid/raftstore/raftid"
-	"braid/raftstore/route"
 	"braid/region/host"
 	"braid/watchsvc"
 )
 
 const (
-	backlogsMax = 32
+	backlogsMax    = 32
+	sampleInterval = 100 * time.Millisecond
 	// sizingTime bounds the time that a report spends measuring regions. The others keep their last size.
 	sizingTime = 100 * time.Millisecond
 )
@@ -58,8 +59,12 @@ func (s *Service) observe(ctx context.Context) (*doctorpb.NodeReport, error) {
 	var keys keyCounter
 	stop := s.cfg.Host.TapKeys(keys.sample)
 	defer stop()
-	if err := task.Sleep(ctx, Observation); err != nil {
-		return nil, err
+	seen := samples{direct: map[raftid.StoreID]bool{}}
+	for len(seen.queues) == 0 || time.Since(before.at) < Observation {
+		if err := task.Sleep(ctx, min(sampleInterval, Observation-time.Since(before.at))); err != nil {
+			return nil, err
+		}
+		seen.add(s.cfg.Overload(), s.cfg.Peers.Members(), s.cfg.Network.Direct)
 	}
 	stop()
 	after, current := reading{time.Now(), s.counters()}, s.replicas()
@@ -74,7 +79,7 @@ func (s *Service) observe(ctx context.Context) (*doctorpb.NodeReport, error) {
 	if r.Storage.CompactRevision = after.CompactRevision; after.CompactRevision == compacted.CompactRevision {
 		r.Storage.CompactAgeSeconds = after.at.Sub(compacted.at).Seconds()
 	}
-	r.HotKeys = keys.busiest(r.Observed.Seconds)
+	r.HotKeys, r.Overload = keys.busiest(r.Observed.Seconds), seen.overload()
 	r.Watchers, r.WatchBacklogs = uint64(s.cfg.Watches.Stats().Watchers), lastingBacklogs(backlogs, s.cfg.Watches.Backlogs())
 	if r.Disk.WaitSeconds < sizingTime.Seconds() { // measuring reads the disk
 		s.sizes.refresh(s.cfg.Host.All(), s.cfg.Engine)
@@ -97,11 +102,31 @@ func (s *Service) observe(ctx context.Context) (*doctorpb.NodeReport, error) {
 			r.DownSince[uint64(m.ID)] = since.UnixMilli()
 		}
 		// A detour keeps the cluster serving, but the operator should still repair the link.
-		if s.cfg.Network.Alive(m.ID) && s.cfg.Network.Route(m.ID) == route.Direct {
+		if s.cfg.Network.Alive(m.ID) && seen.direct[m.ID] {
 			r.Reachable = append(r.Reachable, uint64(m.ID))
 		}
 	}
 	return r, nil
+}
+
+// samples holds what changes too quickly on a busy node to be judged from one moment.
+type samples struct {
+	queues []gateway.Overload
+	direct map[raftid.StoreID]bool // the link worked at some time: a late probe is not a partition
+}
+
+func (s *samples) add(queue gateway.Overload, members []raftid.StoreID, direct func(raftid.StoreID) bool) {
+	s.queues = append(s.queues, queue)
+	for _, id := range members {
+		s.direct[id] = s.direct[id] || direct(id)
+	}
+}
+
+// overload returns the sample with the median wait, so that a short burst does not count. There must be one.
+func (s *samples) overload() *doctorpb.Overload {
+	slices.SortFunc(s.queues, func(a, b gateway.Overload) int { return cmp.Compare(a.Wait, b.Wait) })
+	q := s.queues[len(s.queues)/2]
+	return &doctorpb.Overload{Waiting: uint64(q.Waiting), Prefix: []byte(q.Prefix), WaitSeconds: q.Wait.Seconds()}
 }
 
 type replicaState struct {

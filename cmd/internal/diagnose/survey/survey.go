@@ -27,6 +27,7 @@ import (
 	"braid/cmd/internal/peercall"
 	"braid/cmd/internal/standby/standbypb"
 	"braid/cmd/internal/store"
+	"braid/gateway"
 	"braid/gateway/auth"
 	"braid/leasesvc"
 	"braid/mvcc"
@@ -93,6 +94,7 @@ type Config struct {
 	// Serving reports whether the node serves clients, and Memory what their responses take.
 	Serving   func() bool
 	Memory    func() budget.Stats
+	Overload  func() gateway.Overload
 	Revision  func() mvcc.Revision
 	Standby   func() *standbypb.StatusResponse
 	Scheduler func(context.Context) (*adminpb.SchedulerStatusResponse, error)

@@ -74,7 +74,7 @@ func (x ReplicaFault_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReplicaFault_Kind.Descriptor instead.
 func (ReplicaFault_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{7, 0}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{8, 0}
 }
 
 type ExamineRequest struct {
@@ -410,6 +410,7 @@ type NodeReport struct {
 	Cpus          float64                          `protobuf:"fixed64,21,opt,name=cpus,proto3" json:"cpus,omitempty"`                                                                                                      // cores that the process may use
 	Standby       *standbypb.StatusResponse        `protobuf:"bytes,22,opt,name=standby,proto3" json:"standby,omitempty"`                                                                                                  // absent if the cluster never was a standby
 	DownSince     map[uint64]int64                 `protobuf:"bytes,23,rep,name=down_since,json=downSince,proto3" json:"down_since,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by member: when the node lost it, in Unix milliseconds
+	Overload      *Overload                        `protobuf:"bytes,24,opt,name=overload,proto3" json:"overload,omitempty"`                                                                                                // absent from older releases
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -605,6 +606,74 @@ func (x *NodeReport) GetDownSince() map[uint64]int64 {
 	return nil
 }
 
+func (x *NodeReport) GetOverload() *Overload {
+	if x != nil {
+		return x.Overload
+	}
+	return nil
+}
+
+// Overload describes the writes that wait at a node's gateway, at the median wait of the observation.
+type Overload struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Waiting       uint64                 `protobuf:"varint,1,opt,name=waiting,proto3" json:"waiting,omitempty"`
+	Prefix        []byte                 `protobuf:"bytes,2,opt,name=prefix,proto3" json:"prefix,omitempty"`                                // with the longest queue; empty for keys without a slash, in parentheses for requests without a key
+	WaitSeconds   float64                `protobuf:"fixed64,3,opt,name=wait_seconds,json=waitSeconds,proto3" json:"wait_seconds,omitempty"` // of that queue's first write
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Overload) Reset() {
+	*x = Overload{}
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Overload) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Overload) ProtoMessage() {}
+
+func (x *Overload) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Overload.ProtoReflect.Descriptor instead.
+func (*Overload) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Overload) GetWaiting() uint64 {
+	if x != nil {
+		return x.Waiting
+	}
+	return 0
+}
+
+func (x *Overload) GetPrefix() []byte {
+	if x != nil {
+		return x.Prefix
+	}
+	return nil
+}
+
+func (x *Overload) GetWaitSeconds() float64 {
+	if x != nil {
+		return x.WaitSeconds
+	}
+	return 0
+}
+
 type Replica struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Group         uint64                 `protobuf:"varint,1,opt,name=group,proto3" json:"group,omitempty"`
@@ -621,7 +690,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[5]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -633,7 +702,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[5]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -646,7 +715,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{5}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Replica) GetGroup() uint64 {
@@ -717,7 +786,7 @@ type Positions struct {
 
 func (x *Positions) Reset() {
 	*x = Positions{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -729,7 +798,7 @@ func (x *Positions) String() string {
 func (*Positions) ProtoMessage() {}
 
 func (x *Positions) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -742,7 +811,7 @@ func (x *Positions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Positions.ProtoReflect.Descriptor instead.
 func (*Positions) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{6}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Positions) GetCommitted() uint64 {
@@ -778,7 +847,7 @@ type ReplicaFault struct {
 
 func (x *ReplicaFault) Reset() {
 	*x = ReplicaFault{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -790,7 +859,7 @@ func (x *ReplicaFault) String() string {
 func (*ReplicaFault) ProtoMessage() {}
 
 func (x *ReplicaFault) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -803,7 +872,7 @@ func (x *ReplicaFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaFault.ProtoReflect.Descriptor instead.
 func (*ReplicaFault) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{7}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *ReplicaFault) GetGroup() uint64 {
@@ -843,7 +912,7 @@ type Activity struct {
 
 func (x *Activity) Reset() {
 	*x = Activity{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -855,7 +924,7 @@ func (x *Activity) String() string {
 func (*Activity) ProtoMessage() {}
 
 func (x *Activity) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -868,7 +937,7 @@ func (x *Activity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activity.ProtoReflect.Descriptor instead.
 func (*Activity) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{8}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Activity) GetSeconds() float64 {
@@ -935,7 +1004,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -947,7 +1016,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -960,7 +1029,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{9}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Disk) GetPath() string {
@@ -1027,7 +1096,7 @@ type Storage struct {
 
 func (x *Storage) Reset() {
 	*x = Storage{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1039,7 +1108,7 @@ func (x *Storage) String() string {
 func (*Storage) ProtoMessage() {}
 
 func (x *Storage) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1052,7 +1121,7 @@ func (x *Storage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storage.ProtoReflect.Descriptor instead.
 func (*Storage) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{10}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Storage) GetLogicalBytes() uint64 {
@@ -1116,7 +1185,7 @@ type Memory struct {
 
 func (x *Memory) Reset() {
 	*x = Memory{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1128,7 +1197,7 @@ func (x *Memory) String() string {
 func (*Memory) ProtoMessage() {}
 
 func (x *Memory) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1141,7 +1210,7 @@ func (x *Memory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Memory.ProtoReflect.Descriptor instead.
 func (*Memory) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{11}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Memory) GetBudget() uint64 {
@@ -1189,7 +1258,7 @@ type WatchBacklog struct {
 
 func (x *WatchBacklog) Reset() {
 	*x = WatchBacklog{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1201,7 +1270,7 @@ func (x *WatchBacklog) String() string {
 func (*WatchBacklog) ProtoMessage() {}
 
 func (x *WatchBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1214,7 +1283,7 @@ func (x *WatchBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchBacklog.ProtoReflect.Descriptor instead.
 func (*WatchBacklog) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{12}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *WatchBacklog) GetClient() string {
@@ -1277,7 +1346,7 @@ type KeyLoad struct {
 
 func (x *KeyLoad) Reset() {
 	*x = KeyLoad{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1289,7 +1358,7 @@ func (x *KeyLoad) String() string {
 func (*KeyLoad) ProtoMessage() {}
 
 func (x *KeyLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1302,7 +1371,7 @@ func (x *KeyLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyLoad.ProtoReflect.Descriptor instead.
 func (*KeyLoad) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{13}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *KeyLoad) GetKey() []byte {
@@ -1336,7 +1405,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1348,7 +1417,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1361,7 +1430,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{14}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Alarm) GetMember() uint64 {
@@ -1389,7 +1458,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1401,7 +1470,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1414,7 +1483,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{15}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *HistoryRequest) GetStartKeys() [][]byte {
@@ -1441,7 +1510,7 @@ type History struct {
 
 func (x *History) Reset() {
 	*x = History{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1453,7 +1522,7 @@ func (x *History) String() string {
 func (*History) ProtoMessage() {}
 
 func (x *History) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1466,7 +1535,7 @@ func (x *History) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use History.ProtoReflect.Descriptor instead.
 func (*History) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{16}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *History) GetPeriods() []*History_Period {
@@ -1493,7 +1562,7 @@ type RequestHistory struct {
 
 func (x *RequestHistory) Reset() {
 	*x = RequestHistory{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1505,7 +1574,7 @@ func (x *RequestHistory) String() string {
 func (*RequestHistory) ProtoMessage() {}
 
 func (x *RequestHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1518,7 +1587,7 @@ func (x *RequestHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestHistory.ProtoReflect.Descriptor instead.
 func (*RequestHistory) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{17}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *RequestHistory) GetPeriods() []*Requests {
@@ -1541,7 +1610,7 @@ type Requests struct {
 
 func (x *Requests) Reset() {
 	*x = Requests{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1553,7 +1622,7 @@ func (x *Requests) String() string {
 func (*Requests) ProtoMessage() {}
 
 func (x *Requests) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1566,7 +1635,7 @@ func (x *Requests) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Requests.ProtoReflect.Descriptor instead.
 func (*Requests) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{18}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *Requests) GetReads() []uint32 {
@@ -1606,7 +1675,7 @@ type History_Period struct {
 
 func (x *History_Period) Reset() {
 	*x = History_Period{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1618,7 +1687,7 @@ func (x *History_Period) String() string {
 func (*History_Period) ProtoMessage() {}
 
 func (x *History_Period) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1631,7 +1700,7 @@ func (x *History_Period) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use History_Period.ProtoReflect.Descriptor instead.
 func (*History_Period) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{16, 0}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{17, 0}
 }
 
 func (x *History_Period) GetLoad() []float32 {
@@ -1671,7 +1740,7 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x03 \x01(\fR\x06endKey\x12*\n" +
-	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xba\b\n" +
+	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xf1\b\n" +
 	"\n" +
 	"NodeReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x12\n" +
@@ -1699,10 +1768,15 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x04cpus\x18\x15 \x01(\x01R\x04cpus\x12:\n" +
 	"\astandby\x18\x16 \x01(\v2 .braid.standby.v1.StatusResponseR\astandby\x12I\n" +
 	"\n" +
-	"down_since\x18\x17 \x03(\v2*.braid.doctor.v1.NodeReport.DownSinceEntryR\tdownSince\x1a<\n" +
+	"down_since\x18\x17 \x03(\v2*.braid.doctor.v1.NodeReport.DownSinceEntryR\tdownSince\x125\n" +
+	"\boverload\x18\x18 \x01(\v2\x19.braid.doctor.v1.OverloadR\boverload\x1a<\n" +
 	"\x0eDownSinceEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x85\x02\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"_\n" +
+	"\bOverload\x12\x18\n" +
+	"\awaiting\x18\x01 \x01(\x04R\awaiting\x12\x16\n" +
+	"\x06prefix\x18\x02 \x01(\fR\x06prefix\x12!\n" +
+	"\fwait_seconds\x18\x03 \x01(\x01R\vwaitSeconds\"\x85\x02\n" +
 	"\aReplica\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x12\n" +
 	"\x04term\x18\x02 \x01(\x04R\x04term\x12\x18\n" +
@@ -1807,7 +1881,7 @@ func file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP() []byt
 }
 
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 21)
+var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(ReplicaFault_Kind)(0),                  // 0: braid.doctor.v1.ReplicaFault.Kind
 	(*ExamineRequest)(nil),                  // 1: braid.doctor.v1.ExamineRequest
@@ -1815,58 +1889,60 @@ var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(*Member)(nil),                          // 3: braid.doctor.v1.Member
 	(*Group)(nil),                           // 4: braid.doctor.v1.Group
 	(*NodeReport)(nil),                      // 5: braid.doctor.v1.NodeReport
-	(*Replica)(nil),                         // 6: braid.doctor.v1.Replica
-	(*Positions)(nil),                       // 7: braid.doctor.v1.Positions
-	(*ReplicaFault)(nil),                    // 8: braid.doctor.v1.ReplicaFault
-	(*Activity)(nil),                        // 9: braid.doctor.v1.Activity
-	(*Disk)(nil),                            // 10: braid.doctor.v1.Disk
-	(*Storage)(nil),                         // 11: braid.doctor.v1.Storage
-	(*Memory)(nil),                          // 12: braid.doctor.v1.Memory
-	(*WatchBacklog)(nil),                    // 13: braid.doctor.v1.WatchBacklog
-	(*KeyLoad)(nil),                         // 14: braid.doctor.v1.KeyLoad
-	(*Alarm)(nil),                           // 15: braid.doctor.v1.Alarm
-	(*HistoryRequest)(nil),                  // 16: braid.doctor.v1.HistoryRequest
-	(*History)(nil),                         // 17: braid.doctor.v1.History
-	(*RequestHistory)(nil),                  // 18: braid.doctor.v1.RequestHistory
-	(*Requests)(nil),                        // 19: braid.doctor.v1.Requests
-	nil,                                     // 20: braid.doctor.v1.NodeReport.DownSinceEntry
-	(*History_Period)(nil),                  // 21: braid.doctor.v1.History.Period
-	(*adminpb.Peer)(nil),                    // 22: braid.admin.v1.Peer
-	(*adminpb.SchedulerStatusResponse)(nil), // 23: braid.admin.v1.SchedulerStatusResponse
-	(*standbypb.StatusResponse)(nil),        // 24: braid.standby.v1.StatusResponse
+	(*Overload)(nil),                        // 6: braid.doctor.v1.Overload
+	(*Replica)(nil),                         // 7: braid.doctor.v1.Replica
+	(*Positions)(nil),                       // 8: braid.doctor.v1.Positions
+	(*ReplicaFault)(nil),                    // 9: braid.doctor.v1.ReplicaFault
+	(*Activity)(nil),                        // 10: braid.doctor.v1.Activity
+	(*Disk)(nil),                            // 11: braid.doctor.v1.Disk
+	(*Storage)(nil),                         // 12: braid.doctor.v1.Storage
+	(*Memory)(nil),                          // 13: braid.doctor.v1.Memory
+	(*WatchBacklog)(nil),                    // 14: braid.doctor.v1.WatchBacklog
+	(*KeyLoad)(nil),                         // 15: braid.doctor.v1.KeyLoad
+	(*Alarm)(nil),                           // 16: braid.doctor.v1.Alarm
+	(*HistoryRequest)(nil),                  // 17: braid.doctor.v1.HistoryRequest
+	(*History)(nil),                         // 18: braid.doctor.v1.History
+	(*RequestHistory)(nil),                  // 19: braid.doctor.v1.RequestHistory
+	(*Requests)(nil),                        // 20: braid.doctor.v1.Requests
+	nil,                                     // 21: braid.doctor.v1.NodeReport.DownSinceEntry
+	(*History_Period)(nil),                  // 22: braid.doctor.v1.History.Period
+	(*adminpb.Peer)(nil),                    // 23: braid.admin.v1.Peer
+	(*adminpb.SchedulerStatusResponse)(nil), // 24: braid.admin.v1.SchedulerStatusResponse
+	(*standbypb.StatusResponse)(nil),        // 25: braid.standby.v1.StatusResponse
 }
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
 	3,  // 0: braid.doctor.v1.Survey.members:type_name -> braid.doctor.v1.Member
 	4,  // 1: braid.doctor.v1.Survey.pd:type_name -> braid.doctor.v1.Group
 	4,  // 2: braid.doctor.v1.Survey.regions:type_name -> braid.doctor.v1.Group
 	5,  // 3: braid.doctor.v1.Member.report:type_name -> braid.doctor.v1.NodeReport
-	22, // 4: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
-	6,  // 5: braid.doctor.v1.NodeReport.replicas:type_name -> braid.doctor.v1.Replica
-	9,  // 6: braid.doctor.v1.NodeReport.observed:type_name -> braid.doctor.v1.Activity
-	9,  // 7: braid.doctor.v1.NodeReport.recent:type_name -> braid.doctor.v1.Activity
-	10, // 8: braid.doctor.v1.NodeReport.disk:type_name -> braid.doctor.v1.Disk
-	11, // 9: braid.doctor.v1.NodeReport.storage:type_name -> braid.doctor.v1.Storage
-	12, // 10: braid.doctor.v1.NodeReport.memory:type_name -> braid.doctor.v1.Memory
-	13, // 11: braid.doctor.v1.NodeReport.watch_backlogs:type_name -> braid.doctor.v1.WatchBacklog
-	14, // 12: braid.doctor.v1.NodeReport.hot_keys:type_name -> braid.doctor.v1.KeyLoad
-	15, // 13: braid.doctor.v1.NodeReport.alarms:type_name -> braid.doctor.v1.Alarm
-	23, // 14: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
-	8,  // 15: braid.doctor.v1.NodeReport.faults:type_name -> braid.doctor.v1.ReplicaFault
-	24, // 16: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
-	20, // 17: braid.doctor.v1.NodeReport.down_since:type_name -> braid.doctor.v1.NodeReport.DownSinceEntry
-	7,  // 18: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
-	7,  // 19: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
-	0,  // 20: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
-	21, // 21: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
-	18, // 22: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
-	19, // 23: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
-	1,  // 24: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
-	2,  // 25: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
-	25, // [25:26] is the sub-list for method output_type
-	24, // [24:25] is the sub-list for method input_type
-	24, // [24:24] is the sub-list for extension type_name
-	24, // [24:24] is the sub-list for extension extendee
-	0,  // [0:24] is the sub-list for field type_name
+	23, // 4: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
+	7,  // 5: braid.doctor.v1.NodeReport.replicas:type_name -> braid.doctor.v1.Replica
+	10, // 6: braid.doctor.v1.NodeReport.observed:type_name -> braid.doctor.v1.Activity
+	10, // 7: braid.doctor.v1.NodeReport.recent:type_name -> braid.doctor.v1.Activity
+	11, // 8: braid.doctor.v1.NodeReport.disk:type_name -> braid.doctor.v1.Disk
+	12, // 9: braid.doctor.v1.NodeReport.storage:type_name -> braid.doctor.v1.Storage
+	13, // 10: braid.doctor.v1.NodeReport.memory:type_name -> braid.doctor.v1.Memory
+	14, // 11: braid.doctor.v1.NodeReport.watch_backlogs:type_name -> braid.doctor.v1.WatchBacklog
+	15, // 12: braid.doctor.v1.NodeReport.hot_keys:type_name -> braid.doctor.v1.KeyLoad
+	16, // 13: braid.doctor.v1.NodeReport.alarms:type_name -> braid.doctor.v1.Alarm
+	24, // 14: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
+	9,  // 15: braid.doctor.v1.NodeReport.faults:type_name -> braid.doctor.v1.ReplicaFault
+	25, // 16: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
+	21, // 17: braid.doctor.v1.NodeReport.down_since:type_name -> braid.doctor.v1.NodeReport.DownSinceEntry
+	6,  // 18: braid.doctor.v1.NodeReport.overload:type_name -> braid.doctor.v1.Overload
+	8,  // 19: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
+	8,  // 20: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
+	0,  // 21: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
+	22, // 22: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
+	19, // 23: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
+	20, // 24: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
+	1,  // 25: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
+	2,  // 26: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
+	26, // [26:27] is the sub-list for method output_type
+	25, // [25:26] is the sub-list for method input_type
+	25, // [25:25] is the sub-list for extension type_name
+	25, // [25:25] is the sub-list for extension extendee
+	0,  // [0:25] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_init() }
@@ -1880,7 +1956,7 @@ func file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc), len(file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   21,
+			NumMessages:   22,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
