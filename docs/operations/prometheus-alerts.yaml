@@ -163,6 +163,13 @@ groups:
         annotations:
           summary: "The storage engine of {{ $labels.instance }} keeps blocking writes."
           runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#resources
+      - alert: BraidOverloaded
+        expr: sum without (reason) (increase(braid_admission_refused_total[5m])) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} keeps refusing requests because the cluster does not keep up."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#resources
       - alert: BraidMemoryPressure
         expr: increase(braid_memory_pool_refused_total[5m]) > 0
         for: 10m

@@ -121,6 +121,7 @@ func TestMonitoringRules(t *testing.T) {
 		"QuotaNearlyFull":        {"etcd_mvcc_db_total_size_in_use_in_bytes{}": "0.9+0x70", "etcd_server_quota_backend_bytes{}": one},
 		"NoSpaceAlarm":           {`etcd_debugging_server_alarms{alarm_type="NOSPACE"}`: one},
 		"WriteStalls":            {"braid_mvcc_engine_write_stalls_total{}": rising},
+		"Overloaded":             {`braid_admission_refused_total{reason="waited"}`: rising, `braid_admission_refused_total{reason="full"}`: zero},
 		"MemoryPressure":         {"braid_memory_pool_refused_total{}": rising},
 		"Corruption":             {"braid_regions_corrupt{}": zero, `etcd_debugging_server_alarms{alarm_type="CORRUPT"}`: one},
 		"CorruptionRepaired":     {"braid_quarantined_states{}": zero, "braid_last_repair_timestamp_seconds{}": one},
