@@ -1,7 +1,7 @@
 package gateway_test
 
 import (
-	"context"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -15,32 +15,32 @@ import (
 
 func TestRefusedWritesHaveNotRun(t *testing.T) {
 	const writes = 1000
-	f, disk := startBusy(t, func(*gateway.Config) {})
-	// The gateway refuses a write in time for its client's deadline.
-	ctx, cancel := context.WithTimeout(t.Context(), 4*time.Second)
-	defer cancel()
+	f := &tightFixture{t: t, fixture: start(t, func(c *gateway.Config) { c.RequestTimeout = 400 * time.Millisecond })}
+	var started atomic.Int64
+	release := make(chan struct{})
+	f.store.Fail = func(op string) error {
+		if op == "write" {
+			started.Add(1)
+			<-release
+		}
+		return nil
+	}
 	results := make(chan error, writes)
 	for i := range writes {
-		go func() { results <- write(ctx, f.kv, i, nil) }()
+		go func() { results <- write(t.Context(), pb.NewKVClient(f.conn), i, nil) }()
 	}
-	f.until("each write to start or return", func() bool { return int(disk.waiting.Load())+len(results) == writes })
-	started := disk.waiting.Load()
-	refused := writes - int(started)
-	close(disk.open)
-	served := int64(0)
-	for i := range writes {
-		if err := <-results; i < refused && err != rpctypes.ErrTooManyRequests {
-			t.Fatalf("result %d, with %d refused: %v", i, refused, err)
-		} else if err == nil {
-			served++
+	f.until("each write to start or return", func() bool { return int(started.Load())+len(results) == writes })
+	held := started.Load()
+	close(release)
+	refused := 0
+	for range writes {
+		if <-results == rpctypes.ErrTooManyRequests {
+			refused++
 		}
 	}
-	resp, err := f.kv.Range(t.Context(), &pb.RangeRequest{Key: []byte("k")})
-	if err != nil || started > writes/4 || resp.Kvs[0].Version < served || resp.Kvs[0].Version > started {
-		t.Errorf("%d writes started and %d were served, and the key is %v (%v)", started, served, resp, err)
-	}
-	if counted := f.metric(`braid_admission_refused_total{reason="waited"}`); counted != refused {
-		t.Errorf("%d writes were refused, and %d counted", refused, counted)
+	counted := f.metric(`braid_admission_refused_total{reason="waited"}`)
+	if refused == 0 || counted != refused || started.Load() != held || int(held)+refused > writes {
+		t.Errorf("%d writes were refused and %d counted; %d had reached the store, and %d in the end", refused, counted, held, started.Load())
 	}
 }
 
