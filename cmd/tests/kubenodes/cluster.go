@@ -184,7 +184,10 @@ func (c *Cluster) Command(ctx context.Context, program string, args ...string) *
 	cmd := exec.CommandContext(ctx, "nsenter", append([]string{"--net=" + network, program}, args...)...)
 	cmd.Err = errors.Join(cmd.Err, err)
 	cmd.Env = append(os.Environ(), "PATH="+c.tools.programs+":"+os.Getenv("PATH"), "KUBECONFIG="+c.Kubeconfig,
-		"KUBECACHEDIR="+filepath.Join(c.dir, "kubectl"), "HELM_CACHE_HOME="+filepath.Join(c.dir, "helm"), "NO_PROXY=*", "no_proxy=*")
+		"KUBECACHEDIR="+filepath.Join(c.dir, "kubectl"), "NO_PROXY=*", "no_proxy=*")
+	for _, home := range []string{"HELM_CACHE_HOME", "HELM_CONFIG_HOME", "HELM_DATA_HOME"} {
+		cmd.Env = append(cmd.Env, home+"="+filepath.Join(c.dir, "helm"))
+	}
 	return cmd
 }
 

@@ -10,6 +10,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"maps"
 	"os"
 	"os/exec"
@@ -24,6 +25,8 @@ import (
 const (
 	repository = "localhost/kubernetes"
 	pauseImage = repository + "/pause:3.10.1"
+	// imagesRevision names the cached images. Raise it when their contents change.
+	imagesRevision = "2"
 	// BusyboxImage is on every node. It has sh, httpd, wget, nslookup and the other applets.
 	BusyboxImage = "localhost/busybox:1"
 )
@@ -53,13 +56,17 @@ func (t tools) writeImages(ctx context.Context, dir string) error {
 		{name: repository + "/coredns:conda", files: map[string]string{"coredns": filepath.Join(t.programs, "coredns")}, entrypoint: []string{"/coredns"}},
 	}
 	for _, program := range []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler", "kube-proxy"} {
-		// All of them need the dynamic loader, and kube-proxy runs nft.
-		files, err := t.withLibraries(ctx, "/usr/sbin/nft")
+		i := image{name: repository + "/" + program + ":v" + KubernetesVersion}
+		if program == "kube-proxy" {
+			i.files, i.links, err = t.iptables(ctx)
+		} else {
+			i.files, err = t.withLibraries(ctx, "/bin/true") // for the dynamic loader
+		}
 		if err != nil {
 			return err
 		}
-		files["usr/local/bin/"+program] = filepath.Join(t.programs, program)
-		images = append(images, image{name: repository + "/" + program + ":v" + KubernetesVersion, files: files})
+		i.files["usr/local/bin/"+program] = filepath.Join(t.programs, program)
+		images = append(images, i)
 	}
 	if err := os.Mkdir(dir, 0o755); err != nil {
 		return err
@@ -71,6 +78,28 @@ func (t tools) writeImages(ctx context.Context, dir string) error {
 		}
 	}
 	return nil
+}
+
+// iptables returns the files and links of an image that runs iptables.
+func (t tools) iptables(ctx context.Context) (files, links map[string]string, _ error) {
+	extensions, err := fs.Glob(os.DirFS(t.debian), "usr/lib/*/xtables/*.so")
+	if err != nil || len(extensions) == 0 {
+		return nil, nil, errors.Join(errors.New("found no iptables extensions"), err)
+	}
+	if files, err = t.withLibraries(ctx, "/usr/sbin/xtables-nft-multi"); err != nil {
+		return nil, nil, err
+	}
+	// Of the extensions that kube-proxy uses, only this one needs another library.
+	more, err := t.withLibraries(ctx, path.Join("/", path.Dir(extensions[0]), "libxt_statistic.so"))
+	maps.Copy(files, more)
+	for _, file := range extensions {
+		files[file] = filepath.Join(t.debian, file)
+	}
+	links = map[string]string{}
+	for _, name := range []string{"iptables", "iptables-save", "iptables-restore"} {
+		links["usr/sbin/"+name] = "xtables-nft-multi"
+	}
+	return files, links, err
 }
 
 // libraryPath finds the files in the output of ldd.

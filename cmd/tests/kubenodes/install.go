@@ -87,7 +87,7 @@ func install(ctx context.Context) (t tools, err error) {
 	if err != nil {
 		return t, err
 	}
-	dir, err := cached("images-"+KubernetesVersion, func(path string) error { return t.writeImages(ctx, path) })
+	dir, err := cached("images-"+KubernetesVersion+"-"+imagesRevision, func(path string) error { return t.writeImages(ctx, path) })
 	if err != nil {
 		return t, err
 	}

@@ -12,20 +12,37 @@ import (
 	"braid/cmd/tests/etcdbin"
 )
 
-// Start returns a cluster of one node that runs the control plane on etcd, and any pod. Close it.
-func Start(ctx context.Context, name string) (*Cluster, error) {
+// Start returns a cluster whose first node runs the control plane on etcd. Every node runs any pod. Close it.
+func Start(ctx context.Context, name string, nodes int) (*Cluster, error) {
 	const image = repository + "/etcd:" + etcdbin.Version
 	etcd, err := etcdbin.Etcd()
 	if err != nil {
 		return nil, err
 	}
-	c, err := Boot(ctx, name, 1)
+	c, err := Boot(ctx, name, nodes)
 	if err != nil {
 		return nil, err
 	}
 	err = c.Once("etcd-image", func() error { return c.LoadEtcd(ctx, etcd, image) })
 	if err == nil {
-		err = c.Init(ctx, image)
+		err = c.Once("forward", func() error {
+			if err := c.Hub.WriteFile(ctx, "/etc/haproxy/haproxy.cfg", fmt.Sprintf(forwarderConfig, c.Nodes[0].Addr)); err != nil {
+				return err
+			}
+			_, err := c.Hub.Run(ctx, "systemctl restart haproxy")
+			return err
+		})
+	}
+	if err == nil {
+		err = c.init(ctx, image, singleConfig)
+	}
+	for _, m := range c.Nodes[1:] {
+		if err == nil {
+			err = c.Once("join-"+m.Name, func() error { return m.kubeadm(ctx, "join", joinConfig+nodeConfig) })
+		}
+	}
+	if err == nil {
+		_, err = c.Kubectl(ctx, "wait", "nodes", "--all", "--for=condition=Ready", "--timeout", Patience.String())
 	}
 	if err != nil {
 		return nil, errors.Join(err, c.Close())
@@ -36,15 +53,17 @@ func Start(ctx context.Context, name string) (*Cluster, error) {
 // Init runs kubeadm init on the first node, and waits for cluster DNS. The store runs from a loaded image, which
 // kubeadm requires to be named REPOSITORY/etcd:TAG.
 func (c *Cluster) Init(ctx context.Context, etcdImage string) error {
+	return c.init(ctx, etcdImage, "")
+}
+
+// init appends extra to the ClusterConfiguration.
+func (c *Cluster) init(ctx context.Context, etcdImage, extra string) error {
 	etcdRepository, etcdTag, ok := strings.Cut(etcdImage, "/etcd:")
 	if !ok {
 		return fmt.Errorf("the image %q is not named REPOSITORY/etcd:TAG", etcdImage)
 	}
 	first := c.Nodes[0]
-	config := fmt.Sprintf(initConfig, first.Addr) + nodeConfig + fmt.Sprintf(clusterConfig, etcdRepository, etcdTag)
-	if len(c.Nodes) == 1 {
-		config += singleConfig
-	}
+	config := fmt.Sprintf(initConfig, first.Addr) + nodeConfig + fmt.Sprintf(clusterConfig, etcdRepository, etcdTag) + extra
 	err := c.Once("init", func() error {
 		if err := first.kubeadm(ctx, "init --upload-certs", config+componentConfig); err != nil {
 			return err
@@ -76,7 +95,7 @@ func (c *Cluster) Init(ctx context.Context, etcdImage string) error {
 
 // Join runs kubeadm join --control-plane on the node.
 func (m *Machine) Join(ctx context.Context) error {
-	return m.kubeadm(ctx, "join", fmt.Sprintf(joinConfig, m.Addr)+nodeConfig)
+	return m.kubeadm(ctx, "join", joinConfig+fmt.Sprintf(controlPlaneConfig, m.Addr)+nodeConfig)
 }
 
 func (m *Machine) kubeadm(ctx context.Context, command, config string) error {
@@ -104,7 +123,9 @@ const joinConfig = `apiVersion: kubeadm.k8s.io/v1beta4
 kind: JoinConfiguration
 discovery:
   bootstrapToken: {apiServerEndpoint: "` + hubAddr + `:6443", token: ` + token + `, unsafeSkipCAVerification: true}
-controlPlane:
+`
+
+const controlPlaneConfig = `controlPlane:
   certificateKey: ` + certificateKey + `
   localAPIEndpoint: {advertiseAddress: %s}
 `
@@ -130,14 +151,24 @@ etcd:
   local: {imageRepository: %q, imageTag: %q}
 `
 
-// singleConfig keeps a busy host from costing the only controllers their leadership. It also copies the zone of a
-// node to its pods, as Kubernetes does by default from 1.35.
-const singleConfig = `controllerManager: {extraArgs: [{name: leader-elect, value: "false"}]}
+// forwarderConfig has no health check, which on a busy host would cut the connections to the only API server.
+const forwarderConfig = `listen kube-apiserver
+    bind :6443
+    timeout connect 1m
+    timeout client 1h
+    timeout server 1h
+    server only %s:6443
+`
+
+// singleConfig keeps a busy host from costing the only controllers their leadership, and the nodes their readiness.
+// It also copies the zone of a node to its pods, as Kubernetes does by default from 1.35.
+const singleConfig = `controllerManager: {extraArgs: [{name: leader-elect, value: "false"}, {name: node-monitor-grace-period, value: 10m}]}
 scheduler: {extraArgs: [{name: leader-elect, value: "false"}]}
 apiServer: {extraArgs: [{name: feature-gates, value: PodTopologyLabelsAdmission=true}]}
 `
 
 // componentConfig keeps the kubelet and kube-proxy from changing the host's settings, and from acting on its disk use.
+// In nftables mode, kube-proxy has lost all Services after failing to delete a set's element.
 const componentConfig = `---
 apiVersion: kubelet.config.k8s.io/v1beta1
 kind: KubeletConfiguration
@@ -153,7 +184,8 @@ imageGCHighThresholdPercent: 100
 ---
 apiVersion: kubeproxy.config.k8s.io/v1alpha1
 kind: KubeProxyConfiguration
-mode: nftables
+mode: iptables
+iptables: {localhostNodePorts: false}
 oomScoreAdj: 0
 conntrack: {maxPerCore: 0, tcpEstablishedTimeout: 0s, tcpCloseWaitTimeout: 0s}
 `

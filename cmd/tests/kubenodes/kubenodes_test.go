@@ -27,7 +27,7 @@ func TestServiceAndDNS(t *testing.T) {
 		t.Skip("needs -enable")
 	}
 	ctx := t.Context()
-	c, err := Start(ctx, "single")
+	c, err := Start(ctx, "single", 1)
 	check(t, err)
 	defer func() { check(t, c.Close()) }()
 	check(t, os.WriteFile(c.Shared+"/index.html", []byte("served"), 0o644))

@@ -1,11 +1,13 @@
 //go:build linux
 
-// Package cluster runs the Helm chart on a real kubelet. See ../README.md.
+// Package cluster runs the Helm chart on real kubelets. See ../README.md.
 package cluster
 
 import (
 	"context"
+	"crypto/sha256"
 	"flag"
+	"fmt"
 	"log"
 	"os"
 	"os/exec"
@@ -26,9 +28,12 @@ type version struct{ chart, tag string }
 
 var (
 	kube     *kubenodes.Cluster
-	current  = version{"../../../dist/chart", "current"}
+	current  = version{chart: "../../../dist/chart"}
 	previous = version{tag: "released"}
 )
+
+// zones has an entry for each node.
+var zones = map[string]string{"m1": "north", "m2": "east", "m3": "south"}
 
 func must[T any](v T, err error) T {
 	check(err)
@@ -47,7 +52,7 @@ func TestMain(m *testing.M) {
 		return
 	}
 	ctx := context.Background()
-	kube = must(kubenodes.Start(ctx, "helm"))
+	kube = must(kubenodes.Start(ctx, "helm", len(zones)))
 	defer func() { check(kube.Close()) }()
 	source := filepath.Join(kube.Shared, "released")
 	previous.chart = filepath.Join(source, "cmd/dist/chart")
@@ -57,16 +62,21 @@ func TestMain(m *testing.M) {
 			source, must(kubenodes.Repository(ctx)), releases[len(releases)-1].Commit))
 		return err
 	}))
-	check(kube.Once("braid-images", func() error {
-		binary := filepath.Join(kube.Shared, "braid")
+	check(kube.Once("released-image", func() error {
+		binary := filepath.Join(source, "braid")
 		build := exec.Command("go", "build", "-C", source, "-trimpath", "-pgo=off", "-buildvcs=false", "-o", binary, "./cmd/braid")
 		build.Env = append(os.Environ(), "CGO_ENABLED=0")
 		must(kubenodes.Output(build))
-		check(kube.LoadBraid(ctx, binary, "braid:"+previous.tag))
-		check(kubenodes.BuildBraid(ctx, binary))
-		return kube.LoadBraid(ctx, binary, "braid:"+current.tag)
+		return kube.LoadBraid(ctx, binary, "braid:"+previous.tag)
 	}))
-	must(kube.Kubectl(ctx, "label", "--overwrite", "node", "m1", "topology.kubernetes.io/zone=north"))
+	// A kept cluster gets a new image when the source changes.
+	binary := filepath.Join(kube.Shared, "braid")
+	check(kubenodes.BuildBraid(ctx, binary))
+	current.tag = fmt.Sprintf("build-%.6x", sha256.Sum256(must(os.ReadFile(binary))))
+	check(kube.Once(current.tag, func() error { return kube.LoadBraid(ctx, binary, "braid:"+current.tag) }))
+	for node, zone := range zones {
+		must(kube.Kubectl(ctx, "label", "--overwrite", "node", node, "topology.kubernetes.io/zone="+zone))
+	}
 	if *released {
 		current = previous
 	}
