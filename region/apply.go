@@ -132,8 +132,9 @@ func (r *Replica) applied(h raftstore.Handle) {
 	r.v = max(r.v, r.pos.Revision)
 	r.through = max(r.through, r.pos.Cut)
 	r.raiseFence(r.pos.Fence)
-	for _, p := range r.inflight.below(r.pos.Index + 1) { // silent entries of another term took their places
-		r.answerAll(p, regionpb.Unknown)
+	// Other entries took their places, or a later leader's log lacks them: they were certainly not executed (E6).
+	for _, p := range append(r.inflight.below(r.pos.Index+1), r.inflight.superseded(r.pos.Term)...) {
+		r.answerAll(p, regionpb.NotLeader)
 	}
 	if f := r.cfg.Observer.Events; f != nil {
 		f(r.events, r.v)
@@ -234,10 +235,10 @@ func (r *Replica) applyItem(h raftstore.Handle, batch mvcc.Batch, it *pdpb.Item,
 		info := &entries[i]
 		p, passed := r.inflight.take(info.index)
 		for _, q := range passed {
-			r.answerAll(q, regionpb.Unknown)
+			r.answerAll(q, regionpb.NotLeader)
 		}
 		if p != nil && p.term != info.term {
-			r.answerAll(p, regionpb.Unknown)
+			r.answerAll(p, regionpb.NotLeader)
 			p = nil
 		}
 		if info.silent {

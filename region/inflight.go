@@ -3,8 +3,6 @@ package region
 import (
 	"sync"
 
-	"go.etcd.io/raft/v3/raftpb"
-
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/mvcc"
@@ -75,19 +73,14 @@ func (f *inflight) below(index uint64) []*proposal {
 	return f.remove(0, n)
 }
 
-// replaced removes and returns the proposals whose entries the log lost because e was put at its
-// index.
-func (f *inflight) replaced(e *raftpb.Entry) []*proposal {
-	for i, p := range f.list {
-		if p.index < e.GetIndex() {
-			continue
-		}
-		if p.term == e.GetTerm() {
-			return nil // the log got what was proposed here
-		}
-		return f.remove(i, len(f.list))
+// superseded removes and returns the proposals that can no longer be committed, once an entry of a term has been
+// applied: terms never fall along a log.
+func (f *inflight) superseded(term uint64) []*proposal {
+	n := 0
+	for n < len(f.list) && f.list[n].term < term {
+		n++
 	}
-	return nil
+	return f.remove(0, n)
 }
 
 func (f *inflight) remove(i, j int) []*proposal {

@@ -62,6 +62,7 @@ type Replica struct {
 	born        *Position // of the region that the batch being applied has split off
 
 	peers      *reconfig.Driver
+	pacer      reconfig.Pacer
 	splitIndex uint64 // at or after the last applied split
 
 	entry        regionpb.Entry // reused by apply
@@ -201,11 +202,6 @@ func (r *Replica) Update(h raftstore.Handle, u raftstore.Update) {
 			return
 		}
 	} else if len(u.Appended) > 0 {
-		// What is replaced here may still be committed elsewhere, but it may also never be heard
-		// of again: its clients must not wait for an index that an idle region never reaches.
-		for _, p := range r.inflight.replaced(u.Appended[0]) {
-			p.fail(regionpb.ErrorOf(regionpb.Unknown))
-		}
 		if err := r.in.Append(u.Appended); err != nil {
 			r.fail(err)
 			return
