@@ -53,7 +53,9 @@ type polling struct {
 	clock    int  // ticks while polling
 	deadline int  // of the newest poll
 	changed  bool // the machine is to look at its polls
-	peers    []polledPeer
+	// applied is the leader's index when the newest poll began, and recent that of the one before.
+	applied, recent uint64
+	peers           []polledPeer
 }
 
 type polledPeer struct {
@@ -83,6 +85,7 @@ func (g *Group) PollPeers() Poll {
 	g.polls.deadline = g.polls.clock + g.cfg.ElectionTicks
 	g.sendPolls(0)
 	_, applied := g.replicaState()
+	g.polls.applied, g.polls.recent = applied, g.polls.applied
 	return Poll{round: g.polls.round, deadline: g.polls.deadline, committed: g.committed, applied: applied}
 }
 

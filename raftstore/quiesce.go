@@ -113,9 +113,14 @@ func (g *Group) slowestFollower() uint64 {
 // their way under load.
 const offerLagMax = 64
 
-// keepsUp says whether a replica has nearly all of the log that is led here.
+// keepsUp says whether a replica has nearly all of the log that is led here. One that was behind in applying at the
+// last poll would serve nothing until it has caught up. It is polled again, for the next offer.
 func (g *Group) keepsUp(r raftid.ReplicaID) (ok bool) {
 	if g.state != raft.StateLeader {
+		return false
+	}
+	if p := g.polls.peer(r); p != nil && p.applied < g.polls.recent {
+		g.PollPeers()
 		return false
 	}
 	g.rn.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {

@@ -57,6 +57,9 @@ func (r *Replica) proposeQueue(h raftstore.Handle) (again bool, err error) {
 	}
 	r.ev.left = r.lim.TurnKeysMax
 	for n := 0; len(r.queue) > 0 && !r.full() && !r.gathering() && r.held == nil; n++ {
+		if r.pacer.Holds(h.LastIndex(), r.clock-r.queue[0].since) {
+			break
+		}
 		if n == r.lim.ProposalsMax {
 			return true, nil
 		}

@@ -64,10 +64,15 @@ func (r *Replica) servePeers(h raftstore.Handle) {
 	splitting := !r.cfg.Mutants.SplitDuringChange &&
 		slices.ContainsFunc(r.inflight.list, func(p *proposal) bool { return p.split != nil })
 	freezing := slices.ContainsFunc(r.locks.held, func(l *lock) bool { return l.freeze != nil })
-	r.peers.Work(h, reconfig.State{
+	state := reconfig.State{
 		Descriptor: &r.pos.Descriptor, Applied: r.pos.Index, SplitIndex: r.splitIndex, Frozen: Frozen(&r.pos),
 		Busy: freezing || splitting || r.locks.pinned() || r.in.shared, // shared fsync needs this store to be the only replica (N6)
-	})
+	}
+	r.peers.Work(h, state)
+	// Members at level 1 may not know polls.
+	if r.bulkEnabled() && !r.cfg.Mutants.NoPacing && r.pacer.Work(h, state, r.clock) {
+		r.cfg.Wake()
+	}
 }
 
 // changingPeers says that a split must wait.

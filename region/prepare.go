@@ -177,6 +177,8 @@ func (r *Replica) serveTxns(h raftstore.Handle, ticks int) {
 			r.takeLock(q.lock)
 		case q.prepare != nil:
 			prepares = append(prepares, q.prepare)
+		case q.split != nil && r.pacer.Lags(r.clock):
+			r.txns = append(r.txns, *q)
 		case q.split != nil:
 			r.takeSplit(h, q.split)
 		case q.freeze != nil:

@@ -205,6 +205,7 @@ type Mutants struct {
 	UnreportedPeers   bool // G1: pd does not hear of configuration changes
 	SplitDuringChange bool // G2: splits and configuration changes do not exclude each other
 	MoveUnflushed     bool // G2: peers change before the last split is flushed
+	NoPacing          bool // Z4: a leader ignores how far its followers have applied
 	Reconfig          reconfig.Mutants
 	// StoreMark replaces S2's mark per region by one for the store: the newest of any region.
 	StoreMark func() pdpb.Mark

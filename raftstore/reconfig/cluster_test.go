@@ -68,6 +68,7 @@ type node struct {
 	applied wal.Position
 
 	paused bool // applies nothing
+	budget *int // of entries to apply; nil is no limit
 	work   func(raftstore.Handle)
 }
 
@@ -300,7 +301,10 @@ func (n *node) Addresses() []raftstore.Address            { return Addresses(&n.
 func (n *node) ReplicaState() (uint64, bool)              { return n.applied.Index, true }
 
 func (n *node) Work(h raftstore.Handle) bool {
-	for n.applied.Index < h.Committed() && !n.paused {
+	for n.applied.Index < h.Committed() && !n.paused && (n.budget == nil || *n.budget > 0) {
+		if n.budget != nil {
+			*n.budget--
+		}
 		entries, err := h.Entries(n.applied.Index+1, n.applied.Index+2, 1)
 		n.c.must(err)
 		e := entries[0]

@@ -104,7 +104,9 @@ func quorumApplied(d *pdpb.Descriptor, peers []raftstore.PeerProgress) (index ui
 		silent = silent || candidate.State == raftstore.StateUnknown
 		if candidate.Applied > index && d.QuorumOf(func(store raftid.StoreID) bool {
 			peer, _ := d.PeerOn(store)
-			return slices.ContainsFunc(peers, func(p raftstore.PeerProgress) bool { return p.Replica == peer.Replica && p.Applied >= candidate.Applied })
+			return slices.ContainsFunc(peers, func(p raftstore.PeerProgress) bool {
+				return p.Replica == peer.Replica && p.Applied >= candidate.Applied
+			})
 		}) {
 			index = candidate.Applied
 		}

@@ -1,0 +1,91 @@
+package reconfig
+
+import (
+	"testing"
+
+	"braid/raftstore"
+	"braid/raftstore/raftid"
+)
+
+// pace offers the leader ten writes a tick, while each follower applies every so many ticks, or never for zero. It
+// returns how many were proposed, and the longest backlog of the better follower in the second half.
+func pace(c *cluster, p *Pacer, waited, ticks int, every [2]int) (proposed, backlog uint64) {
+	leader := c.node(1)
+	for clock := range ticks {
+		for i, n := range every {
+			c.node(raftid.StoreID(i + 2)).budget = new(0)
+			if n > 0 && clock%n == 0 {
+				*c.node(raftid.StoreID(i + 2)).budget = 10
+			}
+			c.node(raftid.StoreID(i + 2)).in.Work = true
+		}
+		leader.do(func(h raftstore.Handle) {
+			p.Work(h, State{Descriptor: &leader.desc, Applied: leader.applied.Index}, clock)
+			for n := 0; n < 10 && !p.Holds(h.LastIndex(), waited); n++ {
+				_, _, err := h.Propose([]byte("write"))
+				c.must(err)
+				proposed++
+			}
+		})
+		if c.run(1); clock >= ticks/2 {
+			backlog = max(backlog, leader.applied.Index-max(c.node(2).applied.Index, c.node(3).applied.Index))
+		}
+	}
+	return proposed, backlog
+}
+
+func TestPacer(t *testing.T) {
+	for _, tc := range []struct {
+		name                    string
+		every                   [2]int
+		proposedMin, backlogMax uint64
+	}{
+		{"all keep up", [2]int{1, 1}, 2000, 20},
+		{"a minority is slow", [2]int{1, 5}, 2000, 20},
+		{"the quorum is slow", [2]int{4, 5}, 400, 100},
+		{"one is slow and one blocked", [2]int{4, 0}, 400, 100},
+		{"the quorum is blocked", [2]int{0, 0}, 1800, 2000},
+	} {
+		proposed, backlog := pace(newCluster(t, 3, options{eager: true}), &Pacer{}, 0, 200, tc.every)
+		if proposed < tc.proposedMin || backlog > tc.backlogMax {
+			t.Errorf("%s: %d of 2,000 writes were proposed, and the quorum was %d behind", tc.name, proposed, backlog)
+		}
+	}
+}
+
+func TestPacerLetsOldWritesPass(t *testing.T) {
+	if p := (Pacer{limit: 5}); !p.Holds(5, holdTicksMax-1) || p.Holds(5, holdTicksMax) || p.Holds(4, 0) {
+		t.Error("a write is held before the limit, or for too long")
+	}
+}
+
+// Writes that have waited too long can keep a quorum behind. Only then does a split wait.
+func TestPacerReportsLag(t *testing.T) {
+	for waited, want := range map[int]bool{0: false, holdTicksMax: true} {
+		var p Pacer
+		if pace(newCluster(t, 3, options{eager: true}), &p, waited, 200, [2]int{4, 5}); p.Lags(200) != want {
+			t.Errorf("writes that waited %d ticks: got %v, want %v", waited, !want, want)
+		}
+	}
+}
+
+func TestLeadershipIsNotOfferedToAReplicaThatIsBehindInApplying(t *testing.T) {
+	c := newCluster(t, 3, options{eager: true})
+	offer := func() raftid.StoreID {
+		c.node(1).in.Offer = c.node(2).replica
+		c.run(2)
+		return c.leader()
+	}
+	c.node(2).paused = true
+	for range 2 {
+		c.write()
+		c.report()
+	}
+	if got := offer(); got != 1 {
+		t.Fatalf("store %d leads", got)
+	}
+	c.node(2).paused, c.node(2).in.Work = false, true
+	if offer(); offer() != 2 {
+		t.Error("the replica has caught up, and does not lead")
+	}
+}
