@@ -44,9 +44,10 @@ func (h *Host) Reconcile(regions []pdpb.Descriptor) error {
 		return err
 	}
 	for _, r := range h.removedBy(regions) {
-		if !r.running {
-			continue // StartChildren asks for another call
+		if !r.running || r.lingers() {
+			continue // StartChildren or Tick asks for another call
 		}
+		r.lingered.Store(0)
 		if err := h.remove(r); err != nil {
 			return err
 		}

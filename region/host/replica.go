@@ -14,6 +14,9 @@ import (
 // ticks. An idle replica costs nothing.
 const activeTicks = 100
 
+// lingerTicks bounds how long a removed replica stays to respond to writes: the default request timeout.
+const lingerTicks = 70
+
 // Replica is a region.Replica with the state that its host keeps for it.
 type Replica struct {
 	*region.Replica
@@ -33,6 +36,7 @@ type Replica struct {
 	initialized atomic.Bool
 	ticks       atomic.Int32 // left until it leaves the active list
 	inList      atomic.Bool
+	lingered    atomic.Int32 // ticks since its removal was first postponed, from one
 }
 
 // ID returns the id of the region.
@@ -60,6 +64,17 @@ func (r *Replica) Leading() bool {
 func (r *Replica) Wake() {
 	r.activate()
 	r.waker()
+}
+
+// lingers postpones the removal of a former leader that has yet to apply its own proposals. Their clients would not
+// learn the outcome otherwise.
+func (r *Replica) lingers() bool {
+	if r.Stats().Inflight == 0 || r.lingered.Load() > lingerTicks {
+		return false
+	}
+	r.lingered.CompareAndSwap(0, 1)
+	r.activate()
+	return true
 }
 
 // activate schedules the replica for the next activeTicks ticks.
@@ -90,7 +105,10 @@ func (h *Host) Tick() {
 			}
 		}
 		kept = append(kept, r)
-		r.Tick()
+		if r.Tick(); r.lingered.Load() > 0 {
+			r.lingered.Add(1)
+			h.cfg.Wake(TaskReconcile)
+		}
 	}
 	clear(list[len(kept):])
 	h.active.Lock()
