@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -39,6 +40,7 @@ type limits struct {
 	patience time.Duration
 	waits    prometheus.Histogram
 	refusals *prometheus.CounterVec
+	refused  atomic.Uint64
 }
 
 func newLimits(cfg *Config) *limits {
@@ -71,12 +73,14 @@ type Overload struct {
 	// Prefix has the longest queue, whose first write has waited for Wait. It is empty for keys without a slash.
 	Prefix string
 	Wait   time.Duration
+	// Refused counts the requests that were refused since the start.
+	Refused uint64
 }
 
 // Overload returns the current state. Writes that wait for a region without progress are left out.
 func (s *Server) Overload() Overload {
 	stats := s.limits.gate.Stats()
-	return Overload{Waiting: stats.Excess, Prefix: stats.Flow, Wait: stats.Wait}
+	return Overload{Waiting: stats.Excess, Prefix: stats.Flow, Wait: stats.Wait, Refused: s.limits.refused.Load()}
 }
 
 // enter waits until a request may start. The gate's Leave must follow if it succeeds.
@@ -101,6 +105,7 @@ func (l *limits) enter(ctx context.Context, flow []byte, r *admission.Request) e
 	default:
 		l.refusals.WithLabelValues("full").Inc()
 	}
+	l.refused.Add(1)
 	return rpctypes.ErrTooManyRequests
 }
 
@@ -111,7 +116,12 @@ type slot struct {
 	grows   bool // it puts a key
 	unclaim func()
 	cancel  context.CancelFunc // of the timeout of a write that had to wait
+	regions regionLocator
+	key     []byte // a write's first
 }
+
+// Locate implements admission.Locator.
+func (s *slot) Locate() uint64 { return uint64(s.regions.RegionOf(s.key)) }
 
 // leave takes the call's result.
 func (s *slot) leave(l *limits, err error) {
@@ -164,7 +174,8 @@ func (c *call) admitWrite(ctx context.Context, r proto.Message, cost int64, inva
 		c.slot.Units = int64(max(ops, 1) + size/bytesPerUnit)
 	}
 	if l, ok := c.s.cfg.KV.(regionLocator); ok {
-		c.slot.Region = uint64(l.RegionOf(key))
+		c.slot.regions, c.slot.key = l, key
+		c.slot.Region, c.slot.Locator = c.slot.Locate(), &c.slot
 	}
 	if err := c.admit(admission.FlowOf(key)); err != nil {
 		return nil, cmp.Or(invalid, err)

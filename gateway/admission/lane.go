@@ -39,18 +39,31 @@ type lane struct {
 	limit int64
 }
 
-func (q *Queue) laneOf(region uint64) *lane {
-	l := q.lanes[region]
-	if l == nil {
-		l = reuse(&q.spareLanes)
-		*l, q.lanes[region] = lane{region: region}, l
+func (q *Queue) enterLane(r *Request) {
+	if r.lane = q.lanes[r.Region]; r.lane == nil {
+		r.lane = reuse(&q.spareLanes)
+		*r.lane, q.lanes[r.Region] = lane{region: r.Region}, r.lane
 	}
-	return l
+	r.lane.requests++
 }
 
-func (q *Queue) dropLane(l *lane) {
-	delete(q.lanes, l.region)
-	keep(&q.spareLanes, l)
+func (q *Queue) leaveLane(r *Request) {
+	if r.lane.requests--; r.lane.requests == 0 {
+		delete(q.lanes, r.lane.region)
+		keep(&q.spareLanes, r.lane)
+	}
+	r.lane = nil
+}
+
+// relocate moves a waiter that is not parked to the lane of its present region.
+func (q *Queue) relocate(r *Request) {
+	if r.Locator == nil {
+		return
+	}
+	if r.Region = r.Locator.Locate(); r.Region != r.lane.region {
+		q.leaveLane(r)
+		q.enterLane(r)
+	}
 }
 
 func (l *lane) full() bool { return l.room() <= 0 }

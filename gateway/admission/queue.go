@@ -41,6 +41,8 @@ type Request struct {
 	Bytes int64
 	// Region is where a write will probably go. A wrong guess affects only how soon it starts.
 	Region uint64
+	// Locator, if set, updates Region when a waiter's turn comes, since the region may have split meanwhile.
+	Locator Locator
 	// StartBy is when a waiting request expires. Its refusal may come up to Slack later.
 	StartBy, Slack time.Duration
 	// Vital requests wait like others, but are never refused.
@@ -59,6 +61,9 @@ type Request struct {
 	position, doneBefore int64
 	woken                chan struct{} // the Gate's
 }
+
+// Locator names the region of a write. It must not block.
+type Locator interface{ Locate() uint64 }
 
 // State returns the request's stage.
 func (r *Request) State() State { return r.state }
@@ -153,8 +158,7 @@ func (q *Queue) Arrive(now time.Duration, name []byte, r *Request) State {
 		r.state = Running
 		return r.state
 	}
-	r.lane = q.laneOf(r.Region)
-	switch r.lane.requests++; {
+	switch q.enterLane(r); {
 	case r.lane.full() && light && f.requests <= probesMax:
 		q.start(now, r) // a probe: the keys that are blocked may all be another flow's
 	case r.lane.full():
@@ -237,12 +241,10 @@ func (q *Queue) leave(r *Request, state State) {
 		delete(q.flows, r.flow.hash)
 		keep(&q.spareFlows, r.flow)
 	}
-	if l := r.lane; l != nil {
-		if l.requests--; l.requests == 0 {
-			q.dropLane(l)
-		}
+	if r.lane != nil {
+		q.leaveLane(r)
 	}
-	r.state, r.flow, r.lane = state, nil, nil
+	r.state, r.flow = state, nil
 }
 
 // makeRoom reports whether a request that the sums already include may stay. It refuses the newest waiters of a longer
@@ -347,7 +349,8 @@ func (q *Queue) hasWindow(now time.Duration) bool {
 func (q *Queue) dispatch(now time.Duration) {
 	for q.turns.Len() > 0 && q.hasWindow(now) {
 		f, _ := q.turns.Min()
-		switch r, _ := f.waiters.Min(); {
+		r, _ := f.waiters.Min()
+		switch q.relocate(r); {
 		case !r.Vital && min(r.StartBy, r.since+queueDelayMax) <= now:
 			q.expire(now, r)
 		case r.lane.full():

@@ -290,6 +290,22 @@ func TestBlockedKeysDoNotBlockOtherFlows(t *testing.T) {
 	}
 }
 
+type movedTo uint64
+
+func (m *movedTo) Locate() uint64 { return uint64(*m) }
+
+func TestWaiterFollowsASplit(t *testing.T) {
+	q, region := NewQueue(testLimits, func(*Request) {}), movedTo(1)
+	first, waiter := &Request{Units: baseUnits, Region: 1}, &Request{Units: 1, Region: 1, Locator: &region, StartBy: patience}
+	if q.Arrive(0, nil, first); q.Arrive(0, nil, waiter) != Waiting {
+		t.Fatal("the window has room")
+	}
+	region = 2
+	if q.Finish(ms, first, true); waiter.state != Running || len(q.lanes) != 1 || q.lanes[2] != waiter.lane {
+		t.Errorf("the waiter has state %d and region %d, and there are %d lanes", waiter.state, waiter.Region, len(q.lanes))
+	}
+}
+
 func TestQuickErrorDoesNotCloseTheWindow(t *testing.T) {
 	w := window{roundTripMax: 250 * ms}
 	for range 100 {

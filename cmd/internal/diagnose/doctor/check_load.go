@@ -156,8 +156,10 @@ func (c *Cluster) scheduling() (findings []Finding) {
 // flowNames describe the queues that have no key prefix.
 var flowNames = map[string]string{"": "keys without a slash", "(leases)": "leases", "(compaction)": "compactions"}
 
+// overloaded also counts refusals, because a node with little memory has a short queue.
 func overloaded(m *doctorpb.Member) bool {
-	return m.Report.GetOverload().GetWaitSeconds() >= overloadWait.Seconds()
+	o := m.Report.GetOverload()
+	return o.GetWaitSeconds() >= overloadWait.Seconds() || o.GetWaiting() > 0 && o.GetRefused() > 0
 }
 
 func flow(m *doctorpb.Member) string {
@@ -196,7 +198,8 @@ func (c *Cluster) overload() []Finding {
 	}
 	for _, m := range busy {
 		o := m.Report.Overload
-		f.Evidence = append(f.Evidence, fmt.Sprintf("%s has %s; those to %s wait %v", name(m), Count(int(o.Waiting), "waiting write"), flow(m), duration(o.WaitSeconds)))
+		f.Evidence = append(f.Evidence, fmt.Sprintf("%s has %s; those to %s wait %v; it refused %s",
+			name(m), Count(int(o.Waiting), "waiting write"), flow(m), duration(o.WaitSeconds), Count(int(o.Refused), "request")))
 	}
 	return []Finding{f}
 }

@@ -51,6 +51,10 @@ func TestOverloaded(t *testing.T) {
 		{"longest queue", `most of all by writes to prefix "/registry/events/"`, "unknown", func(fixture) {}},
 		{"each node", `n2 has 10 waiting writes; those to prefix "/a/" wait 600ms`, "n1 has", func(fixture) {}},
 		{"short waits", "", "overloaded", func(s fixture) { s.node(2).Overload.WaitSeconds, s.node(4).Overload.WaitSeconds = 0.4, 0.4 }},
+		{"short waits with refusals", "wait 100ms; it refused 70 requests", "n4 has", func(s fixture) {
+			s.node(2).Overload.WaitSeconds, s.node(2).Overload.Refused = 0.1, 70
+			s.node(4).Overload = &pb.Overload{Refused: 70} // its writes wait for a region without a quorum
+		}},
 		{"older release", "the waits on 1 node are unknown", "n5 has", func(s fixture) { s.node(5).Overload = nil }},
 		{"no slash", "by writes to keys without a slash", `""`, prefix("")},
 		{"leases", "by writes to leases", "(leases)", prefix("(leases)")},
