@@ -7,6 +7,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
@@ -68,7 +69,7 @@ func (s *Server) unhealthy(r *http.Request) string {
 		}
 		return "ALARM UNKNOWN"
 	}
-	if !serializable && s.cfg.Cluster.Leader() == 0 {
+	if !serializable && !s.hasLeader(r.Context()) {
 		return "RAFT NO LEADER"
 	}
 	if regions, ok := s.cfg.Cluster.(RegionChecker); ok && !serializable {
@@ -85,6 +86,16 @@ func (s *Server) unhealthy(r *http.Request) string {
 		}
 	}
 	return ""
+}
+
+// hasLeader waits for up to half an election timeout, because a planned transfer leaves a moment without a leader.
+func (s *Server) hasLeader(ctx context.Context) bool {
+	for deadline := time.Now().Add(s.cfg.ElectionTimeout / 2); s.cfg.Cluster.Leader() == 0; time.Sleep(10 * time.Millisecond) {
+		if ctx.Err() != nil || time.Now().After(deadline) {
+			return false
+		}
+	}
+	return true
 }
 
 // reasonOf prints an error as etcd's own errors print.

@@ -86,6 +86,16 @@ func TestPages(t *testing.T) {
 	}
 }
 
+// A member knows no leader for a moment while leadership is transferred.
+func TestHealthOutlastsATransfer(t *testing.T) {
+	f := start(t, func(c *gateway.Config) { c.ElectionTimeout = time.Minute })
+	leader := f.cluster.leader.Swap(0)
+	defer time.AfterFunc(200*time.Millisecond, func() { f.cluster.leader.Store(leader) }).Stop()
+	if code, body, _ := fetch(t, "GET", "http://"+f.addr+"/health", ""); code != http.StatusOK {
+		t.Errorf("got %d %s", code, body)
+	}
+}
+
 // TestVars reads what etcd shows of itself as expvar.
 func TestVars(t *testing.T) {
 	f := start(t, nil)
