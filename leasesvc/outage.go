@@ -14,10 +14,12 @@ type probe struct {
 	sent    time.Duration
 	reached time.Duration // when the last one that got a response was sent
 	term    uint64        // pd's, at that response
+	doubt   time.Duration // how long that response took, if it may have been an outage or slow links
 }
 
 // slowTimeouts is how many election timeouts a response may take if pd had no election. A probe waits for the read
-// point in flight and then for its own, so it takes up to six round trips although nothing has failed.
+// point in flight and then for its own, so it takes up to six round trips although nothing has failed. Such links
+// delay every probe, so a late response was an outage after all if the next is this many times as quick.
 const slowTimeouts = 3
 
 // restartTimeouts is after how many election timeouts of an outage leases restart, as after an election in etcd.
@@ -60,8 +62,14 @@ func (c *Core) Probe(now time.Duration) bool {
 // Probed tells that pd has responded to the open probe, and its term.
 func (c *Core) Probed(now time.Duration, term uint64) {
 	outage := now - c.probe.sent
-	slow := term == c.probe.term && outage <= slowTimeouts*c.o.Extend
-	if c.inOutage(now) && !slow && !c.NoGrace {
+	doubt, confirmed := c.probe.doubt, c.inOutage(now)
+	switch c.probe.doubt = 0; {
+	case confirmed && term == c.probe.term && outage <= slowTimeouts*c.o.Extend:
+		c.probe.doubt, confirmed = outage, false
+	case slowTimeouts*outage < doubt:
+		outage, confirmed = doubt, true
+	}
+	if confirmed && !c.NoGrace {
 		most, short := grace(outage, c.o.Extend), outage < restartTimeouts*c.o.Extend
 		for _, h := range c.next {
 			for _, l := range h.queue {

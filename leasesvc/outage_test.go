@@ -68,6 +68,21 @@ func TestOutageOfPD(t *testing.T) {
 	}
 }
 
+// A holder cannot open a keep-alive stream while pd stalls, even if the stall causes no election.
+func TestStallWithoutElectionExtendsLease(t *testing.T) {
+	const end = 3500 * time.Millisecond
+	c := probingCore(2)
+	for _, p := range [][2]time.Duration{{time.Second / 2, time.Second / 2}, {time.Second * 3 / 2, end}, {end, end + time.Millisecond}} {
+		if c.probe.open, c.probe.sent = true, p[0]; len(c.Tick(p[0], nil)) > 0 {
+			t.Fatalf("the lease expired at %v", p[0])
+		}
+		c.Probed(p[1], 1)
+	}
+	if actions := c.Tick(end+time.Second, nil); len(actions) > 0 {
+		t.Errorf("the stall ended with %v", &actions[0])
+	}
+}
+
 // With a round trip of 0.4 s, a healthy pd takes 1.6 to 2.4 s for a probe.
 func TestDistantPDExtendsNoLease(t *testing.T) {
 	for _, latency := range []time.Duration{1600 * time.Millisecond, 2400 * time.Millisecond} {
