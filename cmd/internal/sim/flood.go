@@ -79,18 +79,23 @@ func (o *overload) offer(g *gateway, key int, light bool) {
 	o.serve(g.s, receiveCost, func() { o.admit(x) })
 }
 
+// Locate implements admission.Locator.
+func (x *write) Locate() uint64 {
+	if x.at.s.w.mut.oneLane {
+		return 0
+	}
+	d, _ := x.at.s.oracle.Directory().Find(key(x.key))
+	return uint64(d.ID)
+}
+
 func (o *overload) admit(x *write) {
 	w, g, flow := o.w, x.at, heavyFlow
-	d, _ := g.s.oracle.Directory().Find(key(x.key))
-	x.Request = admission.Request{Units: 1, Bytes: 256, Region: uint64(d.ID), StartBy: w.now + patience}
+	x.Request = admission.Request{Units: 1, Bytes: 256, Region: x.Locate(), Locator: x, StartBy: w.now + patience}
 	if x.light && !w.mut.oneFlow {
 		flow = lightFlow
 	}
 	if w.mut.noWindow {
 		x.Units, x.Vital = 0, true
-	}
-	if w.mut.oneLane {
-		x.Region = 0
 	}
 	if g.queue.Arrive(w.now, flow, &x.Request) == admission.Waiting {
 		g.waiting[&x.Request] = x

@@ -19,8 +19,7 @@ import (
 // An overload scenario has stores with limited CPU (cpu.go), and clients that offer several times what those can serve
 // (flood.go). Admission's times are constants, so the timers are the product's defaults too.
 
-// overloadAims lack overloadwide, which the product does not pass; see docs/development/simulation.md.
-var overloadAims = []string{"overload", "overloadthree", "overloadquorum"}
+var overloadAims = []string{"overload", "overloadthree", "overloadquorum", "overloadwide"}
 
 var overloadMutants = []Mutant{
 	{"nowindow", "Z1", "overloadthree", []string{"Z1"},
@@ -29,6 +28,8 @@ var overloadMutants = []Mutant{
 		func(m *mutants) { m.oneFlow = true }},
 	{"onelane", "Z3", "overloadquorum", []string{"Z3"},
 		func(m *mutants) { m.oneLane = true }},
+	{"nopacing", "Z4", "overloadwide", []string{"Z1"},
+		func(m *mutants) { m.region.NoPacing = true }},
 	{"splitgivesup", "B8", "overloadthree", []string{"B8"},
 		func(m *mutants) { m.splitGivesUp = true }},
 }
@@ -97,8 +98,12 @@ func (w *World) runOverload() {
 		o.loseQuorum()
 	}
 	o.offered, o.lightFrom = 0, 0
-	if !o.await(patience+requestTimeout+time.Second, func() bool { return o.open == 0 && o.computed() }) {
+	if !o.await(patience+requestTimeout+time.Second, func() bool { return o.open == 0 }) {
 		w.fail("LIVENESS: %d writes are open long after the load has ended", o.open)
+	}
+	// Nothing paces a leader to a minority, which may have a long backlog.
+	if !o.await(operatorMax, o.computed) {
+		w.fail("LIVENESS: a store is still busy long after the load has ended")
 	}
 	o.checkEffects()
 	w.overload = nil
@@ -166,7 +171,9 @@ func (o *overload) unspread(rate int) string {
 			return fmt.Sprintf("store %d has no replica", s.i)
 		}
 	}
-	switch ops := o.operators(); {
+	// A transfer is optional, and is repeated for as long as its target is behind.
+	ops := slices.DeleteFunc(o.operators(), func(x placement.Operator) bool { return x.Kind == placement.TransferLeader })
+	switch {
 	case len(ops) > 0:
 		return fmt.Sprintf("%v is running", &ops[0])
 	case len(w.regions) == 1:
