@@ -90,7 +90,11 @@ func callOf(ctx context.Context) *call { return ctx.Value(callKey{}).(*call) }
 func (m *method) serve(srv any, ctx context.Context, _ func(any) error, interceptor grpc.UnaryServerInterceptor) (any, error) {
 	c := &call{Context: ctx, method: m, in: receiver{s: m.s, ctx: ctx, single: true, unary: true}}
 	defer c.in.release()
+	user := m.s.auditedUser(ctx, m.name)
 	resp, err := m.handler(srv, c, c.begin, interceptor)
+	if c.req != nil {
+		m.s.audit(ctx, user, m.name, c.req, resp, err)
+	}
 	if c.running {
 		resp, err = c.finish(resp, err)
 	}

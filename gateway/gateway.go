@@ -91,6 +91,7 @@ type Config struct {
 	Watches *watchsvc.Hub // nil: Watch answers Unimplemented
 	Auth    *auth.Store   // nil: there is no Auth service, and everybody may do everything
 	Logger  *zap.Logger   // nil: none
+	Audit   *zap.Logger   // records changes and denials, and must not block; nil: none
 
 	// Membership serves the member changes of the Cluster service. Nil: they answer Unimplemented.
 	Membership Membership

@@ -79,11 +79,16 @@ func (s *Server) checkHTTPRoot(r *http.Request) error {
 	}
 	ctx := peer.NewContext(r.Context(), client)
 	if user, password, ok := r.BasicAuth(); ok && s.cfg.Auth != nil {
-		return s.cfg.Auth.CheckRootPassword(ctx, user, password)
+		err := s.cfg.Auth.CheckRootPassword(ctx, user, password)
+		s.audit(ctx, user, "/status/", nil, nil, err)
+		return err
 	}
 	md := metadata.MD{}
 	if token := r.Header.Get("Authorization"); token != "" {
 		md.Set(rpctypes.TokenFieldNameGRPC, token)
 	}
-	return s.check(metadata.NewIncomingContext(ctx, md), asks.admin)
+	ctx = metadata.NewIncomingContext(ctx, md)
+	err := s.check(ctx, asks.admin)
+	s.audit(ctx, "", "/status/", nil, nil, err)
+	return err
 }

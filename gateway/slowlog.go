@@ -66,10 +66,12 @@ type operation struct {
 type operations struct {
 	first []operation
 	count int
+	limit int // of first
 }
 
 // operationsOf describes a request. For a transaction, that includes its compares and both branches.
 func operationsOf(req any) (ops operations) {
+	ops.limit = loggedOperationsMax
 	ops.collect(req)
 	return ops
 }
@@ -111,7 +113,7 @@ func (o *operations) collectBranch(branch []*pb.RequestOp) {
 }
 
 func (o *operations) add(op operation, key, end []byte) {
-	if o.count++; o.count <= loggedOperationsMax {
+	if o.count++; o.count <= o.limit {
 		op.Key, op.End = readableKey(key), readableKey(end)
 		o.first = append(o.first, op)
 	}

@@ -21,16 +21,17 @@ type streamCall struct {
 	in       receiver
 	counters *rpcCounters
 	ends     context.Context // see Guard.Watches; may be nil
+	req      any             // of a method with a single request, once it has been read
 }
 
 // serveStream intercepts every streaming method, and those that do not exist.
 func (s *Server) serveStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, handler grpc.StreamHandler) error {
 	ctx, name := ss.Context(), info.FullMethod
-	c := &streamCall{ss, ctx, receiver{s: s, ctx: ctx, single: !info.IsClientStream}, s.streams[name], nil}
+	c := &streamCall{ss, ctx, receiver{s: s, ctx: ctx, single: !info.IsClientStream}, s.streams[name], nil, nil}
 	if c.counters == nil {
 		c.counters = s.rpcs.unknown()
 	}
-	began := c.counters.begin()
+	began, user := c.counters.begin(), s.auditedUser(ctx, name)
 	defer c.guard(s.cfg.Guard, s.sendsData(info))()
 	err := s.checkCall(ctx, "stream", name, nil)
 	if err == nil {
@@ -39,6 +40,9 @@ func (s *Server) serveStream(srv any, ss grpc.ServerStream, info *grpc.StreamSer
 		}
 		err = handler(srv, c)
 		err = cmp.Or(c.ended(), err)
+	}
+	if s.streams[name] != nil {
+		s.audit(ctx, user, name, c.req, nil, err)
 	}
 	c.counters.end(began, err)
 	return err
@@ -51,6 +55,9 @@ func (c *streamCall) RecvMsg(m any) error {
 	err := c.in.receive(m)
 	c.in.release()
 	c.counters.received.Inc()
+	if c.in.single && err == nil {
+		c.req = m
+	}
 	if !c.in.single && errors.Is(err, rpctypes.ErrTooManyRequests) {
 		return errStreamBusy
 	}

@@ -112,6 +112,7 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 		return ws.out.Refuse(ctx, rpctypes.ErrCompacted)
 	}
 	if err := ws.access.authorize(ctx, func(a asks) error { return a.read(watchKey(r.Key), r.RangeEnd) }); err != nil {
+		ws.s.audit(ctx, "", pb.Watch_Watch_FullMethodName, r, nil, err)
 		return ws.out.Refuse(ctx, watchRefusal(err))
 	}
 	req := watchsvc.Request{

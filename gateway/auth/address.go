@@ -24,3 +24,16 @@ func ClientAddress(ctx context.Context) string {
 	}
 	return p.Addr.String()
 }
+
+// User returns who sends a call, or "" if this node does not know. Like ClientAddress, it is not for access control.
+func (s *Store) User(ctx context.Context) string {
+	v := s.current()
+	info, err := v.named(ctx)
+	if err == nil && info == nil {
+		info = s.certified(ctx, v)
+	}
+	if info == nil {
+		return ""
+	}
+	return info.Username
+}

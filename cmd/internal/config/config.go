@@ -125,6 +125,7 @@ type Config struct {
 	LogOutputs        []string
 	EnableLogRotation bool
 	LogRotationJSON   string
+	AuditLog          string
 
 	// Serving.
 	EnablePprof bool

@@ -79,7 +79,7 @@ func (c *Config) logSink() (zapcore.WriteSyncer, func(), error) {
 		if len(files) != 1 {
 			return nil, nil, errors.New("--log-outputs requires a single file path when --log-rotate-config-json is defined")
 		}
-		rot, err := openRotatingLog(files[0], c.LogRotationJSON)
+		rot, err := openRotatingLog("--log-outputs", files[0], c.LogRotationJSON)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -97,7 +97,7 @@ func (c *Config) logSink() (zapcore.WriteSyncer, func(), error) {
 }
 
 // openRotatingLog opens the file at once, so that an unusable one fails the start instead of every log line.
-func openRotatingLog(path, settings string) (*lumberjack.Logger, error) {
+func openRotatingLog(flag, path, settings string) (*lumberjack.Logger, error) {
 	rot := &lumberjack.Logger{}
 	if err := json.Unmarshal([]byte(settings), rot); err != nil {
 		return nil, fmt.Errorf("invalid log rotation config: %w", err)
@@ -107,11 +107,11 @@ func openRotatingLog(path, settings string) (*lumberjack.Logger, error) {
 	}
 	// lumberjack renames whatever it cannot append to, even the data directory.
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
-		return nil, fmt.Errorf("--log-outputs: %s is a directory; name a file in it", path)
+		return nil, fmt.Errorf("%s: %s is a directory; name a file in it", flag, path)
 	}
 	rot.Filename = path
 	if _, err := rot.Write(nil); err != nil {
-		return nil, fmt.Errorf("--log-outputs: %w", err)
+		return nil, fmt.Errorf("%s: %w", flag, err)
 	}
 	return rot, nil
 }

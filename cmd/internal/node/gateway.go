@@ -40,6 +40,10 @@ func (n *Node) startGateway() error {
 	if err != nil {
 		return err
 	}
+	audit, err := cfg.OpenAuditLog(n.registry, n.onClose)
+	if err != nil {
+		return err
+	}
 	gw, err := gateway.New(gateway.Config{
 		Auth: n.users, KV: n.router, Leases: n.leases, Cluster: &clusterView{n.store.Disk, n}, Membership: n.membership, Guard: n.standby, Logger: n.log, Registry: n.registry, Storage: n.metrics.storage,
 		ExtensiveMetrics: cfg.Metrics == "extensive", MaxRequestBytes: int(cfg.MaxRequestBytes), MaxTxnOps: int(cfg.MaxTxnOps),
@@ -51,7 +55,7 @@ func (n *Node) startGateway() error {
 		SnapshotDir: snapshotDir(n.cfg), SnapshotSpace: n.space.SnapshotBytesMax, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,
 		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.survey),
 		LocalMethods: append(admin.LocalMethods(), standbypb.Standby_Status_FullMethodName), ObserveKV: n.latency.Observe,
-		Front: n.pages.front, Starting: func() error { return n.gate.Check(time.Since(began)) },
+		Audit: audit, Front: n.pages.front, Starting: func() error { return n.gate.Check(time.Since(began)) },
 		Register: func(s grpc.ServiceRegistrar) {
 			adminpb.RegisterAdminServer(s, n.admin)
 			doctorpb.RegisterDoctorServer(s, n.survey)

@@ -1,0 +1,106 @@
+package config
+
+import (
+	"context"
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
+)
+
+func TestAuditLogIsPrivateAndRotated(t *testing.T) {
+	dir := t.TempDir()
+	file, link, log := filepath.Join(dir, "audit.log"), filepath.Join(dir, "link"), filepath.Join(dir, "braid.log")
+	if err := errors.Join(os.WriteFile(file, []byte("old\n"), 0o600), os.Symlink(file, link)); err != nil {
+		t.Fatal(err)
+	}
+	var stop func(context.Context) error
+	var metrics *prometheus.Registry
+	open := func(path string) (*zap.Logger, error) {
+		metrics = prometheus.NewRegistry()
+		c := parse(t, []string{"--log-outputs", log, "--log-rotation-config-json", `{"maxsize": 1}`}, "ETCD_AUDIT_LOG="+path).Config
+		return c.OpenAuditLog(metrics, func(f func(context.Context) error) { stop = f })
+	}
+	for path, want := range map[string]string{dir: "regular file", link: "regular file", log: "of its own", file + "/x": "not a directory"} {
+		if _, err := open(path); err == nil || !strings.Contains(err.Error(), want) || !strings.HasPrefix(err.Error(), "--audit-log: ") {
+			t.Errorf("%s: got %v, want %q", path, err, want)
+		}
+	}
+	for _, path := range []string{file, filepath.Join(dir, "audit2.log")} {
+		audit, err := open(path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, size := range []int{600 << 10, 2 << 20, 600 << 10} { // the file refuses the second
+			audit.Info(strings.Repeat("x", size))
+		}
+		if err := stop(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := metrics.Gather(); err != nil || got[0].Metric[0].Counter.GetValue() != 1 {
+			t.Errorf("got %v, %v; want one dropped record", got, err)
+		}
+	}
+	files, err := filepath.Glob(filepath.Join(dir, "audit*"))
+	if err != nil || len(files) != 4 {
+		t.Fatalf("got %q, %v; want four files", files, err)
+	}
+	for _, path := range files {
+		if info, err := os.Stat(path); err != nil || info.Mode() != 0o600 {
+			t.Errorf("%s: %v, %v; want mode 0600", path, info, err)
+		}
+	}
+}
+
+type plainCounter struct {
+	prometheus.Counter
+	n int
+}
+
+func (c *plainCounter) Inc() { c.n++ }
+
+func TestFullAuditQueueDropsAndCounts(t *testing.T) {
+	dropped := &plainCounter{}
+	q := &auditQueue{lines: make(chan []byte, 3), dropped: dropped}
+	for _, size := range []int{5 << 20, 5 << 20, 1, 2, 3} {
+		if n, err := q.Write(make([]byte, size)); n != size || err != nil {
+			t.Fatal(n, err)
+		}
+	}
+	if dropped.n != 2 || q.gap.Load() != 2 || q.bytes.Load() != 5<<20+1+2 {
+		t.Errorf("dropped %d and holds %d bytes; want the second and the last dropped", dropped.n, q.bytes.Load())
+	}
+}
+
+// fillingDisk takes as many bytes of each write as room says.
+type fillingDisk struct {
+	room []int
+	text string
+}
+
+func (d *fillingDisk) Write(p []byte) (int, error) {
+	n := min(len(p), d.room[0])
+	d.room, d.text = d.room[1:], d.text+string(p[:n])
+	if n < len(p) {
+		return n, syscall.ENOSPC
+	}
+	return n, nil
+}
+
+func TestAuditLogResumesOnANewLineAfterAFullDisk(t *testing.T) {
+	dropped, disk := &plainCounter{}, &fillingDisk{room: []int{99, 2, 0, 99, 99}}
+	q := &auditQueue{lines: make(chan []byte, 6), dropped: dropped}
+	for _, line := range []string{"one\n", "two\n", "three\n", "four\n", "five\n"} {
+		q.lines <- []byte(line)
+	}
+	q.lines <- nil
+	q.drain(disk, zap.NewNop())
+	if want := "one\ntw\n{\"dropped\":2}\nfour\nfive\n"; disk.text != want || dropped.n != 2 {
+		t.Errorf("wrote %q and dropped %d; want %q and 2", disk.text, dropped.n, want)
+	}
+}
