@@ -96,11 +96,7 @@ func (f *continuousFlags) run(ctx context.Context, client *clientFlags, dest des
 	}
 	defer closeLog()
 	client.sharedCredentials = sync.OnceValues(func() (credentials.TransportCredentials, error) { return client.credentials(o.Logger) })
-	o.Source, err = changes.Open(changes.Config{Endpoints: client.endpoints, User: client.user, Password: client.password, Timeout: client.timeout,
-		Dial: func(endpoint string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
-			return client.dialWithin(endpoint, client.dialTimeout, options...)
-		}})
-	if err != nil {
+	if o.Source, err = client.openSource(); err != nil {
 		return err
 	}
 	defer func() { err = errors.Join(err, o.Source.Close()) }()
@@ -128,6 +124,13 @@ func (f *continuousFlags) run(ctx context.Context, client *clientFlags, dest des
 		return fmt.Errorf("%w; name one, or an empty destination", err)
 	}
 	return explainKeys(err)
+}
+
+func (f *clientFlags) openSource() (*changes.Source, error) {
+	return changes.Open(changes.Config{Endpoints: f.endpoints, User: f.user, Password: f.password, Timeout: f.timeout,
+		Dial: func(endpoint string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
+			return f.dialWithin(endpoint, f.dialTimeout, options...)
+		}})
 }
 
 func serveMetrics(address string, metrics prometheus.Gatherer, log *zap.Logger) (stop func(), err error) {

@@ -17,7 +17,9 @@ import (
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/rescue/backup"
+	"braid/cmd/internal/rescue/repository"
 	"braid/cmd/internal/rescue/restore"
+	"braid/cmd/internal/rescue/rewind"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
@@ -27,8 +29,10 @@ func restoreCommand() *cobra.Command {
 	var dir string
 	var d destinationFlags
 	var point pointFlags
+	var prefix rewind.Options
+	var client clientFlags
 	member := memberFlags()
-	c := &cobra.Command{Use: "restore FILE|DEST", Short: "make a data directory from a snapshot file, a backup, or a point in a continuous backup", Args: exactArgs(1),
+	c := &cobra.Command{Use: "restore FILE|DEST", Short: "make a data directory from a snapshot file, a backup, or a point in a continuous backup; or restore one prefix", Args: exactArgs(1),
 		Long: `Make a data directory from a file written by "etcdctl snapshot save", of etcd or Braid, or from a directory
 or s3://BUCKET/PREFIX written by "braid backup".
 
@@ -40,14 +44,19 @@ With --initial-cluster, the directory records the members, and a member receives
 Without it, every member receives all keys, and the flags of the first start define the cluster.
 
 From the repository of a continuous backup, it restores the newest state, or that of --to-revision or --to-time.
-Clients may have seen later revisions, so the revision is raised and compacted unless --keep-revision is given.`,
+Clients may have seen later revisions, so the revision is raised and compacted unless --keep-revision is given.
+
+With --prefix, it makes no directory. It returns the keys with that prefix to the target, in a running cluster.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.Bump < 0 {
 				return &config.UsageError{Msg: fmt.Sprintf("--bump-revision=%d: revisions cannot go back", o.Bump)}
 			}
 			name, err := applyMemberFlags(member, &o)
 			if err == nil {
-				err = point.parse(&o)
+				err = cmp.Or(prefix.Check(cmd), point.parse(&o))
+			}
+			if err == nil && prefix.Prefix != "" {
+				err = cmp.Or(client.environment(cmd.PersistentFlags()), client.identify(cmd))
 			}
 			if err != nil {
 				return &config.UsageError{Msg: config.OneLine(err)}
@@ -67,6 +76,8 @@ Clients may have seen later revisions, so the revision is raised and compacted u
 				return fmt.Errorf(`--%s needs a repository of "braid backup --continuous", and there is none at %s`, point.given(), args[0])
 			case point.list:
 				return printPoints(cmd.OutOrStdout(), point.output, repo.Catalog)
+			case prefix.Prefix != "":
+				return point.restorePrefix(ctx, cmd, &client, repo, prefix)
 			}
 			printResult := reserveStdout[restoreJSON](cmd, point.output)
 			var finish func()
@@ -102,6 +113,8 @@ Clients may have seen later revisions, so the revision is raised and compacted u
 	f.AddFlagSet(member)
 	d.register(c)
 	point.register(c, &o)
+	client.register(c)
+	prefix.Register(c)
 	return c
 }
 
@@ -138,6 +151,10 @@ func explainRestore(err error, source, dir string) error {
 	switch {
 	case errors.Is(err, context.Canceled):
 		return fmt.Errorf("restore cancelled: %w", err)
+	case errors.Is(err, repository.ErrAmbiguous):
+		return fmt.Errorf("%w; choose with --timeline or --to-position", err)
+	case errors.Is(err, repository.ErrNoPoint):
+		return fmt.Errorf("%w (--list shows what can be restored)", err)
 	case errors.Is(err, restore.ErrUnknownUsers):
 		return fmt.Errorf("%w; let the backup read them, name an earlier target, or pass --accept-unknown-users and check the users before clients can connect", err)
 	case errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT):

@@ -19,6 +19,7 @@ import (
 	"braid/cmd/internal/notation"
 	"braid/cmd/internal/rescue/repository"
 	"braid/cmd/internal/rescue/restore"
+	"braid/cmd/internal/rescue/rewind"
 	"braid/mvcc"
 )
 
@@ -112,12 +113,7 @@ func (f *pointFlags) restore(ctx context.Context, out io.Writer, r *repository.R
 		fmt.Fprintf(out, "--to-time %q is %s\n", f.time, at)
 	}
 	p, err := r.Resolve(ctx, f.target)
-	switch {
-	case errors.Is(err, repository.ErrAmbiguous):
-		return nil, fmt.Errorf("%w; choose with --timeline or --to-position", err)
-	case errors.Is(err, repository.ErrNoPoint):
-		return nil, fmt.Errorf("%w (--list shows what can be restored)", err)
-	case err != nil:
+	if err != nil {
 		return nil, err
 	}
 	same := fmt.Sprintf("--to-position %d --from-full %d", p.Position, p.Full.Revision)
@@ -142,6 +138,23 @@ func (f *pointFlags) restore(ctx context.Context, out io.Writer, r *repository.R
 		fmt.Fprintf(out, "to restore exactly this on other members, leave out the target and pass: %s\n", same)
 	}
 	return res, err
+}
+
+// restorePrefix restores the target's keys under a prefix in a running cluster.
+func (f *pointFlags) restorePrefix(ctx context.Context, cmd *cobra.Command, client *clientFlags, r *repository.Reader, o rewind.Options) error {
+	cluster, err := client.openSource()
+	if err != nil {
+		return err
+	}
+	defer cluster.Close()
+	printResult := reserveStdout[rewind.Result](cmd, f.output)
+	o.Target, o.Out, o.Log, o.Progress = f.target, cmd.OutOrStdout(), cmd.ErrOrStderr(), showProgress
+	o.Confirm = func() bool { return readsYes(ctx, cmd.InOrStdin()) }
+	res, err := rewind.Run(ctx, r, cluster, o)
+	if err != nil {
+		return fmt.Errorf("%w%s", explainRestore(err, "", os.TempDir()), loginHint(err.Error()))
+	}
+	return printResult(res)
 }
 
 type restoredPoint struct {

@@ -62,6 +62,33 @@ func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir
 	})
 }
 
+// ReadSpan sorts a point's keys within a span into keys, and returns the TTLs of their leases. A TTL of 0 is unknown.
+func ReadSpan(ctx context.Context, r *repository.Reader, p repository.Point, span mvcc.Span, keys *extsort.Sorter, progress func(done, total int64)) (ttls map[int64]int64, err error) {
+	m := &merger{ctx: ctx, o: Options{Progress: progress}, res: &Result{}, span: span, keys: keys, total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
+		changes: extsort.Sorter{Dir: keys.Dir, LastOnly: true}, leases: leaseSorter{records: extsort.Sorter{Dir: keys.Dir}}}
+	defer func() { err = errors.Join(err, m.changes.Close(), m.leases.records.Close()) }()
+	if m.full, err = r.OpenFull(ctx, p.Full); err != nil {
+		return nil, err
+	}
+	if err := m.readLog(r.Changes(ctx, p, false)); err != nil {
+		return nil, err
+	}
+	if err := m.writeKeys(); err != nil {
+		return nil, err
+	}
+	later, err := m.leases.findLater(ctx, r.After(ctx, p))
+	if err != nil {
+		return nil, err
+	}
+	ttls = map[int64]int64{}
+	return ttls, m.leases.each(ctx, m.res.rangeOf, func(id int64, rec regionpb.LeaseRecord) error {
+		if len(rec.Spans) > 0 {
+			ttls[id] = cmp.Or(rec.TTL, later[id])
+		}
+		return nil
+	})
+}
+
 // chooseUsers replaces the last users before a point if they may have changed by then (J12).
 func (res *Result) chooseUsers(ctx context.Context, r *repository.Reader, p repository.Point, o Options) error {
 	u, err := r.Users(ctx, p, res.Settings)
@@ -104,6 +131,8 @@ type merger struct {
 	full        *backup.Reader
 	local       []bool
 	done, total int64
+	span        mvcc.Span       // limits the keys
+	keys        *extsort.Sorter // if set, receives them in place of w
 
 	changes extsort.Sorter
 	leases  leaseSorter
@@ -142,7 +171,9 @@ func (m *merger) readLog(log iter.Seq2[*repository.Record, error]) error {
 			m.settled = r.Position
 			m.step()
 		case repository.KindVersion:
-			err = m.changes.AddVersion(m.ctx, &r.Version)
+			if m.span.Contains(r.Version.Key) {
+				err = m.changes.AddVersion(m.ctx, &r.Version)
+			}
 		case repository.KindAllLeases:
 			beforeLeases, m.leases.listed = m.settled, r.Position
 		case repository.KindLeases:
@@ -200,7 +231,11 @@ func (m *merger) writeKeys() error {
 		}
 		return err
 	}
-	for i := range m.full.Ranges {
+	for i, r := range m.full.Ranges {
+		if m.full.Span(i).Intersect(m.span).Empty() {
+			m.total -= r.Records
+			continue
+		}
 		if err := m.full.ReadRange(m.ctx, i, func(v *mvcc.Version) error {
 			m.step()
 			if err := putChanges(v.Key); err != nil {
@@ -208,7 +243,7 @@ func (m *merger) writeKeys() error {
 			}
 			// The log's copy of the backup's own revision has the source's order (J6).
 			changed := more && bytes.Equal(change.Key, v.Key)
-			if changed && (!m.o.KeepRevision || v.Mod == change.Mod) {
+			if changed && (!m.o.KeepRevision || v.Mod == change.Mod) || !m.span.Contains(v.Key) {
 				return nil
 			}
 			return m.put(v)
@@ -231,7 +266,11 @@ func (m *merger) put(v *mvcc.Version) error {
 		m.key, m.lease = append(m.key[:0], v.Key...), 0
 	}
 	before := m.lease
-	if m.lease = v.Lease; !m.holds(v.Key) {
+	m.lease = v.Lease
+	if m.keys != nil {
+		return m.keys.AddVersion(m.ctx, v)
+	}
+	if !m.holds(v.Key) {
 		return nil
 	}
 	if before != 0 && before != v.Lease {
