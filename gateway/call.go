@@ -7,6 +7,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/protobuf/proto"
 
 	"braid/pd/pdpb"
 	"braid/router"
@@ -139,6 +140,9 @@ func (c *call) begin(req any) error {
 func (c *call) finish(resp any, err error) (any, error) {
 	s, ctx := c.s, c.in.ctx
 	c.slot.leave(s.limits, err)
+	if req, ok := c.req.(proto.Message); ok && c.times != nil {
+		s.observeKey(req, &c.slot)
+	}
 	stages := c.trace.Finish()
 	exportStages(ctx, c.req, stages)
 	c.took = stages.Took

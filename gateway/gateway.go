@@ -121,6 +121,8 @@ type Config struct {
 	// ObserveKV, if set, is called with the full method name and the result of each unary request of the KV service. It must
 	// not block. The duration is zero for a request that was refused before it ran.
 	ObserveKV func(method string, took time.Duration, err error)
+	// ObserveKey, if set, is told of each request of the KV service: its first key, and its wait for admission. It must not block.
+	ObserveKey func(key []byte, write bool, waited time.Duration)
 
 	// ProgressNotifyInterval is how often a watcher that asked for it is told how far it is;
 	// default 10 minutes, at least 100 ms. ElectionTimeout is the cluster's: a stream that

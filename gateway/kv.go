@@ -38,11 +38,12 @@ func (k *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServe
 	if err := checkRangeStream(r); err != nil {
 		return err
 	}
-	var place admission.Request
+	var place slot
+	defer k.s.observeKey(r, &place)
 	if err := k.s.limits.enter(stream.Context(), admission.FlowOf(r.Key), &place); err != nil {
 		return err
 	}
-	defer k.s.limits.gate.Leave(&place, false)
+	defer k.s.limits.gate.Leave(&place.Request, false)
 	k.s.metrics.ranges.Inc()
 	ctx := k.s.permit(stream.Context(), func(a asks) error { return a.read(r.Key, r.RangeEnd) })
 	return toStatus(k.s.streamRange(ctx, r, stream))

@@ -84,7 +84,8 @@ func (s *Server) Overload() Overload {
 }
 
 // enter waits until a request may start. The gate's Leave must follow if it succeeds.
-func (l *limits) enter(ctx context.Context, flow []byte, r *admission.Request) error {
+func (l *limits) enter(ctx context.Context, flow []byte, s *slot) error {
+	r := &s.Request
 	most := 4 * l.patience
 	if deadline, ok := ctx.Deadline(); ok && r.Units > 0 {
 		// A write that its client's deadline interrupts has an unknown outcome, so it needs time to finish.
@@ -94,7 +95,7 @@ func (l *limits) enter(ctx context.Context, flow []byte, r *admission.Request) e
 	patience := min(l.patience, most)
 	r.Slack = most - patience
 	waited, err := l.gate.Enter(ctx, flow, r, patience)
-	if waited > 0 {
+	if s.waited = waited; waited > 0 {
 		l.waits.Observe(waited.Seconds())
 	}
 	switch {
@@ -112,6 +113,7 @@ func (l *limits) enter(ctx context.Context, flow []byte, r *admission.Request) e
 // slot is a call's place among the requests in flight, and a write's claim on the disk.
 type slot struct {
 	admission.Request
+	waited  time.Duration
 	taken   bool
 	grows   bool // it puts a key
 	unclaim func()
@@ -136,6 +138,14 @@ func (s *slot) leave(l *limits, err error) {
 	}
 }
 
+// observeKey reports a request of the KV service after its admission or refusal.
+func (s *Server) observeKey(req proto.Message, place *slot) {
+	if observe := s.cfg.ObserveKey; observe != nil {
+		key, _ := firstKey(req)
+		observe(key, place.Bytes > 0, place.waited)
+	}
+}
+
 // served reports whether a result came from the cluster at work, as opposed to a timeout or a full queue.
 func served(err error) bool {
 	switch status.Code(err) {
@@ -151,7 +161,7 @@ func (c *call) admit(flow []byte) error {
 		// A lock would stay held if the lock service could not delete its key. Only a new attempt may be refused.
 		c.slot.Vital = p.Addr == auth.ForwarderAddr{}
 	}
-	err := c.s.limits.enter(c, flow, &c.slot.Request)
+	err := c.s.limits.enter(c, flow, &c.slot)
 	c.slot.taken = err == nil
 	return err
 }

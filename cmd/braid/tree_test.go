@@ -55,6 +55,7 @@ var examples = []string{
 	"cluster remove n4",
 	"+ scheduler resume",
 	"+? doctor",
+	"+ usage",
 	"+ recover --lost= --dry-run",
 	"+ standby status --endpoints=$STANDBY",
 	"+ standby abort --endpoints=$STANDBY",

@@ -59,11 +59,14 @@ const (
 	OldestPin = 112 // the lowest revision that MVCC GC must keep readable
 )
 
-// Diagnostics (120 to 123).
+// Diagnostics (120 to 124).
 const (
 	NodeReport  = 120
 	LoadHistory = 121
 	Zone        = 122 // the receiver's zone; cluster version 5
+
+	UsagePage    = 123 // the sizes of a replica's keys; older releases refuse it
+	UsageTraffic = 124 // the request rates at the receiver's gateway; likewise
 )
 
 // Disks (130).

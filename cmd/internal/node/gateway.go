@@ -17,6 +17,7 @@ import (
 	"braid/cmd/internal/diagnose/statuspage"
 	"braid/cmd/internal/rescue/backup"
 	"braid/cmd/internal/standby/standbypb"
+	"braid/cmd/internal/usage/usagepb"
 	"braid/gateway"
 	"braid/region/regionpb"
 	"braid/router"
@@ -54,11 +55,12 @@ func (n *Node) startGateway() error {
 		Watches: n.watches, ProgressNotifyInterval: cfg.WatchProgressNotifyInterval, ElectionTimeout: cfg.ElectionTimeout(),
 		SnapshotDir: snapshotDir(n.cfg), SnapshotSpace: n.space.SnapshotBytesMax, ExportLocal: n.exportLocal, DiskHealth: n.disk.Err,
 		PasswordMethods: []string{doctorpb.Doctor_Examine_FullMethodName}, StatusPage: statuspage.New(n.survey),
-		LocalMethods: append(admin.LocalMethods(), standbypb.Standby_Status_FullMethodName), ObserveKV: n.latency.Observe,
+		LocalMethods: append(admin.LocalMethods(), standbypb.Standby_Status_FullMethodName), ObserveKV: n.latency.Observe, ObserveKey: n.usage.Observe,
 		Audit: audit, Front: n.pages.front, Starting: func() error { return n.gate.Check(time.Since(began)) },
 		Register: func(s grpc.ServiceRegistrar) {
 			adminpb.RegisterAdminServer(s, n.admin)
 			doctorpb.RegisterDoctorServer(s, n.survey)
+			usagepb.RegisterUsageServer(s, n.usage)
 			backups := &backup.Server{ClusterID: n.cluster, Source: n.router, Auth: n.users.Settings, Regions: n.oracle.Regions,
 				Deletions: gateway.Deletions(n.watches, n.users), Logger: n.log}
 			backups.Register(s)

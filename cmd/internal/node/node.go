@@ -38,6 +38,7 @@ import (
 	"braid/cmd/internal/standby"
 	"braid/cmd/internal/store"
 	"braid/cmd/internal/task"
+	"braid/cmd/internal/usage"
 	"braid/gateway"
 	"braid/gateway/auth"
 	"braid/leasesvc"
@@ -87,6 +88,7 @@ type Node struct {
 	router  *router.Router
 
 	admin      *admin.Server
+	usage      *usage.Service
 	membership *members.Service
 	recovery   *online.Service
 	standby    *standby.Service

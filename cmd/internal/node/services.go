@@ -18,6 +18,7 @@ import (
 	"braid/cmd/internal/rescue/repair"
 	"braid/cmd/internal/store"
 	"braid/cmd/internal/task"
+	"braid/cmd/internal/usage"
 	"braid/gateway"
 	"braid/pd"
 	"braid/pd/pdpb"
@@ -53,6 +54,10 @@ func (n *Node) openServices(dial transport.Config) error {
 		return err
 	}
 	n.router = n.newRouter()
+	n.usage = usage.New(usage.Config{
+		Peers: n.peers, NameOf: n.peering.NameOf, ReadPoint: n.oracle.ReadPoint, Regions: n.oracle.Regions, Sizes: n.engine.Sizes, Patience: n.requestTimeout(),
+		Replica: func(id pdpb.RegionID) (usage.Replica, bool) { r := n.host.Served(id); return r, r != nil },
+	})
 	n.openLeases()
 	n.openMembership()
 	n.admin = admin.NewServer(admin.Config{

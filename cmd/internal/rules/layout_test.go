@@ -19,7 +19,7 @@ var rows = [][]string{
 	{"autocompact", "freeport", "launch", "listeners", "mounttest", "orderlog", "resources", "version"},
 	{"config", "disk", "peercall"},
 	{"cli", "oracle"},
-	{"store"},
+	{"store", "usage"},
 	{"admin", "rescue"},
 	{"diagnose", "member", "standby"},
 	{"cluster", "node", "rules", "sim"},

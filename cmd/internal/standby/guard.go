@@ -2,6 +2,7 @@ package standby
 
 import (
 	"context"
+	"net/http"
 	"slices"
 	"strings"
 	"time"
@@ -14,6 +15,8 @@ import (
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/rescue/backup/backuppb"
 	"braid/cmd/internal/standby/standbypb"
+	"braid/cmd/internal/usage"
+	"braid/cmd/internal/usage/usagepb"
 	"braid/gateway/auth"
 	"braid/pd/pdpb"
 )
@@ -37,6 +40,9 @@ var (
 )
 
 func needOf(method string, req any) need {
+	if r, ok := req.(*http.Request); ok && r.URL.Path == usage.PagePath {
+		return needsData
+	}
 	switch method {
 	case pb.KV_Range_FullMethodName:
 		if r, ok := req.(*pb.RangeRequest); ok && r.Serializable {
@@ -47,7 +53,8 @@ func needOf(method string, req any) need {
 			return needsData
 		}
 	case pb.Watch_Watch_FullMethodName, pb.Lease_LeaseLeases_FullMethodName, pb.Maintenance_Snapshot_FullMethodName,
-		pb.Maintenance_Hash_FullMethodName, pb.Maintenance_HashKV_FullMethodName, backuppb.Backup_Export_FullMethodName:
+		pb.Maintenance_Hash_FullMethodName, pb.Maintenance_HashKV_FullMethodName, backuppb.Backup_Export_FullMethodName,
+		usagepb.Usage_Measure_FullMethodName:
 		return needsData
 	case pb.Maintenance_Status_FullMethodName, pb.Maintenance_Alarm_FullMethodName, pb.Maintenance_Defragment_FullMethodName,
 		pb.Maintenance_MoveLeader_FullMethodName,

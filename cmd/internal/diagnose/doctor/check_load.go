@@ -38,7 +38,7 @@ func slowWatchers(m *doctorpb.Member) *Finding {
 	for _, b := range m.Report.WatchBacklogs {
 		if b.Seconds >= watchPatience.Seconds() && b.Revisions >= max(b.RevisionsBefore, 1) {
 			evidence = append(evidence, fmt.Sprintf("client %s has been behind for %v with %s; %s lacks %d revisions and is not gaining",
-				Printable(b.Client), duration(b.Seconds), Count(int(b.Watchers), "watcher"), span(b.StartKey, b.EndKey), b.Revisions))
+				Printable(b.Client), duration(b.Seconds), Count(int(b.Watchers), "watcher"), Span(b.StartKey, b.EndKey), b.Revisions))
 		}
 	}
 	if len(evidence) == 0 {

@@ -164,7 +164,7 @@ func (c *Cluster) describe(group uint64) string {
 	case c.Pd:
 		return "the placement group"
 	default:
-		return fmt.Sprintf("region %d %s", group, span(g.StartKey, g.EndKey))
+		return fmt.Sprintf("region %d %s", group, Span(g.StartKey, g.EndKey))
 	}
 }
 

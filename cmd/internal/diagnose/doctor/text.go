@@ -38,7 +38,8 @@ func quoteKey(key []byte) string {
 	return `"` + strings.ReplaceAll(text, `"`, `\"`) + `"`
 }
 
-func span(start, end []byte) string {
+// Span writes a key range, whose empty end means no bound.
+func Span(start, end []byte) string {
 	if len(end) == 0 {
 		return fmt.Sprintf("[%s, end)", quoteKey(start))
 	}

@@ -1,0 +1,46 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+
+	"github.com/spf13/cobra"
+	"google.golang.org/grpc"
+
+	"braid/cmd/internal/diagnose/usageview"
+	sizes "braid/cmd/internal/usage"
+)
+
+func usageCommand() *cobra.Command {
+	var f clientFlags
+	var q sizes.Query
+	cmd := &cobra.Command{Use: "usage [PREFIX]", Short: "show the keys, bytes and request rates under a prefix, largest first", Args: cobra.MaximumNArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			if q.Prefix, err = usageview.ParsePrefix(cmp.Or(args...)); err != nil || q.Check() != nil {
+				return usage(cmp.Or(err, q.Check()))
+			}
+			var v *usageview.View
+			progress, finish := showProgress(cmd.ErrOrStderr(), "scanning")
+			err = f.withConn(cmd, func(ctx context.Context, conn *grpc.ClientConn) (err error) {
+				v, err = usageview.Fetch(ctx, conn, q, f.timeout, progress)
+				return err
+			})
+			if finish(); err != nil {
+				return err
+			} else if f.output == "json" {
+				err = printJSON(cmd.OutOrStdout(), v)
+			} else {
+				err = v.WriteTable(cmd.OutOrStdout())
+			}
+			if err == nil && !v.Complete {
+				err = errors.New("the result is incomplete, because some key ranges are unavailable")
+			}
+			return err
+		}}
+	f.register(cmd)
+	cmd.PersistentFlags().Lookup("command-timeout").Usage = "how long the node may be silent"
+	cmd.Flags().IntVar(&q.Depth, "depth", 1, "group keys by this many path segments after the prefix")
+	cmd.Flags().IntVar(&q.Top, "top", 50, "list this many groups, and sum the others")
+	return cmd
+}

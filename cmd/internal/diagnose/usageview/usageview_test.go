@@ -1,0 +1,45 @@
+package usageview
+
+import (
+	"strings"
+	"testing"
+
+	"braid/cmd/internal/diagnose/doctor"
+	"braid/cmd/internal/usage/usagepb"
+)
+
+func TestPrefixesAreReadAsShown(t *testing.T) {
+	for _, key := range []string{"", "/a,b/ ", "0xff", "\xff\x00\n", `\"\`, `"`, "é\u202e\U000e0001", "\xc3"} {
+		if got, err := ParsePrefix(doctor.Printable(key)); string(got) != key || err != nil {
+			t.Errorf("%q: got %q, %v", key, got, err)
+		}
+	}
+	if got, err := ParsePrefix("\xff\n\\x41\\\""); string(got) != "\xff\nA\"" || err != nil {
+		t.Errorf("raw bytes: got %q, %v", got, err)
+	}
+	for _, text := range []string{`\`, `a\x4`, `\q`, `\xzz`} {
+		if got, err := ParsePrefix(text); err == nil {
+			t.Errorf("%q: got %q", text, got)
+		}
+	}
+}
+
+func TestTable(t *testing.T) {
+	var out strings.Builder
+	err := New(&usagepb.Report{
+		Children: []*usagepb.Row{{Prefix: []byte("/a\t\x1b[2J\"\xff\n/"), Keys: 2, LiveBytes: 2048, HistoryBytes: 9, Reads: 1, Writes: 3, WaitSeconds: 0.01}},
+		Rest:     &usagepb.Row{Keys: 7, LiveBytes: 70}, RestChildren: 7, Total: &usagepb.Row{Keys: 9, LiveBytes: 2118, HistoryBytes: 9},
+		Missing: []*usagepb.Range{{Start: []byte("m\n"), Error: "no\treplica"}}, Unobserved: []string{"n2", "n\r3"},
+	}).WriteTable(&out)
+	want := `
+  KEYS     LIVE  HISTORY  READS/S  WRITES/S   WAIT  PREFIX
+     2  2.0 KiB      9 B        1         3  2.5ms  "/a\t\x1b[2J\"\xff\n/"
+     7     70 B      0 B        0         0  0.0ms  7 more
+     9  2.1 KiB      9 B        0         0  0.0ms  total
+warning: the sizes leave out ["m\n", end): no\treplica
+warning: the rates leave out members that are down, busy or older than 0.4: n2, n\r3
+`
+	if err != nil || out.String() != want[1:] {
+		t.Errorf("%v:\n%s", err, &out)
+	}
+}
