@@ -151,6 +151,8 @@ type Config struct {
 	// LocalMethods are further methods of those services that only show this node's view. Like PasswordMethods they
 	// are authorized by its own copy of the users; all others need a quorum.
 	LocalMethods []string
+	// ConfirmedPages are the paths of StatusPage that read keys, and so need a quorum too.
+	ConfirmedPages []string
 	// StatusPage is served at /status/, only to root while authentication is enabled. May be nil.
 	StatusPage http.Handler
 	// Starting, if set, makes clients wait for Open. Until then only probes and StatusPage are served, the latter only while

@@ -61,6 +61,12 @@ func (s *Server) serveStatusPage(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+	if slices.Contains(s.cfg.ConfirmedPages, r.URL.Path) {
+		if err := s.confirm(r.Context(), s.cfg.RequestTimeout); err != nil {
+			http.Error(w, "this request needs a quorum: "+status.Convert(toStatus(err)).Message(), http.StatusServiceUnavailable)
+			return
+		}
+	}
 	if err := s.checkHTTPRoot(r); err != nil {
 		// Also for a user who is not root: after a 403, a browser would never prompt again.
 		w.Header().Set("WWW-Authenticate", `Basic realm="Braid", charset="UTF-8"`)

@@ -269,6 +269,19 @@ func (f *accessFixture) run(state string, lagging bool, may func(credential, aud
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
+	for _, c := range allCredentials { // the only page that reads keys (F6)
+		want := http.StatusUnauthorized
+		if lagging {
+			want = http.StatusServiceUnavailable
+		} else if may(c.seenBy("/status/usage"), rootUser) {
+			want = http.StatusOK
+		}
+		wg.Go(func() {
+			if code, body := f.get("/status/usage", c); code != want {
+				f.t.Errorf("%s: GET /status/usage with %v: status %d (%.200q), want %d", state, c, code, body, want)
+			}
+		})
+	}
 	for _, page := range pageRows {
 		for _, path := range page.paths {
 			for _, c := range allCredentials {

@@ -167,3 +167,41 @@ func TestPageWithManyRegions(t *testing.T) {
 	t.Logf("five interactions took %v", time.Since(began))
 	b.checkConsole()
 }
+
+func TestPageUsage(t *testing.T) {
+	const markup = `/registry/<img id="parsed" src=icon.svg>&amp;/`
+	c := newCluster(t, 1).start()
+	for i, key := range []string{
+		"/registry/key", "/registry/\xff\n\\\u202e%+#/a/b", "/registry/" + strings.Repeat("long", 200) + "/a", markup + "a", "/registry/pods/a", "/registry/events/a",
+	} {
+		for range 1 + i%3 {
+			must(t, errorOf(c.client.Put(t.Context(), key, strings.Repeat("v", 9000*i*i))))
+		}
+	}
+	for i := range 30 {
+		must(t, errorOf(c.client.Put(t.Context(), fmt.Sprint("/registry/pods/", i), "v")))
+	}
+	c.load(2, 20*time.Millisecond, func(ctx context.Context, _ int) error { return errorOf(c.client.Get(ctx, markup+"b")) })
+	b := newBrowser(t)
+	b.post("/url", object{"url": c.Nodes[0].ClientURL() + "/status/"})
+	b.awaitText("#summary", "Revision")
+	b.click("#usage-form button")
+	b.awaitText("#usage tbody", "/registry/")
+	b.click("#usage button")
+	b.awaitText("#usage", markup)
+	b.expectText("#usage tbody tr", "/registry/events/")
+	b.expect("!document.querySelector('#parsed') && [...document.querySelectorAll('#usage tr')].every(row => row.offsetHeight < 40)")
+	b.expect("document.querySelector('#usage').offsetWidth <= document.querySelector('#usage').parentNode.clientWidth")
+	b.resize(1440, 1500)
+	b.screenshot("usage")
+
+	b.click("#usage tr:nth-child(5) button")
+	b.awaitText("#usage", `/registry/\xff\n\\\u202e%+#/a/`)
+	b.click("#usage-path button:nth-child(2)")
+	b.awaitText("#usage", markup)
+	b.click("#usage tr:nth-child(2) button")
+	b.awaitText("#usage", "11 more")
+	b.resize(420, 2200)
+	b.await("document.documentElement.scrollWidth <= innerWidth")
+	b.checkConsole()
+}

@@ -384,6 +384,13 @@ func TestRatesAndDoctor(t *testing.T) {
 		t.Errorf("rates: %v", rows)
 	}
 	t.Logf("\n%s", c.run("usage", "--depth=2"))
+	eventually(t, func() error { // the first examination may end before the scan
+		if stdout, _, _ := c.braid("doctor", other); !strings.Contains(stdout, `the largest prefix is "/r/big\n/", with 3.3 MiB live`) ||
+			!strings.Contains(stdout, `the busiest prefix is "/r/busy/"`) {
+			return fmt.Errorf("the doctor says:\n%s", stdout)
+		}
+		return nil
+	})
 }
 
 func TestRefusals(t *testing.T) {

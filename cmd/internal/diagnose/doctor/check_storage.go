@@ -79,7 +79,7 @@ func diskSpace(m *doctorpb.Member) *Finding {
 		return nil
 	}
 	return &Finding{
-		Code: "disk-nearly-full", Severity: Warning, Area: Disk, Summary: fmt.Sprintf("the disk of %s is %.0f%% full", name(m), 100*diskShare(d)),
+		Code: "disk-nearly-full", space: true, Severity: Warning, Area: Disk, Summary: fmt.Sprintf("the disk of %s is %.0f%% full", name(m), 100*diskShare(d)),
 		Evidence: []string{
 			fmt.Sprintf("%s of %s are available; NOSPACE is raised below %s", humanize.IBytes(d.Available), humanize.IBytes(d.Capacity), humanize.IBytes(d.Headroom)),
 			"the node holds " + humanize.IBytes(m.Report.Storage.GetLogicalBytes()) + " before compression",
@@ -94,7 +94,7 @@ func quota(m *doctorpb.Member) *Finding {
 		return nil
 	}
 	return &Finding{
-		Code: "quota-nearly-full", Severity: Warning, Area: MVCC, Summary: name(m) + " is near its storage quota",
+		Code: "quota-nearly-full", space: true, Severity: Warning, Area: MVCC, Summary: name(m) + " is near its storage quota",
 		Evidence: []string{fmt.Sprintf("it holds %s of %s", humanize.IBytes(s.LogicalBytes), humanize.IBytes(s.QuotaBytes))},
 		Next:     append(compactSteps(m.Report), Step{"Find large key ranges to delete, or raise --quota-backend-bytes.", "braid region list"}),
 	}
@@ -123,7 +123,7 @@ func (c *Cluster) alarms() (findings []Finding) {
 			Evidence: []string{"raised for member " + c.Name(a.Member)}, Next: []Step{readLog(c.Name(a.Member))},
 		}
 		if a.Type == "NOSPACE" {
-			f.Area, f.Next = Disk, append(compactSteps(c.newest()), Step{"Return free space to the file system.", "etcdctl defrag --cluster"})
+			f.Area, f.space, f.Next = Disk, true, append(compactSteps(c.newest()), Step{"Return free space to the file system.", "etcdctl defrag --cluster"})
 		}
 		if !fenced { // the command lifts all alarms
 			f.Next = append(f.Next, Step{"Once the cause is fixed, allow writes again.", "etcdctl alarm disarm"})

@@ -49,6 +49,8 @@ type Finding struct {
 	Summary  string   `json:"summary"`
 	Evidence []string `json:"evidence"`
 	Next     []Step   `json:"next"`
+
+	space bool // it is about a lack of space
 }
 
 // Step is advice with a command for a POSIX shell.
@@ -90,6 +92,9 @@ func Diagnose(s *doctorpb.Survey) Diagnosis {
 		for _, f := range findings {
 			if f.Severity != severity {
 				continue
+			}
+			if f.space {
+				f.Evidence, f.Next = append(f.Evidence, c.usage()...), append(f.Next, Step{"See whose keys take the space.", "braid usage --depth 2"})
 			}
 			if n := len(f.Evidence); n > evidenceMax {
 				f.Evidence = append(f.Evidence[:evidenceMax-1], fmt.Sprintf("and %d more", n-evidenceMax+1))

@@ -8,10 +8,10 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
 
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/diagnose/usageview"
 )
 
 // query selects the regions of a view.
@@ -38,12 +38,10 @@ func parseQuery(values url.Values) (q query, err error) {
 			return q, fmt.Errorf("%s must be a number", name)
 		}
 	}
-	// A prefix is written as the page shows keys.
-	prefix, err := strconv.Unquote(`"` + strings.ReplaceAll(values.Get("prefix"), `"`, `\"`) + `"`)
-	if err != nil {
-		return q, errors.New(`invalid escape in the prefix: write a byte as \xNN and a backslash as \\`)
+	if q.prefix, err = usageview.ParsePrefix(values.Get("prefix")); err != nil {
+		return q, err
 	}
-	q.prefix, q.maxAge = []byte(prefix), refreshAge
+	q.maxAge = refreshAge
 	if values.Has("cached") {
 		q.maxAge = browseAge
 	}

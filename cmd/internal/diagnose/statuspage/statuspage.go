@@ -18,6 +18,8 @@ import (
 
 	"braid/cmd/internal/diagnose/doctor"
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/diagnose/usageview"
+	"braid/cmd/internal/usage"
 )
 
 //go:embed assets
@@ -51,15 +53,17 @@ type snapshot struct {
 
 type page struct {
 	source    Source
+	usage     *usage.Service
 	latest    atomic.Pointer[snapshot]
 	examining chan struct{} // a lock whose wait can be cancelled
 }
 
 // New returns the handler for /status/.
-func New(source Source) http.Handler {
-	p := &page{source: source, examining: make(chan struct{}, 1)}
+func New(source Source, sizes *usage.Service) http.Handler {
+	p := &page{source: source, usage: sizes, examining: make(chan struct{}, 1)}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status/view", p.serveView)
+	mux.HandleFunc("GET "+usage.PagePath, p.serveUsage)
 	mux.HandleFunc("GET "+SurveyPath, p.serveSurvey)
 	mux.HandleFunc("GET /status/{file...}", func(w http.ResponseWriter, r *http.Request) {
 		http.ServeFileFS(w, r, assets, "assets/"+cmp.Or(r.PathValue("file"), "index.html"))
@@ -85,6 +89,17 @@ func (p *page) serveSurvey(w http.ResponseWriter, r *http.Request) {
 	}
 	w.Header().Set("Content-Type", "application/x-protobuf")
 	w.Write(body)
+}
+
+func (p *page) serveUsage(w http.ResponseWriter, r *http.Request) {
+	if prefix, err := usageview.ParsePrefix(r.URL.Query().Get("prefix")); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+	} else if report, err := p.usage.Scan(r.Context(), usage.Query{Prefix: prefix, Depth: 1, Top: 20, Rates: true}); err != nil {
+		http.Error(w, err.Error(), http.StatusServiceUnavailable)
+	} else {
+		w.Header().Set("Content-Type", "application/json")
+		_ = json.NewEncoder(w).Encode(usageview.New(report)) // fails only if the viewer has gone
+	}
 }
 
 func (p *page) serveView(w http.ResponseWriter, r *http.Request) {

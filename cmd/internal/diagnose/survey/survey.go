@@ -18,6 +18,7 @@ import (
 
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/diagnose/doctor"
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/diagnose/health"
 	"braid/cmd/internal/diagnose/latency"
@@ -27,6 +28,7 @@ import (
 	"braid/cmd/internal/peercall"
 	"braid/cmd/internal/standby/standbypb"
 	"braid/cmd/internal/store"
+	"braid/cmd/internal/usage"
 	"braid/gateway"
 	"braid/gateway/auth"
 	"braid/leasesvc"
@@ -84,6 +86,7 @@ type Config struct {
 	Health    *health.Monitor
 	Zones     *zones.Tracker
 	Requests  *latency.Counter
+	Usage     *usage.Service
 	Logger    *zap.Logger
 
 	// What the process may use, and the CPU time that it has used.
@@ -109,6 +112,7 @@ type Service struct {
 
 	mu      sync.Mutex
 	running *observation
+	usage   *measurement
 }
 
 // New registers the handlers for peers.
@@ -129,6 +133,7 @@ func (s *Service) Start() {
 
 // Examine implements doctorpb.DoctorServer. A member that fails to report has an error in its place.
 func (s *Service) Examine(ctx context.Context, req *doctorpb.ExamineRequest) (*doctorpb.Survey, error) {
+	deadline := time.Now().Add(Observation + responseTimeout)
 	enabled, fence := s.cfg.Users.Enabled() // first, because the node may catch up during the observation
 	reports, errs := nodeReportCall.CallAll(ctx, s.cfg.Peers, s.cfg.Peers.Members(), req)
 	failures := map[raftid.StoreID]string{}
@@ -150,6 +155,9 @@ func (s *Service) Examine(ctx context.Context, req *doctorpb.ExamineRequest) (*d
 	survey := s.layout() // now, so that it is as new as the reports
 	for _, m := range survey.Members {
 		m.Report, m.Error = reports[raftid.StoreID(m.Id)], failures[raftid.StoreID(m.Id)]
+	}
+	if doctor.LacksSpace(survey) {
+		survey.Usage, survey.UsageError = s.recentUsage(deadline)
 	}
 	return survey, nil
 }

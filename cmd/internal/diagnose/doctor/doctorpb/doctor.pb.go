@@ -11,6 +11,7 @@ package doctorpb
 import (
 	adminpb "braid/cmd/internal/admin/adminpb"
 	standbypb "braid/cmd/internal/standby/standbypb"
+	usagepb "braid/cmd/internal/usage/usagepb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -126,8 +127,11 @@ type Survey struct {
 	ClusterVersion uint32 `protobuf:"varint,7,opt,name=cluster_version,json=clusterVersion,proto3" json:"cluster_version,omitempty"`
 	PdVoters       uint32 `protobuf:"varint,8,opt,name=pd_voters,json=pdVoters,proto3" json:"pd_voters,omitempty"` // that the group should have
 	RegionVoters   uint32 `protobuf:"varint,9,opt,name=region_voters,json=regionVoters,proto3" json:"region_voters,omitempty"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Only while space is short: all keys at depths 1 and 2, or why they could not be measured.
+	Usage         []*usagepb.Report `protobuf:"bytes,10,rep,name=usage,proto3" json:"usage,omitempty"`
+	UsageError    string            `protobuf:"bytes,11,opt,name=usage_error,json=usageError,proto3" json:"usage_error,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Survey) Reset() {
@@ -221,6 +225,20 @@ func (x *Survey) GetRegionVoters() uint32 {
 		return x.RegionVoters
 	}
 	return 0
+}
+
+func (x *Survey) GetUsage() []*usagepb.Report {
+	if x != nil {
+		return x.Usage
+	}
+	return nil
+}
+
+func (x *Survey) GetUsageError() string {
+	if x != nil {
+		return x.UsageError
+	}
+	return ""
 }
 
 type Member struct {
@@ -1722,8 +1740,8 @@ var File_cmd_internal_diagnose_doctor_doctorpb_doctor_proto protoreflect.FileDes
 
 const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\n" +
-	"2cmd/internal/diagnose/doctor/doctorpb/doctor.proto\x12\x0fbraid.doctor.v1\x1a&cmd/internal/admin/adminpb/admin.proto\x1a*cmd/internal/admin/adminpb/scheduler.proto\x1a,cmd/internal/standby/standbypb/standby.proto\"\x10\n" +
-	"\x0eExamineRequest\"\xef\x02\n" +
+	"2cmd/internal/diagnose/doctor/doctorpb/doctor.proto\x12\x0fbraid.doctor.v1\x1a&cmd/internal/admin/adminpb/admin.proto\x1a*cmd/internal/admin/adminpb/scheduler.proto\x1a,cmd/internal/standby/standbypb/standby.proto\x1a&cmd/internal/usage/usagepb/usage.proto\"\x10\n" +
+	"\x0eExamineRequest\"\xbe\x03\n" +
 	"\x06Survey\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12+\n" +
@@ -1734,7 +1752,11 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\aregions\x18\x06 \x03(\v2\x16.braid.doctor.v1.GroupR\aregions\x12'\n" +
 	"\x0fcluster_version\x18\a \x01(\rR\x0eclusterVersion\x12\x1b\n" +
 	"\tpd_voters\x18\b \x01(\rR\bpdVoters\x12#\n" +
-	"\rregion_voters\x18\t \x01(\rR\fregionVoters\"\xc2\x01\n" +
+	"\rregion_voters\x18\t \x01(\rR\fregionVoters\x12,\n" +
+	"\x05usage\x18\n" +
+	" \x03(\v2\x16.braid.usage.v1.ReportR\x05usage\x12\x1f\n" +
+	"\vusage_error\x18\v \x01(\tR\n" +
+	"usageError\"\xc2\x01\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -1915,43 +1937,45 @@ var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(*Requests)(nil),                        // 20: braid.doctor.v1.Requests
 	nil,                                     // 21: braid.doctor.v1.NodeReport.DownSinceEntry
 	(*History_Period)(nil),                  // 22: braid.doctor.v1.History.Period
-	(*adminpb.Peer)(nil),                    // 23: braid.admin.v1.Peer
-	(*adminpb.SchedulerStatusResponse)(nil), // 24: braid.admin.v1.SchedulerStatusResponse
-	(*standbypb.StatusResponse)(nil),        // 25: braid.standby.v1.StatusResponse
+	(*usagepb.Report)(nil),                  // 23: braid.usage.v1.Report
+	(*adminpb.Peer)(nil),                    // 24: braid.admin.v1.Peer
+	(*adminpb.SchedulerStatusResponse)(nil), // 25: braid.admin.v1.SchedulerStatusResponse
+	(*standbypb.StatusResponse)(nil),        // 26: braid.standby.v1.StatusResponse
 }
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
 	3,  // 0: braid.doctor.v1.Survey.members:type_name -> braid.doctor.v1.Member
 	4,  // 1: braid.doctor.v1.Survey.pd:type_name -> braid.doctor.v1.Group
 	4,  // 2: braid.doctor.v1.Survey.regions:type_name -> braid.doctor.v1.Group
-	5,  // 3: braid.doctor.v1.Member.report:type_name -> braid.doctor.v1.NodeReport
-	23, // 4: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
-	7,  // 5: braid.doctor.v1.NodeReport.replicas:type_name -> braid.doctor.v1.Replica
-	10, // 6: braid.doctor.v1.NodeReport.observed:type_name -> braid.doctor.v1.Activity
-	10, // 7: braid.doctor.v1.NodeReport.recent:type_name -> braid.doctor.v1.Activity
-	11, // 8: braid.doctor.v1.NodeReport.disk:type_name -> braid.doctor.v1.Disk
-	12, // 9: braid.doctor.v1.NodeReport.storage:type_name -> braid.doctor.v1.Storage
-	13, // 10: braid.doctor.v1.NodeReport.memory:type_name -> braid.doctor.v1.Memory
-	14, // 11: braid.doctor.v1.NodeReport.watch_backlogs:type_name -> braid.doctor.v1.WatchBacklog
-	15, // 12: braid.doctor.v1.NodeReport.hot_keys:type_name -> braid.doctor.v1.KeyLoad
-	16, // 13: braid.doctor.v1.NodeReport.alarms:type_name -> braid.doctor.v1.Alarm
-	24, // 14: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
-	9,  // 15: braid.doctor.v1.NodeReport.faults:type_name -> braid.doctor.v1.ReplicaFault
-	25, // 16: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
-	21, // 17: braid.doctor.v1.NodeReport.down_since:type_name -> braid.doctor.v1.NodeReport.DownSinceEntry
-	6,  // 18: braid.doctor.v1.NodeReport.overload:type_name -> braid.doctor.v1.Overload
-	8,  // 19: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
-	8,  // 20: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
-	0,  // 21: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
-	22, // 22: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
-	19, // 23: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
-	20, // 24: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
-	1,  // 25: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
-	2,  // 26: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
-	26, // [26:27] is the sub-list for method output_type
-	25, // [25:26] is the sub-list for method input_type
-	25, // [25:25] is the sub-list for extension type_name
-	25, // [25:25] is the sub-list for extension extendee
-	0,  // [0:25] is the sub-list for field type_name
+	23, // 3: braid.doctor.v1.Survey.usage:type_name -> braid.usage.v1.Report
+	5,  // 4: braid.doctor.v1.Member.report:type_name -> braid.doctor.v1.NodeReport
+	24, // 5: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
+	7,  // 6: braid.doctor.v1.NodeReport.replicas:type_name -> braid.doctor.v1.Replica
+	10, // 7: braid.doctor.v1.NodeReport.observed:type_name -> braid.doctor.v1.Activity
+	10, // 8: braid.doctor.v1.NodeReport.recent:type_name -> braid.doctor.v1.Activity
+	11, // 9: braid.doctor.v1.NodeReport.disk:type_name -> braid.doctor.v1.Disk
+	12, // 10: braid.doctor.v1.NodeReport.storage:type_name -> braid.doctor.v1.Storage
+	13, // 11: braid.doctor.v1.NodeReport.memory:type_name -> braid.doctor.v1.Memory
+	14, // 12: braid.doctor.v1.NodeReport.watch_backlogs:type_name -> braid.doctor.v1.WatchBacklog
+	15, // 13: braid.doctor.v1.NodeReport.hot_keys:type_name -> braid.doctor.v1.KeyLoad
+	16, // 14: braid.doctor.v1.NodeReport.alarms:type_name -> braid.doctor.v1.Alarm
+	25, // 15: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
+	9,  // 16: braid.doctor.v1.NodeReport.faults:type_name -> braid.doctor.v1.ReplicaFault
+	26, // 17: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
+	21, // 18: braid.doctor.v1.NodeReport.down_since:type_name -> braid.doctor.v1.NodeReport.DownSinceEntry
+	6,  // 19: braid.doctor.v1.NodeReport.overload:type_name -> braid.doctor.v1.Overload
+	8,  // 20: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
+	8,  // 21: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
+	0,  // 22: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
+	22, // 23: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
+	19, // 24: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
+	20, // 25: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
+	1,  // 26: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
+	2,  // 27: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
+	27, // [27:28] is the sub-list for method output_type
+	26, // [26:27] is the sub-list for method input_type
+	26, // [26:26] is the sub-list for extension type_name
+	26, // [26:26] is the sub-list for extension extendee
+	0,  // [0:26] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_init() }

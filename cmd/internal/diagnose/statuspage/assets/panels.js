@@ -12,7 +12,7 @@ function fill(selector, ...children) {
 }
 
 // Each column is [title, class, function that gives an item's cell]. heading gives the content of a row before an item, if any.
-function table(selector, items, columns, heading = () => null) {
+export function table(selector, items, columns, heading = () => null) {
   const rows = (item, index) => {
     const row = el('tr', '', ...columns.map(([, className, cell]) => el('td', className, cell(item)))), content = heading(index);
     return content ? [el('tr', 'zone', Object.assign(el('th', '', ...content), {colSpan: columns.length})), row] : [row];
@@ -23,7 +23,7 @@ function table(selector, items, columns, heading = () => null) {
 }
 
 // clipped builds an element whose text may not fit.
-const clipped = (tag, className, text) => Object.assign(el(tag, className, text), {title: text});
+export const clipped = (tag, className, text) => Object.assign(el(tag, className, text), {title: text});
 
 function nodeName(view, id) {
   const node = view.nodes.find(n => n.id === id);
