@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"encoding/base64"
 	"errors"
@@ -151,7 +152,7 @@ func (a asks) request(req any) error {
 func (a asks) read(key, end []byte) error { return a.view.IsRangePermitted(a.info, key, end) }
 
 func (a asks) put(r *pb.PutRequest) error {
-	if err := a.view.IsPutPermitted(a.info, r.Key); err != nil {
+	if err := a.putKey(r.Key); err != nil {
 		return err
 	}
 	// Who attaches a key to a lease must be able to end it.
@@ -162,6 +163,9 @@ func (a asks) put(r *pb.PutRequest) error {
 }
 
 func (a asks) delete(r *pb.DeleteRangeRequest) error {
+	if err := a.reservedKey(r.Key); err != nil && len(r.RangeEnd) == 0 { // Permit looks at ranges
+		return err
+	}
 	if err := a.view.IsDeleteRangePermitted(a.info, r.Key, r.RangeEnd); err != nil || !r.PrevKv {
 		return err
 	}
@@ -196,7 +200,9 @@ func (a asks) txn(r *pb.TxnRequest) error {
 }
 
 func (a asks) readKey(key []byte) error { return a.read(key, nil) }
-func (a asks) putKey(key []byte) error  { return a.view.IsPutPermitted(a.info, key) }
+func (a asks) putKey(key []byte) error {
+	return cmp.Or(a.view.IsPutPermitted(a.info, key), a.reservedKey(key))
+}
 
 // attached looks at the keys of a lease. Root need not, which also may what a key does not say.
 func (a asks) attached(keys [][]byte, check func(key []byte) error) error {

@@ -141,7 +141,11 @@ func (c *call) finish(resp any, err error) (any, error) {
 	s, ctx := c.s, c.in.ctx
 	c.slot.leave(s.limits, err)
 	if req, ok := c.req.(proto.Message); ok && c.times != nil {
-		s.observeKey(req, &c.slot)
+		if s.observeKey(req, &c.slot); c.slot.taken && s.limited() && (err == nil || !served(err)) {
+			key, _ := firstKey(req)
+			m, _ := resp.(proto.Message)
+			s.cfg.Limiter.Done(key, req, m)
+		}
 	}
 	stages := c.trace.Finish()
 	exportStages(ctx, c.req, stages)
@@ -173,5 +177,11 @@ func (c *call) permitted(ctx context.Context) context.Context {
 
 // Permit implements router.Permitter.
 func (c *call) Permit(ctx context.Context, least pdpb.Fence) (pdpb.Fence, error) {
-	return c.s.checkPermit(ctx, least, func(a asks) error { return a.request(c.req) })
+	return c.s.checkPermit(ctx, least, func(a asks) error {
+		err := a.request(c.req)
+		if req, ok := c.req.(proto.Message); ok && err == nil && noLimitsIn(req) != nil && a.admin() != nil {
+			return errSpansLimits
+		}
+		return err
+	})
 }

@@ -95,8 +95,9 @@ type Config struct {
 
 	// Membership serves the member changes of the Cluster service. Nil: they answer Unimplemented.
 	Membership Membership
-	// Guard is optional.
-	Guard Guard
+	// Guard and Limiter are optional.
+	Guard   Guard
+	Limiter Limiter
 
 	// Registry receives the metrics and is what /metrics shows. Nil: a new one.
 	Registry *prometheus.Registry

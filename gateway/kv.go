@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -22,7 +23,7 @@ func (k *kvServer) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	if err := checkRange(r); err != nil {
 		return nil, err
 	}
-	if err := c.admit(admission.FlowOf(r.Key)); err != nil {
+	if err := c.admit(admission.FlowOf(r.Key), r.Key); err != nil {
 		return nil, err
 	}
 	resp, err := k.s.cfg.KV.Range(c.permitted(ctx), r)
@@ -34,18 +35,23 @@ func (k *kvServer) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	return resp, nil
 }
 
-func (k *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServer) error {
+func (k *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServer) (err error) {
 	if err := checkRangeStream(r); err != nil {
 		return err
 	}
 	var place slot
 	defer k.s.observeKey(r, &place)
-	if err := k.s.limits.enter(stream.Context(), admission.FlowOf(r.Key), &place); err != nil {
+	ctx, flow := k.s.permit(stream.Context(), func(a asks) error { return a.read(r.Key, r.RangeEnd) }), admission.FlowOf(r.Key)
+	if k.s.limited() {
+		if flow, err = k.s.limitedFlow(ctx, r.Key, &place); err != nil {
+			return err
+		}
+	}
+	if err := k.s.limits.enter(stream.Context(), flow, &place); err != nil {
 		return err
 	}
 	defer k.s.limits.gate.Leave(&place.Request, false)
 	k.s.metrics.ranges.Inc()
-	ctx := k.s.permit(stream.Context(), func(a asks) error { return a.read(r.Key, r.RangeEnd) })
 	return toStatus(k.s.streamRange(ctx, r, stream))
 }
 
@@ -73,6 +79,13 @@ func (k *kvServer) DeleteRange(ctx context.Context, r *pb.DeleteRangeRequest) (*
 		return nil, err
 	}
 	resp, err := k.s.cfg.KV.DeleteRange(c.permitted(ctx), r)
+	if errors.Is(err, errSpansLimits) {
+		var outer *pb.TxnResponse
+		if outer, err = c.sparingLimits(ctx, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: r}}); err == nil {
+			resp = outer.Responses[0].GetResponseDeleteRange()
+			resp.Header = outer.Header
+		}
+	}
 	if err != nil {
 		return nil, toStatus(err)
 	}
@@ -86,7 +99,7 @@ func (k *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	var err error
 	if invalid == nil && router.ReadOnly(r) { // never proposed in etcd, so its size is not limited
 		key, _ := firstKey(r)
-		err = c.admit(admission.FlowOf(key))
+		err = c.admit(admission.FlowOf(key), key)
 	} else {
 		ctx, err = c.admitWrite(ctx, r, cost(r), invalid)
 	}
@@ -94,6 +107,13 @@ func (k *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 		return nil, err
 	}
 	resp, err := k.s.cfg.KV.Txn(c.permitted(ctx), r)
+	if errors.Is(err, errSpansLimits) {
+		var outer *pb.TxnResponse
+		if outer, err = c.sparingLimits(ctx, &pb.RequestOp{Request: &pb.RequestOp_RequestTxn{RequestTxn: r}}); err == nil {
+			resp = outer.Responses[0].GetResponseTxn()
+			resp.Header = outer.Header
+		}
+	}
 	if err != nil {
 		return nil, c.writeStatus(ctx, err)
 	}
@@ -103,7 +123,7 @@ func (k *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 }
 
 func (k *kvServer) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
-	if err := callOf(ctx).admit(compactionFlow); err != nil {
+	if err := callOf(ctx).admit(compactionFlow, nil); err != nil {
 		return nil, err
 	}
 	if err := k.s.confirmed(ctx, all(asks.admin, asks.sound)); err != nil {

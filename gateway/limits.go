@@ -95,7 +95,7 @@ func (l *limits) enter(ctx context.Context, flow []byte, s *slot) error {
 	patience := min(l.patience, most)
 	r.Slack = most - patience
 	waited, err := l.gate.Enter(ctx, flow, r, patience)
-	if s.waited = waited; waited > 0 {
+	if s.waited += waited; waited > 0 {
 		l.waits.Observe(waited.Seconds())
 	}
 	switch {
@@ -155,13 +155,19 @@ func served(err error) bool {
 	return true
 }
 
-// admit takes the call's place among the requests in flight, until its handler returns. Only writes wait for it.
-func (c *call) admit(flow []byte) error {
+// admit takes the call's place among the requests in flight, until its handler returns. Only writes wait for it. key is
+// the request's first, if it has one, and a limit on it may change the flow.
+func (c *call) admit(flow, key []byte) (err error) {
 	if p, ok := peer.FromContext(c); ok && !c.slot.grows {
 		// A lock would stay held if the lock service could not delete its key. Only a new attempt may be refused.
 		c.slot.Vital = p.Addr == auth.ForwarderAddr{}
 	}
-	err := c.s.limits.enter(c, flow, &c.slot)
+	if key != nil && c.s.limited() {
+		if flow, err = c.s.limitedFlow(c.permitted(c), key, &c.slot); err != nil {
+			return err
+		}
+	}
+	err = c.s.limits.enter(c, flow, &c.slot)
 	c.slot.taken = err == nil
 	return err
 }
@@ -172,7 +178,7 @@ func (c *call) admitLeaseWrite(id int64) error {
 	if l, ok := c.s.cfg.Leases.(leaseLocator); ok && id != 0 {
 		c.slot.Region = uint64(l.Region(id))
 	}
-	return c.admit(leaseFlow)
+	return c.admit(leaseFlow, nil)
 }
 
 // admitWrite admits a write before anything can block, and returns the context for the rest of it. cost is how much
@@ -187,12 +193,14 @@ func (c *call) admitWrite(ctx context.Context, r proto.Message, cost int64, inva
 		c.slot.regions, c.slot.key = l, key
 		c.slot.Region, c.slot.Locator = c.slot.Locate(), &c.slot
 	}
-	if err := c.admit(admission.FlowOf(key)); err != nil {
+	if err := c.admit(admission.FlowOf(key), key); err != nil {
 		return nil, cmp.Or(invalid, err)
 	}
 	ctx, err := c.claimSpace(ctx, cost)
 	if err = cmp.Or(err, invalid); err == nil && size > c.s.cfg.MaxRequestBytes {
 		err = rpctypes.ErrGRPCRequestTooLarge
+	} else if err == nil && cost > 0 && c.s.limited() {
+		err = c.writeStatus(ctx, c.s.cfg.Limiter.Check(c.permitted(ctx), r))
 	}
 	return ctx, err
 }

@@ -49,6 +49,17 @@ func CheckPermit(ctx context.Context) error {
 	return err
 }
 
+// CheckPermit is the function CheckPermit, but confirms the users and roles before it refuses.
+func (r *Router) CheckPermit(ctx context.Context) error {
+	if CheckPermit(ctx) == nil {
+		return nil
+	}
+	timed, cancel := r.deadline(ctx)
+	defer cancel()
+	_, err := r.permitted(timed, 0)
+	return settle(ctx, err)
+}
+
 // KeysPermit returns the permit of a request that deletes some keys which it does not name.
 type KeysPermit func(keys [][]byte) Permit
 

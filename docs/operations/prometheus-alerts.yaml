@@ -232,6 +232,19 @@ groups:
           summary: "{{ $labels.job }} recorded a hole or found a damaged object in the last day."
           runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#continuous-backup
 
+  - name: braid-limits
+    rules:
+      - alert: BraidPrefixNearlyFull
+        # The range bridges a change of PD's leader.
+        expr: |
+          max by (job, limit) (max_over_time(braid_limit_used_bytes[1m]))
+          / max by (job, limit) (max_over_time(braid_limit_size_bytes[1m])) > 0.8
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "A prefix of the limit {{ $labels.limit }} uses {{ $value | humanizePercentage }} of its quota."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#resources
+
   - name: braid-standby
     rules:
       - alert: BraidStandbyLagging

@@ -1,7 +1,7 @@
 // Package admission decides when a gateway starts a request; see docs/design/overload.md.
 //
 // Writes beyond a window wait here, so that the queues inside the cluster stay short. Flows, which are key prefixes,
-// share the window and the room for waiting requests equally. A Queue is the deterministic core, and takes time as an
+// share the window and the room for waiting requests. A Queue is the deterministic core, and takes time as an
 // input. A Gate runs one for goroutines.
 package admission
 
@@ -39,6 +39,8 @@ type Request struct {
 	// Units is a write's work. A request with none never waits.
 	Units int64
 	Bytes int64
+	// Weight is the share of its flow, relative to others. Zero means one.
+	Weight int64
 	// Region is where a write will probably go. A wrong guess affects only how soon it starts.
 	Region uint64
 	// Locator, if set, updates Region when a waiter's turn comes, since the region may have split meanwhile.
@@ -75,6 +77,7 @@ type flow struct {
 	// requests, bytes and units are of all its requests; a request without units counts as one.
 	requests, bytes, units int64
 	running                int64 // units that count against the window
+	weight                 int64 // of its newest request
 	turn                   uint64
 	waiters                *btree.BTreeG[*Request] // without those that are parked
 }
@@ -114,7 +117,7 @@ type Queue struct {
 	running, lightRunning  int64 // units; those of stalled regions do not count
 	seq                    uint64
 
-	// turns has the flows with waiters, the one with the fewest running units first.
+	// turns has the flows with waiters, the one with the fewest running units for its weight first.
 	turns    *btree.BTreeG[*flow]
 	longest  *flow // the flow with the most waiters, when one of them last arrived
 	expiries *btree.BTreeG[*Request]
@@ -130,7 +133,7 @@ func NewQueue(l Limits, decided func(*Request)) *Queue {
 	return &Queue{
 		limits: l, decided: decided, window: window{roundTripMax: l.RoundTripMax}, flows: map[uint64]*flow{}, lanes: map[uint64]*lane{},
 		turns: btree.NewG(treeDegree, func(a, b *flow) bool {
-			return cmp.Or(cmp.Compare(a.running, b.running), cmp.Compare(a.turn, b.turn)) < 0
+			return cmp.Or(cmp.Compare(a.running*b.weight, b.running*a.weight), cmp.Compare(a.turn, b.turn)) < 0
 		}),
 		expiries: btree.NewG(treeDegree, func(a, b *Request) bool {
 			return cmp.Or(cmp.Compare(a.StartBy, b.StartBy), cmp.Compare(a.seq, b.seq)) < 0
@@ -146,6 +149,9 @@ func (q *Queue) Arrive(now time.Duration, name []byte, r *Request) State {
 	r.seq, r.since, r.flow, r.light, r.late = q.seq, now, q.flowOf(name), false, false
 	q.hold(r, 1)
 	f := r.flow
+	if weight := max(r.Weight, 1); f.weight != weight {
+		q.change(f, func() { f.weight = weight })
+	}
 	light := f.units*lightShare*int64(len(q.flows)) <= q.units
 	if !q.makeRoom(r, light) {
 		q.leave(r, Displaced)

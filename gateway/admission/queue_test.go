@@ -22,6 +22,7 @@ type load struct {
 	flow    string
 	clients int
 	units   int64
+	weight  int64
 	pause   time.Duration
 	regions []uint64 // drawn for each request; none means region 0
 	// hop is added to each request's time, as for a remote leader.
@@ -115,7 +116,7 @@ func (c *cluster) run(d time.Duration) {
 				c.schedule(x, c.now+x.pause)
 				continue
 			}
-			x.sent, x.Request = c.now, Request{Units: max(x.units, 1), Bytes: 256, StartBy: c.now + patience, Slack: x.slack}
+			x.sent, x.Request = c.now, Request{Units: max(x.units, 1), Bytes: 256, Weight: x.load.weight, StartBy: c.now + patience, Slack: x.slack}
 			if len(x.regions) > 0 {
 				x.Region = x.regions[c.rng.IntN(len(x.regions))]
 			}
@@ -215,6 +216,16 @@ func TestHeavyFlowsShareEqually(t *testing.T) {
 		if got := int64(l.served) * max(l.units, 1); got < 8500 || got > 11_500 {
 			t.Errorf("%s got %d of 30,000 units", l.flow, got)
 		}
+	}
+}
+
+func TestHeavyFlowsShareByWeight(t *testing.T) {
+	loads := []*load{{flow: "a/", clients: 3000}, {flow: "b/", clients: 3000, weight: 4}}
+	c := newCluster(3000, 2*ms, testLimits, loads...)
+	c.run(5 * time.Second)
+	c.run(10 * time.Second)
+	if ratio := float64(loads[1].served) / float64(loads[0].served); ratio < 3.5 || ratio > 4.5 {
+		t.Errorf("the weights 1 and 4 got %d and %d writes", loads[0].served, loads[1].served)
 	}
 }
 
@@ -396,7 +407,7 @@ func TestRandomOperations(t *testing.T) {
 			case step > 100_000:
 				t.Fatalf("seed %d: %d requests never end", seed, len(live))
 			case n < 55 && step < 3000:
-				r := &Request{Units: []int64{0, 1, 1, 1, 9, 400}[rng.IntN(6)], Bytes: rng.Int64N(700), Region: rng.Uint64N(3),
+				r := &Request{Units: []int64{0, 1, 1, 1, 9, 400}[rng.IntN(6)], Bytes: rng.Int64N(700), Region: rng.Uint64N(3), Weight: int64(step % 3),
 					StartBy: now + time.Duration(rng.IntN(3000))*ms, Slack: time.Duration(rng.IntN(2)) * time.Second, Vital: rng.IntN(30) == 0}
 				if q.Arrive(now, fmt.Append(nil, rng.IntN(1+rng.IntN(6))), r) == Displaced && r.Vital {
 					t.Fatalf("seed %d: a vital request was refused", seed)

@@ -81,9 +81,10 @@ const (
 	Suspect      = 138 // the receiver's replica differs from the majority
 )
 
-// Administration (151 to 153).
+// Administration (151 to 160).
 const (
 	DescribeReplicas = 151 // term, position and size of the receiver's replicas
 	InspectSurvivors = 152 // what the receiver holds of regions that lost members; cluster version 5
 	StandbyStatus    = 153 // how far a standby's leader has followed its source; cluster version 6
+	LimitUpdate      = 160 // exchange the limits on prefixes for counters; older releases refuse it
 )

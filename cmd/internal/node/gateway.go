@@ -15,6 +15,7 @@ import (
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/diagnose/statuspage"
+	"braid/cmd/internal/limit/limitpb"
 	"braid/cmd/internal/rescue/backup"
 	"braid/cmd/internal/standby/standbypb"
 	"braid/cmd/internal/usage"
@@ -47,7 +48,7 @@ func (n *Node) startGateway() error {
 		return err
 	}
 	gw, err := gateway.New(gateway.Config{
-		Auth: n.users, KV: n.router, Leases: n.leases, Cluster: &clusterView{n.store.Disk, n}, Membership: n.membership, Guard: n.standby, Logger: n.log, Registry: n.registry, Storage: n.metrics.storage,
+		Auth: n.users, KV: n.router, Leases: n.leases, Cluster: &clusterView{n.store.Disk, n}, Membership: n.membership, Guard: n.standby, Limiter: n.limits, Logger: n.log, Registry: n.registry, Storage: n.metrics.storage,
 		ExtensiveMetrics: cfg.Metrics == "extensive", MaxRequestBytes: int(cfg.MaxRequestBytes), MaxTxnOps: int(cfg.MaxTxnOps),
 		MaxConcurrentStreams: cfg.MaxConcurrentStreams, RequestTimeout: timeout,
 		MaxInFlight: n.memory.Requests, MaxInFlightBytes: n.memory.Writes, Memory: n.gatewayMemory(),
@@ -61,6 +62,7 @@ func (n *Node) startGateway() error {
 		Register: func(s grpc.ServiceRegistrar) {
 			adminpb.RegisterAdminServer(s, n.admin)
 			doctorpb.RegisterDoctorServer(s, n.survey)
+			limitpb.RegisterLimitsServer(s, n.limits)
 			usagepb.RegisterUsageServer(s, n.usage)
 			backups := &backup.Server{ClusterID: n.cluster, Source: n.router, Auth: n.users.Settings, Regions: n.oracle.Regions,
 				Deletions: gateway.Deletions(n.watches, n.users), Logger: n.log}
@@ -104,6 +106,7 @@ func (n *Node) serveClients() error {
 			},
 		}.Run)
 	}
+	n.tasks.Go(n.limits.Run)
 	n.serving.Store(true)
 	n.gateway.Open()
 	n.onClose(n.stopGateway) // again, so that it stops before what has started since

@@ -94,8 +94,10 @@ func TestClusterMetrics(t *testing.T) {
 		})
 	}
 	c.awaitSeries(c.manualFile("grafana-dashboard.json"), false)
-	// Only a continuous backup and a standby have the series of those groups; their tests check them.
-	alerts := c.alertGroups(func(name string) bool { return name != "braid-backup" && name != "braid-standby" })
+	// Only a continuous backup, a standby and a cluster with limits have the series of those groups; their tests check them.
+	alerts := c.alertGroups(func(name string) bool {
+		return name != "braid-backup" && name != "braid-standby" && name != "braid-limits"
+	})
 	// Likewise the recovery suite, which has a region with too few voters.
 	c.awaitSeries(strings.ReplaceAll(alerts, "braid_region_missing_voters", ""), false)
 

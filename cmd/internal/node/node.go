@@ -25,6 +25,7 @@ import (
 	"braid/cmd/internal/diagnose/zones"
 	"braid/cmd/internal/disk/datadir"
 	"braid/cmd/internal/disk/diskwatch"
+	"braid/cmd/internal/limit"
 	"braid/cmd/internal/member/admission"
 	"braid/cmd/internal/member/members"
 	"braid/cmd/internal/member/peering"
@@ -89,6 +90,7 @@ type Node struct {
 
 	admin      *admin.Server
 	usage      *usage.Service
+	limits     *limit.Service
 	membership *members.Service
 	recovery   *online.Service
 	standby    *standby.Service

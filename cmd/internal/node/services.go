@@ -12,6 +12,7 @@ import (
 	"braid/cmd/internal/diagnose/health"
 	"braid/cmd/internal/diagnose/survey"
 	"braid/cmd/internal/diagnose/zones"
+	"braid/cmd/internal/limit"
 	"braid/cmd/internal/oracle"
 	"braid/cmd/internal/rescue/integrity"
 	"braid/cmd/internal/rescue/online"
@@ -69,6 +70,11 @@ func (n *Node) openServices(dial transport.Config) error {
 		Delay: leaseOptions(n.cfg.ElectionTimeout()).RecoveryDelay(),
 	})
 	n.openStandby()
+	n.limits = limit.New(limit.Config{
+		Peers: n.peers, NameOf: n.peering.NameOf, Leader: n.oracle.Leader, Writable: n.standby.Writable, Revision: n.current,
+		Range: n.router.Range, Permit: n.router.CheckPermit, Scan: n.usage.Scan, WaitingMax: int64(n.memory.Requests), RequestTimeout: n.requestTimeout(), Logger: n.log,
+	})
+	n.registry.MustRegister(n.limits)
 	n.openDiagnostics()
 	n.superviseRepair()
 	return nil
@@ -207,7 +213,7 @@ func (n *Node) openDiagnostics() {
 		ClusterID: n.cluster, Flags: n.cfg, Peers: n.peers, Network: n.net, Oracle: n.oracle, Store: n.store, Raft: n.raft, Host: n.host,
 		WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk, Watches: n.watches, Leases: n.leases, Users: n.users,
 		Health: n.health, Logger: n.log, Serving: n.serving.Load, Revision: n.current, Scheduler: n.membership.SchedulerStatus,
-		Standby: n.standby.Report, Zones: n.zones, Usage: n.usage, Requests: &n.latency, CPUs: n.cpus, CPUUsed: n.tuning.CPUUsed, MemoryBudget: n.memory.Bytes,
+		Standby: n.standby.Report, Zones: n.zones, Usage: n.usage, IgnoredLimits: n.limits.Ignored, Requests: &n.latency, CPUs: n.cpus, CPUUsed: n.tuning.CPUUsed, MemoryBudget: n.memory.Bytes,
 		Memory: func() budget.Stats {
 			if !n.serving.Load() { // the gateway may not exist yet
 				return budget.Stats{}

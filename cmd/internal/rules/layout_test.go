@@ -20,7 +20,7 @@ var rows = [][]string{
 	{"config", "disk", "peercall"},
 	{"cli", "oracle"},
 	{"store", "usage"},
-	{"admin", "rescue"},
+	{"admin", "limit", "rescue"},
 	{"diagnose", "member", "standby"},
 	{"cluster", "node", "rules", "sim"},
 	{"bench"},

@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/limit/limitpb"
 	"braid/cmd/internal/rescue/backup/backuppb"
 	"braid/cmd/internal/standby/standbypb"
 	"braid/cmd/internal/usage"
@@ -54,7 +55,7 @@ func needOf(method string, req any) need {
 		}
 	case pb.Watch_Watch_FullMethodName, pb.Lease_LeaseLeases_FullMethodName, pb.Maintenance_Snapshot_FullMethodName,
 		pb.Maintenance_Hash_FullMethodName, pb.Maintenance_HashKV_FullMethodName, backuppb.Backup_Export_FullMethodName,
-		usagepb.Usage_Measure_FullMethodName:
+		usagepb.Usage_Measure_FullMethodName, limitpb.Limits_List_FullMethodName:
 		return needsData
 	case pb.Maintenance_Status_FullMethodName, pb.Maintenance_Alarm_FullMethodName, pb.Maintenance_Defragment_FullMethodName,
 		pb.Maintenance_MoveLeader_FullMethodName,

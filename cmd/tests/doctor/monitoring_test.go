@@ -119,6 +119,7 @@ func TestMonitoringRules(t *testing.T) {
 		"DiskSlow":               slow("braid_raftstore_wal_sync_duration_seconds"),
 		"DiskNearlyFull":         {"braid_disk_space_level{}": one},
 		"QuotaNearlyFull":        {"etcd_mvcc_db_total_size_in_use_in_bytes{}": "0.9+0x70", "etcd_server_quota_backend_bytes{}": one},
+		"PrefixNearlyFull":       {`braid_limit_used_bytes{limit="/a/"}`: "0.9+0x70", `braid_limit_size_bytes{limit="/a/"}`: one},
 		"NoSpaceAlarm":           {`etcd_debugging_server_alarms{alarm_type="NOSPACE"}`: one},
 		"WriteStalls":            {"braid_mvcc_engine_write_stalls_total{}": rising},
 		"Overloaded":             {`braid_admission_refused_total{reason="waited"}`: rising, `braid_admission_refused_total{reason="full"}`: zero},

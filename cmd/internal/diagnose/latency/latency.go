@@ -7,6 +7,7 @@ package latency
 import (
 	"math"
 	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/limit"
 )
 
 // Bucket i ends at firstBound times the square root of two to the power of i. The last one, at 17 s, also takes the rest.
@@ -45,7 +47,11 @@ func (c *Counter) Observe(method string, took time.Duration, err error) {
 	case pb.KV_Range_FullMethodName:
 		histogram = &c.reads
 	}
-	switch status.Code(err) {
+	code := status.Code(err)
+	if code == codes.ResourceExhausted && strings.Contains(err.Error(), limit.QuotaExceeded) { // not the cluster's fault
+		code = codes.OutOfRange
+	}
+	switch code {
 	case codes.OK:
 		i, _ := slices.BinarySearch(bounds[:buckets-1], took)
 		histogram[i].Add(1)

@@ -95,12 +95,14 @@ type Config struct {
 	CPUUsed      func() time.Duration
 
 	// Serving reports whether the node serves clients, and Memory what their responses take.
-	Serving   func() bool
-	Memory    func() budget.Stats
-	Overload  func() gateway.Overload
-	Revision  func() mvcc.Revision
-	Standby   func() *standbypb.StatusResponse
-	Scheduler func(context.Context) (*adminpb.SchedulerStatusResponse, error)
+	Serving  func() bool
+	Memory   func() budget.Stats
+	Overload func() gateway.Overload
+	Revision func() mvcc.Revision
+	Standby  func() *standbypb.StatusResponse
+	// IgnoredLimits names the malformed limits.
+	IgnoredLimits func() []string
+	Scheduler     func(context.Context) (*adminpb.SchedulerStatusResponse, error)
 }
 
 // Service is safe for concurrent use.

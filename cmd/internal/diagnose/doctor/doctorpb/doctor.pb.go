@@ -429,6 +429,7 @@ type NodeReport struct {
 	Standby       *standbypb.StatusResponse        `protobuf:"bytes,22,opt,name=standby,proto3" json:"standby,omitempty"`                                                                                                  // absent if the cluster never was a standby
 	DownSince     map[uint64]int64                 `protobuf:"bytes,23,rep,name=down_since,json=downSince,proto3" json:"down_since,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by member: when the node lost it, in Unix milliseconds
 	Overload      *Overload                        `protobuf:"bytes,24,opt,name=overload,proto3" json:"overload,omitempty"`                                                                                                // absent from older releases
+	IgnoredLimits []string                         `protobuf:"bytes,30,rep,name=ignored_limits,json=ignoredLimits,proto3" json:"ignored_limits,omitempty"`                                                                 // from PD's leader; printable
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -627,6 +628,13 @@ func (x *NodeReport) GetDownSince() map[uint64]int64 {
 func (x *NodeReport) GetOverload() *Overload {
 	if x != nil {
 		return x.Overload
+	}
+	return nil
+}
+
+func (x *NodeReport) GetIgnoredLimits() []string {
+	if x != nil {
+		return x.IgnoredLimits
 	}
 	return nil
 }
@@ -1770,7 +1778,7 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x03 \x01(\fR\x06endKey\x12*\n" +
-	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xf1\b\n" +
+	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\x98\t\n" +
 	"\n" +
 	"NodeReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x12\n" +
@@ -1799,7 +1807,8 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\astandby\x18\x16 \x01(\v2 .braid.standby.v1.StatusResponseR\astandby\x12I\n" +
 	"\n" +
 	"down_since\x18\x17 \x03(\v2*.braid.doctor.v1.NodeReport.DownSinceEntryR\tdownSince\x125\n" +
-	"\boverload\x18\x18 \x01(\v2\x19.braid.doctor.v1.OverloadR\boverload\x1a<\n" +
+	"\boverload\x18\x18 \x01(\v2\x19.braid.doctor.v1.OverloadR\boverload\x12%\n" +
+	"\x0eignored_limits\x18\x1e \x03(\tR\rignoredLimits\x1a<\n" +
 	"\x0eDownSinceEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"y\n" +

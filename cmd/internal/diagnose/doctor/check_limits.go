@@ -1,0 +1,14 @@
+package doctor
+
+// malformedLimits reports the limits that PD's leader ignores. It has escaped their names.
+func (c *Cluster) malformedLimits() []Finding {
+	for _, m := range c.reporters {
+		if ignored := m.Report.IgnoredLimits; len(ignored) > 0 {
+			return []Finding{{
+				Code: "malformed-limit", Severity: Warning, Area: MVCC, Summary: "the cluster ignores " + Count(len(ignored), "malformed limit"), Evidence: ignored,
+				Next: []Step{{"Set each again, or give its name with the quotes to braid limit remove.", "braid limit list"}},
+			}}
+		}
+	}
+	return nil
+}

@@ -1,0 +1,155 @@
+package limit
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/dustin/go-humanize"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc"
+
+	"braid/cmd/internal/limit/limitpb"
+	"braid/cmd/internal/notation"
+	"braid/gateway"
+)
+
+// Command is a subcommand of braid limit. Each needs root.
+type Command func(context.Context, *grpc.ClientConn) (Listing, error)
+
+// change changes one limit. A nil value stays as it is, and zero is removed.
+type change struct {
+	pattern string
+	values  [3]*int64
+}
+
+// Set checks a pattern and the flags that were given, by name.
+func Set(pattern string, flags map[string]string) (Command, error) {
+	c := change{pattern: pattern}
+	if err := checkPattern(pattern); err != nil {
+		return nil, fmt.Errorf("%q: %w", pattern, err)
+	}
+	for i, f := range [...]struct {
+		name  string
+		parse func(string) (int64, error)
+		max   int64
+	}{{"size", notation.ParseSize, math.MaxInt64}, {"rate", notation.ParseInt, math.MaxInt64}, {"weight", notation.ParseInt, weightMax}} {
+		if text, given := flags[f.name]; text == "none" {
+			c.values[i] = new(int64)
+		} else if given {
+			n, err := f.parse(text)
+			if err == nil && (n < 1 || n > f.max) {
+				err = fmt.Errorf("must be none, or from 1 to %d", f.max)
+			}
+			if c.values[i] = &n; err != nil {
+				return nil, fmt.Errorf("--%s %q: %w", f.name, text, err)
+			}
+		}
+	}
+	if c.values == [3]*int64{} {
+		return nil, errors.New("give --size, --rate or --weight")
+	}
+	return c.apply, nil
+}
+
+// Listing is the result of each command.
+type Listing struct {
+	Limits   []*limitpb.Limit `json:"limits"`
+	Ignored  []string         `json:"ignored,omitempty"`
+	Warnings []string         `json:"warnings,omitempty"`
+}
+
+// List returns all limits.
+func List(ctx context.Context, conn *grpc.ClientConn) (Listing, error) {
+	r, err := limitpb.NewLimitsClient(conn).List(ctx, &limitpb.ListRequest{})
+	return Listing{append([]*limitpb.Limit{}, r.GetLimits()...), r.GetIgnored(), r.GetWarnings()}, err
+}
+
+// apply returns the changed limit. It replaces a malformed value.
+func (c change) apply(ctx context.Context, conn *grpc.ClientConn) (Listing, error) {
+	kv, key := pb.NewKVClient(conn), []byte(gateway.LimitsPrefix+c.pattern)
+	all, err := List(ctx, conn)
+	for err == nil {
+		var got *pb.RangeResponse
+		if got, err = kv.Range(ctx, &pb.RangeRequest{Key: key}); err != nil {
+			break
+		}
+		old := cmp.Or(got.Kvs...)
+		v, _ := parseValues(old.GetValue())
+		for i, field := range [...]*int64{&v.Size, &v.Rate, &v.Weight} {
+			*field = *cmp.Or(c.values[i], field)
+		}
+		if max(v.Size, v.Rate, v.Weight) == 0 {
+			return all, errors.New("the limit would have no value; use braid limit remove")
+		} else if old == nil && len(all.Limits)+len(all.Ignored) >= limitsMax {
+			return all, fmt.Errorf("there may be at most %d limits", limitsMax)
+		}
+		value, _ := json.Marshal(v) // three numbers
+		var resp *pb.TxnResponse
+		if resp, err = kv.Txn(ctx, &pb.TxnRequest{
+			Compare: []*pb.Compare{{Key: key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: old.GetModRevision()}}},
+			Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value}}}},
+		}); resp.GetSucceeded() {
+			return Listing{Limits: []*limitpb.Limit{{Pattern: c.pattern, Values: v}}, Warnings: all.Warnings}, nil
+		}
+	}
+	return all, err
+}
+
+// Remove deletes a limit, and returns the others. A malformed one may be named in quotes, as a listing shows it.
+func Remove(pattern string) Command {
+	if unquoted, err := strconv.Unquote(pattern); err == nil {
+		pattern = unquoted
+	}
+	return func(ctx context.Context, conn *grpc.ClientConn) (Listing, error) {
+		if _, err := List(ctx, conn); err != nil { // fails on an older node, before anything has changed
+			return Listing{}, err
+		}
+		resp, err := pb.NewKVClient(conn).DeleteRange(ctx, &pb.DeleteRangeRequest{Key: []byte(gateway.LimitsPrefix + pattern)})
+		if err != nil || resp.Deleted == 0 {
+			return Listing{}, cmp.Or(err, fmt.Errorf("there is no limit %q; braid limit list shows them", pattern))
+		}
+		return List(ctx, conn)
+	}
+}
+
+// Notes returns the lines for standard error.
+func (l Listing) Notes() (text string) {
+	for _, w := range l.Warnings {
+		text += "warning: " + w + "\n"
+	}
+	for _, ignored := range l.Ignored {
+		text += "warning: ignored limit " + ignored + "\n"
+	}
+	return text
+}
+
+// Heading names the columns of Rows.
+const Heading = "PATTERN SIZE RATE WEIGHT USED FULL"
+
+// Rows returns one row for each limit.
+func (l Listing) Rows() (rows [][]string) {
+	or := func(set bool, text string) string { return map[bool]string{true: text, false: "-"}[set] }
+	for _, limit := range l.Limits {
+		v, u := limit.Values, limit.Usage
+		used, full := humanize.IBytes(uint64(u.GetLargest())), slices.Sorted(maps.Keys(u.GetFull()))
+		if u.GetPartial() {
+			used = "at least " + used
+		}
+		if len(full) > 3 {
+			full = append(full[:2], fmt.Sprintf("and %d more", len(full)-2))
+		}
+		rows = append(rows, []string{
+			limit.Pattern, or(v.Size > 0, humanize.IBytes(uint64(v.Size))), or(v.Rate > 0, fmt.Sprint(v.Rate, "/s")), or(v.Weight > 0, fmt.Sprint(v.Weight)),
+			or(u != nil, used), or(len(full) > 0, strings.Join(full, " ")),
+		})
+	}
+	return rows
+}

@@ -1,0 +1,294 @@
+package quotas
+
+import (
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"braid/cmd/tests/etcdbin"
+	"braid/cmd/tests/proc"
+)
+
+const (
+	quota     = 256 << 10
+	splitKeys = "--region-split-keys=/t/a/5,/t/c"
+)
+
+// flood creates keys through some clients until each is refused, and fails if the last one was accepted over five
+// seconds after the quota was reached. nearly is called at nine tenths of the quota.
+func (c *cluster) flood(clients []*clientv3.Client, prefix string, nearly func()) {
+	c.t.Helper()
+	var (
+		mu            sync.Mutex
+		wg            sync.WaitGroup
+		size          int
+		reached, last time.Time
+	)
+	ctx, nearly := c.ctx(), sync.OnceFunc(nearly)
+	for _, client := range clients {
+		wg.Go(func() {
+			for proc.Wait(ctx, 20*time.Millisecond) == nil {
+				err := c.create(client, prefix)
+				if overQuota(err) {
+					return
+				} else if err != nil {
+					continue
+				}
+				mu.Lock()
+				if size, last = size+1050, time.Now(); size >= quota && reached.IsZero() {
+					reached = last
+				} else if size >= quota*9/10 {
+					nearly()
+				}
+				mu.Unlock()
+			}
+			c.t.Error("the flood was not stopped")
+		})
+	}
+	if wg.Wait(); reached.IsZero() || last.Sub(reached) > 5*time.Second {
+		c.t.Fatalf("%d bytes were accepted, until %v after the quota was reached", size, last.Sub(reached))
+	}
+	c.t.Logf("%s overshot by the writes of %v", prefix, last.Sub(reached))
+}
+
+func TestQuota(t *testing.T) {
+	for _, mode := range []string{splitKeys, "--single-group"} {
+		t.Run(mode, func(t *testing.T) {
+			c := newCluster(t, 3, mode).start()
+			clients := c.clients()
+			kv := clients[0]
+			lease := must(kv.Grant(c.ctx(), 600)).ID
+			must(kv.Put(c.ctx(), "/t/a/leader", "1", clientv3.WithLease(lease)))
+			events := kv.Watch(c.ctx(), "/t/a/leader", clientv3.WithCreatedNotify())
+			<-events
+			c.run("limit", "set", "/t/*/", "--size", "256KiB")
+			c.flood(clients, "/t/a/", func() {})
+
+			for _, client := range clients {
+				check(c.create(client, "/t/b/"))
+				check(c.create(client, "/t/direct"))
+				must(client.Put(c.ctx(), "/t/a/leader", "2", clientv3.WithLease(lease)))
+				must(client.Get(c.ctx(), "/t/a/", clientv3.WithPrefix()))
+				must(client.KeepAliveOnce(c.ctx(), lease))
+				_, grown := client.Put(c.ctx(), "/t/a/leader", strings.Repeat("v", 2000))
+				_, mixed := client.Txn(c.ctx()).Then(clientv3.OpPut("/t/b/mixed", "")).Else(clientv3.OpPut("/t/a/new", "")).Commit()
+				if !overQuota(grown) || !overQuota(mixed) || must(client.Get(c.ctx(), "/t/b/mixed")).Count != 0 {
+					t.Errorf("large growth: %v; a transaction: %v", grown, mixed)
+				}
+			}
+			if got := <-events; len(got.Events) == 0 || len(must(kv.AlarmList(c.ctx())).Alarms) != 0 {
+				t.Errorf("the watch got %v, or an alarm was raised", got)
+			}
+			if out := c.run("limit", "list"); !strings.Contains(out, `"/t/a/"`) || strings.Contains(out, "/t/b/") {
+				t.Errorf("the list does not name just the full prefix:\n%s", out)
+			}
+			c.awaitSeries(`braid_limit_full_prefixes{limit="/t/*/"} 1`, 1)
+
+			// A read point would wake a sleeping group.
+			c.eventually("an idle cluster is not read", func() bool {
+				before := c.metrics("braid_order_read_point_duration_seconds_count")
+				check(proc.Wait(c.ctx(), 2500*time.Millisecond))
+				return len(before) == 3 && slices.Equal(before, c.metrics("braid_order_read_point_duration_seconds_count"))
+			})
+
+			must(kv.Delete(c.ctx(), "/t/a/", clientv3.WithPrefix()))
+			for _, client := range clients {
+				c.eventually("the refusal ends after deletes", func() bool { return c.create(client, "/t/a/") == nil })
+			}
+			c.run("limit", "set", "/t/*/", "--size", "1KiB")
+			c.eventually("a lower quota applies", func() bool { return overQuota(c.create(kv, "/t/b/")) })
+			c.run("limit", "remove", "/t/*/")
+			c.awaitSeries("braid_limit_", 0)
+			check(c.create(kv, "/t/b/"))
+		})
+	}
+}
+
+func TestQuotaHolds(t *testing.T) {
+	c := newCluster(t, 3, splitKeys).start()
+	c.run("limit", "set", "/t/*/", "--size", "256KiB")
+	c.flood(c.clients(), "/t/a/", func() {})
+
+	t.Log("failover, while one prefix is full and another is about to be")
+	leader := c.leader()
+	others := slices.Delete(c.clients(), slices.Index(c.Nodes, leader), slices.Index(c.Nodes, leader)+1)
+	flooded := make(chan struct{})
+	var probes sync.WaitGroup
+	defer probes.Wait()
+	stop := sync.OnceFunc(func() { close(flooded) })
+	defer stop()
+	for _, client := range others {
+		probes.Go(func() {
+			for {
+				select {
+				case <-flooded:
+					return
+				case <-time.After(20 * time.Millisecond):
+				}
+				if c.create(client, "/t/a/") == nil {
+					t.Error("a full prefix grew during the failover")
+					return
+				}
+			}
+		})
+	}
+	c.flood(others, "/t/b/", func() { check(leader.Kill()) })
+	stop()
+	probes.Wait()
+
+	t.Log("restart of one node, and of all")
+	check(leader.Start(c.ctx()))
+	c.flood([]*clientv3.Client{c.dial(leader, "")}, "/t/c/", func() {})
+	check(c.Kill())
+	c.start().holds("/t/a/")
+
+	t.Log("backup and restore")
+	backup := filepath.Join(t.TempDir(), "backup")
+	c.run("backup", backup)
+	restored := newCluster(t, 1)
+	c.run("restore", backup, "--data-dir", restored.Nodes[0].DataDir())
+	restored.start().holds("/t/a/")
+	check(restored.Kill())
+
+	t.Log("promotion")
+	standby := newCluster(t, 1, "--standby-of="+c.Nodes[0].ClientURL()).start()
+	standby.eventually("the standby follows", func() bool { out, _ := standby.try("standby", "status"); return strings.Contains(out, "following") })
+	standby.run("standby", "promote", "--yes", "--fence-timeout=30s")
+	standby.holds("/t/a/")
+}
+
+// holds checks that a cluster which has just begun to serve finds a full prefix within five seconds.
+func (c *cluster) holds(prefix string) {
+	c.t.Helper()
+	began := time.Now()
+	if c.awaitRefusal(prefix); time.Since(began) > 5*time.Second {
+		c.t.Errorf("refused only after %v", time.Since(began))
+	}
+	c.t.Logf("refused after %v", time.Since(began))
+}
+
+func TestRate(t *testing.T) {
+	const rate, seconds = 100, 6
+	c := newCluster(t, 3).start()
+	clients := c.clients()
+	c.run("limit", "set", "/t/a/", "--rate", fmt.Sprint(rate))
+	c.awaitSeries("braid_limit_rate_refused_total", 3)
+	for _, through := range [][]*clientv3.Client{clients, clients[:1]} {
+		var served atomic.Int64
+		var wg sync.WaitGroup
+		from := time.Now().Add(3 * time.Second)
+		until := from.Add(seconds * time.Second)
+		for i := range 48 {
+			client, op := through[i%len(through)], []clientv3.Op{clientv3.OpPut("/t/a/k", ""), clientv3.OpGet("/t/a/k")}[i%2]
+			wg.Go(func() {
+				for ctx := c.ctx(); time.Now().Before(until); {
+					if _, err := client.Do(ctx, op); err != nil {
+						t.Error(err)
+						return
+					}
+					if now := time.Now(); now.After(from) && now.Before(until) {
+						served.Add(1)
+					}
+				}
+			})
+		}
+		wg.Wait()
+		if t.Logf("through %d nodes: %d/s", len(through), served.Load()/seconds); served.Load() > rate*(seconds+1) || served.Load() < rate*seconds*3/4 {
+			t.Errorf("through %d nodes: %d in %d s at a rate of %d", len(through), served.Load(), seconds, rate)
+		}
+	}
+}
+
+func TestCommands(t *testing.T) {
+	c := newCluster(t, 1).start()
+	kv := c.dial(c.Nodes[0], "")
+	c.run("limit", "set", "/a/", "--size", "1GiB", "--weight", "3")
+	c.run("limit", "set", "/a/", "--rate", "500", "--weight", "none")
+	if got := must(kv.Get(c.ctx(), "__braid/limits//a/")).Kvs[0].Value; string(got) != `{"size":1073741824,"rate":500}` {
+		t.Errorf("stored: %s", got)
+	}
+	fails := func(status int, message string, args ...string) {
+		t.Helper()
+		before := must(kv.Get(c.ctx(), "k")).Header.Revision
+		out, got := c.try(append([]string{"limit"}, args...)...)
+		if got != status || !strings.Contains(out, message) || must(kv.Get(c.ctx(), "k")).Header.Revision != before {
+			t.Errorf("%q: status %d, or a change: %s", args, got, out)
+		}
+	}
+	fails(2, "such as 1048576, 500MB", "set", "/a/", "--size", "1,5GB")
+	fails(2, "must end with a slash", "set", "/a", "--size", "1GB")
+	fails(2, "whole last segment", "set", "/*/a/", "--size", "1GB")
+	fails(2, "give --size", "set", "/a/")
+	fails(1, "use braid limit remove", "set", "/a/", "--size", "none", "--rate", "none")
+	fails(1, `there is no limit "/b/"`, "remove", "/b/")
+
+	const hostile, quoted = "/\x1b[2J\xff/", `"/\x1b[2J\xff/"`
+	must(kv.Put(c.ctx(), "__braid/limits/"+hostile, `{"size":1}`))
+	must(kv.Put(c.ctx(), "__braid/limits//b/", "\x1b1GiB"))
+	for _, args := range [][]string{{"limit", "list"}, {"doctor"}} {
+		c.eventually(args[0]+" names the malformed limits", func() bool {
+			out, _ := c.try(args...)
+			if strings.ContainsRune(out, 0x1b) {
+				t.Fatalf("%q", out)
+			}
+			return strings.Contains(out, quoted) && strings.Contains(out, `"/b/"`)
+		})
+	}
+	c.run("limit", "remove", quoted)
+	if c.run("limit", "set", "/b/", "--weight", "2"); strings.Contains(c.run("limit", "list"), "warning") {
+		t.Error("a malformed limit remains")
+	}
+
+	for _, name := range []string{"root", "user"} {
+		must(kv.RoleAdd(c.ctx(), name))
+		must(kv.UserAdd(c.ctx(), name, name))
+		must(kv.UserGrantRole(c.ctx(), name, name))
+	}
+	must(kv.RoleGrantPermission(c.ctx(), "user", "\x00", "\x00", clientv3.PermissionType(clientv3.PermReadWrite)))
+	must(kv.AuthEnable(c.ctx()))
+	kv = c.dial(c.Nodes[0], "root")
+	for _, args := range [][]string{{"set", "/a/", "--size", "1TiB"}, {"remove", "/a/"}, {"list"}} {
+		fails(1, "the user needs the root role", append(args, "--user=user:user")...)
+		fails(1, "pass --user", args...)
+	}
+	user, key := c.dial(c.Nodes[0], "user"), "__braid/limits//a/"
+	lease := must(user.Grant(c.ctx(), 600)).ID
+	_, attach := user.Put(c.ctx(), key, "", clientv3.WithIgnoreValue(), clientv3.WithLease(lease))
+	must(kv.Put(c.ctx(), key, "", clientv3.WithIgnoreValue(), clientv3.WithLease(lease)))
+	_, revoke := user.Revoke(c.ctx(), lease)
+	_, wipe := user.Delete(c.ctx(), "", clientv3.WithPrefix())
+	if want := rpctypes.ErrPermissionDenied; attach != want || revoke != want || wipe != want {
+		t.Errorf("attaching a lease: %v; revoking it: %v; deleting all keys: %v", attach, revoke, wipe)
+	}
+	c.run("limit", "remove", "/a/", "--user=root:root")
+	c.run("limit", "remove", "/b/", "--user=root:root")
+	must(user.Delete(c.ctx(), "", clientv3.WithPrefix()))
+}
+
+func TestOlderNode(t *testing.T) {
+	c, old := newCluster(t, 3), os.Getenv("BRAID_OLD")
+	if releases := must(etcdbin.Releases()); old == "" {
+		old = must(releases[2].Binary()) // 0.3, the last without limits
+	}
+	c.Nodes[2].Bin = old
+	c.start().run("pd", "transfer", "n1")
+	if out := c.run("limit", "set", "/t/a/", "--size", "256KiB"); !strings.Contains(out, `warning: member "n3" runs an older release`) || strings.Count(out, "warning") != 1 {
+		t.Errorf("got %s", out)
+	}
+	clients := c.clients()
+	c.flood(clients[:2], "/t/a/", func() {})
+	check(c.create(clients[2], "/t/a/"))
+	check(c.Nodes[2].Kill())
+	if out := c.run("limit", "list"); !strings.Contains(out, `warning: member "n3" did not respond`) {
+		t.Errorf("got %s", out)
+	}
+}
