@@ -22,10 +22,10 @@ type flow struct {
 	overHTTP bool
 	json     context.Context // of a JSON call, otherwise nil; it ends when the response is written
 	written  chan struct{}   // signals that a large JSON message has been written
+	upload   int64           // the size of the request that it is receiving
 
 	charged   atomic.Bool // a transfer covers the JSON that is being written
 	transfers atomic.Int32
-	sent      atomic.Int64 // bytes of a snapshot
 	waiting   atomic.Int64 // since when, as an offset from clockOrigin; 0 if not
 }
 
@@ -92,6 +92,8 @@ func (ps *pools) clientOf(c *clientConn, pool *budget.Pool) *budget.Client {
 		return &c.shares.responses
 	case pool == ps.events:
 		return &c.shares.events
+	case pool == ps.streams:
+		return &c.shares.streams
 	}
 	return &c.shares.uploads
 }
@@ -100,8 +102,9 @@ func (ps *pools) clientOf(c *clientConn, pool *budget.Pool) *budget.Client {
 type clientConn struct {
 	net.Conn
 	transfers *transfers
-	shares    struct{ responses, events, uploads budget.Client }
+	shares    struct{ responses, events, uploads, streams budget.Client }
 	uploading atomic.Int64 // requests that wait to be read over net/http
+	sent      atomic.Int64 // bytes
 	closed    atomic.Bool
 }
 
@@ -112,6 +115,11 @@ type connAddr struct {
 }
 
 func (c *clientConn) LocalAddr() net.Addr { return connAddr{c.Conn.LocalAddr(), c} }
+
+func (c *clientConn) Write(p []byte) (int, error) {
+	c.sent.Add(int64(len(p)))
+	return c.Conn.Write(p)
+}
 
 // Close ends the connection's transfers, whose buffers gRPC does not free.
 func (c *clientConn) Close() error {
@@ -160,7 +168,9 @@ type flowWriter struct {
 func (w flowWriter) Write(p []byte) (written int, _ error) {
 	defer w.flow.endWait()
 	for chunk := range slices.Chunk(p, chunkBytes) {
-		w.flow.beginWait()
+		if w.flow.beginWait(); w.flow.conn != nil {
+			w.flow.conn.sent.Add(int64(len(chunk)))
+		}
 		n, err := w.ResponseWriter.Write(chunk)
 		if written += n; err != nil {
 			return written, err

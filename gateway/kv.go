@@ -47,12 +47,7 @@ func (k *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServe
 			return err
 		}
 	}
-	if err := k.s.limits.enter(stream.Context(), flow, &place); err != nil {
-		return err
-	}
-	defer k.s.limits.gate.Leave(&place.Request, false)
-	k.s.metrics.ranges.Inc()
-	return toStatus(k.s.streamRange(ctx, r, stream))
+	return toStatus(k.s.streamRange(ctx, r, stream, flow, &place))
 }
 
 func (s *Server) sizer() sizer { return newSizer(s.cfg.Cluster.MemberID()) }

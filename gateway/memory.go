@@ -35,6 +35,8 @@ const (
 	// grpcCopies and jsonCopies are the peak memory of a message as a multiple of its encoded size.
 	grpcCopies = 2
 	jsonCopies = 6
+	// streamBytes is what an open RangeStream may have queued in small messages.
+	streamBytes = 128 << 10
 )
 
 var (
@@ -43,7 +45,7 @@ var (
 )
 
 // pools are separate so that no kind of message can starve another.
-type pools struct{ responses, events, uploads *budget.Pool }
+type pools struct{ responses, events, uploads, streams *budget.Pool }
 
 // memoryWait is how long a request waits for memory. Once admitted, it needs time to finish.
 func memoryWait(cfg *Config) time.Duration { return cfg.RequestTimeout * 3 / 4 }
@@ -60,11 +62,13 @@ func newPools(cfg *Config, uploads *budget.Pool) pools {
 		}),
 		events:  budget.NewPool(budget.Limits{Shared: events * 3 / 4, Max: events / 4}),
 		uploads: uploads,
+		// A stream keeps its place among the requests in flight for as long as its client likes.
+		streams: budget.NewPool(budget.Limits{Shared: int64(max(waiters, 64)) * streamBytes, Max: streamBytes, Wait: wait, Waiters: waiters}),
 	}
 }
 
 func (p pools) byName() map[string]*budget.Pool {
-	return map[string]*budget.Pool{"responses": p.responses, "events": p.events, "uploads": p.uploads}
+	return map[string]*budget.Pool{"responses": p.responses, "events": p.events, "uploads": p.uploads, "streams": p.streams}
 }
 
 // ResponseMemory returns the state of the pool that admits responses.
@@ -89,7 +93,7 @@ func (s *Server) registerMemoryMetrics() {
 		)
 	}
 	s.cfg.Registry.MustRegister(prometheus.NewCounterFunc(
-		prometheus.CounterOpts{Name: "braid_memory_stalled_clients_closed_total", Help: "Stalled client connections that were closed to free memory."},
+		prometheus.CounterOpts{Name: "braid_memory_stalled_clients_closed_total", Help: "Stalled or slow client connections that were closed to free memory."},
 		func() float64 { return float64(s.transfers.evicted.Load()) }))
 }
 
@@ -97,7 +101,10 @@ func (s *Server) registerMemoryMetrics() {
 func (s *Server) openAccount(ctx context.Context, a *budget.Account, req any) {
 	conn := grpcConn(ctx)
 	if conn == nil {
-		conn = s.flowOf(ctx).conn
+		to := s.flowOf(ctx)
+		if conn = to.conn; to.json != nil {
+			a.Expansion = jsonCopies/grpcCopies - 1
+		}
 	}
 	a.Pool, a.Client = s.pools.responses, s.pools.clientOf(conn, s.pools.responses)
 	switch r := req.(type) {
@@ -165,15 +172,27 @@ func onlyReads(req any) bool {
 }
 
 // streamRange runs a RangeStream. Its account is sealed before each send, which may block.
-func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.KV_RangeStreamServer) error {
+func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.KV_RangeStreamServer, flowName []byte, place *slot) error {
 	pool, to := s.pools.responses, s.flowOf(ctx)
+	open, err := s.pools.streams.AcquireFor(ctx, s.pools.clientOf(to.conn, s.pools.streams), streamBytes, 1)
+	if err != nil {
+		return err
+	}
+	sending := &flow{conn: to.conn, overHTTP: true} // it too waits for the client only in a send
+	defer s.transfers.start(sending, s.pools.streams, open).end()
+	if err := s.limits.enter(ctx, flowName, place); err != nil { // only now, or waiting streams could fill the gate
+		return err
+	}
+	defer s.limits.gate.Leave(&place.Request, false)
+	s.metrics.ranges.Inc()
 	call := budget.NewContext(ctx, pool)
 	account := &call.Account
 	s.openAccount(ctx, account, r)
 	defer account.Reset()
 	var whole *transfer // a sorted range is read completely before its first chunk
-	err := s.cfg.KV.RangeStream(call, r, func(resp *pb.RangeResponse) error {
-		if resp.Header != nil {
+	err = s.cfg.KV.RangeStream(call, r, s.ratedChunks(ctx, r.Key, func(resp *pb.RangeResponse) error {
+		defer sending.endWait()
+		if sending.beginWait(); resp.Header != nil {
 			s.header.fill(resp.Header)
 		}
 		if whole == nil && r.SortTarget != pb.RangeRequest_KEY {
@@ -187,7 +206,7 @@ func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.
 			return stream.Send(m)
 		}
 		return s.send(s.transfers.start(to, pool, account.Seal(grpcCopies*int64(size))), stream, m, size)
-	})
+	}))
 	if whole != nil {
 		whole.end()
 	}

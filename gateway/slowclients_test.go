@@ -210,6 +210,82 @@ func TestSlowClientsLeaveRoomForOthers(t *testing.T) {
 	}
 }
 
+// readSlowly starts a list, and receives it at about 100 kB a second until hurry is closed.
+func (f *tightFixture) readSlowly(keys int64, hurry <-chan struct{}) (result <-chan error) {
+	client := h2cClient(f.t)
+	client.Transport.(*http.Transport).HTTP2 = &http.HTTP2Config{MaxReceiveBufferPerStream: 64 << 10}
+	resp, err := client.Post("http://"+f.addr+pb.KV_Range_FullMethodName, "application/grpc", bytes.NewReader(grpcFrame(firstKeys(keys))))
+	if err != nil || resp.Header.Get("Grpc-Status") != "" {
+		f.t.Fatalf("%v, %v", resp, err)
+	}
+	ended := make(chan error, 1)
+	go func() {
+		defer resp.Body.Close()
+		for err == nil {
+			select {
+			case <-hurry:
+			case <-time.After(100 * time.Millisecond):
+			}
+			_, err = io.CopyN(io.Discard, resp.Body, 10e3)
+		}
+		ended <- err
+	}()
+	return ended
+}
+
+// The list does not fit beside both slow clients, so it starts over once one has been disconnected.
+func TestLateClientMakesRoom(t *testing.T) {
+	t.Parallel()
+	for _, call := range []string{"Range", "Txn"} {
+		t.Run(call, func(t *testing.T) {
+			t.Parallel()
+			f, hurry := startTight(t, func(c *gateway.Config) {
+				store := c.Cluster.(*cluster).store
+				c.RequestTimeout, c.KV = 7*time.Second, router.New(store, store, router.Options{PageBytes: 64 << 10})
+			}), make(chan struct{})
+			list := func() (resp proto.Message, err error) {
+				if call == "Range" {
+					return f.kv.Range(t.Context(), firstKeys(52))
+				}
+				return f.kv.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: firstKeys(52)}}}})
+			}
+			want, err := list()
+			if err != nil || proto.Size(want) < 52<<16 {
+				t.Fatalf("%d bytes: %v", proto.Size(want), err)
+			}
+			f.awaitFree()
+			first, second := f.readSlowly(30, hurry), f.readSlowly(30, hurry)
+			if got, err := list(); err != nil || !proto.Equal(got, want) {
+				t.Errorf("%d of %d bytes: %v, %+v", proto.Size(got), proto.Size(want), err, f.server.ResponseMemory())
+			}
+			close(hurry)
+			if first, second := <-first, <-second; (first == io.EOF) == (second == io.EOF) {
+				t.Errorf("exactly one slow list should finish: %v, %v", first, second)
+			}
+			f.awaitFree()
+		})
+	}
+}
+
+func TestStalledStreamsLeavePlacesForOthers(t *testing.T) {
+	t.Parallel()
+	c := &crowd{tightFixture: startTight(t, func(c *gateway.Config) {
+		store := c.Cluster.(*cluster).store
+		c.MaxInFlight, c.KV = 400, router.New(store, store, router.Options{RequestTimeout: time.Hour, ChunkBytes: 8 << 10, PageBytes: 8 << 10})
+		c.RequestTimeout = time.Hour
+	})}
+	for i := range 100 {
+		c.put(t, fmt.Sprintf("/a/small/%02d", i), strings.Repeat("v", 2000))
+	}
+	for range 60 {
+		c.connect(slowCall{path: pb.KV_RangeStream_FullMethodName, body: grpcFrame(&pb.RangeRequest{Key: []byte("/a/small/"), RangeEnd: []byte("/a/small0")})}, 10)
+	}
+	c.settle("streams")
+	if _, err := c.kv.Range(t.Context(), &pb.RangeRequest{Key: []byte("/a/small/00")}); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestStalledSnapshotGivesUpItsPlace(t *testing.T) {
 	dir := t.TempDir()
 	c := startTight(t, func(c *gateway.Config) { c.SnapshotDir, c.RequestTimeout = dir, 2*time.Second })
@@ -248,10 +324,9 @@ func TestSlowerSnapshotGivesUpItsPlace(t *testing.T) {
 			ended <- err
 		}()
 	}
-	c.until("a third snapshot", func() bool {
-		_, err := c.save(t)
-		return err == nil
-	})
+	if _, err := c.save(t); err != nil {
+		t.Fatal(err)
+	}
 	if err := <-ended; err == io.EOF {
 		t.Error("the third snapshot had to wait for a slow one")
 	}

@@ -118,7 +118,6 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 	defer m.s.transfers.start(to, nil, nil).end()
 	send := func(r *pb.SnapshotResponse) error {
 		to.progress()
-		to.sent.Add(int64(len(r.Blob)))
 		if err := ctx.Err(); err != nil {
 			return err
 		}

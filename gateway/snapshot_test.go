@@ -28,10 +28,15 @@ import (
 )
 
 // startSnapshots serves a store of three regions with some keys, and says where files are made.
-func startSnapshots(t *testing.T, space func() (uint64, error)) (*fixture, string) {
+func startSnapshots(t *testing.T, space func() (uint64, error), changes ...func(*gateway.Config)) (*fixture, string) {
 	t.Helper()
 	dir := filepath.Join(t.TempDir(), "snapshots")
-	f := start(t, func(c *gateway.Config) { c.SnapshotDir, c.SnapshotSpace = dir, space }, "g", "p")
+	f := start(t, func(c *gateway.Config) {
+		c.SnapshotDir, c.SnapshotSpace = dir, space
+		for _, change := range changes {
+			change(c)
+		}
+	}, "g", "p")
 	f.store.ReplyBytesMax = 64 << 10
 	for i := range 40 {
 		f.put(t, fmt.Sprintf("%c%d", 'a'+i%26, i), strings.Repeat("v", 5000))
@@ -204,7 +209,8 @@ func TestSnapshotWithoutSpace(t *testing.T) {
 // TestSnapshotsAreFew holds two in the middle: a third one is refused. Canceled by their clients, they
 // leave nothing and give their places back.
 func TestSnapshotsAreFew(t *testing.T) {
-	f, dir := startSnapshots(t, nil)
+	t.Parallel()
+	f, dir := startSnapshots(t, nil, func(c *gateway.Config) { c.RequestTimeout = time.Second })
 	var holds atomic.Bool
 	holds.Store(true)
 	held := make(chan struct{}, 100)

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/bits"
@@ -24,6 +25,8 @@ type transfer struct {
 	pool  *budget.Pool // nil for a snapshot
 	hold  *budget.Hold
 	began time.Time
+	sent  int64        // by its connection, before it began
+	bytes atomic.Int64 // of the hold, once it is slow
 }
 
 // transfers is the set of a server's unfinished transfers.
@@ -33,7 +36,10 @@ type transfers struct {
 }
 
 func (ts *transfers) start(f *flow, pool *budget.Pool, hold *budget.Hold) *transfer {
-	t := &transfer{ts, f, pool, hold, time.Now()}
+	t := &transfer{all: ts, flow: f, pool: pool, hold: hold, began: time.Now()}
+	if f.conn != nil {
+		t.sent = f.conn.sent.Load()
+	}
 	if f.transfers.Add(1) == 1 {
 		f.progress()
 	}
@@ -61,8 +67,8 @@ func (t *transfer) end() {
 // slowAfter is the age at which a transfer is slow, and how often transfers are looked at.
 const slowAfter = 100 * time.Millisecond
 
-// evictStalled tells the pools which transfers are slow, and closes the connections of stalled clients whose memory
-// other calls need. gRPC has no way to drop the queued data of a single stream.
+// evictStalled tells the pools which transfers are slow, and closes the connections of stalled or late clients whose
+// memory other calls need. gRPC has no way to drop the queued data of a single stream.
 func (s *Server) evictStalled() {
 	stallMax := s.stallMax()
 	tick := time.NewTicker(max(min(stallMax/4, slowAfter), time.Millisecond))
@@ -74,18 +80,17 @@ func (s *Server) evictStalled() {
 		case <-tick.C:
 		}
 		for name, pool := range s.pools.byName() {
-			starved := sync.OnceValue(func() bool { return pool.Stats().Starved })
 			for t := range s.transfers.each {
-				c, stalled := t.flow.conn, t.flow.stalledFor()
-				if t.pool != pool || c == nil || time.Since(t.began) < min(slowAfter, stallMax) {
+				if t.pool != pool || t.flow.conn == nil || time.Since(t.began) < min(slowAfter, stallMax) {
 					continue
 				}
-				t.hold.MarkSlow()
+				t.bytes.Store(t.hold.MarkSlow(s.late(t)))
 				// An upload counts as stalled even while it arrives, so only other clients' need ends it.
-				if stalled < stallMax || !starved() && (pool == s.pools.uploads || !pool.Exceeded(s.pools.clientOf(c, pool))) {
-					continue
+				if t.flow.stalledFor() >= stallMax && pool != s.pools.uploads && pool.Exceeded(s.pools.clientOf(t.flow.conn, pool)) {
+					s.evict(t, name)
 				}
-				s.evict(t, name)
+			}
+			for s.makeRoom(pool, name, pool.Stats()) {
 			}
 		}
 	}
@@ -100,50 +105,54 @@ func (s *Server) evict(t *transfer, pool string) {
 		s.cfg.Logger.Warn("closed a stalled client connection to free memory",
 			zap.Stringer("remote-addr", c.RemoteAddr()), zap.String("pool", pool), zap.Duration("stalled", stalled))
 	}
-	t.end()
+	_ = t.flow.conn.Close() // for its transfers; the socket is closed already
 }
 
-// beginSnapshot takes a place for a snapshot, if need be from the slowest client.
-func (s *Server) beginSnapshot(ctx context.Context) bool {
-	select {
-	case s.snapshots <- struct{}{}:
-		return true
-	default:
+// late reports whether a transfer's connection is over a second behind a link of 100 Mbit/s. A RangeStream may be slow
+// because of its reads, so only its current send counts.
+func (s *Server) late(t *transfer) bool {
+	age, moved := time.Since(t.began), t.flow.conn.sent.Load()-t.sent+t.flow.upload
+	if t.pool == s.pools.streams {
+		age, moved = t.flow.stalledFor(), 0
 	}
-	if t := s.slowestSnapshot(); t != nil {
-		s.evict(t, "snapshots")
-		select {
-		case s.snapshots <- struct{}{}:
-			return true
-		case <-time.After(s.cfg.RequestTimeout):
-		case <-ctx.Done():
-		}
-	}
-	return false
+	return float64(moved) < 100e6/8*(age-s.cfg.RequestTimeout/7).Seconds()
 }
 
-// slowSpeed is 100 Mbit/s, in bytes per second.
-const slowSpeed = 100e6 / 8
-
-// slowestSnapshot returns a stalled snapshot, or if all are slow the one that has sent the least. The furthest thus
-// finishes, however many slow clients there are.
-func (s *Server) slowestSnapshot() (slowest *transfer) {
-	slow := 0
+// makeRoom ends a stalled transfer or the largest late one, if it is needed, and reports whether it did. Unless that is
+// urgent, late ones keep a third of the pool, and one stays: slow clients would otherwise end each other's forever.
+func (s *Server) makeRoom(pool *budget.Pool, name string, need budget.Stats) bool {
+	var victim *transfer
+	late, keep := 0, need.Capacity/3
 	for t := range s.transfers.each {
-		switch age := time.Since(t.began); {
-		case t.pool != nil || t.flow.conn == nil:
-		case t.flow.stalledFor() >= s.stallMax():
-			return t
-		case age >= s.stallMax() && float64(t.flow.sent.Load()) < slowSpeed*age.Seconds():
-			if slow++; slowest == nil || t.flow.sent.Load() < slowest.flow.sent.Load() {
-				slowest = t
+		switch stalled, bytes := t.flow.stalledFor(), t.bytes.Load(); {
+		case !need.Starved || t.pool != pool || t.flow.conn == nil || stalled == 0:
+		case stalled >= s.stallMax():
+			s.evict(t, name)
+			return true
+		case need.Blocked && s.late(t):
+			if late, keep = late+1, keep-bytes; victim == nil || cmp.Or(cmp.Compare(bytes, victim.bytes.Load()), t.began.Compare(victim.began)) > 0 {
+				victim = t
 			}
 		}
 	}
-	if slow < snapshotsMax {
-		return nil
+	if victim == nil || !need.Urgent && (late == 1 || keep > 0) {
+		return false
 	}
-	return slowest
+	s.evict(victim, name)
+	return true
+}
+
+// beginSnapshot waits for a place for a snapshot, and ends a late download if need be.
+func (s *Server) beginSnapshot(ctx context.Context) bool {
+	for began := time.Now(); time.Since(began) < 2*s.cfg.RequestTimeout && ctx.Err() == nil; {
+		select {
+		case s.snapshots <- struct{}{}:
+			return true
+		case <-time.After(slowAfter):
+		}
+		s.makeRoom(nil, "snapshots", budget.Stats{Starved: true, Blocked: true})
+	}
+	return false
 }
 
 // chunkBytes is the unit in which the progress of a transfer is observed.

@@ -69,7 +69,7 @@ func (s *Server) beginUpload(ctx context.Context, from *flow, size, cost int64) 
 	if err != nil {
 		return nil, cmp.Or(ctx.Err(), rpctypes.ErrTooManyRequests)
 	}
-	return &upload{s.transfers.start(&flow{conn: from.conn}, u.pool, hold)}, nil
+	return &upload{s.transfers.start(&flow{conn: from.conn, upload: size}, u.pool, hold)}, nil
 }
 
 // arrived must be called once, when reading has ended.

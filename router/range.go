@@ -24,7 +24,7 @@ func (r *Router) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResp
 		if err != nil {
 			return err
 		}
-		resp, err = r.rangeAt(ctx, req, span, p, rev)
+		resp, err = budget.Build(ctx, budget.From(ctx), func() (*pb.RangeResponse, error) { return r.rangeAt(ctx, req, span, p, rev) })
 		return err
 	})
 	if err != nil {

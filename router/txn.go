@@ -10,6 +10,7 @@ import (
 
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
+	"braid/router/budget"
 )
 
 // Txn executes a transaction. One that cannot write is evaluated at a read point, over any number
@@ -199,7 +200,7 @@ func (r *Router) readTxn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnRespon
 	serializable := serializableTxn(req)
 	var resp *pb.TxnResponse
 	err := r.at(ctx, serializable, spans(nil, req), func(ctx context.Context, p point) (err error) {
-		resp, err = r.evaluateUnlocked(ctx, p, req)
+		resp, err = budget.Build(ctx, budget.From(ctx), func() (*pb.TxnResponse, error) { return r.evaluateUnlocked(ctx, p, req) })
 		return err
 	})
 	return resp, err

@@ -2,6 +2,7 @@ package budget
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 )
@@ -15,13 +16,17 @@ type Account struct {
 	Pool *Pool
 	// Client receives the response. Accounts without one share a client that may use the whole pool.
 	Client *Client
+	// Expansion is how many times its size a response will need in addition once it is built.
+	Expansion int64
 
-	mu    sync.Mutex // held while waiting; taken before Pool.mu
-	bytes int64
-	flow  uint32 // 0 if it takes no turns
+	mu           sync.Mutex // held while waiting; taken before Pool.mu
+	bytes, spare int64      // spare is the part of bytes that Build has reserved and that is still unused
+	flow         uint32     // 0 if it takes no turns
+	building     bool       // it can start over
 
 	// Guarded by Pool.mu.
 	charged int64 // bytes, or 0 while that is small
+	wanted  int64 // the charge for which it last had to start over
 	waiter  *waiter
 	turn    *time.Timer // ends the turn that it has
 	hadTurn bool
@@ -71,12 +76,12 @@ func (a *Account) grow(ctx context.Context, n int64, page bool) error {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.bytes+n > SmallBytes {
+	if n -= a.spare; n > 0 && a.bytes+n > SmallBytes {
 		if err := a.Pool.raise(ctx, claim{a, a.bytes + n, page, 1}); err != nil {
 			return err
 		}
 	}
-	a.bytes += n
+	a.bytes, a.spare = a.bytes+max(n, 0), max(-n, 0)
 	return nil
 }
 
@@ -89,10 +94,10 @@ func (a *Account) tryGrow(n int64, page bool) bool {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if a.bytes+n > SmallBytes && !a.Pool.try(claim{a, a.bytes + n, page, 1}) {
+	if n -= a.spare; n > 0 && a.bytes+n > SmallBytes && !a.Pool.try(claim{a, a.bytes + n, page, 1}) {
 		return false
 	}
-	a.bytes += n
+	a.bytes, a.spare = a.bytes+max(n, 0), max(-n, 0)
 	return true
 }
 
@@ -104,10 +109,36 @@ func (a *Account) Shrink(n int64) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	before := a.bytes
-	if a.bytes = max(before-n, 0); a.bytes > SmallBytes {
+	if a.spare > 0 {
+		a.spare += n
+	} else if a.bytes = max(before-n, 0); a.bytes > SmallBytes {
 		a.Pool.lower(a, a.bytes)
 	} else if before > SmallBytes {
 		a.Pool.lower(a, 0)
+	}
+}
+
+// Build returns the result of read, which fills the empty account and has no other effect. An account with a flow holds
+// no memory while it waits for slow clients: it drops the result, waits for a quarter more, and calls read again.
+func Build[T any](ctx context.Context, a *Account, read func() (*T, error)) (*T, error) {
+	if a == nil || a.flow == 0 {
+		return read()
+	}
+	defer func() { a.building = false }()
+	for a.building = true; ; a.spare = a.bytes {
+		result, err := read()
+		used := a.bytes - a.spare
+		if err == nil && used > SmallBytes { // the account could not start over once Build has returned
+			err = a.Grow(ctx, min(a.Expansion*used, a.Pool.limits.Max-used))
+		}
+		if a.spare = 0; !errors.Is(err, errDropped) {
+			a.Shrink(a.bytes - used)
+			return result, err
+		}
+		a.Reset()
+		if err := a.grow(ctx, min(a.wanted+a.wanted/4, a.Pool.limits.Max), true); err != nil {
+			return nil, err
+		}
 	}
 }
 

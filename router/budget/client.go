@@ -1,6 +1,7 @@
 package budget
 
 import (
+	"cmp"
 	"slices"
 	"time"
 )
@@ -19,8 +20,9 @@ type Client struct {
 	// Guarded by Pool.mu.
 	growing, sealed int64
 	backlog         int64 // sum of the holds' weights
+	proven          int64 // its largest hold that ended in time, since one was last late
 	slow            bool
-	slowAt          time.Time
+	slowAt, arrived time.Time
 	waiters         []*waiter // those that hold memory first
 	places          int
 }
@@ -62,6 +64,31 @@ func (p *Pool) marginLocked(c claim) int64 {
 	return min(marginFactor*c.bytes, p.limits.Shared)
 }
 
+// prompt reports whether the claim's client has kept up with a message of at least half the size. It needs Pool.mu.
+func (c claim) prompt() bool { return c.account.Client == nil || c.bytes <= 4*c.account.Client.proven }
+
+// reserveLocked is the margin among holds. It is wider for a client that is not known to keep up, so that a crowd of
+// slow ones leaves a third of the pool. An account that could not start over is exempt once it holds memory.
+func (p *Pool) reserveLocked(c claim) int64 {
+	a, factor := c.account, int64(slowMarginFactor)
+	if c.prompt() || a.charged > 0 && !a.building {
+		factor = 0
+	} else if a.Client.slow {
+		factor *= 2
+	}
+	return max(p.marginLocked(c), min(factor*c.bytes, p.capacity()/3))
+}
+
+// blockedLocked reports whether a claim has to wait for slow clients. Other accounts end by themselves, unless they
+// wait for the priority.
+func (p *Pool) blockedLocked(c claim) bool {
+	used := p.slow + c.bytes
+	if c.account == p.priority {
+		used += p.growing - c.account.charged
+	}
+	return used+min(p.reserveLocked(c), p.slow) > p.capacity()
+}
+
 func (p *Pool) exceededLocked(c *Client) bool {
 	return len(c.waiters) > 0 && !p.withinShareLocked(c.waiters[len(c.waiters)-1].account)
 }
@@ -73,20 +100,23 @@ func (p *Pool) Exceeded(c *Client) bool {
 	return p.exceededLocked(p.client(c))
 }
 
-// MarkSlow says that the hold is waiting for its client, so that nobody should queue for its memory.
-func (h *Hold) MarkSlow() {
+// MarkSlow says that the hold is waiting for its client, so that nobody should queue for its memory. It is late if the
+// client is on a slow link, and not merely receiving much. MarkSlow returns the hold's size.
+func (h *Hold) MarkSlow(late bool) int64 {
 	p := h.pool
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if h.client == &p.common {
-		return
+	if h.client == &p.common || h.bytes == 0 {
+		return 0
+	}
+	if late {
+		h.late, h.client.proven, p.lateAt = true, 0, time.Now()
 	}
 	if h.client.slow, h.client.slowAt = true, time.Now(); !h.slow {
-		h.slow = true
-		if p.slow += h.bytes; p.drain {
-			p.wakeLocked()
-		}
+		h.slow, p.slow = true, p.slow+h.bytes
+		p.wakeLocked()
 	}
+	return h.bytes
 }
 
 // Detach takes the hold out of its client's share, because its end no longer depends on the client.
@@ -105,7 +135,7 @@ func (h *Hold) Detach() {
 func (p *Pool) enqueueLocked(w *waiter) {
 	c := p.client(w.account.Client)
 	if len(c.waiters) == 0 {
-		p.queue = append(p.queue, c)
+		p.queue, c.arrived = append(p.queue, c), time.Now()
 	}
 	at := len(c.waiters)
 	if w.grower {
@@ -118,7 +148,7 @@ func (p *Pool) enqueueLocked(w *waiter) {
 	for !w.grower && w.account.waiter != nil && p.limits.Waiters > 0 && p.places > p.limits.Waiters && p.waiting > 1 {
 		longest := c
 		for _, o := range p.queue {
-			if o.places > longest.places && !o.waiters[len(o.waiters)-1].grower {
+			if o.places >= longest.places && !o.waiters[len(o.waiters)-1].grower {
 				longest = o
 			}
 		}
@@ -151,8 +181,19 @@ func (p *Pool) countLocked(w *waiter, sign int) {
 	}
 }
 
-// wakeLocked serves the priority, and then the clients in turn.
+// likelyPromptFirst orders clients that have kept up before the others, and those from the newest.
+func likelyPromptFirst(a, b *Client) int {
+	if a.proven > 0 || b.proven > 0 {
+		return cmp.Compare(min(b.proven, 1), min(a.proven, 1))
+	}
+	return b.arrived.Compare(a.arrived)
+}
+
+// wakeLocked serves the priority, and then the clients in turn, unless most waiters are likely to be late.
 func (p *Pool) wakeLocked() {
+	if p.slow >= p.capacity()/8 && time.Since(p.lateAt) < slowMemory {
+		slices.SortStableFunc(p.queue, likelyPromptFirst)
+	}
 	p.drain = false
 	if a := p.priority; a != nil && a.waiter != nil {
 		p.serveLocked(a.waiter)
@@ -185,6 +226,11 @@ func (p *Pool) serveClientLocked(c *Client) bool {
 // serveLocked grants a waiter's claim if it can. Others overtake a waiter, unless it needs only memory that will
 // soon be free: a stream of small messages must not keep a large one out.
 func (p *Pool) serveLocked(w *waiter) bool {
+	if w.grower && w.account.building && p.blockedLocked(w.claim) {
+		w.dropped, w.account.wanted = true, w.bytes
+		p.dequeueLocked(w)
+		return true
+	}
 	if !p.mayTurnLocked(w.claim) || !p.withinShareLocked(w.account) {
 		return false
 	}

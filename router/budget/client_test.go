@@ -3,19 +3,27 @@ package budget
 import (
 	"context"
 	"errors"
+	"fmt"
 	"math/rand/v2"
+	"runtime"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+	"weak"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"braid/region/regionpb"
 )
 
-// list reads a response of so many bytes, and takes a millisecond for each 64 KiB.
+// list builds a response of so many bytes, and takes a millisecond for each 64 KiB that it reads.
 func list(ctx context.Context, a *Account, bytes int64) error {
+	_, err := Build(ctx, a, func() (*struct{}, error) { return nil, readPages(ctx, a, bytes) })
+	return err
+}
+
+func readPages(ctx context.Context, a *Account, bytes int64) error {
 	for bytes > 0 {
 		resp, err := a.Read(ctx, &regionpb.ReadRequest{MaxBytes: MiB / 4}, func(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
 			n := min(bytes, req.MaxBytes)
@@ -58,7 +66,7 @@ func TestSlowReceiversDelayNobodyElse(t *testing.T) {
 							if list(ctx, a, 35*MiB) == nil {
 								h := a.Seal(35 * MiB)
 								time.Sleep(200 * time.Millisecond)
-								h.MarkSlow()
+								h.MarkSlow(false)
 								time.Sleep(28 * time.Second)
 								h.Release()
 								received <- struct{}{}
@@ -90,6 +98,103 @@ func TestSlowReceiversDelayNobodyElse(t *testing.T) {
 			wg.Wait()
 		})
 	}
+}
+
+// Each slow client lists a prefix of its own, and never finishes receiving. Nobody is evicted.
+func TestCrowdLeavesRoom(t *testing.T) {
+	for _, c := range []struct{ clients, mib, expansion int64 }{{12, 35, 0}, {24, 16, 0}, {24, 8, 0}, {24, 8, 2}, {100, 4, 0}} {
+		synctest.Test(t, func(t *testing.T) {
+			p, known, start := NewPool(smallest), new(Client), time.Now()
+			p.HoldFor(known, 8*MiB).Release()
+			ctx, cancel := context.WithCancel(t.Context())
+			var wg sync.WaitGroup
+			defer wg.Wait()
+			defer cancel()
+			for i := range c.clients {
+				wg.Go(func() {
+					a := account(p, new(Client), fmt.Sprint(i))
+					for a.Expansion = c.expansion; list(ctx, a, c.mib*MiB) != nil || a.Grow(ctx, c.expansion*a.Bytes()) != nil; time.Sleep(200 * time.Millisecond) {
+						if a.Reset(); ctx.Err() != nil {
+							return
+						}
+					}
+					h := a.Seal(max(c.mib*MiB, c.expansion*a.Bytes()/2))
+					for began := time.Now(); ctx.Err() == nil; h.MarkSlow(time.Since(began) > time.Second) {
+						time.Sleep(100 * time.Millisecond)
+					}
+				})
+			}
+			for time.Since(start) < 12*time.Second {
+				time.Sleep(200 * time.Millisecond)
+				for i, client := range []*Client{new(Client), known} {
+					a, bytes, began := account(p, client, "other"), []int64{MiB, 8 * MiB}[i], time.Now()
+					limit := time.Duration(2-i) * 750 * time.Millisecond // a list of 35 MiB takes 560 ms to read
+					if began.Sub(start) < 2*time.Second {                // nobody is known to be late yet
+						limit = 3 * time.Second
+					}
+					if err := list(ctx, a, bytes); err != nil || time.Since(began) > limit {
+						t.Errorf("%+v: %d bytes took %v: %v, %+v", c, bytes, time.Since(began), err, p.Stats())
+					}
+					a.Reset()
+				}
+			}
+			if s := p.Stats(); s.Used < 35*MiB || s.Used > s.Capacity || !s.Blocked || s.Urgent {
+				t.Errorf("%+v: %+v", c, s)
+			}
+		})
+	}
+}
+
+// The list of 30 MiB is dropped while it is read. That of 8 MiB is complete, but has no room to expand.
+func TestListStartsOverWhenSlowClientsAreDone(t *testing.T) {
+	for _, c := range []struct{ mib, expansion int64 }{{30, 0}, {8, 2}} {
+		synctest.Test(t, func(t *testing.T) {
+			p := NewPool(smallest)
+			slow := p.HoldFor(new(Client), 70*MiB)
+			slow.MarkSlow(true)
+			a := account(p, new(Client), "a")
+			a.Expansion = c.expansion
+			results := make(chan weak.Pointer[[64]byte], 10)
+			time.AfterFunc(3*time.Second, func() {
+				runtime.GC()
+				if s, kept := p.Stats(), (<-results).Value() != nil; s.Used != 70*MiB || s.Waiting != 1 || kept {
+					t.Errorf("%+v: the list should wait without memory: %+v, result kept: %v", c, s, kept)
+				}
+				slow.Release()
+			})
+			result, err := Build(t.Context(), a, func() (*[64]byte, error) {
+				result := new([64]byte)
+				results <- weak.Make(result)
+				return result, readPages(t.Context(), a, c.mib*MiB)
+			})
+			if used := p.Stats().Used; err != nil || len(results) != 1 || (<-results).Value() != result || used != a.Bytes() || used/MiB != 2*c.mib {
+				t.Errorf("%+v: %d bytes, %+v: %v", c, a.Bytes(), p.Stats(), err)
+			}
+			a.Reset()
+		})
+	}
+}
+
+func TestListThatStartsOverMayUseTheMaximum(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(smallest)
+		slow := p.HoldFor(new(Client), 70*MiB)
+		slow.MarkSlow(true)
+		time.AfterFunc(time.Second, slow.Release)
+		a := account(p, new(Client), "a")
+		defer a.Reset()
+		_, err := Build(t.Context(), a, func() (*struct{}, error) {
+			for _, mib := range []int64{1, 99, 28} {
+				if err := a.Grow(t.Context(), mib*MiB); err != nil {
+					return nil, err
+				}
+			}
+			return nil, nil
+		})
+		if err != nil || a.Bytes() != smallest.Max {
+			t.Errorf("%d bytes: %v", a.Bytes(), err)
+		}
+	})
 }
 
 func TestFlowsTakeTurns(t *testing.T) {
@@ -208,7 +313,7 @@ func TestClientsAndFlowsFinish(t *testing.T) {
 					}
 					h := a.Seal(a.Bytes() / 2)
 					defer h.Release()
-					for _, step := range []func(){h.MarkSlow, h.Detach} {
+					for _, step := range []func(){func() { h.MarkSlow(rng.IntN(2) == 0) }, h.Detach} {
 						if time.Sleep(time.Duration(rng.Int64N(1e8))); rng.IntN(2) == 0 {
 							step()
 						}

@@ -14,7 +14,6 @@ package budget
 import (
 	"context"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
@@ -26,6 +25,8 @@ var (
 	ErrTooLarge = errors.New("budget: response is too large")
 	// ErrBusy means that memory did not become free in time.
 	ErrBusy = errors.New("budget: too many large responses")
+	// errDropped tells Build to start over. It is an ErrBusy, so that no layer in between retries.
+	errDropped = errors.Join(ErrBusy, errors.New("budget: the read must start over"))
 )
 
 // Limits size a Pool. It admits Shared+Max bytes in total.
@@ -44,6 +45,8 @@ type Stats struct {
 	Refused        uint64
 	// Starved means that nothing more is admitted until holds are released, and there is demand.
 	Starved bool
+	// Blocked means that a client within its share waits for slow ones. Urgent means that it is known to keep up.
+	Blocked, Urgent bool
 }
 
 // Pool is memory that accounts share. It is safe for concurrent use.
@@ -51,9 +54,10 @@ type Pool struct {
 	limits Limits
 
 	mu       sync.Mutex
-	growing  int64 // bytes of accounts
-	sealed   int64 // bytes of holds
-	slow     int64 // bytes of holds that are marked slow
+	growing  int64     // bytes of accounts
+	sealed   int64     // bytes of holds
+	slow     int64     // bytes of holds that are marked slow
+	lateAt   time.Time // when a hold was last marked late
 	priority *Account
 	common   Client  // of accounts and holds that name none
 	turns    []int32 // taken, by the hash of a flow
@@ -76,8 +80,9 @@ type claim struct {
 
 type waiter struct {
 	claim
-	grower bool          // the account holds memory
-	done   chan struct{} // closed when it is granted or pushed out
+	grower  bool          // the account holds memory
+	done    chan struct{} // closed when it is granted, dropped or pushed out
+	dropped bool          // the account must start over
 }
 
 // NewPool returns an empty pool.
@@ -98,9 +103,12 @@ func (p *Pool) Stats() Stats {
 	s := Stats{Capacity: p.capacity(), Used: p.growing + p.sealed, Waiting: p.waiting, Refused: p.refused}
 	s.Starved = s.Used > s.Capacity || p.exceededLocked(&p.common)
 	for _, c := range p.queue {
-		s.Starved = s.Starved || slices.ContainsFunc(c.waiters, func(w *waiter) bool {
-			return p.withinShareLocked(w.account) && !p.fitsLocked(w.claim, p.sealed)
-		})
+		for _, w := range c.waiters {
+			if p.withinShareLocked(w.account) && !p.fitsLocked(w.claim, p.sealed) {
+				blocked := p.blockedLocked(w.claim)
+				s.Starved, s.Blocked, s.Urgent = true, s.Blocked || blocked, s.Urgent || blocked && w.prompt()
+			}
+		}
 	}
 	return s
 }
@@ -108,7 +116,7 @@ func (p *Pool) Stats() Stats {
 // fitsLocked reports whether a claim fits beside so many bytes of holds. Only holds can keep its
 // margin from being free, or the priority could wait for other accounts.
 func (p *Pool) fitsLocked(c claim, sealed int64) bool {
-	return p.growing+sealed+c.bytes-c.account.charged+min(p.marginLocked(c), sealed) <= p.capacity()
+	return p.growing+sealed+c.bytes-c.account.charged+min(p.reserveLocked(c), sealed) <= p.capacity()
 }
 
 // grantLocked raises an account's charge if it can. With promote, the account may take the priority.
@@ -151,7 +159,7 @@ func (p *Pool) raise(ctx context.Context, c claim) error {
 		return nil
 	}
 	defer stage.Begin(ctx, stage.Memory).End()
-	w := &waiter{c, a.charged > 0, make(chan struct{})}
+	w := &waiter{c, a.charged > 0, make(chan struct{}), false}
 	var expired <-chan time.Time
 	if p.limits.Wait > 0 && (!w.grower || !p.mayTurnLocked(c)) {
 		expired = time.After(p.limits.Wait)
@@ -175,6 +183,9 @@ func (p *Pool) raise(ctx context.Context, c claim) error {
 	}
 	if a.charged == c.bytes {
 		return nil
+	}
+	if w.dropped {
+		return errDropped
 	}
 	if a.waiter != nil {
 		p.dequeueLocked(w)
@@ -231,9 +242,9 @@ type Hold struct {
 	pool *Pool
 
 	// Guarded by pool.mu.
-	client *Client
-	bytes  int64
-	slow   bool
+	client     *Client
+	bytes      int64
+	slow, late bool
 }
 
 // Hold charges memory that is already allocated, even beyond the capacity.
@@ -276,6 +287,9 @@ func (h *Hold) setLocked(bytes int64) {
 	c.backlog += min(bytes, weightMax) - min(h.bytes, weightMax)
 	c.sealed += bytes - h.bytes
 	p.sealed += bytes - h.bytes
+	if bytes == 0 && !h.late {
+		c.proven = max(c.proven, h.bytes)
+	}
 	if h.slow {
 		p.slow += bytes - h.bytes
 	} else if bytes == 0 && c.slow && time.Since(c.slowAt) > slowMemory {

@@ -49,11 +49,7 @@ func (p *Pool) takeTurnLocked(c claim) {
 	turn = time.AfterFunc(turnMax, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		switch {
-		case a.turn != turn:
-		case a.waiter != nil && p.withinShareLocked(a): // the next would only wait for memory too, and hold some
-			turn.Reset(turnMax)
-		default:
+		if a.turn == turn {
 			p.endTurnLocked(a)
 			p.wakeLocked()
 		}

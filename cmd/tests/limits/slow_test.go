@@ -98,15 +98,15 @@ func TestSlowClients(t *testing.T) {
 			defer cancel()
 			slow.start()
 			const onset = 5 * time.Second
-			if name == "snapshots" { // until then the third is refused
-				_ = proc.Wait(ctx, 2*onset)
-			}
 			b.run(requests, onset)
 			if slowest := b.run(requests, *slowFor-onset); *slowDelayMax > 0 && slowest > *slowDelayMax {
 				t.Errorf("a request took %v", slowest)
 			}
 			peak := peakRSS(t, node) >> 20
 			t.Logf("slow clients made %d connections and got %d large responses; peak RSS %d MiB", slow.dialed.Load(), slow.fetched.Load(), peak)
+			if peak > *slowBudgetMiB {
+				t.Error("RSS exceeds the budget")
+			}
 			if slow.dialed.Load() < int64(kind.conns) {
 				t.Error("not all slow clients connected")
 			}
