@@ -22,6 +22,9 @@ import (
 // stateLeaving is the state of a store whose removal was accepted.
 const stateLeaving = "leaving"
 
+// readyPatience is how long the check for readiness is repeated. A new pod's DNS and network policy may lag behind its start.
+var readyPatience = 15 * time.Second
+
 // Shrink removes the members of all pods from ordinal replicas on, one at a time, and returns when their pods may be
 // deleted (N3). client is any pod's client URL, and replicasFile holds the number of pods so far. With a readyPort, it
 // first checks that a rolling restart may follow.
@@ -32,8 +35,10 @@ func Shrink(ctx context.Context, connect Connect, client Address, replicas int, 
 		return err
 	}
 	// The controller restarts the highest pod first and waits for it, but does not look at the lower ones.
-	for ordinal := 0; readyPort != 0 && ordinal < min(before, replicas)-1; ordinal++ {
-		if err := checkReady(ctx, client.Of(ordinal), readyPort); err != nil {
+	for ordinal, start := 0, time.Now(); readyPort != 0 && ordinal < min(before, replicas)-1; {
+		if err := checkReady(ctx, client.Of(ordinal), readyPort); err == nil {
+			ordinal++
+		} else if time.Since(start) >= readyPatience || task.Sleep(ctx, retryInterval) != nil {
 			return fmt.Errorf("%w; restarting another pod could lose the quorum; if this upgrade is the repair, set upgrade.allowUnready", err)
 		}
 	}

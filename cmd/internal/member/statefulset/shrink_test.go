@@ -9,7 +9,9 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -35,7 +37,9 @@ func TestShrinkWithoutACluster(t *testing.T) {
 }
 
 func TestShrinkRefusesUnreadyPods(t *testing.T) {
+	defer func(was time.Duration) { readyPatience = was }(readyPatience)
 	var unready string
+	var dialFailures atomic.Int32
 	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if r.URL.Path != "/readyz" || strings.HasPrefix(r.Host, unready+".") {
 			w.WriteHeader(http.StatusServiceUnavailable)
@@ -44,6 +48,9 @@ func TestShrinkRefusesUnreadyPods(t *testing.T) {
 	defer server.Close()
 	defer func(was *http.Transport) { direct = was }(direct)
 	direct = &http.Transport{DisableKeepAlives: true, DialContext: func(_ context.Context, network, _ string) (net.Conn, error) {
+		if dialFailures.Add(-1) >= 0 {
+			return nil, errors.New("no such host")
+		}
 		return net.Dial(network, server.Listener.Addr().String())
 	}}
 	for _, c := range []struct {
@@ -53,6 +60,7 @@ func TestShrinkRefusesUnreadyPods(t *testing.T) {
 		refused  bool
 	}{
 		{"3", 3, "none", false},
+		{"3", 3, "once", false},
 		{"3", 3, "my-braid-0", true},
 		{"3", 3, "my-braid-1", true},
 		{"3", 3, "my-braid-2", false}, // restarts first, as in the rollback of a failed upgrade
@@ -66,7 +74,11 @@ func TestShrinkRefusesUnreadyPods(t *testing.T) {
 		if err := os.WriteFile(file, []byte(c.before), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		unready = c.unready
+		unready, readyPatience = c.unready, 0
+		if unready == "once" {
+			dialFailures.Store(1)
+			readyPatience = time.Minute
+		}
 		ctx, cancel := context.WithCancel(t.Context())
 		down := func(context.Context, string) (context.Context, *grpc.ClientConn, error) {
 			cancel()
