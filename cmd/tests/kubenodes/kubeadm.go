@@ -25,16 +25,10 @@ func Start(ctx context.Context, name string, nodes int) (*Cluster, error) {
 	}
 	err = c.Once("etcd-image", func() error { return c.LoadEtcd(ctx, etcd, image) })
 	if err == nil {
-		err = c.Once("forward", func() error {
-			if err := c.Hub.WriteFile(ctx, "/etc/haproxy/haproxy.cfg", fmt.Sprintf(forwarderConfig, c.Nodes[0].Addr)); err != nil {
-				return err
-			}
-			_, err := c.Hub.Run(ctx, "systemctl restart haproxy")
-			return err
-		})
+		err = c.Once("tolerate-load", func() error { return c.tolerateLoad(ctx) })
 	}
 	if err == nil {
-		err = c.init(ctx, image, singleConfig)
+		err = c.init(ctx, image, "patches: {directory: "+patchDir+"}\n", singleConfig)
 	}
 	for _, m := range c.Nodes[1:] {
 		if err == nil {
@@ -50,20 +44,42 @@ func Start(ctx context.Context, name string, nodes int) (*Cluster, error) {
 	return c, nil
 }
 
+const patchDir = "/root/patches"
+
+// tolerateLoad removes the health checks of the only control plane, which on a busy host would cut its connections
+// and restart it. It also keeps etcd from waiting for the disk, or behind pods for the CPU.
+func (c *Cluster) tolerateLoad(ctx context.Context) error {
+	first := c.Nodes[0]
+	for _, name := range []string{"etcd", "kube-apiserver", "kube-controller-manager", "kube-scheduler"} {
+		container := "name: " + name + ", livenessProbe: null, startupProbe: null, readinessProbe: null"
+		if name == "etcd" {
+			container += `, resources: {requests: {cpu: 300m}}, env: [{name: ETCD_UNSAFE_NO_FSYNC, value: "true"}]`
+		}
+		if err := first.WriteFile(ctx, patchDir+"/"+name+".yaml", "spec: {containers: [{"+container+"}]}"); err != nil {
+			return err
+		}
+	}
+	if err := c.Hub.WriteFile(ctx, "/etc/haproxy/haproxy.cfg", fmt.Sprintf(forwarderConfig, first.Addr)); err != nil {
+		return err
+	}
+	_, err := c.Hub.Run(ctx, "systemctl restart haproxy")
+	return err
+}
+
 // Init runs kubeadm init on the first node, and waits for cluster DNS. The store runs from a loaded image, which
 // kubeadm requires to be named REPOSITORY/etcd:TAG.
 func (c *Cluster) Init(ctx context.Context, etcdImage string) error {
-	return c.init(ctx, etcdImage, "")
+	return c.init(ctx, etcdImage, "", "")
 }
 
-// init appends extra to the ClusterConfiguration.
-func (c *Cluster) init(ctx context.Context, etcdImage, extra string) error {
+// init appends the extras to the InitConfiguration and the ClusterConfiguration.
+func (c *Cluster) init(ctx context.Context, etcdImage, initExtra, clusterExtra string) error {
 	etcdRepository, etcdTag, ok := strings.Cut(etcdImage, "/etcd:")
 	if !ok {
 		return fmt.Errorf("the image %q is not named REPOSITORY/etcd:TAG", etcdImage)
 	}
 	first := c.Nodes[0]
-	config := fmt.Sprintf(initConfig, first.Addr) + nodeConfig + fmt.Sprintf(clusterConfig, etcdRepository, etcdTag) + extra
+	config := fmt.Sprintf(initConfig, first.Addr) + nodeConfig + initExtra + fmt.Sprintf(clusterConfig, etcdRepository, etcdTag) + clusterExtra
 	err := c.Once("init", func() error {
 		if err := first.kubeadm(ctx, "init --upload-certs", config+componentConfig); err != nil {
 			return err
@@ -151,7 +167,6 @@ etcd:
   local: {imageRepository: %q, imageTag: %q}
 `
 
-// forwarderConfig has no health check, which on a busy host would cut the connections to the only API server.
 const forwarderConfig = `listen kube-apiserver
     bind :6443
     timeout connect 1m
