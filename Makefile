@@ -134,8 +134,8 @@ kubeadm: ## kubeadm on real kubelets, with the image as its etcd, and the runboo
 	$(MAKE) dist PLATFORMS=linux/$$($(GO) env GOARCH)
 	cd cmd/tests && $(GO) test ./kubenodes ./kubeadm -p 1 -count=1 -v -timeout 90m -enable $(ARGS)
 
-helm: ## the Helm chart on Kubernetes' control plane, with pods as processes; needs root (ARGS)
-	cd cmd/tests && $(GO) test ./helm -count=1 -v -timeout 30m -enable $(ARGS)
+helm: ## the Helm chart on real kubelets, and what it renders; needs root (ARGS)
+	cd cmd/tests && $(GO) test ./helm ./helm/cluster -p 1 -count=1 -v -parallel 2 -timeout 90m -enable $(ARGS)
 
 systemd: ## the Debian package under a real systemd, in containers; rebuilds bin/dist; needs root (ARGS)
 	$(MAKE) dist PLATFORMS=linux/$$($(GO) env GOARCH)

@@ -1,4 +1,4 @@
-// Package helm tests the Helm chart: what it renders, and what Kubernetes does with that. See README.md.
+// Package helm tests what the Helm chart renders. See README.md.
 package helm
 
 import (
@@ -17,7 +17,7 @@ var chart = "../../dist/chart"
 
 func init() { flag.StringVar(&chart, "chart", chart, "the chart to test") }
 
-var enable = flag.Bool("enable", false, "run the tests, which need Helm and Kubernetes' programs in the PATH")
+var enable = flag.Bool("enable", false, "run the tests, which need Helm")
 
 func need(t *testing.T, programs ...string) {
 	t.Helper()
@@ -46,16 +46,13 @@ func check(err error) {
 func output(home, stdin, program string, args ...string) (string, error) {
 	cmd := exec.Command(program, args...)
 	var stderr strings.Builder
-	cmd.Env, cmd.Stdin, cmd.Stderr = isolated(home), strings.NewReader(stdin), &stderr
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH"), "HOME=" + home, "KUBECONFIG=" + home + "/kubeconfig"}
+	cmd.Stdin, cmd.Stderr = strings.NewReader(stdin), &stderr
 	out, err := cmd.Output()
 	if err != nil {
 		err = fmt.Errorf("%s %s: %w\n%s%s", program, strings.Join(args, " "), err, out, &stderr)
 	}
 	return string(out), err
-}
-
-func isolated(home string) []string {
-	return []string{"PATH=" + os.Getenv("PATH"), "HOME=" + home, "KUBECONFIG=" + home + "/kubeconfig"}
 }
 
 func render(t *testing.T, values string, args ...string) (string, error) {

@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
+	"braid/cmd/tests/kubenodes"
 	"braid/cmd/tests/proc"
 )
 
@@ -40,21 +41,37 @@ func (r *release) dial() *grpc.ClientConn {
 	return conn
 }
 
+// ctx bounds a call.
+func (r *release) ctx() context.Context {
+	ctx, cancel := context.WithTimeout(r.t.Context(), kubenodes.Patience)
+	r.t.Cleanup(cancel)
+	return ctx
+}
+
 func (r *release) enableAuth() {
+	r.t.Helper()
 	auth := pb.NewAuthClient(r.dial())
-	must(auth.UserAdd(r.t.Context(), &pb.AuthUserAddRequest{Name: "root", Password: password}))
-	must(auth.UserGrantRole(r.t.Context(), &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"}))
-	must(auth.AuthEnable(r.t.Context(), &pb.AuthEnableRequest{}))
+	_, err := auth.UserAdd(r.ctx(), &pb.AuthUserAddRequest{Name: "root", Password: password})
+	r.check(err)
+	_, err = auth.UserGrantRole(r.ctx(), &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
+	r.check(err)
+	_, err = auth.AuthEnable(r.ctx(), &pb.AuthEnableRequest{})
+	r.check(err)
 }
 
 func (r *release) put(key string) (revision int64) {
-	return must(pb.NewKVClient(r.dial()).Put(r.t.Context(), &pb.PutRequest{Key: []byte(key)})).Header.Revision
+	r.t.Helper()
+	resp, err := pb.NewKVClient(r.dial()).Put(r.ctx(), &pb.PutRequest{Key: []byte(key)})
+	r.check(err)
+	return resp.Header.Revision
 }
 
 func (r *release) checkKeys(keys ...string) {
 	r.t.Helper()
+	resp, err := pb.NewKVClient(r.dial()).Range(r.ctx(), &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")})
+	r.check(err)
 	stored := map[string]bool{}
-	for _, kv := range must(pb.NewKVClient(r.dial()).Range(r.t.Context(), &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")})).Kvs {
+	for _, kv := range resp.Kvs {
 		stored[string(kv.Key)] = true
 	}
 	for _, key := range keys {
@@ -68,7 +85,7 @@ func (r *release) checkKeys(keys ...string) {
 // acknowledged key exists.
 func (r *release) startWriter() (verify func()) {
 	var acknowledged []string
-	failures := 0
+	var failures []error
 	kv := pb.NewKVClient(r.dial())
 	ctx, cancel := context.WithCancel(r.t.Context())
 	var wg sync.WaitGroup
@@ -78,7 +95,7 @@ func (r *release) startWriter() (verify func()) {
 			key := fmt.Sprintf("k%d/%d", n%10, n)
 			call, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 			if _, err := kv.Put(call, &pb.PutRequest{Key: []byte(key)}); err != nil {
-				failures++
+				failures = append(failures, fmt.Errorf("%s: %w", time.Now().UTC().Format(time.TimeOnly), err))
 			} else {
 				acknowledged = append(acknowledged, key)
 			}
@@ -88,7 +105,7 @@ func (r *release) startWriter() (verify func()) {
 	return func() {
 		cancel()
 		wg.Wait()
-		r.t.Logf("%d writes were acknowledged, and %d failed", len(acknowledged), failures)
+		r.t.Logf("%d writes were acknowledged, and %d failed: %v", len(acknowledged), len(failures), failures)
 		if len(acknowledged) == 0 {
 			r.t.Error("no write succeeded")
 		}

@@ -22,26 +22,36 @@ func (r *release) createPassword() {
 func TestLifecycle(t *testing.T) {
 	t.Parallel()
 	r := newRelease(t)
-	r.provision(5)
+	r.provision(6)
 	r.issue()
 	r.createPassword()
-	r.helm("install", "braid", current.chart, r.values(current), secure, "--set=regionReplicas=3,zones.source=node",
-		`--set-json=extraArgs=["--region-split-keys=k5", "--bcrypt-cost=4"]`)
+	r.helm("install", "braid", current.chart, r.values(current, `--region-split-keys=k3\,k6`), secure, "--set=monitoring.dashboard.enabled=true",
+		"--set=regionReplicas=3,antiAffinity=preferred,zones.source=node,zones.whenUnsatisfiable=DoNotSchedule")
 	three := r.settle(3)
-	r.awaitOutput("north", "exec", "braid-0", "--", "braid", "scheduler", "status")
+	r.awaitZones(three)
 	r.enableAuth()
 	verify := r.startWriter()
 	first := r.containers("braid-0", "braid-1", "braid-2")
 	r.issue() // kubelets take a minute to renew mounted files
 
-	r.upgrade("replicas=4")
-	r.settle(4)
+	r.upgrade("replicas=5")
+	five := r.settle(5)
+	// Without a copy on a pod that leaves, the scale-down would have nothing to move.
+	r.await("a drain", func() error { _, err := r.exec("braid-0", "store", "drain", "braid-1"); return err })
+	r.ok(r.exec("braid-0", "store", "drain", "braid-1", "--undo"))
 	r.upgrade("replicas=3")
 	if got := r.settle(3); !maps.Equal(got, three) {
 		t.Errorf("members changed from %v to %v", three, got)
 	}
+	r.upgrade("replicas=4")
+	if r.settle(4)["braid-3"] == five["braid-3"] {
+		t.Error("a removed member returned from its retained volume")
+	}
+	r.checkSetAside("braid-3", five["braid-3"])
+	r.helm("rollback", "braid")
+	r.settle(3)
 
-	t.Log("renewed certificates")
+	r.step("renewed certificates")
 	config := r.tlsConfig("tls")
 	for address := range strings.FieldsSeq(r.members("{.status.podIP}:2379 {.status.podIP}:2380")) {
 		r.await("the new certificate on "+address, func() error {
@@ -61,12 +71,23 @@ func TestLifecycle(t *testing.T) {
 		t.Error("scaling or the renewal restarted a member")
 	}
 
-	t.Log("the founder loses its volume")
+	r.step("the founder loses its volume")
 	r.loseVolumes("braid-0")
-	if got := r.settle(3); got["braid-0"] == three["braid-0"] || got["braid-1"] != three["braid-1"] {
-		t.Errorf("members changed from %v to %v", three, got)
+	replaced := r.settle(3)
+	if replaced["braid-0"] == three["braid-0"] || replaced["braid-1"] != three["braid-1"] {
+		t.Errorf("members changed from %v to %v", three, replaced)
 	}
+
+	r.rollOut("zones.source=pod")
+	r.settle(3)
+	r.awaitZones(replaced)
 	verify()
+	r.awaitHealth()
+}
+
+func (r *release) awaitHealth() {
+	r.t.Helper()
+	r.await("a healthy cluster", func() error { _, err := r.exec("braid-0", "doctor"); return err })
 }
 
 func TestUpgradeFromRelease(t *testing.T) {
@@ -76,7 +97,7 @@ func TestUpgradeFromRelease(t *testing.T) {
 	r.helm("install", "braid", previous.chart, r.values(previous), "--set=tls.client.secretName=unused")
 	first := r.settle(3)
 	verify := r.startWriter()
-	if notes := r.upgrade("image.tag=" + current.tag); !strings.Contains(notes, "WARNING: tls.client.secretName has no effect") {
+	if notes := r.rollOut("image.tag=" + current.tag); !strings.Contains(notes, "WARNING: tls.client.secretName has no effect") {
 		t.Errorf("the upgrade did not warn:\n%s", notes)
 	}
 	if got := r.settle(3); !maps.Equal(got, first) {
@@ -86,6 +107,7 @@ func TestUpgradeFromRelease(t *testing.T) {
 		t.Errorf("the pods run %s", images)
 	}
 	verify()
+	r.awaitHealth()
 }
 
 func TestUpgradeIsRefusedWhileAPodIsUnready(t *testing.T) {
@@ -94,6 +116,7 @@ func TestUpgradeIsRefusedWhileAPodIsUnready(t *testing.T) {
 	r.provision(3)
 	r.helm("install", "braid", current.chart, r.values(current))
 	r.settle(3)
+	r.put("k")
 	r.loseVolumes("braid-0") // no volume is left for it
 	before := r.containers("braid-1", "braid-2")
 	_, err := r.try("helm", "upgrade", "braid", current.chart, "--reuse-values", "--set=podAnnotations.restart=now", timeout)
@@ -103,35 +126,49 @@ func TestUpgradeIsRefusedWhileAPodIsUnready(t *testing.T) {
 	if r.containers("braid-1", "braid-2") != before {
 		t.Error("a member was restarted")
 	}
-	r.put("k")
-	r.upgrade("upgrade.allowUnready=true")
+	r.put("k1")
+
+	// With the override, the controller restarts a member although another is down.
+	r.upgrade("antiAffinity=preferred,upgrade.allowUnready=true")
+	r.awaitOutput("preferred", "get", "pod", "braid-2", "-ojsonpath={.spec.affinity}")
+	r.provision(1)
+	r.settle(3)
+	r.checkKeys("k", "k1")
+	r.upgrade("upgrade.allowUnready=false")
 }
 
 // Argo CD renders the chart, and runs the hooks of an upgrade around every synchronization, also the first.
 func TestHooksBeforeTheInstallation(t *testing.T) {
 	t.Parallel()
 	r := newRelease(t)
-	r.provision(1)
-	args := []string{"template", "braid", current.chart, r.values(current), "--set=replicas=1,auth.passwordSecret=root,autoCompactionRetention=7d"}
-	r.apply(r.ok(r.try("helm", append(args, "--show-only=templates/shrink.yaml")...)))
-	r.kubectl("wait", "job", "--all", "--for=condition=Complete", timeout)
+	r.provision(3)
+	args := []string{"template", "braid", current.chart, r.values(current), "--set=auth.passwordSecret=root,autoCompactionRetention=7d",
+		"--set=service.port=80,serviceAccount.name=mine,networkPolicy.enabled=true",
+		`--set-json=extraEnv=[{"name": "ETCD_LOG_LEVEL", "value": "info"}],extraVolumes=[{"name": "x", "emptyDir": {}}],extraVolumeMounts=[{"name": "x", "mountPath": "/x"}]`}
+	hooks := r.ok(r.try("helm", append(args, "--show-only=templates/shrink.yaml")...))
+	runHooks := func() {
+		r.step("hooks")
+		r.apply(hooks)
+		r.kubectl("wait", "job/braid-shrink", "job/braid-reshrink", "--for=condition=Complete", timeout)
+		r.kubectl("delete", "job", "--all")
+	}
+	runHooks()
 	r.createPassword()
-	r.apply(r.ok(r.try("helm", append(args, "--no-hooks", "--set=service.port=80,serviceAccount.name=mine,networkPolicy.enabled=true",
-		`--set-json=extraEnv=[{"name": "ETCD_LOG_LEVEL", "value": "info"}],extraVolumes=[{"name": "x", "emptyDir": {}}],extraVolumeMounts=[{"name": "x", "mountPath": "/x"}]`)...)))
-	r.settle(1)
-	r.awaitOutput("north", "exec", "braid-0", "--", "braid", "scheduler", "status")
+	r.apply(r.ok(r.try("helm", append(args, "--no-hooks")...)))
+	r.awaitZones(r.settle(3))
 	r.put("k")
+	runHooks()
 }
 
 func TestBackupAndStandby(t *testing.T) {
 	t.Parallel()
 	r := newRelease(t)
-	r.provision(2)
+	r.provision(3)
 	r.claim("backups")
 	r.issue()
 	r.createPassword()
-	r.helm("install", "braid", current.chart, r.values(current), secure, "--set=replicas=1,extraArgs={--bcrypt-cost=4}",
-		"--set=backup.enabled=true,backup.claimName=backups,backup.retention=30d,backup.resources.requests.cpu=10m")
+	r.helm("install", "braid", current.chart, r.values(current), secure, "--set=replicas=1",
+		"--set=backup.enabled=true,backup.claimName=backups,backup.retention=30d")
 	r.settle(1)
 	r.enableAuth()
 	r.put("k1")
@@ -149,21 +186,32 @@ func TestBackupAndStandby(t *testing.T) {
 			return err
 		}
 		var points struct{ Ranges []struct{ ToRevision int64 } }
-		check(json.Unmarshal([]byte(out), &points))
+		r.check(json.Unmarshal([]byte(out), &points))
 		if len(points.Ranges) == 0 || points.Ranges[len(points.Ranges)-1].ToRevision < revision {
 			return fmt.Errorf("revision %d is not in %s", revision, out)
 		}
 		return nil
 	})
-	t.Log("the backup has the last write")
+	r.step("the backup has the last write")
 	standby.settle(3)
 	standby.awaitOutput(`"following"`, "exec", "braid-0", "--", "braid", "standby", "status", "-o", "json")
 	var promotion struct {
 		Promoted bool
 		Keys     int
 	}
-	check(json.Unmarshal([]byte(standby.ok(standby.exec("braid-0", "standby", "promote", "--yes", "-o", "json"))), &promotion))
+	r.check(json.Unmarshal([]byte(standby.ok(standby.exec("braid-0", "standby", "promote", "--yes", "-o", "json"))), &promotion))
 	if !promotion.Promoted || promotion.Keys != 2 {
 		t.Errorf("the promotion returned %+v", promotion)
 	}
+
+	r.step("the source is restored from its backup")
+	r.kubectl("scale", "deployment/braid-backup", "--replicas=0")
+	r.kubectl("wait", "--for=delete", "pod", "--selector=app.kubernetes.io/component=backup", timeout)
+	r.scale(1, 0)
+	r.kubectl("delete", "pvc", "data-braid-0")
+	r.claim("data-braid-0")
+	r.rescue("recover, --yes, --from=/source/data", "restore, /source/repository", "data-braid-1", "backups")
+	r.scale(0, 1)
+	r.settle(1)
+	r.checkKeys("k1", "k2")
 }

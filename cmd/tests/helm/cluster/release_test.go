@@ -3,15 +3,18 @@
 package cluster
 
 import (
+	"bufio"
 	"context"
 	"crypto/rand"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
+	"time"
 
 	"braid/cmd/tests/kubenodes"
 )
@@ -32,24 +35,59 @@ func newRelease(t *testing.T) *release {
 	r.dir = filepath.Join(kube.Shared, r.namespace)
 	check(os.Mkdir(r.dir, 0o755))
 	r.apply(fmt.Sprintf(`{apiVersion: v1, kind: Namespace, metadata: {name: %s, labels: {pod-security.kubernetes.io/enforce: restricted}}}`, r.namespace))
+	t.Log("namespace", r.namespace)
 	t.Cleanup(func() {
-		ctx := context.Background()
 		if t.Failed() {
-			t.Log(kube.Kubectl(ctx, "-n", r.namespace, "get", "pods,pvc,jobs"))
-			t.Log(kube.Kubectl(ctx, "-n", r.namespace, "logs", "--selector=app.kubernetes.io/name=braid", "--prefix", "--tail=15", "--ignore-errors"))
+			r.describe()
+			if os.Getenv("KUBENODES_KEEP") != "" {
+				return
+			}
 		}
-		if _, err := kube.Kubectl(ctx, "delete", "namespace", r.namespace, "--wait=false"); err != nil {
+		if _, err := kube.Kubectl(context.Background(), "delete", "namespace", r.namespace, "--wait=false"); err != nil {
 			t.Error(err)
 		}
 	})
 	return r
 }
 
-func (r *release) ok(out string, err error) string {
+// describe logs what may explain a failure.
+func (r *release) describe() {
+	const logs = " --all-containers --prefix --ignore-errors --max-log-requests=20"
+	for _, command := range []string{
+		"get pods,pvc,jobs,statefulsets,endpointslices -owide",
+		"events --types=Warning",
+		"logs --selector=app.kubernetes.io/name=braid --tail=40" + logs,
+		"logs --selector=app.kubernetes.io/name=braid --tail=10 --previous" + logs,
+		"logs braid-rescue",
+		"get pods -owide -n kube-system",
+		"logs --selector=k8s-app --tail=10 -n kube-system" + logs,
+	} {
+		ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+		out, err := kube.Kubectl(ctx, strings.Fields("-n "+r.namespace+" "+command)...)
+		cancel()
+		if err != nil {
+			out = err.Error()
+		}
+		r.t.Logf("kubectl %s\n%s", command, out)
+	}
+}
+
+// step logs the time too, to which the pods' logs can be matched.
+func (r *release) step(what ...any) {
+	r.t.Helper()
+	r.t.Log(append([]any{time.Now().UTC().Format(time.TimeOnly)}, what...)...)
+}
+
+func (r *release) check(err error) {
 	r.t.Helper()
 	if err != nil {
 		r.t.Fatal(err)
 	}
+}
+
+func (r *release) ok(out string, err error) string {
+	r.t.Helper()
+	r.check(err)
 	return out
 }
 
@@ -78,14 +116,15 @@ func (r *release) apply(manifest string, args ...string) {
 
 func (r *release) helm(args ...string) string {
 	r.t.Helper()
-	r.t.Log("helm", args)
+	r.step("helm", args)
 	return r.ok(r.try("helm", append(args, timeout)...))
 }
 
-// values fit the pods on one small node.
-func (r *release) values(v version) string {
+// values fit the pods of several tests on small nodes, and keep a busy host from causing elections.
+func (r *release) values(v version, extraArgs ...string) string {
+	extraArgs = append(extraArgs, "--election-timeout=5000", "--heartbeat-interval=500", "--bcrypt-cost=4")
 	return "--set=image.repository=braid,image.pullPolicy=Never,image.tag=" + v.tag + ",persistence.storageClass=" + r.namespace +
-		",antiAffinity=preferred,resources.requests.cpu=10m,resources.requests.memory=64Mi,resources.limits.memory=512Mi"
+		",resources.requests.cpu=200m,resources.requests.memory=64Mi,resources.limits.memory=512Mi,extraArgs={" + strings.Join(extraArgs, ",") + "}"
 }
 
 func (r *release) upgrade(values string) string {
@@ -93,7 +132,7 @@ func (r *release) upgrade(values string) string {
 	return r.helm("upgrade", "braid", current.chart, "--reuse-values", "--set", values)
 }
 
-// provision adds empty local volumes that belong to root. Each is bound once.
+// provision adds empty volumes that belong to root. Every node reaches them, and each is bound once.
 func (r *release) provision(n int) {
 	r.t.Helper()
 	var manifest string
@@ -161,7 +200,7 @@ func (r *release) settle(n int) (ids map[string]uint64) {
 				Alive       bool
 			}
 		}
-		check(json.Unmarshal([]byte(out), &list))
+		r.check(json.Unmarshal([]byte(out), &list))
 		ids = map[string]uint64{}
 		for _, s := range list.Stores {
 			if s.State == "voter" && s.Alive {
@@ -174,6 +213,7 @@ func (r *release) settle(n int) (ids map[string]uint64) {
 		}
 		return nil
 	})
+	r.step(n, "members are ready")
 	return ids
 }
 
@@ -210,4 +250,84 @@ func (r *release) awaitOutput(text string, args ...string) {
 		}
 		return err
 	})
+}
+
+// awaitZones waits until the scheduler knows each member by the zone of its node, and checks that all zones are used.
+func (r *release) awaitZones(ids map[string]uint64) {
+	r.t.Helper()
+	want, used := map[uint64]string{}, map[string]bool{}
+	for line := range strings.Lines(r.members("{.metadata.name} {.spec.nodeName}")) {
+		pod, node, _ := strings.Cut(strings.TrimSpace(line), " ")
+		want[ids[pod]], used[node] = zones[node], true
+	}
+	if len(used) != len(zones) {
+		r.t.Errorf("the members are in the zones %v", want)
+	}
+	r.await("zones", func() error {
+		out, err := r.exec("braid-0", "scheduler", "status", "-o", "json")
+		if err != nil {
+			return err
+		}
+		var status struct {
+			Stores []struct {
+				ID   uint64
+				Zone string
+			}
+		}
+		r.check(json.Unmarshal([]byte(out), &status))
+		got := map[uint64]string{}
+		for _, s := range status.Stores {
+			got[s.ID] = s.Zone
+		}
+		if !maps.Equal(got, want) {
+			return fmt.Errorf("got %v, want %v", got, want)
+		}
+		return nil
+	})
+}
+
+// checkSetAside checks that a pod has kept the log of a former member.
+func (r *release) checkSetAside(pod string, id uint64) {
+	r.t.Helper()
+	volume := r.kubectl("get", "pvc", "data-"+pod, "-ojsonpath={.spec.volumeName}")
+	if files, err := os.ReadDir(fmt.Sprintf("%s/%s/data.removed-%x/wal", r.dir, volume, id)); len(files) == 0 {
+		r.t.Errorf("the log of %s's former member is gone: %v", pod, err)
+	}
+}
+
+// rollOut upgrades a release of three ready pods. It checks that each is replaced, and only while the other two run
+// and have been ready.
+func (r *release) rollOut(values string) (notes string) {
+	r.t.Helper()
+	ctx, cancel := context.WithTimeout(r.t.Context(), 2*kubenodes.Patience)
+	defer cancel()
+	watch := kube.Command(ctx, "kubectl", "get", "pods", "-n", r.namespace, memberPods, "--watch",
+		`-ojsonpath={.metadata.uid},{.metadata.deletionTimestamp},{.status.conditions[?(@.type=="Ready")].status}{"\n"}`)
+	events := bufio.NewScanner(must(watch.StdoutPipe()))
+	r.check(watch.Start())
+	defer func() { cancel(); _ = watch.Wait() }() // it ends only by being killed
+	serving, deleted := map[string]bool{}, 0
+	next := func() {
+		if !events.Scan() {
+			r.t.Fatalf("the watch ended after %d deletions, with the pods %v: %v", deleted, serving, events.Err())
+		}
+		switch pod := strings.Split(events.Text(), ","); {
+		case pod[1] == "" && pod[2] == "True":
+			serving[pod[0]] = true
+		case pod[1] != "" && serving[pod[0]]:
+			if len(serving) != 3 {
+				r.t.Errorf("a pod was deleted while only %d were ready", len(serving))
+			}
+			delete(serving, pod[0])
+			deleted++
+		}
+	}
+	for len(serving) < 3 {
+		next()
+	}
+	notes = r.upgrade(values)
+	for deleted < 3 || len(serving) < 3 {
+		next()
+	}
+	return notes
 }

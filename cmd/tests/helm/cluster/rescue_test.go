@@ -27,7 +27,11 @@ func (r *release) rescue(oldNew ...string) {
 	_, manifest, _ := strings.Cut(string(must(os.ReadFile("../../../../docs/operations/helm.md"))), "```yaml\napiVersion")
 	manifest, _, _ = strings.Cut(manifest, "```")
 	r.apply("apiVersion" + strings.NewReplacer(append(oldNew, "registry.example.com/braid:0.4", "braid:"+current.tag)...).Replace(manifest))
-	r.kubectl("wait", "pod/braid-rescue", "--for=jsonpath={.status.phase}=Succeeded", timeout)
+	const state = "-ojsonpath={.status.containerStatuses[0].state}"
+	r.awaitOutput("terminated", "get", "pod/braid-rescue", state)
+	if got := r.kubectl("get", "pod/braid-rescue", state); !strings.Contains(got, `"exitCode":0`) {
+		r.t.Fatalf("the pod ended with %s", got)
+	}
 	r.kubectl("delete", "pod", "braid-rescue")
 }
 
@@ -39,11 +43,11 @@ func TestRecoveryAndRestore(t *testing.T) {
 	first := r.settle(3)
 	r.put("k")
 
-	t.Log("a member is removed while it is down")
+	r.step("a member is removed while it is down")
 	r.scale(3, 2)
 	members := pb.NewClusterClient(r.dial())
 	r.await("the removal", func() error {
-		_, err := members.MemberRemove(t.Context(), &pb.MemberRemoveRequest{ID: first["braid-2"]})
+		_, err := members.MemberRemove(r.ctx(), &pb.MemberRemoveRequest{ID: first["braid-2"]})
 		if err != nil && strings.Contains(err.Error(), "member not found") {
 			return nil // an earlier attempt timed out
 		}
@@ -51,12 +55,9 @@ func TestRecoveryAndRestore(t *testing.T) {
 	})
 	r.scale(2, 3)
 	r.settle(3)
-	volume := r.kubectl("get", "pvc", "data-braid-2", "-ojsonpath={.spec.volumeName}")
-	if files, err := os.ReadDir(fmt.Sprintf("%s/%s/data.removed-%x/wal", r.dir, volume, first["braid-2"])); len(files) == 0 {
-		t.Errorf("the former member's log is gone: %v", err)
-	}
+	r.checkSetAside("braid-2", first["braid-2"])
 
-	t.Log("offline recovery")
+	r.step("offline recovery")
 	r.scale(3, 0)
 	r.rescue()
 	r.kubectl("delete", "pvc", "data-braid-1")
@@ -66,7 +67,7 @@ func TestRecoveryAndRestore(t *testing.T) {
 	r.settle(3)
 	r.checkKeys("k")
 
-	t.Log("restore")
+	r.step("restore")
 	r.ok(r.exec("braid-2", "backup", "/var/lib/braid/monday"))
 	r.scale(3, 0)
 	r.kubectl("delete", "pvc", "data-braid-0", "data-braid-1")
@@ -81,15 +82,12 @@ func TestRecoveryAndRestore(t *testing.T) {
 func TestDisruptionsAndLostQuorum(t *testing.T) {
 	t.Parallel()
 	r := newRelease(t)
-	r.provision(6)
+	r.provision(5)
 	r.helm("install", "braid", current.chart, r.values(current))
 	first := r.settle(3)
-	r.upgrade("replicas=4")
-	r.settle(4)
-	r.helm("rollback", "braid")
-	r.settle(3)
+	r.put("k")
 
-	t.Log("evictions")
+	r.step("evictions")
 	evict := func(name string) error {
 		body := r.dir + "/eviction.json"
 		check(os.WriteFile(body, fmt.Appendf(nil, `{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": %q}}`, name), 0o600))
@@ -101,13 +99,14 @@ func TestDisruptionsAndLostQuorum(t *testing.T) {
 		t.Errorf("a second eviction returned %v", err)
 	}
 
-	t.Log("all pods restart at once")
+	r.step("all pods restart at once")
 	r.kubectl("delete", "pod", memberPods)
 	if got := r.settle(3); !maps.Equal(got, first) {
 		t.Errorf("members changed from %v to %v", first, got)
 	}
+	r.checkKeys("k")
 
-	t.Log("two lost volumes found no new cluster")
+	r.step("two lost volumes found no new cluster")
 	r.loseVolumes("braid-0", "braid-1")
 	r.awaitOutput("braid-2 does not report an empty volume", "logs", "braid-0")
 	r.awaitOutput("waiting for a cluster to join", "logs", "braid-1")
