@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 	"google.golang.org/grpc/metadata"
@@ -24,7 +25,7 @@ func TestAuditLog(t *testing.T) {
 	audit := zap.New(zapcore.NewCore(zapcore.NewJSONEncoder(zapcore.EncoderConfig{MessageKey: "method"}), sink, zap.InfoLevel))
 	f := start(t, func(c *gateway.Config) {
 		c.Audit, c.StatusPage = audit, http.NotFoundHandler()
-		c.Watches = bulkHub(t)
+		c.Watches, c.Leases = bulkHub(t), sleepyLeases{}
 	})
 	kv, users, ctx := pb.NewKVClient(f.conn), pb.NewAuthClient(f.conn), t.Context()
 	var want []string
@@ -115,16 +116,19 @@ func TestAuditLog(t *testing.T) {
 	replace := put("a")
 	replace.GetRequestPut().PrevKv = true
 	logs(kv.Txn(root, &pb.TxnRequest{Success: []*pb.RequestOp{replace}}))(`"method":"KV/Txn","user":"root","operations":[{"op":"put","key":"a"}],"revision":7`)
+	_, err = v3lockpb.NewLockClient(f.conn).Unlock(root, &v3lockpb.UnlockRequest{Key: []byte("a")})
+	logs(nil, err)(`"method":"KV/DeleteRange","user":"root","remote":"pipe","operations":[{"op":"delete","key":"a"}],"revision":8`)
+	want = append(want, `"method":"/v3lockpb.Lock/Unlock","user":"root","arguments":{"key":"a"},"revision":8`)
 	// This call ends its own token.
 	logs(users.UserChangePassword(root, &pb.AuthUserChangePasswordRequest{Name: "root", Password: secret + "!"}))(
-		`"method":"Auth/UserChangePassword","user":"root","arguments":{"name":"root"},"revision":7`)
+		`"method":"Auth/UserChangePassword","user":"root","arguments":{"name":"root"},"revision":8`)
 
 	f.server.Stop(ctx)
 	// Empty fields are left out of the comparison, and so is the address if it is right.
 	usual := regexp.MustCompile(`^{|}$|,"\w+":(""|null|{}|0|false)|,"count":\d+|,"remote":"127\.0\.0\.1(:\d+)?"`)
 	got := strings.Split(strings.TrimSuffix(strings.ReplaceAll(out.String(), "/etcdserverpb.", ""), "\n"), "\n")
 	for i := range min(len(got), len(want)) {
-		if usual.ReplaceAllString(got[i], "") != want[i] || !strings.Contains(got[i], "127.0.0.1") {
+		if usual.ReplaceAllString(got[i], "") != want[i] || strings.Contains(got[i], `"remote":""`) {
 			t.Errorf("line %d is\n%s\nwant\n%s", i+1, got[i], want[i])
 		}
 	}
