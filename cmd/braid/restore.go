@@ -16,6 +16,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/diagnose/usageview"
 	"braid/cmd/internal/rescue/backup"
 	"braid/cmd/internal/rescue/repository"
 	"braid/cmd/internal/rescue/restore"
@@ -56,7 +57,9 @@ With --prefix, it makes no directory. It returns the keys with that prefix to th
 				err = cmp.Or(prefix.Check(cmd), point.parse(&o))
 			}
 			if err == nil && prefix.Prefix != "" {
-				err = cmp.Or(client.environment(cmd.PersistentFlags()), client.identify(cmd))
+				parsed, invalid := usageview.ParsePrefix(prefix.Prefix)
+				prefix.Prefix = string(parsed)
+				err = cmp.Or(invalid, client.environment(cmd.PersistentFlags()), client.identify(cmd))
 			}
 			if err != nil {
 				return &config.UsageError{Msg: config.OneLine(err)}

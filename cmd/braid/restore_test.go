@@ -32,6 +32,7 @@ func TestRestoreFlags(t *testing.T) {
 		{"restore snapshot.db --region-split-keys a,a", exitUsage, "given twice"},
 		{"restore snapshot.db --region-split-keys a --single-group", exitUsage, "exclude each other"},
 		{"restore killed --prefix= --to-revision 2", exitUsage, "--prefix is empty"},
+		{`restore killed --prefix /a\q --to-revision 2`, exitUsage, "invalid escape"},
 		{"restore killed --prefix /a/", exitUsage, "--prefix needs --to-time"},
 		{"restore killed --prefix /a/ --to-revision 2 --to-time 1m", exitUsage, "exclude each other"},
 		{"restore killed --prefix /a/ --to-revision 2 --data-dir d", exitUsage, "--data-dir does not apply"},

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
+	"os"
 	"path/filepath"
 	"strings"
 	"testing"
@@ -88,8 +89,11 @@ func (s *sharedNode) scramble(random *rand.Rand, leases ...clientv3.LeaseID) {
 type txnFault func(req *pb.TxnRequest, send func() error) error
 
 func TestRestorePrefix(t *testing.T) {
-	ctx, random := t.Context(), rand.New(rand.NewPCG(1, 2))
-	s := startSharedNode(t, "--region-split-keys=/a,/a/2,/a0,/b", "--max-txn-ops=20", "--max-request-bytes=9000")
+	ctx, giveUp := context.WithTimeout(t.Context(), 5*time.Minute)
+	defer giveUp()
+	random := rand.New(rand.NewPCG(1, 2))
+	audit := filepath.Join(t.TempDir(), "audit.log")
+	s := startSharedNode(t, "--audit-log="+audit, "--region-split-keys=/a,/a/2,/a0,/b", "--max-txn-ops=20", "--max-request-bytes=9000")
 	dir := filepath.Join(t.TempDir(), "repository")
 	const lost, kept = 7, 8
 	for _, id := range []int64{lost, kept} {
@@ -141,6 +145,7 @@ func TestRestorePrefix(t *testing.T) {
 		}
 	}
 	listed := run(s, exitOK, `delete "/a/new\n\x1b[2J\u202e\xff\""`, "--dry-run --yes")
+	run(s, exitOK, "0 to create, 0 to update, 1 to delete", `--dry-run --prefix /a/new\n\x1b`)
 	run(s, exitError, "not confirmed", "")
 	run(s, exitError, `no key has the prefix "/typo/"`, "--yes --prefix /typo/")
 	run(s, exitError, `pass "/a/"`, "--yes --prefix /a")
@@ -162,6 +167,10 @@ func TestRestorePrefix(t *testing.T) {
 			t.Errorf("got %+v, and the dry run had %d to %s", res, n, verb)
 		}
 	}
+	s.ok(nil, until(ctx, func() (bool, error) {
+		log, err := os.ReadFile(audit)
+		return strings.Contains(string(log), `{"op":"delete","key":"/a/new\\n\\x1b[2J\\u202e\\xff\\\""}`), err
+	}))
 	if ttl, err := s.TimeToLive(ctx, lost); err != nil || ttl.GrantedTTL != 100*lost {
 		t.Errorf("the lease came back as %v, %v", ttl, err)
 	}
