@@ -62,6 +62,7 @@ type txnRequest struct {
 	release pdpb.AttemptID
 	renew   pdpb.AttemptID
 	down    raftid.StoreID
+	waited  int // ticks for which a split has waited for the quorum
 }
 
 func (q *txnRequest) refuse(err *regionpb.Error) {
@@ -178,7 +179,11 @@ func (r *Replica) serveTxns(h raftstore.Handle, ticks int) {
 		case q.prepare != nil:
 			prepares = append(prepares, q.prepare)
 		case q.split != nil && r.pacer.Lags(r.clock):
-			r.txns = append(r.txns, *q)
+			if q.waited += ticks; q.waited > r.lim.LockWaitTicksMax {
+				q.refuse(regionpb.ErrorOf(regionpb.LockLost))
+			} else {
+				r.txns = append(r.txns, *q)
+			}
 		case q.split != nil:
 			r.takeSplit(h, q.split)
 		case q.freeze != nil:

@@ -48,7 +48,7 @@ func (p *Pacer) Holds(last uint64, waited int) bool {
 
 // Lags reports whether a quorum is seconds behind. A region that was split off now would have no leader for that long.
 func (p *Pacer) Lags(clock int) bool {
-	return p.limit != 0 && max(p.lag, clock-p.markedAt) > lagTicksMax
+	return clock < p.until && max(p.lag, clock-p.markedAt) > lagTicksMax
 }
 
 // Work is called like Driver.Work, with the ticks so far. It reports whether a pause has ended.
