@@ -29,8 +29,9 @@ const (
 
 	operatorPatience = 15 * time.Minute
 
-	overloadWait = 500 * time.Millisecond
-	cpuSaturated = 0.8 // of the cores that a node may use
+	overloadWait     = 500 * time.Millisecond
+	overloadRefusals = 50  // a few may only have had short deadlines
+	cpuSaturated     = 0.8 // of the cores that a node may use
 )
 
 func slowWatchers(m *doctorpb.Member) *Finding {
@@ -159,7 +160,7 @@ var flowNames = map[string]string{"": "keys without a slash", "(leases)": "lease
 // overloaded also counts refusals, because a node with little memory has a short queue.
 func overloaded(m *doctorpb.Member) bool {
 	o := m.Report.GetOverload()
-	return o.GetWaitSeconds() >= overloadWait.Seconds() || o.GetWaiting() > 0 && o.GetRefused() > 0
+	return o.GetWaitSeconds() >= overloadWait.Seconds() || o.GetWaiting() > 0 && o.GetRefused() >= overloadRefusals
 }
 
 func flow(m *doctorpb.Member) string {

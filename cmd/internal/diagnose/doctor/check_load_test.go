@@ -55,6 +55,9 @@ func TestOverloaded(t *testing.T) {
 			s.node(2).Overload.WaitSeconds, s.node(2).Overload.Refused = 0.1, 70
 			s.node(4).Overload = &pb.Overload{Refused: 70} // its writes wait for a region without a quorum
 		}},
+		{"one refusal", "", "overloaded", func(s fixture) {
+			s.node(2).Overload, s.node(4).Overload = nil, &pb.Overload{Waiting: 3, Refused: 1}
+		}},
 		{"older release", "the waits on 1 node are unknown", "n5 has", func(s fixture) { s.node(5).Overload = nil }},
 		{"no slash", "by writes to keys without a slash", `""`, prefix("")},
 		{"leases", "by writes to leases", "(leases)", prefix("(leases)")},
