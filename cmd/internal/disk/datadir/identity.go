@@ -108,10 +108,16 @@ func identityPath(dir string) string { return filepath.Join(dir, IdentityFile) }
 
 // WriteIdentity replaces the identity atomically and durably.
 func WriteIdentity(dir string, id Identity) error {
-	return WithReserve(dir, func() error { return writeIdentity(dir, id) })
+	return WithReserve(dir, func() error { return writeIdentity(dir, id, Rename) })
 }
 
-func writeIdentity(dir string, id Identity) error {
+// UpdateIdentity is WriteIdentity for a running member. It fails if the identity was deleted, so that a directory
+// that kubeadm reset has emptied stays empty.
+func UpdateIdentity(dir string, id Identity) error {
+	return WithReserve(dir, func() error { return writeIdentity(dir, id, renameOver) })
+}
+
+func writeIdentity(dir string, id Identity, rename func(from, to string) error) error {
 	file := identityFile{Identity: id}
 	if id.Table != nil {
 		file.EncodedTable = id.Table.Append(nil)
@@ -120,5 +126,5 @@ func writeIdentity(dir string, id Identity) error {
 	if err != nil {
 		return fmt.Errorf("identity: %w", err)
 	}
-	return ReplaceFile(identityPath(dir), append(data, '\n'))
+	return replaceFile(identityPath(dir), append(data, '\n'), rename)
 }

@@ -10,7 +10,9 @@ import (
 )
 
 // ReplaceFile durably replaces a file in a data directory. A crash leaves the old content or the new.
-func ReplaceFile(path string, data []byte) error {
+func ReplaceFile(path string, data []byte) error { return replaceFile(path, data, Rename) }
+
+func replaceFile(path string, data []byte, rename func(from, to string) error) error {
 	f, err := os.OpenFile(path+".tmp", os.O_CREATE|os.O_WRONLY|os.O_TRUNC, 0o600)
 	if err != nil {
 		return fmt.Errorf("data directory is not writable: %w", err)
@@ -19,7 +21,15 @@ func ReplaceFile(path string, data []byte) error {
 	if err := errors.Join(err, f.Sync(), f.Close()); err != nil {
 		return err
 	}
-	return Rename(f.Name(), path)
+	return rename(f.Name(), path)
+}
+
+// renameOver is Rename, but discards the file if the target is gone.
+func renameOver(from, to string) error {
+	if _, err := os.Lstat(to); err != nil {
+		return errors.Join(fmt.Errorf("failed to update the data directory: %w", err), os.Remove(from))
+	}
+	return Rename(from, to)
 }
 
 // Rename durably renames a file or folder within its directory.

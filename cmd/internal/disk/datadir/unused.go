@@ -36,7 +36,7 @@ func CheckUnused(dir string) error {
 	for _, e := range entries {
 		switch name := e.Name(); {
 		case !reserved(name), restored && (name == "member" || slices.Contains(restoredNames, name)):
-		case name == WALDir && isEmpty(filepath.Join(dir, name)): // a mount point
+		case name == WALDir && IsEmpty(filepath.Join(dir, name)): // a mount point
 		case name == WALDir && restored && !HasWAL(dir): // the --wal-dir of an imported etcd
 		case name == RestoringDir:
 			return fmt.Errorf("data directory %s holds a restore that has not finished: wait for it, or run braid restore again if it was cut short", dir)
@@ -76,7 +76,8 @@ func Claims(dir, path string) bool {
 	return false
 }
 
-func isEmpty(dir string) bool {
+// IsEmpty reports whether dir exists and holds nothing but a file system's own folder.
+func IsEmpty(dir string) bool {
 	entries, err := os.ReadDir(dir)
 	return err == nil && !slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() != "lost+found" })
 }

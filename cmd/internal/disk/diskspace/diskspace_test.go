@@ -2,10 +2,14 @@ package diskspace
 
 import (
 	"context"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
 	"go.uber.org/zap"
+
+	"braid/cmd/internal/disk/datadir"
 )
 
 const mib, gib = 1 << 20, 1 << 30
@@ -53,6 +57,40 @@ func TestReserve(t *testing.T) {
 	}
 	if first, second := g.Await(2*mib), g.Await(2*mib); !first || !second || g.Await(0) {
 		t.Errorf("the reserve should cover two writes: %+v", g.Status())
+	}
+}
+
+// kubeadm reset empties the directory of a running member, and kubeadm join refuses one that is not empty.
+func TestEmptiedDirectoryGetsNoReserve(t *testing.T) {
+	dir := t.TempDir()
+	g, err := New(Config{Dir: dir, Logger: zap.NewNop(), Usage: func(string) (Usage, error) { return Usage{400 * mib, 100 * mib}, nil }})
+	if err == nil {
+		err = os.Mkdir(filepath.Join(dir, datadir.WALDir), 0o700)
+	}
+	if err != nil {
+		t.Fatal(err)
+	}
+	for i, step := range []struct {
+		remove   string
+		later    bool
+		reserved bool
+	}{
+		{reserved: true},
+		{remove: datadir.ReserveFile}, {later: true, reserved: true}, // deleted alone, it returns
+		{remove: datadir.ReserveFile}, {remove: datadir.WALDir}, {later: true},
+	} {
+		if step.remove != "" {
+			if err := os.Remove(filepath.Join(dir, step.remove)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if step.later {
+			g.lastReserve = g.lastReserve.Add(-refillAfter)
+		}
+		g.Maintain(0, 0)
+		if _, err := os.Stat(filepath.Join(dir, datadir.ReserveFile)); (err == nil) != step.reserved {
+			t.Errorf("step %d: want a reserve: %t; stat: %v", i, step.reserved, err)
+		}
 	}
 }
 

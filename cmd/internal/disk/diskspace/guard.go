@@ -60,6 +60,7 @@ type Guard struct {
 	lastFull    time.Time // when a write last failed
 	lastWait    time.Time // when a write last found the reserve used up
 	lastRefusal time.Time // of a rewrite
+	lastReserve time.Time // when Maintain last saw a reserve
 	refusedCopy time.Time // when a new replica last did not fit
 	warned      map[string]time.Time
 }
@@ -204,12 +205,20 @@ func (g *Guard) Maintain(wal, engine int64) {
 	g.reserveTarget.Store(target)
 	g.mu.Lock()
 	inUse := time.Since(g.lastFull) < refillAfter
+	seen := g.lastReserve
 	g.mu.Unlock()
+	// Whoever deleted the reserve may be emptying the directory, as kubeadm reset does, and needs it to stay empty.
+	if s.Reserve == 0 && !seen.IsZero() && (time.Since(seen) < refillAfter || datadir.IsEmpty(g.cfg.Dir)) {
+		return
+	}
 	if size := s.nextReserve(target); size != s.Reserve && !inUse {
 		if err := datadir.SetReserve(g.cfg.Dir, size); err != nil {
 			g.warn("failed to resize the disk reserve", err)
 		}
-		g.Sample()
+		s = g.Sample()
+	}
+	if s.Reserve > 0 {
+		g.stamp(&g.lastReserve)
 	}
 }
 

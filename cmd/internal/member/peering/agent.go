@@ -206,7 +206,7 @@ func (a *Agent) update(change func(datadir.Identity) datadir.Identity) error {
 	if reflect.DeepEqual(next.id, old.id) {
 		return nil
 	}
-	if err := datadir.WriteIdentity(a.cfg.Dir, next.id); err != nil {
+	if err := datadir.UpdateIdentity(a.cfg.Dir, next.id); err != nil {
 		a.cfg.Stop(err)
 		return err
 	}

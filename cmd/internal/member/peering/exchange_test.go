@@ -20,7 +20,7 @@ func TestCopyAtAnotherURL(t *testing.T) {
 		for _, r := range runs {
 			id.CountStart(r)
 		}
-		return NewAgent(Config{Dir: t.TempDir(), Identity: id, Logger: zap.NewNop(), Stop: func(err error) { t.Error(err) }})
+		return NewAgent(Config{Dir: dirWith(t, id), Identity: id, Logger: zap.NewNop(), Stop: func(err error) { t.Error(err) }})
 	}
 	witness, original := agent(1, 1), agent(2, 10)
 	dial := func(to raftid.StoreID, responder *Agent) error {

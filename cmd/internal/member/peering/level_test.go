@@ -19,7 +19,7 @@ func agentAtLevel2(t *testing.T, self raftid.StoreID, promised pdpb.Level) *Agen
 	table := &pdpb.Cluster{Version: 4, Level: pdpb.LevelMembership, Removed: []raftid.StoreID{3},
 		Members: []pdpb.Member{{Store: pdpb.Store{ID: 1}}, {Store: pdpb.Store{ID: 2}}}}
 	id := datadir.Identity{Format: promised, ClusterID: 9, StoreID: self, Table: table}
-	return NewAgent(Config{Dir: t.TempDir(), Identity: id, Logger: zap.NewNop(), Stop: func(err error) { t.Error(err) }})
+	return NewAgent(Config{Dir: dirWith(t, id), Identity: id, Logger: zap.NewNop(), Stop: func(err error) { t.Error(err) }})
 }
 
 func TestPromiseRefusesOlderRelease(t *testing.T) {
