@@ -10,6 +10,7 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+	"time"
 
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/kubenodes"
@@ -51,12 +52,34 @@ func (c *cluster) step(name string, run func()) {
 	err := c.Once("step-"+name, func() error {
 		defer func() { c.t = parent }()
 		ran := false
-		if !parent.Run(name, func(t *testing.T) { c.t, ran = t, true; run() }) || !ran {
+		passed := parent.Run(name, func(t *testing.T) {
+			c.t, ran = t, true
+			defer c.diagnose()
+			run()
+		})
+		if !passed || !ran {
 			return fmt.Errorf("step %s did not pass", name)
 		}
 		return nil
 	})
 	c.check(err)
+}
+
+// diagnose logs the state of the cluster if the step has failed. Any part of the cluster may be down.
+func (c *cluster) diagnose() {
+	if !c.t.Failed() {
+		return
+	}
+	log := func(m *kubenodes.Machine, script string) {
+		out, err := c.try(m, "set +e; exec 2>&1; { "+script+"; } | cut -c -400; true")
+		c.t.Logf("%s (%v):\n%s", m.Name, err, out)
+	}
+	log(c.Hub, "k='kubectl --request-timeout 10s'; $k get nodes,pods -A -o wide; $k events -A --types Warning | tail -n 30")
+	for _, m := range c.Nodes {
+		log(m, `ps -eo etime,args | grep -E '[0-9] (\S*/)?(etcd|braid|haproxy|kube[a-z-]*)( |$)'
+			for unit in kubelet braid backup haproxy ssh; do journalctl -q -n 15 -u $unit; done
+			tail -v -n 15 /var/log/pods/kube-system_{etcd,kube-apiserver,kube-controller-manager}-*/*/*.log`)
+	}
 }
 
 func (c *cluster) check(err error) {
@@ -110,10 +133,15 @@ func (c *cluster) each(script string) {
 // await repeats a script until it succeeds and prints want.
 func (c *cluster) await(m *kubenodes.Machine, script, want string) {
 	c.t.Helper()
+	logged := time.Now()
 	c.check(kubenodes.Await(c.t.Context(), func() error {
 		got, err := c.try(m, script)
 		if err == nil && got != want {
 			err = fmt.Errorf("%s on %s printed %q, want %q", script, m.Name, got, want)
+		}
+		if err != nil && time.Since(logged) > time.Minute {
+			logged = time.Now()
+			c.t.Log("still waiting:", err)
 		}
 		return err
 	}))

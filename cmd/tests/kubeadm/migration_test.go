@@ -19,6 +19,11 @@ func TestMigration(t *testing.T) {
 	c := boot(t, "migration")
 	m1 := c.Nodes[0]
 	block := func(text string) string { return c.block("migration.md", text) }
+	pointAPIServer := func(m *kubenodes.Machine, store string) {
+		c.run(m, block("--etcd-servers=https://"+store))
+		c.await(m, "pgrep -cf '^kube-apiserver .*--etcd-servers=https://"+store+"'", "1")
+		c.awaitAPI(m)
+	}
 	c.step("load", func() {
 		etcd, err := etcdbin.Etcd()
 		c.check(err)
@@ -35,14 +40,13 @@ func TestMigration(t *testing.T) {
 		for _, m := range c.Nodes {
 			c.check(m.WriteFile(c.t.Context(), "/etc/haproxy/haproxy.cfg", strings.Replace(block("frontend store"), "10.0.0.9:2379", "127.0.0.1:2378", 1)))
 			c.check(m.WriteFile(c.t.Context(), "/usr/local/sbin/switch-store", block("usage: switch-store")))
-			c.run(m, block("chmod +x")+block("--etcd-servers="))
-			c.await(m, "pgrep -cf '^kube-apiserver .*127.0.0.1:2378'", "1")
-			c.awaitAPI(m)
+			c.run(m, block("chmod +x"))
+			pointAPIServer(m, "127.0.0.1:2378")
 		}
-		const get = "kubectl -n kube-system get configmap kubeadm-config -o jsonpath={.data.ClusterConfiguration}"
-		config := regexp.MustCompile(`(?m)^etcd:\n(  .*\n)+`).ReplaceAllLiteralString(c.run(m1, get), block("external:"))
-		c.check(m1.WriteFile(c.t.Context(), "/root/ClusterConfiguration", config))
-		c.run(m1, "kubectl -n kube-system create configmap kubeadm-config --from-file ClusterConfiguration --dry-run=client -o yaml | kubectl replace -f -")
+		c.check(m1.WriteFile(c.t.Context(), "/root/stacked-section", c.replaceEtcdSection(block("external:"))))
+		if n := c.run(m1, managedCertificates); n != "0" {
+			c.t.Errorf("kubeadm still manages %s of the store's certificates", n)
+		}
 	})
 
 	cutOver := block("xargs -P 3")
@@ -76,6 +80,11 @@ func TestMigration(t *testing.T) {
 				c.t.Errorf("the certificate on %s was not renewed", m.Name)
 			}
 		}
+		c.stopPods(c.Nodes, "kube-apiserver")
+		c.startPods(c.Nodes, "kube-apiserver")
+		for _, m := range c.Nodes {
+			c.awaitAPI(m)
+		}
 		c.rollOut("renewed", 2)
 		c.run(c.Hub, "kubectl create configmap written-to-braid")
 	})
@@ -89,6 +98,36 @@ func TestMigration(t *testing.T) {
 		c.awaitMembers("m1 m2 m3")
 		c.each(block("systemctl start haproxy"))
 		c.await(c.Hub, "kubectl --request-timeout 10s get configmap written-to-braid -o name", "configmap/written-to-braid")
+	})
+
+	c.step("stacked-again", func() {
+		for _, m := range c.Nodes {
+			c.awaitAPI(m)
+		}
+		c.replaceEtcdSection(c.run(m1, "cat stacked-section") + "\n")
+		c.await(m1, managedCertificates, "4")
+		for _, m := range c.Nodes {
+			pointAPIServer(m, "127.0.0.1:2379")
+		}
+		c.each("systemctl disable --now haproxy")
 		c.rollOut("back", 3)
 	})
+}
+
+// managedCertificates counts the store's certificates that kubeadm would renew.
+const managedCertificates = `kubeadm certs check-expiration | awk '/^(etcd-(server|peer|healthcheck-client)|apiserver-etcd-client) / {n++} END {print n + 0}'`
+
+// replaceEtcdSection edits kubeadm's ClusterConfiguration, and returns the old section.
+func (c *cluster) replaceEtcdSection(section string) (old string) {
+	c.t.Helper()
+	m1 := c.Nodes[0]
+	// The hub's balancer cuts the connections to an API server that fails a health check.
+	const kubectl = "kubectl --server https://$IP:6443 -n kube-system "
+	config := c.run(m1, kubectl+"get configmap kubeadm-config -o jsonpath={.data.ClusterConfiguration}")
+	if old = regexp.MustCompile(`(?m)^etcd:\n(  .*\n)+`).FindString(config); old == "" {
+		c.t.Fatalf("the configuration has no etcd section:\n%s", config)
+	}
+	c.check(m1.WriteFile(c.t.Context(), "/root/ClusterConfiguration", strings.Replace(config, old, section, 1)))
+	c.run(m1, kubectl+"create configmap kubeadm-config --from-file ClusterConfiguration --dry-run=client -o yaml | "+kubectl+"replace -f -")
+	return old
 }

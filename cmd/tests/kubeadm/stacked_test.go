@@ -47,11 +47,15 @@ func TestImage(t *testing.T) {
 		c.awaitMembers("m1 m2 m3")
 	})
 
-	c.step("restore", func() { restore(c) })
+	restore(c)
 
 	c.step("reset", func() {
 		// kubeadm only warns if it fails to remove the member.
-		c.t.Log(c.run(m3, "kubeadm reset --force 2>&1"))
+		out := c.run(m3, "kubeadm reset --force 2>&1")
+		c.t.Log(out)
+		if strings.Contains(strings.ToLower(out), "failed to remove etcd member") {
+			c.t.Error("kubeadm did not see the removal succeed")
+		}
 		c.awaitMembers("m1 m2")
 		c.await(c.Hub, "kubectl delete node m3 --ignore-not-found >&2", "")
 		c.rollOut("reset", 2)
@@ -62,37 +66,46 @@ func TestImage(t *testing.T) {
 func restore(c *cluster) {
 	const page = "point-in-time.md"
 	m1 := c.Nodes[0]
-	c.each("mkdir -p /shared/backups; ln -sfn /shared/backups /backups")
+	controlPlane := []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler"}
 	generate, backup, _ := strings.Cut(strings.ReplaceAll(c.block(page, "--generate-key"), "http://", "https://"), "\n")
 	start := func(flags string) {
 		c.check(m1.WriteFile(c.t.Context(), "/root/backup.sh", "exec "+strings.TrimSpace(backup)+flags))
 		c.run(m1, "systemd-run --collect --unit backup --same-dir -E ETCDCTL_CACERT -E ETCDCTL_CERT -E ETCDCTL_KEY bash backup.sh")
 	}
 	list := c.block(page, "main --list")
-	c.run(m1, generate+"\ncp backup.key /shared")
-	start("")
-	c.await(m1, "{ "+list+"} | grep -c 'KiB$\\|MiB$'", "1") // the first full backup
-	target := c.run(c.Hub, "kubectl create configmap before -o jsonpath={.metadata.resourceVersion}")
-	c.run(c.Hub, "kubectl delete deployment web; kubectl create configmap after")
-	c.await(c.Hub, "kubectl get pods -l app=web -o name", "")
 
-	c.stopPods(c.Nodes, "kube-apiserver", "kube-controller-manager", "kube-scheduler")
-	c.stopPods(c.Nodes, "etcd")
-	c.run(m1, "systemctl stop backup")
-	c.t.Log(c.run(m1, list))
-	c.each("cp /shared/backup.key .; mv /var/lib/etcd /var/lib/etcd.old\n" + strings.NewReplacer(
-		"--to-time 2026-03-01T14:30:00Z", "--to-revision "+target, "/var/lib/braid-restored", "/var/lib/etcd", "--name n1", "--name $NAME",
-		"n1=http", "m1=https", "n2=http", "m2=https", "n3=http", "m3=https").Replace(c.block(page, "--to-time")))
-	c.startPods(c.Nodes, "etcd")
-	c.awaitMembers("m1 m2 m3")
-	c.startPods(c.Nodes, "kube-apiserver", "kube-controller-manager", "kube-scheduler")
-	start(" --new-timeline")
-	for _, m := range c.Nodes {
-		c.awaitAPI(m)
-	}
-	c.await(c.Hub, "kubectl get configmap before after --ignore-not-found -o name", "configmap/before")
-	// The kubelets were not restarted, and had removed these pods.
-	c.await(c.Hub, "for pod in $(kubectl get pods -l app=web -o name); do kubectl exec $pod -- echo up; done | xargs", "up up")
-	c.rollOut("restored", 3)
-	c.run(m1, "systemctl is-active backup\n"+c.block(page, "--verify")+"systemctl stop backup")
+	c.step("backup", func() {
+		c.each("mkdir -p /shared/backups; ln -sfn /shared/backups /backups")
+		c.run(m1, generate+"\ncp backup.key /shared")
+		start("")
+		c.await(m1, "{ "+list+"} | grep -c 'KiB$\\|MiB$'", "1") // the first full backup
+		c.run(c.Hub, "kubectl create configmap before -o jsonpath={.metadata.resourceVersion} > /shared/target")
+		c.run(c.Hub, "kubectl delete deployment web; kubectl create configmap after")
+		c.await(c.Hub, "kubectl get pods -l app=web -o name", "")
+	})
+
+	c.step("restore", func() {
+		c.stopPods(c.Nodes, controlPlane...)
+		c.stopPods(c.Nodes, "etcd")
+		c.run(m1, "systemctl stop backup")
+		c.t.Log(c.run(m1, list))
+		c.each("cp /shared/backup.key .; mv /var/lib/etcd /var/lib/etcd.old\n" + strings.NewReplacer(
+			"--to-time 2026-03-01T14:30:00Z", "--to-revision $(cat /shared/target)", "/var/lib/braid-restored", "/var/lib/etcd", "--name n1", "--name $NAME",
+			"n1=http", "m1=https", "n2=http", "m2=https", "n3=http", "m3=https").Replace(c.block(page, "--name n1 --initial-cluster-token restored")))
+		c.startPods(c.Nodes, "etcd")
+		c.awaitMembers("m1 m2 m3")
+		c.startPods(c.Nodes, controlPlane...)
+		start(" --new-timeline")
+	})
+
+	c.step("restored", func() {
+		for _, m := range c.Nodes {
+			c.awaitAPI(m)
+		}
+		c.await(c.Hub, "kubectl get configmap before after --ignore-not-found -o name", "configmap/before")
+		// The kubelets were not restarted, and had removed these pods.
+		c.await(c.Hub, "for pod in $(kubectl get pods -l app=web -o name); do kubectl exec $pod -- echo up; done | xargs", "up up")
+		c.rollOut("restored", 3)
+		c.run(m1, "systemctl is-active backup\n"+c.block(page, "main --verify")+"systemctl stop backup")
+	})
 }
