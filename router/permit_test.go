@@ -69,3 +69,20 @@ func TestPermit(t *testing.T) {
 		}
 	}
 }
+
+func TestCheckPermitConfirmsBeforeItRefuses(t *testing.T) {
+	s, no := routertest.New("m"), errors.New("no")
+	s.Fence = 7
+	r := router.New(s, s, fastOptions())
+	for granted, want := range map[pdpb.Fence]error{7: nil, 8: no} {
+		err := r.CheckPermit(router.WithPermit(t.Context(), func(_ context.Context, least pdpb.Fence) (pdpb.Fence, error) {
+			if least < granted {
+				return 0, no
+			}
+			return least, nil
+		}))
+		if err != want {
+			t.Errorf("with a grant at fence %d: got %v, want %v", granted, err, want)
+		}
+	}
+}

@@ -7,7 +7,11 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
+
+	"braid/cmd/internal/limit"
 )
 
 func TestQuantilesOverNodes(t *testing.T) {
@@ -38,11 +42,12 @@ func TestOutcomes(t *testing.T) {
 		nil,
 		rpctypes.ErrGRPCTimeout, rpctypes.ErrGRPCNoSpace, rpctypes.ErrTooManyRequests, context.DeadlineExceeded,
 		rpctypes.ErrGRPCCompacted, rpctypes.ErrGRPCPermissionDenied, rpctypes.ErrGRPCLeaseNotFound,
+		status.Error(codes.ResourceExhausted, limit.QuotaExceeded+`: "/a/"`),
 	} {
 		c.Observe(pb.KV_Txn_FullMethodName, 0, err)
 		c.Observe(pb.KV_Compact_FullMethodName, 0, err)
 	}
-	if r := c.Take(); len(r.Reads) != 0 || len(r.Writes) != 1 || r.Writes[0] != 1 || r.Failed != 4 || r.Rejected != 3 {
+	if r := c.Take(); len(r.Reads) != 0 || len(r.Writes) != 1 || r.Writes[0] != 1 || r.Failed != 4 || r.Rejected != 4 {
 		t.Errorf("got %v", r)
 	}
 	if r := c.Take(); proto.Size(r) != 0 {
