@@ -192,6 +192,7 @@ func TestPageUsage(t *testing.T) {
 	b.expectText("#usage tbody tr", "/registry/events/")
 	b.expect("!document.querySelector('#parsed') && [...document.querySelectorAll('#usage tr')].every(row => row.offsetHeight < 40)")
 	b.expect("document.querySelector('#usage').offsetWidth <= document.querySelector('#usage').parentNode.clientWidth")
+	b.expect("new Set([...document.querySelectorAll('#usage tbody tr')].slice(0, -1).map(row => row.offsetHeight)).size === 1")
 	b.resize(1440, 1500)
 	b.screenshot("usage")
 
