@@ -1,6 +1,7 @@
 package limit
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"maps"
@@ -225,13 +226,18 @@ func (e *enforcer) Check(ctx context.Context, req proto.Message) error {
 
 func (e *enforcer) Done(key []byte, req, resp proto.Message) {
 	s := cmp.Or(e.state.Load(), noLimits)
+	first := s.match(key)
 	_ = gateway.EachWrite(req, func(put *pb.PutRequest, _ *pb.DeleteRangeRequest) error { // never fails
-		if m := s.match(put.GetKey()).size; m.rule != nil {
+		m := first.size
+		if !bytes.Equal(put.GetKey(), key) {
+			m = s.match(put.GetKey()).size
+		}
+		if put != nil && m.rule != nil {
 			e.count(m.prefix, (&mvcc.Version{Key: put.Key, Value: put.Value}).LogicalSize())
 		}
 		return nil
 	})
-	if m := s.match(key).rate; m.rule != nil {
+	if m := first.rate; m.rule != nil {
 		if units := int64(proto.Size(resp) / bytesPerUnit); units > 0 {
 			e.mu.Lock()
 			defer e.mu.Unlock()
@@ -240,12 +246,12 @@ func (e *enforcer) Done(key []byte, req, resp proto.Message) {
 	}
 }
 
-func (e *enforcer) count(prefix []byte, bytes int64) {
+func (e *enforcer) count(prefix []byte, size int64) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	if n := e.puts[string(prefix)]; n != nil {
-		*n += bytes
+		*n += size
 	} else if len(e.puts) < prefixesMax {
-		e.puts[string(prefix)] = new(bytes)
+		e.puts[string(prefix)] = new(size)
 	}
 }

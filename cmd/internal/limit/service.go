@@ -1,6 +1,7 @@
 package limit
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"golang.org/x/time/rate"
@@ -84,25 +86,29 @@ func New(cfg Config) *Service {
 	return s
 }
 
-func (s *Service) read(ctx context.Context) (*limitpb.ListResponse, error) {
+func (s *Service) read(ctx context.Context) (*pb.RangeResponse, error) {
 	resp, err := s.cfg.Range(ctx, &pb.RangeRequest{Key: []byte(gateway.LimitsPrefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(gateway.LimitsPrefix)), Limit: limitsMax})
 	if err != nil {
 		return nil, status.Errorf(codes.Unavailable, "failed to read the limits: %v", err)
 	}
+	return resp, nil
+}
+
+func listOf(resp *pb.RangeResponse) *limitpb.ListResponse {
 	list := parse(resp.Kvs)
 	if resp.More {
 		list.Ignored = append(list.Ignored, fmt.Sprintf("all after %.*q: there may be at most %d", prefixMax, resp.Kvs[limitsMax-1].Key[len(gateway.LimitsPrefix):], limitsMax))
 	}
-	return list, nil
+	return list
 }
 
 // List implements limitpb.LimitsServer.
 func (s *Service) List(ctx context.Context, _ *limitpb.ListRequest) (*limitpb.ListResponse, error) {
-	list, err := s.read(ctx)
+	resp, err := s.read(ctx)
 	if err != nil {
 		return nil, err
 	}
-	rules := cmp.Or(s.state.Load(), noLimits).rules
+	list, rules := listOf(resp), cmp.Or(s.state.Load(), noLimits).rules
 	for _, l := range list.Limits {
 		if r := rules[l.Pattern]; r != nil && r.Values.Size == l.Values.Size {
 			l.Usage = r.Usage
@@ -170,12 +176,16 @@ func (l *loop) run(ctx context.Context, term uint64) {
 
 // follow reads the limits. An idle cluster is left alone, so that its groups can sleep.
 func (l *loop) follow(ctx context.Context) {
+	var last *pb.RangeResponse
+	same := func(a, b *mvccpb.KeyValue) bool { return a.ModRevision == b.ModRevision && bytes.Equal(a.Key, b.Key) }
 	for read, pause := mvcc.Revision(-1), time.Duration(0); task.Sleep(ctx, pause) == nil; pause = 2 * interval {
 		if revision := l.cfg.Revision(); revision == read {
 			continue
-		} else if list, err := l.read(ctx); err == nil {
-			read = revision
-			l.stored.Store(list)
+		} else if resp, err := l.read(ctx); err == nil {
+			if last == nil || last.More != resp.More || !slices.EqualFunc(last.Kvs, resp.Kvs, same) {
+				l.stored.Store(listOf(resp))
+			}
+			read, last = revision, resp
 		} else if ctx.Err() == nil && l.Active() {
 			l.cfg.Logger.Warn("keeping the last known limits", zap.Error(err))
 		}

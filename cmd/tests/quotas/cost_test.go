@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math"
 	"math/rand/v2"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -23,7 +24,7 @@ func TestCost(t *testing.T) {
 	if *costPairs < 2 {
 		t.Skip("needs -cost=10")
 	}
-	const limits, writers, settle, round = 1000, 300, 2500 * time.Millisecond, 2500 * time.Millisecond
+	const limits, writers, settle, round = 1000, 300, 1500 * time.Millisecond, 2500 * time.Millisecond
 	c := newCluster(t, 3).start()
 	clients, value := c.clients(), strings.Repeat("v", 256)
 	var puts atomic.Int64
@@ -34,7 +35,7 @@ func TestCost(t *testing.T) {
 	for i := range writers {
 		wg.Go(func() {
 			for !stopped.Load() {
-				if _, err := clients[i%len(clients)].Put(t.Context(), fmt.Sprintf("/tenants/t/%d/%d", rand.IntN(limits), rand.IntN(20)), value); err != nil {
+				if _, err := clients[i%len(clients)].Put(t.Context(), fmt.Sprintf("/tenants/%d/%d", rand.IntN(limits), rand.IntN(20)), value); err != nil {
 					t.Error(err)
 					return
 				}
@@ -57,14 +58,18 @@ func TestCost(t *testing.T) {
 			for series = 0; series < limits; {
 				ops := make([]clientv3.Op, 100)
 				for i := range ops {
-					ops[i] = clientv3.OpPut(fmt.Sprintf("__braid/limits//tenants/t/%d/", series), `{"size":1073741824,"rate":100000,"weight":2}`)
+					ops[i] = clientv3.OpPut(fmt.Sprintf("__braid/limits//tenants/%d/", series), `{"size":1073741824,"rate":100000,"weight":2}`)
 					series++
 				}
 				must(clients[0].Txn(c.ctx()).Then(ops...).Commit())
 			}
 		}
 		check(proc.Wait(c.ctx(), settle))
-		c.awaitSeries("braid_limit_used_bytes", series)
+		c.eventually("each new limit has had its first scan", func() bool {
+			check(proc.Wait(c.ctx(), 500*time.Millisecond)) // a scrape takes CPU from the scans
+			used := c.metrics("braid_limit_used_bytes")
+			return len(used) == series && !slices.ContainsFunc(used, func(line string) bool { return strings.HasSuffix(line, " 0") })
+		})
 		began, before, used := time.Now(), puts.Load(), cpu()
 		check(proc.Wait(c.ctx(), round))
 		n := float64(puts.Load() - before)
