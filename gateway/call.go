@@ -71,6 +71,7 @@ type call struct {
 	memory  budget.Context
 	trace   stage.Trace
 	permit  router.PermitContext
+	early   router.PermitContext // the Limiter's, whose timers may still read it when permit is set
 	slot    slot
 }
 
@@ -173,6 +174,17 @@ func (c *call) permitted(ctx context.Context) context.Context {
 	}
 	c.permit = router.PermitContext{Context: ctx, Permitter: c}
 	return &c.permit
+}
+
+// forLimiter is permitted for the calls of Config.Limiter.
+func (c *call) forLimiter() context.Context {
+	if c.s.cfg.Auth == nil {
+		return c
+	}
+	if c.early.Permitter == nil {
+		c.early = router.PermitContext{Context: c, Permitter: c}
+	}
+	return &c.early
 }
 
 // Permit implements router.Permitter.

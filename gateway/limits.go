@@ -163,7 +163,7 @@ func (c *call) admit(flow, key []byte) (err error) {
 		c.slot.Vital = p.Addr == auth.ForwarderAddr{}
 	}
 	if key != nil && c.s.limited() {
-		if flow, err = c.s.limitedFlow(c.permitted(c), key, &c.slot); err != nil {
+		if flow, err = c.s.limitedFlow(c.forLimiter(), key, &c.slot); err != nil {
 			return err
 		}
 	}
@@ -200,7 +200,10 @@ func (c *call) admitWrite(ctx context.Context, r proto.Message, cost int64, inva
 	if err = cmp.Or(err, invalid); err == nil && size > c.s.cfg.MaxRequestBytes {
 		err = rpctypes.ErrGRPCRequestTooLarge
 	} else if err == nil && cost > 0 && c.s.limited() {
-		err = c.writeStatus(ctx, c.s.cfg.Limiter.Check(c.permitted(ctx), r))
+		if err = toStatus(c.s.cfg.Limiter.Check(c.forLimiter(), r)); err != nil {
+			c.s.limits.gate.Leave(&c.slot.Request, false) // a flood of refusals would otherwise widen the window
+			c.slot.taken = false
+		}
 	}
 	return ctx, err
 }
