@@ -45,8 +45,10 @@ func Set(pattern string, flags map[string]string) (Command, error) {
 			c.values[i] = new(int64)
 		} else if given {
 			n, err := f.parse(text)
-			if err == nil && (n < 1 || n > f.max) {
-				err = fmt.Errorf("must be none, or from 1 to %d", f.max)
+			if err == nil && n < 1 {
+				err = errors.New("must be positive, or none to remove it")
+			} else if err == nil && n > f.max {
+				err = fmt.Errorf("must be at most %d", f.max)
 			}
 			if c.values[i] = &n; err != nil {
 				return nil, fmt.Errorf("--%s %q: %w", f.name, text, err)
@@ -69,6 +71,15 @@ type Listing struct {
 // List returns all limits.
 func List(ctx context.Context, conn *grpc.ClientConn) (Listing, error) {
 	r, err := limitpb.NewLimitsClient(conn).List(ctx, &limitpb.ListRequest{})
+	for _, l := range r.GetLimits() { // the names stay escaped, as those of braid usage
+		if u := l.Usage; u != nil {
+			bare := make(map[string]int64, len(u.Full))
+			for name, live := range u.Full {
+				bare[strings.TrimSuffix(strings.TrimPrefix(name, `"`), `"`)] = live
+			}
+			u.Full = bare
+		}
+	}
 	return Listing{append([]*limitpb.Limit{}, r.GetLimits()...), r.GetIgnored(), r.GetWarnings()}, err
 }
 
@@ -140,6 +151,9 @@ func (l Listing) Rows() (rows [][]string) {
 	for _, limit := range l.Limits {
 		v, u := limit.Values, limit.Usage
 		used, full := humanize.IBytes(uint64(u.GetLargest())), slices.Sorted(maps.Keys(u.GetFull()))
+		for i, name := range full {
+			full[i] = `"` + name + `"`
+		}
 		if u.GetPartial() {
 			used = "at least " + used
 		}

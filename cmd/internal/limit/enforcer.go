@@ -42,6 +42,7 @@ type state struct {
 	rules   map[string]*rule // by pattern
 	demand  map[string]float64
 	members float64
+	term    uint64
 	anyFull bool
 }
 
@@ -67,14 +68,14 @@ func (e *enforcer) update(u *limitpb.Update) *limitpb.Counters {
 	e.updating.Lock()
 	defer e.updating.Unlock()
 	old := cmp.Or(e.state.Load(), noLimits)
-	s := &state{table: make(table, len(u.Limits)), rules: make(map[string]*rule, len(u.Limits)), demand: u.Demand, members: float64(max(u.Members, 1))}
+	s := &state{table: make(table, len(u.Limits)), rules: make(map[string]*rule, len(u.Limits)), term: u.Term, demand: u.Demand, members: float64(max(u.Members, 1))}
 	c := &limitpb.Counters{Put: map[string]int64{}, Demand: map[string]float64{}, Full: map[string]int64{}}
 	for _, l := range u.Limits {
 		r := &rule{l, nil}
 		if was := old.rules[l.Pattern]; was == nil {
 			r.counters, c.Missed = &counters{}, c.Missed || l.Usage != nil
-		} else if r.counters = was.counters; l.Values.Size > 0 && l.Usage == nil { // a new leader
-			l.Usage = was.Usage
+		} else if r.counters = was.counters; l.Values.Size > 0 && (l.Usage == nil || u.Term != old.term) {
+			l.Usage = cmp.Or(was.Usage, l.Usage) // until the new leader has taken it over (Z6)
 			maps.Copy(c.Full, was.Usage.GetFull())
 		}
 		s.add(r)

@@ -113,6 +113,18 @@ func TestANodeKeepsWhatANewLeaderDoesNotKnow(t *testing.T) {
 	}
 }
 
+func TestANodeThatMissedALeadersFirstRoundStillReportsFullPrefixes(t *testing.T) {
+	e := newEnforcer(fullQuota())
+	for _, known := range []bool{true, false} {
+		l := sized("/*/", 1000)
+		l.Usage = &limitpb.Usage{Partial: true}
+		c := e.update(&limitpb.Update{Term: 2, Limits: []*limitpb.Limit{l}})
+		if err := e.Check(t.Context(), putOf("/full/new", 1)); (len(c.Full) == 3) != known || (err != nil) != known {
+			t.Errorf("first update of the term: %t; the leader is told of %v, and a put gets %v", known, c.Full, err)
+		}
+	}
+}
+
 func TestPutsAreReportedOnce(t *testing.T) {
 	e, u := newEnforcer(), &limitpb.Update{Limits: []*limitpb.Limit{sized("/a/*/", 1000)}}
 	u.Limits[0].Usage = &limitpb.Usage{}

@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/dustin/go-humanize"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
@@ -37,7 +38,8 @@ const (
 	// interval is the length of a round.
 	interval = 500 * time.Millisecond
 	// scanOverhead is about what a scan costs beside its pages.
-	scanOverhead = 200 * time.Microsecond
+	scanOverhead  = 200 * time.Microsecond
+	fullListedMax = 100
 )
 
 var updateCall = peercall.Method[*limitpb.Update, *limitpb.Counters]{
@@ -128,11 +130,22 @@ func (s *Service) List(ctx context.Context, _ *limitpb.ListRequest) (*limitpb.Li
 // Ignored names the malformed limits, if the node leads PD.
 func (s *Service) Ignored() []string { return s.stored.Load().GetIgnored() }
 
+// Full describes the prefixes that the node knows to be full, in printable text.
+func (s *Service) Full() (lines []string) {
+	for pattern, r := range cmp.Or(s.state.Load(), noLimits).rules {
+		for name, live := range r.Usage.GetFull() {
+			lines = append(lines, fmt.Sprintf("%s holds %s, and the limit %q allows %s", name, humanize.IBytes(uint64(live)), pattern, humanize.IBytes(uint64(r.Values.Size))))
+		}
+	}
+	slices.Sort(lines)
+	return lines[:min(len(lines), fullListedMax)]
+}
+
 // Run leads the enforcement whenever the node leads PD, until ctx ends.
 func (s *Service) Run(ctx context.Context) {
 	for task.Sleep(ctx, interval/2) == nil {
 		if leader, term := s.cfg.Leader(); leader == s.cfg.Peers.Self && s.cfg.Writable() {
-			(&loop{Service: s, cleared: map[raftid.StoreID]bool{}, failures: rate.Sometimes{Interval: 10 * time.Second}}).run(ctx, term)
+			(&loop{Service: s, term: term, cleared: map[raftid.StoreID]bool{}, failures: rate.Sometimes{Interval: 10 * time.Second}}).run(ctx)
 		}
 	}
 }
@@ -140,6 +153,7 @@ func (s *Service) Run(ctx context.Context) {
 // loop is the work of one term.
 type loop struct {
 	*Service
+	term       uint64
 	demand     map[string]float64
 	responders []raftid.StoreID
 	cleared    map[raftid.StoreID]bool // members that are known to have no limits
@@ -149,7 +163,7 @@ type loop struct {
 	planner  planner
 }
 
-func (l *loop) run(ctx context.Context, term uint64) {
+func (l *loop) run(ctx context.Context) {
 	tasks := task.NewGroup()
 	defer l.stored.Store(nil)
 	defer tasks.Close()
@@ -163,7 +177,7 @@ func (l *loop) run(ctx context.Context, term uint64) {
 		}
 	}
 	for task.Sleep(ctx, interval) == nil {
-		if leader, now := l.cfg.Leader(); leader != l.cfg.Peers.Self || now != term {
+		if leader, now := l.cfg.Leader(); leader != l.cfg.Peers.Self || now != l.term {
 			return
 		}
 		if stored := l.stored.Load(); stored != nil && l.round(ctx, stored.Limits) {
@@ -195,7 +209,7 @@ func (l *loop) follow(ctx context.Context) {
 // round exchanges the limits for the members' counters, and reports whether there are quotas.
 func (l *loop) round(ctx context.Context, limits []*limitpb.Limit) bool {
 	to, revision := l.cfg.Peers.LiveMembers(), l.cfg.Revision()
-	u := &limitpb.Update{Leader: uint64(l.cfg.Peers.Self), Demand: l.demand, Members: int64(cmp.Or(len(l.responders), len(to)))}
+	u := &limitpb.Update{Leader: uint64(l.cfg.Peers.Self), Term: l.term, Demand: l.demand, Members: int64(cmp.Or(len(l.responders), len(to)))}
 	l.planning.Lock()
 	u.Limits = l.planner.setLimits(limits)
 	l.planning.Unlock()

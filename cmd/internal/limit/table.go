@@ -33,6 +33,8 @@ func checkPattern(p string) error {
 		return errors.New("a pattern must end with a slash")
 	case strings.Contains(b, "*") || b != "" && !strings.HasSuffix(b, "/"):
 		return errors.New("a * must be the whole last segment of a pattern, as in /registry/*/")
+	case strings.Contains(p, `\`):
+		return errors.New("a pattern has no escapes, and must not contain a backslash")
 	case len(p) > prefixMax || !utf8.ValidString(p) || strings.ContainsFunc(p, func(r rune) bool { return !strconv.IsPrint(r) }):
 		return fmt.Errorf("a pattern must be printable text of at most %d bytes", prefixMax)
 	case strings.HasPrefix(p, gateway.LimitsPrefix):

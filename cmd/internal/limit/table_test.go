@@ -98,7 +98,7 @@ func TestParseNamesMalformedLimits(t *testing.T) {
 			t.Errorf("%q = %q: %v", pattern, value, got)
 		}
 	}
-	for _, pattern := range []string{"", "/a", "/a/*", "/a*/", "/*/a/", "/*/*/", "/**/", "/\xff/", "/\x1b[2J/", "/\u202e/", strings.Repeat("a/", prefixMax), gateway.LimitsPrefix} {
+	for _, pattern := range []string{"", "/a", "/a/*", "/a*/", "/*/a/", "/*/*/", "/**/", `/\xff/`, "/\xff/", "/\x1b[2J/", "/\u202e/", strings.Repeat("a/", prefixMax), gateway.LimitsPrefix} {
 		ignored(pattern, `{"size":1}`)
 	}
 	for _, value := range []string{"", "5", "null", "{}", `{"size":"1GiB"}`, `{"size":1.5}`, `{"size":-1,"rate":1}`, `{"size":1,"rtae":1}`, `{"weight":101}`, `{"size":1}x`, `{"size":1e30}`} {

@@ -91,6 +91,12 @@ func TestQuota(t *testing.T) {
 			if out := c.run("limit", "list"); !strings.Contains(out, `"/t/a/"`) || strings.Contains(out, "/t/b/") {
 				t.Errorf("the list does not name just the full prefix:\n%s", out)
 			}
+			if out := c.run("limit", "list", "-o", "json"); !strings.Contains(out, `"/t/a/":`) {
+				t.Errorf("the JSON does not name the full prefix as it is:\n%s", out)
+			}
+			if out, _ := c.try("doctor"); !strings.Contains(out, `"/t/a/" holds`) {
+				t.Errorf("the doctor does not name the full prefix:\n%s", out)
+			}
 			c.awaitSeries(`braid_limit_full_prefixes{limit="/t/*/"} 1`, 1)
 
 			// A read point would wake a sleeping group.

@@ -12,3 +12,16 @@ func (c *Cluster) malformedLimits() []Finding {
 	}
 	return nil
 }
+
+// fullPrefixes reports the prefixes that have reached their quota. All nodes know the same ones.
+func (c *Cluster) fullPrefixes() []Finding {
+	for _, m := range c.reporters {
+		if full := m.Report.FullPrefixes; len(full) > 0 {
+			return []Finding{{
+				Code: "prefix-full", Severity: Warning, Area: MVCC, Summary: "a full prefix refuses new keys", Evidence: full,
+				Next: []Step{{"Find keys to delete.", "braid usage --depth 3"}, {"Or raise the quota with braid limit set.", "braid limit list"}},
+			}}
+		}
+	}
+	return nil
+}

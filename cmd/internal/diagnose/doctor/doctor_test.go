@@ -156,6 +156,7 @@ func TestFindings(t *testing.T) {
 		{"one of many busy keys", "healthy", key(800, 50_000)},
 		{"only key of a quiet cluster", "healthy", key(100, 100)},
 		{"pause", "warning scheduler-paused", func(s fixture) { s.node(1).Scheduler = &adminpb.SchedulerStatusResponse{Paused: true} }},
+		{"full prefix", "warning prefix-full", func(s fixture) { s.node(2).FullPrefixes = []string{`"/a/" holds 2 GiB`} }},
 		{"malformed limit", "warning malformed-limit", func(s fixture) { s.node(2).IgnoredLimits = []string{`"/a": no slash`} }},
 		{"old operator", "warning operator-stuck[2]", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600})},
 		{"finished operator", "healthy", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600, Result: "done"})},

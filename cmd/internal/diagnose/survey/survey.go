@@ -24,6 +24,7 @@ import (
 	"braid/cmd/internal/diagnose/latency"
 	"braid/cmd/internal/diagnose/zones"
 	"braid/cmd/internal/disk/diskwatch"
+	"braid/cmd/internal/limit"
 	"braid/cmd/internal/oracle"
 	"braid/cmd/internal/peercall"
 	"braid/cmd/internal/standby/standbypb"
@@ -87,6 +88,7 @@ type Config struct {
 	Zones     *zones.Tracker
 	Requests  *latency.Counter
 	Usage     *usage.Service
+	Limits    *limit.Service
 	Logger    *zap.Logger
 
 	// What the process may use, and the CPU time that it has used.
@@ -95,14 +97,12 @@ type Config struct {
 	CPUUsed      func() time.Duration
 
 	// Serving reports whether the node serves clients, and Memory what their responses take.
-	Serving  func() bool
-	Memory   func() budget.Stats
-	Overload func() gateway.Overload
-	Revision func() mvcc.Revision
-	Standby  func() *standbypb.StatusResponse
-	// IgnoredLimits names the malformed limits.
-	IgnoredLimits func() []string
-	Scheduler     func(context.Context) (*adminpb.SchedulerStatusResponse, error)
+	Serving   func() bool
+	Memory    func() budget.Stats
+	Overload  func() gateway.Overload
+	Revision  func() mvcc.Revision
+	Standby   func() *standbypb.StatusResponse
+	Scheduler func(context.Context) (*adminpb.SchedulerStatusResponse, error)
 }
 
 // Service is safe for concurrent use.

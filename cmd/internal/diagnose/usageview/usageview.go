@@ -68,6 +68,9 @@ func New(r *usagepb.Report) *View {
 	for _, m := range r.Missing {
 		v.Warnings = append(v.Warnings, fmt.Sprintf("the sizes leave out %s: %s", doctor.Span(m.Start, m.End), doctor.Printable(m.Error)))
 	}
+	if len(r.Children) == 0 && r.RestChildren == 0 && strings.Contains(v.Total.Prefix, "*") {
+		v.Warnings = append(v.Warnings, "a * is not a wildcard here: give the prefix before it")
+	}
 	if len(r.Unobserved) > 0 {
 		v.Warnings = append(v.Warnings, "the rates leave out members that are down, busy or older than 0.4: "+doctor.Printable(strings.Join(r.Unobserved, ", ")))
 	}

@@ -24,6 +24,14 @@ func TestPrefixesAreReadAsShown(t *testing.T) {
 	}
 }
 
+func TestAPatternGetsAHint(t *testing.T) {
+	for prefix, want := range map[string]int{"/t/*/": 1, "/t/": 0} {
+		if v := New(&usagepb.Report{Total: &usagepb.Row{Prefix: []byte(prefix)}, Rest: &usagepb.Row{}}); len(v.Warnings) != want {
+			t.Errorf("%s: %q", prefix, v.Warnings)
+		}
+	}
+}
+
 func TestTable(t *testing.T) {
 	var out strings.Builder
 	err := New(&usagepb.Report{

@@ -309,6 +309,7 @@ type Update struct {
 	Limits        []*Limit               `protobuf:"bytes,2,rep,name=limits,proto3" json:"limits,omitempty"`
 	Demand        map[string]float64     `protobuf:"bytes,3,rep,name=demand,proto3" json:"demand,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"` // by prefix, the sum of the members' last Counters
 	Members       int64                  `protobuf:"varint,4,opt,name=members,proto3" json:"members,omitempty"`                                                                          // that share each rate
+	Term          uint64                 `protobuf:"varint,5,opt,name=term,proto3" json:"term,omitempty"`                                                                                // of the leader
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -371,13 +372,20 @@ func (x *Update) GetMembers() int64 {
 	return 0
 }
 
+func (x *Update) GetTerm() uint64 {
+	if x != nil {
+		return x.Term
+	}
+	return 0
+}
+
 // Counters cover the time since a member's last Update.
 type Counters struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Put           map[string]int64       `protobuf:"bytes,1,rep,name=put,proto3" json:"put,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`        // bytes by prefix
 	Demand        map[string]float64     `protobuf:"bytes,2,rep,name=demand,proto3" json:"demand,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"` // units per second by prefix
 	Missed        bool                   `protobuf:"varint,3,opt,name=missed,proto3" json:"missed,omitempty"`                                                                            // some puts were not counted
-	Full          map[string]int64       `protobuf:"bytes,4,rep,name=full,proto3" json:"full,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`      // what the member knows of the limits that came without a usage
+	Full          map[string]int64       `protobuf:"bytes,4,rep,name=full,proto3" json:"full,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`      // what the member knew, if the leader or the limit is new
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -464,12 +472,13 @@ const file_cmd_internal_limit_limitpb_limit_proto_rawDesc = "" +
 	"\apartial\x18\x03 \x01(\bR\apartial\x1a7\n" +
 	"\tFullEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xe0\x01\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xf4\x01\n" +
 	"\x06Update\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\x04R\x06leader\x12-\n" +
 	"\x06limits\x18\x02 \x03(\v2\x15.braid.limit.v1.LimitR\x06limits\x12:\n" +
 	"\x06demand\x18\x03 \x03(\v2\".braid.limit.v1.Update.DemandEntryR\x06demand\x12\x18\n" +
-	"\amembers\x18\x04 \x01(\x03R\amembers\x1a9\n" +
+	"\amembers\x18\x04 \x01(\x03R\amembers\x12\x12\n" +
+	"\x04term\x18\x05 \x01(\x04R\x04term\x1a9\n" +
 	"\vDemandEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"\xf9\x02\n" +
