@@ -60,6 +60,13 @@ func TestImage(t *testing.T) {
 		c.await(c.Hub, "kubectl delete node m3 --ignore-not-found >&2", "")
 		c.rollOut("reset", 2)
 	})
+
+	// kubeadm reset emptied the data directory while the member ran, and kubeadm join requires it to be empty.
+	c.step("rejoin", func() {
+		c.check(m3.Join(c.t.Context()))
+		c.awaitMembers("m1 m2 m3")
+		c.awaitAPI(m3)
+	})
 }
 
 // restore follows the point-in-time runbook to undo the deletion of the Deployment.
