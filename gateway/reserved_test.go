@@ -5,6 +5,7 @@ import (
 	"errors"
 	"testing"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
@@ -68,7 +69,8 @@ func TestOnlyRootChangesLimits(t *testing.T) {
 		must(put, err)
 		resp, err := user.Do(ctx, form)
 		must(resp, err)
-		deleted, header := resp.Del(), put.Header
+		deleted := resp.Del()
+		var header *pb.ResponseHeader
 		if i == 0 {
 			header = deleted.Header
 		} else {
