@@ -101,4 +101,7 @@ func (q *auditQueue) drain(file io.Writer, log *zap.Logger) {
 		}
 		failing = err != nil
 	}
+	if gap := q.gap.Load(); gap > 0 {
+		log.Error("the audit log lacks its last records", zap.Int64("dropped", gap))
+	}
 }

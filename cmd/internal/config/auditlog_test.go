@@ -11,6 +11,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
+	"go.uber.org/zap/zaptest/observer"
 )
 
 func TestAuditLogIsPrivateAndRotated(t *testing.T) {
@@ -93,14 +94,18 @@ func (d *fillingDisk) Write(p []byte) (int, error) {
 }
 
 func TestAuditLogResumesOnANewLineAfterAFullDisk(t *testing.T) {
-	dropped, disk := &plainCounter{}, &fillingDisk{room: []int{99, 2, 0, 99, 99}}
-	q := &auditQueue{lines: make(chan []byte, 6), dropped: dropped}
-	for _, line := range []string{"one\n", "two\n", "three\n", "four\n", "five\n"} {
+	dropped, disk := &plainCounter{}, &fillingDisk{room: []int{99, 2, 0, 99, 99, 0}}
+	q := &auditQueue{lines: make(chan []byte, 7), dropped: dropped}
+	for _, line := range []string{"one\n", "two\n", "three\n", "four\n", "five\n", "six\n"} {
 		q.lines <- []byte(line)
 	}
 	q.lines <- nil
-	q.drain(disk, zap.NewNop())
-	if want := "one\ntw\n{\"dropped\":2}\nfour\nfive\n"; disk.text != want || dropped.n != 2 {
-		t.Errorf("wrote %q and dropped %d; want %q and 2", disk.text, dropped.n, want)
+	core, logs := observer.New(zap.ErrorLevel)
+	q.drain(disk, zap.New(core))
+	if logs.FilterField(zap.Int64("dropped", 1)).Len() != 1 {
+		t.Errorf("the loss of the last record was not logged: %v", logs.All())
+	}
+	if want := "one\ntw\n{\"dropped\":2}\nfour\nfive\n"; disk.text != want || dropped.n != 3 {
+		t.Errorf("wrote %q and dropped %d; want %q and 3", disk.text, dropped.n, want)
 	}
 }
