@@ -182,6 +182,7 @@ func TestRestorePrefix(t *testing.T) {
 	other := startSharedNode(t, "--bcrypt-cost=4")
 	run(other, exitError, "--accept-other-cluster", "--yes")
 
+	prefix := "/a/"
 	// withFault damages the prefix and restores it. Requests that fail are sent to the other cluster too, if it is listed.
 	withFault := func(ctx context.Context, fault txnFault, endpoints ...string) (rewind.Result, error) {
 		s.ok(s.Delete(ctx, "/a/leased"))
@@ -200,7 +201,7 @@ func TestRestorePrefix(t *testing.T) {
 			}})
 		s.ok(nil, err)
 		defer source.Close()
-		return rewind.Run(ctx, repo, source, rewind.Options{Prefix: "/a/", Target: repository.Target{Revision: mvcc.Revision(target)}, Yes: true,
+		return rewind.Run(ctx, repo, source, rewind.Options{Prefix: prefix, Target: repository.Target{Revision: mvcc.Revision(target)}, Yes: true,
 			Out: io.Discard, Log: io.Discard, Progress: showProgress})
 	}
 	// once applies a fault to the first transaction for a key.
@@ -296,6 +297,18 @@ func TestRestorePrefix(t *testing.T) {
 		return nil
 	})))
 	expect(want)
+
+	// A neighbour of a prefix without its slash is spared even if it changes only after the plan.
+	run(s, exitOK, "restored and verified", "--yes --prefix /a0")
+	run(s, exitOK, "restored and verified", "--yes --prefix /a.")
+	for _, neighbours := range []string{"/a1", "/a2", "/a3", "/a4", "/a5", "/a6", "/a7", "/a8", "/a9"} {
+		runLine(fmt.Sprintf("restore %s --yes --prefix %s --to-revision %d --endpoints %s", dir, neighbours, target, s.url)) // some have no keys
+	}
+	prefix = "/a"
+	s.ok(withFault(ctx, once("/a/k", func(send func() error) error { s.put("/ab/x", "x"); return send() })))
+	if got, err := s.Get(ctx, "/ab/x"); err != nil || got.Count != 1 {
+		t.Errorf("the neighbour's key is %v, %v", got, err)
+	}
 
 	other.put("/a/new", "x")
 	for _, name := range []string{"root", "a"} {

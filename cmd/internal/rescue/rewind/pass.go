@@ -1,7 +1,6 @@
 package rewind
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"slices"
@@ -35,18 +34,25 @@ type job struct {
 	ttls    map[int64]int64
 	granted map[int64]bool
 	opsMax  int // falls if the cluster refuses a transaction's size
+	// confined says that the plan has found keys below the prefix and a slash. No pass then touches a neighbour.
+	confined bool
+}
+
+func (j *job) directory() string { return strings.TrimSuffix(j.Prefix, "/") + "/" }
+
+// isNeighbour reports a key such as /tenants/ab/x for the prefix /tenants/a.
+func (j *job) isNeighbour(key []byte) bool {
+	return string(key) != j.Prefix && !strings.HasPrefix(string(key), j.directory())
 }
 
 // plan counts the differences, and lists them in a dry run.
 func (j *job) plan(ctx context.Context) (counts map[verb]int64, newest mvcc.Revision, err error) {
 	counts = map[verb]int64{}
-	directory := []byte(strings.TrimSuffix(j.Prefix, "/") + "/")
 	var isDirectory bool
 	var neighbour []byte
 	selects := func(c change) bool {
-		if bytes.HasPrefix(c.key, directory) {
-			isDirectory = true
-		} else if c.differs() && string(c.key) != j.Prefix {
+		isDirectory = isDirectory || strings.HasPrefix(string(c.key), j.directory())
+		if c.differs() && j.isNeighbour(c.key) {
 			neighbour = c.key
 		}
 		return c.differs()
@@ -62,8 +68,9 @@ func (j *job) plan(ctx context.Context) (counts map[verb]int64, newest mvcc.Revi
 		return nil
 	})
 	if err == nil && isDirectory && neighbour != nil { // kube-apiserver's --etcd-prefix is written without the slash
-		err = fmt.Errorf("the prefix %q would also change %q; pass %q, and restore other prefixes separately", j.Prefix, neighbour, directory)
+		err = fmt.Errorf("the prefix %q would also change %q; pass %q, and restore other prefixes separately", j.Prefix, neighbour, j.directory())
 	}
+	j.confined = isDirectory
 	return counts, newest, err
 }
 
@@ -133,7 +140,7 @@ func (j *job) pass(ctx context.Context, step string, selects func(change) bool, 
 			return nil
 		}
 		err := j.compare(ctx, conn, from, report, func(c change) error {
-			if !selects(c) {
+			if !selects(c) || j.confined && j.isNeighbour(c.key) {
 				if len(batch) == 0 {
 					handled(c.key)
 				}

@@ -92,7 +92,7 @@ func Run(ctx context.Context, r *repository.Reader, cluster *changes.Source, o O
 		res.Expired, err = j.verify(ctx)
 	}
 	if err != nil {
-		return res, fmt.Errorf("%w; the prefix may be partly restored: to finish, run again with the target --to-position %d", err, p.Position)
+		return res, fmt.Errorf("%w; the prefix may be partly restored: to finish, run again with --to-position %d in place of the target", err, p.Position)
 	}
 	if res.Expired > 0 {
 		fmt.Fprintf(o.Out, "warning: %d keys have ended with their leases since; run the restore again if they are needed\n", res.Expired)
