@@ -37,7 +37,7 @@ func TestSplitWaitsForALaggingQuorum(t *testing.T) {
 			t.Fatalf("the split did not wait: results %v, and %d new entries", results, l.log.LastIndex()-last)
 		}
 	}
-	if tick(); len(results) != 1 || !errors.Is(results[0], regionpb.ErrorOf(regionpb.LockLost)) {
+	if tick(); len(results) != 1 || !errors.Is(results[0], regionpb.ErrorOf(regionpb.TooManyRequests)) {
 		t.Errorf("got %v, want one refusal", results)
 	}
 }

@@ -180,7 +180,7 @@ func (r *Replica) serveTxns(h raftstore.Handle, ticks int) {
 			prepares = append(prepares, q.prepare)
 		case q.split != nil && r.pacer.Lags(r.clock):
 			if q.waited += ticks; q.waited > r.lim.LockWaitTicksMax {
-				q.refuse(regionpb.ErrorOf(regionpb.LockLost))
+				q.refuse(regionpb.ErrorOf(regionpb.TooManyRequests))
 			} else {
 				r.txns = append(r.txns, *q)
 			}

@@ -30,7 +30,8 @@ type Split struct {
 	Auto  bool          // a policy chose the key; only at level 2
 	// Reply is called exactly once and must not block, when the split is applied or never will be. Unknown
 	// leaves that open. EpochMismatch says that the key does not divide the region, which has changed maybe.
-	// LockLost says to try again, as when the region's peers are changing (G2).
+	// LockLost says to try again, as when the region's peers are changing (G2). So does TooManyRequests, when
+	// the quorum is far behind (Z4).
 	Reply func(error)
 }
 

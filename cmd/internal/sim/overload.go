@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -14,6 +15,7 @@ import (
 	"braid/pd/placement"
 	"braid/raftstore/raftid"
 	"braid/region"
+	"braid/region/regionpb"
 )
 
 // An overload scenario has stores with limited CPU (cpu.go), and clients that offer several times what those can serve
@@ -336,6 +338,10 @@ func (o *overload) split(s *store, req *statspb.SplitRequest, reply func(*statsp
 			child := pdpb.RegionID(firstChild + w.check.splits.asked)
 			leader.groups[id].replica.Split(&region.Split{Key: at, Child: child, Auto: true, Reply: func(err error) {
 				w.event("split of g%d at %s after %v: %v", id, at, w.now-began, err)
+				if errors.Is(err, regionpb.ErrorOf(regionpb.TooManyRequests)) { // the quorum lags; operatorMax still applies
+					o.after(time.Second, func() { next(block) })
+					return
+				}
 				if err != nil {
 					w.fail("B8: the split of region %d fails after %v, although nothing else has: %v", id, w.now-began, err)
 				}
