@@ -108,11 +108,10 @@ func (s *Server) evict(t *transfer, pool string) {
 	_ = t.flow.conn.Close() // for its transfers; the socket is closed already
 }
 
-// late reports whether a transfer's connection is over a second behind a link of 100 Mbit/s. A RangeStream may be slow
-// because of its reads, so only its current send counts.
+// late reports whether a transfer's connection is over a second behind a link of 100 Mbit/s.
 func (s *Server) late(t *transfer) bool {
 	age, moved := time.Since(t.began), t.flow.conn.sent.Load()-t.sent+t.flow.upload
-	if t.pool == s.pools.streams {
+	if t.pool == s.pools.streams { // its reads may be slow, so only the current send counts
 		age, moved = t.flow.stalledFor(), 0
 	}
 	return float64(moved) < 100e6/8*(age-s.cfg.RequestTimeout/7).Seconds()
@@ -129,7 +128,7 @@ func (s *Server) makeRoom(pool *budget.Pool, name string, need budget.Stats) boo
 		case stalled >= s.stallMax():
 			s.evict(t, name)
 			return true
-		case need.Blocked && s.late(t):
+		case need.Blocked && s.late(t) && (pool != nil || time.Since(t.began) >= s.stallMax()): // a snapshot is costly to repeat
 			if late, keep = late+1, keep-bytes; victim == nil || cmp.Or(cmp.Compare(bytes, victim.bytes.Load()), t.began.Compare(victim.began)) > 0 {
 				victim = t
 			}

@@ -20,7 +20,7 @@ type Client struct {
 	// Guarded by Pool.mu.
 	growing, sealed int64
 	backlog         int64 // sum of the holds' weights
-	proven          int64 // its largest hold that ended in time, since one was last late
+	proven          int64 // its largest hold that ended in time, halved for each late one since
 	slow            bool
 	slowAt, arrived time.Time
 	waiters         []*waiter // those that hold memory first
@@ -59,7 +59,7 @@ func (p *Pool) marginLocked(c claim) int64 {
 	case client == nil:
 		return 0
 	case client.slow && c.account.charged == 0:
-		return min(slowMarginFactor*c.bytes, p.limits.Shared)
+		return min(slowMarginFactor*c.bytes, p.limits.Shared, p.capacity()/3) // a crowd leaves no more
 	}
 	return min(marginFactor*c.bytes, p.limits.Shared)
 }
@@ -110,7 +110,7 @@ func (h *Hold) MarkSlow(late bool) int64 {
 		return 0
 	}
 	if late {
-		h.late, h.client.proven, p.lateAt = true, 0, time.Now()
+		h.late, p.lateAt = true, time.Now()
 	}
 	if h.client.slow, h.client.slowAt = true, time.Now(); !h.slow {
 		h.slow, p.slow = true, p.slow+h.bytes
@@ -181,18 +181,18 @@ func (p *Pool) countLocked(w *waiter, sign int) {
 	}
 }
 
-// likelyPromptFirst orders clients that have kept up before the others, and those from the newest.
-func likelyPromptFirst(a, b *Client) int {
-	if a.proven > 0 || b.proven > 0 {
-		return cmp.Compare(min(b.proven, 1), min(a.proven, 1))
+// rank is highest for a client that is prompt, and then for the newest. The client must have a waiter.
+func (c *Client) rank() int64 {
+	if c.waiters[0].prompt() {
+		return 1<<63 - 1
 	}
-	return b.arrived.Compare(a.arrived)
+	return c.arrived.UnixNano()
 }
 
 // wakeLocked serves the priority, and then the clients in turn, unless most waiters are likely to be late.
 func (p *Pool) wakeLocked() {
 	if p.slow >= p.capacity()/8 && time.Since(p.lateAt) < slowMemory {
-		slices.SortStableFunc(p.queue, likelyPromptFirst)
+		slices.SortStableFunc(p.queue, func(a, b *Client) int { return cmp.Compare(b.rank(), a.rank()) })
 	}
 	p.drain = false
 	if a := p.priority; a != nil && a.waiter != nil {

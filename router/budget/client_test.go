@@ -66,7 +66,7 @@ func TestSlowReceiversDelayNobodyElse(t *testing.T) {
 							if list(ctx, a, 35*MiB) == nil {
 								h := a.Seal(35 * MiB)
 								time.Sleep(200 * time.Millisecond)
-								h.MarkSlow(false)
+								h.MarkSlow(true)
 								time.Sleep(28 * time.Second)
 								h.Release()
 								received <- struct{}{}
@@ -173,6 +173,41 @@ func TestListStartsOverWhenSlowClientsAreDone(t *testing.T) {
 			a.Reset()
 		})
 	}
+}
+
+// The crowd has completed small messages, and the other client has been late once.
+func TestPromptClientGoesBeforeTheCrowd(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, known := NewPool(Limits{Shared: 8 * MiB, Max: 8 * MiB, Wait: time.Minute}), new(Client)
+		p.HoldFor(known, MiB).Release()
+		hiccup := p.HoldFor(known, MiB)
+		hiccup.MarkSlow(true)
+		hiccup.MarkSlow(true)
+		hiccup.Release()
+		slow := p.HoldFor(new(Client), 16*MiB)
+		slow.MarkSlow(true)
+		ctx, cancel := context.WithCancel(t.Context())
+		defer cancel()
+		served := make(chan *Client, 41)
+		for i := range cap(served) {
+			client := known
+			if i != cap(served)/2 {
+				client = new(Client)
+				p.HoldFor(client, 100<<10).Release()
+			}
+			go func() {
+				if _, err := p.AcquireFor(ctx, client, MiB, 1); err == nil {
+					served <- client
+				}
+			}()
+			time.Sleep(time.Millisecond)
+		}
+		slow.Resize(9 * MiB)
+		synctest.Wait()
+		if len(served) != 1 || <-served != known {
+			t.Errorf("only the prompt client should have been served: %+v", p.Stats())
+		}
+	})
 }
 
 func TestListThatStartsOverMayUseTheMaximum(t *testing.T) {

@@ -104,8 +104,7 @@ func (p *Pool) Stats() Stats {
 	s.Starved = s.Used > s.Capacity || p.exceededLocked(&p.common)
 	for _, c := range p.queue {
 		for _, w := range c.waiters {
-			if p.withinShareLocked(w.account) && !p.fitsLocked(w.claim, p.sealed) {
-				blocked := p.blockedLocked(w.claim)
+			if blocked := p.blockedLocked(w.claim); p.withinShareLocked(w.account) && !p.fitsLocked(w.claim, p.sealed) {
 				s.Starved, s.Blocked, s.Urgent = true, s.Blocked || blocked, s.Urgent || blocked && w.prompt()
 			}
 		}
@@ -289,6 +288,8 @@ func (h *Hold) setLocked(bytes int64) {
 	p.sealed += bytes - h.bytes
 	if bytes == 0 && !h.late {
 		c.proven = max(c.proven, h.bytes)
+	} else if bytes == 0 && h.bytes > 0 { // one pause must not make it one of the crowd
+		c.proven /= 2
 	}
 	if h.slow {
 		p.slow += bytes - h.bytes
