@@ -68,10 +68,10 @@ func (p *Pool) marginLocked(c claim) int64 {
 func (c claim) prompt() bool { return c.account.Client == nil || c.bytes <= 4*c.account.Client.proven }
 
 // reserveLocked is the margin among holds. It is wider for a client that is not known to keep up, so that a crowd of
-// slow ones leaves a third of the pool. An account that could not start over is exempt once it holds memory.
+// slow ones leaves a third of the pool. Short lists are exempt, and so is a growing account that could not start over.
 func (p *Pool) reserveLocked(c claim) int64 {
 	a, factor := c.account, int64(slowMarginFactor)
-	if c.prompt() || a.charged > 0 && !a.building {
+	if c.prompt() || a.charged > 0 && !a.building || a.flow != 0 && c.bytes <= p.limits.Shared/4 {
 		factor = 0
 	} else if a.Client.slow {
 		factor *= 2

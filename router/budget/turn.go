@@ -49,7 +49,11 @@ func (p *Pool) takeTurnLocked(c claim) {
 	turn = time.AfterFunc(turnMax, func() {
 		p.mu.Lock()
 		defer p.mu.Unlock()
-		if a.turn == turn {
+		switch {
+		case a.turn != turn:
+		case a.waiter != nil && p.withinShareLocked(a): // the next would only wait for memory too, and hold some
+			turn.Reset(turnMax)
+		default:
 			p.endTurnLocked(a)
 			p.wakeLocked()
 		}
