@@ -150,18 +150,23 @@ func (p *planner) advance(revision int64, counters []*limitpb.Counters, lost boo
 		}
 	}
 	for _, c := range counters {
-		p.each(c.Put, func(a *account, n int64) { a.put += n })
-		p.each(c.Full, func(a *account, n int64) { a.live = max(a.live, n) })
+		p.each(c.Put, func(_ *quota, a *account, n int64) { a.put += n })
+		p.each(c.Full, func(q *quota, a *account, n int64) {
+			if q.measured == 0 && a.measured == 0 { // a scan is newer than what a returning node remembers
+				a.live = max(a.live, n)
+			}
+		})
 	}
 	p.plan()
 }
 
 // each visits the accounts of a node's figures, apart from prefixes that have lost their quota.
-func (p *planner) each(figures map[string]int64, visit func(*account, int64)) {
+func (p *planner) each(figures map[string]int64, visit func(*quota, *account, int64)) {
 	for name, n := range figures {
 		prefix, _ := strconv.Unquote(name) // an empty prefix matches nothing
 		if m := p.table.match([]byte(prefix)).size; m.rule != nil && len(m.prefix) == len(prefix) {
-			visit(p.quotas[m.Pattern].account(prefix), n)
+			q := p.quotas[m.Pattern]
+			visit(q, q.account(prefix), n)
 		}
 	}
 }

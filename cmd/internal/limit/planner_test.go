@@ -303,6 +303,13 @@ func TestANewLeaderTakesOverTheFullPrefixes(t *testing.T) {
 	w.expectFull(`/*/"/a/"`)
 }
 
+func TestAReturningNodeDoesNotRefillAPrefix(t *testing.T) {
+	w := newWorld(t, sized("/*/", 100))
+	w.step(false)
+	w.advance(0, []*limitpb.Counters{{Full: map[string]int64{`"/emptied/"`: 100}}}, false)
+	w.expectFull()
+}
+
 func TestAccountsAreBounded(t *testing.T) {
 	w := newWorld(t, sized("/*/", 100))
 	w.put("/full/1", 100)
