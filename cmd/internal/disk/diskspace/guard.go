@@ -215,9 +215,9 @@ func (g *Guard) Maintain(wal, engine int64) {
 		if err := datadir.SetReserve(g.cfg.Dir, size); err != nil {
 			g.warn("failed to resize the disk reserve", err)
 		}
-		s = g.Sample()
-	}
-	if s.Reserve > 0 {
+		g.stamp(&g.lastReserve) // the file counts even where it reserves nothing, as on ZFS
+		g.Sample()
+	} else if s.Reserve > 0 {
 		g.stamp(&g.lastReserve)
 	}
 }
