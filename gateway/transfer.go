@@ -117,6 +117,11 @@ func (s *Server) late(t *transfer) bool {
 	return float64(moved) < 100e6/8*(age-s.cfg.RequestTimeout/7).Seconds()
 }
 
+// endsWithin reports whether a download of some size will end within d, at its rate so far.
+func endsWithin(d time.Duration, size, moved int64, age time.Duration) bool {
+	return float64(size-moved)*age.Seconds() < float64(moved)*d.Seconds()
+}
+
 // makeRoom ends a stalled transfer or the largest late one, if it is needed, and reports whether it did. Unless that is
 // urgent, late ones keep a third of the pool, and one stays: slow clients would otherwise end each other's forever.
 func (s *Server) makeRoom(pool *budget.Pool, name string, need budget.Stats) bool {
@@ -128,6 +133,8 @@ func (s *Server) makeRoom(pool *budget.Pool, name string, need budget.Stats) boo
 		case stalled >= s.stallMax():
 			s.evict(t, name)
 			return true
+		case !need.Urgent && pool == s.pools.responses && stalled < 5*slowAfter && endsWithin(s.stallMax(), bytes, t.flow.conn.sent.Load()-t.sent, time.Since(t.began)):
+			// The node's own link may be the slow one. Closing this download would only add its retry.
 		case need.Blocked && s.late(t) && (pool != nil || time.Since(t.began) >= s.stallMax()): // a snapshot is costly to repeat
 			if late, keep = late+1, keep-bytes; victim == nil || cmp.Or(cmp.Compare(bytes, victim.bytes.Load()), t.began.Compare(victim.began)) > 0 {
 				victim = t
