@@ -138,8 +138,9 @@ func printStandby(out io.Writer, format string, r *standbypb.StatusResponse) err
 			Forced          bool     `json:"forced,omitempty"`
 			UsersOutdated   bool     `json:"usersOutdated"`
 			Next            []string `json:"next,omitempty"`
+			SourceMembers   int32    `json:"sourceMembers,omitempty"`
 		}{s.Phase.Name(), append([]string{}, r.Source...), cluster, r.Revision, r.SourceRevision, r.LagRevisions(), r.LagSeconds, r.Leases, r.UsersCurrent, r.Problem,
-			r.Step, r.DoneBytes, r.TotalBytes, s.LastRevision, s.Forced, r.UsersOutdated, nextSteps(r)})
+			r.Step, r.DoneBytes, r.TotalBytes, s.LastRevision, s.Forced, r.UsersOutdated, nextSteps(r), s.SourceMembers})
 	}
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	row := func(name, format string, args ...any) {

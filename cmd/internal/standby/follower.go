@@ -281,6 +281,9 @@ func (f *follower) followLeases(ctx context.Context) error {
 // followMembers records the source's members, so that a forced promotion can ask those that --standby-of lacks.
 func (f *follower) followMembers(ctx context.Context) error {
 	for pause := time.Duration(0); task.Sleep(ctx, pause) == nil; {
+		if pause = pollEvery; !f.state().Verified { // a forced promotion may come at any time
+			continue
+		}
 		var members []*pb.Member
 		if pause = retryAfter; !f.poll("list the source's members", func() (err error) { members, err = f.source.Members(ctx); return err }) {
 			continue

@@ -76,7 +76,8 @@ func TestForceAsksAllMembers(t *testing.T) {
 	link := startProxy(t, source.Nodes[0])
 	s := startStandby(source, 1, "--standby-of="+link.url())
 	source.grant(1000)
-	s.checkEqual(source.record()) // by now, the standby has listed the members too
+	s.checkEqual(source.record())
+	s.await("the source's members", func(r report) bool { return r.SourceMembers == 1 })
 	link.switchTo(nil)
 	s.promote("--force").fails("source is running", source.Nodes[0].ClientURL())
 	s.checkReadOnly()

@@ -71,7 +71,7 @@ type report struct {
 	Revision, SourceRevision, LagRevisions int64
 	LagSeconds                             float64
 	UsersCurrent                           bool
-	Leases                                 int
+	Leases, SourceMembers                  int
 }
 
 func (s *standby) status() (r report, err error) {
