@@ -78,6 +78,12 @@ func TestReplay(t *testing.T) {
 	}
 }
 
+// likelySeeds are tried first, for mutants that few seeds catch. An outdated one only costs time.
+var likelySeeds = map[string]uint64{
+	"earlyloss": 119, "nosenderaddress": 54, "noregionwindow": 40, "norecoverydelay": 55, "historynorecheck": 41,
+	"leaseanygrant": 20, "noepochcheck": 29, "nopacing": 2, "silentloss": 16, "recentstays": 15, "nosweep": 12,
+}
+
 // TestMutants drops one rule at a time and wants each loss noticed, by a symptom of that rule.
 func TestMutants(t *testing.T) {
 	for _, m := range Mutants {
@@ -85,18 +91,25 @@ func TestMutants(t *testing.T) {
 			continue
 		}
 		began, caught := time.Now(), false
+		var order []uint64
+		if seed, ok := likelySeeds[m.Name]; ok {
+			order = append(order, seed)
+		}
 		for i := range *hunt {
-			cfg := Config{Seed: *firstOne + uint64(i), Steps: *steps, Mutant: m.Name, Aim: m.Aim}
+			order = append(order, *firstOne+uint64(i))
+		}
+		for _, seed := range order {
+			cfg := Config{Seed: seed, Steps: *steps, Mutant: m.Name, Aim: m.Aim}
 			res := run(t, cfg)
 			if res.Err == nil {
 				continue
 			}
 			text := res.Err.Error()
 			if caught = slices.ContainsFunc(m.Symptoms, func(s string) bool { return strings.Contains(text, s) }); caught {
-				t.Logf("%-16s %-4s seed %d, %v: %.400s", m.Name, m.Rule, i+1, time.Since(began).Round(time.Millisecond), text)
+				t.Logf("%-16s %-4s seed %d, %v: %.400s", m.Name, m.Rule, seed, time.Since(began).Round(time.Millisecond), text)
 				break
 			}
-			t.Logf("%-16s %-4s seed %d, not a symptom: %.300s", m.Name, m.Rule, i+1, text)
+			t.Logf("%-16s %-4s seed %d, not a symptom: %.300s", m.Name, m.Rule, seed, text)
 		}
 		if !caught {
 			t.Errorf("%s: %d schedules of aim %q did not notice that rule %s is gone (%v)", m.Name, *hunt, m.Aim, m.Rule, time.Since(began).Round(time.Millisecond))
