@@ -331,6 +331,8 @@ func TestPacing(t *testing.T) {
 		clear(w.pages)
 		_, err := w.services[1].Scan(ctx, Query{Share: 0.1})
 		time.Sleep(time.Minute)
+		w.mu.Lock()
+		defer w.mu.Unlock()
 		if !errors.Is(err, context.DeadlineExceeded) || fmt.Sprint(slices.Collect(maps.Values(w.pages))) != "[1]" {
 			t.Errorf("a cancelled scan returned %v after the pages %v", err, w.pages)
 		}
