@@ -14,7 +14,8 @@ STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 BENCHTIME  ?= 1s
 BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xargs grep -l '^func Benchmark' | grep -v '^cmd/tests/'))))
 
-# Packages with goroutines. The simulator and the planner have one, and would only be slow.
+# Packages with goroutines. The simulator and the planner have one, and would only be slow. The repository's tests
+# take minutes with the detector, so only race-full has them.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
 
 .PHONY: help build install uninstall dist run etcdctl test race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership recovery standby migration pitr operator-day availability overload doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes kubeadm helm systemd pgo ci
@@ -51,7 +52,7 @@ test: ## units, rules, simulated and real clusters
 RACE_TEST = GORACE="atexit_sleep_ms=0 $$GORACE" $(GO) test -race -vet=off -pgo=off
 
 race: ## the short tests with the race detector
-	$(RACE_TEST) -short -timeout 20m $(RACE_PKGS)
+	$(RACE_TEST) -short -timeout 20m $(filter-out %/rescue/repository,$(RACE_PKGS))
 
 race-full: ## the long ones too (RACE_PKGS)
 	$(RACE_TEST) -p 1 -timeout 60m $(RACE_PKGS)
