@@ -31,7 +31,7 @@ func (r *Replica) PrepareDirect(owner raftid.StoreID, req *regionpb.DirectReques
 	}
 	r.Lock(&Lock{
 		Attempt: req.Attempt, Age: req.Attempt, Owner: owner, Epoch: part.Epoch, Fence: req.Fence, Now: true, direct: d,
-		Spans: spansOf(make([]regionpb.LockSpan, 0, len(part.Compares)+len(part.Puts)), &d.txn),
+		Spans: regionpb.AppendTxnLocks(make([]regionpb.LockSpan, 0, len(part.Compares)+len(part.Puts)), &d.txn, true),
 		Reply: func(_ regionpb.LockGrant, refusal error) { reply(0, refusal) },
 	})
 }

@@ -6,9 +6,6 @@ import (
 	"slices"
 	"strings"
 
-	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
-	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/region/regionpb"
@@ -329,41 +326,6 @@ func (t *lockTable) tick(ticks int, quiet bool, l *Limits) (late []*lock, orphan
 		return false
 	})
 	return late, orphans
-}
-
-// spansOf makes a transaction of one region comparable with locks: what it may write, on either
-// branch, as exclusive, what it reads as shared.
-func spansOf(dst []regionpb.LockSpan, txn *pb.TxnRequest) []regionpb.LockSpan {
-	add := func(key, end []byte, exclusive bool) {
-		s, single := spanOf(key, end)
-		if single {
-			s = mvcc.Key(key)
-		}
-		if !s.Empty() {
-			dst = append(dst, regionpb.LockSpan{Span: s, Exclusive: exclusive})
-		}
-	}
-	for _, c := range txn.GetCompare() {
-		add(c.GetKey(), c.GetRangeEnd(), false)
-	}
-	for _, ops := range [2][]*pb.RequestOp{txn.GetSuccess(), txn.GetFailure()} {
-		for _, op := range ops {
-			switch r := op.Request.(type) {
-			case *pb.RequestOp_RequestRange:
-				add(r.RequestRange.GetKey(), r.RequestRange.GetRangeEnd(), false)
-			case *pb.RequestOp_RequestPut:
-				add(r.RequestPut.GetKey(), nil, true)
-				if id := r.RequestPut.GetLease(); id != 0 {
-					dst = append(dst, regionpb.LockSpan{Lease: id})
-				}
-			case *pb.RequestOp_RequestDeleteRange:
-				add(r.RequestDeleteRange.GetKey(), r.RequestDeleteRange.GetRangeEnd(), true)
-			case *pb.RequestOp_RequestTxn:
-				dst = spansOf(dst, r.RequestTxn)
-			}
-		}
-	}
-	return dst
 }
 
 // String prints who holds and who waits for what, a line for each.

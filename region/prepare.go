@@ -336,7 +336,7 @@ func (w *Write) spans() []regionpb.LockSpan {
 	if w.locks == nil && w.Lease != nil {
 		w.locks = leaseLocks(w.Lease)
 	} else if w.locks == nil {
-		w.locks = spansOf(nil, w.Txn)
+		w.locks = regionpb.AppendTxnLocks(nil, w.Txn, true)
 	}
 	return w.locks
 }

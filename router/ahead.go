@@ -155,7 +155,7 @@ func (a ahead) only(keys [][]byte) ahead {
 
 // haveAll says whether every key is there that a transaction of single keys names.
 func (a ahead) haveAll(req *pb.TxnRequest) bool {
-	return !slices.ContainsFunc(lockSpans(nil, req), func(l regionpb.LockSpan) bool {
+	return !slices.ContainsFunc(regionpb.AppendTxnLocks(nil, req, false), func(l regionpb.LockSpan) bool {
 		key, _ := l.Span.Single()
 		_, ok := a[string(key)]
 		return !ok

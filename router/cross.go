@@ -72,7 +72,7 @@ func participants(regions []pdpb.Descriptor, req *pb.TxnRequest, homes []int64) 
 		}
 		return p
 	}
-	for _, l := range lockSpans(nil, req) {
+	for _, l := range regionpb.AppendTxnLocks(nil, req, false) {
 		for _, d := range overlapping(regions, l.Span) {
 			p := part(&d)
 			p.locks = append(p.locks, regionpb.LockSpan{Span: l.Span.Intersect(d.Span), Exclusive: l.Exclusive})
@@ -122,33 +122,6 @@ func leases(req *pb.TxnRequest, fn func(key []byte, lease int64)) {
 			}
 		}
 	}
-}
-
-// lockSpans appends what a transaction reads, shared, and what it may write, exclusive.
-func lockSpans(dst []regionpb.LockSpan, req *pb.TxnRequest) []regionpb.LockSpan {
-	add := func(key, end []byte, exclusive bool) {
-		if s := rangeSpan(key, end); !s.Empty() {
-			dst = append(dst, regionpb.LockSpan{Span: s, Exclusive: exclusive})
-		}
-	}
-	for _, c := range req.Compare {
-		add(c.Key, c.RangeEnd, false)
-	}
-	for _, branch := range [...][]*pb.RequestOp{req.Success, req.Failure} {
-		for _, op := range branch {
-			switch o := op.Request.(type) {
-			case *pb.RequestOp_RequestRange:
-				add(o.RequestRange.Key, o.RequestRange.RangeEnd, false)
-			case *pb.RequestOp_RequestPut:
-				add(o.RequestPut.Key, nil, true)
-			case *pb.RequestOp_RequestDeleteRange:
-				add(o.RequestDeleteRange.Key, o.RequestDeleteRange.RangeEnd, true)
-			case *pb.RequestOp_RequestTxn:
-				dst = lockSpans(dst, o.RequestTxn)
-			}
-		}
-	}
-	return dst
 }
 
 // txnJob is a client's transaction.

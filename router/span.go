@@ -6,19 +6,10 @@ import (
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/region/regionpb"
 )
 
-// rangeSpan translates etcd's (key, range_end): no end is the one key, an end of one zero byte is
-// everything from key on, and an end that is not above key is an empty range.
-func rangeSpan(key, end []byte) mvcc.Span {
-	switch {
-	case len(end) == 0:
-		return mvcc.Key(key)
-	case len(end) == 1 && end[0] == 0:
-		return mvcc.Span{Start: key}
-	}
-	return mvcc.Span{Start: key, End: end}
-}
+func rangeSpan(key, end []byte) mvcc.Span { return regionpb.RangeSpan(key, end) }
 
 // find returns the region that holds key. The search relies on the order that Oracle promises.
 func find(regions []pdpb.Descriptor, key []byte) (*pdpb.Descriptor, bool) {
