@@ -10,6 +10,7 @@ import (
 
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
+	"braid/raftstore/raftid"
 )
 
 // Cluster is an immutable index of a survey.
@@ -88,22 +89,8 @@ func (c *Cluster) HasQuorum(g *doctorpb.Group) bool {
 			canLead = canLead || c.up[p.Store] && !c.rebuilding[replicaKey{g.Id, p.Store}]
 		}
 	}
-	if anyDown && !canLead {
-		return false
-	}
-	majority := func(half adminpb.Peer_Role) bool {
-		voters, up := 0, 0
-		for _, p := range g.Peers {
-			if p.Role == adminpb.Peer_VOTER || p.Role == half {
-				voters++
-				if c.up[p.Store] {
-					up++
-				}
-			}
-		}
-		return 2*up > voters
-	}
-	return majority(adminpb.Peer_INCOMING) && majority(adminpb.Peer_DEMOTING)
+	d := descriptor(g)
+	return (!anyDown || canLead) && d.QuorumOf(func(store raftid.StoreID) bool { return c.up[uint64(store)] })
 }
 
 // DownSince returns when the last reporting node lost a member. It is zero if the member is up, or if no node knows.

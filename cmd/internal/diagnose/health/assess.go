@@ -39,17 +39,19 @@ func (v *view) assess() *Report {
 
 func (v *view) assessRegion(r *Report, d *pdpb.Descriptor) (writable bool) {
 	of := func(p pdpb.Peer) *healthpb.Replica { return v.troubled[replicaID{d.ID, p.Store}] }
-	up := func(p pdpb.Peer) bool { return v.up[p.Store] }
+	up := func(store raftid.StoreID) bool { return v.up[store] }
 	// One partitioned replica without a leader says nothing about its region.
-	led := func(p pdpb.Peer) bool { return up(p) && !of(p).GetLeaderless() }
+	led := func(store raftid.StoreID) bool {
+		return up(store) && !v.troubled[replicaID{d.ID, store}].GetLeaderless()
+	}
 	// A replica without state votes, but cannot be elected.
-	canLead := func(p pdpb.Peer) bool { return p.Role != pdpb.Learner && up(p) && !of(p).GetUninitialized() }
+	canLead := func(p pdpb.Peer) bool { return p.Role != pdpb.Learner && up(p.Store) && !of(p).GetUninitialized() }
 	switch {
-	case !hasQuorum(d, up):
+	case !d.QuorumOf(up):
 		r.add(NoQuorum, d, 0, fmt.Sprintf("members %v are unreachable", votersWithout(d, up)))
 	case len(votersWithout(d, up)) > 0 && !slices.ContainsFunc(d.Peers, canLead):
 		r.add(NoQuorum, d, 0, fmt.Sprintf("members %v are unreachable, and the other voters have no data yet", votersWithout(d, up)))
-	case !hasQuorum(d, led):
+	case !d.QuorumOf(led):
 		r.add(NoLeader, d, 0, fmt.Sprintf("members %v know no leader or are unreachable", votersWithout(d, led)))
 	default:
 		writable = true
@@ -97,28 +99,9 @@ func snapshotDetail(state *healthpb.Replica) string {
 	return "the replica waits for a snapshot"
 }
 
-// hasQuorum reports whether ok holds for a majority of the voters, in both halves of a joint configuration.
-func hasQuorum(d *pdpb.Descriptor, ok func(pdpb.Peer) bool) bool {
-	for _, half := range [...]pdpb.Role{pdpb.Incoming, pdpb.Demoting} {
-		voters, good := 0, 0
-		for _, p := range d.Peers {
-			if p.Role == pdpb.Voter || p.Role == half {
-				voters++
-				if ok(p) {
-					good++
-				}
-			}
-		}
-		if good <= voters/2 {
-			return false
-		}
-	}
-	return true
-}
-
-func votersWithout(d *pdpb.Descriptor, ok func(pdpb.Peer) bool) (stores []raftid.StoreID) {
+func votersWithout(d *pdpb.Descriptor, ok func(raftid.StoreID) bool) (stores []raftid.StoreID) {
 	for _, p := range d.Peers {
-		if p.Role != pdpb.Learner && !ok(p) {
+		if p.Role != pdpb.Learner && !ok(p.Store) {
 			stores = append(stores, p.Store)
 		}
 	}
