@@ -487,7 +487,7 @@ func (r *Replica) applyDecisions(batch mvcc.Batch, it *pdpb.Item) (bytes int, er
 			continue
 		}
 		if !ok {
-			return 0, fmt.Errorf("%w: item %d decides attempt %d, which is not prepared here (A17)", ErrDiverged, it.N, d.Attempt)
+			return 0, fmt.Errorf("%w: item %d decides attempt %d, which is not prepared here (P3)", ErrDiverged, it.N, d.Attempt)
 		}
 		p := r.pos.Prepared[i]
 		if d.Commit && len(p.Effects) > 0 {
