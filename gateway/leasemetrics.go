@@ -32,11 +32,14 @@ func newLeaseMetrics(leases Leases) *leaseMetrics {
 	}
 }
 
+// leaseStats is optional for Leases.
+type leaseStats interface{ Stats() leasesvc.Stats }
+
 func (m *leaseMetrics) Describe(ch chan<- *prometheus.Desc) { prometheus.DescribeByCollect(m, ch) }
 
 func (m *leaseMetrics) Collect(ch chan<- prometheus.Metric) {
 	var st leasesvc.Stats
-	if s, ok := m.leases.(interface{ Stats() leasesvc.Stats }); ok {
+	if s, ok := m.leases.(leaseStats); ok {
 		st = s.Stats()
 	}
 	ch <- m.granted

@@ -127,6 +127,11 @@ const lockedMax = 1024
 // askMarkTicks is when a mark that has not come is asked for again.
 const askMarkTicks = 20
 
+// markWaiter is optional for an Order.
+type markWaiter interface {
+	WaitMarkFunc(id pdpb.RegionID, cut pdpb.Cut, done func(error))
+}
+
 // askMark asks the stream for a mark that a waiting write needs (C-1), once, and to be woken by
 // it: marks alone wake nobody.
 func (r *Replica) askMark(cut pdpb.Cut) {
@@ -134,9 +139,7 @@ func (r *Replica) askMark(cut pdpb.Cut) {
 		return
 	}
 	r.asked, r.askedAge = cut, 0
-	if o, ok := r.cfg.Order.(interface {
-		WaitMarkFunc(id pdpb.RegionID, cut pdpb.Cut, done func(error))
-	}); ok {
+	if o, ok := r.cfg.Order.(markWaiter); ok {
 		o.WaitMarkFunc(r.id, cut, func(error) { r.cfg.Wake() })
 	}
 }
