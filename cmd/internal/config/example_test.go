@@ -1,0 +1,63 @@
+package config
+
+import (
+	"os"
+	"path/filepath"
+	"regexp"
+	"testing"
+
+	"go.uber.org/zap/zapcore"
+	"go.yaml.in/yaml/v2"
+)
+
+// TestExampleFile checks the manual's configuration file, as it is and with its defaults uncommented.
+func TestExampleFile(t *testing.T) {
+	example, err := os.ReadFile("../../../docs/operations/braid.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	accept := func(text []byte) (settings map[string]string) {
+		t.Helper()
+		path := filepath.Join(t.TempDir(), "braid.yaml")
+		if err := os.WriteFile(path, text, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		p := parse(t, []string{"--config-file", path})
+		for _, n := range p.Notices {
+			if n.Level > zapcore.InfoLevel {
+				t.Errorf("the file causes a warning: %s %v", n.Text, n.Fields)
+			}
+		}
+		if err := p.Config.Validate(); err != nil {
+			t.Error(err)
+		}
+		if err := yaml.Unmarshal(text, &settings); err != nil {
+			t.Fatal(err)
+		}
+		return settings
+	}
+	active := accept(example)
+	all := accept(regexp.MustCompile(`(?m)^#([a-z])`).ReplaceAll(example, []byte("$1")))
+
+	for _, f := range Table {
+		if f.Fate != Implemented || f.hidden || f.Name == "config-file" || f.Name == "version" {
+			continue
+		}
+		if _, ok := active[f.Name]; ok {
+			continue
+		}
+		shown, ok := all[f.Name]
+		if !ok {
+			t.Errorf("the file lacks %s", f.Name)
+			continue
+		}
+		if f.Name == "timer-slack" { // its default depends on the machine
+			f.Default = timerSlackFor(2).String()
+		}
+		got, err := f.plain(shown)
+		want, defaultErr := f.plain(f.Default)
+		if err != nil || defaultErr != nil || got != want {
+			t.Errorf("the file shows %s: %q, but the default is %q", f.Name, shown, f.Default)
+		}
+	}
+}
