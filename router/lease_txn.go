@@ -91,7 +91,7 @@ type revokeJob struct {
 }
 
 func (r *Router) newRevokeJob(leases []regionpb.LeaseLeft, term uint64, spans []mvcc.Span) *revokeJob {
-	core := txn.Revocation{Leases: leases, Term: term, ListFull: r.listFull, PartBytesMax: r.opts.PartBytesMax}
+	core := txn.Revocation{Leases: leases, Term: term, ListFull: r.listFull, PartBytesMax: r.opts.PartBytesMax, Mutants: r.opts.Mutants.Revocation}
 	return &revokeJob{r: r, core: core, spans: spans}
 }
 

@@ -24,6 +24,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync/atomic"
 	"time"
 
@@ -134,11 +135,24 @@ type Options struct {
 	LocalWait time.Duration
 	// RetryMin and RetryMax bound the pauses between attempts. Defaults 2 ms and 100 ms.
 	RetryMin, RetryMax time.Duration
+	// Jitter returns a number in [0, n) by which a pause is shortened. Default rand.Int64N.
+	Jitter func(n int64) int64
 	// Space admits the tombstones of deletions. Nil: all fit.
 	Space Space
 	// Scrubbed waits until this node has removed what a compaction at rev superseded; it is
 	// what Compact with "physical" waits for. Nil: nothing to wait for.
 	Scrubbed func(ctx context.Context, rev mvcc.Revision) error
+	Mutants  Mutants
+}
+
+// Mutants each disable a rule, so that the simulator can show that its absence is detected.
+type Mutants struct {
+	NoRangeLock   bool // T1: a range that is only read is not locked
+	SkipReaders   bool // T2
+	Unordered     bool // T5
+	RegisterHeld  bool // L4
+	RepeatUnknown bool // E6: a write of unknown outcome is sent again
+	Revocation    txn.RevocationMutants
 }
 
 func (o Options) withDefaults() Options {
@@ -168,6 +182,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.CountWorkers <= 0 {
 		o.CountWorkers = 8
+	}
+	if o.Jitter == nil {
+		o.Jitter = rand.Int64N
 	}
 	return o
 }

@@ -139,7 +139,7 @@ func (r *Router) propose(ctx context.Context, w *regionpb.WriteRequest) (*pb.Txn
 			}
 			tries = len(w.Tokens)
 			continue
-		} else if notExecuted(err) {
+		} else if notExecuted(err) || r.opts.Mutants.RepeatUnknown && errors.Is(err, ErrUnknownOutcome) {
 			if werr := b.wait(ctx); werr != nil {
 				return nil, werr
 			}

@@ -73,13 +73,15 @@ type Client struct {
 	slow     sync.Map     // raftid.StoreID -> time.Time of its last read timeout
 	keyReads atomic.Uint64
 	notices  sync.Map // raftid.StoreID -> chan struct{}, a semaphore
+	// writeResults holds drained channels. One whose reply is outstanding is never put back.
+	writeResults sync.Pool
 }
 
 var _ router.Stores = (*Client)(nil)
 
 // New returns a client.
 func New(cfg Config) *Client {
-	return &Client{cfg: cfg}
+	return &Client{cfg: cfg, writeResults: sync.Pool{New: func() any { return make(chan result[*pb.TxnResponse], 1) }}}
 }
 
 // timeout lengthens a timeout where the election timeout says that the network is slow.

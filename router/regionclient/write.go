@@ -3,7 +3,6 @@ package regionclient
 import (
 	"context"
 	"errors"
-	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -20,9 +19,6 @@ type result[T any] struct {
 	value T
 	err   error
 }
-
-// writeResults holds drained channels. One whose reply is outstanding is never put back.
-var writeResults = sync.Pool{New: func() any { return make(chan result[*pb.TxnResponse], 1) }}
 
 // Write implements router.Stores.
 func (c *Client) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
@@ -44,11 +40,11 @@ func (c *Client) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Desc
 	}
 	trace.Route(uint64(d.ID), uint64(c.cfg.Self))
 	trace.Enter(stage.Queue)
-	ch := writeResults.Get().(chan result[*pb.TxnResponse])
+	ch := c.writeResults.Get().(chan result[*pb.TxnResponse])
 	c.cfg.Local.Write(ctx, req, func(resp *pb.TxnResponse, err error) { ch <- result[*pb.TxnResponse]{resp, err} })
 	select {
 	case r := <-ch:
-		writeResults.Put(ch)
+		c.writeResults.Put(ch)
 		return r.value, r.err
 	case <-ctx.Done():
 		return nil, ctx.Err()

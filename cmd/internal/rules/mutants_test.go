@@ -100,11 +100,15 @@ func isLoose(o types.Object) bool {
 	return ok && field.IsField() && slices.Contains(looseMutants[field.Pkg().Path()], field.Name())
 }
 
-// setsMutant reports whether a node can turn a switch on, other than by passing a whole Mutants value along.
+// setsMutant reports whether a node can turn a switch on, other than by passing a switch or a whole Mutants value along.
 func setsMutant(info *types.Info, n ast.Node) bool {
 	switch n := n.(type) {
 	case *ast.AssignStmt:
-		return slices.ContainsFunc(n.Lhs, func(e ast.Expr) bool { return isSwitch(info, e) })
+		for i, e := range n.Lhs {
+			if isSwitch(info, e) && (len(n.Rhs) != len(n.Lhs) || !isSwitch(info, n.Rhs[i])) {
+				return true
+			}
+		}
 	case *ast.IncDecStmt:
 		return isSwitch(info, n.X)
 	case *ast.RangeStmt:
@@ -187,10 +191,13 @@ func f(cfg *region.Config, m order.Mutants, w wrapper, core *leasesvc.Core, on b
 		"_ = []*alias{{Delta: on}}":                         true,
 		"_ = txn.RevocationMutants{true, true}":             true,
 		"type t alias; m = alias(t{Delta: true})":           true,
+		"core.NoExtend = !m.Delta":                          true,
+		"on, core.NoExtend = m.Delta, on":                   true,
 		"core.NoExtend = true":                              true,
 		"_ = txn.Coordinator{SkipReaders: true}":            true,
 
 		"on = m.Delta || core.NoExtend":       false,
+		"core.NoExtend = m.Delta":             false,
 		"cfg.Mutants = region.Mutants{}":      false,
 		"w.Mutants.Mutants = m":               false,
 		"w.Mutants = &pd.Mutants{Mutants: m}": false,
