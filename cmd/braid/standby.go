@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc"
 
 	"braid/cmd/internal/diagnose/doctor"
+	"braid/cmd/internal/standby/promote"
 	"braid/cmd/internal/standby/standbypb"
 )
 
@@ -35,14 +36,15 @@ func standbyCommand() *cobra.Command {
 		Long: `End the running cut-over, and then disarm its alarm on the source. Other alarms stay. Clients that were switched
 to the standby must be switched back. Without this command, the standby does the same when --fence-timeout has passed.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			resp, err := f.abortCutOver(cmd, &standbypb.AbortRequest{SwitchedBack: switchedBack})
+			p := promote.Promotion{CallAny: f.standbyCaller(cmd)}
+			resp, err := p.Abort(cmd.Context(), &standbypb.AbortRequest{SwitchedBack: switchedBack})
 			switch {
 			case err != nil:
 				return err
 			case resp.State.Writable() || resp.State.Forced:
 				return errors.New("the cluster is promoted, which cannot be undone; leave the source fenced")
 			case resp.DisarmError != "":
-				return fmt.Errorf("no cut-over is running, but %s", disarmPending(resp))
+				return fmt.Errorf("no cut-over is running, but %s", promote.DisarmPending(resp))
 			case f.output == "json":
 				return printJSON(cmd.OutOrStdout(), struct {
 					Phase           string `json:"phase"`
@@ -66,31 +68,19 @@ to the standby must be switched back. Without this command, the standby does the
 	return cmd
 }
 
-// standbyCallTimeout is the least time for a call in which a member waits for the source, or for an election.
-const standbyCallTimeout = time.Minute
-
-// withStandby is withConn for such calls.
-func (f *clientFlags) withStandby(cmd *cobra.Command, call func(context.Context, standbypb.StandbyClient) error) error {
-	if err := cmp.Or(f.environment(cmd.Flags()), f.identify(cmd)); err != nil {
-		return err
+// standbyCaller is withConn for calls in which a member waits for the source, or for an election.
+func (f *clientFlags) standbyCaller(cmd *cobra.Command) func(context.Context, promote.Call) error {
+	return func(ctx context.Context, call promote.Call) error {
+		if err := cmp.Or(f.environment(cmd.Flags()), f.identify(cmd)); err != nil {
+			return err
+		}
+		patient := *f
+		patient.dialTimeout, patient.timeout = cmp.Or(f.dialTimeout, f.timeout/3), max(f.timeout, promote.CallTimeout)
+		cmd.SetContext(ctx)
+		return patient.withConn(cmd, func(ctx context.Context, conn *grpc.ClientConn) error {
+			return call(ctx, standbypb.NewStandbyClient(conn))
+		})
 	}
-	patient := *f
-	patient.dialTimeout, patient.timeout = cmp.Or(f.dialTimeout, f.timeout/3), max(f.timeout, standbyCallTimeout)
-	return patient.withConn(cmd, func(ctx context.Context, conn *grpc.ClientConn) error {
-		return call(ctx, standbypb.NewStandbyClient(conn))
-	})
-}
-
-func (f *clientFlags) abortCutOver(cmd *cobra.Command, req *standbypb.AbortRequest) (resp *standbypb.AbortResponse, err error) {
-	err = f.withStandby(cmd, func(ctx context.Context, c standbypb.StandbyClient) (err error) {
-		resp, err = c.Abort(ctx, req)
-		return err
-	})
-	return resp, err
-}
-
-func disarmPending(resp *standbypb.AbortResponse) string {
-	return fmt.Sprintf("the source may still be fenced: %s; the standby keeps trying to disarm its alarm", resp.DisarmError)
 }
 
 const switchBackAdvice = `switch any clients that use the standby back to the source: run the --switch-back-command of "braid standby promote", ` +

@@ -1,4 +1,4 @@
-package main
+package promote
 
 import (
 	"cmp"
@@ -14,20 +14,20 @@ import (
 	"time"
 )
 
-// checkCommands finds syntax errors and missing programs before the source is fenced. A missing program fails only a
+// CheckCommands finds syntax errors and missing programs before the source is fenced. A missing program fails only a
 // dry run, because the switch itself may create it.
-func (p *promotion) checkCommands() error {
-	for _, c := range []struct{ flag, command string }{{"--switch-command", p.switchCommand}, {"--switch-back-command", p.switchBack}} {
+func (p *Promotion) CheckCommands() error {
+	for _, c := range []struct{ flag, command string }{{"--switch-command", p.SwitchCommand}, {"--switch-back-command", p.SwitchBack}} {
 		if c.command == "" {
 			continue
 		}
 		if out, err := exec.Command("sh", "-n", "-c", c.command).CombinedOutput(); err != nil {
 			return fmt.Errorf("%s cannot be run: %w: %s", c.flag, err, strings.TrimSpace(string(out)))
 		}
-		if err := checkPrograms(c.command); err != nil && p.dryRun {
+		if err := checkPrograms(c.command); err != nil && p.DryRun {
 			return fmt.Errorf("%s cannot be run: %w", c.flag, err)
 		} else if err != nil {
-			p.say("WARNING: %s may fail: %v", c.flag, err)
+			p.Say("WARNING: %s may fail: %v", c.flag, err)
 		}
 	}
 	return nil
@@ -76,8 +76,8 @@ const watchedScript = `(trap '' HUP INT QUIT TERM; { read -r line <&3 || kill -s
 
 // shell runs an operator's command, and kills all that it started if ctx or this process ends first. The output passes
 // through a file, so that the command does not fail with a closed pipe or terminal.
-func (p *promotion) shell(ctx context.Context, flag, command string) error {
-	p.say("running %s", flag)
+func (p *Promotion) shell(ctx context.Context, flag, command string) error {
+	p.Say("running %s", flag)
 	watched, release, err := os.Pipe()
 	if err != nil {
 		return fmt.Errorf("%s cannot be run: %w", flag, err)
@@ -90,14 +90,14 @@ func (p *promotion) shell(ctx context.Context, flag, command string) error {
 	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGKILL) }
 	show := func() {}
 	if output, err := os.CreateTemp("", "braid-switch-"); err != nil {
-		p.say("discarding the output of %s: %v", flag, err)
+		p.Say("discarding the output of %s: %v", flag, err)
 	} else {
 		defer output.Close()
 		if err := os.Remove(output.Name()); err != nil {
-			p.say("%v", err)
+			p.Say("%v", err)
 		}
 		unread := io.NewSectionReader(output, 0, 1<<62)
-		show = func() { _, _ = io.Copy(p.cmd.ErrOrStderr(), unread) } // nobody may be reading any more
+		show = func() { _, _ = io.Copy(p.Log, unread) } // nobody may be reading any more
 		c.Stdout, c.Stderr = output, output
 	}
 	done := make(chan error, 1)
