@@ -12,6 +12,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/task"
 )
 
 const (
@@ -46,7 +47,7 @@ func (f *clientFlags) follow(cmd *cobra.Command, op *operation) error {
 		if err == nil {
 			return nil
 		}
-		if !sleep(ctx, followIntervalMax/4) {
+		if task.Sleep(ctx, followIntervalMax/4) != nil {
 			err = errors.New("interrupted")
 		} else if time.Since(op.answered) < unreachableMax {
 			continue
@@ -88,18 +89,8 @@ func (f *clientFlags) followAt(ctx context.Context, cmd *cobra.Command, endpoint
 			fmt.Fprintln(cmd.ErrOrStderr(), line)
 		}
 		op.printed, op.answered = line, time.Now()
-		if !sleep(ctx, interval) {
+		if task.Sleep(ctx, interval) != nil {
 			return ctx.Err()
 		}
-	}
-}
-
-// sleep reports false if ctx ends before d has passed.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

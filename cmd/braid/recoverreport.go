@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"braid/cmd/internal/rescue/online/onlineclient"
 	"braid/cmd/internal/rescue/online/onlinepb"
 	"braid/cmd/internal/rescue/recovery"
 	"braid/pd/pdpb"
@@ -22,10 +23,6 @@ type recoveryReport struct {
 	CompactRevision int64             `json:"compactRevision,omitempty"`
 	// Warnings are the sentences that the text has about a loss.
 	Warnings []string `json:"warnings,omitempty"`
-
-	committed int // of Regions; the others are only planned
-	// mayHaveCommitted says that a request to carry out the planned regions got no response.
-	mayHaveCommitted bool
 }
 
 type recoveredRegion struct {
@@ -38,48 +35,29 @@ type recoveredRegion struct {
 	LastLost  int64      `json:"lastLostRevision,omitempty"`
 }
 
-func newRecoveryReport(lost []uint64, n storeNames, dryRun bool) recoveryReport {
-	r := recoveryReport{DryRun: dryRun, LostMembers: []memberJSON{}, Regions: []recoveredRegion{}}
-	for _, id := range lost {
+func newRecoveryReport(run *onlineclient.Recovery, n storeNames, dryRun, recovered bool) recoveryReport {
+	r := recoveryReport{DryRun: dryRun, Recovered: recovered, LostMembers: []memberJSON{}, Regions: []recoveredRegion{}, CompactRevision: run.CompactRevision}
+	for _, id := range run.Lost {
 		r.LostMembers = append(r.LostMembers, newMemberJSON(id, n.of(id)))
 	}
-	return r
-}
-
-// propose replaces the regions that are only planned.
-func (r *recoveryReport) propose(plan *onlinepb.StepResponse, n storeNames) {
-	// After a request without a response, the planned regions that are gone have been replaced.
-	planned := slices.Clone(r.Regions[r.committed:])
-	r.Regions = append(r.Regions[:r.committed], slices.DeleteFunc(planned, func(old recoveredRegion) bool {
-		return !r.mayHaveCommitted || slices.ContainsFunc(plan.Regions, func(x *onlinepb.Region) bool { return x.Id == old.ID })
-	})...)
-	r.committed, r.mayHaveCommitted = len(r.Regions), false
-	for _, x := range plan.Regions {
+	for _, x := range run.Regions {
 		r.Regions = append(r.Regions, recoveredRegion{
 			x.Id, x.StartKey, x.EndKey, pdpb.Source(x.Source).String(), newMemberJSON(x.Store, n.of(x.Store)), x.FirstLost, x.LastLost,
 		})
 	}
-	r.Loss = slices.ContainsFunc(r.Regions, func(x recoveredRegion) bool { return x.Source != pdpb.SourceComplete.String() })
-	if r.Warnings = nil; r.Loss {
-		r.Warnings = lossWarnings(plan, n)
+	if r.Loss = slices.ContainsFunc(run.Regions, onlineclient.Loses); r.Loss {
+		r.Warnings = lossWarnings(run.Unheard, n)
 	}
+	return r
 }
 
-func lossWarnings(plan *onlinepb.StepResponse, n storeNames) []string {
+func lossWarnings(unheard []uint64, n storeNames) []string {
 	warnings := []string{recovery.LockWarning}
-	for _, id := range plan.Unheard {
+	for _, id := range unheard {
 		warnings = append(warnings, fmt.Sprintf("Member %s did not respond. This report assumes that it has no quarantined copy of these ranges.", n.of(id)))
 	}
 	return warnings
 }
-
-func (r *recoveryReport) commit(plan *onlinepb.StepResponse, n storeNames) {
-	r.propose(plan, n)
-	r.committed, r.CompactRevision = len(r.Regions), max(r.CompactRevision, plan.CompactRevision)
-}
-
-// finish keeps the last plan if it was confirmed: the response to its commit may have been lost.
-func (r *recoveryReport) finish(confirmed bool) { r.Recovered = confirmed }
 
 func (r *recoveryReport) printOutcome(w io.Writer) {
 	if len(r.LostMembers) == 0 && !r.Recovered {
@@ -116,7 +94,7 @@ func printRecoveryPlan(w io.Writer, plan *onlinepb.StepResponse, n storeNames) e
 		case x.Source == onlinepb.Source_SOURCE_BEHIND:
 			lost = fmt.Sprintf("its writes in revisions %d to %d", x.FirstLost, x.LastLost)
 		}
-		if x.Source != onlinepb.Source_SOURCE_COMPLETE {
+		if onlineclient.Loses(x) {
 			lossy++
 		}
 		rows = append(rows, []string{fmt.Sprint(x.Id), printKey(x.StartKey, "(first)"), printKey(x.EndKey, "(end)"), n.of(x.Store), lost})
@@ -129,7 +107,7 @@ func printRecoveryPlan(w io.Writer, plan *onlinepb.StepResponse, n storeNames) e
 	if lossy > 0 {
 		fmt.Fprintf(w, "%d region(s) would lose acknowledged writes, so a transaction may be kept in part. All history would be\n"+
 			"compacted, watches of these ranges canceled, and keys whose leases are lost deleted.\n", lossy)
-		fmt.Fprintln(w, strings.Join(lossWarnings(plan, n), "\n"))
+		fmt.Fprintln(w, strings.Join(lossWarnings(plan.Unheard, n), "\n"))
 	} else if len(rows) > 0 {
 		fmt.Fprintln(w, "Nothing is lost: the survivors hold every acknowledged write.")
 	}

@@ -4,16 +4,14 @@ import (
 	"strings"
 	"testing"
 
+	"braid/cmd/internal/rescue/online/onlineclient"
 	"braid/cmd/internal/rescue/online/onlinepb"
 )
 
-// The first commit's response is lost, and a second region turns out to need recovery.
-func TestRecoveryReportKeepsUnacknowledgedCommit(t *testing.T) {
-	r := newRecoveryReport(nil, nil, false)
-	r.propose(&onlinepb.StepResponse{Regions: []*onlinepb.Region{{Id: 5, Source: onlinepb.Source_SOURCE_BEHIND}}}, nil)
-	r.mayHaveCommitted = true
-	r.commit(&onlinepb.StepResponse{Regions: []*onlinepb.Region{{Id: 6, Source: onlinepb.Source_SOURCE_COMPLETE}}}, nil)
-	r.finish(true)
+// The response to the commit that lost writes was lost itself, so the compaction revision is unknown.
+func TestRecoveryReportOfUnacknowledgedCommit(t *testing.T) {
+	run := &onlineclient.Recovery{Regions: []*onlinepb.Region{{Id: 5, Source: onlinepb.Source_SOURCE_BEHIND}, {Id: 6, Source: onlinepb.Source_SOURCE_COMPLETE}}}
+	r := newRecoveryReport(run, nil, false, true)
 	var out strings.Builder
 	r.printOutcome(&out)
 	if text := out.String(); !r.Loss || !strings.Contains(text, "Recovered 2 region(s)") || !strings.Contains(text, "is compacted.") || !strings.Contains(text, "holds a lock") {
