@@ -257,6 +257,8 @@ func (f *clientFlags) withConn(cmd *cobra.Command, fn func(ctx context.Context, 
 		code := status.Code(err)
 		if errors.Is(err, rpctypes.ErrGRPCNotSupportedForLearner) { // a learner does not authenticate users
 			code = codes.Unavailable
+		} else if errors.Is(err, rpctypes.ErrGRPCAuthFailed) {
+			return fmt.Errorf("%s: %w", ep, rpctypes.ErrAuthFailed)
 		}
 		switch code {
 		case codes.OK:

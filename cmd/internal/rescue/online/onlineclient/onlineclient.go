@@ -9,7 +9,6 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -20,6 +19,7 @@ import (
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/rescue/online/onlinepb"
 	"braid/cmd/internal/task"
+	"braid/pd/membership"
 )
 
 const (
@@ -57,14 +57,14 @@ func (r *Recovery) Status() (pd *adminpb.PDStatusResponse, err error) {
 		pd, err = adminpb.NewAdminClient(conn).PDStatus(ctx, &adminpb.PDStatusRequest{})
 		return err
 	})
-	if err != nil && r.LogsIn && !strings.Contains(err.Error(), rpctypes.ErrAuthFailed.Error()) {
+	if err != nil && r.LogsIn && !errors.Is(err, rpctypes.ErrAuthFailed) {
 		err = fmt.Errorf("%w\na login needs the placement group's quorum; if that is lost, %s", err, recoverOffline)
 	}
 	return pd, err
 }
 
 // CheckQuorum fails if the placement group has lost its quorum to the lost members. If it only lacks one now, the result
-// says so.
+// says so. A node cannot report either in response to a step, which needs that quorum.
 func (r *Recovery) CheckQuorum(pd *adminpb.PDStatusResponse) (lacks string, err error) {
 	voters, left, up := 0, 0, 0
 	for _, s := range pd.Stores {
@@ -78,10 +78,10 @@ func (r *Recovery) CheckQuorum(pd *adminpb.PDStatusResponse) (lacks string, err 
 			up++
 		}
 	}
-	switch {
-	case voters == 0 || 2*up > voters:
+	switch quorum := membership.Quorum(voters); {
+	case voters == 0 || up >= quorum:
 		return "", nil
-	case 2*left <= voters:
+	case left < quorum:
 		return "", fmt.Errorf("only %d of the placement group's %d voters remain, and online recovery needs a majority; %s", left, voters, recoverOffline)
 	}
 	return fmt.Sprintf("only %d of the placement group's %d voters respond; start the others, or %s", up, voters, recoverOffline), nil
