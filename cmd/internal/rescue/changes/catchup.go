@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/rescue/snapfile"
+	"braid/cmd/internal/rescue/spool"
 	"braid/cmd/internal/task"
 	"braid/mvcc"
 )
@@ -54,7 +55,7 @@ func (r *round) run(ctx context.Context) (err error) {
 		ahead = head + 2*passRevisions // still in the future when the watch is created, however busy the source is
 	}
 	created := make(chan struct{})
-	live := r.startPart(ctx, r.st.spool.o, func(ctx context.Context, put func([]Revision) error) error {
+	live := r.startPart(ctx, r.st.spool.Options, func(ctx context.Context, put func([]Revision) error) error {
 		signal := sync.OnceFunc(func() { close(created) })
 		defer signal()
 		return r.tail(ctx, ahead, func(list []Revision) error { signal(); return put(list) })
@@ -135,7 +136,7 @@ func (r *round) tail(ctx context.Context, from mvcc.Revision, deliver func([]Rev
 
 // part is a watch that reads into a spool of its own, until the revisions before it have been delivered.
 type part struct {
-	spool  *spool
+	spool  *spool.Queue[Revision]
 	cancel func()
 	done   chan struct{}
 }
@@ -145,7 +146,7 @@ func (r *round) startPart(ctx context.Context, o SpoolOptions, read func(ctx con
 	ctx, p.cancel = context.WithCancel(ctx)
 	go func() {
 		defer close(p.done)
-		p.spool.end(read(ctx, func(list []Revision) error { return p.spool.put(ctx, list) }))
+		p.spool.End(read(ctx, func(list []Revision) error { return enqueue(ctx, p.spool, list) }))
 	}()
 	return p
 }
@@ -153,7 +154,7 @@ func (r *round) startPart(ctx context.Context, o SpoolOptions, read func(ctx con
 // forward returns the error that ended the part, after all its revisions.
 func (p *part) forward(ctx context.Context, deliver func([]Revision) error) error {
 	for {
-		list, err := p.spool.take(ctx, 1<<20)
+		list, err := p.spool.Take(ctx, 1<<20)
 		if err == nil {
 			err = deliver(list)
 		}
@@ -166,10 +167,7 @@ func (p *part) forward(ctx context.Context, deliver func([]Revision) error) erro
 func (p *part) close() error {
 	p.cancel()
 	<-p.done
-	if err := p.spool.close(); err != nil {
-		return &spoolError{err}
-	}
-	return nil
+	return p.spool.Close()
 }
 
 // readWave delivers the next revisions below end, with one watcher for each pass's worth of them, and at most width.
@@ -179,7 +177,7 @@ func (r *round) readWave(ctx context.Context, end mvcc.Revision, width int) (wat
 	if err != nil {
 		return 0, err
 	}
-	o := r.st.spool.o
+	o := r.st.spool.Options
 	o.MemoryBytes = max(o.MemoryBytes/waveWatchers, 1)
 	first := r.needed()
 	watchers = min(width, 1+int(max(min(head, end-1)-first, 0)/passRevisions))
@@ -222,7 +220,7 @@ func (r *round) readSnapshot(ctx context.Context, end mvcc.Revision, pause time.
 		return err
 	}
 	from, failure := r.needed(), errors.New("there is no directory for it")
-	if o := r.st.spool.o; o.Dir != "" {
+	if o := r.st.spool.Options; o.Dir != "" {
 		failure = r.st.source.Snapshot(ctx, Scratch{Dir: o.Dir, Free: o.Free}, func(c *snapfile.Content) error {
 			if r.verified && c.Floor == from { // only the cursor's revision may lack its deletions (H1)
 				if partial, err := c.Partial(); partial || err != nil {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"braid/cmd/internal/rescue/spool"
 	"braid/cmd/internal/task"
 	"braid/mvcc"
 )
@@ -37,7 +38,7 @@ var errUnusable = errors.New("the watch delivered")
 // Next and SkipTo belong to one goroutine.
 type Stream struct {
 	source *Source
-	spool  *spool
+	spool  *spool.Queue[Revision]
 	tasks  *task.Group
 	start  mvcc.Revision
 	// last is the revision that Next returned last, if it is known.
@@ -62,7 +63,7 @@ type sample struct {
 // Follow streams the revisions after from. The stream must be closed.
 func (s *Source) Follow(from Cursor, o SpoolOptions) *Stream {
 	st := &Stream{source: s, spool: newSpool(o), tasks: task.NewGroup(), start: from.Revision, received: from.Revision}
-	st.tasks.Go(func(ctx context.Context) { st.spool.end(st.run(ctx, from)) })
+	st.tasks.Go(func(ctx context.Context) { st.spool.End(st.run(ctx, from)) })
 	return st
 }
 
@@ -92,13 +93,13 @@ func (st *Stream) Start() mvcc.Revision { return st.start }
 // Close ends the stream and removes its spool.
 func (st *Stream) Close() error {
 	st.tasks.Close()
-	return st.spool.close()
+	return st.spool.Close()
 }
 
 // Next waits for revisions, and returns at least one and about bytesMax at most. An error of ctx leaves the stream
 // usable. Any other error comes after all revisions that were received, and ends it.
 func (st *Stream) Next(ctx context.Context, bytesMax int) ([]Revision, error) {
-	list, err := st.spool.take(ctx, bytesMax)
+	list, err := st.spool.Take(ctx, bytesMax)
 	if err == nil {
 		st.last = new(list[len(list)-1])
 	}
@@ -163,7 +164,7 @@ func (st *Stream) run(ctx context.Context, cursor Cursor) error {
 		err := st.source.eachSupported(ctx, func(m *member) error {
 			err := st.connect(ctx, m, &cursor)
 			unusable = unusable || errors.Is(err, errUnusable)
-			if _, local := errors.AsType[*spoolError](err); local {
+			if errors.Is(err, spool.ErrDisk) {
 				spoolErr = err
 				return nil
 			}
@@ -261,7 +262,7 @@ func (r *round) deliver(ctx context.Context, list []Revision) error {
 		list[i].Seen = now
 	}
 	st.update(func() { st.waiting = true })
-	err := st.spool.put(ctx, list)
+	err := enqueue(ctx, st.spool, list)
 	if err == nil && len(list) > 0 {
 		r.last, r.next = &list[len(list)-1], r.next+mvcc.Revision(len(list))
 	}

@@ -225,8 +225,8 @@ func TestRevisionsArriveWholeThroughBrokenWatchesAndTheSpool(t *testing.T) {
 			st := follow(t, source, Cursor{Revision: 1}, o)
 			if name == "disk" {
 				eventually(t, func() (all bool) { st.update(func() { all = st.received == 101 }); return all })
-				if files, err := os.ReadDir(o.Dir); len(files) == 0 {
-					t.Fatalf("nothing was spooled: %v", err)
+				if n := st.spool.Bytes(); n < 10*o.MemoryBytes {
+					t.Fatalf("only %d bytes were spooled", n)
 				}
 			}
 			for next := mvcc.Revision(2); next <= 101; {

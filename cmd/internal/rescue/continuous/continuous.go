@@ -20,6 +20,7 @@ import (
 	"braid/cmd/internal/rescue/extsort"
 	"braid/cmd/internal/rescue/objstore"
 	"braid/cmd/internal/rescue/repository"
+	"braid/cmd/internal/rescue/spool"
 	"braid/cmd/internal/task"
 )
 
@@ -59,7 +60,7 @@ type Options struct {
 type service struct {
 	Options
 	writer  *repository.Writer
-	spool   *spool
+	spool   updateSpool
 	metrics *metrics
 	sweep   chan struct{}
 	lastRun lastRun
@@ -72,15 +73,17 @@ type service struct {
 
 // Run backs up until ctx ends, which is no error. It outlasts failures of the source and the store, except at its start.
 func Run(ctx context.Context, o Options) (err error) {
-	file, err := extsort.TempFile(o.WorkDir)
+	probe, err := extsort.TempFile(o.WorkDir)
 	if err != nil {
 		return fmt.Errorf("cannot write to the work directory: %w", err)
 	}
+	_ = probe.Close() // nothing was written
 	if err := removeAbandoned(o.WorkDir); err != nil {
 		o.Logger.Warn("failed to remove the snapshots of earlier runs", zap.Error(err))
 	}
-	s := &service{Options: o, spool: newSpool(file, o.WorkDir), sweep: make(chan struct{}, 1), lastRun: newLastRun(o.WorkDir, o.Location)}
-	defer func() { err = errors.Join(err, s.spool.close()) }()
+	s := &service{Options: o, sweep: make(chan struct{}, 1), lastRun: newLastRun(o.WorkDir, o.Location)}
+	s.spool = newSpool(spool.Options{MemoryBytes: 16 << 20, Dir: o.WorkDir, Free: s.freeBeyond(0)})
+	defer func() { err = errors.Join(err, s.spool.Close()) }()
 	s.metrics = newMetrics(s.spool)
 	start, err := s.claim(ctx)
 	if ctx.Err() != nil {
@@ -107,7 +110,7 @@ func Run(ctx context.Context, o Options) (err error) {
 	} else {
 		s.Logger.Error("stopping after the spool is stored", zap.Error(err))
 	}
-	s.spool.end()
+	s.spool.End(errRecorded)
 	var uploadErr error
 	select {
 	case uploadErr = <-uploaded:
@@ -210,8 +213,10 @@ func (s *service) reportDamage(err error) {
 // upload commits the spool until it has ended.
 func (s *service) upload(ctx context.Context) error {
 	for {
-		updates, err := s.spool.take(ctx, uploadBytes)
-		if err != nil || len(updates) == 0 {
+		updates, err := s.spool.Take(ctx, uploadBytes)
+		if errors.Is(err, errRecorded) {
+			return nil
+		} else if err != nil {
 			return err
 		}
 		if err := s.writer.Append(ctx, updates); err != nil {

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"braid/cmd/internal/rescue/changes"
-	"braid/cmd/internal/rescue/extsort"
 	"braid/cmd/internal/rescue/repository"
+	"braid/cmd/internal/rescue/spool"
 	"braid/mvcc"
 )
 
@@ -120,20 +120,21 @@ func TestSpool(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	dir := t.TempDir()
-	file, err := extsort.TempFile(dir)
-	check(err)
-	s, free := newSpool(file, dir), uint64(1<<30)
-	s.memoryMax, s.free = 100, func() (uint64, error) { return free, nil }
+	free := uint64(1 << 30)
+	s := newSpool(spool.Options{MemoryBytes: 100, Dir: t.TempDir(), Free: func() (uint64, error) { return free, nil }})
 	segment := func(p repository.Position) []byte { return bytes.Repeat([]byte{byte(p)}, 1+int(p)%70) }
 	var put, taken repository.Position
 	add := func() {
 		put++
 		s.put(repository.Update{Segment: segment(put), Tip: repository.Tip{Position: put}})
+		_ = s.MakeRoom() // so that some times advance on disk
 		s.put(repository.Update{Tip: repository.Tip{Position: put, Current: time.Unix(int64(put), 0)}})
 	}
 	take := func() int {
-		updates, err := s.take(t.Context(), 150)
+		updates, err := s.Take(t.Context(), 150)
+		if errors.Is(err, errRecorded) {
+			return 0
+		}
 		check(err)
 		for _, u := range updates {
 			if taken++; !bytes.Equal(u.Segment, segment(taken)) || u.Tip.Current.Unix() != int64(taken) {
@@ -146,12 +147,13 @@ func TestSpool(t *testing.T) {
 	for range 2000 {
 		if taken < put && rng.IntN(4) == 0 {
 			take()
-		} else if add(); s.awaitRoom(t.Context(), nil) != nil || s.memory > s.memoryMax {
-			t.Fatalf("%d bytes in memory", s.memory)
+		} else {
+			add()
+			check(s.awaitRoom(t.Context(), nil))
 		}
-		spilled = spilled || s.stored > 0
+		spilled = spilled || s.Bytes() > 3*s.MemoryBytes
 	}
-	for free = 0; s.memory <= s.memoryMax; {
+	for free = 0; s.MakeRoom() == nil; {
 		add()
 	}
 	ctx, cancel := context.WithCancel(t.Context())
@@ -159,12 +161,12 @@ func TestSpool(t *testing.T) {
 	if err := s.awaitRoom(ctx, func(string, error) { cancel() }); !errors.Is(err, context.Canceled) {
 		t.Errorf("on a full disk: %v", err)
 	}
-	for s.end(); take() > 0; {
+	for s.End(errRecorded); take() > 0; {
 	}
-	if info, err := file.Stat(); err != nil || !spilled || taken != put || s.bytes() != 0 || info.Size() != 0 {
-		t.Errorf("took %d of %d; spilled %t; %d bytes left; %v", taken, put, spilled, s.bytes(), err)
+	if !spilled || taken != put || s.Bytes() != 0 {
+		t.Errorf("took %d of %d; spilled %t; %d bytes left", taken, put, spilled, s.Bytes())
 	}
-	check(s.close())
+	check(s.Close())
 }
 
 func TestAbandonedSnapshotsAreRemoved(t *testing.T) {

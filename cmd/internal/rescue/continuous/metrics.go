@@ -16,14 +16,14 @@ type metrics struct {
 	spool    prometheus.GaugeFunc
 }
 
-func newMetrics(s *spool) *metrics {
+func newMetrics(s updateSpool) *metrics {
 	m := &metrics{
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "braid_backup_failures_total",
 			Help: "Failures that the backup retries, by operation: source, store or full."}, []string{"operation"}),
 		loss: prometheus.NewGauge(prometheus.GaugeOpts{Name: "braid_backup_last_loss_timestamp_seconds",
 			Help: "When the backup last recorded a hole or found a damaged object; 0 if it has not since its start."}),
 		spool: prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "braid_backup_spool_bytes",
-			Help: "Changes that wait to be stored, after compression."}, func() float64 { return float64(s.bytes()) }),
+			Help: "Changes that wait to be stored, after compression."}, func() float64 { return float64(s.Bytes()) }),
 	}
 	m.failures.WithLabelValues("full")
 	return m

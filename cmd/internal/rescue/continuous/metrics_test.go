@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"braid/cmd/internal/rescue/repository"
+	"braid/cmd/internal/rescue/spool"
 )
 
 func TestAlertsSelectExportedSeries(t *testing.T) {
@@ -19,7 +20,7 @@ func TestAlertsSelectExportedSeries(t *testing.T) {
 		t.Fatal(err)
 	}
 	registry := prometheus.NewRegistry()
-	if err := newMetrics(&spool{}).register(registry, func() *repository.Catalog { return &repository.Catalog{} }); err != nil {
+	if err := newMetrics(newSpool(spool.Options{})).register(registry, func() *repository.Catalog { return &repository.Catalog{} }); err != nil {
 		t.Fatal(err)
 	}
 	page := httptest.NewRecorder()

@@ -10,6 +10,7 @@ import (
 	"syscall"
 
 	"braid/cmd/internal/rescue/changes"
+	"braid/cmd/internal/rescue/spool"
 )
 
 // scratchPrefix names the directories of snapshots and backlogs. Each is locked for as long as its owner has files in it.
@@ -24,7 +25,7 @@ func (s *service) withScratch(use func(changes.Scratch) error) error {
 	lock, err := lockDir(dir, 0)
 	if err == nil {
 		defer lock.Close()
-		err = use(changes.Scratch{Dir: dir, Free: func() (uint64, error) { return freeBytes(s.WorkDir) }})
+		err = use(changes.Scratch{Dir: dir, Free: s.freeBeyond(spool.ReserveBytes)})
 	}
 	return errors.Join(err, os.RemoveAll(dir))
 }
