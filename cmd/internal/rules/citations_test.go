@@ -23,23 +23,24 @@ var (
 	docPath  = regexp.MustCompile(`\bdocs/[\w/-]+\.md\b`)
 )
 
-// comments returns the comments of Go source.
-func comments(src []byte) string {
+// prose returns the comments of a Go file, and its strings unless those are test data or generated.
+func prose(file string, src []byte) string {
+	withStrings := !strings.HasSuffix(file, "_test.go") && !strings.HasSuffix(file, ".pb.go")
 	var s scanner.Scanner
 	s.Init(token.NewFileSet().AddFile("", -1, len(src)), src, nil, scanner.ScanComments)
 	var text strings.Builder
 	for {
-		switch _, tok, lit := s.Scan(); tok {
-		case token.EOF:
+		switch _, tok, lit := s.Scan(); {
+		case tok == token.EOF:
 			return text.String()
-		case token.COMMENT:
+		case tok == token.COMMENT, tok == token.STRING && withStrings:
 			text.WriteString(lit + "\n")
 		}
 	}
 }
 
-// unresolvedCitations returns "file: citation" for each rule or document that a Go comment or design page cites
-// and that does not exist.
+// unresolvedCitations returns "file: citation" for each rule or document that a Go comment, message or design
+// page cites and that does not exist.
 func unresolvedCitations(repo fs.FS) ([]string, error) {
 	index, err := fs.ReadFile(repo, ruleIndex)
 	if err != nil {
@@ -78,7 +79,7 @@ func unresolvedCitations(repo fs.FS) ([]string, error) {
 		}
 		text := string(src)
 		if isGo {
-			text = comments(src)
+			text = prose(file, src)
 		}
 		for _, name := range ruleName.FindAllString(text, -1) {
 			if !defined[name] {
@@ -111,8 +112,9 @@ func TestUnresolvedCitationsAreFound(t *testing.T) {
 		"docs/design/new.md": {Data: []byte("**Q1. Not indexed.** See P1. **Q2. Indexed.**")},
 		"p/p.go": {Data: []byte(`package p // P1, P12, C-1, L0, P99
 			const Z1 = "// Z2" /* docs/design/new.md, docs/gone.md */`)},
+		"p/p_test.go": {Data: []byte(`package p; const key = "Z3" // Z4`)},
 	})
-	want := []string{"docs/design/new.md: Q1", ruleIndex + ": Q3", "p/p.go: P12", "p/p.go: C-1", "p/p.go: docs/gone.md"}
+	want := []string{"docs/design/new.md: Q1", ruleIndex + ": Q3", "p/p.go: P12", "p/p.go: C-1", "p/p.go: Z2", "p/p.go: docs/gone.md", "p/p_test.go: Z4"}
 	if err != nil || !slices.Equal(got, want) {
 		t.Errorf("got %q, %v; want %q", got, err, want)
 	}

@@ -6,7 +6,9 @@ import (
 	"go/parser"
 	"go/token"
 	"io/fs"
+	"maps"
 	"os"
+	"path"
 	"slices"
 	"strings"
 	"testing"
@@ -45,8 +47,8 @@ func mayImport(from, to string) bool {
 func TestInternalLayout(t *testing.T) {
 	const prefix = module + "/cmd/internal/"
 	found := map[string]bool{}
-	for path, p := range listPackages(t) {
-		from, ok := strings.CutPrefix(path, prefix)
+	for name, p := range listPackages(t) {
+		from, ok := strings.CutPrefix(name, prefix)
 		if !ok {
 			continue
 		}
@@ -155,5 +157,101 @@ func TestNodeOnlyWires(t *testing.T) {
 	want := []string{"field holds a Node", "embedded holds a Node", "Node has 71 methods", "Node.start has 71 lines"}
 	if got, err := checkWiring(fstest.MapFS{"node.go": {Data: []byte(planted)}}); err != nil || !slices.Equal(got, want) {
 		t.Errorf("planted: %q, %v", got, err)
+	}
+}
+
+// sourceFile is a parsed Go file of the product, or of its tests.
+type sourceFile struct {
+	*ast.File
+	dir   string
+	test  bool
+	lines int
+}
+
+// parseProduct leaves out generated code, the simulator and the process-level suites.
+func parseProduct(t *testing.T, repo fs.FS) (files []sourceFile) {
+	t.Helper()
+	err := fs.WalkDir(repo, ".", func(name string, d fs.DirEntry, err error) error {
+		switch {
+		case err != nil:
+			return err
+		case d.IsDir() && name != "." && (skipDir(d.Name()) || within(name, "cmd/tests", "cmd/internal/sim")):
+			return fs.SkipDir
+		case path.Ext(name) != ".go" || strings.HasSuffix(name, ".pb.go"):
+			return nil
+		}
+		src, err := fs.ReadFile(repo, name)
+		if err != nil {
+			return err
+		}
+		file, err := parser.ParseFile(token.NewFileSet(), name, src, parser.SkipObjectResolution)
+		files = append(files, sourceFile{file, path.Dir(name), strings.HasSuffix(name, "_test.go"), strings.Count(string(src), "\n")})
+		return err
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return files
+}
+
+const (
+	methodsMax      = 80
+	commandLinesMax = 7000 // cmd/braid only parses flags and prints
+)
+
+// largeTypes were over methodsMax before there was a limit, and may only shrink.
+var largeTypes = map[string]int{"region.Replica": 183, "raftstore.Group": 109, "gateway.Server": 90}
+
+func checkSizes(files []sourceFile) (problems []string) {
+	methods, commandLines := map[string]int{}, 0
+	for _, f := range files {
+		if f.test {
+			continue
+		}
+		if f.dir == "cmd/braid" {
+			commandLines += f.lines
+		}
+		for _, d := range f.Decls {
+			if fn, ok := d.(*ast.FuncDecl); ok && fn.Recv != nil {
+				methods[f.dir+"."+firstName(fn.Recv.List[0].Type)]++
+			}
+		}
+	}
+	for _, typ := range slices.Sorted(maps.Keys(methods)) {
+		if methods[typ] > max(methodsMax, largeTypes[typ]) {
+			problems = append(problems, fmt.Sprintf("%s has %d methods", typ, methods[typ]))
+		}
+	}
+	if commandLines >= commandLinesMax {
+		problems = append(problems, fmt.Sprintf("cmd/braid has %d lines", commandLines))
+	}
+	return problems
+}
+
+// firstName returns T for the receivers T, *T and *T[K].
+func firstName(receiver ast.Expr) string {
+	for n := range ast.Preorder(receiver) {
+		if id, ok := n.(*ast.Ident); ok {
+			return id.Name
+		}
+	}
+	return ""
+}
+
+func TestSizes(t *testing.T) {
+	for _, problem := range checkSizes(parseProduct(t, os.DirFS(root))) {
+		t.Errorf("%s; give the feature its own type or package", problem)
+	}
+	methods := func(receiver string, n int) *fstest.MapFile {
+		return &fstest.MapFile{Data: []byte("package p\n" + strings.Repeat("func (x "+receiver+") f() {}\n", n))}
+	}
+	got := checkSizes(parseProduct(t, fstest.MapFS{
+		"region/a.go": methods("*Replica", 183), "region/b.go": methods("Replica", 1),
+		"raftstore/a.go": methods("*Group", 109), "raftstore/a_test.go": methods("*Group", 1),
+		"pd/a.go": methods("*Replica[K]", 81), "pd/b.go": methods("Machine", 80), "cmd/internal/sim/a.go": methods("World", 81),
+		"cmd/braid/a.go": {Data: []byte("package main" + strings.Repeat("\n", commandLinesMax))},
+	}))
+	if want := []string{"pd.Replica has 81 methods", "region.Replica has 184 methods", "cmd/braid has 7000 lines"}; !slices.Equal(got, want) {
+		t.Errorf("planted: %q", got)
 	}
 }

@@ -1,0 +1,9 @@
+package remote
+
+import "braid/watchsvc"
+
+// Found by type assertion, which a changed signature would silently turn off.
+var (
+	_ watchsvc.CollectedSource = (*segment)(nil)
+	_ watchsvc.HistoryLocator  = (*Service)(nil)
+)
