@@ -1,15 +1,12 @@
 package limits
 
 import (
-	"bytes"
 	"context"
-	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync/atomic"
@@ -22,6 +19,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var (
@@ -40,7 +38,7 @@ const backupPrefix = "backup/"
 // plus the events of a watch. The source is deleted before the restore to save disk space.
 func TestBackup(t *testing.T) {
 	keys, replicas := *backupMiB<<20 / *backupValueBytes, fmt.Sprint("--region-replicas=", *backupReplicas)
-	source := startCluster(t, *backupNodes, replicas)
+	source := newCluster(t, *backupNodes, replicas).StartAll()
 	cli := newClient(t, source.Endpoints()...)
 	fill(t, cli, backupPrefix, keys, *backupValueBytes)
 	want := map[string]*mvccpb.KeyValue{} // a nil value stands for fillValue
@@ -56,10 +54,7 @@ func TestBackup(t *testing.T) {
 		fmt.Sprint("--range-bytes=", min(128, max(1, *backupMiB/8))<<20))
 	compacted := load.compacted.Load()
 	t.Logf("largest node: %d MiB before the backup, peak %d MiB during it", rssBefore>>20, peakRSS(t, source.Nodes...)>>20)
-	var saved struct{ Revision int64 }
-	if err := json.Unmarshal(out, &saved); err != nil {
-		t.Fatal(err)
-	}
+	saved := tc.Parse[struct{ Revision int64 }](t, out)
 	t.Logf("backup at revision %d; compacted through %d when it ended", saved.Revision, compacted)
 	if compacted <= saved.Revision && *backupMiB >= 1024 { // a small backup may end first
 		t.Error("no compaction passed the backup's revision")
@@ -73,11 +68,7 @@ func TestBackup(t *testing.T) {
 			want[string(e.Kv.Key)] = e.Kv
 		}
 	}
-	for _, n := range source.Nodes {
-		if err := errors.Join(n.Kill(), os.RemoveAll(n.DataDir())); err != nil {
-			t.Fatal(err)
-		}
-	}
+	source.Wipe(source.Nodes...)
 
 	runMeasured(t, "verification", "backup", dir, "--verify")
 	restored := newCluster(t, *backupRestoreNodes, replicas)
@@ -119,7 +110,7 @@ func scanAll(t *testing.T, cli *clientv3.Client, page int, visit func(*mvccpb.Ke
 	opts = append(opts, clientv3.WithFromKey(), clientv3.WithLimit(int64(page)))
 	for from := "\x00"; ; {
 		var resp *clientv3.GetResponse
-		eventually(t, "a page of keys", func(ctx context.Context) (err error) {
+		bounds.Eventually(t, "a page of keys", func(ctx context.Context) (err error) {
 			resp, err = cli.Get(ctx, from, opts...)
 			return err
 		})
@@ -145,13 +136,11 @@ func startBackupLoad(t *testing.T, cli *clientv3.Client, keys int, base int64) *
 	ctx, cancel := context.WithCancel(t.Context())
 	l := &backupLoad{cancel: cancel}
 	lease, err := cli.Grant(ctx, 100000)
-	if err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, err)
 	every := func(pause time.Duration, step func(context.Context) error) {
 		l.group.Go(func() error {
 			for proc.Wait(ctx, pause) == nil {
-				if err := retry(ctx, step); err != nil && ctx.Err() == nil {
+				if err := bounds.Retry(ctx, step); err != nil && ctx.Err() == nil {
 					return err
 				}
 			}
@@ -196,14 +185,12 @@ func startBackupLoad(t *testing.T, cli *clientv3.Client, keys int, base int64) *
 func (l *backupLoad) stop(t *testing.T, rev int64) []*clientv3.Event {
 	awaitAbove(t, "the watch", &l.watched, rev)
 	l.cancel()
-	if err := l.group.Wait(); err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, l.group.Wait())
 	return l.events
 }
 
 func awaitAbove(t *testing.T, what string, rev *atomic.Int64, bound int64) {
-	eventually(t, what, func(context.Context) error {
+	bounds.Eventually(t, what, func(context.Context) error {
 		if at := rev.Load(); at <= bound {
 			return fmt.Errorf("it is at revision %d, want above %d", at, bound)
 		}
@@ -222,31 +209,11 @@ func resetPeakRSS(t *testing.T, nodes []*proc.Node) int64 {
 }
 
 // runMeasured runs a braid command, logs its time and memory, and returns its output.
-func runMeasured(t *testing.T, what string, args ...string) []byte {
+func runMeasured(t *testing.T, what string, args ...string) string {
 	t.Helper()
-	var out bytes.Buffer
-	cmd := exec.CommandContext(t.Context(), *braidBin, args...)
-	cmd.Stdout, cmd.Stderr = &out, t.Output()
-	began := time.Now()
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	// The peak is sampled because the child's rusage includes the peak of this process.
-	peak := make(chan int64, 1)
-	go func() {
-		var kib int64
-		defer func() { peak <- kib }()
-		for {
-			status, err := os.ReadFile(fmt.Sprintf("/proc/%d/status", cmd.Process.Pid))
-			_, value, _ := strings.Cut(string(status), "VmHWM:")
-			if _, scanErr := fmt.Sscan(value, &kib); err != nil || scanErr != nil || proc.Wait(t.Context(), 20*time.Millisecond) != nil {
-				return
-			}
-		}
-	}()
-	if err := cmd.Wait(); err != nil {
-		t.Fatalf("%s: %v", what, err)
-	}
-	t.Logf("%s: %v, peak memory %d MiB: %s", what, time.Since(began).Round(time.Millisecond), <-peak>>10, bytes.TrimSpace(out.Bytes()))
-	return out.Bytes()
+	began, cmd := time.Now(), bounds.Run(t, *braidBin, args...)
+	peak := cmd.WaitForPeakRSS()
+	out := cmd.Text()
+	t.Logf("%s: %v, peak memory %d MiB: %s", what, time.Since(began).Round(time.Millisecond), peak>>20, strings.TrimSpace(cmd.Output()))
+	return out
 }

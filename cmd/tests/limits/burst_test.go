@@ -6,7 +6,6 @@ import (
 	"flag"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -17,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var (
@@ -29,21 +29,12 @@ var (
 const burstBudget = 256 << 20
 
 // mountDisks gives each node a tmpfs of its own.
-func mountDisks(t *testing.T, c *proc.Cluster, bytes int64) (volumes []*proc.Volume) {
-	for _, n := range c.Nodes {
-		v, err := proc.Mount(t.TempDir(), bytes)
-		if errors.Is(err, os.ErrPermission) {
-			t.Skip(err)
-		} else if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() {
-			if err := errors.Join(n.Kill(), v.Unmount()); err != nil {
-				t.Error(err)
-			}
-		})
-		n.Data, volumes = filepath.Join(v.Dir, "data"), append(volumes, v)
+func mountDisks(c *tc.Cluster, bytes int64, nodes ...*proc.Node) []*proc.Volume {
+	volumes, err := c.Mount(bytes, nodes...)
+	if errors.Is(err, os.ErrPermission) {
+		c.T.Skip(err)
 	}
+	tc.Must(c.T, err)
 	return volumes
 }
 
@@ -89,7 +80,7 @@ func burst(t *testing.T, n *proc.Node) (stored, refused int64) {
 }
 
 func TestBurst(t *testing.T) {
-	n := startCluster(t, 1, fmt.Sprint("--memory-budget-bytes=", burstBudget)).Nodes[0]
+	n := newCluster(t, 1, fmt.Sprint("--memory-budget-bytes=", burstBudget)).StartAll().Nodes[0]
 	if stored, _ := burst(t, n); stored == 0 {
 		t.Error("no put succeeded")
 	}
@@ -99,11 +90,9 @@ func TestBurst(t *testing.T) {
 // On a small disk, writes also wait for their share of it.
 func TestBurstWithoutQuorum(t *testing.T) {
 	c := newCluster(t, 2, fmt.Sprint("--memory-budget-bytes=", burstBudget))
-	mountDisks(t, c, 1<<30)
+	mountDisks(c, 1<<30, c.Nodes...)
 	start(t, c)
-	if err := c.Nodes[1].Kill(); err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, c.Nodes[1].Kill())
 	if stored, refused := burst(t, c.Nodes[0]); stored > 0 || refused == 0 {
 		t.Error("the puts should have been refused")
 	}
@@ -113,7 +102,7 @@ func TestBurstWithoutQuorum(t *testing.T) {
 // A response exists twice while it is encoded, so the largest is a little below a quarter of the budget.
 func TestLargestResponse(t *testing.T) {
 	budget := int64(*pageBudgetMiB) << 20
-	n := startCluster(t, 1, fmt.Sprint("--memory-budget-bytes=", budget)).Nodes[0]
+	n := newCluster(t, 1, fmt.Sprint("--memory-budget-bytes=", budget)).StartAll().Nodes[0]
 	cli := newClient(t, n.Endpoint())
 	keys := int(budget / 4 * 98 / 100 / int64(*pageValueBytes+100))
 	fill(t, cli, "k/", keys+keys/8, *pageValueBytes)

@@ -6,12 +6,10 @@ import (
 	"encoding/json"
 	"errors"
 	"flag"
-	"fmt"
 	"io/fs"
 	"maps"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -21,6 +19,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var (
@@ -36,25 +35,21 @@ func TestFlippedByteHeals(t *testing.T) {
 	if !slices.Contains(args, "--single-group") {
 		args = append(args, "--region-split-keys="+fillKey("k", *corruptKeys/2))
 	}
-	c := startCluster(t, 3, args...)
+	c := newCluster(t, 3, args...).StartAll()
 	fill(t, newClient(t, c.Endpoints()...), "k", *corruptKeys, *corruptBytes)
 	for round := range *corruptRounds {
 		n := c.Nodes[round%3]
 		cli := newClient(t, n.Endpoint())
-		eventually(t, "the node to have all keys", func(ctx context.Context) error { return readFilled(ctx, t, cli) })
-		if err := exec.Command(*braidBin, "debug", "verify", "--data-dir", n.DataDir()).Run(); fmt.Sprint(err) != "exit status 1" {
-			t.Fatalf("verify of a running node: %v", err)
-		}
+		bounds.Eventually(t, "the node to have all keys", func(ctx context.Context) error { return readFilled(ctx, t, cli) })
+		bounds.Run(t, *braidBin, "debug", "verify", "--data-dir", n.DataDir()).Fails() // the node is running
 		stopAndVerify(t, n)
 		flipInLargestFile(t, filepath.Join(n.DataDir(), "state"), round)
 		verifyDataDir(t, n, 3)
 
 		began := time.Now()
 		start(t, n)
-		eventually(t, "the repair", func(ctx context.Context) error {
-			if err := n.CheckRunning(); err != nil {
-				t.Fatal(err)
-			}
+		bounds.Eventually(t, "the repair", func(ctx context.Context) error {
+			tc.Must(t, n.CheckRunning())
 			readErr := readFilled(ctx, t, cli)
 			log, err := os.ReadFile(n.LogPath())
 			if strings.Count(string(log), "deleted the quarantined state engine") <= round/3 {
@@ -63,7 +58,7 @@ func TestFlippedByteHeals(t *testing.T) {
 			return errors.Join(readErr, err)
 		})
 		t.Logf("%s healed in %v", n.Name, time.Since(began).Round(time.Millisecond))
-		eventually(t, "the rebuilt replicas to serve", func(ctx context.Context) error { return readFilled(ctx, t, cli) })
+		bounds.Eventually(t, "the rebuilt replicas to serve", func(ctx context.Context) error { return readFilled(ctx, t, cli) })
 		stopAndVerify(t, n)
 		start(t, n)
 	}
@@ -92,9 +87,7 @@ func readFilled(ctx context.Context, t *testing.T, cli *clientv3.Client) error {
 // flipInLargestFile flips a bit of a value, so that a read must meet it.
 func flipInLargestFile(t *testing.T, dir string, seed int) {
 	entries, err := os.ReadDir(dir)
-	if err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, err)
 	var path string
 	var size int64
 	for _, e := range entries {
@@ -103,33 +96,25 @@ func flipInLargestFile(t *testing.T, dir string, seed int) {
 		}
 	}
 	data, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, err)
 	at := size/2 + rand.New(rand.NewPCG(uint64(seed), 0)).Int64N(size/4) // indexes lie at both ends
 	data[at] ^= 1
 	t.Logf("flipped byte %d of %d in %s", at, size, filepath.Base(path))
-	if err := os.WriteFile(path, data, 0o600); err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, os.WriteFile(path, data, 0o600))
 }
 
 func stopAndVerify(t *testing.T, n *proc.Node) {
 	t.Helper()
-	if err := n.Term(t.Context()); err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, n.Term(t.Context()))
 	verifyDataDir(t, n, 0)
 }
 
 func verifyDataDir(t *testing.T, n *proc.Node, wantStatus int) {
 	t.Helper()
 	before := hashFiles(t, n.DataDir())
-	cmd := exec.Command(*braidBin, "debug", "verify", "--data-dir", n.DataDir(), "-o", "json")
-	out, err := cmd.Output()
-	var result struct{ Problems []json.RawMessage }
-	if json.Unmarshal(out, &result) != nil || cmd.ProcessState.ExitCode() != wantStatus || (len(result.Problems) == 0) != (wantStatus == 0) {
-		t.Fatalf("verify: %v, want status %d\n%s", err, wantStatus, out)
+	out := bounds.Run(t, *braidBin, "debug", "verify", "--data-dir", n.DataDir(), "-o", "json").Exits(wantStatus)
+	if problems := tc.Parse[struct{ Problems []json.RawMessage }](t, out).Problems; (len(problems) == 0) != (wantStatus == 0) {
+		t.Fatalf("verify lists %d problems, and exits with status %d", len(problems), wantStatus)
 	}
 	if !maps.Equal(before, hashFiles(t, n.DataDir())) {
 		t.Fatal("verify changed the data directory")

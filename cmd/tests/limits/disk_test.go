@@ -16,7 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
-	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var (
@@ -32,7 +32,7 @@ var (
 // emptyNodeBytesMax includes the reserve.
 const emptyNodeBytesMax = 16 << 20
 
-func largestDataDir(c *proc.Cluster) (largest int64) {
+func largestDataDir(c *tc.Cluster) (largest int64) {
 	for _, n := range c.Nodes {
 		var size int64
 		_ = filepath.Walk(n.DataDir(), func(_ string, info fs.FileInfo, err error) error { // files come and go
@@ -47,10 +47,10 @@ func largestDataDir(c *proc.Cluster) (largest int64) {
 }
 
 // deleteAndReclaim deletes a prefix and waits until no data directory is larger than want.
-func deleteAndReclaim(t *testing.T, c *proc.Cluster, prefix string, defrag bool, want int64) {
+func deleteAndReclaim(t *testing.T, c *tc.Cluster, prefix string, defrag bool, want int64) {
 	t.Helper()
 	cli, began, before := newClient(t, c.Endpoints()...), time.Now(), largestDataDir(c)
-	eventually(t, "the deletion", func(ctx context.Context) error {
+	bounds.Eventually(t, "the deletion", func(ctx context.Context) error {
 		resp, err := cli.Delete(ctx, prefix, clientv3.WithPrefix())
 		if err == nil {
 			_, err = cli.Compact(ctx, resp.Header.Revision, clientv3.WithCompactPhysical())
@@ -61,7 +61,7 @@ func deleteAndReclaim(t *testing.T, c *proc.Cluster, prefix string, defrag bool,
 		return err
 	})
 	defrags := 0
-	eventually(t, "the space", func(ctx context.Context) error {
+	bounds.Eventually(t, "the space", func(ctx context.Context) error {
 		if defrag {
 			defrags++
 			for _, endpoint := range c.Endpoints() {
@@ -82,7 +82,7 @@ func deleteAndReclaim(t *testing.T, c *proc.Cluster, prefix string, defrag bool,
 func TestDiskFull(t *testing.T) {
 	valueBytes := *diskValueBytes
 	c := newCluster(t, *diskNodes)
-	volumes := mountDisks(t, c, *diskBytes)
+	volumes := mountDisks(c, *diskBytes, c.Nodes...)
 	start(t, c)
 	t.Logf("an empty node takes %d KiB", largestDataDir(c)>>10)
 	cli := newClient(t, c.Endpoints()...)
@@ -94,7 +94,7 @@ func TestDiskFull(t *testing.T) {
 		writers.Go(func() (err error) {
 			for full := false; !full && err == nil; {
 				i := int(next.Add(1))
-				err = retry(t.Context(), func(ctx context.Context) error {
+				err = bounds.Retry(t.Context(), func(ctx context.Context) error {
 					_, err := cli.Put(ctx, key(i), fillValue(i, valueBytes))
 					if full = errors.Is(err, rpctypes.ErrNoSpace); full {
 						return nil
@@ -107,17 +107,13 @@ func TestDiskFull(t *testing.T) {
 			return err
 		})
 	}
-	if err := writers.Wait(); err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, writers.Wait())
 	stored := (next.Load() - int64(*diskWriters)) * int64(valueBytes)
 	if t.Logf("NOSPACE after %d MB of values, in %d MB", stored/1e6, largestDataDir(c)/1e6); stored < *diskBytes/8 {
 		t.Error("that is too early")
 	}
 	for i, n := range c.Nodes {
-		if err := errors.Join(n.CheckRunning(), n.Kill(), volumes[i].Fill(*diskLeave)); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, errors.Join(n.CheckRunning(), n.Kill(), volumes[i].Fill(*diskLeave)))
 	}
 	start(t, c)
 	stride := int(next.Load() / 5000)
@@ -126,7 +122,7 @@ func TestDiskFull(t *testing.T) {
 			if _, ok := acked.Load(i); !ok {
 				continue
 			}
-			eventually(t, "a read", func(ctx context.Context) error {
+			bounds.Eventually(t, "a read", func(ctx context.Context) error {
 				resp, err := cli.Get(ctx, key(i))
 				if err == nil && (len(resp.Kvs) != 1 || string(resp.Kvs[0].Value) != fillValue(i, valueBytes)) {
 					t.Fatalf("%s is lost or damaged", key(i))
@@ -137,19 +133,15 @@ func TestDiskFull(t *testing.T) {
 	}
 	verify(1)
 	for _, v := range volumes { // a start frees spare files
-		if err := v.Fill(*diskLeave); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, v.Fill(*diskLeave))
 	}
 	deleteAndReclaim(t, c, "k/1/", true, stored*7/10+*diskBytes/16+emptyNodeBytesMax)
 	verify(2)
 	deleteAndReclaim(t, c, "k/", true, emptyNodeBytesMax)
 	for _, v := range volumes {
-		if err := v.Free(); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, v.Free())
 	}
-	eventually(t, "a put after disarming", func(ctx context.Context) error {
+	bounds.Eventually(t, "a put after disarming", func(ctx context.Context) error {
 		_, err := cli.AlarmDisarm(ctx, &clientv3.AlarmMember{})
 		if err == nil {
 			_, err = cli.Put(ctx, "k", fillValue(0, valueBytes))
@@ -159,7 +151,7 @@ func TestDiskFull(t *testing.T) {
 }
 
 func TestDiskSpaceReturns(t *testing.T) {
-	c := startCluster(t, *diskNodes)
+	c := newCluster(t, *diskNodes).StartAll()
 	fill(t, newClient(t, c.Endpoints()...), "k/", *diskValues, 100<<10)
 	deleteAndReclaim(t, c, "k/", !*diskIdle, emptyNodeBytesMax)
 }

@@ -4,9 +4,6 @@ import (
 	"context"
 	"flag"
 	"fmt"
-	"io"
-	"net/http"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -15,6 +12,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var (
@@ -35,7 +33,7 @@ const (
 // largeRun is a cluster that loses all keys of largePrefix in one operation.
 type largeRun struct {
 	*testing.T
-	cluster *proc.Cluster
+	cluster *tc.Cluster
 	client  *clientv3.Client
 	keys    int
 	kill    bool
@@ -50,7 +48,7 @@ func eachLargeRun(t *testing.T, keys int, test func(*largeRun)) {
 			if !r.single {
 				args = append(args, "--region-split-keys="+fillKey(largePrefix, keys/2)+","+largeOther+","+largeOther+"0")
 			}
-			r.cluster = startCluster(t, *largeNodes, args...)
+			r.cluster = newCluster(t, *largeNodes, args...).StartAll()
 			r.client = newClient(t, r.cluster.Endpoints()...)
 			test(r)
 		})
@@ -75,18 +73,14 @@ func TestLargeLease(t *testing.T) {
 	eachLargeRun(t, *largeLeaseKeys, func(r *largeRun) {
 		// Long enough to survive a stall of the fill, and short for small runs.
 		lease, err := r.client.Grant(r.Context(), int64(min(max(r.keys/10_000, 10), 30)))
-		if err != nil {
-			r.Fatal(err)
-		}
+		tc.Must(r.T, err)
 		renewing, stop := context.WithCancel(r.Context())
 		defer stop()
-		if _, err := r.client.KeepAlive(renewing, lease.ID); err != nil {
-			r.Fatal(err)
-		}
+		tc.Must(r.T, tc.ErrOf(r.client.KeepAlive(renewing, lease.ID)))
 		fill(r.T, r.client, largePrefix, r.keys, *largeValueBytes, clientv3.WithLease(lease.ID))
 		r.Logf("the times below include up to %d s of TTL", lease.TTL)
 		r.check(stop)
-		eventually(r.T, "the end of the lease", func(ctx context.Context) error {
+		bounds.Eventually(r.T, "the end of the lease", func(ctx context.Context) error {
 			resp, err := r.client.TimeToLive(ctx, lease.ID)
 			if err == nil && resp.TTL != -1 {
 				err = fmt.Errorf("its TTL is %d", resp.TTL)
@@ -134,7 +128,7 @@ func (r *largeRun) logRSS(when string) {
 func (r *largeRun) awaitCount(rev int64, want int) (current int64) {
 	for _, n := range r.cluster.Nodes {
 		c := newClient(r.T, n.Endpoint())
-		eventually(r.T, fmt.Sprintf("%d keys on %s", want, n.Name), func(ctx context.Context) error {
+		bounds.Eventually(r.T, fmt.Sprintf("%d keys on %s", want, n.Name), func(ctx context.Context) error {
 			resp, err := c.Get(ctx, largePrefix, clientv3.WithPrefix(), clientv3.WithCountOnly(), clientv3.WithRev(rev))
 			switch {
 			case err != nil:
@@ -172,21 +166,6 @@ func (r *largeRun) useOtherRegion() (stop func()) {
 	return func() { cancel(); <-done }
 }
 
-var sweptMetric = regexp.MustCompile(`(?m)^braid_region_swept_keys_total (\S+)`)
-
-func sweptKeys(n *proc.Node) (keys float64, err error) {
-	resp, err := (&http.Client{Timeout: waitMax}).Get(n.ClientURL() + "/metrics")
-	if err != nil {
-		return 0, err
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if m := sweptMetric.FindSubmatch(body); m != nil {
-		_, err = fmt.Sscan(string(m[1]), &keys)
-	}
-	return keys, err
-}
-
 // killWhileSweeping kills all nodes once one has deleted a third of the keys, and starts them again.
 func (r *largeRun) killWhileSweeping() {
 	ctx, cancel := context.WithTimeout(r.Context(), *largeTimeout+waitMax)
@@ -195,15 +174,13 @@ func (r *largeRun) killWhileSweeping() {
 	turn := 0
 	if err := proc.Poll(ctx, 50*time.Millisecond, func() (ok bool, err error) {
 		turn++
-		swept, err = sweptKeys(r.cluster.Nodes[turn%len(r.cluster.Nodes)])
+		swept, err = tc.Metric(ctx, r.cluster.Nodes[turn%len(r.cluster.Nodes)].ClientURL(), "braid_region_swept_keys_total")
 		return int(swept) >= r.keys/3, err
 	}); err != nil {
 		r.Fatalf("only %.0f keys were swept: %v", swept, err)
 	}
 	r.logRSS("before the kill")
-	if err := r.cluster.Kill(); err != nil {
-		r.Fatal(err)
-	}
+	tc.Must(r.T, r.cluster.Kill())
 	r.Logf("killed all nodes after %.0f swept keys", swept)
 	start(r.T, r.cluster)
 }
@@ -219,9 +196,7 @@ func (r *largeRun) watchDeletions(from int64) (rev int64) {
 			Key: []byte(largePrefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(largePrefix)), StartRevision: from, Fragment: true,
 		}}})
 	}
-	if err != nil {
-		r.Fatal(err)
-	}
+	tc.Must(r.T, err)
 	for seen := 0; seen < r.keys; {
 		resp, err := stream.Recv()
 		if err != nil || resp.Canceled {

@@ -17,17 +17,19 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var braidBin = flag.String("braid", "", "the binary under test (default: $BRAID_BIN, else built from this repository)")
 
 // waitMax bounds a wait for something that takes seconds on an idle machine.
 const waitMax = 3 * time.Minute
+
+var bounds = tc.Bounds{Timeout: waitMax, Interval: 250 * time.Millisecond}
 
 func TestMain(m *testing.M) {
 	flag.Parse()
@@ -44,73 +46,21 @@ func TestMain(m *testing.M) {
 	m.Run()
 }
 
-// newCluster prepares nodes without starting them, so that a test can change their Config. They are
-// killed and their data is removed when the test ends.
-func newCluster(t *testing.T, size int, args ...string) *proc.Cluster {
-	t.Helper()
-	c, err := proc.NewCluster(*braidBin, t.TempDir(), size, args...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.Kill(); err != nil {
-			t.Error(err)
-		}
-		if t.Failed() {
-			for _, n := range c.Nodes {
-				t.Logf("log of %s:\n%s", n.Name, n.LogTail())
-			}
-		}
-	})
-	return c
-}
-
-// startCluster is newCluster followed by start.
-func startCluster(t *testing.T, size int, args ...string) *proc.Cluster {
-	t.Helper()
-	c := newCluster(t, size, args...)
-	start(t, c)
-	return c
+// newCluster prepares nodes without starting them, so that a test can change their Config.
+func newCluster(t *testing.T, size int, args ...string) *tc.Cluster {
+	return tc.New(t, bounds, *braidBin, size, args...)
 }
 
 // start starts a cluster or a node and waits until it is ready.
 func start(t *testing.T, s interface{ Start(context.Context) error }) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), waitMax)
-	defer cancel()
-	if err := s.Start(ctx); err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, s.Start(bounds.Context(t)))
 }
 
 // newClient returns a client with no message size limit of its own.
 func newClient(t *testing.T, endpoints ...string) *clientv3.Client {
 	t.Helper()
-	c, err := clientv3.New(clientv3.Config{Endpoints: endpoints, DialTimeout: waitMax, MaxCallSendMsgSize: math.MaxInt32, Logger: zap.NewNop()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = c.Close() })
-	return c
-}
-
-// retry calls try until it succeeds. After waitMax it returns the last error.
-func retry(ctx context.Context, try func(context.Context) error) error {
-	ctx, cancel := context.WithTimeout(ctx, waitMax)
-	defer cancel()
-	for {
-		if err := try(ctx); err == nil || proc.Wait(ctx, 250*time.Millisecond) != nil {
-			return err
-		}
-	}
-}
-
-// eventually fails the test unless check succeeds within waitMax.
-func eventually(t *testing.T, what string, check func(context.Context) error) {
-	t.Helper()
-	if err := retry(t.Context(), check); err != nil {
-		t.Fatalf("timed out waiting for %s: %v", what, err)
-	}
+	return tc.Dial(t, clientv3.Config{Endpoints: endpoints, DialTimeout: waitMax, MaxCallSendMsgSize: math.MaxInt32})
 }
 
 // fillKey is the i-th key that fill writes.
@@ -139,7 +89,7 @@ func fill(t *testing.T, c *clientv3.Client, prefix string, keys, valueBytes int,
 			for i := first; i < min(first+batch, keys); i++ {
 				ops = append(ops, clientv3.OpPut(fillKey(prefix, i), fillValue(i, valueBytes), opts...))
 			}
-			return retry(ctx, func(ctx context.Context) error {
+			return bounds.Retry(ctx, func(ctx context.Context) error {
 				_, err := c.Txn(ctx).Then(ops...).Commit()
 				return err
 			})
@@ -160,13 +110,9 @@ func peakRSS(t *testing.T, nodes ...*proc.Node) int64 {
 	t.Helper()
 	var peak int64
 	for _, n := range nodes {
-		if err := n.CheckRunning(); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, n.CheckRunning())
 		rss, err := n.PeakRSS()
-		if err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, err)
 		peak = max(peak, rss)
 	}
 	return peak

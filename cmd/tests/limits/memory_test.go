@@ -18,9 +18,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var (
@@ -81,9 +81,7 @@ func TestMemory(t *testing.T) {
 // memoryCgroupWrap creates a child of this process's cgroup and returns a command prefix that enters it.
 func memoryCgroupWrap(t *testing.T, limit int64) []string {
 	groups, err := os.ReadFile("/proc/self/cgroup")
-	if err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, err)
 	mount, control := "/sys/fs/cgroup/memory", "memory.limit_in_bytes"
 	_, own, v1 := strings.Cut(string(groups), ":memory:")
 	if !v1 {
@@ -93,11 +91,9 @@ func memoryCgroupWrap(t *testing.T, limit int64) []string {
 	own, _, _ = strings.Cut(own, "\n")
 	parent := filepath.Join(mount, own)
 	dir, err := os.MkdirTemp(parent, "braid-limits-")
-	if err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, err)
 	t.Cleanup(func() {
-		if err := retry(context.Background(), func(context.Context) error { return os.Remove(dir) }); err != nil {
+		if err := bounds.Retry(context.Background(), func(context.Context) error { return os.Remove(dir) }); err != nil {
 			t.Error(err)
 		}
 	})
@@ -121,7 +117,7 @@ func (o *overload) parallel(n int, request func(ctx context.Context, i int) erro
 	for i := range n {
 		wg.Go(func() {
 			var last error
-			_ = retry(o.t.Context(), func(ctx context.Context) error {
+			_ = bounds.Retry(o.t.Context(), func(ctx context.Context) error {
 				if last = request(ctx, i); mentions(last, "too many") || mentions(last, "request timed out") {
 					o.refusals.Add(1)
 					return last
@@ -168,20 +164,14 @@ func (o *overload) smallRequests() (stop func()) {
 // stallWatchers opens watches that are never read. Their ranges differ, so they share few events.
 func (o *overload) stallWatchers(revision int64) {
 	for i := range *memoryWatchers / 2 {
-		conn, err := grpc.NewClient(o.nodes[0].Endpoint(), grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithStaticStreamWindowSize(64<<10))
-		if err != nil {
-			o.t.Fatal(err)
-		}
-		o.t.Cleanup(func() { _ = conn.Close() })
+		conn := tc.Conn(o.t, o.nodes[0].Endpoint(), grpc.WithStaticStreamWindowSize(64<<10))
 		stream, err := pb.NewWatchClient(conn).Watch(o.t.Context())
 		if err == nil {
 			err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
 				Key: []byte(fillKey(memoryPrefix, 2*i*o.keys / *memoryWatchers)), RangeEnd: []byte{0}, StartRevision: revision, PrevKv: true,
 			}}})
 		}
-		if err != nil {
-			o.t.Fatal(err)
-		}
+		tc.Must(o.t, err)
 	}
 }
 

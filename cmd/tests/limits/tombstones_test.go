@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var (
@@ -27,7 +27,7 @@ func fillToNoSpace(t *testing.T, cli *clientv3.Client, opts ...clientv3.OpOption
 		for i := range 128 {
 			ops = append(ops, clientv3.OpPut(fmt.Sprintf("%s-%x", fillKey("k/", keys+i), fillValue(-keys-i, 16)), fillValue(keys+i, *smallValueBytes), opts...))
 		}
-		eventually(t, "a transaction", func(ctx context.Context) error {
+		bounds.Eventually(t, "a transaction", func(ctx context.Context) error {
 			_, err := cli.Txn(ctx).Then(ops...).Commit()
 			if full = errors.Is(err, rpctypes.ErrNoSpace); full {
 				return nil
@@ -45,40 +45,33 @@ func fillToNoSpace(t *testing.T, cli *clientv3.Client, opts ...clientv3.OpOption
 var keysThatFit = regexp.MustCompile(`at most (\d+) keys`)
 
 // followRunbook deletes the prefix as docs/operations/disk-space.md says, and returns the number of rounds.
-func followRunbook(t *testing.T, c *proc.Cluster, cli *clientv3.Client) (rounds int) {
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatalf("round %d: %v", rounds, err)
-		}
-	}
-	ctx, cancel := context.WithTimeout(t.Context(), waitMax)
-	defer cancel()
+func followRunbook(t *testing.T, c *tc.Cluster, cli *clientv3.Client) (rounds int) {
+	ctx := bounds.Context(t)
 	for done := false; !done; {
 		rounds++
 		resp, err := cli.Delete(ctx, "k/", clientv3.WithPrefix())
 		if done = err == nil; !done {
 			match := keysThatFit.FindStringSubmatch(err.Error())
 			if match == nil {
-				must(err)
+				tc.Must(t, err)
 			}
 			var limit int64
 			limit, err = strconv.ParseInt(match[1], 10, 64)
-			must(err)
+			tc.Must(t, err)
 			var page *clientv3.GetResponse
 			page, err = cli.Get(ctx, "k/", clientv3.WithPrefix(), clientv3.WithKeysOnly(), clientv3.WithLimit(limit))
-			must(err)
+			tc.Must(t, err)
 			resp, err = cli.Delete(ctx, "k/", clientv3.WithRange(string(page.Kvs[len(page.Kvs)-1].Key)))
-			must(err)
+			tc.Must(t, err)
 		}
 		t.Logf("deleted %d keys", resp.Deleted)
 		_, err = cli.Compact(ctx, resp.Header.Revision)
 		if !done || !errors.Is(err, rpctypes.ErrCompacted) { // an expiry may have left nothing to delete
-			must(err)
+			tc.Must(t, err)
 		}
 		for _, endpoint := range c.Endpoints() {
 			_, err := cli.Defragment(ctx, endpoint)
-			must(err)
+			tc.Must(t, err)
 		}
 	}
 	return rounds
@@ -91,7 +84,7 @@ func TestDiskFullOfSmallValues(t *testing.T) {
 		t.Run(map[bool]string{false: "delete", true: "expiry"}[leased], func(t *testing.T) {
 			c := newCluster(t, *diskNodes)
 			last := c.Nodes[len(c.Nodes)-1]
-			mountDisks(t, &proc.Cluster{Nodes: []*proc.Node{last}}, *smallDiskBytes)
+			mountDisks(c, *smallDiskBytes, last)
 			start(t, c)
 			cli := newClient(t, c.Nodes[0].Endpoint())
 			var keys int
@@ -100,11 +93,9 @@ func TestDiskFullOfSmallValues(t *testing.T) {
 			} else {
 				keys = fillToNoSpace(t, cli)
 			}
-			if err := last.Kill(); err != nil {
-				t.Fatal(err)
-			}
+			tc.Must(t, last.Kill())
 			start(t, last)
-			eventually(t, "a count", func(ctx context.Context) error {
+			bounds.Eventually(t, "a count", func(ctx context.Context) error {
 				resp, err := cli.Get(ctx, "k/", clientv3.WithPrefix(), clientv3.WithCountOnly())
 				if err == nil && resp.Count != int64(keys) {
 					t.Fatalf("%d of %d keys are left", resp.Count, keys)
@@ -114,7 +105,7 @@ func TestDiskFullOfSmallValues(t *testing.T) {
 			if rounds := followRunbook(t, c, cli); rounds == 1 {
 				t.Error("the whole deletion fit, so the disk is too large for this test")
 			}
-			eventually(t, "a put after disarming", func(ctx context.Context) error {
+			bounds.Eventually(t, "a put after disarming", func(ctx context.Context) error {
 				leases, err := cli.Leases(ctx)
 				if err == nil && len(leases.Leases) > 0 {
 					err = errors.New("the lease has not expired")
@@ -134,20 +125,14 @@ func TestDiskFullOfSmallValues(t *testing.T) {
 // fillAndExpire attaches all keys to one lease, and waits for the alarm that its postponed expiry raises.
 func fillAndExpire(t *testing.T, cli *clientv3.Client) (keys int) {
 	lease, err := cli.Grant(t.Context(), 5)
-	if err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, err)
 	alive, abandon := context.WithCancel(t.Context())
 	defer abandon()
-	if _, err := cli.KeepAlive(alive, lease.ID); err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, tc.ErrOf(cli.KeepAlive(alive, lease.ID)))
 	keys = fillToNoSpace(t, cli, clientv3.WithLease(lease.ID))
 	abandon()
-	if _, err := cli.AlarmDisarm(t.Context(), &clientv3.AlarmMember{}); err != nil {
-		t.Fatal(err)
-	}
-	eventually(t, "the alarm of the expiry", func(ctx context.Context) error {
+	tc.Must(t, tc.ErrOf(cli.AlarmDisarm(t.Context(), &clientv3.AlarmMember{})))
+	bounds.Eventually(t, "the alarm of the expiry", func(ctx context.Context) error {
 		ttl, err := cli.TimeToLive(ctx, lease.ID)
 		if err != nil {
 			return err
