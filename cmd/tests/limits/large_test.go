@@ -190,7 +190,8 @@ func (r *largeRun) killWhileSweeping() {
 func (r *largeRun) watchDeletions(from int64) (rev int64) {
 	ctx, cancel := context.WithTimeout(r.Context(), *largeTimeout+waitMax)
 	defer cancel()
-	stream, err := pb.NewWatchClient(r.client.ActiveConnection()).Watch(ctx)
+	// After a kill, the old connection may still be backing off, and a raw stream does not wait for it.
+	stream, err := pb.NewWatchClient(newClient(r.T, r.cluster.Endpoints()...).ActiveConnection()).Watch(ctx)
 	if err == nil {
 		err = stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
 			Key: []byte(largePrefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(largePrefix)), StartRevision: from, Fragment: true,
