@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 func withLease(c *cluster, ttl int64) clientv3.OpOption { return clientv3.WithLease(c.grant(ttl)) }
@@ -33,12 +34,12 @@ func testClients(t *testing.T, auth bool) {
 	}
 	s := startStandby(source, 1)
 	address := startProxy(t, source.Nodes[0])
-	client := source.dial(address.url())
+	client := source.DialURLs(address.url())
 
 	lease := source.grant(9)
 	first := source.put("/leased", "", clientv3.WithLease(lease))
 	renewals, err := client.KeepAlive(t.Context(), lease)
-	must(t, err)
+	tc.Must(t, err)
 	var renewed, seen, acknowledged atomic.Int64
 	repeat(t, func(context.Context) error {
 		if <-renewals == nil {
@@ -74,7 +75,7 @@ func testClients(t *testing.T, auth bool) {
 		t.Helper()
 		for _, counter := range counters {
 			before := counter.Load()
-			if proc.Poll(bounded(t), 20*time.Millisecond, func() (bool, error) { return counter.Load() > before || t.Failed(), nil }) != nil {
+			if proc.Poll(bounds.Context(t), 20*time.Millisecond, func() (bool, error) { return counter.Load() > before || t.Failed(), nil }) != nil {
 				t.Fatalf("the client is stuck after %d renewals, the write of revision %d and the event of %d", renewed.Load(), acknowledged.Load(), seen.Load())
 			}
 		}
@@ -89,18 +90,18 @@ func testClients(t *testing.T, auth bool) {
 	address.switchTo(s.Nodes[0])
 	address.awaitConnection(t)
 	c.to.exit(1)
-	back.await(c.command)
+	back.await(c.Command)
 	address.switchTo(source.Nodes[0])
 	back.exit(0)
-	c.fails()
+	c.Fails()
 	progress(&acknowledged, &seen, &renewed)
 
 	c = s.beginCutover()
 	address.switchTo(s.Nodes[0])
 	address.awaitConnection(t)
 	c.to.exit(0)
-	c.succeeds()
-	source.kill(source.Nodes...)
+	c.Succeeds()
+	source.KillNodes(source.Nodes...)
 	progress(&renewed, &renewed, &acknowledged)
 	last := acknowledged.Load()
 	for seen.Load() <= last {
@@ -123,12 +124,12 @@ func TestLeases(t *testing.T) {
 	source.put("/short", "", clientv3.WithLease(short))
 	renewing, stopRenewing := context.WithCancel(t.Context())
 	defer stopRenewing()
-	must(t, errOf(source.kv().KeepAlive(renewing, short)))
+	tc.Must(t, tc.ErrOf(source.KV().KeepAlive(renewing, short)))
 	want := source.record()
 	s.checkEqual(want)
 
 	link.switchTo(nil)
-	must(t, proc.Wait(t.Context(), (shortTTL+2)*time.Second))
+	tc.Must(t, proc.Wait(t.Context(), (shortTTL+2)*time.Second))
 	s.checkEqual(want)
 	link.switchTo(source.Nodes[0])
 
@@ -136,15 +137,15 @@ func TestLeases(t *testing.T) {
 	stopRenewing()
 	switched := time.Now()
 	c.to.exit(0)
-	c.succeeds()
+	c.Succeeds()
 	for _, id := range []clientv3.LeaseID{loaded, followed} {
-		resp, err := s.kv().TimeToLive(bounded(t), id)
-		must(t, err)
+		resp, err := s.KV().TimeToLive(bounds.Context(t), id)
+		tc.Must(t, err)
 		if least := longTTL - 1 - int64(time.Since(switched).Seconds()); resp.TTL < least || resp.GrantedTTL != longTTL {
 			t.Errorf("a lease has %d of %d s left, want at least %d of %d", resp.TTL, resp.GrantedTTL, least, longTTL)
 		}
 	}
-	resp := <-s.kv().Watch(bounded(t), "/short", clientv3.WithRev(want.Revision+1))
+	resp := <-s.KV().Watch(bounds.Context(t), "/short", clientv3.WithRev(want.Revision+1))
 	if len(resp.Events) != 1 || resp.Events[0].Type != clientv3.EventTypeDelete {
 		t.Fatalf("want the lease's expiry, got %+v", resp)
 	}

@@ -8,33 +8,34 @@ import (
 	"time"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // crashes are kills during a cut-over. Each returns the nodes that it left stopped.
 var crashes = map[string]func(*standby) []*proc.Node{
-	"standby leader": func(s *standby) []*proc.Node { n := s.leader(); s.kill(n); return []*proc.Node{n} },
+	"standby leader": func(s *standby) []*proc.Node { n := s.Leader(); s.KillNodes(n); return []*proc.Node{n} },
 	"standby":        func(s *standby) []*proc.Node { s.crash(s.Nodes...); return nil },
-	"source leader":  func(s *standby) []*proc.Node { n := s.source.leader(); s.source.kill(n); return []*proc.Node{n} },
-	"source member":  func(s *standby) []*proc.Node { s.source.kill(s.source.Nodes[0]); return s.source.Nodes[:1] },
+	"source leader":  func(s *standby) []*proc.Node { n := s.source.Leader(); s.source.KillNodes(n); return []*proc.Node{n} },
+	"source member":  func(s *standby) []*proc.Node { s.source.KillNodes(s.source.Nodes[0]); return s.source.Nodes[:1] },
 	"source":         func(s *standby) []*proc.Node { s.source.crash(s.source.Nodes...); return nil },
 }
 
 // finishAfterCrash accepts either outcome of a cut-over that met a crash, if the command reports it truly.
 func finishAfterCrash(s *standby, w *writers, c cutover, stopped []*proc.Node) {
-	s.t.Helper()
-	status := c.wait()
-	s.t.Logf("exit status %d: %s", status, c.command)
+	s.T.Helper()
+	status := c.Wait()
+	s.T.Logf("exit status %d: %s", status, c.Command)
 	for _, n := range stopped {
-		must(s.t, n.Start(bounded(s.t)))
+		tc.Must(s.T, n.Start(bounds.Context(s.T)))
 	}
 	if status != 0 {
 		if s.awaitPhase("following", "cutover", "promoted").Phase != "promoted" {
 			s.completeAbort(c)
 			w.checkOnlySource()
 		} else if c.back.started() {
-			s.t.Error("clients were switched back to the source of a promoted cluster")
+			s.T.Error("clients were switched back to the source of a promoted cluster")
 		}
-		s.promoteNow().succeeds()
+		s.promoteNow().Succeeds()
 	}
 	s.checkMode("multi-group")
 	w.checkMoved()
@@ -42,15 +43,15 @@ func finishAfterCrash(s *standby, w *writers, c cutover, stopped []*proc.Node) {
 
 // completeAbort does an operator's part after a command that could not reach the standby to abort.
 func (s *standby) completeAbort(c cutover) bool {
-	s.t.Helper()
-	unknown := strings.Contains(c.output(), "outcome is unknown")
-	if !unknown && !strings.Contains(c.output(), "has not recorded the abort") {
+	s.T.Helper()
+	unknown := strings.Contains(c.Output(), "outcome is unknown")
+	if !unknown && !strings.Contains(c.Output(), "has not recorded the abort") {
 		return false
 	}
 	if unknown && c.back.started() {
-		s.t.Error("clients were switched back, although the standby might have been promoted")
+		s.T.Error("clients were switched back, although the standby might have been promoted")
 	}
-	s.run("standby", "abort").succeeds()
+	s.Braid("standby", "abort").Succeeds()
 	return true
 }
 
@@ -68,14 +69,14 @@ func TestCrashInSwitch(t *testing.T) {
 			c := s.beginCutover()
 			stopped := crash(s)
 			c.to.exit(1)
-			if c.fails(); !s.completeAbort(c) {
+			if c.Fails(); !s.completeAbort(c) {
 				c.checkAborted()
 			} else if name != "standby" {
 				t.Error("the command could not abort, although the standby had a quorum")
 			}
 			w.checkOnlySource()
 			for _, n := range stopped {
-				must(t, n.Start(bounded(t)))
+				tc.Must(t, n.Start(bounds.Context(t)))
 			}
 
 			c = s.beginCutover()
@@ -97,21 +98,21 @@ func TestCrashAtRandom(t *testing.T) {
 				s, w := startMove(t, etcd, 3, 3)
 				c := s.startCutover()
 				if after == "switch" {
-					c.to.await(c.command)
+					c.to.await(c.Command)
 				}
 				c.to.exit(0)
-				ctx := bounded(t)
-				must(t, proc.Poll(ctx, 2*time.Millisecond, func() (bool, error) {
-					status, err := s.source.memberStatus(ctx, s.source.Nodes[0])
-					return len(status.GetErrors()) > 0 || c.done(), err
+				ctx := bounds.Context(t)
+				tc.Must(t, proc.Poll(ctx, 2*time.Millisecond, func() (bool, error) {
+					status, err := s.source.MemberStatus(ctx, s.source.Nodes[0])
+					return len(status.GetErrors()) > 0 || c.Done(), err
 				}))
-				must(t, proc.Wait(ctx, time.Duration(rng.IntN(120))*time.Millisecond))
+				tc.Must(t, proc.Wait(ctx, time.Duration(rng.IntN(120))*time.Millisecond))
 				if name != "command" {
 					finishAfterCrash(s, w, c, crashes[name](s))
 					return
 				}
-				c.signal(os.Kill).wait()
-				s.promoteNow().succeeds()
+				c.Signal(os.Kill).Wait()
+				s.promoteNow().Succeeds()
 				s.checkMode("multi-group")
 				w.checkMoved()
 			})
@@ -125,14 +126,14 @@ func TestQuorumLostInSwitch(t *testing.T) {
 	s, w := startMove(t, etcd, 1, 3)
 	c := s.beginCutover()
 	lost := s.Nodes[1:] // the first endpoint runs the cut-over
-	s.kill(lost...)
+	s.KillNodes(lost...)
 	c.to.exit(1)
 	w.awaitWrite(&w.onSource)
-	s.start(lost...)
+	s.StartNodes(lost...)
 	c.checkAborted("accepts writes again")
 	s.completeAbort(c)
 	w.checkOnlySource()
-	s.promoteNow().succeeds()
+	s.promoteNow().Succeeds()
 	w.checkMoved()
 }
 
@@ -141,13 +142,13 @@ func TestAbandonedCutover(t *testing.T) {
 	inLong(t)
 	s, w := startMove(t, etcd, 1, 1)
 	c := s.beginCutover("--fence-timeout=10s")
-	s.kill(s.Nodes...)
-	c.signal(os.Kill).wait()
+	s.KillNodes(s.Nodes...)
+	c.Signal(os.Kill).Wait()
 	s.source.checkFenced()
-	s.start(s.Nodes...)
+	s.StartAll()
 	w.awaitWrite(&w.onSource)
 	w.checkOnlySource()
-	s.promoteNow().succeeds()
+	s.promoteNow().Succeeds()
 	w.checkMoved()
 }
 
@@ -156,14 +157,14 @@ func TestAbandonedCutover(t *testing.T) {
 func TestPausedMember(t *testing.T) {
 	inLong(t)
 	s, w := startMove(t, etcd, 1, 3)
-	n := s.leader()
+	n := s.Leader()
 	c := s.beginCutover("--fence-timeout=10s", "--endpoints="+n.ClientURL())
-	must(t, n.Pause())
+	tc.Must(t, n.Pause())
 	c.to.exit(0)
 	w.awaitWrite(&w.onSource)
-	must(t, n.Resume())
+	tc.Must(t, n.Resume())
 	c.checkAborted()
 	w.checkOnlySource()
-	s.promoteNow().succeeds()
+	s.promoteNow().Succeeds()
 	w.checkMoved()
 }

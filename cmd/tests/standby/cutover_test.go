@@ -12,11 +12,11 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"braid/cmd/tests/proc"
 	"braid/cmd/tests/randomhistory"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // startMove returns a standby with writers on both sides.
@@ -37,21 +37,21 @@ func TestNothingChanges(t *testing.T) {
 	want := source.record()
 	to := newHook(t).exit(0)
 	switchCommand := "--switch-command=" + to.script()
-	s.promote("--dry-run", switchCommand).succeeds()
-	s.run("standby", "promote", switchCommand).fails("not confirmed")
-	s.promote("--force").fails("source is running")
+	s.promote("--dry-run", switchCommand).Succeeds()
+	s.Braid("standby", "promote", switchCommand).Fails("not confirmed")
+	s.promote("--force").Fails("source is running")
 	if to.started() {
 		t.Error("the switch command was run")
 	}
 	s.checkEqual(want)
-	must(t, randomhistory.Diff(want, source.record()))
+	tc.Must(t, randomhistory.Diff(want, source.record()))
 	s.checkMode("single-group")
 	s.checkSourceServes()
 
 	// A fence, however short, would refuse one of these writes.
-	client := source.kv()
-	stop := repeat(t, func(ctx context.Context) error { return errOf(client.Put(ctx, "a", "")) })
-	s.promote("--dry-run", switchCommand).succeeds()
+	client := source.KV()
+	stop := repeat(t, func(ctx context.Context) error { return tc.ErrOf(client.Put(ctx, "a", "")) })
+	s.promote("--dry-run", switchCommand).Succeeds()
 	stop()
 }
 
@@ -67,17 +67,17 @@ func TestAbort(t *testing.T) {
 		w.checkOnlySource()
 
 		c = s.beginCutover()
-		c.signal(os.Interrupt)
+		c.Signal(os.Interrupt)
 		c.checkAborted("interrupt")
 		w.checkOnlySource()
 
 		s.beginCutover("--fence-timeout=5s").checkAborted("fence timeout")
 		w.checkOnlySource()
 
-		s.promoteNow().succeeds()
+		s.promoteNow().Succeeds()
 		w.checkMoved()
-		s.promoteNow().succeeds() // as after a lost response
-		s.run("standby", "abort").fails("promoted")
+		s.promoteNow().Succeeds() // as after a lost response
+		s.Braid("standby", "abort").Fails("promoted")
 		s.checkPromoted()
 	})
 }
@@ -86,13 +86,13 @@ func TestAbort(t *testing.T) {
 func TestKilledCommand(t *testing.T) {
 	forSources(t, []program{etcd}, func(t *testing.T, p program) {
 		s, w := startMove(t, p, 1, 1)
-		s.beginCutover().signal(os.Kill).exits(-1)
-		s.run("standby", "abort").succeeds()
+		s.beginCutover().Signal(os.Kill).Exits(-1)
+		s.Braid("standby", "abort").Succeeds()
 		w.checkOnlySource()
-		s.run("standby", "abort").succeeds()
+		s.Braid("standby", "abort").Succeeds()
 
-		s.beginCutover().signal(os.Kill).exits(-1)
-		s.promoteNow().succeeds()
+		s.beginCutover().Signal(os.Kill).Exits(-1)
+		s.promoteNow().Succeeds()
 		w.checkMoved()
 	})
 }
@@ -102,22 +102,22 @@ func TestAbortOvertakes(t *testing.T) {
 	inLong(t)
 	s, w := startMove(t, etcd, 1, 1)
 	c := s.beginCutover()
-	c.signal(syscall.SIGSTOP)
-	s.run("standby", "abort").succeeds()
+	c.Signal(syscall.SIGSTOP)
+	s.Braid("standby", "abort").Succeeds()
 	w.checkOnlySource()
 	c.to.exit(0)
-	c.signal(syscall.SIGCONT)
+	c.Signal(syscall.SIGCONT)
 	c.checkAborted()
 	w.checkOnlySource()
 
 	// Its failure must not lift the fence of a later cut-over either, nor send clients back to the source.
 	stale := s.beginCutover()
-	stale.signal(syscall.SIGSTOP)
-	s.run("standby", "abort").succeeds()
-	s.promoteNow().succeeds()
+	stale.Signal(syscall.SIGSTOP)
+	s.Braid("standby", "abort").Succeeds()
+	s.promoteNow().Succeeds()
 	stale.to.exit(1)
-	stale.signal(syscall.SIGCONT).wait()
-	if t.Log(stale.command); stale.back.started() {
+	stale.Signal(syscall.SIGCONT).Wait()
+	if t.Log(stale.Command); stale.back.started() {
 		t.Error("clients were switched back to the source after the promotion")
 	}
 	w.checkMoved()
@@ -132,7 +132,7 @@ func TestTwoPromotes(t *testing.T) {
 				inLong(t)
 				s, w := startMove(t, etcd, 1, 1)
 				reach := func(c cutover) {
-					must(t, proc.Poll(bounded(t), 20*time.Millisecond, func() (bool, error) { return c.to.started() || c.done(), nil }))
+					tc.Must(t, proc.Poll(bounds.Context(t), 20*time.Millisecond, func() (bool, error) { return c.to.started() || c.Done(), nil }))
 				}
 				first := s.startCutover()
 				if !together {
@@ -146,12 +146,12 @@ func TestTwoPromotes(t *testing.T) {
 					c.to.exit(statuses[i])
 				}
 				for _, c := range both {
-					succeeded = c.wait() == 0 || succeeded
-					t.Log(c.command)
+					succeeded = c.Wait() == 0 || succeeded
+					t.Log(c.Command)
 				}
 				if !succeeded {
 					w.checkOnlySource()
-					s.promoteNow().succeeds()
+					s.promoteNow().Succeeds()
 				} else if both[0].back.started() || both[1].back.started() {
 					t.Error("clients were switched back to the source, and the standby was promoted")
 				}
@@ -178,7 +178,7 @@ func TestBrokenFence(t *testing.T) {
 			message string
 			commit  func()
 		}{
-			{"users or roles have changed", func() { must(t, errOf(source.kv().UserAdd(bounded(t), "ann", "first"))) }},
+			{"users or roles have changed", func() { tc.Must(t, tc.ErrOf(source.KV().UserAdd(bounds.Context(t), "ann", "first"))) }},
 			{"was disarmed", func() { source.disarm() }},
 			{"despite the fence", func() { lifted(func() { source.put("/unfenced", "") }) }},
 		} {
@@ -188,9 +188,9 @@ func TestBrokenFence(t *testing.T) {
 			c.checkAborted(breach.message)
 			w.checkOnlySource()
 		}
-		s.promoteNow().succeeds()
+		s.promoteNow().Succeeds()
 		w.checkMoved()
-		must(t, errOf(s.kv().UserGet(bounded(t), "ann")))
+		tc.Must(t, tc.ErrOf(s.KV().UserGet(bounds.Context(t), "ann")))
 	})
 }
 
@@ -214,8 +214,8 @@ func TestForeignAlarm(t *testing.T) {
 			c.to.exit(1)
 			c.checkAborted()
 			checkStays()
-			s.promote("--switch-command=false").fails()
-			s.run("standby", "abort").succeeds()
+			s.promote("--switch-command=false").Fails()
+			s.Braid("standby", "abort").Succeeds()
 			checkStays()
 			source.alarm(pb.AlarmRequest_DEACTIVATE, foreign)
 			s.checkSourceServes()
@@ -231,7 +231,7 @@ func TestFullSource(t *testing.T) {
 		full := &pb.AlarmMember{MemberID: source.get("a").Header.MemberId, Alarm: pb.AlarmType_NOSPACE}
 		source.alarm(pb.AlarmRequest_ACTIVATE, full)
 		s := startStandby(source, 1)
-		s.promoteNow().succeeds()
+		s.promoteNow().Succeeds()
 		s.checkPromoted()
 		if !slices.ContainsFunc(source.alarms(), func(a *pb.AlarmMember) bool { return a.MemberID == full.MemberID }) {
 			t.Error("the source's own alarm is gone")
@@ -250,10 +250,10 @@ func TestQuotaDuringFence(t *testing.T) {
 		s := startStandby(source, 1)
 		checkHolds := func() {
 			t.Helper()
-			if _, err := source.kv().Put(bounded(t), "large", strings.Repeat("x", 1<<20+1)); err == nil {
+			if _, err := source.KV().Put(bounds.Context(t), "large", strings.Repeat("x", 1<<20+1)); err == nil {
 				t.Fatal("the source took a put above its quota")
 			}
-			if _, err := source.kv().Delete(bounded(t), "a"); !errors.Is(err, rpctypes.ErrCorrupt) {
+			if _, err := source.KV().Delete(bounds.Context(t), "a"); !errors.Is(err, rpctypes.ErrCorrupt) {
 				t.Fatalf("a deletion on the fenced source returned %v", err)
 			}
 		}
@@ -267,7 +267,7 @@ func TestQuotaDuringFence(t *testing.T) {
 			}
 		}
 		s.checkSourceServes()
-		s.promoteNow().succeeds()
+		s.promoteNow().Succeeds()
 		checkHolds()
 	})
 }
@@ -277,9 +277,9 @@ func TestTwoStandbys(t *testing.T) {
 	inShort(t)
 	s, w := startMove(t, etcd, 1, 1)
 	other := startStandby(s.source, 1)
-	s.promoteNow().succeeds()
-	other.promoteNow().fails("did not raise")
-	other.run("standby", "abort").succeeds()
+	s.promoteNow().Succeeds()
+	other.promoteNow().Fails("did not raise")
+	other.Braid("standby", "abort").Succeeds()
 	other.checkReadOnly()
 	w.checkMoved()
 }
@@ -290,17 +290,17 @@ func TestTwoStandbysAtOnce(t *testing.T) {
 	source := startSource(t, etcd, 1)
 	source.put("a", "")
 	standbys := []*standby{startStandby(source, 1), startStandby(source, 1)}
-	var commands []*command
+	var commands []*tc.Command
 	for _, s := range standbys {
-		commands = append(commands, s.run("standby", "promote", "--switch-command=true").awaitOutput("to continue"))
+		commands = append(commands, s.Braid("standby", "promote", "--switch-command=true").AwaitOutput("to continue"))
 	}
-	must(t, source.Nodes[0].Pause())
+	tc.Must(t, source.Nodes[0].Pause())
 	for _, cmd := range commands {
-		must(t, errOf(fmt.Fprintln(cmd.stdin, "yes")))
+		cmd.Type("yes")
 	}
-	must(t, proc.Wait(t.Context(), 300*time.Millisecond))
-	must(t, source.Nodes[0].Resume())
-	if commands[0].wait() == 0 && commands[1].wait() == 0 {
+	tc.Must(t, proc.Wait(t.Context(), 300*time.Millisecond))
+	tc.Must(t, source.Nodes[0].Resume())
+	if commands[0].Wait() == 0 && commands[1].Wait() == 0 {
 		t.Fatalf("both standbys were promoted:\n%s\n%s", commands[0], commands[1])
 	}
 }

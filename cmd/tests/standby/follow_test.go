@@ -16,6 +16,7 @@ import (
 
 	"braid/cmd/tests/proc"
 	"braid/cmd/tests/randomhistory"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // slowly takes steps in the background, at a pace that keeps a history short enough to compare.
@@ -30,7 +31,7 @@ func TestHistories(t *testing.T) {
 	forSources(t, []program{etcd, braid}, func(t *testing.T, p program) {
 		source := startSource(t, p, 1)
 		g := source.history()
-		must(t, g.Run(t.Context(), *steps))
+		tc.Must(t, g.Run(t.Context(), *steps))
 
 		s := newStandby(source, 3)
 		g.NoCompaction, g.NoLarge = true, true
@@ -38,14 +39,14 @@ func TestHistories(t *testing.T) {
 		s.load()
 		stop()
 		g.NoLarge = false
-		must(t, g.Run(t.Context(), *steps))
-		must(t, g.Settle(bounded(t)))
+		tc.Must(t, g.Run(t.Context(), *steps))
+		tc.Must(t, g.Settle(bounds.Context(t)))
 		s.checkEqual(source.record())
 
 		g.NoCompaction, g.CompactLimit = false, s.compactLimit()
-		must(t, g.Run(t.Context(), *steps))
+		tc.Must(t, g.Run(t.Context(), *steps))
 		source.enableAuth()
-		must(t, g.Settle(bounded(t)))
+		tc.Must(t, g.Settle(bounds.Context(t)))
 		want := source.record()
 		s.checkEqual(want)
 		s.checkReadOnly()
@@ -53,7 +54,7 @@ func TestHistories(t *testing.T) {
 			return r.Revision == want.Revision && r.SourceRevision == want.Revision && r.LagRevisions == 0 && r.UsersCurrent && r.Problem == ""
 		})
 
-		s.promoteNow().succeeds()
+		s.promoteNow().Succeeds()
 		s.checkMode("multi-group")
 		s.checkEqual(want)
 		s.checkPromoted()
@@ -63,13 +64,13 @@ func TestHistories(t *testing.T) {
 
 // checkRevocations splits a promoted cluster and revokes its leases: the keys that it copied must go with them.
 func (s *standby) checkRevocations() {
-	s.t.Helper()
-	s.run("region", "split", "f", "--command-timeout=1m").succeeds()
-	leases, err := s.kv().Leases(bounded(s.t))
-	must(s.t, err)
+	s.T.Helper()
+	s.Braid("region", "split", "f", "--command-timeout=1m").Succeeds()
+	leases, err := s.KV().Leases(bounds.Context(s.T))
+	tc.Must(s.T, err)
 	before := s.get("", clientv3.WithPrefix())
 	for _, l := range leases.Leases {
-		must(s.t, errOf(s.kv().Revoke(bounded(s.t), l.ID)))
+		tc.Must(s.T, tc.ErrOf(s.KV().Revoke(bounds.Context(s.T), l.ID)))
 	}
 	s.sync()
 	left := map[string]bool{}
@@ -78,7 +79,7 @@ func (s *standby) checkRevocations() {
 	}
 	for _, kv := range before.Kvs {
 		if left[string(kv.Key)] != (kv.Lease == 0) {
-			s.t.Errorf("after all leases were revoked, %q with lease %d exists: %t", kv.Key, kv.Lease, left[string(kv.Key)])
+			s.T.Errorf("after all leases were revoked, %q with lease %d exists: %t", kv.Key, kv.Lease, left[string(kv.Key)])
 		}
 	}
 }
@@ -89,14 +90,14 @@ func TestFaultsWhileFollowing(t *testing.T) {
 		source := startSource(t, p, 3)
 		g := source.history()
 		g.NoLarge = true
-		must(t, g.Run(t.Context(), *steps))
+		tc.Must(t, g.Run(t.Context(), *steps))
 		s := startStandby(source, 3)
 		g.CompactLimit = s.compactLimit()
 		// The standby must follow while the member is away, not only after it is back.
-		progress := func(c *cluster) {
-			client := c.dial(urls(c.running())...)
+		progress := func(nodes ...*proc.Node) {
+			client := source.Dial(nodes...)
 			var rev int64
-			eventually(t, "writing to the source", func(ctx context.Context) error {
+			bounds.Eventually(t, "writing to the source", func(ctx context.Context) error {
 				resp, err := client.Put(ctx, "/progress", "")
 				if err == nil {
 					rev = resp.Header.Revision
@@ -106,15 +107,15 @@ func TestFaultsWhileFollowing(t *testing.T) {
 			s.await(fmt.Sprint("revision ", rev), func(r report) bool { return r.Revision >= rev })
 		}
 		without := func(c *cluster, n *proc.Node) {
-			c.kill(n)
-			progress(source)
-			c.start(n)
+			c.KillNodes(n)
+			progress(source.Running()...)
+			c.StartNodes(n)
 		}
 		for _, fault := range []struct {
 			name   string
 			inject func()
 		}{
-			{"kill of the standby's leader", func() { without(s.cluster, s.leader()) }},
+			{"kill of the standby's leader", func() { without(s.cluster, s.Leader()) }},
 			{"kill of the standby", func() { s.crash(s.Nodes...) }},
 			{"leader change of the source", func() { source.moveLeader(source.follower()) }},
 			{"kill of each member of the source", func() {
@@ -124,36 +125,34 @@ func TestFaultsWhileFollowing(t *testing.T) {
 			}},
 			{"pause of each member of the source", func() {
 				for i, n := range source.Nodes {
-					must(t, n.Pause())
-					others := *source
-					others.Cluster = &proc.Cluster{Nodes: []*proc.Node{source.Nodes[(i+1)%3], source.Nodes[(i+2)%3]}}
-					progress(&others)
-					must(t, n.Resume())
+					tc.Must(t, n.Pause())
+					progress(source.Nodes[(i+1)%3], source.Nodes[(i+2)%3])
+					tc.Must(t, n.Resume())
 				}
 			}},
 			{"pause of the standby's leader", func() {
-				leader, follower := s.leader(), s.follower()
-				client := s.client(follower)
-				must(t, leader.Pause())
+				leader, follower := s.Leader(), s.follower()
+				client := s.Client(follower)
+				tc.Must(t, leader.Pause())
 				rev := source.put("/progress", "")
-				eventually(t, "following without the leader", func(ctx context.Context) error {
-					return errOf(client.Get(ctx, "a", clientv3.WithSerializable(), clientv3.WithRev(max(rev, source.sync()))))
+				bounds.Eventually(t, "following without the leader", func(ctx context.Context) error {
+					return tc.ErrOf(client.Get(ctx, "a", clientv3.WithSerializable(), clientv3.WithRev(max(rev, source.sync()))))
 				})
-				must(t, leader.Resume())
+				tc.Must(t, leader.Resume())
 			}},
 			{"kill of the source", func() { source.crash(source.Nodes...) }},
 		} {
 			t.Log(fault.name)
 			stop := slowly(t, g)
-			progress(source)
+			progress(source.Running()...)
 			fault.inject()
-			progress(source)
+			progress(source.Running()...)
 			stop()
-			must(t, g.Settle(bounded(t)))
+			tc.Must(t, g.Settle(bounds.Context(t)))
 			s.checkEqual(source.record())
 		}
 		want := source.record()
-		s.promoteNow().succeeds()
+		s.promoteNow().Succeeds()
 		s.checkEqual(want)
 	})
 }
@@ -170,12 +169,12 @@ func TestResume(t *testing.T) {
 			clientv3.OpTxn(nil, []clientv3.Op{clientv3.OpPut("k", ""), deletion, clientv3.OpPut("b", "")}, nil),
 		} {
 			source.put("a", "")
-			must(t, errOf(source.kv().Do(bounded(t), last)))
+			tc.Must(t, tc.ErrOf(source.KV().Do(bounds.Context(t), last)))
 			cursor := s.catchUp()
-			s.kill(s.Nodes...)
+			s.KillNodes(s.Nodes...)
 			source.put("a", "later")
 			source.compact(cursor) // nothing that the standby needs is gone
-			s.start(s.Nodes...)
+			s.StartAll()
 			s.checkEqual(source.record())
 		}
 	})
@@ -186,13 +185,13 @@ func TestEmptySource(t *testing.T) {
 	forSources(t, nil, func(t *testing.T, p program) {
 		source := startSource(t, p, 1)
 		s := newStandby(source, 1)
-		s.start(s.Nodes...)
+		s.StartAll()
 		s.awaitPhase("following")
-		s.promoteNow("--dry-run").succeeds()
+		s.promoteNow("--dry-run").Succeeds()
 		s.crash(s.Nodes...)
 		source.put("a", "")
 		s.checkEqual(source.record())
-		s.promoteNow().succeeds()
+		s.promoteNow().Succeeds()
 		s.checkPromoted()
 	})
 }
@@ -209,44 +208,44 @@ func TestKillDuringLoad(t *testing.T) {
 			source := startSource(t, etcd, 1)
 			g := source.history()
 			g.NoLarge, g.NoAuthSwitch = true, true
-			must(t, g.Run(t.Context(), *steps))
-			must(t, g.Settle(bounded(t)))
+			tc.Must(t, g.Run(t.Context(), *steps))
+			tc.Must(t, g.Settle(bounds.Context(t)))
 			lease, quarter := source.grant(10_000), source.sync()+bulkKeys/4
 			source.putBulk(clientv3.WithLease(lease))
 			// The link is cut with the kill, so that a new leader cannot load before the source has changed.
 			link := startProxy(t, nil)
 			s := newStandby(source, 3, "--standby-of="+link.url())
-			s.start(s.Nodes...)
-			leader := s.leader()
+			s.StartAll()
+			leader := s.Leader()
 			link.switchTo(source.Nodes[0])
 			s.awaitLoaded(leader, quarter)
 			nodes := victims(s, leader)
-			s.kill(nodes...)
+			s.KillNodes(nodes...)
 			link.switchTo(nil)
 
-			must(t, errOf(source.kv().Delete(bounded(t), "/bulk/0010", clientv3.WithRange("/bulk/0595"))))
-			must(t, errOf(source.kv().Delete(bounded(t), "a", clientv3.WithRange("f"))))
+			tc.Must(t, tc.ErrOf(source.KV().Delete(bounds.Context(t), "/bulk/0010", clientv3.WithRange("/bulk/0595"))))
+			tc.Must(t, tc.ErrOf(source.KV().Delete(bounds.Context(t), "a", clientv3.WithRange("f"))))
 			source.put("/bulk/0001", "without its lease")
 			source.put("/bulk/0597", "without its lease")
-			must(t, errOf(source.kv().Revoke(bounded(t), lease)))
+			tc.Must(t, tc.ErrOf(source.KV().Revoke(bounds.Context(t), lease)))
 			source.compact(source.put("/compacted", ""))
-			must(t, g.Run(t.Context(), *steps))
-			must(t, g.Settle(bounded(t)))
+			tc.Must(t, g.Run(t.Context(), *steps))
+			tc.Must(t, g.Settle(bounds.Context(t)))
 
-			s.start(nodes...)
+			s.StartNodes(nodes...)
 			if r := s.awaitPhase("loading", "following"); r.Phase != "loading" {
 				t.Fatalf("the kill came after the load: %+v", r)
 			}
 			for _, n := range s.Nodes {
-				if resp, err := s.client(n).Get(within(t, probeTimeout), "", clientv3.WithPrefix(), clientv3.WithSerializable(), clientv3.WithCountOnly()); err == nil {
+				if resp, err := s.Client(n).Get(tc.Within(t, probeTimeout), "", clientv3.WithPrefix(), clientv3.WithSerializable(), clientv3.WithCountOnly()); err == nil {
 					t.Errorf("%s serves a partial load: %v", n.Name, resp)
 				}
 			}
-			s.promoteNow().fails("still loading")
+			s.promoteNow().Fails("still loading")
 			link.switchTo(source.Nodes[0])
 			want := source.record()
 			s.checkEqual(want)
-			s.promoteNow().succeeds()
+			s.promoteNow().Succeeds()
 			s.checkEqual(want)
 		})
 	}
@@ -256,7 +255,7 @@ const bulkKeys = 600
 
 // putBulk writes 37 MiB, which is many entries of a load, and more than a Raft log keeps for an absent member.
 func (c *cluster) putBulk(opts ...clientv3.OpOption) {
-	c.t.Helper()
+	c.T.Helper()
 	value := make([]byte, 64<<10)
 	for i := range bulkKeys {
 		rand.Read(value)
@@ -277,30 +276,30 @@ func TestAbsentMember(t *testing.T) {
 			g.NoLarge, g.NoCompaction = true, true
 			link := startProxy(t, nil)
 			s := newStandby(source, 3, "--standby-of="+link.url(), "--memory-budget-bytes=268435456") // small memtables
-			s.start(s.Nodes...)
+			s.StartAll()
 			s.awaitProblem(link.addr) // the cluster version is set, which needs all members
 			absent := s.Nodes[2]
-			s.kill(absent)
+			s.KillNodes(absent)
 			link.switchTo(source.Nodes[0])
 			s.awaitPhase("following")
 			source.putBulk()
-			must(t, errOf(source.kv().Delete(bounded(t), "/bulk/0010", clientv3.WithRange("/bulk/0595"))))
+			tc.Must(t, tc.ErrOf(source.KV().Delete(bounds.Context(t), "/bulk/0010", clientv3.WithRange("/bulk/0595"))))
 			source.compact(s.catchUp())
-			must(t, g.Run(t.Context(), *steps))
-			must(t, g.Settle(bounded(t)))
+			tc.Must(t, g.Run(t.Context(), *steps))
+			tc.Must(t, g.Settle(bounds.Context(t)))
 			want := source.record()
 			if returns == "before the promotion" {
-				s.start(absent)
+				s.StartNodes(absent)
 				s.checkEqual(want)
 				s.checkReadOnly()
 				s.moveLeader(absent)
-				s.promoteNow().succeeds()
+				s.promoteNow().Succeeds()
 			} else {
-				s.promoteNow().succeeds()
-				s.start(absent)
+				s.promoteNow().Succeeds()
+				s.StartNodes(absent)
 			}
 			s.checkEqual(want)
-			must(t, errOf(s.client(absent).Put(bounded(t), "/absent", "")))
+			tc.Must(t, tc.ErrOf(s.Client(absent).Put(bounds.Context(t), "/absent", "")))
 			if log, err := os.ReadFile(absent.LogPath()); err != nil || !strings.Contains(string(log), "snapshot received") {
 				t.Errorf("the member needed no snapshot (%v)", err)
 			}
@@ -315,9 +314,9 @@ func TestLongBacklog(t *testing.T) {
 	source := startSource(t, etcd, 1)
 	source.put("a", "")
 	s := startStandby(source, 1)
-	s.kill(s.Nodes...)
+	s.KillNodes(s.Nodes...)
 	var writers errgroup.Group
-	client := source.kv()
+	client := source.KV()
 	for i := range 512 {
 		writers.Go(func() (err error) {
 			for n := 0; n < 500 && err == nil; n++ {
@@ -326,18 +325,18 @@ func TestLongBacklog(t *testing.T) {
 			return err
 		})
 	}
-	must(t, writers.Wait())
-	s.start(s.Nodes...)
+	tc.Must(t, writers.Wait())
+	s.StartAll()
 	last := s.catchUp()
 	log, err := os.ReadFile(source.Nodes[0].LogPath())
-	must(t, err)
+	tc.Must(t, err)
 	if n := bytes.Count(log, []byte("successfully sent database snapshot")); n != 2 {
 		t.Errorf("the source sent %d snapshots", n)
 	}
 	want, err := client.HashKV(t.Context(), source.Nodes[0].ClientURL(), last)
-	must(t, err)
-	got, err := s.client(s.Nodes[0]).HashKV(t.Context(), s.Nodes[0].ClientURL(), last)
-	must(t, err)
+	tc.Must(t, err)
+	got, err := s.Client(s.Nodes[0]).HashKV(t.Context(), s.Nodes[0].ClientURL(), last)
+	tc.Must(t, err)
 	if got.Hash != want.Hash {
 		t.Errorf("the history's hash is %x, and the source's %x", got.Hash, want.Hash)
 	}
@@ -350,9 +349,9 @@ func TestBacklog(t *testing.T) {
 		g.NoCompaction, g.NoAuthSwitch = true, true
 		source.put("a", "")
 		s := startStandby(source, 1)
-		s.kill(s.Nodes...)
+		s.KillNodes(s.Nodes...)
 		var writers errgroup.Group
-		client := source.kv()
+		client := source.KV()
 		for i := range 16 {
 			writers.Go(func() (err error) {
 				for n := 0; n < 300 && err == nil; n++ {
@@ -361,24 +360,24 @@ func TestBacklog(t *testing.T) {
 				return err
 			})
 		}
-		must(t, writers.Wait())
-		must(t, g.Run(t.Context(), *steps))
+		tc.Must(t, writers.Wait())
+		tc.Must(t, g.Run(t.Context(), *steps))
 		g.NoLarge = true
 		stop := slowly(t, g)
-		s.start(s.Nodes...)
+		s.StartAll()
 		s.catchUp()
 		stop()
-		must(t, g.Settle(bounded(t)))
+		tc.Must(t, g.Settle(bounds.Context(t)))
 		s.checkEqual(source.record())
 	})
 }
 
 // awaitLoaded waits until a load has passed a revision. It polls fast, so that a fault can follow at once.
 func (s *standby) awaitLoaded(n *proc.Node, rev int64) {
-	s.t.Helper()
-	ctx := bounded(s.t)
-	must(s.t, proc.Poll(ctx, 2*time.Millisecond, func() (bool, error) {
-		status, err := s.memberStatus(ctx, n)
+	s.T.Helper()
+	ctx := bounds.Context(s.T)
+	tc.Must(s.T, proc.Poll(ctx, 2*time.Millisecond, func() (bool, error) {
+		status, err := s.MemberStatus(ctx, n)
 		return status.GetHeader().GetRevision() >= rev, err
 	}))
 }
@@ -388,22 +387,22 @@ func TestAddMember(t *testing.T) {
 	inLong(t)
 	source := startSource(t, etcd, 1)
 	g := source.history()
-	must(t, g.Run(t.Context(), *steps))
+	tc.Must(t, g.Run(t.Context(), *steps))
 	s := startStandby(source, 1)
 	g.CompactLimit, g.NoLarge = s.compactLimit(), true
 	stop := slowly(t, g)
 	s.join()
 	s.moveLeader(s.join())
 	s.catchUp()
-	s.kill(s.Nodes[0])
+	s.KillNodes(s.Nodes[0])
 	stop()
-	must(t, g.Run(t.Context(), *steps))
-	must(t, g.Settle(bounded(t)))
-	s.start(s.Nodes[0])
+	tc.Must(t, g.Run(t.Context(), *steps))
+	tc.Must(t, g.Settle(bounds.Context(t)))
+	s.StartNodes(s.Nodes[0])
 	want := source.record()
 	s.checkEqual(want)
 	s.checkReadOnly()
-	s.promoteNow().succeeds()
+	s.promoteNow().Succeeds()
 	s.join()
 	s.checkEqual(want)
 	s.checkPromoted()
@@ -418,13 +417,7 @@ func TestLag(t *testing.T) {
 	s.catchUp()
 	awaitMetric := func(name string, ok func(float64) bool) {
 		t.Helper()
-		eventually(t, name, func(ctx context.Context) error {
-			value, err := metric(ctx, s.Nodes[0], name)
-			if err == nil && !ok(value) {
-				err = fmt.Errorf("it is %v", value)
-			}
-			return err
-		})
+		bounds.Eventually(t, name, func(ctx context.Context) error { return tc.CheckMetric(ctx, s.Nodes[0].ClientURL(), name, ok) })
 	}
 	link.switchTo(nil)
 	source.put("a", "")

@@ -20,6 +20,9 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/types/known/emptypb"
+
+	"braid/cmd/tests/etcdbin"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestForceAboveRaisedSource restores the source with a raised revision, which the standby sees but cannot follow.
@@ -28,25 +31,25 @@ func TestForceAboveRaisedSource(t *testing.T) {
 	for problem, flags := range map[string][]string{"has compacted": {"--mark-compacted"}, "was raised": nil} {
 		t.Run(problem, func(t *testing.T) {
 			inShort(t)
-			source := startSource(t, program{name: "single", bin: braidBin}, 1)
+			source := startSource(t, program{name: "single", bin: etcdbin.Braid}, 1)
 			n, backup := source.Nodes[0], filepath.Join(t.TempDir(), "backup")
 			source.put("a", "")
 			s := startStandby(source, 1)
-			startCommand(t, "backup", backup, "--endpoints="+n.ClientURL()).succeeds()
-			s.kill(s.Nodes...)
-			source.kill(n)
-			must(t, os.RemoveAll(n.DataDir()))
-			startCommand(t, append([]string{"restore", backup, "--data-dir=" + n.DataDir(), "--name=" + n.Name, "--initial-cluster=" + n.InitialCluster,
-				"--bump-revision=3000000000"}, flags...)...).succeeds()
-			source.start(n)
+			bounds.Run(t, tc.Braid(t), "backup", backup, "--endpoints="+n.ClientURL()).Succeeds()
+			s.KillNodes(s.Nodes...)
+			source.KillNodes(n)
+			tc.Must(t, os.RemoveAll(n.DataDir()))
+			bounds.Run(t, tc.Braid(t), append([]string{"restore", backup, "--data-dir=" + n.DataDir(), "--name=" + n.Name, "--initial-cluster=" + n.InitialCluster,
+				"--bump-revision=3000000000"}, flags...)...).Succeeds()
+			source.StartNodes(n)
 			seen := source.put("b", "")
-			s.start(s.Nodes...)
+			s.StartAll()
 			s.awaitProblem(problem)
 			s.awaitPhase("failed")
 			s.get("a") // waits for the first poll of the source
-			source.kill(n)
+			source.KillNodes(n)
 			s.crash(s.Nodes...)
-			s.promote("--force").succeeds()
+			s.promote("--force").Succeeds()
 			if rev := s.put("c", ""); rev <= seen {
 				t.Errorf("a new write has revision %d, and clients have seen %d", rev, seen)
 			}
@@ -59,12 +62,12 @@ func TestAdviceWithoutSource(t *testing.T) {
 	inShort(t)
 	source := startSource(t, etcd, 1)
 	s := startStandby(source, 1)
-	source.kill(source.Nodes...)
+	source.KillNodes(source.Nodes...)
 	s.crash(s.Nodes...)
-	s.promoteNow().fails("only if it is stopped for good, promote with --force")
-	s.run("standby", "status").succeeds("lag: +unknown")
-	s.promote("--force").succeeds("When it was last current is unknown")
-	if status := s.run("standby", "status").succeeds("never start the source again"); strings.Contains(status, "alarm") {
+	s.promoteNow().Fails("only if it is stopped for good, promote with --force")
+	s.Braid("standby", "status").Succeeds("lag: +unknown")
+	s.promote("--force").Succeeds("When it was last current is unknown")
+	if status := s.Braid("standby", "status").Succeeds("never start the source again"); strings.Contains(status, "alarm") {
 		t.Errorf("the source has no alarm, but the status is\n%s", status)
 	}
 }
@@ -79,12 +82,12 @@ func TestForceAsksAllMembers(t *testing.T) {
 	s.checkEqual(source.record())
 	s.await("the source's members", func(r report) bool { return r.SourceMembers == 1 })
 	link.switchTo(nil)
-	s.promote("--force").fails("source is running", source.Nodes[0].ClientURL())
+	s.promote("--force").Fails("source is running", source.Nodes[0].ClientURL())
 	s.checkReadOnly()
 }
 
 func grantID(ctx context.Context, conn *grpc.ClientConn, id, ttl int64) error {
-	return errOf(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: ttl}))
+	return tc.ErrOf(pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: ttl}))
 }
 
 // TestLeaseGrantedAgain gives ids another TTL, among far more leases than one poll looks up again.
@@ -95,38 +98,38 @@ func TestLeaseGrantedAgain(t *testing.T) {
 		t.Run(fmt.Sprint("forced=", forced), func(t *testing.T) {
 			inShort(t)
 			source := startSource(t, etcd, 1)
-			ctx, conn := bounded(t), source.kv().ActiveConnection()
+			ctx, conn := bounds.Context(t), source.KV().ActiveConnection()
 			var grants errgroup.Group
 			grants.SetLimit(128)
 			for id := range int64(leases) {
 				grants.Go(func() error { return grantID(ctx, conn, id+1, 3600) })
 			}
-			must(t, grants.Wait())
+			tc.Must(t, grants.Wait())
 			s := startStandby(source, 1)
 			source.grant(3600)
 			s.awaitLeases(leases + 1)
 
-			must(t, s.Nodes[0].Pause()) // so that no listing falls between a revocation and its grant
+			tc.Must(t, s.Nodes[0].Pause()) // so that no listing falls between a revocation and its grant
 			for id := range int64(changed) {
-				must(t, errOf(source.kv().Revoke(ctx, clientv3.LeaseID(id+1))))
-				must(t, grantID(ctx, conn, id+1, 7200))
+				tc.Must(t, tc.ErrOf(source.KV().Revoke(ctx, clientv3.LeaseID(id+1))))
+				tc.Must(t, grantID(ctx, conn, id+1, 7200))
 				if forced {
 					source.put(fmt.Sprint(id), "", clientv3.WithLease(clientv3.LeaseID(id+1)))
 				}
 			}
-			must(t, s.Nodes[0].Resume())
+			tc.Must(t, s.Nodes[0].Resume())
 			if s.catchUp(); forced {
 				for i := range 2 { // the second listing begins after the keys have arrived
 					source.grant(3600)
 					s.awaitLeases(leases + 2 + i)
 				}
-				source.kill(source.Nodes...)
-				s.promote("--force").succeeds()
+				source.KillNodes(source.Nodes...)
+				s.promote("--force").Succeeds()
 			} else {
-				s.promoteNow().succeeds()
+				s.promoteNow().Succeeds()
 			}
 			for id := range int64(changed) {
-				if resp, err := s.kv().TimeToLive(bounded(t), clientv3.LeaseID(id+1)); err != nil || resp.GrantedTTL != 7200 {
+				if resp, err := s.KV().TimeToLive(bounds.Context(t), clientv3.LeaseID(id+1)); err != nil || resp.GrantedTTL != 7200 {
 					t.Errorf("lease %d: %#v, %v", id+1, resp, err)
 				}
 			}
@@ -135,7 +138,7 @@ func TestLeaseGrantedAgain(t *testing.T) {
 }
 
 func (s *standby) awaitLeases(n int) {
-	s.t.Helper()
+	s.T.Helper()
 	s.await(fmt.Sprint(n, " leases"), func(r report) bool { return r.Leases == n })
 }
 
@@ -145,22 +148,22 @@ func TestForceNamesUnknownLeases(t *testing.T) {
 	source := startSource(t, etcd, 1)
 	source.put("known", "", withLease(source, 3600))
 	s := startStandby(source, 1)
-	s.kill(s.Nodes...)
+	s.KillNodes(s.Nodes...)
 	lease := source.grant(3600)
 	rev := source.put("unknown", "", clientv3.WithLease(lease))
 	link := startLeaselessProxy(t, source)
 	s.dropFlags()
 	s.Nodes[0].Args = append(s.Nodes[0].Args, "--standby-of="+link)
-	s.start(s.Nodes...)
+	s.StartAll()
 	s.await("the key", func(r report) bool { return r.Revision == rev })
-	source.kill(source.Nodes...)
+	source.KillNodes(source.Nodes...)
 
 	id := fmt.Sprintf("%016x", int64(lease))
 	var result struct {
 		UnknownLeaseIDs []string
 		AssumedTTL      int
 	}
-	must(t, json.Unmarshal([]byte(s.promote("--force", "-o", "json").succeeds("TTL of 1 lease is unknown.*"+id)), &result))
+	tc.Must(t, json.Unmarshal([]byte(s.promote("--force", "-o", "json").Succeeds("TTL of 1 lease is unknown.*"+id)), &result))
 	if !slices.Equal(result.UnknownLeaseIDs, []string{id}) || result.AssumedTTL != 60 {
 		t.Errorf("%+v, want only %s", result, id)
 	}
@@ -168,7 +171,7 @@ func TestForceNamesUnknownLeases(t *testing.T) {
 
 // startLeaselessProxy forwards to the source all calls but those about leases, and returns its URL.
 func startLeaselessProxy(t *testing.T, source *cluster) string {
-	conn := anonymous(t, source.Nodes[0])
+	conn := tc.Conn(t, source.Nodes[0].Endpoint())
 	server := grpc.NewServer(grpc.UnknownServiceHandler(func(_ any, in grpc.ServerStream) error {
 		method, _ := grpc.MethodFromServerStream(in)
 		if strings.HasPrefix(method, "/etcdserverpb.Lease/") {
@@ -197,7 +200,7 @@ func startLeaselessProxy(t *testing.T, source *cluster) string {
 		}
 	}))
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	tc.Must(t, err)
 	go server.Serve(listener)
 	t.Cleanup(server.Stop)
 	return "http://" + listener.Addr().String()

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/tests/randomhistory"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestForce promotes a standby that lacks the last writes of a lost source, which a client has seen.
@@ -27,7 +28,7 @@ func TestForce(t *testing.T) {
 	source.grant(10_000) // only a listing finds a lease without keys, and with it the TTL of the one before
 	want := source.record()
 	s.checkEqual(want)
-	s.promote("--force").fails("source is running")
+	s.promote("--force").Fails("source is running")
 
 	receive := func(w clientv3.WatchChan) {
 		if resp := <-w; len(resp.Events) == 0 {
@@ -35,32 +36,32 @@ func TestForce(t *testing.T) {
 		}
 	}
 	watch := func(c *clientv3.Client) clientv3.WatchChan {
-		w := c.Watch(bounded(t), "", clientv3.WithPrefix(), clientv3.WithRev(want.Revision))
+		w := c.Watch(bounds.Context(t), "", clientv3.WithPrefix(), clientv3.WithRev(want.Revision))
 		receive(w)
 		return w
 	}
-	ahead, local := watch(source.dial(address.url())), watch(s.kv())
+	ahead, local := watch(source.DialURLs(address.url())), watch(s.KV())
 	link.switchTo(nil)
 	var lost int64
 	for range 20 {
 		lost = source.put("/lost", "")
 		receive(ahead)
 	}
-	source.kill(source.Nodes...)
+	source.KillNodes(source.Nodes...)
 
-	s.promoteNow().fails("failed to reach the source")
-	s.promote("--force", "--dry-run").succeeds(fmt.Sprint("revisions through ", want.Revision))
+	s.promoteNow().Fails("failed to reach the source")
+	s.promote("--force", "--dry-run").Succeeds(fmt.Sprint("revisions through ", want.Revision))
 	s.checkReadOnly()
 	c := s.beginCutover("--force")
 	address.switchTo(s.Nodes[0])
 	address.awaitConnection(t)
 	c.to.exit(0)
-	c.succeeds(fmt.Sprint("revisions through ", want.Revision))
+	c.Succeeds(fmt.Sprint("revisions through ", want.Revision))
 	s.checkMode("multi-group")
 
 	got := s.record()
-	must(t, randomhistory.DiffAt(want, want.Revision, got, got.Revision))
-	must(t, randomhistory.DiffLeasesAndAuth(want, got))
+	tc.Must(t, randomhistory.DiffAt(want, want.Revision, got, got.Revision))
+	tc.Must(t, randomhistory.DiffLeasesAndAuth(want, got))
 	if rev := s.put("/new", ""); rev <= lost {
 		t.Errorf("a new write has revision %d, and clients have seen %d", rev, lost)
 	}
@@ -74,12 +75,12 @@ func TestForce(t *testing.T) {
 // checkStopped checks a standby that cannot continue: it says why, also after a restart, keeps what it has, and is
 // not promoted in place of a source that serves.
 func (s *standby) checkStopped(problem string, want randomhistory.Recording) {
-	s.t.Helper()
+	s.T.Helper()
 	for range 2 {
 		s.awaitProblem(problem)
-		s.t.Log(s.awaitPhase("failed").Problem)
-		s.promoteNow().fails(problem)
-		s.promote("--force").fails("source is running")
+		s.T.Log(s.awaitPhase("failed").Problem)
+		s.promoteNow().Fails(problem)
+		s.promote("--force").Fails("source is running")
 		s.checkEqual(want)
 		s.checkReadOnly()
 		s.source.put("/serves", "")
@@ -95,10 +96,10 @@ func TestCompactedSource(t *testing.T) {
 		source.put("b", "")
 		want := source.record()
 		s.checkEqual(want)
-		s.kill(s.Nodes...)
-		must(t, errOf(source.kv().Delete(bounded(t), "a")))
+		s.KillNodes(s.Nodes...)
+		tc.Must(t, tc.ErrOf(source.KV().Delete(bounds.Context(t), "a")))
 		source.compact(source.put("c", ""))
-		s.start(s.Nodes...)
+		s.StartAll()
 		s.checkStopped("has compacted", want)
 	})
 }
@@ -131,8 +132,8 @@ func TestRestoredSourceWithEqualCursor(t *testing.T) {
 	inShort(t)
 	s, _ := followRestored(t, etcd, []string{"b", "c"}, []string{"x", "c", "d"})
 	s.catchUp()
-	s.promoteNow("--dry-run").fails("differs from its source")
-	s.promoteNow().fails("differs from its source")
+	s.promoteNow("--dry-run").Fails("differs from its source")
+	s.promoteNow().Fails("differs from its source")
 	s.source.put("/serves", "")
 	s.checkReadOnly()
 }
@@ -145,12 +146,12 @@ func followRestored(t *testing.T, p program, lost, others []string) (*standby, r
 	source.put("a", "")
 	link := startProxy(t, n)
 	s := startStandby(source, 1, "--standby-of="+link.url())
-	stream, err := source.kv().Snapshot(bounded(t))
-	must(t, err)
+	stream, err := source.KV().Snapshot(bounds.Context(t))
+	tc.Must(t, err)
 	defer stream.Close()
 	data, err := io.ReadAll(stream)
-	must(t, err)
-	snapshot := source.file("snapshot.db", data)
+	tc.Must(t, err)
+	snapshot := source.WriteFile("snapshot.db", data)
 	for _, key := range lost {
 		source.put(key, "")
 	}
@@ -158,17 +159,17 @@ func followRestored(t *testing.T, p program, lost, others []string) (*standby, r
 	s.checkEqual(want)
 
 	link.switchTo(nil)
-	source.kill(n)
-	must(t, os.RemoveAll(n.DataDir()))
+	source.KillNodes(n)
+	tc.Must(t, os.RemoveAll(n.DataDir()))
 	if p.name == braid.name {
-		startCommand(t, "restore", snapshot, "--data-dir="+n.DataDir(), "--name="+n.Name, "--initial-cluster="+n.InitialCluster).succeeds()
+		bounds.Run(t, tc.Braid(t), "restore", snapshot, "--data-dir="+n.DataDir(), "--name="+n.Name, "--initial-cluster="+n.InitialCluster).Succeeds()
 	} else {
-		must(t, etcdutl.NewV3(zap.NewNop()).Restore(etcdutl.RestoreConfig{
+		tc.Must(t, etcdutl.NewV3(zap.NewNop()).Restore(etcdutl.RestoreConfig{
 			SnapshotPath: snapshot, Name: n.Name, OutputDataDir: n.DataDir(), OutputWALDir: filepath.Join(n.DataDir(), "member", "wal"),
 			PeerURLs: []string{n.PeerURL()}, InitialCluster: n.InitialCluster, InitialClusterToken: "etcd-cluster",
 		}))
 	}
-	source.start(n)
+	source.StartNodes(n)
 	for _, key := range others {
 		source.put(key, "")
 	}
@@ -191,7 +192,7 @@ func TestOtherCluster(t *testing.T) {
 	link.switchTo(other.Nodes[0])
 	s.crash(s.Nodes...)
 	s.awaitProblem("another cluster")
-	s.promoteNow().fails("another cluster")
+	s.promoteNow().Fails("another cluster")
 	other.put("/serves", "")
 	s.checkEqual(source.record())
 

@@ -15,6 +15,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var (
@@ -48,7 +49,7 @@ func TestMeasure(t *testing.T) {
 	began := time.Now()
 	s := startStandby(source, *measureSize)
 	t.Logf("initial load under that load: following after %.1f s", time.Since(began).Seconds())
-	f := &tracker{load: l, client: s.dial(urls(s.Nodes)...)}
+	f := &tracker{load: l, client: s.Dial(s.Nodes...)}
 	t.Logf("caught up after %.1f s", f.catchUp(began).Seconds())
 
 	var lags, revisions []float64
@@ -65,18 +66,18 @@ func TestMeasure(t *testing.T) {
 	t.Logf("with the standby: %s; %.2f of the best rate alone", attached, attached.rate/best.rate)
 	t.Logf("lag in seconds, %d samples: %s; in the last quarter: %s", len(lags), quantiles(lags), quantiles(lags[len(lags)*3/4:]))
 	t.Logf("lag in revisions: %s", quantiles(revisions))
-	reported, err := s.status()
-	must(t, err)
+	reported, err := s.StandbyStatus()
+	tc.Must(t, err)
 	t.Logf("the standby's own report: %+v", reported)
 
 	for _, fault := range []struct {
 		name   string
 		inject func()
 	}{
-		{"kill of the standby's leader", func() { s.crash(s.leader()) }},
+		{"kill of the standby's leader", func() { s.crash(s.Leader()) }},
 		{"kill of the standby", func() { s.crash(s.Nodes...) }},
 		{"leader change of the source", func() { source.moveLeader(source.follower()) }},
-		{"kill of the source's leader", func() { source.crash(source.leader()) }},
+		{"kill of the source's leader", func() { source.crash(source.Leader()) }},
 		{"kill of the source", func() { source.crash(source.Nodes...) }},
 	} {
 		began := time.Now()
@@ -87,10 +88,10 @@ func TestMeasure(t *testing.T) {
 	}
 	stop()
 	s.catchUp()
-	s.promoteNow("--dry-run").succeeds()
+	s.promoteNow("--dry-run").Succeeds()
 
 	// The database has grown since the first stages, so this is the fairer comparison.
-	must(t, s.Kill())
+	tc.Must(t, s.Kill())
 	stop = l.start(best.writers)
 	t.Log("etcd alone again:", l.stage(best.writers, nil))
 	stop()
@@ -107,13 +108,13 @@ type load struct {
 func newLoad(source *cluster) *load {
 	l := &load{source: source}
 	for range 8 {
-		l.clients = append(l.clients, source.dial(urls(source.Nodes)...))
+		l.clients = append(l.clients, source.Dial(source.Nodes...))
 	}
 	return l
 }
 
 func (l *load) start(writers int) (stop func()) {
-	ctx, cancel := context.WithCancel(l.source.t.Context())
+	ctx, cancel := context.WithCancel(l.source.T.Context())
 	var running sync.WaitGroup
 	for i := range writers {
 		running.Go(func() {
@@ -131,7 +132,7 @@ func (l *load) start(writers int) (stop func()) {
 		})
 	}
 	stop = func() { cancel(); running.Wait() }
-	l.source.t.Cleanup(stop)
+	l.source.T.Cleanup(stop)
 	return stop
 }
 
@@ -152,28 +153,19 @@ func (s stage) String() string {
 
 func (l *load) stage(writers int, s *standby) stage {
 	read := func() stage {
-		totals := stage{failed: l.failed.Load(), rate: float64(l.acknowledged.Load()), sourceCPU: l.source.cpu()}
+		totals := stage{failed: l.failed.Load(), rate: float64(l.acknowledged.Load()), sourceCPU: l.source.CPU().Seconds()}
 		if s != nil {
-			totals.standbyCPU = s.cpu()
+			totals.standbyCPU = s.CPU().Seconds()
 		}
 		return totals
 	}
 	before, began := read(), time.Now()
-	must(l.source.t, proc.Wait(l.source.t.Context(), *measure))
+	tc.Must(l.source.T, proc.Wait(l.source.T.Context(), *measure))
 	after, seconds := read(), time.Since(began).Seconds()
 	return stage{
 		writers: writers, failed: after.failed - before.failed, rate: (after.rate - before.rate) / seconds,
 		sourceCPU: (after.sourceCPU - before.sourceCPU) / seconds, standbyCPU: (after.standbyCPU - before.standbyCPU) / seconds,
 	}
-}
-
-func (c *cluster) cpu() (seconds float64) {
-	for _, n := range c.Nodes {
-		used, err := n.CPU()
-		must(c.t, err)
-		seconds += used.Seconds()
-	}
-	return seconds
 }
 
 // tracker measures the lag as a client sees it, without the standby's own figures.
@@ -202,10 +194,10 @@ func (f *tracker) sample(ctx context.Context) (lag time.Duration, behind int64, 
 
 // catchUp returns the time from began until the source takes writes and the standby is within a second of it.
 func (f *tracker) catchUp(began time.Time) time.Duration {
-	t := f.load.source.t
+	t := f.load.source.T
 	t.Helper()
-	ctx, before := within(t, *measureWait), f.load.revision.Load()
-	must(t, proc.Poll(ctx, 10*time.Millisecond, func() (bool, error) {
+	ctx, before := tc.Within(t, *measureWait), f.load.revision.Load()
+	tc.Must(t, proc.Poll(ctx, 10*time.Millisecond, func() (bool, error) {
 		if f.load.revision.Load() <= before {
 			return false, nil
 		}

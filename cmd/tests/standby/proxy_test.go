@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // proxy is a stable address in front of one member at a time.
@@ -23,7 +24,7 @@ type proxy struct {
 func startProxy(t *testing.T, target *proc.Node) *proxy {
 	t.Helper()
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	must(t, err)
+	tc.Must(t, err)
 	p := &proxy{addr: listener.Addr().String(), target: target}
 	p.running.Go(func() {
 		for {
@@ -79,7 +80,7 @@ func (p *proxy) switchTo(target *proc.Node) {
 // awaitConnection waits until a client has connected since the last switch.
 func (p *proxy) awaitConnection(t *testing.T) {
 	t.Helper()
-	must(t, proc.Poll(bounded(t), 20*time.Millisecond, func() (bool, error) {
+	tc.Must(t, proc.Poll(bounds.Context(t), 20*time.Millisecond, func() (bool, error) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		return len(p.conns) > 0, nil

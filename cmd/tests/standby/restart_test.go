@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestRestarts restarts a standby without its flags, and the promoted cluster with and without them.
@@ -17,9 +19,9 @@ func TestRestarts(t *testing.T) {
 			source := startSource(t, etcd, 1)
 			g := source.history()
 			g.NoLarge = true
-			must(t, g.Run(t.Context(), *steps))
+			tc.Must(t, g.Run(t.Context(), *steps))
 			s := startStandby(source, 3)
-			must(t, g.Settle(bounded(t)))
+			tc.Must(t, g.Settle(bounds.Context(t)))
 			want := source.record()
 			s.checkEqual(want)
 			flags := s.Nodes[0].Args
@@ -29,12 +31,12 @@ func TestRestarts(t *testing.T) {
 				}
 			}
 
-			s.kill(s.Nodes...)
+			s.KillNodes(s.Nodes...)
 			s.dropFlags()
 			s.checkNotWritableWithoutFlags()
 			restoreFlags()
-			s.start(s.Nodes...)
-			s.promoteNow(fmt.Sprintf("--single-group=%t", mode == "single-group")).succeeds()
+			s.StartAll()
+			s.promoteNow(fmt.Sprintf("--single-group=%t", mode == "single-group")).Succeeds()
 			s.checkEqual(want)
 
 			// The source serves again, and must no longer be followed.
@@ -58,11 +60,11 @@ func TestRestarts(t *testing.T) {
 
 // checkNotWritableWithoutFlags starts stopped members. They may refuse to start, but must not become a plain cluster.
 func (s *standby) checkNotWritableWithoutFlags() {
-	s.t.Helper()
-	if err := s.Start(bounded(s.t)); err == nil {
+	s.T.Helper()
+	if err := s.Start(bounds.Context(s.T)); err == nil {
 		s.checkReadOnly()
 	} else if errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "--standby-of") {
-		s.t.Fatal(err)
+		s.T.Fatal(err)
 	}
-	must(s.t, s.Kill())
+	tc.Must(s.T, s.Kill())
 }

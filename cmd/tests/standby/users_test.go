@@ -12,21 +12,12 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
-	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const outdated = "current users"
-
-func anonymous(t *testing.T, n *proc.Node) *grpc.ClientConn {
-	conn, err := grpc.NewClient(n.Endpoint(), grpc.WithTransportCredentials(insecure.NewCredentials()))
-	must(t, err)
-	t.Cleanup(func() { conn.Close() })
-	return conn
-}
 
 var (
 	readA  = &pb.RangeRequest{Key: []byte("a"), Serializable: true}
@@ -34,10 +25,10 @@ var (
 )
 
 func (s *standby) awaitRefusal() {
-	s.t.Helper()
-	for _, n := range s.running() {
-		kv := pb.NewKVClient(anonymous(s.t, n))
-		eventually(s.t, "the refusal of "+n.Name, func(ctx context.Context) error {
+	s.T.Helper()
+	for _, n := range s.Running() {
+		kv := pb.NewKVClient(tc.Conn(s.T, n.Endpoint()))
+		bounds.Eventually(s.T, "the refusal of "+n.Name, func(ctx context.Context) error {
 			if _, err := kv.Range(ctx, readA); !strings.Contains(fmt.Sprint(err), outdated) {
 				return fmt.Errorf("a read returned %v", err)
 			}
@@ -50,52 +41,52 @@ func firstResponse[T any](stream grpc.ServerStreamingClient[T], err error) error
 	if err != nil {
 		return err
 	}
-	return errOf(stream.Recv())
+	return tc.ErrOf(stream.Recv())
 }
 
 // checkRefusesAll tries every path once, without credentials, on every member.
 func (s *standby) checkRefusesAll() {
-	s.t.Helper()
-	for _, n := range s.running() {
-		ctx, conn := bounded(s.t), anonymous(s.t, n)
+	s.T.Helper()
+	for _, n := range s.Running() {
+		ctx, conn := bounds.Context(s.T), tc.Conn(s.T, n.Endpoint())
 		kv, maintenance, members := pb.NewKVClient(conn), pb.NewMaintenanceClient(conn), pb.NewClusterClient(conn)
 		page := func(method, path, body string) error {
 			req, err := http.NewRequestWithContext(ctx, method, n.ClientURL()+path, strings.NewReader(body))
-			must(s.t, err)
+			tc.Must(s.T, err)
 			resp, err := http.DefaultClient.Do(req)
-			must(s.t, err)
+			tc.Must(s.T, err)
 			defer resp.Body.Close()
 			text, err := io.ReadAll(io.LimitReader(resp.Body, 300))
 			return fmt.Errorf("%s: %s, %v", resp.Status, text, err)
 		}
 		command := func(args ...string) error {
-			cmd := startCommand(s.t, append(args, "--endpoints="+n.ClientURL(), "--command-timeout=1m")...)
-			cmd.wait()
-			return fmt.Errorf("%.500s", cmd.output())
+			cmd := bounds.Run(s.T, tc.Braid(s.T), append(args, "--endpoints="+n.ClientURL(), "--command-timeout=1m")...)
+			cmd.Wait()
+			return fmt.Errorf("%.500s", cmd.Output())
 		}
 		watch, err := pb.NewWatchClient(conn).Watch(ctx)
-		must(s.t, err)
+		tc.Must(s.T, err)
 		_ = watch.Send(watchA) // Recv returns the reason
 		for name, err := range map[string]error{
-			"read":         errOf(kv.Range(ctx, readA)),
-			"transaction":  errOf(kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: readA}}}})),
-			"watch":        errOf(watch.Recv()),
+			"read":         tc.ErrOf(kv.Range(ctx, readA)),
+			"transaction":  tc.ErrOf(kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: readA}}}})),
+			"watch":        tc.ErrOf(watch.Recv()),
 			"snapshot":     firstResponse(maintenance.Snapshot(ctx, &pb.SnapshotRequest{})),
-			"hash":         errOf(maintenance.HashKV(ctx, &pb.HashKVRequest{})),
-			"status":       errOf(maintenance.Status(ctx, &pb.StatusRequest{})),
-			"alarm":        errOf(maintenance.Alarm(ctx, &pb.AlarmRequest{})),
-			"leases":       errOf(pb.NewLeaseClient(conn).LeaseLeases(ctx, &pb.LeaseLeasesRequest{})),
-			"users":        errOf(pb.NewAuthClient(conn).UserList(ctx, &pb.AuthUserListRequest{})),
-			"member list":  errOf(members.MemberList(ctx, &pb.MemberListRequest{})),
-			"member":       errOf(members.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: 99})),
+			"hash":         tc.ErrOf(maintenance.HashKV(ctx, &pb.HashKVRequest{})),
+			"status":       tc.ErrOf(maintenance.Status(ctx, &pb.StatusRequest{})),
+			"alarm":        tc.ErrOf(maintenance.Alarm(ctx, &pb.AlarmRequest{})),
+			"leases":       tc.ErrOf(pb.NewLeaseClient(conn).LeaseLeases(ctx, &pb.LeaseLeasesRequest{})),
+			"users":        tc.ErrOf(pb.NewAuthClient(conn).UserList(ctx, &pb.AuthUserListRequest{})),
+			"member list":  tc.ErrOf(members.MemberList(ctx, &pb.MemberListRequest{})),
+			"member":       tc.ErrOf(members.MemberRemove(ctx, &pb.MemberRemoveRequest{ID: 99})),
 			"JSON gateway": page(http.MethodPost, "/v3/kv/range", `{"key":"YQ==","serializable":true}`),
 			"status page":  page(http.MethodGet, "/status/view", ""),
 			"regions":      command("region", "list"),
 			"doctor":       command("doctor"),
-			"backup":       command("backup", s.t.TempDir()),
+			"backup":       command("backup", s.T.TempDir()),
 		} {
 			if !strings.Contains(fmt.Sprint(err), outdated) {
-				s.t.Errorf("%s on %s: %v", name, n.Name, err)
+				s.T.Errorf("%s on %s: %v", name, n.Name, err)
 			}
 		}
 	}
@@ -110,11 +101,11 @@ func TestLockedOut(t *testing.T) {
 	s.catchUp()
 	var streams []pb.Watch_WatchClient
 	for _, n := range s.Nodes {
-		stream, err := pb.NewWatchClient(anonymous(t, n)).Watch(bounded(t))
-		must(t, err)
-		must(t, stream.Send(watchA))
-		must(t, errOf(stream.Recv())) // created
-		must(t, errOf(stream.Recv())) // the event
+		stream, err := pb.NewWatchClient(tc.Conn(t, n.Endpoint())).Watch(bounds.Context(t))
+		tc.Must(t, err)
+		tc.Must(t, stream.Send(watchA))
+		tc.Must(t, tc.ErrOf(stream.Recv())) // created
+		tc.Must(t, tc.ErrOf(stream.Recv())) // the event
 		streams = append(streams, stream)
 	}
 
@@ -126,21 +117,21 @@ func TestLockedOut(t *testing.T) {
 			t.Errorf("a watch on an earlier stream got %v, %v", resp, err)
 		}
 	}
-	s.promoteNow().fails("user name is empty")
-	s.promote("--force").fails("source is running")
+	s.promoteNow().Fails("user name is empty")
+	s.promote("--force").Fails("source is running")
 
-	source.kill(source.Nodes...)
-	s.promote("--force").fails("--standby-accept-outdated-users")
+	source.KillNodes(source.Nodes...)
+	s.promote("--force").Fails("--standby-accept-outdated-users")
 	s.crash(s.Nodes...)
 	s.checkRefusesAll()
-	s.run("standby", "status").succeeds("users: +outdated")
+	s.Braid("standby", "status").Succeeds("users: +outdated")
 
 	n := s.Nodes[0]
-	s.kill(n)
+	s.KillNodes(n)
 	n.Args = append(n.Args[:len(n.Args):len(n.Args)], "--standby-accept-outdated-users")
-	s.start(n)
-	s.promote("--force", "--endpoints="+s.Nodes[1].ClientURL()).fails("--standby-accept-outdated-users")
-	s.promote("--force", "--endpoints="+n.ClientURL()).succeeds("users are outdated")
+	s.StartNodes(n)
+	s.promote("--force", "--endpoints="+s.Nodes[1].ClientURL()).Fails("--standby-accept-outdated-users")
+	s.promote("--force", "--endpoints="+n.ClientURL()).Succeeds("users are outdated")
 	s.put("a", "promoted")
 }
 
@@ -150,17 +141,17 @@ func TestUsersChangeWhileDown(t *testing.T) {
 		source := startSource(t, p, 1)
 		source.put("a", "")
 		s := startStandby(source, 1)
-		s.kill(s.Nodes...)
+		s.KillNodes(s.Nodes...)
 		source.put("a", "")
 		source.compact(source.put("a", ""))
 		source.enableAuth()
-		s.start(s.Nodes...)
+		s.StartAll()
 		s.checkRefusesAll() // from its first response
 		s.awaitPhase("failed")
-		source.kill(source.Nodes...)
+		source.KillNodes(source.Nodes...)
 		s.crash(s.Nodes...)
 		s.awaitRefusal()
-		s.promote("--force").fails("--standby-accept-outdated-users")
+		s.promote("--force").Fails("--standby-accept-outdated-users")
 	})
 }
 
@@ -169,24 +160,22 @@ func TestRevokedWatch(t *testing.T) {
 	inShort(t)
 	source := startSource(t, etcd, 1)
 	source.enableAuth()
-	ctx, admin := bounded(t), source.kv()
-	must(t, errOf(admin.RoleAdd(ctx, "reader")))
-	must(t, errOf(admin.RoleGrantPermission(ctx, "reader", "a", "", clientv3.PermissionType(clientv3.PermRead))))
-	must(t, errOf(admin.UserAdd(ctx, "guest", "pw")))
-	must(t, errOf(admin.UserGrantRole(ctx, "guest", "reader")))
+	ctx, admin := bounds.Context(t), source.KV()
+	tc.Must(t, tc.ErrOf(admin.RoleAdd(ctx, "reader")))
+	tc.Must(t, tc.ErrOf(admin.RoleGrantPermission(ctx, "reader", "a", "", clientv3.PermissionType(clientv3.PermRead))))
+	tc.Must(t, tc.ErrOf(admin.UserAdd(ctx, "guest", "pw")))
+	tc.Must(t, tc.ErrOf(admin.UserGrantRole(ctx, "guest", "reader")))
 	rev := source.put("a", "")
 	s := startStandby(source, 1)
 	s.catchUp()
-	guest, err := clientv3.New(clientv3.Config{Endpoints: urls(s.Nodes), Username: "guest", Password: "pw", Logger: zap.NewNop()})
-	must(t, err)
-	defer guest.Close()
+	guest := tc.Dial(t, clientv3.Config{Endpoints: tc.URLs(s.Nodes...), Username: "guest", Password: "pw"})
 	watch := guest.Watch(ctx, "a", clientv3.WithRev(rev))
 	if resp := <-watch; len(resp.Events) != 1 {
 		t.Fatalf("%+v", resp)
 	}
 
-	must(t, errOf(admin.UserRevokeRole(ctx, "guest", "reader")))
-	eventually(t, "the revocation", func(ctx context.Context) error {
+	tc.Must(t, tc.ErrOf(admin.UserRevokeRole(ctx, "guest", "reader")))
+	bounds.Eventually(t, "the revocation", func(ctx context.Context) error {
 		if _, err := guest.Get(ctx, "a", clientv3.WithSerializable()); err == nil {
 			return errors.New("the user still reads")
 		}
@@ -204,11 +193,11 @@ func TestCutoverOutlivesItsUsers(t *testing.T) {
 	inShort(t)
 	source := startSource(t, etcd, 1)
 	s := startStandby(source, 1)
-	cmd := s.run("standby", "promote", "--switch-command=true", "--user=").awaitOutput("to continue")
+	cmd := s.Braid("standby", "promote", "--switch-command=true", "--user=").AwaitOutput("to continue")
 	source.enableAuth()
-	must(t, errOf(fmt.Fprintln(cmd.stdin, "yes")))
-	cmd.fails("user name is empty")
-	clear(s.clients)
+	cmd.Type("yes")
+	cmd.Fails("user name is empty")
+	s.logIn()
 	s.checkSourceServes()
 }
 
@@ -218,10 +207,10 @@ func TestCutoverOutlivesItsToken(t *testing.T) {
 	source := startSource(t, etcd, 1)
 	source.enableAuth()
 	s := startStandby(source, 1, "--auth-token-ttl=4")
-	cmd := s.run("standby", "promote", "--switch-command=true").awaitOutput("to continue")
+	cmd := s.Braid("standby", "promote", "--switch-command=true").AwaitOutput("to continue")
 	time.Sleep(6 * time.Second) // any look at the token would renew it
-	must(t, errOf(fmt.Fprintln(cmd.stdin, "yes")))
-	cmd.succeeds("promoted at revision")
+	cmd.Type("yes")
+	cmd.Succeeds("promoted at revision")
 }
 
 // TestNoUsersBeforeTheSnapshot starts a standby that cannot log in. It has no keys, but anybody could add a member.
@@ -230,8 +219,8 @@ func TestNoUsersBeforeTheSnapshot(t *testing.T) {
 	source := startSource(t, etcd, 1)
 	source.enableAuth()
 	s := newStandby(source, 1, "--standby-user=root:wrong")
-	s.start(s.Nodes...)
-	_, err := pb.NewClusterClient(anonymous(t, s.Nodes[0])).MemberRemove(bounded(t), &pb.MemberRemoveRequest{ID: 99})
+	s.StartAll()
+	_, err := pb.NewClusterClient(tc.Conn(t, s.Nodes[0].Endpoint())).MemberRemove(bounds.Context(t), &pb.MemberRemoveRequest{ID: 99})
 	if !strings.Contains(fmt.Sprint(err), outdated) {
 		t.Errorf("a change of members returned %v", err)
 	}

@@ -32,7 +32,7 @@ type write struct {
 }
 
 func (s *standby) startWriters() *writers {
-	s.t.Helper()
+	s.T.Helper()
 	w := &writers{s: s}
 	w.start("source", s.source, &w.onSource)
 	w.start("standby", s.cluster, &w.onStandby)
@@ -42,8 +42,8 @@ func (s *standby) startWriters() *writers {
 
 func (w *writers) start(side string, c *cluster, acknowledged *[]write) {
 	for _, n := range c.Nodes {
-		client, count := c.client(n), 0
-		w.stops = append(w.stops, repeat(c.t, func(ctx context.Context) error {
+		client, count := c.Client(n), 0
+		w.stops = append(w.stops, repeat(c.T, func(ctx context.Context) error {
 			count++
 			put := write{key: fmt.Sprintf("/writers/%s/%s/%d", side, n.Name, count), call: time.Now()}
 			putCtx, cancel := context.WithTimeout(ctx, probeTimeout)
@@ -61,9 +61,9 @@ func (w *writers) start(side string, c *cluster, acknowledged *[]write) {
 
 // awaitWrite waits until one side acknowledges a write that began from now on.
 func (w *writers) awaitWrite(acknowledged *[]write) {
-	w.s.t.Helper()
+	w.s.T.Helper()
 	now := time.Now()
-	eventually(w.s.t, "waiting for a write", func(context.Context) error {
+	bounds.Eventually(w.s.T, "waiting for a write", func(context.Context) error {
 		w.mu.Lock()
 		defer w.mu.Unlock()
 		if n := len(*acknowledged); n == 0 || (*acknowledged)[n-1].call.Before(now) {
@@ -75,20 +75,20 @@ func (w *writers) awaitWrite(acknowledged *[]write) {
 
 // checkOnlySource checks that the source takes writes, and that the standby has taken none.
 func (w *writers) checkOnlySource() {
-	w.s.t.Helper()
+	w.s.T.Helper()
 	w.s.checkSourceServes()
 	w.awaitWrite(&w.onSource)
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if len(w.onStandby) > 0 {
-		w.s.t.Fatalf("the standby acknowledged %+v without a promotion", w.onStandby[0])
+		w.s.T.Fatalf("the standby acknowledged %+v without a promotion", w.onStandby[0])
 	}
 }
 
 // checkMoved stops the writers after a promotion. The promoted cluster must have all that the source has or
 // acknowledged, and the clusters must never have been writable together.
 func (w *writers) checkMoved() {
-	t := w.s.t
+	t := w.s.T
 	t.Helper()
 	w.s.checkPromoted()
 	w.awaitWrite(&w.onStandby)
