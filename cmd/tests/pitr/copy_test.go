@@ -2,27 +2,24 @@ package pitr
 
 import (
 	"fmt"
-	"io"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"braid/cmd/tests/etcdbin"
+	tc "braid/cmd/tests/testcluster"
 )
 
 func (c *cluster) raiseAlarm(member uint64, alarm pb.AlarmType) {
-	c.t.Helper()
-	get(clientv3.RetryMaintenanceClient(c.client, c.client.ActiveConnection()).Alarm(c.t.Context(),
-		&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: member, Alarm: alarm}))(c.t)
+	c.T.Helper()
+	tc.Value(clientv3.RetryMaintenanceClient(c.client, c.client.ActiveConnection()).Alarm(c.T.Context(),
+		&pb.AlarmRequest{Action: pb.AlarmRequest_ACTIVATE, MemberID: member, Alarm: alarm}))(c.T)
 }
 
 // firstResponse describes what a watch of all keys receives first.
 func (c *cluster) firstResponse(rev int64) string {
-	resp := <-c.client.Watch(c.t.Context(), "", clientv3.WithPrefix(), clientv3.WithRev(rev))
+	resp := <-c.client.Watch(c.T.Context(), "", clientv3.WithPrefix(), clientv3.WithRev(rev))
 	if resp.CompactRevision != 0 {
 		return fmt.Sprint("compacted at ", resp.CompactRevision)
 	}
@@ -42,9 +39,7 @@ func eachCopy(t *testing.T, prepare func(source *cluster), test func(t *testing.
 		}
 		prepare(source.start())
 		writer.run("backup", "--endpoints", source.Endpoints()[0])
-		snapshot, stream := newRepository(t), get(source.client.Snapshot(t.Context()))(t)
-		defer stream.Close()
-		must(t, os.WriteFile(snapshot.location, get(io.ReadAll(stream))(t), 0o600))
+		snapshot := source.snapshot()
 		source.stop()
 		test(t, r, writer.bin != "")
 		test(t, snapshot, writer.bin != "")
@@ -56,7 +51,7 @@ func TestLastRevisionIsWholeOrCompacted(t *testing.T) {
 	const rev = 3
 	eachCopy(t, func(source *cluster) {
 		source.put("a", "1")
-		get(source.client.Txn(source.t.Context()).Then(clientv3.OpDelete("a"), clientv3.OpPut("b", "2")).Commit())(source.t)
+		tc.Value(source.client.Txn(source.T.Context()).Then(clientv3.OpDelete("a"), clientv3.OpPut("b", "2")).Commit())(source.T)
 	}, func(t *testing.T, r *repository, released bool) {
 		c := r.restore()
 		c.expect("b=2")
@@ -79,7 +74,7 @@ func TestLastRevisionIsWholeOrCompacted(t *testing.T) {
 func TestAlarmsAreNotRestored(t *testing.T) {
 	t.Parallel()
 	eachCopy(t, func(source *cluster) {
-		member := get(source.client.Put(source.t.Context(), "a", "1"))(source.t).Header.MemberId
+		member := tc.Value(source.client.Put(source.T.Context(), "a", "1"))(source.T).Header.MemberId
 		source.raiseAlarm(member, pb.AlarmType_NOSPACE)
 		source.raiseAlarm(member, pb.AlarmType_CORRUPT)
 	}, func(t *testing.T, r *repository, _ bool) {
@@ -93,13 +88,10 @@ func TestRecoveryDropsAlarmsOfRemovedMembers(t *testing.T) {
 	t.Parallel()
 	c, r := newBraid(t, 2).start(), newRepository(t)
 	c.put("a", "1")
-	c.raiseAlarm(get(c.client.Status(t.Context(), c.Endpoints()[1]))(t).Header.MemberId, pb.AlarmType_NOSPACE)
+	c.raiseAlarm(tc.Value(c.client.Status(t.Context(), c.Endpoints()[1]))(t).Header.MemberId, pb.AlarmType_NOSPACE)
 	c.stop()
 	for _, flag := range []string{"--to-backup=" + r.location, "--yes"} {
-		cmd := exec.CommandContext(t.Context(), get(etcdbin.Braid())(t), "recover", "--data-dir", c.Nodes[0].DataDir(), "--from", c.Nodes[1].DataDir(), flag)
-		if out, err := cmd.CombinedOutput(); err != nil {
-			t.Fatalf("%v: %s", err, out)
-		}
+		bounds.Run(t, c.Bin, "recover", "--data-dir", c.Nodes[0].DataDir(), "--from", c.Nodes[1].DataDir(), flag).Succeeds()
 	}
 	c.Nodes = c.Nodes[:1]
 	for _, c := range []*cluster{c.start(), r.restore()} {
@@ -110,12 +102,12 @@ func TestRecoveryDropsAlarmsOfRemovedMembers(t *testing.T) {
 
 func TestImportWithWALInTheDataDirectory(t *testing.T) {
 	t.Parallel()
-	c := newCluster(t, get(etcdbin.Etcd())(t), 1, "--backend-batch-interval=1h")
+	c := newCluster(t, tc.Etcd(t), 1, "--backend-batch-interval=1h")
 	n := c.Nodes[0]
 	n.Args = append(n.Args, "--wal-dir", filepath.Join(n.DataDir(), "wal"))
 	c.start().put("a", "only in the WAL")
 	c.stop()
-	n.Bin = get(etcdbin.Braid())(t)
+	n.Bin = tc.Braid(t)
 	c.start().put("b", "2")
 	c.stop()
 	c.start().expect("a=only in the WAL b=2")

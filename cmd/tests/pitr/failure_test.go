@@ -1,6 +1,7 @@
 package pitr
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -9,13 +10,13 @@ import (
 	"testing"
 	"time"
 
-	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 func objects(t *testing.T, r *repository, pattern string) []string {
 	t.Helper()
-	names := get(filepath.Glob(filepath.Join(r.location, pattern)))(t)
+	names := tc.Value(filepath.Glob(filepath.Join(r.location, pattern)))(t)
 	if len(names) == 0 {
 		t.Fatalf("no object matches %s", pattern)
 	}
@@ -34,7 +35,7 @@ func TestCompactedSource(t *testing.T) {
 	r.backup(source).await(before).kill()
 	lost := source.put("k", "lost")
 	after := source.put("k", "after")
-	get(source.client.Compact(t.Context(), after))(t)
+	tc.Value(source.client.Compact(t.Context(), after))(t)
 	b := r.backup(source).await(after)
 	b.awaitMetric("braid_backup_last_loss_timestamp_seconds", patience, func(v float64) bool { return v > 0 })
 	if ranges := r.list(); len(ranges) != 2 || !ranges[1].AfterHole || !strings.Contains(r.run("restore", "--list"), "(hole)") {
@@ -49,7 +50,7 @@ func TestCompactedSource(t *testing.T) {
 	source.stop()
 	lost = source.start().put("k", "lost")
 	after = source.put("k", "again")
-	get(source.client.Compact(t.Context(), after))(t)
+	tc.Value(source.client.Compact(t.Context(), after))(t)
 	b.signal(syscall.SIGCONT)
 	b.await(after)
 	r.refusesRestore("in the hole", toRevision(lost))
@@ -57,8 +58,8 @@ func TestCompactedSource(t *testing.T) {
 }
 
 func TestRestoredSource(t *testing.T) {
-	long(t)
-	for _, tc := range []struct {
+	tc.SkipIfShort(t)
+	for _, tt := range []struct {
 		name, flag string
 		writes     int
 		reason     string
@@ -67,26 +68,26 @@ func TestRestoredSource(t *testing.T) {
 		{"overtaken", "--keep-revision", 5, "has other changes than before"},
 		{"raised", "--mark-compacted", 1, "was raised"},
 	} {
-		t.Run(tc.name, func(t *testing.T) {
+		t.Run(tt.name, func(t *testing.T) {
 			source, r := newBraid(t, 1).start(), newRepository(t)
 			good := source.put("k", "good")
 			b := r.backup(source).await(good)
 			bad := source.put("k", "bad")
 			b.await(bad).signal(syscall.SIGSTOP)
 			source.wipe() // it comes back with the same cluster id
-			r.run("restore", toRevision(good), tc.flag, "--data-dir", source.Nodes[0].DataDir())
+			r.run("restore", toRevision(good), tt.flag, "--data-dir", source.Nodes[0].DataDir())
 			source.start()
 			want := "k=good"
-			for range tc.writes {
+			for range tt.writes {
 				source.put("n", "new")
 				want = "k=good n=new"
 			}
 			b.signal(syscall.SIGCONT)
-			b.exits(1, tc.reason)
-			r.refuses(tc.reason, "backup", continuous(source)...)
+			b.exits(1, tt.reason)
+			r.refuses(tt.reason, "backup", continuous(source)...)
 
 			b = r.backup(source, "--new-timeline")
-			eventually(t, patience, func() error {
+			bounds.Eventually(t, "a second timeline", func(context.Context) error {
 				if ranges := r.list(); len(ranges) != 2 || ranges[1].Timeline != 2 || ranges[1].AfterHole {
 					return fmt.Errorf("listed %+v", ranges)
 				}
@@ -96,7 +97,7 @@ func TestRestoredSource(t *testing.T) {
 			r.expect(want)
 			r.expect("k=bad", "--timeline=1")
 			r.expect("k=bad", toRevision(bad))
-			if tc.writes == 0 {
+			if tt.writes == 0 {
 				r.refusesRestore("several timelines", toRevision(good))
 			}
 			// The flag does nothing while the source continues.
@@ -110,7 +111,7 @@ func TestRestoredSource(t *testing.T) {
 
 // The source has the log's last revision, so only the gap behind it shows the restore.
 func TestSourceIsRaisedWithoutCompaction(t *testing.T) {
-	long(t)
+	tc.SkipIfShort(t)
 	source, r, oneOff := newBraid(t, 1).start(), newRepository(t), newRepository(t)
 	b := r.backup(source).await(source.put("k", "old"))
 	oneOff.run("backup", "--endpoints", source.Endpoints()[0])
@@ -126,7 +127,7 @@ func TestSourceIsRaisedWithoutCompaction(t *testing.T) {
 
 // A raised revision has no changes by which the backup could tell two restores apart.
 func TestSourceIsRestoredTwice(t *testing.T) {
-	long(t)
+	tc.SkipIfShort(t)
 	source, old, r := newBraid(t, 1).start(), newRepository(t), newRepository(t)
 	good := source.put("k", "good")
 	old.backup(source).await(good).await(source.put("k", "bad")).stop()
@@ -140,11 +141,11 @@ func TestSourceIsRestoredTwice(t *testing.T) {
 
 // Copies of a repository share their full backup and their positions.
 func TestCopiesThatDivergedRestoreDifferentStores(t *testing.T) {
-	long(t)
+	tc.SkipIfShort(t)
 	source, r, other := newBraid(t, 1).start(), newRepository(t), newRepository(t)
 	start := source.put("k", "start")
 	r.backup(source).await(start).stop()
-	must(t, os.CopyFS(other.location, os.DirFS(r.location)))
+	tc.Must(t, os.CopyFS(other.location, os.DirFS(r.location)))
 	var identities []string
 	for _, r := range []*repository{r, other} {
 		source.wipe()
@@ -153,7 +154,7 @@ func TestCopiesThatDivergedRestoreDifferentStores(t *testing.T) {
 		r.backup(source).await(source.put("k", "last")).stop()
 		dir := filepath.Join(t.TempDir(), "data")
 		r.run("restore", toRevision(start+1), "--data-dir", dir)
-		identities = append(identities, string(get(os.ReadFile(filepath.Join(dir, "restored.json")))(t)))
+		identities = append(identities, string(tc.Value(os.ReadFile(filepath.Join(dir, "restored.json")))(t)))
 	}
 	if identities[0] == identities[1] {
 		t.Errorf("members with different keys would accept each other: %s", identities[0])
@@ -161,8 +162,8 @@ func TestCopiesThatDivergedRestoreDifferentStores(t *testing.T) {
 }
 
 func TestBacklogOnEtcd(t *testing.T) {
-	long(t)
-	source, r, work := newCluster(t, get(etcdbin.Etcd())(t), 1, "--unsafe-no-fsync").start(), newRepository(t), t.TempDir()
+	tc.SkipIfShort(t)
+	source, r, work := newCluster(t, tc.Etcd(t), 1, "--unsafe-no-fsync").start(), newRepository(t), t.TempDir()
 	start := source.put("k", "0")
 	r.backup(source, "--work-dir", work).await(start).stop()
 	const backlog = 4000 // too long for a single watch (H11)
@@ -171,13 +172,13 @@ func TestBacklogOnEtcd(t *testing.T) {
 	}
 	r.backup(source, "--work-dir", work).await(start + backlog).stop()
 	r.expect("k=2500", toRevision(start+2500))
-	if left := get(os.ReadDir(work))(t); len(left) != 1 || !strings.HasPrefix(left[0].Name(), "braid-repository-") {
+	if left := tc.Value(os.ReadDir(work))(t); len(left) != 1 || !strings.HasPrefix(left[0].Name(), "braid-repository-") {
 		t.Errorf("the work directory has %v", left)
 	}
 }
 
 func TestSourceIsReplaced(t *testing.T) {
-	long(t)
+	tc.SkipIfShort(t)
 	source, r := newBraid(t, 1).start(), newRepository(t)
 	b := r.backup(source).await(source.put("k", "old"))
 	source.wipe()
@@ -221,21 +222,21 @@ func TestKeysAndDamage(t *testing.T) {
 	parts := objects(t, r, "log/*/*")
 	newest := parts[len(parts)-1]
 	for _, name := range append(objects(t, r, "full/*/*"), newest) {
-		data := get(os.ReadFile(name))(t)
-		must(t, os.Remove(name))
+		data := tc.Value(os.ReadFile(name))(t)
+		tc.Must(t, os.Remove(name))
 		r.refusesRestore(filepath.Base(name))
 		data[len(data)-1] ^= 1
-		must(t, os.WriteFile(name, data, 0o600))
+		tc.Must(t, os.WriteFile(name, data, 0o600))
 		r.refusesRestore(filepath.Base(name))
 		r.refuses(filepath.Base(name), "backup", "--verify")
 		data[len(data)-1] ^= 1
-		must(t, os.WriteFile(name, data, 0o600))
+		tc.Must(t, os.WriteFile(name, data, 0o600))
 	}
 
 	// A running backup notices the loss, and makes the newest state restorable again.
-	must(t, os.Remove(newest))
+	tc.Must(t, os.Remove(newest))
 	b = r.backup(source)
-	eventually(t, patience, func() error {
+	bounds.Eventually(t, "a second full backup", func(context.Context) error {
 		if ranges := r.list(); len(ranges[0].FullBackups) < 2 {
 			return fmt.Errorf("listed %+v", ranges)
 		}
@@ -245,18 +246,18 @@ func TestKeysAndDamage(t *testing.T) {
 	r.expect("a=1 b=2")
 
 	for _, name := range objects(t, r, "checkpoints/*") {
-		must(t, os.Remove(name))
+		tc.Must(t, os.Remove(name))
 	}
 	r.refusesRestore("has no checkpoint")
 	r.refuses("has no checkpoint", "backup", continuous(source)...)
 }
 
 func TestTimeWhileTheBackupWasStopped(t *testing.T) {
-	long(t)
+	tc.SkipIfShort(t)
 	source, r := newBraid(t, 1).start(), newRepository(t)
 	r.backup(source).await(source.put("k", "1")).stop()
 	source.put("k", "2")
-	must(t, proc.Wait(t.Context(), 5100*time.Millisecond)) // longer than a restore tolerates
+	tc.Must(t, proc.Wait(t.Context(), 5100*time.Millisecond)) // longer than a restore tolerates
 	unseen := time.Now()
 	r.backup(source).await(source.revision()).stop()
 	r.refusesRestore("is unknown", toTime(unseen))

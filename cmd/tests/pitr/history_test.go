@@ -1,6 +1,7 @@
 package pitr
 
 import (
+	"context"
 	"errors"
 	"flag"
 	"fmt"
@@ -11,9 +12,9 @@ import (
 	"testing"
 	"time"
 
-	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
 	"braid/cmd/tests/randomhistory"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var (
@@ -37,20 +38,20 @@ func TestRandomHistory(t *testing.T) {
 		testRandomHistory(t, newBraid(t, 1, "--region-split-keys="+randomhistory.SplitKeys).start())
 	})
 	t.Run("etcd", func(t *testing.T) {
-		long(t)
-		testRandomHistory(t, newCluster(t, get(etcdbin.Etcd())(t), 1).start())
+		tc.SkipIfShort(t)
+		testRandomHistory(t, newCluster(t, tc.Etcd(t), 1).start())
 	})
 }
 
 func testRandomHistory(t *testing.T, source *cluster) {
 	ctx, rng := t.Context(), rand.New(rand.NewPCG(*seed, 0))
-	must(t, randomhistory.EnableAuth(ctx, source.client))
+	tc.Must(t, randomhistory.EnableAuth(ctx, source.client))
 	g, r := randomhistory.New(source.client, *seed), newRepository(t)
 	phases, points := *phases, *points
 	if g.NoLarge = testing.Short(); testing.Short() {
 		phases, points = 1, 1
 	}
-	must(t, g.Run(ctx, 30))
+	tc.Must(t, g.Run(ctx, 30))
 	b := r.backup(source, "--full-interval=2s").await(source.revision())
 	oldest := fmt.Sprint("--from-full=", r.list()[0].FromRevision)
 	g.CompactLimit = func() int64 {
@@ -62,25 +63,25 @@ func testRandomHistory(t *testing.T, source *cluster) {
 	for phase := range phases {
 		g.NoCompaction = phase%2 == 0
 		cut := rng.IntN(randomhistory.DeckSize)
-		must(t, g.Run(ctx, cut))
+		tc.Must(t, g.Run(ctx, cut))
 		b.kill()
 		g.NoCompaction = true
-		must(t, g.Run(ctx, 5))
+		tc.Must(t, g.Run(ctx, 5))
 		g.NoCompaction = phase%2 == 0
 		b = r.backup(source, "--full-interval=2s")
-		must(t, g.Run(ctx, randomhistory.DeckSize-cut))
-		must(t, g.Settle(ctx))
+		tc.Must(t, g.Run(ctx, randomhistory.DeckSize-cut))
+		tc.Must(t, g.Settle(ctx))
 		want := source.record()
 		b.await(want.Revision)
 		// Leases and users are polled, so they may arrive later. The keys must be right at once.
 		// A new full backup can have them before the log does.
 		for _, base := range [][]string{{oldest}, nil} {
-			eventually(t, patience, func() error {
+			bounds.Eventually(t, "the leases and users", func(context.Context) error {
 				c := newBraid(t, 1)
 				defer c.wipe()
 				out := r.run("restore", append(base, toRevision(want.Revision), "--accept-unknown-users", "--data-dir", c.Nodes[0].DataDir())...)
 				got := c.start().record()
-				if must(t, randomhistory.DiffAt(want, want.Revision, got, got.Revision)); strings.Contains(out, "the users at the target") {
+				if tc.Must(t, randomhistory.DiffAt(want, want.Revision, got, got.Revision)); strings.Contains(out, "the users at the target") {
 					return errors.New(out)
 				}
 				return randomhistory.DiffLeasesAndAuth(want, got)
@@ -98,13 +99,13 @@ func testRandomHistory(t *testing.T, source *cluster) {
 	}
 	for _, want := range recordings {
 		revisions, err := compareHistory(r, want, oldest)
-		must(t, err)
+		tc.Must(t, err)
 		known := slices.DeleteFunc(slices.Sorted(maps.Keys(want.Ranges)), func(rev int64) bool { return rev < ranges[0].FromRevision })
 		for range points {
 			rev := known[rng.IntN(len(known))]
 			c := r.restore(toRevision(rev))
 			got := c.record()
-			if must(t, randomhistory.DiffAt(want, rev, got, got.Revision)); got.Revision < want.Revision+1e9 || got.Oldest != got.Revision {
+			if tc.Must(t, randomhistory.DiffAt(want, rev, got, got.Revision)); got.Revision < want.Revision+1e9 || got.Oldest != got.Revision {
 				t.Errorf("revision %d was restored as %d, compacted at %d", rev, got.Revision, got.Oldest)
 			}
 			c.wipe()
@@ -114,7 +115,7 @@ func testRandomHistory(t *testing.T, source *cluster) {
 }
 
 func TestSourceIsKilled(t *testing.T) {
-	long(t)
+	tc.SkipIfShort(t)
 	ctx, rng := t.Context(), rand.New(rand.NewPCG(*seed, 0))
 	source, r := newBraid(t, 3, "--region-split-keys="+randomhistory.SplitKeys).start(), newRepository(t)
 	b := r.backup(source, "--full-interval=3s").await(1)
@@ -123,18 +124,16 @@ func TestSourceIsKilled(t *testing.T) {
 	for _, victims := range [][]*proc.Node{source.Nodes[:1], source.Nodes[1:2], source.Nodes} {
 		done := make(chan error, 1)
 		go func() { done <- g.Run(ctx, 60) }()
-		must(t, proc.Wait(ctx, time.Duration(rng.IntN(300))*time.Millisecond))
+		tc.Must(t, proc.Wait(ctx, time.Duration(rng.IntN(300))*time.Millisecond))
 		down := &proc.Cluster{Nodes: victims}
-		must(t, down.Kill())
-		must(t, down.Start(ctx))
-		must(t, <-done)
+		tc.Must(t, down.Kill())
+		tc.Must(t, down.Start(ctx))
+		tc.Must(t, <-done)
 	}
-	must(t, g.Settle(ctx))
+	tc.Must(t, g.Settle(ctx))
 	b.await(source.revision())
-	one := get(randomhistory.Store{Endpoints: source.Endpoints()[:1]}.Dial(ctx))(t)
-	defer one.Close()
-	want := get(randomhistory.RecordKeys(ctx, one))(t)
+	want := tc.Value(randomhistory.RecordKeys(ctx, source.Dial(source.Nodes[0])))(t)
 	revisions, err := compareHistory(r, want, "--from-full=1")
-	must(t, err)
+	tc.Must(t, err)
 	t.Logf("%d revisions are equal", revisions)
 }

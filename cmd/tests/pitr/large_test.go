@@ -2,7 +2,6 @@ package pitr
 
 import (
 	"flag"
-	"fmt"
 	"math/rand/v2"
 	"strconv"
 	"strings"
@@ -13,34 +12,14 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
-	"braid/cmd/tests/etcdbin"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var backlogValue = flag.Int("pitr.value", 16<<10, "bytes of each value in the measured backlog")
 
-const bulkOps = 5000
-
-// slowRequests lengthens etcd's request timeout, which a large deletion exceeds on a busy machine.
-const slowRequests = "--election-timeout=30000"
-
-var bulkTransactions = fmt.Sprint("--max-txn-ops=", bulkOps)
-
-// putMany writes a multiple of bulkOps keys, and returns the last revision.
-func (c *cluster) putMany(prefix string, keys int) (rev int64) {
-	c.t.Helper()
-	for first := 0; first < keys; first += bulkOps {
-		ops := make([]clientv3.Op, bulkOps)
-		for i := range ops {
-			ops[i] = clientv3.OpPut(fmt.Sprintf("%s%020d", prefix, first+i), "v")
-		}
-		rev = get(c.client.Txn(c.t.Context()).Then(ops...).Commit())(c.t).Header.Revision
-	}
-	return rev
-}
-
 func (c *cluster) deletePrefix(prefix string) int64 {
-	c.t.Helper()
-	return get(c.client.Delete(c.t.Context(), prefix, clientv3.WithPrefix()))(c.t).Header.Revision
+	c.T.Helper()
+	return tc.Value(c.client.Delete(c.T.Context(), prefix, clientv3.WithPrefix()))(c.T).Header.Revision
 }
 
 func (r *repository) expectNoHole() {
@@ -52,24 +31,24 @@ func (r *repository) expectNoHole() {
 
 // Asked for fragments, etcd would need minutes for each watch of the deletion.
 func TestLargeDeletionOnEtcd(t *testing.T) {
-	source, r := newCluster(t, get(etcdbin.Etcd())(t), 1, bulkTransactions, slowRequests).start(), newRepository(t)
+	source, r := newCluster(t, tc.Etcd(t), 1, tc.LargeTransactions, tc.SlowRequests).start(), newRepository(t)
 	b := r.backup(source).await(source.put("k", "1"))
-	b.await(source.putMany("/deleted/", 100_000))
-	before := source.cpu()
+	b.await(source.PutMany("/deleted/", 100_000))
+	before := source.CPU()
 	b.await(source.deletePrefix("/deleted/")).stop()
 	r.backup(source).await(source.put("k", "2")).stop()
-	t.Logf("etcd used %v of CPU for the keys, and %v for the deletion and a restart of the backup", before, source.cpu()-before)
+	t.Logf("etcd used %v of CPU for the keys, and %v for the deletion and a restart of the backup", before, source.CPU()-before)
 	r.expectNoHole()
 	r.expect("k=2")
 }
 
 func TestCompactionAfterLargeDeletion(t *testing.T) {
-	source, r := newBraid(t, 1, bulkTransactions).start(), newRepository(t)
-	source.putMany("/deleted/", 30_000)
+	source, r := newBraid(t, 1, tc.LargeTransactions).start(), newRepository(t)
+	source.PutMany("/deleted/", 30_000)
 	b := r.backup(source).await(source.put("k", "1"))
 	b.signal(syscall.SIGSTOP) // so that the compaction always comes first
 	deleted := source.deletePrefix("/deleted/")
-	get(source.client.Compact(t.Context(), source.put("k", "2")))(t)
+	tc.Value(source.client.Compact(t.Context(), source.put("k", "2")))(t)
 	b.signal(syscall.SIGCONT)
 	b.await(source.put("k", "3")).stop()
 	r.expectNoHole()
@@ -77,8 +56,8 @@ func TestCompactionAfterLargeDeletion(t *testing.T) {
 }
 
 // readBacklog lets a backup read a backlog of large values on etcd, and returns its peak memory in MiB.
-func readBacklog(t *testing.T, r *repository, mib, valueBytes int) int {
-	source := newCluster(t, get(etcdbin.Etcd())(t), 1, "--quota-backend-bytes=68719476736", "--unsafe-no-fsync", slowRequests).start()
+func readBacklog(t *testing.T, r *repository, mib, valueBytes int) int64 {
+	source := newCluster(t, tc.Etcd(t), 1, "--quota-backend-bytes=68719476736", "--unsafe-no-fsync", tc.SlowRequests).start()
 	defer source.wipe()
 	r.backup(source).await(source.put("k", "first")).stop()
 	random := rand.NewChaCha8([32]byte{})
@@ -88,11 +67,11 @@ func readBacklog(t *testing.T, r *repository, mib, valueBytes int) int {
 		value := randomValue(random, valueBytes)
 		group.Go(func() error { _, err := source.client.Put(ctx, "k", value); return err })
 	}
-	must(t, group.Wait())
+	tc.Must(t, group.Wait())
 	last := source.put("k", "last")
 	b := r.backup(source)
 	b.awaitMetric("braid_backup_revision", patience*time.Duration(1+mib/32), func(v float64) bool { return v >= float64(last) })
-	peak := peakMiB(b.cmd.Process.Pid)
+	peak := b.PeakRSS() >> 20
 	b.stop()
 	r.expectNoHole()
 	return peak
@@ -108,6 +87,6 @@ func TestBacklogOfLargeValues(t *testing.T) {
 func TestMeasureBacklog(t *testing.T) {
 	open := measured(t)
 	for size := range strings.SplitSeq(*sizes, ",") {
-		t.Logf("a backlog of %s MiB: peak memory %d MiB", size, readBacklog(t, open(), get(strconv.Atoi(size))(t), *backlogValue))
+		t.Logf("a backlog of %s MiB: peak memory %d MiB", size, readBacklog(t, open(), tc.Value(strconv.Atoi(size))(t), *backlogValue))
 	}
 }

@@ -1,13 +1,11 @@
 package pitr
 
 import (
-	"bytes"
 	"context"
 	"flag"
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"regexp"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,6 +18,7 @@ import (
 
 	"braid/cmd/tests/proc"
 	"braid/cmd/tests/s3server"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // The measurements print figures, and fail only if something does not work.
@@ -99,13 +98,6 @@ func (w *writes) lag(stored int64) time.Duration {
 	return 0
 }
 
-func (c *cluster) cpu() (total time.Duration) {
-	for _, n := range c.Nodes {
-		total += get(n.CPU())(c.t)
-	}
-	return total
-}
-
 func TestMeasureLagAndCPU(t *testing.T) {
 	open := measured(t)
 	var ratios []float64
@@ -118,21 +110,21 @@ func TestMeasureLagAndCPU(t *testing.T) {
 			b = open().backup(source, defaultInterval).await(1)
 			defer b.stop()
 		}
-		cpu, began, done := source.cpu(), time.Now(), make(chan error, 1)
+		cpu, began, done := source.CPU(), time.Now(), make(chan error, 1)
 		go func() { done <- w.load(t.Context(), source.client) }()
 		var lag time.Duration
 		var age float64
 		for len(done) == 0 {
-			if must(t, proc.Wait(t.Context(), 100*time.Millisecond)); b != nil {
-				lag = max(lag, w.lag(int64(get(b.metric("braid_backup_revision"))(t))))
-				age = max(age, get(b.metric("braid_backup_age_seconds"))(t))
+			if tc.Must(t, proc.Wait(t.Context(), 100*time.Millisecond)); b != nil {
+				lag = max(lag, w.lag(int64(tc.Value(tc.Metric(t.Context(), b.url, "braid_backup_revision"))(t))))
+				age = max(age, tc.Value(tc.Metric(t.Context(), b.url, "braid_backup_age_seconds"))(t))
 			}
 		}
-		must(t, <-done)
-		perWrite := (source.cpu() - cpu) / time.Duration(len(w.acked))
+		tc.Must(t, <-done)
+		perWrite := (source.CPU() - cpu) / time.Duration(len(w.acked))
 		text := fmt.Sprintf("%.0f writes/s, %v of server CPU per write", float64(len(w.acked))/time.Since(began).Seconds(), perWrite)
 		if worst = max(worst, lag); b != nil {
-			text += fmt.Sprintf("; with the backup: highest lag %v, highest age %.2fs, its own CPU %.2fs", lag.Round(time.Millisecond), age, get(b.metric("process_cpu_seconds_total"))(t))
+			text += fmt.Sprintf("; with the backup: highest lag %v, highest age %.2fs, its own CPU %.2fs", lag.Round(time.Millisecond), age, tc.Value(tc.Metric(t.Context(), b.url, "process_cpu_seconds_total"))(t))
 		}
 		t.Log(text)
 		return perWrite
@@ -149,28 +141,16 @@ func TestMeasureLagAndCPU(t *testing.T) {
 		worst.Round(time.Millisecond), (ratios[len(ratios)/2]+ratios[(len(ratios)-1)/2])/2, ratios)
 }
 
-var highWater = regexp.MustCompile(`VmHWM:\s*(\d+) kB`)
-
-// peakMiB returns 0 for a process that has ended. The peak in its exit status would include this process's memory.
-func peakMiB(pid int) int {
-	status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", pid))
-	if match := highWater.FindSubmatch(status); match != nil {
-		kiB, _ := strconv.Atoi(string(match[1])) // digits
-		return kiB >> 10
-	}
-	return 0
-}
-
 // Half of the data is in the full backup and half in the log, in no key order. Every key has a lease.
 func TestMeasureMemory(t *testing.T) {
 	open := measured(t)
 	const valueBytes, keysPerTxn, forever = 1 << 10, 128, 24 * time.Hour
 	for size := range strings.SplitSeq(*sizes, ",") {
-		keys := get(strconv.Atoi(size))(t) << 20 / valueBytes
+		keys := tc.Value(strconv.Atoi(size))(t) << 20 / valueBytes
 		source, r := newBraid(t, 1).start(), open()
 		var leases [100]clientv3.LeaseID
 		for i := range leases {
-			leases[i] = get(source.client.Grant(t.Context(), int64(forever.Seconds())))(t).ID
+			leases[i] = tc.Value(source.client.Grant(t.Context(), int64(forever.Seconds())))(t).ID
 		}
 		random := rand.NewChaCha8([32]byte{})
 		fillHalf := func() {
@@ -186,7 +166,7 @@ func TestMeasureMemory(t *testing.T) {
 					return err
 				})
 			}
-			must(t, group.Wait())
+			tc.Must(t, group.Wait())
 		}
 		fillHalf()
 		b := r.backup(source, defaultInterval)
@@ -195,29 +175,19 @@ func TestMeasureMemory(t *testing.T) {
 			b.awaitMetric("braid_backup_revision", forever, func(v float64) bool { return v >= float64(rev) })
 		}
 		catchUp()
-		afterFull := peakMiB(b.cmd.Process.Pid)
+		afterFull := b.PeakRSS() >> 20
 		fillHalf()
 		catchUp()
-		t.Logf("%s MiB: the backup's peak is %d MiB after the full backup, and %d MiB after the log", size, afterFull, peakMiB(b.cmd.Process.Pid))
+		t.Logf("%s MiB: the backup's peak is %d MiB after the full backup, and %d MiB after the log", size, afterFull, b.PeakRSS()>>20)
 		b.stop()
 		source.wipe()
 
-		cmd, done, peak := r.command("restore", "--data-dir", source.Nodes[0].DataDir()), make(chan error, 1), 0
-		var out bytes.Buffer
-		cmd.Stdout, cmd.Stderr = &out, &out
-		began := time.Now()
-		must(t, cmd.Start())
-		go func() { done <- cmd.Wait() }()
-		for len(done) == 0 {
-			peak = max(peak, peakMiB(cmd.Process.Pid))
-			must(t, proc.Wait(t.Context(), 20*time.Millisecond))
-		}
-		if err := <-done; err != nil || !strings.Contains(out.String(), fmt.Sprintf("with %d keys", keys)) {
-			t.Fatalf("restore of %d keys: %v\n%s", keys, err, &out)
-		}
+		began, cmd := time.Now(), r.command("restore", "--data-dir", source.Nodes[0].DataDir())
+		peak := cmd.WaitForPeakRSS() >> 20
+		cmd.Succeeds(fmt.Sprintf("with %d keys", keys))
 		t.Logf("%s MiB: the restore's peak is %d MiB, and it took %v", size, peak, time.Since(began).Round(time.Millisecond))
 		if source.wipe(); !*useS3 {
-			must(t, os.RemoveAll(r.location))
+			tc.Must(t, os.RemoveAll(r.location))
 		}
 	}
 }

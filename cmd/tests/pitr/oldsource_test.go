@@ -10,6 +10,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // oldEtcd reports a version, and fails the test if it is polled.
@@ -35,7 +37,7 @@ func (e *oldEtcd) AuthStatus(context.Context, *pb.AuthStatusRequest) (*pb.AuthSt
 }
 
 func serveOldEtcd(t *testing.T, version string) string {
-	e, listener, server := &oldEtcd{t: t, version: version}, get(net.Listen("tcp", "127.0.0.1:0"))(t), grpc.NewServer(grpc.WaitForHandlers(true))
+	e, listener, server := &oldEtcd{t: t, version: version}, tc.Value(net.Listen("tcp", "127.0.0.1:0"))(t), grpc.NewServer(grpc.WaitForHandlers(true))
 	pb.RegisterKVServer(server, e)
 	pb.RegisterMaintenanceServer(server, e)
 	pb.RegisterAuthServer(server, e)
@@ -49,9 +51,9 @@ func TestOldEtcdIsRefused(t *testing.T) {
 	const want = "it runs etcd 3.5.4: the source must run etcd 3.5.8 or later"
 	t.Run("standby", func(t *testing.T) {
 		standby := newBraid(t, 1, "--standby-of="+endpoints).Nodes[0]
-		must(t, standby.Launch())
-		eventually(t, patience, func() error {
-			if log := string(get(os.ReadFile(standby.LogPath()))(t)); !strings.Contains(log, want) {
+		tc.Must(t, standby.Launch())
+		bounds.Eventually(t, "the refusal", func(context.Context) error {
+			if log := string(tc.Value(os.ReadFile(standby.LogPath()))(t)); !strings.Contains(log, want) {
 				return errors.New("the log lacks the refusal:\n" + standby.LogTail())
 			}
 			return nil

@@ -1,6 +1,7 @@
 package pitr
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"os"
@@ -10,23 +11,25 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 func TestToTime(t *testing.T) {
 	ctx := t.Context()
 	source, r := newBraid(t, 1).start(), newRepository(t)
-	get(source.client.UserAdd(ctx, "alice", "password"))(t)
+	tc.Value(source.client.UserAdd(ctx, "alice", "password"))(t)
 	b := r.backup(source).await(source.put("k", "1"))
 	first := b.awaitNow()
 	// A change of users has no revision.
-	get(source.client.UserDelete(ctx, "alice"))(t)
+	tc.Value(source.client.UserDelete(ctx, "alice"))(t)
 	users := func(args ...string) []string {
 		c := r.restore(args...)
 		defer c.wipe()
 		c.expect("k=1")
-		return get(c.client.UserList(ctx))(t).Users
+		return tc.Value(c.client.UserList(ctx))(t).Users
 	}
-	eventually(t, patience, func() error {
+	bounds.Eventually(t, "the user's deletion", func(context.Context) error {
 		if got := users(toTime(b.awaitNow())); len(got) > 0 {
 			return fmt.Errorf("restored the users %q", got)
 		}
@@ -42,7 +45,7 @@ func TestToTime(t *testing.T) {
 	id := func(target string) (record struct{ ID uint64 }) {
 		dir := filepath.Join(t.TempDir(), "data")
 		r.run("restore", target, "--data-dir", dir)
-		must(t, json.Unmarshal(get(os.ReadFile(filepath.Join(dir, "restored.json")))(t), &record))
+		tc.Must(t, json.Unmarshal(tc.Value(os.ReadFile(filepath.Join(dir, "restored.json")))(t), &record))
 		return record
 	}
 	if id(toTime(first)) == id(toRevision(2)) {
@@ -56,7 +59,7 @@ func TestRevisionOfTheFullBackupIsWhole(t *testing.T) {
 	ctx := t.Context()
 	source, r := newBraid(t, 1, "--region-split-keys=b").start(), newRepository(t)
 	source.put("b", "old")
-	rev := get(source.client.Txn(ctx).Then(clientv3.OpPut("c", "1"), clientv3.OpDelete("b"), clientv3.OpPut("a", "2")).Commit())(t).Header.Revision
+	rev := tc.Value(source.client.Txn(ctx).Then(clientv3.OpPut("c", "1"), clientv3.OpDelete("b"), clientv3.OpPut("a", "2")).Commit())(t).Header.Revision
 	r.backup(source).await(rev).stop()
 	c := r.restore("--keep-revision")
 	var got []string
@@ -69,10 +72,10 @@ func TestRevisionOfTheFullBackupIsWhole(t *testing.T) {
 }
 
 func TestLeases(t *testing.T) {
-	long(t)
+	tc.SkipIfShort(t)
 	ctx := t.Context()
 	source, r := newBraid(t, 1, "--region-split-keys=c,f").start(), newRepository(t)
-	grant := func(ttl int64) clientv3.LeaseID { return get(source.client.Grant(ctx, ttl))(t).ID }
+	grant := func(ttl int64) clientv3.LeaseID { return tc.Value(source.client.Grant(ctx, ttl))(t).ID }
 	old, revoked := grant(1000), grant(2000)
 	for _, key := range []string{"a", "d", "g"} {
 		source.put(key, "old", clientv3.WithLease(old))
@@ -82,12 +85,12 @@ func TestLeases(t *testing.T) {
 
 	// While the backup is stopped, one lease ends, one begins, and one does both.
 	fresh, unlisted := grant(3000), grant(4000)
-	get(source.client.Revoke(ctx, revoked))(t)
+	tc.Value(source.client.Revoke(ctx, revoked))(t)
 	source.put("d", "fresh", clientv3.WithLease(fresh))
 	source.put("g", "free")
 	source.put("h", "old", clientv3.WithLease(old))
 	target := source.put("u", "unlisted", clientv3.WithLease(unlisted))
-	get(source.client.Revoke(ctx, unlisted))(t)
+	tc.Value(source.client.Revoke(ctx, unlisted))(t)
 	r.backup(source).await(source.revision()).stop()
 
 	for _, args := range [][]string{nil, {"--keep-revision"}} {
@@ -101,10 +104,10 @@ func TestLeases(t *testing.T) {
 			ttl  int64
 			left string
 		}{{unlisted, 60, "a=old d=fresh g=free h=old"}, {old, 1000, "d=fresh g=free"}, {fresh, 3000, "g=free"}} {
-			if ttl := get(c.client.TimeToLive(ctx, step.id))(t).GrantedTTL; ttl != step.ttl {
+			if ttl := tc.Value(c.client.TimeToLive(ctx, step.id))(t).GrantedTTL; ttl != step.ttl {
 				t.Errorf("a lease has TTL %d, want %d", ttl, step.ttl)
 			}
-			get(c.client.Revoke(ctx, step.id))(t)
+			tc.Value(c.client.Revoke(ctx, step.id))(t)
 			c.expect(step.left)
 		}
 		c.wipe()
@@ -113,10 +116,10 @@ func TestLeases(t *testing.T) {
 
 // The repository gets more revisions and full backups between the members' restores.
 func TestMembersAgreeWhileTheRepositoryGrows(t *testing.T) {
-	long(t)
+	tc.SkipIfShort(t)
 	ctx := t.Context()
 	source, r := newBraid(t, 1, "--region-split-keys=c,e,g").start(), newRepository(t)
-	lease := get(source.client.Grant(ctx, 1000))(t).ID
+	lease := tc.Value(source.client.Grant(ctx, 1000))(t).ID
 	b := r.backup(source, "--full-interval=1s").await(source.put("a", "1", clientv3.WithLease(lease)))
 	for _, key := range []string{"d", "f", "h", "z"} {
 		source.put(key, "1", clientv3.WithLease(lease))
@@ -124,7 +127,7 @@ func TestMembersAgreeWhileTheRepositoryGrows(t *testing.T) {
 	target := source.put("d", "2")
 	b.await(source.put("later", ""))
 
-	for _, tc := range []struct {
+	for _, tt := range []struct {
 		size        int
 		flags, node []string
 		output      string
@@ -132,19 +135,19 @@ func TestMembersAgreeWhileTheRepositoryGrows(t *testing.T) {
 		{4, []string{"--region-replicas=3", "--region-split-keys=y"}, nil, "of 5 ranges"},
 		{3, []string{"--single-group", "--keep-revision"}, []string{"--single-group"}, "with 5 keys"},
 	} {
-		c := newBraid(t, tc.size, tc.node...)
+		c := newBraid(t, tt.size, tt.node...)
 		r.refusesRestore("all members need the same target", "--name=n1", "--initial-cluster="+c.Nodes[0].InitialCluster)
 		point := []string{toRevision(target)}
 		for i, n := range c.Nodes {
-			out := r.run("restore", append(append(point, tc.flags...), "--data-dir", n.DataDir(), "--name", n.Name, "--initial-cluster", n.InitialCluster)...)
-			if !strings.Contains(out, tc.output) {
+			out := r.run("restore", append(append(point, tt.flags...), "--data-dir", n.DataDir(), "--name", n.Name, "--initial-cluster", n.InitialCluster)...)
+			if !strings.Contains(out, tt.output) {
 				t.Errorf("the restore printed %q", out)
 			}
 			if i == 1 {
 				point = strings.Fields(regexp.MustCompile(`pass: (.*)`).FindStringSubmatch(out)[1])
 			}
 			rev := source.put("later", n.Name)
-			eventually(t, patience, func() error {
+			bounds.Eventually(t, "a new full backup", func(context.Context) error {
 				if fulls := r.list()[0].FullBackups; fulls[len(fulls)-1].Revision < rev {
 					return fmt.Errorf("no full backup of revision %d", rev)
 				}
@@ -154,12 +157,12 @@ func TestMembersAgreeWhileTheRepositoryGrows(t *testing.T) {
 		c.start().expect("a=1 d=2 f=1 h=1 z=1")
 		hashes := map[uint32]bool{}
 		for _, endpoint := range c.Endpoints() {
-			hashes[get(c.client.HashKV(ctx, endpoint, 0))(t).Hash] = true
+			hashes[tc.Value(c.client.HashKV(ctx, endpoint, 0))(t).Hash] = true
 		}
 		if len(hashes) != 1 {
 			t.Errorf("the members have the hashes %v", hashes)
 		}
-		get(c.client.Revoke(ctx, lease))(t)
+		tc.Value(c.client.Revoke(ctx, lease))(t)
 		c.expect("d=2")
 		c.wipe()
 	}
@@ -170,7 +173,7 @@ func TestRetention(t *testing.T) {
 	first := source.put("k", "old")
 	b := r.backup(source, "--full-interval=1s", "--retention=2s").await(first)
 	var rev int64
-	eventually(t, patience, func() error {
+	bounds.Eventually(t, "the retention", func(context.Context) error {
 		rev = source.put("k", "new")
 		if fulls := len(objects(t, r, "full/*")); r.list()[0].FromRevision < first+20 || fulls > 5 {
 			return fmt.Errorf("%d full backups are stored: %+v", fulls, r.list())

@@ -1,6 +1,7 @@
 package pitr
 
 import (
+	"context"
 	"crypto/rand"
 	"fmt"
 	mathrand "math/rand/v2"
@@ -10,10 +11,11 @@ import (
 
 	"braid/cmd/tests/randomhistory"
 	"braid/cmd/tests/s3server"
+	tc "braid/cmd/tests/testcluster"
 )
 
 func TestS3(t *testing.T) {
-	long(t)
+	tc.SkipIfShort(t)
 	server := s3server.Start(t)
 	open := func(t *testing.T, prefix string) (*repository, *s3server.Proxy) {
 		proxy := server.Proxy(t)
@@ -39,14 +41,14 @@ func TestS3(t *testing.T) {
 		g := randomhistory.New(source.client, *seed)
 		g.NoCompaction, g.NoAuth = true, true
 		for range 40 {
-			must(t, g.Run(t.Context(), 3))
+			tc.Must(t, g.Run(t.Context(), 3))
 			b.await(source.revision())
 		}
-		must(t, g.Settle(t.Context()))
-		want := get(randomhistory.RecordKeys(t.Context(), source.client))(t)
+		tc.Must(t, g.Settle(t.Context()))
+		want := tc.Value(randomhistory.RecordKeys(t.Context(), source.client))(t)
 		b.await(want.Revision)
 		revisions, err := compareHistory(r, want, "--from-full=1")
-		must(t, err)
+		tc.Must(t, err)
 		proxy.SetRule(nil)
 		r.run("backup", "--verify")
 		t.Logf("%d revisions are equal after %d broken requests", revisions, broken)
@@ -61,12 +63,12 @@ func TestS3(t *testing.T) {
 		b.awaitMetric(storeFailures, patience, func(n float64) bool { return n > 0 })
 		during, value := source.put("k", "during"), make([]byte, 1<<20)
 		for range 30 {
-			get(rand.Read(value))(t)
+			tc.Value(rand.Read(value))(t)
 			source.put("k", string(value))
 		}
 		b.awaitMetric("braid_backup_spool_bytes", patience, func(n float64) bool { return n >= 30<<20 })
 		end := source.put("k", "after")
-		get(source.client.Compact(t.Context(), end))(t)
+		tc.Value(source.client.Compact(t.Context(), end))(t)
 		b.awaitMetric("braid_backup_age_seconds", patience, func(age float64) bool { return age > 1 })
 		proxy.Set(s3server.Pass)
 		b.await(end)
@@ -74,7 +76,7 @@ func TestS3(t *testing.T) {
 		r.expect("k=after")
 		r.run("backup", "--verify")
 
-		must(t, server.Restart())
+		tc.Must(t, server.Restart())
 		b.await(source.put("k", "restarted")).stop()
 		r.expect("k=restarted")
 	})
@@ -101,23 +103,23 @@ func TestS3(t *testing.T) {
 		// Leftovers of an earlier writer, which sort before the live parts and fill more than a page.
 		const leftovers = "paged/log/000000000000-000000000"
 		for i := range 1100 {
-			must(t, server.Put(fmt.Sprintf("%s/000000000000-%012d", leftovers, i), []byte("left over")))
+			tc.Must(t, server.Put(fmt.Sprintf("%s/000000000000-%012d", leftovers, i), []byte("left over")))
 		}
 		b = r.backup(source).await(rev)
-		eventually(t, patience, func() error {
-			if left := get(server.List(leftovers))(t); len(left) > 0 {
+		bounds.Eventually(t, "the sweep", func(context.Context) error {
+			if left := tc.Value(server.List(leftovers))(t); len(left) > 0 {
 				return fmt.Errorf("%d leftovers remain", len(left))
 			}
 			return nil
 		})
 		second := r.backup(source)
 		b.exits(1, "another process has taken over")
-		if second.await(rev).stop(); strings.Contains(b.log(), "damaged") {
+		if second.await(rev).stop(); strings.Contains(b.Output(), "damaged") {
 			t.Error("the sweep missed live objects")
 		}
 		r.expect("k=2")
-		parts := get(server.List("paged/log"))(t)
-		must(t, server.Delete(parts[len(parts)-1]))
+		parts := tc.Value(server.List("paged/log"))(t)
+		tc.Must(t, server.Delete(parts[len(parts)-1]))
 		r.refusesRestore("is missing")
 	})
 
@@ -125,14 +127,14 @@ func TestS3(t *testing.T) {
 		r, _ := open(t, "emptied")
 		source, work := newBraid(t, 1).start(), "--work-dir="+t.TempDir()
 		b := r.backup(source, work).await(source.put("k", "1"))
-		eventually(t, patience, func() error {
-			left := get(server.List("emptied"))(t)
+		bounds.Eventually(t, "emptying the bucket", func(context.Context) error {
+			left := tc.Value(server.List("emptied"))(t)
 			for _, key := range left {
 				if err := server.Delete(key); err != nil {
 					return err
 				}
 			}
-			if len(left) > 0 || !strings.Contains(b.log(), "the repository has disappeared") {
+			if len(left) > 0 || !strings.Contains(b.Output(), "the repository has disappeared") {
 				return fmt.Errorf("the backup still writes: %q", left)
 			}
 			return nil

@@ -1,6 +1,7 @@
 package pitr
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -15,6 +16,7 @@ import (
 
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/randomhistory"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // restoreWith is restore, and expects a message. An empty one expects no warning about users or leases.
@@ -30,12 +32,11 @@ func (r *repository) restoreWith(message string, args ...string) *cluster {
 
 // expectAnonymous checks whether a client without credentials can read, and wipes the cluster.
 func (c *cluster) expectAnonymous(admitted bool) {
-	c.t.Helper()
+	c.T.Helper()
 	defer c.wipe()
-	client := get(clientv3.New(clientv3.Config{Endpoints: c.Endpoints()}))(c.t)
-	defer client.Close()
-	if _, err := client.Get(c.t.Context(), "secret"); admitted && err != nil || !admitted && !errors.Is(err, rpctypes.ErrUserEmpty) {
-		c.t.Errorf("an anonymous read returned %v; want it admitted: %t", err, admitted)
+	client := tc.Dial(c.T, clientv3.Config{Endpoints: c.Endpoints()})
+	if _, err := client.Get(c.T.Context(), "secret"); admitted && err != nil || !admitted && !errors.Is(err, rpctypes.ErrUserEmpty) {
+		c.T.Errorf("an anonymous read returned %v; want it admitted: %t", err, admitted)
 	}
 }
 
@@ -47,7 +48,7 @@ func eachWriter(t *testing.T, test func(t *testing.T, writer, r *repository)) {
 			r := newRepository(t)
 			writer := *r
 			if name == "released" {
-				writer.bin = get(get(etcdbin.Releases())(t)[firstWithRepositories].Binary())(t)
+				writer.bin = tc.Value(tc.Value(etcdbin.Releases())(t)[firstWithRepositories].Binary())(t)
 			}
 			test(t, &writer, r)
 		})
@@ -59,17 +60,17 @@ func eachWriter(t *testing.T, test func(t *testing.T, writer, r *repository)) {
 func lockOut(source *cluster, r *repository) int64 {
 	t := r.t
 	b := r.backup(source, "--user=root:wrong").await(source.put("public", "1"))
-	must(t, randomhistory.EnableAuth(t.Context(), source.client))
+	tc.Must(t, randomhistory.EnableAuth(t.Context(), source.client))
 	rev := source.put("secret", "1")
-	get(source.client.Delete(t.Context(), "secret"))(t)
-	eventually(t, patience, func() error {
-		if !strings.Contains(b.log(), "authentication failed") || r.bin == "" && !strings.Contains(r.run("restore", "--list"), "are unknown") {
+	tc.Value(source.client.Delete(t.Context(), "secret"))(t)
+	bounds.Eventually(t, "the denial", func(context.Context) error {
+		if !strings.Contains(b.Output(), "authentication failed") || r.bin == "" && !strings.Contains(r.run("restore", "--list"), "are unknown") {
 			return errors.New("the backup has not been denied")
 		}
 		return nil
 	})
-	if b.stop(); r.bin == "" && !strings.Contains(b.log(), "restart the backup with a --user") {
-		t.Errorf("the denied backup gave no advice:\n%s", b.log())
+	if b.stop(); r.bin == "" && !strings.Contains(b.Output(), "restart the backup with a --user") {
+		t.Errorf("the denied backup gave no advice:\n%s", b.Output())
 	}
 	return rev
 }
@@ -77,9 +78,9 @@ func lockOut(source *cluster, r *repository) int64 {
 // catchUp runs a backup until it has stored the source's present users.
 func catchUp(source *cluster, r *repository) {
 	t := r.t
-	b, state := r.backup(source).await(source.put("public", "2")), get(source.client.AuthStatus(t.Context()))(t)
+	b, state := r.backup(source).await(source.put("public", "2")), tc.Value(source.client.AuthStatus(t.Context()))(t)
 	want := fmt.Sprintf(`"auth":{"Enabled":%t,"Revision":%d}`, state.Enabled, state.AuthRevision)
-	eventually(t, patience, func() error {
+	bounds.Eventually(t, "the users", func(context.Context) error {
 		if !strings.Contains(r.checkpoints(), want) {
 			return fmt.Errorf("no checkpoint has %s", want)
 		}
@@ -108,7 +109,7 @@ func TestAuthIsDisabledAfterDenial(t *testing.T) {
 	t.Parallel()
 	source, r := newBraid(t, 1).start(), newRepository(t)
 	rev := lockOut(source, r)
-	get(source.client.AuthDisable(t.Context()))(t)
+	tc.Value(source.client.AuthDisable(t.Context()))(t)
 	catchUp(source, r)
 	r.refusesRestore("the next known ones have authentication disabled", toRevision(rev))
 	r.restoreWith("with authentication disabled", toRevision(rev), "--accept-unknown-users").expectAnonymous(true)
@@ -128,13 +129,13 @@ func TestLeasesGrantedWhileStopped(t *testing.T) {
 			for id := range int64(leases) {
 				group.Go(func() error { return f(id + 1) })
 			}
-			must(t, group.Wait())
+			tc.Must(t, group.Wait())
 		}
 		each(func(id int64) error { return source.grantWithKey(id, 3600+id) })
 		target := source.revision()
-		get(source.client.Revoke(ctx, 0x2a))(t)
+		tc.Value(source.client.Revoke(ctx, 0x2a))(t)
 		b := writer.backup(source).await(source.revision())
-		eventually(t, patience, func() error { // release 0.3 leaves some to its first poll
+		bounds.Eventually(t, "the TTLs", func(context.Context) error { // release 0.3 leaves some to its first poll
 			out := r.run("restore", toRevision(target), "--data-dir", filepath.Join(t.TempDir(), "data"))
 			if !strings.Contains(out, "the TTL of 1 leases is unknown; they now have 60 seconds: 000000000000002a\n") {
 				return errors.New(out)
@@ -154,9 +155,9 @@ func TestLeasesGrantedWhileStopped(t *testing.T) {
 }
 
 func (c *cluster) grantWithKey(id, ttl int64) error {
-	_, err := clientv3.RetryLeaseClient(c.client).LeaseGrant(c.t.Context(), &pb.LeaseGrantRequest{ID: id, TTL: ttl})
+	_, err := clientv3.RetryLeaseClient(c.client).LeaseGrant(c.T.Context(), &pb.LeaseGrantRequest{ID: id, TTL: ttl})
 	if err == nil {
-		_, err = c.client.Put(c.t.Context(), fmt.Sprint("leased/", id), "", clientv3.WithLease(clientv3.LeaseID(id)))
+		_, err = c.client.Put(c.T.Context(), fmt.Sprint("leased/", id), "", clientv3.WithLease(clientv3.LeaseID(id)))
 	}
 	return err
 }
@@ -168,16 +169,16 @@ func TestLeaseIsGrantedAgain(t *testing.T) {
 	targets := map[int64]int64{}
 	for _, ttl := range []int64{1000, 2000, 3000} {
 		if len(targets) > 0 {
-			get(source.client.Revoke(ctx, 7))(t)
+			tc.Value(source.client.Revoke(ctx, 7))(t)
 		}
-		must(t, source.grantWithKey(7, ttl))
+		tc.Must(t, source.grantWithKey(7, ttl))
 		targets[ttl] = source.revision()
 		b.await(source.put("k", ""))
 	}
 	b.stop()
 	for ttl, rev := range targets {
 		c := r.restoreWith("", toRevision(rev))
-		if got := get(c.client.TimeToLive(ctx, 7))(t).GrantedTTL; got != ttl {
+		if got := tc.Value(c.client.TimeToLive(ctx, 7))(t).GrantedTTL; got != ttl {
 			t.Errorf("the lease has TTL %d, want %d", got, ttl)
 		}
 		c.wipe()

@@ -1,7 +1,6 @@
 package pitr
 
 import (
-	"errors"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -9,6 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // volume is a repository behind a symbolic link, which changes in one step as a mount does.
@@ -25,16 +26,16 @@ func newVolume(t *testing.T) *volume {
 }
 
 func (v *volume) mount(dir string) {
-	must(v.t, os.Symlink(dir, v.link+".new"))
-	must(v.t, os.Rename(v.link+".new", v.link))
+	tc.Must(v.t, os.Symlink(dir, v.link+".new"))
+	tc.Must(v.t, os.Rename(v.link+".new", v.link))
 }
 
 // files returns the contents of the objects below dir.
 func files(t *testing.T, dir string) map[string]string {
 	all := map[string]string{}
-	must(t, filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
+	tc.Must(t, filepath.WalkDir(dir, func(path string, e fs.DirEntry, err error) error {
 		if err == nil && !e.IsDir() && !strings.HasPrefix(e.Name(), ".upload-") {
-			all[path] = string(get(os.ReadFile(path))(t))
+			all[path] = string(tc.Value(os.ReadFile(path))(t))
 		}
 		return err
 	}))
@@ -42,8 +43,8 @@ func files(t *testing.T, dir string) map[string]string {
 }
 
 func (b *backup) awaitLog(text string) {
-	b.t.Helper()
-	b.awaitMetric("braid_backup_revision", patience, func(float64) bool { return strings.Contains(b.log(), text) })
+	b.T.Helper()
+	b.awaitMetric("braid_backup_revision", patience, func(float64) bool { return strings.Contains(b.Output(), text) })
 }
 
 func TestVolumeIsUnmounted(t *testing.T) {
@@ -55,7 +56,7 @@ func TestVolumeIsUnmounted(t *testing.T) {
 	for _, keepsDirectory := range []bool{false, true} {
 		bare := t.TempDir()
 		if keepsDirectory {
-			must(t, os.Mkdir(filepath.Join(bare, "repository"), 0o700))
+			tc.Must(t, os.Mkdir(filepath.Join(bare, "repository"), 0o700))
 		}
 		v.mount(bare)
 		away := source.put("k", "away")
@@ -103,15 +104,15 @@ func TestVolumeIsMountedLate(t *testing.T) {
 func TestNewRepositoryAssumesNothing(t *testing.T) {
 	source, v := newBraid(t, 1).start(), newVolume(t)
 	b := v.backup(source, v.work, "--new-repository").await(source.put("k", "1"))
-	if b.stop(); strings.Contains(b.log(), "assuming") {
-		t.Error(b.log())
+	if b.stop(); strings.Contains(b.Output(), "assuming") {
+		t.Error(b.Output())
 	}
 }
 
 func TestVolumeIsAnOlderCopy(t *testing.T) {
 	source, v, older := newBraid(t, 1).start(), newVolume(t), t.TempDir()
 	v.backup(source, v.work).await(source.put("k", "1")).stop()
-	must(t, os.CopyFS(older, os.DirFS(v.disk)))
+	tc.Must(t, os.CopyFS(older, os.DirFS(v.disk)))
 	before := files(t, older)
 	b := v.backup(source, v.work).await(source.put("k", "2"))
 	v.mount(older)
@@ -125,8 +126,6 @@ func TestVolumeIsAnOlderCopy(t *testing.T) {
 func TestOneOffBackupNamesAMissingParent(t *testing.T) {
 	source, v := newBraid(t, 1).start(), newVolume(t)
 	v.location = filepath.Join(v.location, "monday")
-	out, err := v.command("backup", "--endpoints", source.Endpoints()[0]).CombinedOutput()
-	if _, statErr := os.Stat(v.location); errors.Join(err, statErr) != nil || !strings.Contains(string(out), "assuming that it is new") {
-		t.Errorf("%v, %v: %s", err, statErr, out)
-	}
+	v.command("backup", "--endpoints", source.Endpoints()[0]).Succeeds("assuming that it is new")
+	tc.Value(os.Stat(v.location))(t)
 }
