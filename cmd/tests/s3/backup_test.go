@@ -3,7 +3,6 @@ package s3
 import (
 	"bytes"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -11,6 +10,7 @@ import (
 
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/s3server"
+	tc "braid/cmd/tests/testcluster"
 )
 
 func TestPlain(t *testing.T) {
@@ -20,9 +20,9 @@ func TestPlain(t *testing.T) {
 	s.backup().fails("certificate")
 	s.flags = s.proxy.Flags()
 	s.unreadable("is not a")
-	s.backup().succeeds()
+	s.backup().Succeeds()
 	s.backup().fails("is not empty")
-	s.verify().succeeds()
+	s.verify().Succeeds()
 	s.restores()
 	if names, uploads := s.contents(); uploads > 0 || len(names) < 4 || !slices.Equal(names[:4], []string{"auth.zst", "leases.zst", "manifest.json", "range-000000.zst"}) {
 		t.Errorf("objects %q, %d uploads", names, uploads)
@@ -34,22 +34,20 @@ func TestPlain(t *testing.T) {
 // A plain backup has one format, wherever it was written.
 func TestLastReleaseReadsPlainBackups(t *testing.T) {
 	releases, err := etcdbin.Releases()
-	check(t, err)
+	tc.Must(t, err)
 	old, err := releases[len(releases)-1].Binary()
-	check(t, err)
+	tc.Must(t, err)
 	remote, local, downloaded := newSite(t), &site{t: t, url: t.TempDir()}, t.TempDir()
-	remote.backup().succeeds()
-	local.backup().succeeds()
+	remote.backup().Succeeds()
+	local.backup().Succeeds()
 	names, _ := remote.contents()
 	for _, name := range names {
 		data, err := server.Get(remote.prefix + "/" + name)
-		check(t, err)
-		check(t, os.WriteFile(filepath.Join(downloaded, name), data, 0o600))
+		tc.Must(t, err)
+		tc.Must(t, os.WriteFile(filepath.Join(downloaded, name), data, 0o600))
 	}
 	for _, dir := range []string{local.url, downloaded} {
-		if out, err := exec.CommandContext(t.Context(), old, "restore", dir, "--data-dir", t.TempDir()).CombinedOutput(); err != nil {
-			t.Errorf("%v: %s", err, out)
-		}
+		bounds.Run(t, old, "restore", dir, "--data-dir", t.TempDir()).Succeeds()
 	}
 }
 
@@ -58,16 +56,16 @@ func TestEncrypted(t *testing.T) {
 	_, wrong := newKey(t)
 	remote := newSite(t)
 	for _, s := range []*site{remote, {t: t, url: t.TempDir()}} {
-		s.backup(encrypt, "--range-bytes=4MiB").succeeds()
+		s.backup(encrypt, "--range-bytes=4MiB").Succeeds()
 		s.unreadable("pass the private key with --identity-file")
 		s.unreadable("wrong key", wrong)
-		s.verify(decrypt).succeeds()
+		s.verify(decrypt).Succeeds()
 		s.restores(decrypt)
 	}
 	names, _ := remote.contents()
 	for _, name := range names {
 		data, err := server.Get(remote.prefix + "/" + name)
-		check(t, err)
+		tc.Must(t, err)
 		if !bytes.HasPrefix(data, []byte("age-encryption.org/v1\n")) || bytes.Contains(data, []byte("confidential")) {
 			t.Errorf("%s is in the clear", name)
 		}
@@ -78,15 +76,15 @@ func TestMissingAndDamagedObjects(t *testing.T) {
 	_, identity := newKey(t)
 	for _, key := range [][]string{nil, {identity}} {
 		s := newSite(t)
-		s.backup(append(key, "--range-bytes=4MiB")...).succeeds()
+		s.backup(append(key, "--range-bytes=4MiB")...).Succeeds()
 		other, err := server.Get(s.prefix + "/range-000000.zst")
-		check(t, err)
+		tc.Must(t, err)
 		names, _ := s.contents()
 		for _, name := range []string{"manifest.json", "auth.zst", "leases.zst", names[len(names)-1]} {
 			path := s.prefix + "/" + name
 			valid, err := server.Get(path)
-			check(t, err)
-			check(t, server.Delete(path))
+			tc.Must(t, err)
+			tc.Must(t, server.Delete(path))
 			s.unreadable(name, key...)
 			variants := [][]byte{other}
 			if len(valid) > 0 {
@@ -95,12 +93,12 @@ func TestMissingAndDamagedObjects(t *testing.T) {
 				variants = append(variants, flipped, valid[:len(valid)/2])
 			}
 			for _, data := range variants {
-				check(t, server.Put(path, data))
+				tc.Must(t, server.Put(path, data))
 				s.unreadable(name, key...)
 			}
-			check(t, server.Put(path, valid))
+			tc.Must(t, server.Put(path, valid))
 		}
-		s.verify(key...).succeeds()
+		s.verify(key...).Succeeds()
 	}
 }
 
@@ -132,8 +130,8 @@ func TestWrongSettings(t *testing.T) {
 func TestTwoWriters(t *testing.T) {
 	s := newSite(t)
 	first, second := s.backup(), s.backup()
-	if a, b := first.cmd.Wait(), second.cmd.Wait(); (a == nil) == (b == nil) {
-		t.Fatalf("exactly one must succeed:\n%s%s", &first.out, &second.out)
+	if a, b := first.Wait(), second.Wait(); (a == 0) == (b == 0) {
+		t.Fatalf("exactly one must succeed:\n%s%s", first, second)
 	}
-	s.verify().succeeds()
+	s.verify().Succeeds()
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"braid/cmd/tests/s3server"
+	tc "braid/cmd/tests/testcluster"
 )
 
 func secondPart(r *http.Request) bool { return r.URL.Query().Get("partNumber") == "2" }
@@ -48,9 +49,7 @@ func TestEveryRequestFailsOnce(t *testing.T) {
 			}
 			s.proxy.SetRule(rule)
 			_, identity := newKey(t)
-			if out := s.backup(identity).succeeds(); !strings.Contains(out, "retrying") {
-				t.Errorf("no retry was reported: %s", out)
-			}
+			s.backup(identity).Succeeds("retrying")
 			s.restores(identity)
 		})
 	}
@@ -58,7 +57,7 @@ func TestEveryRequestFailsOnce(t *testing.T) {
 
 // Only this test and the next are parallel: a node serves two backups at a time.
 func TestStalls(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	t.Parallel()
 	const timeout = "--s3-retry-timeout=10s"
 	s, stalls := newSite(t), make(chan struct{}, 2)
@@ -74,9 +73,7 @@ func TestStalls(t *testing.T) {
 		}
 		return f
 	})
-	if out := s.backup(timeout).succeeds(); !strings.Contains(out, "stalled") {
-		t.Errorf("no stall was reported: %s", out)
-	}
+	s.backup(timeout).Succeeds("stalled")
 	s.restores(timeout)
 	if len(stalls) != 2 {
 		t.Errorf("%d stalls", len(stalls))
@@ -84,7 +81,7 @@ func TestStalls(t *testing.T) {
 }
 
 func TestLongOutage(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	t.Parallel()
 	const timeout = "--s3-retry-timeout=2s"
 	s := newSite(t)
@@ -94,7 +91,7 @@ func TestLongOutage(t *testing.T) {
 	s.unreadable("the backup is incomplete")
 
 	s = newSite(t)
-	s.backup().succeeds()
+	s.backup().Succeeds()
 	s.proxy.SetRule(func(r *http.Request) s3server.Fault {
 		if r.Header.Get("Range") != "" {
 			return s3server.Unavailable
@@ -107,15 +104,15 @@ func TestLongOutage(t *testing.T) {
 }
 
 func TestServerKilledDuringUpload(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	s := newSite(t)
 	wait := s.interrupt(secondPart, s3server.Unavailable)
 	p := s.backup()
 	wait()
 	server.Kill()
 	s.proxy.Set(s3server.Pass)
-	check(t, server.Restart())
-	p.succeeds()
+	tc.Must(t, server.Restart())
+	p.Succeeds()
 	s.restores()
 }
 
@@ -124,7 +121,7 @@ func TestKilledDuringUpload(t *testing.T) {
 	wait := s.interrupt(secondPart, s3server.StallRequest)
 	p := s.backup()
 	wait()
-	check(t, p.cmd.Process.Kill())
+	tc.Must(t, p.Cmd.Process.Kill())
 	p.fails("")
 	s.proxy.Set(s3server.Pass)
 	names, uploads := s.contents()
@@ -135,10 +132,10 @@ func TestKilledDuringUpload(t *testing.T) {
 	s.backup().fails("is not empty")
 
 	for _, name := range names {
-		check(t, server.Delete(s.prefix+"/"+name))
+		tc.Must(t, server.Delete(s.prefix+"/"+name))
 	}
-	s.backup().succeeds()
-	s.verify().succeeds()
+	s.backup().Succeeds()
+	s.verify().Succeeds()
 	if _, uploads := s.contents(); uploads > 0 {
 		t.Error("the next backup kept the unfinished upload")
 	}
@@ -150,7 +147,7 @@ func TestCancelledDuringUpload(t *testing.T) {
 	p := s.backup()
 	wait()
 	s.proxy.Set(s3server.Pass)
-	check(t, p.cmd.Process.Signal(syscall.SIGINT))
+	tc.Must(t, p.Cmd.Process.Signal(syscall.SIGINT))
 	p.fails("backup cancelled")
 	s.expectEmpty()
 }
@@ -171,8 +168,8 @@ func TestServerIgnoresConditions(t *testing.T) {
 	s.backup().fails("does not support conditional writes")
 	s.expectEmpty()
 	s = ignore(http.MethodPost)
-	s.backup().succeeds()
-	s.verify().succeeds()
+	s.backup().Succeeds()
+	s.verify().Succeeds()
 }
 
 // After a conflict, Amazon S3 never completes that upload.
@@ -186,9 +183,9 @@ func TestConflictStartsOver(t *testing.T) {
 		conflicted = id
 		return s3server.Conflict
 	})
-	s.backup("--s3-retry-timeout=10s").succeeds()
+	s.backup("--s3-retry-timeout=10s").Succeeds()
 	s.proxy.SetRule(nil)
-	s.verify().succeeds()
+	s.verify().Succeeds()
 	if _, uploads := s.contents(); conflicted == "" || uploads > 0 {
 		t.Errorf("upload %q had a conflict, and %d remain", conflicted, uploads)
 	}

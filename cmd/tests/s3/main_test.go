@@ -9,11 +9,9 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -24,9 +22,12 @@ import (
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
 	"braid/cmd/tests/s3server"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var mib = flag.Int("mib", 10, "MiB of random values in the source; at least 9, for a multipart upload")
+
+var bounds = tc.Bounds{Timeout: time.Hour}
 
 // The tests share these. Each uses its own prefix, and none changes the source.
 var (
@@ -77,12 +78,8 @@ func runSuite(m *testing.M) (code int, err error) {
 	return m.Run(), nil
 }
 
-func connect(n *proc.Node) (*clientv3.Client, error) {
-	return clientv3.New(clientv3.Config{Endpoints: []string{n.Endpoint()}, Logger: zap.NewNop()})
-}
-
 func fill(ctx context.Context) error {
-	c, err := connect(source)
+	c, err := clientv3.New(clientv3.Config{Endpoints: []string{source.Endpoint()}, Logger: zap.NewNop()})
 	if err != nil {
 		return err
 	}
@@ -99,19 +96,6 @@ func fill(ctx context.Context) error {
 		}
 	}
 	return nil
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func skipIfShort(t *testing.T) {
-	if testing.Short() {
-		t.Skip("takes over ten seconds")
-	}
 }
 
 // site is a test's backup location, reached through a proxy.
@@ -131,43 +115,29 @@ func newSite(t *testing.T) *site {
 }
 
 // process is a running command of braid.
-type process struct {
-	t   *testing.T
-	cmd *exec.Cmd
-	out bytes.Buffer
-}
+type process struct{ *tc.Command }
 
-func (s *site) start(verb string, args ...string) *process {
+func (s *site) start(verb string, args ...string) process {
 	s.t.Helper()
-	p := &process{t: s.t, cmd: exec.CommandContext(s.t.Context(), bin, slices.Concat([]string{verb, s.url}, s.flags, args)...)}
-	p.cmd.Dir = s.t.TempDir()
-	p.cmd.Env, p.cmd.Stdout, p.cmd.Stderr = append([]string{"HOME=" + p.cmd.Dir}, s.env...), &p.out, &p.out
-	p.cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	check(s.t, p.cmd.Start())
-	return p
+	cmd, dir := bounds.Prepare(s.t, bin, slices.Concat([]string{verb, s.url}, s.flags, args)...), s.t.TempDir()
+	cmd.Cmd.Dir, cmd.Cmd.Env = dir, append([]string{"HOME=" + dir}, s.env...)
+	return process{cmd.Start()}
 }
 
-func (s *site) backup(args ...string) *process {
+func (s *site) backup(args ...string) process {
 	return s.start("backup", append(args, "--endpoints="+source.Endpoint(), "--command-timeout=1m")...)
 }
 
-func (s *site) verify(args ...string) *process { return s.start("backup", append(args, "--verify")...) }
+func (s *site) verify(args ...string) process { return s.start("backup", append(args, "--verify")...) }
 
-func (p *process) succeeds() string {
-	p.t.Helper()
-	if err := p.cmd.Wait(); err != nil {
-		p.t.Fatalf("%v: %v\n%s", p.cmd.Args[1:], err, &p.out)
+// fails also checks that the output keeps the secret.
+func (p process) fails(want string) {
+	p.T.Helper()
+	status := p.Wait()
+	if out := p.Output(); status == 0 || !strings.Contains(out, want) || strings.Contains(out, s3server.SecretKey) {
+		p.T.Fatalf("want a failure with %q, got status %d: %s", want, status, p)
 	}
-	return p.out.String()
-}
-
-func (p *process) fails(want string) {
-	p.t.Helper()
-	err := p.cmd.Wait()
-	if out := p.out.String(); err == nil || !strings.Contains(out, want) || strings.Contains(out, s3server.SecretKey) {
-		p.t.Fatalf("%v: %v, want a failure with %q\n%s", p.cmd.Args[1:], err, want, out)
-	}
-	p.t.Log(strings.TrimSpace(p.out.String()))
+	p.T.Log(strings.TrimSpace(p.Output()))
 }
 
 // unreadable expects both verification and a restore to fail, and the restore to leave nothing.
@@ -185,22 +155,15 @@ func (s *site) unreadable(want string, args ...string) {
 func (s *site) restores(args ...string) {
 	t := s.t
 	t.Helper()
-	cluster, err := proc.NewCluster(bin, t.TempDir(), 1)
-	check(t, err)
-	s.start("restore", append(args, "--data-dir="+cluster.Nodes[0].DataDir())...).succeeds()
-	defer func() { check(t, cluster.Kill()) }()
-	check(t, cluster.Start(t.Context()))
-	original, err := connect(source)
-	check(t, err)
-	defer original.Close()
-	restored, err := connect(cluster.Nodes[0])
-	check(t, err)
-	defer restored.Close()
+	c := tc.New(t, bounds, bin, 1)
+	defer c.Wipe(c.Nodes...)
+	s.start("restore", append(args, "--data-dir="+c.Nodes[0].DataDir())...).Succeeds()
+	restored, original := c.StartAll().KV(), c.Dial(source)
 	for key := "\x00"; ; {
 		want, err := original.Get(t.Context(), key, clientv3.WithFromKey(), clientv3.WithLimit(64))
-		check(t, err)
+		tc.Must(t, err)
 		got, err := restored.Get(t.Context(), key, clientv3.WithFromKey(), clientv3.WithLimit(64))
-		check(t, err)
+		tc.Must(t, err)
 		if got.Header.Revision != want.Header.Revision || got.Count != want.Count || !slices.EqualFunc(got.Kvs, want.Kvs, equal) {
 			t.Fatalf("from %q: %d keys at revision %d differ from the source's %d at %d", key, got.Count, got.Header.Revision, want.Count, want.Header.Revision)
 		}
@@ -220,12 +183,12 @@ func equal(a, b *mvccpb.KeyValue) bool {
 func (s *site) contents() (names []string, uploads int) {
 	s.t.Helper()
 	names, err := server.List(s.prefix)
-	check(s.t, err)
+	tc.Must(s.t, err)
 	for i := range names {
 		names[i] = strings.TrimPrefix(names[i], s.prefix+"/")
 	}
 	keys, err := server.Uploads(s.prefix)
-	check(s.t, err)
+	tc.Must(s.t, err)
 	return names, len(keys)
 }
 
@@ -239,6 +202,6 @@ func (s *site) expectEmpty() {
 // newKey returns the flags for writing and for reading.
 func newKey(t *testing.T) (encrypt, decrypt string) {
 	file := filepath.Join(t.TempDir(), "key")
-	public := (&site{t: t, url: file}).start("backup", "--generate-key").succeeds()
+	public := (&site{t: t, url: file}).start("backup", "--generate-key").Succeeds()
 	return "--encrypt-to=" + strings.TrimSpace(public), "--identity-file=" + file
 }

@@ -8,11 +8,12 @@ import (
 	"testing"
 
 	"braid/cmd/tests/s3server"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestStore runs the object store's own tests, which are in the product's module, against the server.
 func TestStore(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	cmd := exec.CommandContext(t.Context(), "go", "test", "-count=1", "-v", "-run=^TestS3Server", "./cmd/internal/rescue/objstore")
 	cmd.Dir = "../../.."
 	cmd.Env = slices.Concat(os.Environ(), server.Env(), []string{"BRAID_TEST_S3_ENDPOINT=" + server.Endpoint(), "BRAID_TEST_S3_BUCKET=" + s3server.Bucket})
