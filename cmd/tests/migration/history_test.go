@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // change is a write, as a writer or a watcher saw it.
@@ -142,7 +144,7 @@ func TestChecksFindPlantedFaults(t *testing.T) {
 		_, err := h.checkExpiry([]lifetime{{key: key, until: until}})
 		return err
 	}
-	check(t, errors.Join(
+	tc.Must(t, errors.Join(
 		h.checkContiguous(2, 4), h.checkAcknowledged([]change{a1, a2, {key: "b", deleted: true}}),
 		h.checkStored(4, map[string]event{"a": h[2]}), h.checkWatch("a", history{h[0], h[2]}), expiry("b", now)))
 	for fault, err := range map[string]error{

@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/kube"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // reflectorLog makes every informer and watch cache log each list.
@@ -23,12 +24,12 @@ func startKubernetes(t *testing.T, dir, addr string) *kube.ControlPlane {
 		Programs: *programs, Dir: filepath.Join(dir, "kubernetes"), Servers: "http://" + addr,
 		Args: []string{reflectorLog, "--etcd-compaction-interval=" + compaction.String(), "--event-ttl=" + expiringTTL.String()},
 	})
-	check(t, err)
-	t.Cleanup(func() { check(t, c.Stop()) })
-	check(t, c.StartControllerManager(reflectorLog))
+	tc.Must(t, err)
+	t.Cleanup(func() { tc.Must(t, c.Stop()) })
+	tc.Must(t, c.StartControllerManager(reflectorLog))
 	// The garbage collector starts the last informers, one for each resource.
-	await(t, "the controllers", func(context.Context) error {
-		check(t, c.Alive())
+	bounds().Eventually(t, "the controllers", func(context.Context) error {
+		tc.Must(t, c.Alive())
 		if countInLog(t, c, "kube-controller-manager", "Proceeding to collect garbage") == 0 {
 			return errors.New("the garbage collector has not started")
 		}
@@ -39,7 +40,7 @@ func startKubernetes(t *testing.T, dir, addr string) *kube.ControlPlane {
 
 func countInLog(t *testing.T, c *kube.ControlPlane, program, text string) int {
 	log, err := os.ReadFile(c.LogPath(program))
-	check(t, err)
+	tc.Must(t, err)
 	return strings.Count(string(log), text)
 }
 
@@ -54,7 +55,7 @@ func countLists(t *testing.T, c *kube.ControlPlane) lists {
 	const listing = "Listing and watching"
 	l := lists{APIServer: countInLog(t, c, "kube-apiserver", listing), Informers: countInLog(t, c, "kube-controller-manager", listing)}
 	metrics, err := c.API.Text(t.Context(), "/metrics")
-	check(t, err)
+	tc.Must(t, err)
 	for _, n := range kube.Samples(metrics, "apiserver_watch_cache_initializations_total") {
 		l.WatchCaches += n
 	}
@@ -70,7 +71,7 @@ func (l lists) all() bool { return min(l.WatchCaches, l.APIServer, l.Informers) 
 // awaitCompaction waits until kube-apiserver has compacted a revision and the store refuses to read it.
 func awaitCompaction(t *testing.T, s *store, revision int64) {
 	t.Helper()
-	await(t, "a compaction", func(ctx context.Context) error {
+	bounds().Eventually(t, "a compaction", func(ctx context.Context) error {
 		_, err := s.client.Get(ctx, "compact_rev_key", clientv3.WithRev(revision), clientv3.WithSerializable())
 		if errors.Is(err, rpctypes.ErrCompacted) {
 			return nil

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"braid/cmd/tests/kube"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const (
@@ -95,11 +96,11 @@ func (l *load) keepLeases(t *testing.T, client *clientv3.Client) {
 	t.Cleanup(wg.Wait)
 	for i := range keptLeases {
 		lease, err := client.Grant(t.Context(), int64(keptTTL.Seconds()))
-		check(t, err)
+		tc.Must(t, err)
 		_, err = client.Put(t.Context(), fmt.Sprint(keptPrefix, i), "", clientv3.WithLease(lease.ID))
-		check(t, err)
+		tc.Must(t, err)
 		renewals, err := client.KeepAlive(t.Context(), lease.ID)
-		check(t, err)
+		tc.Must(t, err)
 		wg.Go(func() {
 			for range renewals {
 			}

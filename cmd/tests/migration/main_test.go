@@ -2,13 +2,12 @@
 package migration
 
 import (
-	"context"
 	"flag"
 	"os"
 	"testing"
 	"time"
 
-	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var (
@@ -24,13 +23,6 @@ var (
 	keep        = flag.Bool("keep", false, "keep logs and data after success too")
 )
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
 // workDir skips the test unless it is enabled. The directory outlives a failure.
 func workDir(t *testing.T) string {
 	if !*enable {
@@ -43,30 +35,18 @@ func workDir(t *testing.T) string {
 		t.Fatal("-mib, -value-bytes, -rate or -compaction is out of range")
 	}
 	dir, err := os.MkdirTemp("", "braid-migration")
-	check(t, err)
+	tc.Must(t, err)
 	t.Cleanup(func() {
 		if t.Failed() || *keep {
 			t.Logf("logs are in %s", dir)
 		} else {
-			check(t, os.RemoveAll(dir))
+			tc.Must(t, os.RemoveAll(dir))
 		}
 	})
 	return dir
 }
 
-// await polls until try succeeds, and logs what it is waiting for meanwhile.
-func await(t *testing.T, what string, try func(context.Context) error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), *stepTimeout)
-	defer cancel()
-	logged := time.Now()
-	for err := try(ctx); err != nil; err = try(ctx) {
-		if proc.Wait(ctx, 500*time.Millisecond) != nil {
-			t.Fatalf("waiting for %s: %v", what, err)
-		}
-		if time.Since(logged) > 15*time.Second {
-			t.Logf("waiting for %s: %v", what, err)
-			logged = time.Now()
-		}
-	}
+// bounds is a function because it depends on a flag.
+func bounds() tc.Bounds {
+	return tc.Bounds{Timeout: *stepTimeout, Interval: 500 * time.Millisecond, Command: *stepTimeout, Report: 15 * time.Second}
 }

@@ -14,6 +14,7 @@ import (
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/kube"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // migration is an etcd with its clients behind a proxy, and a standby that follows it.
@@ -64,7 +65,7 @@ func (m *migration) revision(s *store) int64 {
 	ctx, cancel := context.WithTimeout(m.Context(), requestTimeout)
 	defer cancel()
 	resp, err := s.client.Get(ctx, "none")
-	check(m.T, err)
+	tc.Must(m.T, err)
 	return resp.Header.Revision
 }
 
@@ -72,7 +73,7 @@ func (m *migration) revision(s *store) int64 {
 func (m *migration) runOn(s *store) int64 {
 	m.Helper()
 	revision := m.revision(s)
-	check(m.T, proc.Wait(m.Context(), *settle))
+	tc.Must(m.T, proc.Wait(m.Context(), *settle))
 	awaitCompaction(m.T, s, revision)
 	m.step("kube-apiserver has compacted")
 	return revision
@@ -81,16 +82,17 @@ func (m *migration) runOn(s *store) int64 {
 func (m *migration) promote(flags ...string) error {
 	m.Helper()
 	m.step("braid standby promote " + flags[0])
-	stdout, stderr, err := m.braid.standby(m.Context(), append([]string{"promote"}, flags...)...)
+	cmd := m.braid.standby(m.T, append([]string{"promote"}, flags...)...)
+	stdout, err := cmd.Result()
 	m.switched = time.Now()
-	m.step("the command ended\n" + strings.TrimSpace(stderr+stdout))
+	m.step("the command ended\n" + strings.TrimSpace(cmd.Stderr()+stdout))
 	return err
 }
 
 func TestMove(t *testing.T) {
 	m := startMigration(t)
-	check(t, m.promote("--dry-run"))
-	check(t, m.promote("--yes", "--switch-command", m.proxy.switchTo("braid"), "--switch-back-command", m.proxy.switchTo("etcd")))
+	tc.Must(t, m.promote("--dry-run"))
+	tc.Must(t, m.promote("--yes", "--switch-command", m.proxy.switchTo("braid"), "--switch-back-command", m.proxy.switchTo("etcd")))
 	m.braid.awaitPhase(t, "promoted")
 	if _, err := m.etcd.client.Put(t.Context(), "late", ""); !errors.Is(err, rpctypes.ErrCorrupt) {
 		t.Errorf("etcd is not fenced: %v", err)
@@ -112,13 +114,13 @@ func TestAbort(t *testing.T) {
 // A forced promotion must make clients list again, which also shows that the other tests would notice.
 func TestForce(t *testing.T) {
 	m := startMigration(t)
-	check(t, m.etcd.Kill())
-	check(t, m.promote("--force", "--yes", "--switch-command", m.proxy.switchTo("braid")))
+	tc.Must(t, m.etcd.Kill())
+	tc.Must(t, m.promote("--force", "--yes", "--switch-command", m.proxy.switchTo("braid")))
 	m.braid.awaitPhase(t, "promoted")
 	m.runOn(m.braid)
 	m.load.stop()
 	var relists lists
-	await(t, "all informers to list again", func(context.Context) error {
+	bounds().Eventually(t, "all informers to list again", func(context.Context) error {
 		if relists = countLists(t, m.kubernetes).since(m.listsBefore); !relists.all() || relists.Informers < m.listsBefore.Informers {
 			return fmt.Errorf("only %+v", relists)
 		}

@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const patroniPrefix = "/service/test/"
@@ -55,35 +56,35 @@ type patroniStatus struct {
 
 func startPatroni(t *testing.T, dir, store string) *patroni {
 	postgres, err := exec.LookPath("postgres")
-	check(t, err)
+	tc.Must(t, err)
 	postgres, err = filepath.EvalSymlinks(postgres)
-	check(t, err)
+	tc.Must(t, err)
 	p := &patroni{bin: filepath.Dir(postgres)}
 	// Only SIGTERM makes Patroni stop PostgreSQL.
 	attributes := syscall.SysProcAttr{Pdeathsig: syscall.SIGTERM}
 	home := filepath.Join(dir, "patroni")
-	check(t, os.Mkdir(home, 0o700))
+	tc.Must(t, os.Mkdir(home, 0o700))
 	if os.Geteuid() == 0 { // which PostgreSQL refuses
 		owner, err := user.Lookup("postgres")
-		check(t, err)
+		tc.Must(t, err)
 		uid, uidErr := strconv.Atoi(owner.Uid)
 		gid, gidErr := strconv.Atoi(owner.Gid)
-		check(t, errors.Join(uidErr, gidErr, os.Chmod(dir, 0o711), os.Chown(home, uid, gid)))
+		tc.Must(t, errors.Join(uidErr, gidErr, os.Chmod(dir, 0o711), os.Chown(home, uid, gid)))
 		attributes.Credential = &syscall.Credential{Uid: uint32(uid), Gid: uint32(gid)}
 	}
 	for i, name := range []string{"first", "second"} {
 		addrs, err := proc.FreeAddrs(2)
-		check(t, err)
+		tc.Must(t, err)
 		p.members[i].api, p.members[i].postgres = addrs[0], addrs[1]
 		path := filepath.Join(home, name)
-		check(t, os.WriteFile(path+".yaml", fmt.Appendf(nil, patroniConfig, name, addrs[0], store, addrs[1], path, p.bin), 0o644))
+		tc.Must(t, os.WriteFile(path+".yaml", fmt.Appendf(nil, patroniConfig, name, addrs[0], store, addrs[1], path, p.bin), 0o644))
 		cmd := exec.Command("patroni", path+".yaml")
 		cmd.Dir, cmd.Env, cmd.SysProcAttr = home, []string{"PATH=" + os.Getenv("PATH"), "HOME=" + home}, &attributes
 		program, err := proc.StartProgram(cmd, path+".log")
-		check(t, err)
-		t.Cleanup(func() { check(t, program.Stop()) })
-		await(t, "Patroni", func(ctx context.Context) error {
-			check(t, program.Alive())
+		tc.Must(t, err)
+		t.Cleanup(func() { tc.Must(t, program.Stop()) })
+		bounds().Eventually(t, "Patroni", func(ctx context.Context) error {
+			tc.Must(t, program.Alive())
 			p.started[i], err = p.status(ctx, i)
 			return err
 		})
@@ -119,8 +120,8 @@ func (p *patroni) sql(ctx context.Context, member int, statement string) error {
 
 // replicate creates a table on the primary and waits for it on the replica. Both report their new WAL position to the store.
 func (p *patroni) replicate(t *testing.T, table string) {
-	check(t, p.sql(t.Context(), 0, "create table "+table+" ()"))
-	await(t, "the replica", func(ctx context.Context) error { return p.sql(ctx, 1, "table "+table) })
+	tc.Must(t, p.sql(t.Context(), 0, "create table "+table+" ()"))
+	bounds().Eventually(t, "the replica", func(ctx context.Context) error { return p.sql(ctx, 1, "table "+table) })
 }
 
 // verify requires unchanged members and an untouched leader key, and that Patroni writes to the store after a revision.
@@ -131,9 +132,9 @@ func (p *patroni) verify(t *testing.T, watch *recording, revision int64) {
 		}
 	}
 	p.replicate(t, "after")
-	await(t, "Patroni's status", func(context.Context) error {
+	bounds().Eventually(t, "Patroni's status", func(context.Context) error {
 		h, ended := watch.read()
-		check(t, ended)
+		tc.Must(t, ended)
 		err := errors.New("not written since the cut-over")
 		for _, e := range h {
 			switch key, ok := strings.CutPrefix(e.key, patroniPrefix); {

@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const runbook = "../../../docs/operations/migration.md"
@@ -21,7 +22,7 @@ type proxy struct {
 
 func startProxy(t *testing.T, dir string, etcd, braid *store) *proxy {
 	addrs, err := proc.FreeAddrs(1)
-	check(t, err)
+	tc.Must(t, err)
 	p := &proxy{addr: addrs[0], script: filepath.Join(dir, "switch-store")}
 	pairs := []string{"10.0.0.9:2379", p.addr, "/etc/haproxy", dir, "/run/haproxy", dir}
 	for i := range etcd.Nodes {
@@ -32,14 +33,14 @@ func startProxy(t *testing.T, dir string, etcd, braid *store) *proxy {
 	if strings.Contains(text, "10.0.0.") {
 		t.Fatalf("the runbook has an address that the test does not replace:\n%s", text)
 	}
-	check(t, os.WriteFile(config, []byte(text), 0o600))
-	check(t, os.WriteFile(p.script, []byte(local.Replace(runbookBlock(t, "#!/bin/sh"))), 0o700))
-	check(t, os.WriteFile(filepath.Join(dir, "store.map"), []byte("active etcd\n"), 0o600))
+	tc.Must(t, os.WriteFile(config, []byte(text), 0o600))
+	tc.Must(t, os.WriteFile(p.script, []byte(local.Replace(runbookBlock(t, "#!/bin/sh"))), 0o700))
+	tc.Must(t, os.WriteFile(filepath.Join(dir, "store.map"), []byte("active etcd\n"), 0o600))
 	program, err := proc.StartProgram(exec.Command("haproxy", "-db", "-f", config), filepath.Join(dir, "haproxy.log"))
-	check(t, err)
-	t.Cleanup(func() { check(t, program.Stop()) })
-	await(t, "HAProxy", func(ctx context.Context) error {
-		check(t, program.Alive())
+	tc.Must(t, err)
+	t.Cleanup(func() { tc.Must(t, program.Stop()) })
+	bounds().Eventually(t, "HAProxy", func(ctx context.Context) error {
+		tc.Must(t, program.Alive())
 		return exec.CommandContext(ctx, p.script, "etcd").Run()
 	})
 	return p
@@ -53,7 +54,7 @@ func (p *proxy) switchTo(backend string) string {
 // runbookBlock returns the runbook's code block that begins with start.
 func runbookBlock(t *testing.T, start string) string {
 	text, err := os.ReadFile(runbook)
-	check(t, err)
+	tc.Must(t, err)
 	for block := range strings.SplitSeq(string(text), "```") {
 		if _, code, _ := strings.Cut(block, "\n"); strings.HasPrefix(code, start) {
 			return code

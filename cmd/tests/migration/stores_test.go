@@ -1,25 +1,20 @@
 package migration
 
 import (
-	"bytes"
 	"context"
 	"crypto/rand"
-	"encoding/json"
-	"errors"
 	"fmt"
-	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 	"golang.org/x/sync/errgroup"
 
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const (
@@ -36,19 +31,16 @@ type store struct {
 
 func newStore(t *testing.T, binary func() (string, error), dir string) *store {
 	bin, err := binary()
-	check(t, err)
+	tc.Must(t, err)
 	// An idle watch resumes from its last progress notification, so these must outpace compaction.
 	cluster, err := proc.NewCluster(bin, dir, 3, "--quota-backend-bytes=17179869184", "--watch-progress-notify-interval="+(*compaction/5).String())
-	check(t, err)
-	t.Cleanup(func() { check(t, cluster.Kill()) })
+	tc.Must(t, err)
+	t.Cleanup(func() { tc.Must(t, cluster.Kill()) })
 	return &store{cluster, connect(t, cluster.Endpoints()...)}
 }
 
 func connect(t *testing.T, endpoints ...string) *clientv3.Client {
-	client, err := clientv3.New(clientv3.Config{Endpoints: endpoints, Logger: zap.NewNop()})
-	check(t, err)
-	t.Cleanup(func() { client.Close() })
-	return client
+	return tc.Dial(t, clientv3.Config{Endpoints: endpoints})
 }
 
 // start runs the nodes with additional flags, which a later start does not repeat.
@@ -56,13 +48,12 @@ func (s *store) start(t *testing.T, flags ...string) {
 	common := s.Nodes[0].Args
 	for _, n := range s.Nodes {
 		n.Args = append(flags[:len(flags):len(flags)], common...)
-		check(t, n.Launch())
+		tc.Must(t, n.Launch())
 		n.Args = common
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), *stepTimeout)
-	defer cancel()
+	ctx := bounds().Context(t)
 	for _, n := range s.Nodes {
-		check(t, n.WaitReady(ctx))
+		tc.Must(t, n.WaitReady(ctx))
 	}
 }
 
@@ -74,8 +65,7 @@ func bulkKeys() int { return *mib << 20 / *valueBytes }
 func startEtcd(t *testing.T, dir string) *store {
 	s, started := newStore(t, etcdbin.Etcd, filepath.Join(dir, "etcd")), time.Now()
 	s.start(t, "--unsafe-no-fsync", "--snapshot-count=100", "--snapshot-catchup-entries=200", "--election-timeout=5000")
-	ctx, cancel := context.WithTimeout(t.Context(), *stepTimeout)
-	defer cancel()
+	ctx := bounds().Context(t)
 	var g errgroup.Group
 	g.SetLimit(4)
 	step := min(fillTxnBytes / *valueBytes, fillTxnOps)
@@ -97,45 +87,33 @@ func startEtcd(t *testing.T, dir string) *store {
 			})
 		})
 	}
-	check(t, g.Wait())
+	tc.Must(t, g.Wait())
 	for _, n := range s.Nodes {
-		check(t, n.Term(ctx))
+		tc.Must(t, n.Term(ctx))
 	}
 	s.start(t)
 	status, err := s.client.Status(ctx, s.Nodes[0].Endpoint())
-	check(t, err)
+	tc.Must(t, err)
 	t.Logf("etcd %s: %d keys in a database of %d MiB, after %.0f s", status.Version, bulkKeys(), status.DbSize>>20, time.Since(started).Seconds())
 	return s
 }
 
-// standby runs a subcommand of braid standby, and returns its standard output and error.
-func (s *store) standby(ctx context.Context, args ...string) (stdout, stderr string, err error) {
-	ctx, cancel := context.WithTimeout(ctx, *stepTimeout)
-	defer cancel()
-	cmd := exec.CommandContext(ctx, s.Nodes[0].Bin, append(append([]string{"standby"}, args...), "--endpoints="+s.urls())...)
-	var out, log bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &out, &log
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH")} // without the user's ETCDCTL_ variables
-	if err = cmd.Run(); err != nil {
-		err = fmt.Errorf("braid standby %s: %w\n%s%s", args[0], err, &log, &out)
-	}
-	return out.String(), log.String(), err
+// standby starts a subcommand of braid standby.
+func (s *store) standby(t *testing.T, args ...string) *tc.Command {
+	return bounds().Run(t, s.Nodes[0].Bin, append(append([]string{"standby"}, args...), "--endpoints="+s.urls())...)
 }
 
 // awaitPhase waits until the standby is in a phase, and at most a second behind.
 func (s *store) awaitPhase(t *testing.T, phase string) {
 	t.Helper()
-	await(t, "the phase "+phase, func(ctx context.Context) error {
+	bounds().Eventually(t, "the phase "+phase, func(context.Context) error {
 		for _, n := range s.Nodes {
-			check(t, n.CheckRunning())
+			tc.Must(t, n.CheckRunning())
 		}
-		out, _, err := s.standby(ctx, "status", "-o", "json")
-		var status struct {
-			Phase, Problem string
-			LagSeconds     float64
-		}
-		if decodeErr := json.Unmarshal([]byte(out), &status); decodeErr != nil {
-			return errors.Join(err, decodeErr)
+		var status tc.StandbyStatus
+		cmd := s.standby(t, "status", "-o", "json")
+		if err := cmd.Decode(&status); err != nil {
+			return err
 		}
 		if status.Phase == "failed" {
 			t.Fatalf("the standby failed: %s", status.Problem)
@@ -143,6 +121,6 @@ func (s *store) awaitPhase(t *testing.T, phase string) {
 		if status.Phase != phase || phase == "following" && status.LagSeconds > 1 {
 			return fmt.Errorf("%+v", status)
 		}
-		return err
+		return tc.ErrOf(cmd.Result())
 	})
 }

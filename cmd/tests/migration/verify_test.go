@@ -9,6 +9,8 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // verify lets the load run on the store that serves after a cut-over, stops it, and judges all that the clients saw.
@@ -21,7 +23,7 @@ func (m *migration) verify(s *store) {
 	m.verifyWrites(s)
 	m.verifyLeases(s)
 	m.patroni.verify(m.T, m.storeWatch, revision)
-	check(m.T, m.kubernetes.Alive())
+	tc.Must(m.T, m.kubernetes.Alive())
 }
 
 func (m *migration) verifyPauses() {
@@ -55,10 +57,9 @@ func (m *migration) verifyLists() {
 }
 
 func (m *migration) verifyWrites(s *store) {
-	ctx, cancel := context.WithTimeout(m.Context(), *stepTimeout)
-	defer cancel()
+	ctx := bounds().Context(m.T)
 	resp, err := s.client.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithKeysOnly())
-	check(m.T, err)
+	tc.Must(m.T, err)
 	stored, bulk, last := map[string]event{}, 0, resp.Header.Revision
 	for _, kv := range resp.Kvs {
 		if key := string(kv.Key); strings.HasPrefix(key, bulkPrefix) {
@@ -72,14 +73,14 @@ func (m *migration) verifyWrites(s *store) {
 	}
 
 	h, ended := m.storeWatch.through(m.T, last)
-	check(m.T, errors.Join(ended, h.checkContiguous(m.first, last)))
+	tc.Must(m.T, errors.Join(ended, h.checkContiguous(m.first, last)))
 	m.Logf("clientv3 watch: %d events, with each revision from %d to %d once", len(h), m.first, last)
 
 	var writes []change
 	for _, w := range m.load.writers {
 		writes = append(writes, w.writes...)
 	}
-	check(m.T, errors.Join(h.checkAcknowledged(writes), h.checkStored(last, stored)))
+	tc.Must(m.T, errors.Join(h.checkAcknowledged(writes), h.checkStored(last, stored)))
 	m.Logf("acknowledged writes: %d, none lost", len(writes))
 
 	var lastConfigMap int64
@@ -89,7 +90,7 @@ func (m *migration) verifyWrites(s *store) {
 		}
 	}
 	got, ended := m.apiWatch.through(m.T, lastConfigMap)
-	check(m.T, errors.Join(ended, h.checkWatch(configMapPrefix, got)))
+	tc.Must(m.T, errors.Join(ended, h.checkWatch(configMapPrefix, got)))
 	m.Logf("Kubernetes watch: %d events, equal to the store's", len(got))
 }
 
@@ -99,11 +100,11 @@ func (m *migration) verifyLeases(s *store) {
 			continue
 		}
 		var late time.Duration
-		await(m.T, w.kind+" to expire", func(context.Context) (err error) {
+		bounds().Eventually(m.T, w.kind+" to expire", func(context.Context) (err error) {
 			h, ended := m.storeWatch.read()
-			check(m.T, ended)
+			tc.Must(m.T, ended)
 			if late, err = h.checkExpiry(w.lifetimes); !errors.Is(err, errNotExpired) {
-				check(m.T, err)
+				tc.Must(m.T, err)
 			}
 			return err
 		})
@@ -121,7 +122,7 @@ func (m *migration) verifyLeases(s *store) {
 	ctx, cancel := context.WithTimeout(m.Context(), requestTimeout)
 	defer cancel()
 	kept, err := s.client.Get(ctx, keptPrefix, clientv3.WithPrefix(), clientv3.WithCountOnly())
-	check(m.T, err)
+	tc.Must(m.T, err)
 	m.Logf("renewed leases: %d of %d are alive; clientv3 gave up %d", kept.Count, keptLeases, m.load.dropped.Load())
 	if kept.Count != keptLeases || m.load.dropped.Load() > 0 {
 		m.Error("a renewed lease ended")

@@ -49,7 +49,7 @@ func (r *recording) read() (history, error) {
 
 // through waits for an event at or after the revision, or for the end of the watch.
 func (r *recording) through(t *testing.T, revision int64) (h history, ended error) {
-	await(t, "a watch", func(context.Context) error {
+	bounds().Eventually(t, "a watch", func(context.Context) error {
 		if h, ended = r.read(); ended == nil && (len(h) == 0 || h[len(h)-1].revision < revision) {
 			return fmt.Errorf("no event at revision %d or later", revision)
 		}
