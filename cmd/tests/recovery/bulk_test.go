@@ -11,9 +11,10 @@ import (
 	"sync"
 	"time"
 
-	"braid/cmd/tests/proc"
-
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const (
@@ -31,49 +32,44 @@ func bulkValue(key string) []byte {
 
 // eachBatch calls do with the key prefix of each MiB of the bulk data, and a client of a node that held it at first.
 func (c *cluster) eachBatch(mib int, do func(ctx context.Context, client *clientv3.Client, prefix string) error) {
-	c.t.Helper()
+	c.T.Helper()
 	clients := make([]*clientv3.Client, len(c.parts))
 	for i := range clients {
 		holders := c.holders(i)
-		clients[i] = c.client(holders[slices.IndexFunc(holders, (*proc.Node).Running)])
+		clients[i] = c.Client(holders[slices.IndexFunc(holders, (*proc.Node).Running)])
 	}
 	errs := make([]error, bulkWorkers)
 	var wg sync.WaitGroup
 	for w := range bulkWorkers {
 		wg.Go(func() {
 			for i := w; i < mib && errs[w] == nil; i += bulkWorkers {
-				ctx, cancel := context.WithTimeout(c.t.Context(), timeout)
+				ctx, cancel := context.WithTimeout(c.T.Context(), timeout)
 				errs[w] = do(ctx, clients[i%len(clients)], c.parts[i%len(clients)].key(fmt.Sprintf("bulk/%06d/", i)))
 				cancel()
 			}
 		})
 	}
 	wg.Wait()
-	must(c.t, errors.Join(errs...))
+	tc.Must(c.T, errors.Join(errs...))
 }
 
 // fill repeats the writes that an overloaded machine fails.
 func (c *cluster) fill(mib int) {
-	c.t.Helper()
+	c.T.Helper()
 	c.eachBatch(mib, func(ctx context.Context, client *clientv3.Client, prefix string) error {
 		var puts []clientv3.Op
 		for i := range bulkBatchKeys {
 			key := fmt.Sprint(prefix, i)
 			puts = append(puts, clientv3.OpPut(key, string(bulkValue(key))))
 		}
-		var last error
-		if err := proc.Poll(ctx, time.Second, func() (bool, error) {
-			_, last = client.Txn(ctx).Then(puts...).Commit()
-			return last == nil, nil
-		}); err != nil {
-			return fmt.Errorf("writing %q: %w", prefix, last)
-		}
-		return nil
+		return tc.Bounds{Timeout: timeout, Interval: time.Second}.Retry(ctx, func(ctx context.Context) error {
+			return tc.ErrOf(client.Txn(ctx).Then(puts...).Commit())
+		})
 	})
 }
 
 func (c *cluster) checkFilled(mib int) {
-	c.t.Helper()
+	c.T.Helper()
 	c.eachBatch(mib, func(ctx context.Context, client *clientv3.Client, prefix string) error {
 		resp, err := client.Get(ctx, prefix, clientv3.WithPrefix())
 		if err != nil {

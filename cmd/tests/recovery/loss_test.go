@@ -10,10 +10,11 @@ import (
 	"strings"
 	"testing"
 
-	"braid/cmd/tests/proc"
-
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestLoss loses three of seven members. One region's survivor was stopped before the last writes, one has no
@@ -34,12 +35,12 @@ func TestLoss(t *testing.T) {
 	leases := 0
 	grant := func(home part) clientv3.LeaseID { leases++; return c.grant(home.leaseID(leases), 3600) }
 	revoke := func(id clientv3.LeaseID) {
-		_, err := c.kv().Revoke(bounded(t), id)
-		must(t, err)
+		_, err := c.KV().Revoke(bounds.Context(t), id)
+		tc.Must(t, err)
 	}
 	remove := func(key string) int64 {
-		resp, err := c.kv().Delete(bounded(t), key)
-		must(t, err)
+		resp, err := c.KV().Delete(bounds.Context(t), key)
+		tc.Must(t, err)
 		return resp.Header.Revision
 	}
 	with := clientv3.WithLease
@@ -62,7 +63,7 @@ func TestLoss(t *testing.T) {
 	firstLost := keep(behind.key("deleted")) + 1
 	c.awaitApplied(c.ring[0], whole.key("last"))
 	c.awaitApplied(held, behind.key("deleted"))
-	must(t, held.Term(bounded(t)))
+	c.StopNodes(held)
 
 	lose(behind.key("changed"))
 	grantedLate := grant(behind)
@@ -70,26 +71,25 @@ func TestLoss(t *testing.T) {
 	lose(other.key("late lease"), with(grantedLate))
 	keep(healthy.key("late span"), with(lostSpan))
 	revoke(revokedLate)
-	_, err := c.kv().Txn(bounded(t)).Then(clientv3.OpPut(behind.key("txn"), "lost"), clientv3.OpPut(healthy.key("txn"), "kept")).Commit()
-	must(t, err)
+	_, err := c.KV().Txn(bounds.Context(t)).Then(clientv3.OpPut(behind.key("txn"), "lost"), clientv3.OpPut(healthy.key("txn"), "kept")).Commit()
+	tc.Must(t, err)
 	want[healthy.key("txn")] = "kept"
 	lastLost := remove(behind.key("deleted"))
 	before := c.values(allKeys)
 
 	// Every survivor watches every part, with and without a replica.
-	var watchers []*watcher
+	var watchers []*tc.Watcher
 	watchAll := func(n *proc.Node) {
 		for _, p := range append([]part{allKeys}, c.parts...) {
-			watchers = append(watchers, c.watch(n, p, lastLost+1))
+			watchers = append(watchers, c.Watch(n, p.Span, lastLost+1))
 		}
 	}
 	for _, n := range c.ring[:3] {
 		watchAll(n)
 	}
-	ids := c.regions()
-	c.kill(lost...)
-	must(t, held.Start(bounded(t)))
-	delete(c.clients, held) // its connection is backing off
+	ids := c.Regions()
+	c.KillNodes(lost...)
+	c.StartNodes(held)
 	watchAll(held)
 
 	checkReport := func(r report) {
@@ -102,31 +102,31 @@ func TestLoss(t *testing.T) {
 			{Source: "none", Store: r.Regions[1].Store, LastLostRevision: r.Regions[1].LastLostRevision},
 			{Source: "complete", Store: member{c.ring[0].Name}},
 		} {
-			want.ID, want.StartKey, want.EndKey = ids[3+i].ID, []byte(c.parts[3+i].start), []byte(c.parts[3+i].end)
+			want.ID, want.StartKey, want.EndKey = ids[3+i].ID, []byte(c.parts[3+i].Start), []byte(c.parts[3+i].End)
 			if !reflect.DeepEqual(r.Regions[i], want) {
 				t.Errorf("the report has %+v, want %+v", r.Regions[i], want)
 			}
 		}
 	}
 	c.unchangedBy(func() {
-		c.recover(lost, "--yes").fails(
-			fmt.Sprintf(`(?m)^%d +%s +%s +%s +its writes in revisions %d to %d$`, ids[3].ID, quoted(behind.start), quoted(behind.end), held.Name, firstLost, lastLost),
+		c.recover(lost, "--yes").Fails(
+			fmt.Sprintf(`(?m)^%d +%s +%s +%s +its writes in revisions %d to %d$`, ids[3].ID, quoted(behind.Start), quoted(behind.End), held.Name, firstLost, lastLost),
 			fmt.Sprintf(`(?m)^%d .* no replica survives$`, ids[4].ID),
 			fmt.Sprintf(`region\(s\) %d, %d; .*--accept-loss; nothing was changed`, ids[3].ID, ids[4].ID))
-		c.recover(lost, "--yes", fmt.Sprintf("--accept-loss=%d", ids[3].ID)).fails(fmt.Sprintf(`region\(s\) %d; `, ids[4].ID))
-		c.recover(lost, "--accept-loss").answer("no").fails("not confirmed")
-		c.recover(lost, "--yes", "--accept-loss", "--dry-run").succeeds("Dry run", "Restart every client that holds a lock")
-		refused := parseReport(t, c.recover(lost, "--yes", "-o", "json").fails())
+		c.recover(lost, "--yes", fmt.Sprintf("--accept-loss=%d", ids[3].ID)).Fails(fmt.Sprintf(`region\(s\) %d; `, ids[4].ID))
+		c.recover(lost, "--accept-loss").AwaitOutput(prompt).Type("no").Fails("not confirmed")
+		c.recover(lost, "--yes", "--accept-loss", "--dry-run").Succeeds("Dry run", "Restart every client that holds a lock")
+		refused := tc.Parse[report](t, c.recover(lost, "--yes", "-o", "json").Fails())
 		if checkReport(refused); refused.Recovered {
 			t.Error("a refused recovery is reported as done")
 		}
 	})
 
-	r := parseReport(t, c.recover(lost, "--yes", "--accept-loss", "-o", "json").succeeds(`(?s)Recovered 3 .*Restart every client that holds a lock`, `"warnings":\s*\[\s*"Restart every`))
+	r := tc.Parse[report](t, c.recover(lost, "--yes", "--accept-loss", "-o", "json").Succeeds(`(?s)Recovered 3 .*Restart every client that holds a lock`, `"warnings":\s*\[\s*"Restart every`))
 	if checkReport(r); !r.Recovered || r.CompactRevision != lastLost+2 {
 		t.Fatalf("want a recovery at revision %d: %+v", lastLost+2, r)
 	}
-	if _, err := c.kv().Get(bounded(t), healthy.key(""), clientv3.WithRev(lastLost)); !errors.Is(err, rpctypes.ErrCompacted) {
+	if _, err := c.KV().Get(bounds.Context(t), healthy.key(""), clientv3.WithRev(lastLost)); !errors.Is(err, rpctypes.ErrCompacted) {
 		t.Errorf("reading from before the recovery: %v", err)
 	}
 
@@ -141,14 +141,14 @@ func TestLoss(t *testing.T) {
 	checkKeys("after the recovery")
 	for name, id := range map[string]clientv3.LeaseID{"inGone": inGone, "onlyRegistered": onlyRegistered, "grantedLate": grantedLate, "revokedLate": revokedLate} {
 		for _, p := range c.parts {
-			if _, err := c.kv().Put(bounded(t), p.key("orphan"), "lost", with(id)); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
+			if _, err := c.KV().Put(bounds.Context(t), p.key("orphan"), "lost", with(id)); !errors.Is(err, rpctypes.ErrLeaseNotFound) {
 				t.Errorf("a put in %s with the ended lease %s: %v", p, name, err)
 			}
 		}
 	}
 	for _, id := range []clientv3.LeaseID{inHealthy, inWhole, lostSpan} {
-		_, err := c.kv().KeepAliveOnce(bounded(t), id)
-		must(t, err)
+		_, err := c.KV().KeepAliveOnce(bounds.Context(t), id)
+		tc.Must(t, err)
 	}
 	revoke(lostSpan)
 	delete(want, other.key("early span"))
@@ -160,23 +160,19 @@ func TestLoss(t *testing.T) {
 		newest[p] = keep(p.key("new"))
 	}
 	for _, w := range watchers {
-		if r.damages(w.part) {
-			w.checkCompacted(r.CompactRevision)
+		if r.damages(w.Span) {
+			w.CheckCompacted(r.CompactRevision)
 			continue
 		}
-		events, _, ended := w.await(newest[w.part])
-		if ended != nil {
-			t.Errorf("%s ended: %v", w, ended)
-			continue
-		}
+		events := w.Await(newest[part{w.Span}])
 		replayed := maps.Clone(before)
-		maps.DeleteFunc(replayed, func(key, _ string) bool { return !w.part.contains(key) })
+		maps.DeleteFunc(replayed, func(key, _ string) bool { return !w.Span.Contains(key) })
 		for _, e := range events {
-			if replayed[e.key] = e.value; e.value == "" {
-				delete(replayed, e.key)
+			if replayed[e.Key] = e.Value; e.Value == "" {
+				delete(replayed, e.Key)
 			}
 		}
-		if got := c.values(w.part); !maps.Equal(replayed, got) {
+		if got := c.values(part{w.Span}); !maps.Equal(replayed, got) {
 			t.Errorf("%s leads to %q, but the keys are %q", w, replayed, got)
 		}
 	}

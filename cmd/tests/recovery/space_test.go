@@ -1,14 +1,13 @@
 package recovery
 
 import (
+	"context"
 	"crypto/rand"
 	"fmt"
-	"io"
-	"net/http"
 	"regexp"
 	"testing"
 
-	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestNoRoomForReplicas recovers a region that no other member has room for.
@@ -19,25 +18,20 @@ func TestNoRoomForReplicas(t *testing.T) {
 	rand.Read(value)
 	c.put(c.parts[3].key("large"), string(value))
 	c.awaitApplied(c.ring[3], c.parts[3].key("large"))
-	c.kill(c.ring...)
-	survivors := &proc.Cluster{Nodes: c.ring[:4]}
-	for _, n := range survivors.Nodes {
-		n.Args = append(n.Args[:len(n.Args):len(n.Args)], fmt.Sprint("--disk-headroom-bytes=", 1<<60))
+	c.KillNodes(c.ring...)
+	survivors := c.ring[:4]
+	for _, n := range survivors {
+		n.Args = append(n.Args, fmt.Sprint("--disk-headroom-bytes=", 1<<60))
 	}
-	must(t, survivors.Start(bounded(t)))
-	c.recover(c.ring[4:], "--yes", "--accept-loss").succeeds()
+	c.StartNodes(survivors...)
+	c.recover(c.ring[4:], "--yes", "--accept-loss").Succeeds()
 
-	id := c.regions()[3].ID
+	id := c.Regions()[3].ID
 	const reason = "the target store has no disk space for a copy"
 	get := func(path string) func() string {
 		return func() (pages string) {
-			for _, n := range survivors.Nodes {
-				resp, err := http.Get(n.ClientURL() + path)
-				must(t, err)
-				page, err := io.ReadAll(resp.Body)
-				must(t, err)
-				must(t, resp.Body.Close())
-				pages += string(page)
+			for _, n := range survivors {
+				pages += tc.Value(tc.Fetch(t.Context(), nil, n.ClientURL()+path))(t)
 			}
 			return pages
 		}
@@ -47,12 +41,12 @@ func TestNoRoomForReplicas(t *testing.T) {
 		name, want string
 		read       func() string
 	}{
-		{"store list", fmt.Sprintf(`region %d: %s \(\w+\)`, id, reason), func() string { return c.braid("store", "list") }},
+		{"store list", fmt.Sprintf(`region %d: %s \(\w+\)`, id, reason), func() string { return c.Admin("store", "list") }},
 		{"the metrics", fmt.Sprintf(`braid_region_missing_voters\{reason="%s",region="%d"\} 2`, reason, id), get("/metrics")},
-		{"the doctor", finding, func() string { return c.start("doctor").exits(4) }},
+		{"the doctor", finding, func() string { return c.Braid("doctor").Exits(4) }},
 		{"the status page", finding, get("/status/view")},
 	} {
-		eventually(t, source.name, func() error {
+		bounds.Eventually(t, source.name, func(context.Context) error {
 			if text := source.read(); !regexp.MustCompile(source.want).MatchString(text) {
 				return fmt.Errorf("no match for %s in:\n%.3000s", source.want, text)
 			}

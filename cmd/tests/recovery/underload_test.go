@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var (
@@ -45,33 +46,35 @@ func recoverUnderLoad(t *testing.T, first int, holdBack bool) {
 	timed(fmt.Sprintf("writing %d MiB", *sizeMiB), func() { c.fill(*sizeMiB) })
 
 	// A leader holds every entry, so this region loses nothing. The other survivors may lack their last one.
-	lossless := c.regions()[first+1].ID
-	c.braid("region", "transfer", fmt.Sprint(lossless), leader.Name)
+	lossless := c.Regions()[first+1].ID
+	c.Admin("region", "transfer", fmt.Sprint(lossless), leader.Name)
 	if !holdBack {
-		c.braid("pd", "transfer", lost[0].Name)
+		c.Admin("pd", "transfer", lost[0].Name)
 	}
 	l := c.startLoad(slices.DeleteFunc(slices.Clone(c.ring), func(n *proc.Node) bool { return slices.Contains(lost, n) || holdBack && n == follower }))
-	l.awaitWrites("before the failure", 5, l.writers)
+	l.AwaitWrites("before the failure", 5, l.Writers)
 	if holdBack {
-		must(t, follower.Term(bounded(t)))
-		delete(c.clients, follower)
-		l.awaitWrites("without the survivor", 2, l.writers)
+		c.StopNodes(follower)
+		l.AwaitWrites("without the survivor", 2, l.Writers)
 	}
-	c.braid("scheduler", "resume")
+	c.Admin("scheduler", "resume")
 
 	shared := func(part int) bool { return part%*nodeCount == first || part%*nodeCount == first+1 }
-	unaffected := slices.DeleteFunc(slices.Clone(l.writers), func(w *writer) bool { return slices.ContainsFunc(w.parts, shared) })
-	c.kill(lost...)
-	if holdBack {
-		must(t, follower.Start(bounded(t)))
+	unaffected := slices.Clone(l.Writers)
+	for i, p := range c.parts {
+		unaffected = slices.DeleteFunc(unaffected, func(w *tc.Writer) bool { return shared(i) && slices.Contains(w.Prefixes, p.key("")) })
 	}
-	timed("elections", func() { l.awaitWrites("after the elections", 1, unaffected) })
+	c.KillNodes(lost...)
+	if holdBack {
+		c.StartNodes(follower)
+	}
+	timed("elections", func() { l.AwaitWrites("after the elections", 1, unaffected) })
 	elected := time.Now()
 
 	var r report
 	took := timed("from the command until every region is writable", func() {
-		r = parseReport(t, c.recover(lost, "--yes", "--accept-loss", "-o", "json").succeeds())
-		l.awaitWrites("after the recovery", 1, l.writers)
+		r = tc.Parse[report](t, c.recover(lost, "--yes", "--accept-loss", "-o", "json").Succeeds())
+		l.AwaitWrites("after the recovery", 1, l.Writers)
 	})
 	if *maxRecovery > 0 && took > *maxRecovery {
 		t.Errorf("the recovery took %s, more than %s", took, *maxRecovery)
@@ -88,10 +91,14 @@ func recoverUnderLoad(t *testing.T, first int, holdBack bool) {
 
 	timed("copying replicas and removing the lost members", func() { c.awaitRefilled(timeout+time.Duration(*sizeMiB)*time.Second/4, lost) })
 	c.checkRefused(lost[0])
-	l.awaitWrites("after the removal", 1, l.writers)
-	l.stop()
-	l.checkNoFailure(unaffected, elected)
-	if lostKeys := l.verify(r); holdBack && lostKeys == 0 {
+	l.AwaitWrites("after the removal", 1, l.Writers)
+	l.Stop()
+	for _, f := range l.Failures() {
+		if slices.Contains(unaffected, f.Writer) && f.Began.After(elected) {
+			t.Errorf("a write to %q, which kept their quorum, failed %s after the elections: %v", f.Writer.Prefixes, f.Began.Sub(elected), f.Err)
+		}
+	}
+	if lostKeys := c.verify(l, r); holdBack && lostKeys == 0 {
 		t.Error("the survivor that was held back lacks no write")
 	}
 	timed("reading all values", func() { c.checkFilled(*sizeMiB) })
