@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // freePorts returns the first of n consecutive free ports, below those of proc.FreeAddrs.
@@ -31,12 +32,12 @@ func TestLocalCluster(t *testing.T) {
 	t.Parallel()
 	dir, endpoints := t.TempDir(), ""
 	try := func(args ...string) (string, error) {
-		return run(t, binary(t, braidBin), append([]string{"cluster", "--dir=" + dir}, args...)...)
+		return bounds.Run(t, tc.Braid(t), append([]string{"cluster", "--dir=" + dir}, args...)...).Result()
 	}
 	cluster := func(args ...string) {
 		t.Helper()
 		out, err := try(args...)
-		must(t, err)
+		tc.Must(t, err)
 		if m := regexp.MustCompile(`ETCDCTL_ENDPOINTS=(.*)`).FindStringSubmatch(out); m != nil {
 			endpoints = m[1]
 		}
@@ -44,7 +45,7 @@ func TestLocalCluster(t *testing.T) {
 	ctl := func(args ...string) string {
 		t.Helper()
 		out, err := etcdctl(t, append(args, "--endpoints="+endpoints)...)
-		must(t, err)
+		tc.Must(t, err)
 		return out
 	}
 	cluster("start", "--nodes=1", fmt.Sprint("--base-port=", freePorts(t, 6)), multiGroup)
@@ -70,16 +71,11 @@ func TestLocalCluster(t *testing.T) {
 
 func TestLocalClusterTakesNodeFlags(t *testing.T) {
 	t.Parallel()
-	bin, dir := binary(t, braidBin), t.TempDir()
+	bin, dir := tc.Braid(t), t.TempDir()
 	port := freePorts(t, 2)
-	_, err := run(t, bin, "cluster", "start", "--dir", dir, "--region-replicas", "3", "--unsafe-no-fsync", "--nodes=1", fmt.Sprint("--base-port=", port), "--", "--zone=a")
-	must(t, err)
-	t.Cleanup(func() {
-		_, err := run(t, bin, "cluster", "stop", "--dir", dir)
-		must(t, err)
-	})
-	out, err := run(t, bin, "store", "list", "-o", "json", fmt.Sprint("--endpoints=127.0.0.1:", port))
-	must(t, err)
+	bounds.Run(t, bin, "cluster", "start", "--dir", dir, "--region-replicas", "3", "--unsafe-no-fsync", "--nodes=1", fmt.Sprint("--base-port=", port), "--", "--zone=a").Text()
+	defer func() { bounds.Run(t, bin, "cluster", "stop", "--dir", dir).Text() }()
+	out := bounds.Run(t, bin, "store", "list", "-o", "json", fmt.Sprint("--endpoints=127.0.0.1:", port)).Text()
 	if !strings.Contains(out, `"regionReplicas": 3`) {
 		t.Errorf("the cluster ignored --region-replicas:\n%s", out)
 	}

@@ -11,16 +11,17 @@ import (
 	"testing"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // fill writes size bytes of incompressible values below a prefix.
 func (c *cluster) fill(prefix string, size int) {
-	c.t.Helper()
-	client, value := c.client(c.running()...), make([]byte, 256<<10)
+	c.T.Helper()
+	client, value := c.Dial(c.Running()...), make([]byte, 256<<10)
 	for i := range size / len(value) {
 		rand.Read(value)
-		_, err := client.Put(bounded(c.t), fmt.Sprint(prefix, i), string(value))
-		must(c.t, err)
+		_, err := client.Put(bounds.Context(c.T), fmt.Sprint(prefix, i), string(value))
+		tc.Must(c.T, err)
 	}
 }
 
@@ -36,8 +37,8 @@ func tableBytes(n *proc.Node) (size int64, err error) {
 }
 
 func (c *cluster) awaitTableBytes(n *proc.Node, least, most int64) {
-	c.t.Helper()
-	eventually(c.t, "disk space of "+n.Name, func(context.Context) error {
+	c.T.Helper()
+	bounds.Eventually(c.T, "disk space of "+n.Name, func(context.Context) error {
 		size, err := tableBytes(n)
 		if err == nil && (size < least || size > most) {
 			err = fmt.Errorf("%d bytes, want %d to %d", size, least, most)
@@ -46,24 +47,19 @@ func (c *cluster) awaitTableBytes(n *proc.Node, least, most int64) {
 	})
 }
 
-// holds reports whether a node has a replica of the first region.
-func (c *cluster) holds(n *proc.Node) bool {
-	id := c.store(n).ID
-	return slices.ContainsFunc(c.regions()[0].Peers, func(p peer) bool { return p.Store == id })
-}
-
 func TestMoveAndDrain(t *testing.T) {
 	t.Parallel()
 	const size = 16 << 20
 	c := newCluster(t, multiGroup, "--region-replicas=3").bootstrap(5)
-	c.braid("scheduler", "pause") // only the test moves replicas
+	c.Admin("scheduler", "pause") // only the test moves replicas
 	c.awaitReplicas(3)
 	c.fill("a/big/", size)
-	region := fmt.Sprint(c.regions()[0].ID)
+	region := fmt.Sprint(c.Regions()[0].ID)
+	holds := func(n *proc.Node) bool { return c.Regions()[0].Has(n.Name) }
 	var holders []*proc.Node
 	var spare *proc.Node
-	for _, n := range c.voters {
-		if c.holds(n) {
+	for _, n := range c.Nodes {
+		if holds(n) {
 			holders = append(holders, n)
 		} else {
 			spare = n
@@ -71,44 +67,42 @@ func TestMoveAndDrain(t *testing.T) {
 	}
 	holder := holders[0]
 	move := func(from, to *proc.Node) {
-		c.braid("region", "move", region, from.Name, to.Name)
-		if c.holds(from) || !c.holds(to) {
-			t.Fatalf("after the move from %s to %s:\n%s", from.Name, to.Name, c.braid("region", "list"))
+		c.Admin("region", "move", region, from.Name, to.Name)
+		if holds(from) || !holds(to) {
+			t.Fatalf("after the move from %s to %s:\n%s", from.Name, to.Name, c.Admin("region", "list"))
 		}
 	}
-	refused(t, "no voting replica")(c.tryBraid("region", "move", region, spare.Name, holder.Name))
-	refused(t, "not found")(c.tryBraid("region", "move", "999999", holder.Name, spare.Name))
+	refused(t, "no voting replica")(c.Braid("region", "move", region, spare.Name, holder.Name).Result())
+	refused(t, "not found")(c.Braid("region", "move", "999999", holder.Name, spare.Name).Result())
 
 	// A node without a replica must find the leader although no traffic shows it the way.
 	for _, n := range holders {
-		_, err := run(t, c.bin, append([]string{"region", "transfer", region, n.Name, "--command-timeout=30s"}, c.flags(spare)...)...)
-		must(t, err)
+		c.Admin("region", "transfer", region, n.Name, "--endpoints="+spare.ClientURL())
 	}
 
 	// While the region has no quorum, its move cannot finish before it is canceled.
-	eventually(t, "five voters of the placement group", func(context.Context) error {
-		for _, s := range c.stores().Stores {
+	bounds.Eventually(t, "five voters of the placement group", func(context.Context) error {
+		for _, s := range c.Stores().Stores {
 			if s.PDRole != "voter" && s.PDRole != "leader" {
 				return fmt.Errorf("%+v", s)
 			}
 		}
 		return nil
 	})
-	must(t, holders[1].Term(bounded(t)))
-	must(t, holders[2].Term(bounded(t)))
-	c.braid("region", "move", region, holder.Name, spare.Name, "--no-wait")
-	if list := c.braid("store", "list"); !strings.Contains(list, "moving from "+holder.Name+" to "+spare.Name) {
+	c.StopNodes(holders[1], holders[2])
+	c.Admin("region", "move", region, holder.Name, spare.Name, "--no-wait")
+	if list := c.Admin("store", "list"); !strings.Contains(list, "moving from "+holder.Name+" to "+spare.Name) {
 		t.Errorf("the move is not listed:\n%s", list)
 	}
-	c.braid("region", "move", region, "--cancel")
+	c.Admin("region", "move", region, "--cancel")
 	c.start(holders[1:]...)
 	// The move's learner may have been proposed. It appears with the quorum, and is then dropped.
-	eventually(t, "a write to the region", func(context.Context) error {
-		_, err := c.ctlAt(c.voters[0], "put", "a/quorum", "restored")
+	bounds.Eventually(t, "a write to the region", func(context.Context) error {
+		_, err := c.ctlAt(c.Nodes[0], "put", "a/quorum", "restored")
 		return err
 	})
 	c.awaitReplicas(3)
-	if !c.holds(holder) || slices.Contains(c.regions()[0].Peers, peer{c.store(spare).ID, "voter"}) {
+	if !holds(holder) || slices.Contains(c.Regions()[0].Peers, tc.Peer{Store: c.store(spare).ID, StoreName: spare.Name, Role: "voter"}) {
 		t.Fatal("the canceled move took place")
 	}
 
@@ -116,16 +110,16 @@ func TestMoveAndDrain(t *testing.T) {
 	l.planned("move a replica", func() { move(holder, spare) })
 	c.awaitTableBytes(spare, size, 3*size)
 	l.planned("move the leader's replica back", func() {
-		c.braid("region", "transfer", region, spare.Name)
+		c.Admin("region", "transfer", region, spare.Name)
 		move(spare, holder)
 	})
 	c.awaitTableBytes(spare, 0, size/4)
 
-	l.planned("drain "+holder.Name, func() { c.braid("store", "drain", holder.Name) })
+	l.planned("drain "+holder.Name, func() { c.Admin("store", "drain", holder.Name) })
 	if s := c.store(holder); s.Replicas != 0 || s.State != "drained" || !s.Alive {
 		t.Errorf("after the drain: %+v", s)
 	}
-	eventually(t, "the leader count, which stores report", func(context.Context) error {
+	bounds.Eventually(t, "the leader count, which stores report", func(context.Context) error {
 		if s := c.store(holder); s.Leaders != 0 {
 			return fmt.Errorf("%+v", s)
 		}
@@ -134,7 +128,7 @@ func TestMoveAndDrain(t *testing.T) {
 	c.awaitReplicas(3)
 	c.awaitTableBytes(holder, 0, size/4)
 	l.planned("undo the drain and move back", func() {
-		c.braid("store", "drain", holder.Name, "--undo")
+		c.Admin("store", "drain", holder.Name, "--undo")
 		move(holders[1], holder)
 	})
 	l.verify()

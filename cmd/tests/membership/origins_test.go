@@ -3,7 +3,7 @@ package membership
 import (
 	"testing"
 
-	"braid/cmd/tests/etcdbin"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // The replica setting of a single group takes effect at its conversion, whatever the number of founders.
@@ -11,8 +11,8 @@ func TestConvertKeepsReplicaSetting(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, singleGroup, "--region-replicas=3").bootstrap(4)
 	c.awaitReplicas(4)
-	c.braid("pd", "convert", "multi-group")
-	if got := c.stores().RegionReplicas; got != 3 {
+	c.Admin("pd", "convert", "multi-group")
+	if got := c.Stores().RegionReplicas; got != 3 {
 		t.Fatalf("the replica setting is %d, want 3", got)
 	}
 	c.awaitReplicas(3)
@@ -22,18 +22,15 @@ func TestConvertKeepsReplicaSetting(t *testing.T) {
 func TestJoinConvertedAndRecovered(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, singleGroup).bootstrap(1)
-	c.braid("pd", "convert", "multi-group")
-	c.joinAsVoter(c.newNode())
+	c.Admin("pd", "convert", "multi-group")
+	c.joinAsVoter(c.NewNode())
 	for range 2 {
-		survivor := c.voters[len(c.voters)-1]
-		for _, n := range c.voters {
-			must(t, n.Term(bounded(t)))
-		}
-		_, err := run(t, c.bin, "recover", "--data-dir", survivor.DataDir(), "--yes")
-		must(t, err)
-		c.voters = c.voters[len(c.voters)-1:]
+		survivor := c.Nodes[len(c.Nodes)-1]
+		c.StopNodes(c.Nodes...)
+		bounds.Run(t, c.Bin, "recover", "--data-dir", survivor.DataDir(), "--yes").Text()
+		c.Nodes = c.Nodes[len(c.Nodes)-1:]
 		c.start(survivor)
-		c.joinAsVoter(c.newNode())
+		c.joinAsVoter(c.NewNode())
 		c.awaitReplicas(2)
 	}
 }
@@ -42,20 +39,20 @@ func TestJoinConvertedAndRecovered(t *testing.T) {
 func TestImportAfterRefusedMemberAdd(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, "--max-learners=0")
-	c.bin = binary(t, etcdbin.Etcd)
-	n := c.bootstrap(1).voters[0]
-	refused(t, "too many learner")(c.ctlAt(n, "member", "add", "x", "--learner", "--peer-urls=http://"+freeAddr(t)))
+	c.Bin = tc.Etcd(t)
+	n := c.bootstrap(1).Nodes[0]
+	refused(t, "too many learner")(c.ctlAt(n, "member", "add", "x", "--learner", "--peer-urls=http://"+tc.FreeAddr(t)))
 	c.ctl("put", "k", "v")
-	must(t, n.Term(bounded(t)))
+	c.StopNodes(n)
 	// This refusal is only in the WAL.
-	c.use(n, c.bin, "--backend-batch-interval=1h")
+	c.use(n, c.Bin, "--backend-batch-interval=1h")
 	c.start(n)
 	refused(t, "already exists")(c.ctlAt(n, "member", "add", "x", "--peer-urls="+n.PeerURL()))
-	must(t, n.Kill())
+	tc.Must(t, n.Kill())
 
-	c.use(n, binary(t, braidBin))
+	c.use(n, tc.Braid(t))
 	c.start(n)
-	c.setVoters(c.voters)
+	c.setVoters(c.Nodes)
 	if got := c.ctl("get", "k", "--print-value-only"); got != "v\n" {
 		t.Errorf("the imported value is %q", got)
 	}

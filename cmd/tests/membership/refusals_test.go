@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // refused returns a check that a command failed with an error that matches pattern.
@@ -23,9 +24,9 @@ func refused(t *testing.T, pattern string) func(string, error) {
 // refusesToStart checks that a node exits with an error that matches pattern, and without a panic.
 func refusesToStart(t *testing.T, n *proc.Node, pattern string) {
 	t.Helper()
-	must(t, n.Launch())
-	code, err := n.ExitCode(bounded(t))
-	must(t, err)
+	tc.Must(t, n.Launch())
+	code, err := n.ExitCode(bounds.Context(t))
+	tc.Must(t, err)
 	if code != 1 || !regexp.MustCompile(`(?m)^braid: .*(`+pattern+`)`).MatchString(n.LogTail()) {
 		t.Errorf("%s exited with status %d, want 1 and %q:\n%s", n.Name, code, pattern, n.LogTail())
 	}
@@ -33,14 +34,14 @@ func refusesToStart(t *testing.T, n *proc.Node, pattern string) {
 
 // unchangedBy checks that requests leave members, replicas and keys as they were.
 func (c *cluster) unchangedBy(requests func()) {
-	c.t.Helper()
+	c.T.Helper()
 	state := func() string {
-		return fmt.Sprint(c.ctl("member", "list"), c.regions(), c.store(c.voters[0]).State, c.ctl("get", "", "--prefix"))
+		return fmt.Sprint(c.ctl("member", "list"), c.Regions(), c.store(c.Nodes[0]).State, c.ctl("get", "", "--prefix"))
 	}
 	before := state()
 	requests()
 	if after := state(); after != before {
-		c.t.Errorf("refused requests changed the cluster from\n%s\nto\n%s", before, after)
+		c.T.Errorf("refused requests changed the cluster from\n%s\nto\n%s", before, after)
 	}
 }
 
@@ -52,9 +53,9 @@ func TestWrongRequests(t *testing.T) {
 			c := newCluster(t, mode).bootstrap(1)
 			c.awaitReplicas(1)
 			c.ctl("put", "a/key", "value")
-			first, learner := c.voters[0], c.newNode()
+			first, learner := c.Nodes[0], c.NewNode()
 			member := func(args ...string) (string, error) { return c.ctlAt(first, append([]string{"member"}, args...)...) }
-			region := fmt.Sprint(c.regions()[0].ID)
+			region := fmt.Sprint(c.Regions()[0].ID)
 			c.unchangedBy(func() {
 				refused(t, "not enough started members")(member("remove", c.id(first)))
 				refused(t, "Peer URLs already exists")(member("add", "x", "--peer-urls="+first.PeerURL()))
@@ -62,16 +63,16 @@ func TestWrongRequests(t *testing.T) {
 				refused(t, "member not found")(member("remove", "1234"))
 				refused(t, "member not found")(member("promote", "1234"))
 				refused(t, "member not found")(member("update", "1234", "--peer-urls="+learner.PeerURL()))
-				refused(t, "braid: .*(too few|not enough)")(c.tryBraid("store", "drain", first.Name))
+				refused(t, "braid: .*(too few|not enough)")(c.Braid("store", "drain", first.Name).Result())
 				refused(t, "cannot change to 7 replicas: (a single-group cluster|.*the cluster has 1\n)")(c.setReplicas(7))
-				refused(t, "same store")(c.tryBraid("region", "move", region, first.Name, first.Name))
+				refused(t, "same store")(c.Braid("region", "move", region, first.Name, first.Name).Result())
 			})
 
 			c.add(learner, "--learner")
 			id := c.id(learner)
 			c.unchangedBy(func() {
 				refused(t, "in sync with leader")(member("promote", id))
-				refused(t, "too many learner")(c.tryCtl("member", "add", "x", "--learner", "--peer-urls=http://"+freeAddr(t)))
+				refused(t, "too many learner")(c.tryCtl("member", "add", "x", "--learner", "--peer-urls=http://"+tc.FreeAddr(t)))
 				refused(t, "Peer URLs already exists")(member("update", id, "--peer-urls="+first.PeerURL()))
 				refused(t, "not enough started members")(member("remove", c.id(first)))
 				refused(t, "bad leader transferee")(c.ctlAt(first, "move-leader", id))
@@ -81,28 +82,28 @@ func TestWrongRequests(t *testing.T) {
 			other.awaitReplicas(1)
 			other.unchangedBy(func() {
 				right := learner.InitialCluster
-				learner.InitialCluster = strings.Replace(right, first.Peer, other.voters[0].Peer, 1)
+				learner.InitialCluster = strings.Replace(right, first.Peer, other.Nodes[0].Peer, 1)
 				refusesToStart(t, learner, "member add")
 				learner.InitialCluster = right
 			})
 
 			// The failed attempt left nothing behind that prevents joining the right cluster.
-			must(t, learner.Start(bounded(t)))
+			c.StartNodes(learner)
 			refused(t, "not supported for learner")(c.ctlAt(learner, "put", "a/key", "other"))
 			if out, err := c.ctlAt(learner, "get", "a/key", "--consistency=s"); out != "a/key\nvalue\n" {
 				t.Errorf("serializable read on a learner: %q, %v", out, err)
 			}
 
-			must(t, learner.Kill())
+			tc.Must(t, learner.Kill())
 			c.fill("a/big/", 8<<20)
 			refused(t, "in sync with leader")(member("promote", id))
-			for _, r := range c.regions() {
-				if voters := slices.DeleteFunc(r.Peers, func(p peer) bool { return p.Role == "learner" }); len(voters) != 1 {
+			for _, r := range c.Regions() {
+				if voters := slices.DeleteFunc(r.Peers, func(p tc.Peer) bool { return p.Role == "learner" }); len(voters) != 1 {
 					t.Errorf("after a refused promotion region %d has the voters %v", r.ID, voters)
 				}
 			}
 
-			c.wipe(learner)
+			c.Wipe(learner)
 			refusesToStart(t, learner, "member remove")
 			c.remove(learner)
 			c.awaitReplicas(1)

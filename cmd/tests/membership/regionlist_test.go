@@ -7,24 +7,24 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 func TestRegionListIsTheSameOnEveryNode(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, multiGroup, "--region-replicas=3").bootstrap(4)
 	c.awaitReplicas(3)
-	c.braid("scheduler", "pause")
+	c.Admin("scheduler", "pause")
 	c.ctl("put", "b/k", "v")
 	lists := func(args ...string) (all []string) {
-		for _, n := range c.voters {
-			out, err := run(t, c.bin, slices.Concat([]string{"region", "list"}, c.flags(n), args)...)
-			must(t, err)
-			all = append(all, out)
+		for _, n := range c.Nodes {
+			all = append(all, c.Admin(append([]string{"region", "list", "--endpoints=" + n.ClientURL()}, args...)...))
 		}
 		return all
 	}
 	// Leaders and positions may change between two commands.
-	eventually(t, "equal tables", func(context.Context) error {
+	bounds.Eventually(t, "equal tables", func(context.Context) error {
 		if tables := slices.Compact(lists()); len(tables) > 1 || slices.Contains(strings.Fields(tables[0]), "-") {
 			return fmt.Errorf("\n%s", strings.Join(tables, "\n"))
 		}
@@ -36,7 +36,7 @@ func TestRegionListIsTheSameOnEveryNode(t *testing.T) {
 			var list struct {
 				Regions []struct{ AppliedIndex uint64 }
 			}
-			must(t, json.Unmarshal([]byte(out), &list))
+			tc.Must(t, json.Unmarshal([]byte(out), &list))
 			for _, r := range list.Regions {
 				if r.AppliedIndex == 0 {
 					count++

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"testing"
 
+	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var version2Bin = flag.String("version2-bin", "", "absolute path of a braid that supports only cluster version 2, such as commit 8c7b2a1")
@@ -19,11 +21,11 @@ func TestUpgradeFromVersion2(t *testing.T) {
 	}
 	for name, mode := range map[string]string{"multi-group": multiGroup, "single-group": singleGroup} {
 		t.Run(name, func(t *testing.T) {
-			previous, current := *version2Bin, binary(t, braidBin)
+			previous, current := *version2Bin, tc.Braid(t)
 			c := newCluster(t, mode)
-			c.bin = binary(t, releases(t)[0].Binary)
+			c.Bin = tc.Value(tc.Value(etcdbin.Releases())(t)[0].Binary())(t)
 			c.bootstrap(3)
-			c.bin = current
+			c.Bin = current
 			c.enableAuth()
 			old := c.writeOldData(func(string) {})
 			l := c.startLoad()
@@ -31,11 +33,11 @@ func TestUpgradeFromVersion2(t *testing.T) {
 				for i, n := range nodes {
 					l.step(name+" "+n.Name, func() {
 						if i == 1 {
-							must(t, n.Kill())
+							tc.Must(t, n.Kill())
 						} else {
-							must(t, n.Term(bounded(t)))
+							c.StopNodes(n)
 						}
-						n.Bin, n.Args = bin, slices.Concat(c.args, args)
+						n.Bin, n.Args = bin, slices.Concat(c.Args, args)
 						c.start(n)
 					})
 				}
@@ -43,39 +45,39 @@ func TestUpgradeFromVersion2(t *testing.T) {
 				if version == 1 {
 					return // the first release cannot report it
 				}
-				eventually(t, name, func(context.Context) error {
-					if v := c.stores().ClusterVersion; v != version {
+				bounds.Eventually(t, name, func(context.Context) error {
+					if v := c.Stores().ClusterVersion; v != version {
 						return fmt.Errorf("cluster version %d, want %d", v, version)
 					}
 					return nil
 				})
 			}
-			roll("mix two builds", 1, c.voters[:1], current)
-			roll("mix three builds", 1, c.voters[1:2], previous)
-			roll("replace the first release", 2, c.voters[2:], previous)
-			l.step("add a member of the new build", func() { c.joinAsLearner(c.newNode()) })
-			roll("upgrade and hold", 2, c.voters, current, holdVersion)
-			l.step("remove a member while held", func() { c.remove(c.voters[0]) })
-			roll("roll back", 2, c.voters, previous)
-			roll("upgrade", 2, c.voters[:2], current)
-			roll("upgrade", newestVersion, c.voters[2:], current)
+			roll("mix two builds", 1, c.Nodes[:1], current)
+			roll("mix three builds", 1, c.Nodes[1:2], previous)
+			roll("replace the first release", 2, c.Nodes[2:], previous)
+			l.step("add a member of the new build", func() { c.joinAsLearner(c.NewNode()) })
+			roll("upgrade and hold", 2, c.Nodes, current, holdVersion)
+			l.step("remove a member while held", func() { c.remove(c.Nodes[0]) })
+			roll("roll back", 2, c.Nodes, previous)
+			roll("upgrade", 2, c.Nodes[:2], current)
+			roll("upgrade", newestVersion, c.Nodes[2:], current)
 
 			l.step("refuse a late rollback", func() {
-				n := c.voters[0]
-				must(t, n.Term(bounded(t)))
+				n := c.Nodes[0]
+				c.StopNodes(n)
 				n.Bin = previous
 				refusesToStart(t, n, fmt.Sprint("layout version ", newestVersion))
 				n.Bin = current
 				c.start(n)
 			})
 			l.step("refuse a member of the old build", func() {
-				n := c.newNode()
+				n := c.NewNode()
 				c.add(n)
 				n.Bin = previous
 				refusesToStart(t, n, fmt.Sprint("cluster version ", newestVersion))
 				n.Bin = current
 				c.start(n)
-				c.setVoters(append(c.voters, n))
+				c.setVoters(append(c.Nodes, n))
 			})
 			old.check(c)
 			l.verify()

@@ -9,13 +9,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"bytes"
-	"errors"
-	"io"
-	"net/http"
-
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const holdVersion = "--hold-cluster-version"
@@ -29,7 +25,7 @@ var releasedVersions = []int{1, 3, 6}
 // back, upgrades it for good, and replaces a member.
 func TestUpgrade(t *testing.T) {
 	t.Parallel()
-	for _, tc := range []struct {
+	for _, tt := range []struct {
 		name, mode     string
 		size, replicas int
 	}{
@@ -37,17 +33,17 @@ func TestUpgrade(t *testing.T) {
 		{"multi-group", multiGroup, 4, 3},
 		{"single-group", singleGroup, 3, 5},
 	} {
-		t.Run(tc.name, func(t *testing.T) {
+		t.Run(tt.name, func(t *testing.T) {
 			t.Parallel()
-			released, current := binary(t, releases(t)[0].Binary), binary(t, braidBin)
-			c := newCluster(t, tc.mode)
-			c.bin = released
-			c.bootstrap(tc.size)
-			c.bin = current
+			released, current := tc.Value(tc.Value(etcdbin.Releases())(t)[0].Binary())(t), tc.Braid(t)
+			c := newCluster(t, tt.mode)
+			c.Bin = released
+			c.bootstrap(tt.size)
+			c.Bin = current
 			c.enableAuth()
 			split := func(key string) {
-				if tc.mode == multiGroup {
-					c.braid("region", "split", key)
+				if tt.mode == multiGroup {
+					c.Admin("region", "split", key)
 				}
 			}
 			old := c.writeOldData(split)
@@ -61,39 +57,39 @@ func TestUpgrade(t *testing.T) {
 			}
 			checkVersion1 := func() {
 				t.Helper()
-				if v := c.stores().ClusterVersion; v != 1 {
+				if v := c.Stores().ClusterVersion; v != 1 {
 					t.Fatalf("the cluster version is %d, want 1", v)
 				}
-				refused(t, "cluster version")(c.ctlAt(c.voters[0], "member", "add", "x", "--learner", "--peer-urls=http://"+freeAddr(t)))
+				refused(t, "cluster version")(c.ctlAt(c.Nodes[0], "member", "add", "x", "--learner", "--peer-urls=http://"+tc.FreeAddr(t)))
 			}
-			roll("upgrade", c.voters[1:], current, holdVersion)
+			roll("upgrade", c.Nodes[1:], current, holdVersion)
 			checkVersion1()
-			eventually(t, "leader counts at cluster version 1", func(context.Context) error {
-				if list := c.stores().Stores; !slices.ContainsFunc(list, func(s store) bool { return s.Leaders > 0 }) {
+			bounds.Eventually(t, "leader counts at cluster version 1", func(context.Context) error {
+				if list := c.Stores().Stores; !slices.ContainsFunc(list, func(s tc.Store) bool { return s.Leaders > 0 }) {
 					return fmt.Errorf("%+v", list)
 				}
 				return nil
 			})
 			split("c/m") // the released build must read what the new one wrote
-			roll("roll back", c.voters, released)
-			roll("upgrade", c.voters[:tc.size-1], current)
+			roll("roll back", c.Nodes, released)
+			roll("upgrade", c.Nodes[:tt.size-1], current)
 			checkVersion1()
-			roll("upgrade", c.voters[tc.size-1:], current)
+			roll("upgrade", c.Nodes[tt.size-1:], current)
 			l.planned("raise the cluster version", func() { c.awaitReplicas(3) })
 			l.planned("migrate the engines", c.awaitMigrated)
-			if got := c.stores().RegionReplicas; got != tc.replicas {
-				t.Errorf("the replica setting is %d, want %d", got, tc.replicas)
+			if got := c.Stores().RegionReplicas; got != tt.replicas {
+				t.Errorf("the replica setting is %d, want %d", got, tt.replicas)
 			}
 
-			first := c.voters[0]
+			first := c.Nodes[0]
 			l.planned("refuse a late rollback", func() {
-				must(t, first.Term(bounded(t)))
+				c.StopNodes(first)
 				c.use(first, released)
 				refusesToStart(t, first, "format|version")
 				c.use(first, current)
 				c.start(first)
 			})
-			l.planned("add a member", func() { c.joinAsLearner(c.newNode()) })
+			l.planned("add a member", func() { c.joinAsLearner(c.NewNode()) })
 			l.planned("remove "+first.Name, func() { c.remove(first) })
 			old.check(c)
 			l.verify()
@@ -106,22 +102,22 @@ func TestUpgrade(t *testing.T) {
 // rollback stays possible until the cluster version rises. Then the engines migrate under load.
 func TestUpgradeFromLaterReleases(t *testing.T) {
 	t.Parallel()
-	for i, release := range releases(t)[1:] {
+	for i, release := range tc.Value(etcdbin.Releases())(t)[1:] {
 		version := releasedVersions[i+1]
-		for _, tc := range []struct {
+		for _, tt := range []struct {
 			name, mode string
 			size       int
 		}{{"multi-group", multiGroup, 4}, {"single-group", singleGroup, 3}} {
-			t.Run(release.Commit[:7]+"/"+tc.name, func(t *testing.T) {
+			t.Run(release.Commit[:7]+"/"+tt.name, func(t *testing.T) {
 				t.Parallel()
-				released, current := binary(t, release.Binary), binary(t, braidBin)
-				c := newCluster(t, tc.mode, "--region-replicas=3")
-				c.bin = released
-				c.bootstrap(tc.size)
+				released, current := tc.Value(release.Binary())(t), tc.Braid(t)
+				c := newCluster(t, tt.mode, "--region-replicas=3")
+				c.Bin = released
+				c.bootstrap(tt.size)
 				c.enableAuth()
 				split := func(key string) {
-					if tc.mode == multiGroup {
-						c.braid("region", "split", key)
+					if tt.mode == multiGroup {
+						c.Admin("region", "split", key)
 					}
 				}
 				old := c.writeOldData(split)
@@ -129,23 +125,23 @@ func TestUpgradeFromLaterReleases(t *testing.T) {
 				old.check(c)
 
 				l := c.startLoad()
-				l.roll("upgrade", c.voters[1:2], current)
+				l.roll("upgrade", c.Nodes[1:2], current)
 				split("c/m")
-				if tc.mode == multiGroup {
-					l.planned("add a member of the release", func() { c.joinAsLearner(c.newNode()) })
+				if tt.mode == multiGroup {
+					l.planned("add a member of the release", func() { c.joinAsLearner(c.NewNode()) })
 				}
 				old.check(c)
-				l.roll("upgrade and hold", c.voters, current, holdVersion)
-				if v := c.stores().ClusterVersion; v != version {
+				l.roll("upgrade and hold", c.Nodes, current, holdVersion)
+				if v := c.Stores().ClusterVersion; v != version {
 					t.Fatalf("the cluster version is %d, want %d", v, version)
 				}
-				l.roll("roll back", c.voters[:2], released)
+				l.roll("roll back", c.Nodes[:2], released)
 				old.check(c)
-				l.roll("upgrade", c.voters, current)
+				l.roll("upgrade", c.Nodes, current)
 				l.planned("migrate the engines", c.awaitMigrated)
 				l.planned("roll back late", func() {
-					n := c.voters[0]
-					must(t, n.Term(bounded(t)))
+					n := c.Nodes[0]
+					c.StopNodes(n)
 					if c.use(n, released); version < newestVersion {
 						refusesToStart(t, n, fmt.Sprint("layout version ", newestVersion))
 						c.use(n, current)
@@ -160,37 +156,17 @@ func TestUpgradeFromLaterReleases(t *testing.T) {
 	}
 }
 
-func releases(t *testing.T) []etcdbin.Release {
-	t.Helper()
-	list, err := etcdbin.Releases()
-	must(t, err)
-	return list
-}
-
 // use selects the build and the extra flags of a node's next start.
 func (c *cluster) use(n *proc.Node, bin string, args ...string) {
-	n.Bin, n.Args = bin, slices.Concat(c.args, args)
+	n.Bin, n.Args = bin, slices.Concat(c.Args, args)
 }
 
 // awaitMigrated waits until every member has rewritten its old records.
 func (c *cluster) awaitMigrated() {
-	c.t.Helper()
-	for _, n := range c.voters {
-		eventually(c.t, "the migration of "+n.Name, func(ctx context.Context) error {
-			req, err := http.NewRequestWithContext(ctx, http.MethodGet, n.ClientURL()+"/metrics", nil)
-			if err != nil {
-				return err
-			}
-			resp, err := http.DefaultClient.Do(req)
-			if err != nil {
-				return err
-			}
-			defer resp.Body.Close()
-			metrics, err := io.ReadAll(resp.Body)
-			if err == nil && !bytes.Contains(metrics, []byte("\nbraid_mvcc_engine_migrated_ratio 1\n")) {
-				return errors.New("not finished")
-			}
-			return err
+	c.T.Helper()
+	for _, n := range c.Nodes {
+		bounds.Eventually(c.T, "the migration of "+n.Name, func(ctx context.Context) error {
+			return tc.CheckMetric(ctx, n.ClientURL(), "braid_mvcc_engine_migrated_ratio", func(ratio float64) bool { return ratio == 1 })
 		})
 	}
 }
@@ -198,11 +174,9 @@ func (c *cluster) awaitMigrated() {
 // crashInto kills all members and restarts the first with another build, which then replays a log that the previous
 // build never flushed.
 func (c *cluster) crashInto(bin string, args ...string) {
-	for _, n := range c.voters {
-		must(c.t, n.Kill())
-	}
-	c.use(c.voters[0], bin, args...)
-	c.start(c.voters...)
+	tc.Must(c.T, c.Kill())
+	c.use(c.Nodes[0], bin, args...)
+	c.start(c.Nodes...)
 }
 
 // roll restarts nodes one by one with another build. The second one crashes.
@@ -211,9 +185,9 @@ func (l *load) roll(name string, nodes []*proc.Node, bin string, args ...string)
 	for i, n := range nodes {
 		c.use(n, bin, args...)
 		if i == 1 {
-			l.step(name+" "+n.Name+" after a crash", func() { must(c.t, n.Kill()); c.start(n) })
+			l.step(name+" "+n.Name+" after a crash", func() { tc.Must(c.T, n.Kill()); c.start(n) })
 		} else {
-			l.planned(name+" "+n.Name, func() { must(c.t, n.Term(bounded(c.t))); c.start(n) })
+			l.planned(name+" "+n.Name, func() { c.StopNodes(n); c.start(n) })
 		}
 	}
 }
@@ -228,9 +202,9 @@ type oldData struct {
 // writeOldData writes several versions of keys in every region, with deletions, a lease, splits and
 // a compaction.
 func (c *cluster) writeOldData(split func(key string)) *oldData {
-	t, client, ctx := c.t, c.client(c.voters...), bounded(c.t)
+	t, client, ctx := c.T, c.Dial(c.Nodes...), bounds.Context(c.T)
 	lease, err := client.Grant(ctx, 3600)
-	must(t, err)
+	tc.Must(t, err)
 	d := &oldData{lease: lease.ID}
 	for i := range 120 {
 		var ops []clientv3.Op
@@ -247,13 +221,13 @@ func (c *cluster) writeOldData(split func(key string)) *oldData {
 			}
 		}
 		resp, err := client.Txn(ctx).Then(ops...).Commit()
-		must(t, err)
+		tc.Must(t, err)
 		d.last = resp.Header.Revision
 		switch i {
 		case 30:
 			d.compacted = d.last
 			_, err := client.Compact(ctx, d.compacted)
-			must(t, err)
+			tc.Must(t, err)
 		case 60:
 			split("b/old/3,d/old/5")
 		}
@@ -265,11 +239,11 @@ func (c *cluster) writeOldData(split func(key string)) *oldData {
 // read returns the old keys, their history, the lease and the reader's role.
 func (d *oldData) read(t *testing.T, client *clientv3.Client) (lines []string) {
 	t.Helper()
-	ctx, cancel := context.WithCancel(bounded(t))
+	ctx, cancel := context.WithCancel(bounds.Context(t))
 	defer cancel()
 	for _, rev := range []int64{d.compacted, d.last} {
 		resp, err := client.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(rev))
-		must(t, err)
+		tc.Must(t, err)
 		for _, kv := range resp.Kvs {
 			lines = append(lines, kv.String())
 		}
@@ -277,7 +251,7 @@ func (d *oldData) read(t *testing.T, client *clientv3.Client) (lines []string) {
 	_, err := client.Get(ctx, "a", clientv3.WithRev(d.compacted-1))
 	refused(t, "compacted")("", err)
 	for resp := range client.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(d.compacted+1), clientv3.WithPrevKV()) {
-		must(t, resp.Err())
+		tc.Must(t, resp.Err())
 		var rev int64
 		for _, e := range resp.Events {
 			if rev = e.Kv.ModRevision; rev <= d.last {
@@ -289,19 +263,19 @@ func (d *oldData) read(t *testing.T, client *clientv3.Client) (lines []string) {
 		}
 	}
 	ttl, err := client.TimeToLive(ctx, d.lease, clientv3.WithAttachedKeys())
-	must(t, err)
+	tc.Must(t, err)
 	slices.SortFunc(ttl.Keys, slices.Compare)
 	role, err := client.RoleGet(ctx, "reader")
-	must(t, err)
+	tc.Must(t, err)
 	return append(lines, fmt.Sprintf("lease %d %q", ttl.GrantedTTL, ttl.Keys), fmt.Sprint(role.Perm))
 }
 
 func (d *oldData) check(c *cluster) {
-	c.t.Helper()
-	for _, n := range c.voters {
-		client := c.client(n)
-		if got := d.read(c.t, client); !slices.Equal(got, d.want) {
-			c.t.Fatalf("%s serves\n%s\n\nthe released build served\n%s", n.Name, strings.Join(got, "\n"), strings.Join(d.want, "\n"))
+	c.T.Helper()
+	for _, n := range c.Nodes {
+		client := c.Dial(n)
+		if got := d.read(c.T, client); !slices.Equal(got, d.want) {
+			c.T.Fatalf("%s serves\n%s\n\nthe released build served\n%s", n.Name, strings.Join(got, "\n"), strings.Join(d.want, "\n"))
 		}
 		client.Close()
 	}
