@@ -8,6 +8,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestClientsThatDoNotRead: watchers whose client never reads are bounded in memory, and neither
@@ -20,11 +22,11 @@ func TestClientsThatDoNotRead(t *testing.T) {
 	}{{"one stream", 1}, {"a stream each", watchers}} {
 		t.Run(c.name, func(t *testing.T) {
 			s := start(t, 1, straddling)
-			ctx := within(t, 3*time.Minute)
+			ctx := tc.Within(t, 3*time.Minute)
 			// Connections of their own, and a window that does not grow: what waits, waits in the server.
 			var deaf []*grpc.ClientConn
 			for range 8 {
-				deaf = append(deaf, dial(t, s.Nodes[0].Endpoint(), grpc.WithInitialWindowSize(64<<10), grpc.WithInitialConnWindowSize(16<<20)))
+				deaf = append(deaf, tc.Conn(t, s.Nodes[0].Endpoint(), grpc.WithInitialWindowSize(64<<10), grpc.WithInitialConnWindowSize(16<<20)))
 			}
 			for i := range c.streams {
 				w := (&store{Cluster: s.Cluster, t: t, conns: deaf[i%len(deaf):]}).watch(ctx, 0, unlimited)
@@ -62,9 +64,7 @@ func TestClientsThatDoNotRead(t *testing.T) {
 			began := time.Now()
 			s.fill(puts, func(i int) (string, string) { return fmt.Sprintf("%s/%d", threeKeys[i%3], i%1000), value })
 			wrote := time.Since(began)
-			if err := <-read; err != nil {
-				t.Fatal(err)
-			}
+			tc.Must(t, <-read)
 			late := time.Since(began) - wrote
 			after := s.rss(0)
 			t.Logf("%d puts in %v, read to the end %v later; memory %d MiB before, %d after; %.0f watchers are behind, %.0f events wait",

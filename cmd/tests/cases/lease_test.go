@@ -13,6 +13,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc/codes"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // leases speaks to a node without retries.
@@ -20,7 +22,7 @@ func (s *store) leases(node int) pb.LeaseClient { return pb.NewLeaseClient(s.con
 
 func (s *store) grant(id, ttl int64) {
 	s.t.Helper()
-	if _, err := s.leases(0).LeaseGrant(within(s.t, time.Minute), &pb.LeaseGrantRequest{ID: id, TTL: ttl}); err != nil {
+	if _, err := s.leases(0).LeaseGrant(bounds.Context(s.t), &pb.LeaseGrantRequest{ID: id, TTL: ttl}); err != nil {
 		s.t.Fatalf("lease %d: %v", id, err)
 	}
 }
@@ -103,7 +105,7 @@ func TestLeaseOfManyKeys(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		w := s.watch(within(t, 2*time.Minute), 1, unlimited)
+		w := s.watch(tc.Within(t, 2*time.Minute), 1, unlimited)
 		// Without a start revision, the watch could begin before puts that other nodes acknowledged.
 		w.create(&pb.WatchCreateRequest{Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: s.revision() + 1, Fragment: true})
 		w.created()
@@ -116,7 +118,7 @@ func TestLeaseOfManyKeys(t *testing.T) {
 		for node := range counts {
 			counts[node] = append(counts[node], s.get(node, count(0)))
 		}
-		reading := within(t, 3*time.Minute)
+		reading := tc.Within(t, 3*time.Minute)
 		var reads sync.WaitGroup
 		for node := range counts {
 			reads.Go(func() {
@@ -135,9 +137,7 @@ func TestLeaseOfManyKeys(t *testing.T) {
 		}
 		abandon()
 		renewed := time.Now()
-		if err := s.renew(t.Context(), id); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, s.renew(t.Context(), id))
 		var last []byte
 		var rev int64
 		for got := 0; got < n; {
@@ -176,7 +176,7 @@ func TestLeaseOfManyKeys(t *testing.T) {
 				t.Errorf("node %d counts %d keys of %d just before the expiry", node, c, n)
 			}
 		}
-		info, err := s.leases(0).LeaseTimeToLive(within(t, time.Minute), &pb.LeaseTimeToLiveRequest{ID: id, Keys: true})
+		info, err := s.leases(0).LeaseTimeToLive(bounds.Context(t), &pb.LeaseTimeToLiveRequest{ID: id, Keys: true})
 		if err != nil || info.TTL != -1 || len(info.Keys) != 0 {
 			t.Errorf("the lease that ended: %v %v", info, err)
 		}
@@ -194,9 +194,7 @@ func TestReattach(t *testing.T) {
 		abandon := s.keepAlive(1)
 		put := func(key string, lease int64) {
 			t.Helper()
-			if err := s.attach(1, []byte(key), lease); err != nil {
-				t.Fatal(err)
-			}
+			tc.Must(t, s.attach(1, []byte(key), lease))
 		}
 		lives := func(when string) {
 			t.Helper()
@@ -212,10 +210,8 @@ func TestReattach(t *testing.T) {
 		}
 		abandon()
 		for end := time.Now().Add(time.Minute); ; pause(t, 100*time.Millisecond) {
-			r, err := s.leases(0).LeaseTimeToLive(within(t, time.Minute), &pb.LeaseTimeToLiveRequest{ID: 1})
-			if err != nil {
-				t.Fatal(err)
-			}
+			r, err := s.leases(0).LeaseTimeToLive(bounds.Context(t), &pb.LeaseTimeToLiveRequest{ID: 1})
+			tc.Must(t, err)
 			if r.TTL == -1 && r.GrantedTTL == 0 {
 				break
 			}
@@ -224,7 +220,7 @@ func TestReattach(t *testing.T) {
 			}
 		}
 		lives("with its first lease")
-		info, err := s.leases(2).LeaseTimeToLive(within(t, time.Minute), &pb.LeaseTimeToLiveRequest{ID: 2, Keys: true})
+		info, err := s.leases(2).LeaseTimeToLive(bounds.Context(t), &pb.LeaseTimeToLiveRequest{ID: 2, Keys: true})
 		if err != nil || len(info.Keys) != len(threeKeys) {
 			t.Fatalf("the second lease has %q: %v", info.GetKeys(), err)
 		}
@@ -236,16 +232,14 @@ func TestReattach(t *testing.T) {
 		for _, k := range threeKeys {
 			put(k, 0)
 		}
-		if _, err := s.leases(1).LeaseRevoke(within(t, time.Minute), &pb.LeaseRevokeRequest{ID: 2}); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, tc.ErrOf(s.leases(1).LeaseRevoke(bounds.Context(t), &pb.LeaseRevokeRequest{ID: 2})))
 		lives("with a lease it had left")
 		for _, k := range threeKeys {
-			_, err := s.kv(0).Put(within(t, time.Minute), &pb.PutRequest{Key: []byte(k), Lease: 999})
+			_, err := s.kv(0).Put(bounds.Context(t), &pb.PutRequest{Key: []byte(k), Lease: 999})
 			if !refused(err, codes.NotFound, "etcdserver: requested lease not found") {
 				t.Errorf("put %s with no lease: %v", k, err)
 			}
-			_, err = s.kv(0).Put(within(t, time.Minute), &pb.PutRequest{Key: []byte(k + "2"), IgnoreLease: true})
+			_, err = s.kv(0).Put(bounds.Context(t), &pb.PutRequest{Key: []byte(k + "2"), IgnoreLease: true})
 			if !refused(err, codes.InvalidArgument, "etcdserver: key not found") {
 				t.Errorf("put %s2 with the lease it has: %v", k, err)
 			}
@@ -306,7 +300,7 @@ func leaseStorm(t *testing.T, l layout, moves bool) {
 	}
 	t.Logf("%d leases were made, %v before they are due", n, time.Until(due).Round(time.Second))
 	// The first leases may have expired already. The load only puts.
-	w := s.watch(within(t, 6*time.Minute), 1, unlimited)
+	w := s.watch(tc.Within(t, 6*time.Minute), 1, unlimited)
 	w.create(&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("z"), StartRevision: 1,
 		Filters: []pb.WatchCreateRequest_FilterType{pb.WatchCreateRequest_NOPUT}})
 	w.created()
@@ -352,7 +346,7 @@ func leaseStorm(t *testing.T, l layout, moves bool) {
 		t.Errorf("the last key was gone %v after its time", late)
 	}
 	checkP99(t, "puts in the storm", load.took(due, end), 64, max(2*quiet, *etcdP99, time.Duration(scaled(100, 10))*time.Millisecond))
-	r, err := s.leases(2).LeaseLeases(within(t, time.Minute), &pb.LeaseLeasesRequest{})
+	r, err := s.leases(2).LeaseLeases(bounds.Context(t), &pb.LeaseLeasesRequest{})
 	if err != nil || len(r.Leases) != 0 {
 		t.Errorf("%d leases are left: %v", len(r.GetLeases()), err)
 	}
@@ -364,9 +358,7 @@ func (s *store) moveRegions() time.Duration {
 	before := s.settled(0)
 	began := time.Now()
 	for _, r := range before.regions {
-		if err := s.braid(r.node, nil, "region", "transfer", fmt.Sprint(r.id), s.Nodes[(r.node+1)%len(s.Nodes)].Name); err != nil {
-			s.t.Fatal(err)
-		}
+		tc.Must(s.t, s.braid(r.node, nil, "region", "transfer", fmt.Sprint(r.id), s.Nodes[(r.node+1)%len(s.Nodes)].Name))
 	}
 	return time.Since(began)
 }

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // acked is one put that was acknowledged.
@@ -172,25 +173,21 @@ func TestOracleMoves(t *testing.T) {
 	perLayout(t, func(t *testing.T, l layout) {
 		s := start(t, 3, l)
 		watched := s.client()
-		events := watched.Watch(within(t, 3*time.Minute), "a", watchRange(1)...)
+		events := watched.Watch(tc.Within(t, 3*time.Minute), "a", watchRange(1)...)
 		w := s.write(64, "v")
 		lead := s.settled(0)
 		waitPuts(t, w, 500)
 
 		began := time.Now()
 		to := (lead.oracle + 1) % 3
-		if err := s.braid(0, nil, "pd", "transfer", s.Nodes[to].Name); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, s.braid(0, nil, "pd", "transfer", s.Nodes[to].Name))
 		pause(t, time.Duration(scaled(2, 30))*time.Second)
 		waitPuts(t, w, w.count.Load()+100)
 		moved := w.gap(began, time.Now())
 
 		s.expectFaults()
 		killed := time.Now()
-		if err := s.Nodes[to].Kill(); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, s.Nodes[to].Kill())
 		pause(t, time.Duration(scaled(5, 20))*time.Second)
 		waitPuts(t, w, w.count.Load()+100)
 		lost := w.gap(killed, time.Now())
@@ -224,15 +221,13 @@ func TestOracleMoves(t *testing.T) {
 // pause lets the load run for a while.
 func pause(t *testing.T, d time.Duration) {
 	t.Helper()
-	if err := waitFor(t.Context(), d); err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, waitFor(t.Context(), d))
 }
 
 // waitPuts waits until the writers have been acknowledged so often.
 func waitPuts(t *testing.T, w *writers, n int64) {
 	t.Helper()
-	ctx := within(t, time.Minute)
+	ctx := bounds.Context(t)
 	for w.count.Load() < n {
 		if err := waitFor(ctx, 10*time.Millisecond); err != nil {
 			t.Fatalf("only %d puts were acknowledged: %v", w.count.Load(), err)
@@ -250,9 +245,9 @@ func TestManyWatchersOnOneStream(t *testing.T) {
 		s := start(t, 1, l)
 		watchers, writes := 800, scaled(12_000, 200_000)
 		pod := func(n int) string { return fmt.Sprintf("/registry/pods/%03d/", n) }
-		ctx := within(t, 10*time.Minute)
+		ctx := tc.Within(t, 10*time.Minute)
 		// With a window that grows, the client's transport would buffer what the reader leaves.
-		slow := dial(t, s.Nodes[0].Endpoint(), grpc.WithStaticStreamWindowSize(64<<10), grpc.WithStaticConnWindowSize(64<<10))
+		slow := tc.Conn(t, s.Nodes[0].Endpoint(), grpc.WithStaticStreamWindowSize(64<<10), grpc.WithStaticConnWindowSize(64<<10))
 		w := (&store{Cluster: s.Cluster, t: t, conns: []*grpc.ClientConn{slow}}).watch(ctx, 0, unlimited)
 		from := s.revision() + 1
 		go func() {
@@ -367,9 +362,7 @@ func TestManyWatchersOnOneStream(t *testing.T) {
 		for done := false; !done; {
 			select {
 			case err := <-writing:
-				if err != nil {
-					t.Fatal(err)
-				}
+				tc.Must(t, err)
 				done = true
 			case <-time.After(100 * time.Millisecond):
 				highest = max(highest, s.rss(0))
@@ -380,9 +373,7 @@ func TestManyWatchersOnOneStream(t *testing.T) {
 		case err := <-read:
 			t.Fatalf("the reader stopped early: %v", err)
 		case err := <-compacted:
-			if err != nil {
-				t.Fatal(err)
-			}
+			tc.Must(t, err)
 		}
 		// Only a progress response is ordered after the events of all watchers. It needs one that is not canceled.
 		last.Store(s.revision())
@@ -445,7 +436,7 @@ func TestWatcherFarBehind(t *testing.T) {
 		pause(t, time.Duration(scaled(2, 15))*time.Second)
 		quiet := quantile(w.took(quietFrom, time.Now()), .99)
 
-		ctx := within(t, 10*time.Minute)
+		ctx := tc.Within(t, 10*time.Minute)
 		began := time.Now()
 		stream := s.watch(ctx, 0, unlimited)
 		stream.create(&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("z"), StartRevision: 2})
@@ -479,7 +470,7 @@ func (s *store) fill(puts int, key func(i int) (string, string)) {
 	s.t.Helper()
 	const clients = 128
 	var next atomic.Int64
-	ctx := within(s.t, 15*time.Minute)
+	ctx := tc.Within(s.t, 15*time.Minute)
 	err := each(clients, func(client int) error {
 		kv := s.kv(client % len(s.Nodes))
 		for {
@@ -493,9 +484,7 @@ func (s *store) fill(puts int, key func(i int) (string, string)) {
 			}
 		}
 	})
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	tc.Must(s.t, err)
 }
 
 // fillBatched puts keys in transactions of 100.
@@ -503,7 +492,7 @@ func (s *store) fillBatched(keys int, key func(i int) (string, string)) {
 	s.t.Helper()
 	const clients, batch = 16, 100
 	var next atomic.Int64
-	ctx := within(s.t, 15*time.Minute)
+	ctx := tc.Within(s.t, 15*time.Minute)
 	err := each(clients, func(client int) error {
 		for {
 			from := int(next.Add(batch)) - batch
@@ -519,9 +508,7 @@ func (s *store) fillBatched(keys int, key func(i int) (string, string)) {
 			}
 		}
 	})
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	tc.Must(s.t, err)
 }
 
 // TestPaging is https://github.com/etcd-io/etcd/issues/11057 and its like: case 9. Pages of a pinned

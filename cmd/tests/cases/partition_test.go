@@ -20,8 +20,8 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // network is a cluster whose nodes live in network namespaces of their own, with a cable to a
@@ -42,13 +42,6 @@ func run(args ...string) error {
 	return nil
 }
 
-func (n *network) must(args ...string) {
-	n.t.Helper()
-	if err := run(args...); err != nil {
-		n.t.Fatal(err)
-	}
-}
-
 func (n *network) ns(node int) string         { return fmt.Sprintf("%sn%d", n.name, node) }
 func (n *network) peerCable(node int) string  { return fmt.Sprintf("%sp%d", n.name, node) }
 func (n *network) peerAddr(node int) string   { return fmt.Sprintf("10.213.%d.%d", n.sub, node+1) }
@@ -65,24 +58,24 @@ func newNetwork(t *testing.T, size int) *network {
 	}
 	t.Cleanup(func() { n.check(run("ip", "netns", "del", n.ns(0))) })
 	for _, sw := range []string{n.name + "P", n.name + "C"} {
-		n.must("ip", "link", "add", sw, "type", "bridge")
+		tc.Must(t, run("ip", "link", "add", sw, "type", "bridge"))
 		t.Cleanup(func() { n.check(run("ip", "link", "del", sw)) })
-		n.must("ip", "link", "set", sw, "up")
+		tc.Must(t, run("ip", "link", "set", sw, "up"))
 	}
-	n.must("ip", "addr", "add", fmt.Sprintf("10.214.%d.254/24", n.sub), "dev", n.name+"C")
+	tc.Must(t, run("ip", "addr", "add", fmt.Sprintf("10.214.%d.254/24", n.sub), "dev", n.name+"C"))
 	for i := range size {
 		if i > 0 {
-			n.must("ip", "netns", "add", n.ns(i))
+			tc.Must(t, run("ip", "netns", "add", n.ns(i)))
 			t.Cleanup(func() { n.check(run("ip", "netns", "del", n.ns(i))) })
 		}
-		n.must("ip", "-n", n.ns(i), "link", "set", "lo", "up")
+		tc.Must(t, run("ip", "-n", n.ns(i), "link", "set", "lo", "up"))
 		for _, c := range []struct{ outside, inside, addr, sw string }{
 			{n.peerCable(i), "peer", n.peerAddr(i), n.name + "P"}, {fmt.Sprintf("%sc%d", n.name, i), "client", n.clientAddr(i), n.name + "C"},
 		} {
-			n.must("ip", "link", "add", c.outside, "type", "veth", "peer", "name", c.inside, "netns", n.ns(i))
-			n.must("ip", "link", "set", c.outside, "master", c.sw, "up")
-			n.must("ip", "-n", n.ns(i), "addr", "add", c.addr+"/24", "dev", c.inside)
-			n.must("ip", "-n", n.ns(i), "link", "set", c.inside, "up")
+			tc.Must(t, run("ip", "link", "add", c.outside, "type", "veth", "peer", "name", c.inside, "netns", n.ns(i)))
+			tc.Must(t, run("ip", "link", "set", c.outside, "master", c.sw, "up"))
+			tc.Must(t, run("ip", "-n", n.ns(i), "addr", "add", c.addr+"/24", "dev", c.inside))
+			tc.Must(t, run("ip", "-n", n.ns(i), "link", "set", c.inside, "up"))
 		}
 	}
 	return n
@@ -95,39 +88,18 @@ func (n *network) check(err error) {
 }
 
 // cut pulls a node's peer cable; mend plugs it in again.
-func (n *network) cut(node int)  { n.must("ip", "link", "set", n.peerCable(node), "down") }
-func (n *network) mend(node int) { n.must("ip", "link", "set", n.peerCable(node), "up") }
+func (n *network) cut(node int)  { tc.Must(n.t, run("ip", "link", "set", n.peerCable(node), "down")) }
+func (n *network) mend(node int) { tc.Must(n.t, run("ip", "link", "set", n.peerCable(node), "up")) }
 
 // start runs a cluster in the namespaces.
 func (n *network) start(size int, l layout) *store {
-	t := n.t
-	t.Helper()
-	bin, err := etcdbin.Braid()
-	if err != nil {
-		t.Fatal(err)
+	n.t.Helper()
+	c := l.prepare(n.t, size)
+	for i, node := range c.Nodes {
+		node.Client, node.Peer, node.Wrap = n.clientAddr(i)+":2379", n.peerAddr(i)+":2380", []string{"ip", "netns", "exec", n.ns(i)}
 	}
-	var places []proc.Place
-	for i := range size {
-		places = append(places, proc.Place{Client: n.clientAddr(i) + ":2379", Peer: n.peerAddr(i) + ":2380", Wrap: []string{"ip", "netns", "exec", n.ns(i)}})
-	}
-	var args []string
-	if l.splits != "" {
-		args = []string{"--region-split-keys=" + l.splits}
-	}
-	cluster := proc.NewClusterAt(bin, t.TempDir(), places, args...)
-	t.Cleanup(func() {
-		if err := cluster.Kill(); err != nil {
-			t.Error(err)
-		}
-	})
-	if err := cluster.Start(within(t, time.Minute)); err != nil {
-		t.Fatal(err)
-	}
-	s := &store{Cluster: cluster, t: t}
-	for _, node := range cluster.Nodes {
-		s.conns = append(s.conns, dial(t, node.Endpoint()))
-	}
-	return s
+	c.SetInitialCluster()
+	return startPrepared(c)
 }
 
 func requireLeader(ctx context.Context) context.Context {
@@ -149,22 +121,20 @@ func TestPartition(t *testing.T) {
 		followers := s.client()
 		var watches []*watching
 		for _, k := range []string{"b", "t"} {
-			w := s.watch(requireLeader(within(t, 2*time.Minute)), out)
+			w := s.watch(requireLeader(tc.Within(t, 2*time.Minute)), out)
 			w.create(&pb.WatchCreateRequest{Key: []byte(k), StartRevision: first})
 			w.created()
 			watches = append(watches, w)
 		}
 		follow := func(from int64) clientv3.WatchChan {
-			return followers.Watch(clientv3.WithRequireLeader(within(t, 2*time.Minute)), "a", watchRange(from)...)
+			return followers.Watch(clientv3.WithRequireLeader(tc.Within(t, 2*time.Minute)), "a", watchRange(from)...)
 		}
 		followed := follow(first)
 
 		// Clients that know all nodes go on.
 		w := s.writePaced(16, "v", pace())
 		waitPuts(t, w, 100)
-		if _, err := s.kv(out).Range(within(t, time.Minute), &pb.RangeRequest{Key: []byte("b")}); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, tc.ErrOf(s.kv(out).Range(bounds.Context(t), &pb.RangeRequest{Key: []byte("b")})))
 		s.expectFaults()
 		n.cut(out)
 		began := time.Now()
@@ -174,7 +144,7 @@ func TestPartition(t *testing.T) {
 		}
 		read, ended := make(chan outcome, 1), make(chan outcome, len(watches))
 		go func() {
-			_, err := s.kv(out).Range(within(t, time.Minute), &pb.RangeRequest{Key: []byte("b")})
+			_, err := s.kv(out).Range(bounds.Context(t), &pb.RangeRequest{Key: []byte("b")})
 			read <- outcome{err, time.Since(began)}
 		}()
 		for _, w := range watches {
@@ -193,7 +163,7 @@ func TestPartition(t *testing.T) {
 			t.Logf("a linearizable read ended after %v: %v", r.took, r.err)
 		}
 		asked := time.Now()
-		if r, err := s.kv(out).Range(within(t, time.Minute), &pb.RangeRequest{Key: []byte("b"), Serializable: true}); err != nil || len(r.Kvs) != 1 || time.Since(asked) > time.Second {
+		if r, err := s.kv(out).Range(bounds.Context(t), &pb.RangeRequest{Key: []byte("b"), Serializable: true}); err != nil || len(r.Kvs) != 1 || time.Since(asked) > time.Second {
 			t.Errorf("a serializable read on the node that is cut off: %v, %v after %v", r, err, time.Since(asked))
 		}
 		for range watches {
@@ -238,7 +208,7 @@ func TestPartition(t *testing.T) {
 			}
 		}
 		n.mend(out)
-		if err := proc.Poll(within(t, time.Minute), 200*time.Millisecond, func() (bool, error) {
+		if err := proc.Poll(bounds.Context(t), 200*time.Millisecond, func() (bool, error) {
 			ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)
 			defer cancel()
 			r, err := s.kv(out).Range(ctx, &pb.RangeRequest{Key: []byte("b")})
@@ -256,30 +226,13 @@ func TestRegionWithoutQuorum(t *testing.T) {
 	s := start(t, 5, layout{"many", "c,e,g,i,k,m,o,q,s,u,w"}, "--region-replicas=3")
 	var list struct {
 		Regions []struct {
-			Start string `json:"start"`
-			Peers []struct {
-				Store number `json:"store"`
-			} `json:"peers"`
-		} `json:"regions"`
+			Start string
+			Peers []tc.Peer
+		}
 	}
 	s.pauseScheduler()
 	s.settled(0)
-	var pd struct {
-		Stores []struct {
-			ID   number `json:"id"`
-			Name string `json:"name"`
-		} `json:"stores"`
-	}
-	if err := s.braid(0, &pd, "pd", "status"); err != nil {
-		t.Fatal(err)
-	}
-	if err := s.braid(0, &list, "region", "list"); err != nil {
-		t.Fatal(err)
-	}
-	nodeOf := map[number]int{}
-	for _, st := range pd.Stores {
-		nodeOf[st.ID] = slices.IndexFunc(s.Nodes, func(n *proc.Node) bool { return n.Name == st.Name })
-	}
+	tc.Must(t, s.braid(0, &list, "region", "list"))
 	// Two nodes that together are the quorum of some regions and not of others.
 	var dead, alive []int
 	pair := [2]int{-1, -1}
@@ -289,7 +242,7 @@ func TestRegionWithoutQuorum(t *testing.T) {
 			for i, r := range list.Regions {
 				here := 0
 				for _, p := range r.Peers {
-					if node := nodeOf[p.Store]; node == a || node == b {
+					if node := s.nodeNamed(p.StoreName); node == a || node == b {
 						here++
 					}
 				}
@@ -313,9 +266,7 @@ func TestRegionWithoutQuorum(t *testing.T) {
 	}
 	s.expectFaults()
 	for _, node := range pair {
-		if err := s.Nodes[node].Signal(syscall.SIGSTOP); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, s.Nodes[node].Signal(syscall.SIGSTOP))
 	}
 	t.Logf("nodes %v are stopped: regions %v of %d have no quorum", pair, dead, len(list.Regions))
 	var up []int
@@ -327,7 +278,7 @@ func TestRegionWithoutQuorum(t *testing.T) {
 	// Leaders that were on the stopped nodes are replaced.
 	for _, region := range alive {
 		for _, node := range up {
-			err := proc.Poll(within(t, time.Minute), 50*time.Millisecond, func() (bool, error) {
+			err := proc.Poll(bounds.Context(t), 50*time.Millisecond, func() (bool, error) {
 				ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 				defer cancel()
 				_, err := s.kv(node).Put(ctx, &pb.PutRequest{Key: key(region), Value: []byte("after")})
@@ -336,7 +287,7 @@ func TestRegionWithoutQuorum(t *testing.T) {
 			if err != nil {
 				t.Fatalf("region %d has its quorum and takes no put through node %d: %v", region, node, err)
 			}
-			if _, err := s.kv(node).Range(within(t, time.Minute), &pb.RangeRequest{Key: key(region)}); err != nil {
+			if _, err := s.kv(node).Range(bounds.Context(t), &pb.RangeRequest{Key: key(region)}); err != nil {
 				t.Errorf("region %d has its quorum and node %d cannot read it: %v", region, node, err)
 			}
 		}
@@ -345,23 +296,19 @@ func TestRegionWithoutQuorum(t *testing.T) {
 	watched := false
 	for _, region := range alive {
 		for _, p := range list.Regions[region].Peers {
-			if node := nodeOf[p.Store]; slices.Contains(up, node) && !watched {
+			if node := s.nodeNamed(p.StoreName); slices.Contains(up, node) && !watched {
 				watched = true
-				w := s.watch(within(t, time.Minute), node)
+				w := s.watch(bounds.Context(t), node)
 				// A new key, because this node may not have seen the puts above yet.
 				fresh := append(key(region), "/watched"...)
 				w.create(&pb.WatchCreateRequest{Key: fresh})
 				w.created()
-				r, err := s.kv(node).Put(within(t, time.Minute), &pb.PutRequest{Key: fresh, Value: []byte("watched")})
-				if err != nil {
-					t.Fatal(err)
-				}
+				r, err := s.kv(node).Put(bounds.Context(t), &pb.PutRequest{Key: fresh, Value: []byte("watched")})
+				tc.Must(t, err)
 				if e := w.next(); len(e.Events) != 1 || e.Events[0].Kv.ModRevision != r.Header.Revision {
 					t.Errorf("the watch of region %d says %v", region, e)
 				}
-				if err := w.askProgress(); err != nil {
-					t.Fatal(err)
-				}
+				tc.Must(t, w.askProgress())
 				if e := w.next(); e.WatchId != -1 || e.Header.Revision < r.Header.Revision {
 					t.Errorf("progress of region %d is %v", region, e)
 				}
@@ -370,16 +317,14 @@ func TestRegionWithoutQuorum(t *testing.T) {
 	}
 	// The dead region: an error in bounded time, no effect on anybody.
 	began := time.Now()
-	_, err := s.kv(up[0]).Put(within(t, time.Minute), &pb.PutRequest{Key: key(dead[0]), Value: []byte("lost")})
+	_, err := s.kv(up[0]).Put(bounds.Context(t), &pb.PutRequest{Key: key(dead[0]), Value: []byte("lost")})
 	if status.Code(err) != codes.Unavailable || time.Since(began) > 9*time.Second {
 		t.Errorf("a put to the region without quorum: %v after %v", err, time.Since(began))
 	}
 	for _, node := range pair {
-		if err := s.Nodes[node].Signal(syscall.SIGCONT); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, s.Nodes[node].Signal(syscall.SIGCONT))
 	}
-	if err := proc.Poll(within(t, time.Minute), 100*time.Millisecond, func() (bool, error) {
+	if err := proc.Poll(bounds.Context(t), 100*time.Millisecond, func() (bool, error) {
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		_, err := s.kv(up[0]).Put(ctx, &pb.PutRequest{Key: key(dead[0]), Value: []byte("back")})

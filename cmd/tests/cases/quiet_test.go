@@ -11,6 +11,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestAnswers runs the cases that only ask, one after another on one cluster of each layout.
@@ -80,16 +82,16 @@ func deleteAtCompaction(s *store) {
 			if r := s.get(node, &pb.RangeRequest{Key: []byte(key(k)), Revision: gone}); r.Count != 0 || len(r.Kvs) != 0 {
 				t.Errorf("node %d: %s exists at %d: %v", node, k, gone, r)
 			}
-			_, err := s.kv(node).Range(within(t, time.Minute), &pb.RangeRequest{Key: []byte(key(k)), Revision: gone - 1})
+			_, err := s.kv(node).Range(bounds.Context(t), &pb.RangeRequest{Key: []byte(key(k)), Revision: gone - 1})
 			if !refused(err, codes.OutOfRange, textCompacted) {
 				t.Errorf("node %d: %s below the compaction: %v", node, k, err)
 			}
 		}
-		_, err := s.kv(node).Compact(within(t, time.Minute), &pb.CompactionRequest{Revision: gone})
+		_, err := s.kv(node).Compact(bounds.Context(t), &pb.CompactionRequest{Revision: gone})
 		if !refused(err, codes.OutOfRange, textCompacted) {
 			t.Errorf("node %d: compacted again: %v", node, err)
 		}
-		_, err = s.kv(node).Compact(within(t, time.Minute), &pb.CompactionRequest{Revision: back + 10})
+		_, err = s.kv(node).Compact(bounds.Context(t), &pb.CompactionRequest{Revision: back + 10})
 		if !refused(err, codes.OutOfRange, textFuture) {
 			t.Errorf("node %d: compaction of the future: %v", node, err)
 		}
@@ -101,7 +103,7 @@ func deleteAtCompaction(s *store) {
 func progressNeverPasses(s *store) {
 	t := s.t
 	puts := scaled(1500, 10_000)
-	ctx := within(t, 5*time.Minute)
+	ctx := tc.Within(t, 5*time.Minute)
 	// A watch that has not reached its start may ignore progress requests. An event shows that it has.
 	quiet := s.watch(ctx, 1)
 	quiet.create(&pb.WatchCreateRequest{Key: []byte("y"), RangeEnd: []byte("z")})
@@ -155,23 +157,15 @@ func progressNeverPasses(s *store) {
 
 	for i := range puts {
 		k := threeKeys[i%len(threeKeys)]
-		if _, err := s.kv(0).Put(ctx, &pb.PutRequest{Key: []byte(k), Value: fmt.Append(nil, i)}); err != nil {
-			t.Fatal(err)
-		}
-		if err := busy.askProgress(); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, tc.ErrOf(s.kv(0).Put(ctx, &pb.PutRequest{Key: []byte(k), Value: fmt.Append(nil, i)})))
+		tc.Must(t, busy.askProgress())
 	}
-	if err := <-read; err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, <-read)
 	if confirmed == 0 {
 		t.Error("progress was never confirmed")
 	}
 	close(stop)
-	if err := <-polled; err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, <-polled)
 	t.Logf("%d progress responses among %d events", confirmed, puts)
 	checkP99(t, "progress requests on the quiet range", waits, 1, 100*time.Millisecond)
 
@@ -179,18 +173,14 @@ func progressNeverPasses(s *store) {
 	target := s.put("b", "last")
 	began := time.Now()
 	for {
-		if err := quiet.askProgress(); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, quiet.askProgress())
 		if quiet.next().Header.Revision >= target {
 			break
 		}
 		if time.Since(began) > time.Second {
 			t.Fatalf("%d was not reached after %v", target, time.Since(began))
 		}
-		if err := waitFor(ctx, 100*time.Millisecond); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, waitFor(ctx, 100*time.Millisecond))
 	}
 }
 
@@ -241,7 +231,7 @@ func catchUpReplySize(s *store) {
 		}
 	}
 	for _, prev := range []bool{false, true} {
-		w := s.watch(within(t, time.Minute), 2) // the 4 MiB that gRPC accepts unless told otherwise
+		w := s.watch(bounds.Context(t), 2) // the 4 MiB that gRPC accepts unless told otherwise
 		w.create(&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("z"), StartRevision: first, PrevKv: prev})
 		w.created()
 		for range txns {
@@ -261,7 +251,7 @@ func catchUpReplySize(s *store) {
 	for i := 1; i < singles; i++ {
 		s.put(fmt.Sprintf("%s/6/%02d", threeKeys[i%3], i%keys), value)
 	}
-	w := s.watch(within(t, time.Minute), 1)
+	w := s.watch(bounds.Context(t), 1)
 	w.create(&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("z"), StartRevision: from, PrevKv: true})
 	w.created()
 	for next := from; next < from+singles; {
@@ -289,7 +279,7 @@ func fromKeyDeletePlusPut(s *store) {
 			{opPut(c.put, "x"), opDelete("b", c.end)},
 		} {
 			for node := range s.Nodes {
-				_, err := s.kv(node).Txn(within(s.t, time.Minute), &pb.TxnRequest{Success: ops})
+				_, err := s.kv(node).Txn(bounds.Context(s.t), &pb.TxnRequest{Success: ops})
 				if !refused(err, codes.InvalidArgument, textDuplicate) {
 					s.t.Errorf("%s on node %d: %v", c.name, node, err)
 				}
@@ -344,7 +334,7 @@ func historicalHeader(s *store) {
 		if !found || r.Header.Revision < third {
 			s.t.Errorf("node %d: header %d, want at least %d; found b: %v", node, r.Header.Revision, third, found)
 		}
-		_, err := s.kv(node).Range(within(s.t, time.Minute), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z"), Revision: third + 100})
+		_, err := s.kv(node).Range(bounds.Context(s.t), &pb.RangeRequest{Key: []byte("a"), RangeEnd: []byte("z"), Revision: third + 100})
 		if !refused(err, codes.OutOfRange, textFuture) {
 			s.t.Errorf("node %d: a read of the future: %v", node, err)
 		}

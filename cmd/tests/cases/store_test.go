@@ -11,17 +11,12 @@
 package cases
 
 import (
-	"bytes"
 	"context"
 	"encoding/json"
 	"flag"
 	"fmt"
-	"io"
 	"math"
-	"net/http"
-	"os/exec"
 	"slices"
-	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -30,20 +25,20 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var full = flag.Bool("full", false, "run the sizes of the reports instead of small ones")
 
 // etcdP99 is what `go run ./bench -mode storm -only etcd` says of this machine.
 var etcdP99 = flag.Duration("etcd-p99", 0, "p99 of puts to etcd on this machine during a storm of leases; without it a storm's bound is twice the store's own p99 before")
+
+var bounds = tc.Bounds{Timeout: time.Minute, Interval: 100 * time.Millisecond, Command: time.Minute}
 
 func TestMain(m *testing.M) {
 	// The parallel tests mostly wait, so by default more of them run than a small machine has cores.
@@ -110,53 +105,35 @@ func (s *store) expectFaults() { s.faulty.Store(true) }
 // start runs a cluster of size nodes, which ends with the test.
 func start(t *testing.T, size int, l layout, args ...string) *store {
 	t.Helper()
-	bin, err := etcdbin.Braid()
-	if err != nil {
-		t.Fatal(err)
+	c := l.prepare(t, size, args...)
+	if size == 1 && !*full {
+		// These tests bound memory growth. At small sizes, garbage would vary by as much as the bounds allow.
+		c.Nodes[0].Env = []string{"GOGC=50"}
 	}
+	return startPrepared(c)
+}
+
+func (l layout) prepare(t *testing.T, size int, args ...string) *tc.Cluster {
 	if l.splits != "" {
 		args = append(args, "--region-split-keys="+l.splits)
 	}
-	cluster, err := proc.NewCluster(bin, t.TempDir(), size, args...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	if size == 1 && !*full {
-		// These tests bound memory growth. At small sizes, garbage would vary by as much as the bounds allow.
-		cluster.Nodes[0].Env = []string{"GOGC=50"}
-	}
-	t.Cleanup(func() {
-		if err := cluster.Kill(); err != nil {
-			t.Error(err)
-		}
-	})
-	if err := cluster.Start(within(t, time.Minute)); err != nil {
-		t.Fatal(err)
-	}
-	s := &store{Cluster: cluster, t: t}
-	for _, n := range cluster.Nodes {
-		s.conns = append(s.conns, dial(t, n.Endpoint()))
-	}
-	return s
+	return tc.New(t, bounds, tc.Braid(t), size, args...)
 }
 
-func dial(t *testing.T, endpoint string, opts ...grpc.DialOption) *grpc.ClientConn {
-	t.Helper()
-	conn, err := grpc.NewClient(endpoint, append([]grpc.DialOption{grpc.WithTransportCredentials(insecure.NewCredentials())}, opts...)...)
-	if err != nil {
-		t.Fatal(err)
+func startPrepared(c *tc.Cluster) *store {
+	c.T.Helper()
+	s := &store{Cluster: c.StartAll().Cluster, t: c.T}
+	for _, n := range c.Nodes {
+		s.conns = append(s.conns, tc.Conn(c.T, n.Endpoint()))
 	}
-	t.Cleanup(func() { _ = conn.Close() })
-	return conn
+	return s
 }
 
 // revive starts a node that was killed and waits until the test's connection to it is up again: gRPC
 // lets longer and longer pauses pass between its attempts to reach a node that is away.
 func (s *store) revive(node int) {
 	s.t.Helper()
-	if err := s.Nodes[node].Start(within(s.t, time.Minute)); err != nil {
-		s.t.Fatal(err)
-	}
+	tc.Must(s.t, s.Nodes[node].Start(bounds.Context(s.t)))
 	s.conns[node].ResetConnectBackoff()
 	s.get(node, &pb.RangeRequest{Key: []byte("a"), CountOnly: true})
 }
@@ -178,19 +155,7 @@ func (s *store) kv(node int) pb.KVClient { return pb.NewKVClient(s.conns[node]) 
 // client is etcd's own client, which knows all nodes.
 func (s *store) client() *clientv3.Client {
 	s.t.Helper()
-	c, err := clientv3.New(clientv3.Config{Endpoints: s.Endpoints(), DialTimeout: time.Minute, Logger: zap.NewNop()})
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	s.t.Cleanup(func() { _ = c.Close() })
-	return c
-}
-
-func within(t *testing.T, d time.Duration) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), d)
-	t.Cleanup(cancel)
-	return ctx
+	return tc.Dial(s.t, clientv3.Config{Endpoints: s.Endpoints(), DialTimeout: time.Minute})
 }
 
 var unlimited = grpc.MaxCallRecvMsgSize(math.MaxInt32)
@@ -198,7 +163,7 @@ var unlimited = grpc.MaxCallRecvMsgSize(math.MaxInt32)
 // put and its like fail the test when they are refused.
 func (s *store) put(key, value string) int64 {
 	s.t.Helper()
-	r, err := s.kv(0).Put(within(s.t, time.Minute), &pb.PutRequest{Key: []byte(key), Value: []byte(value)})
+	r, err := s.kv(0).Put(bounds.Context(s.t), &pb.PutRequest{Key: []byte(key), Value: []byte(value)})
 	if err != nil {
 		s.t.Fatalf("put %s: %v", key, err)
 	}
@@ -207,7 +172,7 @@ func (s *store) put(key, value string) int64 {
 
 func (s *store) txn(ops ...*pb.RequestOp) int64 {
 	s.t.Helper()
-	r, err := s.kv(0).Txn(within(s.t, time.Minute), &pb.TxnRequest{Success: ops})
+	r, err := s.kv(0).Txn(bounds.Context(s.t), &pb.TxnRequest{Success: ops})
 	if err != nil {
 		s.t.Fatalf("txn: %v", err)
 	}
@@ -216,7 +181,7 @@ func (s *store) txn(ops ...*pb.RequestOp) int64 {
 
 func (s *store) compact(rev int64) {
 	s.t.Helper()
-	if _, err := s.kv(0).Compact(within(s.t, time.Minute), &pb.CompactionRequest{Revision: rev}); err != nil {
+	if _, err := s.kv(0).Compact(bounds.Context(s.t), &pb.CompactionRequest{Revision: rev}); err != nil {
 		s.t.Fatalf("compact at %d: %v", rev, err)
 	}
 }
@@ -269,17 +234,13 @@ type watching struct {
 func (s *store) watch(ctx context.Context, node int, opts ...grpc.CallOption) *watching {
 	s.t.Helper()
 	stream, err := pb.NewWatchClient(s.conns[node]).Watch(ctx, opts...)
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	tc.Must(s.t, err)
 	return &watching{s.t, stream}
 }
 
 func (w *watching) create(r *pb.WatchCreateRequest) {
 	w.t.Helper()
-	if err := w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}}); err != nil {
-		w.t.Fatal(err)
-	}
+	tc.Must(w.t, w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: r}}))
 }
 
 func (w *watching) askProgress() error {
@@ -315,46 +276,29 @@ func (s *store) braid(node int, into any, args ...string) error {
 	if into != nil {
 		args = append(args, "-o", "json")
 	}
-	cmd := exec.CommandContext(within(s.t, time.Minute), n.Bin, append(args, "--endpoints="+n.Endpoint(), "--command-timeout=50s")...)
-	var stderr bytes.Buffer
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return fmt.Errorf("braid %s: %w: %s", strings.Join(args, " "), err, stderr.String())
+	out, err := bounds.Run(s.t, n.Bin, append(args, "--endpoints="+n.Endpoint(), "--command-timeout=50s")...).Result()
+	if err != nil || into == nil {
+		return err
 	}
-	if into == nil {
-		return nil
-	}
-	return json.Unmarshal(out, into)
+	return json.Unmarshal([]byte(out), into)
 }
 
 // pauseScheduler keeps regions, replicas and leaders where they are.
 func (s *store) pauseScheduler() {
 	s.t.Helper()
-	if err := s.braid(0, nil, "scheduler", "pause"); err != nil {
-		s.t.Fatal(err)
-	}
+	tc.Must(s.t, s.braid(0, nil, "scheduler", "pause"))
 }
 
 // awaitCompaction waits until a node's watches know of a compaction that another node acknowledged.
 func (s *store) awaitCompaction(node int, rev int64) {
 	s.t.Helper()
-	if err := proc.Poll(within(s.t, time.Minute), 50*time.Millisecond, func() (bool, error) {
+	if err := proc.Poll(bounds.Context(s.t), 50*time.Millisecond, func() (bool, error) {
 		var pd struct{ CompactRevision int64 }
 		err := s.braid(node, &pd, "pd", "status")
 		return pd.CompactRevision >= rev, err
 	}); err != nil {
 		s.t.Fatalf("node %d has not learned of the compaction at %d: %v", node, rev, err)
 	}
-}
-
-// number is an integer that JSON may hold as a string.
-type number uint64
-
-func (n *number) UnmarshalJSON(data []byte) error {
-	v, err := strconv.ParseUint(strings.Trim(string(data), `"`), 10, 64)
-	*n = number(v)
-	return err
 }
 
 // leaders are who leads what, as node numbers; -1 when it is not known.
@@ -370,54 +314,38 @@ type regionLeader struct {
 
 // leaders asks a node.
 func (s *store) leaders(node int) (leaders, error) {
-	var pd struct {
-		LeaderStore number `json:"leaderStore"`
-		Stores      []struct {
-			ID   number `json:"id"`
-			Name string `json:"name"`
-		} `json:"stores"`
+	type group struct {
+		ID              uint64
+		LeaderStoreName string
 	}
+	var pd group
+	var list struct{ Regions []group }
 	if err := s.braid(node, &pd, "pd", "status"); err != nil {
 		return leaders{}, err
 	}
-	nodeOf := func(store number) int {
-		for _, st := range pd.Stores {
-			if st.ID == store {
-				return slices.IndexFunc(s.Nodes, func(n *proc.Node) bool { return n.Name == st.Name })
-			}
-		}
-		return -1
-	}
-	var list struct {
-		Regions []struct {
-			ID          number `json:"id"`
-			LeaderStore number `json:"leaderStore"`
-		} `json:"regions"`
-	}
-	if err := s.braid(node, &list, "region", "list"); err != nil {
-		return leaders{}, err
-	}
-	l := leaders{oracle: nodeOf(pd.LeaderStore)}
+	err := s.braid(node, &list, "region", "list")
+	l := leaders{oracle: s.nodeNamed(pd.LeaderStoreName)}
 	for _, r := range list.Regions {
-		l.regions = append(l.regions, regionLeader{uint64(r.ID), nodeOf(r.LeaderStore)})
+		l.regions = append(l.regions, regionLeader{r.ID, s.nodeNamed(r.LeaderStoreName)})
 	}
-	return l, nil
+	return l, err
+}
+
+// nodeNamed returns the number of a node, or -1.
+func (s *store) nodeNamed(name string) int {
+	return slices.IndexFunc(s.Nodes, func(n *proc.Node) bool { return n.Name == name })
 }
 
 // settled waits until every group has a leader, asking one node.
-func (s *store) settled(node int) leaders {
+func (s *store) settled(node int) (l leaders) {
 	s.t.Helper()
-	var l leaders
-	err := proc.Poll(within(s.t, time.Minute), 100*time.Millisecond, func() (bool, error) {
-		var err error
-		if l, err = s.leaders(node); err != nil {
-			return false, nil // an election is going on
+	bounds.Eventually(s.t, "finding the leaders", func(context.Context) (err error) {
+		l, err = s.leaders(node)
+		if err == nil && (l.oracle < 0 || len(l.regions) == 0 || slices.ContainsFunc(l.regions, func(r regionLeader) bool { return r.node < 0 })) {
+			err = fmt.Errorf("they are %+v", l)
 		}
-		return l.oracle >= 0 && len(l.regions) > 0 && !slices.ContainsFunc(l.regions, func(r regionLeader) bool { return r.node < 0 }), nil
+		return err
 	})
-	if err != nil {
-		s.t.Fatalf("no leaders: %v", err)
-	}
 	return l
 }
 
@@ -425,35 +353,14 @@ func (s *store) settled(node int) leaders {
 func (s *store) rss(node int) int64 {
 	s.t.Helper()
 	b, err := s.Nodes[node].RSS()
-	if err != nil {
-		s.t.Fatal(err)
-	}
+	tc.Must(s.t, err)
 	return b >> 20
 }
 
 // metric reads one unlabelled value of a node's metrics page.
 func (s *store) metric(node int, name string) float64 {
 	s.t.Helper()
-	resp, err := http.Get("http://" + s.Nodes[node].Client + "/metrics")
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	defer resp.Body.Close()
-	body, err := io.ReadAll(resp.Body)
-	if err != nil {
-		s.t.Fatal(err)
-	}
-	for line := range strings.Lines(string(body)) {
-		if value, ok := strings.CutPrefix(line, name+" "); ok {
-			v, err := strconv.ParseFloat(strings.TrimSpace(value), 64)
-			if err != nil {
-				s.t.Fatal(err)
-			}
-			return v
-		}
-	}
-	s.t.Fatalf("no metric %s", name)
-	return 0
+	return tc.Value(tc.Metric(s.t.Context(), s.Nodes[node].ClientURL(), name))(s.t)
 }
 
 // quantile is the q-th part of some durations, which it sorts.

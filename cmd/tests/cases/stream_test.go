@@ -14,6 +14,8 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/protobuf/proto"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestRangeStream is https://github.com/etcd-io/etcd/issues/12342: case 11. A stream is the range, cut
@@ -60,9 +62,7 @@ func TestRangeStream(t *testing.T) {
 			}
 			return nil
 		})
-		if err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, err)
 		took := time.Since(began)
 		close(stop)
 		top := <-highest
@@ -121,7 +121,7 @@ func TestRangeStream(t *testing.T) {
 					s.txn(opDelete(k+"/00", k+"/01"), opPut(k+"/new", "x"))
 				}
 				compactedAt = s.revision()
-				if _, err := s.kv(0).Compact(within(t, time.Minute), &pb.CompactionRequest{Revision: compactedAt, Physical: true}); err != nil {
+				if _, err := s.kv(0).Compact(bounds.Context(t), &pb.CompactionRequest{Revision: compactedAt, Physical: true}); err != nil {
 					return err
 				}
 			}
@@ -176,7 +176,7 @@ func (s *store) stream(r *pb.RangeRequest, fn func(*mvccpb.KeyValue) error) (*pb
 
 // merged puts the chunks together as clients do.
 func (s *store) merged(r *pb.RangeRequest) (*pb.RangeResponse, error) {
-	st, err := s.kv(0).RangeStream(within(s.t, time.Minute), r, unlimited)
+	st, err := s.kv(0).RangeStream(bounds.Context(s.t), r, unlimited)
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestTxnAllOrNothing is https://github.com/etcd-io/etcd/issues/7826: case 12. Transactions of 128
@@ -26,12 +28,12 @@ func TestTxnAllOrNothing(t *testing.T) {
 			}
 			return list
 		}
-		_, err := s.kv(0).Txn(within(t, time.Minute), &pb.TxnRequest{Success: ops(129, "x")})
+		_, err := s.kv(0).Txn(bounds.Context(t), &pb.TxnRequest{Success: ops(129, "x")})
 		if !refused(err, codes.InvalidArgument, "etcdserver: too many operations in txn request") {
 			t.Errorf("129 puts: %v", err)
 		}
 
-		watched := s.client().Watch(within(t, 15*time.Minute), "a", watchRange(2)...)
+		watched := s.client().Watch(tc.Within(t, 15*time.Minute), "a", watchRange(2)...)
 		s.expectFaults()
 		tries := scaled(120, 1000)
 		stop := make(chan struct{})
@@ -86,9 +88,7 @@ func TestTxnAllOrNothing(t *testing.T) {
 			r, err := s.kv(node).Txn(ctx, &pb.TxnRequest{Success: ops(128, value)})
 			cancel()
 			if killed != nil {
-				if err := <-killed; err != nil {
-					t.Fatal(err)
-				}
+				tc.Must(t, <-killed)
 			}
 			if err == nil {
 				acked[r.Header.Revision] = value
