@@ -3,6 +3,7 @@ package doctor
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -14,7 +15,7 @@ import (
 	"syscall"
 	"testing"
 
-	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var screenshots = flag.String("screenshots", "", "an existing directory for screenshots of the status page")
@@ -29,11 +30,10 @@ type object = map[string]any
 
 func newBrowser(t *testing.T) *browser {
 	chromium, err := exec.LookPath(cmp.Or(os.Getenv("CHROMIUM_BIN"), "chromium"))
-	must(t, err)
-	addrs, err := proc.FreeAddrs(1)
-	must(t, err)
-	_, port, err := net.SplitHostPort(addrs[0])
-	must(t, err)
+	tc.Must(t, err)
+	addr := tc.FreeAddr(t)
+	_, port, err := net.SplitHostPort(addr)
+	tc.Must(t, err)
 	args := []string{
 		"--headless", "--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update",
 		"--disable-sync", "--disable-dev-shm-usage", "--hide-scrollbars", "--no-proxy-server",
@@ -44,19 +44,19 @@ func newBrowser(t *testing.T) *browser {
 	}
 	driver := exec.Command("chromedriver", "--port="+port)
 	driver.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	must(t, driver.Start())
+	tc.Must(t, driver.Start())
 	t.Cleanup(func() {
-		must(t, syscall.Kill(-driver.Process.Pid, syscall.SIGKILL))
+		tc.Must(t, syscall.Kill(-driver.Process.Pid, syscall.SIGKILL))
 		_ = driver.Wait() // it was killed
 	})
-	b := &browser{t, "http://" + addrs[0]}
-	eventually(t, func() error { return b.call("GET", "/status", nil, nil) })
+	b := &browser{t, "http://" + addr}
+	bounds.Eventually(t, "chromedriver", func(context.Context) error { return b.call("GET", "/status", nil, nil) })
 	var session struct{ SessionID string }
-	must(t, b.call("POST", "/session", object{"capabilities": object{"alwaysMatch": object{
+	tc.Must(t, b.call("POST", "/session", object{"capabilities": object{"alwaysMatch": object{
 		"goog:chromeOptions": object{"binary": chromium, "args": args}, "goog:loggingPrefs": object{"browser": "WARNING"},
 	}}}, &session))
 	b.url += "/session/" + session.SessionID
-	t.Cleanup(func() { must(t, b.call("DELETE", "", nil, nil)) })
+	t.Cleanup(func() { tc.Must(t, b.call("DELETE", "", nil, nil)) })
 	b.resize(1440, 1110)
 	return b
 }
@@ -64,10 +64,10 @@ func newBrowser(t *testing.T) *browser {
 func (b *browser) call(method, path string, params object, result any) error {
 	var body bytes.Buffer
 	if params != nil {
-		must(b.t, json.NewEncoder(&body).Encode(params))
+		tc.Must(b.t, json.NewEncoder(&body).Encode(params))
 	}
 	req, err := http.NewRequest(method, b.url+path, &body)
-	must(b.t, err)
+	tc.Must(b.t, err)
 	resp, err := (&http.Client{Timeout: patience}).Do(req)
 	if err != nil {
 		return err
@@ -85,7 +85,7 @@ func (b *browser) call(method, path string, params object, result any) error {
 
 func (b *browser) post(path string, params object) {
 	b.t.Helper()
-	must(b.t, b.call("POST", path, params, nil))
+	tc.Must(b.t, b.call("POST", path, params, nil))
 }
 
 func (b *browser) emulate(command string, params object) {
@@ -100,7 +100,7 @@ func (b *browser) resize(width, height int) {
 const elementKey = "element-6066-11e4-a52e-4f735466cecf"
 
 func (b *browser) find(selector string) (element map[string]string) {
-	must(b.t, b.call("POST", "/element", object{"using": "css selector", "value": selector}, &element))
+	tc.Must(b.t, b.call("POST", "/element", object{"using": "css selector", "value": selector}, &element))
 	return element
 }
 
@@ -128,7 +128,7 @@ func (b *browser) overChart(x int) object {
 func (b *browser) holds(expression string, args ...string) error {
 	var text *string
 	script := "return (" + expression + ") ? null : document.body.innerText"
-	must(b.t, b.call("POST", "/execute/sync", object{"script": script, "args": append([]string{}, args...)}, &text))
+	tc.Must(b.t, b.call("POST", "/execute/sync", object{"script": script, "args": append([]string{}, args...)}, &text))
 	if text != nil {
 		return fmt.Errorf("%s %q is false on this page:\n%s", expression, args, *text)
 	}
@@ -138,7 +138,7 @@ func (b *browser) holds(expression string, args ...string) error {
 // await waits until a JavaScript expression is true.
 func (b *browser) await(expression string, args ...string) {
 	b.t.Helper()
-	eventually(b.t, func() error { return b.holds(expression, args...) })
+	bounds.Eventually(b.t, "the page", func(context.Context) error { return b.holds(expression, args...) })
 }
 
 // expect is await without waiting, and lets the test continue.
@@ -164,7 +164,7 @@ func (b *browser) expectText(selector, text string) {
 // checkConsole fails on script errors, failed requests and policy violations.
 func (b *browser) checkConsole() {
 	var entries []struct{ Message string }
-	must(b.t, b.call("POST", "/se/log", object{"type": "browser"}, &entries))
+	tc.Must(b.t, b.call("POST", "/se/log", object{"type": "browser"}, &entries))
 	for _, e := range entries {
 		b.t.Errorf("browser console: %s", e.Message)
 	}
@@ -173,7 +173,7 @@ func (b *browser) checkConsole() {
 func (b *browser) screenshot(name string) {
 	if *screenshots != "" {
 		var png []byte
-		must(b.t, b.call("GET", "/screenshot", nil, &png))
-		must(b.t, os.WriteFile(filepath.Join(*screenshots, name+".png"), png, 0o644))
+		tc.Must(b.t, b.call("GET", "/screenshot", nil, &png))
+		tc.Must(b.t, os.WriteFile(filepath.Join(*screenshots, name+".png"), png, 0o644))
 	}
 }

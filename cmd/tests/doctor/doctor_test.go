@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os/exec"
@@ -13,6 +12,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 const volumeBytes = 256 << 20
@@ -28,27 +29,24 @@ func threeNodes(t *testing.T) *cluster {
 }
 
 func (c *cluster) diagnose(flags ...string) ([]finding, error) {
-	var stderr strings.Builder
-	cmd := c.braid(append([]string{"doctor", "-o", "json"}, flags...)...)
-	cmd.Stderr = &stderr
-	out, err := cmd.Output()
+	cmd := c.Braid(append([]string{"doctor", "-o", "json"}, flags...)...)
 	var d struct {
 		Status   string
 		Findings []finding
 	}
-	if json.Unmarshal(out, &d) != nil {
-		return nil, fmt.Errorf("%v: %s", err, &stderr)
+	if err := cmd.Decode(&d); err != nil {
+		return nil, err
 	}
-	if want := map[string]int{"healthy": 0, "warning": 3, "critical": 4}[d.Status]; cmd.ProcessState.ExitCode() != want {
-		c.t.Errorf("status %s: got %v, want exit status %d", d.Status, cmd.ProcessState, want)
+	if want := map[string]int{"healthy": 0, "warning": 3, "critical": 4}[d.Status]; cmd.Wait() != want {
+		c.T.Errorf("status %s: got %v, want exit status %d", d.Status, cmd.Cmd.ProcessState, want)
 	}
 	return d.Findings, nil
 }
 
 // expect waits until the findings are exactly those wanted, each as CODE or CODE@NODE, and returns them.
 func (c *cluster) expect(want string, flags ...string) (findings []finding) {
-	c.t.Helper()
-	eventually(c.t, func() (err error) {
+	c.T.Helper()
+	bounds.Eventually(c.T, "the findings", func(context.Context) (err error) {
 		if findings, err = c.diagnose(flags...); err != nil {
 			return err
 		}
@@ -57,7 +55,7 @@ func (c *cluster) expect(want string, flags ...string) (findings []finding) {
 			got = append(got, strings.TrimSuffix(f.Code+"@"+f.Node, "@"))
 		}
 		if len(findings) > 0 {
-			c.t.Logf("%v: %v", got, findings[0])
+			c.T.Logf("%v: %v", got, findings[0])
 		}
 		if !slices.Equal(got, strings.Fields(want)) {
 			return fmt.Errorf("got %v, want %q", findings, want)
@@ -68,7 +66,7 @@ func (c *cluster) expect(want string, flags ...string) (findings []finding) {
 }
 
 func (c *cluster) putMany(ctx context.Context, i int) error {
-	return errorOf(c.client.Put(ctx, fmt.Sprint("k", i%100), "value"))
+	return tc.ErrOf(c.client.Put(ctx, fmt.Sprint("k", i%100), "value"))
 }
 
 // inject runs a fault until stop is called or the test ends.
@@ -76,7 +74,7 @@ func (c *cluster) inject(fault func(context.Context) error) (stop func()) {
 	return c.load(1, 0, func(ctx context.Context, _ int) error {
 		err := fault(ctx)
 		if err != nil && !errors.Is(err, context.Canceled) {
-			c.t.Error(err)
+			c.T.Error(err)
 		}
 		return err
 	})
@@ -90,11 +88,11 @@ func TestDoctorHealthy(t *testing.T) {
 			events := c.client.Watch(t.Context(), "k", clientv3.WithPrefix())
 			c.load(1, 0, func(context.Context, int) error { r := <-events; return r.Err() })
 			c.load(4, 10*time.Millisecond, c.putMany)
-			c.load(1, 100*time.Millisecond, func(ctx context.Context, _ int) error { return errorOf(c.client.Grant(ctx, 2)) })
+			c.load(1, 100*time.Millisecond, func(ctx context.Context, _ int) error { return tc.ErrOf(c.client.Grant(ctx, 2)) })
 			for range 3 {
-				out, err := c.braid("doctor").CombinedOutput()
-				if t.Logf("%s", out); err != nil || !strings.HasSuffix(string(out), "No findings.\n") || strings.Contains(string(out), " - ") {
-					t.Errorf("want figures from every node and no findings: %v", err)
+				cmd := c.Braid("doctor")
+				if cmd.Succeeds(`No findings\.\n$`); strings.Contains(cmd.Output(), " - ") {
+					t.Error("want figures from every node")
 				}
 			}
 		})
@@ -113,18 +111,18 @@ func TestDoctorSlowDisk(t *testing.T) {
 
 func TestDoctorDeadNode(t *testing.T) {
 	c := threeNodes(t)
-	must(t, c.Nodes[2].Kill())
+	tc.Must(t, c.Nodes[2].Kill())
 	c.expect("node-down@n3")
-	must(t, c.Nodes[2].Start(t.Context()))
+	tc.Must(t, c.Nodes[2].Start(t.Context()))
 	c.expect("")
-	must(t, c.Nodes[1].Pause())
+	tc.Must(t, c.Nodes[1].Pause())
 	c.expect("node-down@n2")
 }
 
 func TestDoctorRegionWithoutQuorum(t *testing.T) {
 	c := newCluster(t, 5, "--region-replicas=3", "--region-split-keys=b,c,d,e").onVolumes().start()
 	c.expect("")
-	must(t, errors.Join(c.Nodes[3].Kill(), c.Nodes[4].Kill()))
+	tc.Must(t, errors.Join(c.Nodes[3].Kill(), c.Nodes[4].Kill()))
 	// The placement group keeps three of its five voters.
 	steps := c.expect("no-quorum node-down@n4 node-down@n5")[0].Next
 	for i, step := range steps[1:] { // the dry run, and the recovery
@@ -147,29 +145,29 @@ func TestDoctorZones(t *testing.T) {
 	}
 
 	// With a third zone, the scheduler can spread the regions, but not the four voters of the placement group.
-	must(t, c.Nodes[3].Kill())
-	must(t, c.inZones("a", "a", "b", "c").Nodes[3].Start(t.Context()))
-	eventually(t, func() error {
+	tc.Must(t, c.Nodes[3].Kill())
+	tc.Must(t, c.inZones("a", "a", "b", "c").Nodes[3].Start(t.Context()))
+	bounds.Eventually(t, "the advice", func(context.Context) error {
 		if f := c.expect("zone-risk")[0]; len(f.Evidence) > 1 || !strings.Contains(f.Next[0].Advice, "too few members") {
 			return fmt.Errorf("got %+v", f)
 		}
 		return nil
 	})
-	must(t, c.Nodes[1].Kill())
+	tc.Must(t, c.Nodes[1].Kill())
 	c.expect("node-down@n2 zone-risk") // its zone is remembered
 }
 
 func TestDoctorWithAuthAndNoQuorum(t *testing.T) {
 	c := threeNodes(t)
-	c.enableAuth()
-	c.run("region", "split", "m", "--user=root:secret") // so that the log does not end with the change of users
-	must(t, errors.Join(c.Nodes[1].Kill(), c.Nodes[2].Kill()))
+	c.EnableAuth("secret")
+	c.Braid("region", "split", "m", "--user=root:secret").Succeeds() // so that the log does not end with the change of users
+	tc.Must(t, errors.Join(c.Nodes[1].Kill(), c.Nodes[2].Kill()))
 	c.expect("pd-no-quorum no-quorum node-down@n2 node-down@n3", "--user=root:secret")
 	if _, err := c.diagnose(); err == nil || !strings.Contains(err.Error(), "exit status 1") || !strings.Contains(err.Error(), "user name is empty") {
 		t.Errorf("without a user: %v", err)
 	}
-	must(t, c.Nodes[0].Kill())
-	must(t, c.Nodes[0].Launch())
+	tc.Must(t, c.Nodes[0].Kill())
+	tc.Must(t, c.Nodes[0].Launch())
 	c.expect("pd-no-quorum no-quorum node-starting@n1 node-down@n2 node-down@n3", "--user=root:secret")
 }
 
@@ -179,11 +177,11 @@ func TestDoctorSlowWatcher(t *testing.T) {
 	defer cancel()
 	// A raw stream, because etcd's client would read and buffer.
 	stream, err := pb.NewWatchClient(c.client.ActiveConnection()).Watch(ctx)
-	must(t, err)
-	must(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("jobs")}}}))
-	must(t, errorOf(stream.Recv()))
+	tc.Must(t, err)
+	tc.Must(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: []byte("jobs")}}}))
+	tc.Must(t, tc.ErrOf(stream.Recv()))
 	for range 500 { // more than gRPC's largest window and the stream's queue
-		must(t, errorOf(c.client.Put(ctx, "jobs", strings.Repeat("v", 64<<10))))
+		tc.Must(t, tc.ErrOf(c.client.Put(ctx, "jobs", strings.Repeat("v", 64<<10))))
 	}
 	if line := c.expect("slow-watcher@n1")[0].Evidence[0]; !strings.Contains(line, `"jobs"`) || !strings.Contains(line, "127.0.0.1:") {
 		t.Errorf("%q lacks the key or the client", line)
@@ -194,7 +192,7 @@ func TestDoctorSlowWatcher(t *testing.T) {
 
 func TestDoctorLeaseStorm(t *testing.T) {
 	c := threeNodes(t)
-	c.load(64, 60*time.Millisecond, func(ctx context.Context, _ int) error { return errorOf(c.client.Grant(ctx, 2)) })
+	c.load(64, 60*time.Millisecond, func(ctx context.Context, _ int) error { return tc.ErrOf(c.client.Grant(ctx, 2)) })
 	c.expect("lease-storm")
 }
 
@@ -202,7 +200,7 @@ func TestDoctorHotKey(t *testing.T) {
 	const key = "k5/it's $HOME"
 	c := threeNodes(t)
 	for _, op := range []clientv3.Op{clientv3.OpPut(key, "v"), clientv3.OpGet(key)} {
-		stop := c.load(128, 50*time.Millisecond, func(ctx context.Context, _ int) error { return errorOf(c.client.Do(ctx, op)) })
+		stop := c.load(128, 50*time.Millisecond, func(ctx context.Context, _ int) error { return tc.ErrOf(c.client.Do(ctx, op)) })
 		f := c.expect("hot-key")[0]
 		stop()
 		script := strings.Replace(f.Next[0].Command, "braid", `"$0"`, 1) + " --endpoints " + c.Nodes[0].Endpoint()
@@ -219,16 +217,16 @@ func TestDoctorNoCompaction(t *testing.T) {
 	command := c.expect("no-compaction")[0].Next[0].Command
 	stop()
 	var revision int64
-	must(t, errorOf(fmt.Sscanf(command, "etcdctl compact %d", &revision)))
-	must(t, errorOf(c.client.Compact(t.Context(), revision)))
+	tc.Must(t, tc.ErrOf(fmt.Sscanf(command, "etcdctl compact %d", &revision)))
+	tc.Must(t, tc.ErrOf(c.client.Compact(t.Context(), revision)))
 	c.expect("")
 }
 
 func TestDoctorDiskNearlyFull(t *testing.T) {
 	c := threeNodes(t)
 	c.expect("")
-	must(t, c.volumes[1].Fill(volumeBytes*13/100))
+	tc.Must(t, c.volumes[1].Fill(volumeBytes*13/100))
 	c.expect("disk-nearly-full@n2")
-	must(t, c.volumes[1].Fill(volumeBytes*5/100))
+	tc.Must(t, c.volumes[1].Fill(volumeBytes*5/100))
 	c.expect("alarm@n2 disk-nearly-full@n2")
 }

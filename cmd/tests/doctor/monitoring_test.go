@@ -11,6 +11,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // expectQuiet also rules out pending alerts, because most would take longer to fire than the test runs.
@@ -26,7 +28,7 @@ func TestMonitoringHealthy(t *testing.T) {
 			c := newCluster(t, 3, flag).onVolumes().start()
 			p := c.monitor()
 			stop := c.load(1, 100*time.Millisecond, func(ctx context.Context, i int) error {
-				return errors.Join(c.putMany(ctx, i), errorOf(c.client.Get(ctx, "k1")), errorOf(c.client.Grant(ctx, 2)))
+				return errors.Join(c.putMany(ctx, i), tc.ErrOf(c.client.Get(ctx, "k1")), tc.ErrOf(c.client.Grant(ctx, 2)))
 			})
 			checked := 0
 			for _, query := range dashboardQueries(t) {
@@ -54,15 +56,15 @@ func TestMonitoringLostQuorum(t *testing.T) {
 	p.expectQuiet()
 
 	// The placement group keeps three of its five voters, so only regions lose their quorum.
-	must(t, errors.Join(c.Nodes[3].Kill(), c.Nodes[4].Kill()))
+	tc.Must(t, errors.Join(c.Nodes[3].Kill(), c.Nodes[4].Kill()))
 	p.expect("firing", "BraidRegionsUnavailable")
 	p.expect("pending", "BraidNodeDown", "BraidRegionsUnderreplicated")
 
-	must(t, c.Nodes[2].Kill())
+	tc.Must(t, c.Nodes[2].Kill())
 	p.expect("firing", "BraidMajorityDown", "BraidNoPDLeader", "BraidRegionsUnavailable")
 
 	for _, n := range c.Nodes[2:] {
-		must(t, n.Launch())
+		tc.Must(t, n.Launch())
 	}
 	p.expectQuiet()
 }
@@ -84,7 +86,7 @@ func TestMonitoringDisk(t *testing.T) {
 	p.await(`ALERTS{alertname="BraidDiskStalled", alertstate="firing", instance="` + c.Nodes[1].Endpoint() + `"}`)
 	stop()
 
-	must(t, c.volumes[2].Fill(volumeBytes/20))
+	tc.Must(t, c.volumes[2].Fill(volumeBytes/20))
 	p.expect("firing", "BraidNoSpaceAlarm")
 	p.await(`ALERTS{alertname="BraidDiskNearlyFull"}`)
 }
@@ -135,7 +137,7 @@ func TestMonitoringRules(t *testing.T) {
 	}
 	path := shipped(t, "prometheus-alerts.yaml")
 	rules, err := os.ReadFile(path)
-	must(t, err)
+	tc.Must(t, err)
 	var tests []object
 	for _, match := range regexp.MustCompile(`alert: (Braid(\w+))`).FindAllStringSubmatch(string(rules), -1) {
 		var input []object

@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var history = flag.Duration("history", 10*time.Second, "how long load runs before the rebalance")
@@ -35,19 +36,19 @@ func TestPageDuringRebalance(t *testing.T) {
 	}
 	c := newCluster(t, 5, "--region-replicas=3", "--region-split-keys="+strings.Join(starts[1:], ","),
 		"--region-snapshot-rate=1048576", "--region-split-bytes=8388608", "--unsafe-no-fsync").inZones("east", "north", "north", "west", "west").start()
-	c.run("store", "drain", "n5")
+	c.Braid("store", "drain", "n5").Succeeds()
 	rng := rand.New(rand.NewPCG(1, 1))
 	for _, start := range starts {
 		var puts []clientv3.Op
 		for i := range 16 + rng.IntN(112) {
 			value := make([]byte, 6<<10)
-			must(t, errorOf(cryptorand.Read(value)))
+			tc.Must(t, tc.ErrOf(cryptorand.Read(value)))
 			puts = append(puts, clientv3.OpPut(fmt.Sprint(start, "/", i, "/data"), string(value)))
 		}
-		eventually(t, func() error { return errorOf(c.client.Txn(t.Context()).Then(puts...).Commit()) })
+		bounds.Eventually(t, "writing", func(context.Context) error { return tc.ErrOf(c.client.Txn(t.Context()).Then(puts...).Commit()) })
 	}
 	for _, endpoint := range c.Endpoints() { // sizes count flushed data
-		must(t, errorOf(c.client.Defragment(t.Context(), endpoint)))
+		tc.Must(t, tc.ErrOf(c.client.Defragment(t.Context(), endpoint)))
 	}
 	began := time.Now()
 	stop := c.load(96, 150*time.Millisecond, func(ctx context.Context, i int) error {
@@ -55,12 +56,12 @@ func TestPageDuringRebalance(t *testing.T) {
 		at := []float64{27 + 0.8*rand.NormFloat64(), 4 + time.Since(began).Seconds()/4 + 1.5*rand.NormFloat64(), 48 * rand.Float64()}[i%3]
 		key := fmt.Sprint(starts[max(int(at), 0)%len(starts)], "/", i%100)
 		if i%10 == 0 {
-			return errorOf(c.client.Put(ctx, key, "value"))
+			return tc.ErrOf(c.client.Put(ctx, key, "value"))
 		}
-		return errorOf(c.client.Get(ctx, key))
+		return tc.ErrOf(c.client.Get(ctx, key))
 	})
 	b := newBrowser(t)
-	must(t, proc.Wait(t.Context(), *history))
+	tc.Must(t, proc.Wait(t.Context(), *history))
 	b.post("/url", object{"url": c.Nodes[0].ClientURL() + "/status"})
 	const replicasOfN5 = "Number(document.querySelector('#nodes tr:last-child td:nth-child(3)')?.textContent)"
 	b.await(replicasOfN5 + " === 0")
@@ -70,12 +71,12 @@ func TestPageDuringRebalance(t *testing.T) {
 	b.await(`['#reads', '#writes'].every(id => /median [\d.]+ ms99% [\d.]+ m?s/.test(document.querySelector(id + ' .values').textContent))`)
 
 	// The scheduler fills the empty node, and the page follows without a reload.
-	c.run("store", "drain", "n5", "--undo")
+	c.Braid("store", "drain", "n5", "--undo").Succeeds()
 	b.await(replicasOfN5 + " > 2 && [...document.querySelectorAll('#moves tr:has(.active)')].some(row => /^move.*→ n5/.test(row.textContent))")
 	b.resize(1440, 1400)
 	b.screenshot("rebalance")
 
-	must(t, errors.Join(c.Nodes[1].Kill(), c.Nodes[3].Kill()))
+	tc.Must(t, errors.Join(c.Nodes[1].Kill(), c.Nodes[3].Kill()))
 	b.awaitText("#findings", "n4 is down")
 	b.awaitText("#findings", "braid recover --lost n2,n4")
 	b.awaitText("#summary", "3 of 5")
@@ -92,14 +93,14 @@ func TestPageDuringRebalance(t *testing.T) {
 	b.screenshot("narrow")
 	b.checkConsole()
 
-	must(t, c.Nodes[0].Kill())
+	tc.Must(t, c.Nodes[0].Kill())
 	b.awaitText("#error", "Not up to date")
 }
 
 func TestPageWithMarkupAndAuth(t *testing.T) {
 	const markup = `<img id="parsed" src=icon.svg><script>document.title='parsed'</script>&amp;`
 	c := newCluster(t, 1, "--region-split-keys="+markup+`,\xff\x0a`, "--zone=<b>zone</b>").start()
-	stop := c.load(128, 50*time.Millisecond, func(ctx context.Context, _ int) error { return errorOf(c.client.Get(ctx, markup)) })
+	stop := c.load(128, 50*time.Millisecond, func(ctx context.Context, _ int) error { return tc.ErrOf(c.client.Get(ctx, markup)) })
 	b := newBrowser(t)
 	b.post("/url", object{"url": c.Nodes[0].ClientURL() + "/status/"})
 	b.awaitText("#findings", "<script>document.title='parsed'</script>&amp;")
@@ -116,7 +117,7 @@ func TestPageWithMarkupAndAuth(t *testing.T) {
 	b.checkConsole()
 
 	b.post("/url", object{"url": "about:blank"})
-	c.enableAuth()
+	c.EnableAuth("secret")
 	b.post("/url", object{"url": "http://root:secret@" + c.Nodes[0].Endpoint() + "/status/"})
 	b.awaitText("#regions", markup)
 }
@@ -144,7 +145,7 @@ func TestPageWithManyRegions(t *testing.T) {
 	}
 	c := newCluster(t, 1, "--region-split-keys="+strings.Join(keys, ","), "--unsafe-no-fsync").start()
 	c.load(4, 30*time.Millisecond, func(ctx context.Context, i int) error {
-		return errorOf(c.client.Get(ctx, []string{"key/7777", keys[rand.IntN(len(keys))]}[i%2]))
+		return tc.ErrOf(c.client.Get(ctx, []string{"key/7777", keys[rand.IntN(len(keys))]}[i%2]))
 	})
 	b := newBrowser(t)
 	b.post("/url", object{"url": c.Nodes[0].ClientURL() + "/status/"})
@@ -175,13 +176,13 @@ func TestPageUsage(t *testing.T) {
 		"/registry/key", "/registry/\xff\n\\\u202e%+#/a/b", "/registry/" + strings.Repeat("long", 200) + "/a", markup + "a", "/registry/pods/a", "/registry/events/a",
 	} {
 		for range 1 + i%3 {
-			must(t, errorOf(c.client.Put(t.Context(), key, strings.Repeat("v", 9000*i*i))))
+			tc.Must(t, tc.ErrOf(c.client.Put(t.Context(), key, strings.Repeat("v", 9000*i*i))))
 		}
 	}
 	for i := range 30 {
-		must(t, errorOf(c.client.Put(t.Context(), fmt.Sprint("/registry/pods/", i), "v")))
+		tc.Must(t, tc.ErrOf(c.client.Put(t.Context(), fmt.Sprint("/registry/pods/", i), "v")))
 	}
-	c.load(2, 20*time.Millisecond, func(ctx context.Context, _ int) error { return errorOf(c.client.Get(ctx, markup+"b")) })
+	c.load(2, 20*time.Millisecond, func(ctx context.Context, _ int) error { return tc.ErrOf(c.client.Get(ctx, markup+"b")) })
 	b := newBrowser(t)
 	b.post("/url", object{"url": c.Nodes[0].ClientURL() + "/status/"})
 	b.awaitText("#summary", "Revision")

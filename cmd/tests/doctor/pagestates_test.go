@@ -5,19 +5,19 @@ import (
 	cryptorand "crypto/rand"
 	"errors"
 	"fmt"
-	"io"
 	"testing"
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 func TestPageOfStandby(t *testing.T) {
 	source := newCluster(t, 1).start()
-	must(t, errorOf(source.client.Put(t.Context(), "key", "value")))
-	must(t, source.Kill())
+	tc.Must(t, tc.ErrOf(source.client.Put(t.Context(), "key", "value")))
+	tc.Must(t, source.Kill())
 	from := source.Nodes[0].ClientURL()
 	standby := newCluster(t, 1, "--standby-of="+from).start()
 	b := newBrowser(t)
@@ -33,31 +33,29 @@ func TestPageOfStandby(t *testing.T) {
 	}
 	expectPhase("loading", "loading", "refuses reads and writes")
 
-	must(t, source.Start(t.Context()))
+	tc.Must(t, source.Start(t.Context()))
 	b.awaitText("#findings", "No findings")
 	expectPhase("following", "s behind", "refuses writes")
 
-	promote := standby.braid("standby", "promote")
-	answers, err := promote.StdinPipe()
-	must(t, err)
-	must(t, promote.Start())
-	must(t, errorOf(io.WriteString(answers, "yes\n")))
+	promote := standby.Braid("standby", "promote").Type("yes")
 	expectPhase("cutover", "cutover", "Both clusters refuse writes")
-	must(t, answers.Close()) // which aborts it
-	_ = promote.Wait()
+	promote.Wait() // the end of its input aborts it
 	b.awaitText("#summary", "s behind")
 
-	must(t, standby.Kill())
+	tc.Must(t, standby.Kill())
 	for range 3 {
 		var put *clientv3.PutResponse
-		eventually(t, func() (err error) { put, err = source.client.Put(t.Context(), "key", "missed"); return err })
-		must(t, errorOf(source.client.Compact(t.Context(), put.Header.Revision, clientv3.WithCompactPhysical())))
+		bounds.Eventually(t, "writing", func(context.Context) (err error) {
+			put, err = source.client.Put(t.Context(), "key", "missed")
+			return err
+		})
+		tc.Must(t, tc.ErrOf(source.client.Compact(t.Context(), put.Header.Revision, clientv3.WithCompactPhysical())))
 	}
-	must(t, standby.Start(t.Context()))
+	tc.Must(t, standby.Start(t.Context()))
 	expectPhase("failed", "failed", "no longer follows")
 
-	must(t, source.Kill())
-	standby.run("standby", "promote", "--force", "--yes")
+	tc.Must(t, source.Kill())
+	standby.Braid("standby", "promote", "--force", "--yes").Succeeds()
 	b.await("!document.querySelector('#summary').textContent.includes('Standby') && document.querySelector('#status').textContent === 'healthy'")
 	b.screenshot("standby-promoted")
 	b.await("!document.querySelector('#standby:not([hidden])')")
@@ -68,27 +66,27 @@ func TestPageWithDeadRegions(t *testing.T) {
 	c := newCluster(t, 5, "--region-replicas=3", "--region-split-keys=b,c,d,e,f,g,h,i,j", "--unsafe-no-fsync").start()
 	for i, start := range starts {
 		value := make([]byte, (i+1)<<16)
-		must(t, errorOf(cryptorand.Read(value)))
-		eventually(t, func() error { return errorOf(c.client.Put(t.Context(), start+"/data", string(value))) })
+		tc.Must(t, tc.ErrOf(cryptorand.Read(value)))
+		bounds.Eventually(t, "writing", func(context.Context) error { return tc.ErrOf(c.client.Put(t.Context(), start+"/data", string(value))) })
 	}
 	for _, endpoint := range c.Endpoints() { // sizes count flushed data
-		must(t, errorOf(c.client.Defragment(t.Context(), endpoint)))
+		tc.Must(t, tc.ErrOf(c.client.Defragment(t.Context(), endpoint)))
 	}
 	c.load(40, 200*time.Millisecond, func(ctx context.Context, i int) error {
 		ctx, cancel := context.WithTimeout(ctx, time.Second)
 		defer cancel()
-		return errorOf(c.client.Put(ctx, fmt.Sprint(starts[i%len(starts)], "/", i%7), "value"))
+		return tc.ErrOf(c.client.Put(ctx, fmt.Sprint(starts[i%len(starts)], "/", i%7), "value"))
 	})
 	b := newBrowser(t)
 	b.resize(1440, 2000)
 	b.post("/url", object{"url": c.Nodes[0].ClientURL() + "/status/"})
 	b.await(hottestColor)
 
-	must(t, errors.Join(c.Nodes[1].Kill(), c.Nodes[3].Kill()))
+	tc.Must(t, errors.Join(c.Nodes[1].Kill(), c.Nodes[3].Kill()))
 	b.awaitText("#regions", "no quorum")
 	b.awaitText("#summary", "3 of 5")
 	if *screenshots != "" {
-		must(t, proc.Wait(t.Context(), *history))
+		tc.Must(t, proc.Wait(t.Context(), *history))
 	}
 	b.screenshot("dead-regions")
 	b.expectText("#nodes tbody tr:nth-child(2)", "down since ")

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -13,7 +14,7 @@ import (
 	"strings"
 	"testing"
 
-	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const scrapeJob = "braid-etcd"
@@ -21,16 +22,16 @@ const scrapeJob = "braid-etcd"
 // shipped returns the absolute path of a file in the operations manual.
 func shipped(t *testing.T, name string) string {
 	path, err := filepath.Abs(filepath.Join("../../../docs/operations", name))
-	must(t, err)
+	tc.Must(t, err)
 	return path
 }
 
 // writeYAML writes JSON, which is valid YAML, to a temporary file.
 func writeYAML(t *testing.T, content object) (path string) {
 	data, err := json.Marshal(content)
-	must(t, err)
+	tc.Must(t, err)
 	path = filepath.Join(t.TempDir(), "config.yaml")
-	must(t, os.WriteFile(path, data, 0o600))
+	tc.Must(t, os.WriteFile(path, data, 0o600))
 	return path
 }
 
@@ -41,20 +42,19 @@ type prometheus struct {
 }
 
 func (c *cluster) monitor() *prometheus {
-	t := c.t
+	t := c.T
 	config := writeYAML(t, object{
 		"global":         object{"scrape_interval": "5s", "evaluation_interval": "5s"},
 		"rule_files":     []string{shipped(t, "prometheus-alerts.yaml")},
 		"scrape_configs": []object{{"job_name": scrapeJob, "static_configs": []object{{"targets": c.Endpoints()}}}},
 	})
-	addrs, err := proc.FreeAddrs(1)
-	must(t, err)
+	addr := tc.FreeAddr(t)
 	server := exec.CommandContext(t.Context(), "prometheus", "--config.file="+config, "--storage.tsdb.path="+t.TempDir(),
-		"--web.listen-address="+addrs[0], "--log.level=warn")
+		"--web.listen-address="+addr, "--log.level=warn")
 	server.Stderr = t.Output()
-	must(t, server.Start())
+	tc.Must(t, server.Start())
 	t.Cleanup(func() { _ = server.Wait() }) // killed by the context
-	p := &prometheus{t, "http://" + addrs[0]}
+	p := &prometheus{t, "http://" + addr}
 	p.await(fmt.Sprint("sum(up) == ", len(c.Nodes)))
 	return p
 }
@@ -78,7 +78,7 @@ func (p *prometheus) get(path string, data any) error {
 // await waits until a query returns a number. The comparison drops NaN, the quantile of an empty histogram.
 func (p *prometheus) await(query string) {
 	p.t.Helper()
-	eventually(p.t, func() error {
+	bounds.Eventually(p.t, "a query", func(context.Context) error {
 		var data struct{ Result []json.RawMessage }
 		if err := p.get("query?query="+url.QueryEscape("("+query+") > -Inf"), &data); err != nil || len(data.Result) == 0 {
 			return fmt.Errorf("no data for %s (error: %v)", query, err)
@@ -90,7 +90,7 @@ func (p *prometheus) await(query string) {
 // expect waits until all rules evaluate without error, and exactly the named alerts are in a state.
 func (p *prometheus) expect(state string, want ...string) {
 	p.t.Helper()
-	eventually(p.t, func() error {
+	bounds.Eventually(p.t, "the alerts", func(context.Context) error {
 		var data struct {
 			Groups []struct {
 				Rules []struct{ Name, State, Health, LastError string }
@@ -120,11 +120,11 @@ func (p *prometheus) expect(state string, want ...string) {
 
 func dashboardQueries(t *testing.T) (queries []string) {
 	data, err := os.ReadFile(shipped(t, "grafana-dashboard.json"))
-	must(t, err)
+	tc.Must(t, err)
 	var dashboard struct {
 		Panels []struct{ Targets []struct{ Expr string } }
 	}
-	must(t, json.Unmarshal(data, &dashboard))
+	tc.Must(t, json.Unmarshal(data, &dashboard))
 	variables := strings.NewReplacer("$job", scrapeJob, "$__rate_interval", "1m")
 	for _, panel := range dashboard.Panels {
 		for _, target := range panel.Targets {
