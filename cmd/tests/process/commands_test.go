@@ -4,43 +4,38 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strconv"
 	"strings"
 	"testing"
 	"time"
 
-	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
-// braid runs a subcommand of the program under test.
+// braid runs a subcommand of the program under test, and returns all its output.
 func braid(t *testing.T, args ...string) (string, error) {
 	t.Helper()
-	cmd := exec.CommandContext(within(t, waitMax), binary(t), args...)
-	out, err := cmd.CombinedOutput()
-	return string(out), err
+	cmd := bounds.Run(t, tc.Braid(t), args...)
+	_, err := cmd.Result()
+	return cmd.Output(), err
 }
 
 func mustBraid(t *testing.T, args ...string) string {
 	t.Helper()
-	out, err := braid(t, args...)
-	if err != nil {
-		t.Fatalf("braid %s: %v: %s", strings.Join(args, " "), err, out)
-	}
-	return out
+	cmd := bounds.Run(t, tc.Braid(t), args...)
+	return cmd.Text() + cmd.Stderr()
 }
 
 // TestTransferCommands moves the leadership of a region and of the placement group to each node in
 // turn, asking another one; what the commands say afterwards is what the nodes say, and writes go
 // on. A store or a region that does not exist is an error.
 func TestTransferCommands(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	if !isBraid(t) {
 		t.Skip("etcd has no such commands")
 	}
@@ -56,9 +51,7 @@ func TestTransferCommands(t *testing.T) {
 		var out struct {
 			Regions []entry `json:"regions"`
 		}
-		if err := json.Unmarshal([]byte(mustBraid(t, "region", "list", "--endpoints="+n.Endpoint(), "--write-out=json")), &out); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, json.Unmarshal([]byte(mustBraid(t, "region", "list", "--endpoints="+n.Endpoint(), "--write-out=json")), &out))
 		regions = out.Regions
 	}
 	list(c.Nodes[0])
@@ -75,7 +68,7 @@ func TestTransferCommands(t *testing.T) {
 			t.Errorf("pd transfer says %q", out)
 		}
 		leader := uint64(0)
-		if err := proc.Poll(within(t, waitMax), 50*time.Millisecond, func() (bool, error) {
+		if err := proc.Poll(bounds.Context(t), 50*time.Millisecond, func() (bool, error) {
 			st, err := cl.Status(t.Context(), to.Endpoint())
 			if err != nil {
 				return false, err
@@ -90,7 +83,7 @@ func TestTransferCommands(t *testing.T) {
 			t.Errorf("region %d is led by %x, want %x", got.ID, got.LeaderStore, leader)
 		}
 		for _, key := range []string{"a", "g", "z"} {
-			if _, err := cl.Put(within(t, waitMax), key, to.Name); err != nil {
+			if _, err := cl.Put(bounds.Context(t), key, to.Name); err != nil {
 				t.Errorf("put %s after the transfer to %s: %v", key, to.Name, err)
 			}
 		}
@@ -106,17 +99,13 @@ func TestTransferCommands(t *testing.T) {
 // TestClusterCommand starts a cluster of three as a user would, uses it, stops it, and finds the
 // data when it is started again.
 func TestClusterCommand(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	if !isBraid(t) {
 		t.Skip("etcd has no such command")
 	}
-	addrs, err := proc.FreeAddrs(1)
-	if err != nil {
-		t.Fatal(err)
-	}
-	_, port, _ := strings.Cut(strings.TrimPrefix(addrs[0], "http://"), ":")
+	_, port, _ := strings.Cut(tc.FreeAddr(t), ":")
 	dir := "--dir=" + filepath.Join(t.TempDir(), "c")
-	t.Cleanup(func() { _, _ = braid(t, "cluster", "stop", dir) })
+	defer braid(t, "cluster", "stop", dir)
 	out := mustBraid(t, "cluster", "start", "--nodes", "3", "--base-port", port, "--region-split-keys=m", dir)
 	if !strings.Contains(out, "3 nodes are ready") {
 		t.Fatalf("cluster start says %s", out)
@@ -129,9 +118,7 @@ func TestClusterCommand(t *testing.T) {
 	if len(endpoints) != 3 {
 		t.Fatalf("endpoints %v", endpoints)
 	}
-	if _, err := client(t, endpoints...).Put(within(t, waitMax), "k", "v"); err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, tc.ErrOf(client(t, endpoints...).Put(bounds.Context(t), "k", "v")))
 	if out := mustBraid(t, "cluster", "status", dir); strings.Count(out, "ready") != 3 || strings.Contains(out, "not ready") {
 		t.Errorf("cluster status says %s", out)
 	}
@@ -140,7 +127,7 @@ func TestClusterCommand(t *testing.T) {
 		t.Errorf("after the stop cluster status says %s", out)
 	}
 	mustBraid(t, "cluster", "start", dir)
-	resp, err := client(t, endpoints[2]).Get(within(t, waitMax), "k")
+	resp, err := client(t, endpoints[2]).Get(bounds.Context(t), "k")
 	if err != nil || len(resp.Kvs) != 1 || string(resp.Kvs[0].Value) != "v" {
 		t.Errorf("after the restart: %v, %v", resp, err)
 	}
@@ -150,16 +137,12 @@ func TestClusterCommand(t *testing.T) {
 // TestHealthService: a node that serves says so in gRPC's health service, as etcd does.
 func TestHealthService(t *testing.T) {
 	n := cluster(t, 1).Nodes[0]
-	conn, err := grpc.NewClient(strings.TrimPrefix(n.Endpoint(), "http://"), grpc.WithTransportCredentials(insecure.NewCredentials()))
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = conn.Close() })
-	resp, err := grpc_health_v1.NewHealthClient(conn).Check(within(t, waitMax), &grpc_health_v1.HealthCheckRequest{})
+	conn := tc.Conn(t, n.Endpoint())
+	resp, err := grpc_health_v1.NewHealthClient(conn).Check(bounds.Context(t), &grpc_health_v1.HealthCheckRequest{})
 	if err != nil || resp.Status != grpc_health_v1.HealthCheckResponse_SERVING {
 		t.Errorf("health: %v, %v", resp, err)
 	}
-	if _, err := grpc_health_v1.NewHealthClient(conn).Check(within(t, waitMax), &grpc_health_v1.HealthCheckRequest{Service: "nobody"}); status.Code(err).String() != "NotFound" {
+	if _, err := grpc_health_v1.NewHealthClient(conn).Check(bounds.Context(t), &grpc_health_v1.HealthCheckRequest{Service: "nobody"}); status.Code(err).String() != "NotFound" {
 		t.Errorf("health of an unknown service: %v", err)
 	}
 }
@@ -173,9 +156,7 @@ func TestMeaninglessFlags(t *testing.T) {
 	n := node(t, func(c *proc.Config) { c.Args = append(c.Args, "--snapshot-count=5000") })
 	start(t, n.Start)
 	log, err := os.ReadFile(n.LogPath())
-	if err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, err)
 	warned := false
 	for _, line := range strings.Split(string(log), "\n") {
 		warned = warned || strings.Contains(line, `"level":"warn"`) && strings.Contains(line, "snapshot-count")

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestIdleConnections opens more connections to each port than the node may have files. Storage keeps the files
@@ -17,22 +18,17 @@ func TestIdleConnections(t *testing.T) {
 		t.Skip("etcd limits only its client port")
 	}
 	const files = 512
-	metrics, err := proc.FreeAddrs(1)
-	if err != nil {
-		t.Fatal(err)
-	}
+	metrics := tc.FreeAddr(t)
 	n := node(t, func(c *proc.Config) {
 		c.Wrap = []string{"sh", "-c", fmt.Sprintf(`ulimit -n %d && exec "$@"`, files), "sh"}
-		c.Args = []string{"--listen-metrics-urls=http://" + metrics[0]}
+		c.Args = []string{"--listen-metrics-urls=http://" + metrics}
 	})
 	start(t, n.Start)
-	established, ctx := client(t, n.Endpoint()), within(t, waitMax)
-	if _, err := established.Put(ctx, "k", "before"); err != nil {
-		t.Fatal(err)
-	}
+	established, ctx := client(t, n.Endpoint()), bounds.Context(t)
+	tc.Must(t, tc.ErrOf(established.Put(ctx, "k", "before")))
 
 	var idle []net.Conn
-	for _, addr := range []string{n.Client, n.Peer, metrics[0]} {
+	for _, addr := range []string{n.Client, n.Peer, metrics} {
 		for range files + 20 {
 			conn, err := net.DialTimeout("tcp", addr, 10*time.Second)
 			if err != nil {
@@ -45,7 +41,7 @@ func TestIdleConnections(t *testing.T) {
 	// Enough for new WAL segments and tables.
 	value := strings.Repeat("v", 1<<20)
 	for i := range 80 {
-		if _, err := established.Put(within(t, 30*time.Second), fmt.Sprint("k", i), value); err != nil {
+		if _, err := established.Put(tc.Within(t, 30*time.Second), fmt.Sprint("k", i), value); err != nil {
 			t.Fatalf("put %d: %v; the node: %v", i, err, n.CheckRunning())
 		}
 	}

@@ -1,24 +1,18 @@
 package process
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 // startBraid starts a single node, and skips the test for etcd.
 func startBraid(t *testing.T, args ...string) *proc.Node {
@@ -34,42 +28,38 @@ func startBraid(t *testing.T, args ...string) *proc.Node {
 // awaitOutput repeats a command until it prints a text.
 func awaitOutput(t *testing.T, want string, args ...string) {
 	t.Helper()
-	var out string
-	if err := proc.Poll(within(t, waitMax), 50*time.Millisecond, func() (bool, error) {
-		out, _ = braid(t, args...) // a failure shows in the output
-		return strings.Contains(out, want), nil
-	}); err != nil {
-		t.Fatalf("braid %q does not print %q:\n%s", args, want, out)
-	}
+	bounds.Eventually(t, fmt.Sprintf("braid %q", args), func(context.Context) error {
+		if out, _ := braid(t, args...); !strings.Contains(out, want) { // a failure shows in the output
+			return fmt.Errorf("it does not print %q:\n%s", want, out)
+		}
+		return nil
+	})
 }
 
 func TestRestoreReadsTargetsAsMeant(t *testing.T) {
 	n, dir := startBraid(t), t.TempDir()
 	key, repository := filepath.Join(dir, "key"), filepath.Join(dir, "repository")
 	mustBraid(t, "backup", "--generate-key", key)
-	backup := exec.CommandContext(t.Context(), binary(t), "backup", repository, "--continuous", "--interval=50ms", "--identity-file", key,
-		"--work-dir", dir, "--endpoints", n.Endpoint())
-	must(t, backup.Start())
-	t.Cleanup(func() { _ = backup.Wait() }) // the test's end kills it
+	tc.Bounds{}.Run(t, tc.Braid(t), "backup", repository, "--continuous", "--interval=50ms", "--identity-file", key, "--work-dir", dir, "--endpoints", n.Endpoint())
 	awaitOutput(t, "1-1 ", "restore", repository, "--list")
 	cl := client(t, n.Endpoint())
 	for range 11 {
 		_, err := cl.Put(t.Context(), "key", "value")
-		must(t, err)
+		tc.Must(t, err)
 	}
 	awaitOutput(t, "1-12 ", "restore", repository, "--list")
 	after := time.Now().UTC().Truncate(time.Second).Add(time.Second)
-	must(t, proc.Wait(t.Context(), time.Until(after)))
+	tc.Must(t, proc.Wait(t.Context(), time.Until(after)))
 	_, err := cl.Put(t.Context(), "key", "too late")
-	must(t, err)
+	tc.Must(t, err)
 	awaitOutput(t, "1-13 ", "restore", repository, "--list")
 
 	text, err := os.ReadFile(key)
-	must(t, err)
+	tc.Must(t, err)
 	pasted := filepath.Join(dir, "pasted")
-	must(t, os.WriteFile(pasted, []byte("\ufeff"+strings.ReplaceAll(string(text), "\n", "  \r\n  \r\n")), 0o600))
+	tc.Must(t, os.WriteFile(pasted, []byte("\ufeff"+strings.ReplaceAll(string(text), "\n", "  \r\n  \r\n")), 0o600))
 	const founders = "--initial-cluster=default=http://127.0.0.1:1,b=http://127.0.0.1:2"
-	for _, tc := range []struct {
+	for _, tt := range []struct {
 		args []string
 		want string
 	}{
@@ -81,9 +71,9 @@ func TestRestoreReadsTargetsAsMeant(t *testing.T) {
 		{[]string{"--to-time", "520w ago"}, fmt.Sprintf(`--to-time "520w ago" is %d-`, time.Now().UTC().AddDate(0, 0, -7*520).Year())},
 		{[]string{"--to-time", "1ms ago", founders}, "would differ on each; pass: --to-time 20"},
 	} {
-		args := append([]string{"restore", repository, "--identity-file", key, "--data-dir", t.TempDir()}, tc.args...)
-		if out, _ := braid(t, args...); !strings.Contains(out, tc.want) {
-			t.Errorf("%q: got %q, want %q", tc.args, out, tc.want)
+		args := append([]string{"restore", repository, "--identity-file", key, "--data-dir", t.TempDir()}, tt.args...)
+		if out, _ := braid(t, args...); !strings.Contains(out, tt.want) {
+			t.Errorf("%q: got %q, want %q", tt.args, out, tt.want)
 		}
 	}
 
@@ -95,9 +85,8 @@ func TestRestoreReadsTargetsAsMeant(t *testing.T) {
 			Flags    []string
 		}
 	}) {
-		out, err := exec.CommandContext(t.Context(), binary(t), append([]string{"restore", repository, "--identity-file", key, "--data-dir", t.TempDir(), "-o", "json"}, args...)...).Output()
-		must(t, err)
-		must(t, json.Unmarshal(out, &result))
+		out := bounds.Run(t, tc.Braid(t), append([]string{"restore", repository, "--identity-file", key, "--data-dir", t.TempDir(), "-o", "json"}, args...)...).Text()
+		tc.Must(t, json.Unmarshal([]byte(out), &result))
 		return result
 	}
 	first := restore("--to-revision=5")
@@ -112,20 +101,19 @@ func TestStandbyNamesMistakesInItsFlags(t *testing.T) {
 		etcdctl(t, source, "user", "add", "root:secret")
 		etcdctl(t, source, "auth", "enable")
 		file := filepath.Join(t.TempDir(), "password")
-		must(t, os.WriteFile(file, []byte("secret \n"), 0o600))
+		tc.Must(t, os.WriteFile(file, []byte("secret \n"), 0o600))
 		standby := startBraid(t, "--standby-of", source.ClientURL(), "--standby-user=root", "--standby-password-file", file)
 		awaitOutput(t, "spaces or blank lines around the password", "standby", "status", "--endpoints", standby.Endpoint())
 	})
 	t.Run("no TLS", func(t *testing.T) {
-		addrs, err := proc.FreeAddrs(1)
-		must(t, err)
+		addr := tc.FreeAddr(t)
 		source := node(t, func(c *proc.Config) {
-			c.Args = []string{"--auto-tls", "--listen-client-urls=http://" + c.Client + ",https://" + addrs[0]}
+			c.Args = []string{"--auto-tls", "--listen-client-urls=http://" + c.Client + ",https://" + addr}
 		})
 		start(t, source.Start)
-		standby := startBraid(t, "--standby-of", "http://"+addrs[0])
+		standby := startBraid(t, "--standby-of", "http://"+addr)
 		awaitOutput(t, "the server uses TLS", "standby", "status", "--endpoints", standby.Endpoint())
-		awaitOutput(t, "the server uses TLS", "store", "list", "--endpoints", addrs[0])
+		awaitOutput(t, "the server uses TLS", "store", "list", "--endpoints", addr)
 	})
 	t.Run("etcdctl's form of an endpoint", func(t *testing.T) {
 		standby := startBraid(t, "--standby-of", startBraid(t).Endpoint()+"/")

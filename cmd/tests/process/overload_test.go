@@ -11,12 +11,13 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestOverload puts a quarter of a megabyte a time, two thousand at once: what is refused is refused in etcd's
 // words, memory stays within bounds, and the node serves on.
 func TestOverload(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	if !isBraid(t) {
 		t.Skip("etcd has other bounds")
 	}
@@ -59,9 +60,7 @@ func TestOverload(t *testing.T) {
 	peak := int64(0)
 	for look := true; look; {
 		rss, err := n.RSS()
-		if err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, err)
 		peak = max(peak, rss)
 		select {
 		case <-over:
@@ -76,7 +75,7 @@ func TestOverload(t *testing.T) {
 	if peak > rssMax {
 		t.Errorf("%d MiB in memory", peak>>20)
 	}
-	if _, err := cls[0].Put(within(t, 20*time.Second), "k", "v"); err != nil {
+	if _, err := cls[0].Put(tc.Within(t, 20*time.Second), "k", "v"); err != nil {
 		t.Errorf("after the flood: %v", err)
 	}
 }

@@ -3,7 +3,7 @@ package process
 import (
 	"context"
 	"encoding/json"
-	"net/http"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // pageView is part of what the status page shows. The browser tests check how it is drawn.
@@ -38,18 +39,13 @@ type pageView struct {
 
 func awaitView(t *testing.T, n *proc.Node, ready func(*pageView) bool) (v *pageView) {
 	t.Helper()
-	ctx := within(t, waitMax)
-	if err := proc.Poll(ctx, 100*time.Millisecond, func() (bool, error) {
-		req, err := http.NewRequestWithContext(ctx, http.MethodGet, n.ClientURL()+"/status/view", nil)
-		must(t, err)
-		resp, err := http.DefaultClient.Do(req)
-		must(t, err)
-		defer resp.Body.Close()
-		v = &pageView{}
-		return json.NewDecoder(resp.Body).Decode(v) == nil && ready(v), nil
-	}); err != nil {
-		t.Fatalf("%v; the last view: %+v", err, v)
-	}
+	tc.Bounds{Timeout: waitMax, Interval: 100 * time.Millisecond}.Eventually(t, "the page", func(ctx context.Context) error {
+		page := tc.Value(tc.Fetch(ctx, nil, n.ClientURL()+"/status/view"))(t)
+		if v = new(pageView); json.Unmarshal([]byte(page), v) != nil || !ready(v) {
+			return fmt.Errorf("the view is %+v", v)
+		}
+		return nil
+	})
 	return v
 }
 
@@ -89,7 +85,7 @@ func TestPageDescribesAnOutage(t *testing.T) {
 	for i, n := range before.Nodes {
 		if i > 0 && len(victims) < 2 && slices.ContainsFunc(before.Rows[0].Replicas, func(r struct{ Node string }) bool { return r.Node == n.ID }) {
 			victims = append(victims, i)
-			must(t, c.Nodes[i].Kill())
+			tc.Must(t, c.Nodes[i].Kill())
 		}
 	}
 	first := awaitView(t, c.Nodes[0], func(v *pageView) bool {

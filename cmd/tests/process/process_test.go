@@ -11,7 +11,6 @@ import (
 	"fmt"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"sync"
@@ -21,12 +20,12 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const (
@@ -35,26 +34,14 @@ const (
 	readySoon = 5 * time.Second
 )
 
-var regionArgs = []string{"--region-split-keys=b,d,f,h,j,l"}
+var bounds = tc.Bounds{Timeout: waitMax, Interval: 50 * time.Millisecond, Command: waitMax}
 
-// binary is the program under test.
-func binary(t *testing.T) string {
-	t.Helper()
-	bin, err := etcdbin.Braid()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return bin
-}
+var regionArgs = []string{"--region-split-keys=b,d,f,h,j,l"}
 
 // isBraid says whether the program under test is braid; tests of what etcd does otherwise need it.
 func isBraid(t *testing.T) bool {
 	t.Helper()
-	out, err := exec.CommandContext(t.Context(), binary(t), "--version").Output()
-	if err != nil {
-		t.Fatal(err)
-	}
-	return strings.Contains(strings.ToLower(string(out)), "braid")
+	return strings.Contains(strings.ToLower(bounds.Run(t, tc.Braid(t), "--version").Text()), "braid")
 }
 
 // cluster starts size nodes; they end with the test.
@@ -63,78 +50,43 @@ func cluster(t *testing.T, size int, args ...string) *proc.Cluster {
 	if isBraid(t) {
 		args = append(args, regionArgs...)
 	}
-	c, err := proc.NewCluster(binary(t), t.TempDir(), size, args...)
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.Kill(); err != nil {
-			t.Error(err)
-		}
-	})
-	start(t, c.Start)
-	return c
+	return tc.New(t, bounds, tc.Braid(t), size, args...).StartAll().Cluster
 }
 
 // node prepares one node without starting it.
 func node(t *testing.T, change func(*proc.Config)) *proc.Node {
 	t.Helper()
-	addrs, err := proc.FreeAddrs(2)
-	if err != nil {
-		t.Fatal(err)
-	}
-	cfg := proc.Config{Name: "n1", Bin: binary(t), Dir: t.TempDir(), Client: addrs[0], Peer: addrs[1]}
+	n := tc.New(t, bounds, tc.Braid(t), 0).NewNode()
+	tc.Must(t, os.Mkdir(n.Dir, 0o755))
+	n.Args = nil // only the flags that a user needs
 	if change != nil {
-		change(&cfg)
+		change(&n.Config)
 	}
-	n := proc.New(cfg)
-	t.Cleanup(func() {
-		if err := n.Kill(); err != nil {
-			t.Error(err)
-		}
-	})
 	return n
 }
 
 func start(t *testing.T, start func(context.Context) error) {
 	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), waitMax)
-	defer cancel()
-	if err := start(ctx); err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, start(bounds.Context(t)))
 }
 
 func client(t *testing.T, endpoints ...string) *clientv3.Client {
 	t.Helper()
-	c, err := clientv3.New(clientv3.Config{Endpoints: endpoints, DialTimeout: waitMax, Logger: zap.NewNop()})
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() { _ = c.Close() })
-	return c
-}
-
-func within(t *testing.T, d time.Duration) context.Context {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), d)
-	t.Cleanup(cancel)
-	return ctx
+	return tc.Dial(t, clientv3.Config{Endpoints: endpoints, DialTimeout: waitMax})
 }
 
 func etcdctl(t *testing.T, n *proc.Node, args ...string) string {
 	t.Helper()
-	bin, err := etcdbin.Etcdctl()
-	if err != nil {
-		t.Fatal(err)
-	}
-	cmd := exec.CommandContext(within(t, waitMax), bin, append([]string{"--endpoints=" + n.Endpoint(), "--dial-timeout=1m", "--command-timeout=1m"}, args...)...)
-	cmd.Env = []string{} // etcdctl warns about ETCDCTL_BIN
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		t.Fatalf("etcdctl %s: %v: %s", strings.Join(args, " "), err, out)
-	}
-	return string(out)
+	cmd := bounds.Run(t, tc.Value(etcdbin.Etcdctl())(t), append([]string{"--endpoints=" + n.Endpoint(), "--dial-timeout=1m", "--command-timeout=1m"}, args...)...)
+	return cmd.Text() + cmd.Stderr()
+}
+
+// awaitPut repeats a put through an election.
+func awaitPut(t *testing.T, interval time.Duration, c *clientv3.Client, key, value string) {
+	t.Helper()
+	tc.Bounds{Timeout: waitMax, Interval: interval, Attempt: 3 * time.Second}.Eventually(t, "putting "+key, func(ctx context.Context) error {
+		return tc.ErrOf(c.Put(ctx, key, value))
+	})
 }
 
 func TestStartPutGet(t *testing.T) {
@@ -159,11 +111,9 @@ func TestStartPutGet(t *testing.T) {
 }
 
 func TestReadySoon(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	n := node(t, nil)
-	if err := n.Start(within(t, readySoon)); err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, n.Start(tc.Within(t, readySoon)))
 }
 
 // TestKillKeepsData kills again and again in the middle of writes: what was acknowledged is there,
@@ -174,7 +124,7 @@ func TestKillKeepsData(t *testing.T) {
 	letters := "aceghik" // one region each
 	for round := range 4 {
 		c := client(t, n.Endpoint())
-		ctx, killed := context.WithCancel(within(t, waitMax))
+		ctx, killed := context.WithCancel(bounds.Context(t))
 		var killer sync.WaitGroup
 		for i := 0; ; i++ {
 			if i == 100 {
@@ -198,10 +148,8 @@ func TestKillKeepsData(t *testing.T) {
 		killed()
 		start(t, n.Start)
 		c = client(t, n.Endpoint())
-		resp, err := c.Get(within(t, waitMax), "\x00", clientv3.WithFromKey())
-		if err != nil {
-			t.Fatal(err)
-		}
+		resp, err := c.Get(bounds.Context(t), "\x00", clientv3.WithFromKey())
+		tc.Must(t, err)
 		found := map[string]*int64{}
 		highest := int64(1)
 		for _, kv := range resp.Kvs {
@@ -233,10 +181,8 @@ func TestKillKeepsData(t *testing.T) {
 // want, ready never said.
 func fails(t *testing.T, n *proc.Node, want ...string) {
 	t.Helper()
-	if err := n.Launch(); err != nil {
-		t.Fatal(err)
-	}
-	code, err := n.ExitCode(within(t, waitMax))
+	tc.Must(t, n.Launch())
+	code, err := n.ExitCode(bounds.Context(t))
 	if err != nil {
 		t.Fatalf("%v\n%s", err, n.LogTail())
 	}
@@ -268,9 +214,7 @@ func TestPortInUse(t *testing.T) {
 			var addr string
 			n := node(t, func(c *proc.Config) { addr = which(c) })
 			l, err := net.Listen("tcp", addr)
-			if err != nil {
-				t.Fatal(err)
-			}
+			tc.Must(t, err)
 			defer l.Close()
 			_, port, _ := net.SplitHostPort(addr)
 			fails(t, n, port, "address already in use")
@@ -286,9 +230,7 @@ func TestUnwritableDir(t *testing.T) {
 	}
 	t.Run("file in the way", func(t *testing.T) {
 		n := node(t, nil)
-		if err := os.WriteFile(n.DataDir(), nil, 0o644); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, os.WriteFile(n.DataDir(), nil, 0o644))
 		fails(t, n, n.DataDir())
 	})
 	t.Run("read-only file system", func(t *testing.T) {
@@ -304,9 +246,7 @@ func mount(t *testing.T, dir, options string) {
 	if os.Getuid() != 0 {
 		t.Skip("mounting needs root")
 	}
-	if err := os.MkdirAll(dir, 0o755); err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, os.MkdirAll(dir, 0o755))
 	flags := uintptr(0)
 	if rest, ok := strings.CutPrefix(options, "ro,"); ok {
 		flags, options = syscall.MS_RDONLY, rest
@@ -330,23 +270,17 @@ func TestWrongCluster(t *testing.T) {
 	}
 	n := node(t, nil)
 	start(t, n.Start)
-	if err := n.Term(within(t, waitMax)); err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, n.Term(bounds.Context(t)))
 	t.Run("token", func(t *testing.T) {
 		cfg := n.Config
 		cfg.Token = "another-cluster"
 		again := proc.New(cfg)
 		start(t, again.Start)
-		if err := again.Term(within(t, waitMax)); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, again.Term(bounds.Context(t)))
 	})
 	t.Run("foreign files", func(t *testing.T) {
 		n := node(t, nil)
-		if err := os.MkdirAll(filepath.Join(n.DataDir(), "member"), 0o755); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, os.MkdirAll(filepath.Join(n.DataDir(), "member"), 0o755))
 		fails(t, n, n.DataDir())
 	})
 	t.Run("damaged identity", func(t *testing.T) {
@@ -364,13 +298,9 @@ func TestWrongCluster(t *testing.T) {
 
 func TestUnknownFlag(t *testing.T) {
 	n := node(t, func(c *proc.Config) { c.Args = []string{"--lisen-client-urls=http://127.0.0.1:1"} })
-	if err := n.Launch(); err != nil {
-		t.Fatal(err)
-	}
-	code, err := n.ExitCode(within(t, waitMax))
-	if err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, n.Launch())
+	code, err := n.ExitCode(bounds.Context(t))
+	tc.Must(t, err)
 	if code != 2 {
 		t.Errorf("exit status %d, want 2:\n%s", code, n.LogTail())
 	}
@@ -384,9 +314,7 @@ func TestUnknownFlag(t *testing.T) {
 func TestTermination(t *testing.T) {
 	n := cluster(t, 1).Nodes[0]
 	etcdctl(t, n, "put", "k", "v")
-	if err := n.Term(within(t, waitMax)); err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, n.Term(bounds.Context(t)))
 	if code, err := n.ExitCode(t.Context()); err != nil || (code != -1 && code != 0 && code != 143) {
 		t.Errorf("exit status %d (%v):\n%s", code, err, n.LogTail())
 	}
@@ -405,9 +333,7 @@ func TestOneOfThreeKilled(t *testing.T) {
 	c := cluster(t, 3)
 	written := 0
 	for i, victim := range c.Nodes {
-		if err := victim.Kill(); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, victim.Kill())
 		var others []string
 		for _, n := range c.Nodes {
 			if n != victim {
@@ -417,18 +343,11 @@ func TestOneOfThreeKilled(t *testing.T) {
 		cl := client(t, others...)
 		for _, letter := range "aceghik" {
 			key := fmt.Sprintf("%c%d", letter, i)
-			if err := proc.Poll(within(t, waitMax), 100*time.Millisecond, func() (bool, error) {
-				ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
-				defer cancel()
-				_, err := cl.Put(ctx, key, "v")
-				return err == nil, nil
-			}); err != nil {
-				t.Fatalf("no write to %s with %s down: %v", key, victim.Name, err)
-			}
+			awaitPut(t, 100*time.Millisecond, cl, key, "v")
 			written++
 		}
 		start(t, victim.Start)
-		resp, err := client(t, victim.Endpoint()).Get(within(t, waitMax), "\x00", clientv3.WithFromKey(), clientv3.WithCountOnly())
+		resp, err := client(t, victim.Endpoint()).Get(bounds.Context(t), "\x00", clientv3.WithFromKey(), clientv3.WithCountOnly())
 		if err != nil {
 			t.Fatalf("%s after its restart: %v", victim.Name, err)
 		}
@@ -441,24 +360,18 @@ func TestOneOfThreeKilled(t *testing.T) {
 // TestNoQuorum: with two of three nodes gone, writes and linearizable reads fail in bounded time
 // with etcd's errors, serializable reads are served; when the nodes are back all goes on.
 func TestNoQuorum(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	c := cluster(t, 3)
 	last := c.Nodes[2]
 	all := client(t, c.Endpoints()...)
 	for _, key := range []string{"a", "k"} {
-		if _, err := all.Put(within(t, waitMax), key, "v"); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, tc.ErrOf(all.Put(bounds.Context(t), key, "v")))
 	}
 	// A linearizable read through the last node: now it has the data itself.
 	cl := client(t, last.Endpoint())
-	if _, err := cl.Get(within(t, waitMax), "\x00", clientv3.WithFromKey()); err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, tc.ErrOf(cl.Get(bounds.Context(t), "\x00", clientv3.WithFromKey())))
 	for _, n := range c.Nodes[:2] {
-		if err := n.Kill(); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, n.Kill())
 	}
 
 	// etcd's own bound: 5 s + 2 election timeouts.
@@ -475,7 +388,7 @@ func TestNoQuorum(t *testing.T) {
 		},
 	} {
 		from := time.Now()
-		err := call(within(t, 2*bound))
+		err := call(tc.Within(t, 2*bound))
 		took := time.Since(from)
 		s := status.Convert(err)
 		if s.Code() != codes.Unavailable || !strings.HasPrefix(s.Message(), "etcdserver: ") {
@@ -486,7 +399,7 @@ func TestNoQuorum(t *testing.T) {
 		}
 	}
 	for _, key := range []string{"a", "k"} {
-		resp, err := cl.Get(within(t, waitMax), key, clientv3.WithSerializable())
+		resp, err := cl.Get(bounds.Context(t), key, clientv3.WithSerializable())
 		if err != nil || len(resp.Kvs) != 1 {
 			t.Errorf("serializable read of %s without quorum: %v %v", key, resp, err)
 		}
@@ -495,20 +408,5 @@ func TestNoQuorum(t *testing.T) {
 	for _, n := range c.Nodes[:2] {
 		start(t, n.Start)
 	}
-	if err := proc.Poll(within(t, waitMax), 200*time.Millisecond, func() (bool, error) {
-		ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second)
-		defer cancel()
-		_, err := all.Put(ctx, "k", "w")
-		return err == nil, nil
-	}); err != nil {
-		t.Fatalf("no write after the quorum is back: %v", err)
-	}
-}
-
-// skipIfShort keeps a test that is slow, or that depends on the machine's speed, out of CI.
-func skipIfShort(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("slow or timing-dependent")
-	}
+	awaitPut(t, 200*time.Millisecond, all, "k", "w")
 }

@@ -2,7 +2,6 @@ package process
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"sync"
 	"testing"
@@ -11,26 +10,18 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestSingleGroupKilled kills single-group nodes in the middle of writes, one after another and
 // then all of them: what was acknowledged is there, at its revision, on every node, and no revision
 // is missing or used twice.
 func TestSingleGroupKilled(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	if !isBraid(t) {
 		t.Skip("etcd has no other mode")
 	}
-	c, err := proc.NewCluster(binary(t), t.TempDir(), 3, "--single-group")
-	if err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		if err := c.Kill(); err != nil {
-			t.Error(err)
-		}
-	})
-	start(t, c.Start)
+	c := tc.New(t, bounds, tc.Braid(t), 3, "--single-group").StartAll()
 	rounds := [][]*proc.Node{{c.Nodes[0]}, {c.Nodes[1]}, {c.Nodes[2]}, c.Nodes, {c.Nodes[0], c.Nodes[1]}}
 	acked := map[string]int64{}
 	var mu sync.Mutex
@@ -66,21 +57,11 @@ func TestSingleGroupKilled(t *testing.T) {
 			t.Fatal("no 200 writes in 30 s")
 		}
 		for _, n := range victims {
-			if err := n.Kill(); err != nil {
-				t.Fatal(err)
-			}
+			tc.Must(t, n.Kill())
 		}
 		stop()
 		writers.Wait()
-		start(t, func(ctx context.Context) error {
-			errs := make([]error, len(victims))
-			var wg sync.WaitGroup
-			for i, n := range victims {
-				wg.Go(func() { errs[i] = n.Start(ctx) })
-			}
-			wg.Wait()
-			return errors.Join(errs...)
-		})
+		c.StartNodes(victims...)
 		for _, n := range c.Nodes {
 			checkAcked(t, n, acked)
 		}
@@ -92,15 +73,10 @@ func checkAcked(t *testing.T, n *proc.Node, acked map[string]int64) {
 	t.Helper()
 	cl := client(t, n.Endpoint())
 	var resp *clientv3.GetResponse
-	if err := proc.Poll(within(t, 20*time.Second), 100*time.Millisecond, func() (ok bool, _ error) {
-		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
-		defer cancel()
-		var err error
+	tc.Bounds{Timeout: 20 * time.Second, Interval: 100 * time.Millisecond, Attempt: 5 * time.Second}.Eventually(t, "reading from "+n.Name, func(ctx context.Context) (err error) {
 		resp, err = cl.Get(ctx, "\x00", clientv3.WithFromKey())
-		return err == nil, nil
-	}); err != nil {
-		t.Fatalf("%s does not answer: %v", n.Name, err)
-	}
+		return err
+	})
 	found := map[string]int64{}
 	revs := map[int64]string{}
 	for _, kv := range resp.Kvs {

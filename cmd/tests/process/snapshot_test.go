@@ -20,20 +20,20 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/protobuf/proto"
 
-	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestSnapshotIntoEtcd saves a snapshot while keys are being written, reads the file by etcd's own
 // storage, restores it, starts an etcd on it and compares it with the store at the snapshot's revision.
 func TestSnapshotIntoEtcd(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	if !isBraid(t) {
 		t.Skip("the program under test is not braid, and the snapshots are braid's")
 	}
 	t.Run("three nodes, many regions", func(t *testing.T) {
 		testSnapshot(t, cluster(t, 3), func(n *proc.Node, path string) error {
-			v, err := clientsnapshot.SaveWithVersion(within(t, time.Minute), zap.NewNop(), clientv3.Config{Endpoints: []string{n.Endpoint()}}, path)
+			v, err := clientsnapshot.SaveWithVersion(tc.Within(t, time.Minute), zap.NewNop(), clientv3.Config{Endpoints: []string{n.Endpoint()}}, path)
 			if err == nil && v != "3.7.0" {
 				err = fmt.Errorf("version %q", v)
 			}
@@ -44,13 +44,9 @@ func TestSnapshotIntoEtcd(t *testing.T) {
 		n := node(t, func(c *proc.Config) { c.Args = []string{"--single-group"} })
 		start(t, n.Start)
 		// What a killed process left behind goes at the next start.
-		if err := n.Kill(); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, n.Kill())
 		left := filepath.Join(n.DataDir(), "snapshots", "db-1")
-		if err := os.MkdirAll(left, 0o700); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, os.MkdirAll(left, 0o700))
 		start(t, n.Start)
 		if _, err := os.Stat(left); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("%s is still there: %v", left, err)
@@ -66,17 +62,11 @@ func TestSnapshotIntoEtcd(t *testing.T) {
 // leases; deletes some, and compacts.
 func fillForSnapshot(t *testing.T, c *clientv3.Client) {
 	t.Helper()
-	ctx := within(t, time.Minute)
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
+	ctx := tc.Within(t, time.Minute)
 	var leases []clientv3.LeaseID
 	for i := range 4 {
 		l, err := c.Grant(ctx, int64(1000+i))
-		must(err)
+		tc.Must(t, err)
 		leases = append(leases, l.ID)
 	}
 	key := func(i int) string { return fmt.Sprintf("%c/%04d", 'a'+i%14, i) }
@@ -86,25 +76,25 @@ func fillForSnapshot(t *testing.T, c *clientv3.Client) {
 			opts = append(opts, clientv3.WithLease(leases[i%3]))
 		}
 		_, err := c.Put(ctx, key(i), fmt.Sprint("value ", i), opts...)
-		must(err)
+		tc.Must(t, err)
 	}
 	for i := 0; i < 280; i += 7 {
 		_, err := c.Txn(ctx).Then(clientv3.OpPut(key(i), "again"), clientv3.OpDelete(key(i+1)),
 			clientv3.OpPut(key(i+2), "again", clientv3.WithLease(leases[1])), clientv3.OpPut(key(i+3), "and again")).Commit()
-		must(err)
+		tc.Must(t, err)
 	}
 	_, err := c.Revoke(ctx, leases[2])
-	must(err)
+	tc.Must(t, err)
 	got, err := c.Get(ctx, "a")
-	must(err)
+	tc.Must(t, err)
 	_, err = c.Compact(ctx, got.Header.Revision-10)
-	must(err)
+	tc.Must(t, err)
 }
 
 func testSnapshot(t *testing.T, cluster *proc.Cluster, save func(n *proc.Node, path string) error) {
 	last := cluster.Nodes[len(cluster.Nodes)-1]
 	c := client(t, cluster.Endpoints()...)
-	ctx := within(t, 2*time.Minute)
+	ctx := tc.Within(t, 2*time.Minute)
 	fillForSnapshot(t, c)
 
 	// Somebody goes on writing, two keys at one revision, until the file is there.
@@ -136,9 +126,7 @@ func testSnapshot(t *testing.T, cluster *proc.Cluster, save func(n *proc.Node, p
 
 	rev := readByEtcd(t, path, len(cluster.Nodes))
 	want, err := c.Get(ctx, "\x00", clientv3.WithFromKey(), clientv3.WithRev(rev))
-	if err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, err)
 	status, err := etcdutl.NewV3(zap.NewNop()).Status(path)
 	if err != nil || status.TotalKey != len(want.Kvs) || status.Version != "3.7.0" || status.Revision > rev {
 		t.Errorf("status %+v, %v; %d keys at %d", status, err, len(want.Kvs), rev)
@@ -147,9 +135,7 @@ func testSnapshot(t *testing.T, cluster *proc.Cluster, save func(n *proc.Node, p
 	e := etcdFrom(t, path)
 	ec := client(t, e.Endpoint())
 	got, err := ec.Get(ctx, "\x00", clientv3.WithFromKey())
-	if err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, err)
 	if got.Header.Revision != rev || len(got.Kvs) != len(want.Kvs) || len(got.Kvs) < 200 {
 		t.Errorf("etcd has %d keys at %d, want %d at %d", len(got.Kvs), got.Header.Revision, len(want.Kvs), rev)
 	}
@@ -171,12 +157,10 @@ func testSnapshot(t *testing.T, cluster *proc.Cluster, save func(n *proc.Node, p
 // compareLeases compares the leases of the store with those of an etcd, and ends one there.
 func compareLeases(t *testing.T, c, ec *clientv3.Client) {
 	t.Helper()
-	ctx := within(t, time.Minute)
+	ctx := tc.Within(t, time.Minute)
 	ids := func(c *clientv3.Client) (ids []clientv3.LeaseID) {
 		l, err := c.Leases(ctx)
-		if err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, err)
 		for _, s := range l.Leases {
 			ids = append(ids, s.ID)
 		}
@@ -190,13 +174,9 @@ func compareLeases(t *testing.T, c, ec *clientv3.Client) {
 	keys := 0
 	for _, id := range want {
 		w, err := c.TimeToLive(ctx, id, clientv3.WithAttachedKeys())
-		if err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, err)
 		g, err := ec.TimeToLive(ctx, id, clientv3.WithAttachedKeys())
-		if err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, err)
 		attached := func(keys [][]byte) (list []string) {
 			for _, k := range keys {
 				list = append(list, string(k))
@@ -226,13 +206,9 @@ func compareLeases(t *testing.T, c, ec *clientv3.Client) {
 func readByEtcd(t *testing.T, path string, members int) int64 {
 	t.Helper()
 	data, err := os.ReadFile(path)
-	if err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, err)
 	path = filepath.Join(t.TempDir(), "db")
-	if err := os.WriteFile(path, data[:len(data)-32], 0o600); err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, os.WriteFile(path, data[:len(data)-32], 0o600))
 	lg := zap.NewNop()
 	be := backend.NewDefaultBackend(lg, path)
 	defer be.Close()
@@ -279,11 +255,7 @@ func readByEtcd(t *testing.T, path string, members int) int64 {
 // etcdFrom starts an etcd on a restored snapshot.
 func etcdFrom(t *testing.T, path string) *proc.Node {
 	t.Helper()
-	bin, err := etcdbin.Etcd()
-	if err != nil {
-		t.Fatal(err)
-	}
-	e := node(t, func(c *proc.Config) { c.Name, c.Bin, c.Token = "restored", bin, "restored" })
+	e := node(t, func(c *proc.Config) { c.Name, c.Bin, c.Token = "restored", tc.Etcd(t), "restored" })
 	peer := "http://" + e.Peer
 	if err := etcdutl.NewV3(zap.NewNop()).Restore(etcdutl.RestoreConfig{
 		SnapshotPath: path, Name: e.Name, OutputDataDir: e.DataDir(), PeerURLs: []string{peer},

@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // accounts lie in regions of their own, given regionArgs.
@@ -29,17 +30,15 @@ const freeAfter = 2500 * time.Millisecond
 // take part in them, and one leads the oracle. However far they were, soon after the kill one
 // transaction over everything gets through, and at no revision is anything half done.
 func TestKilledInTransactions(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	if !isBraid(t) {
 		t.Skip("of one region nothing is half done")
 	}
 	c := cluster(t, 3)
 	cli := client(t, c.Endpoints()...)
-	ctx := within(t, 3*time.Minute)
+	ctx := tc.Within(t, 3*time.Minute)
 	first, err := cli.Txn(ctx).Then(putAll(accounts, func(int) string { return "100" })...).Commit()
-	if err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, err)
 	traffic, stop := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	var commits atomic.Int64
@@ -62,9 +61,7 @@ func TestKilledInTransactions(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%d transfers: %v", commits.Load()-before, err)
 		}
-		if err := victim.Kill(); err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, victim.Kill())
 		killed := time.Now()
 		var others []string
 		for _, n := range c.Nodes {
@@ -101,20 +98,14 @@ func TestKilledInTransactions(t *testing.T) {
 	wg.Wait()
 
 	last, err := cli.Get(ctx, "a1")
-	if err != nil {
-		t.Fatal(err)
-	}
+	tc.Must(t, err)
 	for rev := first.Header.Revision; rev <= last.Header.Revision; rev++ {
 		resp, err := cli.Get(ctx, "a", clientv3.WithRange("z"), clientv3.WithRev(rev))
-		if err != nil {
-			t.Fatal(err)
-		}
+		tc.Must(t, err)
 		sum := 0
 		for _, kv := range resp.Kvs {
 			n, err := strconv.Atoi(string(kv.Value))
-			if err != nil {
-				t.Fatal(err)
-			}
+			tc.Must(t, err)
 			sum += n
 		}
 		if sum != 100*len(accounts) {
