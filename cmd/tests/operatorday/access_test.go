@@ -10,8 +10,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/metadata"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // The user ann may or may not read secretKey. The copies log in as copier, so that they can be locked out.
@@ -49,10 +50,7 @@ type prober struct {
 }
 
 func newProber(t *testing.T, endpoint string) *prober {
-	conn, err := grpc.NewClient(endpoint, grpc.WithTransportCredentials(insecure.NewCredentials()))
-	must(t, err)
-	t.Cleanup(func() { conn.Close() })
-	return &prober{t: t, conn: conn}
+	return &prober{t: t, conn: tc.Conn(t, endpoint)}
 }
 
 // admitted returns the clients that get data by a read, a watch or a snapshot.
@@ -96,7 +94,7 @@ func (p *prober) openStream() {
 
 func (p *prober) snapshots(ctx context.Context) bool {
 	stream, err := pb.NewMaintenanceClient(p.conn).Snapshot(ctx, &pb.SnapshotRequest{})
-	return err == nil && errOf(stream.Recv()) == nil
+	return err == nil && tc.ErrOf(stream.Recv()) == nil
 }
 
 func createWatch(stream pb.Watch_WatchClient) error {

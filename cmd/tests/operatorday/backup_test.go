@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // backup is a continuous backup under a supervisor, and what its repository must be able to restore.
@@ -77,15 +78,6 @@ func (b *backup) halt(sig syscall.Signal) {
 
 func (b *backup) repository() string { return filepath.Join(b.volume.device, "repository") }
 
-// output runs a command, and returns all that it prints.
-func output(cmd *exec.Cmd) (string, error) {
-	out, err := cmd.CombinedOutput()
-	if err != nil {
-		err = fmt.Errorf("%v: %w\n%s", cmd.Args[1:], err, out)
-	}
-	return string(out), err
-}
-
 type restoreRange struct {
 	FromRevision, ToRevision int64
 	FullBackups              []struct{ Revision int64 }
@@ -93,13 +85,10 @@ type restoreRange struct {
 
 // list also checks that no point has been lost.
 func (b *backup) list() ([]restoreRange, error) {
-	out, err := b.day.command("restore", b.repository(), "--list", "-o", "json").Output()
-	if exit, ok := errors.AsType[*exec.ExitError](err); ok {
-		err = fmt.Errorf("failed to list the repository: %w: %s", err, exit.Stderr)
-	}
+	out, err := b.day.command("restore", b.repository(), "--list", "-o", "json").Result()
 	var list struct{ Ranges []restoreRange }
 	if err == nil {
-		err = json.Unmarshal(out, &list)
+		err = json.Unmarshal([]byte(out), &list)
 	}
 	if err != nil {
 		return nil, err
@@ -121,7 +110,7 @@ func (b *backup) list() ([]restoreRange, error) {
 func (b *backup) awaitCurrent() {
 	t, head := b.day.t, b.day.source.revision()
 	t.Helper()
-	eventually(t, "waiting for the backup", func(context.Context) error {
+	bounds.Eventually(t, "waiting for the backup", func(context.Context) error {
 		ranges, err := b.list()
 		if err == nil && !b.listed[head] {
 			err = fmt.Errorf("revision %d is not listed: %+v", head, ranges)
@@ -142,11 +131,11 @@ func (b *backup) awaitFull() {
 	t.Helper()
 	fulls := func() []string {
 		names, err := filepath.Glob(filepath.Join(b.repository(), "full", "*", "manifest.json"))
-		must(t, err)
+		tc.Must(t, err)
 		return names
 	}
 	now := time.Now()
-	eventually(t, "waiting for a full backup", func(context.Context) error {
+	bounds.Eventually(t, "waiting for a full backup", func(context.Context) error {
 		for _, name := range fulls() {
 			if info, err := os.Stat(name); err == nil && info.ModTime().After(now) {
 				return nil

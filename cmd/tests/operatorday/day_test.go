@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"syscall"
@@ -15,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/etcdbin"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // day is one run. The test's goroutine owns it.
@@ -71,20 +71,9 @@ func runDay(t *testing.T, stream uint64, sourceBin func() (string, error), args 
 	t.Parallel()
 	d := &day{t: t, rng: rand.New(rand.NewPCG(*seed, stream))}
 	d.backup = &backup{day: d, volume: newVolume(t), listed: map[int64]bool{}}
-	bin, err := sourceBin()
-	must(t, err)
-	d.braid, err = etcdbin.Braid()
-	must(t, err)
-	d.dir, err = os.MkdirTemp("", "braid-day-")
-	must(t, err)
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("replay with -seed %d; the logs are in %s", *seed, d.dir)
-		} else {
-			must(t, os.RemoveAll(d.dir))
-		}
-	})
-	d.source = startSource(newCluster(t, bin, filepath.Join(d.dir, "source"), *members, append(args, "--max-txn-ops=10000")...))
+	d.braid, d.dir = tc.Braid(t), tc.LogDir(t)
+	t.Log("replay with -seed", *seed)
+	d.source = startSource(newCluster(t, "source", tc.Value(sourceBin())(t), *members, append(args, "--max-txn-ops=10000")...))
 	d.standby = d.startStandby()
 	d.repair()
 
@@ -98,28 +87,24 @@ func runDay(t *testing.T, stream uint64, sourceBin func() (string, error), args 
 			t.Logf("%s at revision %d: %s", time.Now().Format("15:04:05.000"), d.source.revision(), s.name)
 			s.take(d)
 			d.standby.checkSafe()
-			must(t, errOf(d.backup.list()))
+			tc.Must(t, tc.ErrOf(d.backup.list()))
 		}
 	}
 	d.repair()
 	d.standby.promote()
 	d.backup.halt(syscall.SIGTERM)
-	must(t, d.standby.Kill())
-	must(t, d.source.Kill())
+	tc.Must(t, d.standby.Kill())
+	tc.Must(t, d.source.Kill())
 	d.checkRestores()
 }
 
 func (d *day) chance(percent int) bool { return d.rng.IntN(100) < percent }
 
-func (d *day) command(args ...string) *exec.Cmd {
-	cmd := exec.CommandContext(bounded(d.t), d.braid, args...)
-	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
-	return cmd
-}
+func (d *day) command(args ...string) *tc.Command { return bounds.Run(d.t, d.braid, args...) }
 
 func (d *day) openLog(name string) *os.File {
 	log, err := os.OpenFile(filepath.Join(d.dir, name), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
-	must(d.t, err)
+	tc.Must(d.t, err)
 	return log
 }
 
@@ -270,7 +255,7 @@ func (d *day) restartSource() {
 	}
 	d.write()
 	d.source.stop(d.chance(70), nodes...)
-	d.source.start(nodes...)
+	d.source.StartNodes(nodes...)
 	d.source.reconnect()
 }
 

@@ -2,8 +2,6 @@
 package operatorday
 
 import (
-	"context"
-	"errors"
 	"flag"
 	"fmt"
 	"os"
@@ -12,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var (
@@ -26,6 +24,8 @@ var (
 
 // timeout bounds every wait. It detects hangs and does not measure speed.
 const timeout = 90 * time.Second
+
+var bounds = tc.Bounds{Timeout: timeout, Interval: 100 * time.Millisecond, Command: timeout}
 
 const namespaceEnv = "BRAID_TEST_MOUNT_NAMESPACE"
 
@@ -52,35 +52,4 @@ func TestMain(m *testing.M) {
 		}
 	}
 	m.Run()
-}
-
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func errOf[T any](_ T, err error) error { return err }
-
-func bounded(t *testing.T) context.Context {
-	ctx, cancel := context.WithTimeout(t.Context(), timeout)
-	t.Cleanup(cancel)
-	return ctx
-}
-
-// eventually repeats try until it succeeds.
-func eventually(t *testing.T, what string, try func(context.Context) error) {
-	t.Helper()
-	ctx := bounded(t)
-	var last error
-	if proc.Poll(ctx, 100*time.Millisecond, func() (bool, error) {
-		err := try(ctx)
-		if last == nil || !errors.Is(err, context.DeadlineExceeded) {
-			last = err
-		}
-		return err == nil, nil
-	}) != nil {
-		t.Fatalf("%s: still failing after %s: %v", what, timeout, last)
-	}
 }

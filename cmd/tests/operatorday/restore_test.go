@@ -4,12 +4,14 @@ import (
 	"fmt"
 	"maps"
 	"os"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strconv"
+	"strings"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // What a restore prints when it cannot know something.
@@ -31,38 +33,37 @@ type restored struct {
 
 func (d *day) restore(rev int64, flags ...string) restored {
 	d.t.Helper()
-	r := restored{cluster: newCluster(d.t, d.braid, filepath.Join(d.dir, "restored"), 1)}
+	r := restored{cluster: newCluster(d.t, fmt.Sprint("restore of revision ", rev), d.braid, 1)}
 	args := append([]string{"restore", d.backup.repository(), fmt.Sprint("--to-revision=", rev), "--data-dir=" + r.Nodes[0].DataDir()}, flags...)
-	var err error
-	r.report, err = output(d.command(args...))
-	if r.accepted = err != nil && regexp.MustCompile(acceptUnknownUsers).MatchString(r.report); r.accepted {
-		r.report, err = output(d.command(append(args, acceptUnknownUsers)...))
+	cmd := d.command(args...)
+	if r.accepted = cmd.Wait() != 0 && strings.Contains(cmd.Output(), acceptUnknownUsers); r.accepted {
+		cmd = d.command(append(args, acceptUnknownUsers)...)
 	}
-	must(d.t, err)
-	r.start(r.Nodes...)
-	r.client = r.dial(r.Endpoints()...)
+	r.report = cmd.Text() + cmd.Stderr()
+	r.StartNodes(r.Nodes...)
+	r.client = r.Dial(r.Nodes...)
 	return r
 }
 
 func (r restored) remove() {
 	r.client.Close()
 	r.stop(true, r.Nodes...)
-	must(r.t, os.RemoveAll(r.Nodes[0].DataDir()))
+	tc.Must(r.T, os.RemoveAll(r.Nodes[0].DataDir()))
 }
 
 // checkRestores checks the keys of every listed revision, as the history of a restore. It then restores single points,
 // which alone shows their leases and users.
 func (d *day) checkRestores() {
 	t, source := d.t, d.source
-	must(t, errOf(output(d.command("backup", d.backup.repository(), "--verify"))))
+	d.command("backup", d.backup.repository(), "--verify").Succeeds()
 	ranges, err := d.backup.list()
-	must(t, err)
+	tc.Must(t, err)
 	for _, listed := range ranges {
 		from, to := listed.FromRevision, listed.ToRevision
 		r := d.restore(to, "--keep-revision", fmt.Sprint("--from-full=", from))
-		must(t, source.checkKeys(bounded(t), r.client, from, from))
-		must(t, source.checkEvents(bounded(t), r.client, from+1, to))
-		must(t, source.checkKeys(bounded(t), r.client, 0, to))
+		tc.Must(t, source.checkKeys(bounds.Context(t), r.client, from, from))
+		tc.Must(t, source.checkEvents(bounds.Context(t), r.client, from+1, to))
+		tc.Must(t, source.checkKeys(bounds.Context(t), r.client, 0, to))
 		r.remove()
 	}
 
@@ -80,7 +81,7 @@ func (d *day) checkRestores() {
 }
 
 func (d *day) checkPoint(rev int64) {
-	t, source, ctx := d.t, d.source, bounded(d.t)
+	t, source, ctx := d.t, d.source, bounds.Context(d.t)
 	r := d.restore(rev)
 	defer r.remove()
 	fail := func(format string, args ...any) {

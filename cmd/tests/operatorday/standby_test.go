@@ -2,11 +2,9 @@ package operatorday
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -19,6 +17,7 @@ import (
 
 	"braid/cmd/tests/proc"
 	"braid/cmd/tests/randomhistory"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // standby is the cluster that follows the source, until a failure makes the operator replace it.
@@ -38,7 +37,7 @@ type standby struct {
 
 func (d *day) startStandby() *standby {
 	d.standbys++
-	s := &standby{day: d, cluster: newCluster(d.t, d.braid, filepath.Join(d.dir, fmt.Sprint("standby", d.standbys)), *members,
+	s := &standby{day: d, cluster: newCluster(d.t, fmt.Sprint("standby ", d.standbys), d.braid, *members,
 		"--standby-of="+d.source.urls(), "--standby-user=copier:"+copierPassword)}
 	s.resume()
 	ctx, cancel := context.WithCancel(d.t.Context())
@@ -55,7 +54,7 @@ func (s *standby) write(ctx context.Context) {
 	for !s.tookWrite.Load() && proc.Wait(ctx, 200*time.Millisecond) == nil {
 		// The standby is often down, and should refuse when it is not.
 		if client, err := (randomhistory.Store{Endpoints: s.Endpoints()}).Dial(ctx); err == nil {
-			s.tookWrite.Store(errOf(client.Put(ctx, "/standby", "")) == nil)
+			s.tookWrite.Store(tc.ErrOf(client.Put(ctx, "/standby", "")) == nil)
 			client.Close()
 		}
 	}
@@ -65,10 +64,10 @@ func (s *standby) resume() {
 	if s.running {
 		return
 	}
-	s.start(s.Nodes...)
+	s.StartNodes(s.Nodes...)
 	s.running, s.probers = true, nil
 	for _, n := range s.Nodes {
-		s.probers = append(s.probers, newProber(s.t, n.Endpoint()))
+		s.probers = append(s.probers, newProber(s.T, n.Endpoint()))
 	}
 }
 
@@ -79,34 +78,15 @@ func (s *standby) halt(kill bool) {
 	s.running = false
 }
 
-func (s *standby) command(args ...string) *exec.Cmd {
-	return s.day.command(append(args, "--endpoints="+s.urls(), "--user=root:"+randomhistory.RootPassword)...)
-}
-
-type standbyStatus struct {
-	Phase, Problem string
-	Revision       int64
-	UsersCurrent   bool
-}
-
-func (s *standby) status() (status standbyStatus, err error) {
-	// A failed standby is reported with an exit status too.
-	out, runErr := s.command("standby", "status", "-o", "json").Output()
-	if err := json.Unmarshal(out, &status); err != nil {
-		return status, errors.Join(err, runErr)
-	}
-	return status, nil
-}
-
 // awaitCurrent waits until the standby has the source's revision and users, or has failed as it may.
 func (s *standby) awaitCurrent() (failed bool) {
-	s.t.Helper()
-	eventually(s.t, "waiting for the standby", func(context.Context) error {
-		s.t.Helper()
-		status, err := s.status()
+	s.T.Helper()
+	bounds.Eventually(s.T, "waiting for the standby", func(context.Context) error {
+		s.T.Helper()
+		status, err := s.StandbyStatus()
 		switch failed = status.Phase == "failed"; {
 		case failed && !s.mayFail:
-			s.t.Fatalf("the standby failed although it was current before each compaction: %s", status.Problem)
+			s.T.Fatalf("the standby failed although it was current before each compaction: %s", status.Problem)
 		case err == nil && !failed && (status.Phase != "following" || status.Revision != s.day.source.revision() || !status.UsersCurrent):
 			return fmt.Errorf("the status is %+v, and the source has revision %d", status, s.day.source.revision())
 		}
@@ -118,16 +98,16 @@ func (s *standby) awaitCurrent() (failed bool) {
 
 // checkEqual compares every member of a current standby with the model.
 func (s *standby) checkEqual() {
-	s.t.Helper()
+	s.T.Helper()
 	source := s.day.source
 	for i, n := range s.Nodes {
-		eventually(s.t, "the standby's users", func(context.Context) error { return s.probers[i].check(source.currentAccess()) })
+		bounds.Eventually(s.T, "the standby's users", func(context.Context) error { return s.probers[i].check(source.currentAccess()) })
 		s.probers[i].openStream()
-		client := s.dial(n.Endpoint())
-		eventually(s.t, "the standby's revision", func(ctx context.Context) error {
-			return errOf(client.Get(ctx, secretKey, clientv3.WithSerializable(), clientv3.WithRev(source.revision())))
+		client := s.Dial(n)
+		bounds.Eventually(s.T, "the standby's revision", func(ctx context.Context) error {
+			return tc.ErrOf(client.Get(ctx, secretKey, clientv3.WithSerializable(), clientv3.WithRev(source.revision())))
 		})
-		must(s.t, source.checkKeys(bounded(s.t), client, 0, source.revision()))
+		tc.Must(s.T, source.checkKeys(bounds.Context(s.T), client, 0, source.revision()))
 		client.Close()
 	}
 }
@@ -143,62 +123,53 @@ func (s *standby) excess() error {
 
 // checkSafe runs after every step. The standby gets time to learn of a change of access, but must never forget it.
 func (s *standby) checkSafe() {
-	s.t.Helper()
+	s.T.Helper()
 	switch {
 	case s.tookWrite.Load():
-		s.t.Fatal("the standby took a write without a promotion")
+		s.T.Fatal("the standby took a write without a promotion")
 	case !s.running:
 	case s.sawAccess:
-		must(s.t, s.excess())
+		tc.Must(s.T, s.excess())
 	default:
-		eventually(s.t, "waiting for the standby to see the change of access", func(context.Context) error { return s.excess() })
+		bounds.Eventually(s.T, "waiting for the standby to see the change of access", func(context.Context) error { return s.excess() })
 		s.sawAccess = true
 	}
 }
 
 // cutover is a promote command that waits in its switch command, with the source fenced.
 type cutover struct {
-	cmd    *exec.Cmd
-	dir    string
-	exited chan struct{}
+	*tc.Command
+	dir string
 }
 
 // The script ends with the test at the latest, which removes its directory.
 const switchScript = `: >started; while [ -e started ] && [ ! -s status ]; do sleep 0.05; done; exit "$(cat status)"`
 
 func (s *standby) beginCutover() cutover {
-	s.t.Helper()
-	c := cutover{dir: s.t.TempDir(), exited: make(chan struct{})}
-	c.cmd = s.command("standby", "promote", "--yes", "--fence-timeout="+timeout.String(), "--switch-command="+switchScript, "--switch-back-command=true")
-	log := s.day.openLog("promote.log")
-	defer log.Close()
-	c.cmd.Dir, c.cmd.Stdout, c.cmd.Stderr = c.dir, log, log
-	must(s.t, c.cmd.Start())
-	go func() {
-		defer close(c.exited)
-		_ = c.cmd.Wait() // ProcessState has the outcome
-	}()
-	eventually(s.t, "waiting for the switch command", func(context.Context) error {
-		select {
-		case <-c.exited:
-			s.t.Fatalf("the cut-over ended early with %v; see promote.log", c.cmd.ProcessState)
-		default:
+	s.T.Helper()
+	c := cutover{bounds.Prepare(s.T, s.day.braid, append([]string{"standby", "promote", "--yes", "--fence-timeout=" + timeout.String(),
+		"--switch-command=" + switchScript, "--switch-back-command=true"}, s.ConnectFlags(s.Nodes...)...)...), s.T.TempDir()}
+	c.Cmd.Dir = c.dir
+	c.Start()
+	bounds.Eventually(s.T, "waiting for the switch command", func(context.Context) error {
+		if c.Done() {
+			s.T.Fatalf("the cut-over ended early with %v: %s", c.Cmd.ProcessState, c)
 		}
-		return errOf(os.Stat(filepath.Join(c.dir, "started")))
+		return tc.ErrOf(os.Stat(filepath.Join(c.dir, "started")))
 	})
 	s.checkFenced()
 	if s.tookWrite.Load() {
-		s.t.Fatal("the standby took a write before its promotion")
+		s.T.Fatal("the standby took a write before its promotion")
 	}
 	return c
 }
 
 func (s *standby) finishSwitch(c cutover, status int) {
-	must(s.t, os.WriteFile(filepath.Join(c.dir, "status"), fmt.Append(nil, status), 0o600))
+	tc.Must(s.T, os.WriteFile(filepath.Join(c.dir, "status"), fmt.Append(nil, status), 0o600))
 }
 
 func (s *standby) checkFenced() {
-	s.t.Helper()
+	s.T.Helper()
 	source := s.day.source
 	source.do("writing to the fenced source", func(ctx context.Context) error {
 		if _, err := source.client.Put(ctx, "/fenced", ""); err != nil {
@@ -210,25 +181,25 @@ func (s *standby) checkFenced() {
 
 // abandonCutover begins a cut-over, and ends it in one of the ways that an operator can.
 func (s *standby) abandonCutover(way int) {
-	s.t.Helper()
+	s.T.Helper()
 	c := s.beginCutover()
 	switch way % 4 {
 	case 0:
 		s.finishSwitch(c, 1)
 	case 1:
-		must(s.t, c.cmd.Process.Signal(syscall.SIGINT))
+		tc.Must(s.T, c.Cmd.Process.Signal(syscall.SIGINT))
 	case 2:
-		must(s.t, c.cmd.Process.Kill())
+		tc.Must(s.T, c.Cmd.Process.Kill())
 	case 3:
 		s.halt(true)
 		s.resume()
 		s.finishSwitch(c, 1)
 	}
-	if <-c.exited; c.cmd.ProcessState.Success() {
-		s.t.Fatal("an abandoned cut-over succeeded")
+	if c.Wait() == 0 {
+		s.T.Fatal("an abandoned cut-over succeeded")
 	}
 	source := s.day.source
-	eventually(s.t, "waiting for the end of the fence", func(ctx context.Context) error {
+	bounds.Eventually(s.T, "waiting for the end of the fence", func(ctx context.Context) error {
 		resp, err := source.client.AlarmList(ctx)
 		if err == nil && len(resp.Alarms) > 0 {
 			err = fmt.Errorf("the source has the alarms %v", resp.Alarms)
@@ -239,13 +210,11 @@ func (s *standby) abandonCutover(way int) {
 
 // promote ends the day. The source must stay fenced through a crash.
 func (s *standby) promote() {
-	s.t.Helper()
+	s.T.Helper()
 	c, source := s.beginCutover(), s.day.source
 	s.finishSwitch(c, 0)
-	if <-c.exited; !c.cmd.ProcessState.Success() {
-		s.t.Fatalf("the cut-over ended with %v; see promote.log", c.cmd.ProcessState)
-	}
-	eventually(s.t, "writing to the promoted cluster", func(context.Context) error {
+	c.Succeeds()
+	bounds.Eventually(s.T, "writing to the promoted cluster", func(context.Context) error {
 		if !s.tookWrite.Load() {
 			return errors.New("no write was acknowledged")
 		}
@@ -253,20 +222,20 @@ func (s *standby) promote() {
 	})
 	s.checkFenced()
 	source.stop(true, source.Nodes...)
-	source.start(source.Nodes...)
+	source.StartNodes(source.Nodes...)
 	source.reconnect()
 	s.checkFenced()
 
-	ctx, client := bounded(s.t), s.dial(s.Endpoints()...)
+	ctx, client := bounds.Context(s.T), s.Dial(s.Nodes...)
 	defer client.Close()
-	must(s.t, source.checkKeys(ctx, client, source.revision(), source.revision()))
+	tc.Must(s.T, source.checkKeys(ctx, client, source.revision(), source.revision()))
 	wrongTTL, err := source.checkLeases(ctx, client, source.revision())
-	if must(s.t, err); len(wrongTTL) > 0 {
-		s.t.Fatalf("%d leases have another TTL after the promotion, such as %d", len(wrongTTL), wrongTTL[0])
+	if tc.Must(s.T, err); len(wrongTTL) > 0 {
+		s.T.Fatalf("%d leases have another TTL after the promotion, such as %d", len(wrongTTL), wrongTTL[0])
 	}
 	list, err := pb.NewLeaseClient(client.ActiveConnection()).LeaseLeases(ctx, &pb.LeaseLeasesRequest{})
-	if must(s.t, err); len(list.Leases) != len(source.ttl)-len(source.revoked) {
-		s.t.Fatalf("the promoted cluster has %d leases, want %d", len(list.Leases), len(source.ttl)-len(source.revoked))
+	if tc.Must(s.T, err); len(list.Leases) != len(source.ttl)-len(source.revoked) {
+		s.T.Fatalf("the promoted cluster has %d leases, want %d", len(list.Leases), len(source.ttl)-len(source.revoked))
 	}
-	must(s.t, s.probers[0].check(source.currentAccess()))
+	tc.Must(s.T, s.probers[0].check(source.currentAccess()))
 }

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"syscall"
 	"testing"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // volume is a small disk. The backup reaches it through mountPoint, and the test always through device.
@@ -23,11 +25,11 @@ func newVolume(t *testing.T) *volume {
 	if err := syscall.Mount("tmpfs", v.device, "tmpfs", 0, "size=256m"); errors.Is(err, os.ErrPermission) {
 		t.Skipf("failed to mount: %v", err)
 	} else {
-		must(t, err)
+		tc.Must(t, err)
 	}
 	t.Cleanup(func() {
 		v.setMounted(false)
-		must(t, syscall.Unmount(v.device, syscall.MNT_DETACH))
+		tc.Must(t, syscall.Unmount(v.device, syscall.MNT_DETACH))
 	})
 	v.setMounted(true)
 	return v
@@ -35,9 +37,9 @@ func newVolume(t *testing.T) *volume {
 
 func (v *volume) setMounted(mounted bool) {
 	if mounted && !v.mounted {
-		must(v.t, syscall.Mount(v.device, v.mountPoint, "", syscall.MS_BIND, ""))
+		tc.Must(v.t, syscall.Mount(v.device, v.mountPoint, "", syscall.MS_BIND, ""))
 	} else if v.mounted && !mounted {
-		must(v.t, syscall.Unmount(v.mountPoint, syscall.MNT_DETACH))
+		tc.Must(v.t, syscall.Unmount(v.mountPoint, syscall.MNT_DETACH))
 	}
 	v.mounted = mounted
 }
@@ -46,11 +48,11 @@ func (v *volume) setMounted(mounted bool) {
 func (v *volume) setFull(full bool) {
 	path := filepath.Join(v.device, "filler")
 	if v.full = full; !full {
-		must(v.t, os.RemoveAll(path))
+		tc.Must(v.t, os.RemoveAll(path))
 		return
 	}
 	file, err := os.OpenFile(path, os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o600)
-	must(v.t, err)
+	tc.Must(v.t, err)
 	defer file.Close()
 	for block := make([]byte, 1<<20); err == nil; {
 		_, err = file.Write(block)

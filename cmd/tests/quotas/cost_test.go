@@ -1,6 +1,7 @@
 package quotas
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"math"
@@ -15,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var costPairs = flag.Int("cost", 0, "pairs of rounds, of 10 s each, that measure what limits cost puts")
@@ -43,17 +45,11 @@ func TestCost(t *testing.T) {
 			}
 		})
 	}
-	cpu := func() (sum time.Duration) {
-		for _, n := range c.Nodes {
-			sum += must(n.CPU())
-		}
-		return sum
-	}
 	// measure returns puts per second, and the nodes' CPU time per put.
 	measure := func(limited bool) (rate, micros float64) {
 		series := 0
 		if !limited {
-			must(clients[0].Delete(c.ctx(), "__braid/limits/", clientv3.WithPrefix()))
+			tc.Value(clients[0].Delete(bounds.Context(t), "__braid/limits/", clientv3.WithPrefix()))(t)
 		} else {
 			for series = 0; series < limits; {
 				ops := make([]clientv3.Op, 100)
@@ -61,19 +57,19 @@ func TestCost(t *testing.T) {
 					ops[i] = clientv3.OpPut(fmt.Sprintf("__braid/limits//tenants/%d/", series), `{"size":1073741824,"rate":100000,"weight":2}`)
 					series++
 				}
-				must(clients[0].Txn(c.ctx()).Then(ops...).Commit())
+				tc.Value(clients[0].Txn(bounds.Context(t)).Then(ops...).Commit())(t)
 			}
 		}
-		check(proc.Wait(c.ctx(), settle))
-		c.eventually("each new limit has had its first scan", func() bool {
-			check(proc.Wait(c.ctx(), 500*time.Millisecond)) // a scrape takes CPU from the scans
+		tc.Must(t, proc.Wait(bounds.Context(t), settle))
+		bounds.Eventually(t, "each new limit has had its first scan", func(context.Context) error {
+			tc.Must(t, proc.Wait(bounds.Context(t), 500*time.Millisecond)) // a scrape takes CPU from the scans
 			used := c.metrics("braid_limit_used_bytes")
-			return len(used) == series && !slices.ContainsFunc(used, func(line string) bool { return strings.HasSuffix(line, " 0") })
+			return errUnless(len(used) == series && !slices.ContainsFunc(used, func(line string) bool { return strings.HasSuffix(line, " 0") }))
 		})
-		began, before, used := time.Now(), puts.Load(), cpu()
-		check(proc.Wait(c.ctx(), round))
+		began, before, used := time.Now(), puts.Load(), c.CPU()
+		tc.Must(t, proc.Wait(bounds.Context(t), round))
 		n := float64(puts.Load() - before)
-		return n / time.Since(began).Seconds(), float64((cpu() - used).Microseconds()) / n
+		return n / time.Since(began).Seconds(), float64((c.CPU() - used).Microseconds()) / n
 	}
 	measure(false) // creates the keys
 	var losses, costs []float64

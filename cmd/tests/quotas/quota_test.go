@@ -1,6 +1,7 @@
 package quotas
 
 import (
+	"context"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -16,6 +17,7 @@ import (
 
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const (
@@ -26,14 +28,14 @@ const (
 // flood creates keys through some clients until each is refused, and fails if the last one was accepted over five
 // seconds after the quota was reached. nearly is called at nine tenths of the quota.
 func (c *cluster) flood(clients []*clientv3.Client, prefix string, nearly func()) {
-	c.t.Helper()
+	c.T.Helper()
 	var (
 		mu            sync.Mutex
 		wg            sync.WaitGroup
 		size          int
 		reached, last time.Time
 	)
-	ctx, nearly := c.ctx(), sync.OnceFunc(nearly)
+	ctx, nearly := bounds.Context(c.T), sync.OnceFunc(nearly)
 	for _, client := range clients {
 		wg.Go(func() {
 			for proc.Wait(ctx, 20*time.Millisecond) == nil {
@@ -51,13 +53,13 @@ func (c *cluster) flood(clients []*clientv3.Client, prefix string, nearly func()
 				}
 				mu.Unlock()
 			}
-			c.t.Error("the flood was not stopped")
+			c.T.Error("the flood was not stopped")
 		})
 	}
 	if wg.Wait(); reached.IsZero() || last.Sub(reached) > 5*time.Second {
-		c.t.Fatalf("%d bytes were accepted, until %v after the quota was reached", size, last.Sub(reached))
+		c.T.Fatalf("%d bytes were accepted, until %v after the quota was reached", size, last.Sub(reached))
 	}
-	c.t.Logf("%s overshot by the writes of %v", prefix, last.Sub(reached))
+	c.T.Logf("%s overshot by the writes of %v", prefix, last.Sub(reached))
 }
 
 func TestQuota(t *testing.T) {
@@ -66,26 +68,26 @@ func TestQuota(t *testing.T) {
 			c := newCluster(t, 3, mode).start()
 			clients := c.clients()
 			kv := clients[0]
-			lease := must(kv.Grant(c.ctx(), 600)).ID
-			must(kv.Put(c.ctx(), "/t/a/leader", "1", clientv3.WithLease(lease)))
-			events := kv.Watch(c.ctx(), "/t/a/leader", clientv3.WithCreatedNotify())
+			lease := tc.Value(kv.Grant(bounds.Context(t), 600))(t).ID
+			tc.Value(kv.Put(bounds.Context(t), "/t/a/leader", "1", clientv3.WithLease(lease)))(t)
+			events := kv.Watch(bounds.Context(t), "/t/a/leader", clientv3.WithCreatedNotify())
 			<-events
 			c.run("limit", "set", "/t/*/", "--size", "256KiB")
 			c.flood(clients, "/t/a/", func() {})
 
 			for _, client := range clients {
-				check(c.create(client, "/t/b/"))
-				check(c.create(client, "/t/direct"))
-				must(client.Put(c.ctx(), "/t/a/leader", "2", clientv3.WithLease(lease)))
-				must(client.Get(c.ctx(), "/t/a/", clientv3.WithPrefix()))
-				must(client.KeepAliveOnce(c.ctx(), lease))
-				_, grown := client.Put(c.ctx(), "/t/a/leader", strings.Repeat("v", 2000))
-				_, mixed := client.Txn(c.ctx()).Then(clientv3.OpPut("/t/b/mixed", "")).Else(clientv3.OpPut("/t/a/new", "")).Commit()
-				if !overQuota(grown) || !overQuota(mixed) || must(client.Get(c.ctx(), "/t/b/mixed")).Count != 0 {
+				tc.Must(t, c.create(client, "/t/b/"))
+				tc.Must(t, c.create(client, "/t/direct"))
+				tc.Value(client.Put(bounds.Context(t), "/t/a/leader", "2", clientv3.WithLease(lease)))(t)
+				tc.Value(client.Get(bounds.Context(t), "/t/a/", clientv3.WithPrefix()))(t)
+				tc.Value(client.KeepAliveOnce(bounds.Context(t), lease))(t)
+				_, grown := client.Put(bounds.Context(t), "/t/a/leader", strings.Repeat("v", 2000))
+				_, mixed := client.Txn(bounds.Context(t)).Then(clientv3.OpPut("/t/b/mixed", "")).Else(clientv3.OpPut("/t/a/new", "")).Commit()
+				if !overQuota(grown) || !overQuota(mixed) || tc.Value(client.Get(bounds.Context(t), "/t/b/mixed"))(t).Count != 0 {
 					t.Errorf("large growth: %v; a transaction: %v", grown, mixed)
 				}
 			}
-			if got := <-events; len(got.Events) == 0 || len(must(kv.AlarmList(c.ctx())).Alarms) != 0 {
+			if got := <-events; len(got.Events) == 0 || len(tc.Value(kv.AlarmList(bounds.Context(t)))(t).Alarms) != 0 {
 				t.Errorf("the watch got %v, or an alarm was raised", got)
 			}
 			if out := c.run("limit", "list"); !strings.Contains(out, `"/t/a/"`) || strings.Contains(out, "/t/b/") {
@@ -100,21 +102,21 @@ func TestQuota(t *testing.T) {
 			c.awaitSeries(`braid_limit_full_prefixes{limit="/t/*/"} 1`, 1)
 
 			// A read point would wake a sleeping group.
-			c.eventually("an idle cluster is not read", func() bool {
+			bounds.Eventually(t, "an idle cluster is not read", func(context.Context) error {
 				before := c.metrics("braid_order_read_point_duration_seconds_count")
-				check(proc.Wait(c.ctx(), 2500*time.Millisecond))
-				return len(before) == 3 && slices.Equal(before, c.metrics("braid_order_read_point_duration_seconds_count"))
+				tc.Must(t, proc.Wait(bounds.Context(t), 2500*time.Millisecond))
+				return errUnless(len(before) == 3 && slices.Equal(before, c.metrics("braid_order_read_point_duration_seconds_count")))
 			})
 
-			must(kv.Delete(c.ctx(), "/t/a/", clientv3.WithPrefix()))
+			tc.Value(kv.Delete(bounds.Context(t), "/t/a/", clientv3.WithPrefix()))(t)
 			for _, client := range clients {
-				c.eventually("the refusal ends after deletes", func() bool { return c.create(client, "/t/a/") == nil })
+				bounds.Eventually(t, "the refusal ends after deletes", func(context.Context) error { return c.create(client, "/t/a/") })
 			}
 			c.run("limit", "set", "/t/*/", "--size", "1KiB")
-			c.eventually("a lower quota applies", func() bool { return overQuota(c.create(kv, "/t/b/")) })
+			bounds.Eventually(t, "a lower quota applies", func(context.Context) error { return errUnless(overQuota(c.create(kv, "/t/b/"))) })
 			c.run("limit", "remove", "/t/*/")
 			c.awaitSeries("braid_limit_", 0)
-			check(c.create(kv, "/t/b/"))
+			tc.Must(t, c.create(kv, "/t/b/"))
 		})
 	}
 }
@@ -125,7 +127,7 @@ func TestQuotaHolds(t *testing.T) {
 	c.flood(c.clients(), "/t/a/", func() {})
 
 	t.Log("failover, while one prefix is full and another is about to be")
-	leader := c.leader()
+	leader := c.Leader()
 	others := slices.Delete(c.clients(), slices.Index(c.Nodes, leader), slices.Index(c.Nodes, leader)+1)
 	flooded := make(chan struct{})
 	var probes sync.WaitGroup
@@ -147,39 +149,44 @@ func TestQuotaHolds(t *testing.T) {
 			}
 		})
 	}
-	c.flood(others, "/t/b/", func() { check(leader.Kill()) })
+	var killErr error
+	c.flood(others, "/t/b/", func() { killErr = leader.Kill() })
+	tc.Must(t, killErr)
 	stop()
 	probes.Wait()
 
 	t.Log("restart of one node, and of all")
-	check(leader.Start(c.ctx()))
+	tc.Must(t, leader.Start(bounds.Context(t)))
 	c.flood([]*clientv3.Client{c.dial(leader, "")}, "/t/c/", func() {})
-	check(c.Kill())
+	tc.Must(t, c.Kill())
 	c.start().holds("/t/a/")
 
 	t.Log("backup and restore")
 	backup := filepath.Join(t.TempDir(), "backup")
 	c.run("backup", backup)
 	restored := newCluster(t, 1)
-	c.run("restore", backup, "--data-dir", restored.Nodes[0].DataDir())
+	bounds.Run(t, c.Bin, "restore", backup, "--data-dir", restored.Nodes[0].DataDir()).Succeeds()
 	restored.start().holds("/t/a/")
-	check(restored.Kill())
+	tc.Must(t, restored.Kill())
 
 	t.Log("promotion")
 	standby := newCluster(t, 1, "--standby-of="+c.Nodes[0].ClientURL()).start()
-	standby.eventually("the standby follows", func() bool { out, _ := standby.try("standby", "status"); return strings.Contains(out, "following") })
+	bounds.Eventually(t, "the standby follows", func(context.Context) error {
+		out, _ := standby.try("standby", "status")
+		return errUnless(strings.Contains(out, "following"))
+	})
 	standby.run("standby", "promote", "--yes", "--fence-timeout=30s")
 	standby.holds("/t/a/")
 }
 
 // holds checks that a cluster which has just begun to serve finds a full prefix within five seconds.
 func (c *cluster) holds(prefix string) {
-	c.t.Helper()
+	c.T.Helper()
 	began := time.Now()
 	if c.awaitRefusal(prefix); time.Since(began) > 5*time.Second {
-		c.t.Errorf("refused only after %v", time.Since(began))
+		c.T.Errorf("refused only after %v", time.Since(began))
 	}
-	c.t.Logf("refused after %v", time.Since(began))
+	c.T.Logf("refused after %v", time.Since(began))
 }
 
 func TestRate(t *testing.T) {
@@ -196,7 +203,7 @@ func TestRate(t *testing.T) {
 		for i := range 48 {
 			client, op := through[i%len(through)], []clientv3.Op{clientv3.OpPut("/t/a/k", ""), clientv3.OpGet("/t/a/k")}[i%2]
 			wg.Go(func() {
-				for ctx := c.ctx(); time.Now().Before(until); {
+				for ctx := bounds.Context(t); time.Now().Before(until); {
 					if _, err := client.Do(ctx, op); err != nil {
 						t.Error(err)
 						return
@@ -219,14 +226,14 @@ func TestCommands(t *testing.T) {
 	kv := c.dial(c.Nodes[0], "")
 	c.run("limit", "set", "/a/", "--size", "1GiB", "--weight", "3")
 	c.run("limit", "set", "/a/", "--rate", "500", "--weight", "none")
-	if got := must(kv.Get(c.ctx(), "__braid/limits//a/")).Kvs[0].Value; string(got) != `{"size":1073741824,"rate":500}` {
+	if got := tc.Value(kv.Get(bounds.Context(t), "__braid/limits//a/"))(t).Kvs[0].Value; string(got) != `{"size":1073741824,"rate":500}` {
 		t.Errorf("stored: %s", got)
 	}
 	fails := func(status int, message string, args ...string) {
 		t.Helper()
-		before := must(kv.Get(c.ctx(), "k")).Header.Revision
+		before := tc.Value(kv.Get(bounds.Context(t), "k"))(t).Header.Revision
 		out, got := c.try(append([]string{"limit"}, args...)...)
-		if got != status || !strings.Contains(out, message) || must(kv.Get(c.ctx(), "k")).Header.Revision != before {
+		if got != status || !strings.Contains(out, message) || tc.Value(kv.Get(bounds.Context(t), "k"))(t).Header.Revision != before {
 			t.Errorf("%q: status %d, or a change: %s", args, got, out)
 		}
 	}
@@ -238,15 +245,15 @@ func TestCommands(t *testing.T) {
 	fails(1, `there is no limit "/b/"`, "remove", "/b/")
 
 	const hostile, quoted = "/\x1b[2J\xff/", `"/\x1b[2J\xff/"`
-	must(kv.Put(c.ctx(), "__braid/limits/"+hostile, `{"size":1}`))
-	must(kv.Put(c.ctx(), "__braid/limits//b/", "\x1b1GiB"))
+	tc.Value(kv.Put(bounds.Context(t), "__braid/limits/"+hostile, `{"size":1}`))(t)
+	tc.Value(kv.Put(bounds.Context(t), "__braid/limits//b/", "\x1b1GiB"))(t)
 	for _, args := range [][]string{{"limit", "list"}, {"doctor"}} {
-		c.eventually(args[0]+" names the malformed limits", func() bool {
+		bounds.Eventually(t, args[0]+" names the malformed limits", func(context.Context) error {
 			out, _ := c.try(args...)
 			if strings.ContainsRune(out, 0x1b) {
 				t.Fatalf("%q", out)
 			}
-			return strings.Contains(out, quoted) && strings.Contains(out, `"/b/"`)
+			return errUnless(strings.Contains(out, quoted) && strings.Contains(out, `"/b/"`))
 		})
 	}
 	c.run("limit", "remove", quoted)
@@ -254,36 +261,31 @@ func TestCommands(t *testing.T) {
 		t.Error("a malformed limit remains")
 	}
 
-	for _, name := range []string{"root", "user"} {
-		must(kv.RoleAdd(c.ctx(), name))
-		must(kv.UserAdd(c.ctx(), name, name))
-		must(kv.UserGrantRole(c.ctx(), name, name))
-	}
-	must(kv.RoleGrantPermission(c.ctx(), "user", "\x00", "\x00", clientv3.PermissionType(clientv3.PermReadWrite)))
-	must(kv.AuthEnable(c.ctx()))
+	c.AddUser("user", "user", tc.AllKeys)
+	c.EnableAuth("root")
 	kv = c.dial(c.Nodes[0], "root")
 	for _, args := range [][]string{{"set", "/a/", "--size", "1TiB"}, {"remove", "/a/"}, {"list"}} {
 		fails(1, "the user needs the root role", append(args, "--user=user:user")...)
 		fails(1, "pass --user", args...)
 	}
 	user, key := c.dial(c.Nodes[0], "user"), "__braid/limits//a/"
-	lease := must(user.Grant(c.ctx(), 600)).ID
-	_, attach := user.Put(c.ctx(), key, "", clientv3.WithIgnoreValue(), clientv3.WithLease(lease))
-	must(kv.Put(c.ctx(), key, "", clientv3.WithIgnoreValue(), clientv3.WithLease(lease)))
-	_, revoke := user.Revoke(c.ctx(), lease)
-	_, wipe := user.Delete(c.ctx(), "", clientv3.WithPrefix())
+	lease := tc.Value(user.Grant(bounds.Context(t), 600))(t).ID
+	_, attach := user.Put(bounds.Context(t), key, "", clientv3.WithIgnoreValue(), clientv3.WithLease(lease))
+	tc.Value(kv.Put(bounds.Context(t), key, "", clientv3.WithIgnoreValue(), clientv3.WithLease(lease)))(t)
+	_, revoke := user.Revoke(bounds.Context(t), lease)
+	_, wipe := user.Delete(bounds.Context(t), "", clientv3.WithPrefix())
 	if want := rpctypes.ErrPermissionDenied; attach != want || revoke != want || wipe != want {
 		t.Errorf("attaching a lease: %v; revoking it: %v; deleting all keys: %v", attach, revoke, wipe)
 	}
 	c.run("limit", "remove", "/a/", "--user=root:root")
 	c.run("limit", "remove", "/b/", "--user=root:root")
-	must(user.Delete(c.ctx(), "", clientv3.WithPrefix()))
+	tc.Value(user.Delete(bounds.Context(t), "", clientv3.WithPrefix()))(t)
 }
 
 func TestOlderNode(t *testing.T) {
 	c, old := newCluster(t, 3), os.Getenv("BRAID_OLD")
-	if releases := must(etcdbin.Releases()); old == "" {
-		old = must(releases[2].Binary()) // 0.3, the last without limits
+	if releases := tc.Value(etcdbin.Releases())(t); old == "" {
+		old = tc.Value(releases[2].Binary())(t) // 0.3, the last without limits
 	}
 	c.Nodes[2].Bin = old
 	c.start().run("pd", "transfer", "n1")
@@ -292,8 +294,8 @@ func TestOlderNode(t *testing.T) {
 	}
 	clients := c.clients()
 	c.flood(clients[:2], "/t/a/", func() {})
-	check(c.create(clients[2], "/t/a/"))
-	check(c.Nodes[2].Kill())
+	tc.Must(t, c.create(clients[2], "/t/a/"))
+	tc.Must(t, c.Nodes[2].Kill())
 	if out := c.run("limit", "list"); !strings.Contains(out, `warning: member "n3" did not respond`) {
 		t.Errorf("got %s", out)
 	}

@@ -11,29 +11,15 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"braid/cmd/tests/etcdbin"
-	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func startEtcd(t *testing.T) (context.Context, *clientv3.Client) {
 	t.Parallel()
-	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
-	t.Cleanup(cancel)
-	bin, err := etcdbin.Etcd()
-	check(t, err)
-	cluster, err := proc.NewCluster(bin, t.TempDir(), 1, "--bcrypt-cost=4", "--unsafe-no-fsync", "--heartbeat-interval=10", "--election-timeout=100")
-	check(t, err)
-	t.Cleanup(func() { check(t, cluster.Kill()) })
-	check(t, cluster.Start(ctx))
-	c, err := Store{Endpoints: cluster.Endpoints()}.Dial(ctx)
-	check(t, err)
+	bounds := tc.Bounds{Timeout: 2 * time.Minute}
+	ctx := bounds.Context(t)
+	cluster := tc.New(t, bounds, tc.Etcd(t), 1, "--unsafe-no-fsync", "--heartbeat-interval=10", "--election-timeout=100").StartAll()
+	c := tc.Value(Store{Endpoints: cluster.Endpoints()}.Dial(ctx))(t)
 	t.Cleanup(func() { c.Close() })
 	return ctx, c
 }
@@ -46,14 +32,14 @@ func TestDeckHasTheHardCases(t *testing.T) {
 	if len(g.deck) != DeckSize {
 		t.Fatalf("a deck has %d steps", len(g.deck))
 	}
-	check(t, g.Run(ctx, DeckSize))
-	check(t, g.Settle(ctx))
+	tc.Must(t, g.Run(ctx, DeckSize))
+	tc.Must(t, g.Settle(ctx))
 	end, err := c.Put(ctx, "/end", "")
-	check(t, err)
+	tc.Must(t, err)
 
 	stream, err := pb.NewWatchClient(c.ActiveConnection()).Watch(ctx)
-	check(t, err)
-	check(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
+	tc.Must(t, err)
+	tc.Must(t, stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
 		Key: []byte{0}, RangeEnd: []byte{0}, StartRevision: 1, Fragment: true,
 	}}}))
 	type change struct {
@@ -64,7 +50,7 @@ func TestDeckHasTheHardCases(t *testing.T) {
 	var twice, large, expired bool
 	for changes[change{"/end", end.Header.Revision}] == 0 {
 		resp, err := stream.Recv()
-		check(t, err)
+		tc.Must(t, err)
 		for _, e := range resp.Events {
 			id := change{string(e.Kv.Key), e.Kv.ModRevision}
 			changes[id]++
@@ -98,16 +84,16 @@ func TestPlantedDifferences(t *testing.T) {
 	ctx, c := startEtcd(t)
 	g := New(c, 2)
 	g.NoLarge = true
-	check(t, g.Run(ctx, DeckSize/2))
-	check(t, g.Settle(ctx))
-	check(t, EnableAuth(ctx, c))
+	tc.Must(t, g.Run(ctx, DeckSize/2))
+	tc.Must(t, g.Settle(ctx))
+	tc.Must(t, EnableAuth(ctx, c))
 	_, err := c.UserAdd(ctx, "ann", "first")
-	check(t, except(err, rpctypes.ErrUserAlreadyExist))
+	tc.Must(t, except(err, rpctypes.ErrUserAlreadyExist))
 	_, err = c.UserChangePassword(ctx, "ann", "first")
-	check(t, err)
+	tc.Must(t, err)
 	want, err := Record(ctx, c)
-	check(t, err)
-	check(t, Await(ctx, want, c))
+	tc.Must(t, err)
+	tc.Must(t, Await(ctx, want, c))
 	expect := func(err error, text string) {
 		t.Helper()
 		if err == nil || !strings.Contains(err.Error(), text) {
@@ -131,7 +117,7 @@ func TestPlantedDifferences(t *testing.T) {
 	c.KV = kv
 
 	got, err := Record(ctx, c)
-	check(t, err)
+	tc.Must(t, err)
 	got.Events[want.Revision-1] = got.Events[want.Revision-1][1:]
 	expect(Diff(want, got), "events of revision")
 
@@ -144,7 +130,7 @@ func TestPlantedDifferences(t *testing.T) {
 	} {
 		changeErr := change()
 		got, err := Record(ctx, c)
-		check(t, errors.Join(changeErr, err))
+		tc.Must(t, errors.Join(changeErr, err))
 		expect(Diff(want, got), text)
 		want = got
 	}

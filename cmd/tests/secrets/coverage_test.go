@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 var (
@@ -33,7 +35,7 @@ var harmless = map[string]string{
 func (r *run) checkCoverage() {
 	seen := map[string]bool{}
 	for _, root := range []string{"../../braid", "../../internal"} {
-		r.must(filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
+		tc.Must(r.t, filepath.WalkDir(root, func(path string, _ fs.DirEntry, err error) error {
 			if err != nil || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") || strings.HasSuffix(path, ".pb.go") {
 				return err
 			}

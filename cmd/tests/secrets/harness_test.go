@@ -4,13 +4,9 @@ package secrets
 import (
 	"bytes"
 	"context"
-	"crypto/ecdsa"
-	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/tls"
-	"crypto/x509"
 	"encoding/base64"
-	"encoding/pem"
 	"errors"
 	"io"
 	"io/fs"
@@ -28,8 +24,8 @@ import (
 	collector "go.opentelemetry.io/proto/otlp/collector/trace/v1"
 	"google.golang.org/grpc"
 
-	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // run holds the markers. It belongs to the test's goroutine.
@@ -44,22 +40,8 @@ type run struct {
 }
 
 func newRun(t *testing.T) *run {
-	bin, err := etcdbin.Braid()
-	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
-	t.Cleanup(cancel)
-	r := &run{t: t, ctx: ctx, bin: bin, dir: t.TempDir(), markers: map[string]string{}, planted: map[string]bool{}}
-	r.must(err)
-	return r
+	return &run{t: t, ctx: tc.Within(t, 5*time.Minute), bin: tc.Braid(t), dir: t.TempDir(), markers: map[string]string{}, planted: map[string]bool{}}
 }
-
-func (r *run) must(err error) {
-	r.t.Helper()
-	if err != nil {
-		r.t.Fatal(err)
-	}
-}
-
-func errOf[T any](_ T, err error) error { return err }
 
 // plant records a secret that is given under some names.
 func (r *run) plant(secret string, names ...string) string {
@@ -74,23 +56,15 @@ func (r *run) marker(names ...string) string { return r.plant("M"+rand.Text(), n
 
 func (r *run) file(content string) string {
 	path := filepath.Join(r.dir, strings.ToLower(rand.Text()))
-	r.must(os.WriteFile(path, []byte(content), 0o600))
+	tc.Must(r.t, os.WriteFile(path, []byte(content), 0o600))
 	return path
 }
 
 // keyPair returns the files of a self-signed certificate. The second line of its key is the marker.
 func (r *run) keyPair(names ...string) (certFile, keyFile, keyText string) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	r.must(err)
-	template := &x509.Certificate{NotAfter: time.Now().Add(time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, IsCA: true, BasicConstraintsValid: true}
-	template.Subject.Organization = []string{"test"}
-	cert, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
-	r.must(err)
-	private, err := x509.MarshalECPrivateKey(key)
-	r.must(err)
-	keyText = string(pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: private}))
-	r.plant(strings.Split(keyText, "\n")[1], names...)
-	return r.file(string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}))), r.file(keyText), keyText
+	cert, key := tc.KeyPair(r.t, "test", "")
+	r.plant(strings.Split(string(key), "\n")[1], names...)
+	return r.file(string(cert)), r.file(string(key)), string(key)
 }
 
 // keyFlags returns a flag for a new certificate, and one for its key.
@@ -113,7 +87,7 @@ func (r *run) check(what string, text []byte) {
 
 func (r *run) checkFiles(dir string) (files int) {
 	r.t.Helper()
-	r.must(filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+	tc.Must(r.t, filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
 		if err != nil || d.IsDir() {
 			return err
 		}
@@ -155,21 +129,15 @@ func (r *run) fails(env []string, args ...string) {
 	}
 }
 
-func (r *run) addr() string {
-	addrs, err := proc.FreeAddrs(1)
-	r.must(err)
-	return addrs[0]
-}
-
 // node prepares a member that logs, profiles and traces all that it can.
 func (r *run) node(name string, traces *traces, args ...string) *proc.Node {
-	n := proc.New(proc.Config{Name: name, Bin: r.bin, Dir: filepath.Join(r.dir, name), Client: r.addr(), Peer: r.addr(), Token: name, Args: append([]string{
+	n := proc.New(proc.Config{Name: name, Bin: r.bin, Dir: filepath.Join(r.dir, name), Client: tc.FreeAddr(r.t), Peer: tc.FreeAddr(r.t), Token: name, Args: append([]string{
 		"--log-level=debug", "--enable-pprof", "--metrics=extensive", "--warning-unary-request-duration=1us", "--bcrypt-cost=4",
 		"--enable-distributed-tracing", "--distributed-tracing-address=" + traces.addr, "--distributed-tracing-sampling-rate=1000000"}, args...)})
 	r.nodes = append(r.nodes, n)
 	r.t.Cleanup(func() {
 		if n.Running() {
-			r.must(n.Kill())
+			tc.Must(r.t, n.Kill())
 		}
 	})
 	return n
@@ -188,12 +156,12 @@ func (r *run) checkRoutes(base, password string, served ...string) {
 	client := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}, DisableKeepAlives: true}}
 	for _, route := range routes {
 		req, err := http.NewRequestWithContext(r.ctx, http.MethodGet, base+route, nil)
-		r.must(err)
+		tc.Must(r.t, err)
 		req.SetBasicAuth("root", password)
 		resp, err := client.Do(req)
-		r.must(err)
+		tc.Must(r.t, err)
 		body, err := io.ReadAll(resp.Body)
-		r.must(errors.Join(err, resp.Body.Close()))
+		tc.Must(r.t, errors.Join(err, resp.Body.Close()))
 		r.check(route, body)
 		if slices.Contains(served, route) && resp.StatusCode != http.StatusOK {
 			r.t.Errorf("%s%s: %s: %s", base, route, resp.Status, body)
@@ -211,7 +179,7 @@ type traces struct {
 
 func (r *run) collectTraces() *traces {
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	r.must(err)
+	tc.Must(r.t, err)
 	c, server := &traces{addr: listener.Addr().String()}, grpc.NewServer()
 	collector.RegisterTraceServiceServer(server, c)
 	go server.Serve(listener)

@@ -20,6 +20,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestSecrets uses every secret properly and wrongly. No marker may appear in a route, log, metric, trace, report,
@@ -35,7 +36,7 @@ func TestSecrets(t *testing.T) {
 	r.runMistakes()
 
 	for _, n := range r.nodes {
-		r.must(n.Signal(syscall.SIGTERM)) // flushes the spans
+		tc.Must(r.t, n.Signal(syscall.SIGTERM)) // flushes the spans
 	}
 	for _, n := range r.nodes {
 		<-n.Exited()
@@ -60,38 +61,38 @@ func (u users) pair(name string) string { return name + ":" + u.passwords[name] 
 
 // startSource returns a member with TLS, JWT and authentication.
 func (r *run) startSource(traces *traces) (*proc.Node, users) {
-	metrics := r.addr()
+	metrics := tc.FreeAddr(r.t)
 	n := r.node("source", traces, slices.Concat(
 		r.keyFlags("cert-file", "key-file"), r.keyFlags("client-cert-file", "client-key-file"),
 		r.keyFlags("peer-cert-file", "peer-key-file"), r.keyFlags("peer-client-cert-file", "peer-client-key-file"),
 		[]string{"--auth-token=jwt,sign-method=HS256,priv-key=" + r.file(r.marker("auth-token")), "--listen-metrics-urls=http://" + metrics})...)
 	n.TLS = true
-	r.must(n.Start(r.ctx))
+	tc.Must(r.t, n.Start(r.ctx))
 	u := users{r: r, root: r.marker("root's password"), passwords: map[string]string{}}
 	cfg := clientv3.Config{Endpoints: []string{n.ClientURL()}, TLS: &tls.Config{InsecureSkipVerify: true}, Logger: zap.NewNop()}
 	c, err := clientv3.New(cfg)
-	r.must(err)
+	tc.Must(r.t, err)
 	defer c.Close()
 	for _, name := range []string{"root", "standby-user", "standby-password-file", "ETCD_STANDBY_USER", "discovery-user", "discovery-password",
 		"user", "password", "ETCDCTL_USER", "ETCDCTL_PASSWORD"} {
 		if u.passwords[name] = u.root; name != "root" {
 			u.passwords[name] = r.marker(name)
 		}
-		r.must(errOf(c.UserAdd(r.ctx, name, r.marker("a first password"))))
-		r.must(errOf(c.UserChangePassword(r.ctx, name, u.passwords[name])))
-		r.must(errOf(c.UserGrantRole(r.ctx, name, "root")))
+		tc.Must(r.t, tc.ErrOf(c.UserAdd(r.ctx, name, r.marker("a first password"))))
+		tc.Must(r.t, tc.ErrOf(c.UserChangePassword(r.ctx, name, u.passwords[name])))
+		tc.Must(r.t, tc.ErrOf(c.UserGrantRole(r.ctx, name, "root")))
 	}
-	r.must(errOf(c.Put(r.ctx, "a", "")))
-	r.must(errOf(c.AuthEnable(r.ctx)))
+	tc.Must(r.t, tc.ErrOf(c.Put(r.ctx, "a", "")))
+	tc.Must(r.t, tc.ErrOf(c.AuthEnable(r.ctx)))
 	if _, err := c.Authenticate(r.ctx, "root", r.marker("a wrong password")); err == nil {
 		r.t.Fatal("a wrong password was accepted")
 	}
 	login, err := c.Authenticate(r.ctx, "root", u.root)
-	r.must(err)
+	tc.Must(r.t, err)
 	cfg.Token = r.plant(login.Token, "a token", "discovery-config.client.auth.token")
 	u.passwords["token"] = cfg.Token
 	u.client, err = clientv3.New(cfg)
-	r.must(err)
+	tc.Must(r.t, err)
 	r.t.Cleanup(func() { u.client.Close() })
 	r.checkRoutes(n.ClientURL(), u.root, routes[1:]...)
 	r.checkRoutes("http://"+metrics, u.root, "/metrics")
@@ -128,16 +129,16 @@ func (r *run) runStandbys(source *proc.Node, u users, traces *traces) {
 	// Nothing uses the user info of a URL, but a pasted one may have it.
 	n = standby()
 	n.Env = []string{"ETCD_STANDBY_USER=" + u.pair("ETCD_STANDBY_USER")}
-	for flag, addr := range map[string]string{"listen-client-urls": n.Client, "advertise-client-urls": n.Client, "listen-peer-urls": n.Peer, "listen-metrics-urls": r.addr()} {
+	for flag, addr := range map[string]string{"listen-client-urls": n.Client, "advertise-client-urls": n.Client, "listen-peer-urls": n.Peer, "listen-metrics-urls": tc.FreeAddr(r.t)} {
 		n.Args = append(n.Args, fmt.Sprintf("--%s=http://u:%s@%s", flag, r.marker(flag), addr))
 	}
 	peer := fmt.Sprintf("http://u:%s@%s", r.marker("initial-advertise-peer-urls", "initial-cluster"), n.Peer)
 	n.Args = append(n.Args, "--initial-advertise-peer-urls="+peer, "--initial-cluster="+n.Name+"="+peer)
 
-	r.must((&proc.Cluster{Nodes: nodes}).Start(r.ctx))
+	tc.Must(r.t, (&proc.Cluster{Nodes: nodes}).Start(r.ctx))
 	for _, n := range nodes {
 		client := []string{"--endpoints=" + n.ClientURL(), "--user=root:" + u.root, "--command-timeout=1m"}
-		r.must(proc.Poll(r.ctx, 100*time.Millisecond, func() (bool, error) {
+		tc.Must(r.t, proc.Poll(r.ctx, 100*time.Millisecond, func() (bool, error) {
 			out, _ := r.output(nil, append([]string{"standby", "status"}, client...)...) // fails if the users arrive during the call
 			return regexp.MustCompile(`users: +current`).MatchString(out), n.CheckRunning()
 		}))
@@ -159,7 +160,7 @@ func (r *run) runDiscovery(source *proc.Node, u users, traces *traces) {
 	var nodes []*proc.Node
 	member := func(args ...string) *proc.Node {
 		name := fmt.Sprint("discovered", len(nodes))
-		r.must(errOf(u.client.Put(r.ctx, "/_etcd/registry/"+name+"/_config/size", "1")))
+		tc.Must(r.t, tc.ErrOf(u.client.Put(r.ctx, "/_etcd/registry/"+name+"/_config/size", "1")))
 		n := r.node(name, traces, append(args, "--initial-cluster=", "--discovery-token="+name, "--discovery-endpoints="+source.ClientURL(),
 			"--discovery-insecure-transport=false", "--discovery-insecure-skip-tls-verify", "--discovery-dial-timeout=1m", "--discovery-request-timeout=1m")...)
 		nodes = append(nodes, n)
@@ -168,7 +169,7 @@ func (r *run) runDiscovery(source *proc.Node, u users, traces *traces) {
 	member(append(r.keyFlags("discovery-cert", "discovery-key"), "-discovery-user="+u.pair("discovery-user"))...)
 	member("--discovery-user=discovery-password").Env = []string{"ETCD_DISCOVERY_PASSWORD=" + u.passwords["discovery-password"]}
 	r.fromFile(member(), "discovery-config: {client: {auth: {token: "+u.passwords["token"]+"}}}\n")
-	r.must((&proc.Cluster{Nodes: nodes}).Start(r.ctx))
+	tc.Must(r.t, (&proc.Cluster{Nodes: nodes}).Start(r.ctx))
 	for _, n := range nodes {
 		r.checkRoutes(n.ClientURL(), "", "/debug/vars")
 	}
@@ -194,28 +195,28 @@ func (r *run) runBackups(source *proc.Node, u users) {
 	identity := filepath.Join(r.dir, "identity")
 	r.succeeds(nil, "backup", "--generate-key", identity)
 	text, err := os.ReadFile(identity)
-	r.must(err)
+	tc.Must(r.t, err)
 	private := r.plant(regexp.MustCompile(`AGE-SECRET-KEY-\w+`).FindString(string(text)), "identity-file", "encrypt-to")
 	dir := filepath.Join(r.dir, "backups")
-	r.must(os.Mkdir(dir, 0o700))
+	tc.Must(r.t, os.Mkdir(dir, 0o700))
 	r.succeeds(nil, backup(dir+"/one", "-o", "json")...)
 	r.fails(nil, backup(dir+"/two", "--encrypt-to="+private)...)
 	r.fails(nil, backup(dir+"/two", "--identity-file="+private)...)
 	r.fails(nil, backup(dir+"/two", "--identity-file="+r.file(private+"x"))...)
 
 	for name, keys := range map[string][]string{"plain": nil, "encrypted": {"--identity-file=" + identity}} {
-		repository, metrics := filepath.Join(dir, name), r.addr()
+		repository, metrics := filepath.Join(dir, name), tc.FreeAddr(r.t)
 		cmd := r.command(nil, backup(append(keys, repository, "--continuous", "--interval=50ms", "--listen-metrics="+metrics)...)...)
 		var log bytes.Buffer
 		cmd.Stdout, cmd.Stderr = &log, &log
-		r.must(cmd.Start())
-		r.must(proc.Poll(r.ctx, 100*time.Millisecond, func() (bool, error) {
+		tc.Must(r.t, cmd.Start())
+		tc.Must(r.t, proc.Poll(r.ctx, 100*time.Millisecond, func() (bool, error) {
 			_, err := r.output(nil, append([]string{"restore", repository, "--data-dir=" + r.t.TempDir()}, keys...)...)
 			return err == nil, nil
 		}))
 		r.checkRoutes("http://"+metrics, "", "/metrics")
-		r.must(cmd.Process.Signal(syscall.SIGTERM))
-		r.must(cmd.Wait())
+		tc.Must(r.t, cmd.Process.Signal(syscall.SIGTERM))
+		tc.Must(r.t, cmd.Wait())
 		r.check("the log of the continuous backup", log.Bytes())
 		r.succeeds(nil, append([]string{"restore", repository, "--list", "-o", "json"}, keys...)...)
 	}
@@ -246,7 +247,7 @@ func (r *run) runBackups(source *proc.Node, u users) {
 
 // runMistakes gives secrets in forms that are refused.
 func (r *run) runMistakes() {
-	client, peer, closed := "http://"+r.addr(), "http://"+r.addr(), r.addr()
+	client, peer, closed := "http://"+tc.FreeAddr(r.t), "http://"+tc.FreeAddr(r.t), tc.FreeAddr(r.t)
 	server := func(env []string, args ...string) {
 		r.t.Helper()
 		r.fails(env, append([]string{"--data-dir=" + r.t.TempDir(), "--log-level=debug", "--listen-client-urls=" + client, "--advertise-client-urls=" + client,

@@ -2,7 +2,6 @@
 package sharing
 
 import (
-	"context"
 	"flag"
 	"fmt"
 	"os"
@@ -15,11 +14,11 @@ import (
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/kube"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var (
@@ -30,22 +29,7 @@ var (
 
 const patience = 5 * time.Minute
 
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func await(t *testing.T, what string, try func() error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	var last error
-	if proc.Poll(ctx, 250*time.Millisecond, func() (bool, error) { last = try(); return last == nil, nil }) != nil {
-		t.Fatalf("waiting for %s: %v", what, last)
-	}
-}
+var bounds = tc.Bounds{Timeout: patience, Interval: 250 * time.Millisecond}
 
 // site is three nodes with authentication and a continuous backup, and an operator's shell.
 type site struct {
@@ -60,20 +44,12 @@ func startSite(t *testing.T) *site {
 	if *programs == "" {
 		t.Fatal("set KUBERNETES_PROGRAMS or -programs")
 	}
-	dir, err := os.MkdirTemp("", "braid-sharing")
-	check(t, err)
-	t.Cleanup(func() {
-		if t.Failed() {
-			t.Logf("logs are in %s", dir)
-		} else {
-			check(t, os.RemoveAll(dir))
-		}
-	})
+	dir := tc.LogDir(t)
 	s := &site{dir: dir}
 	for name, find := range map[string]func() (string, error){"braid": etcdbin.Braid, "etcdctl": etcdbin.Etcdctl} {
 		bin, err := find()
-		check(t, err)
-		check(t, os.Symlink(bin, s.path(name)))
+		tc.Must(t, err)
+		tc.Must(t, os.Symlink(bin, s.path(name)))
 	}
 	s.run(t, `key="-newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes"
 		openssl req -x509 $key -subj /CN=ca -keyout ca.key -out ca.crt
@@ -84,29 +60,25 @@ func startSite(t *testing.T) *site {
 	// The retention is short, so that compactions fall within the test. Each node runs in a directory of its own.
 	cluster, err := proc.NewCluster(s.path("braid"), dir, 3, "--audit-log=audit.log", "--auto-compaction-retention=30s", "--watch-progress-notify-interval=5s",
 		"--cert-file="+s.path("node.crt"), "--key-file="+s.path("node.key"), "--trusted-ca-file="+s.path("ca.crt"), "--client-cert-auth", "--peer-auto-tls")
-	check(t, err)
+	tc.Must(t, err)
 	var urls []string
 	for _, n := range cluster.Nodes {
 		n.TLS, n.InitialCluster = true, strings.ReplaceAll(n.InitialCluster, "http:", "https:")
 		urls = append(urls, n.ClientURL())
 	}
 	s.endpoints = strings.Join(urls, ",")
-	t.Cleanup(func() { check(t, cluster.Kill()) })
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	check(t, cluster.Start(ctx))
+	t.Cleanup(func() { tc.Must(t, cluster.Kill()) })
+	tc.Must(t, cluster.Start(bounds.Context(t)))
 	s.run(t, "etcdctl user add root --no-password; etcdctl user grant-role root root; etcdctl auth enable")
 	tenant := documented(t, "etcdctl user add a")
 	s.run(t, tenant+regexp.MustCompile(`\ba\b`).ReplaceAllString(tenant, "b"))
 
 	tls, err := transport.TLSInfo{CertFile: s.path("root.crt"), KeyFile: s.path("root.key"), TrustedCAFile: s.path("ca.crt")}.ClientConfig()
-	check(t, err)
-	s.root, err = clientv3.New(clientv3.Config{Endpoints: urls, TLS: tls, Logger: zap.NewNop()})
-	check(t, err)
-	t.Cleanup(func() { s.root.Close() })
+	tc.Must(t, err)
+	s.root = tc.Dial(t, clientv3.Config{Endpoints: urls, TLS: tls})
 	backup, err := proc.StartProgram(s.shell("exec braid backup repository --continuous"), s.path("backup.log"))
-	check(t, err)
-	t.Cleanup(func() { check(t, backup.Stop()) })
+	tc.Must(t, err)
+	t.Cleanup(func() { tc.Must(t, backup.Stop()) })
 	return s
 }
 
@@ -134,7 +106,7 @@ func (s *site) run(t *testing.T, script string) string {
 // documented returns the block of the manual's page that has a text.
 func documented(t *testing.T, text string) string {
 	page, err := os.ReadFile("../../../docs/operations/sharing.md")
-	check(t, err)
+	tc.Must(t, err)
 	for _, block := range regexp.MustCompile("(?s)```(?:sh|console)\n(.*?)```").FindAllStringSubmatch(string(page), -1) {
 		if strings.Contains(block[1], text) {
 			return block[1]
@@ -149,7 +121,7 @@ func (s *site) startTenant(t *testing.T, name string) *kube.ControlPlane {
 		"--etcd-prefix=/tenants/" + name, "--etcd-compaction-interval=0", fmt.Sprint("--event-ttl=", *eventTTL),
 		"--etcd-cafile=" + s.path("ca.crt"), "--etcd-certfile=" + s.path(name+".crt"), "--etcd-keyfile=" + s.path(name+".key"),
 	}})
-	check(t, err)
-	t.Cleanup(func() { check(t, c.Stop()) })
+	tc.Must(t, err)
+	t.Cleanup(func() { tc.Must(t, c.Stop()) })
 	return c
 }

@@ -17,6 +17,7 @@ import (
 
 	"braid/cmd/tests/kube"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const (
@@ -56,11 +57,11 @@ func leader(t *testing.T, c *kube.ControlPlane) (lease object, err error) {
 func startControllers(t *testing.T, c *kube.ControlPlane) {
 	old, err := leader(t, c)
 	if !kube.IsStatus(err, http.StatusNotFound) {
-		check(t, err)
+		tc.Must(t, err)
 	}
-	check(t, c.StartControllerManager("--controllers=namespace-controller,garbage-collector-controller"))
-	await(t, "the election", func() error {
-		check(t, c.Alive())
+	tc.Must(t, c.StartControllerManager("--controllers=namespace-controller,garbage-collector-controller"))
+	bounds.Eventually(t, "the election", func(context.Context) error {
+		tc.Must(t, c.Alive())
 		now, err := leader(t, c)
 		if err == nil && now.Spec.HolderIdentity == old.Spec.HolderIdentity {
 			err = errors.New("the old holder has the lease")
@@ -70,19 +71,19 @@ func startControllers(t *testing.T, c *kube.ControlPlane) {
 }
 
 func createNamespace(t *testing.T, c *kube.ControlPlane, name string) {
-	check(t, c.API.Do(t.Context(), http.MethodPost, "/api/v1/namespaces", named(name), nil))
+	tc.Must(t, c.API.Do(t.Context(), http.MethodPost, "/api/v1/namespaces", named(name), nil))
 	for i := range 20 {
 		o := named(fmt.Sprint("item-", i))
 		o["data"] = kube.Object{"price": fmt.Sprint(i)}
-		check(t, c.API.Do(t.Context(), http.MethodPost, "/api/v1/namespaces/"+name+"/configmaps", o, nil))
+		tc.Must(t, c.API.Do(t.Context(), http.MethodPost, "/api/v1/namespaces/"+name+"/configmaps", o, nil))
 	}
 }
 
 // deleteNamespace waits for the controller, which removes the namespace after its objects.
 func deleteNamespace(t *testing.T, c *kube.ControlPlane, name string) {
 	path := "/api/v1/namespaces/" + name
-	check(t, c.API.Do(t.Context(), http.MethodDelete, path, nil, nil))
-	await(t, "the namespace's removal", func() error {
+	tc.Must(t, c.API.Do(t.Context(), http.MethodDelete, path, nil, nil))
+	bounds.Eventually(t, "the namespace's removal", func(context.Context) error {
 		if err := c.API.Do(t.Context(), http.MethodGet, path, nil, nil); !kube.IsStatus(err, http.StatusNotFound) {
 			return errors.Join(errors.New("it still exists"), err)
 		}
@@ -111,7 +112,7 @@ func fillQuota(t *testing.T, s *site, a *kube.ControlPlane) {
 	s.run(t, fmt.Sprint("braid limit remove /tenants/a/events/; braid limit set '/tenants/*/' --size ", quotaBytes))
 	createNamespace(t, a, "old")
 	elected, err := leader(t, a)
-	check(t, err)
+	tc.Must(t, err)
 	refused := func(err error) bool { return err != nil && strings.Contains(err.Error(), refusal) }
 	create := func() error {
 		return a.API.Do(ctx, http.MethodPost, "/api/v1/namespaces/default/configmaps", kube.Object{"metadata": kube.Object{"generateName": "new-"}}, nil)
@@ -144,12 +145,12 @@ func fillQuota(t *testing.T, s *site, a *kube.ControlPlane) {
 	}
 	deleteNamespace(t, a, "old")
 	// A controller manager exits after ten seconds without a renewal.
-	await(t, "renewals under the quota", func() error {
-		check(t, a.Alive())
+	bounds.Eventually(t, "renewals under the quota", func(context.Context) error {
+		tc.Must(t, a.Alive())
 		now, err := leader(t, a)
-		check(t, err)
+		tc.Must(t, err)
 		renewed, err := time.Parse(time.RFC3339Nano, now.Spec.RenewTime)
-		if check(t, err); now.Spec.HolderIdentity != elected.Spec.HolderIdentity {
+		if tc.Must(t, err); now.Spec.HolderIdentity != elected.Spec.HolderIdentity {
 			t.Fatalf("the leader changed to %s", now.Spec.HolderIdentity)
 		} else if renewed.Sub(fullAt) < 15*time.Second {
 			return fmt.Errorf("the last was at %v", renewed)
@@ -159,21 +160,21 @@ func fillQuota(t *testing.T, s *site, a *kube.ControlPlane) {
 	if err := create(); !refused(err) {
 		t.Errorf("the prefix was not full throughout: a creation returned %v", err)
 	}
-	check(t, stop())
+	tc.Must(t, stop())
 	t.Logf("%d KiB of events were accepted under a quota of %d KiB, and %d events refused", accepted*16, quotaBytes>>10, refusals)
 	if alarms, err := s.root.AlarmList(ctx); err != nil || len(alarms.Alarms) > 0 {
 		t.Errorf("alarms: %v, %v", alarms, err)
 	}
-	await(t, "room after the events have expired", create)
-	check(t, a.Alive())
+	bounds.Eventually(t, "room after the events have expired", func(context.Context) error { return create() })
+	tc.Must(t, a.Alive())
 }
 
 // contents lists a namespace and its ConfigMaps, without their resource versions.
 func contents(t *testing.T, c *kube.ControlPlane) string {
 	var namespace object
 	var list kube.List[object]
-	check(t, c.API.Do(t.Context(), http.MethodGet, shop, nil, &namespace))
-	check(t, c.API.Do(t.Context(), http.MethodGet, shop+"/configmaps", nil, &list))
+	tc.Must(t, c.API.Do(t.Context(), http.MethodGet, shop, nil, &namespace))
+	tc.Must(t, c.API.Do(t.Context(), http.MethodGet, shop+"/configmaps", nil, &list))
 	all := append(list.Items, namespace)
 	for i := range all {
 		all[i].Metadata.ResourceVersion = ""
@@ -186,7 +187,7 @@ func restoreNamespace(t *testing.T, s *site, a *kube.ControlPlane) {
 	want := contents(t, a)
 	// A time names what the backup had seen by then.
 	covered := func(text string) (at string) {
-		await(t, "the backup", func() error {
+		bounds.Eventually(t, "the backup", func(context.Context) error {
 			at = time.Now().Add(-5 * time.Second).UTC().Format(time.RFC3339Nano)
 			out, err := s.shell("braid restore repository --dry-run --prefix /tenants/a/configmaps/shop/ --to-time " + at).CombinedOutput()
 			if !strings.Contains(string(out), text) {
@@ -198,9 +199,9 @@ func restoreNamespace(t *testing.T, s *site, a *kube.ControlPlane) {
 	}
 	target := covered("had 20 keys then: 0 to create")
 	deleteNamespace(t, a, "shop")
-	check(t, a.API.Do(t.Context(), http.MethodPost, "/api/v1/namespaces", named("later"), nil))
-	check(t, a.Stop())
-	await(t, "the audit log", func() error {
+	tc.Must(t, a.API.Do(t.Context(), http.MethodPost, "/api/v1/namespaces", named("later"), nil))
+	tc.Must(t, a.Stop())
+	bounds.Eventually(t, "the audit log", func(context.Context) error {
 		if log := s.run(t, "cat n?/audit.log"); !regexp.MustCompile(`"user":"a",.*{"op":"delete","key":"/tenants/a/namespaces/shop"}\],.*"revision":[1-9]`).MatchString(log) {
 			return errors.New("it lacks the deletion")
 		}
@@ -231,11 +232,11 @@ func restoreOverQuota(t *testing.T, s *site) {
 	var target int64
 	for _, key := range []string{"/tenants/c/kept", "/tenants/c/lost"} {
 		resp, err := s.root.Put(ctx, key, value)
-		check(t, err)
+		tc.Must(t, err)
 		target = resp.Header.Revision
 	}
 	s.run(t, "etcdctl del /tenants/c/lost; braid limit set /tenants/c/ --size 2KiB")
-	await(t, "the quota", func() error {
+	bounds.Eventually(t, "the quota", func(context.Context) error {
 		if _, err := s.root.Put(ctx, "/tenants/c/new", "x"); err == nil || !strings.Contains(err.Error(), refusal) {
 			_, undo := s.root.Delete(ctx, "/tenants/c/new")
 			return errors.Join(errors.New("a new key was not refused"), err, undo)
@@ -243,14 +244,14 @@ func restoreOverQuota(t *testing.T, s *site) {
 		return nil
 	})
 	restore := fmt.Sprint("braid restore repository --yes --prefix /tenants/c/ --to-revision ", target)
-	await(t, "the backup", func() error { return s.shell(restore + " --dry-run").Run() })
+	bounds.Eventually(t, "the backup", func(context.Context) error { return s.shell(restore + " --dry-run").Run() })
 	out, err := s.shell(restore).CombinedOutput()
 	if t.Log(string(out)); err == nil || !regexp.MustCompile(refusal+".*run again").Match(out) {
 		t.Fatalf("a restore into a full prefix returned %v", err)
 	}
 	s.run(t, "braid limit set /tenants/c/ --size 1MiB; "+restore)
 	resp, err := s.root.Get(ctx, "/tenants/c/lost")
-	if check(t, err); len(resp.Kvs) != 1 || string(resp.Kvs[0].Value) != value {
+	if tc.Must(t, err); len(resp.Kvs) != 1 || string(resp.Kvs[0].Value) != value {
 		t.Errorf("after raising the quota, restored %v", resp.Kvs)
 	}
 }
@@ -261,7 +262,7 @@ func checkRoles(t *testing.T, s *site) {
 		t.Fatalf("the first tenant read the second's key: %q", out)
 	}
 	var denials []string
-	await(t, "the audit log", func() error {
+	bounds.Eventually(t, "the audit log", func(context.Context) error {
 		if denials = regexp.MustCompile(`.*"denied":true.*`).FindAllString(s.run(t, "cat n?/audit.log"), -1); len(denials) == 0 {
 			return errors.New("it lacks the denial")
 		}
@@ -276,7 +277,7 @@ func checkRoles(t *testing.T, s *site) {
 
 func cacheLists(t *testing.T, c *kube.ControlPlane) (total int) {
 	metrics, err := c.API.Text(t.Context(), "/metrics")
-	check(t, err)
+	tc.Must(t, err)
 	for _, n := range kube.Samples(metrics, "apiserver_watch_cache_initializations_total") {
 		total += n
 	}
@@ -288,9 +289,9 @@ func startBystander(t *testing.T, s *site, b *kube.ControlPlane) (finish func())
 	ctx := t.Context()
 	createNamespace(t, b, "shop")
 	var list kube.List[object]
-	check(t, b.API.Do(ctx, http.MethodGet, shop+"/configmaps?limit=100", nil, &list))
+	tc.Must(t, b.API.Do(ctx, http.MethodGet, shop+"/configmaps?limit=100", nil, &list))
 	head, err := s.root.Get(ctx, "/")
-	check(t, err)
+	tc.Must(t, err)
 	lists := cacheLists(t, b)
 
 	var mu sync.Mutex
@@ -326,11 +327,11 @@ func startBystander(t *testing.T, s *site, b *kube.ControlPlane) (finish func())
 	})
 	t.Cleanup(func() { _ = stop() }) // finish reports the error
 	return func() {
-		check(t, errors.Join(stop(), b.Alive()))
+		tc.Must(t, errors.Join(stop(), b.Alive()))
 		t.Logf("the second tenant made %d writes; the slowest took %v", len(written), slowest)
 		for _, watch := range []string{"kube-apiserver", "direct"} {
 			var got []string
-			await(t, "the last event", func() error {
+			bounds.Eventually(t, "the last event", func(context.Context) error {
 				mu.Lock()
 				defer mu.Unlock()
 				if got = slices.Clone(seen[watch]); len(got) < len(written) && slices.Equal(got, written[:len(got)]) {

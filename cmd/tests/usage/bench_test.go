@@ -2,12 +2,9 @@ package usage
 
 import (
 	"context"
-	"errors"
 	"flag"
 	"fmt"
-	"io"
 	"math/rand/v2"
-	"net/http"
 	"slices"
 	"strings"
 	"sync"
@@ -18,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var benchKeys = flag.Int("keys", 0, "run the benchmark with this many keys")
@@ -33,7 +31,7 @@ func benchKey(i int) string { return fmt.Sprintf("/flat/%09d", i) }
 
 // probe sends gets and puts at a fixed rate while work runs, and returns their sorted latencies.
 func (c *cluster) probe(work func()) (gets, puts []time.Duration) {
-	ctx, stop := context.WithCancel(c.t.Context())
+	ctx, stop := context.WithCancel(c.T.Context())
 	var mu sync.Mutex
 	var wg sync.WaitGroup
 	wg.Go(func() {
@@ -44,8 +42,8 @@ func (c *cluster) probe(work func()) (gets, puts []time.Duration) {
 					op, into = clientv3.OpPut(fmt.Sprint("/probe/", i%100), "value"), &puts
 				}
 				sent := time.Now()
-				if _, err := c.client.Do(c.t.Context(), op); err != nil {
-					c.t.Error(err)
+				if _, err := c.client.Do(c.T.Context(), op); err != nil {
+					c.T.Error(err)
 				}
 				mu.Lock()
 				defer mu.Unlock()
@@ -61,26 +59,15 @@ func (c *cluster) probe(work func()) (gets, puts []time.Duration) {
 // resources returns the CPU time of all nodes, and the resident memory of each.
 func (c *cluster) resources() (cpu time.Duration, resident []int64) {
 	for _, n := range c.Nodes {
-		used, err := n.CPU()
-		must(c.t, err)
-		bytes, err := n.RSS()
-		must(c.t, err)
-		cpu, resident = cpu+used, append(resident, bytes)
+		resident = append(resident, tc.Value(n.RSS())(c.T))
 	}
-	return cpu, resident
+	return c.CPU(), resident
 }
 
 // allocated returns the bytes that all nodes have ever allocated on the Go heap.
 func (c *cluster) allocated() (sum float64) {
 	for _, n := range c.Nodes {
-		resp, err := http.Get(n.ClientURL() + "/metrics")
-		must(c.t, err)
-		text, err := io.ReadAll(resp.Body)
-		must(c.t, errors.Join(err, resp.Body.Close()))
-		var bytes float64
-		_, value, _ := strings.Cut(string(text), "\ngo_memstats_alloc_bytes_total ")
-		must(c.t, errorOf(fmt.Sscan(value, &bytes)))
-		sum += bytes
+		sum += tc.Value(tc.Metric(c.T.Context(), n.ClientURL(), "go_memstats_alloc_bytes_total"))(c.T)
 	}
 	return sum
 }
@@ -100,15 +87,15 @@ func TestBenchmark(t *testing.T) {
 			for i := first; i < min(first+txnKeys, *benchKeys); i++ {
 				ops = append(ops, clientv3.OpPut(benchKey(i), fmt.Sprintf("%016x%s", rand.Uint64(), strings.Repeat("v", i%32))))
 			}
-			return errorOf(c.client.Txn(t.Context()).Then(ops...).Commit())
+			return tc.ErrOf(c.client.Txn(t.Context()).Then(ops...).Commit())
 		})
 	}
-	must(t, loaders.Wait())
+	tc.Must(t, loaders.Wait())
 	loading, _ := c.resources()
 	t.Logf("loaded %d keys in %v, with %v of CPU", *benchKeys, time.Since(began).Round(time.Second), loading)
 	for range 30 { // until LSM compactions have ended
 		before, _ := c.resources()
-		must(t, proc.Wait(t.Context(), time.Second))
+		tc.Must(t, proc.Wait(t.Context(), time.Second))
 		if after, _ := c.resources(); after-before < 100*time.Millisecond {
 			break
 		}
@@ -117,7 +104,7 @@ func TestBenchmark(t *testing.T) {
 	var took []time.Duration
 	scan := func() {
 		began := time.Now()
-		if r := parse[report](t, c.run("usage", "/flat/", "-o", "json")); r.Total.Keys != int64(*benchKeys) {
+		if r := tc.Parse[report](t, c.Admin("usage", "/flat/", "-o", "json")); r.Total.Keys != int64(*benchKeys) {
 			t.Fatalf("counted %d keys", r.Total.Keys)
 		}
 		took = append(took, time.Since(began).Round(10*time.Millisecond))
@@ -127,7 +114,7 @@ func TestBenchmark(t *testing.T) {
 	scan() // also fills the block caches
 	allocated = c.allocated() - allocated
 	cpuAfter, warm := c.resources()
-	idleGets, idlePuts := c.probe(func() { must(t, proc.Wait(t.Context(), probeTime)) })
+	idleGets, idlePuts := c.probe(func() { tc.Must(t, proc.Wait(t.Context(), probeTime)) })
 	gets, puts := c.probe(func() {
 		for began := time.Now(); time.Since(began) < probeTime; {
 			scan()
@@ -135,7 +122,7 @@ func TestBenchmark(t *testing.T) {
 	})
 	_, after := c.resources()
 
-	t.Logf("%d regions; scans took %v; the first used %v of CPU and allocated %.1f MiB", len(c.regions()), took, cpuAfter-cpuBefore, allocated/(1<<20))
+	t.Logf("%d regions; scans took %v; the first used %v of CPU and allocated %.1f MiB", len(c.Regions()), took, cpuAfter-cpuBefore, allocated/(1<<20))
 	if limit := scanTimeMax * time.Duration(max(*benchKeys/10_000_000, 1)); slices.Max(took) > limit {
 		t.Errorf("a scan took over %v", limit)
 	}

@@ -4,12 +4,10 @@ package usage
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
-	"os/exec"
 	"slices"
 	"strconv"
 	"strings"
@@ -18,73 +16,39 @@ import (
 	"time"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.uber.org/zap"
 
-	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
-const patience = 3 * time.Minute
+var bounds = tc.Bounds{Timeout: 3 * time.Minute, Interval: 250 * time.Millisecond}
 
 var (
-	seed   = flag.Uint64("seed", 1, "of the random data")
-	old    = flag.String("old", "", "a braid binary of release 0.3, for the mixed cluster")
-	binary = sync.OnceValues(etcdbin.Braid)
+	seed = flag.Uint64("seed", 1, "of the random data")
+	old  = flag.String("old", "", "a braid binary of release 0.3, for the mixed cluster")
 )
 
 type cluster struct {
-	*proc.Cluster
-	t      *testing.T
+	*tc.Cluster
 	client *clientv3.Client // of the first node
 }
 
-func must(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
-
-func errorOf[T any](_ T, err error) error { return err }
-
+// newCluster prepares nodes without starting them. Commands go to the first.
 func newCluster(t *testing.T, size int, args ...string) *cluster {
-	bin, err := binary()
-	must(t, err)
-	nodes, err := proc.NewCluster(bin, t.TempDir(), size, args...)
-	must(t, err)
-	return &cluster{Cluster: nodes, t: t}
-}
-
-func (c *cluster) start() *cluster {
-	c.t.Cleanup(func() { must(c.t, c.Kill()) })
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
-	defer cancel()
-	must(c.t, c.Start(ctx))
-	var err error
-	c.client, err = clientv3.New(clientv3.Config{Endpoints: c.Endpoints()[:1], Logger: zap.NewNop()})
-	must(c.t, err)
-	c.t.Cleanup(func() { _ = c.client.Close() })
+	c := &cluster{Cluster: tc.New(t, bounds, tc.Braid(t), size, args...)}
+	c.Flags = []string{"--endpoints=" + c.Nodes[0].Endpoint(), "--command-timeout=1m"}
 	return c
 }
 
-// braid runs a command against the first node, unless args name endpoints.
-func (c *cluster) braid(args ...string) (stdout, stderr string, status int) {
-	var out, errs strings.Builder
-	cmd := exec.CommandContext(c.t.Context(), c.Nodes[0].Bin, args...)
-	cmd.Env, cmd.Stdout, cmd.Stderr = []string{"ETCDCTL_ENDPOINTS=" + c.Nodes[0].Endpoint(), "ETCDCTL_COMMAND_TIMEOUT=1m"}, &out, &errs
-	if err := cmd.Run(); cmd.ProcessState == nil {
-		errs.WriteString(err.Error())
-	}
-	return out.String(), errs.String(), cmd.ProcessState.ExitCode()
+func (c *cluster) start() *cluster {
+	c.client = c.StartAll().Dial(c.Nodes[0])
+	return c
 }
 
-func (c *cluster) run(args ...string) string {
-	c.t.Helper()
-	stdout, stderr, status := c.braid(args...)
-	if status != 0 {
-		c.t.Fatalf("braid %q: status %d: %s", args, status, stderr)
-	}
-	return stdout
+func (c *cluster) braid(args ...string) (stdout, stderr string, status int) {
+	cmd := c.Braid(args...)
+	status = cmd.Wait()
+	return cmd.Stdout(), cmd.Stderr(), status
 }
 
 type row struct {
@@ -102,12 +66,6 @@ type report struct {
 	RestChildren int
 	Complete     bool
 	Warnings     []string
-}
-
-func parse[T any](t *testing.T, text string) (v T) {
-	t.Helper()
-	must(t, json.Unmarshal([]byte(text), &v))
-	return v
 }
 
 func escape(key string) string {
@@ -132,18 +90,18 @@ func (c *cluster) fill(rng *rand.Rand, txns int) {
 				ops[key] = clientv3.OpDelete(key)
 			}
 		}
-		must(c.t, errorOf(c.client.Txn(c.t.Context()).Then(slices.Collect(maps.Values(ops))...).Commit()))
+		tc.Must(c.T, tc.ErrOf(c.client.Txn(c.T.Context()).Then(slices.Collect(maps.Values(ops))...).Commit()))
 	}
-	must(c.t, errorOf(c.client.Delete(c.t.Context(), "b/", clientv3.WithPrefix())))
-	must(c.t, errorOf(c.client.Put(c.t.Context(), "last", "")))
+	tc.Must(c.T, tc.ErrOf(c.client.Delete(c.T.Context(), "b/", clientv3.WithPrefix())))
+	tc.Must(c.T, tc.ErrOf(c.client.Put(c.T.Context(), "last", "")))
 }
 
 // readAll sizes each key by a range over all keys and a watch of all history.
 func (c *cluster) readAll(withHistory bool) map[string]row {
-	ctx, cancel := context.WithTimeout(c.t.Context(), patience)
+	ctx, cancel := context.WithCancel(bounds.Context(c.T))
 	defer cancel()
 	all, err := c.client.Get(ctx, "", clientv3.WithPrefix())
-	must(c.t, err)
+	tc.Must(c.T, err)
 	keys := map[string]row{}
 	for _, kv := range all.Kvs {
 		keys[string(kv.Key)] = row{Keys: 1, LiveBytes: int64(len(kv.Key) + len(kv.Value) + 32)}
@@ -156,7 +114,7 @@ func (c *cluster) readAll(withHistory bool) map[string]row {
 		keys[key] = r
 	}
 	for resp := range c.client.Watch(ctx, "", clientv3.WithPrefix(), clientv3.WithRev(1)) {
-		must(c.t, resp.Err())
+		tc.Must(c.T, resp.Err())
 		for _, e := range resp.Events {
 			r := keys[string(e.Kv.Key)]
 			r.HistoryBytes += int64(len(e.Kv.Key) + len(e.Kv.Value) + 32)
@@ -166,7 +124,7 @@ func (c *cluster) readAll(withHistory bool) map[string]row {
 			return keys
 		}
 	}
-	c.t.Fatal("the watch ended early")
+	c.T.Fatal("the watch ended early")
 	return nil
 }
 
@@ -205,7 +163,7 @@ func expected(keys map[string]row, prefix string, depth, top int) report {
 // compare runs the i-th of a series of different queries, on each node in turn.
 func (c *cluster) compare(keys map[string]row, i int) error {
 	prefix, depth, top := []string{"", "/", "", "\xff", "a/", "\x00", `\`}[i%7], (i+1)%4, []int{10000, 3, 50}[i%3]
-	got := parse[report](c.t, c.run("usage", escape(prefix), "-o", "json", fmt.Sprint("--depth=", depth), fmt.Sprint("--top=", top),
+	got := tc.Parse[report](c.T, c.Admin("usage", escape(prefix), "-o", "json", fmt.Sprint("--depth=", depth), fmt.Sprint("--top=", top),
 		"--endpoints", c.Nodes[i%len(c.Nodes)].Endpoint()))
 	got.Warnings = nil
 	if got, want := fmt.Sprint(got), fmt.Sprint(expected(keys, prefix, depth, top)); got != want {
@@ -214,56 +172,31 @@ func (c *cluster) compare(keys map[string]row, i int) error {
 	return nil
 }
 
-func eventually(t *testing.T, check func() error) {
-	t.Helper()
-	ctx, cancel := context.WithTimeout(t.Context(), patience)
-	defer cancel()
-	for err := check(); err != nil; err = check() {
-		if proc.Wait(ctx, 250*time.Millisecond) != nil {
-			t.Fatalf("timed out: %v", err)
-		}
-	}
-}
-
 func TestAgreesWithFullRead(t *testing.T) {
 	for _, mode := range []string{"--region-split-keys=/a,a,a/b,m", "--single-group", "--hold-cluster-version"} {
 		t.Run(mode, func(t *testing.T) {
 			c := newCluster(t, 3, mode, "--unsafe-no-fsync").start()
 			rng := rand.New(rand.NewPCG(*seed, 1))
 			c.fill(rng, 40)
-			must(t, errorOf(c.client.Defragment(t.Context(), c.Nodes[0].Endpoint()))) // flushes
+			tc.Must(t, tc.ErrOf(c.client.Defragment(t.Context(), c.Nodes[0].Endpoint()))) // flushes
 			c.fill(rng, 15)
 			keys := c.readAll(true)
 			for i := range 6 {
-				must(t, c.compare(keys, i))
+				tc.Must(t, c.compare(keys, i))
 			}
 
 			last, err := c.client.Put(t.Context(), "last", "")
-			must(t, err)
-			must(t, errorOf(c.client.Compact(t.Context(), last.Header.Revision)))
+			tc.Must(t, err)
+			tc.Must(t, tc.ErrOf(c.client.Compact(t.Context(), last.Header.Revision)))
 			keys = c.readAll(false)
-			eventually(t, func() error { return c.compare(keys, 0) }) // MVCC GC runs in the background
+			bounds.Eventually(t, "the sizes after a compaction", func(context.Context) error { return c.compare(keys, 0) }) // MVCC GC runs in the background
 		})
 	}
 }
 
-type region struct {
-	ID       uint64
-	StartKey []byte
-	Peers    []struct{ StoreName string }
-}
-
-func (r region) has(name string) bool {
-	return slices.ContainsFunc(r.Peers, func(p struct{ StoreName string }) bool { return p.StoreName == name })
-}
-
-func (c *cluster) regions() []region {
-	return parse[struct{ Regions []region }](c.t, c.run("region", "list", "-o", "json")).Regions
-}
-
 func TestAgreesDuringSplitsMovesAndMerges(t *testing.T) {
 	c := newCluster(t, 5, "--region-replicas=3", "--region-split-keys=a", "--unsafe-no-fsync").start()
-	c.run("scheduler", "pause")
+	c.Admin("scheduler", "pause")
 	rng := rand.New(rand.NewPCG(*seed, 2))
 	c.fill(rng, 60)
 	keys := c.readAll(true)
@@ -284,20 +217,20 @@ func TestAgreesDuringSplitsMovesAndMerges(t *testing.T) {
 		})
 	}
 	for range 4 {
-		c.run("region", "split", fmt.Sprintf("0x%x", randomKey(rng)))
-		regions := c.regions()
+		c.Admin("region", "split", fmt.Sprintf("0x%x", randomKey(rng)))
+		regions := c.Regions()
 		r := regions[rng.IntN(len(regions))]
-		to := c.Nodes[slices.IndexFunc(c.Nodes, func(n *proc.Node) bool { return !r.has(n.Name) })]
-		c.run("region", "move", fmt.Sprint(r.ID), r.Peers[rng.IntN(3)].StoreName, to.Name)
+		to := c.Nodes[slices.IndexFunc(c.Nodes, func(n *proc.Node) bool { return !r.Has(n.Name) })]
+		c.Admin("region", "move", fmt.Sprint(r.ID), r.Peers[rng.IntN(3)].StoreName, to.Name)
 	}
-	regions := c.regions()
-	c.run("region", "merge", fmt.Sprint(regions[1].ID), fmt.Sprint(regions[2].ID))
-	must(t, c.compare(keys, 0))
+	regions := c.Regions()
+	c.Admin("region", "merge", fmt.Sprint(regions[1].ID), fmt.Sprint(regions[2].ID))
+	tc.Must(t, c.compare(keys, 0))
 }
 
 func TestUnavailableRangeIsNamed(t *testing.T) {
 	c := newCluster(t, 7, "--region-replicas=3", "--region-split-keys=a,b", "--unsafe-no-fsync").start()
-	c.run("scheduler", "pause")
+	c.Admin("scheduler", "pause")
 	c.fill(rand.New(rand.NewPCG(*seed, 3)), 10)
 	keys := c.readAll(true)
 	// The middle region gets three nodes of its own, which PD can do without.
@@ -305,25 +238,25 @@ func TestUnavailableRangeIsNamed(t *testing.T) {
 		Name    string
 		PDVoter bool
 	}
-	stores := parse[struct{ Stores []store }](t, c.run("pd", "status", "-o", "json")).Stores
+	stores := tc.Parse[struct{ Stores []store }](t, c.Admin("pd", "status", "-o", "json")).Stores
 	stores = slices.DeleteFunc(stores, func(s store) bool { return s.Name == "n1" })
 	slices.SortStableFunc(stores, func(a, b store) int { return cmp.Compare(fmt.Sprint(a.PDVoter), fmt.Sprint(b.PDVoter)) })
 	doomed, spared := []string{stores[0].Name, stores[1].Name, stores[2].Name}, []string{stores[3].Name, stores[4].Name, stores[5].Name}
 	for i, homes := range [][]string{spared, doomed, spared} {
 		for _, home := range homes {
-			if r := c.regions()[i]; !r.has(home) {
-				from := slices.IndexFunc(r.Peers, func(p struct{ StoreName string }) bool { return !slices.Contains(homes, p.StoreName) })
-				c.run("region", "move", fmt.Sprint(r.ID), r.Peers[from].StoreName, home)
+			if r := c.Regions()[i]; !r.Has(home) {
+				from := slices.IndexFunc(r.Peers, func(p tc.Peer) bool { return !slices.Contains(homes, p.StoreName) })
+				c.Admin("region", "move", fmt.Sprint(r.ID), r.Peers[from].StoreName, home)
 			}
 		}
 	}
 	for _, n := range c.Nodes {
 		if slices.Contains(doomed, n.Name) {
-			must(t, n.Kill())
+			tc.Must(t, n.Kill())
 		}
 	}
 	stdout, stderr, status := c.braid("usage", "-o", "json")
-	got := parse[report](t, stdout)
+	got := tc.Parse[report](t, stdout)
 	maps.DeleteFunc(keys, func(key string, _ row) bool { return key[0] == 'a' })
 	if status != 1 || !strings.Contains(stderr, "incomplete") || got.Complete || got.Total != expected(keys, "", 1, 50).Total ||
 		len(got.Warnings) != 2 || !strings.HasPrefix(got.Warnings[0], `the sizes leave out ["a", "b"): `) || !strings.Contains(got.Warnings[1], doomed[0]) {
@@ -339,18 +272,18 @@ func TestWithOlderNodes(t *testing.T) {
 	for _, n := range c.Nodes[1:] {
 		n.Bin = *old
 	}
-	c.start().run("scheduler", "pause")
+	c.start().Admin("scheduler", "pause")
 	c.fill(rand.New(rand.NewPCG(*seed, 4)), 10)
 	keys := c.readAll(true)
-	for i, r := range c.regions() { // n1 gets all regions but the second
-		if other := c.Nodes[slices.IndexFunc(c.Nodes, func(n *proc.Node) bool { return !r.has(n.Name) })].Name; i == 1 && r.has("n1") {
-			c.run("region", "move", fmt.Sprint(r.ID), "n1", other)
-		} else if i != 1 && !r.has("n1") {
-			c.run("region", "move", fmt.Sprint(r.ID), r.Peers[0].StoreName, "n1")
+	for i, r := range c.Regions() { // n1 gets all regions but the second
+		if other := c.Nodes[slices.IndexFunc(c.Nodes, func(n *proc.Node) bool { return !r.Has(n.Name) })].Name; i == 1 && r.Has("n1") {
+			c.Admin("region", "move", fmt.Sprint(r.ID), "n1", other)
+		} else if i != 1 && !r.Has("n1") {
+			c.Admin("region", "move", fmt.Sprint(r.ID), r.Peers[0].StoreName, "n1")
 		}
 	}
 	stdout, _, status := c.braid("usage", "-o", "json")
-	got := parse[report](t, stdout)
+	got := tc.Parse[report](t, stdout)
 	maps.DeleteFunc(keys, func(key string, _ row) bool { return key[0] == 'a' })
 	if t.Log(got.Warnings); status != 1 || got.Total != expected(keys, "", 1, 50).Total || len(got.Warnings) != 2 ||
 		!strings.Contains(got.Warnings[0], "before 0.4") || !strings.HasSuffix(got.Warnings[1], "n2, n3, n4") {
@@ -364,9 +297,9 @@ func TestWithOlderNodes(t *testing.T) {
 func TestRatesAndDoctor(t *testing.T) {
 	c := newCluster(t, 3, "--quota-backend-bytes=4000000", "--unsafe-no-fsync").start()
 	for i := range 7 {
-		must(t, errorOf(c.client.Put(t.Context(), fmt.Sprint("/r/big\n/", i), strings.Repeat("v", 500_000))))
+		tc.Must(t, tc.ErrOf(c.client.Put(t.Context(), fmt.Sprint("/r/big\n/", i), strings.Repeat("v", 500_000))))
 	}
-	must(t, errorOf(c.client.Put(t.Context(), "/r/busy/k", "")))
+	tc.Must(t, tc.ErrOf(c.client.Put(t.Context(), "/r/busy/k", "")))
 	ctx, stop := context.WithCancel(t.Context())
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -377,14 +310,14 @@ func TestRatesAndDoctor(t *testing.T) {
 		}
 	})
 	other := "--endpoints=" + c.Nodes[2].Endpoint()
-	rows := parse[struct {
+	rows := tc.Parse[struct {
 		Children []struct{ ReadsPerSecond, WritesPerSecond float64 }
-	}](t, c.run("usage", "/r/", "-o", "json", other)).Children
+	}](t, c.Admin("usage", "/r/", "-o", "json", other)).Children
 	if len(rows) != 2 || rows[0].ReadsPerSecond != 0 || rows[1].ReadsPerSecond == 0 || rows[1].ReadsPerSecond > 110 || rows[1].WritesPerSecond != 0 {
 		t.Errorf("rates: %v", rows)
 	}
-	t.Logf("\n%s", c.run("usage", "--depth=2"))
-	eventually(t, func() error { // the first examination may end before the scan
+	t.Logf("\n%s", c.Admin("usage", "--depth=2"))
+	bounds.Eventually(t, "the doctor", func(context.Context) error { // the first examination may end before the scan
 		if stdout, _, _ := c.braid("doctor", other); !strings.Contains(stdout, `the largest prefix is "/r/big\n/", with 3.3 MiB live`) ||
 			!strings.Contains(stdout, `the busiest prefix is "/r/busy/"`) {
 			return fmt.Errorf("the doctor says:\n%s", stdout)
@@ -396,12 +329,7 @@ func TestRatesAndDoctor(t *testing.T) {
 func TestRefusals(t *testing.T) {
 	c := newCluster(t, 3, "--unsafe-no-fsync").start()
 	ctx := t.Context()
-	for _, user := range []string{"root", "tenant"} {
-		must(t, errorOf(c.client.UserAdd(ctx, user, "secret")))
-		must(t, errorOf(c.client.RoleAdd(ctx, user)))
-		must(t, errorOf(c.client.UserGrantRole(ctx, user, user)))
-	}
-	must(t, errorOf(c.client.RoleGrantPermission(ctx, "tenant", "/t/", "/t0", clientv3.PermissionType(clientv3.PermReadWrite))))
+	c.AddUser("tenant", "secret", tc.Span{Start: "/t/", End: "/t0"})
 	expect := func(line string, wantStatus int, want string) {
 		t.Helper()
 		if stdout, stderr, status := c.braid(strings.Fields("usage " + line)...); status != wantStatus || stdout != "" || !strings.Contains(stderr, want) {
@@ -414,17 +342,17 @@ func TestRefusals(t *testing.T) {
 	expect("--depth=deep", 2, "--depth")
 	expect("--top=10001", 2, "from 0 to 10000")
 
-	must(t, c.Nodes[1].Pause())
-	must(t, c.Nodes[2].Pause())
+	tc.Must(t, c.Nodes[1].Pause())
+	tc.Must(t, c.Nodes[2].Pause())
 	expect("--command-timeout=2s", 1, "needs a quorum")
-	must(t, c.Nodes[1].Resume())
-	must(t, c.Nodes[2].Resume())
+	tc.Must(t, c.Nodes[1].Resume())
+	tc.Must(t, c.Nodes[2].Resume())
 
-	eventually(t, func() error { return errorOf(c.client.Put(ctx, "k", "")) })
-	must(t, errorOf(c.client.AuthEnable(ctx)))
+	bounds.Eventually(t, "a write", func(context.Context) error { return tc.ErrOf(c.client.Put(ctx, "k", "")) })
+	c.EnableAuth("secret")
 	expect("/t/", 1, "pass --user")
 	expect("/t/ --user=tenant:secret", 1, "needs the root role")
-	if got := parse[report](t, c.run("usage", "--user=root:secret", "-o", "json")); got.Total.Keys != 1 {
+	if got := tc.Parse[report](t, c.Admin("usage", "--user=root:secret", "-o", "json")); got.Total.Keys != 1 {
 		t.Errorf("as root: %v", got)
 	}
 }
