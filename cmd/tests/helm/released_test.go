@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"braid/cmd/tests/etcdbin"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // releasedChart is the chart of a released commit.
@@ -17,13 +18,13 @@ type releasedChart struct {
 
 // releasedCharts returns them oldest first.
 func releasedCharts(t *testing.T) (charts []releasedChart) {
-	for _, r := range must(etcdbin.Releases()) {
+	for _, r := range tc.Value(etcdbin.Releases())(t) {
 		dir := t.TempDir()
-		if must(output(dir, "", "git", "-C", "../../..", "ls-tree", r.Commit, "cmd/dist/chart")) == "" {
+		if tc.Value(output(dir, "", "git", "-C", "../../..", "ls-tree", r.Commit, "cmd/dist/chart"))(t) == "" {
 			continue
 		}
-		archive := must(output(dir, "", "git", "-C", "../../..", "archive", r.Commit, "cmd/dist/chart", "docs/operations"))
-		must(output(dir, archive, "tar", "-xC", dir))
+		archive := tc.Value(output(dir, "", "git", "-C", "../../..", "archive", r.Commit, "cmd/dist/chart", "docs/operations"))(t)
+		tc.Value(output(dir, archive, "tar", "-xC", dir))(t)
 		charts = append(charts, releasedChart{r, filepath.Join(dir, "cmd/dist/chart")})
 	}
 	if len(charts) == 0 {
@@ -39,8 +40,8 @@ func TestReleasedValuesKeepWorking(t *testing.T) {
 	for _, old := range releasedCharts(t) {
 		// With --reuse-values, the installed chart's defaults replace this one's.
 		reused := filepath.Join(t.TempDir(), "braid")
-		must(output(t.TempDir(), "", "cp", "-RL", chart, reused))
-		check(os.WriteFile(filepath.Join(reused, "values.yaml"), must(os.ReadFile(filepath.Join(old.dir, "values.yaml"))), 0o600))
+		tc.Value(output(t.TempDir(), "", "cp", "-RL", chart, reused))(t)
+		tc.Must(t, os.WriteFile(filepath.Join(reused, "values.yaml"), tc.Value(os.ReadFile(filepath.Join(old.dir, "values.yaml")))(t), 0o600))
 		for _, values := range []string{
 			"", everything,
 			"replicas=1,zones.source=none,antiAffinity=preferred,autoCompactionRetention=24,podDisruptionBudget.maxUnavailable=3",

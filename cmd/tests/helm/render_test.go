@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"sigs.k8s.io/yaml"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 var chart = "../../dist/chart"
@@ -28,17 +30,6 @@ func need(t *testing.T, programs ...string) {
 		if _, err := exec.LookPath(name); err != nil {
 			t.Fatal(err)
 		}
-	}
-}
-
-func must[T any](v T, err error) T {
-	check(err)
-	return v
-}
-
-func check(err error) {
-	if err != nil {
-		panic(err)
 	}
 }
 
@@ -114,21 +105,21 @@ func TestMonitoringIsTheManuals(t *testing.T) {
 	need(t, "helm")
 	type rules struct{ Groups []map[string]any }
 	var want, got rules
-	check(yaml.Unmarshal(must(os.ReadFile("../../../docs/operations/prometheus-alerts.yaml")), &want))
+	tc.Must(t, yaml.Unmarshal(tc.Value(os.ReadFile("../../../docs/operations/prometheus-alerts.yaml"))(t), &want))
 	var dashboard string
-	for document := range strings.SplitSeq(must(render(t, everything, "--show-only=templates/monitoring.yaml")), "\n---\n") {
+	for document := range strings.SplitSeq(tc.Value(render(t, everything, "--show-only=templates/monitoring.yaml"))(t), "\n---\n") {
 		var object struct {
 			Spec rules
 			Data map[string]string
 		}
-		check(yaml.Unmarshal([]byte(document), &object))
+		tc.Must(t, yaml.Unmarshal([]byte(document), &object))
 		got.Groups = append(got.Groups, object.Spec.Groups...)
 		dashboard += object.Data["braid.json"]
 	}
 	if len(want.Groups) == 0 || !reflect.DeepEqual(got, want) {
 		t.Error("the PrometheusRule differs from the manual's rules")
 	}
-	if dashboard != string(must(os.ReadFile("../../../docs/operations/grafana-dashboard.json"))) {
+	if dashboard != string(tc.Value(os.ReadFile("../../../docs/operations/grafana-dashboard.json"))(t)) {
 		t.Error("the dashboard differs from the manual's")
 	}
 }

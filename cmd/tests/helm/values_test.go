@@ -10,18 +10,19 @@ import (
 	"sigs.k8s.io/yaml"
 
 	"braid/cmd/tests/etcdbin"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // objects returns rendered manifests as compact JSON with sorted keys, by KIND/NAME.
 func objects(manifests string) map[string]string {
 	all := map[string]string{}
 	for document := range strings.SplitSeq(manifests, "\n---\n") {
-		text := must(yaml.YAMLToJSONStrict([]byte(document)))
+		text := tc.Value(yaml.YAMLToJSONStrict([]byte(document)))(tc.Panic)
 		var object struct {
 			Kind     string
 			Metadata struct{ Name string }
 		}
-		check(json.Unmarshal(text, &object))
+		tc.Must(tc.Panic, json.Unmarshal(text, &object))
 		all[object.Kind+"/"+object.Metadata.Name] = string(text)
 	}
 	return all
@@ -88,7 +89,7 @@ func TestUnusedValuesAreReported(t *testing.T) {
 
 // nodeAccepts runs a member's flags through the checks that a pod makes before it reads the number of pods.
 func nodeAccepts(t *testing.T, flags ...string) (bool, string) {
-	cmd := exec.Command(must(etcdbin.Braid()), append([]string{"statefulset", "start", "--pod-dir=.", "--replicas-file=absent", "--", "--name=b-0",
+	cmd := exec.Command(tc.Value(etcdbin.Braid())(t), append([]string{"statefulset", "start", "--pod-dir=.", "--replicas-file=absent", "--", "--name=b-0",
 		"--listen-metrics-urls=http://127.0.0.1:0", "--advertise-client-urls=http://b-0.invalid:2379", "--initial-advertise-peer-urls=http://b-0.invalid:2380"}, flags...)...)
 	cmd.Dir = t.TempDir()
 	out, err := cmd.CombinedOutput()
@@ -178,7 +179,7 @@ func TestValuesReachTheirObjects(t *testing.T) {
 	if strings.Contains(all, "file://") || strings.Contains(all, "WARNING") {
 		t.Errorf("a link to a file or a warning remains:\n%s", all)
 	}
-	got = objects(must(render(t, "serviceAccount.create=false,serviceAccount.name=mine,zones.source=node")))
+	got = objects(tc.Value(render(t, "serviceAccount.create=false,serviceAccount.name=mine,zones.source=node"))(t))
 	if got["ServiceAccount/mine"] != "" || !strings.Contains(got["ClusterRoleBinding/default:store-braid:zone"], `"name":"mine"`) {
 		t.Errorf("an existing account gives %v", got)
 	}

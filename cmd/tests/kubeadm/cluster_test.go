@@ -3,6 +3,7 @@
 package kubeadm
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"os"
@@ -14,6 +15,7 @@ import (
 
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/kubenodes"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var enable = flag.Bool("enable", false, "run the tests, which need root and the output of make dist")
@@ -33,11 +35,11 @@ func boot(t *testing.T, name string) *cluster {
 	c := &cluster{t: t}
 	var err error
 	c.Cluster, err = kubenodes.Boot(t.Context(), name, 3)
-	c.check(err)
-	t.Cleanup(func() { c.check(c.Close()) })
+	tc.Must(c.t, err)
+	t.Cleanup(func() { tc.Must(c.t, c.Close()) })
 	c.step("programs", func() {
 		etcdctl, err := etcdbin.Etcdctl()
-		c.check(err)
+		tc.Must(c.t, err)
 		c.share(etcdctl, "etcdctl")
 		c.share(c.artifact("braid_*_"+runtime.GOARCH+".deb"), "braid.deb")
 		c.each("ln -s /shared/etcdctl /usr/local/bin; apt-get install -y /shared/braid.deb")
@@ -62,7 +64,7 @@ func (c *cluster) step(name string, run func()) {
 		}
 		return nil
 	})
-	c.check(err)
+	tc.Must(c.t, err)
 }
 
 // diagnose logs the state of the cluster if the step has failed. Any part of the cluster may be down.
@@ -82,13 +84,6 @@ func (c *cluster) diagnose() {
 	}
 }
 
-func (c *cluster) check(err error) {
-	c.t.Helper()
-	if err != nil {
-		c.t.Fatal(err)
-	}
-}
-
 // artifact returns the path of a file that make dist wrote.
 func (c *cluster) artifact(pattern string) string {
 	c.t.Helper()
@@ -102,8 +97,8 @@ func (c *cluster) artifact(pattern string) string {
 func (c *cluster) share(file, name string) {
 	c.t.Helper()
 	data, err := os.ReadFile(file)
-	c.check(err)
-	c.check(os.WriteFile(filepath.Join(c.Shared, name), data, 0o755))
+	tc.Must(c.t, err)
+	tc.Must(c.t, os.WriteFile(filepath.Join(c.Shared, name), data, 0o755))
 }
 
 // prelude gives scripts the node's name and address, and a client of the stacked store.
@@ -119,7 +114,7 @@ func (c *cluster) try(m *kubenodes.Machine, script string) (string, error) {
 func (c *cluster) run(m *kubenodes.Machine, script string) string {
 	c.t.Helper()
 	out, err := c.try(m, script)
-	c.check(err)
+	tc.Must(c.t, err)
 	return out
 }
 
@@ -133,18 +128,15 @@ func (c *cluster) each(script string) {
 // await repeats a script until it succeeds and prints want.
 func (c *cluster) await(m *kubenodes.Machine, script, want string) {
 	c.t.Helper()
-	logged := time.Now()
-	c.check(kubenodes.Await(c.t.Context(), func() error {
+	bounds := kubenodes.Bounds
+	bounds.Report = time.Minute
+	bounds.Eventually(c.t, "a script", func(context.Context) error {
 		got, err := c.try(m, script)
 		if err == nil && got != want {
 			err = fmt.Errorf("%s on %s printed %q, want %q", script, m.Name, got, want)
 		}
-		if err != nil && time.Since(logged) > time.Minute {
-			logged = time.Now()
-			c.t.Log("still waiting:", err)
-		}
 		return err
-	}))
+	})
 }
 
 func (c *cluster) awaitAPI(m *kubenodes.Machine) {
@@ -159,16 +151,16 @@ func (c *cluster) awaitMembers(names string) {
 }
 
 func (c *cluster) found(image string) {
-	c.step("init", func() { c.check(c.Init(c.t.Context(), image)) })
+	c.step("init", func() { tc.Must(c.t, c.Init(c.t.Context(), image)) })
 	for _, m := range c.Nodes[1:] {
-		c.step("join-"+m.Name, func() { c.check(m.Join(c.t.Context())) })
+		c.step("join-"+m.Name, func() { tc.Must(c.t, m.Join(c.t.Context())) })
 	}
 	c.step("deploy", func() {
 		c.awaitMembers("m1 m2 m3")
 		for _, m := range c.Nodes {
 			c.awaitAPI(m)
 		}
-		c.check(c.Apply(c.t.Context(), deployment))
+		tc.Must(c.t, c.Apply(c.t.Context(), deployment))
 		c.rollOut("first", 3)
 	})
 }
@@ -225,7 +217,7 @@ func (c *cluster) startPods(nodes []*kubenodes.Machine, names ...string) {
 func (c *cluster) block(page, text string) string {
 	c.t.Helper()
 	data, err := os.ReadFile(filepath.Join(root, "docs/operations", page))
-	c.check(err)
+	tc.Must(c.t, err)
 	var found []string
 	for i, part := range strings.Split(string(data), "```") {
 		if i%2 == 1 && strings.Contains(part, text) {

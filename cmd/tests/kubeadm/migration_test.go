@@ -11,6 +11,7 @@ import (
 
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/kubenodes"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestMigration runs the code blocks of the migration runbook, from stacked etcd to the package and back.
@@ -26,10 +27,10 @@ func TestMigration(t *testing.T) {
 	}
 	c.step("load", func() {
 		etcd, err := etcdbin.Etcd()
-		c.check(err)
-		c.check(c.LoadEtcd(c.t.Context(), etcd, image))
+		tc.Must(c.t, err)
+		tc.Must(c.t, c.LoadEtcd(c.t.Context(), etcd, image))
 		_, err = kubenodes.Output(exec.CommandContext(c.t.Context(), "go", "build", "-o", filepath.Join(c.Shared, "etcdutl"), "go.etcd.io/etcd/etcdutl/v3"))
-		c.check(err)
+		tc.Must(c.t, err)
 		c.run(m1, "ssh-keygen -q -t ed25519 -N '' -f /shared/id_ed25519")
 		c.each(`ln -s /shared/etcdutl /usr/local/bin; install -D -m 600 -t .ssh /shared/id_ed25519; cp /shared/id_ed25519.pub .ssh/authorized_keys
 			echo "10.0.0.* $(cat /etc/ssh/ssh_host_ed25519_key.pub)" > .ssh/known_hosts`)
@@ -38,12 +39,12 @@ func TestMigration(t *testing.T) {
 
 	c.step("proxy", func() {
 		for _, m := range c.Nodes {
-			c.check(m.WriteFile(c.t.Context(), "/etc/haproxy/haproxy.cfg", strings.Replace(block("frontend store"), "10.0.0.9:2379", "127.0.0.1:2378", 1)))
-			c.check(m.WriteFile(c.t.Context(), "/usr/local/sbin/switch-store", block("usage: switch-store")))
+			tc.Must(c.t, m.WriteFile(c.t.Context(), "/etc/haproxy/haproxy.cfg", strings.Replace(block("frontend store"), "10.0.0.9:2379", "127.0.0.1:2378", 1)))
+			tc.Must(c.t, m.WriteFile(c.t.Context(), "/usr/local/sbin/switch-store", block("usage: switch-store")))
 			c.run(m, block("chmod +x"))
 			pointAPIServer(m, "127.0.0.1:2378")
 		}
-		c.check(m1.WriteFile(c.t.Context(), "/root/stacked-section", c.replaceEtcdSection(block("external:"))))
+		tc.Must(c.t, m1.WriteFile(c.t.Context(), "/root/stacked-section", c.replaceEtcdSection(block("external:"))))
 		if n := c.run(m1, managedCertificates); n != "0" {
 			c.t.Errorf("kubeadm still manages %s of the store's certificates", n)
 		}
@@ -127,7 +128,7 @@ func (c *cluster) replaceEtcdSection(section string) (old string) {
 	if old = regexp.MustCompile(`(?m)^etcd:\n(  .*\n)+`).FindString(config); old == "" {
 		c.t.Fatalf("the configuration has no etcd section:\n%s", config)
 	}
-	c.check(m1.WriteFile(c.t.Context(), "/root/ClusterConfiguration", strings.Replace(config, old, section, 1)))
+	tc.Must(c.t, m1.WriteFile(c.t.Context(), "/root/ClusterConfiguration", strings.Replace(config, old, section, 1)))
 	c.run(m1, kubectl+"create configmap kubeadm-config --from-file ClusterConfiguration --dry-run=client -o yaml | "+kubectl+"replace -f -")
 	return old
 }

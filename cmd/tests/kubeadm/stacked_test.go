@@ -6,21 +6,25 @@ import (
 	"runtime"
 	"strings"
 	"testing"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestImage runs Braid's image where kubeadm would run etcd's.
 func TestImage(t *testing.T) {
 	c := boot(t, "image")
 	m1, m3 := c.Nodes[0], c.Nodes[2]
-	c.step("load", func() { c.check(c.Load(c.t.Context(), c.artifact("braid-*-linux-"+runtime.GOARCH+".etcd-image.tar"))) })
+	c.step("load", func() {
+		tc.Must(c.t, c.Load(c.t.Context(), c.artifact("braid-*-linux-"+runtime.GOARCH+".etcd-image.tar")))
+	})
 	c.found(c.run(m1, "ctr -n k8s.io images list -q | grep ^localhost/braid/etcd:"))
 
 	c.step("kill", func() {
 		// Only Braid answers this. The first node founded the groups, and has led the controllers.
 		c.t.Log(c.run(m1, "braid store list"))
-		c.check(m1.Kill(c.t.Context()))
+		tc.Must(c.t, m1.Kill(c.t.Context()))
 		c.rollOut("during", 5)
-		c.check(m1.Boot(c.t.Context()))
+		tc.Must(c.t, m1.Boot(c.t.Context()))
 		c.rollOut("after", 2)
 		c.awaitMembers("m1 m2 m3")
 		c.awaitAPI(m1)
@@ -63,7 +67,7 @@ func TestImage(t *testing.T) {
 
 	// kubeadm reset emptied the data directory while the member ran, and kubeadm join requires it to be empty.
 	c.step("rejoin", func() {
-		c.check(m3.Join(c.t.Context()))
+		tc.Must(c.t, m3.Join(c.t.Context()))
 		c.awaitMembers("m1 m2 m3")
 		c.awaitAPI(m3)
 	})
@@ -76,7 +80,7 @@ func restore(c *cluster) {
 	controlPlane := []string{"kube-apiserver", "kube-controller-manager", "kube-scheduler"}
 	generate, backup, _ := strings.Cut(strings.ReplaceAll(c.block(page, "--generate-key"), "http://", "https://"), "\n")
 	start := func(flags string) {
-		c.check(m1.WriteFile(c.t.Context(), "/root/backup.sh", "exec "+strings.TrimSpace(backup)+flags))
+		tc.Must(c.t, m1.WriteFile(c.t.Context(), "/root/backup.sh", "exec "+strings.TrimSpace(backup)+flags))
 		c.run(m1, "systemd-run --collect --unit backup --same-dir -E ETCDCTL_CACERT -E ETCDCTL_CERT -E ETCDCTL_KEY bash backup.sh")
 	}
 	list := c.block(page, "main --list")

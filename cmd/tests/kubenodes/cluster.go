@@ -30,6 +30,8 @@ import (
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 //go:embed *.sh
@@ -243,18 +245,5 @@ func Output(cmd *exec.Cmd) (string, error) {
 // Patience bounds every wait. It is long, because several control planes may share two cores.
 const Patience = 10 * time.Minute
 
-// Await polls until check succeeds, and returns its last error if it never does.
-func Await(ctx context.Context, check func() error) error {
-	deadline := time.Now().Add(Patience)
-	for pause := 100 * time.Millisecond; ; pause = min(2*pause, 3*time.Second) {
-		err := check()
-		if err == nil || time.Now().After(deadline) {
-			return err
-		}
-		select {
-		case <-ctx.Done():
-			return errors.Join(ctx.Err(), err)
-		case <-time.After(pause):
-		}
-	}
-}
+// Bounds poll less and less often, to leave the cores to the control planes.
+var Bounds = tc.Bounds{Timeout: Patience, Interval: 100 * time.Millisecond, IntervalMax: 3 * time.Second}

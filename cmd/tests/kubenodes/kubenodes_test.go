@@ -3,6 +3,7 @@
 package kubenodes
 
 import (
+	"context"
 	"flag"
 	"fmt"
 	"io"
@@ -11,16 +12,11 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 var enable = flag.Bool("enable", false, "run the tests, which need root and install Debian and Kubernetes in the cache")
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
-}
 
 func TestServiceAndDNS(t *testing.T) {
 	if !*enable {
@@ -28,10 +24,10 @@ func TestServiceAndDNS(t *testing.T) {
 	}
 	ctx := t.Context()
 	c, err := Start(ctx, "single", 1)
-	check(t, err)
-	defer func() { check(t, c.Close()) }()
-	check(t, os.WriteFile(c.Shared+"/index.html", []byte("served"), 0o644))
-	check(t, c.Apply(ctx, `
+	tc.Must(t, err)
+	defer func() { tc.Must(t, c.Close()) }()
+	tc.Must(t, os.WriteFile(c.Shared+"/index.html", []byte("served"), 0o644))
+	tc.Must(t, c.Apply(ctx, `
 apiVersion: v1
 kind: Pod
 metadata: {name: web, labels: {app: web}}
@@ -45,7 +41,7 @@ metadata: {name: web}
 spec: {clusterIP: 10.96.0.80, selector: {app: web}, ports: [{port: 80}]}
 `))
 	var page string
-	check(t, Await(ctx, func() (err error) {
+	tc.Must(t, Bounds.Retry(ctx, func(context.Context) (err error) {
 		page, err = c.Kubectl(ctx, "exec", "web", "--", "wget", "-qO-", "http://web.default.svc.cluster.local")
 		return err
 	}))
@@ -53,12 +49,12 @@ spec: {clusterIP: 10.96.0.80, selector: {app: web}, ports: [{port: 80}]}
 		t.Errorf("a pod read %q from the Service", page)
 	}
 	conn, err := c.Dial(ctx, "10.96.0.80:80")
-	check(t, err)
+	tc.Must(t, err)
 	defer conn.Close()
 	_, err = fmt.Fprint(conn, "GET / HTTP/1.0\r\n\r\n")
-	check(t, err)
+	tc.Must(t, err)
 	response, err := io.ReadAll(conn)
-	check(t, err)
+	tc.Must(t, err)
 	if !strings.HasSuffix(string(response), "served") {
 		t.Errorf("the hub read %q from the Service", response)
 	}
@@ -70,13 +66,13 @@ func TestKilledOwnerLeavesNothing(t *testing.T) {
 	}
 	if os.Getenv("KUBENODES_OWNER") != "" {
 		c, err := Boot(t.Context(), "killed", 0)
-		check(t, err)
+		tc.Must(t, err)
 		cgroups, err := os.ReadFile(c.dir + "/cgroups")
-		check(t, err)
+		tc.Must(t, err)
 		init, err := c.Hub.proc()
-		check(t, err)
+		tc.Must(t, err)
 		fmt.Printf("%s\n%s\n%s", c.dir, init, cgroups)
-		check(t, syscall.Kill(os.Getpid(), syscall.SIGKILL))
+		tc.Must(t, syscall.Kill(os.Getpid(), syscall.SIGKILL))
 	}
 	owner := exec.Command(os.Args[0], "-enable", "-test.run", t.Name())
 	owner.Env = append(os.Environ(), "KUBENODES_OWNER=1", "KUBENODES_KEEP=")
@@ -85,7 +81,7 @@ func TestKilledOwnerLeavesNothing(t *testing.T) {
 		t.Fatalf("the owner made no cluster: %v\n%s", err, out)
 	}
 	for path := range strings.Lines(string(out)) {
-		check(t, Await(t.Context(), func() error {
+		tc.Must(t, Bounds.Retry(t.Context(), func(context.Context) error {
 			if _, err := os.Stat(strings.TrimSpace(path)); !os.IsNotExist(err) {
 				return fmt.Errorf("%s remains (%v)", path, err)
 			}

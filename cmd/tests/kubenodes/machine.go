@@ -64,7 +64,7 @@ func (m *Machine) Boot(ctx context.Context) error {
 		_ = cmd.Wait() // a machine ends only by being killed or by failing to boot, which the log explains
 		cancel()
 	}()
-	err = Await(ctx, func() error {
+	err = Bounds.Retry(ctx, func(context.Context) error {
 		proc, err := m.proc()
 		if err != nil {
 			return err

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sys/unix"
 
 	"braid/cmd/tests/s3server"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // directory is the repository in the manual's example.
@@ -137,26 +138,26 @@ ETCD_KEY_FILE=/etc/braid/server.key`)
 func (h *host) forward(server string) string {
 	t := h.t
 	target, err := url.Parse(server)
-	check(t, err)
+	tc.Must(t, err)
 	foreign, err := os.Open("/proc/" + h.pid() + "/ns/net")
-	check(t, err)
+	tc.Must(t, err)
 	defer foreign.Close()
 
 	// The thread must return to its namespace instead of ending: its end would kill the processes that it has started.
 	runtime.LockOSThread()
 	own, err := os.Open("/proc/thread-self/ns/net")
-	check(t, err)
+	tc.Must(t, err)
 	defer own.Close()
-	check(t, unix.Setns(int(foreign.Fd()), unix.CLONE_NEWNET))
+	tc.Must(t, unix.Setns(int(foreign.Fd()), unix.CLONE_NEWNET))
 	listener, err := net.Listen("tcp", "127.0.0.1:0")
-	check(t, errors.Join(err, unix.Setns(int(own.Fd()), unix.CLONE_NEWNET)))
+	tc.Must(t, errors.Join(err, unix.Setns(int(own.Fd()), unix.CLONE_NEWNET)))
 	runtime.UnlockOSThread()
 
 	proxy := &http.Server{Handler: httputil.NewSingleHostReverseProxy(target)}
 	served := make(chan error)
 	go func() { served <- proxy.Serve(listener) }()
 	t.Cleanup(func() {
-		check(t, proxy.Close())
+		tc.Must(t, proxy.Close())
 		if err := <-served; !errors.Is(err, http.ErrServerClosed) {
 			t.Error(err)
 		}

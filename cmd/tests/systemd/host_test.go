@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // patience bounds a command or a wait.
@@ -45,16 +45,16 @@ func startHosts(t *testing.T, n int) (hosts []*host) {
 	}
 	t.Parallel()
 	base, err := debian()
-	check(t, err)
+	tc.Must(t, err)
 	holder := exec.Command("sleep", "infinity")
 	holder.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
-	check(t, holder.Start())
+	tc.Must(t, holder.Start())
 	t.Cleanup(func() { kill(t, holder) })
 	bridge := strconv.Itoa(holder.Process.Pid)
-	check(t, onMachine("nsenter", "--net", "--target", bridge, "ip", "link", "add", "br0", "up", "type", "bridge"))
+	tc.Must(t, onMachine("nsenter", "--net", "--target", bridge, "ip", "link", "add", "br0", "up", "type", "bridge"))
 	for i := 1; i <= n; i++ {
 		h := &host{t: t, name: fmt.Sprint("m", i), address: fmt.Sprint("10.0.0.", i), root: filepath.Join(t.TempDir(), "root"), bridge: bridge}
-		check(t, onMachine("cp", "-a", base, h.root))
+		tc.Must(t, onMachine("cp", "-a", base, h.root))
 		t.Cleanup(func() {
 			if t.Failed() && h.init != nil {
 				out, err := h.try("systemctl list-jobs; journalctl --lines 15 --unit 'braid*' | cut -c -400")
@@ -71,7 +71,7 @@ func startHosts(t *testing.T, n int) (hosts []*host) {
 func startHost(t *testing.T) *host { return startHosts(t, 1)[0] }
 
 func kill(t *testing.T, cmd *exec.Cmd) {
-	check(t, cmd.Process.Kill())
+	tc.Must(t, cmd.Process.Kill())
 	if _, killed := errors.AsType[*exec.ExitError](cmd.Wait()); !killed {
 		t.Errorf("%s had ended by itself", cmd)
 	}
@@ -85,7 +85,7 @@ func ownCgroup(t *testing.T) string {
 		t.Fatalf("failed to find a mounted cgroup2 file system: %v", err)
 	}
 	groups, err := os.ReadFile("/proc/self/cgroup")
-	check(t, err)
+	tc.Must(t, err)
 	_, own, _ := strings.Cut("\n"+string(groups), "\n0::")
 	return filepath.Join(strings.TrimSpace(string(mounts)), strings.TrimSpace(own))
 }
@@ -96,10 +96,10 @@ func (h *host) boot() {
 	t.Helper()
 	var err error
 	h.cgroup, err = os.MkdirTemp(ownCgroup(t), "braid-systemd-")
-	check(t, err)
-	check(t, os.Chmod(h.cgroup, 0o755))
+	tc.Must(t, err)
+	tc.Must(t, os.Chmod(h.cgroup, 0o755))
 	cgroup, err := os.Open(h.cgroup)
-	check(t, err)
+	tc.Must(t, err)
 	defer cgroup.Close()
 
 	cmd := exec.Command("./boot", h.root, h.name, h.address)
@@ -113,23 +113,23 @@ func (h *host) boot() {
 	}
 	cmd.Stderr = os.Stderr
 	plugged, err := cmd.StdinPipe()
-	check(t, err)
-	check(t, cmd.Start())
+	tc.Must(t, err)
+	tc.Must(t, cmd.Start())
 	h.init = cmd
 	h.boots++
 	port := fmt.Sprint(h.name, "-", h.boots) // the kernel removes the last boot's port in the background
-	check(t, onMachine("nsenter", "--net", "--target", h.bridge,
+	tc.Must(t, onMachine("nsenter", "--net", "--target", h.bridge,
 		"ip", "link", "add", port, "up", "master", "br0", "type", "veth", "peer", "name", "eth0", "address", fmt.Sprintf("02:00:00:00:00:%02x", h.name[1]), "netns", h.pid()))
 	_, err = io.WriteString(plugged, "\n")
-	check(t, err)
+	tc.Must(t, err)
 	// Until then, a command would see the machine's files.
-	h.poll("systemd runs", func() error {
+	tc.Must(h.t, bounds.Retry(interrupted, func(context.Context) error {
 		name, err := os.ReadFile("/proc/" + h.pid() + "/comm")
 		if err == nil && string(name) != "systemd\n" {
 			return fmt.Errorf("process 1 is %s", name)
 		}
 		return err
-	})
+	}))
 	h.await("systemctl is-active multi-user.target")
 }
 
@@ -147,7 +147,7 @@ func (h *host) kill() {
 func (h *host) shutDown() {
 	h.t.Helper()
 	const poweroff = syscall.Signal(34 + 4) // SIGRTMIN+4
-	check(h.t, h.init.Process.Signal(poweroff))
+	tc.Must(h.t, h.init.Process.Signal(poweroff))
 	process := h.init.Process
 	watchdog := time.AfterFunc(patience, func() { _ = process.Kill() }) // fails only if systemd has exited
 	// The kernel reports the power-off of a container as a signal, so the status says nothing.
@@ -163,14 +163,14 @@ func (h *host) removeCgroup() {
 		return
 	}
 	var dirs []string
-	check(h.t, filepath.WalkDir(h.cgroup, func(path string, d fs.DirEntry, err error) error {
+	tc.Must(h.t, filepath.WalkDir(h.cgroup, func(path string, d fs.DirEntry, err error) error {
 		if err == nil && d.IsDir() {
 			dirs = append(dirs, path)
 		}
 		return err
 	}))
 	for _, dir := range slices.Backward(dirs) {
-		check(h.t, os.Remove(dir))
+		tc.Must(h.t, os.Remove(dir))
 	}
 	h.cgroup = ""
 }
@@ -193,7 +193,7 @@ func (h *host) try(script string) (string, error) {
 func (h *host) run(script string) string {
 	h.t.Helper()
 	out, err := h.try(script)
-	check(h.t, err)
+	tc.Must(h.t, err)
 	return out
 }
 
@@ -212,20 +212,13 @@ func (h *host) wantRefusal(script, message string) {
 	}
 }
 
-func (h *host) poll(what string, try func() error) {
-	h.t.Helper()
-	ctx, cancel := context.WithTimeout(interrupted, patience)
-	defer cancel()
-	var last error
-	if err := proc.Poll(ctx, 300*time.Millisecond, func() (bool, error) { last = try(); return last == nil, nil }); err != nil {
-		h.t.Fatalf("waiting until %s: %v", what, errors.Join(err, last))
-	}
-}
+// bounds are for waits that use interrupted in place of the test's context.
+var bounds = tc.Bounds{Timeout: patience, Interval: 300 * time.Millisecond}
 
 // await repeats a script until it succeeds.
 func (h *host) await(script string) {
 	h.t.Helper()
-	h.poll("a command succeeds", func() error { _, err := h.try(script); return err })
+	tc.Must(h.t, bounds.Retry(interrupted, func(context.Context) error { _, err := h.try(script); return err }))
 }
 
 // awaitLog waits for a text in a unit's journal.
@@ -254,9 +247,9 @@ func (h *host) add(path, text string) {
 func (h *host) upload(find func() (string, error)) {
 	h.t.Helper()
 	path, err := find()
-	check(h.t, err)
+	tc.Must(h.t, err)
 	h.run("rm -f ./*.deb")
-	check(h.t, onMachine("cp", path, filepath.Join(h.root, "root")))
+	tc.Must(h.t, onMachine("cp", path, filepath.Join(h.root, "root")))
 }
 
 func (h *host) install(find func() (string, error)) {

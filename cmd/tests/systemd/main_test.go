@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"braid/cmd/tests/etcdbin"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const repo = "../../.."
@@ -30,13 +31,6 @@ func TestMain(m *testing.M) {
 	interrupted, stop = signal.NotifyContext(context.Background(), syscall.SIGINT, syscall.SIGTERM, syscall.SIGHUP)
 	defer stop()
 	m.Run()
-}
-
-func check(t *testing.T, err error) {
-	t.Helper()
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // onMachine runs a command outside the containers.
@@ -99,7 +93,7 @@ var releasedPackage = sync.OnceValues(func() (string, error) {
 func manual(t *testing.T, text string) string {
 	t.Helper()
 	page, err := os.ReadFile(repo + "/docs/operations/install.md")
-	check(t, err)
+	tc.Must(t, err)
 	var found []string
 	for i, part := range strings.Split(string(page), "```") {
 		if _, block, _ := strings.Cut(part, "\n"); i%2 == 1 && strings.Contains(block, text) {

@@ -98,15 +98,15 @@ func TestJournalIsLost(t *testing.T) {
 func TestBadConfiguration(t *testing.T) {
 	h := startNode(t)
 	h.run("etcdctl put a 1; cp -p /etc/default/braid good")
-	for _, tc := range []struct{ setting, message string }{
+	for _, tt := range []struct{ setting, message string }{
 		{"ETCD_HEARTBEAT_INTERVAL=soon", "ETCD_HEARTBEAT_INTERVAL"},
 		{"ETCD_LISTEN_PEER_URLS=http://10.0.0.9:2380", "cannot assign requested address"},
 		{"ETCD_DATA_DIR=/srv/braid", "/srv/braid: permission denied"},
 		{"ETCD_CONFIG_FILE=/etc/braid/missing.yaml", "missing.yaml: no such file"},
 	} {
-		h.add("/etc/default/braid", tc.setting)
+		h.add("/etc/default/braid", tt.setting)
 		h.run("systemctl reset-failed braid; systemctl restart braid")
-		h.awaitLog("braid", tc.message)
+		h.awaitLog("braid", tt.message)
 		h.await("systemctl show --value --property SubState braid | grep -x auto-restart")
 		h.run("cp -p good /etc/default/braid")
 		h.awaitReady()

@@ -18,14 +18,15 @@ import (
 
 	"braid/cmd/tests/kubenodes"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const password = "a: b"
 
 func (r *release) tlsConfig(name string) *tls.Config {
 	roots := x509.NewCertPool()
-	roots.AppendCertsFromPEM(must(os.ReadFile(r.dir + "/ca.crt")))
-	return &tls.Config{ServerName: "braid", RootCAs: roots, Certificates: []tls.Certificate{must(tls.LoadX509KeyPair(r.dir+"/"+name+".crt", r.dir+"/"+name+".key"))}}
+	roots.AppendCertsFromPEM(tc.Value(os.ReadFile(r.dir + "/ca.crt"))(r.t))
+	return &tls.Config{ServerName: "braid", RootCAs: roots, Certificates: []tls.Certificate{tc.Value(tls.LoadX509KeyPair(r.dir+"/"+name+".crt", r.dir+"/"+name+".key"))(r.t)}}
 }
 
 // dial connects to the Service, with TLS as root. Calls wait until it has endpoints.
@@ -35,9 +36,9 @@ func (r *release) dial() *grpc.ClientConn {
 		creds = credentials.NewTLS(r.tlsConfig("root"))
 	}
 	address := r.kubectl("get", "service", "braid", "-ojsonpath={.spec.clusterIP}:{.spec.ports[0].port}")
-	conn := must(grpc.NewClient("passthrough:///"+address, grpc.WithContextDialer(kube.Dial), grpc.WithTransportCredentials(creds),
-		grpc.WithDefaultCallOptions(grpc.WaitForReady(true))))
-	r.t.Cleanup(func() { check(conn.Close()) })
+	conn := tc.Value(grpc.NewClient("passthrough:///"+address, grpc.WithContextDialer(kube.Dial), grpc.WithTransportCredentials(creds),
+		grpc.WithDefaultCallOptions(grpc.WaitForReady(true))))(r.t)
+	r.t.Cleanup(func() { tc.Must(r.t, conn.Close()) })
 	return conn
 }
 
@@ -52,24 +53,24 @@ func (r *release) enableAuth() {
 	r.t.Helper()
 	auth := pb.NewAuthClient(r.dial())
 	_, err := auth.UserAdd(r.ctx(), &pb.AuthUserAddRequest{Name: "root", Password: password})
-	r.check(err)
+	tc.Must(r.t, err)
 	_, err = auth.UserGrantRole(r.ctx(), &pb.AuthUserGrantRoleRequest{User: "root", Role: "root"})
-	r.check(err)
+	tc.Must(r.t, err)
 	_, err = auth.AuthEnable(r.ctx(), &pb.AuthEnableRequest{})
-	r.check(err)
+	tc.Must(r.t, err)
 }
 
 func (r *release) put(key string) (revision int64) {
 	r.t.Helper()
 	resp, err := pb.NewKVClient(r.dial()).Put(r.ctx(), &pb.PutRequest{Key: []byte(key)})
-	r.check(err)
+	tc.Must(r.t, err)
 	return resp.Header.Revision
 }
 
 func (r *release) checkKeys(keys ...string) {
 	r.t.Helper()
 	resp, err := pb.NewKVClient(r.dial()).Range(r.ctx(), &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")})
-	r.check(err)
+	tc.Must(r.t, err)
 	stored := map[string]bool{}
 	for _, kv := range resp.Kvs {
 		stored[string(kv.Key)] = true

@@ -4,6 +4,7 @@ package cluster
 
 import (
 	"bytes"
+	"context"
 	"crypto/tls"
 	"encoding/json"
 	"errors"
@@ -11,6 +12,9 @@ import (
 	"maps"
 	"strings"
 	"testing"
+
+	"braid/cmd/tests/kubenodes"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const secure = "--set=tls.client.enabled=true,tls.client.secretName=tls,tls.peer.enabled=true,tls.peer.secretName=tls,auth.passwordSecret=root"
@@ -37,7 +41,7 @@ func TestLifecycle(t *testing.T) {
 	r.upgrade("replicas=5")
 	five := r.settle(5)
 	// Without a copy on a pod that leaves, the scale-down would have nothing to move.
-	r.await("a drain", func() error { _, err := r.exec("braid-0", "store", "drain", "braid-1"); return err })
+	kubenodes.Bounds.Eventually(r.t, "a drain", func(context.Context) error { _, err := r.exec("braid-0", "store", "drain", "braid-1"); return err })
 	r.ok(r.exec("braid-0", "store", "drain", "braid-1", "--undo"))
 	r.upgrade("replicas=3")
 	if got := r.settle(3); !maps.Equal(got, three) {
@@ -54,7 +58,7 @@ func TestLifecycle(t *testing.T) {
 	r.step("renewed certificates")
 	config := r.tlsConfig("tls")
 	for address := range strings.FieldsSeq(r.members("{.status.podIP}:2379 {.status.podIP}:2380")) {
-		r.await("the new certificate on "+address, func() error {
+		kubenodes.Bounds.Eventually(r.t, "the new certificate on "+address, func(context.Context) error {
 			raw, err := kube.Dial(t.Context(), address)
 			if err != nil {
 				return err
@@ -87,7 +91,7 @@ func TestLifecycle(t *testing.T) {
 
 func (r *release) awaitHealth() {
 	r.t.Helper()
-	r.await("a healthy cluster", func() error { _, err := r.exec("braid-0", "doctor"); return err })
+	kubenodes.Bounds.Eventually(r.t, "a healthy cluster", func(context.Context) error { _, err := r.exec("braid-0", "doctor"); return err })
 }
 
 func TestUpgradeFromRelease(t *testing.T) {
@@ -180,13 +184,13 @@ func TestBackupAndStandby(t *testing.T) {
 	standby.helm("install", "braid", current.chart, standby.values(current), "--set=auth.passwordSecret=root,standby.caSecret=tls,standby.certSecret=tls",
 		"--set=standby.endpoints={https://braid-0.braid-peers."+r.namespace+".svc:2379}")
 	revision := r.put("k2")
-	r.await("the backup", func() error {
+	kubenodes.Bounds.Eventually(r.t, "the backup", func(context.Context) error {
 		out, err := r.exec("deployment/braid-backup", "backup", "/backup/repository", "--verify", "-o", "json")
 		if err != nil {
 			return err
 		}
 		var points struct{ Ranges []struct{ ToRevision int64 } }
-		r.check(json.Unmarshal([]byte(out), &points))
+		tc.Must(r.t, json.Unmarshal([]byte(out), &points))
 		if len(points.Ranges) == 0 || points.Ranges[len(points.Ranges)-1].ToRevision < revision {
 			return fmt.Errorf("revision %d is not in %s", revision, out)
 		}
@@ -199,7 +203,7 @@ func TestBackupAndStandby(t *testing.T) {
 		Promoted bool
 		Keys     int
 	}
-	r.check(json.Unmarshal([]byte(standby.ok(standby.exec("braid-0", "standby", "promote", "--yes", "-o", "json"))), &promotion))
+	tc.Must(r.t, json.Unmarshal([]byte(standby.ok(standby.exec("braid-0", "standby", "promote", "--yes", "-o", "json"))), &promotion))
 	if !promotion.Promoted || promotion.Keys != 2 {
 		t.Errorf("the promotion returned %+v", promotion)
 	}

@@ -16,6 +16,7 @@ import (
 
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/kubenodes"
+	tc "braid/cmd/tests/testcluster"
 )
 
 var (
@@ -35,47 +36,36 @@ var (
 // zones has an entry for each node.
 var zones = map[string]string{"m1": "north", "m2": "east", "m3": "south"}
 
-func must[T any](v T, err error) T {
-	check(err)
-	return v
-}
-
-func check(err error) {
-	if err != nil {
-		panic(err)
-	}
-}
-
 func TestMain(m *testing.M) {
 	if flag.Parse(); !*enable {
 		log.Print("skipped; needs -enable")
 		return
 	}
 	ctx := context.Background()
-	kube = must(kubenodes.Start(ctx, "helm", len(zones)))
-	defer func() { check(kube.Close()) }()
+	kube = tc.Value(kubenodes.Start(ctx, "helm", len(zones)))(tc.Panic)
+	defer func() { tc.Must(tc.Panic, kube.Close()) }()
 	source := filepath.Join(kube.Shared, "released")
 	previous.chart = filepath.Join(source, "cmd/dist/chart")
-	check(kube.Once("released-source", func() error {
-		releases := must(etcdbin.Releases())
+	tc.Must(tc.Panic, kube.Once("released-source", func() error {
+		releases := tc.Value(etcdbin.Releases())(tc.Panic)
 		_, err := kubenodes.Output(exec.Command("bash", "-eo", "pipefail", "-c", `mkdir -p "$0"; git -C "$1" archive "$2" | tar -xC "$0"`,
-			source, must(kubenodes.Repository(ctx)), releases[len(releases)-1].Commit))
+			source, tc.Value(kubenodes.Repository(ctx))(tc.Panic), releases[len(releases)-1].Commit))
 		return err
 	}))
-	check(kube.Once("released-image", func() error {
+	tc.Must(tc.Panic, kube.Once("released-image", func() error {
 		binary := filepath.Join(source, "braid")
 		build := exec.Command("go", "build", "-C", source, "-trimpath", "-pgo=off", "-buildvcs=false", "-o", binary, "./cmd/braid")
 		build.Env = append(os.Environ(), "CGO_ENABLED=0")
-		must(kubenodes.Output(build))
+		tc.Value(kubenodes.Output(build))(tc.Panic)
 		return kube.LoadBraid(ctx, binary, "braid:"+previous.tag)
 	}))
 	// A kept cluster gets a new image when the source changes.
 	binary := filepath.Join(kube.Shared, "braid")
-	check(kubenodes.BuildBraid(ctx, binary))
-	current.tag = fmt.Sprintf("build-%.6x", sha256.Sum256(must(os.ReadFile(binary))))
-	check(kube.Once(current.tag, func() error { return kube.LoadBraid(ctx, binary, "braid:"+current.tag) }))
+	tc.Must(tc.Panic, kubenodes.BuildBraid(ctx, binary))
+	current.tag = fmt.Sprintf("build-%.6x", sha256.Sum256(tc.Value(os.ReadFile(binary))(tc.Panic)))
+	tc.Must(tc.Panic, kube.Once(current.tag, func() error { return kube.LoadBraid(ctx, binary, "braid:"+current.tag) }))
 	for node, zone := range zones {
-		must(kube.Kubectl(ctx, "label", "--overwrite", "node", node, "topology.kubernetes.io/zone="+zone))
+		tc.Value(kube.Kubectl(ctx, "label", "--overwrite", "node", node, "topology.kubernetes.io/zone="+zone))(tc.Panic)
 	}
 	if *released {
 		current = previous

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"braid/cmd/tests/kubenodes"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // release is the chart under the name braid, in a namespace of its own.
@@ -33,7 +34,7 @@ const timeout = "--timeout=10m"
 func newRelease(t *testing.T) *release {
 	r := &release{t: t, namespace: "test-" + strings.ToLower(rand.Text()[:6])}
 	r.dir = filepath.Join(kube.Shared, r.namespace)
-	check(os.Mkdir(r.dir, 0o755))
+	tc.Must(t, os.Mkdir(r.dir, 0o755))
 	r.apply(fmt.Sprintf(`{apiVersion: v1, kind: Namespace, metadata: {name: %s, labels: {pod-security.kubernetes.io/enforce: restricted}}}`, r.namespace))
 	t.Log("namespace", r.namespace)
 	t.Cleanup(func() {
@@ -78,24 +79,10 @@ func (r *release) step(what ...any) {
 	r.t.Log(append([]any{time.Now().UTC().Format(time.TimeOnly)}, what...)...)
 }
 
-func (r *release) check(err error) {
-	r.t.Helper()
-	if err != nil {
-		r.t.Fatal(err)
-	}
-}
-
 func (r *release) ok(out string, err error) string {
 	r.t.Helper()
-	r.check(err)
+	tc.Must(r.t, err)
 	return out
-}
-
-func (r *release) await(what string, try func() error) {
-	r.t.Helper()
-	if err := kubenodes.Await(r.t.Context(), try); err != nil {
-		r.t.Fatalf("waiting for %s: %v", what, err)
-	}
 }
 
 func (r *release) try(program string, args ...string) (string, error) {
@@ -139,7 +126,7 @@ func (r *release) provision(n int) {
 	for range n {
 		r.volumes++
 		name := fmt.Sprint(r.namespace, "-", r.volumes)
-		check(os.Mkdir(filepath.Join(r.dir, name), 0o700))
+		tc.Must(r.t, os.Mkdir(filepath.Join(r.dir, name), 0o700))
 		manifest += fmt.Sprintf(`{apiVersion: v1, kind: PersistentVolume, metadata: {name: %s}, spec: {storageClassName: %s, local: {path: %s/%[2]s/%[1]s},
   capacity: {storage: 20Gi}, accessModes: [ReadWriteOnce],
   nodeAffinity: {required: {nodeSelectorTerms: [{matchExpressions: [{key: kubernetes.io/hostname, operator: Exists}]}]}}}}
@@ -188,7 +175,7 @@ func (r *release) exec(pod string, args ...string) (string, error) {
 func (r *release) settle(n int) (ids map[string]uint64) {
 	r.t.Helper()
 	r.kubectl("rollout", "status", "statefulset/braid", timeout)
-	r.await(fmt.Sprint(n, " voters"), func() error {
+	kubenodes.Bounds.Eventually(r.t, fmt.Sprint(n, " voters"), func(context.Context) error {
 		out, err := r.exec("braid-0", "store", "list", "-o", "json")
 		if err != nil {
 			return err
@@ -200,7 +187,7 @@ func (r *release) settle(n int) (ids map[string]uint64) {
 				Alive       bool
 			}
 		}
-		r.check(json.Unmarshal([]byte(out), &list))
+		tc.Must(r.t, json.Unmarshal([]byte(out), &list))
 		ids = map[string]uint64{}
 		for _, s := range list.Stores {
 			if s.State == "voter" && s.Alive {
@@ -243,7 +230,7 @@ func (r *release) loseVolumes(pods ...string) {
 // awaitOutput repeats a kubectl command until it prints text.
 func (r *release) awaitOutput(text string, args ...string) {
 	r.t.Helper()
-	r.await(text, func() error {
+	kubenodes.Bounds.Eventually(r.t, text, func(context.Context) error {
 		out, err := r.try("kubectl", args...)
 		if err == nil && !strings.Contains(out, text) {
 			err = fmt.Errorf("kubectl %s printed %s", args, out)
@@ -263,7 +250,7 @@ func (r *release) awaitZones(ids map[string]uint64) {
 	if len(used) != len(zones) {
 		r.t.Errorf("the members are in the zones %v", want)
 	}
-	r.await("zones", func() error {
+	kubenodes.Bounds.Eventually(r.t, "zones", func(context.Context) error {
 		out, err := r.exec("braid-0", "scheduler", "status", "-o", "json")
 		if err != nil {
 			return err
@@ -274,7 +261,7 @@ func (r *release) awaitZones(ids map[string]uint64) {
 				Zone string
 			}
 		}
-		r.check(json.Unmarshal([]byte(out), &status))
+		tc.Must(r.t, json.Unmarshal([]byte(out), &status))
 		got := map[uint64]string{}
 		for _, s := range status.Stores {
 			got[s.ID] = s.Zone
@@ -303,8 +290,8 @@ func (r *release) rollOut(values string) (notes string) {
 	defer cancel()
 	watch := kube.Command(ctx, "kubectl", "get", "pods", "-n", r.namespace, memberPods, "--watch",
 		`-ojsonpath={.metadata.uid},{.metadata.deletionTimestamp},{.status.conditions[?(@.type=="Ready")].status}{"\n"}`)
-	events := bufio.NewScanner(must(watch.StdoutPipe()))
-	r.check(watch.Start())
+	events := bufio.NewScanner(tc.Value(watch.StdoutPipe())(r.t))
+	tc.Must(r.t, watch.Start())
 	defer func() { cancel(); _ = watch.Wait() }() // it ends only by being killed
 	serving, deleted := map[string]bool{}, 0
 	next := func() {

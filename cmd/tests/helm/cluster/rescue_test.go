@@ -3,6 +3,7 @@
 package cluster
 
 import (
+	"context"
 	"fmt"
 	"maps"
 	"os"
@@ -10,6 +11,9 @@ import (
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"braid/cmd/tests/kubenodes"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // scale returns when the pods that it deletes are gone.
@@ -24,7 +28,7 @@ func (r *release) scale(from, to int) {
 // rescue runs the manual's one-off pod, with the given pairs of texts replaced.
 func (r *release) rescue(oldNew ...string) {
 	r.t.Helper()
-	_, manifest, _ := strings.Cut(string(must(os.ReadFile("../../../../docs/operations/helm.md"))), "```yaml\napiVersion")
+	_, manifest, _ := strings.Cut(string(tc.Value(os.ReadFile("../../../../docs/operations/helm.md"))(r.t)), "```yaml\napiVersion")
 	manifest, _, _ = strings.Cut(manifest, "```")
 	r.apply("apiVersion" + strings.NewReplacer(append(oldNew, "registry.example.com/braid:0.4", "braid:"+current.tag)...).Replace(manifest))
 	const state = "-ojsonpath={.status.containerStatuses[0].state}"
@@ -46,7 +50,7 @@ func TestRecoveryAndRestore(t *testing.T) {
 	r.step("a member is removed while it is down")
 	r.scale(3, 2)
 	members := pb.NewClusterClient(r.dial())
-	r.await("the removal", func() error {
+	kubenodes.Bounds.Eventually(r.t, "the removal", func(context.Context) error {
 		_, err := members.MemberRemove(r.ctx(), &pb.MemberRemoveRequest{ID: first["braid-2"]})
 		if err != nil && strings.Contains(err.Error(), "member not found") {
 			return nil // an earlier attempt timed out
@@ -90,11 +94,11 @@ func TestDisruptionsAndLostQuorum(t *testing.T) {
 	r.step("evictions")
 	evict := func(name string) error {
 		body := r.dir + "/eviction.json"
-		check(os.WriteFile(body, fmt.Appendf(nil, `{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": %q}}`, name), 0o600))
+		tc.Must(t, os.WriteFile(body, fmt.Appendf(nil, `{"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": %q}}`, name), 0o600))
 		_, err := r.try("kubectl", "create", "-f", body, "--raw", "/api/v1/namespaces/"+r.namespace+"/pods/"+name+"/eviction")
 		return err
 	}
-	r.await("an eviction", func() error { return evict("braid-1") })
+	kubenodes.Bounds.Eventually(r.t, "an eviction", func(context.Context) error { return evict("braid-1") })
 	if err := evict("braid-2"); err == nil || !strings.Contains(err.Error(), "disruption budget") {
 		t.Errorf("a second eviction returned %v", err)
 	}
