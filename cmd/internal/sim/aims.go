@@ -34,6 +34,7 @@ type aim struct {
 	ops, reads int // of 1,000 steps
 	locals     int // one in so many steps has a serializable read
 	txns       int // of 1,000 steps
+	routed     int // of 1,000 steps have another request through a router; see startRouted
 	burst      int // clients that come at once, at most
 	hot        int // of 100 requests, for two keys
 	tick       int // one in so many steps is a tick of a store
@@ -97,7 +98,7 @@ type aim struct {
 var plain = aim{
 	stores: []int{3}, replicas: []int{3},
 	crash: 20, partition: 20, transfer: 40, stopClock: 10, fence: 15, compact: 15, restart: 25, live: 5, writes: 50,
-	ops: 220, reads: 60, locals: 12, txns: 40, burst: 3, hot: 20, tick: 4, logFlush: 400, flush: 30, reconcile: 3,
+	ops: 220, reads: 60, locals: 12, txns: 40, routed: 30, burst: 3, hot: 20, tick: 4, logFlush: 400, flush: 30, reconcile: 3,
 	loss: 80, late: 25, hole: 40, installs: 12, pd: 25, wait: 3, checkpoint: 40, watches: 40, leases: 30, anew: 5, leave: 15, window: 16 << 10,
 }
 
@@ -113,13 +114,13 @@ func elastic(f func(*aim)) aim {
 		a.control, a.members, a.moves, a.low, a.peaks = true, 30, 20, 2, []int{4, 5, 6, 7}
 		a.stores, a.replicas = []int{2, 3, 4, 5, 6, 7}, []int{3, 3, 5}
 		a.ops, a.txns, a.watches, a.restart, a.transfer = 80, 20, 30, 40, 20
-		a.stalls = 15
+		a.stalls, a.routed = 15, 20
 		f(a)
 	})
 }
 
 // aimNames are the aims in the order in which seeds use them.
-var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"}, aheadAims, earlyAims, recoveryAims, []string{"leaseoutage"}, overloadAims)
+var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"}, aheadAims, earlyAims, recoveryAims, []string{"leaseoutage", "unknown"}, overloadAims)
 
 // memberAims change members and move replicas.
 var memberAims = []string{"convert", "convertcrash", "convertsnap", "members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers", "replicas"}
@@ -389,6 +390,10 @@ var aims = map[string]aim{
 	"overloadwide":   overloaded(1, 6, 9),
 	"overloadthree":  overloaded(1, 3),
 	"overloadquorum": overloaded(7, 7),
+	// Routed requests whose responses are lost, or whose leaders change, so that their outcome is unknown.
+	"unknown": vary(func(a *aim) {
+		a.routed, a.ops, a.stores, a.loss, a.transfer, a.crash = 300, 30, []int{3, 5}, 20, 100, 40
+	}),
 	// Many requests for few keys: pipelined entries, compares that wait (E4).
 	"hot": vary(func(a *aim) { a.ops, a.burst, a.hot, a.logFlush = 400, 6, 85, 250 }),
 }

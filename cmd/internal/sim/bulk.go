@@ -3,11 +3,11 @@ package sim
 import (
 	"slices"
 
-	"braid/mvcc"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"braid/pd/pdpb"
 	"braid/region"
 	"braid/region/host"
-	"braid/region/regionpb"
 )
 
 // With aim.bulk two keys make a large operation, and a sweep writes one key per batch.
@@ -56,34 +56,24 @@ func (g *group) interruptSweep() {
 	}
 }
 
-// clearingEffects are those of a transaction that puts its first key, keeping any value, and deletes the others with
-// one effect for each run of adjacent keys.
-func (t *crossTxn) clearingEffects(part int) (fx []regionpb.Effect, subs []int64) {
-	if part == 0 {
-		old := t.got[t.keys[0]]
-		f := regionpb.Effect{Key: key(t.keys[0]), Value: t.value, Version: old.version + 1, Detach: old.lease}
-		if old.version > 0 {
-			f.Value, f.KeepValue, f.CreateKind, f.Create = nil, true, regionpb.CreateKnown, mvcc.Revision(old.create)
+// clearingTxn puts the first two of some whole blocks' keys, and deletes the others with a range for each run of
+// adjacent keys. The first key keeps its value if it has one.
+func (c *checker) clearingTxn(o *op, keys []int) *pb.TxnRequest {
+	o.keeps = key(keys[0])
+	ops := []*pb.RequestOp{blindPut(keys[1], o.value)}
+	var run *pb.DeleteRangeRequest
+	for i := 2; i < len(keys); i++ {
+		if run == nil || keys[i] != keys[i-1]+1 {
+			run = &pb.DeleteRangeRequest{Key: key(keys[i]), PrevKv: c.w.chance(4)}
+			ops = append(ops, &pb.RequestOp{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: run}})
 		}
-		fx, subs = append(fx, f), append(subs, 0)
+		run.RangeEnd = key(keys[i] + 1)
 	}
-	var run *regionpb.DeleteRange
-	for i, sub := 1, int64(1); i < len(t.keys); i++ {
-		k := t.keys[i]
-		if k != t.keys[i-1]+1 {
-			run = nil
-		}
-		if t.got[k].version == 0 {
-			continue
-		}
-		if slices.Contains(t.parts[part].keys, i) {
-			if run == nil {
-				f := regionpb.BulkDelete(mvcc.Key(key(k)), 0, 0)
-				fx, subs, run = append(fx, f), append(subs, sub), f.Range
-			}
-			run.End, run.Count = mvcc.Key(key(k)).End, run.Count+1
-		}
-		sub++
+	c.w.rng.Shuffle(len(ops), func(i, j int) { ops[i], ops[j] = ops[j], ops[i] })
+	keep := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: o.keeps, IgnoreValue: true}}}
+	return &pb.TxnRequest{
+		Compare: []*pb.Compare{{Key: o.keeps, Target: pb.Compare_VERSION, Result: pb.Compare_GREATER, TargetUnion: &pb.Compare_Version{}}},
+		Success: slices.Insert(slices.Clone(ops), c.w.rng.IntN(len(ops)+1), keep),
+		Failure: append(ops, blindPut(keys[0], o.value)),
 	}
-	return fx, subs
 }

@@ -41,7 +41,8 @@ type checker struct {
 	effects map[mvcc.Revision][]regionpb.Effect
 
 	ops       []*op
-	open      []*op // not answered
+	open      []*op      // not answered
+	requests  []*request // open, in order
 	reads     []*read
 	pending   []*read   // not served whole
 	exports   []*export // running
@@ -96,7 +97,7 @@ func newChecker(w *World) *checker {
 	return &checker{w: w, entries: map[place]*appliedEntry{}, items: map[itemKey]pdpb.Item{}, newest: map[pdpb.RegionID][]pdpb.Item{},
 		cuts: map[pdpb.Cut]cutRecord{}, writes: map[mvcc.Revision]*appliedEntry{}, effects: map[mvcc.Revision][]regionpb.Effect{},
 		requested: map[pdpb.PeerChange]bool{},
-		lastRev:   map[int]mvcc.Revision{}, seen: map[sight]mvcc.Revision{}, txns: newTxnState(), leases: leaseState{byID: map[int64]*lease{}}, ackFloor: order.NoFloor, mark: pdpb.Mark{Rev: 1, Floor: order.NoFloor}}
+		lastRev:   map[int]mvcc.Revision{}, seen: map[sight]mvcc.Revision{}, txns: newTxnState(), leases: leaseState{byID: map[int64]*lease{}, doubtful: map[int64]bool{}}, ackFloor: order.NoFloor, mark: pdpb.Mark{Rev: 1, Floor: order.NoFloor}}
 }
 
 // cutApplied is told each entry of pd's log by each member.
@@ -224,7 +225,8 @@ func cloneEffects(fx []regionpb.Effect) []regionpb.Effect {
 
 // crashed gives up what waits at a store that is gone.
 func (c *checker) crashed(s *store) {
-	c.crashedTxns(s)
+	c.crashedLeaseCalls(s)
+	c.vanish(func(r *request) bool { return r.front.s == s })
 	c.crashedWatches(s)
 	c.open = slices.DeleteFunc(c.open, func(o *op) bool { return o.store == s.i })
 	c.pending = slices.DeleteFunc(c.pending, func(r *read) bool { return r.store == s.i && !r.pointed })

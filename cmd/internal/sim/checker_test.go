@@ -4,7 +4,9 @@ import (
 	"strings"
 	"testing"
 	"testing/cryptotest"
+	"testing/synctest"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"braid/mvcc"
@@ -202,13 +204,35 @@ func TestCheckersCanFail(t *testing.T) {
 		}},
 		{"a transaction that does not get on", "PROGRESS", func(t *testing.T, w *World) {
 			w.quiet = true
-			w.check.txns.live = append(w.check.txns.live, &crossTxn{begun: w.now - quietSettle - progressMax - 1})
+			w.check.requests = append(w.check.requests, &request{op: &op{}, begun: w.now - quietSettle - progressMax - 1})
 			w.check.checkProgress()
 		}},
 		{"an end of a lease that does not get on", "PROGRESS", func(t *testing.T, w *World) {
 			w.quiet = true
-			w.check.leases.ends = append(w.check.leases.ends, &leaseEnd{begun: w.now - quietSettle - progressMax - 1})
+			w.check.requests = append(w.check.requests, &request{leases: []int64{1}, begun: w.now - quietSettle - progressMax - 1})
 			w.check.checkProgress()
+		}},
+		{"a commit that no cut has decided", "T3", func(t *testing.T, w *World) {
+			o, _ := committed(t, w)
+			w.check.answerCommit(o, w.check.mark.Rev+1)
+		}},
+		{"a commit that a participant has not applied", "atomicity", func(t *testing.T, w *World) {
+			_, a := committed(t, w)
+			delete(w.check.txns.ended, partKey{a.id, a.participants[0]})
+			w.check.final()
+		}},
+		{"a commit whose client was refused", "serializability", func(t *testing.T, w *World) {
+			o, _ := committed(t, w)
+			o.resp, o.err = nil, regionpb.ErrorOf(regionpb.TooManyRequests)
+			w.check.final()
+		}},
+		{"a commit without a response, and with other effects than its request", "serializability", func(t *testing.T, w *World) {
+			o, _ := committed(t, w)
+			o.resp, o.txn.Compare, o.txn.Success = nil, nil, []*pb.RequestOp{blindPut(0, []byte("x"))}
+			w.check.final()
+		}},
+		{"a refusal that the router should have repeated", "reason", func(t *testing.T, w *World) {
+			w.check.answerRouted(&op{}, nil, regionpb.ErrorOf(regionpb.NotLeader))
 		}},
 		{"an acknowledged write that two stores have lost", "I8", func(t *testing.T, w *World) {
 			o := answered(t, w)
@@ -221,15 +245,18 @@ func TestCheckersCanFail(t *testing.T) {
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			cryptotest.SetGlobalRandom(t, 3)
-			w := newWorld(Config{Seed: 3, Steps: 1200})
-			w.guard(func() { w.steps(1200); w.heal() })
-			if w.err != nil {
-				t.Fatal(w.err)
-			}
-			c.plant(t, w)
-			if w.err == nil || !strings.Contains(w.err.Error(), c.want+":") {
-				t.Errorf("%s was found as %v", c.want, w.err)
-			}
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld(Config{Seed: 3, Steps: 1200})
+				defer w.stopRouters()
+				w.guard(func() { w.steps(1200); w.heal() })
+				if w.err != nil {
+					t.Fatal(w.err)
+				}
+				c.plant(t, w)
+				if w.err == nil || !strings.Contains(w.err.Error(), c.want+":") {
+					t.Errorf("%s was found as %v", c.want, w.err)
+				}
+			})
 		})
 	}
 }
@@ -256,10 +283,21 @@ func endedLease(t *testing.T, w *World) *lease {
 	return nil
 }
 
+// committed is an acknowledged transaction over several regions.
+func committed(t *testing.T, w *World) (*op, *attempt) {
+	for _, o := range w.check.ops {
+		if commits := w.check.commits(o.routed); o.resp != nil && len(commits) > 0 {
+			return o, commits[0]
+		}
+	}
+	t.Fatal("no attempt was committed")
+	return nil, nil
+}
+
 // answered is an acknowledged write.
 func answered(t *testing.T, w *World) *op {
 	for _, o := range w.check.ops {
-		if o.done && o.err == nil && w.check.wrote(o, mvcc.Revision(o.resp.GetHeader().GetRevision())) {
+		if o.done && o.err == nil && o.routed == nil && w.check.wrote(o, mvcc.Revision(o.resp.GetHeader().GetRevision())) {
 			return o
 		}
 	}

@@ -31,34 +31,57 @@ type op struct {
 	done    bool
 	resp    *pb.TxnResponse
 	err     error
+
+	lease  *lease           // that it attaches keys to
+	routed *request         // nil if it went straight to a replica
+	plain  *pb.RangeRequest // set if it is a range, which is txn's only operation
+	keeps  []byte           // a key that it may put without changing the value
+}
+
+func (c *checker) newOp(s *store) *op {
+	c.nextValue++
+	return &op{id: len(c.ops), store: s.i, begun: c.w.now, sentRev: c.maxAcked, fence: c.ackFence, permit: s.oracle.permitted(), value: fmt.Appendf(nil, "v%d", c.nextValue)}
+}
+
+func (c *checker) randomBlock() int {
+	if c.w.rng.IntN(100) < c.w.aim.hot {
+		return 0
+	}
+	return c.w.rng.IntN(c.w.cfg.Regions)
+}
+
+// blockOp makes a random transaction of one block.
+func (c *checker) blockOp(s *store, block int) *op {
+	w, o := c.w, c.newOp(s)
+	if o.key = block * keysPerRegion; w.rng.IntN(100) >= w.aim.hot {
+		o.key += w.rng.IntN(keysPerRegion)
+	}
+	o.txn = c.randomTxn(o)
+	if l := c.liveLease(); l != nil && (!l.home() || c.homeOf(l.id) == w.region(block).ID) && w.chance(2) {
+		o.attach(l)
+	}
+	return o
+}
+
+// attach gives a lease to the puts of the success branch.
+func (o *op) attach(l *lease) {
+	o.lease = l
+	for _, x := range o.txn.Success {
+		if p := x.GetRequestPut(); p != nil {
+			p.Lease = l.id
+		}
+	}
 }
 
 // clientOps sends random transactions, all at once, to a replica that may or may not lead.
 func (c *checker) clientOps(n int) {
-	w := c.w
-	r := w.rng.IntN(w.cfg.Regions)
-	if w.rng.IntN(100) < w.aim.hot {
-		r = 0
-	}
+	w, r := c.w, c.randomBlock()
 	s := c.replicaFor(w.region(r).ID)
 	if s == nil {
 		return
 	}
 	for range n {
-		k := r*keysPerRegion + w.rng.IntN(keysPerRegion)
-		if w.rng.IntN(100) < w.aim.hot {
-			k = r * keysPerRegion
-		}
-		c.nextValue++
-		o := &op{id: len(c.ops), key: k, store: s.i, begun: w.now, sentRev: c.maxAcked, fence: c.ackFence, permit: s.permitted(), value: fmt.Appendf(nil, "v%d", c.nextValue)}
-		o.txn = c.randomTxn(o)
-		if l := c.liveLease(); l != nil && (!l.home() || c.homeOf(l.id) == w.region(r).ID) && w.chance(2) {
-			for _, x := range o.txn.Success {
-				if p := x.GetRequestPut(); p != nil {
-					p.Lease = l.id
-				}
-			}
-		}
+		o := c.blockOp(s, r)
 		c.ops = append(c.ops, o)
 		c.open = append(c.open, o)
 		w.stats.Ops++
@@ -68,8 +91,8 @@ func (c *checker) clientOps(n int) {
 }
 
 // permitted is the fence under which the gateway of a store lets a request pass: that of the users that it knows.
-func (s *store) permitted() pdpb.Fence {
-	if d := s.oracle.Directory(); d != nil {
+func (o oracle) permitted() pdpb.Fence {
+	if d := o.Directory(); d != nil {
 		return d.Fence
 	}
 	return 0
@@ -204,12 +227,14 @@ func (c *checker) answer(id pdpb.RegionID, o *op, resp *pb.TxnResponse, err erro
 // wrote says whether the op's own effects are the ones of the revision. Values are unique, and a
 // deletion that is alone at its revision is recognised by its answer.
 func (c *checker) wrote(o *op, rev mvcc.Revision) bool {
-	for _, r := range o.resp.GetResponses() {
-		if r.GetResponsePut() != nil || r.GetResponseDeleteRange().GetDeleted() > 0 {
-			return c.writes[rev] != nil
-		}
-	}
-	return false
+	return changes(o.resp) && c.writes[rev] != nil
+}
+
+// changes reports whether a response shows a change.
+func changes(resp *pb.TxnResponse) bool {
+	return slices.ContainsFunc(resp.GetResponses(), func(r *pb.ResponseOp) bool {
+		return r.GetResponsePut() != nil || r.GetResponseDeleteRange().GetDeleted() > 0
+	})
 }
 
 // durable checks I8.

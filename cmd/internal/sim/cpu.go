@@ -46,12 +46,12 @@ type cpu struct {
 	workers map[*group]*task
 	// server receives the clients' writes and those that gateways forward, in order.
 	server   task
-	requests []request
+	requests []cpuRequest
 
 	used, usedThen, then time.Duration // so far, and at the last report
 }
 
-type request struct {
+type cpuRequest struct {
 	cost time.Duration
 	run  func()
 }
@@ -66,7 +66,7 @@ func (o *overload) start(s *store, t *task, work func() time.Duration) {
 
 // serve queues a request at a store.
 func (o *overload) serve(s *store, cost time.Duration, run func()) {
-	o.cpus[s.i].requests = append(o.cpus[s.i].requests, request{cost, run})
+	o.cpus[s.i].requests = append(o.cpus[s.i].requests, cpuRequest{cost, run})
 }
 
 // compute spends a store's CPU time of one step.

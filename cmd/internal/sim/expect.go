@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -12,48 +13,84 @@ import (
 	"braid/region/regionpb"
 )
 
-// checkOp holds an answer against a sequential store at its place.
-func (c *checker) checkOp(h history, o *op) error {
-	if !o.done {
-		return nil
-	}
-	if o.err != nil {
-		var re *regionpb.Error
-		if errors.As(o.err, &re) && re.NotExecuted() {
-			for rev, fx := range c.effects {
-				for i := range fx {
-					if bytes.Equal(fx[i].Value, o.value) && !fx[i].Delete {
-						return fmt.Errorf("was refused (%v) and took effect at revision %d", o.err, rev)
-					}
-				}
+// checkOps holds every op against a sequential store.
+func (c *checker) checkOps(h history) error {
+	revs := c.revisionsOfOps()
+	for _, o := range c.ops {
+		rule := ""
+		for _, a := range c.commits(o.routed) {
+			if rule = "serializability: "; a.direct {
+				rule = "T7: "
 			}
+			revs[o] = append(revs[o], c.txns.decided[a.id].d.Rev)
 		}
-		return nil
-	}
-	rev := mvcc.Revision(o.resp.GetHeader().GetRevision())
-	before := rev
-	if c.wrote(o, rev) {
-		before = rev - 1
-	}
-	e := expectation{h: h, before: before, rev: rev, pending: map[string]kv{}}
-	want, err := e.txn(o.txn)
-	if err != nil {
-		return err
-	}
-	if got := print(o.resp); got != print(want) {
-		return fmt.Errorf("answered\n%s\na sequential store at revision %d answers\n%s", got, before, print(want))
-	}
-	if e.effects != len(c.effectsOf(o, rev)) {
-		return fmt.Errorf("%d effects at revision %d, a sequential store has %d", len(c.effectsOf(o, rev)), rev, e.effects)
+		slices.Sort(revs[o])
+		if err := c.checkOp(h, o, slices.Compact(revs[o])); err != nil {
+			return fmt.Errorf("%sop %d (%v): %w", rule, o.id, o.txn, err)
+		}
 	}
 	return nil
 }
 
-func (c *checker) effectsOf(o *op, rev mvcc.Revision) []regionpb.Effect {
-	if !c.wrote(o, rev) {
-		return nil
+// revisionsOfOps finds where ops have put their values, which are unique. A put that keeps a value does not count.
+func (c *checker) revisionsOfOps() map[*op][]mvcc.Revision {
+	byValue, revs := map[string]*op{}, map[*op][]mvcc.Revision{}
+	for _, o := range c.ops {
+		byValue[string(o.value)] = o
 	}
-	return c.effects[rev]
+	for rev, fx := range c.effects {
+		for _, f := range fx {
+			o := byValue[string(f.Value)]
+			if o != nil && !slices.ContainsFunc(fx, func(other regionpb.Effect) bool {
+				by := byValue[string(other.Value)]
+				return by != nil && bytes.Equal(by.keeps, f.Key)
+			}) {
+				revs[o] = append(revs[o], rev)
+			}
+		}
+	}
+	return revs
+}
+
+// checkOp holds an op's response and effects against a sequential store. revs are those at which it is known to have
+// taken effect, whatever its client was told.
+func (c *checker) checkOp(h history, o *op, revs []mvcc.Revision) error {
+	if re, ok := errors.AsType[*regionpb.Error](o.err); ok && re.NotExecuted() && len(revs) > 0 {
+		return fmt.Errorf("was refused (%v) and took effect at revision %d", o.err, revs[0])
+	}
+	if len(revs) > 1 {
+		return fmt.Errorf("E6: it took effect more than once, at revisions %v", revs)
+	}
+	rev, wrote := mvcc.Revision(o.resp.GetHeader().GetRevision()), len(revs) > 0
+	switch {
+	case o.resp == nil && !wrote:
+		return nil
+	case o.resp == nil:
+		rev = revs[0]
+	case !wrote:
+		wrote = c.wrote(o, rev)
+	case revs[0] != rev:
+		return fmt.Errorf("was answered at revision %d and took effect at %d, unlike in a sequential store", rev, revs[0])
+	}
+	e := expectation{h: h, before: rev, rev: rev, pending: map[string]kv{}}
+	var effects []regionpb.Effect
+	if wrote {
+		e.before, effects = rev-1, c.effects[rev]
+	}
+	want, err := e.txn(o.txn)
+	if err != nil {
+		return err
+	}
+	if o.resp != nil && print(o.resp) != print(want) {
+		return fmt.Errorf("answered\n%s\na sequential store at revision %d answers\n%s", print(o.resp), e.before, print(want))
+	}
+	partLost := slices.ContainsFunc(c.commits(o.routed), func(a *attempt) bool { return slices.ContainsFunc(a.participants, c.lostWrites) })
+	if !partLost && !slices.EqualFunc(effects, e.effects, func(a, b regionpb.Effect) bool {
+		return bytes.Equal(a.Key, b.Key) && a.Delete == b.Delete && bytes.Equal(a.Value, b.Value) && a.Lease == b.Lease
+	}) {
+		return fmt.Errorf("has the effects %+v at revision %d, a sequential store has %+v", effects, rev, e.effects)
+	}
+	return nil
 }
 
 func print(r *pb.TxnResponse) string {
@@ -75,7 +112,7 @@ func print(r *pb.TxnResponse) string {
 			}
 			s += "\n"
 		case *pb.ResponseOp_ResponseRange:
-			s += fmt.Sprintf("range %d", x.ResponseRange.Count)
+			s += fmt.Sprintf("range %d, more %v", x.ResponseRange.Count, x.ResponseRange.More)
 			for _, p := range x.ResponseRange.Kvs {
 				s += " " + one(p)
 			}
@@ -85,12 +122,12 @@ func print(r *pb.TxnResponse) string {
 	return s
 }
 
-// expectation evaluates the shapes of randomTxn on a state, with the dumbest code that can.
+// expectation evaluates the shapes of randomTxn and workload.go on a state, with the dumbest code that can.
 type expectation struct {
 	h           history
 	before, rev mvcc.Revision
 	pending     map[string]kv // written by the transaction itself
-	effects     int
+	effects     []regionpb.Effect
 }
 
 func (e *expectation) get(k []byte) kv {
@@ -125,47 +162,69 @@ func (e *expectation) txn(t *pb.TxnRequest) (*pb.TxnResponse, error) {
 		case *pb.RequestOp_RequestPut:
 			k := x.RequestPut.Key
 			old := e.get(k)
-			r := &pb.PutResponse{PrevKv: asKV(k, old)}
+			r := &pb.PutResponse{}
+			if x.RequestPut.PrevKv {
+				r.PrevKv = asKV(k, old)
+			}
 			now := kv{value: x.RequestPut.Value, create: old.create, mod: int64(e.rev), version: old.version + 1, lease: x.RequestPut.Lease}
 			if old.version == 0 {
 				now.create = int64(e.rev)
 			}
+			if x.RequestPut.IgnoreValue {
+				now.value = old.value
+			}
 			e.pending[string(k)] = now
-			e.effects++
+			e.effects = append(e.effects, regionpb.Effect{Key: k, Value: now.value, Lease: now.lease})
 			resp.Responses = append(resp.Responses, &pb.ResponseOp{Response: &pb.ResponseOp_ResponsePut{ResponsePut: r}})
 		case *pb.RequestOp_RequestDeleteRange:
-			k := x.RequestDeleteRange.Key
-			r := &pb.DeleteRangeResponse{}
-			if old := e.get(k); old.version > 0 {
-				r.Deleted, r.PrevKvs = 1, []*mvccpb.KeyValue{asKV(k, old)}
-				e.pending[string(k)] = kv{}
-				e.effects++
-			}
+			r := e.deleteRange(x.RequestDeleteRange)
 			resp.Responses = append(resp.Responses, &pb.ResponseOp{Response: &pb.ResponseOp_ResponseDeleteRange{ResponseDeleteRange: r}})
 		case *pb.RequestOp_RequestRange:
-			r := &pb.RangeResponse{}
-			for _, k := range keysOf(x.RequestRange) {
-				if v := e.get(k); v.version > 0 {
-					r.Count++
-					r.Kvs = append(r.Kvs, asKV(k, v))
-				}
-			}
-			resp.Responses = append(resp.Responses, &pb.ResponseOp{Response: &pb.ResponseOp_ResponseRange{ResponseRange: r}})
+			resp.Responses = append(resp.Responses, &pb.ResponseOp{Response: &pb.ResponseOp_ResponseRange{ResponseRange: e.read(x.RequestRange)}})
 		}
 	}
 	return resp, nil
 }
 
+func (e *expectation) deleteRange(req *pb.DeleteRangeRequest) *pb.DeleteRangeResponse {
+	r := &pb.DeleteRangeResponse{}
+	for _, k := range keysOf(req.Key, req.RangeEnd) {
+		if old := e.get(k); old.version > 0 {
+			if r.Deleted++; req.PrevKv {
+				r.PrevKvs = append(r.PrevKvs, asKV(k, old))
+			}
+			e.pending[string(k)] = kv{}
+			e.effects = append(e.effects, regionpb.Effect{Key: k, Delete: true})
+		}
+	}
+	return r
+}
+
+func (e *expectation) read(req *pb.RangeRequest) *pb.RangeResponse {
+	r := &pb.RangeResponse{}
+	for _, k := range keysOf(req.Key, req.RangeEnd) {
+		v := e.get(k)
+		if req.Revision > 0 {
+			v = e.h.at(k, mvcc.Revision(req.Revision))
+		}
+		if v.version == 0 {
+			continue
+		}
+		if r.Count++; req.Limit > 0 && r.Count > req.Limit {
+			r.More = true
+		} else if !req.CountOnly {
+			r.Kvs = append(r.Kvs, asKV(k, v))
+		}
+	}
+	return r
+}
+
 // keysOf are the keys of a range, which begins at one of ours.
-func keysOf(r *pb.RangeRequest) (keys [][]byte) {
-	if len(r.RangeEnd) == 0 {
-		return [][]byte{r.Key}
+func keysOf(from, end []byte) (keys [][]byte) {
+	if len(end) == 0 {
+		return [][]byte{from}
 	}
-	var i int
-	if _, err := fmt.Sscanf(string(r.Key), "k%d", &i); err != nil {
-		panic(err)
-	}
-	for ; bytes.Compare(key(i), r.RangeEnd) < 0; i++ {
+	for i := keyIndex(from); bytes.Compare(key(i), end) < 0; i++ {
 		keys = append(keys, key(i))
 	}
 	return keys

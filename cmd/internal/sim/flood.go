@@ -119,7 +119,7 @@ func (o *overload) release(g *gateway) {
 			w.fail("Z1: write %d starts after it has waited for %v", x.id, waited)
 		}
 		x.admitted, x.abandoned, x.value = w.now, make(chan struct{}), fmt.Appendf(nil, "v%d", x.id)
-		x.sentRev, x.permit = w.check.maxAcked, g.s.permitted()
+		x.sentRev, x.permit = w.check.maxAcked, g.s.oracle.permitted()
 		x.txn = &pb.TxnRequest{Success: []*pb.RequestOp{putOp(key(x.key), x.value)}}
 		o.inFlight = append(o.inFlight, x)
 		o.forward(x)

@@ -166,20 +166,18 @@ func (s *store) carryOut(list []leasesvc.Action) {
 			}
 		}
 	}
-	term := first.Term
-	e := &leaseEnd{term: term, store: s.i, life: s.life, over: over}
+	var leases []regionpb.LeaseLeft
 	for _, a := range list {
-		e.leases = append(e.leases, regionpb.LeaseLeft{ID: a.ID, Grant: a.Grant, Remaining: a.Remaining})
+		if s.w.mut.router.Revocation.AnyGrant {
+			a.Grant = 0
+		}
+		leases = append(leases, regionpb.LeaseLeft{ID: a.ID, Grant: a.Grant, Remaining: a.Remaining})
 	}
 	if first.Kind == leasesvc.Checkpoint {
-		if s.w.mut.revocation.AnyGrant {
-			e.leases[0].Grant = 0
-		}
-		c.leaseCall(regionpb.ManyLeases(regionpb.LeaseCheckpoint, e.leases, term), func(_ *pb.TxnResponse, err error) { over(err) })
+		c.leaseCall(regionpb.ManyLeases(regionpb.LeaseCheckpoint, leases, first.Term), func(_ *pb.TxnResponse, err error) { over(err) })
 		return
 	}
-	s.w.stats.Expiries += len(list)
-	c.endLease(e)
+	c.expireLeases(s, leases, first.Term, first.Spans, over)
 }
 
 // lease is what the checker knows of a lease: of one grant of an id, which several may have in turn.
@@ -207,11 +205,18 @@ func (l *lease) home() bool { return l.id%3 == 0 }
 type leaseState struct {
 	all   []*lease         // by grant, from 1
 	byID  map[int64]*lease // the one that was granted last
-	ends  []*leaseEnd
 	looks []leaseLook
-	calls int // of commands on leases, unanswered
+	calls []*leaseCall // unanswered
+	// doubtful has the ids of which a revocation has an unknown outcome. It may end a later grant, so none is sent.
+	doubtful map[int64]bool
 
 	handovers handoverState
+}
+
+// leaseCall is a command on a lease that went straight to a replica.
+type leaseCall struct {
+	store int
+	end   func(*pb.TxnResponse, error)
 }
 
 // leaseLook is what a region said of a lease's keys at a revision.
@@ -264,23 +269,10 @@ func (c *checker) stepClientsOfLeases() {
 	}
 }
 
-// revokeLease ends a lease for a client, which grants it anew at once (L7).
-func (c *checker) revokeLease(l *lease) {
-	w := c.w
-	l.revoking = true
-	s := w.anyStore()
-	w.stats.Revokes++
-	c.endLease(&leaseEnd{leases: []regionpb.LeaseLeft{{ID: l.id}}, client: true, store: s.i, life: s.life, over: func(err error) {
-		if err == nil && l.gone && c.leases.byID[l.id] == l && !w.calm {
-			c.grantLease(l.id)
-		}
-	}})
-}
-
 // leaseID is one that no lease has: a new one, or that of one that has ended.
 func (c *checker) leaseID() int64 {
 	if n := len(c.leases.all); n > 0 && c.w.chance(2) {
-		if l := c.leases.all[c.w.rng.IntN(n)]; l.recorded && l.gone && c.leases.byID[l.id] == l {
+		if l := c.leases.all[c.w.rng.IntN(n)]; l.recorded && l.gone && c.leases.byID[l.id] == l && !c.leases.doubtful[l.id] {
 			return l.id
 		}
 	}
@@ -417,54 +409,30 @@ func (c *checker) homeOf(id int64) pdpb.RegionID { return c.w.regionAt(regionpb.
 
 // leaseCall makes a command on a lease to whoever seems to lead. done is called once.
 func (c *checker) leaseCall(cmd *regionpb.LeaseCommand, done func(*pb.TxnResponse, error)) {
-	c.leaseCallIn(c.homeOf(cmd.ID), &region.Write{Lease: cmd}, done)
-}
-
-// leaseCallIn makes a command of a region that need not be the lease's own.
-func (c *checker) leaseCallIn(id pdpb.RegionID, wr *region.Write, done func(*pb.TxnResponse, error)) {
+	id := c.homeOf(cmd.ID)
 	at := c.replicaFor(id)
 	if at == nil {
 		done(nil, regionpb.ErrorOf(regionpb.NotLeader))
 		return
 	}
-	call := &txnCall{store: at.i}
-	over := false
-	end := func(resp *pb.TxnResponse, err error) {
-		if over {
-			return // it crashed first
+	call := &leaseCall{store: at.i}
+	call.end = func(resp *pb.TxnResponse, err error) {
+		if i := slices.Index(c.leases.calls, call); i >= 0 { // else it crashed first
+			c.leases.calls = slices.Delete(c.leases.calls, i, i+1)
+			done(resp, err)
 		}
-		over = true
-		c.leases.calls--
-		c.calledBack(call)
-		done(resp, err)
 	}
-	call.fail = func(err error) { end(nil, err) }
-	c.txns.calls = append(c.txns.calls, call)
-	c.leases.calls++
-	wr.Reply, wr.Fence = end, pdpb.AnyFence
-	at.groups[id].replica.Write(wr)
+	c.leases.calls = append(c.leases.calls, call)
+	at.groups[id].replica.Write(&region.Write{Lease: cmd, Fence: pdpb.AnyFence, Reply: call.end})
 }
 
-// attach registers the region of a key for a lease, as package router does between two attempts (L3, L4).
-// done is called once.
-func (c *checker) attach(key []byte, lease int64, done func(error)) {
-	d := *c.w.regionAt(key)
-	cmd := &regionpb.LeaseCommand{Op: regionpb.LeaseAttach, ID: lease, Span: mvcc.Key(key)}
-	c.leaseCallIn(d.ID, &region.Write{Lease: cmd}, func(_ *pb.TxnResponse, err error) {
-		var nr *regionpb.Error
-		if !errors.As(err, &nr) || nr.Code != regionpb.LeaseNotRegistered {
-			done(err)
-			return
+// crashedLeaseCalls ends the calls to a store that is gone.
+func (c *checker) crashedLeaseCalls(s *store) {
+	for _, call := range slices.Clone(c.leases.calls) {
+		if call.store == s.i {
+			call.end(nil, errLost)
 		}
-		c.w.stats.Registrations++
-		c.leaseCall(&regionpb.LeaseCommand{Op: regionpb.LeaseRegister, ID: lease, Span: d.Span}, func(_ *pb.TxnResponse, err error) {
-			if err != nil {
-				done(err)
-				return
-			}
-			c.leaseCallIn(d.ID, &region.Write{Lease: cmd, Tokens: []regionpb.LeaseToken{nr.Token}}, func(_ *pb.TxnResponse, err error) { done(err) })
-		})
-	})
+	}
 }
 
 // register has the region of a refused op added to the record of the lease, as package router does,
@@ -552,7 +520,7 @@ func (c *checker) leaseRecorded(list []regionpb.RecordEffect, rev mvcc.Revision,
 			l.recorded, l.begun, l.begin = true, c.w.leaseTime(), rev
 			l.promised = l.begun + c.w.seconds(l.ttl)
 			// An end that a client has asked for before may be of this one.
-			l.revoking = l.revoking || slices.ContainsFunc(c.leases.ends, func(e *leaseEnd) bool { return e.client && slices.Contains(e.ids, l.id) })
+			l.revoking = l.revoking || c.mayBeRevoked(l.id)
 		case len(list[i].Value) == 0 && (!l.recorded || l.gone):
 			c.w.fail("L7: an end of lease %d, which is not there, at %d", l.id, rev)
 		case len(list[i].Value) == 0:
@@ -636,8 +604,8 @@ func (c *checker) checkLeases(h history) error {
 // restLeases says what is left of leases in a healed cluster, "" for nothing: nobody renews, so all
 // must end by themselves.
 func (c *checker) restLeases() string {
-	if n := c.leases.calls + len(c.leases.ends); n > 0 {
-		return fmt.Sprintf("%d commands on leases and %d ends are under way", c.leases.calls, len(c.leases.ends))
+	if n := len(c.leases.calls); n > 0 {
+		return fmt.Sprintf("%d commands on leases are under way", n)
 	}
 	for _, l := range c.leases.all {
 		if l.recorded && !l.gone {

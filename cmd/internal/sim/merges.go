@@ -156,8 +156,3 @@ func (c *checker) checkRegistrations(s *store, id pdpb.RegionID) {
 		return true
 	}))
 }
-
-// vanished reports whether a region has merged and no store runs it any more.
-func (w *World) vanished(id pdpb.RegionID) bool {
-	return w.ended[id] != nil && !slices.ContainsFunc(w.stores, func(s *store) bool { return s.up && s.groups[id] != nil })
-}

@@ -9,7 +9,7 @@ import (
 	"braid/raftstore"
 	"braid/region"
 	"braid/region/host"
-	"braid/router/txn"
+	"braid/router"
 	"braid/watchsvc"
 	"braid/watchsvc/remote"
 )
@@ -21,10 +21,10 @@ type mutants struct {
 	order         order.Mutants
 	pd            pd.Mutants
 	host          host.Mutants
+	router        router.Mutants
 	sharedFsync   bool
 	storeMark     bool
 	ingestNoFlush bool
-	skipReaders   bool
 	watch         watchsvc.Mutants
 	sources       remote.Mutants
 	noIndex       bool
@@ -34,10 +34,7 @@ type mutants struct {
 	noProbes      bool
 	noGrace       bool
 	renewEnding   bool
-	revocation    txn.RevocationMutants
 	noReplace     bool
-	unordered     bool
-	registerHeld  bool
 	noRelay       bool
 
 	recovery                        recovery.Mutants
@@ -100,8 +97,12 @@ var Mutants = slices.Concat([]Mutant{
 		func(m *mutants) { m.order.ForgetAll, m.pd.ForgetAll = true, true }},
 	{"nolockcheck", "T1", "txns", []string{"serializability", "evaluated on another state"},
 		func(m *mutants) { m.region.NoLockCheck = true }},
+	{"norangelock", "T1", "txns", []string{"serializability"},
+		func(m *mutants) { m.router.NoRangeLock = true }},
+	{"repeatunknown", "E6", "unknown", []string{"E6"},
+		func(m *mutants) { m.router.RepeatUnknown = true }},
 	{"roskip", "T2", "txns", []string{"serializability"},
-		func(m *mutants) { m.skipReaders = true }},
+		func(m *mutants) { m.router.SkipReaders = true }},
 	{"level", "P2", "txns", []string{"which is not prepared here", "atomicity", "I3: attempt", "T3"},
 		func(m *mutants) { m.region.FactsAsLevel, m.pd.FactsAsLevel = true, true }},
 	{"decfirst", "P3", "txns", []string{"I1", "serializability", "which is not prepared here", "LIVENESS"},
@@ -109,7 +110,7 @@ var Mutants = slices.Concat([]Mutant{
 	{"norelay", "B14", "cutlinks", []string{"PROGRESS"},
 		func(m *mutants) { m.noRelay = true }},
 	{"lockunordered", "T5", "locks", []string{"PROGRESS"},
-		func(m *mutants) { m.unordered = true }},
+		func(m *mutants) { m.router.Unordered = true }},
 	{"lockanyage", "T5", "wide", []string{"PROGRESS"},
 		func(m *mutants) { m.region.LocksAnyAge = true }},
 	{"lockagedfirst", "T5", "rush", []string{"PROGRESS"},
@@ -155,13 +156,13 @@ var Mutants = slices.Concat([]Mutant{
 	{"leasenolock", "L2", "leases", []string{"L2"},
 		func(m *mutants) { m.region.LeaseNoLock = true }},
 	{"leasenoreread", "L2", "leases", []string{"L2"},
-		func(m *mutants) { m.revocation.NoRecheck = true }},
+		func(m *mutants) { m.router.Revocation.NoRecheck = true }},
 	{"leasetokens", "L3", "leases", []string{"L2"},
 		func(m *mutants) { m.region.LeaseTokensStay = true }},
 	{"leaseattachfirst", "L3", "leases", []string{"L2"},
 		func(m *mutants) { m.region.LeaseAttachFirst = true }},
 	{"leaseregisterheld", "L4", "locks", []string{"PROGRESS"},
-		func(m *mutants) { m.registerHeld = true }},
+		func(m *mutants) { m.router.RegisterHeld = true }},
 	{"leasenoextend", "L6", "deposed", []string{"L5"},
 		func(m *mutants) { m.noExtend = true }},
 	{"leasenoconfirm", "L6", "deposed", []string{"L5", "L6"},
@@ -181,7 +182,7 @@ var Mutants = slices.Concat([]Mutant{
 	{"splitempty", "D4", "splitsnap", []string{"I4", "I7", "entries are missing"},
 		func(m *mutants) { m.host.EmptyChild = true }},
 	{"leaseanygrant", "L7", "leases", []string{"L5"},
-		func(m *mutants) { m.revocation.AnyGrant = true }},
+		func(m *mutants) { m.router.Revocation.AnyGrant = true }},
 }, memberMutants, convertMutants, mergeMutants, bulkMutants, directMutants, aheadMutants, earlyMutants, recoveryMutants, outageMutants, overloadMutants)
 
 func mutantByName(name string) (mutants, bool) {

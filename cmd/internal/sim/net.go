@@ -40,6 +40,7 @@ type packet struct {
 	failed   bool
 	sender   *group // of a snapshot
 	run      func() // of a funcPacket
+	lost     func() // if set, it is told of a loss, and the packet is never duplicated
 }
 
 // network is what is under way, and which links are cut.
@@ -93,7 +94,7 @@ func (w *World) send(p *packet) {
 		*last = max(*last, w.stats.Steps+w.rng.IntN(4))
 		p.due = *last
 	}
-	if !w.calm && !w.quiet && p.kind != snapshotPacket && w.chance(40) {
+	if !w.calm && !w.quiet && p.kind != snapshotPacket && p.lost == nil && w.chance(40) {
 		c := *p
 		if p.msg != nil {
 			c.msg = proto.Clone(p.msg).(*raftpb.Message)
@@ -115,6 +116,9 @@ func (w *World) send(p *packet) {
 // a broken stream.
 func (w *World) lose(p *packet) {
 	w.stats.Lost++
+	if p.lost != nil {
+		p.lost()
+	}
 	if p.kind == snapshotPacket {
 		w.snapshotSent(p, false)
 	}

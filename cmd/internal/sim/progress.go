@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"errors"
 	"fmt"
 	"time"
 
@@ -20,8 +19,6 @@ const (
 	progressMax = 1000 * time.Millisecond
 )
 
-var errSilent = errors.New("sim: the coordinator's store fell silent")
-
 // beginQuiet ends the faults. Whatever was under way vanishes, and the stores notice (T6).
 func (w *World) beginQuiet() {
 	w.event("quiet")
@@ -31,12 +28,7 @@ func (w *World) beginQuiet() {
 	if w.aim.relays {
 		w.cutLinks()
 	}
-	for _, t := range w.check.txns.live {
-		t.gone = true
-	}
-	for len(w.check.leases.ends) > 0 {
-		w.check.ended(w.check.leases.ends[0], errSilent)
-	}
+	w.check.vanish(func(*request) bool { return true })
 	for _, s := range w.stores {
 		s.doomed = 0
 		if !s.up {
@@ -69,15 +61,9 @@ func (c *checker) checkProgress() {
 			return
 		}
 	}
-	for _, t := range c.txns.live {
-		if late(t.begun) {
-			w.fail("PROGRESS: attempt %d of the transaction that began at %v with attempt %d is still under way, nothing has failed since %v: %v%s", t.attempt, t.begun, t.age, w.quietAt, t.todo, c.lockTables())
-			return
-		}
-	}
-	for _, e := range c.leases.ends {
-		if late(e.begun) {
-			w.fail("PROGRESS: the end of leases %v, attempt %d, that began at %v is still under way, nothing has failed since %v%s", e.ids, e.attempt, e.begun, w.quietAt, c.lockTables())
+	for _, r := range c.requests {
+		if late(r.begun) {
+			w.fail("PROGRESS: %v, which began at %v, is still under way, nothing has failed since %v%s", r, r.begun, w.quietAt, c.lockTables())
 			return
 		}
 	}

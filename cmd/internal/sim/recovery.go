@@ -95,10 +95,14 @@ func (w *World) unbuilt() bool {
 // aimDisaster prefers a region that has leases, or an open attempt whose coordinator then vanishes.
 func (w *World) aimDisaster() {
 	c := w.check
-	for _, t := range c.txns.live {
-		id := t.parts[0].region.ID
-		if _, decided := c.txns.decided[t.attempt]; !decided && c.txns.prepared[partKey{t.attempt, id}] != nil && w.ended[id] == nil && w.chance(2) {
-			t.gone = true
+	for _, r := range c.requests {
+		if len(r.attempts) == 0 || r.attempts[len(r.attempts)-1].participants == nil {
+			continue
+		}
+		t := r.attempts[len(r.attempts)-1]
+		id := t.participants[0]
+		if _, decided := c.txns.decided[t.id]; !decided && c.txns.prepared[partKey{t.id, id}] != nil && w.ended[id] == nil && w.chance(2) {
+			c.vanish(func(x *request) bool { return x == r })
 			w.loseStores(w.byID(id))
 			return
 		}

@@ -54,17 +54,7 @@ func (c *checker) final() {
 			return
 		}
 	}
-	for _, o := range c.ops {
-		if err := c.checkOp(h, o); err != nil {
-			c.w.fail("op %d (%v): %v", o.id, o.txn, err)
-			return
-		}
-	}
-	if err := c.checkLeases(h); err != nil {
-		c.w.fail("%v", err)
-		return
-	}
-	if err := c.checkTxns(h); err != nil {
+	if err := cmp.Or(c.checkLeases(h), c.checkTxns(), c.checkOps(h)); err != nil {
 		c.w.fail("%v", err)
 		return
 	}

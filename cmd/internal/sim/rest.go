@@ -21,8 +21,8 @@ func (c *checker) unrest() string {
 			return fmt.Sprintf("%s, asked for at store %d, waits", e.name, e.store)
 		}
 	}
-	if n := len(c.txns.live); n > 0 {
-		return fmt.Sprintf("%d transactions over several regions are under way, the first is %d: %v", n, c.txns.live[0].id, c.txns.live[0].todo)
+	if len(c.requests) > 0 {
+		return fmt.Sprintf("%d routed requests are under way, the first is %v", len(c.requests), c.requests[0])
 	}
 	if why := c.restLeases(); why != "" {
 		return why

@@ -36,9 +36,11 @@ func (w *World) step() {
 	if w.rng.IntN(1000) < a.txns {
 		w.check.startTxn()
 	}
+	if w.rng.IntN(1000) < a.routed {
+		w.check.startRouted()
+	}
 	w.check.stepClientsOfLeases()
-	w.check.stepEnds()
-	w.check.stepTxns()
+	w.check.stepRequests()
 	w.check.stepWatches()
 	w.check.stepExports()
 	first := w.rng.IntN(len(w.stores))
@@ -446,8 +448,7 @@ func (w *World) calmRound(round int) {
 		}
 	}
 	w.stepOperator()
-	w.check.stepEnds()
-	w.check.stepTxns()
+	w.check.stepRequests()
 	w.check.stepWatches()
 	w.check.pollReads()
 	w.check.checkProgress()

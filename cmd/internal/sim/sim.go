@@ -1,4 +1,4 @@
-// Package sim runs a whole cluster in one goroutine, from a seed, with the product's own cores:
+// Package sim runs a whole cluster from a seed, with the product's own router, region client and cores:
 // raft groups (raftstore.Group around raft's RawNode), pd's members and oracle, each store's
 // oracle client, the regions' replicas with evaluation, order intake and apply, its watches and the
 // time of its leases, the replica lifecycle (region/host, pd.Host), the member table and placement;
@@ -10,8 +10,9 @@
 // are cut so short that snapshots are needed. While that goes on, and after everything was
 // healed, checkers hold what happened against the invariants I1 to I8 (see checker).
 //
-// It is not a model of the protocol: nothing is decided here. One World belongs to one goroutine.
-// A run is a function of its Config and of raft's election jitter, which the caller must take
+// It is not a model of the protocol: nothing is decided here. One World belongs to one goroutine,
+// which takes turns with those of the routers; see bubble.go. A run needs a testing/synctest bubble.
+// It is a function of its Config and of raft's election jitter, which the caller must take
 // from the same seed (testing/cryptotest); then it repeats exactly.
 package sim
 
@@ -66,6 +67,7 @@ type World struct {
 	quietAt  time.Duration
 	stores   []*store
 	net      network
+	bubble   bubble
 	stopped  int // the store whose clock stands still, -1 for none
 	deposed  deposal
 	boot     *pd.Bootstrap
@@ -90,9 +92,10 @@ type World struct {
 	overload   *overload // nil outside an overload scenario, and while it heals
 }
 
-// Run runs one schedule and checks it.
+// Run runs one schedule and checks it. Call it in a testing/synctest bubble.
 func Run(cfg Config) Result {
 	w := newWorld(cfg)
+	defer w.stopRouters()
 	if w.err == nil {
 		w.guard(func() {
 			if w.aim.overload > 0 {
@@ -203,6 +206,9 @@ func urls(i int) []string { return []string{fmt.Sprintf("sim://s%d", i)} }
 
 // key is the i-th key; keys of one region are neighbours.
 func key(i int) []byte { return fmt.Appendf(nil, "k%02d", i) }
+
+// keyIndex is the inverse of key.
+func keyIndex(k []byte) int { return int(k[1]-'0')*10 + int(k[2]-'0') }
 
 // keysPerRegion is how many keys a block has: there are cfg.Regions of them, and no region has a part of one.
 const keysPerRegion = 4

@@ -9,6 +9,7 @@ import (
 	"strings"
 	"testing"
 	"testing/cryptotest"
+	"testing/synctest"
 	"time"
 )
 
@@ -30,12 +31,13 @@ func TestMain(m *testing.M) {
 }
 
 // run is Run with raft's election jitter taken from the seed too.
-func run(t *testing.T, cfg Config) Result {
+func run(t *testing.T, cfg Config) (res Result) {
 	cryptotest.SetGlobalRandom(t, cfg.Seed)
 	if *trace {
 		cfg.Trace = os.Stdout
 	}
-	return Run(cfg)
+	synctest.Test(t, func(*testing.T) { res = Run(cfg) })
+	return res
 }
 
 func replayCommand(cfg Config) string {

@@ -14,6 +14,7 @@ type Stats struct {
 	Ops, Acked, Unknown, Refused, Shed, Void, Deferred        int
 	Reads, Served, Serializable, Compacted                    int
 	Cuts, Items, Fences, Compactions, GCs, Removed            int
+	Routed, Ranges, ReadBatches, Timeouts, Vanished           int
 	Txns, Commits, Aborts, Sweeps                             int
 	Direct, DirectCommits, DirectLeased                       int
 	Watches, WatchEvents, WatchMoves, Histories               int
@@ -21,7 +22,7 @@ type Stats struct {
 	Revisions                                                 int
 	Grants, Renewals, Revokes, Expiries                       int
 	Registrations, LeaseEnds, SpreadEnds, EndsTogether, Looks int
-	Confirms, Regrants, ByGrants                              int
+	Confirms, Regrants                                        int
 	PolicyMoves, PolicyMerges, Repairs                        int
 	Freezes, Merges, Splits, PolicySplits, PolicyTransfers    int
 	Joins, Promotions, Removals, Drains, Moves, LostDisks     int
@@ -42,9 +43,10 @@ func (s *Stats) fields() []*int {
 		&s.Ops, &s.Acked, &s.Unknown, &s.Refused, &s.Shed, &s.Void, &s.Deferred,
 		&s.Reads, &s.Served, &s.Serializable, &s.Compacted,
 		&s.Cuts, &s.Items, &s.Fences, &s.Compactions, &s.GCs, &s.Removed, &s.Txns, &s.Commits, &s.Aborts, &s.Sweeps, &s.Revisions,
+		&s.Routed, &s.Ranges, &s.ReadBatches, &s.Timeouts, &s.Vanished,
 		&s.Direct, &s.DirectCommits, &s.DirectLeased,
 		&s.Watches, &s.WatchEvents, &s.WatchMoves, &s.Histories, &s.WatchesCompacted, &s.ProgressAsked, &s.Progress,
-		&s.Grants, &s.Renewals, &s.Revokes, &s.Expiries, &s.Registrations, &s.LeaseEnds, &s.SpreadEnds, &s.EndsTogether, &s.Looks, &s.Confirms, &s.Regrants, &s.ByGrants,
+		&s.Grants, &s.Renewals, &s.Revokes, &s.Expiries, &s.Registrations, &s.LeaseEnds, &s.SpreadEnds, &s.EndsTogether, &s.Looks, &s.Confirms, &s.Regrants,
 		&s.Freezes, &s.Merges, &s.Splits, &s.PolicySplits, &s.PolicyTransfers, &s.PolicyMoves, &s.PolicyMerges, &s.Repairs,
 		&s.Joins, &s.Promotions, &s.Removals, &s.Drains, &s.Moves, &s.LostDisks, &s.PeerChanges, &s.Destroyed, &s.ShrunkToOne, &s.Conversions, &s.Resizes,
 		&s.TransfersRefused, &s.Dropped, &s.PinnedPages,
@@ -60,9 +62,10 @@ var statNames = strings.Fields(`steps turns delivered lost duplicated
 	| ops acked unknown refused shed void deferred
 	| reads served serializable compacted
 	| cuts items fences compactions collections removed txns commits aborts sweeps revisions
+	| routed ranges read-batches timeouts vanished
 	| direct direct-commits direct-leased
 	| watches events moves histories compacted progress-asked progress
-	| grants renewals revokes expiries registrations ends spread-ends ends-together looks confirms granted-anew ends-by-grants
+	| grants renewals revokes expiries registrations ends spread-ends ends-together looks confirms granted-anew
 	| freezes merges splits policy-splits policy-transfers policy-moves policy-merges repairs
 	| joins promotions removals drains replica-moves lost-disks peer-changes destroyed shrunk-to-one conversions resizes
 	| transfers-refused dropped-replicas pinned-pages

@@ -42,6 +42,7 @@ type store struct {
 	pd      *pd.Host
 	own     *singleOracle
 	host    *host.Host
+	front   *frontend
 	tasks   [host.NumTasks]bool // step functions that are due
 	control control
 	hub     *watchsvc.Hub
@@ -135,6 +136,7 @@ func (s *store) start() error {
 	if err := s.startOracle(&cfg); err != nil {
 		return err
 	}
+	s.front = newFrontend(s)
 	return s.host.Start(cfg)
 }
 
@@ -202,6 +204,7 @@ func (s *store) crash() {
 	s.disk = s.disk.Crash()
 	s.engine = s.engine.Crash()
 	s.later = nil
+	s.front.close()
 	s.w.check.crashed(s)
 }
 
