@@ -19,7 +19,6 @@ package sim
 import (
 	"cmp"
 	"fmt"
-	"hash/fnv"
 	"io"
 	"math/rand/v2"
 	"runtime/debug"
@@ -49,7 +48,6 @@ type Config struct {
 type Result struct {
 	Err   error // the first violation
 	Stats Stats
-	Hash  uint64 // of all events in order: equal runs have equal hashes
 }
 
 // storesMax bounds the stores of a run.
@@ -80,11 +78,7 @@ type World struct {
 	exports  []*mvcc.MemSpan // the state in snapshots
 	check    *checker
 	stats    Stats
-	hash     interface {
-		io.Writer
-		Sum64() uint64
-	}
-	err error
+	err      error
 
 	conversion conversion
 	disaster   disaster
@@ -115,7 +109,7 @@ func newWorld(cfg Config) *World {
 	if cfg.Regions == 0 {
 		cfg.Regions = 4
 	}
-	w := &World{cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 0x6272616964)), stopped: -1, hash: fnv.New64a()}
+	w := &World{cfg: cfg, rng: rand.New(rand.NewPCG(cfg.Seed, 0x6272616964)), stopped: -1}
 	w.check, w.ended = newChecker(w), map[pdpb.RegionID]*endedRegion{}
 	w.err = w.setUp()
 	return w
@@ -149,7 +143,7 @@ func (w *World) result() Result {
 		}
 	}
 	w.stats.Revisions = int(w.check.mark.Rev)
-	return Result{Err: w.err, Stats: w.stats, Hash: w.hash.Sum64()}
+	return Result{Err: w.err, Stats: w.stats}
 }
 
 func (w *World) setUp() error {
@@ -204,8 +198,8 @@ func storeID(i int) raftid.StoreID { return raftid.StoreID(i + 1) }
 
 func urls(i int) []string { return []string{fmt.Sprintf("sim://s%d", i)} }
 
-// key is the i-th key; keys of one region are neighbours.
-func key(i int) []byte { return fmt.Appendf(nil, "k%02d", i) }
+// key is the i-th of at most 100 keys; keys of one region are neighbours.
+func key(i int) []byte { return []byte{'k', '0' + byte(i/10), '0' + byte(i%10)} }
 
 // keyIndex is the inverse of key.
 func keyIndex(k []byte) int { return int(k[1]-'0')*10 + int(k[2]-'0') }
@@ -249,11 +243,9 @@ func (w *World) fail(format string, args ...any) {
 	}
 }
 
-// event puts what happened into the trace and its hash.
+// event puts what happened into the trace.
 func (w *World) event(format string, args ...any) {
-	line := fmt.Sprintf(format, args...)
-	io.WriteString(w.hash, line)
 	if w.cfg.Trace != nil {
-		fmt.Fprintf(w.cfg.Trace, "%6d %s\n", w.stats.Steps, strings.TrimRight(line, "\n"))
+		fmt.Fprintf(w.cfg.Trace, "%6d %s\n", w.stats.Steps, strings.TrimRight(fmt.Sprintf(format, args...), "\n"))
 	}
 }

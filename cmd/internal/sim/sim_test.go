@@ -3,10 +3,13 @@ package sim
 import (
 	"flag"
 	"fmt"
+	"maps"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/cryptotest"
 	"testing/synctest"
@@ -20,20 +23,23 @@ var (
 	aimFlag   = flag.String("sim.aim", "all", "the aim of the schedules: all, membership, merges, large, direct, early-cuts, recovery, overloads, or one of the names in aims; empty is the plain one")
 	mutant    = flag.String("sim.mutant", "", "drop this rule")
 	trace     = flag.Bool("sim.trace", false, "print every step of the run")
+	twice     = flag.Bool("sim.replay", false, "also check that each seed of TestSeeds repeats exactly")
 	keepGoing = flag.Bool("sim.keepgoing", false, "do not stop at the first seed that fails")
 	hunt      = flag.Int("sim.hunt", 200, "how many seeds TestMutants may use for each mutant")
 )
 
-// TestMain collects less often: the heap is small, and nearly all of it is garbage.
+// TestMain collects less often: the heap is small, and nearly all of it is garbage. The goroutines of a run take turns,
+// which is cheapest on one processor.
 func TestMain(m *testing.M) {
-	debug.SetGCPercent(400)
+	runtime.GOMAXPROCS(1)
+	debug.SetGCPercent(800)
 	m.Run()
 }
 
 // run is Run with raft's election jitter taken from the seed too.
 func run(t *testing.T, cfg Config) (res Result) {
 	cryptotest.SetGlobalRandom(t, cfg.Seed)
-	if *trace {
+	if *trace && cfg.Trace == nil {
 		cfg.Trace = os.Stdout
 	}
 	synctest.Test(t, func(*testing.T) { res = Run(cfg) })
@@ -44,15 +50,30 @@ func replayCommand(cfg Config) string {
 	return fmt.Sprintf("go test ./cmd/internal/sim -run TestSeeds -sim.seeds=1 -sim.seed=%d -sim.steps=%d -sim.aim=%q -sim.mutant=%q -sim.trace", cfg.Seed, cfg.Steps, cfg.Aim, cfg.Mutant)
 }
 
+func cpuTime(t *testing.T) time.Duration {
+	var usage syscall.Rusage
+	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &usage); err != nil {
+		t.Fatal(err)
+	}
+	return time.Duration(usage.Utime.Nano() + usage.Stime.Nano())
+}
+
 func TestSeeds(t *testing.T) {
 	var total Stats
+	cpu, runs := map[string]time.Duration{}, map[string]time.Duration{}
 	began := time.Now()
 	for i := range *seeds {
 		cfg := Config{Seed: *firstOne + uint64(i), Steps: *steps, Aim: *aimFlag, Mutant: *mutant}
 		if names := map[string][]string{"all": aimNames, "membership": memberAims, "merges": mergeAims, "large": bulkAims, "direct": directAims, "early-cuts": earlyAims, "recovery": recoveryAims, "overloads": overloadAims}[*aimFlag]; names != nil {
 			cfg.Aim = names[int(cfg.Seed)%len(names)]
 		}
+		if *twice {
+			checkReplay(t, cfg)
+		}
+		before := cpuTime(t)
 		res := run(t, cfg)
+		cpu[cfg.Aim] += cpuTime(t) - before
+		runs[cfg.Aim]++
 		total.Add(res.Stats)
 		if res.Err != nil {
 			t.Errorf("seed %d: %v\nreplay: %s\n%v", cfg.Seed, res.Err, replayCommand(cfg), res.Stats)
@@ -65,18 +86,42 @@ func TestSeeds(t *testing.T) {
 		}
 	}
 	t.Logf("%d seeds from %d in %v\n%v", *seeds, *firstOne, time.Since(began).Round(time.Millisecond), total)
+	var costs []string
+	for _, aim := range slices.Sorted(maps.Keys(cpu)) {
+		costs = append(costs, fmt.Sprintf("%q %.2f", aim, (cpu[aim]/runs[aim]).Seconds()))
+	}
+	t.Logf("CPU seconds per seed: %s", strings.Join(costs, ", "))
 }
 
-// TestReplay shows that a seed repeats exactly.
+// TestReplay shows that a seed repeats exactly, however the routers' goroutines are scheduled.
 func TestReplay(t *testing.T) {
-	for i, aim := range []string{"partition", "snapreads", "txns", "leases", "resize", "movesnap", "onemembers", "scheduler", "overloadthree"} {
-		seed := uint64(i + 1)
-		cfg := Config{Seed: seed, Steps: 3000, Aim: aim}
-		a := run(t, cfg)
-		b := run(t, cfg)
-		if a.Hash != b.Hash || a.Stats != b.Stats {
-			t.Errorf("seed %d: two runs differ: %x %v, %x %v", seed, a.Hash, a.Stats, b.Hash, b.Stats)
+	for i, aim := range []string{"partition", "snapreads", "txns", "leases", "resize", "movesnap", "onemembers", "scheduler", "overloadthree", "directmerge", "bulk", "unknown"} {
+		checkReplay(t, Config{Seed: uint64(i + 1), Steps: 3000, Aim: aim})
+	}
+}
+
+func checkReplay(t *testing.T, cfg Config) {
+	defer runtime.GOMAXPROCS(1)
+	var traces [2][]string
+	var stats [2]Stats
+	for i, procs := range []int{1, 4} {
+		runtime.GOMAXPROCS(procs)
+		var out strings.Builder
+		cfg.Trace = &out
+		stats[i] = run(t, cfg).Stats
+		traces[i] = strings.Split(out.String(), "\n")
+	}
+	for i := range min(len(traces[0]), len(traces[1])) {
+		if a, b := traces[0][i], traces[1][i]; a != b {
+			t.Errorf("%s, seed %d: line %d of two runs differs:\n%s\n%s", cfg.Aim, cfg.Seed, i+1, a, b)
+			return
 		}
+	}
+	if stats[0] != stats[1] {
+		t.Errorf("%s, seed %d: two runs differ:\n%v\n%v", cfg.Aim, cfg.Seed, stats[0], stats[1])
+	}
+	if stats[0].Routed == 0 && aims[cfg.Aim].overload == 0 {
+		t.Errorf("%s, seed %d: no request was routed", cfg.Aim, cfg.Seed)
 	}
 }
 
