@@ -58,6 +58,8 @@ type aim struct {
 	bulk       bool // deletions and revocations use bulk effects; see bulk.go
 	early      bool // the cluster version allows early cuts; see early.go
 	loseEarly  int  // one in so many early parts is followed by a fault of its region's leader
+	hasty      bool // early cuts time out so soon that a lost or late message drops one
+	lateEarly  int  // one in so many early parts is late, but not for long enough to cause an election
 	loseNotice int  // one in so many kept cuts is followed by a fault of pd's leader
 	direct     bool // most transactions begin with a direct attempt; see direct.go
 	ahead      int  // steps for which a slow read ahead of evaluation pauses, 0 for no such reads; see readahead.go
@@ -208,8 +210,8 @@ var aims = map[string]aim{
 	}),
 	// Many small transactions that seldom meet, and now and then one that meets them all.
 	"wide": vary(func(a *aim) {
-		a.quiet, a.wide, a.patience, a.regions, a.live, a.writes = 2600, 2, 20, 2, 16, 10
-		a.txns, a.hot, a.ops, a.leases, a.watches, a.reads = 600, 0, 30, 0, 5, 20
+		a.quiet, a.wide, a.patience, a.regions, a.live, a.writes = 2600, 2, 20, 2, 16, 3
+		a.txns, a.hot, a.ops, a.routed, a.leases, a.watches, a.reads = 600, 0, 10, 0, 0, 5, 20
 	}),
 	// Few transactions among many commands for the same keys, which soon stand back no longer.
 	"rush": vary(func(a *aim) {
@@ -364,16 +366,26 @@ var aims = map[string]aim{
 	}),
 	"earlymixed": merging(func(a *aim) {
 		a.early, a.loseEarly, a.loseNotice, a.stores, a.txns, a.flush, a.checkpoint = true, 20, 20, []int{3}, 10, 90, 8
+		a.hasty, a.lateEarly = true, 3
 	}),
 	"earlymembers": elastic(func(a *aim) {
 		a.early, a.loseEarly, a.loseNotice, a.stores, a.replicas, a.peaks, a.members, a.txns = true, 20, 20, []int{2, 3, 5}, []int{5}, []int{3, 4, 5}, 8, 5
+		a.hasty, a.lateEarly = true, 3
 	}),
 	"earlyrepair": elastic(func(a *aim) {
 		a.early, a.loseNotice, a.stores, a.replicas, a.moves, a.regions = true, 10, []int{3}, []int{3}, 100, 3
 		a.repairs, a.crash, a.restart, a.partition, a.txns = 1, 60, 80, 5, 0
+		a.hasty, a.lateEarly = true, 3
 	}),
 	"earlytiny": vary(func(a *aim) {
 		a.early, a.loseEarly, a.loseNotice, a.tiny, a.txns, a.flush, a.checkpoint = true, 20, 20, true, 10, 60, 8
+		a.hasty, a.lateEarly = true, 3
+	}),
+	// Early cuts that are dropped all the time, among transactions and leases, with few other faults.
+	"earlydrop": vary(func(a *aim) {
+		a.early, a.hasty, a.lateEarly, a.loseEarly, a.loseNotice = true, true, 2, 20, 40
+		a.crash, a.partition, a.transfer, a.stopClock, a.restart = 5, 3, 10, 0, 80
+		a.ops, a.txns, a.leases, a.fence, a.compact = 120, 10, 10, 3, 5
 	}),
 	"recover": recovering(func(a *aim) { a.members, a.txns = 3, 50 }),
 	"recoverleases": recovering(func(a *aim) {

@@ -6,7 +6,7 @@ import (
 	"braid/raftstore/raftid"
 )
 
-var earlyAims = []string{"early", "earlylost", "earlymixed", "earlymembers", "earlytiny", "earlyrepair"}
+var earlyAims = []string{"early", "earlylost", "earlymixed", "earlymembers", "earlytiny", "earlyrepair", "earlydrop"}
 
 var earlyMutants = []Mutant{
 	{"keepatcommit", "Y2", "earlylost", []string{"I8", "the log has term", "this replica counts", "applied is"},
@@ -56,7 +56,10 @@ func (g *group) coupled() {
 		pd.wake()
 	}
 	switch {
-	case w.calm || w.quiet || !w.chance(w.aim.loseEarly):
+	case w.calm || w.quiet:
+	case w.chance(w.aim.lateEarly):
+		g.mute(12 + w.rng.IntN(12))
+	case !w.chance(w.aim.loseEarly):
 	case w.chance(2):
 		g.mute(10 + w.rng.IntN(30))
 	default:
@@ -87,7 +90,7 @@ func (g *group) replace() {
 func (s *store) hasten() {
 	w := s.w
 	enabled := w.aim.early || w.table != nil && w.table.Level >= pdpb.LevelEarlyCuts
-	if m := s.member(); m != nil && enabled && s.ticks%4 == 0 && !(w.net.muted.patient && w.stalled(w.net.muted.until)) {
+	if m := s.member(); m != nil && enabled && (w.aim.hasty || s.ticks%4 == 0) && !(w.net.muted.patient && w.stalled(w.net.muted.until)) {
 		m.Hasten()
 	}
 }

@@ -163,3 +163,23 @@ func TestMutants(t *testing.T) {
 		}
 	}
 }
+
+// TestEarlyCutsAreDropped keeps the scenarios that are meant to drop early cuts at that: real clusters seldom do.
+func TestEarlyCutsAreDropped(t *testing.T) {
+	for _, name := range earlyAims {
+		if aims[name].lateEarly == 0 {
+			continue
+		}
+		const want, seedsMax = 10, 4
+		var total Stats
+		for seed := uint64(1); seed <= seedsMax && total.EarlyDropped < want; seed++ {
+			res := run(t, Config{Seed: seed, Steps: 3000, Aim: name})
+			if total.Add(res.Stats); res.Err != nil {
+				t.Errorf("%s, seed %d: %v", name, seed, res.Err)
+			}
+		}
+		if total.EarlyDropped < want || 10*total.EarlyDropped < total.EarlyKept {
+			t.Errorf("%s dropped %d early cuts and kept %d", name, total.EarlyDropped, total.EarlyKept)
+		}
+	}
+}
