@@ -32,7 +32,7 @@ var (
 // which is cheapest on one processor.
 func TestMain(m *testing.M) {
 	runtime.GOMAXPROCS(1)
-	debug.SetGCPercent(800)
+	debug.SetGCPercent(400)
 	m.Run()
 }
 
@@ -127,8 +127,9 @@ func checkReplay(t *testing.T, cfg Config) {
 
 // likelySeeds are tried first, for mutants that few seeds catch. An outdated one only costs time.
 var likelySeeds = map[string]uint64{
-	"earlyloss": 119, "nosenderaddress": 54, "noregionwindow": 40, "norecoverydelay": 55, "historynorecheck": 41,
-	"leaseanygrant": 20, "noepochcheck": 29, "nopacing": 2, "silentloss": 16, "recentstays": 15, "nosweep": 12,
+	"nosenderaddress": 86, "earlyloss": 69, "noepochcheck": 27, "freezeendswithterm": 23, "noregionwindow": 21,
+	"leasetokens": 19, "keepsattempts": 17, "silentloss": 16, "leaseanygrant": 15, "recentstays": 15,
+	"leasenoconfirm": 11, "norecoverydelay": 10, "nosweep": 9, "frozenleaseterm": 8, "nopacing": 2,
 }
 
 // TestMutants drops one rule at a time and wants each loss noticed, by a symptom of that rule.
