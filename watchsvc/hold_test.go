@@ -157,3 +157,20 @@ func TestOnlyLargeResponsesExcuseAFullQueue(t *testing.T) {
 		}
 	}
 }
+
+// A store without a replica may acknowledge a compaction before it knows of that revision.
+func TestWatchBelowAcknowledgedCompactionIsNotHeld(t *testing.T) {
+	l := newHoldLab(t, false)
+	l.hub.Compacted(60)
+	s := l.hub.NewStream()
+	defer s.Close()
+	if err := s.Watch(t.Context(), Request{Start: 50}); err != nil {
+		t.Fatal(err)
+	}
+	if r := l.take(s); !r.Created {
+		t.Fatalf("%+v", r)
+	}
+	if r, ok, err := s.Next(t.Context()); !ok || err != nil || !r.Canceled || r.Compacted != 60 {
+		t.Fatalf("%+v, %v, %v", r, ok, err)
+	}
+}

@@ -311,7 +311,7 @@ func (s *Stream) Watch(ctx context.Context, req Request) error {
 	s.control(Response{ID: w.id, Revision: current, Created: true, Tag: req.Tag})
 	s.highest = max(s.highest, current)
 	if w.next <= w.group.frontier || req.Start > 0 && req.Start < h.floorLocked(w.group.sources) {
-		if req.Start == 0 || req.Start > current {
+		if req.Start == 0 || req.Start > current && req.Start >= h.hint { // current may lag behind an acknowledged compaction
 			s.hold(w) // the frontier has moved since current was read
 		}
 		s.addBehind(w)
