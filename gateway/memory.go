@@ -152,7 +152,7 @@ func (s *Server) chargeResponse(ctx context.Context, account *budget.Account, re
 	t := s.transfers.start(to, s.pools.responses, account.Seal(cost))
 	if to.json != nil {
 		to.charged.Store(true)
-		context.AfterFunc(to.json, t.end)
+		context.AfterFunc(to.json, t.delivered)
 		return resp, nil
 	}
 	if onlyReads(req) && size > 4*pieceBytes { // a write's response may be shared with its region

@@ -64,6 +64,12 @@ func (t *transfer) end() {
 	t.hold.Release()
 }
 
+// delivered ends a transfer whose message has been written to its client.
+func (t *transfer) delivered() {
+	t.hold.Delivered()
+	t.end()
+}
+
 // slowAfter is the age at which a transfer is slow, and how often transfers are looked at.
 const slowAfter = 100 * time.Millisecond
 
@@ -216,7 +222,8 @@ func (s *Server) sendCharged(t *transfer, stream grpc.ServerStream, m proto.Mess
 	if f.json == nil {
 		return stream.SendMsg(e)
 	}
-	defer s.charge(f, t.pool, 3*int64(size)).end()
+	text := s.charge(f, t.pool, 3*int64(size))
+	defer text.end()
 	f.charged.Store(true)
 	defer f.charged.Store(false)
 	select {
@@ -228,6 +235,7 @@ func (s *Server) sendCharged(t *transfer, stream grpc.ServerStream, m proto.Mess
 	}
 	select {
 	case <-f.written:
+		text.delivered()
 		return nil
 	case <-stream.Context().Done():
 		return stream.Context().Err()
@@ -257,5 +265,9 @@ func (e *encodedMessage) Put(*[]byte) {
 	if e.recycle != nil {
 		e.recycle.Put(e.data)
 	}
-	e.transfer.end()
+	if t := e.transfer; t.flow.json == nil {
+		t.delivered()
+	} else {
+		t.end() // it has only left the pipe
+	}
 }

@@ -76,6 +76,7 @@ func (s *Server) beginUpload(ctx context.Context, from *flow, size, cost int64) 
 func (u *upload) arrived() {
 	if u != nil {
 		u.flow.endWait()
+		u.hold.Delivered()
 		u.hold.Detach()
 	}
 }

@@ -20,7 +20,7 @@ type Client struct {
 	// Guarded by Pool.mu.
 	growing, sealed int64
 	backlog         int64 // sum of the holds' weights
-	proven          int64 // its largest hold that ended in time, halved for each late one since
+	proven          int64 // its largest hold that was delivered in time, halved for each late one since
 	slow            bool
 	slowAt, arrived time.Time
 	waiters         []*waiter // those that hold memory first
@@ -117,6 +117,18 @@ func (h *Hold) MarkSlow(late bool) int64 {
 		p.wakeLocked()
 	}
 	return h.bytes
+}
+
+// Delivered says that the hold's message has reached its receiver, which shows whether the client keeps up. A release
+// does not: it may be of a reservation, or of a copy of a message that is still queued.
+func (h *Hold) Delivered() {
+	h.pool.mu.Lock()
+	defer h.pool.mu.Unlock()
+	if c := h.client; !h.late {
+		c.proven = max(c.proven, h.bytes)
+	} else if h.bytes > 0 { // one pause must not make it one of the crowd
+		c.proven /= 2
+	}
 }
 
 // Detach takes the hold out of its client's share, because its end no longer depends on the client.

@@ -68,7 +68,7 @@ func TestSlowReceiversDelayNobodyElse(t *testing.T) {
 								time.Sleep(200 * time.Millisecond)
 								h.MarkSlow(true)
 								time.Sleep(28 * time.Second)
-								h.Release()
+								deliver(h)
 								received <- struct{}{}
 							}
 							a.Reset()
@@ -100,12 +100,17 @@ func TestSlowReceiversDelayNobodyElse(t *testing.T) {
 	}
 }
 
+func deliver(h *Hold) {
+	h.Delivered()
+	h.Release()
+}
+
 // Each slow client lists a prefix of its own, and never finishes receiving. Nobody is evicted.
 func TestCrowdLeavesRoom(t *testing.T) {
 	for _, c := range []struct{ clients, mib, expansion int64 }{{12, 35, 0}, {24, 16, 0}, {24, 8, 0}, {24, 8, 2}, {100, 4, 0}} {
 		synctest.Test(t, func(t *testing.T) {
 			p, known, start := NewPool(smallest), new(Client), time.Now()
-			p.HoldFor(known, 8*MiB).Release()
+			deliver(p.HoldFor(known, 8*MiB))
 			ctx, cancel := context.WithCancel(t.Context())
 			var wg sync.WaitGroup
 			defer wg.Wait()
@@ -179,11 +184,11 @@ func TestListStartsOverWhenSlowClientsAreDone(t *testing.T) {
 func TestPromptClientGoesBeforeTheCrowd(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, known := NewPool(Limits{Shared: 8 * MiB, Max: 8 * MiB, Wait: time.Minute}), new(Client)
-		p.HoldFor(known, MiB).Release()
+		deliver(p.HoldFor(known, MiB))
 		hiccup := p.HoldFor(known, MiB)
 		hiccup.MarkSlow(true)
 		hiccup.MarkSlow(true)
-		hiccup.Release()
+		deliver(hiccup)
 		slow := p.HoldFor(new(Client), 16*MiB)
 		slow.MarkSlow(true)
 		ctx, cancel := context.WithCancel(t.Context())
@@ -193,7 +198,7 @@ func TestPromptClientGoesBeforeTheCrowd(t *testing.T) {
 			client := known
 			if i != cap(served)/2 {
 				client = new(Client)
-				p.HoldFor(client, 100<<10).Release()
+				deliver(p.HoldFor(client, 100<<10))
 			}
 			go func() {
 				if _, err := p.AcquireFor(ctx, client, MiB, 1); err == nil {

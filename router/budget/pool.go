@@ -286,11 +286,6 @@ func (h *Hold) setLocked(bytes int64) {
 	c.backlog += min(bytes, weightMax) - min(h.bytes, weightMax)
 	c.sealed += bytes - h.bytes
 	p.sealed += bytes - h.bytes
-	if bytes == 0 && !h.late {
-		c.proven = max(c.proven, h.bytes)
-	} else if bytes == 0 && h.bytes > 0 { // one pause must not make it one of the crowd
-		c.proven /= 2
-	}
 	if h.slow {
 		p.slow += bytes - h.bytes
 	} else if bytes == 0 && c.slow && time.Since(c.slowAt) > slowMemory {
