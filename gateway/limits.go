@@ -77,10 +77,27 @@ type Overload struct {
 	Refused uint64
 }
 
+// Backlog reports on the writes that wait at a gateway. The zero value has none.
+type Backlog struct{ limits *limits }
+
+// Backlog returns the server's.
+func (s *Server) Backlog() Backlog { return Backlog{s.limits} }
+
 // Overload returns the current state. Writes that wait for a region without progress are left out.
-func (s *Server) Overload() Overload {
-	stats := s.limits.gate.Stats()
-	return Overload{Waiting: stats.Excess, Prefix: stats.Flow, Wait: stats.Wait, Refused: s.limits.refused.Load()}
+func (b Backlog) Overload() Overload {
+	if b.limits == nil {
+		return Overload{}
+	}
+	stats := b.limits.gate.Stats()
+	return Overload{Waiting: stats.Excess, Prefix: stats.Flow, Wait: stats.Wait, Refused: b.limits.refused.Load()}
+}
+
+// TakeDeferred is admission.Queue.TakeDeferred. Only one caller may use it.
+func (b Backlog) TakeDeferred() map[uint64]int64 {
+	if b.limits == nil {
+		return nil
+	}
+	return b.limits.gate.TakeDeferred()
 }
 
 // enter waits until a request may start. The gate's Leave must follow if it succeeds.

@@ -1,6 +1,7 @@
 package gateway_test
 
 import (
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -41,6 +42,32 @@ func TestRefusedWritesHaveNotRun(t *testing.T) {
 	counted := f.metric(`braid_admission_refused_total{reason="waited"}`)
 	if refused == 0 || counted != refused || started.Load() != held || int(held)+refused > writes {
 		t.Errorf("%d writes were refused and %d counted; %d had reached the store, and %d in the end", refused, counted, held, started.Load())
+	}
+}
+
+func TestBacklogNamesTheRegionThatWritesWaitFor(t *testing.T) {
+	f := &tightFixture{t: t, fixture: start(t, nil, "a")}
+	release := make(chan struct{})
+	f.store.Fail = func(op string) error {
+		if op == "write" {
+			<-release
+		}
+		return nil
+	}
+	var writes sync.WaitGroup
+	defer writes.Wait()
+	defer close(release)
+	for range 1000 {
+		writes.Go(func() {
+			if _, err := pb.NewKVClient(f.conn).Put(t.Context(), &pb.PutRequest{Key: []byte("key")}); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	var deferred map[uint64]int64
+	f.until("writes to be deferred", func() bool { deferred = f.server.Backlog().TakeDeferred(); return len(deferred) > 0 })
+	if _, ok := deferred[uint64(f.store.Regions()[1].ID)]; !ok || len(deferred) != 1 {
+		t.Errorf("deferred writes by region: %v", deferred)
 	}
 }
 

@@ -80,3 +80,10 @@ func (g *Gate) Stats() Stats {
 	defer g.mu.Unlock()
 	return g.queue.Stats(time.Since(g.origin))
 }
+
+// TakeDeferred is Queue.TakeDeferred.
+func (g *Gate) TakeDeferred() map[uint64]int64 {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.queue.TakeDeferred()
+}

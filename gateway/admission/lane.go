@@ -105,12 +105,24 @@ func (l *lane) remove(r *Request) {
 	r.next, r.previous = nil, nil
 }
 
-func (l *lane) park(r *Request) {
+func (q *Queue) park(r *Request) {
+	l := r.lane
 	if l.parked == nil {
 		l.parked = btree.NewG(treeDegree, byArrival)
 	}
-	r.parked = true
+	if !r.deferred {
+		q.deferred[l.region] += r.Units
+	}
+	r.parked, r.deferred = true, true
 	l.parked.ReplaceOrInsert(r)
+}
+
+// TakeDeferred returns, by region, the units that were parked since the last call, less those that started after they
+// had been. Added to what a region has received, that is its demand, however slowly it serves.
+func (q *Queue) TakeDeferred() map[uint64]int64 {
+	taken := q.deferred
+	q.deferred = map[uint64]int64{}
+	return taken
 }
 
 func (l *lane) unpark(r *Request) {

@@ -58,6 +58,7 @@ type Request struct {
 	since           time.Duration // in this state
 	light, unloaded bool
 	parked, counted bool
+	deferred        bool // it has been parked
 	late            bool // it has expired, and waits only for its refusal
 	// position and doneBefore are its lane's started and done at its start.
 	position, doneBefore int64
@@ -126,12 +127,14 @@ type Queue struct {
 
 	lanes      map[uint64]*lane
 	spareLanes []*lane
+	deferred   map[uint64]int64 // see TakeDeferred
 }
 
 // NewQueue returns an empty queue. decided must not call it.
 func NewQueue(l Limits, decided func(*Request)) *Queue {
 	return &Queue{
 		limits: l, decided: decided, window: window{roundTripMax: l.RoundTripMax}, flows: map[uint64]*flow{}, lanes: map[uint64]*lane{},
+		deferred: map[uint64]int64{},
 		turns: btree.NewG(treeDegree, func(a, b *flow) bool {
 			return cmp.Or(cmp.Compare(a.running*b.weight, b.running*a.weight), cmp.Compare(a.turn, b.turn)) < 0
 		}),
@@ -146,7 +149,7 @@ func byArrival(a, b *Request) bool { return a.seq < b.seq }
 // Arrive adds a request of a flow, and returns Running, Waiting or Displaced. Finish must follow the first two.
 func (q *Queue) Arrive(now time.Duration, name []byte, r *Request) State {
 	q.seq++
-	r.seq, r.since, r.flow, r.light, r.late = q.seq, now, q.flowOf(name), false, false
+	r.seq, r.since, r.flow, r.light, r.late, r.deferred = q.seq, now, q.flowOf(name), false, false, false
 	q.hold(r, 1)
 	f := r.flow
 	if weight := max(r.Weight, 1); f.weight != weight {
@@ -315,7 +318,7 @@ func (q *Queue) enqueue(r *Request) {
 		q.expiries.ReplaceOrInsert(r)
 	}
 	if r.lane.full() {
-		r.lane.park(r)
+		q.park(r)
 	} else {
 		q.line(r)
 	}
@@ -361,7 +364,7 @@ func (q *Queue) dispatch(now time.Duration) {
 			q.expire(now, r)
 		case r.lane.full():
 			q.change(f, func() { f.waiters.Delete(r) })
-			r.lane.park(r)
+			q.park(r)
 		default:
 			q.dequeue(r)
 			q.start(now, r)
@@ -372,6 +375,9 @@ func (q *Queue) dispatch(now time.Duration) {
 
 func (q *Queue) start(now time.Duration, r *Request) {
 	q.window.started(now - r.since)
+	if r.deferred {
+		q.deferred[r.Region] -= r.Units
+	}
 	r.state, r.since, r.unloaded = Running, now, q.running+r.Units <= max(baseUnits, 4*r.Units)
 	r.lane.running, r.lane.started = r.lane.running+r.Units, r.lane.started+r.Units
 	r.position, r.doneBefore = r.lane.started, r.lane.done

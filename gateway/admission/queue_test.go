@@ -3,6 +3,7 @@ package admission
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"testing"
@@ -180,6 +181,29 @@ func TestWindowDoesNotGatherAtASlowRegion(t *testing.T) {
 	}
 	if s := c.queues[0].Stats(c.now); s.Excess < 500 {
 		t.Errorf("the writes that wait for the slow region are not reported: %+v", s)
+	}
+}
+
+func TestDeferredWritesMakeUpASlowRegionsDemand(t *testing.T) {
+	all := &load{clients: 3000, regions: []uint64{1, 2}}
+	c := newCluster(2000, 2*ms, testLimits, all)
+	q := c.queues[0]
+	keep := []*Request{{Region: 1}, {Region: 2}} // so that the lanes' counts last
+	for _, r := range keep {
+		q.enterLane(r)
+	}
+	c.run(3 * time.Second)
+	for _, slow := range []map[uint64]float64{{2: 300}, nil} { // the backlog gathers, and then drains
+		c.slow = slow
+		q.TakeDeferred()
+		received := []int64{-q.lanes[1].started, -q.lanes[2].started}
+		c.run(3 * time.Second)
+		received[0], received[1] = received[0]+q.lanes[1].started, received[1]+q.lanes[2].started
+		deferred := q.TakeDeferred()
+		skew := func(a, b int64) float64 { return math.Abs(float64(a-b)) / float64(a+b) }
+		if skew(received[0], received[1]) < 0.1 || skew(received[0]+deferred[1], received[1]+deferred[2]) > 0.04 {
+			t.Errorf("slow regions %v: received %v, deferred %v", slow, received, deferred)
+		}
 	}
 }
 

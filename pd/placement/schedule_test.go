@@ -54,6 +54,15 @@ func TestRisingLoadGetsOneRegionPerLeadingStore(t *testing.T) {
 	}
 }
 
+func TestWanderingBacklogMovesNothing(t *testing.T) {
+	w := newWorld(t, 9, 1, simRegion{bytes: 10 << 20, load: Load{Writes: 4000}})
+	w.converge(time.Minute)
+	for range 30 {
+		w.slowest = w.dir.Regions[w.rng.IntN(len(w.dir.Regions))].ID
+		w.expectQuiet(10 * time.Second)
+	}
+}
+
 func TestGrowFromThreeToSix(t *testing.T) {
 	for seed := uint64(0); seed < 20; seed += 3 {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

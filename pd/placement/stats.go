@@ -40,6 +40,7 @@ type storeState struct {
 	cpu                    float64
 	catchingUp             bool
 	refusesCopies          bool
+	deferred               map[uint64]float32
 
 	aliveAt    time.Duration
 	avoidUntil int // a tick, after a learner stalled here
@@ -136,6 +137,15 @@ func (s *scheduler) region(id raftid.GroupID) *regionState {
 	return r
 }
 
+// Rates converts counts by region to rates, for StoreStats.DeferredWrites.
+func Rates(counts map[uint64]int64, elapsed time.Duration) map[uint64]float32 {
+	rates := make(map[uint64]float32, len(counts))
+	for region, n := range counts {
+		rates[region] = float32(float64(n) / elapsed.Seconds())
+	}
+	return rates
+}
+
 // ObserveStats takes the response to a StatsPoll.
 func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
 	s := m.scheduler
@@ -150,7 +160,7 @@ func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
 		st.generation++
 	}
 	st.sequence, st.reportedTick, st.zoneName, st.cpu = stats.Sequence, s.tick, stats.Zone, stats.Cpu
-	st.catchingUp, st.refusesCopies = stats.CatchingUp, stats.RefusesCopies
+	st.catchingUp, st.refusesCopies, st.deferred = stats.CatchingUp, stats.RefusesCopies, stats.DeferredWrites
 	st.diskUsed, st.diskCapacity = float64(stats.DiskUsed), float64(stats.DiskCapacity)
 	st.logicalBytes, st.quota = float64(stats.LogicalBytes), float64(stats.QuotaBytes)
 	for _, x := range stats.Regions {
@@ -217,7 +227,7 @@ func (s *scheduler) trackRegions() {
 		s.trackPeers(&s.pd, &c.PD, s.votersWanted(raftid.PDGroup))
 		s.pd.leader = s.storeByID[s.self]
 	}
-	want, total := s.votersWanted(raftid.FirstRegion), 0.0
+	want := s.votersWanted(raftid.FirstRegion)
 	s.regions = s.regions[:0]
 	for i := range s.dir.Regions {
 		d := &s.dir.Regions[i]
@@ -228,10 +238,10 @@ func (s *scheduler) trackRegions() {
 		}
 		s.trackPeers(r, d, want)
 		r.readReports()
-		total += r.load.total()
 		s.regions = append(s.regions, r)
 	}
-	s.smooth(total)
+	s.addDeferred()
+	s.smooth()
 	if s.tick%retryTicks == 0 && len(s.regionByID) > len(s.regions) {
 		// A region that stores report on may be one that the directory does not list yet.
 		maps.DeleteFunc(s.regionByID, func(_ raftid.GroupID, r *regionState) bool {
@@ -278,9 +288,25 @@ func (r *regionState) readReports() {
 	}
 }
 
+// addDeferred turns the writes that regions have received into their demand. Under overload the backlog gathers at
+// whichever region is slowest, which then seems idle, and later busy. Balancing that would never end.
+func (s *scheduler) addDeferred() {
+	for _, st := range s.stores {
+		for id, rate := range st.deferred {
+			if r := s.regionByID[raftid.GroupID(id)]; st.fresh && r != nil && r.listedTick == s.tick {
+				r.load.Writes += float64(rate)
+			}
+		}
+	}
+}
+
 // smooth replaces each region's load by its recent share of the cluster's recent load.
-func (s *scheduler) smooth(total float64) {
+func (s *scheduler) smooth() {
 	const weight, negligible = 1.0 / smoothingTicks, 1e-3
+	var total float64
+	for _, r := range s.regions {
+		total += r.load.total()
+	}
 	if s.total += weight * (total - s.total); s.total < negligible {
 		s.total = 0
 	}

@@ -25,6 +25,8 @@ type world struct {
 	nextID  raftid.GroupID
 	stores  map[raftid.StoreID]*statspb.StoreStats // zone, disk capacity and CPU
 	done    [numOperatorKinds]int
+	// slowest, if set, serves half of its writes. The others catch up at twice their rate.
+	slowest raftid.GroupID
 }
 
 type simRegion struct {
@@ -34,6 +36,7 @@ type simRegion struct {
 	outcome  statspb.SplitResponse_Outcome // of a split by load, unless it succeeds
 	copiedAt time.Duration                 // when its learner is a copy
 	asked    int                           // for a split
+	backlog  float64                       // writes that wait at the gateways
 }
 
 const (
@@ -132,7 +135,7 @@ func (w *world) carryOut(r Round) {
 func (w *world) sendStats(polls []StatsPoll) {
 	for _, p := range polls {
 		st := w.store(p.Store)
-		st.Full, st.Regions, st.DiskUsed = true, st.Regions[:0], 0
+		st.Full, st.Regions, st.DiskUsed, st.DeferredWrites = true, st.Regions[:0], 0, map[uint64]float32{}
 	}
 	swing := 0.7 + 0.6*w.rng.Float64()
 	for i := range w.dir.Regions {
@@ -146,6 +149,13 @@ func (w *world) sendStats(polls []StatsPoll) {
 		}
 		if leader := w.leaders[d.ID]; !w.down[leader] {
 			l, st := Load{}.plus(x.load, swing*(0.95+0.1*w.rng.Float64())), w.store(leader)
+			deferred := -min(x.backlog, l.Writes)
+			if d.ID == w.slowest {
+				deferred = l.Writes / 2
+			}
+			if x.backlog, l.Writes = x.backlog+deferred, l.Writes-deferred; deferred != 0 {
+				w.store(1).DeferredWrites[uint64(d.ID)] = float32(deferred)
+			}
 			st.Regions = append(st.Regions, &statspb.RegionStats{
 				Region: uint64(d.ID), Epoch: d.Epoch, Leading: true, Bytes: &x.bytes, Writes: float32(l.Writes), Reads: float32(l.Reads), Leases: float32(l.Leases),
 			})

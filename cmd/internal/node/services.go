@@ -173,6 +173,7 @@ func (n *Node) openStore() {
 		Host: n.host, Oracle: n.oracle, Raft: n.raft, WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk,
 		Network: n.net, Peers: n.peers, Pins: n.pins, Repair: n.repair.Store,
 		CaughtUp: func() bool { return n.health.CaughtUp() },
+		Deferred: func() map[uint64]int64 { return backlog(n).TakeDeferred() },
 		Observe:  n.observeReplica, Fail: n.fail, Metrics: n.metrics.storage, Registry: n.registry, Logger: n.log,
 	}
 	if n.identity.Joining {
@@ -220,13 +221,15 @@ func (n *Node) openDiagnostics() {
 			}
 			return n.gateway.ResponseMemory()
 		},
-		Overload: func() gateway.Overload {
-			if !n.serving.Load() {
-				return gateway.Overload{}
-			}
-			return n.gateway.Overload()
-		},
+		Overload: func() gateway.Overload { return backlog(n).Overload() },
 	})
+}
+
+func backlog(n *Node) gateway.Backlog {
+	if !n.serving.Load() { // the gateway may not exist yet
+		return gateway.Backlog{}
+	}
+	return n.gateway.Backlog()
 }
 
 func (n *Node) superviseRepair() {

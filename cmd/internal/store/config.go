@@ -63,6 +63,8 @@ type Config struct {
 
 	// CaughtUp reports whether the local voters have caught up since the start.
 	CaughtUp func() bool
+	// Deferred takes the change in the writes that wait for each region at the gateway.
+	Deferred func() map[uint64]int64
 	// Observe returns the observer of a replica that is about to start.
 	Observe  func(*host.Replica) host.Observer
 	Fail     func(error)

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"braid/pd/pdpb/statspb"
+	"braid/pd/placement"
 	"braid/region/host"
 	"braid/router/regionclient"
 )
@@ -43,6 +44,7 @@ func (s *Load) Stats(_ context.Context, req *statspb.StatsRequest) (*statspb.Sto
 	stats.RefusesCopies = s.cfg.Space.Data.RefusesCopies(time.Now())
 	stats.LogicalBytes, stats.QuotaBytes = uint64(max(s.disk.DBSize(), 0)), uint64(max(s.cfg.QuotaBytes, 0))
 	stats.Cpu = float64(cpu-s.cpu) / float64(max(now-s.sampled, 1)) / s.cfg.CPUs
+	stats.DeferredWrites = placement.Rates(s.cfg.Deferred(), max(now-s.sampled, s.cfg.StatsInterval/2))
 	s.sampled, s.cpu = now, cpu
 	return stats, nil
 }

@@ -145,8 +145,11 @@ type StoreStats struct {
 	CatchingUp bool `protobuf:"varint,10,opt,name=catching_up,json=catchingUp,proto3" json:"catching_up,omitempty"`
 	// The store has recently refused a new replica's snapshot for lack of disk space.
 	RefusesCopies bool `protobuf:"varint,11,opt,name=refuses_copies,json=refusesCopies,proto3" json:"refuses_copies,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	// By region, how fast the writes that wait for it at this store's gateway have grown, per second, since the last
+	// response. It is negative while they drain.
+	DeferredWrites map[uint64]float32 `protobuf:"bytes,12,rep,name=deferred_writes,json=deferredWrites,proto3" json:"deferred_writes,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"fixed32,2,opt,name=value"`
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *StoreStats) Reset() {
@@ -254,6 +257,13 @@ func (x *StoreStats) GetRefusesCopies() bool {
 		return x.RefusesCopies
 	}
 	return false
+}
+
+func (x *StoreStats) GetDeferredWrites() map[uint64]float32 {
+	if x != nil {
+		return x.DeferredWrites
+	}
+	return nil
 }
 
 // RegionStats describes one replica. That of a removed replica has only the region.
@@ -470,7 +480,7 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\n" +
 	"\x1bpd/pdpb/statspb/stats.proto\x12\x0ebraid.stats.v1\"$\n" +
 	"\fStatsRequest\x12\x14\n" +
-	"\x05since\x18\x01 \x01(\x04R\x05since\"\xe9\x02\n" +
+	"\x05since\x18\x01 \x01(\x04R\x05since\"\x85\x04\n" +
 	"\n" +
 	"StoreStats\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x12\n" +
@@ -486,7 +496,11 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\vcatching_up\x18\n" +
 	" \x01(\bR\n" +
 	"catchingUp\x12%\n" +
-	"\x0erefuses_copies\x18\v \x01(\bR\rrefusesCopies\"\xc0\x01\n" +
+	"\x0erefuses_copies\x18\v \x01(\bR\rrefusesCopies\x12W\n" +
+	"\x0fdeferred_writes\x18\f \x03(\v2..braid.stats.v1.StoreStats.DeferredWritesEntryR\x0edeferredWrites\x1aA\n" +
+	"\x13DeferredWritesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x02R\x05value:\x028\x01\"\xc0\x01\n" +
 	"\vRegionStats\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
@@ -526,7 +540,7 @@ func file_pd_pdpb_statspb_stats_proto_rawDescGZIP() []byte {
 }
 
 var file_pd_pdpb_statspb_stats_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_pd_pdpb_statspb_stats_proto_msgTypes = make([]protoimpl.MessageInfo, 5)
+var file_pd_pdpb_statspb_stats_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
 var file_pd_pdpb_statspb_stats_proto_goTypes = []any{
 	(SplitResponse_Outcome)(0), // 0: braid.stats.v1.SplitResponse.Outcome
 	(*StatsRequest)(nil),       // 1: braid.stats.v1.StatsRequest
@@ -534,15 +548,17 @@ var file_pd_pdpb_statspb_stats_proto_goTypes = []any{
 	(*RegionStats)(nil),        // 3: braid.stats.v1.RegionStats
 	(*SplitRequest)(nil),       // 4: braid.stats.v1.SplitRequest
 	(*SplitResponse)(nil),      // 5: braid.stats.v1.SplitResponse
+	nil,                        // 6: braid.stats.v1.StoreStats.DeferredWritesEntry
 }
 var file_pd_pdpb_statspb_stats_proto_depIdxs = []int32{
 	3, // 0: braid.stats.v1.StoreStats.regions:type_name -> braid.stats.v1.RegionStats
-	0, // 1: braid.stats.v1.SplitResponse.outcome:type_name -> braid.stats.v1.SplitResponse.Outcome
-	2, // [2:2] is the sub-list for method output_type
-	2, // [2:2] is the sub-list for method input_type
-	2, // [2:2] is the sub-list for extension type_name
-	2, // [2:2] is the sub-list for extension extendee
-	0, // [0:2] is the sub-list for field type_name
+	6, // 1: braid.stats.v1.StoreStats.deferred_writes:type_name -> braid.stats.v1.StoreStats.DeferredWritesEntry
+	0, // 2: braid.stats.v1.SplitResponse.outcome:type_name -> braid.stats.v1.SplitResponse.Outcome
+	3, // [3:3] is the sub-list for method output_type
+	3, // [3:3] is the sub-list for method input_type
+	3, // [3:3] is the sub-list for extension type_name
+	3, // [3:3] is the sub-list for extension extendee
+	0, // [0:3] is the sub-list for field type_name
 }
 
 func init() { file_pd_pdpb_statspb_stats_proto_init() }
@@ -557,7 +573,7 @@ func file_pd_pdpb_statspb_stats_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_pd_pdpb_statspb_stats_proto_rawDesc), len(file_pd_pdpb_statspb_stats_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   5,
+			NumMessages:   6,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
