@@ -3,6 +3,7 @@ package host
 import (
 	"bytes"
 	"context"
+	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -20,12 +21,16 @@ const (
 
 // Write counts a write and proposes it.
 func (r *Replica) Write(w *region.Write) {
+	units := writeUnits(w.Txn)
 	if w.Lease != nil {
 		r.countLease(load.Write, w.Lease.ID)
-	} else if w.Import == nil && r.meter.Count(load.Write, writeUnits(w.Txn)) {
+	} else if w.Import == nil && r.meter.Count(load.Write, units) {
 		var keys extent
 		keys.addTxn(w.Txn)
 		r.meter.Record(load.Request(keys))
+	}
+	if w.Import == nil {
+		w.Reply = countOnce(&r.meter, units, w.Reply)
 	}
 	r.host.tapWrite(w.Txn)
 	r.Replica.Write(w)
@@ -44,7 +49,22 @@ func (r *Replica) Lock(l *region.Lock) {
 		}
 		r.meter.Record(load.Request(keys))
 	}
+	l.Reply = countOnce(&r.meter, 1, l.Reply)
 	r.Replica.Lock(l)
+}
+
+// countOnce wraps a write's reply so that a refusal which the router retries is not load. Otherwise each leadership
+// transfer and split would make its region seem several times as busy, and so cause the next operator.
+func countOnce[T any](meter *load.Meter, units int, reply func(T, error)) func(T, error) {
+	return func(resp T, err error) {
+		if e, ok := errors.AsType[*regionpb.Error](err); ok {
+			switch e.Code {
+			case regionpb.NotLeader, regionpb.EpochMismatch, regionpb.TooManyRequests, regionpb.Stopped:
+				meter.Refuse(units)
+			}
+		}
+		reply(resp, err)
+	}
 }
 
 // Read is region.Replica.Read, counted.

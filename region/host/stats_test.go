@@ -4,7 +4,12 @@ import (
 	"testing"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"braid/raftstore"
+	"braid/region"
 	"braid/region/load"
+	"braid/region/regionpb"
 )
 
 func TestSampleEndsWithEnoughForEachPart(t *testing.T) {
@@ -32,5 +37,18 @@ func TestSampleEndsWithEnoughForEachPart(t *testing.T) {
 		if now != tc.want {
 			t.Errorf("%d parts at %d requests a second: sampled for %v, want %v", tc.parts, tc.perSecond, now, tc.want)
 		}
+	}
+}
+
+func TestRetriedWritesAreNotLoad(t *testing.T) {
+	s := newTestStore(t, Config{})
+	s.fill()
+	follower, replies := s.Get(parentID), 0
+	follower.meter.Count(load.Write, 3) // served while it led
+	follower.Write(&region.Write{Txn: &pb.TxnRequest{}, Reply: func(*pb.TxnResponse, error) { replies++ }})
+	follower.Lock(&region.Lock{Reply: func(regionpb.LockGrant, error) { replies++ }})
+	s.turn(parentID, raftstore.Input{})
+	if got := follower.meter.Take()[load.Write]; got != 3 || replies != 2 {
+		t.Errorf("%d units after %d replies, want 3 after 2", got, replies)
 	}
 }

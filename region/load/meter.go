@@ -34,6 +34,8 @@ type Request struct{ First, Last []byte }
 type Meter struct {
 	counts [NumKinds]atomic.Uint64
 	stride atomic.Uint64 // one unit in so many is sampled; zero for none
+	// refused is the units of writes that will be sent again.
+	refused atomic.Uint64
 
 	mu     sync.Mutex
 	sample []Request
@@ -46,6 +48,9 @@ func (m *Meter) Count(kind Kind, units int) bool {
 	// Hashed, because a fixed stride would see only some keys of a periodic load.
 	return stride != 0 && (n*0x9e3779b97f4a7c15>>32)*stride>>32 < uint64(units)
 }
+
+// Refuse takes back a write that was counted, because it will be counted again when it is retried.
+func (m *Meter) Refuse(units int) { m.refused.Add(uint64(units)) }
 
 // Record adds a copy of a request's keys to the sample.
 func (m *Meter) Record(r Request) {
@@ -60,7 +65,7 @@ func (m *Meter) Record(r Request) {
 	}
 }
 
-// Take returns the units counted since the last call.
+// Take returns the units counted since the last call, without refused ones.
 func (m *Meter) Take() (counts [NumKinds]uint64) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -69,6 +74,9 @@ func (m *Meter) Take() (counts [NumKinds]uint64) {
 			counts[kind] = m.counts[kind].Swap(0)
 			m.taken[kind] += counts[kind]
 		}
+	}
+	if m.refused.Load() != 0 {
+		counts[Write] -= min(counts[Write], m.refused.Swap(0))
 	}
 	return counts
 }
