@@ -128,6 +128,8 @@ func TestValuesThatWouldNotStartAreRefused(t *testing.T) {
 		"extraEnv[0].name=ETCD_DATA_DIR":                                  "extraEnv cannot hold",
 		"extraEnv[0].name=ETCD_CONFIG_FILE":                               "extraEnv cannot hold",
 		"extraEnv[0].name=ETCD_ZONE":                                      "extraEnv cannot hold",
+		"service.nodePort=30000":                                          "needs service.type=NodePort",
+		"service.type=NodePort,service.loadBalancerClass=c":               "needs service.type=LoadBalancer",
 		"extraVolumes[0].name=data":                                       "extraVolumes cannot hold",
 		"backup.enabled=true":                                             "either backup.destination or backup.claimName",
 		backup + "backup.destination=s3://b":                              "either backup.destination or backup.claimName",

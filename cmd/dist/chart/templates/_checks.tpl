@@ -22,6 +22,14 @@
     {{- fail (printf "extraVolumes cannot hold %s: the chart has a volume of that name" .name) -}}
   {{- end -}}
 {{- end -}}
+{{- $service := $v.service | default dict }}{{ $type := $service.type | default "ClusterIP" -}}
+{{- range $field, $value := $service -}}
+  {{- if and $value (has $field (list "loadBalancerClass" "loadBalancerSourceRanges" "loadBalancerIP")) (ne $type "LoadBalancer") -}}
+    {{- fail (printf "service.%s needs service.type=LoadBalancer" $field) -}}
+  {{- else if and $value (has $field (list "nodePort" "externalTrafficPolicy")) (eq $type "ClusterIP") -}}
+    {{- fail (printf "service.%s needs service.type=NodePort or LoadBalancer" $field) -}}
+  {{- end -}}
+{{- end -}}
 {{- $retention := include "braid.text" $v.autoCompactionRetention -}}
 {{- if not (regexMatch `^\d{1,18}$` $retention) }}{{ include "braid.checkDuration" (list "autoCompactionRetention" $retention) }}{{ end -}}
 {{- if and (include "braid.usesIssuer" .) ($v.tls.certManager).issuerRef (not ($v.tls.certManager).issuerRef.name) -}}
