@@ -210,5 +210,8 @@ func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.
 	if whole != nil {
 		whole.end()
 	}
+	if err == nil {
+		open.Delivered()
+	}
 	return err
 }

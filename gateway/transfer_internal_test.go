@@ -29,9 +29,13 @@ func TestOnlyAWrittenMessageShowsThatAClientKeepsUp(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			pool := budget.NewPool(budget.Limits{Shared: 8 << 20, Max: 8 << 20})
 			s, to, stream := &Server{pools: pools{events: pool}}, &flow{conn: &clientConn{}}, &queueingStream{}
-			m := &pb.PutRequest{Value: make([]byte, 1e6)}
+			m := &pb.PutRequest{Value: make([]byte, 100e3)}
 			s.charge(to, pool, 2<<20).end() // an unused reservation
-			if err := s.send(s.charge(to, pool, 2<<20), stream, m, proto.Size(m)); err != nil {
+			reserved, err := pool.AcquireFor(t.Context(), &to.conn.shares.events, 2<<20, 1)
+			if err != nil {
+				t.Fatal(err)
+			}
+			if err := s.send(s.transfers.start(to, pool, reserved), stream, m, proto.Size(m)); err != nil {
 				t.Fatal(err)
 			}
 			if written {

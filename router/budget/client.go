@@ -124,10 +124,12 @@ func (h *Hold) MarkSlow(late bool) int64 {
 func (h *Hold) Delivered() {
 	h.pool.mu.Lock()
 	defer h.pool.mu.Unlock()
-	if c := h.client; !h.late {
-		c.proven = max(c.proven, h.bytes)
-	} else if h.bytes > 0 { // one pause must not make it one of the crowd
+	switch c := h.client; {
+	case h.bytes == 0:
+	case h.late: // one pause must not make it one of the crowd
 		c.proven /= 2
+	default: // a reservation may be far larger than its message, and the next one is as large
+		c.proven = max(c.proven, h.bytes, h.admitted)
 	}
 }
 

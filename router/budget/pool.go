@@ -243,6 +243,7 @@ type Hold struct {
 	// Guarded by pool.mu.
 	client     *Client
 	bytes      int64
+	admitted   int64 // by AcquireFor
 	slow, late bool
 }
 
@@ -265,7 +266,9 @@ func (p *Pool) AcquireFor(ctx context.Context, c *Client, bytes int64, places in
 			return nil, err
 		}
 	}
-	return p.seal(a, bytes), nil
+	h := p.seal(a, bytes)
+	h.admitted = bytes // nobody else has it yet
+	return h, nil
 }
 
 // Resize changes the charge without waiting.
