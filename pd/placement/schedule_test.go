@@ -63,6 +63,16 @@ func TestWanderingBacklogMovesNothing(t *testing.T) {
 	}
 }
 
+func TestDrainedBacklogIsNoNegativeLoad(t *testing.T) {
+	w := newWorld(t, 3, 2, simRegion{load: Load{Writes: 100}})
+	w.advance(time.Minute)
+	s := w.memory.scheduler
+	s.stores[0].deferred = map[uint64]float32{uint64(first): -1e6}
+	if s.trackRegions(); s.total < 100 || s.regions[0].load.Writes < 50 {
+		t.Errorf("total %v, region %+v", s.total, s.regions[0].load)
+	}
+}
+
 func TestGrowFromThreeToSix(t *testing.T) {
 	for seed := uint64(0); seed < 20; seed += 3 {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {

@@ -305,6 +305,7 @@ func (s *scheduler) smooth() {
 	const weight, negligible = 1.0 / smoothingTicks, 1e-3
 	var total float64
 	for _, r := range s.regions {
+		r.load.Writes = max(r.load.Writes, 0) // a gateway may report a drained backlog before the leader reports its writes
 		total += r.load.total()
 	}
 	if s.total += weight * (total - s.total); s.total < negligible {

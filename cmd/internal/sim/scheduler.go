@@ -93,6 +93,9 @@ func (s *store) statistics(req *statspb.StatsRequest) *statspb.StoreStats {
 	s.must(err)
 	if o := s.w.overload; o != nil {
 		stats.Cpu = o.usage(s)
+		if s.i < len(o.gateways) {
+			stats.DeferredWrites = placement.Rates(o.gateways[s.i].queue.TakeDeferred(), s.reporter().Interval)
+		}
 		return stats
 	}
 	if s.w.chance(20) {
