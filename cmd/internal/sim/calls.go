@@ -35,6 +35,9 @@ type remoteCall struct {
 	*errand
 	peer *frontend
 	done func([]byte, error)
+	// hangs is set after a loss that went unnoticed. It ends with the faults: a long read would wait for ever, because
+	// its probes get through, which they could not on the same connection.
+	hangs bool
 	// serve, unless nil, tries to respond to a read that has arrived.
 	serve func() (response []byte, ok bool)
 }
@@ -58,6 +61,8 @@ func (c *remoteCall) send(from, to *frontend, arrive func()) {
 	w.send(&packet{kind: funcPacket, from: from.s.i, to: to.s.i, run: arrive, lost: func() {
 		if w.calm || w.quiet || !w.chance(8) {
 			c.done(nil, errLost)
+		} else {
+			c.hangs = true
 		}
 	}})
 }
@@ -68,7 +73,7 @@ func (c *remoteCall) reply(response []byte, err error) {
 }
 
 func (c *remoteCall) step() {
-	if c.peer.closed {
+	if c.peer.closed || c.hangs && c.peer.s.w.calm {
 		c.done(nil, errLost)
 	} else if c.serve != nil {
 		if response, ok := c.serve(); ok {
