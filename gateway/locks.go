@@ -63,7 +63,7 @@ func (s *Server) registerLocks(to grpc.ServiceRegistrar) error {
 	if err != nil {
 		return fmt.Errorf("gateway: client of the lock service: %w", err)
 	}
-	s.locks = c
+	c.Watcher, s.locks = pausingWatcher{c.Watcher}, c
 	v3lockpb.RegisterLockServer(to, v3lock.NewLockServer(c))
 	v3electionpb.RegisterElectionServer(to, v3election.NewElectionServer(c))
 	return nil
