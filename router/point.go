@@ -90,7 +90,8 @@ func (r *Router) at(ctx context.Context, serializable bool, spans []mvcc.Span, f
 	defer stage.Begin(ctx, stage.Read).End()
 	for i := 0; ; i++ {
 		var err error
-		if serializable {
+		// A lagging node's own point may be compacted elsewhere, however often it is tried.
+		if serializable && i < racesMax/2 {
 			if _, err = permitted(ctx, 0); err == nil {
 				err = r.atLocal(ctx, spans, fn)
 			}
