@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -175,7 +176,7 @@ func (c *checker) checkRefusal(o *op, code regionpb.Code) {
 	switch {
 	case code == regionpb.Unknown, code == regionpb.TooManyRequests:
 	case code == regionpb.LeaseNotFound && o.lease != nil && o.lease.gone:
-	case code == regionpb.Compacted && c.mark.Floor > mvcc.Revision(o.plain.GetRevision()):
+	case code == regionpb.Compacted && c.mark.Floor > cmp.Or(mvcc.Revision(o.plain.GetRevision()), o.sentRev):
 	default:
 		c.w.fail("op %d (%v) is refused without a reason: %v", o.id, o.txn, code)
 	}

@@ -5,6 +5,8 @@ import (
 	"maps"
 	"slices"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
 	"braid/raftstore/raftid"
 )
 
@@ -65,6 +67,35 @@ func (c *checker) unrest() string {
 		}
 	}
 	return c.restWatches()
+}
+
+// probeRouters sends a range over all keys through each router of a cluster at rest, and a write through one.
+// Nothing else would notice a router that is stuck, because its requests end by their timeout.
+func (c *checker) probeRouters() (probes []*op) {
+	last := c.w.cfg.Regions*keysPerRegion - 1
+	for _, s := range c.w.members() {
+		if !s.up {
+			continue
+		}
+		read := c.newOp(s)
+		read.plain = &pb.RangeRequest{Key: key(0), RangeEnd: key(last + 1)}
+		read.txn = &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: read.plain}}}}
+		c.routeOp(s, read, false)
+		probes = append(probes, read)
+	}
+	s := c.w.stores[pick(c.w, probes).store]
+	write := c.newOp(s)
+	write.txn = &pb.TxnRequest{Success: []*pb.RequestOp{putOp(key(0), write.value), putOp(key(last), write.value)}}
+	c.routeOp(s, write, true)
+	return append(probes, write)
+}
+
+func (c *checker) checkProbes(probes []*op) {
+	for _, o := range probes {
+		if o.resp == nil {
+			c.w.fail("LIVENESS: op %d (%v) fails at store %d of a healed cluster: %v", o.id, o.txn, o.store, o.err)
+		}
+	}
 }
 
 // sealState says what each replica knows of the seals that pd waits for.

@@ -395,6 +395,7 @@ func (w *World) heal() {
 	}
 	w.event("healing")
 	var why string
+	var probes []*op
 	rounds := healRounds
 	if w.aim.members > 0 {
 		rounds *= 2 // unfinished moves come first
@@ -412,7 +413,10 @@ func (w *World) heal() {
 			return
 		}
 		if round > 60 && round%10 == 0 {
-			if why = w.check.unrest(); why == "" {
+			if why = w.check.unrest(); why == "" && probes == nil && w.aim.overload == 0 {
+				probes = w.check.probeRouters()
+			} else if why == "" {
+				w.check.checkProbes(probes)
 				w.check.silence()
 				return
 			}
