@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -30,7 +31,7 @@ func (r *Replica) Write(w *region.Write) {
 		r.meter.Record(load.Request(keys))
 	}
 	if w.Import == nil {
-		w.Reply = countOnce(&r.meter, units, w.Reply)
+		countOnce(&r.meter, units, w)
 	}
 	r.host.tapWrite(w.Txn)
 	r.Replica.Write(w)
@@ -49,22 +50,54 @@ func (r *Replica) Lock(l *region.Lock) {
 		}
 		r.meter.Record(load.Request(keys))
 	}
-	l.Reply = countOnce(&r.meter, 1, l.Reply)
+	reply := l.Reply
+	l.Reply = func(grant regionpb.LockGrant, err error) {
+		if retried(err) {
+			r.meter.Refuse(1)
+		}
+		reply(grant, err)
+	}
 	r.Replica.Lock(l)
 }
 
-// countOnce wraps a write's reply so that a refusal which the router retries is not load. Otherwise each leadership
+// retried reports whether the router sends a write again after this error. It must count only once, or each leadership
 // transfer and split would make its region seem several times as busy, and so cause the next operator.
-func countOnce[T any](meter *load.Meter, units int, reply func(T, error)) func(T, error) {
-	return func(resp T, err error) {
-		if e, ok := errors.AsType[*regionpb.Error](err); ok {
-			switch e.Code {
-			case regionpb.NotLeader, regionpb.EpochMismatch, regionpb.TooManyRequests, regionpb.Stopped:
-				meter.Refuse(units)
-			}
+func retried(err error) bool {
+	if e, ok := errors.AsType[*regionpb.Error](err); ok {
+		switch e.Code {
+		case regionpb.NotLeader, regionpb.EpochMismatch, regionpb.TooManyRequests, regionpb.Stopped:
+			return true
 		}
-		reply(resp, err)
 	}
+	return false
+}
+
+// countedWrite takes a write out of the load if it is retried. It is pooled, since a closure would cost an allocation.
+type countedWrite struct {
+	meter       *load.Meter
+	units       int
+	next, bound func(*pb.TxnResponse, error) // bound is the method value of reply
+}
+
+var countedWrites sync.Pool
+
+func countOnce(meter *load.Meter, units int, w *region.Write) {
+	c, ok := countedWrites.Get().(*countedWrite)
+	if !ok {
+		c = new(countedWrite)
+		c.bound = c.reply
+	}
+	c.meter, c.units, c.next, w.Reply = meter, units, w.Reply, c.bound
+}
+
+func (c *countedWrite) reply(resp *pb.TxnResponse, err error) {
+	if retried(err) {
+		c.meter.Refuse(c.units)
+	}
+	next := c.next
+	c.meter, c.next = nil, nil
+	countedWrites.Put(c)
+	next(resp, err)
 }
 
 // Read is region.Replica.Read, counted.
