@@ -402,7 +402,7 @@ func (w *World) heal() {
 	}
 	// A recovery may have to wait for the regions of an earlier one, and each has its delay.
 	rounds += 2 * int(w.leaseOptions().RecoveryDelay()/leaseRate/time.Millisecond)
-	for round := range rounds {
+	for round := 0; round < rounds; round++ {
 		for _, s := range w.stores {
 			if !s.up {
 				w.restart(s)
@@ -414,7 +414,7 @@ func (w *World) heal() {
 		}
 		if round > 60 && round%10 == 0 {
 			if why = w.check.unrest(); why == "" && probes == nil && w.aim.overload == 0 {
-				probes = w.check.probeRouters()
+				probes, rounds = w.check.probeRouters(), max(rounds, round+healRounds)
 			} else if why == "" {
 				w.check.checkProbes(probes)
 				w.check.silence()
