@@ -131,7 +131,11 @@ func (c *Client) readSeed(d *pdpb.Descriptor, span mvcc.Span) uint64 {
 
 func (c *Client) isSlow(store raftid.StoreID) bool {
 	since, slow := c.slow.Load(store)
-	return slow && !(time.Since(since.(time.Time)) > avoidSlowFor && c.slow.CompareAndDelete(store, since))
+	if slow && time.Since(since.(time.Time)) > avoidSlowFor {
+		c.slow.CompareAndDelete(store, since) // a concurrent read may have done so
+		return false
+	}
+	return slow
 }
 
 // tryAnother reports whether a read failed in a way that another replica might not.
