@@ -22,6 +22,7 @@ type Account struct {
 	mu           sync.Mutex // held while waiting; taken before Pool.mu
 	bytes, spare int64      // spare is the part of bytes that Build has reserved and that is still unused
 	flow         uint32     // 0 if it takes no turns
+	expansion    int64      // the part of bytes that Build has reserved for the next Grow
 	building     bool       // it can start over
 
 	// Guarded by Pool.mu.
@@ -64,7 +65,7 @@ func (a *Account) Bytes() int64 {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.bytes
+	return a.bytes - a.expansion
 }
 
 // Grow waits for n more bytes. It fails with ErrTooLarge, ErrBusy or context.Canceled.
@@ -76,6 +77,10 @@ func (a *Account) grow(ctx context.Context, n int64, page bool) error {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	reserved := min(n, a.expansion)
+	if a.expansion, n = a.expansion-reserved, n-reserved; n == 0 {
+		return nil
+	}
 	if n -= a.spare; n > 0 && a.bytes+n > SmallBytes {
 		if err := a.Pool.raise(ctx, claim{a, a.bytes + n, page, 1}); err != nil {
 			return err
@@ -128,11 +133,16 @@ func Build[T any](ctx context.Context, a *Account, read func() (*T, error)) (*T,
 	for a.building = true; ; a.spare = a.bytes {
 		result, err := read()
 		used := a.bytes - a.spare
+		var expansion int64
 		if err == nil && used > SmallBytes { // the account could not start over once Build has returned
-			err = a.Grow(ctx, min(a.Expansion*used, a.Pool.limits.Max-used))
+			expansion = max(min(a.Expansion*used, a.Pool.limits.Max-used), 0)
+			if err = a.Grow(ctx, expansion); err != nil {
+				expansion = 0
+			}
 		}
 		if a.spare = 0; !errors.Is(err, errDropped) {
-			a.Shrink(a.bytes - used)
+			a.Shrink(a.bytes - used - expansion)
+			a.expansion = expansion // or many accounts could be admitted for the same free memory
 			return result, err
 		}
 		a.Reset()
@@ -143,7 +153,14 @@ func Build[T any](ctx context.Context, a *Account, read func() (*T, error)) (*T,
 }
 
 // Reset gives back everything.
-func (a *Account) Reset() { a.Shrink(a.Bytes()) }
+func (a *Account) Reset() {
+	if a != nil {
+		a.mu.Lock()
+		a.expansion = 0
+		a.mu.Unlock()
+	}
+	a.Shrink(a.Bytes())
+}
 
 // Seal empties the account and returns a hold of the given size in its place.
 func (a *Account) Seal(bytes int64) *Hold {
@@ -152,6 +169,7 @@ func (a *Account) Seal(bytes int64) *Hold {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.expansion = 0
 	a.bytes = 0
 	return a.Pool.seal(a, bytes)
 }

@@ -172,7 +172,7 @@ func TestListStartsOverWhenSlowClientsAreDone(t *testing.T) {
 				results <- weak.Make(result)
 				return result, readPages(t.Context(), a, c.mib*MiB)
 			})
-			if used := p.Stats().Used; err != nil || len(results) != 1 || (<-results).Value() != result || used != a.Bytes() || used/MiB != 2*c.mib {
+			if used := p.Stats().Used; err != nil || len(results) != 1 || (<-results).Value() != result || used != (1+c.expansion)*a.Bytes() || a.Bytes()/MiB != 2*c.mib {
 				t.Errorf("%+v: %d bytes, %+v: %v", c, a.Bytes(), p.Stats(), err)
 			}
 			a.Reset()
