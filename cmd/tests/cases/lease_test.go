@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc/codes"
 
+	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -56,7 +57,7 @@ func (s *store) keepAlive(id int64) (stop func()) {
 	ctx, cancel := context.WithCancel(s.t.Context())
 	var owner sync.WaitGroup
 	owner.Go(func() {
-		for waitFor(ctx, 500*time.Millisecond) == nil {
+		for proc.Wait(ctx, 500*time.Millisecond) == nil {
 			if err := s.renew(ctx, id); err != nil && ctx.Err() == nil {
 				s.t.Error(err)
 				return

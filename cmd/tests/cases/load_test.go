@@ -221,7 +221,7 @@ func TestOracleMoves(t *testing.T) {
 // pause lets the load run for a while.
 func pause(t *testing.T, d time.Duration) {
 	t.Helper()
-	tc.Must(t, waitFor(t.Context(), d))
+	tc.Must(t, proc.Wait(t.Context(), d))
 }
 
 // waitPuts waits until the writers have been acknowledged so often.
@@ -229,7 +229,7 @@ func waitPuts(t *testing.T, w *writers, n int64) {
 	t.Helper()
 	ctx := bounds.Context(t)
 	for w.count.Load() < n {
-		if err := waitFor(ctx, 10*time.Millisecond); err != nil {
+		if err := proc.Wait(ctx, 10*time.Millisecond); err != nil {
 			t.Fatalf("only %d puts were acknowledged: %v", w.count.Load(), err)
 		}
 	}
@@ -351,7 +351,7 @@ func TestManyWatchersOnOneStream(t *testing.T) {
 				received.Add(int64(len(r.Events)))
 				// For the first half it is slow, and falls behind compactions.
 				for !overtaken.Load() && received.Load() > min(written.Load()/2, int64(writes)/8) {
-					if err := waitFor(ctx, 5*time.Millisecond); err != nil {
+					if err := proc.Wait(ctx, 5*time.Millisecond); err != nil {
 						read <- err
 						return
 					}

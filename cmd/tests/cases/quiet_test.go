@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
 
+	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -180,7 +181,7 @@ func progressNeverPasses(s *store) {
 		if time.Since(began) > time.Second {
 			t.Fatalf("%d was not reached after %v", target, time.Since(began))
 		}
-		tc.Must(t, waitFor(ctx, 100*time.Millisecond))
+		tc.Must(t, proc.Wait(ctx, 100*time.Millisecond))
 	}
 }
 
@@ -205,7 +206,7 @@ func pollQuiet(ctx context.Context, w *watching, last int64, stop <-chan struct{
 			return nil
 		default:
 		}
-		if err := waitFor(ctx, 100*time.Millisecond); err != nil {
+		if err := proc.Wait(ctx, 100*time.Millisecond); err != nil {
 			return err
 		}
 	}
@@ -338,18 +339,6 @@ func historicalHeader(s *store) {
 		if !refused(err, codes.OutOfRange, textFuture) {
 			s.t.Errorf("node %d: a read of the future: %v", node, err)
 		}
-	}
-}
-
-// waitFor lets time pass.
-func waitFor(ctx context.Context, d time.Duration) error {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return nil
-	case <-ctx.Done():
-		return ctx.Err()
 	}
 }
 

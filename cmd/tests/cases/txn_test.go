@@ -13,6 +13,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -75,7 +76,7 @@ func TestTxnAllOrNothing(t *testing.T) {
 				killed = make(chan error, 1)
 				after := time.Duration(rng.IntN(8000)) * time.Microsecond
 				go func() {
-					if err := waitFor(t.Context(), after); err != nil {
+					if err := proc.Wait(t.Context(), after); err != nil {
 						killed <- err
 						return
 					}

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/cmd/tests/etcdbin"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // TestBraid is the short form of the command. BRAID_BIN names a binary; without it braid is built
@@ -36,7 +37,7 @@ func TestBraid(t *testing.T) {
 
 // TestEtcdAgainstItself shows that nothing but the stores makes a difference: three etcds.
 func TestEtcdAgainstItself(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	setup := etcdSetup(t)
 	setup.Splits = splitKeys
 	setup.RestartEvery = 700
@@ -232,7 +233,7 @@ func bugs() []bug {
 // TestPlantedBugs plants each bug in front of an etcd that stands in for braid: each must be found,
 // and found within the requests of a short run.
 func TestPlantedBugs(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	setup := etcdSetup(t)
 	setup.Splits = splitKeys
 	for _, b := range bugs() {
@@ -253,7 +254,7 @@ func TestPlantedBugs(t *testing.T) {
 
 // TestShrink: a bug that needs two requests to show is brought down to about these.
 func TestShrink(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	setup := etcdSetup(t)
 	setup.Tamper = bugs()[0].tamper // the header of a put
 	stats, sequence, diff, err := oneSession(t.Context(), setup, 3, 500)
@@ -330,12 +331,4 @@ func TestMain(m *testing.M) {
 	code := m.Run()
 	cancel()
 	os.Exit(code)
-}
-
-// skipIfShort keeps a test that is slow, or that depends on the machine's speed, out of CI.
-func skipIfShort(t *testing.T) {
-	t.Helper()
-	if testing.Short() {
-		t.Skip("slow or timing-dependent")
-	}
 }

@@ -14,6 +14,7 @@ import (
 	"google.golang.org/grpc"
 
 	"braid/cmd/tests/etcdbin"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // watching is a watch stream of a store, with what came out of it since the last look.
@@ -114,7 +115,7 @@ func (w *watching) settle(ctx context.Context, controls int, confirms bool) ([]s
 // TestWatchesAgainstEtcd sends the same writes, compactions, watches, cancellations and progress
 // requests to etcd and to Braid with one region and with many, and compares what every watcher got.
 func TestWatchesAgainstEtcd(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	o := options{regions: true}
 	setup, err := o.setup()
 	if err != nil {
@@ -125,7 +126,7 @@ func TestWatchesAgainstEtcd(t *testing.T) {
 
 // TestWatchesOfEtcdAgainstItself: the comparison itself makes no difference.
 func TestWatchesOfEtcdAgainstItself(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	etcd, err := etcdbin.Etcd()
 	if err != nil {
 		t.Fatal(err)

@@ -11,6 +11,8 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // shape is a step of a script: what is sent, and how many responses belong to it. Where less than
@@ -108,7 +110,7 @@ func watchShapes() []shape {
 // TestWatchShapesAgainstEtcd plays the same script on a stream of etcd and of braid with one region
 // and with many, and compares whole responses.
 func TestWatchShapesAgainstEtcd(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	play(t, nil, func(ctx context.Context, w *watching) ([]string, error) {
 		var said []string
 		for _, step := range watchShapes() {
@@ -129,7 +131,7 @@ func TestWatchShapesAgainstEtcd(t *testing.T) {
 
 // TestWatchFragmentsAgainstEtcd compares where responses are cut.
 func TestWatchFragmentsAgainstEtcd(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	play(t, []string{"--max-request-bytes=100000"}, func(ctx context.Context, w *watching) ([]string, error) {
 		// A revision of two megabytes cannot be written; a deletion with previous values can be read.
 		value := strings.Repeat("v", 90_000)
@@ -176,7 +178,7 @@ func TestWatchFragmentsAgainstEtcd(t *testing.T) {
 
 // TestWatchProgressByTimerAgainstEtcd compares what a watcher that asks for notifications is told.
 func TestWatchProgressByTimerAgainstEtcd(t *testing.T) {
-	skipIfShort(t)
+	tc.SkipIfShort(t)
 	play(t, []string{"--watch-progress-notify-interval=100ms"}, func(ctx context.Context, w *watching) ([]string, error) {
 		if err := does(puts("1", "b"), puts("2", "t"))(w); err != nil {
 			return nil, err
