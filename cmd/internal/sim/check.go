@@ -84,7 +84,9 @@ type appliedEntry struct {
 	base  mvcc.Revision
 	void  bool
 	fence pdpb.Fence // stamp
-	print string
+	print string     // its prepares and its split
+
+	commands []regionpb.Command
 }
 
 type cutRecord struct {
@@ -162,7 +164,7 @@ func (c *checker) cutApplied(s *store, index, term uint64, e *pd.Entry, res pd.R
 
 // applied is told each entry by each replica.
 func (c *checker) applied(s *store, id pdpb.RegionID, index, term uint64, it *pdpb.Item, e *regionpb.Entry, rev mvcc.Revision, void bool) {
-	a := &appliedEntry{place: place{id, index}, term: term, item: it.N, cut: it.Cut, base: rev, void: void, fence: e.Fence, print: fmt.Sprintf("%v", e.Commands)}
+	a := &appliedEntry{place: place{id, index}, term: term, item: it.N, cut: it.Cut, base: rev, void: void, fence: e.Fence, commands: e.Commands}
 	for i := range e.Prepares {
 		a.print += fmt.Sprintf(" %v", &e.Prepares[i])
 	}
@@ -178,12 +180,13 @@ func (c *checker) applied(s *store, id pdpb.RegionID, index, term uint64, it *pd
 		return
 	}
 	if old, ok := c.entries[a.place]; ok {
-		if old.term != a.term || old.item != a.item || old.base != a.base || old.void != a.void || old.print != a.print {
+		if old.term != a.term || old.item != a.item || old.base != a.base || old.void != a.void || old.print != a.print ||
+			!slices.EqualFunc(old.commands, a.commands, sameCommand) {
 			c.w.fail("I6: store %d applied region %d index %d as %+v, others as %+v", s.i, id, index, a, old)
 		}
 		return
 	}
-	c.entries[a.place] = a
+	c.entries[a.place], a.commands = a, cloneCommands(e.Commands)
 	if void {
 		c.w.stats.Void += len(e.Commands)
 		return
@@ -207,7 +210,7 @@ func (c *checker) applied(s *store, id pdpb.RegionID, index, term uint64, it *pd
 			return
 		}
 		c.writes[rev] = a
-		c.effects[rev] = cloneEffects(fx)
+		c.effects[rev] = a.commands[i].Effects
 		c.leaseRecorded(e.Commands[i].Records, rev, true)
 	}
 }
@@ -221,6 +224,27 @@ func cloneEffects(fx []regionpb.Effect) []regionpb.Effect {
 		out[i].Key, out[i].Value = bytes.Clone(out[i].Key), bytes.Clone(out[i].Value)
 	}
 	return out
+}
+
+func cloneCommands(commands []regionpb.Command) []regionpb.Command {
+	out := make([]regionpb.Command, len(commands))
+	for i, c := range commands {
+		out[i].Effects = cloneEffects(c.Effects)
+		for _, r := range c.Records {
+			r.Key.At, r.Value = bytes.Clone(r.Key.At), bytes.Clone(r.Value)
+			out[i].Records = append(out[i].Records, r)
+		}
+	}
+	return out
+}
+
+func sameCommand(a, b regionpb.Command) bool {
+	return slices.EqualFunc(a.Effects, b.Effects, func(x, y regionpb.Effect) bool {
+		return bytes.Equal(x.Key, y.Key) && bytes.Equal(x.Value, y.Value) && x.Lease == y.Lease && x.Delete == y.Delete && x.KeepValue == y.KeepValue &&
+			x.Version == y.Version && x.CreateKind == y.CreateKind && x.Create == y.Create && x.Detach == y.Detach && x.Range == y.Range
+	}) && slices.EqualFunc(a.Records, b.Records, func(x, y regionpb.RecordEffect) bool {
+		return x.Key.Compare(y.Key) == 0 && bytes.Equal(x.Value, y.Value)
+	})
 }
 
 // crashed gives up what waits at a store that is gone.

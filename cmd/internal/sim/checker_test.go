@@ -104,6 +104,22 @@ func TestCheckersCanFail(t *testing.T) {
 				return
 			}
 		}},
+		{"an effect that two replicas see differently", "I6", func(t *testing.T, w *World) {
+			for rev := mvcc.Revision(2); rev <= w.check.mark.Rev && w.err == nil; rev++ {
+				if a := w.check.writes[rev]; a != nil && a.print == "" {
+					it, e := w.check.items[itemKey{a.region, a.item}], &regionpb.Entry{Fence: a.fence, Commands: cloneCommands(a.commands)}
+					if w.check.applied(w.stores[0], a.region, a.index, a.term, &it, e, a.base, false); w.err != nil {
+						t.Fatalf("the same entry: %v", w.err)
+					}
+					for _, c := range e.Commands {
+						for i := range c.Effects {
+							c.Effects[i].Version++
+						}
+					}
+					w.check.applied(w.stores[0], a.region, a.index, a.term, &it, e, a.base, false)
+				}
+			}
+		}},
 		{"an event that a watch did not get", "I7", func(t *testing.T, w *World) {
 			a := eventful(t, w)
 			a.got = a.got[1:]

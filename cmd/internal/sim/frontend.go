@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
 
+	nodeoracle "braid/cmd/internal/oracle"
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
@@ -22,7 +23,7 @@ import (
 // frontend is the router and region client of one run of a store. It implements router.Oracle and regionclient.Network.
 type frontend struct {
 	s        *store
-	oracle   oracle
+	oracle   *oracle
 	server   *host.Server
 	handlers map[uint8]host.Handler
 	router   *router.Router
@@ -91,7 +92,7 @@ func (f *frontend) RegionsVersion() uint64 {
 
 func (f *frontend) ReadPoint(ctx context.Context) (pdpb.ReadPoint, error) {
 	p, err := await(ctx, f, &errand{key: "read point"}, f.oracle.ReadPointFunc)
-	return p, regionError(err)
+	return p, nodeoracle.RegionError(err)
 }
 
 func (f *frontend) WaitRevision(ctx context.Context, rev mvcc.Revision) error {
@@ -121,7 +122,7 @@ func (f *frontend) Abort(ctx context.Context, id pdpb.AttemptID) (mvcc.Revision,
 		e.req.aborting = e
 		f.oracle.ProposeFunc(order.Event{Kind: order.EventAbort, Attempt: id}, done)
 	})
-	return res.Rev, regionError(err)
+	return res.Rev, nodeoracle.RegionError(err)
 }
 
 func (f *frontend) Abandon(id pdpb.AttemptID) {
@@ -136,19 +137,6 @@ func (f *frontend) Compact(context.Context, int64, pdpb.CompactHash) (mvcc.Revis
 
 func (f *frontend) CompactHash(context.Context, mvcc.Revision) (pdpb.CompactHash, error) {
 	return pdpb.CompactHash{}, errNotSimulated
-}
-
-// regionError translates the errors of pd's client as a node does.
-func regionError(err error) error {
-	switch {
-	case errors.Is(err, order.ErrAborted):
-		return regionpb.ErrorOf(regionpb.Aborted)
-	case errors.Is(err, order.ErrOverloaded):
-		return regionpb.ErrorOf(regionpb.TooManyRequests)
-	case errors.Is(err, order.ErrUnknown):
-		return regionpb.ErrorOf(regionpb.Unknown)
-	}
-	return err
 }
 
 // requestBy returns the request that has made an attempt.

@@ -23,6 +23,7 @@ type group struct {
 	machine raftstore.StateMachine
 	replica *region.Replica // nil for pd
 	in      raftstore.Input
+	spare   raftstore.Input
 	out     raftstore.Output
 	ready   bool
 	install *raftstore.Staged
@@ -123,8 +124,10 @@ const turnsPerStep = 60
 
 // turn lets a group take what reached it.
 func (g *group) turn() {
+	// As in raftstore.Store, two sets of buffers take turns.
 	in := g.in
-	g.in = raftstore.Input{}
+	g.in = raftstore.Input{Messages: g.spare.Messages[:0], Senders: g.spare.Senders[:0]}
+	g.spare.Messages, g.spare.Senders = in.Messages, in.Senders
 	g.ready = false
 	g.out.Reset()
 	s, w := g.s, g.s.w

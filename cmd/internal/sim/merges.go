@@ -125,7 +125,7 @@ func (c *checker) checkMerged(s *store) {
 		}
 		d := g.replica.Descriptor()
 		if d.Merged() && s.hasDurableState(d.Origin.Region) {
-			w.fail("M6: store %d runs %v, and a crash would revive region %d", s.i, &d, d.Origin.Region)
+			w.fail("M6: store %d runs %v, and a crash would revive region %d", s.i, d.String(), d.Origin.Region)
 		}
 		if d.Merged() && w.stats.Steps%16 == 0 {
 			c.checkRegistrations(s, id)
@@ -135,7 +135,7 @@ func (c *checker) checkMerged(s *store) {
 			continue
 		}
 		if _, err := g.replica.TryRead(&regionpb.ReadRequest{Cut: e.cut + 1, Span: d.Span}); err == nil {
-			w.fail("M7: store %d serves %v after cut %d, which ended it", s.i, &d, e.cut)
+			w.fail("M7: store %d serves %v after cut %d, which ended it", s.i, d.String(), e.cut)
 		}
 		if term := g.g.Status().Term; g.leading && s.leases.Leads(id) && term > e.into.StartTerm {
 			w.fail("M8: store %d times the leases of region %d in term %d, which %v may use too", s.i, id, term, &e.into)

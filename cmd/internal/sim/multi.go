@@ -52,7 +52,7 @@ func (s *store) startOracle(regions *host.Config) (err error) {
 		s.startSingle(regions)
 		both.Single, both.RegionLeader, both.Campaign = s.own.SingleClient, s.own.Leader, raftStore{s}.Campaign
 	}
-	s.oracle = oracle{pd.NewOracle(both), s}
+	s.oracle = &oracle{pd.NewOracle(both), s}
 	return s.oracle.Reconcile(s.table)
 }
 

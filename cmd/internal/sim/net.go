@@ -46,6 +46,7 @@ type packet struct {
 // network is what is under way, and which links are cut.
 type network struct {
 	packets []*packet // in the order of sending
+	arrived []*packet // room for deliverDue
 	order   [storesMax][storesMax]int
 	blocked [storesMax][storesMax]bool // from, to
 	holes   [storesMax]int             // frames to a store that will be lost
@@ -184,8 +185,7 @@ func (s *store) runTimers() {
 // call.
 func (w *World) deliverDue() {
 	n := &w.net
-	var due []*packet
-	kept := n.packets[:0]
+	due, kept := n.arrived[:0], n.packets[:0]
 	for _, p := range n.packets {
 		if p.due <= w.stats.Steps {
 			due = append(due, p)
@@ -194,7 +194,7 @@ func (w *World) deliverDue() {
 		}
 	}
 	clear(n.packets[len(kept):])
-	n.packets = kept
+	n.packets, n.arrived = kept, due
 	for _, p := range due {
 		if !w.carries(p.from, p.to) || !w.stores[p.from].admits(w.stores[p.to]) {
 			w.lose(p)

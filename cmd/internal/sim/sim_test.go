@@ -32,7 +32,8 @@ var (
 // which is cheapest on one processor.
 func TestMain(m *testing.M) {
 	runtime.GOMAXPROCS(1)
-	debug.SetGCPercent(400)
+	debug.SetGCPercent(1600)
+	debug.SetMemoryLimit(768 << 20)
 	m.Run()
 }
 
@@ -125,11 +126,19 @@ func checkReplay(t *testing.T, cfg Config) {
 	}
 }
 
-// likelySeeds are tried first, for mutants that few seeds catch. An outdated one only costs time.
+// likelySeeds are tried first, for mutants that seed 1 does not catch. An outdated one only costs time.
 var likelySeeds = map[string]uint64{
 	"nosenderaddress": 86, "earlyloss": 69, "noepochcheck": 27, "freezeendswithterm": 23, "noregionwindow": 21,
 	"leasetokens": 19, "keepsattempts": 17, "silentloss": 16, "leaseanygrant": 15, "recentstays": 15,
-	"leasenoconfirm": 11, "norecoverydelay": 10, "nosweep": 9, "frozenleaseterm": 8, "nopacing": 2,
+	"leasenoconfirm": 11, "norecoverydelay": 10, "leasenoextend": 9, "nosweep": 9, "dropunknown": 8,
+	"frozenleaseterm": 8, "nocopycheck": 8, "recoveranyitem": 8, "roskip": 8, "destroyunlisted": 7, "fatefromlog": 7,
+	"leasenograce": 7, "leaseanyterm": 6, "onenoquorum": 6, "snapfloorlate": 6, "promoteearly": 5, "renameanylock": 5,
+	"evalearly": 4, "historynorecheck": 4, "sealuncommitted": 4, "earlyread": 3, "leasenoreread": 3, "noescalation": 3,
+	"noquorum": 3, "nouninit": 3, "sweepfromstart": 3, "commitfromitem": 2, "confirmanyterm": 2, "decfirst": 2,
+	"fencekeepslocks": 2, "forward": 2, "ignorepins": 2, "inspectunflushed": 2, "leaseattachfirst": 2,
+	"leasenoprobes": 2, "leaseonespan": 2, "lockanyage": 2, "moveunflushed": 2, "neverdrop": 2, "nodiscardclaim": 2,
+	"nopacing": 2, "norangelock": 2, "noreplace": 2, "removeearly": 2, "reseed": 2, "silentend": 2, "snapnoprep": 2,
+	"splitgivesup": 2, "splitlocks": 2,
 }
 
 // TestMutants drops one rule at a time and wants each loss noticed, by a symptom of that rule.

@@ -37,7 +37,7 @@ type store struct {
 	stalls stalls
 
 	up      bool
-	oracle  oracle
+	oracle  *oracle
 	client  *order.Client // idle in single-group mode, like pd
 	pd      *pd.Host
 	own     *singleOracle
