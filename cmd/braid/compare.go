@@ -44,9 +44,9 @@ func compareCommand() *cobra.Command {
 		Short: "compare multi-group mode, single-group mode and etcd on this machine",
 		Long: "Start local Braid clusters in multi-group and single-group mode, and optionally etcd (--etcd) and\n" +
 			"another Braid build (--before). Run a suite of workloads on each in turn and print one table.\n" +
-			"The summary suite produces the published table. It adds etcd with Braid's GC and timer settings.\n" + stages.String() +
-			"\nWith --etcd, the table also shows the goals for multi-group mode, mostly as ratios to etcd, and\n" +
-			"whether they were met. `make binaries` in cmd/tests builds etcd and prints its path.\n" +
+			"The summary suite produces the published table. It adds etcd with Braid's GC and timer settings.\n" +
+			"Its clusters run at the same time, and take turns at each stage; allow 4 GiB of memory for each.\n" + stages.String() +
+			"\n`make binaries` in cmd/tests builds etcd and prints its path.\n" +
 			"\nServers and clients share the machine, so ratios are more reliable than absolute rates.",
 		Args: func(cmd *cobra.Command, args []string) error {
 			if dash := cmd.ArgsLenAtDash(); dash >= 0 {
@@ -85,6 +85,7 @@ func compareCommand() *cobra.Command {
 	fs.IntVar(&z.Kube.MaxNodes, "kubernetes-max-nodes", z.Kube.MaxNodes, "summary, kubernetes-large: upper bound of the Kubernetes search")
 	fs.Float64Var(&z.Kube.Precision, "kubernetes-precision", z.Kube.Precision, "summary, kubernetes-large: precision of the Kubernetes search, as a fraction")
 	fs.DurationVar(&z.Kube.Duration, "kubernetes-duration", z.Kube.Duration, "summary, kubernetes-large, ceilings: time of a Kubernetes trial")
+	fs.BoolVar(&z.Kube.CompactOnce, "kubernetes-compact-once", false, "summary: compact once per --kubernetes-duration instead of twice; API servers compact every 5m")
 	fs.Int64Var(&z.Objects, "objects", z.Objects, "kubernetes-large: number of objects")
 	fs.Float64Var(&z.ValuesGB, "values-gb", z.ValuesGB, "kubernetes-large: GB of values, before compression and replication")
 	fs.IntVar(&z.FixedNodes, "fixed-nodes", z.FixedNodes, "kubernetes-large: Kubernetes nodes of the fixed load")

@@ -27,6 +27,23 @@ func (c *ControlPlane) Delete(ctx context.Context) (err error) {
 	return fmt.Errorf("failed to delete the keys under %q and their leases: %w", c.opts.Prefix, err)
 }
 
+// shrink deletes the objects of a kind beyond count. etcd's compaction reads all live objects, so those of a larger
+// trial would fail a smaller one. A Store keeps its objects, which do not form a range.
+func (c *ControlPlane) shrink(ctx context.Context, kv clientv3.KV, r resource, count int) error {
+	const keysPerDelete = 1000
+	for have := len(c.objects[r]); have > count && c.opts.Store == (KubeStore{}); have = len(c.objects[r]) {
+		keep := max(have-keysPerDelete, count)
+		if err := Retry(ctx, new(atomic.Int64), func(ctx context.Context) error {
+			_, err := kv.Delete(ctx, c.opts.key(r, keep, 0), clientv3.WithRange(c.opts.key(r, have, 0)))
+			return err
+		}); err != nil {
+			return err
+		}
+		c.objects[r] = c.objects[r][:keep]
+	}
+	return nil
+}
+
 func (c *ControlPlane) deleteAt(ctx context.Context, target Target) error {
 	conns, err := target.Dial(ctx, 1)
 	if err != nil {

@@ -9,6 +9,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 )
 
@@ -54,5 +55,29 @@ func TestDeleteFailsOverAndRetries(t *testing.T) {
 	want := []string{"/events/", "/events/", "/leases/kube-node-lease/", "/minions/", "/pods/"}
 	if err != nil || !slices.Equal(second.deletes, want) {
 		t.Errorf("deleted %q, %v; want %q", second.deletes, err, want)
+	}
+}
+
+// keySet is a store that only deletes ranges.
+type keySet struct {
+	clientv3.KV
+	keys []string
+}
+
+func (s *keySet) Delete(_ context.Context, from string, opts ...clientv3.OpOption) (*clientv3.DeleteResponse, error) {
+	to := string(clientv3.OpDelete(from, opts...).RangeBytes())
+	s.keys = slices.DeleteFunc(s.keys, func(key string) bool { return key >= from && key < to })
+	return &clientv3.DeleteResponse{}, nil
+}
+
+func TestASmallerTrialDeletesTheSurplusObjects(t *testing.T) {
+	plane, store := &ControlPlane{opts: KubeOptions{Prefix: "/"}}, &keySet{}
+	for i := range 2500 {
+		plane.objects[kubePods] = append(plane.objects[kubePods], &object{generation: i % 3})
+		store.keys = append(store.keys, plane.opts.key(kubePods, i, i%3))
+	}
+	want := slices.Clone(store.keys[:100])
+	if err := plane.shrink(t.Context(), store, kubePods, 100); err != nil || !slices.Equal(store.keys, want) || len(plane.objects[kubePods]) != 100 {
+		t.Errorf("%d keys and %d objects are left: %v", len(store.keys), len(plane.objects[kubePods]), err)
 	}
 }

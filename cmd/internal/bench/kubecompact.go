@@ -35,8 +35,8 @@ func (t *trial) compactions() []*source {
 	spread, limit := pace{1 / every.Seconds()}, int64(o.Compactions)
 	choose := func(context.Context, job) error { t.compactTo.Store(t.revision.Load()); return nil }
 	return []*source{
-		{pace: spread, limit: limit, send: choose, offset: max(o.WarmUp-min(historyKept, every/2), 0)},
-		{pace: spread, limit: limit, send: t.compact, offset: o.WarmUp + every/100},
+		{pace: spread, limit: limit, send: choose, offset: max(o.WarmUp+o.CompactionDelay-min(historyKept, every/2), 0)},
+		{pace: spread, limit: limit, send: t.compact, offset: o.WarmUp + o.CompactionDelay + every/100},
 	}
 }
 

@@ -118,7 +118,7 @@ func putOp(key string, value []byte, lease int64) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: []byte(key), Value: value, Lease: lease}}}
 }
 
-// populate creates the objects that a cluster of this size lacks.
+// populate creates the objects that a cluster of this size lacks, and deletes those of a larger one.
 func (c *ControlPlane) populate(ctx context.Context, conns []*clientv3.Client, nodes int) error {
 	if !c.owned {
 		ctx, cancel := context.WithTimeout(ctx, c.opts.Timeout)
@@ -133,6 +133,9 @@ func (c *ControlPlane) populate(ctx context.Context, conns []*clientv3.Client, n
 		c.owned = true
 	}
 	for r := range resourceCount {
+		if err := c.shrink(ctx, conns[0], r, c.opts.count(r, nodes)); err != nil {
+			return err
+		}
 		have := len(c.objects[r])
 		added := make([]*object, max(c.opts.count(r, nodes)-have, 0))
 		err := c.create(ctx, conns, have, have+len(added), c.values[r], func(i int) string { return c.opts.key(r, i, 0) },

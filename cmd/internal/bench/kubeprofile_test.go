@@ -88,6 +88,16 @@ func TestTrialLastsThroughItsGC(t *testing.T) {
 	}
 }
 
+func TestDelayedCompactionDiscardsAWholeInterval(t *testing.T) {
+	plane := realisticPlane(t, func(o *KubeOptions) {
+		o.WarmUp, o.Duration, o.Compactions, o.CompactionDelay = 25*time.Second, 100*time.Second, 1, 75*time.Second
+	})
+	sources := (&trial{ControlPlane: plane}).compactions()
+	if chosen, sent := sources[0].next(), sources[1].next(); chosen != 100*time.Second-historyKept || sent != 101*time.Second {
+		t.Errorf("the revision is chosen after %s, and compacted after %s", chosen, sent)
+	}
+}
+
 func TestEveryPartOfAStoreFillsAllItsRegions(t *testing.T) {
 	o := realisticPlane(t, func(o *KubeOptions) { o.Store = KubeStore{Objects: 10_000_000, Bytes: 32e9} }).opts
 	if all := o.Store.Part(32, 32); all.Pods+all.Others != 10_000_000 || math.Abs(float64(all.Bytes)-32e9) > 1e7 {

@@ -29,6 +29,8 @@ type KubeOptions struct {
 	// Compactions, if not 0, spreads so many over a trial. Each discards nearly all history, and so does one
 	// before the trial.
 	Compactions int
+	// CompactionDelay postpones those within the measured time.
+	CompactionDelay time.Duration
 	// Store, if set, replaces PodsPerNode. ControlPlane.Grow writes it.
 	Store   KubeStore
 	content KubeContent

@@ -73,6 +73,9 @@ func (o *Options) Validate() error {
 	} else if o.KeepData {
 		errs = append(errs, fmt.Errorf("only the suite %s can keep its data", KubeLarge))
 	}
+	if o.Sizes.Kube.CompactOnce && o.Suite != Summary {
+		errs = append(errs, fmt.Errorf("only the suite %s can compact once in a Kubernetes trial", Summary))
+	}
 	if o.Profiles != "" && o.Suite != Ceilings {
 		errs = append(errs, fmt.Errorf("only the suite %s takes profiles", Ceilings))
 	}
@@ -288,7 +291,12 @@ func (o *Options) measure(ctx context.Context, st stage, s *side, round, rounds 
 	title := fmt.Sprintf("%s, %s, round %d of %d, %s", st.name, nodesText(s.nodes), round+1, rounds, s.system.Name)
 	o.Bar.Title(title)
 	began := time.Now()
+	before := s.readCounter()
 	values, err := st.measure(ctx, s)
+	reads := s.readCounter().since(before)
+	for i := range values {
+		values[i].reads = cmp.Or(values[i].reads, reads)
+	}
 	if err != nil {
 		return values, fmt.Errorf("round %d, %s: %w", round+1, s.system.Name, err)
 	}

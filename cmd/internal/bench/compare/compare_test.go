@@ -91,11 +91,6 @@ func TestTable(t *testing.T) {
 	if s := cpu.Against(Etcd); s.Median != 0.6 || s.Least != 0.5 || s.Most != 0.7 {
 		t.Errorf("ratios %+v", s)
 	}
-	for i, want := range []bool{true, false, true} {
-		if met, ok := table.Rows[i].Met(); !ok || met != want {
-			t.Errorf("%s: met %v, %v", table.Rows[i].Name, met, ok)
-		}
-	}
 	for _, write := range []func(*strings.Builder) error{
 		func(b *strings.Builder) error { return table.Print(b) },
 		func(b *strings.Builder) error { return table.Markdown(b) },
@@ -104,7 +99,10 @@ func TestTable(t *testing.T) {
 		if err := write(&out); err != nil {
 			t.Fatal(err)
 		}
-		for _, want := range []string{"3 nodes", "1 node", "0.600 (0.500–0.700)", "0.60 (0.50–0.70)", "≤ 0.65× met", "≥ 1.1× missed", "≤ 3 met", "90.0, 3 failed"} {
+		if text := out.String(); strings.Contains(text, "goal") || strings.ContainsAny(text, "≤≥") {
+			t.Errorf("goals in\n%s", text)
+		}
+		for _, want := range []string{"3 nodes", "1 node", "0.600 (0.500–0.700)", "0.60 (0.50–0.70)", "90.0, 3 failed"} {
 			if !strings.Contains(out.String(), want) {
 				t.Errorf("%q is missing in\n%s", want, out.String())
 			}
@@ -120,7 +118,7 @@ func TestTable(t *testing.T) {
 		t.Fatal(err)
 	}
 	again, err := Load(path)
-	if err != nil || len(again.Rows) != 3 || again.Rows[0].Values[Multi][1] != 0.6 {
+	if err != nil || len(again.Rows) != 3 || again.Rows[0].Values[Multi][1] != 0.6 || again.Rows[0].Goal != 0.65 {
 		t.Error(again, err)
 	}
 	again.drop(1, "gets")

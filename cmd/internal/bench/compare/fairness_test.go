@@ -2,7 +2,6 @@ package compare
 
 import (
 	"os"
-	"slices"
 	"strings"
 	"testing"
 	"testing/fstest"
@@ -10,9 +9,10 @@ import (
 )
 
 func TestFirstCountPrecedesOtherCounts(t *testing.T) {
-	names := StageNames(Summary)
-	if at := slices.Index(names, "first-count"); at < 0 || at > slices.Index(names, "list") || at > slices.Index(names, "count") {
-		t.Errorf("no stage finds the key count cache empty: %v", names)
+	for _, st := range suites[Summary] {
+		if (st.name == "first-count" || st.name == "list" || st.name == "count") && st.restarted != (st.name == "first-count") {
+			t.Errorf("only first-count should find the key count cache empty, but %s has restarted = %v", st.name, st.restarted)
+		}
 	}
 }
 
@@ -34,16 +34,5 @@ func TestEtcdRestartsWithItsWALCached(t *testing.T) {
 		if paths, err := (&servers{system: System{Name: name}, dir: dir}).cachedFiles(); err != nil || len(paths) != want {
 			t.Errorf("%s: %v, %v", name, paths, err)
 		}
-	}
-}
-
-func TestZeroMissesTheGoal(t *testing.T) {
-	r := &Row{Higher: true, Goal: 2, Values: map[string][]float64{Etcd: {100}}}
-	if _, ok := r.Met(); ok {
-		t.Error("a verdict without a measurement")
-	}
-	r.Values[Multi] = []float64{0}
-	if met, ok := r.Met(); met || !ok {
-		t.Errorf("met: %v, known: %v", met, ok)
 	}
 }

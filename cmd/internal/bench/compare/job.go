@@ -6,12 +6,13 @@ import (
 	"os"
 	"strconv"
 	"strings"
+	"time"
 
 	"braid/cmd/internal/bench"
 )
 
 const (
-	// stealMax is the share of the machine's CPU time that its host may take during a measurement.
+	// stealMax is the share of the machine's CPU time that its host and the other clusters may take during a measurement.
 	stealMax = 0.1
 	// attemptsMax bounds the repetitions on a host that stays busy.
 	attemptsMax = 3
@@ -40,7 +41,7 @@ func (s *side) complete(ctx context.Context, j job) (r *result, err error) {
 			return nil, err
 		}
 	}
-	err = undisturbed(readMachineCPU, s.note, func() error {
+	err = undisturbed(s.machineCPU, s.note, func() error {
 		if err := s.settle(ctx, s.Settle); err != nil {
 			return err
 		}
@@ -65,7 +66,7 @@ func (s *side) complete(ctx context.Context, j job) (r *result, err error) {
 // of all requests together; a mean of the nodes' rates would favour the fastest.
 func (s *side) atEachNode(ctx context.Context, j job, section, name string) (v value, err error) {
 	endpoints := j.target.Endpoints
-	err = undisturbed(readMachineCPU, s.note, func() error {
+	err = undisturbed(s.machineCPU, s.note, func() error {
 		if err := s.settle(ctx, s.Settle); err != nil {
 			return err
 		}
@@ -82,6 +83,7 @@ func (s *side) atEachNode(ctx context.Context, j job, section, name string) (v v
 				return err
 			}
 			count, seconds, v.failed = count+float64(r.count()), seconds+r.Seconds, v.failed+r.Failed()
+			v.reads = deviceReads{v.reads.bytes + r.reads.bytes, v.reads.took + r.reads.took}
 			medians = append(medians, fmt.Sprintf("%.2f", r.Kinds[0].Latency.P50))
 		}
 		v.value = count / seconds
@@ -99,6 +101,13 @@ func (s *side) sendRequests(ctx context.Context, j job, count int64) (*result, e
 
 // machineCPU is the time of all CPUs since boot, in ticks.
 type machineCPU struct{ total, stolen int64 }
+
+// machineCPU counts the time of the other clusters as stolen: they may begin background work after they were idle.
+func (s *side) machineCPU() (machineCPU, error) {
+	c, err := readMachineCPU()
+	c.stolen += int64(s.othersCPU() / (time.Second / ticksPerSecond))
+	return c, err
+}
 
 func readMachineCPU() (machineCPU, error) {
 	stat, err := os.ReadFile("/proc/stat")
@@ -144,9 +153,9 @@ func undisturbed(sample func() (machineCPU, error), note func(string), measure f
 			return nil
 		}
 		if attempt == attemptsMax {
-			note(fmt.Sprintf("steal time was %.0f%% in attempt %d; keeping an unreliable result", 100*steal, attempt))
+			note(fmt.Sprintf("the host and other clusters took %.0f%% of the CPU in attempt %d; keeping an unreliable result", 100*steal, attempt))
 			return nil
 		}
-		note(fmt.Sprintf("steal time was %.0f%%; repeating the measurement", 100*steal))
+		note(fmt.Sprintf("the host and other clusters took %.0f%% of the CPU; repeating the measurement", 100*steal))
 	}
 }

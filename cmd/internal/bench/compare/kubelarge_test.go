@@ -36,14 +36,3 @@ func TestResumeMeasuresOnlyMissingRounds(t *testing.T) {
 		t.Errorf("%v, %v", got, err)
 	}
 }
-
-func TestGoalsWithoutEtcd(t *testing.T) {
-	table := &Table{}
-	table.add(3, "search", Multi, value{name: "nodes", value: 85, higher: true, goal: 2.5, singleGoal: 0.9})
-	table.add(3, "search", Single, value{name: "nodes", value: 100})
-	table.add(3, "fixed-load", Multi, value{name: "ratio", value: 1.4, goal: 1.5, absolute: true})
-	var out strings.Builder
-	if err := table.Print(&out); err != nil || !strings.Contains(out.String(), "≥ 0.9× missed") || !strings.Contains(out.String(), "≤ 1.5 met") || strings.Contains(out.String(), "2.5×") {
-		t.Errorf("%v:\n%s", err, &out)
-	}
-}

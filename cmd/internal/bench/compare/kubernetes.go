@@ -32,7 +32,7 @@ func (s *side) newPlane(o bench.KubeOptions) (err error) {
 	o.Progress = s.show
 	o.Settle = func(ctx context.Context) error { return s.settle(ctx, s.Settle) }
 	o.Finished = s.noteTrial
-	if o.Compactions == trialCompactions && o.Duration >= fairTrialMin {
+	if (o.Compactions == trialCompactions || o.CompactionDelay > 0) && o.Duration >= fairTrialMin {
 		o.GCPasses = func(ctx context.Context) (passes []int, err error) {
 			each, err := s.metricByNode(ctx, gcPassesMetric)
 			for _, n := range each {
@@ -80,7 +80,12 @@ func (s *side) searchNodes(ctx context.Context, section, name string) (values []
 
 func largestCluster(ctx context.Context, s *side, profile bench.KubeProfile) ([]value, error) {
 	if s.plane == nil {
-		if err := s.newPlane(s.Kube.options(profile)); err != nil {
+		o := s.Kube.options(profile)
+		if s.Kube.CompactOnce {
+			// A late compaction has a whole interval of history to discard, without a warm-up of that length.
+			o.Compactions, o.WarmUp, o.CompactionDelay = 1, o.Duration/4, o.Duration*3/4
+		}
+		if err := s.newPlane(o); err != nil {
 			return nil, err
 		}
 	}

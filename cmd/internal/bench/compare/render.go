@@ -64,20 +64,6 @@ func (t *Table) grid(rows []*Row, loss string) [][]string {
 	}
 	for _, system := range t.measured(Etcd, Tuned, Single, Before) {
 		column("multi/"+system, func(r *Row) string { return r.ratio(system, loss) })
-		if system == Etcd && slices.ContainsFunc(rows, func(r *Row) bool { return r.Goal > 0 }) {
-			column("goal", (*Row).goal)
-		}
-		if system == Single && slices.ContainsFunc(rows, func(r *Row) bool { return r.SingleGoal > 0 }) {
-			column("goal", (*Row).singleGoal)
-		}
-	}
-	if len(t.measured(Etcd)) == 0 && slices.ContainsFunc(rows, func(r *Row) bool { return r.Absolute }) {
-		column("goal", func(r *Row) string {
-			if !r.Absolute {
-				return ""
-			}
-			return r.goal()
-		})
 	}
 	return grid
 }
@@ -104,6 +90,9 @@ func (r *Row) cell(system string) string {
 	}
 	if slices.Contains(r.GeneratorLimited, system) {
 		cell += " †"
+	}
+	if slices.Contains(r.ReadFromDevice, system) {
+		cell += " ‡"
 	}
 	rounds := 0
 	for _, v := range r.Values {
@@ -133,31 +122,6 @@ func (r *Row) ratio(system, loss string) string {
 	return text
 }
 
-// goal says what the goal is and whether it was met.
-func (r *Row) goal() string {
-	if r.Goal == 0 {
-		return ""
-	}
-	sign, of, verdict := "≤", "×", "missed"
-	if r.Higher {
-		sign = "≥"
-	}
-	if r.Absolute {
-		of = ""
-	}
-	if met, ok := r.Met(); !ok {
-		verdict = "?"
-	} else if met {
-		verdict = "met"
-	}
-	return fmt.Sprintf("%s %g%s %s", sign, r.Goal, of, verdict)
-}
-
-func (r *Row) singleGoal() string {
-	as := Row{Higher: r.Higher, Goal: r.SingleGoal, Values: map[string][]float64{Multi: r.Values[Multi], Etcd: r.Values[Single]}}
-	return as.goal()
-}
-
 // notes explain the table. lossMark names the mark of a lost row.
 func (t *Table) notes(lossMark string) []string {
 	notes := []string{
@@ -169,6 +133,9 @@ func (t *Table) notes(lossMark string) []string {
 	}
 	if slices.ContainsFunc(t.Rows, func(r *Row) bool { return len(r.GeneratorLimited) > 0 }) {
 		notes = append(notes, "† The load generator was a limit in some round: it used more CPU than the servers, fell behind its schedule or reached the bound of the search.")
+	}
+	if slices.ContainsFunc(t.Rows, func(r *Row) bool { return len(r.ReadFromDevice) > 0 }) {
+		notes = append(notes, fmt.Sprintf("‡ The servers read at least %d MiB/s from the device in some round, instead of from the page cache.", significantReads/mib))
 	}
 	if t.Skipped != "" {
 		notes = append(notes, t.Skipped)

@@ -86,7 +86,7 @@ func TestScaleOutIsAgainstTheBetterMode(t *testing.T) {
 	if err := r.save(o.Keep); err != nil {
 		t.Fatal(err)
 	}
-	if got, want := r.ScaleOut.String(), "9 nodes serve 2.40× the puts of single-group mode on 3 (goal ≥ 2.5 missed), and 6.00× those of etcd."; got != want {
+	if got, want := r.ScaleOut.String(), "9 nodes serve 2.40× the puts of single-group mode on 3, and 6.00× those of etcd."; got != want {
 		t.Errorf("got %q", got)
 	}
 	same, other := &ScaleReport{Keys: 1000, QuotaCores: 0.1}, &ScaleReport{Keys: 1000, QuotaCores: 0.2}
@@ -111,11 +111,13 @@ func TestScaleReportsWhenTheLoadWasSpread(t *testing.T) {
 	nine.Start.Puts = slices.Concat([]int64{2000}, slices.Repeat([]int64{200}, 29), slices.Repeat([]int64{1000}, 20))
 	nine.UnknownOutcomes, nine.FailedPuts = 5, 8
 	r := ScaleReport{QuotaCores: 0.1, Clusters: []ScaleCluster{scaleCluster(t, Multi, 200, 1, 1, 1), scaleCluster(t, Single, 250, 1, 1, 1), nine}}
-	r.compare()
+	if r.compare(); r.ScaleOut.GoalSeconds != 36 {
+		t.Errorf("%+v", *r.ScaleOut)
+	}
 	for _, tc := range []struct {
 		used, placed int
 		want         string
-	}{{4, 0, "9 nodes never: 4 nodes have replicas 8 5"}, {9, 20, "9 nodes 39 s 8 5"}, {9, 44, "9 nodes 44 s"}, {9, 20, "first reached the goal after 36 s"}} {
+	}{{4, 0, "9 nodes never: 4 nodes have replicas 8 5"}, {9, 20, "9 nodes 39 s 8 5"}, {9, 44, "9 nodes 44 s"}} {
 		nine.Start.NodesWithReplicas, nine.Start.PlacedSeconds = tc.used, tc.placed
 		nine.Start.judge(9, 1000)
 		var table strings.Builder

@@ -51,14 +51,8 @@ type ScaleOut struct {
 func (s *ScaleOut) String() string {
 	mode := map[string]string{Multi: "multi-group", Single: "single-group"}[s.Mode]
 	text := fmt.Sprintf("%d nodes serve %.2f× the puts of %s mode on 3", s.Nodes, s.AgainstMode, mode)
-	if s.Goal > 0 {
-		text += " (goal " + (&Row{Higher: true, Goal: s.Goal, Absolute: true, Values: map[string][]float64{Multi: {s.AgainstMode}}}).goal() + ")"
-	}
 	if s.AgainstEtcd > 0 {
 		text += fmt.Sprintf(", and %.2f× those of etcd", s.AgainstEtcd)
-	}
-	if s.GoalSeconds > 0 {
-		text += fmt.Sprintf(". They first reached the goal after %d s", s.GoalSeconds)
 	}
 	return text + "."
 }

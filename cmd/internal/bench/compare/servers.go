@@ -68,6 +68,8 @@ type servers struct {
 	state  *cluster.State
 	delays *delay.Injector // or nil
 	keep   bool            // the data outlives the run
+	// endedReads is what the processes before the last restart read from the device.
+	endedReads int64
 }
 
 // start starts nodes of a system with their data below dir.
@@ -129,6 +131,7 @@ func (s *servers) kill() error { return s.end(syscall.SIGKILL) }
 
 // end sends a signal to all nodes and returns when they have gone.
 func (s *servers) end(signal syscall.Signal) error {
+	s.endedReads = max(s.endedReads, s.readCounter().bytes)
 	for _, n := range s.state.Nodes {
 		if !n.Process.Alive() {
 			continue
@@ -193,6 +196,7 @@ type usage struct {
 	syncs        float64
 	rss          int64         // bytes, now
 	generatorCPU time.Duration // of this process
+	reads        readCounter
 }
 
 func (s *servers) usage(ctx context.Context) (usage, error) {
@@ -213,6 +217,7 @@ func (s *servers) processUsage(context.Context) (u usage, err error) {
 		}
 		u.cpu, u.rss = u.cpu+cpu, u.rss+rss
 	}
+	u.reads = s.readCounter()
 	u.generatorCPU, err = processCPU(os.Getpid())
 	return u, err
 }

@@ -38,6 +38,8 @@ type KubeSizes struct {
 	Nodes, MaxNodes int
 	Precision       float64
 	Duration        time.Duration
+	// CompactOnce gives the summary's trials one compaction per Duration instead of two.
+	CompactOnce bool
 }
 
 // DefaultSizes are those of the flags.

@@ -29,6 +29,11 @@ type stage struct {
 	once bool
 	// life says how the group's clusters share the machine.
 	life lifecycle
+	// restarted says that the stage needs a cluster that was restarted in this round. It is for alternating clusters,
+	// and such stages end their group.
+	restarted bool
+	// passive says that the stage sends no load.
+	passive bool
 	// flags, when not nil, replaces the flags that divide the key space of a multi-group cluster.
 	flags     func(p params) []string
 	braidOnly bool
@@ -53,6 +58,7 @@ type value struct {
 	section          string
 	headline         bool // it is in the picture of a long table
 	generatorLimited bool
+	reads            deviceReads // if zero, those of the whole stage count
 }
 
 // params are what a suite is scaled by.
@@ -90,6 +96,7 @@ type side struct {
 	note  func(string)
 
 	turn     turn
+	others   []*side // the clusters that run beside this one
 	filled   bool    // by fillOnce
 	loaded   []value // results of the summary's bulk load, until they are reported
 	large    largeState
@@ -104,6 +111,7 @@ type result struct {
 	cpu          time.Duration
 	syncs        float64
 	generatorCPU time.Duration
+	reads        deviceReads
 }
 
 // load is a load over the stage's key space.
@@ -137,7 +145,7 @@ func (s *side) observe(ctx context.Context, sample func(context.Context) (usage,
 	if err != nil {
 		return nil, err
 	}
-	return &result{rep, after.cpu - before.cpu, after.syncs - before.syncs, after.generatorCPU - before.generatorCPU}, nil
+	return &result{rep, after.cpu - before.cpu, after.syncs - before.syncs, after.generatorCPU - before.generatorCPU, after.reads.since(before.reads)}, nil
 }
 
 // count is what was answered of all kinds but events.

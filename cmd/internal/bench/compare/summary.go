@@ -37,24 +37,24 @@ const (
 var sectionOrder = []string{sectionRealistic, sectionKubernetes, sectionUncached, sectionCached, sectionCloud, sectionLatency, sectionCost}
 
 func summarySuite() []stage {
-	// Light loads come first: after a heavy one, leaders stay spread for a minute. Reads follow the
-	// writes, so that they do not see a freshly loaded store.
+	// Reads follow the writes, so that they do not see a freshly loaded store. Light loads follow a restart: after a
+	// heavy one, leaders stay spread for a minute.
 	stages := []stage{
-		{name: "start", about: "bulk load, and restart after kill -9", measure: startTimes},
-		{name: "latency", about: "puts and gets of one client, at each node, and puts of 16", measure: loneClient},
-		{name: "watch", about: "watch latency at 1,000 puts/s", measure: watchLatency},
 		{name: "puts", about: "puts of 1,000 clients, to all keys and to a cached few", measure: summaryPuts},
 		{name: "txn", about: "transactions over regions", measure: summaryTxns},
-		{name: "disk", about: "bytes that the stages puts and txn wrote to the device", measure: deviceBytes},
+		{name: "disk", about: "bytes that the stages puts and txn wrote to the device", passive: true, measure: deviceBytes},
 		{name: "gets", about: "linearizable gets of 1,000 clients, of all keys and of a cached few", measure: summaryGets},
-		{name: "first-count", about: "counts of keys that no count or list has covered, during writes", measure: firstCounts},
 		{name: "list", about: "paged lists", measure: pagedLists},
 		{name: "count", about: "counts of new ranges during writes, and one repeated count", measure: summaryCounts},
-		{name: "memory", about: "memory and regions after the other stages", measure: footprint},
+		{name: "memory", about: "memory and regions after the stages above", passive: true, measure: footprint},
+		{name: "start", about: "bulk load, and restart after kill -9", restarted: true, measure: startTimes},
+		{name: "latency", about: "puts and gets of one client, at each node, and puts of 16", restarted: true, measure: loneClient},
+		{name: "watch", about: "watch latency at 1,000 puts/s", restarted: true, measure: watchLatency},
+		{name: "first-count", about: "counts of keys that no count or list has covered, during writes", restarted: true, measure: firstCounts},
 	}
 	for i := range stages {
 		st := &stages[i]
-		st.group, st.life, st.space, st.flags, st.prepare = "store", resumed, keySpace, evenRegions, bulkLoad
+		st.group, st.life, st.space, st.flags, st.prepare = "store", alternating, keySpace, evenRegions, bulkLoad
 	}
 	kubernetes := []stage{kubernetesStage("kubernetes-realistic", bench.RealisticProfile), kubernetesStage("kubernetes", bench.ChurnProfile)}
 	return slices.Concat(kubernetes, stages, cloudStages())
@@ -62,11 +62,16 @@ func summarySuite() []stage {
 
 // summaryData describes the sizes. The picture shows the first line.
 func (p params) summaryData() string {
+	compactions := "two compactions"
+	if p.Kube.CompactOnce {
+		compactions = "one compaction of that much history"
+	}
 	text := fmt.Sprintf("%s keys with %s-byte random values in %d regions; Kubernetes runs on its own data.\n"+
+		"All systems keep running, and take turns at each stage.\n"+
 		"Puts, gets, transactions and lists send a fixed number of requests; counts and watches last %s.\n"+
 		"The cloud rows use %s keys, and add %s to every sync and %s to a round trip between peers.\n"+
-		"Kubernetes trials last at least %s with two compactions, and the search stops within %.3g%%.",
-		commas(p.Keys), commas(int64(p.ValueSize)), p.Regions, p.Duration/2, commas(cloudSpace(p)), p.Cloud.Sync, p.Cloud.RoundTrip, p.Kube.Duration, 100*p.Kube.Precision)
+		"Kubernetes trials last at least %s with %s, and the search stops within %.3g%%.",
+		commas(p.Keys), commas(int64(p.ValueSize)), p.Regions, p.Duration/2, commas(cloudSpace(p)), p.Cloud.Sync, p.Cloud.RoundTrip, p.Kube.Duration, compactions, 100*p.Kube.Precision)
 	if p.Kube.Duration < fairTrialMin {
 		text += "\nTrials this short favour Braid: they may end before it removes compacted versions."
 	}
@@ -114,21 +119,21 @@ func (s *side) sendTo(ctx context.Context, target bench.Target, l bench.Load, o 
 // throughput is a row of successful requests per second. A row with a goal is in the picture.
 func (r *result) throughput(section, name string, goal float64) value {
 	return value{section: section, name: name, unit: "/s", value: r.perSecond(), higher: true, goal: goal, headline: goal > 0,
-		failed: r.Failed(), generatorLimited: r.generatorCPU > r.cpu}
+		failed: r.Failed(), generatorLimited: r.generatorCPU > r.cpu, reads: r.reads}
 }
 
 // saturated gives the throughput, p99 and CPU of a load over all keys.
 func (r *result) saturated(request, name string, goal float64) []value {
 	return []value{
 		r.throughput(sectionUncached, name, goal),
-		{section: sectionLatency, name: fmt.Sprintf("%s p99, %s clients", request, commas(int64(r.Clients))), unit: "ms", value: r.Kinds[0].Latency.P99},
-		{section: sectionCost, name: "server CPU per " + request, unit: "µs", value: 1000 * r.cpuPer1000(r.count())},
+		{section: sectionLatency, name: fmt.Sprintf("%s p99, %s clients", request, commas(int64(r.Clients))), unit: "ms", value: r.Kinds[0].Latency.P99, reads: r.reads},
+		{section: sectionCost, name: "server CPU per " + request, unit: "µs", value: 1000 * r.cpuPer1000(r.count()), reads: r.reads},
 	}
 }
 
 func bulkLoad(ctx context.Context, s *side) error {
 	v := value{section: sectionUncached, name: "keys loaded in bulk (one run)", unit: "/s", higher: true}
-	began, reported := time.Now(), 0.0
+	began, before, reported := time.Now(), s.readCounter(), 0.0
 	if err := bench.Fill(ctx, s.target(), s.sized("put"), func(p bench.Progress) {
 		s.show(p)
 		if v.failed += p.Failed; p.Done >= reported+0.25 {
@@ -138,7 +143,7 @@ func bulkLoad(ctx context.Context, s *side) error {
 	}); err != nil {
 		return err
 	}
-	v.value = float64(s.space) / time.Since(began).Seconds()
+	v.value, v.reads = float64(s.space)/time.Since(began).Seconds(), s.readCounter().since(before)
 	// etcd replays up to 10,000 entries at a restart and keeps them in memory. They should not be bulk transactions.
 	o := s.options(500, 0)
 	o.Count = min(12_000, s.space/10)
@@ -148,11 +153,11 @@ func bulkLoad(ctx context.Context, s *side) error {
 	}
 	v.failed += r.Failed()
 	s.loaded = []value{v}
-	return s.settle(ctx, 4*s.Settle)
+	return s.settle(ctx, longSettle*s.Settle)
 }
 
 func startTimes(_ context.Context, s *side) ([]value, error) {
-	values := append([]value{{section: sectionCost, name: "restart of all nodes after kill -9", unit: "s", value: s.turn.restart.Seconds()}}, s.loaded...)
+	values := append([]value{{section: sectionCost, name: "restart of all nodes after kill -9", unit: "s", value: s.turn.restart.Seconds(), reads: s.turn.restartReads}}, s.loaded...)
 	s.loaded = nil
 	return values, nil
 }
@@ -197,7 +202,12 @@ func (s *side) write(ctx context.Context, j job, keysPerRequest int) (r *result,
 	if err != nil {
 		return nil, err
 	}
-	if err := s.countDeviceBytes(func() error { r, err = s.complete(ctx, j); return err }); err != nil {
+	if err := s.countDeviceBytes(func() error {
+		if r, err = s.complete(ctx, j); err != nil {
+			return err
+		}
+		return s.settle(ctx, longSettle*s.Settle)
+	}); err != nil {
 		return nil, err
 	}
 	after, err := s.revision(ctx)
@@ -225,7 +235,7 @@ func (s *side) revision(ctx context.Context) (int64, error) {
 
 func summaryPuts(ctx context.Context, s *side) ([]value, error) {
 	j := s.job(s.cached("put"), 1000, 0.04)
-	j.warmUp = j.requests / 2 // the first heavy load after the restart grows heaps and stacks
+	j.warmUp = j.requests / 2 // a load after idle time grows heaps and stacks
 	few, err := s.write(ctx, j, 1)
 	if err != nil {
 		return nil, err
@@ -260,11 +270,8 @@ func summaryTxns(ctx context.Context, s *side) ([]value, error) {
 	return r.saturated("transaction", s.crossRegionName()+", 100 clients", 1.1), nil
 }
 
-// deviceBytes includes the turn's restart, which flushed what the previous turn left in memory.
-func deviceBytes(ctx context.Context, s *side) ([]value, error) {
-	if err := s.countDeviceBytes(func() error { return s.settle(ctx, 2*s.Settle) }); err != nil {
-		return nil, err
-	}
+// deviceBytes reports the round's writes. They flush about as much of earlier writes as they leave in memory.
+func deviceBytes(_ context.Context, s *side) ([]value, error) {
 	if s.turn.deviceErr != nil {
 		return nil, s.turn.deviceErr
 	}
@@ -276,15 +283,12 @@ func deviceBytes(ctx context.Context, s *side) ([]value, error) {
 }
 
 func summaryGets(ctx context.Context, s *side) ([]value, error) {
-	if err := s.readFiles(ctx); err != nil {
-		return nil, err
-	}
 	few, err := s.complete(ctx, s.job(s.cached("get"), 1000, 0.1))
 	if err != nil {
 		return nil, err
 	}
 	j := s.job(s.sized("get"), 1000, 0.1)
-	j.warmUp = j.requests // fills a block cache, which the restart has emptied
+	j.warmUp = j.requests // refills a block cache, from which LSM compaction drops what it rewrites
 	all, err := s.complete(ctx, j)
 	if err != nil {
 		return nil, err

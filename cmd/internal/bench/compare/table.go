@@ -45,6 +45,7 @@ type Row struct {
 	Name   string `json:"name"`
 	Unit   string `json:"unit"`
 	Higher bool   `json:"higher_is_better"`
+	// Goals appear only in JSON, whose released fields must stay.
 	// Goal is what braid's value, with many groups, should be as a multiple of etcd's: at least or
 	// at most, as Higher says; 0: none. With Absolute it is a bound of the value itself.
 	Goal     float64 `json:"goal,omitempty"`
@@ -58,6 +59,10 @@ type Row struct {
 	Headline bool   `json:"headline,omitempty"`
 	// GeneratorLimited lists the systems that the load generator may have held back in some round.
 	GeneratorLimited []string `json:"generator_limited,omitempty"`
+	// DeviceReadBytes is what the servers read from the device during each of Values; null if that is unknown.
+	DeviceReadBytes map[string][]*int64 `json:"device_read_bytes,omitempty"`
+	// ReadFromDevice lists the systems that read enough in some round to affect the value.
+	ReadFromDevice []string `json:"read_from_device,omitempty"`
 }
 
 // Load reads a table that was kept; a new one when there is no such file.
@@ -125,6 +130,7 @@ func (t *Table) add(nodes int, stage, system string, v value) {
 	}
 	r := t.Rows[i]
 	r.Values[system] = append(r.Values[system], v.value)
+	r.addReads(system, v.reads)
 	if v.generatorLimited && !slices.Contains(r.GeneratorLimited, system) {
 		r.GeneratorLimited = append(r.GeneratorLimited, system)
 	}
@@ -147,23 +153,6 @@ func (t *Table) sort(suite []stage) {
 		}
 		return place(a) - place(b)
 	})
-}
-
-// Met says whether the goal was met; ok is false when there is none or a value is missing.
-func (r *Row) Met() (met, ok bool) {
-	v := r.Against(Etcd).Median
-	if r.Absolute {
-		v = bench.SpreadOf(r.Values[Multi]).Median
-	}
-	// No throughput at all has no ratio, but is a result.
-	none := r.Higher && len(r.Values[Multi]) > 0 && bench.SpreadOf(r.Values[Etcd]).Median > 0
-	if r.Goal == 0 || v == 0 && !none {
-		return false, false
-	}
-	if r.Higher {
-		return v >= r.Goal, true
-	}
-	return v <= r.Goal, true
 }
 
 // Against is the spread of the ratios of multi to another system, round by round. If a round is
