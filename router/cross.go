@@ -2,6 +2,7 @@ package router
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -325,7 +326,7 @@ func (a *attempt) run(ctx context.Context, age pdpb.AttemptID, fresh bool, furth
 		a.grants = make([]regionpb.LockGrant, len(a.parts))
 	} else if err := a.lockInOrder(ctx, age, furthest); err != nil {
 		a.again = ctx.Err() == nil && codeOf(err) != regionpb.TooManyRequests && codeOf(err) != regionpb.TooLarge
-		return nil, err
+		return nil, cmp.Or(ctx.Err(), err)
 	}
 	a.c = txn.New(len(a.parts), a.eager)
 	a.c.SkipReaders, a.c.Unordered = r.opts.Mutants.SkipReaders, r.opts.Mutants.Unordered

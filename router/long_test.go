@@ -97,6 +97,33 @@ func TestLongAttempt(t *testing.T) {
 	})
 }
 
+// failingLocks fails the locks of the second attempt when the request's time is up.
+type failingLocks struct {
+	*countingStores
+	err error
+}
+
+func (s failingLocks) Lock(ctx context.Context, d pdpb.Descriptor, req *regionpb.LockRequest) (regionpb.LockGrant, error) {
+	if len(s.prepares) == 0 {
+		return s.countingStores.Lock(ctx, d, req)
+	}
+	<-ctx.Done()
+	return regionpb.LockGrant{}, s.err
+}
+
+// The failure of a lock that would have been repeated is no response for a client.
+func TestLongAttemptTimesOutWhileLocking(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, failure := range []error{errors.New("the connection broke"), ErrNotSent, regionpb.ErrorOf(regionpb.EpochMismatch)} {
+			s := failingLocks{&countingStores{renewed: map[pdpb.RegionID]time.Time{}}, failure}
+			r := New(&splitOracle{}, s, Options{BulkKeys: 1, Level: func() pdpb.Level { return pdpb.LevelMembership }})
+			if _, err := r.DeleteRange(t.Context(), &pb.DeleteRangeRequest{Key: []byte("a"), RangeEnd: []byte("z")}); err != ErrTimeout {
+				t.Errorf("after %q, got %v", failure, err)
+			}
+		}
+	})
+}
+
 func TestIdleTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		outer, cancel := WithIdleTimeout(t.Context(), 7*time.Second)
