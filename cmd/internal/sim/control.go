@@ -158,6 +158,9 @@ func (s *store) send(q placement.Request, done func(placement.Response, bool)) {
 		to(q.Poll.Store, func(at *store, reply func(placement.Response)) { at.reportPeers(q.Poll.Groups, reply) })
 	case q.Step != nil:
 		w.event("s%d plans %v", s.i, q.Step)
+		if c := q.Step.Change; c.Kind == pdpb.EnterJoint && c.Add == 0 {
+			w.operator.drops = append(w.operator.drops, c)
+		}
 		to(q.Step.Leader, func(at *store, reply func(placement.Response)) { at.execute(*q.Step, reply) })
 	default:
 		respond := expect(s, done)

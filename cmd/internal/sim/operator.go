@@ -20,6 +20,7 @@ type operator struct {
 	reconfigured *store             // of a leader whose voters changed in this step
 	changed      time.Duration      // when the table or a group last changed
 	reports      []pdpb.GroupReport // the newest of each group
+	drops        []pdpb.PeerChange  // planned removals of a voter without a replacement
 	evict        []pdpb.Move        // to request next, to any store
 }
 
@@ -157,7 +158,12 @@ func (w *World) survivesLostDisk() bool {
 	for _, d := range w.descriptors() {
 		stateless := func(p pdpb.Peer) bool { return p.Role != pdpb.Learner && !w.store(p.Store).hasDurableState(d.ID) }
 		outgoing := slices.DeleteFunc(slices.Clone(d.Peers), func(p pdpb.Peer) bool { return p.Role == pdpb.Learner || p.Role == pdpb.Incoming })
-		if len(d.Voters()) < 3 || len(outgoing) < 3 || slices.ContainsFunc(d.Peers, stateless) {
+		// A drop may be in the group's log long before it is ordered.
+		voters := len(d.Voters())
+		if slices.ContainsFunc(w.operator.drops, func(c pdpb.PeerChange) bool { return c.Group == d.ID && c.Epoch == d.Epoch }) {
+			voters--
+		}
+		if voters < 3 || len(outgoing) < 3 || slices.ContainsFunc(d.Peers, stateless) {
 			return false
 		}
 	}
