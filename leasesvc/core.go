@@ -101,7 +101,10 @@ type home struct {
 	until time.Duration
 	// existsUntil is the same for pd's last confirmation of the region (U7).
 	existsUntil time.Duration
-	leases      map[int64]*lease
+	// slow describes the last confirmation of the term, and expectedUntil is how long further renewals are likely.
+	slow          bool
+	expectedUntil time.Duration
+	leases        map[int64]*lease
 	// recording counts the leases that are.
 	recording int
 	groups    map[string]*group // by where their keys lie
@@ -244,21 +247,6 @@ func (c *Core) Loaded(region pdpb.RegionID, term uint64, id int64, rec *regionpb
 func spread(id int64) uint64 {
 	x := uint64(id) * 0x9e3779b97f4a7c15
 	return x ^ x>>32
-}
-
-// Confirmed tells that a quorum said, in answer to a question that was put at a time, that the term
-// leads. No later leader had read its records at that time, so each adds Extend to what it promises
-// from then on.
-func (c *Core) Confirmed(region pdpb.RegionID, term uint64, asked time.Duration) {
-	if h := c.homes[region]; h != nil && h.term == term {
-		h.until = max(h.until, asked+c.o.Extend)
-	}
-}
-
-// ConfirmSoon says whether it is time to have the term confirmed, lest a renewal has to wait for it.
-func (c *Core) ConfirmSoon(region pdpb.RegionID, now time.Duration) bool {
-	h := c.homes[region]
-	return h != nil && now >= h.until-c.o.Extend/2
 }
 
 // LoadedAll ends the loading of a term.
@@ -439,8 +427,9 @@ const (
 	Unconfirmed
 )
 
-// Renew gives a lease its full time to live again, and returns that in seconds. forget says that
-// the record holds less, which must be taken back (Checkpoint with 0) before the client is told.
+// Renew gives a lease its full time to live again, and returns the seconds that may be promised: fewer while a
+// confirmation is late. forget says that the record holds less, which must be taken back (Checkpoint with 0) before
+// the client is told.
 func (c *Core) Renew(region pdpb.RegionID, id int64, now time.Duration) (out Outcome, ttl int64, forget Action) {
 	h := c.homes[region]
 	if h == nil {
@@ -454,7 +443,9 @@ func (c *Core) Renew(region pdpb.RegionID, id int64, now time.Duration) (out Out
 		return Unknown, 0, forget
 	case !c.RenewEnding && (l.state != alive || now >= l.deadline) || l.recording:
 		return Wait, 0, forget
-	case now >= h.until && !c.NoConfirm, !c.exists(h, now):
+	}
+	switch ttl = c.promise(h, l, now); {
+	case ttl == 0:
 		// Nothing is promised, but a lease whose holder keeps trying must outlast a slow quorum or an outage of pd.
 		l.deadline, l.estimated = max(l.deadline, now+l.ttl), false
 		return Unconfirmed, 0, forget
@@ -464,7 +455,7 @@ func (c *Core) Renew(region pdpb.RegionID, id int64, now time.Duration) (out Out
 	// Never earlier: a new leader's extension covers what the old one may still promise (L6).
 	l.deadline, l.estimated, l.graces = max(l.deadline, now+l.ttl), false, 0
 	// The queue holds an earlier time and corrects itself when that comes.
-	return Renewed, int64(l.ttl / time.Second), forget
+	return Renewed, ttl, forget
 }
 
 // Remaining is how long a lease has; it may be negative while it is being ended.

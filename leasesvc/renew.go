@@ -165,32 +165,6 @@ func (s *Service) answerLocked(q request) (a answer, confirmed chan struct{}) {
 	return a, confirmed
 }
 
-// confirmLocked has a region's term confirmed (L6), unless that is under way. One round lets renewals
-// pass for as long as an election takes, so that it costs two messages and not one for each.
-func (s *Service) confirmLocked(region pdpb.RegionID) {
-	if s.mu.confirming[region] != nil {
-		return
-	}
-	done := make(chan struct{})
-	s.mu.confirming[region] = done
-	started := s.goLocked(func() {
-		ctx, cancel := context.WithTimeout(s.ctx, s.callTimeout())
-		defer cancel()
-		asked := s.now()
-		term, err := s.cfg.Cluster.Confirm(ctx, region)
-		s.mu.Lock()
-		defer s.mu.Unlock()
-		delete(s.mu.confirming, region)
-		if err == nil && term != 0 {
-			s.mu.core.Confirmed(region, term, asked)
-			close(done)
-		}
-	})
-	if !started {
-		delete(s.mu.confirming, region)
-	}
-}
-
 func isCode(err error, code regionpb.Code) bool {
 	var re *regionpb.Error
 	return errors.As(err, &re) && re.Code == code

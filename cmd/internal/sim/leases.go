@@ -341,14 +341,14 @@ func (c *checker) renewLease(l *lease) {
 		if newest := l; s.leases.Grant(home, l.id) != l.grant {
 			// A deposed leader does not know that a client has ended it, nor what was granted since.
 			l = c.leases.all[s.leases.Grant(home, l.id)-1]
-			if w.leaseTime() >= newest.begun+leaseExtend {
+			if w.leaseTime() >= newest.begun+leaseExtend+w.seconds(l.ttl-ttl) {
 				w.fail("L6: store %d renews grant %d of lease %d, and %d began %v ago", s.i, l.grant, l.id, newest.grant, w.leaseTime()-newest.begun)
 			}
 		}
 		if l.gone && !l.revoking {
 			w.fail("L5: store %d renews lease %d, which has expired", s.i, l.id)
 		}
-		if ttl != l.ttl {
+		if ttl > l.ttl || ttl <= 0 || w.seconds(l.ttl-ttl) > leaseExtend {
 			w.fail("L5: store %d renews lease %d for %d s, it was granted %d s", s.i, l.id, ttl, l.ttl)
 		}
 		l.promised, l.handed = max(l.promised, w.leaseTime()+w.seconds(ttl)), nil
@@ -400,7 +400,7 @@ func (s *store) confirm(id pdpb.RegionID) {
 		delete(s.confirming, id)
 		if err == nil && term != 0 {
 			s.w.stats.Confirms++
-			s.leases.Confirmed(id, term, asked)
+			s.leases.ConfirmedAt(id, term, asked, s.leaseTime())
 		}
 	})
 }

@@ -1,0 +1,106 @@
+package leasesvc
+
+import (
+	"context"
+	"time"
+
+	"braid/pd/pdpb"
+)
+
+// A leader renews only while a quorum's confirmation of its term is recent (L6). On an overloaded node, a renewal
+// that waits for one can take longer than its lease has left. So while confirmations are slow, the leader asks for
+// them ahead of the renewals, and bridges a late one by promising less.
+
+const (
+	// A confirmation is slow if it takes more than Extend divided by slowConfirmDivisor.
+	slowConfirmDivisor = 10
+	// Slow confirmations are repeated for confirmAheadExtends times Extend after a renewal. A lease that is renewed
+	// less often has time to wait.
+	confirmAheadExtends = 3
+)
+
+// Confirmed tells that a quorum said, in answer to a question that was put at a time, that the term
+// leads. No later leader had read its records at that time, so each adds Extend to what it promises
+// from then on.
+func (c *Core) Confirmed(region pdpb.RegionID, term uint64, asked time.Duration) {
+	if h := c.homes[region]; h != nil && h.term == term {
+		h.until = max(h.until, asked+c.o.Extend)
+	}
+}
+
+// ConfirmSoon says whether it is time to have the term confirmed, lest a renewal has to wait for it.
+func (c *Core) ConfirmSoon(region pdpb.RegionID, now time.Duration) bool {
+	h := c.homes[region]
+	return h != nil && now >= h.until-c.o.Extend/2
+}
+
+// ConfirmedAt is Confirmed with the time of the quorum's response.
+func (c *Core) ConfirmedAt(region pdpb.RegionID, term uint64, asked, now time.Duration) {
+	c.Confirmed(region, term, asked)
+	if h := c.homes[region]; h != nil && h.term == term {
+		h.slow = now-asked > c.o.Extend/slowConfirmDivisor
+	}
+}
+
+// ConfirmAhead returns how long after a confirmation to ask for the next, if that should not wait for a renewal.
+func (c *Core) ConfirmAhead(region pdpb.RegionID, now time.Duration) (wait time.Duration, ok bool) {
+	h := c.homes[region]
+	if h == nil || !h.confirmsAhead(now) {
+		return 0, false
+	}
+	return max(h.until-c.o.Extend/2-now, 0), true
+}
+
+func (h *home) confirmsAhead(now time.Duration) bool { return h.slow && now < h.expectedUntil }
+
+// promise returns the seconds that a renewal may report, or 0 if it must wait for a confirmation. Any successor keeps
+// a lease until a whole TTL after h.until, so a later renewal can still promise what is left of that.
+func (c *Core) promise(h *home, l *lease, now time.Duration) int64 {
+	late, ahead := now-h.until, h.confirmsAhead(now)
+	h.expectedUntil = now + confirmAheadExtends*c.o.Extend
+	switch {
+	case !c.exists(h, now):
+		return 0
+	case late < 0 || c.NoConfirm:
+		return int64(l.ttl / time.Second)
+	case late < c.o.Extend && ahead:
+		return max(int64((l.ttl-late-1)/time.Second), 0)
+	}
+	return 0
+}
+
+// confirmLocked has a region's term confirmed, unless that is under way. One round lets renewals pass for as long as
+// an election takes, so that it costs two messages and not one for each.
+func (s *Service) confirmLocked(region pdpb.RegionID) {
+	if s.mu.confirming[region] != nil {
+		return
+	}
+	done := make(chan struct{})
+	if s.goLocked(func() { s.confirm(region, done) }) {
+		s.mu.confirming[region] = done
+	}
+}
+
+func (s *Service) confirm(region pdpb.RegionID, done chan struct{}) {
+	ctx, cancel := context.WithTimeout(s.ctx, s.callTimeout())
+	defer cancel()
+	asked := s.now()
+	term, err := s.cfg.Cluster.Confirm(ctx, region)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.mu.confirming, region)
+	if err != nil || term == 0 {
+		return
+	}
+	s.mu.core.ConfirmedAt(region, term, asked, s.now())
+	close(done)
+	if wait, ok := s.mu.core.ConfirmAhead(region, s.now()); ok {
+		time.AfterFunc(wait, func() {
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			if s.mu.core.ConfirmSoon(region, s.now()) {
+				s.confirmLocked(region)
+			}
+		})
+	}
+}

@@ -1,0 +1,69 @@
+package leasesvc
+
+import (
+	"context"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"braid/region/regionpb"
+)
+
+// TestSlowConfirmations renews a lease of five seconds as clientv3 does, a third of the reported TTL after each response.
+func TestSlowConfirmations(t *testing.T) {
+	for _, tc := range []struct {
+		round, waitMax time.Duration
+		ttlMin         int64
+	}{
+		{round: 400 * time.Millisecond, ttlMin: 5},
+		{round: 900 * time.Millisecond, ttlMin: 4},
+		{round: 1300 * time.Millisecond, ttlMin: 4, waitMax: 600 * time.Millisecond},
+	} {
+		t.Run(tc.round.String(), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				f := &fakeStore{round: tc.round}
+				s := newService(f, Config{Options: Options{Extend: time.Second}}, 1, 5)
+				defer s.Close()
+				ctx, cancel := context.WithTimeout(t.Context(), 2*time.Minute)
+				defer cancel()
+				for i := range 30 {
+					began := time.Now()
+					ttl, err := s.Renew(ctx, 1)
+					if took := time.Since(began); err != nil || ttl < tc.ttlMin || i > 0 && took > tc.waitMax {
+						t.Fatalf("renewal %d took %v: TTL %d, %v", i, took, ttl, err)
+					}
+					time.Sleep(seconds(ttl) / 3)
+				}
+				time.Sleep(4 * time.Second)
+				before := f.asked()
+				time.Sleep(time.Minute)
+				if n := f.asked() - before; n != 0 {
+					t.Errorf("%d confirmations without renewals", n)
+				}
+			})
+		})
+	}
+}
+
+// TestLateConfirmationPromise checks each promise against the earliest successor, which began when the quorum was asked.
+func TestLateConfirmationPromise(t *testing.T) {
+	const asked, responded = time.Duration(0), 1100 * time.Millisecond
+	rec := &regionpb.LeaseRecord{TTL: 5}
+	lead := func(term uint64) *Core {
+		c := New(Options{Extend: time.Second})
+		c.Lead(1, term)
+		c.Loaded(1, term, 7, rec, asked)
+		c.LoadedAll(1, term)
+		return c
+	}
+	old := lead(1)
+	kept, _ := lead(2).Deadline(1, 7)
+	old.Renew(1, 7, asked)
+	old.ConfirmedAt(1, 1, asked, responded)
+	for now := responded; now < 4*time.Second; now += 100 * time.Millisecond {
+		out, ttl, _ := old.Renew(1, 7, now)
+		if (out == Renewed) != (now < 2*time.Second) || now+seconds(ttl) > kept {
+			t.Errorf("at %v: outcome %d with TTL %d; the successor keeps the lease until %v", now, out, ttl, kept)
+		}
+	}
+}
