@@ -155,6 +155,16 @@ func (r *Replica) serveReadIndex(h raftstore.Handle, ticks int) {
 	if r.in.splitsThrough(h.Committed()) {
 		return // ConfirmLeader would have to ask again
 	}
+	var term uint64
+	if r.mayEvaluate(h) {
+		term = r.role.Term
+	}
+	if len(ri.waiting) > 0 && term == ri.term {
+		// Under a new name, the response of a slow quorum would never count.
+		ri.age = 0
+		h.ReadIndex(ri.ctx)
+		return
+	}
 	r.mu.Lock()
 	ri.waiting = append(ri.waiting, r.mu.reads...)
 	r.mu.reads = nil
@@ -163,10 +173,7 @@ func (r *Replica) serveReadIndex(h raftstore.Handle, ticks int) {
 		return
 	}
 	ri.seq++
-	ri.age, ri.term = 0, 0
-	if r.mayEvaluate(h) {
-		ri.term = r.role.Term
-	}
+	ri.age, ri.term = 0, term
 	ri.ctx = readIndexContext(r.cfg.Replica, r.cfg.Life, ri.seq)
 	if r.cfg.Mutants.NoReadQuorum && r.role.Leading {
 		ri.answered([]raft.ReadState{{RequestCtx: ri.ctx}})

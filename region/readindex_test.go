@@ -86,3 +86,22 @@ func TestReadIndexNames(t *testing.T) {
 		t.Errorf("answered: %v", read[h])
 	}
 }
+
+// TestSlowReadIndex: a response counts although the request was repeated meanwhile, but not for a later caller.
+func TestSlowReadIndex(t *testing.T) {
+	h := newHost(1, testDesc, nil)
+	h.follow(5, 3)
+	var first, second uint64
+	h.r.ReadIndex(func(index uint64, _ error) { first = index })
+	h.work()
+	h.r.ReadIndex(func(index uint64, _ error) { second = index })
+	h.r.serveReadIndex(h.log, readIndexRetryTicks)
+	if len(h.log.reads) != 2 {
+		t.Fatalf("%d requests, want the first and its repetition", len(h.log.reads))
+	}
+	h.turn(nil, []raft.ReadState{{Index: 11, RequestCtx: h.log.reads[0]}})
+	h.turn(nil, []raft.ReadState{{Index: 12, RequestCtx: h.log.reads[1]}})
+	if first != 11 || second != 0 {
+		t.Errorf("read indexes %d and %d, want 11 and none", first, second)
+	}
+}
