@@ -336,7 +336,8 @@ func (g *Group) Process(in *Input, out *Output) {
 	if !g.cfg.Mutants.NoSenderAddresses {
 		g.learnAddresses(in.Senders)
 	}
-	if g.campaign && g.soleVoter() || in.Campaign {
+	// A candidate does not start over, since a new term would discard the votes that are on their way.
+	if g.campaign && g.soleVoter() || in.Campaign && g.state != raft.StateCandidate {
 		g.startElection()
 	}
 	g.campaign = false
