@@ -281,7 +281,11 @@ func (l *locked) IntN(n int) int {
 // TestRegionsDoNotMatter is the law of a sharded store: the same requests give the same answers
 // over any number of regions, whatever splits, refusals and small replies happen on the way.
 func TestRegionsDoNotMatter(t *testing.T) {
-	for seed := range uint64(30) {
+	seeds := uint64(30)
+	if testing.Short() {
+		seeds = 6
+	}
+	for seed := range seeds {
 		run := func() {
 			faults := &locked{rng: rand.New(rand.NewPCG(seed, 99))}
 			var stores []*routertest.Store

@@ -144,7 +144,15 @@ func TestFlowOf(t *testing.T) {
 	}
 }
 
+// skipIfShort keeps a long simulation in one goroutine away from the race detector.
+func skipIfShort(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long, and without concurrency")
+	}
+}
+
 func TestExcessWaitsAtTheGateway(t *testing.T) {
+	skipIfShort(t)
 	for _, roundTrip := range []time.Duration{2 * ms, 200 * ms} {
 		for _, clients := range []int{600, 3000, 18_000} {
 			flood := &load{clients: clients}
@@ -159,6 +167,7 @@ func TestExcessWaitsAtTheGateway(t *testing.T) {
 }
 
 func TestRefusalsAreSpaced(t *testing.T) {
+	skipIfShort(t)
 	flood := &load{clients: 12_000, slack: 3 * patience}
 	c := newCluster(1500, 2*ms, testLimits, flood)
 	c.run(40 * time.Second)

@@ -111,6 +111,9 @@ func TestReclaimReturnsDiskSpace(t *testing.T) {
 		{"without blob files", 4, 3, true, false},
 	} {
 		for kept, span := range map[string]mvcc.Span{"cd": {End: []byte("c")}, "ad": {Start: []byte("b"), End: []byte("d")}, "ab": {Start: []byte("c")}} {
+			if testing.Short() && kept != "ad" {
+				continue
+			}
 			t.Run(c.name+"/"+kept, func(t *testing.T) {
 				fs := vfs.NewCrashableMem()
 				e := openForDrop(t, fs)

@@ -230,7 +230,11 @@ func TestMigrationPausesAndResumes(t *testing.T) {
 
 // The migration runs beside batches, MVCC GC, installs and discards, and must bring nothing back.
 func TestMigrationBesideOtherWriters(t *testing.T) {
-	for seed := range uint64(8) {
+	seeds := uint64(8)
+	if testing.Short() {
+		seeds = 3
+	}
+	for seed := range seeds {
 		w := &world{t: t, h: newHistory(seed), fs: vfs.NewMem(), m: mvcc.NewMemStore()}
 		w.e = openMem(t, w.fs)
 		fill(t, w.h, 200, w.e, w.m)
