@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -95,11 +96,17 @@ func (r *Router) writeAtPoint(ctx context.Context, req *pb.TxnRequest) (*pb.TxnR
 	return r.propose(ctx, &regionpb.WriteRequest{Txn: req, Cut: p.cut})
 }
 
+// An overloaded leader can hold a write for seconds, and then refuse it because of a split or a transfer. The next may
+// hold it as long, and the sum would end in a timeout with an unknown outcome. So a refusal that took more than the
+// request timeout divided by heldDivisor restarts that timeout.
+const heldDivisor, timeoutRestartsMax = 8, 2
+
 // propose hands a write to the leader of its region, again and again as long as the answer says
 // that it was not executed and the request's time lasts.
 func (r *Router) propose(ctx context.Context, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
 	tries := 0 // tokens that the last try had
-	for b := r.backoff(); ; {
+	for b, restarts := r.backoff(), 0; ; {
+		sent := time.Now()
 		resp, err := r.proposeOnce(ctx, w)
 		if err == nil {
 			r.told.raise(resp.Header.GetRevision())
@@ -140,6 +147,10 @@ func (r *Router) propose(ctx context.Context, w *regionpb.WriteRequest) (*pb.Txn
 			tries = len(w.Tokens)
 			continue
 		} else if notExecuted(err) || r.opts.Mutants.RepeatUnknown && errors.Is(err, ErrUnknownOutcome) {
+			if restarts < timeoutRestartsMax && codeOf(err) != 0 && time.Since(sent) > r.opts.RequestTimeout/heldDivisor {
+				restarts++
+				Progress(ctx)
+			}
 			if werr := b.wait(ctx); werr != nil {
 				return nil, werr
 			}
