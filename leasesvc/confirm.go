@@ -17,6 +17,8 @@ const (
 	// Slow confirmations are repeated for confirmAheadExtends times Extend after a renewal. A lease that is renewed
 	// less often has time to wait.
 	confirmAheadExtends = 3
+	// Only a TTL of up to shortLeaseExtends times Extend is shortened. Longer leases can wait for a timely confirmation.
+	shortLeaseExtends = 30
 )
 
 // Confirmed tells that a quorum said, in answer to a question that was put at a time, that the term
@@ -34,21 +36,15 @@ func (c *Core) ConfirmSoon(region pdpb.RegionID, now time.Duration) bool {
 	return h != nil && now >= h.until-c.o.Extend/2
 }
 
-// ConfirmedAt is Confirmed with the time of the quorum's response.
-func (c *Core) ConfirmedAt(region pdpb.RegionID, term uint64, asked, now time.Duration) {
-	c.Confirmed(region, term, asked)
-	if h := c.homes[region]; h != nil && h.term == term {
-		h.slow = now-asked > c.o.Extend/slowConfirmDivisor
-	}
-}
-
-// ConfirmAhead returns how long after a confirmation to ask for the next, if that should not wait for a renewal.
-func (c *Core) ConfirmAhead(region pdpb.RegionID, now time.Duration) (wait time.Duration, ok bool) {
+// ConfirmEnded tells that a request for a confirmation has ended, with any result. It returns how long to wait before
+// the next, if that should not wait for a renewal.
+func (c *Core) ConfirmEnded(region pdpb.RegionID, asked, now time.Duration) (wait time.Duration, again bool) {
 	h := c.homes[region]
-	if h == nil || !h.confirmsAhead(now) {
+	if h == nil {
 		return 0, false
 	}
-	return max(h.until-c.o.Extend/2-now, 0), true
+	h.slow = now-asked > c.o.Extend/slowConfirmDivisor
+	return max(h.until-c.o.Extend/2-now, 0), h.confirmsAhead(now)
 }
 
 func (h *home) confirmsAhead(now time.Duration) bool { return h.slow && now < h.expectedUntil }
@@ -63,10 +59,23 @@ func (c *Core) promise(h *home, l *lease, now time.Duration) int64 {
 		return 0
 	case late < 0 || c.NoConfirm:
 		return int64(l.ttl / time.Second)
-	case late < c.o.Extend && ahead:
-		return max(int64((l.ttl-late-1)/time.Second), 0)
+	case late < c.o.Extend && ahead && l.ttl <= shortLeaseExtends*c.o.Extend:
+		// clientv3 renews after a third of the TTL, and a promise below the rest would move its deadline back.
+		if rest := (l.ttl - late - 1).Truncate(time.Second); 3*rest >= 2*l.ttl {
+			return int64(rest / time.Second)
+		}
 	}
 	return 0
+}
+
+// confirmDueLocked asks for the confirmations that are about to run out.
+func (s *Service) confirmDueLocked(region pdpb.RegionID, now time.Duration) {
+	if s.mu.core.ConfirmSoon(region, now) {
+		s.confirmLocked(region)
+	}
+	if s.mu.core.ConfirmRegionSoon(region, now) {
+		s.confirmRegionLocked(region)
+	}
 }
 
 // confirmLocked has a region's term confirmed, unless that is under way. One round lets renewals pass for as long as
@@ -89,18 +98,15 @@ func (s *Service) confirm(region pdpb.RegionID, done chan struct{}) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	delete(s.mu.confirming, region)
-	if err != nil || term == 0 {
-		return
+	if err == nil && term != 0 {
+		s.mu.core.Confirmed(region, term, asked)
+		close(done)
 	}
-	s.mu.core.ConfirmedAt(region, term, asked, s.now())
-	close(done)
-	if wait, ok := s.mu.core.ConfirmAhead(region, s.now()); ok {
+	if wait, again := s.mu.core.ConfirmEnded(region, asked, s.now()); again {
 		time.AfterFunc(wait, func() {
 			s.mu.Lock()
 			defer s.mu.Unlock()
-			if s.mu.core.ConfirmSoon(region, s.now()) {
-				s.confirmLocked(region)
-			}
+			s.confirmDueLocked(region, s.now())
 		})
 	}
 }

@@ -59,11 +59,44 @@ func TestLateConfirmationPromise(t *testing.T) {
 	old := lead(1)
 	kept, _ := lead(2).Deadline(1, 7)
 	old.Renew(1, 7, asked)
-	old.ConfirmedAt(1, 1, asked, responded)
+	old.Confirmed(1, 1, asked)
+	old.ConfirmEnded(1, asked, responded)
 	for now := responded; now < 4*time.Second; now += 100 * time.Millisecond {
 		out, ttl, _ := old.Renew(1, 7, now)
 		if (out == Renewed) != (now < 2*time.Second) || now+seconds(ttl) > kept {
 			t.Errorf("at %v: outcome %d with TTL %d; the successor keeps the lease until %v", now, out, ttl, kept)
 		}
 	}
+}
+
+func TestLateConfirmationShortensOnlyWhatHelps(t *testing.T) {
+	for ttl, want := range map[int64]int64{2: 0, 3: 2, 30: 29, 31: 0} {
+		c := New(Options{Extend: time.Second})
+		c.Lead(1, 1)
+		c.LoadedAll(1, 1)
+		c.Changed(1, 7, &regionpb.LeaseRecord{TTL: ttl}, 0)
+		c.Renew(1, 7, 0)
+		c.Confirmed(1, 1, 0)
+		c.ConfirmEnded(1, 0, time.Second)
+		if _, got, _ := c.Renew(1, 7, time.Second); got != want {
+			t.Errorf("TTL %d: promised %d, want %d", ttl, got, want)
+		}
+	}
+}
+
+func TestNewLeaderConfirmsBeforeTheFirstRenewal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fakeStore{round: 400 * time.Millisecond}
+		s := newService(f, Config{}, 0, 0)
+		defer s.Close()
+		s.Lead(regionOf(1), 5, func(_ context.Context, load func(int64, *regionpb.LeaseRecord)) error {
+			load(1, &regionpb.LeaseRecord{TTL: 5})
+			return nil
+		})
+		time.Sleep(500 * time.Millisecond)
+		began := time.Now()
+		if ttl, err := s.Renew(t.Context(), 1); ttl != 5 || err != nil || time.Since(began) > 0 {
+			t.Errorf("renewal took %v: TTL %d, %v", time.Since(began), ttl, err)
+		}
+	})
 }

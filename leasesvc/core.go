@@ -13,7 +13,7 @@ import (
 
 // Options are the times of a core. Zero means the default.
 type Options struct {
-	// Extend is added to what a lease has left when its timers move to a new leader. A leader renews no
+	// Extend is added to what a lease has left when its timers move to a new leader. A leader promises a whole TTL no
 	// longer than this after it has begun to ask a quorum that confirmed it (L6); so it must be the same
 	// on all nodes. An election timeout. Default 1 s.
 	Extend time.Duration

@@ -12,7 +12,9 @@ import (
 )
 
 // Requests to another node travel in batches, one at a time: what arrives meanwhile makes the next. There is no
-// delay between batches, because it would limit a client that waits for each response.
+// delay between batches, because it would limit a client that waits for each response. A batch that takes
+// longer than overtakeAfter does not hold back later requests, which would double their latency on a busy leader.
+const overtakeAfter = 100 * time.Millisecond
 
 // batchMax bounds the questions of a batch, waitingMax those that wait for one; more are turned away
 // and come again after a pause.
@@ -34,7 +36,8 @@ type peers struct {
 type peer struct {
 	mu      sync.Mutex
 	waiting []*asked
-	sending bool
+	senders int
+	sentAt  time.Time // of the newest batch
 }
 
 type asked struct {
@@ -63,9 +66,11 @@ func (p *peers) ask(ctx context.Context, to raftid.StoreID, region pdpb.RegionID
 		return answer{out: Wait}
 	}
 	to2.waiting = append(to2.waiting, a)
-	if !to2.sending {
+	if to2.senders == 0 || time.Since(to2.sentAt) > overtakeAfter {
 		p.s.mu.Lock()
-		to2.sending = p.s.goLocked(func() { p.send(to, to2) })
+		if p.s.goLocked(func() { p.send(to, to2) }) {
+			to2.senders, to2.sentAt = to2.senders+1, time.Now()
+		}
 		p.s.mu.Unlock()
 	}
 	to2.mu.Unlock()
@@ -85,10 +90,11 @@ func (p *peers) send(to raftid.StoreID, q *peer) {
 		batch := q.waiting[:min(len(q.waiting), batchMax)]
 		q.waiting = append([]*asked(nil), q.waiting[len(batch):]...)
 		if len(batch) == 0 {
-			q.sending = false
+			q.senders--
 			q.mu.Unlock()
 			return
 		}
+		q.sentAt = time.Now()
 		q.mu.Unlock()
 		var data []byte
 		for _, a := range batch {

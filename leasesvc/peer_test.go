@@ -94,6 +94,27 @@ func TestFailedCallClearsLeaderHintAfterItsCallerHasLeft(t *testing.T) {
 	})
 }
 
+func TestSlowBatchIsOvertaken(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const roundTrip = 800 * time.Millisecond
+		leader := &fakeStore{}
+		defer newService(leader, Config{}, 3, 10).Close()
+		s := NewService(Config{Store: leader, Cluster: follower{leader, roundTrip}})
+		defer s.Close()
+		var wg sync.WaitGroup
+		for id := range int64(3) {
+			wg.Go(func() {
+				began := time.Now()
+				if s.peers.ask(t.Context(), 1, regionOf(id+1), request{askRenew, id + 1}); time.Since(began) != roundTrip {
+					t.Errorf("request %d took %v", id, time.Since(began))
+				}
+			})
+			time.Sleep(200 * time.Millisecond)
+		}
+		wg.Wait()
+	})
+}
+
 func TestForwardingRate(t *testing.T) {
 	for _, c := range []struct {
 		roundTrip     time.Duration

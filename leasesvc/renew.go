@@ -36,8 +36,8 @@ const forget Outcome = Unconfirmed + 1
 // pauseMax bounds the time between two looks while nothing is heard.
 const pauseMax = 100 * time.Millisecond
 
-// Renew gives a lease its full time to live again, without a round of raft, and returns that in
-// seconds. A lease that is being ended is waited for.
+// Renew gives a lease its full time to live again, without a round of raft, and returns the seconds
+// that it can promise (L6). A lease that is being ended is waited for.
 func (s *Service) Renew(ctx context.Context, id int64) (int64, error) {
 	for {
 		out, ttl, err := s.ask(ctx, request{askRenew, id})
@@ -146,12 +146,7 @@ func (s *Service) answerLocked(q request) (a answer, confirmed chan struct{}) {
 			a = answer{out: forget}
 		}
 	}
-	if s.mu.core.ConfirmSoon(d.ID, now) {
-		s.confirmLocked(d.ID)
-	}
-	if s.mu.core.ConfirmRegionSoon(d.ID, now) {
-		s.confirmRegionLocked(d.ID)
-	}
+	s.confirmDueLocked(d.ID, now)
 	if a.out == Elsewhere {
 		if leader, here := s.cfg.Cluster.Leader(&d); !here {
 			a.value = int64(leader)

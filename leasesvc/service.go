@@ -177,6 +177,9 @@ func (s *Service) Lead(region pdpb.RegionID, term uint64, load func(ctx context.
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.mu.core.LoadedAll(region, term)
+		if s.mu.core.Len(region) > 0 {
+			s.confirmDueLocked(region, s.now()) // renewals have already waited for the election
+		}
 		s.keepAwakeLocked(region, s.mu.core.Len(region) > 0)
 		s.wakeAllLocked()
 	})

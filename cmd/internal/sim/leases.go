@@ -400,8 +400,9 @@ func (s *store) confirm(id pdpb.RegionID) {
 		delete(s.confirming, id)
 		if err == nil && term != 0 {
 			s.w.stats.Confirms++
-			s.leases.ConfirmedAt(id, term, asked, s.leaseTime())
+			s.leases.Confirmed(id, term, asked)
 		}
+		s.leases.ConfirmEnded(id, asked, s.leaseTime())
 	})
 }
 
