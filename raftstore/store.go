@@ -272,7 +272,7 @@ func (s *Store) Waker(id raftid.GroupID) func() {
 	}
 }
 
-// Campaign starts an election on this replica.
+// Campaign starts an election on this replica, unless it is a candidate already.
 func (s *Store) Campaign(id raftid.GroupID) error {
 	return s.command(id, func(m *mail) { m.in.Campaign = true })
 }
