@@ -166,6 +166,9 @@ func (g *group) turn() {
 		w.send(&packet{kind: raftPacket, from: s.i, to: g.storeOf(raftid.ReplicaID(m.GetTo())), group: g.id, msg: m})
 	}
 	for _, c := range g.out.Controls {
+		if c.Kind == raftstore.ControlPoll {
+			w.net.polled = w.now
+		}
 		w.send(&packet{kind: controlPacket, from: s.i, to: g.storeOf(c.To), group: g.id, control: c})
 	}
 	for _, o := range g.out.Snapshots {

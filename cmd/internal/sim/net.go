@@ -51,7 +51,8 @@ type network struct {
 	blocked [storesMax][storesMax]bool // from, to
 	holes   [storesMax]int             // frames to a store that will be lost
 	muted   muted
-	raft    int // messages of raft so far
+	raft    int           // messages of raft so far
+	polled  time.Duration // when a leader last polled its replicas
 }
 
 // netMax bounds what is under way; beyond it a random packet is lost.

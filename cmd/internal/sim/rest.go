@@ -4,11 +4,16 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
+	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
+
+// pacedPollGap is five ticks of healing. A paced leader polls every third, until five seconds after its quorum was behind.
+const pacedPollGap = 15 * time.Millisecond
 
 // unrest says what keeps the healed cluster from being at rest, "" when nothing does.
 func (c *checker) unrest() string {
@@ -31,6 +36,9 @@ func (c *checker) unrest() string {
 	}
 	for _, r := range c.pending {
 		return fmt.Sprintf("read %d at %v waits", r.id, r.point)
+	}
+	if c.w.aim.regionLevel() >= pdpb.LevelMembership && c.w.now-c.w.net.polled < pacedPollGap {
+		return "a leader still paces its writes (Z4)"
 	}
 	for i := range c.w.regions {
 		id := c.w.regions[i].ID
