@@ -10,7 +10,8 @@ import (
 	"braid/region/regionpb"
 )
 
-// KeyTap is told of each access to a single key. It is called concurrently, and must not block or keep the key.
+// KeyTap is told of each access to a single key, and of a large put as often as it counts in the replica's load.
+// It is called concurrently, and must not block or keep the key.
 type KeyTap func(kind load.Kind, key []byte)
 
 // TapKeys passes the keys of requests to tap until stop is called. A host has one tap at a time.
@@ -29,7 +30,9 @@ func (h *Host) tapWrite(txn *pb.TxnRequest) {
 	}
 	for _, op := range txn.GetSuccess() {
 		if put := op.GetRequestPut(); put != nil {
-			(*tap)(load.Write, put.Key)
+			for range 1 + len(put.Value)/bytesPerUnit {
+				(*tap)(load.Write, put.Key)
+			}
 		} else if del := op.GetRequestDeleteRange(); del != nil && len(del.RangeEnd) == 0 {
 			(*tap)(load.Write, del.Key)
 		}

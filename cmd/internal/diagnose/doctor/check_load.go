@@ -188,7 +188,7 @@ func (c *Cluster) overload() []Finding {
 	})
 	f := Finding{
 		Code: "overloaded", Severity: Warning, Area: Placement, Summary: "the cluster is overloaded, most of all by writes to " + flow(busy[0]),
-		Next: []Step{c.moreNodes(), {"Meanwhile, have those clients write less. Watch the waits and refusals.", metrics(busy[0], "^braid_admission")}},
+		Next: []Step{c.moreNodes(), {"Meanwhile, have those clients write less, or give them a rate with braid limit set. Watch the waits and refusals.", metrics(busy[0], "^braid_admission")}},
 	}
 	spreads := func(o *adminpb.Operator) bool { return o.Result == "" && strings.Contains(o.Reason, "load") }
 	if slices.ContainsFunc(c.Scheduler().GetOperators(), spreads) {
@@ -221,7 +221,7 @@ func (c *Cluster) moreNodes() Step {
 	case s.GetRegionReplicas() == 0:
 		return Step{"It is unknown whether more nodes would help: the scheduler did not report, or the cluster version is 1.", status}
 	case len(voters) <= int(s.RegionReplicas):
-		return Step{fmt.Sprintf("More nodes would help only above %d, the replicas of each region: add at least %s.",
+		return Step{fmt.Sprintf("Each region has up to %d replicas, so more nodes help only beyond that: add at least %s, and watch the load spread.",
 			s.RegionReplicas, Count(int(s.RegionReplicas)+1-len(voters), "node")), status}
 	}
 	return Step{"More nodes should help, if the overload remains once the scheduler has spread the load.", status}

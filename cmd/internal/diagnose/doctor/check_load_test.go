@@ -67,7 +67,7 @@ func TestOverloaded(t *testing.T) {
 		{"pause", "would not help while the scheduler is paused", helps, func(s fixture) { s.node(1).Scheduler.Paused = true }},
 		{"silent scheduler", "It is unknown whether", helps, func(s fixture) { s.node(1).Scheduler = nil }},
 		{"dead node", "Bring back", helps, func(s fixture) { s.kill(5) }},
-		{"as many replicas as nodes", "only above 5, the replicas of each region: add at least 1 node.", helps, func(s fixture) { s.node(1).Scheduler.RegionReplicas = 5 }},
+		{"as many replicas as nodes", "up to 5 replicas, so more nodes help only beyond that: add at least 1 node,", helps, func(s fixture) { s.node(1).Scheduler.RegionReplicas = 5 }},
 		{"more replicas than nodes", "add at least 3 nodes", helps, func(s fixture) { s.node(1).Scheduler.RegionReplicas = 7 }},
 		{"hot key", `would not help: no split can spread the writes to key "m"`, helps, key(&pb.KeyLoad{Key: []byte("m"), Writes: 400})},
 		{"warm key", helps, "would not", key(&pb.KeyLoad{Key: []byte("m"), Writes: 100})},

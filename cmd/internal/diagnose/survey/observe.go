@@ -122,11 +122,12 @@ func (s *samples) add(queue gateway.Overload, members []raftid.StoreID, direct f
 	}
 }
 
-// overload returns the sample with the median wait, so that a short burst does not count. There must be one.
+// overload returns the sample at the upper quartile of the waits. A short burst then does not count, but a queue that
+// fills and drains in waves does. There must be a sample.
 func (s *samples) overload() *doctorpb.Overload {
 	refused := s.queues[len(s.queues)-1].Refused - s.queues[0].Refused
 	slices.SortFunc(s.queues, func(a, b gateway.Overload) int { return cmp.Compare(a.Wait, b.Wait) })
-	q := s.queues[len(s.queues)/2]
+	q := s.queues[len(s.queues)*3/4]
 	return &doctorpb.Overload{Waiting: uint64(q.Waiting), Prefix: []byte(q.Prefix), WaitSeconds: q.Wait.Seconds(), Refused: refused}
 }
 

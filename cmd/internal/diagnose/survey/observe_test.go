@@ -10,7 +10,7 @@ import (
 
 func TestSamplesIgnoreMoments(t *testing.T) {
 	s := samples{direct: map[raftid.StoreID]bool{}}
-	for i, wait := range []time.Duration{time.Second, 0, 9 * time.Second, 0, 2 * time.Second} {
+	for i, wait := range []time.Duration{time.Second, 0, 9 * time.Second, 0, 0} {
 		// The link to 1 works once, and that to 2 never.
 		s.add(gateway.Overload{Waiting: i + 1, Prefix: "\xff/", Wait: wait, Refused: uint64(50 + i)}, []raftid.StoreID{1, 2}, func(id raftid.StoreID) bool { return id == 1 && i == 1 })
 	}
