@@ -15,8 +15,9 @@ const (
 	stallAfter = 600 * time.Millisecond
 	// probesMax writes may start for a stalled region in each such period.
 	probesMax = 32
-	// regionDelayMax bounds a region's writes in flight to what it completes in that time.
-	regionDelayMax = time.Second
+	// A region's writes in flight are bounded to regionBaseUnits plus what it completes in regionDelayMax. The base is
+	// small, because a store serves it for each of its regions and from each gateway.
+	regionBaseUnits, regionDelayMax = 8, time.Second
 )
 
 // lane is the writes for one region. It exists while there are any.
@@ -157,7 +158,7 @@ func (q *Queue) findStalls(now time.Duration) {
 func (q *Queue) served(now time.Duration, r *Request) {
 	l := r.lane
 	l.since, l.stalled, l.done, l.reached = now, false, l.done+r.Units, max(l.reached, r.position)
-	l.limit = baseUnits + (l.done-r.doneBefore)*int64(regionDelayMax/time.Microsecond)/max((now-r.since).Microseconds(), 1)
+	l.limit = regionBaseUnits + (l.done-r.doneBefore)*int64(regionDelayMax/time.Microsecond)/max((now-r.since).Microseconds(), 1)
 	q.release(now, l, min(l.room(), 2)) // each tick releases the rest
 }
 

@@ -193,6 +193,23 @@ func TestWindowDoesNotGatherAtASlowRegion(t *testing.T) {
 	}
 }
 
+func TestRegionsOfOneSlowStore(t *testing.T) {
+	loads, slow := []*load{}, map[uint64]float64{}
+	for gateway := range 3 {
+		l := &load{gateway: gateway, clients: 1000}
+		for region := range uint64(8) {
+			l.regions, slow[region+1] = append(l.regions, region+1), 200
+		}
+		loads = append(loads, l, &load{gateway: gateway, clients: 100, regions: []uint64{9}})
+	}
+	c := newCluster(2000, 2*ms, testLimits, loads...)
+	c.slow = slow
+	c.run(20 * time.Second)
+	if c.run(10 * time.Second); c.delayMax > 3*time.Second {
+		t.Errorf("the delay inside was %v", c.delayMax)
+	}
+}
+
 func TestDeferredWritesMakeUpASlowRegionsDemand(t *testing.T) {
 	all := &load{clients: 3000, regions: []uint64{1, 2}}
 	c := newCluster(2000, 2*ms, testLimits, all)
