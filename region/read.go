@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -329,6 +330,9 @@ func (p *kvPage) copy(b []byte) []byte {
 		return nil
 	}
 	if cap(p.chunk)-len(p.chunk) < len(b) {
+		if len(b) > 8<<10 { // it could leave half of each chunk unused
+			return slices.Clip(bytes.Clone(b))
+		}
 		p.chunk = make([]byte, 0, max(len(b), min(max(2*cap(p.chunk), 128), 64<<10)))
 	}
 	at := len(p.chunk)
