@@ -60,8 +60,8 @@ func (t *heapTuner) memoryLimit(p resources.Plan, outside, live int64) int64 {
 	}
 	// The limit is soft, and a cgroup also counts socket buffers and dirty pages.
 	limit := p.Bytes - p.Bytes/8 - max(planned, outside)
-	// A limit below the live heap would free nothing and keep the GC running.
-	return max(limit, live+live/4, p.Bytes/4)
+	// A limit below the live heap would free nothing and keep the GC running. Garbage gets less room at the budget's end.
+	return max(limit, min(live+live/4, p.Bytes-p.Bytes/16-outside), live+live/8, p.Bytes/4)
 }
 
 // tuneHeap sets GOGC and GOMEMLIMIT until ctx ends, each unless the environment does.

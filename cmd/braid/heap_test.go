@@ -35,7 +35,7 @@ func TestMemoryLimit(t *testing.T) {
 	for _, c := range []struct {
 		engineOnHeap        bool
 		outside, live, want int64 // MiB
-	}{{false, 0, 10, 320}, {true, 0, 10, 416}, {false, 200, 10, 248}, {false, 600, 10, 128}, {false, 0, 400, 500}} {
+	}{{false, 0, 10, 320}, {true, 0, 10, 416}, {false, 200, 10, 248}, {false, 600, 10, 128}, {false, 0, 360, 450}, {false, 200, 240, 280}, {false, 0, 800, 900}} {
 		tuner := heapTuner{engineOnHeap: c.engineOnHeap}
 		if got := tuner.memoryLimit(plan, c.outside<<20, c.live<<20) >> 20; got != c.want {
 			t.Errorf("%+v: got %d", c, got)
