@@ -22,7 +22,6 @@ type Account struct {
 	mu           sync.Mutex // held while waiting; taken before Pool.mu
 	bytes, spare int64      // spare is the part of bytes that Build has reserved and that is still unused
 	flow         uint32     // 0 if it takes no turns
-	expansion    int64      // the part of bytes that Build has reserved for the next Grow
 	building     bool       // it can start over
 
 	// Guarded by Pool.mu.
@@ -65,7 +64,7 @@ func (a *Account) Bytes() int64 {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	return a.bytes - a.expansion
+	return a.bytes - a.spare
 }
 
 // Grow waits for n more bytes. It fails with ErrTooLarge, ErrBusy or context.Canceled.
@@ -77,10 +76,6 @@ func (a *Account) grow(ctx context.Context, n int64, page bool) error {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	reserved := min(n, a.expansion)
-	if a.expansion, n = a.expansion-reserved, n-reserved; n == 0 {
-		return nil
-	}
 	if n -= a.spare; n > 0 && a.bytes+n > SmallBytes {
 		if err := a.Pool.raise(ctx, claim{a, a.bytes + n, page, 1}); err != nil {
 			return err
@@ -142,7 +137,7 @@ func Build[T any](ctx context.Context, a *Account, read func() (*T, error)) (*T,
 		}
 		if a.spare = 0; !errors.Is(err, errDropped) {
 			a.Shrink(a.bytes - used - expansion)
-			a.expansion = expansion // or many accounts could be admitted for the same free memory
+			a.spare = expansion // or many accounts could be admitted for the same free memory
 			return result, err
 		}
 		a.Reset()
@@ -156,7 +151,7 @@ func Build[T any](ctx context.Context, a *Account, read func() (*T, error)) (*T,
 func (a *Account) Reset() {
 	if a != nil {
 		a.mu.Lock()
-		a.expansion = 0
+		a.spare = 0
 		a.mu.Unlock()
 	}
 	a.Shrink(a.Bytes())
@@ -169,7 +164,6 @@ func (a *Account) Seal(bytes int64) *Hold {
 	}
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.expansion = 0
-	a.bytes = 0
+	a.bytes, a.spare = 0, 0
 	return a.Pool.seal(a, bytes)
 }

@@ -13,6 +13,8 @@ const (
 	marginFactor, slowMarginFactor = 2, 8
 	// slowMemory is how long a client counts as slow after its last slow hold.
 	slowMemory = 5 * time.Second
+	// headStart is about how long it takes to find out that a client is late.
+	headStart = time.Second
 )
 
 // Client is one receiver's or sender's part of one Pool. The zero value is ready.
@@ -110,6 +112,9 @@ func (h *Hold) MarkSlow(late bool) int64 {
 		return 0
 	}
 	if late {
+		if !h.late { // one pause must not make it one of the crowd
+			h.client.proven /= 2
+		}
 		h.late, p.lateAt = true, time.Now()
 	}
 	if h.client.slow, h.client.slowAt = true, time.Now(); !h.slow {
@@ -124,11 +129,7 @@ func (h *Hold) MarkSlow(late bool) int64 {
 func (h *Hold) Delivered() {
 	h.pool.mu.Lock()
 	defer h.pool.mu.Unlock()
-	switch c := h.client; {
-	case h.bytes == 0:
-	case h.late: // one pause must not make it one of the crowd
-		c.proven /= 2
-	default: // a reservation may be far larger than its message, and the next one is as large
+	if c := h.client; h.bytes > 0 && !h.late { // a reservation may be far larger than its message, and the next one is as large
 		c.proven = max(c.proven, h.bytes, h.admitted)
 	}
 }
@@ -145,11 +146,16 @@ func (h *Hold) Detach() {
 	p.wakeLocked()
 }
 
-// enqueueLocked adds a waiter. If the queue is then too long, the client with the most waiters loses its newest.
+// enqueueLocked adds a waiter. A prompt one overtakes newcomers, which may turn out to be slow. If the queue is then too
+// long, the client with the most waiters loses its newest.
 func (p *Pool) enqueueLocked(w *waiter) {
 	c := p.client(w.account.Client)
 	if len(c.waiters) == 0 {
-		p.queue, c.arrived = append(p.queue, c), time.Now()
+		at := len(p.queue)
+		for at > 0 && w.prompt() && !p.queue[at-1].waiters[0].prompt() && time.Since(p.queue[at-1].arrived) < headStart {
+			at--
+		}
+		p.queue, c.arrived = slices.Insert(p.queue, at, c), time.Now()
 	}
 	at := len(c.waiters)
 	if w.grower {
@@ -225,7 +231,7 @@ func (p *Pool) wakeLocked() {
 func (p *Pool) serveClientLocked(c *Client) bool {
 	for _, w := range c.waiters {
 		if !w.grower && (p.drain || !p.withinShareLocked(w.account)) {
-			if p.drain || w.account.flow != 0 {
+			if p.drain || w.account.flow != 0 || p.turns == nil {
 				break // the same holds for the rest
 			}
 			continue // a list has a larger share

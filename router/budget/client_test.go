@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"runtime"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -213,6 +214,37 @@ func TestPromptClientGoesBeforeTheCrowd(t *testing.T) {
 			t.Errorf("only the prompt client should have been served: %+v", p.Stats())
 		}
 	})
+}
+
+// Nobody is known to be slow yet.
+func TestPromptClientOvertakesOnlyNewcomers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(Limits{Shared: 8 * MiB, Max: 8 * MiB})
+		old, recent, known := new(Client), new(Client), new(Client)
+		deliver(p.HoldFor(known, MiB))
+		full := p.Hold(16 * MiB)
+		for _, c := range []*Client{old, recent, known} {
+			go p.AcquireFor(t.Context(), c, MiB, 1)
+			time.Sleep(headStart * 2 / 3)
+		}
+		p.mu.Lock()
+		if !slices.Equal(p.queue, []*Client{old, known, recent}) {
+			t.Errorf("the prompt client is at %d in the queue", slices.Index(p.queue, known))
+		}
+		p.mu.Unlock()
+		full.Release()
+	})
+}
+
+func TestLateMessageCountsThoughItIsNeverDelivered(t *testing.T) {
+	p, c := NewPool(smallest), new(Client)
+	deliver(p.HoldFor(c, MiB))
+	h := p.HoldFor(c, MiB)
+	h.MarkSlow(true)
+	h.MarkSlow(true)
+	if h.Release(); c.proven != MiB/2 {
+		t.Errorf("the client has proven %d bytes", c.proven)
+	}
 }
 
 func TestListThatStartsOverMayUseTheMaximum(t *testing.T) {
