@@ -28,7 +28,8 @@ func (t *transfer) encodeHuge(m proto.Message, size int) (hugeMessage, error) {
 		return hugeMessage{}, fmt.Errorf("gateway: failed to encode a response: %w", err)
 	}
 	e := hugeMessage{&encodedMessage{transfer: t}, &pieces}
-	t.hold.Resize(int64(size))
+	t.size = int64(size)
+	t.hold.Resize(t.size)
 	t.flow.progress()
 	runtime.AddCleanup(e.sent, (*transfer).end, t)
 	return e, nil
@@ -80,8 +81,8 @@ func (e *pieceEncoder) reserve(n int) {
 	}
 }
 
-// pieceCapacity returns a multiple of n, so that little of a piece stays unused.
-func pieceCapacity(n int) int { return n * max(chunkBytes/n, 1) }
+// pieceCapacity returns a multiple of n, so that little of a piece stays unused, even when Go rounds it up to pages.
+func pieceCapacity(n int) int { return n * max(chunkBytes/n, min(pieceBytes/2/n, 8), 1) }
 
 func (e *pieceEncoder) message(m protoreflect.Message) (err error) {
 	fields := m.Descriptor().Fields()

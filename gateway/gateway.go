@@ -260,7 +260,8 @@ type Server struct {
 	stopping   chan struct{}    // closed when Stop begins: watches end
 	receivers  sync.WaitGroup   // of watch streams
 	leaderless leaderless
-	snapshots  chan struct{} // one place for each that is being made or sent
+	snapshots  snapshotPlaces
+	ranges     rangeStreams
 }
 
 // New builds a gateway. It accepts nothing yet; Stop must be called in the end.
@@ -276,7 +277,8 @@ func New(cfg Config) (*Server, error) {
 		uploads:   newUploads(&cfg),
 		streams:   map[string]*rpcCounters{},
 		stopping:  make(chan struct{}),
-		snapshots: make(chan struct{}, snapshotsMax),
+		snapshots: snapshotPlaces{making: make(chan struct{}, snapshotsMax)},
+		ranges:    rangeStreams{turnstile: newTurnstile()},
 	}
 	s.pools = newPools(&cfg, s.uploads.pool)
 	var err error

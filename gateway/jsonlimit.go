@@ -85,7 +85,7 @@ func (s *Server) readJSON(r *http.Request, f *flow) (*bytes.Buffer, error) {
 		}
 		context.AfterFunc(f.json, u.release)
 		_, err = io.CopyN(&body, r.Body, limit+1-smallMessageBytes)
-		u.arrived()
+		u.arrived(errors.Is(err, io.EOF))
 		u.hold.Resize(jsonCopies * int64(body.Len()))
 	}
 	switch {
@@ -121,8 +121,8 @@ func (j *jsonStream) Read(p []byte) (n int, err error) {
 	return n, err
 }
 
-func (j *jsonStream) endMessage() {
-	j.upload.arrived()
+func (j *jsonStream) endMessage(whole bool) {
+	j.upload.arrived(whole)
 	j.upload.release()
 	j.read, j.upload = 0, nil
 }
@@ -184,7 +184,7 @@ func (m boundedMarshaler) NewDecoder(r io.Reader) gw.Decoder {
 		in.N = m.limit + 1
 		err := decoder.Decode(v)
 		if stream, ok := r.(*jsonStream); ok {
-			stream.endMessage()
+			stream.endMessage(err == nil)
 		}
 		if err != nil && in.N == 0 {
 			return jsonTooLarge(m.limit)

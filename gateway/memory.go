@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"runtime"
+	"sync/atomic"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -63,7 +64,7 @@ func newPools(cfg *Config, uploads *budget.Pool) pools {
 		events:  budget.NewPool(budget.Limits{Shared: events * 3 / 4, Max: events / 4}),
 		uploads: uploads,
 		// A stream keeps its place among the requests in flight for as long as its client likes.
-		streams: budget.NewPool(budget.Limits{Shared: int64(max(waiters, 64)) * streamBytes, Max: streamBytes, Wait: wait, Waiters: waiters}),
+		streams: budget.NewPool(budget.Limits{Shared: int64(max(waiters/2, 64)) * streamBytes, Max: streamBytes, Wait: wait, Waiters: waiters}),
 	}
 }
 
@@ -151,6 +152,7 @@ func (s *Server) chargeResponse(ctx context.Context, account *budget.Account, re
 	}
 	t := s.transfers.start(to, s.pools.responses, account.Seal(cost))
 	if to.json != nil {
+		t.size = int64(size)
 		to.charged.Store(true)
 		context.AfterFunc(to.json, t.delivered)
 		return resp, nil
@@ -171,6 +173,12 @@ func onlyReads(req any) bool {
 	return false
 }
 
+// rangeStreams paces the open RangeStreams. Hundreds that nobody reads would otherwise fill the run queue and the heap.
+type rangeStreams struct {
+	open      atomic.Int32
+	turnstile *turnstile
+}
+
 // streamRange runs a RangeStream. Its account is sealed before each send, which may block.
 func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.KV_RangeStreamServer, flowName []byte, place *slot) error {
 	pool, to := s.pools.responses, s.flowOf(ctx)
@@ -184,6 +192,8 @@ func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.
 		return err
 	}
 	defer s.limits.gate.Leave(&place.Request, false)
+	s.ranges.open.Add(1)
+	defer s.ranges.open.Add(-1)
 	s.metrics.ranges.Inc()
 	call := budget.NewContext(ctx, pool)
 	account := &call.Account
@@ -191,21 +201,33 @@ func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.
 	defer account.Reset()
 	var whole *transfer // a sorted range is read completely before its first chunk
 	err = s.cfg.KV.RangeStream(call, r, s.ratedChunks(ctx, r.Key, func(resp *pb.RangeResponse) error {
-		defer sending.endWait()
-		if sending.beginWait(); resp.Header != nil {
+		m := &pb.RangeStreamResponse{RangeResponse: resp}
+		if resp.Header != nil {
 			s.header.fill(resp.Header)
 		}
 		if whole == nil && r.SortTarget != pb.RangeRequest_KEY {
 			whole = s.transfers.start(to, pool, account.Seal(account.Bytes()))
 		}
-		m := &pb.RangeStreamResponse{RangeResponse: resp}
 		size := proto.Size(m)
-		if size <= smallMessageBytes {
+		defer s.ranges.turnstile.pass(1 + size/bytesPerUnit)
+		defer sending.endWait()
+		if sending.beginWait(); size <= smallMessageBytes {
 			account.Reset()
 			to.progress()
 			return stream.Send(m)
 		}
-		return s.send(s.transfers.start(to, pool, account.Seal(grpcCopies*int64(size))), stream, m, size)
+		t := s.transfers.start(to, pool, account.Seal(grpcCopies*int64(size)))
+		// With more streams than processors, reading ahead of a client only takes memory.
+		if err := s.send(t, stream, m, size); err != nil || resp.Header != nil || int(s.ranges.open.Load()) <= s.ranges.turnstile.procs {
+			return err
+		}
+		clear(resp.Kvs) // they are no longer charged
+		select {
+		case <-t.ended:
+			return nil
+		case <-ctx.Done():
+			return ctx.Err()
+		}
 	}))
 	if whole != nil {
 		whole.end()

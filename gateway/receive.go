@@ -57,7 +57,7 @@ func (r *receiver) receive(m any) error {
 			err = nil
 		}
 	}
-	r.upload.arrived()
+	r.upload.arrived(err == nil)
 	return receiveError(err)
 }
 

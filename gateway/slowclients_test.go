@@ -10,6 +10,7 @@ import (
 	"net"
 	"net/http"
 	"net/http/httptest"
+	"runtime"
 	"strings"
 	"testing"
 	"time"
@@ -286,28 +287,106 @@ func TestStalledStreamsLeavePlacesForOthers(t *testing.T) {
 	}
 }
 
-func TestStalledSnapshotGivesUpItsPlace(t *testing.T) {
-	dir := t.TempDir()
-	c := startTight(t, func(c *gateway.Config) { c.SnapshotDir, c.RequestTimeout = dir, 2*time.Second })
-	for range 2 {
-		conn := c.dialStalling()
-		c.until("a snapshot to begin", func() bool {
-			stream, err := pb.NewMaintenanceClient(conn).Snapshot(t.Context(), &pb.SnapshotRequest{})
-			if err == nil {
-				_, err = stream.Recv()
+// A stream's first message takes a mebibyte. One that reads ahead holds nearly as much again.
+func TestManyUnreadStreamsDoNotReadAhead(t *testing.T) {
+	t.Parallel()
+	procs := runtime.GOMAXPROCS(0)
+	c := &crowd{tightFixture: startTight(t, func(c *gateway.Config) {
+		c.Memory, c.RequestTimeout = gateway.MemoryLimits{}, time.Hour
+	})}
+	list := &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}
+	kv, streams := pb.NewKVClient(c.dialStalling()), make([]pb.KV_RangeStreamClient, procs+8)
+	for i := range streams {
+		var err error
+		if streams[i], err = kv.RangeStream(t.Context(), list); err == nil {
+			_, err = streams[i].Header()
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	last := c.server.ResponseMemory().Used
+	c.until("the streams to stall with one message each", func() bool {
+		time.Sleep(100 * time.Millisecond)
+		before := last
+		last = c.server.ResponseMemory().Used
+		return last == before && last <= int64(len(streams)+procs)<<20
+	})
+	for _, stream := range streams {
+		keys := 0
+		for {
+			resp, err := stream.Recv()
+			if err == io.EOF {
+				break
+			} else if err != nil {
+				t.Fatal(err)
 			}
-			return err == nil
+			keys += len(resp.RangeResponse.Kvs)
+		}
+		if keys != 100 {
+			t.Errorf("got %d keys", keys)
+		}
+	}
+	c.awaitFree()
+}
+
+// stallSnapshot begins a download, and returns a function that receives the rest.
+func (f *tightFixture) stallSnapshot() (finish func() error) {
+	stream, err := pb.NewMaintenanceClient(f.dialStalling()).Snapshot(f.t.Context(), &pb.SnapshotRequest{})
+	if err == nil {
+		_, err = stream.Recv()
+	}
+	if err != nil {
+		f.t.Fatal(err)
+	}
+	return func() error {
+		for err == nil {
+			_, err = stream.Recv()
+		}
+		return err
+	}
+}
+
+// noSpareSpace is enough for a snapshot, but not for the files of further downloads.
+func noSpareSpace() (uint64, error) { return 300 << 20, nil }
+
+func TestStalledSnapshotGivesUpItsPlace(t *testing.T) {
+	for _, c := range []struct {
+		space   func() (uint64, error)
+		stalled int
+		closes  bool
+	}{{nil, 3, false}, {nil, 4, true}, {noSpareSpace, 2, true}} {
+		t.Run(fmt.Sprint(c.stalled), func(t *testing.T) {
+			t.Parallel()
+			dir := t.TempDir()
+			f := startTight(t, func(cfg *gateway.Config) {
+				cfg.SnapshotDir, cfg.SnapshotSpace, cfg.RequestTimeout = dir, c.space, 2*time.Second
+			})
+			var downloads []func() error
+			for range c.stalled {
+				downloads = append(downloads, f.stallSnapshot())
+			}
+			if _, err := f.save(t); err != nil {
+				t.Fatal(err)
+			}
+			closed := 0
+			for _, finish := range downloads {
+				if finish() != io.EOF {
+					closed++
+				}
+			}
+			if (closed > 0) != c.closes {
+				t.Errorf("%d downloads were closed", closed)
+			}
 		})
 	}
-	c.until("a third snapshot", func() bool {
-		_, err := c.save(t)
-		return err == nil
-	})
 }
 
 func TestSlowerSnapshotGivesUpItsPlace(t *testing.T) {
 	dir := t.TempDir()
-	c := startTight(t, func(c *gateway.Config) { c.SnapshotDir, c.RequestTimeout = dir, 2*time.Second })
+	c := startTight(t, func(c *gateway.Config) {
+		c.SnapshotDir, c.SnapshotSpace, c.RequestTimeout = dir, noSpareSpace, 2*time.Second
+	})
 	ended := make(chan error, 2)
 	for range cap(ended) {
 		stream, err := pb.NewMaintenanceClient(c.dialStalling()).Snapshot(t.Context(), &pb.SnapshotRequest{})

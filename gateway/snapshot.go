@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"hash"
+	"sync"
 	"syscall"
 	"time"
 
@@ -27,7 +28,7 @@ const (
 	snapshotChunkBytes = 32 << 10
 	// snapshotDeletedBytesMax bounds the memory for the deletions of a snapshot's revision.
 	snapshotDeletedBytesMax = 32 << 20
-	// snapshotsMax bounds the snapshots that are made or sent at one time; each has a file.
+	// snapshotsMax bounds the snapshots that are made at one time.
 	snapshotsMax = 2
 	// snapshotStepTimeout is how long a snapshot waits for one page while the placement group has a quorum. It
 	// outlasts a region's large operation.
@@ -57,12 +58,14 @@ func (m *maintenanceServer) Snapshot(_ *pb.SnapshotRequest, stream pb.Maintenanc
 	if !m.s.beginSnapshot(ctx) {
 		return status.Errorf(codes.ResourceExhausted, "braid: this member is making %d snapshots already", snapshotsMax)
 	}
-	defer func() { <-m.s.snapshots }()
+	made := sync.OnceFunc(func() { <-m.s.snapshots.making })
+	defer made()
+	defer m.s.snapshots.files.Add(-1)
 	log := m.s.cfg.Logger
 	if addr := auth.ClientAddress(stream.Context()); addr != "" {
 		log = log.With(zap.String("remote", addr))
 	}
-	err = m.snapshot(ctx, stream, local, log)
+	err = m.snapshot(ctx, stream, local, made, log)
 	if err == nil {
 		return nil
 	}
@@ -81,7 +84,7 @@ func snapshotError(err error) error {
 	return err
 }
 
-func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_SnapshotServer, local bool, log *zap.Logger) error {
+func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_SnapshotServer, local bool, made func(), log *zap.Logger) error {
 	cfg, began := &m.s.cfg, time.Now()
 	file, err := dbfile.New(cfg.SnapshotDir, cfg.SnapshotSpace)
 	if err != nil {
@@ -112,6 +115,8 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 	if err := file.Finish(ctx, meta); err != nil {
 		return err
 	}
+	m.s.snapshots.bytes.Store(file.Size())
+	made()
 	log = log.With(zap.Int64("total-bytes", file.Size()), zap.String("storage-version", version))
 	log.Info("sending database snapshot to client", zap.Duration("made-in", time.Since(began)))
 	to := m.s.flowOf(ctx)

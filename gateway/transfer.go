@@ -26,17 +26,20 @@ type transfer struct {
 	hold  *budget.Hold
 	began time.Time
 	sent  int64        // by its connection, before it began
+	size  int64        // of the message that it sends
 	bytes atomic.Int64 // of the hold, once it is slow
+	ended chan struct{}
 }
 
 // transfers is the set of a server's unfinished transfers.
 type transfers struct {
 	active  sync.Map // of *transfer
 	evicted atomic.Uint64
+	lingers atomic.Bool // the response of a closed connection is still charged
 }
 
 func (ts *transfers) start(f *flow, pool *budget.Pool, hold *budget.Hold) *transfer {
-	t := &transfer{all: ts, flow: f, pool: pool, hold: hold, began: time.Now()}
+	t := &transfer{all: ts, flow: f, pool: pool, hold: hold, began: time.Now(), ended: make(chan struct{})}
 	if f.conn != nil {
 		t.sent = f.conn.sent.Load()
 	}
@@ -60,13 +63,17 @@ func (ts *transfers) each(yield func(*transfer) bool) {
 func (t *transfer) end() {
 	if _, active := t.all.active.LoadAndDelete(t); active {
 		t.flow.transfers.Add(-1)
+		close(t.ended)
 	}
 	t.hold.Release()
 }
 
-// delivered ends a transfer whose message has been written to its client.
+// delivered ends a transfer whose message has left the server's queue. A canceled one does so too, so the connection
+// must have taken as many bytes, except for those in its write buffer.
 func (t *transfer) delivered() {
-	t.hold.Delivered()
+	if c := t.flow.conn; c != nil && c.sent.Load()-t.sent+chunkBytes >= t.size {
+		t.hold.Delivered()
+	}
 	t.end()
 }
 
@@ -147,23 +154,56 @@ func (s *Server) makeRoom(pool *budget.Pool, name string, need budget.Stats) boo
 			}
 		}
 	}
-	if victim == nil || !need.Urgent && (late == 1 || keep > 0) {
+	if victim == nil || !need.Urgent && (late == 1 || keep > 0 || pool == s.pools.responses && s.transfers.lingers.Load()) {
 		return false
+	}
+	// A closed connection's messages stay on the heap for a moment, and the next huge one must not be built beside them.
+	if bytes := victim.bytes.Load(); !need.Urgent && pool == s.pools.responses && bytes > need.Capacity/8 {
+		lingering := pool.HoldFor(new(budget.Client), bytes)
+		lingering.MarkSlow(false)
+		s.transfers.lingers.Store(true)
+		time.AfterFunc(5*slowAfter, func() { lingering.Release(); s.transfers.lingers.Store(false) })
 	}
 	s.evict(victim, name)
 	return true
 }
 
-// beginSnapshot waits for a place for a snapshot, and ends a late download if need be.
-func (s *Server) beginSnapshot(ctx context.Context) bool {
-	for began := time.Now(); time.Since(began) < 2*s.cfg.RequestTimeout && ctx.Err() == nil; {
-		select {
-		case s.snapshots <- struct{}{}:
-			return true
-		case <-time.After(slowAfter):
+// snapshotPlaces bounds the snapshots that are being made, and the files of those and of downloads.
+type snapshotPlaces struct {
+	making       chan struct{}
+	files, bytes atomic.Int64 // bytes is the size of the last file
+}
+
+// filesMax allows for slow downloads if their files leave the others ample space. Making a file takes twice its size.
+func (p *snapshotPlaces) filesMax(space func() (uint64, error)) int64 {
+	if space != nil { // making the file reports an error
+		if free, err := space(); err != nil || free < uint64(2*snapshotsMax*p.bytes.Load()+512<<20) {
+			return snapshotsMax
 		}
-		s.makeRoom(nil, "snapshots", budget.Stats{Starved: true, Blocked: true})
 	}
+	return 2 * snapshotsMax
+}
+
+// beginSnapshot takes a place of each kind, and ends a late download if need be.
+func (s *Server) beginSnapshot(ctx context.Context) bool {
+	ctx, cancel := context.WithTimeout(ctx, 2*s.cfg.RequestTimeout)
+	defer cancel()
+	p := &s.snapshots
+	select {
+	case p.making <- struct{}{}:
+	case <-ctx.Done():
+		return false
+	}
+	for evicted := (time.Time{}); ctx.Err() == nil; time.Sleep(slowAfter) {
+		if n := p.files.Load(); n < p.filesMax(s.cfg.SnapshotSpace) {
+			if p.files.CompareAndSwap(n, n+1) {
+				return true
+			}
+		} else if time.Since(evicted) > time.Second && s.makeRoom(nil, "snapshots", budget.Stats{Starved: true, Blocked: true}) {
+			evicted = time.Now() // its file takes a while to remove
+		}
+	}
+	<-p.making
 	return false
 }
 
@@ -187,6 +227,7 @@ type encodedMessage struct {
 // encode must directly follow the proto.Size that returned size.
 func (t *transfer) encode(m proto.Message, size int) (*encodedMessage, error) {
 	e := &encodedMessage{transfer: t}
+	t.size = int64(size)
 	if class := bits.Len(uint(size - 1)); class < len(sendBuffers) {
 		e.recycle, size = &sendBuffers[class], 1<<class
 		e.data, _ = e.recycle.Get().(*[]byte)

@@ -25,7 +25,8 @@ func (s *queueingStream) SendMsg(m any) error {
 }
 
 func TestOnlyAWrittenMessageShowsThatAClientKeepsUp(t *testing.T) {
-	for _, written := range []bool{false, true} {
+	for _, end := range []string{"closed", "canceled", "written"} {
+		written := end == "written"
 		synctest.Test(t, func(t *testing.T) {
 			pool := budget.NewPool(budget.Limits{Shared: 8 << 20, Max: 8 << 20})
 			s, to, stream := &Server{pools: pools{events: pool}}, &flow{conn: &clientConn{}}, &queueingStream{}
@@ -38,10 +39,14 @@ func TestOnlyAWrittenMessageShowsThatAClientKeepsUp(t *testing.T) {
 			if err := s.send(s.transfers.start(to, pool, reserved), stream, m, proto.Size(m)); err != nil {
 				t.Fatal(err)
 			}
-			if written {
-				stream.queued.buffers().Free()
-			} else {
+			switch end {
+			case "closed":
 				stream.queued.transfer.end()
+			case "written":
+				to.conn.sent.Add(100e3)
+				fallthrough
+			default:
+				stream.queued.buffers().Free()
 			}
 
 			pool.HoldFor(new(budget.Client), 16<<20).MarkSlow(true)
@@ -54,7 +59,29 @@ func TestOnlyAWrittenMessageShowsThatAClientKeepsUp(t *testing.T) {
 			}()
 			synctest.Wait()
 			if stats := pool.Stats(); !stats.Blocked || stats.Urgent != written {
-				t.Errorf("written: %v, but the pool has %+v", written, stats)
+				t.Errorf("%s, but the pool has %+v", end, stats)
+			}
+		})
+	}
+}
+
+func TestOnlyAWholeUploadShowsThatAClientKeepsUp(t *testing.T) {
+	for _, whole := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			uploads := newUploads(&Config{RequestTimeout: time.Minute, Memory: MemoryLimits{Uploads: 16 << 20}})
+			s, from := &Server{uploads: uploads}, &flow{conn: &clientConn{}}
+			u, err := s.beginUpload(t.Context(), from, 1<<20, 1<<20)
+			if err != nil {
+				t.Fatal(err)
+			}
+			u.arrived(whole)
+			u.release()
+
+			uploads.pool.HoldFor(new(budget.Client), 16<<20).MarkSlow(true)
+			go s.beginUpload(t.Context(), from, 1<<20, 1<<20)
+			synctest.Wait()
+			if stats := uploads.stats(); !stats.Blocked || stats.Urgent != whole {
+				t.Errorf("whole: %v, but the pool has %+v", whole, stats)
 			}
 		})
 	}

@@ -72,11 +72,12 @@ func (s *Server) beginUpload(ctx context.Context, from *flow, size, cost int64) 
 	return &upload{s.transfers.start(&flow{conn: from.conn, upload: size}, u.pool, hold)}, nil
 }
 
-// arrived must be called once, when reading has ended.
-func (u *upload) arrived() {
+// arrived must be called once, when reading has ended. whole means that the sender did not give up.
+func (u *upload) arrived(whole bool) {
 	if u != nil {
-		u.flow.endWait()
-		u.hold.Delivered()
+		if u.flow.endWait(); whole {
+			u.hold.Delivered()
+		}
 		u.hold.Detach()
 	}
 }
