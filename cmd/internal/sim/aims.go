@@ -89,6 +89,7 @@ type aim struct {
 	// writes would be lost. With it there are no leases, because the router repairs those.
 	recovery, acceptLoss bool
 	cutOff               bool // lost stores always keep running
+	lateSurvivor         bool // survivors miss the last cut before a loss
 
 	// probes stops the timers of leases while pd does not respond, and outages takes its quorum away; see leaseoutage.go.
 	probes, outages bool
@@ -396,6 +397,7 @@ var aims = map[string]aim{
 	"recoverloss":  recovering(func(a *aim) { a.members, a.acceptLoss, a.leases = 3, true, 0 }),
 	"recoverlossmoves": recovering(func(a *aim) {
 		a.members, a.acceptLoss, a.leases, a.regions, a.splits, a.merges = 15, true, 0, 6, 60, 60
+		a.lateSurvivor = true
 	}),
 	// Stores with limited CPU under a flood: with idle stores beside them, with none, and with a region that loses its quorum.
 	"overload":       overloaded(1, 4),

@@ -20,7 +20,7 @@ var recoveryMutants = []Mutant{
 		func(m *mutants) { m.pd.RecoverAnyItem = true }},
 	{"inspectunflushed", "U4", "recover", []string{"U4"},
 		func(m *mutants) { m.host.InspectUnflushed = true }},
-	{"earlyloss", "U5", "recoverloss", []string{"U5"},
+	{"earlyloss", "U5", "recoverlossmoves", []string{"U5"},
 		func(m *mutants) { m.recovery.EarlyLoss = true }},
 	{"keepsattempts", "U6", "recover", []string{"not decided", "atomicity"},
 		func(m *mutants) { m.pd.RecoveryKeepsAttempts = true }},
@@ -107,7 +107,7 @@ func (w *World) aimDisaster() {
 			return
 		}
 	}
-	if !w.chance(200) {
+	if w.aim.lateSurvivor && w.loseAfterCut() || !w.chance(200) {
 		return
 	}
 	if l := c.liveLease(); l != nil && !w.chance(4) {
@@ -115,6 +115,29 @@ func (w *World) aimDisaster() {
 	} else {
 		w.loseStores(new(pick(w, w.regions)))
 	}
+}
+
+// loseAfterCut sometimes strikes a region whose newest item no replica has applied, and keeps that item from the
+// survivors for a while. They have its entries, so a recovery must wait for them (U5).
+func (w *World) loseAfterCut() bool {
+	d := pick(w, w.regions)
+	applied := func(s *store) bool {
+		g := s.groups[d.ID]
+		return !s.up || g == nil || g.replica.Applied().Item >= uint64(len(w.check.newest[d.ID]))
+	}
+	if slices.ContainsFunc(w.holders(d.ID), applied) || !w.chance(4) {
+		return false
+	}
+	if w.loseStores(&d); w.disaster.lost == nil {
+		return false
+	}
+	for _, s := range w.holders(d.ID) {
+		if !s.away {
+			w.net.holes[s.i] += 60
+			w.net.packets = slices.DeleteFunc(w.net.packets, func(p *packet) bool { return p.kind == framePacket && p.to == s.i })
+		}
+	}
+	return true
 }
 
 // renewAtLostStores keeps the leases alive whose clients were cut off with the lost stores.

@@ -128,17 +128,18 @@ func checkReplay(t *testing.T, cfg Config) {
 
 // likelySeeds are tried first, for mutants that seed 1 does not catch. An outdated one only costs time.
 var likelySeeds = map[string]uint64{
-	"nosenderaddress": 86, "earlyloss": 69, "noepochcheck": 27, "freezeendswithterm": 23, "noregionwindow": 21,
-	"leasetokens": 19, "keepsattempts": 17, "silentloss": 16, "leaseanygrant": 15, "recentstays": 15,
-	"leasenoconfirm": 11, "norecoverydelay": 10, "leasenoextend": 9, "nosweep": 9, "dropunknown": 8,
-	"frozenleaseterm": 8, "nocopycheck": 8, "recoveranyitem": 8, "roskip": 8, "destroyunlisted": 7, "fatefromlog": 7,
-	"leasenograce": 7, "leaseanyterm": 6, "onenoquorum": 6, "snapfloorlate": 6, "promoteearly": 5, "renameanylock": 5,
-	"evalearly": 4, "historynorecheck": 4, "sealuncommitted": 4, "earlyread": 3, "leasenoreread": 3, "noescalation": 3,
-	"noquorum": 3, "nouninit": 3, "sweepfromstart": 3, "commitfromitem": 2, "confirmanyterm": 2, "decfirst": 2,
-	"fencekeepslocks": 2, "forward": 2, "ignorepins": 2, "inspectunflushed": 2, "leaseattachfirst": 2,
-	"leasenoprobes": 2, "leaseonespan": 2, "lockanyage": 2, "moveunflushed": 2, "neverdrop": 2, "nodiscardclaim": 2,
-	"nopacing": 2, "norangelock": 2, "noreplace": 2, "removeearly": 2, "reseed": 2, "silentend": 2, "snapnoprep": 2,
-	"splitgivesup": 2, "splitlocks": 2,
+	"nosenderaddress": 86, "earlyloss": 34, "noepochcheck": 43, "freezeendswithterm": 23, "noregionwindow": 21, "leasetokens": 19,
+	"keepsattempts": 17, "silentloss": 16, "frozenleaseterm": 15, "leaseanygrant": 15, "onenoquorum": 15,
+	"ignoretombstones": 12, "leasenoconfirm": 11, "norecoverydelay": 10, "leasenoextend": 9, "dropunknown": 8,
+	"forward": 8, "neverdrop": 8, "nocopycheck": 8, "recoveranyitem": 8, "roskip": 8, "destroyunlisted": 7,
+	"leasenograce": 7, "readatregion": 7, "leaseanyterm": 6, "nosweep": 6, "snapfloorlate": 6, "promoteearly": 5,
+	"renameanylock": 5, "evalearly": 4, "sealuncommitted": 4, "snapnoprep": 4, "splitempty": 4, "splitleases": 4,
+	"fatefromlog": 3, "leasenoreread": 3, "noescalation": 3, "noquorum": 3, "sharedfsync": 3, "sweepfromstart": 3,
+	"commitfromitem": 2, "confirmanyterm": 2, "decfirst": 2, "earlyread": 2, "fencekeepslocks": 2, "ignorepins": 2,
+	"inspectunflushed": 2, "leaseattachfirst": 2, "leasenoprobes": 2, "leaseonespan": 2, "leaseregisterheld": 2,
+	"lockanyage": 2, "moveunflushed": 2, "nodiscardclaim": 2, "nopacing": 2, "norangelock": 2, "noreplace": 2,
+	"nouninit": 2, "removeearly": 2, "removefirst": 2, "reseed": 2, "splitduringchange": 2, "splitgivesup": 2,
+	"splitlocks": 2, "unownedhistory": 2,
 }
 
 // TestMutants drops one rule at a time and wants each loss noticed, by a symptom of that rule.
