@@ -160,6 +160,10 @@ func (w *World) loseStores(region *pdpb.Descriptor) {
 	if len(w.table.Members)-len(lost) < 3 || !w.pd.QuorumOf(func(id raftid.StoreID) bool { return !slices.Contains(lost, id) }) {
 		return
 	}
+	// Members of earlier disasters may still be leaving, and cannot take a region.
+	if !slices.ContainsFunc(w.table.Members, func(m pdpb.Member) bool { return !m.Leaving && !slices.Contains(lost, m.ID) }) {
+		return
+	}
 	w.disaster = disaster{lost: lost, dead: w.chance(2) && !w.aim.cutOff, keepLeaders: !w.chance(4), nextAt: w.stats.Steps + w.rng.IntN(100)}
 	if w.chance(3) {
 		w.disaster.returnAt = w.stats.Steps + 1 + w.rng.IntN(1500)
