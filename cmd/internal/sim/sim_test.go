@@ -137,7 +137,7 @@ var likelySeeds = map[string]uint64{
 	"fatefromlog": 3, "leasenoreread": 3, "noescalation": 3, "noquorum": 3, "sharedfsync": 3, "sweepfromstart": 3,
 	"commitfromitem": 2, "confirmanyterm": 2, "decfirst": 2, "earlyread": 2, "fencekeepslocks": 2, "ignorepins": 2,
 	"inspectunflushed": 2, "leaseattachfirst": 2, "leasenoprobes": 2, "leaseonespan": 2, "leaseregisterheld": 2,
-	"lockanyage": 2, "moveunflushed": 2, "nodiscardclaim": 2, "nopacing": 2, "norangelock": 2, "noreplace": 2,
+	"lockanyage": 2, "moveunflushed": 2, "nodiscardclaim": 2, "nopacing": 4, "norangelock": 2, "noreplace": 2,
 	"nouninit": 2, "removeearly": 2, "removefirst": 2, "reseed": 2, "splitduringchange": 2, "splitgivesup": 2,
 	"splitlocks": 2, "unownedhistory": 2,
 }
