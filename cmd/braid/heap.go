@@ -52,8 +52,9 @@ func (t *heapTuner) sample(allocated, live uint64) (percent int) {
 }
 
 // memoryLimit returns the share of the budget that is left for Go. outside is the measured memory
-// that Go does not manage, which includes the C allocator's fragmentation.
-func (t *heapTuner) memoryLimit(p resources.Plan, outside, live int64) int64 {
+// that Go does not manage, which includes the C allocator's fragmentation. overhead is Go's own beside
+// the heap's objects, such as stacks.
+func (t *heapTuner) memoryLimit(p resources.Plan, outside, overhead, live int64) int64 {
 	planned := int64(32 << 20) // the program's code
 	if !t.engineOnHeap {
 		planned += engine.Options{CacheBytes: p.BlockCache, MemTableBytes: p.MemTable}.MemoryBytes()
@@ -61,7 +62,8 @@ func (t *heapTuner) memoryLimit(p resources.Plan, outside, live int64) int64 {
 	// The limit is soft, and a cgroup also counts socket buffers and dirty pages.
 	limit := p.Bytes - p.Bytes/8 - max(planned, outside)
 	// A limit below the live heap would free nothing and keep the GC running. Garbage gets less room at the budget's end.
-	return max(limit, min(live+live/4, p.Bytes-p.Bytes/16-outside), live+live/8, p.Bytes/4)
+	tight := max(p.Bytes-p.Bytes/16-outside, live+live/8+overhead)
+	return max(limit, min(live+live/4, tight), p.Bytes/4)
 }
 
 // tuneHeap sets GOGC and GOMEMLIMIT until ctx ends, each unless the environment does.
@@ -71,14 +73,16 @@ func tuneHeap(ctx context.Context, cfg *config.Config) {
 	samples := []metrics.Sample{
 		{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"},
 		{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"},
+		{Name: "/memory/classes/heap/free:bytes"}, {Name: "/memory/classes/heap/objects:bytes"},
 	}
 	t := heapTuner{engineOnHeap: engineOnHeap}
 	for current, currentLimit := 0, int64(0); ; {
 		metrics.Read(samples)
 		allocated, live := samples[0].Value.Uint64(), samples[1].Value.Uint64()
-		outside := resources.ResidentBytes() - int64(samples[2].Value.Uint64()-samples[3].Value.Uint64())
+		mapped := int64(samples[2].Value.Uint64() - samples[3].Value.Uint64())
+		outside, overhead := resources.ResidentBytes()-mapped, mapped-int64(samples[4].Value.Uint64()+samples[5].Value.Uint64())
 		const step = 4 << 20 // each change stops the world
-		if limit := t.memoryLimit(plan, outside, int64(live)) / step * step; setLimit && limit != currentLimit {
+		if limit := t.memoryLimit(plan, outside, overhead, int64(live)) / step * step; setLimit && limit != currentLimit {
 			currentLimit = limit
 			debug.SetMemoryLimit(limit)
 		}

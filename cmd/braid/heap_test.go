@@ -37,8 +37,11 @@ func TestMemoryLimit(t *testing.T) {
 		outside, live, want int64 // MiB
 	}{{false, 0, 10, 320}, {true, 0, 10, 416}, {false, 200, 10, 248}, {false, 600, 10, 128}, {false, 0, 360, 450}, {false, 200, 240, 280}, {false, 0, 800, 900}} {
 		tuner := heapTuner{engineOnHeap: c.engineOnHeap}
-		if got := tuner.memoryLimit(plan, c.outside<<20, c.live<<20) >> 20; got != c.want {
+		if got := tuner.memoryLimit(plan, c.outside<<20, 0, c.live<<20) >> 20; got != c.want {
 			t.Errorf("%+v: got %d", c, got)
 		}
+	}
+	if got := new(heapTuner).memoryLimit(plan, 200<<20, 20<<20, 240<<20) >> 20; got != 290 {
+		t.Errorf("with 20 MiB of stacks: got %d, which should leave garbage its eighth", got)
 	}
 }
