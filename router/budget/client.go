@@ -22,9 +22,10 @@ type Client struct {
 	// Guarded by Pool.mu.
 	growing, sealed int64
 	backlog         int64 // sum of the holds' weights
-	proven          int64 // its largest hold that was delivered in time, halved for each late one since
+	proven          int64 // its largest hold that was delivered in time, halved for each pause since
 	slow            bool
 	slowAt, arrived time.Time
+	halvedAt        time.Time
 	waiters         []*waiter // those that hold memory first
 	places          int
 }
@@ -112,8 +113,9 @@ func (h *Hold) MarkSlow(late bool) int64 {
 		return 0
 	}
 	if late {
-		if !h.late { // one pause must not make it one of the crowd
-			h.client.proven /= 2
+		// One pause makes several holds late, and must not make it one of the crowd.
+		if c := h.client; !h.late && time.Since(c.halvedAt) >= headStart {
+			c.proven, c.halvedAt = c.proven/2, time.Now()
 		}
 		h.late, p.lateAt = true, time.Now()
 	}

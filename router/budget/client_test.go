@@ -239,9 +239,10 @@ func TestPromptClientOvertakesOnlyNewcomers(t *testing.T) {
 func TestLateMessageCountsThoughItIsNeverDelivered(t *testing.T) {
 	p, c := NewPool(smallest), new(Client)
 	deliver(p.HoldFor(c, MiB))
-	h := p.HoldFor(c, MiB)
+	h, blocked := p.HoldFor(c, MiB), p.HoldFor(c, MiB) // one pause
 	h.MarkSlow(true)
 	h.MarkSlow(true)
+	blocked.MarkSlow(true)
 	if h.Release(); c.proven != MiB/2 {
 		t.Errorf("the client has proven %d bytes", c.proven)
 	}
