@@ -12,8 +12,8 @@ import (
 )
 
 // Requests to another node travel in batches, one at a time: what arrives meanwhile makes the next. There is no
-// delay between batches, because it would limit a client that waits for each response. A batch that takes
-// longer than overtakeAfter does not hold back later requests, which would double their latency on a busy leader.
+// delay between batches, because it would limit a client that waits for each response. A request that finds
+// a batch older than overtakeAfter starts another, since waiting would double its latency on a busy leader.
 const overtakeAfter = 100 * time.Millisecond
 
 // batchMax bounds the questions of a batch, waitingMax those that wait for one; more are turned away

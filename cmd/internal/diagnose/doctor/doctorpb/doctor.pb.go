@@ -647,7 +647,7 @@ func (x *NodeReport) GetFullPrefixes() []string {
 	return nil
 }
 
-// Overload describes the writes that wait at a node's gateway, at the median wait of the observation.
+// Overload describes the writes that wait at a node's gateway, at the upper quartile of the observed waits.
 type Overload struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Waiting       uint64                 `protobuf:"varint,1,opt,name=waiting,proto3" json:"waiting,omitempty"`
