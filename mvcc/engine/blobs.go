@@ -5,6 +5,7 @@ import (
 	"errors"
 	"math"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2"
@@ -18,6 +19,13 @@ const (
 
 const blobRewritePause = time.Minute
 
+// Each import or drop flushes, and so adds a small blob file. During a rebalance, the usual depth would be reached
+// every few moves, and all values be written anew each time.
+const (
+	movingDepthFactor = 4
+	movingFor         = time.Minute
+)
+
 // blobRewrites steers Pebble's rewriting of blob files, which copies the live values of one file at a time.
 //
 // Pebble repeats a rewrite at once if it failed, or if it freed nothing because a table that an excise has cut keeps
@@ -26,7 +34,8 @@ type blobRewrites struct {
 	sync.Mutex
 	target      float64 // replaces the policy's garbage ratio, unless zero
 	pausedUntil time.Time
-	failure     error // that caused the pause
+	failure     error                     // that caused the pause
+	movedAt     atomic.Pointer[time.Time] // of the last import or drop
 }
 
 func (b *blobRewrites) resume(target float64) {
@@ -47,6 +56,9 @@ func (e *Engine) valuePolicy() pebble.ValueSeparationPolicy {
 		p.TargetGarbageRatio = 1
 	} else if target > 0 {
 		p.TargetGarbageRatio = target
+	}
+	if at := e.blobs.movedAt.Load(); at != nil && time.Since(*at) < movingFor {
+		p.MaxBlobReferenceDepth *= movingDepthFactor
 	}
 	if e.spaceIsShort() {
 		p.MaxBlobReferenceDepth = math.MaxInt32 // LSM compactions copy only keys

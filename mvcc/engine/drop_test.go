@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
@@ -82,6 +83,18 @@ func checkOnly(t *testing.T, e *Engine, prefixes string, size int) {
 		e.Records(mvcc.RecordLease, mvcc.Span{}, func(k mvcc.RecordKey, _ []byte) bool { got[k.ID-'a'].records++; return true }))
 	if err != nil || got != want || e.LiveKeys() != int64(dropKeys*len(prefixes)) {
 		t.Fatalf("got %+v with %d live keys (%v), want %+v", got, e.LiveKeys(), err, want)
+	}
+}
+
+func TestValuesAreRewrittenLessOftenWhileReplicasMove(t *testing.T) {
+	e := openForDrop(t, vfs.NewMem())
+	fillForDrop(t, e, 20, 1)
+	usual := e.valuePolicy().MaxBlobReferenceDepth
+	succeeds(t, e.Discard(mvcc.Span{End: []byte("b")}))
+	moving := e.valuePolicy().MaxBlobReferenceDepth
+	e.blobs.movedAt.Store(new(time.Now().Add(-movingFor)))
+	if after := e.valuePolicy().MaxBlobReferenceDepth; moving <= usual || after != usual {
+		t.Errorf("the depth is %d before a move, %d during it and %d afterwards", usual, moving, after)
 	}
 }
 

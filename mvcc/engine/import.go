@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -200,6 +201,7 @@ func (i *Import) install(position []byte) error {
 	if err != nil {
 		return err
 	}
+	e.blobs.movedAt.Store(new(time.Now()))
 	if err := e.prepareIngest(); err != nil {
 		return err
 	}
