@@ -3,6 +3,7 @@ package sim
 import (
 	"bytes"
 	"fmt"
+	"reflect"
 	"slices"
 
 	"braid/mvcc"
@@ -222,6 +223,9 @@ func cloneEffects(fx []regionpb.Effect) []regionpb.Effect {
 	out := slices.Clone(fx)
 	for i := range out {
 		out[i].Key, out[i].Value = bytes.Clone(out[i].Key), bytes.Clone(out[i].Value)
+		if r := out[i].Range; r != nil {
+			out[i].Range = &regionpb.DeleteRange{End: bytes.Clone(r.End), Count: r.Count}
+		}
 	}
 	return out
 }
@@ -241,7 +245,7 @@ func cloneCommands(commands []regionpb.Command) []regionpb.Command {
 func sameCommand(a, b regionpb.Command) bool {
 	return slices.EqualFunc(a.Effects, b.Effects, func(x, y regionpb.Effect) bool {
 		return bytes.Equal(x.Key, y.Key) && bytes.Equal(x.Value, y.Value) && x.Lease == y.Lease && x.Delete == y.Delete && x.KeepValue == y.KeepValue &&
-			x.Version == y.Version && x.CreateKind == y.CreateKind && x.Create == y.Create && x.Detach == y.Detach && x.Range == y.Range
+			x.Version == y.Version && x.CreateKind == y.CreateKind && x.Create == y.Create && x.Detach == y.Detach && reflect.DeepEqual(x.Range, y.Range)
 	}) && slices.EqualFunc(a.Records, b.Records, func(x, y regionpb.RecordEffect) bool {
 		return x.Key.Compare(y.Key) == 0 && bytes.Equal(x.Value, y.Value)
 	})
