@@ -14,6 +14,9 @@ import (
 // pieceBytes is the size above which a part of a huge response is encoded field by field.
 const pieceBytes = 1 << 20
 
+// piecesPerYield are encoded between yields, so that small requests need not wait for Go's preemption.
+const piecesPerYield = 4
+
 // hugeMessage is an encodedMessage in several pieces.
 type hugeMessage struct {
 	sent   *encodedMessage // counts the chunks, and holds no data
@@ -77,6 +80,9 @@ var cachedSizes = proto.MarshalOptions{UseCachedSize: true}
 // reserve makes room for n bytes in the last piece.
 func (e *pieceEncoder) reserve(n int) {
 	if cap(e.last)-len(e.last) < n {
+		if len(e.pieces)%piecesPerYield == piecesPerYield-1 {
+			runtime.Gosched()
+		}
 		e.pieces, e.last = append(e.pieces, e.last), make([]byte, 0, pieceCapacity(n))
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -298,7 +299,13 @@ type kvPage struct {
 	kvs   []*mvccpb.KeyValue
 	block []mvccpb.KeyValue
 	chunk []byte
+	// unyielded is the bytes of values since the last yield.
+	unyielded int
 }
+
+// yieldBytes of a large read are copied between yields. Go would otherwise make each step of a small request wait
+// for its preemption, which takes 10 ms.
+const yieldBytes = 256 << 10
 
 func (p *kvPage) add(v *mvcc.Version, keysOnly bool) *mvccpb.KeyValue {
 	if p.kvs == nil { // most pages have one key
@@ -320,6 +327,10 @@ func (p *kvPage) add(v *mvcc.Version, keysOnly bool) *mvccpb.KeyValue {
 	kv.ModRevision, kv.CreateRevision, kv.Version = int64(v.Mod), int64(v.Create), v.Version
 	if !keysOnly {
 		kv.Value, kv.Lease = p.copy(v.Value), v.Lease
+	}
+	if p.unyielded += len(kv.Value); p.unyielded >= yieldBytes {
+		p.unyielded = 0
+		runtime.Gosched()
 	}
 	p.kvs = append(p.kvs, kv)
 	return kv
