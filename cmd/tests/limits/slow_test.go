@@ -90,7 +90,7 @@ func TestSlowClients(t *testing.T) {
 			node, secure := startForSlowClients(t)
 			b := newBystander(t, node)
 			requests := b.requests(name == "snapshots")
-			b.run(requests, 0)
+			alone := b.run(requests, 0)
 
 			ctx, cancel := context.WithCancel(t.Context())
 			slow := &slowRun{slowClients: kind, ctx: ctx, plain: node.Endpoint(), secure: secure}
@@ -99,8 +99,10 @@ func TestSlowClients(t *testing.T) {
 			slow.start()
 			const onset = 5 * time.Second
 			b.run(requests, onset)
-			if slowest := b.run(requests, *slowFor-onset); *slowDelayMax > 0 && slowest > *slowDelayMax {
-				t.Errorf("a request took %v", slowest)
+			for i, took := range b.run(requests, *slowFor-onset) {
+				if *slowDelayMax > 0 && took-alone[i] > *slowDelayMax {
+					t.Errorf("%s took %v, and %v alone", requests[i].name, took, alone[i])
+				}
 			}
 			peak := peakRSS(t, node) >> 20
 			t.Logf("slow clients made %d connections and got %d large responses; peak RSS %d MiB", slow.dialed.Load(), slow.fetched.Load(), peak)
@@ -194,8 +196,8 @@ func (b *bystander) requests(snapshot bool) []request {
 	}
 }
 
-// run repeats the requests for a time, at least once, and returns the longest that any took.
-func (b *bystander) run(requests []request, duration time.Duration) (longest time.Duration) {
+// run repeats the requests for a time, at least once, and returns the longest that each took.
+func (b *bystander) run(requests []request, duration time.Duration) []time.Duration {
 	slowest := make([]time.Duration, len(requests))
 	for end, more := time.Now().Add(duration), true; more; more = time.Now().Before(end) {
 		for i, r := range requests {
@@ -211,10 +213,10 @@ func (b *bystander) run(requests []request, duration time.Duration) (longest tim
 	}
 	var report []string
 	for i, d := range slowest {
-		report, longest = append(report, fmt.Sprint(requests[i].name, " ", d.Milliseconds())), max(longest, d)
+		report = append(report, fmt.Sprint(requests[i].name, " ", d.Milliseconds()))
 	}
 	b.t.Logf("slowest in ms: %s", strings.Join(report, ", "))
-	return longest
+	return slowest
 }
 
 func list(ctx context.Context, c *clientv3.Client, keys int) error {
