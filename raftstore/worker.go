@@ -113,6 +113,8 @@ func keepsLeader(t raftpb.MessageType) bool {
 	switch t {
 	case raftpb.MsgHeartbeat, raftpb.MsgHeartbeatResp, raftpb.MsgPreVote, raftpb.MsgPreVoteResp, raftpb.MsgVote, raftpb.MsgVoteResp:
 		return true
+	case raftpb.MsgTimeoutNow: // it must not overtake the heartbeat that tells a learner of its promotion
+		return true
 	}
 	return false
 }
