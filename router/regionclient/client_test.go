@@ -32,6 +32,7 @@ type fake struct {
 	leader, down, hung raftid.StoreID
 	epoch              uint64
 	refusals           refusals
+	delay              time.Duration
 	called             stores // self stands for a read that waits for the local replica
 }
 
@@ -53,6 +54,7 @@ func (f *fake) TryRead(*regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
 
 func (f *fake) Call(_ context.Context, expired <-chan struct{}, to raftid.StoreID, method uint8, payload []byte) ([]byte, error) {
 	f.called = append(f.called, to)
+	time.Sleep(f.delay)
 	if to == f.hung {
 		<-expired
 		return nil, context.DeadlineExceeded
@@ -172,6 +174,16 @@ func TestReadFindsReplica(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSlowRedirectGoesToTheRouter(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fake{refusals: refusals{1: redirect(3)}, delay: 3 * time.Second}
+		_, err := f.client().Write(t.Context(), nil, region(), &regionpb.WriteRequest{Txn: &pb.TxnRequest{}})
+		if re, ok := errors.AsType[*regionpb.Error](err); !ok || re.Code != regionpb.NotLeader || len(f.called) != 1 {
+			t.Errorf("got %v after calls to %v", err, f.called)
+		}
+	})
 }
 
 func TestWriteFollowsOneRedirect(t *testing.T) {

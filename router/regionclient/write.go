@@ -62,6 +62,8 @@ func decodeTimedWrite(trace *stage.Trace, data []byte) (*pb.TxnResponse, error) 
 	return regionpb.DecodeWriteResponse(data)
 }
 
+const quickRedirect = 500 * time.Millisecond
+
 type call struct {
 	to      raftid.StoreID // 0 if no leader is known
 	method  uint8
@@ -81,9 +83,10 @@ func (c *Client) send(ctx context.Context, q call) ([]byte, error) {
 }
 
 // forward sends a request to a region's presumed leader. It follows one redirect at once, so that a
-// missing or stale hint costs a round trip and not the caller's backoff.
+// missing or stale hint costs a round trip and not the caller's backoff. A slow refusal goes to the caller, which may
+// restart the request's timeout.
 func forward[T any](ctx context.Context, c *Client, d *pdpb.Descriptor, q call, decode func([]byte) (T, error)) (resp T, err error) {
-	for redirected := false; ; redirected = true {
+	for sent, redirected := time.Now(), false; ; redirected = true {
 		data, err := c.send(ctx, q)
 		if err != nil {
 			return resp, err
@@ -94,7 +97,8 @@ func forward[T any](ctx context.Context, c *Client, d *pdpb.Descriptor, q call, 
 		c.observe(d, err)
 		// Locks and prepares belong to a leader's term, so their coordinator must hear of the change.
 		re, ok := errors.AsType[*regionpb.Error](err)
-		if redirected || q.method != rpcid.Write || !ok || re.Code != regionpb.NotLeader || !votes(d, re.Leader) || !c.reachable(re.Leader) {
+		if redirected || q.method != rpcid.Write || !ok || re.Code != regionpb.NotLeader || !votes(d, re.Leader) || !c.reachable(re.Leader) ||
+			time.Since(sent) > quickRedirect {
 			return resp, err
 		}
 		q.to = re.Leader
