@@ -62,8 +62,7 @@ func (t *heapTuner) memoryLimit(p resources.Plan, outside, overhead, live int64)
 	// The limit is soft, and a cgroup also counts socket buffers and dirty pages.
 	limit := p.Bytes - p.Bytes/8 - max(planned, outside)
 	// A limit below the live heap would free nothing and keep the GC running. Garbage gets less room at the budget's end.
-	tight := max(p.Bytes-p.Bytes/16-outside, live+live/8+overhead)
-	return max(limit, min(live+live/4, tight), p.Bytes/4)
+	return max(limit, min(live+live/4, p.Bytes-p.Bytes/16-outside), live+live/8+overhead, p.Bytes/4)
 }
 
 // tuneHeap sets GOGC and GOMEMLIMIT until ctx ends, each unless the environment does.

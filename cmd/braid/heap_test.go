@@ -41,7 +41,7 @@ func TestMemoryLimit(t *testing.T) {
 			t.Errorf("%+v: got %d", c, got)
 		}
 	}
-	if got := new(heapTuner).memoryLimit(plan, 200<<20, 20<<20, 240<<20) >> 20; got != 290 {
-		t.Errorf("with 20 MiB of stacks: got %d, which should leave garbage its eighth", got)
+	if got := new(heapTuner).memoryLimit(plan, 200<<20, 60<<20, 240<<20) >> 20; got != 330 {
+		t.Errorf("with 60 MiB of stacks: got %d, which should leave garbage its eighth", got)
 	}
 }
