@@ -291,7 +291,7 @@ func (b *outbox) flush() {
 func (b *outbox) send(to destination, batch *outBatch) {
 	b.store.stats.batches.Add(1)
 	if to.heartbeats {
-		b.store.heartbeats.SendHeartbeats(to.store, batch.b) // Raft repeats what is dropped
+		b.store.heartbeats.SendHeartbeats(to.store, batch.b) // Raft repeats what is dropped, or lets a transfer time out
 	} else if !b.store.cfg.Transport.SendRaft(to.store, batch.urgent, batch.b) {
 		for _, u := range batch.apps {
 			u.r.post(func(m *mail) {

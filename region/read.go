@@ -299,7 +299,7 @@ type kvPage struct {
 	kvs   []*mvccpb.KeyValue
 	block []mvccpb.KeyValue
 	chunk []byte
-	// unyielded is the bytes of values since the last yield.
+	// unyielded is the bytes of keys and values since the last yield.
 	unyielded int
 }
 
@@ -328,7 +328,7 @@ func (p *kvPage) add(v *mvcc.Version, keysOnly bool) *mvccpb.KeyValue {
 	if !keysOnly {
 		kv.Value, kv.Lease = p.copy(v.Value), v.Lease
 	}
-	if p.unyielded += len(kv.Value); p.unyielded >= yieldBytes {
+	if p.unyielded += len(kv.Key) + len(kv.Value); p.unyielded >= yieldBytes {
 		p.unyielded = 0
 		runtime.Gosched()
 	}
