@@ -1,4 +1,6 @@
-# A complete configuration file for member m1 of three: braid --config-file braid.yaml
+# A complete configuration file for member m1 of a production cluster of three:
+#   braid --config-file braid.yaml
+# With the Debian package, set ETCD_CONFIG_FILE in /etc/default/braid, and use /var/lib/braid/data as data-dir.
 # With a file, the node ignores other flags and ETCD_* variables.
 # A line such as "#key: value" shows a default. "braid --help" describes every setting.
 # The settings that Braid accepts from etcd without effect are left out.
@@ -6,20 +8,21 @@
 # This member. Change these on each one.
 name: m1
 data-dir: /var/lib/braid
-listen-client-urls: http://10.0.0.1:2379,http://127.0.0.1:2379
-advertise-client-urls: http://10.0.0.1:2379
-listen-peer-urls: http://10.0.0.1:2380
-initial-advertise-peer-urls: http://10.0.0.1:2380
+listen-client-urls: https://10.0.0.1:2379
+advertise-client-urls: https://10.0.0.1:2379
+listen-peer-urls: https://10.0.0.1:2380
+initial-advertise-peer-urls: https://10.0.0.1:2380
 # Its failure domain, in printable ASCII without spaces. Without one, it is a zone of its own.
-#zone:
+zone: eu-west-1a
 # A separate disk for the WAL.
 #wal-dir:
-# Separate ports for HTTP, and for metrics and health checks.
+# Metrics and health checks, such as /readyz, for probes that have no certificate.
+listen-metrics-urls: http://10.0.0.1:2381,http://127.0.0.1:2381
+# A separate port for the JSON API and the status page.
 #listen-client-http-urls:
-#listen-metrics-urls:
 
 # The cluster. These count only at the first start. Use a new token for every new cluster.
-initial-cluster: m1=http://10.0.0.1:2380,m2=http://10.0.0.2:2380,m3=http://10.0.0.3:2380
+initial-cluster: m1=https://10.0.0.1:2380,m2=https://10.0.0.2:2380,m3=https://10.0.0.3:2380
 initial-cluster-token: my-cluster
 # A member that is added later needs "existing".
 #initial-cluster-state: new
@@ -65,12 +68,12 @@ initial-cluster-token: my-cluster
 # A crash of the machine then loses acknowledged writes.
 #unsafe-no-fsync: false
 
-# History. Set a retention such as 1h, unless a client such as kube-apiserver compacts.
+# History. The default, 0, keeps all of it. Use that if a client such as kube-apiserver compacts.
 #auto-compaction-mode: periodic
-#auto-compaction-retention: 0
+auto-compaction-retention: 1h
 
 # Comparisons of replicas are off by default; see corruption.md.
-#corrupt-check-time: 0s
+corrupt-check-time: 6h
 # Such as CompactHashCheck=true,InitialCorruptCheck=true.
 #feature-gates:
 #compact-hash-check-time: 1m
@@ -91,11 +94,12 @@ initial-cluster-token: my-cluster
 #cors: "*"
 #host-whitelist: "*"
 
-# TLS for clients; see security.md. etcd's nested "client-transport-security" works too.
-#cert-file:
-#key-file:
-#trusted-ca-file:
-#client-cert-auth: false
+# TLS for clients. security.md shows how to make these files; each member has its own certificate.
+# etcd's nested "client-transport-security" works too.
+cert-file: /etc/braid/m1.crt
+key-file: /etc/braid/m1.key
+trusted-ca-file: /etc/braid/ca.crt
+client-cert-auth: true
 #client-cert-file:
 #client-key-file:
 #client-crl-file:
@@ -103,14 +107,15 @@ initial-cluster-token: my-cluster
 #auto-tls: false
 
 # TLS for peers. etcd's nested "peer-transport-security" works too.
-#peer-cert-file:
-#peer-key-file:
-#peer-trusted-ca-file:
-#peer-client-cert-auth: false
+peer-cert-file: /etc/braid/m1.crt
+peer-key-file: /etc/braid/m1.key
+peer-trusted-ca-file: /etc/braid/ca.crt
+peer-client-cert-auth: true
+# The common name of the members' certificates. It keeps a client from posing as a member.
+peer-cert-allowed-cn: braid-member
 #peer-client-cert-file:
 #peer-client-key-file:
 #peer-crl-file:
-#peer-cert-allowed-cn:
 #peer-cert-allowed-hostname:
 #peer-skip-client-san-verification: false
 #peer-auto-tls: false

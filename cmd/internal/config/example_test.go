@@ -4,15 +4,48 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"testing"
+	"time"
 
 	"go.uber.org/zap/zapcore"
 	"go.yaml.in/yaml/v2"
 )
 
+const exampleFile = "../../../docs/operations/braid.yaml"
+
+// TestExampleFileSuitsProduction checks that the manual's file admits only clients and peers with certificates.
+func TestExampleFileSuitsProduction(t *testing.T) {
+	c := parse(t, []string{"--config-file", exampleFile}).Config
+	if c.Name != "m1" || len(c.InitialCluster) != 3 {
+		t.Errorf("member %q of %v, want m1 of three", c.Name, c.InitialCluster)
+	}
+	all := slices.Concat(c.ListenClientURLs, c.AdvertiseClientURLs, c.ListenPeerURLs, c.InitialAdvertisePeerURLs)
+	for _, peerURLs := range c.InitialCluster {
+		all = append(all, peerURLs...)
+	}
+	for _, u := range all {
+		if !Secure(u) {
+			t.Errorf("%s does not use TLS", u.String())
+		}
+	}
+	if !c.ClientTLS.ClientCertAuth || c.ClientTLS.TrustedCAFile == "" {
+		t.Error("client certificates are not verified")
+	}
+	if !c.PeerTLS.ClientCertAuth || c.PeerTLS.TrustedCAFile == "" || !slices.Equal(c.PeerTLS.AllowedCNs, []string{"braid-member"}) {
+		t.Error("peers do not need a member's certificate")
+	}
+	if len(c.ListenMetricsURLs) == 0 || slices.ContainsFunc(c.ListenMetricsURLs, Secure) {
+		t.Errorf("metrics URLs %v, want some without TLS", c.ListenMetricsURLs)
+	}
+	if c.AutoCompactionRetention != "1h" || c.CorruptCheckTime != 6*time.Hour {
+		t.Errorf("retention %q and corruption checks every %v, want 1h and 6h", c.AutoCompactionRetention, c.CorruptCheckTime)
+	}
+}
+
 // TestExampleFile checks the manual's configuration file, as it is and with its defaults uncommented.
 func TestExampleFile(t *testing.T) {
-	example, err := os.ReadFile("../../../docs/operations/braid.yaml")
+	example, err := os.ReadFile(exampleFile)
 	if err != nil {
 		t.Fatal(err)
 	}
