@@ -3,6 +3,7 @@ package main
 import (
 	"context"
 	"os"
+	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
 	"time"
@@ -51,6 +52,10 @@ func (t *heapTuner) sample(allocated, live uint64) (percent int) {
 	return busyGCPercent
 }
 
+// needsCollection reports that the next sample could enter the quiet state. The live heap is that of the last
+// collection, so it may still count a load's requests, and the memory released for it would be faulted in again.
+func (t *heapTuner) needsCollection() bool { return t.quiet == quietSeconds-1 }
+
 // memoryLimit returns the share of the budget that is left for Go. outside is the measured memory
 // that Go does not manage, which includes the C allocator's fragmentation. overhead is Go's own beside
 // the heap's objects, such as stacks.
@@ -90,6 +95,9 @@ func tuneHeap(ctx context.Context, cfg *config.Config) {
 			if debug.SetGCPercent(percent); percent == quietGCPercent {
 				debug.FreeOSMemory()
 			}
+		}
+		if setPercent && t.needsCollection() {
+			runtime.GC()
 		}
 		select {
 		case <-ctx.Done():

@@ -21,6 +21,22 @@ func TestHeapTuner(t *testing.T) {
 	}
 }
 
+func TestQuietStateIgnoresTheHeapOfAnEndedLoad(t *testing.T) {
+	for restingMiB, want := range map[uint64]int{65: busyGCPercent, 150: quietGCPercent} {
+		var tuner heapTuner
+		live, collections := (restingMiB+40)<<20, 0
+		percent := tuner.sample(1<<30, live)
+		for range 3 * quietSeconds {
+			if percent = tuner.sample(tuner.allocated, live); tuner.needsCollection() {
+				live, collections = restingMiB<<20, collections+1
+			}
+		}
+		if percent != want || collections != 1 {
+			t.Errorf("%d MiB at rest: GOGC=%d after %d collections, want %d after one", restingMiB, percent, collections, want)
+		}
+	}
+}
+
 func TestGCPercentWithoutCgo(t *testing.T) {
 	for liveMiB, want := range map[uint64]int{0: 200, 384: 100, 2000: 60} {
 		tuner := heapTuner{engineOnHeap: true}
