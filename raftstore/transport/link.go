@@ -17,8 +17,8 @@ import (
 )
 
 // A link is a direct connection that carries only small frames: probes, requests to dial back, and Raft's
-// heartbeats and votes. Data never queues ahead of them, so a narrow network does not look like a failure.
-// The dialer sends a probe every ping interval, and the acceptor responds with its own.
+// heartbeats, votes and leadership transfers. Data never queues ahead of them, so a narrow network does not look
+// like a failure. The dialer sends a probe every ping interval, and the acceptor responds with its own.
 //
 // Releases before 0.3 refuse the stream as unimplemented. They are reached directly or not at all.
 const (
@@ -48,7 +48,7 @@ func (l *links) anyOpen() bool {
 	return l.open > 0
 }
 
-// SendHeartbeats is SendRaft for heartbeats and votes, which may overtake other batches.
+// SendHeartbeats is SendRaft for heartbeats, votes and leadership transfers, which may overtake other batches.
 func (t *Transport) SendHeartbeats(to raftid.StoreID, batch []byte) bool {
 	p := t.peer(to)
 	if p == nil {
