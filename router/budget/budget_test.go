@@ -104,3 +104,30 @@ func TestReadWhileFull(t *testing.T) {
 		}
 	})
 }
+
+func TestPagedListReadsNothingTwiceWhileItWaitsForATurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(smallest)
+		first, second := account(p, nil, "a"), account(p, nil, "a")
+		if err := list(t.Context(), first, MiB); err != nil {
+			t.Fatal(err)
+		}
+		time.AfterFunc(time.Millisecond, first.Reset)
+		defer second.Reset()
+		var read int64
+		for left := int64(MiB / 4); left > 0; {
+			resp, err := second.Read(t.Context(), &regionpb.ReadRequest{Limit: 501, MaxBytes: MiB / 4}, func(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+				n := min(left, req.MaxBytes)
+				read += n
+				return &regionpb.ReadResponse{KVs: []*mvccpb.KeyValue{{Value: zeros[:n]}}, More: n < left}, nil
+			})
+			if err != nil {
+				t.Fatal(err)
+			}
+			left -= int64(len(resp.KVs[0].Value))
+		}
+		if read != MiB/4 {
+			t.Errorf("read %d bytes for a response of %d", read, MiB/4)
+		}
+	})
+}

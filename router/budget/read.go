@@ -29,7 +29,7 @@ type ReadFunc func(*regionpb.ReadRequest) (*regionpb.ReadResponse, error)
 // Read reads a page and grows the account by its Cost.
 //
 // If a full page and a turn cannot be had at once, a small page is read, so that small responses never
-// queue behind large ones. A request that must wait drops that page and reads again afterwards.
+// queue behind large ones. A request that must wait usually drops that page and reads it again afterwards.
 func (a *Account) Read(ctx context.Context, req *regionpb.ReadRequest, read ReadFunc) (*regionpb.ReadResponse, error) {
 	if a == nil || req.CountOnly {
 		return read(req)
@@ -95,9 +95,10 @@ func (a *Account) readAtMost(req *regionpb.ReadRequest, read ReadFunc, pageBytes
 		a.Shrink(reserved)
 		return nil, 0, err
 	}
-	// A partial page is worth keeping only for its count, which may have been expensive.
-	cost := Cost(resp.KVs...)
-	if (!resp.More || req.WantCount && (reserved == 0 || a.Pool.roomy())) && a.TryGrow(cost-reserved) {
+	// A partial page is worth keeping for its count, which may have been expensive. So is a short page of a limited
+	// read, which is a large part of its work.
+	cost, valuable := Cost(resp.KVs...), req.WantCount || reserved > 0 && req.Limit > 0
+	if (!resp.More || valuable && (reserved == 0 || a.Pool.roomy())) && a.TryGrow(cost-reserved) {
 		a.Shrink(reserved - cost)
 		return resp, cost, nil
 	}
