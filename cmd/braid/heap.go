@@ -32,6 +32,7 @@ const (
 // heapTuner chooses GOGC from one sample per second.
 type heapTuner struct {
 	engineOnHeap bool
+	collect      func() (live uint64) // runs a collection
 	allocated    uint64
 	quiet        int // consecutive samples
 }
@@ -43,6 +44,11 @@ func (t *heapTuner) sample(allocated, live uint64) (percent int) {
 	if t.quiet++; live < largeHeapBytes || recent > 8*quietBytesPerSecond || recent > quietBytesPerSecond && t.quiet <= quietSeconds {
 		t.quiet = 0
 	}
+	// The live heap is that of the last collection, so it may still count a load's requests. Memory that is
+	// released for that reason would be faulted in again by the next load.
+	if t.quiet == quietSeconds && t.collect() < largeHeapBytes {
+		t.quiet = 0
+	}
 	if t.quiet >= quietSeconds {
 		return quietGCPercent
 	}
@@ -51,10 +57,6 @@ func (t *heapTuner) sample(allocated, live uint64) (percent int) {
 	}
 	return busyGCPercent
 }
-
-// needsCollection reports that the next sample could enter the quiet state. The live heap is that of the last
-// collection, so it may still count a load's requests, and the memory released for it would be faulted in again.
-func (t *heapTuner) needsCollection() bool { return t.quiet == quietSeconds-1 }
 
 // memoryLimit returns the share of the budget that is left for Go. outside is the measured memory
 // that Go does not manage, which includes the C allocator's fragmentation. overhead is Go's own beside
@@ -79,7 +81,11 @@ func tuneHeap(ctx context.Context, cfg *config.Config) {
 		{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"},
 		{Name: "/memory/classes/heap/free:bytes"}, {Name: "/memory/classes/heap/objects:bytes"},
 	}
-	t := heapTuner{engineOnHeap: engineOnHeap}
+	t := heapTuner{engineOnHeap: engineOnHeap, collect: func() uint64 {
+		runtime.GC()
+		metrics.Read(samples)
+		return samples[1].Value.Uint64()
+	}}
 	for current, currentLimit := 0, int64(0); ; {
 		metrics.Read(samples)
 		allocated, live := samples[0].Value.Uint64(), samples[1].Value.Uint64()
@@ -90,14 +96,13 @@ func tuneHeap(ctx context.Context, cfg *config.Config) {
 			currentLimit = limit
 			debug.SetMemoryLimit(limit)
 		}
-		if percent := t.sample(allocated, live); setPercent && percent != current {
-			current = percent
-			if debug.SetGCPercent(percent); percent == quietGCPercent {
-				debug.FreeOSMemory()
+		if setPercent {
+			if percent := t.sample(allocated, live); percent != current {
+				current = percent
+				if debug.SetGCPercent(percent); percent == quietGCPercent {
+					debug.FreeOSMemory()
+				}
 			}
-		}
-		if setPercent && t.needsCollection() {
-			runtime.GC()
 		}
 		select {
 		case <-ctx.Done():

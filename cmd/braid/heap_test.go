@@ -7,7 +7,7 @@ import (
 )
 
 func TestHeapTuner(t *testing.T) {
-	var tuner heapTuner
+	tuner := heapTuner{collect: func() uint64 { return 150 << 20 }}
 	for i, c := range []struct {
 		seconds          int
 		rateMiB, liveMiB uint64
@@ -23,13 +23,16 @@ func TestHeapTuner(t *testing.T) {
 
 func TestQuietStateIgnoresTheHeapOfAnEndedLoad(t *testing.T) {
 	for restingMiB, want := range map[uint64]int{65: busyGCPercent, 150: quietGCPercent} {
-		var tuner heapTuner
-		live, collections := (restingMiB+40)<<20, 0
-		percent := tuner.sample(1<<30, live)
+		live, allocated, collections := (restingMiB+40)<<20, uint64(1<<30), 0
+		tuner := heapTuner{collect: func() uint64 {
+			allocated += quietBytesPerSecond // a large heap takes a while to collect
+			live, collections = restingMiB<<20, collections+1
+			return live
+		}}
+		percent := tuner.sample(allocated, live)
 		for range 3 * quietSeconds {
-			if percent = tuner.sample(tuner.allocated, live); tuner.needsCollection() {
-				live, collections = restingMiB<<20, collections+1
-			}
+			allocated += quietBytesPerSecond
+			percent = tuner.sample(allocated, live)
 		}
 		if percent != want || collections != 1 {
 			t.Errorf("%d MiB at rest: GOGC=%d after %d collections, want %d after one", restingMiB, percent, collections, want)
