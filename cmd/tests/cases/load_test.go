@@ -2,6 +2,7 @@ package cases
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"slices"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -86,7 +88,11 @@ func (w *writers) run(client int, value string, pause time.Duration) {
 			w.bad.CompareAndSwap(nil, &err)
 			return
 		}
-		node = (node + 1) % len(w.s.Nodes)
+		// A node that reports the loss of a peer is no reason to leave. If it were, all writers could end up
+		// waiting for the lost peer, and the gap would measure their timeout instead of the store's pause.
+		if !errors.Is(err, rpctypes.ErrGRPCTimeoutDueToConnectionLost) && !errors.Is(err, rpctypes.ErrGRPCTimeoutDueToLeaderFail) {
+			node = (node + 1) % len(w.s.Nodes)
+		}
 	}
 }
 
