@@ -523,6 +523,10 @@ func (g *Group) step(m *raftpb.Message) {
 			// The candidate may be cut off from the leader. Wake that, or this replica would time out too.
 			g.sendCommitted(raftid.ReplicaID(g.lead))
 		}
+	case raftpb.MsgVoteResp:
+		if m.GetReject() {
+			g.heir.voteRefused(g, m.GetTerm())
+		}
 	case raftpb.MsgTimeoutNow:
 		g.drain() // raft does not campaign while a committed configuration change waits
 	}

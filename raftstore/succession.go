@@ -28,6 +28,30 @@ func (g *Group) successionTicks() int { return max(2, g.cfg.ElectionTicks/5) }
 type succession struct {
 	next int // ticks until it campaigns
 	left int // ticks until it leaves that to raft's own timeout; zero: there is nothing to do
+	rank int
+
+	term    uint64 // of its last candidacy
+	refused int    // votes in that term
+}
+
+// voteRefused starts the turns again once the candidate cannot win without the lost store. Replicas that notice
+// the loss a turn apart campaign at the same moment, and would otherwise wait for raft's timeout as candidates.
+func (s *succession) voteRefused(g *Group, term uint64) {
+	if s.left == 0 || term != g.term {
+		return
+	}
+	if s.term != term {
+		s.term, s.refused = term, 0
+	}
+	if s.refused++; s.defeated(g) {
+		// The extra tick lets a rival that has won say so.
+		s.next, s.left = 1+s.rank*g.successionTicks(), g.cfg.ElectionTicks
+	}
+}
+
+func (s *succession) defeated(g *Group) bool {
+	voters := len(g.conf.GetVoters())
+	return s.term == g.term && voters-1-s.refused <= voters/2
 }
 
 // storeDown is told that a store with a replica of the group is down.
@@ -55,7 +79,7 @@ func (g *Group) storeDown(store raftid.StoreID) {
 	}
 	g.drain()
 	if rank, ok := g.rank(lost); ok {
-		g.heir = succession{next: rank * g.successionTicks(), left: g.cfg.ElectionTicks}
+		g.heir = succession{next: rank * g.successionTicks(), left: g.cfg.ElectionTicks, rank: rank}
 		g.succeed(0)
 	}
 }
@@ -90,7 +114,7 @@ func (g *Group) succeed(ticks int) {
 	}
 	if g.heir.next -= ticks; g.heir.next <= 0 {
 		g.heir.next = g.successionTicks() * max(len(g.conf.GetVoters())-1, 1)
-		if g.state != raft.StateCandidate { // a new term would discard the votes that are on their way
+		if g.state != raft.StateCandidate || g.heir.defeated(g) { // a new term would discard the votes that are on their way
 			g.startElection()
 		}
 	}
