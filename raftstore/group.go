@@ -525,7 +525,7 @@ func (g *Group) step(m *raftpb.Message) {
 		}
 	case raftpb.MsgVoteResp:
 		if m.GetReject() {
-			g.heir.voteRefused(g, m.GetTerm())
+			g.heir.voteRefused(g, m.GetFrom(), m.GetTerm())
 		}
 	case raftpb.MsgTimeoutNow:
 		g.drain() // raft does not campaign while a committed configuration change waits

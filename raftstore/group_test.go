@@ -110,6 +110,9 @@ func (e *env) run(d *datadriven.TestData) {
 		if d.HasArg("quiesce") {
 			n.cfg.QuiesceTicks = int(arg("quiesce"))
 		}
+		if d.HasArg("liveness") {
+			n.cfg.Alive = func(s raftid.StoreID) bool { x := e.nodes[uint64(s)]; return x != nil && x.g != nil }
+		}
 		n.start()
 	case "address": // as a region's descriptor provides it
 		n.g.learnAddresses([]Address{{raftid.ReplicaID(arg("of")), raftid.StoreID(arg("of"))}})

@@ -29,29 +29,40 @@ type succession struct {
 	next int // ticks until it campaigns
 	left int // ticks until it leaves that to raft's own timeout; zero: there is nothing to do
 	rank int
+	lost raftid.ReplicaID
 
-	term    uint64 // of its last candidacy
-	refused int    // votes in that term
+	term    uint64   // of its last candidacy
+	refused []uint64 // replicas that refused it in that term
 }
 
-// voteRefused starts the turns again once the candidate cannot win without the lost store. Replicas that notice
-// the loss a turn apart campaign at the same moment, and would otherwise wait for raft's timeout as candidates.
-func (s *succession) voteRefused(g *Group, term uint64) {
+// voteRefused starts the turns again once the candidate cannot win without the stores that are down. Replicas that
+// notice the loss a turn apart campaign at the same moment, and would otherwise wait for raft's timeout as candidates.
+func (s *succession) voteRefused(g *Group, from, term uint64) {
 	if s.left == 0 || term != g.term {
 		return
 	}
 	if s.term != term {
-		s.term, s.refused = term, 0
+		s.term, s.refused = term, nil
 	}
-	if s.refused++; s.defeated(g) {
-		// The extra tick lets a rival that has won say so.
-		s.next, s.left = 1+s.rank*g.successionTicks(), g.cfg.ElectionTicks
+	if slices.Contains(s.refused, from) {
+		return
+	}
+	if s.refused = append(s.refused, from); s.defeated(g) {
+		// The first tick may come at once. The second lets a rival that has won say so.
+		s.next, s.left = 2+s.rank*g.successionTicks(), g.cfg.ElectionTicks
 	}
 }
 
 func (s *succession) defeated(g *Group) bool {
-	voters := len(g.conf.GetVoters())
-	return s.term == g.term && voters-1-s.refused <= voters/2
+	if s.term != g.term {
+		return false
+	}
+	possible := map[uint64]bool{}
+	for _, id := range slices.Concat(g.conf.GetVoters(), g.conf.GetVotersOutgoing()) {
+		r := raftid.ReplicaID(id)
+		possible[id] = r != s.lost && !g.isDown(r) && !slices.Contains(s.refused, id)
+	}
+	return !hasMajority(g.conf.GetVoters(), possible) || !hasMajority(g.conf.GetVotersOutgoing(), possible)
 }
 
 // storeDown is told that a store with a replica of the group is down.
@@ -79,7 +90,7 @@ func (g *Group) storeDown(store raftid.StoreID) {
 	}
 	g.drain()
 	if rank, ok := g.rank(lost); ok {
-		g.heir = succession{next: rank * g.successionTicks(), left: g.cfg.ElectionTicks, rank: rank}
+		g.heir = succession{next: rank * g.successionTicks(), left: g.cfg.ElectionTicks, rank: rank, lost: lost}
 		g.succeed(0)
 	}
 }
