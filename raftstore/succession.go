@@ -30,6 +30,7 @@ type succession struct {
 	left int // ticks until it leaves that to raft's own timeout; zero: there is nothing to do
 	rank int
 	lost raftid.ReplicaID
+	from uint64 // the lost leader's term
 
 	term    uint64   // of its last candidacy
 	refused []uint64 // replicas that refused it in that term
@@ -51,6 +52,16 @@ func (s *succession) voteRefused(g *Group, from, term uint64) {
 		// The first tick may come at once. The second lets a rival that has won say so.
 		s.next, s.left = 2+s.rank*g.successionTicks(), g.cfg.ElectionTicks
 	}
+}
+
+// undecided reports whether the replica has a part in an election that can still be won. A new term would discard
+// the votes that are on their way, or depose the winner.
+func (s *succession) undecided(g *Group) bool {
+	if g.state == raft.StateCandidate {
+		return !s.defeated(g)
+	}
+	vote := raftid.ReplicaID(g.rn.BasicStatus().GetVote())
+	return g.term > s.from && vote != 0 && vote != g.cfg.Replica && !g.isDown(vote)
 }
 
 func (s *succession) defeated(g *Group) bool {
@@ -90,7 +101,7 @@ func (g *Group) storeDown(store raftid.StoreID) {
 	}
 	g.drain()
 	if rank, ok := g.rank(lost); ok {
-		g.heir = succession{next: rank * g.successionTicks(), left: g.cfg.ElectionTicks, rank: rank, lost: lost}
+		g.heir = succession{next: rank * g.successionTicks(), left: g.cfg.ElectionTicks, rank: rank, lost: lost, from: g.term}
 		g.succeed(0)
 	}
 }
@@ -125,7 +136,7 @@ func (g *Group) succeed(ticks int) {
 	}
 	if g.heir.next -= ticks; g.heir.next <= 0 {
 		g.heir.next = g.successionTicks() * max(len(g.conf.GetVoters())-1, 1)
-		if g.state != raft.StateCandidate || g.heir.defeated(g) { // a new term would discard the votes that are on their way
+		if !g.heir.undecided(g) {
 			g.startElection()
 		}
 	}
