@@ -52,7 +52,7 @@ func (g *Group) quiesce(ticks int, crowded bool) {
 		})
 	}
 	g.Truncate(g.released) // what was kept for a slow follower
-	g.asleep = true
+	g.asleep, g.heir = true, succession{}
 }
 
 // settled says that this replica has nothing to do or to wait for.
@@ -158,7 +158,7 @@ func (g *Group) takeQuiesce(c *Control) {
 	if err != nil || g.committed != g.last || g.token != g.durable {
 		return
 	}
-	g.asleep, g.leaderSilence = true, 0
+	g.asleep, g.leaderSilence, g.heir = true, 0, succession{}
 }
 
 // NeedsState says whether the replica waits for a snapshot.

@@ -49,13 +49,15 @@ func (s *succession) voteRefused(g *Group, from, term uint64) {
 		return
 	}
 	if s.refused = append(s.refused, from); s.defeated(g) {
-		// The first tick may come at once. The second lets a rival that has won say so.
-		s.next, s.left = 2+s.rank*g.successionTicks(), g.cfg.ElectionTicks
+		s.next, s.left = s.firstTurn(g), g.cfg.ElectionTicks
 	}
 }
 
-// undecided reports whether the replica has a part in an election that can still be won. A new term would discard
-// the votes that are on their way, or depose the winner.
+// firstTurn is the wait after a failed election. The first tick may come at once. The second lets a winner say so.
+func (s *succession) firstTurn(g *Group) int { return 2 + s.rank*g.successionTicks() }
+
+// undecided reports whether the replica is a candidate that can still win, or has voted for a live one. A new term
+// would discard the votes that are on their way, or depose the winner.
 func (s *succession) undecided(g *Group) bool {
 	if g.state == raft.StateCandidate {
 		return !s.defeated(g)
@@ -130,11 +132,14 @@ func (g *Group) succeed(ticks int) {
 		return
 	}
 	g.drain()
-	if g.lead != raft.None {
+	if raftid.ReplicaID(g.lead) == g.heir.lost {
 		g.heir = succession{}
 		return
 	}
-	if g.heir.next -= ticks; g.heir.next <= 0 {
+	if g.lead != raft.None {
+		// A rival that already has its pre-votes can still depose the new leader. The turns then start again.
+		g.heir.next = g.heir.firstTurn(g)
+	} else if g.heir.next -= ticks; g.heir.next <= 0 {
 		g.heir.next = g.successionTicks() * max(len(g.conf.GetVoters())-1, 1)
 		if !g.heir.undecided(g) {
 			g.startElection()
