@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// KubeProfile is a mix of writes and their sizes. docs/bench/kubernetes.md gives the sources.
+// KubeProfile is a mix of writes and their sizes. docs/bench/README.md gives the sources.
 type KubeProfile string
 
 const (

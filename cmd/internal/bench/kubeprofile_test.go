@@ -36,7 +36,7 @@ func TestRealisticMix(t *testing.T) {
 	}
 }
 
-// The bounds are around the ratios that docs/bench/kubernetes.md cites.
+// The bounds are around the ratios of KEP-6264: 1.35 for a lease, 2.4-2.8 for pods of 7-15 KB, 2.6-4.1 for those of 34-77 KB.
 func TestValuesCompressLikeKubernetesObjects(t *testing.T) {
 	plane := realisticPlane(t, func(*KubeOptions) {})
 	for r, want := range map[resource][2]float64{kubeLeases: {1.2, 1.85}, kubePods: {2.1, 2.75}, kubeNodes: {2.56, 4.1}} {

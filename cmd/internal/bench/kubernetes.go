@@ -48,7 +48,7 @@ type KubeOptions struct {
 	GCPasses func(context.Context) ([]int, error)
 }
 
-// DefaultKubeOptions returns the workload that docs/bench/kubernetes.md describes.
+// DefaultKubeOptions returns the defaults of `braid bench kubernetes`.
 func DefaultKubeOptions() KubeOptions {
 	return KubeOptions{
 		Profile: ChurnProfile, Nodes: 1000, MaxNodes: 100_000, PodsPerNode: 10, PodChurn: time.Minute, Prefix: "/braid-bench/",

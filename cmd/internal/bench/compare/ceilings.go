@@ -21,7 +21,7 @@ import (
 )
 
 // Ceilings is the suite that finds the write rates at which single goroutines would fill a core.
-// docs/bench/ceilings.md describes its method.
+// cmd/tests/bench/README.md describes its method.
 const Ceilings = "ceilings"
 
 const (

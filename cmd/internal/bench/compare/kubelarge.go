@@ -20,7 +20,7 @@ import (
 	"braid/cmd/internal/bench"
 )
 
-// KubeLarge is the suite of one large store. docs/bench/kubernetes.md describes its method.
+// KubeLarge is the suite of one large store. cmd/tests/bench/README.md describes its method.
 const KubeLarge = "kubernetes-large"
 
 const (
