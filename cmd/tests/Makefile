@@ -21,6 +21,6 @@ robustness:
 etcdrobustness:
 	$(GO) run ./etcdrobustness
 
-bench: ## the table of docs/bench/compare.md; hours
+bench: ## the whole summary suite with default settings, in OUT; hours
 	rm -f $(OUT)/compare.json
 	$(GO) run ./bench -out $(OUT)/compare.md -- --suite=summary
