@@ -24,6 +24,10 @@ import (
 // which is how operators describe a slow network.
 func (g *Group) successionTicks() int { return max(2, g.cfg.ElectionTicks/5) }
 
+// splitVotesMax bounds how often the turns start again. They are fixed, so a slow disk can make them collide every
+// time, and only raft's random timeout ends that.
+const splitVotesMax = 3
+
 // succession is a follower's part in replacing a leader whose store is down.
 type succession struct {
 	next int // ticks until it campaigns
@@ -48,7 +52,7 @@ func (s *succession) voteRefused(g *Group, from, term uint64) {
 	if slices.Contains(s.refused, from) {
 		return
 	}
-	if s.refused = append(s.refused, from); s.defeated(g) {
+	if s.refused = append(s.refused, from); s.defeated(g) && term <= s.from+splitVotesMax {
 		s.next, s.left = s.firstTurn(g), g.cfg.ElectionTicks
 	}
 }
@@ -126,7 +130,7 @@ func (g *Group) rank(lost raftid.ReplicaID) (rank int, ok bool) {
 	return 0, false
 }
 
-// succeed campaigns when it is this replica's turn, and again, until there is a leader.
+// succeed campaigns when it is this replica's turn, and again while there is no leader, for an election timeout.
 func (g *Group) succeed(ticks int) {
 	if g.heir.left == 0 {
 		return
