@@ -78,7 +78,7 @@ func compareCommand() *cobra.Command {
 	fs.BoolVarP(&f.quiet, "quiet", "q", false, "print only the table")
 	fs.Int64Var(&z.Keys, "keys", z.Keys, "summary, leases: number of keys")
 	fs.IntVar(&z.ValueSize, "value-size", z.ValueSize, "summary, leases, capacity: value size in bytes")
-	fs.DurationVar(&z.Duration, "duration", z.Duration, "leases, capacity: time of a measurement; summary: twice that of counts and watches")
+	fs.DurationVar(&z.Duration, "duration", z.Duration, "leases, capacity: time of a measurement; summary: counts and watches last half of it")
 	fs.DurationVar(&z.Settle, "settle", z.Settle, "summary, kubernetes-large: longest wait for background work; capacity: pause after writing")
 	fs.IntVar(&z.Regions, "regions", z.Regions, "summary, leases, capacity: number of regions")
 	fs.IntVar(&z.Kube.Nodes, "kubernetes-nodes", z.Kube.Nodes, "summary, ceilings: Kubernetes nodes whose objects a saturating load updates")

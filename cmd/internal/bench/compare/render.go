@@ -179,6 +179,7 @@ func (t *Table) Markdown(w io.Writer) error {
 	if t.Data != "" {
 		fmt.Fprintf(&b, "\n%s\n", t.Data)
 	}
+	fmt.Fprintf(&b, "\n- %s\n", strings.Join(t.notes("Bold"), "\n- "))
 	for _, s := range t.sections() {
 		fmt.Fprintf(&b, "\n### %s\n\n", s.title)
 		for i, cells := range t.grid(s.rows, "**%s**") {
@@ -188,7 +189,6 @@ func (t *Table) Markdown(w io.Writer) error {
 			}
 		}
 	}
-	fmt.Fprintf(&b, "\n- %s\n", strings.Join(t.notes("Bold"), "\n- "))
 	t.writeFailures(&b)
 	fmt.Fprintf(&b, "\nMeasured by:\n\n    %s\n", strings.Join(t.Runs, "\n    "))
 	_, err := io.WriteString(w, b.String())
