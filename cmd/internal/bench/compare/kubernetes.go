@@ -58,6 +58,10 @@ func (s *side) searchNodes(ctx context.Context, section, name string) (values []
 	if err != nil {
 		return nil, nil, err
 	}
+	if s.Kube.CompactOnce {
+		// The larger compaction lowers the limit, and a search from above leaves regions and garbage for later trials.
+		estimate -= estimate / 2
+	}
 	s.note(fmt.Sprintf("%.0f writes/s at saturation, which suggests %d nodes", saturated, estimate))
 	found, err := s.plane.Search(ctx, cmp.Or(s.largest, estimate))
 	if err != nil {
