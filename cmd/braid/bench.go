@@ -66,7 +66,7 @@ func (f *benchFlags) registerTime(fs *pflag.FlagSet) {
 }
 
 func (f *benchFlags) registerNames(fs *pflag.FlagSet) {
-	fs.StringVar(&f.load.Keys.Prefix, "prefix", "", "key prefix")
+	fs.StringVar(&f.load.Keys.Prefix, "prefix", "", "key prefix; loads overwrite or delete keys under it, and leave what they wrote")
 	fs.IntVar(&f.load.Keys.Size, "key-size", 16, "key size in bytes, including the prefix")
 }
 
