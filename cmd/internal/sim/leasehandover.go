@@ -47,8 +47,9 @@ type storeRegion struct {
 }
 
 type ledTerm struct {
-	term    uint64
-	fetches []*timerFetch
+	term     uint64
+	fetches  []*timerFetch
+	extended map[*lease]bool // by a renewal or an outage of pd in this term
 }
 
 // feedHandovers makes a replica tell the store's core of its elections, resignations and splits.
@@ -56,7 +57,7 @@ func (s *store) feedHandovers(id pdpb.RegionID, o *host.Observer) {
 	key := storeRegion{s.i, id}
 	o.Elected = func(term uint64, span mvcc.Span, from []regionpb.Predecessor) {
 		s.leases.Elected(id, term, span, len(from))
-		state, led := &s.w.check.leases.handovers, &ledTerm{term: term}
+		state, led := &s.w.check.leases.handovers, &ledTerm{term: term, extended: map[*lease]bool{}}
 		for _, p := range from {
 			led.fetches = append(led.fetches, &timerFetch{store: s.i, life: s.life, to: leaseTerm{id, term}, from: p})
 		}
@@ -91,6 +92,14 @@ func (s *store) noteHanded(id pdpb.RegionID, span mvcc.Span) {
 			from := leaseTerm{id, state.handovers.leading[storeRegion{s.i, id}].term}
 			l.handed = &handedTimer{from: from, store: s.i, life: s.life, deadline: deadline, at: s.w.leaseTime()}
 		}
+	}
+}
+
+// noteExtended exempts a lease from its predecessor's deadline. The predecessor may stop its timer only later, if it
+// is slow to apply a split or merge.
+func (s *store) noteExtended(id pdpb.RegionID, l *lease) {
+	if _, ok := s.deadline(id, l); ok {
+		s.w.check.leases.handovers.leading[storeRegion{s.i, id}].extended[l] = true
 	}
 }
 
@@ -147,7 +156,9 @@ func (w *World) checkHanded(s *store, l *lease) {
 	}) {
 		return
 	}
-	l.handed = nil
+	if l.handed = nil; led.extended[l] {
+		return
+	}
 	outage := w.leaseTime() - was.at
 	if w.stores[was.store].life != was.life || outage > 2*leaseExtend {
 		return // the timers may be lost

@@ -62,12 +62,13 @@ func (s *store) probe() {
 		if err != nil {
 			s.w.fail("store %d: probe: %v", s.i, err)
 		}
-		if s.probeOverdue() {
+		// A late response shows an outage at once, or when the next one is quick.
+		if s.probeOverdue() || s.probeWasLate {
 			for _, l := range s.w.check.leases.all {
-				l.handed = nil // it may have gained time
+				s.noteExtended(s.w.check.homeOf(l.id), l)
 			}
 		}
-		s.probing = false
+		s.probeWasLate, s.probing = s.probeOverdue(), false
 		_, term := s.oracle.Leader()
 		s.leases.Probed(s.leaseTime(), term)
 	})

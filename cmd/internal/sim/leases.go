@@ -63,7 +63,8 @@ func (w *World) leaseOptions() leasesvc.Options {
 func (s *store) openLeases() {
 	s.leases, s.confirmingRegion = leasesvc.New(s.w.leaseOptions()), map[pdpb.RegionID]bool{}
 	s.leases.NoExtend, s.leases.NoConfirm, s.leases.RenewEnding = s.w.mut.noExtend, s.w.mut.noConfirm, s.w.mut.renewEnding
-	s.leases.NoHandover, s.leases.NoGrace, s.probing = s.w.mut.noHandover, s.w.mut.noGrace, false
+	s.leases.NoHandover, s.leases.NoGrace = s.w.mut.noHandover, s.w.mut.noGrace
+	s.probing, s.probeWasLate = false, false
 	s.origin = time.Duration(s.w.rng.IntN(1e6)) * time.Millisecond
 	s.loads, s.confirming, s.expiring = nil, map[pdpb.RegionID]bool{}, nil
 }
@@ -196,7 +197,7 @@ type lease struct {
 	gone     bool          // somebody has applied its end
 	end      mvcc.Revision // of its end, or the last one before
 	took     bool          // the end took a revision
-	handed   *handedTimer  // nil once it is renewed or checked
+	handed   *handedTimer  // nil once it is checked
 }
 
 // home says that a lease has keys only in its own region, so that one command ends it.
@@ -330,7 +331,7 @@ func (c *checker) renewLease(l *lease) {
 		}
 	}
 	if out == leasesvc.Unconfirmed {
-		l.handed = nil // the attempt may have postponed the expiry (L6, U7)
+		s.noteExtended(home, l) // the attempt may have postponed the expiry (L6, U7)
 	}
 	switch {
 	case forget.Kind == leasesvc.Checkpoint:
@@ -351,7 +352,8 @@ func (c *checker) renewLease(l *lease) {
 		if ttl > l.ttl || ttl <= 0 || w.seconds(l.ttl-ttl) > leaseExtend {
 			w.fail("L5: store %d renews lease %d for %d s, it was granted %d s", s.i, l.id, ttl, l.ttl)
 		}
-		l.promised, l.handed = max(l.promised, w.leaseTime()+w.seconds(ttl)), nil
+		l.promised = max(l.promised, w.leaseTime()+w.seconds(ttl))
+		s.noteExtended(home, l)
 	case w.chance(w.aim.leave):
 		l.via = w.anyStore().i
 	}

@@ -74,8 +74,9 @@ type store struct {
 	// confirmingRegion are those that pd is being asked about.
 	confirmingRegion map[pdpb.RegionID]bool
 	// probing says that the timers wait for pd's response to a probe.
-	probing   bool
-	probeSent time.Duration
+	probing      bool
+	probeSent    time.Duration
+	probeWasLate bool // the previous one
 	// expiring are leases of one region and term that are about to be ended together.
 	expiring []leasesvc.Action
 	origin   time.Duration // of its time of leases
