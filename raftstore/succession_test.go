@@ -25,7 +25,7 @@ func TestRepeatedSplitVotesEnd(t *testing.T) {
 			}
 		}
 		for id := 1; id <= 3; id++ {
-			run(fmt.Sprintf("new %d voters=(1,2,3) applied=5 term=1", id))
+			run(fmt.Sprintf("new %d voters=(1,2,3) applied=5 term=10", id))
 		}
 		run("campaign 1", "settle", "crash 1", "down 3 store=1", "tick 3 n=2", "down 2 store=1")
 		fast, slow := e.nodes[2], e.nodes[3]
@@ -44,6 +44,10 @@ func TestRepeatedSplitVotesEnd(t *testing.T) {
 				waited++
 			}
 			run("tick 2", "tick 3")
+		}
+		// The turns collide until they stop restarting, and the random timeout may split a vote too.
+		if terms := fast.g.term - 11; terms < 5 || terms > 8 {
+			t.Errorf("seed %d: the election took %d terms, want 5 to 8", seed, terms)
 		}
 	}
 }
