@@ -423,6 +423,49 @@ func TestSerializableAfterAnswer(t *testing.T) {
 	}
 }
 
+// TestSerializableAtLaggingReplica: a read takes its revision from one replica, and may then reach only one that is
+// behind. That does not make the client's revision a future one.
+func TestSerializableAtLaggingReplica(t *testing.T) {
+	s := routertest.New("m")
+	rev := put(t, router.New(s, s, fastOptions()), "z", "1")
+	r := router.New(&behindOracle{Store: s}, s, fastOptions()) // without a mark, it asks the replicas
+	all := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: true}
+	for name, read := range map[string]func() (*pb.RangeResponse, error){
+		"range": func() (*pb.RangeResponse, error) { return r.Range(t.Context(), all) },
+		"count": func() (*pb.RangeResponse, error) {
+			return r.Range(t.Context(), &pb.RangeRequest{Key: []byte("z"), CountOnly: true, Serializable: true})
+		},
+		"stream": func() (last *pb.RangeResponse, err error) {
+			err = r.RangeStream(t.Context(), all, func(resp *pb.RangeResponse) error { last = resp; return nil })
+			return last, err
+		},
+		"transaction": func() (*pb.RangeResponse, error) {
+			resp, err := r.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: all}}}})
+			if err != nil {
+				return nil, err
+			}
+			return resp.Responses[0].GetResponseRange(), nil
+		},
+	} {
+		// Each of the request's reads is refused in turn.
+		for refused := int32(1); ; refused++ {
+			var reads atomic.Int32
+			s.Fail = func(op string) error {
+				if op == "read" && reads.Add(1) == refused {
+					return regionpb.ErrorOf(regionpb.FutureRevision)
+				}
+				return nil
+			}
+			if resp, err := read(); err != nil || resp.Count != 1 || resp.Header.Revision != rev {
+				t.Errorf("%s, read %d refused: %v, %v; want one key at revision %d", name, refused, resp, err, rev)
+			}
+			if reads.Load() < refused {
+				break
+			}
+		}
+	}
+}
+
 // TestStreamIsBounded streams a range of many regions and looks at what was held meanwhile.
 func TestStreamIsBounded(t *testing.T) {
 	var borders []string
