@@ -25,7 +25,7 @@ type Options struct {
 	// CheckpointEvery is how often what a lease has left is recorded. Default 5 min.
 	CheckpointEvery time.Duration
 	// RetryAfter is when an end that failed, or a checkpoint, is tried again. Default 500 ms. An end that
-	// fails again and again is tried after twice the time each time, up to RetryMax. Default 30 s.
+	// fails again and again is tried after about twice the time each time, up to RetryMax. Default 30 s.
 	RetryAfter, RetryMax time.Duration
 	// EndingMax bounds the leases of one group that are being ended at one time. Default 1024.
 	EndingMax int
@@ -497,6 +497,10 @@ func (c *Core) Ended(a Action, now time.Duration) {
 		pause := c.o.RetryAfter
 		for range l.failed {
 			pause = min(2*pause, c.o.RetryMax)
+		}
+		if l.failed > 0 {
+			// Two ends can each take the room that the other needs in a region. With equal pauses they would meet again.
+			pause -= time.Duration(spread(l.id+int64(l.grant)) % uint64(pause/4+1))
 		}
 		l.failed = min(l.failed+1, failedMax)
 		l.due = now + pause

@@ -269,6 +269,26 @@ func TestCheckpointsSpread(t *testing.T) {
 	}
 }
 
+// TestEndsThatFailTogetherDriftApart: two ends that make each other fail must not be tried together for ever.
+func TestEndsThatFailTogetherDriftApart(t *testing.T) {
+	c := New(Options{})
+	c.Lead(7, 1)
+	c.LoadedAll(7, 1)
+	for id := range int64(2) {
+		c.Changed(7, id+1, &regionpb.LeaseRecord{TTL: 60, Grant: uint64(id + 1)}, 0)
+	}
+	for now := time.Minute; now < 2*time.Minute; now += 100 * time.Millisecond {
+		list := c.Tick(now, nil)
+		if len(list) == 1 {
+			return
+		}
+		for _, a := range list {
+			c.Ended(a, now)
+		}
+	}
+	t.Error("the ends were always tried together")
+}
+
 // TestEndFailsAgain: the pauses after ends that fail grow, up to a longest one, and however often they
 // have failed.
 func TestEndFailsAgain(t *testing.T) {
@@ -293,13 +313,10 @@ func TestEndFailsAgain(t *testing.T) {
 		}
 		now += time.Second
 	}
-	for i, want := range []time.Duration{0, 1, 2, 4, 8, 10, 10} {
-		if pauses[i] != want*time.Second {
-			t.Fatalf("pauses %v", pauses[:7])
+	for i, pause := range pauses {
+		if most := []time.Duration{0, 1, 2, 4, 8, 10}[min(i, 5)] * time.Second; pause > most || pause < most*3/4 {
+			t.Fatalf("pause %d is %v, want up to a quarter less than %v", i, pause, most)
 		}
-	}
-	if last := pauses[len(pauses)-1]; last != 10*time.Second {
-		t.Errorf("the last pause was %v", last)
 	}
 	// A new leader begins anew.
 	c.Lead(7, 2)
