@@ -3,6 +3,7 @@ package placement
 import (
 	"fmt"
 	"maps"
+	"math"
 	"slices"
 	"time"
 
@@ -287,6 +288,10 @@ func (p *planner) changeVoters(g *pdpb.Descriptor, o *goal) bool {
 	return false
 }
 
+// successorLagMax is how many entries a new leader may be behind the most current voter. It serves nothing until it has
+// applied them, and a move's target that has just installed its snapshot can be seconds behind.
+const successorLagMax = 4
+
 // leaveJoint first moves leadership off a demoting replica, so that no election is needed.
 func (p *planner) leaveJoint(g *pdpb.Descriptor) {
 	report, ok := p.report(g)
@@ -297,9 +302,14 @@ func (p *planner) leaveJoint(g *pdpb.Descriptor) {
 		p.change(g, pdpb.LeaveJoint, 0, 0)
 		return
 	}
+	copies := slices.DeleteFunc(g.Voters(), func(s raftid.StoreID) bool { return !p.alive[s] || !report.Peer(s).Copy })
+	least := uint64(math.MaxUint64)
+	for _, store := range copies {
+		least = min(least, report.Peer(store).Lag)
+	}
 	var best pdpb.Peer
-	for _, store := range g.Voters() {
-		if p.alive[store] && report.Peer(store).Copy && (best.Store == 0 || store == p.moves[g.ID].To || p.members[best.Store].Leaving || p.members[best.Store].Draining) {
+	for _, store := range copies {
+		if report.Peer(store).Lag-least <= successorLagMax && (best.Store == 0 || store == p.moves[g.ID].To || p.members[best.Store].Leaving || p.members[best.Store].Draining) {
 			best, _ = g.PeerOn(store)
 		}
 	}

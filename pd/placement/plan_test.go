@@ -20,6 +20,7 @@ type model struct {
 	dir     order.Directory
 	down    map[raftid.StoreID]bool
 	slow    map[raftid.StoreID]bool // its learners never catch up
+	lag     map[raftid.StoreID]uint64
 	leaders map[raftid.GroupID]raftid.StoreID
 	memory  Memory
 	now     time.Duration
@@ -83,7 +84,7 @@ func (m *model) report(g *pdpb.Descriptor) []pdpb.GroupReport {
 	}
 	r := pdpb.GroupReport{Group: g.ID, Epoch: g.Epoch, Leader: m.leaders[g.ID]}
 	for _, p := range g.Peers {
-		r.Peers = append(r.Peers, pdpb.PeerReport{Store: p.Store, Copy: !m.down[p.Store] && !m.slow[p.Store]})
+		r.Peers = append(r.Peers, pdpb.PeerReport{Store: p.Store, Copy: !m.down[p.Store] && !m.slow[p.Store], Lag: m.lag[p.Store]})
 	}
 	return []pdpb.GroupReport{r}
 }
@@ -247,6 +248,25 @@ func TestLearnerIsFullCopyWhileVotersAre(t *testing.T) {
 		}
 		m.expect(pdpb.Command{Kind: pdpb.PromoteMember, Member: 9}, nil)
 		m.settle()
+	}
+}
+
+func TestMovedLeaderSkipsLaggingReplicas(t *testing.T) {
+	for _, test := range []struct {
+		lag  map[raftid.StoreID]uint64
+		want raftid.StoreID
+	}{
+		{nil, 4},
+		{map[raftid.StoreID]uint64{2: 100, 3: 100, 4: 100 + successorLagMax}, 4},
+		{map[raftid.StoreID]uint64{4: 20}, 2},
+		{map[raftid.StoreID]uint64{2: 20, 4: 20}, 3},
+	} {
+		m := newModel(t, 4, 3, 1)
+		m.lag = test.lag
+		m.expect(pdpb.Command{Kind: pdpb.StartMove, Move: pdpb.Move{Group: raftid.FirstRegion, From: 1, To: 4}}, nil)
+		if m.settle(); m.leaders[raftid.FirstRegion] != test.want {
+			t.Errorf("with lags %v, store %s leads, want %s", test.lag, m.leaders[raftid.FirstRegion], test.want)
+		}
 	}
 }
 
