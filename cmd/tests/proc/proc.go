@@ -105,11 +105,18 @@ func (n *Node) Launch() error {
 	if err := os.MkdirAll(n.Dir, 0o755); err != nil {
 		return err
 	}
+	bin := n.Bin
+	if filepath.Base(bin) != bin { // a relative path would start at the node's directory
+		var err error
+		if bin, err = filepath.Abs(bin); err != nil {
+			return err
+		}
+	}
 	logFile, err := os.OpenFile(n.LogPath(), os.O_CREATE|os.O_WRONLY|os.O_APPEND, 0o644)
 	if err != nil {
 		return err
 	}
-	words := append(append(slices.Clone(n.Wrap), n.Bin), n.Flags()...)
+	words := append(append(slices.Clone(n.Wrap), bin), n.Flags()...)
 	cmd := exec.Command(words[0], words[1:]...)
 	cmd.Dir = n.Dir
 	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + n.Dir}, n.Env...)
