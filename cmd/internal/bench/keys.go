@@ -25,7 +25,7 @@ func (k *Keys) Validate() error {
 		return errors.New("the key space needs at least one key")
 	}
 	if need := len(k.Prefix) + len(strconv.FormatInt((k.Space-1)*max(k.Step, 1), 10)); k.Size < need {
-		return fmt.Errorf("keys of %d bytes are too short: prefix %q and the numbers of %d keys need %d", k.Size, k.Prefix, k.Space, need)
+		return fmt.Errorf("keys of %d bytes are too short: prefix %q and the numbers of %d keys need a key size of %d", k.Size, k.Prefix, k.Space, need)
 	}
 	return nil
 }
