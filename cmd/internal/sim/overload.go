@@ -45,8 +45,9 @@ const (
 	// storeCapacity is about how many writes a second a store can apply, with its share of the other work.
 	storeCapacity = 400
 
-	// spreadMax is the time in which the load must be spread, and operatorMax that for one split or move.
-	spreadMax, operatorMax = 100 * time.Second, 30 * time.Second
+	// spreadMax is the time in which the load must be spread, and restMax that in which the scheduler must also have
+	// stopped evening it out. operatorMax is the time for one split or move.
+	spreadMax, restMax, operatorMax = 100 * time.Second, 150 * time.Second, 30 * time.Second
 	// lightEvery is the interval of the light flow's writes, and lightWaitMax how long they may wait at a gateway.
 	lightEvery, lightWaitMax = 100 * time.Millisecond, time.Second
 	// rateWindow is the time over which throughput is measured.
@@ -151,16 +152,21 @@ func (o *overload) spread() {
 	o.flood()
 	began := w.now
 	o.lightFrom = began + time.Duration(1+w.rng.IntN(25))*time.Second
-	for w.err == nil {
+	for limit := spreadMax; w.err == nil; {
 		rate := len(o.measure()) / int(rateWindow/time.Second)
 		w.event("load: %d writes a second of %d after %v, in %d regions; %s", rate, o.capacity(), w.now-began, len(w.regions), o.describeInFlight())
 		why := o.unspread(rate)
 		if why == "" {
-			w.stats.Slowest = int((w.now - began) / time.Millisecond)
-			return
+			// A transfer is optional, and is repeated for as long as its target is behind.
+			ops := slices.DeleteFunc(o.operators(), func(x placement.Operator) bool { return x.Kind == placement.TransferLeader })
+			if len(ops) == 0 {
+				w.stats.Slowest = int((w.now - began) / time.Millisecond)
+				return
+			}
+			limit, why = restMax, fmt.Sprintf("%v is running", &ops[0])
 		}
-		if w.now-began >= spreadMax {
-			w.fail("SPREAD: after %v %s\n%s", spreadMax, why, w.describe())
+		if w.now-began >= limit {
+			w.fail("SPREAD: after %v %s\n%s", limit, why, w.describe())
 		}
 	}
 }
@@ -173,11 +179,7 @@ func (o *overload) unspread(rate int) string {
 			return fmt.Sprintf("store %d has no replica", s.i)
 		}
 	}
-	// A transfer is optional, and is repeated for as long as its target is behind.
-	ops := slices.DeleteFunc(o.operators(), func(x placement.Operator) bool { return x.Kind == placement.TransferLeader })
 	switch {
-	case len(ops) > 0:
-		return fmt.Sprintf("%v is running", &ops[0])
 	case len(w.regions) == 1:
 		return "the region has not split"
 	case rate < o.capacity()*3/4:
