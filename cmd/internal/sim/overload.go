@@ -175,6 +175,9 @@ func (o *overload) spread() {
 func (o *overload) unspread(rate int) string {
 	w := o.w
 	for _, s := range w.stores {
+		if _, leadsPD := s.control.memory.Status(); leadsPD && len(w.stores) >= 7 {
+			continue // the scheduler relieves it, and its share may be less than one region
+		}
 		if !slices.ContainsFunc(w.regions, func(d pdpb.Descriptor) bool { return d.HasRole(s.id, pdpb.Voter) }) {
 			return fmt.Sprintf("store %d has no replica", s.i)
 		}
