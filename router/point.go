@@ -3,6 +3,7 @@ package router
 import (
 	"context"
 	"errors"
+	"fmt"
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -20,6 +21,10 @@ type point struct {
 // errRaced says that removal of old versions overtook a read whose revision had passed the check
 // against the logical floor (C2). The read is repeated at a fresh point.
 var errRaced = errors.New("router: removal of old versions overtook the read")
+
+// errBehind says that a serializable read took its revision from one replica, and then reached only replicas that are
+// behind it. An idle replica may never catch up, so the read takes a new revision.
+var errBehind = fmt.Errorf("router: the replica is behind: %w", future())
 
 // racesMax bounds how often one request starts over because of errRaced.
 const racesMax = 4
@@ -85,7 +90,7 @@ func (r *Router) confirmedPoint(ctx context.Context) (point, pdpb.Fence, error) 
 
 // at runs a read at a point: a confirmed one, or for a serializable read one that this node can
 // serve by itself. It starts over when the read loses a race against removal; fn must therefore
-// not have given anything away when it returns errRaced.
+// not have given anything away when it returns errRaced or errBehind.
 func (r *Router) at(ctx context.Context, serializable bool, spans []mvcc.Span, fn func(ctx context.Context, p point) error) error {
 	defer stage.Begin(ctx, stage.Read).End()
 	for i := 0; ; i++ {
@@ -145,19 +150,26 @@ func (r *Router) atLocal(ctx context.Context, spans []mvcc.Span, fn func(ctx con
 		if err == nil && !direct {
 			return fn(ctx, p)
 		}
-		if !late {
+		if !late && !errors.Is(err, errBehind) {
 			return err
 		}
 	}
-	p := point{rev: m.Rev, floor: m.Floor}
-	rev, any, err := r.visit(ctx, spans, view{})
-	if err != nil {
-		return err
+	for b := r.backoff(); ; {
+		p := point{rev: m.Rev, floor: m.Floor}
+		rev, any, err := r.visit(ctx, spans, view{})
+		if err != nil {
+			return err
+		}
+		if any {
+			p.rev = rev
+		}
+		if err = fn(ctx, p); !errors.Is(err, errBehind) {
+			return err
+		}
+		if werr := b.wait(ctx); werr != nil {
+			return werr
+		}
 	}
-	if any {
-		p.rev = rev
-	}
-	return fn(ctx, p)
 }
 
 func singleKey(spans []mvcc.Span) (single bool) {

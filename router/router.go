@@ -278,8 +278,6 @@ func readAgain(err error) bool {
 	case regionpb.NotLeader, regionpb.EpochMismatch, regionpb.RegionNotFound, regionpb.VoidByFence,
 		regionpb.NotComplete, regionpb.Unknown, regionpb.Stopped:
 		return true
-	case regionpb.FutureRevision: // the replica is behind the one from which a serializable read took its revision
-		return true
 	case 0:
 		for _, final := range [...]error{context.Canceled, context.DeadlineExceeded, errRaced, errInvalid, mvcc.ErrCorrupt, budget.ErrTooLarge, budget.ErrBusy} {
 			if errors.Is(err, final) {

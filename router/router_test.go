@@ -423,22 +423,47 @@ func TestSerializableAfterAnswer(t *testing.T) {
 	}
 }
 
+// laggingStores serves some reads from current replicas, and then only from ones that stay at an older revision.
+type laggingStores struct {
+	*routertest.Store
+	current atomic.Int32
+	rev     mvcc.Revision
+}
+
+func (s *laggingStores) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+	if s.current.Add(-1) < 0 {
+		if req.Rev > s.rev {
+			return nil, regionpb.ErrorOf(regionpb.FutureRevision)
+		}
+		old := *req
+		old.Rev, req = s.rev, &old
+	}
+	return s.Store.Read(ctx, d, req)
+}
+
 // TestSerializableAtLaggingReplica: a read takes its revision from one replica, and may then reach only one that is
 // behind. That does not make the client's revision a future one.
 func TestSerializableAtLaggingReplica(t *testing.T) {
-	s := routertest.New("m")
-	rev := put(t, router.New(s, s, fastOptions()), "z", "1")
-	r := router.New(&behindOracle{Store: s}, s, fastOptions()) // without a mark, it asks the replicas
+	s := &laggingStores{Store: routertest.New("m")}
+	writer := router.New(s.Store, s.Store, fastOptions())
+	for i := range 20 { // more than the first chunk of a stream
+		put(t, writer, fmt.Sprint("a", i), "1")
+	}
+	want := put(t, writer, "z", "1")
+	s.rev = mvcc.Revision(want)
+	put(t, writer, "z", "2")
+	r := router.New(&behindOracle{Store: s.Store}, s, fastOptions()) // without a mark, it asks the replicas
 	all := &pb.RangeRequest{Key: []byte{0}, RangeEnd: []byte{0}, Serializable: true}
+	stream := func() (last *pb.RangeResponse, err error) {
+		err = r.RangeStream(t.Context(), all, func(resp *pb.RangeResponse) error { last = resp; return nil })
+		return last, err
+	}
 	for name, read := range map[string]func() (*pb.RangeResponse, error){
 		"range": func() (*pb.RangeResponse, error) { return r.Range(t.Context(), all) },
 		"count": func() (*pb.RangeResponse, error) {
-			return r.Range(t.Context(), &pb.RangeRequest{Key: []byte("z"), CountOnly: true, Serializable: true})
+			return r.Range(t.Context(), &pb.RangeRequest{Key: all.Key, RangeEnd: all.RangeEnd, CountOnly: true, Serializable: true})
 		},
-		"stream": func() (last *pb.RangeResponse, err error) {
-			err = r.RangeStream(t.Context(), all, func(resp *pb.RangeResponse) error { last = resp; return nil })
-			return last, err
-		},
+		"stream": stream,
 		"transaction": func() (*pb.RangeResponse, error) {
 			resp, err := r.Txn(t.Context(), &pb.TxnRequest{Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: all}}}})
 			if err != nil {
@@ -447,22 +472,14 @@ func TestSerializableAtLaggingReplica(t *testing.T) {
 			return resp.Responses[0].GetResponseRange(), nil
 		},
 	} {
-		// Each of the request's reads is refused in turn.
-		for refused := int32(1); ; refused++ {
-			var reads atomic.Int32
-			s.Fail = func(op string) error {
-				if op == "read" && reads.Add(1) == refused {
-					return regionpb.ErrorOf(regionpb.FutureRevision)
-				}
-				return nil
-			}
-			if resp, err := read(); err != nil || resp.Count != 1 || resp.Header.Revision != rev {
-				t.Errorf("%s, read %d refused: %v, %v; want one key at revision %d", name, refused, resp, err, rev)
-			}
-			if reads.Load() < refused {
-				break
-			}
+		s.current.Store(2) // one read of each region finds the revision
+		if resp, err := read(); err != nil || resp.Count != 21 || resp.Header.Revision != want {
+			t.Errorf("%s: %v, %v; want 21 keys at revision %d", name, resp, err, want)
 		}
+	}
+	s.current.Store(3)
+	if sent, err := stream(); sent == nil || !errors.Is(err, regionpb.ErrorOf(regionpb.NotComplete)) {
+		t.Errorf("a stream that has sent %v ends with %v, want an error that clients retry", sent, err)
 	}
 }
 

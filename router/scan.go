@@ -153,11 +153,14 @@ func (s *scan) total(ctx context.Context) (int64, error) {
 	return s.count + n, err
 }
 
-// raced translates a region's "compacted": the logical floor has been checked before, so it can
-// only mean that removal was faster.
+// raced translates a region's refusal of a revision that has been checked before: "compacted" can only mean that
+// removal was faster, and "future revision" that the replica is behind.
 func raced(err error) error {
-	if codeOf(err) == regionpb.Compacted {
+	switch codeOf(err) {
+	case regionpb.Compacted:
 		return errRaced
+	case regionpb.FutureRevision:
+		return errBehind
 	}
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/mvcc"
+	"braid/region/regionpb"
 	"braid/router/budget"
 )
 
@@ -52,6 +53,9 @@ func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, send fun
 		err = st.run(ctx, span)
 		if started && errors.Is(err, errRaced) {
 			return compacted() // what was sent cannot be taken back
+		}
+		if started && errors.Is(err, errBehind) {
+			return regionpb.ErrorOf(regionpb.NotComplete) // the client starts over
 		}
 		return err
 	})
