@@ -500,7 +500,7 @@ func (c *Core) Ended(a Action, now time.Duration) {
 		}
 		if l.failed > 0 {
 			// Two ends can each take the room that the other needs in a region. With equal pauses they would meet again.
-			pause -= time.Duration(spread(l.id+int64(l.grant)) % uint64(pause/4+1))
+			pause -= time.Duration(spread(l.id+int64(l.grant)+int64(now)) % uint64(pause/4+1))
 		}
 		l.failed = min(l.failed+1, failedMax)
 		l.due = now + pause
