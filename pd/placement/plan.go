@@ -289,7 +289,8 @@ func (p *planner) changeVoters(g *pdpb.Descriptor, o *goal) bool {
 }
 
 // successorLagMax is how many entries a new leader may be behind the most current voter. It serves nothing until it has
-// applied them, and a move's target that has just installed its snapshot can be seconds behind.
+// applied them, and a move's target that has just installed its snapshot can be seconds behind. That costs more
+// than a second transfer, so even a draining store is preferred to one that lags.
 const successorLagMax = 4
 
 // leaveJoint first moves leadership off a demoting replica, so that no election is needed.

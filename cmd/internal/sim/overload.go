@@ -45,8 +45,10 @@ const (
 	// storeCapacity is about how many writes a second a store can apply, with its share of the other work.
 	storeCapacity = 400
 
-	// spreadMax is the time in which the load must be spread, and restMax that in which the scheduler must also have
-	// stopped evening it out. operatorMax is the time for one split or move.
+	// From manyStores on, the scheduler relieves pd's leader.
+	manyStores = 7
+	// spreadMax is the time in which the load must be spread. With manyStores, the scheduler may go on evening it out
+	// until restMax. operatorMax is the time for one split or move.
 	spreadMax, restMax, operatorMax = 100 * time.Second, 150 * time.Second, 30 * time.Second
 	// lightEvery is the interval of the light flow's writes, and lightWaitMax how long they may wait at a gateway.
 	lightEvery, lightWaitMax = 100 * time.Millisecond, time.Second
@@ -163,7 +165,9 @@ func (o *overload) spread() {
 				w.stats.Slowest = int((w.now - began) / time.Millisecond)
 				return
 			}
-			limit, why = restMax, fmt.Sprintf("%v is running", &ops[0])
+			if why = fmt.Sprintf("%v is running", &ops[0]); len(w.stores) >= manyStores {
+				limit = restMax
+			}
 		}
 		if w.now-began >= limit {
 			w.fail("SPREAD: after %v %s\n%s", limit, why, w.describe())
@@ -175,7 +179,7 @@ func (o *overload) spread() {
 func (o *overload) unspread(rate int) string {
 	w := o.w
 	for _, s := range w.stores {
-		if _, leadsPD := s.control.memory.Status(); leadsPD && len(w.stores) >= 7 {
+		if _, leadsPD := s.control.memory.Status(); leadsPD && len(w.stores) >= manyStores {
 			continue // the scheduler relieves it, and its share may be less than one region
 		}
 		if !slices.ContainsFunc(w.regions, func(d pdpb.Descriptor) bool { return d.HasRole(s.id, pdpb.Voter) }) {
