@@ -7,7 +7,8 @@ import (
 	"braid/raftstore/route"
 )
 
-// probeLinks stands in for the transport's probes. The routes are the product's choice.
+// probeLinks stands in for the transport's probes, of which some are lost while there are faults. The routes are the
+// product's choice.
 func (s *store) probeLinks() {
 	w := s.w
 	if s.control.routes == nil {
@@ -21,7 +22,7 @@ func (s *store) probeLinks() {
 	}
 	s.control.routes.SetPeers(peers)
 	for _, o := range w.stores {
-		if o != s && o.up && o.control.routes != nil && s.admits(o) && w.linked(s.i, o.i) && w.chance(2) {
+		if o != s && o.up && o.control.routes != nil && s.admits(o) && w.linked(s.i, o.i) && (w.quiet || w.chance(2)) {
 			s.control.routes.Probed(o.id, route.Outgoing, o.control.routes.Missing())
 			o.control.routes.Probed(s.id, route.Incoming, s.control.routes.Missing())
 		}
