@@ -56,17 +56,14 @@ func (q *Queue) leaveLane(r *Request) {
 	r.lane = nil
 }
 
-// relocate moves a waiter that is not parked to the lane of its present region. A new region starts with its
-// parent's limit, or it would collect probes until it has a leader, and then be too slow to serve them in time.
+// relocate moves a waiter that is not parked to the lane of its present region.
 func (q *Queue) relocate(r *Request) {
 	if r.Locator == nil {
 		return
 	}
 	if r.Region = r.Locator.Locate(); r.Region != r.lane.region {
-		limit := r.lane.limit
 		q.leaveLane(r)
 		q.enterLane(r)
-		r.lane.limit = cmp.Or(r.lane.limit, limit)
 	}
 }
 

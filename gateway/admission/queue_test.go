@@ -367,30 +367,6 @@ func TestWaiterFollowsASplit(t *testing.T) {
 	}
 }
 
-// A new region may have no leader for seconds, and is then no faster than its parent.
-func TestSplitRegionStartsWithItsParentsLimit(t *testing.T) {
-	q, region := NewQueue(testLimits, func(*Request) {}), movedTo(1)
-	writes := make([]Request, 500)
-	for i := range writes {
-		writes[i] = Request{Units: 1, Region: 1, Locator: &region, StartBy: patience}
-		q.Arrive(0, nil, &writes[i])
-	}
-	q.Finish(500*ms, &writes[0], true)
-	region = 2
-	const limit, periods = regionBaseUnits + 2, 4
-	for now := 500 * ms; now <= 500*ms+periods*stallAfter; now += 25 * ms {
-		for i := range writes {
-			if w := &writes[i]; w.state == Running && w.Region == 1 {
-				q.Finish(now, w, false)
-			}
-		}
-		q.Tick(now)
-	}
-	if got := q.lanes[2].running; got <= limit || got > limit+periods {
-		t.Errorf("the new region has %d writes in flight, want %d and up to %d probes", got, limit, periods)
-	}
-}
-
 func TestQuickErrorDoesNotCloseTheWindow(t *testing.T) {
 	w := window{roundTripMax: 250 * ms}
 	for range 100 {
