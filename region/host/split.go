@@ -10,10 +10,11 @@ import (
 )
 
 // A child's first leader is on the store of its parent's leader. The other stores may not have applied the split
-// yet, so the campaign is repeated with exponential backoff.
+// yet, so the campaign is repeated with exponential backoff. That stays far below an election timeout, or a store that
+// applied the split late, because it is overloaded, would become the leader.
 const (
-	campaignBackoff = 10 * time.Millisecond
-	campaignTimeout = 5 * time.Second
+	campaignBackoff, campaignBackoffMax = 10 * time.Millisecond, 160 * time.Millisecond
+	campaignTimeout                     = 5 * time.Second
 )
 
 // child is a replica that a split, merge or recovery created and whose group does not run yet.
@@ -124,7 +125,7 @@ func (h *Host) StartChildren(now time.Duration) (retry time.Duration, err error)
 				h.cfg.Logger.Warn("failed to campaign", regionField(r.id), zap.Error(err))
 			}
 		}
-		e.next, e.backoff = now+e.backoff, 2*e.backoff
+		e.next, e.backoff = now+e.backoff, min(2*e.backoff, campaignBackoffMax)
 	}
 	if wait > 0 {
 		return min(wait, e.next-now), nil

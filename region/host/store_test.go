@@ -33,6 +33,7 @@ type testStore struct {
 	disk       *raftstore.MemDisk
 	groups     map[raftid.GroupID]*raftstore.Group
 	subscribed map[pdpb.RegionID]bool
+	campaigns  int
 }
 
 func newTestStore(t *testing.T, cfg Config) *testStore {
@@ -188,7 +189,7 @@ func (s *testStore) Remove(id raftid.GroupID) error {
 }
 
 func (s *testStore) Waker(raftid.GroupID) func()              { return func() {} }
-func (s *testStore) Campaign(raftid.GroupID) error            { return nil }
+func (s *testStore) Campaign(raftid.GroupID) error            { s.campaigns++; return nil }
 func (s *testStore) Log(id raftid.GroupID) raftstore.LogStore { return s.disk.Log(id) }
 func (s *testStore) LoggedGroups() []raftid.GroupID           { return s.disk.Groups() }
 
