@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -18,6 +19,7 @@ import (
 	"braid/pd/pdpb"
 	"braid/region/regionpb"
 	"braid/router"
+	"braid/router/budget"
 	"braid/router/routertest"
 )
 
@@ -479,7 +481,44 @@ func TestSerializableAtLaggingReplica(t *testing.T) {
 	}
 	s.current.Store(3)
 	if sent, err := stream(); sent == nil || !errors.Is(err, regionpb.ErrorOf(regionpb.NotComplete)) {
-		t.Errorf("a stream that has sent %v ends with %v, want an error that clients retry", sent, err)
+		t.Errorf("a stream that has sent %v ends with %v, want NotComplete", sent, err)
+	}
+}
+
+// refusingStores refuses the next read of the region at "m" that names a revision.
+type refusingStores struct {
+	*routertest.Store
+	refuse atomic.Bool
+}
+
+func (s *refusingStores) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+	if string(d.Span.Start) == "m" && req.Rev > 0 && s.refuse.Swap(false) {
+		return nil, regionpb.ErrorOf(regionpb.FutureRevision)
+	}
+	return s.Store.Read(ctx, d, req)
+}
+
+func TestRepeatedReadIsChargedOnce(t *testing.T) {
+	s, opts := &refusingStores{Store: routertest.New("m")}, fastOptions()
+	opts.PageBytes = 64 << 10
+	writer, r := router.New(s.Store, s.Store, opts), router.New(&behindOracle{Store: s.Store}, s, opts)
+	for i := range 64 {
+		put(t, writer, fmt.Sprint("a", i), strings.Repeat("x", 10<<10))
+	}
+	list := func(from, to string) *pb.RequestOp {
+		req := &pb.RangeRequest{Key: []byte(from), RangeEnd: []byte(to), Serializable: true}
+		return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: req}}
+	}
+	charged := func(refuse bool) int64 {
+		s.refuse.Store(refuse)
+		ctx := budget.NewContext(t.Context(), budget.NewPool(budget.Limits{Shared: 8 << 20, Max: 8 << 20}))
+		if _, err := r.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{list("a", "b"), list("y", "z")}}); err != nil || s.refuse.Load() {
+			t.Fatalf("error %v, refusal still pending: %v", err, s.refuse.Load())
+		}
+		return ctx.Account.Bytes()
+	}
+	if want, got := charged(false), charged(true); got != want || want == 0 {
+		t.Errorf("the read is charged %d bytes, and %d if it starts over", want, got)
 	}
 }
 

@@ -55,7 +55,7 @@ func (r *Router) RangeStream(ctx context.Context, req *pb.RangeRequest, send fun
 			return compacted() // what was sent cannot be taken back
 		}
 		if started && errors.Is(err, errBehind) {
-			return regionpb.ErrorOf(regionpb.NotComplete) // the client starts over
+			return regionpb.ErrorOf(regionpb.NotComplete) // a new revision would not match what was sent
 		}
 		return err
 	})

@@ -120,7 +120,16 @@ func (a *Account) Shrink(n int64) {
 
 // Build returns the result of read, which fills the empty account and has no other effect. An account with a flow holds
 // no memory while it waits for slow clients: it drops the result, waits for a quarter more, and calls read again.
+// An error leaves the account empty, so that the caller can start over.
 func Build[T any](ctx context.Context, a *Account, read func() (*T, error)) (*T, error) {
+	result, err := build(ctx, a, read)
+	if err != nil {
+		a.Reset()
+	}
+	return result, err
+}
+
+func build[T any](ctx context.Context, a *Account, read func() (*T, error)) (*T, error) {
 	if a == nil || a.flow == 0 {
 		return read()
 	}
