@@ -3,6 +3,7 @@ package sim
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -18,6 +19,8 @@ const (
 	patience       = requestTimeout * 3 / 4
 	gateTick       = 25 * time.Millisecond
 	retryMax       = 100 * time.Millisecond
+	// A leader's refusal that took longer than slowRefusal restarts the request timeout, up to restartsMax times.
+	slowRefusal, restartsMax = requestTimeout / 8, 2
 )
 
 // The simulator's keys have no slashes, so a write names its flow. The light flow has the last block.
@@ -38,6 +41,8 @@ type write struct {
 	at        *gateway
 	light     bool
 	admitted  time.Duration
+	deadline  time.Duration
+	restarts  int
 	pause     time.Duration // before its last attempt
 	sent      bool          // an attempt is under way
 	abandoned chan struct{}
@@ -121,14 +126,18 @@ func (o *overload) release(g *gateway) {
 		x.admitted, x.abandoned, x.value = w.now, make(chan struct{}), fmt.Appendf(nil, "v%d", x.id)
 		x.sentRev, x.permit = w.check.maxAcked, g.s.oracle.permitted()
 		x.txn = &pb.TxnRequest{Success: []*pb.RequestOp{putOp(key(x.key), x.value)}}
-		o.inFlight = append(o.inFlight, x)
+		o.startTimeout(x)
 		o.forward(x)
 	}
 }
 
+func (o *overload) startTimeout(x *write) {
+	x.deadline, o.inFlight = o.w.now+requestTimeout, append(o.inFlight, x)
+}
+
 // forward sends a write to the leader of its region. Like the other simulated clients, it knows where that is.
 func (o *overload) forward(x *write) {
-	w, from := o.w, x.at.s
+	w, from, sent := o.w, x.at.s, o.w.now
 	d := w.regionAt(key(x.key))
 	id, leader := d.ID, w.check.replicaFor(d.ID)
 	again := func() {
@@ -148,6 +157,11 @@ func (o *overload) forward(x *write) {
 		switch {
 		case x.outcome != pending:
 		case errors.As(err, &re) && re.NotExecuted():
+			if w.now-sent > slowRefusal && x.restarts < restartsMax {
+				x.restarts++
+				o.inFlight = slices.DeleteFunc(o.inFlight, func(y *write) bool { return y == x })
+				o.startTimeout(x)
+			}
 			again()
 		case err != nil:
 			w.check.answer(id, &x.op, nil, err)
@@ -184,7 +198,7 @@ func (o *overload) tickGateways() {
 		g.queue.Tick(w.now)
 		o.release(g)
 	}
-	for len(o.inFlight) > 0 && (o.inFlight[0].outcome != pending || w.now-o.inFlight[0].admitted >= requestTimeout) {
+	for len(o.inFlight) > 0 && (o.inFlight[0].outcome != pending || w.now >= o.inFlight[0].deadline) {
 		x := o.inFlight[0]
 		if o.inFlight = o.inFlight[1:]; x.outcome != pending {
 			continue

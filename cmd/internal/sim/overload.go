@@ -76,7 +76,7 @@ type overload struct {
 	offered   int           // writes a second
 	lightFrom time.Duration // when the light flow starts
 	writes    []*write
-	inFlight  []*write // in order of admission; some have ended
+	inFlight  []*write // by deadline; some have ended
 	open      int
 	served    []*write // of the heavy flow, since measure began
 
