@@ -381,9 +381,7 @@ func (g *Group) Process(in *Input, out *Output) {
 	if in.Transfer != 0 {
 		g.Transfer(in.Transfer)
 	}
-	if in.Offer != 0 && g.keepsUp(in.Offer) {
-		g.Transfer(in.Offer)
-	}
+	g.serveOffer(in.Offer)
 	g.tick(in.Ticks)
 	g.drain()
 	g.runMachine(in.Work || in.Detached || g.polls.changed)

@@ -118,6 +118,7 @@ func (g *Group) Transfer(to raftid.ReplicaID) {
 		return
 	}
 	g.wake()
+	g.polls.offer = offer{} // it would abort this transfer
 	g.rn.TransferLeader(uint64(to))
 }
 

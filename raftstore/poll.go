@@ -53,9 +53,8 @@ type polling struct {
 	clock    int  // ticks while polling
 	deadline int  // of the newest poll
 	changed  bool // the machine is to look at its polls
-	// applied is the leader's index when the newest poll began, and recent that of the one before.
-	applied, recent uint64
-	peers           []polledPeer
+	offer    offer
+	peers    []polledPeer
 }
 
 type polledPeer struct {
@@ -85,7 +84,6 @@ func (g *Group) PollPeers() Poll {
 	g.polls.deadline = g.polls.clock + g.cfg.ElectionTicks
 	g.sendPolls(0)
 	_, applied := g.replicaState()
-	g.polls.applied, g.polls.recent = applied, g.polls.applied
 	return Poll{round: g.polls.round, deadline: g.polls.deadline, committed: g.committed, applied: applied}
 }
 
@@ -95,7 +93,7 @@ func (g *Group) sendPolls(ticks int) {
 		if g.polls.peer(to) == nil {
 			g.polls.peers = append(g.polls.peers, polledPeer{replica: to})
 		}
-		if p := g.polls.peer(to); p.round < g.polls.round || p.state == StateUnflushed {
+		if p := g.polls.peer(to); p.round < g.polls.round || p.state == StateUnflushed || to == g.polls.offered() {
 			p.silence += ticks
 			g.out.Controls = append(g.out.Controls, Control{Kind: ControlPoll, From: g.cfg.Replica, To: to, Term: g.term, Index: g.polls.round})
 		}

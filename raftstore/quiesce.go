@@ -109,26 +109,6 @@ func (g *Group) slowestFollower() uint64 {
 	return lowest
 }
 
-// offerLagMax is how many entries a replica may lack that is offered the leadership: about as many as are on
-// their way under load.
-const offerLagMax = 64
-
-// keepsUp says whether a replica has nearly all of the log that is led here. One that was behind in applying at the
-// last poll would serve nothing until it has caught up. It is polled again, for the next offer.
-func (g *Group) keepsUp(r raftid.ReplicaID) (ok bool) {
-	if g.state != raft.StateLeader {
-		return false
-	}
-	if p := g.polls.peer(r); p != nil && p.applied < g.polls.recent {
-		g.PollPeers()
-		return false
-	}
-	g.rn.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-		ok = ok || id == uint64(r) && pr.State == tracker.StateReplicate && pr.Match+offerLagMax >= g.last
-	})
-	return ok
-}
-
 // wake ends sleep; a leader then normally stays awake for QuiesceTicks. Messages to a leader that
 // is awake do not put sleep off by themselves: answers to heartbeats come all the time.
 func (g *Group) wake() {

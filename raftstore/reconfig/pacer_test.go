@@ -76,16 +76,24 @@ func TestLeadershipIsNotOfferedToAReplicaThatIsBehindInApplying(t *testing.T) {
 		c.run(2)
 		return c.leader()
 	}
-	c.node(2).paused = true
-	for range 2 {
+	fallBehind := func() {
+		c.node(2).paused = true
 		c.write()
-		c.report()
+		if got := offer(); got != 1 {
+			t.Fatalf("store %d leads", got)
+		}
 	}
-	if got := offer(); got != 1 {
-		t.Fatalf("store %d leads", got)
+	catchUp := func() raftid.StoreID {
+		c.node(2).paused, c.node(2).in.Work = false, true
+		c.run(2)
+		return c.leader()
 	}
-	c.node(2).paused, c.node(2).in.Work = false, true
-	if offer(); offer() != 2 {
-		t.Error("the replica has caught up, and does not lead")
+	c.report() // it keeps up at the last poll
+	fallBehind()
+	if c.run(4); catchUp() != 1 {
+		t.Fatal("the replica leads, although it caught up late")
+	}
+	if fallBehind(); catchUp() != 2 {
+		t.Error("the replica has caught up in time, and does not lead")
 	}
 }
