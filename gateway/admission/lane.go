@@ -44,6 +44,11 @@ func (q *Queue) enterLane(r *Request) {
 	if r.lane = q.lanes[r.Region]; r.lane == nil {
 		r.lane = reuse(&q.spareLanes)
 		*r.lane, q.lanes[r.Region] = lane{region: r.Region}, r.lane
+		// Under overload, a region must first show its rate. One that was just split off would otherwise take the
+		// window and all probes before it has a leader, and then serve them too slowly.
+		if q.parked > 0 {
+			r.lane.limit = regionBaseUnits
+		}
 	}
 	r.lane.requests++
 }
@@ -115,6 +120,7 @@ func (q *Queue) park(r *Request) {
 		q.deferred[l.region] += r.Units
 	}
 	r.parked, r.deferred = true, true
+	q.parked++
 	l.parked.ReplaceOrInsert(r)
 }
 
@@ -126,9 +132,10 @@ func (q *Queue) TakeDeferred() map[uint64]int64 {
 	return taken
 }
 
-func (l *lane) unpark(r *Request) {
+func (q *Queue) unpark(r *Request) {
 	r.parked = false
-	l.parked.Delete(r)
+	q.parked--
+	r.lane.parked.Delete(r)
 }
 
 func (q *Queue) sortedLanes() []*lane {
@@ -166,7 +173,7 @@ func (q *Queue) served(now time.Duration, r *Request) {
 func (q *Queue) release(now time.Duration, l *lane, n int) {
 	for ; n > 0 && l.parked != nil && l.parked.Len() > 0; n-- {
 		r, _ := l.parked.Min()
-		l.unpark(r)
+		q.unpark(r)
 		r.since = now
 		q.line(r)
 	}

@@ -114,7 +114,7 @@ type Queue struct {
 	flows                  map[uint64]*flow
 	spareFlows             []*flow
 	requests, bytes, units int64 // sums over the flows
-	waiting                int
+	waiting, parked        int
 	running, lightRunning  int64 // units; those of stalled regions do not count
 	seq                    uint64
 
@@ -344,7 +344,7 @@ func (q *Queue) line(r *Request) {
 func (q *Queue) dequeue(r *Request) {
 	q.waiting--
 	if q.expiries.Delete(r); r.parked {
-		r.lane.unpark(r)
+		q.unpark(r)
 	} else if !r.late {
 		q.change(r.flow, func() { r.flow.waiters.Delete(r) })
 	}

@@ -367,6 +367,20 @@ func TestWaiterFollowsASplit(t *testing.T) {
 	}
 }
 
+// A region that was just split off may have no leader for seconds, and is then no faster than its parent.
+func TestNewRegionGetsLittleWhileAnotherIsOverloaded(t *testing.T) {
+	fast, slow, child := &load{clients: 200, regions: []uint64{1}}, &load{clients: 500, regions: []uint64{2}}, uint64(3)
+	c := newCluster(5000, 2*ms, testLimits, fast, slow)
+	c.slow, c.dead = map[uint64]float64{2: 50}, map[uint64]bool{child: true}
+	c.run(20 * time.Second)
+	slow.regions = append(slow.regions, child)
+	const periods = 4
+	c.run(periods * stallAfter)
+	if got := c.queues[0].lanes[child].running; got < regionBaseUnits || got > regionBaseUnits+periods {
+		t.Errorf("the new region has %d writes in flight, want %d and up to %d probes", got, regionBaseUnits, periods)
+	}
+}
+
 func TestQuickErrorDoesNotCloseTheWindow(t *testing.T) {
 	w := window{roundTripMax: 250 * ms}
 	for range 100 {
@@ -486,7 +500,7 @@ func TestRandomOperations(t *testing.T) {
 				t.Fatalf("seed %d, step %d: %d requests with %d bytes, %d units running and %d waiting; the queue has %+v", seed, step, len(live), bytes, running, waiting, q)
 			}
 		}
-		if len(q.flows)+len(q.lanes)+q.turns.Len()+q.expiries.Len() > 0 || q.units != 0 || q.lightRunning != 0 {
+		if len(q.flows)+len(q.lanes)+q.turns.Len()+q.expiries.Len() > 0 || q.units != 0 || q.lightRunning != 0 || q.parked != 0 {
 			t.Fatalf("seed %d: the empty queue has %+v", seed, q)
 		}
 	}
