@@ -14,8 +14,8 @@ const (
 	// A paced leader may be ahead of its quorum by aheadMin entries, plus what that applies in aheadTicks.
 	aheadMin, aheadTicks = 2, 6
 	// Pacing ends calmTicks after the quorum was last behind, or stuckTicks after it last made progress: waiting
-	// does not help followers that are down or blocked.
-	calmTicks, stuckTicks = 50, 10
+	// does not help followers that are down or blocked. An overloaded one can take two seconds for a batch of entries.
+	calmTicks, stuckTicks = 50, 30
 	// holdTicksMax is long enough for the gateways to send less, and too short for a write to time out.
 	holdTicksMax = 30
 	// lagTicksMax bounds how long a split may leave the new region without a quorum.

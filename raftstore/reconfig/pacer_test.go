@@ -44,7 +44,8 @@ func TestPacer(t *testing.T) {
 		{"a minority is slow", [2]int{1, 5}, 2000, 20},
 		{"the quorum is slow", [2]int{4, 5}, 400, 100},
 		{"one is slow and one blocked", [2]int{4, 0}, 400, 100},
-		{"the quorum is blocked", [2]int{0, 0}, 1800, 2000},
+		{"the quorum applies every two seconds", [2]int{20, 20}, 100, 150},
+		{"the quorum is blocked", [2]int{0, 0}, 1650, 2000},
 	} {
 		proposed, backlog := pace(newCluster(t, 3, options{eager: true}), &Pacer{}, 0, 200, tc.every)
 		if proposed < tc.proposedMin || backlog > tc.backlogMax {
