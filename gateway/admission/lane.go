@@ -18,6 +18,8 @@ const (
 	// A region's writes in flight are bounded to regionBaseUnits plus what it completes in regionDelayMax. The base is
 	// small, because a store serves it for each of its regions and from each gateway.
 	regionBaseUnits, regionDelayMax = 8, time.Second
+	// knownMax regions are remembered to have served a write.
+	knownMax = 4096
 )
 
 // lane is the writes for one region. It exists while there are any.
@@ -44,9 +46,9 @@ func (q *Queue) enterLane(r *Request) {
 	if r.lane = q.lanes[r.Region]; r.lane == nil {
 		r.lane = reuse(&q.spareLanes)
 		*r.lane, q.lanes[r.Region] = lane{region: r.Region}, r.lane
-		// Under overload, a region must first show its rate. One that was just split off would otherwise take the
-		// window and all probes before it has a leader, and then serve them too slowly.
-		if q.parked > 0 {
+		// Under overload, a new region must first show its rate. One that was just split off would otherwise take
+		// the window and all probes before it has a leader, and then serve them too slowly.
+		if q.parked > 0 && !q.known.Contains(r.Region) {
 			r.lane.limit = regionBaseUnits
 		}
 	}
@@ -55,6 +57,9 @@ func (q *Queue) enterLane(r *Request) {
 
 func (q *Queue) leaveLane(r *Request) {
 	if r.lane.requests--; r.lane.requests == 0 {
+		if r.lane.done > 0 {
+			q.known.Add(r.lane.region, struct{}{})
+		}
 		delete(q.lanes, r.lane.region)
 		keep(&q.spareLanes, r.lane)
 	}

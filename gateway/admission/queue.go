@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/google/btree"
+	"github.com/hashicorp/golang-lru/v2/simplelru"
 )
 
 // Limits size a Queue.
@@ -127,14 +128,16 @@ type Queue struct {
 
 	lanes      map[uint64]*lane
 	spareLanes []*lane
-	deferred   map[uint64]int64 // see TakeDeferred
+	deferred   map[uint64]int64                 // see TakeDeferred
+	known      *simplelru.LRU[uint64, struct{}] // regions that have served a write
 }
 
 // NewQueue returns an empty queue. decided must not call it.
 func NewQueue(l Limits, decided func(*Request)) *Queue {
+	known, _ := simplelru.NewLRU[uint64, struct{}](knownMax, nil) // fails only for a size below one
 	return &Queue{
 		limits: l, decided: decided, window: window{roundTripMax: l.RoundTripMax}, flows: map[uint64]*flow{}, lanes: map[uint64]*lane{},
-		deferred: map[uint64]int64{},
+		deferred: map[uint64]int64{}, known: known,
 		turns: btree.NewG(treeDegree, func(a, b *flow) bool {
 			return cmp.Or(cmp.Compare(a.running*b.weight, b.running*a.weight), cmp.Compare(a.turn, b.turn)) < 0
 		}),

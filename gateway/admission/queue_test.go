@@ -381,6 +381,22 @@ func TestNewRegionGetsLittleWhileAnotherIsOverloaded(t *testing.T) {
 	}
 }
 
+func TestIdleRegionIsNotLimitedBesideADeadOne(t *testing.T) {
+	c := newCluster(5000, 2*ms, testLimits, &load{clients: 1000, regions: []uint64{1}})
+	q, first := c.queues[0], &Request{Units: 1, Region: 2}
+	q.Arrive(0, nil, first)
+	q.Finish(0, first, true)
+	c.dead = map[uint64]bool{1: true}
+	if c.run(2 * time.Second); q.parked == 0 {
+		t.Fatal("no write is parked")
+	}
+	for i := range 3 * regionBaseUnits {
+		if q.Arrive(c.now, nil, &Request{Units: 1, Region: 2, StartBy: c.now + patience}) != Running {
+			t.Fatalf("write %d waits", i)
+		}
+	}
+}
+
 func TestQuickErrorDoesNotCloseTheWindow(t *testing.T) {
 	w := window{roundTripMax: 250 * ms}
 	for range 100 {
