@@ -157,7 +157,7 @@ func (o *overload) forward(x *write) {
 		switch {
 		case x.outcome != pending:
 		case errors.As(err, &re) && re.NotExecuted():
-			if w.now-sent > slowRefusal && x.restarts < restartsMax {
+			if w.now-sent > slowRefusal && w.now < x.deadline && x.restarts < restartsMax && re.Code != regionpb.TooManyRequests {
 				x.restarts++
 				o.inFlight = slices.DeleteFunc(o.inFlight, func(y *write) bool { return y == x })
 				o.startTimeout(x)
