@@ -65,6 +65,9 @@ type Limits struct {
 	// SplitWaitTicks is how long a split waits for lock holders that make no progress, while everybody else
 	// waits for it; then it is given up.
 	SplitWaitTicks int
+	// HoldTicks is how long a write waits for a quorum that is behind (Z4): long enough for the gateways to send
+	// less, and too short for the write to time out.
+	HoldTicks int
 	// PrepareBytesMax bounds one attempt's part here: a larger one is refused for good (TooLarge). It
 	// is one entry, and it is in the position, which is written with every batch, until it is decided.
 	// PreparedBytesMax bounds what is prepared at a time; more is refused, unless it is alone.
@@ -87,7 +90,7 @@ var (
 		EntryCommandsMax: 512, EntryBytesMax: 512 << 10, CommandBytesMax: 192 << 20,
 		PipelineCommandsMin: 128, PipelinePreparesMax: 8, TurnKeysMax: 16 << 10, TurnBytesMax: 1 << 20, ProposalsMax: 8, SealsMax: 64, SealDelayTicks: 3,
 		ApplyBytesMax: 4 << 20, WindowBytesMax: 32 << 20, ItemsMax: 64 << 10,
-		LocksMax: 4096, LockTicksMax: 30, LockWaitTicksMax: 50, AbortTicks: 20, StandBackTicks: 3, SplitWaitTicks: 5, PrepareBytesMax: 64 << 20, PreparedBytesMax: 64 << 20,
+		LocksMax: 4096, LockTicksMax: 30, LockWaitTicksMax: 50, AbortTicks: 20, StandBackTicks: 3, SplitWaitTicks: 5, HoldTicks: 30, PrepareBytesMax: 64 << 20, PreparedBytesMax: 64 << 20,
 		ReadBytesMax: 4 << 20, ReadKeysMax: 100_000, BulkKeys: 2048, BulkBytes: 4 << 20,
 	}
 	TinyLimits = Limits{
@@ -115,6 +118,7 @@ func (l Limits) withDefaults() Limits {
 		{&l.LocksMax, &d.LocksMax}, {&l.LockTicksMax, &d.LockTicksMax}, {&l.LockWaitTicksMax, &d.LockWaitTicksMax},
 		{&l.AbortTicks, &d.AbortTicks}, {&l.StandBackTicks, &d.StandBackTicks}, {&l.SplitWaitTicks, &d.SplitWaitTicks}, {&l.PrepareBytesMax, &d.PrepareBytesMax}, {&l.PreparedBytesMax, &d.PreparedBytesMax},
 		{&l.ReadBytesMax, &d.ReadBytesMax}, {&l.ReadKeysMax, &d.ReadKeysMax}, {&l.BulkKeys, &d.BulkKeys}, {&l.BulkBytes, &d.BulkBytes},
+		{&l.HoldTicks, &d.HoldTicks},
 	} {
 		if *f.v == 0 {
 			*f.v = *f.def

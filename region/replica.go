@@ -151,6 +151,7 @@ func NewReplica(cfg Config) (*Replica, error) {
 		return nil, fmt.Errorf("region %d: exactly one of Order and Orderer is needed", cfg.Position.Descriptor.ID)
 	}
 	r := &Replica{cfg: cfg, lim: cfg.Limits.withDefaults(), id: cfg.Position.Descriptor.ID, ov: newOverlay(), floor: -1}
+	r.pacer.HoldTicks = r.lim.HoldTicks
 	r.counts = cfg.Tallies.newIndex()
 	r.in = NewIntake(&cfg.Position, &r.lim, cfg.SharedFsync, &r.cfg.Mutants)
 	r.peers = reconfig.NewDriver(cfg.Wake, cfg.Mutants.Reconfig)

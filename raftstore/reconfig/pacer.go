@@ -13,18 +13,19 @@ const (
 	pollTicks, pollEntries = 3, 8
 	// A paced leader may be ahead of its quorum by aheadMin entries, plus what that applies in aheadTicks.
 	aheadMin, aheadTicks = 2, 6
-	// Pacing ends calmTicks after the quorum was last behind, or stuckTicks after it last made progress: waiting
-	// does not help followers that are down or blocked. An overloaded one can take two seconds for a batch of entries.
-	calmTicks, stuckTicks = 50, 30
-	// holdTicksMax is long enough for the gateways to send less, and too short for a write to time out.
-	holdTicksMax = 30
+	// Pacing ends calmTicks after the quorum was last behind.
+	calmTicks = 50
 	// lagTicksMax bounds how long a split may leave the new region without a quorum.
 	lagTicksMax = 20
 )
 
 // Pacer slows a leader's writes to the rate at which a quorum applies them (Z4). Raft only waits for followers to
-// append, so their backlog would have no bound. Its zero value is ready for use by the group's owner.
+// append, so their backlog would have no bound. Only the group's owner may use it.
 type Pacer struct {
+	// HoldTicks bounds the wait of a write, and that for a quorum's progress: waiting does not help followers that are
+	// down or blocked. An overloaded one can take two seconds for a batch of entries.
+	HoldTicks int
+
 	term    uint64
 	poll    raftstore.Poll
 	polling bool
@@ -43,7 +44,7 @@ type Pacer struct {
 
 // Holds reports whether a write that has waited for some ticks should wait on, given the log's last index.
 func (p *Pacer) Holds(last uint64, waited int) bool {
-	return p.limit != 0 && last >= p.limit && waited < holdTicksMax
+	return p.limit != 0 && last >= p.limit && waited < p.HoldTicks
 }
 
 // Lags reports whether a quorum is seconds behind. A region that was split off now would have no leader for that long.
@@ -56,7 +57,7 @@ func (p *Pacer) Work(handle raftstore.Handle, s State, clock int) (resumed bool)
 	h, ok := handle.(raftstore.PeerHandle)
 	was := p.Holds(handle.LastIndex(), 0)
 	if _, leading := handle.Leading(); !ok || !leading || p.term != h.Term() {
-		*p = Pacer{term: handle.Term(), polled: s.Applied, polledAt: clock, markedAt: clock}
+		*p = Pacer{HoldTicks: p.HoldTicks, term: handle.Term(), polled: s.Applied, polledAt: clock, markedAt: clock}
 		return was
 	}
 	if p.polling {
@@ -88,7 +89,7 @@ func (p *Pacer) judge(applied, last uint64, clock int) {
 		p.until = clock + calmTicks
 	}
 	switch {
-	case clock >= p.until || applied < p.recent && clock >= p.movedAt+stuckTicks:
+	case clock >= p.until || applied < p.recent && clock >= p.movedAt+p.HoldTicks:
 		p.limit = 0
 	case p.limit == 0:
 		p.limit = last + 1

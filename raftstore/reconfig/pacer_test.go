@@ -7,6 +7,8 @@ import (
 	"braid/raftstore/raftid"
 )
 
+const holdTicks = 30
+
 // pace offers the leader ten writes a tick, while each follower applies every so many ticks, or never for zero. It
 // returns how many were proposed, and the longest backlog of the better follower in the second half.
 func pace(c *cluster, p *Pacer, waited, ticks int, every [2]int) (proposed, backlog uint64) {
@@ -47,7 +49,7 @@ func TestPacer(t *testing.T) {
 		{"the quorum applies every two seconds", [2]int{20, 20}, 100, 150},
 		{"the quorum is blocked", [2]int{0, 0}, 1650, 2000},
 	} {
-		proposed, backlog := pace(newCluster(t, 3, options{eager: true}), &Pacer{}, 0, 200, tc.every)
+		proposed, backlog := pace(newCluster(t, 3, options{eager: true}), &Pacer{HoldTicks: holdTicks}, 0, 200, tc.every)
 		if proposed < tc.proposedMin || backlog > tc.backlogMax {
 			t.Errorf("%s: %d of 2,000 writes were proposed, and the quorum was %d behind", tc.name, proposed, backlog)
 		}
@@ -55,15 +57,15 @@ func TestPacer(t *testing.T) {
 }
 
 func TestPacerLetsOldWritesPass(t *testing.T) {
-	if p := (Pacer{limit: 5}); !p.Holds(5, holdTicksMax-1) || p.Holds(5, holdTicksMax) || p.Holds(4, 0) {
+	if p := (Pacer{HoldTicks: holdTicks, limit: 5}); !p.Holds(5, holdTicks-1) || p.Holds(5, holdTicks) || p.Holds(4, 0) {
 		t.Error("a write is held before the limit, or for too long")
 	}
 }
 
 // Writes that have waited too long can keep a quorum behind. Only then does a split wait.
 func TestPacerReportsLag(t *testing.T) {
-	for waited, want := range map[int]bool{0: false, holdTicksMax: true} {
-		var p Pacer
+	for waited, want := range map[int]bool{0: false, holdTicks: true} {
+		p := Pacer{HoldTicks: holdTicks}
 		if pace(newCluster(t, 3, options{eager: true}), &p, waited, 200, [2]int{4, 5}); p.Lags(200) != want {
 			t.Errorf("writes that waited %d ticks: got %v, want %v", waited, !want, want)
 		}

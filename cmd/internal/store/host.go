@@ -57,7 +57,7 @@ func LockLimits(tick, request, down time.Duration) region.Limits {
 	return region.Limits{
 		LockTicksMax: ticks(lockTime(request)), LockWaitTicksMax: ticks(4*time.Second + down),
 		AbortTicks: ticks(2 * down), StandBackTicks: ticks(300 * time.Millisecond),
-		SplitWaitTicks: ticks(500 * time.Millisecond),
+		SplitWaitTicks: ticks(500 * time.Millisecond), HoldTicks: min(ticks(3*time.Second), region.DefaultLimits.HoldTicks),
 	}
 }
 
