@@ -8,6 +8,8 @@ const (
 	busyFloors = 10
 	// calmShare is the share of its processors below which pd's leader takes region leaders.
 	calmShare = 0.3
+	// saturatedShare is the share of its processors from which a store has none to spare.
+	saturatedShare = 0.95
 	// chainMax bounds a chain of transfers, and searchMax the transfers that one tick considers per dimension.
 	chainMax  = 4
 	searchMax = 50_000
@@ -62,6 +64,13 @@ func (s *scheduler) canTransfer(r *regionState) bool {
 // canLead excludes a store that is catching up, because writes to its regions would queue behind that traffic.
 func (s *scheduler) canLead(st *storeState) bool {
 	return !st.catchingUp && s.weight(st, leaderCount) > 0
+}
+
+// canRelieve reports whether balancing may give one store's leadership to another. A saturated store takes none from
+// a less busy one: it would be too slow for the writes that the gateways have admitted at the old leader's rate.
+func (s *scheduler) canRelieve(from, to *storeState) bool {
+	busier := from.cpu < saturatedShare || to.held[replicaLoad] > (1+startBand)*from.held[replicaLoad]
+	return to != from && s.canLead(to) && (to.cpu < saturatedShare || !busier)
 }
 
 func (s *scheduler) transfer(r *regionState, to *storeState, reason string) {
@@ -156,7 +165,7 @@ func (c *chainSearch) extend(from *storeState, length int, gain float64) {
 		return r.leader == from && c.canTransfer(r) && c.measured(r) && !slices.ContainsFunc(c.path, func(h hop) bool { return h.region == r })
 	}) {
 		for _, to := range r.voters {
-			if to == from || !c.canLead(to) {
+			if !c.canRelieve(from, to) {
 				continue
 			}
 			c.budget--

@@ -257,6 +257,29 @@ func TestStoreGetsNoLeadersUntilItHasCaughtUp(t *testing.T) {
 	}
 }
 
+func TestSaturatedStoreTakesNoLeadersFromALessBusyOne(t *testing.T) {
+	w := newWorld(t, 3, 6, simRegion{})
+	w.policy.Colocate, w.store(2).Cpu, w.store(3).Cpu = false, 1, 0.5
+	for _, d := range w.dir.Regions {
+		w.leaders[d.ID] = 3
+	}
+	if w.advance(time.Minute); w.holdings()[2][leaderCount] != 0 {
+		t.Errorf("while only store 2 is saturated: %v", w.holdings())
+	}
+	w.store(1).Cpu, w.store(3).Cpu = 1, 1
+	if w.advance(2 * time.Minute); w.holdings()[2][leaderCount] != 2 {
+		t.Errorf("while all are saturated: %v", w.holdings())
+	}
+
+	saturated := func(load float64) *storeState {
+		return &storeState{cpu: 1, alive: true, fresh: true, staying: true, held: amounts{replicaLoad: load}}
+	}
+	var s scheduler
+	if less, more := saturated(500), saturated(800); s.canRelieve(less, more) || !s.canRelieve(more, less) {
+		t.Error("among saturated stores, leadership must go only to the one with less replica load")
+	}
+}
+
 func TestReportFromBeforeARestartAttractsNoLeaders(t *testing.T) {
 	for ticks := range time.Duration(staleTicks) {
 		w := newWorld(t, 3, 6, simRegion{})

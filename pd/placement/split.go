@@ -168,7 +168,7 @@ func (s *scheduler) halfHelps(d dimension, r *regionState, from *storeState, sto
 	half[d] = r.amounts[d] / 2
 	if d == leaderLoad || d == leaderCount {
 		return r.leader == from && slices.ContainsFunc(r.voters, func(to *storeState) bool {
-			return to != from && s.canLead(to) && (d == leaderCount || s.gain(&half, leaderDimensions, from, to) > 0)
+			return s.canRelieve(from, to) && (d == leaderCount || s.gain(&half, leaderDimensions, from, to) > 0)
 		})
 	}
 	half[replicaLoad], half[replicaBytes] = r.amounts[replicaLoad]/2, r.amounts[replicaBytes]/2
