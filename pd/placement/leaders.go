@@ -69,9 +69,12 @@ func (s *scheduler) canLead(st *storeState) bool {
 // canRelieve reports whether balancing may give one store's leadership to another. A saturated store takes none from
 // a less busy one: it would be too slow for the writes that the gateways have admitted at the old leader's rate.
 func (s *scheduler) canRelieve(from, to *storeState) bool {
-	busier := from.cpu < saturatedShare || to.held[replicaLoad] > (1+startBand)*from.held[replicaLoad]
-	return to != from && s.canLead(to) && (to.cpu < saturatedShare || !busier)
+	busier := s.tick >= from.saturatedUntil || to.work() > (1+startBand)*from.work()
+	return to != from && s.canLead(to) && (s.tick >= to.saturatedUntil || !busier)
 }
+
+// work compares stores whose CPU use cannot, because both are saturated. Leading is the smaller part of it.
+func (st *storeState) work() float64 { return st.held[replicaLoad] + st.held[leaderLoad]/2 }
 
 func (s *scheduler) transfer(r *regionState, to *storeState, reason string) {
 	s.start(r, Operator{Kind: TransferLeader, from: r.leader, to: to, Reason: reason})

@@ -258,25 +258,35 @@ func TestStoreGetsNoLeadersUntilItHasCaughtUp(t *testing.T) {
 }
 
 func TestSaturatedStoreTakesNoLeadersFromALessBusyOne(t *testing.T) {
-	w := newWorld(t, 3, 6, simRegion{})
-	w.policy.Colocate, w.store(2).Cpu, w.store(3).Cpu = false, 1, 0.5
+	w := newWorld(t, 3, 6, simRegion{bytes: DefaultPolicy().SplitBytes * 4 / 5})
+	w.policy.Colocate, w.store(3).Cpu = false, 0.5
 	for _, d := range w.dir.Regions {
 		w.leaders[d.ID] = 3
 	}
-	if w.advance(time.Minute); w.holdings()[2][leaderCount] != 0 {
-		t.Errorf("while only store 2 is saturated: %v", w.holdings())
+	for range 20 {
+		w.store(2).Cpu = 1
+		w.advance(10 * w.policy.Interval)
+		w.store(2).Cpu = 0.9
+		w.advance(w.policy.Interval)
 	}
-	w.store(1).Cpu, w.store(3).Cpu = 1, 1
+	if w.holdings()[2][leaderCount] != 0 || w.done[SplitRegion] != 0 {
+		t.Errorf("while only store 2 is saturated: %d splits, and %v", w.done[SplitRegion], w.holdings())
+	}
+	w.store(1).Cpu, w.store(2).Cpu, w.store(3).Cpu = 1, 1, 1
 	if w.advance(2 * time.Minute); w.holdings()[2][leaderCount] != 2 {
 		t.Errorf("while all are saturated: %v", w.holdings())
 	}
+}
 
-	saturated := func(load float64) *storeState {
-		return &storeState{cpu: 1, alive: true, fresh: true, staying: true, held: amounts{replicaLoad: load}}
+func TestLeadershipAmongSaturatedStoresGoesToLessWork(t *testing.T) {
+	saturated := func(replicas, leaders float64) *storeState {
+		return &storeState{saturatedUntil: 1, alive: true, fresh: true, staying: true, held: amounts{replicaLoad: replicas, leaderLoad: leaders}}
 	}
 	var s scheduler
-	if less, more := saturated(500), saturated(800); s.canRelieve(less, more) || !s.canRelieve(more, less) {
-		t.Error("among saturated stores, leadership must go only to the one with less replica load")
+	for _, pair := range [][2]*storeState{{saturated(550, 300), saturated(850, 50)}, {saturated(700, 50), saturated(600, 600)}} {
+		if less, more := pair[0], pair[1]; s.canRelieve(less, more) || !s.canRelieve(more, less) {
+			t.Errorf("leadership must go only from %v to %v", more.held, less.held)
+		}
 	}
 }
 
