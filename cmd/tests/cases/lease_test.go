@@ -262,7 +262,8 @@ func TestReattach(t *testing.T) {
 func TestLeaseStorm(t *testing.T) {
 	for name, moves := range map[string]bool{"leaders stay": false, "leaders move": true} {
 		t.Run(name, func(t *testing.T) {
-			perLayoutParallel(t, func(t *testing.T, l layout) { leaseStorm(t, l, moves) })
+			// One at a time, or the puts of each cluster would also wait for the other's storm.
+			perLayout(t, func(t *testing.T, l layout) { leaseStorm(t, l, moves) })
 		})
 	}
 }
