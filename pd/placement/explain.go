@@ -203,6 +203,11 @@ func (e *explainer) leadership() {
 	if e.dedicated {
 		e.add("the PD leader leads no region in a loaded cluster of %d or more stores", dedicatedStores)
 	}
+	for _, st := range e.r.voters {
+		if e.r.leader != nil && st != e.r.leader && st.fresh && st.tooBusyFor(e.r.leader) {
+			e.add("%s is saturated, and takes no leaders from a less busy store", e.name(st))
+		}
+	}
 	e.balanceOf(leaderDimensions)
 }
 

@@ -8,8 +8,6 @@ const (
 	busyFloors = 10
 	// calmShare is the share of its processors below which pd's leader takes region leaders.
 	calmShare = 0.3
-	// saturatedShare is the share of its processors from which a store has none to spare.
-	saturatedShare = 0.95
 	// chainMax bounds a chain of transfers, and searchMax the transfers that one tick considers per dimension.
 	chainMax  = 4
 	searchMax = 50_000
@@ -66,15 +64,10 @@ func (s *scheduler) canLead(st *storeState) bool {
 	return !st.catchingUp && s.weight(st, leaderCount) > 0
 }
 
-// canRelieve reports whether balancing may give one store's leadership to another. A saturated store takes none from
-// a less busy one: it would be too slow for the writes that the gateways have admitted at the old leader's rate.
+// canRelieve reports whether balancing may give one store's leadership to another.
 func (s *scheduler) canRelieve(from, to *storeState) bool {
-	busier := s.tick >= from.saturatedUntil || to.work() > (1+startBand)*from.work()
-	return to != from && s.canLead(to) && (s.tick >= to.saturatedUntil || !busier)
+	return to != from && s.canLead(to) && !to.tooBusyFor(from)
 }
-
-// work compares stores whose CPU use cannot, because both are saturated. Leading is the smaller part of it.
-func (st *storeState) work() float64 { return st.held[replicaLoad] + st.held[leaderLoad]/2 }
 
 func (s *scheduler) transfer(r *regionState, to *storeState, reason string) {
 	s.start(r, Operator{Kind: TransferLeader, from: r.leader, to: to, Reason: reason})
@@ -107,7 +100,7 @@ func (s *scheduler) shedLeaders(from *storeState) {
 		}
 		var best *storeState
 		for _, to := range r.voters {
-			if s.canLead(to) && (best == nil || s.gain(&r.amounts, leaderDimensions, from, to) > s.gain(&r.amounts, leaderDimensions, from, best)) {
+			if s.canLead(to) && (best == nil || s.relievesBetter(r, to, best)) {
 				best = to
 			}
 		}
@@ -115,6 +108,15 @@ func (s *scheduler) shedLeaders(from *storeState) {
 			s.transfer(r, best, "relief of the PD leader")
 		}
 	}
+}
+
+// relievesBetter ranks the stores that could take a region from pd's leader. A saturated one is the last resort,
+// although it tends to have the fewest leaders.
+func (s *scheduler) relievesBetter(r *regionState, a, b *storeState) bool {
+	if a.saturation.recent() != b.saturation.recent() {
+		return b.saturation.recent()
+	}
+	return s.gain(&r.amounts, leaderDimensions, r.leader, a) > s.gain(&r.amounts, leaderDimensions, r.leader, b)
 }
 
 // balanceLeaders transfers leadership away from stores above their share. When no single transfer helps, it tries

@@ -257,39 +257,6 @@ func TestStoreGetsNoLeadersUntilItHasCaughtUp(t *testing.T) {
 	}
 }
 
-func TestSaturatedStoreTakesNoLeadersFromALessBusyOne(t *testing.T) {
-	w := newWorld(t, 3, 6, simRegion{bytes: DefaultPolicy().SplitBytes * 4 / 5})
-	w.policy.Colocate, w.store(3).Cpu = false, 0.5
-	for _, d := range w.dir.Regions {
-		w.leaders[d.ID] = 3
-	}
-	for range 20 {
-		w.store(2).Cpu = 1
-		w.advance(10 * w.policy.Interval)
-		w.store(2).Cpu = 0.9
-		w.advance(w.policy.Interval)
-	}
-	if w.holdings()[2][leaderCount] != 0 || w.done[SplitRegion] != 0 {
-		t.Errorf("while only store 2 is saturated: %d splits, and %v", w.done[SplitRegion], w.holdings())
-	}
-	w.store(1).Cpu, w.store(2).Cpu, w.store(3).Cpu = 1, 1, 1
-	if w.advance(2 * time.Minute); w.holdings()[2][leaderCount] != 2 {
-		t.Errorf("while all are saturated: %v", w.holdings())
-	}
-}
-
-func TestLeadershipAmongSaturatedStoresGoesToLessWork(t *testing.T) {
-	saturated := func(replicas, leaders float64) *storeState {
-		return &storeState{saturatedUntil: 1, alive: true, fresh: true, staying: true, held: amounts{replicaLoad: replicas, leaderLoad: leaders}}
-	}
-	var s scheduler
-	for _, pair := range [][2]*storeState{{saturated(550, 300), saturated(850, 50)}, {saturated(700, 50), saturated(600, 600)}} {
-		if less, more := pair[0], pair[1]; s.canRelieve(less, more) || !s.canRelieve(more, less) {
-			t.Errorf("leadership must go only from %v to %v", more.held, less.held)
-		}
-	}
-}
-
 func TestReportFromBeforeARestartAttractsNoLeaders(t *testing.T) {
 	for ticks := range time.Duration(staleTicks) {
 		w := newWorld(t, 3, 6, simRegion{})

@@ -136,7 +136,7 @@ func (s *scheduler) refine(d dimension) {
 	if s.tick-s.busyTick < refineTicks {
 		return // regions that rest may yet move
 	}
-	if d == leaderCount && s.tick < stores[0].saturatedUntil {
+	if d == leaderCount && stores[0].saturation.recent() {
 		return // it lacks CPU, not regions
 	}
 	from, loadMin := stores[len(stores)-1], max(s.storeLoad()/3, 2*s.policy.partLoadMin())

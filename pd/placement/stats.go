@@ -42,9 +42,9 @@ type storeState struct {
 	refusesCopies          bool
 	deferred               map[uint64]float32
 
-	aliveAt        time.Duration
-	avoidUntil     int // a tick, after a learner stalled here
-	saturatedUntil int // a tick
+	aliveAt    time.Duration
+	avoidUntil int // a tick, after a learner stalled here
+	saturation saturation
 
 	// As of this tick.
 	zone               int // from 1; zero for none
@@ -161,9 +161,6 @@ func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
 		st.generation++
 	}
 	st.sequence, st.reportedTick, st.zoneName, st.cpu = stats.Sequence, s.tick, stats.Zone, stats.Cpu
-	if st.cpu >= saturatedShare {
-		st.saturatedUntil = s.tick + 1 + sustainTicks // one low sample is no relief
-	}
 	st.catchingUp, st.refusesCopies, st.deferred = stats.CatchingUp, stats.RefusesCopies, stats.DeferredWrites
 	st.diskUsed, st.diskCapacity = float64(stats.DiskUsed), float64(stats.DiskCapacity)
 	st.logicalBytes, st.quota = float64(stats.LogicalBytes), float64(stats.QuotaBytes)
@@ -211,6 +208,7 @@ func (s *scheduler) trackStores(alive func(raftid.StoreID) bool) {
 		st.staying = m.CanVote() && !m.Draining
 		st.fresh = st.alive && st.generation > 0 && s.tick-st.reportedTick <= staleTicks
 		st.lost = s.policy.RepairAfter > 0 && s.now-st.aliveAt >= s.policy.RepairAfter
+		st.saturation.observe(st.cpu)
 		if _, ok := zones[st.zoneName]; !ok {
 			zones[st.zoneName] = len(zones)
 		}
