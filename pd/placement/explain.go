@@ -205,7 +205,7 @@ func (e *explainer) leadership() {
 	}
 	for _, st := range e.r.voters {
 		if e.r.leader != nil && st != e.r.leader && st.fresh && st.tooBusyFor(e.r.leader) {
-			e.add("%s is saturated, and takes no leaders from a less busy store", e.name(st))
+			e.add("%s is saturated, so balancing gives it no leaders of a less busy store", e.name(st))
 		}
 	}
 	e.balanceOf(leaderDimensions)

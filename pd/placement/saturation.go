@@ -1,28 +1,28 @@
 package placement
 
-// saturatedShare is the share of its processors from which a store has none to spare.
-const saturatedShare = 0.95
+const (
+	// saturatedShare is the share of its processors from which a store has none to spare.
+	saturatedShare = 0.95
+	// nearlySaturatedShare is lower, so that a store that hovers around saturation can give up leaders.
+	nearlySaturatedShare = 0.9
+)
 
-// saturation follows a store's CPU use over several ticks, because one sample proves neither saturation nor relief.
+// saturation follows a store's CPU use over several reports, because one sample proves neither saturation nor relief.
+// It counts reports instead of ticks: a saturated store is the most likely to report late.
 type saturation struct {
-	remaining int // ticks until the store counts as relieved
-	ticks     int // how many were saturated since it last did
+	remaining int     // reports below saturatedShare until the store counts as relieved
+	mean      float64 // a moving average
 }
 
-// observe takes the store's latest sample once per tick. A late report is no sign of relief, so an old sample counts.
 func (s *saturation) observe(cpu float64) {
-	switch {
-	case cpu >= saturatedShare:
-		s.remaining, s.ticks = sustainTicks, s.ticks+1
-	case s.remaining > 1:
-		s.remaining--
-	default:
-		*s = saturation{}
+	s.remaining, s.mean = max(s.remaining-1, 0), (s.mean+cpu)/2
+	if cpu >= saturatedShare {
+		s.remaining = sustainTicks
 	}
 }
 
 func (s saturation) recent() bool    { return s.remaining > 0 }
-func (s saturation) sustained() bool { return s.ticks >= sustainTicks }
+func (s saturation) sustained() bool { return s.mean >= nearlySaturatedShare }
 
 // tooBusyFor reports whether a store is saturated, and busier than a leader that it might replace. It would be too
 // slow for the writes that the gateways have admitted at that leader's rate.

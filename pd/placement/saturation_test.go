@@ -4,6 +4,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"braid/raftstore/raftid"
 )
 
 func TestSaturatedStoreTakesNoLeadersFromALessBusyOne(t *testing.T) {
@@ -29,7 +31,7 @@ func TestSaturatedStoreTakesNoLeadersFromALessBusyOne(t *testing.T) {
 
 func TestLeadershipAmongSaturatedStoresGoesToLessWork(t *testing.T) {
 	saturated := func(replicas, leaders float64) *storeState {
-		return &storeState{saturation: saturation{sustainTicks, sustainTicks}, alive: true, fresh: true, staying: true, held: amounts{replicaLoad: replicas, leaderLoad: leaders}}
+		return &storeState{saturation: saturation{remaining: sustainTicks, mean: 1}, alive: true, fresh: true, staying: true, held: amounts{replicaLoad: replicas, leaderLoad: leaders}}
 	}
 	var s scheduler
 	for _, pair := range [][2]*storeState{{saturated(550, 300), saturated(850, 50)}, {saturated(700, 50), saturated(600, 600)}} {
@@ -50,14 +52,18 @@ func oneSaturatedStore(t *testing.T) *world {
 	return w
 }
 
+func (w *world) missPolls(store raftid.StoreID, polls int) {
+	for end := w.now + time.Duration(polls)*w.policy.Interval; w.now < end; {
+		round := w.plan()
+		round.Stats = slices.DeleteFunc(round.Stats, func(p StatsPoll) bool { return p.Store == store })
+		w.carryOut(round)
+	}
+}
+
 func TestLateReportIsNoRelief(t *testing.T) {
-	for missed := range time.Duration(staleTicks + 2) {
+	for missed := range staleTicks + 2 {
 		w := oneSaturatedStore(t)
-		for end := w.now + missed*w.policy.Interval; w.now < end; {
-			round := w.plan()
-			round.Stats = slices.DeleteFunc(round.Stats, func(p StatsPoll) bool { return p.Store == 2 })
-			w.carryOut(round)
-		}
+		w.missPolls(2, missed)
 		if w.advance(time.Minute); w.holdings()[2][leaderCount] != 0 {
 			t.Errorf("after %d missed polls: %v", missed, w.holdings())
 		}
@@ -66,14 +72,26 @@ func TestLateReportIsNoRelief(t *testing.T) {
 
 func TestCPUSpikeSendsNoLeadersToASaturatedStore(t *testing.T) {
 	w := oneSaturatedStore(t)
-	for range 2 * sustainTicks {
+	for i := range 4 * staleTicks {
 		w.store(3).Cpu = 1
 		w.advance(w.policy.Interval)
+		w.missPolls(3, i%staleTicks)
 		w.store(3).Cpu = 0.5
 		w.advance(17 * w.policy.Interval)
 	}
 	if w.holdings()[2][leaderCount] != 0 {
 		t.Errorf("store 2 got leaders: %v", w.holdings())
+	}
+}
+
+func TestNearlySaturatedStoreSharesItsLeaders(t *testing.T) {
+	w := newWorld(t, 3, 6, simRegion{load: Load{Writes: 500}})
+	w.policy.Colocate, w.store(1).Cpu, w.store(2).Cpu, w.store(3).Cpu = false, 0.96, 0.96, 0.94
+	for _, d := range w.dir.Regions {
+		w.leaders[d.ID] = 3
+	}
+	if w.advance(2 * time.Minute); w.holdings()[3][leaderCount] != 2 {
+		t.Errorf("store 3 should lead a third: %v", w.holdings())
 	}
 }
 
@@ -98,7 +116,7 @@ func TestReliefOfThePDLeaderAvoidsASaturatedStore(t *testing.T) {
 
 func TestExplanationNamesASaturatedStore(t *testing.T) {
 	w := oneSaturatedStore(t)
-	const reason = "2 is saturated, and takes no leaders from a less busy store"
+	const reason = "2 is saturated, so balancing gives it no leaders of a less busy store"
 	for _, cpu := range []float64{1, 0.5} {
 		w.store(2).Cpu = cpu
 		w.advance(time.Minute)

@@ -161,6 +161,7 @@ func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
 		st.generation++
 	}
 	st.sequence, st.reportedTick, st.zoneName, st.cpu = stats.Sequence, s.tick, stats.Zone, stats.Cpu
+	st.saturation.observe(st.cpu)
 	st.catchingUp, st.refusesCopies, st.deferred = stats.CatchingUp, stats.RefusesCopies, stats.DeferredWrites
 	st.diskUsed, st.diskCapacity = float64(stats.DiskUsed), float64(stats.DiskCapacity)
 	st.logicalBytes, st.quota = float64(stats.LogicalBytes), float64(stats.QuotaBytes)
@@ -208,7 +209,6 @@ func (s *scheduler) trackStores(alive func(raftid.StoreID) bool) {
 		st.staying = m.CanVote() && !m.Draining
 		st.fresh = st.alive && st.generation > 0 && s.tick-st.reportedTick <= staleTicks
 		st.lost = s.policy.RepairAfter > 0 && s.now-st.aliveAt >= s.policy.RepairAfter
-		st.saturation.observe(st.cpu)
 		if _, ok := zones[st.zoneName]; !ok {
 			zones[st.zoneName] = len(zones)
 		}
