@@ -16,21 +16,14 @@ import (
 	"time"
 )
 
-var (
-	seeds     = flag.Int("sim.seeds", len(aimNames), "how many seeds TestSeeds runs")
-	firstOne  = flag.Uint64("sim.seed", 1, "the first seed; with -sim.seeds=1 the one to replay")
-	steps     = flag.Int("sim.steps", 3000, "steps of a run, before healing")
-	aimFlag   = flag.String("sim.aim", "all", "the aim of the schedules: all, membership, merges, large, direct, early-cuts, recovery, overloads, or one of the names in aims; empty is the plain one")
-	mutant    = flag.String("sim.mutant", "", "drop this rule")
-	trace     = flag.Bool("sim.trace", false, "print every step of the run")
-	twice     = flag.Bool("sim.replay", false, "also check that each seed of TestSeeds repeats exactly")
-	keepGoing = flag.Bool("sim.keepgoing", false, "do not stop at the first seed that fails")
-	hunt      = flag.Int("sim.hunt", 200, "how many seeds TestMutants may use for each mutant")
-)
-
 // TestMain collects less often: the heap is small, and nearly all of it is garbage. The goroutines of a run take turns,
 // which is cheapest on one processor.
 func TestMain(m *testing.M) {
+	flag.Parse()
+	if err := checkFlags(); err != nil {
+		fmt.Fprintln(os.Stderr, err)
+		os.Exit(2)
+	}
 	runtime.GOMAXPROCS(1)
 	debug.SetGCPercent(1600)
 	debug.SetMemoryLimit(768 << 20)
@@ -48,7 +41,7 @@ func run(t *testing.T, cfg Config) (res Result) {
 }
 
 func replayCommand(cfg Config) string {
-	return fmt.Sprintf("go test ./cmd/internal/sim -run TestSeeds -sim.seeds=1 -sim.seed=%d -sim.steps=%d -sim.aim=%q -sim.mutant=%q -sim.trace", cfg.Seed, cfg.Steps, cfg.Aim, cfg.Mutant)
+	return fmt.Sprintf("go test ./cmd/internal/sim -v -run TestSeeds -sim.seeds=1 -sim.seed=%d -sim.steps=%d -sim.aim=%q -sim.mutant=%q -sim.trace", cfg.Seed, cfg.Steps, cfg.Aim, cfg.Mutant)
 }
 
 func cpuTime(t *testing.T) time.Duration {
@@ -65,8 +58,8 @@ func TestSeeds(t *testing.T) {
 	began := time.Now()
 	for i := range *seeds {
 		cfg := Config{Seed: *firstOne + uint64(i), Steps: *steps, Aim: *aimFlag, Mutant: *mutant}
-		if names := map[string][]string{"all": aimNames, "membership": memberAims, "merges": mergeAims, "large": bulkAims, "direct": directAims, "early-cuts": earlyAims, "recovery": recoveryAims, "overloads": overloadAims}[*aimFlag]; names != nil {
-			cfg.Aim = names[int(cfg.Seed)%len(names)]
+		if names := aimSets[*aimFlag]; names != nil {
+			cfg.Aim = names[cfg.Seed%uint64(len(names))]
 		}
 		if *twice {
 			checkReplay(t, cfg)

@@ -1,0 +1,63 @@
+package sim
+
+import (
+	"errors"
+	"flag"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+)
+
+var (
+	seeds     = flag.Int("sim.seeds", len(aimNames), "how many seeds TestSeeds runs")
+	firstOne  = flag.Uint64("sim.seed", 1, "the first seed; with -sim.seeds=1 the one to replay")
+	steps     = flag.Int("sim.steps", 3000, "steps of a run, before healing")
+	aimFlag   = flag.String("sim.aim", "all", "the aim of the schedules: all, membership, merges, large, direct, early-cuts, recovery, overloads, or one of the names in aims; empty is the plain one")
+	mutant    = flag.String("sim.mutant", "", "drop this rule")
+	trace     = flag.Bool("sim.trace", false, "print every step of the run")
+	twice     = flag.Bool("sim.replay", false, "also check that each seed of TestSeeds repeats exactly")
+	keepGoing = flag.Bool("sim.keepgoing", false, "do not stop at the first seed that fails")
+	hunt      = flag.Int("sim.hunt", 200, "how many seeds TestMutants may use for each mutant")
+)
+
+// aimSets are the values of -sim.aim whose scenarios share the seeds.
+var aimSets = map[string][]string{
+	"all": aimNames, "membership": memberAims, "merges": mergeAims, "large": bulkAims, "direct": directAims,
+	"early-cuts": earlyAims, "recovery": recoveryAims, "overloads": overloadAims,
+}
+
+// checkFlags refuses the values with which a test would pass without running anything.
+func checkFlags() error {
+	if min(*seeds, *steps, *hunt) < 1 {
+		return errors.New("-sim.seeds, -sim.steps and -sim.hunt must be positive")
+	}
+	if _, ok := aims[*aimFlag]; !ok && aimSets[*aimFlag] == nil {
+		return fmt.Errorf("unknown -sim.aim %q\nsets: %q\nscenarios: %q", *aimFlag, slices.Sorted(maps.Keys(aimSets)), slices.Sorted(maps.Keys(aims)))
+	}
+	if _, ok := mutantByName(*mutant); !ok {
+		var names []string
+		for _, m := range Mutants {
+			names = append(names, m.Name)
+		}
+		return fmt.Errorf("unknown -sim.mutant %q\nmutants: %q", *mutant, slices.Sorted(slices.Values(names)))
+	}
+	return nil
+}
+
+func TestBadFlagsAreRefused(t *testing.T) {
+	for name, bad := range map[string]string{"sim.seeds": "0", "sim.steps": "-5", "sim.hunt": "0", "sim.aim": "typo", "sim.mutant": "typo"} {
+		value := flag.Lookup(name).Value
+		before := value.String()
+		if err := value.Set(bad); err != nil {
+			t.Fatal(err)
+		}
+		if err := checkFlags(); err == nil || !strings.Contains(err.Error(), name) {
+			t.Errorf("-%s=%s: %v", name, bad, err)
+		}
+		if err := value.Set(before); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
