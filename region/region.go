@@ -124,7 +124,7 @@ type Observer struct {
 	// LeasesSplit is called with the span that a split has removed, before Leases reports its records as gone.
 	LeasesSplit func(span mvcc.Span)
 	// LeaseTerm is called when this replica begins to lead a term and everything before it is
-	// applied, and with 0 when it does not lead any more.
+	// applied, prepared revocations included, and with 0 when it does not lead any more.
 	LeaseTerm func(term uint64)
 	// Leases is called after each batch that changes records of leases, on any replica, in order.
 	Leases func(changes []LeaseChange)
@@ -156,6 +156,7 @@ type Mutants struct {
 	NoReadQuorum     bool // S1: a leader answers ReadIndex without asking a quorum
 	PositionNoMeta   bool // D1: the position lacks the placement machine's state
 	LeaseAnyTerm     bool // L5: an expiry decided in one term is accepted in another
+	LeaseTermEarly   bool // L5: a new leader renews a lease whose expiry is prepared
 	LRevision        bool // S1: complete when the mark's revision reaches the wanted one, whatever its cut
 	NoFence          bool // F2: entries with a lower stamp are applied
 	SnapNoCum        bool // D1: snapshots do not carry the cumulative count

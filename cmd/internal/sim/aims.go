@@ -93,6 +93,8 @@ type aim struct {
 
 	// probes stops the timers of leases while pd does not respond, and outages takes its quorum away; see leaseoutage.go.
 	probes, outages bool
+	// inheritExpiries changes leaders while expiries are prepared; see stepInheritance.
+	inheritExpiries bool
 
 	// overload, unless zero, is the number of regions at the start of an overload scenario; see overload.go.
 	overload int
@@ -123,7 +125,7 @@ func elastic(f func(*aim)) aim {
 }
 
 // aimNames are the aims in the order in which seeds use them.
-var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"}, aheadAims, earlyAims, recoveryAims, []string{"leaseoutage", "unknown"}, overloadAims)
+var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"}, aheadAims, earlyAims, recoveryAims, []string{"leaseoutage", "leaseinherit", "unknown"}, overloadAims)
 
 // memberAims change members and move replicas.
 var memberAims = []string{"convert", "convertcrash", "convertsnap", "members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers", "replicas"}
@@ -186,6 +188,11 @@ var aims = map[string]aim{
 	"leases": vary(func(a *aim) {
 		a.leases, a.transfer, a.partition, a.stopClock, a.crash, a.ops, a.txns = 150, 80, 60, 0, 30, 250, 60
 		a.anew = 20
+	}),
+	// New leaders that find an expiry prepared and not decided.
+	"leaseinherit": vary(func(a *aim) {
+		a.inheritExpiries, a.leases, a.leave, a.transfer, a.crash, a.partition = true, 100, 2, 10, 5, 5
+		a.ops, a.txns, a.routed, a.watches, a.reads = 150, 5, 5, 3, 5
 	}),
 	// Leases whose regions keep their leaders while pd has no quorum.
 	"leaseoutage": vary(func(a *aim) {

@@ -6,6 +6,8 @@ import (
 	"slices"
 
 	"braid/mvcc"
+	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 	"braid/router"
 )
@@ -56,6 +58,45 @@ func (c *checker) revokeLease(l *lease) {
 		_, err := via.LeaseRevoke(ctx, l.id)
 		return err
 	})
+}
+
+// hasPreparedEnd reports whether a store's replica holds an undecided attempt that deletes a lease's record.
+func (s *store) hasPreparedEnd(home pdpb.RegionID, id int64) bool {
+	return slices.ContainsFunc(s.groups[home].replica.Applied().Prepared, func(p regionpb.Prepared) bool {
+		return slices.ContainsFunc(p.Records, func(x regionpb.RecordEffect) bool { return x.Key.Compare(regionpb.LeaseKey(id)) == 0 })
+	})
+}
+
+// stepInheritance deposes a leader that has prepared an expiry, and crashes pd's leader to delay the decision. The
+// lease's client then tries to renew it.
+func (w *World) stepInheritance() {
+	if !w.aim.inheritExpiries {
+		return
+	}
+	for _, l := range w.check.leases.all {
+		if !l.acked || l.gone {
+			continue
+		}
+		home := w.check.homeOf(l.id)
+		for _, s := range w.stores {
+			g := s.groups[home]
+			if !s.up || g == nil || !g.leading || !s.hasPreparedEnd(home, l.id) {
+				continue
+			}
+			if l.orphaned {
+				w.check.renewLease(l)
+				continue
+			}
+			l.orphaned = true
+			w.event("s%d g%d is deposed during the expiry of lease %d", s.i, home, l.id)
+			g.in.Transfer, g.ready = w.anyPeer(home), true
+			for _, o := range w.stores {
+				if pd := o.groups[raftid.PDGroup]; o.up && pd != nil && pd.leading {
+					o.crash()
+				}
+			}
+		}
+	}
 }
 
 func (c *checker) countEnd(r *request) { c.w.stats.SpreadEnds += len(c.commits(r)) }

@@ -198,6 +198,7 @@ type lease struct {
 	end      mvcc.Revision // of its end, or the last one before
 	took     bool          // the end took a revision
 	handed   *handedTimer  // nil once it is checked
+	orphaned bool          // its leader was changed while its expiry was prepared
 }
 
 // home says that a lease has keys only in its own region, so that one command ends it.
@@ -348,6 +349,9 @@ func (c *checker) renewLease(l *lease) {
 		}
 		if l.gone && !l.revoking {
 			w.fail("L5: store %d renews lease %d, which has expired", s.i, l.id)
+		}
+		if !l.revoking && s.hasPreparedEnd(home, l.id) {
+			w.fail("L5: store %d renews lease %d, whose expiry is prepared", s.i, l.id)
 		}
 		if ttl > l.ttl || ttl <= 0 || w.seconds(l.ttl-ttl) > leaseExtend {
 			w.fail("L5: store %d renews lease %d for %d s, it was granted %d s", s.i, l.id, ttl, l.ttl)

@@ -171,6 +171,8 @@ var Mutants = slices.Concat([]Mutant{
 		func(m *mutants) { m.noHandover = true }},
 	{"leaseanyterm", "L5", "deposed", []string{"L5"},
 		func(m *mutants) { m.region.LeaseAnyTerm = true }},
+	{"leasetermearly", "L5", "leaseinherit", []string{"L5"},
+		func(m *mutants) { m.region.LeaseTermEarly = true }},
 	{"leaserenewending", "L5", "leases", []string{"L5"},
 		func(m *mutants) { m.renewEnding = true }},
 	{"splitnofence", "E3", "split", []string{"I9", "is not the only one", "evaluated on another state"},

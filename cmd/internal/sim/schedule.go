@@ -20,6 +20,7 @@ func (w *World) step() {
 		w.faults()
 		w.stepDeposed()
 		w.stepOutage()
+		w.stepInheritance()
 	}
 	if w.rng.IntN(1000) < a.ops {
 		w.check.clientOps(1 + w.rng.IntN(a.burst))
