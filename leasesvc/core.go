@@ -75,6 +75,7 @@ type Core struct {
 
 	tenures   map[pdpb.RegionID]*tenure
 	handovers map[pdpb.RegionID][]*Handover
+	inDoubt   map[pdpb.RegionID]map[int64]bool
 	// waiting are the groups with leases that wait for room; groups counts all there ever were.
 	waiting   []*group
 	groups    uint64
@@ -192,7 +193,7 @@ type Action struct {
 // New returns a core without leases.
 func New(o Options) *Core {
 	return &Core{o: o.withDefaults(), homes: map[pdpb.RegionID]*home{},
-		tenures: map[pdpb.RegionID]*tenure{}, handovers: map[pdpb.RegionID][]*Handover{}}
+		tenures: map[pdpb.RegionID]*tenure{}, handovers: map[pdpb.RegionID][]*Handover{}, inDoubt: map[pdpb.RegionID]map[int64]bool{}}
 }
 
 // Lead begins a term of a region that is led here; its records come by Loaded, in any number of
@@ -441,7 +442,7 @@ func (c *Core) Renew(region pdpb.RegionID, id int64, now time.Duration) (out Out
 		return Wait, 0, forget
 	case l == nil:
 		return Unknown, 0, forget
-	case !c.RenewEnding && (l.state != alive || now >= l.deadline) || l.recording:
+	case !c.RenewEnding && (l.state != alive || now >= l.deadline) || l.recording || c.inDoubt[region][id]:
 		return Wait, 0, forget
 	}
 	switch ttl = c.promise(h, l, now); {
@@ -474,6 +475,8 @@ func (c *Core) Remaining(region pdpb.RegionID, id int64, now time.Duration) (Out
 		return Unconfirmed, 0 // it may have been renewed elsewhere
 	case l.estimated && c.inheritance(region, h.term).open():
 		return Wait, 0 // the deadline may still be lowered
+	case c.inDoubt[region][id]:
+		return Wait, 0 // it may have none
 	case c.inOutage(now):
 		return Wait, 0 // it is about to be raised
 	}

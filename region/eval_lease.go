@@ -9,7 +9,6 @@ import (
 	"slices"
 
 	"braid/mvcc"
-	"braid/pd/pdpb"
 	"braid/region/regionpb"
 )
 
@@ -27,9 +26,8 @@ import (
 // leaseState is what the leader knows of leases beside records.
 type leaseState struct {
 	term uint64
-	// inherited are the revocations that were prepared when the term began. Observer.LeaseTerm is announced after them.
-	inherited []pdpb.AttemptID
-	announced bool
+	// doubt holds the revocations that earlier terms have prepared, until they are decided.
+	doubt inheritedRevocations
 	// asked holds the tokens that were given out in this term, by lease. A revocation that locks
 	// the lease here takes its token back.
 	asked map[int64]uint64
@@ -465,41 +463,22 @@ type LeaseChange struct {
 }
 
 // leadLeases tells, once in each term, that this replica leads and that all records of leases
-// that are ordered before the term are applied. It waits for the revocations that earlier terms have prepared: one
-// may be an expiry that still commits, so its lease must not be renewed (L5).
+// that are ordered before the term are applied.
 func (r *Replica) leadLeases() {
-	s := &r.ev.leases
-	if s.term != r.role.Term {
-		if Frozen(&r.pos) != 0 && !r.cfg.Mutants.FrozenLeaseTerm {
-			return // the merged region may use this term too, and would accept its expiries (M8)
-		}
-		s.begin(r.role.Term)
-		if s.inherited, s.announced = revocations(r.pos.Prepared), false; r.cfg.Mutants.LeaseTermEarly {
-			s.inherited = nil
-		}
-	}
-	if s.announced {
+	if r.ev.leases.term == r.role.Term {
+		r.ev.leases.doubt.narrow(r.pos.Prepared, r.cfg.Observer.LeasesInDoubt)
 		return
 	}
-	for _, attempt := range s.inherited {
-		if _, undecided := r.prepared(attempt); undecided {
-			return
-		}
+	if Frozen(&r.pos) != 0 && !r.cfg.Mutants.FrozenLeaseTerm {
+		return // the merged region may use this term too, and would accept its expiries (M8)
 	}
-	s.inherited, s.announced = nil, true
+	r.ev.leases.begin(r.role.Term)
+	if !r.cfg.Mutants.LeaseNoDoubt {
+		r.ev.leases.doubt.set(r.pos.Prepared, r.cfg.Observer.LeasesInDoubt)
+	}
 	if f := r.cfg.Observer.LeaseTerm; f != nil {
 		f(r.role.Term)
 	}
-}
-
-// revocations returns the prepared attempts that delete a lease's record.
-func revocations(prepared []regionpb.Prepared) (attempts []pdpb.AttemptID) {
-	for i := range prepared {
-		if slices.ContainsFunc(prepared[i].Records, func(x regionpb.RecordEffect) bool { return x.Key.Kind == mvcc.RecordLease }) {
-			attempts = append(attempts, prepared[i].Attempt)
-		}
-	}
-	return attempts
 }
 
 // endLeases tells that this replica does not lead any more.
@@ -511,6 +490,7 @@ func (r *Replica) endLeases() {
 	if f := r.cfg.Observer.LeaseTerm; f != nil {
 		f(0)
 	}
+	r.ev.leases.doubt.set(nil, r.cfg.Observer.LeasesInDoubt)
 }
 
 // putRecords writes changes of the system space.

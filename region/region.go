@@ -124,8 +124,11 @@ type Observer struct {
 	// LeasesSplit is called with the span that a split has removed, before Leases reports its records as gone.
 	LeasesSplit func(span mvcc.Span)
 	// LeaseTerm is called when this replica begins to lead a term and everything before it is
-	// applied, prepared revocations included, and with 0 when it does not lead any more.
+	// applied, and with 0 when it does not lead any more.
 	LeaseTerm func(term uint64)
+	// LeasesInDoubt is called with all leases whose revocation an earlier term has prepared and that is not decided:
+	// before LeaseTerm if there are any, and then whenever they change, down to none.
+	LeasesInDoubt func(ids []int64)
 	// Leases is called after each batch that changes records of leases, on any replica, in order.
 	Leases func(changes []LeaseChange)
 	// Split is called when the region was split, before Applied moves, with the position from which a replica
@@ -156,7 +159,7 @@ type Mutants struct {
 	NoReadQuorum     bool // S1: a leader answers ReadIndex without asking a quorum
 	PositionNoMeta   bool // D1: the position lacks the placement machine's state
 	LeaseAnyTerm     bool // L5: an expiry decided in one term is accepted in another
-	LeaseTermEarly   bool // L5: a new leader renews a lease whose expiry is prepared
+	LeaseNoDoubt     bool // L5: a new leader renews a lease whose expiry is prepared
 	LRevision        bool // S1: complete when the mark's revision reaches the wanted one, whatever its cut
 	NoFence          bool // F2: entries with a lower stamp are applied
 	SnapNoCum        bool // D1: snapshots do not carry the cumulative count

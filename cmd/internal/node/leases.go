@@ -183,6 +183,7 @@ func (f leaseFeed) observe(h *host.Replica, o *host.Observer) {
 	}
 	o.Resigned = func(planned bool) { f.leases.Resigned(h.ID(), planned) }
 	o.LeasesSplit = func(span mvcc.Span) { f.leases.Split(h.ID(), span) }
+	o.LeasesInDoubt = func(ids []int64) { f.leases.SetInDoubt(h.ID(), ids) }
 	o.LeaseTerm = func(term uint64) {
 		if term == 0 {
 			f.standby.WhenWritable(h.ID(), nil)

@@ -79,6 +79,7 @@ func (s *store) feedLeases(r *host.Replica, o *host.Observer) {
 		}
 		s.keepAwake(id)
 	}
+	o.LeasesInDoubt = func(ids []int64) { s.leases.SetInDoubt(id, ids) }
 	o.LeaseTerm = func(term uint64) {
 		s.loads = slices.DeleteFunc(s.loads, func(l *leaseLoad) bool { return l.region == id })
 		if term == 0 {

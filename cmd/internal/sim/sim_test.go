@@ -124,7 +124,7 @@ var likelySeeds = map[string]uint64{
 	"nosenderaddress": 86, "earlyloss": 34, "noepochcheck": 43, "freezeendswithterm": 23, "noregionwindow": 21, "leasetokens": 19,
 	"keepsattempts": 17, "silentloss": 16, "frozenleaseterm": 15, "leaseanygrant": 15, "onenoquorum": 15,
 	"ignoretombstones": 12, "leasenoconfirm": 11, "norecoverydelay": 10, "leasenoextend": 9, "dropunknown": 8,
-	"forward": 8, "leasetermearly": 8, "neverdrop": 8, "nocopycheck": 8, "recoveranyitem": 8, "roskip": 8, "destroyunlisted": 7,
+	"forward": 8, "leasenodoubt": 8, "neverdrop": 8, "nocopycheck": 8, "recoveranyitem": 8, "roskip": 8, "destroyunlisted": 7,
 	"leasenograce": 7, "readatregion": 7, "leaseanyterm": 6, "nosweep": 6, "snapfloorlate": 6, "promoteearly": 5,
 	"renameanylock": 5, "evalearly": 4, "sealuncommitted": 4, "snapnoprep": 4, "splitempty": 4, "splitleases": 4,
 	"fatefromlog": 3, "leasenoreread": 3, "noescalation": 3, "noquorum": 3, "sharedfsync": 3, "sweepfromstart": 3,
