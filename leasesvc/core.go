@@ -476,7 +476,7 @@ func (c *Core) Remaining(region pdpb.RegionID, id int64, now time.Duration) (Out
 	case l.estimated && c.inheritance(region, h.term).open():
 		return Wait, 0 // the deadline may still be lowered
 	case c.inDoubt[region][id]:
-		return Wait, 0 // it may have none
+		return Wait, 0 // an earlier leader's revocation may still commit (L5)
 	case c.inOutage(now):
 		return Wait, 0 // it is about to be raised
 	}

@@ -463,7 +463,8 @@ type LeaseChange struct {
 }
 
 // leadLeases tells, once in each term, that this replica leads and that all records of leases
-// that are ordered before the term are applied.
+// that are ordered before the term are applied. Later calls lift the doubt about inherited revocations, so they must
+// follow Observer.Leases, which reports the leases that have ended.
 func (r *Replica) leadLeases() {
 	if r.ev.leases.term == r.role.Term {
 		r.ev.leases.doubt.narrow(r.pos.Prepared, r.cfg.Observer.LeasesInDoubt)

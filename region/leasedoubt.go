@@ -1,6 +1,7 @@
 package region
 
 import (
+	"cmp"
 	"slices"
 
 	"braid/mvcc"
@@ -33,9 +34,13 @@ func (v *inheritedRevocations) set(prepared []regionpb.Prepared, report func(lea
 	*v = attempts
 }
 
-// narrow drops the attempts that are not prepared any more.
+// narrow drops the attempts that are not prepared any more. prepared is sorted by attempt.
 func (v *inheritedRevocations) narrow(prepared []regionpb.Prepared, report func(leases []int64)) {
-	if len(*v) > 0 {
+	decided := func(attempt pdpb.AttemptID) bool {
+		_, ok := slices.BinarySearchFunc(prepared, attempt, func(p regionpb.Prepared, id pdpb.AttemptID) int { return cmp.Compare(p.Attempt, id) })
+		return !ok
+	}
+	if slices.ContainsFunc(*v, decided) {
 		v.set(slices.DeleteFunc(slices.Clone(prepared), func(p regionpb.Prepared) bool { return !slices.Contains(*v, p.Attempt) }), report)
 	}
 }
