@@ -2,6 +2,7 @@ package region
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 
 	"braid/mvcc"
@@ -74,5 +75,28 @@ func TestInheritedRevocationPutsItsLeaseInDoubt(t *testing.T) {
 			}
 			expect(c.after)
 		})
+	}
+}
+
+func TestInheritedRevocationsAreDecidedOneByOne(t *testing.T) {
+	revocation := func(attempt pdpb.AttemptID, leases ...int64) regionpb.Prepared {
+		p := regionpb.Prepared{Attempt: attempt}
+		for _, id := range leases {
+			p.Records = append(p.Records, regionpb.RecordEffect{Key: regionpb.LeaseKey(id)})
+		}
+		return p
+	}
+	first, second, ofThisTerm := revocation(4, 1, 2), revocation(6, 3), revocation(5, 7)
+	var reports [][]int64
+	report := func(leases []int64) { reports = append(reports, leases) }
+
+	var doubt inheritedRevocations
+	doubt.set([]regionpb.Prepared{first, second}, report)
+	doubt.narrow([]regionpb.Prepared{first, ofThisTerm, second}, report)
+	doubt.narrow([]regionpb.Prepared{ofThisTerm, second}, report)
+	doubt.narrow([]regionpb.Prepared{ofThisTerm}, report)
+	doubt.narrow(nil, report)
+	if want := [][]int64{{1, 2, 3}, {3}, nil}; !slices.EqualFunc(reports, want, slices.Equal) {
+		t.Errorf("leases in doubt are %v in turn, want %v", reports, want)
 	}
 }
