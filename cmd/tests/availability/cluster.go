@@ -24,9 +24,9 @@ type shape struct {
 	leaders string // --region-leaders
 }
 
-const nodesMax = 6
+const nodesMin, nodesMax = 3, 6
 
-var shapes = []shape{{"together", 3, "together"}, {"apart", 3, "apart"}, {"six", nodesMax, "apart"}}
+var shapes = []shape{{"together", nodesMin, "together"}, {"apart", nodesMin, "apart"}, {"six", nodesMax, "apart"}}
 
 // system is a server under test.
 type system struct {

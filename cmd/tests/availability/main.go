@@ -17,6 +17,8 @@ import (
 	"sync/atomic"
 	"syscall"
 
+	"golang.org/x/sync/semaphore"
+
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/netns"
 )
@@ -35,7 +37,7 @@ func run() (err error) {
 	pattern := flag.String("run", "", "run only the cells (CONDITION/CLUSTER) that match this regular expression")
 	list := flag.Bool("list", false, "list the selected cells and exit")
 	which := flag.String("system", "both", "braid, etcd or both")
-	parallel := flag.Int("parallel", 2, "cells to run at the same time")
+	parallel := flag.Int("parallel", 2, "cells to run at the same time; one with six nodes counts as two")
 	format := flag.String("format", "text", "text, markdown or json")
 	keep := flag.String("keep", "", "keep logs, requests, probes and results.json in this new directory")
 	flag.Parse()
@@ -149,10 +151,17 @@ func runMatrix(ctx context.Context, cells []cell, systems []system, parallel int
 	outcomes := make([]outcome, len(cells))
 	var next atomic.Int32
 	var workers sync.WaitGroup
+	// A large cluster needs twice the CPU of a small one, and a shortage would be measured as pauses.
+	running := semaphore.NewWeighted(int64(parallel))
 	for slot := range parallel {
 		workers.Go(func() {
 			for i := int(next.Add(1)) - 1; i < len(cells); i = int(next.Add(1)) - 1 {
+				weight := int64(min(parallel, cells[i].shape.nodes/nodesMin))
+				if running.Acquire(ctx, weight) != nil {
+					return // ctx has ended
+				}
 				o := cells[i].run(ctx, systems, net, slot*perCell, dir)
+				running.Release(weight)
 				if ctx.Err() != nil {
 					return
 				}
