@@ -31,7 +31,7 @@ func TestSaturatedStoreTakesNoLeadersFromALessBusyOne(t *testing.T) {
 
 func TestLeadershipAmongSaturatedStoresGoesToLessWork(t *testing.T) {
 	saturated := func(replicas, leaders float64) *storeState {
-		return &storeState{saturation: saturation{remaining: sustainTicks, mean: 1}, alive: true, fresh: true, staying: true, held: amounts{replicaLoad: replicas, leaderLoad: leaders}}
+		return &storeState{saturation: saturation{remaining: sustainTicks, nearly: saturationWindow}, alive: true, fresh: true, staying: true, held: amounts{replicaLoad: replicas, leaderLoad: leaders}}
 	}
 	var s scheduler
 	for _, pair := range [][2]*storeState{{saturated(550, 300), saturated(850, 50)}, {saturated(700, 50), saturated(600, 600)}} {
@@ -71,27 +71,38 @@ func TestLateReportIsNoRelief(t *testing.T) {
 }
 
 func TestCPUSpikeSendsNoLeadersToASaturatedStore(t *testing.T) {
-	w := oneSaturatedStore(t)
-	for i := range 4 * staleTicks {
-		w.store(3).Cpu = 1
-		w.advance(w.policy.Interval)
-		w.missPolls(3, i%staleTicks)
-		w.store(3).Cpu = 0.5
-		w.advance(17 * w.policy.Interval)
-	}
-	if w.holdings()[2][leaderCount] != 0 {
-		t.Errorf("store 2 got leaders: %v", w.holdings())
+	for _, c := range []struct {
+		usual, spike float64
+		reports      time.Duration
+	}{{0.5, 1, 1}, {0.85, 1, 1}, {0.7, 1, sustainTicks - 1}, {0.5, 1.35, 1}} {
+		w := oneSaturatedStore(t)
+		for i := range 4 * staleTicks {
+			w.store(3).Cpu = c.spike
+			w.advance(c.reports * w.policy.Interval)
+			w.missPolls(3, i%staleTicks)
+			w.store(3).Cpu = c.usual
+			w.advance(17 * w.policy.Interval)
+		}
+		if w.holdings()[2][leaderCount] != 0 {
+			t.Errorf("%+v: store 2 got leaders: %v", c, w.holdings())
+		}
 	}
 }
 
 func TestNearlySaturatedStoreSharesItsLeaders(t *testing.T) {
-	w := newWorld(t, 3, 6, simRegion{load: Load{Writes: 500}})
-	w.policy.Colocate, w.store(1).Cpu, w.store(2).Cpu, w.store(3).Cpu = false, 0.96, 0.96, 0.94
-	for _, d := range w.dir.Regions {
-		w.leaders[d.ID] = 3
-	}
-	if w.advance(2 * time.Minute); w.holdings()[3][leaderCount] != 2 {
-		t.Errorf("store 3 should lead a third: %v", w.holdings())
+	for _, samples := range [][]float64{{0.94}, {1, 0.85}, {1, 1, 0.85}} {
+		w := newWorld(t, 3, 6, simRegion{load: Load{Writes: 500}})
+		w.policy.Colocate, w.store(1).Cpu, w.store(2).Cpu = false, 0.96, 0.96
+		for _, d := range w.dir.Regions {
+			w.leaders[d.ID] = 3
+		}
+		for i := range 120 {
+			w.store(3).Cpu = samples[i%len(samples)]
+			w.advance(w.policy.Interval)
+		}
+		if w.holdings()[3][leaderCount] != 2 {
+			t.Errorf("with CPU shares of %v in turn, store 3 should lead a third: %v", samples, w.holdings())
+		}
 	}
 }
 
