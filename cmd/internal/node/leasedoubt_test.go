@@ -9,7 +9,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"braid/cmd/internal/config"
 	"braid/cmd/internal/store"
 	"braid/leasesvc"
 	"braid/mvcc"
@@ -39,7 +38,7 @@ func (s heldPrepares) Prepare(ctx context.Context, _ pdpb.Descriptor, req *regio
 func TestRenewalWaitsForInheritedRevocation(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	c := newCluster(t, 3, splitAt("m"), func(cfg *config.Config) { cfg.ElectionMs = 5000 })
+	c := newCluster(t, 3, splitAt("m"), slowElections)
 	limits := store.LockLimits(50*time.Millisecond, 7*time.Second, time.Second)
 	limits.LockTicksMax, limits.AbortTicks = 1<<30, 1<<30 // only the test decides an attempt
 	c.tune.Limits = &limits
