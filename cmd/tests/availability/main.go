@@ -142,9 +142,9 @@ func findSystems(which string) (systems []system, err error) {
 
 // runMatrix returns the outcomes in the order of the cells. If ctx ends, it returns the finished ones.
 func runMatrix(ctx context.Context, cells []cell, systems []system, parallel int, dir string, progress func(outcome)) ([]outcome, error) {
-	parallel = min(parallel, len(cells))
+	slots := min(parallel, len(cells))
 	perCell := len(systems) * nodesMax
-	net, err := netns.New(parallel * perCell)
+	net, err := netns.New(slots * perCell)
 	if err != nil {
 		return nil, err
 	}
@@ -153,7 +153,7 @@ func runMatrix(ctx context.Context, cells []cell, systems []system, parallel int
 	var workers sync.WaitGroup
 	// A large cluster needs twice the CPU of a small one, and a shortage would be measured as pauses.
 	running := semaphore.NewWeighted(int64(parallel))
-	for slot := range parallel {
+	for slot := range slots {
 		workers.Go(func() {
 			for i := int(next.Add(1)) - 1; i < len(cells); i = int(next.Add(1)) - 1 {
 				weight := int64(min(parallel, cells[i].shape.nodes/nodesMin))
