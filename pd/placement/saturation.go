@@ -1,38 +1,38 @@
 package placement
 
-import "math/bits"
-
 const (
 	// saturatedShare is the share of its processors from which a store has none to spare.
 	saturatedShare = 0.95
 	// nearlySaturatedShare is lower, so that a store that hovers around saturation can give up leaders.
 	nearlySaturatedShare = 0.9
-	// saturationWindow masks the latest reports, of which sustainTicks are a majority.
-	saturationWindow = 1<<(2*sustainTicks-1) - 1
+	// saturationReports is how many reports are averaged to tell whether a store is nearly saturated.
+	saturationReports = 5
 )
 
 // saturation follows a store's CPU use over several reports, because one sample proves neither saturation nor relief.
 // It counts reports instead of ticks: a saturated store is the most likely to report late.
 type saturation struct {
-	remaining int  // reports below saturatedShare until the store counts as relieved
-	nearly    uint // one bit per report of nearlySaturatedShare or more; the latest is the lowest
+	remaining int // reports below saturatedShare until the store counts as relieved
+	latest    [saturationReports]float64
 }
 
 func (s *saturation) observe(cpu float64) {
-	s.remaining, s.nearly = max(s.remaining-1, 0), s.nearly<<1&saturationWindow
-	if cpu >= nearlySaturatedShare {
-		s.nearly |= 1
-	}
+	copy(s.latest[1:], s.latest[:])
+	s.latest[0] = min(cpu, 1) // a short sample can exceed a CPU quota
+	s.remaining = max(s.remaining-1, 0)
 	if cpu >= saturatedShare {
 		s.remaining = sustainTicks
 	}
 }
 
-func (s saturation) recent() bool { return s.remaining > 0 }
+func (s *saturation) recent() bool { return s.remaining > 0 }
 
-// sustained reports whether the store is nearly saturated now, and was in most of its latest reports.
-func (s saturation) sustained() bool {
-	return s.nearly&1 != 0 && bits.OnesCount(s.nearly) >= sustainTicks
+func (s *saturation) sustained() bool {
+	var sum float64
+	for _, cpu := range s.latest {
+		sum += cpu
+	}
+	return sum >= nearlySaturatedShare*saturationReports
 }
 
 // tooBusyFor reports whether a store is saturated, and busier than a leader that it might replace. It would be too

@@ -31,7 +31,7 @@ func TestSaturatedStoreTakesNoLeadersFromALessBusyOne(t *testing.T) {
 
 func TestLeadershipAmongSaturatedStoresGoesToLessWork(t *testing.T) {
 	saturated := func(replicas, leaders float64) *storeState {
-		return &storeState{saturation: saturation{remaining: sustainTicks, nearly: saturationWindow}, alive: true, fresh: true, staying: true, held: amounts{replicaLoad: replicas, leaderLoad: leaders}}
+		return &storeState{saturation: saturation{remaining: sustainTicks, latest: [saturationReports]float64{1, 1, 1, 1, 1}}, alive: true, fresh: true, staying: true, held: amounts{replicaLoad: replicas, leaderLoad: leaders}}
 	}
 	var s scheduler
 	for _, pair := range [][2]*storeState{{saturated(550, 300), saturated(850, 50)}, {saturated(700, 50), saturated(600, 600)}} {
@@ -72,13 +72,15 @@ func TestLateReportIsNoRelief(t *testing.T) {
 
 func TestCPUSpikeSendsNoLeadersToASaturatedStore(t *testing.T) {
 	for _, c := range []struct {
-		usual, spike float64
-		reports      time.Duration
-	}{{0.5, 1, 1}, {0.85, 1, 1}, {0.7, 1, sustainTicks - 1}, {0.5, 1.35, 1}} {
+		usual float64
+		spike []float64
+	}{{0.5, []float64{1}}, {0.85, []float64{1}}, {0.7, []float64{1, 1}}, {0.8, []float64{1.4}}, {0.5, []float64{1, 1, 0.5, 1}}} {
 		w := oneSaturatedStore(t)
 		for i := range 4 * staleTicks {
-			w.store(3).Cpu = c.spike
-			w.advance(c.reports * w.policy.Interval)
+			for _, cpu := range c.spike {
+				w.store(3).Cpu = cpu
+				w.advance(w.policy.Interval)
+			}
 			w.missPolls(3, i%staleTicks)
 			w.store(3).Cpu = c.usual
 			w.advance(17 * w.policy.Interval)
@@ -90,7 +92,7 @@ func TestCPUSpikeSendsNoLeadersToASaturatedStore(t *testing.T) {
 }
 
 func TestNearlySaturatedStoreSharesItsLeaders(t *testing.T) {
-	for _, samples := range [][]float64{{0.94}, {1, 0.85}, {1, 1, 0.85}} {
+	for _, samples := range [][]float64{{0.94}, {1, 0.85}, {1, 0.88, 0.88}} {
 		w := newWorld(t, 3, 6, simRegion{load: Load{Writes: 500}})
 		w.policy.Colocate, w.store(1).Cpu, w.store(2).Cpu = false, 0.96, 0.96
 		for _, d := range w.dir.Regions {
