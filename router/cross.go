@@ -129,10 +129,10 @@ func leases(req *pb.TxnRequest, fn func(key []byte, lease int64)) {
 type txnJob struct {
 	r   *Router
 	req *pb.TxnRequest
-	// homes are leases that were found not to exist, whose records are locked to be sure; missing is
-	// one that a region has to be registered for.
+	// homes are leases that were found not to exist, whose records are locked to be sure; missing are
+	// those that regions have to be registered for.
 	homes   []int64
-	missing *missingLease
+	missing missingLeases
 	tried   map[leaseAt]bool // what was registered before; when it is missing again, others end it
 }
 
@@ -187,28 +187,25 @@ func (j *txnJob) granted(ctx context.Context, parts []participant, grants []regi
 }
 
 func (j *txnJob) between(ctx context.Context) (news bool, err error) {
-	m := j.missing
-	if m == nil {
-		return false, nil
-	}
+	missing := j.missing
 	j.missing = nil
-	at := leaseAt{lease: m.lease}
-	if d, ok := find(j.r.oracle.Regions(), m.key); ok {
-		at.region = d.ID
-	}
-	if news = !j.tried[at]; news {
+	for _, m := range missing {
 		if j.tried == nil {
 			j.tried = map[leaseAt]bool{}
 		}
-		j.tried[at] = true
+		news = news || !j.tried[m.leaseAt]
+		j.tried[m.leaseAt] = true
+		_, err = j.r.propose(ctx, &regionpb.WriteRequest{Lease: &regionpb.LeaseCommand{Op: regionpb.LeaseAttach, ID: m.lease, Span: mvcc.Key(m.key)}})
+		if codeOf(err) == regionpb.LeaseNotFound {
+			// Whether that matters depends on the branch that is taken, and it must be so at the same
+			// point at which the branch is decided.
+			j.homes = append(j.homes, m.lease)
+			return news, nil
+		} else if err != nil {
+			return news, err
+		}
 	}
-	_, err = j.r.propose(ctx, &regionpb.WriteRequest{Lease: &regionpb.LeaseCommand{Op: regionpb.LeaseAttach, ID: m.lease, Span: mvcc.Key(m.key)}})
-	if codeOf(err) == regionpb.LeaseNotFound {
-		// Whether that matters depends on the branch that is taken, and it must be so at the same
-		// point at which the branch is decided.
-		j.homes, err = append(j.homes, m.lease), nil
-	}
-	return news, err
+	return news, nil
 }
 
 // attempts is a transaction over several regions: attempt after attempt, each with an id of its

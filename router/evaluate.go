@@ -37,7 +37,8 @@ type evaluation struct {
 	locked   []participant
 
 	homes         []int64 // leases whose records are locked
-	attachable    map[leaseAt]bool
+	checked       map[leaseAt]bool
+	missing       missingLeases
 	before, after []*int64 // places for the revision before the transaction, and for its own
 	late          []ownRange
 }
@@ -116,7 +117,10 @@ func (r *Router) evaluateAhead(ctx context.Context, heads ahead, req *pb.TxnRequ
 
 // run does what is on the way taken.
 func (e *evaluation) run(ctx context.Context, way *path) error {
-	if err := e.check(ctx, way); err != nil {
+	err := e.check(ctx, way)
+	if len(e.missing) > 0 {
+		return e.missing // one of these leases may not exist, and that error would precede err
+	} else if err != nil {
 		return err
 	}
 	return e.respond(ctx, way)

@@ -16,16 +16,19 @@ import (
 
 // missingLease says that the region of a key has to be registered for a lease first.
 type missingLease struct {
-	key   []byte
-	lease int64
+	key []byte
+	leaseAt
 }
 
-func (m *missingLease) Error() string {
-	return fmt.Sprintf("router: the region of %q is not registered for lease %x", m.key, uint64(m.lease))
+// missingLeases are all registrations that a transaction's branch lacks, in the order of its puts. It is not empty.
+type missingLeases []missingLease
+
+func (m missingLeases) Error() string {
+	return fmt.Sprintf("router: the region of %q is not registered for lease %x", m[0].key, uint64(m[0].lease))
 }
 
 // Unwrap implements errors.
-func (m *missingLease) Unwrap() error { return errAgain }
+func (m missingLeases) Unwrap() error { return errAgain }
 
 // leaseAt is a lease in a region.
 type leaseAt struct {
@@ -33,26 +36,26 @@ type leaseAt struct {
 	lease  int64
 }
 
-// checkLease says whether key may be attached to a lease. The lease is locked in the key's region,
-// so what is read at the point holds until the locks end.
+// checkLease fails if key may not be attached to a lease, and adds a missing registration to e.missing. The lease
+// is locked in the key's region, so what is read at the point holds until the locks end.
 func (e *evaluation) checkLease(ctx context.Context, key []byte, lease int64) error {
 	d, ok := find(e.r.oracle.Regions(), key)
 	if !ok {
 		return ErrNoRegion
 	}
 	at := leaseAt{d.ID, lease}
-	if e.attachable[at] {
+	if e.checked[at] {
 		return nil
 	}
+	if e.checked == nil {
+		e.checked = map[leaseAt]bool{}
+	}
+	e.checked[at] = true
 	found, err := e.r.attachable(ctx, e.p, mvcc.Key(key), lease)
 	switch {
 	case err != nil:
 		return err
 	case found:
-		if e.attachable == nil {
-			e.attachable = map[leaseAt]bool{}
-		}
-		e.attachable[at] = true
 		return nil
 	case d.Span.Contains(regionpb.LeasePlace(lease)):
 		return regionpb.ErrorOf(regionpb.LeaseNotFound)
@@ -65,7 +68,8 @@ func (e *evaluation) checkLease(ctx context.Context, key []byte, lease int64) er
 			return err
 		}
 	}
-	return &missingLease{key, lease}
+	e.missing = append(e.missing, missingLease{key, at})
+	return nil
 }
 
 // attachable asks a region whether its keys may be attached to a lease.
