@@ -193,8 +193,10 @@ func (j *txnJob) between(ctx context.Context) (news bool, err error) {
 		if j.tried == nil {
 			j.tried = map[leaseAt]bool{}
 		}
-		news = news || !j.tried[m.leaseAt]
-		j.tried[m.leaseAt] = true
+		if !j.tried[m.leaseAt] {
+			news, j.tried[m.leaseAt] = true, true
+			Progress(ctx)
+		}
 		_, err = j.r.propose(ctx, &regionpb.WriteRequest{Lease: &regionpb.LeaseCommand{Op: regionpb.LeaseAttach, ID: m.lease, Span: mvcc.Key(m.key)}})
 		if codeOf(err) == regionpb.LeaseNotFound {
 			// Whether that matters depends on the branch that is taken, and it must be so at the same

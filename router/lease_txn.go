@@ -57,9 +57,8 @@ func (e *evaluation) checkLease(ctx context.Context, key []byte, lease int64) er
 		return err
 	case found:
 		return nil
-	case d.Span.Contains(regionpb.LeasePlace(lease)):
-		return regionpb.ErrorOf(regionpb.LeaseNotFound)
-	case slices.Contains(e.homes, lease):
+	case d.Span.Contains(regionpb.LeasePlace(lease)), slices.Contains(e.homes, lease):
+		// Only the record's region can tell: if the lock was lost, d may have split before the read.
 		list, err := e.r.leasesIn(ctx, e.p, mvcc.Key(regionpb.LeasePlace(lease)))
 		if err == nil && len(list) == 0 {
 			err = regionpb.ErrorOf(regionpb.LeaseNotFound)

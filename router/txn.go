@@ -129,7 +129,10 @@ func (r *Router) propose(ctx context.Context, w *regionpb.WriteRequest) (*pb.Txn
 			resp, err = r.attempts(ctx, &txnJob{r: r, req: w.Txn})
 		} else if codeOf(err) == regionpb.LeaseSpread || large {
 			resp, err = r.attempts(ctx, r.newRevokeJob(w.Lease.Leases(), w.Lease.Term, nil))
-		} else if t, ok := notRegistered(err); ok {
+		} else if t, ok := notRegistered(err); ok && len(w.Tokens) > 0 && w.Tokens[0].Lease != t.Lease {
+			// A refusal names one lease, and tokens end with the term. An attempt registers all leases for good.
+			resp, err = r.attempts(ctx, &txnJob{r: r, req: w.Txn})
+		} else if ok {
 			txn := w.Txn
 			if w, err = r.register(ctx, w, t); codeOf(err) == regionpb.LeaseNotFound && txn != nil && compares(txn) {
 				// Whether that matters depends on the branch that is taken, which must be decided at the

@@ -136,3 +136,18 @@ func TestLeadersApart(t *testing.T) {
 
 // threeReplicas makes the nodes of a larger cluster lack some regions.
 func threeReplicas(c *config.Config) { c.RegionReplicas = 3 }
+
+// transferLeader moves the leadership of a key's region to another node, and returns that node.
+func (c *testCluster) transferLeader(key string) *testNode {
+	to := c.replicaOf(key, false)
+	d := to.regionOf(key)
+	peer, _ := d.PeerOn(to.n.self)
+	c.eventually("the leader has changed", func() bool {
+		leader := c.replicaOf(key, true)
+		if leader != to {
+			c.noError(leader.n.raft.Transfer(d.ID, peer.Replica))
+		}
+		return leader == to
+	})
+	return to
+}

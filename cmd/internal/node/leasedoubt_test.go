@@ -85,15 +85,7 @@ func TestRenewalWaitsForInheritedRevocation(t *testing.T) {
 		})
 		c.eventually("the lease's region has prepared", func() bool { return c.replicaOf("a", true).n.host.Get(home.ID).Stats().Prepared == 1 })
 
-		to := c.replicaOf("a", false)
-		peer, _ := home.PeerOn(to.n.self)
-		c.eventually("the leader has changed", func() bool {
-			leader := c.replicaOf("a", true)
-			if leader != to {
-				c.noError(leader.n.raft.Transfer(home.ID, peer.Replica))
-			}
-			return leader == to
-		})
+		to := c.transferLeader("a")
 		mustDo[int64](t)(to.n.leases.Renew(ctx, bystander))
 		renewed := make(chan error, 1)
 		go func() {

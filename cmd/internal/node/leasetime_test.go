@@ -43,23 +43,12 @@ func TestSchedulingKeepsLeaseTime(t *testing.T) {
 			}
 		}
 	}
-	transfer := func(key string) {
-		to, d := c.replicaOf(key, false), n.regionOf(key)
-		peer, _ := d.PeerOn(to.n.self)
-		c.eventually("the leader has changed", func() bool {
-			leader := c.replicaOf(key, true)
-			if leader != to {
-				c.noError(leader.n.raft.Transfer(d.ID, peer.Replica))
-			}
-			return leader == to
-		})
-	}
 	for range 2 {
 		n.splitNow("m")
 		check("a split")
-		transfer("a")
-		transfer("z")
-		transfer("z")
+		c.transferLeader("a")
+		c.transferLeader("z")
+		c.transferLeader("z")
 		check("transfers")
 		_, spare := n.holders("z")
 		n.moveReplica("z", c.replicaOf("z", true), spare)

@@ -15,15 +15,35 @@ import (
 	"braid/router/regionclient"
 )
 
-// countedLocks counts a router's lock requests.
-type countedLocks struct {
+// watchedCalls counts a router's lock requests and single-region transactions, and runs a hook before its reads.
+type watchedCalls struct {
 	*regionclient.Client
-	requests atomic.Int64
+	locks, txns atomic.Int64
+	beforeRead  func(*regionpb.ReadRequest)
 }
 
-func (s *countedLocks) Lock(ctx context.Context, d pdpb.Descriptor, req *regionpb.LockRequest) (regionpb.LockGrant, error) {
-	s.requests.Add(1)
+func (s *watchedCalls) Lock(ctx context.Context, d pdpb.Descriptor, req *regionpb.LockRequest) (regionpb.LockGrant, error) {
+	s.locks.Add(1)
 	return s.Client.Lock(ctx, d, req)
+}
+
+func (s *watchedCalls) Write(ctx context.Context, expired <-chan struct{}, d pdpb.Descriptor, req *regionpb.WriteRequest) (*pb.TxnResponse, error) {
+	if req.Txn != nil {
+		s.txns.Add(1)
+	}
+	return s.Client.Write(ctx, expired, d, req)
+}
+
+func (s *watchedCalls) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+	if s.beforeRead != nil {
+		s.beforeRead(req)
+	}
+	return s.Client.Read(ctx, d, req)
+}
+
+func (n *testNode) watchedRouter() (*router.Router, *watchedCalls) {
+	calls := &watchedCalls{Client: n.n.store.Client}
+	return router.New(n.n.oracle, calls, router.Options{RequestTimeout: patience, Level: n.n.oracle.Level}), calls
 }
 
 func opPutLeased(key string, lease int64) *pb.RequestOp {
@@ -41,25 +61,26 @@ func TestTxnRegistersItsLeasesTogether(t *testing.T) {
 		mustDo[*pb.LeaseGrantResponse](t)(pb.NewLeaseClient(n.conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: last, TTL: 600}))
 		return last
 	}
-	shared, req := grant(), &pb.TxnRequest{}
-	for i := range 120 {
-		lease := shared
-		if i%2 == 0 {
-			lease = grant()
+	for _, prefixes := range [][]string{accounts, {"b"}} { // one prefix per region
+		shared, req := grant(), &pb.TxnRequest{}
+		for i := range 120 {
+			lease := shared
+			if i%2 == 0 {
+				lease = grant()
+			}
+			req.Success = append(req.Success, opPutLeased(fmt.Sprint(prefixes[i%len(prefixes)], i), lease))
 		}
-		req.Success = append(req.Success, opPutLeased(fmt.Sprint(accounts[i%len(accounts)], i), lease))
-	}
-	locks := &countedLocks{Client: n.n.store.Client}
-	r := router.New(n.n.oracle, locks, router.Options{RequestTimeout: patience, Level: n.n.oracle.Level})
-	mustDo[*pb.TxnResponse](t)(r.Txn(ctx, req))
-	// One attempt finds what is missing and one commits. A busy lock or a slow machine may add a few.
-	if attempts := locks.requests.Load() / int64(len(accounts)); attempts > 5 {
-		t.Errorf("the transaction took %d attempts", attempts)
-	}
-	for _, op := range req.Success {
-		put := op.GetRequestPut()
-		if kvs := mustDo[*pb.RangeResponse](t)(n.kv.Range(ctx, &pb.RangeRequest{Key: put.Key})).Kvs; len(kvs) != 1 || kvs[0].Lease != put.Lease {
-			t.Errorf("key %s is %v, want lease %d", put.Key, kvs, put.Lease)
+		r, calls := n.watchedRouter()
+		mustDo[*pb.TxnResponse](t)(r.Txn(ctx, req))
+		// Two writes meet two leases, one attempt finds the others, and one commits. A busy lock may add attempts.
+		if tries := calls.txns.Load() + calls.locks.Load()/int64(len(prefixes)); tries > 7 {
+			t.Errorf("a transaction in %d regions took %d tries", len(prefixes), tries)
+		}
+		for _, op := range req.Success {
+			put := op.GetRequestPut()
+			if kvs := mustDo[*pb.RangeResponse](t)(n.kv.Range(ctx, &pb.RangeRequest{Key: put.Key})).Kvs; len(kvs) != 1 || kvs[0].Lease != put.Lease {
+				t.Errorf("key %s is %v, want lease %d", put.Key, kvs, put.Lease)
+			}
 		}
 	}
 	for id := range last {
@@ -77,5 +98,31 @@ func TestTxnRegistersItsLeasesTogether(t *testing.T) {
 		errIs(t, "a missing lease before a missing key", err, rpctypes.ErrGRPCLeaseNotFound)
 		_, err = n.kv.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{opPutLeased("z", grant()), noKey, opPutLeased(key, noLease)}})
 		errIs(t, "a missing key before a missing lease", err, rpctypes.ErrGRPCKeyNotFound)
+	}
+}
+
+// A transaction loses its lock to a leader change, and a split then separates its key from the lease's record.
+func TestTxnFindsItsLeaseAcrossASplit(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	c := newCluster(t, 3, splitAt("m"))
+	c.start(c.nodes...)
+	n, ctx := c.nodes[0], within(t)
+	c.eventually("the scheduler is paused", func() bool { return n.n.membership.PauseScheduler(ctx, true) == nil })
+	lease := int64(1)
+	for string(regionpb.LeasePlace(lease)) < "u" {
+		lease++
+	}
+	mustDo[*pb.LeaseGrantResponse](t)(pb.NewLeaseClient(n.conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: lease, TTL: 600}))
+	r, calls := n.watchedRouter()
+	var split atomic.Bool
+	calls.beforeRead = func(req *regionpb.ReadRequest) {
+		if req.Lease == lease && !split.Swap(true) {
+			c.transferLeader("t")
+			n.splitNow("u")
+		}
+	}
+	if _, err := r.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{opGet("a"), opPutLeased("t", lease)}}); err != nil || !split.Load() {
+		t.Errorf("the transaction returned %v; the region was split: %v", err, split.Load())
 	}
 }
