@@ -33,6 +33,7 @@ type op struct {
 	err     error
 
 	lease  *lease           // that it attaches keys to
+	second *lease           // that some puts of a routed op have instead
 	routed *request         // nil if it went straight to a replica
 	plain  *pb.RangeRequest // set if it is a range, which is txn's only operation
 	keeps  []byte           // a key that it may put without changing the value
@@ -69,6 +70,22 @@ func (o *op) attach(l *lease) {
 	for _, x := range o.txn.Success {
 		if p := x.GetRequestPut(); p != nil {
 			p.Lease = l.id
+		}
+	}
+}
+
+// attachSecond gives another lease to every second put of an op that has one, so that a router must register both.
+func (c *checker) attachSecond(o *op) {
+	i := slices.IndexFunc(c.leases.all, func(l *lease) bool { return l.acked && !l.gone && !l.home() && l.id != o.lease.id })
+	if i < 0 {
+		return
+	}
+	puts := 0
+	for _, x := range o.txn.Success {
+		if p := x.GetRequestPut(); p != nil {
+			if puts++; puts%2 == 0 {
+				o.second, p.Lease = c.leases.all[i], c.leases.all[i].id
+			}
 		}
 	}
 }

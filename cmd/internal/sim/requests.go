@@ -128,6 +128,9 @@ func (c *checker) openRequests(cross bool) (n int) {
 
 // routeOp sends an op through a router, with a permit as from the gateway.
 func (c *checker) routeOp(s *store, o *op, cross bool) {
+	if o.lease != nil && o.id%2 == 0 {
+		c.attachSecond(o)
+	}
 	var resp *pb.TxnResponse
 	o.routed = &request{op: o, cross: cross, client: true, over: func(err error) {
 		if !o.routed.gone {
@@ -175,7 +178,7 @@ func (c *checker) answerRouted(o *op, resp *pb.TxnResponse, err error) {
 func (c *checker) checkRefusal(o *op, code regionpb.Code) {
 	switch {
 	case code == regionpb.Unknown, code == regionpb.TooManyRequests:
-	case code == regionpb.LeaseNotFound && o.lease != nil && o.lease.gone:
+	case code == regionpb.LeaseNotFound && (o.lease != nil && o.lease.gone || o.second != nil && o.second.gone):
 	case code == regionpb.Compacted && c.mark.Floor > cmp.Or(mvcc.Revision(o.plain.GetRevision()), o.sentRev):
 	default:
 		c.w.fail("op %d (%v) is refused without a reason: %v", o.id, o.txn, code)
