@@ -134,6 +134,8 @@ type txnJob struct {
 	homes   []int64
 	missing missingLeases
 	tried   map[leaseAt]bool // what was registered before; when it is missing again, others end it
+
+	unregistered bool // a region has just refused it for a lease, and would refuse a direct attempt too
 }
 
 func (j *txnJob) participants(_ context.Context, regions []pdpb.Descriptor) ([]participant, error) {

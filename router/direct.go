@@ -29,7 +29,7 @@ func (r *Router) directEnabled() bool {
 // directTxn returns the job's transaction if it should begin with a direct attempt, or nil.
 func (r *Router) directTxn(j job) *pb.TxnRequest {
 	t, ok := j.(*txnJob)
-	if _, can := r.stores.(DirectStores); ok && can && r.directEnabled() && len(t.homes) == 0 && txn.CanPrepareDirect(t.req) && r.direct.Allow() {
+	if _, can := r.stores.(DirectStores); ok && can && r.directEnabled() && len(t.homes) == 0 && !t.unregistered && txn.CanPrepareDirect(t.req) && r.direct.Allow() {
 		return t.req
 	}
 	return nil

@@ -37,7 +37,7 @@ type leaseAt struct {
 }
 
 // checkLease fails if key may not be attached to a lease, and adds a missing registration to e.missing. The lease
-// is locked in the key's region, so what is read at the point holds until the locks end.
+// is locked in the key's region, so a registration that it finds holds until the locks end.
 func (e *evaluation) checkLease(ctx context.Context, key []byte, lease int64) error {
 	d, ok := find(e.r.oracle.Regions(), key)
 	if !ok {
@@ -57,8 +57,9 @@ func (e *evaluation) checkLease(ctx context.Context, key []byte, lease int64) er
 		return err
 	case found:
 		return nil
-	case d.Span.Contains(regionpb.LeasePlace(lease)), slices.Contains(e.homes, lease):
-		// Only the record's region can tell: if the lock was lost, d may have split before the read.
+	case slices.Contains(e.homes, lease):
+		// Records have no history, and the lock may be lost. So a lease counts as missing at the point only if a
+		// registration missed it before, and this read misses it after.
 		list, err := e.r.leasesIn(ctx, e.p, mvcc.Key(regionpb.LeasePlace(lease)))
 		if err == nil && len(list) == 0 {
 			err = regionpb.ErrorOf(regionpb.LeaseNotFound)

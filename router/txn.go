@@ -101,6 +101,10 @@ func (r *Router) writeAtPoint(ctx context.Context, req *pb.TxnRequest) (*pb.TxnR
 // request timeout divided by heldDivisor restarts that timeout.
 const heldDivisor, timeoutRestartsMax = 8, 2
 
+// tokensMax is how many lease tokens a write collects. Each costs another try, and all end with the leader's term.
+// A transaction that needs more uses attempts, whose registrations last but cost one more commit each.
+const tokensMax = 4
+
 // propose hands a write to the leader of its region, again and again as long as the answer says
 // that it was not executed and the request's time lasts.
 func (r *Router) propose(ctx context.Context, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
@@ -129,9 +133,8 @@ func (r *Router) propose(ctx context.Context, w *regionpb.WriteRequest) (*pb.Txn
 			resp, err = r.attempts(ctx, &txnJob{r: r, req: w.Txn})
 		} else if codeOf(err) == regionpb.LeaseSpread || large {
 			resp, err = r.attempts(ctx, r.newRevokeJob(w.Lease.Leases(), w.Lease.Term, nil))
-		} else if t, ok := notRegistered(err); ok && len(w.Tokens) > 0 && w.Tokens[0].Lease != t.Lease {
-			// A refusal names one lease, and tokens end with the term. An attempt registers all leases for good.
-			resp, err = r.attempts(ctx, &txnJob{r: r, req: w.Txn})
+		} else if t, ok := notRegistered(err); ok && len(w.Tokens) >= tokensMax {
+			resp, err = r.attempts(ctx, &txnJob{r: r, req: w.Txn, unregistered: true})
 		} else if ok {
 			txn := w.Txn
 			if w, err = r.register(ctx, w, t); codeOf(err) == regionpb.LeaseNotFound && txn != nil && compares(txn) {

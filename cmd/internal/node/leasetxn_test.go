@@ -9,17 +9,19 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
+	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 	"braid/router"
 	"braid/router/regionclient"
 )
 
-// watchedCalls counts a router's lock requests and single-region transactions, and runs a hook before its reads.
+// watchedCalls counts a router's lock requests, single-region transactions and direct prepares, and runs a hook before its reads.
 type watchedCalls struct {
 	*regionclient.Client
-	locks, txns atomic.Int64
-	beforeRead  func(*regionpb.ReadRequest)
+	locks, txns, direct atomic.Int64
+	beforeRead          func(*regionpb.ReadRequest)
 }
 
 func (s *watchedCalls) Lock(ctx context.Context, d pdpb.Descriptor, req *regionpb.LockRequest) (regionpb.LockGrant, error) {
@@ -32,6 +34,11 @@ func (s *watchedCalls) Write(ctx context.Context, expired <-chan struct{}, d pdp
 		s.txns.Add(1)
 	}
 	return s.Client.Write(ctx, expired, d, req)
+}
+
+func (s *watchedCalls) PrepareDirect(ctx context.Context, store raftid.StoreID, req *regionpb.DirectRequest, reply func(mvcc.Revision, error)) {
+	s.direct.Add(1)
+	s.Client.PrepareDirect(ctx, store, req, reply)
 }
 
 func (s *watchedCalls) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
@@ -72,9 +79,13 @@ func TestTxnRegistersItsLeasesTogether(t *testing.T) {
 		}
 		r, calls := n.watchedRouter()
 		mustDo[*pb.TxnResponse](t)(r.Txn(ctx, req))
-		// Two writes meet two leases, one attempt finds the others, and one commits. A busy lock may add attempts.
-		if tries := calls.txns.Load() + calls.locks.Load()/int64(len(prefixes)); tries > 7 {
+		// In one region five writes ask for tokens. Then one attempt finds the other leases and one commits,
+		// unless a lock is busy.
+		if tries := calls.txns.Load() + calls.locks.Load()/int64(len(prefixes)); tries > 10 {
 			t.Errorf("a transaction in %d regions took %d tries", len(prefixes), tries)
+		}
+		if len(prefixes) == 1 && calls.direct.Load() > 0 {
+			t.Error("a direct attempt followed a refusal for a lease")
 		}
 		for _, op := range req.Success {
 			put := op.GetRequestPut()
@@ -101,28 +112,43 @@ func TestTxnRegistersItsLeasesTogether(t *testing.T) {
 	}
 }
 
-// A transaction loses its lock to a leader change, and a split then separates its key from the lease's record.
-func TestTxnFindsItsLeaseAcrossASplit(t *testing.T) {
+// A transaction loses its locks to a leader change after it has read its compare, and before it reads its lease.
+func TestTxnWithLostLocksReportsNoMissingLease(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 3, splitAt("m"))
 	c.start(c.nodes...)
 	n, ctx := c.nodes[0], within(t)
+	leases := pb.NewLeaseClient(n.conn)
 	c.eventually("the scheduler is paused", func() bool { return n.n.membership.PauseScheduler(ctx, true) == nil })
-	lease := int64(1)
-	for string(regionpb.LeasePlace(lease)) < "u" {
-		lease++
-	}
-	mustDo[*pb.LeaseGrantResponse](t)(pb.NewLeaseClient(n.conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: lease, TTL: 600}))
-	r, calls := n.watchedRouter()
-	var split atomic.Bool
-	calls.beforeRead = func(req *regionpb.ReadRequest) {
-		if req.Lease == lease && !split.Swap(true) {
-			c.transferLeader("t")
-			n.splitNow("u")
+	var lease int64
+	for _, tc := range []struct {
+		name      string
+		meanwhile func()
+		succeeded bool
+	}{
+		{"the compare turns false, and then the lease ends", func() {
+			n.put("t", "changed")
+			mustDo[*pb.LeaseRevokeResponse](t)(leases.LeaseRevoke(ctx, &pb.LeaseRevokeRequest{ID: lease}))
+		}, false},
+		{"a split separates the key from the lease's record", func() { n.splitNow("u") }, true},
+	} {
+		for lease++; string(regionpb.LeasePlace(lease)) < "u"; {
+			lease++
 		}
-	}
-	if _, err := r.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{opGet("a"), opPutLeased("t", lease)}}); err != nil || !split.Load() {
-		t.Errorf("the transaction returned %v; the region was split: %v", err, split.Load())
+		mustDo[*pb.LeaseGrantResponse](t)(leases.LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: lease, TTL: 600}))
+		r, calls := n.watchedRouter()
+		var disturbed atomic.Bool
+		calls.beforeRead = func(req *regionpb.ReadRequest) {
+			if req.Lease == lease && !disturbed.Swap(true) {
+				c.transferLeader("t")
+				tc.meanwhile()
+			}
+		}
+		unchanged := &pb.Compare{Key: []byte("t"), Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: n.put("t", "")}}
+		resp, err := r.Txn(ctx, &pb.TxnRequest{Compare: []*pb.Compare{unchanged}, Success: []*pb.RequestOp{opGet("a"), opPutLeased("t", lease)}})
+		if err != nil || resp.Succeeded != tc.succeeded || !disturbed.Load() {
+			t.Errorf("%s: got %v and error %v, want succeeded %v; the hook ran: %v", tc.name, resp, err, tc.succeeded, disturbed.Load())
+		}
 	}
 }
