@@ -14,7 +14,7 @@ import (
 	"braid/router/txn"
 )
 
-// missingLease says that the region of a key has to be registered for a lease first.
+// missingLease says that the region of a key has to be registered for a lease first, unless the lease does not exist.
 type missingLease struct {
 	key []byte
 	leaseAt
@@ -59,7 +59,8 @@ func (e *evaluation) checkLease(ctx context.Context, key []byte, lease int64) er
 		return nil
 	case slices.Contains(e.homes, lease):
 		// Records have no history, and the lock may be lost. So a lease counts as missing at the point only if a
-		// registration missed it before, and this read misses it after.
+		// registration missed it before, and this read misses it after. A new grant of its id that begins and ends
+		// between the two goes unnoticed.
 		list, err := e.r.leasesIn(ctx, e.p, mvcc.Key(regionpb.LeasePlace(lease)))
 		if err == nil && len(list) == 0 {
 			err = regionpb.ErrorOf(regionpb.LeaseNotFound)

@@ -125,7 +125,7 @@ var likelySeeds = map[string]uint64{
 	"keepsattempts": 17, "silentloss": 16, "frozenleaseterm": 15, "leaseanygrant": 15, "onenoquorum": 15,
 	"ignoretombstones": 12, "leasenoconfirm": 11, "norecoverydelay": 10, "leasenoextend": 9, "dropunknown": 8,
 	"forward": 8, "leasenodoubt": 8, "neverdrop": 8, "nocopycheck": 8, "recoveranyitem": 8, "roskip": 8, "destroyunlisted": 7,
-	"leasenograce": 7, "readatregion": 7, "leaseanyterm": 25, "nosweep": 6, "snapfloorlate": 6, "promoteearly": 5,
+	"leasenograce": 7, "readatregion": 7, "leaseanyterm": 27, "nosweep": 6, "snapfloorlate": 6, "promoteearly": 5,
 	"renameanylock": 5, "evalearly": 4, "sealuncommitted": 4, "snapnoprep": 4, "splitempty": 4, "splitleases": 7,
 	"fatefromlog": 3, "leasenoreread": 3, "noescalation": 3, "noquorum": 3, "sharedfsync": 3, "sweepfromstart": 3,
 	"commitfromitem": 2, "confirmanyterm": 2, "decfirst": 2, "earlyread": 2, "fencekeepslocks": 2, "ignorepins": 2,
