@@ -25,6 +25,8 @@ type GroupStatus struct {
 	// Quiesced: asleep. Uninitialized: without state. Installing: a snapshot is replacing it.
 	Quiesced, Uninitialized, Installing bool
 	Voters                              []uint64
+	// Outgoing are the old voters of a joint configuration.
+	Outgoing []uint64
 }
 
 // Status describes the group; owner only.
@@ -33,7 +35,7 @@ func (g *Group) Status() GroupStatus {
 		ID: g.cfg.ID, Replica: g.cfg.Replica, Term: g.term, Vote: raftid.ReplicaID(g.vote),
 		Leader: raftid.ReplicaID(g.lead), Leading: g.state == raft.StateLeader, Committed: g.committed,
 		First: g.log.FirstIndex(), Last: g.last, Quiesced: g.asleep, Uninitialized: g.uninitialized,
-		Installing: g.install != nil, Voters: g.conf.GetVoters(), Heartbeats: g.heartbeats,
+		Installing: g.install != nil, Voters: g.conf.GetVoters(), Outgoing: g.conf.GetVotersOutgoing(), Heartbeats: g.heartbeats,
 	}
 	if s.Leading {
 		s.Open = g.open

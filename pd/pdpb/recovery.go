@@ -120,6 +120,14 @@ type Survivor struct {
 	HeardRevision mvcc.Revision
 }
 
+// RaftConfig holds the replica ids of the voters that one replica needs for an election. Raft adopts a change when it
+// learns of the commit, which may be before or after the directory does.
+type RaftConfig struct {
+	Region RegionID
+	// Outgoing is empty unless the configuration is joint.
+	Voters, Outgoing []uint64
+}
+
 // Inspection is a store's response to a Recovery, of whose regions only the ids and epochs are set.
 type Inspection struct {
 	// Reaches are the lost members that count as up on this store.
@@ -128,6 +136,8 @@ type Inspection struct {
 	Survivors []Survivor
 	// Quarantined are the regions of which a repair on this store has set data aside (Q4, Q5).
 	Quarantined []RegionID
+	// Configs are those of the survivors that do not lead. Older members send none.
+	Configs []RaftConfig
 }
 
 func toUint64(id raftid.StoreID) uint64  { return uint64(id) }
@@ -163,6 +173,9 @@ func AppendInspection(b []byte, in Inspection) []byte {
 				FirstMissing: int64(s.FirstMissing), HeardItem: s.HeardItem, HeardRevision: int64(s.HeardRevision),
 			}
 		}),
+		Configs: convert(in.Configs, func(c RaftConfig) *clusterpb.RaftConfig {
+			return &clusterpb.RaftConfig{Region: uint64(c.Region), Voters: c.Voters, Outgoing: c.Outgoing}
+		}),
 	})
 }
 
@@ -177,6 +190,9 @@ func (d *Dec) Inspection() Inspection {
 				Region: RegionID(s.Region), Holder: RegionID(s.Holder), Busy: s.Busy, Leading: s.Leading, Item: s.Item, Lacks: Lack(s.Lacks),
 				FirstMissing: mvcc.Revision(s.FirstMissing), HeardItem: s.HeardItem, HeardRevision: mvcc.Revision(s.HeardRevision),
 			}
+		}),
+		Configs: convert(in.Configs, func(c *clusterpb.RaftConfig) RaftConfig {
+			return RaftConfig{Region: RegionID(c.Region), Voters: c.Voters, Outgoing: c.Outgoing}
 		}),
 	}
 }

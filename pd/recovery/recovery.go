@@ -28,8 +28,9 @@ func waitFor(format string, args ...any) error {
 
 // Mutants each disable one rule, so that tests can show that its absence is detected.
 type Mutants struct {
-	AnySurvivor bool // U4: a survivor that is behind counts as complete
-	EarlyLoss   bool // U5: a survivor that is still applying counts as behind
+	AnySurvivor   bool // U4: a survivor that is behind counts as complete
+	EarlyLoss     bool // U5: a survivor that is still applying counts as behind
+	IgnoreConfigs bool // U10: only the directory says whether a region can elect a leader
 }
 
 // Round is one attempt to find out what a recovery has to do.
@@ -42,6 +43,7 @@ type Round struct {
 
 	inspections map[raftid.StoreID]pdpb.Inspection
 	survivors   map[replicaID]pdpb.Survivor
+	configs     map[replicaID]pdpb.RaftConfig
 	selected    []*pdpb.Descriptor
 	isSelected  map[pdpb.RegionID]bool
 }
@@ -100,7 +102,11 @@ func (r *Round) request(regions []*pdpb.Descriptor) pdpb.Recovery {
 // Select takes the responses to Request, and returns the command that reads the positions for Plan.
 func (r *Round) Select(inspections map[raftid.StoreID]pdpb.Inspection) (*pdpb.Command, error) {
 	r.inspections, r.survivors, r.isSelected = inspections, map[replicaID]pdpb.Survivor{}, map[pdpb.RegionID]bool{}
+	r.configs = map[replicaID]pdpb.RaftConfig{}
 	for store, in := range inspections {
+		for _, c := range in.Configs {
+			r.configs[replicaID{c.Region, store}] = c
+		}
 		for _, s := range in.Survivors {
 			r.survivors[replicaID{s.Region, store}] = s
 		}
@@ -164,7 +170,13 @@ func (r *Round) needsRecovery(d *pdpb.Descriptor) (bool, error) {
 		}
 	}
 	// A replica without state votes but cannot lead, and its log may keep the others from leading.
-	if d.QuorumOf(func(id raftid.StoreID) bool { return r.survives(id) && r.survivors[replicaID{d.ID, id}].Holder == d.ID }) {
+	hasState := func(id raftid.StoreID) bool { return r.survives(id) && r.survivors[replicaID{d.ID, id}].Holder == d.ID }
+	// The same holds for a replica whose configuration lacks a quorum: only a leader would change it (U10).
+	blocked := func(p pdpb.Peer) bool {
+		c, ok := r.configs[replicaID{d.ID, p.Store}]
+		return ok && hasState(p.Store) && !HasQuorum(c, d, hasState) && !r.Mutants.IgnoreConfigs
+	}
+	if d.QuorumOf(hasState) && !slices.ContainsFunc(d.Peers, blocked) {
 		return false, waitFor("region %d is electing a leader", d.ID)
 	}
 	return true, nil

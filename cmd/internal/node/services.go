@@ -66,7 +66,7 @@ func (n *Node) openServices(dial transport.Config) error {
 		NameOf: n.peering.NameOf, RequestTimeout: n.requestTimeout(), Logger: n.log,
 	})
 	n.recovery = online.New(online.Config{
-		Peers: n.peers, Oracle: n.oracle, Host: n.host, Router: n.router, Repair: n.repair.Store, Logger: n.log,
+		Peers: n.peers, Oracle: n.oracle, Host: n.host, Raft: n.raft, Router: n.router, Repair: n.repair.Store, Logger: n.log,
 		Delay: leaseOptions(n.cfg.ElectionTimeout()).RecoveryDelay(),
 	})
 	n.openStandby()

@@ -90,6 +90,7 @@ type aim struct {
 	recovery, acceptLoss bool
 	cutOff               bool // lost stores always keep running
 	lateSurvivor         bool // survivors miss the last cut before a loss
+	loseInChange         bool // stores are lost while Raft and the directory disagree on the voters
 
 	// probes stops the timers of leases while pd does not respond, and outages takes its quorum away; see leaseoutage.go.
 	probes, outages bool
@@ -405,6 +406,10 @@ var aims = map[string]aim{
 	"recoverlossmoves": recovering(func(a *aim) {
 		a.members, a.acceptLoss, a.leases, a.regions, a.splits, a.merges = 15, true, 0, 6, 60, 60
 		a.lateSurvivor = true
+	}),
+	"recoverjoint": recovering(func(a *aim) {
+		a.members, a.leases, a.ops, a.txns, a.watches = 30, 0, 30, 10, 5
+		a.loseInChange = true
 	}),
 	// Stores with limited CPU under a flood: with idle stores beside them, with none, and with a region that loses its quorum.
 	"overload":       overloaded(1, 4),

@@ -7,11 +7,12 @@ import (
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/recovery"
+	"braid/raftstore"
 	"braid/raftstore/raftid"
 )
 
 // recoveryAims lose most replicas of a region, and recover it online.
-var recoveryAims = []string{"recover", "recoverleases", "recovermoves", "recoverloss", "recoverlossmoves"}
+var recoveryAims = []string{"recover", "recoverleases", "recovermoves", "recoverloss", "recoverlossmoves", "recoverjoint"}
 
 var recoveryMutants = []Mutant{
 	{"anysurvivor", "U4", "recoverloss", []string{"U4"},
@@ -30,6 +31,8 @@ var recoveryMutants = []Mutant{
 		func(m *mutants) { m.noRecoveryDelay = true }},
 	{"silentloss", "U8", "recoverloss", []string{"U8", "I4", "I7"},
 		func(m *mutants) { m.pd.SilentLoss = true }},
+	{"ignoreconfigs", "U10", "recoverjoint", []string{"LIVENESS"},
+		func(m *mutants) { m.recovery.IgnoreConfigs = true }},
 }
 
 // recovering varies a cluster with more stores than replicas, which loses some of them.
@@ -94,6 +97,10 @@ func (w *World) unbuilt() bool {
 
 // aimDisaster prefers a region that has leases, or an open attempt whose coordinator then vanishes.
 func (w *World) aimDisaster() {
+	if w.aim.loseInChange {
+		w.loseDuringChange()
+		return
+	}
 	c := w.check
 	for _, r := range c.requests {
 		if len(r.attempts) == 0 || r.attempts[len(r.attempts)-1].participants == nil {
@@ -140,6 +147,46 @@ func (w *World) loseAfterCut() bool {
 	return true
 }
 
+// loseDuringChange takes away a region's leader, and perhaps another peer, if that leaves a quorum in the directory
+// but none in a survivor's Raft configuration (U10).
+func (w *World) loseDuringChange() {
+	for _, d := range w.regions {
+		holders := w.holders(d.ID)
+		leader := slices.IndexFunc(holders, func(s *store) bool { return s.up && s.groups[d.ID] != nil && s.groups[d.ID].leading })
+		if leader < 0 {
+			continue
+		}
+		if st, _ := holders[leader].groupStatus(d.ID); d.Joint() && len(st.Outgoing) == 0 {
+			// The directory is about to leave the joint configuration. Keep the followers in it.
+			for _, s := range slices.Delete(holders, leader, leader+1) {
+				s.stalls.group, s.stalls.deaf = d.ID, w.stats.Steps+40
+			}
+			continue
+		}
+		lost := slices.Compact([]raftid.StoreID{holders[leader].id, pick(w, d.Peers).Store})
+		survives := func(id raftid.StoreID) bool { return !slices.Contains(lost, id) }
+		blocked := func(s *store) bool {
+			configs := recovery.Configs([]pdpb.Survivor{{Region: d.ID}}, s.groupStatus)
+			return survives(s.id) && len(configs) > 0 && !recovery.HasQuorum(configs[0], &d, survives)
+		}
+		if d.QuorumOf(survives) && slices.ContainsFunc(holders, blocked) && w.chance(8) {
+			w.beginDisaster(lost)
+			// What they have sent would often settle the difference.
+			w.net.packets = slices.DeleteFunc(w.net.packets, func(p *packet) bool {
+				return w.stores[p.from].away && p.lost == nil && p.kind != snapshotPacket
+			})
+			return
+		}
+	}
+}
+
+func (s *store) groupStatus(id raftid.GroupID) (raftstore.GroupStatus, bool) {
+	if g := s.groups[id]; s.up && g != nil {
+		return g.g.Status(), true
+	}
+	return raftstore.GroupStatus{}, false
+}
+
 // renewAtLostStores keeps the leases alive whose clients were cut off with the lost stores.
 func (w *World) renewAtLostStores() {
 	for _, l := range w.check.leases.all {
@@ -149,7 +196,7 @@ func (w *World) renewAtLostStores() {
 	}
 }
 
-// loseStores takes away most replicas of a region, but no quorum of pd.
+// loseStores takes away most replicas of a region.
 func (w *World) loseStores(region *pdpb.Descriptor) {
 	stores := region.Voters()
 	w.rng.Shuffle(len(stores), func(i, j int) { stores[i], stores[j] = stores[j], stores[i] })
@@ -157,6 +204,11 @@ func (w *World) loseStores(region *pdpb.Descriptor) {
 	if w.aim.acceptLoss && w.chance(5) {
 		lost = stores
 	}
+	w.beginDisaster(lost)
+}
+
+// beginDisaster takes stores away, unless the cluster could not recover from it online.
+func (w *World) beginDisaster(lost []raftid.StoreID) {
 	if len(w.table.Members)-len(lost) < 3 || !w.pd.QuorumOf(func(id raftid.StoreID) bool { return !slices.Contains(lost, id) }) {
 		return
 	}
@@ -244,6 +296,7 @@ func (s *store) inspect(req pdpb.Recovery, able map[survivorID]uint64) (in pdpb.
 	var err error
 	in.Survivors, err = s.host.Inspect(regions, req.Regions)
 	s.must(err)
+	in.Configs = recovery.Configs(in.Survivors, s.groupStatus)
 	for _, x := range in.Survivors {
 		if it, ok := s.w.check.items[itemKey{x.Holder, x.Item + 1}]; ok && x.Holder == x.Region {
 			if term, held := s.disk.Log(x.Holder).TermAt(it.Upto); held && term == it.UptoTerm {

@@ -121,7 +121,7 @@ func checkReplay(t *testing.T, cfg Config) {
 
 // likelySeeds are tried first, for mutants that seed 1 does not catch. An outdated one only costs time.
 var likelySeeds = map[string]uint64{
-	"nosenderaddress": 86, "earlyloss": 34, "noepochcheck": 43, "freezeendswithterm": 23, "noregionwindow": 21, "leasetokens": 19,
+	"nosenderaddress": 86, "ignoreconfigs": 30, "earlyloss": 34, "noepochcheck": 43, "freezeendswithterm": 23, "noregionwindow": 21, "leasetokens": 19,
 	"keepsattempts": 17, "silentloss": 16, "frozenleaseterm": 15, "leaseanygrant": 15, "onenoquorum": 15,
 	"ignoretombstones": 12, "leasenoconfirm": 11, "norecoverydelay": 10, "leasenoextend": 9, "dropunknown": 8,
 	"forward": 8, "leasenodoubt": 8, "neverdrop": 8, "nocopycheck": 8, "recoveranyitem": 8, "roskip": 8, "destroyunlisted": 7,

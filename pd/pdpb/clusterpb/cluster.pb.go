@@ -1033,18 +1033,79 @@ func (x *Survivor) GetHeardRevision() int64 {
 	return 0
 }
 
+type RaftConfig struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Region        uint64                 `protobuf:"varint,1,opt,name=region,proto3" json:"region,omitempty"`
+	Voters        []uint64               `protobuf:"varint,2,rep,packed,name=voters,proto3" json:"voters,omitempty"`
+	Outgoing      []uint64               `protobuf:"varint,3,rep,packed,name=outgoing,proto3" json:"outgoing,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RaftConfig) Reset() {
+	*x = RaftConfig{}
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[12]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RaftConfig) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RaftConfig) ProtoMessage() {}
+
+func (x *RaftConfig) ProtoReflect() protoreflect.Message {
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[12]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RaftConfig.ProtoReflect.Descriptor instead.
+func (*RaftConfig) Descriptor() ([]byte, []int) {
+	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{12}
+}
+
+func (x *RaftConfig) GetRegion() uint64 {
+	if x != nil {
+		return x.Region
+	}
+	return 0
+}
+
+func (x *RaftConfig) GetVoters() []uint64 {
+	if x != nil {
+		return x.Voters
+	}
+	return nil
+}
+
+func (x *RaftConfig) GetOutgoing() []uint64 {
+	if x != nil {
+		return x.Outgoing
+	}
+	return nil
+}
+
 type Inspection struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Reaches       []uint64               `protobuf:"fixed64,1,rep,packed,name=reaches,proto3" json:"reaches,omitempty"`
 	Survivors     []*Survivor            `protobuf:"bytes,2,rep,name=survivors,proto3" json:"survivors,omitempty"`
 	Quarantined   []uint64               `protobuf:"varint,3,rep,packed,name=quarantined,proto3" json:"quarantined,omitempty"`
+	Configs       []*RaftConfig          `protobuf:"bytes,4,rep,name=configs,proto3" json:"configs,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Inspection) Reset() {
 	*x = Inspection{}
-	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[12]
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1056,7 +1117,7 @@ func (x *Inspection) String() string {
 func (*Inspection) ProtoMessage() {}
 
 func (x *Inspection) ProtoReflect() protoreflect.Message {
-	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[12]
+	mi := &file_pd_pdpb_clusterpb_cluster_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1069,7 +1130,7 @@ func (x *Inspection) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Inspection.ProtoReflect.Descriptor instead.
 func (*Inspection) Descriptor() ([]byte, []int) {
-	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{12}
+	return file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Inspection) GetReaches() []uint64 {
@@ -1089,6 +1150,13 @@ func (x *Inspection) GetSurvivors() []*Survivor {
 func (x *Inspection) GetQuarantined() []uint64 {
 	if x != nil {
 		return x.Quarantined
+	}
+	return nil
+}
+
+func (x *Inspection) GetConfigs() []*RaftConfig {
+	if x != nil {
+		return x.Configs
 	}
 	return nil
 }
@@ -1187,12 +1255,18 @@ const file_pd_pdpb_clusterpb_cluster_proto_rawDesc = "" +
 	"\rfirst_missing\x18\a \x01(\x03R\ffirstMissing\x12\x1d\n" +
 	"\n" +
 	"heard_item\x18\b \x01(\x04R\theardItem\x12%\n" +
-	"\x0eheard_revision\x18\t \x01(\x03R\rheardRevision\"\x82\x01\n" +
+	"\x0eheard_revision\x18\t \x01(\x03R\rheardRevision\"X\n" +
+	"\n" +
+	"RaftConfig\x12\x16\n" +
+	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x16\n" +
+	"\x06voters\x18\x02 \x03(\x04R\x06voters\x12\x1a\n" +
+	"\boutgoing\x18\x03 \x03(\x04R\boutgoing\"\xba\x01\n" +
 	"\n" +
 	"Inspection\x12\x18\n" +
 	"\areaches\x18\x01 \x03(\x06R\areaches\x128\n" +
 	"\tsurvivors\x18\x02 \x03(\v2\x1a.braid.cluster.v1.SurvivorR\tsurvivors\x12 \n" +
-	"\vquarantined\x18\x03 \x03(\x04R\vquarantinedB\x19Z\x17braid/pd/pdpb/clusterpbb\x06proto3"
+	"\vquarantined\x18\x03 \x03(\x04R\vquarantined\x126\n" +
+	"\aconfigs\x18\x04 \x03(\v2\x1c.braid.cluster.v1.RaftConfigR\aconfigsB\x19Z\x17braid/pd/pdpb/clusterpbb\x06proto3"
 
 var (
 	file_pd_pdpb_clusterpb_cluster_proto_rawDescOnce sync.Once
@@ -1206,7 +1280,7 @@ func file_pd_pdpb_clusterpb_cluster_proto_rawDescGZIP() []byte {
 	return file_pd_pdpb_clusterpb_cluster_proto_rawDescData
 }
 
-var file_pd_pdpb_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 13)
+var file_pd_pdpb_clusterpb_cluster_proto_msgTypes = make([]protoimpl.MessageInfo, 14)
 var file_pd_pdpb_clusterpb_cluster_proto_goTypes = []any{
 	(*Member)(nil),         // 0: braid.cluster.v1.Member
 	(*Move)(nil),           // 1: braid.cluster.v1.Move
@@ -1220,7 +1294,8 @@ var file_pd_pdpb_clusterpb_cluster_proto_goTypes = []any{
 	(*ReportResponse)(nil), // 9: braid.cluster.v1.ReportResponse
 	(*RegionRecovery)(nil), // 10: braid.cluster.v1.RegionRecovery
 	(*Survivor)(nil),       // 11: braid.cluster.v1.Survivor
-	(*Inspection)(nil),     // 12: braid.cluster.v1.Inspection
+	(*RaftConfig)(nil),     // 12: braid.cluster.v1.RaftConfig
+	(*Inspection)(nil),     // 13: braid.cluster.v1.Inspection
 }
 var file_pd_pdpb_clusterpb_cluster_proto_depIdxs = []int32{
 	0,  // 0: braid.cluster.v1.Cluster.members:type_name -> braid.cluster.v1.Member
@@ -1232,11 +1307,12 @@ var file_pd_pdpb_clusterpb_cluster_proto_depIdxs = []int32{
 	6,  // 6: braid.cluster.v1.GroupReport.peers:type_name -> braid.cluster.v1.PeerReport
 	7,  // 7: braid.cluster.v1.ReportResponse.reports:type_name -> braid.cluster.v1.GroupReport
 	11, // 8: braid.cluster.v1.Inspection.survivors:type_name -> braid.cluster.v1.Survivor
-	9,  // [9:9] is the sub-list for method output_type
-	9,  // [9:9] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	12, // 9: braid.cluster.v1.Inspection.configs:type_name -> braid.cluster.v1.RaftConfig
+	10, // [10:10] is the sub-list for method output_type
+	10, // [10:10] is the sub-list for method input_type
+	10, // [10:10] is the sub-list for extension type_name
+	10, // [10:10] is the sub-list for extension extendee
+	0,  // [0:10] is the sub-list for field type_name
 }
 
 func init() { file_pd_pdpb_clusterpb_cluster_proto_init() }
@@ -1250,7 +1326,7 @@ func file_pd_pdpb_clusterpb_cluster_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_pd_pdpb_clusterpb_cluster_proto_rawDesc), len(file_pd_pdpb_clusterpb_cluster_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   13,
+			NumMessages:   14,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

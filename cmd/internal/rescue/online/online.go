@@ -22,6 +22,7 @@ import (
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/pd/recovery"
+	"braid/raftstore"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/region/host"
@@ -40,6 +41,7 @@ type Config struct {
 	Peers  *peercall.Endpoint
 	Oracle *oracle.Oracle
 	Host   *host.Host
+	Raft   *raftstore.Store
 	Router *router.Router
 	Repair *repair.Store
 	// Delay is how long a recovered region waits before its first election.
@@ -76,6 +78,7 @@ func (s *Service) inspect(_ context.Context, req pdpb.Recovery) (in pdpb.Inspect
 		}
 	}
 	in.Survivors, err = s.cfg.Host.Inspect(regions, req.Regions)
+	in.Configs = recovery.Configs(in.Survivors, s.cfg.Raft.Status)
 	return in, err
 }
 

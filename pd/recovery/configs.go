@@ -1,0 +1,31 @@
+package recovery
+
+import (
+	"braid/pd/pdpb"
+	"braid/raftstore"
+	"braid/raftstore/raftid"
+)
+
+// Configs returns the Raft configurations for a store's inspection. status describes the store's groups.
+func Configs(survivors []pdpb.Survivor, status func(raftid.GroupID) (raftstore.GroupStatus, bool)) (configs []pdpb.RaftConfig) {
+	for _, s := range survivors {
+		if st, ok := status(s.Region); ok && !s.Leading && len(st.Voters) > 0 {
+			configs = append(configs, pdpb.RaftConfig{Region: s.Region, Voters: st.Voters, Outgoing: st.Outgoing})
+		}
+	}
+	return configs
+}
+
+// HasQuorum reports whether some stores form a quorum of c. A replica that d no longer lists does not count.
+func HasQuorum(c pdpb.RaftConfig, d *pdpb.Descriptor, counts func(raftid.StoreID) bool) bool {
+	majority := func(voters []uint64) bool {
+		counted := 0
+		for _, id := range voters {
+			if store, ok := d.StoreOf(raftid.ReplicaID(id)); ok && counts(store) {
+				counted++
+			}
+		}
+		return 2*counted > len(voters)
+	}
+	return majority(c.Voters) && (len(c.Outgoing) == 0 || majority(c.Outgoing))
+}
