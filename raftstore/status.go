@@ -27,6 +27,8 @@ type GroupStatus struct {
 	Voters                              []uint64
 	// Outgoing are the old voters of a joint configuration.
 	Outgoing []uint64
+	// ConfIndex is a committed index at which Voters and Outgoing were in effect.
+	ConfIndex uint64
 }
 
 // Status describes the group; owner only.
@@ -35,7 +37,8 @@ func (g *Group) Status() GroupStatus {
 		ID: g.cfg.ID, Replica: g.cfg.Replica, Term: g.term, Vote: raftid.ReplicaID(g.vote),
 		Leader: raftid.ReplicaID(g.lead), Leading: g.state == raft.StateLeader, Committed: g.committed,
 		First: g.log.FirstIndex(), Last: g.last, Quiesced: g.asleep, Uninitialized: g.uninitialized,
-		Installing: g.install != nil, Voters: g.conf.GetVoters(), Outgoing: g.conf.GetVotersOutgoing(), Heartbeats: g.heartbeats,
+		Installing: g.install != nil, Voters: g.conf.GetVoters(), Heartbeats: g.heartbeats,
+		Outgoing: g.conf.GetVotersOutgoing(), ConfIndex: g.confIndex,
 	}
 	if s.Leading {
 		s.Open = g.open

@@ -126,6 +126,8 @@ type RaftConfig struct {
 	Region RegionID
 	// Outgoing is empty unless the configuration is joint.
 	Voters, Outgoing []uint64
+	// Index is a committed log index at which the configuration was in effect.
+	Index uint64
 }
 
 // Inspection is a store's response to a Recovery, of whose regions only the ids and epochs are set.
@@ -174,7 +176,7 @@ func AppendInspection(b []byte, in Inspection) []byte {
 			}
 		}),
 		Configs: convert(in.Configs, func(c RaftConfig) *clusterpb.RaftConfig {
-			return &clusterpb.RaftConfig{Region: uint64(c.Region), Voters: c.Voters, Outgoing: c.Outgoing}
+			return &clusterpb.RaftConfig{Region: uint64(c.Region), Voters: c.Voters, Outgoing: c.Outgoing, Index: c.Index}
 		}),
 	})
 }
@@ -192,7 +194,7 @@ func (d *Dec) Inspection() Inspection {
 			}
 		}),
 		Configs: convert(in.Configs, func(c *clusterpb.RaftConfig) RaftConfig {
-			return RaftConfig{Region: RegionID(c.Region), Voters: c.Voters, Outgoing: c.Outgoing}
+			return RaftConfig{Region: RegionID(c.Region), Voters: c.Voters, Outgoing: c.Outgoing, Index: c.Index}
 		}),
 	}
 }

@@ -171,12 +171,7 @@ func (r *Round) needsRecovery(d *pdpb.Descriptor) (bool, error) {
 	}
 	// A replica without state votes but cannot lead, and its log may keep the others from leading.
 	hasState := func(id raftid.StoreID) bool { return r.survives(id) && r.survivors[replicaID{d.ID, id}].Holder == d.ID }
-	// The same holds for a replica whose configuration lacks a quorum: only a leader would change it (U10).
-	blocked := func(p pdpb.Peer) bool {
-		c, ok := r.configs[replicaID{d.ID, p.Store}]
-		return ok && hasState(p.Store) && !HasQuorum(c, d, hasState) && !r.Mutants.IgnoreConfigs
-	}
-	if d.QuorumOf(hasState) && !slices.ContainsFunc(d.Peers, blocked) {
+	if d.QuorumOf(hasState) && r.raftCanElect(d, hasState) {
 		return false, waitFor("region %d is electing a leader", d.ID)
 	}
 	return true, nil

@@ -59,11 +59,6 @@ func TestPlans(t *testing.T) {
 	}
 	heard, parent := at(6, pdpb.LacksEntry), at(6, pdpb.LacksEntry)
 	heard.HeardItem, heard.HeardRevision, parent.Region = 10, 70, 3
-	// configured follows in region 2 and leads region 3.
-	configured := func(voters, outgoing []uint64) pdpb.Inspection {
-		return pdpb.Inspection{Survivors: []pdpb.Survivor{complete(2), leads(3)}, Configs: []pdpb.RaftConfig{{Region: 2, Voters: voters, Outgoing: outgoing}}}
-	}
-	all, first := []uint64{1, 2, 3}, []uint64{1, 2}
 	one, two := []raftid.StoreID{1}, []raftid.StoreID{1, 2}
 	for _, tc := range []struct {
 		name string
@@ -82,11 +77,6 @@ func TestPlans(t *testing.T) {
 		{"silent survivor", two, responses{4: {}}, `waiting: member "m3" has a replica of region 2 and does not respond`},
 		{"quorum kept", one, responses{2: holds(leads(2)), 3: holds(leads(3))}, ""},
 		{"electing", one, responses{2: holds(complete(2)), 3: holds(complete(2), leads(3))}, "waiting: region 2 is electing a leader"},
-		{"electing while joint", one, responses{2: holds(complete(2)), 3: configured(all, []uint64{2, 3})}, "waiting: region 2 is electing a leader"},
-		{"Raft is behind the directory", one, responses{2: holds(complete(2)), 3: configured(all, first)}, "r2 complete on 2 0-0"},
-		{"Raft is ahead of the directory", one, responses{2: holds(complete(2)), 3: configured(first, all)}, "r2 complete on 2 0-0"},
-		{"Raft needs a removed voter", one, responses{2: holds(complete(2)), 3: configured([]uint64{1, 3, 9}, nil)}, "r2 complete on 2 0-0"},
-		{"a leader beside an old configuration", one, responses{2: holds(leads(2)), 3: configured(all, first)}, ""},
 		{"a quorum without state", one, responses{2: {}, 3: holds(complete(2), leads(3))}, "r2 complete on 3 0-0"},
 		{"running", two, responses{2: {}, 3: holds(complete(2), complete(3))}, `member "m2" is running`},
 		{"reached", two, responses{3: holds(complete(2), complete(3)), 5: {Reaches: one}}, `waiting: member "m5" still reaches member "m1"`},

@@ -1038,6 +1038,7 @@ type RaftConfig struct {
 	Region        uint64                 `protobuf:"varint,1,opt,name=region,proto3" json:"region,omitempty"`
 	Voters        []uint64               `protobuf:"varint,2,rep,packed,name=voters,proto3" json:"voters,omitempty"`
 	Outgoing      []uint64               `protobuf:"varint,3,rep,packed,name=outgoing,proto3" json:"outgoing,omitempty"`
+	Index         uint64                 `protobuf:"varint,4,opt,name=index,proto3" json:"index,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1091,6 +1092,13 @@ func (x *RaftConfig) GetOutgoing() []uint64 {
 		return x.Outgoing
 	}
 	return nil
+}
+
+func (x *RaftConfig) GetIndex() uint64 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
 }
 
 type Inspection struct {
@@ -1255,12 +1263,13 @@ const file_pd_pdpb_clusterpb_cluster_proto_rawDesc = "" +
 	"\rfirst_missing\x18\a \x01(\x03R\ffirstMissing\x12\x1d\n" +
 	"\n" +
 	"heard_item\x18\b \x01(\x04R\theardItem\x12%\n" +
-	"\x0eheard_revision\x18\t \x01(\x03R\rheardRevision\"X\n" +
+	"\x0eheard_revision\x18\t \x01(\x03R\rheardRevision\"n\n" +
 	"\n" +
 	"RaftConfig\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x16\n" +
 	"\x06voters\x18\x02 \x03(\x04R\x06voters\x12\x1a\n" +
-	"\boutgoing\x18\x03 \x03(\x04R\boutgoing\"\xba\x01\n" +
+	"\boutgoing\x18\x03 \x03(\x04R\boutgoing\x12\x14\n" +
+	"\x05index\x18\x04 \x01(\x04R\x05index\"\xba\x01\n" +
 	"\n" +
 	"Inspection\x12\x18\n" +
 	"\areaches\x18\x01 \x03(\x06R\areaches\x128\n" +
