@@ -138,7 +138,7 @@ type Inspection struct {
 	Survivors []Survivor
 	// Quarantined are the regions of which a repair on this store has set data aside (Q4, Q5).
 	Quarantined []RegionID
-	// Configs are those of the survivors that do not lead. Older members send none.
+	// Configs are those of the survivors with state. Older members send none.
 	Configs []RaftConfig
 }
 

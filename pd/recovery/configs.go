@@ -9,24 +9,24 @@ import (
 // Configs returns the Raft configurations for a store's inspection. status describes the store's groups.
 func Configs(survivors []pdpb.Survivor, status func(raftid.GroupID) (raftstore.GroupStatus, bool)) (configs []pdpb.RaftConfig) {
 	for _, s := range survivors {
-		if st, ok := status(s.Region); ok && !s.Leading && len(st.Voters) > 0 {
+		if st, ok := status(s.Region); ok && len(st.Voters) > 0 {
 			configs = append(configs, pdpb.RaftConfig{Region: s.Region, Voters: st.Voters, Outgoing: st.Outgoing, Index: st.ConfIndex})
 		}
 	}
 	return configs
 }
 
-// raftCanElect reports whether the stores with state are a quorum in the newest configuration that one of them knows
-// (U10). A replica with an older one does not prevent an election: it either learns of the change (G6), or lacks the
-// entry and so grants its vote.
-func (r *Round) raftCanElect(d *pdpb.Descriptor, hasState func(raftid.StoreID) bool) bool {
+// raftHasQuorum reports whether some stores are a quorum in the newest configuration that one of them knows (U10). A
+// replica with an older one does not prevent an election: it either learns of the change (G6), or lacks the entry and
+// so votes for a candidate that has it.
+func (r *Round) raftHasQuorum(d *pdpb.Descriptor, counts func(raftid.StoreID) bool) bool {
 	var newest *pdpb.RaftConfig
 	for _, p := range d.Peers {
-		if c, ok := r.configs[replicaID{d.ID, p.Store}]; ok && hasState(p.Store) && (newest == nil || c.Index > newest.Index) {
+		if c, ok := r.configs[replicaID{d.ID, p.Store}]; ok && counts(p.Store) && (newest == nil || c.Index > newest.Index) {
 			newest = &c
 		}
 	}
-	return newest == nil || HasQuorum(*newest, d, hasState) || r.Mutants.IgnoreConfigs
+	return newest == nil || HasQuorum(*newest, d, counts) || r.Mutants.IgnoreConfigs
 }
 
 // HasQuorum reports whether some stores form a quorum of c. A replica that d no longer lists does not count.

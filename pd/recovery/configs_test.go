@@ -10,17 +10,18 @@ import (
 	"braid/raftstore/raftid"
 )
 
-func TestConfigsAreThoseOfFollowersWithState(t *testing.T) {
+func TestConfigsAreThoseOfReplicasWithState(t *testing.T) {
 	groups := map[raftid.GroupID]raftstore.GroupStatus{
 		2: {Voters: []uint64{1, 2, 3}, Outgoing: []uint64{1, 2}, ConfIndex: 7},
-		3: {Voters: []uint64{1, 2, 3}, Leading: true},
+		3: {Voters: []uint64{3}, Leading: true},
 		4: {Uninitialized: true},
 	}
 	got := Configs([]pdpb.Survivor{{Region: 2}, {Region: 3, Leading: true}, {Region: 4}, {Region: 5}}, func(id raftid.GroupID) (raftstore.GroupStatus, bool) {
 		st, ok := groups[id]
 		return st, ok
 	})
-	if want := []pdpb.RaftConfig{{Region: 2, Voters: []uint64{1, 2, 3}, Outgoing: []uint64{1, 2}, Index: 7}}; !reflect.DeepEqual(got, want) {
+	want := []pdpb.RaftConfig{{Region: 2, Voters: []uint64{1, 2, 3}, Outgoing: []uint64{1, 2}, Index: 7}, {Region: 3, Voters: []uint64{3}}}
+	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
 }
@@ -34,7 +35,11 @@ func TestSelectCountsNewestRaftConfig(t *testing.T) {
 	}
 	all, moved := []uint64{1, 2, 3}, []uint64{1, 2, 4}
 	current, stillJoint := follows(20, all), follows(19, all, 1, 2)
-	older, leads := holds(pdpb.Survivor{Region: 2, Holder: 2}), holds(pdpb.Survivor{Region: 2, Holder: 2, Leading: true})
+	older := holds(pdpb.Survivor{Region: 2, Holder: 2})
+	leads := func(in pdpb.Inspection) pdpb.Inspection {
+		in.Survivors = []pdpb.Survivor{{Region: 2, Holder: 2, Leading: true}}
+		return in
+	}
 	for _, tc := range []struct {
 		name string
 		in   responses
@@ -48,7 +53,9 @@ func TestSelectCountsNewestRaftConfig(t *testing.T) {
 		{"joint with a quorum", responses{2: follows(21, moved, all...), 3: current, 4: current}, "wait"},
 		{"the promoted learner has no state", responses{2: follows(21, moved, all...), 3: current, 4: {}}, "replace"},
 		{"a removed voter", responses{2: follows(9, []uint64{1, 2, 9}), 3: older, 4: {}}, "replace"},
-		{"a leader", responses{2: leads, 3: stillJoint, 4: stillJoint}, "keep"},
+		{"only the learner is current", responses{2: stillJoint, 3: stillJoint, 4: current}, "wait"},
+		{"a leader", responses{2: leads(current), 3: stillJoint, 4: stillJoint}, "keep"},
+		{"a leader without a quorum", responses{2: leads(follows(21, []uint64{1, 2}, all...)), 3: current, 4: current}, "replace"},
 	} {
 		dir := directory()
 		dir.Regions = dir.Regions[:1]

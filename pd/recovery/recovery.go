@@ -161,7 +161,9 @@ func (r *Round) needsRecovery(d *pdpb.Descriptor) (bool, error) {
 	if !d.QuorumOf(r.survives) {
 		return true, nil
 	}
-	if slices.ContainsFunc(d.Peers, func(p pdpb.Peer) bool { return r.survivors[replicaID{d.ID, p.Store}].Leading }) {
+	// A leader that commits a change can lose its quorum by it, and leads on for an election timeout.
+	leads := func(p pdpb.Peer) bool { return r.survivors[replicaID{d.ID, p.Store}].Leading }
+	if slices.ContainsFunc(d.Peers, leads) && r.raftHasQuorum(d, r.survives) {
 		return false, nil
 	}
 	for _, p := range d.Peers {
@@ -171,7 +173,7 @@ func (r *Round) needsRecovery(d *pdpb.Descriptor) (bool, error) {
 	}
 	// A replica without state votes but cannot lead, and its log may keep the others from leading.
 	hasState := func(id raftid.StoreID) bool { return r.survives(id) && r.survivors[replicaID{d.ID, id}].Holder == d.ID }
-	if d.QuorumOf(hasState) && r.raftCanElect(d, hasState) {
+	if d.QuorumOf(hasState) && r.raftHasQuorum(d, hasState) {
 		return false, waitFor("region %d is electing a leader", d.ID)
 	}
 	return true, nil

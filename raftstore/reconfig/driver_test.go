@@ -12,6 +12,7 @@ import (
 
 	"braid/pd/pdpb"
 	"braid/raftstore"
+	"braid/raftstore/raftid"
 )
 
 func wantErr(t *testing.T, got, want error) {
@@ -44,6 +45,22 @@ func TestMoveLeader(t *testing.T) {
 			c.run(100)
 			c.requireAsleep()
 		})
+	}
+}
+
+// Online recovery finds the newest configuration by this index.
+func TestStatusOrdersConfigurations(t *testing.T) {
+	c := newCluster(t, 3, options{})
+	c.addLearner(5)
+	before := c.node(5).group.Status() // from a snapshot
+	c.must(c.change(pdpb.EnterJoint, 5, 3))
+	c.run(4)
+	c.node(2).restart()
+	c.run(4)
+	for _, store := range []raftid.StoreID{1, 2, 5} {
+		if st := c.node(store).group.Status(); st.ConfIndex <= before.ConfIndex || !slices.Equal(st.Outgoing, before.Voters) {
+			t.Errorf("store %v has old voters %v at index %d, after %v at %d", store, st.Outgoing, st.ConfIndex, before.Voters, before.ConfIndex)
+		}
 	}
 }
 
