@@ -1,6 +1,8 @@
 package recovery
 
 import (
+	"slices"
+
 	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/raftstore/raftid"
@@ -16,13 +18,23 @@ func Configs(survivors []pdpb.Survivor, status func(raftid.GroupID) (raftstore.G
 	return configs
 }
 
-// raftHasQuorum reports whether some stores are a quorum in the newest configuration that one of them knows (U10). A
+// hasLeader reports whether a region has a leader that will last. One that commits a change can lose its quorum by it,
+// and leads on for an election timeout. One that reports no configuration is trusted, because its followers' may be old.
+func (r *Round) hasLeader(d *pdpb.Descriptor) bool {
+	return slices.ContainsFunc(d.Peers, func(p pdpb.Peer) bool {
+		id := replicaID{d.ID, p.Store}
+		_, reported := r.configs[id]
+		return r.survivors[id].Leading && (!reported || r.raftHasQuorum(d, r.survives))
+	})
+}
+
+// raftHasQuorum reports whether some stores are a quorum in the newest configuration that a replica reports (U10). A
 // replica with an older one does not prevent an election: it either learns of the change (G6), or lacks the entry and
 // so votes for a candidate that has it.
 func (r *Round) raftHasQuorum(d *pdpb.Descriptor, counts func(raftid.StoreID) bool) bool {
 	var newest *pdpb.RaftConfig
 	for _, p := range d.Peers {
-		if c, ok := r.configs[replicaID{d.ID, p.Store}]; ok && counts(p.Store) && (newest == nil || c.Index > newest.Index) {
+		if c, ok := r.configs[replicaID{d.ID, p.Store}]; ok && (newest == nil || c.Index > newest.Index) {
 			newest = &c
 		}
 	}

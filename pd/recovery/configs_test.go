@@ -55,11 +55,15 @@ func TestSelectCountsNewestRaftConfig(t *testing.T) {
 		{"a removed voter", responses{2: follows(9, []uint64{1, 2, 9}), 3: older, 4: {}}, "replace"},
 		{"only the learner is current", responses{2: stillJoint, 3: stillJoint, 4: current}, "wait"},
 		{"a leader", responses{2: leads(current), 3: stillJoint, 4: stillJoint}, "keep"},
+		{"an older leader", responses{2: leads(older), 3: stillJoint, 4: stillJoint}, "keep"},
+		{"a leader with silent followers", responses{2: leads(current)}, "keep"},
 		{"a leader without a quorum", responses{2: leads(follows(21, []uint64{1, 2}, all...)), 3: current, 4: current}, "replace"},
+		{"the lost member is back and leads", responses{1: leads(current), 2: stillJoint, 3: stillJoint}, "keep"},
 	} {
 		dir := directory()
 		dir.Regions = dir.Regions[:1]
 		dir.Regions[0].Peers = append(dir.Regions[0].Peers, pdpb.Peer{Replica: 4, Store: 4, Role: pdpb.Learner})
+		dir.Cluster.Members[0].Leaving = true
 		r, err := NewRound(dir, []raftid.StoreID{1})
 		if err != nil {
 			t.Fatal(err)

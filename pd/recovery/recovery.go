@@ -161,9 +161,7 @@ func (r *Round) needsRecovery(d *pdpb.Descriptor) (bool, error) {
 	if !d.QuorumOf(r.survives) {
 		return true, nil
 	}
-	// A leader that commits a change can lose its quorum by it, and leads on for an election timeout.
-	leads := func(p pdpb.Peer) bool { return r.survivors[replicaID{d.ID, p.Store}].Leading }
-	if slices.ContainsFunc(d.Peers, leads) && r.raftHasQuorum(d, r.survives) {
+	if r.hasLeader(d) {
 		return false, nil
 	}
 	for _, p := range d.Peers {
