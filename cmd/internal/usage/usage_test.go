@@ -46,6 +46,7 @@ type world struct {
 
 	mu      sync.Mutex
 	regions []pdpb.Descriptor
+	earlier [][]pdpb.Descriptor // the directories before regions, oldest first
 	pages   map[raftid.StoreID]int
 }
 
@@ -60,7 +61,7 @@ func newWorld(t *testing.T, versions []version, starts ...string) *world {
 		w.services[id] = New(Config{
 			Peers: e, NameOf: func(id raftid.StoreID) string { return fmt.Sprint("n", uint64(id)) }, Patience: patience, Regions: w.directory,
 			ReadPoint: func(context.Context) (pdpb.ReadPoint, error) { return pdpb.ReadPoint{Cut: 9}, nil },
-			Replica:   func(region pdpb.RegionID) (Replica, bool) { return replica{w, id, region}, true },
+			Replica:   func(region pdpb.RegionID) (Replica, bool) { return w.replicaOf(id, region), true },
 			Sizes: func(span mvcc.Span, from mvcc.Revision, _ bool, fn func(*mvcc.Version, int64, bool) bool) error {
 				return w.sizes(id, span, from, fn)
 			},
@@ -82,7 +83,7 @@ func (w *world) place(shift int, starts []string) {
 	}
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.regions = regions
+	w.earlier, w.regions = append(w.earlier, w.regions), regions
 }
 
 func (w *world) directory() []pdpb.Descriptor {
@@ -120,6 +121,13 @@ type replica struct {
 	*world
 	store  raftid.StoreID
 	region pdpb.RegionID
+	since  int // the number of earlier directories when it was looked up
+}
+
+func (w *world) replicaOf(store raftid.StoreID, region pdpb.RegionID) replica {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	return replica{w, store, region, len(w.earlier)}
 }
 
 func (r replica) AwaitCut(ctx context.Context, cut pdpb.Cut) error {
@@ -129,9 +137,14 @@ func (r replica) AwaitCut(ctx context.Context, cut pdpb.Cut) error {
 	return ctx.Err()
 }
 
+// Owns never regains a span, like a real replica: a region that returns to a store gets a new one.
 func (r replica) Owns(span mvcc.Span) bool {
-	regions := r.directory()
-	return int(r.region) <= len(regions) && holds(regions[r.region-1], r.store, span)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	lacks := func(regions []pdpb.Descriptor) bool {
+		return int(r.region) > len(regions) || !holds(regions[r.region-1], r.store, span)
+	}
+	return !lacks(r.regions) && !slices.ContainsFunc(r.earlier[r.since:], lacks)
 }
 
 type network struct {
