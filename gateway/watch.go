@@ -322,6 +322,9 @@ func (ws *watchStream) sendParts(ctx context.Context, r watchsvc.Response, tag w
 	ctx = ws.grpc.Context() // not brief: a response that is partly sent cannot be postponed
 	first := r
 	first.Events, r.Events = r.Events[:at], r.Events[at:]
+	if whole {
+		first.Revision = mvcc.Revision(first.Events[at-1].Kv.ModRevision) // W7
+	}
 	if err := ws.sendParts(ctx, first, tag, whole); err != nil {
 		return err
 	}

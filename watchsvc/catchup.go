@@ -203,10 +203,19 @@ func (s *Stream) finish(c *catchup, g *group, end mvcc.Revision) {
 		}
 		if b := c.found[w]; b != nil {
 			b.close(&s.hub.o)
-			for _, r := range b.done {
-				r.ID, r.Tag, r.Revision, r.prefetchDue, r.held = w.id, w.tag, g.frontier, w.prevKV, w.held
+			for i, r := range b.done {
+				last := mvcc.Revision(r.Events[len(r.Events)-1].Kv.ModRevision)
+				r.ID, r.Tag, r.prefetchDue, r.held = w.id, w.tag, w.prevKV, w.held
+				switch { // W7
+				case s.hub.o.Mutants.FrontierHeader:
+					r.Revision = g.frontier
+				case i == len(b.done)-1:
+					r.Revision = end
+				default:
+					r.Revision = last
+				}
 				s.control(r)
-				s.highest = max(s.highest, mvcc.Revision(r.Events[len(r.Events)-1].Kv.ModRevision))
+				s.highest = max(s.highest, last)
 			}
 		}
 		if w.next = end + 1; w.next > g.frontier {

@@ -112,6 +112,8 @@ type Mutants struct {
 	// SourceCursor (W1): a watch of several regions stands where the first of them stands, not
 	// where its span does.
 	SourceCursor bool
+	// FrontierHeader (W7): every response of a backlog names the group's frontier.
+	FrontierHeader bool
 }
 
 func (o Options) withDefaults() Options {

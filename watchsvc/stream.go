@@ -45,8 +45,10 @@ type Request struct {
 
 // Response is what goes to the client. Events are shared and must not be changed.
 type Response struct {
-	ID       int64
-	Revision mvcc.Revision // of the header; 0 in a cancellation by compaction, as in etcd
+	ID int64
+	// Revision is the header's. With events or progress, the watcher has been sent everything through it (W7).
+	// Otherwise it is as in etcd: the current revision, or 0 in a cancellation by compaction.
+	Revision mvcc.Revision
 	Events   []*mvccpb.Event
 	Unread   *Unread // instead of Events
 

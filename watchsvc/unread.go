@@ -46,7 +46,7 @@ func (s *Stream) leaveUnread(c *catchup, g *group) {
 	s.finish(c, g, c.whole)
 	for _, w := range takers {
 		if w.group == g && w.waiting && w.next == c.rev {
-			s.control(Response{ID: w.id, Revision: g.frontier, Tag: w.tag, Unread: &Unread{w, c.rev, w.held}, held: w.held})
+			s.control(Response{ID: w.id, Revision: c.rev, Tag: w.tag, Unread: &Unread{w, c.rev, w.held}, held: w.held})
 			s.highest = max(s.highest, c.rev)
 			if w.next++; w.next > g.frontier {
 				s.goLive(w)

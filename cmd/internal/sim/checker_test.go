@@ -144,6 +144,12 @@ func TestCheckersCanFail(t *testing.T) {
 			kv := &mvccpb.KeyValue{Key: key(0), ModRevision: 5}
 			w.check.watched(st, &watchsvc.Response{Tag: a, Revision: 6, Events: []*mvccpb.Event{{Kv: kv}}})
 		}},
+		{"a header beyond an event that was not sent", "W7", func(t *testing.T, w *World) {
+			a := eventful(t, w)
+			rev := mvcc.Revision(a.got[0].Kv.ModRevision)
+			w.check.watches.headers = append(w.check.watches.headers, watchHeader{a, rev - 1, rev})
+			w.check.final()
+		}},
 		{"progress that goes back", "I7", func(t *testing.T, w *World) {
 			st := &watchStream{store: w.stores[0]}
 			w.check.watched(st, &watchsvc.Response{ID: watchsvc.AllWatchers, Revision: 6})

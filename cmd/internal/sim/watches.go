@@ -67,6 +67,13 @@ type watchState struct {
 	open    []*watch // not over
 	streams []*watchStream
 	prevs   []prevKV
+	headers []watchHeader
+}
+
+// watchHeader is a response whose header lies above its last event.
+type watchHeader struct {
+	watch        *watch
+	last, header mvcc.Revision
 }
 
 const (
@@ -305,6 +312,12 @@ func (c *checker) watchedEvents(st *watchStream, a *watch, r *watchsvc.Response)
 	if r.Revision < last {
 		c.w.fail("I7: watch %d gets revision %d under a header of %d", a.id, last, r.Revision)
 	}
+	if r.Revision > c.mark.Rev {
+		c.w.fail("I5: watch %d gets a header of %d, cuts have given %d", a.id, r.Revision, c.mark.Rev)
+	}
+	if r.Revision > last {
+		c.watches.headers = append(c.watches.headers, watchHeader{a, last, r.Revision})
+	}
 	st.highest = max(st.highest, last)
 }
 
@@ -418,6 +431,21 @@ func (c *checker) checkWatches(h history) error {
 		want := h.at([]byte(p.key), p.rev-1)
 		if p.found && !same(p.kv, want) || !p.found && want.version > 0 && p.rev-1 >= p.floor {
 			return fmt.Errorf("I7: before revision %d %s was %+v, a watcher was given %+v, %v", p.rev, p.key, want, p.kv, p.found)
+		}
+	}
+	return c.checkWatchHeaders()
+}
+
+// checkWatchHeaders checks that a client which resumes after a response's header misses nothing (W7). For progress
+// responses checkWatches does that, because the simulated clients resume after them.
+func (c *checker) checkWatchHeaders() error {
+	for _, h := range c.watches.headers {
+		for rev := h.last + 1; rev <= h.header; rev++ {
+			for _, f := range c.effects[rev] {
+				if h.watch.wants(f.Key, f.Delete) {
+					return fmt.Errorf("W7: watch %d got events through %d under a header of %d, which skips %s of revision %d", h.watch.id, h.last, h.header, f.Key, rev)
+				}
+			}
 		}
 	}
 	return nil
