@@ -2,14 +2,12 @@ package s3server
 
 import (
 	"errors"
-	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"sync"
-	"syscall"
 
-	"braid/cmd/tests/etcdbin"
+	"braid/cmd/tests/install"
 )
 
 // version is the SeaweedFS release that is installed if there is none.
@@ -25,37 +23,9 @@ var weed = sync.OnceValues(func() (string, error) {
 	if path, err := exec.LookPath("weed"); err == nil {
 		return path, nil
 	}
-	cache, err := etcdbin.Dir()
-	if err != nil {
-		return "", err
+	dir, err := install.Cached("seaweedfs", install.Conda{"seaweedfs=" + version})
+	if errors.Is(err, exec.ErrNotFound) {
+		return "", ErrNotInstalled
 	}
-	dir := filepath.Join(cache, "seaweedfs-"+version)
-	return filepath.Join(dir, "bin", "weed"), install(dir)
+	return filepath.Join(dir, "bin", "weed"), err
 })
-
-func install(dir string) error {
-	// Test programs may run at the same time.
-	lock, err := os.Create(dir + ".lock")
-	if err != nil {
-		return err
-	}
-	defer lock.Close()
-	if err := syscall.Flock(int(lock.Fd()), syscall.LOCK_EX); err != nil {
-		return err
-	}
-	done := filepath.Join(dir, "installed")
-	if _, err := os.Stat(done); err == nil {
-		return nil
-	}
-	micromamba, err := exec.LookPath("micromamba")
-	if err != nil {
-		return ErrNotInstalled
-	}
-	if err := os.RemoveAll(dir); err != nil {
-		return err
-	}
-	if out, err := exec.Command(micromamba, "create", "-y", "-p", dir, "-c", "conda-forge", "seaweedfs="+version).CombinedOutput(); err != nil {
-		return fmt.Errorf("failed to install SeaweedFS: %w\n%s", err, out)
-	}
-	return os.WriteFile(done, nil, 0o644)
-}
