@@ -11,7 +11,10 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
 	"go.uber.org/zap"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
@@ -21,7 +24,7 @@ import (
 	"braid/router"
 )
 
-// auditedOperationsMax bounds the length of a record.
+// auditedOperationsMax bounds the length of a record. A transaction with more writes gets several.
 const auditedOperationsMax = 512
 
 var (
@@ -48,11 +51,30 @@ func changesNothing(method string, req any) bool {
 	return slices.Contains(readMethods, path.Base(method))
 }
 
+// withCode restores the code of one of etcd's errors. Those of the Lock and Election services have only their text.
+func withCode(err error) error {
+	if known, ok := rpctypes.Error(err).(rpctypes.EtcdError); ok {
+		return status.Error(known.Code(), known.Error())
+	}
+	return err
+}
+
 func isDenial(method string, err error) bool {
 	if errors.Is(err, rpctypes.ErrGRPCUserNotFound) { // a certificate that names no user, unless the request names one
 		return !strings.HasPrefix(method, "/etcdserverpb.Auth/User") || method == pb.Auth_UserList_FullMethodName
 	}
 	return slices.ContainsFunc(denials, func(d error) bool { return errors.Is(err, d) })
+}
+
+// isUncertain reports whether a write that returned a status may have taken effect all the same.
+func isUncertain(err error) bool {
+	switch status.Code(err) {
+	case codes.OK, codes.InvalidArgument, codes.FailedPrecondition, codes.OutOfRange, codes.NotFound, codes.Unimplemented:
+		return false
+	case codes.ResourceExhausted: // a response may exceed the memory after its writes
+		return errors.Is(err, errResponseTooLarge) || errors.Is(err, errResponsesBusy)
+	}
+	return true
 }
 
 // auditedUser names the sender before a call, because the call may invalidate its own token.
@@ -78,23 +100,23 @@ func (s *Server) audit(ctx context.Context, user, method string, req, resp any, 
 	if s.cfg.Audit == nil {
 		return
 	}
-	err = toStatus(err)
+	if r, ok := req.(*v3electionpb.LeaderRequest); ok && err == nil && path.Base(method) == "Observe" {
+		// etcd's service ends a denied observation without an error.
+		prefix := string(r.Name) + "/"
+		err = s.check(ctx, func(a asks) error { return a.read([]byte(prefix), []byte(clientv3.GetPrefixRangeEnd(prefix))) })
+	}
+	err = withCode(toStatus(err))
 	denied := isDenial(method, err)
 	if !denied && changesNothing(method, req) {
 		return
 	}
-	var ops operations
-	if txn, ok := req.(*pb.TxnRequest); ok && err == nil {
-		executed, _ := resp.(*pb.TxnResponse)
-		ops.limit = auditedOperationsMax
-		if ops.collectWrites(txn, executed); ops.count == 0 {
-			return
-		}
-	} else {
-		ops = operationsOf(req) // only a few, so that refused requests cannot crowd out the others
+	uncertain := !denied && isUncertain(err)
+	ops, count := auditedOperations(req, resp, err != nil, uncertain)
+	if _, ok := req.(*pb.TxnRequest); ok && err == nil && count == 0 {
+		return
 	}
 	arguments := map[string]string{}
-	if m, ok := req.(proto.Message); ok && ops.count == 0 {
+	if m, ok := req.(proto.Message); ok && count == 0 {
 		addArguments(arguments, m.ProtoReflect())
 	}
 	if grant, ok := resp.(*pb.LeaseGrantResponse); ok && err == nil {
@@ -107,23 +129,12 @@ func (s *Server) audit(ctx context.Context, user, method string, req, resp any, 
 	if user == "" { // another member's token is known only once the call has been checked
 		user = s.userOf(ctx, method)
 	}
-	s.cfg.Audit.Info(method, zap.String("user", readableKey([]byte(user))), zap.String("remote", auth.ClientAddress(ctx)),
-		zap.Reflect("operations", ops.first), zap.Int("count", ops.count), zap.Reflect("arguments", arguments), zap.Int64("revision", revision),
-		zap.String("error", fmt.Sprintf("%.512s", status.Convert(err).Message())), zap.Bool("denied", denied))
-}
-
-// collectWrites adds the puts and deletions that a transaction executed.
-func (o *operations) collectWrites(req *pb.TxnRequest, resp *pb.TxnResponse) {
-	branch := req.Failure
-	if resp.GetSucceeded() {
-		branch = req.Success
-	}
-	for i, op := range branch {
-		if txn := op.GetRequestTxn(); txn != nil {
-			o.collectWrites(txn, resp.Responses[i].GetResponseTxn())
-		} else if op.GetRequestRange() == nil {
-			o.collectBranch(branch[i : i+1])
-		}
+	for more := true; more; more = len(ops) > 0 {
+		listed := ops[:min(len(ops), auditedOperationsMax)]
+		ops = ops[len(listed):]
+		s.cfg.Audit.Info(method, zap.String("user", readableKey([]byte(user))), zap.String("remote", auth.ClientAddress(ctx)),
+			zap.Reflect("operations", listed), zap.Int("count", count), zap.Reflect("arguments", arguments), zap.Int64("revision", revision),
+			zap.String("error", fmt.Sprintf("%.512s", status.Convert(err).Message())), zap.Bool("denied", denied), zap.Bool("uncertain", uncertain))
 	}
 }
 
