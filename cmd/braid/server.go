@@ -77,6 +77,9 @@ func runServer(args, environ []string, stdout, stderr io.Writer) int {
 		return fail(err)
 	}
 	defer closeLog()
+	if cfg.LogsToFiles() { // logrotate is often told to send SIGHUP; the files are reopened without it
+		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
+	}
 	setGRPCLog(cfg.LogLevel, lg)
 	announce(lg, p, args)
 	if slackErr != nil {

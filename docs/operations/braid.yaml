@@ -139,7 +139,7 @@ peer-cert-allowed-cn: braid-member
 #enable-log-rotation: false
 #log-rotation-config-json: '{"maxsize": 100, "maxage": 0, "maxbackups": 0, "localtime": false, "compress": false}'
 #warning-unary-request-duration: 300ms
-# A file that records writes, administrative calls and denials; see sharing.md.
+# A file, stdout or stderr, to record writes, administrative calls and denials; see sharing.md.
 #audit-log:
 
 # Metrics, profiles and traces. The sampling rate is per million requests.

@@ -129,6 +129,12 @@ groups:
         annotations:
           summary: "A disk write on {{ $labels.instance }} has waited {{ $value | humanizeDuration }}."
           runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#resources
+      - alert: BraidAuditRecordsDropped
+        expr: increase(braid_audit_dropped_total[1h]) > 0
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} has dropped audit records in the last hour."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#resources
       - alert: BraidDiskSlow
         expr: histogram_quantile(0.99, rate(braid_raftstore_wal_sync_duration_seconds_bucket[5m])) > 0.5
         for: 10m

@@ -25,7 +25,7 @@ func TestAuditLogIsPrivateAndRotated(t *testing.T) {
 	open := func(path string) (*zap.Logger, error) {
 		metrics = prometheus.NewRegistry()
 		c := parse(t, []string{"--log-outputs", log, "--log-rotation-config-json", `{"maxsize": 1}`}, "ETCD_AUDIT_LOG="+path).Config
-		return c.OpenAuditLog(metrics, func(f func(context.Context) error) { stop = f })
+		return c.OpenAuditLog(&AuditLoss{}, metrics, func(f func(context.Context) error) { stop = f })
 	}
 	for path, want := range map[string]string{dir: "regular file", link: "regular file", log: "of its own", file + "/x": "not a directory"} {
 		if _, err := open(path); err == nil || !strings.Contains(err.Error(), want) || !strings.HasPrefix(err.Error(), "--audit-log: ") {
@@ -58,23 +58,16 @@ func TestAuditLogIsPrivateAndRotated(t *testing.T) {
 	}
 }
 
-type plainCounter struct {
-	prometheus.Counter
-	n int
-}
-
-func (c *plainCounter) Inc() { c.n++ }
-
 func TestFullAuditQueueDropsAndCounts(t *testing.T) {
-	dropped := &plainCounter{}
-	q := &auditQueue{lines: make(chan []byte, 3), dropped: dropped}
+	dropped := &AuditLoss{}
+	q := &auditQueue{lines: make(chan []byte, 3), loss: dropped}
 	for _, size := range []int{5 << 20, 5 << 20, 1, 2, 3} {
 		if n, err := q.Write(make([]byte, size)); n != size || err != nil {
 			t.Fatal(n, err)
 		}
 	}
-	if dropped.n != 2 || q.gap.Load() != 2 || q.bytes.Load() != 5<<20+1+2 {
-		t.Errorf("dropped %d and holds %d bytes; want the second and the last dropped", dropped.n, q.bytes.Load())
+	if dropped.records.Load() != 2 || q.gap.Load() != 2 || q.bytes.Load() != 5<<20+1+2 {
+		t.Errorf("dropped %d and holds %d bytes; want the second and the last dropped", dropped.records.Load(), q.bytes.Load())
 	}
 }
 
@@ -94,8 +87,8 @@ func (d *fillingDisk) Write(p []byte) (int, error) {
 }
 
 func TestAuditLogResumesOnANewLineAfterAFullDisk(t *testing.T) {
-	dropped, disk := &plainCounter{}, &fillingDisk{room: []int{99, 2, 0, 99, 99, 0}}
-	q := &auditQueue{lines: make(chan []byte, 7), dropped: dropped}
+	dropped, disk := &AuditLoss{}, &fillingDisk{room: []int{99, 2, 0, 99, 99, 0, 0}}
+	q := &auditQueue{lines: make(chan []byte, 7), loss: dropped}
 	for _, line := range []string{"one\n", "two\n", "three\n", "four\n", "five\n", "six\n"} {
 		q.lines <- []byte(line)
 	}
@@ -105,7 +98,7 @@ func TestAuditLogResumesOnANewLineAfterAFullDisk(t *testing.T) {
 	if logs.FilterField(zap.Int64("dropped", 1)).Len() != 1 {
 		t.Errorf("the loss of the last record was not logged: %v", logs.All())
 	}
-	if want := "one\ntw\n{\"dropped\":2}\nfour\nfive\n"; disk.text != want || dropped.n != 3 {
-		t.Errorf("wrote %q and dropped %d; want %q and 3", disk.text, dropped.n, want)
+	if want := "one\ntw\n{\"dropped\":2}\nfour\nfive\n"; disk.text != want || dropped.records.Load() != 3 {
+		t.Errorf("wrote %q and dropped %d; want %q and 3", disk.text, dropped.records.Load(), want)
 	}
 }

@@ -4,14 +4,17 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/url"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/coreos/go-systemd/v22/journal"
 	"go.etcd.io/etcd/client/pkg/v3/logutil"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
-	"gopkg.in/natefinch/lumberjack.v2"
+
+	"braid/cmd/internal/config/logfile"
 )
 
 // Special values of --log-outputs.
@@ -73,47 +76,68 @@ func (c *Config) logSink() (zapcore.WriteSyncer, func(), error) {
 			sinks = append(sinks, zapcore.AddSync(journalWriter{}))
 		}
 	}
-	closeFiles := func() {}
-	switch {
-	case c.EnableLogRotation:
-		if len(files) != 1 {
-			return nil, nil, errors.New("--log-outputs requires a single file path when --log-rotate-config-json is defined")
+	if c.EnableLogRotation && len(files) != 1 {
+		return nil, nil, errors.New("--log-outputs requires a single file path when --log-rotate-config-json is defined")
+	}
+	var opened []*logfile.File
+	closeFiles := func() {
+		for _, file := range opened {
+			_ = file.Close() // the last line is written; nobody is left to tell
 		}
-		rot, err := openRotatingLog("--log-outputs", files[0], c.LogRotationJSON)
+	}
+	for _, name := range files {
+		file, err := c.openLogOutput(name)
 		if err != nil {
-			return nil, nil, err
-		}
-		sinks = append(sinks, zapcore.AddSync(rot))
-		closeFiles = func() { _ = rot.Close() } // the last line is written; nobody is left to tell
-	case len(files) > 0:
-		s, closeAll, err := zap.Open(files...)
-		if err != nil {
+			closeFiles()
 			return nil, nil, fmt.Errorf("--log-outputs: %w", err)
 		}
-		sinks = append(sinks, s)
-		closeFiles = closeAll
+		opened, sinks = append(opened, file), append(sinks, file)
 	}
 	return zapcore.NewMultiWriteSyncer(sinks...), closeFiles, nil
 }
 
-// openRotatingLog opens the file at once, so that an unusable one fails the start instead of every log line.
-func openRotatingLog(flag, path, settings string) (*lumberjack.Logger, error) {
-	rot := &lumberjack.Logger{}
-	if err := json.Unmarshal([]byte(settings), rot); err != nil {
-		return nil, fmt.Errorf("invalid log rotation config: %w", err)
+// openLogOutput opens a path or, as etcd does, a file URL.
+func (c *Config) openLogOutput(name string) (*logfile.File, error) {
+	if u, err := url.Parse(name); err == nil && u.Scheme == "file" {
+		if u.Host != "" && u.Host != "localhost" {
+			return nil, fmt.Errorf("%s: the host of a file URL must be empty or localhost", name)
+		}
+		name = u.Path
 	}
-	if rot.MaxSize < 0 {
-		return nil, errors.New("invalid log rotation config: maxsize must not be negative")
+	return logfile.Open(name, logfile.Options{Rotate: c.EnableLogRotation, Rotation: c.LogRotationJSON})
+}
+
+// IsLogFile reports whether a value of --log-outputs or --audit-log names a file, and not a stream.
+func IsLogFile(name string) bool {
+	return name != "" && name != logDefault && name != logJournal && standardStream(name) == nil
+}
+
+// LogsToFiles reports whether the node writes a file that logrotate might rotate.
+func (c *Config) LogsToFiles() bool {
+	return IsLogFile(c.AuditLog) || slices.ContainsFunc(c.LogOutputs, IsLogFile)
+}
+
+// standardStream returns the stream that a name or a link such as /dev/stdout stands for, or nil.
+func standardStream(name string) *os.File {
+	switch name {
+	case logStdout:
+		return os.Stdout
+	case logStderr:
+		return os.Stderr
 	}
-	// lumberjack renames whatever it cannot append to, even the data directory.
-	if info, err := os.Stat(path); err == nil && info.IsDir() {
-		return nil, fmt.Errorf("%s: %s is a directory; name a file in it", flag, path)
+	if info, err := os.Lstat(name); err != nil || info.Mode().IsRegular() {
+		return nil
 	}
-	rot.Filename = path
-	if _, err := rot.Write(nil); err != nil {
-		return nil, fmt.Errorf("%s: %w", flag, err)
+	target, err := os.Stat(name)
+	if err != nil {
+		return nil
 	}
-	return rot, nil
+	for _, stream := range []*os.File{os.Stdout, os.Stderr} {
+		if info, err := stream.Stat(); err == nil && os.SameFile(info, target) {
+			return stream
+		}
+	}
+	return nil
 }
 
 // journalWriter sends each line to systemd's journal with the priority of its level. A line that

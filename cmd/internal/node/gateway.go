@@ -43,7 +43,7 @@ func (n *Node) startGateway() error {
 	if err != nil {
 		return err
 	}
-	audit, err := cfg.OpenAuditLog(n.registry, n.onClose)
+	audit, err := cfg.OpenAuditLog(&n.auditLoss, n.registry, n.onClose)
 	if err != nil {
 		return err
 	}

@@ -108,6 +108,8 @@ type Node struct {
 	latency latency.Counter
 	serving atomic.Bool // gateway is open
 
+	auditLoss config.AuditLoss
+
 	identity datadir.Identity // as of this start; peering has the current one
 	peering  *peering.Agent
 	refusals refusals

@@ -212,7 +212,7 @@ func (n *Node) openDiagnostics() {
 	n.registry.MustRegister(n.zones)
 	n.survey = survey.New(survey.Config{
 		ClusterID: n.cluster, Flags: n.cfg, Peers: n.peers, Network: n.net, Oracle: n.oracle, Store: n.store, Raft: n.raft, Host: n.host,
-		WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk, Watches: n.watches, Leases: n.leases, Users: n.users,
+		WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk, Audit: &n.auditLoss, Watches: n.watches, Leases: n.leases, Users: n.users,
 		Health: n.health, Logger: n.log, Serving: n.serving.Load, Revision: n.current, Scheduler: n.membership.SchedulerStatus,
 		Standby: n.standby.Report, Zones: n.zones, Usage: n.usage, Limits: n.limits, Requests: &n.latency, CPUs: n.cpus, CPUUsed: n.tuning.CPUUsed, MemoryBudget: n.memory.Bytes,
 		Memory: func() budget.Stats {

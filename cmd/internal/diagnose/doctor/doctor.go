@@ -79,7 +79,7 @@ func Diagnose(s *doctorpb.Survey) Diagnosis {
 	c := NewCluster(s)
 	// Causes come before their symptoms.
 	findings := slices.Concat(
-		c.membership(), c.overload(), c.perNode(diskLatency, diskSpace, quota, writeStall, memoryPressure),
+		c.membership(), c.overload(), c.perNode(diskLatency, diskSpace, quota, writeStall, memoryPressure, droppedAuditRecords),
 		c.corruption(), c.alarms(), c.quorums(), c.missingVoters(),
 		c.perNode(c.partition, c.rebuildingReplicas, c.catchingUpReplicas, c.stalledApply, c.stalledOrder, c.laggingReplicas, c.partialLearner, slowWatchers),
 		c.compaction(), c.fullPrefixes(), c.malformedLimits(), c.leaseStorm(), c.hotKeys(), c.scheduling(), c.zoneRisks(), c.standbyFindings(),

@@ -158,6 +158,8 @@ func TestFindings(t *testing.T) {
 		{"pause", "warning scheduler-paused", func(s fixture) { s.node(1).Scheduler = &adminpb.SchedulerStatusResponse{Paused: true} }},
 		{"full prefix", "warning prefix-full", func(s fixture) { s.node(2).FullPrefixes = []string{`"/a/" holds 2 GiB`} }},
 		{"malformed limit", "warning malformed-limit", func(s fixture) { s.node(2).IgnoredLimits = []string{`"/a": no slash`} }},
+		{"dropped audit records", "warning audit-records-dropped@n2", func(s fixture) { s.node(2).AuditLoss = &pb.AuditLoss{Records: 3, AgeSeconds: 60} }},
+		{"audit records dropped long ago", "healthy", func(s fixture) { s.node(2).AuditLoss = &pb.AuditLoss{Records: 3, AgeSeconds: 7200} }},
 		{"old operator", "warning operator-stuck[2]", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600})},
 		{"finished operator", "healthy", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600, Result: "done"})},
 		{"sparse report", "healthy", func(s fixture) { s.node(1).Disk, s.node(1).Storage, s.node(1).Recent = nil, nil, nil }},

@@ -62,6 +62,9 @@ func (s *Service) gauges(ctx context.Context) *doctorpb.NodeReport {
 			r.Faults = append(r.Faults, &doctorpb.ReplicaFault{Group: uint64(p.Region), Kind: kind, Detail: strings.ToValidUTF8(p.Detail, "?")})
 		}
 	}
+	if records, last := c.Audit.Dropped(); records > 0 {
+		r.AuditLoss = &doctorpb.AuditLoss{Records: records, AgeSeconds: time.Since(last).Seconds()}
+	}
 	for _, a := range c.Users.Alarms() {
 		r.Alarms = append(r.Alarms, &doctorpb.Alarm{Member: a.MemberID, Type: a.Alarm.String()})
 	}

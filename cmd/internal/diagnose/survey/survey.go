@@ -81,6 +81,7 @@ type Config struct {
 	Engine    *engine.Engine
 	Space     *store.Space
 	Stalls    *diskwatch.Monitor
+	Audit     *config.AuditLoss
 	Watches   *watchsvc.Hub
 	Leases    *leasesvc.Service
 	Users     *auth.Store

@@ -75,7 +75,7 @@ func (x ReplicaFault_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReplicaFault_Kind.Descriptor instead.
 func (ReplicaFault_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{8, 0}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{9, 0}
 }
 
 type ExamineRequest struct {
@@ -431,6 +431,7 @@ type NodeReport struct {
 	Overload      *Overload                        `protobuf:"bytes,24,opt,name=overload,proto3" json:"overload,omitempty"`                                                                                                // absent from older releases
 	IgnoredLimits []string                         `protobuf:"bytes,30,rep,name=ignored_limits,json=ignoredLimits,proto3" json:"ignored_limits,omitempty"`                                                                 // from PD's leader; printable
 	FullPrefixes  []string                         `protobuf:"bytes,31,rep,name=full_prefixes,json=fullPrefixes,proto3" json:"full_prefixes,omitempty"`                                                                    // the first 100; printable
+	AuditLoss     *AuditLoss                       `protobuf:"bytes,25,opt,name=audit_loss,json=auditLoss,proto3" json:"audit_loss,omitempty"`                                                                             // absent if no record was dropped
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -647,6 +648,66 @@ func (x *NodeReport) GetFullPrefixes() []string {
 	return nil
 }
 
+func (x *NodeReport) GetAuditLoss() *AuditLoss {
+	if x != nil {
+		return x.AuditLoss
+	}
+	return nil
+}
+
+// AuditLoss describes the audit records that a node has dropped since its start.
+type AuditLoss struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Records       uint64                 `protobuf:"varint,1,opt,name=records,proto3" json:"records,omitempty"`
+	AgeSeconds    float64                `protobuf:"fixed64,2,opt,name=age_seconds,json=ageSeconds,proto3" json:"age_seconds,omitempty"` // of the last loss
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *AuditLoss) Reset() {
+	*x = AuditLoss{}
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *AuditLoss) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*AuditLoss) ProtoMessage() {}
+
+func (x *AuditLoss) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use AuditLoss.ProtoReflect.Descriptor instead.
+func (*AuditLoss) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *AuditLoss) GetRecords() uint64 {
+	if x != nil {
+		return x.Records
+	}
+	return 0
+}
+
+func (x *AuditLoss) GetAgeSeconds() float64 {
+	if x != nil {
+		return x.AgeSeconds
+	}
+	return 0
+}
+
 // Overload describes the writes that wait at a node's gateway, at the upper quartile of the observed waits.
 type Overload struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -660,7 +721,7 @@ type Overload struct {
 
 func (x *Overload) Reset() {
 	*x = Overload{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[5]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -672,7 +733,7 @@ func (x *Overload) String() string {
 func (*Overload) ProtoMessage() {}
 
 func (x *Overload) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[5]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -685,7 +746,7 @@ func (x *Overload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Overload.ProtoReflect.Descriptor instead.
 func (*Overload) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{5}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Overload) GetWaiting() uint64 {
@@ -732,7 +793,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -744,7 +805,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -757,7 +818,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{6}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Replica) GetGroup() uint64 {
@@ -828,7 +889,7 @@ type Positions struct {
 
 func (x *Positions) Reset() {
 	*x = Positions{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -840,7 +901,7 @@ func (x *Positions) String() string {
 func (*Positions) ProtoMessage() {}
 
 func (x *Positions) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -853,7 +914,7 @@ func (x *Positions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Positions.ProtoReflect.Descriptor instead.
 func (*Positions) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{7}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Positions) GetCommitted() uint64 {
@@ -889,7 +950,7 @@ type ReplicaFault struct {
 
 func (x *ReplicaFault) Reset() {
 	*x = ReplicaFault{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -901,7 +962,7 @@ func (x *ReplicaFault) String() string {
 func (*ReplicaFault) ProtoMessage() {}
 
 func (x *ReplicaFault) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -914,7 +975,7 @@ func (x *ReplicaFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaFault.ProtoReflect.Descriptor instead.
 func (*ReplicaFault) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{8}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *ReplicaFault) GetGroup() uint64 {
@@ -954,7 +1015,7 @@ type Activity struct {
 
 func (x *Activity) Reset() {
 	*x = Activity{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -966,7 +1027,7 @@ func (x *Activity) String() string {
 func (*Activity) ProtoMessage() {}
 
 func (x *Activity) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -979,7 +1040,7 @@ func (x *Activity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activity.ProtoReflect.Descriptor instead.
 func (*Activity) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{9}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Activity) GetSeconds() float64 {
@@ -1046,7 +1107,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1058,7 +1119,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1071,7 +1132,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{10}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Disk) GetPath() string {
@@ -1138,7 +1199,7 @@ type Storage struct {
 
 func (x *Storage) Reset() {
 	*x = Storage{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1150,7 +1211,7 @@ func (x *Storage) String() string {
 func (*Storage) ProtoMessage() {}
 
 func (x *Storage) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1163,7 +1224,7 @@ func (x *Storage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storage.ProtoReflect.Descriptor instead.
 func (*Storage) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{11}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Storage) GetLogicalBytes() uint64 {
@@ -1227,7 +1288,7 @@ type Memory struct {
 
 func (x *Memory) Reset() {
 	*x = Memory{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1239,7 +1300,7 @@ func (x *Memory) String() string {
 func (*Memory) ProtoMessage() {}
 
 func (x *Memory) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1252,7 +1313,7 @@ func (x *Memory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Memory.ProtoReflect.Descriptor instead.
 func (*Memory) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{12}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Memory) GetBudget() uint64 {
@@ -1300,7 +1361,7 @@ type WatchBacklog struct {
 
 func (x *WatchBacklog) Reset() {
 	*x = WatchBacklog{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1312,7 +1373,7 @@ func (x *WatchBacklog) String() string {
 func (*WatchBacklog) ProtoMessage() {}
 
 func (x *WatchBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1325,7 +1386,7 @@ func (x *WatchBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchBacklog.ProtoReflect.Descriptor instead.
 func (*WatchBacklog) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{13}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *WatchBacklog) GetClient() string {
@@ -1388,7 +1449,7 @@ type KeyLoad struct {
 
 func (x *KeyLoad) Reset() {
 	*x = KeyLoad{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1400,7 +1461,7 @@ func (x *KeyLoad) String() string {
 func (*KeyLoad) ProtoMessage() {}
 
 func (x *KeyLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1413,7 +1474,7 @@ func (x *KeyLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyLoad.ProtoReflect.Descriptor instead.
 func (*KeyLoad) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{14}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *KeyLoad) GetKey() []byte {
@@ -1447,7 +1508,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1459,7 +1520,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1472,7 +1533,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{15}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *Alarm) GetMember() uint64 {
@@ -1500,7 +1561,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1512,7 +1573,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1525,7 +1586,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{16}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *HistoryRequest) GetStartKeys() [][]byte {
@@ -1552,7 +1613,7 @@ type History struct {
 
 func (x *History) Reset() {
 	*x = History{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1564,7 +1625,7 @@ func (x *History) String() string {
 func (*History) ProtoMessage() {}
 
 func (x *History) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1577,7 +1638,7 @@ func (x *History) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use History.ProtoReflect.Descriptor instead.
 func (*History) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{17}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *History) GetPeriods() []*History_Period {
@@ -1604,7 +1665,7 @@ type RequestHistory struct {
 
 func (x *RequestHistory) Reset() {
 	*x = RequestHistory{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1616,7 +1677,7 @@ func (x *RequestHistory) String() string {
 func (*RequestHistory) ProtoMessage() {}
 
 func (x *RequestHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1629,7 +1690,7 @@ func (x *RequestHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestHistory.ProtoReflect.Descriptor instead.
 func (*RequestHistory) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{18}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *RequestHistory) GetPeriods() []*Requests {
@@ -1652,7 +1713,7 @@ type Requests struct {
 
 func (x *Requests) Reset() {
 	*x = Requests{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1664,7 +1725,7 @@ func (x *Requests) String() string {
 func (*Requests) ProtoMessage() {}
 
 func (x *Requests) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1677,7 +1738,7 @@ func (x *Requests) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Requests.ProtoReflect.Descriptor instead.
 func (*Requests) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{19}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *Requests) GetReads() []uint32 {
@@ -1717,7 +1778,7 @@ type History_Period struct {
 
 func (x *History_Period) Reset() {
 	*x = History_Period{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[21]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1729,7 +1790,7 @@ func (x *History_Period) String() string {
 func (*History_Period) ProtoMessage() {}
 
 func (x *History_Period) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[21]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1742,7 +1803,7 @@ func (x *History_Period) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use History_Period.ProtoReflect.Descriptor instead.
 func (*History_Period) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{17, 0}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{18, 0}
 }
 
 func (x *History_Period) GetLoad() []float32 {
@@ -1786,7 +1847,7 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x03 \x01(\fR\x06endKey\x12*\n" +
-	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xbd\t\n" +
+	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xf8\t\n" +
 	"\n" +
 	"NodeReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x12\n" +
@@ -1817,10 +1878,16 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"down_since\x18\x17 \x03(\v2*.braid.doctor.v1.NodeReport.DownSinceEntryR\tdownSince\x125\n" +
 	"\boverload\x18\x18 \x01(\v2\x19.braid.doctor.v1.OverloadR\boverload\x12%\n" +
 	"\x0eignored_limits\x18\x1e \x03(\tR\rignoredLimits\x12#\n" +
-	"\rfull_prefixes\x18\x1f \x03(\tR\ffullPrefixes\x1a<\n" +
+	"\rfull_prefixes\x18\x1f \x03(\tR\ffullPrefixes\x129\n" +
+	"\n" +
+	"audit_loss\x18\x19 \x01(\v2\x1a.braid.doctor.v1.AuditLossR\tauditLoss\x1a<\n" +
 	"\x0eDownSinceEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"y\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"F\n" +
+	"\tAuditLoss\x12\x18\n" +
+	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x1f\n" +
+	"\vage_seconds\x18\x02 \x01(\x01R\n" +
+	"ageSeconds\"y\n" +
 	"\bOverload\x12\x18\n" +
 	"\awaiting\x18\x01 \x01(\x04R\awaiting\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\fR\x06prefix\x12!\n" +
@@ -1930,7 +1997,7 @@ func file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP() []byt
 }
 
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 22)
+var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(ReplicaFault_Kind)(0),                  // 0: braid.doctor.v1.ReplicaFault.Kind
 	(*ExamineRequest)(nil),                  // 1: braid.doctor.v1.ExamineRequest
@@ -1938,62 +2005,64 @@ var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(*Member)(nil),                          // 3: braid.doctor.v1.Member
 	(*Group)(nil),                           // 4: braid.doctor.v1.Group
 	(*NodeReport)(nil),                      // 5: braid.doctor.v1.NodeReport
-	(*Overload)(nil),                        // 6: braid.doctor.v1.Overload
-	(*Replica)(nil),                         // 7: braid.doctor.v1.Replica
-	(*Positions)(nil),                       // 8: braid.doctor.v1.Positions
-	(*ReplicaFault)(nil),                    // 9: braid.doctor.v1.ReplicaFault
-	(*Activity)(nil),                        // 10: braid.doctor.v1.Activity
-	(*Disk)(nil),                            // 11: braid.doctor.v1.Disk
-	(*Storage)(nil),                         // 12: braid.doctor.v1.Storage
-	(*Memory)(nil),                          // 13: braid.doctor.v1.Memory
-	(*WatchBacklog)(nil),                    // 14: braid.doctor.v1.WatchBacklog
-	(*KeyLoad)(nil),                         // 15: braid.doctor.v1.KeyLoad
-	(*Alarm)(nil),                           // 16: braid.doctor.v1.Alarm
-	(*HistoryRequest)(nil),                  // 17: braid.doctor.v1.HistoryRequest
-	(*History)(nil),                         // 18: braid.doctor.v1.History
-	(*RequestHistory)(nil),                  // 19: braid.doctor.v1.RequestHistory
-	(*Requests)(nil),                        // 20: braid.doctor.v1.Requests
-	nil,                                     // 21: braid.doctor.v1.NodeReport.DownSinceEntry
-	(*History_Period)(nil),                  // 22: braid.doctor.v1.History.Period
-	(*usagepb.Report)(nil),                  // 23: braid.usage.v1.Report
-	(*adminpb.Peer)(nil),                    // 24: braid.admin.v1.Peer
-	(*adminpb.SchedulerStatusResponse)(nil), // 25: braid.admin.v1.SchedulerStatusResponse
-	(*standbypb.StatusResponse)(nil),        // 26: braid.standby.v1.StatusResponse
+	(*AuditLoss)(nil),                       // 6: braid.doctor.v1.AuditLoss
+	(*Overload)(nil),                        // 7: braid.doctor.v1.Overload
+	(*Replica)(nil),                         // 8: braid.doctor.v1.Replica
+	(*Positions)(nil),                       // 9: braid.doctor.v1.Positions
+	(*ReplicaFault)(nil),                    // 10: braid.doctor.v1.ReplicaFault
+	(*Activity)(nil),                        // 11: braid.doctor.v1.Activity
+	(*Disk)(nil),                            // 12: braid.doctor.v1.Disk
+	(*Storage)(nil),                         // 13: braid.doctor.v1.Storage
+	(*Memory)(nil),                          // 14: braid.doctor.v1.Memory
+	(*WatchBacklog)(nil),                    // 15: braid.doctor.v1.WatchBacklog
+	(*KeyLoad)(nil),                         // 16: braid.doctor.v1.KeyLoad
+	(*Alarm)(nil),                           // 17: braid.doctor.v1.Alarm
+	(*HistoryRequest)(nil),                  // 18: braid.doctor.v1.HistoryRequest
+	(*History)(nil),                         // 19: braid.doctor.v1.History
+	(*RequestHistory)(nil),                  // 20: braid.doctor.v1.RequestHistory
+	(*Requests)(nil),                        // 21: braid.doctor.v1.Requests
+	nil,                                     // 22: braid.doctor.v1.NodeReport.DownSinceEntry
+	(*History_Period)(nil),                  // 23: braid.doctor.v1.History.Period
+	(*usagepb.Report)(nil),                  // 24: braid.usage.v1.Report
+	(*adminpb.Peer)(nil),                    // 25: braid.admin.v1.Peer
+	(*adminpb.SchedulerStatusResponse)(nil), // 26: braid.admin.v1.SchedulerStatusResponse
+	(*standbypb.StatusResponse)(nil),        // 27: braid.standby.v1.StatusResponse
 }
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
 	3,  // 0: braid.doctor.v1.Survey.members:type_name -> braid.doctor.v1.Member
 	4,  // 1: braid.doctor.v1.Survey.pd:type_name -> braid.doctor.v1.Group
 	4,  // 2: braid.doctor.v1.Survey.regions:type_name -> braid.doctor.v1.Group
-	23, // 3: braid.doctor.v1.Survey.usage:type_name -> braid.usage.v1.Report
+	24, // 3: braid.doctor.v1.Survey.usage:type_name -> braid.usage.v1.Report
 	5,  // 4: braid.doctor.v1.Member.report:type_name -> braid.doctor.v1.NodeReport
-	24, // 5: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
-	7,  // 6: braid.doctor.v1.NodeReport.replicas:type_name -> braid.doctor.v1.Replica
-	10, // 7: braid.doctor.v1.NodeReport.observed:type_name -> braid.doctor.v1.Activity
-	10, // 8: braid.doctor.v1.NodeReport.recent:type_name -> braid.doctor.v1.Activity
-	11, // 9: braid.doctor.v1.NodeReport.disk:type_name -> braid.doctor.v1.Disk
-	12, // 10: braid.doctor.v1.NodeReport.storage:type_name -> braid.doctor.v1.Storage
-	13, // 11: braid.doctor.v1.NodeReport.memory:type_name -> braid.doctor.v1.Memory
-	14, // 12: braid.doctor.v1.NodeReport.watch_backlogs:type_name -> braid.doctor.v1.WatchBacklog
-	15, // 13: braid.doctor.v1.NodeReport.hot_keys:type_name -> braid.doctor.v1.KeyLoad
-	16, // 14: braid.doctor.v1.NodeReport.alarms:type_name -> braid.doctor.v1.Alarm
-	25, // 15: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
-	9,  // 16: braid.doctor.v1.NodeReport.faults:type_name -> braid.doctor.v1.ReplicaFault
-	26, // 17: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
-	21, // 18: braid.doctor.v1.NodeReport.down_since:type_name -> braid.doctor.v1.NodeReport.DownSinceEntry
-	6,  // 19: braid.doctor.v1.NodeReport.overload:type_name -> braid.doctor.v1.Overload
-	8,  // 20: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
-	8,  // 21: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
-	0,  // 22: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
-	22, // 23: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
-	19, // 24: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
-	20, // 25: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
-	1,  // 26: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
-	2,  // 27: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
-	27, // [27:28] is the sub-list for method output_type
-	26, // [26:27] is the sub-list for method input_type
-	26, // [26:26] is the sub-list for extension type_name
-	26, // [26:26] is the sub-list for extension extendee
-	0,  // [0:26] is the sub-list for field type_name
+	25, // 5: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
+	8,  // 6: braid.doctor.v1.NodeReport.replicas:type_name -> braid.doctor.v1.Replica
+	11, // 7: braid.doctor.v1.NodeReport.observed:type_name -> braid.doctor.v1.Activity
+	11, // 8: braid.doctor.v1.NodeReport.recent:type_name -> braid.doctor.v1.Activity
+	12, // 9: braid.doctor.v1.NodeReport.disk:type_name -> braid.doctor.v1.Disk
+	13, // 10: braid.doctor.v1.NodeReport.storage:type_name -> braid.doctor.v1.Storage
+	14, // 11: braid.doctor.v1.NodeReport.memory:type_name -> braid.doctor.v1.Memory
+	15, // 12: braid.doctor.v1.NodeReport.watch_backlogs:type_name -> braid.doctor.v1.WatchBacklog
+	16, // 13: braid.doctor.v1.NodeReport.hot_keys:type_name -> braid.doctor.v1.KeyLoad
+	17, // 14: braid.doctor.v1.NodeReport.alarms:type_name -> braid.doctor.v1.Alarm
+	26, // 15: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
+	10, // 16: braid.doctor.v1.NodeReport.faults:type_name -> braid.doctor.v1.ReplicaFault
+	27, // 17: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
+	22, // 18: braid.doctor.v1.NodeReport.down_since:type_name -> braid.doctor.v1.NodeReport.DownSinceEntry
+	7,  // 19: braid.doctor.v1.NodeReport.overload:type_name -> braid.doctor.v1.Overload
+	6,  // 20: braid.doctor.v1.NodeReport.audit_loss:type_name -> braid.doctor.v1.AuditLoss
+	9,  // 21: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
+	9,  // 22: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
+	0,  // 23: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
+	23, // 24: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
+	20, // 25: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
+	21, // 26: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
+	1,  // 27: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
+	2,  // 28: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
+	28, // [28:29] is the sub-list for method output_type
+	27, // [27:28] is the sub-list for method input_type
+	27, // [27:27] is the sub-list for extension type_name
+	27, // [27:27] is the sub-list for extension extendee
+	0,  // [0:27] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_init() }
@@ -2007,7 +2076,7 @@ func file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc), len(file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   22,
+			NumMessages:   23,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
