@@ -16,6 +16,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 
 	"braid/cmd/internal/config"
@@ -165,7 +166,30 @@ func (s *State) args(dir string, n *Node) []string {
 	return launch.Member{
 		Name: n.Name, DataDir: filepath.Join(dir, n.DataDir), ClientURL: n.Client, PeerURL: n.Peer,
 		InitialCluster: cmp.Or(n.Join, strings.Join(members, ",")), Token: s.Token, Existing: n.Join != "",
-	}.Flags(s.Args...)
+	}.Flags(ownAuditLog(s.Args, n.Name)...)
+}
+
+// ownAuditLog puts a node's name before the extension of the audit log's file, because each node rotates its own.
+func ownAuditLog(args []string, node string) []string {
+	rename := func(path string) string {
+		if !config.IsLogFile(path) {
+			return path
+		}
+		ext := filepath.Ext(path)
+		return strings.TrimSuffix(path, ext) + "." + node + ext
+	}
+	own := slices.Clone(args)
+	for i, arg := range args {
+		flag, value, joined := strings.Cut(arg, "=")
+		switch {
+		case flag != "--audit-log" && flag != "-audit-log":
+		case joined:
+			own[i] = flag + "=" + rename(value)
+		case i+1 < len(args):
+			own[i+1] = rename(args[i+1])
+		}
+	}
+	return own
 }
 
 // Settled returns the nodes that are neither being added nor removed.
