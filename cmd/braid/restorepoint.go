@@ -13,9 +13,13 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/cli"
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/limit"
 	"braid/cmd/internal/notation"
 	"braid/cmd/internal/rescue/repository"
 	"braid/cmd/internal/rescue/restore"
@@ -150,11 +154,26 @@ func (f *pointFlags) restorePrefix(ctx context.Context, cmd *cobra.Command, clie
 	printResult := reserveStdout[rewind.Result](cmd, f.output)
 	o.Target, o.Out, o.Log, o.Progress = f.target, cmd.OutOrStdout(), cmd.ErrOrStderr(), showProgress
 	o.Confirm = func() bool { return readsYes(ctx, cmd.InOrStdin()) }
+	o.ListQuotas = listQuotas
 	res, err := rewind.Run(ctx, r, cluster, o)
 	if err != nil {
 		return fmt.Errorf("%w%s", explainRestore(err, "", os.TempDir()), loginHint(err.Error()))
 	}
 	return printResult(res)
+}
+
+func listQuotas(ctx context.Context, conn *grpc.ClientConn) (rewind.Quotas, error) {
+	list, err := limit.List(ctx, conn)
+	if status.Code(err) == codes.Unimplemented { // etcd, or a release without limits
+		return nil, nil
+	}
+	quotas := rewind.Quotas{}
+	for _, l := range list.Limits {
+		if l.Values.Size > 0 {
+			quotas[l.Pattern] = l.Values.Size
+		}
+	}
+	return quotas, err
 }
 
 type restoredPoint struct {

@@ -17,12 +17,9 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
-	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/status"
 
-	"braid/cmd/internal/rescue/changes"
 	"braid/cmd/internal/rescue/objstore"
 	"braid/cmd/internal/rescue/repository"
 	"braid/cmd/internal/rescue/rewind"
@@ -188,21 +185,10 @@ func TestRestorePrefix(t *testing.T) {
 		s.ok(s.Delete(ctx, "/a/leased"))
 		s.put("/a/k", "later on")
 		s.put("/a/new", "x")
-		source, err := changes.Open(changes.Config{Endpoints: append([]string{s.url}, endpoints...), Timeout: time.Minute,
-			Dial: func(url string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
-				return grpc.NewClient(strings.TrimPrefix(url, "http://"), append(options, grpc.WithTransportCredentials(insecure.NewCredentials()),
-					grpc.WithChainUnaryInterceptor(func(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption) error {
-						send := func() error { return invoke(ctx, method, req, resp, conn, o...) }
-						if txn, ok := req.(*pb.TxnRequest); ok && url == s.url {
-							return fault(txn, send)
-						}
-						return send()
-					}))...)
-			}})
-		s.ok(nil, err)
+		source := s.sourceWith(fault, endpoints...)
 		defer source.Close()
 		return rewind.Run(ctx, repo, source, rewind.Options{Prefix: prefix, Target: repository.Target{Revision: mvcc.Revision(target)}, Yes: true,
-			Out: io.Discard, Log: io.Discard, Progress: showProgress})
+			Out: io.Discard, Log: io.Discard, Progress: showProgress, ListQuotas: listQuotas})
 	}
 	// once applies a fault to the first transaction for a key.
 	once := func(key string, fault func(send func() error) error) txnFault {
@@ -252,6 +238,20 @@ func TestRestorePrefix(t *testing.T) {
 	})))
 	expect(want)
 
+	// The largest value is put without a comparison, after its transaction has been refused.
+	s.ok(s.Delete(ctx, "/a/large"))
+	var mine int64
+	res, err := withFault(ctx, func(req *pb.TxnRequest, send func() error) error {
+		if len(req.Compare) == 1 && string(req.Compare[0].Key) == "/a/large" {
+			mine = s.put("/a/large", "mine")
+		}
+		return send()
+	})
+	if want := (rewind.Overwrite{Key: "/a/large", Revision: mvcc.Revision(mine)}); err != nil || res.Overwritten != 1 || res.Overwrites[0] != want {
+		t.Errorf("got %+v, %v; want %+v", res, err, want)
+	}
+	expect(want)
+
 	fails(`"/a/behind" changed during`)(withFault(ctx, once("/a/leased", func(send func() error) error { s.put("/a/behind", ""); return send() })))
 	s.ok(s.Delete(ctx, "/a/behind"))
 	fails(`"/a/leased" changed during`)(withFault(ctx, once("/a/leased", func(send func() error) error {
@@ -275,7 +275,7 @@ func TestRestorePrefix(t *testing.T) {
 	}
 
 	// A lease that ends takes its keys with it, which is no failure.
-	res, err := withFault(ctx, once("/a/leased", func(send func() error) error {
+	res, err = withFault(ctx, once("/a/leased", func(send func() error) error {
 		defer func() { s.ok(s.Revoke(ctx, lost)) }()
 		return send()
 	}))

@@ -244,9 +244,14 @@ func restoreOverQuota(t *testing.T, s *site) {
 		return nil
 	})
 	restore := fmt.Sprint("braid restore repository --yes --prefix /tenants/c/ --to-revision ", target)
-	bounds.Eventually(t, "the backup", func(context.Context) error { return s.shell(restore + " --dry-run").Run() })
+	bounds.Eventually(t, "the backup", func(context.Context) error {
+		if out, err := s.shell(restore + " --dry-run").CombinedOutput(); !strings.Contains(string(out), "1 to create") {
+			return fmt.Errorf("%v: %s", err, out)
+		}
+		return nil
+	})
 	out, err := s.shell(restore).CombinedOutput()
-	if t.Log(string(out)); err == nil || !regexp.MustCompile(refusal+".*run again").Match(out) {
+	if t.Log(string(out)); err == nil || !regexp.MustCompile("would hold.*nothing was changed").Match(out) {
 		t.Fatalf("a restore into a full prefix returned %v", err)
 	}
 	s.run(t, "braid limit set /tenants/c/ --size 1MiB; "+restore)

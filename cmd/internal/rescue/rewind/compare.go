@@ -5,10 +5,13 @@ import (
 	"context"
 	"errors"
 	"io"
+	"iter"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/grpc"
+
+	"braid/cmd/internal/rescue/extsort"
 )
 
 type verb string
@@ -25,8 +28,10 @@ type change struct {
 	verb       verb
 	key, value []byte
 	lease      int64
+	attached   bool  // the key has that lease already
 	read       int64 // the key's ModRevision in the cluster
-	shrinks    bool  // an update that frees space
+	growth     int64 // in bytes, unless it is a deletion
+	unplanned  bool  // the key has changed since the plan
 }
 
 func (c change) differs() bool { return c.verb != verbKeep }
@@ -37,6 +42,11 @@ func (j *job) compare(ctx context.Context, conn *grpc.ClientConn, from []byte, r
 	stream, err := pb.NewKVClient(conn).RangeStream(ctx, &pb.RangeRequest{Key: from, RangeEnd: j.end})
 	if err != nil {
 		return err
+	}
+	if j.confirmed != nil {
+		next, stop := iter.Pull2(j.confirmed.changes.All(ctx))
+		defer stop()
+		visit = markUnplanned(next, visit)
 	}
 	live := liveKeys{stream: stream, skipped: func(kv *mvccpb.KeyValue) error {
 		return visit(change{verb: verbDelete, key: kv.Key, read: kv.ModRevision})
@@ -55,14 +65,17 @@ func (j *job) compare(ctx context.Context, conn *grpc.ClientConn, from []byte, r
 		if err != nil {
 			return err
 		}
-		var c change
-		switch {
-		case kv == nil:
-			c = change{verb: verbCreate, key: bytes.Clone(want.Key), value: bytes.Clone(want.Value), lease: want.Lease}
-		case kv.Lease == want.Lease && bytes.Equal(kv.Value, want.Value):
+		c := change{verb: verbCreate, lease: want.Lease, growth: want.LogicalSize()}
+		if kv != nil {
+			c = change{verb: verbUpdate, lease: want.Lease, read: kv.ModRevision, growth: int64(len(want.Value) - len(kv.Value))}
+			if kv.Lease == want.Lease || want.Lease != 0 && kv.Lease == j.leases.substitute(want.Lease) {
+				c.lease, c.attached = kv.Lease, true
+			}
+		}
+		if c.attached && bytes.Equal(kv.Value, want.Value) {
 			c = change{verb: verbKeep, key: kv.Key}
-		default:
-			c = change{verb: verbUpdate, key: kv.Key, value: bytes.Clone(want.Value), lease: want.Lease, read: kv.ModRevision, shrinks: len(want.Value) < len(kv.Value)}
+		} else {
+			c.key, c.value = bytes.Clone(want.Key), bytes.Clone(want.Value)
 		}
 		if err := visit(c); err != nil {
 			return err
@@ -71,6 +84,25 @@ func (j *job) compare(ctx context.Context, conn *grpc.ClientConn, from []byte, r
 	j.keys = done
 	_, err = live.seek(nil)
 	return err
+}
+
+// markUnplanned joins changes with those of the plan, which next yields in the same order.
+func markUnplanned(next func() (extsort.Record, error, bool), visit func(change) error) func(change) error {
+	var planned extsort.Record
+	more := true
+	return func(c change) (err error) {
+		if !c.differs() {
+			return visit(c)
+		}
+		for more && bytes.Compare(planned.Key, c.key) < 0 {
+			planned, err, more = next()
+			if err != nil {
+				return err
+			}
+		}
+		c.unplanned = !bytes.Equal(planned.Key, c.key) || decodePlannedChange(planned.Value).read != c.read
+		return visit(c)
+	}
 }
 
 // liveKeys is a position in the cluster's keys.

@@ -11,7 +11,7 @@ import (
 )
 
 var (
-	ownFlags    = []string{"prefix", "dry-run", "yes", "accept-other-cluster"}
+	ownFlags    = []string{"prefix", "dry-run", "yes", "accept-other-cluster", "include-siblings"}
 	targetFlags = []string{"to-time", "to-revision", "to-position"}
 	// sharedFlags apply to both kinds of restore, like the targets and the flags for S3.
 	sharedFlags = []string{"timeline", "from-full", "identity-file", "write-out", "w"}
@@ -23,6 +23,7 @@ func (o *Options) Register(cmd *cobra.Command) {
 	f.StringVar(&o.Prefix, "prefix", "", "restore only the keys with this prefix, in the running cluster at --endpoints; stop their clients first")
 	f.BoolVar(&o.DryRun, "dry-run", false, "with --prefix: list the changes, and make none")
 	f.BoolVar(&o.Yes, "yes", false, "with --prefix: do not ask for confirmation")
+	f.BoolVar(&o.IncludeSiblings, "include-siblings", false, "with a --prefix such as /tenants/a: also restore /tenants/ab/")
 	f.BoolVar(&o.AcceptOtherCluster, "accept-other-cluster", false, "with --prefix: accept a target that was backed up from another cluster")
 }
 

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -31,58 +30,23 @@ type job struct {
 	end     []byte // of the prefix's range
 	target  extsort.Sorter
 	keys    int64 // in target, once a pass has counted them
-	ttls    map[int64]int64
-	granted map[int64]bool
-	opsMax  int // falls if the cluster refuses a transaction's size
-	// confined says that the plan has found keys below the prefix and a slash. No pass then touches a neighbour.
-	confined bool
-}
+	opsMax  int   // falls if the cluster refuses a transaction's size
 
-func (j *job) directory() string { return strings.TrimSuffix(j.Prefix, "/") + "/" }
-
-// isNeighbour reports a key such as /tenants/ab/x for the prefix /tenants/a.
-func (j *job) isNeighbour(key []byte) bool {
-	return string(key) != j.Prefix && !strings.HasPrefix(string(key), j.directory())
-}
-
-// plan counts the differences, and lists them in a dry run.
-func (j *job) plan(ctx context.Context) (counts map[verb]int64, newest mvcc.Revision, err error) {
-	counts = map[verb]int64{}
-	var isDirectory bool
-	var neighbour []byte
-	selects := func(c change) bool {
-		isDirectory = isDirectory || strings.HasPrefix(string(c.key), j.directory())
-		if c.differs() && j.isNeighbour(c.key) {
-			neighbour = c.key
-		}
-		return c.differs()
-	}
-	err = j.pass(ctx, "comparing", selects, func(_ context.Context, _ *grpc.ClientConn, batch []change) error {
-		for _, c := range batch {
-			counts[c.verb]++
-			newest = max(newest, mvcc.Revision(c.read))
-			if j.DryRun {
-				fmt.Fprintf(j.Out, "%s %q\n", c.verb, c.key)
-			}
-		}
-		return nil
-	})
-	if err == nil && isDirectory && neighbour != nil { // kube-apiserver's --etcd-prefix is written without the slash
-		err = fmt.Errorf("the prefix %q would also change %q; pass %q, and restore other prefixes separately", j.Prefix, neighbour, j.directory())
-	}
-	j.confined = isDirectory
-	return counts, newest, err
+	scope      scope
+	leases     leases
+	confirmed  *plan // nil until the first write
+	overwrites overwrites
 }
 
 // apply writes the differences, first those that free space (J14).
 func (j *job) apply(ctx context.Context) error {
-	if err := j.pass(ctx, "deleting", func(c change) bool { return c.verb == verbDelete }, j.write); err != nil {
+	if err := j.pass(ctx, "deleting", func(c change) bool { return c.verb == verbDelete }, j.reportAndWrite); err != nil {
 		return err
 	}
-	if err := j.pass(ctx, "shrinking", func(c change) bool { return c.shrinks }, j.write); err != nil {
+	if err := j.pass(ctx, "shrinking", func(c change) bool { return c.growth < 0 }, j.reportAndWrite); err != nil {
 		return err
 	}
-	return j.pass(ctx, "restoring", change.differs, j.write)
+	return j.pass(ctx, "restoring", change.differs, j.reportAndWrite)
 }
 
 // verify must find no difference but keys that are missing together with their lease, which it counts.
@@ -90,7 +54,7 @@ func (j *job) verify(ctx context.Context) (expired int64, _ error) {
 	err := j.pass(ctx, "verifying", change.differs, func(ctx context.Context, _ *grpc.ClientConn, batch []change) error {
 		var leases []int64
 		for _, c := range batch {
-			leases = append(leases, c.lease)
+			leases = append(leases, j.leases.actual(c.lease))
 		}
 		slices.Sort(leases)
 		ttls, err := j.cluster.LeaseTTLs(ctx, slices.Compact(leases))
@@ -98,7 +62,7 @@ func (j *job) verify(ctx context.Context) (expired int64, _ error) {
 			return err
 		}
 		for _, c := range batch {
-			if c.verb != verbCreate || c.lease == 0 || ttls[c.lease] != 0 {
+			if c.verb != verbCreate || c.lease == 0 || ttls[j.leases.actual(c.lease)] != 0 {
 				return status.Errorf(codes.FailedPrecondition, "the key %q changed during the restore: stop the prefix's clients", c.key)
 			}
 		}
@@ -140,7 +104,7 @@ func (j *job) pass(ctx context.Context, step string, selects func(change) bool, 
 			return nil
 		}
 		err := j.compare(ctx, conn, from, report, func(c change) error {
-			if !selects(c) || j.confined && j.isNeighbour(c.key) {
+			if !selects(c) || j.scope.excludes(c.key) {
 				if len(batch) == 0 {
 					handled(c.key)
 				}

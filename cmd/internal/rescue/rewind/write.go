@@ -11,17 +11,21 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/rescue/changes"
-	"braid/cmd/internal/rescue/restore"
+	"braid/mvcc"
 )
 
 // write makes a batch's changes if their keys are as they were read (J13).
 func (j *job) write(ctx context.Context, conn *grpc.ClientConn, batch []change) error {
 	req := &pb.TxnRequest{}
 	for _, c := range batch {
-		if err := j.grant(ctx, conn, c.lease); err != nil {
-			return status.Errorf(status.Code(err), "failed to grant the lease of %q: %s", c.key, rpctypes.ErrorDesc(err))
+		lease := c.lease
+		if lease != 0 && !c.attached {
+			if err := j.leases.prepare(ctx, conn, lease); err != nil {
+				return status.Errorf(status.Code(err), "failed to grant the lease of %q: %s", c.key, rpctypes.ErrorDesc(err))
+			}
+			lease = j.leases.actual(lease)
 		}
-		op := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: c.key, Value: c.value, Lease: c.lease}}}
+		op := &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: c.key, Value: c.value, Lease: lease}}}
 		if c.verb == verbDelete {
 			op.Request = &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: &pb.DeleteRangeRequest{Key: c.key}}
 		}
@@ -42,31 +46,30 @@ func (j *job) write(ctx context.Context, conn *grpc.ClientConn, batch []change) 
 		}
 		return j.write(ctx, conn, batch[half:])
 	case tooLarge && first.verb != verbDelete: // the value leaves no room for the comparison
-		_, err = kv.Put(bounded, req.Success[0].GetRequestPut())
+		err = j.putUnconditionally(bounded, kv, req.Success[0].GetRequestPut(), first.read)
 	case err == nil && !resp.Succeeded:
 		return fmt.Errorf("%q or a key after it changed during the restore", first.key)
 	}
 	if err != nil {
-		clear(j.granted) // one may have expired
+		clear(j.leases.ready) // one may have expired
 		return status.Errorf(status.Code(err), "failed to %s %q: %s", first.verb, first.key, rpctypes.ErrorDesc(err))
 	}
 	return nil
 }
 
-// grant makes sure that a lease exists (J14).
-func (j *job) grant(ctx context.Context, conn *grpc.ClientConn, id int64) error {
-	if id == 0 || j.granted[id] {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, patience/2)
-	defer cancel()
-	resp, err := pb.NewLeaseClient(conn).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: id, TTL: cmp.Or(j.ttls[id], restore.UnknownLeaseTTL)})
-	if err != nil && !changes.Is(err, rpctypes.ErrLeaseExist) {
+// putUnconditionally finds out afterwards whether the key was still as it was read.
+func (j *job) putUnconditionally(ctx context.Context, kv pb.KVClient, put *pb.PutRequest, read int64) error {
+	resp, err := kv.Put(ctx, put)
+	if err != nil {
 		return err
 	}
-	if err == nil && j.ttls[id] == 0 {
-		fmt.Fprintf(j.Out, "warning: the TTL of lease %x is unknown; it now has %d seconds\n", uint64(id), resp.TTL)
+	before := resp.Header.Revision - 1
+	was, err := kv.Range(ctx, &pb.RangeRequest{Key: put.Key, KeysOnly: true, Revision: before})
+	if err != nil {
+		return err
 	}
-	j.granted[id] = true
+	if cmp.Or(was.Kvs...).GetModRevision() != read {
+		j.overwrites.report(put.Key, mvcc.Revision(before))
+	}
 	return nil
 }
