@@ -76,3 +76,55 @@ func TestHeaderOfACompletedBacklog(t *testing.T) {
 		t.Errorf("got %+v, want one event at revision %d", r, current)
 	}
 }
+
+// A client that resumes after the created response must not skip what a leaderless region holds up.
+func TestCreatedHeaderWhileARegionStalls(t *testing.T) {
+	l := newLab(t, Options{})
+	l.put(0, "a", false)
+	start := l.put(0, "a", true)
+	current := l.put(0, "a", true)
+	s := l.hub.NewStream()
+	defer s.Close()
+	if r := l.watch(s, start, mvcc.Span{}); r.Revision != current {
+		t.Errorf("with leaders, created at revision %d, want %d", r.Revision, current)
+	}
+	l.regions[1].leaderless.Store(true)
+	for from, want := range map[mvcc.Revision]mvcc.Revision{start: start - 1, 0: current, current + 5: current} {
+		if r := l.watch(s, from, mvcc.Span{}); r.Revision != want {
+			t.Errorf("a watch from %d was created at revision %d, want %d", from, r.Revision, want)
+		}
+	}
+}
+
+// After a split, a watcher can move to a group that has not reached the events it was already sent.
+func TestProgressDoesNotFallAfterRegrouping(t *testing.T) {
+	l := newLab(t, Options{})
+	l.hub.Close() // the test takes the hub's turns
+	s, other := l.hub.NewStream(), l.hub.NewStream()
+	defer s.Close()
+	defer other.Close()
+	id := l.watch(s, 1, mvcc.Key([]byte("b1"))).ID
+	if _, _, err := s.Next(t.Context()); err != nil { // catches up
+		t.Fatal(err)
+	}
+	l.split("b5")
+	l.watch(other, 0, mvcc.Key([]byte("b2"))) // the left half's group
+	const backlog = 4 * pumpRevisions
+	for range backlog - 1 {
+		l.put(1, "b3", false)
+	}
+	sent := l.put(1, "b1", false)
+	for range backlog / pumpRevisions { // each advances only the group of both halves
+		l.watch(other, 0, mvcc.Span{Start: []byte("b4"), End: []byte("b6")})
+	}
+	if r := l.take(s); r.Revision != sent {
+		t.Fatalf("got %+v, want revision %d", r, sent)
+	}
+	l.hub.pump()
+	s.Progress(id)
+	l.hub.Turn()
+	s.Progress(id)
+	if r := l.take(s); r.Revision != sent {
+		t.Errorf("progress at revision %d after an event of %d", r.Revision, sent)
+	}
+}

@@ -47,7 +47,7 @@ type Request struct {
 type Response struct {
 	ID int64
 	// Revision is the header's. With events or progress, the watcher has been sent everything through it (W7).
-	// Otherwise it is as in etcd: the current revision, or 0 in a cancellation by compaction.
+	// Otherwise it is the current revision (but see createdRevision), or 0 in a cancellation by compaction, as in etcd.
 	Revision mvcc.Revision
 	Events   []*mvccpb.Event
 	Unread   *Unread // instead of Events
@@ -310,7 +310,7 @@ func (s *Stream) Watch(ctx context.Context, req Request) error {
 		s.control(Response{ID: AllWatchers, Revision: current, Created: true, Canceled: true, Refused: err, Tag: req.Tag})
 		return nil
 	}
-	s.control(Response{ID: w.id, Revision: current, Created: true, Tag: req.Tag})
+	s.control(Response{ID: w.id, Revision: w.createdRevision(current), Created: true, Tag: req.Tag})
 	s.highest = max(s.highest, current)
 	if w.next <= w.group.frontier || req.Start > 0 && req.Start < h.floorLocked(w.group.sources) {
 		if req.Start == 0 || req.Start > current && req.Start >= h.hint { // current may lag behind an acknowledged compaction
@@ -459,13 +459,8 @@ func (s *Stream) Progress(id int64) {
 	}
 }
 
-// started says whether the store has come to where the watcher begins.
-func (w *watcher) started() bool {
-	if w.start == 0 {
-		return w.group.frontier >= w.next-1
-	}
-	return w.group.frontier >= w.start
-}
+// started reports whether the watcher's group has reached its start, and what it was sent in an earlier group.
+func (w *watcher) started() bool { return w.group.frontier >= max(w.start, w.next-1) }
 
 // RequestProgress asks for one progress response that speaks for all watchers. As in etcd there is
 // none while a watcher is behind or begins in the future, and none without watchers. It waits a

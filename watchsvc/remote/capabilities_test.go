@@ -5,5 +5,6 @@ import "braid/watchsvc"
 // Found by type assertion, which a changed signature would silently turn off.
 var (
 	_ watchsvc.CollectedSource = (*segment)(nil)
+	_ watchsvc.RemoteSource    = (*segment)(nil)
 	_ watchsvc.HistoryLocator  = (*Service)(nil)
 )

@@ -95,6 +95,9 @@ func (g *segment) Led() bool {
 	return !g.leaderless.Load()
 }
 
+// Remote implements watchsvc.RemoteSource.
+func (g *segment) Remote() bool { return g.source.Load() == nil }
+
 // Watched implements watchsvc.Source.
 func (g *segment) Watched(on bool) {
 	g.watched.Store(on)
