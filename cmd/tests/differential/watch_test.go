@@ -22,6 +22,7 @@ type watching struct {
 	*Target
 	stream    pb.Watch_WatchClient
 	responses chan *pb.WatchResponse
+	covered   map[int64]int64 // by watcher, the header of its last whole response with events
 }
 
 func watchOn(ctx context.Context, t *Target) (*watching, error) {
@@ -29,7 +30,7 @@ func watchOn(ctx context.Context, t *Target) (*watching, error) {
 	if err != nil {
 		return nil, err
 	}
-	w := &watching{t, stream, make(chan *pb.WatchResponse, 1<<16)}
+	w := &watching{t, stream, make(chan *pb.WatchResponse, 1<<16), map[int64]int64{}}
 	go func() {
 		defer close(w.responses)
 		for {
@@ -81,6 +82,7 @@ func (w *watching) settle(ctx context.Context, controls int, confirms bool) ([]s
 			}
 			if len(r.Events) == 0 {
 				controls--
+				delete(w.covered, r.WatchId)
 				byID[r.WatchId] = append(byID[r.WatchId], fmt.Sprintf("created=%v canceled=%v at %d compacted %d %q",
 					r.Created, r.Canceled, r.Header.Revision, r.CompactRevision, r.CancelReason))
 			}
@@ -88,7 +90,14 @@ func (w *watching) settle(ctx context.Context, controls int, confirms bool) ([]s
 				if r.Header.Revision < e.Kv.ModRevision {
 					return nil, fmt.Errorf("%s: event %v under header %d", w.Name, e, r.Header.Revision)
 				}
+				// etcd keeps W7 for backlogs of up to 1,000 revisions, and these are shorter.
+				if e.Kv.ModRevision <= w.covered[r.WatchId] {
+					return nil, fmt.Errorf("%s: event %v after header %d", w.Name, e, w.covered[r.WatchId])
+				}
 				byID[r.WatchId] = append(byID[r.WatchId], text(e))
+			}
+			if len(r.Events) > 0 && !r.Fragment {
+				w.covered[r.WatchId] = r.Header.Revision
 			}
 		case <-progress.C:
 			if controls > 0 || answered {
