@@ -27,6 +27,10 @@ const (
 	progressIntervalMin     = 100 * time.Millisecond
 )
 
+// errTooManyWatchers ends the stream, so that its client retries. A canceled watcher is never retried, and etcd's gRPC
+// proxy does not pass the cancellation on.
+var errTooManyWatchers = status.Error(codes.Unavailable, "braid: too many watchers; resume the watch later")
+
 // watchServer is etcd's Watch service over the hub of this node.
 type watchServer struct {
 	s *Server
@@ -178,6 +182,10 @@ func (ws *watchStream) send(received <-chan error) error {
 		if err != nil {
 			return ws.ended(err)
 		}
+		// The client can create no other watcher. Patroni before 4.1 ignores the cancellation, and would wait for ever.
+		if !more && received == nil && ws.out.Dropped() {
+			return nil
+		}
 		if more && ws.quick && sent%sentPerLook != 0 {
 			continue
 		}
@@ -247,6 +255,9 @@ func (ws *watchStream) sendNext(ctx context.Context) (bool, error) {
 	if err != nil || !ok {
 		ws.memory.release()
 		return false, err
+	}
+	if errors.Is(r.Refused, watchsvc.ErrTooMany) {
+		return false, errTooManyWatchers
 	}
 	tag, _ := r.Tag.(watchTag)
 	switch {

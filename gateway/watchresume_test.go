@@ -2,14 +2,22 @@ package gateway_test
 
 import (
 	"context"
+	"io"
+	"net/http"
+	"strings"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"braid/gateway"
 	"braid/mvcc"
+	"braid/watchsvc"
 )
 
 // openWatch opens a stream and requests watches on it.
@@ -73,5 +81,64 @@ func TestHeadersOfAResponseDividedForMemory(t *testing.T) {
 				t.Error("the response was not divided")
 			}
 		})
+	}
+}
+
+// A refusal would end the watch for good, and etcd's gRPC proxy would not even tell its clients.
+func TestWatchBeyondTheLimitIsRetried(t *testing.T) {
+	hub := watchsvc.NewHub(watchsvc.Options{History: bulkHistory{}, Current: bulkHistory{}.CompleteThrough, WatchersMax: 1})
+	t.Cleanup(hub.Close)
+	hub.Attach(mvcc.Span{}, 133, bulkHistory{})
+	f := start(t, func(c *gateway.Config) { c.Watches = hub })
+	create := &pb.WatchCreateRequest{Key: []byte("z")}
+	first := openWatch(t, f.conn, create)
+	if resp, err := first.Recv(); !resp.GetCreated() {
+		t.Fatalf("got %v, %v; want a created watcher", resp, err)
+	}
+	if resp, err := openWatch(t, f.conn, create).Recv(); status.Code(err) != codes.Unavailable {
+		t.Fatalf("got %v, %v; want Unavailable", resp, err)
+	}
+
+	// The first watcher makes room only when clientv3 opens its second stream.
+	streams := 0
+	makeRoom := func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
+		streams++
+		if streams == 2 {
+			if err := first.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{}}}); err != nil {
+				t.Error(err)
+			}
+		}
+		return open(ctx, desc, conn, method, opts...)
+	}
+	client, err := clientv3.New(clientv3.Config{
+		Endpoints: []string{f.addr}, Logger: zap.NewNop(), DialOptions: []grpc.DialOption{grpc.WithChainStreamInterceptor(makeRoom)},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	if resp := <-client.Watch(first.Context(), "a", clientv3.WithRev(2)); len(resp.Events) != 1 {
+		t.Errorf("got %+v, %v; want one event", resp, resp.Err())
+	}
+}
+
+// Patroni before 4.1 ignores a cancellation, and lists again only when the response ends.
+func TestJSONWatchEndsWithItsDroppedWatcher(t *testing.T) {
+	f := startTight(t, func(c *gateway.Config) { c.Watches = bulkHub(t) })
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	const watchOfB = `{"create_request": {"key": "Yg==", "range_end": "Yw==", "start_revision": 2}}`
+	req, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+f.addr+"/v3/watch", strings.NewReader(watchOfB))
+	if err != nil {
+		t.Fatal(err)
+	}
+	client := http.Client{Transport: &http.Transport{DisableKeepAlives: true}}
+	resp, err := client.Do(req)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	if body, err := io.ReadAll(resp.Body); err != nil || !strings.Contains(string(body), "compact_revision") {
+		t.Errorf("got %s, %v; want a cancellation and the end", body, err)
 	}
 }

@@ -85,8 +85,20 @@ func (s *Stream) dropRevision(c *catchup, g *group) {
 func (s *Stream) cancelTooLargeLocked(w *watcher, rev mvcc.Revision) {
 	if w != nil && w.group != nil {
 		s.end(w)
+		s.dropped.Store(true)
 		s.control(Response{ID: w.id, Canceled: true, Compacted: rev + 1, Refused: ErrRevisionTooLarge, Tag: w.tag})
 	}
+}
+
+// Dropped reports whether the stream has no watcher left, and lost one that etcd would have served: to a revision that
+// is too large, or incomplete (W6).
+func (s *Stream) Dropped() bool {
+	if !s.dropped.Load() {
+		return false
+	}
+	s.hub.mu.Lock()
+	defer s.hub.mu.Unlock()
+	return !s.watchesBeyond(nil)
 }
 
 // Drop cancels the watcher of the events that Next just returned, which the caller found too large to

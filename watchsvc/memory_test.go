@@ -30,6 +30,28 @@ func TestQueuesShareOneLimit(t *testing.T) {
 	}
 }
 
+func TestDroppedOnceNoWatcherIsLeft(t *testing.T) {
+	l := newLab(t, Options{})
+	s := l.hub.NewStream()
+	defer s.Close()
+	if s.Dropped() {
+		t.Error("a new stream counts as dropped")
+	}
+	other := l.watch(s, 0, mvcc.Span{}).ID
+	if err := s.WatchCompacted(t.Context(), Request{Start: 1}); err != nil {
+		t.Fatal(err)
+	}
+	if s.Dropped() {
+		t.Error("a stream with a watcher counts as dropped")
+	}
+	if err := s.Cancel(t.Context(), other); err != nil {
+		t.Fatal(err)
+	}
+	if !s.Dropped() {
+		t.Error("a stream whose only watcher began at an incomplete revision does not count as dropped")
+	}
+}
+
 func TestDropSendsNothingBeyondTheGap(t *testing.T) {
 	l := newLab(t, Options{BatchBytes: 1})
 	first := l.put(0, "a", false)

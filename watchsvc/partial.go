@@ -48,6 +48,7 @@ func (s *Stream) WatchCompacted(ctx context.Context, req Request) error {
 	}
 	floor := max(req.Start+1, h.floorLocked(w.group.sources))
 	s.end(w)
+	s.dropped.Store(true)
 	s.control(Response{ID: w.id, Revision: current, Created: true, Tag: req.Tag})
 	s.control(Response{ID: w.id, Canceled: true, Compacted: floor, Tag: req.Tag})
 	return nil

@@ -127,7 +127,9 @@ type Stream struct {
 
 	asleep atomic.Bool  // in the hub's waker
 	behind atomic.Int32 // len(late)
-	taken  int          // responses since the last look at the history; of Next's goroutine
+	// dropped is set once a watcher was canceled as compacted although its history is not.
+	dropped atomic.Bool
+	taken   int // responses since the last look at the history; of Next's goroutine
 	// looked is when the last look at the history began, if others wrote meanwhile, else zero; of
 	// Next's goroutine.
 	looked time.Time
