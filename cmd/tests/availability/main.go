@@ -21,19 +21,19 @@ import (
 
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/netns"
+	"braid/cmd/tests/target"
 )
 
 // parallelMax keeps all namespaces within one subnet.
 const parallelMax = 16
 
 func main() {
-	if err := run(); err != nil {
-		fmt.Fprintln(os.Stderr, "availability:", err)
-		os.Exit(1)
-	}
+	outcomes, err := run()
+	misses, failure := summarize(outcomes)
+	os.Exit(target.Report(os.Stderr, "availability", misses, errors.Join(err, failure)))
 }
 
-func run() (err error) {
+func run() (outcomes []outcome, err error) {
 	pattern := flag.String("run", "", "run only the cells (CONDITION/CLUSTER) that match this regular expression")
 	list := flag.Bool("list", false, "list the selected cells and exit")
 	which := flag.String("system", "both", "braid, etcd or both")
@@ -44,48 +44,48 @@ func run() (err error) {
 
 	selected, err := regexp.Compile(*pattern)
 	if err != nil {
-		return fmt.Errorf("-run: %w", err)
+		return nil, fmt.Errorf("-run: %w", err)
 	}
 	cells, write := selectCells(selected), formats[*format]
 	switch {
 	case flag.NArg() > 0:
-		return fmt.Errorf("unexpected argument %q; select cells with -run", flag.Arg(0))
+		return nil, fmt.Errorf("unexpected argument %q; select cells with -run", flag.Arg(0))
 	case len(cells) == 0:
-		return fmt.Errorf("no cell matches %q; -list shows them", *pattern)
+		return nil, fmt.Errorf("no cell matches %q; -list shows them", *pattern)
 	case write == nil:
-		return fmt.Errorf("-format must be text, markdown or json, not %q", *format)
+		return nil, fmt.Errorf("-format must be text, markdown or json, not %q", *format)
 	case *parallel < 1 || *parallel > parallelMax:
-		return fmt.Errorf("-parallel must be between 1 and %d", parallelMax)
+		return nil, fmt.Errorf("-parallel must be between 1 and %d", parallelMax)
 	case *list:
 		for _, c := range cells {
 			fmt.Println(c.name())
 		}
-		return nil
+		return nil, nil
 	}
 	if err := checkMachine(cells); err != nil {
-		return err
+		return nil, err
 	}
 	systems, err := findSystems(*which)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	dir := *keep
 	if dir == "" {
 		if dir, err = os.MkdirTemp("", "braid-availability-"); err != nil {
-			return err
+			return nil, err
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	} else if dir, err = makeKeepDir(dir); err != nil {
-		return fmt.Errorf("-keep: %w", err)
+		return nil, fmt.Errorf("-keep: %w", err)
 	}
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
 	var done atomic.Int32
-	outcomes, err := runMatrix(ctx, cells, systems, *parallel, dir, func(o outcome) {
+	outcomes, err = runMatrix(ctx, cells, systems, *parallel, dir, func(o outcome) {
 		fmt.Fprintf(os.Stderr, "[%d/%d] %s\n", done.Add(1), len(cells), o)
 	})
-	return errors.Join(err, write(os.Stdout, outcomes), saveResults(dir, outcomes), summarize(outcomes))
+	return outcomes, errors.Join(err, write(os.Stdout, outcomes), saveResults(dir, outcomes))
 }
 
 // makeKeepDir refuses an existing directory, whose old logs would be counted. Nodes need an absolute path.

@@ -1,7 +1,10 @@
 package main
 
 import (
+	"errors"
 	"fmt"
+	"slices"
+	"strings"
 	"time"
 )
 
@@ -99,6 +102,8 @@ type outcome struct {
 	Etcd    *result  `json:"etcd,omitempty"`
 	Verdict verdict  `json:"verdict"`
 	Reasons []string `json:"reasons,omitempty"`
+	// Tolerable is set if Braid is worse, but only in speed or as documented.
+	Tolerable bool `json:"tolerable,omitempty"`
 }
 
 func judge(c cell, braid, etcd *result) outcome {
@@ -109,21 +114,44 @@ func judge(c cell, braid, etcd *result) outcome {
 	case braid == nil || etcd == nil:
 		o.Verdict = verdictNone
 	default:
-		if o.Reasons = worse(braid, etcd, c.condition.electionTimeout()); len(o.Reasons) > 0 {
+		o.Reasons = worse(braid, etcd, c.condition.electionTimeout())
+		if len(o.Reasons) > 0 {
 			o.Verdict = verdictWorse
+			o.Tolerable = !slices.ContainsFunc(o.Reasons, func(measure string) bool { return !c.tolerable(measure) })
 		}
 	}
 	return o
 }
 
-// summarize returns an error if a cell is worse or could not be measured.
-func summarize(outcomes []outcome) error {
-	count := map[verdict]int{}
+// tolerable reports whether being worse in a measure is a matter of speed, or a difference that docs/differences.md has.
+func (c cell) tolerable(measure string) bool {
+	switch strings.TrimPrefix(measure, "target ") {
+	case "pause":
+		return true
+	case "failed", "elections":
+		// With leaders apart, the follower leads a region.
+		return c.condition.name == "paused-follower" && c.shape.leaders == "apart"
+	}
+	return false
+}
+
+// summarize describes the cells in which Braid is tolerably worse. The error names the other cells in which it is
+// worse, and those that could not be measured.
+func summarize(outcomes []outcome) (misses []string, err error) {
+	var failures []string
 	for _, o := range outcomes {
-		count[o.Verdict]++
+		text := fmt.Sprintf("%s is worse than etcd (%s)", o.Cell, strings.Join(o.Reasons, ", "))
+		switch {
+		case o.Verdict == verdictError:
+			failures = append(failures, o.Cell+" could not be measured")
+		case o.Verdict == verdictWorse && o.Tolerable:
+			misses = append(misses, text)
+		case o.Verdict == verdictWorse:
+			failures = append(failures, text)
+		}
 	}
-	if count[verdictWorse]+count[verdictError] == 0 {
-		return nil
+	if len(failures) > 0 {
+		err = errors.New(strings.Join(failures, "; "))
 	}
-	return fmt.Errorf("of %d cells, Braid is worse in %d, and %d could not be measured", len(outcomes), count[verdictWorse], count[verdictError])
+	return misses, err
 }

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -53,8 +54,32 @@ func TestVerdict(t *testing.T) {
 		if !slices.Equal(o.Reasons, tc.want) || (o.Verdict == verdictWorse) != (tc.want != nil) {
 			t.Errorf("%s: %s %q, want %q", tc.name, o.Verdict, o.Reasons, tc.want)
 		}
-		if err := summarize([]outcome{o}); (err != nil) != (tc.want != nil) {
-			t.Errorf("%s: summary %v", tc.name, err)
+		if misses, err := summarize([]outcome{o}); (err != nil || misses != nil) != (tc.want != nil) {
+			t.Errorf("%s: summary %q, %v", tc.name, misses, err)
+		}
+	}
+}
+
+func TestOnlySpeedAndDocumentedDifferencesAreMisses(t *testing.T) {
+	slow := func(r *result) { r.Clients.Pause, r.Target.Pause = 3*time.Second, 3*time.Second }
+	election := func(r *result) { r.Clients.Failed, r.Elections = 5, 1 }
+	for _, tc := range []struct {
+		cell  string
+		braid *result
+		miss  bool
+	}{
+		{"slow/six", planted(slow), true},
+		{"paused-follower/apart", planted(slow, election), true},
+		{"paused-follower/six", planted(election), true},
+		{"paused-follower/together", planted(election), false},
+		{"cut-followers/apart", planted(slow, election), false},
+		{"paused-follower/apart", planted(election, func(r *result) { r.LeasesLost = 1 }), false},
+		{"slow/six", planted(slow, func(r *result) { r.LeasesOverdue = 1 }), false},
+		{"slow/six", planted(func(r *result) { r.WrongProbes[readyz] = 1 }), false},
+	} {
+		o := judge(selectCells(regexp.MustCompile("^" + tc.cell + "$"))[0], tc.braid, planted())
+		if misses, err := summarize([]outcome{o}); (misses != nil) != tc.miss || (err == nil) != tc.miss {
+			t.Errorf("%s: misses %q, failure %v", o, misses, err)
 		}
 	}
 }
@@ -62,7 +87,7 @@ func TestVerdict(t *testing.T) {
 func TestIncompleteCellDoesNotPass(t *testing.T) {
 	broken := &result{Error: "n1 exited"}
 	for _, o := range []outcome{judge(cell{}, broken, planted()), judge(cell{}, planted(), broken), judge(cell{}, broken, nil)} {
-		if o.Verdict != verdictError || summarize([]outcome{o}) == nil || !strings.Contains(o.String(), broken.Error) {
+		if _, err := summarize([]outcome{o}); o.Verdict != verdictError || err == nil || !strings.Contains(o.String(), broken.Error) {
 			t.Errorf("got %s", o)
 		}
 	}

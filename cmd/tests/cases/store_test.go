@@ -30,6 +30,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/tests/proc"
+	"braid/cmd/tests/target"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -75,7 +76,9 @@ func checkP99(t *testing.T, what string, times []time.Duration, clients int, lim
 	}
 	longest := quantile(times, 1)
 	t.Logf("%d of %d %s took more than %v; the longest took %v", slow, len(times), what, limit, longest)
-	if len(times) == 0 || slow > allowed || !*full && longest > limit+time.Second {
+	if *full && slow > allowed {
+		target.Miss(t, "%s: %d of %d %s took more than %v", t.Name(), slow, len(times), what, limit)
+	} else if len(times) == 0 || slow > allowed || !*full && longest > limit+time.Second {
 		t.Errorf("too many %s are slow (%d may be), one stalled, or there were none", what, allowed)
 	}
 }

@@ -17,6 +17,8 @@ import (
 	"os/signal"
 	"syscall"
 	"time"
+
+	"braid/cmd/tests/target"
 )
 
 type options struct {
@@ -42,22 +44,23 @@ func main() {
 		fmt.Fprintln(os.Stderr, "grow takes only flags; sizes and -rate must be positive, -baseline and -repair-after at least 1s")
 		os.Exit(2)
 	}
-	if err := execute(o); err != nil {
-		log.Fatalf("FAILED: %v", err)
+	r := &run{options: o}
+	err := r.execute()
+	if status := target.Report(os.Stderr, "grow", r.slow, err); status != 0 {
+		os.Exit(status)
 	}
 	log.Print("passed")
 }
 
-func execute(o options) error {
+func (r *run) execute() error {
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	ctx, cancel := context.WithTimeout(ctx, o.timeout)
+	ctx, cancel := context.WithTimeout(ctx, r.timeout)
 	defer cancel()
-	dir, err := os.MkdirTemp(o.dir, "braid-grow-")
+	dir, err := os.MkdirTemp(r.dir, "braid-grow-")
 	if err != nil {
 		return err
 	}
-	r := &run{options: o}
 	err = r.all(ctx, dir)
 	if err = errors.Join(err, errors.Join(r.misses...), r.close()); err != nil {
 		return fmt.Errorf("%w\nthe nodes' logs are in %s", err, dir)

@@ -18,6 +18,7 @@ import (
 
 	"braid/cmd/tests/cpuquota"
 	"braid/cmd/tests/etcdbin"
+	"braid/cmd/tests/target"
 )
 
 // options are the settings of a run.
@@ -39,13 +40,12 @@ func (o options) clients(n int) int { return max(int(float64(n)*o.scale), 1) }
 
 func main() {
 	exitIfFlood()
-	if err := run(); err != nil {
-		fmt.Fprintln(os.Stderr, "overload:", err)
-		os.Exit(1)
-	}
+	outcomes, err := run()
+	misses, failure := summarize(outcomes)
+	os.Exit(target.Report(os.Stderr, "overload", misses, errors.Join(err, failure)))
 }
 
-func run() (err error) {
+func run() (outcomes []outcome, err error) {
 	o := defaults()
 	pattern := flag.String("run", "", "run only the inputs that match this regular expression")
 	list := flag.Bool("list", false, "list the selected inputs and exit")
@@ -64,47 +64,47 @@ func run() (err error) {
 
 	matching, err := regexp.Compile(*pattern)
 	if err != nil {
-		return fmt.Errorf("-run: %w", err)
+		return nil, fmt.Errorf("-run: %w", err)
 	}
 	selected := slices.DeleteFunc(slices.Clone(inputs), func(in input) bool { return !matching.MatchString(in.name) || in.braidOnly && *which == etcd })
 	write := formats[*format]
 	switch {
 	case flag.NArg() > 0:
-		return fmt.Errorf("unexpected argument %q; select inputs with -run", flag.Arg(0))
+		return nil, fmt.Errorf("unexpected argument %q; select inputs with -run", flag.Arg(0))
 	case len(selected) == 0:
-		return fmt.Errorf("no input for -system %s matches %q; -list shows them", *which, *pattern)
+		return nil, fmt.Errorf("no input for -system %s matches %q; -list shows them", *which, *pattern)
 	case write == nil:
-		return fmt.Errorf("-format must be text, markdown or json, not %q", *format)
+		return nil, fmt.Errorf("-format must be text, markdown or json, not %q", *format)
 	case o.duration < time.Second || o.warmUp < 0 || o.joinTime < joinWindow:
-		return fmt.Errorf("-duration must be at least 1s, -warm-up at least 0s, and -join-time at least %s", joinWindow)
+		return nil, fmt.Errorf("-duration must be at least 1s, -warm-up at least 0s, and -join-time at least %s", joinWindow)
 	case !(o.scale > 0 && o.scale <= 100) || o.clientsPerConnection < 1 || !(o.cores >= cpuquota.Min):
-		return fmt.Errorf("-scale must be above 0 and at most 100, -clients-per-connection at least 1, and -cpu-quota at least %g", cpuquota.Min)
+		return nil, fmt.Errorf("-scale must be above 0 and at most 100, -clients-per-connection at least 1, and -cpu-quota at least %g", cpuquota.Min)
 	case *list:
 		for _, in := range selected {
 			fmt.Printf("%-13s %s\n", in.name, in.about)
 		}
-		return nil
+		return nil, nil
 	}
 	if slices.ContainsFunc(selected, func(in input) bool { return in.small }) {
 		if _, err := o.quotas(); err != nil {
-			return fmt.Errorf("%w; -run '^[CDE]' selects the inputs that need none", err)
+			return nil, fmt.Errorf("%w; -run '^[CDE]' selects the inputs that need none", err)
 		}
 	}
 	systems, err := findSystems(*which)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	dir := *keep
 	if dir == "" {
 		if dir, err = os.MkdirTemp("", "braid-overload-"); err != nil {
-			return err
+			return nil, err
 		}
 		defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	} else if err := os.Mkdir(dir, 0o755); err != nil { // old logs would be counted
-		return fmt.Errorf("-keep: %w", err)
+		return nil, fmt.Errorf("-keep: %w", err)
 	}
 	if dir, err = filepath.Abs(dir); err != nil {
-		return err
+		return nil, err
 	}
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
@@ -114,8 +114,8 @@ func run() (err error) {
 	o.note = func(format string, args ...any) {
 		fmt.Fprintf(os.Stderr, "[%3.0f s] %s\n", time.Since(began).Seconds(), fmt.Sprintf(format, args...))
 	}
-	outcomes := runAll(ctx, selected, systems, o, dir)
-	return errors.Join(ctx.Err(), write(os.Stdout, outcomes), saveResults(dir, outcomes), summarize(outcomes))
+	outcomes = runAll(ctx, selected, systems, o, dir)
+	return outcomes, errors.Join(ctx.Err(), write(os.Stdout, outcomes), saveResults(dir, outcomes))
 }
 
 // runAll runs one cluster at a time. If ctx ends, it returns the finished inputs.

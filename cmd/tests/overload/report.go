@@ -64,22 +64,22 @@ func writeJSON(out io.Writer, outcomes []outcome) error {
 	return enc.Encode(outcomes)
 }
 
-// summarize returns an error if a target was missed, or an input could not be measured.
-func summarize(outcomes []outcome) error {
-	var missed []string
+// summarize describes the missed speed targets. The error names the other missed targets, and the inputs that could
+// not be measured.
+func summarize(outcomes []outcome) (misses []string, err error) {
+	var failures []string
 	for _, o := range outcomes {
-		count := 0
 		for _, r := range o.Rows {
-			if r.Missed {
-				count++
+			switch {
+			case r.Missed && r.Speed:
+				misses = append(misses, fmt.Sprintf("%s, %s: %s, want %s", o.Input, r.Measure, r.Braid, r.Target))
+			case r.Missed:
+				failures = append(failures, fmt.Sprintf("%s (%s)", o.Input, r.Measure))
 			}
 		}
-		if count > 0 {
-			missed = append(missed, fmt.Sprintf("%d in %s", count, o.Input))
-		}
 	}
-	if missed != nil {
-		return fmt.Errorf("targets missed: %s", strings.Join(missed, ", "))
+	if len(failures) > 0 {
+		err = fmt.Errorf("failed: %s", strings.Join(failures, ", "))
 	}
-	return nil
+	return misses, err
 }

@@ -1,5 +1,7 @@
 package main
 
+import "slices"
+
 // result is what one system did under one input. Times are in seconds, and an input leaves out what it does not measure.
 type result struct {
 	Error string `json:"error,omitempty"` // why the measurement is incomplete
@@ -37,6 +39,11 @@ func (r *result) peak() (rate float64) {
 		rate = max(rate, s.PerSecond)
 	}
 	return rate
+}
+
+// stalled reports whether the cluster served nothing during a step, or did not return to normal after the load.
+func (r *result) stalled() bool {
+	return slices.ContainsFunc(r.Steps, func(s step) bool { return s.PerSecond == 0 }) || r.Recovery != nil && *r.Recovery >= recoveryMax.Seconds()
 }
 
 type nodeReport struct {

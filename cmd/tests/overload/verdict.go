@@ -32,6 +32,9 @@ const (
 	shown             measure = "" // has no target
 )
 
+// speedMeasures are rates and latencies, which depend on the machine.
+var speedMeasures = []measure{goodput, growth, recoveryTime, bystanderP99, bystanderDelay, floodKept}
+
 const (
 	goodputMin, floodKeptMin, growthMin = 0.8, 0.7, 2.5
 	p99Max                              = 0.2 // of etcd's
@@ -183,6 +186,7 @@ type row struct {
 	Etcd    string `json:"etcd,omitempty"`
 	Target  string `json:"target,omitempty"`
 	Missed  bool   `json:"missed,omitempty"`
+	Speed   bool   `json:"speed,omitempty"` // a miss is only a matter of speed
 }
 
 // judge accepts nil for a system that did not run.
@@ -200,7 +204,9 @@ func judge(in input, braid, etcd *result) outcome {
 	}
 	if braid != nil {
 		for _, r := range braid.readings(etcd) {
-			rowOf(r, slices.Contains(in.targets, r.measure)).Braid = r.text
+			row := rowOf(r, slices.Contains(in.targets, r.measure))
+			row.Braid = r.text
+			row.Speed = slices.Contains(speedMeasures, r.measure) && !braid.stalled()
 		}
 	}
 	if etcd != nil {

@@ -53,6 +53,29 @@ func TestEveryTargetCanBeMissed(t *testing.T) {
 	}
 }
 
+func TestOnlySpeedTargetsAreMisses(t *testing.T) {
+	in := input{name: "B", targets: []measure{goodput, recoveryTime, unknownOutcomes, leasesLost, memory}}
+	for name, c := range map[string]struct {
+		spoil         func(*result)
+		miss, failure bool
+	}{
+		"nothing":            {func(*result) {}, false, false},
+		"fewer puts":         {func(r *result) { r.Steps[1].PerSecond = 100 }, true, false},
+		"a slow recovery":    {func(r *result) { r.Recovery = new(6.0) }, true, false},
+		"no puts":            {func(r *result) { r.Steps[1].PerSecond = 0 }, false, true},
+		"no recovery":        {func(r *result) { r.Recovery = new(recoveryMax.Seconds()) }, false, true},
+		"memory":             {func(r *result) { r.Nodes[0].PeakRSS = 3 }, false, true},
+		"no measurement":     {func(r *result) { r.Error = "n1 exited" }, false, true},
+		"a lease, and speed": {func(r *result) { r.LeasesLost, r.Recovery = 1, new(6.0) }, true, true},
+	} {
+		r := &result{Steps: []step{{300, 500}, {3000, 500}}, Leases: 9, Nodes: []nodeReport{{PeakRSS: 1, Budget: 2}}}
+		c.spoil(r)
+		if misses, err := summarize([]outcome{judge(in, r, nil)}); (misses != nil) != c.miss || (err != nil) != c.failure {
+			t.Errorf("%s: misses %q, failure %v", name, misses, err)
+		}
+	}
+}
+
 func TestLogLinesAreThoseOfTheDefaultLevel(t *testing.T) {
 	r := readLog([]byte(`{"level":"info","msg":"memory budget","budget-bytes":7}
 {"level":"debug","msg":"1 became leader at term 2"}

@@ -16,6 +16,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/proc"
+	"braid/cmd/tests/target"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -86,7 +87,7 @@ func TestCost(t *testing.T) {
 	cost, costSpread := meanAndError(costs)
 	t.Logf("with %d limits, puts lose %.1f%% ± %.1f of their throughput, and take %.1f%% ± %.1f more CPU (standard errors)", limits, loss, spread, cost, costSpread)
 	if loss >= 3 {
-		t.Error("the loss is not under 3%")
+		target.Miss(t, "limits cost %.1f%% of the puts, want under 3%%", loss)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"braid/cmd/tests/proc"
+	"braid/cmd/tests/target"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -77,7 +78,7 @@ func recoverUnderLoad(t *testing.T, first int, holdBack bool) {
 		l.AwaitWrites("after the recovery", 1, l.Writers)
 	})
 	if *maxRecovery > 0 && took > *maxRecovery {
-		t.Errorf("the recovery took %s, more than %s", took, *maxRecovery)
+		target.Miss(t, "the recovery took %s, more than %s", took, *maxRecovery)
 	}
 	for _, x := range r.Regions {
 		t.Logf("region %d %s continues on %s: %s, lost revisions %d to %d", x.ID, x.part(), x.Store.Name, x.Source, x.FirstLostRevision, x.LastLostRevision)

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"braid/cmd/tests/proc"
+	"braid/cmd/tests/target"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -124,7 +125,7 @@ func TestBenchmark(t *testing.T) {
 
 	t.Logf("%d regions; scans took %v; the first used %v of CPU and allocated %.1f MiB", len(c.Regions()), took, cpuAfter-cpuBefore, allocated/(1<<20))
 	if limit := scanTimeMax * time.Duration(max(*benchKeys/10_000_000, 1)); slices.Max(took) > limit {
-		t.Errorf("a scan took over %v", limit)
+		target.Miss(t, "a scan took over %v", limit)
 	}
 	for i, n := range c.Nodes {
 		t.Logf("%s: %d MiB resident before, %d after the first scan, %d at the end", n.Name, before[i]>>20, warm[i]>>20, after[i]>>20)
@@ -134,7 +135,7 @@ func TestBenchmark(t *testing.T) {
 	}
 	for name, l := range map[string][2][]time.Duration{"get": {idleGets, gets}, "put": {idlePuts, puts}} {
 		if t.Logf("%s p99: %v without scans, %v with", name, p99(l[0]), p99(l[1])); p99(l[1]) > 2*p99(l[0]) {
-			t.Errorf("scans more than double the p99 of a %s", name)
+			target.Miss(t, "scans more than double the p99 of a %s", name)
 		}
 	}
 }
