@@ -12,6 +12,7 @@ import (
 
 var (
 	seeds     = flag.Int("sim.seeds", len(aimNames), "how many seeds TestSeeds runs")
+	each      = flag.Int("sim.each", 0, "seeds of each scenario that -sim.aim selects, in place of -sim.seeds")
 	firstOne  = flag.Uint64("sim.seed", 1, "the first seed; with -sim.seeds=1 the one to replay")
 	steps     = flag.Int("sim.steps", 3000, "steps of a run, before healing")
 	aimFlag   = flag.String("sim.aim", "all", "the aim of the schedules: all, membership, merges, large, direct, early-cuts, recovery, overloads, or one of the names in aims; empty is the plain one")
@@ -33,6 +34,9 @@ func checkFlags() error {
 	if min(*seeds, *steps, *hunt) < 1 {
 		return errors.New("-sim.seeds, -sim.steps and -sim.hunt must be positive")
 	}
+	if *each < 0 {
+		return errors.New("-sim.each must not be negative")
+	}
 	if _, ok := aims[*aimFlag]; !ok && aimSets[*aimFlag] == nil {
 		return fmt.Errorf("unknown -sim.aim %q\nsets: %q\nscenarios: %q", *aimFlag, slices.Sorted(maps.Keys(aimSets)), slices.Sorted(maps.Keys(aims)))
 	}
@@ -47,7 +51,7 @@ func checkFlags() error {
 }
 
 func TestBadFlagsAreRefused(t *testing.T) {
-	for name, bad := range map[string]string{"sim.seeds": "0", "sim.steps": "-5", "sim.hunt": "0", "sim.aim": "typo", "sim.mutant": "typo"} {
+	for name, bad := range map[string]string{"sim.seeds": "0", "sim.each": "-1", "sim.steps": "-5", "sim.hunt": "0", "sim.aim": "typo", "sim.mutant": "typo"} {
 		value := flag.Lookup(name).Value
 		before := value.String()
 		if err := value.Set(bad); err != nil {

@@ -24,6 +24,9 @@ func TestMain(m *testing.M) {
 		fmt.Fprintln(os.Stderr, err)
 		os.Exit(2)
 	}
+	if *each > 0 {
+		*seeds = *each * max(len(aimSets[*aimFlag]), 1)
+	}
 	runtime.GOMAXPROCS(1)
 	debug.SetGCPercent(1600)
 	debug.SetMemoryLimit(768 << 20)
