@@ -14,6 +14,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"golang.org/x/sync/errgroup"
 
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
@@ -25,8 +26,8 @@ const (
 	splitKeys = "--region-split-keys=/t/a/5,/t/c"
 )
 
-// flood creates keys through some clients until each is refused, and fails if the last one was accepted over five
-// seconds after the quota was reached. nearly is called at nine tenths of the quota.
+// flood creates keys through some clients until each is refused. In the long form, it fails if the last one was
+// accepted over five seconds after the quota was reached. nearly is called at nine tenths of the quota.
 func (c *cluster) flood(clients []*clientv3.Client, prefix string, nearly func()) {
 	c.T.Helper()
 	var (
@@ -56,7 +57,8 @@ func (c *cluster) flood(clients []*clientv3.Client, prefix string, nearly func()
 			c.T.Error("the flood was not stopped")
 		})
 	}
-	if wg.Wait(); reached.IsZero() || last.Sub(reached) > 5*time.Second {
+	wg.Wait()
+	if reached.IsZero() || !testing.Short() && last.Sub(reached) > 5*time.Second {
 		c.T.Fatalf("%d bytes were accepted, until %v after the quota was reached", size, last.Sub(reached))
 	}
 	c.T.Logf("%s overshot by the writes of %v", prefix, last.Sub(reached))
@@ -65,6 +67,9 @@ func (c *cluster) flood(clients []*clientv3.Client, prefix string, nearly func()
 func TestQuota(t *testing.T) {
 	for _, mode := range []string{splitKeys, "--single-group"} {
 		t.Run(mode, func(t *testing.T) {
+			if mode != splitKeys {
+				tc.SkipIfShort(t)
+			}
 			c := newCluster(t, 3, mode).start()
 			clients := c.clients()
 			kv := clients[0]
@@ -122,6 +127,7 @@ func TestQuota(t *testing.T) {
 }
 
 func TestQuotaHolds(t *testing.T) {
+	tc.SkipIfShort(t)
 	c := newCluster(t, 3, splitKeys).start()
 	c.run("limit", "set", "/t/*/", "--size", "256KiB")
 	c.flood(c.clients(), "/t/a/", func() {})
@@ -190,6 +196,7 @@ func (c *cluster) holds(prefix string) {
 }
 
 func TestRate(t *testing.T) {
+	tc.SkipIfShort(t)
 	const rate, seconds = 100, 6
 	c := newCluster(t, 3).start()
 	clients := c.clients()
@@ -218,6 +225,35 @@ func TestRate(t *testing.T) {
 		if t.Logf("through %d nodes: %d/s", len(through), served.Load()/seconds); served.Load() > rate*(seconds+1) || served.Load() < rate*seconds*3/4 {
 			t.Errorf("through %d nodes: %d in %d s at a rate of %d", len(through), served.Load(), seconds, rate)
 		}
+	}
+}
+
+// TestRateDelaysRequests has only a lower bound on time, which a busy machine cannot break.
+func TestRateDelaysRequests(t *testing.T) {
+	// The bound leaves half of the requests for the nodes' bursts and for changes of their shares.
+	const rate, clients, each = 20, 6, 20
+	const least = clients * each / 2 * time.Second / rate
+	c := newCluster(t, 3).start()
+	through := c.clients()
+	c.run("limit", "set", "/t/a/", "--rate", fmt.Sprint(rate))
+	c.awaitSeries("braid_limit_rate_refused_total", 3)
+	began, ctx := time.Now(), bounds.Context(t)
+	var senders errgroup.Group
+	for i := range clients {
+		senders.Go(func() error {
+			for range each {
+				if _, err := through[i%len(through)].Put(ctx, "/t/a/k", ""); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	}
+	tc.Must(t, senders.Wait())
+	took := time.Since(began)
+	t.Logf("%d puts at a rate of %d took %v", clients*each, rate, took)
+	if took < least {
+		t.Errorf("want at least %v", least)
 	}
 }
 
@@ -283,6 +319,7 @@ func TestCommands(t *testing.T) {
 }
 
 func TestOlderNode(t *testing.T) {
+	tc.SkipIfShort(t)
 	c, old := newCluster(t, 3), os.Getenv("BRAID_OLD")
 	if releases := tc.Value(etcdbin.Releases())(t); old == "" {
 		old = tc.Value(releases[2].Binary())(t) // 0.3, the last without limits

@@ -17,6 +17,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
@@ -25,7 +26,7 @@ var bounds = tc.Bounds{Timeout: 3 * time.Minute, Interval: 250 * time.Millisecon
 
 var (
 	seed = flag.Uint64("seed", 1, "of the random data")
-	old  = flag.String("old", "", "a braid binary of release 0.3, for the mixed cluster")
+	old  = flag.String("old", "", "a braid binary of release 0.3, for the mixed cluster (default: built from the git history)")
 )
 
 type cluster struct {
@@ -173,8 +174,11 @@ func (c *cluster) compare(keys map[string]row, i int) error {
 }
 
 func TestAgreesWithFullRead(t *testing.T) {
-	for _, mode := range []string{"--region-split-keys=/a,a,a/b,m", "--single-group", "--hold-cluster-version"} {
+	for i, mode := range []string{"--region-split-keys=/a,a,a/b,m", "--single-group", "--hold-cluster-version"} {
 		t.Run(mode, func(t *testing.T) {
+			if i > 0 {
+				tc.SkipIfShort(t)
+			}
 			c := newCluster(t, 3, mode, "--unsafe-no-fsync").start()
 			rng := rand.New(rand.NewPCG(*seed, 1))
 			c.fill(rng, 40)
@@ -195,6 +199,7 @@ func TestAgreesWithFullRead(t *testing.T) {
 }
 
 func TestAgreesDuringSplitsMovesAndMerges(t *testing.T) {
+	tc.SkipIfShort(t)
 	c := newCluster(t, 5, "--region-replicas=3", "--region-split-keys=a", "--unsafe-no-fsync").start()
 	c.Admin("scheduler", "pause")
 	rng := rand.New(rand.NewPCG(*seed, 2))
@@ -229,6 +234,7 @@ func TestAgreesDuringSplitsMovesAndMerges(t *testing.T) {
 }
 
 func TestUnavailableRangeIsNamed(t *testing.T) {
+	tc.SkipIfShort(t)
 	c := newCluster(t, 7, "--region-replicas=3", "--region-split-keys=a,b", "--unsafe-no-fsync").start()
 	c.Admin("scheduler", "pause")
 	c.fill(rand.New(rand.NewPCG(*seed, 3)), 10)
@@ -265,8 +271,9 @@ func TestUnavailableRangeIsNamed(t *testing.T) {
 }
 
 func TestWithOlderNodes(t *testing.T) {
+	tc.SkipIfShort(t)
 	if *old == "" {
-		t.Skip("needs -old")
+		*old = tc.Value(tc.Value(etcdbin.Releases())(t)[2].Binary())(t) // 0.3, the last without braid usage
 	}
 	c := newCluster(t, 4, "--region-replicas=3", "--region-split-keys=a,b,m", "--unsafe-no-fsync")
 	for _, n := range c.Nodes[1:] {
@@ -295,6 +302,7 @@ func TestWithOlderNodes(t *testing.T) {
 }
 
 func TestRatesAndDoctor(t *testing.T) {
+	tc.SkipIfShort(t)
 	c := newCluster(t, 3, "--quota-backend-bytes=4000000", "--unsafe-no-fsync").start()
 	for i := range 7 {
 		tc.Must(t, tc.ErrOf(c.client.Put(t.Context(), fmt.Sprint("/r/big\n/", i), strings.Repeat("v", 500_000))))
@@ -327,6 +335,7 @@ func TestRatesAndDoctor(t *testing.T) {
 }
 
 func TestRefusals(t *testing.T) {
+	tc.SkipIfShort(t)
 	c := newCluster(t, 3, "--unsafe-no-fsync").start()
 	ctx := t.Context()
 	c.AddUser("tenant", "secret", tc.Span{Start: "/t/", End: "/t0"})
