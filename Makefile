@@ -18,7 +18,7 @@ BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xar
 # The repository's tests take minutes with the detector, so only race-full has them.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
 
-.PHONY: help build install uninstall dist run etcdctl test race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership recovery standby migration pitr operator-day availability overload doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes kubeadm helm systemd pgo ci
+.PHONY: help build install uninstall dist run etcdctl test race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership recovery standby migration applications pitr operator-day availability overload doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes kubeadm helm systemd pgo ci release-check
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -92,6 +92,9 @@ standby: ## follow etcd 3.5 to 3.7 and braid, and cut over, under faults (ARGS)
 migration: ## move Kubernetes and Patroni from an etcd with 2 GiB (KUBERNETES_PROGRAMS, ARGS)
 	cd cmd/tests && $(GO) test ./migration -count=1 -v -timeout 90m -enable -run TestMove $(ARGS)
 
+applications: ## Patroni, Vault and other real programs on braid and on etcd, through node failures (ARGS)
+	cd cmd/tests && $(GO) test ./applications -count=1 -v -timeout 60m -enable $(ARGS)
+
 pitr: ## continuous backups, restores and S3, with SeaweedFS (ARGS)
 	cd cmd/tests && $(GO) test ./pitr ./s3 -count=1 -p 1 -timeout 30m $(ARGS)
 
@@ -160,8 +163,12 @@ staticcheck:
 apidiff: ## check that the released exported names and signatures remain
 	.ci/apidiff
 
-ci: ## what continuous integration runs
-	.ci/run
+ci: ## what continuous integration runs (ARGS selects steps)
+	.ci/run $(ARGS)
+
+release-check: ## all other tests, for hours; resumes; needs root (ARGS selects steps, or -status, -list, -fresh)
+	$(GO) -C cmd/tests build -o $(CURDIR)/bin/tiers ./tiers
+	bin/tiers release $(ARGS)
 
 generate: ## regenerate what is generated (needs protoc)
 	protoc --proto_path=. \

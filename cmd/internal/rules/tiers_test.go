@@ -1,0 +1,159 @@
+package rules
+
+import (
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"testing/fstest"
+
+	"go.yaml.in/yaml/v2"
+)
+
+const suitesDir = "cmd/tests"
+
+// suiteTools are programs in cmd/tests that check nothing.
+var suiteTools = []string{"etcdbin/build", "pgo", "tiers", "tiers/conda"}
+
+var (
+	makeRule    = regexp.MustCompile(`(?m)^([a-z0-9-]+):.*\n((?:\t.*\n)+)`)
+	makeCall    = regexp.MustCompile(`\bmake ([a-z0-9-]+)`)
+	goInSuites  = regexp.MustCompile(`(?:go -C cmd/tests|cd cmd/tests && \$\(GO\)) (test|run) (.*)`)
+	suiteScript = regexp.MustCompile(`(?m)^\s*cmd/tests/(\S+)/[^/\s]+`)
+	mainPackage = regexp.MustCompile(`(?m)^package main$`)
+)
+
+// tierUses returns what the steps of both tiers do in cmd/tests, themselves or through make: "test DIR" for a
+// package's tests, "run DIR" for a program, and "script DIR" for a script.
+func tierUses(repo fs.FS) (map[string]bool, error) {
+	text, err := fs.ReadFile(repo, suitesDir+"/tiers.yaml")
+	if err != nil {
+		return nil, err
+	}
+	var table struct{ CI, Release []struct{ Run string } }
+	if err := yaml.Unmarshal(text, &table); err != nil {
+		return nil, err
+	}
+	makefile, err := fs.ReadFile(repo, "Makefile")
+	if err != nil {
+		return nil, err
+	}
+	recipes := map[string]string{}
+	for _, m := range makeRule.FindAllStringSubmatch(string(makefile), -1) {
+		recipes[m[1]] = m[2]
+	}
+	uses := map[string]bool{}
+	for _, step := range slices.Concat(table.CI, table.Release) {
+		commands := step.Run
+		for _, call := range makeCall.FindAllStringSubmatch(step.Run, -1) {
+			if recipes[call[1]] == "" {
+				return nil, fmt.Errorf("the Makefile has no target %s", call[1])
+			}
+			commands += "\n" + recipes[call[1]]
+		}
+		for _, m := range goInSuites.FindAllStringSubmatch(commands, -1) {
+			for word := range strings.FieldsSeq(m[2]) {
+				if dir, ok := strings.CutPrefix(word, "./"); ok {
+					uses[m[1]+" "+dir] = true
+				}
+			}
+		}
+		for _, m := range suiteScript.FindAllStringSubmatch(commands, -1) {
+			uses["script "+m[1]] = true
+		}
+	}
+	return uses, nil
+}
+
+// neededUses returns the uses that a directory of cmd/tests calls for. A suite without Go files has scripts.
+func neededUses(suites fs.FS, dir string) ([]string, error) {
+	files, err := fs.Glob(suites, dir+"/*.go")
+	if err != nil {
+		return nil, err
+	}
+	needed := map[string]bool{}
+	for _, name := range files {
+		src, err := fs.ReadFile(suites, name)
+		if err != nil {
+			return nil, err
+		}
+		if strings.HasSuffix(name, "_test.go") {
+			needed["test "+dir] = true
+		} else if mainPackage.Match(src) && !slices.Contains(suiteTools, dir) {
+			needed["run "+dir] = true
+		}
+	}
+	if _, err := fs.Stat(suites, dir+"/README.md"); err == nil && len(files) == 0 {
+		needed["script "+dir] = true
+	}
+	return slices.Sorted(maps.Keys(needed)), nil
+}
+
+// checkTiers returns the uses that no step has, and those of a directory that does not call for them.
+func checkTiers(repo fs.FS) (missing, stale []string, err error) {
+	uses, err := tierUses(repo)
+	if err != nil {
+		return nil, nil, err
+	}
+	suites, err := fs.Sub(repo, suitesDir)
+	if err != nil {
+		return nil, nil, err
+	}
+	err = fs.WalkDir(suites, ".", func(dir string, d fs.DirEntry, err error) error {
+		if err != nil || !d.IsDir() || dir == "." {
+			return err
+		}
+		// A nested module is a part of the suite around it.
+		if _, err := fs.Stat(suites, path.Join(dir, "go.mod")); err == nil || skipDir(d.Name()) || d.Name() == "node_modules" {
+			return fs.SkipDir
+		}
+		needed, err := neededUses(suites, dir)
+		for _, use := range needed {
+			if !uses[use] {
+				missing = append(missing, use)
+			}
+			delete(uses, use)
+		}
+		if slices.Contains(suiteTools, dir) {
+			delete(uses, "run "+dir)
+		}
+		return err
+	})
+	return missing, slices.Sorted(maps.Keys(uses)), err
+}
+
+func TestEverySuiteHasATier(t *testing.T) {
+	if missing, stale, err := checkTiers(os.DirFS(root)); err != nil || len(missing)+len(stale) > 0 {
+		t.Errorf("cmd/tests/tiers.yaml lacks a step for %q, and has one for %q, which does not exist (%v)", missing, stale, err)
+	}
+
+	program := &fstest.MapFile{Data: []byte("package main\n")}
+	planted := fstest.MapFS{
+		"cmd/tests/tiers.yaml": {Data: []byte(`
+ci:
+  - run: go -C cmd/tests test -v ./direct ./tested ./gone # ./comment
+  - run: go test ./elsewhere
+release:
+  - run: make listed ARGS=-v
+nightly:
+  - run: go -C cmd/tests test ./new
+`)},
+		"Makefile": {Data: []byte("listed: build\n\tcd cmd/tests && $(GO) run ./made\n\tcmd/tests/scripts/run x\n\nunlisted:\n\tcd cmd/tests && $(GO) test ./new\n")},
+
+		"cmd/tests/made/main.go": program, "cmd/tests/tested/main.go": program, "cmd/tests/pgo/main.go": program,
+		"cmd/tests/made/module/main.go": program, "cmd/tests/made/module/go.mod": {},
+		"cmd/tests/scripts/README.md": {}, "cmd/tests/shell/README.md": {}, "cmd/tests/library/a.go": {},
+	}
+	for _, dir := range []string{"comment", "direct", "direct/nested", "elsewhere", "made", "new", "tested"} {
+		planted["cmd/tests/"+dir+"/a_test.go"] = &fstest.MapFile{}
+	}
+	want := []string{"test comment", "test direct/nested", "test elsewhere", "test made", "test new", "script shell", "run tested"}
+	if missing, stale, err := checkTiers(planted); err != nil || !slices.Equal(missing, want) || !slices.Equal(stale, []string{"test gone"}) {
+		t.Errorf("planted: missing %q, stale %q, %v", missing, stale, err)
+	}
+}

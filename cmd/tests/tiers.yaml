@@ -1,0 +1,274 @@
+# The tiers of all tests. .ci/run runs the steps under "ci", and make release-check those under "release", in order.
+# A rule in cmd/internal/rules fails for a suite or a test package of this module that no step runs.
+#
+#   name        selects the step on the command line, and names its log
+#   run         commands for bash, in the repository's root. Suites need -v, which shows what they skip, and -count=1,
+#               since the test cache would not notice that braid has changed.
+#   needs       functions of tiers/needs.sh, without "need_". They install or check what the step needs.
+#   limit       time after which the step is stopped. It detects a hang, and allows for empty caches.
+#   skips       regular expression for the reasons by which tests may skip. Any other skip makes the step incomplete.
+#   remarks     regular expression for output that the final table repeats, beside missed targets and skips
+#   background  the next steps do not wait for this one
+#   alone       this step waits for those in the background
+
+ci:
+  - name: build
+    run: go build ./...
+    limit: 15m
+  - name: gofmt
+    run: .ci/gofmt
+    limit: 5m
+  - name: generated
+    needs: [program protoc protobuf-compiler]
+    run: .ci/generated
+    limit: 10m
+  # Cluster tests mostly wait, so the work that only needs CPU runs beside them at the lowest priority.
+  - name: static
+    run: nice -n 19 .ci/static
+    limit: 44m
+    background: true
+  - name: test
+    run: make test
+    limit: 25m
+  - name: cases
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./cases ./testcluster
+    skips: network namespaces cannot be made
+    limit: 15m
+  - name: comparisons
+    run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./differential ./process ./robustness ./history ./soak
+    skips: slow or timing-dependent|tests the harness against etcd|mounting
+    limit: 20m
+  # These mostly wait for elections and etcd's strict checks, so more run at once than there are cores.
+  - name: membership
+    run: go -C cmd/tests test -v -count=1 -timeout 15m -parallel 4 ./membership
+    skips: needs -version2-bin
+    limit: 20m
+  - name: recovery
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 ./recovery
+    limit: 15m
+  - name: standby
+    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 10m -parallel 6 ./standby ./randomhistory ./migration
+    skips: needs -(long|measure|enable)|see TestCompactionAfterLargeDeletion
+    limit: 15m
+  - name: pitr
+    run: go -C cmd/tests test -v -count=1 -short -timeout 10m ./pitr ./secrets
+    skips: slow or timing-dependent|needs -pitr.measure
+    limit: 15m
+  - name: s3
+    needs: [seaweedfs]
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPlain$|TestEncrypted$' ./s3
+    limit: 15m
+  - name: tenants
+    run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./quotas ./usage
+    skips: slow or timing-dependent|needs -(cost|keys)
+    limit: 15m
+  - name: limits
+    needs: [root]
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestMemory$|TestFlippedByteHeals$|TestDiskFull$' ./limits
+    limit: 15m
+  - name: zones
+    needs: [root]
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestDoctorZones$' ./doctor -enable
+    limit: 15m
+  - name: chart
+    needs: [helm, namespaces]
+    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 10m ./helm ./chart -enable
+    limit: 15m
+  - name: applications
+    needs: [program npm]
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./applications
+    skips: needs -enable
+    limit: 15m
+  # The tests of the harnesses themselves
+  - name: harness
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./netns ./target ./tiers
+    limit: 10m
+  - name: race
+    run: make race
+    limit: 25m
+  # It saturates the machine.
+  - name: overload
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./overload
+    skips: nodes that lack CPU
+    limit: 15m
+    alone: true
+
+release:
+  # The suites that CI runs in part
+  - name: process
+    needs: [root]
+    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./process ./history ./robustness ./differential ./secrets
+    limit: 1h
+  - name: differential
+    run: |
+      go -C cmd/tests run ./differential -n 100000 -out "$PWD/bin"
+      go -C cmd/tests run ./differential -drained -out "$PWD/bin"
+    limit: 1h
+  - name: cases
+    needs: [namespaces]
+    run: go -C cmd/tests test -v -count=1 -timeout 60m ./cases -full
+    limit: 70m
+  - name: quotas
+    run: go -C cmd/tests test -v -count=1 -timeout 30m ./quotas -cost 10
+    limit: 40m
+  - name: usage
+    needs: [disk 10]
+    run: go -C cmd/tests test -v -count=1 -timeout 60m ./usage -keys 10000000
+    limit: 70m
+  - name: limits
+    needs: [root]
+    run: go -C cmd/tests test -v -count=1 -timeout 60m ./limits -slow
+    limit: 70m
+  - name: limits-large
+    needs: [root, disk 20]
+    run: >-
+      go -C cmd/tests test -v -count=1 -timeout 2h ./limits -skip TestSlowClients
+      -disk-nodes 3 -disk-bytes 400000000 -disk-writers 200 -disk-values 3000 -small-disk-bytes 64000000
+      -burst-puts 1000 -page-budget-mib 2048 -backup-mib 2048 -backup-restore-nodes 1
+      -memory-cgroup -memory-data-mib 5120 -memory-lists 100 -memory-watchers 200
+      -large.nodes 3 -large.keys 5000000 -large.lease-keys 1000000
+      -corrupt-keys 1000000 -corrupt-value-bytes 1024 -corrupt-rounds 3
+    limit: 130m
+  # The remarks are the pauses of two seconds or more, which only a crash should cause.
+  - name: membership
+    run: make membership ARGS='-max-pause 0 -timeout 60m'
+    skips: needs -version2-bin
+    remarks: '[^:]+ longest write pause +([2-9]\d{3}|\d{5,}) ms'
+    limit: 70m
+  - name: recovery
+    needs: [disk 25]
+    run: make recovery
+    limit: 70m
+  - name: standby
+    run: |
+      go -C cmd/tests run ./etcdbin/build -older
+      make standby ARGS=-v
+    skips: needs -measure|see TestCompactionAfterLargeDeletion
+    limit: 90m
+  - name: pitr
+    needs: [seaweedfs]
+    run: make pitr ARGS=-v
+    skips: needs -pitr.measure
+    limit: 70m
+  - name: operator-day
+    run: make operator-day
+    limit: 130m
+
+  # Faults and overload
+  - name: robustness
+    run: make robustness
+    limit: 1h
+  - name: etcd-robustness
+    needs: [namespaces, program strace]
+    run: |
+      go -C cmd/tests test -v -count=1 -timeout 20m ./etcdrobustness
+      make etcd-robustness ARGS='-rounds 15'
+      make etcd-robustness ARGS='-nodes 5 -rounds 5 -churn'
+    limit: 3h
+  - name: availability
+    needs: [namespaces, program strace]
+    run: |
+      go -C cmd/tests test -v -count=1 -timeout 20m ./availability
+      make availability
+    limit: 90m
+  - name: overload
+    needs: [root]
+    run: make overload
+    limit: 45m
+  - name: soak
+    needs: [namespaces, program strace]
+    run: make soak
+    limit: 90m
+  - name: grow
+    run: |
+      make build
+      go -C cmd/tests run ./grow -mib 384 -region-mib 32 -rate 150 -quiet 20s -repair-after 20s
+    limit: 70m
+  # Shows that the comparison still runs. It is too short to rank the systems.
+  - name: bench
+    run: go -C cmd/tests run ./bench -- --suite summary --systems multi,single,etcd --keys 2000 --rounds 1 --settle 1s --stages latency
+    limit: 20m
+
+  # Diagnosis
+  - name: doctor
+    needs: [root, program strace]
+    run: make doctor
+    limit: 40m
+  - name: monitoring
+    needs: [root, program strace, program prometheus, program promtool]
+    run: make monitoring
+    limit: 40m
+  - name: status-page
+    needs: [root, program chromium, program chromedriver chromium-driver]
+    run: make status-page
+    limit: 40m
+
+  # Other projects' suites and programs
+  - name: etcd-common
+    needs: [namespaces, program curl]
+    run: make etcd-common
+    remarks: '^common: \d+ passed, \d+ failed, [1-9]\d* skipped'
+    limit: 2h
+  # One test at a time, since some have time limits of their own that a second one can make them exceed.
+  - name: etcd-e2e
+    needs: [namespaces, program curl]
+    run: JOBS=1 make etcd-e2e
+    remarks: '^FAIL: \S+|^\d+ passed, .* unexpected failures'
+    limit: 3h
+  # These build Kubernetes from source once, unless KUBERNETES_PROGRAMS is set.
+  - name: kubernetes
+    needs: [program curl, program openssl]
+    run: |
+      go -C cmd/tests test -v -count=1 ./kubernetes
+      make kubernetes ARGS='storage load load2 controllers consistency'
+    remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
+    limit: 3h
+  - name: kubernetes-kill
+    needs: [program curl, program openssl]
+    run: make kubernetes ARGS='-kill load controllers'
+    limit: 2h
+  - name: applications
+    needs: [program npm, micromamba the applications]
+    run: make applications
+    limit: 70m
+  - name: sharing
+    needs: [kubernetes]
+    run: go -C cmd/tests test -v -count=1 -timeout 30m ./sharing -enable
+    limit: 45m
+  - name: migration
+    needs: [disk 30, kubernetes, patroni, program haproxy, program socat]
+    run: |
+      make migration
+      make migration ARGS='-run "TestAbort|TestForce" -mib 50 -settle 5s'
+    limit: 2h
+
+  # Packages
+  - name: systemd
+    needs: [debootstrap, seaweedfs]
+    run: make systemd
+    limit: 90m
+  - name: kubeadm
+    needs: [debootstrap, micromamba Kubernetes]
+    run: make kubeadm
+    limit: 3h
+  - name: helm
+    needs: [debootstrap, micromamba Kubernetes, program openssl]
+    run: make helm
+    limit: 3h
+
+  # The main module. A simulation uses one core, so each of two runs half of the 100 seeds of every scenario.
+  - name: race-full
+    run: make race-full
+    limit: 3h
+  - name: fuzz
+    run: make fuzz FUZZTIME=1m
+    limit: 90m
+  - name: sim-1
+    run: go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50
+    remarks: '\d+ seeds from \d+'
+    limit: 3h
+    background: true
+  - name: sim-2
+    run: go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50 -sim.seed 1000001
+    remarks: '\d+ seeds from \d+'
+    limit: 3h
