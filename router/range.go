@@ -15,22 +15,24 @@ import (
 // Range answers a range over any number of regions, at one revision. The response's header holds
 // only the revision.
 func (r *Router) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	rctx, cancel := r.deadline(ctx)
-	defer cancel()
-	span := rangeSpan(req.Key, req.RangeEnd)
-	var resp *pb.RangeResponse
-	err := r.at(rctx, req.Serializable, []mvcc.Span{span}, func(ctx context.Context, p point) error {
-		rev, err := p.resolve(req.Revision)
-		if err != nil {
+	return retryIfRelease(ctx, req, func() (*pb.RangeResponse, error) {
+		rctx, cancel := r.deadline(ctx)
+		defer cancel()
+		span := rangeSpan(req.Key, req.RangeEnd)
+		var resp *pb.RangeResponse
+		err := r.at(rctx, req.Serializable, []mvcc.Span{span}, func(ctx context.Context, p point) error {
+			rev, err := p.resolve(req.Revision)
+			if err != nil {
+				return err
+			}
+			resp, err = budget.Build(ctx, budget.From(ctx), func() (*pb.RangeResponse, error) { return r.rangeAt(ctx, req, span, p, rev) })
 			return err
+		})
+		if err != nil {
+			return nil, settle(ctx, err)
 		}
-		resp, err = budget.Build(ctx, budget.From(ctx), func() (*pb.RangeResponse, error) { return r.rangeAt(ctx, req, span, p, rev) })
-		return err
+		return resp, nil
 	})
-	if err != nil {
-		return nil, settle(ctx, err)
-	}
-	return resp, nil
 }
 
 func selectionOf(req *pb.RangeRequest) selection {

@@ -259,7 +259,7 @@ func codeOf(err error) regionpb.Code {
 }
 
 // notExecuted says whether a write had certainly no effect, never will, and may fare better when
-// it is tried again. Overload is not in the list: repeating would add to it.
+// it is tried again. Overload is not in the list: repeating would add to it. But see RetryOverload.
 func notExecuted(err error) bool {
 	switch codeOf(err) {
 	case regionpb.NotLeader, regionpb.EpochMismatch, regionpb.RegionNotFound, regionpb.VoidByFence,

@@ -19,7 +19,9 @@ import (
 func (r *Router) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	reads := onlyReads(req)
 	if !reads && !namesRevision(req) {
-		return r.write(ctx, &regionpb.WriteRequest{Txn: req, IfWrites: compares(req)})
+		return retryIfRelease(ctx, req, func() (*pb.TxnResponse, error) {
+			return r.write(ctx, &regionpb.WriteRequest{Txn: req, IfWrites: compares(req)})
+		})
 	}
 	rctx, cancel := r.deadline(ctx)
 	defer cancel()
@@ -53,9 +55,9 @@ func (r *Router) Put(ctx context.Context, req *pb.PutRequest) (*pb.PutResponse, 
 // DeleteRange deletes the keys of a range, at one revision. The response's header holds only the
 // revision.
 func (r *Router) DeleteRange(ctx context.Context, req *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
-	tresp, err := r.write(ctx, &regionpb.WriteRequest{Txn: &pb.TxnRequest{Success: []*pb.RequestOp{
+	tresp, err := r.Txn(ctx, &pb.TxnRequest{Success: []*pb.RequestOp{
 		{Request: &pb.RequestOp_RequestDeleteRange{RequestDeleteRange: req}},
-	}}})
+	}})
 	if err != nil {
 		return nil, err
 	}
