@@ -171,12 +171,16 @@ func (l *leaseServer) renew(client context.Context, id int64) (*pb.LeaseKeepAliv
 	resp := &pb.LeaseKeepAliveResponse{ID: id, Header: l.s.header.local()}
 	ctx, cancel := context.WithTimeout(client, l.s.cfg.RequestTimeout)
 	defer cancel()
-	err := l.s.check(ctx, all(asks.known, func(a asks) error { return a.leasePuts(id) }))
-	if err == nil {
-		resp.TTL, err = l.s.cfg.Leases.Renew(ctx, id)
-	}
+	// etcd never refuses a renewal for overload. Patroni would demote its primary at once.
+	ttl, err := router.RetryOverload(ctx, func() (int64, error) {
+		if err := l.s.check(ctx, all(asks.known, func(a asks) error { return a.leasePuts(id) })); err != nil {
+			return 0, err
+		}
+		return l.s.cfg.Leases.Renew(ctx, id)
+	})
 	switch {
 	case err == nil:
+		resp.TTL = ttl
 		l.s.metrics.leases.renewed.Inc()
 	case errors.Is(err, leasesvc.ErrNotFound):
 		resp.TTL = 0
