@@ -30,6 +30,8 @@ type GroupConfig struct {
 	// Applied and AppliedTerm are the machine's durable position. A log that ends before it is
 	// reset to it (D2).
 	Applied, AppliedTerm uint64
+	// MinTerm raises the replica's term at its start, if that is lower.
+	MinTerm uint64
 	// Uninitialized marks a replica whose state is missing: it keeps its log, term and vote,
 	// votes and runs raft, but neither campaigns nor applies until a snapshot fills it (D4, B6).
 	Uninitialized bool
@@ -266,6 +268,11 @@ func (g *Group) reconcile() error {
 	}
 	if t, _ := g.log.TermAt(g.log.LastIndex()); t > h.Term {
 		return fmt.Errorf("raftstore: group %d: the log ends in term %d, above its own term %d: the hard state is missing", g.cfg.ID, t, h.Term)
+	}
+	if h.Term < g.cfg.MinTerm {
+		// As after a message of that term, in which the replica cannot have voted yet.
+		h = wal.HardState{Term: g.cfg.MinTerm, Commit: h.Commit}
+		g.append(&wal.Record{Hard: new(h)}, nil)
 	}
 	g.hard = h
 	return nil

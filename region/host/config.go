@@ -92,7 +92,11 @@ type Subscriber interface {
 }
 
 // Restored describes the backup that the bootstrap regions start from.
-type Restored struct{ Revision, Floor mvcc.Revision }
+type Restored struct {
+	Revision, Floor mvcc.Revision
+	// Term is the lowest Raft term of the first region, whose term clients see in single-group mode.
+	Term uint64
+}
 
 // Observer follows one replica. Nil functions are skipped, and none may call a step function.
 type Observer struct {

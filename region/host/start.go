@@ -9,6 +9,7 @@ import (
 
 	"braid/pd/pdpb"
 	"braid/raftstore"
+	"braid/raftstore/raftid"
 	"braid/region"
 	"braid/region/regionpb"
 )
@@ -111,9 +112,13 @@ func (h *Host) run(r *Replica) error {
 	if err != nil {
 		return err
 	}
+	var minTerm uint64
+	if h.cfg.Restored != nil && r.id == raftid.FirstRegion {
+		minTerm = h.cfg.Restored.Term
+	}
 	if err := h.cfg.Groups.AddGroup(raftstore.GroupConfig{
 		ID: r.id, Replica: r.self, ConfState: conf, ConfIndex: pos.ConfIndex, Applied: pos.Index, AppliedTerm: pos.Term,
-		Peers:         pos.Descriptor.StoreOf,
+		Peers: pos.Descriptor.StoreOf, MinTerm: minTerm,
 		Uninitialized: !initialized, LazyCommit: h.cfg.Subscriber != nil, Log: h.cfg.Logs.Log(r.id), Machine: r.Replica,
 	}); err != nil {
 		return err

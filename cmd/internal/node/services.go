@@ -157,6 +157,9 @@ func (n *Node) openOracle() (err error) {
 		},
 		OnMultiGroup: func() { n.leases.SetOneByOne(n.cfg.CommittedOrder) },
 	}
+	if n.restored != nil {
+		cfg.MinTerm = n.restored.Term
+	}
 	if n.order != nil {
 		cfg.OnStart, cfg.OnApply = n.order.PDStarted, func(e *pd.Entry, res pd.Result) { recordEvents(n.order, e, res) }
 	}
@@ -180,7 +183,7 @@ func (n *Node) openStore() {
 		cfg.SplitKeys = n.cfg.SplitKeys
 	}
 	if n.restored != nil {
-		cfg.Restored = &host.Restored{Revision: n.restored.Revision, Floor: n.restored.Floor}
+		cfg.Restored = &host.Restored{Revision: n.restored.Revision, Floor: n.restored.Floor, Term: n.restored.Term}
 	}
 	n.store = store.New(cfg)
 }

@@ -115,6 +115,7 @@ func (o *Oracle) hostConfig(calls order.Net, now func() time.Duration) pd.HostCo
 		},
 		Group: raftstore.GroupConfig{
 			ElectionTicks: c.ElectionTicks, HeartbeatTicks: 1, Log: c.WAL.Group(raftid.PDGroup), Logger: raftstore.RaftLogger(c.Logger, raftid.PDGroup),
+			MinTerm: c.MinTerm,
 		},
 		Groups: c.Raft, Client: o.Client, Tombstones: c.WAL.Destroyed(raftid.PDGroup),
 		OnStart: func(r *pd.Replica) {

@@ -48,6 +48,8 @@ type Config struct {
 	// Bootstrap and InitialPD describe the new cluster. They are zero on a node that joined later.
 	Bootstrap *pd.Bootstrap
 	InitialPD pdpb.Descriptor
+	// MinTerm is the lowest Raft term of the local PD replica.
+	MinTerm uint64
 	// Table returns the newest known member table.
 	Table func() *pdpb.Cluster
 

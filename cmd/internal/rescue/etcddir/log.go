@@ -151,6 +151,9 @@ func (l *Log) committed() uint64 { return max(l.applied, l.state.GetCommit()) }
 // have acknowledged them.
 func (l *Log) DropUncommitted() { l.tail = before(l.tail, l.committed()+1) }
 
+// Term returns the member's last Raft term.
+func (l *Log) Term() uint64 { return l.state.GetTerm() }
+
 // Unapplied returns the number of entries that the database lacks.
 func (l *Log) Unapplied() int { return len(l.tail) }
 

@@ -30,6 +30,7 @@ import (
 	"braid/mvcc"
 	"braid/pd/order"
 	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 )
 
@@ -293,6 +294,7 @@ func (r *Recovery) build(ctx context.Context, dir string, generation uint64) err
 		return a != nil && slices.ContainsFunc(r.Plan.Removed, func(m pdpb.Store) bool { return uint64(m.ID) == a.MemberID })
 	})
 	restored.Recovered = true
+	restored.Term = r.highestTerm() + unseenTerms
 	for _, d := range r.directory.Regions[1:] {
 		restored.SplitKeys = append(restored.SplitKeys, d.Span.Start)
 		if d.AutoSplit {
@@ -311,6 +313,17 @@ func (r *Recovery) build(ctx context.Context, dir string, generation uint64) err
 		Starts: old.Starts, Joining: true, Founders: []pdpb.Store{r.Plan.Member},
 		WasSingleGroup: old.WasSingleGroup || old.Mode != r.mode.String(),
 	})
+}
+
+// unseenTerms is more elections than a cluster holds without any survivor learning of them.
+const unseenTerms = 1_000_000
+
+// highestTerm returns the highest known term of the groups whose terms clients see, in either mode.
+func (r *Recovery) highestTerm() (term uint64) {
+	for _, s := range r.survivors {
+		term = max(term, s.restored.Term, s.log.Group(raftid.PDGroup).Hard().Term, s.log.Group(raftid.FirstRegion).Hard().Term)
+	}
+	return term
 }
 
 func (r *Recovery) closeSurvivors() (err error) {

@@ -116,6 +116,7 @@ func (im *Import) run(ctx context.Context) error {
 		})
 	}}
 	res, err := install(im.Dir.Data, o, func(staging string, res *Result) (err error) {
+		res.Term = log.Term()
 		if res.EtcdFingerprint, err = im.Dir.Fingerprint(); err != nil {
 			return err
 		}

@@ -92,6 +92,9 @@ type Origin struct {
 	Replicas int `json:",omitempty"`
 	// Recovered says that the directory continues a cluster, whose flags are not those of a first start.
 	Recovered bool `json:",omitempty"`
+	// Term is the Raft term from which a recovered or imported cluster continues. It keeps its id, and Patroni
+	// rejects a response whose term is below one that it has seen with that id.
+	Term uint64 `json:",omitempty"`
 	// EtcdFingerprint identifies the state of an imported etcd database.
 	EtcdFingerprint string `json:",omitempty"`
 }
