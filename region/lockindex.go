@@ -28,7 +28,7 @@ func isRange(s regionpb.LockSpan) bool { return s.Lease == 0 && !singleKey(s.Spa
 
 // add indexes a lock, whose spans must not change until it is removed.
 func (x *lockIndex) add(l *lock) {
-	if l.whole || len(l.set.ranges) > 0 || len(l.spans) > indexedSpansMax {
+	if l.whole || l.set.hasRanges || len(l.spans) > indexedSpansMax {
 		x.wide = append(x.wide, l)
 	} else {
 		x.count(l, 1)

@@ -4,18 +4,19 @@ import (
 	"bytes"
 	"cmp"
 	"slices"
+	"sort"
 
 	"braid/mvcc"
 	"braid/region/regionpb"
 )
 
-// spanSet is what an attempt locks, arranged for the question that every command asks of it: single
-// keys are found by search, because the end of a lease locks each of its keys, of which there may be
-// many. Ranges are few: a transaction has at most as many as it has operations. It never changes.
+// spanSet is what an attempt locks, arranged for the question that every command asks of it. Everything is found by
+// search, because the end of a lease locks each of its keys, and a transaction a range for each operation. It never
+// changes.
 type spanSet struct {
-	leases []regionpb.LockSpan // ascending
-	keys   []regionpb.LockSpan // single keys, ascending
-	ranges []regionpb.LockSpan
+	leases            []regionpb.LockSpan // ascending
+	shared, exclusive disjointSpans
+	hasRanges         bool
 }
 
 func newSpanSet(spans []regionpb.LockSpan) spanSet {
@@ -24,21 +25,43 @@ func newSpanSet(spans []regionpb.LockSpan) spanSet {
 		switch {
 		case l.Lease != 0:
 			s.leases = append(s.leases, l)
-		case singleKey(l.Span):
-			s.keys = append(s.keys, l)
+		case l.Span.Empty(): // it would break the order of the ends
+		case l.Exclusive:
+			s.exclusive = append(s.exclusive, l.Span)
 		default:
-			s.ranges = append(s.ranges, l)
+			s.shared = append(s.shared, l.Span)
 		}
+		s.hasRanges = s.hasRanges || isRange(l)
 	}
 	byLease := func(a, b regionpb.LockSpan) int { return cmp.Compare(a.Lease, b.Lease) }
 	if !slices.IsSortedFunc(s.leases, byLease) {
 		slices.SortFunc(s.leases, byLease)
 	}
-	byKey := func(a, b regionpb.LockSpan) int { return bytes.Compare(a.Span.Start, b.Span.Start) }
-	if !slices.IsSortedFunc(s.keys, byKey) {
-		slices.SortFunc(s.keys, byKey)
-	}
+	s.shared, s.exclusive = joinSpans(s.shared), joinSpans(s.exclusive)
 	return s
+}
+
+// disjointSpans are ascending and do not overlap.
+type disjointSpans []mvcc.Span
+
+// joinSpans sorts spans in place, and joins those that overlap.
+func joinSpans(spans []mvcc.Span) disjointSpans {
+	slices.SortFunc(spans, func(a, b mvcc.Span) int { return bytes.Compare(a.Start, b.Start) })
+	joined := spans[:0]
+	for _, s := range spans {
+		last := len(joined) - 1
+		if last < 0 || !spansOverlap(joined[last], s) {
+			joined = append(joined, s)
+		} else if !joined[last].Covers(s) {
+			joined[last].End = s.End
+		}
+	}
+	return joined
+}
+
+func (d disjointSpans) overlaps(s mvcc.Span) bool {
+	i := sort.Search(len(d), func(i int) bool { return d[i].End == nil || bytes.Compare(d[i].End, s.Start) > 0 })
+	return i < len(d) && spansOverlap(d[i], s)
 }
 
 // singleKey says whether a span is that of one key.
@@ -62,15 +85,7 @@ func (s *spanSet) conflict(l regionpb.LockSpan) bool {
 		}
 		return false
 	}
-	i, _ := slices.BinarySearchFunc(s.keys, l.Span.Start, func(k regionpb.LockSpan, key []byte) int { return bytes.Compare(k.Span.Start, key) })
-	for ; i < len(s.keys) && (l.Span.End == nil || bytes.Compare(s.keys[i].Span.Start, l.Span.End) < 0); i++ {
-		if l.Exclusive || s.keys[i].Exclusive {
-			return true
-		}
-	}
-	return slices.ContainsFunc(s.ranges, func(r regionpb.LockSpan) bool {
-		return (l.Exclusive || r.Exclusive) && spansOverlap(r.Span, l.Span)
-	})
+	return s.exclusive.overlaps(l.Span) || l.Exclusive && s.shared.overlaps(l.Span)
 }
 
 func spansOverlap(a, b mvcc.Span) bool {

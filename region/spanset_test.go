@@ -72,3 +72,19 @@ func BenchmarkBehindLargeRevoke(b *testing.B) {
 		}
 	}
 }
+
+// BenchmarkBehindManyRanges is what a transaction of 6,000 ranges pays to pass another one.
+func BenchmarkBehindManyRanges(b *testing.B) {
+	var spans [2][]regionpb.LockSpan
+	for i := range 12_000 {
+		span := mvcc.Span{Start: fmt.Appendf(nil, "key%06d/", i), End: fmt.Appendf(nil, "key%06d0", i)}
+		spans[i%2] = append(spans[i%2], regionpb.LockSpan{Span: span, Exclusive: true})
+	}
+	var t lockTable
+	t.hold(&lock{spans: spans[0], set: newSpanSet(spans[0])})
+	for b.Loop() {
+		if t.inFront(spans[1], 0) {
+			b.Fatal("in conflict")
+		}
+	}
+}

@@ -157,38 +157,50 @@ func (r *Replica) scheduleSweep(ticks int) {
 	}
 }
 
-// sweepBatch writes a part of the current effect together with the cursor.
+// sweepRoom is what a batch may still write.
+type sweepRoom struct {
+	keys  int64
+	bytes int
+}
+
+func (room sweepRoom) full() bool { return room.keys <= 0 || room.bytes <= 0 }
+
+// sweepBatch writes as many effects as fit, or a part of one, together with the cursor. A batch for each would cost
+// the square of their number, because the position lists them all.
 func (r *Replica) sweepBatch() (err error) {
 	batch := r.cfg.Engine.NewBatch()
 	defer func() { err = errors.Join(err, batch.Close()) }()
 	s := r.sweep
-	f, next, written := &s.effects[s.cursor.Effect], regionpb.SweepCursor{Effect: s.cursor.Effect + 1}, int64(1)
-	if f.KeepValue {
-		err = r.sweepPut(batch, f)
-	} else {
-		var resume []byte
-		if written, resume, err = r.sweepDeletes(batch, f, s.cursor); resume != nil {
-			next = regionpb.SweepCursor{Effect: s.cursor.Effect, Done: s.cursor.Done + written, Next: resume}
+	keysMax := int64(r.lim.BulkKeys * (1 + len(r.posBytes)/positionShare))
+	room, next := sweepRoom{keysMax, r.lim.BulkBytes}, s.cursor
+	for next.Effect < uint64(len(s.effects)) && !room.full() {
+		if f := &s.effects[next.Effect]; f.KeepValue {
+			err = r.sweepPut(batch, f, &room)
+			next.Effect++
+		} else {
+			next, err = r.sweepDeletes(batch, f, next, &room)
 		}
-	}
-	if err != nil {
-		return err
+		if err != nil {
+			return err
+		}
 	}
 	s.cursor, r.pos.Sweep = next, &next
 	if err := r.writePosition(batch); err != nil {
 		return err
 	}
-	r.count(func(s *Stats) { s.Swept += uint64(written) })
+	r.count(func(s *Stats) { s.Swept += uint64(keysMax - room.keys) })
 	r.publishApplied()
 	return nil
 }
 
-func (r *Replica) sweepPut(batch mvcc.Batch, f *bulkEffect) error {
+func (r *Replica) sweepPut(batch mvcc.Batch, f *bulkEffect, room *sweepRoom) error {
 	put, err := r.withValue(f.Effect, f.rev)
 	if err == nil {
 		err = r.putEffects(batch, []regionpb.Effect{put}, []int64{f.sub}, f.rev, false)
 	}
 	r.events = nil // watchers read them from history
+	room.keys--
+	room.bytes -= len(put.Key) + len(put.Value)
 	return err
 }
 
@@ -206,47 +218,50 @@ func (r *Replica) withValue(f regionpb.Effect, rev mvcc.Revision) (regionpb.Effe
 // includes the listed effects of what is prepared.
 const positionShare = 64 << 10
 
-// sweepDeletes writes tombstones from a cursor on. resume is nil when the effect is finished.
-func (r *Replica) sweepDeletes(batch mvcc.Batch, f *bulkEffect, from regionpb.SweepCursor) (n int64, resume []byte, err error) {
+// sweepDeletes writes an effect's tombstones from a cursor on, while there is room, and returns the next cursor.
+func (r *Replica) sweepDeletes(batch mvcc.Batch, f *bulkEffect, from regionpb.SweepCursor, room *sweepRoom) (_ regionpb.SweepCursor, err error) {
 	span := mvcc.Span{Start: f.Key, End: f.Range.End}
 	if from.Done > 0 {
 		span.Start = from.Next
 	}
-	keysMax := int64(r.lim.BulkKeys * (1 + len(r.posBytes)/positionShare))
 	var failed error
-	tombstone, size, excess := mvcc.Version{Mod: f.rev}, 0, false
+	var resume []byte
+	tombstone, done, excess := mvcc.Version{Mod: f.rev}, from.Done, false
 	remove := func(lease int64, key []byte) bool {
-		if excess = from.Done+n == f.Range.Count; excess {
+		if excess = done == f.Range.Count; excess {
 			return false // the next position belongs to another effect (R1)
 		}
-		if n >= keysMax || n > 0 && size >= r.lim.BulkBytes {
+		if done > from.Done && room.full() {
 			resume = bytes.Clone(key)
 			return false
 		}
-		tombstone.Key, tombstone.Sub = key, f.sub+from.Done+n
+		tombstone.Key, tombstone.Sub = key, f.sub+done
 		if failed = batch.Put(&tombstone); failed == nil && lease != 0 {
 			failed = batch.Detach(lease, key)
 		}
 		r.ev.recent.forget(key)
-		n, size = n+1, size+len(key)
+		done++
+		room.keys--
+		room.bytes -= len(key)
 		return failed == nil
 	}
 	if f.Detach != 0 {
 		err = r.cfg.Engine.Attached([]int64{f.Detach}, span, remove)
 	} else {
 		err = r.cfg.Engine.Scan(span, f.rev-1, mvcc.ScanOptions{LeasesOnly: true}, func(v *mvcc.Version) bool {
-			size += len(v.Value) // reading it took time
+			room.bytes -= len(v.Value) // reading it took time
 			return remove(v.Lease, v.Key)
 		})
 	}
 	switch err = errors.Join(err, failed); {
 	case err != nil || resume != nil:
+		return regionpb.SweepCursor{Effect: from.Effect, Done: done, Next: resume}, err
 	case excess:
 		r.miscounted(fmt.Errorf("revision %d deletes %d keys from %q, but there are more", f.rev, f.Range.Count, f.Key))
-	case from.Done+n < f.Range.Count:
-		r.miscounted(fmt.Errorf("revision %d deletes %d keys from %q, but there are %d", f.rev, f.Range.Count, f.Key, from.Done+n))
+	case done < f.Range.Count:
+		r.miscounted(fmt.Errorf("revision %d deletes %d keys from %q, but there are %d", f.rev, f.Range.Count, f.Key, done))
 	}
-	return n, resume, err
+	return regionpb.SweepCursor{Effect: from.Effect + 1}, nil
 }
 
 // miscounted reports that this replica differs from the one that the coordinator read. That may be the damaged one,
