@@ -51,13 +51,19 @@ func (w *wanted) compares(req *pb.TxnRequest) {
 // again returns the keys that are compared and that an operation gets, as an update does that gets its key
 // where somebody else was quicker: they are read once, whole.
 func (w *wanted) again(req *pb.TxnRequest) (keys [][]byte) {
+	compared := map[string]bool{}
+	for _, c := range req.Compare {
+		if len(c.RangeEnd) == 0 {
+			compared[string(c.Key)] = true
+		}
+	}
 	for _, branch := range [...][]*pb.RequestOp{req.Success, req.Failure} {
 		for _, op := range branch {
 			get := op.GetRequestRange()
 			if get == nil || !plainGet(get) {
 				continue
 			}
-			if slices.ContainsFunc(req.Compare, func(c *pb.Compare) bool { return len(c.RangeEnd) == 0 && bytes.Equal(c.Key, get.Key) }) {
+			if compared[string(get.Key)] {
 				w.whole, w.twice = append(w.whole, get.Key), true
 				keys = append(keys, get.Key)
 			}

@@ -30,44 +30,12 @@ func (r *Router) listFull(effects, bytes int) bool {
 	return (effects >= r.opts.BulkKeys || bytes >= r.opts.BulkBytes) && r.bulkEnabled()
 }
 
-// spanList is a set of keys as ascending, disjoint spans.
-type spanList []mvcc.Span
-
-// gaps returns the parts of span that are not in the list.
-func (l spanList) gaps(span mvcc.Span) (out []mvcc.Span) {
-	for _, s := range l {
-		if s = s.Intersect(span); s.Empty() {
-			continue
-		}
-		if bytes.Compare(span.Start, s.Start) < 0 {
-			out = append(out, mvcc.Span{Start: span.Start, End: s.Start})
-		}
-		if span.Start = s.End; s.End == nil {
-			return out
-		}
-	}
-	if !span.Empty() {
-		out = append(out, span)
-	}
-	return out
-}
-
-func (l spanList) overlaps(span mvcc.Span) bool {
-	return slices.ContainsFunc(l, func(s mvcc.Span) bool { return !s.Intersect(span).Empty() })
-}
-
-func (l *spanList) add(span mvcc.Span) {
-	*l = append(*l, l.gaps(span)...)
-	slices.SortFunc(*l, func(a, b mvcc.Span) int { return bytes.Compare(a.Start, b.Start) })
-}
-
 // deleteUnlisted deletes the keys of a span with bulk effects, and returns their number. Keys that the transaction
 // wrote before are left out of those, and deleted one by one at their place in key order.
 func (e *evaluation) deleteUnlisted(ctx context.Context, span mvcc.Span) (deleted int64, err error) {
 	var effects []regionpb.Effect
-	var written spanList
-	for _, key := range e.ownIn(span) {
-		written = append(written, mvcc.Key(key))
+	for key := range e.written.in(span) {
+		e.cleared.add(mvcc.Key(key))
 		if kv := e.own[string(key)]; kv != nil {
 			effects = append(effects, regionpb.Effect{Key: key, Delete: true, Detach: kv.Lease})
 			e.own[string(key)] = nil
@@ -75,14 +43,12 @@ func (e *evaluation) deleteUnlisted(ctx context.Context, span mvcc.Span) (delete
 	}
 	var pieces []mvcc.Span
 	for _, gap := range e.cleared.gaps(span) {
-		for _, s := range written.gaps(gap) {
-			for i := partOf(e.locked, s.Start); i < len(e.locked); i++ {
-				piece := s.Intersect(e.locked[i].region.Span)
-				if piece.Empty() {
-					break
-				}
-				pieces = append(pieces, piece)
+		for i := partOf(e.locked, gap.Start); i < len(e.locked); i++ {
+			piece := gap.Intersect(e.locked[i].region.Span)
+			if piece.Empty() {
+				break
 			}
+			pieces = append(pieces, piece)
 		}
 	}
 	counts, err := e.r.countLocked(ctx, e.p, pieces)
@@ -127,8 +93,8 @@ func (r *Router) countLocked(ctx context.Context, p point, spans []mvcc.Span) ([
 // deleteSpan deletes the keys of a range. keep, if not nil, gets each of them with its value.
 func (e *evaluation) deleteSpan(ctx context.Context, span mvcc.Span, keep func(*mvccpb.KeyValue) error) (deleted int64, err error) {
 	var unlisted *mvcc.Span
-	// Values are not needed without keep, but leases are.
-	err = e.each(ctx, selection{noValues: keep == nil}, span, func(kv *mvccpb.KeyValue) error {
+	// Values are not needed without keep, but leases are. A scan for each gap is affordable, because the gap then closes.
+	err = e.each(ctx, selection{noValues: keep == nil}, span, e.cleared.gaps(span), func(kv *mvccpb.KeyValue) error {
 		if unlisted == nil && e.r.listFull(len(e.effects), e.bytes) {
 			markLong(ctx)
 			if unlisted = (&mvcc.Span{Start: kv.Key, End: span.End}); keep == nil {
@@ -149,5 +115,6 @@ func (e *evaluation) deleteSpan(ctx context.Context, span mvcc.Span, keep func(*
 		deleted += n
 	}
 	e.cleared.add(span)
+	e.written.remove(span)
 	return deleted, err
 }

@@ -82,9 +82,17 @@ func participants(regions []pdpb.Descriptor, req *pb.TxnRequest, homes []int64) 
 	if len(list) == 0 {
 		return nil, ErrNoRegion
 	}
+	locked := map[leaseAt]bool{}
+	lockLease := func(d *pdpb.Descriptor, id int64) { // shared (L2)
+		if at := (leaseAt{d.ID, id}); !locked[at] {
+			locked[at] = true
+			p := part(d)
+			p.locks = append(p.locks, regionpb.LockSpan{Lease: id})
+		}
+	}
 	leases(req, func(key []byte, lease int64) {
 		if d, ok := find(regions, key); ok {
-			part(d).lease(lease)
+			lockLease(d, lease)
 		}
 	})
 	for _, id := range homes {
@@ -92,7 +100,7 @@ func participants(regions []pdpb.Descriptor, req *pb.TxnRequest, homes []int64) 
 		if !ok {
 			return nil, ErrNoRegion
 		}
-		part(d).lease(id)
+		lockLease(d, id)
 	}
 	slices.SortFunc(list, func(a, b *participant) int { return bytes.Compare(a.region.Span.Start, b.region.Span.Start) })
 	out := make([]participant, len(list))
@@ -100,13 +108,6 @@ func participants(regions []pdpb.Descriptor, req *pb.TxnRequest, homes []int64) 
 		out[i] = *p
 	}
 	return out, nil
-}
-
-// lease locks a lease, shared (L2).
-func (p *participant) lease(id int64) {
-	if l := (regionpb.LockSpan{Lease: id}); !slices.ContainsFunc(p.locks, func(o regionpb.LockSpan) bool { return o.Lease == id }) {
-		p.locks = append(p.locks, l)
-	}
 }
 
 // leases calls fn with every key that a transaction may attach to a lease, on any branch.

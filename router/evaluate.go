@@ -27,13 +27,13 @@ type evaluation struct {
 
 	operands ahead // the single keys of the operations, as they were before
 	resp     *pb.TxnResponse
-	effects  []regionpb.Effect     // in the order in which the transaction names them (R1)
-	changed  bool                  // there are some
-	bytes    int                   // of them
-	parts    map[pdpb.RegionID]int // the same by region, once bytes is above the limit of one
-	own      map[string]*mvccpb.KeyValue
-	written  [][]byte // keys of own, ascending; nil in own says deleted
-	cleared  spanList // deleted ranges: nothing lives there but what own has
+	effects  []regionpb.Effect           // in the order in which the transaction names them (R1)
+	changed  bool                        // there are some
+	bytes    int                         // of them
+	parts    map[pdpb.RegionID]int       // the same by region, once bytes is above the limit of one
+	own      map[string]*mvccpb.KeyValue // nil for a deleted key
+	written  keySet                      // the keys of own, except those that a range deletion has covered since
+	cleared  spanSet                     // deleted ranges: nothing lives there but what own has
 	locked   []participant
 
 	homes         []int64 // leases whose records are locked
@@ -247,7 +247,7 @@ func (e *evaluation) get(ctx context.Context, key []byte) (*mvccpb.KeyValue, err
 	if kv, ok := e.own[string(key)]; ok {
 		return kv, nil
 	}
-	if len(e.cleared) > 0 && e.cleared.overlaps(mvcc.Key(key)) {
+	if e.cleared.contains(key) {
 		return nil, nil
 	}
 	if kv, ok := e.operands[string(key)]; ok {
@@ -284,10 +284,6 @@ func (e *evaluation) write(f regionpb.Effect, kv *mvccpb.KeyValue) error {
 		if err := e.count(&f); err != nil {
 			return err
 		}
-	}
-	if _, ok := e.own[string(f.Key)]; !ok {
-		i, _ := slices.BinarySearchFunc(e.written, f.Key, bytes.Compare)
-		e.written = slices.Insert(e.written, i, f.Key)
 	}
 	e.own[string(f.Key)] = kv
 	return nil
@@ -330,6 +326,7 @@ func (e *evaluation) put(ctx context.Context, req *pb.PutRequest) (*pb.PutRespon
 	if _, written := e.own[string(req.Key)]; req.IgnoreValue && prev != nil && !written && e.r.listFull(0, e.bytes) {
 		f.Value, f.KeepValue = nil, true
 	}
+	e.written.add(req.Key)
 	if err := e.write(f, next); err != nil {
 		return nil, err
 	}
@@ -353,6 +350,7 @@ func (e *evaluation) deleteRange(ctx context.Context, req *pb.DeleteRangeRequest
 			if resp.Deleted = 1; req.PrevKv {
 				resp.PrevKvs = append(resp.PrevKvs, e.show(kv))
 			}
+			e.written.add(kv.Key)
 			err = e.write(regionpb.Effect{Key: kv.Key, Delete: true, Detach: kv.Lease}, nil)
 		}
 	} else {
@@ -365,20 +363,10 @@ func (e *evaluation) deleteRange(ctx context.Context, req *pb.DeleteRangeRequest
 	return resp, nil
 }
 
-// ownIn returns the keys of a span that the transaction wrote.
-func (e *evaluation) ownIn(span mvcc.Span) [][]byte {
-	i, _ := slices.BinarySearchFunc(e.written, span.Start, bytes.Compare)
-	j := len(e.written)
-	if span.End != nil {
-		j, _ = slices.BinarySearchFunc(e.written, span.End, bytes.Compare)
-	}
-	return e.written[i:max(i, j)]
-}
-
 // each calls fn with the keys of a span as the transaction sees them, in order. fn may write what it
-// was called with.
-func (e *evaluation) each(ctx context.Context, sel selection, span mvcc.Span, fn func(*mvccpb.KeyValue) error) error {
-	own := slices.Clone(e.ownIn(span))
+// was called with. scans are ascending parts of span that include everything not cleared.
+func (e *evaluation) each(ctx context.Context, sel selection, span mvcc.Span, scans []mvcc.Span, fn func(*mvccpb.KeyValue) error) error {
+	own := slices.Collect(e.written.in(span))
 	// before gives out what the transaction wrote up to key; nil means everything that is left.
 	before := func(key []byte) error {
 		for len(own) > 0 && (key == nil || bytes.Compare(own[0], key) <= 0) {
@@ -391,8 +379,9 @@ func (e *evaluation) each(ctx context.Context, sel selection, span mvcc.Span, fn
 		}
 		return nil
 	}
-	for _, gap := range e.cleared.gaps(span) {
-		for s := e.r.chargedScan(budget.From(ctx), e.p.view(e.p.rev), sel, gap); !s.done; {
+	for _, part := range scans {
+		s := e.r.chargedScan(budget.From(ctx), e.p.view(e.p.rev), sel, part)
+		for s.skip(&e.cleared); !s.done; s.skip(&e.cleared) {
 			kvs, err := s.next(ctx, int64(e.r.opts.BulkKeys)+1)
 			if err != nil {
 				return err
@@ -402,7 +391,7 @@ func (e *evaluation) each(ctx context.Context, sel selection, span mvcc.Span, fn
 				if err := before(kv.Key); err != nil {
 					return err
 				}
-				if _, hidden := e.own[string(kv.Key)]; hidden {
+				if _, hidden := e.own[string(kv.Key)]; hidden || e.cleared.contains(kv.Key) {
 					continue
 				}
 				if err := fn(kv); err != nil {
@@ -417,7 +406,7 @@ func (e *evaluation) each(ctx context.Context, sel selection, span mvcc.Span, fn
 // rangeOp runs a range. Only one that meets what the transaction wrote needs more than the point.
 func (e *evaluation) rangeOp(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
 	span := rangeSpan(req.Key, req.RangeEnd)
-	if req.Revision > 0 || len(e.ownIn(span)) == 0 && !e.cleared.overlaps(span) {
+	if req.Revision > 0 || !e.written.overlaps(span) && !e.cleared.overlaps(span) {
 		rev, err := e.p.resolve(req.Revision)
 		if err != nil {
 			return nil, err
@@ -436,7 +425,8 @@ func (e *evaluation) rangeOp(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 	sel := selectionOf(req)
 	limited := req.Limit > 0 && etcdrule.KeyOrder(req) && !etcdrule.HasRevisionFilters(req)
 	var kvs []*mvccpb.KeyValue
-	err := e.each(ctx, selection{keysOnly: sel.keysOnly || req.CountOnly}, span, func(kv *mvccpb.KeyValue) error {
+	// One scan, because the span may have as many gaps as the transaction has deletions.
+	err := e.each(ctx, selection{keysOnly: sel.keysOnly || req.CountOnly}, span, []mvcc.Span{span}, func(kv *mvccpb.KeyValue) error {
 		resp.Count++
 		if req.CountOnly || limited && int64(len(kvs)) > req.Limit {
 			return nil

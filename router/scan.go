@@ -137,6 +137,14 @@ func (s *scan) step(ctx context.Context, limit int64) ([]*mvccpb.KeyValue, error
 	return resp.KVs, nil
 }
 
+// skip advances a scan that does not count to the next key outside a set.
+func (s *scan) skip(set *spanSet) {
+	if span, ok := set.at(s.pos); ok && !s.done {
+		s.done = span.Covers(mvcc.Span{Start: s.pos, End: s.span.End})
+		s.pos = span.End
+	}
+}
+
 // total returns the number of keys of the whole span, counting what the scan has not reached.
 func (s *scan) total(ctx context.Context) (int64, error) {
 	if s.span.Empty() {

@@ -174,6 +174,10 @@ func (s *Store) Prepare(ctx context.Context, _ pdpb.Descriptor, req *regionpb.Pr
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	id := req.Attempt
+	if locks := s.cross.held[req.LockedAs]; locks != nil { // a long attempt prepares under a new id (T10)
+		s.cross.held[id] = locks
+		delete(s.cross.held, req.LockedAs)
+	}
 	if s.cross.held[id][req.Region] == nil {
 		return 0, regionpb.ErrorOf(regionpb.LockLost)
 	}
@@ -209,14 +213,7 @@ func (s *Store) commit(id pdpb.AttemptID) {
 	var list []mvcc.Version
 	for _, req := range s.cross.prepared[id] {
 		for i, f := range req.Effects {
-			v := mvcc.Version{Key: bytes.Clone(f.Key), Mod: s.rev, Sub: req.Subs[i]}
-			if !f.Delete {
-				v.Value, v.Lease, v.Version, v.Create = f.Value, f.Lease, f.Version, f.Create
-				if f.CreateKind == regionpb.CreateNew {
-					v.Create = s.rev
-				}
-			}
-			list = append(list, v)
+			list = append(list, s.versions(f, req.Subs[i])...)
 		}
 	}
 	slices.SortFunc(list, func(a, b mvcc.Version) int { return cmp.Compare(a.Sub, b.Sub) })
@@ -224,6 +221,24 @@ func (s *Store) commit(id pdpb.AttemptID) {
 		s.history[string(v.Key)] = append(s.history[string(v.Key)], v)
 	}
 	s.end(id, s.rev)
+}
+
+// versions returns what an effect writes at the current revision, from the position sub on.
+func (s *Store) versions(f regionpb.Effect, sub int64) (list []mvcc.Version) {
+	if f.Range != nil {
+		for i, old := range s.alive(mvcc.Span{Start: f.Key, End: f.Range.End}, s.rev-1) {
+			list = append(list, mvcc.Version{Key: old.Key, Mod: s.rev, Sub: sub + int64(i)})
+		}
+		return list
+	}
+	v := mvcc.Version{Key: bytes.Clone(f.Key), Mod: s.rev, Sub: sub}
+	if !f.Delete {
+		v.Value, v.Lease, v.Version, v.Create = f.Value, f.Lease, f.Version, f.Create
+		if f.CreateKind == regionpb.CreateNew {
+			v.Create = s.rev
+		}
+	}
+	return []mvcc.Version{v}
 }
 
 // locksOf is what a transaction of one region has to wait for.
