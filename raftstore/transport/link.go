@@ -25,8 +25,9 @@ const (
 	kindProbe    Kind = 254 // a flags byte, then the uvarint ids of route.Table.Missing
 	kindDialBack Kind = 255 // the uvarint token of a tunnel
 
-	probeStalled = 1 << 0 // the sender cannot write; see Config.Stalled
-	probeTwoWay  = 1 << 1 // the sender receives the other end's probes on this link
+	probeStalled  = 1 << 0 // the sender cannot write; see Config.Stalled
+	probeTwoWay   = 1 << 1 // the sender receives the other end's probes on this link
+	probeDiskFull = 1 << 2 // see ReportDiskFull; older releases ignore it
 
 	linkQueueBytes = 4 << 20
 )
@@ -59,6 +60,19 @@ func (t *Transport) SendHeartbeats(to raftid.StoreID, batch []byte) bool {
 	return queued && p.direct.Load() || t.Send(to, KindRaftUrgent, batch) || queued
 }
 
+// ReportDiskFull makes probes carry the result of full, which must not block. It must be called before Start.
+func (t *Transport) ReportDiskFull(full func() bool) { t.diskFull = full }
+
+// PeerDiskFull reports whether the last probe of some live peer said that its disk is full.
+func (t *Transport) PeerDiskFull() bool {
+	for _, p := range *t.peers.Load() {
+		if p.diskFull.Load() && p.alive.Load() {
+			return true
+		}
+	}
+	return false
+}
+
 func (t *Transport) probe(twoWay bool) frame {
 	var flags byte
 	if twoWay {
@@ -66,6 +80,9 @@ func (t *Transport) probe(twoWay bool) frame {
 	}
 	if t.cfg.Stalled != nil && t.cfg.Stalled() {
 		flags |= probeStalled
+	}
+	if t.diskFull != nil && t.diskFull() {
+		flags |= probeDiskFull
 	}
 	b := []byte{flags}
 	for _, id := range t.routes.missing() {
@@ -191,8 +208,12 @@ func (p *peer) receiveLink(s messageStream, d route.Direction, probed func()) er
 
 func (p *peer) takeProbe(d route.Direction, payload []byte) error {
 	flags, missing, err := decodeProbe(payload)
-	if err != nil || flags&probeTwoWay == 0 {
+	if err != nil {
 		return err
+	}
+	p.diskFull.Store(flags&probeDiskFull != 0)
+	if flags&probeTwoWay == 0 {
+		return nil
 	}
 	p.t.routes.probed(p.id, d, missing)
 	// Only a response proves that the peer receives now; the flag of an incoming probe is older.

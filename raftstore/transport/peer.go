@@ -51,6 +51,7 @@ type peer struct {
 	dialBacks dialBacks
 	served    servedCalls
 	direct    atomic.Bool // the direct route works
+	diskFull  atomic.Bool // according to its last probe
 
 	ctx    context.Context // ends when the peer is removed or the transport closes
 	remove context.CancelFunc

@@ -159,6 +159,7 @@ type Transport struct {
 	calls    [256]callHandler
 	snapshot snapshotHandler
 	down, up []func(raftid.StoreID)
+	diskFull func() bool
 
 	ctx     context.Context
 	stop    context.CancelFunc

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/disk/diskspace"
 	"braid/pd/pdpb"
@@ -87,5 +89,39 @@ func TestDeletionsMustFitEveryDisk(t *testing.T) {
 			available.Store(1 << 30)
 			c.eventually("the lease expires", func() bool { return count() == 0 })
 		})
+	}
+}
+
+// An alarm that is disarmed too early returns only with the next write, which must not be a deletion that does not fit.
+func TestDeletionsMustFitAfterDisarm(t *testing.T) {
+	t.Parallel()
+	const keys = 1500
+	c := newCluster(t, 2)
+	first, last := c.nodes[0], c.nodes[1]
+	var available atomic.Int64
+	available.Store(1 << 30)
+	last.testCluster = &testCluster{t: t, tune: c.tune, nodes: c.nodes}
+	last.tune.diskUsage = func(string) (diskspace.Usage, error) {
+		return diskspace.Usage{Capacity: 2 << 30, Available: available.Load()}, nil
+	}
+	c.start(c.nodes...)
+	c.eventually("large operations are enabled", func() bool { return first.n.table().Level >= pdpb.LevelMembership })
+	cl, ctx := first.client(), within(t)
+	for i := 0; i < keys; i += 100 {
+		var ops []clientv3.Op
+		for j := range 100 {
+			ops = append(ops, clientv3.OpPut(fmt.Sprintf("k/%01000d", i+j), "v"))
+		}
+		c.noError(second(cl.Txn(ctx).Then(ops...).Commit()))
+	}
+	c.eventually("the last node has applied the puts", func() bool { return last.n.engine.LiveKeys() == keys })
+	available.Store(0)
+	c.eventually("NOSPACE is raised", func() bool { return len(first.n.users.Alarms()) > 0 })
+	c.eventually("the first node has had a probe from the full one", first.n.net.PeerDiskFull)
+
+	c.noError(second(cl.AlarmDisarm(ctx, &clientv3.AlarmMember{})))
+	_, err := cl.Delete(ctx, "k/", clientv3.WithPrefix())
+	if status.Code(err) != codes.ResourceExhausted {
+		t.Errorf("a deletion that does not fit returned %v", err)
 	}
 }

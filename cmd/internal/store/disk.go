@@ -21,6 +21,7 @@ type Disk struct {
 func newDisk(cfg *Config) *Disk {
 	d := &Disk{cfg: cfg, origin: time.Now()}
 	diskStatusCall.HandleInline(cfg.Peers, d.serveStatus)
+	cfg.Network.ReportDiskFull(d.belowHeadroom)
 	d.registerMetrics()
 	return d
 }

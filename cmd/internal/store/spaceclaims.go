@@ -32,6 +32,8 @@ func (d *Disk) serveClaim(r spaceclaim.Request) (room int64) {
 	})
 }
 
+func (d *Disk) belowHeadroom() bool { return d.cfg.Space.Data.Status().Level == diskspace.Full }
+
 // Claims returns the router's client for claims on the members' disks.
 func (d *Disk) Claims(alarms spaceclaim.Alarms) *spaceclaim.Client {
 	return &spaceclaim.Client{
@@ -42,7 +44,7 @@ func (d *Disk) Claims(alarms spaceclaim.Alarms) *spaceclaim.Client {
 		Alive: func(id raftid.StoreID) bool {
 			return id == d.cfg.Peers.Self || diskStatusCall.Supported(d.cfg.Peers) && d.cfg.Peers.Alive(id)
 		},
-		Full:   func() bool { return d.cfg.Space.Data.Status().Level == diskspace.Full },
+		Full:   func() bool { return d.belowHeadroom() || d.cfg.Network.PeerDiskFull() },
 		Go:     d.cfg.Peers.Tasks.Go,
 		Alarms: alarms, Timeout: d.cfg.RequestTimeout, Logger: d.cfg.Logger,
 	}

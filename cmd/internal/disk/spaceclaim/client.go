@@ -34,7 +34,7 @@ type Client struct {
 	Call func(context.Context, raftid.StoreID, Request) (room int64, err error)
 	// Alive is the verdict of failure detection.
 	Alive func(raftid.StoreID) bool
-	// Full reports whether the local disk is below its headroom.
+	// Full reports whether some member's disk is known to be below its headroom. Its alarm may have been disarmed.
 	Full func() bool
 	// Go runs a function in the background, with a context that ends when the node stops.
 	Go      func(func(context.Context))
