@@ -41,6 +41,26 @@ type links struct {
 	mu       sync.Mutex
 	incoming *sendQueue // of the newest incoming link, or nil
 	open     int
+	// endOutgoing cancels the newest outgoing link, which has had no probe for silent polls.
+	endOutgoing context.CancelFunc
+	silent      int
+}
+
+// probedOutgoing restarts the count of endIfSilent.
+func (l *links) probedOutgoing(end context.CancelFunc) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.endOutgoing, l.silent = end, 0
+}
+
+// endIfSilent counts a poll, and ends an outgoing link that has had no probe for so many.
+func (l *links) endIfSilent(polls int) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.silent++
+	if l.silent >= polls && l.endOutgoing != nil {
+		l.endOutgoing()
+	}
 }
 
 func (l *links) anyOpen() bool {
@@ -107,9 +127,7 @@ func decodeProbe(b []byte) (flags byte, missing []raftid.StoreID, err error) {
 func (p *peer) keepLink() {
 	p.keep(methodLink, p.retryLink, func(c *connection) error {
 		ctx, cancel, s := c.ctx, c.cancel, c.stream
-		// After a partition, a new connection works sooner than TCP's next retransmission.
-		dead := time.AfterFunc(2*p.t.cfg.DownAfter, cancel)
-		defer dead.Stop()
+		p.links.probedOutgoing(cancel)
 		q := p.links.outgoing
 		q.setUp(true)
 		defer q.setUp(false)
@@ -128,7 +146,7 @@ func (p *peer) keepLink() {
 				}
 			}
 		})
-		return p.runLink(ctx, cancel, s, q, route.Outgoing, func() { dead.Reset(2 * p.t.cfg.DownAfter) })
+		return p.runLink(ctx, cancel, s, q, route.Outgoing, func() { p.links.probedOutgoing(cancel) })
 	})
 }
 

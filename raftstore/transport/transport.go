@@ -149,6 +149,7 @@ type Transport struct {
 	local       *sendQueue // frames to ourselves
 	routes      routes
 	tunnels     tunnelListener
+	echo        *echo
 
 	// peers is replaced, never modified. peersMu orders SetPeers, Recheck, Start and Close.
 	peers    atomic.Pointer[map[raftid.StoreID]*peer]
@@ -217,6 +218,11 @@ func New(cfg Config) (*Transport, error) {
 		t.stop()
 		return nil, err
 	}
+	var err error
+	if t.echo, err = openEcho(); err != nil {
+		t.stop()
+		return nil, err
+	}
 	return t, nil
 }
 
@@ -274,6 +280,9 @@ func (t *Transport) Close() {
 	t.peersMu.Lock()
 	t.stop()
 	t.peersMu.Unlock()
+	if err := t.echo.close(); err != nil {
+		t.log.Debug("failed to close a pipe", zap.Error(err))
+	}
 	t.wg.Wait()
 	t.serving.Lock()
 	defer t.serving.Unlock()
@@ -337,8 +346,13 @@ func (t *Transport) loopback() {
 // looksPerPing is how often watch looks in each ping interval.
 const looksPerPing = 2
 
-// watch notices stores that are silent or out of reach.
+// watch notices stores that are silent or out of reach. Its polls are no faster than this process reads its sockets.
 func (t *Transport) watch() {
+	t.wg.Go(func() {
+		if err := t.echo.run(); t.ctx.Err() == nil {
+			t.log.Error("failed to read a pipe", zap.Error(err))
+		}
+	})
 	tick := time.NewTicker(t.cfg.PingInterval / looksPerPing)
 	defer tick.Stop()
 	for {
@@ -347,8 +361,13 @@ func (t *Transport) watch() {
 			return
 		case <-tick.C:
 		}
+		if err := t.echo.roundTrip(); err != nil && t.ctx.Err() == nil {
+			t.log.Warn("failed to use a pipe; a busy node may count its peers as down", zap.Error(err))
+		}
 		t.routes.tick()
 		for _, p := range *t.peers.Load() {
+			// After a partition, a new connection works sooner than TCP's next retransmission.
+			p.links.endIfSilent(2 * t.looksMax)
 			if p.look(p.reroute()) {
 				t.notifyDown(p.id)
 			}
