@@ -5,16 +5,25 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/randomhistory"
 	tc "braid/cmd/tests/testcluster"
 )
 
-// The first releases with braid backup and with continuous backups, as indexes of etcdbin.Releases.
-const firstWithBackups, firstWithRepositories = 1, 2
+// The first release with each feature, as an index of etcdbin.Releases.
+const (
+	firstWithBackups        = 1
+	firstWithRepositories   = 2
+	firstWithLimits         = 3
+	firstWithLastRun        = 3 // a continuous backup remembers its repository in the work directory
+	firstWithWholeRevisions = 3 // a copy has the deletions of its last revision
+)
 
 // releasedSource returns a release's server with a random history, and its generator.
 func releasedSource(t *testing.T, bin string) (*cluster, *randomhistory.Generator) {
@@ -59,14 +68,17 @@ func TestReleasedBackups(t *testing.T) {
 
 // TestReleasedRepositories restores an encrypted repository that a release wrote, and then continues it.
 func TestReleasedRepositories(t *testing.T) {
-	for _, release := range tc.Value(etcdbin.Releases())(t)[firstWithRepositories:] {
+	for i, release := range tc.Value(etcdbin.Releases())(t) {
+		if i < firstWithRepositories {
+			continue
+		}
 		t.Run(release.Commit[:7], func(t *testing.T) {
 			t.Parallel()
 			ctx, bin := t.Context(), tc.Value(release.Binary())(t)
 			source, g := releasedSource(t, bin)
 			identity, recipient := newKey(t)
 			r, first := newRepository(t), source.revision()
-			flags := []string{"--encrypt-to=" + recipient, "--full-interval=2s"}
+			flags := []string{"--encrypt-to=" + recipient, "--full-interval=2s", "--work-dir=" + t.TempDir()}
 			old := bounds.Run(t, bin, append([]string{"backup", r.location}, continuous(source, flags...)...)...)
 			reader := &repository{t: t, location: r.location, flags: []string{"--identity-file", identity}}
 			listed := func(rev int64) {
@@ -98,6 +110,12 @@ func TestReleasedRepositories(t *testing.T) {
 			old.Succeeds()
 			reader.run("backup", "--verify")
 
+			if i >= firstWithLastRun {
+				tc.Must(t, os.Rename(r.location, r.location+".away"))
+				r.refuses("the repository has disappeared", "backup", continuous(source, flags...)...)
+				tc.Must(t, os.Rename(r.location+".away", r.location))
+			}
+
 			upgraded := source.put("/upgraded", "")
 			b := r.backup(source, flags...).await(upgraded) // and has confirmed the release's users before they change
 			continued := record()
@@ -111,4 +129,57 @@ func TestReleasedRepositories(t *testing.T) {
 			}
 		})
 	}
+}
+
+// eachReleasedCopy runs a test on the kinds of copy that each release from first on has made of its own server: a
+// "snapshot", a one-off "backup", or a "repository" whose log has what prepare wrote.
+func eachReleasedCopy(t *testing.T, first int, kinds []string, prepare func(source *cluster), test func(t *testing.T, restored *cluster)) {
+	for _, release := range tc.Value(etcdbin.Releases())(t)[first:] {
+		t.Run(release.Commit[:7], func(t *testing.T) {
+			t.Parallel()
+			bin := tc.Value(release.Binary())(t)
+			source := newCluster(t, bin, 1, "--region-split-keys=b").start()
+			log, oneOff := newRepository(t), newRepository(t)
+			log.bin, oneOff.bin = bin, bin
+			b := log.backup(source).await(source.put("a", "1"))
+			prepare(source)
+			b.await(source.revision()).stop()
+			oneOff.run("backup", "--endpoints", source.Endpoints()[0])
+			copies := map[string]string{"snapshot": source.snapshot().location, "backup": oneOff.location, "repository": log.location}
+			source.stop()
+			for _, kind := range kinds {
+				t.Run(kind, func(t *testing.T) { test(t, (&repository{t: t, location: copies[kind]}).restore()) })
+			}
+		})
+	}
+}
+
+func TestReleasedLimits(t *testing.T) {
+	eachReleasedCopy(t, firstWithLimits, []string{"snapshot", "backup", "repository"}, func(source *cluster) {
+		source.put("/t/a/big", strings.Repeat("v", 2048))
+		bounds.Run(source.T, source.Bin, "limit", "set", "/t/*/", "--size=1KiB", "--rate=500", "--weight=7", "--endpoints", source.Endpoints()[0]).Succeeds()
+	}, func(t *testing.T, c *cluster) {
+		c.Braid("limit", "list").Succeeds(`/t/\*/ +1.0 KiB +500/s +7 `)
+		keys := 0
+		bounds.Eventually(t, "the quota", func(ctx context.Context) error {
+			keys++
+			_, err := c.client.Put(ctx, fmt.Sprint("/t/a/", keys), "")
+			if err == nil || !strings.Contains(err.Error(), "prefix quota exceeded") {
+				return fmt.Errorf("a put to the full prefix returned %v", err)
+			}
+			return nil
+		})
+		c.put("/t/b/new", "")
+	})
+}
+
+// The restore of a repository is compacted, so it has no last revision to watch.
+func TestReleasedLastRevisionIsWhole(t *testing.T) {
+	eachReleasedCopy(t, firstWithWholeRevisions, []string{"snapshot", "backup"}, func(source *cluster) {
+		tc.Value(source.client.Txn(source.T.Context()).Then(clientv3.OpDelete("a"), clientv3.OpPut("b", "2")).Commit())(source.T)
+	}, func(t *testing.T, c *cluster) {
+		if got := c.firstResponse(c.revision()); got != "[DELETE a PUT b]" && got != "[PUT b DELETE a]" {
+			t.Errorf("a watch from the last revision got %s", got)
+		}
+	})
 }

@@ -32,10 +32,8 @@ func TestPlain(t *testing.T) {
 }
 
 // A plain backup has one format, wherever it was written.
-func TestLastReleaseReadsPlainBackups(t *testing.T) {
+func TestReleasesReadPlainBackups(t *testing.T) {
 	releases, err := etcdbin.Releases()
-	tc.Must(t, err)
-	old, err := releases[len(releases)-1].Binary()
 	tc.Must(t, err)
 	remote, local, downloaded := newSite(t), &site{t: t, url: t.TempDir()}, t.TempDir()
 	remote.backup().Succeeds()
@@ -46,8 +44,13 @@ func TestLastReleaseReadsPlainBackups(t *testing.T) {
 		tc.Must(t, err)
 		tc.Must(t, os.WriteFile(filepath.Join(downloaded, name), data, 0o600))
 	}
-	for _, dir := range []string{local.url, downloaded} {
-		bounds.Run(t, old, "restore", dir, "--data-dir", t.TempDir()).Succeeds()
+	for _, release := range releases[2:] { // a cluster can go back as far as 0.3
+		t.Run(release.Commit[:7], func(t *testing.T) {
+			old := tc.Value(release.Binary())(t)
+			for _, dir := range []string{local.url, downloaded} {
+				bounds.Run(t, old, "restore", dir, "--data-dir", t.TempDir()).Succeeds()
+			}
+		})
 	}
 }
 

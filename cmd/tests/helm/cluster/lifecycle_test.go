@@ -98,10 +98,10 @@ func TestUpgradeFromRelease(t *testing.T) {
 	t.Parallel()
 	r := newRelease(t)
 	r.provision(3)
-	r.helm("install", "braid", previous.chart, r.values(previous), "--set=tls.client.secretName=unused")
+	r.helm("install", "braid", previous.chart, r.values(previous))
 	first := r.settle(3)
 	verify := r.startWriter()
-	if notes := r.rollOut("image.tag=" + current.tag); !strings.Contains(notes, "WARNING: tls.client.secretName has no effect") {
+	if notes := r.rollOut("tls.client.secretName=unused,image.tag=" + current.tag); !strings.Contains(notes, "WARNING: tls.client.secretName has no effect") {
 		t.Errorf("the upgrade did not warn:\n%s", notes)
 	}
 	if got := r.settle(3); !maps.Equal(got, first) {
