@@ -20,6 +20,8 @@ type lossFlag struct {
 
 func (l *lossFlag) Type() string { return "regions" }
 
+func (l *lossFlag) Accumulates() {}
+
 func (l *lossFlag) String() string { return strings.Trim(fmt.Sprint(l.regions), "[]") }
 
 func (l *lossFlag) Set(value string) error {

@@ -138,7 +138,7 @@ func TestFates(t *testing.T) {
 		t.Errorf("got %v, want etcd's text", err)
 	}
 	p := parse(t, []string{"--snapshot-count=100", "--initial-cluster-token", "x", "--initial-cluster-token", "y", "--v2-deprecation=gone"})
-	if len(p.Notices) != 3 || !strings.HasPrefix(p.Notices[2].Text, "--v2-deprecation is deprecated") || p.Config.Inert["v2-deprecation"] != "write-only" ||
+	if len(p.Notices) != 4 || !strings.HasPrefix(p.Notices[3].Text, "--v2-deprecation is deprecated") || p.Config.Inert["v2-deprecation"] != "write-only" ||
 		p.Config.Inert["snapshot-count"] != "100" || p.Config.InitialClusterToken != "y" {
 		t.Errorf("inert flags: notices %v, config %v %v", p.Notices, p.Config.Inert, p.Config)
 	}

@@ -2,6 +2,9 @@ package config
 
 import "github.com/spf13/pflag"
 
+// forwardedKey annotates the flags of ForwardFlags.
+const forwardedKey = "forwarded"
+
 // ForwardFlags declares as hidden flags those of a node that fs lacks, for a command that starts nodes. Each use is
 // checked and appended to args.
 func ForwardFlags(fs *pflag.FlagSet, args *[]string) {
@@ -17,6 +20,8 @@ func ForwardFlags(fs *pflag.FlagSet, args *[]string) {
 			*args = append(*args, "--"+f.Name+"="+v)
 			return f.check(v)
 		})
-		fs.Lookup(f.Name).Hidden = true
+		declared := fs.Lookup(f.Name)
+		declared.Hidden = true
+		declared.Annotations = map[string][]string{forwardedKey: {f.Name}}
 	}
 }

@@ -41,17 +41,18 @@ type Parsed struct {
 }
 
 // Parse reads the command line (without the program's name) and the environment ("K=V" strings).
-// A flag wins over its environment variable, which wins over the default; a flag given twice has
-// its last value. With --config-file or ETCD_CONFIG_FILE all other flags and variables are
+// A flag wins over its environment variable, which wins over the default; combine decides about a
+// repeated flag. With --config-file or ETCD_CONFIG_FILE all other flags and variables are
 // ignored, as in etcd.
 func Parse(args, environ []string) (*Parsed, error) {
 	if len(args) == 1 && args[0] == "-v" { // beside other flags it is etcd's log verbosity, which is ignored
 		return &Parsed{Version: true}, nil
 	}
-	given, order, err := parseFlags(args)
+	line, err := parseFlags(args)
 	if err != nil {
 		return nil, err
 	}
+	given := line.values
 	p := &Parsed{given: map[string]string{}, retyped: map[string]string{}}
 	if given["help"] == "true" {
 		p.Help = true
@@ -60,6 +61,9 @@ func Parse(args, environ []string) (*Parsed, error) {
 	if given["version"] == "true" {
 		p.Version = true
 		return p, nil
+	}
+	for _, warning := range line.Warnings {
+		p.warn(warning)
 	}
 	env := environment(environ)
 	file, ok := given["config-file"]
@@ -71,7 +75,7 @@ func Parse(args, environ []string) (*Parsed, error) {
 		p.File = file
 		err = p.readFile(c, file)
 	} else {
-		err = cmp.Or(p.readFlags(c, given, order, env), p.refuseConfig(given))
+		err = cmp.Or(p.readFlags(c, given, line.order, env), p.refuseConfig(given))
 	}
 	if err == nil {
 		err = p.applyLegacy(c)
@@ -102,7 +106,7 @@ func (p *Parsed) refuseConfig(flags map[string]string) error {
 
 // IsNodeCommandLine reports whether args are well-formed flags of a node. It reads no file.
 func IsNodeCommandLine(args []string) bool {
-	_, _, err := parseFlags(args)
+	_, err := parseFlags(args)
 	return err == nil
 }
 
@@ -125,11 +129,16 @@ func (p *Parsed) warnOfEtcdDefaultDir(c *Config) {
 	}
 }
 
+// commandLine has the values of the flags, and the order in which the flags first appeared.
+type commandLine struct {
+	Repeats
+	order []string
+}
+
 // collector is the pflag.Value of every flag: it notes what was given and decides nothing.
 type collector struct {
-	flag  *Flag
-	given map[string]string
-	order *[]string
+	flag *Flag
+	line *commandLine
 }
 
 func (v *collector) String() string { return v.flag.Default }
@@ -138,42 +147,39 @@ func (v *collector) Set(s string) error {
 	if err := v.flag.check(s); err != nil {
 		return err
 	}
-	if _, again := v.given[v.flag.Name]; !again {
-		*v.order = append(*v.order, v.flag.Name)
+	if _, again := v.line.values[v.flag.Name]; !again {
+		v.line.order = append(v.line.order, v.flag.Name)
 	}
-	v.given[v.flag.Name] = s
+	v.line.add(v.flag.Name, s, combine)
 	return nil
 }
 
-// flagSet returns a pflag set with a row for every flag of the table; the values given are stored
-// in the map under the flags' names.
-func flagSet(given map[string]string, order *[]string) *pflag.FlagSet {
+// flagSet returns a pflag set with a row for every flag of the table, which stores its values in line.
+func flagSet(line *commandLine) *pflag.FlagSet {
 	fs := pflag.NewFlagSet("braid", pflag.ContinueOnError)
 	fs.SortFlags = false
 	fs.Usage = func() {}
 	for _, f := range allFlags {
-		pf := fs.VarPF(&collector{f, given, order}, f.Name, "", f.Usage)
+		pf := fs.VarPF(&collector{f, line}, f.Name, "", f.Usage)
 		if f.Kind == Bool {
 			pf.NoOptDefVal = "true"
 		}
 	}
 	help := &Flag{Name: "help", Kind: Bool, Default: "false"}
-	fs.VarPF(&collector{help, given, order}, "help", "h", "Print this text.").NoOptDefVal = "true"
+	fs.VarPF(&collector{help, line}, "help", "h", "Print this text.").NoOptDefVal = "true"
 	return fs
 }
 
-// parseFlags returns the values given on the command line and the order in which flags appeared.
-func parseFlags(args []string) (map[string]string, []string, error) {
-	given := map[string]string{}
-	var order []string
-	fs := flagSet(given, &order)
+func parseFlags(args []string) (*commandLine, error) {
+	line := &commandLine{}
+	fs := flagSet(line)
 	if err := fs.Parse(bareOldNames(longNames(args))); err != nil {
-		return nil, nil, usageError(err)
+		return nil, usageError(err)
 	}
 	if fs.NArg() > 0 {
-		return nil, nil, &UsageError{fmt.Sprintf("%q is not a valid flag%s", fs.Arg(0), FileHint(fs.Arg(0)))}
+		return nil, &UsageError{fmt.Sprintf("%q is not a valid flag%s", fs.Arg(0), FileHint(fs.Arg(0)))}
 	}
-	return given, order, nil
+	return line, nil
 }
 
 // longNames turns -name into --name for names of the table: etcd accepts both.
