@@ -50,6 +50,8 @@ func (f *destinationFlags) register(cmd *cobra.Command) {
 		fs.StringVar(&f.s3.SSE, "s3-sse", "", "ask the S3 server to encrypt each object: AES256 or aws:kms")
 		fs.StringVar(&f.s3.KMSKey, "s3-sse-kms-key-id", "", "with --s3-sse aws:kms: the key to use (default: the server's)")
 		fs.StringSliceVar(&f.recipients, "encrypt-to", nil, "encrypt to these age public keys, and to those of --identity-file")
+		encryptTo := fs.Lookup("encrypt-to")
+		encryptTo.Value, encryptTo.DefValue = recipientsFlag{encryptTo.Value}, "" // otherwise the help would show "[]"
 	}
 }
 
@@ -133,17 +135,5 @@ func explainKeys(err error) error {
 	case errors.Is(err, objstore.ErrNotEncrypted):
 		return fmt.Errorf("%w: omit the key if you expect plain data; otherwise the object is damaged or was replaced", err)
 	}
-	return err
-}
-
-func generateKey(out io.Writer, format, file string) error {
-	recipient, err := objstore.GenerateKey(file)
-	if err != nil {
-		return fmt.Errorf("failed to write the identity file: %w", err)
-	}
-	if format == "json" {
-		return printJSON(out, map[string]string{"publicKey": recipient})
-	}
-	_, err = fmt.Fprintln(out, recipient)
 	return err
 }
