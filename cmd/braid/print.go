@@ -50,6 +50,17 @@ func printKey(k []byte, none string) string {
 	return s
 }
 
+// keyField is printKey without spaces, so that a script can split a row at them.
+func keyField(k []byte, none string) string {
+	return strings.ReplaceAll(printKey(k, none), " ", `\x20`)
+}
+
+// sizeField is a size in one field.
+func sizeField(n uint64) string { return strings.ReplaceAll(humanize.IBytes(n), " ", "") }
+
+// mebibytes is a size in two fields, for the tables whose scripts may rely on the unit of release 0.3.
+func mebibytes(n uint64) string { return fmt.Sprintf("%.1f MiB", float64(n)/(1<<20)) }
+
 // table prints rows under a heading, aligned.
 func table(w io.Writer, heading string, rows [][]string) error {
 	tw := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
@@ -102,8 +113,8 @@ func printRegions(w io.Writer, format string, rs []*adminpb.Region, n storeNames
 			}
 			return value
 		}
-		rows[i] = []string{fmt.Sprint(r.Id), printKey(r.StartKey, "(first)"), printKey(r.EndKey, "(end)"), n.of(r.LeaderStore), peerList(r.Peers, n),
-			local(humanize.IBytes(r.DiskBytes)), fmt.Sprint(r.Epoch), local(fmt.Sprint(r.Term)), local(fmt.Sprint(r.AppliedIndex)), local(fmt.Sprint(r.Revision)), local(fmt.Sprint(r.ItemsRetained))}
+		rows[i] = []string{fmt.Sprint(r.Id), keyField(r.StartKey, "(first)"), keyField(r.EndKey, "(end)"), n.of(r.LeaderStore), peerList(r.Peers, n),
+			local(sizeField(r.DiskBytes)), fmt.Sprint(r.Epoch), local(fmt.Sprint(r.Term)), local(fmt.Sprint(r.AppliedIndex)), local(fmt.Sprint(r.Revision)), local(fmt.Sprint(r.ItemsRetained))}
 	}
 	return table(w, "REGION START END LEADER REPLICAS SIZE EPOCH TERM APPLIED REVISION RETAINED", rows)
 }

@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 
-	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/admin/adminpb"
@@ -143,7 +142,7 @@ func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 	slices.SortStableFunc(st.Stores, func(a, b *adminpb.StoreLoad) int { return cmp.Compare(n.of(a.Id), n.of(b.Id)) })
 	for _, s := range st.Stores {
 		out.Stores = append(out.Stores, store{newMemberJSON(s.Id, n[s.Id]), s.Zone, s.State, s.DiskShare, s.Bytes, s.Leaders, s.ReplicaLoad, s.LeaderLoad})
-		rows = append(rows, []string{n.of(s.Id), cmp.Or(s.Zone, "-"), s.State, fmt.Sprintf("%.0f%%", 100*s.DiskShare), humanize.IBytes(s.Bytes),
+		rows = append(rows, []string{n.of(s.Id), cmp.Or(s.Zone, "-"), s.State, fmt.Sprintf("%.0f%%", 100*s.DiskShare), mebibytes(s.Bytes),
 			fmt.Sprint(s.Leaders), fmt.Sprintf("%.0f/s", s.ReplicaLoad), fmt.Sprintf("%.0f/s", s.LeaderLoad)})
 	}
 	for _, h := range st.HotSpots {

@@ -7,7 +7,6 @@ import (
 	"io"
 	"slices"
 
-	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/admin"
@@ -155,7 +154,7 @@ func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 		row := []string{fmt.Sprintf("%x", s.Id), cmp.Or(s.Name, "-"), s.State, fmt.Sprint(s.Alive),
 			fmt.Sprint(s.Replicas), fmt.Sprint(s.Learners), fmt.Sprint(s.Leaders), cmp.Or(s.PdRole, "-")}
 		if d := s.Disk; d != nil {
-			row = append(row, humanize.IBytes(d.LogicalBytes), humanize.IBytes(d.PhysicalBytes), humanize.IBytes(d.AvailableBytes))
+			row = append(row, mebibytes(d.LogicalBytes), mebibytes(d.PhysicalBytes), mebibytes(d.AvailableBytes))
 		} else if sized {
 			row = append(row, "-", "-", "-")
 		}

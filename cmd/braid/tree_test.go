@@ -269,9 +269,15 @@ var (
 	sizeFormat = regexp.MustCompile(`^(\d{1,4} B|([1-9]\.\d|\d{2,4}) [KMGT]iB)$`)
 )
 
+// sizesOfRelease03 are the commands whose format TestTablesKeepTheirFields checks instead.
+var sizesOfRelease03 = []string{"region list", "store list", "scheduler status"}
+
 func checkTable(t *testing.T, line, stdout string) {
 	if stdout == "" || json.Valid([]byte(stdout)) {
 		t.Errorf("%s prints no table: %q", line, stdout)
+	}
+	if slices.Contains(sizesOfRelease03, line) {
+		return
 	}
 	for _, size := range anySize.FindAllString(stdout, -1) {
 		if !sizeFormat.MatchString(size) {

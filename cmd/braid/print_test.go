@@ -1,0 +1,40 @@
+package main
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"testing"
+
+	"braid/cmd/internal/admin/adminpb"
+)
+
+// Scripts split the rows at spaces, and were written for release 0.3.
+func TestTablesKeepTheirFields(t *testing.T) {
+	var regions, stores, scheduler strings.Builder
+	peers := []*adminpb.Peer{{Store: 1, Role: adminpb.Peer_VOTER}}
+	n := storeNames{1: "n1"}
+	err := errors.Join(
+		printRegions(&regions, "table", []*adminpb.Region{
+			{Id: 2, EndKey: []byte("a b"), LeaderStore: 1, Peers: peers, DiskBytes: 953, Epoch: 1, Term: 5, AppliedIndex: 17, Revision: 40},
+			{Id: 3, StartKey: []byte("a b"), LeaderStore: 1, Peers: peers, Epoch: 1},
+		}, n),
+		printStores(&stores, &adminpb.ClusterStatusResponse{Stores: []*adminpb.StoreStatus{
+			{Id: 1, Name: "n1", State: "up", Disk: &adminpb.StoreDisk{LogicalBytes: 953, PhysicalBytes: 1 << 19, AvailableBytes: 3 << 30}},
+		}}),
+		printScheduler(&scheduler, "table", &adminpb.SchedulerStatusResponse{Stores: []*adminpb.StoreLoad{{Id: 1, State: "up", Bytes: 3 << 30}}}, n),
+	)
+	if err != nil {
+		t.Fatal(err)
+	}
+	for want, table := range map[string]string{
+		`2 (first) "a\x20b" n1 n1 953B 1 5 17 40 0`:        regions.String(),
+		`3 "a\x20b" (end) n1 n1 - 1 - - - -`:               regions.String(),
+		"1 n1 up false 0 0 0 - 0.0 MiB 0.5 MiB 3072.0 MiB": stores.String(),
+		"n1 - up 0% 3072.0 MiB 0 0/s 0/s":                  scheduler.String(),
+	} {
+		if !slices.ContainsFunc(strings.Split(table, "\n"), func(row string) bool { return slices.Equal(strings.Fields(row), strings.Fields(want)) }) {
+			t.Errorf("no row has the fields %s in\n%s", want, table)
+		}
+	}
+}
