@@ -26,6 +26,25 @@ func Cached(name string, sources ...Source) (string, error) {
 	if err != nil {
 		return "", err
 	}
+	return cachedIn(cache, name, sources)
+}
+
+// publicCache replaces root's cache, whose parent directories are private.
+const publicCache = "/var/cache/braid-tests"
+
+// Public is Cached for programs that root must run as another user.
+func Public(name string, sources ...Source) (string, error) {
+	if os.Geteuid() != 0 {
+		return Cached(name, sources...)
+	}
+	err := os.MkdirAll(publicCache, 0o755)
+	if err != nil {
+		return "", err
+	}
+	return cachedIn(publicCache, name, sources)
+}
+
+func cachedIn(cache, name string, sources []Source) (string, error) {
 	hash := sha256.New()
 	for _, source := range sources {
 		fmt.Fprintln(hash, source.pins())

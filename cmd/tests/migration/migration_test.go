@@ -23,7 +23,7 @@ type migration struct {
 	etcd, braid *store
 	proxy       *proxy
 	kubernetes  *kube.ControlPlane
-	patroni     *patroni
+	patroni     *patroniPair
 	load        *load
 
 	first                int64 // the revision at which the watches begin

@@ -42,8 +42,14 @@ func (p *Program) Alive() error {
 }
 
 // Stop ends the process and waits for its exit.
-func (p *Program) Stop() error {
-	if err := p.cmd.Process.Signal(p.cmd.SysProcAttr.Pdeathsig); err != nil && !errors.Is(err, os.ErrProcessDone) {
+func (p *Program) Stop() error { return p.end(p.cmd.SysProcAttr.Pdeathsig) }
+
+// Kill is Stop with SIGKILL.
+func (p *Program) Kill() error { return p.end(syscall.SIGKILL) }
+
+func (p *Program) end(sig syscall.Signal) error {
+	err := p.cmd.Process.Signal(sig)
+	if err != nil && !errors.Is(err, os.ErrProcessDone) {
 		return err
 	}
 	<-p.process.Exited()
