@@ -258,6 +258,31 @@ func TestRestorePrefixLeavesOtherLeasesAlone(t *testing.T) {
 	}
 }
 
+// With its clients stopped, a lease may expire while the question waits, and another client may take its id.
+func TestRestorePrefixJudgesLeasesAfterTheQuestion(t *testing.T) {
+	s, ctx := startSharedNode(t), t.Context()
+	const own, shared, ttl = 1, 2, 1000
+	s.put("/a/own", "x", s.grant(own, ttl))
+	s.put("/a/shared", "x", s.grant(shared, ttl))
+	s.put("/b/old", "x", clientv3.WithLease(shared))
+	b := s.backUp()
+	s.ok(s.Delete(ctx, "/a/", clientv3.WithPrefix()))
+	s.put("/a/new", "x", clientv3.WithLease(own))
+
+	_, err := b.restoreWith(func() {
+		s.ok(s.Revoke(ctx, own))
+		s.ok(s.Revoke(ctx, shared))
+		s.grant(own, ttl+1)
+		s.put("/c/new", "x", s.grant(shared, ttl))
+	}, noFault)
+	s.ok(nil, err)
+	for id, want := range map[int64]string{own: "[]", shared: "[/c/new]"} {
+		if got := s.keysOf(id); got != want {
+			t.Errorf("lease %d has the keys %s, want %s", id, got, want)
+		}
+	}
+}
+
 func TestRestorePrefixReportsWhatItOverwrites(t *testing.T) {
 	s, ctx := startSharedNode(t), t.Context()
 	for _, key := range []string{"/a/planned", "/a/kept", "/a/deleted", "/a/quiet"} {

@@ -121,6 +121,7 @@ func (l *leases) inspect(ctx context.Context, conn *grpc.ClientConn, id int64) (
 
 // check judges the leases of a plan, before the restore deletes any of their keys.
 func (l *leases) check(ctx context.Context, cluster *changes.Source, planned map[int64]bool, report func(done, total int64)) error {
+	clear(l.accepted) // since an earlier check, a lease may have ended and its id been reused
 	ids := slices.Sorted(maps.Keys(planned))
 	existing, err := cluster.LeaseTTLs(ctx, ids)
 	if err != nil {

@@ -109,14 +109,8 @@ func (j *job) approve(ctx context.Context, p *plan) error {
 			return err
 		}
 	}
-	if err := j.checkSpace(ctx, p); err != nil {
+	if err := j.checkCluster(ctx, p); err != nil {
 		return err
-	}
-	report, finish := j.Progress(j.Log, "checking leases")
-	err := j.leases.check(ctx, j.cluster, p.leases, report)
-	finish()
-	if err != nil {
-		return fmt.Errorf("failed to check the leases: %w", err)
 	}
 	if j.DryRun || j.Yes {
 		return nil
@@ -125,7 +119,20 @@ func (j *job) approve(ctx context.Context, p *plan) error {
 	if !j.Confirm() {
 		return errors.New("not confirmed (--yes skips the question)")
 	}
-	return j.checkSpace(ctx, p) // the question may have waited for long
+	return j.checkCluster(ctx, p) // the question may have waited for long
+}
+
+// checkCluster checks a plan against the cluster's space and leases as they are now.
+func (j *job) checkCluster(ctx context.Context, p *plan) error {
+	if err := j.checkSpace(ctx, p); err != nil {
+		return err
+	}
+	report, finish := j.Progress(j.Log, "checking leases")
+	defer finish()
+	if err := j.leases.check(ctx, j.cluster, p.leases, report); err != nil {
+		return fmt.Errorf("failed to check the leases: %w", err)
+	}
+	return nil
 }
 
 // execute carries out a plan, and completes its result.
