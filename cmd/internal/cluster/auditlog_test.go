@@ -13,6 +13,8 @@ func TestEachNodeHasItsOwnAuditLog(t *testing.T) {
 		"-audit-log=a --audit-log b":         "-audit-log=a.n2 --audit-log b.n2",
 		"--audit-log=stdout":                 "--audit-log=stdout",
 		"--audit-log=/dev/stderr":            "--audit-log=/dev/stderr",
+		"--audit-log=.":                      "--audit-log=.",
+		"--audit-log=absent/":                "--audit-log=absent/",
 		"--audit-log=":                       "--audit-log=",
 		"--zone audit-log --log-level=debug": "--zone audit-log --log-level=debug",
 	} {

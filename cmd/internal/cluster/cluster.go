@@ -175,6 +175,9 @@ func ownAuditLog(args []string, node string) []string {
 		if !config.IsLogFile(path) {
 			return path
 		}
+		if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() || strings.HasSuffix(path, "/") {
+			return path // the nodes refuse a directory or a device, and a new name would hide the mistake
+		}
 		ext := filepath.Ext(path)
 		return strings.TrimSuffix(path, ext) + "." + node + ext
 	}

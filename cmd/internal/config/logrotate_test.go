@@ -194,3 +194,16 @@ func TestLogThatCannotBeOpenedIsLeftAlone(t *testing.T) {
 		}
 	}
 }
+
+func TestLogNamedLikeADirectoryIsRefused(t *testing.T) {
+	for _, flags := range logFlags {
+		dir := t.TempDir()
+		if _, finish, err := openLog(t, append(strings.Fields(flags), dir+"/absent/")...); err == nil {
+			finish()
+			t.Errorf("%s was accepted", flags)
+		}
+		if files, err := os.ReadDir(dir); err != nil || len(files) > 0 {
+			t.Errorf("%s created %v, %v", flags, files, err)
+		}
+	}
+}

@@ -9,6 +9,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"strings"
 	"sync"
 	"time"
 
@@ -50,6 +51,9 @@ type File struct {
 
 // Open opens the file at once, so that an unusable one fails the start instead of every write.
 func Open(path string, o Options) (*File, error) {
+	if strings.HasSuffix(path, "/") { // Abs would drop the slash
+		return nil, fmt.Errorf("%s is a directory; name a file in it", path)
+	}
 	path, err := filepath.Abs(path)
 	if err != nil {
 		return nil, err
