@@ -15,10 +15,7 @@ import (
 	"time"
 )
 
-const usage = `usage, in the repository's root: tiers ci|release [FLAGS] [STEP...]
-
-Without steps, ci runs all of its steps, and release those that have not passed yet. Named steps always run.
-`
+const usage = "usage, in the repository's root: tiers ci|release [FLAGS] [STEP...]"
 
 const (
 	// cleanupTime is what a stopped step gets before it is killed. Removing a cluster of kubelets takes the longest.
@@ -57,7 +54,8 @@ func (r *runner) command(ctx context.Context, args []string) error {
 	flags.StringVar(&r.dir, "dir", filepath.Join(r.root, "bin", tier+"-check"), "directory for results and logs")
 	err := flags.Parse(args[1:])
 	if errors.Is(err, flag.ErrHelp) {
-		fmt.Fprint(r.out, usage)
+		fmt.Fprintln(r.out, usage)
+		fmt.Fprintln(r.out, "Without steps, ci runs all of its steps, and release those that have not passed yet. Named steps always run.")
 		flags.SetOutput(r.out)
 		flags.PrintDefaults()
 		return nil

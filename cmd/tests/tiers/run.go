@@ -42,7 +42,12 @@ func (r *runner) runAll(ctx context.Context, steps []step) error {
 	began := time.Now()
 	var background errgroup.Group
 	for i, s := range steps {
-		if s.Alone && background.Wait() != nil || ctx.Err() != nil {
+		if s.Alone {
+			if err := background.Wait(); err != nil {
+				return err
+			}
+		}
+		if ctx.Err() != nil {
 			break
 		}
 		r.printf("== [%d/%d] %s, after %s\n", i+1, len(steps), s.Name, time.Since(began).Round(time.Second))
