@@ -10,7 +10,7 @@ import (
 	"braid/cmd/internal/version"
 )
 
-// The chart's own tests need Helm, so they do not run in CI.
+// The chart's own tests need Helm, so make test does not run them.
 func TestChartMatchesThisRelease(t *testing.T) {
 	read := func(name string) string {
 		text, err := os.ReadFile("../dist/chart/" + name)
