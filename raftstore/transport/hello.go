@@ -110,7 +110,7 @@ func (p *peer) checkReply(b []byte) error {
 		return err
 	}
 	if h.cluster != p.t.cfg.ClusterID || h.from != p.id {
-		return fmt.Errorf("transport: store %s of cluster %x answered in place of store %s", h.from, h.cluster, p.id)
+		return fmt.Errorf("%w: it is store %s of cluster %x", ErrWrongPeer, h.from, h.cluster)
 	}
 	if err := p.admit(&h); err != nil {
 		return err

@@ -30,6 +30,10 @@ type Gatekeeper interface {
 // ErrNoIntroductions means that the peer runs a release without introductions, or has no Gatekeeper.
 var ErrNoIntroductions = errors.New("the peer does not support membership changes")
 
+// ErrWrongPeer means that a peer's address leads to another node, as while DNS lags. That node's response says nothing
+// about this store, so it is not reported to Config.Refused. Gatekeeper.Introduce may wrap it.
+var ErrWrongPeer = errors.New("another node responds at the peer's address")
+
 // introducedKey marks streams that follow an introduction. Older releases ignore unknown metadata, whereas
 // they would refuse a longer hello.
 const introducedKey = "braid-introduced"

@@ -2,6 +2,7 @@ package transport
 
 import (
 	"context"
+	"errors"
 	"math/rand/v2"
 	"time"
 
@@ -149,6 +150,8 @@ func (p *peer) say(method, said string, err error) string {
 		p.t.log.Info("connected to a peer", zap.Stringer("store", p.id))
 	case refused:
 		p.t.log.Error("peer refused this node", zap.Stringer("store", p.id), zap.String("reason", what))
+	case errors.Is(err, ErrWrongPeer):
+		p.t.log.Error("peer URL leads to another node; retrying until DNS or the URL is corrected", zap.Stringer("store", p.id), zap.Error(err))
 	default:
 		p.t.log.Warn("peer is unreachable", zap.Stringer("store", p.id), zap.Error(err))
 	}

@@ -78,35 +78,48 @@ func sortedURLs(us types.URLs) []string {
 // resolveTimeout bounds the name lookups of one Validate.
 const resolveTimeout = 5 * time.Second
 
+// ErrUnresolved reports that URLs could not be compared, because a name has no address at present.
+var ErrUnresolved = errors.New("cannot compare peer URLs")
+
 // SameURLs reports whether two lists of valid URLs are equal once their host names are resolved.
-func SameURLs(a, b []string) bool {
+func SameURLs(a, b []string) (bool, error) {
 	ua, errA := types.NewURLs(a)
 	ub, errB := types.NewURLs(b)
-	return errA == nil && errB == nil && sameAddresses(ua, ub)
+	if errA != nil || errB != nil {
+		return false, nil
+	}
+	return sameAddresses(ua, ub)
 }
 
-// sameAddresses says whether two lists of URLs are the same once their host names are resolved.
-func sameAddresses(a, b types.URLs) bool {
+// sameAddresses is SameURLs for parsed URLs. Its error wraps ErrUnresolved.
+func sameAddresses(a, b types.URLs) (bool, error) {
+	if slices.Equal(sortedURLs(a), sortedURLs(b)) {
+		return true, nil
+	}
 	ctx, cancel := context.WithTimeout(context.Background(), resolveTimeout)
 	defer cancel()
-	resolve := func(us types.URLs) ([]string, bool) {
-		var out []string
-		for _, u := range us {
-			if !isUnix(u) && net.ParseIP(u.Hostname()) == nil {
-				ips, err := net.DefaultResolver.LookupIP(ctx, "ip4", u.Hostname())
-				if err != nil || len(ips) == 0 {
-					return nil, false
-				}
-				u.Host = net.JoinHostPort(ips[0].String(), u.Port())
-			}
-			out = append(out, u.String())
-		}
-		slices.Sort(out)
-		return out, true
+	ra, err := resolveURLs(ctx, a)
+	if err != nil {
+		return false, err
 	}
-	ra, aok := resolve(a)
-	rb, bok := resolve(b)
-	return aok && bok && slices.Equal(ra, rb)
+	rb, err := resolveURLs(ctx, b)
+	return err == nil && slices.Equal(ra, rb), err
+}
+
+func resolveURLs(ctx context.Context, us types.URLs) ([]string, error) {
+	var out []string
+	for _, u := range us {
+		if !isUnix(u) && net.ParseIP(u.Hostname()) == nil {
+			ips, err := net.DefaultResolver.LookupIP(ctx, "ip4", u.Hostname())
+			if err != nil {
+				return nil, fmt.Errorf("%w: %w", ErrUnresolved, err)
+			}
+			u.Host = net.JoinHostPort(ips[0].String(), u.Port())
+		}
+		out = append(out, u.String())
+	}
+	slices.Sort(out)
+	return out, nil
 }
 
 // checkCluster finds what is wrong with the initial cluster, in etcd's words where etcd has some.
@@ -126,7 +139,14 @@ func (c *Config) checkCluster() (errs []error) {
 	}
 	listed, advertised := sortedURLs(own), sortedURLs(c.InitialAdvertisePeerURLs)
 	// A joining member's URLs were given to "member add", so etcd does not compare them here.
-	if !c.NewCluster() || !slices.Equal(listed, advertised) && sameAddresses(own, c.InitialAdvertisePeerURLs) {
+	same := true
+	if c.NewCluster() {
+		var err error
+		if same, err = sameAddresses(own, c.InitialAdvertisePeerURLs); err != nil {
+			errs = append(errs, err)
+		}
+	}
+	if same {
 		advertised = listed // localhost and 127.0.0.1 are one place, as in etcd
 	}
 	for _, u := range listed {

@@ -7,15 +7,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc/metadata"
 
 	"braid/cmd/internal/config"
-	"braid/pd/pdpb"
-	"braid/raftstore/raftid"
 )
 
 func (n *testNode) requireStartError(want string) {
@@ -132,19 +129,4 @@ func TestTokenOutlivesIssuer(t *testing.T) {
 	accepts(c.nodes[2])
 	c.start(issuer)
 	accepts(issuer)
-}
-
-func TestFounderWaitsForReplacementOfOldCluster(t *testing.T) {
-	table := &pdpb.Cluster{}
-	var r refusals
-	for id := range raftid.StoreID(3) {
-		table.Members = append(table.Members, pdpb.Member{Store: pdpb.Store{ID: id}, State: pdpb.MemberVoter})
-	}
-	for age, giveUp := range map[time.Duration]bool{2 * time.Hour: false, 20 * time.Hour: true} {
-		mismatch := refusal{"cluster ID mismatch: ...", time.Now().Add(-age)}
-		r.byPeer = map[raftid.StoreID]refusal{1: mismatch, 2: mismatch}
-		if err := r.hopeless(table, time.Hour); (err != nil) != giveUp {
-			t.Errorf("after %v: %v", age, err)
-		}
-	}
 }

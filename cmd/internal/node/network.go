@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 	"sync"
 	"time"
 
@@ -83,24 +82,16 @@ func (n *Node) servePeers(peers []boundListener) {
 	}
 }
 
-// refusals are the peers that refuse this node at present.
+// refusals are the peers that refuse this node at present. Another node at a peer's address is not among them.
 type refusals struct {
 	mu     sync.Mutex
 	byPeer map[raftid.StoreID]refusal
 }
 
+// refusal counts by how long it was repeated, because a peer that has fallen silent may have changed its mind.
 type refusal struct {
-	reason string
-	since  time.Time
-}
-
-// grace is how long the refusal must last to count. Members of another cluster get longer, because they may be
-// in the middle of being replaced, one by one, at the same addresses.
-func (r refusal) grace(usual time.Duration) time.Duration {
-	if strings.HasPrefix(r.reason, "cluster ID mismatch") {
-		return 15 * usual
-	}
-	return usual
+	reason      string
+	first, last time.Time
 }
 
 func (r *refusals) note(peer raftid.StoreID, reason string) {
@@ -114,7 +105,9 @@ func (r *refusals) note(peer raftid.StoreID, reason string) {
 		if r.byPeer == nil {
 			r.byPeer = map[raftid.StoreID]refusal{}
 		}
-		r.byPeer[peer] = refusal{reason, time.Now()}
+		r.byPeer[peer] = refusal{reason, time.Now(), time.Now()}
+	default:
+		r.byPeer[peer] = refusal{reason, old.first, time.Now()}
 	}
 }
 
@@ -129,7 +122,7 @@ func (r *refusals) hopeless(table *pdpb.Cluster, after time.Duration) error {
 			continue
 		}
 		members++
-		if f, refused := r.byPeer[m.ID]; refused && time.Since(f.since) >= f.grace(after) {
+		if f, refused := r.byPeer[m.ID]; refused && f.last.Sub(f.first) >= after {
 			count++
 			reason = f.reason
 		}

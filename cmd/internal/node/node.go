@@ -133,7 +133,11 @@ func Validate(cfg *config.Config) error {
 	if mayListMembers(cfg.DataDir) {
 		return cfg.ValidateRestart()
 	}
-	return cfg.Validate()
+	err := cfg.Validate()
+	if errors.Is(err, config.ErrUnresolved) {
+		return cfg.ValidateRestart() // the start waits for the name, and checks the rest then
+	}
+	return err
 }
 
 // StartNotify is Start, and calls bound once the ports are bound and the data directory is locked.

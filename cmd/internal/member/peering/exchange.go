@@ -3,6 +3,7 @@ package peering
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -104,14 +105,33 @@ func (a *Agent) Introduce(to raftid.StoreID, send func([]byte) ([]byte, error)) 
 	if errors.Is(err, transport.ErrNoIntroductions) {
 		return a.Unintroduced(to)
 	}
-	if err == nil {
-		// Whoever responds in place of the dialed member is not at its own URL.
-		err = a.meet(response.Status, raftid.StoreID(response.Status.GetStoreId()) == to)
+	if err != nil {
+		return err
 	}
-	if err == nil && response.Refusal != "" {
-		err = errors.New(response.Refusal)
+	// Whoever responds in place of the dialed member is not at its own URL, but may have a newer member table.
+	wrong := a.checkResponder(to, response.Status)
+	if err := a.meet(response.Status, wrong == nil); err != nil || wrong != nil {
+		return errors.Join(wrong, err)
 	}
-	return err
+	if response.Refusal != "" {
+		return errors.New(response.Refusal)
+	}
+	return nil
+}
+
+// checkResponder returns transport.ErrWrongPeer unless a status is that of the dialed member.
+func (a *Agent) checkResponder(to raftid.StoreID, s *admissionpb.Status) error {
+	if cluster := a.cfg.Identity.ClusterID; s.GetClusterId() != cluster {
+		err := fmt.Errorf("%w: cluster ID mismatch: it belongs to cluster %x, this node to %x", transport.ErrWrongPeer, s.GetClusterId(), cluster)
+		if a.Joining() {
+			return fmt.Errorf("%w; %s", err, foundersAdvice)
+		}
+		return err
+	}
+	if responder := raftid.StoreID(s.GetStoreId()); responder != to {
+		return fmt.Errorf("%w: store ID mismatch: it is member %s, not %s", transport.ErrWrongPeer, responder, to)
+	}
+	return nil
 }
 
 // Unintroduced implements transport.Gatekeeper. Such a peer supports only level 1.

@@ -1,15 +1,18 @@
 package peering
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"iter"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
+	"golang.org/x/time/rate"
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/disk/datadir"
@@ -24,6 +27,10 @@ const (
 	joinRetryInterval = 200 * time.Millisecond
 	// cofounderTimeout is short because founders that start together wait for each other until it expires.
 	cofounderTimeout = time.Second
+	// warnInterval is that of a node's other reminders while it starts.
+	warnInterval = 10 * time.Second
+
+	foundersAdvice = "founders need the same cluster flags; " + admission.JoinAdvice
 )
 
 // errClaimPending means that the cluster expects this node but could not order its claim, as without a quorum.
@@ -37,10 +44,17 @@ func (s *Startup) join(ctx context.Context, claim uint64) (datadir.Identity, err
 	}
 	applicant := &admission.Applicant{
 		Name: s.Flags.Name, Mode: s.Mode.String(), Terms: s.terms(s.Mode.String()), Listed: s.listed(),
-		LearnersMax: s.Flags.MaxLearners(), Claim: claim, SameURLs: config.SameURLs,
+		LearnersMax: s.Flags.MaxLearners(), Claim: claim,
+	}
+	var unresolved error // the last failed lookup of an attempt
+	applicant.SameURLs = func(a, b []string) bool {
+		same, err := config.SameURLs(a, b)
+		unresolved = cmp.Or(err, unresolved)
+		return same
 	}
 	giveUp := time.Now().Add(s.Patience)
 	for began := time.Now(); ; {
+		unresolved = nil
 		id, err := s.joinOnce(ctx, applicant)
 		pause := joinRetryInterval
 		switch {
@@ -50,6 +64,11 @@ func (s *Startup) join(ctx context.Context, claim uint64) (datadir.Identity, err
 			s.Flags.Log().Warn("waiting for the cluster to accept this member", zap.Duration("waited", time.Since(began)), zap.Error(err))
 			pause = idleInterval
 			giveUp = time.Now().Add(pause + s.Patience) // one failed attempt must not end a long wait
+		case unresolved != nil && time.Since(began) < resolvePatience:
+			s.warnUnresolved(unresolved)
+			pause = idleInterval
+		case unresolved != nil:
+			return id, fmt.Errorf("%w (%w)", err, unresolved)
 		case !time.Now().Before(giveUp):
 			return id, err
 		}
@@ -89,22 +108,54 @@ func (s *Startup) joinOnce(ctx context.Context, applicant *admission.Applicant) 
 	return datadir.Identity{}, failure
 }
 
-// checkCofounder refuses to found a cluster of two with a member of another cluster, as when a second member is
+// checkCofounder does not found a cluster of two with a member of another cluster, as when a second member is
 // started without --initial-cluster-state=existing. Such a cluster bootstraps with one placement voter, so this node
-// could accept writes alone. Larger clusters need a quorum, which refuses the node.
+// could accept writes alone. Larger clusters need a quorum, which the node does not get.
+//
+// It refuses if that cluster has one of the listed URLs. Otherwise DNS may be wrong, so it waits.
 func (s *Startup) checkCofounder(ctx context.Context) error {
 	if len(s.listed()) != 2 || s.Restored != nil {
 		return nil
 	}
-	probe, cancel := context.WithTimeout(ctx, cofounderTimeout)
-	defer cancel()
-	for r := range s.describePeers(probe) {
-		if other := r.description.GetClusterId(); r.err == nil && other != s.Flags.ClusterID() {
-			return fmt.Errorf("cluster ID mismatch: the flags describe the new cluster %x, but %s belongs to cluster %x; %s",
-				s.Flags.ClusterID(), r.url, other, admission.JoinAdvice)
+	warn := rate.Sometimes{Interval: warnInterval}
+	for {
+		r := s.foreignCofounder(ctx)
+		if r == nil {
+			return ctx.Err()
+		}
+		mismatch := fmt.Errorf("cluster ID mismatch: the flags describe the new cluster %x, but %s belongs to cluster %x; %s",
+			s.Flags.ClusterID(), r.url, r.description.GetClusterId(), admission.JoinAdvice)
+		other, err := admission.Described(r.description)
+		if err != nil || s.listsAny(admission.Members(&other)) {
+			return errors.Join(mismatch, err)
+		}
+		warn.Do(func() {
+			s.Flags.Log().Error("peer URL leads to another node; retrying until DNS or the URL is corrected", zap.Error(mismatch))
+		})
+		if err := task.Sleep(ctx, idleInterval); err != nil {
+			return err
 		}
 	}
-	return ctx.Err()
+}
+
+// foreignCofounder returns the response of a listed peer that belongs to another cluster, or nil.
+func (s *Startup) foreignCofounder(ctx context.Context) *peerDescription {
+	ctx, cancel := context.WithTimeout(ctx, cofounderTimeout)
+	defer cancel()
+	for r := range s.describePeers(ctx) {
+		if r.err == nil && r.description.GetClusterId() != s.Flags.ClusterID() {
+			return &r
+		}
+	}
+	return nil
+}
+
+// listsAny reports whether --initial-cluster has a peer URL of one of the members.
+func (s *Startup) listsAny(members []pdpb.Member) bool {
+	listed := s.Flags.InitialCluster.URLs()
+	return slices.ContainsFunc(members, func(m pdpb.Member) bool {
+		return slices.ContainsFunc(m.PeerURLs, func(url string) bool { return slices.Contains(listed, url) })
+	})
 }
 
 // claim binds the member id to this directory. The number is synced first, so a crash can repeat the claim.

@@ -90,7 +90,7 @@ func (s *Startup) create(ctx context.Context, previous datadir.Identity) (datadi
 		}
 		return s.founder(*c, previous), nil
 	}
-	if err := f.ValidateCluster(); err != nil {
+	if err := s.validateCluster(ctx); err != nil {
 		return previous, err
 	}
 	// A restored directory founds a cluster whatever the state flag says, as in etcd.
