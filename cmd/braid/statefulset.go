@@ -164,13 +164,14 @@ func zoneCommand() *cobra.Command {
 		}}
 }
 
-// connector returns a way to reach any pod with the flags' certificates and user.
+// connector returns a way to reach any pod with the flags' certificates and user. Like all traffic between members,
+// it ignores the proxy variables.
 func (f *clientFlags) connector(cmd *cobra.Command) (statefulset.Connect, error) {
 	if err := f.environment(cmd.Flags()); err != nil {
 		return nil, err
 	}
 	return func(ctx context.Context, url string) (context.Context, *grpc.ClientConn, error) {
-		conn, err := f.dialWithin(url, f.dialTimeout)
+		conn, err := f.dialWithin(url, f.dialTimeout, grpc.WithNoProxy())
 		if err != nil {
 			return nil, nil, err
 		}
