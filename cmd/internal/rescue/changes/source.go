@@ -44,7 +44,7 @@ type Source struct {
 	current atomic.Int64 // the member that responded last
 	cluster atomic.Uint64
 
-	surveyed atomic.Bool // no endpoint is known to run an unsupported release
+	surveyed atomic.Bool // no endpoint is known to be unsuitable
 }
 
 // member is one endpoint. Its token is its own, because another member may not have applied the login yet.
@@ -56,7 +56,7 @@ type member struct {
 	login sync.Mutex
 	token atomic.Pointer[string]
 
-	admitted atomic.Bool // its release is supported
+	admitted atomic.Bool // it has passed admit
 }
 
 // ErrOtherCluster reports a response from another cluster than the expected one.
@@ -127,7 +127,7 @@ func (m *member) stream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.C
 }
 
 func (m *member) unary(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
-	if method == pb.Auth_Authenticate_FullMethodName {
+	if method == pb.Auth_Authenticate_FullMethodName || ctx.Value(anonymous{}) != nil {
 		return invoke(m.authorized(ctx, nil), method, req, resp, conn, opts...)
 	}
 	token := m.token.Load()
@@ -273,7 +273,11 @@ func (s *Source) Members(ctx context.Context) (members []*pb.Member, err error) 
 var probeKey = []byte{0}
 
 func (m *member) head(ctx context.Context) (mvcc.Revision, error) {
-	return m.source.headAt(ctx, m.conn)
+	head, err := m.source.headAt(ctx, m.conn)
+	if Denied(err) {
+		return 0, cmp.Or(m.checkDenier(ctx), err)
+	}
+	return head, err
 }
 
 func (s *Source) headAt(ctx context.Context, conn *grpc.ClientConn) (mvcc.Revision, error) {

@@ -106,6 +106,10 @@ func (f *fake) Range(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, 
 	return &pb.RangeResponse{Header: f.header()}, nil
 }
 
+func (f *fake) Txn(context.Context, *pb.TxnRequest) (*pb.TxnResponse, error) {
+	return nil, rpctypes.ErrGRPCEmptyKey
+}
+
 func (f *fake) Status(context.Context, *pb.StatusRequest) (*pb.StatusResponse, error) {
 	return &pb.StatusResponse{Version: "3.7.0", Leader: 1}, nil
 }

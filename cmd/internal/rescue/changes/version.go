@@ -30,7 +30,12 @@ func checkVersion(version string) error {
 	return nil
 }
 
-// admit returns nil if the member's release is supported. It asks again after the member was unavailable.
+// unsuitable reports whether an endpoint must not be followed, however often it is tried.
+func unsuitable(err error) bool {
+	return errors.Is(err, ErrUnsupported) || errors.Is(err, ErrNamespace)
+}
+
+// admit returns nil if the member can be followed. It asks again after the member was unavailable.
 func (m *member) admit(ctx context.Context) error {
 	if m.admitted.Load() {
 		return nil
@@ -39,17 +44,21 @@ func (m *member) admit(ctx context.Context) error {
 	defer cancel()
 	resp, err := pb.NewMaintenanceClient(m.conn).Status(ctx, &pb.StatusRequest{})
 	if status.Code(err) == codes.Unimplemented {
-		err = fmt.Errorf("it does not report its version (%s): %w", status.Convert(err).Message(), ErrUnsupported)
+		err = fmt.Errorf("it does not report its version (%w): %w", err, ErrUnsupported)
 	} else if err == nil {
 		err = checkVersion(resp.Version)
 	}
-	if m.admitted.Store(err == nil); errors.Is(err, ErrUnsupported) {
+	if err == nil {
+		err = m.checkNamespace(ctx)
+	}
+	m.admitted.Store(err == nil)
+	if unsuitable(err) {
 		m.source.surveyed.Store(false)
 	}
 	return err
 }
 
-// survey asks all endpoints for their versions, until none is unsupported. One that does not respond cannot refuse the
+// survey asks all endpoints to pass admit, until none is unsuitable. One that does not respond cannot refuse the
 // source, or following would need every member; it is asked when it is first used.
 func (s *Source) survey(ctx context.Context) error {
 	if s.surveyed.Load() {
@@ -64,7 +73,7 @@ func (s *Source) survey(ctx context.Context) error {
 	}
 	asking.Wait()
 	for i, err := range results {
-		if errors.Is(err, ErrUnsupported) {
+		if unsuitable(err) {
 			return &MemberError{s.members[i].endpoint, err}
 		}
 	}

@@ -53,6 +53,7 @@ func openReleases(t *testing.T, versions ...string) (*Source, []*release) {
 		members = append(members, r)
 		pb.RegisterMaintenanceServer(server, r)
 		pb.RegisterAuthServer(server, r)
+		pb.RegisterKVServer(server, &fake{})
 		go server.Serve(listener)
 		t.Cleanup(server.Stop)
 		return grpc.NewClient("passthrough:///fake", append(options, grpc.WithTransportCredentials(insecure.NewCredentials()),

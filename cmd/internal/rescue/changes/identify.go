@@ -1,0 +1,49 @@
+package changes
+
+import (
+	"context"
+	"errors"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+)
+
+// ErrNamespace reports an endpoint that adds a prefix to keys. It strips that from events and not from snapshots, so a
+// copy would have keys under two names.
+var ErrNamespace = errors.New("it is a proxy with a key namespace, which snapshots ignore: name the cluster's members instead")
+
+// checkNamespace compares the empty key, which a cluster refuses and a namespace makes valid. Unlike a comparison of
+// a snapshot with events, this needs no keys (H12).
+func (m *member) checkNamespace(ctx context.Context) error {
+	_, err := pb.NewKVClient(m.conn).Txn(ctx, &pb.TxnRequest{Compare: []*pb.Compare{{}}})
+	switch rpctypes.Error(err) { // a proxy does not keep the code
+	case nil:
+		return ErrNamespace
+	case rpctypes.ErrEmptyKey:
+		return nil
+	case rpctypes.ErrNoSpace: // etcd 3.5 may check its quota first, and a full source must remain readable
+		return nil
+	}
+	return err
+}
+
+// anonymous marks the context of a request that neither sends a token nor logs in.
+type anonymous struct{}
+
+// checkDenier returns ErrOtherCluster if a member that has denied a request is known not to be the source. A denial
+// has no header, and releases differ in which request they serve without credentials.
+func (m *member) checkDenier(ctx context.Context) error {
+	if m.source.Cluster() == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.WithValue(ctx, anonymous{}, true), m.source.cfg.Timeout)
+	defer cancel()
+	members, err := pb.NewClusterClient(m.conn).MemberList(ctx, &pb.MemberListRequest{})
+	header := members.GetHeader()
+	if needsLogin(err) {
+		// The releases that must not get this request serve the first (H12).
+		auth, _ := pb.NewAuthClient(m.conn).AuthStatus(ctx, &pb.AuthStatusRequest{}) // without a header, the denial stands
+		header = auth.GetHeader()
+	}
+	return m.source.checkHeader(header)
+}
