@@ -113,7 +113,7 @@ func (f *continuousFlags) run(ctx context.Context, client *clientFlags, dest des
 	case errors.Is(err, continuous.ErrOtherHistory):
 		return fmt.Errorf("%w; check --endpoints, and if the cluster was restored or replaced, run once with --new-timeline", err)
 	case changes.Denied(err):
-		return fmt.Errorf("%w%s", err, loginHint(err.Error()))
+		return fmt.Errorf("%w%s", err, loginHint(err))
 	case errors.Is(err, repository.ErrAbsent) && o.RequireRepository:
 		return fmt.Errorf("%w; bring it back, or to start a new one, run once with --new-repository in place of --require-repository", err)
 	case errors.Is(err, repository.ErrAbsent):

@@ -30,6 +30,7 @@ import (
 	"braid/cmd/internal/bench"
 	"braid/cmd/internal/cli"
 	"braid/cmd/internal/endpoint"
+	"braid/cmd/internal/rescue/changes"
 	"braid/cmd/internal/trust"
 )
 
@@ -208,25 +209,19 @@ func (f *clientFlags) authenticate(ctx context.Context, conn *grpc.ClientConn) (
 	return metadata.AppendToOutgoingContext(ctx, rpctypes.TokenFieldNameGRPC, resp.Token), nil
 }
 
-// loginHint says what to do if a message has one of etcd's refusals of the command's own user.
-func loginHint(message string) string {
+// loginHint says what to do if an error is one of etcd's refusals of the command's own user.
+func loginHint(err error) string {
 	switch {
-	case strings.Contains(message, rpctypes.ErrUserEmpty.Error()):
+	case changes.Is(err, rpctypes.ErrUserEmpty):
 		return " (authentication is enabled: pass --user, or set ETCDCTL_USER)"
-	case strings.Contains(message, rpctypes.ErrPermissionDenied.Error()):
+	case status.Code(err) == codes.PermissionDenied:
 		return " (the user needs the root role)"
 	}
 	return ""
 }
 
-// withLoginHint adds that to a node's response. A standby also quotes its source's refusals, which --user cannot correct.
-func withLoginHint(message string) string {
-	hint := loginHint(message)
-	if hint != "" && strings.Contains(message, "the source") {
-		hint = " (restart the standby with a --standby-user or --standby-cert that has the root role on the source)"
-	}
-	return message + hint
-}
+// withLoginHint returns the message of a node's response, and that hint.
+func withLoginHint(err error) string { return status.Convert(err).Message() + loginHint(err) }
 
 // with calls fn with a client of the first endpoint that answers.
 func (f *clientFlags) with(cmd *cobra.Command, fn func(ctx context.Context, c adminpb.AdminClient) error) error {
@@ -274,7 +269,7 @@ func (f *clientFlags) withConn(cmd *cobra.Command, fn func(ctx context.Context, 
 		case codes.DeadlineExceeded: // what the nodes before had to say is why there was no time left
 			return errors.Join(append(errs, fmt.Errorf("%s: %s", ep, status.Convert(err).Message()))...)
 		default:
-			return fmt.Errorf("%s: %s", ep, withLoginHint(status.Convert(err).Message()))
+			return fmt.Errorf("%s: %s", ep, withLoginHint(err))
 		}
 	}
 	return errors.Join(errs...)

@@ -1,21 +1,28 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"testing"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
-func TestLoginHintNamesTheRefusedParty(t *testing.T) {
-	for message, want := range map[string]string{
-		"etcdserver: user name is empty":                                                                 "pass --user",
-		"etcdserver: permission denied":                                                                  "the user needs the root role",
-		"failed to reach the source: http://a: etcdserver: user name is empty":                           "--standby-user",
-		"the source is running, but the standby cannot log in (http://a: etcdserver: permission denied)": "--standby-user",
-		"failed to reach the source: connection refused":                                                 "",
+func TestLoginHintIsOnlyForTheCommandsUser(t *testing.T) {
+	for _, test := range []struct {
+		err  error
+		want string
+	}{
+		{rpctypes.ErrGRPCUserEmpty, "pass --user"},
+		{rpctypes.ErrGRPCPermissionDenied, "the user needs the root role"},
+		{fmt.Errorf("failed to read the source: %w", rpctypes.ErrGRPCUserEmpty), "pass --user"},
+		{status.Error(codes.FailedPrecondition, "failed to reach the source: http://a: etcdserver: user name is empty"), ""},
+		{status.Error(codes.NotFound, `no limit for "etcdserver: permission denied"`), ""},
 	} {
-		hint := strings.TrimPrefix(withLoginHint(message), message)
-		if !strings.Contains(hint, want) || (hint == "") != (want == "") {
-			t.Errorf("%q has the hint %q, want %q", message, hint, want)
+		if hint := loginHint(test.err); !strings.Contains(hint, test.want) || (hint == "") != (test.want == "") {
+			t.Errorf("%q has the hint %q, want %q", test.err, hint, test.want)
 		}
 	}
 }

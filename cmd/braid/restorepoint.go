@@ -157,7 +157,7 @@ func (f *pointFlags) restorePrefix(ctx context.Context, cmd *cobra.Command, clie
 	o.ListQuotas = listQuotas
 	res, err := rewind.Run(ctx, r, cluster, o)
 	if err != nil {
-		return fmt.Errorf("%w%s", explainRestore(err, "", os.TempDir()), loginHint(err.Error()))
+		return fmt.Errorf("%w%s", explainRestore(err, "", os.TempDir()), loginHint(err))
 	}
 	return printResult(res)
 }

@@ -1,6 +1,7 @@
 package endpoint
 
 import (
+	"bytes"
 	"context"
 	"crypto/tls"
 	"crypto/x509"
@@ -51,6 +52,7 @@ func (c schemeCheck) ClientHandshake(ctx context.Context, authority string, raw 
 }
 
 // plainConn finds out why a server hangs up before its first byte, which is all that a TLS server does to plain text.
+// It also recognizes a server that speaks only HTTP/1.
 type plainConn struct {
 	net.Conn
 	responded     atomic.Bool
@@ -59,8 +61,9 @@ type plainConn struct {
 
 func (c *plainConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
-	if n > 0 {
-		c.responded.Store(true)
+	first := n > 0 && !c.responded.Swap(true)
+	if first && bytes.HasPrefix(b[:n], []byte("HTTP/1")) {
+		return 0, errors.New("the server does not speak gRPC: is it a client URL, with the right scheme?")
 	}
 	return n, c.explain(err)
 }

@@ -51,6 +51,7 @@ func TestWrongSchemeIsNamed(t *testing.T) {
 	for e, want := range map[Endpoint]string{
 		{"http", secure.Listener.Addr().String()}: "use https://",
 		{"https", plain.Listener.Addr().String()}: "use http://",
+		{"http", plain.Listener.Addr().String()}:  "is it a client URL",
 		{"http", hangsUp.Addr().String()}:         "",
 	} {
 		conn, err := e.Dial(credentials.NewTLS(&tls.Config{}))

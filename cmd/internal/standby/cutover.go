@@ -39,7 +39,7 @@ func toStatus(err error) error {
 	case err == nil:
 		return nil
 	case standbypb.Refused(err) || changes.IsFinal(err) || errors.As(err, new(*changes.MemberError)):
-		return status.Error(codes.FailedPrecondition, err.Error())
+		return status.Error(codes.FailedPrecondition, err.Error()+loginAdvice(err))
 	}
 	return status.Error(codes.Unavailable, err.Error())
 }

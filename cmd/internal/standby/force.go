@@ -113,7 +113,7 @@ func (s *Service) checkSourceGone(ctx context.Context, state *standbypb.State) (
 		case err == nil:
 			return "", standbypb.Refusal(fmt.Sprintf("the source is running, at revision %d: promote without --force, or stop it for good first", head))
 		case refusesLogin(err):
-			return "", standbypb.Refusal(fmt.Sprintf("the source is running, but the standby cannot log in (%v): correct that, or stop it for good first", err))
+			return "", standbypb.Refusal(fmt.Sprintf("the source is running, but the standby cannot log in (%v): correct that, or stop it for good first%s", err, loginAdvice(err)))
 		case !changes.Is(err, rpctypes.ErrNoLeader) || time.Since(began) > electionWait:
 			others, refusal := s.checkOtherMembers(ctx, state)
 			return strings.ToValidUTF8(err.Error()+others, "?"), cmp.Or(refusal, ctx.Err())

@@ -11,6 +11,7 @@ import (
 
 	"braid/cmd/internal/rescue/changes"
 	"braid/cmd/internal/rescue/raise"
+	"braid/cmd/internal/standby/standbypb"
 	"braid/cmd/internal/task"
 	"braid/gateway/auth"
 	"braid/mvcc"
@@ -29,13 +30,24 @@ type poll struct {
 	least auth.State
 	// unrecorded says that least is new, and the replicated state may not reflect it yet.
 	unrecorded bool
+	// unverified says that least was learned without the source's cluster id, as while a restart replays the log.
+	unverified bool
 }
 
 // unreachableUsers is later than any state that the standby can copy.
 var unreachableUsers = auth.State{Enabled: true, Revision: math.MaxUint64}
 
-// next returns the poll after one more request. local is the state of the standby's users before that.
-func (p poll) next(local, remote auth.State, head mvcc.Revision, err error) *poll {
+var errUsersFell = errors.New("their revision has fallen")
+
+// next returns the poll after one more request. local is the state of the standby's users before that, and
+// identified says whether it knew the source's cluster id.
+func (p poll) next(identified bool, local, remote auth.State, head mvcc.Revision, err error) *poll {
+	if p.unverified && identified && errors.Is(err, changes.ErrOtherCluster) {
+		p = poll{} // it was that cluster which responded before
+	}
+	if err == nil || refusesLogin(err) {
+		p.unverified = !identified
+	}
 	before := p.least
 	switch p.err = err; {
 	case refusesLogin(err):
@@ -44,7 +56,7 @@ func (p poll) next(local, remote auth.State, head mvcc.Revision, err error) *pol
 	case !remote.Enabled: // the source admits everybody
 		p.least = auth.State{}
 	case remote.Before(local):
-		p.least, p.err = unreachableUsers, fmt.Errorf("their revision has fallen from %d to %d", local.Revision, remote.Revision)
+		p.least, p.err = unreachableUsers, fmt.Errorf("%w from %d to %d", errUsersFell, local.Revision, remote.Revision)
 	default:
 		p.least = remote
 	}
@@ -64,6 +76,21 @@ func (p *poll) outdated(v view) bool {
 // unknown reports whether the standby has nothing from its source yet, not even a refusal.
 func (p *poll) unknown(v view) bool {
 	return v.state.SourceCluster == 0 && !v.state.UsersUnsafe && !p.responded && !p.least.Enabled
+}
+
+// cause says why the users in v are outdated.
+func (p *poll) cause(v view) string {
+	switch {
+	case refusesLogin(p.err):
+		return "the source refuses the standby's login: correct --standby-user or --standby-cert"
+	case errors.Is(p.err, errUsersFell):
+		return "the source's users are older than the standby's, as after a restore"
+	case p.err != nil:
+		return "the source is unreachable: bring it back, or see --standby-accept-outdated-users"
+	case v.state.Phase == standbypb.Phase_FAILED:
+		return "the standby has stopped following for good"
+	}
+	return "the standby is still copying or confirming them"
 }
 
 // current reports whether the last request found the users in v.
@@ -100,7 +127,7 @@ func (s *Service) pollSource(ctx context.Context) {
 		if err == nil {
 			remote, err = source.AuthState(ctx)
 		}
-		p := s.polled.Load().next(auth.StateOf(v.settings), remote, head, err)
+		p := s.polled.Load().next(v.state.SourceCluster != 0, auth.StateOf(v.settings), remote, head, err)
 		s.polled.Store(p)
 		s.endOutdatedStreams()
 		tried()

@@ -9,6 +9,8 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/endpoint"
@@ -28,7 +30,7 @@ func SourceConfig(flags *config.Standby, log *zap.Logger) (c changes.Config, err
 	if err != nil {
 		return c, fmt.Errorf("--standby-cacert, --standby-cert or --standby-key: %w", err)
 	}
-	secure := trust.Credentials(tls, flags.TLS.TrustedCAFile, log)
+	secure := trust.CredentialsWithRejections(tls, flags.TLS.TrustedCAFile, log)
 	for _, u := range flags.Source {
 		c.Endpoints = append(c.Endpoints, u.String())
 	}
@@ -62,9 +64,19 @@ func explainLogin(hint string) grpc.UnaryClientInterceptor {
 	}
 }
 
-// refusesLogin reports whether the source runs, but does not let the standby in.
+// refusesLogin reports whether the source runs, but does not let the standby in. A server whose certificate the
+// standby cannot verify may be anything, so the source then counts as unreachable.
 func refusesLogin(err error) bool {
-	return err != nil && (changes.Denied(err) || strings.Contains(err.Error(), "tls: ")) // gRPC keeps only the text of a failed handshake
+	_, rejected := errors.AsType[*trust.RejectedError](err)
+	return rejected || changes.Denied(err)
+}
+
+// loginAdvice is for a command that fails because the source refuses the standby, which --user cannot correct.
+func loginAdvice(err error) string {
+	if !refusesLogin(err) {
+		return ""
+	}
+	return " (restart the standby with a --standby-user or --standby-cert that has the root role on the source)"
 }
 
 // describe returns an error as valid UTF-8, with advice on the usual mistakes in the flags.
@@ -73,10 +85,10 @@ func describe(err error) string {
 	switch {
 	case errors.Is(err, changes.ErrOtherCluster):
 		return text + " (if --standby-of names a proxy, switch that back to the source, and name the source's members instead)"
-	case changes.Denied(err):
+	case refusesLogin(err):
 		return text + " (--standby-user or --standby-cert must name a user with the root role)"
-	case strings.Contains(text, "unknown service") || strings.Contains(text, "http2: frame too large"):
-		return text + " (is it a client URL, with the right scheme?)"
+	case status.Code(err) == codes.Unimplemented:
+		return text + " (is it a client URL?)"
 	}
 	return text
 }

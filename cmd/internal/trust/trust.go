@@ -107,6 +107,10 @@ func ServerConfig(info *transport.TLSInfo) (*tls.Config, error) {
 // Credentials returns a gRPC client's credentials, for a configuration whose RootCAs came from a file. The path may be
 // empty, and the logger nil.
 func Credentials(config *tls.Config, path string, log *zap.Logger) credentials.TransportCredentials {
+	return newClientCredentials(config, path, log)
+}
+
+func newClientCredentials(config *tls.Config, path string, log *zap.Logger) clientCredentials {
 	return clientCredentials{credentials.NewTLS(config), config, newCAFile(path, config.RootCAs, log)}
 }
 
@@ -117,9 +121,13 @@ type clientCredentials struct {
 }
 
 func (c clientCredentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
+	return credentials.NewTLS(c.currentConfig()).ClientHandshake(ctx, authority, conn)
+}
+
+func (c clientCredentials) currentConfig() *tls.Config {
 	config := c.config.Clone()
 	config.RootCAs = c.cas.current()
-	return credentials.NewTLS(config).ClientHandshake(ctx, authority, conn)
+	return config
 }
 
 func (c clientCredentials) Clone() credentials.TransportCredentials { return c }

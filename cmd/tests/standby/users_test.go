@@ -117,8 +117,8 @@ func TestLockedOut(t *testing.T) {
 			t.Errorf("a watch on an earlier stream got %v, %v", resp, err)
 		}
 	}
-	s.promoteNow().Fails("user name is empty")
-	s.promote("--force").Fails("source is running")
+	s.promoteNow().Fails("user name is empty", "--standby-user")
+	s.promote("--force").Fails("source is running", "--standby-user")
 
 	source.KillNodes(source.Nodes...)
 	s.promote("--force").Fails("--standby-accept-outdated-users")

@@ -38,8 +38,8 @@ type Promotion struct {
 	Endpoints []string
 	CallAt    func(ctx context.Context, endpoint int, call Call) error
 	CallAny   func(ctx context.Context, call Call) error
-	// WithHint adds advice to a member's refusal.
-	WithHint func(message string) string
+	// WithHint returns the message of a member's refusal, with advice.
+	WithHint func(error) string
 
 	Log          io.Writer
 	ReadsYes     func(context.Context) bool
@@ -97,7 +97,7 @@ func (p *Promotion) cutOver(ctx context.Context) (*standbypb.CutOverEvent, error
 		if err == nil || !remote {
 			return event, err
 		}
-		errs = append(errs, fmt.Errorf("%s: %s", endpoint, p.WithHint(st.Message())))
+		errs = append(errs, fmt.Errorf("%s: %s", endpoint, p.WithHint(err)))
 		if st.Code() == codes.Unimplemented {
 			errs[len(errs)-1] = fmt.Errorf("%s is not a standby: --endpoints must name the new cluster, not its source", endpoint)
 		}

@@ -71,7 +71,7 @@ func (c *cluster) promotion(t *testing.T) *Promotion {
 			c.record(fmt.Sprint("n", i+1))
 			return call(ctx, f)
 		},
-		WithHint: func(message string) string { return message }, Log: io.Discard,
+		WithHint: func(err error) string { return status.Convert(err).Message() }, Log: io.Discard,
 		ReadsYes:     func(context.Context) bool { c.record("question"); return false },
 		ShowProgress: func(io.Writer, string) (func(int64, int64), func()) { return func(int64, int64) {}, func() {} },
 	}

@@ -1,0 +1,21 @@
+package standby
+
+import (
+	"testing"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"braid/cmd/internal/rescue/changes"
+	"braid/gateway/auth"
+)
+
+func TestOnlyTheSourcesDenialOutlastsAnotherCluster(t *testing.T) {
+	var users auth.State
+	for _, identified := range []bool{false, true} {
+		p := poll{}.next(identified, users, users, 0, rpctypes.ErrGRPCUserEmpty)
+		p = p.next(true, users, users, 0, changes.ErrOtherCluster)
+		if denied := p.least == unreachableUsers; denied != identified || p.unrecorded != identified {
+			t.Errorf("after a denial with identified=%t: %+v", identified, p)
+		}
+	}
+}
