@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
 	"slices"
@@ -11,6 +12,7 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
+	"google.golang.org/grpc/status"
 )
 
 // healthBody is what /health answers.
@@ -69,6 +71,11 @@ func (s *Server) unhealthy(r *http.Request) string {
 		}
 		return "ALARM UNKNOWN"
 	}
+	if g, ok := s.cfg.Guard.(ServingChecker); ok && !serializable {
+		if err := g.CheckServing(); err != nil {
+			return "STANDBY ERROR:" + reasonOf(err)
+		}
+	}
 	if !serializable && !s.hasLeader(r.Context()) {
 		return "RAFT NO LEADER"
 	}
@@ -100,11 +107,19 @@ func (s *Server) hasLeader(ctx context.Context) bool {
 
 // reasonOf prints an error as etcd's own errors print.
 func reasonOf(err error) string {
-	text := toStatus(err).Error()
-	if _, desc, ok := strings.Cut(text, " desc = "); ok {
-		return desc
+	err = toStatus(err)
+	var known interface{ GRPCStatus() *status.Status }
+	if errors.As(err, &known) {
+		return known.GRPCStatus().Message()
 	}
-	return text
+	return err.Error()
+}
+
+// ServingChecker is a Guard that may refuse all clients. That fails /health, but not /readyz: rolling updates wait for
+// that, and must be able to replace the flags that cause the refusal.
+type ServingChecker interface {
+	// CheckServing returns the gRPC error that every read gets, or nil. It does not block.
+	CheckServing() error
 }
 
 // LocalReader is a Cluster whose member can test its own storage. Liveness probes use it in place

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"braid/cmd/internal/standby"
 	"braid/gateway"
 	"braid/mvcc/engine"
 	"braid/pd"
@@ -17,6 +18,7 @@ var (
 	_ gateway.RegionChecker  = (*clusterView)(nil)
 	_ gateway.CatchUpChecker = (*clusterView)(nil)
 	_ gateway.LocalReader    = (*clusterView)(nil)
+	_ gateway.ServingChecker = (*standby.Service)(nil)
 	_ router.PinningOracle   = watchedOracle{}
 	_ remote.SeekingEngine   = (*engine.Engine)(nil)
 	_ order.FateSource       = (*host.Replica)(nil)

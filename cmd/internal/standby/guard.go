@@ -145,7 +145,7 @@ func (s *Service) Admit(ctx context.Context, method string, req any) error {
 		case !renewal && !keyless && !v.state.Complete():
 			return refusal(whyLoading, req)
 		case need != needsPromotion && s.refuses(v):
-			return refusal(whyUsers, req)
+			return refusal(s.whyOutdated(v), req)
 		case keyless, need == needsData && v.state.Phase != standbypb.Phase_FORCING:
 			return nil
 		case !renewal && v.state.Phase != standbypb.Phase_CUTOVER && v.state.Phase != standbypb.Phase_FORCING:
@@ -155,6 +155,30 @@ func (s *Service) Admit(ctx context.Context, method string, req any) error {
 		}
 		why = whyWaited
 	}
+}
+
+// whyOutdated is whyUsers with the cause. Anybody may read it, so it names nothing of the source.
+func (s *Service) whyOutdated(v view) string {
+	return whyUsers + " (" + s.polled.Load().cause(v) + ")"
+}
+
+// CheckServing implements gateway.ServingChecker.
+func (s *Service) CheckServing() error {
+	if s.writable.Load() {
+		return nil
+	}
+	v, err := s.store.local()
+	switch {
+	case err != nil:
+		return status.Error(codes.Internal, err.Error())
+	case v.state.Writable():
+		return nil
+	case !v.state.Complete():
+		return refusal(whyLoading, nil)
+	case s.refuses(v):
+		return refusal(s.whyOutdated(v), nil)
+	}
+	return nil
 }
 
 // Watches implements gateway.Guard.

@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -57,7 +58,7 @@ func (c *Cluster) standbyFindings() []Finding {
 	if r == nil {
 		return nil
 	}
-	var findings []Finding
+	findings := c.refusingStandbyFindings(r)
 	if s := r.State; s.ClientsSwitched && s.Phase != standbypb.Phase_CUTOVER && !s.Forced {
 		findings = append(findings, Finding{
 			Code: "standby-clients-switched", Severity: Warning, Area: Migration, Summary: "clients may still use the standby, which refuses writes",
@@ -89,6 +90,28 @@ func (c *Cluster) standbyFindings() []Finding {
 	}
 	f.Evidence = append(f.Evidence, position)
 	return append(findings, f)
+}
+
+// refusingStandbyFindings explains why a standby's /health fails. Each member judges its users by its own poll.
+func (c *Cluster) refusingStandbyFindings(r *standbypb.StatusResponse) []Finding {
+	f := Finding{Code: "standby-refuses-clients", Severity: Warning, Area: Migration}
+	if !r.State.Complete() {
+		f.Summary = "the standby refuses all clients, because it has not loaded its source's data"
+		f.Evidence = []string{"/health fails until the load is complete"}
+		f.Next = []Step{{"Follow the load.", "braid standby status"}}
+		return []Finding{f}
+	}
+	for _, m := range c.reporters {
+		if status := m.Report.Standby; status.GetUsersOutdated() {
+			f.Evidence = append(f.Evidence, name(m)+": "+Printable(cmp.Or(status.Problem, "it is still copying or confirming them")))
+		}
+	}
+	if len(f.Evidence) == 0 {
+		return nil
+	}
+	f.Summary = "members that lack the source's current users refuse all clients, unless they have --standby-accept-outdated-users"
+	f.Next = []Step{{"Ask those members. Their --standby-user or --standby-cert needs the root role on the source.", "braid standby status"}}
+	return []Finding{f}
 }
 
 // isFence reports whether an alarm is that of a standby's cut-over, which names an id that no member has.

@@ -15,13 +15,15 @@ func TestStandby(t *testing.T) {
 		return &standbypb.State{Phase: phase, Loaded: true, ClientsSwitched: true, Forced: phase == standbypb.Phase_FORCING}
 	}
 	for report, want := range map[*standbypb.StatusResponse]want{
-		{State: state(standbypb.Phase_LOADING), Step: "downloading", DoneBytes: 1, TotalBytes: 4, LagSeconds: 99}: {"downloading, 25%", ""},
-		{State: state(standbypb.Phase_LOADING), Problem: "refused"}:                                               {"loading", "standby-lagging"},
+		{State: state(standbypb.Phase_LOADING), Step: "downloading", DoneBytes: 1, TotalBytes: 4, LagSeconds: 99}: {"downloading, 25%", "standby-refuses-clients"},
+		{State: state(standbypb.Phase_LOADING), Problem: "refused"}:                                               {"loading", "standby-refuses-clients" + "standby-lagging"},
 		{State: state(standbypb.Phase_FOLLOWING), LagSeconds: 0.25}:                                               {"0.2 s behind", ""},
 		{State: state(standbypb.Phase_FOLLOWING), LagSeconds: 31}:                                                 {"31.0 s behind", "standby-lagging"},
 		{State: state(standbypb.Phase_CUTOVER)}:                                                                   {"cutover", "standby-cutover"},
 		{State: state(standbypb.Phase_FAILED), Problem: "compacted"}:                                              {"failed", "standby-failed"},
 		{State: state(standbypb.Phase_PROMOTED), LagSeconds: 99}:                                                  {},
+
+		{State: state(standbypb.Phase_FOLLOWING), UsersOutdated: true}: {"0.0 s behind", "standby-refuses-clients"},
 
 		{State: switched(standbypb.Phase_FOLLOWING)}: {"0.0 s behind", "standby-clients-switched"},
 		{State: switched(standbypb.Phase_FAILED)}:    {"failed", "standby-failed" + "standby-clients-switched"},
