@@ -1,7 +1,7 @@
 name: braid
 arch: ${ARCH}
 version: ${VERSION}
-version_schema: none # semver would turn 1.0 into 1.0.0
+version_schema: none # cmd/dist/build passes a Debian version
 section: database
 maintainer: ${MAINTAINER}
 license: Apache-2.0

@@ -66,3 +66,23 @@ func TestChangelogBeginsWithTheRelease(t *testing.T) {
 		t.Errorf("the first section is %q, and the release is %s", first, Release)
 	}
 }
+
+// kubeadm refuses to upgrade a cluster unless the image's tag is a semantic version.
+func TestArtifactsHaveSemanticVersions(t *testing.T) {
+	for name, pattern := range map[string]string{
+		"v1.2":       `1\.2\.0`,
+		"1.0-rc.1":   `1\.0\.0-rc\.1`,
+		"1.2.3+acme": `1\.2\.3\+acme`,
+		"nightly":    `0\.0\.0-\d{14}\.nightly`,
+	} {
+		out, err := exec.CommandContext(t.Context(), root+"/cmd/dist/version", name).Output()
+		if err != nil || !regexp.MustCompile("^"+pattern+"\n$").Match(out) {
+			t.Errorf("%s gives %q (%v), want %s", name, out, err, pattern)
+		}
+	}
+	for _, name := range []string{"1.", "1.2.3.4", "1.2rc1"} {
+		if out, err := exec.CommandContext(t.Context(), root+"/cmd/dist/version", name).Output(); err == nil {
+			t.Errorf("%s gives %q, want an error", name, out)
+		}
+	}
+}

@@ -30,7 +30,7 @@ func (r *release) rescue(oldNew ...string) {
 	r.t.Helper()
 	_, manifest, _ := strings.Cut(string(tc.Value(os.ReadFile("../../../../docs/operations/helm.md"))(r.t)), "```yaml\napiVersion")
 	manifest, _, _ = strings.Cut(manifest, "```")
-	r.apply("apiVersion" + strings.NewReplacer(append(oldNew, "registry.example.com/braid:0.4", "braid:"+current.tag)...).Replace(manifest))
+	r.apply("apiVersion" + strings.NewReplacer(append(oldNew, "registry.example.com/braid:VERSION", "braid:"+current.tag)...).Replace(manifest))
 	const state = "-ojsonpath={.status.containerStatuses[0].state}"
 	r.awaitOutput("terminated", "get", "pod/braid-rescue", state)
 	if got := r.kubectl("get", "pod/braid-rescue", state); !strings.Contains(got, `"exitCode":0`) {
