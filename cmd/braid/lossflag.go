@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"braid/cmd/internal/cli"
 	"braid/cmd/internal/notation"
 	"braid/pd/pdpb"
 )
@@ -19,6 +20,8 @@ type lossFlag struct {
 }
 
 func (l *lossFlag) Type() string { return "regions" }
+
+var _ cli.Accumulator = (*lossFlag)(nil)
 
 func (l *lossFlag) Accumulates() {}
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/spf13/pflag"
 
+	"braid/cmd/internal/cli"
 	"braid/cmd/internal/rescue/objstore"
 )
 
@@ -30,6 +31,8 @@ var printedKey = regexp.MustCompile(`^\s*\{\s*"?publicKey"?\s*:\s*"?(\w+)"?\s*\}
 
 // recipientsFlag is --encrypt-to: a list of public keys that also takes the JSON of generateKey.
 type recipientsFlag struct{ pflag.Value }
+
+var _ cli.Accumulator = recipientsFlag{}
 
 func (recipientsFlag) Accumulates() {}
 
