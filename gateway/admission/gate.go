@@ -87,3 +87,17 @@ func (g *Gate) TakeDeferred() map[uint64]int64 {
 	defer g.mu.Unlock()
 	return g.queue.TakeDeferred()
 }
+
+// TakeUse is Queue.TakeUse.
+func (g *Gate) TakeUse() []Use {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.queue.TakeUse(time.Since(g.origin))
+}
+
+// SetShares is Queue.SetShares.
+func (g *Gate) SetShares(shares map[string]float64) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.queue.SetShares(time.Since(g.origin), shares)
+}

@@ -1,8 +1,8 @@
 // Package admission decides when a gateway starts a request; see docs/design/overload.md.
 //
 // Writes beyond a window wait here, so that the queues inside the cluster stay short. Flows, which are key prefixes,
-// share the window and the room for waiting requests. A Queue is the deterministic core, and takes time as an
-// input. A Gate runs one for goroutines.
+// share the window and the room for waiting requests. A request whose keys have a rate first waits for that, within
+// the same deadline. A Queue is the deterministic core, and takes time as an input. A Gate runs one for goroutines.
 package admission
 
 import (
@@ -16,7 +16,8 @@ import (
 
 // Limits size a Queue.
 type Limits struct {
-	// Requests and Bytes bound what waits or runs. One request is admitted whatever its size.
+	// Requests and Bytes bound what waits or runs. One request is admitted whatever its size. Requests that wait for
+	// rates may take half of that, and releases have half as much again.
 	Requests, Bytes int64
 	// RoundTripMax bounds the estimate of an unloaded write's latency, which other gateways' load can inflate.
 	RoundTripMax time.Duration
@@ -37,7 +38,7 @@ const (
 
 // Request is one request in a Queue. The caller sets the exported fields before Arrive.
 type Request struct {
-	// Units is a write's work. A request with none never waits.
+	// Units is a write's work. A request with none never waits for the window.
 	Units int64
 	Bytes int64
 	// Weight is the share of its flow, relative to others. Zero means one.
@@ -48,12 +49,18 @@ type Request struct {
 	Locator Locator
 	// StartBy is when a waiting request expires. Its refusal may come up to Slack later.
 	StartBy, Slack time.Duration
-	// Vital requests wait like others, but are never refused.
+	// Release marks a request that frees something, or continues what has begun. It waits in a flow and a room of its
+	// own, ignores StartBy, and is refused only if that room is full.
+	Release bool
+	// Vital requests are releases that are never refused.
 	Vital bool
+	// Bill is nil unless the request's keys have a rate. It serves one Arrive.
+	Bill *Bill
 
 	state           State
 	seq             uint64
-	flow            *flow
+	flow            *flow  // nil while it waits for a rate
+	group           *group // in the room of releases, or of requests that wait for rates
 	lane            *lane
 	next, previous  *Request      // among its lane's that count
 	since           time.Duration // in this state
@@ -72,16 +79,18 @@ type Locator interface{ Locate() uint64 }
 // State returns the request's stage.
 func (r *Request) State() State { return r.state }
 
-// flow is the requests of one prefix. It exists while it has any.
+func (r *Request) releases() bool { return r.Release || r.Vital }
+
+// flow is the requests of one prefix, or its releases. It exists while it has any.
 type flow struct {
 	hash uint64
 	name []byte
-	// requests, bytes and units are of all its requests; a request without units counts as one.
-	requests, bytes, units int64
-	running                int64 // units that count against the window
-	weight                 int64 // of its newest request
-	turn                   uint64
-	waiters                *btree.BTreeG[*Request] // without those that are parked
+	// requests and units are of all its requests; a request without units counts as one.
+	requests, units int64
+	running         int64 // units that count against the window
+	weight          int64 // of its newest request
+	turn            uint64
+	waiters         *btree.BTreeG[*Request] // without those that are parked
 }
 
 func (f *flow) waiting() int {
@@ -106,18 +115,26 @@ const (
 )
 
 // Queue admits requests. It is not safe for concurrent use, and time must not go back.
+//
+// Every count is the sum over the requests that wait or run, and so returns to zero with the last. A waiter is in one
+// queue: a tenant's, a flow's or a lane's, or it waits for its refusal.
 type Queue struct {
 	limits Limits
 	// decided is told of each waiting request that starts or is refused.
 	decided func(*Request)
 	window  window
 
-	flows                  map[uint64]*flow
-	spareFlows             []*flow
-	requests, bytes, units int64 // sums over the flows
-	waiting, parked        int
-	running, lightRunning  int64 // units; those of stalled regions do not count
-	seq                    uint64
+	flows                      map[uint64]*flow
+	spareFlows                 []*flow
+	requests, bytes            int64 // without releases
+	releases                   int64
+	units                      int64 // the sum over the flows
+	waiting, parked, throttled int   // the first includes the others
+	running, lightRunning      int64 // units; those of stalled regions do not count
+	seq                        uint64
+
+	rates                 rates
+	rateRoom, releaseRoom *room
 
 	// turns has the flows with waiters, the one with the fewest running units for its weight first.
 	turns    *btree.BTreeG[*flow]
@@ -138,6 +155,7 @@ func NewQueue(l Limits, decided func(*Request)) *Queue {
 	return &Queue{
 		limits: l, decided: decided, window: window{roundTripMax: l.RoundTripMax}, flows: map[uint64]*flow{}, lanes: map[uint64]*lane{},
 		deferred: map[uint64]int64{}, known: known,
+		rates: rates{tenants: map[string]*tenant{}}, rateRoom: newRoom(l), releaseRoom: newRoom(l),
 		turns: btree.NewG(treeDegree, func(a, b *flow) bool {
 			return cmp.Or(cmp.Compare(a.running*b.weight, b.running*a.weight), cmp.Compare(a.turn, b.turn)) < 0
 		}),
@@ -150,27 +168,68 @@ func NewQueue(l Limits, decided func(*Request)) *Queue {
 func byArrival(a, b *Request) bool { return a.seq < b.seq }
 
 // Arrive adds a request of a flow, and returns Running, Waiting or Displaced. Finish must follow the first two.
+// name must not change until then.
 func (q *Queue) Arrive(now time.Duration, name []byte, r *Request) State {
 	q.seq++
-	r.seq, r.since, r.flow, r.light, r.late, r.deferred = q.seq, now, q.flowOf(name), false, false, false
+	r.state, r.seq, r.light, r.late, r.deferred = Idle, q.seq, false, false, false
+	q.total(r, 1)
+	switch {
+	case r.Release && !r.Vital && !q.placeRelease(now, name, r):
+	case r.Bill == nil:
+		q.enter(now, name, r)
+	default:
+		r.Bill.windowFlow = name
+		q.proceed(now, r)
+	}
+	return r.state
+}
+
+// placeRelease is takePlace for a release. A flow without a rate counts as a tenant.
+func (q *Queue) placeRelease(now time.Duration, name []byte, r *Request) bool {
+	flow := hashOf(name)
+	tenant := flow
+	if r.Bill != nil {
+		tenant = q.rates.join(now, r).tenant.id
+	}
+	return q.takePlace(now, q.releaseRoom, r, tenant, flow)
+}
+
+// takePlace adds a request that is in no queue to a room, and reports whether it may stay. If not, it is Displaced.
+func (q *Queue) takePlace(now time.Duration, m *room, r *Request, tenant, flow uint64) bool {
+	m.add(r, tenant, flow)
+	for victim := m.excess(r); victim != nil; victim = m.excess(r) {
+		if victim == r {
+			q.leave(now, r, Displaced)
+			return false
+		}
+		q.refuse(now, victim, Displaced)
+	}
+	return true
+}
+
+// enter brings a request that owes nothing to the window.
+func (q *Queue) enter(now time.Duration, name []byte, r *Request) {
+	f := q.flowOf(name, r.releases())
+	r.since, r.flow = now, f
 	q.hold(r, 1)
-	f := r.flow
 	if weight := max(r.Weight, 1); f.weight != weight {
 		q.change(f, func() { f.weight = weight })
 	}
 	light := f.units*lightShare*int64(len(q.flows)) <= q.units
-	if !q.makeRoom(r, light) {
-		q.leave(r, Displaced)
-		return r.state
+	if !r.releases() && !q.makeRoom(now, r, light) {
+		q.leave(now, r, Displaced)
+		return
 	}
-	if light && q.running > baseUnits {
+	// A flood's own deletions are no reason to shorten its batches.
+	if light && !r.releases() && q.running > baseUnits {
 		q.window.sharedUntil = now + lightFor
 	}
 	if r.Units == 0 {
 		r.state = Running
-		return r.state
+		return
 	}
-	switch q.enterLane(r); {
+	q.enterLane(r)
+	switch {
 	case r.lane.full() && light && f.requests <= probesMax:
 		q.start(now, r) // a probe: the keys that are blocked may all be another flow's
 	case r.lane.full():
@@ -183,7 +242,6 @@ func (q *Queue) Arrive(now time.Duration, name []byte, r *Request) State {
 	default:
 		q.enqueue(r)
 	}
-	return r.state
 }
 
 // Finish removes a request that has ended, or whose client has gone. served says that the cluster responded to it,
@@ -197,7 +255,10 @@ func (q *Queue) Finish(now time.Duration, r *Request, served bool) {
 	case r.Units > 0:
 		q.stop(now, r, served)
 	}
-	q.leave(r, Idle)
+	q.leave(now, r, Idle)
+	if r.Bill != nil {
+		q.dispatchPayers(now, r.Bill)
+	}
 	q.dispatch(now)
 }
 
@@ -207,13 +268,21 @@ func (q *Queue) Tick(now time.Duration) {
 		q.expire(now, r)
 	}
 	q.findStalls(now)
+	q.dispatchTenants(now)
 	q.dispatch(now)
 }
 
-func (q *Queue) flowOf(name []byte) *flow {
+func hashOf(name []byte) uint64 {
 	h := fnv.New64a()
 	h.Write(name)
-	hash := h.Sum64()
+	return h.Sum64()
+}
+
+func (q *Queue) flowOf(name []byte, releases bool) *flow {
+	hash := hashOf(name)
+	if releases {
+		hash = ^hash
+	}
 	f := q.flows[hash]
 	if f == nil {
 		f = reuse(&q.spareFlows)
@@ -241,20 +310,47 @@ func keep[T any](spares *[]*T, v *T) {
 	}
 }
 
-// hold adds a request to the sums, or removes it for a sign of -1.
-func (q *Queue) hold(r *Request, sign int64) {
-	f, bytes, units := r.flow, sign*r.Bytes, sign*max(r.Units, 1)
-	f.requests, f.bytes, f.units = f.requests+sign, f.bytes+bytes, f.units+units
-	q.requests, q.bytes, q.units = q.requests+sign, q.bytes+bytes, q.units+units
+// total adds a request to the queue's sums, or removes it for a sign of -1.
+func (q *Queue) total(r *Request, sign int64) {
+	if r.releases() {
+		q.releases += sign
+		return
+	}
+	q.requests += sign
+	q.bytes += sign * r.Bytes
 }
 
-func (q *Queue) leave(r *Request, state State) {
-	if q.hold(r, -1); r.flow.requests == 0 {
-		delete(q.flows, r.flow.hash)
-		keep(&q.spareFlows, r.flow)
+// hold adds a request to the sums of its flow, or removes it for a sign of -1.
+func (q *Queue) hold(r *Request, sign int64) {
+	units := sign * max(r.Units, 1)
+	r.flow.requests += sign
+	r.flow.units += units
+	q.units += units
+}
+
+// leave ends a request that is in no queue.
+func (q *Queue) leave(now time.Duration, r *Request, state State) {
+	q.total(r, -1)
+	if f := r.flow; f != nil {
+		q.hold(r, -1)
+		if f.requests == 0 {
+			delete(q.flows, f.hash)
+			keep(&q.spareFlows, f)
+			if q.longest == f {
+				q.longest = nil
+			}
+		}
 	}
 	if r.lane != nil {
 		q.leaveLane(r)
+	}
+	if r.group != nil && r.releases() {
+		q.releaseRoom.remove(r)
+	} else if r.group != nil {
+		q.rateRoom.remove(r)
+	}
+	if r.Bill != nil {
+		q.rates.settle(now, r.Bill, r.state == Running, state != Idle)
 	}
 	r.state, r.flow = state, nil
 }
@@ -262,7 +358,7 @@ func (q *Queue) leave(r *Request, state State) {
 // makeRoom reports whether a request that the sums already include may stay. It refuses the newest waiters of a longer
 // queue first. Requests that run cannot be refused, so a light flow may exceed the limits by a quarter. So may the
 // bytes of a small write, which the large ones of its own flow would otherwise keep out.
-func (q *Queue) makeRoom(r *Request, light bool) bool {
+func (q *Queue) makeRoom(now time.Duration, r *Request, light bool) bool {
 	over := func(extra bool) bool {
 		l := q.limits
 		if extra {
@@ -275,20 +371,17 @@ func (q *Queue) makeRoom(r *Request, light bool) bool {
 	}
 	for over(false) && q.longest.waiting() > 0 && q.longest.units > r.flow.units {
 		victim, _ := q.longest.waiters.Max()
-		if victim.Vital {
-			break
-		}
-		q.refuse(victim, Displaced)
+		q.refuse(now, victim, Displaced)
 	}
-	return r.Vital || !over(light)
+	return !over(light)
 }
 
 // expire refuses a waiter, but not at once while many expire. A refusal costs CPU too, and its client sends the next
 // request, so enough clients would leave none for the writes.
 func (q *Queue) expire(now time.Duration, r *Request) {
-	// Late requests cannot be displaced, so they must leave room for other flows.
-	if r.late || r.Slack <= 0 || q.requests > q.limits.Requests*3/4 || q.bytes > q.limits.Bytes*3/4 {
-		q.refuse(r, Expired)
+	// Late requests cannot be displaced, so they must leave room for other flows. A rate's refusals are no overload.
+	if r.late || r.Slack <= 0 || r.flow == nil || q.requests > q.limits.Requests*3/4 || q.bytes > q.limits.Bytes*3/4 {
+		q.refuse(now, r, Expired)
 		return
 	}
 	spacing := time.Duration(float64(time.Second) / max(q.window.rate/servedPerRefusal, refusalRateMin))
@@ -299,9 +392,9 @@ func (q *Queue) expire(now time.Duration, r *Request) {
 	q.waiting++
 }
 
-func (q *Queue) refuse(r *Request, why State) {
+func (q *Queue) refuse(now time.Duration, r *Request, why State) {
 	q.dequeue(r)
-	q.leave(r, why)
+	q.leave(now, r, why)
 	q.decided(r)
 }
 
@@ -315,11 +408,16 @@ func (q *Queue) change(f *flow, apply func()) {
 	}
 }
 
-func (q *Queue) enqueue(r *Request) {
+func (q *Queue) beginWait(r *Request) {
 	r.state = Waiting
-	if q.waiting++; !r.Vital {
+	q.waiting++
+	if !r.releases() {
 		q.expiries.ReplaceOrInsert(r)
 	}
+}
+
+func (q *Queue) enqueue(r *Request) {
+	q.beginWait(r)
 	if r.lane.full() {
 		q.park(r)
 	} else {
@@ -339,16 +437,20 @@ func (q *Queue) line(r *Request) {
 			f.turn = q.seq
 		}
 	})
-	if q.longest.waiting() == 0 || f.units > q.longest.units {
+	if !r.releases() && (q.longest.waiting() == 0 || f.units > q.longest.units) {
 		q.longest = f
 	}
 }
 
 func (q *Queue) dequeue(r *Request) {
 	q.waiting--
-	if q.expiries.Delete(r); r.parked {
+	q.expiries.Delete(r)
+	switch {
+	case r.flow == nil:
+		q.unthrottle(r)
+	case r.parked:
 		q.unpark(r)
-	} else if !r.late {
+	case !r.late:
 		q.change(r.flow, func() { r.flow.waiters.Delete(r) })
 	}
 }
@@ -363,7 +465,7 @@ func (q *Queue) dispatch(now time.Duration) {
 		f, _ := q.turns.Min()
 		r, _ := f.waiters.Min()
 		switch q.relocate(r); {
-		case !r.Vital && min(r.StartBy, r.since+queueDelayMax) <= now:
+		case !r.releases() && min(r.StartBy, r.since+queueDelayMax) <= now:
 			q.expire(now, r)
 		case r.lane.full():
 			q.change(f, func() { f.waiters.Delete(r) })
@@ -427,6 +529,8 @@ func (q *Queue) count(r *Request, sign int64) {
 type Stats struct {
 	// Requests wait or run. Excess is those that wait for the window or a slow region, and not for a stalled one or their refusal.
 	Requests, Waiting, Excess int
+	// Throttled requests wait for a rate. They are not among those Waiting.
+	Throttled int
 	// Window is the units of writes that may be in flight.
 	Window int64
 	// Flow has the longest queue, whose first request has waited for Wait.
@@ -436,7 +540,8 @@ type Stats struct {
 
 // Stats takes time in proportion to the flows and regions that have requests.
 func (q *Queue) Stats(now time.Duration) Stats {
-	s, most := Stats{Requests: int(q.requests), Waiting: q.waiting, Window: q.window.size(now)}, int64(0)
+	s := Stats{Requests: int(q.requests + q.releases), Waiting: q.waiting - q.throttled, Throttled: q.throttled, Window: q.window.size(now)}
+	var most int64
 	add := func(waiters *btree.BTreeG[*Request]) {
 		s.Excess += waiters.Len()
 		if first, ok := waiters.Min(); ok && first.flow.units > most {

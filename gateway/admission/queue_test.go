@@ -31,6 +31,7 @@ type load struct {
 	// blocked requests time out in a region that serves others, as behind a lock.
 	blocked bool
 	slack   time.Duration
+	release bool
 
 	served, refused int
 	latencies       []time.Duration
@@ -117,7 +118,7 @@ func (c *cluster) run(d time.Duration) {
 				c.schedule(x, c.now+x.pause)
 				continue
 			}
-			x.sent, x.Request = c.now, Request{Units: max(x.units, 1), Bytes: 256, Weight: x.load.weight, StartBy: c.now + patience, Slack: x.slack}
+			x.sent, x.Request = c.now, Request{Units: max(x.units, 1), Bytes: 256, Weight: x.load.weight, StartBy: c.now + patience, Slack: x.slack, Release: x.release}
 			if len(x.regions) > 0 {
 				x.Region = x.regions[c.rng.IntN(len(x.regions))]
 			}
@@ -471,14 +472,14 @@ func TestReadsLeaveRoomForLightFlows(t *testing.T) {
 	}
 }
 
-// TestRandomOperations checks the sums after every step, and that everything ends.
+// TestRandomOperations checks the invariants, and that everything ends.
 func TestRandomOperations(t *testing.T) {
 	for seed := range uint64(50) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		var now time.Duration
 		var live []*Request
 		q := NewQueue(Limits{Requests: 120, Bytes: 40_000, RoundTripMax: 250 * ms}, func(r *Request) {
-			if r.Vital && r.state != Running || r.state == Running && !r.Vital && now >= r.StartBy {
+			if r.Vital && r.state != Running || r.Release && r.state == Expired || r.state == Running && !r.releases() && now >= r.StartBy {
 				t.Fatalf("seed %d: decided %+v at %v", seed, r, now)
 			}
 		})
@@ -488,7 +489,10 @@ func TestRandomOperations(t *testing.T) {
 				t.Fatalf("seed %d: %d requests never end", seed, len(live))
 			case n < 55 && step < 3000:
 				r := &Request{Units: []int64{0, 1, 1, 1, 9, 400}[rng.IntN(6)], Bytes: rng.Int64N(700), Region: rng.Uint64N(3), Weight: int64(step % 3),
-					StartBy: now + time.Duration(rng.IntN(3000))*ms, Slack: time.Duration(rng.IntN(2)) * time.Second, Vital: rng.IntN(30) == 0}
+					StartBy: now + time.Duration(rng.IntN(3000))*ms, Slack: time.Duration(rng.IntN(2)) * time.Second, Vital: rng.IntN(30) == 0, Release: rng.IntN(4) == 0}
+				if seed%2 == 1 {
+					r.Bill = randomBill(rng)
+				}
 				if q.Arrive(now, fmt.Append(nil, rng.IntN(1+rng.IntN(6))), r) == Displaced && r.Vital {
 					t.Fatalf("seed %d: a vital request was refused", seed)
 				}
@@ -501,25 +505,40 @@ func TestRandomOperations(t *testing.T) {
 			default:
 				now += time.Duration(rng.IntN(100)) * ms
 				q.Tick(now)
-			}
-			live = slices.DeleteFunc(live, func(r *Request) bool { return r.state != Waiting && r.state != Running })
-			var bytes, running int64
-			waiting := 0
-			for _, r := range live {
-				if bytes += r.Bytes; r.state == Waiting {
-					waiting++
-				} else if r.counted {
-					running += r.Units
+				if n == 99 {
+					q.TakeUse(now)
+					q.SetShares(now, map[string]float64{fmt.Sprint(rng.IntN(4)): []float64{0, 20, 500}[rng.IntN(3)]})
 				}
 			}
-			if q.requests != int64(len(live)) || q.bytes != bytes || q.running != running || q.waiting != waiting {
-				t.Fatalf("seed %d, step %d: %d requests with %d bytes, %d units running and %d waiting; the queue has %+v", seed, step, len(live), bytes, running, waiting, q)
+			live = slices.DeleteFunc(live, func(r *Request) bool { return r.state != Waiting && r.state != Running })
+			if step%16 > 0 && len(live) > 0 { // a wrong sum stays wrong, and the check is slow
+				continue
+			}
+			if err := q.check(live); err != nil {
+				t.Fatalf("seed %d, step %d: %v", seed, step, err)
 			}
 		}
-		if len(q.flows)+len(q.lanes)+q.turns.Len()+q.expiries.Len() > 0 || q.units != 0 || q.lightRunning != 0 || q.parked != 0 {
-			t.Fatalf("seed %d: the empty queue has %+v", seed, q)
+		q.TakeUse(now + time.Hour)
+		if len(q.rates.tenants)+len(q.rates.throttled)+q.rates.flows > 0 {
+			t.Fatalf("seed %d: the idle queue remembers %+v", seed, q.rates)
 		}
 	}
+}
+
+// randomBill returns nil, or charges for up to three of four tenants.
+func randomBill(rng *rand.Rand) *Bill {
+	var b Bill
+	for _, tenant := range rng.Perm(4)[:rng.IntN(4)] {
+		b.Charges = append(b.Charges, Charge{
+			Tenant: fmt.Append(nil, tenant), Flow: fmt.Append(nil, rng.IntN(3)), Share: 100, Weight: rng.Int64N(3),
+			Units: 1 + rng.Int64N(6), Used: rng.Int64N(30), Open: rng.IntN(2) == 0, Scan: rng.IntN(5) == 0,
+		})
+	}
+	if b.Charges == nil {
+		return nil
+	}
+	b.Measured = rng.IntN(5) > 0
+	return &b
 }
 
 func BenchmarkEnterLeave(b *testing.B) {

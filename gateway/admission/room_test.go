@@ -1,0 +1,81 @@
+package admission
+
+import (
+	"fmt"
+	"testing"
+	"time"
+)
+
+// busyQueue has a window that is taken by writes which do not end.
+func busyQueue(l Limits) *Queue {
+	q := NewQueue(l, func(*Request) {})
+	q.Arrive(0, []byte("/busy/"), &Request{Units: baseUnits})
+	q.lightRunning = lightUnitsMax
+	return q
+}
+
+func TestAReleaseOutlastsTheFloodOfItsFlow(t *testing.T) {
+	c := newCluster(300, 5*ms, Limits{Requests: 2000, Bytes: 16 << 20, RoundTripMax: 250 * ms},
+		&load{flow: "/lock/a/", clients: 3000, pause: 5 * ms}, &load{flow: "/lock/a/", clients: 200, pause: 2 * time.Second, release: true})
+	c.run(30 * time.Second)
+	for _, x := range c.clients {
+		if x.release && (x.refused > 0 || x.served < 1000 || x.p99() > 2*time.Second) || !x.release && x.refused == 0 {
+			t.Fatalf("release: %t; %d served, %d refused, p99 %v", x.release, x.served, x.refused, x.p99())
+		}
+	}
+}
+
+func TestAFullRoomRefusesTheNewestOfTheLongestQueue(t *testing.T) {
+	for _, kind := range []string{"releases", "rates"} {
+		q := busyQueue(Limits{Requests: 200, Bytes: 200 << 10})
+		arrive := func(tenant, flow string, bytes int64) *Request {
+			r := &Request{Units: 1, Bytes: bytes, StartBy: patience, Release: kind == "releases"}
+			if kind == "rates" {
+				r.Bill = &Bill{Charges: []Charge{{Tenant: []byte(tenant), Flow: []byte(tenant + flow), Share: 1, Units: 1000}}}
+			}
+			q.Arrive(0, []byte(tenant+flow), r)
+			return r
+		}
+		var flood []*Request
+		for range 150 {
+			flood = append(flood, arrive("/a/", "flood/", 0))
+		}
+		waiting := int(max(q.rateRoom.all.places, q.releaseRoom.all.places))
+		if waiting != 100 || flood[149].state != Displaced {
+			t.Fatalf("%s: %d wait, and the last has the state %v", kind, waiting, flood[149].state)
+		}
+		newest := flood[0]
+		for _, r := range flood {
+			if r.state == Waiting {
+				newest = r
+			}
+		}
+		arrive("/b/", "x/", 0) // a rate lets the first pass
+		own, other, huge := arrive("/a/", "health/", 0), arrive("/b/", "x/", 0), arrive("/b/", "y/", 101<<10)
+		if own.state != Waiting || other.state != Waiting || newest.state != Displaced || huge.state != Displaced || flood[1].state != Waiting {
+			t.Errorf("%s: another flow %v, another tenant %v, the flood's newest %v and oldest %v, a huge request %v",
+				kind, own.state, other.state, newest.state, flood[1].state, huge.state)
+		}
+	}
+}
+
+func TestReadsThatReleaseAreBounded(t *testing.T) {
+	q := NewQueue(Limits{Requests: 200, Bytes: 200 << 10}, func(*Request) { t.Error("a read waited") })
+	admitted := func(flow string, n int) (running int) {
+		for range n {
+			if q.Arrive(0, []byte(flow), &Request{Release: true}) == Running {
+				running++
+			}
+		}
+		return running
+	}
+	if flood, other := admitted("/flood/", 200), admitted("/other/", 5); flood != 100 || other != 5 {
+		t.Errorf("%d of the flood and %d others run", flood, other)
+	}
+	for i := range 100 {
+		admitted(fmt.Sprint(i, "/"), 1)
+	}
+	if q.releases != 125 {
+		t.Errorf("%d releases run", q.releases)
+	}
+}
