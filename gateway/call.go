@@ -140,14 +140,10 @@ func (c *call) begin(req any) error {
 // finish records the handler's result, and returns what gRPC is to send.
 func (c *call) finish(resp any, err error) (any, error) {
 	s, ctx := c.s, c.in.ctx
-	c.slot.leave(s.limits, err)
-	if req, ok := c.req.(proto.Message); ok && c.times != nil {
-		if s.observeKey(req, &c.slot); c.slot.taken && s.limited() && (err == nil || !served(err)) {
-			key, _ := firstKey(req)
-			m, _ := resp.(proto.Message)
-			s.cfg.Limiter.Done(key, req, m)
-		}
+	if req, ok := c.req.(proto.Message); ok && c.times != nil && c.slot.taken {
+		c.account(req, resp, err)
 	}
+	c.slot.leave(s.limits, err)
 	stages := c.trace.Finish()
 	exportStages(ctx, c.req, stages)
 	c.took = stages.Took
@@ -165,6 +161,20 @@ func (c *call) finish(resp any, err error) (any, error) {
 		return resp, err
 	}
 	return s.chargeResponse(ctx, &c.memory.Account, c.req, resp)
+}
+
+// account reports a key-value request that was admitted to usage, its quotas and its rates.
+func (c *call) account(req proto.Message, resp any, err error) {
+	s := c.s
+	s.observeKey(req, &c.slot)
+	result, _ := resp.(proto.Message)
+	if s.limited() && (err == nil || !served(err)) {
+		key, _ := firstKey(req)
+		s.cfg.Limiter.Done(key, req, result)
+	}
+	if err == nil && c.slot.Bill != nil {
+		measure(s.rater, c.slot.Bill, req, result)
+	}
 }
 
 // permitted returns the context in which the router executes a key-value request.

@@ -122,7 +122,7 @@ type Config struct {
 	// ObserveKV, if set, is called with the full method name and the result of each unary request of the KV service. It must
 	// not block. The duration is zero for a request that was refused before it ran.
 	ObserveKV func(method string, took time.Duration, err error)
-	// ObserveKey, if set, is told of each request of the KV service: its first key, and its wait for admission. It must not block.
+	// ObserveKey, if set, is told of each admitted request of the KV service: its first key, and its wait. It must not block.
 	ObserveKey func(key []byte, write bool, waited time.Duration)
 
 	// ProgressNotifyInterval is how often a watcher that asked for it is told how far it is;
@@ -236,6 +236,7 @@ type Server struct {
 	cfg     Config
 	header  header
 	limits  *limits
+	rater   Rater // Config.Limiter, if it is one
 	slowLog *logBudget
 	metrics *metrics
 	pages   http.Handler // metrics and health
@@ -280,6 +281,7 @@ func New(cfg Config) (*Server, error) {
 		snapshots: snapshotPlaces{making: make(chan struct{}, snapshotsMax)},
 		ranges:    rangeStreams{turnstile: newTurnstile()},
 	}
+	s.rater, _ = cfg.Limiter.(Rater)
 	s.pools = newPools(&cfg, s.uploads.pool)
 	var err error
 	if s.metrics, err = newMetrics(&cfg, s.limits); err != nil {

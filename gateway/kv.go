@@ -6,7 +6,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"braid/gateway/admission"
 	"braid/router"
 )
 
@@ -23,7 +22,7 @@ func (k *kvServer) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	if err := checkRange(r); err != nil {
 		return nil, err
 	}
-	if err := c.admit(admission.FlowOf(r.Key), r.Key); err != nil {
+	if err := c.admitKeys(r); err != nil {
 		return nil, err
 	}
 	resp, err := k.s.cfg.KV.Range(c.permitted(ctx), r)
@@ -35,19 +34,19 @@ func (k *kvServer) Range(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResp
 	return resp, nil
 }
 
-func (k *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServer) (err error) {
+func (k *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServer) error {
 	if err := checkRangeStream(r); err != nil {
 		return err
 	}
-	var place slot
-	defer k.s.observeKey(r, &place)
-	ctx, flow := k.s.permit(stream.Context(), func(a asks) error { return a.read(r.Key, r.RangeEnd) }), admission.FlowOf(r.Key)
-	if k.s.limited() {
-		if flow, err = k.s.limitedFlow(ctx, r.Key, &place); err != nil {
-			return err
-		}
+	ctx := k.s.permit(stream.Context(), func(a asks) error { return a.read(r.Key, r.RangeEnd) })
+	place := &slot{flow: toolFlow}
+	defer k.s.observeKey(r, place)
+	rate := &streamRate{s: k.s, req: r, exempt: k.s.fromTool(ctx)}
+	if err := rate.await(ctx, place, false); err != nil {
+		return toStatus(err)
 	}
-	return toStatus(k.s.streamRange(ctx, r, stream, flow, &place))
+	defer rate.settle()
+	return toStatus(k.s.streamRange(ctx, r, stream, place, rate))
 }
 
 func (s *Server) sizer() sizer { return newSizer(s.cfg.Cluster.MemberID()) }
@@ -93,8 +92,7 @@ func (k *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 	c, invalid := callOf(ctx), checkTxn(r, k.s.cfg.MaxTxnOps)
 	var err error
 	if invalid == nil && router.ReadOnly(r) { // never proposed in etcd, so its size is not limited
-		key, _ := firstKey(r)
-		err = c.admit(admission.FlowOf(key), key)
+		err = c.admitKeys(r)
 	} else {
 		ctx, err = c.admitWrite(ctx, r, cost(r), invalid)
 	}
@@ -118,7 +116,7 @@ func (k *kvServer) Txn(ctx context.Context, r *pb.TxnRequest) (*pb.TxnResponse, 
 }
 
 func (k *kvServer) Compact(ctx context.Context, r *pb.CompactionRequest) (*pb.CompactionResponse, error) {
-	if err := callOf(ctx).admit(compactionFlow, nil); err != nil {
+	if err := callOf(ctx).admit(compactionFlow); err != nil {
 		return nil, err
 	}
 	if err := k.s.confirmed(ctx, all(asks.admin, asks.sound)); err != nil {

@@ -104,7 +104,7 @@ func (l *leaseServer) LeaseRevoke(ctx context.Context, req *pb.LeaseRevokeReques
 }
 
 func (l *leaseServer) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
-	if err := callOf(ctx).admit(leaseFlow, nil); err != nil {
+	if err := callOf(ctx).admit(leaseFlow); err != nil {
 		return nil, err
 	}
 	if err := l.s.confirmed(ctx, asks.known); err != nil {
@@ -127,7 +127,7 @@ func (l *leaseServer) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLi
 }
 
 func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
-	if err := callOf(ctx).admit(leaseFlow, nil); err != nil {
+	if err := callOf(ctx).admit(leaseFlow); err != nil {
 		return nil, err
 	}
 	if err := l.s.confirm(ctx, l.s.cfg.RequestTimeout); err != nil {

@@ -2,9 +2,9 @@ package gateway
 
 import (
 	"context"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/grpc/metadata"
 	"google.golang.org/protobuf/proto"
 
 	"braid/gateway/admission"
@@ -15,7 +15,8 @@ import (
 type Limiter interface {
 	// Active reports whether there is any limit. If not, the other methods need not be called.
 	Active() bool
-	// Flow waits until the key's rate allows so many units. It returns the longest limited prefix and the weight, if any.
+	// Flow returns the key's longest limited prefix and its weight, if any. A Limiter that is no Rater may wait here
+	// until it allows so many units.
 	Flow(ctx context.Context, key []byte, units int64) (prefix []byte, weight int64, err error)
 	// Check refuses a write that would grow a full prefix.
 	Check(ctx context.Context, req proto.Message) error
@@ -23,36 +24,46 @@ type Limiter interface {
 	Done(key []byte, req, resp proto.Message)
 }
 
+// Rater is the optional part of a Limiter that gives prefixes a rate, which the gateway then enforces. Its owner keeps
+// the shares current through Backlog.
+type Rater interface {
+	// Rate returns a charge with the key's Tenant, Flow, Pattern, Share and Weight, if the key has a rate.
+	Rate(key []byte) (charge admission.Charge, rated bool)
+	// Permit checks the permit of a request.
+	Permit(ctx context.Context) error
+}
+
 func (s *Server) limited() bool { return s.cfg.Limiter != nil && s.cfg.Limiter.Active() }
 
-// limitedFlow waits for a request's rate, sets its weight, and returns its flow. ctx carries its permit.
-func (s *Server) limitedFlow(ctx context.Context, key []byte, r *slot) (flow []byte, err error) {
-	units, began := max(r.Units, 1), time.Since(clockOrigin)
+func (s *Server) fromTool(ctx context.Context) bool {
+	return len(metadata.ValueFromIncomingContext(ctx, admission.ToolMetadata)) > 0 && s.check(ctx, asks.admin) == nil
+}
+
+// applyLimits sets the weight and the bill of a key-value request, and returns its flow. ctx carries its permit.
+func (s *Server) applyLimits(ctx context.Context, req proto.Message, r *slot) ([]byte, error) {
+	key, _ := firstKey(req)
+	flow := admission.FlowOf(key)
+	if key == nil || !s.limited() {
+		return flow, nil
+	}
+	if s.rater != nil {
+		r.Bill = billOf(s.rater, req)
+	}
+	if r.Bill != nil {
+		r.Weight = r.Bill.Charges[0].Weight
+		// A user without permission could otherwise spend another tenant's rate, or fill its queue.
+		return r.Bill.Charges[0].Flow, toStatus(s.rater.Permit(ctx))
+	}
+	units := max(r.Units, 1)
 	if r.Vital {
 		units = 0
 	}
-	flow, r.Weight, err = s.cfg.Limiter.Flow(ctx, key, units)
-	r.waited = time.Since(clockOrigin) - began
-	if usual := admission.FlowOf(key); len(usual) > len(flow) {
-		flow = usual
+	prefix, weight, err := s.cfg.Limiter.Flow(ctx, key, units)
+	r.Weight = weight
+	if len(prefix) > len(flow) {
+		flow = prefix
 	}
 	return flow, toStatus(err)
-}
-
-// ratedChunks makes a stream pay for each chunk, and wait for its rate before the next.
-func (s *Server) ratedChunks(ctx context.Context, key []byte, send func(*pb.RangeResponse) error) func(*pb.RangeResponse) error {
-	return func(chunk *pb.RangeResponse) error {
-		if !s.limited() {
-			return send(chunk)
-		}
-		s.cfg.Limiter.Done(key, nil, chunk)
-		last := chunk.Header != nil
-		if err := send(chunk); err != nil || last {
-			return err
-		}
-		_, _, err := s.cfg.Limiter.Flow(ctx, key, 1)
-		return err
-	}
 }
 
 // EachWrite calls visit with each put or delete of a request, in all branches, until it fails.

@@ -21,11 +21,16 @@ import (
 	"braid/router"
 )
 
-// bytesPerUnit makes a write's work what the scheduler counts: one unit for each operation, and one for each 4 KiB.
-const bytesPerUnit = 4 << 10
+// The flows of requests without a key, and of Braid's own tools. No key's flow has these names, since they do not end in a slash.
+var (
+	leaseFlow      = []byte("(leases)")
+	compactionFlow = []byte("(compaction)")
+	loginFlow      = []byte("(logins)")
+	toolFlow       = []byte("(tools)")
+)
 
-// The flows of requests without a key. No key's flow has these names, since they do not end in a slash.
-var leaseFlow, compactionFlow = []byte("(leases)"), []byte("(compaction)")
+// refusalWithin times the patience bounds how long a client waits for a refusal, which overload delays.
+const refusalWithin = 4
 
 // regionLocator is the optional part of KV that names the region of a key.
 type regionLocator interface {
@@ -100,43 +105,73 @@ func (b Backlog) TakeDeferred() map[uint64]int64 {
 	return b.limits.gate.TakeDeferred()
 }
 
+// TakeUse is admission.Queue.TakeUse. Only one caller may use it.
+func (b Backlog) TakeUse() []admission.Use {
+	if b.limits == nil {
+		return nil
+	}
+	return b.limits.gate.TakeUse()
+}
+
+// SetShares is admission.Queue.SetShares.
+func (b Backlog) SetShares(shares map[string]float64) {
+	if b.limits != nil {
+		b.limits.gate.SetShares(shares)
+	}
+}
+
 // enter waits until a request may start. The gate's Leave must follow if it succeeds.
 func (l *limits) enter(ctx context.Context, flow []byte, s *slot) error {
 	r := &s.Request
-	most := 4 * l.patience
-	if deadline, ok := ctx.Deadline(); ok && r.Units > 0 {
+	most := refusalWithin*l.patience - s.waited
+	if deadline, ok := ctx.Deadline(); ok && (r.Units > 0 || r.Bill != nil) {
 		// A write that its client's deadline interrupts has an unknown outcome, so it needs time to finish.
 		left := time.Until(deadline)
 		most = min(most, max(left/2, left-l.patience/3))
 	}
-	patience := min(l.patience, most)
+	patience := min(l.patience-s.waited, most)
 	r.Slack = most - patience
 	waited, err := l.gate.Enter(ctx, flow, r, patience)
-	if s.waited += waited; waited > 0 {
+	s.waited += waited
+	l.observeWait(r, waited)
+	if !errors.Is(err, admission.ErrRefused) {
+		return err
+	}
+	l.countRefusal(r)
+	return rpctypes.ErrTooManyRequests
+}
+
+// observeWait and countRefusal leave out the effects of rates, which are no sign of overload and have their own metrics.
+func (l *limits) observeWait(r *admission.Request, waited time.Duration) {
+	if waited > 0 && (r.Bill == nil || !r.Bill.Throttled()) {
 		l.waits.Observe(waited.Seconds())
 	}
-	switch {
-	case !errors.Is(err, admission.ErrRefused):
-		return err
-	case r.State() == admission.Expired:
-		l.refusals.WithLabelValues("waited").Inc()
-	default:
-		l.refusals.WithLabelValues("full").Inc()
+}
+
+func (l *limits) countRefusal(r *admission.Request) {
+	if r.Bill != nil && !r.Bill.Paid() {
+		return
 	}
+	reason := "full"
+	if r.State() == admission.Expired {
+		reason = "waited"
+	}
+	l.refusals.WithLabelValues(reason).Inc()
 	l.refused.Add(1)
-	return rpctypes.ErrTooManyRequests
 }
 
 // slot is a call's place among the requests in flight, and a write's claim on the disk.
 type slot struct {
 	admission.Request
-	waited  time.Duration
+	waited  time.Duration // for its upload, its rates and the window, which share one patience
 	taken   bool
+	writes  bool
 	grows   bool // it puts a key
 	unclaim func()
 	cancel  context.CancelFunc // of the timeout of a write that had to wait
 	regions regionLocator
 	key     []byte // a write's first
+	flow    []byte // of a stream
 }
 
 // Locate implements admission.Locator.
@@ -155,11 +190,11 @@ func (s *slot) leave(l *limits, err error) {
 	}
 }
 
-// observeKey reports a request of the KV service after its admission or refusal.
+// observeKey reports a request of the KV service, unless it was refused.
 func (s *Server) observeKey(req proto.Message, place *slot) {
-	if observe := s.cfg.ObserveKey; observe != nil {
+	if observe := s.cfg.ObserveKey; observe != nil && place.taken {
 		key, _ := firstKey(req)
-		observe(key, place.Bytes > 0, place.waited)
+		observe(key, place.writes, place.waited)
 	}
 }
 
@@ -172,30 +207,45 @@ func served(err error) bool {
 	return true
 }
 
-// admit takes the call's place among the requests in flight, until its handler returns. Only writes wait for it. key is
-// the request's first, if it has one, and a limit on it may change the flow.
-func (c *call) admit(flow, key []byte) (err error) {
+// admit takes the call's place among the requests in flight, until its handler returns.
+func (c *call) admit(flow []byte) error {
+	c.slot.waited = c.in.waited
+	err := c.s.limits.enter(c, flow, &c.slot)
+	c.slot.taken = err == nil
+	c.memory.Account.Waited = c.slot.waited
+	return err
+}
+
+// admitKeys admits a valid key-value request.
+func (c *call) admitKeys(req proto.Message) error {
 	if p, ok := peer.FromContext(c); ok && !c.slot.grows {
 		// A lock would stay held if the lock service could not delete its key. Only a new attempt may be refused.
 		c.slot.Vital = p.Addr == auth.ForwarderAddr{}
 	}
-	if key != nil && c.s.limited() {
-		if flow, err = c.s.limitedFlow(c.forLimiter(), key, &c.slot); err != nil {
-			return err
-		}
+	c.slot.Release = c.in.size <= smallMessageBytes && router.IsRelease(req)
+	if c.s.fromTool(c) {
+		return c.admit(toolFlow)
 	}
-	err = c.s.limits.enter(c, flow, &c.slot)
-	c.slot.taken = err == nil
-	return err
+	flow, err := c.s.applyLimits(c.forLimiter(), req, &c.slot)
+	if err != nil {
+		return err
+	}
+	if c.slot.Bill != nil {
+		// The gate counts the request's memory from here on. A throttled tenant would otherwise fill the pool of uploads.
+		c.slot.Bytes = max(c.slot.Bytes, int64(c.in.size))
+		c.in.release()
+	}
+	return c.admit(flow)
 }
 
 // admitLeaseWrite admits a grant or a revocation.
 func (c *call) admitLeaseWrite(id int64) error {
 	c.slot.Units = 1
+	_, c.slot.Release = c.req.(*pb.LeaseRevokeRequest)
 	if l, ok := c.s.cfg.Leases.(leaseLocator); ok && id != 0 {
 		c.slot.Region = uint64(l.Region(id))
 	}
-	return c.admit(leaseFlow, nil)
+	return c.admit(leaseFlow)
 }
 
 // admitWrite admits a write before anything can block, and returns the context for the rest of it. cost is how much
@@ -203,17 +253,22 @@ func (c *call) admitLeaseWrite(id int64) error {
 func (c *call) admitWrite(ctx context.Context, r proto.Message, cost int64, invalid error) (context.Context, error) {
 	size := c.s.sizer().write(r)
 	key, ops := firstKey(r)
-	if c.slot.Bytes, c.slot.grows = int64(size), cost > 0; invalid == nil && size <= c.s.cfg.MaxRequestBytes {
-		c.slot.Units = int64(max(ops, 1) + size/bytesPerUnit)
-	}
+	c.slot.Bytes, c.slot.writes, c.slot.grows = int64(size), true, cost > 0
 	if l, ok := c.s.cfg.KV.(regionLocator); ok {
 		c.slot.regions, c.slot.key = l, key
 		c.slot.Region, c.slot.Locator = c.slot.Locate(), &c.slot
 	}
-	if err := c.admit(admission.FlowOf(key), key); err != nil {
+	var err error
+	if invalid == nil && size <= c.s.cfg.MaxRequestBytes {
+		c.slot.Units = int64(max(ops, 1) + size/admission.BytesPerUnit)
+		err = c.admitKeys(r)
+	} else {
+		err = c.admit(admission.FlowOf(key))
+	}
+	if err != nil {
 		return nil, cmp.Or(invalid, err)
 	}
-	ctx, err := c.claimSpace(ctx, cost)
+	ctx, err = c.claimSpace(ctx, cost)
 	if err = cmp.Or(err, invalid); err == nil && size > c.s.cfg.MaxRequestBytes {
 		err = rpctypes.ErrGRPCRequestTooLarge
 	} else if err == nil && cost > 0 && c.s.limited() {

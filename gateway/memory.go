@@ -180,17 +180,19 @@ type rangeStreams struct {
 }
 
 // streamRange runs a RangeStream. Its account is sealed before each send, which may block.
-func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.KV_RangeStreamServer, flowName []byte, place *slot) error {
+func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.KV_RangeStreamServer, place *slot, rate *streamRate) error {
 	pool, to := s.pools.responses, s.flowOf(ctx)
-	open, err := s.pools.streams.AcquireFor(ctx, s.pools.clientOf(to.conn, s.pools.streams), streamBytes, 1)
+	began := time.Now()
+	open, err := s.pools.streams.AcquireAfter(ctx, s.pools.clientOf(to.conn, s.pools.streams), streamBytes, place.waited)
 	if err != nil {
 		return err
 	}
 	sending := &flow{conn: to.conn, overHTTP: true} // it too waits for the client only in a send
 	defer s.transfers.start(sending, s.pools.streams, open).end()
-	if err := s.limits.enter(ctx, flowName, place); err != nil { // only now, or waiting streams could fill the gate
+	if err := s.limits.enter(ctx, place.flow, place); err != nil { // only now, or waiting streams could fill the gate
 		return err
 	}
+	place.taken = true
 	defer s.limits.gate.Leave(&place.Request, false)
 	s.ranges.open.Add(1)
 	defer s.ranges.open.Add(-1)
@@ -198,9 +200,11 @@ func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.
 	call := budget.NewContext(ctx, pool)
 	account := &call.Account
 	s.openAccount(ctx, account, r)
+	account.Waited = place.waited + time.Since(began)
 	defer account.Reset()
 	var whole *transfer // a sorted range is read completely before its first chunk
-	err = s.cfg.KV.RangeStream(call, r, s.ratedChunks(ctx, r.Key, func(resp *pb.RangeResponse) error {
+	err = s.cfg.KV.RangeStream(call, r, rate.pace(ctx, place, func(resp *pb.RangeResponse) error {
+		account.Waited = 0 // each chunk has a patience of its own
 		m := &pb.RangeStreamResponse{RangeResponse: resp}
 		if resp.Header != nil {
 			s.header.fill(resp.Header)
@@ -209,7 +213,7 @@ func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.
 			whole = s.transfers.start(to, pool, account.Seal(account.Bytes()))
 		}
 		size := proto.Size(m)
-		defer s.ranges.turnstile.pass(1 + size/bytesPerUnit)
+		defer s.ranges.turnstile.pass(1 + size/admission.BytesPerUnit)
 		defer sending.endWait()
 		if sending.beginWait(); size <= smallMessageBytes {
 			account.Reset()

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"io"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
@@ -29,9 +30,11 @@ type wireStream interface {
 type receiver struct {
 	s      *Server
 	ctx    context.Context
-	single bool    // the client must send exactly one request
-	unary  bool    // and is served without waiting for the end of its stream
-	upload *upload // of the last request
+	single bool          // the client must send exactly one request
+	unary  bool          // and is served without waiting for the end of its stream
+	upload *upload       // of the last request
+	size   int           // of the last request, decompressed
+	waited time.Duration // for memory
 	header [5]byte
 }
 
@@ -91,6 +94,7 @@ func (r *receiver) readMessage(wire wireStream, m any) error {
 		}
 		defer data.Free()
 	}
+	r.size = data.Len()
 	if err := r.s.codec.Unmarshal(data, m); err != nil {
 		return status.Errorf(codes.Internal, "grpc: failed to unmarshal the received message: %v", err)
 	}
@@ -117,7 +121,9 @@ func (r *receiver) readBody(wire wireStream, size, cost int) (mem.BufferSlice, e
 func (r *receiver) admit(size, cost int) (err error) {
 	// What comes through the pipe was admitted as a JSON or lock request, and must not wait for itself.
 	if from := r.s.flowOf(r.ctx); r.upload == nil && from.conn != nil && from.json == nil {
+		began := time.Now()
 		r.upload, err = r.s.beginUpload(r.ctx, from, int64(size), int64(cost))
+		r.waited = time.Since(began)
 	}
 	return err
 }

@@ -19,12 +19,17 @@ func limitCommand() *cobra.Command {
 		}
 		return f.withConn(cmd, func(ctx context.Context, conn *grpc.ClientConn) error {
 			l, err := do(ctx, conn)
-			if fmt.Fprint(cmd.ErrOrStderr(), l.Notes()); err != nil {
+			fmt.Fprint(cmd.ErrOrStderr(), l.Notes())
+			if err != nil {
 				return err
 			} else if f.output == "json" {
 				return printJSON(cmd.OutOrStdout(), l)
 			}
-			return table(cmd.OutOrStdout(), limit.Heading, l.Rows())
+			if err := table(cmd.OutOrStdout(), limit.Heading, l.Rows()); err != nil {
+				return err
+			}
+			fmt.Fprint(cmd.ErrOrStderr(), l.TenantLines())
+			return nil
 		})
 	}
 	set := &cobra.Command{Use: "set PATTERN", Short: "limit a prefix such as /app/, or each child with /app/*/", Args: exactArgs(1),

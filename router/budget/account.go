@@ -18,6 +18,9 @@ type Account struct {
 	Client *Client
 	// Expansion is how many times its size a response will need in addition once it is built.
 	Expansion int64
+	// Waited is how long the request has been queued elsewhere. It counts against Limits.Wait.
+	// Set it only while the account is not in use.
+	Waited time.Duration
 
 	mu           sync.Mutex // held while waiting; taken before Pool.mu
 	bytes, spare int64      // spare is the part of bytes that Build has reserved and that is still unused

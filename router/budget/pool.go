@@ -161,7 +161,7 @@ func (p *Pool) raise(ctx context.Context, c claim) error {
 	w := &waiter{c, a.charged > 0, make(chan struct{}), false}
 	var expired <-chan time.Time
 	if p.limits.Wait > 0 && (!w.grower || !p.mayTurnLocked(c)) {
-		expired = time.After(p.limits.Wait)
+		expired = time.After(p.limits.Wait - a.Waited)
 	}
 	if !p.withinShareLocked(a) {
 		p.endTurnLocked(a) // its client must not hold up the flow
@@ -260,7 +260,15 @@ func (p *Pool) Acquire(ctx context.Context, bytes int64) (*Hold, error) {
 
 // AcquireFor is Acquire on behalf of a client, which may be nil. It takes so many of Limits.Waiters while it waits.
 func (p *Pool) AcquireFor(ctx context.Context, c *Client, bytes int64, places int) (*Hold, error) {
-	a := &Account{Client: c}
+	return p.acquire(ctx, &Account{Client: c}, bytes, places)
+}
+
+// AcquireAfter is AcquireFor with one place, for a request that has already been queued elsewhere for so long.
+func (p *Pool) AcquireAfter(ctx context.Context, c *Client, bytes int64, waited time.Duration) (*Hold, error) {
+	return p.acquire(ctx, &Account{Client: c, Waited: waited}, bytes, 1)
+}
+
+func (p *Pool) acquire(ctx context.Context, a *Account, bytes int64, places int) (*Hold, error) {
 	if wanted := min(bytes, p.limits.Max); wanted > SmallBytes {
 		if err := p.raise(ctx, claim{account: a, bytes: wanted, places: places}); err != nil {
 			return nil, err

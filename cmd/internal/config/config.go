@@ -128,9 +128,10 @@ type Config struct {
 	AuditLog          string
 
 	// Serving.
-	EnablePprof bool
-	Metrics     string // "basic" or "extensive"
-	DisableJSON bool   // no JSON mapping below /v3/
+	EnablePprof        bool
+	Metrics            string // "basic" or "extensive"
+	MetricsOmitTenants bool   // no label names a key prefix
+	DisableJSON        bool   // no JSON mapping below /v3/
 	// HostWhitelist and CORS restrict plain HTTP; a list that holds "*" restricts nothing.
 	HostWhitelist []string
 	CORS          []string

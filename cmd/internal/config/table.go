@@ -226,6 +226,8 @@ var Table = []Flag{
 		value: boolean(func(c *Config) *bool { return &c.EnablePprof })},
 	{Name: "metrics", Default: "basic", Usage: "Detail of the exported metrics: basic or extensive (adds gRPC latency histograms).",
 		value: oneOf(func(c *Config) *string { return &c.Metrics }, "basic", "extensive")},
+	{Name: "metrics-omit-tenants", Kind: Bool, Default: "false", Usage: "Keep the patterns of limits and the prefixes of tenants out of /metrics, which needs no credentials.",
+		value: boolean(func(c *Config) *bool { return &c.MetricsOmitTenants })},
 	{Name: "enable-grpc-gateway", Kind: Bool, Default: "true", Usage: "Serve the JSON API under /v3/.",
 		value: inverted(func(c *Config) *bool { return &c.DisableJSON })},
 	{Name: "warning-unary-request-duration", Kind: Duration, Default: "300ms", Usage: "Time after which a unary request is logged as slow, with its keys and its time per stage.",

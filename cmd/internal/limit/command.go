@@ -11,10 +11,12 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/dustin/go-humanize"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/limit/limitpb"
 	"braid/cmd/internal/notation"
@@ -63,9 +65,10 @@ func Set(pattern string, flags map[string]string) (Command, error) {
 
 // Listing is the result of each command.
 type Listing struct {
-	Limits   []*limitpb.Limit `json:"limits"`
-	Ignored  []string         `json:"ignored,omitempty"`
-	Warnings []string         `json:"warnings,omitempty"`
+	Limits   []*limitpb.Limit  `json:"limits"`
+	Ignored  []string          `json:"ignored,omitempty"`
+	Warnings []string          `json:"warnings,omitempty"`
+	Tenants  []*limitpb.Tenant `json:"tenants,omitempty"`
 }
 
 // List returns all limits.
@@ -77,10 +80,10 @@ func List(ctx context.Context, conn *grpc.ClientConn) (Listing, error) {
 			for name, live := range u.Full {
 				bare[strings.TrimSuffix(strings.TrimPrefix(name, `"`), `"`)] = live
 			}
-			u.Full = bare
+			u.Full, u.Base = bare, nil
 		}
 	}
-	return Listing{append([]*limitpb.Limit{}, r.GetLimits()...), r.GetIgnored(), r.GetWarnings()}, err
+	return Listing{append([]*limitpb.Limit{}, r.GetLimits()...), r.GetIgnored(), r.GetWarnings(), r.GetTenants()}, err
 }
 
 // apply returns the changed limit. It replaces a malformed value.
@@ -108,10 +111,30 @@ func (c change) apply(ctx context.Context, conn *grpc.ClientConn) (Listing, erro
 			Compare: []*pb.Compare{{Key: key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: old.GetModRevision()}}},
 			Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value}}}},
 		}); resp.GetSucceeded() {
-			return Listing{Limits: []*limitpb.Limit{{Pattern: c.pattern, Values: v}}, Warnings: all.Warnings}, nil
+			return Listing{Limits: []*limitpb.Limit{{Pattern: c.pattern, Values: v}}, Warnings: append(all.Warnings, c.exceeded(ctx, conn)...)}, nil
 		}
 	}
 	return all, err
+}
+
+// measureMax is how long set waits for the scan of a new quota. It is below the default --command-timeout.
+const measureMax = 3 * time.Second
+
+// exceeded returns warnings about the prefixes that are already beyond the quota which the change has set.
+func (c change) exceeded(ctx context.Context, conn *grpc.ClientConn) (warnings []string) {
+	if size := c.values[0]; size == nil || *size == 0 {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, measureMax)
+	defer cancel()
+	u, err := limitpb.NewLimitsClient(conn).Measure(ctx, &limitpb.MeasureRequest{Pattern: c.pattern})
+	if err != nil {
+		return []string{fmt.Sprintf("the quota is set, but it is not known yet whether a prefix exceeds it (%s); braid limit list will show that", status.Convert(err).Message())}
+	}
+	for _, name := range slices.Sorted(maps.Keys(u.Full)) {
+		warnings = append(warnings, fmt.Sprintf("%s already holds %s, so it refuses new keys until it is below the quota", name, humanize.IBytes(uint64(u.Full[name]))))
+	}
+	return warnings
 }
 
 // Remove deletes a limit, and returns the others. A malformed one may be named in quotes, as a listing shows it.
@@ -138,6 +161,20 @@ func (l Listing) Notes() (text string) {
 	}
 	for _, ignored := range l.Ignored {
 		text += "warning: ignored limit " + ignored + "\n"
+	}
+	return text
+}
+
+// tenantsShownMax fits on a terminal.
+const tenantsShownMax = 20
+
+// TenantLines describes the tenants. The lines go to standard error, because scripts read the table by its lines.
+func (l Listing) TenantLines() (text string) {
+	for i, t := range l.Tenants {
+		if i == tenantsShownMax {
+			return text + fmt.Sprintf("and %d more tenants, which -o json lists\n", len(l.Tenants)-i)
+		}
+		text += "tenant " + t.Describe() + "\n"
 	}
 	return text
 }

@@ -5,42 +5,28 @@ import (
 	"cmp"
 	"context"
 	"maps"
-	"math"
 	"strconv"
 	"sync"
 	"sync/atomic"
 	"time"
 
-	"github.com/dustin/go-humanize"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"google.golang.org/grpc/codes"
-	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"braid/cmd/internal/limit/limitpb"
-	"braid/cmd/internal/task"
 	"braid/gateway"
+	"braid/gateway/admission"
 	"braid/mvcc"
-	"braid/router"
 )
 
-// QuotaExceeded begins the message of a refusal by a quota.
-const QuotaExceeded = "braid: prefix quota exceeded"
+// prefixesMax bounds the prefixes that one round reports. Further puts void the leader's bounds.
+const prefixesMax = 16384
 
-const (
-	// growthMax is what a put may add to a key under a full prefix.
-	growthMax    = 1 << 10
-	bytesPerUnit = 4 << 10
-	// Beyond prefixesMax, the children of a pattern share one bucket, and their puts void the leader's bounds.
-	prefixesMax = 16384
-)
-
-// state is what a node last heard.
+// state is what a node last heard. It does not change.
 type state struct {
 	table
-	rules   map[string]*rule // by pattern
-	demand  map[string]float64
+	rules   map[string]*rule   // by pattern
+	demand  map[string]float64 // of all members, by tenant
 	members float64
 	term    uint64
 	anyFull bool
@@ -48,48 +34,57 @@ type state struct {
 
 var noLimits = &state{}
 
-// enforcer implements gateway.Limiter.
+// enforcer implements gateway.Limiter and gateway.Rater. The gateway makes requests wait for rates.
 type enforcer struct {
 	cfg    Config
 	origin time.Time
 	state  atomic.Pointer[state] // nil without limits
 
 	updating sync.Mutex
+	// These are guarded by updating.
+	newest   struct{ term, sequence uint64 } // of the updates
+	demand   map[string]float64              // as last reported, by tenant
+	reshared time.Duration
 
-	mu      sync.Mutex
-	puts    map[string]*int64  // bytes by prefix, since the last update
-	buckets map[string]*bucket // by prefix
-	waiting int64              // units
-	updated time.Duration
+	mu       sync.Mutex
+	puts     map[string]*int64 // bytes by prefix, since the last update
+	activity activity
 }
 
-// update applies what PD's leader sent, and returns the counters since its last call.
+var _ gateway.Rater = (*enforcer)(nil)
+
+func (e *enforcer) current() *state { return cmp.Or(e.state.Load(), noLimits) }
+
+// update applies what PD's leader sent, and returns the counters since its last call. It returns nil for an update
+// that a later one has overtaken, as happens when the node was paused.
 func (e *enforcer) update(u *limitpb.Update) *limitpb.Counters {
 	e.updating.Lock()
 	defer e.updating.Unlock()
-	old := cmp.Or(e.state.Load(), noLimits)
-	s := &state{table: make(table, len(u.Limits)), rules: make(map[string]*rule, len(u.Limits)), term: u.Term, demand: u.Demand, members: float64(max(u.Members, 1))}
-	c := &limitpb.Counters{Put: map[string]int64{}, Demand: map[string]float64{}, Full: map[string]int64{}}
+	if cmp.Or(cmp.Compare(u.Term, e.newest.term), cmp.Compare(u.Sequence, e.newest.sequence)) < 0 {
+		return nil
+	}
+	e.newest.term, e.newest.sequence = u.Term, u.Sequence
+
+	c := &limitpb.Counters{Put: map[string]int64{}, Demand: map[string]float64{}, Full: map[string]int64{}, Base: map[string]int64{}}
+	old := e.current()
 	for _, l := range u.Limits {
-		r := &rule{l, nil}
-		if was := old.rules[l.Pattern]; was == nil {
-			r.counters, c.Missed = &counters{}, c.Missed || l.Usage != nil
-		} else if r.counters = was.counters; l.Values.Size > 0 && (l.Usage == nil || u.Term != old.term) {
+		was := old.rules[l.Pattern]
+		if was == nil {
+			c.Missed = c.Missed || l.Usage != nil
+		} else if l.Values.Size > 0 && (l.Usage == nil || u.Term != old.term) {
 			l.Usage = cmp.Or(was.Usage, l.Usage) // until the new leader has taken it over (Z6)
 			maps.Copy(c.Full, was.Usage.GetFull())
+			maps.Copy(c.Base, was.Usage.GetBase())
 		}
-		s.add(r)
-		s.rules[l.Pattern], s.anyFull = r, s.anyFull || len(l.Usage.GetFull()) > 0
 	}
-	if len(u.Limits) == 0 {
-		e.state.Store(nil)
-	} else {
-		e.state.Store(s)
+	e.installLocked(u)
+	for tenant, demand := range e.demand {
+		c.Demand[strconv.Quote(tenant)] = demand
 	}
+
 	e.mu.Lock()
 	puts := e.puts
 	e.puts = make(map[string]*int64, len(puts))
-	e.shareRatesLocked(s, c.Demand)
 	e.mu.Unlock()
 	for prefix, n := range puts {
 		c.Put[strconv.Quote(prefix)] = *n
@@ -98,153 +93,98 @@ func (e *enforcer) update(u *limitpb.Update) *limitpb.Counters {
 	return c
 }
 
-// shareRatesLocked gives each bucket its share, and notes its demand.
-func (e *enforcer) shareRatesLocked(s *state, demand map[string]float64) {
-	now := time.Since(e.origin)
-	for prefix, b := range e.buckets {
-		m, name := s.match([]byte(prefix)).rate, strconv.Quote(prefix)
-		if m.rule == nil || len(m.prefix) != len(prefix) {
-			b.rate, b.tokens = math.MaxInt64, math.MaxInt64 // releases its waiters
-			delete(e.buckets, prefix)
-		} else if d := b.report(now, max(now-e.updated, interval/10), float64(m.Values.Rate), s.demand[name], s.members); d > 0 {
-			demand[name] = d
-		} else if b.tokens >= b.rate {
-			delete(e.buckets, prefix)
+// installLocked makes an update the node's state.
+func (e *enforcer) installLocked(u *limitpb.Update) {
+	old := e.current()
+	s := &state{
+		table: make(table, len(u.Limits)), rules: make(map[string]*rule, len(u.Limits)), demand: make(map[string]float64, len(u.Demand)),
+		term: u.Term, members: float64(max(u.Members, 1)),
+	}
+	for _, l := range u.Limits {
+		r := &rule{Limit: l, counters: &counters{}}
+		if was := old.rules[l.Pattern]; was != nil {
+			r.counters = was.counters
+		}
+		s.add(r)
+		s.rules[l.Pattern] = r
+		s.anyFull = s.anyFull || len(l.Usage.GetFull()) > 0
+	}
+	for name, demand := range u.Demand {
+		if tenant, err := strconv.Unquote(name); err == nil {
+			s.demand[tenant] = demand
 		}
 	}
-	e.updated = now
+	if len(u.Limits) == 0 {
+		e.state.Store(nil)
+	} else {
+		e.state.Store(s)
+	}
+	e.reshareLocked(s)
+}
+
+// reshareLocked gives the gateway its share of each tenant's rate, and takes its use since the last call.
+func (e *enforcer) reshareLocked(s *state) {
+	now, gate := time.Since(e.origin), e.cfg.Gate()
+	period := max(now-e.reshared, interval/10) // updates can arrive together
+	uses := gate.TakeUse()
+	shares, demands := make(map[string]float64, len(uses)), map[string]float64{}
+	for _, u := range uses {
+		m := s.match([]byte(u.Tenant)).rate
+		if m.rule == nil || len(m.prefix) != len(u.Tenant) {
+			shares[u.Tenant] = 0
+			continue
+		}
+		rate := float64(m.Values.Rate)
+		shares[u.Tenant] = shareOf(rate, e.demand[u.Tenant], s.demand[u.Tenant], s.members)
+		if demand := demandOf(u, period, rate); demand > 0 {
+			demands[u.Tenant] = demand
+		}
+		m.rateWaits.Add(u.Waited)
+		m.rateRefusals.Add(u.Refused)
+	}
+	gate.SetShares(shares)
+	e.demand, e.reshared = demands, now
+
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.activity.advance(now, uses)
 }
 
 func (e *enforcer) Active() bool { return e.state.Load() != nil }
 
-func (e *enforcer) Flow(ctx context.Context, key []byte, units int64) (prefix []byte, weight int64, err error) {
-	s := cmp.Or(e.state.Load(), noLimits)
+func (e *enforcer) Permit(ctx context.Context) error { return e.cfg.Permit(ctx) }
+
+func (e *enforcer) Flow(_ context.Context, key []byte, _ int64) (prefix []byte, weight int64, err error) {
+	m := e.current().match(key)
+	return m.longest, m.weight, nil
+}
+
+func (e *enforcer) Rate(key []byte) (admission.Charge, bool) {
+	s := e.current()
 	m := s.match(key)
-	if m.rate.rule == nil || units == 0 {
-		return m.longest, m.weight, nil
+	if m.rate.rule == nil {
+		return admission.Charge{}, false
 	}
-	// Without permission, a request may use one spare unit. It could otherwise spend another tenant's rate, or fill its queue.
-	if units > 1 || !e.take(s, m.rate, units, false) {
-		if err = e.cfg.Permit(ctx); err == nil && !e.take(s, m.rate, units, true) {
-			err = e.wait(ctx, s, m.rate, units)
-		}
+	tenant := m.rate.prefix
+	flow := m.longest
+	if len(flow) == len(tenant) {
+		rest := key[len(tenant):min(len(key), prefixMax)]
+		flow = key[:len(tenant)+bytes.IndexByte(rest, '/')+1] // keys without a further slash share the tenant's
 	}
-	return m.longest, m.weight, err
+	return admission.Charge{
+		Tenant: tenant, Flow: flow, Pattern: m.rate.Pattern, Weight: m.weight,
+		Share: shareOf(float64(m.rate.Values.Rate), 0, s.demand[string(tenant)], s.members),
+	}, true
 }
 
-// take charges a request that need not wait. Only a permitted one creates a bucket.
-func (e *enforcer) take(s *state, m match, units int64, permitted bool) bool {
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	b := e.buckets[string(m.prefix)]
-	if b == nil && permitted {
-		b = e.bucketLocked(s, m)
-	}
-	return b != nil && b.waiting == 0 && b.take(time.Since(e.origin), units) == 0
-}
-
-func (e *enforcer) bucketLocked(s *state, m match) *bucket {
-	b := e.buckets[string(m.prefix)]
-	if b == nil && len(e.buckets) >= prefixesMax {
-		m.prefix = []byte(m.Pattern)
-		b = e.buckets[m.Pattern]
-	}
-	if b == nil {
-		b = &bucket{turn: make(chan struct{}, 1)}
-		b.report(time.Since(e.origin), interval, float64(m.Values.Rate), s.demand[strconv.Quote(string(m.prefix))], s.members)
-		b.tokens, e.buckets[string(m.prefix)] = b.rate, b
-	}
-	return b
-}
-
-// wait queues a request for its prefix's rate. One prefix may take a quarter of the waiting room.
-func (e *enforcer) wait(ctx context.Context, s *state, m match, units int64) error {
-	patience := e.cfg.RequestTimeout * 3 / 4
-	if deadline, ok := ctx.Deadline(); ok {
-		patience = min(patience, time.Until(deadline)/2) // a write that its deadline interrupts has an unknown outcome
-	}
-	waiting, cancel := context.WithTimeout(ctx, patience)
-	defer cancel()
-	e.mu.Lock()
-	b := e.bucketLocked(s, m)
-	if e.waiting >= e.cfg.WaitingMax || b.waiting >= e.cfg.WaitingMax/4 {
-		cancel()
-	}
-	b.waiting, e.waiting = b.waiting+units, e.waiting+units
-	e.mu.Unlock()
-	defer func() {
-		e.mu.Lock()
-		defer e.mu.Unlock()
-		b.waiting, e.waiting = b.waiting-units, e.waiting-units
-	}()
-	select {
-	case b.turn <- struct{}{}:
-		defer func() { <-b.turn }()
-	case <-waiting.Done():
-	}
-	for m.rateWaits.Add(1); waiting.Err() == nil; {
-		e.mu.Lock()
-		pause := b.take(time.Since(e.origin), units)
-		if e.mu.Unlock(); pause == 0 {
-			return nil
-		}
-		_ = task.Sleep(waiting, pause) // the loop checks the context
-	}
-	m.rateRefusals.Add(1)
-	return cmp.Or(ctx.Err(), rpctypes.ErrTooManyRequests)
-}
-
-func (e *enforcer) Check(ctx context.Context, req proto.Message) error {
-	s, permitted := e.state.Load(), false
-	if s == nil || !s.anyFull {
-		return nil
-	}
-	return gateway.EachWrite(req, func(put *pb.PutRequest, _ *pb.DeleteRangeRequest) error {
-		m := s.match(put.GetKey()).size
-		if m.rule == nil || len(m.Usage.GetFull()) == 0 {
-			return nil
-		}
-		live, size, growth := m.Usage.Full[strconv.Quote(string(m.prefix))], m.Values.Size, growthMax
-		if live < size {
-			return nil
-		} else if live/2 >= size {
-			growth = 0
-		}
-		if !permitted { // a refusal tells of the prefix and the key
-			if err := e.cfg.Permit(ctx); err != nil {
-				return err
-			}
-			permitted = true
-		}
-		got, err := e.cfg.Range(router.WithPermit(ctx, nil), &pb.RangeRequest{Key: put.Key, KeysOnly: len(put.Value) <= growth})
-		if err != nil || len(got.Kvs) > 0 && len(put.Value) <= len(got.Kvs[0].Value)+growth {
-			return err
-		}
-		m.quotaRefusals.Add(1)
-		return status.Errorf(codes.ResourceExhausted, "%s: %q holds %s of %s", QuotaExceeded, m.prefix, humanize.IBytes(uint64(live)), humanize.IBytes(uint64(size)))
-	})
-}
-
-func (e *enforcer) Done(key []byte, req, resp proto.Message) {
-	s := cmp.Or(e.state.Load(), noLimits)
-	first := s.match(key)
+func (e *enforcer) Done(_ []byte, req, _ proto.Message) {
+	s := e.current()
 	_ = gateway.EachWrite(req, func(put *pb.PutRequest, _ *pb.DeleteRangeRequest) error { // never fails
-		m := first.size
-		if !bytes.Equal(put.GetKey(), key) {
-			m = s.match(put.GetKey()).size
-		}
-		if put != nil && m.rule != nil {
+		if m := s.match(put.GetKey()).size; m.rule != nil {
 			e.count(m.prefix, (&mvcc.Version{Key: put.Key, Value: put.Value}).LogicalSize())
 		}
 		return nil
 	})
-	if m := first.rate; m.rule != nil {
-		if units := int64(proto.Size(resp) / bytesPerUnit); units > 0 {
-			e.mu.Lock()
-			defer e.mu.Unlock()
-			e.bucketLocked(s, m).chargeResponse(time.Since(e.origin), units)
-		}
-	}
 }
 
 func (e *enforcer) count(prefix []byte, size int64) {

@@ -4,28 +4,46 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 	"google.golang.org/protobuf/proto"
 
 	"braid/cmd/internal/limit/limitpb"
+	"braid/cmd/internal/usage"
+	"braid/cmd/internal/usage/usagepb"
+	"braid/gateway"
+	"braid/gateway/admission"
+	"braid/leasesvc"
+	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/router"
 )
 
-// newEnforcer has a store in which the keys that end in "old" have 2,000 bytes.
-func newEnforcer(limits ...*limitpb.Limit) *enforcer {
-	e := &enforcer{origin: time.Now(), buckets: map[string]*bucket{}, cfg: Config{
-		Permit: router.CheckPermit, WaitingMax: 400, RequestTimeout: 8 * time.Second,
+// fakeGate reports the same use each time, and keeps the last shares.
+type fakeGate struct {
+	uses   []admission.Use
+	shares map[string]float64
+}
+
+func (g *fakeGate) TakeUse() []admission.Use            { return g.uses }
+func (g *fakeGate) SetShares(shares map[string]float64) { g.shares = shares }
+
+// testConfig has a store in which the keys that end in "old" have 2,000 bytes. A lease's id is its TTL.
+func testConfig(gate *fakeGate) Config {
+	return Config{
+		Permit: router.CheckPermit, RequestTimeout: 8 * time.Second, Gate: func() Gate { return gate }, Logger: zap.NewNop(),
 		Range: func(_ context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
 			if !strings.HasSuffix(string(r.Key), "old") {
 				return &pb.RangeResponse{}, nil
@@ -34,7 +52,17 @@ func newEnforcer(limits ...*limitpb.Limit) *enforcer {
 			}
 			return &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: make([]byte, 2000)}}}, nil
 		},
-	}}
+		TimeToLive: func(_ context.Context, id int64, _ bool) (leasesvc.Info, mvcc.Revision, error) {
+			if id < 0 {
+				return leasesvc.Info{}, 0, leasesvc.ErrNotFound
+			}
+			return leasesvc.Info{TTL: id}, 0, nil
+		},
+	}
+}
+
+func newEnforcer(limits ...*limitpb.Limit) *enforcer {
+	e := &enforcer{origin: time.Now(), cfg: testConfig(&fakeGate{})}
 	e.update(&limitpb.Update{Limits: limits})
 	return e
 }
@@ -43,9 +71,17 @@ func putOf(key string, size int) *pb.PutRequest {
 	return &pb.PutRequest{Key: []byte(key), Value: make([]byte, size)}
 }
 
+func leased(put *pb.PutRequest, ttl int64) *pb.PutRequest {
+	put.Lease = ttl
+	return put
+}
+
 func fullQuota() *limitpb.Limit {
 	l := sized("/*/", 1000)
-	l.Usage = &limitpb.Usage{Full: map[string]int64{`"/full/"`: 1999, `"/twice/"`: 2000, `"/\x1b\xff/"`: 1000}}
+	l.Usage = &limitpb.Usage{
+		Full: map[string]int64{`"/full/"`: 1999, `"/spent/"`: 5000 + allowanceMin, `"/\x1b\xff/"`: 1 << 30},
+		Base: map[string]int64{`"/full/"`: 1500, `"/spent/"`: 5000, `"/\x1b\xff/"`: 1 << 30},
+	}
 	return l
 }
 
@@ -69,9 +105,16 @@ func TestWhatAFullPrefixServes(t *testing.T) {
 		{putOf("/full/old", 10), true},
 		{putOf("/full/old", 3024), true},
 		{putOf("/full/old", 3025), false},
-		{putOf("/twice/old", 0), true},
-		{putOf("/twice/old", 2000), true},
-		{putOf("/twice/old", 2001), false},
+		{putOf("/spent/old", 0), true},
+		{putOf("/spent/old", 2000), true},
+		{putOf("/spent/old", 2001), false},
+		{leased(putOf("/full/masterleases/10.0.0.1", 100), 15), true},
+		{leased(putOf("/full/lock", 0), shortTTL), true},
+		{leased(putOf("/full/event", 100), shortTTL+1), false},
+		{leased(putOf("/full/large", growthMax), 15), false},
+		{leased(putOf("/full/no-such-lease", 0), -1), true},
+		{leased(putOf("/spent/lock", 0), 15), false},
+		{putOf("/\x1b\xff/old", 2100), true}, // far beyond a quota that was set later
 		{putOf("/other/new", 5000), true},
 		{putOf("/full/inner/new", 5000), true},
 		{putOf("/\x1b\xff/new", 1), false},
@@ -144,74 +187,137 @@ func TestPutsAreReportedOnce(t *testing.T) {
 	}
 }
 
-func TestRequestsWaitForTheRateBeforeTheyAreRefused(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		e := newEnforcer(&limitpb.Limit{Pattern: "/*/", Values: &limitpb.Values{Rate: 10}})
-		ask := func(ctx context.Context, key string) (time.Duration, error) {
-			began := time.Now()
-			_, _, err := e.Flow(ctx, []byte(key), 1)
-			return time.Since(began), err
+func TestTenantsAndFlows(t *testing.T) {
+	rated := func(pattern string, rate, weight int64) *limitpb.Limit {
+		return &limitpb.Limit{Pattern: pattern, Values: &limitpb.Values{Rate: rate, Weight: weight}}
+	}
+	e := newEnforcer(rated("/t/*/", 100, 0), rated("/t/a/events/", 20, 0), rated("/t/a/leases/system/", 0, 8), rated("/w/", 0, 2))
+	for key, want := range map[string]string{
+		"/t/a/health":          "/t/a/ /t/a/ 100 0",
+		"/t/a/pods/ns/p":       "/t/a/ /t/a/pods/ 100 0",
+		"/t/b/pods/":           "/t/b/ /t/b/pods/ 100 0",
+		"/t/a/events/ns/e":     "/t/a/events/ /t/a/events/ns/ 20 0",
+		"/t/a/leases/system/l": "/t/a/ /t/a/leases/system/ 100 8",
+		"/w/k":                 "  0 0",
+	} {
+		c, _ := e.Rate([]byte(key))
+		if got := fmt.Sprintf("%s %s %v %d", c.Tenant, c.Flow, c.Share, c.Weight); got != want {
+			t.Errorf("%s: got %q, want %q", key, got, want)
 		}
-		var wg sync.WaitGroup
-		waits, errs := make([]time.Duration, 120), make([]error, 120)
-		for i := range waits {
-			wg.Go(func() { waits[i], errs[i] = ask(t.Context(), "/a/k") })
-			synctest.Wait()
-		}
-		if waited, err := ask(t.Context(), "/b/k"); waited != 0 || err != nil {
-			t.Errorf("another child: %v after %v", err, waited)
-		}
-		if _, err := ask(denied(t.Context()), "/a/k"); err != errDenied {
-			t.Errorf("a user without permission gets %v", err)
-		}
-		wg.Wait()
-		for i, waited := range waits {
-			want, wantErr := time.Duration(max(i-10, 0))*100*time.Millisecond, error(nil)
-			if i >= 110 { // beyond the waiting room
-				want, wantErr = 0, rpctypes.ErrTooManyRequests
-			} else if i >= 70 {
-				want, wantErr = 6*time.Second, rpctypes.ErrTooManyRequests
-			}
-			if errs[i] != wantErr || (waited-want).Abs() > 110*time.Millisecond {
-				t.Errorf("request %d: %v after %v, want %v after %v", i, errs[i], waited, wantErr, want)
-			}
-		}
+	}
+}
 
-		e.Done([]byte("/c/"), nil, &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: make([]byte, 20*bytesPerUnit)}}})
-		if waited, err := ask(t.Context(), "/c/k"); err != nil || waited.Round(time.Second) != time.Second {
-			t.Errorf("after a large read: %v after %v", err, waited)
+func TestTheGateLearnsOfSharesAndRemovedRates(t *testing.T) {
+	gate := &fakeGate{uses: []admission.Use{{Tenant: "/a/", Share: 50, Units: 30, Waited: 9, Refused: 7, Backlog: 500}, {Tenant: "/gone/"}}}
+	s := &Service{enforcer: enforcer{origin: time.Now(), cfg: testConfig(gate)}}
+	u := &limitpb.Update{Members: 2, Limits: []*limitpb.Limit{{Pattern: "/a/", Values: &limitpb.Values{Rate: 100}}}}
+	u.Demand = s.update(u).Demand
+	s.update(u)
+	if want := map[string]float64{"/a/": 100, "/gone/": 0}; !maps.Equal(gate.shares, want) {
+		t.Errorf("shares %v, want %v", gate.shares, want)
+	}
+	if got := s.Tenants(); len(got) != 1 || got[0].Prefix != "/a/" || got[0].Rate != 100 || got[0].RefusedPerSecond < 0.7 {
+		t.Errorf("tenants: %v", got)
+	}
+}
+
+func TestAnOvertakenUpdateIsIgnored(t *testing.T) {
+	e := newEnforcer()
+	e.update(&limitpb.Update{Term: 3, Sequence: 8})
+	for _, late := range []*limitpb.Update{{Term: 3, Sequence: 7}, {Term: 2, Sequence: 99}} {
+		late.Limits = []*limitpb.Limit{fullQuota()}
+		if e.update(late); e.Active() {
+			t.Errorf("the removed limit is back after %v", late)
 		}
-		e.Done([]byte("/c/"), nil, &pb.RangeResponse{Kvs: []*mvccpb.KeyValue{{Value: make([]byte, 400*bytesPerUnit)}}})
-		if waited, err := ask(t.Context(), "/c/k"); err != nil || waited.Round(time.Second) != debtMax {
-			t.Errorf("after a huge read: %v after %v", err, waited)
+	}
+	if e.update(&limitpb.Update{Term: 4, Limits: []*limitpb.Limit{fullQuota()}}); !e.Active() {
+		t.Error("a new leader that sends no sequence is ignored")
+	}
+}
+
+func TestANodeWithoutUpdatesChecksForItself(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &Service{enforcer: enforcer{origin: time.Now(), cfg: testConfig(&fakeGate{})}}
+		w, get := newWorld(t), s.cfg.Range
+		var mu sync.Mutex
+		var stored []*mvccpb.KeyValue
+		var readErr error
+		s.cfg.Scan = func(_ context.Context, q usage.Query) (*usagepb.Report, error) {
+			mu.Lock()
+			defer mu.Unlock()
+			return w.read(q)
 		}
-		if _, _, err := e.Flow(t.Context(), []byte("/c/k"), 400); err != nil {
-			t.Fatal(err)
+		s.cfg.Range = func(ctx context.Context, r *pb.RangeRequest) (*pb.RangeResponse, error) {
+			if len(r.RangeEnd) == 0 {
+				return get(ctx, r)
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			return &pb.RangeResponse{Kvs: stored}, readErr
 		}
-		time.AfterFunc(time.Second, func() { e.update(&limitpb.Update{}) })
-		if _, err := ask(t.Context(), "/c/k"); err != nil || e.waiting != 0 {
-			t.Errorf("after the limit was removed: %v, with %d units waiting", err, e.waiting)
+		s.update(&limitpb.Update{Limits: []*limitpb.Limit{fullQuota()}})
+		go s.verifyWhileUnheard(t.Context())
+		for _, step := range []struct {
+			name         string
+			change       func()
+			active, full bool
+		}{
+			{"no quorum", func() { readErr = errors.New("timeout") }, true, true},
+			{"still full", func() {
+				stored, readErr = []*mvccpb.KeyValue{{Key: []byte(gateway.LimitsPrefix + "/*/"), Value: []byte(`{"size":1000}`)}}, nil
+				w.put("/full/k", 1500)
+			}, true, true},
+			{"a region is missing", func() { w.missing = "/full/" }, true, true},
+			{"emptied", func() { w.delete("/full/") }, true, false},
+			{"removed", func() { stored = nil }, false, false},
+		} {
+			mu.Lock()
+			step.change()
+			mu.Unlock()
+			time.Sleep(3 * staleAfter)
+			if err := s.Check(t.Context(), putOf("/full/new", 1)); s.Active() != step.active || (err != nil) != step.full {
+				t.Errorf("%s: active is %t, and a put gets %v", step.name, s.Active(), err)
+			}
 		}
 	})
 }
 
-func TestAUserWithoutPermissionCannotSpendTheRate(t *testing.T) {
-	e := newEnforcer(&limitpb.Limit{Pattern: "/*/", Values: &limitpb.Values{Rate: 10}})
-	if _, _, err := e.Flow(t.Context(), []byte("/a/k"), 1); err != nil {
-		t.Fatal(err)
-	}
-	_, _, large := e.Flow(denied(t.Context()), []byte("/a/k"), 400)
-	_, _, unused := e.Flow(denied(t.Context()), []byte("/b/k"), 1)
-	if large != errDenied || unused != errDenied || len(e.buckets) != 1 || e.buckets["/a/"].used != 1 {
-		t.Errorf("%v and %v, with %d buckets and %+v", large, unused, len(e.buckets), e.buckets["/a/"])
+func TestMetricsCanOmitNames(t *testing.T) {
+	for _, omit := range []bool{false, true} {
+		gate := &fakeGate{uses: []admission.Use{{Tenant: "/secret/b/", Refused: 7}, {Tenant: "/secret/c/", Refused: 1}}}
+		s := &Service{enforcer: enforcer{origin: time.Now(), cfg: testConfig(gate)}}
+		s.cfg.OmitNames = omit
+		fuller, other := sized("/secret/a/", 100), sized("/secret/*/", 1000)
+		fuller.Usage, other.Usage, other.Values.Rate = &limitpb.Usage{Largest: 90}, &limitpb.Usage{Largest: 500}, 10
+		s.update(&limitpb.Update{Limits: []*limitpb.Limit{fuller, other}})
+		s.stored.Store(&limitpb.ListResponse{})
+		registry := prometheus.NewRegistry()
+		registry.MustRegister(s)
+		families, err := registry.Gather()
+		if err != nil {
+			t.Fatal(err)
+		}
+		var lines []string
+		for _, f := range families {
+			for _, m := range f.Metric {
+				lines = append(lines, fmt.Sprintf("%s{%s} %v", f.GetName(), m.Label[0].GetValue(), m.GetGauge().GetValue()+m.GetCounter().GetValue()))
+			}
+		}
+		want := []string{"braid_limit_used_bytes{/secret/a/} 90", "braid_tenant_rate_refused_per_second{/secret/b/} 0.7"}
+		if omit {
+			want = []string{"braid_limit_used_bytes{} 90", "braid_limit_size_bytes{} 100", "braid_limit_rate_refused_total{} 8", "braid_tenant_rate_refused_per_second{} 0.7"}
+		}
+		missing := slices.ContainsFunc(want, func(line string) bool { return !slices.Contains(lines, line) })
+		if text := strings.Join(lines, "\n"); missing || strings.Contains(text, "secret") == omit {
+			t.Errorf("omit %t: want %q in\n%s", omit, want, text)
+		}
 	}
 }
 
 func TestAdmissionDoesNotAllocate(t *testing.T) {
 	e, put := newEnforcer(&limitpb.Limit{Pattern: "/a/*/", Values: &limitpb.Values{Size: 1 << 40, Rate: 1 << 40}}), putOf("/a/b/c", 10)
 	if n := testing.AllocsPerRun(100, func() {
-		_, _, err := e.Flow(t.Context(), put.Key, 1)
-		if err != nil || e.Check(t.Context(), put) != nil {
+		if _, rated := e.Rate(put.Key); !rated || e.Check(t.Context(), put) != nil {
 			t.Fatal("refused")
 		}
 		e.Done(put.Key, put, nil)

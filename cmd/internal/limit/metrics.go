@@ -2,40 +2,109 @@ package limit
 
 import (
 	"cmp"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
+
+	"braid/cmd/internal/limit/limitpb"
 )
 
-func describe(name, help string) *prometheus.Desc {
-	return prometheus.NewDesc(name, help, []string{"limit"}, nil)
+func describe(name, label, help string) *prometheus.Desc {
+	return prometheus.NewDesc(name, help, []string{label}, nil)
 }
 
 var (
-	descSize          = describe("braid_limit_size_bytes", "The limit's quota, on PD's leader.")
-	descUsed          = describe("braid_limit_used_bytes", "Live bytes of the limit's largest prefix at the last scan, on PD's leader.")
-	descFull          = describe("braid_limit_full_prefixes", "Prefixes that have reached the limit's quota, on PD's leader.")
-	descQuotaRefusals = describe("braid_limit_quota_refused_total", "Requests that were refused because a prefix was full.")
-	descRateWaits     = describe("braid_limit_rate_exceeded_total", "Requests that found the limit's rate used up.")
-	descRateRefusals  = describe("braid_limit_rate_refused_total", "Requests that did not get their turn at the limit's rate.")
+	descSize          = describe("braid_limit_size_bytes", "limit", "The limit's quota, on PD's leader.")
+	descUsed          = describe("braid_limit_used_bytes", "limit", "Live bytes of the limit's largest prefix at the last scan, on PD's leader.")
+	descFull          = describe("braid_limit_full_prefixes", "limit", "Prefixes that have reached the limit's quota, on PD's leader.")
+	descQuotaRefusals = describe("braid_limit_quota_refused_total", "limit", "Requests that were refused because a prefix was full.")
+	descRateWaits     = describe("braid_limit_rate_exceeded_total", "limit", "Requests that found the limit's rate used up.")
+	descRateRefusals  = describe("braid_limit_rate_refused_total", "limit", "Requests that did not get their turn at the limit's rate.")
+	descTenantRefused = describe("braid_tenant_rate_refused_per_second", "tenant", "Requests that a tenant's rate refuses, for the tenants with the most.")
+	descTenantUsed    = describe("braid_tenant_quota_used_ratio", "tenant", "Live bytes over the quota, for the fullest tenants, on PD's leader.")
 )
+
+// tenantSeriesMax bounds the series of each metric by tenant, since clients choose the children of a pattern.
+const tenantSeriesMax = 20
+
+// series are the values of the metrics of one limit.
+type series struct {
+	measured, quota, rate                  bool
+	size, used, full                       int64
+	quotaRefusals, rateWaits, rateRefusals int64
+}
+
+func (r *rule) series(leading bool) series {
+	return series{
+		measured: leading && r.Usage != nil, quota: r.Values.Size > 0, rate: r.Values.Rate > 0,
+		size: r.Values.Size, used: r.Usage.GetLargest(), full: int64(len(r.Usage.GetFull())),
+		quotaRefusals: r.quotaRefusals.Load(), rateWaits: r.rateWaits.Load(), rateRefusals: r.rateRefusals.Load(),
+	}
+}
+
+// add combines two limits. The sizes are those of the fuller one, so that an alert on their ratio still fires.
+func (a *series) add(b series) {
+	fullness := func(s series) float64 { return float64(s.used) / float64(max(s.size, 1)) }
+	if b.measured && (!a.measured || fullness(b) > fullness(*a)) {
+		a.measured, a.size, a.used = true, b.size, b.used
+	}
+	a.quota = a.quota || b.quota
+	a.rate = a.rate || b.rate
+	a.full += b.full
+	a.quotaRefusals += b.quotaRefusals
+	a.rateWaits += b.rateWaits
+	a.rateRefusals += b.rateRefusals
+}
+
+func (a *series) collect(ch chan<- prometheus.Metric, label string) {
+	send := func(when bool, d *prometheus.Desc, kind prometheus.ValueType, n int64) {
+		if when {
+			ch <- prometheus.MustNewConstMetric(d, kind, float64(n), label)
+		}
+	}
+	send(a.measured, descSize, prometheus.GaugeValue, a.size)
+	send(a.measured, descUsed, prometheus.GaugeValue, a.used)
+	send(a.measured, descFull, prometheus.GaugeValue, a.full)
+	send(a.quota, descQuotaRefusals, prometheus.CounterValue, a.quotaRefusals)
+	send(a.rate, descRateWaits, prometheus.CounterValue, a.rateWaits)
+	send(a.rate, descRateRefusals, prometheus.CounterValue, a.rateRefusals)
+}
 
 // Describe implements prometheus.Collector. There are no series without limits.
 func (s *Service) Describe(chan<- *prometheus.Desc) {}
 
-// Collect implements prometheus.Collector.
+// Collect implements prometheus.Collector. With Config.OmitNames, each metric has one series with an empty label.
 func (s *Service) Collect(ch chan<- prometheus.Metric) {
-	for pattern, r := range cmp.Or(s.state.Load(), noLimits).rules {
-		send := func(when bool, d *prometheus.Desc, kind prometheus.ValueType, n int64) {
-			if when {
-				ch <- prometheus.MustNewConstMetric(d, kind, float64(n), pattern)
-			}
+	var all series
+	for pattern, r := range s.current().rules {
+		one := r.series(s.stored.Load() != nil)
+		if s.cfg.OmitNames {
+			all.add(one)
+		} else {
+			one.collect(ch, pattern)
 		}
-		measured := r.Usage != nil && s.stored.Load() != nil
-		send(measured, descSize, prometheus.GaugeValue, r.Values.Size)
-		send(measured, descUsed, prometheus.GaugeValue, r.Usage.GetLargest())
-		send(measured, descFull, prometheus.GaugeValue, int64(len(r.Usage.GetFull())))
-		send(r.Values.Size > 0, descQuotaRefusals, prometheus.CounterValue, r.quotaRefusals.Load())
-		send(r.Values.Rate > 0, descRateWaits, prometheus.CounterValue, r.rateWaits.Load())
-		send(r.Values.Rate > 0, descRateRefusals, prometheus.CounterValue, r.rateRefusals.Load())
+	}
+	all.collect(ch, "")
+	var rated, measured []*limitpb.Tenant
+	for _, t := range s.Tenants() {
+		if t.Rate > 0 {
+			rated = append(rated, t)
+		}
+		if t.Size > 0 && t.LiveBytes != nil {
+			measured = append(measured, t)
+		}
+	}
+	s.collectHighest(ch, descTenantRefused, rated, (*limitpb.Tenant).GetRefusedPerSecond)
+	s.collectHighest(ch, descTenantUsed, measured, (*limitpb.Tenant).QuotaUsed)
+}
+
+func (s *Service) collectHighest(ch chan<- prometheus.Metric, d *prometheus.Desc, tenants []*limitpb.Tenant, value func(*limitpb.Tenant) float64) {
+	slices.SortStableFunc(tenants, func(a, b *limitpb.Tenant) int { return cmp.Compare(value(b), value(a)) })
+	for _, t := range tenants[:min(len(tenants), tenantSeriesMax)] {
+		if s.cfg.OmitNames {
+			ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value(t), "")
+			return
+		}
+		ch <- prometheus.MustNewConstMetric(d, prometheus.GaugeValue, value(t), t.Prefix)
 	}
 }

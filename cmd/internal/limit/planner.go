@@ -33,6 +33,8 @@ const (
 	// Updates look like growth, and so keep a nearly full prefix due. It rests for restFactor times as long as its last
 	// scan took, but for at most restMax, which adds to the overshoot.
 	restFactor, restMax = 9, 2 * time.Second
+	// settleRounds after a prefix was found full, the nodes know of it and the puts that were in flight have ended.
+	settleRounds = 2
 	// accountsMax bounds the prefixes of one pattern that the planner remembers.
 	accountsMax = 1 << 16
 )
@@ -66,6 +68,10 @@ type account struct {
 	// put counts bytes for ever. The others are its value when the last complete scan, and the pattern's latest, began.
 	put, putMeasured, putRoutine int64
 	restUntil                    int
+	// fullSince is the round in which it was found full, or zero. base is then the least that it has held since the
+	// nodes began to refuse its puts, or zero until that is known. Its allowance counts from there.
+	fullSince int
+	base      int64
 }
 
 // scan is one measurement, with the state at its start. Without an account, it covers all prefixes of the quota.
@@ -119,10 +125,12 @@ func (p *planner) setLimits(limits []*limitpb.Limit) []*limitpb.Limit {
 }
 
 func (q *quota) usage() *limitpb.Usage {
-	u := &limitpb.Usage{Partial: q.partial || q.measured == 0, Full: map[string]int64{}}
+	u := &limitpb.Usage{Partial: q.partial || q.measured == 0, Full: map[string]int64{}, Base: map[string]int64{}}
 	for prefix, a := range q.accounts {
 		if u.Largest = max(u.Largest, a.live); a.live >= q.size {
-			u.Full[strconv.Quote(prefix)] = a.live
+			name := strconv.Quote(prefix)
+			u.Full[name] = a.live
+			u.Base[name] = cmp.Or(a.base, a.live)
 		}
 	}
 	return u
@@ -156,6 +164,11 @@ func (p *planner) advance(revision int64, counters []*limitpb.Counters, lost boo
 				a.live = max(a.live, n)
 			}
 		})
+		p.each(c.Base, func(_ *quota, a *account, n int64) {
+			if a.base == 0 { // a change of leader must not renew the allowance
+				a.base = n
+			}
+		})
 	}
 	p.plan()
 }
@@ -179,6 +192,7 @@ func (p *planner) plan() {
 			p.queues[routine] = append(p.queues[routine], scan{quota: q, prefix: base(q.pattern), urgency: -float64(q.started)})
 		}
 		for prefix, a := range q.accounts {
+			a.rebase(p.round, q.size)
 			s, l := scan{quota: q, account: a, prefix: prefix, urgency: -float64(a.started)}, p.due(q, a)
 			if l == filling {
 				s.urgency = float64(a.put-a.putMeasured) / float64(q.size)
@@ -283,5 +297,19 @@ func (a *account) update(live, put int64) {
 func (a *account) raise(s scan, live int64) {
 	if s.number > a.number {
 		a.live = max(a.live, live)
+	}
+}
+
+// rebase keeps fullSince and base current.
+func (a *account) rebase(round int, size int64) {
+	switch {
+	case a.live < size:
+		a.fullSince, a.base = 0, 0
+	case a.fullSince == 0:
+		a.fullSince = round
+	case a.base > 0:
+		a.base = min(a.base, a.live)
+	case a.measured >= a.fullSince+settleRounds || a.partial:
+		a.base = a.live
 	}
 }

@@ -323,3 +323,33 @@ func TestAccountsAreBounded(t *testing.T) {
 		t.Errorf("%d accounts", len(w.quotas["/*/"].accounts))
 	}
 }
+
+func TestTheAllowanceCountsFromTheLeastSizeSinceThePrefixWasFull(t *testing.T) {
+	const name = `"/a/"`
+	w := newWorld(t, sized("/a/", 1000))
+	expect := func(what string, want int64) {
+		t.Helper()
+		for range 2 * settleRounds {
+			w.writes++
+			w.step(false)
+		}
+		if got := w.quotas["/a/"].usage().Base[name]; got != want {
+			t.Errorf("%s: the base is %d, want %d", what, got, want)
+		}
+	}
+	w.put("/a/1", 50_000)
+	w.step(false)
+	w.put("/a/in-flight", 7000)
+	expect("after the overshoot", 57_000)
+	w.put("/a/allowed", 500)
+	expect("after growth", 57_000)
+
+	w.planner = planner{}
+	w.setLimits(w.limits)
+	w.advance(w.writes, []*limitpb.Counters{{Full: map[string]int64{name: 57_500}, Base: map[string]int64{name: 57_000}}}, true)
+	expect("under a new leader", 57_000)
+	w.delete("/a/1")
+	expect("after deletions", 7500)
+	w.delete("/a/in-flight")
+	expect("below the quota", 0)
+}

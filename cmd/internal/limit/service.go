@@ -28,6 +28,8 @@ import (
 	"braid/cmd/internal/usage"
 	"braid/cmd/internal/usage/usagepb"
 	"braid/gateway"
+	"braid/gateway/admission"
+	"braid/leasesvc"
 	"braid/mvcc"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
@@ -51,6 +53,12 @@ func older(err error) bool {
 	return errors.Is(err, transport.ErrRefused) && strings.Contains(err.Error(), "nobody handles")
 }
 
+// Gate enforces the rates. gateway.Backlog is one.
+type Gate interface {
+	TakeUse() []admission.Use
+	SetShares(map[string]float64)
+}
+
 // Config connects a Service to its node.
 type Config struct {
 	Peers    *peercall.Endpoint
@@ -61,8 +69,11 @@ type Config struct {
 	Range    func(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error)
 	Permit   func(context.Context) error // checks the permit of a request
 	Scan     func(context.Context, usage.Query) (*usagepb.Report, error)
-	// WaitingMax bounds the units that wait for rates.
-	WaitingMax     int64
+	// TimeToLive is gateway.Leases.TimeToLive.
+	TimeToLive func(ctx context.Context, id int64, keys bool) (leasesvc.Info, mvcc.Revision, error)
+	Gate       func() Gate
+	// OmitNames keeps patterns and tenants out of the metrics, which need no credentials.
+	OmitNames      bool
 	RequestTimeout time.Duration
 	Logger         *zap.Logger
 }
@@ -71,19 +82,27 @@ type Config struct {
 type Service struct {
 	limitpb.UnimplementedLimitsServer
 	enforcer
-	stored atomic.Pointer[limitpb.ListResponse] // while the node leads
+	// stored and leading are set while the node leads.
+	stored         atomic.Pointer[limitpb.ListResponse]
+	leading        atomic.Pointer[loop]
+	sequence       atomic.Uint64 // of the updates that it sends
+	verifyFailures rate.Sometimes
 }
 
 // New registers the handler for peers.
 func New(cfg Config) *Service {
-	s := &Service{enforcer: enforcer{cfg: cfg, origin: time.Now(), puts: map[string]*int64{}, buckets: map[string]*bucket{}}}
+	s := &Service{enforcer: enforcer{cfg: cfg, origin: time.Now(), puts: map[string]*int64{}}, verifyFailures: rate.Sometimes{Interval: time.Minute}}
 	updateCall.Handle(cfg.Peers, func(_ context.Context, u *limitpb.Update) (*limitpb.Counters, error) {
 		if u.Leader == 0 {
-			return &limitpb.Counters{}, nil
+			return &limitpb.Counters{Tenants: s.Tenants()}, nil
 		} else if leader, _ := cfg.Leader(); uint64(leader) != u.Leader { // it would take its successor's counters
 			return nil, errors.New("the sender does not lead PD")
 		}
-		return s.update(u), nil
+		counters := s.update(u)
+		if counters == nil {
+			return nil, errors.New("a later update has arrived first")
+		}
+		return counters, nil
 	})
 	return s
 }
@@ -110,13 +129,18 @@ func (s *Service) List(ctx context.Context, _ *limitpb.ListRequest) (*limitpb.Li
 	if err != nil {
 		return nil, err
 	}
-	list, rules := listOf(resp), cmp.Or(s.state.Load(), noLimits).rules
+	list, rules := listOf(resp), s.current().rules
 	for _, l := range list.Limits {
 		if r := rules[l.Pattern]; r != nil && r.Values.Size == l.Values.Size {
 			l.Usage = r.Usage
 		}
 	}
-	_, failures := updateCall.CallAll(ctx, s.cfg.Peers, s.cfg.Peers.Members(), &limitpb.Update{})
+	responses, failures := updateCall.CallAll(ctx, s.cfg.Peers, s.cfg.Peers.Members(), &limitpb.Update{})
+	var reports [][]*limitpb.Tenant
+	for _, c := range responses {
+		reports = append(reports, c.Tenants)
+	}
+	list.Tenants = limitpb.MergeTenants(reports...)
 	for _, id := range slices.Sorted(maps.Keys(failures)) {
 		why := "did not respond, so it is unknown whether it enforces limits"
 		if older(failures[id]) {
@@ -132,7 +156,7 @@ func (s *Service) Ignored() []string { return s.stored.Load().GetIgnored() }
 
 // Full describes the prefixes that the node knows to be full, in printable text.
 func (s *Service) Full() (lines []string) {
-	for pattern, r := range cmp.Or(s.state.Load(), noLimits).rules {
+	for pattern, r := range s.current().rules {
 		for name, live := range r.Usage.GetFull() {
 			lines = append(lines, fmt.Sprintf("%s holds %s, and the limit %q allows %s", name, humanize.IBytes(uint64(live)), pattern, humanize.IBytes(uint64(r.Values.Size))))
 		}
@@ -143,6 +167,9 @@ func (s *Service) Full() (lines []string) {
 
 // Run leads the enforcement whenever the node leads PD, until ctx ends.
 func (s *Service) Run(ctx context.Context) {
+	tasks := task.NewGroup()
+	defer tasks.Close()
+	tasks.Go(s.verifyWhileUnheard)
 	for task.Sleep(ctx, interval/2) == nil {
 		if leader, term := s.cfg.Leader(); leader == s.cfg.Peers.Self && s.cfg.Writable() {
 			(&loop{Service: s, term: term, cleared: map[raftid.StoreID]bool{}, failures: rate.Sometimes{Interval: 10 * time.Second}}).run(ctx)
@@ -165,6 +192,8 @@ type loop struct {
 
 func (l *loop) run(ctx context.Context) {
 	tasks := task.NewGroup()
+	l.leading.Store(l)
+	defer l.leading.Store(nil)
 	defer l.stored.Store(nil)
 	defer tasks.Close()
 	tasks.Go(l.follow)
@@ -209,7 +238,7 @@ func (l *loop) follow(ctx context.Context) {
 // round exchanges the limits for the members' counters, and reports whether there are quotas.
 func (l *loop) round(ctx context.Context, limits []*limitpb.Limit) bool {
 	to, revision := l.cfg.Peers.LiveMembers(), l.cfg.Revision()
-	u := &limitpb.Update{Leader: uint64(l.cfg.Peers.Self), Term: l.term, Demand: l.demand, Members: int64(cmp.Or(len(l.responders), len(to)))}
+	u := &limitpb.Update{Leader: uint64(l.cfg.Peers.Self), Term: l.term, Sequence: l.sequence.Add(1), Demand: l.demand, Members: int64(cmp.Or(len(l.responders), len(to)))}
 	l.planning.Lock()
 	u.Limits = l.planner.setLimits(limits)
 	l.planning.Unlock()

@@ -1,7 +1,8 @@
 // Package limit enforces quotas, rates and weights on key prefixes; see docs/design/limits.md.
 //
 // Limits are keys. A loop beside PD's leader reads them, scans the prefixes, and sends the result to the enforcer of
-// every node. The table, the planner and the bucket decide, and have no clock or goroutine.
+// every node. The table, the planner and the division of rates decide, and have no clock or goroutine. Requests wait
+// for rates in gateway/admission.
 package limit
 
 import (

@@ -25,7 +25,7 @@ func TestPrefixQuota(t *testing.T) {
 	}
 	n.put("/a/b/large", strings.Repeat("v", 2000))
 	n.put(gateway.LimitsPrefix+"/a/", `{"size":1000}`)
-	n.put(gateway.LimitsPrefix+"/a/*/", `{"size":1000}`)
+	n.put(gateway.LimitsPrefix+"/a/*/", `{"size":1000,"rate":1000}`)
 	c.awaitSeries(c.alertGroups(func(name string) bool { return name == "braid-limits" }), true)
 	c.eventually("the child is full", func() bool { return n.scrapeValue(`braid_limit_full_prefixes{limit="/a/*/"}`) == 1 })
 	if !refused("/a/b/new") || refused("/a/b/large") || refused("/a/c/new") || refused("/a/new") {

@@ -60,18 +60,63 @@ func (*ListRequest) Descriptor() ([]byte, []int) {
 	return file_cmd_internal_limit_limitpb_limit_proto_rawDescGZIP(), []int{0}
 }
 
+type MeasureRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Pattern       string                 `protobuf:"bytes,1,opt,name=pattern,proto3" json:"pattern,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *MeasureRequest) Reset() {
+	*x = MeasureRequest{}
+	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *MeasureRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*MeasureRequest) ProtoMessage() {}
+
+func (x *MeasureRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use MeasureRequest.ProtoReflect.Descriptor instead.
+func (*MeasureRequest) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_limit_limitpb_limit_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *MeasureRequest) GetPattern() string {
+	if x != nil {
+		return x.Pattern
+	}
+	return ""
+}
+
 type ListResponse struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Limits        []*Limit               `protobuf:"bytes,1,rep,name=limits,proto3" json:"limits,omitempty"`     // by pattern
 	Ignored       []string               `protobuf:"bytes,2,rep,name=ignored,proto3" json:"ignored,omitempty"`   // each names a malformed limit and its fault
 	Warnings      []string               `protobuf:"bytes,3,rep,name=warnings,proto3" json:"warnings,omitempty"` // about members that may not enforce limits
+	Tenants       []*Tenant              `protobuf:"bytes,4,rep,name=tenants,proto3" json:"tenants,omitempty"`   // those with the most refusals first, then those closest to a limit; at most 1,000
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ListResponse) Reset() {
 	*x = ListResponse{}
-	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[1]
+	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -83,7 +128,7 @@ func (x *ListResponse) String() string {
 func (*ListResponse) ProtoMessage() {}
 
 func (x *ListResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[1]
+	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -96,7 +141,7 @@ func (x *ListResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ListResponse.ProtoReflect.Descriptor instead.
 func (*ListResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_limit_limitpb_limit_proto_rawDescGZIP(), []int{1}
+	return file_cmd_internal_limit_limitpb_limit_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *ListResponse) GetLimits() []*Limit {
@@ -120,6 +165,115 @@ func (x *ListResponse) GetWarnings() []string {
 	return nil
 }
 
+func (x *ListResponse) GetTenants() []*Tenant {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
+// Tenant is a prefix with a quota or a rate: a pattern without a star, or one child of a star. The figures per second
+// are averages over about ten seconds.
+type Tenant struct {
+	state                 protoimpl.MessageState `protogen:"open.v1"`
+	Prefix                string                 `protobuf:"bytes,1,opt,name=prefix,proto3" json:"prefix,omitempty"`                               // as Go quotes it, without the quotes
+	Size                  int64                  `protobuf:"varint,2,opt,name=size,proto3" json:"size,omitempty"`                                  // zero without a quota
+	Rate                  int64                  `protobuf:"varint,3,opt,name=rate,proto3" json:"rate,omitempty"`                                  // zero without a rate
+	LiveBytes             *int64                 `protobuf:"varint,4,opt,name=live_bytes,json=liveBytes,proto3,oneof" json:"live_bytes,omitempty"` // at the last scan, if there was one
+	UnitsPerSecond        float64                `protobuf:"fixed64,5,opt,name=units_per_second,json=unitsPerSecond,proto3" json:"units_per_second,omitempty"`
+	WaitedPerSecond       float64                `protobuf:"fixed64,6,opt,name=waited_per_second,json=waitedPerSecond,proto3" json:"waited_per_second,omitempty"`                     // requests that found the rate used up
+	RefusedPerSecond      float64                `protobuf:"fixed64,7,opt,name=refused_per_second,json=refusedPerSecond,proto3" json:"refused_per_second,omitempty"`                  // requests that the rate refused
+	QuotaRefusedPerSecond float64                `protobuf:"fixed64,8,opt,name=quota_refused_per_second,json=quotaRefusedPerSecond,proto3" json:"quota_refused_per_second,omitempty"` // requests that the quota refused
+	unknownFields         protoimpl.UnknownFields
+	sizeCache             protoimpl.SizeCache
+}
+
+func (x *Tenant) Reset() {
+	*x = Tenant{}
+	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[3]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Tenant) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Tenant) ProtoMessage() {}
+
+func (x *Tenant) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[3]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Tenant.ProtoReflect.Descriptor instead.
+func (*Tenant) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_limit_limitpb_limit_proto_rawDescGZIP(), []int{3}
+}
+
+func (x *Tenant) GetPrefix() string {
+	if x != nil {
+		return x.Prefix
+	}
+	return ""
+}
+
+func (x *Tenant) GetSize() int64 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *Tenant) GetRate() int64 {
+	if x != nil {
+		return x.Rate
+	}
+	return 0
+}
+
+func (x *Tenant) GetLiveBytes() int64 {
+	if x != nil && x.LiveBytes != nil {
+		return *x.LiveBytes
+	}
+	return 0
+}
+
+func (x *Tenant) GetUnitsPerSecond() float64 {
+	if x != nil {
+		return x.UnitsPerSecond
+	}
+	return 0
+}
+
+func (x *Tenant) GetWaitedPerSecond() float64 {
+	if x != nil {
+		return x.WaitedPerSecond
+	}
+	return 0
+}
+
+func (x *Tenant) GetRefusedPerSecond() float64 {
+	if x != nil {
+		return x.RefusedPerSecond
+	}
+	return 0
+}
+
+func (x *Tenant) GetQuotaRefusedPerSecond() float64 {
+	if x != nil {
+		return x.QuotaRefusedPerSecond
+	}
+	return 0
+}
+
 type Limit struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Pattern       string                 `protobuf:"bytes,1,opt,name=pattern,proto3" json:"pattern,omitempty"`
@@ -131,7 +285,7 @@ type Limit struct {
 
 func (x *Limit) Reset() {
 	*x = Limit{}
-	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[2]
+	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -143,7 +297,7 @@ func (x *Limit) String() string {
 func (*Limit) ProtoMessage() {}
 
 func (x *Limit) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[2]
+	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -156,7 +310,7 @@ func (x *Limit) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Limit.ProtoReflect.Descriptor instead.
 func (*Limit) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_limit_limitpb_limit_proto_rawDescGZIP(), []int{2}
+	return file_cmd_internal_limit_limitpb_limit_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Limit) GetPattern() string {
@@ -192,7 +346,7 @@ type Values struct {
 
 func (x *Values) Reset() {
 	*x = Values{}
-	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[3]
+	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -204,7 +358,7 @@ func (x *Values) String() string {
 func (*Values) ProtoMessage() {}
 
 func (x *Values) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[3]
+	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -217,7 +371,7 @@ func (x *Values) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Values.ProtoReflect.Descriptor instead.
 func (*Values) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_limit_limitpb_limit_proto_rawDescGZIP(), []int{3}
+	return file_cmd_internal_limit_limitpb_limit_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *Values) GetSize() int64 {
@@ -247,13 +401,14 @@ type Usage struct {
 	Largest       int64                  `protobuf:"varint,1,opt,name=largest,proto3" json:"largest,omitempty"`                                                                     // of the prefixes that the limit matches
 	Full          map[string]int64       `protobuf:"bytes,2,rep,name=full,proto3" json:"full,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // those that have reached its size
 	Partial       bool                   `protobuf:"varint,3,opt,name=partial,proto3" json:"partial,omitempty"`                                                                     // some keys have not been read, so the figures are lower bounds
+	Base          map[string]int64       `protobuf:"bytes,4,rep,name=base,proto3" json:"base,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // for each that is full, the size from which its allowance counts
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Usage) Reset() {
 	*x = Usage{}
-	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[4]
+	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -265,7 +420,7 @@ func (x *Usage) String() string {
 func (*Usage) ProtoMessage() {}
 
 func (x *Usage) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[4]
+	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -278,7 +433,7 @@ func (x *Usage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Usage.ProtoReflect.Descriptor instead.
 func (*Usage) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_limit_limitpb_limit_proto_rawDescGZIP(), []int{4}
+	return file_cmd_internal_limit_limitpb_limit_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *Usage) GetLargest() int64 {
@@ -302,7 +457,14 @@ func (x *Usage) GetPartial() bool {
 	return false
 }
 
-// Update goes from PD's leader to every member. Without a leader, it only asks whether the member knows the call.
+func (x *Usage) GetBase() map[string]int64 {
+	if x != nil {
+		return x.Base
+	}
+	return nil
+}
+
+// Update goes from PD's leader to every member. Without a leader, it only asks for the member's tenants.
 type Update struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Leader        uint64                 `protobuf:"varint,1,opt,name=leader,proto3" json:"leader,omitempty"`
@@ -310,13 +472,14 @@ type Update struct {
 	Demand        map[string]float64     `protobuf:"bytes,3,rep,name=demand,proto3" json:"demand,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"` // by prefix, the sum of the members' last Counters
 	Members       int64                  `protobuf:"varint,4,opt,name=members,proto3" json:"members,omitempty"`                                                                          // that share each rate
 	Term          uint64                 `protobuf:"varint,5,opt,name=term,proto3" json:"term,omitempty"`                                                                                // of the leader
+	Sequence      uint64                 `protobuf:"varint,6,opt,name=sequence,proto3" json:"sequence,omitempty"`                                                                        // orders the updates of a term; zero from 0.4
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Update) Reset() {
 	*x = Update{}
-	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[5]
+	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -328,7 +491,7 @@ func (x *Update) String() string {
 func (*Update) ProtoMessage() {}
 
 func (x *Update) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[5]
+	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -341,7 +504,7 @@ func (x *Update) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Update.ProtoReflect.Descriptor instead.
 func (*Update) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_limit_limitpb_limit_proto_rawDescGZIP(), []int{5}
+	return file_cmd_internal_limit_limitpb_limit_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Update) GetLeader() uint64 {
@@ -379,6 +542,13 @@ func (x *Update) GetTerm() uint64 {
 	return 0
 }
 
+func (x *Update) GetSequence() uint64 {
+	if x != nil {
+		return x.Sequence
+	}
+	return 0
+}
+
 // Counters cover the time since a member's last Update.
 type Counters struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -386,13 +556,15 @@ type Counters struct {
 	Demand        map[string]float64     `protobuf:"bytes,2,rep,name=demand,proto3" json:"demand,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"` // units per second by prefix
 	Missed        bool                   `protobuf:"varint,3,opt,name=missed,proto3" json:"missed,omitempty"`                                                                            // some puts were not counted
 	Full          map[string]int64       `protobuf:"bytes,4,rep,name=full,proto3" json:"full,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`      // what the member knew, if the leader or the limit is new
+	Base          map[string]int64       `protobuf:"bytes,5,rep,name=base,proto3" json:"base,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"`      // likewise
+	Tenants       []*Tenant              `protobuf:"bytes,6,rep,name=tenants,proto3" json:"tenants,omitempty"`                                                                           // the member's own, in response to an Update without a leader
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Counters) Reset() {
 	*x = Counters{}
-	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[6]
+	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -404,7 +576,7 @@ func (x *Counters) String() string {
 func (*Counters) ProtoMessage() {}
 
 func (x *Counters) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[6]
+	mi := &file_cmd_internal_limit_limitpb_limit_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -417,7 +589,7 @@ func (x *Counters) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Counters.ProtoReflect.Descriptor instead.
 func (*Counters) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_limit_limitpb_limit_proto_rawDescGZIP(), []int{6}
+	return file_cmd_internal_limit_limitpb_limit_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Counters) GetPut() map[string]int64 {
@@ -448,16 +620,44 @@ func (x *Counters) GetFull() map[string]int64 {
 	return nil
 }
 
+func (x *Counters) GetBase() map[string]int64 {
+	if x != nil {
+		return x.Base
+	}
+	return nil
+}
+
+func (x *Counters) GetTenants() []*Tenant {
+	if x != nil {
+		return x.Tenants
+	}
+	return nil
+}
+
 var File_cmd_internal_limit_limitpb_limit_proto protoreflect.FileDescriptor
 
 const file_cmd_internal_limit_limitpb_limit_proto_rawDesc = "" +
 	"\n" +
 	"&cmd/internal/limit/limitpb/limit.proto\x12\x0ebraid.limit.v1\"\r\n" +
-	"\vListRequest\"s\n" +
+	"\vListRequest\"*\n" +
+	"\x0eMeasureRequest\x12\x18\n" +
+	"\apattern\x18\x01 \x01(\tR\apattern\"\xa5\x01\n" +
 	"\fListResponse\x12-\n" +
 	"\x06limits\x18\x01 \x03(\v2\x15.braid.limit.v1.LimitR\x06limits\x12\x18\n" +
 	"\aignored\x18\x02 \x03(\tR\aignored\x12\x1a\n" +
-	"\bwarnings\x18\x03 \x03(\tR\bwarnings\"~\n" +
+	"\bwarnings\x18\x03 \x03(\tR\bwarnings\x120\n" +
+	"\atenants\x18\x04 \x03(\v2\x16.braid.limit.v1.TenantR\atenants\"\xb8\x02\n" +
+	"\x06Tenant\x12\x16\n" +
+	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x12\n" +
+	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x12\n" +
+	"\x04rate\x18\x03 \x01(\x03R\x04rate\x12\"\n" +
+	"\n" +
+	"live_bytes\x18\x04 \x01(\x03H\x00R\tliveBytes\x88\x01\x01\x12(\n" +
+	"\x10units_per_second\x18\x05 \x01(\x01R\x0eunitsPerSecond\x12*\n" +
+	"\x11waited_per_second\x18\x06 \x01(\x01R\x0fwaitedPerSecond\x12,\n" +
+	"\x12refused_per_second\x18\a \x01(\x01R\x10refusedPerSecond\x127\n" +
+	"\x18quota_refused_per_second\x18\b \x01(\x01R\x15quotaRefusedPerSecondB\r\n" +
+	"\v_live_bytes\"~\n" +
 	"\x05Limit\x12\x18\n" +
 	"\apattern\x18\x01 \x01(\tR\apattern\x12.\n" +
 	"\x06values\x18\x02 \x01(\v2\x16.braid.limit.v1.ValuesR\x06values\x12+\n" +
@@ -465,28 +665,35 @@ const file_cmd_internal_limit_limitpb_limit_proto_rawDesc = "" +
 	"\x06Values\x12\x12\n" +
 	"\x04size\x18\x01 \x01(\x03R\x04size\x12\x12\n" +
 	"\x04rate\x18\x02 \x01(\x03R\x04rate\x12\x16\n" +
-	"\x06weight\x18\x03 \x01(\x03R\x06weight\"\xa9\x01\n" +
+	"\x06weight\x18\x03 \x01(\x03R\x06weight\"\x97\x02\n" +
 	"\x05Usage\x12\x18\n" +
 	"\alargest\x18\x01 \x01(\x03R\alargest\x123\n" +
 	"\x04full\x18\x02 \x03(\v2\x1f.braid.limit.v1.Usage.FullEntryR\x04full\x12\x18\n" +
-	"\apartial\x18\x03 \x01(\bR\apartial\x1a7\n" +
+	"\apartial\x18\x03 \x01(\bR\apartial\x123\n" +
+	"\x04base\x18\x04 \x03(\v2\x1f.braid.limit.v1.Usage.BaseEntryR\x04base\x1a7\n" +
 	"\tFullEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\xf4\x01\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\x1a7\n" +
+	"\tBaseEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"\x90\x02\n" +
 	"\x06Update\x12\x16\n" +
 	"\x06leader\x18\x01 \x01(\x04R\x06leader\x12-\n" +
 	"\x06limits\x18\x02 \x03(\v2\x15.braid.limit.v1.LimitR\x06limits\x12:\n" +
 	"\x06demand\x18\x03 \x03(\v2\".braid.limit.v1.Update.DemandEntryR\x06demand\x12\x18\n" +
 	"\amembers\x18\x04 \x01(\x03R\amembers\x12\x12\n" +
-	"\x04term\x18\x05 \x01(\x04R\x04term\x1a9\n" +
+	"\x04term\x18\x05 \x01(\x04R\x04term\x12\x1a\n" +
+	"\bsequence\x18\x06 \x01(\x04R\bsequence\x1a9\n" +
 	"\vDemandEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"\xf9\x02\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\"\x9c\x04\n" +
 	"\bCounters\x123\n" +
 	"\x03put\x18\x01 \x03(\v2!.braid.limit.v1.Counters.PutEntryR\x03put\x12<\n" +
 	"\x06demand\x18\x02 \x03(\v2$.braid.limit.v1.Counters.DemandEntryR\x06demand\x12\x16\n" +
 	"\x06missed\x18\x03 \x01(\bR\x06missed\x126\n" +
-	"\x04full\x18\x04 \x03(\v2\".braid.limit.v1.Counters.FullEntryR\x04full\x1a6\n" +
+	"\x04full\x18\x04 \x03(\v2\".braid.limit.v1.Counters.FullEntryR\x04full\x126\n" +
+	"\x04base\x18\x05 \x03(\v2\".braid.limit.v1.Counters.BaseEntryR\x04base\x120\n" +
+	"\atenants\x18\x06 \x03(\v2\x16.braid.limit.v1.TenantR\atenants\x1a6\n" +
 	"\bPutEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\x1a9\n" +
@@ -495,9 +702,13 @@ const file_cmd_internal_limit_limitpb_limit_proto_rawDesc = "" +
 	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01\x1a7\n" +
 	"\tFullEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x012K\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\x1a7\n" +
+	"\tBaseEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x012\x8d\x01\n" +
 	"\x06Limits\x12A\n" +
-	"\x04List\x12\x1b.braid.limit.v1.ListRequest\x1a\x1c.braid.limit.v1.ListResponseB\"Z braid/cmd/internal/limit/limitpbb\x06proto3"
+	"\x04List\x12\x1b.braid.limit.v1.ListRequest\x1a\x1c.braid.limit.v1.ListResponse\x12@\n" +
+	"\aMeasure\x12\x1e.braid.limit.v1.MeasureRequest\x1a\x15.braid.limit.v1.UsageB\"Z braid/cmd/internal/limit/limitpbb\x06proto3"
 
 var (
 	file_cmd_internal_limit_limitpb_limit_proto_rawDescOnce sync.Once
@@ -511,38 +722,48 @@ func file_cmd_internal_limit_limitpb_limit_proto_rawDescGZIP() []byte {
 	return file_cmd_internal_limit_limitpb_limit_proto_rawDescData
 }
 
-var file_cmd_internal_limit_limitpb_limit_proto_msgTypes = make([]protoimpl.MessageInfo, 12)
+var file_cmd_internal_limit_limitpb_limit_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
 var file_cmd_internal_limit_limitpb_limit_proto_goTypes = []any{
-	(*ListRequest)(nil),  // 0: braid.limit.v1.ListRequest
-	(*ListResponse)(nil), // 1: braid.limit.v1.ListResponse
-	(*Limit)(nil),        // 2: braid.limit.v1.Limit
-	(*Values)(nil),       // 3: braid.limit.v1.Values
-	(*Usage)(nil),        // 4: braid.limit.v1.Usage
-	(*Update)(nil),       // 5: braid.limit.v1.Update
-	(*Counters)(nil),     // 6: braid.limit.v1.Counters
-	nil,                  // 7: braid.limit.v1.Usage.FullEntry
-	nil,                  // 8: braid.limit.v1.Update.DemandEntry
-	nil,                  // 9: braid.limit.v1.Counters.PutEntry
-	nil,                  // 10: braid.limit.v1.Counters.DemandEntry
-	nil,                  // 11: braid.limit.v1.Counters.FullEntry
+	(*ListRequest)(nil),    // 0: braid.limit.v1.ListRequest
+	(*MeasureRequest)(nil), // 1: braid.limit.v1.MeasureRequest
+	(*ListResponse)(nil),   // 2: braid.limit.v1.ListResponse
+	(*Tenant)(nil),         // 3: braid.limit.v1.Tenant
+	(*Limit)(nil),          // 4: braid.limit.v1.Limit
+	(*Values)(nil),         // 5: braid.limit.v1.Values
+	(*Usage)(nil),          // 6: braid.limit.v1.Usage
+	(*Update)(nil),         // 7: braid.limit.v1.Update
+	(*Counters)(nil),       // 8: braid.limit.v1.Counters
+	nil,                    // 9: braid.limit.v1.Usage.FullEntry
+	nil,                    // 10: braid.limit.v1.Usage.BaseEntry
+	nil,                    // 11: braid.limit.v1.Update.DemandEntry
+	nil,                    // 12: braid.limit.v1.Counters.PutEntry
+	nil,                    // 13: braid.limit.v1.Counters.DemandEntry
+	nil,                    // 14: braid.limit.v1.Counters.FullEntry
+	nil,                    // 15: braid.limit.v1.Counters.BaseEntry
 }
 var file_cmd_internal_limit_limitpb_limit_proto_depIdxs = []int32{
-	2,  // 0: braid.limit.v1.ListResponse.limits:type_name -> braid.limit.v1.Limit
-	3,  // 1: braid.limit.v1.Limit.values:type_name -> braid.limit.v1.Values
-	4,  // 2: braid.limit.v1.Limit.usage:type_name -> braid.limit.v1.Usage
-	7,  // 3: braid.limit.v1.Usage.full:type_name -> braid.limit.v1.Usage.FullEntry
-	2,  // 4: braid.limit.v1.Update.limits:type_name -> braid.limit.v1.Limit
-	8,  // 5: braid.limit.v1.Update.demand:type_name -> braid.limit.v1.Update.DemandEntry
-	9,  // 6: braid.limit.v1.Counters.put:type_name -> braid.limit.v1.Counters.PutEntry
-	10, // 7: braid.limit.v1.Counters.demand:type_name -> braid.limit.v1.Counters.DemandEntry
-	11, // 8: braid.limit.v1.Counters.full:type_name -> braid.limit.v1.Counters.FullEntry
-	0,  // 9: braid.limit.v1.Limits.List:input_type -> braid.limit.v1.ListRequest
-	1,  // 10: braid.limit.v1.Limits.List:output_type -> braid.limit.v1.ListResponse
-	10, // [10:11] is the sub-list for method output_type
-	9,  // [9:10] is the sub-list for method input_type
-	9,  // [9:9] is the sub-list for extension type_name
-	9,  // [9:9] is the sub-list for extension extendee
-	0,  // [0:9] is the sub-list for field type_name
+	4,  // 0: braid.limit.v1.ListResponse.limits:type_name -> braid.limit.v1.Limit
+	3,  // 1: braid.limit.v1.ListResponse.tenants:type_name -> braid.limit.v1.Tenant
+	5,  // 2: braid.limit.v1.Limit.values:type_name -> braid.limit.v1.Values
+	6,  // 3: braid.limit.v1.Limit.usage:type_name -> braid.limit.v1.Usage
+	9,  // 4: braid.limit.v1.Usage.full:type_name -> braid.limit.v1.Usage.FullEntry
+	10, // 5: braid.limit.v1.Usage.base:type_name -> braid.limit.v1.Usage.BaseEntry
+	4,  // 6: braid.limit.v1.Update.limits:type_name -> braid.limit.v1.Limit
+	11, // 7: braid.limit.v1.Update.demand:type_name -> braid.limit.v1.Update.DemandEntry
+	12, // 8: braid.limit.v1.Counters.put:type_name -> braid.limit.v1.Counters.PutEntry
+	13, // 9: braid.limit.v1.Counters.demand:type_name -> braid.limit.v1.Counters.DemandEntry
+	14, // 10: braid.limit.v1.Counters.full:type_name -> braid.limit.v1.Counters.FullEntry
+	15, // 11: braid.limit.v1.Counters.base:type_name -> braid.limit.v1.Counters.BaseEntry
+	3,  // 12: braid.limit.v1.Counters.tenants:type_name -> braid.limit.v1.Tenant
+	0,  // 13: braid.limit.v1.Limits.List:input_type -> braid.limit.v1.ListRequest
+	1,  // 14: braid.limit.v1.Limits.Measure:input_type -> braid.limit.v1.MeasureRequest
+	2,  // 15: braid.limit.v1.Limits.List:output_type -> braid.limit.v1.ListResponse
+	6,  // 16: braid.limit.v1.Limits.Measure:output_type -> braid.limit.v1.Usage
+	15, // [15:17] is the sub-list for method output_type
+	13, // [13:15] is the sub-list for method input_type
+	13, // [13:13] is the sub-list for extension type_name
+	13, // [13:13] is the sub-list for extension extendee
+	0,  // [0:13] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_limit_limitpb_limit_proto_init() }
@@ -550,13 +771,14 @@ func file_cmd_internal_limit_limitpb_limit_proto_init() {
 	if File_cmd_internal_limit_limitpb_limit_proto != nil {
 		return
 	}
+	file_cmd_internal_limit_limitpb_limit_proto_msgTypes[3].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_limit_limitpb_limit_proto_rawDesc), len(file_cmd_internal_limit_limitpb_limit_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   12,
+			NumMessages:   16,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -22,7 +22,8 @@ import (
 const _ = grpc.SupportPackageIsVersion9
 
 const (
-	Limits_List_FullMethodName = "/braid.limit.v1.Limits/List"
+	Limits_List_FullMethodName    = "/braid.limit.v1.Limits/List"
+	Limits_Measure_FullMethodName = "/braid.limit.v1.Limits/Measure"
 )
 
 // LimitsClient is the client API for Limits service.
@@ -31,6 +32,8 @@ const (
 type LimitsClient interface {
 	// List returns the stored limits. They are changed through etcd's KV service.
 	List(ctx context.Context, in *ListRequest, opts ...grpc.CallOption) (*ListResponse, error)
+	// Measure scans the prefixes of one stored quota.
+	Measure(ctx context.Context, in *MeasureRequest, opts ...grpc.CallOption) (*Usage, error)
 }
 
 type limitsClient struct {
@@ -51,12 +54,24 @@ func (c *limitsClient) List(ctx context.Context, in *ListRequest, opts ...grpc.C
 	return out, nil
 }
 
+func (c *limitsClient) Measure(ctx context.Context, in *MeasureRequest, opts ...grpc.CallOption) (*Usage, error) {
+	cOpts := append([]grpc.CallOption{grpc.StaticMethod()}, opts...)
+	out := new(Usage)
+	err := c.cc.Invoke(ctx, Limits_Measure_FullMethodName, in, out, cOpts...)
+	if err != nil {
+		return nil, err
+	}
+	return out, nil
+}
+
 // LimitsServer is the server API for Limits service.
 // All implementations must embed UnimplementedLimitsServer
 // for forward compatibility.
 type LimitsServer interface {
 	// List returns the stored limits. They are changed through etcd's KV service.
 	List(context.Context, *ListRequest) (*ListResponse, error)
+	// Measure scans the prefixes of one stored quota.
+	Measure(context.Context, *MeasureRequest) (*Usage, error)
 	mustEmbedUnimplementedLimitsServer()
 }
 
@@ -69,6 +84,9 @@ type UnimplementedLimitsServer struct{}
 
 func (UnimplementedLimitsServer) List(context.Context, *ListRequest) (*ListResponse, error) {
 	return nil, status.Error(codes.Unimplemented, "method List not implemented")
+}
+func (UnimplementedLimitsServer) Measure(context.Context, *MeasureRequest) (*Usage, error) {
+	return nil, status.Error(codes.Unimplemented, "method Measure not implemented")
 }
 func (UnimplementedLimitsServer) mustEmbedUnimplementedLimitsServer() {}
 func (UnimplementedLimitsServer) testEmbeddedByValue()                {}
@@ -109,6 +127,24 @@ func _Limits_List_Handler(srv interface{}, ctx context.Context, dec func(interfa
 	return interceptor(ctx, in, info, handler)
 }
 
+func _Limits_Measure_Handler(srv interface{}, ctx context.Context, dec func(interface{}) error, interceptor grpc.UnaryServerInterceptor) (interface{}, error) {
+	in := new(MeasureRequest)
+	if err := dec(in); err != nil {
+		return nil, err
+	}
+	if interceptor == nil {
+		return srv.(LimitsServer).Measure(ctx, in)
+	}
+	info := &grpc.UnaryServerInfo{
+		Server:     srv,
+		FullMethod: Limits_Measure_FullMethodName,
+	}
+	handler := func(ctx context.Context, req interface{}) (interface{}, error) {
+		return srv.(LimitsServer).Measure(ctx, req.(*MeasureRequest))
+	}
+	return interceptor(ctx, in, info, handler)
+}
+
 // Limits_ServiceDesc is the grpc.ServiceDesc for Limits service.
 // It's only intended for direct use with grpc.RegisterService,
 // and not to be introspected or modified (even as a copy)
@@ -119,6 +155,10 @@ var Limits_ServiceDesc = grpc.ServiceDesc{
 		{
 			MethodName: "List",
 			Handler:    _Limits_List_Handler,
+		},
+		{
+			MethodName: "Measure",
+			Handler:    _Limits_Measure_Handler,
 		},
 	},
 	Streams:  []grpc.StreamDesc{},
