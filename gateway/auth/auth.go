@@ -14,6 +14,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"runtime"
 	"slices"
 	"strings"
 	"sync"
@@ -73,6 +74,8 @@ type Store struct {
 	view     atomic.Pointer[View]
 	mu       sync.Mutex // who makes views, and gives out tokens that are valid in the present one
 	adopting sync.Mutex // one token of another member at a time
+	// The doctor and the status page have turns of their own, so that they work during a flood of logins.
+	logins, diagnostics *hashing
 }
 
 // View is the state under one fence. It does not change.
@@ -86,7 +89,7 @@ type View struct {
 
 // New returns a store. Close must be called in the end.
 func New(cfg Config) (*Store, error) {
-	s := &Store{cfg: cfg}
+	s := &Store{cfg: cfg, logins: newHashing(max(runtime.GOMAXPROCS(0)/2, 1)), diagnostics: newHashing(1)}
 	now := make(chan struct{})
 	close(now)
 	// etcd gives a token an index of its log, through which a member must have applied it before it looks.
@@ -315,7 +318,10 @@ func (s *Store) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (to
 		if err != nil {
 			return "", 0, err
 		}
-		if _, err := v.CheckPassword(r.Name, r.Password); err != nil {
+		if refusal := s.logins.run(ctx, func() { _, err = v.CheckPassword(r.Name, r.Password) }); refusal != nil {
+			return "", 0, refusal
+		}
+		if err != nil {
 			if !errors.Is(err, etcdauth.ErrAuthNotEnabled) {
 				s.cfg.Logger.Warn("invalid authentication was requested", zap.String("user", r.Name), zap.String("remote", ClientAddress(ctx)), zap.Error(err))
 			}

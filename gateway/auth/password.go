@@ -12,7 +12,11 @@ import (
 // Unlike Authenticate it needs no quorum and issues no token. A partitioned node may not know of the latest change.
 func (s *Store) CheckRootPassword(ctx context.Context, user, password string) error {
 	v := s.current()
-	rev, err := v.CheckPassword(user, password)
+	var rev uint64
+	var err error
+	if refusal := s.diagnostics.run(ctx, func() { rev, err = v.CheckPassword(user, password) }); refusal != nil {
+		return refusal
+	}
 	if errors.Is(err, etcdauth.ErrAuthNotEnabled) {
 		return nil
 	}
