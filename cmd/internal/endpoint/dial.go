@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"syscall"
@@ -21,14 +22,15 @@ import (
 
 const probeTimeout = 2 * time.Second
 
-// Dial returns a client connection, which uses secure if the endpoint is secure. If the scheme is wrong for the
+// Dial returns a connection for Braid's own tools, which uses secure if the endpoint is secure. If the scheme is wrong for the
 // server, the errors of its calls say so.
 func (e Endpoint) Dial(secure credentials.TransportCredentials, options ...grpc.DialOption) (*grpc.ClientConn, error) {
 	creds := insecure.NewCredentials()
 	if e.Secure() {
 		creds = secure
 	}
-	return grpc.NewClient(e.Target(), append(options, grpc.WithTransportCredentials(schemeCheck{creds, e.Secure()}))...)
+	options = append(slices.Concat(options, toolOptions), grpc.WithTransportCredentials(schemeCheck{creds, e.Secure()}))
+	return grpc.NewClient(e.Target(), options...)
 }
 
 type schemeCheck struct {
