@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 
 	"github.com/spf13/cobra"
 	"google.golang.org/grpc"
@@ -32,6 +33,7 @@ func usageCommand() *cobra.Command {
 				err = printJSON(cmd.OutOrStdout(), v)
 			} else {
 				err = v.WriteTable(cmd.OutOrStdout())
+				fmt.Fprint(cmd.ErrOrStderr(), v.TenantLines())
 			}
 			if err == nil && !v.Complete {
 				err = errors.New("the result is incomplete, because some key ranges are unavailable")

@@ -240,6 +240,21 @@ groups:
 
   - name: braid-limits
     rules:
+      - alert: BraidTenantThrottled
+        expr: sum by (job, tenant) (braid_tenant_rate_refused_per_second) > 0.1
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The rate of the tenant {{ $labels.tenant }} refuses {{ $value | humanize }} requests a second."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#resources
+      - alert: BraidTenantNearlyFull
+        # BraidPrefixNearlyFull comes earlier, but names the limit, which may be a pattern for many tenants.
+        expr: max by (job, tenant) (max_over_time(braid_tenant_quota_used_ratio[1m])) > 0.9
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "The tenant {{ $labels.tenant }} uses {{ $value | humanizePercentage }} of its quota."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#resources
       - alert: BraidPrefixNearlyFull
         # The range bridges a change of PD's leader.
         expr: |

@@ -121,6 +121,8 @@ func TestMonitoringRules(t *testing.T) {
 		"DiskSlow":               slow("braid_raftstore_wal_sync_duration_seconds"),
 		"DiskNearlyFull":         {"braid_disk_space_level{}": one},
 		"QuotaNearlyFull":        {"etcd_mvcc_db_total_size_in_use_in_bytes{}": "0.9+0x70", "etcd_server_quota_backend_bytes{}": one},
+		"TenantThrottled":        {`braid_tenant_rate_refused_per_second{tenant="/a/"}`: one},
+		"TenantNearlyFull":       {`braid_tenant_quota_used_ratio{tenant="/a/"}`: one},
 		"PrefixNearlyFull":       {`braid_limit_used_bytes{limit="/a/"}`: "0.9+0x70", `braid_limit_size_bytes{limit="/a/"}`: one},
 		"NoSpaceAlarm":           {`etcd_debugging_server_alarms{alarm_type="NOSPACE"}`: one},
 		"AuditRecordsDropped":    {"braid_audit_dropped_total{}": rising},

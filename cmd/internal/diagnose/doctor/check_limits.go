@@ -1,5 +1,7 @@
 package doctor
 
+import "braid/cmd/internal/limit/limitpb"
+
 // malformedLimits reports the limits that PD's leader ignores. It has escaped their names.
 func (c *Cluster) malformedLimits() []Finding {
 	for _, m := range c.reporters {
@@ -24,4 +26,41 @@ func (c *Cluster) fullPrefixes() []Finding {
 		}
 	}
 	return nil
+}
+
+const (
+	// A tenant is near a limit from nearLimit of it, as in the alert BraidPrefixNearlyFull.
+	nearLimit = 0.8
+	// waitsMin per second tell a tenant that its rate holds back from one whose bursts wait now and then.
+	waitsMin = 1
+)
+
+// tenants reports the prefixes that their rate slows or refuses, and those that are nearly full.
+func (c *Cluster) tenants() (findings []Finding) {
+	var reports [][]*limitpb.Tenant
+	for _, m := range c.reporters {
+		reports = append(reports, m.Report.Tenants)
+	}
+	var throttled, nearlyFull []string
+	for _, t := range limitpb.MergeTenants(reports...) {
+		if t.RefusedPerSecond >= limitpb.Noticeable || t.WaitedPerSecond >= waitsMin && t.RateUsed() >= nearLimit {
+			throttled = append(throttled, t.Describe())
+		}
+		if used := t.QuotaUsed(); used >= nearLimit && used < 1 {
+			nearlyFull = append(nearlyFull, t.Describe())
+		}
+	}
+	if len(throttled) > 0 {
+		findings = append(findings, Finding{
+			Code: "tenant-throttled", Severity: Warning, Area: MVCC, Summary: "a tenant sends more than its rate allows", Evidence: throttled,
+			Next: []Step{{"See which of its prefixes is busy.", "braid usage --depth 3"}, {"Or raise the rate with braid limit set.", "braid limit list"}},
+		})
+	}
+	if len(nearlyFull) > 0 {
+		findings = append(findings, Finding{
+			Code: "prefix-nearly-full", Severity: Warning, Area: MVCC, Summary: "a prefix is close to its quota", Evidence: nearlyFull,
+			Next: []Step{{"Find keys to delete.", "braid usage --depth 3"}, {"Or raise the quota with braid limit set.", "braid limit list"}},
+		})
+	}
+	return findings
 }

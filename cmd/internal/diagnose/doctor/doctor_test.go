@@ -12,6 +12,7 @@ import (
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/config"
 	pb "braid/cmd/internal/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/limit/limitpb"
 )
 
 // fixture has five nodes. The placement group and region 2 are on n1 to n3, region 3 is on n3 to n5.
@@ -157,6 +158,19 @@ func TestFindings(t *testing.T) {
 		{"only key of a quiet cluster", "healthy", key(100, 100)},
 		{"pause", "warning scheduler-paused", func(s fixture) { s.node(1).Scheduler = &adminpb.SchedulerStatusResponse{Paused: true} }},
 		{"full prefix", "warning prefix-full", func(s fixture) { s.node(2).FullPrefixes = []string{`"/a/" holds 2 GiB`} }},
+		{"throttled tenant", "warning tenant-throttled", func(s fixture) {
+			s.node(1).Tenants = []*limitpb.Tenant{{Prefix: "/a/", Rate: 100, UnitsPerSecond: 50, WaitedPerSecond: 40}}
+			s.node(2).Tenants = []*limitpb.Tenant{{Prefix: "/a/", Rate: 100, UnitsPerSecond: 50, WaitedPerSecond: 40}}
+		}},
+		{"refused tenant", "warning tenant-throttled", func(s fixture) {
+			s.node(2).Tenants = []*limitpb.Tenant{{Prefix: "/a/", Rate: 100, RefusedPerSecond: 1}}
+		}},
+		{"tenant with bursts", "healthy", func(s fixture) {
+			s.node(2).Tenants = []*limitpb.Tenant{{Prefix: "/a/", Rate: 100, UnitsPerSecond: 50, WaitedPerSecond: 40, Size: 100, LiveBytes: new(int64(70))}}
+		}},
+		{"nearly full tenant", "warning prefix-nearly-full", func(s fixture) {
+			s.node(2).Tenants = []*limitpb.Tenant{{Prefix: "/a/", Size: 100, LiveBytes: new(int64(90))}}
+		}},
 		{"malformed limit", "warning malformed-limit", func(s fixture) { s.node(2).IgnoredLimits = []string{`"/a": no slash`} }},
 		{"dropped audit records", "warning audit-records-dropped@n2", func(s fixture) { s.node(2).AuditLoss = &pb.AuditLoss{Records: 3, AgeSeconds: 60} }},
 		{"audit records dropped long ago", "healthy", func(s fixture) { s.node(2).AuditLoss = &pb.AuditLoss{Records: 3, AgeSeconds: 7200} }},

@@ -19,6 +19,7 @@ import (
 	"braid/cmd/internal/diagnose/doctor"
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/diagnose/usageview"
+	"braid/cmd/internal/limit/limitpb"
 	"braid/cmd/internal/usage"
 )
 
@@ -54,13 +55,14 @@ type snapshot struct {
 type page struct {
 	source    Source
 	usage     *usage.Service
+	limits    limitpb.LimitsServer
 	latest    atomic.Pointer[snapshot]
 	examining chan struct{} // a lock whose wait can be cancelled
 }
 
 // New returns the handler for /status/.
-func New(source Source, sizes *usage.Service) http.Handler {
-	p := &page{source: source, usage: sizes, examining: make(chan struct{}, 1)}
+func New(source Source, sizes *usage.Service, limits limitpb.LimitsServer) http.Handler {
+	p := &page{source: source, usage: sizes, limits: limits, examining: make(chan struct{}, 1)}
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /status/view", p.serveView)
 	mux.HandleFunc("GET "+usage.PagePath, p.serveUsage)
@@ -97,8 +99,10 @@ func (p *page) serveUsage(w http.ResponseWriter, r *http.Request) {
 	} else if report, err := p.usage.Scan(r.Context(), usage.Query{Prefix: prefix, Depth: 1, Top: 20, Rates: true}); err != nil {
 		http.Error(w, err.Error(), http.StatusServiceUnavailable)
 	} else {
+		view := usageview.New(report)
+		view.AddTenants(p.limits.List(r.Context(), &limitpb.ListRequest{}))
 		w.Header().Set("Content-Type", "application/json")
-		_ = json.NewEncoder(w).Encode(usageview.New(report)) // fails only if the viewer has gone
+		_ = json.NewEncoder(w).Encode(view) // fails only if the viewer has gone
 	}
 }
 

@@ -41,7 +41,7 @@ func request(h http.Handler, method, path string) *httptest.ResponseRecorder {
 }
 
 func TestViewOfManyRegions(t *testing.T) {
-	h := New(regionCount(10_000), nil)
+	h := New(regionCount(10_000), nil, nil)
 	for query, want := range map[string]string{
 		"":                     "10000 regions, 200 columns, rows 1-20",
 		"sort=size":            "10000 regions, 200 columns, rows 10000-9981",
@@ -66,7 +66,7 @@ func TestViewOfManyRegions(t *testing.T) {
 }
 
 func TestRoutes(t *testing.T) {
-	h := New(regionCount(0), nil)
+	h := New(regionCount(0), nil, nil)
 	for line, want := range map[string]int{
 		"GET ": 200, "GET main.js": 200, "GET view": 200, "GET missing": 404, "POST view": 405,
 		"GET view?page=-1": 400, "GET view?sort=age": 400, "GET view?prefix=%5C": 400, "GET usage?prefix=%5C": 400,

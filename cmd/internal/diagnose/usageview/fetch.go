@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"braid/cmd/internal/limit/limitpb"
 	"braid/cmd/internal/usage"
 	"braid/cmd/internal/usage/usagepb"
 )
@@ -24,7 +25,10 @@ func Fetch(ctx context.Context, conn *grpc.ClientConn, q usage.Query, timeout ti
 	for err == nil {
 		var r *usagepb.Report
 		if r, err = stream.Recv(); err == nil && r.Progress == nil {
-			return New(r), nil
+			watchdog.Reset(timeout)
+			v := New(r)
+			v.AddTenants(limitpb.NewLimitsClient(conn).List(ctx, &limitpb.ListRequest{}))
+			return v, nil
 		} else if p := r.GetProgress(); p.GetRegions() > 1 {
 			progress(p.RegionsDone, p.Regions)
 		} else if p != nil {

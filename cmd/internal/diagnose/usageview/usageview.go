@@ -12,6 +12,7 @@ import (
 	"github.com/dustin/go-humanize"
 
 	"braid/cmd/internal/diagnose/doctor"
+	"braid/cmd/internal/limit/limitpb"
 	"braid/cmd/internal/usage/usagepb"
 )
 
@@ -52,11 +53,13 @@ type row struct {
 	Reads        float64 `json:"readsPerSecond"`
 	Writes       float64 `json:"writesPerSecond"`
 	Wait         float64 `json:"meanWaitSeconds"`
+	// Tenant is set if the prefix has a quota or a rate.
+	Tenant *limitpb.Tenant `json:"tenant,omitempty"`
 }
 
 func newRow(r *usagepb.Row) row {
 	wait := r.WaitSeconds / max(r.Reads+r.Writes, 1e-9)
-	return row{doctor.Printable(string(r.Prefix)), r.SingleKey, r.Keys, r.LiveBytes, r.HistoryBytes, r.Reads, r.Writes, wait}
+	return row{doctor.Printable(string(r.Prefix)), r.SingleKey, r.Keys, r.LiveBytes, r.HistoryBytes, r.Reads, r.Writes, wait, nil}
 }
 
 // New converts a final report.

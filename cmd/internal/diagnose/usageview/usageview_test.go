@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"braid/cmd/internal/diagnose/doctor"
+	"braid/cmd/internal/limit/limitpb"
 	"braid/cmd/internal/usage/usagepb"
 )
 
@@ -49,5 +50,17 @@ warning: the rates leave out members that are down, busy or older than 0.4: n2, 
 `
 	if err != nil || out.String() != want[1:] {
 		t.Errorf("%v:\n%s", err, &out)
+	}
+}
+
+func TestRowsShowTheirLimits(t *testing.T) {
+	v := New(&usagepb.Report{Total: &usagepb.Row{Prefix: []byte("/t/")}, Rest: &usagepb.Row{}, Children: []*usagepb.Row{{Prefix: []byte("/t/\x1b\"/")}, {Prefix: []byte("/t/b/")}}})
+	v.AddTenants(&limitpb.ListResponse{Tenants: []*limitpb.Tenant{
+		{Prefix: `/t/\x1b\"/`, Size: 2048, LiveBytes: new(int64(1024)), Rate: 100, UnitsPerSecond: 99.8, RefusedPerSecond: 400},
+		{Prefix: "/other/", Rate: 5},
+	}}, nil)
+	want := `tenant "/t/\x1b\"/" holds 1.0 KiB of 2.0 KiB (50%); uses 100 of 100 units/s; its rate refuses 400.0 requests/s` + "\n"
+	if got := v.TenantLines(); got != want {
+		t.Errorf("got %swant %s", got, want)
 	}
 }

@@ -10,6 +10,7 @@ package doctorpb
 
 import (
 	adminpb "braid/cmd/internal/admin/adminpb"
+	limitpb "braid/cmd/internal/limit/limitpb"
 	standbypb "braid/cmd/internal/standby/standbypb"
 	usagepb "braid/cmd/internal/usage/usagepb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
@@ -429,6 +430,7 @@ type NodeReport struct {
 	Standby       *standbypb.StatusResponse        `protobuf:"bytes,22,opt,name=standby,proto3" json:"standby,omitempty"`                                                                                                  // absent if the cluster never was a standby
 	DownSince     map[uint64]int64                 `protobuf:"bytes,23,rep,name=down_since,json=downSince,proto3" json:"down_since,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by member: when the node lost it, in Unix milliseconds
 	Overload      *Overload                        `protobuf:"bytes,24,opt,name=overload,proto3" json:"overload,omitempty"`                                                                                                // absent from older releases
+	Tenants       []*limitpb.Tenant                `protobuf:"bytes,32,rep,name=tenants,proto3" json:"tenants,omitempty"`                                                                                                  // the node's own traffic, and sizes from PD's leader; the first 100
 	IgnoredLimits []string                         `protobuf:"bytes,30,rep,name=ignored_limits,json=ignoredLimits,proto3" json:"ignored_limits,omitempty"`                                                                 // from PD's leader; printable
 	FullPrefixes  []string                         `protobuf:"bytes,31,rep,name=full_prefixes,json=fullPrefixes,proto3" json:"full_prefixes,omitempty"`                                                                    // the first 100; printable
 	AuditLoss     *AuditLoss                       `protobuf:"bytes,25,opt,name=audit_loss,json=auditLoss,proto3" json:"audit_loss,omitempty"`                                                                             // absent if no record was dropped
@@ -630,6 +632,13 @@ func (x *NodeReport) GetDownSince() map[uint64]int64 {
 func (x *NodeReport) GetOverload() *Overload {
 	if x != nil {
 		return x.Overload
+	}
+	return nil
+}
+
+func (x *NodeReport) GetTenants() []*limitpb.Tenant {
+	if x != nil {
+		return x.Tenants
 	}
 	return nil
 }
@@ -1817,7 +1826,7 @@ var File_cmd_internal_diagnose_doctor_doctorpb_doctor_proto protoreflect.FileDes
 
 const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\n" +
-	"2cmd/internal/diagnose/doctor/doctorpb/doctor.proto\x12\x0fbraid.doctor.v1\x1a&cmd/internal/admin/adminpb/admin.proto\x1a*cmd/internal/admin/adminpb/scheduler.proto\x1a,cmd/internal/standby/standbypb/standby.proto\x1a&cmd/internal/usage/usagepb/usage.proto\"\x10\n" +
+	"2cmd/internal/diagnose/doctor/doctorpb/doctor.proto\x12\x0fbraid.doctor.v1\x1a&cmd/internal/limit/limitpb/limit.proto\x1a&cmd/internal/admin/adminpb/admin.proto\x1a*cmd/internal/admin/adminpb/scheduler.proto\x1a,cmd/internal/standby/standbypb/standby.proto\x1a&cmd/internal/usage/usagepb/usage.proto\"\x10\n" +
 	"\x0eExamineRequest\"\xbe\x03\n" +
 	"\x06Survey\x12\x1d\n" +
 	"\n" +
@@ -1847,7 +1856,8 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x03 \x01(\fR\x06endKey\x12*\n" +
-	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xf8\t\n" +
+	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xaa\n" +
+	"\n" +
 	"\n" +
 	"NodeReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x12\n" +
@@ -1876,7 +1886,8 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\astandby\x18\x16 \x01(\v2 .braid.standby.v1.StatusResponseR\astandby\x12I\n" +
 	"\n" +
 	"down_since\x18\x17 \x03(\v2*.braid.doctor.v1.NodeReport.DownSinceEntryR\tdownSince\x125\n" +
-	"\boverload\x18\x18 \x01(\v2\x19.braid.doctor.v1.OverloadR\boverload\x12%\n" +
+	"\boverload\x18\x18 \x01(\v2\x19.braid.doctor.v1.OverloadR\boverload\x120\n" +
+	"\atenants\x18  \x03(\v2\x16.braid.limit.v1.TenantR\atenants\x12%\n" +
 	"\x0eignored_limits\x18\x1e \x03(\tR\rignoredLimits\x12#\n" +
 	"\rfull_prefixes\x18\x1f \x03(\tR\ffullPrefixes\x129\n" +
 	"\n" +
@@ -2027,6 +2038,7 @@ var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(*adminpb.Peer)(nil),                    // 25: braid.admin.v1.Peer
 	(*adminpb.SchedulerStatusResponse)(nil), // 26: braid.admin.v1.SchedulerStatusResponse
 	(*standbypb.StatusResponse)(nil),        // 27: braid.standby.v1.StatusResponse
+	(*limitpb.Tenant)(nil),                  // 28: braid.limit.v1.Tenant
 }
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
 	3,  // 0: braid.doctor.v1.Survey.members:type_name -> braid.doctor.v1.Member
@@ -2049,20 +2061,21 @@ var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
 	27, // 17: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
 	22, // 18: braid.doctor.v1.NodeReport.down_since:type_name -> braid.doctor.v1.NodeReport.DownSinceEntry
 	7,  // 19: braid.doctor.v1.NodeReport.overload:type_name -> braid.doctor.v1.Overload
-	6,  // 20: braid.doctor.v1.NodeReport.audit_loss:type_name -> braid.doctor.v1.AuditLoss
-	9,  // 21: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
-	9,  // 22: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
-	0,  // 23: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
-	23, // 24: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
-	20, // 25: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
-	21, // 26: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
-	1,  // 27: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
-	2,  // 28: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
-	28, // [28:29] is the sub-list for method output_type
-	27, // [27:28] is the sub-list for method input_type
-	27, // [27:27] is the sub-list for extension type_name
-	27, // [27:27] is the sub-list for extension extendee
-	0,  // [0:27] is the sub-list for field type_name
+	28, // 20: braid.doctor.v1.NodeReport.tenants:type_name -> braid.limit.v1.Tenant
+	6,  // 21: braid.doctor.v1.NodeReport.audit_loss:type_name -> braid.doctor.v1.AuditLoss
+	9,  // 22: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
+	9,  // 23: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
+	0,  // 24: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
+	23, // 25: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
+	20, // 26: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
+	21, // 27: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
+	1,  // 28: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
+	2,  // 29: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
+	29, // [29:30] is the sub-list for method output_type
+	28, // [28:29] is the sub-list for method input_type
+	28, // [28:28] is the sub-list for extension type_name
+	28, // [28:28] is the sub-list for extension extendee
+	0,  // [0:28] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_init() }

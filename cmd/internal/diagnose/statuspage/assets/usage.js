@@ -12,6 +12,14 @@ function path(prefix) {
   return [link('', 'all keys'), ...segments.map((text, i) => link(segments.slice(0, i + 1).join(''), el('code', '', text)))];
 }
 
+// A tenant's fields are absent when they are zero.
+const used = (amount, limit) => `${Math.round(100 * (amount ?? 0) / limit)}% of `;
+const limitColumns = [
+  ['Quota', 'number', r => r.tenant?.size ? used(r.tenant.live_bytes ?? r.liveBytes, r.tenant.size) + bytes(r.tenant.size) : ''],
+  ['Rate', 'number', r => r.tenant?.rate ? `${used(r.tenant.units_per_second, r.tenant.rate)}${number(r.tenant.rate)}/s` : ''],
+  ['Refused/s', 'number', r => r.tenant ? number((r.tenant.refused_per_second ?? 0) + (r.tenant.quota_refused_per_second ?? 0)) : ''],
+];
+
 function show(usage) {
   const size = r => r.liveBytes + r.historyBytes, rows = [...usage.children];
   if (usage.restChildren || usage.rest.readsPerSecond || usage.rest.writesPerSecond) rows.push({...usage.rest, label: `${number(usage.restChildren)} more`});
@@ -37,6 +45,7 @@ function show(usage) {
     ['Reads/s', 'number', r => number(r.readsPerSecond)],
     ['Writes/s', 'number', r => number(r.writesPerSecond)],
     ['Wait', 'number', r => `${(1000 * r.meanWaitSeconds).toFixed(1)} ms`],
+    ...[...rows, total].some(r => r.tenant) ? limitColumns : [],
   ]);
   $('#usage-path').replaceChildren(...path(usage.total.prefix));
   $('#usage-warnings').replaceChildren(...usage.warnings.map(text => el('li', '', text)));
