@@ -144,6 +144,7 @@ peer-cert-allowed-cn: braid-member
 
 # Metrics, profiles and traces. The sampling rate is per million requests.
 #metrics: basic
+#metrics-omit-tenants: false
 #enable-pprof: false
 #enable-distributed-tracing: false
 #distributed-tracing-address: localhost:4317
