@@ -323,9 +323,6 @@ func (a authServer) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*p
 }
 
 func (a authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
-	if err := callOf(ctx).admit(loginFlow); err != nil {
-		return nil, err
-	}
 	resp := &pb.AuthenticateResponse{}
 	h, err := a.bounded(ctx, func(ctx context.Context) (int64, error) {
 		token, rev, err := a.s.cfg.Auth.Authenticate(ctx, r)

@@ -26,7 +26,6 @@ func billOf(rater Rater, req proto.Message) *admission.Bill {
 	}
 	for i := range c.charges {
 		c.charges[i].Units = c.unitsOf(i)
-		c.charges[i].Open = isOpenEnded(req)
 	}
 	return &admission.Bill{Charges: c.charges}
 }
@@ -44,14 +43,6 @@ func measure(rater Rater, bill *admission.Bill, req, resp proto.Message) {
 	bill.Measured = true
 }
 
-// isOpenEnded reports whether a request's cost depends on its response.
-func isOpenEnded(req proto.Message) bool {
-	if write, ok := req.(interface{ GetPrevKv() bool }); ok {
-		return write.GetPrevKv()
-	}
-	return true
-}
-
 func (c *costs) unitsOf(i int) int64 { return c.charges[i].Units + c.bytes[i]/admission.BytesPerUnit }
 
 func (c *costs) find(tenant []byte) (int, bool) {
@@ -62,15 +53,34 @@ func (c *costs) find(tenant []byte) (int, bool) {
 	return 0, len(c.charges) == 1 && string(c.charges[0].Tenant) == string(tenant)
 }
 
+// values is how many values the response to an operation may have.
+type values int
+
+const (
+	noValue values = iota
+	oneValue
+	manyValues
+)
+
+func returning(some, ranged bool) values {
+	switch {
+	case !some:
+		return noValue
+	case ranged:
+		return manyValues
+	}
+	return oneValue
+}
+
 // add counts a request with its response. Without a response, both branches of a transaction count.
 func (c *costs) add(req, resp proto.Message) {
 	switch r := req.(type) {
 	case *pb.RangeRequest:
-		c.addKey(r.GetKey(), r, resp, len(r.GetRangeEnd()) > 0 && r.GetLimit() != 1)
+		c.addKey(r.GetKey(), r, resp, returning(true, len(r.GetRangeEnd()) > 0 && r.GetLimit() != 1))
 	case *pb.PutRequest:
-		c.addKey(r.GetKey(), r, resp, false)
+		c.addKey(r.GetKey(), r, resp, returning(r.GetPrevKv(), false))
 	case *pb.DeleteRangeRequest:
-		c.addKey(r.GetKey(), r, resp, len(r.GetRangeEnd()) > 0 && r.GetPrevKv())
+		c.addKey(r.GetKey(), r, resp, returning(r.GetPrevKv(), len(r.GetRangeEnd()) > 0))
 	case *pb.TxnRequest:
 		result, _ := resp.(*pb.TxnResponse)
 		c.addTxn(r, result)
@@ -107,12 +117,12 @@ func (c *costs) addTxn(r *pb.TxnRequest, result *pb.TxnResponse) {
 			named[hash] = false
 			continue
 		}
-		c.addKey(compare.GetKey(), compare, nil, false)
+		c.addKey(compare.GetKey(), compare, nil, noValue)
 	}
 }
 
 // addKey counts one operation or compare. The first for a tenant decides the flow.
-func (c *costs) addKey(key []byte, req, resp proto.Message, scan bool) {
+func (c *costs) addKey(key []byte, req, resp proto.Message, returns values) {
 	charge, rated := c.rater.Rate(key)
 	if !rated {
 		return
@@ -122,7 +132,8 @@ func (c *costs) addKey(key []byte, req, resp proto.Message, scan bool) {
 		i = c.open(charge)
 	}
 	c.charges[i].Units++
-	c.charges[i].Scan = c.charges[i].Scan || scan
+	c.charges[i].Open = c.charges[i].Open || returns >= oneValue
+	c.charges[i].Scan = c.charges[i].Scan || returns == manyValues
 	c.bytes[i] += int64(proto.Size(req) + proto.Size(resp))
 }
 

@@ -49,11 +49,6 @@ func (s *Server) applyLimits(ctx context.Context, req proto.Message, r *slot) ([
 	if s.rater != nil {
 		r.Bill = billOf(s.rater, req)
 	}
-	if r.Bill != nil {
-		r.Weight = r.Bill.Charges[0].Weight
-		// A user without permission could otherwise spend another tenant's rate, or fill its queue.
-		return r.Bill.Charges[0].Flow, toStatus(s.rater.Permit(ctx))
-	}
 	units := max(r.Units, 1)
 	if r.Vital {
 		units = 0

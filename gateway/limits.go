@@ -25,7 +25,6 @@ import (
 var (
 	leaseFlow      = []byte("(leases)")
 	compactionFlow = []byte("(compaction)")
-	loginFlow      = []byte("(logins)")
 	toolFlow       = []byte("(tools)")
 )
 
@@ -124,10 +123,13 @@ func (b Backlog) SetShares(shares map[string]float64) {
 func (l *limits) enter(ctx context.Context, flow []byte, s *slot) error {
 	r := &s.Request
 	most := refusalWithin*l.patience - s.waited
-	if deadline, ok := ctx.Deadline(); ok && (r.Units > 0 || r.Bill != nil) {
+	if deadline, ok := ctx.Deadline(); ok && r.Units > 0 {
 		// A write that its client's deadline interrupts has an unknown outcome, so it needs time to finish.
 		left := time.Until(deadline)
 		most = min(most, max(left/2, left-l.patience/3))
+	} else if ok && r.Bill != nil {
+		// A read may use nearly all of its time. The rest lets a refusal reach its client, and be counted.
+		most = min(most, time.Until(deadline)*9/10)
 	}
 	patience := min(l.patience-s.waited, most)
 	r.Slack = most - patience
@@ -149,7 +151,7 @@ func (l *limits) observeWait(r *admission.Request, waited time.Duration) {
 }
 
 func (l *limits) countRefusal(r *admission.Request) {
-	if r.Bill != nil && !r.Bill.Paid() {
+	if r.Bill != nil && r.Bill.Throttled() && !r.Bill.Paid() {
 		return
 	}
 	reason := "full"
@@ -212,7 +214,9 @@ func (c *call) admit(flow []byte) error {
 	c.slot.waited = c.in.waited
 	err := c.s.limits.enter(c, flow, &c.slot)
 	c.slot.taken = err == nil
-	c.memory.Account.Waited = c.slot.waited
+	if !c.slot.Release && !c.slot.Vital {
+		c.memory.Account.Waited = c.slot.waited
+	}
 	return err
 }
 
@@ -231,6 +235,12 @@ func (c *call) admitKeys(req proto.Message) error {
 		return err
 	}
 	if c.slot.Bill != nil {
+		// A user without permission could otherwise spend another tenant's rate, or fill its queue.
+		if err := c.s.rater.Permit(c.forLimiter()); err != nil {
+			return toStatus(err)
+		}
+		// Reads such as an election's Leader would otherwise queue for the rate without any bound.
+		c.slot.Vital = c.slot.Vital && c.slot.Release
 		// The gate counts the request's memory from here on. A throttled tenant would otherwise fill the pool of uploads.
 		c.slot.Bytes = max(c.slot.Bytes, int64(c.in.size))
 		c.in.release()

@@ -32,6 +32,11 @@ func (m *streamRate) await(ctx context.Context, place *slot, begun bool) error {
 	if err != nil || turn.Bill == nil {
 		return err
 	}
+	if !begun { // a token may expire during a stream
+		if err := m.s.rater.Permit(ctx); err != nil {
+			return err
+		}
+	}
 	err = m.s.limits.enter(ctx, flow, turn)
 	place.waited += turn.waited
 	if err == nil {

@@ -8,7 +8,8 @@ const BytesPerUnit = 4 << 10
 type Bill struct {
 	// Charges has at least one element, and one for each tenant.
 	Charges []Charge
-	// Measured is set before Finish if each charge's Used is known. Otherwise a request that ran costs its Units.
+	// Measured is set before Finish if each charge's Used is known. Otherwise a request that ran costs its Units,
+	// and a scan its estimate.
 	Measured bool
 
 	paid       int    // charges

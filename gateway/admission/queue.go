@@ -17,7 +17,7 @@ import (
 // Limits size a Queue.
 type Limits struct {
 	// Requests and Bytes bound what waits or runs. One request is admitted whatever its size. Requests that wait for
-	// rates may take half of that, and releases have half as much again.
+	// rates may take half of that, and releases have as much again.
 	Requests, Bytes int64
 	// RoundTripMax bounds the estimate of an unloaded write's latency, which other gateways' load can inflate.
 	RoundTripMax time.Duration
@@ -155,7 +155,7 @@ func NewQueue(l Limits, decided func(*Request)) *Queue {
 	return &Queue{
 		limits: l, decided: decided, window: window{roundTripMax: l.RoundTripMax}, flows: map[uint64]*flow{}, lanes: map[uint64]*lane{},
 		deferred: map[uint64]int64{}, known: known,
-		rates: rates{tenants: map[string]*tenant{}}, rateRoom: newRoom(l), releaseRoom: newRoom(l),
+		rates: rates{tenants: map[string]*tenant{}}, rateRoom: newRoom(l, l.Requests/2), releaseRoom: newRoom(l, l.Requests),
 		turns: btree.NewG(treeDegree, func(a, b *flow) bool {
 			return cmp.Or(cmp.Compare(a.running*b.weight, b.running*a.weight), cmp.Compare(a.turn, b.turn)) < 0
 		}),
@@ -197,7 +197,7 @@ func (q *Queue) placeRelease(now time.Duration, name []byte, r *Request) bool {
 // takePlace adds a request that is in no queue to a room, and reports whether it may stay. If not, it is Displaced.
 func (q *Queue) takePlace(now time.Duration, m *room, r *Request, tenant, flow uint64) bool {
 	m.add(r, tenant, flow)
-	for victim := m.excess(r); victim != nil; victim = m.excess(r) {
+	for victim := m.excess(r, q.crowds(m)); victim != nil; victim = m.excess(r, q.crowds(m)) {
 		if victim == r {
 			q.leave(now, r, Displaced)
 			return false
@@ -205,6 +205,12 @@ func (q *Queue) takePlace(now time.Duration, m *room, r *Request, tenant, flow u
 		q.refuse(now, victim, Displaced)
 	}
 	return true
+}
+
+// crowds reports whether the requests that wait for rates take half of the margin that makeRoom keeps for light flows.
+func (q *Queue) crowds(m *room) bool {
+	l := q.limits
+	return m == q.rateRoom && (q.requests > l.Requests+l.Requests/8 || q.bytes > l.Bytes+l.Bytes/8)
 }
 
 // enter brings a request that owes nothing to the window.
@@ -215,13 +221,12 @@ func (q *Queue) enter(now time.Duration, name []byte, r *Request) {
 	if weight := max(r.Weight, 1); f.weight != weight {
 		q.change(f, func() { f.weight = weight })
 	}
-	light := f.units*lightShare*int64(len(q.flows)) <= q.units
+	light := q.isLight(f.units)
 	if !r.releases() && !q.makeRoom(now, r, light) {
 		q.leave(now, r, Displaced)
 		return
 	}
-	// A flood's own deletions are no reason to shorten its batches.
-	if light && !r.releases() && q.running > baseUnits {
+	if light && q.running > baseUnits && !q.hasHeavyTwin(f) {
 		q.window.sharedUntil = now + lightFor
 	}
 	if r.Units == 0 {
@@ -242,6 +247,15 @@ func (q *Queue) enter(now time.Duration, name []byte, r *Request) {
 	default:
 		q.enqueue(r)
 	}
+}
+
+func (q *Queue) isLight(units int64) bool { return units*lightShare*int64(len(q.flows)) <= q.units }
+
+// hasHeavyTwin reports whether a flow's prefix is not light once its releases and its other requests are added up. A
+// flood of either is no reason to shorten its own batches.
+func (q *Queue) hasHeavyTwin(f *flow) bool {
+	twin := q.flows[^f.hash]
+	return twin != nil && !q.isLight(f.units+twin.units)
 }
 
 // Finish removes a request that has ended, or whose client has gone. served says that the cluster responded to it,

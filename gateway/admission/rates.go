@@ -106,13 +106,15 @@ func (s *rates) settle(now time.Duration, b *Bill, ran, refused bool) {
 		}
 		t := f.tenant
 		switch {
-		case i == b.paid && refused:
+		case i == b.paid && refused && b.throttled:
 			t.use.Refused++
 		case i == b.paid:
 		case !ran:
 			t.settle(now, c, 0, false)
 		case b.Measured:
 			t.settle(now, c, c.Used, true)
+		case c.Scan: // a list that was cancelled has done much of its work
+			t.settle(now, c, c.advance, false)
 		default:
 			t.settle(now, c, c.Units, false)
 		}

@@ -28,10 +28,9 @@ type group struct {
 	requests *btree.BTreeG[*Request] // of a flow
 }
 
-// newRoom returns a room for half of the limits.
-func newRoom(l Limits) *room {
+func newRoom(l Limits, places int64) *room {
 	return &room{
-		capacity:      max(l.Requests/2, roomPlacesMin),
+		capacity:      max(places, roomPlacesMin),
 		bytesPerPlace: max(l.Bytes/max(l.Requests, 1), 1),
 	}
 }
@@ -87,8 +86,9 @@ func (m *room) remove(r *Request) {
 }
 
 // excess returns the request to refuse next after newcomer was added, or nil if all may stay.
-func (m *room) excess(newcomer *Request) *Request {
-	if m.all.places <= m.capacity {
+// crowded says that the room must shrink even within its capacity.
+func (m *room) excess(newcomer *Request, crowded bool) *Request {
+	if m.all.places <= m.capacity && !crowded {
 		return nil
 	}
 	tenant, _ := m.all.bySize.Max()

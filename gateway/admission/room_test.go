@@ -27,7 +27,8 @@ func TestAReleaseOutlastsTheFloodOfItsFlow(t *testing.T) {
 
 func TestAFullRoomRefusesTheNewestOfTheLongestQueue(t *testing.T) {
 	for _, kind := range []string{"releases", "rates"} {
-		q := busyQueue(Limits{Requests: 200, Bytes: 200 << 10})
+		limits := map[string]Limits{"releases": {Requests: 100, Bytes: 100 << 10}, "rates": {Requests: 200, Bytes: 200 << 10}}
+		q := busyQueue(limits[kind])
 		arrive := func(tenant, flow string, bytes int64) *Request {
 			r := &Request{Units: 1, Bytes: bytes, StartBy: patience, Release: kind == "releases"}
 			if kind == "rates" {
@@ -60,7 +61,7 @@ func TestAFullRoomRefusesTheNewestOfTheLongestQueue(t *testing.T) {
 }
 
 func TestReadsThatReleaseAreBounded(t *testing.T) {
-	q := NewQueue(Limits{Requests: 200, Bytes: 200 << 10}, func(*Request) { t.Error("a read waited") })
+	q := NewQueue(Limits{Requests: 100, Bytes: 100 << 10}, func(*Request) { t.Error("a read waited") })
 	admitted := func(flow string, n int) (running int) {
 		for range n {
 			if q.Arrive(0, []byte(flow), &Request{Release: true}) == Running {
@@ -77,5 +78,32 @@ func TestReadsThatReleaseAreBounded(t *testing.T) {
 	}
 	if q.releases != 125 {
 		t.Errorf("%d releases run", q.releases)
+	}
+}
+
+func TestAFloodOfDeletionsKeepsItsWindow(t *testing.T) {
+	q := NewQueue(testLimits, func(*Request) {})
+	for range 500 {
+		q.Arrive(0, []byte("/pods/"), &Request{Units: 2, Release: true})
+	}
+	q.Arrive(0, []byte("/pods/"), &Request{Units: 1, StartBy: patience}) // it exceeds the window
+	q.Arrive(0, []byte("/pods/"), &Request{})
+	own := q.window.sharedUntil
+	q.Arrive(0, []byte("/leases/"), &Request{})
+	if own != 0 || q.window.sharedUntil == 0 {
+		t.Errorf("the target is short until %v for the flood's own read, and until %v for another's", own, q.window.sharedUntil)
+	}
+}
+
+func TestThrottledRequestsLeaveRoomForLightFlows(t *testing.T) {
+	q := NewQueue(Limits{Requests: 200, Bytes: 200 << 10}, func(*Request) {})
+	for range 200 {
+		q.Arrive(0, []byte("/reads/"), &Request{})
+	}
+	for range 100 {
+		q.Arrive(0, []byte("/a/"), &Request{StartBy: patience, Bill: &Bill{Charges: []Charge{{Tenant: []byte("/a/"), Share: 1, Units: 1000}}}})
+	}
+	if state := q.Arrive(0, []byte("/light/"), &Request{}); state != Running {
+		t.Errorf("beside %d requests, a light one has the state %v", q.requests, state)
 	}
 }

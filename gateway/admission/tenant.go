@@ -22,6 +22,9 @@ const (
 	// During a debt, the first read of a new flow may overtake, since it may be a health check. Once surprisesMax of
 	// those have turned out large, new flows wait. Otherwise each new flow could escape the rate with one request.
 	surprisesMax = 4
+	// After a large response, a flow's reads do not overtake for largeFor. It is several times the ten seconds over
+	// which a rate holds, so that flows with mixed sizes do not add their large responses to one debt.
+	largeFor = time.Minute
 	// An estimate falls by one part in estimateDecay with each smaller response. It thus remembers a large one for
 	// dozens of requests, and mixed sizes do not start all at once.
 	estimateDecay = 8
@@ -72,12 +75,12 @@ type tenantFlow struct {
 	id     uint64
 	class  class
 	// tag is the tenant's clock at which its next request is due. What it is ahead of the clock is the flow's debt.
-	tag      float64
-	waiters  *btree.BTreeG[*Request]
-	estimate estimate
-	large    bool // a response has added more than smallUnits
-	charges  int  // that wait or run
-	lastUsed time.Duration
+	tag        float64
+	waiters    *btree.BTreeG[*Request]
+	estimate   estimate
+	largeUntil time.Duration // see largeFor
+	charges    int           // that wait or run
+	lastUsed   time.Duration
 }
 
 // estimate predicts what a response adds to the cost of a request.
@@ -149,7 +152,7 @@ func (t *tenant) affords(now time.Duration, c *Charge) bool {
 		return false
 	case t.tokens > 0:
 		return true
-	case c.Open && f.large, untried && c.Scan:
+	case c.Open && now < f.largeUntil, untried && c.Scan:
 		return false // it might deepen the debt by any amount
 	case untried && (t.surprises >= surprisesMax || now < t.firsts[f.class].trialUntil):
 		return false
@@ -193,7 +196,6 @@ func (t *tenant) enqueue(r *Request) {
 	}
 	f.waiters.ReplaceOrInsert(r)
 	t.waitingUnits += c.Units
-	t.use.Waited++
 }
 
 func (t *tenant) dequeue(r *Request) {
@@ -250,11 +252,14 @@ func (t *tenant) settle(now time.Duration, c *Charge, cost int64, measured bool)
 	}
 	added := max(cost-c.Units, 0)
 	f.estimate.learn(added)
-	f.large = f.large || added > smallUnits
+	large := added > smallUnits
+	if large {
+		f.largeUntil = now + largeFor
+	}
 	if c.trial {
 		first.learn(added)
 	}
-	if c.trial && c.overtook && f.large {
+	if c.trial && c.overtook && large {
 		t.surprises++
 	}
 }

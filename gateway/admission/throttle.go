@@ -14,13 +14,14 @@ func (q *Queue) proceed(now time.Duration, r *Request) {
 		q.enter(now, r.Bill.windowFlow, r)
 		return
 	}
+	f := r.Bill.due().flow
+	f.tenant.use.Waited++
+	r.Bill.throttled = true
 	if r.group == nil && !r.releases() {
-		f := r.Bill.due().flow
 		if !q.takePlace(now, q.rateRoom, r, f.tenant.id, f.id) {
 			return
 		}
 	}
-	r.Bill.throttled = true
 	q.beginWait(r)
 	q.throttled++
 	q.rates.enqueue(r)

@@ -314,7 +314,7 @@ func TestMetricsCanOmitNames(t *testing.T) {
 	}
 }
 
-func TestAdmissionDoesNotAllocate(t *testing.T) {
+func TestTheEnforcerDoesNotAllocate(t *testing.T) {
 	e, put := newEnforcer(&limitpb.Limit{Pattern: "/a/*/", Values: &limitpb.Values{Size: 1 << 40, Rate: 1 << 40}}), putOf("/a/b/c", 10)
 	if n := testing.AllocsPerRun(100, func() {
 		if _, rated := e.Rate(put.Key); !rated || e.Check(t.Context(), put) != nil {

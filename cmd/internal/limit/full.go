@@ -36,8 +36,10 @@ func (r *rule) allowed(name string) bool {
 	if !known { // PD's leader runs 0.4
 		base = size
 	}
-	return live-base < max(size, allowanceMin)
+	return live-base < allowanceOf(size)
 }
+
+func allowanceOf(quota int64) int64 { return max(quota, allowanceMin) }
 
 func (e *enforcer) Check(ctx context.Context, req proto.Message) error {
 	s, permitted := e.current(), false

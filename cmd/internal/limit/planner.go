@@ -15,7 +15,7 @@ import (
 type lane int
 
 const (
-	filling lane = iota // a prefix's upper bound has reached the quota
+	filling lane = iota // a prefix's upper bound has reached the quota, or the end of its allowance
 	full                // deletions may have made room
 	retry               // one of those, for a prefix whose last scan waited for a missing region
 	routine             // all prefixes of a pattern: for the metrics, and for what no counter saw
@@ -220,7 +220,7 @@ func (p *planner) due(q *quota, a *account) lane {
 		return notDue
 	case a.partial:
 		return retry
-	case a.live >= q.size:
+	case a.live >= q.size && !a.mayEndAllowance(p.round, q.size):
 		return full
 	}
 	return filling
@@ -312,4 +312,15 @@ func (a *account) rebase(round int, size int64) {
 	case a.measured >= a.fullSince+settleRounds || a.partial:
 		a.base = a.live
 	}
+}
+
+// mayEndAllowance reports whether a full prefix needs a scan at once, to find its base or to see if it has used up its
+// allowance.
+func (a *account) mayEndAllowance(round int, size int64) bool {
+	added := a.put - a.putMeasured
+	if a.base == 0 {
+		return added > 0 && round >= a.fullSince+settleRounds
+	}
+	left := allowanceOf(size) - (a.live - a.base)
+	return left > 0 && added >= left
 }

@@ -343,6 +343,11 @@ func TestTheAllowanceCountsFromTheLeastSizeSinceThePrefixWasFull(t *testing.T) {
 	expect("after the overshoot", 57_000)
 	w.put("/a/allowed", 500)
 	expect("after growth", 57_000)
+	w.put("/a/flood", allowanceMin)
+	if w.step(false, filling) != 1 {
+		t.Error("the end of the allowance waits for the slow scans of full prefixes")
+	}
+	w.delete("/a/flood")
 
 	w.planner = planner{}
 	w.setLimits(w.limits)

@@ -233,8 +233,8 @@ func TestRatesUnderRandomLoad(t *testing.T) {
 			fail("a tenant at %.1f of its rate was refused %d times", use, modest.refused)
 		}
 		for _, s := range light {
-			// Two seconds is kube-apiserver's timeout for a health check. The manual asks for a rate of 5 for each node.
-			if s.refused > 0 || s.slowest >= 2*time.Second && s.tenant.rate >= float64(5*nodes) {
+			// The gateway lets a read wait for nine tenths of kube-apiserver's timeout for a health check. The manual asks for a rate of 5 for each node.
+			if s.refused > 0 || s.slowest >= 1800*time.Millisecond && s.tenant.rate >= float64(5*nodes) {
 				fail("%s of %s, at the rate %v, was refused %d times and waited for %v", s.flow, s.tenant.name, s.tenant.rate, s.refused, s.slowest)
 			}
 		}
