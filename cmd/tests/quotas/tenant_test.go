@@ -122,6 +122,6 @@ func TestTenantFarBeyondItsQuota(t *testing.T) {
 		t.Errorf("refused after %d bytes", added)
 	}
 	tc.Value(kv.Revoke(bounds.Context(t), short))(t)
-	tc.Value(kv.Delete(bounds.Context(t), "/t/a/pods/p"))(t)
+	tc.Value(kv.Delete(bounds.Context(t), "/t/a/", clientv3.WithPrefix()))(t)
 	bounds.Eventually(t, "the refusal ends", func(context.Context) error { return c.create(kv, "/t/a/") })
 }
