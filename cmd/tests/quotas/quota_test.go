@@ -95,7 +95,7 @@ func TestQuota(t *testing.T) {
 			if got := <-events; len(got.Events) == 0 || len(tc.Value(kv.AlarmList(bounds.Context(t)))(t).Alarms) != 0 {
 				t.Errorf("the watch got %v, or an alarm was raised", got)
 			}
-			if out := c.run("limit", "list"); !strings.Contains(out, `"/t/a/"`) || strings.Contains(out, "/t/b/") {
+			if out := c.Braid("limit", "list").Text(); !strings.Contains(out, `"/t/a/"`) || strings.Contains(out, "/t/b/") {
 				t.Errorf("the list does not name just the full prefix:\n%s", out)
 			}
 			if out := c.run("limit", "list", "-o", "json"); !strings.Contains(out, `"/t/a/":`) {
