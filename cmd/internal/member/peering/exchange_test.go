@@ -1,6 +1,7 @@
 package peering
 
 import (
+	"errors"
 	"testing"
 
 	"go.uber.org/zap"
@@ -8,6 +9,7 @@ import (
 	"braid/cmd/internal/disk/datadir"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
+	"braid/raftstore/transport"
 )
 
 // A copy of a member's directory that responds at another member's URL must not outdate the original.
@@ -26,9 +28,13 @@ func TestCopyAtAnotherURL(t *testing.T) {
 	dial := func(to raftid.StoreID, responder *Agent) error {
 		return witness.Introduce(to, func(request []byte) ([]byte, error) { return responder.Respond(t.Context(), request) })
 	}
-	for i, err := range []error{dial(2, original), dial(3, agent(2, 10, 20)), dial(2, original)} {
-		if err != nil {
-			t.Errorf("introduction %d: %v", i+1, err)
-		}
+	if err := dial(2, original); err != nil {
+		t.Errorf("the original: %v", err)
+	}
+	if err := dial(3, agent(2, 10, 20)); !errors.Is(err, transport.ErrWrongPeer) {
+		t.Errorf("the copy: got %v, want %v", err, transport.ErrWrongPeer)
+	}
+	if err := dial(2, original); err != nil {
+		t.Errorf("the original after the copy: %v", err)
 	}
 }
