@@ -52,7 +52,7 @@ func (s *Startup) join(ctx context.Context, claim uint64) (datadir.Identity, err
 		unresolved = cmp.Or(err, unresolved)
 		return same
 	}
-	giveUp := time.Now().Add(s.Patience)
+	patience := newJoinPatience(s.Patience)
 	for began := time.Now(); ; {
 		unresolved = nil
 		id, err := s.joinOnce(ctx, applicant)
@@ -63,13 +63,14 @@ func (s *Startup) join(ctx context.Context, claim uint64) (datadir.Identity, err
 		case errors.Is(err, errClaimPending):
 			s.Flags.Log().Warn("waiting for the cluster to accept this member", zap.Duration("waited", time.Since(began)), zap.Error(err))
 			pause = idleInterval
-			giveUp = time.Now().Add(pause + s.Patience) // one failed attempt must not end a long wait
-		case unresolved != nil && time.Since(began) < resolvePatience:
+			patience.claimPending()
+		case unresolved != nil:
+			if !patience.waitsForName() {
+				return id, fmt.Errorf("%w (%w)", err, unresolved)
+			}
 			s.warnUnresolved(unresolved)
 			pause = idleInterval
-		case unresolved != nil:
-			return id, fmt.Errorf("%w (%w)", err, unresolved)
-		case !time.Now().Before(giveUp):
+		case !patience.retries():
 			return id, err
 		}
 		if err := task.Sleep(ctx, pause); err != nil {
