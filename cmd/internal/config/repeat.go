@@ -18,8 +18,8 @@ func combine(name, earlier, later string) (value, warning string) {
 	switch {
 	case name == "feature-gates":
 		return combineGates(earlier, later)
-	case isURLSet && slices.Contains(strings.Split(earlier, ","), later):
-		return earlier, ""
+	case isURLSet && later != earlier && slices.Contains(strings.Split(earlier, ","), later):
+		return earlier, repeatWarning(name, "a URL that is already listed does not replace the list")
 	case isURLSet && later == "" && name != "cors":
 		return earlier, repeatWarning(name, "the empty value is ignored")
 	case isURLSet && includes(later, earlier):

@@ -82,7 +82,7 @@ func TestRepeatedURLsAreReadAsInEtcd(t *testing.T) {
 			if got := Lookup(name).value.get(p.Config); got != want {
 				t.Errorf("--%s with %q is %q, and %q in etcd", name, values, got, want)
 			}
-			if dropped := values[1] == b || values[1] == ""; warnsOfRepeat(p, name) != dropped {
+			if dropped := values[1] != a+","+b; warnsOfRepeat(p, name) != dropped {
 				t.Errorf("--%s with %q: want a warning: %t, got %v", name, values, dropped, p.Notices)
 			}
 		}
