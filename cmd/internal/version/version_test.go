@@ -8,6 +8,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/coreos/go-semver/semver"
 	etcd "go.etcd.io/etcd/api/v3/version"
 )
 
@@ -67,9 +68,20 @@ func TestChangelogBeginsWithTheRelease(t *testing.T) {
 	}
 }
 
+func TestChartHasTheReleasesVersion(t *testing.T) {
+	text, err := os.ReadFile(root + "/cmd/dist/chart/Chart.yaml")
+	if err != nil || !strings.Contains(string(text), "\nversion: "+Release+"\n") {
+		t.Errorf("the chart's version is not %s (%v):\n%s", Release, err, text)
+	}
+}
+
 // kubeadm refuses to upgrade a cluster unless the image's tag is a semantic version.
 func TestArtifactsHaveSemanticVersions(t *testing.T) {
+	if _, err := semver.NewVersion(Release); err != nil {
+		t.Error(err)
+	}
 	for name, pattern := range map[string]string{
+		Release:      regexp.QuoteMeta(Release),
 		"v1.2":       `1\.2\.0`,
 		"1.0-rc.1":   `1\.0\.0-rc\.1`,
 		"1.2.3+acme": `1\.2\.3\+acme`,
