@@ -99,6 +99,8 @@ type aim struct {
 
 	// overload, unless zero, is the number of regions at the start of an overload scenario; see overload.go.
 	overload int
+	// rate, unless zero, makes its clients one tenant with so many writes a second; see tenant.go.
+	rate int
 }
 
 var plain = aim{
@@ -416,6 +418,7 @@ var aims = map[string]aim{
 	"overloadwide":   overloaded(1, 6, 9),
 	"overloadthree":  overloaded(1, 3),
 	"overloadquorum": overloaded(7, 7),
+	"overloadrate":   throttled(),
 	// Routed requests whose responses are lost, or whose leaders change, so that their outcome is unknown.
 	"unknown": vary(func(a *aim) {
 		a.routed, a.ops, a.stores, a.loss, a.transfer, a.crash = 300, 30, []int{3, 5}, 20, 100, 40

@@ -15,7 +15,7 @@ import (
 // only through errands. The world sorts those, and resumes one goroutine at a time, so the Go scheduler decides nothing.
 
 // routerStep is how much of the routers' time passes in a step. It makes an election timeout about a second, which the
-// region client's constants assume.
+// region client's constants assume. In an overload scenario, their time is the world's instead.
 const routerStep = 20 * time.Millisecond
 
 // bubble is what the world shares with the routers' goroutines.
@@ -82,10 +82,10 @@ func await[T any](ctx context.Context, f *frontend, e *errand, start func(done f
 	return value, err
 }
 
-// descheduled is how long a goroutine waits for a processor.
+// descheduled is how long a goroutine waits for a processor. Overload scenarios model that in cpu.go.
 func (w *World) descheduled() time.Duration {
 	switch {
-	case w.calm || !w.chance(4):
+	case w.calm || w.overload != nil || !w.chance(4):
 		return 0
 	case !w.quiet && w.chance(25):
 		return time.Duration(w.rng.IntN(60)) * time.Millisecond
@@ -127,11 +127,11 @@ func (w *World) jitter(n int64) int64 {
 	return int64(rand.NewPCG(w.cfg.Seed, uint64(time.Now().UnixNano())).Uint64() % uint64(n))
 }
 
-// stepRouters lets a step of the routers' time pass, and runs their goroutines until all wait for a later step.
-func (w *World) stepRouters() {
+// stepRouters lets d of the routers' time pass, and runs their goroutines until all wait for a later step.
+func (w *World) stepRouters(d time.Duration) {
 	b := &w.bubble
 	b.wake()
-	settle(routerStep)
+	settle(d)
 	for _, e := range b.waiting {
 		if e.resume == nil && e.poll != nil {
 			e.poll()

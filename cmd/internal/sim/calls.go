@@ -51,7 +51,7 @@ func (f *frontend) Call(ctx context.Context, expired <-chan struct{}, to raftid.
 		}
 		c := &remoteCall{errand: e, peer: f.s.w.store(to).front, done: done}
 		e.poll = c.step
-		c.send(f, c.peer, func() { c.arrive(method, payload) })
+		c.send(f, c.peer, func() { c.peer.s.receive(func() { c.arrive(method, payload) }) })
 	})
 }
 

@@ -12,8 +12,8 @@ import (
 // What work costs in an overload scenario. The stores are slow, so that a few hundred writes a second saturate them.
 const (
 	turnCost     = 800 * time.Microsecond
-	receiveCost  = 20 * time.Microsecond // of a client's write at the gateway, even if it is refused
-	forwardCost  = 200 * time.Microsecond
+	receiveCost  = 20 * time.Microsecond  // of a client's write at the gateway, even if it is refused
+	forwardCost  = 200 * time.Microsecond // of a router's request at a replica's store
 	evaluateCost = 800 * time.Microsecond
 	applyCost    = 1600 * time.Microsecond
 	// A region's snapshot costs the sender, and then the receiver.
@@ -67,6 +67,15 @@ func (o *overload) start(s *store, t *task, work func() time.Duration) {
 // serve queues a request at a store.
 func (o *overload) serve(s *store, cost time.Duration, run func()) {
 	o.cpus[s.i].requests = append(o.cpus[s.i].requests, cpuRequest{cost, run})
+}
+
+// receive runs the handler of a router's request. In an overload scenario, it first waits for the processor.
+func (s *store) receive(handle func()) {
+	if o := s.w.overload; o != nil {
+		o.serve(s, forwardCost, handle)
+	} else {
+		handle()
+	}
 }
 
 // compute spends a store's CPU time of one step.

@@ -1,16 +1,16 @@
 package sim
 
 import (
+	"context"
 	"errors"
 	"fmt"
-	"slices"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/gateway/admission"
-	"braid/region"
 	"braid/region/regionpb"
+	"braid/router"
 )
 
 // The gateway's and the router's defaults.
@@ -18,13 +18,20 @@ const (
 	requestTimeout = 7 * time.Second
 	patience       = requestTimeout * 3 / 4
 	gateTick       = 25 * time.Millisecond
-	retryMax       = 100 * time.Millisecond
-	// A leader's refusal that took longer than slowRefusal restarts the request timeout, up to restartsMax times.
-	slowRefusal, restartsMax = requestTimeout / 8, 2
 )
 
-// The simulator's keys have no slashes, so a write names its flow. The light flow has the last block.
-var heavyFlow, lightFlow = []byte("/heavy/"), []byte("/light/")
+// flow is a kind of client. The simulator's keys have no slashes, so a write names its flow.
+type flow struct {
+	prefix []byte
+	weight int64
+	// A light flow has the first block to itself. One that releases deletes keys instead of putting them.
+	light, releases bool
+}
+
+var (
+	heavyFlow = &flow{prefix: []byte("/heavy/")}
+	lightFlow = &flow{prefix: []byte("/light/"), light: true}
+)
 
 // gateway admits the writes of the clients at one store.
 type gateway struct {
@@ -34,19 +41,14 @@ type gateway struct {
 	decided []*write // by the queue, which must not be called back
 }
 
-// write is a put of a unique value.
+// write is a put of a unique value, or a deletion.
 type write struct {
 	op
 	admission.Request
-	at        *gateway
-	light     bool
-	admitted  time.Duration
-	deadline  time.Duration
-	restarts  int
-	pause     time.Duration // before its last attempt
-	sent      bool          // an attempt is under way
-	abandoned chan struct{}
-	outcome   outcome
+	at       *gateway
+	flow     *flow
+	admitted time.Duration // zero until then
+	outcome  outcome
 }
 
 type outcome int
@@ -74,10 +76,22 @@ func (o *overload) newGateway(s *store) *gateway {
 	return g
 }
 
-// offer sends a put to a gateway.
-func (o *overload) offer(g *gateway, key int, light bool) {
+// offer sends a write of a flow to some gateway.
+func (o *overload) offer(f *flow) {
 	w := o.w
-	x := &write{op: op{id: len(o.writes), key: key, store: g.s.i, begun: w.now}, at: g, light: light}
+	g := pick(w, o.gateways)
+	x := &write{op: op{id: len(o.writes), store: g.s.i, begun: w.now}, at: g, flow: f}
+	if f.light {
+		x.key = w.rng.IntN(keysPerRegion)
+	} else {
+		x.key = keysPerRegion + w.rng.IntN((blocks-1)*keysPerRegion)
+	}
+	if f.releases {
+		x.txn = &pb.TxnRequest{Success: []*pb.RequestOp{deleteOp(key(x.key))}}
+	} else {
+		x.value = fmt.Appendf(nil, "v%d", x.id)
+		x.txn = &pb.TxnRequest{Success: []*pb.RequestOp{putOp(key(x.key), x.value)}}
+	}
 	o.writes = append(o.writes, x)
 	o.open++
 	w.stats.Ops++
@@ -89,127 +103,84 @@ func (x *write) Locate() uint64 {
 	if x.at.s.w.mut.oneLane {
 		return 0
 	}
-	d, _ := x.at.s.oracle.Directory().Find(key(x.key))
-	return uint64(d.ID)
+	return uint64(x.at.s.front.router.RegionOf(key(x.key)))
 }
 
 func (o *overload) admit(x *write) {
-	w, g, flow := o.w, x.at, heavyFlow
-	x.Request = admission.Request{Units: 1, Bytes: 256, Region: x.Locate(), Locator: x, StartBy: w.now + patience}
-	if x.light && !w.mut.oneFlow {
-		flow = lightFlow
+	w, g, name := o.w, x.at, x.flow.prefix
+	x.Request = admission.Request{
+		Units: 1, Bytes: 256, Region: x.Locate(), Locator: x, StartBy: w.now + patience,
+		Release: router.IsRelease(x.txn) && !w.mut.noRelease,
+	}
+	if w.aim.rate > 0 {
+		// In the window, a tenant's directories are one flow.
+		name = tenantPrefix
+		x.Bill = o.bill(x)
+	}
+	if w.mut.oneFlow {
+		name = heavyFlow.prefix
 	}
 	if w.mut.noWindow {
 		x.Units, x.Vital = 0, true
 	}
-	if g.queue.Arrive(w.now, flow, &x.Request) == admission.Waiting {
+	if g.queue.Arrive(w.now, name, &x.Request) == admission.Waiting {
 		g.waiting[&x.Request] = x
 	} else {
 		g.decided = append(g.decided, x)
 	}
-	o.release(g)
+	o.dispatch(g)
 }
 
-// release starts or refuses the writes on which a gateway's queue has decided.
-func (o *overload) release(g *gateway) {
+// dispatch starts or refuses the writes on which a gateway's queue has decided.
+func (o *overload) dispatch(g *gateway) {
 	w := o.w
 	for len(g.decided) > 0 {
 		x := g.decided[0]
 		if g.decided = g.decided[1:]; x.State() != admission.Running {
 			w.stats.Shed++
-			o.end(x, refused)
+			o.end(x, refused, admission.ErrRefused)
 			continue
 		}
-		if waited := w.now - x.StartBy + patience; waited > patience {
+		if waited := w.now - x.StartBy + patience; waited > patience && !x.flow.releases {
 			w.fail("Z1: write %d starts after it has waited for %v", x.id, waited)
 		}
-		x.admitted, x.abandoned, x.value = w.now, make(chan struct{}), fmt.Appendf(nil, "v%d", x.id)
-		x.sentRev, x.permit = w.check.maxAcked, g.s.oracle.permitted()
-		x.txn = &pb.TxnRequest{Success: []*pb.RequestOp{putOp(key(x.key), x.value)}}
-		o.startTimeout(x)
-		o.forward(x)
+		o.route(x)
 	}
 }
 
-func (o *overload) startTimeout(x *write) {
-	x.deadline, o.inFlight = o.w.now+requestTimeout, append(o.inFlight, x)
-}
-
-// forward sends a write to the leader of its region. Like the other simulated clients, it knows where that is.
-func (o *overload) forward(x *write) {
-	w, from, sent := o.w, x.at.s, o.w.now
-	d := w.regionAt(key(x.key))
-	id, leader := d.ID, w.check.replicaFor(d.ID)
-	again := func() {
-		x.sent, x.pause = false, min(2*x.pause+overloadStep, retryMax)
-		o.after(x.pause, func() {
-			if x.outcome == pending {
-				o.forward(x)
-			}
-		})
-	}
-	if leader == nil {
-		again()
-		return
-	}
-	respond := func(resp *pb.TxnResponse, err error) {
-		var re *regionpb.Error
-		switch {
-		case x.outcome != pending:
-		case errors.As(err, &re) && re.NotExecuted():
-			if w.now-sent > slowRefusal && w.now < x.deadline && x.restarts < restartsMax && re.Code != regionpb.TooManyRequests {
-				x.restarts++
-				o.inFlight = slices.DeleteFunc(o.inFlight, func(y *write) bool { return y == x })
-				o.startTimeout(x)
-			}
-			again()
-		case err != nil:
-			w.check.answer(id, &x.op, nil, err)
-			o.finish(x, unknown)
-		default:
-			w.check.answer(id, &x.op, resp, nil)
-			o.finish(x, served)
-		}
-	}
-	reply := func(resp *pb.TxnResponse, err error) { leader.post(from, func() { respond(resp, err) }) }
-	x.sent = true
-	from.post(leader, func() {
-		o.serve(leader, forwardCost, func() {
-			if r := leader.host.Get(id); r != nil {
-				r.Write(&region.Write{Txn: x.txn, Fence: x.permit, Done: x.abandoned, Reply: reply})
-			} else {
-				reply(nil, regionpb.ErrorOf(regionpb.RegionNotFound))
-			}
-		})
+// route sends an admitted write through the router of its gateway.
+func (o *overload) route(x *write) {
+	c, s := o.w.check, x.at.s
+	x.admitted, x.sentRev = o.w.now, c.maxAcked
+	var resp *pb.TxnResponse
+	x.routed = &request{op: &x.op, client: true, over: func(err error) {
+		c.answerRouted(&x.op, resp, err)
+		o.finish(x, err)
+	}}
+	permit := x.permitAt(s)
+	c.route(s, x.routed, func(ctx context.Context, r *router.Router) (err error) {
+		resp, err = r.Txn(router.WithPermit(ctx, permit), x.txn)
+		return err
 	})
 }
 
-// finish ends a write that was admitted.
-func (o *overload) finish(x *write, how outcome) {
-	o.end(x, how)
+// finish ends a write with the router's result.
+func (o *overload) finish(x *write, err error) {
+	how := unknown
+	if err == nil {
+		how = served
+	} else if re, ok := errors.AsType[*regionpb.Error](x.err); ok && re.NotExecuted() {
+		how = refused
+	}
+	o.end(x, how, err)
 	x.at.queue.Finish(o.w.now, &x.Request, how == served)
-	o.release(x.at)
+	o.dispatch(x.at)
 }
 
-// tickGateways expires waiting writes, and ends those in flight that reach the request timeout.
+// tickGateways expires waiting writes, and starts those whose rate allows it.
 func (o *overload) tickGateways() {
-	w := o.w
 	for _, g := range o.gateways {
-		g.queue.Tick(w.now)
-		o.release(g)
-	}
-	for len(o.inFlight) > 0 && (o.inFlight[0].outcome != pending || w.now >= o.inFlight[0].deadline) {
-		x := o.inFlight[0]
-		if o.inFlight = o.inFlight[1:]; x.outcome != pending {
-			continue
-		}
-		close(x.abandoned)
-		if x.sent {
-			w.stats.Unknown++
-			o.finish(x, unknown)
-		} else {
-			w.stats.Refused++
-			o.finish(x, refused)
-		}
+		g.queue.Tick(o.w.now)
+		o.dispatch(g)
 	}
 }

@@ -42,8 +42,11 @@ func newFrontend(s *store) *frontend {
 	f.ctx, f.cancel = context.WithCancel(context.Background())
 	opts := router.Options{
 		// Where progress is checked, a timeout must not end a deadlock.
-		RequestTimeout: 7 * time.Second * time.Duration(max(1, w.aim.patience)),
+		RequestTimeout: requestTimeout * time.Duration(max(1, w.aim.patience)),
 		RetryMin:       2 * routerStep, RetryMax: 16 * routerStep, Jitter: w.jitter, Level: w.aim.routerLevel, Mutants: w.mut.router,
+	}
+	if w.aim.overload > 0 {
+		opts.RetryMin, opts.RetryMax = 0, 0 // the defaults
 	}
 	if w.aim.bulk {
 		opts.BulkKeys, opts.BulkBytes = 1, 1
@@ -184,7 +187,17 @@ func incomplete(err error) bool {
 
 func (l localReplicas) Write(ctx context.Context, req *regionpb.WriteRequest, reply func(*pb.TxnResponse, error)) {
 	e := &errand{key: fmt.Sprintf("write g%d", req.Region), req: requestOf(ctx), ctx: ctx}
-	submit(l.f, e, func(done func(*pb.TxnResponse, error)) { l.Server.Write(ctx, req, done) }, reply)
+	submit(l.f, e, func(done func(*pb.TxnResponse, error)) {
+		s := l.f.s
+		o := s.w.overload
+		if o == nil {
+			l.Server.Write(ctx, req, done)
+			return
+		}
+		// As a packet, the reply waits until the replica's turn is paid for.
+		respond := func(resp *pb.TxnResponse, err error) { s.post(s, func() { done(resp, err) }) }
+		o.serve(s, forwardCost, func() { l.Server.Write(ctx, req, respond) })
+	}, reply)
 }
 
 func (l localReplicas) Lock(owner raftid.StoreID, req *regionpb.LockRequest, reply func(regionpb.LockGrant, error)) {

@@ -40,7 +40,8 @@ type mutants struct {
 	recovery                        recovery.Mutants
 	noRegionWindow, noRecoveryDelay bool
 
-	noWindow, oneFlow, oneLane, splitGivesUp bool
+	noWindow, oneFlow, oneLane, splitGivesUp       bool
+	noRelease, oneTenantFlow, noWeight, doubleRate bool
 }
 
 // Mutant is a rule dropped on purpose, the aim that shows its loss, and the symptoms by which the

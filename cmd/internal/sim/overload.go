@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"slices"
@@ -21,7 +22,7 @@ import (
 // An overload scenario has stores with limited CPU (cpu.go), and clients that offer several times what those can serve
 // (flood.go). Admission's times are constants, so the timers are the product's defaults too.
 
-var overloadAims = []string{"overload", "overloadthree", "overloadquorum", "overloadwide"}
+var overloadAims = []string{"overload", "overloadthree", "overloadquorum", "overloadwide", "overloadrate"}
 
 var overloadMutants = []Mutant{
 	{"nowindow", "Z1", "overloadthree", []string{"Z1"},
@@ -34,6 +35,14 @@ var overloadMutants = []Mutant{
 		func(m *mutants) { m.region.NoPacing = true }},
 	{"splitgivesup", "B8", "overloadthree", []string{"B8"},
 		func(m *mutants) { m.splitGivesUp = true }},
+	{"norelease", "Z7", "overloadrate", []string{"Z7"},
+		func(m *mutants) { m.noRelease = true }},
+	{"onetenantflow", "Z8", "overloadrate", []string{"Z8: write"},
+		func(m *mutants) { m.oneTenantFlow = true }},
+	{"noweight", "Z8", "overloadrate", []string{"Z8: a flow"},
+		func(m *mutants) { m.noWeight = true }},
+	{"doublerate", "Z8", "overloadrate", []string{"Z8: the tenant"},
+		func(m *mutants) { m.doubleRate = true }},
 }
 
 const (
@@ -74,9 +83,8 @@ type overload struct {
 
 	gateways  []*gateway
 	offered   int           // writes a second
-	lightFrom time.Duration // when the light flow starts
+	lightFrom time.Duration // when the light flow starts, and a tenant's releases
 	writes    []*write
-	inFlight  []*write // by deadline; some have ended
 	open      int
 	served    []*write // of the heavy flow, since measure began
 
@@ -97,9 +105,12 @@ func (w *World) runOverload() {
 		o.cpus[s.i].workers = map[*group]*task{}
 	}
 	o.boot()
-	if w.aim.scheduler {
+	switch {
+	case w.aim.rate > 0:
+		o.exceedRate()
+	case w.aim.scheduler:
 		o.spread()
-	} else {
+	default:
 		o.loseQuorum()
 	}
 	o.offered, o.lightFrom = 0, 0
@@ -275,13 +286,7 @@ func (o *overload) step() {
 	}
 	o.copies = nil
 	delete(o.alarms, w.stats.Steps)
-	const perSecond = int(time.Second / overloadStep)
-	for range (o.offered + w.rng.IntN(perSecond)) / perSecond {
-		o.offer(pick(w, o.gateways), keysPerRegion+w.rng.IntN((blocks-1)*keysPerRegion), false)
-	}
-	if o.lightFrom > 0 && w.now >= o.lightFrom && w.now%lightEvery == 0 {
-		o.offer(pick(w, o.gateways), w.rng.IntN(keysPerRegion), true)
-	}
+	o.offerLoad()
 	if w.now%gateTick == 0 {
 		o.tickGateways()
 	}
@@ -297,7 +302,30 @@ func (o *overload) step() {
 		o.compute(s)
 		s.disk.Flush(-1)
 	}
+	w.stepRouters(overloadStep)
 	w.deliverDue()
+}
+
+// offerLoad sends the clients' writes of one step.
+func (o *overload) offerLoad() {
+	w := o.w
+	const perSecond = int(time.Second / overloadStep)
+	for range (o.offered + w.rng.IntN(perSecond)) / perSecond {
+		if w.aim.rate > 0 {
+			o.offer(pick(w, tenantFloods))
+		} else {
+			o.offer(heavyFlow)
+		}
+	}
+	if o.lightFrom == 0 || w.now < o.lightFrom {
+		return
+	}
+	if w.now%lightEvery == 0 {
+		o.offer(lightFlow)
+	}
+	if w.aim.rate > 0 && w.now%releaseEvery == 0 {
+		o.offer(releaseFlow)
+	}
 }
 
 func (o *overload) tick(s *store) {
@@ -392,30 +420,34 @@ func (o *overload) checkTerm(g *group) {
 }
 
 // end checks a write's outcome.
-func (o *overload) end(x *write, how outcome) {
-	w, took := o.w, o.w.now-x.begun
+func (o *overload) end(x *write, how outcome, err error) {
+	w, took, light := o.w, o.w.now-x.begun, x.flow.light
 	x.outcome = how
 	o.open--
+	fairness := "Z2"
+	if w.aim.rate > 0 {
+		fairness = "Z8"
+	}
 	switch {
-	case how == served && !x.light:
+	case how == served && !light:
 		o.served = append(o.served, x)
 	case o.faulty:
 	case how == unknown:
-		w.fail("Z1: write %d has an unknown outcome after %v, although nothing has failed: %v; %s", x.id, took, x.err, o.describeInFlight())
-	case x.light && how == refused:
-		w.fail("Z2: write %d of the light flow is refused after %v", x.id, took)
-	case x.light && x.admitted-x.begun > lightWaitMax:
-		w.fail("Z2: write %d of the light flow waited at the gateway for %v", x.id, x.admitted-x.begun)
+		w.fail("Z1: write %d has an unknown outcome after %v, although nothing has failed: %v; %s", x.id, took, err, o.describeInFlight())
+	case x.flow.releases:
+		w.fail("Z7: release %d is refused after %v: %v", x.id, took, err)
+	case light && how == refused:
+		w.fail("%s: write %d of the light flow is refused after %v: %v", fairness, x.id, took, err)
+	case light && x.admitted-x.begun > lightWaitMax:
+		w.fail("%s: write %d of the light flow waited at the gateway for %v", fairness, x.id, x.admitted-x.begun)
 	}
 }
 
 // describeInFlight counts the admitted writes of each region.
 func (o *overload) describeInFlight() string {
 	n := map[pdpb.RegionID]int{}
-	for _, x := range o.inFlight {
-		if x.outcome == pending {
-			n[o.w.regionAt(key(x.key)).ID]++
-		}
+	for _, r := range o.w.check.requests {
+		n[o.w.regionAt(key(r.op.key)).ID]++
 	}
 	return fmt.Sprintf("in flight by region: %v", n)
 }
@@ -424,8 +456,13 @@ func (o *overload) describeInFlight() string {
 func (o *overload) checkEffects() {
 	w := o.w
 	at := map[string]mvcc.Revision{}
+	deletions := map[mvcc.Revision][]byte{}
 	for rev := mvcc.Revision(2); rev <= w.check.mark.Rev; rev++ {
 		for _, e := range w.check.effects[rev] {
+			if e.Delete {
+				deletions[rev] = e.Key
+				continue
+			}
 			if first := at[string(e.Value)]; first != 0 {
 				w.fail("I3: %s was put at revisions %d and %d", e.Value, first, rev)
 			}
@@ -434,10 +471,27 @@ func (o *overload) checkEffects() {
 	}
 	for _, x := range o.writes {
 		switch rev := at[string(x.value)]; {
+		case x.flow.releases:
+			o.claimDeletion(x, deletions)
 		case x.outcome == refused && rev != 0:
 			w.fail("Z1: write %d was refused and took effect at revision %d", x.id, rev)
 		case x.outcome == served && int64(rev) != x.resp.GetHeader().GetRevision():
 			w.fail("I3: write %d was acknowledged at revision %d and took effect at %d", x.id, x.resp.GetHeader().GetRevision(), rev)
 		}
 	}
+	if len(deletions) > 0 {
+		w.fail("I3: %d deletions took effect that no release reported", len(deletions))
+	}
+}
+
+// claimDeletion checks the deletion that a release reported, if any, and removes it from deletions.
+func (o *overload) claimDeletion(x *write, deletions map[mvcc.Revision][]byte) {
+	if !changes(x.resp) {
+		return
+	}
+	rev := mvcc.Revision(x.resp.GetHeader().GetRevision())
+	if !bytes.Equal(deletions[rev], key(x.key)) {
+		o.w.fail("I3: release %d was acknowledged at revision %d, which did not delete its key", x.id, rev)
+	}
+	delete(deletions, rev)
 }

@@ -113,7 +113,7 @@ func (c *checker) stepRequests() {
 		}
 	}
 	c.disturbCounts()
-	w.stepRouters()
+	w.stepRouters(routerStep)
 }
 
 // openRequests counts the routed ops that are cross-region writes, or those that are not.
@@ -139,11 +139,7 @@ func (c *checker) routeOp(s *store, o *op, cross bool) {
 	}}
 	c.ops = append(c.ops, o)
 	c.w.event("op %d is %v", o.id, o.txn)
-	oracle := s.oracle
-	permit := func(_ context.Context, least pdpb.Fence) (pdpb.Fence, error) {
-		o.permit = max(o.permit, least, oracle.permitted())
-		return o.permit, nil
-	}
+	permit := o.permitAt(s)
 	c.route(s, o.routed, func(ctx context.Context, r *router.Router) (err error) {
 		if ctx = router.WithPermit(ctx, permit); o.plain == nil {
 			resp, err = r.Txn(ctx, o.txn)
@@ -153,6 +149,15 @@ func (c *checker) routeOp(s *store, o *op, cross bool) {
 		resp = &pb.TxnResponse{Header: got.GetHeader(), Succeeded: true, Responses: []*pb.ResponseOp{{Response: &pb.ResponseOp_ResponseRange{ResponseRange: got}}}}
 		return err
 	})
+}
+
+// permitAt returns the permit that a store's gateway gives the op.
+func (o *op) permitAt(s *store) router.Permit {
+	oracle := s.oracle
+	return func(_ context.Context, least pdpb.Fence) (pdpb.Fence, error) {
+		o.permit = max(o.permit, least, oracle.permitted())
+		return o.permit, nil
+	}
 }
 
 // answerRouted takes what a router tells its client.

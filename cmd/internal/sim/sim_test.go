@@ -92,7 +92,7 @@ func TestSeeds(t *testing.T) {
 
 // TestReplay shows that a seed repeats exactly, however the routers' goroutines are scheduled.
 func TestReplay(t *testing.T) {
-	for i, aim := range []string{"partition", "snapreads", "txns", "leases", "resize", "movesnap", "onemembers", "scheduler", "overloadthree", "directmerge", "bulk", "unknown"} {
+	for i, aim := range []string{"partition", "snapreads", "txns", "leases", "resize", "movesnap", "onemembers", "scheduler", "overloadthree", "directmerge", "bulk", "unknown", "overloadrate"} {
 		checkReplay(t, Config{Seed: uint64(i + 1), Steps: 3000, Aim: aim})
 	}
 }
@@ -117,7 +117,7 @@ func checkReplay(t *testing.T, cfg Config) {
 	if stats[0] != stats[1] {
 		t.Errorf("%s, seed %d: two runs differ:\n%v\n%v", cfg.Aim, cfg.Seed, stats[0], stats[1])
 	}
-	if stats[0].Routed == 0 && aims[cfg.Aim].overload == 0 {
+	if stats[0].Routed == 0 {
 		t.Errorf("%s, seed %d: no request was routed", cfg.Aim, cfg.Seed)
 	}
 }
@@ -133,7 +133,7 @@ var likelySeeds = map[string]uint64{
 	"fatefromlog": 3, "leasenoreread": 3, "noescalation": 3, "noquorum": 3, "sharedfsync": 3, "sweepfromstart": 3,
 	"commitfromitem": 2, "confirmanyterm": 2, "decfirst": 2, "earlyread": 2, "fencekeepslocks": 2, "ignorepins": 2,
 	"inspectunflushed": 2, "leaseattachfirst": 2, "leasenoprobes": 2, "leaseonespan": 2, "leaseregisterheld": 2,
-	"lockanyage": 2, "moveunflushed": 2, "nodiscardclaim": 2, "nopacing": 4, "norangelock": 2, "noreplace": 2,
+	"lockanyage": 2, "moveunflushed": 2, "nodiscardclaim": 2, "nopacing": 12, "norangelock": 2, "noreplace": 2,
 	"nouninit": 2, "removeearly": 2, "removefirst": 2, "reseed": 2, "splitduringchange": 2, "splitgivesup": 2,
 	"splitlocks": 2, "unownedhistory": 2,
 }
