@@ -27,7 +27,7 @@ func (r *Router) LeaseGrant(ctx context.Context, id, ttl int64) (mvcc.Revision, 
 
 // LeaseRevoke ends a lease and deletes its keys, at one revision, which it returns.
 func (r *Router) LeaseRevoke(ctx context.Context, id int64) (mvcc.Revision, error) {
-	return RetryOverload(ctx, func() (mvcc.Revision, error) { return r.revokeOnce(ctx, id) })
+	return retryOverload(ctx, r.backoff(), func() (mvcc.Revision, error) { return r.revokeOnce(ctx, id) })
 }
 
 func (r *Router) revokeOnce(ctx context.Context, id int64) (mvcc.Revision, error) {

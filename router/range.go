@@ -15,7 +15,7 @@ import (
 // Range answers a range over any number of regions, at one revision. The response's header holds
 // only the revision.
 func (r *Router) Range(ctx context.Context, req *pb.RangeRequest) (*pb.RangeResponse, error) {
-	return retryIfRelease(ctx, req, func() (*pb.RangeResponse, error) {
+	return retryIfRelease(ctx, r.backoff(), req, func() (*pb.RangeResponse, error) {
 		rctx, cancel := r.deadline(ctx)
 		defer cancel()
 		span := rangeSpan(req.Key, req.RangeEnd)

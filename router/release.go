@@ -49,9 +49,9 @@ func awaitsPredecessor(r *pb.RangeRequest) bool {
 }
 
 // retryIfRelease runs a request once, or with RetryOverload if it is a release.
-func retryIfRelease[T any](ctx context.Context, req proto.Message, run func() (T, error)) (T, error) {
+func retryIfRelease[T any](ctx context.Context, pauses backoff, req proto.Message, run func() (T, error)) (T, error) {
 	if IsRelease(req) {
-		return RetryOverload(ctx, run)
+		return retryOverload(ctx, pauses, run)
 	}
 	return run()
 }
@@ -59,12 +59,13 @@ func retryIfRelease[T any](ctx context.Context, req proto.Message, run func() (T
 // RetryOverload repeats a request until ctx ends, for as long as a region or PD refuses it with TooManyRequests.
 // A request that was refused so has not run.
 func RetryOverload[T any](ctx context.Context, request func() (T, error)) (T, error) {
-	resp, err := request()
-	if codeOf(err) != regionpb.TooManyRequests {
-		return resp, err
-	}
 	opts := Options{}.withDefaults()
-	pauses := backoff{next: opts.RetryMin, opts: &opts}
+	return retryOverload(ctx, backoff{next: opts.RetryMin, opts: &opts}, request)
+}
+
+// retryOverload is RetryOverload with a router's own pauses, whose jitter the simulator takes from its seed.
+func retryOverload[T any](ctx context.Context, pauses backoff, request func() (T, error)) (T, error) {
+	resp, err := request()
 	for codeOf(err) == regionpb.TooManyRequests {
 		if err := pauses.wait(ctx); err != nil {
 			return resp, err

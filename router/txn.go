@@ -19,7 +19,7 @@ import (
 func (r *Router) Txn(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	reads := onlyReads(req)
 	if !reads && !namesRevision(req) {
-		return retryIfRelease(ctx, req, func() (*pb.TxnResponse, error) {
+		return retryIfRelease(ctx, r.backoff(), req, func() (*pb.TxnResponse, error) {
 			return r.write(ctx, &regionpb.WriteRequest{Txn: req, IfWrites: compares(req)})
 		})
 	}
