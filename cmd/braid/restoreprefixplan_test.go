@@ -94,12 +94,12 @@ func (b *backedUpNode) restoreWith(atPrompt func(), fault txnFault) (output stri
 	return out.String(), err
 }
 
-// sourceWith connects to the node and other endpoints, and applies a fault to the transactions for the node.
+// sourceWith connects to the node and other endpoints, and applies a fault to the transactions that write to the node.
 func (s *sharedNode) sourceWith(fault txnFault, others ...string) *changes.Source {
 	dial := func(url string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
 		intercept := func(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, o ...grpc.CallOption) error {
 			send := func() error { return invoke(ctx, method, req, resp, conn, o...) }
-			if txn, ok := req.(*pb.TxnRequest); ok && url == s.url {
+			if txn, ok := req.(*pb.TxnRequest); ok && url == s.url && len(txn.Success) > 0 {
 				return fault(txn, send)
 			}
 			return send()
