@@ -133,6 +133,7 @@ var accessRows = []accessRow{
 	{adminService + "Convert", `{}`, rootUser, false},
 	{"/braid.usage.v1.Usage/Measure", `{}`, rootUser, false},
 	{"/braid.limit.v1.Limits/List", `{}`, rootUser, false},
+	{"/braid.limit.v1.Limits/Measure", `{}`, rootUser, false},
 	{"/braid.recovery.v1.Recovery/Step", `{"lost":[99]}`, rootUser, false},
 	{"/braid.backup.v1.Backup/Export", `{}`, rootUser, false},
 	{"/braid.standby.v1.Standby/Status", `{}`, rootUser, true},

@@ -1,10 +1,13 @@
 package node
 
 import (
+	"context"
 	"strings"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"braid/cmd/internal/limit"
 	"braid/gateway"
@@ -25,7 +28,14 @@ func TestPrefixQuota(t *testing.T) {
 	}
 	n.put("/a/b/large", strings.Repeat("v", 2000))
 	n.put(gateway.LimitsPrefix+"/a/", `{"size":1000}`)
-	n.put(gateway.LimitsPrefix+"/a/*/", `{"size":1000,"rate":1000}`)
+	n.put(gateway.LimitsPrefix+"/a/*/", `{"size":1000}`)
+	n.put(gateway.LimitsPrefix+"/rated/", `{"rate":1}`)
+	c.eventually("a rate refuses a request", func() bool {
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		_, err := n.kv.Put(ctx, &pb.PutRequest{Key: []byte("/rated/k"), Value: make([]byte, 64<<10)})
+		return rpctypes.Error(err) == rpctypes.ErrTooManyRequests
+	})
 	c.awaitSeries(c.alertGroups(func(name string) bool { return name == "braid-limits" }), true)
 	c.eventually("the child is full", func() bool { return n.scrapeValue(`braid_limit_full_prefixes{limit="/a/*/"}`) == 1 })
 	if !refused("/a/b/new") || refused("/a/b/large") || refused("/a/c/new") || refused("/a/new") {

@@ -55,7 +55,7 @@ func needOf(method string, req any) need {
 		}
 	case pb.Watch_Watch_FullMethodName, pb.Lease_LeaseLeases_FullMethodName, pb.Maintenance_Snapshot_FullMethodName,
 		pb.Maintenance_Hash_FullMethodName, pb.Maintenance_HashKV_FullMethodName, backuppb.Backup_Export_FullMethodName,
-		usagepb.Usage_Measure_FullMethodName, limitpb.Limits_List_FullMethodName:
+		usagepb.Usage_Measure_FullMethodName, limitpb.Limits_List_FullMethodName, limitpb.Limits_Measure_FullMethodName:
 		return needsData
 	case pb.Maintenance_Status_FullMethodName, pb.Maintenance_Alarm_FullMethodName, pb.Maintenance_Defragment_FullMethodName,
 		pb.Maintenance_MoveLeader_FullMethodName,

@@ -10,7 +10,7 @@ import (
 
 // A standby that is still loading would report its part of the keys as complete.
 func TestUsageAndLimitsNeedTheData(t *testing.T) {
-	for _, method := range []string{usagepb.Usage_Measure_FullMethodName, limitpb.Limits_List_FullMethodName} {
+	for _, method := range []string{usagepb.Usage_Measure_FullMethodName, limitpb.Limits_List_FullMethodName, limitpb.Limits_Measure_FullMethodName} {
 		if got := needOf(method, nil); got != needsData {
 			t.Errorf("%s needs %d", method, got)
 		}
