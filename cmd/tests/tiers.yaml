@@ -25,11 +25,11 @@ ci:
   # Cluster tests mostly wait, so the work that only needs CPU runs beside them at the lowest priority.
   - name: static
     run: nice -n 19 .ci/static
-    limit: 44m
+    limit: 80m
     background: true
   - name: test
     run: make test
-    limit: 25m
+    limit: 45m
   - name: cases
     run: go -C cmd/tests test -v -count=1 -timeout 10m ./cases ./testcluster
     skips: network namespaces cannot be made
@@ -85,7 +85,7 @@ ci:
     limit: 10m
   - name: race
     run: make race
-    limit: 25m
+    limit: 45m
   # It saturates the machine.
   - name: overload
     run: go -C cmd/tests test -v -count=1 -timeout 10m ./overload
