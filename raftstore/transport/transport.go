@@ -219,7 +219,8 @@ func New(cfg Config) (*Transport, error) {
 		return nil, err
 	}
 	var err error
-	if t.echo, err = openEcho(); err != nil {
+	t.echo, err = openEcho()
+	if err != nil {
 		t.stop()
 		return nil, err
 	}
