@@ -15,7 +15,10 @@ const (
 )
 
 // averages are one node's events per second under a prefix.
-type averages struct{ units, waited, refused, quotaRefused float64 }
+type averages struct {
+	units, waited, refused, quotaRefused float64
+	backlog                              int64 // units, at the last round
+}
 
 // activity has the averages of the prefixes that were active lately, at most prefixesMax of them.
 type activity struct {
@@ -48,16 +51,17 @@ func (a *activity) advance(now time.Duration, uses []admission.Use) {
 	decay := math.Exp((a.advanced - now).Seconds() / activityHorizon.Seconds())
 	a.advanced = now
 	for prefix, v := range a.prefixes {
-		*v = averages{v.units * decay, v.waited * decay, v.refused * decay, v.quotaRefused * decay}
+		*v = averages{v.units * decay, v.waited * decay, v.refused * decay, v.quotaRefused * decay, 0}
 		if max(v.units, v.waited, v.refused, v.quotaRefused) < quietBelow {
 			delete(a.prefixes, prefix)
 		}
 	}
 	for _, u := range uses {
-		if u.Units+u.Waited+u.Refused == 0 {
+		if u.Units+u.Waited+u.Refused+u.Backlog == 0 {
 			continue
 		}
 		v := a.of(u.Tenant)
+		v.backlog = u.Backlog
 		v.units += perSecond(u.Units)
 		v.waited += perSecond(u.Waited)
 		v.refused += perSecond(u.Refused)

@@ -216,7 +216,7 @@ func TestTheGateLearnsOfSharesAndRemovedRates(t *testing.T) {
 	if want := map[string]float64{"/a/": 100, "/gone/": 0}; !maps.Equal(gate.shares, want) {
 		t.Errorf("shares %v, want %v", gate.shares, want)
 	}
-	if got := s.Tenants(); len(got) != 1 || got[0].Prefix != "/a/" || got[0].Rate != 100 || got[0].RefusedPerSecond < 0.7 {
+	if got := s.Tenants(); len(got) != 1 || got[0].Prefix != "/a/" || got[0].Rate != 100 || got[0].RefusedPerSecond < 0.7 || !strings.Contains(got[0].Describe(), "needs 5 s of its rate") {
 		t.Errorf("tenants: %v", got)
 	}
 }

@@ -33,6 +33,7 @@ func (s *Service) Tenants() []*limitpb.Tenant {
 	for prefix, v := range active {
 		t := tenant(prefix)
 		t.UnitsPerSecond = v.units
+		t.BacklogUnits = v.backlog
 		t.WaitedPerSecond = v.waited
 		t.RefusedPerSecond = v.refused
 		t.QuotaRefusedPerSecond = v.quotaRefused

@@ -33,6 +33,8 @@ const (
 	nearLimit = 0.8
 	// waitsMin per second tell a tenant that its rate holds back from one whose bursts wait now and then.
 	waitsMin = 1
+	// A tenant that is behindMax seconds behind its rate would have its next large request refused.
+	behindMax = 5
 )
 
 // tenants reports the prefixes that their rate slows or refuses, and those that are nearly full.
@@ -43,7 +45,7 @@ func (c *Cluster) tenants() (findings []Finding) {
 	}
 	var throttled, nearlyFull []string
 	for _, t := range limitpb.MergeTenants(reports...) {
-		if t.RefusedPerSecond >= limitpb.Noticeable || t.WaitedPerSecond >= waitsMin && t.RateUsed() >= nearLimit {
+		if t.RefusedPerSecond >= limitpb.Noticeable || t.SecondsBehind() >= behindMax || t.WaitedPerSecond >= waitsMin && t.RateUsed() >= nearLimit {
 			throttled = append(throttled, t.Describe())
 		}
 		if used := t.QuotaUsed(); used >= nearLimit && used < 1 {
@@ -52,7 +54,7 @@ func (c *Cluster) tenants() (findings []Finding) {
 	}
 	if len(throttled) > 0 {
 		findings = append(findings, Finding{
-			Code: "tenant-throttled", Severity: Warning, Area: MVCC, Summary: "a tenant sends more than its rate allows", Evidence: throttled,
+			Code: "tenant-throttled", Severity: Warning, Area: MVCC, Summary: "a tenant is held back by its rate", Evidence: throttled,
 			Next: []Step{{"See which of its prefixes is busy.", "braid usage --depth 3"}, {"Or raise the rate with braid limit set.", "braid limit list"}},
 		})
 	}

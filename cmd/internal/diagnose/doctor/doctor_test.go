@@ -165,6 +165,9 @@ func TestFindings(t *testing.T) {
 		{"refused tenant", "warning tenant-throttled", func(s fixture) {
 			s.node(2).Tenants = []*limitpb.Tenant{{Prefix: "/a/", Rate: 100, RefusedPerSecond: 1}}
 		}},
+		{"tenant in debt", "warning tenant-throttled", func(s fixture) {
+			s.node(2).Tenants = []*limitpb.Tenant{{Prefix: "/a/", Rate: 100, BacklogUnits: 30_000}}
+		}},
 		{"tenant with bursts", "healthy", func(s fixture) {
 			s.node(2).Tenants = []*limitpb.Tenant{{Prefix: "/a/", Rate: 100, UnitsPerSecond: 50, WaitedPerSecond: 40, Size: 100, LiveBytes: new(int64(70))}}
 		}},

@@ -184,6 +184,7 @@ type Tenant struct {
 	WaitedPerSecond       float64                `protobuf:"fixed64,6,opt,name=waited_per_second,json=waitedPerSecond,proto3" json:"waited_per_second,omitempty"`                     // requests that found the rate used up
 	RefusedPerSecond      float64                `protobuf:"fixed64,7,opt,name=refused_per_second,json=refusedPerSecond,proto3" json:"refused_per_second,omitempty"`                  // requests that the rate refused
 	QuotaRefusedPerSecond float64                `protobuf:"fixed64,8,opt,name=quota_refused_per_second,json=quotaRefusedPerSecond,proto3" json:"quota_refused_per_second,omitempty"` // requests that the quota refused
+	BacklogUnits          int64                  `protobuf:"varint,9,opt,name=backlog_units,json=backlogUnits,proto3" json:"backlog_units,omitempty"`                                 // that wait now, or have been spent ahead of the rate
 	unknownFields         protoimpl.UnknownFields
 	sizeCache             protoimpl.SizeCache
 }
@@ -270,6 +271,13 @@ func (x *Tenant) GetRefusedPerSecond() float64 {
 func (x *Tenant) GetQuotaRefusedPerSecond() float64 {
 	if x != nil {
 		return x.QuotaRefusedPerSecond
+	}
+	return 0
+}
+
+func (x *Tenant) GetBacklogUnits() int64 {
+	if x != nil {
+		return x.BacklogUnits
 	}
 	return 0
 }
@@ -646,7 +654,7 @@ const file_cmd_internal_limit_limitpb_limit_proto_rawDesc = "" +
 	"\x06limits\x18\x01 \x03(\v2\x15.braid.limit.v1.LimitR\x06limits\x12\x18\n" +
 	"\aignored\x18\x02 \x03(\tR\aignored\x12\x1a\n" +
 	"\bwarnings\x18\x03 \x03(\tR\bwarnings\x120\n" +
-	"\atenants\x18\x04 \x03(\v2\x16.braid.limit.v1.TenantR\atenants\"\xb8\x02\n" +
+	"\atenants\x18\x04 \x03(\v2\x16.braid.limit.v1.TenantR\atenants\"\xdd\x02\n" +
 	"\x06Tenant\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\tR\x06prefix\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\x03R\x04size\x12\x12\n" +
@@ -656,7 +664,8 @@ const file_cmd_internal_limit_limitpb_limit_proto_rawDesc = "" +
 	"\x10units_per_second\x18\x05 \x01(\x01R\x0eunitsPerSecond\x12*\n" +
 	"\x11waited_per_second\x18\x06 \x01(\x01R\x0fwaitedPerSecond\x12,\n" +
 	"\x12refused_per_second\x18\a \x01(\x01R\x10refusedPerSecond\x127\n" +
-	"\x18quota_refused_per_second\x18\b \x01(\x01R\x15quotaRefusedPerSecondB\r\n" +
+	"\x18quota_refused_per_second\x18\b \x01(\x01R\x15quotaRefusedPerSecond\x12#\n" +
+	"\rbacklog_units\x18\t \x01(\x03R\fbacklogUnitsB\r\n" +
 	"\v_live_bytes\"~\n" +
 	"\x05Limit\x12\x18\n" +
 	"\apattern\x18\x01 \x01(\tR\apattern\x12.\n" +

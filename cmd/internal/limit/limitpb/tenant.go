@@ -29,6 +29,14 @@ func (t *Tenant) RateUsed() float64 {
 	return t.UnitsPerSecond / float64(t.Rate)
 }
 
+// SecondsBehind returns how long a tenant's rate takes to pay its debt and serve the requests that wait.
+func (t *Tenant) SecondsBehind() float64 {
+	if t.GetRate() == 0 {
+		return 0
+	}
+	return float64(t.BacklogUnits) / float64(t.Rate)
+}
+
 // Describe returns one printable line with a tenant's use of its limits, and its refusals.
 func (t *Tenant) Describe() string {
 	var parts []string
@@ -40,6 +48,9 @@ func (t *Tenant) Describe() string {
 	}
 	if t.Rate > 0 {
 		parts = append(parts, fmt.Sprintf("uses %.0f of %d units/s", t.UnitsPerSecond, t.Rate))
+	}
+	if behind := t.SecondsBehind(); behind >= 1 {
+		parts = append(parts, fmt.Sprintf("needs %.0f s of its rate for past and waiting requests", behind))
 	}
 	for _, figure := range []struct {
 		perSecond float64
@@ -69,6 +80,7 @@ func MergeTenants(reports ...[]*Tenant) []*Tenant {
 			byPrefix[t.Prefix] = sum
 		}
 		sum.LiveBytes = cmp.Or(sum.LiveBytes, t.LiveBytes)
+		sum.BacklogUnits += t.BacklogUnits
 		sum.UnitsPerSecond += t.UnitsPerSecond
 		sum.WaitedPerSecond += t.WaitedPerSecond
 		sum.RefusedPerSecond += t.RefusedPerSecond
@@ -80,7 +92,7 @@ func MergeTenants(reports ...[]*Tenant) []*Tenant {
 // mostTroubled orders tenants by their refusals, and then by how close they are to a limit.
 func mostTroubled(byPrefix map[string]*Tenant) []*Tenant {
 	refusals := func(t *Tenant) float64 { return t.RefusedPerSecond + t.QuotaRefusedPerSecond }
-	closeness := func(t *Tenant) float64 { return max(t.QuotaUsed(), t.RateUsed()) }
+	closeness := func(t *Tenant) float64 { return max(t.QuotaUsed(), t.RateUsed(), t.SecondsBehind()) }
 	sorted := slices.SortedFunc(maps.Values(byPrefix), func(a, b *Tenant) int {
 		return cmp.Or(cmp.Compare(refusals(b), refusals(a)), cmp.Compare(closeness(b), closeness(a)), cmp.Compare(a.Prefix, b.Prefix))
 	})
