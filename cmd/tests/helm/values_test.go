@@ -2,6 +2,7 @@ package helm
 
 import (
 	"encoding/json"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -153,7 +154,9 @@ func TestValuesReachTheirObjects(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	digest := `"braid:0.4@sha256:` + strings.Repeat("ab", 32) + `"`
+	var metadata struct{ AppVersion string }
+	tc.Must(t, yaml.Unmarshal(tc.Value(os.ReadFile(chart+"/Chart.yaml"))(t), &metadata))
+	digest := `"braid:` + metadata.AppVersion + `@sha256:` + strings.Repeat("ab", 32) + `"`
 	got := objects(all)
 	for name, parts := range map[string][]string{
 		"StatefulSet/store-braid": {digest, `{"name":"GOGC","value":"100"}`, `"envFrom":[{"configMapRef":{"name":"tuning"}}]`,
