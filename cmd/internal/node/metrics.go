@@ -8,6 +8,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"braid/gateway"
+	"braid/mvcc/engine"
 	"braid/pd"
 	"braid/pd/early"
 	"braid/pd/order"
@@ -81,6 +82,15 @@ func newMetrics(registry prometheus.Registerer) *metrics {
 	registry.MustRegister(m.fsyncTime, m.writtenGauge, m.syncTime, m.syncBytes, m.syncCount, m.cutTime, m.cutRegions, m.cutBytes, m.cutRevs,
 		m.verdicts, m.earlyCuts, m.peerSent, m.peerRecv, m.peerFailed, m.peerDrops, m.peerRTT, m.readPointTime)
 	return m
+}
+
+// watchEngine exports what the engine writes to its files.
+func (m *metrics) watchEngine(e *engine.Engine) {
+	m.registry.MustRegister(
+		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "braid_mvcc_engine_flushed_bytes_total", Help: "Bytes written by flushes of the state engine."},
+			func() float64 { return float64(e.Metrics().FlushedBytes) }),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "braid_mvcc_engine_compacted_bytes_total", Help: "Bytes written by LSM compaction, including rewritten blob files."},
+			func() float64 { return float64(e.Metrics().CompactedBytes) }))
 }
 
 func (m *metrics) onSync(d time.Duration, records, bytes int) {

@@ -187,6 +187,7 @@ func (n *Node) openStore() {
 		cfg.Restored = &host.Restored{Revision: n.restored.Revision, Floor: n.restored.Floor, Term: n.restored.Term}
 	}
 	n.store = store.New(cfg)
+	n.metrics.watchEngine(n.engine)
 }
 
 func (n *Node) observeReplica(h *host.Replica) host.Observer {
