@@ -28,7 +28,7 @@ type compareFlags struct {
 	compare.Options
 	braid, etcd, before          string
 	keep, plot, markdown, output string
-	systems                      []string
+	systems, variants            []string
 	quiet, render                bool
 }
 
@@ -62,6 +62,7 @@ func compareCommand() *cobra.Command {
 	fs.StringVar(&f.braid, "braid", "", "braid binary to measure (default: this one)")
 	fs.StringVar(&f.etcd, "etcd", "", "etcd binary to compare with")
 	fs.StringVar(&f.before, "before", "", "another build of braid to compare with")
+	fs.StringArrayVar(&f.variants, "variant", nil, "a further build of braid to measure in multi-group mode: NAME=BINARY[,VARIABLE=VALUE...]; can be repeated")
 	fs.StringSliceVar(&f.systems, "systems", nil, "systems to measure: multi, single, before, etcd, etcd-tuned (default: those with a binary; etcd-tuned only in the summary)")
 	fs.IntSliceVar(&f.Nodes, "nodes", []int{3, 1}, "sizes of the clusters; 6 in kubernetes-large, and otherwise 3 outside the readme suite")
 	fs.IntVar(&f.Rounds, "rounds", 5, "rounds of each system; 3 outside the readme suite")
@@ -79,13 +80,17 @@ func compareCommand() *cobra.Command {
 	fs.Int64Var(&z.Keys, "keys", z.Keys, "summary, leases: number of keys")
 	fs.IntVar(&z.ValueSize, "value-size", z.ValueSize, "summary, leases, capacity: value size in bytes")
 	fs.DurationVar(&z.Duration, "duration", z.Duration, "leases, capacity: time of a measurement; summary: counts and watches last half of it")
-	fs.DurationVar(&z.Settle, "settle", z.Settle, "summary, kubernetes-large: longest wait for background work; capacity: pause after writing")
+	fs.DurationVar(&z.Settle, "settle", z.Settle, "summary, kubernetes, kubernetes-large: longest wait for background work; capacity: pause after writing")
 	fs.IntVar(&z.Regions, "regions", z.Regions, "summary, leases, capacity: number of regions")
+	fs.IntSliceVar(&f.TrialNodes, "kubernetes-sizes", compare.DefaultTrialNodes, "kubernetes: Kubernetes nodes of the trials")
+	fs.IntVar(&z.Trials.Cycles, "kubernetes-cycles", z.Trials.Cycles, "kubernetes, summary: compaction cycles in a trial of the realistic profile")
+	fs.Float64Var(&z.Trials.Speed, "kubernetes-speed", z.Trials.Speed, "kubernetes, summary: divide the 5m of a cycle and the number of objects by this, and keep the rate of writes")
+	fs.DurationVar(&z.Trials.Overtime, "kubernetes-overtime", z.Trials.Overtime, "kubernetes, summary: fail a trial whose store is still reclaiming space this long after the last cycle")
 	fs.IntVar(&z.Kube.Nodes, "kubernetes-nodes", z.Kube.Nodes, "summary, ceilings: Kubernetes nodes whose objects a saturating load updates")
 	fs.IntVar(&z.Kube.MaxNodes, "kubernetes-max-nodes", z.Kube.MaxNodes, "summary, kubernetes-large: upper bound of the Kubernetes search")
 	fs.Float64Var(&z.Kube.Precision, "kubernetes-precision", z.Kube.Precision, "summary, kubernetes-large: precision of the Kubernetes search, as a fraction")
-	fs.DurationVar(&z.Kube.Duration, "kubernetes-duration", z.Kube.Duration, "summary, kubernetes-large, ceilings: time of a Kubernetes trial")
-	fs.BoolVar(&z.Kube.CompactOnce, "kubernetes-compact-once", false, "summary: compact once per --kubernetes-duration instead of twice; API servers compact every 5m")
+	fs.DurationVar(&z.Kube.Duration, "kubernetes-duration", z.Kube.Duration, "summary, kubernetes, kubernetes-large, ceilings: time of a Kubernetes trial; if given, it sets the default --kubernetes-speed")
+	fs.BoolVar(&z.Kube.CompactOnce, "kubernetes-compact-once", false, "summary, churn profile: compact once per --kubernetes-duration instead of twice; API servers compact every 5m")
 	fs.Int64Var(&z.Objects, "objects", z.Objects, "kubernetes-large: number of objects")
 	fs.Float64Var(&z.ValuesGB, "values-gb", z.ValuesGB, "kubernetes-large: GB of values, before compression and replication")
 	fs.IntVar(&z.FixedNodes, "fixed-nodes", z.FixedNodes, "kubernetes-large: Kubernetes nodes of the fixed load")
@@ -124,6 +129,12 @@ func (f *compareFlags) prepare(cmd *cobra.Command) (err error) {
 		return &config.UsageError{Msg: "--resume needs --keep, and --keep-data needs --dir"}
 	}
 	unless(cmd, "kubernetes-nodes", func() { f.Sizes.Kube.Nodes = min(f.Sizes.Kube.Nodes, f.Sizes.Kube.MaxNodes) })
+	if cmd.Flags().Changed("kubernetes-duration") {
+		unless(cmd, "kubernetes-speed", func() { f.Sizes.Trials.Speed = bench.SpeedFor(f.Sizes.Kube.Duration) })
+	}
+	if cmd.Flags().Changed("kubernetes-sizes") && f.Suite != compare.Kubernetes {
+		return &config.UsageError{Msg: "--kubernetes-sizes needs --suite kubernetes"}
+	}
 	names := slices.Clone(f.systems)
 	for i, name := range names {
 		if slices.Contains(f.systems[:i], name) {
@@ -152,6 +163,16 @@ func (f *compareFlags) prepare(cmd *cobra.Command) (err error) {
 		if s.Name == compare.Multi || s.Name == compare.Single {
 			f.Systems[i].Binary = cmp.Or(f.braid, s.Binary)
 		}
+	}
+	for _, text := range f.variants {
+		variant, err := compare.ParseVariant(text)
+		if err == nil {
+			variant.Binary, err = findBinary(variant.Binary)
+		}
+		if err != nil {
+			return &config.UsageError{Msg: "--variant: " + err.Error()}
+		}
+		f.Systems = append(f.Systems, variant)
 	}
 	if err := f.Validate(); err != nil {
 		return &config.UsageError{Msg: config.OneLine(err)}

@@ -26,6 +26,9 @@ func (t *trial) compactions() []*source {
 	if o.NoCompact {
 		return nil
 	}
+	if t.cycles != nil {
+		return []*source{t.cycles.compactor(t)}
+	}
 	if o.Compactions == 0 {
 		every := min(compactInterval, o.Duration)
 		return []*source{{pace: pace{1 / every.Seconds()}, send: t.compact, offset: o.WarmUp + every/100}}
@@ -42,7 +45,11 @@ func (t *trial) compactions() []*source {
 
 // compact discards the history before compactTo, which then moves to the present.
 func (t *trial) compact(ctx context.Context, j job) error {
-	_, err := t.conns[j.server()].Compact(ctx, t.compactTo.Swap(t.revision.Load()))
+	return t.compactAt(ctx, j, t.compactTo.Swap(t.revision.Load()))
+}
+
+func (t *trial) compactAt(ctx context.Context, j job, revision int64) error {
+	_, err := t.conns[j.server()].Compact(ctx, revision)
 	if err != nil && !errors.Is(err, rpctypes.ErrCompacted) {
 		return err
 	}
@@ -78,9 +85,19 @@ func (c *ControlPlane) discardHistory(ctx context.Context, conns []*clientv3.Cli
 	})
 }
 
+func (t *trial) overtimeMax() time.Duration {
+	if t.cycles != nil {
+		return t.cycles.Overtime
+	}
+	return gcWaitMax
+}
+
 // watchGC sets t.collecting until every node has finished a pass of MVCC GC for each compaction.
 func (t *trial) watchGC(ctx context.Context) (stop func()) {
 	o := &t.opts
+	if t.cycles != nil {
+		return t.cycles.observe(ctx, t)
+	}
 	if o.GCPasses == nil || o.Compactions == 0 || o.NoCompact {
 		return func() {}
 	}

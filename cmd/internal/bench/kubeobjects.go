@@ -50,6 +50,7 @@ type ControlPlane struct {
 	objects [resourceCount][]*object
 	events  atomic.Int64 // names the next event
 	leases  [apiServers]eventLease
+	cycles  *cycleRun // nil unless it runs KubeCycles
 }
 
 // NewControlPlane validates the options. It sends nothing yet.

@@ -36,7 +36,11 @@ func (o *KubeOptions) size(r resource) int {
 // requests returns the profile's sources, apart from compactions.
 func (t *trial) requests() []*source {
 	o := &t.opts
-	perNode := func(n float64, every time.Duration) pace { return pace{n * float64(t.nodes) / every.Seconds()} }
+	nodes := t.nodes
+	if t.cycles != nil {
+		nodes = t.cycles.Nodes // fewer objects take their writes
+	}
+	perNode := func(n float64, every time.Duration) pace { return pace{n * float64(nodes) / every.Seconds()} }
 	if o.Profile == RealisticProfile {
 		share := func(percent float64) pace { return perNode(percent/leaseShare, leaseInterval) }
 		return []*source{

@@ -149,8 +149,8 @@ type KubeSearch struct {
 // Search looks for the largest cluster that meets the limits. If near is not 0, it starts there with
 // small steps. With an error, the result covers the finished trials.
 func (c *ControlPlane) Search(ctx context.Context, near int) (*KubeSearch, error) {
-	return search(&c.opts, near, func(nodes int) (*KubeTrial, error) {
-		t, err := c.run(ctx, nodes, func(t *trial, writes float64) { t.slowMax = int64(0.02*writes) + 1 })
+	return SearchSizes(&c.opts, near, func(nodes int) (*KubeTrial, error) {
+		t, err := c.run(ctx, nodes, (*trial).stopWhenLost)
 		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
@@ -158,8 +158,8 @@ func (c *ControlPlane) Search(ctx context.Context, near int) (*KubeSearch, error
 	})
 }
 
-// search brackets the limit with steps that grow to a factor of two, and then bisects.
-func search(o *KubeOptions, near int, try func(nodes int) (*KubeTrial, error)) (*KubeSearch, error) {
+// SearchSizes brackets the limit with steps that grow to a factor of two, and then bisects.
+func SearchSizes(o *KubeOptions, near int, try func(nodes int) (*KubeTrial, error)) (*KubeSearch, error) {
 	s := &KubeSearch{}
 	nodes, step := o.Nodes, 2.0
 	if near > 0 {

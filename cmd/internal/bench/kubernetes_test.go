@@ -20,7 +20,7 @@ func TestSearchFindsTheLimit(t *testing.T) {
 				o := DefaultKubeOptions()
 				o.Precision = precision
 				tried := map[int]bool{}
-				s, err := search(&o, near, func(nodes int) (*KubeTrial, error) {
+				s, err := SearchSizes(&o, near, func(nodes int) (*KubeTrial, error) {
 					if tried[nodes] || len(tried) > 32 || nodes > o.MaxNodes {
 						return nil, errors.New("needless trial")
 					}

@@ -139,6 +139,11 @@ func (c *ControlPlane) run(ctx context.Context, nodes int, configure func(t *tri
 			return nil, fmt.Errorf("failed to compact before the trial: %w", err)
 		}
 	}
+	if c.cycles != nil {
+		if err := c.cycles.writeHistory(ctx, c, conns); err != nil {
+			return nil, fmt.Errorf("failed to write the history: %w", err)
+		}
+	}
 	if c.opts.Settle != nil {
 		if err := c.opts.Settle(ctx); err != nil {
 			return nil, err
@@ -182,6 +187,9 @@ func (c *ControlPlane) run(ctx context.Context, nodes int, configure func(t *tri
 
 func (t *trial) now() time.Duration { return time.Since(t.base) }
 
+// stopWhenLost abandons a trial of so many writes once twice as many were slow as p99 allows.
+func (t *trial) stopWhenLost(writes float64) { t.slowMax = int64(0.02*writes) + 1 }
+
 func (t *trial) abandoned() bool { return t.slow.Load() > t.slowMax }
 
 func (t *trial) conn(r resource, server int) *clientv3.Client {
@@ -207,8 +215,8 @@ func (t *trial) dispatch(ctx context.Context, sources []*source, queue chan<- jo
 			break
 		}
 		if due == end {
-			if end >= o.WarmUp+o.Duration+gcWaitMax {
-				t.fail("MVCC GC did not finish")
+			if end >= o.WarmUp+o.Duration+t.overtimeMax() {
+				t.fail("the store did not finish the work of a compaction")
 				break
 			}
 			end += progressInterval
@@ -271,8 +279,12 @@ func (t *trial) record(op int, j job) {
 		return
 	}
 	latency := t.now() - j.due
-	if op < opConflict && latency >= t.opts.WriteP99 {
+	slow := latency >= t.opts.WriteP99
+	if op < opConflict && slow {
 		t.slow.Add(1)
+	}
+	if op < opConflict && t.cycles != nil {
+		t.cycles.add(j.due-t.opts.WarmUp, latency, slow)
 	}
 	t.rec.add(int(j.n%shardCount), outcome{kind: op, latency: latency, timed: true, ended: true, event: op >= opConflict})
 }

@@ -34,6 +34,8 @@ type Options struct {
 	// Save, if not nil, is called whenever the table has changed.
 	Save  func() error
 	Sizes Sizes
+	// TrialNodes are the sizes of the suite Kubernetes.
+	TrialNodes []int
 	// NodeFlags are added to the flags of braid's nodes.
 	NodeFlags []string
 	// Resume measures only the rounds that the table lacks.
@@ -49,13 +51,14 @@ type Options struct {
 // Validate says what is wrong with the options.
 func (o *Options) Validate() error {
 	errs := []error{o.Sizes.validate()}
-	suite, ok := suites[o.Suite]
+	suite := o.stages()
+	_, ok := suites[o.Suite]
 	if !ok {
 		errs = append(errs, fmt.Errorf("there is no suite %q: %s", o.Suite, strings.Join(Suites(), ", ")))
 	}
 	for _, name := range o.Stages {
 		if ok && !slices.ContainsFunc(suite, func(s stage) bool { return s.name == name }) {
-			errs = append(errs, fmt.Errorf("suite %s has no stage %q: %s", o.Suite, name, strings.Join(StageNames(o.Suite), ", ")))
+			errs = append(errs, fmt.Errorf("suite %s has no stage %q: %s", o.Suite, name, strings.Join(stageNames(suite), ", ")))
 		}
 	}
 	for _, n := range o.Nodes {
@@ -73,13 +76,18 @@ func (o *Options) Validate() error {
 	} else if o.KeepData {
 		errs = append(errs, fmt.Errorf("only the suite %s can keep its data", KubeLarge))
 	}
+	if o.Suite == Kubernetes {
+		errs = append(errs, o.validateTrials())
+	} else if o.Suite == Summary {
+		errs = append(errs, o.Sizes.Trials.of(max(o.Sizes.Kube.MaxNodes, DefaultTrialNodes[0])).Validate())
+	}
 	if o.Sizes.Kube.CompactOnce && o.Suite != Summary {
 		errs = append(errs, fmt.Errorf("only the suite %s can compact once in a Kubernetes trial", Summary))
 	}
 	if o.Profiles != "" && o.Suite != Ceilings {
 		errs = append(errs, fmt.Errorf("only the suite %s takes profiles", Ceilings))
 	}
-	if ok && suite[0].multiOnly && slices.ContainsFunc(o.Systems, func(s System) bool { return s.Name != Multi && s.Name != Before }) {
+	if len(suite) > 0 && suite[0].multiOnly && slices.ContainsFunc(o.Systems, func(s System) bool { return s.Name == Single || s.isEtcd() }) {
 		errs = append(errs, fmt.Errorf("suite %s measures only Braid in multi-group mode", o.Suite))
 	}
 	if o.Rounds < 1 {
@@ -88,16 +96,28 @@ func (o *Options) Validate() error {
 	if !(o.Scale > 0 && o.Scale <= 10) {
 		errs = append(errs, errors.New("the scale must be above 0 and at most 10"))
 	}
+	for i, sys := range o.Systems {
+		if slices.ContainsFunc(o.Systems[:i], func(s System) bool { return s.Name == sys.Name }) {
+			errs = append(errs, fmt.Errorf("two systems are named %q", sys.Name))
+		}
+	}
 	if len(o.Systems) == 0 || len(o.Nodes) == 0 {
 		errs = append(errs, errors.New("at least one system and one number of nodes is needed"))
 	}
 	return errors.Join(errs...)
 }
 
-// StageNames lists the stages of a suite.
-func StageNames(suite string) []string {
+// stages returns those of the suite.
+func (o *Options) stages() []stage {
+	if o.Suite == Kubernetes {
+		return fixedTrials(o.TrialNodes)
+	}
+	return suites[o.Suite]
+}
+
+func stageNames(suite []stage) []string {
 	var names []string
-	for _, s := range suites[suite] {
+	for _, s := range suite {
 		names = append(names, s.name)
 	}
 	return names
@@ -119,7 +139,7 @@ func Run(ctx context.Context, o Options, t *Table) error {
 	if err := o.Validate(); err != nil {
 		return err
 	}
-	suite := suites[o.Suite]
+	suite := o.stages()
 	defer t.sort(suite)
 	if err := o.describe(ctx, t); err != nil {
 		return err
@@ -187,7 +207,8 @@ func (o *Options) canDelay(t *Table) bool {
 }
 
 // suiteData describes the sizes of the suites whose results must not be mixed with those of other sizes.
-var suiteData = map[string]func(params) string{Summary: params.summaryData, KubeLarge: params.largeData, Ceilings: params.ceilingsData}
+var suiteData = map[string]func(params) string{Summary: params.summaryData, KubeLarge: params.largeData, Ceilings: params.ceilingsData,
+	Kubernetes: func(p params) string { return p.Trials.String() }}
 
 // describe records the builds and data sizes. Its save finds an unwritable file before any measurement.
 func (o *Options) describe(ctx context.Context, t *Table) error {
@@ -202,6 +223,8 @@ func (o *Options) describe(ctx context.Context, t *Table) error {
 		build, _, _ := strings.Cut(string(out), "\n")
 		if sys.Name == Tuned {
 			build += fmt.Sprintf(" with %s and %s of timer slack", strings.Join(sys.Env, " "), sys.TimerSlack)
+		} else if len(sys.Env) > 0 {
+			build += " with " + strings.Join(sys.Env, " ")
 		}
 		// All builds of a release have the same first line.
 		_, commit, _ := strings.Cut(string(out), "\nGit SHA: ")
@@ -230,7 +253,7 @@ func (o *Options) save(t *Table) error {
 	if o.Save == nil {
 		return nil
 	}
-	t.sort(suites[o.Suite])
+	t.sort(o.stages())
 	return o.Save()
 }
 

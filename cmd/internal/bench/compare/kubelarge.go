@@ -286,7 +286,7 @@ func largeFixedLoad(ctx context.Context, s *side) ([]value, error) {
 }
 
 func largeSearch(ctx context.Context, s *side) ([]value, error) {
-	values, best, err := s.searchNodes(ctx, "", "Kubernetes nodes within the latency limits")
+	values, best, err := s.searchNodes(ctx, "", "Kubernetes nodes within the latency limits", s.searchInPlace)
 	if err != nil {
 		return nil, err
 	}

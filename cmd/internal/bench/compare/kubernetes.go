@@ -15,15 +15,18 @@ const (
 	// Closer ones share a pass, so a shorter trial cannot wait for one pass each.
 	fairTrialMin = trialCompactions * 8 * time.Second
 
+	// The goals for the largest cluster, against etcd and single-group mode.
+	nodesGoal, nodesSingleGoal = 2.5, 0.9
+
 	gcPassesMetric = "etcd_debugging_mvcc_db_compaction_total_duration_milliseconds_count"
 )
 
 // kubernetesStage has its own clusters, which hold only the profile's objects.
-func kubernetesStage(name string, profile bench.KubeProfile) stage {
+func kubernetesStage(name string, profile bench.KubeProfile, life lifecycle, measure func(context.Context, *side) ([]value, error)) stage {
 	return stage{
-		name: name, about: "the largest cluster of `braid bench kubernetes --profile " + string(profile) + "`", group: name, life: resumed, space: keySpace,
+		name: name, about: "the largest cluster of `braid bench kubernetes --profile " + string(profile) + "`", group: name, life: life, space: keySpace,
 		flags:   func(p params) []string { o := p.Kube.options(profile); return splitAt(o.Splits()) },
-		measure: func(ctx context.Context, s *side) ([]value, error) { return largestCluster(ctx, s, profile) },
+		measure: measure,
 	}
 }
 
@@ -51,19 +54,24 @@ func (s *side) noteTrial(t *bench.KubeTrial) {
 	}
 }
 
-// searchNodes starts from an estimate, or from the previous result. It returns the nodes, their writes, and the writes at
-// saturation. The last has no compactions, whose stalls decide a short trial far more than they do in production.
-func (s *side) searchNodes(ctx context.Context, section, name string) (values []value, best *bench.KubeTrial, err error) {
-	estimate, saturated, err := s.plane.Estimate(ctx)
-	if err != nil {
-		return nil, nil, err
-	}
+// searchInPlace runs all trials on the side's cluster. It starts from the previous result, if there is one.
+func (s *side) searchInPlace(ctx context.Context, estimate int) (*bench.KubeSearch, error) {
 	if s.Kube.CompactOnce {
 		// The larger compaction lowers the limit, and a search from above leaves regions and garbage for later trials.
 		estimate -= estimate / 2
 	}
+	return s.plane.Search(ctx, cmp.Or(s.largest, estimate))
+}
+
+// searchNodes passes an estimate to search. It returns the nodes, their writes, and the writes at
+// saturation. The last has no compactions, whose stalls decide a short trial far more than they do in production.
+func (s *side) searchNodes(ctx context.Context, section, name string, search func(context.Context, int) (*bench.KubeSearch, error)) (values []value, best *bench.KubeTrial, err error) {
+	estimate, saturated, err := s.plane.Estimate(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
 	s.note(fmt.Sprintf("%.0f writes/s at saturation, which suggests %d nodes", saturated, estimate))
-	found, err := s.plane.Search(ctx, cmp.Or(s.largest, estimate))
+	found, err := search(ctx, estimate)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -82,9 +90,9 @@ func (s *side) searchNodes(ctx context.Context, section, name string) (values []
 	}, best, nil
 }
 
-func largestCluster(ctx context.Context, s *side, profile bench.KubeProfile) ([]value, error) {
+func largestChurnCluster(ctx context.Context, s *side) ([]value, error) {
 	if s.plane == nil {
-		o := s.Kube.options(profile)
+		o := s.Kube.options(bench.ChurnProfile)
 		if s.Kube.CompactOnce {
 			// A late compaction has a whole interval of history to discard, without a warm-up of that length.
 			o.Compactions, o.WarmUp, o.CompactionDelay = 1, o.Duration/4, o.Duration*3/4
@@ -93,15 +101,41 @@ func largestCluster(ctx context.Context, s *side, profile bench.KubeProfile) ([]
 			return nil, err
 		}
 	}
-	// The churn rows keep the names that earlier results have.
-	section, name := sectionKubernetes, "Kubernetes nodes within the latency limits"
-	if profile == bench.RealisticProfile {
-		section, name = sectionRealistic, "Kubernetes nodes, realistic profile"
-	}
-	values, _, err := s.searchNodes(ctx, section, name)
+	values, _, err := s.searchNodes(ctx, sectionKubernetes, "Kubernetes nodes within the latency limits", s.searchInPlace)
 	if err != nil {
 		return nil, err
 	}
-	values[0].goal, values[0].singleGoal = 2.5, 0.9
+	values[0].goal, values[0].singleGoal = nodesGoal, nodesSingleGoal
+	return values, nil
+}
+
+// largestRealisticCluster saturates the side's cluster for an estimate, and then gives each trial a new one.
+func largestRealisticCluster(ctx context.Context, s *side) ([]value, error) {
+	o := s.Kube.options(bench.RealisticProfile)
+	if err := s.newPlane(o); err != nil {
+		return nil, err
+	}
+	var trials []*Trial
+	try := func(nodes int) (*bench.KubeTrial, error) {
+		if err := s.renew(ctx); err != nil {
+			return nil, err
+		}
+		k := s.Trials.of(nodes)
+		k.StopEarly = true
+		t, err := runTrial(ctx, s, k)
+		if err != nil {
+			return nil, err
+		}
+		trials = append(trials, t)
+		return t.KubeTrial, nil
+	}
+	search := func(_ context.Context, estimate int) (*bench.KubeSearch, error) {
+		return bench.SearchSizes(&o, estimate, try)
+	}
+	values, _, err := s.searchNodes(ctx, sectionRealistic, "Kubernetes nodes, realistic profile", search)
+	if err != nil {
+		return nil, err
+	}
+	values[0].goal, values[0].singleGoal, values[0].trials = nodesGoal, nodesSingleGoal, trials
 	return values, nil
 }

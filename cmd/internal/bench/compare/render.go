@@ -19,6 +19,22 @@ const plotRowsMax = 10
 
 var titles = map[string]string{Multi: "multi-group", Single: "single-group", Before: "before", Etcd: "etcd", Tuned: "etcd-tuned"}
 
+func titleOf(system string) string { return cmp.Or(titles[system], system) }
+
+// withVariants is measured, followed by the systems that the user has named.
+func (t *Table) withVariants(systems ...string) []string {
+	var variants []string
+	for _, r := range t.Rows {
+		for system := range r.Values {
+			if titles[system] == "" && !slices.Contains(variants, system) {
+				variants = append(variants, system)
+			}
+		}
+	}
+	slices.Sort(variants)
+	return append(t.measured(systems...), variants...)
+}
+
 // measured filters systems down to those that have results.
 func (t *Table) measured(systems ...string) []string {
 	return slices.DeleteFunc(systems, func(system string) bool {
@@ -59,10 +75,10 @@ func (t *Table) grid(rows []*Row, loss string) [][]string {
 	}
 	column("", func(r *Row) string { return r.Name })
 	column("unit", func(r *Row) string { return r.Unit })
-	for _, system := range t.measured(Multi, Single, Before, Etcd, Tuned) {
-		column(titles[system], func(r *Row) string { return r.cell(system) })
+	for _, system := range t.withVariants(Multi, Single, Before, Etcd, Tuned) {
+		column(titleOf(system), func(r *Row) string { return r.cell(system) })
 	}
-	for _, system := range t.measured(Etcd, Tuned, Single, Before) {
+	for _, system := range t.withVariants(Etcd, Tuned, Single, Before) {
 		column("multi/"+system, func(r *Row) string { return r.ratio(system, loss) })
 	}
 	return grid
@@ -128,7 +144,7 @@ func (t *Table) notes(lossMark string) []string {
 		fmt.Sprintf("%s, %s.", t.Date, t.Machine),
 		"Cells are medians of the rounds, with the total of failed requests, if any. Brackets give the range.",
 	}
-	if len(t.measured(Single, Before, Etcd, Tuned)) > 0 {
+	if len(t.withVariants(Single, Before, Etcd, Tuned)) > 0 {
 		notes = append(notes, "Ratios are medians of each round's ratio. "+lossMark+" marks those where multi-group mode is worse.")
 	}
 	if slices.ContainsFunc(t.Rows, func(r *Row) bool { return len(r.GeneratorLimited) > 0 }) {
@@ -137,12 +153,15 @@ func (t *Table) notes(lossMark string) []string {
 	if slices.ContainsFunc(t.Rows, func(r *Row) bool { return len(r.ReadFromDevice) > 0 }) {
 		notes = append(notes, fmt.Sprintf("‡ The servers read at least %d MiB/s from the device in some round, instead of from the page cache.", significantReads/mib))
 	}
+	if i := slices.IndexFunc(t.Trials, func(k *Trial) bool { return k.NotLocked != "" }); i >= 0 {
+		notes = append(notes, "Some Kubernetes trials may have waited for the device: "+t.Trials[i].NotLocked+".")
+	}
 	if t.Skipped != "" {
 		notes = append(notes, t.Skipped)
 	}
-	for _, system := range t.measured(Multi, Single, Before, Etcd, Tuned) {
+	for _, system := range t.withVariants(Multi, Single, Before, Etcd, Tuned) {
 		if build := t.Builds[system]; build != "" {
-			notes = append(notes, titles[system]+": "+strings.Replace(build, " Version:", "", 1)+".")
+			notes = append(notes, titleOf(system)+": "+strings.Replace(build, " Version:", "", 1)+".")
 		}
 	}
 	return notes
@@ -222,11 +241,11 @@ func nodesText(n int) string {
 func (t *Table) Plot(w io.Writer) error {
 	others := t.measured(Etcd, Tuned)
 	if len(others) == 0 {
-		others = t.measured(Single, Before)
+		others = t.withVariants(Single, Before)
 	}
 	var series []string
 	for _, system := range others {
-		name := titles[system]
+		name := titleOf(system)
 		if system == Tuned {
 			name = "etcd with Braid's GC and timer settings"
 		}

@@ -115,6 +115,23 @@ func (s *servers) stop() error {
 	return errors.Join(err, s.remove())
 }
 
+// renew replaces the cluster with an empty one of the same flags.
+func (s *servers) renew(ctx context.Context) error {
+	if err := s.stop(); err != nil {
+		return err
+	}
+	dir, err := freshDir(filepath.Dir(s.dir), s.system.Name)
+	if err != nil {
+		return err
+	}
+	next, err := start(ctx, s.system, s.opts.Nodes, dir, s.opts.Args, nil)
+	if err != nil {
+		return err
+	}
+	*s = *next
+	return nil
+}
+
 // remove frees what stopped nodes leave behind.
 func (s *servers) remove() (err error) {
 	if s.delays != nil {
@@ -288,16 +305,7 @@ func processMemory(pid int, field string) (int64, error) {
 
 // counter reads the first of the named metrics that a node has, summed over its labels.
 func counter(ctx context.Context, url string, names ...string) (float64, error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
-	if err != nil {
-		return 0, err
-	}
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return 0, err
-	}
-	defer resp.Body.Close()
-	sums, err := sumMetrics(resp.Body, names)
+	sums, err := scrape(ctx, url, names...)
 	if err != nil {
 		return 0, err
 	}
@@ -307,6 +315,21 @@ func counter(ctx context.Context, url string, names ...string) (float64, error) 
 		}
 	}
 	return 0, fmt.Errorf("%s has none of the metrics %s", url, strings.Join(names, ", "))
+}
+
+// scrape reads those of the named metrics that a node has.
+func scrape(ctx context.Context, url string, names ...string) (map[string]float64, error) {
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return nil, err
+	}
+	req.Header.Set("Accept-Encoding", "identity") // compression would take the node's CPU
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	return sumMetrics(resp.Body, names)
 }
 
 // sumMetrics reads Prometheus' text format.

@@ -25,6 +25,7 @@ type Sizes struct {
 	Rate, GiB        float64
 	Duration, Settle time.Duration
 	Kube             KubeSizes
+	Trials           KubeTrials
 	// Of the suite KubeLarge.
 	Objects    int64
 	ValuesGB   float64
@@ -48,8 +49,9 @@ func DefaultSizes() Sizes {
 		Keys: 1_000_000, Leases: 10_000, ValueSize: 1024, Regions: Regions, Clients: 256, Conns: 16, Rate: 10_000, GiB: 30,
 		Duration: 10 * time.Second, Settle: 20 * time.Second,
 		Objects: 10_000_000, ValuesGB: 32, FixedNodes: 4000,
-		Cloud: delay.Delays{Sync: 2 * time.Millisecond, RoundTrip: time.Millisecond},
-		Kube:  KubeSizes{Nodes: 4000, MaxNodes: 100_000, Precision: 0.05, Duration: 30 * time.Second},
+		Trials: KubeTrials{Cycles: 1, Speed: 5, Overtime: 3 * time.Minute},
+		Cloud:  delay.Delays{Sync: 2 * time.Millisecond, RoundTrip: time.Millisecond},
+		Kube:   KubeSizes{Nodes: 4000, MaxNodes: 100_000, Precision: 0.05, Duration: 30 * time.Second},
 	}
 }
 
@@ -77,6 +79,9 @@ func (z Sizes) validate() error {
 func (z Sizes) scaled(by float64) Sizes {
 	z.Keys, z.Leases = max(int64(float64(z.Keys)*by), keysMin), max(int64(float64(z.Leases)*by), 1)
 	z.Objects, z.ValuesGB = int64(float64(z.Objects)*by), z.ValuesGB*by
+	if by != 1 {
+		z.Trials.Speed = bench.SpeedFor(time.Duration(float64(z.Trials.of(0).Interval()) * by))
+	}
 	z.GiB = max(z.GiB*by, 4*float64(z.ValueSize)/gib)
 	for _, d := range []*time.Duration{&z.Duration, &z.Kube.Duration} {
 		*d = max(time.Duration(float64(*d)*by), durationMin)

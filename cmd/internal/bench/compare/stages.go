@@ -59,6 +59,7 @@ type value struct {
 	headline         bool // it is in the picture of a long table
 	generatorLimited bool
 	reads            deviceReads // if zero, those of the whole stage count
+	trials           []*Trial    // behind it
 }
 
 // params are what a suite is scaled by.
@@ -467,6 +468,7 @@ var suites = map[string][]stage{
 	Summary:    summarySuite(),
 	"leases":   leaseSuite(),
 	"capacity": capacitySuite(),
+	Kubernetes: fixedTrials(DefaultTrialNodes),
 	KubeLarge:  kubeLargeSuite(),
 	Ceilings:   ceilingsSuite(),
 	"readme": {

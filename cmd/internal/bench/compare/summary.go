@@ -56,7 +56,10 @@ func summarySuite() []stage {
 		st := &stages[i]
 		st.group, st.life, st.space, st.flags, st.prepare = "store", alternating, keySpace, evenRegions, bulkLoad
 	}
-	kubernetes := []stage{kubernetesStage("kubernetes-realistic", bench.RealisticProfile), kubernetesStage("kubernetes", bench.ChurnProfile)}
+	kubernetes := []stage{
+		kubernetesStage("kubernetes-realistic", bench.RealisticProfile, fresh, largestRealisticCluster),
+		kubernetesStage("kubernetes", bench.ChurnProfile, resumed, largestChurnCluster),
+	}
 	return slices.Concat(kubernetes, stages, cloudStages())
 }
 
@@ -70,12 +73,12 @@ func (p params) summaryData() string {
 		"All systems keep running, and take turns at each stage.\n"+
 		"Puts, gets, transactions and lists send a fixed number of requests; counts and watches last %s.\n"+
 		"The cloud rows use %s keys, and add %s to every sync and %s to a round trip between peers.\n"+
-		"Kubernetes trials last at least %s with %s, and the search stops within %.3g%%.",
+		"Kubernetes trials of the churn profile last at least %s with %s. Searches stop within %.3g%%.",
 		commas(p.Keys), commas(int64(p.ValueSize)), p.Regions, p.Duration/2, commas(cloudSpace(p)), p.Cloud.Sync, p.Cloud.RoundTrip, p.Kube.Duration, compactions, 100*p.Kube.Precision)
 	if p.Kube.Duration < fairTrialMin {
 		text += "\nTrials this short favour Braid: they may end before it removes compacted versions."
 	}
-	return text
+	return text + "\n" + p.Trials.String()
 }
 
 func commas(n int64) string {

@@ -25,6 +25,7 @@ type Table struct {
 	Commits  map[string]string `json:"commits,omitempty"` // by system; reports name only the release
 	Failures []Failure         `json:"failures,omitempty"`
 	Skipped  string            `json:"skipped,omitempty"` // what this machine cannot measure, and why
+	Trials   []*Trial          `json:"trials,omitempty"`  // of Kubernetes, on new clusters
 }
 
 // Failure is a measurement that could not be made.
@@ -81,7 +82,7 @@ func Load(path string) (*Table, error) {
 		err = cmp.Or(err, errors.New("more data follows"))
 		return nil, fmt.Errorf("%s is not a table of a comparison: %w", path, err)
 	}
-	if slices.Contains(t.Rows, nil) {
+	if slices.Contains(t.Rows, nil) || slices.Contains(t.Trials, nil) {
 		return nil, fmt.Errorf("%s has an empty row", path)
 	}
 	return t, nil
@@ -108,6 +109,7 @@ func replaceFile(path string, b []byte) error {
 func (t *Table) drop(nodes int, stage string) {
 	t.Rows = slices.DeleteFunc(t.Rows, func(r *Row) bool { return r.Nodes == nodes && r.Stage == stage })
 	t.Failures = slices.DeleteFunc(t.Failures, func(f Failure) bool { return f.Nodes == nodes && f.Stage == stage })
+	t.Trials = slices.DeleteFunc(t.Trials, func(k *Trial) bool { return k.ClusterNodes == nodes && k.Stage == stage })
 }
 
 // rounds counts those that a system has finished of a stage.
@@ -127,6 +129,10 @@ func (t *Table) add(nodes int, stage, system string, v value) {
 		i = len(t.Rows)
 		t.Rows = append(t.Rows, &Row{Nodes: nodes, Stage: stage, Name: v.name, Unit: v.unit, Higher: v.higher,
 			Goal: v.goal, Absolute: v.absolute, SingleGoal: v.singleGoal, Section: v.section, Headline: v.headline, Values: map[string][]float64{}})
+	}
+	for _, trial := range v.trials {
+		trial.ClusterNodes, trial.Stage = nodes, stage
+		t.Trials = append(t.Trials, trial)
 	}
 	r := t.Rows[i]
 	r.Values[system] = append(r.Values[system], v.value)
