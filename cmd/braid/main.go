@@ -2,8 +2,8 @@
 // or runs a small cluster on this machine.
 //
 // Without a subcommand it takes etcd's flags and runs a node: flags and environment become a
-// config.Config, cmd/internal/node assembles the node from it, and this package owns what belongs
-// to the process only: its exit status, its signals, its logger and what it prints.
+// config.Config, cmd/internal/node assembles the node from it, and cmd/internal/server owns the
+// process's signals and logger. This package parses flags, prints and chooses the exit status.
 package main
 
 import (
@@ -26,7 +26,7 @@ func main() { os.Exit(run(os.Args[1:])) }
 func run(args []string) int {
 	args = commandFirst(args)
 	if len(args) > 0 && args[0] != "" && !strings.HasPrefix(args[0], "-") {
-		runtime.UnlockOSThread() // only a node has a use for the first thread
+		runtime.UnlockOSThread() // package server has locked it, which only a node needs
 		return runCommand(args, os.Stdout, os.Stderr)
 	}
 	return runServer(args, os.Environ(), os.Stdout, os.Stderr)

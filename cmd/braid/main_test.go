@@ -1,18 +1,14 @@
 package main
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"os"
 	"os/exec"
-	"os/signal"
 	"path/filepath"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -23,6 +19,7 @@ import (
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/cluster"
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/server"
 )
 
 // TestMain lets the test binary play the program itself, over the real node or over one that only
@@ -34,19 +31,10 @@ func TestMain(m *testing.M) {
 	case "real":
 		os.Exit(run(os.Args[1:]))
 	default:
-		playStart()
-		startNode = func(ctx context.Context, _ *config.Config) (server, error) {
-			switch how {
-			case "in use":
+		startNode = func(context.Context, *config.Config) (server.Node, error) {
+			if how == "in use" {
 				_, err := net.Listen("tcp", os.Getenv("BRAID_TEST_ADDR"))
 				return nil, err
-			case "no quorum":
-				fmt.Fprintln(os.Stderr, "starting")
-				<-ctx.Done()
-				return nil, ctx.Err()
-			case "hangs":
-				fmt.Fprintln(os.Stderr, "starting")
-				select {}
 			}
 			n := &idleNode{done: make(chan error, 1)}
 			if how == "fails" || how == "fails and hangs" {
@@ -87,24 +75,6 @@ func program(t *testing.T, how string, args ...string) *exec.Cmd {
 	cmd.Env = append(os.Environ(), "BRAID_TEST_NODE="+how)
 	cmd.Dir = t.TempDir()
 	return cmd
-}
-
-// startUntil starts a program, returns when it has said something, and gives what else it says; all
-// of it goes into stderr too.
-func startUntil(t *testing.T, cmd *exec.Cmd, stderr io.Writer, words string) io.Reader {
-	t.Helper()
-	pipe, err := cmd.StderrPipe()
-	if err != nil {
-		t.Fatal(err)
-	}
-	out := io.TeeReader(pipe, stderr)
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	lines := bufio.NewScanner(out)
-	for lines.Scan() && !strings.Contains(lines.Text(), words) {
-	}
-	return out
 }
 
 func TestExitStatus(t *testing.T) {
@@ -184,83 +154,6 @@ func TestExitStatus(t *testing.T) {
 		if want := min(tc.status, 1); plain != want {
 			t.Errorf("braid %s (%s): %d plain lines on stderr, want %d:\n%s", tc.args, tc.how, plain, want, stderr.String())
 		}
-	}
-}
-
-// TestSignals starts the program, waits for what it prints, and stops it: it must end by the
-// signal itself, also while it is still starting.
-func TestSignals(t *testing.T) {
-	for _, tc := range []struct {
-		how, wait string
-		sig       syscall.Signal
-	}{
-		{"idle", "braid is ready: clients connect to http://localhost:2379", syscall.SIGTERM},
-		{"idle", "braid is ready", syscall.SIGINT},
-		{"no quorum", "starting", syscall.SIGTERM},
-	} {
-		cmd := program(t, tc.how)
-		var stdout, stderr strings.Builder
-		cmd.Stdout = &stdout
-		out := startUntil(t, cmd, &stderr, tc.wait)
-		for range 2 { // the second one is an echo
-			if err := cmd.Process.Signal(tc.sig); err != nil && !errors.Is(err, os.ErrProcessDone) {
-				t.Fatal(err)
-			}
-		}
-		if _, err := io.Copy(io.Discard, out); err != nil {
-			t.Fatal(err)
-		}
-		err := cmd.Wait()
-		ws, ok := cmd.ProcessState.Sys().(syscall.WaitStatus)
-		ended := ok && ws.Signaled() && ws.Signal() == tc.sig
-		if signal.Ignored(tc.sig) {
-			// A shell's background job is born deaf to SIGINT, and so is what it starts: the signal is
-			// heeded, but nobody dies by it.
-			ended = ok && ws.ExitStatus() == 128+int(tc.sig)
-		}
-		if !ended {
-			t.Errorf("%s, %s: ended with %v, want by the signal\n%s", tc.how, tc.sig, err, stderr.String())
-		}
-		if tc.how == "idle" && !strings.Contains(stderr.String(), `"msg":"ready to serve client requests"`) {
-			t.Errorf("harnesses look for etcd's words in:\n%s", stderr.String())
-		}
-		if stdout.Len() > 0 {
-			t.Errorf("programs that read both streams expect log entries only, stdout has %q", stdout.String())
-		}
-	}
-}
-
-// TestSecondSignal: a node whose start hangs ends when it is told a second time.
-func TestSecondSignal(t *testing.T) {
-	cmd := program(t, "hangs")
-	var stderr strings.Builder
-	out := startUntil(t, cmd, &stderr, "starting")
-	ended := make(chan error, 1)
-	go func() {
-		_, err := io.Copy(io.Discard, out)
-		ended <- errors.Join(err, cmd.Wait())
-	}()
-	again, late := time.NewTicker(100*time.Millisecond), time.NewTimer(time.Minute)
-	defer again.Stop()
-	defer late.Stop()
-	for {
-		select {
-		case <-again.C:
-			if err := cmd.Process.Signal(syscall.SIGTERM); err != nil && !errors.Is(err, os.ErrProcessDone) {
-				t.Fatal(err)
-			}
-			continue
-		case <-late.C:
-			if err := cmd.Process.Kill(); err != nil {
-				t.Error(err)
-			}
-			<-ended
-		case <-ended:
-		}
-		break
-	}
-	if got := cmd.ProcessState.ExitCode(); got != exitError || !strings.Contains(stderr.String(), "cut short by a second signal") {
-		t.Errorf("status %d\n%s", got, stderr.String())
 	}
 }
 

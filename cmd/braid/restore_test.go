@@ -9,7 +9,6 @@ import (
 	"syscall"
 	"testing"
 
-	"braid/cmd/internal/config"
 	"braid/cmd/internal/rescue/etcddir/etcdfixture"
 	"braid/cmd/internal/rescue/restore"
 )
@@ -66,8 +65,6 @@ func TestFailuresNameTheirCause(t *testing.T) {
 	for want, err := range map[string]error{
 		"restore cancelled":             explainRestore(context.Canceled, "from", "to"),
 		"disk space to restore into to": explainRestore(syscall.ENOSPC, "from", "to"),
-		"plus the size of /data/wal":    explain(syscall.ENOSPC, &config.Config{DataDir: "/data"}),
-		"Do not delete":                 explain(syscall.EDQUOT, &config.Config{DataDir: "/data"}),
 	} {
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("%q lacks %q", err, want)

@@ -24,7 +24,7 @@ var rows = [][]string{
 	{"store", "usage"},
 	{"admin", "limit", "rescue"},
 	{"diagnose", "member", "standby"},
-	{"cluster", "node", "rules", "sim"},
+	{"cluster", "node", "rules", "server", "sim"},
 	{"bench"},
 }
 

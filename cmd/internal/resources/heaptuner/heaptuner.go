@@ -1,4 +1,6 @@
-package main
+// Package heaptuner adapts GOGC and GOMEMLIMIT to a node's load and memory budget. Both settings are process-wide,
+// so an embedded node does not run it.
+package heaptuner
 
 import (
 	"context"
@@ -8,17 +10,16 @@ import (
 	"runtime/metrics"
 	"time"
 
-	"braid/cmd/internal/config"
-	"braid/cmd/internal/node"
 	"braid/cmd/internal/resources"
 	"braid/mvcc/engine"
 )
 
 const (
+	// BusyGCPercent is GOGC under load.
 	// The live heap is mostly small, because data lies in the state engine's own memory, so collecting half
 	// as often as by default costs little memory. With a quarter as often, what the collector saves is
 	// lost again where the first touch of a page is dear, on virtual machines most of all.
-	busyGCPercent = 200
+	BusyGCPercent = 200
 	// Thousands of replicas make it large, and a node that allocates little has no use for twice as much again.
 	quietGCPercent      = 50
 	largeHeapBytes      = 96 << 20
@@ -29,19 +30,20 @@ const (
 	onHeapGCPercent = 60
 )
 
-// heapTuner chooses GOGC from one sample per second.
-type heapTuner struct {
+// tuner chooses GOGC from one sample per second.
+type tuner struct {
 	engineOnHeap bool
 	collect      func() (live uint64) // runs a collection
 	allocated    uint64
 	quiet        int // consecutive samples
 }
 
-func (t *heapTuner) sample(allocated, live uint64) (percent int) {
+func (t *tuner) sample(allocated, live uint64) (percent int) {
 	recent := allocated - t.allocated
 	t.allocated = allocated
+	t.quiet++
 	// Leaving the quiet state takes more than entering it, so that a metrics scrape does not.
-	if t.quiet++; live < largeHeapBytes || recent > 8*quietBytesPerSecond || recent > quietBytesPerSecond && t.quiet <= quietSeconds {
+	if live < largeHeapBytes || recent > 8*quietBytesPerSecond || recent > quietBytesPerSecond && t.quiet <= quietSeconds {
 		t.quiet = 0
 	}
 	// The live heap is that of the last collection, so it may still count a load's requests. Memory that is
@@ -53,15 +55,15 @@ func (t *heapTuner) sample(allocated, live uint64) (percent int) {
 		return quietGCPercent
 	}
 	if t.engineOnHeap {
-		return min(max(int(100*garbageBytes/max(live, 1)), onHeapGCPercent), busyGCPercent)
+		return min(max(int(100*garbageBytes/max(live, 1)), onHeapGCPercent), BusyGCPercent)
 	}
-	return busyGCPercent
+	return BusyGCPercent
 }
 
 // memoryLimit returns the share of the budget that is left for Go. outside is the measured memory
 // that Go does not manage, which includes the C allocator's fragmentation. overhead is Go's own beside
 // the heap's objects, such as stacks.
-func (t *heapTuner) memoryLimit(p resources.Plan, outside, overhead, live int64) int64 {
+func (t *tuner) memoryLimit(p resources.Plan, outside, overhead, live int64) int64 {
 	planned := int64(32 << 20) // the program's code
 	if !t.engineOnHeap {
 		planned += engine.Options{CacheBytes: p.BlockCache, MemTableBytes: p.MemTable}.MemoryBytes()
@@ -72,16 +74,15 @@ func (t *heapTuner) memoryLimit(p resources.Plan, outside, overhead, live int64)
 	return max(limit, min(live+live/4, p.Bytes-p.Bytes/16-outside), live+live/8+overhead, p.Bytes/4)
 }
 
-// tuneHeap sets GOGC and GOMEMLIMIT until ctx ends, each unless the environment does.
-func tuneHeap(ctx context.Context, cfg *config.Config) {
-	plan, _ := node.MemoryPlan(cfg) // the node logs the error
+// Run sets GOGC and GOMEMLIMIT until ctx ends, each unless the environment does.
+func Run(ctx context.Context, plan resources.Plan) {
 	setPercent, setLimit := os.Getenv("GOGC") == "", os.Getenv("GOMEMLIMIT") == ""
 	samples := []metrics.Sample{
 		{Name: "/gc/heap/allocs:bytes"}, {Name: "/gc/heap/live:bytes"},
 		{Name: "/memory/classes/total:bytes"}, {Name: "/memory/classes/heap/released:bytes"},
 		{Name: "/memory/classes/heap/free:bytes"}, {Name: "/memory/classes/heap/objects:bytes"},
 	}
-	t := heapTuner{engineOnHeap: engineOnHeap, collect: func() uint64 {
+	t := tuner{engineOnHeap: engineOnHeap, collect: func() uint64 {
 		runtime.GC()
 		metrics.Read(samples)
 		return samples[1].Value.Uint64()
@@ -99,7 +100,8 @@ func tuneHeap(ctx context.Context, cfg *config.Config) {
 		if setPercent {
 			if percent := t.sample(allocated, live); percent != current {
 				current = percent
-				if debug.SetGCPercent(percent); percent == quietGCPercent {
+				debug.SetGCPercent(percent)
+				if percent == quietGCPercent {
 					debug.FreeOSMemory()
 				}
 			}

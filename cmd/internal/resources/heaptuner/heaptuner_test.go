@@ -1,4 +1,4 @@
-package main
+package heaptuner
 
 import (
 	"testing"
@@ -7,14 +7,14 @@ import (
 )
 
 func TestHeapTuner(t *testing.T) {
-	tuner := heapTuner{collect: func() uint64 { return 150 << 20 }}
+	tu := tuner{collect: func() uint64 { return 150 << 20 }}
 	for i, c := range []struct {
 		seconds          int
 		rateMiB, liveMiB uint64
 		want             int
 	}{{10, 0, 20, 200}, {10, 10, 150, 200}, {4, 1, 150, 200}, {3, 1, 150, 50}, {1, 10, 150, 50}, {1, 100, 150, 200}} {
 		for range c.seconds {
-			if got := tuner.sample(tuner.allocated+c.rateMiB<<20, c.liveMiB<<20); got != c.want {
+			if got := tu.sample(tu.allocated+c.rateMiB<<20, c.liveMiB<<20); got != c.want {
 				t.Fatalf("step %d: GOGC=%d, want %d", i, got, c.want)
 			}
 		}
@@ -22,17 +22,17 @@ func TestHeapTuner(t *testing.T) {
 }
 
 func TestQuietStateIgnoresTheHeapOfAnEndedLoad(t *testing.T) {
-	for restingMiB, want := range map[uint64]int{65: busyGCPercent, 150: quietGCPercent} {
+	for restingMiB, want := range map[uint64]int{65: BusyGCPercent, 150: quietGCPercent} {
 		live, allocated, collections := (restingMiB+40)<<20, uint64(1<<30), 0
-		tuner := heapTuner{collect: func() uint64 {
+		tu := tuner{collect: func() uint64 {
 			allocated += quietBytesPerSecond // a large heap takes a while to collect
 			live, collections = restingMiB<<20, collections+1
 			return live
 		}}
-		percent := tuner.sample(allocated, live)
+		percent := tu.sample(allocated, live)
 		for range 3 * quietSeconds {
 			allocated += quietBytesPerSecond
-			percent = tuner.sample(allocated, live)
+			percent = tu.sample(allocated, live)
 		}
 		if percent != want || collections != 1 {
 			t.Errorf("%d MiB at rest: GOGC=%d after %d collections, want %d after one", restingMiB, percent, collections, want)
@@ -42,8 +42,8 @@ func TestQuietStateIgnoresTheHeapOfAnEndedLoad(t *testing.T) {
 
 func TestGCPercentWithoutCgo(t *testing.T) {
 	for liveMiB, want := range map[uint64]int{0: 200, 384: 100, 2000: 60} {
-		tuner := heapTuner{engineOnHeap: true}
-		if got := tuner.sample(1<<30, liveMiB<<20); got != want {
+		tu := tuner{engineOnHeap: true}
+		if got := tu.sample(1<<30, liveMiB<<20); got != want {
 			t.Errorf("%d MiB live: GOGC=%d, want %d", liveMiB, got, want)
 		}
 	}
@@ -55,12 +55,12 @@ func TestMemoryLimit(t *testing.T) {
 		engineOnHeap        bool
 		outside, live, want int64 // MiB
 	}{{false, 0, 10, 320}, {true, 0, 10, 416}, {false, 200, 10, 248}, {false, 600, 10, 128}, {false, 0, 360, 450}, {false, 200, 240, 280}, {false, 0, 800, 900}} {
-		tuner := heapTuner{engineOnHeap: c.engineOnHeap}
-		if got := tuner.memoryLimit(plan, c.outside<<20, 0, c.live<<20) >> 20; got != c.want {
+		tu := tuner{engineOnHeap: c.engineOnHeap}
+		if got := tu.memoryLimit(plan, c.outside<<20, 0, c.live<<20) >> 20; got != c.want {
 			t.Errorf("%+v: got %d", c, got)
 		}
 	}
-	if got := new(heapTuner).memoryLimit(plan, 200<<20, 60<<20, 240<<20) >> 20; got != 330 {
+	if got := new(tuner).memoryLimit(plan, 200<<20, 60<<20, 240<<20) >> 20; got != 330 {
 		t.Errorf("with 60 MiB of stacks: got %d, which should leave garbage its eighth", got)
 	}
 }

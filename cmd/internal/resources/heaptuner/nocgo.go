@@ -1,6 +1,6 @@
 //go:build !cgo
 
-package main
+package heaptuner
 
 // engineOnHeap says whether Pebble's block cache and memtables are Go memory.
 const engineOnHeap = true
