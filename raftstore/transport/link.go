@@ -188,7 +188,7 @@ func (p *peer) runLink(ctx context.Context, cancel context.CancelFunc, s message
 			select {
 			case <-ctx.Done():
 			case <-q.some:
-				err = p.sendQueued(s, q)
+				err = p.sendQueued(s, StreamLink, q)
 			}
 		}
 		sent <- err

@@ -182,6 +182,9 @@ func (p *peer) openAny(ctx context.Context, method string, r route.Route) (grpc.
 // open opens a stream on a connection of its own. Cancel the context to end it; the returned function
 // then frees the connection.
 func (p *peer) open(ctx context.Context, method string, r route.Route, attempt int) (grpc.ClientStream, func(), error) {
+	if p.t.cfg.Metrics.Dialed != nil {
+		p.t.cfg.Metrics.Dialed(streamOfMethod[method])
+	}
 	conn, err := p.dial(r, attempt)
 	if err != nil {
 		return nil, nil, err
@@ -272,7 +275,7 @@ func (p *peer) sendFrames() {
 func (p *peer) pump(ctx context.Context, s grpc.ClientStream, origin time.Time) error {
 	ping := time.NewTicker(p.t.cfg.PingInterval)
 	defer ping.Stop()
-	if err := s.SendMsg(encodePing(time.Since(origin))); err != nil {
+	if err := p.sendPing(s, origin); err != nil {
 		return err
 	}
 	for {
@@ -280,25 +283,30 @@ func (p *peer) pump(ctx context.Context, s grpc.ClientStream, origin time.Time) 
 		case <-ctx.Done():
 			return nil
 		case <-ping.C:
-			if err := s.SendMsg(encodePing(time.Since(origin))); err != nil {
+			if err := p.sendPing(s, origin); err != nil {
 				return err
 			}
 		case <-p.frames.some:
 			gather()
-			if err := p.sendQueued(s, p.frames); err != nil {
+			if err := p.sendQueued(s, StreamFrames, p.frames); err != nil {
 				return err
 			}
 		}
 	}
 }
 
+func (p *peer) sendPing(s messageStream, origin time.Time) error {
+	p.t.countMessage(TrafficPing)
+	return s.SendMsg(encodePing(time.Since(origin)))
+}
+
 // sendQueued sends one message of frames, if there are any.
-func (p *peer) sendQueued(s messageStream, q *sendQueue) error {
+func (p *peer) sendQueued(s messageStream, stream Stream, q *sendQueue) error {
 	b, n := q.take()
 	if b == nil {
 		return nil
 	}
-	p.t.sent(p.id, n)
+	p.t.sent(p.id, trafficOf(stream, b.ReadOnlyData()), n)
 	return s.SendMsg(b)
 }
 

@@ -36,7 +36,7 @@ func (p *peer) sendCalls() {
 			cancel()
 		}()
 		p.calls.setUp(true)
-		err = a.send(ctx, s, p.takeCalls, func(bytes int) { p.t.sent(p.id, bytes) })
+		err = a.send(ctx, s, p.takeCalls, func(bytes int) { p.t.sent(p.id, TrafficRequest, bytes) })
 		cancel()
 		err = errors.Join(err, <-received)
 		if seq.id == 0 || session.Err() != nil || errors.Is(err, errBadAck) || errors.Is(err, errMalformedReply) {

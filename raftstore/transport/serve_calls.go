@@ -107,7 +107,7 @@ func (t *Transport) serveCalls(p *peer, s grpc.ServerStream) error {
 	sender := make(chan error, 1)
 	go func() {
 		sender <- a.send(ctx, s, func() mem.Buffer { b, _ := c.take(); return b }, func(bytes int) {
-			t.sent(p.id, bytes)
+			t.sent(p.id, TrafficResponse, bytes)
 			c.notifySent()
 		})
 	}()

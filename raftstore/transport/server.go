@@ -117,6 +117,7 @@ func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 			return status.Error(codes.InvalidArgument, err.Error())
 		}
 		if pong != nil && p.shouldPong() {
+			t.countMessage(TrafficPing)
 			if err := s.SendMsg(pong); err != nil {
 				return err
 			}

@@ -109,7 +109,7 @@ func (w *snapshotWriter) flush() error {
 		return err
 	}
 	w.progress()
-	w.t.sent(w.to, len(b))
+	w.t.sent(w.to, TrafficSnapshot, len(b))
 	return nil
 }
 

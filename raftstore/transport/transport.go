@@ -119,6 +119,10 @@ type Config struct {
 type Metrics struct {
 	Sent     func(to raftid.StoreID, bytes int)
 	Received func(from raftid.StoreID, bytes int)
+	// Message counts writes to peer connections, without handshakes. Each costs CPU at both ends, whatever its size.
+	Message func(Traffic)
+	// Dialed counts attempts to connect. A stream in a tunnel counts once, and so does each hop.
+	Dialed func(Stream)
 	// Failed counts streams that could not be opened or broke.
 	Failed func(to raftid.StoreID)
 	// Dropped counts frames that found their queue full or their peer away.
@@ -404,12 +408,6 @@ func (t *Transport) leave() {
 	t.serving.n--
 	t.serving.idle.Broadcast()
 	t.serving.Unlock()
-}
-
-func (t *Transport) sent(to raftid.StoreID, n int) {
-	if t.cfg.Metrics.Sent != nil {
-		t.cfg.Metrics.Sent(to, n)
-	}
 }
 
 func (t *Transport) received(from raftid.StoreID, n int) {

@@ -245,7 +245,7 @@ func (t *Transport) serveHop(h hop) error {
 	if err != nil {
 		return err
 	}
-	return splice(h, next)
+	return splice(t.relayed(h), t.relayed(next))
 }
 
 // tunnelEnded logs at debug level, because the stream inside the tunnel reports its own failure.

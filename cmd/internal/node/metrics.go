@@ -35,6 +35,8 @@ type metrics struct {
 	peerRecv            *prometheus.CounterVec
 	peerFailed          *prometheus.CounterVec
 	peerDrops           *prometheus.CounterVec
+	peerMessages        *prometheus.CounterVec
+	peerDials           *prometheus.CounterVec
 	peerRTT             *prometheus.HistogramVec
 
 	readPointTime prometheus.Histogram
@@ -69,6 +71,8 @@ func newMetrics(registry prometheus.Registerer) *metrics {
 		peerRecv:     vec("etcd_network_peer_received_bytes_total", "The total number of bytes received from peers.", "From"),
 		peerFailed:   vec("etcd_network_peer_sent_failures_total", "The total number of send failures from peers.", "To"),
 		peerDrops:    vec("braid_raftstore_transport_dropped_total", "Frames that found their queue full or their peer away.", "To"),
+		peerMessages: vec("braid_raftstore_transport_sent_messages_total", "Messages written to peer connections. A batch counts once.", "kind"),
+		peerDials:    vec("braid_raftstore_transport_dials_total", "Attempts to open a peer connection, including tunnels and their hops.", "stream"),
 		peerRTT: prometheus.NewHistogramVec(prometheus.HistogramOpts{
 			Name: "etcd_network_peer_round_trip_time_seconds", Help: "Round-trip time of pings to a peer.", Buckets: seconds,
 		}, []string{"To"}),
@@ -80,7 +84,7 @@ func newMetrics(registry prometheus.Registerer) *metrics {
 	}
 	m.fsyncTime = hist("etcd_disk_wal_fsync_duration_seconds", "Time of one write and sync of the log.", prometheus.ExponentialBuckets(0.001, 2, 14))
 	registry.MustRegister(m.fsyncTime, m.writtenGauge, m.syncTime, m.syncBytes, m.syncCount, m.cutTime, m.cutRegions, m.cutBytes, m.cutRevs,
-		m.verdicts, m.earlyCuts, m.peerSent, m.peerRecv, m.peerFailed, m.peerDrops, m.peerRTT, m.readPointTime)
+		m.verdicts, m.earlyCuts, m.peerSent, m.peerRecv, m.peerFailed, m.peerDrops, m.peerMessages, m.peerDials, m.peerRTT, m.readPointTime)
 	return m
 }
 
@@ -139,7 +143,17 @@ func (m *metrics) transport(members []pdpb.Member) transport.Metrics {
 	for _, p := range members {
 		of(p.ID) // the series exist from the start
 	}
+	var messages [transport.TrafficKinds]prometheus.Counter
+	for kind := range messages {
+		messages[kind] = m.peerMessages.WithLabelValues(transport.Traffic(kind).String())
+	}
+	var dials [transport.StreamKinds]prometheus.Counter
+	for stream := range dials {
+		dials[stream] = m.peerDials.WithLabelValues(transport.Stream(stream).String())
+	}
 	return transport.Metrics{
+		Message:  func(kind transport.Traffic) { messages[kind].Inc() },
+		Dialed:   func(stream transport.Stream) { dials[stream].Inc() },
 		Sent:     func(to raftid.StoreID, bytes int) { of(to).sent.Add(float64(bytes)) },
 		Received: func(from raftid.StoreID, bytes int) { of(from).recv.Add(float64(bytes)) },
 		Failed:   func(to raftid.StoreID) { of(to).failed.Inc() },
