@@ -44,6 +44,25 @@ func TestHistoryIsWhatTheLoadWritesInACycle(t *testing.T) {
 	}
 }
 
+func TestHistoryEndsWithSingleUpdates(t *testing.T) {
+	o := KubeOptions{Profile: RealisticProfile, Nodes: 1000, PodsPerNode: 10}
+	batches := o.historyBatches(0, compactInterval)
+	var want, next [resourceCount]int64
+	for _, b := range batches {
+		want[b.kind] = b.to
+	}
+	batches = endSingly(batches)
+	for i, b := range batches {
+		if b.from != next[b.kind] || i >= len(batches)-singleUpdates && (b.kind != kubeLeases || b.to != b.from+1) {
+			t.Fatalf("batch %d of %d is %+v", i, len(batches), b)
+		}
+		next[b.kind] = b.to
+	}
+	if next != want {
+		t.Errorf("%v updates, want %v", next, want)
+	}
+}
+
 func TestCompactionsLagByOneCycle(t *testing.T) {
 	run := cycleTrial(t, &KubeCycles{Nodes: 100, Count: 2, Speed: 1})
 	r := run.cycles

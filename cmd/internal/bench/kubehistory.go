@@ -17,6 +17,10 @@ var updatedKinds = []resource{kubeLeases, kubeNodes, kubePods}
 
 var updateShares = [resourceCount]float64{kubeLeases: leaseShare, kubeNodes: statusShare, kubePods: podShare}
 
+// singleUpdates end the history. That is more entries than etcd applies between snapshots, so it can release the log of
+// the bulk load before the trial.
+const singleUpdates = 10_100
+
 // historyBatch is one transaction: the updates numbered [from, to) of a kind.
 type historyBatch struct {
 	kind     resource
@@ -39,6 +43,23 @@ func (o *KubeOptions) historyBatches(from, to time.Duration) (batches []historyB
 	return batches
 }
 
+// endSingly moves the last updates of leases to the end, each in a transaction of its own.
+func endSingly(batches []historyBatch) []historyBatch {
+	var bulk, single []historyBatch
+	for _, b := range slices.Backward(batches) {
+		if b.kind != kubeLeases || len(single) >= singleUpdates {
+			bulk = append(bulk, b)
+			continue
+		}
+		for n := b.to; n > b.from; n-- {
+			single = append(single, historyBatch{b.kind, n - 1, n, b.at})
+		}
+	}
+	all := append(single, bulk...)
+	slices.Reverse(all)
+	return all
+}
+
 // writeHistory writes, as fast as the store takes them, the two intervals before the first compaction. The warm-up
 // adds the end of the second.
 func (r *cycleRun) writeHistory(ctx context.Context, c *ControlPlane, conns []*clientv3.Client) (err error) {
@@ -46,7 +67,7 @@ func (r *cycleRun) writeHistory(ctx context.Context, c *ControlPlane, conns []*c
 		return err
 	}
 	end := 2*compactInterval - time.Duration(r.Speed*float64(c.opts.WarmUp))
-	r.history, err = c.age(ctx, conns, r.next, c.opts.historyBatches(compactInterval, end))
+	r.history, err = c.age(ctx, conns, r.next, endSingly(c.opts.historyBatches(compactInterval, end)))
 	return err
 }
 

@@ -5,6 +5,9 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
 	"slices"
 	"time"
 
@@ -77,6 +80,35 @@ func trialFlags(k *bench.KubeCycles) []string {
 	return splitAt(o.Splits())
 }
 
+// awaitWALPurge waits until etcd has deleted the WAL files of the bulk load. During a trial, that would stall it as no
+// steady load does.
+func awaitWALPurge(ctx context.Context, s *side) error {
+	const filesKept, purgeInterval = 5, 30 * time.Second // etcd's defaults
+	if !s.system.isEtcd() {
+		return nil
+	}
+	end := time.Now().Add(purgeInterval + s.Settle)
+	for _, n := range s.state.Nodes {
+		for {
+			files, err := fs.Glob(os.DirFS(filepath.Join(s.dir, n.DataDir)), "member/wal/*.wal")
+			if err != nil {
+				return err
+			}
+			if len(files) <= filesKept {
+				break
+			}
+			if time.Now().After(end) {
+				s.note(fmt.Sprintf("warning: %s still has %d WAL files, and may delete them during the trial", n.Name, len(files)))
+				break
+			}
+			if err := bench.Pause(ctx, filesPoll); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // runTrial measures a side's new cluster.
 func runTrial(ctx context.Context, s *side, k *bench.KubeCycles) (*Trial, error) {
 	began := time.Now()
@@ -84,6 +116,9 @@ func runTrial(ctx context.Context, s *side, k *bench.KubeCycles) (*Trial, error)
 	k.Progress, k.Observe = s.show, m.observe
 	k.Settle = func(ctx context.Context) error {
 		loaded := time.Now()
+		if err := awaitWALPurge(ctx, s); err != nil {
+			return err
+		}
 		err := s.settle(ctx, s.Settle)
 		s.note(fmt.Sprintf("objects and history written in %.0f s, settled in %.0f s", loaded.Sub(began).Seconds(), time.Since(loaded).Seconds()))
 		return err
