@@ -3,7 +3,7 @@ package order
 // ForgetSelfOrdered drops the retained items when a single-group cluster is converted (V3). No seal will cover
 // them, and a replica that got one from pd would apply it without advancing its own machine.
 func (c *Core) ForgetSelfOrdered() {
-	for i := range c.regions {
-		c.forget(&c.regions[i], c.regions[i].newest)
+	for _, g := range c.regions {
+		c.forget(g, g.newest)
 	}
 }

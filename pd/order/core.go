@@ -20,12 +20,12 @@ type Core struct {
 	cut     pdpb.Cut
 	rev     mvcc.Revision
 	fence   pdpb.Fence
-	floor   mvcc.Revision // logical compaction floor; NoFloor before the first Compact
-	regions []regionOrder // by id; new ids are higher than old ones, so it grows at its end
-	hint    int           // where the last region was found: cuts ask in ascending order
-	held    int           // retained items, all regions
-	txns    txns          // attempts over several regions
-	hashes  hashes        // of the last compactions
+	floor   mvcc.Revision                  // logical compaction floor; NoFloor before the first Compact
+	regions []*regionOrder                 // by id; new ids are higher than old ones, so it grows at its end
+	byID    map[pdpb.RegionID]*regionOrder // the same regions; reports come in no order, and a search misses the CPU cache often
+	held    int                            // retained items, all regions
+	txns    txns                           // attempts over several regions
+	hashes  hashes                         // of the last compactions
 
 	// Mutants is a test hook; it must not change while cuts are applied.
 	Mutants Mutants
@@ -51,35 +51,16 @@ type regionOrder struct {
 
 // NewCore returns the order of a fresh store: no regions, no cut, revision 1.
 func NewCore() *Core {
-	return &Core{rev: FirstRevision, floor: NoFloor}
+	return &Core{rev: FirstRevision, floor: NoFloor, byID: map[pdpb.RegionID]*regionOrder{}}
 }
 
 // Restore begins a fresh order where that of another store ended, with a fence to check its settings under.
 func (c *Core) Restore(r pdpb.Restored) { c.rev, c.floor, c.fence = r.Revision, r.Floor, 1 }
 
-// find returns a region; the pointer is valid until the next AddRegion. It looks near the last
-// one first: with many regions a cut is bound by memory, and this touches little of it.
-func (c *Core) find(id pdpb.RegionID) *regionOrder {
-	lo, hi := 0, len(c.regions)
-	if c.hint < hi && c.regions[c.hint].id <= id {
-		lo = c.hint
-		for step := 1; lo+step < hi; step *= 2 {
-			if c.regions[lo+step].id > id {
-				hi = lo + step
-				break
-			}
-			lo += step
-		}
-	}
-	i, ok := slices.BinarySearchFunc(c.regions[lo:hi], id, regionCompare)
-	if !ok {
-		return nil
-	}
-	c.hint = lo + i
-	return &c.regions[lo+i]
-}
+// find returns a region, or nil.
+func (c *Core) find(id pdpb.RegionID) *regionOrder { return c.byID[id] }
 
-func regionCompare(g regionOrder, id pdpb.RegionID) int { return cmp.Compare(g.id, id) }
+func regionCompare(g *regionOrder, id pdpb.RegionID) int { return cmp.Compare(g.id, id) }
 
 // AddRegion lets a region take part, from its start index on. It panics on a region that is
 // there: region ids are never reused.
@@ -88,8 +69,9 @@ func (c *Core) AddRegion(d *pdpb.Descriptor) {
 	if ok {
 		panic(fmt.Sprintf("order: region %d added twice", d.ID))
 	}
-	c.hint = 0
-	c.regions = slices.Insert(c.regions, i, regionOrder{id: d.ID, incarnation: d.Incarnation, upto: d.StartIndex, uptoTerm: d.StartTerm})
+	g := &regionOrder{id: d.ID, incarnation: d.Incarnation, upto: d.StartIndex, uptoTerm: d.StartTerm}
+	c.regions = slices.Insert(c.regions, i, g)
+	c.byID[g.id] = g
 }
 
 // Mark is the position after the last cut.
@@ -452,8 +434,7 @@ func (c *Core) Held() int { return c.held }
 func (c *Core) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%v held=%d\n", c.Mark(), c.held)
-	for i := range c.regions {
-		g := &c.regions[i]
+	for _, g := range c.regions {
 		fmt.Fprintf(&b, "  r%d/%d upto=%d@%d cum=%d newest=%d", g.id, g.incarnation, g.upto, g.uptoTerm, g.cum, g.newest)
 		if len(g.items) > 0 {
 			fmt.Fprintf(&b, " holds=%d..%d", g.items[0].N, g.items[len(g.items)-1].N)

@@ -17,8 +17,7 @@ func (c *Core) AppendState(b []byte) []byte {
 	b = binary.AppendVarint(b, int64(c.floor))
 	b = binary.AppendUvarint(b, uint64(c.fence))
 	b = binary.AppendUvarint(b, uint64(len(c.regions)))
-	for i := range c.regions {
-		g := &c.regions[i]
+	for _, g := range c.regions {
 		b = binary.AppendUvarint(b, uint64(g.id))
 		b = binary.AppendUvarint(b, uint64(g.incarnation))
 		b = binary.AppendUvarint(b, g.upto)
@@ -43,7 +42,7 @@ func ReadCore(d *pdpb.Dec) *Core {
 	c.fence = pdpb.Fence(d.Uvarint())
 	last := pdpb.RegionID(0)
 	for n := d.Len(7); n > 0 && d.Err() == nil; n-- {
-		g := regionOrder{id: pdpb.RegionID(d.Uvarint())}
+		g := &regionOrder{id: pdpb.RegionID(d.Uvarint())}
 		inc := d.Uvarint()
 		g.incarnation = uint32(inc)
 		g.upto, g.uptoTerm, g.cum, g.newest = d.Uvarint(), d.Uvarint(), d.Uvarint(), d.Uvarint()
@@ -61,6 +60,7 @@ func ReadCore(d *pdpb.Dec) *Core {
 		}
 		last = g.id
 		c.regions = append(c.regions, g)
+		c.byID[g.id] = g
 		c.held += m
 	}
 	c.txns = readTxns(d)

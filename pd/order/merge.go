@@ -51,6 +51,7 @@ func (c *Core) CommitMerge(attempt pdpb.AttemptID, left, right *pdpb.Descriptor)
 		term = max(term, c.regions[i].uptoTerm) // nothing is ordered behind a freeze
 		c.held -= len(c.regions[i].items)
 		c.regions = slices.Delete(c.regions, i, i+1)
+		delete(c.byID, id)
 	}
 	return left.Merge(right, pdpb.RegionID(attempt), term), true
 }

@@ -23,7 +23,10 @@ func (c *Core) EndRegions(regions []pdpb.RegionRecovery, res *CutResult) {
 		ended[r.Region] = true
 		c.held -= len(c.find(r.Region).items)
 	}
-	c.regions = slices.DeleteFunc(c.regions, func(g regionOrder) bool { return ended[g.id] })
+	for id := range ended {
+		delete(c.byID, id)
+	}
+	c.regions = slices.DeleteFunc(c.regions, func(g *regionOrder) bool { return ended[g.id] })
 	isEnded := func(id pdpb.RegionID) bool { return ended[id] }
 	var aborted []pdpb.AttemptID
 	for i := range c.txns.open {
