@@ -162,6 +162,7 @@ type Log struct {
 // Stats are counters since Open and gauges of now.
 type Stats struct {
 	Syncs, Records, Bytes uint64 // Bytes as written, padding included
+	Entries               uint64 // Raft entries in the records, without rewritten ones
 	Rewritten             uint64 // bytes of live records moved out of old segments
 	Recycled, Created     uint64 // segments taken into use
 	SyncTime              time.Duration

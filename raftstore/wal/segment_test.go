@@ -46,9 +46,10 @@ func TestStragglers(t *testing.T) {
 		return got
 	}
 	want = see()
-	filesMax := 0
+	filesMax, entries := 0, uint64(18*5)
 	for i := uint64(1); l.Stats().Head < 100; i++ {
 		appendWait(l.Group(1), wal.Record{Entries: one(i, 3000), Truncate: max(i, 3) - 3})
+		entries++
 		names, err := fs.List("/wal")
 		if err != nil {
 			t.Fatal(err)
@@ -60,6 +61,9 @@ func TestStragglers(t *testing.T) {
 	// The rewriter runs beside the writer, so on a busy machine it comes late; never 100 files late.
 	if filesMax > 60 || s.Rewritten == 0 || s.Recycled < 20 {
 		t.Errorf("at most %d files, %+v", filesMax, s)
+	}
+	if s.Entries != entries {
+		t.Errorf("counted %d entries, but %d were appended", s.Entries, entries)
 	}
 	if got := see(); fmt.Sprint(got) != fmt.Sprint(want) {
 		t.Errorf("got %v, want %v", got, want)

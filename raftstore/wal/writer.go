@@ -194,7 +194,7 @@ func (l *Log) settle(base uint64, took time.Duration) bool {
 	w := &l.w
 	spans, live, bytes := w.spans, int64(0), int64(0)
 	var moved deltas
-	rewritten := int64(0)
+	rewritten, entries := int64(0), 0
 	for i := range w.batch {
 		it := &w.batch[i]
 		bytes += it.bytes
@@ -207,6 +207,7 @@ func (l *Log) settle(base uint64, took time.Duration) bool {
 		}
 		live += it.g.written(it, w.head.num, base, spans)
 		spans = spans[len(it.rec.Entries):]
+		entries += len(it.rec.Entries)
 	}
 	l.queuedBytes.Add(-bytes)
 	l.mu.Lock()
@@ -221,6 +222,7 @@ func (l *Log) settle(base uint64, took time.Duration) bool {
 	l.stats.Syncs++
 	l.stats.SyncTime += took
 	l.stats.Records += uint64(len(w.batch))
+	l.stats.Entries += uint64(entries)
 	l.stats.Bytes += uint64(len(w.buf))
 	l.stats.Rewritten += uint64(rewritten)
 	return l.failed == nil

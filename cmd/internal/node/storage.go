@@ -78,6 +78,7 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 		return fmt.Errorf("cannot open the log: %w", err)
 	}
 	n.wal = log
+	n.metrics.registerWALEntries(log)
 	n.onClose(func(context.Context) error { return log.Close() })
 	if err := n.repair.Open(ctx, n.repairConfig(), n.registry, n.fail); err != nil {
 		return err
