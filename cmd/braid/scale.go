@@ -19,7 +19,9 @@ const scaleHelp = `Start local clusters of several sizes with three replicas, on
 puts and linearizable gets. A single Raft group, and etcd if --etcd names it, run on three nodes.
 
 Clients grow with the nodes, and puts run until the scheduler has finished spreading them. The report
-says how long that took, and how many puts had an unknown outcome.
+says how long that took, and how many puts had an unknown outcome. It also gives the peer messages,
+Raft entries, WAL syncs and new peer connections per request, from the nodes' metrics. An entry counts
+once per replica. A count is unknown if a build lacks its metric.
 
 The nodes share this machine, so every node is held to the same CPU quota from its start. That needs
 permission to create child cgroups with the CPU controller, and is skipped with a note otherwise. With
@@ -30,12 +32,14 @@ The defaults take five to fifteen minutes. Linux only.`
 // scaleCommand is `braid bench scale`.
 func scaleCommand() *cobra.Command {
 	var o compare.ScaleOptions
-	var etcd, before, save, plot, output string
+	var binary, etcd, before, save, plot, output string
 	var systems []string
 	var quiet bool
 	c := &cobra.Command{Use: "scale", Short: "measure how capacity grows with the number of nodes", Long: scaleHelp, Args: exactArgs(0)}
 	fs := c.Flags()
 	fs.IntSliceVar(&o.Nodes, "nodes", []int{3, 6, 9}, "sizes of the multi-group clusters")
+	fs.StringSliceVar((*[]string)(&o.Loads), "loads", nil, "which of idle, put, get (default put,get)")
+	fs.StringVar(&binary, "binary", "", "braid binary to measure (default: this program)")
 	fs.StringVar(&etcd, "etcd", "", "etcd binary to compare with")
 	fs.StringVar(&before, "before", "", "another build of braid to compare with, on three nodes")
 	fs.StringSliceVar(&systems, "systems", nil, "which of multi, single, before, etcd (default all; before and etcd if their binaries are given)")
@@ -46,6 +50,7 @@ func scaleCommand() *cobra.Command {
 	fs.DurationVar(&o.SchedulerTimeout, "scheduler-timeout", 3*time.Minute, "longest further wait for the scheduler to finish; 0 does not wait")
 	fs.DurationVar(&o.Duration, "duration", 8*time.Second, "time of each measurement")
 	fs.IntVar(&o.RegionsPerNode, "regions-per-node", 0, "split in advance and spread the leaders (default: leave it to the scheduler)")
+	fs.IntVar(&o.Regions, "regions", 0, "split each new cluster into this many regions, and let the scheduler place them")
 	fs.Float64Var(&o.Quota, "cpu-quota", 0, "cores per node (default: the largest cluster gets 60% of the machine)")
 	fs.BoolVar(&o.NoQuota, "no-cpu-quota", false, "skip the measurements under a CPU quota")
 	fs.StringVar(&o.Cgroup, "cgroup", "", "directory of the cgroup in which to create one child per node (default: this process's)")
@@ -62,8 +67,14 @@ func scaleCommand() *cobra.Command {
 		if o.Systems, err = compareSystems(systems, before, etcd); err != nil {
 			return err
 		}
+		if err := replaceSelf(o.Systems, binary); err != nil {
+			return err
+		}
 		if err := o.Validate(); err != nil {
 			return &config.UsageError{Msg: config.OneLine(err)}
+		}
+		if plot != "" && !o.Loads.HasRates() {
+			return &config.UsageError{Msg: "--plot needs put in --loads"}
 		}
 		if err := checkOutputs(cmd, "save", "keep", "plot"); err != nil {
 			return err
@@ -91,4 +102,21 @@ func scaleCommand() *cobra.Command {
 		return errors.Join(err, show(cmd.OutOrStdout()), renderFile(save, asJSON), renderFile(plot, report.Plot))
 	}
 	return c
+}
+
+// replaceSelf makes the systems that would run this program run a binary, unless that is empty.
+func replaceSelf(systems []compare.System, binary string) error {
+	if binary == "" {
+		return nil
+	}
+	path, err := findBinary(binary)
+	if err != nil {
+		return &config.UsageError{Msg: "--binary: " + err.Error()}
+	}
+	for i, sys := range systems {
+		if sys.Name == compare.Multi || sys.Name == compare.Single {
+			systems[i].Binary = path
+		}
+	}
+	return nil
 }

@@ -31,8 +31,8 @@ const (
 	stateFormat = 1
 	urlFormat   = "http://127.0.0.1:%d"
 
-	// nodesMax bounds a local cluster; more of them would only compete for the same disk.
-	nodesMax = 15
+	// NodesMax bounds a local cluster; more of them would only compete for the same disk.
+	NodesMax = 30
 )
 
 // Node is one process of the cluster.
@@ -136,8 +136,8 @@ func (s *State) save(dir string) error {
 
 // plan describes a new cluster.
 func plan(o Options) (*State, error) {
-	if o.Nodes < 1 || o.Nodes > nodesMax {
-		return nil, &config.UsageError{Msg: fmt.Sprintf("--nodes must be between 1 and %d", nodesMax)}
+	if o.Nodes < 1 || o.Nodes > NodesMax {
+		return nil, &config.UsageError{Msg: fmt.Sprintf("--nodes must be between 1 and %d", NodesMax)}
 	}
 	if o.BasePort < 1 || o.BasePort+2*o.Nodes > 65536 {
 		return nil, &config.UsageError{Msg: fmt.Sprintf("--base-port must leave room for %d ports below 65536", 2*o.Nodes)}

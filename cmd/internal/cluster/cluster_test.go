@@ -336,7 +336,7 @@ func TestState(t *testing.T) {
 			t.Errorf("%s: %v", bad, err)
 		}
 	}
-	for _, o := range []Options{{Nodes: 0, BasePort: 1}, {Nodes: nodesMax + 1, BasePort: 1}, {Nodes: 3, BasePort: 65532}, {Nodes: 1}} {
+	for _, o := range []Options{{Nodes: 0, BasePort: 1}, {Nodes: NodesMax + 1, BasePort: 1}, {Nodes: 3, BasePort: 65532}, {Nodes: 1}} {
 		if _, err := plan(o); err == nil {
 			t.Errorf("%+v: no error", o)
 		}

@@ -56,8 +56,8 @@ func Add(ctx context.Context, o Change) (*State, error) {
 	defer client.Close()
 	i := slices.IndexFunc(s.Nodes, func(n Node) bool { return n.Pending == pendingAdd })
 	if i < 0 {
-		if i = len(s.Nodes); i >= nodesMax {
-			return nil, fmt.Errorf("a local cluster has at most %d nodes", nodesMax)
+		if i = len(s.Nodes); i >= NodesMax {
+			return nil, fmt.Errorf("a local cluster has at most %d nodes", NodesMax)
 		}
 		s.Nodes = append(s.Nodes, newNode(s.Created, s.BasePort))
 		s.Created++

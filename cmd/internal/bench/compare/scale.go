@@ -15,13 +15,16 @@ import (
 
 	"braid/cmd/internal/bench"
 	"braid/cmd/internal/bench/cpuquota"
+	"braid/cmd/internal/cluster"
 	"braid/cmd/internal/resources"
 )
 
 const (
 	// scaleReplicas is the replica count of every cluster, and so the size of the baselines.
 	scaleReplicas = 3
-	scaleNodesMax = 15
+	scaleNodesMax = cluster.NodesMax
+	// scaleRegionsMax keeps the splits, which run one at a time, within minutes.
+	scaleRegionsMax = 1000
 	// scaleReadStep: gets read every twentieth key, because writing all keys first takes minutes.
 	scaleReadStep             = 20
 	scaleKeysMin              = 1000
@@ -37,11 +40,32 @@ const (
 	serverShare = 0.6
 )
 
+// The loads of a scale-out benchmark, in the order in which they run.
+const (
+	loadIdle = "idle"
+	loadPut  = "put"
+	loadGet  = "get"
+)
+
+// ScaleLoads is a choice of idle, put and get. None stands for put and get.
+type ScaleLoads []string
+
+func (l ScaleLoads) has(load string) bool {
+	if len(l) == 0 {
+		return load != loadIdle
+	}
+	return slices.Contains(l, load)
+}
+
+// HasRates reports whether the loads include requests, whose rates can be plotted.
+func (l ScaleLoads) HasRates() bool { return l.has(loadPut) }
+
 // ScaleOptions configure a scale-out benchmark.
 type ScaleOptions struct {
 	// Systems other than Multi run on three nodes, as baselines.
 	Systems []System
 	Nodes   []int
+	Loads   ScaleLoads
 	// Clients, if not 0, is the number for every cluster, in place of ClientsPerNode.
 	Clients, ClientsPerNode int
 	Keys                    int64
@@ -50,6 +74,8 @@ type ScaleOptions struct {
 	Settle, SchedulerTimeout, Duration time.Duration
 	// RegionsPerNode splits the key space in advance and spreads the leaders; 0 leaves it to the scheduler.
 	RegionsPerNode int
+	// Regions, if not 0, is the number of regions into which a new cluster is split. The scheduler places them.
+	Regions int
 
 	NoQuota bool
 	Quota   float64 // cores per node; 0 derives it from the machine
@@ -80,6 +106,12 @@ func (o *ScaleOptions) Validate() error {
 	require(o.SchedulerTimeout >= 0, "the scheduler's timeout cannot be negative")
 	require(o.Keys >= scaleKeysMin && o.Keys <= 1e9, "there must be between %d and a billion keys", scaleKeysMin)
 	require(o.RegionsPerNode >= 0 && o.RegionsPerNode <= 64, "there must be between 0 and 64 regions per node")
+	require(o.Regions >= 0 && o.Regions <= scaleRegionsMax, "there must be between 0 and %d regions", scaleRegionsMax)
+	require(o.Regions == 0 || o.RegionsPerNode == 0, "regions can be given in total or per node, not both")
+	for _, load := range o.Loads {
+		require(load == loadIdle || load == loadPut || load == loadGet, "unknown load %q; choose idle, put or get", load)
+	}
+	require(o.Loads.has(loadPut) || !o.Loads.has(loadGet), "the load get needs put, which spreads the regions")
 	require(o.Quota == 0 || o.Quota >= cpuquota.Min && o.Quota <= float64(runtime.NumCPU()), "the CPU quota must be between %g and %d cores", cpuquota.Min, runtime.NumCPU())
 	return errors.Join(errs...)
 }
@@ -89,6 +121,7 @@ func RunScale(ctx context.Context, o ScaleOptions) (*ScaleReport, error) {
 	r := &ScaleReport{
 		Command: o.Command, Machine: machine(), Date: time.Now().UTC().Format(time.DateOnly), Clients: o.clients(scaleReplicas), Keys: o.Keys,
 		SettleSeconds: o.Settle.Seconds(), MeasuredSeconds: o.Duration.Seconds(), RegionsPerNode: o.RegionsPerNode,
+		Regions: o.Regions, Loads: o.Loads,
 	}
 	if err := o.Validate(); err != nil {
 		return r, err
@@ -138,7 +171,7 @@ func (o *ScaleOptions) resume(ctx context.Context, r *ScaleReport) error {
 		return err
 	}
 	// Earlier releases applied the quota only after the load was spread.
-	same := r.settings() == kept.settings() && !slices.ContainsFunc(kept.Clusters, func(c ScaleCluster) bool { return c.Start == nil })
+	same := r.settings() == kept.settings() && !slices.ContainsFunc(kept.Clusters, func(c ScaleCluster) bool { return c.Put != nil && c.Start == nil })
 	r.Builds = map[string]string{}
 	maps.Copy(r.Builds, kept.Builds)
 	for _, sys := range o.Systems {
@@ -180,8 +213,8 @@ func (o *ScaleOptions) quotas() (q *cpuquota.Quotas, err error) {
 }
 
 func (o *ScaleOptions) runCluster(ctx context.Context, sys System, quotas *cpuquota.Quotas, c *ScaleCluster) (err error) {
-	puts, gets := o.load("put", 1), o.load("get", scaleReadStep)
-	args := sys.args(puts.Keys.Splits(o.RegionsPerNode*c.Nodes), true)
+	keys := o.load(loadPut, 1).Keys
+	args := sys.args(keys.Splits(o.RegionsPerNode*c.Nodes), true)
 	if sys.Name == Multi {
 		args = append(args, fmt.Sprintf("--region-replicas=%d", scaleReplicas))
 	}
@@ -198,31 +231,64 @@ func (o *ScaleOptions) runCluster(ctx context.Context, sys System, quotas *cpuqu
 	if err != nil {
 		return err
 	}
-	log := &putLog{began: time.Now()}
 	defer func() {
 		o.Bar.Clear()
-		c.FailedPuts, c.UnknownOutcomes = log.failed, log.unknown
 		err = errors.Join(err, s.stop())
 	}()
-	warmUp, unlimited, limited := min(scaleWarmUp, o.Duration), o.Duration, c.name()+", CPU quota"
-	// Puts go first, so that the scheduler has to spread them while the nodes are saturated.
-	if quotas == nil {
-		c.Put, err = o.firstPuts(ctx, s, c, c.name(), log)
-	} else if c.QuotaPut, err = o.firstPuts(ctx, s, c, limited, log); err == nil {
-		if err := quotas.Enforce(false); err != nil {
+	if c.hasRegions() && o.Regions > 1 {
+		o.Bar.Title(c.name())
+		if err := s.splitRegions(ctx, keys.Splits(o.Regions), o.Bar.Show); err != nil {
 			return err
 		}
-		unlimited = min(scaleUnlimited, o.Duration)
-		c.Put, err = o.measure(ctx, s, c.name(), puts, o.runOptions(c.Nodes, warmUp, unlimited), bench.Observer{Ended: log.add})
 	}
+	if o.Loads.has(loadIdle) {
+		c.Idle, err = o.measureIdle(ctx, s, c.name())
+		if err != nil {
+			return err
+		}
+	}
+	if !o.Loads.has(loadPut) {
+		return nil
+	}
+	// Puts go before gets, so that the scheduler has to spread them while the nodes are saturated.
+	if err := o.measurePuts(ctx, s, quotas, c); err != nil || !o.Loads.has(loadGet) {
+		return err
+	}
+	return o.measureGets(ctx, s, quotas, c)
+}
+
+// measurePuts leaves the quota lifted.
+func (o *ScaleOptions) measurePuts(ctx context.Context, s *servers, quotas *cpuquota.Quotas, c *ScaleCluster) (err error) {
+	log := &putLog{began: time.Now()}
+	defer func() { c.FailedPuts, c.UnknownOutcomes = log.failed, log.unknown }()
+	if quotas == nil {
+		c.Put, err = o.firstPuts(ctx, s, c, c.name(), log)
+		return err
+	}
+	c.QuotaPut, err = o.firstPuts(ctx, s, c, c.name()+", CPU quota", log)
 	if err != nil {
 		return err
+	}
+	if err := quotas.Enforce(false); err != nil {
+		return err
+	}
+	run := o.runOptions(c.Nodes, min(scaleWarmUp, o.Duration), min(scaleUnlimited, o.Duration))
+	c.Put, err = o.measure(ctx, s, c.name(), o.load(loadPut, 1), run, bench.Observer{Ended: log.add})
+	return err
+}
+
+// measureGets expects the quota to be lifted.
+func (o *ScaleOptions) measureGets(ctx context.Context, s *servers, quotas *cpuquota.Quotas, c *ScaleCluster) (err error) {
+	gets, warmUp, unlimited := o.load(loadGet, scaleReadStep), min(scaleWarmUp, o.Duration), o.Duration
+	if quotas != nil {
+		unlimited = min(scaleUnlimited, o.Duration)
 	}
 	o.Bar.Title(c.name())
 	if err := bench.Fill(ctx, s.target(), gets, o.Bar.Show); err != nil {
 		return err
 	}
-	if c.Get, err = o.measure(ctx, s, c.name(), gets, o.runOptions(c.Nodes, warmUp/2, unlimited), bench.Observer{}); err != nil || quotas == nil {
+	c.Get, err = o.measure(ctx, s, c.name(), gets, o.runOptions(c.Nodes, warmUp/2, unlimited), bench.Observer{})
+	if err != nil || quotas == nil {
 		return err
 	}
 	// The LSM compactions that puts leave behind would use up the gets' quota.
@@ -230,7 +296,7 @@ func (o *ScaleOptions) runCluster(ctx context.Context, sys System, quotas *cpuqu
 		return err
 	}
 	return undisturbed(readMachineCPU, o.note, func() (err error) {
-		c.QuotaGet, err = o.measure(ctx, s, limited, gets, o.runOptions(c.Nodes, warmUp, o.Duration), bench.Observer{})
+		c.QuotaGet, err = o.measure(ctx, s, c.name()+", CPU quota", gets, o.runOptions(c.Nodes, warmUp, o.Duration), bench.Observer{})
 		return err
 	})
 }
@@ -243,11 +309,15 @@ func (o *ScaleOptions) firstPuts(ctx context.Context, s *servers, c *ScaleCluste
 			c.Start = &ScaleStart{}
 			observe.Warm = o.schedulerWait(ctx, s, c)
 		}
-		if r, err = o.measure(ctx, s, title, o.load("put", 1), o.runOptions(c.Nodes, o.Settle, o.Duration), observe); err != nil || !first {
+		if r, err = o.measure(ctx, s, title, o.load(loadPut, 1), o.runOptions(c.Nodes, o.Settle, o.Duration), observe); err != nil || !first {
 			return err
 		}
 		if c.Start.Puts = slices.Clone(log.bySecond); !c.hasRegions() {
 			return nil
+		}
+		c.Layout, err = s.layout(ctx)
+		if err != nil {
+			return err
 		}
 		c.Start.NodesWithReplicas, err = s.nodesWithReplicas(ctx)
 		c.Start.judge(c.Nodes, r.PerSecond)
@@ -315,27 +385,20 @@ func (o *ScaleOptions) runOptions(nodes int, warmUp, duration time.Duration) ben
 
 func (o *ScaleOptions) measure(ctx context.Context, s *servers, title string, load bench.Load, run bench.Options, observe bench.Observer) (*ScaleResult, error) {
 	o.Bar.Title(title + ", " + load.Name)
-	used := make([]time.Duration, len(s.state.Nodes))
-	// The first call stores each node's total and the second the difference.
-	sample := func() error {
-		for i, n := range s.state.Nodes {
-			total, err := processCPU(n.Process.PID)
-			if err != nil {
-				return fmt.Errorf("failed to read the CPU time of %s: %w", n.Name, err)
-			}
-			used[i] = total - used[i]
-		}
-		return nil
-	}
-	observe.Progress, observe.Begin, observe.End = o.Bar.Show, sample, sample
+	meter := &scaleMeter{servers: s, note: o.note}
+	observe.Progress = o.Bar.Show
+	observe.Begin = func() error { return meter.begin(ctx) }
+	observe.End = func() error { return meter.end(ctx) }
 	rep, err := bench.Run(ctx, s.target(), load, run, observe)
 	o.Bar.Clear()
 	if err = errors.Join(ctx.Err(), err); err != nil {
 		return nil, err
 	}
-	r, err := newScaleResult(rep.Kind(load.Name), rep.Failed(), used)
-	if err == nil {
-		o.note(fmt.Sprintf("%s: %s %ss per second", title, bench.FormatNumber(r.PerSecond), load.Name))
+	r, err := newScaleResult(rep.Kind(load.Name), rep.Failed(), meter.cpu)
+	if err != nil {
+		return nil, err
 	}
-	return r, err
+	r.CountsPerSecond, r.CountsPerRequest = meter.perSecond, meter.perSecond.dividedBy(r.PerSecond)
+	o.note(fmt.Sprintf("%s: %s %ss per second", title, bench.FormatNumber(r.PerSecond), load.Name))
+	return r, nil
 }

@@ -30,12 +30,15 @@ func TestOrdinaryDirectoryIsNoCgroup(t *testing.T) {
 
 func TestScaleOptionsAreValidated(t *testing.T) {
 	for name, change := range map[string]func(*ScaleOptions){
-		"valid":       func(*ScaleOptions) {},
-		"two nodes":   func(o *ScaleOptions) { o.Nodes = []int{2} },
-		"no nodes":    func(o *ScaleOptions) { o.Nodes = nil },
-		"few clients": func(o *ScaleOptions) { o.Clients = 8 },
-		"no duration": func(o *ScaleOptions) { o.Duration = 0 },
-		"NaN quota":   func(o *ScaleOptions) { o.Quota = math.NaN() },
+		"valid":         func(*ScaleOptions) {},
+		"two nodes":     func(o *ScaleOptions) { o.Nodes = []int{2} },
+		"no nodes":      func(o *ScaleOptions) { o.Nodes = nil },
+		"few clients":   func(o *ScaleOptions) { o.Clients = 8 },
+		"no duration":   func(o *ScaleOptions) { o.Duration = 0 },
+		"NaN quota":     func(o *ScaleOptions) { o.Quota = math.NaN() },
+		"unknown load":  func(o *ScaleOptions) { o.Loads = ScaleLoads{"put", "txn"} },
+		"only gets":     func(o *ScaleOptions) { o.Loads = ScaleLoads{"get"} },
+		"regions twice": func(o *ScaleOptions) { o.Regions, o.RegionsPerNode = 9, 1 },
 	} {
 		o := ScaleOptions{Systems: []System{{Name: Multi}}, Nodes: []int{3, 9}, Clients: 9, Keys: 1000, Duration: time.Second}
 		change(&o)

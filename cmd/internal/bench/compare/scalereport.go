@@ -25,9 +25,11 @@ type ScaleReport struct {
 	SettleSeconds   float64 `json:"settle_seconds"`
 	MeasuredSeconds float64 `json:"measured_seconds"`
 	RegionsPerNode  int     `json:"regions_per_node,omitempty"`
+	Regions         int     `json:"regions,omitempty"`
 	QuotaCores      float64 `json:"quota_cores,omitempty"`
 	QuotaSkipped    string  `json:"quota_skipped,omitempty"` // the reason
 
+	Loads    ScaleLoads        `json:"loads,omitempty"`
 	Builds   map[string]string `json:"builds,omitempty"` // by system
 	Clusters []ScaleCluster    `json:"clusters"`
 	ScaleOut *ScaleOut         `json:"scale_out,omitempty"`
@@ -59,7 +61,8 @@ func (s *ScaleOut) String() string {
 
 // settings is what must be equal for two reports to be merged.
 func (r *ScaleReport) settings() string {
-	return fmt.Sprint(r.Machine, r.Clients, r.ClientsPerNode, r.Keys, r.SettleSeconds, r.MeasuredSeconds, r.RegionsPerNode, r.QuotaCores)
+	return fmt.Sprint(r.Machine, r.Clients, r.ClientsPerNode, r.Keys, r.SettleSeconds, r.MeasuredSeconds, r.RegionsPerNode, r.QuotaCores,
+		r.Regions, r.Loads.has(loadIdle), r.Loads.has(loadPut), r.Loads.has(loadGet))
 }
 
 // loadScale returns an empty report if there is no path or file.
@@ -75,7 +78,7 @@ func loadScale(path string) (*ScaleReport, error) {
 		return nil, fmt.Errorf("%s is not a report of bench scale: %w", path, err)
 	}
 	if r.Keys == 0 || slices.ContainsFunc(r.Clusters, func(c ScaleCluster) bool {
-		return slices.ContainsFunc(r.loads(), func(f scaleFigure) bool {
+		return r.Loads.has(loadIdle) && c.Idle == nil || slices.ContainsFunc(r.loads(), func(f scaleFigure) bool {
 			res := f.result(c)
 			return res == nil || res.Against == nil || len(res.NodeCPUSeconds) == 0
 		})
@@ -109,7 +112,10 @@ type ScaleCluster struct {
 	QuotaPut      *ScaleResult `json:"quota_put,omitempty"`
 	QuotaGet      *ScaleResult `json:"quota_get,omitempty"`
 
+	Idle  *ScaleIdle  `json:"idle,omitempty"`
 	Start *ScaleStart `json:"start,omitempty"`
+	// Layout is that at the end of the first measurement of puts; nil without regions.
+	Layout *ScaleLayout `json:"layout,omitempty"`
 	// FailedPuts and UnknownOutcomes, which are among them, include the puts between measurements.
 	FailedPuts      int64 `json:"failed_puts"`
 	UnknownOutcomes int64 `json:"unknown_outcomes"`
@@ -138,6 +144,9 @@ type ScaleResult struct {
 	// Against holds the ratios to each system on three nodes: of PerSecond under a quota, otherwise
 	// of PerBusiestCPUSecond.
 	Against map[string]float64 `json:"against_three_nodes"`
+
+	CountsPerRequest Counts `json:"counts_per_request,omitempty"`
+	CountsPerSecond  Counts `json:"counts_per_second,omitempty"`
 }
 
 func newScaleResult(k bench.KindReport, failed int64, cpu []time.Duration) (*ScaleResult, error) {
@@ -162,31 +171,28 @@ func (c *ScaleCluster) name() string { return scaleLabels[c.System] + ", " + nod
 // scaleFigure is one table of a report and one panel of its plot.
 type scaleFigure struct {
 	title  string
+	load   string
 	result func(ScaleCluster) *ScaleResult
 	quota  bool
 }
 
 func (f scaleFigure) value(c ScaleCluster) float64 { return f.result(c).PerSecond }
 
-// loads returns all measurements, those under the quota last.
+// loads returns all measurements of requests.
 func (r *ScaleReport) loads() []scaleFigure {
-	loads := []scaleFigure{
-		{"Puts per second, sharing the machine's CPU", func(c ScaleCluster) *ScaleResult { return c.Put }, false},
-		{"Gets per second, sharing the machine's CPU", func(c ScaleCluster) *ScaleResult { return c.Get }, false},
-	}
-	if r.QuotaCores == 0 {
-		return loads
-	}
 	quota := fmt.Sprintf(" per second with %.2f cores per node", r.QuotaCores)
-	return append(loads,
-		scaleFigure{"Puts" + quota, func(c ScaleCluster) *ScaleResult { return c.QuotaPut }, true},
-		scaleFigure{"Gets" + quota, func(c ScaleCluster) *ScaleResult { return c.QuotaGet }, true})
+	all := []scaleFigure{
+		{"Puts per second, sharing the machine's CPU", loadPut, func(c ScaleCluster) *ScaleResult { return c.Put }, false},
+		{"Gets per second, sharing the machine's CPU", loadGet, func(c ScaleCluster) *ScaleResult { return c.Get }, false},
+		{"Puts" + quota, loadPut, func(c ScaleCluster) *ScaleResult { return c.QuotaPut }, true},
+		{"Gets" + quota, loadGet, func(c ScaleCluster) *ScaleResult { return c.QuotaGet }, true},
+	}
+	return slices.DeleteFunc(all, func(f scaleFigure) bool { return !r.Loads.has(f.load) || f.quota && r.QuotaCores == 0 })
 }
 
 // figures returns the measurements to show: those under the quota, if there are any.
 func (r *ScaleReport) figures() []scaleFigure {
-	loads := r.loads()
-	return loads[len(loads)-2:]
+	return slices.DeleteFunc(r.loads(), func(f scaleFigure) bool { return !f.quota && r.QuotaCores > 0 })
 }
 
 func (r *ScaleReport) baselines() []ScaleCluster {
@@ -205,7 +211,7 @@ func (r *ScaleReport) compare() {
 			}
 		}
 	}
-	if r.QuotaCores == 0 || len(r.Clusters) == 0 {
+	if r.QuotaCores == 0 || len(r.Clusters) == 0 || !r.Loads.has(loadPut) {
 		return
 	}
 	largest := slices.MaxFunc(r.Clusters, func(a, b ScaleCluster) int { return a.Nodes - b.Nodes })
@@ -231,12 +237,25 @@ func (r *ScaleReport) method() []string {
 	if r.RegionsPerNode > 0 {
 		placement = fmt.Sprintf("split in advance (%d per node)", r.RegionsPerNode)
 	}
+	if r.Regions > 0 {
+		placement = fmt.Sprintf("automatic placement of %d regions", r.Regions)
+	}
+	if !r.Loads.has(loadPut) {
+		return []string{
+			fmt.Sprintf("%d replicas, %s; one run of %g s each, after %g s.", scaleReplicas, placement, r.MeasuredSeconds, r.SettleSeconds),
+			r.Machine + ".",
+		}
+	}
 	clients := fmt.Sprintf("%d clients over all nodes", r.Clients)
 	if r.ClientsPerNode > 0 {
 		clients = fmt.Sprintf("%d clients per node", r.ClientsPerNode)
 	}
+	requests := fmt.Sprintf("%s; puts of %d bytes to %d keys", clients, scaleValueSize, r.Keys)
+	if r.Loads.has(loadGet) {
+		requests += fmt.Sprintf("; linearizable gets of %d of them", r.Keys/scaleReadStep)
+	}
 	return []string{
-		fmt.Sprintf("%s; puts of %d bytes to %d keys; linearizable gets of %d of them.", clients, scaleValueSize, r.Keys, r.Keys/scaleReadStep),
+		requests + ".",
 		fmt.Sprintf("%d replicas, %s; one run of %g s each, after at least %g s of puts.", scaleReplicas, placement, r.MeasuredSeconds, r.SettleSeconds),
 		r.Machine + ".",
 	}
@@ -266,15 +285,19 @@ func (r *ScaleReport) Print(out io.Writer) error {
 		}
 		fmt.Fprintln(w)
 	}
-	fmt.Fprintln(w, "From the first put\ncluster\tspread after\tfailed puts\twith unknown outcome")
-	for _, c := range r.Clusters {
-		fmt.Fprintf(w, "%s\t%s\t%d\t%d\n", c.name(), c.spreadText(), c.FailedPuts, c.UnknownOutcomes)
+	for _, f := range r.figures() {
+		r.printCounts(w, f)
 	}
-	fmt.Fprintln(w)
+	if r.Loads.has(loadIdle) {
+		r.printIdle(w)
+	}
+	if r.Loads.has(loadPut) {
+		r.printStarts(w)
+	}
 	if r.ScaleOut != nil {
 		fmt.Fprintln(w, r.ScaleOut)
 	}
-	if r.QuotaSkipped != "" {
+	if r.QuotaSkipped != "" && r.Loads.has(loadPut) {
 		fmt.Fprintf(w, "Throughput under a CPU quota was not measured: %s. Without one, more nodes get no more CPU.\n", r.QuotaSkipped)
 	}
 	for _, c := range r.Clusters {
@@ -286,6 +309,30 @@ func (r *ScaleReport) Print(out io.Writer) error {
 		fmt.Fprintln(w, line)
 	}
 	return w.Flush()
+}
+
+func (r *ScaleReport) printCounts(w io.Writer, f scaleFigure) {
+	fmt.Fprintf(w, "Work of all nodes per %s\n", f.load)
+	fmt.Fprintln(w, "cluster\tpeer messages\tRaft entries\tWAL syncs\tconnections opened\tconnections/s")
+	for _, c := range r.Clusters {
+		res := f.result(c)
+		counts := res.CountsPerRequest
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\n", c.name(), counts.text(countMessages, "%.3f"), counts.text(countEntries, "%.3f"),
+			counts.text(countSyncs, "%.3f"), counts.text(countConnections, "%.2g"), res.CountsPerSecond.text(countConnections, "%.1f"))
+	}
+	fmt.Fprintln(w)
+}
+
+func (r *ScaleReport) printStarts(w io.Writer) {
+	fmt.Fprintln(w, "From the first put\ncluster\tspread after\tfailed puts\twith unknown outcome\tregions\tpeers per node")
+	for _, c := range r.Clusters {
+		layout := "-\t-"
+		if c.Layout != nil {
+			layout = fmt.Sprintf("%d\t%.1f", c.Layout.Regions, c.Layout.PeersPerNode)
+		}
+		fmt.Fprintf(w, "%s\t%s\t%d\t%d\t%s\n", c.name(), c.spreadText(), c.FailedPuts, c.UnknownOutcomes, layout)
+	}
+	fmt.Fprintln(w)
 }
 
 // Plot draws the report as SVG, baselines first.

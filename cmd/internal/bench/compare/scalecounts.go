@@ -1,0 +1,170 @@
+package compare
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+)
+
+// Counts are amounts of work by name, summed over the nodes. A count is absent unless every node reported it.
+type Counts map[string]float64
+
+// The names in Counts.
+const (
+	countMessages    = "peer_messages"
+	countFrames      = "frame_messages" // the peer messages with Raft's data and the order stream
+	countCalls       = "call_messages"  // those with requests or responses
+	countEntries     = "raft_entries"   // once per replica
+	countSyncs       = "wal_syncs"
+	countConnections = "peer_connections_opened"
+)
+
+const sentMessages = "braid_raftstore_transport_sent_messages_total"
+
+// countSeries lists the series that add up to each count. A name without labels stands for all its series.
+var countSeries = map[string][]string{
+	countMessages:    {sentMessages},
+	countFrames:      {sentMessages + `{kind="frames"}`},
+	countCalls:       {sentMessages + `{kind="request"}`, sentMessages + `{kind="response"}`},
+	countEntries:     {"braid_raftstore_wal_entries_total"},
+	countSyncs:       {"etcd_disk_wal_fsync_duration_seconds_count"},
+	countConnections: {"braid_raftstore_transport_dials_total"},
+}
+
+// countsTimeout allows for a saturated node, which can take seconds to serve its metrics.
+const countsTimeout = 20 * time.Second
+
+func (c Counts) dividedBy(divisor float64) Counts {
+	out := Counts{}
+	for name, v := range c {
+		out[name] = v / divisor
+	}
+	return out
+}
+
+// text formats a count for a table.
+func (c Counts) text(name, format string) string {
+	v, ok := c[name]
+	if !ok {
+		return "unknown"
+	}
+	return fmt.Sprintf(format, v)
+}
+
+// countSample holds one node's totals since its start.
+type countSample struct {
+	at     time.Time
+	totals Counts
+}
+
+// sampleCounts scrapes all nodes at once. A node that fails is noted, and has no totals.
+func (s *servers) sampleCounts(ctx context.Context, note func(string)) []countSample {
+	samples, errs := make([]countSample, len(s.state.Nodes)), make([]error, len(s.state.Nodes))
+	var wg sync.WaitGroup
+	for i, n := range s.state.Nodes {
+		wg.Go(func() { samples[i], errs[i] = scrapeCounts(ctx, n.Client+"/metrics") })
+	}
+	wg.Wait()
+	for i, err := range errs {
+		if err != nil && ctx.Err() == nil {
+			note(fmt.Sprintf("failed to read the metrics of %s, so the counts are unknown: %v", s.state.Nodes[i].Name, err))
+		}
+	}
+	return samples
+}
+
+func scrapeCounts(ctx context.Context, url string) (countSample, error) {
+	ctx, cancel := context.WithTimeout(ctx, countsTimeout)
+	defer cancel()
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	if err != nil {
+		return countSample{}, err
+	}
+	req.Header.Set("Accept-Encoding", "identity") // compression would use the node's CPU quota
+	resp, err := http.DefaultClient.Do(req)
+	if err != nil {
+		return countSample{}, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return countSample{}, fmt.Errorf("%s responded with %s", url, resp.Status)
+	}
+	sample := countSample{at: time.Now(), totals: Counts{}}
+	wanted := slices.Concat(slices.Collect(maps.Values(countSeries))...)
+	sums, err := sumMetrics(resp.Body, wanted)
+	if err != nil {
+		return countSample{}, err
+	}
+	for name, list := range countSeries {
+		for _, series := range list {
+			v, ok := sums[series]
+			if !ok {
+				delete(sample.totals, name)
+				break
+			}
+			sample.totals[name] += v
+		}
+	}
+	return sample, nil
+}
+
+// countsPerSecond sums the nodes' rates. Each node has its own interval, because they respond at different times.
+func countsPerSecond(before, after []countSample) Counts {
+	rates := Counts{}
+	for name := range countSeries {
+		for i := range before {
+			first, hasFirst := before[i].totals[name]
+			last, hasLast := after[i].totals[name]
+			if !hasFirst || !hasLast {
+				delete(rates, name)
+				break
+			}
+			rates[name] += (last - first) / after[i].at.Sub(before[i].at).Seconds()
+		}
+	}
+	return rates
+}
+
+// scaleMeter measures the nodes' work between begin and end. The scrapes lie outside the CPU time.
+type scaleMeter struct {
+	servers *servers
+	note    func(string)
+	before  []countSample
+
+	cpu       []time.Duration // by node
+	perSecond Counts
+}
+
+func (m *scaleMeter) begin(ctx context.Context) (err error) {
+	m.before = m.servers.sampleCounts(ctx, m.note)
+	m.cpu, err = m.servers.cpuByNode()
+	return err
+}
+
+func (m *scaleMeter) end(ctx context.Context) error {
+	totals, err := m.servers.cpuByNode()
+	if err != nil {
+		return err
+	}
+	for i, total := range totals {
+		m.cpu[i] = total - m.cpu[i]
+	}
+	m.perSecond = countsPerSecond(m.before, m.servers.sampleCounts(ctx, m.note))
+	return nil
+}
+
+func (s *servers) cpuByNode() ([]time.Duration, error) {
+	var totals []time.Duration
+	for _, n := range s.state.Nodes {
+		total, err := processCPU(n.Process.PID)
+		if err != nil {
+			return nil, fmt.Errorf("failed to read the CPU time of %s: %w", n.Name, err)
+		}
+		totals = append(totals, total)
+	}
+	return totals, nil
+}
