@@ -1,0 +1,54 @@
+package route
+
+import "testing"
+
+func TestOnlyABusyStoreExplainsSilence(t *testing.T) {
+	for name, c := range map[string]struct {
+		prepare func(m *mesh)
+		closed  bool
+		want    int
+	}{
+		"neither is busy":    {prepare: func(*mesh) {}},
+		"the peer is busy":   {prepare: func(m *mesh) { m.tables[0].SetPeerBusy(id(1), true) }, want: SuspectTicks},
+		"this store is busy": {prepare: func(m *mesh) { m.tables[0].Delayed() }, want: SuspectTicks},
+		"another is busy":    {prepare: func(m *mesh) { m.tables[0].SetPeerBusy(id(2), true) }},
+		"no longer busy":     {prepare: func(m *mesh) { m.tables[0].Delayed(); m.run(busyTicks) }},
+		"the link is closed": {prepare: func(m *mesh) { m.tables[0].Delayed() }, closed: true},
+	} {
+		m := newMesh(3)
+		m.run(returnTicks)
+		c.prepare(m)
+		m.dials[0][1] = false
+		m.run(SuspectTicks + 1)
+		if c.closed {
+			m.tables[0].Broken(id(1), Outgoing)
+		}
+		if got := m.tables[0].Patience(id(1)); got != c.want {
+			t.Errorf("%s: patience %d, want %d", name, got, c.want)
+		}
+	}
+}
+
+func TestRouteThatDeliversResponsesWorks(t *testing.T) {
+	m := newMesh(3)
+	m.run(returnTicks)
+	m.dials[0][1] = false // its probes are stuck
+	table := m.tables[0]
+	for range 3 * SuspectTicks {
+		table.Answered(id(1))
+		m.run(1)
+		if r := table.Route(id(1)); r != Direct {
+			t.Fatalf("route %q although calls are answered directly", r)
+		}
+	}
+	m.run(SuspectTicks + 1)
+	table.Answered(id(1))
+	if !table.Works(id(1), Direct) {
+		t.Error("a response does not end a suspicion")
+	}
+	table.Broken(id(1), Outgoing)
+	table.Answered(id(1))
+	if table.Works(id(1), Direct) {
+		t.Error("a closed link works")
+	}
+}
