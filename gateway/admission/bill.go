@@ -1,7 +1,9 @@
 package admission
 
-// BytesPerUnit makes a request's work what the scheduler counts: one unit for each operation, and one for each 4 KiB.
-const BytesPerUnit = 4 << 10
+import "braid/region/regionpb"
+
+// BytesPerUnit makes a request's work what the scheduler counts.
+const BytesPerUnit = regionpb.BytesPerUnit
 
 // Bill is what a request owes to tenants, which are key prefixes with a rate. The request pays its charges one after
 // the other, and waits in the queue of at most one tenant at a time.

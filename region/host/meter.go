@@ -14,11 +14,8 @@ import (
 	"braid/region/regionpb"
 )
 
-// A request counts once more for so many bytes written or keys returned.
-const (
-	bytesPerUnit = 4 << 10
-	keysPerUnit  = 32
-)
+// A read counts once more for so many keys returned.
+const keysPerUnit = 32
 
 // Write counts a write and proposes it.
 func (r *Replica) Write(w *region.Write) {
@@ -149,7 +146,7 @@ func writeUnits(txn *pb.TxnRequest) int {
 	for _, op := range txn.GetSuccess() {
 		size += len(op.GetRequestPut().GetValue())
 	}
-	return max(1, len(txn.GetSuccess())) + size/bytesPerUnit
+	return max(1, len(txn.GetSuccess())) + size/regionpb.BytesPerUnit
 }
 
 // extent collects the lowest and highest key of a request.

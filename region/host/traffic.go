@@ -30,7 +30,7 @@ func (h *Host) tapWrite(txn *pb.TxnRequest) {
 	}
 	for _, op := range txn.GetSuccess() {
 		if put := op.GetRequestPut(); put != nil {
-			for range 1 + len(put.Value)/bytesPerUnit {
+			for range 1 + len(put.Value)/regionpb.BytesPerUnit {
 				(*tap)(load.Write, put.Key)
 			}
 		} else if del := op.GetRequestDeleteRange(); del != nil && len(del.RangeEnd) == 0 {
