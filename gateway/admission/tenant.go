@@ -11,10 +11,13 @@ import (
 const (
 	// A tenant saves up its share for burst, which adds a tenth to what it can use in ten seconds.
 	burst = time.Second
-	// While a tenant is in debt, small requests may use reservePart of its share, so the debt is paid at least half
-	// as fast. The reserve saves up for reserveBurst, which adds a fortieth in ten seconds.
+	// While a tenant is in debt, requests that overtake may use reservePart of its share, so the debt is paid at least
+	// half as fast. The reserve saves up for reserveBurst, which adds a fortieth in ten seconds.
 	reservePart  = 0.5
 	reserveBurst = burst / 2
+	// During a debt, the reserve saves up for debtReserveBurst, so that it can cover larger requests. Ten seconds of
+	// a debt then serve at most the rate: what the reserve had, and what it earns.
+	debtReserveBurst = 10 * time.Second
 	// smallUnits covers a compare-and-swap of a few KiB, such as a Kubernetes Lease or a lock.
 	smallUnits = 4
 	// trialMax is how long the first request of a flow runs alone. It exceeds a read's time unless its region is down.
@@ -22,8 +25,8 @@ const (
 	// During a debt, the first read of a new flow may overtake, since it may be a health check. Once surprisesMax of
 	// those have turned out large, new flows wait. Otherwise each new flow could escape the rate with one request.
 	surprisesMax = 4
-	// After a large response, a flow's reads do not overtake for largeFor. It is several times the ten seconds over
-	// which a rate holds, so that flows with mixed sizes do not add their large responses to one debt.
+	// For largeFor after a large response, a flow's reads overtake only if the reserve covers that size. It is several
+	// times the ten seconds over which a rate holds, so that flows with mixed sizes do not add theirs to one debt.
 	largeFor = time.Minute
 	// An estimate falls by one part in estimateDecay with each smaller response. It thus remembers a large one for
 	// dozens of requests, and mixed sizes do not start all at once.
@@ -43,6 +46,7 @@ const (
 // tenant is one gateway's part of a prefix's rate. The rate decides when a request starts, and the flows decide which.
 //
 // A request of any cost may start while tokens is positive, so tokens can become a debt. It is never forgiven.
+// During a debt, a request may overtake if it is small, or if the reserve covers it and the debt is another flow's.
 // tokens and reserve never exceed what their bursts allow.
 type tenant struct {
 	name string
@@ -58,6 +62,8 @@ type tenant struct {
 	waitingUnits int64
 	// clock is the virtual time of start-time fair queueing (Goyal, Vin and Cheng, 1996), in units.
 	clock float64
+	// debtor is the flow whose payment last set the highest tag. It is nil until a request has paid.
+	debtor *tenantFlow
 	// firsts estimates a request of a flow that has no estimate of its own.
 	firsts [classes]estimate
 	// surprises counts the trials that overtook and were large, since the tenant last had all its tokens.
@@ -75,11 +81,13 @@ type tenantFlow struct {
 	id     uint64
 	class  class
 	// tag is the tenant's clock at which its next request is due. What it is ahead of the clock is the flow's debt.
-	tag        float64
-	waiters    *btree.BTreeG[*Request]
-	estimate   estimate
-	largeUntil time.Duration // see largeFor
-	charges    int           // that wait or run
+	tag      float64
+	waiters  *btree.BTreeG[*Request]
+	estimate estimate
+	// largest is the most units that a response has added lately. It counts until largeUntil; see largeFor.
+	largest    int64
+	largeUntil time.Duration
+	charges    int // that wait or run
 	lastUsed   time.Duration
 }
 
@@ -107,6 +115,14 @@ func (f *tenantFlow) head() *Request {
 	return r
 }
 
+// noteLarge records a large response. A smaller one replaces the largest only when that has expired.
+func (f *tenantFlow) noteLarge(now time.Duration, units int64) {
+	if units >= f.largest || now >= f.largeUntil {
+		f.largest = units
+		f.largeUntil = now + largeFor
+	}
+}
+
 func newTenant(now time.Duration, name string, share float64) *tenant {
 	t := &tenant{name: name, id: hashOf([]byte(name)), share: share, filled: now, swept: now, flows: map[uint64]*tenantFlow{}}
 	t.tokens = t.tokensMax()
@@ -114,8 +130,14 @@ func newTenant(now time.Duration, name string, share float64) *tenant {
 	return t
 }
 
-func (t *tenant) tokensMax() float64  { return t.share * burst.Seconds() }
-func (t *tenant) reserveMax() float64 { return t.share * reservePart * reserveBurst.Seconds() }
+func (t *tenant) tokensMax() float64 { return t.share * burst.Seconds() }
+
+func (t *tenant) reserveMax() float64 {
+	if t.tokens <= 0 {
+		return t.share * reservePart * debtReserveBurst.Seconds()
+	}
+	return t.share * reservePart * reserveBurst.Seconds()
+}
 
 func (t *tenant) fill(now time.Duration) {
 	earned := t.share * (now - t.filled).Seconds()
@@ -128,10 +150,12 @@ func (t *tenant) fill(now time.Duration) {
 }
 
 // advanceOf returns the units that a charge pays at its start.
-func (t *tenant) advanceOf(c *Charge) int64 {
+func (t *tenant) advanceOf(now time.Duration, c *Charge) int64 {
 	switch f := c.flow; {
 	case !c.Open:
 		return c.Units
+	case t.tokens <= 0 && now < f.largeUntil:
+		return c.Units + f.largest
 	case f.estimate.known:
 		return c.Units + f.estimate.units
 	case t.tokens <= 0:
@@ -152,12 +176,22 @@ func (t *tenant) affords(now time.Duration, c *Charge) bool {
 		return false
 	case t.tokens > 0:
 		return true
-	case c.Open && now < f.largeUntil, untried && c.Scan:
+	case untried && c.Scan:
 		return false // it might deepen the debt by any amount
 	case untried && (t.surprises >= surprisesMax || now < t.firsts[f.class].trialUntil):
 		return false
 	}
-	return t.reserve > 0 && t.advanceOf(c) <= smallUnits
+	advance := t.advanceOf(now, c)
+	if advance <= smallUnits {
+		return t.reserve > 0
+	}
+	// The reserve must cover a larger request, or its debt would hold up the small ones.
+	return t.isBehindDebtor(f) && float64(advance) <= t.reserve
+}
+
+// isBehindDebtor reports whether a flow has used less than the one that has used the most.
+func (t *tenant) isBehindDebtor(f *tenantFlow) bool {
+	return t.debtor != nil && max(f.tag, t.clock) < t.debtor.tag
 }
 
 // next returns the waiter that may start now, or nil. It takes time in proportion to the flows that wait.
@@ -212,7 +246,7 @@ func (t *tenant) dequeue(r *Request) {
 // pay takes the advance of a charge that the tenant affords.
 func (t *tenant) pay(now time.Duration, c *Charge) {
 	f := c.flow
-	c.advance = t.advanceOf(c)
+	c.advance = t.advanceOf(now, c)
 	c.overtook = t.tokens <= 0
 	c.trial = c.Open && !f.estimate.known
 	if c.trial {
@@ -225,6 +259,14 @@ func (t *tenant) pay(now time.Duration, c *Charge) {
 	}
 	t.clock = max(t.clock, f.tag)
 	f.tag = t.clock + c.weighted(c.advance)
+	t.rank(f)
+}
+
+// rank must follow each change of a flow's tag by a payment.
+func (t *tenant) rank(f *tenantFlow) {
+	if t.debtor == nil || f.tag > t.debtor.tag {
+		t.debtor = f
+	}
 }
 
 func (c *Charge) weighted(units int64) float64 { return float64(units) / float64(max(c.Weight, 1)) }
@@ -237,9 +279,11 @@ func (t *tenant) settle(now time.Duration, c *Charge, cost int64, measured bool)
 	t.tokens = min(t.tokens+float64(refund), t.tokensMax())
 	if c.overtook && refund > 0 {
 		// An unexpected cost is not the reserve's, or it would hold up the other flows that overtake.
-		t.reserve = min(t.reserve+float64(refund), t.reserveMax())
+		t.reserve += float64(refund)
 	}
+	t.reserve = min(t.reserve, t.reserveMax())
 	f.tag -= c.weighted(refund)
+	t.rank(f)
 	t.use.Units += cost
 
 	first := &t.firsts[f.class]
@@ -254,7 +298,7 @@ func (t *tenant) settle(now time.Duration, c *Charge, cost int64, measured bool)
 	f.estimate.learn(added)
 	large := added > smallUnits
 	if large {
-		f.largeUntil = now + largeFor
+		f.noteLarge(now, added)
 	}
 	if c.trial {
 		first.learn(added)
