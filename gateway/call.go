@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -172,10 +173,14 @@ func (c *call) account(req proto.Message, resp any, err error) {
 		key, _ := firstKey(req)
 		s.cfg.Limiter.Done(key, req, result)
 	}
-	if err == nil && c.slot.Bill != nil {
+	if c.slot.Bill != nil && costIsKnown(err) {
 		measure(s.rater, c.slot.Bill, req, result)
 	}
 }
+
+// costIsKnown reports whether a request's response, or the lack of one, shows its work. A list that was refused, or
+// whose revision is compacted, must not pay for what its flow's lists usually return.
+func costIsKnown(err error) bool { return served(err) && !errors.Is(err, errResponseTooLarge) }
 
 // permitted returns the context in which the router executes a key-value request.
 func (c *call) permitted(ctx context.Context) context.Context {

@@ -131,3 +131,23 @@ func TestAStreamThatHasBegunIsSlowedButNotRefused(t *testing.T) {
 		t.Errorf("%d keys arrived for %d units: %v", got, uses[0].Units, err)
 	}
 }
+
+func TestAListThatFailsAtOnceDoesNotPayForEarlierOnes(t *testing.T) {
+	const units = 100
+	f := startRated(t)
+	if err := f.putSize(f.tool, "a/k", units*admission.BytesPerUnit); err != nil {
+		t.Fatal(err)
+	}
+	list := &pb.RangeRequest{Key: []byte("a/"), RangeEnd: []byte("a0")}
+	if _, err := f.kv.Range(t.Context(), list); err != nil {
+		t.Fatal(err)
+	}
+	f.server.Backlog().SetShares(map[string]float64{"a/": 1e6})
+	list.Revision = 1 << 40
+	if _, err := f.kv.Range(t.Context(), list); rpctypes.Error(err) != rpctypes.ErrFutureRev {
+		t.Fatal(err)
+	}
+	if got := f.server.Backlog().TakeUse()[0].Units; got != units+2 {
+		t.Errorf("two lists and one response cost %d units, want %d", got, units+2)
+	}
+}
