@@ -33,7 +33,7 @@ func (t *transfer) encodeHuge(m proto.Message, size int) (hugeMessage, error) {
 	e := hugeMessage{&encodedMessage{transfer: t}, &pieces}
 	t.size = int64(size)
 	t.hold.Resize(t.size)
-	t.flow.progress()
+	t.traffic.progress()
 	runtime.AddCleanup(e.sent, (*transfer).end, t)
 	return e, nil
 }

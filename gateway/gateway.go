@@ -241,12 +241,12 @@ type Server struct {
 	metrics *metrics
 	pages   http.Handler // metrics and health
 
-	codec     countingCodec
-	uploads   *uploads
-	pools     pools
-	transfers transfers
-	jsonFlows sync.Map // of running JSON calls, by id
-	jsonCalls atomic.Uint64
+	codec       countingCodec
+	uploads     *uploads
+	pools       pools
+	transfers   transfers
+	jsonTraffic sync.Map // of running JSON calls, by id
+	jsonCalls   atomic.Uint64
 
 	grpc       *grpc.Server
 	rootOnly   []string // what the methods begin with that only root may call; fixed once served

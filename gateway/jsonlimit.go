@@ -28,30 +28,30 @@ func jsonTooLarge(limit int64) error {
 	return status.Errorf(codes.ResourceExhausted, "grpc: received message larger than max (JSON body over %d bytes)", limit)
 }
 
-type flowIDKey struct{}
+type trafficIDKey struct{}
 
-// jsonMetadata lets flowOf find the flow that boundJSON registered.
+// jsonMetadata lets trafficOf find the traffic that boundJSON registered.
 func jsonMetadata(ctx context.Context, _ *http.Request) metadata.MD {
-	id, _ := ctx.Value(flowIDKey{}).(string)
-	return metadata.Pairs(flowMetadata, id)
+	id, _ := ctx.Value(trafficIDKey{}).(string)
+	return metadata.Pairs(trafficMetadata, id)
 }
 
 // boundJSON limits the size of JSON requests, and charges large messages in both directions.
 func (s *Server) boundJSON(routes *gw.ServeMux) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		f := newHTTPFlow(r)
+		tr := newHTTPTraffic(r)
 		var written context.CancelFunc
-		f.json, written = context.WithCancel(context.Background())
+		tr.json, written = context.WithCancel(context.Background())
 		defer written()
-		f.written = make(chan struct{}, 1)
+		tr.written = make(chan struct{}, 1)
 		// boundedMarshaler limits each message of a request stream.
 		if r.URL.Path == "/v3/watch" || r.URL.Path == "/v3/lease/keepalive" {
 			ctx, cancel := context.WithCancel(r.Context())
 			defer cancel()
 			r = r.WithContext(ctx)
-			r.Body = &jsonStream{ReadCloser: r.Body, s: s, flow: f, ctx: ctx, cancel: cancel}
+			r.Body = &jsonStream{ReadCloser: r.Body, s: s, traffic: tr, ctx: ctx, cancel: cancel}
 		} else {
-			body, err := s.readJSON(r, f)
+			body, err := s.readJSON(r, tr)
 			if err != nil {
 				refuseJSON(routes, w, r, err)
 				return
@@ -60,14 +60,14 @@ func (s *Server) boundJSON(routes *gw.ServeMux) http.Handler {
 			r.Body = io.NopCloser(body)
 		}
 		id := strconv.FormatUint(s.jsonCalls.Add(1), 10)
-		s.jsonFlows.Store(id, f)
-		defer s.jsonFlows.Delete(id)
-		routes.ServeHTTP(jsonWriter{flowWriter{w, f}, s}, r.WithContext(context.WithValue(r.Context(), flowIDKey{}, id)))
+		s.jsonTraffic.Store(id, tr)
+		defer s.jsonTraffic.Delete(id)
+		routes.ServeHTTP(jsonWriter{trafficWriter{w, tr}, s}, r.WithContext(context.WithValue(r.Context(), trafficIDKey{}, id)))
 	})
 }
 
 // readJSON reads a request's body. A large one stays charged until the call ends.
-func (s *Server) readJSON(r *http.Request, f *flow) (*bytes.Buffer, error) {
+func (s *Server) readJSON(r *http.Request, tr *traffic) (*bytes.Buffer, error) {
 	limit := s.jsonBytesMax()
 	if r.ContentLength > limit {
 		return nil, jsonTooLarge(limit)
@@ -80,10 +80,10 @@ func (s *Server) readJSON(r *http.Request, f *flow) (*bytes.Buffer, error) {
 			size = limit
 		}
 		var u *upload
-		if u, err = s.beginUpload(r.Context(), f, size, jsonCopies*size); err != nil {
+		if u, err = s.beginUpload(r.Context(), tr, size, jsonCopies*size); err != nil {
 			return nil, rpctypes.ErrGRPCRequestTooManyRequests
 		}
-		context.AfterFunc(f.json, u.release)
+		context.AfterFunc(tr.json, u.release)
 		_, err = io.CopyN(&body, r.Body, limit+1-smallMessageBytes)
 		u.arrived(errors.Is(err, io.EOF))
 		u.hold.Resize(jsonCopies * int64(body.Len()))
@@ -100,18 +100,18 @@ func (s *Server) readJSON(r *http.Request, f *flow) (*bytes.Buffer, error) {
 // jsonStream is the body of a request stream. It admits each large message while that arrives.
 type jsonStream struct {
 	io.ReadCloser
-	s      *Server
-	flow   *flow
-	ctx    context.Context
-	cancel context.CancelFunc // ends the call; a failed read alone would leave it open, ignoring further requests
-	read   int                // bytes of the current message
-	upload *upload
+	s       *Server
+	traffic *traffic
+	ctx     context.Context
+	cancel  context.CancelFunc // ends the call; a failed read alone would leave it open, ignoring further requests
+	read    int                // bytes of the current message
+	upload  *upload
 }
 
 func (j *jsonStream) Read(p []byte) (n int, err error) {
 	if j.upload == nil && j.read >= smallMessageBytes {
 		limit := j.s.jsonBytesMax()
-		if j.upload, err = j.s.beginUpload(j.ctx, j.flow, limit, jsonCopies*limit); err != nil {
+		if j.upload, err = j.s.beginUpload(j.ctx, j.traffic, limit, jsonCopies*limit); err != nil {
 			j.cancel()
 			return 0, err
 		}
@@ -151,21 +151,21 @@ func refuseJSON(routes *gw.ServeMux, w http.ResponseWriter, r *http.Request, rea
 
 // jsonWriter charges the large messages of a response stream while they are written.
 type jsonWriter struct {
-	flowWriter
+	trafficWriter
 	s *Server
 }
 
 func (w jsonWriter) Write(p []byte) (int, error) {
 	if len(p) <= smallMessageBytes {
-		return w.flowWriter.Write(p)
+		return w.trafficWriter.Write(p)
 	}
 	// The JSON of a small message is not charged either: nothing has admitted it.
-	if len(p) > 4*smallMessageBytes && !w.flow.charged.Load() {
-		defer w.s.charge(w.flow, w.s.pools.events, 2*int64(len(p))).end()
+	if len(p) > 4*smallMessageBytes && !w.traffic.charged.Load() {
+		defer w.s.charge(w.traffic, w.s.pools.events, 2*int64(len(p))).end()
 	}
-	n, err := w.flowWriter.Write(p)
+	n, err := w.trafficWriter.Write(p)
 	select {
-	case w.flow.written <- struct{}{}:
+	case w.traffic.written <- struct{}{}:
 	default:
 	}
 	return n, err

@@ -102,7 +102,7 @@ func (s *Server) registerMemoryMetrics() {
 func (s *Server) openAccount(ctx context.Context, a *budget.Account, req any) {
 	conn := grpcConn(ctx)
 	if conn == nil {
-		to := s.flowOf(ctx)
+		to := s.trafficOf(ctx)
 		if conn = to.conn; to.json != nil {
 			a.Expansion = jsonCopies/grpcCopies - 1
 		}
@@ -139,7 +139,7 @@ func (s *Server) chargeResponse(ctx context.Context, account *budget.Account, re
 	if size <= smallMessageBytes {
 		return resp, nil
 	}
-	to := s.flowOf(ctx)
+	to := s.trafficOf(ctx)
 	cost := grpcCopies * int64(size)
 	if to.json != nil {
 		cost = jsonCopies * max(int64(size), account.Bytes()/grpcCopies)
@@ -181,13 +181,13 @@ type rangeStreams struct {
 
 // streamRange runs a RangeStream. Its account is sealed before each send, which may block.
 func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.KV_RangeStreamServer, place *slot, rate *streamRate) error {
-	pool, to := s.pools.responses, s.flowOf(ctx)
+	pool, to := s.pools.responses, s.trafficOf(ctx)
 	began := time.Now()
 	open, err := s.pools.streams.AcquireAfter(ctx, s.pools.clientOf(to.conn, s.pools.streams), streamBytes, place.waited)
 	if err != nil {
 		return err
 	}
-	sending := &flow{conn: to.conn, overHTTP: true} // it too waits for the client only in a send
+	sending := &traffic{conn: to.conn, overHTTP: true} // it too waits for the client only in a send
 	defer s.transfers.start(sending, s.pools.streams, open).end()
 	if err := s.limits.enter(ctx, place.flow, place); err != nil { // only now, or waiting streams could fill the gate
 		return err

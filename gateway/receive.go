@@ -120,7 +120,7 @@ func (r *receiver) readBody(wire wireStream, size, cost int) (mem.BufferSlice, e
 
 func (r *receiver) admit(size, cost int) (err error) {
 	// What comes through the pipe was admitted as a JSON or lock request, and must not wait for itself.
-	if from := r.s.flowOf(r.ctx); r.upload == nil && from.conn != nil && from.json == nil {
+	if from := r.s.trafficOf(r.ctx); r.upload == nil && from.conn != nil && from.json == nil {
 		began := time.Now()
 		r.upload, err = r.s.beginUpload(r.ctx, from, int64(size), int64(cost))
 		r.waited = time.Since(began)

@@ -119,7 +119,7 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 	made()
 	log = log.With(zap.Int64("total-bytes", file.Size()), zap.String("storage-version", version))
 	log.Info("sending database snapshot to client", zap.Duration("made-in", time.Since(began)))
-	to := m.s.flowOf(ctx)
+	to := m.s.trafficOf(ctx)
 	defer m.s.transfers.start(to, nil, nil).end()
 	send := func(r *pb.SnapshotResponse) error {
 		to.progress()

@@ -20,15 +20,15 @@ import (
 
 // A transfer is memory that stays charged until a client has received or sent a large message.
 type transfer struct {
-	all   *transfers
-	flow  *flow
-	pool  *budget.Pool // nil for a snapshot
-	hold  *budget.Hold
-	began time.Time
-	sent  int64        // by its connection, before it began
-	size  int64        // of the message that it sends
-	bytes atomic.Int64 // of the hold, once it is slow
-	ended chan struct{}
+	all     *transfers
+	traffic *traffic
+	pool    *budget.Pool // nil for a snapshot
+	hold    *budget.Hold
+	began   time.Time
+	sent    int64        // by its connection, before it began
+	size    int64        // of the message that it sends
+	bytes   atomic.Int64 // of the hold, once it is slow
+	ended   chan struct{}
 }
 
 // transfers is the set of a server's unfinished transfers.
@@ -38,21 +38,21 @@ type transfers struct {
 	lingers atomic.Bool // the response of a closed connection is still charged
 }
 
-func (ts *transfers) start(f *flow, pool *budget.Pool, hold *budget.Hold) *transfer {
-	t := &transfer{all: ts, flow: f, pool: pool, hold: hold, began: time.Now(), ended: make(chan struct{})}
-	if f.conn != nil {
-		t.sent = f.conn.sent.Load()
+func (ts *transfers) start(tr *traffic, pool *budget.Pool, hold *budget.Hold) *transfer {
+	t := &transfer{all: ts, traffic: tr, pool: pool, hold: hold, began: time.Now(), ended: make(chan struct{})}
+	if tr.conn != nil {
+		t.sent = tr.conn.sent.Load()
 	}
-	if f.transfers.Add(1) == 1 {
-		f.progress()
+	if tr.transfers.Add(1) == 1 {
+		tr.progress()
 	}
 	ts.active.Store(t, nil)
 	return t
 }
 
 // charge starts a transfer of memory that is already allocated.
-func (s *Server) charge(f *flow, pool *budget.Pool, bytes int64) *transfer {
-	return s.transfers.start(f, pool, pool.HoldFor(s.pools.clientOf(f.conn, pool), bytes))
+func (s *Server) charge(tr *traffic, pool *budget.Pool, bytes int64) *transfer {
+	return s.transfers.start(tr, pool, pool.HoldFor(s.pools.clientOf(tr.conn, pool), bytes))
 }
 
 func (ts *transfers) each(yield func(*transfer) bool) {
@@ -62,7 +62,7 @@ func (ts *transfers) each(yield func(*transfer) bool) {
 // end may be called more than once.
 func (t *transfer) end() {
 	if _, active := t.all.active.LoadAndDelete(t); active {
-		t.flow.transfers.Add(-1)
+		t.traffic.transfers.Add(-1)
 		close(t.ended)
 	}
 	t.hold.Release()
@@ -71,7 +71,7 @@ func (t *transfer) end() {
 // delivered ends a transfer whose message has left the server's queue. A canceled one does so too, so the connection
 // must have taken as many bytes, except for those in its write buffer.
 func (t *transfer) delivered() {
-	if c := t.flow.conn; c != nil && c.sent.Load()-t.sent+chunkBytes >= t.size {
+	if c := t.traffic.conn; c != nil && c.sent.Load()-t.sent+chunkBytes >= t.size {
 		t.hold.Delivered()
 	}
 	t.end()
@@ -94,12 +94,12 @@ func (s *Server) evictStalled() {
 		}
 		for name, pool := range s.pools.byName() {
 			for t := range s.transfers.each {
-				if t.pool != pool || t.flow.conn == nil || time.Since(t.began) < min(slowAfter, stallMax) {
+				if t.pool != pool || t.traffic.conn == nil || time.Since(t.began) < min(slowAfter, stallMax) {
 					continue
 				}
 				t.bytes.Store(t.hold.MarkSlow(s.late(t)))
 				// An upload counts as stalled even while it arrives, so only other clients' need ends it.
-				if t.flow.stalledFor() >= stallMax && pool != s.pools.uploads && pool.Exceeded(s.pools.clientOf(t.flow.conn, pool)) {
+				if t.traffic.stalledFor() >= stallMax && pool != s.pools.uploads && pool.Exceeded(s.pools.clientOf(t.traffic.conn, pool)) {
 					s.evict(t, name)
 				}
 			}
@@ -113,19 +113,19 @@ func (s *Server) evictStalled() {
 func (s *Server) stallMax() time.Duration { return s.cfg.RequestTimeout / 2 }
 
 func (s *Server) evict(t *transfer, pool string) {
-	if c, stalled := t.flow.conn, t.flow.stalledFor(); c.evict() {
+	if c, stalled := t.traffic.conn, t.traffic.stalledFor(); c.evict() {
 		s.transfers.evicted.Add(1)
 		s.cfg.Logger.Warn("closed a stalled client connection to free memory",
 			zap.Stringer("remote-addr", c.RemoteAddr()), zap.String("pool", pool), zap.Duration("stalled", stalled))
 	}
-	_ = t.flow.conn.Close() // for its transfers; the socket is closed already
+	_ = t.traffic.conn.Close() // for its transfers; the socket is closed already
 }
 
 // late reports whether a transfer's connection is over a second behind a link of 100 Mbit/s.
 func (s *Server) late(t *transfer) bool {
-	age, moved := time.Since(t.began), t.flow.conn.sent.Load()-t.sent+t.flow.upload
+	age, moved := time.Since(t.began), t.traffic.conn.sent.Load()-t.sent+t.traffic.upload
 	if t.pool == s.pools.streams { // its reads may be slow, so only the current send counts
-		age, moved = t.flow.stalledFor(), 0
+		age, moved = t.traffic.stalledFor(), 0
 	}
 	return float64(moved) < 100e6/8*(age-s.cfg.RequestTimeout/7).Seconds()
 }
@@ -141,12 +141,12 @@ func (s *Server) makeRoom(pool *budget.Pool, name string, need budget.Stats) boo
 	var victim *transfer
 	late, keep := 0, need.Capacity/3
 	for t := range s.transfers.each {
-		switch stalled, bytes := t.flow.stalledFor(), t.bytes.Load(); {
-		case !need.Starved || t.pool != pool || t.flow.conn == nil || stalled == 0:
+		switch stalled, bytes := t.traffic.stalledFor(), t.bytes.Load(); {
+		case !need.Starved || t.pool != pool || t.traffic.conn == nil || stalled == 0:
 		case stalled >= s.stallMax():
 			s.evict(t, name)
 			return true
-		case !need.Urgent && pool == s.pools.responses && stalled < 5*slowAfter && endsWithin(s.stallMax(), bytes, t.flow.conn.sent.Load()-t.sent, time.Since(t.began)):
+		case !need.Urgent && pool == s.pools.responses && stalled < 5*slowAfter && endsWithin(s.stallMax(), bytes, t.traffic.conn.sent.Load()-t.sent, time.Since(t.began)):
 			// The node's own link may be the slow one. Closing this download would only add its retry.
 		case need.Blocked && s.late(t) && (pool != nil || time.Since(t.began) >= s.stallMax()): // a snapshot is costly to repeat
 			if late, keep = late+1, keep-bytes; victim == nil || cmp.Or(cmp.Compare(bytes, victim.bytes.Load()), t.began.Compare(victim.began)) > 0 {
@@ -241,41 +241,41 @@ func (t *transfer) encode(m proto.Message, size int) (*encodedMessage, error) {
 		return nil, fmt.Errorf("gateway: failed to encode a response: %w", err)
 	}
 	t.hold.Resize(int64(size))
-	t.flow.progress()
+	t.traffic.progress()
 	// gRPC drops buffers without freeing them if a send races with the end of its stream.
 	runtime.AddCleanup(e, (*transfer).end, t)
 	return e, nil
 }
 
 func (s *Server) send(t *transfer, stream grpc.ServerStream, m proto.Message, size int) error {
-	defer s.charge(t.flow, t.pool, int64(size)).end() // the caller keeps m while SendMsg blocks
+	defer s.charge(t.traffic, t.pool, int64(size)).end() // the caller keeps m while SendMsg blocks
 	return s.sendCharged(t, stream, m, size)
 }
 
 // sendCharged is send for a message whose decoded form is charged already. A JSON stream stays charged until the
 // message is written: it leaves the pipe at once, and the next would be admitted as if the client had received it.
 func (s *Server) sendCharged(t *transfer, stream grpc.ServerStream, m proto.Message, size int) error {
-	f := t.flow
+	tr := t.traffic
 	e, err := t.encode(m, size)
 	if err != nil {
 		return err
 	}
-	if f.json == nil {
+	if tr.json == nil {
 		return stream.SendMsg(e)
 	}
-	text := s.charge(f, t.pool, 3*int64(size))
+	text := s.charge(tr, t.pool, 3*int64(size))
 	defer text.end()
-	f.charged.Store(true)
-	defer f.charged.Store(false)
+	tr.charged.Store(true)
+	defer tr.charged.Store(false)
 	select {
-	case <-f.written:
+	case <-tr.written:
 	default:
 	}
 	if err := stream.SendMsg(e); err != nil {
 		return err
 	}
 	select {
-	case <-f.written:
+	case <-tr.written:
 		text.delivered()
 		return nil
 	case <-stream.Context().Done():
@@ -299,14 +299,14 @@ func (e *encodedMessage) buffers() mem.BufferSlice {
 
 // Put implements mem.BufferPool.
 func (e *encodedMessage) Put(*[]byte) {
-	e.transfer.flow.progress()
+	e.transfer.traffic.progress()
 	if e.unsent.Add(-1) > 0 {
 		return
 	}
 	if e.recycle != nil {
 		e.recycle.Put(e.data)
 	}
-	if t := e.transfer; t.flow.json == nil {
+	if t := e.transfer; t.traffic.json == nil {
 		t.delivered()
 	} else {
 		t.end() // it has only left the pipe

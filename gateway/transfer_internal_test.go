@@ -29,7 +29,7 @@ func TestOnlyAWrittenMessageShowsThatAClientKeepsUp(t *testing.T) {
 		written := end == "written"
 		synctest.Test(t, func(t *testing.T) {
 			pool := budget.NewPool(budget.Limits{Shared: 8 << 20, Max: 8 << 20})
-			s, to, stream := &Server{pools: pools{events: pool}}, &flow{conn: &clientConn{}}, &queueingStream{}
+			s, to, stream := &Server{pools: pools{events: pool}}, &traffic{conn: &clientConn{}}, &queueingStream{}
 			m := &pb.PutRequest{Value: make([]byte, 100e3)}
 			s.charge(to, pool, 2<<20).end() // an unused reservation
 			reserved, err := pool.AcquireFor(t.Context(), &to.conn.shares.events, 2<<20, 1)
@@ -69,7 +69,7 @@ func TestOnlyAWholeUploadShowsThatAClientKeepsUp(t *testing.T) {
 	for _, whole := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			uploads := newUploads(&Config{RequestTimeout: time.Minute, Memory: MemoryLimits{Uploads: 16 << 20}})
-			s, from := &Server{uploads: uploads}, &flow{conn: &clientConn{}}
+			s, from := &Server{uploads: uploads}, &traffic{conn: &clientConn{}}
 			u, err := s.beginUpload(t.Context(), from, 1<<20, 1<<20)
 			if err != nil {
 				t.Fatal(err)

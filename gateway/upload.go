@@ -55,7 +55,7 @@ type upload struct{ *transfer }
 
 // beginUpload waits until a request of size bytes, which takes cost bytes of memory, may be read. Until it has arrived,
 // it counts as stalled: a sender that merely trickles would otherwise keep its memory from others for as long as it liked.
-func (s *Server) beginUpload(ctx context.Context, from *flow, size, cost int64) (*upload, error) {
+func (s *Server) beginUpload(ctx context.Context, from *traffic, size, cost int64) (*upload, error) {
 	u := s.uploads
 	if from.overHTTP && from.conn != nil {
 		defer from.conn.uploading.Add(-1)
@@ -69,13 +69,13 @@ func (s *Server) beginUpload(ctx context.Context, from *flow, size, cost int64) 
 	if err != nil {
 		return nil, cmp.Or(ctx.Err(), rpctypes.ErrTooManyRequests)
 	}
-	return &upload{s.transfers.start(&flow{conn: from.conn, upload: size}, u.pool, hold)}, nil
+	return &upload{s.transfers.start(&traffic{conn: from.conn, upload: size}, u.pool, hold)}, nil
 }
 
 // arrived must be called once, when reading has ended. whole means that the sender did not give up.
 func (u *upload) arrived(whole bool) {
 	if u != nil {
-		if u.flow.endWait(); whole {
+		if u.traffic.endWait(); whole {
 			u.hold.Delivered()
 		}
 		u.hold.Detach()

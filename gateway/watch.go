@@ -66,7 +66,7 @@ func (w *watchServer) Watch(stream pb.Watch_WatchServer) error {
 	}
 	ws := &watchStream{s: w.s, grpc: stream, out: w.s.cfg.Watches.NewStream(), access: newWatchAccess(w.s), due: map[int64]bool{}}
 	defer ws.out.Close()
-	ws.memory = watchMemory{s: w.s, flow: w.s.flowOf(stream.Context())}
+	ws.memory = watchMemory{s: w.s, traffic: w.s.trafficOf(stream.Context())}
 	w.s.openAccount(stream.Context(), &ws.memory.account, nil)
 	defer ws.memory.release()
 	ws.out.SetMemory(&ws.memory)

@@ -19,8 +19,8 @@ var errWatchBusy = status.Error(codes.Unavailable, "braid: too many large respon
 // watchMemory is the memory of one watch stream, owned by its sending goroutine. Ordinary responses
 // use the events pool. A huge revision resembles an unpaged range, and uses the responses pool.
 type watchMemory struct {
-	s    *Server
-	flow *flow
+	s       *Server
+	traffic *traffic
 
 	reserved *budget.Hold   // for a read of the history; the next large response takes it over
 	account  budget.Account // of a huge revision that is being read
@@ -31,7 +31,7 @@ type watchMemory struct {
 func (m *watchMemory) Reserve(ctx context.Context, bytes int) (err error) {
 	m.release()
 	pool := m.s.pools.events
-	m.reserved, err = pool.AcquireFor(ctx, m.s.pools.clientOf(m.flow.conn, pool), int64(bytes), 1)
+	m.reserved, err = pool.AcquireFor(ctx, m.s.pools.clientOf(m.traffic.conn, pool), int64(bytes), 1)
 	return err
 }
 
@@ -74,7 +74,7 @@ func (ws *watchStream) sendResponse(wr *pb.WatchResponse) error {
 	m, pools := &ws.memory, ws.s.pools
 	if bytes := m.account.Bytes(); bytes > 0 {
 		m.endHuge()
-		m.huge = ws.s.transfers.start(m.flow, pools.responses, m.account.Seal(bytes/grpcCopies))
+		m.huge = ws.s.transfers.start(m.traffic, pools.responses, m.account.Seal(bytes/grpcCopies))
 	}
 	size := encodedSizeBound(wr)
 	if size > smallMessageBytes {
@@ -82,20 +82,20 @@ func (ws *watchStream) sendResponse(wr *pb.WatchResponse) error {
 	}
 	if size <= smallMessageBytes {
 		if m.unreserve(); m.huge != nil {
-			m.flow.progress()
+			m.traffic.progress()
 		}
 		return ws.sendEvents(wr)
 	}
 	ws.quick = false
 	if m.huge != nil {
-		return ws.s.sendCharged(ws.s.charge(m.flow, pools.responses, int64(size)), ws.grpc, wr, size)
+		return ws.s.sendCharged(ws.s.charge(m.traffic, pools.responses, int64(size)), ws.grpc, wr, size)
 	}
 	if m.reserved == nil {
 		if err := m.Reserve(ws.grpc.Context(), grpcCopies*size); err != nil {
 			return err
 		}
 	}
-	t := ws.s.transfers.start(m.flow, pools.events, m.reserved)
+	t := ws.s.transfers.start(m.traffic, pools.events, m.reserved)
 	m.reserved = nil
 	return ws.s.send(t, ws.grpc, wr, size)
 }

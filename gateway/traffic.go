@@ -15,8 +15,8 @@ import (
 	"braid/router/budget"
 )
 
-// A flow is the data of one call to or from its client. It tells a slow client from a stalled one.
-type flow struct {
+// traffic is the data of one call to or from its client. It tells a slow client from a stalled one.
+type traffic struct {
 	conn *clientConn // nil within the process
 	// overHTTP means that net/http serves the call, which waits for the client only in Read and Write.
 	overHTTP bool
@@ -31,46 +31,46 @@ type flow struct {
 
 var clockOrigin = time.Now()
 
-func (f *flow) beginWait() { f.waiting.Store(int64(time.Since(clockOrigin))) }
-func (f *flow) endWait()   { f.waiting.Store(0) }
+func (tr *traffic) beginWait() { tr.waiting.Store(int64(time.Since(clockOrigin))) }
+func (tr *traffic) endWait()   { tr.waiting.Store(0) }
 
-// progress restarts the wait of a flow on gRPC's own transport.
-func (f *flow) progress() {
-	if !f.overHTTP {
-		f.beginWait()
+// progress restarts the wait of a call on gRPC's own transport.
+func (tr *traffic) progress() {
+	if !tr.overHTTP {
+		tr.beginWait()
 	}
 }
 
-func (f *flow) stalledFor() time.Duration {
-	if since := f.waiting.Load(); since != 0 {
+func (tr *traffic) stalledFor() time.Duration {
+	if since := tr.waiting.Load(); since != 0 {
 		return time.Since(clockOrigin) - time.Duration(since)
 	}
 	return 0
 }
 
 type (
-	flowKey struct{}
-	connKey struct{}
+	trafficKey struct{}
+	connKey    struct{}
 )
 
-// flowMetadata names the flow of a JSON call on its way through the pipe.
-const flowMetadata = "braid-flow"
+// trafficMetadata names the traffic of a JSON call on its way through the pipe.
+const trafficMetadata = "braid-traffic"
 
-// flowOf returns the flow of a gRPC call. A stream must ask only once.
-func (s *Server) flowOf(ctx context.Context) *flow {
-	if f, ok := ctx.Value(flowKey{}).(*flow); ok {
-		return f
+// trafficOf returns the traffic of a gRPC call. A stream must ask only once.
+func (s *Server) trafficOf(ctx context.Context) *traffic {
+	if tr, ok := ctx.Value(trafficKey{}).(*traffic); ok {
+		return tr
 	}
 	if conn := grpcConn(ctx); conn != nil {
-		return &flow{conn: conn}
+		return &traffic{conn: conn}
 	}
 	// Ours is the last: a client's headers can add values before it.
-	if ids := metadata.ValueFromIncomingContext(ctx, flowMetadata); len(ids) > 0 {
-		if f, ok := s.jsonFlows.Load(ids[len(ids)-1]); ok {
-			return f.(*flow)
+	if ids := metadata.ValueFromIncomingContext(ctx, trafficMetadata); len(ids) > 0 {
+		if tr, ok := s.jsonTraffic.Load(ids[len(ids)-1]); ok {
+			return tr.(*traffic)
 		}
 	}
-	return &flow{}
+	return &traffic{}
 }
 
 // grpcConn returns the connection of a call on gRPC's own transport, or nil.
@@ -125,7 +125,7 @@ func (c *clientConn) Write(p []byte) (int, error) {
 func (c *clientConn) Close() error {
 	c.closed.Store(true)
 	for t := range c.transfers.each {
-		if t.flow.conn == c {
+		if t.traffic.conn == c {
 			t.end()
 		}
 	}
@@ -148,28 +148,28 @@ func (s *Server) httpConnContext(ctx context.Context, c net.Conn) context.Contex
 	return context.WithValue(ctx, connKey{}, &clientConn{Conn: c, transfers: &s.transfers})
 }
 
-func newHTTPFlow(r *http.Request) *flow {
+func newHTTPTraffic(r *http.Request) *traffic {
 	conn, _ := r.Context().Value(connKey{}).(*clientConn)
-	return &flow{conn: conn, overHTTP: true}
+	return &traffic{conn: conn, overHTTP: true}
 }
 
 // serveGRPCOverHTTP serves a gRPC call that arrived at the HTTP server.
 func (s *Server) serveGRPCOverHTTP(w http.ResponseWriter, r *http.Request) {
-	f := newHTTPFlow(r)
-	s.grpc.ServeHTTP(flowWriter{w, f}, r.WithContext(context.WithValue(r.Context(), flowKey{}, f)))
+	tr := newHTTPTraffic(r)
+	s.grpc.ServeHTTP(trafficWriter{w, tr}, r.WithContext(context.WithValue(r.Context(), trafficKey{}, tr)))
 }
 
-// flowWriter records how long a response has been waiting for the client.
-type flowWriter struct {
+// trafficWriter records how long a response has been waiting for the client.
+type trafficWriter struct {
 	http.ResponseWriter
-	flow *flow
+	traffic *traffic
 }
 
-func (w flowWriter) Write(p []byte) (written int, _ error) {
-	defer w.flow.endWait()
+func (w trafficWriter) Write(p []byte) (written int, _ error) {
+	defer w.traffic.endWait()
 	for chunk := range slices.Chunk(p, chunkBytes) {
-		if w.flow.beginWait(); w.flow.conn != nil {
-			w.flow.conn.sent.Add(int64(len(chunk)))
+		if w.traffic.beginWait(); w.traffic.conn != nil {
+			w.traffic.conn.sent.Add(int64(len(chunk)))
 		}
 		n, err := w.ResponseWriter.Write(chunk)
 		if written += n; err != nil {
@@ -179,13 +179,13 @@ func (w flowWriter) Write(p []byte) (written int, _ error) {
 	return written, nil
 }
 
-func (w flowWriter) FlushError() error {
-	w.flow.beginWait()
-	defer w.flow.endWait()
+func (w trafficWriter) FlushError() error {
+	w.traffic.beginWait()
+	defer w.traffic.endWait()
 	return http.NewResponseController(w.ResponseWriter).Flush()
 }
 
 // Flush implements http.Flusher. The next Write reports its error.
-func (w flowWriter) Flush() { _ = w.FlushError() }
+func (w trafficWriter) Flush() { _ = w.FlushError() }
 
-func (w flowWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+func (w trafficWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
