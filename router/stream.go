@@ -80,8 +80,12 @@ func (st *stream) run(ctx context.Context, span mvcc.Span) error {
 	var sent int64
 	var pending []*mvccpb.KeyValue
 	for {
+		fill := st.fill
+		if sent > 0 {
+			fill = st.fillLater
+		}
 		var err error
-		if pending, chunk, err = st.fill(ctx, &s, pending, chunk); err != nil {
+		if pending, chunk, err = fill(ctx, &s, pending, chunk); err != nil {
 			return err
 		}
 		n := min(int64(len(pending)), chunk)
@@ -109,8 +113,28 @@ func (st *stream) run(ctx context.Context, span mvcc.Span) error {
 	}
 }
 
+// fillLater is fill for a stream that has begun. Its client would have to start over after a refusal, so it waits for
+// memory until the client's deadline (Z7).
+func (st *stream) fillLater(ctx context.Context, s *scan, pending []*mvccpb.KeyValue, chunk int64) ([]*mvccpb.KeyValue, int64, error) {
+	pauses := st.r.backoff()
+	for {
+		var err error
+		pending, chunk, err = st.fill(ctx, s, pending, chunk)
+		if !errors.Is(err, budget.ErrBusy) && codeOf(err) != regionpb.TooManyRequests {
+			return pending, chunk, err
+		}
+		if n := int64(len(pending)); n > 1 {
+			return pending, n - 1, nil // a short chunk, so that the stream does not hold memory while it waits
+		}
+		if err := pauses.wait(ctx); err != nil {
+			return nil, 0, err
+		}
+	}
+}
+
 // fill reads until there is one key more than the chunk takes, which shows that the chunk is not
 // the last one. Where values turn out much larger than those before, it makes the chunk smaller.
+// With an error, it returns the keys that it has read so far.
 func (st *stream) fill(ctx context.Context, s *scan, pending []*mvccpb.KeyValue, chunk int64) ([]*mvccpb.KeyValue, int64, error) {
 	ctx, cancel := st.r.deadline(ctx)
 	defer cancel()
@@ -121,7 +145,7 @@ func (st *stream) fill(ctx context.Context, s *scan, pending []*mvccpb.KeyValue,
 	for !s.done && int64(len(pending)) <= chunk {
 		kvs, err := s.next(ctx, chunk+1-int64(len(pending)))
 		if err != nil {
-			return nil, 0, err
+			return pending, chunk, err
 		}
 		if st.req.KeysOnly {
 			dropValues(kvs)
