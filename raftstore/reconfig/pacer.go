@@ -21,6 +21,10 @@ const (
 
 // Pacer slows a leader's writes to the rate at which a quorum applies them (Z4). Raft only waits for followers to
 // append, so their backlog would have no bound. Only the group's owner may use it.
+//
+// Within a term, applied never falls or exceeds the log, and limit only rises until it is lifted. Only Work ends a
+// pause, and it then says so, or the held writes would wait for HoldTicks. A replica that does not lead holds nothing.
+// Once the quorum has caught up, pacing and polling end within calmTicks and one poll.
 type Pacer struct {
 	// HoldTicks bounds the wait of a write, and that for a quorum's progress: waiting does not help followers that are
 	// down or blocked. An overloaded one can take two seconds for a batch of entries.

@@ -1,6 +1,7 @@
 package reconfig
 
 import (
+	"math/rand/v2"
 	"testing"
 
 	"braid/raftstore"
@@ -52,6 +53,77 @@ func TestPacer(t *testing.T) {
 		proposed, backlog := pace(newCluster(t, 3, options{eager: true}), &Pacer{HoldTicks: holdTicks}, 0, 200, tc.every)
 		if proposed < tc.proposedMin || backlog > tc.backlogMax {
 			t.Errorf("%s: %d of 2,000 writes were proposed, and the quorum was %d behind", tc.name, proposed, backlog)
+		}
+	}
+}
+
+// checkedWork calls Work on the first node, and checks the invariants that the Pacer states.
+func checkedWork(t *testing.T, c *cluster, h raftstore.Handle, p *Pacer, clock int) {
+	t.Helper()
+	own := c.node(1)
+	before := *p
+	resumed := p.Work(h, State{Descriptor: &own.desc, Applied: own.applied.Index}, clock)
+	_, leading := h.Leading()
+	sameTerm := leading && p.term == before.term
+	var problem string
+	switch {
+	case p.applied > h.LastIndex():
+		problem = "the quorum has applied more than the log holds"
+	case sameTerm && p.applied < before.applied:
+		problem = "the quorum's index fell"
+	case sameTerm && p.limit != 0 && p.limit < before.limit:
+		problem = "the limit fell"
+	case resumed != (before.Holds(h.LastIndex(), 0) && !p.Holds(h.LastIndex(), 0)):
+		problem = "the result does not say whether a pause ended"
+	case !leading && p.limit != 0:
+		problem = "a follower holds writes"
+	}
+	if problem != "" {
+		t.Fatalf("tick %d: %s; before %+v, after %+v", clock, problem, before, *p)
+	}
+}
+
+func TestPacerKeepsItsInvariants(t *testing.T) {
+	const loadTicks, drainTicks = 200, 10
+	for seed := range uint64(10) {
+		rng := rand.New(rand.NewPCG(seed, 0))
+		c := newCluster(t, 3, options{eager: true})
+		p := &Pacer{HoldTicks: holdTicks}
+		clock, paused := 0, false
+		tick := func(writes int, budgets [2]int) {
+			for i, budget := range budgets {
+				follower := c.node(raftid.StoreID(i + 2))
+				follower.budget = new(budget)
+				follower.in.Work = true
+			}
+			c.node(1).do(func(h raftstore.Handle) {
+				checkedWork(t, c, h, p, clock)
+				for ; writes > 0 && !p.Holds(h.LastIndex(), 0); writes-- {
+					_, _, err := h.Propose([]byte("write"))
+					c.must(err)
+				}
+			})
+			paused = paused || writes > 0
+			c.run(1)
+			clock++
+		}
+		var budgets [2]int
+		for range loadTicks {
+			if rng.IntN(10) == 0 {
+				budgets = [2]int{rng.IntN(8), rng.IntN(8)}
+			}
+			tick(rng.IntN(12), budgets)
+		}
+		ample := [2]int{loadTicks * 12, loadTicks * 12}
+		if seed%2 == 1 {
+			tick(0, ample)
+			c.node(1).do(func(h raftstore.Handle) { h.Transfer(c.node(2).replica) })
+		}
+		for range drainTicks + calmTicks + pollTicks {
+			tick(0, ample)
+		}
+		if !paused || p.limit != 0 || p.polling || p.Lags(clock) || (c.leader() == 2) != (seed%2 == 1) {
+			t.Errorf("seed %d: writes were held: %t; store %d leads; at rest: %+v", seed, paused, c.leader(), *p)
 		}
 	}
 }
