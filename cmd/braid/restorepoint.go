@@ -167,13 +167,7 @@ func listQuotas(ctx context.Context, conn *grpc.ClientConn) (rewind.Quotas, erro
 	if status.Code(err) == codes.Unimplemented { // etcd, or a release without limits
 		return nil, nil
 	}
-	quotas := rewind.Quotas{}
-	for _, l := range list.Limits {
-		if l.Values.Size > 0 {
-			quotas[l.Pattern] = l.Values.Size
-		}
-	}
-	return quotas, err
+	return list.Quotas(), err
 }
 
 type restoredPoint struct {

@@ -7,10 +7,12 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
@@ -176,6 +178,44 @@ func TestRestorePrefixChecksQuotasFirst(t *testing.T) {
 	// A restore that needs no space is a way out of a full prefix.
 	s.limit("set /t/b/ --size 1KiB")
 	b.restore("--prefix /t/b/ --yes", exitOK, "0 to create, 0 to update, 1 to delete")
+}
+
+// refusedStream fails like a RangeStream that a busy node refuses.
+type refusedStream struct{ grpc.ClientStream }
+
+func (refusedStream) RecvMsg(any) error { return rpctypes.ErrGRPCRequestTooManyRequests }
+
+func TestRestorePrefixWaitsOutRefusedStreams(t *testing.T) {
+	s := startSharedNode(t)
+	s.put("/a/k", "then")
+	b := s.backUp()
+	s.ok(s.Delete(t.Context(), "/a/k"))
+	s.limit("set / --size 1MiB") // the restore then also measures the keys around its prefix
+
+	var streams atomic.Int64
+	refuseEveryOther := func(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, o ...grpc.CallOption) (grpc.ClientStream, error) {
+		stream, err := open(ctx, desc, conn, method, o...)
+		if method == pb.KV_RangeStream_FullMethodName && streams.Add(1)%2 == 1 {
+			stream = refusedStream{stream}
+		}
+		return stream, err
+	}
+	dial := func(url string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
+		options = append(options, grpc.WithTransportCredentials(insecure.NewCredentials()), grpc.WithChainStreamInterceptor(refuseEveryOther))
+		return grpc.NewClient(strings.TrimPrefix(url, "http://"), options...)
+	}
+	source, err := changes.Open(changes.Config{Endpoints: []string{s.url}, Timeout: time.Minute, Dial: dial})
+	s.ok(nil, err)
+	defer source.Close()
+	var log strings.Builder
+	result, err := rewind.Run(t.Context(), b.repository(), source, rewind.Options{
+		Prefix: "/a/", Target: repository.Target{Revision: mvcc.Revision(b.target)}, Yes: true,
+		Out: io.Discard, Log: &log, Progress: showProgress, ListQuotas: listQuotas,
+	})
+	// A refusal is no failure, after which the restore would give up in half a minute.
+	if err != nil || result.Create != 1 || !strings.Contains(log.String(), "which is busy") || strings.Contains(log.String(), "retrying") {
+		t.Errorf("%+v, %v:\n%s", result, err, &log)
+	}
 }
 
 func TestRestorePrefixChecksAlarmsFirst(t *testing.T) {

@@ -17,8 +17,11 @@ import (
 // A refusal usually comes after seconds of waiting, so the pause only has to keep immediate ones from spinning.
 const refusalPause = 250 * time.Millisecond
 
+// responsesBusy begins a node's refusal for lack of memory.
+const responsesBusy = "braid: too many large responses"
+
 // toolOptions make a connection's requests those of Braid's own tools (Z9).
-var toolOptions = []grpc.DialOption{grpc.WithChainUnaryInterceptor(outlastRefusals), grpc.WithChainStreamInterceptor(markStream)}
+var toolOptions = []grpc.DialOption{grpc.WithChainUnaryInterceptor(markAndRepeat), grpc.WithChainStreamInterceptor(markStream)}
 
 func asTool(ctx context.Context) context.Context {
 	return metadata.AppendToOutgoingContext(ctx, admission.ToolMetadata, "1")
@@ -28,12 +31,21 @@ func markStream(ctx context.Context, desc *grpc.StreamDesc, cc *grpc.ClientConn,
 	return open(asTool(ctx), desc, cc, method, options...)
 }
 
-// outlastRefusals repeats a request that has not run until its context ends. The server may be etcd or an older
-// release, or behind a proxy that drops the mark, and any server refuses under overload.
-func outlastRefusals(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+func markAndRepeat(ctx context.Context, method string, req, reply any, cc *grpc.ClientConn, invoke grpc.UnaryInvoker, options ...grpc.CallOption) error {
+	send := func() error { return invoke(asTool(ctx), method, req, reply, cc, options...) }
+	if !strings.HasPrefix(method, "/etcdserverpb.") {
+		return send()
+	}
+	return OutlastRefusals(ctx, send)
+}
+
+// OutlastRefusals repeats an attempt for as long as the server refuses it, until the context ends. The server may be
+// etcd or an older release, or behind a proxy that drops the mark, and any server refuses under overload. Connections
+// do this for unary requests. A stream's reader must, because only it knows where to continue.
+func OutlastRefusals(ctx context.Context, attempt func() error) error {
 	for {
-		err := invoke(asTool(ctx), method, req, reply, cc, options...)
-		if !refused(err) || !strings.HasPrefix(method, "/etcdserverpb.") {
+		err := attempt()
+		if !Refused(err) {
 			return err
 		}
 		select {
@@ -44,8 +56,12 @@ func outlastRefusals(ctx context.Context, method string, req, reply any, cc *grp
 	}
 }
 
-// refused recognizes "too many requests", which only its text tells from other errors with its codes.
-func refused(err error) bool {
+// Refused reports whether a server was too busy for a request, which then changed nothing. Only the text tells that
+// from other errors with the same codes.
+func Refused(err error) bool {
 	s := status.Convert(err)
-	return (s.Code() == codes.Unknown || s.Code() == codes.ResourceExhausted) && s.Message() == rpctypes.ErrTooManyRequests.Error()
+	if s.Code() != codes.Unknown && s.Code() != codes.ResourceExhausted {
+		return false
+	}
+	return s.Message() == rpctypes.ErrTooManyRequests.Error() || strings.HasPrefix(s.Message(), responsesBusy)
 }

@@ -8,7 +8,9 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/status"
 
 	"braid/gateway/admission"
 )
@@ -41,7 +43,7 @@ func TestToolsAreMarkedAndOutlastRefusals(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	server, kv := grpc.NewServer(), refusingKV{errs: make(chan error, 3)}
+	server, kv := grpc.NewServer(), refusingKV{errs: make(chan error, 4)}
 	pb.RegisterKVServer(server, kv)
 	served := make(chan error, 1)
 	go func() { served <- server.Serve(l) }()
@@ -64,9 +66,10 @@ func TestToolsAreMarkedAndOutlastRefusals(t *testing.T) {
 
 	kv.errs <- rpctypes.ErrTooManyRequests
 	kv.errs <- rpctypes.ErrGRPCRequestTooManyRequests
+	kv.errs <- status.Error(codes.ResourceExhausted, "braid: too many large responses; retry later, or page the range with a smaller limit")
 	kv.errs <- rpctypes.ErrGRPCNoSpace
 	if _, err := client.Range(t.Context(), &pb.RangeRequest{}); rpctypes.Error(err) != rpctypes.ErrNoSpace {
-		t.Errorf("after two refusals: %v", err)
+		t.Errorf("after three refusals: %v", err)
 	}
 	if resp, err := client.Range(t.Context(), &pb.RangeRequest{}); resp.GetCount() != 1 {
 		t.Errorf("a request has %d marks: %v", resp.GetCount(), err)

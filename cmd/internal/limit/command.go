@@ -154,6 +154,27 @@ func Remove(pattern string) Command {
 	}
 }
 
+// Quotas returns a function that finds a key's quota as the nodes do, or nil if no limit sets a size. The function
+// returns a size of zero for a key without a quota.
+func (l Listing) Quotas() func(key []byte) (prefix, pattern string, size int64) {
+	quotas := table{}
+	for _, limit := range l.Limits {
+		if limit.Values.Size > 0 {
+			quotas.add(&rule{Limit: limit})
+		}
+	}
+	if len(quotas) == 0 {
+		return nil
+	}
+	return func(key []byte) (string, string, int64) {
+		m := quotas.match(key).size
+		if m.rule == nil {
+			return "", "", 0
+		}
+		return string(m.prefix), m.Pattern, m.Values.Size
+	}
+}
+
 // Notes returns the lines for standard error.
 func (l Listing) Notes() (text string) {
 	for _, w := range l.Warnings {

@@ -11,6 +11,7 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"braid/cmd/internal/endpoint"
 	"braid/cmd/internal/rescue/changes"
 	"braid/cmd/internal/rescue/extsort"
 	"braid/cmd/internal/task"
@@ -81,6 +82,23 @@ func isFinal(err error) bool {
 	return false
 }
 
+// transfer runs an attempt that reads a stream, and waits out refusals (Z9). Each attempt must continue after the last.
+func (j *job) transfer(ctx context.Context, attempt func(context.Context, *grpc.ClientConn) error) error {
+	logged := false
+	return j.cluster.Transfer(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
+		return endpoint.OutlastRefusals(ctx, func() error {
+			ctx, cancel := context.WithCancel(ctx)
+			defer cancel()
+			err := attempt(ctx, conn)
+			if endpoint.Refused(err) && !logged {
+				fmt.Fprintf(j.Log, "waiting for the cluster, which is busy: %s\n", status.Convert(err).Message())
+				logged = true
+			}
+			return err
+		})
+	})
+}
+
 // pass hands on the selected changes in batches. After a failure it reads again from the first key that was not handled,
 // until it has been stuck there for patience.
 func (j *job) pass(ctx context.Context, step string, selects func(change) bool, handle func(context.Context, *grpc.ClientConn, []change) error) error {
@@ -125,7 +143,7 @@ func (j *job) pass(ctx context.Context, step string, selects func(change) bool, 
 		return flush()
 	}
 	for {
-		err := j.cluster.Transfer(ctx, attempt)
+		err := j.transfer(ctx, attempt)
 		switch {
 		case err == nil || ctx.Err() != nil || isFinal(err):
 			return err

@@ -19,11 +19,9 @@ import (
 	"braid/mvcc"
 )
 
-// matchedBytesMax is how much of a key the nodes match against limits.
-const matchedBytesMax = 512
-
-// Quotas has the size of each limit that sets one, by its pattern.
-type Quotas map[string]int64
+// Quotas returns the prefix under which the nodes count a key, with the pattern and size of its limit. The size is zero
+// if the key has no quota.
+type Quotas func(key []byte) (prefix, pattern string, size int64)
 
 // quota applies to the keys with a prefix. Without a size, it allows everything.
 type quota struct {
@@ -31,25 +29,12 @@ type quota struct {
 	size            int64
 }
 
-// match finds a key's quota as the nodes do: the longest match counts, and a literal beats a star (docs/design/limits.md).
-func (q Quotas) match(key []byte) (found quota) {
+func (quotas Quotas) match(key []byte) quota {
 	if bytes.HasPrefix(key, []byte(gateway.LimitsPrefix)) {
-		return quota{prefix: gateway.LimitsPrefix}
+		return quota{prefix: gateway.LimitsPrefix} // so that sizeOutside can skip the limits
 	}
-	var parent string
-	for i, c := range key[:min(len(key), matchedBytesMax)] {
-		if c != '/' {
-			continue
-		}
-		prefix, star := string(key[:i+1]), parent+"*/"
-		if q[prefix] > 0 {
-			found = quota{prefix, prefix, q[prefix]}
-		} else if i > 0 && q[star] > 0 { // a leading slash ends no child
-			found = quota{prefix, star, q[star]}
-		}
-		parent = prefix
-	}
-	return found
+	prefix, pattern, size := quotas(key)
+	return quota{prefix, pattern, size}
 }
 
 func logicalSize(key, value []byte) int64 {
@@ -96,7 +81,7 @@ func (j *job) checkSpace(ctx context.Context, p *plan) error {
 // sizesAfter returns the final size under each quota where the plan adds or grows a key. Space is freed first, so no
 // put needs more.
 func (j *job) sizesAfter(ctx context.Context, p *plan, quotas Quotas) (map[quota]int64, error) {
-	if len(quotas) == 0 {
+	if quotas == nil {
 		return nil, nil
 	}
 	sizes := map[quota]int64{}
@@ -163,7 +148,7 @@ func (j *job) sizeOutside(ctx context.Context, quotas Quotas, q quota) (size int
 		}
 		return err
 	}
-	err := j.cluster.Transfer(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
+	err := j.transfer(ctx, func(ctx context.Context, conn *grpc.ClientConn) error {
 		for bytes.Compare(from, end) < 0 {
 			if err := read(ctx, conn); err != nil {
 				return err
