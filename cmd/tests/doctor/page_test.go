@@ -207,3 +207,29 @@ func TestPageUsage(t *testing.T) {
 	b.await("document.documentElement.scrollWidth <= innerWidth")
 	b.checkConsole()
 }
+
+func TestPageTenants(t *testing.T) {
+	c := newCluster(t, 1).start()
+	for key, size := range map[string]int{"/t/a/k": 900 << 10, "/t/b/k": 100 << 10} {
+		tc.Must(t, tc.ErrOf(c.client.Put(t.Context(), key, strings.Repeat("v", size))))
+	}
+	c.Braid("limit", "set", "/t/*/", "--size", "1MiB", "--rate", "10").Succeeds()
+	c.load(200, 50*time.Millisecond, func(ctx context.Context, _ int) error { return tc.ErrOf(c.client.Put(ctx, "/t/a/flood", "")) })
+	c.load(1, 50*time.Millisecond, func(ctx context.Context, _ int) error { return tc.ErrOf(c.client.Get(ctx, "/t/absent")) })
+	b := newBrowser(t)
+	b.post("/url", object{"url": c.Nodes[0].ClientURL() + "/status/"})
+	b.awaitText("#findings", "its rate refuses")
+	b.expectText("#findings", "braid limit set PREFIX --rate RATE")
+	b.post("/element/"+b.find("#usage-prefix")[elementKey]+"/value", object{"text": "/t/"})
+	b.click("#usage-form button")
+	b.awaitText("#usage thead", "QuotaRateRefused/s")
+	const limitsOfRow = "new RegExp(arguments[1]).test([...document.querySelectorAll(arguments[0] + ' td')].slice(-3).map(e => e.textContent).join('|'))"
+	b.expect(limitsOfRow, "#usage tbody tr:nth-child(1)", `^88% of 1(\.0)? MiB\|[1-9]\d*% of 10/s\|(?!0$)\d`)
+	b.expect(limitsOfRow, "#usage tbody tr:nth-child(2)", `^10% of 1(\.0)? MiB\|0% of 10/s\|0$`)
+	b.expectText("#usage tbody tr:nth-child(3)", "other keys")
+	b.resize(1440, 1500)
+	b.screenshot("tenants")
+	b.resize(420, 2200)
+	b.await("document.documentElement.scrollWidth <= innerWidth")
+	b.checkConsole()
+}

@@ -8,7 +8,7 @@ func (c *Cluster) malformedLimits() []Finding {
 		if ignored := m.Report.IgnoredLimits; len(ignored) > 0 {
 			return []Finding{{
 				Code: "malformed-limit", Severity: Warning, Area: MVCC, Summary: "the cluster ignores " + Count(len(ignored), "malformed limit"), Evidence: ignored,
-				Next: []Step{{"Set each again, or give its name with the quotes to braid limit remove.", "braid limit list"}},
+				Next: []Step{{"Set each again, or remove it by its name with the quotes.", "braid limit remove NAME"}},
 			}}
 		}
 	}
@@ -21,7 +21,7 @@ func (c *Cluster) fullPrefixes() []Finding {
 		if full := m.Report.FullPrefixes; len(full) > 0 {
 			return []Finding{{
 				Code: "prefix-full", Severity: Warning, Area: MVCC, Summary: "a full prefix refuses new keys", Evidence: full,
-				Next: []Step{{"Find keys to delete.", "braid usage --depth 3"}, {"Or raise the quota with braid limit set.", "braid limit list"}},
+				Next: []Step{{"Find keys to delete.", "braid usage --depth 3"}, {"Or raise the quota.", "braid limit set PREFIX --size SIZE"}},
 			}}
 		}
 	}
@@ -55,13 +55,13 @@ func (c *Cluster) tenants() (findings []Finding) {
 	if len(throttled) > 0 {
 		findings = append(findings, Finding{
 			Code: "tenant-throttled", Severity: Warning, Area: MVCC, Summary: "a tenant is held back by its rate", Evidence: throttled,
-			Next: []Step{{"See which of its prefixes is busy.", "braid usage --depth 3"}, {"Or raise the rate with braid limit set.", "braid limit list"}},
+			Next: []Step{{"See which of its prefixes is busy.", "braid usage --depth 3"}, {"Or raise the rate.", "braid limit set PREFIX --rate RATE"}},
 		})
 	}
 	if len(nearlyFull) > 0 {
 		findings = append(findings, Finding{
 			Code: "prefix-nearly-full", Severity: Warning, Area: MVCC, Summary: "a prefix is close to its quota", Evidence: nearlyFull,
-			Next: []Step{{"Find keys to delete.", "braid usage --depth 3"}, {"Or raise the quota with braid limit set.", "braid limit list"}},
+			Next: []Step{{"Find keys to delete.", "braid usage --depth 3"}, {"Or raise the quota.", "braid limit set PREFIX --size SIZE"}},
 		})
 	}
 	return findings

@@ -90,8 +90,10 @@ func (v *View) WriteTable(out io.Writer) error {
 	for _, r := range v.Children {
 		line(r, `"`+strings.ReplaceAll(r.Prefix, `"`, `\"`)+`"`)
 	}
-	if v.RestChildren > 0 || v.Rest.Reads+v.Rest.Writes > 0 {
+	if v.RestChildren > 0 {
 		line(v.Rest, fmt.Sprintf("%d more", v.RestChildren))
+	} else if v.Rest.Reads+v.Rest.Writes > 0 {
+		line(v.Rest, "other keys") // such as a health check's, which does not exist
 	}
 	line(v.Total, "total")
 	for _, text := range v.Warnings {

@@ -53,6 +53,14 @@ warning: the rates leave out members that are down, busy or older than 0.4: n2, 
 	}
 }
 
+func TestRequestsForAbsentKeysHaveARow(t *testing.T) {
+	var out strings.Builder
+	err := New(&usagepb.Report{Rest: &usagepb.Row{Reads: 3}, Total: &usagepb.Row{Reads: 3}}).WriteTable(&out)
+	if err != nil || !strings.Contains(out.String(), "0.0ms  other keys\n") {
+		t.Errorf("%v:\n%s", err, &out)
+	}
+}
+
 func TestRowsShowTheirLimits(t *testing.T) {
 	v := New(&usagepb.Report{Total: &usagepb.Row{Prefix: []byte("/t/")}, Rest: &usagepb.Row{}, Children: []*usagepb.Row{{Prefix: []byte("/t/\x1b\"/")}, {Prefix: []byte("/t/b/")}}})
 	v.AddTenants(&limitpb.ListResponse{Tenants: []*limitpb.Tenant{

@@ -22,7 +22,8 @@ const limitColumns = [
 
 function show(usage) {
   const size = r => r.liveBytes + r.historyBytes, rows = [...usage.children];
-  if (usage.restChildren || usage.rest.readsPerSecond || usage.rest.writesPerSecond) rows.push({...usage.rest, label: `${number(usage.restChildren)} more`});
+  if (usage.restChildren) rows.push({...usage.rest, label: `${number(usage.restChildren)} more`});
+  else if (usage.rest.readsPerSecond || usage.rest.writesPerSecond) rows.push({...usage.rest, label: 'other keys'});
   const largest = Math.max(1, ...rows.map(size)), total = {...usage.total, label: 'total'};
   const part = (className, n) => {
     const bar = el('i', className);
