@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -46,7 +45,7 @@ func (o options) quotas() (*cpuquota.Quotas, error) {
 	q := &cpuquota.Quotas{Parent: o.cgroup, Cores: o.cores}
 	var err error
 	if q.Parent == "" {
-		q.Parent, err = ownCgroup()
+		q.Parent, err = proc.OwnCgroup()
 	}
 	if err == nil {
 		err = q.Check()
@@ -55,28 +54,6 @@ func (o options) quotas() (*cpuquota.Quotas, error) {
 		return nil, fmt.Errorf("small nodes need cgroups: %w", err)
 	}
 	return q, nil
-}
-
-// ownCgroup assumes the usual mount points. Where version 1 has the controller, version 2 lacks it.
-func ownCgroup() (string, error) {
-	groups, err := os.ReadFile("/proc/self/cgroup")
-	if err != nil {
-		return "", err
-	}
-	var unified string
-	for line := range strings.Lines(string(groups)) {
-		switch f := strings.SplitN(strings.TrimSpace(line), ":", 3); {
-		case len(f) != 3:
-		case slices.Contains(strings.Split(f[1], ","), "cpu"):
-			return filepath.Join("/sys/fs/cgroup/cpu", f[2]), nil
-		case f[0] == "0":
-			unified = filepath.Join("/sys/fs/cgroup", f[2])
-		}
-	}
-	if unified == "" {
-		return "", errors.New("this process has no CPU cgroup")
-	}
-	return unified, nil
 }
 
 // start returns when the founders are ready.

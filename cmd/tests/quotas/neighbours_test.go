@@ -155,6 +155,41 @@ func TestNeighboursOfThrottledTenants(t *testing.T) {
 	standby.run("standby", "promote", "--yes", "--fence-timeout=30s")
 }
 
+func TestRestoreBesideAThrottledTenant(t *testing.T) {
+	tc.SkipIfShort(t)
+	const keys = 40
+	restored := []string{"/t/a/pods/", "/t/b/"} // a part of the throttled tenant, and an idle one
+	c := newCluster(t, 1).start()
+	client := c.clients()[0]
+	for _, prefix := range restored {
+		c.fill(client, prefix, keys)
+	}
+	target := fmt.Sprint(tc.Value(client.Get(bounds.Context(t), "k"))(t).Header.Revision)
+	repository := filepath.Join(t.TempDir(), "repository")
+	c.Braid("backup", repository, "--continuous")
+	bounds.Eventually(t, "the backup", func(context.Context) error {
+		_, status := c.try("restore", repository, "--prefix", "/t/", "--to-revision", target, "--dry-run")
+		return errUnless(status == 0)
+	})
+	tc.Value(client.Delete(bounds.Context(t), "/t/", clientv3.WithPrefix()))(t)
+
+	c.setRate("/t/*/", 5) // at which the puts of one restore would take 200 s
+	refused := repeat(t, 100, func(ctx context.Context, _ int) error {
+		_, err := client.Put(ctx, "/t/a/flood", "")
+		return err
+	})
+	bounds.Eventually(t, "the rate refuses requests", func(context.Context) error { return errUnless(refused.Load() > 0) })
+	for _, prefix := range restored {
+		out := c.run("restore", repository, "--prefix", prefix, "--to-revision", target, "--yes")
+		if !strings.Contains(out, fmt.Sprint(keys, " to create")) || !strings.Contains(out, "restored and verified") {
+			t.Errorf("%s:\n%s", prefix, out)
+		}
+	}
+	if out := c.run("limit", "list"); !strings.Contains(out, `"/t/a/" uses`) || strings.Contains(out, `"/t/b/"`) {
+		t.Errorf("only the first tenant should have used its rate:\n%s", out)
+	}
+}
+
 func TestACrowdOfLoginsGetsThrough(t *testing.T) {
 	tc.SkipIfShort(t)
 	c := newCluster(t, 1, "--bcrypt-cost=10").start()
@@ -162,6 +197,11 @@ func TestACrowdOfLoginsGetsThrough(t *testing.T) {
 	c.AddUser("user", "user", tc.AllKeys)
 	c.EnableAuth("root")
 	bystander := c.dial(c.Nodes[0], "user")
+	crowdOfLogins(t, anonymous, bystander)
+}
+
+// crowdOfLogins logs in from 400 clients for 15 s, while a bystander's puts must succeed. It counts the logins that did.
+func crowdOfLogins(t *testing.T, anonymous, bystander *clientv3.Client) int64 {
 	var succeeded, timedOut atomic.Int64
 	repeat(t, 400, func(ctx context.Context, _ int) error {
 		attempt, cancel := context.WithTimeout(ctx, 5*time.Second)
@@ -185,4 +225,5 @@ func TestACrowdOfLoginsGetsThrough(t *testing.T) {
 	if succeeded.Load() <= timedOut.Load() {
 		t.Error("most logins that were not refused timed out")
 	}
+	return succeeded.Load()
 }
