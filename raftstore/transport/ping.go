@@ -2,7 +2,6 @@ package transport
 
 import (
 	"encoding/binary"
-	"sync/atomic"
 	"time"
 )
 
@@ -28,33 +27,4 @@ func roundTrip(pong []byte, now time.Duration) (time.Duration, bool) {
 	}
 	sent := time.Duration(binary.BigEndian.Uint64(pong[1:]))
 	return now - sent, 0 <= sent && sent <= now
-}
-
-// pingClock times the pings of one stream.
-type pingClock struct {
-	origin time.Time
-	// waitingSince is when the first ping after the latest response was sent, since origin; 0 if none was.
-	waitingSince atomic.Int64
-}
-
-// next returns a ping to send now.
-func (c *pingClock) next() []byte {
-	now := max(time.Since(c.origin), 1)
-	c.waitingSince.CompareAndSwap(0, int64(now))
-	return encodePing(now)
-}
-
-// answered returns the result of roundTrip.
-func (c *pingClock) answered(pong []byte) (time.Duration, bool) {
-	c.waitingSince.Store(0)
-	return roundTrip(pong, time.Since(c.origin))
-}
-
-// silence returns how long a response has been awaited. The pause between rare pings does not count.
-func (c *pingClock) silence() time.Duration {
-	since := c.waitingSince.Load()
-	if since == 0 {
-		return 0
-	}
-	return time.Since(c.origin) - time.Duration(since)
 }
