@@ -109,6 +109,7 @@ release:
     run: go -C cmd/tests test -v -count=1 -timeout 60m ./cases -full
     limit: 70m
   - name: quotas
+    needs: [root]
     run: go -C cmd/tests test -v -count=1 -timeout 30m ./quotas -cost 10
     limit: 40m
   - name: usage

@@ -393,8 +393,11 @@ func (q *Queue) makeRoom(now time.Duration, r *Request, light bool) bool {
 // expire refuses a waiter, but not at once while many expire. A refusal costs CPU too, and its client sends the next
 // request, so enough clients would leave none for the writes.
 func (q *Queue) expire(now time.Duration, r *Request) {
-	// Late requests cannot be displaced, so they must leave room for other flows. A rate's refusals are no overload.
-	if r.late || r.Slack <= 0 || r.flow == nil || q.requests > q.limits.Requests*3/4 || q.bytes > q.limits.Bytes*3/4 {
+	// A rate refuses without delay, so delaying only the requests that got past it would save little.
+	throttled := r.Bill != nil && r.Bill.throttled
+	// Late requests cannot be displaced, so they must leave room for other flows.
+	crowded := q.requests > q.limits.Requests*3/4 || q.bytes > q.limits.Bytes*3/4
+	if r.late || r.Slack <= 0 || throttled || crowded {
 		q.refuse(now, r, Expired)
 		return
 	}

@@ -107,3 +107,27 @@ func TestThrottledRequestsLeaveRoomForLightFlows(t *testing.T) {
 		t.Errorf("beside %d requests, a light one has the state %v", q.requests, state)
 	}
 }
+
+func TestAWriteThatWaitedForItsRateIsRefusedOnTime(t *testing.T) {
+	const writes, patience = 1000, 5 * time.Second
+	q := NewQueue(Limits{Requests: 10 * writes, Bytes: 1 << 30}, func(*Request) {})
+	var throttled []*Request
+	for range writes {
+		bill := &Bill{Charges: []Charge{{Tenant: []byte("a"), Flow: []byte("a"), Share: writes / 4, Units: 1}}}
+		r := &Request{Units: 1, StartBy: patience, Slack: 3 * patience, Bill: bill}
+		q.Arrive(0, []byte("a"), r)
+		if bill.Throttled() {
+			throttled = append(throttled, r)
+		}
+	}
+	for now := time.Duration(0); now <= patience; now += tickEvery { // the region serves nothing
+		q.Tick(now)
+	}
+	states := map[State]int{}
+	for _, r := range throttled {
+		states[r.State()]++
+	}
+	if states[Waiting] > 0 || states[Expired] < writes/2 {
+		t.Errorf("%d writes were refused, and %d still wait", states[Expired], states[Waiting])
+	}
+}

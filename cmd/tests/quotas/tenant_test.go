@@ -65,6 +65,52 @@ func TestTenantBeyondItsRate(t *testing.T) {
 	c.awaitSeries(`braid_tenant_rate_refused_per_second{tenant="/t/a/"}`, 3)
 }
 
+// TestOneDeadlineWithoutAQuorum sends puts that wait for their rate, and then for a region that serves nothing.
+func TestOneDeadlineWithoutAQuorum(t *testing.T) {
+	tc.SkipIfShort(t)
+	// The times are the manual's. Two waits in a row would exceed them by far more than the slack.
+	const startsWithin, timesOutAfter, slack = 5250 * time.Millisecond, 7 * time.Second, 1500 * time.Millisecond
+	const writers, putsEach = 600, 3
+	c := newCluster(t, 3).start()
+	client := c.clients()[0]
+	c.setRate("/t/a/", 240)
+	c.KillNodes(c.Nodes[1:]...)
+
+	var mu sync.Mutex
+	counts, longest := map[string]int{}, map[string]time.Duration{}
+	var wg sync.WaitGroup
+	ctx := bounds.Context(t)
+	for range writers {
+		wg.Go(func() {
+			for range putsEach {
+				sent := time.Now()
+				_, err := client.Put(ctx, "/t/a/k", "")
+				took := time.Since(sent)
+				outcome := fmt.Sprint(err)
+				mu.Lock()
+				counts[outcome]++
+				longest[outcome] = max(longest[outcome], took)
+				mu.Unlock()
+			}
+		})
+	}
+	defer wg.Wait()
+	c.awaitSeries(fmt.Sprint("etcd_server_proposals_pending ", writers), 1) // those that wait for the rate too
+	wg.Wait()
+
+	refusal := rpctypes.ErrTooManyRequests.Error()
+	limits := map[string]time.Duration{refusal: startsWithin, rpctypes.ErrTimeout.Error(): startsWithin + timesOutAfter}
+	for outcome, took := range longest {
+		t.Logf("%d puts ended within %v with: %s", counts[outcome], took, outcome)
+		if limit, expected := limits[outcome]; !expected || took > limit+slack {
+			t.Errorf("want only these outcomes and times: %v", limits)
+		}
+	}
+	if counts[refusal] == 0 {
+		t.Error("no put was refused")
+	}
+}
+
 func TestTenantCannotClaimToBeATool(t *testing.T) {
 	c := newCluster(t, 1).start()
 	c.run("limit", "set", "/t/a/", "--rate", "1")
