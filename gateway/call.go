@@ -173,14 +173,18 @@ func (c *call) account(req proto.Message, resp any, err error) {
 		key, _ := firstKey(req)
 		s.cfg.Limiter.Done(key, req, result)
 	}
-	if c.slot.Bill != nil && costIsKnown(err) {
-		measure(s.rater, c.slot.Bill, req, result)
+	switch bill := c.slot.Bill; {
+	case bill == nil:
+	case err == nil:
+		measure(s.rater, bill, req, result)
+	default:
+		bill.Failed = failedEarly(err)
 	}
 }
 
-// costIsKnown reports whether a request's response, or the lack of one, shows its work. A list that was refused, or
+// failedEarly reports whether an error shows that a request did little work. A list that was refused, or
 // whose revision is compacted, must not pay for what its flow's lists usually return.
-func costIsKnown(err error) bool { return served(err) && !errors.Is(err, errResponseTooLarge) }
+func failedEarly(err error) bool { return served(err) && !errors.Is(err, errResponseTooLarge) }
 
 // permitted returns the context in which the router executes a key-value request.
 func (c *call) permitted(ctx context.Context) context.Context {

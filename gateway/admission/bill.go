@@ -13,6 +13,8 @@ type Bill struct {
 	// Measured is set before Finish if each charge's Used is known. Otherwise a request that ran costs its Units,
 	// and a scan its estimate.
 	Measured bool
+	// Failed is set instead if the request ended before it read much. It costs its Units, and changes no estimate.
+	Failed bool
 
 	paid       int    // charges
 	windowFlow []byte // the name that was given to Arrive

@@ -113,7 +113,7 @@ func (s *rates) settle(now time.Duration, b *Bill, ran, refused bool) {
 			t.settle(now, c, 0, false)
 		case b.Measured:
 			t.settle(now, c, c.Used, true)
-		case c.Scan: // a list that was cancelled has done much of its work
+		case c.Scan && !b.Failed: // a list that was cancelled has done much of its work
 			t.settle(now, c, c.advance, false)
 		default:
 			t.settle(now, c, c.Units, false)

@@ -25,6 +25,9 @@ const (
 	// During a debt, the first read of a new flow may overtake, since it may be a health check. Once surprisesMax of
 	// those have turned out large, new flows wait. Otherwise each new flow could escape the rate with one request.
 	surprisesMax = 4
+	// During a debt, a flow runs at most as many reads at once as its tenant earns units in guessesFor. That is what
+	// the reserve holds when the debt begins.
+	guessesFor = reserveBurst / 2
 	// For largeFor after a large response, a flow's reads overtake only if the reserve covers that size. It is several
 	// times the ten seconds over which a rate holds, so that flows with mixed sizes do not add theirs to one debt.
 	largeFor = time.Minute
@@ -62,11 +65,11 @@ type tenant struct {
 	waitingUnits int64
 	// clock is the virtual time of start-time fair queueing (Goyal, Vin and Cheng, 1996), in units.
 	clock float64
-	// debtor is the flow whose payment last set the highest tag. It is nil until a request has paid.
+	// debtor is the flow that caused most of the latest debt.
 	debtor *tenantFlow
 	// firsts estimates a request of a flow that has no estimate of its own.
 	firsts [classes]estimate
-	// surprises counts the trials that overtook and were large, since the tenant last had all its tokens.
+	// surprises counts the reads that overtook and were larger than expected, since the tenant last had all its tokens.
 	surprises int
 
 	charges  int // that wait or run
@@ -87,8 +90,10 @@ type tenantFlow struct {
 	// largest is the most units that a response has added lately. It counts until largeUntil; see largeFor.
 	largest    int64
 	largeUntil time.Duration
-	charges    int // that wait or run
-	lastUsed   time.Duration
+	// guesses counts the running requests that overtook at an estimated cost.
+	guesses  int
+	charges  int // that wait or run
+	lastUsed time.Duration
 }
 
 // estimate predicts what a response adds to the cost of a request.
@@ -176,6 +181,8 @@ func (t *tenant) affords(now time.Duration, c *Charge) bool {
 		return false
 	case t.tokens > 0:
 		return true
+	case c.Open && float64(f.guesses) >= max(t.share*guessesFor.Seconds(), 1):
+		return false // all of them may turn out large
 	case untried && c.Scan:
 		return false // it might deepen the debt by any amount
 	case untried && (t.surprises >= surprisesMax || now < t.firsts[f.class].trialUntil):
@@ -186,12 +193,7 @@ func (t *tenant) affords(now time.Duration, c *Charge) bool {
 		return t.reserve > 0
 	}
 	// The reserve must cover a larger request, or its debt would hold up the small ones.
-	return t.isBehindDebtor(f) && float64(advance) <= t.reserve
-}
-
-// isBehindDebtor reports whether a flow has used less than the one that has used the most.
-func (t *tenant) isBehindDebtor(f *tenantFlow) bool {
-	return t.debtor != nil && max(f.tag, t.clock) < t.debtor.tag
+	return f != t.debtor && float64(advance) <= t.reserve
 }
 
 // next returns the waiter that may start now, or nil. It takes time in proportion to the flows that wait.
@@ -256,15 +258,19 @@ func (t *tenant) pay(now time.Duration, c *Charge) {
 	t.tokens -= float64(c.advance)
 	if c.overtook {
 		t.reserve -= float64(c.advance)
+	} else {
+		t.blame(f, c.advance)
+	}
+	if c.overtook && c.Open {
+		f.guesses++
 	}
 	t.clock = max(t.clock, f.tag)
 	f.tag = t.clock + c.weighted(c.advance)
-	t.rank(f)
 }
 
-// rank must follow each change of a flow's tag by a payment.
-func (t *tenant) rank(f *tenantFlow) {
-	if t.debtor == nil || f.tag > t.debtor.tag {
+// blame follows a payment that the reserve did not cover. Its flow is the debtor if it makes up half of the debt.
+func (t *tenant) blame(f *tenantFlow, units int64) {
+	if t.tokens <= 0 && units > 0 && float64(2*units) >= -t.tokens {
 		t.debtor = f
 	}
 }
@@ -283,7 +289,10 @@ func (t *tenant) settle(now time.Duration, c *Charge, cost int64, measured bool)
 	}
 	t.reserve = min(t.reserve, t.reserveMax())
 	f.tag -= c.weighted(refund)
-	t.rank(f)
+	t.blame(f, -refund)
+	if c.overtook && c.Open {
+		f.guesses--
+	}
 	t.use.Units += cost
 
 	first := &t.firsts[f.class]
@@ -303,7 +312,7 @@ func (t *tenant) settle(now time.Duration, c *Charge, cost int64, measured bool)
 	if c.trial {
 		first.learn(added)
 	}
-	if c.trial && c.overtook && large {
+	if c.overtook && (c.trial && large || -refund > smallUnits) {
 		t.surprises++
 	}
 }
