@@ -97,7 +97,7 @@ func (st *stream) run(ctx context.Context, span mvcc.Span) error {
 			out.Count, out.More = sent, more
 			if more {
 				rest := mvcc.Span{Start: pending[n].Key, End: span.End}
-				left, err := st.count(ctx, s.v, rest)
+				left, err := st.countRest(ctx, s.v, rest)
 				if err != nil {
 					return err
 				}
@@ -128,6 +128,20 @@ func (st *stream) fillLater(ctx context.Context, s *scan, pending []*mvccpb.KeyV
 		}
 		if err := pauses.wait(ctx); err != nil {
 			return nil, 0, err
+		}
+	}
+}
+
+// countRest counts the keys beyond a stream's limit. Like a later chunk, it waits instead of being refused (Z7).
+func (st *stream) countRest(ctx context.Context, v view, rest mvcc.Span) (int64, error) {
+	pauses := st.r.backoff()
+	for {
+		keys, err := st.count(ctx, v, rest)
+		if codeOf(err) != regionpb.TooManyRequests {
+			return keys, err
+		}
+		if err := pauses.wait(ctx); err != nil {
+			return 0, err
 		}
 	}
 }

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"time"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
@@ -36,16 +37,24 @@ func markAndRepeat(ctx context.Context, method string, req, reply any, cc *grpc.
 	if !strings.HasPrefix(method, "/etcdserverpb.") {
 		return send()
 	}
-	return OutlastRefusals(ctx, send)
+	if method == pb.KV_Range_FullMethodName {
+		return OutlastRefusals(ctx, send)
+	}
+	// A write's response may find no memory after the write has taken effect.
+	return repeatWhile(ctx, send, tooManyRequests)
 }
 
-// OutlastRefusals repeats an attempt for as long as the server refuses it, until the context ends. The server may be
+// OutlastRefusals repeats a read for as long as the server refuses it, until the context ends. The server may be
 // etcd or an older release, or behind a proxy that drops the mark, and any server refuses under overload. Connections
 // do this for unary requests. A stream's reader must, because only it knows where to continue.
-func OutlastRefusals(ctx context.Context, attempt func() error) error {
+func OutlastRefusals(ctx context.Context, read func() error) error {
+	return repeatWhile(ctx, read, Refused)
+}
+
+func repeatWhile(ctx context.Context, attempt func() error, refused func(error) bool) error {
 	for {
 		err := attempt()
-		if !Refused(err) {
+		if !refused(err) {
 			return err
 		}
 		select {
@@ -56,7 +65,7 @@ func OutlastRefusals(ctx context.Context, attempt func() error) error {
 	}
 }
 
-// Refused reports whether a server was too busy for a request, which then changed nothing. Only the text tells that
+// Refused reports whether a server was too busy for a read. Only the text tells that
 // from other errors with the same codes.
 func Refused(err error) bool {
 	s := status.Convert(err)
@@ -64,4 +73,8 @@ func Refused(err error) bool {
 		return false
 	}
 	return s.Message() == rpctypes.ErrTooManyRequests.Error() || strings.HasPrefix(s.Message(), responsesBusy)
+}
+
+func tooManyRequests(err error) bool {
+	return Refused(err) && status.Convert(err).Message() == rpctypes.ErrTooManyRequests.Error()
 }
