@@ -1,6 +1,9 @@
 package placement
 
-import "slices"
+import (
+	"slices"
+	"time"
+)
 
 const (
 	// busyFloors is the multiple of Policy.LoadFloor at which leaders spread whatever the CPU use. One busy region
@@ -8,6 +11,12 @@ const (
 	busyFloors = 10
 	// calmShare is the share of its processors below which pd's leader takes region leaders.
 	calmShare = 0.3
+	// returnShare applies instead when the load has halved since the leaders spread. It leaves a third more for the
+	// leaders that return, up to the default Policy.BusyShare.
+	returnShare = 0.45
+	// returnTicks is how long leaders stay apart after a single burst, which is as long as a region must keep its
+	// leader anyway. It doubles with each burst that follows soon.
+	returnTicks = transferTicks
 	// chainMax bounds a chain of transfers, and searchMax the transfers that one tick considers per dimension.
 	chainMax  = 4
 	searchMax = 50_000
@@ -20,6 +29,10 @@ type colocation struct {
 	spread     bool    // the node became busy,
 	spreadLoad float64 // and this is the highest leader load since
 	busy, calm int     // consecutive ticks
+	// Leaders return after patience calm ticks, and last did so at returnedAt.
+	patience   int
+	returnedAt time.Duration
+	returning  bool // the node has been calm since then
 }
 
 func (s *scheduler) assessColocation() {
@@ -34,24 +47,46 @@ func (s *scheduler) assessColocation() {
 		}
 		load += st.held[leaderLoad]
 	}
-	limit := busyFloors * s.policy.LoadFloor
-	if c.busy++; self.cpu < s.policy.BusyShare && load < limit {
+	if (c.spread || c.returning) && s.latest < s.total {
+		load *= s.latest / s.total // the average remembers a burst for many ticks
+	}
+	limit, calmBelow := busyFloors*s.policy.LoadFloor, calmShare
+	c.busy++
+	if self.cpu < s.policy.BusyShare && load < limit {
 		c.busy = 0
 	}
 	if c.spread {
 		// Spreading alone makes the node calm. Leaders return only once the load has fallen too.
 		c.spreadLoad = max(c.spreadLoad, load)
 		limit = min(limit, c.spreadLoad)
+		calmBelow = returnShare
+	} else if c.returning {
+		calmBelow = s.policy.BusyShare // each leader that returns adds to the CPU use
 	}
-	if c.calm++; c.busy > 0 || !self.fresh || self.cpu >= calmShare || load > limit/2 {
+	c.calm++
+	if c.busy > 0 || !self.fresh || self.cpu >= calmBelow || load > limit/2 {
 		c.calm = 0
 	}
-	if c.busy >= sustainTicks {
-		c.spread = true
-	} else if c.calm >= retryTicks {
+	switch {
+	case !c.spread && c.busy >= sustainTicks:
+		c.beginSpread(s.now, s.policy.Rest)
+	case c.spread && c.calm >= c.patience:
 		c.spread, c.spreadLoad = false, 0
+		c.returning, c.returnedAt = true, s.now
+	case c.calm == 0:
+		c.returning = false
 	}
 	c.on = !c.spread
+}
+
+// beginSpread also decides how long the leaders will stay apart, so that recurring bursts do not move them each time.
+func (c *colocation) beginSpread(now, rest time.Duration) {
+	c.spread, c.returning = true, false
+	if c.patience == 0 || now-c.returnedAt >= rest {
+		c.patience = returnTicks
+		return
+	}
+	c.patience = min(2*c.patience, retryTicks)
 }
 
 func (s *scheduler) canTransfer(r *regionState) bool {

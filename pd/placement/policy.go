@@ -54,7 +54,7 @@ const (
 	refineTicks    = 7   // without an operator before a region is split because none can move
 	nextKeyTicks   = 4   // for the next key of a split into many parts
 	splitTicks     = 30  // for a split
-	retryTicks     = 60  // before a region that could not be split is tried again, or leaders gather again
+	retryTicks     = 60  // before a region that could not be split is tried again, and at most until leaders gather again
 	stallTicks     = 120 // without progress before a learner is dropped (K3), and until its store is chosen again
 )
 

@@ -25,6 +25,7 @@ type scheduler struct {
 	pd         regionState    // the placement group, which has no load or size
 	zones      int
 	total      float64 // requests per second, smoothed
+	latest     float64 // the same, in the last tick
 	fading     bool    // the load has fallen far below that average
 	unsettled  int     // regions whose load or size is unknown or about to change
 

@@ -313,6 +313,7 @@ func (s *scheduler) smooth() {
 	if s.total += weight * (total - s.total); s.total < negligible {
 		s.total = 0
 	}
+	s.latest = total
 	s.fading = total < s.total/4
 	for _, r := range s.regions {
 		if s.tick-r.spanTick >= blindTicks {
