@@ -25,6 +25,8 @@ type batch struct {
 	upgraded bool
 	began    time.Time // set only for OnCommit
 	delta    totals    // what the batch changes
+	// mixWeight is what the batch adds to the engine's valueMix.
+	mixWeight int64
 	// Slots are (Mod, Sub). Batches are normally written in slot order; only one that is not has
 	// to look for a slot it used twice.
 	lastMod, lastSub int64
@@ -109,6 +111,7 @@ func (b *batch) Put(v *mvcc.Version) error {
 		b.lastMod, b.lastSub = mod, v.Sub // the highest slot so far
 	}
 	b.delta.put(v)
+	b.mixWeight += mixWeight(len(v.Value))
 	return nil
 }
 
@@ -178,6 +181,7 @@ func (b *batch) Commit() error {
 	if err := b.join(); err != nil {
 		return err
 	}
+	b.e.mix.add(b.mixWeight)
 	return b.e.commit(b.b, b.delta, b.lastMod)
 }
 
@@ -201,6 +205,7 @@ func (e *Engine) commit(b *pebble.Batch, delta totals, maxMod int64) error {
 	}
 	e.count(delta)
 	e.wrote(n)
+	e.pacer.committed(n, maxMod != 0)
 	// Positions alone are written on Raft workers and under store-wide locks, where waits would add up.
 	if maxMod != 0 || delta != (totals{}) {
 		time.Sleep(e.throttle.delay(n, time.Now))

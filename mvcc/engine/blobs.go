@@ -19,11 +19,12 @@ const (
 
 const blobRewritePause = time.Minute
 
-// Each import or drop flushes, and so adds a small blob file. During a rebalance, the usual depth would be reached
-// every few moves, and all values be written anew each time.
+// relaxedDepthFactor raises the blob reference depth while rewriting values in key order would be wasted: while most
+// bytes are in large values, and for movingFor after an import or drop. Each of those flushes, and so adds a small blob
+// file. During a rebalance, the usual depth would be reached every few moves.
 const (
-	movingDepthFactor = 4
-	movingFor         = time.Minute
+	relaxedDepthFactor = 4
+	movingFor          = time.Minute
 )
 
 // blobRewrites steers Pebble's rewriting of blob files, which copies the live values of one file at a time.
@@ -57,8 +58,9 @@ func (e *Engine) valuePolicy() pebble.ValueSeparationPolicy {
 	} else if target > 0 {
 		p.TargetGarbageRatio = target
 	}
-	if at := e.blobs.movedAt.Load(); at != nil && time.Since(*at) < movingFor {
-		p.MaxBlobReferenceDepth *= movingDepthFactor
+	movedAt := e.blobs.movedAt.Load()
+	if e.mix.mostlyLarge() || movedAt != nil && time.Since(*movedAt) < movingFor {
+		p.MaxBlobReferenceDepth *= relaxedDepthFactor
 	}
 	if e.spaceIsShort() {
 		p.MaxBlobReferenceDepth = math.MaxInt32 // LSM compactions copy only keys

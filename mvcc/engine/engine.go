@@ -65,6 +65,9 @@ type Options struct {
 	Space Space
 	// TableBytesMax limits the size of tables. An LSM compaction needs free space for about ten. Default none.
 	TableBytesMax int64
+	// MayPace lets flushes, LSM compactions and file deletions be spread over time while versions are being written.
+	// It must not block. Default never.
+	MayPace func() bool
 }
 
 const (
@@ -138,6 +141,7 @@ type Engine struct {
 	diskOps  diskOps
 	pressure pressure
 	throttle throttle
+	pacer    *pacer
 	flushes  flushes
 	notify   notifier
 
@@ -149,6 +153,7 @@ type Engine struct {
 	installs installs // keeps GC away from spans that are being replaced
 	garbage  garbage
 	blobs    blobRewrites
+	mix      valueMix
 
 	rewriting sync.Mutex // held by a chunk of MVCC GC or of the migration, from its reads to its commit
 	migration migration
@@ -181,6 +186,7 @@ func Open(o Options) (*Engine, error) {
 	e.migration.upgraded.Store(upgraded)
 	e.o.FS = timedFS{withSpace(o.FS, o.Space), &e.diskOps}
 	e.pressure.growing.Store(true)
+	e.pacer = newPacer(o.MemTableBytes, func() bool { return o.MayPace != nil && o.MayPace() && !e.spaceIsShort() })
 	e.notify.init(e.onNotify)
 	e.popt = e.pebbleOptions()
 	db, err := pebble.Open(o.Dir, e.popt)
@@ -232,9 +238,9 @@ func (e *Engine) load() error {
 }
 
 func (e *Engine) pebbleOptions() *pebble.Options {
-	yielding := yieldingFS{bufferedFS{e.o.FS}, &e.pressure.behind, new(atomic.Int64)}
+	paced := pacedFS{FS: bufferedFS{e.o.FS}, pacer: e.pacer, behind: &e.pressure.behind, valueBytes: new(atomic.Int64)}
 	po := &pebble.Options{
-		FS:       yielding,
+		FS:       paced,
 		Comparer: comparer,
 		Merger:   sumMerger,
 		// Pinned: Open upgrades the directory to this format, after which older builds cannot read it.
@@ -264,6 +270,7 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 					e.fail(fmt.Errorf("engine: background work: %w", err))
 				}
 			},
+			FlushBegin:         func(pebble.FlushInfo) { e.pacer.flushBegan() },
 			FlushEnd:           e.onFlushEnd,
 			BlobFileRewriteEnd: e.onBlobRewrite,
 			CompactionEnd:      func(pebble.CompactionInfo) { e.notify.kick() },
@@ -271,7 +278,7 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 			WriteStallEnd:      e.onStallEnd,
 		},
 	}
-	po.Experimental.ShortAttributeExtractor = yielding.countValues(valueAttribute)
+	po.Experimental.ShortAttributeExtractor = paced.countValues(valueAttribute)
 	po.Experimental.ValueSeparationPolicy = e.valuePolicy
 	layOutTables(po, e.o)
 	e.detectCorruption(po)
@@ -281,6 +288,7 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 
 // Close flushes and closes. No other call may be running or follow.
 func (e *Engine) Close() error {
+	defer e.Hurry()()
 	err := e.Flush()
 	e.notify.stop()
 	return errors.Join(err, e.db.Close())

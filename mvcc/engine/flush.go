@@ -18,6 +18,22 @@ type flushes struct {
 
 // Flush makes everything visible durable. It returns early when the engine has failed.
 func (e *Engine) Flush() error {
+	defer e.pacer.flushes.hurry()()
+	return e.flush()
+}
+
+// BeginFlush starts a flush that nobody waits for, and that may therefore be paced.
+func (e *Engine) BeginFlush() error {
+	if err := e.avoidStall(); err != nil {
+		return fmt.Errorf("engine: flush after a fatal error: %w", err)
+	}
+	if _, err := e.db.AsyncFlush(); err != nil {
+		return fmt.Errorf("engine: flush: %w", err)
+	}
+	return nil
+}
+
+func (e *Engine) flush() error {
 	f := &e.flushes
 	earlier := f.started.Load() // these may have missed the caller's writes
 	f.running.Lock()

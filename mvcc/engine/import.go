@@ -202,6 +202,7 @@ func (i *Import) install(position []byte) error {
 		return err
 	}
 	e.blobs.movedAt.Store(new(time.Now()))
+	defer e.Hurry()() // the ingest may wait for a flush, and deletes files itself
 	if err := e.prepareIngest(); err != nil {
 		return err
 	}

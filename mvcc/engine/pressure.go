@@ -109,6 +109,8 @@ func (e *Engine) growth(m *pebble.Metrics) {
 func (e *Engine) onFlushEnd(info pebble.FlushInfo) {
 	if info.Err == nil {
 		e.notify.flushed.Store(true)
+		e.pacer.flushEnded()
+		e.mix.age()
 	}
 	e.notify.kick()
 }
@@ -122,6 +124,8 @@ func (e *Engine) onNotify(flushed bool) {
 		sublevels = 0
 	}
 	e.throttle.setSublevels(sublevels)
+	obsolete := m.Table.ObsoleteCount + int64(m.BlobFiles.ObsoleteCount)
+	e.pacer.backlog.Store(sublevels >= l0SublevelsUnpaced || obsolete >= obsoleteFilesUnpaced)
 	e.pressure.high.Store(m.MemTable.Count >= memTablesHigh || sublevels >= l0SublevelsHigh)
 	e.pressure.behind.Store(int64(m.MemTable.Size) >= memTablesHigh*e.o.MemTableBytes || sublevels >= l0SublevelsBehind)
 	if flushed && e.o.OnFlush != nil {

@@ -53,7 +53,10 @@ func (g *garbage) refuse(err error) {
 func (e *Engine) Reclaim(ctx context.Context) error { return e.reclaim(ctx, false) }
 
 // ReclaimAll is Reclaim however little garbage there is. Files that a Snapshot pins stay until it is closed.
-func (e *Engine) ReclaimAll(ctx context.Context) error { return e.reclaim(ctx, true) }
+func (e *Engine) ReclaimAll(ctx context.Context) error {
+	defer e.Hurry()()
+	return e.reclaim(ctx, true)
+}
 
 func (e *Engine) reclaim(ctx context.Context, all bool) (err error) {
 	g := &e.garbage
@@ -64,6 +67,7 @@ func (e *Engine) reclaim(ctx context.Context, all bool) (err error) {
 			return err
 		}
 	}
+	defer e.pacer.beginReclaim()()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	g.refusals.Store(0)
@@ -189,7 +193,7 @@ func (e *Engine) touch(tables []pebble.SSTableInfo) (err error) {
 	if err := b.Commit(pebble.NoSync); err != nil {
 		return err
 	}
-	return e.Flush()
+	return e.flush()
 }
 
 // unusedKeysAround returns two keys that enclose key and never hold a value.

@@ -124,6 +124,7 @@ func TestCompactionWithoutRoom(t *testing.T) {
 				}
 			})
 			e := openWithSpace(t, fs, &space)
+			e.mix.add(1 << 40) // keeps the depth, although the values are large
 			putEvery(t, e, 1, 2, spaceValueBytes)
 			putEvery(t, e, 2, 3, 100) // a second layer of blob files
 			collectHalf(t, e)

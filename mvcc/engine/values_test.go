@@ -14,7 +14,10 @@ import (
 )
 
 // Values of the tests are short: most have files of their own all the same, and some do not.
-func init() { valuesApart.MinimumSize = 12 }
+func init() {
+	valuesApart.MinimumSize = 12
+	mixEvidenceBytes = 0
+}
 
 // TestDiskBytesAfterRestart: files of values that were there before count.
 func TestDiskBytesAfterRestart(t *testing.T) {

@@ -64,7 +64,7 @@ func (c *Collector) collectLoop(ctx context.Context, wake <-chan struct{}) {
 		if time.Since(lastFlush) > c.cfg.IdleFlush {
 			lastFlush = time.Now()
 			if c.cfg.WAL.Stats().SpannedBytes > int64(c.cfg.IdleSegments)*c.cfg.Space.SegmentBytes() {
-				if err := c.cfg.Engine.Flush(); err != nil {
+				if err := c.cfg.Engine.BeginFlush(); err != nil {
 					c.cfg.Logger.Warn("failed to flush the state engine", zap.Error(err))
 				}
 			}

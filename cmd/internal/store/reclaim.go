@@ -122,6 +122,7 @@ func (c *Collector) inReclaimLoop(ctx context.Context, run func(context.Context)
 // reclaiming runs a client's request to free space, and fails it if the disk is too full for that.
 func (c *Collector) reclaiming(ctx context.Context, run func(context.Context) error) error {
 	defer c.cfg.Space.Data.BeginReclaim()()
+	defer c.cfg.Engine.Hurry()()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	c.cfg.Peers.Tasks.Go(func(context.Context) {
