@@ -56,7 +56,14 @@ func TestGatheringFinishes(t *testing.T) {
 	const regions = 12 * transfersPerStore
 	w := newWorld(t, 3, regions, simRegion{})
 	w.untilLeads(0.1, 1, regions)
-	w.untilLeads(0.9, 100, regions/3)
+	w.store(1).Cpu = 0.9
+	for _, x := range w.regions {
+		x.load.Writes = 100
+	}
+	w.advance(time.Minute)
+	if w.holdings()[1][leaderCount] > regions/2 {
+		t.Fatal("the leaders did not spread:", w.holdings())
+	}
 	for _, x := range w.regions {
 		x.load.Writes = 1
 	}
