@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -31,12 +30,9 @@ var countSeries = map[string][]string{
 	countFrames:      {sentMessages + `{kind="frames"}`},
 	countCalls:       {sentMessages + `{kind="request"}`, sentMessages + `{kind="response"}`},
 	countEntries:     {"braid_raftstore_wal_entries_total"},
-	countSyncs:       {"etcd_disk_wal_fsync_duration_seconds_count"},
+	countSyncs:       {syncsMetric},
 	countConnections: {"braid_raftstore_transport_dials_total"},
 }
-
-// countsTimeout allows for a saturated node, which can take seconds to serve its metrics.
-const countsTimeout = 20 * time.Second
 
 func (c Counts) dividedBy(divisor float64) Counts {
 	out := Counts{}
@@ -78,27 +74,14 @@ func (s *servers) sampleCounts(ctx context.Context, note func(string)) []countSa
 }
 
 func scrapeCounts(ctx context.Context, url string) (countSample, error) {
-	ctx, cancel := context.WithTimeout(ctx, countsTimeout)
+	ctx, cancel := context.WithTimeout(ctx, scrapeTimeout)
 	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, url, nil)
+	wanted := slices.Concat(slices.Collect(maps.Values(countSeries))...)
+	sums, err := scrape(ctx, url, wanted...)
 	if err != nil {
 		return countSample{}, err
-	}
-	req.Header.Set("Accept-Encoding", "identity") // compression would use the node's CPU quota
-	resp, err := http.DefaultClient.Do(req)
-	if err != nil {
-		return countSample{}, err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return countSample{}, fmt.Errorf("%s responded with %s", url, resp.Status)
 	}
 	sample := countSample{at: time.Now(), totals: Counts{}}
-	wanted := slices.Concat(slices.Collect(maps.Values(countSeries))...)
-	sums, err := sumMetrics(resp.Body, wanted)
-	if err != nil {
-		return countSample{}, err
-	}
 	for name, list := range countSeries {
 		for _, series := range list {
 			v, ok := sums[series]

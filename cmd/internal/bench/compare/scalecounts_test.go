@@ -20,12 +20,9 @@ func TestMissingMetricsAreUnknown(t *testing.T) {
 	for _, page := range []string{
 		syncs + sentMessages + `{kind="frames"} 1` + "\n" + sentMessages + `{kind="request"} 2` + "\nbraid_raftstore_transport_dials_total 0\n",
 		syncs,
-		"",
+		sentMessages + " many\n",
 	} {
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
-			if page == "" {
-				w.WriteHeader(http.StatusServiceUnavailable)
-			}
 			_, _ = io.WriteString(w, page) // the samples show a failure
 		}))
 		defer node.Close()
@@ -38,7 +35,7 @@ func TestMissingMetricsAreUnknown(t *testing.T) {
 			t.Errorf("node %d: got %v, want %v", i, samples[i].totals, want)
 		}
 	}
-	if len(notes) != 1 || !strings.Contains(notes[0], "503") {
+	if len(notes) != 1 || !strings.Contains(notes[0], "many") {
 		t.Errorf("notes: %q", notes)
 	}
 }
