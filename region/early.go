@@ -35,11 +35,11 @@ const (
 )
 
 // fitsEarly reports whether so many bytes may travel with an early cut.
-func (r *Replica) fitsEarly(bytes int) bool {
+func fitsEarly(order EarlyOrder, bytes int) bool {
 	if bytes <= earlyBytesMax {
 		return true
 	}
-	beat, ok := r.cfg.Early.(EarlyBeat)
+	beat, ok := order.(EarlyBeat)
 	return ok && bytes <= spacedBytesMax && beat.Spaced()
 }
 
@@ -48,7 +48,7 @@ func (r *Replica) fitsEarly(bytes int) bool {
 func (r *Replica) coupleEarly(h raftstore.Handle) bool {
 	list := r.inflight.list
 	if h.LastIndex() <= r.in.Last() || len(list) == 0 || len(list) > earlyEntriesMax ||
-		!r.fitsEarly(r.inflight.bytes) || list[len(list)-1].index <= r.in.Last() {
+		!fitsEarly(r.cfg.Early, r.inflight.bytes) || list[len(list)-1].index <= r.in.Last() {
 		return false
 	}
 	for _, p := range list {
@@ -87,7 +87,7 @@ func (r *Replica) awaitsCut(h raftstore.Handle) bool {
 			return false
 		}
 	}
-	if !r.fitsEarly(2 * size) { // leaves room for what arrives until the next turn
+	if !fitsEarly(r.cfg.Early, 2 * size) { // leaves room for what arrives until the next turn
 		return false
 	}
 	_, ok := r.earlyHandle(h)
