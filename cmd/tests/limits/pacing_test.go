@@ -83,8 +83,8 @@ func (c *churn) stop(t *testing.T) {
 
 func checkNoWriteStall(t *testing.T, c *tc.Cluster) {
 	t.Helper()
-	for _, url := range c.Endpoints() {
-		tc.Must(t, tc.CheckMetric(bounds.Context(t), url, "braid_mvcc_engine_write_stalls_total", func(n float64) bool { return n == 0 }))
+	for _, n := range c.Nodes {
+		tc.Must(t, tc.CheckMetric(bounds.Context(t), n.ClientURL(), "braid_mvcc_engine_write_stalls_total", func(stalls float64) bool { return stalls == 0 }))
 	}
 }
 
@@ -123,9 +123,9 @@ func TestPacingAtSaturation(t *testing.T) {
 		return tc.CheckMetric(ctx, absent.ClientURL(), `braid_raftstore_snapshots_total{result="installed"}`, func(n float64) bool { return n > 0 })
 	})
 	t.Logf("the snapshot was installed after %v", time.Since(began).Round(time.Millisecond))
-	for _, url := range c.Endpoints() {
+	for _, endpoint := range c.Endpoints() {
 		began = time.Now()
-		_, err := cli.Defragment(bounds.Context(t), url)
+		_, err := cli.Defragment(bounds.Context(t), endpoint)
 		tc.Must(t, err)
 		t.Logf("Defragment took %v", time.Since(began).Round(time.Millisecond))
 	}
