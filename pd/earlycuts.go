@@ -45,7 +45,6 @@ type earlyCuts struct {
 		sync.Mutex
 		busy    bool            // an early cut is in flight, and the next may be one too
 		waiting []pdpb.RegionID // for that to end
-		beat    early.Beat
 		parts   []pdpb.Report
 		fates   []fateResponse
 	}
@@ -307,7 +306,7 @@ func (c *earlyCuts) endsLog() bool {
 }
 
 // assemble gives the regions that waited for the last cut a turn, so that their entries travel with the next (Y8). It
-// returns true while that cut must wait for them, or for the beat.
+// returns true while that cut must wait for them.
 func (c *earlyCuts) assemble(h raftstore.Handle) bool {
 	group, ok := h.(raftstore.EarlyHandle)
 	if !ok || c.proposer.Pending() != 0 {
@@ -315,9 +314,6 @@ func (c *earlyCuts) assemble(h raftstore.Handle) bool {
 	}
 	c.in.Lock()
 	defer c.in.Unlock()
-	if c.restsLocked() {
-		return true
-	}
 	waiting := c.in.waiting
 	c.in.busy, c.in.waiting = false, waiting[:0]
 	group.Summon(waiting)
@@ -353,7 +349,6 @@ func (c *earlyCuts) proposed(index uint64, ordinary *order.CutProposal, e *Entry
 		c.in.Lock()
 		c.in.busy = true
 		c.in.Unlock()
-		c.beginRound()
 	}
 }
 

@@ -22,8 +22,6 @@ type Pacing struct {
 	After func(time.Duration, func())
 	// CutDelay and ReadDelay are told how long each delayed round waited. Optional.
 	CutDelay, ReadDelay func(time.Duration)
-	// Busy returns the share of the processors that is in use. Nil turns the spacing of early cuts off.
-	Busy func() float64
 }
 
 // pacer spaces one kind of round. The replica's owner calls it.
@@ -71,75 +69,3 @@ func (p *pacer) end(crowded bool) {
 }
 
 func (p *pacer) reset() { p.restUntil, p.holding = 0, false }
-
-// Arrived tells that writes have reached a local leader of a region.
-func (h *Host) Arrived(writes int) {
-	r := h.replica.Load()
-	if r == nil || !r.early.hasBeat() || r.early.group.Load() == nil {
-		return
-	}
-	in := &r.early.in
-	in.Lock()
-	defer in.Unlock()
-	in.beat.Arrived(writes, r.cfg.Now())
-}
-
-// Spaced reports whether early cuts follow a beat now.
-func (h *Host) Spaced() bool {
-	r := h.replica.Load()
-	if r == nil || !r.early.hasBeat() {
-		return false
-	}
-	in := &r.early.in
-	in.Lock()
-	defer in.Unlock()
-	return in.beat.Spaced(r.cfg.Now())
-}
-
-// beginRound follows the proposal of an early cut.
-func (c *earlyCuts) beginRound() {
-	if !c.hasBeat() {
-		return
-	}
-	busy := c.r.cfg.Pacing.Busy() // may read a file, so regions must not wait for it
-	c.in.Lock()
-	defer c.in.Unlock()
-	c.in.beat.BeginRound(c.r.cfg.Now(), busy)
-}
-
-// remoteReport follows a report from another store.
-func (c *earlyCuts) remoteReport() {
-	if !c.hasBeat() {
-		return
-	}
-	c.in.Lock()
-	defer c.in.Unlock()
-	c.in.beat.RemoteReport(c.r.cfg.Now())
-}
-
-// hasBeat reports whether early cuts may follow a beat (Y10). Any goroutine.
-func (c *earlyCuts) hasBeat() bool {
-	cfg := &c.r.cfg
-	return cfg.Pacing.Busy != nil && cfg.Pacing.After != nil && cfg.Now != nil
-}
-
-// restsLocked reports whether the next cut waits for the beat. If so, the replica is woken afterwards. Events do not
-// wait, nor does what decides a transaction, because it holds locks.
-func (c *earlyCuts) restsLocked() bool {
-	r, beat := c.r, &c.in.beat
-	if !c.in.busy || !c.hasBeat() || c.welcome() == nil || len(r.queue) > 0 || r.cutter.Deciding() {
-		return false
-	}
-	now := r.cfg.Now()
-	if !beat.Ended() {
-		rest := beat.EndRound(now)
-		if rest == 0 {
-			return false
-		}
-		r.cfg.Pacing.After(rest, r.cfg.Wake)
-		if observe := r.cfg.Pacing.CutDelay; observe != nil {
-			observe(rest)
-		}
-	}
-	return beat.Advance(now)
-}

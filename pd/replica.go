@@ -438,9 +438,6 @@ func (r *Replica) intake(in *taken) {
 	}
 	r.queue = append(r.queue, in.events...)
 	r.remoteReports += len(in.reports)
-	if len(in.reports) > 0 {
-		r.early.remoteReport()
-	}
 	for i := range r.offered {
 		r.verdict(r.cutter.Offer(r.machine.Core(), &r.offered[i]))
 	}

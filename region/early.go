@@ -17,38 +17,18 @@ type EarlyOrder interface {
 	AwaitCut(pdpb.RegionID) bool
 }
 
-// EarlyBeat is optional for an EarlyOrder, which may space its cuts (Y10).
-type EarlyBeat interface {
-	// Arrived tells that writes have reached this leader.
-	Arrived(writes int)
-	// Spaced reports whether cuts are being spaced.
-	Spaced() bool
-}
-
 // All regions wait for the entries of an early cut, so a region offers only what will commit about as soon as the cut.
 const (
 	earlyEntriesMax = 8
 	earlyBytesMax   = 64 << 10
-	// spacedBytesMax applies between spaced cuts, when several of Kubernetes' node statuses gather. It still fits one
-	// batch of Raft messages.
-	spacedBytesMax = 512 << 10
 )
-
-// fitsEarly reports whether so many bytes may travel with an early cut.
-func fitsEarly(order EarlyOrder, bytes int) bool {
-	if bytes <= earlyBytesMax {
-		return true
-	}
-	beat, ok := order.(EarlyBeat)
-	return ok && bytes <= spacedBytesMax && beat.Spaced()
-}
 
 // coupleEarly reports whether what this turn has proposed is to be offered as an early part (Y1). If so, pd's turn
 // follows this one.
 func (r *Replica) coupleEarly(h raftstore.Handle) bool {
 	list := r.inflight.list
 	if h.LastIndex() <= r.in.Last() || len(list) == 0 || len(list) > earlyEntriesMax ||
-		!fitsEarly(r.cfg.Early, r.inflight.bytes) || list[len(list)-1].index <= r.in.Last() {
+		r.inflight.bytes > earlyBytesMax || list[len(list)-1].index <= r.in.Last() {
 		return false
 	}
 	for _, p := range list {
@@ -82,13 +62,9 @@ func (r *Replica) awaitsCut(h raftstore.Handle) bool {
 	}
 	size := 0
 	for _, w := range r.queue {
-		size += w.size
-		if size > spacedBytesMax {
+		if size += w.size; size > earlyBytesMax/2 {
 			return false
 		}
-	}
-	if !fitsEarly(r.cfg.Early, 2 * size) { // leaves room for what arrives until the next turn
-		return false
 	}
 	_, ok := r.earlyHandle(h)
 	return ok && r.cfg.Early.AwaitCut(r.id)

@@ -223,15 +223,11 @@ func (r *Replica) takeInbox() taken {
 	for _, w := range r.mu.inbox {
 		w.since = r.clock
 	}
-	arrived := len(r.mu.inbox)
 	clear(r.mu.inbox)
 	r.mu.txns = nil
 	r.mu.inbox, r.mu.metas, r.mu.items, r.mu.ticks, r.mu.floors = r.mu.inbox[:0], nil, nil, 0, nil
 	leading, leader := r.mu.leading, r.mu.leader
 	r.mu.Unlock()
-	if beat, ok := r.cfg.Early.(EarlyBeat); ok && leading && arrived > 0 {
-		beat.Arrived(arrived)
-	}
 	if !leading && len(r.queue)+len(r.metas)+len(r.txns) > 0 {
 		// They came between the loss of leadership and this call.
 		err := &regionpb.Error{Code: regionpb.NotLeader, Leader: leader}

@@ -246,9 +246,6 @@ func (c *Cutter) Patient() bool {
 	return c.Free() && len(c.queue) > 0 && !c.decides
 }
 
-// Deciding says whether the next cut may decide a transaction, which holds locks until then.
-func (c *Cutter) Deciding() bool { return c.decides }
-
 // Free says whether a cut may be proposed now.
 func (c *Cutter) Free() bool { return c.Opened() && len(c.inFlight) < c.opts.InFlightMax }
 

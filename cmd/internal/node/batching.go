@@ -18,10 +18,9 @@ func (m *metrics) batchDelay(stage string) func(time.Duration) {
 	return func(d time.Duration) { h.Observe(d.Seconds()) }
 }
 
-func (m *metrics) pdPacing(busy func() float64) pd.Pacing {
+func (m *metrics) pdPacing() pd.Pacing {
 	return pd.Pacing{
 		After:    func(d time.Duration, wake func()) { time.AfterFunc(d, wake) },
 		CutDelay: m.batchDelay("cut"), ReadDelay: m.batchDelay("read_point"),
-		Busy: busy,
 	}
 }

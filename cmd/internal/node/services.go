@@ -17,7 +17,6 @@ import (
 	"braid/cmd/internal/rescue/integrity"
 	"braid/cmd/internal/rescue/online"
 	"braid/cmd/internal/rescue/repair"
-	"braid/cmd/internal/resources"
 	"braid/cmd/internal/store"
 	"braid/cmd/internal/task"
 	"braid/cmd/internal/usage"
@@ -141,12 +140,11 @@ func (n *Node) closeServices(context.Context) (err error) {
 }
 
 func (n *Node) openOracle() (err error) {
-	busy := resources.NewBusyMeter(n.cpus, n.tuning.CPUUsed)
 	cfg := oracle.Config{
 		Self: n.self, Starts: n.identity.Starts, InitialMode: n.initialMode(), Bootstrap: n.bootstrap(), InitialPD: n.initialPD(), Table: n.table,
 		Network: n.net, Raft: n.raft, WAL: n.wal, Host: n.host, Pins: n.pins,
 		ElectionTicks: n.cfg.ElectionTicks(), DownAfter: downAfter(n.cfg), RequestTimeout: n.requestTimeout(),
-		Pacing: n.metrics.pdPacing(busy.Share), Metrics: n.metrics.pd(), OnReadPoint: n.metrics.onReadPoint, Fail: n.fail, Logger: n.log,
+		Pacing: n.metrics.pdPacing(), Metrics: n.metrics.pd(), OnReadPoint: n.metrics.onReadPoint, Fail: n.fail, Logger: n.log,
 		OnDirectory: func() {
 			n.standby.DirectoryChanged()
 			n.store.DirectoryChanged()

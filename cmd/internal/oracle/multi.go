@@ -97,8 +97,6 @@ func (o *Oracle) Close() {
 	}
 }
 
-var _ region.EarlyBeat = (*pd.Host)(nil)
-
 // ConfigureReplica connects the replicas of regions to the order.
 func (o *Oracle) ConfigureReplica(c *region.Config) {
 	c.Order, c.SharedFsyncActive, c.Abort, c.Level = o.Client, o.SharedFsync, o.Abandon, o.Level

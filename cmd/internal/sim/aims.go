@@ -58,7 +58,6 @@ type aim struct {
 	bulk       bool // deletions and revocations use bulk effects; see bulk.go
 	early      bool // the cluster version allows early cuts; see early.go
 	loseEarly  int  // one in so many early parts is followed by a fault of its region's leader
-	beat       bool // the stores are short of CPU, so early cuts follow a beat
 	hasty      bool // early cuts time out so soon that a lost or late message drops one
 	lateEarly  int  // one in so many early parts is late, but not for long enough to cause an election
 	loseNotice int  // one in so many kept cuts is followed by a fault of pd's leader
@@ -378,12 +377,10 @@ var aims = map[string]aim{
 	}),
 	"earlymixed": merging(func(a *aim) {
 		a.early, a.loseEarly, a.loseNotice, a.stores, a.txns, a.flush, a.checkpoint = true, 20, 20, []int{3}, 10, 90, 8
-		a.beat = true
 		a.hasty, a.lateEarly = true, 3
 	}),
 	"earlymembers": elastic(func(a *aim) {
 		a.early, a.loseEarly, a.loseNotice, a.stores, a.replicas, a.peaks, a.members, a.txns = true, 20, 20, []int{2, 3, 5}, []int{5}, []int{3, 4, 5}, 8, 5
-		a.beat = true
 		a.hasty, a.lateEarly = true, 3
 	}),
 	"earlyrepair": elastic(func(a *aim) {

@@ -2,7 +2,6 @@ package sim
 
 import (
 	"slices"
-	"time"
 
 	"braid/pd"
 	"braid/pd/order"
@@ -34,10 +33,6 @@ func (s *store) startOracle(regions *host.Config) (err error) {
 			Mutants:  &w.mut.pd, Fates: s.client.Fates, Metrics: pd.Metrics{EarlyCut: s.earlyCutPassed},
 		},
 		Group: raftstore.GroupConfig{Log: log}, Groups: raftStore{s}, Client: pdClient{s.client, s}, Tombstones: log.Destroyed(),
-	}
-	if w.aim.beat {
-		cfg.Replica.Now = func() time.Duration { return w.now }
-		cfg.Replica.Pacing = pd.Pacing{After: s.after, Busy: func() float64 { return 1 }}
 	}
 	if b := s.bootstrap(); b != nil && !w.aim.oneGroup {
 		cfg.Replica.Bootstrap, cfg.Initial = b, placement.InitialPD(b.Stores)

@@ -2,8 +2,6 @@ package sim
 
 import (
 	"errors"
-	"slices"
-	"sort"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -163,10 +161,10 @@ func expect[T any](s *store, done func(response T, ok bool)) (respond func(T)) {
 			done(response, ok)
 		}
 	}
-	s.after(s.w.aim.callTimeout(), func() {
+	s.timers = append(s.timers, timer{s.w.now + s.w.aim.callTimeout(), func() {
 		var none T
 		end(none, false)
-	})
+	}})
 	return func(response T) { end(response, true) }
 }
 
@@ -174,13 +172,6 @@ func expect[T any](s *store, done func(response T, ok bool)) (respond func(T)) {
 func call[T any](s, at *store, serve func(reply func(T)), done func(response T, ok bool)) {
 	respond := expect(s, done)
 	s.post(at, func() { serve(func(response T) { at.post(s, func() { respond(response) }) }) })
-}
-
-// after sets a timer. Those that are due at the same time run in the order of the calls.
-func (s *store) after(d time.Duration, run func()) {
-	at := s.w.now + d
-	i := sort.Search(len(s.timers), func(i int) bool { return s.timers[i].at > at })
-	s.timers = slices.Insert(s.timers, i, timer{at, run})
 }
 
 func (s *store) runTimers() {
