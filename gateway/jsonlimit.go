@@ -111,7 +111,8 @@ type jsonStream struct {
 func (j *jsonStream) Read(p []byte) (n int, err error) {
 	if j.upload == nil && j.read >= smallMessageBytes {
 		limit := j.s.jsonBytesMax()
-		if j.upload, err = j.s.beginUpload(j.ctx, j.traffic, limit, jsonCopies*limit); err != nil {
+		j.upload, err = j.s.beginUpload(j.ctx, j.traffic, limit, jsonCopies*limit)
+		if err != nil {
 			j.cancel()
 			return 0, err
 		}

@@ -168,7 +168,8 @@ type trafficWriter struct {
 func (w trafficWriter) Write(p []byte) (written int, _ error) {
 	defer w.traffic.endWait()
 	for chunk := range slices.Chunk(p, chunkBytes) {
-		if w.traffic.beginWait(); w.traffic.conn != nil {
+		w.traffic.beginWait()
+		if w.traffic.conn != nil {
 			w.traffic.conn.sent.Add(int64(len(chunk)))
 		}
 		n, err := w.ResponseWriter.Write(chunk)

@@ -75,7 +75,8 @@ func (s *Server) beginUpload(ctx context.Context, from *traffic, size, cost int6
 // arrived must be called once, when reading has ended. whole means that the sender did not give up.
 func (u *upload) arrived(whole bool) {
 	if u != nil {
-		if u.traffic.endWait(); whole {
+		u.traffic.endWait()
+		if whole {
 			u.hold.Delivered()
 		}
 		u.hold.Detach()

@@ -63,7 +63,8 @@ func endSingly(batches []historyBatch) []historyBatch {
 // writeHistory writes, as fast as the store takes them, the two intervals before the first compaction. The warm-up
 // adds the end of the second.
 func (r *cycleRun) writeHistory(ctx context.Context, c *ControlPlane, conns []*clientv3.Client) (err error) {
-	if r.next, err = c.age(ctx, conns, historyMark{}, c.opts.historyBatches(0, compactInterval)); err != nil {
+	r.next, err = c.age(ctx, conns, historyMark{}, c.opts.historyBatches(0, compactInterval))
+	if err != nil {
 		return err
 	}
 	end := 2*compactInterval - time.Duration(r.Speed*float64(c.opts.WarmUp))

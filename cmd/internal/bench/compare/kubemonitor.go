@@ -89,10 +89,12 @@ func newTrialMonitor(s *servers, k *bench.KubeCycles) *trialMonitor {
 
 func (m *trialMonitor) observe(ctx context.Context, state bench.CycleState) (finished bool, err error) {
 	c := clusterSample{CycleState: state, disk: m.files.take()}
-	if c.usage, err = m.servers.processUsage(ctx); err != nil {
+	c.usage, err = m.servers.processUsage(ctx)
+	if err != nil {
 		return false, err
 	}
-	if c.machine, err = readMachineCPU(); err != nil {
+	c.machine, err = readMachineCPU()
+	if err != nil {
 		return false, err
 	}
 	dev, errDevice := deviceOf(m.servers.dir)
