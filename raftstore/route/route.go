@@ -61,6 +61,7 @@ type link struct {
 	timedOut bool // it went down by silence, and was not closed
 	silent   int  // ticks since the last probe
 	age      int  // ticks since it came up, at most returnTicks
+	evidence      // only of an outgoing link
 }
 
 func (l *link) settled() bool { return l.up && l.age >= settleTicks }
@@ -69,6 +70,7 @@ type peer struct {
 	links   [2]link
 	missing []raftid.StoreID // sorted
 	route   Route
+	busy    bool
 }
 
 func (p *peer) adjacent() bool { return p.links[Outgoing].settled() || p.links[Incoming].settled() }
@@ -78,6 +80,7 @@ type Table struct {
 	self  raftid.StoreID
 	ids   []raftid.StoreID // sorted
 	peers map[raftid.StoreID]*peer
+	busy  int // ticks left
 }
 
 // NewTable returns a table without peers.
@@ -97,17 +100,22 @@ func (t *Table) SetPeers(ids []raftid.StoreID) {
 // Probed records that a link works in both directions, and the peer's own result of Missing.
 func (t *Table) Probed(id raftid.StoreID, d Direction, missing []raftid.StoreID) {
 	if p := t.peers[id]; p != nil {
-		p.links[d] = link{up: true, age: p.links[d].age}
+		p.links[d] = link{up: true, age: p.links[d].age, evidence: p.links[d].evidence}
 		p.missing = slices.Sorted(slices.Values(missing))
 	}
 }
 
-// Responded records a response on another connection that this store has opened. It keeps the outgoing link up,
-// because packet loss stalls one connection at a time.
+// Responded records a response on another connection that this store has opened. It counts for the outgoing link
+// unless that is closed, because packet loss and a busy peer delay one connection more than another.
 func (t *Table) Responded(id raftid.StoreID) {
-	if p := t.peers[id]; p != nil {
-		p.links[Outgoing].silent = 0
+	p := t.peers[id]
+	if p == nil {
+		return
 	}
+	if p.links[Outgoing].timedOut {
+		p.links[Outgoing] = link{up: true}
+	}
+	p.links[Outgoing].silent = 0
 }
 
 // Broken records that a link was closed.
@@ -129,6 +137,7 @@ func (t *Table) Missing() (missing []raftid.StoreID) {
 
 // Tick ages the links and chooses the routes.
 func (t *Table) Tick() {
+	t.busy = max(t.busy-1, 0)
 	for _, p := range t.peers {
 		for d := range p.links {
 			l := &p.links[d]
@@ -139,6 +148,7 @@ func (t *Table) Tick() {
 				*l = link{timedOut: true}
 			} else {
 				l.age = min(l.age+1, returnTicks)
+				l.evidence.tick(l.silent)
 			}
 		}
 	}

@@ -2,32 +2,25 @@ package transport
 
 import (
 	"context"
-	"encoding/binary"
 	"errors"
 	"sync"
-	"time"
 
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
 	"braid/raftstore/raftid"
-	"braid/raftstore/raftwire"
 	"braid/raftstore/route"
 )
 
 // A link is a direct connection that carries only small frames: probes, requests to dial back, and Raft's
 // heartbeats, votes and leadership transfers. Data never queues ahead of them, so a narrow network does not look
-// like a failure. The dialer sends a probe every ping interval, and the acceptor responds with its own.
+// like a failure. The dialer sends a probe every ping interval, and the acceptor responds with its own if asked.
 //
 // Releases before 0.3 refuse the stream as unimplemented. They are reached directly or not at all.
 const (
 	kindProbe    Kind = 254 // a flags byte, then the uvarint ids of route.Table.Missing
 	kindDialBack Kind = 255 // the uvarint token of a tunnel
-
-	probeStalled  = 1 << 0 // the sender cannot write; see Config.Stalled
-	probeTwoWay   = 1 << 1 // the sender receives the other end's probes on this link
-	probeDiskFull = 1 << 2 // see ReportDiskFull; older releases ignore it
 
 	linkQueueBytes = 4 << 20
 )
@@ -41,19 +34,25 @@ type links struct {
 	mu       sync.Mutex
 	incoming *sendQueue // of the newest incoming link, or nil
 	open     int
-	// endOutgoing cancels the newest outgoing link, which has had no probe for silent polls.
+	// endOutgoing cancels the newest outgoing link, which has had no response or acknowledgement for silent polls.
 	endOutgoing context.CancelFunc
 	silent      int
 }
 
-// probedOutgoing restarts the count of endIfSilent.
-func (l *links) probedOutgoing(end context.CancelFunc) {
+func (l *links) openedOutgoing(end context.CancelFunc) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.endOutgoing, l.silent = end, 0
 }
 
-// endIfSilent counts a poll, and ends an outgoing link that has had no probe for so many.
+// confirmOutgoing restarts the count of endIfSilent.
+func (l *links) confirmOutgoing() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.silent = 0
+}
+
+// endIfSilent counts a poll, and ends an outgoing link that has not been confirmed for so many.
 func (l *links) endIfSilent(polls int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -75,6 +74,7 @@ func (t *Transport) SendHeartbeats(to raftid.StoreID, batch []byte) bool {
 	if p == nil {
 		return t.Send(to, KindRaftUrgent, batch)
 	}
+	p.use()
 	// A suspect link may be only slow, so it still gets a copy.
 	queued := p.links.outgoing.push(frame{KindRaftUrgent, batch})
 	return queued && p.direct.Load() || t.Send(to, KindRaftUrgent, batch) || queued
@@ -93,60 +93,15 @@ func (t *Transport) PeerDiskFull() bool {
 	return false
 }
 
-func (t *Transport) probe(twoWay bool) frame {
-	var flags byte
-	if twoWay {
-		flags |= probeTwoWay
-	}
-	if t.cfg.Stalled != nil && t.cfg.Stalled() {
-		flags |= probeStalled
-	}
-	if t.diskFull != nil && t.diskFull() {
-		flags |= probeDiskFull
-	}
-	b := []byte{flags}
-	for _, id := range t.routes.missing() {
-		b = binary.AppendUvarint(b, uint64(id))
-	}
-	return frame{kindProbe, b}
-}
-
-func decodeProbe(b []byte) (flags byte, missing []raftid.StoreID, err error) {
-	r := raftwire.NewReader(b)
-	flags = r.Byte()
-	for r.Len() > 0 && !r.Failed() {
-		missing = append(missing, raftid.StoreID(r.Uvarint()))
-	}
-	if r.Failed() {
-		return 0, nil, errMalformedLink
-	}
-	return flags, missing, nil
-}
-
 // keepLink maintains the outgoing link.
 func (p *peer) keepLink() {
 	p.keep(methodLink, p.retryLink, func(c *connection) error {
-		ctx, cancel, s := c.ctx, c.cancel, c.stream
-		p.links.probedOutgoing(cancel)
-		q := p.links.outgoing
-		q.setUp(true)
-		defer q.setUp(false)
+		p.links.openedOutgoing(c.cancel)
+		p.links.outgoing.setUp(true)
+		defer p.links.outgoing.setUp(false)
 		defer p.t.routes.broken(p.id, route.Outgoing)
-		var prober sync.WaitGroup
-		defer prober.Wait()
-		prober.Go(func() {
-			tick := time.NewTicker(p.t.cfg.PingInterval)
-			defer tick.Stop()
-			for {
-				q.push(p.t.probe(p.t.routes.works(p.id, route.Direct)))
-				select {
-				case <-ctx.Done():
-					return
-				case <-tick.C:
-				}
-			}
-		})
-		return p.runLink(ctx, cancel, s, q, route.Outgoing, func() { p.links.probedOutgoing(cancel) })
+		send := func() error { return p.sendProbes(c.ctx, c.stream) }
+		return p.runLink(c.cancel, c.stream, send, p.takeResponse)
 	})
 }
 
@@ -157,7 +112,8 @@ func (t *Transport) serveLink(p *peer, s grpc.ServerStream) error {
 	p.links.incoming = q
 	p.links.mu.Unlock()
 	ctx, cancel := context.WithCancel(s.Context())
-	err := p.runLink(ctx, cancel, s, q, route.Incoming, func() { q.push(t.probe(true)) })
+	send := func() error { return p.sendResponses(ctx, s, q) }
+	err := p.runLink(cancel, s, send, func(flags byte, missing []raftid.StoreID) { p.takeProbe(q, flags, missing) })
 	p.links.mu.Lock()
 	defer p.links.mu.Unlock()
 	if p.links.incoming == q {
@@ -170,8 +126,24 @@ func (t *Transport) serveLink(p *peer, s grpc.ServerStream) error {
 	return err
 }
 
-// runLink sends q's frames and receives the peer's until the stream ends.
-func (p *peer) runLink(ctx context.Context, cancel context.CancelFunc, s messageStream, q *sendQueue, d route.Direction, probed func()) error {
+// sendResponses sends an incoming link's frames.
+func (p *peer) sendResponses(ctx context.Context, s messageStream, q *sendQueue) error {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-q.some:
+		}
+		if err := p.sendQueued(s, StreamLink, q); err != nil {
+			return err
+		}
+	}
+}
+
+type probeHandler func(flags byte, missing []raftid.StoreID)
+
+// runLink runs send, which cancel must end, and receives the peer's frames until the stream ends.
+func (p *peer) runLink(cancel context.CancelFunc, s messageStream, send func() error, probed probeHandler) error {
 	p.links.mu.Lock()
 	p.links.open++
 	p.links.mu.Unlock()
@@ -182,23 +154,13 @@ func (p *peer) runLink(ctx context.Context, cancel context.CancelFunc, s message
 		p.suspect()
 	}()
 	sent := make(chan error, 1)
-	go func() {
-		var err error
-		for err == nil && ctx.Err() == nil {
-			select {
-			case <-ctx.Done():
-			case <-q.some:
-				err = p.sendQueued(s, StreamLink, q)
-			}
-		}
-		sent <- err
-	}()
-	err := p.receiveLink(s, d, probed)
+	go func() { sent <- send() }()
+	err := p.receiveLink(s, probed)
 	cancel()
 	return errors.Join(err, <-sent)
 }
 
-func (p *peer) receiveLink(s messageStream, d route.Direction, probed func()) error {
+func (p *peer) receiveLink(s messageStream, probed probeHandler) error {
 	for {
 		var b []byte
 		if err := s.RecvMsg(&b); err != nil {
@@ -210,8 +172,7 @@ func (p *peer) receiveLink(s messageStream, d route.Direction, probed func()) er
 		err := eachFrame(b, func(kind Kind, payload []byte) {
 			switch kind {
 			case kindProbe:
-				malformed = errors.Join(malformed, p.takeProbe(d, payload))
-				probed()
+				malformed = errors.Join(malformed, p.receiveProbe(payload, probed))
 			case kindDialBack:
 				malformed = errors.Join(malformed, p.dialBack(payload))
 			default:
@@ -224,19 +185,13 @@ func (p *peer) receiveLink(s messageStream, d route.Direction, probed func()) er
 	}
 }
 
-func (p *peer) takeProbe(d route.Direction, payload []byte) error {
+func (p *peer) receiveProbe(payload []byte, probed probeHandler) error {
 	flags, missing, err := decodeProbe(payload)
 	if err != nil {
 		return err
 	}
 	p.diskFull.Store(flags&probeDiskFull != 0)
-	if flags&probeTwoWay == 0 {
-		return nil
-	}
-	p.t.routes.probed(p.id, d, missing)
-	// Only a response proves that the peer receives now; the flag of an incoming probe is older.
-	if d == route.Outgoing && flags&probeStalled == 0 {
-		p.reached()
-	}
+	p.t.routes.setPeerBusy(p.id, flags&probeBusy != 0)
+	probed(flags, missing)
 	return nil
 }

@@ -32,12 +32,22 @@ func (p *peer) heard() {
 	p.revive()
 }
 
-// reached notes that the peer answered a ping.
+// reached notes evidence that the peer receives our messages and can write.
 func (p *peer) reached() {
 	p.life.Lock()
 	defer p.life.Unlock()
 	p.life.unanswered, p.life.answered = 0, true
 	p.revive()
+}
+
+// stalled notes a probe that says that the peer cannot write. Its responses to calls may have counted for up to an
+// interval since then, which must not delay the verdict.
+func (p *peer) stalled() {
+	p.life.Lock()
+	defer p.life.Unlock()
+	if p.life.answered {
+		p.life.unanswered = max(p.life.unanswered, looksPerPing)
+	}
 }
 
 // shouldPong reports whether to answer a ping. A stalled store still answers each process once,
@@ -99,6 +109,7 @@ func (p *peer) suspect() {
 // look is called at regular intervals. It says, once, that the peer is down, and ends the calls to it.
 // A working detour is evidence that the peer runs, so streams get as long again to move there.
 func (p *peer) look(detour bool) (down bool) {
+	patience := p.t.routes.patience(p.id)
 	p.life.Lock()
 	defer p.life.Unlock()
 	p.life.silence++
@@ -107,7 +118,7 @@ func (p *peer) look(detour bool) (down bool) {
 	}
 	looks := p.t.looksMax
 	if detour {
-		looks *= 2
+		looks = 2*looks + patience
 	}
 	if !p.missed(looks) || !p.alive.CompareAndSwap(true, false) {
 		return false

@@ -57,6 +57,8 @@ type peer struct {
 	remove context.CancelFunc
 	// These cut short the pause before the next attempt to connect.
 	retryLink, retryFrames, retryCalls chan struct{}
+	// These bring the next probe or ping forward.
+	probeNow, pingNow chan struct{}
 	// greetedFresh is set when a handshake says that the peer has no history, until Recheck.
 	greetedFresh atomic.Bool
 
@@ -89,6 +91,7 @@ func newPeer(t *Transport, id raftid.StoreID) *peer {
 	p := &peer{
 		t: t, id: id, frames: newSendQueue(t.cfg.QueueBytes), calls: newCallQueue(t.cfg.CallBytes),
 		retryLink: make(chan struct{}, 1), retryFrames: make(chan struct{}, 1), retryCalls: make(chan struct{}, 1),
+		probeNow: make(chan struct{}, 1), pingNow: make(chan struct{}, 1),
 	}
 	p.links.outgoing = newSendQueue(linkQueueBytes)
 	p.routed.streams, p.dialBacks.waiting = map[*routedStream]struct{}{}, map[uint64]chan<- hop{}
@@ -235,69 +238,73 @@ func (p *peer) handshake(ctx context.Context, conn *grpc.ClientConn, method stri
 // sendFrames keeps the stream of frames.
 func (p *peer) sendFrames() {
 	p.keep(methodFrames, p.retryFrames, func(c *connection) error {
-		ctx, cancel, s := c.ctx, c.cancel, c.stream
 		// The peer answers each ping; silence means that the connection is dead, which a TCP
 		// socket alone would notice after minutes.
-		origin := time.Now()
-		var lastPong atomic.Int64 // since origin
+		pings := &pingClock{origin: time.Now()}
 		var watchdog sync.WaitGroup
 		defer watchdog.Wait()
-		watchdog.Go(func() {
-			p.endIfSilent(ctx, func() time.Duration { return time.Since(origin) - time.Duration(lastPong.Load()) })
-		})
+		watchdog.Go(func() { p.endIfSilent(c.ctx, pings.silence) })
 		answers := make(chan error, 1)
 		go func() {
-			for {
-				var b []byte
-				if err := s.RecvMsg(&b); err != nil {
-					answers <- err
-					cancel()
-					return
-				}
-				p.reached()
-				if c.route == route.Direct {
-					p.t.routes.responded(p.id)
-				}
-				if took, ok := roundTrip(b, time.Since(origin)); ok && p.t.cfg.Metrics.RoundTrip != nil {
-					p.t.cfg.Metrics.RoundTrip(p.id, took)
-				}
-				lastPong.Store(int64(time.Since(origin)))
-			}
+			answers <- p.receivePongs(c, pings)
+			c.cancel()
 		}()
 		p.frames.setUp(true)
-		err := p.pump(ctx, s, origin)
+		err := p.pump(c, pings)
 		p.frames.setUp(false)
-		cancel()
+		c.cancel()
 		return errors.Join(err, <-answers)
 	})
 }
 
-func (p *peer) pump(ctx context.Context, s grpc.ClientStream, origin time.Time) error {
-	ping := time.NewTicker(p.t.cfg.PingInterval)
-	defer ping.Stop()
-	if err := p.sendPing(s, origin); err != nil {
-		return err
-	}
+func (p *peer) receivePongs(c *connection, pings *pingClock) error {
 	for {
-		select {
-		case <-ctx.Done():
-			return nil
-		case <-ping.C:
-			if err := p.sendPing(s, origin); err != nil {
-				return err
-			}
-		case <-p.frames.some:
-			gather()
-			if err := p.sendQueued(s, StreamFrames, p.frames); err != nil {
-				return err
-			}
+		var b []byte
+		if err := c.stream.RecvMsg(&b); err != nil {
+			return err
+		}
+		p.reached()
+		if c.route == route.Direct {
+			p.t.routes.responded(p.id)
+		}
+		took, ok := pings.answered(b)
+		if took > p.t.cfg.PingInterval/looksPerPing {
+			p.t.routes.slow(p.id)
+		}
+		if ok && p.t.cfg.Metrics.RoundTrip != nil {
+			p.t.cfg.Metrics.RoundTrip(p.id, took)
 		}
 	}
 }
 
-func (p *peer) sendPing(s messageStream, origin time.Time) error {
+func (p *peer) pump(c *connection, pings *pingClock) error {
+	tick := time.NewTicker(p.t.cfg.PingInterval)
+	defer tick.Stop()
+	err := p.sendPing(c.stream, pings)
+	for err == nil {
+		select {
+		case <-c.ctx.Done():
+			return nil
+		case <-p.pingNow:
+			err = p.sendPing(c.stream, pings)
+		case <-tick.C:
+			// Probes say nothing about a tunnel.
+			if c.route != route.Direct || p.t.routes.takePing(p.id) {
+				err = p.sendPing(c.stream, pings)
+			}
+		case <-p.frames.some:
+			p.use()
+			gather()
+			pings.sending()
+			err = p.sendQueued(c.stream, StreamFrames, p.frames)
+		}
+	}
+	return err
+}
+
+func (p *peer) sendPing(s messageStream, pings *pingClock) error {
 	p.t.countMessage(TrafficPing)
-	return s.SendMsg(encodePing(time.Since(origin)))
+	return s.SendMsg(encodePing(pings.sending()))
 }
 
 // sendQueued sends one message of frames, if there are any.

@@ -22,9 +22,12 @@ func (r *routes) setPeers(ids []raftid.StoreID) {
 	r.absent = r.table.Missing()
 }
 
-func (r *routes) tick() {
+func (r *routes) tick(delayed bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if delayed {
+		r.table.Delayed()
+	}
 	r.table.Tick()
 	r.absent = r.table.Missing()
 }
@@ -39,6 +42,60 @@ func (r *routes) responded(id raftid.StoreID) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	r.table.Responded(id)
+}
+
+func (r *routes) acknowledged(id raftid.StoreID, acknowledged bool) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.table.Acknowledged(id, acknowledged)
+}
+
+func (r *routes) answered(id raftid.StoreID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.table.Answered(id)
+}
+
+func (r *routes) used(id raftid.StoreID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.table.Used(id)
+}
+
+func (r *routes) slow(id raftid.StoreID) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.table.Slow(id)
+}
+
+func (r *routes) late(id raftid.StoreID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.table.Late(id)
+}
+
+func (r *routes) takePing(id raftid.StoreID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.table.TakePing(id)
+}
+
+func (r *routes) busy() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.table.Busy()
+}
+
+func (r *routes) setPeerBusy(id raftid.StoreID, busy bool) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.table.SetPeerBusy(id, busy)
+}
+
+func (r *routes) patience(id raftid.StoreID) int {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.table.Patience(id)
 }
 
 func (r *routes) broken(id raftid.StoreID, d route.Direction) {
@@ -118,6 +175,7 @@ func (p *peer) better(from, to route.Route) bool {
 func (p *peer) reroute() (detour bool) {
 	current := p.t.Route(p.id)
 	works := p.t.routes.works(p.id, current)
+	patience := p.t.routes.patience(p.id)
 	p.direct.Store(p.t.routes.works(p.id, route.Direct))
 	p.routed.mu.Lock()
 	defer p.routed.mu.Unlock()
@@ -131,6 +189,7 @@ func (p *peer) reroute() (detour bool) {
 		}
 		switch {
 		case !p.better(s.route, current):
+		case s.route == route.Direct && s.failed <= patience:
 		case s.move != nil:
 			signal(s.move)
 		case s.snapshot && s.failed > p.t.looksMax, !s.snapshot && s.failed > 0:

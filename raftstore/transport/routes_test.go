@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"runtime"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -159,4 +160,36 @@ func TestClosedLinksDoNotOutweighAnOpenTunnel(t *testing.T) {
 	if p.lost(); p.life.silence != 100-looksPerPing {
 		t.Errorf("with everything closed, the peer counts as silent for %d polls", p.life.silence)
 	}
+}
+
+func TestStreamsWaitLongerForABusyPeer(t *testing.T) {
+	for flags, want := range map[byte]int{0: route.SuspectTicks + 1, probeBusy: 2*route.SuspectTicks + 1} {
+		nowhere := []string{"http://127.0.0.1:1"} // the transport is not started
+		tr, err := New(Config{Self: 1, Peers: map[raftid.StoreID][]string{2: nowhere, 3: nowhere}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer tr.Close()
+		p, stream := tr.peer(2), &routedStream{move: make(chan struct{}, 1)}
+		defer p.follow(stream)()
+		if err := p.receiveProbe([]byte{flags | probeTwoWay}, p.takeResponse); err != nil {
+			t.Fatal(err)
+		}
+		looks := 0
+		for ; len(stream.move) == 0 && looks < 100; looks++ {
+			tr.routes.probed(3, route.Outgoing, nil)
+			tr.routes.tick(false)
+			p.reroute()
+		}
+		if looks != want {
+			t.Errorf("flags %b: the stream moves after %d looks, want %d", flags, looks, want)
+		}
+	}
+}
+
+func TestStarvedStoreTellsItsPeers(t *testing.T) {
+	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
+	nodes := cluster(t, 2, nil, nil)
+	starveNetwork(time.Now().Add(200 * time.Millisecond))
+	eventually(t, "a probe that says so", func() bool { return nodes[0].probe(0).payload[0]&probeBusy != 0 })
 }

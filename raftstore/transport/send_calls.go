@@ -9,6 +9,7 @@ import (
 	"google.golang.org/grpc/mem"
 
 	"braid/raftstore/raftwire"
+	"braid/raftstore/route"
 )
 
 // resumeTimeout is how long both ends keep a sequence without a stream.
@@ -32,11 +33,19 @@ func (p *peer) sendCalls() {
 		seq = a.sequence
 		received := make(chan error, 1)
 		go func() {
-			received <- a.receive(s, p.takeReplies)
+			received <- a.receive(s, func(b []byte) error {
+				if c.route == route.Direct && p.t.routes.answered(p.id) {
+					p.reached()
+				}
+				return p.takeReplies(b)
+			})
 			cancel()
 		}()
 		p.calls.setUp(true)
-		err = a.send(ctx, s, p.takeCalls, func(bytes int) { p.t.sent(p.id, TrafficRequest, bytes) })
+		err = a.send(ctx, s, p.takeCalls, func(bytes int) {
+			p.use()
+			p.t.sent(p.id, TrafficRequest, bytes)
+		})
 		cancel()
 		err = errors.Join(err, <-received)
 		if seq.id == 0 || session.Err() != nil || errors.Is(err, errBadAck) || errors.Is(err, errMalformedReply) {

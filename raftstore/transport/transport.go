@@ -358,21 +358,27 @@ func (t *Transport) watch() {
 			t.log.Error("failed to read a pipe", zap.Error(err))
 		}
 	})
-	tick := time.NewTicker(t.cfg.PingInterval / looksPerPing)
+	interval := t.cfg.PingInterval / looksPerPing
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
+		var due time.Time
 		select {
 		case <-t.ctx.Done():
 			return
-		case <-tick.C:
+		case due = <-tick.C:
 		}
 		if err := t.echo.roundTrip(); err != nil && t.ctx.Err() == nil {
 			t.log.Warn("failed to use a pipe; a busy node may count its peers as down", zap.Error(err))
 		}
-		t.routes.tick()
+		t.routes.tick(time.Since(due) > interval/2)
 		for _, p := range *t.peers.Load() {
 			// After a partition, a new connection works sooner than TCP's next retransmission.
 			p.links.endIfSilent(2 * t.looksMax)
+			if t.routes.late(p.id) {
+				signal(p.probeNow)
+				signal(p.pingNow)
+			}
 			if p.look(p.reroute()) {
 				t.notifyDown(p.id)
 			}

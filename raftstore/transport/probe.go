@@ -1,0 +1,134 @@
+package transport
+
+import (
+	"context"
+	"encoding/binary"
+	"time"
+
+	"braid/raftstore/raftid"
+	"braid/raftstore/raftwire"
+	"braid/raftstore/route"
+)
+
+// The flags of a probe. Releases ignore those that they do not know, so older ones respond to every probe.
+const (
+	probeStalled      = 1 << 0 // the sender cannot write; see Config.Stalled
+	probeTwoWay       = 1 << 1 // the sender's probes on this link are known to arrive
+	probeDiskFull     = 1 << 2 // see ReportDiskFull
+	probeAcknowledges = 1 << 3 // the sender can write, and receives probes on the other link; since 0.5
+	probeNoResponse   = 1 << 4 // since 0.5
+	probeBusy         = 1 << 5 // see route.Table.Busy; since 0.5
+)
+
+// probe adds this store's state to flags.
+func (t *Transport) probe(flags byte) frame {
+	if t.cfg.Stalled != nil && t.cfg.Stalled() {
+		flags = flags&^probeAcknowledges | probeStalled
+	}
+	if t.diskFull != nil && t.diskFull() {
+		flags |= probeDiskFull
+	}
+	if t.routes.busy() {
+		flags |= probeBusy
+	}
+	b := []byte{flags}
+	for _, id := range t.routes.missing() {
+		b = binary.AppendUvarint(b, uint64(id))
+	}
+	return frame{kindProbe, b}
+}
+
+func decodeProbe(b []byte) (flags byte, missing []raftid.StoreID, err error) {
+	r := raftwire.NewReader(b)
+	flags = r.Byte()
+	for r.Len() > 0 && !r.Failed() {
+		missing = append(missing, raftid.StoreID(r.Uvarint()))
+	}
+	if r.Failed() {
+		return 0, nil, errMalformedLink
+	}
+	return flags, missing, nil
+}
+
+// probeFlags returns what the next probe on the outgoing link says about the links.
+func (r *routes) probeFlags(id raftid.StoreID) (flags byte) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.table.Works(id, route.Direct) {
+		flags |= probeTwoWay
+	}
+	if r.table.Acknowledges(id) {
+		flags |= probeAcknowledges
+	}
+	if !r.table.NeedsResponse(id) {
+		flags |= probeNoResponse
+	}
+	return flags
+}
+
+// sendProbes sends the outgoing link's frames, and a probe at least once in each ping interval. Late in the interval,
+// the probe joins a batch of heartbeats, which saves a message.
+func (p *peer) sendProbes(ctx context.Context, s messageStream) error {
+	q, interval := p.links.outgoing, p.t.cfg.PingInterval
+	due := time.NewTimer(0)
+	defer due.Stop()
+	var last time.Time
+	for {
+		probe := true
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-due.C:
+		case <-p.probeNow:
+		case <-q.some:
+			probe = time.Since(last) > interval*3/5 // at the default rate, a heartbeat falls into the rest
+		}
+		if probe {
+			last = time.Now()
+			due.Reset(interval)
+			q.push(p.t.probe(p.t.routes.probeFlags(p.id)))
+		}
+		if err := p.sendQueued(s, StreamLink, q); err != nil {
+			return err
+		}
+	}
+}
+
+// takeResponse handles a probe on the outgoing link.
+func (p *peer) takeResponse(flags byte, missing []raftid.StoreID) {
+	p.links.confirmOutgoing()
+	if flags&probeTwoWay == 0 {
+		return
+	}
+	p.t.routes.probed(p.id, route.Outgoing, missing)
+	if flags&probeStalled == 0 {
+		p.reached()
+	}
+}
+
+// takeProbe handles a probe on an incoming link, whose queue is q.
+func (p *peer) takeProbe(q *sendQueue, flags byte, missing []raftid.StoreID) {
+	if flags&probeNoResponse == 0 {
+		q.push(p.t.probe(probeTwoWay))
+	}
+	if flags&probeTwoWay != 0 {
+		p.t.routes.probed(p.id, route.Incoming, missing)
+	}
+	acknowledged := flags&probeAcknowledges != 0
+	if acknowledged {
+		p.links.confirmOutgoing()
+	}
+	if p.t.routes.acknowledged(p.id, acknowledged) {
+		p.reached()
+	}
+	if flags&probeStalled != 0 {
+		p.stalled()
+	}
+}
+
+// use notes a message to the peer whose loss would matter.
+func (p *peer) use() {
+	if p.t.routes.used(p.id) {
+		signal(p.probeNow)
+	}
+}
