@@ -26,11 +26,21 @@ func (s *scheduler) balanceReplicas() {
 		}
 		stores := s.ranked(d)
 		means := s.zoneMeans(stores, d)
+		// The moves that suit the sets best come first to the targets' budgets.
+		var offers []replicaMove
 		for _, from := range slices.Backward(stores) {
+			if m := s.bestMove(d, from, stores, means); m.region != nil {
+				offers = append(offers, m)
+			}
+		}
+		slices.SortStableFunc(offers, replicaMove.compareRank)
+		for _, offer := range offers {
 			for range copiesPerStore {
-				if s.deviation(from, d) < min(0, means[from.zone]) || !s.moveBest(d, from, s.targets(d, from, stores, means)) {
+				m := s.bestMove(d, offer.from, stores, means)
+				if m.region == nil || m.scatter.compare(offer.scatter) > 0 {
 					break
 				}
+				s.move(m.region, m.from, m.to, d.String())
 			}
 		}
 		if s.count[MoveReplica] == 0 {
@@ -53,13 +63,17 @@ func (s *scheduler) zoneMeans(stores []*storeState, d dimension) []float64 {
 	return means
 }
 
+// isTarget reports whether a store has budget and room for a replica of another.
+func (s *scheduler) isTarget(d dimension, from, st *storeState) bool {
+	return st.receiving < copiesPerStore && s.uneven(d, from, st) && s.tick >= st.avoidUntil && st.fullness(0) < diskAccepts
+}
+
 // targets returns the emptiest stores of each zone that have budget left. Those above their zone's mean would only
 // have to pass the replica on.
 func (s *scheduler) targets(d dimension, from *storeState, ranked []*storeState, means []float64) (targets []*storeState) {
 	perZone, taken := max(2, targetsMax/max(1, s.zones)), make([]int, s.zones+1)
 	for _, st := range ranked {
-		if st.receiving >= copiesPerStore || taken[st.zone] == perZone || s.tick < st.avoidUntil || st.fullness(0) >= diskAccepts ||
-			s.deviation(st, d) > means[st.zone] || !s.uneven(d, from, st) {
+		if taken[st.zone] == perZone || s.deviation(st, d) > means[st.zone] || !s.isTarget(d, from, st) {
 			continue
 		}
 		taken[st.zone]++
@@ -77,26 +91,52 @@ func (s *scheduler) mayMove(r *regionState, from, to *storeState) bool {
 	return r.crowding(to, from) <= r.crowding(from, from) && s.accepts(to, r, diskAccepts) && !undoes
 }
 
-// moveBest starts the move from a store that lowers the score most.
-func (s *scheduler) moveBest(d dimension, from *storeState, targets []*storeState) bool {
-	if len(targets) == 0 {
-		return false
+// replicaMove is a move that the scheduler considers. The zero value is none.
+type replicaMove struct {
+	region   *regionState
+	from, to *storeState
+	urgency  int     // how many of the two stores it brings toward their bands
+	scatter  scatter // that it adds
+	gain     float64
+}
+
+func (m replicaMove) compareRank(o replicaMove) int {
+	return cmp.Or(o.urgency-m.urgency, m.scatter.compare(o.scatter))
+}
+
+func (m replicaMove) better(o replicaMove) bool {
+	return o.region == nil || cmp.Or(m.compareRank(o), cmp.Compare(o.gain, m.gain)) < 0
+}
+
+// bestMove returns the move from a store that suits the sets best, and of those the one that lowers the score most.
+func (s *scheduler) bestMove(d dimension, from *storeState, ranked []*storeState, means []float64) (best replicaMove) {
+	// With sets, a store below the mean also gives, so that an empty one is filled from few partners. It waits for
+	// those that must give, which would otherwise fill it up again.
+	below, fullest := s.deviation(from, d) < min(0, means[from.zone]), ranked[len(ranked)-1]
+	if below && (!s.sets.inForce() || s.deviation(fullest, d) > fullest.bands[d].high) {
+		return best
 	}
-	var best *regionState
-	var bestTo *storeState
-	var bestGain float64
-	var buffer [2 * candidatesMax]*regionState
-	for _, r := range s.candidates(buffer[:0], from, func(r *regionState) bool {
-		return s.canCopy(r) && s.balanceable(r) && r.healthy() && r.amounts[d] > 0
-	}) {
-		for _, to := range targets {
-			if gain := s.gain(&r.amounts, replicaDimensions, from, to); gain > bestGain && s.mayMove(r, from, to) {
-				best, bestTo, bestGain = r, to, gain
+	targets := s.targets(d, from, ranked, means)
+	if len(targets) == 0 {
+		return best
+	}
+	emptiest := len(targets)
+	movable := func(r *regionState) bool {
+		return s.canCopy(r) && s.balanceable(r) && r.healthy() && r.amounts[d] > 0 && (!below || s.fits(from, r, -1))
+	}
+	var buffer [3 * candidatesMax]*regionState
+	for _, r := range s.candidates(sample(buffer[:0], from.strays, s.tick, movable), from, movable) {
+		targets = r.setMates(targets[:emptiest], from)
+		for i, to := range targets {
+			gain := s.gain(&r.amounts, replicaDimensions, from, to)
+			if gain <= 0 || i >= emptiest && (!s.isTarget(d, from, to) || !s.takesForSet(r, from, to)) {
+				continue
+			}
+			m := replicaMove{r, from, to, s.urgency(d, from, to), s.sets.scatterChange(r, from, to), gain}
+			if m.better(best) && s.mayMove(r, from, to) && s.setsAllow(m) {
+				best = m
 			}
 		}
 	}
-	if best != nil {
-		s.move(best, from, bestTo, d.String())
-	}
-	return best != nil
+	return best
 }

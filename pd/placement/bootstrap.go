@@ -25,7 +25,8 @@ func InitialPD(founders []pdpb.Store) pdpb.Descriptor {
 }
 
 // InitialRegions divides the key space at the ascending splitKeys and gives each region
-// min(len(founders), replicas) voters, round robin (N1).
+// min(len(founders), replicas) voters, round robin (N1). The rule cannot change: restored data directories hold
+// only the ranges that it assigns to them.
 func InitialRegions(founders []pdpb.Store, splitKeys [][]byte, replicas int) []pdpb.Descriptor {
 	regions := make([]pdpb.Descriptor, len(splitKeys)+1)
 	for i := range regions {
@@ -40,6 +41,27 @@ func InitialRegions(founders []pdpb.Store, splitKeys [][]byte, replicas int) []p
 			ID: raftid.FirstRegion + raftid.GroupID(i), Span: span, Epoch: 1, Incarnation: 1,
 			Peers: initialPeers(founders, i, min(len(founders), replicas)), StartIndex: startIndex, StartTerm: startTerm,
 		}
+	}
+	return regions
+}
+
+// InitialRegionsOnSets is InitialRegions with each region within one set of consecutive founders, if the cluster
+// is large enough for sets (K4). The first sets are the larger ones, because pd's leader is likely to be there and
+// takes less load.
+func InitialRegionsOnSets(founders []pdpb.Store, splitKeys [][]byte, replicas int) []pdpb.Descriptor {
+	regions := InitialRegions(founders, splitKeys, replicas)
+	if !needsSets(len(founders), len(regions), replicas) {
+		return regions
+	}
+	start := 0
+	for sets := len(founders) / replicas; sets > 0; sets-- {
+		size := (len(founders) - start + sets - 1) / sets
+		for first := range size {
+			for i := start + first; i < len(regions); i += len(founders) {
+				regions[i].Peers = initialPeers(founders[start:start+size], first, replicas)
+			}
+		}
+		start += size
 	}
 	return regions
 }

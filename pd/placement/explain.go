@@ -186,6 +186,13 @@ func (e *explainer) replicas() {
 		e.add("%d replicas are in zone %q; one moves if a zone with at most %d has room", others+1, st.zoneName, others-1)
 	}
 	switch {
+	case !e.sets.inForce() || !r.spansSets():
+	case e.gathering.homes[r] != nil:
+		e.add("its replicas are on different sets of stores; they move to one as far as balance allows")
+	default:
+		e.add("its replicas are on different sets of stores; they move to one once most stores have over %d partners", e.sets.partnersMax())
+	}
+	switch {
 	case !slices.ContainsFunc(e.stores, func(st *storeState) bool { return st.staying && !slices.Contains(r.voters, st) }):
 		e.add("every store has a replica")
 	case e.target(r, nil, diskAccepts) == nil:

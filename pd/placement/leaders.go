@@ -185,12 +185,14 @@ type chainSearch struct {
 	*scheduler
 	dimension  dimension
 	budget     int
+	origin     *storeState
 	path, best []hop
 	bestGain   float64
 }
 
 // find sets best to the chain of a given length that lowers the score most.
 func (c *chainSearch) find(from *storeState, length int) bool {
+	c.origin = from
 	c.best, c.bestGain = c.best[:0], 0
 	c.extend(from, length, 0)
 	return len(c.best) > 0
@@ -210,7 +212,11 @@ func (c *chainSearch) extend(from *storeState, length int, gain float64) {
 			}
 			c.budget--
 			c.path = append(c.path, hop{r, to})
-			switch total := gain + c.gain(&r.amounts, leaderDimensions, from, to); {
+			total := gain + c.gain(&r.amounts, leaderDimensions, from, to)
+			if to == c.origin && length == 1 {
+				total += c.exchangeCredit()
+			}
+			switch {
 			case length > 1:
 				heldFrom, heldTo := from.held, to.held
 				r.setLeader(to)
@@ -222,4 +228,11 @@ func (c *chainSearch) extend(from *storeState, length int, gain float64) {
 			c.path = c.path[:len(c.path)-1]
 		}
 	}
+}
+
+// exchangeCredit takes back the margin on leader counts from a chain that ends where it began, since no count changes.
+// Within a set of stores, such an exchange is often all that evens the load. A hundredth of the margin stays, or
+// rounding errors would exchange idle regions for ever.
+func (c *chainSearch) exchangeCredit() float64 {
+	return 0.99 * float64(len(c.path)) * c.margin() / c.balance[leaderCount].scale
 }

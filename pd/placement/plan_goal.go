@@ -36,7 +36,8 @@ type layout struct {
 	scheduler *scheduler                          // may be nil
 	reports   map[raftid.GroupID]pdpb.GroupReport // may be nil
 	// kept is what each store's voters weigh, without those that earlier goals have dropped. It is nil until needed.
-	kept map[raftid.StoreID]float64
+	kept    map[raftid.StoreID]float64
+	choices *setChoices // likewise
 }
 
 func newLayout(v View) *layout {
@@ -176,16 +177,31 @@ func (l *layout) nextVoter(g *pdpb.Descriptor, o *goal) (best raftid.StoreID) {
 		l.preference(g, m, o.move) == preferMoveTarget {
 		return m.ID // saves the search in the most common case
 	}
-	var bestRank [4]int
+	choices, weight := l.setChoicesFor(g), l.weigh(g)
+	var companions []*storeState
+	if choices != nil {
+		companions = choices.states(o.voters)
+	}
+	var bestRank [6]int
 	for _, m := range l.voting {
 		preference := l.preference(g, m, o.move)
 		if preference == unusable || slices.Contains(o.voters, m.ID) {
 			continue
 		}
-		rank := [4]int{int(preference), boolToInt(!l.alive[m.ID]), l.drawbacks(m.ID, o.voters), l.regions[m.ID]}
+		var x scatter
+		if choices != nil {
+			x = choices.scatterOf(m.ID, weight, companions)
+		}
+		rank := [6]int{int(preference), boolToInt(!l.alive[m.ID]), l.drawbacks(m.ID, o.voters), x.outside, x.partners, l.regions[m.ID]}
 		if best == 0 || slices.Compare(rank[:], bestRank[:]) < 0 {
 			best, bestRank = m.ID, rank
 		}
+	}
+	if choices != nil && best != 0 {
+		if _, present := g.PeerOn(best); present {
+			weight = 0 // counted already
+		}
+		choices.choose(best, weight, companions)
 	}
 	return best
 }

@@ -39,15 +39,23 @@ const targetScansMax = 1024
 // cheaper than a copy to the wrong zone.
 func (s *scheduler) target(r *regionState, from *storeState, diskMax float64) (best *storeState) {
 	var bestRank int
+	var bestScatter scatter
 	var bestScore float64
 	for _, st := range s.stores {
 		if !s.accepts(st, r, diskMax) {
 			continue
 		}
 		rank := 4*r.crowding(st, from) + 2*boolToInt(st.fullness(float64(r.bytes)) >= diskAccepts) + boolToInt(st.receiving >= copiesPerStore)
+		if best != nil && rank > bestRank {
+			continue
+		}
+		x := scatter{outside: len(r.voters) + 1} // worse than that of any store with room
+		if s.sets.inForce() && r != &s.pd && s.fits(st, r, 1) {
+			x = s.sets.scatterOf(st, r.voters, from)
+		}
 		score := s.deviation(st, replicaLoad) + s.deviation(st, replicaBytes)
-		if best == nil || cmp.Or(rank-bestRank, cmp.Compare(score, bestScore)) < 0 {
-			best, bestRank, bestScore = st, rank, score
+		if best == nil || cmp.Or(rank-bestRank, x.compare(bestScatter), cmp.Compare(score, bestScore)) < 0 {
+			best, bestRank, bestScatter, bestScore = st, rank, x, score
 		}
 	}
 	return best
@@ -61,9 +69,14 @@ func boolToInt(b bool) int {
 }
 
 func (s *scheduler) move(r *regionState, from, to *storeState, reason string) {
-	if to != nil && to.receiving < copiesPerStore {
-		s.start(r, Operator{Kind: MoveReplica, from: from, to: to, Reason: reason})
+	if to == nil || to.receiving >= copiesPerStore {
+		return
 	}
+	if r != &s.pd {
+		from.addShared(r.voters, from, -1)
+		to.addShared(r.voters, from, 1)
+	}
+	s.start(r, Operator{Kind: MoveReplica, from: from, to: to, Reason: reason})
 }
 
 // eachMovable calls try with the placement group and the regions that can start a move, until it has searched for

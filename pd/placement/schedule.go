@@ -31,6 +31,8 @@ type scheduler struct {
 
 	balance    [numDimensions]imbalance
 	colocation colocation
+	sets       copysets
+	gathering  gathering
 	// dedicated is set once pd's leader has so much work that it leads no region.
 	dedicated   bool
 	loadedTicks int // consecutive
@@ -84,6 +86,7 @@ func (s *scheduler) run(v View, now time.Duration, round *Round) {
 	s.tally()
 	s.assessColocation()
 	s.assessBalance()
+	s.assessSets()
 	if !s.paused() {
 		s.cancelStuckMoves()
 		s.repair()
@@ -92,6 +95,7 @@ func (s *scheduler) run(v View, now time.Duration, round *Round) {
 		s.splitRegions()
 		s.placeLeaders()
 		s.balanceReplicas()
+		s.gatherReplicas()
 		s.mergeRegions()
 	}
 	s.requestOperators()

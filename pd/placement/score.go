@@ -157,12 +157,15 @@ const candidatesMax = 24
 
 // candidates appends some of a store's regions that pass a filter, busy ones first. Each tick sees others.
 func (s *scheduler) candidates(dst []*regionState, st *storeState, ok func(*regionState) bool) []*regionState {
-	for _, list := range [][]*regionState{st.busy, st.regions} {
-		limit := len(dst) + candidatesMax
-		for i := 0; i < min(len(list), 8*candidatesMax) && len(dst) < limit; i++ {
-			if r := list[(s.tick*candidatesMax+i)%len(list)]; ok(r) {
-				dst = append(dst, r)
-			}
+	return sample(sample(dst, st.busy, s.tick, ok), st.regions, s.tick, ok)
+}
+
+// sample appends up to candidatesMax regions of a list that pass a filter. Each turn sees others.
+func sample(dst, list []*regionState, turn int, ok func(*regionState) bool) []*regionState {
+	limit := len(dst) + candidatesMax
+	for i := 0; i < min(len(list), 8*candidatesMax) && len(dst) < limit; i++ {
+		if r := list[(turn*candidatesMax+i)%len(list)]; ok(r) {
+			dst = append(dst, r)
 		}
 	}
 	return dst

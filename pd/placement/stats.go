@@ -45,6 +45,7 @@ type storeState struct {
 	aliveAt    time.Duration
 	avoidUntil int // a tick, after a learner stalled here
 	saturation saturation
+	set        *storeSet // may be nil
 
 	// As of this tick.
 	zone               int // from 1; zero for none
@@ -57,6 +58,11 @@ type storeState struct {
 	diskChange               float64
 	receiving, sending       int
 	splitting, transfersAway int
+
+	index  int            // in scheduler.stores
+	shared []int32        // how many regions it shares with the store of each index
+	strays []*regionState // with a voter here and one in another set
+	bands  [numDimensions]band
 }
 
 // usable reports whether the store takes part in balancing.

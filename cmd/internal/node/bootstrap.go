@@ -22,7 +22,7 @@ func (n *Node) bootstrap() *pd.Bootstrap {
 	case n.restored != nil:
 		b.Regions = n.restored.Regions(b.Stores, n.cfg.SplitKeys, n.initialReplicas())
 	default:
-		b.Regions = placement.InitialRegions(b.Stores, n.cfg.SplitKeys, n.initialReplicas())
+		b.Regions = placement.InitialRegionsOnSets(b.Stores, n.cfg.SplitKeys, n.initialReplicas())
 	}
 	return b
 }
