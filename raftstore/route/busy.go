@@ -37,7 +37,7 @@ func (t *Table) Patience(id raftid.StoreID) int {
 }
 
 // Answered records a response to a call. It counts like one to a probe only if the peer is busy, because the request
-// may have arrived long ago. A store that cannot write still answers calls, but it does not acknowledge probes. So
+// may have arrived a while ago. A store that cannot write still answers calls, but it does not acknowledge probes. So
 // Answered reports whether the response counts and also shows that the peer is healthy.
 func (t *Table) Answered(id raftid.StoreID) bool {
 	if p := t.peers[id]; p == nil || !p.busy {

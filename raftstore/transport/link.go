@@ -62,6 +62,13 @@ func (l *links) endIfSilent(polls int) {
 	}
 }
 
+// confirmed reports whether the outgoing link itself works. Responses on other connections keep its route in use.
+func (l *links) confirmed() bool {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.silent <= route.SuspectTicks
+}
+
 func (l *links) anyOpen() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()

@@ -35,8 +35,12 @@ const (
 func (c *Config) connectTimeout() time.Duration { return max(2*time.Second, 2*c.DownAfter) }
 
 // silentStreamMax ends a stream of frames that is silent although the peer is alive. Its pings wait behind
-// data, which takes long on a narrow link.
-const silentStreamMax = time.Minute
+// data, which takes long on a narrow link. With the pause between the pings of a steady link, it makes a minute.
+const silentStreamMax = 55 * time.Second
+
+// roundTripIntervals separate the round trips that are reported, in ping intervals. It is just under the pause between
+// the pings of a steady link. Otherwise slow periods, in which pings are frequent, would dominate the histogram.
+const roundTripIntervals = 16
 
 // peer is another store: where it is, what is to be sent to it, and whether it lives.
 type peer struct {
@@ -258,6 +262,7 @@ func (p *peer) sendFrames() {
 }
 
 func (p *peer) receivePongs(c *connection, pings *pingClock) error {
+	var reported time.Time
 	for {
 		var b []byte
 		if err := c.stream.RecvMsg(&b); err != nil {
@@ -271,7 +276,8 @@ func (p *peer) receivePongs(c *connection, pings *pingClock) error {
 		if took > p.t.cfg.PingInterval/looksPerPing {
 			p.t.routes.slow(p.id)
 		}
-		if ok && p.t.cfg.Metrics.RoundTrip != nil {
+		if ok && p.t.cfg.Metrics.RoundTrip != nil && time.Since(reported) > roundTripIntervals*p.t.cfg.PingInterval {
+			reported = time.Now()
 			p.t.cfg.Metrics.RoundTrip(p.id, took)
 		}
 	}
@@ -280,31 +286,32 @@ func (p *peer) receivePongs(c *connection, pings *pingClock) error {
 func (p *peer) pump(c *connection, pings *pingClock) error {
 	tick := time.NewTicker(p.t.cfg.PingInterval)
 	defer tick.Stop()
-	err := p.sendPing(c.stream, pings)
+	err := p.sendPing(c.stream, pings.next(0))
 	for err == nil {
 		select {
 		case <-c.ctx.Done():
 			return nil
 		case <-p.pingNow:
-			err = p.sendPing(c.stream, pings)
+			err = p.sendPing(c.stream, pings.next(route.SuspectTicks*p.t.cfg.PingInterval/looksPerPing))
 		case <-tick.C:
 			// Probes say nothing about a tunnel.
 			if c.route != route.Direct || p.t.routes.takePing(p.id) {
-				err = p.sendPing(c.stream, pings)
+				err = p.sendPing(c.stream, pings.next(0))
 			}
 		case <-p.frames.some:
 			p.use()
 			gather()
-			pings.sending()
+			pings.beginSend()
 			err = p.sendQueued(c.stream, StreamFrames, p.frames)
+			pings.endSend()
 		}
 	}
 	return err
 }
 
-func (p *peer) sendPing(s messageStream, pings *pingClock) error {
+func (p *peer) sendPing(s messageStream, ping []byte) error {
 	p.t.countMessage(TrafficPing)
-	return s.SendMsg(encodePing(pings.sending()))
+	return s.SendMsg(ping)
 }
 
 // sendQueued sends one message of frames, if there are any.

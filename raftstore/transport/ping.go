@@ -2,7 +2,7 @@ package transport
 
 import (
 	"encoding/binary"
-	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -33,44 +33,37 @@ func roundTrip(pong []byte, now time.Duration) (time.Duration, bool) {
 // pingClock times the pings of one stream, and knows for how long the stream has delivered nothing.
 type pingClock struct {
 	origin time.Time
-
-	mu       sync.Mutex
-	lastSent time.Duration // since origin
-	// waitingSince is when the first message after the latest response was sent; 0 if none was.
-	waitingSince time.Duration
+	// These are times since origin, or 0.
+	waitingSince atomic.Int64 // for the response to a ping
+	sendingSince atomic.Int64 // of the frames that are being sent
 }
 
-// sending records that a message is about to be sent. Frames count like pings, because a send that blocks also keeps
-// the next ping back.
-func (c *pingClock) sending() (now time.Duration) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	c.lastSent = max(time.Since(c.origin), c.lastSent+1)
-	if c.waitingSince == 0 {
-		c.waitingSince = c.lastSent
-	}
-	return c.lastSent
+func (c *pingClock) now() time.Duration { return max(time.Since(c.origin), 1) }
+
+// next returns a ping to send now. overdue is how long the peer has been silent already.
+func (c *pingClock) next(overdue time.Duration) []byte {
+	now := c.now()
+	c.waitingSince.CompareAndSwap(0, int64(max(now-overdue, 1)))
+	return encodePing(now)
 }
 
 // answered returns the result of roundTrip.
-func (c *pingClock) answered(pong []byte) (took time.Duration, ok bool) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	now := max(time.Since(c.origin), c.lastSent)
-	took, ok = roundTrip(pong, now)
-	c.waitingSince = now
-	if ok && now-took == c.lastSent {
-		c.waitingSince = 0
-	}
-	return took, ok
+func (c *pingClock) answered(pong []byte) (time.Duration, bool) {
+	c.waitingSince.Store(0)
+	return roundTrip(pong, c.now())
 }
 
-// silence returns how long a response has been awaited. The pause between the pings of an idle stream does not count.
-func (c *pingClock) silence() time.Duration {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	if c.waitingSince == 0 {
-		return 0
+// beginSend times a send, because one that blocks also keeps the next ping back.
+func (c *pingClock) beginSend() { c.sendingSince.Store(int64(c.now())) }
+
+func (c *pingClock) endSend() { c.sendingSince.Store(0) }
+
+// silence returns how long a response or a send has been awaited. The pause between rare pings does not count.
+func (c *pingClock) silence() (longest time.Duration) {
+	for _, since := range [...]int64{c.waitingSince.Load(), c.sendingSince.Load()} {
+		if since != 0 {
+			longest = max(longest, c.now()-time.Duration(since))
+		}
 	}
-	return time.Since(c.origin) - c.waitingSince
+	return longest
 }

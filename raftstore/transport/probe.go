@@ -132,3 +132,11 @@ func (p *peer) use() {
 		signal(p.probeNow)
 	}
 }
+
+// answered notes a response to a call on a direct connection.
+func (p *peer) answered() {
+	healthy := p.t.routes.answered(p.id)
+	if healthy {
+		p.reached()
+	}
+}

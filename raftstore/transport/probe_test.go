@@ -32,6 +32,14 @@ func callUntilCleanup(t *testing.T, n *node, to raftid.StoreID) {
 	}()
 }
 
+// keepBusy makes the next probes say that the store is busy, so that its responses to calls count.
+func keepBusy(tr *Transport) {
+	tr.routes.mu.Lock()
+	defer tr.routes.mu.Unlock()
+	tr.routes.table.Delayed()
+	tr.routes.table.Delayed()
+}
+
 func TestIdleStoresSendLittleButProbes(t *testing.T) {
 	t.Parallel()
 	var c counts
@@ -70,15 +78,21 @@ func TestProbeIsAnsweredUnlessItDeclines(t *testing.T) {
 }
 
 func TestFailuresAreNoticedWithReducedProbing(t *testing.T) {
-	for name, busy := range map[string]bool{"idle": false, "with calls": true} {
+	for name, calls := range map[string]bool{"idle": false, "with calls": true} {
 		t.Run("stalled disk, "+name, func(t *testing.T) {
 			t.Parallel()
 			var stalled atomic.Bool
 			nodes, _ := proxied(t, 2, func(i int, tr *Transport) {
 				tr.cfg.Stalled = func() bool { return i == 1 && stalled.Load() }
+				tr.ReportDiskFull(func() bool { // called for each probe
+					if calls {
+						keepBusy(tr)
+					}
+					return false
+				})
 				echoCalls(i, tr)
 			})
-			if busy {
+			if calls {
 				callUntilCleanup(t, nodes[0], 2)
 			}
 			awaitRelaxed(t, nodes[0], 2)
@@ -90,7 +104,7 @@ func TestFailuresAreNoticedWithReducedProbing(t *testing.T) {
 		t.Run("one store's connections fail, "+name, func(t *testing.T) {
 			t.Parallel()
 			nodes, ways := proxied(t, 2, echoCalls)
-			if busy {
+			if calls {
 				callUntilCleanup(t, nodes[0], 2)
 			}
 			awaitRelaxed(t, nodes[0], 2)
@@ -148,31 +162,25 @@ func TestProbesJoinHeartbeats(t *testing.T) {
 }
 
 func TestSilenceOfAStream(t *testing.T) {
-	ping := func(c *pingClock) (pong []byte) {
-		b := encodePing(c.sending())
-		return encodePong(b[len(b)-timestampBytes:])
-	}
 	for name, tc := range map[string]struct {
 		run  func(c *pingClock)
 		want time.Duration
 	}{
-		"idle":                {func(*pingClock) {}, 0},
-		"unanswered ping":     {func(c *pingClock) { ping(c) }, time.Second},
-		"blocked send":        {func(c *pingClock) { c.sending() }, time.Second},
-		"ping after the send": {func(c *pingClock) { c.sending(); c.answered(ping(c)) }, 0},
-		"ping before the send": {func(c *pingClock) {
-			pong := ping(c)
-			c.sending()
-			c.answered(pong)
-		}, time.Second},
+		"idle":                      {func(*pingClock) {}, 0},
+		"unanswered ping":           {func(c *pingClock) { c.next(0) }, time.Second},
+		"ping to a silent peer":     {func(c *pingClock) { c.next(time.Second) }, 2 * time.Second},
+		"completed send":            {func(c *pingClock) { c.beginSend(); c.endSend() }, 0},
+		"blocked send":              {func(c *pingClock) { c.beginSend() }, time.Second},
+		"response to an older ping": {func(c *pingClock) { c.next(0); c.beginSend(); c.answered(nil) }, time.Second},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			c := &pingClock{origin: time.Now()}
-			c.answered(ping(c))
+			c.next(0)
+			c.answered(nil)
 			time.Sleep(time.Minute)
 			tc.run(c)
 			time.Sleep(time.Second)
-			if got := c.silence().Round(time.Millisecond); got != tc.want {
+			if got := c.silence(); got != tc.want {
 				t.Errorf("%s: silent for %v, want %v", name, got, tc.want)
 			}
 		})

@@ -72,6 +72,13 @@ func (a *attachment) current() bool {
 	return a.number == a.stream
 }
 
+// delivered returns how many messages the other end has acknowledged.
+func (q *sequence) delivered() uint64 {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.acked
+}
+
 // resumeAt continues behind the messages that the other end has received.
 func (a *attachment) resumeAt(count uint64) error {
 	a.mu.Lock()

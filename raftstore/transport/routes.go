@@ -176,7 +176,7 @@ func (p *peer) reroute() (detour bool) {
 	current := p.t.Route(p.id)
 	works := p.t.routes.works(p.id, current)
 	patience := p.t.routes.patience(p.id)
-	p.direct.Store(p.t.routes.works(p.id, route.Direct))
+	p.direct.Store(p.t.routes.works(p.id, route.Direct) && p.links.confirmed())
 	p.routed.mu.Lock()
 	defer p.routed.mu.Unlock()
 	if works && current != p.routed.chosen {

@@ -15,6 +15,19 @@ import (
 // resumeTimeout is how long both ends keep a sequence without a stream.
 func (c *Config) resumeTimeout() time.Duration { return 2 * c.DownAfter }
 
+// receiveReplies also takes a response as evidence for the link, if it shows that new requests have arrived.
+func (p *peer) receiveReplies(c *connection, a *attachment) error {
+	delivered := a.delivered()
+	return a.receive(c.stream, func(b []byte) error {
+		before := delivered
+		delivered = a.delivered()
+		if delivered > before && c.route == route.Direct {
+			p.answered()
+		}
+		return p.takeReplies(b)
+	})
+}
+
 // sendCalls keeps the stream of requests.
 func (p *peer) sendCalls() {
 	defer p.calls.setUp(false)
@@ -33,12 +46,7 @@ func (p *peer) sendCalls() {
 		seq = a.sequence
 		received := make(chan error, 1)
 		go func() {
-			received <- a.receive(s, func(b []byte) error {
-				if c.route == route.Direct && p.t.routes.answered(p.id) {
-					p.reached()
-				}
-				return p.takeReplies(b)
-			})
+			received <- p.receiveReplies(c, a)
 			cancel()
 		}()
 		p.calls.setUp(true)

@@ -374,7 +374,7 @@ func (t *Transport) watch() {
 		t.routes.tick(time.Since(due) > interval/2)
 		for _, p := range *t.peers.Load() {
 			// After a partition, a new connection works sooner than TCP's next retransmission.
-			p.links.endIfSilent(2 * t.looksMax)
+			p.links.endIfSilent(2*t.looksMax + t.routes.patience(p.id))
 			if t.routes.late(p.id) {
 				signal(p.probeNow)
 				signal(p.pingNow)
