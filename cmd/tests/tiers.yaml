@@ -183,6 +183,7 @@ release:
   - name: grow
     run: |
       make build
+      go -C cmd/tests test -v -count=1 -timeout 20m ./grow
       go -C cmd/tests run ./grow -mib 384 -region-mib 32 -rate 150 -quiet 20s -repair-after 20s
     limit: 70m
   # Shows that the comparison still runs. It is too short to rank the systems.

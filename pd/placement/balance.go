@@ -124,18 +124,36 @@ func (s *scheduler) bestMove(d dimension, from *storeState, ranked []*storeState
 	movable := func(r *regionState) bool {
 		return s.canCopy(r) && s.balanceable(r) && r.healthy() && r.amounts[d] > 0 && (!below || s.fits(from, r, -1))
 	}
+	var allowed []replicaMove
 	var buffer [3 * candidatesMax]*regionState
 	for _, r := range s.candidates(sample(buffer[:0], from.strays, s.tick, movable), from, movable) {
-		targets = r.setMates(targets[:emptiest], from)
+		targets = s.sets.setMates(targets[:emptiest], r, from)
 		for i, to := range targets {
 			gain := s.gain(&r.amounts, replicaDimensions, from, to)
 			if gain <= 0 || i >= emptiest && (!s.isTarget(d, from, to) || !s.takesForSet(r, from, to)) {
 				continue
 			}
 			m := replicaMove{r, from, to, s.urgency(d, from, to), s.sets.scatterChange(r, from, to), gain}
-			if m.better(best) && s.mayMove(r, from, to) && s.setsAllow(m) {
-				best = m
+			if s.mayMove(r, from, to) && s.setsAllow(m) {
+				allowed = append(allowed, m)
 			}
+		}
+	}
+	return chooseMove(d, allowed)
+}
+
+// chooseMove lets the sets decide only among moves that relieve a load about equally. Otherwise an overloaded store
+// would give its idle regions away first.
+func chooseMove(d dimension, moves []replicaMove) (best replicaMove) {
+	var gainMin float64
+	if d == replicaLoad {
+		for _, m := range moves {
+			gainMin = max(gainMin, m.gain/2)
+		}
+	}
+	for _, m := range moves {
+		if m.gain >= gainMin && m.better(best) {
+			best = m
 		}
 	}
 	return best

@@ -1,6 +1,8 @@
 package placement
 
 import (
+	"slices"
+
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -53,15 +55,24 @@ func InitialRegionsOnSets(founders []pdpb.Store, splitKeys [][]byte, replicas in
 	if !needsSets(len(founders), len(regions), replicas) {
 		return regions
 	}
-	start := 0
-	for sets := len(founders) / replicas; sets > 0; sets-- {
-		size := (len(founders) - start + sets - 1) / sets
-		for first := range size {
-			for i := start + first; i < len(regions); i += len(founders) {
-				regions[i].Peers = initialPeers(founders[start:start+size], first, replicas)
+	var sets [][]pdpb.Store
+	rest := founders
+	for left := len(founders) / replicas; left > 0; left-- {
+		size := (len(rest) + left - 1) / left
+		sets = append(sets, rest[:size])
+		rest = rest[size:]
+	}
+	// Each round gives every store one first voter. The sets alternate, so that an incomplete round is even too.
+	var round [][]pdpb.Peer
+	for first := range sets[0] {
+		for _, set := range sets {
+			if first < len(set) {
+				round = append(round, initialPeers(set, first, replicas))
 			}
 		}
-		start += size
+	}
+	for i := range regions {
+		regions[i].Peers = slices.Clone(round[i%len(round)])
 	}
 	return regions
 }

@@ -38,7 +38,7 @@ func (s *scheduler) gatherReplicas() {
 		return
 	}
 	g := &s.gathering
-	if slices.ContainsFunc(s.sets.members, func(m setMember) bool { return !m.store.usable() }) {
+	if slices.ContainsFunc(s.stores, func(st *storeState) bool { return st.staying && !st.usable() }) {
 		g.lastMove = s.tick
 		return // the shares are about to change, or to change back
 	}
@@ -53,7 +53,7 @@ func (s *scheduler) gatherReplicas() {
 			s.move(m.region, from, m.to, gatherReason)
 		}
 	}
-	if slices.ContainsFunc(s.running, func(o *Operator) bool { return o.Reason == gatherReason }) {
+	if s.gatherMoves > 0 {
 		g.lastMove = s.tick
 	}
 }

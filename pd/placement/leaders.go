@@ -213,7 +213,7 @@ func (c *chainSearch) extend(from *storeState, length int, gain float64) {
 			c.budget--
 			c.path = append(c.path, hop{r, to})
 			total := gain + c.gain(&r.amounts, leaderDimensions, from, to)
-			if to == c.origin && length == 1 {
+			if to == c.origin && length == 1 && c.sets.inForce() {
 				total += c.exchangeCredit()
 			}
 			switch {

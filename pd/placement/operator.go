@@ -79,7 +79,11 @@ func (s *scheduler) start(r *regionState, o Operator) {
 
 // charge takes an operator from the budgets, and counts its effect as if it were done.
 func (s *scheduler) charge(o *Operator) {
-	s.count[o.Kind]++
+	if o.Reason == gatherReason {
+		s.gatherMoves++
+	} else {
+		s.count[o.Kind]++
+	}
 	switch r := o.region; o.Kind {
 	case MoveReplica:
 		if o.to.receiving++; r.leader != nil {
@@ -121,7 +125,7 @@ func (s *scheduler) reviewOperators() {
 		if o.Result == "" {
 			return false
 		}
-		if o.Result == ResultDone {
+		if o.Result == ResultDone && o.Reason != gatherReason {
 			s.busyTick = s.tick
 		}
 		switch r := o.region; {

@@ -40,9 +40,11 @@ type scheduler struct {
 	running  []*Operator
 	finished []Operator // the last historyMax
 	started  uint64
-	busyTick int                   // when an operator last succeeded
-	count    [numOperatorKinds]int // of running
-	round    *Round                // during a tick
+	busyTick int // when an operator last succeeded, gathering aside
+	// gatherMoves are running, but not in count. Gathering can take hours, and balancing must not wait for it.
+	gatherMoves int
+	count       [numOperatorKinds]int // of running
+	round       *Round                // during a tick
 }
 
 // schedulerFor returns the scheduler for the view's term, or nil if the view has no use for one.

@@ -205,13 +205,17 @@ func (c *copysets) scatterChange(r *regionState, from, to *storeState) scatter {
 }
 
 // setMates appends the stores that are in a set with one of a region's voters, except one, and have no voter.
-func (r *regionState) setMates(dst []*storeState, except *storeState) []*storeState {
-	for _, v := range r.voters {
-		if v == except || v.set == nil {
+func (c *copysets) setMates(dst []*storeState, r *regionState, except *storeState) []*storeState {
+	if !c.inForce() {
+		return dst
+	}
+	for i, v := range r.voters {
+		seen := slices.ContainsFunc(r.voters[:i], func(earlier *storeState) bool { return earlier != except && earlier.set == v.set })
+		if v == except || v.set == nil || seen {
 			continue
 		}
 		for _, st := range v.set.stores {
-			if !slices.Contains(r.voters, st) && !slices.Contains(dst, st) {
+			if !slices.Contains(r.voters, st) {
 				dst = append(dst, st)
 			}
 		}

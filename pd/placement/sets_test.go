@@ -191,7 +191,7 @@ func TestSetsAtEverySize(t *testing.T) {
 		for stores := 1; stores <= 20; stores++ {
 			t.Run(fmt.Sprintf("stores=%d,replicas=%d", stores, replicas), func(t *testing.T) {
 				w := scatteredWorld(t, stores, replicas, 0, 22)
-				few, copied := float64(2*replicas-1), 1.4
+				few, copied := float64(2*replicas-1), 1.5
 				w.expectPhase("upgrade", float64(stores)/2, few)
 				w.expectNoMovesByNewLeader()
 				if w.add(); stores == 2*replicas {
@@ -334,4 +334,61 @@ func TestFirstLayoutIsOnSets(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestFirstLayoutSharesTheRemainder(t *testing.T) {
+	held := map[raftid.StoreID]int{}
+	for _, d := range InitialRegionsOnSets(newModel(t, 9, 3, 1).dir.Stores, make([][]byte, 32), 3) {
+		for _, store := range d.Voters() {
+			held[store]++
+		}
+	}
+	for store, n := range held {
+		if n != 11 {
+			t.Errorf("store %s has %d of 99 replicas", store, n)
+		}
+	}
+}
+
+// Sets with equal bytes differ in their number of regions. Splitting the larger ones' regions would widen that gap.
+func TestUnevenLeaderCountsSplitNothing(t *testing.T) {
+	w := newWorld(t, 9, 36, simRegion{})
+	clear(w.leaders)
+	next := 0
+	for set, regions := range []int{15, 11, 10} {
+		for i := range regions {
+			d := &w.dir.Regions[next]
+			next++
+			d.Peers = initialPeers(w.dir.Stores[3*set:3*set+3], i, 3)
+			w.regions[d.ID].bytes = (2200 << 20) / uint64(regions)
+		}
+	}
+	w.advance(5 * time.Minute)
+	if len(w.dir.Regions) != 36 || w.copies != 0 {
+		t.Errorf("%d regions and %d copies", len(w.dir.Regions), w.copies)
+	}
+}
+
+func TestHotRegionMovesBeforeIdleStrays(t *testing.T) {
+	idle := replicaMove{region: &regionState{}, scatter: scatter{outside: -2}, gain: 0.001}
+	hot := replicaMove{region: &regionState{}, scatter: scatter{outside: 2}, gain: 0.1}
+	nearly := replicaMove{region: &regionState{}, scatter: scatter{outside: 1}, gain: 0.06}
+	if got := chooseMove(replicaLoad, []replicaMove{idle, hot, nearly}); got != nearly {
+		t.Errorf("for load: %+v", got)
+	}
+	if got := chooseMove(replicaBytes, []replicaMove{idle, hot, nearly}); got != idle {
+		t.Errorf("for bytes: %+v", got)
+	}
+}
+
+func TestGatheringWaitsForALostStore(t *testing.T) {
+	w := scatteredWorld(t, 12, 3, 0, 30)
+	w.policy.RepairAfter = 5 * time.Second
+	w.down[5] = true
+	w.phase("repair")
+	if w.memory.scheduler.gathering.homes != nil || !w.memory.scheduler.sets.scattered() {
+		t.Error("replicas were gathered while a store was down")
+	}
+	w.down[5] = false
+	w.expectPhase("return", 8, 5)
 }

@@ -130,7 +130,7 @@ func (s *scheduler) splitRegions() {
 // refine halves one region of the fullest store when a dimension stays uneven and no whole region can move.
 func (s *scheduler) refine(d dimension) {
 	stores := s.ranked(d)
-	if s.balance[d].ticks < refineTicks || s.unsettled > 0 || len(s.running) > 0 || len(stores) < 2 {
+	if s.balance[d].ticks < refineTicks || s.unsettled > 0 || len(s.running) > s.gatherMoves || len(stores) < 2 {
 		return
 	}
 	if s.tick-s.busyTick < refineTicks {
@@ -138,6 +138,9 @@ func (s *scheduler) refine(d dimension) {
 	}
 	if d == leaderCount && stores[0].saturation.recent() {
 		return // it lacks CPU, not regions
+	}
+	if d == leaderCount && s.sets.inForce() {
+		return // both halves would stay in the set that has too many regions
 	}
 	from, loadMin := stores[len(stores)-1], max(s.storeLoad()/3, 2*s.policy.partLoadMin())
 	cause, key := bySize, replicaBytes
@@ -176,6 +179,7 @@ func (s *scheduler) halfHelps(d dimension, r *regionState, from *storeState, sto
 	}
 	half[replicaLoad], half[replicaBytes] = r.amounts[replicaLoad]/2, r.amounts[replicaBytes]/2
 	return slices.ContainsFunc(stores, func(to *storeState) bool {
-		return s.mayMove(r, from, to) && s.gain(&half, replicaDimensions, from, to) > 0
+		allowed := !s.sets.inForce() || s.urgency(d, from, to) > 0
+		return allowed && s.mayMove(r, from, to) && s.gain(&half, replicaDimensions, from, to) > 0
 	})
 }

@@ -340,7 +340,7 @@ func (s *scheduler) tally() {
 		st.held, st.regions, st.busy = amounts{}, st.regions[:0], st.busy[:0]
 		st.diskChange, st.receiving, st.sending, st.splitting, st.transfersAway = 0, 0, 0, 0, 0
 	}
-	s.unsettled, s.count = 0, [numOperatorKinds]int{}
+	s.unsettled, s.gatherMoves, s.count = 0, 0, [numOperatorKinds]int{}
 	busy := 4 * s.total / float64(len(s.regions))
 	for _, r := range s.regions {
 		r.amounts = s.amountsOf(r)
