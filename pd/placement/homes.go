@@ -12,8 +12,8 @@ const homeBand = gatherBand / 4
 
 // chooseHomes gives each region that spans sets the one with most of its voters that has room, or else the emptiest.
 // Choosing for all at once keeps the sets even. Otherwise the last regions would find their sets full.
-func (s *scheduler) chooseHomes() map[*regionState]*storeSet {
-	fills := s.newSetFills()
+func chooseHomes(s *scheduler) map[*regionState]*storeSet {
+	fills := newSetFills(s)
 	for _, r := range s.regions {
 		if len(r.voters) > 0 && !r.spansSets() {
 			fills.add(r, r.voters[0].set)
@@ -82,7 +82,7 @@ type setFills struct {
 
 // newSetFills takes a store that balancing has left far from its share as it is, since a full disk, a small zone or a
 // hot key holds it there. The others divide the rest evenly.
-func (s *scheduler) newSetFills() setFills {
+func newSetFills(s *scheduler) setFills {
 	f := setFills{deviations: map[*storeSet]*amounts{}}
 	f.scales[leaderCount] = s.balance[leaderCount].scale * float64(s.sets.replicas) // one voter of each region leads
 	for _, set := range s.sets.all {

@@ -97,7 +97,7 @@ func (s *scheduler) run(v View, now time.Duration, round *Round) {
 		s.splitRegions()
 		s.placeLeaders()
 		s.balanceReplicas()
-		s.gatherReplicas()
+		s.gathering.run(s)
 		s.mergeRegions()
 	}
 	s.requestOperators()
