@@ -17,8 +17,10 @@ import (
 
 const (
 	setsNodes, setsRegions = 10, 70
-	// Each region stays below the size at which it would be split.
-	setsSplitBytes, setsValues, setsValueBytes = 1 << 20, 4, 100 << 10
+	// Each region stays below the size at which it would be split. Its size is known well only if values are small.
+	setsSplitBytes, setsValueBytes = 1 << 20, 200
+	setsTxns, setsPutsPerTxn       = 12, 128 // per region
+	setsKeys                       = setsRegions * setsTxns * setsPutsPerTxn
 )
 
 // Gathering takes a round of ten seconds for each replica that a store receives.
@@ -37,15 +39,16 @@ func newSetsCluster(t *testing.T, bin string) *tc.Cluster {
 
 // meanPartners returns with how many others a node shares a region, on average.
 func meanPartners(regions []tc.Region) float64 {
-	pairs := map[[2]uint64]bool{}
+	nodes, pairs := map[uint64]bool{}, map[[2]uint64]bool{}
 	for _, r := range regions {
 		for _, a := range r.Peers {
+			nodes[a.Store] = true
 			for _, b := range r.Peers {
 				pairs[[2]uint64{a.Store, b.Store}] = true
 			}
 		}
 	}
-	return float64(len(pairs))/setsNodes - 1
+	return float64(len(pairs))/float64(len(nodes)) - 1
 }
 
 func TestNewClusterIsOnSets(t *testing.T) {
@@ -60,11 +63,7 @@ func TestUpgradedClusterGathersOnSets(t *testing.T) {
 	c := newSetsCluster(t, tc.Value(releaseWithoutSets())(t))
 	c.Admin("scheduler", "pause")
 	scatter(c)
-	random, value := rand.NewChaCha8([32]byte{}), make([]byte, setsValueBytes)
-	for i := range setsRegions * setsValues {
-		tc.Value(random.Read(value))(t)
-		tc.Value(c.KV().Put(setsBounds.Context(t), fmt.Sprint(regionKey(i/setsValues), "/", i), string(value)))(t)
-	}
+	fillRegions(t, c)
 	before := meanPartners(c.Regions())
 	if before < 6 {
 		t.Fatalf("only %.1f partners before the upgrade", before)
@@ -77,28 +76,92 @@ func TestUpgradedClusterGathersOnSets(t *testing.T) {
 	c.StartAll()
 	c.Admin("scheduler", "resume")
 	began := time.Now()
-	setsBounds.Eventually(t, "few partners", func(context.Context) error {
+	setsBounds.Eventually(t, "few partners and even bytes", func(context.Context) error {
 		if got := meanPartners(c.Regions()); got > 3.5 {
-			return fmt.Errorf("%.1f for each node", got)
+			return fmt.Errorf("%.1f partners for each node", got)
 		}
-		return nil
+		return checkEvenBytes(t, c)
 	})
-	t.Logf("partners for each node fell from %.1f to %.1f in %v", before, meanPartners(c.Regions()), time.Since(began).Round(time.Second))
+	awaitRest(t, c)
+	gathered := c.Regions()
+	t.Logf("partners for each node fell from %.1f to %.1f in %v", before, meanPartners(gathered), time.Since(began).Round(time.Second))
 
-	var sizes []float64
-	var mean float64
-	for _, s := range tc.Parse[output](t, c.Admin("scheduler", "status", "-o", "json")).Stores {
-		sizes = append(sizes, s.Bytes)
-		mean += s.Bytes / setsNodes
-	}
-	t.Logf("bytes: %+.0f%% to %+.0f%% of the mean, %.0f", 100*(slices.Min(sizes)/mean-1), 100*(slices.Max(sizes)/mean-1), mean)
-	if mean < setsRegions*setsValues*setsValueBytes*replicas/setsNodes/2 || slices.Max(sizes) > (1+tolerance)*mean || slices.Min(sizes) < (1-tolerance)*mean {
-		t.Errorf("bytes for each node: %.0f", sizes)
+	added := c.NewNode()
+	c.Nodes = append(c.Nodes, added)
+	c.SetInitialCluster()
+	added.Existing = true
+	tc.Value(c.Client(c.Nodes[0]).MemberAdd(setsBounds.Context(t), []string{added.PeerURL()}))(t)
+	c.StartNodes(added)
+	awaitRest(t, c)
+	shares := float64(newReplicas(gathered, c.Regions())) / (setsRegions * replicas / float64(len(c.Nodes)))
+	t.Logf("one more node: %.2f shares moved, %.1f partners", shares, meanPartners(c.Regions()))
+	if shares > 1.5 {
+		t.Error("more than 1.5 shares moved")
 	}
 	resp := tc.Value(c.KV().Get(setsBounds.Context(t), "k", clientv3.WithPrefix(), clientv3.WithCountOnly()))(t)
-	if resp.Count != setsRegions*setsValues {
+	if resp.Count != setsKeys {
 		t.Errorf("%d keys are left", resp.Count)
 	}
+}
+
+func fillRegions(t *testing.T, c *tc.Cluster) {
+	random, value := rand.NewChaCha8([32]byte{}), make([]byte, setsValueBytes)
+	for txn := range setsRegions * setsTxns {
+		var puts []clientv3.Op
+		for i := range setsPutsPerTxn {
+			tc.Value(random.Read(value))(t)
+			puts = append(puts, clientv3.OpPut(fmt.Sprint(regionKey(txn/setsTxns), "/", txn, "/", i), string(value)))
+		}
+		tc.Value(c.KV().Txn(setsBounds.Context(t)).Then(puts...).Commit())(t)
+	}
+}
+
+// byteSpread returns the least and the most bytes of a node, relative to the mean.
+func byteSpread(t *testing.T, c *tc.Cluster) (low, high, total float64) {
+	var sizes []float64
+	for _, s := range tc.Parse[output](t, c.Admin("scheduler", "status", "-o", "json")).Stores {
+		sizes = append(sizes, s.Bytes)
+		total += s.Bytes
+	}
+	mean := total / float64(len(c.Nodes))
+	return slices.Min(sizes)/mean - 1, slices.Max(sizes)/mean - 1, total
+}
+
+func checkEvenBytes(t *testing.T, c *tc.Cluster) error {
+	low, high, total := byteSpread(t, c)
+	if total < setsKeys*setsValueBytes*replicas || max(-low, high) > tolerance {
+		return fmt.Errorf("%.0f bytes, and %+.0f%% to %+.0f%% of the mean on a node", total, 100*low, 100*high)
+	}
+	return nil
+}
+
+// awaitRest waits until the bytes are even and the scheduler has started nothing for longer than gathering pauses.
+func awaitRest(t *testing.T, c *tc.Cluster) {
+	busy, started := time.Now(), uint64(0)
+	setsBounds.Eventually(t, "an idle scheduler", func(context.Context) error {
+		list := tc.Parse[output](t, c.Admin("operator", "list", "-o", "json"))
+		if list.Started != started || len(list.Operators) > 0 {
+			busy, started = time.Now(), list.Started
+		}
+		if time.Since(busy) < 2*settleTime {
+			return fmt.Errorf("%d operators so far", started)
+		}
+		return checkEvenBytes(t, c)
+	})
+	low, high, _ := byteSpread(t, c)
+	t.Logf("bytes on %d nodes: %+.0f%% to %+.0f%% of the mean", len(c.Nodes), 100*low, 100*high)
+}
+
+// newReplicas counts the replicas that are on another node than before. No region splits or merges in these tests.
+func newReplicas(before, after []tc.Region) (n int) {
+	for i, r := range after {
+		for _, p := range r.Peers {
+			if !before[i].Has(p.StoreName) {
+				n++
+			}
+		}
+	}
+	return n
 }
 
 // releaseWithoutSets returns the binary of release 0.4.
