@@ -104,6 +104,18 @@ func TestCompareOutputExitStatus(t *testing.T) {
 	}
 }
 
+func TestRefusedComparisonPrintsNoTable(t *testing.T) {
+	keep := filepath.Join(t.TempDir(), "table.json")
+	table := compare.Table{Data: "other sizes", Rows: []*compare.Row{{Nodes: 3, Name: "an earlier row"}}}
+	if err := table.Save(keep); err != nil {
+		t.Fatal(err)
+	}
+	out, err := program(t, "real", "bench", "compare", "--suite=kubernetes", "--keep="+keep).CombinedOutput()
+	if err == nil || !strings.Contains(string(out), "nothing was measured") || strings.Contains(string(out), "an earlier row") {
+		t.Errorf("%v\n%s", err, out)
+	}
+}
+
 func TestBenchFindsBinariesInPath(t *testing.T) {
 	want := filepath.Join(t.TempDir(), "etcd")
 	if err := os.WriteFile(want, nil, 0o700); err != nil {

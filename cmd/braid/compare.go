@@ -21,6 +21,7 @@ import (
 	"braid/cmd/internal/bench/delay"
 	"braid/cmd/internal/cli"
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/resources/heaptuner"
 )
 
 // compareFlags are the flags of `braid bench compare`.
@@ -148,7 +149,7 @@ func (f *compareFlags) prepare(cmd *cobra.Command) (err error) {
 		return err
 	}
 	tuned := compare.System{Name: compare.Tuned, TimerSlack: config.Default().TimerSlack,
-		Env: []string{"GOGC=" + cmp.Or(os.Getenv("GOGC"), strconv.Itoa(busyGCPercent))}}
+		Env: []string{"GOGC=" + cmp.Or(os.Getenv("GOGC"), strconv.Itoa(heaptuner.BusyGCPercent))}}
 	for _, s := range f.Systems {
 		if s.Name == compare.Etcd {
 			tuned.Binary = s.Binary
@@ -219,7 +220,7 @@ func (f *compareFlags) run(cmd *cobra.Command, nodeFlags []string) (err error) {
 	} else if len(t.Rows) == 0 {
 		err = &config.UsageError{Msg: "--render needs a --keep file with results"}
 	}
-	if len(t.Rows) == 0 && err != nil {
+	if len(t.Rows) == 0 && err != nil || errors.Is(err, compare.ErrOtherResults) {
 		return err
 	}
 	// What was measured before an interrupt or a failure is shown all the same.
@@ -255,10 +256,15 @@ func (f *compareFlags) measure(cmd *cobra.Command, t *compare.Table) (err error)
 	relaxGeneratorGC()
 	ctx, stop := interruptible(cmd.Context())
 	defer stop()
-	if err = compare.Run(ctx, f.Options, t); ctx.Err() != nil && errors.Is(err, context.Canceled) {
-		err = errors.New("interrupted; stages that were not finished are missing")
+	kept := len(t.Rows) > 0
+	err = compare.Run(ctx, f.Options, t)
+	switch {
+	case ctx.Err() == nil || !errors.Is(err, context.Canceled):
+		return err
+	case kept:
+		return errors.New("interrupted; stages that were not finished are missing, or have the earlier results of --keep")
 	}
-	return err
+	return errors.New("interrupted; stages that were not finished are missing")
 }
 
 // commandLine is what a table says of its origin; where files lie on this machine is left out.

@@ -14,9 +14,6 @@ import (
 	"braid/cmd/internal/version"
 )
 
-// busyGCPercent is a loaded node's GOGC, which braid bench compare also gives to its tuned etcd.
-const busyGCPercent = heaptuner.BusyGCPercent
-
 // runServer runs a node until it is told to stop or fails, and returns the exit status.
 func runServer(args, environ []string, stdout, stderr io.Writer) int {
 	fail := func(err error) int {

@@ -210,6 +210,9 @@ func (o *Options) canDelay(t *Table) bool {
 var suiteData = map[string]func(params) string{Summary: params.summaryData, KubeLarge: params.largeData, Ceilings: params.ceilingsData,
 	Kubernetes: func(p params) string { return p.Trials.String() }}
 
+// ErrOtherResults is returned by Run before any measurement, and leaves the table unchanged.
+var ErrOtherResults = errors.New("nothing was measured: the kept results are of another build, or of other sizes or times; remove the file or name another")
+
 // describe records the builds and data sizes. Its save finds an unwritable file before any measurement.
 func (o *Options) describe(ctx context.Context, t *Table) error {
 	builds, commits, changed := map[string]string{}, map[string]string{}, false
@@ -235,7 +238,7 @@ func (o *Options) describe(ctx context.Context, t *Table) error {
 	if describe := suiteData[o.Suite]; describe != nil {
 		data := describe(o.params(0))
 		if len(t.Rows) > 0 && (changed || t.Data != data) {
-			return errors.New("nothing was measured: the kept results are of another build or other sizes; remove the file or name another")
+			return ErrOtherResults
 		}
 		t.Data = data
 	}
