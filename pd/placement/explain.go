@@ -188,9 +188,11 @@ func (e *explainer) replicas() {
 	switch {
 	case !e.sets.inForce() || !r.spansSets():
 	case e.gathering.homes[r] != nil:
-		e.add("its replicas are on different sets of stores; they move to one as far as balance allows")
+		e.add("its replicas are on different sets of stores; they move to one as far as balance allows, while all stores are up")
+	case e.sets.scattered():
+		e.add("its replicas are on different sets of stores; they move to one once the scheduler runs, all stores are up, and balance lets most stores give a replica")
 	default:
-		e.add("its replicas are on different sets of stores; they move to one once most stores have over %d partners", e.sets.partnersMax())
+		e.add("its replicas are on different sets of stores; they move to one once most stores share regions with over %d others", e.sets.partnersMax())
 	}
 	switch {
 	case !slices.ContainsFunc(e.stores, func(st *storeState) bool { return st.staying && !slices.Contains(r.voters, st) }):
@@ -231,7 +233,7 @@ func (e *explainer) balanceOf(ds dimensions) {
 			verdict = "being balanced"
 		case max(e.deviation(high, d), math.Abs(e.deviation(low, d))) <= startBand:
 			verdict = "within tolerance"
-		case e.paused() || e.balance[d].ticks < sustainTicks || !e.settled() || len(e.running) > 0:
+		case e.paused() || e.balance[d].ticks < sustainTicks || !e.settled() || len(e.running) > e.gatherMoves:
 			verdict = "waiting"
 		}
 		e.add("%v: deviation from %+.0f%% on %s to %+.0f%% on %s; %s", d, 100*e.deviation(low, d), e.name(low), 100*e.deviation(high, d), e.name(high), verdict)

@@ -98,7 +98,8 @@ func (w setsWorld) phase(name string) (o outcome) {
 				last, o.took = w.now, w.now-began
 			}
 		}
-		if w.carryOut(round); o.took > 3*time.Hour {
+		w.carryOut(round)
+		if o.took > 3*time.Hour {
 			w.t.Fatalf("%s: replicas still move after %v", name, o.took)
 		}
 	}
@@ -151,7 +152,8 @@ func (w setsWorld) expectNoMovesByNewLeader() {
 	w.t.Helper()
 	copies := w.copies
 	w.term++
-	if w.advance(3 * gatherTicks * w.policy.Interval); w.copies != copies {
+	w.advance(3 * gatherTicks * w.policy.Interval)
+	if w.copies != copies {
 		w.t.Errorf("a new PD leader copied %d replicas", w.copies-copies)
 	}
 }
@@ -194,7 +196,8 @@ func TestSetsAtEverySize(t *testing.T) {
 				few, copied := float64(2*replicas-1), 1.5
 				w.expectPhase("upgrade", float64(stores)/2, few)
 				w.expectNoMovesByNewLeader()
-				if w.add(); stores == 2*replicas {
+				w.add()
+				if stores == 2*replicas {
 					copied += float64(stores) / 3 // sets begin at this size
 				}
 				w.expectPhase("add", copied, few)
@@ -248,7 +251,8 @@ func TestSetsYieldWithoutOscillation(t *testing.T) {
 			w := scatteredWorld(t, 15, 3, 0, 30)
 			_, before := partnerCounts(w.dir.Regions)
 			prepare(w)
-			if o := w.phase("upgrade"); o.partners > 0.6*before {
+			o := w.phase("upgrade")
+			if o.partners > 0.6*before {
 				t.Errorf("%.1f partners are left of %.1f", o.partners, before)
 			}
 			switch name {
@@ -262,7 +266,8 @@ func TestSetsYieldWithoutOscillation(t *testing.T) {
 				w.expectEven(2, 0.15, replicaLoad, replicaBytes)
 			}
 			copies := w.copies
-			if w.advance(10 * w.policy.Rest); w.copies != copies {
+			w.advance(10 * w.policy.Rest)
+			if w.copies != copies {
 				t.Errorf("%d more copies", w.copies-copies)
 			}
 			w.expectNoMovesByNewLeader()
@@ -293,7 +298,8 @@ func TestSetsUnderLoad(t *testing.T) {
 				clear(w.leaders)
 				initial := InitialRegionsOnSets(w.dir.Stores, make([][]byte, 143), 3)
 				for i := range w.dir.Regions {
-					if w.dir.Regions[i].Peers = initial[i].Peers; layout == "one set" {
+					w.dir.Regions[i].Peers = initial[i].Peers
+					if layout == "one set" {
 						w.dir.Regions[i].Peers = initialPeers(w.dir.Stores, 0, 3)
 					}
 				}
@@ -391,4 +397,20 @@ func TestGatheringWaitsForALostStore(t *testing.T) {
 	}
 	w.down[5] = false
 	w.expectPhase("return", 8, 5)
+}
+
+func TestGatheringIsNoBalancing(t *testing.T) {
+	w := scatteredWorld(t, 12, 3, 0, 60)
+	w.advance(4 * gatherTicks * w.policy.Interval)
+	s := w.memory.scheduler
+	busy, copies := s.busyTick, w.copies
+	for range 4 * gatherTicks {
+		w.advance(w.policy.Interval)
+		if s.count[MoveReplica] > 0 || s.busyTick != busy {
+			t.Fatalf("at tick %d, splits and transfers would wait for %v", s.tick, s.running)
+		}
+	}
+	if w.copies == copies {
+		t.Error("nothing was gathered")
+	}
 }

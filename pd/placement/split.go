@@ -143,6 +143,9 @@ func (s *scheduler) refine(d dimension) {
 		return // both halves would stay in the set that has too many regions
 	}
 	from, loadMin := stores[len(stores)-1], max(s.storeLoad()/3, 2*s.policy.partLoadMin())
+	if slices.ContainsFunc(s.running, func(o *Operator) bool { return o.to == from }) {
+		return // the region that it gathers may be the one to move on
+	}
 	cause, key := bySize, replicaBytes
 	if d == replicaLoad || d == leaderLoad {
 		cause, key = byLoad, d

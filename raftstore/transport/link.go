@@ -66,7 +66,7 @@ func (l *links) endIfSilent(polls int) {
 func (l *links) confirmed() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.silent <= route.SuspectTicks
+	return l.silent < route.SuspectTicks
 }
 
 func (l *links) anyOpen() bool {

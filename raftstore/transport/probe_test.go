@@ -205,3 +205,46 @@ func TestBlockedStreamIsReopened(t *testing.T) {
 		return received.Load() > 0
 	})
 }
+
+func TestRoundTripsAreSampled(t *testing.T) {
+	t.Parallel()
+	var c counts
+	var samples atomic.Int64
+	proxied(t, 2, func(i int, tr *Transport) {
+		if i == 0 {
+			c.attach(tr)
+			tr.cfg.Metrics.RoundTrip = func(raftid.StoreID, time.Duration) { samples.Add(1) }
+		}
+	})
+	began := time.Now()
+	// A new link is unsteady, so it has a ping in each interval. The count includes responses to the peer's.
+	eventually(t, "pings", func() bool { return samples.Load() > 0 && c.messages[TrafficPing].Load() >= 12 })
+	got := samples.Load()
+	if want := 2 + int64(time.Since(began)/(roundTripIntervals*250*time.Millisecond)); got > want {
+		t.Errorf("%d samples, want at most %d", got, want)
+	}
+}
+
+// Pongs keep the route direct, but heartbeats must not be left to a link that delivers nothing.
+func TestHeartbeatsAreCopiedOffASilentLink(t *testing.T) {
+	tr, err := New(Config{Self: 1, Peers: map[raftid.StoreID][]string{2: {"http://127.0.0.1:1"}}}) // not started
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer tr.Close()
+	p := tr.peer(2)
+	p.links.outgoing.setUp(true)
+	p.frames.setUp(true)
+	p.takeResponse(probeTwoWay, nil)
+	for tick := 1; tick <= route.SuspectTicks; tick++ {
+		tr.routes.tick(false)
+		tr.routes.responded(2)
+		p.links.endIfSilent(2 * tr.looksMax)
+		p.reroute()
+		tr.SendHeartbeats(2, []byte{0})
+		copied := len(p.frames.takeFrames(batchBytes)) > 0
+		if copied != (tick == route.SuspectTicks) {
+			t.Errorf("tick %d: copied is %v", tick, copied)
+		}
+	}
+}
