@@ -295,7 +295,8 @@ func (p *peer) pump(c *connection, pings *pingClock) error {
 			err = p.sendPing(c.stream, pings.next(route.SuspectTicks*p.t.cfg.PingInterval/looksPerPing))
 		case <-tick.C:
 			// Probes say nothing about a tunnel.
-			if c.route != route.Direct || p.t.routes.takePing(p.id) {
+			due := c.route != route.Direct || p.t.routes.takePing(p.id)
+			if due {
 				err = p.sendPing(c.stream, pings.next(0))
 			}
 		case <-p.frames.some:

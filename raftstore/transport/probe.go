@@ -118,7 +118,8 @@ func (p *peer) takeProbe(q *sendQueue, flags byte, missing []raftid.StoreID) {
 	if acknowledged {
 		p.links.confirmOutgoing()
 	}
-	if p.t.routes.acknowledged(p.id, acknowledged) {
+	counts := p.t.routes.acknowledged(p.id, acknowledged)
+	if counts {
 		p.reached()
 	}
 	if flags&probeStalled != 0 {
@@ -128,7 +129,8 @@ func (p *peer) takeProbe(q *sendQueue, flags byte, missing []raftid.StoreID) {
 
 // use notes a message to the peer whose loss would matter.
 func (p *peer) use() {
-	if p.t.routes.used(p.id) {
+	wasIdle := p.t.routes.used(p.id)
+	if wasIdle {
 		signal(p.probeNow)
 	}
 }
