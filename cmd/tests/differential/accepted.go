@@ -57,6 +57,25 @@ var acceptedDifferences = []accepted{
 		},
 	},
 	{
+		name:   "hash that etcd has dropped",
+		reason: "etcd keeps the hashes of its last ten compactions, and Braid those of its last ten physical ones; the value must be the one that etcd had",
+		match: func(s *Session, r Request, want, got Answer) bool {
+			m, ok := r.Msg.(*pb.HashKVRequest)
+			if !ok || want.Code != codes.OutOfRange || !got.OK() {
+				return false
+			}
+			h, etcds := got.Msg.(*pb.HashKVResponse), s.physicalHashes[m.Revision]
+			if etcds == nil || h.HashRevision != m.Revision {
+				return false
+			}
+			if etcds.CompactRevision == m.Revision {
+				// etcd kept no hash, because its previous compaction was still running.
+				return h.CompactRevision < m.Revision
+			}
+			return h.Hash == etcds.Hash && h.CompactRevision == etcds.CompactRevision
+		},
+	},
+	{
 		name:   "stream sorted by something else",
 		reason: "RangeStream with a sort target and no order passes etcd's check; etcd then sorts each chunk by itself, goes on after the key that ended it and so loses keys; right is what Range answers",
 		match: func(s *Session, r Request, want, got Answer) bool {

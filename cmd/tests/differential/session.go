@@ -48,8 +48,10 @@ type Session struct {
 	// compactedZero: a Compact(0) succeeded (see acceptedDifferences).
 	compactedZero bool
 	compactions   map[int64]bool // revisions that were compacted at (likewise)
-	stats         Stats
-	steps         int
+	// physicalHashes has etcd's response to HashKV right after each physical compaction (likewise).
+	physicalHashes map[int64]*pb.HashKVResponse
+	stats          Stats
+	steps          int
 }
 
 // Stats counts what a session has seen.
@@ -95,6 +97,7 @@ func NewSession(ctx context.Context, setup Setup) (*Session, error) {
 	}
 	s := &Session{setup: setup, dir: dir, splits: newSplits(setup.Splits)}
 	s.stats.Accepted = map[string]int{}
+	s.physicalHashes = map[int64]*pb.HashKVResponse{}
 	s.world = world{current: 1, compact: -1, lookup: s.lookup(ctx)}
 
 	starts := []struct {
@@ -200,6 +203,9 @@ func (s *Session) Step(ctx context.Context, symbolic Request) (*Difference, erro
 		}
 	}
 	s.learn(r, want)
+	if err := s.recordHash(ctx, r, want); err != nil {
+		return nil, err
+	}
 	d = s.compare(ctx, r, want)
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -270,6 +276,23 @@ func (s *Session) learn(r Request, want Answer) {
 		}
 		s.compactions[m.Revision] = true
 	}
+}
+
+// recordHash keeps etcd's hash of a physical compaction, because Braid may remember it for longer.
+func (s *Session) recordHash(ctx context.Context, r Request, want Answer) error {
+	m, ok := r.Msg.(*pb.CompactionRequest)
+	if !ok || !want.OK() || !m.Physical || m.Revision <= 0 {
+		return nil
+	}
+	hash := s.etcd.Do(ctx, Request{"HashKV", &pb.HashKVRequest{Revision: m.Revision}})
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	if !hash.OK() {
+		return fmt.Errorf("failed to get etcd's hash of compaction %d: %s", m.Revision, hash)
+	}
+	s.physicalHashes[m.Revision] = hash.Msg.(*pb.HashKVResponse)
+	return nil
 }
 
 // Audit compares the whole state: values, a hash of the history, what is still readable of it, leases.
