@@ -10,6 +10,7 @@ import (
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.etcd.io/raft/v3"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 )
@@ -138,6 +139,10 @@ func (g *Generator) compact(ctx context.Context) error {
 
 // Unavailable says whether err means that the store could not answer. A write may have been applied.
 func Unavailable(err error) bool {
+	// While etcd transfers leadership, it returns this error of Raft with the code Unknown.
+	if err != nil && status.Convert(err).Message() == raft.ErrProposalDropped.Error() {
+		return true
+	}
 	code := status.Code(err)
 	if e, ok := errors.AsType[rpctypes.EtcdError](err); ok {
 		code = e.Code()

@@ -216,7 +216,7 @@ func TestKillDuringLoad(t *testing.T) {
 			link := startProxy(t, nil)
 			s := newStandby(source, 3, "--standby-of="+link.url())
 			s.StartAll()
-			leader := s.Leader()
+			leader := s.leaderByMetrics()
 			link.switchTo(source.Nodes[0])
 			s.awaitLoaded(leader, quarter)
 			nodes := victims(s, leader)
@@ -377,9 +377,24 @@ func (s *standby) awaitLoaded(n *proc.Node, rev int64) {
 	s.T.Helper()
 	ctx := bounds.Context(s.T)
 	tc.Must(s.T, proc.Poll(ctx, 2*time.Millisecond, func() (bool, error) {
-		status, err := s.MemberStatus(ctx, n)
-		return status.GetHeader().GetRevision() >= rev, err
+		loaded, err := tc.Metric(ctx, n.ClientURL(), "etcd_debugging_mvcc_current_revision")
+		return int64(loaded) >= rev, err
 	}))
+}
+
+// leaderByMetrics finds the leader of a standby that has never reached its source, and therefore refuses Status.
+func (s *standby) leaderByMetrics() (leader *proc.Node) {
+	s.T.Helper()
+	bounds.Eventually(s.T, "finding the leader", func(ctx context.Context) error {
+		for _, leader = range s.Running() {
+			leads, err := tc.Metric(ctx, leader.ClientURL(), "etcd_server_is_leader")
+			if err != nil || leads == 1 {
+				return err
+			}
+		}
+		return errors.New("no member leads")
+	})
+	return leader
 }
 
 // TestAddMember grows a standby from one member to three, and lets a new member follow.
