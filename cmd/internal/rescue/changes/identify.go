@@ -31,7 +31,7 @@ func (m *member) checkNamespace(ctx context.Context) error {
 type anonymous struct{}
 
 // checkDenier returns ErrOtherCluster if a member that has denied a request is known not to be the source. A denial
-// has no header, and releases differ in which request they serve without credentials.
+// has no header. Older releases list their members without credentials, so those are never watched (H12).
 func (m *member) checkDenier(ctx context.Context) error {
 	if m.source.Cluster() == 0 {
 		return nil
@@ -41,9 +41,21 @@ func (m *member) checkDenier(ctx context.Context) error {
 	members, err := pb.NewClusterClient(m.conn).MemberList(ctx, &pb.MemberListRequest{})
 	header := members.GetHeader()
 	if needsLogin(err) {
-		// The releases that must not get this request serve the first (H12).
-		auth, _ := pb.NewAuthClient(m.conn).AuthStatus(ctx, &pb.AuthStatusRequest{}) // without a header, the denial stands
-		header = auth.GetHeader()
+		header, _ = m.watchHeader(ctx) // without a header, the denial stands
 	}
 	return m.source.checkHeader(header)
+}
+
+// watchHeader returns the header of the response to a new watch, which even a denied watch gets. The stream ends with ctx.
+func (m *member) watchHeader(ctx context.Context) (*pb.ResponseHeader, error) {
+	stream, err := pb.NewWatchClient(m.conn).Watch(ctx)
+	if err != nil {
+		return nil, err
+	}
+	create := &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{Key: probeKey}}
+	if err := stream.Send(&pb.WatchRequest{RequestUnion: create}); err != nil {
+		return nil, err
+	}
+	resp, err := stream.Recv()
+	return resp.GetHeader(), err
 }

@@ -123,7 +123,11 @@ func (m *member) authorized(ctx context.Context, token *string) context.Context 
 
 // stream uses the token that the last unary call left, so callers read the head first.
 func (m *member) stream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.ClientConn, method string, open grpc.Streamer, opts ...grpc.CallOption) (grpc.ClientStream, error) {
-	return open(m.authorized(ctx, m.token.Load()), desc, conn, method, opts...)
+	token := m.token.Load()
+	if ctx.Value(anonymous{}) != nil {
+		token = nil
+	}
+	return open(m.authorized(ctx, token), desc, conn, method, opts...)
 }
 
 func (m *member) unary(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
