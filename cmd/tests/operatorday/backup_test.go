@@ -40,14 +40,21 @@ func (b *backup) resume() {
 	}
 	d := b.day
 	log, work := d.openLog("backup.log"), d.t.TempDir()
+	args := []string{
+		"backup", filepath.Join(b.volume.mountPoint, "repository"), "--continuous", "--interval=100ms",
+		"--full-interval=10s", "--work-dir=" + work, "--endpoints=" + d.source.urls(), "--user=copier:" + copierPassword,
+	}
+	if b.current > 0 {
+		// The work directory is new, so only this flag tells an unmounted volume from a new one.
+		args = append(args, "--require-repository")
+	}
 	ctx, cancel := context.WithCancel(d.t.Context())
 	signal, done := make(chan syscall.Signal, 1), make(chan struct{})
 	go func() {
 		defer close(done)
 		defer log.Close()
 		for ctx.Err() == nil {
-			cmd := exec.CommandContext(ctx, d.braid, "backup", filepath.Join(b.volume.mountPoint, "repository"), "--continuous", "--interval=100ms",
-				"--full-interval=10s", "--work-dir="+work, "--endpoints="+d.source.urls(), "--user=copier:"+copierPassword)
+			cmd := exec.CommandContext(ctx, d.braid, args...)
 			cmd.Env, cmd.Stdout, cmd.Stderr = []string{}, log, log
 			cmd.Cancel = func() error {
 				select {
