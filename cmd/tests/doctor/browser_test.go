@@ -58,6 +58,8 @@ func newBrowser(t *testing.T) *browser {
 	b.url += "/session/" + session.SessionID
 	t.Cleanup(func() { tc.Must(t, b.call("DELETE", "", nil, nil)) })
 	b.resize(1440, 1110)
+	// A headless window may never get the focus, and then no element matches :focus.
+	b.emulate("setFocusEmulationEnabled", object{"enabled": true})
 	return b
 }
 
