@@ -58,7 +58,7 @@ var acceptedDifferences = []accepted{
 	},
 	{
 		name:   "hash that etcd has dropped",
-		reason: "etcd keeps the hashes of its last ten compactions, and Braid those of its last ten physical ones; the value must be the one that etcd had",
+		reason: "etcd keeps the hashes of its last ten compactions, and Braid those of its last ten physical ones; the value must be the one that etcd had, if it ever kept one",
 		match: func(s *Session, r Request, want, got Answer) bool {
 			m, ok := r.Msg.(*pb.HashKVRequest)
 			if !ok || want.Code != codes.OutOfRange || !got.OK() {
