@@ -86,6 +86,18 @@ func TestDenialByAnotherCluster(t *testing.T) {
 	})
 }
 
+// TestDenialThroughProxy enables authentication behind etcd's gRPC proxy, which drops the code of a denial.
+func TestDenialThroughProxy(t *testing.T) {
+	inShort(t)
+	source := startSource(t, etcd, 1)
+	source.put("a", "")
+	s := startStandby(source, 1, "--standby-of=http://"+source.StartGRPCProxy(), "--standby-user=")
+	s.catchUp()
+	source.enableAuth()
+	s.awaitRefusal()
+	s.promote("--force").Fails("source is running")
+}
+
 // TestRejectedCertificate restarts a standby with a certificate that its source does not trust.
 func TestRejectedCertificate(t *testing.T) {
 	inShort(t)

@@ -16,7 +16,7 @@ var ErrNamespace = errors.New("it is a proxy with a key namespace, which snapsho
 // a snapshot with events, this needs no keys (H12).
 func (m *member) checkNamespace(ctx context.Context) error {
 	_, err := pb.NewKVClient(m.conn).Txn(ctx, &pb.TxnRequest{Compare: []*pb.Compare{{}}})
-	switch rpctypes.Error(err) { // a proxy does not keep the code
+	switch rpctypes.Error(err) {
 	case nil:
 		return ErrNamespace
 	case rpctypes.ErrEmptyKey:
@@ -31,7 +31,7 @@ func (m *member) checkNamespace(ctx context.Context) error {
 type anonymous struct{}
 
 // checkDenier returns ErrOtherCluster if a member that has denied a request is known not to be the source. A denial
-// has no header. Older releases list their members without credentials, so those are never watched (H12).
+// has no header, and only older releases list their members without credentials. A proxy hides the cluster's id.
 func (m *member) checkDenier(ctx context.Context) error {
 	if m.source.Cluster() == 0 {
 		return nil
@@ -46,7 +46,8 @@ func (m *member) checkDenier(ctx context.Context) error {
 	return m.source.checkHeader(header)
 }
 
-// watchHeader returns the header of the response to a new watch, which even a denied watch gets. The stream ends with ctx.
+// watchHeader returns the header of the first response to a watch, which a member sends even if it denies the watch.
+// It reads no events, so it is safe with any release. The stream ends with ctx.
 func (m *member) watchHeader(ctx context.Context) (*pb.ResponseHeader, error) {
 	stream, err := pb.NewWatchClient(m.conn).Watch(ctx)
 	if err != nil {

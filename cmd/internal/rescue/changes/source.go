@@ -108,7 +108,7 @@ func (m *member) dial() (*grpc.ClientConn, error) {
 		// etcd disconnects clients that ping more often than every five seconds, or without a stream.
 		grpc.WithKeepaliveParams(keepalive.ClientParameters{Time: 15 * time.Second, Timeout: 15 * time.Second}),
 		grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32)),
-		grpc.WithChainUnaryInterceptor(m.unary), grpc.WithChainStreamInterceptor(m.stream))
+		grpc.WithChainUnaryInterceptor(m.unary, restoreCode), grpc.WithChainStreamInterceptor(m.stream))
 }
 
 // authorized adds the token, and asks a member without a leader to refuse instead of waiting.
@@ -128,6 +128,16 @@ func (m *member) stream(ctx context.Context, desc *grpc.StreamDesc, conn *grpc.C
 		token = nil
 	}
 	return open(m.authorized(ctx, token), desc, conn, method, opts...)
+}
+
+// restoreCode gives one of etcd's errors its code back. etcd's gRPC proxy returns most of them as Unknown, and a denial
+// would then look like an unreachable source.
+func restoreCode(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
+	err := invoke(ctx, method, req, resp, conn, opts...)
+	if known, ok := errors.AsType[rpctypes.EtcdError](rpctypes.Error(err)); ok && status.Code(err) == codes.Unknown {
+		return status.Error(known.Code(), known.Error())
+	}
+	return err
 }
 
 func (m *member) unary(ctx context.Context, method string, req, resp any, conn *grpc.ClientConn, invoke grpc.UnaryInvoker, opts ...grpc.CallOption) error {
