@@ -7,8 +7,6 @@ import (
 	"strings"
 	"testing"
 
-	clientv3 "go.etcd.io/etcd/client/v3"
-
 	tc "braid/cmd/tests/testcluster"
 )
 
