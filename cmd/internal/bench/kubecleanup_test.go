@@ -21,6 +21,20 @@ type refusingStore struct {
 	deletes []string
 }
 
+// start serves the store until the test ends, and returns its endpoint.
+func (s *refusingStore) start(t *testing.T) string {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := grpc.NewServer()
+	pb.RegisterKVServer(server, s)
+	go func() { _ = server.Serve(l) }() // ends with Stop
+	t.Cleanup(server.Stop)
+	return l.Addr().String()
+}
+
 func (s *refusingStore) Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return nil, s.readErr
 }
@@ -39,15 +53,7 @@ func TestDeleteFailsOverAndRetries(t *testing.T) {
 	plane := &ControlPlane{opts: KubeOptions{Prefix: "/"}, owned: true}
 	second := &refusingStore{readErr: rpctypes.ErrGRPCPermissionDenied}
 	for _, store := range []*refusingStore{{readErr: rpctypes.ErrGRPCStopped}, second} {
-		l, err := net.Listen("tcp", "127.0.0.1:0")
-		if err != nil {
-			t.Fatal(err)
-		}
-		server := grpc.NewServer()
-		pb.RegisterKVServer(server, store)
-		go func() { _ = server.Serve(l) }() // ends with Stop
-		defer server.Stop()
-		plane.target.Endpoints = append(plane.target.Endpoints, l.Addr().String())
+		plane.target.Endpoints = append(plane.target.Endpoints, store.start(t))
 	}
 	err := plane.Delete(t.Context())
 	second.mu.Lock()
@@ -80,4 +86,15 @@ func TestASmallerTrialDeletesTheSurplusObjects(t *testing.T) {
 	if err := plane.shrink(t.Context(), store, kubePods, 100); err != nil || !slices.Equal(store.keys, want) || len(plane.objects[kubePods]) != 100 {
 		t.Errorf("%d keys and %d objects are left: %v", len(store.keys), len(plane.objects[kubePods]), err)
 	}
+}
+
+// etcd's gRPC proxy returns a denial as clientv3 converted it, which has no gRPC code.
+func TestDialAcceptsDenialThroughProxy(t *testing.T) {
+	proxy := &refusingStore{readErr: rpctypes.ErrPermissionDenied}
+	target := Target{Endpoints: []string{proxy.start(t)}}
+	conns, err := target.Dial(t.Context(), 1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	CloseAll(conns)
 }

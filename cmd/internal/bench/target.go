@@ -61,8 +61,8 @@ func (t *Target) Dial(ctx context.Context, n int) ([]*clientv3.Client, error) {
 			// Not through clientv3, which would try again until the time is up and forget why.
 			kv := pb.NewKVClient(c.ActiveConnection())
 			_, err := kv.Range(ctx, &pb.RangeRequest{Key: []byte{0}, CountOnly: true, Serializable: true})
-			// A user may have access only to the benchmark's prefix.
-			if err != nil && status.Code(err) != codes.PermissionDenied {
+			// A user may have access only to the benchmark's prefix. etcd's gRPC proxy drops the code of a denial.
+			if err != nil && !errors.Is(rpctypes.Error(err), rpctypes.ErrPermissionDenied) {
 				reason := errorText(err)
 				if ctx.Err() != nil {
 					reason = "timeout of the client"
