@@ -189,6 +189,19 @@ func TestSourceIsReplaced(t *testing.T) {
 	r.expect("k=old")
 }
 
+// The other cluster's denials say nothing about the source's users, so the last point must remain restorable.
+func TestSourceIsReplacedByClusterThatDenies(t *testing.T) {
+	tc.SkipIfShort(t)
+	source, r := newCluster(t, tc.Etcd(t), 1).start(), newRepository(t)
+	b := r.backup(source).await(source.put("k", "old"))
+	b.awaitNow()
+	source.wipe()
+	source.Nodes[0].Token = "another"
+	source.StartAll().EnableAuth("another password")
+	b.exits(1, "another cluster")
+	r.expect("k=old")
+}
+
 func TestTwoWriters(t *testing.T) {
 	source, r := newBraid(t, 1).start(), newRepository(t)
 	first := r.backup(source).await(source.put("a", "1"))

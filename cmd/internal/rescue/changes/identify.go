@@ -31,7 +31,7 @@ func (m *member) checkNamespace(ctx context.Context) error {
 type anonymous struct{}
 
 // checkDenier returns ErrOtherCluster if a member that has denied a request is known not to be the source. A denial
-// has no header, and only older releases list their members without credentials. A proxy hides the cluster's id.
+// has no header, and only older releases list their members without credentials. etcd's proxy lists them without a header.
 func (m *member) checkDenier(ctx context.Context) error {
 	if m.source.Cluster() == 0 {
 		return nil

@@ -151,6 +151,9 @@ func (m *member) unary(ctx context.Context, method string, req, resp any, conn *
 			err = invoke(m.authorized(ctx, m.token.Load()), method, req, resp, conn, opts...)
 		}
 	}
+	if Denied(err) {
+		return cmp.Or(m.checkDenier(ctx), err)
+	}
 	if status.Code(err) == codes.Unavailable {
 		m.admitted.Store(false) // it may return as another release
 	}
@@ -287,11 +290,7 @@ func (s *Source) Members(ctx context.Context) (members []*pb.Member, err error) 
 var probeKey = []byte{0}
 
 func (m *member) head(ctx context.Context) (mvcc.Revision, error) {
-	head, err := m.source.headAt(ctx, m.conn)
-	if Denied(err) {
-		return 0, cmp.Or(m.checkDenier(ctx), err)
-	}
-	return head, err
+	return m.source.headAt(ctx, m.conn)
 }
 
 func (s *Source) headAt(ctx context.Context, conn *grpc.ClientConn) (mvcc.Revision, error) {
