@@ -248,6 +248,9 @@ func (r *Replica) applyItem(h raftstore.Handle, batch mvcc.Batch, it *pdpb.Item,
 			if err := r.applyPeers(info); err != nil {
 				return err
 			}
+			if f := r.cfg.Observer.Reconfigured; f != nil {
+				f(info.index, it)
+			}
 			continue
 		}
 		data, err := r.payload(h, info)

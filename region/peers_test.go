@@ -115,6 +115,18 @@ func TestPeerChangeIsOrdered(t *testing.T) {
 	}
 }
 
+// The record of the committed order takes an item that it was not told of for a hole.
+func TestObserverSeesItemWithOnlyAPeerChange(t *testing.T) {
+	p := newPeersHarness(Mutants{})
+	var index, item uint64
+	p.h.r.cfg.Observer.Reconfigured = func(i uint64, it *pdpb.Item) { index, item = i, it.N }
+	p.change(pdpb.AddLearner, 0xd, 0)
+	p.cut()
+	if pos := p.h.r.Applied(); index == 0 || index != pos.ConfIndex || item != pos.Item {
+		t.Errorf("observed entry %d in item %d, at position %+v", index, item, pos)
+	}
+}
+
 func TestJointConfigurationSurvivesRestart(t *testing.T) {
 	p := newPeersHarness(Mutants{})
 	p.change(pdpb.AddLearner, 0xd, 0)

@@ -106,6 +106,8 @@ type Observer struct {
 	// Applied is called for each entry at its place in the order. rev is the last revision given
 	// out before the entry, void says that it has no effect (E1, F2).
 	Applied func(index, term uint64, item *pdpb.Item, e *regionpb.Entry, rev mvcc.Revision, void bool)
+	// Reconfigured is called instead of Applied for a configuration change, which can be all that its item holds.
+	Reconfigured func(index uint64, item *pdpb.Item)
 	// Decided is called for each decision at its place, before p leaves the prepared set. The bulk effects
 	// of a commit are expanded for it, which takes memory for each key.
 	Decided func(item *pdpb.Item, p *regionpb.Prepared, d pdpb.Decision)

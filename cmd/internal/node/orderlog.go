@@ -54,6 +54,7 @@ func recordReplica(r *orderlog.Recorder, h *host.Replica, o *host.Observer) {
 	o.Applied = func(index, _ uint64, it *pdpb.Item, e *regionpb.Entry, rev mvcc.Revision, void bool) {
 		r.Applied(h.ID(), index, it, e, rev, void)
 	}
+	o.Reconfigured = func(index uint64, it *pdpb.Item) { r.Reconfigured(h.ID(), index, it) }
 	o.Decided = func(it *pdpb.Item, p *regionpb.Prepared, d pdpb.Decision) { r.Decided(h.ID(), it, p, d) }
 	installed := o.Installed
 	o.Installed = func(p *region.Position) {

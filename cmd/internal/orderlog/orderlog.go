@@ -177,6 +177,11 @@ func (r *Recorder) Applied(id pdpb.RegionID, index uint64, it *pdpb.Item, e *reg
 	r.record(&f)
 }
 
+// Reconfigured records a configuration change. It has no request, but its item would otherwise look like a hole.
+func (r *Recorder) Reconfigured(id pdpb.RegionID, index uint64, it *pdpb.Item) {
+	r.record(&frame{kind: frameRegion, region: id, cut: it.Cut, at: place{it.N, phaseEntries, index}})
+}
+
 // Decided records the end of an attempt over several regions: what Observer.Decided is told.
 func (r *Recorder) Decided(id pdpb.RegionID, it *pdpb.Item, p *regionpb.Prepared, d pdpb.Decision) {
 	f := frame{kind: frameRegion, region: id, cut: it.Cut, at: place{it.N, phaseDecisions, uint64(d.Attempt)}}

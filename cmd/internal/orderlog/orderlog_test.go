@@ -373,3 +373,17 @@ func TestFrameCodec(t *testing.T) {
 		}
 	}
 }
+
+func TestConfigurationChangeIsNoHole(t *testing.T) {
+	s := newStore(t)
+	s.entry(1, 1, 1, 7, 1, "a")
+	s.rec.Reconfigured(1, 8, &pdpb.Item{Region: 1, N: 2, Cut: 2})
+	s.reopen()
+	s.entry(1, 3, 3, 9, 2, "b")
+	if err := errors.Join(s.died, s.through(3)); err != nil {
+		t.Fatal(err)
+	}
+	if got, want := orderlogtest.Read(t, s.dir), "1 put a; 2 put b; "; got != want {
+		t.Errorf("recorded %s, want %s", got, want)
+	}
+}
