@@ -197,14 +197,24 @@ func (r *recorder) checkSource(ctx context.Context, state changes.State) error {
 		r.warned = time.Now()
 		r.warn("failed to read the source; retrying", state.Problem)
 	}
-	switch {
-	case !errors.Is(state.Problem, changes.ErrOtherCluster):
-	case r.otherSince.IsZero():
-		r.otherSince = time.Now()
-	case time.Since(r.otherSince) > otherClusterAfter:
+	if r.sourceIsReplaced(state.Problem, time.Now()) {
 		return state.Problem
 	}
 	return r.checkGap(ctx)
+}
+
+// sourceIsReplaced notes a problem, and reports whether only another cluster has responded for otherClusterAfter.
+func (r *recorder) sourceIsReplaced(problem error, now time.Time) bool {
+	switch {
+	case changes.Denied(problem): // the source still responds at some endpoint
+		r.otherSince = time.Time{}
+	case !errors.Is(problem, changes.ErrOtherCluster):
+	case r.otherSince.IsZero():
+		r.otherSince = now
+	default:
+		return now.Sub(r.otherSince) > otherClusterAfter
+	}
+	return false
 }
 
 // checkGap ends the log at a gap in the source's revisions, which the stream would retry forever.
