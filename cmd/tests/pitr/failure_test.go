@@ -202,6 +202,31 @@ func TestSourceIsReplacedByClusterThatDenies(t *testing.T) {
 	r.expect("k=old")
 }
 
+// The repository says which cluster is the source, whichever endpoint responds first.
+func TestRestartWithEndpointOfAnotherCluster(t *testing.T) {
+	tc.SkipIfShort(t)
+	source, r := newBraid(t, 1).start(), newRepository(t)
+	other := newBraid(t, 1)
+	other.Nodes[0].Token = "another"
+	other.start()
+	andSource := "--endpoints=" + source.Endpoints()[0]
+	r.backup(source).await(source.put("k", "old")).stop()
+
+	r.refuses("--new-timeline", "backup", continuous(other)...)
+	r.backup(other, andSource).await(source.put("k", "new")).stop()
+	r.expect("k=new")
+
+	source.EnableAuth("another password")
+	denied := r.backup(other, andSource)
+	denied.exits(1, "authentication failed")
+	if strings.Contains(denied.Output(), "--new-timeline") {
+		t.Errorf("a denial by the source must not suggest a new timeline: %s", denied)
+	}
+
+	other.EnableAuth("another password")
+	r.refuses("another cluster", "backup", continuous(other)...)
+}
+
 func TestTwoWriters(t *testing.T) {
 	source, r := newBraid(t, 1).start(), newRepository(t)
 	first := r.backup(source).await(source.put("a", "1"))

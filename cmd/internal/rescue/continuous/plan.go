@@ -72,10 +72,17 @@ func decide(last *repository.Log, o observed, newTimeline bool) (start, error) {
 }
 
 func (s *service) plan(ctx context.Context, last *repository.Log) (start, error) {
+	if last != nil && !s.NewTimeline {
+		// Otherwise the endpoint that responds first names the source, even if it is a stale one.
+		s.Source.Expect(last.Cluster)
+	}
 	o, err := s.observe(ctx, last)
 	// A change of users can end the token between two requests.
 	for attempt := 1; err != nil && attempt < startAttempts && task.Sleep(ctx, tick) == nil; attempt++ {
 		o, err = s.observe(ctx, last)
+	}
+	if errors.Is(err, changes.ErrOtherCluster) && !changes.Denied(err) { // a denial may be the source's
+		return start{}, fmt.Errorf("%w: %w", ErrOtherHistory, err)
 	}
 	if err != nil {
 		return start{}, fmt.Errorf("failed to read the source: %w", err)

@@ -17,7 +17,8 @@ const (
 	tick = 100 * time.Millisecond
 	// segmentBytes ends a segment early.
 	segmentBytes = 4 << 20
-	// otherClusterAfter is how long another cluster may be all that responds. One wrong endpoint must not end a backup.
+	// otherClusterAfter is how long another cluster may respond while no endpoint serves or denies the backup.
+	// It outlasts an election, so that one wrong endpoint does not end the backup of a healthy source.
 	otherClusterAfter = 10 * time.Second
 	// gapEvery is the pause between looks for a gap while the stream fails, and the time limit of each.
 	gapEvery = 5 * time.Second
@@ -203,10 +204,10 @@ func (r *recorder) checkSource(ctx context.Context, state changes.State) error {
 	return r.checkGap(ctx)
 }
 
-// sourceIsReplaced notes a problem, and reports whether only another cluster has responded for otherClusterAfter.
+// sourceIsReplaced notes a problem, and reports whether otherClusterAfter has passed.
 func (r *recorder) sourceIsReplaced(problem error, now time.Time) bool {
 	switch {
-	case changes.Denied(problem): // the source still responds at some endpoint
+	case changes.Denied(problem): // by an endpoint that is not known to be another cluster's
 		r.otherSince = time.Time{}
 	case !errors.Is(problem, changes.ErrOtherCluster):
 	case r.otherSince.IsZero():

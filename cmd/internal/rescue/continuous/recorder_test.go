@@ -29,3 +29,13 @@ func TestSourceThatDeniesIsNotReplaced(t *testing.T) {
 		}
 	}
 }
+
+func TestDenialRestartsTheWaitForAReplacedSource(t *testing.T) {
+	var r recorder
+	began := time.Now()
+	for i, problem := range []error{changes.ErrOtherCluster, rpctypes.ErrGRPCAuthFailed, changes.ErrOtherCluster} {
+		if r.sourceIsReplaced(problem, began.Add(time.Duration(i)*otherClusterAfter)) {
+			t.Fatalf("replaced after problem %d: %v", i, problem)
+		}
+	}
+}
