@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/freeport"
+	"braid/cmd/internal/member/admission"
 )
 
 func init() {
@@ -52,11 +53,12 @@ func TestMain(m *testing.M) {
 }
 
 // playNode answers /readyz on the client URL until SIGTERM; with --fail it gives up at once, with
-// --stubborn it ignores SIGTERM.
+// --stubborn it ignores SIGTERM. The nodes named by --removed exit as removed members do.
 func playNode(args []string) int {
 	fs := flag.NewFlagSet("node", flag.ContinueOnError)
 	client := fs.String("listen-client-urls", "", "")
-	for _, name := range []string{"name", "data-dir", "advertise-client-urls", "listen-peer-urls", "initial-advertise-peer-urls",
+	self, removed := fs.String("name", "", ""), fs.String("removed", "", "")
+	for _, name := range []string{"data-dir", "advertise-client-urls", "listen-peer-urls", "initial-advertise-peer-urls",
 		"initial-cluster", "initial-cluster-token", "initial-cluster-state"} {
 		fs.String(name, "", "")
 	}
@@ -64,6 +66,10 @@ func playNode(args []string) int {
 	why := fs.String("why", "", "")
 	if err := fs.Parse(args); err != nil {
 		return 2
+	}
+	if strings.Contains(*removed, *self) {
+		fmt.Fprintln(os.Stderr, "braid:", admission.ErrRemoved)
+		return 1
 	}
 	if *failing {
 		for i := range 10 {
@@ -257,6 +263,25 @@ func TestFailedStartIsUndone(t *testing.T) {
 	}
 	if s, err = Start(context.Background(), o); err != nil || len(s.Args) != 1 {
 		t.Errorf("other flags for what was stopped: %+v, %v", s, err)
+	}
+}
+
+func TestRemovedMemberDoesNotFailStart(t *testing.T) {
+	ctx, dir := context.Background(), t.TempDir()
+	o := options(t, dir, "--removed=n2")
+	s, err := Start(ctx, o)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { _, _ = Stop(ctx, dir, &strings.Builder{}) })
+	if got := o.Out.(*strings.Builder).String(); !strings.Contains(got, "braid cluster remove n2") {
+		t.Errorf("printed %q", got)
+	}
+	if s.Endpoints() != s.Nodes[0].Client || Ready(ctx, s.Endpoints()) != nil {
+		t.Errorf("want only n1, and ready: %+v", s.Nodes)
+	}
+	if _, err := Start(ctx, options(t, t.TempDir(), "--removed=n1,n2")); err == nil {
+		t.Error("started a cluster without a member")
 	}
 }
 

@@ -17,6 +17,8 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
+
+	"braid/cmd/internal/member/admission"
 )
 
 // Values of Node.Pending. Each is the subcommand that finishes the change.
@@ -191,6 +193,30 @@ func (o *Change) removeMember(ctx context.Context, s *State, n *Node) error {
 		}
 		return nil
 	})
+}
+
+// waitForMembers is waitReady for all settled nodes. A node whose member another tool has removed refuses to start,
+// which must not stop the others. It keeps its data until Remove.
+func (s *State) waitForMembers(ctx context.Context, dir string, mine []*child, out io.Writer) error {
+	for {
+		settled := s.Settled()
+		err := s.waitReady(ctx, dir, settled, mine, out)
+		failed, ok := errors.AsType[*NodeError](err)
+		if !ok || !failed.removed() || len(settled) == 1 {
+			return err
+		}
+		n := settled[slices.IndexFunc(settled, func(n *Node) bool { return n.Name == failed.Node })]
+		n.Pending = pendingRemove
+		if err := s.save(dir); err != nil {
+			return err
+		}
+		fmt.Fprintf(out, "%s is no longer a member; braid cluster remove %s deletes its data\n", n.Name, n.Name)
+	}
+}
+
+// removed reports whether the node has logged that its member was removed.
+func (e *NodeError) removed() bool {
+	return strings.Contains(e.What+strings.Join(e.Last, "\n"), admission.ErrRemoved.Error())
 }
 
 // is reports whether m is this node's member. A member has no name until it has started.

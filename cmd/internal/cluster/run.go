@@ -105,7 +105,7 @@ func Start(ctx context.Context, o Options) (_ *State, err error) {
 		}
 		fmt.Fprintf(o.Out, "%s started (process %d), log %s\n", n.Name, n.Process.PID, filepath.Join(dir, n.Log))
 	}
-	if err := s.waitReady(ctx, dir, s.Settled(), mine, o.Out); err != nil {
+	if err := s.waitForMembers(ctx, dir, mine, o.Out); err != nil {
 		return nil, errors.Join(err, s.stopChildren(dir, mine))
 	}
 	return s, nil
