@@ -24,7 +24,7 @@ func Create(dir string, o Options) (*Writer, error) {
 	}
 	for _, e := range entries {
 		if e.Name() != "lost+found" {
-			return nil, fmt.Errorf("backup directory %s is not empty (%s): remove it or name another one", dir, e.Name())
+			return nil, fmt.Errorf("backup directory %s is not empty (%s): each backup needs a new or empty directory", dir, e.Name())
 		}
 	}
 	d := directory{objstore.Dir(dir)}

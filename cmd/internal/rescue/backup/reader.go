@@ -44,7 +44,7 @@ func OpenIn(ctx context.Context, s objstore.Store, keys objstore.Keys) (*Reader,
 		case !errors.Is(err, fs.ErrNotExist):
 			return nil, err
 		}
-		return nil, fmt.Errorf("%s is not a backup: it has no %s", s, manifestFile)
+		return nil, fmt.Errorf("%s is not a backup: it does not exist, or has no %s", s, manifestFile)
 	}
 	if err == nil {
 		r.Manifest, r.Checksum, err = decodeManifest(data)
