@@ -67,7 +67,7 @@ func (p *Pool) marginLocked(c claim) int64 {
 	return min(marginFactor*c.bytes, p.limits.Shared)
 }
 
-// prompt reports whether the claim's client has kept up with a message of at least half the size. It needs Pool.mu.
+// prompt reports whether the claim's client has kept up with a message of at least a quarter of the size. It needs Pool.mu.
 func (c claim) prompt() bool { return c.account.Client == nil || c.bytes <= 4*c.account.Client.proven }
 
 // reserveLocked is the margin among holds. It is wider for a client that is not known to keep up, so that a crowd of
