@@ -15,6 +15,7 @@ import (
 	"google.golang.org/grpc/codes"
 
 	"braid/cmd/tests/proc"
+	"braid/cmd/tests/target"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -268,6 +269,9 @@ func TestLeaseStorm(t *testing.T) {
 	}
 }
 
+// etcdRevokeRate is the most leases that etcd expires in a second: defaultLeaseRevokeRate in its lessor.
+const etcdRevokeRate = 1000
+
 func leaseStorm(t *testing.T, l layout, moves bool) {
 	s := start(t, 3, l)
 	s.pauseScheduler() // the test decides when leaders move
@@ -344,7 +348,11 @@ func leaseStorm(t *testing.T, l layout, moves bool) {
 	load.check(t)
 	quiet := quantile(load.took(quietTo.Add(-time.Duration(scaled(2, 5))*time.Second), quietTo), .99)
 	t.Logf("the last key was gone %v after its time, %d revisions; the p99 of puts was %v before", late, len(revs), quiet)
-	if late > 5*time.Second {
+	switch {
+	case late <= 5*time.Second:
+	case *full && late < time.Duration(n)*time.Second/etcdRevokeRate: // the storm saturates the CPU, so this measures speed
+		target.Miss(t, "%s: the last key was gone %v after its time", t.Name(), late)
+	default:
 		t.Errorf("the last key was gone %v after its time", late)
 	}
 	checkP99(t, "puts in the storm", load.took(due, end), 64, max(2*quiet, *etcdP99, time.Duration(scaled(100, 10))*time.Millisecond))
