@@ -213,15 +213,25 @@ func TestRestartWithEndpointOfAnotherCluster(t *testing.T) {
 	r.backup(source).await(source.put("k", "old")).stop()
 
 	r.refuses("--new-timeline", "backup", continuous(other)...)
-	r.backup(other, andSource).await(source.put("k", "new")).stop()
+	b := r.backup(other, andSource).await(source.put("k", "new"))
+	b.stop()
+	if !strings.Contains(b.Output(), "skipping endpoints") {
+		t.Errorf("no warning of the other cluster: %s", b)
+	}
 	r.expect("k=new")
 
-	source.EnableAuth("another password")
-	denied := r.backup(other, andSource)
-	denied.exits(1, "authentication failed")
-	if strings.Contains(denied.Output(), "--new-timeline") {
-		t.Errorf("a denial by the source must not suggest a new timeline: %s", denied)
+	// A new timeline would back up the other cluster.
+	failsWithoutAdvice := func(message string) {
+		b := r.backup(other, andSource)
+		b.exits(1, message)
+		if strings.Contains(b.Output(), "--new-timeline") {
+			t.Errorf("suggested a new timeline: %s", b)
+		}
 	}
+	source.EnableAuth("another password")
+	failsWithoutAdvice("authentication failed")
+	source.wipe()
+	failsWithoutAdvice("failed to read the source")
 
 	other.EnableAuth("another password")
 	r.refuses("another cluster", "backup", continuous(other)...)

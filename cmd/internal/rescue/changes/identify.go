@@ -3,6 +3,7 @@ package changes
 import (
 	"context"
 	"errors"
+	"slices"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -25,6 +26,30 @@ func (m *member) checkNamespace(ctx context.Context) error {
 		return nil
 	}
 	return err
+}
+
+// OnlyOtherClusters reports whether each endpoint in a request's failure belongs to another cluster. One that is
+// unreachable, or denies the request, may still be the source.
+func OnlyOtherClusters(err error) bool {
+	for ; err != nil; err = errors.Unwrap(err) {
+		if failure, ok := err.(*MemberError); ok {
+			return errors.Is(failure, ErrOtherCluster)
+		}
+		if joined, ok := err.(interface{ Unwrap() []error }); ok {
+			return !slices.ContainsFunc(joined.Unwrap(), func(e error) bool { return !OnlyOtherClusters(e) })
+		}
+	}
+	return false
+}
+
+// Skipped returns the endpoints that reported another cluster when they were last checked.
+func (s *Source) Skipped() (endpoints []string) {
+	for _, m := range s.members {
+		if m.foreign.Load() {
+			endpoints = append(endpoints, m.endpoint)
+		}
+	}
+	return endpoints
 }
 
 // anonymous marks the context of a request that neither sends a token nor logs in.

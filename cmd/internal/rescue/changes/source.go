@@ -57,6 +57,7 @@ type member struct {
 	token atomic.Pointer[string]
 
 	admitted atomic.Bool // it has passed admit
+	foreign  atomic.Bool // it has failed admit with ErrOtherCluster
 }
 
 // ErrOtherCluster reports a response from another cluster than the expected one.

@@ -52,6 +52,7 @@ func (m *member) admit(ctx context.Context) error {
 		err = m.checkNamespace(ctx)
 	}
 	m.admitted.Store(err == nil)
+	m.foreign.Store(errors.Is(err, ErrOtherCluster))
 	if unsuitable(err) {
 		m.source.surveyed.Store(false)
 	}

@@ -149,6 +149,9 @@ func (s *service) claim(ctx context.Context) (start, error) {
 	if err != nil {
 		return start{}, err
 	}
+	if skipped := s.Source.Skipped(); len(skipped) > 0 {
+		s.Logger.Warn("skipping endpoints that belong to another cluster than the source", zap.Strings("endpoints", skipped))
+	}
 	retrying, report := s.warner("store"), s.warner("store")
 	s.writer, err = repository.Claim(ctx, s.Store, repository.WriterOptions{
 		Keys:      s.Keys,

@@ -81,7 +81,7 @@ func (s *service) plan(ctx context.Context, last *repository.Log) (start, error)
 	for attempt := 1; err != nil && attempt < startAttempts && task.Sleep(ctx, tick) == nil; attempt++ {
 		o, err = s.observe(ctx, last)
 	}
-	if errors.Is(err, changes.ErrOtherCluster) && !changes.Denied(err) { // a denial may be the source's
+	if changes.OnlyOtherClusters(err) {
 		return start{}, fmt.Errorf("%w: %w", ErrOtherHistory, err)
 	}
 	if err != nil {

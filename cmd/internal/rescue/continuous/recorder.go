@@ -17,8 +17,8 @@ const (
 	tick = 100 * time.Millisecond
 	// segmentBytes ends a segment early.
 	segmentBytes = 4 << 20
-	// otherClusterAfter is how long another cluster may respond while no endpoint serves or denies the backup.
-	// It outlasts an election, so that one wrong endpoint does not end the backup of a healthy source.
+	// otherClusterAfter is how long all endpoints may belong to another cluster. It exceeds the timeout of a request,
+	// because the stream reports one endpoint's failure while it tries the next.
 	otherClusterAfter = 10 * time.Second
 	// gapEvery is the pause between looks for a gap while the stream fails, and the time limit of each.
 	gapEvery = 5 * time.Second
@@ -204,18 +204,16 @@ func (r *recorder) checkSource(ctx context.Context, state changes.State) error {
 	return r.checkGap(ctx)
 }
 
-// sourceIsReplaced notes a problem, and reports whether otherClusterAfter has passed.
+// sourceIsReplaced notes a problem, and reports whether only other clusters have been seen for otherClusterAfter.
 func (r *recorder) sourceIsReplaced(problem error, now time.Time) bool {
-	switch {
-	case changes.Denied(problem): // by an endpoint that is not known to be another cluster's
+	if !changes.OnlyOtherClusters(problem) {
 		r.otherSince = time.Time{}
-	case !errors.Is(problem, changes.ErrOtherCluster):
-	case r.otherSince.IsZero():
-		r.otherSince = now
-	default:
-		return now.Sub(r.otherSince) > otherClusterAfter
+		return false
 	}
-	return false
+	if r.otherSince.IsZero() {
+		r.otherSince = now
+	}
+	return now.Sub(r.otherSince) > otherClusterAfter
 }
 
 // checkGap ends the log at a gap in the source's revisions, which the stream would retry forever.

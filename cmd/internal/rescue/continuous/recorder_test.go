@@ -1,7 +1,8 @@
 package continuous
 
 import (
-	"errors"
+	"context"
+	"fmt"
 	"testing"
 	"time"
 
@@ -10,32 +11,30 @@ import (
 	"braid/cmd/internal/rescue/changes"
 )
 
-func TestSourceThatDeniesIsNotReplaced(t *testing.T) {
-	other := changes.ErrOtherCluster
+func TestSourceIsReplacedOnlyAtAllEndpoints(t *testing.T) {
+	other := &changes.MemberError{Endpoint: "a", Err: changes.ErrOtherCluster}
+	otherAnd := func(err error) error {
+		return fmt.Errorf("%w; %w", other, &changes.MemberError{Endpoint: "b", Err: err})
+	}
+	denied := otherAnd(rpctypes.ErrGRPCAuthFailed)
 	for name, c := range map[string]struct {
-		problem  error
-		replaced bool
+		problems []error
+		replaced bool // by the last
 	}{
-		"only another cluster responds":        {other, true},
-		"the source denies at another address": {errors.Join(other, rpctypes.ErrGRPCAuthFailed), false},
+		"one endpoint":             {[]error{other, other}, true},
+		"two endpoints":            {[]error{other, otherAnd(changes.ErrOtherCluster)}, true},
+		"the source denies":        {[]error{denied, denied}, false},
+		"the source has no leader": {[]error{other, otherAnd(rpctypes.ErrGRPCNoLeader)}, false},
+		"the source is down":       {[]error{other, otherAnd(context.DeadlineExceeded)}, false},
+		"the wait starts again":    {[]error{other, denied, other}, false},
 	} {
 		var r recorder
-		began := time.Now()
-		if r.sourceIsReplaced(c.problem, began) {
-			t.Errorf("%s: replaced at once", name)
-		}
-		if got := r.sourceIsReplaced(c.problem, began.Add(2*otherClusterAfter)); got != c.replaced {
-			t.Errorf("%s: replaced is %t", name, got)
-		}
-	}
-}
-
-func TestDenialRestartsTheWaitForAReplacedSource(t *testing.T) {
-	var r recorder
-	began := time.Now()
-	for i, problem := range []error{changes.ErrOtherCluster, rpctypes.ErrGRPCAuthFailed, changes.ErrOtherCluster} {
-		if r.sourceIsReplaced(problem, began.Add(time.Duration(i)*otherClusterAfter)) {
-			t.Fatalf("replaced after problem %d: %v", i, problem)
+		now := time.Now()
+		for i, problem := range c.problems {
+			now = now.Add(2 * otherClusterAfter)
+			if got := r.sourceIsReplaced(problem, now); got != (c.replaced && i == len(c.problems)-1) {
+				t.Errorf("%s: replaced is %t after problem %d", name, got, i)
+			}
 		}
 	}
 }
