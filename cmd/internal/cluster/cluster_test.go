@@ -274,7 +274,7 @@ func TestRemovedMemberDoesNotFailStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { _, _ = Stop(ctx, dir, &strings.Builder{}) })
-	if got := o.Out.(*strings.Builder).String(); !strings.Contains(got, "braid cluster remove n2") {
+	if got := o.Out.(*strings.Builder).String(); !strings.Contains(got, "braid cluster remove n2 --dir "+dir) {
 		t.Errorf("printed %q", got)
 	}
 	if s.Endpoints() != s.Nodes[0].Client || Ready(ctx, s.Endpoints()) != nil {

@@ -210,7 +210,7 @@ func (s *State) waitForMembers(ctx context.Context, dir string, mine []*child, o
 		if err := s.save(dir); err != nil {
 			return err
 		}
-		fmt.Fprintf(out, "%s is no longer a member; braid cluster remove %s deletes its data\n", n.Name, n.Name)
+		fmt.Fprintf(out, "%s is no longer a member; braid cluster remove %s%s deletes its data\n", n.Name, n.Name, DirFlag(dir))
 	}
 }
 

@@ -88,8 +88,11 @@ func Start(ctx context.Context, o Options) (_ *State, err error) {
 	var mine []*child
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
-		if n.Pending != "" {
-			fmt.Fprintf(o.Out, "%s: braid cluster %s did not finish; run it again\n", n.Name, n.Pending)
+		switch n.Pending {
+		case pendingAdd:
+			fmt.Fprintf(o.Out, "%s: braid cluster add did not finish; run it again\n", n.Name)
+		case pendingRemove:
+			fmt.Fprintf(o.Out, "%s is being removed; finish that with braid cluster remove %s%s\n", n.Name, n.Name, DirFlag(dir))
 		}
 		if n.Process.Alive() {
 			fmt.Fprintf(o.Out, "%s already runs (process %d)\n", n.Name, n.Process.PID)
@@ -204,6 +207,10 @@ func (s *State) launch(dir string, n *Node) (*child, error) {
 	}
 	c := &child{node: n, process: p, logFrom: info.Size()}
 	h, err := handleOf(cmd.Process.Pid)
+	if errors.Is(err, errGone) {
+		n.Process = Handle{}
+		return c, nil // the caller's wait reports the exit, like any later one
+	}
 	if err != nil {
 		return nil, c.failed(dir, "ended at once: "+p.Status())
 	}
