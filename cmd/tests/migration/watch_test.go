@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -87,17 +88,41 @@ func (c configMap) change(deleted bool) (change, error) {
 	return change{configMapPrefix + c.Metadata.Name, revision, deleted}, err
 }
 
-// watchAPI watches the load's ConfigMaps in kube-apiserver's watch cache.
+// watchAPI watches the load's ConfigMaps in kube-apiserver's watch cache. That closes a watcher which falls 100 ms behind,
+// whatever the store does. The watch resumes only if kube-apiserver has counted such a watcher.
 func watchAPI(t *testing.T, api *kube.API, first int64) *recording {
 	return record(t, func(ctx context.Context, r *recording) error {
-		path := fmt.Sprintf("%s?watch=1&timeoutSeconds=86400&resourceVersion=%d", configMaps, first-1)
-		return kube.Watch(ctx, api, path, func(kind string, object configMap) error {
-			if kind == "ERROR" {
-				return errors.New(object.Message)
+		seen, closed := first-1, 0
+		for {
+			path := fmt.Sprintf("%s?watch=1&timeoutSeconds=86400&resourceVersion=%d", configMaps, seen)
+			err := kube.Watch(ctx, api, path, func(kind string, object configMap) error {
+				if kind == "ERROR" {
+					return errors.New(object.Message)
+				}
+				c, err := object.change(kind == "DELETED")
+				r.add(event{change: c})
+				seen = c.revision
+				return err
+			})
+			if err != nil {
+				return err
 			}
-			c, err := object.change(kind == "DELETED")
-			r.add(event{change: c})
-			return err
-		})
+			before := closed
+			if closed, err = countSlowWatchers(ctx, api); err != nil || closed == before {
+				return err
+			}
+			t.Logf("kube-apiserver closed the watch as too slow; resuming after revision %d", seen)
+		}
 	})
+}
+
+// countSlowWatchers returns how many watchers of ConfigMaps kube-apiserver has closed for falling behind.
+func countSlowWatchers(ctx context.Context, api *kube.API) (closed int, err error) {
+	metrics, err := api.Text(ctx, "/metrics")
+	for labels, n := range kube.Samples(metrics, "apiserver_terminated_watchers_total") {
+		if strings.Contains(labels, `resource="configmaps"`) {
+			closed += n
+		}
+	}
+	return closed, err
 }
