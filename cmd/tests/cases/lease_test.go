@@ -269,9 +269,6 @@ func TestLeaseStorm(t *testing.T) {
 	}
 }
 
-// etcdRevokeRate is the most leases that etcd expires in a second: defaultLeaseRevokeRate in its lessor.
-const etcdRevokeRate = 1000
-
 func leaseStorm(t *testing.T, l layout, moves bool) {
 	s := start(t, 3, l)
 	s.pauseScheduler() // the test decides when leaders move
@@ -350,7 +347,7 @@ func leaseStorm(t *testing.T, l layout, moves bool) {
 	t.Logf("the last key was gone %v after its time, %d revisions; the p99 of puts was %v before", late, len(revs), quiet)
 	switch {
 	case late <= 5*time.Second:
-	case *full && late < time.Duration(n)*time.Second/etcdRevokeRate: // the storm saturates the CPU, so this measures speed
+	case *full && late < ttl: // the storm saturates the CPU, so this measures speed
 		target.Miss(t, "%s: the last key was gone %v after its time", t.Name(), late)
 	default:
 		t.Errorf("the last key was gone %v after its time", late)
