@@ -31,15 +31,10 @@ func (m *member) checkNamespace(ctx context.Context) error {
 // OnlyOtherClusters reports whether each endpoint in a request's failure belongs to another cluster. One that is
 // unreachable, or denies the request, may still be the source.
 func OnlyOtherClusters(err error) bool {
-	for ; err != nil; err = errors.Unwrap(err) {
-		if failure, ok := err.(*MemberError); ok {
-			return errors.Is(failure, ErrOtherCluster)
-		}
-		if joined, ok := err.(interface{ Unwrap() []error }); ok {
-			return !slices.ContainsFunc(joined.Unwrap(), func(e error) bool { return !OnlyOtherClusters(e) })
-		}
+	if failures, ok := errors.AsType[*Failures](err); ok {
+		return !slices.ContainsFunc(failures.Members, func(e error) bool { return !errors.Is(e, ErrOtherCluster) })
 	}
-	return false
+	return errors.Is(err, ErrOtherCluster)
 }
 
 // Skipped returns the endpoints that reported another cluster when they were last checked.

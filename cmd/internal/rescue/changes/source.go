@@ -9,6 +9,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -214,9 +215,22 @@ func (e *MemberError) Error() string {
 
 func (e *MemberError) Unwrap() error { return e.Err }
 
+// Failures is the error of a request that failed at several endpoints.
+type Failures struct{ Members []error }
+
+func (f *Failures) Error() string {
+	texts := make([]string, len(f.Members))
+	for i, err := range f.Members {
+		texts[i] = err.Error()
+	}
+	return strings.Join(texts, "; ")
+}
+
+func (f *Failures) Unwrap() []error { return f.Members }
+
 // each tries the members in turn, from the one that responded last, until one has not failed by itself.
 func (s *Source) each(ctx context.Context, call func(*member) error) error {
-	var failures error
+	var failures []error
 	first := int(s.current.Load())
 	for i := range s.members {
 		at := (first + i) % len(s.members)
@@ -232,13 +246,12 @@ func (s *Source) each(ctx context.Context, call func(*member) error) error {
 		if status.Code(err) == codes.OutOfRange || IsFinal(err) || errors.Is(err, errTooLarge) {
 			return failure
 		}
-		if failures == nil {
-			failures = failure
-		} else {
-			failures = fmt.Errorf("%w; %w", failures, failure)
-		}
+		failures = append(failures, failure)
 	}
-	return failures
+	if len(failures) == 1 {
+		return failures[0]
+	}
+	return &Failures{failures}
 }
 
 // Call runs call within Config.Timeout, and again on other members if it fails. It must be safe to repeat.

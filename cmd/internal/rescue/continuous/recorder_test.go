@@ -2,7 +2,6 @@ package continuous
 
 import (
 	"context"
-	"fmt"
 	"testing"
 	"time"
 
@@ -14,7 +13,7 @@ import (
 func TestSourceIsReplacedOnlyAtAllEndpoints(t *testing.T) {
 	other := &changes.MemberError{Endpoint: "a", Err: changes.ErrOtherCluster}
 	otherAnd := func(err error) error {
-		return fmt.Errorf("%w; %w", other, &changes.MemberError{Endpoint: "b", Err: err})
+		return &changes.Failures{Members: []error{other, &changes.MemberError{Endpoint: "b", Err: err}}}
 	}
 	denied := otherAnd(rpctypes.ErrGRPCAuthFailed)
 	for name, c := range map[string]struct {
