@@ -51,6 +51,7 @@ type Stream struct {
 	heard    time.Time     // of the last watch response
 	verified bool
 	problem  error
+	replaced bool
 	samples  []sample // ascending
 }
 
@@ -131,13 +132,16 @@ type State struct {
 	Verified bool
 	// Problem is why the last connection failed, until another has been verified.
 	Problem error
+	// Replaced says that every endpoint has been tried and reported another cluster, and none has failed otherwise since.
+	// Problem cannot show that, because it is one endpoint's failure while the next is being tried.
+	Replaced bool
 }
 
 // State returns the state for a reader that has stored a revision. That must not fall between calls.
 func (st *Stream) State(stored mvcc.Revision) State {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	s := State{Head: st.received, Verified: st.verified, Problem: st.problem}
+	s := State{Head: st.received, Verified: st.verified, Problem: st.problem, Replaced: st.replaced}
 	if n := len(st.samples); n > 0 {
 		s.Head = max(s.Head, st.samples[n-1].head)
 	}
@@ -168,13 +172,19 @@ func (st *Stream) run(ctx context.Context, cursor Cursor) error {
 				spoolErr = err
 				return nil
 			}
-			st.update(func() { st.verified, st.problem = false, &MemberError{m.endpoint, err} })
+			st.update(func() {
+				st.verified, st.problem = false, &MemberError{m.endpoint, err}
+				st.replaced = st.replaced && errors.Is(err, ErrOtherCluster)
+			})
 			return err
 		})
 		if spoolErr != nil {
 			return spoolErr
 		}
-		st.update(func() { st.problem = err })
+		st.update(func() {
+			st.problem = err
+			st.replaced = OnlyOtherClusters(err)
+		})
 		if IsFinal(err) {
 			return err
 		}
@@ -269,6 +279,7 @@ func (r *round) deliver(ctx context.Context, list []Revision) error {
 	st.update(func() {
 		if st.waiting, st.heard, st.received = false, time.Now(), r.next-1; r.verified {
 			st.verified, st.problem = true, nil
+			st.replaced = false
 		}
 	})
 	return err

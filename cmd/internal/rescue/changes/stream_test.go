@@ -31,6 +31,8 @@ type fake struct {
 	pb.UnimplementedMaintenanceServer
 	adminpb.UnimplementedAdminServer
 
+	listener *bufconn.Listener
+
 	mu         sync.Mutex
 	braid      bool
 	cluster    uint64
@@ -48,22 +50,34 @@ type fake struct {
 }
 
 func newFake(t *testing.T) (*fake, *Source) {
-	f := &fake{cluster: 7, history: make([][]*mvccpb.Event, 2)}
-	listener, server := bufconn.Listen(1<<20), grpc.NewServer()
+	f := serveFake(t)
+	return f, openFakes(t, f, f)
+}
+
+func serveFake(t *testing.T) *fake {
+	f := &fake{listener: bufconn.Listen(1 << 20), cluster: 7, history: make([][]*mvccpb.Event, 2)}
+	server := grpc.NewServer()
 	pb.RegisterKVServer(server, f)
 	pb.RegisterWatchServer(server, f)
 	pb.RegisterMaintenanceServer(server, f)
 	adminpb.RegisterAdminServer(server, f)
-	go server.Serve(listener)
-	source, err := Open(Config{Endpoints: []string{"a", "b"}, Timeout: time.Minute, Dial: func(_ string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
+	go server.Serve(f.listener)
+	t.Cleanup(server.Stop)
+	return f
+}
+
+// openFakes returns a source with two endpoints.
+func openFakes(t *testing.T, a, b *fake) *Source {
+	listeners := map[string]*bufconn.Listener{"a": a.listener, "b": b.listener}
+	source, err := Open(Config{Endpoints: []string{"a", "b"}, Timeout: time.Minute, Dial: func(endpoint string, options ...grpc.DialOption) (*grpc.ClientConn, error) {
 		return grpc.NewClient("passthrough:///fake", append(options, grpc.WithTransportCredentials(insecure.NewCredentials()),
-			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listener.DialContext(ctx) }))...)
+			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return listeners[endpoint].DialContext(ctx) }))...)
 	}})
 	if err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { source.Close(); server.Stop() })
-	return f, source
+	t.Cleanup(func() { source.Close() })
+	return source
 }
 
 func (f *fake) locked(change func()) {

@@ -17,8 +17,8 @@ const (
 	tick = 100 * time.Millisecond
 	// segmentBytes ends a segment early.
 	segmentBytes = 4 << 20
-	// otherClusterAfter is how long all endpoints may belong to another cluster. It exceeds the timeout of a request,
-	// because the stream reports one endpoint's failure while it tries the next.
+	// otherClusterAfter is how long all endpoints may belong to another cluster. A brief misrouting must not
+	// end a backup.
 	otherClusterAfter = 10 * time.Second
 	// gapEvery is the pause between looks for a gap while the stream fails, and the time limit of each.
 	gapEvery = 5 * time.Second
@@ -198,15 +198,15 @@ func (r *recorder) checkSource(ctx context.Context, state changes.State) error {
 		r.warned = time.Now()
 		r.warn("failed to read the source; retrying", state.Problem)
 	}
-	if r.sourceIsReplaced(state.Problem, time.Now()) {
+	if r.sourceIsReplaced(state, time.Now()) {
 		return state.Problem
 	}
 	return r.checkGap(ctx)
 }
 
-// sourceIsReplaced notes a problem, and reports whether only other clusters have been seen for otherClusterAfter.
-func (r *recorder) sourceIsReplaced(problem error, now time.Time) bool {
-	if !changes.OnlyOtherClusters(problem) {
+// sourceIsReplaced notes a state, and reports whether all endpoints have reported other clusters for otherClusterAfter.
+func (r *recorder) sourceIsReplaced(state changes.State, now time.Time) bool {
+	if !state.Replaced {
 		r.otherSince = time.Time{}
 		return false
 	}

@@ -1,38 +1,29 @@
 package continuous
 
 import (
-	"context"
 	"testing"
 	"time"
-
-	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"braid/cmd/internal/rescue/changes"
 )
 
-func TestSourceIsReplacedOnlyAtAllEndpoints(t *testing.T) {
-	other := &changes.MemberError{Endpoint: "a", Err: changes.ErrOtherCluster}
-	otherAnd := func(err error) error {
-		return &changes.Failures{Members: []error{other, &changes.MemberError{Endpoint: "b", Err: err}}}
-	}
-	denied := otherAnd(rpctypes.ErrGRPCAuthFailed)
+func TestSourceIsReplacedOnlyAfterAWait(t *testing.T) {
+	oneEndpoint := changes.State{Problem: changes.ErrOtherCluster}
+	allEndpoints := changes.State{Problem: changes.ErrOtherCluster, Replaced: true}
 	for name, c := range map[string]struct {
-		problems []error
+		states   []changes.State
 		replaced bool // by the last
 	}{
-		"one endpoint":             {[]error{other, other}, true},
-		"two endpoints":            {[]error{other, otherAnd(changes.ErrOtherCluster)}, true},
-		"the source denies":        {[]error{denied, denied}, false},
-		"the source has no leader": {[]error{other, otherAnd(rpctypes.ErrGRPCNoLeader)}, false},
-		"the source is down":       {[]error{other, otherAnd(context.DeadlineExceeded)}, false},
-		"the wait starts again":    {[]error{other, denied, other}, false},
+		"all endpoints":         {[]changes.State{allEndpoints, allEndpoints}, true},
+		"one endpoint":          {[]changes.State{oneEndpoint, oneEndpoint}, false},
+		"the wait starts again": {[]changes.State{allEndpoints, oneEndpoint, allEndpoints}, false},
 	} {
 		var r recorder
 		now := time.Now()
-		for i, problem := range c.problems {
+		for i, state := range c.states {
 			now = now.Add(2 * otherClusterAfter)
-			if got := r.sourceIsReplaced(problem, now); got != (c.replaced && i == len(c.problems)-1) {
-				t.Errorf("%s: replaced is %t after problem %d", name, got, i)
+			if got := r.sourceIsReplaced(state, now); got != (c.replaced && i == len(c.states)-1) {
+				t.Errorf("%s: replaced is %t after state %d", name, got, i)
 			}
 		}
 	}
