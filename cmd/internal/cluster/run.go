@@ -180,6 +180,9 @@ type child struct {
 	logFrom int64           // where its part of the log begins
 }
 
+// reapTimeout is how long the exit of a child may take to be reported. It allows for a busy machine.
+const reapTimeout = 5 * time.Second
+
 // launch starts one node, detached from this process and its terminal.
 func (s *State) launch(dir string, n *Node) (*child, error) {
 	words := append([]string{s.Binary}, s.args(dir, n)...)
@@ -207,12 +210,12 @@ func (s *State) launch(dir string, n *Node) (*child, error) {
 	}
 	c := &child{node: n, process: p, logFrom: info.Size()}
 	h, err := handleOf(cmd.Process.Pid)
-	if errors.Is(err, errGone) {
-		n.Process = Handle{}
-		return c, nil // the caller's wait reports the exit, like any later one
-	}
 	if err != nil {
-		return nil, c.failed(dir, "ended at once: "+p.Status())
+		select {
+		case <-p.Exited(): // the caller's wait reports the exit, like any later one
+		case <-time.After(reapTimeout): // without a handle, no later command could stop it
+			return nil, errors.Join(fmt.Errorf("%s: failed to identify process %d: %w", n.Name, h.PID, err), cmd.Process.Kill())
+		}
 	}
 	n.Process = h
 	return c, nil
