@@ -16,7 +16,7 @@ import (
 	"braid/cmd/tests/kube"
 )
 
-// recording holds the events of one watch. Nothing reopens a watch that ends.
+// recording holds the events of one watch, and why it ended.
 type recording struct {
 	mu     sync.Mutex
 	events history
