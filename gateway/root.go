@@ -68,12 +68,23 @@ func (s *Server) serveStatusPage(w http.ResponseWriter, r *http.Request) {
 		}
 	}
 	if err := s.checkHTTPRoot(r); err != nil {
-		// Also for a user who is not root: after a 403, a browser would never prompt again.
-		w.Header().Set("WWW-Authenticate", `Basic realm="Braid", charset="UTF-8"`)
-		http.Error(w, "the status page requires the root role: "+status.Convert(toStatus(err)).Message(), http.StatusUnauthorized)
+		refuseStatusPage(w, err)
 		return
 	}
 	s.cfg.StatusPage.ServeHTTP(w, r)
+}
+
+// refuseStatusPage asks for credentials, unless the node was too busy to check them: a browser would then discard
+// a correct password.
+func refuseStatusPage(w http.ResponseWriter, err error) {
+	message := status.Convert(toStatus(err)).Message()
+	if errors.Is(err, rpctypes.ErrTooManyRequests) {
+		http.Error(w, "failed to check the password: "+message, http.StatusTooManyRequests)
+		return
+	}
+	// Also for a user who is not root: after a 403, a browser would never prompt again.
+	w.Header().Set("WWW-Authenticate", `Basic realm="Braid", charset="UTF-8"`)
+	http.Error(w, "the status page requires the root role: "+message, http.StatusUnauthorized)
 }
 
 // checkHTTPRoot accepts a password, a token or a client certificate.

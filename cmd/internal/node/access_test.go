@@ -284,6 +284,7 @@ func (f *accessFixture) run(state string, lagging bool, may func(credential, aud
 			}
 		})
 	}
+	var passwordTurn sync.Mutex // a node checks passwords in turn, and refuses those that have waited long
 	for _, page := range pageRows {
 		for _, path := range page.paths {
 			for _, c := range allCredentials {
@@ -292,6 +293,10 @@ func (f *accessFixture) run(state string, lagging bool, may func(credential, aud
 					want = http.StatusOK
 				}
 				wg.Go(func() {
+					if c.kind == password || c.kind == wrongPassword {
+						passwordTurn.Lock()
+						defer passwordTurn.Unlock()
+					}
 					if code, body := f.get(path, c); code != want {
 						f.t.Errorf("%s: GET %s with %v: status %d (%.200q), want %d", state, path, c, code, body, want)
 					}
