@@ -8,6 +8,7 @@ import (
 	"runtime"
 	"runtime/debug"
 	"runtime/metrics"
+	"slices"
 	"time"
 
 	"braid/cmd/internal/resources"
@@ -28,6 +29,8 @@ const (
 	// Without cgo, most of the live heap is the engine's, which has no pointers and is cheap to mark.
 	garbageBytes    = 384 << 20
 	onHeapGCPercent = 60
+	// liveSamples outlasts the largest response, which a starved node builds within two seconds at a small budget.
+	liveSamples = 3
 )
 
 // tuner chooses GOGC from one sample per second.
@@ -36,6 +39,7 @@ type tuner struct {
 	collect      func() (live uint64) // runs a collection
 	allocated    uint64
 	quiet        int // consecutive samples
+	recentLive   [liveSamples]int64
 }
 
 func (t *tuner) sample(allocated, live uint64) (percent int) {
@@ -58,6 +62,14 @@ func (t *tuner) sample(allocated, live uint64) (percent int) {
 		return min(max(int(100*garbageBytes/max(live, 1)), onHeapGCPercent), BusyGCPercent)
 	}
 	return BusyGCPercent
+}
+
+// lastingLive notes a sample of the live heap, and returns the lowest of the recent ones. A large response is often
+// garbage by the time it is sampled, and a limit that made room for it would let garbage exceed the budget.
+func (t *tuner) lastingLive(live int64) int64 {
+	copy(t.recentLive[1:], t.recentLive[:])
+	t.recentLive[0] = live
+	return slices.Min(t.recentLive[:])
 }
 
 // memoryLimit returns the share of the budget that is left for Go. outside is the measured memory
@@ -93,7 +105,8 @@ func Run(ctx context.Context, plan resources.Plan) {
 		mapped := int64(samples[2].Value.Uint64() - samples[3].Value.Uint64())
 		outside, overhead := resources.ResidentBytes()-mapped, mapped-int64(samples[4].Value.Uint64()+samples[5].Value.Uint64())
 		const step = 4 << 20 // each change stops the world
-		if limit := t.memoryLimit(plan, outside, overhead, int64(live)) / step * step; setLimit && limit != currentLimit {
+		lasting := t.lastingLive(int64(live))
+		if limit := t.memoryLimit(plan, outside, overhead, lasting) / step * step; setLimit && limit != currentLimit {
 			currentLimit = limit
 			debug.SetMemoryLimit(limit)
 		}

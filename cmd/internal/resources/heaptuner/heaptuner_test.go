@@ -64,3 +64,25 @@ func TestMemoryLimit(t *testing.T) {
 		t.Errorf("with 60 MiB of stacks: got %d, which should leave garbage its eighth", got)
 	}
 }
+
+// The samples are those of a starved node that refuses one unpaged range after another.
+func TestMemoryLimitFollowsOnlyALastingHeap(t *testing.T) {
+	const outside, overhead = 150 << 20, 23 << 20
+	plan := resources.Budget{Bytes: 512 << 20}.Plan(0, 0)
+	var tu tuner
+	limit := func(liveMiB int64) int64 {
+		return tu.memoryLimit(plan, outside, overhead, tu.lastingLive(liveMiB<<20))
+	}
+	for _, liveMiB := range []int64{165, 271, 314, 178, 310, 173, 316, 166} {
+		if got := limit(liveMiB); got+outside > plan.Bytes {
+			t.Errorf("a brief heap of %d MiB raised the limit to %d MiB", liveMiB, got>>20)
+		}
+	}
+	var got int64
+	for range liveSamples {
+		got = limit(316)
+	}
+	if got < 316<<20+overhead {
+		t.Errorf("a limit of %d MiB is below a lasting heap, and keeps the collector running", got>>20)
+	}
+}
