@@ -1,10 +1,13 @@
 package gateway
 
 import (
+	"encoding/binary"
 	"net"
 	"runtime"
 	"sync"
 	"time"
+
+	"golang.org/x/net/http2"
 )
 
 const (
@@ -14,8 +17,10 @@ const (
 	turnMax            = 10 * time.Millisecond
 	// bytesPerRequest estimates the requests in a read, and a new connection costs as much as connectionRequests.
 	bytesPerRequest, connectionRequests = 512, 4
-	// shortReadBytes hold a renewal, a ping or a window update. Those start little work, and must not wait behind a burst.
-	shortReadBytes = 48
+	// An HTTP/2 frame's header begins with three bytes of length and one of type (RFC 9113, section 4.1).
+	frameHeaderBytes = 9
+	// shortFrameBytes hold a renewal: gRPC's prefix of five bytes, a tag and a varint. Pings and window updates are shorter.
+	shortFrameBytes = 5 + 1 + binary.MaxVarintLen64
 )
 
 // turnstile keeps a burst of requests in the sockets. Go's scheduler has no priorities: thousands of requests that
@@ -49,8 +54,22 @@ type pacedConn struct {
 
 func (c pacedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	if n > shortReadBytes {
+	if !onlyShortFrames(p[:n]) {
 		c.turnstile.pass(1 + min(n/bytesPerRequest, roundMin))
 	}
 	return n, err
+}
+
+// onlyShortFrames reports whether a read consists of short frames that open no stream. Those start little work, and
+// must not wait behind a burst. The read's size cannot tell, because a client sends its due renewals together.
+// A read that begins within a frame may be misjudged, which affects only its pacing.
+func onlyShortFrames(read []byte) bool {
+	for len(read) >= frameHeaderBytes {
+		length := int(binary.BigEndian.Uint32(read) >> 8)
+		if length > shortFrameBytes || http2.FrameType(read[3]) == http2.FrameHeaders {
+			return false
+		}
+		read = read[min(frameHeaderBytes+length, len(read)):]
+	}
+	return true
 }

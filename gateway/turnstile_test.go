@@ -1,0 +1,62 @@
+package gateway
+
+import (
+	"bytes"
+	"encoding/binary"
+	"errors"
+	"net"
+	"testing"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"golang.org/x/net/http2"
+	"google.golang.org/protobuf/proto"
+)
+
+// bufferedConn reads what is in its buffer.
+type bufferedConn struct {
+	net.Conn
+	buffer bytes.Buffer
+}
+
+func (c *bufferedConn) Read(p []byte) (int, error) { return c.buffer.Read(p) }
+
+func TestTurnstilePacesRequestsButNotRenewals(t *testing.T) {
+	message := func(f *http2.Framer, m proto.Message) error {
+		data, err := proto.Marshal(m)
+		prefix := binary.BigEndian.AppendUint32([]byte{0}, uint32(len(data)))
+		return errors.Join(err, f.WriteData(1, false, append(prefix, data...)))
+	}
+	renewals := func(f *http2.Framer, n int) (err error) {
+		for range n {
+			err = errors.Join(err, message(f, &pb.LeaseKeepAliveRequest{ID: -1})) // the longest id
+		}
+		return err
+	}
+	for name, c := range map[string]struct {
+		write func(*http2.Framer) error
+		paced bool
+	}{
+		"a hundred renewals": {func(f *http2.Framer) error { return renewals(f, 100) }, false},
+		"renewals and flow control": {func(f *http2.Framer) error {
+			return errors.Join(f.WritePing(true, [8]byte{}), renewals(f, 2), f.WriteWindowUpdate(0, 1))
+		}, false},
+		"a new request after a renewal": {func(f *http2.Framer) error {
+			return errors.Join(renewals(f, 1), f.WriteHeaders(http2.HeadersFrameParam{StreamID: 3, BlockFragment: []byte{0x83}}))
+		}, true},
+		"a request's body": {func(f *http2.Framer) error {
+			return message(f, &pb.PutRequest{Key: []byte("key"), Value: make([]byte, 256)})
+		}, true},
+	} {
+		var socket bufferedConn
+		if err := c.write(http2.NewFramer(&socket.buffer, nil)); err != nil {
+			t.Fatal(err)
+		}
+		conn := pacedConn{&socket, newTurnstile()}
+		if _, err := conn.Read(make([]byte, socket.buffer.Len())); err != nil {
+			t.Fatal(err)
+		}
+		if paced := conn.turnstile.taken > 0; paced != c.paced {
+			t.Errorf("%s: paced is %t", name, paced)
+		}
+	}
+}
