@@ -14,9 +14,12 @@ import (
 const (
 	// A confirmation is slow if it takes more than Extend divided by slowConfirmDivisor.
 	slowConfirmDivisor = 10
-	// Slow confirmations are repeated for confirmAheadExtends times Extend after a renewal. A lease that is renewed
-	// less often has time to wait.
-	confirmAheadExtends = 3
+	// Confirmations count as slow for slowExtends times Extend after one was. An overloaded node has quick ones between
+	// its bursts of work, which come several seconds apart.
+	slowExtends = 10
+	// Slow confirmations are repeated for confirmAheadExtends times Extend after a renewal, which allows for the next
+	// one's delay. A lease that is renewed less often has time to wait.
+	confirmAheadExtends = 5
 	// Only a TTL of up to shortLeaseExtends times Extend is shortened. Longer leases can wait for a timely confirmation.
 	shortLeaseExtends = 30
 )
@@ -43,11 +46,13 @@ func (c *Core) ConfirmEnded(region pdpb.RegionID, asked, now time.Duration) (wai
 	if h == nil {
 		return 0, false
 	}
-	h.slow = now-asked > c.o.Extend/slowConfirmDivisor
+	if now-asked > c.o.Extend/slowConfirmDivisor {
+		h.slowUntil = now + slowExtends*c.o.Extend
+	}
 	return max(h.until-c.o.Extend/2-now, 0), h.confirmsAhead(now)
 }
 
-func (h *home) confirmsAhead(now time.Duration) bool { return h.slow && now < h.expectedUntil }
+func (h *home) confirmsAhead(now time.Duration) bool { return now < min(h.slowUntil, h.expectedUntil) }
 
 // promise returns the seconds that a renewal may report, or 0 if it must wait for a confirmation. Any successor keeps
 // a lease until a whole TTL after h.until, so a later renewal can still promise what is left of that.

@@ -34,7 +34,7 @@ func TestSlowConfirmations(t *testing.T) {
 					}
 					time.Sleep(seconds(ttl) / 3)
 				}
-				time.Sleep(4 * time.Second)
+				time.Sleep(6 * time.Second)
 				before := f.asked()
 				time.Sleep(time.Minute)
 				if n := f.asked() - before; n != 0 {
@@ -42,6 +42,34 @@ func TestSlowConfirmations(t *testing.T) {
 				}
 			})
 		})
+	}
+}
+
+// An overloaded node has quick confirmations between its slow ones, and receives renewals late.
+func TestConfirmationsStayAheadUnderUnevenLoad(t *testing.T) {
+	const ms = time.Millisecond
+	c := New(Options{Extend: time.Second})
+	c.Lead(1, 1)
+	c.LoadedAll(1, 1)
+	c.Changed(1, 7, &regionpb.LeaseRecord{TTL: 5}, 0)
+	confirm := func(asked, took time.Duration) (again bool) {
+		c.Confirmed(1, 1, asked)
+		_, again = c.ConfirmEnded(1, asked, asked+took)
+		return again
+	}
+	c.Renew(1, 7, 0)
+	confirm(0, 400*ms)
+	for asked := 500 * ms; asked <= 3000*ms; asked += 500 * ms {
+		if !confirm(asked, 20*ms) {
+			t.Fatalf("confirmations stop at %v", asked)
+		}
+	}
+	if out, ttl, _ := c.Renew(1, 7, 4200*ms); out != Renewed || ttl != 4 {
+		t.Errorf("a renewal during the next slow confirmation: outcome %d with TTL %d", out, ttl)
+	}
+	c.Renew(1, 7, 8000*ms)
+	if confirm(10500*ms, 20*ms) {
+		t.Error("confirmations continue long after the last slow one")
 	}
 }
 

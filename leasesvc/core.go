@@ -102,8 +102,8 @@ type home struct {
 	until time.Duration
 	// existsUntil is the same for pd's last confirmation of the region (U7).
 	existsUntil time.Duration
-	// slow describes the last confirmation of the term, and expectedUntil is how long further renewals are likely.
-	slow          bool
+	// slowUntil is how long slow confirmations of the term are likely, and expectedUntil how long further renewals are.
+	slowUntil     time.Duration
 	expectedUntil time.Duration
 	leases        map[int64]*lease
 	// recording counts the leases that are.
