@@ -68,7 +68,7 @@ type lease struct {
 	key string
 	// abandoned means that the client's keep-alive gave up, which ends a session whether or not the key remains.
 	abandoned atomic.Bool
-	// gap is the longest time between two renewals.
+	// gap is the longest time from a renewal until the next, or until the client gave up.
 	gap atomic.Int64
 }
 
@@ -127,6 +127,10 @@ func (m *monitor) holdLeases(ctx context.Context) error {
 				for range renewals {
 					l.gap.Store(max(l.gap.Load(), int64(time.Since(last))))
 					last = time.Now()
+				}
+				if ctx.Err() == nil {
+					l.gap.Store(max(l.gap.Load(), int64(time.Since(last))))
+					m.cluster.note("the client of %s gave up lease %x, last renewed at %s", n.Name, granted.ID, last.Format(time.StampMilli))
 				}
 				l.abandoned.Store(true)
 			})
