@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"testing"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 )
@@ -40,19 +41,30 @@ func TestSourceIsNotReplacedWhileAnEndpointHangs(t *testing.T) {
 	b.locked(func() { // b's reads wait for the lock
 		st = follow(t, source, Cursor{Revision: 1}, SpoolOptions{})
 		eventually(t, func() bool { return errors.Is(st.State(1).Problem, ErrOtherCluster) })
-		if st.State(1).Replaced {
-			t.Error("the source counts as replaced before its second endpoint has responded")
+		if d := st.State(1).ReplacedFor; d != 0 {
+			t.Errorf("replaced for %v before the second endpoint has responded", d)
 		}
 		b.cluster++
 	})
-	eventually(t, func() bool { return st.State(1).Replaced })
+	eventually(t, func() bool { return st.State(1).ReplacedFor > 0 })
 
 	b.locked(func() { b.cluster-- })
 	eventually(t, func() bool {
 		state := st.State(1)
-		if state.Verified && state.Replaced {
+		if state.Verified && state.ReplacedFor != 0 {
 			t.Fatal("the source counts as replaced after it has returned")
 		}
 		return state.Verified
 	})
+}
+
+func TestReplacementCountsOnlyCompletedRounds(t *testing.T) {
+	var st Stream
+	first := time.Now().Add(-time.Hour)
+	for _, elapsed := range []time.Duration{0, time.Second, 3 * time.Second} {
+		st.foreign.add(first.Add(elapsed))
+		if got := st.State(0).ReplacedFor; got != elapsed {
+			t.Errorf("after a round at %v: replaced for %v", elapsed, got)
+		}
+	}
 }

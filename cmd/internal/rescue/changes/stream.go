@@ -51,8 +51,19 @@ type Stream struct {
 	heard    time.Time     // of the last watch response
 	verified bool
 	problem  error
-	replaced bool
+	foreign  foreignRounds
 	samples  []sample // ascending
+}
+
+// foreignRounds has the times at which the first and the last of consecutive rounds over all endpoints ended, if each
+// endpoint reported another cluster in each of them.
+type foreignRounds struct{ first, last time.Time }
+
+func (f *foreignRounds) add(now time.Time) {
+	if f.first.IsZero() {
+		f.first = now
+	}
+	f.last = now
 }
 
 // sample says that the source had no revision above head at a time.
@@ -132,16 +143,16 @@ type State struct {
 	Verified bool
 	// Problem is why the last connection failed, until another has been verified.
 	Problem error
-	// Replaced says that every endpoint has been tried and reported another cluster, and none has failed otherwise since.
-	// Problem cannot show that, because it is one endpoint's failure while the next is being tried.
-	Replaced bool
+	// ReplacedFor is how long every endpoint has reported another cluster. It grows only when all have done so once
+	// more, so an endpoint that hangs adds nothing. Problem may be just one endpoint's failure.
+	ReplacedFor time.Duration
 }
 
 // State returns the state for a reader that has stored a revision. That must not fall between calls.
 func (st *Stream) State(stored mvcc.Revision) State {
 	st.mu.Lock()
 	defer st.mu.Unlock()
-	s := State{Head: st.received, Verified: st.verified, Problem: st.problem, Replaced: st.replaced}
+	s := State{Head: st.received, Verified: st.verified, Problem: st.problem, ReplacedFor: st.foreign.last.Sub(st.foreign.first)}
 	if n := len(st.samples); n > 0 {
 		s.Head = max(s.Head, st.samples[n-1].head)
 	}
@@ -174,7 +185,9 @@ func (st *Stream) run(ctx context.Context, cursor Cursor) error {
 			}
 			st.update(func() {
 				st.verified, st.problem = false, &MemberError{m.endpoint, err}
-				st.replaced = st.replaced && errors.Is(err, ErrOtherCluster)
+				if !errors.Is(err, ErrOtherCluster) {
+					st.foreign = foreignRounds{}
+				}
 			})
 			return err
 		})
@@ -183,7 +196,11 @@ func (st *Stream) run(ctx context.Context, cursor Cursor) error {
 		}
 		st.update(func() {
 			st.problem = err
-			st.replaced = OnlyOtherClusters(err)
+			if OnlyOtherClusters(err) {
+				st.foreign.add(time.Now())
+			} else {
+				st.foreign = foreignRounds{}
+			}
 		})
 		if IsFinal(err) {
 			return err
@@ -279,7 +296,7 @@ func (r *round) deliver(ctx context.Context, list []Revision) error {
 	st.update(func() {
 		if st.waiting, st.heard, st.received = false, time.Now(), r.next-1; r.verified {
 			st.verified, st.problem = true, nil
-			st.replaced = false
+			st.foreign = foreignRounds{}
 		}
 	})
 	return err

@@ -49,10 +49,9 @@ type recorder struct {
 	// doubtDue says that the log does not have that doubt yet.
 	doubtDue bool
 
-	stamped, sealed    time.Time
-	warned, otherSince time.Time
-	probed             time.Time
-	warn, warnSpool    func(string, error)
+	stamped, sealed time.Time
+	warned, probed  time.Time
+	warn, warnSpool func(string, error)
 }
 
 // inbox holds a result of another goroutine until the log has reached its revision.
@@ -188,7 +187,6 @@ func (r *recorder) stamp(t time.Time) time.Time {
 
 func (r *recorder) checkSource(ctx context.Context, state changes.State) error {
 	if state.Problem == nil {
-		r.otherSince = time.Time{}
 		return nil
 	}
 	if r.interrupted = true; changes.Denied(state.Problem) {
@@ -198,22 +196,10 @@ func (r *recorder) checkSource(ctx context.Context, state changes.State) error {
 		r.warned = time.Now()
 		r.warn("failed to read the source; retrying", state.Problem)
 	}
-	if r.sourceIsReplaced(state, time.Now()) {
+	if state.ReplacedFor > otherClusterAfter {
 		return state.Problem
 	}
 	return r.checkGap(ctx)
-}
-
-// sourceIsReplaced notes a state, and reports whether all endpoints have reported other clusters for otherClusterAfter.
-func (r *recorder) sourceIsReplaced(state changes.State, now time.Time) bool {
-	if !state.Replaced {
-		r.otherSince = time.Time{}
-		return false
-	}
-	if r.otherSince.IsZero() {
-		r.otherSince = now
-	}
-	return now.Sub(r.otherSince) > otherClusterAfter
 }
 
 // checkGap ends the log at a gap in the source's revisions, which the stream would retry forever.

@@ -1,6 +1,7 @@
 package continuous
 
 import (
+	"errors"
 	"testing"
 	"time"
 
@@ -8,23 +9,12 @@ import (
 )
 
 func TestSourceIsReplacedOnlyAfterAWait(t *testing.T) {
-	oneEndpoint := changes.State{Problem: changes.ErrOtherCluster}
-	allEndpoints := changes.State{Problem: changes.ErrOtherCluster, Replaced: true}
-	for name, c := range map[string]struct {
-		states   []changes.State
-		replaced bool // by the last
-	}{
-		"all endpoints":         {[]changes.State{allEndpoints, allEndpoints}, true},
-		"one endpoint":          {[]changes.State{oneEndpoint, oneEndpoint}, false},
-		"the wait starts again": {[]changes.State{allEndpoints, oneEndpoint, allEndpoints}, false},
-	} {
-		var r recorder
-		now := time.Now()
-		for i, state := range c.states {
-			now = now.Add(2 * otherClusterAfter)
-			if got := r.sourceIsReplaced(state, now); got != (c.replaced && i == len(c.states)-1) {
-				t.Errorf("%s: replaced is %t after state %d", name, got, i)
-			}
+	for replacedFor, want := range map[time.Duration]error{0: nil, 9 * time.Second: nil, 11 * time.Second: changes.ErrOtherCluster} {
+		// The warning and the search for a gap are not due.
+		r := recorder{warned: time.Now().Add(time.Hour), probed: time.Now().Add(time.Hour)}
+		state := changes.State{Problem: changes.ErrOtherCluster, ReplacedFor: replacedFor}
+		if err := r.checkSource(t.Context(), state); !errors.Is(err, want) {
+			t.Errorf("after %v: got %v, want %v", replacedFor, err, want)
 		}
 	}
 }
