@@ -1,6 +1,7 @@
 package standby
 
 import (
+	"context"
 	"testing"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -17,5 +18,14 @@ func TestOnlyTheSourcesDenialOutlastsAnotherCluster(t *testing.T) {
 		if denied := p.least == unreachableUsers; denied != identified || p.unrecorded != identified {
 			t.Errorf("after a denial with identified=%t: %+v", identified, p)
 		}
+	}
+}
+
+func TestDenialOutlastsAnotherClusterAtOnlySomeEndpoints(t *testing.T) {
+	var users auth.State
+	p := poll{}.next(false, users, users, 0, rpctypes.ErrGRPCUserEmpty)
+	p = p.next(true, users, users, 0, &changes.Failures{Members: []error{changes.ErrOtherCluster, context.DeadlineExceeded}})
+	if p.least != unreachableUsers || !p.unrecorded {
+		t.Errorf("the denial was dropped, although the unreachable endpoint may have sent it: %+v", p)
 	}
 }
