@@ -64,12 +64,12 @@ func (t *tuner) sample(allocated, live uint64) (percent int) {
 	return BusyGCPercent
 }
 
-// lastingLive notes a sample of the live heap, and returns the lowest of the recent ones. A large response is often
-// garbage by the time it is sampled, and a limit that made room for it would let garbage exceed the budget.
-func (t *tuner) lastingLive(live int64) int64 {
+// nextLimit notes a sample of the live heap, and returns the limit for the lowest of the recent ones. A large response
+// is often garbage by the time it is sampled, and a limit that made room for it would let garbage exceed the budget.
+func (t *tuner) nextLimit(p resources.Plan, outside, overhead, live int64) int64 {
 	copy(t.recentLive[1:], t.recentLive[:])
 	t.recentLive[0] = live
-	return slices.Min(t.recentLive[:])
+	return t.memoryLimit(p, outside, overhead, slices.Min(t.recentLive[:]))
 }
 
 // memoryLimit returns the share of the budget that is left for Go. outside is the measured memory
@@ -82,7 +82,7 @@ func (t *tuner) memoryLimit(p resources.Plan, outside, overhead, live int64) int
 	}
 	// The limit is soft, and a cgroup also counts socket buffers and dirty pages.
 	limit := p.Bytes - p.Bytes/8 - max(planned, outside)
-	// A limit below the live heap would free nothing and keep the GC running. Garbage gets less room at the budget's end.
+	// A limit below a lasting heap would free nothing and keep the GC running. Garbage gets less room at the budget's end.
 	return max(limit, min(live+live/4, p.Bytes-p.Bytes/16-outside), live+live/8+overhead, p.Bytes/4)
 }
 
@@ -105,8 +105,7 @@ func Run(ctx context.Context, plan resources.Plan) {
 		mapped := int64(samples[2].Value.Uint64() - samples[3].Value.Uint64())
 		outside, overhead := resources.ResidentBytes()-mapped, mapped-int64(samples[4].Value.Uint64()+samples[5].Value.Uint64())
 		const step = 4 << 20 // each change stops the world
-		lasting := t.lastingLive(int64(live))
-		if limit := t.memoryLimit(plan, outside, overhead, lasting) / step * step; setLimit && limit != currentLimit {
+		if limit := t.nextLimit(plan, outside, overhead, int64(live)) / step * step; setLimit && limit != currentLimit {
 			currentLimit = limit
 			debug.SetMemoryLimit(limit)
 		}

@@ -70,19 +70,12 @@ func TestMemoryLimitFollowsOnlyALastingHeap(t *testing.T) {
 	const outside, overhead = 150 << 20, 23 << 20
 	plan := resources.Budget{Bytes: 512 << 20}.Plan(0, 0)
 	var tu tuner
-	limit := func(liveMiB int64) int64 {
-		return tu.memoryLimit(plan, outside, overhead, tu.lastingLive(liveMiB<<20))
-	}
-	for _, liveMiB := range []int64{165, 271, 314, 178, 310, 173, 316, 166} {
-		if got := limit(liveMiB); got+outside > plan.Bytes {
-			t.Errorf("a brief heap of %d MiB raised the limit to %d MiB", liveMiB, got>>20)
+	for _, liveMiB := range []int64{165, 271, 314, 178, 310, 173, 316, 166, 316, 316} {
+		if got := tu.nextLimit(plan, outside, overhead, liveMiB<<20) >> 20; got != 298 {
+			t.Errorf("a brief heap of %d MiB changed the limit to %d MiB", liveMiB, got)
 		}
 	}
-	var got int64
-	for range liveSamples {
-		got = limit(316)
-	}
-	if got < 316<<20+overhead {
-		t.Errorf("a limit of %d MiB is below a lasting heap, and keeps the collector running", got>>20)
+	if got := tu.nextLimit(plan, outside, overhead, 316<<20); got < 316<<20+overhead {
+		t.Errorf("after three samples, a limit of %d MiB is below the heap, and keeps the collector running", got>>20)
 	}
 }
