@@ -17,6 +17,8 @@ const (
 	turnMax            = 10 * time.Millisecond
 	// bytesPerRequest estimates the requests in a read, and a new connection costs as much as connectionRequests.
 	bytesPerRequest, connectionRequests = 512, 4
+	// shortReadBytes hold one renewal on a new stream, and batchReadBytes about 160 on an open one.
+	shortReadBytes, batchReadBytes = 48, 4 << 10
 	// An HTTP/2 frame's header begins with three bytes of length and one of type (RFC 9113, section 4.1).
 	frameHeaderBytes = 9
 	// shortFrameBytes hold a renewal: gRPC's prefix of five bytes, a tag and a varint. Pings and window updates are shorter.
@@ -54,15 +56,20 @@ type pacedConn struct {
 
 func (c pacedConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
-	if !onlyShortFrames(p[:n]) {
+	if !skipsTurnstile(p[:n]) {
 		c.turnstile.pass(1 + min(n/bytesPerRequest, roundMin))
 	}
 	return n, err
 }
 
-// onlyShortFrames reports whether a read consists of short frames that open no stream. Those start little work, and
-// must not wait behind a burst. The read's size cannot tell, because a client sends its due renewals together.
-// A read that begins within a frame may be misjudged, which affects only its pacing.
+// skipsTurnstile reports whether a read is likely to hold only renewals, pings and window updates. Those start little
+// work, and must not wait behind a burst. Its size alone cannot tell, because a client sends its due renewals together.
+func skipsTurnstile(read []byte) bool {
+	return len(read) <= shortReadBytes || len(read) <= batchReadBytes && onlyShortFrames(read)
+}
+
+// onlyShortFrames reports whether a read consists of short frames that open no stream. A read that begins within a
+// frame may be misjudged, which affects only its pacing.
 func onlyShortFrames(read []byte) bool {
 	for len(read) >= frameHeaderBytes {
 		length := int(binary.BigEndian.Uint32(read) >> 8)

@@ -32,17 +32,23 @@ func TestTurnstilePacesRequestsButNotRenewals(t *testing.T) {
 		}
 		return err
 	}
+	open := func(f *http2.Framer) error {
+		return f.WriteHeaders(http2.HeadersFrameParam{StreamID: 3, BlockFragment: make([]byte, 8)})
+	}
 	for name, c := range map[string]struct {
 		write func(*http2.Framer) error
 		paced bool
 	}{
-		"a hundred renewals": {func(f *http2.Framer) error { return renewals(f, 100) }, false},
+		"a hundred renewals":        {func(f *http2.Framer) error { return renewals(f, 100) }, false},
+		"a thousand renewals":       {func(f *http2.Framer) error { return renewals(f, 1000) }, true},
+		"a renewal on a new stream": {func(f *http2.Framer) error { return errors.Join(open(f), renewals(f, 1)) }, false},
+		"renewals and a slightly longer message": {func(f *http2.Framer) error {
+			return errors.Join(renewals(f, 2), f.WriteData(3, false, make([]byte, 17)))
+		}, true},
 		"renewals and flow control": {func(f *http2.Framer) error {
 			return errors.Join(f.WritePing(true, [8]byte{}), renewals(f, 2), f.WriteWindowUpdate(0, 1))
 		}, false},
-		"a new request after a renewal": {func(f *http2.Framer) error {
-			return errors.Join(renewals(f, 1), f.WriteHeaders(http2.HeadersFrameParam{StreamID: 3, BlockFragment: []byte{0x83}}))
-		}, true},
+		"a new request after renewals": {func(f *http2.Framer) error { return errors.Join(renewals(f, 2), open(f)) }, true},
 		"a request's body": {func(f *http2.Framer) error {
 			return message(f, &pb.PutRequest{Key: []byte("key"), Value: make([]byte, 256)})
 		}, true},
