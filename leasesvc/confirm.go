@@ -17,8 +17,8 @@ const (
 	// Confirmations count as slow for slowExtends times Extend after one was. An overloaded node has quick ones between
 	// its bursts of work, which come several seconds apart.
 	slowExtends = 10
-	// Slow confirmations are repeated for confirmAheadExtends times Extend after a renewal, which allows for the next
-	// one's delay. A lease that is renewed less often has time to wait.
+	// Meanwhile, they are repeated for confirmAheadExtends times Extend after a renewal, which allows the next renewal
+	// to arrive late. A lease that is renewed less often has time to wait.
 	confirmAheadExtends = 5
 	// Only a TTL of up to shortLeaseExtends times Extend is shortened. Longer leases can wait for a timely confirmation.
 	shortLeaseExtends = 30
@@ -46,10 +46,12 @@ func (c *Core) ConfirmEnded(region pdpb.RegionID, asked, now time.Duration) (wai
 	if h == nil {
 		return 0, false
 	}
-	if now-asked > c.o.Extend/slowConfirmDivisor {
+	slowAfter := asked + c.o.Extend/slowConfirmDivisor
+	if now > slowAfter {
 		h.slowUntil = now + slowExtends*c.o.Extend
 	}
-	return max(h.until-c.o.Extend/2-now, 0), h.confirmsAhead(now)
+	next := max(h.until-c.o.Extend/2, slowAfter) // a request that fails at once is not repeated at once
+	return max(next-now, 0), h.confirmsAhead(now)
 }
 
 func (h *home) confirmsAhead(now time.Duration) bool { return now < min(h.slowUntil, h.expectedUntil) }

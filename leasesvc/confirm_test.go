@@ -73,6 +73,21 @@ func TestConfirmationsStayAheadUnderUnevenLoad(t *testing.T) {
 	}
 }
 
+func TestFailedConfirmationIsRepeatedAfterAPause(t *testing.T) {
+	const ms = time.Millisecond
+	c := New(Options{Extend: time.Second})
+	c.Lead(1, 1)
+	c.LoadedAll(1, 1)
+	c.Changed(1, 7, &regionpb.LeaseRecord{TTL: 5}, 0)
+	c.Renew(1, 7, 0)
+	if wait, again := c.ConfirmEnded(1, 0, 400*ms); !again || wait != 0 {
+		t.Errorf("after a slow failure: wait %v, again %t", wait, again)
+	}
+	if wait, again := c.ConfirmEnded(1, 400*ms, 401*ms); !again || wait != 99*ms {
+		t.Errorf("after a quick failure: wait %v, again %t", wait, again)
+	}
+}
+
 // TestLateConfirmationPromise checks each promise against the earliest successor, which began when the quorum was asked.
 func TestLateConfirmationPromise(t *testing.T) {
 	const asked, responded = time.Duration(0), 1100 * time.Millisecond

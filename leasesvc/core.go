@@ -102,7 +102,7 @@ type home struct {
 	until time.Duration
 	// existsUntil is the same for pd's last confirmation of the region (U7).
 	existsUntil time.Duration
-	// slowUntil is how long slow confirmations of the term are likely, and expectedUntil how long further renewals are.
+	// Slow confirmations of the term are likely until slowUntil, and further renewals until expectedUntil.
 	slowUntil     time.Duration
 	expectedUntil time.Duration
 	leases        map[int64]*lease
