@@ -42,8 +42,12 @@ var errUsersFell = errors.New("their revision has fallen")
 // next returns the poll after one more request. local is the state of the standby's users before that, and
 // identified says whether it knew the source's cluster id.
 func (p poll) next(identified bool, local, remote auth.State, head mvcc.Revision, err error) *poll {
-	if p.unverified && identified && changes.OnlyOtherClusters(err) {
-		p = poll{} // it was that cluster which responded before
+	if p.unverified && identified && errors.Is(err, changes.ErrOtherCluster) {
+		// It may have been that cluster which responded before. Only a reason to refuse clients is kept.
+		p = poll{least: p.least, unrecorded: p.unrecorded, unverified: true}
+		if changes.OnlyOtherClusters(err) {
+			p = poll{}
+		}
 	}
 	if err == nil || refusesLogin(err) {
 		p.unverified = !identified

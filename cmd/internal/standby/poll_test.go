@@ -23,9 +23,13 @@ func TestOnlyTheSourcesDenialOutlastsAnotherCluster(t *testing.T) {
 
 func TestDenialOutlastsAnotherClusterAtOnlySomeEndpoints(t *testing.T) {
 	var users auth.State
-	p := poll{}.next(false, users, users, 0, rpctypes.ErrGRPCUserEmpty)
+	p := poll{}.next(false, users, users, 900, nil)
+	p = p.next(false, users, users, 0, rpctypes.ErrGRPCUserEmpty)
 	p = p.next(true, users, users, 0, &changes.Failures{Members: []error{changes.ErrOtherCluster, context.DeadlineExceeded}})
 	if p.least != unreachableUsers || !p.unrecorded {
 		t.Errorf("the denial was dropped, although the unreachable endpoint may have sent it: %+v", p)
+	}
+	if p.head != 0 || p.responded {
+		t.Errorf("a revision that may be the other cluster's was kept: %+v", p)
 	}
 }
