@@ -3,6 +3,7 @@ package changes
 import (
 	"context"
 	"errors"
+	"math"
 	"testing"
 	"time"
 
@@ -48,6 +49,11 @@ func TestSourceIsNotReplacedWhileAnEndpointHangs(t *testing.T) {
 	})
 	eventually(t, func() bool { return st.State(1).ReplacedFor > 0 })
 
+	b.locked(func() { b.timeouts = math.MaxInt })
+	eventually(t, func() bool { return st.State(1).ReplacedFor == 0 })
+	b.locked(func() { b.timeouts = 0 })
+	eventually(t, func() bool { return st.State(1).ReplacedFor > 0 })
+
 	b.locked(func() { b.cluster-- })
 	eventually(t, func() bool {
 		state := st.State(1)
@@ -58,7 +64,7 @@ func TestSourceIsNotReplacedWhileAnEndpointHangs(t *testing.T) {
 	})
 }
 
-func TestReplacementCountsOnlyCompletedRounds(t *testing.T) {
+func TestReplacedForDoesNotGrowBetweenRounds(t *testing.T) {
 	var st Stream
 	first := time.Now().Add(-time.Hour)
 	for _, elapsed := range []time.Duration{0, time.Second, 3 * time.Second} {

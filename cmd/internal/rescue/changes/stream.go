@@ -55,8 +55,8 @@ type Stream struct {
 	samples  []sample // ascending
 }
 
-// foreignRounds has the times at which the first and the last of consecutive rounds over all endpoints ended, if each
-// endpoint reported another cluster in each of them.
+// foreignRounds spans consecutive rounds in which every endpoint reported another cluster. first and last are the
+// times at which those rounds ended.
 type foreignRounds struct{ first, last time.Time }
 
 func (f *foreignRounds) add(now time.Time) {
