@@ -20,7 +20,7 @@ type result struct {
 
 	Leases     int                `json:"leases,omitempty"`
 	LeasesLost int                `json:"leases_lost"`
-	RenewalGap float64            `json:"renewal_gap,omitempty"` // the longest between two of a lease
+	RenewalGap float64            `json:"renewal_gap,omitempty"` // the longest wait of a lease for its next renewal
 	Probes     map[string]summary `json:"probes,omitempty"`      // by path
 	Doctor     []diagnosis        `json:"doctor,omitempty"`
 

@@ -132,7 +132,7 @@ func (r *result) readings(other *result) (all []reading) {
 	add(memory, "", "within the budget", largest.PeakRSS <= largest.Budget, "%d%s MiB", largest.PeakRSS>>20, budget)
 	add(unplanned, "", "0", r.Elections == 0, "%d (and %d transfers)", r.Elections, r.Transfers)
 	if r.Leases > 0 {
-		add(leasesLost, "", "0", r.LeasesLost == 0, "%d of %d, renewed at least every %.1f s", r.LeasesLost, r.Leases, r.RenewalGap)
+		add(leasesLost, "", "0", r.LeasesLost == 0, "%d of %d, at most %.1f s without a renewal", r.LeasesLost, r.Leases, r.RenewalGap)
 	}
 	for _, path := range slices.Sorted(maps.Keys(r.Probes)) {
 		s := r.Probes[path]
