@@ -49,6 +49,11 @@ func (p poll) next(identified bool, local, remote auth.State, head mvcc.Revision
 			p = poll{}
 		}
 	}
+	if p.unverified && identified && err == nil {
+		// The earlier revision may be another cluster's. It stands until now, because a forced promotion may safely
+		// raise the revision too far, but not too little.
+		p.head = 0
+	}
 	if err == nil || refusesLogin(err) {
 		p.unverified = !identified
 	}

@@ -33,3 +33,20 @@ func TestDenialOutlastsAnotherClusterAtOnlySomeEndpoints(t *testing.T) {
 		t.Errorf("a revision that may be the other cluster's was kept: %+v", p)
 	}
 }
+
+func TestTheSourcesRevisionReplacesAnUnverifiedOne(t *testing.T) {
+	var users auth.State
+	p := poll{}.next(false, users, users, 900, nil)
+	p = p.next(true, users, users, 0, context.DeadlineExceeded)
+	if p.head != 900 {
+		t.Errorf("a timeout dropped a revision that may be the source's: %+v", p)
+	}
+	p = p.next(true, users, users, 70, nil)
+	if p.head != 70 {
+		t.Errorf("after the source reported revision 70: %+v", p)
+	}
+	p = p.next(true, users, users, 60, nil)
+	if p.head != 70 {
+		t.Errorf("a lagging member of the source lowered the revision: %+v", p)
+	}
+}
