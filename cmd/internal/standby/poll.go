@@ -32,6 +32,9 @@ type poll struct {
 	unrecorded bool
 	// unverified says that least was learned without the source's cluster id, as while a restart replays the log.
 	unverified bool
+	// headUnverified says the same of head. It stands until the source responds, because a forced promotion may safely
+	// raise the revision too far, but not too little.
+	headUnverified bool
 }
 
 // unreachableUsers is later than any state that the standby can copy.
@@ -49,11 +52,6 @@ func (p poll) next(identified bool, local, remote auth.State, head mvcc.Revision
 			p = poll{}
 		}
 	}
-	if p.unverified && identified && err == nil {
-		// The earlier revision may be another cluster's. It stands until now, because a forced promotion may safely
-		// raise the revision too far, but not too little.
-		p.head = 0
-	}
 	if err == nil || refusesLogin(err) {
 		p.unverified = !identified
 	}
@@ -70,6 +68,10 @@ func (p poll) next(identified bool, local, remote auth.State, head mvcc.Revision
 		p.least = remote
 	}
 	if err == nil {
+		if identified && p.headUnverified {
+			p.head = 0 // the read is linearizable, so it covers any revision that the source reported earlier
+		}
+		p.headUnverified = !identified
 		p.responded, p.users, p.head = true, remote, max(p.head, head)
 	}
 	p.unrecorded = local.Before(p.least) && (p.unrecorded || p.least != before)

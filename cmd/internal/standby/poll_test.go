@@ -37,9 +37,11 @@ func TestDenialOutlastsAnotherClusterAtOnlySomeEndpoints(t *testing.T) {
 func TestTheSourcesRevisionReplacesAnUnverifiedOne(t *testing.T) {
 	var users auth.State
 	p := poll{}.next(false, users, users, 900, nil)
-	p = p.next(true, users, users, 0, context.DeadlineExceeded)
-	if p.head != 900 {
-		t.Errorf("a timeout dropped a revision that may be the source's: %+v", p)
+	for _, err := range []error{context.DeadlineExceeded, rpctypes.ErrGRPCUserEmpty} {
+		p = p.next(true, users, users, 0, err)
+		if p.head != 900 {
+			t.Errorf("%v dropped a revision that may be the source's: %+v", err, p)
+		}
 	}
 	p = p.next(true, users, users, 70, nil)
 	if p.head != 70 {
@@ -47,6 +49,6 @@ func TestTheSourcesRevisionReplacesAnUnverifiedOne(t *testing.T) {
 	}
 	p = p.next(true, users, users, 60, nil)
 	if p.head != 70 {
-		t.Errorf("a lagging member of the source lowered the revision: %+v", p)
+		t.Errorf("a rollback of the source lowered a verified revision: %+v", p)
 	}
 }
