@@ -7,6 +7,9 @@ LDFLAGS   := -X braid/cmd/internal/version.version=$(VERSION) -X braid/cmd/inter
 BIN       := bin/braid
 PREFIX    ?= /usr/local
 
+# The go command with the settings of the binary that ships
+SHIP_GO = GO='$(GO)' cmd/dist/go
+
 # Versions of tools that are run and never linked.
 STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 
@@ -24,7 +27,7 @@ help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
 
 build: ## bin/braid
-	$(GO) build -trimpath -ldflags '$(LDFLAGS)' -o $(BIN) ./cmd/braid
+	GO_LDFLAGS='$(LDFLAGS)' $(SHIP_GO) build -o $(BIN) ./cmd/braid
 
 install: build ## braid and its shell completion, under PREFIX (and DESTDIR)
 	cmd/dist/stage $(BIN) $(BIN) '$(DESTDIR)$(PREFIX)'

@@ -58,8 +58,15 @@ var buildBraid = sync.OnceValues(func() (string, error) {
 		return "", err
 	}
 	path := filepath.Join(dir, "braid")
-	return path, build(filepath.Join(moduleDir(), "..", ".."), path, "./cmd/braid")
+	return path, BuildBraid(repositoryDir(), path)
 })
+
+// BuildBraid builds the braid of a source tree with the settings of the binary that ships.
+func BuildBraid(source, path string) error {
+	return build(filepath.Join(repositoryDir(), "cmd", "dist", "go"), source, path, "./cmd/braid")
+}
+
+func repositoryDir() string { return filepath.Join(moduleDir(), "..", "..") }
 
 func cached(env, name, pkg string) (string, error) {
 	if path := os.Getenv(env); path != "" {
@@ -73,14 +80,14 @@ func cached(env, name, pkg string) (string, error) {
 	if _, err := os.Stat(path); err == nil {
 		return path, nil
 	}
-	return path, build(moduleDir(), path, pkg)
+	return path, build("go", moduleDir(), path, pkg)
 }
 
 // build writes to a temporary name first: two test programs may build at the same time, and a
 // half-written binary must never be found under the final name.
-func build(dir, path, pkg string) error {
+func build(goCommand, dir, path, pkg string) error {
 	tmp := fmt.Sprintf("%s.%d", path, os.Getpid())
-	cmd := exec.Command("go", "build", "-o", tmp, pkg)
+	cmd := exec.Command(goCommand, "build", "-o", tmp, pkg)
 	cmd.Dir = dir
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("building %s: %w\n%s", pkg, err, out)

@@ -34,5 +34,5 @@ func OlderEtcd(version string) (string, error) {
 			return "", fmt.Errorf("failed to resolve etcd %s: %w\n%s", version, err, out)
 		}
 	}
-	return path, build(module, path, server)
+	return path, build("go", module, path, server)
 }

@@ -19,7 +19,7 @@ type Release struct {
 // Releases returns the commits in .ci/released, oldest first. $BRAID_RELEASED_BIN may name their binaries in that
 // order, separated as in $PATH; those that it leaves out are built.
 var Releases = sync.OnceValues(func() ([]Release, error) {
-	repo := filepath.Join(moduleDir(), "..", "..")
+	repo := repositoryDir()
 	data, err := os.ReadFile(filepath.Join(repo, ".ci", "released"))
 	if err != nil {
 		return nil, err
@@ -60,5 +60,5 @@ func buildCommit(repo, commit string) (string, error) {
 			return "", fmt.Errorf("failed to extract the released commit %s: %w\n%s", commit, err, out)
 		}
 	}
-	return path, build(src, path, "./cmd/braid")
+	return path, BuildBraid(src, path)
 }
