@@ -48,8 +48,7 @@ etcdctl: ## bin/etcdctl, etcd's own client
 
 # Cluster tests mostly wait, so four run at once even on two cores.
 test: ## units, rules, simulated and real clusters
-	$(GO) vet ./...
-	$(GO) test -vet=off -parallel 4 -timeout 15m ./...
+	$(SHIP_GO) test -vet=off -parallel 4 -timeout 15m ./...
 
 # By default, every process built with the race detector sleeps for a second when it exits.
 RACE_TEST = GORACE="atexit_sleep_ms=0 $$GORACE" $(GO) test -race -vet=off -pgo=off
@@ -70,13 +69,13 @@ SEEDS ?= 2000
 STEPS ?= 3000
 
 sim: ## simulated clusters from seeds, and without each rule (SEED, SEEDS, STEPS)
-	$(GO) test ./cmd/internal/sim -count=1 -v -timeout 0 -sim.seed=$(SEED) -sim.seeds=$(SEEDS) -sim.steps=$(STEPS)
+	$(SHIP_GO) test -vet=off ./cmd/internal/sim -count=1 -v -timeout 0 -sim.seed=$(SEED) -sim.seeds=$(SEEDS) -sim.steps=$(STEPS)
 
 fuzz: ## every fuzz target for FUZZTIME, 2m by default (FUZZ selects targets)
 	GO='$(GO)' .ci/fuzz $(ARGS)
 
 bench: ## micro-benchmarks of the cores (BENCHTIME, BENCH_PKGS)
-	$(GO) test -run '^$$' -bench . -benchmem -benchtime $(BENCHTIME) $(BENCH_PKGS)
+	$(SHIP_GO) test -vet=off -run '^$$' -bench . -benchmem -benchtime $(BENCHTIME) $(BENCH_PKGS)
 
 # The programs below compare with a real etcd; they have a module of their own.
 etcd-diff: ## the same random requests at braid and at a real etcd (ARGS)
@@ -156,10 +155,10 @@ fmt: ## format the sources
 
 lint: staticcheck ## gofmt, vet, staticcheck
 	@out=$$(gofmt -l $$(git ls-files '*.go')); if [ -n "$$out" ]; then echo "not formatted:"; echo "$$out"; exit 1; fi
-	$(GO) vet ./...
+	$(SHIP_GO) vet ./...
 
 staticcheck:
-	$(GO) run $(STATICCHECK) ./...
+	$(SHIP_GO) run -pgo=off $(STATICCHECK) ./...
 	cd cmd/tests && $(GO) run $(STATICCHECK) ./...
 	cd cmd/dist/image && $(GO) run $(STATICCHECK) .
 

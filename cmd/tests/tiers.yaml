@@ -13,7 +13,7 @@
 
 ci:
   - name: build
-    run: go build ./...
+    run: make build
     limit: 15m
   - name: gofmt
     run: .ci/gofmt
@@ -266,11 +266,11 @@ release:
     run: make fuzz FUZZTIME=1m
     limit: 90m
   - name: sim-1
-    run: go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50
+    run: cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50
     remarks: '\d+ seeds from \d+'
     limit: 3h
     background: true
   - name: sim-2
-    run: go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50 -sim.seed 1000001
+    run: cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50 -sim.seed 1000001
     remarks: '\d+ seeds from \d+'
     limit: 3h

@@ -40,7 +40,9 @@ type typeChecker struct {
 }
 
 func newTypeChecker(t *testing.T) *typeChecker {
-	cmd := exec.Command("go", "list", "-pgo=off", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles", module+"/...")
+	cmd := exec.Command("go", "list", "-export", "-deps", "-json=ImportPath,Dir,Export,GoFiles", module+"/...")
+	// The default would list cmd/braid's dependencies twice. A profile in GOFLAGS wins, and its packages are compiled already.
+	cmd.Env = append(os.Environ(), "GOFLAGS=-pgo=off "+os.Getenv("GOFLAGS"))
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()

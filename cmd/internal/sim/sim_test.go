@@ -44,7 +44,7 @@ func run(t *testing.T, cfg Config) (res Result) {
 }
 
 func replayCommand(cfg Config) string {
-	return fmt.Sprintf("go test ./cmd/internal/sim -v -run TestSeeds -sim.seeds=1 -sim.seed=%d -sim.steps=%d -sim.aim=%q -sim.mutant=%q -sim.trace", cfg.Seed, cfg.Steps, cfg.Aim, cfg.Mutant)
+	return fmt.Sprintf("cmd/dist/go test ./cmd/internal/sim -v -run TestSeeds -sim.seeds=1 -sim.seed=%d -sim.steps=%d -sim.aim=%q -sim.mutant=%q -sim.trace", cfg.Seed, cfg.Steps, cfg.Aim, cfg.Mutant)
 }
 
 func cpuTime(t *testing.T) time.Duration {

@@ -222,15 +222,3 @@ func Repository(ctx context.Context) (string, error) {
 	module, err := Output(exec.CommandContext(ctx, "go", "list", "-m", "-f", "{{.Dir}}", "braid/cmd/tests"))
 	return filepath.Join(strings.TrimSpace(module), "..", ".."), err
 }
-
-// BuildBraid builds the source tree's braid as a static binary.
-func BuildBraid(ctx context.Context, binary string) error {
-	root, err := Repository(ctx)
-	if err != nil {
-		return err
-	}
-	cmd := exec.CommandContext(ctx, "go", "build", "-C", root, "-trimpath", "-ldflags", "-s -w", "-o", binary, "./cmd/braid")
-	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
-	_, err = Output(cmd)
-	return err
-}

@@ -54,14 +54,12 @@ func TestMain(m *testing.M) {
 	}))
 	tc.Must(tc.Panic, kube.Once("released-image", func() error {
 		binary := filepath.Join(source, "braid")
-		build := exec.Command("go", "build", "-C", source, "-trimpath", "-pgo=off", "-buildvcs=false", "-o", binary, "./cmd/braid")
-		build.Env = append(os.Environ(), "CGO_ENABLED=0")
-		tc.Value(kubenodes.Output(build))(tc.Panic)
+		tc.Must(tc.Panic, etcdbin.BuildBraid(source, binary))
 		return kube.LoadBraid(ctx, binary, "braid:"+previous.tag)
 	}))
 	// A kept cluster gets a new image when the source changes.
 	binary := filepath.Join(kube.Shared, "braid")
-	tc.Must(tc.Panic, kubenodes.BuildBraid(ctx, binary))
+	tc.Must(tc.Panic, etcdbin.BuildBraid(tc.Value(kubenodes.Repository(ctx))(tc.Panic), binary))
 	current.tag = fmt.Sprintf("build-%.6x", sha256.Sum256(tc.Value(os.ReadFile(binary))(tc.Panic)))
 	tc.Must(tc.Panic, kube.Once(current.tag, func() error { return kube.LoadBraid(ctx, binary, "braid:"+current.tag) }))
 	for node, zone := range zones {
