@@ -21,10 +21,7 @@ func TestClientsThatDoNotRead(t *testing.T) {
 		streams int
 	}{{"one stream", 1}, {"a stream each", watchers}} {
 		t.Run(c.name, func(t *testing.T) {
-			// The bound is on what the node retains. By default, garbage may take twice as much again.
-			cluster := straddling.prepare(t, 1)
-			cluster.Nodes[0].Env = []string{"GOGC=50"}
-			s := startPrepared(cluster)
+			s := start(t, 1, straddling)
 			ctx := tc.Within(t, 3*time.Minute)
 			// Connections of their own, and a window that does not grow: what waits, waits in the server.
 			var deaf []*grpc.ClientConn
