@@ -12,6 +12,7 @@ import (
 )
 
 func TestDoctorReportsDroppedAuditRecords(t *testing.T) {
+	t.Parallel()
 	path := filepath.Join(t.TempDir(), "audit.log")
 	s := startSharedNode(t, "--audit-log="+path)
 	s.ok(nil, errors.Join(os.Symlink(t.TempDir(), path+".new"), os.Rename(path+".new", path))) // now a directory
@@ -25,6 +26,7 @@ func TestDoctorReportsDroppedAuditRecords(t *testing.T) {
 
 // Many configurations of logrotate send SIGHUP after a rotation.
 func TestNodeWithALogFileOutlivesSIGHUP(t *testing.T) {
+	t.Parallel()
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	path := filepath.Join(t.TempDir(), "audit.log")

@@ -26,7 +26,6 @@ import (
 // startStore runs a store of one node and returns its endpoint.
 func startStore(t *testing.T) string {
 	t.Helper()
-	t.Setenv("BRAID_TEST_NODE", "real")
 	exe, err := os.Executable()
 	if err != nil {
 		t.Fatal(err)
@@ -66,6 +65,7 @@ func benchJSON(t *testing.T, into any, args ...string) {
 }
 
 func TestBenchLoads(t *testing.T) {
+	t.Parallel()
 	ep := "--endpoints=" + startStore(t)
 	picture := filepath.Join(t.TempDir(), "picture.svg")
 	small := []string{ep, "--clients=4", "--conns=2"}
@@ -124,6 +124,7 @@ func TestBenchLoads(t *testing.T) {
 
 // TestBenchInterrupted ends a run early: what was measured is printed all the same.
 func TestBenchInterrupted(t *testing.T) {
+	t.Parallel()
 	ep := startStore(t)
 	cmd := program(t, "real", "bench", "put", "--endpoints="+ep, "--warm-up=0s", "--duration=1h", "--clients=2", "--watchers=1")
 	out, err := cmd.StdoutPipe()
@@ -170,6 +171,7 @@ func interruptOnceItPuts(t *testing.T, ep string, cmd *exec.Cmd) {
 
 // TestBenchHelp looks at flags of loads that others do not have, and at their defaults.
 func TestBenchHelp(t *testing.T) {
+	t.Parallel()
 	for _, tc := range []struct{ args, has, hasNot string }{
 		{"put", "--value-size --keys --watch-parts --count --against", "--ttl --range-keys --no-fill --txn-keys --serializable"},
 		{"get", "--no-fill --serializable --compressible", "--watchers --ttl"},
@@ -199,6 +201,7 @@ func TestBenchHelp(t *testing.T) {
 
 // TestBenchFails sends what no store accepts.
 func TestBenchFails(t *testing.T) {
+	t.Parallel()
 	ep := startStore(t)
 	for _, more := range []string{"", "--against=" + ep} {
 		cmd := program(t, "real", "bench", "put", "--endpoints="+ep, "--value-size=2000000", "--count=2", "--clients=1", "--rounds=1", more)
@@ -215,6 +218,7 @@ func TestBenchFails(t *testing.T) {
 }
 
 func TestBenchRefuses(t *testing.T) {
+	t.Parallel()
 	for args, want := range map[string]string{
 		"bench":                         "needs a subcommand",
 		"bench pot":                     "did you mean",
@@ -267,6 +271,7 @@ func TestBenchRefuses(t *testing.T) {
 
 // TestCompare runs a stage on clusters of both modes.
 func TestCompare(t *testing.T) {
+	t.Parallel()
 	keep := filepath.Join(t.TempDir(), "table.json")
 	cmd := program(t, "real", "bench", "compare", "--nodes=1", "--stages=cas", "--rounds=1", "--scale=0.01", "--keep="+keep, "-q")
 	cmd.Env = append(cmd.Env, "TMPDIR="+t.TempDir())

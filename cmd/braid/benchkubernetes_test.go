@@ -15,6 +15,7 @@ import (
 )
 
 func TestBenchKubernetes(t *testing.T) {
+	t.Parallel()
 	target := bench.Target{Endpoints: []string{startStore(t)}}
 	args := []string{"kubernetes", "--endpoints=" + target.Endpoints[0], "--nodes=10", "--pod-churn=1s", "--warm-up=0s", "--duration=200ms",
 		"--write-p99=1m", "--watch-lag=1m", "--command-timeout=1m"}
@@ -105,6 +106,7 @@ func TestCompareOutputExitStatus(t *testing.T) {
 }
 
 func TestRefusedComparisonPrintsNoTable(t *testing.T) {
+	t.Parallel()
 	keep := filepath.Join(t.TempDir(), "table.json")
 	table := compare.Table{Data: "other sizes", Rows: []*compare.Row{{Nodes: 3, Name: "an earlier row"}}}
 	if err := table.Save(keep); err != nil {
@@ -129,6 +131,7 @@ func TestBenchFindsBinariesInPath(t *testing.T) {
 
 // The disk stage fails without a stage that writes. Those around it are saved and can be rendered.
 func TestSummarySurvivesAFailedStage(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("restarts a cluster")
 	}

@@ -27,6 +27,10 @@ import (
 func TestMain(m *testing.M) {
 	switch how := os.Getenv("BRAID_TEST_NODE"); how {
 	case "":
+		// The nodes that commands start inherit this. A parallel test could not set it.
+		if err := os.Setenv("BRAID_TEST_NODE", "real"); err != nil {
+			panic(err)
+		}
 		os.Exit(m.Run())
 	case "real":
 		os.Exit(run(os.Args[1:]))
@@ -78,12 +82,12 @@ func program(t *testing.T, how string, args ...string) *exec.Cmd {
 }
 
 func TestExitStatus(t *testing.T) {
+	t.Parallel()
 	busy, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer busy.Close()
-	t.Setenv("BRAID_TEST_ADDR", busy.Addr().String())
 	file := filepath.Join(t.TempDir(), "file")
 	if err := os.WriteFile(file, nil, 0o600); err != nil {
 		t.Fatal(err)
@@ -129,6 +133,7 @@ func TestExitStatus(t *testing.T) {
 		{"fails and hangs", "", 1, "", "input/output error; stop: not done after 4s"},
 	} {
 		cmd := program(t, tc.how, strings.Fields(tc.args)...)
+		cmd.Env = append(cmd.Env, "BRAID_TEST_ADDR="+busy.Addr().String())
 		if tc.args == "" {
 			cmd.Args = cmd.Args[:1]
 		}

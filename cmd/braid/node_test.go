@@ -103,6 +103,7 @@ const (
 
 // TestNodeSurvivesKill writes, kills the process, and reads what was acknowledged.
 func TestNodeSurvivesKill(t *testing.T) {
+	t.Parallel()
 	n := newRealNode(t, "http", "--region-split-keys=a,m")
 	n.start()
 	if got := n.post("/v3/kv/put", putHello); !strings.Contains(got, `"revision":"2"`) {
@@ -142,6 +143,7 @@ func TestNodeSurvivesKill(t *testing.T) {
 
 // TestNodeWithAutoTLS serves clients with a certificate of its own making.
 func TestNodeWithAutoTLS(t *testing.T) {
+	t.Parallel()
 	n := newRealNode(t, "https", "--auto-tls")
 	n.start()
 	if got := n.post("/v3/kv/put", putHello); !strings.Contains(got, `"revision":"2"`) {

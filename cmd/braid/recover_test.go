@@ -8,6 +8,7 @@ import (
 
 // A cluster grows to two members and is killed, which leaves configuration changes in its unflushed logs.
 func TestRecoverAfterKill(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("runs many processes")
 	}

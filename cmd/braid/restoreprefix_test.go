@@ -86,6 +86,7 @@ func (s *sharedNode) scramble(random *rand.Rand, leases ...clientv3.LeaseID) {
 type txnFault func(req *pb.TxnRequest, send func() error) error
 
 func TestRestorePrefix(t *testing.T) {
+	t.Parallel()
 	ctx, giveUp := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer giveUp()
 	random := rand.New(rand.NewPCG(1, 2))

@@ -137,6 +137,7 @@ func (s *sharedNode) keysOf(id int64) string {
 }
 
 func TestRestorePrefixChecksQuotasFirst(t *testing.T) {
+	t.Parallel()
 	s := startSharedNode(t)
 	value := strings.Repeat("x", 10<<10)
 	for _, key := range []string{"/t/a/pods/1", "/t/a/pods/2", "/t/a/events/1", "/t/a/events/2", "/t/a/secrets/1", "/t/b/1"} {
@@ -186,6 +187,7 @@ type refusedStream struct{ grpc.ClientStream }
 func (refusedStream) RecvMsg(any) error { return rpctypes.ErrGRPCRequestTooManyRequests }
 
 func TestRestorePrefixWaitsOutRefusedStreams(t *testing.T) {
+	t.Parallel()
 	s := startSharedNode(t)
 	s.put("/a/k", "then")
 	b := s.backUp()
@@ -219,6 +221,7 @@ func TestRestorePrefixWaitsOutRefusedStreams(t *testing.T) {
 }
 
 func TestRestorePrefixChecksAlarmsFirst(t *testing.T) {
+	t.Parallel()
 	s := startSharedNode(t)
 	s.put("/a/old", "x")
 	b := s.backUp()
@@ -235,6 +238,7 @@ func TestRestorePrefixChecksAlarmsFirst(t *testing.T) {
 }
 
 func TestRestorePrefixSparesSiblings(t *testing.T) {
+	t.Parallel()
 	s := startSharedNode(t)
 	s.put("/tenants/ab/old", "x")
 	b := s.backUp()
@@ -250,6 +254,7 @@ func TestRestorePrefixSparesSiblings(t *testing.T) {
 }
 
 func TestRestorePrefixLeavesOtherLeasesAlone(t *testing.T) {
+	t.Parallel()
 	s, ctx := startSharedNode(t, "--bcrypt-cost=4"), t.Context()
 	const reused, otherTTL, reusedAtPrompt, shared, emptied, ttl = 1, 2, 3, 4, 5, 1000
 	for id := int64(reused); id <= emptied; id++ {
@@ -300,6 +305,7 @@ func TestRestorePrefixLeavesOtherLeasesAlone(t *testing.T) {
 
 // With its clients stopped, a lease may expire while the question waits, and another client may take its id.
 func TestRestorePrefixJudgesLeasesAfterTheQuestion(t *testing.T) {
+	t.Parallel()
 	s, ctx := startSharedNode(t), t.Context()
 	const own, shared, ttl = 1, 2, 1000
 	s.put("/a/own", "x", s.grant(own, ttl))
@@ -324,6 +330,7 @@ func TestRestorePrefixJudgesLeasesAfterTheQuestion(t *testing.T) {
 }
 
 func TestRestorePrefixReportsWhatItOverwrites(t *testing.T) {
+	t.Parallel()
 	s, ctx := startSharedNode(t), t.Context()
 	for _, key := range []string{"/a/planned", "/a/kept", "/a/deleted", "/a/quiet"} {
 		s.put(key, "then")
@@ -363,6 +370,7 @@ func TestRestorePrefixReportsWhatItOverwrites(t *testing.T) {
 }
 
 func TestRestorePrefixSaysWhatItsUndoTargetIs(t *testing.T) {
+	t.Parallel()
 	s := startSharedNode(t)
 	s.put("/a/old", "x")
 	b := s.backUp()

@@ -9,6 +9,7 @@ import (
 
 // The counts are found by the names of the nodes' metrics, which only real nodes can confirm.
 func TestScaleCountsWorkOfRealNodes(t *testing.T) {
+	t.Parallel()
 	if testing.Short() || runtime.GOOS != "linux" {
 		t.Skip("runs a cluster, and reads /proc")
 	}

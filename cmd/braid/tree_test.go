@@ -118,7 +118,7 @@ func TestCommandTree(t *testing.T) {
 	standby.start()
 	t.Chdir(t.TempDir())
 	for name, value := range map[string]string{
-		"BRAID_TEST_NODE": "real", "ETCDCTL_ENDPOINTS": fmt.Sprint("127.0.0.1:", port), "ETCDCTL_COMMAND_TIMEOUT": "1m",
+		"ETCDCTL_ENDPOINTS": fmt.Sprint("127.0.0.1:", port), "ETCDCTL_COMMAND_TIMEOUT": "1m",
 		"PORT": fmt.Sprint(port), "STANDBY": standby.client, "DOCS": here + "/../../docs/bench", "DATA": "braid-cluster/n1.braid",
 	} {
 		t.Setenv(name, value)

@@ -6,6 +6,7 @@ import (
 )
 
 func TestMisplacedWords(t *testing.T) {
+	t.Parallel()
 	for args, want := range map[string]string{
 		"--endpoints ftp://x store list":                                  "the scheme must be",
 		"--insecure-skip-tls-verify -w json --endpoint=ftp://x pd status": "the scheme must be",
