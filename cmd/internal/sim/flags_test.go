@@ -21,6 +21,8 @@ var (
 	twice     = flag.Bool("sim.replay", false, "also check that each seed of TestSeeds repeats exactly")
 	keepGoing = flag.Bool("sim.keepgoing", false, "do not stop at the first seed that fails")
 	hunt      = flag.Int("sim.hunt", 200, "how many seeds TestMutants may use for each mutant")
+
+	storeSeeds = flag.Bool("sim.storeseeds", false, "store the seeds with which TestMutants catches the mutants")
 )
 
 // aimSets are the values of -sim.aim whose scenarios share the seeds.

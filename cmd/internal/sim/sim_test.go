@@ -122,55 +122,6 @@ func checkReplay(t *testing.T, cfg Config) {
 	}
 }
 
-// likelySeeds are tried first, for mutants that seed 1 does not catch. An outdated one only costs time.
-var likelySeeds = map[string]uint64{
-	"nosenderaddress": 86, "ignoreconfigs": 30, "earlyloss": 34, "noepochcheck": 43, "freezeendswithterm": 23, "noregionwindow": 21, "leasetokens": 19,
-	"keepsattempts": 17, "silentloss": 16, "frozenleaseterm": 15, "leaseanygrant": 15, "onenoquorum": 15,
-	"ignoretombstones": 12, "leasenoconfirm": 11, "norecoverydelay": 10, "leasenoextend": 9, "dropunknown": 8,
-	"forward": 8, "leasenodoubt": 8, "neverdrop": 8, "nocopycheck": 8, "recoveranyitem": 8, "roskip": 8, "destroyunlisted": 7,
-	"leasenograce": 7, "readatregion": 7, "leaseanyterm": 27, "nosweep": 6, "snapfloorlate": 6, "promoteearly": 5,
-	"renameanylock": 5, "evalearly": 4, "sealuncommitted": 4, "snapnoprep": 4, "splitempty": 4, "splitleases": 7,
-	"fatefromlog": 3, "leasenoreread": 3, "noescalation": 3, "noquorum": 3, "sharedfsync": 3, "sweepfromstart": 3,
-	"commitfromitem": 2, "confirmanyterm": 2, "decfirst": 2, "earlyread": 2, "fencekeepslocks": 2, "ignorepins": 2,
-	"inspectunflushed": 2, "leaseattachfirst": 2, "leasenoprobes": 2, "leaseonespan": 2, "leaseregisterheld": 2,
-	"lockanyage": 2, "moveunflushed": 2, "nodiscardclaim": 2, "nopacing": 12, "norangelock": 2, "noreplace": 2,
-	"nouninit": 2, "removeearly": 2, "removefirst": 2, "reseed": 2, "splitduringchange": 2, "splitgivesup": 2,
-	"splitlocks": 2, "unownedhistory": 2,
-}
-
-// TestMutants drops one rule at a time and wants each loss noticed, by a symptom of that rule.
-func TestMutants(t *testing.T) {
-	for _, m := range Mutants {
-		if *mutant != "" && *mutant != m.Name {
-			continue
-		}
-		began, caught := time.Now(), false
-		var order []uint64
-		if seed, ok := likelySeeds[m.Name]; ok {
-			order = append(order, seed)
-		}
-		for i := range *hunt {
-			order = append(order, *firstOne+uint64(i))
-		}
-		for _, seed := range order {
-			cfg := Config{Seed: seed, Steps: *steps, Mutant: m.Name, Aim: m.Aim}
-			res := run(t, cfg)
-			if res.Err == nil {
-				continue
-			}
-			text := res.Err.Error()
-			if caught = slices.ContainsFunc(m.Symptoms, func(s string) bool { return strings.Contains(text, s) }); caught {
-				t.Logf("%-16s %-4s seed %d, %v: %.400s", m.Name, m.Rule, seed, time.Since(began).Round(time.Millisecond), text)
-				break
-			}
-			t.Logf("%-16s %-4s seed %d, not a symptom: %.300s", m.Name, m.Rule, seed, text)
-		}
-		if !caught {
-			t.Errorf("%s: %d schedules of aim %q did not notice that rule %s is gone (%v)", m.Name, *hunt, m.Aim, m.Rule, time.Since(began).Round(time.Millisecond))
-		}
-	}
-}
-
 // TestEarlyCutsAreDropped keeps the scenarios that are meant to drop early cuts at that: real clusters seldom do.
 func TestEarlyCutsAreDropped(t *testing.T) {
 	for _, name := range earlyAims {
