@@ -16,10 +16,16 @@ import (
 // writers nor watchers that do read notice them.
 func TestClientsThatDoNotRead(t *testing.T) {
 	const watchers = 1000
+	// By about this much, the memory of two equal runs differs with the timing of the Go GC.
+	const noiseMiB = 64
+	var controlMiB int64
 	for _, c := range []struct {
 		name    string
 		streams int
-	}{{"one stream", 1}, {"a stream each", watchers}} {
+	}{{"control", 0}, {"one stream", 1}, {"a stream each", watchers}} {
+		if c.streams == 0 && !*full {
+			continue
+		}
 		t.Run(c.name, func(t *testing.T) {
 			s := start(t, 1, straddling)
 			ctx := tc.Within(t, 3*time.Minute)
@@ -71,8 +77,11 @@ func TestClientsThatDoNotRead(t *testing.T) {
 				puts, wrote, late, before, after, s.metric(0, "etcd_debugging_mvcc_slow_watcher_total"), s.metric(0, "etcd_debugging_mvcc_pending_events_total"))
 			// The window of recent events, memtables and caches grow with any writes; and each stream
 			// may hold a response that its transport cannot send.
-			if after-before > 250+int64(c.streams)/2 {
-				t.Errorf("memory grew by %d MiB", after-before)
+			// The writes of -full fill those caches, which the control shows.
+			if c.streams == 0 {
+				controlMiB = after - before
+			} else if after-before > max(250+int64(c.streams)/2, controlMiB+noiseMiB) {
+				t.Errorf("memory grew by %d MiB, and by %d without these clients", after-before, controlMiB)
 			}
 			if late > time.Second {
 				t.Errorf("a watcher that reads got the last event %v after it was written", late)
