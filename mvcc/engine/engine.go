@@ -194,7 +194,7 @@ func Open(o Options) (*Engine, error) {
 		return nil, fmt.Errorf("engine: open %s: %w", o.Dir, err)
 	}
 	e.db = db
-	e.reader = reader{src: dbSource{db}}
+	e.reader = reader{src: dbSource{db}, waste: new(waste)}
 	if o.OnCorrupt != nil {
 		e.reportTo = e
 	}

@@ -35,12 +35,13 @@ func (r reader) walkIndex(ctx context.Context, x *indexRange, span mvcc.Span,
 	if span.Empty() || !x.from.Before(x.to) {
 		return nil
 	}
-	index, err := r.src.newIter(&pebble.IterOptions{
-		LowerBound: appendIndexKey(nil, x.from.Rev, x.from.Sub), UpperBound: appendIndexKey(nil, x.to.Rev, x.to.Sub)})
+	lower, upper := appendIndexKey(nil, x.from.Rev, x.from.Sub), appendIndexKey(nil, x.to.Rev, x.to.Sub)
+	index, err := r.src.newIter(&pebble.IterOptions{LowerBound: lower, UpperBound: upper})
 	if err != nil {
 		return err
 	}
 	defer func() { err = r.finish(index, err) }()
+	defer r.noteWaste(index, lower, upper)
 	versions, err := index.Clone(pebble.CloneOptions{IterOptions: new(pebble.IterOptions)})
 	if err != nil {
 		return err

@@ -107,6 +107,9 @@ type gcChunk struct {
 	keyBytes []byte
 	resume   []byte
 
+	// unfinished is the version at which the last chunk became full.
+	unfinished mvcc.Version
+
 	visited, sought, removed int
 	slots                    []mvcc.EventID // of the removed versions
 	bytes                    int64
@@ -187,6 +190,7 @@ func (c *gcChunk) collect(walk gcWalk, cursor []byte) (next []byte, err error) {
 	defer c.e.installs.mu.Unlock()
 	if c.run.abandonLocked(c.ranges) {
 		c.removed, c.bytes = 0, 0
+		c.unfinished = mvcc.Version{}
 		return cursor, nil // again, without those ranges
 	}
 	if c.b.Empty() {
@@ -288,7 +292,9 @@ func (c *gcChunk) walkKeys(it, versions *pebble.Iterator, cursor []byte) (next [
 				return nil, err
 			}
 			// Most keys have one live version, which a step shows for a fraction of the cost of a seek.
-			if ok = it.Next(); ok && hasPrefix(it.Key(), newest[:splitKey(newest)]) {
+			if c.unfinished.Mod != 0 { // the step would cross what the previous chunks have deleted
+				ok = it.NextPrefix()
+			} else if ok = it.Next(); ok && hasPrefix(it.Key(), newest[:splitKey(newest)]) {
 				ok = it.NextPrefix()
 			} else if live {
 				continue
@@ -321,8 +327,9 @@ func (c *gcChunk) removeSuperseded(it *pebble.Iterator, key []byte, to mvcc.Revi
 	if err != nil {
 		return false, err
 	}
-	for it.Next() {
+	for ok := c.firstSuperseded(it, key); ok; ok = it.Next() {
 		if c.removed >= c.e.gc.removes {
+			c.unfinished = mvcc.Version{Key: bytes.Clone(key), Mod: keyRevision(it.Key())}
 			return false, nil
 		}
 		valueBytes, err := readHead(it, &v)
@@ -340,6 +347,17 @@ func (c *gcChunk) removeSuperseded(it *pebble.Iterator, key []byte, to mvcc.Revi
 		return true, c.remove(c.key, &tombstone, 0)
 	}
 	return true, nil
+}
+
+// firstSuperseded moves from a version of key to the next older one. It seeks past what the previous chunks have
+// deleted, which would otherwise make a key's cost quadratic in its versions.
+func (c *gcChunk) firstSuperseded(it *pebble.Iterator, key []byte) bool {
+	from := c.unfinished
+	c.unfinished = mvcc.Version{}
+	if from.Mod == 0 || from.Mod >= keyRevision(it.Key()) || !bytes.Equal(from.Key, key) {
+		return it.Next()
+	}
+	return it.SeekPrefixGE(appendSeekKey(nil, key, from.Mod))
 }
 
 func (c *gcChunk) remove(enc []byte, head *mvcc.Version, valueBytes int) error {

@@ -48,6 +48,7 @@ type Metrics struct {
 	CompactionDebt int64 // estimated bytes that compactions still have to move
 	WriteStalls    int64
 	Stalled        bool
+	WastedSteps    int64 // of reads, over deleted and overwritten records
 }
 
 // Metrics reads the numbers; it costs some ten microseconds.
@@ -70,6 +71,7 @@ func (e *Engine) Metrics() Metrics {
 		CompactionDebt: int64(m.Compact.EstimatedDebt),
 		WriteStalls:    e.pressure.total.Load(),
 		Stalled:        e.Stalled(),
+		WastedSteps:    e.waste.steps.Load(),
 	}
 	for i := range m.Levels {
 		l := &m.Levels[i]

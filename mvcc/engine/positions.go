@@ -52,7 +52,7 @@ func (r reader) positions(durable bool) (all map[uint64][]byte, err error) {
 		return nil, fmt.Errorf("engine: positions: %w", err)
 	}
 	all = make(map[uint64][]byte)
-	for ok := it.First(); ok && err == nil; ok = it.Next() {
+	for ok := it.First(); ok && err == nil; ok = it.NextPrefix() { // Next would visit every unflushed position
 		var group uint64
 		var p []byte
 		if group, err = decodePositionKey(it.Key()); err == nil {

@@ -23,6 +23,7 @@ func (s dbSource) newIter(o *pebble.IterOptions) (*pebble.Iterator, error) { ret
 type reader struct {
 	src      source
 	reportTo *Engine // is told of corruption; may be nil
+	waste    *waste  // nil for a pinned state, which no compaction changes
 }
 
 // readBuf holds the buffers of one read, pooled.
@@ -105,6 +106,7 @@ func (r reader) find(b *readBuf, key []byte, at mvcc.Revision, value bool, v *mv
 	}
 	b.seek = appendSeekKey(b.seek[:0], key, at)
 	if !it.SeekPrefixGE(b.seek) {
+		r.noteWaste(it, b.seek, b.seek)
 		return it, false, nil // closing says why
 	}
 	v.Key = key
@@ -210,6 +212,7 @@ func (r reader) Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, fn
 		}
 		it.NextPrefix()
 	}
+	r.noteWaste(it, b.lower, b.upper)
 	if err = r.finish(it, err); err != nil {
 		return fmt.Errorf("engine: scan %v: %w", span, err)
 	}
@@ -247,6 +250,7 @@ func (r reader) Count(span mvcc.Span, at mvcc.Revision) (n int64, err error) {
 		}
 		it.NextPrefix()
 	}
+	r.noteWaste(it, b.lower, b.upper)
 	if err = r.finish(it, err); err != nil {
 		return 0, fmt.Errorf("engine: count %v: %w", span, err)
 	}
@@ -267,6 +271,7 @@ func (r reader) eachRecordOf(span mvcc.Span, fn func(it *pebble.Iterator) error)
 	for ok := it.First(); ok && err == nil; ok = it.Next() {
 		err = fn(it)
 	}
+	r.noteWaste(it, b.lower, b.upper)
 	return r.finish(it, err)
 }
 

@@ -67,11 +67,8 @@ func (e *Engine) reclaim(ctx context.Context, all bool) (err error) {
 			return err
 		}
 	}
-	defer e.pacer.beginReclaim()()
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	g.refusals.Store(0)
-	g.cancel.Store(&cancel)
+	ctx, end := e.beginRewrites(ctx)
+	defer end()
 	thorough := all || e.spaceIsShort() || e.DiskBytes() <= reclaimBytesMin
 	removed := g.removed.Load()
 	g.dropped.Store(false)
@@ -87,6 +84,18 @@ func (e *Engine) reclaim(ctx context.Context, all bool) (err error) {
 	}
 	g.removed.Add(-removed)
 	return nil
+}
+
+// beginRewrites returns a context that ends if LSM compactions find no room. The caller holds garbage.running.
+func (e *Engine) beginRewrites(ctx context.Context) (_ context.Context, end func()) {
+	endReclaim := e.pacer.beginReclaim()
+	ctx, cancel := context.WithCancelCause(ctx)
+	e.garbage.refusals.Store(0)
+	e.garbage.cancel.Store(&cancel)
+	return ctx, func() {
+		cancel(nil)
+		endReclaim()
+	}
 }
 
 // worthReclaiming compares garbage with live data. The counter also sees memtables, and Pebble's estimates
@@ -119,34 +128,56 @@ func (e *Engine) worthReclaiming() (bool, error) {
 }
 
 // applyDeletions compacts the present tombstones into the last level, and rewrites the tables that an excise has cut.
-// It takes one table at a time, so that it needs little free space and other compactions get their turn.
 func (e *Engine) applyDeletions(ctx context.Context) error {
 	levels, err := e.db.SSTables()
 	if err != nil {
 		return err
 	}
-	if err := e.touch(slices.DeleteFunc(slices.Concat(levels...), func(t pebble.SSTableInfo) bool { return !t.Virtual })); err != nil {
+	var ends [][]byte
+	for _, t := range slices.Concat(levels...) {
+		if t.Virtual {
+			ends = append(ends, t.Smallest.UserKey, t.Largest.UserKey)
+		}
+	}
+	if err := e.touch(ends); err != nil {
 		return err
 	}
-	var newest pebble.SeqNum
-	for first := true; ctx.Err() == nil; first = false {
-		if levels, err = e.db.SSTables(); err != nil {
+	newest, err := e.newestFlushed()
+	if err != nil {
+		return err
+	}
+	return e.compactDeletions(ctx, newest, nil, nil)
+}
+
+// newestFlushed returns the sequence number of the last write that is in a table.
+func (e *Engine) newestFlushed() (newest pebble.SeqNum, _ error) {
+	levels, err := e.db.SSTables()
+	for _, t := range slices.Concat(levels...) {
+		newest = max(newest, t.LargestSeqNum)
+	}
+	return newest, err
+}
+
+// compactDeletions takes the tombstones in [lower, upper), through newest, to the last level. Nil bounds select all keys.
+// It takes one table at a time, so that it needs little free space and other compactions get their turn.
+func (e *Engine) compactDeletions(ctx context.Context, newest pebble.SeqNum, lower, upper []byte) error {
+	for ctx.Err() == nil {
+		levels, err := e.db.SSTables(pebble.WithKeyRangeFilter(lower, upper))
+		if err != nil {
 			return err
 		}
-		upper := slices.Concat(levels[:len(levels)-1]...)
-		if first {
-			for _, t := range upper {
-				newest = max(newest, t.LargestSeqNum)
-			}
-		}
-		i := slices.IndexFunc(upper, func(t pebble.SSTableInfo) bool {
+		tables := slices.Concat(levels[:len(levels)-1]...)
+		i := slices.IndexFunc(tables, func(t pebble.SSTableInfo) bool {
 			unknown := t.TableStats.NumEntries == 0 // statistics load in the background
 			return t.SmallestSeqNum <= newest && (unknown || t.TableStats.NumDeletions > 0)
 		})
 		if i < 0 {
 			return nil
 		}
-		key := slices.Clip(upper[i].Smallest.UserKey)
+		key := slices.Clip(tables[i].Smallest.UserKey)
+		if bytes.Compare(key, lower) < 0 {
+			key = lower
+		}
 		if err := e.db.Compact(ctx, key, comparer.ImmediateSuccessor(nil, key[:splitKey(key)]), false); err != nil {
 			return err
 		}
@@ -177,17 +208,15 @@ func (e *Engine) pause(ctx context.Context) error {
 	}
 }
 
-// touch deletes unused keys at the ends of tables. A manual compaction rewrites a table only if a newer one
+// touch deletes unused keys beside keys, and flushes. A manual compaction rewrites a table only if a newer one
 // overlaps it; otherwise it moves the table, or skips it in the last level.
-func (e *Engine) touch(tables []pebble.SSTableInfo) (err error) {
+func (e *Engine) touch(keys [][]byte) (err error) {
 	b := e.db.NewBatch()
 	defer func() { err = errors.Join(err, b.Close()) }()
-	for _, t := range tables {
-		for _, key := range [][]byte{t.Smallest.UserKey, t.Largest.UserKey} {
-			before, after := unusedKeysAround(key)
-			if err := errors.Join(b.Delete(before, nil), b.Delete(after, nil)); err != nil {
-				return err
-			}
+	for _, key := range keys {
+		before, after := unusedKeysAround(key)
+		if err := errors.Join(b.Delete(before, nil), b.Delete(after, nil)); err != nil {
+			return err
 		}
 	}
 	if err := b.Commit(pebble.NoSync); err != nil {

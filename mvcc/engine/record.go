@@ -21,6 +21,29 @@ func appendLeaseKey(dst []byte, lease int64, key []byte) []byte {
 	return append(dst, key...)
 }
 
+// lastID sorts last, because ids are stored unsigned.
+const lastID = -1
+
+// appendLeaseUpper appends the bound above a lease's keys in a span.
+func appendLeaseUpper(dst []byte, lease int64, span mvcc.Span) []byte {
+	switch {
+	case span.End != nil:
+		return appendLeaseKey(dst, lease, span.End)
+	case lease == lastID:
+		return append(dst, spaceLease+1)
+	}
+	return appendLeaseKey(dst, lease+1, nil)
+}
+
+// appendRecordUpper appends the bound above one record.
+func appendRecordUpper(dst []byte, k mvcc.RecordKey) []byte {
+	if k.ID == lastID {
+		return immediateSuccessor(dst, appendRecordPlace(nil, k.Kind, k.At))
+	}
+	k.ID++
+	return appendRecordKey(dst, k)
+}
+
 // appendRecordKey lays a record out as the version of a key is, the id in the place of the
 // revision: the comparer and its bloom filters know that form.
 func appendRecordKey(dst []byte, k mvcc.RecordKey) []byte {
@@ -123,7 +146,9 @@ func (r reader) attached(leases []int64, span mvcc.Span, fn func(lease int64, ke
 	more := true
 	for i := 0; i < len(leases) && more; i++ {
 		b.seek = appendLeaseKey(b.seek[:0], leases[i], span.Start)
-		for ok := it.SeekGE(b.seek); ok; ok = ok && it.Next() {
+		// Without a limit, the step after the last key crosses the deletions of all ended leases up to the next live one.
+		b.upper = appendLeaseUpper(b.upper[:0], leases[i], span)
+		for ok := it.SeekGEWithLimit(b.seek, b.upper) == pebble.IterValid; ok; ok = ok && it.NextWithLimit(b.upper) == pebble.IterValid {
 			enc := it.Key()
 			if !bytes.Equal(enc[:leaseKeyLen], b.seek[:leaseKeyLen]) {
 				break
@@ -137,6 +162,9 @@ func (r reader) attached(leases []int64, span mvcc.Span, fn func(lease int64, ke
 		if err = it.Error(); err != nil {
 			break
 		}
+	}
+	if len(leases) == 1 { // several are read together only when they end or their region splits
+		r.noteWaste(it, b.seek, b.upper)
 	}
 	if err = r.finish(it, err); err != nil {
 		return fmt.Errorf("engine: keys of leases: %w", err)
@@ -163,11 +191,11 @@ func (r reader) Lookup(keys []mvcc.RecordKey, fn func(i int, value []byte)) erro
 	}
 	for i := 0; i < len(keys) && err == nil; i++ {
 		b.seek = appendRecordKey(b.seek[:0], keys[i])
+		// A region's registrations share one prefix, so a miss would cross the deletions of all ended leases after it.
+		b.upper = appendRecordUpper(b.upper[:0], keys[i])
+		it.SetBounds(nil, b.upper)
 		if !it.SeekPrefixGE(b.seek) {
 			err = it.Error()
-			continue
-		}
-		if !bytes.Equal(it.Key(), b.seek) {
 			continue
 		}
 		var enc []byte
@@ -223,5 +251,6 @@ func (r reader) each(o *pebble.IterOptions, fn func(key, value []byte) (bool, er
 			ok, err = fn(it.Key(), value)
 		}
 	}
+	r.noteWaste(it, o.LowerBound, o.UpperBound)
 	return r.finish(it, err)
 }

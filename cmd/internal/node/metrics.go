@@ -93,6 +93,8 @@ func (m *metrics) watchEngine(e *engine.Engine) {
 	m.registry.MustRegister(
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "braid_mvcc_engine_flushed_bytes_total", Help: "Bytes written by flushes of the state engine."},
 			func() float64 { return float64(e.Metrics().FlushedBytes) }),
+		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "braid_mvcc_engine_wasted_steps_total", Help: "Deleted and overwritten records that reads stepped over."},
+			func() float64 { return float64(e.Metrics().WastedSteps) }),
 		prometheus.NewCounterFunc(prometheus.CounterOpts{Name: "braid_mvcc_engine_compacted_bytes_total", Help: "Bytes written by LSM compaction, including rewritten blob files."},
 			func() float64 { return float64(e.Metrics().CompactedBytes) }))
 }

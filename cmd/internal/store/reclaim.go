@@ -30,6 +30,9 @@ type defragRequest struct {
 func (c *Collector) reclaimLoop(ctx context.Context, dropped <-chan time.Time) {
 	tick := time.NewTicker(c.cfg.ReclaimEvery)
 	defer tick.Stop()
+	// Reads are slow until this ticks, whereas space can wait.
+	skipped := time.NewTicker(c.cfg.CollectEvery)
+	defer skipped.Stop()
 	var trims diskspace.TrimPolicy
 	var lastDrop time.Time
 	reclaim := func() error {
@@ -55,6 +58,8 @@ func (c *Collector) reclaimLoop(ctx context.Context, dropped <-chan time.Time) {
 				err = c.trimWAL(ctx)
 			}
 			err = errors.Join(err, reclaim())
+		case <-skipped.C:
+			err = c.cfg.Engine.CompactSkipped(ctx)
 		case q := <-c.defrags:
 			q.done <- q.run(q.ctx) // a stopping gateway cancels its requests
 		}
