@@ -146,7 +146,7 @@ func (s *MemStore) Scan(span Span, at Revision, opts ScanOptions, fn func(v *Ver
 	var found []*Version
 	s.mu.RLock()
 	s.live.visit(span, at, func(v *Version) bool {
-		if !v.Tombstone() {
+		if opts.Tombstones || !v.Tombstone() {
 			found = append(found, v)
 		}
 		return true

@@ -9,6 +9,7 @@ import (
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"braid/mvcc"
+	"braid/region/keycount"
 	"braid/region/regionpb"
 	"braid/router/stage"
 )
@@ -65,6 +66,7 @@ type evaluator struct {
 	over  bool
 	whole bool // without that limit: the run is beside the group
 
+	counts *keycount.Index // of r; may be nil
 	leases leaseState
 	recent recentWriter
 	ahead  *ReadAhead // of the write that is being evaluated; may be nil
@@ -352,7 +354,11 @@ func (e *evaluator) each(key, end []byte, at mvcc.Revision, keysOnly bool, fn fu
 			}
 		}
 	}
-	err := e.r.Scan(s, at, mvcc.ScanOptions{KeysOnly: keysOnly, Tombstones: true}, func(v *mvcc.Version) bool {
+	state := keycount.Scanner{State: e.r, Resolved: e.v}
+	if at == mvcc.Latest && !e.whole { // the group applies nothing meanwhile
+		state.Index = e.counts
+	}
+	err := state.Scan(s, at, mvcc.ScanOptions{KeysOnly: keysOnly, Tombstones: true}, func(v *mvcc.Version) bool {
 		before(v.Key)
 		e.left -= len(v.Key) >> 10
 		if full || !e.visit(v.Value) {

@@ -12,6 +12,7 @@ import (
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
+	"braid/region/keycount"
 	"braid/region/regionpb"
 	"braid/router/stage"
 )
@@ -209,7 +210,8 @@ func (r *Replica) readAt(req *regionpb.ReadRequest, rev, resolved mvcc.Revision)
 		return r.readKeys(req, rev, bytesMax)
 	}
 	s := &pageScan{req: req, bytesMax: bytesMax, keysMax: r.lim.ReadKeysMax}
-	if err := r.cfg.Engine.Scan(req.Span, rev, mvcc.ScanOptions{KeysOnly: req.KeysOnly || req.NoValues}, s.visit); err != nil {
+	state := keycount.Scanner{Index: r.counts, State: r.cfg.Engine, Resolved: resolved, Floor: r.gcThreshold}
+	if err := state.Scan(req.Span, rev, mvcc.ScanOptions{KeysOnly: req.KeysOnly || req.NoValues}, s.visit); err != nil {
 		return nil, fmt.Errorf("region %d: scanning: %w", r.id, err)
 	}
 	resp := &s.resp

@@ -75,7 +75,8 @@ type Replica struct {
 	posBytes     []byte
 
 	needsCommit atomic.Bool
-	counts      *keycount.Index // any goroutine; may be nil
+	counts      *keycount.Index      // any goroutine; may be nil
+	gcThreshold func() mvcc.Revision // for counts; a closure per read would allocate
 
 	mu shared
 }
@@ -153,6 +154,8 @@ func NewReplica(cfg Config) (*Replica, error) {
 	r := &Replica{cfg: cfg, lim: cfg.Limits.withDefaults(), id: cfg.Position.Descriptor.ID, ov: newOverlay(), floor: -1}
 	r.pacer.HoldTicks = r.lim.HoldTicks
 	r.counts = cfg.Tallies.newIndex()
+	r.gcThreshold = func() mvcc.Revision { return r.Applied().Floor }
+	r.ev.counts = r.counts
 	r.in = NewIntake(&cfg.Position, &r.lim, cfg.SharedFsync, &r.cfg.Mutants)
 	r.peers = reconfig.NewDriver(cfg.Wake, cfg.Mutants.Reconfig)
 	if p := &cfg.Position; p.Descriptor.Origin.Region != 0 && p.Index == p.Descriptor.StartIndex {

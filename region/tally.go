@@ -52,7 +52,7 @@ func (r *Replica) invalidateCounts(s *sweep) {
 
 // countAt counts the keys of a span at a revision through which the replica is resolved.
 func (r *Replica) countAt(span mvcc.Span, rev mvcc.Revision) (int64, error) {
-	n, err := r.counts.Count(r.cfg.Engine, func() mvcc.Revision { return r.Applied().Floor }, span, rev)
+	n, err := r.counts.Count(r.cfg.Engine, r.gcThreshold, span, rev)
 	if err != nil {
 		return 0, fmt.Errorf("region %d: counting: %w", r.id, err)
 	}

@@ -199,7 +199,7 @@ func (r reader) Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, fn
 		// Format 2 passes on a value that it had to fetch, so that the caller can count that work.
 		wanted, value := true, wantsValues(opts) || !opts.KeysOnly && !hasMetadata(keySuffix(it.Key()))
 		if keySuffices(it, opts) {
-			v = mvcc.Version{}
+			v = mvcc.Version{Version: 1} // not a tombstone
 		} else if err = read(it, value, &v); err != nil {
 			break
 		} else {

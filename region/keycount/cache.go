@@ -4,6 +4,8 @@
 // replica reports each key that it creates or deletes. A later count adds up the chunks inside its range and scans
 // only the two at the edges. Nothing is stored on disk, and whatever a chunk does not know is scanned.
 //
+// An Index also remembers gaps: runs of deleted keys, which a Scanner seeks past.
+//
 // All methods are safe for concurrent use. The lock order is Cache.mu, Index.mu; neither is held during a scan.
 package keycount
 

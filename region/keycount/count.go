@@ -27,7 +27,7 @@ func (x *Index) Count(state mvcc.Reader, floor func() mvcc.Revision, span mvcc.S
 		n, end, s := x.sum(span, rev)
 		if s != nil {
 			size := x.cache.chunkKeys.Load()
-			if err := s.run(state, size); err != nil {
+			if err := s.run(Scanner{Index: x, State: state, Resolved: rev, Floor: floor}, size); err != nil {
 				return 0, err
 			}
 			n, end = n+s.keys, s.span.End
@@ -85,7 +85,7 @@ type piece struct {
 }
 
 // run counts the keys, and starts a new piece after every size of them.
-func (s *scan) run(state mvcc.Reader, size int64) error {
+func (s *scan) run(state Scanner, size int64) error {
 	current := piece{start: s.bounds.Start}
 	var prev []byte
 	err := state.Scan(s.span, s.rev, mvcc.ScanOptions{NoMetadata: true}, func(v *mvcc.Version) bool {

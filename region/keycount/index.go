@@ -17,6 +17,7 @@ type Index struct {
 	span   mvcc.Span
 	chunks []*chunk // cover span in key order; empty before Reset and after Close
 	joined int      // len(chunks) after the last joinLocked
+	gaps   *gapSet  // nil before Reset and after Close
 }
 
 // NewIndex returns an index that caches nothing until it is Reset.
@@ -24,13 +25,13 @@ func (c *Cache) NewIndex() *Index { return &Index{cache: c} }
 
 // Reset forgets all counts. From now on the caller reports every change of span above rev.
 func (x *Index) Reset(span mvcc.Span, rev mvcc.Revision) {
-	x.replace(span, []*chunk{newChunk(span.Start, rev)})
+	x.replace(span, []*chunk{newChunk(span.Start, rev)}, &gapSet{forgotten: rev})
 }
 
 // Close returns the index's memory to the cache.
-func (x *Index) Close() { x.replace(mvcc.Span{}, nil) }
+func (x *Index) Close() { x.replace(mvcc.Span{}, nil, nil) }
 
-func (x *Index) replace(span mvcc.Span, chunks []*chunk) {
+func (x *Index) replace(span mvcc.Span, chunks []*chunk, gaps *gapSet) {
 	if x == nil {
 		return
 	}
@@ -38,6 +39,7 @@ func (x *Index) replace(span mvcc.Span, chunks []*chunk) {
 	defer x.cache.mu.Unlock()
 	x.mu.Lock()
 	x.span, x.chunks, x.joined = span, chunks, len(chunks)
+	x.gaps = gaps
 	x.mu.Unlock()
 	x.cache.chargeLocked(x, -x.cache.divided[x])
 	x.cache.fitLocked()
@@ -56,6 +58,9 @@ func (x *Index) Apply(v *mvcc.Version) {
 	defer x.mu.Unlock()
 	if i := x.findLocked(v.Key); i >= 0 {
 		x.chunks[i].add(v.Mod, delta)
+		if delta > 0 {
+			x.gaps.create(v.Key, v.Mod)
+		}
 	}
 }
 
@@ -67,6 +72,9 @@ func (x *Index) Invalidate(span mvcc.Span, rev mvcc.Revision) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 	span = span.Intersect(x.span)
+	if x.gaps != nil {
+		x.gaps.invalidate(span, rev)
+	}
 	for i := x.findLocked(span.Start); i >= 0 && i < len(x.chunks) && !x.spanLocked(i).Intersect(span).Empty(); i++ {
 		c := x.chunks[i]
 		c.exact, c.since, c.last = false, max(c.since, rev), max(c.last, rev)
