@@ -322,20 +322,6 @@ func (a authServer) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*p
 	return resp, nil
 }
 
-func (a authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
-	resp := &pb.AuthenticateResponse{}
-	h, err := a.bounded(ctx, func(ctx context.Context) (int64, error) {
-		token, rev, err := a.s.cfg.Auth.Authenticate(ctx, r)
-		resp.Token = token
-		return int64(rev), err
-	})
-	if err != nil {
-		return nil, err
-	}
-	resp.Header = h
-	return resp, nil
-}
-
 func (a authServer) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (resp *pb.AuthUserAddResponse, err error) {
 	if r.Options == nil || !r.Options.NoPassword {
 		if r.HashedPassword, err = a.hashed(r.Password); err != nil {

@@ -263,6 +263,7 @@ type Server struct {
 	leaderless leaderless
 	snapshots  snapshotPlaces
 	ranges     rangeStreams
+	stale      *staleTokens
 }
 
 // New builds a gateway. It accepts nothing yet; Stop must be called in the end.
@@ -280,6 +281,7 @@ func New(cfg Config) (*Server, error) {
 		stopping:  make(chan struct{}),
 		snapshots: snapshotPlaces{making: make(chan struct{}, snapshotsMax)},
 		ranges:    rangeStreams{turnstile: newTurnstile()},
+		stale:     newStaleTokens(),
 	}
 	s.rater, _ = cfg.Limiter.(Rater)
 	s.pools = newPools(&cfg, s.uploads.pool)

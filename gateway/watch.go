@@ -56,6 +56,8 @@ type watchStream struct {
 	sent   uint // responses with events
 	// leaderless is closed once a required leader has been missing for too long. Only the sender uses it.
 	leaderless <-chan struct{}
+	// authorized is set once any watch was. Only the receiver uses it.
+	authorized bool
 }
 
 // Watch serves one stream until the client goes, the node stops, or a leader is required and
@@ -117,8 +119,9 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 	}
 	if err := ws.access.authorize(ctx, func(a asks) error { return a.read(watchKey(r.Key), r.RangeEnd) }); err != nil {
 		ws.s.audit(ctx, "", pb.Watch_Watch_FullMethodName, r, nil, err)
-		return ws.out.Refuse(ctx, watchRefusal(err))
+		return ws.refuse(ctx, err)
 	}
+	ws.authorized = true
 	req := watchsvc.Request{
 		ID: r.WatchId, Span: watchSpan(r.Key, r.RangeEnd), Start: mvcc.Revision(r.StartRevision), Fragment: r.Fragment, PrevKV: r.PrevKv,
 		Tag: watchTag{prevKV: r.PrevKv, fragment: r.Fragment, progress: r.ProgressNotify},
@@ -136,6 +139,20 @@ func (ws *watchStream) create(ctx context.Context, r *pb.WatchCreateRequest) err
 		return ws.out.WatchCompacted(ctx, req)
 	}
 	return ws.out.Watch(ctx, req)
+}
+
+// refuse cancels a watch that could not be authorized, or ends the stream if a new one may succeed.
+func (ws *watchStream) refuse(ctx context.Context, refusal error) error {
+	if status.Code(refusal) == codes.Unavailable {
+		return refusal
+	}
+	// A stream that has watches stays, since they outlive a change of their user's password.
+	if !ws.authorized {
+		if err := ws.s.stale.reopen(ctx, refusal); err != nil {
+			return err
+		}
+	}
+	return ws.out.Refuse(ctx, watchRefusal(refusal))
 }
 
 // watchRefusal is the reason that a watch is told which is not permitted, as etcd words it: with the code.

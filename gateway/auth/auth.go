@@ -65,6 +65,8 @@ type Config struct {
 	BcryptCost int
 	// ClientCert says that the common name of a client's certificate is a user's name.
 	ClientCert bool
+	// ConfirmTimeout bounds a login's wait for a quorum. Default 7 s.
+	ConfirmTimeout time.Duration
 }
 
 // Store answers for users and roles.
@@ -125,6 +127,8 @@ func (s *Store) current() *View {
 	r := newRecords(settings)
 	if old != nil {
 		s.forget(old, r)
+		s.logins.dropDeleted(r)
+		s.diagnostics.dropDeleted(r)
 	}
 	v := &View{AuthStore: over(r, s.tokens, s.cfg.BcryptCost), fence: fence, on: r.UnsafeReadAuthEnabled(), records: r, alarms: r.alarms(s.cfg.Logger)}
 	s.view.Store(v)
@@ -309,34 +313,4 @@ func (v *View) settings() []pdpb.Setting {
 	edit := v.records.edit()
 	edit.before = nil
 	return slices.DeleteFunc(edit.changes(), func(x pdpb.Setting) bool { return !IsRecord(x.Name) && !strings.HasPrefix(x.Name, alarmPrefix) })
-}
-
-// Authenticate returns a token for a user with a password, and the revision of the store.
-func (s *Store) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (token string, rev mvcc.Revision, err error) {
-	for {
-		v, rev, err := s.newest(ctx)
-		if err != nil {
-			return "", 0, err
-		}
-		if refusal := s.logins.run(ctx, func() { _, err = v.CheckPassword(r.Name, r.Password) }); refusal != nil {
-			return "", 0, refusal
-		}
-		if err != nil {
-			if !errors.Is(err, etcdauth.ErrAuthNotEnabled) {
-				s.cfg.Logger.Warn("invalid authentication was requested", zap.String("user", r.Name), zap.String("remote", ClientAddress(ctx)), zap.Error(err))
-			}
-			return "", 0, err
-		}
-		prefix, err := v.GenTokenPrefix()
-		if err != nil {
-			return "", 0, err
-		}
-		if token, ok, err := s.assign(v, prefix, s.tokenNumber(), r.Name); ok || err != nil {
-			if ok {
-				s.announce(ctx, token, v.fence)
-			}
-			return token, rev, err
-		}
-		// The password may have been changed since it was looked at.
-	}
 }

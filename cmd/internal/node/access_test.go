@@ -271,14 +271,6 @@ func (f *accessFixture) run(state string, lagging bool, may func(credential, aud
 	}
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	var passwordTurn sync.Mutex // a node checks passwords in turn, and refuses those that have waited long
-	get := func(path string, c credential) (int, []byte) {
-		if c.kind == password || c.kind == wrongPassword {
-			passwordTurn.Lock()
-			defer passwordTurn.Unlock()
-		}
-		return f.get(path, c)
-	}
 	for _, c := range allCredentials { // the only page that reads keys (F6)
 		want := http.StatusUnauthorized
 		if lagging {
@@ -287,7 +279,7 @@ func (f *accessFixture) run(state string, lagging bool, may func(credential, aud
 			want = http.StatusOK
 		}
 		wg.Go(func() {
-			if code, body := get("/status/usage", c); code != want {
+			if code, body := f.get("/status/usage", c); code != want {
 				f.t.Errorf("%s: GET /status/usage with %v: status %d (%.200q), want %d", state, c, code, body, want)
 			}
 		})
@@ -300,7 +292,7 @@ func (f *accessFixture) run(state string, lagging bool, may func(credential, aud
 					want = http.StatusOK
 				}
 				wg.Go(func() {
-					if code, body := get(path, c); code != want {
+					if code, body := f.get(path, c); code != want {
 						f.t.Errorf("%s: GET %s with %v: status %d (%.200q), want %d", state, path, c, code, body, want)
 					}
 				})

@@ -101,6 +101,7 @@ func (n *Node) openUsers() (err error) {
 		Settings: settings, Logger: n.log, Member: uint64(n.self), Owner: tokens.owner, Token: cfg.AuthToken,
 		Peers: tokens.live, Announce: tokens.announce, AnonymousTokens: func() bool { return n.table().Level >= pdpb.LevelImport },
 		TokenTTL: time.Duration(cfg.AuthTokenTTL) * time.Second, BcryptCost: int(cfg.BcryptCost), ClientCert: cfg.ClientTLS.ClientCertAuth,
+		ConfirmTimeout: n.requestTimeout(),
 	})
 	if err != nil {
 		return err

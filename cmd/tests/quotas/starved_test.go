@@ -43,8 +43,10 @@ func TestLoginsOnAStarvedNode(t *testing.T) {
 	c.EnableAuth("root")
 	bystander := c.dial(c.Nodes[0], "user")
 	before := c.CPU()
-	for range samples {
-		tc.Value(anonymous.Authenticate(bounds.Context(t), "user", "user"))(t)
+	for range samples { // only a wrong password is hashed each time
+		if _, err := anonymous.Authenticate(bounds.Context(t), "user", "wrong"); err == nil {
+			t.Fatal("a wrong password was accepted")
+		}
 	}
 	perLogin := (c.CPU() - before) / samples
 
