@@ -18,7 +18,10 @@ import (
 	tc "braid/cmd/tests/testcluster"
 )
 
-var enable = flag.Bool("enable", false, "run all applications, and run each on etcd too")
+var (
+	enable     = flag.Bool("enable", false, "run all applications, and run each on etcd too")
+	production = flag.Bool("production", false, tc.ProductionUsage)
+)
 
 // Attempt exceeds etcd's request timeout of 7 s, so that an application reports its own error.
 var bounds = tc.Bounds{Timeout: 3 * time.Minute, Interval: 100 * time.Millisecond, IntervalMax: time.Second, Attempt: 30 * time.Second, Report: 30 * time.Second}
@@ -40,19 +43,40 @@ func skipUnlessEnabled(t *testing.T) {
 // cluster is three nodes of Braid or etcd.
 type cluster struct{ *tc.Cluster }
 
+// security is what an application gets under -production.
+type security int
+
+const (
+	tlsAndPassword security = iota
+	tlsOnly
+)
+
+func (s security) start(c *tc.Cluster) cluster {
+	switch {
+	case !*production:
+		c.StartAll()
+	case s == tlsOnly:
+		c.RequireTLS("")
+		c.StartAll()
+	default:
+		c.StartProduction()
+	}
+	return cluster{c}
+}
+
 // onStores runs a test on a new Braid cluster with these ascending region boundaries, and with -enable on etcd too.
-func onStores(t *testing.T, boundaries []string, test func(*testing.T, cluster)) {
+func onStores(t *testing.T, s security, boundaries []string, test func(*testing.T, cluster)) {
 	t.Run("braid", func(t *testing.T) {
 		var keys []string
 		for _, key := range boundaries {
 			keys = append(keys, fmt.Sprintf("0x%x", key))
 		}
-		c := cluster{tc.New(t, bounds, tc.Braid(t), 3, "--region-split-keys="+strings.Join(keys, ",")).StartAll()}
+		c := s.start(tc.New(t, bounds, tc.Braid(t), 3, "--region-split-keys="+strings.Join(keys, ",")))
 		test(t, c)
 		c.checkSpread(boundaries)
 	})
 	if *enable {
-		t.Run("etcd", func(t *testing.T) { test(t, cluster{tc.New(t, bounds, tc.Etcd(t), 3).StartAll()}) })
+		t.Run("etcd", func(t *testing.T) { test(t, s.start(tc.New(t, bounds, tc.Etcd(t), 3))) })
 	}
 }
 

@@ -3,6 +3,7 @@ package applications
 import (
 	"context"
 	_ "embed"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"path/filepath"
@@ -34,8 +35,8 @@ type npmScript struct{ *tc.Command }
 
 func startNPM(t *testing.T, c cluster, script string, args ...string) npmScript {
 	dir := tc.Value(install.Cached("npm-etcd3", install.NPM{Package: npmPackage, Lock: npmLock}))(t)
-	cmd := bounds.Prepare(t, "node", append([]string{filepath.Join("testdata", "npm", script), strings.Join(c.Endpoints(), ",")}, args...)...)
-	cmd.Cmd.Env = append(cmd.Cmd.Env, "NODE_PATH="+filepath.Join(dir, "node_modules"))
+	cmd := bounds.Prepare(t, "node", append([]string{filepath.Join("testdata", "npm", script), strings.Join(tc.URLs(c.Nodes...), ",")}, args...)...)
+	cmd.Cmd.Env = append(cmd.Cmd.Env, "NODE_PATH="+filepath.Join(dir, "node_modules"), "CREDENTIALS="+string(tc.Value(json.Marshal(c.Credentials()))(t)))
 	t.Cleanup(func() {
 		if t.Failed() {
 			c.WriteFile(script+".log", []byte(cmd.Output()))
@@ -91,7 +92,7 @@ func (s npmScript) awaitEvents(revision int64) (events []tc.Event) {
 
 // After a reconnection, etcd3 watches from the revision after the last response's header.
 func TestNPMCatchesUpThroughNodeFailure(t *testing.T) {
-	onStores(t, backlogBoundaries, func(t *testing.T, c cluster) {
+	onStores(t, tlsAndPassword, backlogBoundaries, func(t *testing.T, c cluster) {
 		// The backlog exceeds the connection's flow control window, and fits the client's message limit of 4 MiB.
 		want := putBacklog(t, c.KV(), 100, 30_000)
 		script := startNPM(t, c, "catchup.js", backlogPrefix, fmt.Sprint(want[0]))
@@ -117,7 +118,10 @@ func (c cluster) member(id uint64) *proc.Node {
 }
 
 func TestNPMLocksThroughNodeFailures(t *testing.T) {
-	onStores(t, []string{"data/b", "data/c", "lock"}, func(t *testing.T, c cluster) {
+	onStores(t, tlsAndPassword, []string{"data/b", "data/c", "lock"}, func(t *testing.T, c cluster) {
+		if *production && *enable && c.Bin == tc.Etcd(t) {
+			t.Skip("on etcd, restarts lose tokens, and etcd3 hangs")
+		}
 		script := startNPM(t, c, "locks.js", "lock", fmt.Sprint(leaseSeconds), "data/a", "data/b", "data/c")
 		c.killInTurn(func(when string) {
 			written := script.await("written", len(script.reports("written"))+stepWrites, when)

@@ -16,8 +16,9 @@ func TestPatroni(t *testing.T) {
 	skipUnlessEnabled(t)
 	programs := patroni.Pinned(t)
 	boundaries := prefixed(patroni.Prefix, "initialize", "leader", "members/second", "status")
-	onStores(t, boundaries, func(t *testing.T, c cluster) {
-		primary, replica := patroni.Start(t, patroni.Config{Programs: programs, Bounds: bounds, Dir: c.Dir, Hosts: c.Endpoints(), TTL: leaseSeconds})
+	// This release does not log in again for a renewal, and so can lose its lease with a node of either store.
+	onStores(t, tlsOnly, boundaries, func(t *testing.T, c cluster) {
+		primary, replica := patroni.Start(t, patroni.Config{Programs: programs, Bounds: bounds, Dir: c.Dir, Hosts: c.Endpoints(), Certificate: c.Credentials(), TTL: leaseSeconds})
 		tc.Value(primary.SQL(bounds.Context(t), "create table items (item int)"))(t)
 		w := startWriter(t, func(ctx context.Context, item int) error {
 			return tc.ErrOf(primary.SQL(ctx, fmt.Sprintf("insert into items values (%d)", item)))

@@ -21,6 +21,7 @@ func startProxy(t *testing.T, c cluster) *proc.Node {
 	addr := tc.FreeAddr(t)
 	cmd := exec.Command(tc.Etcd(t), "grpc-proxy", "start", "--endpoints="+strings.Join(tc.URLs(c.Nodes...), ","),
 		"--listen-addr="+addr, "--advertise-client-url="+addr, "--namespace="+proxyNamespace, "--data-dir="+t.TempDir())
+	cmd.Args = append(cmd.Args, c.CertFlags("--")...)
 	program := c.startProgram("proxy", cmd)
 	proxy := proc.New(proc.Config{Name: "the proxy", Client: addr})
 	bounds.Eventually(t, "starting the proxy", func(ctx context.Context) error {
@@ -32,7 +33,7 @@ func startProxy(t *testing.T, c cluster) *proc.Node {
 
 // The proxy merges a watch into another of the same keys as soon as a response's header says that it has caught up.
 func TestProxyResumesWatches(t *testing.T) {
-	onStores(t, prefixed(proxyNamespace, backlogBoundaries...), func(t *testing.T, c cluster) {
+	onStores(t, tlsAndPassword, prefixed(proxyNamespace, backlogBoundaries...), func(t *testing.T, c cluster) {
 		proxy := startProxy(t, c)
 		client := c.Client(proxy)
 		span := prefixSpan(backlogPrefix)
@@ -76,7 +77,7 @@ func firstResponse(t *testing.T, client *clientv3.Client, from int64) (events []
 }
 
 func TestProxyThroughNodeFailures(t *testing.T) {
-	onStores(t, prefixed(proxyNamespace, "b/", "c/"), func(t *testing.T, c cluster) {
+	onStores(t, tlsAndPassword, prefixed(proxyNamespace, "b/", "c/"), func(t *testing.T, c cluster) {
 		proxy := startProxy(t, c)
 		client := c.Client(proxy)
 		load := c.NewLoad()

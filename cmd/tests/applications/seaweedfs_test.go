@@ -19,6 +19,11 @@ enabled = false
 enabled = true
 servers = %q
 key_prefix = "seaweedfs."
+username = %q
+password = %q
+tls_ca_file = %[4]q
+tls_client_crt_file = %[4]q
+tls_client_key_file = %[5]q
 `
 
 // The filer's key for a file is its directory, a zero byte and its name.
@@ -31,9 +36,10 @@ func filerPath(item int) string {
 
 func TestSeaweedFS(t *testing.T) {
 	skipUnlessEnabled(t)
-	onStores(t, prefixed(filerPrefix, "a\x00first", "a\x00second", "b"), func(t *testing.T, c cluster) {
+	onStores(t, tlsAndPassword, prefixed(filerPrefix, "a\x00first", "a\x00second", "b"), func(t *testing.T, c cluster) {
+		as := c.Credentials()
 		// The filer reads this file from its working directory.
-		c.WriteFile("filer.toml", fmt.Appendf(nil, filerConfig, strings.Join(c.Endpoints(), ",")))
+		c.WriteFile("filer.toml", fmt.Appendf(nil, filerConfig, strings.Join(c.Endpoints(), ","), as.User, as.Password, as.CertFile, as.KeyFile))
 		filer := tc.Value(s3server.New(c.Dir))(t)
 		t.Cleanup(filer.Kill)
 		w := startWriter(t, func(_ context.Context, item int) error { return filer.Put(filerPath(item), []byte(filerPath(item))) })

@@ -1,6 +1,7 @@
 package applications
 
 import (
+	"net/url"
 	"path/filepath"
 	"testing"
 
@@ -25,8 +26,14 @@ func TestTooz(t *testing.T) {
 			"python3-idna", "python3-iniconfig", "python3-iso8601", "python3-netaddr", "python3-oslo.i18n", "python3-oslo.serialization",
 			"python3-oslo.utils", "python3-packaging", "python3-pbr", "python3-pluggy", "python3-pyparsing", "python3-requests",
 			"python3-stevedore", "python3-tenacity", "python3-testtools", "python3-urllib3", "python3-voluptuous"}))(t)
-	// Locks and groups have random UUIDs as names.
-	onStores(t, []string{"/tooz/locks8", "tooz/groups/", "tooz/groups/8"}, func(t *testing.T, c cluster) {
+	// Locks and groups have random UUIDs as names. The driver has no setting for a password.
+	onStores(t, tlsOnly, []string{"/tooz/locks8", "tooz/groups/", "tooz/groups/8"}, func(t *testing.T, c cluster) {
+		options := url.Values{"api_version": {"v3"}}
+		if c.TLS != nil {
+			options.Set("ca_cert", c.TLS.TrustedCAFile)
+			options.Set("cert_cert", c.TLS.CertFile)
+			options.Set("cert_key", c.TLS.KeyFile)
+		}
 		for _, n := range c.Nodes {
 			c.KillNodes(n)
 			c.awaitReads()
@@ -34,7 +41,7 @@ func TestTooz(t *testing.T) {
 				"--pyargs", "tooz.tests.test_coordination", "-k", toozSelection)
 			pytest.Cmd.Dir = t.TempDir()
 			pytest.Cmd.Env = append(pytest.Cmd.Env, "HOME="+c.Dir, "PYTHONPATH="+install.PythonPath(dir),
-				"TOOZ_TEST_URL=etcd3+"+c.Running()[0].ClientURL()+"?api_version=v3")
+				"TOOZ_TEST_URL=etcd3+"+c.Running()[0].ClientURL()+"?"+options.Encode())
 			pytest.Start().Succeeds(toozResult)
 			c.StartNodes(n)
 		}

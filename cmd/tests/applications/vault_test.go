@@ -32,7 +32,16 @@ storage "etcd" {
   etcd_api     = "v3"
   ha_enabled   = "true"
   lock_timeout = "%[4]ds"
+  %[5]s
 }
+`
+
+const vaultCredentials = `
+  username      = %[1]q
+  password      = %[2]q
+  tls_ca_file   = %[3]q
+  tls_cert_file = %[3]q
+  tls_key_file  = %[4]q
 `
 
 // Vault sends no telemetry unless it is configured to. Without these variables, its Snowflake driver would still ask
@@ -47,7 +56,11 @@ type vault struct {
 
 func startVault(t *testing.T, c cluster, bin, name string) *vault {
 	v := &vault{addr: tc.FreeAddr(t)}
-	config := fmt.Appendf(nil, vaultConfig, v.addr, tc.FreeAddr(t), strings.Join(tc.URLs(c.Nodes...), ","), leaseSeconds)
+	var credentials string
+	if as := c.Credentials(); as.User != "" {
+		credentials = fmt.Sprintf(vaultCredentials, as.User, as.Password, as.CertFile, as.KeyFile)
+	}
+	config := fmt.Appendf(nil, vaultConfig, v.addr, tc.FreeAddr(t), strings.Join(tc.URLs(c.Nodes...), ","), leaseSeconds, credentials)
 	cmd := exec.Command(bin, "server", "-config="+c.WriteFile(name+".hcl", config))
 	cmd.Env = slices.Clone(vaultQuiet)
 	v.Program = c.startProgram(name, cmd)
@@ -97,7 +110,7 @@ func secretPath(item int) string { return fmt.Sprintf("secret/%d", item) }
 func TestVault(t *testing.T) {
 	skipUnlessEnabled(t)
 	bin := filepath.Join(tc.Value(install.Cached("vault", install.Conda{"vault=2.0.1"}))(t), "bin", "vault")
-	onStores(t, prefixed("/vault/", "core/keyring", "core/lock", "logical", "sys/token"), func(t *testing.T, c cluster) {
+	onStores(t, tlsAndPassword, prefixed("/vault/", "core/keyring", "core/lock", "logical", "sys/token"), func(t *testing.T, c cluster) {
 		active := startVault(t, c, bin, "active")
 		var secrets struct {
 			Keys      []string

@@ -32,10 +32,10 @@ func TestClientsThatDoNotRead(t *testing.T) {
 			// Connections of their own, and a window that does not grow: what waits, waits in the server.
 			var deaf []*grpc.ClientConn
 			for range 8 {
-				deaf = append(deaf, tc.Conn(t, s.Nodes[0].Endpoint(), grpc.WithInitialWindowSize(64<<10), grpc.WithInitialConnWindowSize(16<<20)))
+				deaf = append(deaf, s.user.Conn(t, s.Nodes[0].Endpoint(), grpc.WithInitialWindowSize(64<<10), grpc.WithInitialConnWindowSize(16<<20)))
 			}
 			for i := range c.streams {
-				w := (&store{Cluster: s.Cluster, t: t, conns: deaf[i%len(deaf):]}).watch(ctx, 0, unlimited)
+				w := s.with(t, deaf[i%len(deaf)]).watch(ctx, 0, unlimited)
 				for range watchers / c.streams {
 					w.create(&pb.WatchCreateRequest{Key: []byte("a"), RangeEnd: []byte("z"), PrevKv: true})
 				}

@@ -253,8 +253,8 @@ func TestManyWatchersOnOneStream(t *testing.T) {
 		pod := func(n int) string { return fmt.Sprintf("/registry/pods/%03d/", n) }
 		ctx := tc.Within(t, 10*time.Minute)
 		// With a window that grows, the client's transport would buffer what the reader leaves.
-		slow := tc.Conn(t, s.Nodes[0].Endpoint(), grpc.WithStaticStreamWindowSize(64<<10), grpc.WithStaticConnWindowSize(64<<10))
-		w := (&store{Cluster: s.Cluster, t: t, conns: []*grpc.ClientConn{slow}}).watch(ctx, 0, unlimited)
+		slow := s.user.Conn(t, s.Nodes[0].Endpoint(), grpc.WithStaticStreamWindowSize(64<<10), grpc.WithStaticConnWindowSize(64<<10))
+		w := s.with(t, slow).watch(ctx, 0, unlimited)
 		from := s.revision() + 1
 		go func() {
 			for n := range watchers {
@@ -316,7 +316,7 @@ func TestManyWatchersOnOneStream(t *testing.T) {
 			var previous int64
 			compacted <- proc.Poll(ctx, time.Duration(scaled(300, 2000))*time.Millisecond, func() (bool, error) {
 				if n := written.Load(); n > previous && received.Load() >= int64(writes)/10 {
-					if _, err := s.kv(0).Compact(ctx, &pb.CompactionRequest{Revision: from + n - 1000}); err != nil {
+					if _, err := s.compactors[0].Compact(ctx, &pb.CompactionRequest{Revision: from + n - 1000}); err != nil {
 						return false, err
 					}
 					previous = n

@@ -31,7 +31,7 @@ func TestAnswers(t *testing.T) {
 			{"9 count and more", countAndMore},
 			{"10 historical read header", historicalHeader},
 		} {
-			t.Run(c.name, func(t *testing.T) { c.run(&store{Cluster: s.Cluster, t: t, conns: s.conns}) })
+			t.Run(c.name, func(t *testing.T) { c.run(s.with(t, s.conns...)) })
 		}
 	})
 }
@@ -88,11 +88,11 @@ func deleteAtCompaction(s *store) {
 				t.Errorf("node %d: %s below the compaction: %v", node, k, err)
 			}
 		}
-		_, err := s.kv(node).Compact(bounds.Context(t), &pb.CompactionRequest{Revision: gone})
+		_, err := s.compactors[node].Compact(bounds.Context(t), &pb.CompactionRequest{Revision: gone})
 		if !refused(err, codes.OutOfRange, textCompacted) {
 			t.Errorf("node %d: compacted again: %v", node, err)
 		}
-		_, err = s.kv(node).Compact(bounds.Context(t), &pb.CompactionRequest{Revision: back + 10})
+		_, err = s.compactors[node].Compact(bounds.Context(t), &pb.CompactionRequest{Revision: back + 10})
 		if !refused(err, codes.OutOfRange, textFuture) {
 			t.Errorf("node %d: compaction of the future: %v", node, err)
 		}

@@ -36,6 +36,11 @@ import (
 
 var full = flag.Bool("full", false, "run the sizes of the reports instead of small ones")
 
+var (
+	production = flag.Bool("production", false, tc.ProductionUsage)
+	onEtcd     = flag.Bool("etcd", false, "run on etcd, as a control; see README.md")
+)
+
 // etcdP99 is what `go run ./bench -mode storm -only etcd` says of this machine.
 var etcdP99 = flag.Duration("etcd-p99", 0, "p99 of puts to etcd on this machine during a storm of leases; without it a storm's bound is twice the store's own p99 before")
 
@@ -98,6 +103,10 @@ type store struct {
 	*proc.Cluster
 	t     *testing.T
 	conns []*grpc.ClientConn
+	// user is who conns belong to. Both are anonymous without -production.
+	user, root tc.Credentials
+	// compactors are root's clients of the nodes.
+	compactors []pb.KVClient
 	// faulty is set once the test kills, pauses or partitions nodes.
 	faulty atomic.Bool
 }
@@ -117,6 +126,12 @@ func start(t *testing.T, size int, l layout, args ...string) *store {
 }
 
 func (l layout) prepare(t *testing.T, size int, args ...string) *tc.Cluster {
+	if *onEtcd {
+		if l.splits != "" {
+			t.Skip("etcd has no regions")
+		}
+		return tc.New(t, bounds, tc.Etcd(t), size, args...)
+	}
 	if l.splits != "" {
 		args = append(args, "--region-split-keys="+l.splits)
 	}
@@ -125,11 +140,26 @@ func (l layout) prepare(t *testing.T, size int, args ...string) *tc.Cluster {
 
 func startPrepared(c *tc.Cluster) *store {
 	c.T.Helper()
-	s := &store{Cluster: c.StartAll().Cluster, t: c.T}
-	for _, n := range c.Nodes {
-		s.conns = append(s.conns, tc.Conn(c.T, n.Endpoint()))
+	s := &store{Cluster: c.Cluster, t: c.T}
+	if *production {
+		s.root = c.StartProduction()
+		s.user = c.Credentials()
+	} else {
+		c.StartAll()
+	}
+	for i, n := range c.Nodes {
+		s.conns = append(s.conns, s.user.Conn(c.T, n.Endpoint()))
+		s.compactors = append(s.compactors, pb.NewKVClient(s.root.Conn(c.T, n.Endpoint())))
+		if *production {
+			s.get(i, &pb.RangeRequest{Key: []byte("none")}) // logs in before any fault
+		}
 	}
 	return s
+}
+
+// with returns the store for a subtest, or over other connections.
+func (s *store) with(t *testing.T, conns ...*grpc.ClientConn) *store {
+	return &store{Cluster: s.Cluster, t: t, conns: conns, user: s.user, root: s.root, compactors: s.compactors}
 }
 
 // revive starts a node that was killed and waits until the test's connection to it is up again: gRPC
@@ -158,7 +188,8 @@ func (s *store) kv(node int) pb.KVClient { return pb.NewKVClient(s.conns[node]) 
 // client is etcd's own client, which knows all nodes.
 func (s *store) client() *clientv3.Client {
 	s.t.Helper()
-	return tc.Dial(s.t, clientv3.Config{Endpoints: s.Endpoints(), DialTimeout: time.Minute})
+	return tc.Dial(s.t, clientv3.Config{Endpoints: s.Endpoints(), DialTimeout: time.Minute,
+		TLS: tc.Value(s.user.TLS())(s.t), Username: s.user.User, Password: s.user.Password})
 }
 
 var unlimited = grpc.MaxCallRecvMsgSize(math.MaxInt32)
@@ -184,7 +215,7 @@ func (s *store) txn(ops ...*pb.RequestOp) int64 {
 
 func (s *store) compact(rev int64) {
 	s.t.Helper()
-	if _, err := s.kv(0).Compact(bounds.Context(s.t), &pb.CompactionRequest{Revision: rev}); err != nil {
+	if _, err := s.compactors[0].Compact(bounds.Context(s.t), &pb.CompactionRequest{Revision: rev}); err != nil {
 		s.t.Fatalf("compact at %d: %v", rev, err)
 	}
 }
@@ -275,11 +306,15 @@ func event(e *mvccpb.Event) string {
 
 // braid runs an admin command against a node and decodes its JSON.
 func (s *store) braid(node int, into any, args ...string) error {
+	if *onEtcd {
+		s.t.Skip("etcd has no regions")
+	}
 	n := s.Nodes[node]
+	args = append(args, s.root.Flags()...)
 	if into != nil {
 		args = append(args, "-o", "json")
 	}
-	out, err := bounds.Run(s.t, n.Bin, append(args, "--endpoints="+n.Endpoint(), "--command-timeout=50s")...).Result()
+	out, err := bounds.Run(s.t, n.Bin, append(args, "--endpoints="+n.ClientURL(), "--command-timeout=50s")...).Result()
 	if err != nil || into == nil {
 		return err
 	}
@@ -363,7 +398,7 @@ func (s *store) rss(node int) int64 {
 // metric reads one unlabelled value of a node's metrics page.
 func (s *store) metric(node int, name string) float64 {
 	s.t.Helper()
-	return tc.Value(tc.Metric(s.t.Context(), s.Nodes[node].ClientURL(), name))(s.t)
+	return tc.Value(s.user.Metric(s.t.Context(), s.Nodes[node].ClientURL(), name))(s.t)
 }
 
 // quantile is the q-th part of some durations, which it sorts.

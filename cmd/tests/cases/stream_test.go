@@ -121,7 +121,7 @@ func TestRangeStream(t *testing.T) {
 					s.txn(opDelete(k+"/00", k+"/01"), opPut(k+"/new", "x"))
 				}
 				compactedAt = s.revision()
-				if _, err := s.kv(0).Compact(bounds.Context(t), &pb.CompactionRequest{Revision: compactedAt, Physical: true}); err != nil {
+				if _, err := s.compactors[0].Compact(bounds.Context(t), &pb.CompactionRequest{Revision: compactedAt, Physical: true}); err != nil {
 					return err
 				}
 			}

@@ -11,6 +11,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
+
+	tc "braid/cmd/tests/testcluster"
 )
 
 // retryAfter is short, because a long back-off would end the overload.
@@ -21,6 +23,7 @@ type Traffic struct {
 	Lists                bool
 	Keys, ValueBytes     int
 	ClientsPerConnection int
+	As                   tc.Credentials
 }
 
 func (t Traffic) request() request {
@@ -75,7 +78,7 @@ func (c *clients) connect(l *link, endpoint string) error {
 	if c.traffic.Lists {
 		opts = append(opts, metered(&c.received, false))
 	}
-	conn, err := dial(endpoint, opts...)
+	conn, err := dial(c.traffic.As, endpoint, opts...)
 	l.endpoint = endpoint
 	l.conn.Store(conn)
 	return err
@@ -139,7 +142,7 @@ func (c *clients) Watch(g Group, _ *bool) error {
 		Key: []byte(floodPrefix), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(floodPrefix)),
 	}}}
 	for i := 0; i*perStream < g.Count; i++ {
-		conn, err := dial(g.Endpoints[i%len(g.Endpoints)])
+		conn, err := dial(c.traffic.As, g.Endpoints[i%len(g.Endpoints)])
 		if err != nil {
 			return err
 		}

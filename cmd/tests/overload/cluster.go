@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"os"
 	"slices"
 	"strings"
@@ -14,11 +15,11 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"braid/cmd/tests/cpuquota"
 	"braid/cmd/tests/elections"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const (
@@ -34,6 +35,9 @@ type cluster struct {
 	dir    string
 	quotas *cpuquota.Quotas // nil unless the nodes are small
 	spare  []*proc.Node     // have not joined yet
+	// user and root are anonymous without -production.
+	user, root tc.Credentials
+	prober     *http.Client
 
 	mu    sync.Mutex
 	nodes []*proc.Node // that serve
@@ -75,7 +79,19 @@ func (c *cluster) start(ctx context.Context, in input) error {
 			return err
 		}
 	}
-	members := strings.Split(all.Nodes[0].InitialCluster, ",")
+	if c.production {
+		if err := c.requireTLS(all.Nodes); err != nil {
+			return err
+		}
+	}
+	c.prober, err = newProber(c.user)
+	if err != nil {
+		return err
+	}
+	var members []string
+	for _, n := range all.Nodes {
+		members = append(members, n.Name+"="+n.PeerURL())
+	}
 	for i, n := range all.Nodes {
 		n.InitialCluster, n.Existing = strings.Join(members[:max(founders, i+1)], ","), i >= founders
 		if in.small {
@@ -88,9 +104,28 @@ func (c *cluster) start(ctx context.Context, in input) error {
 		return err
 	}
 	for _, n := range c.nodes {
-		if err := insist(ctx, func() error { return probe(ctx, n, "/readyz") }); err != nil {
+		if err := insist(ctx, func() error { return c.probe(ctx, n, "/readyz") }); err != nil {
 			return fmt.Errorf("%s did not become ready: %w", n.Name, err)
 		}
+	}
+	if c.production {
+		c.user, c.root, err = tc.EnableProductionAuth(ctx, c.user, c.nodes[0].Endpoint())
+	}
+	return err
+}
+
+func (c *cluster) requireTLS(nodes []*proc.Node) error {
+	if err := os.MkdirAll(c.dir, 0o755); err != nil {
+		return err
+	}
+	files, err := tc.WriteCertificate(c.dir, "")
+	if err != nil {
+		return err
+	}
+	c.user = files
+	for _, n := range nodes {
+		n.TLS = true
+		n.Args = slices.Concat(n.Args, files.ServerFlags())
 	}
 	return nil
 }
@@ -116,9 +151,8 @@ func (c *cluster) serving() []*proc.Node {
 }
 
 // dial bypasses clientv3, whose retries would hide failures.
-func dial(endpoint string, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
-	conn, err := grpc.NewClient(endpoint, append(opts, grpc.WithTransportCredentials(insecure.NewCredentials()),
-		grpc.WithNoProxy(), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))...)
+func dial(as tc.Credentials, endpoint string, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
+	conn, err := as.Dial(endpoint, append(opts, grpc.WithNoProxy(), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(1<<30)))...)
 	if err == nil {
 		conn.Connect()
 	}
@@ -127,7 +161,7 @@ func dial(endpoint string, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
 
 // dial returns a connection that close closes.
 func (c *cluster) dial(n *proc.Node, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
-	conn, err := dial(n.Endpoint(), opts...)
+	conn, err := dial(c.user, n.Endpoint(), opts...)
 	if err != nil {
 		return nil, err
 	}
@@ -166,7 +200,7 @@ func (c *cluster) join(ctx context.Context, through pb.ClusterClient) (*proc.Nod
 	if err := n.Start(ctx); err != nil {
 		return nil, err
 	}
-	if err := insist(ctx, func() error { return probe(ctx, n, "/readyz") }); err != nil {
+	if err := insist(ctx, func() error { return c.probe(ctx, n, "/readyz") }); err != nil {
 		return nil, fmt.Errorf("%s did not become ready: %w", n.Name, err)
 	}
 	c.mu.Lock()

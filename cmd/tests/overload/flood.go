@@ -62,6 +62,7 @@ func (c *cluster) flooded(ctx context.Context, t Traffic, r *result, during func
 	}
 	f := &flood{c, rpc.NewClient(pipes{out, in})}
 	t.ClientsPerConnection = c.clientsPerConnection
+	t.As = c.user
 	if err = f.client.Call("Clients.Configure", t, nil); err == nil {
 		err = errors.Join(during(f), f.client.Call("Clients.Finish", true, &r.Flood))
 	}

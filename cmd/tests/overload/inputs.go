@@ -225,10 +225,11 @@ func join(clients int) load {
 
 // grow adds the spare nodes, and samples the flood every second until joinTime is over.
 func (c *cluster) grow(ctx context.Context, f *flood, j *joinReport) error {
-	conn, err := c.dial(c.nodes[0])
+	conn, err := dial(c.root, c.nodes[0].Endpoint())
 	if err != nil {
 		return err
 	}
+	defer conn.Close()
 	last, err := f.sample()
 	if err != nil {
 		return err

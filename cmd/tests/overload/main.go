@@ -19,6 +19,7 @@ import (
 	"braid/cmd/tests/cpuquota"
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/target"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // options are the settings of a run.
@@ -28,6 +29,7 @@ type options struct {
 	clientsPerConnection       int
 	cores                      float64 // of a small node
 	cgroup                     string
+	production                 bool
 	braidFlags                 []string
 	note                       func(format string, args ...any)
 }
@@ -60,6 +62,7 @@ func run() (outcomes []outcome, err error) {
 	flag.IntVar(&o.clientsPerConnection, "clients-per-connection", o.clientsPerConnection, "clients of a flood that share a connection")
 	flag.Float64Var(&o.cores, "cpu-quota", o.cores, "cores of a small node")
 	flag.StringVar(&o.cgroup, "cgroup", "", "directory of the cgroup in which to create one child per small node (default: this process's)")
+	flag.BoolVar(&o.production, "production", false, tc.ProductionUsage)
 	flag.Parse()
 
 	matching, err := regexp.Compile(*pattern)

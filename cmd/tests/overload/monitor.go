@@ -21,6 +21,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const (
@@ -30,15 +31,18 @@ const (
 
 var healthPaths = []string{"/livez", "/readyz", "/health"}
 
-// prober opens a connection for each probe, as the kubelet does.
-var prober = &http.Client{Timeout: probeTimeout, Transport: &http.Transport{DisableKeepAlives: true}}
+// newProber returns a client that opens a connection for each probe, as the kubelet does.
+func newProber(as tc.Credentials) (*http.Client, error) {
+	config, err := as.TLS()
+	return &http.Client{Timeout: probeTimeout, Transport: &http.Transport{DisableKeepAlives: true, TLSClientConfig: config}}, err
+}
 
-func probe(ctx context.Context, n *proc.Node, path string) error {
+func (c *cluster) probe(ctx context.Context, n *proc.Node, path string) error {
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, n.ClientURL()+path, nil)
 	if err != nil {
 		return err
 	}
-	resp, err := prober.Do(req)
+	resp, err := c.prober.Do(req)
 	var body []byte
 	if err == nil {
 		defer resp.Body.Close()
@@ -105,8 +109,13 @@ func (c *cluster) monitored(ctx context.Context, r *result, load func(*monitor) 
 func (m *monitor) holdLeases(ctx context.Context) error {
 	grantCtx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
+	as := m.cluster.user
+	config, err := as.TLS()
+	if err != nil {
+		return err
+	}
 	for _, n := range m.cluster.nodes {
-		client, err := clientv3.New(clientv3.Config{Endpoints: []string{n.Endpoint()}, Logger: zap.NewNop()})
+		client, err := clientv3.New(clientv3.Config{Endpoints: []string{n.Endpoint()}, TLS: config, Username: as.User, Password: as.Password, Logger: zap.NewNop()})
 		if err != nil {
 			return err
 		}
@@ -170,7 +179,7 @@ func (m *monitor) startProbes(ctx context.Context) (stop func() map[string]summa
 			for _, n := range m.cluster.serving() {
 				probing.Go(func() {
 					began := time.Now()
-					tallies[path].add(began, probe(ctx, n, path))
+					tallies[path].add(began, m.cluster.probe(ctx, n, path))
 				})
 			}
 		}
@@ -215,8 +224,9 @@ func (m *monitor) callDoctor(ctx context.Context, after time.Duration) {
 		if proc.Wait(ctx, after) != nil {
 			return
 		}
-		endpoints := (&proc.Cluster{Nodes: c.serving()}).Endpoints()
+		endpoints := tc.URLs(c.serving()...)
 		cmd := exec.CommandContext(ctx, c.system.bin, "doctor", "-o", "json", "--endpoints="+strings.Join(endpoints, ","))
+		cmd.Args = append(cmd.Args, c.root.Flags()...)
 		var stderr strings.Builder
 		cmd.Stderr = &stderr
 		began := time.Now()

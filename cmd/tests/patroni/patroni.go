@@ -28,7 +28,7 @@ const configText = `
 scope: test
 name: %[1]s
 restapi: {listen: %[2]q, connect_address: %[2]q}
-etcd3: {hosts: %[3]q, use_proxies: %[4]t}
+etcd3: {hosts: %[3]q, use_proxies: %[4]t, %[10]s}
 bootstrap:
   dcs: {loop_wait: 1, ttl: %[5]d, retry_timeout: %[6]d}
   initdb: [no-sync, {auth: trust}, {locale: C}]
@@ -52,6 +52,8 @@ type Config struct {
 	// Hosts are the store's addresses. UseProxies stops Patroni from discovering others.
 	Hosts      []string
 	UseProxies bool
+	// Certificate, if it has files, enables TLS to the store.
+	Certificate tc.Credentials
 	// TTL is that of the leader key, in seconds.
 	TTL int
 }
@@ -120,9 +122,20 @@ func (m *Member) command(ctx context.Context, program string, args ...string) *e
 	return cmd
 }
 
+// tlsSettings copies a certificate into the private home of the member's owner, and returns its settings.
+func (m *Member) tlsSettings(t *testing.T, files tc.Credentials) string {
+	if files.CertFile == "" {
+		return "protocol: http"
+	}
+	cert, key := m.dataDir()+".crt", m.dataDir()+".key"
+	tc.Must(t, os.WriteFile(cert, tc.Value(os.ReadFile(files.CertFile))(t), 0o644))
+	tc.Must(t, os.WriteFile(key, tc.Value(os.ReadFile(files.KeyFile))(t), 0o644))
+	return fmt.Sprintf("protocol: https, cacert: %[1]q, cert: %[1]q, key: %[2]q", cert, key)
+}
+
 func (m *Member) start(t *testing.T, cfg Config) {
 	file := m.dataDir() + ".yaml"
-	text := fmt.Sprintf(configText, m.Name, m.api, strings.Join(cfg.Hosts, ","), cfg.UseProxies, cfg.TTL, cfg.TTL/3, m.postgres, m.dataDir(), m.programs.postgresDir)
+	text := fmt.Sprintf(configText, m.Name, m.api, strings.Join(cfg.Hosts, ","), cfg.UseProxies, cfg.TTL, cfg.TTL/3, m.postgres, m.dataDir(), m.programs.postgresDir, m.tlsSettings(t, cfg.Certificate))
 	tc.Must(t, os.WriteFile(file, []byte(text), 0o644))
 	// The test's context would end before the cleanup, and kill Patroni.
 	cmd := m.command(context.Background(), m.programs.patroni[0], slices.Concat(m.programs.patroni[1:], []string{file})...)

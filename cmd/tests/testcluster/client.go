@@ -17,7 +17,6 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/credentials/insecure"
 
 	"braid/cmd/tests/proc"
 )
@@ -40,7 +39,13 @@ func dial(t *testing.T, cfg clientv3.Config) (*clientv3.Client, error) {
 // Conn returns a connection without TLS, a login or the retries of etcd's client. It closes with the test.
 func Conn(t *testing.T, endpoint string, opts ...grpc.DialOption) *grpc.ClientConn {
 	t.Helper()
-	conn := Value(grpc.NewClient(endpoint, append(opts, grpc.WithTransportCredentials(insecure.NewCredentials()))...))(t)
+	return Credentials{}.Conn(t, endpoint, opts...)
+}
+
+// Conn is Dial for a connection that closes with the test.
+func (c Credentials) Conn(t *testing.T, endpoint string, opts ...grpc.DialOption) *grpc.ClientConn {
+	t.Helper()
+	conn := Value(c.Dial(endpoint, opts...))(t)
 	t.Cleanup(func() { _ = conn.Close() }) // the test may have closed it
 	return conn
 }
@@ -144,7 +149,16 @@ func Fetch(ctx context.Context, config *tls.Config, url string) (string, error) 
 
 // Metric returns the value of a series, with any labels as they are printed, from the server at a URL.
 func Metric(ctx context.Context, url, series string) (float64, error) {
-	page, err := Fetch(ctx, nil, url+"/metrics")
+	return Credentials{}.Metric(ctx, url, series)
+}
+
+// Metric is the function of that name for a server that may require a certificate.
+func (c Credentials) Metric(ctx context.Context, url, series string) (float64, error) {
+	config, err := c.TLS()
+	if err != nil {
+		return 0, err
+	}
+	page, err := Fetch(ctx, config, url+"/metrics")
 	if err != nil {
 		return 0, err
 	}

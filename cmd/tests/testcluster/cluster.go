@@ -65,11 +65,14 @@ func LogDir(t *testing.T) string {
 	return dir
 }
 
+// cheapPasswords is bcrypt's lowest cost.
+const cheapPasswords = "--bcrypt-cost=4"
+
 // New prepares a cluster without starting it, so that a test can change its nodes. When the test ends, the nodes are
 // killed and their data is removed. A failure keeps their logs.
 func New(t *testing.T, bounds Bounds, bin string, size int, args ...string) *Cluster {
 	c := &Cluster{Cluster: &proc.Cluster{}, T: t, Bounds: bounds, Dir: LogDir(t), Bin: bin,
-		Args: append([]string{"--bcrypt-cost=4"}, args...), clients: map[*proc.Node]*clientv3.Client{}}
+		Args: append([]string{cheapPasswords}, args...), clients: map[*proc.Node]*clientv3.Client{}}
 	t.Cleanup(func() {
 		if c.Wipe(c.created...); t.Failed() && c.Role != "" {
 			t.Logf("%s is the %s", c.Dir, c.Role)

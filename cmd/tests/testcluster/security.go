@@ -3,43 +3,75 @@
 package testcluster
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"net"
+	"net/netip"
+	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
-	"go.etcd.io/etcd/client/pkg/v3/transport"
 	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"braid/cmd/tests/proc"
 )
 
 // KeyPair returns a self-signed certificate for 127.0.0.1 and its key, as PEM. etcd's SelfCert uses P-521, whose
 // handshakes are slow enough to time out on a busy machine.
 func KeyPair(t *testing.T, organization, user string) (cert, key []byte) {
-	private := Value(ecdsa.GenerateKey(elliptic.P256(), rand.Reader))(t)
-	template := &x509.Certificate{NotAfter: time.Now().Add(24 * time.Hour), IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}, IsCA: true, BasicConstraintsValid: true}
+	cert, key, err := newKeyPair(organization, user, nil)
+	Must(t, err)
+	return cert, key
+}
+
+func newKeyPair(organization, user string, others []net.IP) (cert, key []byte, err error) {
+	private, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
+	if err != nil {
+		return nil, nil, err
+	}
+	template := &x509.Certificate{NotAfter: time.Now().Add(24 * time.Hour), IPAddresses: append(others, net.IPv4(127, 0, 0, 1)), IsCA: true, BasicConstraintsValid: true}
 	template.Subject.Organization, template.Subject.CommonName = []string{organization}, user
-	cert = Value(x509.CreateCertificate(rand.Reader, template, template, private.Public(), private))(t)
-	key = Value(x509.MarshalECPrivateKey(private))(t)
-	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: key})
+	cert, err = x509.CreateCertificate(rand.Reader, template, template, private.Public(), private)
+	if err != nil {
+		return nil, nil, err
+	}
+	key, err = x509.MarshalECPrivateKey(private)
+	return pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: cert}), pem.EncodeToMemory(&pem.Block{Type: "EC PRIVATE KEY", Bytes: key}), err
+}
+
+// WriteCertificate writes a KeyPair into a directory. It is also valid for the addresses of some nodes.
+func WriteCertificate(dir, user string, nodes ...*proc.Node) (Credentials, error) {
+	var addresses []net.IP
+	for _, n := range nodes {
+		for _, address := range []string{n.Client, n.Peer} {
+			if parsed, err := netip.ParseAddrPort(address); err == nil && !parsed.Addr().IsLoopback() {
+				addresses = append(addresses, parsed.Addr().AsSlice())
+			}
+		}
+	}
+	cert, key, err := newKeyPair(dir, user, addresses)
+	if err != nil {
+		return Credentials{}, err
+	}
+	c := Credentials{CertFile: filepath.Join(dir, "cert.pem"), KeyFile: filepath.Join(dir, "key.pem")}
+	return c, errors.Join(os.WriteFile(c.CertFile, cert, 0o600), os.WriteFile(c.KeyFile, key, 0o600))
 }
 
 // RequireTLS gives a cluster that has not started one certificate for its members and clients, which names a user
 // unless that is empty. A later call replaces the certificate's files.
 func (c *Cluster) RequireTLS(user string) {
-	cert, key := KeyPair(c.T, c.Dir, user)
-	certFile, keyFile := c.WriteFile("cert.pem", cert), c.WriteFile("key.pem", key)
+	files := Value(WriteCertificate(c.Dir, user, c.Nodes...))(c.T)
 	if c.TLS != nil {
 		return
 	}
-	c.TLS = &transport.TLSInfo{CertFile: certFile, KeyFile: keyFile, TrustedCAFile: certFile}
-	var flags []string
-	for _, side := range []string{"--", "--peer-"} {
-		flags = append(flags, side+"cert-file="+certFile, side+"key-file="+keyFile, side+"trusted-ca-file="+certFile, side+"client-cert-auth")
-	}
+	c.TLS = files.tlsInfo()
+	flags := files.ServerFlags()
 	c.Args = append(c.Args, flags...)
 	for _, n := range c.Nodes {
 		n.TLS, n.Args = true, append(n.Args, flags...)
@@ -58,20 +90,37 @@ func (c *Cluster) CertFlags(prefix string) []string {
 // AddUser adds a user, with a role of the same name that may read and write a span.
 func (c *Cluster) AddUser(name, password string, keys Span) {
 	c.T.Helper()
-	client, ctx := c.KV(), c.Bounds.Context(c.T)
-	Must(c.T, ErrOf(client.UserAdd(ctx, name, password)))
-	Must(c.T, ErrOf(client.RoleAdd(ctx, name)))
-	Must(c.T, ErrOf(client.UserGrantRole(ctx, name, name)))
-	Must(c.T, ErrOf(client.RoleGrantPermission(ctx, name, keys.Start, keys.End, clientv3.PermissionType(clientv3.PermReadWrite))))
+	Must(c.T, addUser(c.Bounds.Context(c.T), c.KV(), name, password, keys))
+}
+
+func addUser(ctx context.Context, auth clientv3.Auth, name, password string, keys Span) error {
+	return errors.Join(
+		ErrOf(auth.UserAdd(ctx, name, password)),
+		ErrOf(auth.RoleAdd(ctx, name)),
+		ErrOf(auth.UserGrantRole(ctx, name, name)),
+		ErrOf(auth.RoleGrantPermission(ctx, name, keys.Start, keys.End, clientv3.PermissionType(clientv3.PermReadWrite))))
 }
 
 // EnableAuth adds root and enables authentication. Clients and commands stay anonymous until LogIn.
 func (c *Cluster) EnableAuth(rootPassword string) {
 	c.T.Helper()
-	client, ctx := c.KV(), c.Bounds.Context(c.T)
-	Must(c.T, ErrOf(client.UserAdd(ctx, "root", rootPassword)))
-	Must(c.T, ErrOf(client.UserGrantRole(ctx, "root", "root")))
-	Must(c.T, ErrOf(client.AuthEnable(ctx)))
+	Must(c.T, enableAuth(c.Bounds.Context(c.T), c.KV(), rootPassword))
+}
+
+func enableAuth(ctx context.Context, auth clientv3.Auth, rootPassword string) error {
+	return errors.Join(
+		ErrOf(auth.UserAdd(ctx, "root", rootPassword)),
+		ErrOf(auth.UserGrantRole(ctx, "root", "root")),
+		ErrOf(auth.AuthEnable(ctx)))
+}
+
+// Credentials returns those of new clients.
+func (c *Cluster) Credentials() Credentials {
+	as := Credentials{User: c.Config.Username, Password: c.Config.Password}
+	if c.TLS != nil {
+		as.CertFile, as.KeyFile = c.TLS.CertFile, c.TLS.KeyFile
+	}
+	return as
 }
 
 // LogIn sets the user of later commands and clients, including the shared ones.

@@ -1,10 +1,10 @@
 // catchup.js HOSTS PREFIX REVISION watches from a revision. After the first response it blocks until it reads a line.
 const fs = require('fs');
-const { Etcd3 } = require('etcd3');
+const { connect } = require('./connect');
 const { report, reportEvents } = require('./report');
 
 const [hosts, prefix, revision] = process.argv.slice(2);
-const client = new Etcd3({ hosts: hosts.split(',') });
+const client = connect(hosts);
 const watcher = client.watch().prefix(prefix).startRevision(revision).watcher();
 reportEvents(watcher);
 watcher.on('connected', () => report('connected'));

@@ -2,16 +2,13 @@
 // Another client watches the prefixes' parent. A line of input stops the writers.
 const path = require('path');
 const { setTimeout: sleep } = require('timers/promises');
-const { Etcd3, EtcdLockFailedError } = require('etcd3');
+const { EtcdLockFailedError } = require('etcd3');
+const { connect } = require('./connect');
 const { report, reportEvents } = require('./report');
 
 const [hosts, lockKey, ttl, ...prefixes] = process.argv.slice(2);
 const pauseMillis = 100;
 let stopping = false;
-
-function connect() {
-  return new Etcd3({ hosts: hosts.split(',') });
-}
 
 // An acquisition that fails with a node may have succeeded, so every attempt is released.
 async function release(lock) {
@@ -36,7 +33,7 @@ async function writeOnce(client, key) {
 }
 
 async function write(prefix) {
-  const client = connect();
+  const client = connect(hosts);
   for (let attempt = 0; !stopping; attempt++) {
     const lock = client.lock(lockKey).ttl(Number(ttl));
     try {
@@ -56,7 +53,7 @@ async function write(prefix) {
 
 async function main() {
   process.stdin.once('data', () => (stopping = true));
-  reportEvents(await connect().watch().prefix(path.dirname(prefixes[0]) + '/').create());
+  reportEvents(await connect(hosts).watch().prefix(path.dirname(prefixes[0]) + '/').create());
   await Promise.all(prefixes.map(write));
   report('stopped');
 }
