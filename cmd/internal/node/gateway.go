@@ -47,7 +47,7 @@ func (n *Node) startGateway() error {
 	if err != nil {
 		return err
 	}
-	gw, err := gateway.New(gateway.Config{
+	settings := gateway.Config{
 		Auth: n.users, KV: n.router, Leases: n.leases, Cluster: &clusterView{n.store.Disk, n}, Membership: n.membership, Guard: n.standby, Limiter: n.limits, Logger: n.log, Registry: n.registry, Storage: n.metrics.storage,
 		ExtensiveMetrics: cfg.Metrics == "extensive", MaxRequestBytes: int(cfg.MaxRequestBytes), MaxTxnOps: int(cfg.MaxTxnOps),
 		MaxConcurrentStreams: cfg.MaxConcurrentStreams, RequestTimeout: timeout,
@@ -70,7 +70,11 @@ func (n *Node) startGateway() error {
 			n.recovery.Register(s)
 			n.standby.Register(s)
 		},
-	})
+	}
+	if n.tuning.adjustGateway != nil {
+		n.tuning.adjustGateway(&settings)
+	}
+	gw, err := gateway.New(settings)
 	if err != nil {
 		return err
 	}

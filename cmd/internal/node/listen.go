@@ -29,6 +29,7 @@ type boundListener struct {
 // ports are a node's listening sockets.
 type ports struct {
 	cfg            *config.Config
+	limits         *listeners.Limits // nil derives them from the limit of open files
 	clients        []clientPort
 	peers, metrics []boundListener
 	opened         []net.Listener
@@ -43,6 +44,9 @@ func (p *ports) open(registry prometheus.Registerer) error {
 	limits, err := listeners.NewLimits(files, engine.OpenFilesMax(), p.cfg.Log())
 	if err != nil {
 		return err
+	}
+	if p.limits != nil {
+		limits = *p.limits
 	}
 	limits.Register(registry)
 	if p.clients, err = p.listenClients(limits.Clients); err != nil {

@@ -213,7 +213,7 @@ func (n *Node) Stop(ctx context.Context) error {
 
 func (n *Node) start(ctx context.Context) error {
 	// Ports first: one that is in use should cost neither a recovery nor a first start's directory.
-	ports := &ports{cfg: n.cfg}
+	ports := &ports{cfg: n.cfg, limits: n.tuning.connections}
 	n.onClose(ports.close)
 	if err := ports.open(n.registry); err != nil {
 		return err

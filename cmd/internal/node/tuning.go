@@ -8,9 +8,11 @@ import (
 
 	"braid/cmd/internal/diagnose/health"
 	"braid/cmd/internal/disk/diskspace"
+	"braid/cmd/internal/listeners"
 	"braid/cmd/internal/member/admission"
 	"braid/cmd/internal/oracle"
 	"braid/cmd/internal/store"
+	"braid/gateway"
 	"braid/gateway/auth"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
@@ -25,6 +27,10 @@ type tuning struct {
 	onBound func() // see StartNotify; may be nil
 	// wrapSettings lets a test delay what the node knows of users and roles; may be nil.
 	wrapSettings func(*oracle.Settings) auth.Settings
+	// adjustGateway, connections and watchersMax let a test reach the limits on clients. Zero values change nothing.
+	adjustGateway func(*gateway.Config)
+	connections   *listeners.Limits
+	watchersMax   int
 
 	segmentBytes  int64  // of the log; 0 follows the size of the disk
 	memTableBytes int64  // of the state engine; 0 is the engine's default

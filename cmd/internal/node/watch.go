@@ -28,7 +28,7 @@ func (n *Node) openWatches() {
 		Current: n.current,
 		Demand:  n.demandMark,
 
-		WindowBytes: int(n.memory.WatchWindow), TotalQueueBytes: int(n.memory.WatchQueues),
+		WindowBytes: int(n.memory.WatchWindow), TotalQueueBytes: int(n.memory.WatchQueues), WatchersMax: n.tuning.watchersMax,
 	})
 	n.sources.Bind(n.watches)
 	n.pins.BindWatchers(n.watches.Oldest)
