@@ -11,6 +11,7 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -76,6 +77,7 @@ type Store struct {
 	view     atomic.Pointer[View]
 	mu       sync.Mutex // who makes views, and gives out tokens that are valid in the present one
 	adopting sync.Mutex // one token of another member at a time
+	recent   recentTokens
 	// The doctor and the status page have turns of their own, so that they work during a flood of logins.
 	logins, diagnostics *hashing
 }
@@ -92,6 +94,7 @@ type View struct {
 // New returns a store. Close must be called in the end.
 func New(cfg Config) (*Store, error) {
 	s := &Store{cfg: cfg, logins: newHashing(max(runtime.GOMAXPROCS(0)/2, 1)), diagnostics: newHashing(1)}
+	s.recent = recentTokens{ttl: cmp.Or(cfg.TokenTTL, tokenTTLDefault), used: map[string]time.Time{}}
 	now := make(chan struct{})
 	close(now)
 	// etcd gives a token an index of its log, through which a member must have applied it before it looks.
@@ -211,6 +214,8 @@ func (s *Store) sender(ctx context.Context, v *View) (*etcdauth.AuthInfo, error)
 	}
 	if info == nil {
 		info = s.certified(ctx, v)
+	} else {
+		s.recent.touch(tokenOf(ctx))
 	}
 	if info == nil {
 		info = &etcdauth.AuthInfo{}

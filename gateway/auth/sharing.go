@@ -21,6 +21,9 @@ import (
 // parseSimple splits a simple token; ok is false for other kinds.
 func parseSimple(token string) (prefix string, issuer uint64, ok bool) {
 	prefix, number, _ := strings.Cut(token, ".")
+	if strings.Contains(number, ".") { // a JWT, for which ParseUint would allocate an error
+		return "", 0, false
+	}
 	issuer, err := strconv.ParseUint(number, 10, 64)
 	return prefix, issuer, err == nil
 }

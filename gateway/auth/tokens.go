@@ -37,13 +37,14 @@ func (s *Store) assign(v *View, prefix string, member uint64, user string) (toke
 	if err != nil {
 		return "", false, err
 	}
+	s.recent.touch(resp.Token)
 	return resp.Token, true, nil
 }
 
 // adopt makes the token of a request valid here if another member knows it.
 func (s *Store) adopt(ctx context.Context, v *View) bool {
 	token := tokenOf(ctx)
-	prefix, member, simple := parseSimple(token)
+	_, member, simple := parseSimple(token)
 	if !simple || s.cfg.Owner == nil {
 		return false
 	}
@@ -51,13 +52,23 @@ func (s *Store) adopt(ctx context.Context, v *View) bool {
 	if user == "" {
 		return false
 	}
+	ok, err := s.accept(ctx, v, token, user)
+	return ok && err == nil
+}
+
+// accept makes a token valid here, whose user another member has named as of v's fence at least.
+func (s *Store) accept(ctx context.Context, v *View, token, user string) (ok bool, err error) {
+	prefix, member, simple := parseSimple(token)
+	if !simple {
+		return false, etcdauth.ErrInvalidAuthToken
+	}
 	s.adopting.Lock()
 	defer s.adopting.Unlock()
-	if info, err := v.named(ctx); err == nil && info != nil {
-		return true // of another request with the same token
+	if info, err := v.named(withToken(ctx, token)); err == nil && info != nil {
+		return true, nil // of another request with the same token
 	}
-	_, ok, err := s.assign(v, prefix, member, user)
-	return ok && err == nil
+	_, ok, err = s.assign(v, prefix, member, user)
+	return ok, err
 }
 
 // Owner says whose a token is that this node knows, as of a fence at least; an empty name means nobody's.

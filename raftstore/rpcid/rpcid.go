@@ -88,3 +88,8 @@ const (
 	StandbyStatus    = 153 // how far a standby's leader has followed its source; cluster version 6
 	LimitUpdate      = 160 // exchange the limits on prefixes for counters; older releases refuse it
 )
+
+// Authentication (170).
+const (
+	TokenList = 170 // the receiver's simple tokens, for a member that starts; older releases refuse it
+)

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
 	"braid/cmd/internal/admin"
@@ -93,6 +94,9 @@ func (n *Node) stopGateway(ctx context.Context) error {
 
 // serveClients opens the gateway.
 func (n *Node) serveClients() error {
+	if err := n.users.CopyTokens(n.tasks.Context(), tokenPeers{peers: n.peers}.list); err != nil {
+		n.log.Info("failed to copy auth tokens from some members; idle clients may have to log in again", zap.Error(err))
+	}
 	if p, err := n.cfg.AutoCompaction(); err != nil {
 		return err
 	} else if p.Enabled() {

@@ -19,6 +19,8 @@ const (
 	tokenVersion = 1
 	// tokenTimeout bounds a call about a token. A client whose token is rejected authenticates again.
 	tokenTimeout = time.Second
+	// tokenListTimeout allows for a long list from a busy member. It can delay a start.
+	tokenListTimeout = 3 * tokenTimeout
 )
 
 type tokenRequest struct {
@@ -45,6 +47,30 @@ var (
 	tokenIssuedCall = tokenMethod{ID: rpcid.TokenIssued, Level: pdpb.LevelMembership, Timeout: tokenTimeout, Request: tokenCodec, Response: peercall.Bytes()}
 )
 
+var tokenListCodec = peercall.Binary(
+	func(b []byte, users map[string]string) []byte {
+		b = binary.AppendUvarint(append(b, tokenVersion), uint64(len(users)))
+		for token, user := range users {
+			b = pdpb.AppendBytes(b, []byte(token))
+			b = pdpb.AppendBytes(b, []byte(user))
+		}
+		return b
+	},
+	func(d *pdpb.Dec) map[string]string {
+		d.Version(tokenVersion)
+		users := map[string]string{}
+		for range d.Len(2) { // an entry has two lengths
+			token := string(d.Bytes())
+			users[token] = string(d.Bytes())
+		}
+		return users
+	})
+
+// tokenListCall responds with the users by token. Its request has no token.
+var tokenListCall = peercall.Method[tokenRequest, map[string]string]{
+	ID: rpcid.TokenList, Level: pdpb.LevelMembership, Timeout: tokenListTimeout, Request: tokenCodec, Response: tokenListCodec,
+}
+
 // tokenPeers shares auth tokens between members.
 type tokenPeers struct {
 	peers     *peercall.Endpoint
@@ -61,6 +87,13 @@ func (t tokenPeers) serve(users *auth.Store) {
 			return []byte(user), err
 		})
 	}
+	tokenListCall.Handle(t.peers, func(ctx context.Context, r tokenRequest) (map[string]string, error) {
+		return users.Tokens(ctx, r.fence)
+	})
+}
+
+func (t tokenPeers) list(ctx context.Context, member uint64, fence pdpb.Fence) (map[string]string, error) {
+	return tokenListCall.Call(ctx, t.peers, raftid.StoreID(member), tokenRequest{fence: fence})
 }
 
 func (t tokenPeers) call(ctx context.Context, m *tokenMethod, member uint64, r tokenRequest) (string, error) {
