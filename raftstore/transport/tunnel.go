@@ -104,11 +104,7 @@ func (p *peer) openHop(ctx context.Context, target raftid.StoreID) (h hop, err e
 		attempt, cancel := context.WithCancel(ctx)
 		var watcher sync.WaitGroup
 		watcher.Go(func() { p.awaitOtherHop(attempt, r); cancel() })
-		if r.Reverse {
-			h, err = p.requestHop(attempt)
-		} else {
-			h, err = p.dialHop(attempt, 0)
-		}
+		h, err = p.connectHop(attempt, r)
 		outdated := attempt.Err() != nil && ctx.Err() == nil
 		cancel()
 		watcher.Wait()
@@ -124,6 +120,18 @@ func (p *peer) openHop(ctx context.Context, target raftid.StoreID) (h hop, err e
 		return hop{}, err
 	}
 	return h, nil
+}
+
+// connectHop also asks the peer to dial if dialing it fails. A firewall may refuse new connections while the open link
+// goes on working, and the route then never changes.
+func (p *peer) connectHop(ctx context.Context, r route.Route) (hop, error) {
+	if !r.Reverse {
+		h, err := p.dialHop(ctx, 0)
+		if err == nil || ctx.Err() != nil || !p.t.routes.works(p.id, route.Route{Reverse: true}) {
+			return h, err
+		}
+	}
+	return p.requestHop(ctx)
 }
 
 // awaitOtherHop returns when ctx ends or a better hop than r is known. A tunnel is often requested just after a
