@@ -58,6 +58,10 @@ func commit(fsys wal.FS, dir, built string) error {
 	if err := fsys.MkdirAll(filepath.Join(built, outgoingDir)); err != nil {
 		return err
 	}
+	// The identity shows who runs the member. A shared volume itself may belong to root.
+	if err := datadir.InheritOwner(filepath.Join(dir, datadir.IdentityFile), built, "."); err != nil {
+		return err
+	}
 	if err := move(fsys, built, filepath.Join(dir, committedDir)); err != nil {
 		return err
 	}
@@ -73,6 +77,9 @@ func Resume(dir string) error { return resume(wal.OS, dir) }
 
 func resume(fsys wal.FS, dir string) error {
 	err := os.RemoveAll(filepath.Join(dir, workDir))
+	if errors.Is(err, fs.ErrPermission) {
+		return fmt.Errorf("failed to remove the scratch files of an interrupted recovery; remove %s as the user who ran it: %w", filepath.Join(dir, workDir), err)
+	}
 	if err == nil {
 		err = install(fsys, dir)
 	}

@@ -234,8 +234,13 @@ func run(dir string, restore func() (*Result, error)) (*Result, error) {
 		return nil, err
 	}
 	res, err := runLocked(dir, restore)
-	if err != nil && made {
+	switch {
+	case err != nil && made:
 		err = errors.Join(err, os.Remove(dir))
+	case made:
+		err = datadir.InheritOwner(filepath.Dir(filepath.Clean(dir)), dir, ".")
+	case err == nil:
+		err = datadir.InheritOwner(dir, dir, StateDir, fileName)
 	}
 	return res, errors.Join(err, lock.Close())
 }
