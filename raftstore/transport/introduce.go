@@ -8,6 +8,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/metadata"
+	grpcpeer "google.golang.org/grpc/peer"
 	"google.golang.org/grpc/status"
 
 	"braid/raftstore/raftid"
@@ -40,6 +41,20 @@ const introducedKey = "braid-introduced"
 
 func introduced(ctx context.Context) bool {
 	return len(metadata.ValueFromIncomingContext(ctx, introducedKey)) > 0
+}
+
+type directKey struct{}
+
+// DialedDirectly reports whether the caller of Gatekeeper.Respond has dialed this store's address, and did not use a tunnel.
+func DialedDirectly(ctx context.Context) bool { return ctx.Value(directKey{}) != nil }
+
+// markDirect relies on tunnels ending in a net.Pipe.
+func markDirect(ctx context.Context) context.Context {
+	caller, ok := grpcpeer.FromContext(ctx)
+	if !ok || caller.LocalAddr.Network() == "pipe" {
+		return ctx
+	}
+	return context.WithValue(ctx, directKey{}, true)
 }
 
 // Introduce sends a request to the Gatekeeper at a peer URL. It is for stores that do not know their id yet, and
@@ -91,7 +106,7 @@ func (t *Transport) serveIntroduction(_ any, s grpc.ServerStream) error {
 	ctx, cancel := context.WithCancel(s.Context())
 	defer cancel()
 	defer context.AfterFunc(t.ctx, cancel)()
-	response, err := t.cfg.Gatekeeper.Respond(ctx, request)
+	response, err := t.cfg.Gatekeeper.Respond(markDirect(ctx), request)
 	if err != nil {
 		return status.Error(codes.Unavailable, err.Error())
 	}

@@ -68,7 +68,7 @@ func (n *Node) openPeering(ctx context.Context, s *peering.Startup) (err error) 
 	}
 	n.peering = peering.NewAgent(peering.Config{
 		Dir: n.cfg.DataDir, Identity: n.identity, InitialPD: n.initialPD(), Hold: n.cfg.HoldClusterVersion, Replicas: n.initialReplicas(),
-		Stop: n.fail, Logger: n.log,
+		PeerURLs: urlStrings(n.cfg.InitialAdvertisePeerURLs), Dial: s.Dial, Stop: n.fail, Logger: n.log,
 	})
 	n.onClose(func(context.Context) error { n.peering.Close(); return nil })
 	return n.checkLogKept()
@@ -118,6 +118,9 @@ func (n *Node) join(ctx context.Context) error {
 	look := time.NewTicker(n.tuning.refusedFor / 4)
 	defer look.Stop()
 	began := time.Now()
+	if err := n.peering.CheckPeers(ctx); err != nil {
+		return err
+	}
 	for {
 		select {
 		case <-n.store.Ready():
@@ -153,7 +156,7 @@ func (n *Node) join(ctx context.Context) error {
 		err := n.register(actx)
 		cancel()
 		if err == nil {
-			return nil
+			return n.peering.Registered(func() bool { return n.current() == 1 }) // a new cluster's revision (I1)
 		}
 		if err := n.checkRefusals(); err != nil {
 			return err
@@ -179,12 +182,15 @@ func (n *Node) join(ctx context.Context) error {
 func (n *Node) checkRefusals() error {
 	err := n.refusals.hopeless(n.table(), n.tuning.refusedFor)
 	if err != nil && n.identity.Joining && n.restored != nil && !n.restored.IsStandby() {
-		return fmt.Errorf("%w; founders need the same cluster flags, and the same restore: if this member's differs, empty its data directory and restore it like the others", err)
+		return fmt.Errorf("%w; founders need the same cluster flags, and the same restore; %s", err, admission.GenerationAdvice)
 	}
 	if err != nil && n.identity.Joining {
 		return fmt.Errorf("%w; founders need the same cluster flags; %s", err, admission.JoinAdvice)
 	}
-	return err
+	if err != nil {
+		return fmt.Errorf("%w; if they were restored or recovered, %s", err, admission.GenerationAdvice)
+	}
+	return nil
 }
 
 // register publishes the node's name and client URLs. From then on its peers refuse it without its data (N0).

@@ -13,6 +13,8 @@ import (
 	"google.golang.org/grpc/keepalive"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/member/peering"
 	"braid/cmd/internal/peercall"
 	"braid/cmd/internal/trust"
 	"braid/pd/pdpb"
@@ -139,5 +141,15 @@ func leavePeers(ctx context.Context, net *transport.Transport, timeout time.Dura
 	defer cancel()
 	if err := net.Leave(ctx); err != nil {
 		log.Warn("stopping before all forwarded writes have finished", zap.Error(err))
+	}
+}
+
+// reportRivals adapts the agent's search for other generations to the survey.
+func reportRivals(agent *peering.Agent) func(context.Context) []*doctorpb.Rival {
+	return func(ctx context.Context) (list []*doctorpb.Rival) {
+		for _, r := range agent.Rivals(ctx) {
+			list = append(list, &doctorpb.Rival{Node: r.Node, Generation: r.Generation, Superseded: r.Superseded, AgeSeconds: time.Since(r.Seen).Seconds()})
+		}
+		return list
 	}
 }

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -101,14 +100,7 @@ func TestForceNewCluster(t *testing.T) {
 			t.Errorf("a resumed watch: %+v", w)
 		}
 
-		oldCtx, cancel := context.WithCancel(ctx)
-		defer cancel()
-		ended := make(chan error, 1)
-		go func() { ended <- old.tryStart(oldCtx) }()
-		c.eventually("the old member is refused", func() bool { return old.logs.FilterMessageSnippet("refuse").Len() > 0 })
-		if cancel(); <-ended == nil {
-			t.Fatal("a member of the old generation started")
-		}
+		old.refusesToStart("superseded by an offline recovery")
 
 		urls := old.cfg.InitialCluster
 		old.cfg.DataDir, old.cfg.InitialClusterState = old.cfg.DataDir+"-new", "existing"

@@ -117,7 +117,7 @@ func TestRestore(t *testing.T) {
 	})
 }
 
-// TestRestoreLate refuses a restored node in a store that was not made from its snapshot.
+// TestRestoreLate keeps a restored node waiting beside a cluster that was not made from its snapshot.
 func TestRestoreLate(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
@@ -127,13 +127,15 @@ func TestRestoreLate(t *testing.T) {
 	file := snapshot(t, from.nodes[0].client())
 	c := newCluster(t, 3)
 	c.start(c.nodes[:2]...)
+	c.nodes[0].put("b", "1")
+	c.nodes[1].get("b")
 	late := c.nodes[2]
 	if _, err := restore.Run(context.Background(), file, late.cfg.DataDir, restore.Options{Logger: zap.NewNop()}); err != nil {
 		t.Fatal(err)
 	}
-	if err := late.tryStart(within(t)); err == nil || !strings.Contains(err.Error(), "refuse this node") || !strings.Contains(err.Error(), "from snapshot") {
-		t.Errorf("a node of another snapshot: %v", err)
-	}
+	waiting, _ := c.launch(late)
+	late.awaitLogged("was not restored, and this member was", waiting)
+	c.nodes[0].put("b", "2")
 }
 
 // TestRestoreUnlike restores one member of three from the same file with other options: the others form the cluster.

@@ -79,7 +79,7 @@ func Diagnose(s *doctorpb.Survey) Diagnosis {
 	c := NewCluster(s)
 	// Causes come before their symptoms.
 	findings := slices.Concat(
-		c.membership(), c.overload(), c.perNode(diskLatency, diskSpace, quota, writeStall, memoryPressure, droppedAuditRecords),
+		c.generations(), c.membership(), c.overload(), c.perNode(diskLatency, diskSpace, quota, writeStall, memoryPressure, droppedAuditRecords),
 		c.corruption(), c.alarms(), c.quorums(), c.missingVoters(),
 		c.perNode(c.partition, c.rebuildingReplicas, c.catchingUpReplicas, c.stalledApply, c.stalledOrder, c.laggingReplicas, c.partialLearner, slowWatchers),
 		c.compaction(), c.fullPrefixes(), c.tenants(), c.malformedLimits(), c.leaseStorm(), c.hotKeys(), c.scheduling(), c.zoneRisks(), c.standbyFindings(),
@@ -123,14 +123,19 @@ func (c *Cluster) perNode(checks ...func(*doctorpb.Member) *Finding) (findings [
 }
 
 // Merge combines surveys from different nodes, which may be on different sides of a partition. It adds the others'
-// reports to the survey with the newest layout and returns that one. There must be at least one.
+// reports to the survey with the newest layout and returns that one. There must be at least one. Surveys of another
+// generation than the first are only noted as rivals.
 func Merge(surveys []*doctorpb.Survey) (*doctorpb.Survey, error) {
+	for _, s := range surveys {
+		if s.ClusterId != surveys[0].ClusterId {
+			return nil, fmt.Errorf("the endpoints belong to different clusters, %x and %x", surveys[0].ClusterId, s.ClusterId)
+		}
+	}
+	surveys, rivals := splitGenerations(surveys)
 	merged := slices.MaxFunc(surveys, func(a, b *doctorpb.Survey) int { return cmp.Compare(a.DirectoryVersion, b.DirectoryVersion) })
+	merged.Rivals = rivals
 	reports, zones := map[uint64]*doctorpb.NodeReport{}, map[uint64]string{}
 	for _, s := range surveys {
-		if s.ClusterId != merged.ClusterId {
-			return nil, fmt.Errorf("the endpoints belong to different clusters, %x and %x", merged.ClusterId, s.ClusterId)
-		}
 		for _, m := range s.Members {
 			reports[m.Id], zones[m.Id] = cmp.Or(reports[m.Id], m.Report), cmp.Or(zones[m.Id], m.Zone)
 		}

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"sync"
 	"time"
 
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
@@ -56,6 +57,10 @@ func (s *Service) report(ctx context.Context, _ *doctorpb.ExamineRequest) (*doct
 // observe compares the node's state at two moments. That gives rates, and tells what is stuck from what is in flight.
 func (s *Service) observe(ctx context.Context) (*doctorpb.NodeReport, error) {
 	before, replicas, backlogs := reading{time.Now(), s.counters()}, s.replicas(), s.cfg.Watches.Backlogs()
+	var rivals []*doctorpb.Rival
+	var search sync.WaitGroup
+	defer search.Wait()
+	search.Go(func() { rivals = s.cfg.Rivals(ctx) })
 	var keys keyCounter
 	stop := s.cfg.Host.TapKeys(keys.sample)
 	defer stop()
@@ -106,6 +111,8 @@ func (s *Service) observe(ctx context.Context) (*doctorpb.NodeReport, error) {
 			r.Reachable = append(r.Reachable, uint64(m.ID))
 		}
 	}
+	search.Wait()
+	r.Rivals = rivals
 	return r, nil
 }
 

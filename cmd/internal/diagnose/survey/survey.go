@@ -104,6 +104,10 @@ type Config struct {
 	Revision  func() mvcc.Revision
 	Standby   func() *standbypb.StatusResponse
 	Scheduler func(context.Context) (*adminpb.SchedulerStatusResponse, error)
+
+	// Generation names the node's history. Rivals finds nodes with another, within an Observation.
+	Generation string
+	Rivals     func(context.Context) []*doctorpb.Rival
 }
 
 // Service is safe for concurrent use.
@@ -180,7 +184,7 @@ func (s *Service) layout() *doctorpb.Survey {
 	if dir == nil {
 		dir = &order.Directory{}
 	}
-	survey := &doctorpb.Survey{ClusterId: s.cfg.ClusterID, DirectoryVersion: dir.Version, SingleGroup: dir.Mode == pdpb.SingleGroup}
+	survey := &doctorpb.Survey{ClusterId: s.cfg.ClusterID, Generation: s.cfg.Generation, DirectoryVersion: dir.Version, SingleGroup: dir.Mode == pdpb.SingleGroup}
 	pdVoters, regionVoters := zones.Voters(dir)
 	survey.ClusterVersion, survey.PdVoters, survey.RegionVoters = uint32(table.Level), uint32(pdVoters), uint32(regionVoters)
 	if !survey.SingleGroup {

@@ -35,6 +35,10 @@ type Identity struct {
 
 	// Terms are compared in the peer handshake. A member that joined later inherits them.
 	Terms string `json:"terms,omitempty"`
+	// Lineage is shared by the members of a generation. Releases before 0.6 drop it, and Advertised.
+	Lineage Lineage `json:"lineage,omitzero"`
+	// Advertised has the --initial-advertise-peer-urls of the members whose URLs in the table are spelled differently.
+	Advertised map[raftid.StoreID][]string `json:"advertised,omitempty"`
 	// Founders are the members that bootstrapped the cluster, by id. Only a founder has them.
 	Founders []pdpb.Store `json:"founders,omitempty"`
 	// Claim is the random number with which a member that joined later claimed its id (N4).

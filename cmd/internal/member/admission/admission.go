@@ -1,5 +1,6 @@
 // Package admission decides which stores may take part in a cluster: who has lost its data (N0), which member a
-// joining node is (N4), which member table counts (N5), and when the cluster version rises (V1, V2).
+// joining node is (N4), which member table counts (N5), which process is a member (N8), which generation goes on
+// (N9, N10), and when the cluster version rises (V1, V2).
 //
 // Its functions are pure. They take the store's identity and return the next one, which the caller must make
 // durable before acting on it. Package peering does that, and carries the messages.
@@ -23,6 +24,8 @@ type Mutants struct {
 	ForgetStarted bool
 	// JudgeBeforeExchange ignores the tables of stores that are not yet known as members (N5).
 	JudgeBeforeExchange bool
+	// AdmitUnreached admits a run that no member has reached at its URL (N8).
+	AdmitUnreached bool
 	// RaiseWithoutPromises raises the level as soon as all members support it (V2).
 	RaiseWithoutPromises bool
 }
@@ -75,6 +78,7 @@ func Status(id *datadir.Identity, hold bool, to raftid.StoreID, tableVersion uin
 	s := &admissionpb.Status{
 		ClusterId: id.ClusterID, StoreId: uint64(id.StoreID), Terms: id.Terms, Joining: id.Joining,
 		LevelMax: uint32(pdpb.LevelMax), LevelPromised: uint32(id.Format), Hold: hold,
+		Ancestors: id.Lineage.Ancestors, FormerUrls: id.Lineage.FormerURLs,
 	}
 	for _, r := range id.Runs {
 		s.Runs = append(s.Runs, &admissionpb.Run{Start: r.Start, Id: r.ID})
@@ -98,9 +102,9 @@ func SameCluster(id *datadir.Identity, s *admissionpb.Status) bool {
 
 // Meet takes in a peer's status. An error forbids the connection; the returned identity counts in either case.
 //
-// dialed says that the status came from the member's own URL. Only then is its run recorded: a copy of its
-// directory that is started on another machine must not make the real member look outdated.
-func Meet(id datadir.Identity, s *admissionpb.Status, dialed bool, mutants Mutants) (datadir.Identity, error) {
+// A run is recorded only from a response. Releases before 0.6 are exempt from N8, and a copy that runs one must not
+// make the real member look outdated merely by calling.
+func Meet(id datadir.Identity, s *admissionpb.Status, contact Contact, mutants Mutants) (datadir.Identity, error) {
 	peer := raftid.StoreID(s.GetStoreId())
 	if !SameCluster(&id, s) || mutants.JudgeBeforeExchange && !isMember(&id, peer) {
 		return id, nil // the handshake refuses it
@@ -118,6 +122,9 @@ func Meet(id datadir.Identity, s *admissionpb.Status, dialed bool, mutants Mutan
 		if !id.Joining && !isMember(&id, peer) && hasOtherVoter(&id) {
 			return id, fmt.Errorf("store %s knew member %s with another data directory: the store belongs to an earlier cluster, or that directory is outdated", peer, id.StoreID)
 		}
+		if err := checkReached(&id, s, contact, mutants); err != nil {
+			return id, err
+		}
 		id.Outdated = true
 		return id, CheckSelf(&id)
 	}
@@ -131,6 +138,13 @@ func Meet(id datadir.Identity, s *admissionpb.Status, dialed bool, mutants Mutan
 	if !isMember(&id, peer) {
 		return id, nil
 	}
+	// After the table, which may have the member's new URL.
+	if err := checkReached(&id, s, contact, mutants); err != nil {
+		return id, err
+	}
+	if len(id.Lineage.Ancestors) == 0 {
+		id.Lineage = datadir.Lineage{Ancestors: s.Ancestors, FormerURLs: s.FormerUrls}
+	}
 	if level := pdpb.Level(s.LevelPromised); level > pdpb.LevelMax {
 		return id, fmt.Errorf("member %s requires cluster version %d, and member %s supports only %d: upgrade it", peer, level, id.StoreID, pdpb.LevelMax)
 	}
@@ -138,8 +152,9 @@ func Meet(id datadir.Identity, s *admissionpb.Status, dialed bool, mutants Mutan
 	id.Format = max(id.Format, pdpb.Level(s.LevelPromised))
 	if !s.Joining {
 		var run datadir.Run
-		if dialed {
+		if contact.Dialed {
 			run = CurrentRun(s)
+			id = recordAdvertised(id, peer, s.PeerUrls)
 		}
 		id = recordStart(id, peer, run, mutants)
 	}

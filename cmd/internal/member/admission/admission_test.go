@@ -39,8 +39,8 @@ func member(id raftid.StoreID, runs ...uint64) *datadir.Identity {
 // dial runs one introduction.
 func dial(from, to *datadir.Identity, mutants Mutants) error {
 	var accept, proceed error
-	*to, accept = Meet(*to, Status(from, false, to.StoreID, 0), false, mutants)
-	*from, proceed = Meet(*from, Status(to, false, from.StoreID, 0), true, mutants)
+	*to, accept = Meet(*to, Status(from, false, to.StoreID, 0), Contact{}, mutants)
+	*from, proceed = Meet(*from, Status(to, false, from.StoreID, 0), Contact{Dialed: true}, mutants)
 	return errors.Join(accept, proceed)
 }
 
@@ -223,7 +223,7 @@ func TestStrangerStopsOnlySoleVoter(t *testing.T) {
 		stranger.Table, stranger.Started = table(50, 1, 2, 4), map[raftid.StoreID]datadir.Run{1: {Start: 1, ID: 10}}
 		self.Table = table(1, 1, 2)
 		self.Table.Members[1].State, self.Table.Members[1].Started = state, true
-		next, err := Meet(*self, Status(stranger, false, 1, 0), false, Mutants{})
+		next, err := Meet(*self, Status(stranger, false, 1, 0), Contact{}, Mutants{})
 		if err == nil || next.Outdated != stops || next.Table.Version != 1 {
 			t.Errorf("beside a %v: outdated %t, table version %d, %v", state, next.Outdated, next.Table.Version, err)
 		}

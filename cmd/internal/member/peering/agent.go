@@ -5,7 +5,7 @@
 // visible, locally or to a peer, before it is durable.
 //
 // A node calls Open, CompleteIdentity and NewAgent, gives the agent to its transport as the Gatekeeper, and then
-// calls Attach and Run.
+// calls Attach and Run. It calls CheckPeers, FinishJoining and Registered before it serves clients.
 package peering
 
 import (
@@ -57,6 +57,9 @@ type Config struct {
 	InitialPD pdpb.Descriptor
 	Hold      bool // --hold-cluster-version
 	Replicas  int  // --region-replicas
+	// PeerURLs is --initial-advertise-peer-urls, and Dial holds the settings for connecting to peers.
+	PeerURLs []string
+	Dial     transport.Config
 	// Stop receives the reason why the node must stop.
 	Stop   func(error)
 	Logger *zap.Logger
@@ -71,6 +74,8 @@ type Agent struct {
 	placement Placement
 	wake      chan struct{}
 	calls     sync.WaitGroup // of serveStatus
+	reached   atomic.Bool    // a member has dialed this run at its URL (N8)
+	rivals    rivals
 
 	view atomic.Pointer[view]
 	// updateMu orders changes of view, and guards the fields below it. It is held while the identity is synced.
@@ -99,6 +104,7 @@ func NewAgent(cfg Config) *Agent {
 	a := &Agent{
 		cfg: cfg, log: cfg.Logger, self: cfg.Identity.StoreID, wake: make(chan struct{}, 1),
 		departed: map[raftid.StoreID]departure{}, peers: map[raftid.StoreID]*peer{}, removing: map[raftid.StoreID]bool{},
+		rivals: rivals{contacts: map[rivalKey]rivalContact{}, unwritten: func() bool { return cfg.Identity.Joining }},
 	}
 	a.view.Store(&view{id: cfg.Identity, table: a.tableOf(&cfg.Identity), changed: make(chan struct{})})
 	return a
@@ -311,6 +317,7 @@ func (a *Agent) Run(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	wg.Go(func() { a.upgrade(ctx) })
+	wg.Go(func() { a.logFormerRivals(ctx) })
 	tick := time.NewTicker(idleInterval)
 	defer tick.Stop()
 	var removed <-chan time.Time

@@ -98,9 +98,17 @@ func roundTrip(request *admissionpb.Request, send func([]byte) ([]byte, error)) 
 	return response, proto.Unmarshal(data, response)
 }
 
+// status describes this process to a peer that is known to have the given version of the member table.
+func (a *Agent) status(to raftid.StoreID, tableVersion uint64) *admissionpb.Status {
+	s := admission.Status(&a.view.Load().id, a.cfg.Hold, to, tableVersion)
+	s.PeerUrls = a.cfg.PeerURLs
+	s.Unreached = !a.reached.Load()
+	return s
+}
+
 // Introduce implements transport.Gatekeeper.
 func (a *Agent) Introduce(to raftid.StoreID, send func([]byte) ([]byte, error)) error {
-	status := admission.Status(&a.view.Load().id, a.cfg.Hold, to, a.peer(to).tableVersion)
+	status := a.status(to, a.peer(to).tableVersion)
 	response, err := roundTrip(&admissionpb.Request{Status: status, To: uint64(to)}, send)
 	if errors.Is(err, transport.ErrNoIntroductions) {
 		return a.Unintroduced(to)
@@ -108,11 +116,15 @@ func (a *Agent) Introduce(to raftid.StoreID, send func([]byte) ([]byte, error)) 
 	if err != nil {
 		return err
 	}
+	if !admission.SameCluster(&a.cfg.Identity, response.Status) {
+		return a.meetForeign(to, response.Status)
+	}
 	// Whoever responds in place of the dialed member is not at its own URL, but may have a newer member table.
 	wrong := a.checkResponder(to, response.Status)
 	if err := a.meet(response.Status, wrong == nil); err != nil || wrong != nil {
 		return errors.Join(wrong, err)
 	}
+	a.rivals.replaced(response.Status)
 	if response.Refusal != "" {
 		return errors.New(response.Refusal)
 	}
@@ -152,13 +164,10 @@ func (a *Agent) Respond(ctx context.Context, data []byte) ([]byte, error) {
 		return nil, err
 	}
 	if s := request.Status; s != nil {
-		if raftid.StoreID(request.To) != a.self {
-			s.RecipientRun = nil // it describes the previous member at this address
-		}
-		if err := a.meet(s, false); err != nil {
+		if err := a.meetCaller(ctx, raftid.StoreID(request.To), s); err != nil {
 			response.Refusal = err.Error()
 		}
-		response.Status = admission.Status(&a.view.Load().id, a.cfg.Hold, raftid.StoreID(s.StoreId), s.TableVersion)
+		response.Status = a.status(raftid.StoreID(s.StoreId), s.TableVersion)
 		return proto.Marshal(response)
 	}
 	if request.Claim != nil {
@@ -173,6 +182,28 @@ func (a *Agent) Respond(ctx context.Context, data []byte) ([]byte, error) {
 	}
 	response.Description = admission.Describe(&a.view.Load().id)
 	return proto.Marshal(response)
+}
+
+// meetCaller takes in the status of a node that expects the member to at this address.
+func (a *Agent) meetCaller(ctx context.Context, to raftid.StoreID, s *admissionpb.Status) error {
+	switch {
+	case !admission.SameCluster(&a.cfg.Identity, s):
+		a.noteRival(rivalKey{store: raftid.StoreID(s.StoreId)}, to, s)
+		return nil // the handshake reports the difference
+	case to != a.self:
+		s.RecipientRun = nil // it describes the previous member at this address
+		return a.meet(s, false)
+	case transport.DialedDirectly(ctx):
+		a.reached.Store(true)
+	}
+	err := a.meet(s, false)
+	unreached, ok := errors.AsType[*admission.UnreachedError](err)
+	if !ok {
+		return err
+	}
+	// Otherwise every restart would wait for the transport's next attempt.
+	a.probe(ctx, unreached.Member, unreached.URLs, dialBackTimeout)
+	return a.meet(s, false)
 }
 
 func (a *Agent) claim(ctx context.Context, c *admissionpb.Claim) (pdpb.Refusal, error) {
@@ -197,12 +228,10 @@ func (a *Agent) propose(ctx context.Context, cmd *pdpb.Command) (pdpb.Refusal, e
 }
 
 func (a *Agent) meet(s *admissionpb.Status, dialed bool) error {
-	if !admission.SameCluster(&a.cfg.Identity, s) {
-		return nil // the handshake reports the difference
-	}
+	contact := admission.Contact{Dialed: dialed, NoTLS: a.cfg.Dial.Credentials == nil}
 	var refused error
 	err := a.update(func(id datadir.Identity) datadir.Identity {
-		id, refused = admission.Meet(id, s, dialed, admission.Mutants{})
+		id, refused = admission.Meet(id, s, contact, admission.Mutants{})
 		return id
 	})
 	if err != nil || refused != nil {

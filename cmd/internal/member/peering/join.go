@@ -164,7 +164,7 @@ func (s *Startup) claim(ctx context.Context, url string, id datadir.Identity) (d
 	if err := datadir.WriteIdentity(s.Flags.DataDir, id); err != nil {
 		return id, err
 	}
-	response, err := s.request(ctx, url, &admissionpb.Request{Claim: &admissionpb.Claim{ClusterId: id.ClusterID, MemberId: uint64(id.StoreID), Number: id.Claim}})
+	response, err := request(ctx, s.Dial, url, &admissionpb.Request{Claim: &admissionpb.Claim{ClusterId: id.ClusterID, MemberId: uint64(id.StoreID), Number: id.Claim}})
 	switch refusal := pdpb.Refusal(response.GetClaimRefusal()); {
 	case err != nil:
 		return id, fmt.Errorf("%w through %s: %w", errClaimPending, url, err)
@@ -193,10 +193,10 @@ func (s *Startup) describePeers(ctx context.Context) iter.Seq[peerDescription] {
 			urls = append(urls, m.PeerURLs...)
 		}
 	}
-	return s.describe(ctx, urls)
+	return describe(ctx, s.Dial, urls)
 }
 
-func (s *Startup) describe(ctx context.Context, urls []string) iter.Seq[peerDescription] {
+func describe(ctx context.Context, dial transport.Config, urls []string) iter.Seq[peerDescription] {
 	return func(yield func(peerDescription) bool) {
 		var wg sync.WaitGroup
 		defer wg.Wait()
@@ -205,7 +205,7 @@ func (s *Startup) describe(ctx context.Context, urls []string) iter.Seq[peerDesc
 		results := make(chan peerDescription, len(urls))
 		for _, url := range urls {
 			wg.Go(func() {
-				response, err := s.request(ctx, url, &admissionpb.Request{})
+				response, err := request(ctx, dial, url, &admissionpb.Request{})
 				results <- peerDescription{url, response.GetDescription(), err}
 			})
 		}
@@ -217,8 +217,8 @@ func (s *Startup) describe(ctx context.Context, urls []string) iter.Seq[peerDesc
 	}
 }
 
-func (s *Startup) request(ctx context.Context, url string, request *admissionpb.Request) (*admissionpb.Response, error) {
+func request(ctx context.Context, dial transport.Config, url string, request *admissionpb.Request) (*admissionpb.Response, error) {
 	ctx, cancel := context.WithTimeout(ctx, callTimeout)
 	defer cancel()
-	return roundTrip(request, func(data []byte) ([]byte, error) { return transport.Introduce(ctx, s.Dial, url, data) })
+	return roundTrip(request, func(data []byte) ([]byte, error) { return transport.Introduce(ctx, dial, url, data) })
 }

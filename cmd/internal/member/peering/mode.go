@@ -35,7 +35,7 @@ func (s *Startup) peerConverted(ctx context.Context, id *datadir.Identity) bool 
 			urls = append(urls, m.PeerURLs...)
 		}
 	}
-	for r := range s.describe(ctx, urls) {
+	for r := range describe(ctx, s.Dial, urls) {
 		peer, err := admission.Described(r.description)
 		if r.err == nil && err == nil && peer.ClusterID == id.ClusterID && peer.Terms == id.Terms && peer.Converted() {
 			return true

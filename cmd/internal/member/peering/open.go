@@ -110,12 +110,12 @@ func (s *Startup) founder(c restore.Cluster, previous datadir.Identity) datadir.
 	}
 }
 
-const neverMemberHint = "; if this node never was a member of a cluster, the directory may be removed"
+const neverMemberHint = "; if this node never was a member of a cluster, move the directory aside"
 
 func (s *Startup) check(ctx context.Context, id *datadir.Identity) error {
 	f := s.Flags
 	if err := admission.CheckSelf(id); errors.Is(err, admission.ErrRemoved) {
-		return fmt.Errorf(`%w; data-dir used by this member must be removed: empty %s; %s`, err, f.DataDir, admission.JoinAdvice)
+		return fmt.Errorf(`%w; data-dir used by this member must be removed: move %s aside; %s`, err, f.DataDir, admission.JoinAdvice)
 	} else if err != nil {
 		return err
 	}

@@ -48,7 +48,7 @@ func TestFlagsAfterFirstStart(t *testing.T) {
 		if err := os.CopyFS(filepath.Join(dir, datadir.WALDir), fstest.MapFS{"segment": {}}); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := startup(t, dir, other).Open(t.Context()); err == nil || !strings.Contains(err.Error(), "the directory may be removed") {
+		if _, err := startup(t, dir, other).Open(t.Context()); err == nil || !strings.Contains(err.Error(), "move the directory aside") {
 			t.Errorf("%q during the bootstrap: %v", other, err)
 		}
 
@@ -63,7 +63,7 @@ func TestFlagsAfterFirstStart(t *testing.T) {
 		}
 		got, err := startup(t, dir, other).Open(t.Context())
 		if !strings.HasPrefix(other, "--initial-cluster-token") {
-			if err == nil || strings.Contains(err.Error(), "may be removed") {
+			if err == nil || strings.Contains(err.Error(), "move the directory aside") {
 				t.Errorf("%q after joining: %v", other, err)
 			}
 		} else if err != nil || got.ClusterID != id.ClusterID || got.StoreID != id.StoreID || got.Starts != 4 {

@@ -75,7 +75,7 @@ func waitFor(format string, args ...any) step {
 	return step{action: wait, reason: fmt.Sprintf(format, args...)}
 }
 
-const deleteClaim = "delete this pod and its volume claim"
+const deleteClaim = "copy the volume, whose data may exist nowhere else, then delete this pod and its volume claim"
 
 // next returns the pod's next step towards running a node.
 func (f facts) next() step {
@@ -115,7 +115,7 @@ func (f facts) nextBeforeFirstStart() step {
 	case m != nil && len(m.ClientURLs) == 0:
 		// The other founders have started without this one.
 	case f.list != nil:
-		return waitFor("the volume would start a second cluster beside that of the other pods; to join them, %s; to replace them, delete their claims and pods", deleteClaim)
+		return waitFor("the volume would start a second cluster beside that of the other pods; to join them, %s; to replace them, back them up, then delete their claims and pods", deleteClaim)
 	case f.volume != restored || f.founders > 1:
 	case f.founders == 0 && f.peer.Ordinal != 0:
 		return waitFor("only %s can start from a restore without --initial-cluster; to join it, %s", f.peer.Of(0).Pod(), deleteClaim)

@@ -308,9 +308,13 @@ func (r *Recovery) build(ctx context.Context, dir string, generation uint64) err
 		return err
 	}
 	old := &r.survivors[0].identity
+	var formerURLs []string
+	for _, m := range r.directory.Stores {
+		formerURLs = append(formerURLs, m.PeerURLs...)
+	}
 	return datadir.WriteIdentity(dir, datadir.Identity{
 		Format: pdpb.LevelMembership, ClusterID: old.ClusterID, StoreID: old.StoreID, Name: old.Name, Mode: r.mode.String(),
-		Starts: old.Starts, Joining: true, Founders: []pdpb.Store{r.Plan.Member},
+		Starts: old.Starts, Joining: true, Founders: []pdpb.Store{r.Plan.Member}, Lineage: old.Descendant(formerURLs),
 		WasSingleGroup: old.WasSingleGroup || old.Mode != r.mode.String(),
 	})
 }

@@ -113,10 +113,15 @@ func Terms(mode string, r *pdpb.Restored) string {
 	if r != nil && r.ID == standbyID {
 		terms += " as a standby (--standby-of)"
 	} else if r != nil {
-		terms += fmt.Sprintf(" from snapshot %x, restored at revision %d and compacted at %d", r.ID, r.Revision, max(r.Floor, 0))
+		terms += fromSnapshotTerms + fmt.Sprintf("%x, restored at revision %d and compacted at %d", r.ID, r.Revision, max(r.Floor, 0))
 	}
 	return terms
 }
+
+const fromSnapshotTerms = " from snapshot "
+
+// BeganWithData reports whether Terms are those of a restored, imported or recovered cluster.
+func BeganWithData(terms string) bool { return strings.Contains(terms, fromSnapshotTerms) }
 
 // record is the form of Restored in its file.
 type record struct {
@@ -225,7 +230,7 @@ func Run(ctx context.Context, source, dir string, o Options) (*Result, error) {
 	})
 }
 
-// run calls restore with dir locked and empty.
+// run calls restore with dir locked and empty. The result belongs to the owner of dir, or of its parent if dir is new.
 func run(dir string, restore func() (*Result, error)) (*Result, error) {
 	_, err := os.Stat(dir)
 	made := errors.Is(err, fs.ErrNotExist)

@@ -76,7 +76,7 @@ func (x ReplicaFault_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReplicaFault_Kind.Descriptor instead.
 func (ReplicaFault_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{9, 0}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{10, 0}
 }
 
 type ExamineRequest struct {
@@ -131,6 +131,8 @@ type Survey struct {
 	// Only while space is short: all keys at depths 1 and 2, or why they could not be measured.
 	Usage         []*usagepb.Report `protobuf:"bytes,10,rep,name=usage,proto3" json:"usage,omitempty"`
 	UsageError    string            `protobuf:"bytes,11,opt,name=usage_error,json=usageError,proto3" json:"usage_error,omitempty"`
+	Generation    string            `protobuf:"bytes,12,opt,name=generation,proto3" json:"generation,omitempty"` // empty before release 0.6
+	Rivals        []*Rival          `protobuf:"bytes,13,rep,name=rivals,proto3" json:"rivals,omitempty"`         // found by merging surveys
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -242,6 +244,89 @@ func (x *Survey) GetUsageError() string {
 	return ""
 }
 
+func (x *Survey) GetGeneration() string {
+	if x != nil {
+		return x.Generation
+	}
+	return ""
+}
+
+func (x *Survey) GetRivals() []*Rival {
+	if x != nil {
+		return x.Rivals
+	}
+	return nil
+}
+
+// Rival is a node that holds another history of the cluster.
+type Rival struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Node          string                 `protobuf:"bytes,1,opt,name=node,proto3" json:"node,omitempty"` // its peer URLs, name or id
+	Generation    string                 `protobuf:"bytes,2,opt,name=generation,proto3" json:"generation,omitempty"`
+	Superseded    bool                   `protobuf:"varint,3,opt,name=superseded,proto3" json:"superseded,omitempty"`                    // the reporter's generation was recovered from it
+	AgeSeconds    float64                `protobuf:"fixed64,4,opt,name=age_seconds,json=ageSeconds,proto3" json:"age_seconds,omitempty"` // of the last contact
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Rival) Reset() {
+	*x = Rival{}
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Rival) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Rival) ProtoMessage() {}
+
+func (x *Rival) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Rival.ProtoReflect.Descriptor instead.
+func (*Rival) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *Rival) GetNode() string {
+	if x != nil {
+		return x.Node
+	}
+	return ""
+}
+
+func (x *Rival) GetGeneration() string {
+	if x != nil {
+		return x.Generation
+	}
+	return ""
+}
+
+func (x *Rival) GetSuperseded() bool {
+	if x != nil {
+		return x.Superseded
+	}
+	return false
+}
+
+func (x *Rival) GetAgeSeconds() float64 {
+	if x != nil {
+		return x.AgeSeconds
+	}
+	return 0
+}
+
 type Member struct {
 	state      protoimpl.MessageState `protogen:"open.v1"`
 	Id         uint64                 `protobuf:"varint,1,opt,name=id,proto3" json:"id,omitempty"`
@@ -258,7 +343,7 @@ type Member struct {
 
 func (x *Member) Reset() {
 	*x = Member{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[2]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -270,7 +355,7 @@ func (x *Member) String() string {
 func (*Member) ProtoMessage() {}
 
 func (x *Member) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[2]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -283,7 +368,7 @@ func (x *Member) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Member.ProtoReflect.Descriptor instead.
 func (*Member) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{2}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *Member) GetId() uint64 {
@@ -347,7 +432,7 @@ type Group struct {
 
 func (x *Group) Reset() {
 	*x = Group{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[3]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -359,7 +444,7 @@ func (x *Group) String() string {
 func (*Group) ProtoMessage() {}
 
 func (x *Group) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[3]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -372,7 +457,7 @@ func (x *Group) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Group.ProtoReflect.Descriptor instead.
 func (*Group) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{3}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *Group) GetId() uint64 {
@@ -434,13 +519,14 @@ type NodeReport struct {
 	IgnoredLimits []string                         `protobuf:"bytes,30,rep,name=ignored_limits,json=ignoredLimits,proto3" json:"ignored_limits,omitempty"`                                                                 // from PD's leader; printable
 	FullPrefixes  []string                         `protobuf:"bytes,31,rep,name=full_prefixes,json=fullPrefixes,proto3" json:"full_prefixes,omitempty"`                                                                    // the first 100; printable
 	AuditLoss     *AuditLoss                       `protobuf:"bytes,25,opt,name=audit_loss,json=auditLoss,proto3" json:"audit_loss,omitempty"`                                                                             // absent if no record was dropped
+	Rivals        []*Rival                         `protobuf:"bytes,26,rep,name=rivals,proto3" json:"rivals,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeReport) Reset() {
 	*x = NodeReport{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[4]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -452,7 +538,7 @@ func (x *NodeReport) String() string {
 func (*NodeReport) ProtoMessage() {}
 
 func (x *NodeReport) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[4]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -465,7 +551,7 @@ func (x *NodeReport) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use NodeReport.ProtoReflect.Descriptor instead.
 func (*NodeReport) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{4}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *NodeReport) GetVersion() string {
@@ -664,6 +750,13 @@ func (x *NodeReport) GetAuditLoss() *AuditLoss {
 	return nil
 }
 
+func (x *NodeReport) GetRivals() []*Rival {
+	if x != nil {
+		return x.Rivals
+	}
+	return nil
+}
+
 // AuditLoss describes the audit records that a node has dropped since its start.
 type AuditLoss struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -675,7 +768,7 @@ type AuditLoss struct {
 
 func (x *AuditLoss) Reset() {
 	*x = AuditLoss{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[5]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -687,7 +780,7 @@ func (x *AuditLoss) String() string {
 func (*AuditLoss) ProtoMessage() {}
 
 func (x *AuditLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[5]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -700,7 +793,7 @@ func (x *AuditLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLoss.ProtoReflect.Descriptor instead.
 func (*AuditLoss) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{5}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *AuditLoss) GetRecords() uint64 {
@@ -730,7 +823,7 @@ type Overload struct {
 
 func (x *Overload) Reset() {
 	*x = Overload{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -742,7 +835,7 @@ func (x *Overload) String() string {
 func (*Overload) ProtoMessage() {}
 
 func (x *Overload) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -755,7 +848,7 @@ func (x *Overload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Overload.ProtoReflect.Descriptor instead.
 func (*Overload) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{6}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *Overload) GetWaiting() uint64 {
@@ -802,7 +895,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -814,7 +907,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -827,7 +920,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{7}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Replica) GetGroup() uint64 {
@@ -898,7 +991,7 @@ type Positions struct {
 
 func (x *Positions) Reset() {
 	*x = Positions{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -910,7 +1003,7 @@ func (x *Positions) String() string {
 func (*Positions) ProtoMessage() {}
 
 func (x *Positions) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -923,7 +1016,7 @@ func (x *Positions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Positions.ProtoReflect.Descriptor instead.
 func (*Positions) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{8}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Positions) GetCommitted() uint64 {
@@ -959,7 +1052,7 @@ type ReplicaFault struct {
 
 func (x *ReplicaFault) Reset() {
 	*x = ReplicaFault{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -971,7 +1064,7 @@ func (x *ReplicaFault) String() string {
 func (*ReplicaFault) ProtoMessage() {}
 
 func (x *ReplicaFault) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -984,7 +1077,7 @@ func (x *ReplicaFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaFault.ProtoReflect.Descriptor instead.
 func (*ReplicaFault) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{9}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *ReplicaFault) GetGroup() uint64 {
@@ -1024,7 +1117,7 @@ type Activity struct {
 
 func (x *Activity) Reset() {
 	*x = Activity{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1036,7 +1129,7 @@ func (x *Activity) String() string {
 func (*Activity) ProtoMessage() {}
 
 func (x *Activity) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1049,7 +1142,7 @@ func (x *Activity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activity.ProtoReflect.Descriptor instead.
 func (*Activity) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{10}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *Activity) GetSeconds() float64 {
@@ -1116,7 +1209,7 @@ type Disk struct {
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1128,7 +1221,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1141,7 +1234,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{11}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Disk) GetPath() string {
@@ -1208,7 +1301,7 @@ type Storage struct {
 
 func (x *Storage) Reset() {
 	*x = Storage{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1220,7 +1313,7 @@ func (x *Storage) String() string {
 func (*Storage) ProtoMessage() {}
 
 func (x *Storage) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1233,7 +1326,7 @@ func (x *Storage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storage.ProtoReflect.Descriptor instead.
 func (*Storage) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{12}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Storage) GetLogicalBytes() uint64 {
@@ -1297,7 +1390,7 @@ type Memory struct {
 
 func (x *Memory) Reset() {
 	*x = Memory{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1309,7 +1402,7 @@ func (x *Memory) String() string {
 func (*Memory) ProtoMessage() {}
 
 func (x *Memory) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1322,7 +1415,7 @@ func (x *Memory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Memory.ProtoReflect.Descriptor instead.
 func (*Memory) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{13}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Memory) GetBudget() uint64 {
@@ -1370,7 +1463,7 @@ type WatchBacklog struct {
 
 func (x *WatchBacklog) Reset() {
 	*x = WatchBacklog{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1382,7 +1475,7 @@ func (x *WatchBacklog) String() string {
 func (*WatchBacklog) ProtoMessage() {}
 
 func (x *WatchBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1395,7 +1488,7 @@ func (x *WatchBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchBacklog.ProtoReflect.Descriptor instead.
 func (*WatchBacklog) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{14}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *WatchBacklog) GetClient() string {
@@ -1458,7 +1551,7 @@ type KeyLoad struct {
 
 func (x *KeyLoad) Reset() {
 	*x = KeyLoad{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1470,7 +1563,7 @@ func (x *KeyLoad) String() string {
 func (*KeyLoad) ProtoMessage() {}
 
 func (x *KeyLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1483,7 +1576,7 @@ func (x *KeyLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyLoad.ProtoReflect.Descriptor instead.
 func (*KeyLoad) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{15}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *KeyLoad) GetKey() []byte {
@@ -1517,7 +1610,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1529,7 +1622,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1542,7 +1635,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{16}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *Alarm) GetMember() uint64 {
@@ -1570,7 +1663,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1582,7 +1675,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1595,7 +1688,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{17}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *HistoryRequest) GetStartKeys() [][]byte {
@@ -1622,7 +1715,7 @@ type History struct {
 
 func (x *History) Reset() {
 	*x = History{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1634,7 +1727,7 @@ func (x *History) String() string {
 func (*History) ProtoMessage() {}
 
 func (x *History) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1647,7 +1740,7 @@ func (x *History) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use History.ProtoReflect.Descriptor instead.
 func (*History) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{18}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *History) GetPeriods() []*History_Period {
@@ -1674,7 +1767,7 @@ type RequestHistory struct {
 
 func (x *RequestHistory) Reset() {
 	*x = RequestHistory{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1686,7 +1779,7 @@ func (x *RequestHistory) String() string {
 func (*RequestHistory) ProtoMessage() {}
 
 func (x *RequestHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1699,7 +1792,7 @@ func (x *RequestHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestHistory.ProtoReflect.Descriptor instead.
 func (*RequestHistory) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{19}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *RequestHistory) GetPeriods() []*Requests {
@@ -1722,7 +1815,7 @@ type Requests struct {
 
 func (x *Requests) Reset() {
 	*x = Requests{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1734,7 +1827,7 @@ func (x *Requests) String() string {
 func (*Requests) ProtoMessage() {}
 
 func (x *Requests) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1747,7 +1840,7 @@ func (x *Requests) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Requests.ProtoReflect.Descriptor instead.
 func (*Requests) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{20}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *Requests) GetReads() []uint32 {
@@ -1787,7 +1880,7 @@ type History_Period struct {
 
 func (x *History_Period) Reset() {
 	*x = History_Period{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[22]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[23]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1799,7 +1892,7 @@ func (x *History_Period) String() string {
 func (*History_Period) ProtoMessage() {}
 
 func (x *History_Period) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[22]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[23]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1812,7 +1905,7 @@ func (x *History_Period) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use History_Period.ProtoReflect.Descriptor instead.
 func (*History_Period) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{18, 0}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{19, 0}
 }
 
 func (x *History_Period) GetLoad() []float32 {
@@ -1827,7 +1920,7 @@ var File_cmd_internal_diagnose_doctor_doctorpb_doctor_proto protoreflect.FileDes
 const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\n" +
 	"2cmd/internal/diagnose/doctor/doctorpb/doctor.proto\x12\x0fbraid.doctor.v1\x1a&cmd/internal/limit/limitpb/limit.proto\x1a&cmd/internal/admin/adminpb/admin.proto\x1a*cmd/internal/admin/adminpb/scheduler.proto\x1a,cmd/internal/standby/standbypb/standby.proto\x1a&cmd/internal/usage/usagepb/usage.proto\"\x10\n" +
-	"\x0eExamineRequest\"\xbe\x03\n" +
+	"\x0eExamineRequest\"\x8e\x04\n" +
 	"\x06Survey\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x04R\tclusterId\x12+\n" +
@@ -1842,7 +1935,21 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x05usage\x18\n" +
 	" \x03(\v2\x16.braid.usage.v1.ReportR\x05usage\x12\x1f\n" +
 	"\vusage_error\x18\v \x01(\tR\n" +
-	"usageError\"\xc2\x01\n" +
+	"usageError\x12\x1e\n" +
+	"\n" +
+	"generation\x18\f \x01(\tR\n" +
+	"generation\x12.\n" +
+	"\x06rivals\x18\r \x03(\v2\x16.braid.doctor.v1.RivalR\x06rivals\"|\n" +
+	"\x05Rival\x12\x12\n" +
+	"\x04node\x18\x01 \x01(\tR\x04node\x12\x1e\n" +
+	"\n" +
+	"generation\x18\x02 \x01(\tR\n" +
+	"generation\x12\x1e\n" +
+	"\n" +
+	"superseded\x18\x03 \x01(\bR\n" +
+	"superseded\x12\x1f\n" +
+	"\vage_seconds\x18\x04 \x01(\x01R\n" +
+	"ageSeconds\"\xc2\x01\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -1856,7 +1963,7 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x03 \x01(\fR\x06endKey\x12*\n" +
-	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xaa\n" +
+	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xda\n" +
 	"\n" +
 	"\n" +
 	"NodeReport\x12\x18\n" +
@@ -1891,7 +1998,8 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x0eignored_limits\x18\x1e \x03(\tR\rignoredLimits\x12#\n" +
 	"\rfull_prefixes\x18\x1f \x03(\tR\ffullPrefixes\x129\n" +
 	"\n" +
-	"audit_loss\x18\x19 \x01(\v2\x1a.braid.doctor.v1.AuditLossR\tauditLoss\x1a<\n" +
+	"audit_loss\x18\x19 \x01(\v2\x1a.braid.doctor.v1.AuditLossR\tauditLoss\x12.\n" +
+	"\x06rivals\x18\x1a \x03(\v2\x16.braid.doctor.v1.RivalR\x06rivals\x1a<\n" +
 	"\x0eDownSinceEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"F\n" +
@@ -2008,74 +2116,77 @@ func file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP() []byt
 }
 
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 23)
+var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(ReplicaFault_Kind)(0),                  // 0: braid.doctor.v1.ReplicaFault.Kind
 	(*ExamineRequest)(nil),                  // 1: braid.doctor.v1.ExamineRequest
 	(*Survey)(nil),                          // 2: braid.doctor.v1.Survey
-	(*Member)(nil),                          // 3: braid.doctor.v1.Member
-	(*Group)(nil),                           // 4: braid.doctor.v1.Group
-	(*NodeReport)(nil),                      // 5: braid.doctor.v1.NodeReport
-	(*AuditLoss)(nil),                       // 6: braid.doctor.v1.AuditLoss
-	(*Overload)(nil),                        // 7: braid.doctor.v1.Overload
-	(*Replica)(nil),                         // 8: braid.doctor.v1.Replica
-	(*Positions)(nil),                       // 9: braid.doctor.v1.Positions
-	(*ReplicaFault)(nil),                    // 10: braid.doctor.v1.ReplicaFault
-	(*Activity)(nil),                        // 11: braid.doctor.v1.Activity
-	(*Disk)(nil),                            // 12: braid.doctor.v1.Disk
-	(*Storage)(nil),                         // 13: braid.doctor.v1.Storage
-	(*Memory)(nil),                          // 14: braid.doctor.v1.Memory
-	(*WatchBacklog)(nil),                    // 15: braid.doctor.v1.WatchBacklog
-	(*KeyLoad)(nil),                         // 16: braid.doctor.v1.KeyLoad
-	(*Alarm)(nil),                           // 17: braid.doctor.v1.Alarm
-	(*HistoryRequest)(nil),                  // 18: braid.doctor.v1.HistoryRequest
-	(*History)(nil),                         // 19: braid.doctor.v1.History
-	(*RequestHistory)(nil),                  // 20: braid.doctor.v1.RequestHistory
-	(*Requests)(nil),                        // 21: braid.doctor.v1.Requests
-	nil,                                     // 22: braid.doctor.v1.NodeReport.DownSinceEntry
-	(*History_Period)(nil),                  // 23: braid.doctor.v1.History.Period
-	(*usagepb.Report)(nil),                  // 24: braid.usage.v1.Report
-	(*adminpb.Peer)(nil),                    // 25: braid.admin.v1.Peer
-	(*adminpb.SchedulerStatusResponse)(nil), // 26: braid.admin.v1.SchedulerStatusResponse
-	(*standbypb.StatusResponse)(nil),        // 27: braid.standby.v1.StatusResponse
-	(*limitpb.Tenant)(nil),                  // 28: braid.limit.v1.Tenant
+	(*Rival)(nil),                           // 3: braid.doctor.v1.Rival
+	(*Member)(nil),                          // 4: braid.doctor.v1.Member
+	(*Group)(nil),                           // 5: braid.doctor.v1.Group
+	(*NodeReport)(nil),                      // 6: braid.doctor.v1.NodeReport
+	(*AuditLoss)(nil),                       // 7: braid.doctor.v1.AuditLoss
+	(*Overload)(nil),                        // 8: braid.doctor.v1.Overload
+	(*Replica)(nil),                         // 9: braid.doctor.v1.Replica
+	(*Positions)(nil),                       // 10: braid.doctor.v1.Positions
+	(*ReplicaFault)(nil),                    // 11: braid.doctor.v1.ReplicaFault
+	(*Activity)(nil),                        // 12: braid.doctor.v1.Activity
+	(*Disk)(nil),                            // 13: braid.doctor.v1.Disk
+	(*Storage)(nil),                         // 14: braid.doctor.v1.Storage
+	(*Memory)(nil),                          // 15: braid.doctor.v1.Memory
+	(*WatchBacklog)(nil),                    // 16: braid.doctor.v1.WatchBacklog
+	(*KeyLoad)(nil),                         // 17: braid.doctor.v1.KeyLoad
+	(*Alarm)(nil),                           // 18: braid.doctor.v1.Alarm
+	(*HistoryRequest)(nil),                  // 19: braid.doctor.v1.HistoryRequest
+	(*History)(nil),                         // 20: braid.doctor.v1.History
+	(*RequestHistory)(nil),                  // 21: braid.doctor.v1.RequestHistory
+	(*Requests)(nil),                        // 22: braid.doctor.v1.Requests
+	nil,                                     // 23: braid.doctor.v1.NodeReport.DownSinceEntry
+	(*History_Period)(nil),                  // 24: braid.doctor.v1.History.Period
+	(*usagepb.Report)(nil),                  // 25: braid.usage.v1.Report
+	(*adminpb.Peer)(nil),                    // 26: braid.admin.v1.Peer
+	(*adminpb.SchedulerStatusResponse)(nil), // 27: braid.admin.v1.SchedulerStatusResponse
+	(*standbypb.StatusResponse)(nil),        // 28: braid.standby.v1.StatusResponse
+	(*limitpb.Tenant)(nil),                  // 29: braid.limit.v1.Tenant
 }
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
-	3,  // 0: braid.doctor.v1.Survey.members:type_name -> braid.doctor.v1.Member
-	4,  // 1: braid.doctor.v1.Survey.pd:type_name -> braid.doctor.v1.Group
-	4,  // 2: braid.doctor.v1.Survey.regions:type_name -> braid.doctor.v1.Group
-	24, // 3: braid.doctor.v1.Survey.usage:type_name -> braid.usage.v1.Report
-	5,  // 4: braid.doctor.v1.Member.report:type_name -> braid.doctor.v1.NodeReport
-	25, // 5: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
-	8,  // 6: braid.doctor.v1.NodeReport.replicas:type_name -> braid.doctor.v1.Replica
-	11, // 7: braid.doctor.v1.NodeReport.observed:type_name -> braid.doctor.v1.Activity
-	11, // 8: braid.doctor.v1.NodeReport.recent:type_name -> braid.doctor.v1.Activity
-	12, // 9: braid.doctor.v1.NodeReport.disk:type_name -> braid.doctor.v1.Disk
-	13, // 10: braid.doctor.v1.NodeReport.storage:type_name -> braid.doctor.v1.Storage
-	14, // 11: braid.doctor.v1.NodeReport.memory:type_name -> braid.doctor.v1.Memory
-	15, // 12: braid.doctor.v1.NodeReport.watch_backlogs:type_name -> braid.doctor.v1.WatchBacklog
-	16, // 13: braid.doctor.v1.NodeReport.hot_keys:type_name -> braid.doctor.v1.KeyLoad
-	17, // 14: braid.doctor.v1.NodeReport.alarms:type_name -> braid.doctor.v1.Alarm
-	26, // 15: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
-	10, // 16: braid.doctor.v1.NodeReport.faults:type_name -> braid.doctor.v1.ReplicaFault
-	27, // 17: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
-	22, // 18: braid.doctor.v1.NodeReport.down_since:type_name -> braid.doctor.v1.NodeReport.DownSinceEntry
-	7,  // 19: braid.doctor.v1.NodeReport.overload:type_name -> braid.doctor.v1.Overload
-	28, // 20: braid.doctor.v1.NodeReport.tenants:type_name -> braid.limit.v1.Tenant
-	6,  // 21: braid.doctor.v1.NodeReport.audit_loss:type_name -> braid.doctor.v1.AuditLoss
-	9,  // 22: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
-	9,  // 23: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
-	0,  // 24: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
-	23, // 25: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
-	20, // 26: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
-	21, // 27: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
-	1,  // 28: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
-	2,  // 29: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
-	29, // [29:30] is the sub-list for method output_type
-	28, // [28:29] is the sub-list for method input_type
-	28, // [28:28] is the sub-list for extension type_name
-	28, // [28:28] is the sub-list for extension extendee
-	0,  // [0:28] is the sub-list for field type_name
+	4,  // 0: braid.doctor.v1.Survey.members:type_name -> braid.doctor.v1.Member
+	5,  // 1: braid.doctor.v1.Survey.pd:type_name -> braid.doctor.v1.Group
+	5,  // 2: braid.doctor.v1.Survey.regions:type_name -> braid.doctor.v1.Group
+	25, // 3: braid.doctor.v1.Survey.usage:type_name -> braid.usage.v1.Report
+	3,  // 4: braid.doctor.v1.Survey.rivals:type_name -> braid.doctor.v1.Rival
+	6,  // 5: braid.doctor.v1.Member.report:type_name -> braid.doctor.v1.NodeReport
+	26, // 6: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
+	9,  // 7: braid.doctor.v1.NodeReport.replicas:type_name -> braid.doctor.v1.Replica
+	12, // 8: braid.doctor.v1.NodeReport.observed:type_name -> braid.doctor.v1.Activity
+	12, // 9: braid.doctor.v1.NodeReport.recent:type_name -> braid.doctor.v1.Activity
+	13, // 10: braid.doctor.v1.NodeReport.disk:type_name -> braid.doctor.v1.Disk
+	14, // 11: braid.doctor.v1.NodeReport.storage:type_name -> braid.doctor.v1.Storage
+	15, // 12: braid.doctor.v1.NodeReport.memory:type_name -> braid.doctor.v1.Memory
+	16, // 13: braid.doctor.v1.NodeReport.watch_backlogs:type_name -> braid.doctor.v1.WatchBacklog
+	17, // 14: braid.doctor.v1.NodeReport.hot_keys:type_name -> braid.doctor.v1.KeyLoad
+	18, // 15: braid.doctor.v1.NodeReport.alarms:type_name -> braid.doctor.v1.Alarm
+	27, // 16: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
+	11, // 17: braid.doctor.v1.NodeReport.faults:type_name -> braid.doctor.v1.ReplicaFault
+	28, // 18: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
+	23, // 19: braid.doctor.v1.NodeReport.down_since:type_name -> braid.doctor.v1.NodeReport.DownSinceEntry
+	8,  // 20: braid.doctor.v1.NodeReport.overload:type_name -> braid.doctor.v1.Overload
+	29, // 21: braid.doctor.v1.NodeReport.tenants:type_name -> braid.limit.v1.Tenant
+	7,  // 22: braid.doctor.v1.NodeReport.audit_loss:type_name -> braid.doctor.v1.AuditLoss
+	3,  // 23: braid.doctor.v1.NodeReport.rivals:type_name -> braid.doctor.v1.Rival
+	10, // 24: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
+	10, // 25: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
+	0,  // 26: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
+	24, // 27: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
+	21, // 28: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
+	22, // 29: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
+	1,  // 30: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
+	2,  // 31: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
+	31, // [31:32] is the sub-list for method output_type
+	30, // [30:31] is the sub-list for method input_type
+	30, // [30:30] is the sub-list for extension type_name
+	30, // [30:30] is the sub-list for extension extendee
+	0,  // [0:30] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_init() }
@@ -2089,7 +2200,7 @@ func file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc), len(file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   23,
+			NumMessages:   24,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -76,7 +76,7 @@ func (x *Run) GetId() uint64 {
 	return 0
 }
 
-// Status describes the sender. Everything in it except level_max and hold is durable.
+// Status describes the sender. Everything in it except level_max, hold, peer_urls and unreached is durable.
 type Status struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -93,7 +93,14 @@ type Status struct {
 	Hold          bool   `protobuf:"varint,9,opt,name=hold,proto3" json:"hold,omitempty"`
 	TableVersion  uint64 `protobuf:"varint,10,opt,name=table_version,json=tableVersion,proto3" json:"table_version,omitempty"`
 	// The encoded member table. Omitted if the recipient is known to have it.
-	Table         []byte `protobuf:"bytes,11,opt,name=table,proto3" json:"table,omitempty"`
+	Table []byte `protobuf:"bytes,11,opt,name=table,proto3" json:"table,omitempty"`
+	// The sender's --initial-advertise-peer-urls.
+	PeerUrls []string `protobuf:"bytes,12,rep,name=peer_urls,json=peerUrls,proto3" json:"peer_urls,omitempty"`
+	// Set until a member has reached this run at its peer URL (N8).
+	Unreached bool `protobuf:"varint,13,opt,name=unreached,proto3" json:"unreached,omitempty"`
+	// The sender's datadir.Lineage (N9).
+	Ancestors     []string `protobuf:"bytes,14,rep,name=ancestors,proto3" json:"ancestors,omitempty"`
+	FormerUrls    []string `protobuf:"bytes,15,rep,name=former_urls,json=formerUrls,proto3" json:"former_urls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -201,6 +208,34 @@ func (x *Status) GetTableVersion() uint64 {
 func (x *Status) GetTable() []byte {
 	if x != nil {
 		return x.Table
+	}
+	return nil
+}
+
+func (x *Status) GetPeerUrls() []string {
+	if x != nil {
+		return x.PeerUrls
+	}
+	return nil
+}
+
+func (x *Status) GetUnreached() bool {
+	if x != nil {
+		return x.Unreached
+	}
+	return false
+}
+
+func (x *Status) GetAncestors() []string {
+	if x != nil {
+		return x.Ancestors
+	}
+	return nil
+}
+
+func (x *Status) GetFormerUrls() []string {
+	if x != nil {
+		return x.FormerUrls
 	}
 	return nil
 }
@@ -561,7 +596,7 @@ const file_cmd_internal_member_admission_admissionpb_admission_proto_rawDesc = "
 	"9cmd/internal/member/admission/admissionpb/admission.proto\x12\x12braid.admission.v1\"+\n" +
 	"\x03Run\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\x04R\x05start\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\x06R\x02id\"\xf0\x02\n" +
+	"\x02id\x18\x02 \x01(\x06R\x02id\"\xea\x03\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x19\n" +
@@ -575,7 +610,12 @@ const file_cmd_internal_member_admission_admissionpb_admission_proto_rawDesc = "
 	"\x04hold\x18\t \x01(\bR\x04hold\x12#\n" +
 	"\rtable_version\x18\n" +
 	" \x01(\x04R\ftableVersion\x12\x14\n" +
-	"\x05table\x18\v \x01(\fR\x05table\"d\n" +
+	"\x05table\x18\v \x01(\fR\x05table\x12\x1b\n" +
+	"\tpeer_urls\x18\f \x03(\tR\bpeerUrls\x12\x1c\n" +
+	"\tunreached\x18\r \x01(\bR\tunreached\x12\x1c\n" +
+	"\tancestors\x18\x0e \x03(\tR\tancestors\x12\x1f\n" +
+	"\vformer_urls\x18\x0f \x03(\tR\n" +
+	"formerUrls\"d\n" +
 	"\aFounder\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +

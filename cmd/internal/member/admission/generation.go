@@ -1,0 +1,97 @@
+package admission
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/member/admission/admissionpb"
+	"braid/cmd/internal/rescue/restore"
+	"braid/raftstore/raftid"
+)
+
+// GenerationAdvice is for nodes that cannot tell which of their histories should go on.
+const GenerationAdvice = `keep every data directory, because each may hold the only copy of some writes; decide which history to keep, stop the nodes of the other, ` +
+	`and move their directories aside; then restore them from the same backup with the same flags as the rest, or add them with "etcdctl member add"`
+
+// Generation names one history of a cluster.
+func Generation(cluster uint64, terms string) string {
+	return fmt.Sprintf("cluster %x in %s", cluster, terms)
+}
+
+// CheckGeneration returns why this store must stop (N9, N10), or nil. s is the response of a node of another generation
+// or cluster at the URL of the member dialed. unwritten says that the local cluster is known never to have held a key.
+//
+// The verdict is not recorded, so stopping the other node undoes it.
+func CheckGeneration(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb.Status, unwritten bool) error {
+	where := strings.Join(peerURLs(id, dialed), ",")
+	sameID := s.GetClusterId() == id.ClusterID
+	switch {
+	case emptyBeside(id, dialed, s, unwritten):
+		mismatch := ""
+		if !sameID {
+			mismatch = fmt.Sprintf("cluster ID mismatch: the flags describe cluster %x; ", id.ClusterID)
+		}
+		return fmt.Errorf("%srefusing to serve an empty cluster, because the node at %s holds data (%s): keep that node's data directory, and move this one aside; "+
+			"to complete a restore, restore the same backup on every founding member; %s", mismatch, where, Generation(s.ClusterId, s.Terms), JoinAdvice)
+	case sameID && advertises(id, dialed, s) && slices.Contains(s.Ancestors, id.Terms):
+		return fmt.Errorf("this member's cluster was superseded by an offline recovery, which runs at %s: move this data directory aside and keep it, because it may hold writes "+
+			"that the recovery lacks; %s; if the recovery was a mistake, stop its members instead and start this one again", where, JoinAdvice)
+	}
+	return nil
+}
+
+// emptyBeside reports whether this store would serve an empty cluster while the founder dialed has the data (N10).
+func emptyBeside(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb.Status, unwritten bool) bool {
+	_, started := id.Started[dialed]
+	switch {
+	case restore.BeganWithData(id.Terms) || started:
+		return false
+	case !id.Joining:
+		return unwritten && restore.BeganWithData(s.GetTerms()) && advertises(id, dialed, s)
+	case s.GetClusterId() != id.ClusterID:
+		return hasHistory(s) && advertises(id, dialed, s)
+	}
+	// A cluster in another mode counts if it knew this member with data. Otherwise only the flags differ.
+	return restore.BeganWithData(s.Terms) || s.RecipientRun != nil
+}
+
+// AwaitRestore returns an error if this store is a restored founder, and the sender of s was not restored. The founder
+// then waits instead of giving up, because its presence is what keeps empty founders from serving (N10).
+func AwaitRestore(id *datadir.Identity, s *admissionpb.Status) error {
+	if !id.Joining || !restore.BeganWithData(id.Terms) || restore.BeganWithData(s.GetTerms()) {
+		return nil
+	}
+	return fmt.Errorf("member %s was not restored, and this member was: %s", raftid.StoreID(s.GetStoreId()), GenerationAdvice)
+}
+
+// IsRival reports whether a node of another generation or cluster has a history that clients could take for this
+// cluster's. to is the member that the dialing side, whichever that was, expected to reach.
+func IsRival(id *datadir.Identity, to raftid.StoreID, s *admissionpb.Status) bool {
+	return hasHistory(s) && (s.ClusterId == id.ClusterID || to == id.StoreID || advertises(id, to, s))
+}
+
+func hasHistory(s *admissionpb.Status) bool {
+	return s != nil && (!s.Joining || restore.BeganWithData(s.Terms))
+}
+
+// advertises reports whether the sender of s claims a member's address. It resolves no name, because a wrong DNS
+// answer is what it must detect.
+func advertises(id *datadir.Identity, member raftid.StoreID, s *admissionpb.Status) bool {
+	return isMember(id, member) && ShareURL(s.GetPeerUrls(), slices.Concat(peerURLs(id, member), id.Advertised[member]))
+}
+
+// ShareURL reports whether two lists have a URL in common.
+func ShareURL(a, b []string) bool {
+	return slices.ContainsFunc(a, func(url string) bool { return slices.Contains(b, url) })
+}
+
+func peerURLs(id *datadir.Identity, member raftid.StoreID) []string {
+	for _, m := range Members(id) {
+		if m.ID == member {
+			return m.PeerURLs
+		}
+	}
+	return nil
+}
