@@ -1,0 +1,197 @@
+package generations
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
+)
+
+// A step acts on a scene or checks it.
+type step func(*scene)
+
+// each applies actions to nodes, one action after the other.
+func each(nodes []int, actions ...func(*scene, *machine)) step {
+	return func(s *scene) {
+		for _, act := range actions {
+			for _, i := range nodes {
+				act(s, s.machines[i])
+			}
+		}
+	}
+}
+
+func (s *scene) launch(m *machine) {
+	m.logStart = len(s.wholeLog(m))
+	tc.Must(s.T, m.Launch())
+}
+
+func (s *scene) awaitReady(m *machine) { tc.Must(s.T, m.WaitReady(bounds.Context(s.T))) }
+
+func launch(nodes ...int) step { return each(nodes, (*scene).launch) }
+
+func start(nodes ...int) step { return each(nodes, (*scene).launch, (*scene).awaitReady) }
+
+func stop(nodes ...int) step {
+	return each(nodes, func(s *scene, m *machine) {
+		tc.Must(s.T, m.CheckRunning())
+		s.StopNodes(m.Node)
+	})
+}
+
+func pause(node int) step { return func(s *scene) { tc.Must(s.T, s.machines[node].Pause()) } }
+
+func resume(node int) step { return func(s *scene) { tc.Must(s.T, s.machines[node].Resume()) } }
+
+func replace(dir directory, nodes ...int) step {
+	return each(nodes, func(s *scene, m *machine) { s.prepare(m, dir) })
+}
+
+// clone gives node 4 a member's disk and flags, apart from the addresses.
+func clone(member int, dir directory) step {
+	return func(s *scene) {
+		from, to := s.machines[member], s.machines[4]
+		s.copy(from.DataDir(), to.DataDir())
+		to.InitialCluster = from.InitialCluster
+		to.Args = append(to.Args, "--name="+from.Name)
+		s.prepare(to, dir)
+	}
+}
+
+const nowhere = 0
+
+// point makes new connections to a member's peer URL lead to a node.
+func point(member, node int) step {
+	return func(s *scene) {
+		var target *string
+		if node != nowhere {
+			target = &s.machines[node].listen
+		}
+		s.machines[member].name.target.Store(target)
+	}
+}
+
+// updateURL gives a member the peer URL of a node.
+func updateURL(member, node int) step {
+	return func(s *scene) {
+		client, ctx := s.Dial(s.Running()...), bounds.Context(s.T)
+		for _, m := range tc.Value(client.MemberList(ctx))(s.T).Members {
+			if m.Name == s.machines[member].Name {
+				tc.Must(s.T, tc.ErrOf(client.MemberUpdate(ctx, m.ID, []string{s.machines[node].PeerURL()})))
+			}
+		}
+	}
+}
+
+// rejoin adds a node with an empty directory to a cluster of one.
+func rejoin(node, sole int) step {
+	return func(s *scene) {
+		m, first := s.machines[node], s.machines[sole]
+		s.prepare(m, empty)
+		tc.Must(s.T, tc.ErrOf(s.Dial(first.Node).MemberAdd(bounds.Context(s.T), []string{m.PeerURL()})))
+		m.Existing = true
+		m.InitialCluster = fmt.Sprintf("%s=%s,%s=%s", first.Name, first.PeerURL(), m.Name, m.PeerURL())
+		start(node)(s)
+	}
+}
+
+// serve checks that nodes acknowledge writes, see each other's, and have a history.
+func serve(history string, nodes ...int) step {
+	write := func(s *scene, m *machine) {
+		client := s.Dial(m.Node)
+		bounds.Eventually(s.T, "writing through "+m.Name, func(ctx context.Context) error {
+			tc.Must(s.T, m.CheckRunning())
+			return tc.ErrOf(client.Put(ctx, "writer", m.Name))
+		})
+	}
+	read := func(s *scene, m *machine) {
+		client := s.Dial(m.Node)
+		for key, want := range map[string]string{historyKey: history, "writer": s.machines[nodes[len(nodes)-1]].Name} {
+			got := absent
+			for _, kv := range tc.Value(client.Get(bounds.Context(s.T), key))(s.T).Kvs {
+				got = string(kv.Value)
+			}
+			if got != want {
+				s.T.Fatalf("%s has %s=%q, want %q", m.Name, key, got, want)
+			}
+		}
+	}
+	return each(nodes, (*scene).awaitReady, write, read)
+}
+
+// say waits for a message in the nodes' current runs.
+func say(pattern string, nodes ...int) step {
+	return each(nodes, func(s *scene, m *machine) {
+		bounds.Eventually(s.T, fmt.Sprintf("waiting for %s to log %q", m.Name, pattern), func(context.Context) error {
+			exited := m.CheckRunning()
+			if s.logged(m, pattern) {
+				return nil
+			}
+			tc.Must(s.T, exited)
+			return errors.New("it runs, and has not")
+		})
+	})
+}
+
+// listening waits until a node without peers uses its peer port.
+func listening(node int) step { return say("peer is unreachable", node) }
+
+// contacted waits until the members have refused or admitted a node.
+func contacted(node int) step { return say(unreached+"|"+proc.ReadyLine, node) }
+
+// wait checks that nodes give a reason instead of serving clients, and keep running.
+func wait(reason string, nodes ...int) step {
+	return func(s *scene) {
+		say(reason+"|"+proc.ReadyLine, nodes...)(s)
+		each(nodes, (*scene).checkNotReady, func(s *scene, m *machine) { tc.Must(s.T, m.CheckRunning()) })(s)
+	}
+}
+
+func (s *scene) checkNotReady(m *machine) {
+	if s.logged(m, proc.ReadyLine) {
+		s.T.Fatalf("%s has served clients", m.Name)
+	}
+}
+
+// exit checks that nodes stop with a reason, and keep their data.
+func exit(reason string, nodes ...int) step {
+	return each(nodes, func(s *scene, m *machine) {
+		status := tc.Value(m.ExitCode(bounds.Context(s.T)))(s.T)
+		if status != 1 || !s.logged(m, "(?m)^braid: .*"+reason) {
+			s.T.Fatalf("%s exited with status %d, want 1 and %q:\n%s", m.Name, status, reason, m.LogTail())
+		}
+		s.checkDataKept(m)
+	})
+}
+
+// neverServe is exit before the first client.
+func neverServe(reason string, nodes ...int) step {
+	return func(s *scene) {
+		say("(?m)^braid: |"+proc.ReadyLine, nodes...)(s)
+		each(nodes, (*scene).checkNotReady)(s)
+		exit(reason, nodes...)(s)
+	}
+}
+
+func twoGenerations(endpoints ...int) step { return doctor(true, endpoints) }
+
+func oneGeneration(endpoints ...int) step { return doctor(false, endpoints) }
+
+func doctor(want bool, endpoints []int) step {
+	type finding struct{ Code, Severity string }
+	return func(s *scene) {
+		var nodes []*proc.Node
+		for _, i := range endpoints {
+			nodes = append(nodes, s.machines[i].Node)
+		}
+		var diagnosis struct{ Findings []finding }
+		cmd := s.Braid(append([]string{"doctor", "-o=json"}, s.ConnectFlags(nodes...)...)...)
+		tc.Must(s.T, cmd.Decode(&diagnosis))
+		if slices.Contains(diagnosis.Findings, finding{"two-generations", "critical"}) != want {
+			s.T.Fatalf("want a critical two-generations: %t; got %s", want, cmd)
+		}
+	}
+}
