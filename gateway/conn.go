@@ -9,20 +9,23 @@ import (
 	"net"
 	"slices"
 	"sync"
+	"syscall"
 	"time"
 
 	"go.uber.org/zap"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
+
+	"braid/gateway/internal/preface"
 )
 
 // gRPC and HTTP share a port. Each keeps its own server, because gRPC inside net/http costs about
 // twice as much as gRPC on its own transport; so the connection decides:
 //
 //   - without TLS, the HTTP/2 preface means gRPC and anything else HTTP, as in etcd;
-//   - with TLS, a client that offers HTTP/2 and nothing else in its hello is a gRPC client (curl,
-//     browsers and Go's http client all offer HTTP/1.1 too); everybody else goes to the HTTP
-//     server, which passes on requests with gRPC's content type, the slower way that etcd takes
+//   - with TLS, a client that offers only HTTP/2 in its hello is a gRPC client, unless its settings
+//     are those of a proxy or another general client (package preface); everybody else goes to the
+//     HTTP server, which passes on requests with gRPC's content type, the slower way that etcd takes
 //     for all TLS connections;
 //   - where both are allowed, TLS begins with a byte that nothing else begins with.
 //
@@ -35,6 +38,8 @@ import (
 const sniffTimeout = time.Minute
 
 var http2Preface = []byte("PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n")
+
+var errOnlyHTTP1 = errors.New("without TLS, a port of --listen-client-http-urls serves neither gRPC nor HTTP/2")
 
 // Port says what may be spoken over a listener's connections.
 type Port struct {
@@ -140,11 +145,24 @@ func (s *Front) sniff(conn net.Conn, port *Port) (to *connListener, ready net.Co
 		if err := tc.HandshakeContext(context.Background()); err != nil {
 			return nil, nil, err
 		}
-		ready, isGRPC = tc, hello.onlyHTTP2
+		ready = tc
+		if hello.onlyHTTP2 && !port.OnlyGRPC {
+			opened, err := preface.Read(tc)
+			if errors.Is(err, syscall.ECONNRESET) { // how a proxy ends its check of the handshake
+				err = io.EOF
+			}
+			if err != nil {
+				return nil, nil, err
+			}
+			ready, isGRPC = opened, !opened.General
+		}
 	} else {
 		p := &peekedConn{Conn: conn}
 		if isGRPC, err = p.peek(http2Preface); err != nil {
 			return nil, nil, err
+		}
+		if isGRPC && port.OnlyHTTP {
+			return nil, nil, errOnlyHTTP1
 		}
 		ready = p
 	}
@@ -282,7 +300,7 @@ type connCredentials struct {
 func (cc connCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	cc.turnstile.pass(connectionRequests)
 	c := &clientConn{Conn: pacedConn{raw, cc.turnstile}, transfers: cc.transfers}
-	if tc, ok := raw.(*tls.Conn); ok {
+	if tc, ok := preface.TLS(raw); ok {
 		return c, credentials.TLSInfo{
 			State:          tc.ConnectionState(),
 			CommonAuthInfo: credentials.CommonAuthInfo{SecurityLevel: credentials.PrivacyAndIntegrity},

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+
+	"braid/gateway/internal/preface"
 )
 
 // Front accepts the connections of a Server. It can do so before that Server exists, so that a node responds to
@@ -64,6 +66,7 @@ func NewFront(logger *zap.Logger, hostWhitelist []string) *Front {
 		ReadHeaderTimeout: sniffTimeout,
 		ErrorLog:          log.New(io.Discard, "", 0),
 	}
+	preface.Configure(f.early)
 	f.early.SetKeepAlivesEnabled(false) // the next request may find the Server
 	f.earlyDone.Go(func() { f.serveOn("early http", f.early.Serve(f.earlyConns)) })
 	return f

@@ -28,6 +28,8 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/protobuf/encoding/protojson"
+
+	"braid/gateway/internal/preface"
 )
 
 // buildHTTP builds what answers to HTTP on the client port: health, version, metrics and the JSON
@@ -63,6 +65,7 @@ func (s *Server) buildHTTP() error {
 		ErrorLog:          log.New(io.Discard, "", 0), // what clients do wrong is not our news
 		HTTP2:             &http.HTTP2Config{MaxConcurrentStreams: int(min(s.cfg.MaxConcurrentStreams, math.MaxInt32)), MaxReceiveBufferPerStream: httpStreamWindowBytes, MaxReceiveBufferPerConnection: httpConnWindowBytes},
 	}
+	preface.Configure(s.http)
 	return nil
 }
 
@@ -189,7 +192,7 @@ func (s *Server) dialPipe(ctx context.Context, _ string) (net.Conn, error) {
 }
 
 // access is what every HTTP request passes first: gRPC that came over a connection whose client
-// also speaks HTTP/1.1, the old prefix of the JSON paths, the host names that plain HTTP accepts,
+// also speaks plain HTTP, the old prefix of the JSON paths, the host names that plain HTTP accepts,
 // certificates that cannot be heeded, and the headers that let browsers in.
 func (s *Server) access(next http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -2,7 +2,6 @@ package gateway
 
 import (
 	"context"
-	"crypto/tls"
 	"net"
 	"net/http"
 	"slices"
@@ -12,6 +11,7 @@ import (
 	"google.golang.org/grpc/metadata"
 	"google.golang.org/grpc/peer"
 
+	"braid/gateway/internal/preface"
 	"braid/router/budget"
 )
 
@@ -138,7 +138,7 @@ func (c *clientConn) evict() bool {
 	if paced, ok := socket.(pacedConn); ok {
 		socket = paced.Conn
 	}
-	if tc, ok := socket.(*tls.Conn); ok {
+	if tc, ok := preface.TLS(socket); ok {
 		socket = tc.NetConn() // a TLS close would wait for the client
 	}
 	return !c.closed.Swap(true) && socket.Close() == nil
