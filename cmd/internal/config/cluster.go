@@ -1,15 +1,12 @@
 package config
 
 import (
-	"context"
 	"crypto/sha1"
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"net"
 	"slices"
 	"strings"
-	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/types"
 )
@@ -73,53 +70,6 @@ func sortedURLs(us types.URLs) []string {
 	s := us.StringSlice()
 	slices.Sort(s)
 	return s
-}
-
-// resolveTimeout bounds the name lookups of one Validate.
-const resolveTimeout = 5 * time.Second
-
-// ErrUnresolved reports that URLs could not be compared, because a name has no address at present.
-var ErrUnresolved = errors.New("cannot compare peer URLs")
-
-// SameURLs reports whether two lists of valid URLs are equal once their host names are resolved.
-func SameURLs(a, b []string) (bool, error) {
-	ua, errA := types.NewURLs(a)
-	ub, errB := types.NewURLs(b)
-	if errA != nil || errB != nil {
-		return false, nil
-	}
-	return sameAddresses(ua, ub)
-}
-
-// sameAddresses is SameURLs for parsed URLs. Its error wraps ErrUnresolved.
-func sameAddresses(a, b types.URLs) (bool, error) {
-	if slices.Equal(sortedURLs(a), sortedURLs(b)) {
-		return true, nil
-	}
-	ctx, cancel := context.WithTimeout(context.Background(), resolveTimeout)
-	defer cancel()
-	ra, err := resolveURLs(ctx, a)
-	if err != nil {
-		return false, err
-	}
-	rb, err := resolveURLs(ctx, b)
-	return err == nil && slices.Equal(ra, rb), err
-}
-
-func resolveURLs(ctx context.Context, us types.URLs) ([]string, error) {
-	var out []string
-	for _, u := range us {
-		if !isUnix(u) && net.ParseIP(u.Hostname()) == nil {
-			ips, err := net.DefaultResolver.LookupIP(ctx, "ip4", u.Hostname())
-			if err != nil {
-				return nil, fmt.Errorf("%w: %w", ErrUnresolved, err)
-			}
-			u.Host = net.JoinHostPort(ips[0].String(), u.Port())
-		}
-		out = append(out, u.String())
-	}
-	slices.Sort(out)
-	return out, nil
 }
 
 // checkCluster finds what is wrong with the initial cluster, in etcd's words where etcd has some.
