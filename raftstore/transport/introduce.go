@@ -78,7 +78,7 @@ func sendIntroduction(ctx context.Context, conn *grpc.ClientConn, request []byte
 	if status.Code(err) == codes.Unimplemented {
 		err = ErrNoIntroductions
 	}
-	return response, err
+	return response, explainProtocol(err)
 }
 
 // introduce returns the context for the stream that follows.

@@ -3,10 +3,7 @@ package transport
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
-	"net/netip"
-	"net/url"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -85,12 +82,6 @@ type peer struct {
 	}
 }
 
-type address struct {
-	target string
-	secure bool
-	unix   bool
-}
-
 func newPeer(t *Transport, id raftid.StoreID) *peer {
 	p := &peer{
 		t: t, id: id, frames: newSendQueue(t.cfg.QueueBytes), calls: newCallQueue(t.cfg.CallBytes),
@@ -102,36 +93,6 @@ func newPeer(t *Transport, id raftid.StoreID) *peer {
 	p.ctx, p.remove = context.WithCancel(t.ctx)
 	p.life.session, p.life.endSession = context.WithCancel(p.ctx)
 	return p
-}
-
-// address parses a peer URL and checks that it can be dialed.
-func (c *Config) address(u string) (address, error) {
-	a, err := parseAddress(u)
-	if err == nil && a.secure && c.TLS == nil && c.Credentials == nil {
-		err = errors.New("no TLS configuration for peers")
-	}
-	return a, err
-}
-
-// parseAddress understands etcd's peer URLs.
-func parseAddress(s string) (address, error) {
-	u, err := url.Parse(s)
-	if err != nil {
-		return address{}, err
-	}
-	switch u.Scheme {
-	case "http", "https":
-		if u.Host == "" {
-			return address{}, errors.New("no host")
-		}
-		return address{target: "passthrough:///" + u.Host, secure: u.Scheme == "https"}, nil
-	case "unix", "unixs":
-		if u.Host+u.Path == "" {
-			return address{}, errors.New("no path")
-		}
-		return address{target: "unix:" + u.Host + u.Path, secure: u.Scheme == "unixs", unix: true}, nil
-	}
-	return address{}, fmt.Errorf("unknown scheme %q", u.Scheme)
 }
 
 func (c *Config) dial(a address, extra ...grpc.DialOption) (*grpc.ClientConn, error) {
@@ -156,25 +117,25 @@ func (c *Config) dial(a address, extra ...grpc.DialOption) (*grpc.ClientConn, er
 		grpc.WithDefaultCallOptions(grpc.CallContentSubtype(codecName),
 			grpc.MaxCallRecvMsgSize(maxMessageBytes), grpc.MaxCallSendMsgSize(maxMessageBytes)),
 	}
-	if local := c.LocalAddr; local.IsValid() && !a.unix {
-		d := net.Dialer{LocalAddr: net.TCPAddrFromAddrPort(netip.AddrPortFrom(local, 0))}
-		opts = append(opts, grpc.WithContextDialer(func(ctx context.Context, addr string) (net.Conn, error) {
-			return d.DialContext(ctx, "tcp", addr)
-		}))
+	if a.tcp != nil {
+		opts = append(opts, grpc.WithContextDialer(a.dialTCP))
 	}
 	return grpc.NewClient(a.target, append(opts, extra...)...)
 }
 
-func (p *peer) dial(r route.Route, attempt int) (*grpc.ClientConn, error) {
+func (p *peer) dial(r route.Route, attempt int) (*grpc.ClientConn, address, error) {
 	if r != route.Direct {
-		return p.t.cfg.dial(address{target: "passthrough:///tunnel"},
-			grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return p.dialTunnel(ctx, r) }))
+		a := address{target: "passthrough:///tunnel"}
+		conn, err := p.t.cfg.dial(a, grpc.WithContextDialer(func(ctx context.Context, _ string) (net.Conn, error) { return p.dialTunnel(ctx, r) }))
+		return conn, a, err
 	}
 	addrs := *p.addrs.Load()
 	if len(addrs) == 0 {
-		return nil, errors.New("transport: the peer has no usable URL")
+		return nil, address{}, errors.New("transport: the peer has no usable URL")
 	}
-	return p.t.cfg.dial(addrs[attempt%len(addrs)])
+	a := addrs[attempt%len(addrs)]
+	conn, err := p.t.cfg.dial(a)
+	return conn, a, err
 }
 
 // openAny is open with each of the peer's addresses in turn.
@@ -192,7 +153,7 @@ func (p *peer) open(ctx context.Context, method string, r route.Route, attempt i
 	if p.t.cfg.Metrics.Dialed != nil {
 		p.t.cfg.Metrics.Dialed(streamOfMethod[method])
 	}
-	conn, err := p.dial(r, attempt)
+	conn, addr, err := p.dial(r, attempt)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -206,6 +167,7 @@ func (p *peer) open(ctx context.Context, method string, r route.Route, attempt i
 		free()
 		return nil, nil, err
 	}
+	addr.confirm(s)
 	return s, free, nil
 }
 

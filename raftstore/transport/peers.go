@@ -77,7 +77,15 @@ func (t *Transport) addresses(id raftid.StoreID, urls []string) (addrs []address
 	if len(urls) == 0 {
 		return nil, fmt.Errorf("transport: store %s has no peer URL", id)
 	}
+	var known []address // kept, because they remember what their hosts resolved to
+	if p := t.peer(id); p != nil {
+		known = *p.addrs.Load()
+	}
 	for _, u := range urls {
+		if i := slices.IndexFunc(known, func(a address) bool { return a.url == u }); i >= 0 {
+			addrs = append(addrs, known[i])
+			continue
+		}
 		a, err := t.cfg.address(u)
 		if err != nil {
 			invalid = errors.Join(invalid, fmt.Errorf("transport: peer URL %q of store %s: %w", u, id, err))

@@ -33,15 +33,16 @@ func PeerTLS(l net.Listener, info *transport.TLSInfo) (net.Listener, error) {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(context.Background())
-	return &peerListener{l, config, info, ctx, cancel}, nil
+	return &peerListener{l, config, info, &origins{dns: net.DefaultResolver}, ctx, cancel}, nil
 }
 
 type peerListener struct {
 	net.Listener
-	config *tls.Config
-	info   *transport.TLSInfo
-	ctx    context.Context // of the unfinished handshakes
-	cancel func()
+	config  *tls.Config
+	info    *transport.TLSInfo
+	origins *origins
+	ctx     context.Context // of the unfinished handshakes
+	cancel  func()
 }
 
 func (l *peerListener) Close() error {
@@ -74,9 +75,7 @@ func (l *peerListener) check(conn *tls.Conn) error {
 	if len(certs) == 0 || l.info.SkipClientSANVerify {
 		return nil
 	}
-	ctx, cancel = context.WithTimeout(l.ctx, lookupTimeout)
-	defer cancel()
-	return checkOrigin(ctx, net.DefaultResolver, certs[0], conn.RemoteAddr().String())
+	return l.origins.check(l.ctx, certs[0], conn.RemoteAddr().String())
 }
 
 // originConn is checked at its first use, so that a slow handshake or lookup delays no other connection.
@@ -126,15 +125,22 @@ func checkOrigin(ctx context.Context, dns resolver, cert *x509.Certificate, remo
 			return nil
 		}
 	}
+	noReverse := unanswered(lookupErr)
+	undecided := false
 	for _, name := range cert.DNSNames {
 		if strings.HasPrefix(name, "*.") {
+			undecided = undecided || noReverse
 			continue
 		}
 		ips, err := dns.LookupHost(ctx, name)
 		if slices.Contains(ips, ip) {
 			return nil
 		}
+		undecided = undecided || unanswered(err)
 		lookupErr = errors.Join(lookupErr, err)
+	}
+	if undecided {
+		lookupErr = fmt.Errorf("%w: %w", errNoDNS, lookupErr)
 	}
 	return errors.Join(fmt.Errorf("tls: %q does not match any of DNSNames %q", ip, cert.DNSNames), lookupErr)
 }
