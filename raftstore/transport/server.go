@@ -114,6 +114,7 @@ func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 			}
 		})
 		if err != nil {
+			t.receiveFailed(p.id)
 			return status.Error(codes.InvalidArgument, err.Error())
 		}
 		if pong != nil && p.shouldPong() {
@@ -128,7 +129,11 @@ func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 // deliver passes a frame to its handler. Raft messages from a store that counts as down are dropped: they would
 // keep it the leader although no response reaches it.
 func (p *peer) deliver(kind Kind, payload []byte) {
-	if h := p.t.frames[kind]; h != nil && (!kind.raft() || p.alive.Load()) {
+	if kind.raft() && !p.alive.Load() {
+		p.t.receiveFailed(p.id)
+		return
+	}
+	if h := p.t.frames[kind]; h != nil {
 		h(p.id, payload)
 	}
 }

@@ -34,6 +34,8 @@ func (t *Transport) SendSnapshot(ctx context.Context, to raftid.StoreID, group r
 	if p == nil {
 		return fmt.Errorf("%w: %w %s", ErrUnavailable, errUnknownStore, to)
 	}
+	ended := observeSnapshot(t.cfg.Metrics.SendingSnapshot, to)
+	defer func() { ended(err) }()
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	defer context.AfterFunc(p.session(), func() { cancel(ErrUnavailable) })()
@@ -69,6 +71,13 @@ func (t *Transport) SendSnapshot(ctx context.Context, to raftid.StoreID, group r
 		return fmt.Errorf("transport: store %s refuses the snapshot: %s", to, b)
 	}
 	return nil
+}
+
+func observeSnapshot(hook func(raftid.StoreID) func(error), peer raftid.StoreID) (ended func(error)) {
+	if hook == nil {
+		return func(error) {}
+	}
+	return hook(peer)
 }
 
 // snapshotWriter cuts what is written into messages.
@@ -136,10 +145,12 @@ func (t *Transport) serveSnapshot(p *peer, s grpc.ServerStream) error {
 		return status.Error(codes.InvalidArgument, "malformed snapshot")
 	}
 	r := &snapshotReader{t: t, p: p, s: s}
+	ended := observeSnapshot(t.cfg.Metrics.ReceivingSnapshot, p.id)
 	err := t.snapshot(s.Context(), p.id, raftid.GroupID(group), b[1+n:], r)
 	if err == nil && !r.ended {
 		err = errors.New("transport: the receiver did not read to the end")
 	}
+	ended(err)
 	if err != nil {
 		return s.SendMsg([]byte(err.Error()))
 	}
@@ -166,6 +177,7 @@ func (r *snapshotReader) Read(p []byte) (int, error) {
 			if errors.Is(err, io.EOF) {
 				err = io.ErrUnexpectedEOF
 			}
+			r.t.receiveFailed(r.p.id)
 			return 0, err
 		}
 		r.t.received(r.p.id, len(b))

@@ -129,6 +129,12 @@ type Metrics struct {
 	Dropped func(to raftid.StoreID, kind Kind)
 	// RoundTrip is the time from a ping to its response, on the stream that carries Raft messages.
 	RoundTrip func(to raftid.StoreID, took time.Duration)
+	// Disconnected counts the times that a live peer went down or restarted.
+	Disconnected func(raftid.StoreID)
+	// ReceiveFailed counts malformed batches of frames, discarded Raft messages and interrupted snapshots.
+	ReceiveFailed func(from raftid.StoreID)
+	// SendingSnapshot and ReceivingSnapshot are called when a transfer begins, and their results when it ends.
+	SendingSnapshot, ReceivingSnapshot func(peer raftid.StoreID) (ended func(error))
 }
 
 // maxMessageBytes bounds a gRPC message; a frame or request must be smaller.
@@ -393,6 +399,9 @@ func (t *Transport) watch() {
 
 func (t *Transport) notifyDown(id raftid.StoreID) {
 	t.log.Warn("peer is down or has restarted", zap.Stringer("store", id))
+	if t.cfg.Metrics.Disconnected != nil {
+		t.cfg.Metrics.Disconnected(id)
+	}
 	for _, f := range t.down {
 		f(id)
 	}
@@ -419,5 +428,11 @@ func (t *Transport) leave() {
 func (t *Transport) received(from raftid.StoreID, n int) {
 	if t.cfg.Metrics.Received != nil {
 		t.cfg.Metrics.Received(from, n)
+	}
+}
+
+func (t *Transport) receiveFailed(from raftid.StoreID) {
+	if t.cfg.Metrics.ReceiveFailed != nil {
+		t.cfg.Metrics.ReceiveFailed(from)
 	}
 }

@@ -34,6 +34,8 @@ type metrics struct {
 	peerSent            *prometheus.CounterVec
 	peerRecv            *prometheus.CounterVec
 	peerFailed          *prometheus.CounterVec
+	peerRecvFailed      *prometheus.CounterVec
+	peerDisconnects     *prometheus.CounterVec
 	peerDrops           *prometheus.CounterVec
 	peerMessages        *prometheus.CounterVec
 	peerDials           *prometheus.CounterVec
@@ -78,13 +80,16 @@ func newMetrics(registry prometheus.Registerer) *metrics {
 		}, []string{"To"}),
 		readPointTime: hist("braid_order_read_point_duration_seconds", "Time that a linearizable read waited for its read point.", seconds),
 		storage:       gateway.NewStorageMetrics(),
+
+		peerRecvFailed:  vec("etcd_network_peer_received_failures_total", "The total number of receive failures from peers.", "From"),
+		peerDisconnects: vec("etcd_network_disconnected_peers_total", "The total number of disconnected peers.", "Local", "Remote"),
 	}
 	for v := range m.byVerdict {
 		m.byVerdict[v] = m.verdicts.WithLabelValues(order.Verdict(v).String())
 	}
 	m.fsyncTime = hist("etcd_disk_wal_fsync_duration_seconds", "Time of one write and sync of the log.", prometheus.ExponentialBuckets(0.001, 2, 14))
 	registry.MustRegister(m.fsyncTime, m.writtenGauge, m.syncTime, m.syncBytes, m.syncCount, m.cutTime, m.cutRegions, m.cutBytes, m.cutRevs,
-		m.verdicts, m.earlyCuts, m.peerSent, m.peerRecv, m.peerFailed, m.peerDrops, m.peerMessages, m.peerDials, m.peerRTT, m.readPointTime)
+		m.verdicts, m.earlyCuts, m.peerSent, m.peerRecv, m.peerFailed, m.peerRecvFailed, m.peerDisconnects, m.peerDrops, m.peerMessages, m.peerDials, m.peerRTT, m.readPointTime)
 	return m
 }
 
@@ -130,14 +135,15 @@ func (m *metrics) pd() pd.Metrics {
 	}
 }
 
-func (m *metrics) transport(members []pdpb.Member) transport.Metrics {
-	type counters struct{ sent, recv, failed, dropped prometheus.Counter }
+func (m *metrics) transport(self raftid.StoreID, members []pdpb.Member) transport.Metrics {
+	type counters struct{ sent, recv, failed, dropped, recvFailed, disconnects prometheus.Counter }
 	var cache sync.Map // *counters by store id: looking up labels for every message is slow
 	of := func(id raftid.StoreID) *counters {
 		c, ok := cache.Load(id)
 		if !ok {
 			l := strconv.FormatUint(uint64(id), 16)
-			c = &counters{m.peerSent.WithLabelValues(l), m.peerRecv.WithLabelValues(l), m.peerFailed.WithLabelValues(l), m.peerDrops.WithLabelValues(l)}
+			c = &counters{m.peerSent.WithLabelValues(l), m.peerRecv.WithLabelValues(l), m.peerFailed.WithLabelValues(l), m.peerDrops.WithLabelValues(l),
+				m.peerRecvFailed.WithLabelValues(l), m.peerDisconnects.WithLabelValues(strconv.FormatUint(uint64(self), 16), l)}
 			cache.Store(id, c)
 		}
 		return c.(*counters)
@@ -163,5 +169,9 @@ func (m *metrics) transport(members []pdpb.Member) transport.Metrics {
 		RoundTrip: func(to raftid.StoreID, took time.Duration) {
 			m.peerRTT.WithLabelValues(strconv.FormatUint(uint64(to), 16)).Observe(took.Seconds())
 		},
+		Disconnected:      func(id raftid.StoreID) { of(id).disconnects.Inc() },
+		ReceiveFailed:     func(from raftid.StoreID) { of(from).recvFailed.Inc() },
+		SendingSnapshot:   snapshotMetrics(m.registry, "send", "To"),
+		ReceivingSnapshot: snapshotMetrics(m.registry, "receive", "From"),
 	}
 }

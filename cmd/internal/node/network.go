@@ -40,7 +40,7 @@ func (n *Node) dialConfig() (dial transport.Config, err error) {
 func (n *Node) openNetwork(dial transport.Config) error {
 	t, err := transport.New(transport.Config{
 		PingInterval: pingInterval, DownAfter: downAfter(n.cfg), Stalled: n.disk.Withdrawn,
-		Self: n.self, ClusterID: n.cluster, Credentials: dial.Credentials, LocalAddr: dial.LocalAddr, Logger: n.log, Metrics: n.metrics.transport(n.table().Members),
+		Self: n.self, ClusterID: n.cluster, Credentials: dial.Credentials, LocalAddr: dial.LocalAddr, Logger: n.log, Metrics: n.metrics.transport(n.self, n.table().Members),
 		QueueBytes: int(n.memory.Queue / 2), CallBytes: int(n.memory.Queue),
 		Linger: rpcid.Write, Lingered: n.metrics.batchDelay("forward"),
 		// A store that numbers its entries itself must not vote with one that waits for cuts (A16).

@@ -68,8 +68,12 @@ func (c *storeCollector) Collect(ch chan<- prometheus.Metric) {
 	for _, p := range c.cfg.Peers.Table().Members { // etcd counts this member among those it knows
 		remote := strconv.FormatUint(uint64(p.ID), 16)
 		gauge(descKnownPeers, 1, self, remote)
-		if remote != self && c.cfg.Peers.Alive(p.ID) {
+		switch {
+		case remote == self:
+		case c.cfg.Peers.Alive(p.ID):
 			gauge(descActivePeers, 1, self, remote)
+		default:
+			gauge(descActivePeers, 0, self, remote)
 		}
 	}
 	var leading, overlay, keys, lag int
