@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/pflag"
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/cli"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/diagnose/usageview"
 	"braid/cmd/internal/rescue/backup"
@@ -118,6 +119,7 @@ With --prefix, it makes no directory. It returns the keys with that prefix to th
 	point.register(c, &o)
 	client.register(c)
 	prefix.Register(c)
+	cli.RefuseRepeats(f, "prefix", "restore each prefix with a command of its own")
 	return c
 }
 

@@ -81,7 +81,7 @@ func choice(words []string) string {
 func Execute(root *cobra.Command, args []string) error {
 	started := false
 	root.PersistentPreRunE = func(cmd *cobra.Command, _ []string) error {
-		if err := warnOfRepeats(cmd, args); err != nil {
+		if err := checkRepeats(cmd, args); err != nil {
 			return err
 		}
 		if f := cmd.Flag("write-out"); f != nil && !slices.Contains(f.Annotations[formatsKey], f.Value.String()) {

@@ -12,9 +12,17 @@ import (
 // Accumulator marks a flag value that keeps everything it is given, as a pflag.SliceValue does.
 type Accumulator interface{ Accumulates() }
 
-// warnOfRepeats names each flag of which args give a value that another one replaces. It is no error, because scripts
-// override a flag by appending it.
-func warnOfRepeats(cmd *cobra.Command, args []string) error {
+const singleKey = "single"
+
+// RefuseRepeats makes two values of a string flag an error that ends with advice. It is for flags that name what a command
+// works on: users repeat those to name several things, and the command would succeed with part of the work undone.
+func RefuseRepeats(fs *pflag.FlagSet, name, advice string) {
+	fs.Lookup(name).Annotations = map[string][]string{singleKey: {advice}}
+}
+
+// checkRepeats names each flag of which args give a value that another one replaces. Without RefuseRepeats it is no
+// error, because scripts override a flag by appending it.
+func checkRepeats(cmd *cobra.Command, args []string) error {
 	if cmd.DisableFlagParsing || !cmd.HasParent() { // the root only reports an unknown command
 		return nil
 	}
@@ -26,6 +34,9 @@ func warnOfRepeats(cmd *cobra.Command, args []string) error {
 	err := fs.ParseAll(args, func(f *pflag.Flag, value string) error {
 		if f.Name == "w" {
 			f = fs.Lookup("write-out")
+		}
+		if advice := f.Annotations[singleKey]; advice != nil && value != f.Value.String() {
+			return fmt.Errorf("--%s is given more than once; %s", f.Name, advice[0])
 		}
 		switch f.Value.(type) {
 		case pflag.SliceValue, Accumulator:
