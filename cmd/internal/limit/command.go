@@ -42,7 +42,7 @@ func Set(pattern string, flags map[string]string) (Command, error) {
 		name  string
 		parse func(string) (int64, error)
 		max   int64
-	}{{"size", notation.ParseSize, math.MaxInt64}, {"rate", notation.ParseInt, math.MaxInt64}, {"weight", notation.ParseInt, weightMax}} {
+	}{{"size", notation.ParseSize, math.MaxInt64}, {"rate", parseRate, math.MaxInt64}, {"weight", notation.ParseInt, weightMax}} {
 		if text, given := flags[f.name]; text == "none" {
 			c.values[i] = new(int64)
 		} else if given {
@@ -61,6 +61,11 @@ func Set(pattern string, flags map[string]string) (Command, error) {
 		return nil, errors.New("give --size, --rate or --weight")
 	}
 	return c.apply, nil
+}
+
+// parseRate also accepts the form that a listing has.
+func parseRate(text string) (int64, error) {
+	return notation.ParseInt(strings.TrimSuffix(strings.TrimSpace(text), "/s"))
 }
 
 // Listing is the result of each command.
@@ -111,7 +116,11 @@ func (c change) apply(ctx context.Context, conn *grpc.ClientConn) (Listing, erro
 			Compare: []*pb.Compare{{Key: key, Target: pb.Compare_MOD, TargetUnion: &pb.Compare_ModRevision{ModRevision: old.GetModRevision()}}},
 			Success: []*pb.RequestOp{{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value}}}},
 		}); resp.GetSucceeded() {
-			return Listing{Limits: []*limitpb.Limit{{Pattern: c.pattern, Values: v}}, Warnings: append(all.Warnings, c.exceeded(ctx, conn)...)}, nil
+			warnings := slices.Concat(all.Warnings, missingUnit(c.values[0]), c.exceeded(ctx, conn))
+			if old == nil {
+				warnings = append(warnings, wrongSlash(ctx, kv, c.pattern)...)
+			}
+			return Listing{Limits: []*limitpb.Limit{{Pattern: c.pattern, Values: v}}, Warnings: warnings}, nil
 		}
 	}
 	return all, err

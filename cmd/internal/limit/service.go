@@ -140,7 +140,7 @@ func (s *Service) List(ctx context.Context, _ *limitpb.ListRequest) (*limitpb.Li
 	for _, c := range responses {
 		reports = append(reports, c.Tenants)
 	}
-	list.Tenants = limitpb.MergeTenants(reports...)
+	list.Tenants = underLimits(limitpb.MergeTenants(reports...), list.Limits)
 	for _, id := range slices.Sorted(maps.Keys(failures)) {
 		why := "did not respond, so it is unknown whether it enforces limits"
 		if older(failures[id]) {

@@ -48,18 +48,34 @@ func (s *Service) MostTroubled() []*limitpb.Tenant {
 	return tenants[:min(len(tenants), fullListedMax)]
 }
 
+// underLimits gives reported tenants the stored limits, and drops those that have none left. Members learn of a change
+// only with the leader's next update.
+func underLimits(reported []*limitpb.Tenant, limits []*limitpb.Limit) []*limitpb.Tenant {
+	stored := table{}
+	for _, l := range limits {
+		stored.add(&rule{Limit: l})
+	}
+	for _, t := range reported {
+		if prefix, err := strconv.Unquote(`"` + t.Prefix + `"`); err == nil {
+			current := stored.tenant(prefix)
+			t.Size, t.Rate = current.Size, current.Rate
+		}
+	}
+	return slices.DeleteFunc(reported, func(t *limitpb.Tenant) bool { return t.Size == 0 && t.Rate == 0 })
+}
+
 // tenant returns a prefix with the limits that apply to it as a whole.
-func (s *state) tenant(prefix string) *limitpb.Tenant {
+func (t table) tenant(prefix string) *limitpb.Tenant {
 	quoted := strconv.Quote(prefix)
-	t := &limitpb.Tenant{Prefix: quoted[1 : len(quoted)-1]}
-	m := s.match([]byte(prefix))
+	tenant := &limitpb.Tenant{Prefix: quoted[1 : len(quoted)-1]}
+	m := t.match([]byte(prefix))
 	if m.size.rule != nil && len(m.size.prefix) == len(prefix) {
-		t.Size = m.size.Values.Size
+		tenant.Size = m.size.Values.Size
 	}
 	if m.rate.rule != nil && len(m.rate.prefix) == len(prefix) {
-		t.Rate = m.rate.Values.Rate
+		tenant.Rate = m.rate.Values.Rate
 	}
-	return t
+	return tenant
 }
 
 // sizes returns the live bytes of each prefix at its last scan.
