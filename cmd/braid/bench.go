@@ -129,11 +129,10 @@ func (f *benchFlags) benchTarget(endpoints []string) (bench.Target, error) {
 		t.Endpoints, secure = append(t.Endpoints, e.String()), secure || e.Secure()
 	}
 	if secure {
-		tc, err := f.tls.ClientConfig()
+		tc, err := f.tlsConfig()
 		if err != nil {
 			return t, err
 		}
-		tc.InsecureSkipVerify = f.insecureSkipVerify
 		t.TLS = tc
 	}
 	return t, nil

@@ -152,10 +152,11 @@ func (f *clientFlags) credentials(log *zap.Logger) (credentials.TransportCredent
 
 func (f *clientFlags) tlsConfig() (*tls.Config, error) {
 	tc, err := f.tls.ClientConfig()
-	if err == nil {
-		tc.InsecureSkipVerify = f.insecureSkipVerify
+	if err != nil {
+		return nil, err
 	}
-	return tc, err
+	tc.InsecureSkipVerify = f.insecureSkipVerify
+	return tc, trust.CheckRoots(tc, f.tls.TrustedCAFile)
 }
 
 // identify takes name and password apart by etcdctl's rules: a password of its own leaves the name whole, and without

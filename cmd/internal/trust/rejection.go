@@ -35,6 +35,9 @@ func (c rejectionCredentials) Clone() credentials.TransportCredentials { return 
 func (c rejectionCredentials) ClientHandshake(ctx context.Context, authority string, raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	var verified atomic.Bool // the handshake has its own goroutine, which may outlive ctx
 	config := c.currentConfig()
+	if err := CheckRoots(config, c.cas.path); err != nil {
+		return nil, nil, err
+	}
 	config.VerifyConnection = func(state tls.ConnectionState) (err error) {
 		if verify := c.config.VerifyConnection; verify != nil {
 			err = verify(state)

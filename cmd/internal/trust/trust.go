@@ -10,6 +10,7 @@ import (
 	"crypto/x509"
 	"encoding/pem"
 	"errors"
+	"fmt"
 	"net"
 	"net/http"
 	"os"
@@ -85,6 +86,15 @@ func parse(content []byte) (*x509.CertPool, error) {
 	return pool, nil
 }
 
+// CheckRoots returns an error if a client's CA file held no certificate. etcd's configurations accept such a file, and
+// then every verification fails.
+func CheckRoots(config *tls.Config, path string) error {
+	if !config.InsecureSkipVerify && config.RootCAs.Equal(x509.NewCertPool()) {
+		return fmt.Errorf("the CA file %s holds no certificate in PEM format", path)
+	}
+	return nil
+}
+
 // ServerConfig returns a listener's configuration, which also refuses revoked certificates.
 func ServerConfig(info *transport.TLSInfo) (*tls.Config, error) {
 	base, err := info.ServerConfig()
@@ -121,7 +131,11 @@ type clientCredentials struct {
 }
 
 func (c clientCredentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	return credentials.NewTLS(c.currentConfig()).ClientHandshake(ctx, authority, conn)
+	config := c.currentConfig()
+	if err := CheckRoots(config, c.cas.path); err != nil {
+		return nil, nil, err
+	}
+	return credentials.NewTLS(config).ClientHandshake(ctx, authority, conn)
 }
 
 func (c clientCredentials) currentConfig() *tls.Config {
