@@ -33,6 +33,9 @@ type compareFlags struct {
 	quiet, render                bool
 }
 
+// shortComparison is the command that the README gives.
+const shortComparison = "braid bench compare --nodes 3 --stages puts,gets,txn --rounds 3 --scale 0.1"
+
 // compareCommand is `braid bench compare`.
 func compareCommand() *cobra.Command {
 	f := &compareFlags{Options: compare.Options{Sizes: compare.DefaultSizes()}}
@@ -45,7 +48,8 @@ func compareCommand() *cobra.Command {
 		Short: "compare multi-group mode, single-group mode and etcd on this machine",
 		Long: "Start local Braid clusters in multi-group and single-group mode, and optionally etcd (--etcd) and\n" +
 			"another Braid build (--before). Run a suite of workloads on each in turn and print one table.\n" +
-			"The summary suite produces the published table. It adds etcd with Braid's GC and timer settings.\n" +
+			"The default suite takes hours. This compares the two modes in a few minutes:\n\n  " + shortComparison + "\n\n" +
+			"The summary suite produces the README's table. It adds etcd with Braid's GC and timer settings.\n" +
 			"Its clusters run at the same time, and take turns at each stage; allow 4 GiB of memory for each.\n" + stages.String() +
 			"\n`make binaries` in cmd/tests builds etcd and prints its path.\n" +
 			"\nServers and clients share the machine, so ratios are more reliable than absolute rates.",
@@ -252,6 +256,10 @@ func (f *compareFlags) measure(cmd *cobra.Command, t *compare.Table) (err error)
 		f.Note = func(line string) {
 			fmt.Fprintf(cmd.ErrOrStderr(), "[%6s] %s\n", time.Since(began).Round(time.Second), line)
 		}
+	}
+	if !f.quiet && !slices.ContainsFunc([]string{"suite", "stages", "scale"}, cmd.Flags().Changed) {
+		f.Note("the default suite takes hours; the README's table comes from --suite summary")
+		f.Note("to compare the two modes in a few minutes: " + shortComparison)
 	}
 	relaxGeneratorGC()
 	ctx, stop := interruptible(cmd.Context())

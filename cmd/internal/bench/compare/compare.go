@@ -29,7 +29,7 @@ type Options struct {
 	Dir     string  // for data; its device is the one whose writes are counted
 	Command string  // that asked for it, for the table
 	Bar     *bench.Bar
-	// Note is called with a line about what was just measured.
+	// Note is called with a line about what begins, or was just measured.
 	Note func(string)
 	// Save, if not nil, is called whenever the table has changed.
 	Save  func() error
@@ -280,6 +280,7 @@ func (o *Options) fail(ctx context.Context, t *Table, nodes int, stage string, e
 
 // newSide starts a new cluster for the group of a stage.
 func (o *Options) newSide(ctx context.Context, sys System, nodes int, st stage) (_ *side, err error) {
+	o.note(fmt.Sprintf("starting %s, %s", sys.Name, nodesText(nodes)))
 	p := o.params(nodes)
 	keys := bench.Keys{Size: 16, Space: st.space(p)}
 	args := sys.args(keys.Splits(Regions), st.placed)
@@ -315,6 +316,9 @@ func (o *Options) newSide(ctx context.Context, sys System, nodes int, st stage) 
 // measure runs one round of a stage on one system.
 func (o *Options) measure(ctx context.Context, st stage, s *side, round, rounds int) ([]value, error) {
 	title := fmt.Sprintf("%s, %s, round %d of %d, %s", st.name, nodesText(s.nodes), round+1, rounds, s.system.Name)
+	if round == 0 { // later rounds take as long as the first
+		o.note(title + ": measuring")
+	}
 	o.Bar.Title(title)
 	began := time.Now()
 	before := s.readCounter()
