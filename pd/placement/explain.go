@@ -236,8 +236,16 @@ func (e *explainer) balanceOf(ds dimensions) {
 		case e.paused() || e.balance[d].ticks < sustainTicks || !e.settled() || len(e.running) > e.gatherMoves:
 			verdict = "waiting"
 		}
-		e.add("%v: deviation from %+.0f%% on %s to %+.0f%% on %s; %s", d, 100*e.deviation(low, d), e.name(low), 100*e.deviation(high, d), e.name(high), verdict)
+		e.add("%v: deviation from %s on %s to %s on %s; %s", d, signedPercent(e.deviation(low, d)), e.name(low), signedPercent(e.deviation(high, d)), e.name(high), verdict)
 	}
+}
+
+func signedPercent(share float64) string {
+	percent := math.RoundToEven(100 * share)
+	if percent == 0 {
+		return "0%"
+	}
+	return fmt.Sprintf("%+.0f%%", percent)
 }
 
 func (e *explainer) boundaries(at int) {

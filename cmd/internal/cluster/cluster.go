@@ -21,6 +21,7 @@ import (
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/launch"
+	"braid/cmd/internal/notation"
 )
 
 // DefaultDir is where a cluster lies when nothing else is said.
@@ -89,7 +90,7 @@ func DirFlag(dir string) string {
 	if dir == DefaultDir {
 		return ""
 	}
-	return " --dir " + dir
+	return " --dir " + notation.ShellWord(dir)
 }
 
 // Load reads the state of the cluster in dir.

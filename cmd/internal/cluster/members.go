@@ -262,7 +262,7 @@ func (o *Change) retry(ctx context.Context, action string, request func(context.
 		}
 		if err.Error() != printed && time.Since(began) > 2*time.Second {
 			printed = err.Error()
-			fmt.Fprintf(o.Out, "waiting to %s: %s\n", action, printed)
+			fmt.Fprintf(o.Out, "waiting to %s: %s\n", action, waitReason(err))
 		}
 		select {
 		case <-time.After(retryInterval):
@@ -270,6 +270,17 @@ func (o *Change) retry(ctx context.Context, action string, request func(context.
 			return fmt.Errorf("failed to %s: %w", action, ctx.Err())
 		}
 	}
+}
+
+// waitReason rewords the refusals that every change meets, because etcd's texts sound like failures.
+func waitReason(err error) string {
+	switch {
+	case errors.Is(err, rpctypes.ErrUnhealthy):
+		return "the members must have been connected for five seconds"
+	case errors.Is(err, rpctypes.ErrMemberLearnerNotReady):
+		return "it is still catching up"
+	}
+	return err.Error()
 }
 
 func temporary(err error) bool {

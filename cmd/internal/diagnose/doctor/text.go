@@ -2,7 +2,6 @@ package doctor
 
 import (
 	"fmt"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
@@ -10,6 +9,7 @@ import (
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/notation"
 )
 
 // keyBytesMax bounds a key in a text. Commands have the whole key.
@@ -46,15 +46,8 @@ func Span(start, end []byte) string {
 	return fmt.Sprintf("[%s, %s)", quoteKey(start), quoteKey(end))
 }
 
-var plainWord = regexp.MustCompile(`^[\w/.:-]+$`)
-
 // shellWord quotes text as one argument. Unprintable characters stay escaped.
-func shellWord(s string) string {
-	if plainWord.MatchString(s) {
-		return s
-	}
-	return "'" + strings.ReplaceAll(Printable(s), "'", `'\''`) + "'"
-}
+func shellWord(s string) string { return notation.ShellWord(Printable(s)) }
 
 // keyArgument writes a key as an argument of a braid command, in hexadecimal where need be.
 func keyArgument(key []byte) string {

@@ -256,7 +256,7 @@ func (a *Agent) closeContradicted(old, next *datadir.Identity) {
 // noteChangesLocked logs member changes in etcd's words, and starts the grace period of removed members.
 func (a *Agent) noteChangesLocked(old, next *pdpb.Cluster) {
 	if next.Level > old.Level {
-		a.log.Info("raised cluster version", zap.Uint32("from", uint32(old.Level)), zap.Uint32("to", uint32(next.Level)))
+		a.log.Log(a.stepSeverity(next.Level), "raised cluster version", zap.Uint32("from", uint32(old.Level)), zap.Uint32("to", uint32(next.Level)))
 	}
 	if old.Level == pdpb.LevelStatic {
 		a.checkReplicas(next)

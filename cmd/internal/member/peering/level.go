@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"go.uber.org/zap"
+	"go.uber.org/zap/zapcore"
 
 	"braid/cmd/internal/disk/datadir"
 	"braid/cmd/internal/member/admission"
@@ -142,8 +143,16 @@ func (a *Agent) checkReplicas(table *pdpb.Cluster) {
 	}
 }
 
+// stepSeverity hides the versions that a new member only passes through. If it stays at one, upgrade logs that.
+func (a *Agent) stepSeverity(level pdpb.Level) zapcore.Level {
+	if a.cfg.Identity.Joining && level < pdpb.LevelMax {
+		return zap.DebugLevel
+	}
+	return zap.InfoLevel
+}
+
 func (a *Agent) logPromise(level pdpb.Level) {
-	a.log.Info("data directory now requires a release that supports the new cluster version", zap.Uint32("cluster-version", uint32(level)))
+	a.log.Log(a.stepSeverity(level), "data directory now requires a release that supports the new cluster version", zap.Uint32("cluster-version", uint32(level)))
 	if a.cfg.Hold {
 		a.log.Warn("ignoring --hold-cluster-version; another member has already committed to the new version")
 	}

@@ -19,6 +19,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/notation"
 	"braid/cmd/internal/rescue/etcddir"
 	"braid/cmd/internal/rescue/snapfile"
 	"braid/pd/pdpb"
@@ -161,7 +162,7 @@ func (im *Import) inspect(ctx context.Context, db *bbolt.DB) (*etcddir.Log, *Clu
 	}
 	if err != nil {
 		return nil, nil, fmt.Errorf(`%w; to use the database alone and lose writes that are only in the WAL, run "braid restore %s --skip-hash-check --data-dir NEW" and start with --data-dir NEW`,
-			err, im.Dir.Database())
+			err, notation.ShellWord(im.Dir.Database()))
 	}
 	c := &Cluster{ID: log.ClusterID, Self: raftid.StoreID(log.MemberID), Founders: members}
 	self := slices.IndexFunc(members, func(m pdpb.Store) bool { return m.ID == c.Self })
