@@ -7,6 +7,7 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
+	"fmt"
 	"net"
 	"net/netip"
 	"os"
@@ -149,7 +150,19 @@ func certifyPeers(c *tc.Cluster, name string) {
 	}
 }
 
+func memberID(c *tc.Cluster, n *proc.Node) uint64 {
+	return tc.Value(c.MemberStatus(bounds.Context(c.T), n))(c.T).Header.MemberId
+}
+
+func peerLabels(c *tc.Cluster, local, remote *proc.Node) string {
+	return fmt.Sprintf(`{Local="%x",Remote="%x"}`, memberID(c, local), memberID(c, remote))
+}
+
 func TestPauseWhileDNSIsDown(t *testing.T) {
+	pause := 3 * time.Second // etcd keeps its connections for 5 s, and cannot open new ones
+	if isBraid(t) {
+		pause *= 2 // so that none is left, also on a busy machine
+	}
 	for _, outage := range []string{"refused", "silent"} {
 		t.Run(outage, func(t *testing.T) {
 			t.Parallel()
@@ -162,13 +175,18 @@ func TestPauseWhileDNSIsDown(t *testing.T) {
 			for _, n := range c.Nodes {
 				putThrough(c, n)
 			}
+			active := "etcd_network_active_peers" + peerLabels(c, c.Nodes[0], c.Nodes[2])
 			dns.silent.Store(true)
 			if outage == "refused" {
 				tc.Must(t, dns.Close())
 			}
 			tc.Must(t, c.Nodes[2].Pause())
-			time.Sleep(3200 * time.Millisecond) // Braid replaces a silent connection within 3 s, and etcd after 5 s
+			time.Sleep(pause)
 			tc.Must(t, c.Nodes[2].Resume())
+			// A put alone might pass over the paused member's own connections, before it closes them.
+			bounds.WithTimeout(time.Minute).Eventually(t, "the member is reached again", func(ctx context.Context) error {
+				return tc.CheckMetric(ctx, c.Nodes[0].ClientURL(), active, func(v float64) bool { return v == 1 })
+			})
 			putThrough(c, c.Nodes[2])
 		})
 	}

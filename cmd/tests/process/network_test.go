@@ -57,9 +57,7 @@ func TestMixedRequestsOnOneHTTP2Connection(t *testing.T) {
 func TestPeerMetricsFollowAFailure(t *testing.T) {
 	c := tc.New(t, bounds, tc.Braid(t), 3).StartAll()
 	local, remote := c.Nodes[0], c.Nodes[2]
-	localID := tc.Value(c.MemberStatus(bounds.Context(t), local))(t).Header.MemberId
-	remoteID := tc.Value(c.MemberStatus(bounds.Context(t), remote))(t).Header.MemberId
-	pair := fmt.Sprintf(`{Local="%x",Remote="%x"}`, localID, remoteID)
+	remoteID, pair := memberID(c, remote), peerLabels(c, local, remote)
 	await := func(series string, ok func(float64) bool) {
 		t.Helper()
 		bounds.Eventually(t, series, func(ctx context.Context) error { return tc.CheckMetric(ctx, local.ClientURL(), series, ok) })
