@@ -129,7 +129,10 @@ func TestRestorePrefix(t *testing.T) {
 
 	run := func(at *sharedNode, wantStatus int, wantText, flags string) string {
 		t.Helper()
-		status, stdout, stderr := runLine(fmt.Sprintf("restore %s --prefix /a/ --to-revision %d --endpoints %s %s", dir, target, at.url, flags))
+		if !strings.Contains(flags, "--prefix") {
+			flags += " --prefix /a/"
+		}
+		status, stdout, stderr := runLine(fmt.Sprintf("restore %s --to-revision %d --endpoints %s %s", dir, target, at.url, flags))
 		if status != wantStatus || !strings.Contains(stdout+stderr, wantText) {
 			t.Fatalf("%s: status %d, want %d and %q:\n%s%s", flags, status, wantStatus, wantText, stdout, stderr)
 		}
