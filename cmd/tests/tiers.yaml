@@ -36,7 +36,7 @@ ci:
     limit: 15m
   - name: comparisons
     run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./differential ./process ./robustness ./history ./soak
-    skips: slow or timing-dependent|tests the harness against etcd|mounting
+    skips: slow or timing-dependent|tests the harness against etcd|mounting|no IPv6 loopback
     limit: 20m
   # These mostly wait for elections and etcd's strict checks, so more run at once than there are cores.
   - name: membership
@@ -45,6 +45,10 @@ ci:
     limit: 20m
   - name: recovery
     run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 ./recovery
+    limit: 15m
+  - name: generations
+    needs: [root, program setpriv util-linux]
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 4 ./generations
     limit: 15m
   - name: standby
     run: go -C cmd/tests test -v -count=1 -p 1 -timeout 10m -parallel 6 ./standby ./randomhistory ./migration
@@ -140,6 +144,10 @@ release:
     needs: [disk 25]
     run: make recovery
     limit: 70m
+  - name: generations
+    needs: [root, program setpriv util-linux]
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./generations -all
+    limit: 30m
   - name: standby
     run: |
       go -C cmd/tests run ./etcdbin/build -older
@@ -190,6 +198,9 @@ release:
   - name: bench
     run: go -C cmd/tests run ./bench -- --suite summary --systems multi,single,etcd --keys 2000 --rounds 1 --settle 1s --stages latency
     limit: 20m
+  - name: shapes
+    run: go -C cmd/tests test -v -count=1 -timeout 2h ./shapes
+    limit: 130m
 
   # Diagnosis
   - name: doctor
