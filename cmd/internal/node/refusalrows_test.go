@@ -80,11 +80,11 @@ var refusalRows = map[string]refusalRow{
 	"rate": {subject: "Waiting", queues: true, provoke: func(f *refusalFixture) {
 		f.noError(second(f.root.Put(f.cause, gateway.LimitsPrefix+appPrefix, `{"rate":5}`)))
 		f.undo = append(f.undo, func() { f.noError(second(f.root.Delete(within(f.t), gateway.LimitsPrefix+appPrefix))) })
-		// A tenant's directories share its rate, so only a flood in their own delays the locks.
+		// A tenant's directories share its rate, so only a flood of writes in their own delays the locks.
 		for range 50 {
-			f.repeat(f.listing(appElection+"/"), nil)
+			f.repeat(f.deleting(appElection+"/none"), nil)
 		}
-		f.flood(50, textTooMany, f.listing(appMutex+"/"))
+		f.flood(50, textTooMany, f.deleting(appMutex+"/none"))
 	}},
 	"timeout": {subject: "Waiting", exception: "has an unknown outcome", provoke: func(f *refusalFixture) {
 		f.stall(&f.wal)
@@ -211,6 +211,10 @@ func (f *refusalFixture) putting(key string, valueBytes int) func(context.Contex
 
 func (f *refusalFixture) listing(prefix string) func(context.Context) error {
 	return func(ctx context.Context) error { return second(f.neighbour.Get(ctx, prefix, clientv3.WithPrefix())) }
+}
+
+func (f *refusalFixture) deleting(prefix string) func(context.Context) error {
+	return func(ctx context.Context) error { return second(f.neighbour.Delete(ctx, prefix, clientv3.WithPrefix())) }
 }
 
 // fallBehind overflows the queue of the application's watch stream.

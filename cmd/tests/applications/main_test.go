@@ -80,6 +80,13 @@ func onStores(t *testing.T, s security, boundaries []string, test func(*testing.
 	}
 }
 
+// needLastingTokens skips the control of an application that does not recover from the loss of its token.
+func (c cluster) needLastingTokens() {
+	if *production && c.Bin != tc.Braid(c.T) {
+		c.T.Skip("on etcd, restarts lose the token")
+	}
+}
+
 // checkSpread fails unless the test has written to every region. An application's new release may rename its keys.
 func (c cluster) checkSpread(boundaries []string) {
 	if regions := len(c.Regions()); regions <= len(boundaries) {

@@ -119,9 +119,7 @@ func (c cluster) member(id uint64) *proc.Node {
 
 func TestNPMLocksThroughNodeFailures(t *testing.T) {
 	onStores(t, tlsAndPassword, []string{"data/b", "data/c", "lock"}, func(t *testing.T, c cluster) {
-		if *production && *enable && c.Bin == tc.Etcd(t) {
-			t.Skip("on etcd, restarts lose tokens, and etcd3 hangs")
-		}
+		c.needLastingTokens()
 		script := startNPM(t, c, "locks.js", "lock", fmt.Sprint(leaseSeconds), "data/a", "data/b", "data/c")
 		c.killInTurn(func(when string) {
 			written := script.await("written", len(script.reports("written"))+stepWrites, when)

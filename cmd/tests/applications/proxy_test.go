@@ -78,6 +78,7 @@ func firstResponse(t *testing.T, client *clientv3.Client, from int64) (events []
 
 func TestProxyThroughNodeFailures(t *testing.T) {
 	onStores(t, tlsAndPassword, prefixed(proxyNamespace, "b/", "c/"), func(t *testing.T, c cluster) {
+		c.needLastingTokens()
 		proxy := startProxy(t, c)
 		client := c.Client(proxy)
 		load := c.NewLoad()
