@@ -88,16 +88,12 @@ func (s *Service) confirmDueLocked(region pdpb.RegionID, now time.Duration) {
 // confirmLocked has a region's term confirmed, unless that is under way. One round lets renewals pass for as long as
 // an election takes, so that it costs two messages and not one for each.
 func (s *Service) confirmLocked(region pdpb.RegionID) {
-	if s.mu.confirming[region] != nil {
-		return
-	}
-	done := make(chan struct{})
-	if s.goLocked(func() { s.confirm(region, done) }) {
-		s.mu.confirming[region] = done
+	if !s.mu.confirming[region] {
+		s.mu.confirming[region] = s.goLocked(func() { s.confirm(region) })
 	}
 }
 
-func (s *Service) confirm(region pdpb.RegionID, done chan struct{}) {
+func (s *Service) confirm(region pdpb.RegionID) {
 	ctx, cancel := context.WithTimeout(s.ctx, s.callTimeout())
 	defer cancel()
 	asked := s.now()
@@ -107,7 +103,7 @@ func (s *Service) confirm(region pdpb.RegionID, done chan struct{}) {
 	delete(s.mu.confirming, region)
 	if err == nil && term != 0 {
 		s.mu.core.Confirmed(region, term, asked)
-		close(done)
+		s.wakeLocked(region)
 	}
 	if wait, again := s.mu.core.ConfirmEnded(region, asked, s.now()); again {
 		time.AfterFunc(wait, func() {

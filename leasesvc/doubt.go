@@ -20,5 +20,5 @@ func (s *Service) SetInDoubt(region pdpb.RegionID, ids []int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.mu.core.SetInDoubt(region, ids)
-	s.wakeAllLocked()
+	s.wakeLocked(region)
 }

@@ -42,11 +42,10 @@ type RegionConfirmer interface {
 
 // confirmRegionLocked asks pd about a region, unless that is under way.
 func (s *Service) confirmRegionLocked(region pdpb.RegionID) {
-	if s.mu.confirmingRegion[region] != nil {
+	if s.mu.confirmingRegion[region] {
 		return
 	}
-	done := make(chan struct{})
-	if s.goLocked(func() {
+	s.mu.confirmingRegion[region] = s.goLocked(func() {
 		asked := s.now()
 		exists := s.cfg.Cluster.(RegionConfirmer).ConfirmRegion(s.ctx, region)
 		s.mu.Lock()
@@ -54,9 +53,7 @@ func (s *Service) confirmRegionLocked(region pdpb.RegionID) {
 		delete(s.mu.confirmingRegion, region)
 		if exists {
 			s.mu.core.RegionConfirmed(region, asked)
-			close(done)
+			s.wakeLocked(region)
 		}
-	}) {
-		s.mu.confirmingRegion[region] = done
-	}
+	})
 }

@@ -31,7 +31,7 @@ func (s *Service) Elected(region pdpb.RegionID, term uint64, span mvcc.Span, fro
 			s.mu.Lock()
 			defer s.mu.Unlock()
 			s.mu.core.Inherited(region, term)
-			s.wakeAllLocked()
+			s.wakeLocked(region)
 		})
 	}
 }

@@ -4,10 +4,10 @@ import (
 	"context"
 	"encoding/binary"
 	"errors"
+	"slices"
 	"sync"
 	"time"
 
-	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
 
@@ -40,12 +40,6 @@ type peer struct {
 	sentAt  time.Time // of the newest batch
 }
 
-type asked struct {
-	q      request
-	region pdpb.RegionID
-	done   chan answer // buffered
-}
-
 func (p *peers) get(id raftid.StoreID) *peer {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -55,15 +49,13 @@ func (p *peers) get(id raftid.StoreID) *peer {
 	return p.byID[id]
 }
 
-// ask puts a question to another node. A failed call is Elsewhere, and clears the region's leader hint. A full
-// queue or a caller that gives up is Wait, because neither says anything about that node.
-func (p *peers) ask(ctx context.Context, to raftid.StoreID, region pdpb.RegionID, q request) answer {
+// forward queues a request for another node, unless that queue is full.
+func (p *peers) forward(to raftid.StoreID, a *asked) bool {
 	to2 := p.get(to)
-	a := &asked{q: q, region: region, done: make(chan answer, 1)}
 	to2.mu.Lock()
+	defer to2.mu.Unlock()
 	if len(to2.waiting) >= waitingMax {
-		to2.mu.Unlock()
-		return answer{out: Wait}
+		return false
 	}
 	to2.waiting = append(to2.waiting, a)
 	if to2.senders == 0 || time.Since(to2.sentAt) > overtakeAfter {
@@ -73,17 +65,10 @@ func (p *peers) ask(ctx context.Context, to raftid.StoreID, region pdpb.RegionID
 		}
 		p.s.mu.Unlock()
 	}
-	to2.mu.Unlock()
-	select {
-	case r := <-a.done:
-		return r
-	case <-ctx.Done():
-	case <-p.s.ctx.Done():
-	}
-	return answer{out: Wait}
+	return true
 }
 
-// send sends batches until nothing waits.
+// send sends batches until nothing waits. A failed call is Elsewhere, and clears the leader hints of its regions.
 func (p *peers) send(to raftid.StoreID, q *peer) {
 	for {
 		q.mu.Lock()
@@ -104,16 +89,19 @@ func (p *peers) send(to raftid.StoreID, q *peer) {
 		reply, err := p.s.cfg.Cluster.Call(ctx, to, data)
 		cancel()
 		answers, derr := decodeAnswers(reply, len(batch))
-		for i, a := range batch {
-			result := answer{out: Elsewhere}
-			if err == nil && derr == nil {
-				result = answers[i]
-			}
-			if result.out == Elsewhere { // also if the caller has given up
-				p.s.cfg.Cluster.Learn(a.region, raftid.StoreID(result.value))
-			}
-			a.done <- result
+		if err != nil || derr != nil {
+			answers = slices.Repeat([]answer{{out: Elsewhere}}, len(batch))
 		}
+		for i, a := range batch {
+			if answers[i].out == Elsewhere { // also if the caller has given up
+				p.s.cfg.Cluster.Learn(a.region, raftid.StoreID(answers[i].value))
+			}
+		}
+		p.s.mu.Lock()
+		for i, a := range batch {
+			p.s.settleLocked(a, answers[i])
+		}
+		p.s.mu.Unlock()
 	}
 }
 
@@ -151,7 +139,7 @@ func (s *Service) Serve(batch []byte) ([]byte, error) {
 			return nil, errBatch
 		}
 		batch = batch[1+k:]
-		a, _ := s.answerLocked(request{kind, id})
+		a := s.answerLocked(request{kind, id})
 		out = binary.AppendVarint(append(out, byte(a.out)), a.value)
 	}
 	return out, nil

@@ -105,8 +105,10 @@ func TestSlowBatchIsOvertaken(t *testing.T) {
 		for id := range int64(3) {
 			wg.Go(func() {
 				began := time.Now()
-				if s.peers.ask(t.Context(), 1, regionOf(id+1), request{askRenew, id + 1}); time.Since(began) != roundTrip {
-					t.Errorf("request %d took %v", id, time.Since(began))
+				// The lease is unknown, so that the leader responds without a confirmation.
+				_, _, err := s.ask(t.Context(), request{askRenew, id + 100})
+				if err != nil || time.Since(began) != roundTrip {
+					t.Errorf("request %d took %v: %v", id, time.Since(began), err)
 				}
 			})
 			time.Sleep(200 * time.Millisecond)

@@ -3,9 +3,9 @@ package leasesvc
 import (
 	"context"
 	"errors"
-	"time"
 
 	"braid/pd/pdpb"
+	"braid/raftstore/raftid"
 	"braid/region/regionpb"
 )
 
@@ -32,9 +32,6 @@ type answer struct {
 
 // forget is an answer beside the core's outcomes: what is recorded must be taken back first.
 const forget Outcome = Unconfirmed + 1
-
-// pauseMax bounds the time between two looks while nothing is heard.
-const pauseMax = 100 * time.Millisecond
 
 // Renew gives a lease its full time to live again, without a round of raft, and returns the seconds
 // that it can promise (L6). A lease that is being ended is waited for.
@@ -68,55 +65,45 @@ func (s *Service) Region(id int64) pdpb.RegionID {
 // ask puts a question to the node that keeps the lease's time, wherever that is, until it is
 // answered with Renewed or Unknown.
 func (s *Service) ask(ctx context.Context, q request) (Outcome, int64, error) {
-	for pause := 5 * time.Millisecond; ; pause = min(2*pause, pauseMax) {
-		a := answer{out: Elsewhere}
-		var changed chan struct{}
-		if d, ok := s.cfg.Store.LeaseHome(q.id); ok {
-			leader, here := s.cfg.Cluster.Leader(&d)
-			switch {
-			case here:
-				a, changed = s.here(q)
-			case leader != 0:
-				a = s.peers.ask(ctx, leader, d.ID, q)
-			}
-		}
-		switch a.out {
-		case Renewed, Unknown:
-			return a.out, a.value, nil
-		case forget: // whichever lease has the id now: all of its time is never too little
-			if err := s.cfg.Store.LeaseCheckpoint(ctx, []regionpb.LeaseLeft{{ID: q.id}}, 0); err != nil {
-				return 0, 0, err
-			}
-			continue
-		}
-		t := time.NewTimer(pause)
+	for {
+		pending := &asked{ctx: ctx, q: q, done: make(chan answer, 1)}
+		s.try(pending)
 		select {
-		case <-changed:
-		case <-t.C:
+		case a := <-pending.done:
+			if a.out != forget {
+				return a.out, a.value, nil
+			}
 		case <-ctx.Done():
-			t.Stop()
 			return 0, 0, ctx.Err()
 		case <-s.ctx.Done():
-			t.Stop()
 			return 0, 0, regionpb.ErrorOf(regionpb.Stopped)
 		}
-		t.Stop()
+		// Whichever lease has the id now: all of its time is never too little.
+		if err := s.cfg.Store.LeaseCheckpoint(ctx, []regionpb.LeaseLeft{{ID: q.id}}, 0); err != nil {
+			return 0, 0, err
+		}
 	}
 }
 
-// here answers a question from this node's timers. When it has to wait, the channel is closed once
-// there may be an answer.
-func (s *Service) here(q request) (answer, chan struct{}) {
+// try serves a request, forwards it or makes it wait. It does not block.
+func (s *Service) try(a *asked) {
+	var leader raftid.StoreID
+	var local bool
+	d, ok := s.cfg.Store.LeaseHome(a.q.id)
+	if ok {
+		leader, local = s.cfg.Cluster.Leader(&d)
+	}
+	a.region = d.ID
+	if !local && leader != 0 && s.peers.forward(leader, a) {
+		return
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	a, confirmed := s.answerLocked(q)
-	if a.out != Wait {
-		return a, confirmed
+	result := answer{out: Wait}
+	if local {
+		result = s.answerLocked(a.q)
 	}
-	if s.mu.waiting[q.id] == nil {
-		s.mu.waiting[q.id] = make(chan struct{})
-	}
-	return a, s.mu.waiting[q.id]
+	s.settleLocked(a, result)
 }
 
 // LoadCounter is the optional part of a Cluster that counts renewals and time-to-live queries as load on the
@@ -125,12 +112,11 @@ type LoadCounter interface {
 	CountRequest(region pdpb.RegionID, lease int64)
 }
 
-// answerLocked answers a question from the core. With Unconfirmed comes a channel that is closed when
-// the region's term is confirmed; it is not when that fails.
-func (s *Service) answerLocked(q request) (a answer, confirmed chan struct{}) {
+// answerLocked answers a question from the core.
+func (s *Service) answerLocked(q request) (a answer) {
 	d, ok := s.cfg.Store.LeaseHome(q.id)
 	if !ok {
-		return answer{out: Elsewhere}, nil
+		return answer{out: Elsewhere}
 	}
 	if c, ok := s.cfg.Cluster.(LoadCounter); ok {
 		c.CountRequest(d.ID, q.id)
@@ -152,12 +138,7 @@ func (s *Service) answerLocked(q request) (a answer, confirmed chan struct{}) {
 			a.value = int64(leader)
 		}
 	}
-	if a.out == Unconfirmed {
-		if confirmed = s.mu.confirming[d.ID]; confirmed == nil {
-			confirmed = s.mu.confirmingRegion[d.ID]
-		}
-	}
-	return a, confirmed
+	return a
 }
 
 func isCode(err error, code regionpb.Code) bool {

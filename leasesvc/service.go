@@ -104,12 +104,11 @@ type Service struct {
 		sync.Mutex
 		core    *Core
 		awake   map[pdpb.RegionID]bool
-		waiting map[int64]chan struct{} // closed when something about a lease has changed
-		// confirming has the regions whose terms are being confirmed; each channel is closed when that
-		// has succeeded.
-		confirming map[pdpb.RegionID]chan struct{}
+		waiting map[pdpb.RegionID]*waitQueue
+		// confirming has the regions whose terms are being confirmed.
+		confirming map[pdpb.RegionID]bool
 		// confirmingRegion is the same for questions to pd.
-		confirmingRegion map[pdpb.RegionID]chan struct{}
+		confirmingRegion map[pdpb.RegionID]bool
 		todo             todo
 		found            []Action // room for what the core says
 		workers          int
@@ -130,9 +129,9 @@ func NewService(cfg Config) *Service {
 	s.peers.s, s.peers.byID = s, map[raftid.StoreID]*peer{}
 	s.mu.core = New(cfg.Options)
 	s.mu.awake = map[pdpb.RegionID]bool{}
-	s.mu.waiting = map[int64]chan struct{}{}
-	s.mu.confirming = map[pdpb.RegionID]chan struct{}{}
-	s.mu.confirmingRegion = map[pdpb.RegionID]chan struct{}{}
+	s.mu.waiting = map[pdpb.RegionID]*waitQueue{}
+	s.mu.confirming = map[pdpb.RegionID]bool{}
+	s.mu.confirmingRegion = map[pdpb.RegionID]bool{}
 	s.mu.pace = newPace(cfg.Workers)
 	return s
 }
@@ -181,7 +180,7 @@ func (s *Service) Lead(region pdpb.RegionID, term uint64, load func(ctx context.
 			s.confirmDueLocked(region, s.now()) // renewals have already waited for the election
 		}
 		s.keepAwakeLocked(region, s.mu.core.Len(region) > 0)
-		s.wakeAllLocked()
+		s.wakeLocked(region)
 	})
 }
 
@@ -191,7 +190,7 @@ func (s *Service) End(region pdpb.RegionID) {
 	defer s.mu.Unlock()
 	s.mu.core.End(region)
 	s.keepAwakeLocked(region, false)
-	s.wakeAllLocked()
+	s.wakeLocked(region)
 }
 
 // Changed brings a lease's record as it is applied now, nil when it is gone, on any replica.
@@ -201,8 +200,8 @@ func (s *Service) Changed(region pdpb.RegionID, id int64, rec *regionpb.LeaseRec
 	s.mu.core.Changed(region, id, rec, s.now())
 	if s.mu.core.Leads(region) {
 		s.keepAwakeLocked(region, s.mu.core.Len(region) > 0)
+		s.wakeLocked(region)
 	}
-	s.wakeLocked(id)
 }
 
 func (s *Service) keepAwakeLocked(region pdpb.RegionID, on bool) {
@@ -215,19 +214,6 @@ func (s *Service) keepAwakeLocked(region pdpb.RegionID, on bool) {
 		delete(s.mu.awake, region)
 	}
 	s.cfg.Cluster.KeepAwake(region, on)
-}
-
-func (s *Service) wakeLocked(id int64) {
-	if ch := s.mu.waiting[id]; ch != nil {
-		close(ch)
-		delete(s.mu.waiting, id)
-	}
-}
-
-func (s *Service) wakeAllLocked() {
-	for id := range s.mu.waiting {
-		s.wakeLocked(id)
-	}
 }
 
 // Tick lets time pass. Any goroutine; a few times a second. It does not keep its caller, whose clock may be
@@ -349,7 +335,7 @@ func (s *Service) work() {
 		for _, a := range list {
 			if err != nil || a.Kind == Checkpoint {
 				s.mu.core.Ended(a, s.now())
-				s.wakeLocked(a.ID)
+				s.wakeLocked(a.Region)
 			}
 		}
 		if !s.mu.closed {
