@@ -30,7 +30,7 @@ func authorityOf(method string, req any) authority {
 	switch method {
 	case pb.KV_Range_FullMethodName, pb.KV_RangeStream_FullMethodName, pb.KV_Put_FullMethodName,
 		pb.KV_DeleteRange_FullMethodName, pb.KV_Txn_FullMethodName, pb.KV_Compact_FullMethodName,
-		pb.Lease_LeaseGrant_FullMethodName, pb.Lease_LeaseRevoke_FullMethodName,
+		pb.Lease_LeaseGrant_FullMethodName, pb.Lease_LeaseRevoke_FullMethodName, pb.Lease_LeaseKeepAlive_FullMethodName,
 		pb.Lease_LeaseTimeToLive_FullMethodName, pb.Lease_LeaseLeases_FullMethodName,
 		pb.Watch_Watch_FullMethodName, pb.Maintenance_Snapshot_FullMethodName,
 		pb.Cluster_MemberAdd_FullMethodName, pb.Cluster_MemberPromote_FullMethodName,

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/base64"
-	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -12,7 +11,6 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"braid/gateway/auth"
-	"braid/leasesvc"
 	"braid/pd/pdpb"
 	"braid/router"
 )
@@ -127,7 +125,7 @@ func all(checks ...func(asks) error) func(asks) error {
 	}
 }
 
-// request checks alarms and permissions for a unary key-value request.
+// request checks alarms and permissions for a unary key-value request, apart from its leases.
 func (a asks) request(req any) error {
 	switch r := req.(type) {
 	case *pb.RangeRequest:
@@ -152,11 +150,7 @@ func (a asks) request(req any) error {
 func (a asks) read(key, end []byte) error { return a.view.IsRangePermitted(a.info, key, end) }
 
 func (a asks) put(r *pb.PutRequest) error {
-	if err := a.putKey(r.Key); err != nil {
-		return err
-	}
-	// Who attaches a key to a lease must be able to end it.
-	if err := a.leasePuts(r.Lease); err != nil || !r.PrevKv {
+	if err := a.putKey(r.Key); err != nil || !r.PrevKv {
 		return err
 	}
 	return a.read(r.Key, nil)
@@ -202,51 +196,6 @@ func (a asks) txn(r *pb.TxnRequest) error {
 func (a asks) readKey(key []byte) error { return a.read(key, nil) }
 func (a asks) putKey(key []byte) error {
 	return cmp.Or(a.view.IsPutPermitted(a.info, key), a.reservedKey(key))
-}
-
-// attached looks at the keys of a lease. Root need not, which also may what a key does not say.
-func (a asks) attached(keys [][]byte, check func(key []byte) error) error {
-	if len(keys) == 0 || a.admin() == nil {
-		return nil
-	}
-	for _, key := range keys {
-		if err := check(key); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-// leasePuts wants permission to put every key that is attached to a lease.
-func (a asks) leasePuts(id int64) error { return a.lease(id, a.putKey) }
-
-// leases wants permission to read all keys that are attached to any of some leases.
-func (a asks) leases(ids []int64) error {
-	if err := a.known(); err != nil {
-		return err
-	}
-	for _, id := range ids {
-		if err := a.lease(id, a.readKey); err != nil {
-			return err
-		}
-	}
-	return nil
-}
-
-func (a asks) lease(id int64, check func(key []byte) error) error {
-	if id == 0 || a.admin() == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(a.ctx, a.s.cfg.RequestTimeout)
-	defer cancel()
-	keys, err := a.s.leaseKeys(ctx, id)
-	if errors.Is(err, leasesvc.ErrNotFound) {
-		return nil
-	}
-	if err != nil {
-		return timeUp(err, ctx, a.ctx)
-	}
-	return a.attached(keys, check)
 }
 
 // authServer is etcd's Auth service.

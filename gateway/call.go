@@ -4,12 +4,14 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc"
 	"google.golang.org/protobuf/proto"
 
+	"braid/gateway/auth"
 	"braid/pd/pdpb"
 	"braid/router"
 	"braid/router/budget"
@@ -74,6 +76,8 @@ type call struct {
 	permit  router.PermitContext
 	early   router.PermitContext // the Limiter's, whose timers may still read it when permit is set
 	slot    slot
+	// leasesPermitted is the view under which the leases of its puts have passed their check.
+	leasesPermitted atomic.Pointer[auth.View]
 }
 
 type callKey struct{}
@@ -209,7 +213,7 @@ func (c *call) forLimiter() context.Context {
 // Permit implements router.Permitter.
 func (c *call) Permit(ctx context.Context, least pdpb.Fence) (pdpb.Fence, error) {
 	return c.s.checkPermit(ctx, least, func(a asks) error {
-		err := a.request(c.req)
+		err := c.authorize(a)
 		if req, ok := c.req.(proto.Message); ok && err == nil && noLimitsIn(req) != nil && a.admin() != nil {
 			return errSpansLimits
 		}

@@ -7,7 +7,7 @@ import (
 
 // Found by type assertion, which a changed signature would silently turn off.
 var (
-	_ leaseKeyReader       = (*leasesvc.Service)(nil)
+	_ leaseKeySearcher     = (*router.Router)(nil)
 	_ leaseLocator         = (*leasesvc.Service)(nil)
 	_ leaseStats           = (*leasesvc.Service)(nil)
 	_ router.PatientExport = exportedFile{}

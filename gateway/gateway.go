@@ -31,6 +31,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 
 	"braid/gateway/auth"
+	"braid/gateway/internal/denied"
 	"braid/router"
 	"braid/watchsvc"
 )
@@ -237,6 +238,7 @@ type Server struct {
 	header  header
 	limits  *limits
 	rater   Rater // Config.Limiter, if it is one
+	denied  denied.Cache
 	slowLog *logBudget
 	metrics *metrics
 	pages   http.Handler // metrics and health

@@ -3,7 +3,9 @@ package gateway
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 
+	"go.etcd.io/etcd/api/v3/authpb"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 	etcdauth "go.etcd.io/etcd/server/v3/auth"
@@ -31,24 +33,13 @@ type leaseServer struct {
 	pb.UnsafeLeaseServer
 	s          *Server
 	keepAlives *keepalive.Server
+	// confirmed is the highest revision at which a keep-alive stream has opened.
+	confirmed atomic.Int64
 }
 
 // leaseLocator is the optional part of Leases that names the region of a lease's record.
 type leaseLocator interface {
 	Region(id int64) pdpb.RegionID
-}
-
-// leaseKeyReader is the optional part of Leases that reads a lease's keys without asking for its time.
-type leaseKeyReader interface {
-	Keys(ctx context.Context, id int64) ([][]byte, error)
-}
-
-func (s *Server) leaseKeys(ctx context.Context, id int64) ([][]byte, error) {
-	if r, ok := s.cfg.Leases.(leaseKeyReader); ok {
-		return r.Keys(ctx, id)
-	}
-	info, _, err := s.cfg.Leases.TimeToLive(ctx, id, true)
-	return info.Keys, err
 }
 
 func newLeaseServer(s *Server) *leaseServer {
@@ -89,10 +80,14 @@ func (l *leaseServer) LeaseRevoke(ctx context.Context, req *pb.LeaseRevokeReques
 		return nil, err
 	}
 	// Who may do everything need not wait for a look at the keys.
-	rev, err := l.s.cfg.Leases.Revoke(l.s.permit(ctx, all(asks.known, asks.sound, asks.admin)), req.ID)
+	var rev mvcc.Revision
+	err := l.s.check(ctx, asks.admin)
+	if !errors.Is(err, etcdauth.ErrPermissionDenied) { // the router confirms other refusals
+		rev, err = l.s.cfg.Leases.Revoke(l.s.permit(ctx, all(asks.known, asks.sound, asks.admin)), req.ID)
+	}
 	if errors.Is(err, etcdauth.ErrPermissionDenied) {
 		ctx := router.WithKeysPermit(l.s.permit(ctx, all(asks.known, asks.sound)), func(keys [][]byte) router.Permit {
-			return l.s.permitIf(all(asks.known, asks.sound, func(a asks) error { return a.attached(keys, a.putKey) }))
+			return l.s.permitIf(all(asks.known, asks.sound, func(a asks) error { return a.attached(keys, authpb.Permission_WRITE) }))
 		})
 		rev, err = l.s.cfg.Leases.Revoke(ctx, req.ID)
 	}
@@ -119,7 +114,7 @@ func (l *leaseServer) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLi
 	if err != nil {
 		return nil, toStatus(timeUp(err, rctx, ctx))
 	}
-	if err := l.s.check(ctx, func(a asks) error { return a.attached(info.Keys, a.readKey) }); err != nil {
+	if err := l.s.check(ctx, func(a asks) error { return a.attached(info.Keys, authpb.Permission_READ) }); err != nil {
 		return nil, toStatus(err)
 	}
 	return &pb.LeaseTimeToLiveResponse{Header: l.s.header.at(rev), ID: req.ID, GrantedTTL: info.TTL,
@@ -137,7 +132,8 @@ func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest)
 	if err != nil {
 		return nil, toStatus(err)
 	}
-	if err := l.s.check(ctx, func(a asks) error { return a.leases(ids) }); err != nil {
+	readable := func(a asks) error { return a.leasesSince(rev, authpb.Permission_READ, ids...) }
+	if err := l.s.check(ctx, all(asks.known, readable)); err != nil {
 		return nil, toStatus(err)
 	}
 	resp := &pb.LeaseLeasesResponse{Header: l.s.header.at(rev), Leases: make([]*pb.LeaseStatus, len(ids))}
@@ -149,6 +145,9 @@ func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest)
 
 // LeaseKeepAlive serves a stream until its client ends it, or until a leader is required and missing.
 func (l *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error {
+	if err := l.confirm(stream.Context()); err != nil {
+		return toStatus(err)
+	}
 	leaderless, done := l.s.leaderless.channel(stream.Context(), nil)
 	defer done()
 	ended := make(chan error, 1)
@@ -165,15 +164,35 @@ func (l *leaseServer) LeaseKeepAlive(stream pb.Lease_LeaseKeepAliveServer) error
 	}
 }
 
+// confirm makes later renewals see the permissions and the attached keys that were acknowledged before the call.
+func (l *leaseServer) confirm(client context.Context) error {
+	if l.s.cfg.Auth == nil {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(client, l.s.cfg.RequestTimeout)
+	defer cancel()
+	rev, err := l.s.cfg.Auth.SyncRevision(ctx)
+	if err != nil {
+		return timeUp(err, ctx, client)
+	}
+	for old := l.confirmed.Load(); old < int64(rev); old = l.confirmed.Load() {
+		l.confirmed.CompareAndSwap(old, int64(rev))
+	}
+	return nil
+}
+
 func (l *leaseServer) renew(client context.Context, id int64) (*pb.LeaseKeepAliveResponse, error) {
 	// Before the renewal: a client that sees the lease end at a revision must not have seen it
 	// renewed at a later one.
 	resp := &pb.LeaseKeepAliveResponse{ID: id, Header: l.s.header.local()}
 	ctx, cancel := context.WithTimeout(client, l.s.cfg.RequestTimeout)
 	defer cancel()
+	writable := func(a asks) error {
+		return a.leasesSince(mvcc.Revision(l.confirmed.Load()), authpb.Permission_WRITE, id)
+	}
 	// etcd never refuses a renewal for overload. Patroni would demote its primary at once.
 	ttl, err := router.RetryOverload(ctx, func() (int64, error) {
-		if err := l.s.check(ctx, all(asks.known, func(a asks) error { return a.leasePuts(id) })); err != nil {
+		if err := l.s.check(ctx, all(asks.known, writable)); err != nil {
 			return 0, err
 		}
 		return l.s.cfg.Leases.Renew(ctx, id)

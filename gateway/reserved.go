@@ -47,7 +47,7 @@ func noLimitsIn(req proto.Message) (compares []*pb.Compare) {
 // sparingLimits runs an operation that errSpansLimits has refused, on condition that it deletes no limit. A cluster
 // without limits thus behaves like etcd.
 func (c *call) sparingLimits(ctx context.Context, op *pb.RequestOp) (*pb.TxnResponse, error) {
-	ctx = c.s.permit(ctx, func(a asks) error { return a.request(c.req) })
+	ctx = c.s.permit(ctx, c.authorize)
 	resp, err := c.s.cfg.KV.Txn(ctx, &pb.TxnRequest{Compare: noLimitsIn(requestOf(op)), Success: []*pb.RequestOp{op}})
 	if err == nil && !resp.Succeeded {
 		err = etcdauth.ErrPermissionDenied

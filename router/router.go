@@ -201,6 +201,8 @@ type Router struct {
 	// bulkSeen is set once a leader has shown that the level is 2, which this node may learn later.
 	bulkSeen atomic.Bool
 	direct   txn.DirectBudget
+
+	leaseReads leaseReads
 }
 
 // told is the highest revision in any answer of this node to a write or a linearizable read. Whoever

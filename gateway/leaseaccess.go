@@ -1,0 +1,118 @@
+package gateway
+
+import (
+	"context"
+	"errors"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"google.golang.org/protobuf/proto"
+
+	"braid/leasesvc"
+	"braid/mvcc"
+	"braid/router"
+)
+
+// As in etcd, a user needs a permission for all keys of a lease to use that lease (docs/design/access.md).
+
+// leaseKeySearcher is the optional part of KV that finds a lease's keys without reading all of them.
+type leaseKeySearcher interface {
+	SearchLeaseKeys(ctx context.Context, q router.LeaseKeySearch) error
+}
+
+func (a asks) key(key []byte, kind authpb.Permission_Type) error {
+	if kind == authpb.Permission_WRITE {
+		return a.putKey(key)
+	}
+	return a.readKey(key)
+}
+
+// attached checks keys of a lease that have been read already.
+func (a asks) attached(keys [][]byte, kind authpb.Permission_Type) error {
+	if len(keys) == 0 || a.admin() == nil {
+		return nil
+	}
+	denied, err := a.s.denied.Get(a.view, a.info, kind, limitsSpan)
+	if err != nil {
+		return err
+	}
+	for _, key := range keys {
+		if !denied.Contains(key) {
+			continue
+		}
+		if err := a.key(key, kind); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// leasesSince checks the keys of leases as this node knows them, but no older than a revision.
+func (a asks) leasesSince(rev mvcc.Revision, kind authpb.Permission_Type, ids ...int64) error {
+	return a.leases(router.LeaseKeySearch{Leases: ids, Serializable: true, MinRevision: rev}, kind)
+}
+
+// leases completes a search, and checks what it finds.
+func (a asks) leases(q router.LeaseKeySearch, kind authpb.Permission_Type) error {
+	if len(q.Leases) == 0 || a.admin() == nil {
+		return nil
+	}
+	searcher, ok := a.s.cfg.KV.(leaseKeySearcher)
+	if !ok {
+		return a.wholeLeases(q.Leases, kind)
+	}
+	denied, err := a.s.denied.Get(a.view, a.info, kind, limitsSpan)
+	if err != nil || len(denied) == 0 {
+		return err
+	}
+	q.Within = denied
+	q.Found = func(key []byte) error { return a.key(key, kind) }
+	return searcher.SearchLeaseKeys(a.ctx, q)
+}
+
+// wholeLeases is leases for a KV that cannot search.
+func (a asks) wholeLeases(ids []int64, kind authpb.Permission_Type) error {
+	ctx, cancel := router.WithIdleTimeout(a.ctx, a.s.cfg.RequestTimeout)
+	defer cancel()
+	for _, id := range ids {
+		info, _, err := a.s.cfg.Leases.TimeToLive(ctx, id, true)
+		if err != nil && !errors.Is(err, leasesvc.ErrNotFound) {
+			return timeUp(err, ctx, a.ctx)
+		}
+		if err := a.attached(info.Keys, kind); err != nil {
+			return err
+		}
+		router.Progress(ctx)
+	}
+	return nil
+}
+
+// authorize checks a key-value request. Whoever attaches a key to a lease must be able to revoke it. The router asks
+// before each step of a write, but the leases are searched again only if the settings have changed.
+func (c *call) authorize(a asks) error {
+	if err := a.request(c.req); err != nil {
+		return err
+	}
+	if c.leasesPermitted.Load() == a.view {
+		return nil
+	}
+	req, _ := c.req.(proto.Message)
+	if err := a.leases(router.LeaseKeySearch{Leases: leasesOfPuts(req)}, authpb.Permission_WRITE); err != nil {
+		return err
+	}
+	c.leasesPermitted.Store(a.view)
+	return nil
+}
+
+// leasesOfPuts returns the distinct leases that a request names, in any branch.
+func leasesOfPuts(req proto.Message) (ids []int64) {
+	_ = EachWrite(req, func(put *pb.PutRequest, _ *pb.DeleteRangeRequest) error { // never fails
+		if put.GetLease() != 0 {
+			ids = append(ids, put.Lease)
+		}
+		return nil
+	})
+	slices.Sort(ids)
+	return slices.Compact(ids)
+}
