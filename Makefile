@@ -21,7 +21,7 @@ BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xar
 # The repository's tests take minutes with the detector, so only race-full has them.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
 
-.PHONY: help build install uninstall dist run etcdctl test race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership recovery standby migration applications pitr operator-day availability overload doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-e2e kubernetes kubeadm helm systemd pgo ci release-check
+.PHONY: help build install uninstall dist run etcdctl test race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership recovery standby migration applications pitr operator-day availability overload doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-clients etcd-e2e kubernetes kubeadm helm systemd pgo ci release-check
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -129,6 +129,9 @@ etcd-robustness: ## etcd's robustness traffic and validators on real processes (
 
 etcd-common: build ## etcd's common suite, on one region and on several (ARGS)
 	cmd/tests/etcdsuites/common $(BIN) $(ARGS)
+
+etcd-clients: build ## etcd's tests of clientv3's concurrency, recipes, leasing, naming, namespace and mirror (ARGS)
+	cmd/tests/etcdsuites/clients $(BIN) $(ARGS)
 
 etcd-e2e: build ## etcd's e2e suite (ARGS)
 	cmd/tests/etcdsuites/e2e $(BIN) $(ARGS)
