@@ -50,6 +50,10 @@ ci:
     needs: [root, program setpriv util-linux]
     run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 4 ./generations
     limit: 15m
+  - name: leases
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./leases
+    skips: needs -long
+    limit: 15m
   - name: standby
     run: go -C cmd/tests test -v -count=1 -p 1 -timeout 10m -parallel 6 ./standby ./randomhistory ./migration
     skips: needs -(long|measure|enable)|see TestCompactionAfterLargeDeletion
@@ -148,6 +152,10 @@ release:
     needs: [root, program setpriv util-linux]
     run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./generations -all
     limit: 30m
+  - name: leases
+    needs: [root]
+    run: go -C cmd/tests test -v -count=1 -timeout 20m ./leases -long
+    limit: 30m
   - name: standby
     run: |
       go -C cmd/tests run ./etcdbin/build -older
@@ -222,6 +230,10 @@ release:
     run: make etcd-common
     remarks: '^common: \d+ passed, \d+ failed, [1-9]\d* skipped'
     limit: 2h
+  - name: etcd-clients
+    needs: [namespaces]
+    run: make etcd-clients
+    limit: 1h
   # One test at a time, since some have time limits of their own that a second one can make them exceed.
   - name: etcd-e2e
     needs: [namespaces, program curl]
