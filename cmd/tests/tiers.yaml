@@ -256,6 +256,16 @@ release:
     needs: [program npm, micromamba the applications]
     run: make applications
     limit: 70m
+  # With TLS and a password, as a user without the root role
+  - name: production
+    needs: [namespaces, program npm, micromamba the applications]
+    run: |
+      go -C cmd/tests test -v -count=1 -timeout 20m ./cases -production
+      go -C cmd/tests test -v -count=1 -timeout 20m ./cases -production -etcd -run 'Restart|Token|Reattach|TxnAll'
+      make applications ARGS=-production
+      make overload ARGS=-production
+    skips: etcd has no regions|on etcd,
+    limit: 2h
   - name: sharing
     needs: [kubernetes]
     run: go -C cmd/tests test -v -count=1 -timeout 30m ./sharing -enable
