@@ -54,7 +54,6 @@ Exit status: 0 intact, 1 the check could not be completed, 2 usage error, 3 dama
 			return nil
 		}}
 	c.Flags().StringVar(&dir, "data-dir", "", "data directory of a stopped member")
-	cli.RefuseRepeats(c.Flags(), "data-dir", "verify each directory with a command of its own")
 	cli.OutputFlag(c.Flags(), &output)
 	return c
 }

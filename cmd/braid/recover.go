@@ -14,7 +14,6 @@ import (
 	"github.com/dustin/go-humanize"
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/cli"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/disk/datadir"
 	"braid/cmd/internal/rescue/recovery"
@@ -75,7 +74,6 @@ then gives each member of a new cluster its share, so that none needs room for a
 	f := c.Flags()
 	f.StringSliceVar(&online.lost, "lost", nil, "names or ids of the members that are gone for good")
 	f.StringVar(&o.Dir, "data-dir", "", "data directory of the member that remains; with --to-backup, of any survivor")
-	cli.RefuseRepeats(f, "data-dir", "name the other survivors with --from")
 	f.StringArrayVar(&o.From, "from", nil, "data directory of another survivor, or a copy of it; may be repeated")
 	f.StringVar(&o.Backup, "to-backup", "", "write the recovered state as a backup to this absent or empty directory, and change no data directory")
 	f.VarPF(&losses, "accept-loss", "", "with --lost, accept the reported loss, or only that of these regions; with --data-dir, drop these regions if they are missing, damaged or behind").NoOptDefVal = allLosses

@@ -13,7 +13,6 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"braid/cmd/internal/cli"
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/standby/promote"
 	"braid/cmd/internal/standby/standbypb"
@@ -50,8 +49,6 @@ If a step fails, the cut-over is aborted and the source serves again. It is safe
 	fs.BoolVar(&p.Yes, "yes", false, "do not ask for confirmation")
 	fs.StringVar(&p.SwitchCommand, "switch-command", "", "shell command that moves the clients from the source to the standby")
 	fs.StringVar(&p.SwitchBack, "switch-back-command", "", "shell command that moves them back, if the cut-over is aborted after the switch began")
-	cli.RefuseRepeats(fs, "switch-command", "join the commands with &&")
-	cli.RefuseRepeats(fs, "switch-back-command", "join the commands with &&")
 	fs.DurationVar(&p.FenceTimeout, "fence-timeout", 0, "abort if the source has been fenced this long (default 30s, or 10m for a switch by hand)")
 	fs.BoolVar(&p.SingleGroup, "single-group", false, "stay in single-group mode, as when the members were started with this flag")
 	fs.BoolVar(&p.force, "force", false, "promote although the source is gone; its newest writes may be missing, and clients must list again")

@@ -5,54 +5,77 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
+	"path/filepath"
 	"slices"
 	"syscall"
 )
 
-// InheritOwner gives some entries of dir, with their contents, the user and group of the file at like. Offline commands
-// call it for what they have written, so that a service can start after root has run them. Only root can give files
-// away, so it does nothing for other users.
-func InheritOwner(like, dir string, names ...string) error {
+// InheritOwner gives some paths below dir, with their contents, the user and group of like, which is relative to dir too.
+// Offline commands call it for what they have written, so that a service can start after root has run them. Only root
+// can give files away, so it does nothing for other users.
+func InheritOwner(dir, like string, names ...string) error {
 	if os.Geteuid() != 0 {
 		return nil
 	}
-	var owner syscall.Stat_t
-	err := syscall.Stat(like, &owner)
-	if err == nil && owner.Uid != 0 {
-		err = chownTrees(dir, names, int(owner.Uid), int(owner.Gid))
-	}
-	if err != nil {
-		return fmt.Errorf("failed to give the new files in %s to the owner of %s: %w", dir, like, err)
+	if err := chownTrees(dir, like, names); err != nil {
+		return fmt.Errorf("failed to give the new files to the owner of %s: %w", filepath.Join(dir, like), err)
 	}
 	return nil
 }
 
-// chownTrees follows no link out of dir, and changes a folder after its contents: the new owner can modify it from then on.
-func chownTrees(dir string, names []string, uid, gid int) error {
+// chownTrees resolves dir only once and never leaves it, because the new owner may replace any path with a link. It
+// changes a folder after its contents: the new owner can modify it from then on.
+func chownTrees(dir, like string, names []string) error {
 	root, err := os.OpenRoot(dir)
 	if err != nil {
 		return err
 	}
 	defer root.Close()
-	var paths []string
-	for _, name := range names {
-		err := fs.WalkDir(root.FS(), name, func(path string, _ fs.DirEntry, err error) error {
-			paths = append(paths, path)
-			return err
-		})
-		if err != nil {
-			return err
-		}
+	info, err := root.Lstat(like)
+	if err != nil {
+		return err
+	}
+	owner := info.Sys().(*syscall.Stat_t)
+	if owner.Uid == 0 {
+		return nil
+	}
+	paths, err := listTrees(root, names)
+	if err != nil {
+		return err
 	}
 	for _, path := range slices.Backward(paths) {
 		f, err := root.Open(path)
 		if err != nil {
 			return err
 		}
-		err = errors.Join(f.Chown(uid, gid), f.Sync(), f.Close())
+		err = errors.Join(f.Chown(int(owner.Uid), int(owner.Gid)), f.Sync(), f.Close())
 		if err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+// listTrees lists each folder before its contents. It refuses links and special files, which no command writes.
+func listTrees(root *os.Root, names []string) (paths []string, _ error) {
+	visit := func(path string, _ fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		info, err := root.Lstat(path) // WalkDir follows a link at its start
+		if err != nil {
+			return err
+		}
+		if !info.IsDir() && !info.Mode().IsRegular() {
+			return fmt.Errorf("%s is neither a file nor a directory", path)
+		}
+		paths = append(paths, path)
+		return nil
+	}
+	for _, name := range names {
+		if err := fs.WalkDir(root.FS(), name, visit); err != nil {
+			return nil, err
+		}
+	}
+	return paths, nil
 }

@@ -58,8 +58,12 @@ func commit(fsys wal.FS, dir, built string) error {
 	if err := fsys.MkdirAll(filepath.Join(built, outgoingDir)); err != nil {
 		return err
 	}
+	name, err := filepath.Rel(dir, built)
+	if err != nil {
+		return err
+	}
 	// The identity shows who runs the member. A shared volume itself may belong to root.
-	if err := datadir.InheritOwner(filepath.Join(dir, datadir.IdentityFile), built, "."); err != nil {
+	if err := datadir.InheritOwner(dir, datadir.IdentityFile, name); err != nil {
 		return err
 	}
 	if err := move(fsys, built, filepath.Join(dir, committedDir)); err != nil {

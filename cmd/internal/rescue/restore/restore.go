@@ -243,9 +243,10 @@ func run(dir string, restore func() (*Result, error)) (*Result, error) {
 	case err != nil && made:
 		err = errors.Join(err, os.Remove(dir))
 	case made:
-		err = datadir.InheritOwner(filepath.Dir(filepath.Clean(dir)), dir, ".")
+		path := filepath.Clean(dir)
+		err = datadir.InheritOwner(filepath.Dir(path), ".", filepath.Base(path))
 	case err == nil:
-		err = datadir.InheritOwner(dir, dir, StateDir, fileName)
+		err = datadir.InheritOwner(dir, ".", StateDir, fileName)
 	}
 	return res, errors.Join(err, lock.Close())
 }
