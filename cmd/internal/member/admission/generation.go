@@ -42,13 +42,17 @@ func CheckGeneration(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb
 	return nil
 }
 
+// IsFounding reports whether a store has yet to bootstrap its cluster. A member that was added later is empty too, but
+// its cluster may not be.
+func IsFounding(id *datadir.Identity) bool { return id.Joining && len(id.Founders) > 0 }
+
 // emptyBeside reports whether this store would serve an empty cluster while the founder dialed has the data (N10).
 func emptyBeside(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb.Status, unwritten bool) bool {
 	_, started := id.Started[dialed]
 	switch {
 	case restore.BeganWithData(id.Terms) || started:
 		return false
-	case !id.Joining:
+	case !IsFounding(id):
 		return unwritten && restore.BeganWithData(s.GetTerms()) && advertises(id, dialed, s)
 	case s.GetClusterId() != id.ClusterID:
 		return hasHistory(s) && advertises(id, dialed, s)

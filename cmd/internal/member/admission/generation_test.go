@@ -42,6 +42,8 @@ func TestCheckGeneration(t *testing.T) {
 	stranger.ClusterID++
 	founder := member(1, 1)
 	founder.Joining = true
+	added := member(4, 1)
+	added.Joining, added.Founders, added.Table = true, nil, table(5, 1, 2, 3, 4)
 	otherMode := member(2, 1)
 	otherMode.Terms = "other"
 	witness := *otherMode
@@ -65,6 +67,8 @@ func TestCheckGeneration(t *testing.T) {
 		"founder with a wrong name":         {founder, stranger, elsewhere, false, goesOn},
 		"founder beside another mode":       {founder, otherMode, own, false, goesOn},
 		"wiped founder in another mode":     {founder, &witness, own, false, empty},
+		"added member beside a restore":     {added, restored, own, false, goesOn},
+		"added member beside a stranger":    {added, stranger, own, false, goesOn},
 		"late restore, no write":            {member(1, 1), restored, own, true, empty},
 		"late restore behind a wrong name":  {member(1, 1), restored, elsewhere, true, goesOn},
 		"late restore after a client wrote": {member(1, 1), restored, own, false, goesOn},

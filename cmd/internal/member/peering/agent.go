@@ -104,7 +104,7 @@ func NewAgent(cfg Config) *Agent {
 	a := &Agent{
 		cfg: cfg, log: cfg.Logger, self: cfg.Identity.StoreID, wake: make(chan struct{}, 1),
 		departed: map[raftid.StoreID]departure{}, peers: map[raftid.StoreID]*peer{}, removing: map[raftid.StoreID]bool{},
-		rivals: rivals{contacts: map[rivalKey]rivalContact{}, unwritten: func() bool { return cfg.Identity.Joining }},
+		rivals: rivals{contacts: map[rivalKey]rivalContact{}, unwritten: func() bool { return admission.IsFounding(&cfg.Identity) }},
 	}
 	a.view.Store(&view{id: cfg.Identity, table: a.tableOf(&cfg.Identity), changed: make(chan struct{})})
 	return a
