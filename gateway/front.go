@@ -65,6 +65,8 @@ func NewFront(logger *zap.Logger, hostWhitelist []string) *Front {
 		},
 		ReadHeaderTimeout: sniffTimeout,
 		ErrorLog:          log.New(io.Discard, "", 0),
+		// A proxy keeps an early connection for as long as it has a stream.
+		HTTP2: &http.HTTP2Config{MaxReceiveBufferPerStream: httpStreamWindowBytes, MaxReceiveBufferPerConnection: httpConnWindowBytes},
 	}
 	preface.Configure(f.early)
 	f.early.SetKeepAlivesEnabled(false) // the next request may find the Server

@@ -19,9 +19,10 @@ const (
 	connWindowBytes = 4 << 20
 
 	// net/http returns a connection's window only as handlers read. Waiting streams must leave some of it to the
-	// admitted ones, or those could never finish.
+	// admitted ones, or those could never finish. A proxy's connection has the streams of many clients, so its window is
+	// half of HTTP/2's maximum, and the upload queue bounds the memory. net/http documents 4 MiB, but accepts this.
 	httpStreamWindowBytes = 128 << 10
-	httpConnWindowBytes   = 4<<20 - 1
+	httpConnWindowBytes   = 1 << 30
 	httpConnWaitersMax    = httpConnWindowBytes / httpStreamWindowBytes * 3 / 4
 )
 
@@ -57,14 +58,16 @@ type upload struct{ *transfer }
 // it counts as stalled: a sender that merely trickles would otherwise keep its memory from others for as long as it liked.
 func (s *Server) beginUpload(ctx context.Context, from *traffic, size, cost int64) (*upload, error) {
 	u := s.uploads
+	window := u.window
 	if from.overHTTP && from.conn != nil {
+		window = max(window, httpStreamWindowBytes)
 		defer from.conn.uploading.Add(-1)
 		if from.conn.uploading.Add(1) > httpConnWaitersMax {
 			u.refused.Add(1)
 			return nil, rpctypes.ErrTooManyRequests
 		}
 	}
-	places := int(min(size, smallMessageBytes+u.window) / placeBytes)
+	places := int(min(size, smallMessageBytes+window) / placeBytes)
 	hold, err := u.pool.AcquireFor(ctx, s.pools.clientOf(from.conn, u.pool), cost, places)
 	if err != nil {
 		return nil, cmp.Or(ctx.Err(), rpctypes.ErrTooManyRequests)
