@@ -3,10 +3,15 @@ package server
 import (
 	"errors"
 	"fmt"
+	"io/fs"
+	"os"
 	"path/filepath"
+	"strings"
 	"syscall"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/disk/datadir"
+	"braid/cmd/internal/notation"
 )
 
 // explain adds what to do about the usual reasons for a failed start.
@@ -14,6 +19,9 @@ func explain(err error, cfg *config.Config) error {
 	switch {
 	case errors.Is(err, syscall.EADDRINUSE):
 		return fmt.Errorf("cannot start: %w; another process uses the port: stop it, or choose other --listen-client-urls and --listen-peer-urls", err)
+	case errors.Is(err, syscall.EACCES) && concerns(err, cfg.DataDir):
+		return fmt.Errorf(`cannot start: %w; as root, run "chown -R %d:%d %s", and check the permissions of that directory and its parents`,
+			err, os.Geteuid(), os.Getegid(), notation.ShellWord(absolute(cfg.DataDir)+"/")) // the slash follows a link
 	case errors.Is(err, syscall.EACCES) || errors.Is(err, syscall.EROFS):
 		return fmt.Errorf("cannot start: %w; check the owner and the permissions of %s", err, absolute(cfg.DataDir))
 	case errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT):
@@ -21,6 +29,14 @@ func explain(err error, cfg *config.Config) error {
 			"Do not delete files in wal/ or state/; nothing acknowledged is lost", err, filepath.Join(absolute(cfg.DataDir), "wal"))
 	}
 	return err
+}
+
+// concerns reports whether err is about dir or a path in it. A directory with only other files may be a wrong --data-dir.
+func concerns(err error, dir string) bool {
+	failed, ok := errors.AsType[*fs.PathError](err)
+	_, noState := os.Stat(filepath.Join(dir, datadir.StateDir))
+	ours := !errors.Is(noState, fs.ErrNotExist) || datadir.IsEmpty(dir)
+	return ok && ours && strings.HasPrefix(absolute(failed.Path)+"/", absolute(dir)+"/")
 }
 
 func absolute(path string) string {

@@ -5,6 +5,8 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"regexp"
+	"slices"
 	"syscall"
 	"testing"
 
@@ -71,5 +73,21 @@ func TestOfflineCommandsKeepOwner(t *testing.T) {
 	serveAndWipe()
 	mkdir(n.DataDir())
 	asRoot("restore", backup)
+	serveAndWipe()
+	if !*all {
+		return
+	}
+
+	// Root may lack the right to give files away. Both commands then name the remedy.
+	bounds.Run(t, "setpriv", "--bounding-set=-chown", "--inh-caps=-chown", c.Bin, "restore", backup, "--data-dir="+n.DataDir()).Succeeds(`warning: run "chown -R"`)
+	remedy := fmt.Sprintf("chown -R %d:%d %s/", serviceUser, serviceGroup, n.DataDir())
+	bounds.Run(t, n.Wrap[0], slices.Concat(n.Wrap[1:], []string{bin}, n.Flags())...).Fails(regexp.QuoteMeta(remedy))
+	bounds.Run(t, "sh", "-c", remedy).Text()
+	serveAndWipe()
+
+	nested := "--data-dir=" + filepath.Join(n.DataDir(), "new", "parents")
+	bounds.Run(t, c.Bin, "restore", bin, nested).Fails()
+	bounds.Run(t, c.Bin, "restore", backup, nested).Text()
+	n.Args = append(n.Args, nested)
 	serveAndWipe()
 }

@@ -10,7 +10,11 @@ import (
 	"syscall"
 )
 
-// InheritOwner gives some paths below dir, with their contents, the user and group of like, which is relative to dir too.
+// ErrOwnerKept reports that this root may not give files away, as without CAP_CHOWN. The files are intact.
+var ErrOwnerKept = errors.New("this process may not change owners")
+
+// InheritOwner gives some paths below dir, with their contents and the folders that lead to them, the user and group of
+// like, which is relative to dir too.
 // Offline commands call it for what they have written, so that a service can start after root has run them. Only root
 // can give files away, so it does nothing for other users.
 func InheritOwner(dir, like string, names ...string) error {
@@ -48,7 +52,11 @@ func chownTrees(dir, like string, names []string) error {
 		if err != nil {
 			return err
 		}
-		err = errors.Join(f.Chown(int(owner.Uid), int(owner.Gid)), f.Sync(), f.Close())
+		err = f.Chown(int(owner.Uid), int(owner.Gid))
+		if errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.EINVAL) { // EINVAL: the user namespace lacks the id
+			err = fmt.Errorf("%w: %w", ErrOwnerKept, err)
+		}
+		err = errors.Join(err, f.Sync(), f.Close())
 		if err != nil {
 			return err
 		}
@@ -73,6 +81,14 @@ func listTrees(root *os.Root, names []string) (paths []string, _ error) {
 		return nil
 	}
 	for _, name := range names {
+		for i, c := range name {
+			if c != filepath.Separator {
+				continue
+			}
+			if err := visit(name[:i], nil, nil); err != nil {
+				return nil, err
+			}
+		}
 		if err := fs.WalkDir(root.FS(), name, visit); err != nil {
 			return nil, err
 		}

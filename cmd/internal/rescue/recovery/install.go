@@ -64,7 +64,7 @@ func commit(fsys wal.FS, dir, built string) error {
 	}
 	// The identity shows who runs the member. A shared volume itself may belong to root.
 	if err := datadir.InheritOwner(dir, datadir.IdentityFile, name); err != nil {
-		return err
+		return fmt.Errorf("%s is unchanged; repeat the recovery as its owner: %w", dir, err)
 	}
 	if err := move(fsys, built, filepath.Join(dir, committedDir)); err != nil {
 		return err

@@ -123,6 +123,11 @@ const fromSnapshotTerms = " from snapshot "
 // BeganWithData reports whether Terms are those of a restored, imported or recovered cluster.
 func BeganWithData(terms string) bool { return strings.Contains(terms, fromSnapshotTerms) }
 
+// DescribeTerms words Terms for an operator. Their fixed text calls a recovery a restored snapshot.
+func DescribeTerms(terms string) string {
+	return strings.NewReplacer(fromSnapshotTerms, ", begun by restore or recovery ", ", restored at ", " at ").Replace(terms)
+}
+
 // record is the form of Restored in its file.
 type record struct {
 	Format int
@@ -197,7 +202,7 @@ func makeRoom(dir string) error {
 			left = true // the first one in order
 		case name == StateDir && left:
 		default:
-			return fmt.Errorf("data directory %s is not empty (%s): name another one", dir, name)
+			return fmt.Errorf("data directory %s is not empty (%s): name another one, or move it aside", dir, name)
 		}
 	}
 	if !left {
@@ -230,25 +235,51 @@ func Run(ctx context.Context, source, dir string, o Options) (*Result, error) {
 	})
 }
 
-// run calls restore with dir locked and empty. The result belongs to the owner of dir, or of its parent if dir is new.
+// run calls restore with dir locked and empty. The result belongs to the owner of dir, or of its nearest existing parent.
 func run(dir string, restore func() (*Result, error)) (*Result, error) {
-	_, err := os.Stat(dir)
-	made := errors.Is(err, fs.ErrNotExist)
+	existing, made := splitAtMissing(dir)
 	lock, err := datadir.Lock(dir)
 	if err != nil {
 		return nil, err
 	}
 	res, err := runLocked(dir, restore)
 	switch {
-	case err != nil && made:
-		err = errors.Join(err, os.Remove(dir))
-	case made:
-		path := filepath.Clean(dir)
-		err = datadir.InheritOwner(filepath.Dir(path), ".", filepath.Base(path))
-	case err == nil:
+	case err != nil:
+		err = errors.Join(err, removeMade(existing, made))
+	case made != ".":
+		err = datadir.InheritOwner(existing, ".", made)
+	default:
 		err = datadir.InheritOwner(dir, ".", StateDir, fileName)
 	}
+	if errors.Is(err, datadir.ErrOwnerKept) {
+		top, _, _ := strings.Cut(made, string(filepath.Separator))
+		res.warn(`run "chown -R" on %s for the user that runs the member: %v`, filepath.Join(existing, top), err)
+		err = nil
+	}
 	return res, errors.Join(err, lock.Close())
+}
+
+// splitAtMissing splits a path into the part that exists and the rest, which is "." if all of it exists.
+func splitAtMissing(path string) (existing, missing string) {
+	existing, missing = filepath.Clean(path), "."
+	for {
+		_, err := os.Stat(existing)
+		if !errors.Is(err, fs.ErrNotExist) || existing == filepath.Dir(existing) {
+			return existing, missing
+		}
+		missing = filepath.Join(filepath.Base(existing), missing)
+		existing = filepath.Dir(existing)
+	}
+}
+
+// removeMade removes the empty folders that a failed restore has made. The next attempt would inherit their owner.
+func removeMade(existing, made string) error {
+	for ; made != "."; made = filepath.Dir(made) {
+		if err := os.Remove(filepath.Join(existing, made)); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func runLocked(dir string, restore func() (*Result, error)) (*Result, error) {

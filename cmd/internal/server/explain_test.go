@@ -1,0 +1,30 @@
+package server
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"testing"
+
+	"braid/cmd/internal/config"
+	"braid/cmd/internal/disk/datadir"
+)
+
+func TestChownIsAdvisedOnlyForTheDataDirectory(t *testing.T) {
+	parent := t.TempDir()
+	dir := filepath.Join(parent, "data")
+	if err := os.MkdirAll(filepath.Join(dir, datadir.StateDir), 0o700); err != nil {
+		t.Fatal(err)
+	}
+	for _, tc := range []struct {
+		dir, path string
+		want      bool
+	}{{dir, dir + "/wal/LOCK", true}, {dir, dir + ".key", false}, {parent, parent + "/wal", false}} {
+		err := explain(&fs.PathError{Op: "open", Path: tc.path, Err: syscall.EACCES}, &config.Config{DataDir: tc.dir})
+		if strings.Contains(err.Error(), "chown -R") != tc.want {
+			t.Errorf("%+v: %v", tc, err)
+		}
+	}
+}
