@@ -4,29 +4,57 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
+	"strings"
+
+	"google.golang.org/protobuf/proto"
 
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
 )
 
+// rivals lists each node of another generation once, with its latest contact.
+func (c *Cluster) rivals() (nodes []*doctorpb.Rival) {
+	contacts := slices.Clone(c.Rivals)
+	for _, m := range c.reporters {
+		contacts = append(contacts, m.Report.Rivals...)
+	}
+	slices.SortStableFunc(contacts, func(a, b *doctorpb.Rival) int { return cmp.Compare(a.AgeSeconds, b.AgeSeconds) })
+	for _, r := range contacts {
+		known := rivalAt(nodes, strings.Split(r.Node, ","))
+		if known == nil {
+			nodes = append(nodes, proto.CloneOf(r))
+		} else if r.Superseded && r.Generation == known.Generation {
+			known.Superseded = true // an endpoint's survey does not tell
+		}
+	}
+	slices.SortFunc(nodes, func(a, b *doctorpb.Rival) int { return cmp.Compare(a.Node, b.Node) })
+	return nodes
+}
+
+// rivalAt returns the rival that has one of the peer URLs, or nil.
+func rivalAt(rivals []*doctorpb.Rival, urls []string) *doctorpb.Rival {
+	for _, r := range rivals {
+		for url := range strings.SplitSeq(r.Node, ",") {
+			if slices.Contains(urls, url) {
+				return r
+			}
+		}
+	}
+	return nil
+}
+
 // generations reports nodes that hold another history of the cluster (N9).
 func (c *Cluster) generations() []Finding {
-	rivals := slices.Clone(c.Rivals)
-	for _, m := range c.reporters {
-		rivals = append(rivals, m.Report.Rivals...)
-	}
+	rivals := c.rivals()
 	if len(rivals) == 0 {
 		return nil
 	}
-	slices.SortFunc(rivals, func(a, b *doctorpb.Rival) int {
-		return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.AgeSeconds, b.AgeSeconds))
-	})
-	rivals = slices.CompactFunc(rivals, func(a, b *doctorpb.Rival) bool { return a.Node == b.Node })
 	f := Finding{
 		Code: "two-generations", Severity: Critical, Area: Raft,
 		Summary: "nodes of another generation of this cluster were found: clients may read and write two histories",
 		Next: []Step{
-			{"Compare the generations at each node's client URL, and decide which to keep.", "etcdctl endpoint status -w table"},
-			{"Stop the nodes of the other. Keep their data directories, which may hold the only copy of some writes.", "systemctl disable --now braid"},
+			{"Compare each generation's keys and their revisions, and decide which to keep. See docs/operations/lost-quorum.md#two-generations.",
+				"etcdctl get '' --prefix --keys-only -w fields --endpoints CLIENT_URL"},
+			{"Stop the nodes of the other. Move their data directories aside and keep them: they may hold the only copy of some writes.", "systemctl disable --now braid"},
 		},
 	}
 	if c.Generation != "" {
@@ -54,7 +82,7 @@ func splitGenerations(surveys []*doctorpb.Survey) (same []*doctorpb.Survey, riva
 		}
 		for _, m := range s.Members {
 			if m.Report != nil {
-				rivals = append(rivals, &doctorpb.Rival{Node: name(m), Generation: s.Generation})
+				rivals = append(rivals, &doctorpb.Rival{Node: cmp.Or(strings.Join(m.PeerUrls, ","), name(m)), Generation: s.Generation})
 			}
 		}
 	}

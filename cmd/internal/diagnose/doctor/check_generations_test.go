@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"testing"
@@ -27,6 +28,30 @@ func TestEndpointsOfTwoGenerations(t *testing.T) {
 		})
 		if got != want {
 			t.Errorf("beside generation %q: %+v", other, findings)
+		}
+	}
+}
+
+// A member of the other generation is both a contact of n1 and an endpoint.
+func TestMemberInAnotherGeneration(t *testing.T) {
+	urls := []string{"unix://a", "unix://b"}
+	contact := &doctorpb.Rival{Node: urls[1], Generation: "second", Superseded: true, AgeSeconds: 1}
+	merged, err := Merge([]*doctorpb.Survey{
+		{Generation: "first", Members: []*doctorpb.Member{
+			{Id: 1, Name: "n1", Report: &doctorpb.NodeReport{Serving: true, Rivals: []*doctorpb.Rival{contact}}},
+			{Id: 2, Name: "n2", PeerUrls: urls},
+			{Id: 3, Name: "n3", PeerUrls: []string{"unix://c"}},
+		}},
+		{Generation: "second", Members: []*doctorpb.Member{{Id: 2, Name: "n2", PeerUrls: urls, Report: &doctorpb.NodeReport{}}}},
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := NewCluster(merged)
+	text := fmt.Sprint(c.generations(), c.membership())
+	for _, once := range []string{"belongs to second", "was recovered", "lost-quorum.md#two-generations", "n2 is missing from this generation", "n3 is down", "start it"} {
+		if strings.Count(text, once) != 1 {
+			t.Errorf("want %q once in %s", once, text)
 		}
 	}
 }

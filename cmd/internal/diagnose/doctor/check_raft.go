@@ -18,9 +18,14 @@ func readLog(node string) Step {
 }
 
 func (c *Cluster) membership() (findings []Finding) {
+	rivals := c.rivals()
 	for _, m := range c.members {
 		f := Finding{Severity: Warning, Area: Raft, Node: name(m), Next: []Step{readLog(name(m))}}
 		switch {
+		case m.Report == nil && !c.up[m.Id] && rivalAt(rivals, m.PeerUrls) != nil:
+			f.Code, f.Summary = "node-down", f.Node+" is missing from this generation"
+			f.Evidence = []string{"a node of another generation was seen at its peer URL"}
+			f.Next[0].Advice = "Resolve two-generations first. The log on " + f.Node + " shows how it was started."
 		case m.Report == nil && !c.up[m.Id]:
 			replicas := 0
 			for _, g := range c.Regions {

@@ -202,7 +202,7 @@ func (s *Service) layout() *doctorpb.Survey {
 		if len(m.ClientURLs) == 0 {
 			state = "unstarted"
 		}
-		survey.Members = append(survey.Members, &doctorpb.Member{Id: uint64(m.ID), Name: m.Name, State: state, ClientUrls: m.ClientURLs, Zone: s.cfg.Zones.Zone(m.ID)})
+		survey.Members = append(survey.Members, &doctorpb.Member{Id: uint64(m.ID), Name: m.Name, State: state, ClientUrls: m.ClientURLs, PeerUrls: m.PeerURLs, Zone: s.cfg.Zones.Zone(m.ID)})
 	}
 	return survey
 }

@@ -337,6 +337,7 @@ type Member struct {
 	Report        *NodeReport `protobuf:"bytes,5,opt,name=report,proto3" json:"report,omitempty"`
 	Error         string      `protobuf:"bytes,6,opt,name=error,proto3" json:"error,omitempty"`
 	Zone          string      `protobuf:"bytes,7,opt,name=zone,proto3" json:"zone,omitempty"` // as last heard, for a member without a report
+	PeerUrls      []string    `protobuf:"bytes,8,rep,name=peer_urls,json=peerUrls,proto3" json:"peer_urls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -418,6 +419,13 @@ func (x *Member) GetZone() string {
 		return x.Zone
 	}
 	return ""
+}
+
+func (x *Member) GetPeerUrls() []string {
+	if x != nil {
+		return x.PeerUrls
+	}
+	return nil
 }
 
 type Group struct {
@@ -1949,7 +1957,7 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"superseded\x18\x03 \x01(\bR\n" +
 	"superseded\x12\x1f\n" +
 	"\vage_seconds\x18\x04 \x01(\x01R\n" +
-	"ageSeconds\"\xc2\x01\n" +
+	"ageSeconds\"\xdf\x01\n" +
 	"\x06Member\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -1958,7 +1966,8 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"clientUrls\x123\n" +
 	"\x06report\x18\x05 \x01(\v2\x1b.braid.doctor.v1.NodeReportR\x06report\x12\x14\n" +
 	"\x05error\x18\x06 \x01(\tR\x05error\x12\x12\n" +
-	"\x04zone\x18\a \x01(\tR\x04zone\"y\n" +
+	"\x04zone\x18\a \x01(\tR\x04zone\x12\x1b\n" +
+	"\tpeer_urls\x18\b \x03(\tR\bpeerUrls\"y\n" +
 	"\x05Group\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
