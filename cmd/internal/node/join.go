@@ -68,7 +68,8 @@ func (n *Node) openPeering(ctx context.Context, s *peering.Startup) (err error) 
 	}
 	n.peering = peering.NewAgent(peering.Config{
 		Dir: n.cfg.DataDir, Identity: n.identity, InitialPD: n.initialPD(), Hold: n.cfg.HoldClusterVersion, Replicas: n.initialReplicas(),
-		PeerURLs: urlStrings(n.cfg.InitialAdvertisePeerURLs), Dial: s.Dial, Stop: n.fail, Logger: n.log,
+		PeerURLs: urlStrings(n.cfg.InitialAdvertisePeerURLs), ListenURLs: peering.ListenURLs(n.cfg.ListenPeerURLs, n.log),
+		Dial: s.Dial, Stop: n.fail, Logger: n.log,
 	})
 	n.onClose(func(context.Context) error { n.peering.Close(); return nil })
 	return n.checkLogKept()

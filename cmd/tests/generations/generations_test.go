@@ -9,15 +9,17 @@ var all = flag.Bool("all", false, "run the whole table")
 
 // What nodes say, with the advice that must follow.
 const (
-	superseded  = `superseded by an offline recovery.*aside and keep it.*member add`
-	emptyBeside = `refusing to serve an empty cluster.*keep that node's data directory.*restore the same backup`
-	notRestored = `was not restored, and this member was: keep every data directory`
-	outvoted    = `2 of 3 members refuse this node.*keep every data directory`
-	wiped       = `has already been bootstrapped.*member remove`
-	outdated    = `outdated copy of its data directory.*member remove`
-	wrongMember = `belongs to member.*member remove`
-	unreached   = `no member has reached this run.*if it runs on a copy.*member update`
-	rival       = `found a node of another generation.*keep every data directory`
+	superseded    = `superseded by an offline recovery.*aside and keep it.*member add.*a mistake.*move their directories aside.*replace`
+	emptyBeside   = `refusing to serve an empty cluster: move this data directory aside.*restore the same backup.*keep that node's data directory`
+	notRestored   = `was not restored, and this member was: keep every data directory`
+	outvoted      = `2 of 3 members refuse this node.*keep every data directory`
+	wiped         = `has already been bootstrapped.*member remove`
+	outdated      = `outdated copy of its data directory: if this is a copy.*leave it stopped.*keep this directory.*member remove.*braid recover`
+	restoredTwice = `data directory, or a peer is left from an earlier restore.*braid recover.*new --initial-cluster-token`
+	otherToken    = `cluster ID mismatch.*keep this directory`
+	wrongMember   = `belongs to member.*member remove`
+	unreached     = `no member has reached this run.*if it runs on a copy.*member update`
+	rival         = `found a node of another generation.*keep every data directory`
 )
 
 // A row gives members 1 to 3 their directories, and then starts and checks them. Node 4 is another machine.
@@ -62,6 +64,33 @@ var short = []row{
 }
 
 var long = []row{
+	{"restored again and written, then a leftover", [3]directory{restored, restored, restored}, []step{
+		start(1, 2, 3), (*scene).awaitRunsRecorded, stop(1, 2, 3), replace(restored, 1, 2), start(1, 2), write(latest, 1, 2),
+		launch(3), exit(restoredTwice, 1, 2), stop(3), launch(1), neverServe(restoredTwice, 1),
+		replace(recovered, 1), start(1), launch(3), neverServe(superseded, 3), serve(latest, 1),
+	}},
+	{"a leftover, then restored again", [3]directory{restored, restored, restored}, []step{
+		start(1, 2, 3), (*scene).awaitRunsRecorded, stop(1, 2, 3), replace(restored, 1, 2),
+		launch(3), listening(3), launch(1, 2), neverServe(restoredTwice, 1, 2),
+		stop(3), replace(restored, 1, 2, 3), newToken(1, 2, 3), start(1, 2, 3), serve(backedUp, 1, 2, 3),
+	}},
+	{"restored with another token", [3]directory{restored, current, current}, []step{
+		start(2, 3), newToken(1), launch(1), wait(otherToken, 1),
+	}},
+	{"mistaken recovery is replaced", [3]directory{recovered, current, current}, []step{
+		start(1), launch(2, 3), neverServe(superseded, 2, 3), stop(1), start(2, 3), replaceMember(1), serve(latest, 1, 2, 3),
+		stop(1, 2, 3), start(1, 2, 3), serve(latest, 1, 2, 3),
+	}},
+	{"refused founder is added", [3]directory{recovered, empty, empty}, []step{
+		start(1), launch(2), neverServe(emptyBeside, 2), existing(2), launch(2), neverServe(emptyBeside, 2), rejoin(2, 1), serve(latest, 1, 2),
+	}},
+	{"recovered with a respelled URL", [3]directory{recovered, current, current}, []step{
+		respell(1), start(1), launch(2, 3), neverServe(superseded, 2, 3), serve(latest, 1),
+	}},
+	{"recovered at its address without advertising it", [3]directory{current, current, current}, []step{
+		start(1, 2, 3), listListener(1), serve(latest, 1, 2, 3), stop(1, 2, 3), replace(recovered, 1), advertise(1, 4),
+		start(1), launch(2, 3), neverServe(superseded, 2, 3), serve(latest, 1),
+	}},
 	{"all current", [3]directory{current, current, current}, []step{
 		start(1, 2, 3), serve(latest, 1, 2, 3), oneGeneration(1),
 	}},

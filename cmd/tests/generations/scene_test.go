@@ -61,7 +61,7 @@ func newScene(t *testing.T, dirs [3]directory) *scene {
 		s.machines[i+1] = m
 	}
 	s.StartAll()
-	s.setHistory(backedUp)
+	write(backedUp, 1, 2, 3)(s)
 	s.Admin("backup", s.backup())
 	if slices.Contains(dirs[:], old) {
 		s.StopNodes(s.Nodes...)
@@ -70,7 +70,7 @@ func newScene(t *testing.T, dirs [3]directory) *scene {
 		}
 		s.StartAll()
 	}
-	s.setHistory(latest)
+	write(latest, 1, 2, 3)(s)
 	s.awaitRunsRecorded()
 	s.KillNodes(s.Nodes...)
 	for i, dir := range dirs {
@@ -80,12 +80,6 @@ func newScene(t *testing.T, dirs [3]directory) *scene {
 }
 
 func (s *scene) backup() string { return filepath.Join(s.Dir, "backup") }
-
-// setHistory returns once every member has the value.
-func (s *scene) setHistory(value string) {
-	tc.Must(s.T, tc.ErrOf(s.KV().Put(bounds.Context(s.T), historyKey, value)))
-	serve(value, 1, 2, 3)(s)
-}
 
 // awaitRunsRecorded waits until every member could recognize an older directory of the others.
 func (s *scene) awaitRunsRecorded() {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
@@ -76,13 +77,66 @@ func point(member, node int) step {
 
 // updateURL gives a member the peer URL of a node.
 func updateURL(member, node int) step {
-	return func(s *scene) {
-		client, ctx := s.Dial(s.Running()...), bounds.Context(s.T)
-		for _, m := range tc.Value(client.MemberList(ctx))(s.T).Members {
-			if m.Name == s.machines[member].Name {
-				tc.Must(s.T, tc.ErrOf(client.MemberUpdate(ctx, m.ID, []string{s.machines[node].PeerURL()})))
-			}
+	return func(s *scene) { s.setURL(member, s.machines[node].PeerURL()) }
+}
+
+// listListener makes a member's peer URL the literal address on which it listens.
+func listListener(member int) step {
+	return func(s *scene) { s.setURL(member, "http://"+s.machines[member].listen) }
+}
+
+func (s *scene) setURL(member int, url string) {
+	tc.Must(s.T, tc.ErrOf(s.Dial(s.Running()...).MemberUpdate(bounds.Context(s.T), s.idOf(member), []string{url})))
+}
+
+func (s *scene) idOf(member int) uint64 {
+	for _, m := range tc.Value(s.Dial(s.Running()...).MemberList(bounds.Context(s.T)))(s.T).Members {
+		if m.Name == s.machines[member].Name {
+			return m.ID
 		}
+	}
+	s.T.Fatalf("member %d is not listed", member)
+	return 0
+}
+
+func (m *machine) advertise(url string) {
+	m.Args = append(m.Args, "--initial-advertise-peer-urls="+url)
+}
+
+// advertise makes a node advertise the URL of another.
+func advertise(node, other int) step {
+	return func(s *scene) { s.machines[node].advertise(s.machines[other].PeerURL()) }
+}
+
+// respell makes nodes advertise their IPv4 addresses in IPv6 notation.
+func respell(nodes ...int) step {
+	return each(nodes, func(_ *scene, m *machine) { m.advertise("http://[::ffff:" + strings.Replace(m.Peer, ":", "]:", 1)) })
+}
+
+func newToken(nodes ...int) step { return each(nodes, func(_ *scene, m *machine) { m.Token = "new" }) }
+
+func existing(nodes ...int) step {
+	return each(nodes, func(_ *scene, m *machine) { m.Existing = true })
+}
+
+// replaceMember removes a stopped member, and adds it again with an empty directory.
+func replaceMember(member int) step {
+	return func(s *scene) {
+		m, client, id := s.machines[member], s.Dial(s.Running()...), s.idOf(member)
+		// Both calls are refused until the other members count as healthy.
+		bounds.Eventually(s.T, "removing "+m.Name, func(ctx context.Context) error { return tc.ErrOf(client.MemberRemove(ctx, id)) })
+		bounds.Eventually(s.T, "adding "+m.Name, func(ctx context.Context) error { return tc.ErrOf(client.MemberAdd(ctx, []string{m.PeerURL()})) })
+		s.prepare(m, empty)
+		m.Existing = true
+		start(member)(s)
+	}
+}
+
+// write returns once the nodes have a new history.
+func write(history string, nodes ...int) step {
+	return func(s *scene) {
+		tc.Must(s.T, tc.ErrOf(s.Dial(s.machines[nodes[0]].Node).Put(bounds.Context(s.T), historyKey, history)))
+		serve(history, nodes...)(s)
 	}
 }
 

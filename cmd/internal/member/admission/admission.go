@@ -36,16 +36,24 @@ var ErrRemoved = errors.New("the member has been permanently removed from the cl
 // LostDataError reports a member that has forgotten votes and acknowledged writes.
 type LostDataError struct {
 	Member raftid.StoreID
-	// OldCopy distinguishes an outdated data directory from an empty one.
+	// OldCopy distinguishes a directory that has run as the member from a new one.
 	OldCopy bool
+	// Restored is set if a restore made the directory. The peer that knows another may be left from an earlier restore.
+	Restored bool
 }
 
 func (e *LostDataError) Error() string {
-	what := "has already been bootstrapped, and its data directory is empty"
+	what, first := "has already been bootstrapped with another data directory", "start it with that --data-dir"
 	if e.OldCopy {
 		what = "has an outdated copy of its data directory"
+		first = "if this is a copy and the member runs elsewhere, leave it stopped; otherwise keep this directory, and use the member's current --data-dir"
 	}
-	return fmt.Sprintf("member %s %s: start it with its current --data-dir, or %s", e.Member, what, ReplaceAdvice(e.Member))
+	last := `stop all members and run "braid recover" on the directory with the writes to keep`
+	if e.Restored {
+		what += ", or a peer is left from an earlier restore"
+		last += ", or restore all into new directories with a new --initial-cluster-token"
+	}
+	return fmt.Sprintf("member %s %s: %s; failing that, if the others have a quorum, %s; if they have none, %s", e.Member, what, first, ReplaceAdvice(e.Member), last)
 }
 
 // ReplaceAdvice tells an operator how to replace a member that has lost data.
@@ -59,7 +67,7 @@ func CheckSelf(id *datadir.Identity) error {
 	case id.Table != nil && id.Table.IsRemoved(id.StoreID):
 		return ErrRemoved
 	case id.Outdated:
-		return &LostDataError{Member: id.StoreID, OldCopy: !id.Joining}
+		return &LostDataError{Member: id.StoreID, OldCopy: !id.Joining, Restored: IsRestored(id)}
 	}
 	return nil
 }

@@ -15,9 +15,12 @@ import (
 const GenerationAdvice = `keep every data directory, because each may hold the only copy of some writes; decide which history to keep, stop the nodes of the other, ` +
 	`and move their directories aside; then restore them from the same backup with the same flags as the rest, or add them with "etcdctl member add"`
 
+// addAdvice is JoinAdvice for a node whose directory has been moved aside.
+const addAdvice = `run "etcdctl member add" and start with --initial-cluster-state=existing`
+
 // Generation names one history of a cluster.
 func Generation(cluster uint64, terms string) string {
-	return fmt.Sprintf("cluster %x in %s", cluster, terms)
+	return fmt.Sprintf("cluster %x in %s", cluster, restore.DescribeTerms(terms))
 }
 
 // CheckGeneration returns why this store must stop (N9, N10), or nil. s is the response of a node of another generation
@@ -31,13 +34,14 @@ func CheckGeneration(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb
 	case emptyBeside(id, dialed, s, unwritten):
 		mismatch := ""
 		if !sameID {
-			mismatch = fmt.Sprintf("cluster ID mismatch: the flags describe cluster %x; ", id.ClusterID)
+			mismatch = fmt.Sprintf(" (cluster ID mismatch: it has %x, and the flags describe %x)", s.ClusterId, id.ClusterID)
 		}
-		return fmt.Errorf("%srefusing to serve an empty cluster, because the node at %s holds data (%s): keep that node's data directory, and move this one aside; "+
-			"to complete a restore, restore the same backup on every founding member; %s", mismatch, where, Generation(s.ClusterId, s.Terms), JoinAdvice)
-	case sameID && advertises(id, dialed, s) && slices.Contains(s.Ancestors, id.Terms):
-		return fmt.Errorf("this member's cluster was superseded by an offline recovery, which runs at %s: move this data directory aside and keep it, because it may hold writes "+
-			"that the recovery lacks; %s; if the recovery was a mistake, stop its members instead and start this one again", where, JoinAdvice)
+		return fmt.Errorf(`refusing to serve an empty cluster: move this data directory aside; then restore the same backup here, or %s; `+
+			"the data is at %s, so keep that node's data directory%s", addAdvice, where, mismatch)
+	case sameID && hasAddress(id, dialed, s) && slices.Contains(s.Ancestors, id.Terms):
+		return fmt.Errorf("this member's cluster was superseded by an offline recovery at %s: move this data directory aside and keep it, because it may hold writes "+
+			"that the recovery lacks; then %s; if the recovery was a mistake, instead stop its members, move their directories aside, "+
+			"start the old members, and replace the recovered one", where, addAdvice)
 	}
 	return nil
 }
@@ -46,6 +50,11 @@ func CheckGeneration(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb
 // its cluster may not be.
 func IsFounding(id *datadir.Identity) bool { return id.Joining && len(id.Founders) > 0 }
 
+// IsRestored reports whether a restore or an import made a store's directory.
+func IsRestored(id *datadir.Identity) bool {
+	return restore.BeganWithData(id.Terms) && len(id.Founders) > 0 && len(id.Lineage.Ancestors) == 0
+}
+
 // emptyBeside reports whether this store would serve an empty cluster while the founder dialed has the data (N10).
 func emptyBeside(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb.Status, unwritten bool) bool {
 	_, started := id.Started[dialed]
@@ -53,9 +62,9 @@ func emptyBeside(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb.Sta
 	case restore.BeganWithData(id.Terms) || started:
 		return false
 	case !IsFounding(id):
-		return unwritten && restore.BeganWithData(s.GetTerms()) && advertises(id, dialed, s)
+		return unwritten && restore.BeganWithData(s.GetTerms()) && hasAddress(id, dialed, s)
 	case s.GetClusterId() != id.ClusterID:
-		return hasHistory(s) && advertises(id, dialed, s)
+		return hasHistory(s) && hasAddress(id, dialed, s)
 	}
 	// A cluster in another mode counts if it knew this member with data. Otherwise only the flags differ.
 	return restore.BeganWithData(s.Terms) || s.RecipientRun != nil
@@ -73,17 +82,11 @@ func AwaitRestore(id *datadir.Identity, s *admissionpb.Status) error {
 // IsRival reports whether a node of another generation or cluster has a history that clients could take for this
 // cluster's. to is the member that the dialing side, whichever that was, expected to reach.
 func IsRival(id *datadir.Identity, to raftid.StoreID, s *admissionpb.Status) bool {
-	return hasHistory(s) && (s.ClusterId == id.ClusterID || to == id.StoreID || advertises(id, to, s))
+	return hasHistory(s) && (s.ClusterId == id.ClusterID || to == id.StoreID || hasAddress(id, to, s))
 }
 
 func hasHistory(s *admissionpb.Status) bool {
 	return s != nil && (!s.Joining || restore.BeganWithData(s.Terms))
-}
-
-// advertises reports whether the sender of s claims a member's address. It resolves no name, because a wrong DNS
-// answer is what it must detect.
-func advertises(id *datadir.Identity, member raftid.StoreID, s *admissionpb.Status) bool {
-	return isMember(id, member) && ShareURL(s.GetPeerUrls(), slices.Concat(peerURLs(id, member), id.Advertised[member]))
 }
 
 // ShareURL reports whether two lists have a URL in common.

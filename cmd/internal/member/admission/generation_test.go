@@ -121,3 +121,10 @@ func TestUnreachedRunBringsItsNewURL(t *testing.T) {
 		}
 	}
 }
+
+func TestGenerationDoesNotCallARecoveryASnapshot(t *testing.T) {
+	const want = "cluster 1 in m mode, begun by restore or recovery 7 at revision 0 and compacted at 0"
+	if got := Generation(1, recovered(member(1), 7).Terms); got != want {
+		t.Errorf("got %q", got)
+	}
+}

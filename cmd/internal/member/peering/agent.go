@@ -60,6 +60,8 @@ type Config struct {
 	// PeerURLs is --initial-advertise-peer-urls, and Dial holds the settings for connecting to peers.
 	PeerURLs []string
 	Dial     transport.Config
+	// ListenURLs is the result of the function of that name.
+	ListenURLs []string
 	// Stop receives the reason why the node must stop.
 	Stop   func(error)
 	Logger *zap.Logger

@@ -135,6 +135,9 @@ func (a *Agent) Introduce(to raftid.StoreID, send func([]byte) ([]byte, error)) 
 func (a *Agent) checkResponder(to raftid.StoreID, s *admissionpb.Status) error {
 	if cluster := a.cfg.Identity.ClusterID; s.GetClusterId() != cluster {
 		err := fmt.Errorf("%w: cluster ID mismatch: it belongs to cluster %x, this node to %x", transport.ErrWrongPeer, s.GetClusterId(), cluster)
+		if a.Joining() && admission.IsRestored(&a.cfg.Identity) {
+			return fmt.Errorf("%w; %s", err, restoredAdvice)
+		}
 		if a.Joining() {
 			return fmt.Errorf("%w; %s", err, foundersAdvice)
 		}
@@ -168,6 +171,9 @@ func (a *Agent) Respond(ctx context.Context, data []byte) ([]byte, error) {
 			response.Refusal = err.Error()
 		}
 		response.Status = a.status(raftid.StoreID(s.StoreId), s.TableVersion)
+		if !admission.SameCluster(&a.cfg.Identity, s) {
+			response.Status.ListenUrls = a.cfg.ListenURLs
+		}
 		return proto.Marshal(response)
 	}
 	if request.Claim != nil {

@@ -31,6 +31,7 @@ const (
 	warnInterval = 10 * time.Second
 
 	foundersAdvice = "founders need the same cluster flags; " + admission.JoinAdvice
+	restoredAdvice = "keep this directory, which holds the restored data; restore every founder with the same --initial-cluster and --initial-cluster-token"
 )
 
 // errClaimPending means that the cluster expects this node but could not order its claim, as without a quorum.

@@ -76,7 +76,7 @@ func (x *Run) GetId() uint64 {
 	return 0
 }
 
-// Status describes the sender. Everything in it except level_max, hold, peer_urls and unreached is durable.
+// Status describes the sender. Everything in it except level_max, hold, peer_urls, listen_urls and unreached is durable.
 type Status struct {
 	state     protoimpl.MessageState `protogen:"open.v1"`
 	ClusterId uint64                 `protobuf:"fixed64,1,opt,name=cluster_id,json=clusterId,proto3" json:"cluster_id,omitempty"`
@@ -99,8 +99,11 @@ type Status struct {
 	// Set until a member has reached this run at its peer URL (N8).
 	Unreached bool `protobuf:"varint,13,opt,name=unreached,proto3" json:"unreached,omitempty"`
 	// The sender's datadir.Lineage (N9).
-	Ancestors     []string `protobuf:"bytes,14,rep,name=ancestors,proto3" json:"ancestors,omitempty"`
-	FormerUrls    []string `protobuf:"bytes,15,rep,name=former_urls,json=formerUrls,proto3" json:"former_urls,omitempty"`
+	Ancestors  []string `protobuf:"bytes,14,rep,name=ancestors,proto3" json:"ancestors,omitempty"`
+	FormerUrls []string `protobuf:"bytes,15,rep,name=former_urls,json=formerUrls,proto3" json:"former_urls,omitempty"`
+	// The sender's --listen-peer-urls, with its machine's addresses in place of a wildcard (N9). Only in a response to
+	// another generation.
+	ListenUrls    []string `protobuf:"bytes,16,rep,name=listen_urls,json=listenUrls,proto3" json:"listen_urls,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -236,6 +239,13 @@ func (x *Status) GetAncestors() []string {
 func (x *Status) GetFormerUrls() []string {
 	if x != nil {
 		return x.FormerUrls
+	}
+	return nil
+}
+
+func (x *Status) GetListenUrls() []string {
+	if x != nil {
+		return x.ListenUrls
 	}
 	return nil
 }
@@ -596,7 +606,7 @@ const file_cmd_internal_member_admission_admissionpb_admission_proto_rawDesc = "
 	"9cmd/internal/member/admission/admissionpb/admission.proto\x12\x12braid.admission.v1\"+\n" +
 	"\x03Run\x12\x14\n" +
 	"\x05start\x18\x01 \x01(\x04R\x05start\x12\x0e\n" +
-	"\x02id\x18\x02 \x01(\x06R\x02id\"\xea\x03\n" +
+	"\x02id\x18\x02 \x01(\x06R\x02id\"\x8b\x04\n" +
 	"\x06Status\x12\x1d\n" +
 	"\n" +
 	"cluster_id\x18\x01 \x01(\x06R\tclusterId\x12\x19\n" +
@@ -615,7 +625,9 @@ const file_cmd_internal_member_admission_admissionpb_admission_proto_rawDesc = "
 	"\tunreached\x18\r \x01(\bR\tunreached\x12\x1c\n" +
 	"\tancestors\x18\x0e \x03(\tR\tancestors\x12\x1f\n" +
 	"\vformer_urls\x18\x0f \x03(\tR\n" +
-	"formerUrls\"d\n" +
+	"formerUrls\x12\x1f\n" +
+	"\vlisten_urls\x18\x10 \x03(\tR\n" +
+	"listenUrls\"d\n" +
 	"\aFounder\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x1b\n" +
