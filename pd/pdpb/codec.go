@@ -248,12 +248,7 @@ func (d *Dec) fact() (f Fact) {
 		return f
 	}
 	f.Writes = d.Bool()
-	if n := d.Len(1); n > 0 {
-		f.Participants = make([]RegionID, n)
-		for i := range f.Participants {
-			f.Participants[i] = RegionID(d.Uvarint())
-		}
-	}
+	f.Participants = d.Participants(f.Attempt)
 	return f
 }
 

@@ -67,7 +67,8 @@ func EncodeDirectRequest(r *DirectRequest) ([]byte, error) {
 func DecodeDirectRequest(data []byte) (*DirectRequest, error) {
 	d := newDecoder(data)
 	d.Version(rpcV1)
-	r := &DirectRequest{Attempt: pdpb.AttemptID(d.Uvarint()), Fence: pdpb.Fence(d.Uvarint()) - 1, Participants: d.regions()}
+	r := &DirectRequest{Attempt: pdpb.AttemptID(d.Uvarint()), Fence: pdpb.Fence(d.Uvarint()) - 1}
+	r.Participants = d.participants(r.Attempt)
 	if r.Parts = make([]DirectPart, d.Len(4)); len(r.Parts) == 0 {
 		d.Fail("direct request without parts")
 	}

@@ -352,7 +352,8 @@ func (d *decoder) head(s *Summary) (effects int) {
 			d.Fail("prepares")
 		}
 		for range n {
-			s.Facts = append(s.Facts, pdpb.Fact{Attempt: pdpb.AttemptID(d.Uvarint()), Writes: d.Bool(), Participants: d.regions()})
+			attempt := pdpb.AttemptID(d.Uvarint())
+			s.Facts = append(s.Facts, pdpb.Fact{Attempt: attempt, Writes: d.Bool(), Participants: d.participants(attempt)})
 		}
 	}
 	if flags&entSplit != 0 {

@@ -135,7 +135,7 @@ func (d *decoder) subEffects() (effects []Effect, subs []int64) {
 func (d *decoder) prepared() (p Prepared) {
 	before := d.Rest()
 	p.Attempt = pdpb.AttemptID(d.Uvarint())
-	p.Participants = d.regions()
+	p.Participants = d.participants(p.Attempt)
 	p.Locks = d.locks()
 	p.Effects, p.Subs = d.subEffects()
 	p.Records = d.records()
@@ -346,7 +346,7 @@ func DecodePrepareRequest(data []byte) (*PrepareRequest, error) {
 	}
 	r.Region, r.Attempt = RegionID(d.Uvarint()), pdpb.AttemptID(d.Uvarint())
 	r.Lock = LockID{Term: d.Uvarint(), Seq: d.Uvarint()}
-	r.Participants = d.regions()
+	r.Participants = d.participants(r.Attempt)
 	r.Effects, r.Subs = d.subEffects()
 	r.Records = d.records()
 	return r, d.Done()
@@ -395,15 +395,8 @@ func appendRegions(b []byte, list []RegionID) []byte {
 	return b
 }
 
-func (d *decoder) regions() []RegionID {
-	n := d.Len(1)
-	if n == 0 {
-		return nil
-	}
-	list := make([]RegionID, n)
-	for i := range list {
-		list[i] = RegionID(d.Uvarint())
-	}
+func (d *decoder) participants(attempt pdpb.AttemptID) []RegionID {
+	list := d.Participants(attempt)
 	if !slices.IsSorted(list) {
 		d.Fail("regions out of order")
 	}
