@@ -5,8 +5,6 @@ import (
 	"context"
 	"fmt"
 	"slices"
-	"sync"
-	"sync/atomic"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -202,31 +200,12 @@ func (r *Router) readKeys(ctx context.Context, v view, noValues bool, keys [][]b
 		rest = rest[n:]
 	}
 	found := make([][]*mvccpb.KeyValue, len(groups))
-	if len(groups) == 1 {
-		var err error
-		if found[0], err = r.readGroup(ctx, v, noValues, groups[0]); err != nil {
-			return err
-		}
-	} else if len(groups) > 1 {
-		ctx, cancel := context.WithCancelCause(ctx)
-		defer cancel(nil)
-		var wg sync.WaitGroup
-		var claim atomic.Int64
-		for range min(r.opts.CountWorkers, len(groups)) {
-			wg.Go(func() {
-				for i := int(claim.Add(1)) - 1; i < len(groups); i = int(claim.Add(1)) - 1 {
-					var err error
-					if found[i], err = r.readGroup(ctx, v, noValues, groups[i]); err != nil {
-						cancel(err)
-						return
-					}
-				}
-			})
-		}
-		wg.Wait()
-		if err := context.Cause(ctx); err != nil {
-			return err
-		}
+	err := inParallel(ctx, r.opts.CountWorkers, len(groups), func(ctx context.Context, i int) (err error) {
+		found[i], err = r.readGroup(ctx, v, noValues, groups[i])
+		return err
+	})
+	if err != nil {
+		return err
 	}
 	for _, k := range keys {
 		into[string(k)] = nil

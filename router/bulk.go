@@ -5,8 +5,6 @@ import (
 	"context"
 	"errors"
 	"slices"
-	"sync"
-	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -71,23 +69,12 @@ func (e *evaluation) deleteUnlisted(ctx context.Context, span mvcc.Span) (delete
 // countLocked counts the keys of locked spans. It reads each replica's newest state, which equals that at the point
 // and cannot be compacted away. If a lock was lost, the prepare fails (T1).
 func (r *Router) countLocked(ctx context.Context, p point, spans []mvcc.Span) ([]int64, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
 	counts := make([]int64, len(spans))
-	var wg sync.WaitGroup
-	var next atomic.Int64
-	for range min(r.opts.CountWorkers, len(spans)) {
-		wg.Go(func() {
-			for i := int(next.Add(1)) - 1; i < len(spans) && ctx.Err() == nil; i = int(next.Add(1)) - 1 {
-				var err error
-				if counts[i], err = r.countSpan(ctx, p.view(0), spans[i]); err != nil {
-					cancel(err)
-				}
-			}
-		})
-	}
-	wg.Wait()
-	return counts, context.Cause(ctx)
+	err := inParallel(ctx, r.opts.CountWorkers, len(spans), func(ctx context.Context, i int) (err error) {
+		counts[i], err = r.countSpan(ctx, p.view(0), spans[i])
+		return err
+	})
+	return counts, err
 }
 
 // deleteSpan deletes the keys of a range. keep, if not nil, gets each of them with its value.

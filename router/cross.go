@@ -189,30 +189,6 @@ func (j *txnJob) granted(ctx context.Context, parts []participant, grants []regi
 	return e.outcome(), true
 }
 
-func (j *txnJob) between(ctx context.Context) (news bool, err error) {
-	missing := j.missing
-	j.missing = nil
-	for _, m := range missing {
-		if j.tried == nil {
-			j.tried = map[leaseAt]bool{}
-		}
-		if !j.tried[m.leaseAt] {
-			news, j.tried[m.leaseAt] = true, true
-			Progress(ctx)
-		}
-		_, err = j.r.propose(ctx, &regionpb.WriteRequest{Lease: &regionpb.LeaseCommand{Op: regionpb.LeaseAttach, ID: m.lease, Span: mvcc.Key(m.key)}})
-		if codeOf(err) == regionpb.LeaseNotFound {
-			// Whether that matters depends on the branch that is taken, and it must be so at the same
-			// point at which the branch is decided.
-			j.homes = append(j.homes, m.lease)
-			return news, nil
-		} else if err != nil {
-			return news, err
-		}
-	}
-	return news, nil
-}
-
 // attempts is a transaction over several regions: attempt after attempt, each with an id of its
 // own (T4), while they are certainly not executed. The first takes its locks everywhere at once;
 // where others are in the way, the next ones wait for theirs in the order of keys (T5). A direct
@@ -232,7 +208,7 @@ func (r *Router) attempts(ctx context.Context, j job) (*pb.TxnResponse, error) {
 		stage.Enter(ctx, stage.TxnLock)
 		var resp *pb.TxnResponse
 		if direct != nil {
-			resp, err = a.runDirect(ctx, direct)
+			resp, err = a.tryDirect(ctx, direct)
 		} else {
 			resp, err = a.run(ctx, age, fresh, &furthest)
 		}

@@ -26,13 +26,33 @@ func (r *Router) directEnabled() bool {
 	return r.opts.Level != nil && r.opts.Level() >= pdpb.LevelDirect
 }
 
-// directTxn returns the job's transaction if it should begin with a direct attempt, or nil.
-func (r *Router) directTxn(j job) *pb.TxnRequest {
+// directTxn returns the job if it is a transaction that should begin with a direct attempt, or nil.
+func (r *Router) directTxn(j job) *txnJob {
 	t, ok := j.(*txnJob)
 	if _, can := r.stores.(DirectStores); ok && can && r.directEnabled() && len(t.homes) == 0 && !t.unregistered && txn.CanPrepareDirect(t.req) && r.direct.Allow() {
-		return t.req
+		return t
 	}
 	return nil
+}
+
+// tryDirect makes a direct attempt, and a second one if the first lacked only registrations for its leases.
+// The budget hears of the last, so that new leases do not suspend the direct attempts of other clients.
+func (a *attempt) tryDirect(ctx context.Context, j *txnJob) (*pb.TxnResponse, error) {
+	resp, err := a.runDirect(ctx, j.req)
+	if a.again && codeOf(err) == regionpb.WritesNothing {
+		registered, failure := j.registerForDirect(ctx)
+		a.again = failure == nil && !registered
+		if failure != nil {
+			return nil, failure
+		}
+		if registered {
+			resp, err = a.runDirect(ctx, j.req)
+		}
+	}
+	if a.c != nil {
+		a.r.direct.Record(a.c.Result().Outcome)
+	}
+	return resp, err
 }
 
 // runDirect is run for a direct attempt.
@@ -73,7 +93,6 @@ func (a *attempt) runDirect(ctx context.Context, req *pb.TxnRequest) (_ *pb.TxnR
 			todo = append(todo, a.c.Asked(a.abort(ctx))...)
 		}
 	}
-	r.direct.Record(a.c.Result().Outcome)
 	a.out.fill = func(rev mvcc.Revision) *pb.TxnResponse { return txn.DirectResponse(req, rev) }
 	return a.finish(ctx)
 }

@@ -36,8 +36,8 @@ type evaluation struct {
 	cleared  spanSet                     // deleted ranges: nothing lives there but what own has
 	locked   []participant
 
-	homes         []int64 // leases whose records are locked
-	checked       map[leaseAt]bool
+	homes         []int64       // leases whose records are locked
+	unregistered  missingLeases // of the puts that check has yet to reach
 	missing       missingLeases
 	before, after []*int64 // places for the revision before the transaction, and for its own
 	late          []ownRange
@@ -62,6 +62,10 @@ func (r *Router) evaluate(ctx context.Context, p point, req *pb.TxnRequest, home
 		return nil, err
 	}
 	if err := e.readOperands(ctx, way); err != nil {
+		return nil, err
+	}
+	e.unregistered, err = r.unregistered(ctx, p, way)
+	if err != nil {
 		return nil, err
 	}
 	return e, e.run(ctx, way)

@@ -184,20 +184,9 @@ func (r *Router) LeaseLook(ctx context.Context, id int64, keys bool) (rec *regio
 		if !ok {
 			return ErrNoRegion
 		}
-		for _, span := range txn.LeaseSpans(home.Span, rec) {
-			sel := selection{lease: id}
-			s := r.scan(p.view(p.rev), sel, span)
-			for !s.done {
-				kvs, err := s.next(ctx, 0)
-				if err != nil {
-					return err
-				}
-				for _, kv := range kvs {
-					attached = append(attached, kv.Key)
-				}
-			}
-		}
-		return nil
+		return r.scanSpans(ctx, p.view(p.rev), selection{lease: id}, txn.LeaseSpans(home.Span, rec), func(kv *mvccpb.KeyValue) {
+			attached = append(attached, kv.Key)
+		})
 	})
 	return rec, attached, rev, settle(ctx, err)
 }

@@ -1,6 +1,7 @@
 package router
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -39,25 +40,15 @@ type leaseAt struct {
 // checkLease fails if key may not be attached to a lease, and adds a missing registration to e.missing. The lease
 // is locked in the key's region, so a registration that it finds holds until the locks end.
 func (e *evaluation) checkLease(ctx context.Context, key []byte, lease int64) error {
-	d, ok := find(e.r.oracle.Regions(), key)
-	if !ok {
-		return ErrNoRegion
-	}
-	at := leaseAt{d.ID, lease}
-	if e.checked[at] {
+	if len(e.unregistered) == 0 {
 		return nil
 	}
-	if e.checked == nil {
-		e.checked = map[leaseAt]bool{}
-	}
-	e.checked[at] = true
-	found, err := e.r.attachable(ctx, e.p, mvcc.Key(key), lease)
-	switch {
-	case err != nil:
-		return err
-	case found:
+	next := e.unregistered[0]
+	if next.lease != lease || !bytes.Equal(next.key, key) {
 		return nil
-	case slices.Contains(e.homes, lease):
+	}
+	e.unregistered = e.unregistered[1:]
+	if slices.Contains(e.homes, lease) {
 		// Records have no history, and the lock may be lost. So a lease counts as missing at the point only if a
 		// registration missed it before, and this read misses it after. A new grant of its id that begins and ends
 		// between the two goes unnoticed.
@@ -69,7 +60,7 @@ func (e *evaluation) checkLease(ctx context.Context, key []byte, lease int64) er
 			return err
 		}
 	}
-	e.missing = append(e.missing, missingLease{key, at})
+	e.missing = append(e.missing, next)
 	return nil
 }
 

@@ -3,6 +3,9 @@ package router
 import (
 	"bytes"
 	"context"
+	"slices"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -65,4 +68,38 @@ func (s *scan) prefetched(ctx context.Context, clip mvcc.Span, limit int64) *reg
 		page.KVs, page.LimitHit, page.More = page.KVs[:limit], true, false
 	}
 	return page
+}
+
+// scanSpans calls fn with everything in some ascending spans. It reads the first pages of remote regions in batches,
+// where a scan of each span would take one round trip after another.
+func (r *Router) scanSpans(ctx context.Context, v view, sel selection, spans []mvcc.Span, fn func(*mvccpb.KeyValue)) error {
+	regions := r.oracle.Regions()
+	if len(regions) == 0 {
+		return ErrNoRegion
+	}
+	var pieces []pdpb.Descriptor // each narrowed to the part that is read
+	for _, span := range spans {
+		for _, d := range overlapping(regions, span) {
+			d.Span = d.Span.Intersect(span)
+			pieces = append(pieces, d)
+		}
+	}
+	for batch := range slices.Chunk(pieces, prefetchMax) {
+		pageBytes := max(r.opts.PageBytes/int64(len(batch)), 1)
+		pages := r.readRemote(ctx, batch, func(d *pdpb.Descriptor) *regionpb.ReadRequest { return sel.request(d, v, d.Span, 0, pageBytes) })
+		for i := range batch {
+			s := r.scan(v, sel, batch[i].Span)
+			s.ahead = prefetch{regions: batch[i : i+1], pages: pages[i : i+1]}
+			for !s.done {
+				kvs, err := s.next(ctx, 0)
+				if err != nil {
+					return err
+				}
+				for _, kv := range kvs {
+					fn(kv)
+				}
+			}
+		}
+	}
+	return nil
 }

@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"sync"
 	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
@@ -180,31 +179,17 @@ func (r *Router) count(ctx context.Context, v view, span mvcc.Span) (int64, erro
 		return r.countSpan(ctx, v, span)
 	}
 	remote := r.readRemote(ctx, regions, func(d *pdpb.Descriptor) *regionpb.ReadRequest { return countRequest(d, v, span) })
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	var (
-		wg    sync.WaitGroup
-		claim atomic.Int64
-		sum   atomic.Int64
-	)
-	for range min(r.opts.CountWorkers, len(regions)) {
-		wg.Go(func() {
-			for i := int(claim.Add(1)) - 1; i < len(regions); i = int(claim.Add(1)) - 1 {
-				if resp := remote[i]; resp != nil && !resp.More {
-					sum.Add(resp.Count)
-					continue
-				}
-				n, err := r.countSpan(ctx, v, span.Intersect(regions[i].Span))
-				if err != nil {
-					cancel(err)
-					return
-				}
-				sum.Add(n)
-			}
-		})
-	}
-	wg.Wait()
-	if err := context.Cause(ctx); err != nil {
+	var sum atomic.Int64
+	err := inParallel(ctx, r.opts.CountWorkers, len(regions), func(ctx context.Context, i int) error {
+		if resp := remote[i]; resp != nil && !resp.More {
+			sum.Add(resp.Count)
+			return nil
+		}
+		n, err := r.countSpan(ctx, v, span.Intersect(regions[i].Span))
+		sum.Add(n)
+		return err
+	})
+	if err != nil {
 		return 0, err
 	}
 	return sum.Load(), nil

@@ -160,7 +160,7 @@ func (l localReplicas) TryRead(req *regionpb.ReadRequest) (*regionpb.ReadRespons
 }
 
 func (l localReplicas) read(ctx context.Context, req *regionpb.ReadRequest, wait bool) (*regionpb.ReadResponse, error) {
-	e := &errand{key: fmt.Sprintf("read g%d %s", req.Region, req.Span.Start)}
+	e := &errand{key: fmt.Sprintf("read g%d %s %d", req.Region, req.Span.Start, req.Lease)}
 	return await(ctx, l.f, e, func(done func(*regionpb.ReadResponse, error)) {
 		e.poll = func() {
 			if resp, err := l.f.tryRead(req, wait); !wait || !incomplete(err) {
@@ -187,6 +187,9 @@ func incomplete(err error) bool {
 
 func (l localReplicas) Write(ctx context.Context, req *regionpb.WriteRequest, reply func(*pb.TxnResponse, error)) {
 	e := &errand{key: fmt.Sprintf("write g%d", req.Region), req: requestOf(ctx), ctx: ctx}
+	if c := req.Lease; c != nil { // a transaction's registrations run concurrently
+		e.key += fmt.Sprintf(" lease %d op %d %v", c.ID, c.Op, c.Span)
+	}
 	submit(l.f, e, func(done func(*pb.TxnResponse, error)) {
 		s := l.f.s
 		o := s.w.overload
