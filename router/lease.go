@@ -151,18 +151,25 @@ func notRegistered(err error) (regionpb.LeaseToken, bool) {
 	return regionpb.LeaseToken{}, false
 }
 
-// Leases lists the leases of the store.
+// Leases lists the leases of the store. Concurrent calls share one walk of the regions, and so the records, which must
+// not be changed.
 func (r *Router) Leases(ctx context.Context) ([]regionpb.Lease, mvcc.Revision, error) {
 	rctx, cancel := r.deadline(ctx)
 	defer cancel()
 	var list []regionpb.Lease
 	var rev mvcc.Revision
 	err := r.at(rctx, false, nil, func(ctx context.Context, p point) (err error) {
-		list, err = r.leasesIn(ctx, p, mvcc.Span{})
+		list, err = r.leaseReads.lists.Do(ctx, struct{}{}, []point{p}, r.leasesAtNewest)
 		rev = p.rev
 		return err
 	})
-	return list, rev, settle(ctx, err)
+	return slices.Clone(list), rev, settle(ctx, err)
+}
+
+// leasesAtNewest reads all records for several points. Records have no history, so the newest point serves them all.
+func (r *Router) leasesAtNewest(ctx context.Context, points []point) ([]regionpb.Lease, error) {
+	newest := slices.MaxFunc(points, func(a, b point) int { return cmp.Compare(a.cut, b.cut) })
+	return r.leasesIn(ctx, newest, mvcc.Span{})
 }
 
 // LeaseLook returns what is recorded of a lease, nil when there is none, and with keys what is

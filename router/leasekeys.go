@@ -50,6 +50,7 @@ func (r *Router) SearchLeaseKeys(ctx context.Context, q LeaseKeySearch) error {
 type leaseReads struct {
 	records coalesce.Group[regionEpoch, leaseAtCut, txn.LeaseRecords]
 	keys    coalesce.Group[regionEpoch, leaseAtCut, leaseKeys]
+	lists   coalesce.Group[struct{}, point, []regionpb.Lease] // of all regions
 	// cut is a read point that was taken after the directory had this version.
 	version, cut told
 }
