@@ -49,7 +49,7 @@ func TestLeaseReadsAreAdmittedBeforeTheyWait(t *testing.T) {
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
-			f, asked := startUnconfirmed(t, func(c *gateway.Config) { c.Leases, c.MaxInFlight = gatedLeases{}, 1 })
+			f, asked := startUnconfirmed(t, func(c *gateway.Config) { c.Leases, c.MaxInFlight = noLeases{}, 1 })
 			results := make(chan error, 2)
 			send := func() { results <- call(t.Context(), pb.NewLeaseClient(f.conn)) }
 			go send()

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"sync/atomic"
@@ -102,12 +103,14 @@ func (l *leaseServer) LeaseTimeToLive(ctx context.Context, req *pb.LeaseTimeToLi
 	if err := callOf(ctx).admit(leaseFlow); err != nil {
 		return nil, err
 	}
-	if err := l.s.confirmed(ctx, asks.known); err != nil {
-		return nil, toStatus(err)
-	}
 	rctx, cancel := router.WithIdleTimeout(ctx, l.s.cfg.RequestTimeout)
 	defer cancel()
-	info, rev, err := l.s.cfg.Leases.TimeToLive(rctx, req.ID, req.Keys)
+	var info leasesvc.Info
+	var rev mvcc.Revision
+	err := l.readConfirmed(rctx, func(ctx context.Context) (err error) {
+		info, rev, err = l.s.cfg.Leases.TimeToLive(ctx, req.ID, req.Keys)
+		return err
+	})
 	if errors.Is(err, leasesvc.ErrNotFound) {
 		return &pb.LeaseTimeToLiveResponse{Header: l.s.header.at(rev), ID: req.ID, TTL: -1}, nil
 	}
@@ -125,10 +128,12 @@ func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest)
 	if err := callOf(ctx).admit(leaseFlow); err != nil {
 		return nil, err
 	}
-	if err := l.s.confirm(ctx, l.s.cfg.RequestTimeout); err != nil {
-		return nil, toStatus(err)
-	}
-	ids, rev, err := l.s.cfg.Leases.List(ctx)
+	var ids []int64
+	var rev mvcc.Revision
+	err := l.readConfirmed(ctx, func(ctx context.Context) (err error) {
+		ids, rev, err = l.s.cfg.Leases.List(ctx)
+		return err
+	})
 	if err != nil {
 		return nil, toStatus(err)
 	}
@@ -141,6 +146,23 @@ func (l *leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest)
 		resp.Leases[i] = &pb.LeaseStatus{ID: id}
 	}
 	return resp, nil
+}
+
+// readConfirmed runs a read for a known user, and leaves the settings confirmed for further checks (F6). The router
+// asks for the permit at its read point, so only a Leases without a router costs a second one.
+func (l *leaseServer) readConfirmed(ctx context.Context, read func(context.Context) error) error {
+	if l.s.cfg.Auth == nil {
+		return read(ctx)
+	}
+	var asked atomic.Bool
+	err := read(router.WithPermit(ctx, func(ctx context.Context, least pdpb.Fence) (pdpb.Fence, error) {
+		asked.Store(true)
+		return l.s.checkPermit(ctx, least, asks.known)
+	}))
+	if asked.Load() || err != nil && !errors.Is(err, leasesvc.ErrNotFound) {
+		return err
+	}
+	return cmp.Or(l.s.confirmed(ctx, asks.known), err)
 }
 
 // LeaseKeepAlive serves a stream until its client ends it, or until a leader is required and missing.
