@@ -64,7 +64,7 @@ func (r *Router) evaluate(ctx context.Context, p point, req *pb.TxnRequest, home
 	if err := e.readOperands(ctx, way); err != nil {
 		return nil, err
 	}
-	e.unregistered, err = r.unregistered(ctx, p, way)
+	e.unregistered, err = way.unregistered(ctx, r, p)
 	if err != nil {
 		return nil, err
 	}

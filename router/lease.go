@@ -159,17 +159,15 @@ func (r *Router) Leases(ctx context.Context) ([]regionpb.Lease, mvcc.Revision, e
 	var list []regionpb.Lease
 	var rev mvcc.Revision
 	err := r.at(rctx, false, nil, func(ctx context.Context, p point) (err error) {
-		list, err = r.leaseReads.lists.Do(ctx, struct{}{}, []point{p}, r.leasesAtNewest)
+		list, err = r.leaseReads.lists.Do(ctx, struct{}{}, []point{p}, func(ctx context.Context, points []point) ([]regionpb.Lease, error) {
+			// Records have no history, so the newest point serves them all.
+			newest := slices.MaxFunc(points, func(a, b point) int { return cmp.Compare(a.cut, b.cut) })
+			return r.leasesIn(ctx, newest, mvcc.Span{})
+		})
 		rev = p.rev
 		return err
 	})
 	return slices.Clone(list), rev, settle(ctx, err)
-}
-
-// leasesAtNewest reads all records for several points. Records have no history, so the newest point serves them all.
-func (r *Router) leasesAtNewest(ctx context.Context, points []point) ([]regionpb.Lease, error) {
-	newest := slices.MaxFunc(points, func(a, b point) int { return cmp.Compare(a.cut, b.cut) })
-	return r.leasesIn(ctx, newest, mvcc.Span{})
 }
 
 // LeaseLook returns what is recorded of a lease, nil when there is none, and with keys what is
@@ -191,7 +189,7 @@ func (r *Router) LeaseLook(ctx context.Context, id int64, keys bool) (rec *regio
 		if !ok {
 			return ErrNoRegion
 		}
-		return r.scanSpans(ctx, p.view(p.rev), selection{lease: id}, txn.LeaseSpans(home.Span, rec), func(kv *mvccpb.KeyValue) {
+		return selection{lease: id}.scanSpans(ctx, r, p.view(p.rev), txn.LeaseSpans(home.Span, rec), func(kv *mvccpb.KeyValue) {
 			attached = append(attached, kv.Key)
 		})
 	})

@@ -70,9 +70,9 @@ func (s *scan) prefetched(ctx context.Context, clip mvcc.Span, limit int64) *reg
 	return page
 }
 
-// scanSpans calls fn with everything in some ascending spans. It reads the first pages of remote regions in batches,
+// scanSpans calls fn with what is selected in some ascending spans. It reads the first pages of remote regions in batches,
 // where a scan of each span would take one round trip after another.
-func (r *Router) scanSpans(ctx context.Context, v view, sel selection, spans []mvcc.Span, fn func(*mvccpb.KeyValue)) error {
+func (sel selection) scanSpans(ctx context.Context, r *Router, v view, spans []mvcc.Span, fn func(*mvccpb.KeyValue)) error {
 	regions := r.oracle.Regions()
 	if len(regions) == 0 {
 		return ErrNoRegion

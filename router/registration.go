@@ -38,8 +38,8 @@ func (w *path) leasedPuts(puts []*pb.PutRequest) []*pb.PutRequest {
 }
 
 // unregistered returns the registrations that a path lacks, each with the first put that needs it.
-func (r *Router) unregistered(ctx context.Context, p point, way *path) (missingLeases, error) {
-	puts := way.leasedPuts(nil)
+func (w *path) unregistered(ctx context.Context, r *Router, p point) (missingLeases, error) {
+	puts := w.leasedPuts(nil)
 	if len(puts) == 0 {
 		return nil, nil
 	}
@@ -82,7 +82,7 @@ func (j *txnJob) registerForDirect(ctx context.Context) (bool, error) {
 		defer budget.From(ctx).Reset()
 		way, _, err := j.r.decide(ctx, p, wanted{}, j.req)
 		if err == nil && way.succeeded {
-			j.missing, err = j.r.unregistered(ctx, p, way)
+			j.missing, err = way.unregistered(ctx, j.r, p)
 		}
 		return err
 	})
@@ -97,7 +97,7 @@ func (j *txnJob) registerForDirect(ctx context.Context) (bool, error) {
 func (j *txnJob) between(ctx context.Context) (news bool, err error) {
 	missing := j.missing
 	j.missing = nil
-	ctx, err = j.r.withFixedPermit(ctx)
+	ctx, err = j.withFixedPermit(ctx)
 	if err != nil {
 		return false, err
 	}
@@ -135,8 +135,8 @@ func (j *txnJob) between(ctx context.Context) (news bool, err error) {
 
 // withFixedPermit asks for a request's permit once, for all writes under the returned context. A Permit checks the
 // whole request each time, and need not be safe for concurrent use. Leaders still refuse an outdated one (F5).
-func (r *Router) withFixedPermit(ctx context.Context) (context.Context, error) {
-	fence, err := r.permitted(ctx, 0)
+func (j *txnJob) withFixedPermit(ctx context.Context) (context.Context, error) {
+	fence, err := j.r.permitted(ctx, 0)
 	if err != nil {
 		return nil, err
 	}
