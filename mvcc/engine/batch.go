@@ -182,6 +182,9 @@ func (b *batch) Commit() error {
 		return err
 	}
 	b.e.mix.add(b.mixWeight)
+	if b.lastMod != 0 {
+		defer b.e.summaries.Forget(mvcc.Revision(b.minMod), mvcc.Revision(b.lastMod))
+	}
 	return b.e.commit(b.b, b.delta, b.lastMod)
 }
 

@@ -30,6 +30,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/mvcc"
+	"braid/mvcc/engine/internal/summary"
 )
 
 // Options configure an Engine. Zero means the default.
@@ -136,6 +137,8 @@ type Engine struct {
 	live    atomic.Int64 // totals.keys
 	maxMod  atomic.Int64 // no index record is above it (R1's fast path)
 
+	summaries *summary.Cache // of the revision index
+
 	rewritten atomic.Int64 // bytes of files of values that were written for what was dead in older ones
 
 	diskOps  diskOps
@@ -194,6 +197,7 @@ func Open(o Options) (*Engine, error) {
 		return nil, fmt.Errorf("engine: open %s: %w", o.Dir, err)
 	}
 	e.db = db
+	e.summaries = summary.NewCache(e.walkBlock, int(o.CacheBytes/summaryShare))
 	e.reader = reader{src: dbSource{db}, waste: new(waste)}
 	if o.OnCorrupt != nil {
 		e.reportTo = e

@@ -9,6 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"braid/mvcc"
+	"braid/mvcc/engine/internal/summary"
 )
 
 // ErrDamaged says that the store contradicts itself: an index record names a version that is not
@@ -22,10 +23,17 @@ const indexPollEvery = 256
 type indexRange struct {
 	from, to   mvcc.EventID
 	recordsMax int
+	// summaries, if set, let the walk skip revisions below summarized.
+	summaries  *summary.Cache
+	summarized mvcc.Revision
 }
 
+// summaryShare is the size of the block cache divided by that of the index summaries. By default they then hold
+// about 200,000 keys of 50 bytes.
+const summaryShare = 8
+
 func revisions(from, through mvcc.Revision) *indexRange {
-	return &indexRange{mvcc.EventID{Rev: max(from, 0)}, mvcc.EventID{Rev: min(through, mvcc.Latest-1) + 1}, math.MaxInt}
+	return &indexRange{from: mvcc.EventID{Rev: max(from, 0)}, to: mvcc.EventID{Rev: min(through, mvcc.Latest-1) + 1}, recordsMax: math.MaxInt}
 }
 
 // walkIndex calls fn with the index records of a range whose keys lie in span, in (rev, sub)
@@ -47,37 +55,60 @@ func (r reader) walkIndex(ctx context.Context, x *indexRange, span mvcc.Span,
 		return err
 	}
 	defer func() { err = r.finish(versions, err) }()
-	n := 0
-	for ok := index.First(); ok; ok = index.Next() {
-		if n == x.recordsMax {
-			x.to.Rev, x.to.Sub, err = decodeIndexKey(index.Key())
-			return err
-		}
-		if n++; n%indexPollEvery == 0 {
-			if err := ctx.Err(); err != nil {
-				return err
-			}
-		}
-		enc, err := index.ValueAndErr()
-		if err != nil {
-			return err
-		}
-		key, err := decodePlain(enc)
-		if err != nil {
-			return err
-		}
-		if !span.Contains(key) {
-			continue
-		}
+	var run summary.Run
+	records, awaited, pollAt := 0, 0, indexPollEvery
+	for ok := index.First(); ok; {
 		rev, sub, err := decodeIndexKey(index.Key())
 		if err != nil {
 			return err
 		}
-		if err := fn(versions, rev, sub, key); err != nil {
+		if records >= x.recordsMax {
+			x.to = mvcc.EventID{Rev: rev, Sub: sub}
+			return nil
+		}
+		if x.summaries != nil && rev >= run.To {
+			run, awaited, err = x.summaries.Next(span, rev, x.summarized)
+			if err != nil {
+				return err
+			}
+			records += awaited
+		}
+		records++
+		if records >= pollAt {
+			pollAt = records + indexPollEvery
+			if err := ctx.Err(); err != nil {
+				return err
+			}
+		}
+		if rev < run.From {
+			ok = index.SeekGE(appendIndexKey(nil, run.From, 0))
+			continue
+		}
+		key, err := indexedKey(index)
+		if err == nil && span.Contains(key) {
+			err = fn(versions, rev, sub, key)
+		}
+		if err != nil {
 			return err
 		}
+		ok = index.Next()
 	}
 	return index.Error()
+}
+
+func indexedKey(index *pebble.Iterator) ([]byte, error) {
+	enc, err := index.ValueAndErr()
+	if err != nil {
+		return nil, err
+	}
+	return decodePlain(enc)
+}
+
+// walkBlock implements summary.Walk. It is short and serves many readers, so none of them can cancel it.
+func (e *Engine) walkBlock(from, to mvcc.Revision, fn func(mvcc.Revision, []byte) error) error {
+	return e.walkIndex(context.Background(), revisions(from, to-1), mvcc.Span{}, func(_ *pebble.Iterator, rev mvcc.Revision, _ int64, key []byte) error {
+		return fn(rev, key)
+	})
 }
 
 // versionAt reads the version of key at exactly rev, into v. Its slices are valid until the next
@@ -105,8 +136,20 @@ func (r reader) EventsBetween(ctx context.Context, from, to mvcc.EventID, span m
 	if from.Rev < 0 {
 		from = mvcc.EventID{}
 	}
-	x := &indexRange{from, to, recordsMax}
+	x := &indexRange{from: from, to: to, recordsMax: recordsMax}
 	err := r.events(ctx, x, span, fn)
+	return x.to, err
+}
+
+// EventsBetween is that of a snapshot, but a long read skips the revisions that did not change span (W8). It may miss
+// events that are being committed, installed or removed during the call.
+func (e *Engine) EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
+	if from.Rev < 0 || to.Rev-from.Rev < summary.BlockRevisions || span.Covers(mvcc.Span{}) {
+		return e.reader.EventsBetween(ctx, from, to, span, recordsMax, fn)
+	}
+	growing := summary.BlockStart(mvcc.Revision(e.maxMod.Load()))
+	x := &indexRange{from: from, to: to, recordsMax: recordsMax, summaries: e.summaries, summarized: min(to.Rev, growing)}
+	err := e.events(ctx, x, span, fn)
 	return x.to, err
 }
 

@@ -216,6 +216,7 @@ func (i *Import) install(position []byte) error {
 	if _, err := e.db.IngestAndExcise(context.Background(), paths, nil, nil, span); err != nil {
 		return err
 	}
+	e.summaries.Forget(0, mvcc.Latest)
 	e.count(delta)
 	if i.ownerless && delta.bytes < 0 {
 		e.garbage.dropped.Store(true)
