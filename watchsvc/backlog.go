@@ -26,7 +26,7 @@ func (h *Hub) Backlogs() map[*Stream]Backlog {
 	now := h.o.Now()
 	backlogs := make(map[*Stream]Backlog, len(h.lateSince))
 	for s, since := range h.lateSince {
-		b := Backlog{Client: s.client, Watchers: len(s.late), Age: now.Sub(since)}
+		b := Backlog{Client: s.client, Watchers: int(s.behind.Load()), Age: now.Sub(since)}
 		for w := range s.late {
 			if w.group == nil {
 				continue

@@ -40,20 +40,18 @@ func (s *Stream) catchUp(ctx context.Context) error {
 	c := newCatchup(&h.o, members, from)
 	c.bytesMax = h.streamLimit(c.bytesMax)
 	to := g.frontier
-	h.win.Lock()
-	events, end, inWindow := h.win.m.Collect(nil, g.sources, from-1, to, h.o.BatchRevisions)
-	h.win.Unlock()
-	if inWindow {
-		for _, e := range events {
-			if !c.add(&e.Version, e.proto) {
-				end = c.whole
-				break
-			}
+	far := to-from >= mvcc.Revision(h.o.ScanRevisions)
+	if !far || !c.prefersHistory(g) {
+		inWindow := s.readWindow(c, g)
+		if inWindow {
+			h.mu.Unlock()
+			return nil
 		}
-		s.finish(c, g, end)
-		h.mu.Unlock()
-		return nil
 	}
+	if far {
+		c = c.narrowed()
+	}
+	end := min(to, from+c.reach()-1)
 	h.mu.Unlock()
 
 	if s.park(g, c.hull, to) {
@@ -69,7 +67,6 @@ func (s *Stream) catchUp(ctx context.Context) error {
 	}
 	c.bytesMax = h.streamLimit(c.bytesMax) // other streams have read meanwhile
 	began := h.o.Now()
-	end = min(to, from+mvcc.Revision(h.o.ScanRevisions)-1)
 	err := h.o.History.Events(ctx, from, end, c.hull, func(v *mvcc.Version) error {
 		if !c.add(v, func() *mvccpb.Event { return toProto(cloneVersion(v)) }) {
 			return errEnough
@@ -106,11 +103,32 @@ func (s *Stream) catchUp(ctx context.Context) error {
 	defer h.mu.Unlock()
 	// The floor is looked at again after the read: it rises before the first removal (C1).
 	s.endCompacted(g)
+	c.adaptToHistory(end - from + 1)
 	s.finish(c, g, end)
 	if s.looked = (time.Time{}); g.frontier > to { // somebody writes
 		s.looked = began
 	}
 	return nil
+}
+
+// readWindow makes the step from the window, if that reaches back far enough. Called with Hub.mu held.
+func (s *Stream) readWindow(c *catchup, g *group) bool {
+	h := s.hub
+	h.win.Lock()
+	events, end, ok := h.win.m.Collect(nil, g.sources, c.whole, g.frontier, h.o.BatchRevisions)
+	h.win.Unlock()
+	if !ok {
+		return false
+	}
+	for _, e := range events {
+		if !c.add(&e.Version, e.proto) {
+			end = c.whole
+			break
+		}
+	}
+	c.adaptToWindow()
+	s.finish(c, g, end)
+	return true
 }
 
 var (
@@ -132,15 +150,18 @@ func cloneVersion(v *mvcc.Version) *mvcc.Version {
 
 // mostBehind returns the group of the watcher with the lowest next. Called with Hub.mu held.
 func (s *Stream) mostBehind() *group {
-	var g *group
-	var next mvcc.Revision
-	var id int64 // a tie must not depend on chance
-	for w := range s.late {
-		if (g == nil || w.next < next || w.next == next && w.id < id) && !s.hub.parked[streamGroup{s, w.group}] && s.probing[w.group] == nil {
-			g, next, id = w.group, w.next, w.id
+	var first *watcher
+	for g, sh := range s.shares {
+		w := sh.mostBehind()
+		if w != nil && (first == nil || byNext(w, first) < 0) && !s.hub.parked[streamGroup{s, g}] && s.probing[g] == nil {
+			first = w
 		}
 	}
-	return g
+	if first == nil {
+		return nil
+	}
+	s.shares[first.group].first = nil // its watchers are about to advance
+	return first.group
 }
 
 // endCompacted cancels the group's watchers whose history is compacted, and says whether there
@@ -149,8 +170,8 @@ func (s *Stream) mostBehind() *group {
 func (s *Stream) endCompacted(g *group) bool {
 	floor := s.hub.floorLocked(g.sources)
 	var over []*watcher
-	for w := range s.late {
-		if w.group == g && w.next < floor && (!s.holds(w.held) || w.next < s.hub.collectedLocked(g.sources)) {
+	for w := range s.lateIn(g) {
+		if w.next < floor && (!s.holds(w.held) || w.next < s.hub.collectedLocked(g.sources)) {
 			over = append(over, w)
 		}
 	}
@@ -166,9 +187,8 @@ func (s *Stream) endCompacted(g *group) bool {
 // members returns the group's watchers that have something to read, and where that begins; those
 // that have nothing go live. Called with Hub.mu held.
 func (s *Stream) members(g *group) (from mvcc.Revision, members []*watcher) {
-	for w := range s.late {
+	for w := range s.lateIn(g) {
 		switch {
-		case w.group != g:
 		case w.next > g.frontier:
 			s.goLive(w)
 		default:
@@ -191,6 +211,7 @@ func sortByID(list []*watcher) {
 // Hub.mu held.
 func (s *Stream) goLive(w *watcher) {
 	s.dropBehind(w)
+	w.reach = 0
 	s.hub.settleLocked(w)
 }
 
@@ -228,6 +249,7 @@ func (s *Stream) finish(c *catchup, g *group, end mvcc.Revision) {
 type catchup struct {
 	o       *Options
 	members []*watcher
+	first   *watcher // the member that is furthest behind
 	wants   index
 	hull    mvcc.Span // of all members
 	found   map[*watcher]*backlog
@@ -238,8 +260,9 @@ type catchup struct {
 	bytes   int           // of events, each once
 	refs    int           // to them
 
-	bytesMax int // at which it is full
-	admitted int // bytes that the stream's Memory has admitted
+	revisions int // that had events, wanted or not
+	bytesMax  int // at which it is full
+	admitted  int // bytes that the stream's Memory has admitted
 }
 
 // catchupRefsMax bounds how often one look refers to the events that it found: they are shared, but
@@ -258,6 +281,7 @@ type backlog struct {
 
 func newCatchup(o *Options, members []*watcher, from mvcc.Revision) *catchup {
 	c := &catchup{o: o, bytesMax: o.ScanBytes, members: members, found: map[*watcher]*backlog{}, rev: from - 1, whole: from - 1}
+	c.first = slices.MinFunc(members, byNext)
 	c.hull = members[0].span
 	for _, w := range members {
 		c.wants.add(w)
@@ -275,10 +299,11 @@ func newCatchup(o *Options, members []*watcher, from mvcc.Revision) *catchup {
 func (c *catchup) add(v *mvcc.Version, event func() *mvccpb.Event) bool {
 	if v.Mod != c.rev {
 		c.whole = v.Mod - 1
-		if c.full {
+		if c.full || c.revisions >= c.o.ScanRevisions {
 			return false
 		}
 		c.rev = v.Mod
+		c.revisions++
 	}
 	var pb *mvccpb.Event
 	c.wants.match(v.Key, func(w *watcher) {

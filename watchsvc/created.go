@@ -8,6 +8,11 @@ type RemoteSource interface {
 	Remote() bool
 }
 
+func (s *source) remote() bool {
+	live, ok := s.live.(RemoteSource)
+	return ok && live.Remote()
+}
+
 // createdRevision returns the header of a watcher's created response. That is the current revision, as in etcd. But
 // some clients resume after it, and etcd follows it with the earlier events at once. If those depend on another store
 // or on an election, the stream may end first, so the header stays below them (W7). Called with Hub.mu held.
@@ -16,10 +21,8 @@ func (w *watcher) createdRevision(current mvcc.Revision) mvcc.Revision {
 		return current
 	}
 	for _, s := range w.group.sources {
-		source, ok := s.live.(RemoteSource)
-		remote := ok && source.Remote()
 		stalled := w.group.frontier < current && !s.live.Led()
-		if remote || stalled {
+		if s.remote() || stalled {
 			return max(w.start-1, 1) // revision 1 has no events
 		}
 	}

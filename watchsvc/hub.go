@@ -71,6 +71,9 @@ type Options struct {
 	Current func() mvcc.Revision
 	// Demand asks for word from the order about regions that have been quiet; it must not block.
 	Demand func()
+	// TakeWoken returns the watermark of idle sources, and the regions that have ceased to be idle since the last
+	// call. An IdleSource needs it. It must not block.
+	TakeWoken func() (rev mvcc.Revision, regions []uint64)
 
 	// WindowBytes bounds the events kept in memory (64 MiB). While nobody watches, here or from
 	// another store, an eighth of it does for those who come. Older events are read from History.
@@ -86,7 +89,8 @@ type Options struct {
 	// holds for a client that does not read.
 	BatchRevisions, BatchBytes int
 	// ScanRevisions and ScanBytes bound one look at the history (2,000 and 1 MiB): what it finds
-	// waits in memory until the client takes it, and others wait for the core meanwhile.
+	// waits in memory until the client takes it, and others wait for the core meanwhile. Only revisions
+	// with events count.
 	ScanRevisions, ScanBytes int
 	// Prefetchers bounds the goroutines that read one stream's previous values (the cores, at most 16).
 	// Prefetching needs two, a LocalHistory and NewHub.
@@ -114,6 +118,8 @@ type Mutants struct {
 	SourceCursor bool
 	// FrontierHeader (W7): every response of a backlog names the group's frontier.
 	FrontierHeader bool
+	// StayIdle (W9): a source follows the shared watermark although its region has an item to apply.
+	StayIdle bool
 }
 
 func (o Options) withDefaults() Options {
@@ -140,6 +146,9 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Current == nil {
 		o.Current = func() mvcc.Revision { return 0 }
+	}
+	if o.TakeWoken == nil {
+		o.TakeWoken = func() (mvcc.Revision, []uint64) { return 0, nil }
 	}
 	if o.Demand == nil {
 		o.Demand = func() {}
@@ -177,6 +186,8 @@ type Hub struct {
 	asking map[*Stream]struct{} // have progress requests that wait
 	hint   mvcc.Revision        // compaction floor told by Compacted; guarded by mu
 
+	tracked map[uint64][]*source // sources that became idle, by region; guarded by mu
+
 	parked   map[streamGroup]bool // guarded by mu, like unparkAt
 	unparkAt time.Time
 
@@ -188,7 +199,7 @@ type Hub struct {
 		events  []*Event
 		touched []*watcher
 		sources []*source
-		shared  map[*source]bool // those of sources that several groups watch
+		due     []*group
 		levels  []mvcc.Revision
 	}
 
@@ -262,6 +273,7 @@ func New(o Options) *Hub {
 	h := &Hub{
 		o: o.withDefaults(), groups: map[groupKey]*group{}, asking: map[*Stream]struct{}{}, lateSince: map[*Stream]time.Time{},
 		holding: map[*Stream]struct{}{}, hint: -1, wake: make(chan struct{}, 1), done: make(chan struct{}),
+		tracked: map[uint64][]*source{},
 	}
 	h.origin = h.o.Now()
 	h.win.m = NewMerger(h.o.WindowBytes)
@@ -569,19 +581,28 @@ func (h *Hub) joinLocked(w *watcher) bool {
 		h.groups[key] = g
 		g.at = len(h.order)
 		h.order = append(h.order, g)
-		g.frontier = h.refresh(g.sources)
+		h.refresh(g.sources)
+		h.win.Lock()
+		for _, s := range g.sources {
+			if !s.idle && !s.active {
+				h.win.m.activate(s)
+			}
+		}
+		g.frontier = h.win.m.Through(g.sources)
+		h.win.Unlock()
 	} else {
 		// What is there already is the past for a watcher that begins with it.
-		h.refresh(g.sources)
+		h.refreshGroup(g)
 		h.release(g)
 	}
 	w.group = g
 	g.watchers++
+	w.stream.joinShare(g)
 	return true
 }
 
 // refresh asks some sources how far they are. Called with mu held.
-func (h *Hub) refresh(sources []*source) mvcc.Revision {
+func (h *Hub) refresh(sources []*source) {
 	levels := h.scratch.levels[:0]
 	for _, s := range sources {
 		levels = append(levels, s.live.CompleteThrough())
@@ -592,7 +613,18 @@ func (h *Hub) refresh(sources []*source) mvcc.Revision {
 	for i, s := range sources {
 		h.win.m.Complete(s, levels[i])
 	}
-	return h.win.m.Through(sources)
+}
+
+// refreshGroup finds out how far a group's sources are, by the cheaper way. Called with mu held.
+func (h *Hub) refreshGroup(g *group) {
+	h.win.Lock()
+	active := len(h.win.m.active)
+	h.win.Unlock()
+	if len(g.sources) > active {
+		h.poll()
+	} else {
+		h.refresh(g.sources)
+	}
 }
 
 // leaveLocked takes a watcher out of its group. Called with mu held.
@@ -605,6 +637,7 @@ func (h *Hub) leaveLocked(w *watcher) {
 		g.synced.remove(w)
 	}
 	w.group, w.synced = nil, false
+	w.stream.leaveShare(g)
 	if g.watchers--; g.watchers == 0 {
 		for _, s := range g.sources {
 			if s.groups--; s.groups == 0 {

@@ -41,6 +41,8 @@ func (f *Feed) Join(next *Feed) bool {
 
 // join combines two adjacent sources and their parts of the window, if they are equally complete.
 func (m *Merger) join(left, right *source) bool {
+	m.activate(left)
+	m.activate(right)
 	if left.through != right.through {
 		return false
 	}
@@ -54,6 +56,7 @@ func (m *Merger) join(left, right *source) bool {
 			}
 		}
 	}
+	m.active = slices.DeleteFunc(m.active, func(s *source) bool { return s == right })
 	m.sources = slices.DeleteFunc(m.sources, func(s *source) bool { return s == right })
 	return true
 }

@@ -57,6 +57,11 @@ type Merger struct {
 	head     int
 	merge    mergeHeap // reused
 	mut      Mutants
+
+	// idle stands for all idle sources: they are complete through idle.through, and have no event above idle.low.
+	idle    source
+	active  []*source
+	reduced []*source // reused
 }
 
 // source is one region in the window. Invariant: every event of the region with a revision in
@@ -68,6 +73,10 @@ type source struct {
 	events  []*Event
 	live    Source
 	groups  int // of the hub, that include it; guarded by Hub.mu
+
+	idle   bool // also complete through Merger.idle
+	active bool // in Merger.active
+	polls  int  // since its last change
 }
 
 // feed is one addition to the window; it leaves as a whole, so that no revision is torn.
@@ -87,6 +96,7 @@ func (m *Merger) Add(span mvcc.Span, through mvcc.Revision, live Source) *source
 		return bytes.Compare(o.span.Start, start)
 	})
 	m.sources = slices.Insert(m.sources, at, s)
+	m.activate(s)
 	m.newest = max(m.newest, through)
 	return s
 }
@@ -94,6 +104,7 @@ func (m *Merger) Add(span mvcc.Span, through mvcc.Revision, live Source) *source
 // Split gives the keys of a region from one on to another region, which is complete through what the first one
 // is. What happened to these keys before is not in its part of the window: whoever wants it reads the history.
 func (m *Merger) Split(s *source, key []byte, live Source) *source {
+	m.activate(s)
 	right := mvcc.Span{Start: key, End: s.span.End}
 	s.span.End = key
 	return m.Add(right, s.through, live)
@@ -115,6 +126,7 @@ func (m *Merger) Resize(bytesMax int) { m.bytesMax = bytesMax }
 // Feed adds events above the source's complete, in (revision, sub) order, after which it is
 // complete through another revision. The versions' bytes are kept.
 func (m *Merger) Feed(s *source, events []mvcc.Version, through mvcc.Revision) {
+	m.activate(s)
 	if len(events) > 0 {
 		block := make([]Event, len(events))
 		last, size := s.through, 0
@@ -147,7 +159,7 @@ func (s *source) lastFed() mvcc.Revision {
 // Complete says that nothing more comes from the source at or below a revision. A lower one than
 // before says nothing.
 func (m *Merger) Complete(s *source, through mvcc.Revision) {
-	s.through = max(s.through, through)
+	s.through = max(m.throughOf(s), through)
 	m.newest = max(m.newest, s.through)
 }
 
@@ -160,6 +172,7 @@ func (m *Merger) Reset(s *source, through mvcc.Revision) {
 			m.fed[i] = feed{}
 		}
 	}
+	m.activate(s)
 	s.events = nil
 	m.Complete(s, through)
 	s.low = s.through
@@ -211,13 +224,13 @@ func (m *Merger) Cover(span mvcc.Span) ([]*source, bool) {
 
 // Through is the least complete of some regions.
 func (m *Merger) Through(sources []*source) mvcc.Revision {
-	least := sources[0].through
+	least := m.throughOf(sources[0])
 	for _, s := range sources[1:] {
 		if m.mut.SourceCursor {
-			least = max(least, s.through)
+			least = max(least, m.throughOf(s))
 			continue
 		}
-		least = min(least, s.through)
+		least = min(least, m.throughOf(s))
 	}
 	return least
 }

@@ -41,8 +41,8 @@ func (s *Stream) park(g *group, span mvcc.Span, to mvcc.Revision) bool {
 
 // watchesBeyond reports whether the stream has a watcher in another group. Called with Hub.mu held.
 func (s *Stream) watchesBeyond(g *group) bool {
-	for _, w := range s.watchers {
-		if w.group != nil && w.group != g {
+	for other := range s.shares {
+		if other != g {
 			return true
 		}
 	}

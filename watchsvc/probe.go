@@ -93,8 +93,8 @@ func (s *Stream) startProbe(g *group, cause *UnreachableError) {
 		}
 		s.hub.mu.Lock()
 		defer s.hub.mu.Unlock()
-		for w := range s.late {
-			if answered && w.group == g {
+		for w := range s.lateIn(g) {
+			if answered {
 				w.probed = w.next
 			}
 		}

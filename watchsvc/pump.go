@@ -1,6 +1,7 @@
 package watchsvc
 
 import (
+	"slices"
 	"time"
 
 	"braid/mvcc"
@@ -44,40 +45,43 @@ func (h *Hub) pump() (more bool) {
 		h.loose = nil
 		return false
 	}
-	sources := h.scratch.sources[:0]
-	if h.scratch.shared == nil {
-		h.scratch.shared = map[*source]bool{}
-	}
-	for _, g := range h.order {
-		for _, s := range g.sources {
-			if s.groups > 1 {
-				if h.scratch.shared[s] {
-					continue
-				}
-				h.scratch.shared[s] = true
-			}
-			sources = append(sources, s)
-		}
-	}
-	clear(h.scratch.shared)
-	h.scratch.sources = sources
 	// First how far they are, then what was fed: what a source counts on was fed before.
-	h.refresh(sources)
-	for _, g := range h.order {
+	h.poll()
+	for _, g := range h.dueGroups() {
 		more = h.release(g) || more
 	}
 	return h.settle() || more
 }
 
+// dueGroups returns the groups that may have events to release, and advances the others. Called with mu held.
+func (h *Hub) dueGroups() []*group {
+	h.win.Lock()
+	defer h.win.Unlock()
+	due := h.scratch.due[:0]
+	for _, g := range h.order {
+		sources := h.win.m.reduce(g.sources, g.frontier)
+		switch upto := h.win.m.Through(sources); {
+		case upto <= g.frontier:
+		case slices.ContainsFunc(sources, func(s *source) bool { return s.lastChange() > g.frontier }):
+			due = append(due, g)
+		default:
+			g.frontier = upto
+		}
+	}
+	h.scratch.due = due
+	return due
+}
+
 // release gives a group's watchers what has become whole. Called with mu held.
 func (h *Hub) release(g *group) (more bool) {
 	h.win.Lock()
-	upto := h.win.m.Through(g.sources)
+	sources := h.win.m.reduce(g.sources, g.frontier)
+	upto := h.win.m.Through(sources)
 	if upto <= g.frontier {
 		h.win.Unlock()
 		return false
 	}
-	events, end, ok := h.win.m.Collect(h.scratch.events[:0], g.sources, g.frontier, upto, pumpRevisions)
+	events, end, ok := h.win.m.Collect(h.scratch.events[:0], sources, g.frontier, upto, pumpRevisions)
 	h.win.Unlock()
 	if !ok {
 		// The window has moved on, or a snapshot came: everybody reads the history.

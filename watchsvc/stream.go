@@ -76,6 +76,7 @@ type watcher struct {
 	stream   *Stream
 	group    *group // nil once it is over
 	next     mvcc.Revision
+	reach    mvcc.Revision // how many revisions its next read of the history may cover
 	probed   mvcc.Revision // next, when a probe last succeeded
 	synced   bool          // in group.synced: has everything in [next, frontier]
 	waiting  bool          // behind
@@ -116,7 +117,7 @@ type Stream struct {
 
 	// Guarded by Hub.mu.
 	watchers map[int64]*watcher
-	late     map[*watcher]struct{} // behind
+	shares   map[*group]*share
 	asked    []progress
 	nextID   int64
 	highest  mvcc.Revision // of all that was queued, progress of single watchers too
@@ -126,7 +127,7 @@ type Stream struct {
 	probes sync.WaitGroup
 
 	asleep atomic.Bool  // in the hub's waker
-	behind atomic.Int32 // len(late)
+	behind atomic.Int32 // watchers
 	// dropped is set once a watcher was canceled as compacted although its history is not.
 	dropped atomic.Bool
 	taken   int // responses since the last look at the history; of Next's goroutine
@@ -154,7 +155,7 @@ type Stream struct {
 func (h *Hub) NewStream() *Stream {
 	h.streams.Add(1)
 	return &Stream{
-		hub: h, watchers: map[int64]*watcher{}, late: map[*watcher]struct{}{},
+		hub: h, watchers: map[int64]*watcher{}, shares: map[*group]*share{},
 		ready: make(chan struct{}, 1), room: make(chan struct{}, 1),
 	}
 }
@@ -393,13 +394,8 @@ func (s *Stream) Cancel(ctx context.Context, id int64) error {
 func (s *Stream) Led() bool {
 	s.hub.mu.Lock()
 	defer s.hub.mu.Unlock()
-	looked := map[*group]bool{nil: true} // watchers that are over have none, and many share one
-	for _, w := range s.watchers {
-		if looked[w.group] {
-			continue
-		}
-		looked[w.group] = true
-		for _, src := range w.group.sources {
+	for g := range s.shares {
+		for _, src := range g.sources {
 			if !src.live.Led() {
 				return false
 			}
@@ -426,9 +422,11 @@ func (s *Stream) remove(w *watcher) {
 
 // addBehind and dropBehind keep the list of watchers that read history. Called with Hub.mu held.
 func (s *Stream) addBehind(w *watcher) {
+	sh := s.shares[w.group]
+	sh.first = nil
 	if !w.waiting {
 		w.waiting = true
-		s.late[w] = struct{}{}
+		sh.late[w] = struct{}{}
 		if s.behind.Add(1) == 1 {
 			s.hub.lateSince[s] = s.hub.o.Now()
 		}
@@ -440,7 +438,9 @@ func (s *Stream) addBehind(w *watcher) {
 func (s *Stream) dropBehind(w *watcher) {
 	if w.waiting {
 		w.waiting = false
-		delete(s.late, w)
+		sh := s.shares[w.group]
+		sh.first = nil
+		delete(sh.late, w)
 		if s.behind.Add(-1) == 0 {
 			delete(s.hub.lateSince, s)
 		}
@@ -472,7 +472,7 @@ func (s *Stream) RequestProgress() {
 	target := h.Current()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if len(s.watchers) == 0 || len(s.late) > 0 || len(s.asked) >= progressMax || s.waiting()+len(s.asked) >= h.o.QueueMax+progressMax || s.over {
+	if len(s.watchers) == 0 || s.behind.Load() > 0 || len(s.asked) >= progressMax || s.waiting()+len(s.asked) >= h.o.QueueMax+progressMax || s.over {
 		return
 	}
 	for _, w := range s.watchers {
@@ -487,25 +487,21 @@ func (s *Stream) RequestProgress() {
 
 // answerProgress answers what can be answered. Called with Hub.mu held.
 func (s *Stream) answerProgress(now time.Time) {
-	least, any, ready := mvcc.Latest, false, len(s.late) == 0
-	for _, w := range s.watchers {
-		if w.group == nil {
-			continue
-		}
-		any = true
-		least = min(least, w.group.frontier)
-		ready = ready && w.started()
-	}
-	if !any || len(s.late) > 0 {
+	if len(s.shares) == 0 || s.behind.Load() > 0 {
 		s.asked = nil
 		return
 	}
+	least := mvcc.Latest
+	for g := range s.shares {
+		least = min(least, g.frontier)
+	}
+	started := sync.OnceValue(s.started)
 	kept := s.asked[:0]
 	for _, p := range s.asked {
 		expired := !now.Before(p.until)
 		switch {
 		// Below what the stream has already sent it would be a step back.
-		case ready && least >= s.highest && (least >= p.target || expired):
+		case least >= s.highest && (least >= p.target || expired) && started():
 			s.control(Response{ID: AllWatchers, Revision: least})
 			s.highest = max(s.highest, least)
 		case !expired:
@@ -513,6 +509,16 @@ func (s *Stream) answerProgress(now time.Time) {
 		}
 	}
 	s.asked = kept
+}
+
+// started reports whether all watchers have. Called with Hub.mu held.
+func (s *Stream) started() bool {
+	for _, w := range s.watchers {
+		if w.group != nil && !w.started() {
+			return false
+		}
+	}
+	return true
 }
 
 // Close ends the stream's watchers. Next returns nothing any more.

@@ -96,6 +96,8 @@ type ClientCore struct {
 	pulling      bool   // the local member was asked to pull
 	suspects     []*sub // were sent items and not asked since whether they have them
 
+	woken []uint64 // regions that are no longer idle, for TakeWoken
+
 	needSub  []pdpb.RegionID            // to be subscribed
 	drop     []pdpb.RegionID            // to be unsubscribed
 	left     map[pdpb.RegionID]struct{} // unsubscribed in this session
@@ -146,6 +148,8 @@ type sub struct {
 	oldMark   pdpb.Mark
 	oldNewest uint64
 	settled   bool // oldMark and oldNewest mean something
+
+	idle bool // see TrackIdle
 
 	refetch   bool   // its replica lacks items above have that were delivered
 	have      uint64 // meaningful with refetch
@@ -235,6 +239,7 @@ func (c *ClientCore) Unregister(id pdpb.RegionID) {
 	if !s.acked {
 		c.unacked--
 	}
+	c.wake(s)
 	delete(c.subs, id)
 	c.drop = append(c.drop, id)
 	c.left[id] = struct{}{}
@@ -308,6 +313,7 @@ func (c *ClientCore) openStream(member raftid.StoreID) {
 				s.oldMark, s.oldNewest, s.settled = c.stream.mark, max(s.newest, s.oldNewest), true
 			}
 			s.acked, s.newest = false, 0
+			c.wake(s)
 		}
 	}
 	c.unacked = len(c.subs)

@@ -53,6 +53,7 @@ func (c *ClientCore) settle(f *Frame) {
 			c.unacked--
 		}
 		s.newest = max(s.newest, a.Newest)
+		c.wake(s)
 		s.seenUpto = max(s.seenUpto, a.Upto)
 		c.suspect(s)
 	}
@@ -77,6 +78,7 @@ func (c *ClientCore) settle(f *Frame) {
 			return
 		}
 		s.newest = max(s.newest, it.N)
+		c.wake(s)
 		c.suspect(s)
 	}
 	if f.Mark.Cut > c.stream.mark.Cut {

@@ -4,6 +4,7 @@ import "braid/watchsvc"
 
 // Found by type assertion, which a changed signature would silently turn off.
 var (
+	_ watchsvc.IdleSource      = (*segment)(nil)
 	_ watchsvc.CollectedSource = (*segment)(nil)
 	_ watchsvc.RemoteSource    = (*segment)(nil)
 	_ watchsvc.HistoryLocator  = (*Service)(nil)

@@ -43,7 +43,7 @@ func (s *Service) route(key []byte, through mvcc.Revision) route {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.segments[s.find(key)]
-	if r := g.holder; r != nil && r.resolvedThrough() >= through {
+	if r := g.holder; r != nil && (r.resolved.load() >= through || s.heldThrough(r) >= through) {
 		return route{span: g.span, local: r}
 	}
 	rt := route{span: g.span, region: s.regionOf(key), first: g.upstream.store}

@@ -40,7 +40,7 @@ func (s *Service) holding(id pdpb.RegionID) holding {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if r := s.replicas[id]; r != nil {
-		return holding{r, r.span, r.resolvedThrough()}
+		return holding{r, r.span, s.heldThrough(r)}
 	}
 	return holding{}
 }

@@ -78,6 +78,8 @@ type Config struct {
 	Logger  *zap.Logger // optional
 	// Level returns the cluster version, which decides what peers understand. Default: the first.
 	Level func() pdpb.Level
+	// TrackIdle is that of the order.Client whose TakeWoken the hub has. Without it, the hub polls every replica.
+	TrackIdle func(id pdpb.RegionID, applied uint64) bool
 	// PageBytes bounds a message, except that a revision is never divided. Default 1 MiB.
 	PageBytes int
 	// ElectionTimeout, if above a second, lengthens the timeouts in proportion.

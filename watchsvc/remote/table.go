@@ -33,6 +33,18 @@ type replica struct {
 // CompleteThrough it never falls.
 func (r *replica) resolvedThrough() mvcc.Revision { return r.resolved.raise(r.CompleteThrough()) }
 
+// heldThrough is resolvedThrough, including what the hub concluded while the replica was idle (W9). Called with mu held.
+func (s *Service) heldThrough(r *replica) mvcc.Revision {
+	resolved, fed := r.resolvedThrough(), mvcc.Latest
+	for _, g := range s.overlapping(r.span) {
+		if g.source.Load() != r || resolved < g.handover { // the cursor may be another source's
+			return resolved
+		}
+		fed = min(fed, g.feed.Through())
+	}
+	return r.resolved.raise(fed)
+}
+
 func (r *replica) hasLeader() bool {
 	leader, local := r.Leader()
 	return local || leader != 0
@@ -71,6 +83,15 @@ func (g *segment) CompleteThrough() mvcc.Revision {
 		}
 	}
 	return 0
+}
+
+// TrackIdle implements watchsvc.IdleSource. A later change of the source goes through the feed.
+func (g *segment) TrackIdle() (region uint64, ok bool) {
+	r, track := g.source.Load(), g.service.cfg.TrackIdle
+	if r == nil || track == nil {
+		return 0, false
+	}
+	return uint64(r.id), track(r.id, r.Applied().Item) && g.source.Load() == r
 }
 
 // Floor implements watchsvc.Source.
@@ -140,7 +161,7 @@ func (s *Service) Attach(pos *regionpb.Position, local Replica) {
 		if old := g.holder; old != nil && !slices.Contains(replaced, old) {
 			replaced = append(replaced, old)
 			if old.span.Covers(r.span) {
-				r.resolved.raise(old.resolvedThrough())
+				r.resolved.raise(s.heldThrough(old))
 			}
 		}
 		g.holder = r

@@ -21,12 +21,13 @@ import (
 func (n *Node) openWatches() {
 	n.sources = remote.New(remote.Config{
 		Self: n.self, Order: watchOrder{n.oracle, n.current}, Network: watchNetwork{n.net}, Engine: n.engine, Logger: n.log,
-		Level: n.oracle.Level, ElectionTimeout: downAfter(n.cfg),
+		Level: n.oracle.Level, ElectionTimeout: downAfter(n.cfg), TrackIdle: n.oracle.Client.TrackIdle,
 	})
 	n.watches = watchsvc.NewHub(watchsvc.Options{
-		History: n.sources,
-		Current: n.current,
-		Demand:  n.demandMark,
+		History:   n.sources,
+		Current:   n.current,
+		Demand:    n.demandMark,
+		TakeWoken: n.oracle.Client.TakeWoken,
 
 		WindowBytes: int(n.memory.WatchWindow), TotalQueueBytes: int(n.memory.WatchQueues), WatchersMax: n.tuning.watchersMax,
 	})

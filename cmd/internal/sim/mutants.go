@@ -140,6 +140,8 @@ var Mutants = slices.Concat([]Mutant{
 		func(m *mutants) { m.sources.UnownedHistory = true }},
 	{"frontierheader", "W7", "watch", []string{"W7"},
 		func(m *mutants) { m.watch.FrontierHeader = true }},
+	{"stayidle", "W9", "watch", []string{"I7", "which is complete through"},
+		func(m *mutants) { m.watch.StayIdle = true }},
 	{"historynorecheck", "X4", "movewatch", []string{"I7"},
 		func(m *mutants) { m.sources.NoOwnershipCheck = true }},
 	{"snapfloorlate", "C1", "snapreads", []string{"I4", "I7"},

@@ -37,10 +37,14 @@ func (s *store) openHub() {
 	if s.w.aim.bulk {
 		pageBytes = 64 // pages end within revisions
 	}
-	s.sources = remote.New(remote.Config{Level: level, Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, Mutants: s.w.mut.sources})
+	s.sources = remote.New(remote.Config{
+		Level: level, Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, Mutants: s.w.mut.sources,
+		TrackIdle: func(id pdpb.RegionID, applied uint64) bool { return s.client.TrackIdle(id, applied) },
+	})
 	s.hub = watchsvc.New(watchsvc.Options{
-		History: s.sources,
-		Current: env.Current,
+		History:   s.sources,
+		Current:   env.Current,
+		TakeWoken: func() (mvcc.Revision, []uint64) { return s.client.TakeWoken() }, // the client starts later
 		Demand: func() {
 			var newest pdpb.Cut
 			for _, r := range s.host.All() {
