@@ -574,6 +574,6 @@ func (r *Replica) publish() {
 		Bootstrapped: r.machine.Bootstrapped(), Undecided: r.early.stoppedAt != nil, Awaited: r.early.awaited(),
 	}
 	if old := r.status.Load(); old == nil || *old != s {
-		r.status.Store(&s)
+		r.status.Store(new(s)) // with &s, every call would allocate
 	}
 }
