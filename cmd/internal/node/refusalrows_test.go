@@ -195,9 +195,12 @@ var refusalRows = map[string]refusalRow{
 	"slow client": {subject: "Slow clients", limits: littleMemory, exception: "has an unknown outcome", provoke: func(f *refusalFixture) {
 		f.fill(appBulk, 4, 256<<10)
 		f.stall(&f.link.reads)
-		for _, client := range []*clientv3.Client{f.client, f.client, f.client, f.neighbour} {
-			f.repeat(func(ctx context.Context) error { return second(client.Get(ctx, appBulk, clientv3.WithPrefix())) }, nil)
+		for range 3 {
+			f.repeat(func(ctx context.Context) error { return second(f.client.Get(ctx, appBulk, clientv3.WithPrefix())) }, nil)
 		}
+		// If the neighbour came first, the application could be refused, and would hold no memory.
+		f.awaitPositive(`braid_memory_pool_used_bytes{pool="responses"}`)
+		f.repeat(f.listing(appBulk), nil)
 		f.awaitPositive("braid_memory_stalled_clients_closed_total")
 	}},
 }
