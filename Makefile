@@ -17,11 +17,14 @@ STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 BENCHTIME  ?= 1s
 BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xargs grep -l '^func Benchmark' | grep -v '^cmd/tests/'))))
 
+# Packages whose tests ask for -short
+LONG_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git grep --untracked -l 'testing\.Short' -- '*_test.go' ':!cmd/tests'))))
+
 # Packages with goroutines. The simulator runs one at a time and the planner has one, so they would only be slow.
 # The repository's tests take minutes with the detector, so only race-full has them.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
 
-.PHONY: help build install uninstall dist run etcdctl test race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership recovery standby migration applications pitr operator-day availability overload doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-clients etcd-e2e kubernetes kubeadm helm systemd pgo ci release-check
+.PHONY: help build install uninstall dist run etcdctl test test-long race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership recovery standby migration applications pitr operator-day availability overload doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-clients etcd-e2e kubernetes kubeadm helm systemd pgo ci release-check
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -47,8 +50,13 @@ etcdctl: ## bin/etcdctl, etcd's own client
 	cd cmd/tests && $(GO) build -o $(CURDIR)/bin/etcdctl go.etcd.io/etcd/etcdctl/v3
 
 # Cluster tests mostly wait, so four run at once even on two cores.
+GO_TEST = $(SHIP_GO) test -vet=off -parallel 4 -timeout 30m
+
 test: ## units, rules, simulated and real clusters
-	$(SHIP_GO) test -vet=off -parallel 4 -timeout 15m ./...
+	$(GO_TEST) -short ./...
+
+test-long: ## in full, the packages whose tests that shortens or skips
+	$(GO_TEST) $(LONG_PKGS)
 
 # By default, every process built with the race detector sleeps for a second when it exits.
 RACE_TEST = GORACE="atexit_sleep_ms=0 $$GORACE" $(GO) test -race -vet=off -pgo=off

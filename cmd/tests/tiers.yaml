@@ -30,6 +30,9 @@ ci:
   - name: test
     run: make test
     limit: 45m
+  - name: test-long
+    run: make test-long
+    limit: 45m
   - name: cases
     run: go -C cmd/tests test -v -count=1 -timeout 10m ./cases ./testcluster
     skips: network namespaces cannot be made

@@ -14,6 +14,7 @@ const mutantSeedsFile = "testdata/mutant-seeds.json"
 
 // TestMutants drops one rule at a time and wants each loss noticed, by a symptom of that rule.
 func TestMutants(t *testing.T) {
+	skipIfShort(t)
 	stored := readMutantSeeds(t)
 	current := map[string]uint64{}
 	outdated := 0

@@ -43,6 +43,12 @@ func run(t *testing.T, cfg Config) (res Result) {
 	return res
 }
 
+func skipIfShort(t *testing.T) {
+	if testing.Short() {
+		t.Skip("tests the simulator rather than the product")
+	}
+}
+
 func replayCommand(cfg Config) string {
 	return fmt.Sprintf("cmd/dist/go test ./cmd/internal/sim -v -run TestSeeds -sim.seeds=1 -sim.seed=%d -sim.steps=%d -sim.aim=%q -sim.mutant=%q -sim.trace", cfg.Seed, cfg.Steps, cfg.Aim, cfg.Mutant)
 }
@@ -92,6 +98,7 @@ func TestSeeds(t *testing.T) {
 
 // TestReplay shows that a seed repeats exactly, however the routers' goroutines are scheduled.
 func TestReplay(t *testing.T) {
+	skipIfShort(t)
 	for i, aim := range []string{"partition", "snapreads", "txns", "leases", "resize", "movesnap", "onemembers", "scheduler", "overloadthree", "directmerge", "bulk", "unknown", "overloadrate"} {
 		checkReplay(t, Config{Seed: uint64(i + 1), Steps: 3000, Aim: aim})
 	}

@@ -87,6 +87,10 @@ func cached(env, name, pkg string) (string, error) {
 // half-written binary must never be found under the final name.
 func build(goCommand, dir, path, pkg string) error {
 	tmp := fmt.Sprintf("%s.%d", path, os.Getpid())
+	// go build does not link again if its output is up to date, and otherwise replaces the file.
+	if err := os.Link(path, tmp); err == nil {
+		defer os.Remove(tmp) // a rename between two links to one file keeps both
+	}
 	cmd := exec.Command(goCommand, "build", "-o", tmp, pkg)
 	cmd.Dir = dir
 	if out, err := cmd.CombinedOutput(); err != nil {
