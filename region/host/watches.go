@@ -15,6 +15,12 @@ type WatchTable interface {
 	Detach(id pdpb.RegionID)
 }
 
+// WatchWaker is a WatchTable whose readers run concurrently with the replicas.
+type WatchWaker interface {
+	// ReplicaAdvanced reports that a replica is resolved beyond what it has fed. It must not block.
+	ReplicaAdvanced()
+}
+
 // WatchSource is what a WatchTable reads from a replica.
 type WatchSource = interface {
 	CompleteThrough() mvcc.Revision
@@ -24,6 +30,7 @@ type WatchSource = interface {
 
 // WatchObserver returns an observer that keeps a replica in the table for as long as it has state.
 func WatchObserver(r *Replica, table WatchTable) Observer {
+	waker, _ := table.(WatchWaker)
 	return Observer{
 		Created: func(*Replica) {
 			if pos := r.Applied(); r.Initialized() {
@@ -35,6 +42,12 @@ func WatchObserver(r *Replica, table WatchTable) Observer {
 			Installed: func(pos *region.Position) { table.Attach(pos, r) },
 			Swept:     func(pos *region.Position) { table.Attach(pos, r) },
 			Split:     func(child *region.Position) { table.Narrow(r.id, child.Descriptor.Span.Start) },
+			Position: func(pos *region.Position) {
+				// The watermark counts only now (S2). A reader that Feed woke may have asked too early.
+				if waker != nil && r.CompleteThrough() > pos.Revision {
+					waker.ReplicaAdvanced()
+				}
+			},
 		},
 		Removed: func() { table.Detach(r.id) },
 	}

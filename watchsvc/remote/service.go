@@ -102,6 +102,8 @@ type Service struct {
 	wake     chan struct{}
 	timeouts *timeouts
 
+	hub *watchsvc.Hub // set by Bind
+
 	// mu guards the table and the subscriptions. It is taken before the hub's locks, so the
 	// callbacks of the hub use only atomics.
 	mu            sync.Mutex
@@ -138,6 +140,7 @@ func New(cfg Config) *Service {
 
 // Bind makes the service the only feeder of a new hub.
 func (s *Service) Bind(hub *watchsvc.Hub) {
+	s.hub = hub
 	all := &segment{service: s}
 	all.feed = hub.Attach(all.span, 0, all)
 	s.segments = []*segment{all}
@@ -149,6 +152,14 @@ func (s *Service) DirectoryChanged() { s.signal() }
 // OrderAdvanced reports that Order.Mark or Order.Current may have risen. It does not block.
 func (s *Service) OrderAdvanced() {
 	if s.subscribed.Load() || s.polls.count.Load() > 0 {
+		s.signal()
+	}
+}
+
+// ReplicaAdvanced reports that a local replica is resolved beyond what it has fed. It does not block.
+func (s *Service) ReplicaAdvanced() {
+	s.hub.Poke()
+	if s.polls.count.Load() > 0 {
 		s.signal()
 	}
 }
