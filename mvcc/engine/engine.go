@@ -42,6 +42,8 @@ type Options struct {
 	// CacheBytes is what the cache of uncompressed blocks has while one memtable waits for its
 	// flush; it has more while none does, and less while several do. Default 128 MiB.
 	CacheBytes int64
+	// SummaryBytes bounds the summaries of the revision index (W8), which are on Go's heap. Default CacheBytes/8.
+	SummaryBytes int64
 	// MemTableBytes is the size at which a memtable is flushed; up to four exist. Default 64 MiB.
 	MemTableBytes int64
 	// Logger gets Pebble's messages: errors as errors, all else as debug. Default none.
@@ -103,6 +105,9 @@ func (o Options) WithDefaults() Options {
 	if o.CacheBytes == 0 {
 		o.CacheBytes = cacheBytesDefault
 	}
+	if o.SummaryBytes == 0 {
+		o.SummaryBytes = o.CacheBytes / summaryShare
+	}
 	if o.MemTableBytes == 0 {
 		o.MemTableBytes = memTableBytesDefault
 	}
@@ -117,7 +122,7 @@ func (o Options) Validate() error {
 	switch {
 	case o.Dir == "":
 		return errors.New("engine: no directory")
-	case o.CacheBytes < 0 || o.MemTableBytes < 0:
+	case o.CacheBytes < 0 || o.SummaryBytes < 0 || o.MemTableBytes < 0:
 		return errors.New("engine: negative size")
 	case o.MemTableBytes > 0 && o.MemTableBytes < 16<<10:
 		return fmt.Errorf("engine: a memtable of %d bytes is too small", o.MemTableBytes)
@@ -197,7 +202,7 @@ func Open(o Options) (*Engine, error) {
 		return nil, fmt.Errorf("engine: open %s: %w", o.Dir, err)
 	}
 	e.db = db
-	e.summaries = summary.NewCache(e.walkBlock, int(o.CacheBytes/summaryShare))
+	e.summaries = summary.NewCache(e.walkBlock, int(o.SummaryBytes))
 	e.reader = reader{src: dbSource{db}, waste: new(waste)}
 	if o.OnCorrupt != nil {
 		e.reportTo = e

@@ -28,8 +28,8 @@ type indexRange struct {
 	summarized mvcc.Revision
 }
 
-// summaryShare is the size of the block cache divided by that of the index summaries. By default they then hold
-// about 200,000 keys of 50 bytes.
+// summaryShare is the size of the block cache divided by the default size of the index summaries. With the default
+// cache they hold about 200,000 keys of 50 bytes.
 const summaryShare = 8
 
 func revisions(from, through mvcc.Revision) *indexRange {

@@ -87,7 +87,7 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 		Dir: filepath.Join(n.cfg.DataDir, restore.StateDir), Logger: n.log,
 		MemTableBytes: min(n.memTableBytes(), n.space.UnflushedBytesMax()), Space: n.space.Data,
 		TableBytesMax: n.space.Data.Status().TableBytes(), FS: n.tuning.stateFS,
-		CacheBytes: n.memory.BlockCache, OnCommit: n.metrics.onCommit,
+		CacheBytes: n.memory.BlockCache, SummaryBytes: n.memory.Summaries, OnCommit: n.metrics.onCommit,
 		MayPace:   func() bool { return !n.space.WAL.Short() }, // only a flush lets the WAL shrink
 		OnCorrupt: n.repair.OnDamaged, TolerateCorruption: n.repair.Store.Damaged(),
 		OnFlush: n.host.Flushed,

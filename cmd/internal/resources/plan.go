@@ -10,6 +10,7 @@ type Plan struct {
 	LogCache   int64
 	KeyCache   int64
 	KeyCounts  int64
+	Summaries  int64 // of the revision index
 	// Queue is for each queue of writes: the WAL's, a region's and a peer's.
 	Queue int64
 
@@ -39,6 +40,7 @@ func (b Budget) Plan(blockCache, requestMax int64) Plan {
 		LogCache:   share(32, 64*MiB),
 		KeyCache:   share(128, 16*MiB),
 		KeyCounts:  share(64, 64*MiB),
+		Summaries:  share(64, 64*MiB),
 		Queue:      share(16, 64*MiB),
 
 		Requests:    int(share(96<<10, 20_000)),
