@@ -18,6 +18,9 @@ func hasAddress(id *datadir.Identity, member raftid.StoreID, s *admissionpb.Stat
 	listed, advertised := addresses(peerURLs(id, member)), addresses(s.GetPeerUrls())
 	// Any machine may advertise localhost: it is the flag's default.
 	aliases := slices.DeleteFunc(addresses(id.Advertised[member]), isLocal)
+	if routable := slices.DeleteFunc(slices.Clone(listed), isLocal); len(routable) > 0 {
+		listed = routable // the response may have come from another machine
+	}
 	return isMember(id, member) && (ShareURL(advertised, slices.Concat(listed, aliases)) || ShareURL(addresses(s.GetListenUrls()), listed))
 }
 

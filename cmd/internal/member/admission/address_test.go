@@ -32,3 +32,18 @@ func TestRecoveredNodeIsKnownByItsAddress(t *testing.T) {
 		}
 	}
 }
+
+// A drill with a wildcard listener has a loopback address too, and a wrong DNS answer can lead to it.
+func TestLoopbackBesideANameIdentifiesNobody(t *testing.T) {
+	const name, loopback = "http://m2.test:2380", "http://127.0.0.1:2380"
+	old := member(1, 1)
+	old.Table = table(5, 1, 2, 3)
+	old.Table.Members[1].PeerURLs = []string{name, loopback}
+	for advertised, stops := range map[string]bool{name: true, "http://drill.test:2380": false} {
+		s := statusAt(recovered(member(2), 7), advertised)
+		s.ListenUrls = []string{loopback, "http://192.0.2.9:2380"}
+		if err := CheckGeneration(old, 2, s, false); (err != nil) != stops {
+			t.Errorf("a recovered node that advertises %s: %v", advertised, err)
+		}
+	}
+}
