@@ -125,6 +125,9 @@ func TestResume(t *testing.T) {
 	prefix := func(i int) string { return spread(i, 4) + "wide/" }
 	var from []int64
 	for _, s := range stores {
+		// Each new stream would log in, which costs more than it takes to resume.
+		tc.Value(s.KV().AuthDisable(bounds.Context(t)))(t)
+		s.LogIn("", "")
 		for p := range 4 {
 			s.putAll(scaled(wideKeys), 32, func(i int) string { return fmt.Sprint(prefix(p), i) })
 		}

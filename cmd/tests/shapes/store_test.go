@@ -143,7 +143,7 @@ func (s *store) restart() {
 		s.StopNodes(n)
 		s.StartNodes(n)
 	}
-	s.LogIn("root", password) // a restart may forget the tokens
+	s.LogIn(s.Config.Username, s.Config.Password) // a restart may forget the tokens
 }
 
 // churn creates and deletes so many keys below the prefixes of the workers' queues, locks and lists.
