@@ -170,12 +170,22 @@ func (p *Pool) enqueueLocked(w *waiter) {
 	for !w.grower && w.account.waiter != nil && p.limits.Waiters > 0 && p.places > p.limits.Waiters && p.waiting > 1 {
 		longest := c
 		for _, o := range p.queue {
-			if o.places >= longest.places && !o.waiters[len(o.waiters)-1].grower {
+			if p.losesPlaceLocked(o, longest) {
 				longest = o
 			}
 		}
 		p.dequeueLocked(longest.waiters[len(longest.waiters)-1])
 	}
+}
+
+// losesPlaceLocked reports whether a client's newest waiter should be refused instead of another client's. One that holds
+// memory wins a tie, since it has done work, and is refused only if it is a read without other effects.
+func (p *Pool) losesPlaceLocked(c, other *Client) bool {
+	newest := c.waiters[len(c.waiters)-1]
+	if !newest.grower {
+		return c.places >= other.places
+	}
+	return c.places > other.places && newest.account.building && newest.account != p.priority
 }
 
 // dequeueLocked ends a wait.

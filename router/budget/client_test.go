@@ -360,6 +360,63 @@ func TestFullQueueRefusesTheLongest(t *testing.T) {
 	})
 }
 
+// A crowd's lists have each kept a first page, and fill the queue while they wait for more.
+func TestHalfBuiltListsDoNotKeepOthersOutOfTheQueue(t *testing.T) {
+	for _, restartable := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			const lists = 4
+			p := NewPool(Limits{Shared: 4 * MiB, Max: 4 * MiB, Waiters: lists})
+			crowd, filled, results := new(Client), make(chan struct{}), make(chan error, lists)
+			for range lists {
+				a := account(p, crowd, "slow")
+				read := func() (*struct{}, error) {
+					if err := a.Grow(t.Context(), MiB/8); err != nil {
+						return nil, err
+					}
+					<-filled
+					return nil, a.Grow(t.Context(), MiB)
+				}
+				go func() {
+					var err error
+					if restartable {
+						_, err = Build(t.Context(), a, read)
+					} else {
+						_, err = read()
+					}
+					a.Reset()
+					results <- err
+				}()
+			}
+			synctest.Wait()
+			full := p.Hold(8 * MiB)
+			close(filled)
+			synctest.Wait()
+
+			other := make(chan error)
+			go func() {
+				h, err := p.AcquireFor(t.Context(), new(Client), MiB/4, 1)
+				h.Release()
+				other <- err
+			}()
+			synctest.Wait()
+			full.Release()
+			refused := 0
+			for range lists {
+				if err := <-results; errors.Is(err, ErrBusy) {
+					refused++
+				} else if err != nil {
+					t.Error(err)
+				}
+			}
+			// A request that cannot start over may have had effects, so it keeps its place.
+			err := <-other
+			if restartable && (err != nil || refused != 1) || !restartable && (!errors.Is(err, ErrBusy) || refused != 0) {
+				t.Errorf("restartable %t: %d lists were refused, and the other client got %v", restartable, refused, err)
+			}
+		})
+	}
+}
+
 // Shares, margins and turns must not make accounts wait for each other in a circle.
 func TestClientsAndFlowsFinish(t *testing.T) {
 	for seed := range uint64(20) {
