@@ -112,6 +112,7 @@ With --prefix, it makes no directory. It returns the keys with that prefix to th
 	f.Int64Var(&o.Bump, "bump-revision", 0, "amount to add to the revision, so that it exceeds every revision that clients have seen")
 	f.BoolVar(&o.Compacted, "mark-compacted", false, "mark all history as compacted, so that watchers list again")
 	f.BoolVar(&o.SkipHash, "skip-hash-check", false, "accept a file without a checksum, such as etcd's member/snap/db")
+	f.BoolVar(&o.CurrentFormat, "current-format", false, "write the current engine format, so that the member need not rewrite its data; releases 0.1 and 0.2 cannot open it")
 	f.String("wal-dir", "", "ignored: the WAL is created at the first start, so pass this flag there")
 	f.Uint64("initial-memory-map-size", 0, "ignored; accepted for compatibility with etcdutl")
 	f.AddFlagSet(member)

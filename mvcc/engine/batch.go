@@ -67,7 +67,9 @@ func (b *batch) join() error {
 var batches = sync.Pool{New: func() any { return new(batch) }}
 
 // NewBatch implements mvcc.Store.
-func (e *Engine) NewBatch() mvcc.Batch {
+func (e *Engine) NewBatch() mvcc.Batch { return e.newBatch() }
+
+func (e *Engine) newBatch() *batch {
 	b := batches.Get().(*batch)
 	*b = batch{e: e, b: e.db.NewBatch(), upgraded: e.migration.beginWriter()}
 	if e.o.OnCommit != nil {
@@ -78,14 +80,8 @@ func (e *Engine) NewBatch() mvcc.Batch {
 
 // Put implements mvcc.Batch.
 func (b *batch) Put(v *mvcc.Version) error {
-	if b.done {
-		return mvcc.ErrBatchDone
-	}
-	if err := v.Check(); err != nil {
+	if err := b.putUnindexed(v); err != nil {
 		return err
-	}
-	if err := b.putVersion(v); err != nil {
-		return fmt.Errorf("engine: put %q: %w", v.Key, err)
 	}
 	op := b.part(partIndex).SetDeferred(indexKeyLen, 1+len(v.Key))
 	appendIndexKey(op.Key[:0], v.Mod, v.Sub)
@@ -93,11 +89,6 @@ func (b *batch) Put(v *mvcc.Version) error {
 	copy(op.Value[1:], v.Key)
 	if err := op.Finish(); err != nil {
 		return fmt.Errorf("engine: put %q: %w", v.Key, err)
-	}
-	if v.Lease != 0 {
-		if err := b.attach(v.Lease, v.Key); err != nil {
-			return err
-		}
 	}
 	mod := int64(v.Mod)
 	switch {
@@ -109,6 +100,25 @@ func (b *batch) Put(v *mvcc.Version) error {
 	}
 	if mod > b.lastMod || (mod == b.lastMod && v.Sub > b.lastSub) {
 		b.lastMod, b.lastSub = mod, v.Sub // the highest slot so far
+	}
+	return nil
+}
+
+// putUnindexed writes all of a version but its record in the revision index.
+func (b *batch) putUnindexed(v *mvcc.Version) error {
+	if b.done {
+		return mvcc.ErrBatchDone
+	}
+	if err := v.Check(); err != nil {
+		return err
+	}
+	if err := b.putVersion(v); err != nil {
+		return fmt.Errorf("engine: put %q: %w", v.Key, err)
+	}
+	if v.Lease != 0 {
+		if err := b.attach(v.Lease, v.Key); err != nil {
+			return err
+		}
 	}
 	b.delta.put(v)
 	b.mixWeight += mixWeight(len(v.Value))

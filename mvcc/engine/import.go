@@ -51,22 +51,25 @@ func (e *Engine) NewImport(group uint64, span mvcc.Span) (*Import, error) {
 	if span.Empty() {
 		return nil, fmt.Errorf("engine: import of empty span %v", span)
 	}
-	i := &Import{e: e, group: group, span: span}
-	i.dir = e.o.FS.PathJoin(e.o.Dir, fmt.Sprintf("%s%d-%d", importPrefix, group, e.importSeq.Add(1)))
-	if err := e.o.FS.MkdirAll(i.dir, 0o755); err != nil {
-		return nil, fmt.Errorf("engine: import: %w", err)
+	dir, err := e.newStagingDir(group)
+	if err != nil {
+		return nil, err
 	}
+	i := &Import{e: e, group: group, span: span, dir: dir}
 	i.upgraded = e.migration.beginWriter()
 	i.in.head, i.in.add = i.checkSpan, i.add
-	i.data = i.newTables("data")
+	i.data = e.newTables(dir, "data")
 	i.fresh = i.newFollow("fresh", slotSortBytes)
 	return i, nil
 }
 
-func (i *Import) newTables(kind string) tables {
-	fs := i.e.o.FS
-	return tables{fs: fs, popt: i.e.popt, format: i.e.db.TableFormat(), max: tableBytesMax,
-		name: func(n int) string { return fs.PathJoin(i.dir, fmt.Sprintf("%s-%d.sst", kind, n)) }}
+// newStagingDir creates a folder for tables, which the next Open removes.
+func (e *Engine) newStagingDir(group uint64) (string, error) {
+	dir := e.o.FS.PathJoin(e.o.Dir, fmt.Sprintf("%s%d-%d", importPrefix, group, e.importSeq.Add(1)))
+	if err := e.o.FS.MkdirAll(dir, 0o755); err != nil {
+		return "", fmt.Errorf("engine: import: %w", err)
+	}
+	return dir, nil
 }
 
 // follow collects the parts of a state that are not in the order of versions: the revision index,
@@ -78,7 +81,7 @@ type follow struct {
 
 func (i *Import) newFollow(kind string, bytesMax int64) follow {
 	sorter := func(what string) slotSorter {
-		return slotSorter{t: i.newTables(kind + "-" + what), bytesMax: bytesMax}
+		return i.e.newSlotSorter(i.dir, kind+"-"+what, bytesMax)
 	}
 	return follow{index: sorter("index"), leases: sorter("leases"), records: sorter("records")}
 }
@@ -96,7 +99,7 @@ func (f *follow) version(v *mvcc.Version) error {
 			return err
 		}
 	}
-	return f.index.add(appendIndexKey(nil, v.Mod, v.Sub), append([]byte{plain1}, v.Key...))
+	return f.index.addIndex(v)
 }
 
 // Write takes a part of the stream. After an error the import is of no more use.
@@ -196,7 +199,7 @@ func (i *Import) install(position []byte) error {
 	if err := i.data.closeTable(); err != nil {
 		return err
 	}
-	rest := i.newTables("rest")
+	rest := e.newTables(i.dir, "rest")
 	delta, err := i.stageRest(&rest, position)
 	if err != nil {
 		return err

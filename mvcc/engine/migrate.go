@@ -93,6 +93,18 @@ func (e *Engine) Upgrade() error {
 	return nil
 }
 
+// UpgradeEmpty is Upgrade for an engine without versions, which leaves nothing to migrate.
+func (e *Engine) UpgradeEmpty() error {
+	if e.LogicalBytes() != 0 {
+		return errors.New("engine: the store has versions")
+	}
+	if err := e.Upgrade(); err != nil {
+		return err
+	}
+	_, err := e.Migrate()
+	return err
+}
+
 // Upgraded reports whether the directory has format 3.
 func (e *Engine) Upgraded() bool { return e.migration.upgraded.Load() }
 

@@ -10,6 +10,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/objstorage/objstorageprovider"
 	"github.com/cockroachdb/pebble/v2/sstable"
 	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"braid/mvcc"
 )
 
 // tableBytesMax is the size at which a staged table is closed.
@@ -20,13 +22,19 @@ const tableBytesMax = 64 << 20
 type tables struct {
 	fs     vfs.FS
 	popt   *pebble.Options
-	format sstable.TableFormat
+	layout sstable.WriterOptions
 	name   func(n int) string
 	paths  []string
 	w      *sstable.Writer
 	bytes  int64 // in the open table
 	max    int64
 	last   []byte // prefix of the last key: a key's versions stay in one table
+}
+
+func (e *Engine) newTables(dir, kind string) tables {
+	fs := e.o.FS
+	return tables{fs: fs, popt: e.popt, layout: e.popt.MakeWriterOptions(0, e.db.TableFormat()), max: tableBytesMax,
+		name: func(n int) string { return fs.PathJoin(dir, fmt.Sprintf("%s-%d.sst", kind, n)) }}
 }
 
 func (t *tables) writer(key []byte) (*sstable.Writer, error) {
@@ -46,7 +54,7 @@ func (t *tables) writer(key []byte) (*sstable.Writer, error) {
 		t.paths = append(t.paths, path)
 		// One sync of a whole table would hold up the WAL's syncs on the same disk.
 		f = vfs.NewSyncingFile(f, vfs.SyncingFileOptions{BytesPerSync: t.popt.BytesPerSync})
-		t.w = sstable.NewWriter(objstorageprovider.NewFileWritable(f), t.popt.MakeWriterOptions(0, t.format))
+		t.w = sstable.NewWriter(objstorageprovider.NewFileWritable(f), t.layout)
 		t.bytes = 0
 	}
 	return t.w, nil
@@ -105,6 +113,20 @@ type pair struct{ key, value []byte }
 
 // slotSortBytes is the buffer of one sorter.
 const slotSortBytes = 16 << 20
+
+func (e *Engine) newSlotSorter(dir, kind string, bytesMax int64) slotSorter {
+	// Runs are only read in order, and all at once: each keeps an index block in memory.
+	t := e.newTables(dir, kind)
+	t.layout.FilterPolicy, t.layout.IndexBlockSize = nil, blockBytes
+	return slotSorter{t: t, bytesMax: bytesMax}
+}
+
+// addIndex adds a version's record in the revision index.
+func (s *slotSorter) addIndex(v *mvcc.Version) error {
+	var room [256]byte // most keys need no allocation
+	record := append(append(appendIndexKey(room[:0], v.Mod, v.Sub), plain1), v.Key...)
+	return s.add(record[:indexKeyLen], record[indexKeyLen:])
+}
 
 func (s *slotSorter) add(key, value []byte) error {
 	buf := append(append(make([]byte, 0, len(key)+len(value)), key...), value...)

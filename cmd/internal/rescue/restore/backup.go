@@ -34,7 +34,7 @@ func fromBackup(ctx context.Context, b *backup.Reader, dir string, o Options) (*
 		if !b.Whole {
 			res.markPartial(mvcc.Revision(b.Revision))
 		}
-		return res.fill(staging, o, func(w *Writer) error { return writeShare(ctx, b, w, o, res) })
+		return res.load(ctx, staging, o, func(w *Writer) error { return writeShare(ctx, b, w, o.stage(0, keysPercent), res) })
 	})
 }
 

@@ -62,7 +62,8 @@ func FuzzSnapshotRecords(f *testing.F) {
 		if tx.Bucket([]byte(buckets[int(bucket)%len(buckets)])).Put(key, value) != nil {
 			return // bbolt cannot store this key
 		}
-		res, w := &Result{}, newWriter(1, mvcc.NewMemStore())
+		store := mvcc.NewMemStore()
+		res, w := &Result{}, newWriter(1, store, store.NewBatch)
 		err = snapfile.ReadTx(tx, func(c *snapfile.Content) error {
 			res.Revision, res.Floor = c.Revision, c.Floor
 			return errors.Join(new(Options).adjust(&res.Restored.Restored), copyDatabase(t.Context(), c, w, Options{}, res))

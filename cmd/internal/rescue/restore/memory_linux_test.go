@@ -30,7 +30,7 @@ func TestMemory(t *testing.T) {
 	keys, err := strconv.Atoi(os.Getenv(child))
 	check(t, err)
 	random, value := rand.NewChaCha8([32]byte{}), make([]byte, 1<<10)
-	_, err = writeState(t.TempDir(), 1, nil, func(w *Writer) error {
+	err = new(Result).fill(t.TempDir(), Options{}, func(w *Writer) error {
 		for i := range mvcc.Revision(keys) {
 			_, _ = random.Read(value) // never fails
 			if err := w.Put(&mvcc.Version{Key: fmt.Appendf(nil, "/%0128x", random.Uint64()), Value: value, Create: i + 2, Mod: i + 2, Version: 1, Lease: 1}); err != nil {

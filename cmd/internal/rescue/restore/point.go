@@ -46,7 +46,7 @@ func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir
 			if err := res.describe(ctx, b, content, o); err != nil {
 				return err
 			}
-			m := &merger{ctx: ctx, o: o, res: res, full: b, local: res.hold(), total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
+			m := &merger{ctx: ctx, o: o.stage(0, keysPercent), res: res, full: b, local: res.hold(), total: p.Full.Keys + int64(p.Revision-p.Full.Revision),
 				changes: extsort.Sorter{Dir: staging, LastOnly: !o.KeepRevision}, leases: leaseSorter{records: extsort.Sorter{Dir: staging}}}
 			defer func() { err = errors.Join(err, m.changes.Close(), m.leases.records.Close()) }()
 			if err := m.readLog(r.Changes(ctx, p, o.KeepRevision)); err != nil {
@@ -57,7 +57,7 @@ func RunPoint(ctx context.Context, r *repository.Reader, p repository.Point, dir
 			if err := res.chooseUsers(ctx, r, settled, o); err != nil {
 				return err
 			}
-			return res.fill(staging, o, func(w *Writer) error { return m.write(w, r.After(ctx, p)) })
+			return res.load(ctx, staging, o, func(w *Writer) error { return m.write(w, r.After(ctx, p)) })
 		})
 	})
 }

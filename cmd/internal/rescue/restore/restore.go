@@ -49,12 +49,15 @@ type Options struct {
 	AcceptUnknownUsers bool
 	// SkipHash takes a database file without a checksum, as it lies in an etcd's data directory.
 	SkipHash bool
+	// CurrentFormat writes the engine format of cluster version 4, which releases 0.1 and 0.2 refuse. Otherwise the
+	// member rewrites all data once its cluster has that version.
+	CurrentFormat bool
 	// Cluster is optional. With it, Replicas limits the restore of a backup to this member's ranges; 0 restores all.
 	Cluster  *Cluster
 	Replicas int
 	// SplitKeys are ascending region boundaries, in addition to those of a backup.
 	SplitKeys [][]byte
-	// Progress, if not nil, is called after every few megabytes, with bytes of a database or keys of a backup.
+	// Progress, if not nil, is called after every few megabytes, with amounts of work in any unit.
 	Progress func(done, total int64)
 	Logger   *zap.Logger
 }

@@ -1,8 +1,6 @@
 package restore
 
 import (
-	"path/filepath"
-
 	"go.uber.org/zap"
 
 	"braid/pd/pdpb"
@@ -20,10 +18,9 @@ func Standby(dir string, settings []pdpb.Setting, log *zap.Logger) error {
 	if err := makeRoom(dir); err != nil {
 		return err
 	}
-	_, err := install(dir, Options{Logger: log}, func(staging string, res *Result) (err error) {
+	_, err := install(dir, Options{Logger: log}, func(staging string, res *Result) error {
 		res.ID, res.Revision, res.Floor, res.Settings = standbyID, 1, -1, settings
-		_, err = writeState(filepath.Join(staging, StateDir), res.ID, log, func(*Writer) error { return nil })
-		return err
+		return res.fill(staging, Options{Logger: log}, func(*Writer) error { return nil })
 	})
 	return err
 }

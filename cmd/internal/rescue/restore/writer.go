@@ -2,12 +2,11 @@ package restore
 
 import (
 	"bytes"
+	"context"
 	"errors"
 	"fmt"
 	"path/filepath"
 	"strings"
-
-	"go.uber.org/zap"
 
 	"braid/cmd/internal/disk/diskspace"
 	"braid/mvcc"
@@ -35,10 +34,12 @@ const unknownShown = 20
 
 // Writer fills the state of a new cluster: first all versions, then the leases.
 type Writer struct {
-	id    uint64 // of the restore
-	eng   mvcc.Store
-	batch mvcc.Batch
-	bytes int // in batch
+	id  uint64 // of the restore
+	eng mvcc.Store
+	// newBatch is that of eng, or of a load.
+	newBatch func() mvcc.Batch
+	batch    mvcc.Batch
+	bytes    int // in batch
 	// recent has the lease of each key in batch. It is nil until a version has a lease.
 	recent map[string]int64
 	// unknown counts the leases that got UnknownLeaseTTL, and unknownIDs names the first.
@@ -46,53 +47,92 @@ type Writer struct {
 	unknownIDs []string
 }
 
-func newWriter(id uint64, store mvcc.Store) *Writer {
-	return &Writer{id: id, eng: store, batch: store.NewBatch()}
+func newWriter(id uint64, store mvcc.Store, newBatch func() mvcc.Batch) *Writer {
+	return &Writer{id: id, eng: store, newBatch: newBatch, batch: newBatch()}
 }
 
 // Write durably creates the parts of a restored data directory in the empty directory dir.
 func Write(dir string, r *Restored, fill func(*Writer) error) error {
-	if _, err := writeState(filepath.Join(dir, StateDir), r.ID, nil, fill); err != nil {
+	res := Result{Restored: *r}
+	if err := res.fill(dir, Options{}, fill); err != nil {
 		return err
 	}
 	return write(dir, r)
 }
 
 // fill writes the state engine into staging.
-func (res *Result) fill(staging string, o Options, fill func(*Writer) error) (err error) {
-	res.Keys, err = writeState(filepath.Join(staging, StateDir), res.ID, o.Logger, func(w *Writer) error {
-		err := fill(w)
-		if res.UnknownLeases = w.unknown; w.unknown > 0 {
-			res.warn("the TTL of %d leases is unknown; they now have %d seconds: %s", w.unknown, UnknownLeaseTTL, strings.Join(w.unknownIDs, " "))
-		}
-		return err
+func (res *Result) fill(staging string, o Options, fill func(*Writer) error) error {
+	return res.createEngine(staging, o, func(eng *engine.Engine) error {
+		return res.runWriter(newWriter(res.ID, eng, eng.NewBatch), fill)
 	})
-	return err
 }
 
-// writeState creates a flushed engine and returns the number of its live keys.
-func writeState(dir string, id uint64, log *zap.Logger, fill func(*Writer) error) (keys int64, err error) {
-	tableBytes, err := diskspace.TableBytes(filepath.Dir(dir))
-	if err != nil {
-		return 0, fmt.Errorf("failed to measure the disk: %w", err)
+// keysPercent is about the share of a load's time that goes into its keys. The rest goes into the revision index.
+const keysPercent = 75
+
+// load is fill for versions that come in key order. It reports the progress from keysPercent on.
+func (res *Result) load(ctx context.Context, staging string, o Options, fill func(*Writer) error) error {
+	return res.createEngine(staging, o, func(eng *engine.Engine) (err error) {
+		load, err := eng.NewLoad()
+		if err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, load.Close()) }()
+		if err := res.runWriter(newWriter(res.ID, eng, load.NewBatch), fill); err != nil {
+			return err
+		}
+		return load.Finish(ctx, o.stage(keysPercent, 100).Progress)
+	})
+}
+
+// stage returns Options whose Progress covers the restore from one percentage to another.
+func (o Options) stage(from, to int64) Options {
+	report := o.Progress
+	o.Progress = func(done, total int64) {
+		if report != nil {
+			report(from+(to-from)*min(done, total)/max(total, 1), 100)
+		}
 	}
-	eng, err := engine.Open(engine.Options{Dir: dir, Logger: log, MemTableBytes: memTableBytes, CacheBytes: cacheBytes,
-		TableBytesMax: tableBytes, ReturnFailures: true})
-	if err != nil {
-		return 0, err
-	}
-	w := newWriter(id, eng)
-	defer func() { err = errors.Join(err, w.batch.Close(), eng.Close()) }()
+	return o
+}
+
+// runWriter commits what fill writes, and closes w.
+func (res *Result) runWriter(w *Writer, fill func(*Writer) error) (err error) {
+	defer func() { err = errors.Join(err, w.batch.Close()) }()
 	if err := fill(w); err != nil {
-		return 0, err
+		return err
 	}
-	if err := w.batch.Commit(); err != nil {
-		return 0, err
+	if res.UnknownLeases = w.unknown; w.unknown > 0 {
+		res.warn("the TTL of %d leases is unknown; they now have %d seconds: %s", w.unknown, UnknownLeaseTTL, strings.Join(w.unknownIDs, " "))
+	}
+	return w.batch.Commit()
+}
+
+// createEngine creates a flushed engine in staging, and counts its live keys.
+func (res *Result) createEngine(staging string, o Options, fill func(*engine.Engine) error) (err error) {
+	tableBytes, err := diskspace.TableBytes(staging)
+	if err != nil {
+		return fmt.Errorf("failed to measure the disk: %w", err)
+	}
+	eng, err := engine.Open(engine.Options{Dir: filepath.Join(staging, StateDir), Logger: o.Logger, MemTableBytes: memTableBytes,
+		CacheBytes: cacheBytes, TableBytesMax: tableBytes, ReturnFailures: true})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, eng.Close()) }() // Close flushes
+	if o.CurrentFormat {
+		if err := eng.UpgradeEmpty(); err != nil {
+			return err
+		}
+	}
+	if err := fill(eng); err != nil {
+		return err
 	}
 	if err := eng.Recount(); err != nil {
-		return 0, err
+		return err
 	}
-	return eng.LiveKeys(), nil // Close flushes
+	res.Keys = eng.LiveKeys()
+	return nil
 }
 
 // Put adds a version. The versions of one key must come oldest first.
@@ -185,7 +225,7 @@ func (w *Writer) added(size int) error {
 
 func (w *Writer) commit() error {
 	err := errors.Join(w.batch.Commit(), w.batch.Close())
-	w.batch, w.bytes = w.eng.NewBatch(), 0
+	w.batch, w.bytes = w.newBatch(), 0
 	clear(w.recent)
 	return err
 }

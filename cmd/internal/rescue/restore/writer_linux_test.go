@@ -18,7 +18,7 @@ func TestRestoredFilesSuitTheDisk(t *testing.T) {
 		disk := t.TempDir()
 		ns.Tmpfs(disk, capacity)
 		dir := filepath.Join(disk, StateDir)
-		_, err := writeState(dir, 1, nil, func(w *Writer) error {
+		err := new(Result).fill(disk, Options{}, func(w *Writer) error {
 			random := rand.NewChaCha8([32]byte{})
 			for rev := mvcc.Revision(2); rev < 4000; rev++ {
 				v := mvcc.Version{Key: fmt.Appendf(nil, "key%d", rev), Mod: rev, Create: rev, Version: 1, Value: make([]byte, 1000)}

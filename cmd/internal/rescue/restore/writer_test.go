@@ -2,6 +2,8 @@ package restore
 
 import (
 	"fmt"
+	"path/filepath"
+	"slices"
 	"testing"
 
 	"braid/mvcc"
@@ -11,7 +13,7 @@ import (
 func TestWriterDetachesAcrossBatches(t *testing.T) {
 	for _, size := range []int{0, batchBytes} {
 		dir := t.TempDir()
-		_, err := writeState(dir, 1, nil, func(w *Writer) error {
+		err := new(Result).fill(dir, Options{}, func(w *Writer) error {
 			for i, v := range []mvcc.Version{
 				{Key: []byte("a"), Version: 1, Lease: 1}, {Key: []byte("b"), Version: 1, Lease: 1}, {Key: []byte("c"), Version: 1, Lease: 1},
 				{Key: []byte("a"), Version: 2, Lease: 2}, {Key: []byte("b")}, {Key: []byte("c"), Version: 2}, {Key: []byte("c"), Version: 3, Lease: 1},
@@ -24,7 +26,7 @@ func TestWriterDetachesAcrossBatches(t *testing.T) {
 			return nil
 		})
 		check(t, err)
-		eng, err := engine.Open(engine.Options{Dir: dir})
+		eng, err := engine.Open(engine.Options{Dir: filepath.Join(dir, StateDir)})
 		check(t, err)
 		got := ""
 		check(t, eng.Attached([]int64{1, 2}, mvcc.Span{}, func(lease int64, key []byte) bool {
@@ -34,5 +36,29 @@ func TestWriterDetachesAcrossBatches(t *testing.T) {
 		if check(t, eng.Close()); got != "1:c 2:a " {
 			t.Errorf("with values of %d bytes, the leases have %s", size, got)
 		}
+	}
+}
+
+func TestCurrentFormatLeavesNothingToMigrate(t *testing.T) {
+	source := lettersBackup(t)
+	for _, current := range []bool{false, true} {
+		dir := t.TempDir()
+		var percents []int64
+		_, err := Run(t.Context(), source, dir, Options{CurrentFormat: current, Progress: func(done, total int64) {
+			percents = append(percents, 100*done/total)
+		}})
+		check(t, err)
+		if !slices.IsSorted(percents) || !slices.Contains(percents, keysPercent) {
+			t.Errorf("the progress was %v", percents)
+		}
+		eng, err := engine.Open(engine.Options{Dir: filepath.Join(dir, StateDir)})
+		check(t, err)
+		if eng.Upgraded() != current || (eng.Migrated() == 1) != current {
+			t.Errorf("with CurrentFormat=%t: upgraded %t, migrated %v", current, eng.Upgraded(), eng.Migrated())
+		}
+		if got, want := eng.LiveKeys(), int64(len(keyList(letters))); got != want {
+			t.Errorf("restored %d keys, want %d", got, want)
+		}
+		check(t, eng.Close())
 	}
 }
