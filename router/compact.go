@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -37,11 +38,25 @@ func (r *Router) Compact(ctx context.Context, req *pb.CompactionRequest) (*pb.Co
 	return &pb.CompactionResponse{Header: &pb.ResponseHeader{Revision: int64(rev)}}, nil
 }
 
+// The hash leaves a physical compaction a quarter of its client's time, up to compactReserveMax: the time that MVCC GC
+// waits for watchers, and a second for a small collection.
+const (
+	compactReserveShare = 4
+	compactReserveMax   = 3 * time.Second
+)
+
 // hashBefore hashes the store at the revision of a compaction that is to come. etcd does so in every
 // compaction, since it walks over everything; here it costs much more than the compaction, so only
 // whoever is ready to wait for a physical one pays for it. Without a hash HashKV at the revision
-// changes; that is no reason not to compact.
+// changes; that is no reason not to compact. So the hash is given up shortly before the client's deadline,
+// or a large store would never be compacted.
 func (r *Router) hashBefore(ctx context.Context, at int64) (hash pdpb.CompactHash) {
+	if deadline, ok := ctx.Deadline(); ok {
+		reserve := min(time.Until(deadline)/compactReserveShare, compactReserveMax)
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithDeadline(ctx, deadline.Add(-reserve))
+		defer cancel()
+	}
 	err := r.at(ctx, false, nil, func(ctx context.Context, p point) error {
 		rev := mvcc.Revision(at)
 		if rev <= 0 || rev <= p.floor || rev > p.rev {
