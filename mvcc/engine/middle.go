@@ -3,20 +3,9 @@ package engine
 import (
 	"bytes"
 	"encoding/binary"
-	"fmt"
 
 	"braid/mvcc"
 )
-
-// SpanBytes estimates what the versions of a span take on the disk, old ones included. What was not flushed yet
-// does not count.
-func (e *Engine) SpanBytes(span mvcc.Span) (uint64, error) {
-	n, err := e.db.EstimateDiskUsage(appendUserLower(nil, span), appendUserUpper(nil, span))
-	if err != nil {
-		return 0, fmt.Errorf("engine: size of %v: %w", span, err)
-	}
-	return n, nil
-}
 
 // middleTries bounds the search for a middle: a try halves the eight bytes in which two keys begin to differ.
 const middleTries = 128

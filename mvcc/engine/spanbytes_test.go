@@ -1,0 +1,50 @@
+package engine
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"braid/mvcc"
+)
+
+func TestSpanSizesAddUp(t *testing.T) {
+	const keys, flushes = 3000, 3
+	key := func(i int) []byte { return fmt.Appendf(nil, "%06d", i) }
+	for _, valueBytes := range []int{100, 1000} {
+		e, err := Open(Options{Dir: "db", FS: vfs.NewMem()})
+		succeeds(t, err)
+		succeeds(t, e.UpgradeEmpty())
+		random := rand.NewChaCha8([32]byte{})
+		for flush := range flushes { // every span overlaps a table of each
+			var versions []mvcc.Version
+			for i := flush; i < keys; i += flushes {
+				value := make([]byte, valueBytes)
+				_, _ = random.Read(value) // never fails
+				versions = append(versions, mvcc.Version{Key: key(i), Mod: 2, Sub: int64(i), Create: 2, Version: 1, Value: value})
+			}
+			commitVersions(t, e, versions...)
+			succeeds(t, e.Flush())
+		}
+		size := func(span mvcc.Span) int {
+			n, err := e.SpanBytes(span)
+			succeeds(t, err)
+			return int(n)
+		}
+		whole := size(mvcc.Span{})
+		for _, regions := range []int{3, 30, 1000} {
+			for i := range regions {
+				got, want := size(mvcc.Span{Start: key(i * keys / regions), End: key((i + 1) * keys / regions)}), whole/regions
+				if got < want*3/4 || got > want*5/4 {
+					t.Fatalf("values of %d bytes: region %d of %d has %d bytes, want about %d", valueBytes, i, regions, got, want)
+				}
+			}
+		}
+		if got := size(mvcc.Span{Start: []byte("001000a"), End: []byte("001000b")}); got != 0 {
+			t.Errorf("an empty span has %d bytes", got)
+		}
+		succeeds(t, e.Close())
+	}
+}
