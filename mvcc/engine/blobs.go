@@ -65,6 +65,9 @@ func (e *Engine) valuePolicy() pebble.ValueSeparationPolicy {
 	if e.spaceIsShort() {
 		p.MaxBlobReferenceDepth = math.MaxInt32 // LSM compactions copy only keys
 	}
+	if e.separation.running() {
+		p.MaxBlobReferenceDepth = 0
+	}
 	return p
 }
 

@@ -163,6 +163,8 @@ type Engine struct {
 	blobs    blobRewrites
 	mix      valueMix
 
+	separation *separation
+
 	rewriting sync.Mutex // held by a chunk of MVCC GC or of the migration, from its reads to its commit
 	migration migration
 
@@ -190,7 +192,7 @@ func Open(o Options) (*Engine, error) {
 	if err := removeImports(o.FS, o.Dir); err != nil {
 		return nil, err
 	}
-	e := &Engine{o: o, fatal: make(chan struct{}), gc: gcLimits{gcVisitsMax, gcRemovesMax}}
+	e := &Engine{o: o, fatal: make(chan struct{}), separation: newSeparation(), gc: gcLimits{gcVisitsMax, gcRemovesMax}}
 	e.migration.upgraded.Store(upgraded)
 	e.o.FS = timedFS{withSpace(o.FS, o.Space), &e.diskOps}
 	e.pressure.growing.Store(true)
@@ -282,7 +284,8 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 			FlushBegin:         func(pebble.FlushInfo) { e.pacer.flushBegan() },
 			FlushEnd:           e.onFlushEnd,
 			BlobFileRewriteEnd: e.onBlobRewrite,
-			CompactionEnd:      func(pebble.CompactionInfo) { e.notify.kick() },
+			CompactionBegin:    func(c pebble.CompactionInfo) { e.separation.compactionBegan(c, e.spaceIsShort()) },
+			CompactionEnd:      e.onCompactionEnd,
 			WriteStallBegin:    e.onStallBegin,
 			WriteStallEnd:      e.onStallEnd,
 		},

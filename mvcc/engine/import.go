@@ -220,6 +220,7 @@ func (i *Import) install(position []byte) error {
 		return err
 	}
 	e.summaries.Forget(0, mvcc.Latest)
+	e.separation.relist()
 	e.count(delta)
 	if i.ownerless && delta.bytes < 0 {
 		e.garbage.dropped.Store(true)

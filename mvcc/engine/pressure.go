@@ -115,6 +115,11 @@ func (e *Engine) onFlushEnd(info pebble.FlushInfo) {
 	e.notify.kick()
 }
 
+func (e *Engine) onCompactionEnd(info pebble.CompactionInfo) {
+	e.separation.compactionEnded(info)
+	e.notify.kick()
+}
+
 // onNotify runs on the notifier's goroutine: Pebble forbids calls into it from its callbacks.
 func (e *Engine) onNotify(flushed bool) {
 	m := e.db.Metrics()

@@ -16,10 +16,11 @@ import (
 
 // Collector runs MVCC GC and returns disk space.
 type Collector struct {
-	cfg     *Config
-	disk    *Disk
-	waiters atomic.Int64 // requests that wait for MVCC GC
-	defrags chan defragRequest
+	cfg      *Config
+	disk     *Disk
+	waiters  atomic.Int64 // requests that wait for MVCC GC
+	reclaims chan reclaimRequest
+	defrags  *defragQueue
 	// behind is the time.Duration for which collections have followed each other without a rest.
 	behind atomic.Int64
 }

@@ -18,9 +18,11 @@ const (
 	spacePoll = 100 * time.Millisecond
 	// spacePatience is below etcdctl's default timeout, so that the operator sees the cause.
 	spacePatience = 3 * time.Second
+	// progressLogEvery shows an operator whose client has timed out that the work goes on.
+	progressLogEvery = 10 * time.Second
 )
 
-type defragRequest struct {
+type reclaimRequest struct {
 	ctx  context.Context
 	run  func(context.Context) error
 	done chan error
@@ -33,6 +35,9 @@ func (c *Collector) reclaimLoop(ctx context.Context, dropped <-chan time.Time) {
 	// Reads are slow until this ticks, whereas space can wait.
 	skipped := time.NewTicker(c.cfg.CollectEvery)
 	defer skipped.Stop()
+	separator := separator{cfg: c.cfg}
+	separate := time.NewTimer(c.cfg.CollectEvery)
+	defer separate.Stop()
 	var trims diskspace.TrimPolicy
 	var lastDrop time.Time
 	reclaim := func() error {
@@ -60,8 +65,10 @@ func (c *Collector) reclaimLoop(ctx context.Context, dropped <-chan time.Time) {
 			err = errors.Join(err, reclaim())
 		case <-skipped.C:
 			err = c.cfg.Engine.CompactSkipped(ctx)
-		case q := <-c.defrags:
-			q.done <- q.run(q.ctx) // a stopping gateway cancels its requests
+		case <-separate.C:
+			separate.Reset(separator.step(ctx))
+		case q := <-c.reclaims:
+			q.done <- q.run(q.ctx)
 		}
 		if err != nil && ctx.Err() == nil {
 			c.cfg.Logger.Warn("failed to reclaim disk space", zap.Error(err))
@@ -70,14 +77,11 @@ func (c *Collector) reclaimLoop(ctx context.Context, dropped <-chan time.Time) {
 }
 
 func (c *Collector) reclaimAll(ctx context.Context) error {
-	began := time.Now()
-	c.cfg.Logger.Info("defragmenting", zap.Int64("physical-bytes", c.cfg.Space.Status().Physical))
 	err := c.trimWAL(ctx) // first, to make room for the engine's rewrites
 	if err == nil {
 		err = c.cfg.Engine.ReclaimAll(ctx)
 	}
 	c.cfg.Space.Data.Maintain(c.disk.sizes())
-	c.cfg.Logger.Info("finished defragmenting", zap.Int64("physical-bytes", c.cfg.Space.Status().Physical), zap.Duration("took", time.Since(began)), zap.Error(err))
 	return err
 }
 
@@ -95,24 +99,50 @@ func (c *Collector) trimWAL(ctx context.Context) error {
 
 // defragment returns all disk space that the node no longer needs after a compaction at floor.
 func (c *Collector) defragment(ctx context.Context, floor mvcc.Revision) error {
-	return c.reclaiming(ctx, func(ctx context.Context) error {
-		if c.cfg.Space.WAL.Status().Level == diskspace.Full { // MVCC GC needs space before it frees any
-			if err := c.inReclaimLoop(ctx, c.trimWAL); err != nil {
-				return err
-			}
-		}
-		if err := c.awaitCollected(ctx, floor, time.Minute); err != nil {
+	log, began := c.cfg.Logger, time.Now()
+	log.Info("defragmenting", zap.Int64("compact-revision", int64(floor)), zap.Int64("physical-bytes", c.cfg.Space.Status().Physical))
+	var collecting time.Duration
+	err := c.reclaiming(ctx, func(ctx context.Context) error {
+		if err := c.withProgress(ctx, "MVCC GC", func() error { return c.collectForDefrag(ctx, floor) }); err != nil {
 			return err
 		}
-		return c.inReclaimLoop(ctx, c.reclaimAll)
+		collecting = time.Since(began)
+		return c.withProgress(ctx, "rewriting files", func() error { return c.inReclaimLoop(ctx, c.reclaimAll) })
 	})
+	log.Info("finished defragmenting", zap.Int64("physical-bytes", c.cfg.Space.Status().Physical),
+		zap.Duration("took", time.Since(began)), zap.Duration("mvcc-gc-took", collecting), zap.Error(err))
+	return err
+}
+
+func (c *Collector) collectForDefrag(ctx context.Context, floor mvcc.Revision) error {
+	if c.cfg.Space.WAL.Status().Level == diskspace.Full { // MVCC GC needs space before it frees any
+		if err := c.inReclaimLoop(ctx, c.trimWAL); err != nil {
+			return err
+		}
+	}
+	return c.awaitCollected(ctx, floor, time.Minute)
+}
+
+// withProgress logs while a stage of a defragmentation runs.
+func (c *Collector) withProgress(ctx context.Context, stage string, run func() error) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	before := c.cfg.Engine.Metrics().CompactedBytes
+	c.cfg.Peers.Tasks.Go(func(context.Context) {
+		for task.Sleep(ctx, progressLogEvery) == nil {
+			m := c.cfg.Engine.Metrics()
+			c.cfg.Logger.Info("defragmentation in progress", zap.String("stage", stage), zap.Int64("logical-bytes", m.LogicalBytes),
+				zap.Int64("rewritten-bytes", m.CompactedBytes-before), zap.Int64("physical-bytes", c.cfg.Space.Status().Physical))
+		}
+	})
+	return run()
 }
 
 // inReclaimLoop returns when ctx ends, even if run is blocked in the engine.
 func (c *Collector) inReclaimLoop(ctx context.Context, run func(context.Context) error) error {
-	q := defragRequest{ctx, run, make(chan error, 1)}
+	q := reclaimRequest{ctx, run, make(chan error, 1)}
 	select {
-	case c.defrags <- q:
+	case c.reclaims <- q:
 	case <-ctx.Done():
 		return ctx.Err()
 	}
@@ -147,6 +177,7 @@ func (c *Collector) reclaiming(ctx context.Context, run func(context.Context) er
 }
 
 // Defragment returns all disk space that the node no longer needs. It waits up to patience for each read point.
+// Once it has one, the work goes on even if ctx ends.
 func (c *Collector) Defragment(ctx context.Context, patience time.Duration) error {
 	o := c.cfg.Oracle
 	// This node may not have heard of a compaction at another one. Only without a leader does its own view suffice.
@@ -156,11 +187,11 @@ func (c *Collector) Defragment(ctx context.Context, patience time.Duration) erro
 		late := rctx.Err() != nil && ctx.Err() == nil
 		cancel()
 		if err == nil {
-			return c.defragment(ctx, p.Floor)
+			return c.defrags.await(ctx, c.defrags.join(p.Floor))
 		}
 		if !late {
 			return err
 		}
 	}
-	return c.defragment(ctx, o.Mark().Floor)
+	return c.defrags.await(ctx, c.defrags.join(o.Mark().Floor))
 }

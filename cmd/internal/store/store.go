@@ -37,7 +37,7 @@ func New(config Config) *Store {
 	}
 	s.connect()
 	s.Disk = newDisk(cfg)
-	s.GC = &Collector{cfg: cfg, disk: s.Disk, defrags: make(chan defragRequest)}
+	s.GC = &Collector{cfg: cfg, disk: s.Disk, reclaims: make(chan reclaimRequest), defrags: newDefragQueue()}
 	s.migrator = &migrator{cfg: cfg, wake: make(chan struct{}, 1)}
 	s.Leaders = newLeaders(cfg)
 	s.Load = newLoad(cfg, s.Client, s.Disk)
@@ -67,6 +67,7 @@ func (s *Store) Run(ctx context.Context) {
 	}
 	wg.Go(func() { s.discardLoop(ctx, reclaim) })
 	wg.Go(func() { s.GC.reclaimLoop(ctx, reclaim.C) })
+	wg.Go(func() { s.GC.defrags.serve(ctx, s.GC.defragment) })
 	wg.Go(func() { s.GC.collectLoop(ctx, s.wakeups[host.TaskCollect]) })
 	wg.Wait()
 }
