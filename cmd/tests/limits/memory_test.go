@@ -7,8 +7,6 @@ import (
 	"io"
 	"math"
 	"net/http"
-	"os"
-	"path/filepath"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -45,7 +43,7 @@ func TestMemory(t *testing.T) {
 	wraps := make([][]string, *memoryNodes)
 	if *memoryCgroup {
 		for i := range wraps {
-			wraps[i] = memoryCgroupWrap(t, limit)
+			wraps[i] = bounds.MemoryCgroup(t, limit)
 		}
 	} else {
 		args = append(args, fmt.Sprint("--memory-budget-bytes=", limit))
@@ -76,31 +74,6 @@ func TestMemory(t *testing.T) {
 	phase("unpaged ranges", func() { o.parallel(*memoryLists/10, o.listAll) })
 	phase("oversized requests", func() { o.parallel(*memoryLists, o.oversized) })
 	phase("streaming everything", o.streamAll)
-}
-
-// memoryCgroupWrap creates a child of this process's cgroup and returns a command prefix that enters it.
-func memoryCgroupWrap(t *testing.T, limit int64) []string {
-	groups, err := os.ReadFile("/proc/self/cgroup")
-	tc.Must(t, err)
-	mount, control := "/sys/fs/cgroup/memory", "memory.limit_in_bytes"
-	_, own, v1 := strings.Cut(string(groups), ":memory:")
-	if !v1 {
-		mount, control = "/sys/fs/cgroup", "memory.max"
-		_, own, _ = strings.Cut(string(groups), "0::")
-	}
-	own, _, _ = strings.Cut(own, "\n")
-	parent := filepath.Join(mount, own)
-	dir, err := os.MkdirTemp(parent, "braid-limits-")
-	tc.Must(t, err)
-	t.Cleanup(func() {
-		if err := bounds.Retry(context.Background(), func(context.Context) error { return os.Remove(dir) }); err != nil {
-			t.Error(err)
-		}
-	})
-	if err := os.WriteFile(filepath.Join(dir, control), fmt.Append(nil, limit), 0); err != nil {
-		t.Fatalf("children of %s have no memory controller: %v", parent, err)
-	}
-	return []string{"sh", "-c", `echo $$ >"$0/cgroup.procs" && exec "$@"`, dir}
 }
 
 type overload struct {

@@ -25,6 +25,8 @@ import (
 	"syscall"
 	"time"
 
+	"golang.org/x/sys/unix"
+
 	"braid/cmd/tests/launch"
 )
 
@@ -225,25 +227,23 @@ func (n *Node) PID() int { return n.run.cmd.Process.Pid }
 
 // CPU is the user and system time the current process has used.
 func (n *Node) CPU() (time.Duration, error) {
-	stat, err := os.ReadFile(fmt.Sprintf("/proc/%d/stat", n.PID()))
+	// The clock's id is that of clock_getcpuclockid(3). /proc counts only hundredths of a second.
+	const schedulerClock = 2
+	var used unix.Timespec
+	if err := unix.ClockGettime(int32(^n.PID()<<3|schedulerClock), &used); err != nil {
+		return 0, fmt.Errorf("failed to read the CPU time of %s: %w", n.Name, err)
+	}
+	return time.Duration(used.Nano()), nil
+}
+
+// BytesRead is what the current process has read from files and sockets, whether or not the page cache had it.
+func (n *Node) BytesRead() (bytes int64, err error) {
+	counters, err := os.ReadFile(fmt.Sprintf("/proc/%d/io", n.PID()))
 	if err != nil {
 		return 0, err
 	}
-	// The second field is the program's name in brackets and may contain spaces.
-	fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:]))
-	if len(fields) < 13 {
-		return 0, fmt.Errorf("unexpected /proc stat line of %s", n.Name)
-	}
-	var ticks int64
-	for _, field := range fields[11:13] { // utime, stime
-		t, err := strconv.ParseInt(field, 10, 64)
-		if err != nil {
-			return 0, err
-		}
-		ticks += t
-	}
-	const ticksPerSecond = 100 // USER_HZ, the same on every Linux port Go supports
-	return time.Duration(ticks) * time.Second / ticksPerSecond, nil
+	_, err = fmt.Sscanf(string(counters), "rchar: %d", &bytes)
+	return bytes, err
 }
 
 // RSS is the resident memory of the current process, bytes.
