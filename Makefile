@@ -24,7 +24,7 @@ LONG_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git grep --untracked -l 'testin
 # The repository's tests take minutes with the detector, so only race-full has them.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
 
-.PHONY: help build install uninstall dist run etcdctl test test-long race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership recovery standby migration applications pitr operator-day availability overload doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-clients etcd-e2e kubernetes kubeadm helm systemd pgo ci release-check
+.PHONY: help build install uninstall dist run etcdctl test test-long race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership recovery standby migration applications pitr operator-day availability overload large doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-clients etcd-e2e kubernetes kubeadm helm systemd pgo ci release-check
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -116,6 +116,9 @@ availability: ## bad links, slow disks, pauses and restarts on braid and on etcd
 
 overload: ## floods, bystanders and slow readers on braid and on etcd; small nodes need cgroups (ARGS)
 	cd cmd/tests && $(GO) run ./overload $(ARGS)
+
+large: ## a large cluster's life, in resumable stages; needs root (ARGS='-scale 0.01')
+	cd cmd/tests && $(GO) test ./large -count=1 -v -timeout 0 -run TestLife -scale 0.01 $(ARGS)
 
 doctor: ## inject faults into real clusters and check what braid doctor finds; needs root (ARGS)
 	cd cmd/tests && $(GO) test ./doctor -count=1 -v -timeout 30m -run Doctor -enable $(ARGS)

@@ -92,7 +92,8 @@ ci:
     limit: 15m
   # The tests of the harnesses themselves
   - name: harness
-    run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./netns ./target ./tiers
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./large ./netns ./target ./tiers
+    skips: needs -scale
     limit: 10m
   - name: race
     run: make race
@@ -204,6 +205,10 @@ release:
       make build
       go -C cmd/tests test -v -count=1 -timeout 20m ./grow
       go -C cmd/tests run ./grow -mib 384 -region-mib 32 -rate 150 -quiet 20s -repair-after 20s
+    limit: 70m
+  - name: large
+    needs: [root, disk 15]
+    run: make large ARGS='-scale 0.01 -fresh -clean'
     limit: 70m
   # Shows that the comparison still runs. It is too short to rank the systems.
   - name: bench
