@@ -93,6 +93,13 @@ func (s *stage) notePerKey(name string, c cost, keys int64) {
 // pause for less between two steps.
 const quietTime = 20 * time.Second
 
+func (s *stage) sumMetric(ctx context.Context, series string) (sum float64) {
+	for _, n := range s.c.Nodes {
+		sum += tc.Value(tc.Metric(ctx, n.ClientURL(), series))(s.t)
+	}
+	return sum
+}
+
 // settle waits until the scheduler and the engines have been idle for quietTime.
 func (s *stage) settle() {
 	// The load causes a small LSM compaction now and then.
@@ -105,15 +112,13 @@ func (s *stage) settle() {
 			Started   uint64
 			Operators []struct{}
 		}](s.t, s.c.Admin("operator", "list", "-o", "json"))
-		var sum float64
-		for _, n := range s.c.Nodes {
-			bytes, err := tc.Metric(ctx, n.ClientURL(), "braid_mvcc_engine_compacted_bytes_total")
-			tc.Must(s.t, err)
-			sum += bytes
-		}
+		sum := s.sumMetric(ctx, "braid_mvcc_engine_compacted_bytes_total")
 		if len(list.Operators) > 0 || list.Started != started || sum > compacted+compactedBytesMax {
 			started, compacted, since = list.Started, sum, time.Now()
 			return fmt.Errorf("%d operators of %d still run, and the engines have rewritten %.0f MiB", len(list.Operators), started, sum/mib)
+		}
+		if left := s.sumMetric(ctx, "braid_mvcc_engine_unseparated_bytes"); left > 0 {
+			return fmt.Errorf("%.1f MiB of received tables have yet to be rewritten", left/mib)
 		}
 		if time.Since(since) < quietTime {
 			return errors.New("idle, but not for long enough")

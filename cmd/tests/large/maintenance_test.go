@@ -14,11 +14,18 @@ import (
 	tc "braid/cmd/tests/testcluster"
 )
 
+// compact is etcdctl compact --physical, with its default timeout.
 func (s *stage) compact() {
 	rev := s.awaitLoad()
 	s.doing("physical compaction")
 	began := time.Now()
-	tc.Value(s.c.KV().Compact(s.ctx, rev, clientv3.WithCompactPhysical()))(s.t)
+	ctx, cancel := context.WithTimeout(s.ctx, defaultTimeout)
+	defer cancel()
+	if _, err := s.c.KV().Compact(ctx, rev, clientv3.WithCompactPhysical()); tooSlow(err) {
+		s.miss("a physical compaction failed within the default timeout: %v", err)
+	} else {
+		tc.Must(s.t, err)
+	}
 	s.note("physical compaction, time", time.Since(began).Seconds(), "s")
 }
 

@@ -93,8 +93,13 @@ func (m model) appendRewritten(b []byte, i int64) []byte {
 // backupRevision is the revision of the generated backup.
 func (m model) backupRevision() int64 { return m.keys + 1 }
 
-// created scatters the keys over the revisions, as if they had been written in random order.
-func (m model) created(i int64) int64 { return 2 + int64(mix(^uint64(i))%uint64(m.keys)) }
+// created is the revision of a key. The keys of a block are written together, like the files of a directory or the
+// pods of a deployment, and the blocks in random order.
+func (m model) created(i int64) int64 {
+	const firstRevision = 2
+	turn := int64(mix(^uint64(i/blockKeys)) % uint64(m.keys/blockKeys))
+	return firstRevision + turn*blockKeys + i%blockKeys
+}
 
 // changed returns the key of a block that ageing changes, and whether it deletes it.
 func changed(block int64) (i int64, deleted bool) {
