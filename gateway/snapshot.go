@@ -26,6 +26,9 @@ import (
 const (
 	// snapshotChunkBytes is etcd's.
 	snapshotChunkBytes = 32 << 10
+	// snapshotLargeChunkBytes applies once that much has been sent over gRPC's own transport. gRPC queues only 64 KiB or
+	// one message, so on a saturated node each small chunk waits for a turn behind all other requests.
+	snapshotLargeChunkBytes = 512 << 10
 	// snapshotDeletedBytesMax bounds the memory for the deletions of a snapshot's revision.
 	snapshotDeletedBytesMax = 32 << 20
 	// snapshotsMax bounds the snapshots that are made at one time.
@@ -128,7 +131,7 @@ func (m *maintenanceServer) snapshot(ctx context.Context, stream pb.Maintenance_
 		}
 		return stream.Send(r)
 	}
-	out := &snapshotChunks{send: send, version: version, left: file.Size(), sum: sha256.New()}
+	out := &snapshotChunks{send: send, version: version, left: file.Size(), sum: sha256.New(), mayGrow: grpcConn(ctx) != nil}
 	if _, err := file.WriteTo(out); err != nil {
 		return err
 	}
@@ -225,11 +228,13 @@ func (m *maintenanceServer) exportLocal(ctx context.Context, file *dbfile.Writer
 	return meta, err
 }
 
-// snapshotChunks sends what is written to it in messages of one size but for the last.
+// snapshotChunks sends what is written to it in messages.
 type snapshotChunks struct {
 	send    func(*pb.SnapshotResponse) error
 	version string
 	left    int64 // bytes that are still to be sent
+	sent    int64
+	mayGrow bool
 	sum     hash.Hash
 	buf     []byte
 }
@@ -238,12 +243,16 @@ type snapshotChunks struct {
 func (c *snapshotChunks) Write(b []byte) (int, error) {
 	n := len(b)
 	for len(b) > 0 {
-		if c.buf == nil {
-			c.buf = make([]byte, 0, snapshotChunkBytes)
+		size := snapshotChunkBytes
+		if c.mayGrow && c.sent >= snapshotLargeChunkBytes {
+			size = snapshotLargeChunkBytes
 		}
-		k := min(len(b), snapshotChunkBytes-len(c.buf))
+		if c.buf == nil {
+			c.buf = make([]byte, 0, size)
+		}
+		k := min(len(b), size-len(c.buf))
 		c.buf, b = append(c.buf, b[:k]...), b[k:]
-		if len(c.buf) == snapshotChunkBytes {
+		if len(c.buf) == size {
 			if err := c.flush(); err != nil {
 				return n - len(b), err
 			}
@@ -260,5 +269,6 @@ func (c *snapshotChunks) flush() error {
 	c.buf = nil // gRPC may still have it when Send returns
 	c.sum.Write(blob)
 	c.left -= int64(len(blob))
+	c.sent += int64(len(blob))
 	return c.send(&pb.SnapshotResponse{RemainingBytes: uint64(c.left), Blob: blob, Version: c.version})
 }

@@ -123,6 +123,25 @@ func read(t *testing.T, data []byte) (kvs map[string]*mvccpb.KeyValue, leases, r
 	return kvs, leases, rev
 }
 
+func TestLargeSnapshotTakesFewMessages(t *testing.T) {
+	f, _ := startSnapshots(t, nil)
+	for i := range 8 {
+		f.put(t, fmt.Sprint("large", i), strings.Repeat("v", 512<<10))
+	}
+	data, err := f.save(t)
+	if err != nil {
+		t.Fatal(err)
+	}
+	stream, err := pb.NewMaintenanceClient(f.conn).Snapshot(t.Context(), &pb.SnapshotRequest{})
+	messages := 0
+	for ; err == nil; messages++ {
+		_, err = stream.Recv()
+	}
+	if small := len(data) / (32 << 10); !errors.Is(err, io.EOF) || messages > small/4 {
+		t.Errorf("%d bytes took %d messages: %v", len(data), messages, err)
+	}
+}
+
 func nothingLeft(t *testing.T, dir string) {
 	t.Helper()
 	if left, err := os.ReadDir(dir); err != nil || len(left) > 0 {

@@ -30,6 +30,9 @@ const (
 	yieldProcsMax = 5
 	// yieldEveryWrites counts Pebble's writes, each of which is a block, or 4 KiB of compressed ones.
 	yieldEveryWrites = 2
+	// hurriedYieldEvery makes a job that somebody waits for work for about a workSlice between yields. On a saturated
+	// node, each yield puts it behind all requests.
+	hurriedYieldEvery = 64
 )
 
 // pacer spreads flushes, LSM compactions and file deletions over time while clients write. At full speed they compete
@@ -50,6 +53,8 @@ type pacer struct {
 	duringFlush atomic.Int64 // bytes committed since the last flush began
 	// lateFlush is set if the last flush ended with half of the next memtable written.
 	lateFlush atomic.Bool
+
+	hurriedYields atomic.Int64 // that were due during Hurry
 }
 
 // jobClass is shared by the files of one kind of job, because a job writes a table and a blob file in turns.
@@ -122,6 +127,11 @@ func (p *pacer) rest(c *jobClass) {
 	c.sliceBegan.Store(int64(p.now()))
 }
 
+// mayYield is asked each time that a job is due to yield its processor.
+func (p *pacer) mayYield() bool {
+	return p.compactions.waiters.Load() == 0 || p.hurriedYields.Add(1)%hurriedYieldEvery == 0
+}
+
 // beforeUnlink spreads deletions. Each frees pages, and may make the disk discard blocks while the WAL waits.
 func (p *pacer) beforeUnlink(bytes int64) {
 	due := p.now() + time.Duration(float64(bytes)/unlinkBytesPerSecond*float64(time.Second))
@@ -145,7 +155,8 @@ func (e *Engine) Hurry() (done func()) {
 
 // pacedFS interrupts flushes and compactions each time that they have written a few blocks. They rest if the pacer
 // says so. On a small machine they also yield, or a request would wait for Go's preemption, which takes 10 ms, at each
-// of the dozen goroutines that it passes. They stop yielding while they are behind, to avoid a write stall.
+// of the dozen goroutines that it passes. They stop yielding while they are behind, to avoid a write stall,
+// and yield rarely during Hurry.
 type pacedFS struct {
 	vfs.FS
 	pacer  *pacer
@@ -156,7 +167,7 @@ type pacedFS struct {
 
 func (fs pacedFS) yield() {
 	fs.valueBytes.Store(0)
-	if !fs.behind.Load() && runtime.GOMAXPROCS(0) <= yieldProcsMax {
+	if !fs.behind.Load() && runtime.GOMAXPROCS(0) <= yieldProcsMax && fs.pacer.mayYield() {
 		runtime.Gosched()
 	}
 }

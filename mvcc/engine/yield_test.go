@@ -59,3 +59,22 @@ func TestFlushYields(t *testing.T) {
 		}
 	}
 }
+
+// On a saturated node, each yield makes a defragmentation wait for all requests.
+func TestHurriedWorkYieldsRarely(t *testing.T) {
+	p := newFakePacer()
+	yields := func() (n int) {
+		for range 1000 {
+			if p.mayYield() {
+				n++
+			}
+		}
+		return n
+	}
+	done := p.compactions.hurry()
+	hurried := yields()
+	done()
+	if usual := yields(); usual != 1000 || hurried == 0 || hurried > usual/32 {
+		t.Errorf("a job yields %d times while hurried, and otherwise %d times", hurried, usual)
+	}
+}
