@@ -181,11 +181,28 @@ func (r reader) events(ctx context.Context, x *indexRange, span mvcc.Span, fn fu
 // etcd skips a version at or below the floor unless it is its key's value at `at`; and a tombstone
 // exactly at the floor, which some of its versions kept and others did not.
 func (r reader) HashSpan(ctx context.Context, span mvcc.Span, from, at, floor mvcc.Revision, fn func(*mvcc.HashRecord) error) (alive bool, err error) {
+	return r.hashIndex(ctx, revisions(from, at), span, func([]byte) bool { return true }, at, floor, fn)
+}
+
+// HashSelected is HashSpan from a position within a revision, and for the keys that selected accepts. It looks up no
+// other version.
+func (r reader) HashSelected(ctx context.Context, selected func(key []byte) bool, from mvcc.EventID, at, floor mvcc.Revision, fn func(*mvcc.HashRecord) error) error {
+	x := revisions(from.Rev, at)
+	x.from.Sub = max(from.Sub, 0)
+	_, err := r.hashIndex(ctx, x, mvcc.Span{}, selected, at, floor, fn)
+	return err
+}
+
+func (r reader) hashIndex(ctx context.Context, x *indexRange, span mvcc.Span, selected func(key []byte) bool, at, floor mvcc.Revision,
+	fn func(*mvcc.HashRecord) error) (alive bool, err error) {
 	b := getBuf()
 	defer b.release()
 	var v mvcc.Version
 	var rec mvcc.HashRecord
-	err = r.walkIndex(ctx, revisions(from, at), span, func(versions *pebble.Iterator, rev mvcc.Revision, sub int64, key []byte) error {
+	err = r.walkIndex(ctx, x, span, func(versions *pebble.Iterator, rev mvcc.Revision, sub int64, key []byte) error {
+		if !selected(key) {
+			return nil
+		}
 		newest, err := newestAt(versions, b, key, at)
 		if err != nil {
 			return err

@@ -21,6 +21,12 @@ type HashState interface {
 	Close() error
 }
 
+// SelectiveHashState is a HashState that can omit records without reading their versions. Otherwise each page of a hash
+// reads its first revision from the start, which is quadratic after a large range delete.
+type SelectiveHashState interface {
+	HashSelected(ctx context.Context, selected func(key []byte) bool, from mvcc.EventID, at, floor mvcc.Revision, fn func(*mvcc.HashRecord) error) error
+}
+
 // PinHash waits until the requested regions are complete, then pins their state.
 func (s *Server) PinHash(ctx context.Context, req *regionpb.HashRequest) (regionpb.HashView, error) {
 	replicas := make([]*Replica, len(req.Regions))
@@ -98,15 +104,20 @@ func (v *hashView) AnyAlive() (alive bool, err error) {
 
 var errStopWalk = errors.New("host: hash walk stopped")
 
-func (v *hashView) Walk(ctx context.Context, alive bool, yield func(regionpb.HashRecord) bool) error {
+func (v *hashView) Walk(ctx context.Context, alive bool, yield func(regionpb.HashRecord) bool) (err error) {
 	q := v.req
-	_, err := v.HashSpan(ctx, mvcc.Span{}, q.AfterRev, q.At, q.Floor, func(r *mvcc.HashRecord) error {
+	visit := func(r *mvcc.HashRecord) error {
 		skip := r.IfEmpty && alive || r.Mod == q.AfterRev && r.Sub <= q.AfterSub || !v.covers(r.User)
 		if !skip && !yield(regionpb.Checksum(r)) {
 			return errStopWalk
 		}
 		return nil
-	})
+	}
+	if s, ok := v.HashState.(SelectiveHashState); ok {
+		err = s.HashSelected(ctx, v.covers, mvcc.EventID{Rev: q.AfterRev, Sub: q.AfterSub}, q.At, q.Floor, visit)
+	} else {
+		_, err = v.HashSpan(ctx, mvcc.Span{}, q.AfterRev, q.At, q.Floor, visit)
+	}
 	if errors.Is(err, errStopWalk) {
 		return nil
 	}

@@ -30,6 +30,8 @@ const (
 	conflictRounds = 3
 	// suspectsMax bounds the queue of requested comparisons. The leader's next pass repeats a refused request.
 	suspectsMax = 256
+	// progressEvery keeps the checks of small stores out of the log.
+	progressEvery = 10 * time.Second
 )
 
 var (
@@ -128,7 +130,9 @@ func after(d time.Duration) <-chan time.Time {
 
 // pass reports whether it ran to its end.
 func (c *Checker) pass(ctx context.Context) bool {
-	for _, r := range c.cfg.Host.All() {
+	replicas := c.cfg.Host.All()
+	report := c.progress(len(replicas))
+	for i, r := range replicas {
 		if !r.Leading() {
 			continue
 		}
@@ -139,8 +143,20 @@ func (c *Checker) pass(ctx context.Context) bool {
 			return false
 		}
 		c.notify(ctx, &d, v.outliers)
+		report(i + 1)
 	}
 	return true
+}
+
+// progress returns a function that logs how many replicas are done, at most once in progressEvery.
+func (c *Checker) progress(replicas int) func(done int) {
+	logged := time.Now()
+	return func(done int) {
+		if time.Since(logged) > progressEvery {
+			logged = time.Now()
+			c.cfg.Logger.Info("corruption check in progress", zap.Int("done", done), zap.Int("replicas", replicas))
+		}
+	}
 }
 
 // notify tells replicas to check themselves (Q2).
@@ -178,7 +194,7 @@ func (c *Checker) RunSuspects(ctx context.Context) {
 // CheckLocal compares local replicas with their peers, and passes those that differ from the majority to Diverged.
 func (c *Checker) CheckLocal(ctx context.Context, replicas []*host.Replica) {
 	var diverged []pdpb.Descriptor
-	logged := time.Now()
+	report := c.progress(len(replicas))
 	for i, r := range replicas {
 		d := r.Descriptor()
 		v, err := c.compare(ctx, &d)
@@ -189,10 +205,7 @@ func (c *Checker) CheckLocal(ctx context.Context, replicas []*host.Replica) {
 		if slices.Contains(v.outliers, c.cfg.Peers.Self) {
 			diverged = append(diverged, d)
 		}
-		if time.Since(logged) > 10*time.Second {
-			logged = time.Now()
-			c.cfg.Logger.Info("corruption check in progress", zap.Int("done", i+1), zap.Int("replicas", len(replicas)))
-		}
+		report(i + 1)
 	}
 	if len(diverged) > 0 {
 		c.cfg.Diverged(diverged)

@@ -1,0 +1,8 @@
+package store
+
+import (
+	"braid/mvcc/engine"
+	"braid/region/host"
+)
+
+var _ host.SelectiveHashState = (*engine.Snapshot)(nil)
