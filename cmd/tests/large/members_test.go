@@ -177,21 +177,31 @@ func (s *stage) added() {
 	}
 }
 
-// probeReplica returns the cost of each probe to one node. To make nodes comparable, it first empties the node's
-// caches, has it lead the region, and has another node lead PD.
+// probeReplica returns the cost of each probe to one node. No probe finds keys that another has left in a cache.
 func (s *stage) probeReplica(r region, n, pdLeader *proc.Node) (costs []cost) {
+	var m meter
+	var slowest time.Duration
+	for i, p := range s.probes(n, r.keys) {
+		if i == 0 || p.readsKeys {
+			slowest = max(slowest, s.restartAsLeader(r, n, pdLeader))
+			m = s.newMeter(func() []*proc.Node { return []*proc.Node{n} })
+		}
+		costs = append(costs, p.run(m, r.keys))
+	}
+	s.noteTime("ready after kill -9 of "+n.Name, slowest, readyTarget)
+	return costs
+}
+
+// restartAsLeader makes nodes comparable: n has empty caches and leads the region, and another node leads PD.
+func (s *stage) restartAsLeader(r region, n, pdLeader *proc.Node) (ready time.Duration) {
 	s.excusing(nil, func() {
 		s.kill(n)
-		s.noteTime("ready after kill -9 of "+n.Name, s.start(n), readyTarget)
+		ready = s.start(n)
 	})
 	for _, args := range [][]string{{"pd", "transfer", pdLeader.Name}, {"region", "transfer", fmt.Sprint(r.ID), n.Name}} {
 		tc.Must(s.t, bounds.Retry(s.ctx, func(context.Context) error { return tc.ErrOf(s.c.Braid(args...).Result()) }))
 	}
-	m := s.newMeter(func() []*proc.Node { return []*proc.Node{n} })
-	for _, p := range s.probes(n, r.keys) {
-		costs = append(costs, p.run(m, r.keys))
-	}
-	return costs
+	return ready
 }
 
 func (s *stage) compareAdded(founder, added figure) {

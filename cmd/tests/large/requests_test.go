@@ -84,8 +84,9 @@ func (s *stage) list() {
 
 // probe is a kind of request whose cost must not depend on the size of the store.
 type probe struct {
-	name  string
-	times int64
+	name      string
+	times     int64
+	readsKeys bool
 	// send makes a request about key i, or the keys from there on.
 	send func(ctx context.Context, i int64) error
 }
@@ -106,27 +107,27 @@ func (s *stage) probes(n *proc.Node, keys interval) []probe {
 		return tc.ErrOf(s.check(v, resp.Kvs, true))
 	}
 	return []probe{
-		{"get", 2000, func(ctx context.Context, i int64) error { return s.checkGet(ctx, client, i) }},
-		{"put", 500, func(ctx context.Context, i int64) error {
+		{name: "get", times: 2000, readsKeys: true, send: func(ctx context.Context, i int64) error { return s.checkGet(ctx, client, i) }},
+		{name: "put", times: 500, send: func(ctx context.Context, i int64) error {
 			for !s.rewritten(i) { // writing that value again leaves the model true
 				i = keys.from + (i+1-keys.from)%keys.size()
 			}
 			return tc.ErrOf(client.Put(ctx, s.key(i), string(s.appendRewritten(nil, i))))
 		}},
-		{"page", 100, func(ctx context.Context, i int64) error { return read(ctx, i, clientv3.WithLimit(pageKeys), pageKeys) }},
-		{"count", 100, func(ctx context.Context, i int64) error { return read(ctx, i, clientv3.WithCountOnly(), 0) }},
-		{"new watch", 1000, func(ctx context.Context, i int64) error {
+		{name: "page", times: 100, readsKeys: true, send: func(ctx context.Context, i int64) error { return read(ctx, i, clientv3.WithLimit(pageKeys), pageKeys) }},
+		{name: "count", times: 100, readsKeys: true, send: func(ctx context.Context, i int64) error { return read(ctx, i, clientv3.WithCountOnly(), 0) }},
+		{name: "new watch", times: 1000, send: func(ctx context.Context, i int64) error {
 			resp := <-client.Watch(ctx, s.key(i), clientv3.WithRange(s.key(keys.to-1)+"\x00"), clientv3.WithCreatedNotify())
 			if !resp.Created {
 				return errors.Join(errors.New("the watch was not created"), resp.Err(), ctx.Err())
 			}
 			return nil
 		}},
-		{"/health", 500, func(ctx context.Context, _ int64) error {
+		{name: "/health", times: 500, send: func(ctx context.Context, _ int64) error {
 			return tc.ErrOf(tc.Request{Method: "GET", URL: n.ClientURL() + "/health"}.Send(ctx))
 		}},
-		{"endpoint status", 1000, func(ctx context.Context, _ int64) error { return tc.ErrOf(s.c.MemberStatus(ctx, n)) }},
-		{"doctor", 5, func(context.Context, int64) error {
+		{name: "endpoint status", times: 1000, send: func(ctx context.Context, _ int64) error { return tc.ErrOf(s.c.MemberStatus(ctx, n)) }},
+		{name: "doctor", times: 5, send: func(context.Context, int64) error {
 			const warnings = 3 // an exit status; nodes that share a machine cause some
 			if cmd := s.c.Braid("doctor", "--endpoints="+n.ClientURL()); cmd.Wait() != 0 && cmd.Wait() != warnings {
 				return errors.New(cmd.String())
