@@ -132,9 +132,7 @@ func TestResume(t *testing.T) {
 			s.putAll(scaled(wideKeys), 32, func(i int) string { return fmt.Sprint(prefix(p), i) })
 		}
 		from = append(from, s.revision()+1)
-		s.load(scaled(100_000), func(ctx context.Context, c *clientv3.Client, i int) error {
-			return tc.ErrOf(c.Put(ctx, fmt.Sprint(slot(i), "busy"), smallValue))
-		})
+		s.load(scaled(100_000), putBusy)
 		s.putAll(clients, 32, key)
 		s.putAll(4, 32, prefix)
 	}
@@ -143,15 +141,24 @@ func TestResume(t *testing.T) {
 		key  func(i int) string
 		opts []clientv3.OpOption
 	}{{"resume a quiet key", key, nil}, {"resume a quiet prefix of 20,000 keys", prefix, []clientv3.OpOption{clientv3.WithPrefix()}}} {
-		cpu := medians(len(stores), func(i int) time.Duration {
-			return stores[i].resume(clients, kind.key, append(kind.opts, clientv3.WithRev(from[i])))
-		})
-		report(t, row{kind.name, "500 clients, restarted", "etcd", cpu[0], cpu[1], 1})
+		for _, load := range []struct {
+			setting string
+			puts    int
+		}{{"500 clients, restarted", 0}, {"500 clients, restarted, beside as many puts", clients}} {
+			cpu := medians(len(stores), func(i int) time.Duration {
+				return stores[i].resume(clients, load.puts, kind.key, append(kind.opts, clientv3.WithRev(from[i])))
+			})
+			report(t, row{kind.name, load.setting, "etcd", cpu[0], cpu[1], 1})
+		}
 	}
 }
 
-// resume returns the CPU time per client until each has its one event.
-func (s *store) resume(count int, key func(i int) string, opts []clientv3.OpOption) time.Duration {
+func putBusy(ctx context.Context, c *clientv3.Client, i int) error {
+	return tc.ErrOf(c.Put(ctx, fmt.Sprint(slot(i), "busy"), smallValue))
+}
+
+// resume returns the CPU time per client until each has its one event, and so many concurrent puts have ended.
+func (s *store) resume(count, puts int, key func(i int) string, opts []clientv3.OpOption) time.Duration {
 	s.restart()
 	var clients []*clientv3.Client
 	for i := range count {
@@ -164,6 +171,9 @@ func (s *store) resume(count int, key func(i int) string, opts []clientv3.OpOpti
 	results := make(chan error, count)
 	for i, c := range clients {
 		go func() { results <- receive(c.Watch(ctx, key(i), opts...), 1) }()
+	}
+	for i := range puts { // one at a time, so that they outlast the resumption
+		tc.Must(s.T, putBusy(ctx, clients[i%count], i))
 	}
 	for range clients {
 		tc.Must(s.T, <-results)
