@@ -120,10 +120,6 @@ func (r *Replica) gatheringPrepares(list []*Prepare) bool {
 	return size < r.lim.EntryBytesMax
 }
 
-// lockedMax bounds the commands that one look at the queue passes over because of locks; when it is
-// reached, everything behind them waits too.
-const lockedMax = 1024
-
 // askMarkTicks is when a mark that has not come is asked for again.
 const askMarkTicks = 20
 
@@ -156,132 +152,18 @@ func (r *Replica) proposeEntry(h raftstore.Handle) (bool, error) {
 		return r.proposeImport(h), nil
 	}
 	r.beginEvaluation()
-	p := &proposal{index: h.LastIndex() + 1, term: r.role.Term}
-	e := regionpb.Entry{Term: p.term, Index: p.index, Fence: r.fence}
-	var (
-		taken   []*Write
-		rest    = r.queue[:0:0]
-		blocked keySet
-		size    int
-		done    int // writes of the queue that left it, one way or another
-		sizes   int // their bytes
-		refused []func()
-		wantCut pdpb.Cut
-		waits   int // for locks
-	)
 	r.ev.over = false
-	most := min(len(r.queue), r.lim.EntryCommandsMax)
-	p.cmds, e.Commands, taken = make([]*command, 0, most), make([]regionpb.Command, 0, most), make([]*Write, 0, most)
-	for i, w := range r.queue {
-		if len(p.cmds) >= r.lim.EntryCommandsMax || size >= r.lim.EntryBytesMax || blocked.full() || w.Import != nil {
-			rest = append(rest, r.queue[i:]...)
-			break
-		}
-		if w.abandoned() {
-			refused = append(refused, func() { w.Reply(nil, regionpb.ErrorOf(regionpb.Abandoned)) })
-			done++
-			sizes += w.size
-			continue
-		}
-		if w.Fence < r.fence && !r.cfg.Mutants.NoFenceCheck {
-			refused = append(refused, func() { w.Reply(nil, regionpb.ErrorOf(regionpb.FenceRaised)) })
-			done++
-			sizes += w.size
-			continue
-		}
-		if r.blocked(w) {
-			rest = append(rest, w)
-			if waits++; waits >= lockedMax {
-				rest = append(rest, r.queue[i+1:]...)
-				break
-			}
-			continue
-		}
-		if w.Cut > r.through || blocked.touches(w.Txn) {
-			rest = append(rest, w)
-			wantCut = max(wantCut, w.Cut)
-			continue
-		}
-		if w.long && r.bulkEnabled() {
-			refused = append(refused, func() { w.Reply(nil, regionpb.ErrorOf(regionpb.Large)) })
-			done++
-			sizes += w.size
-			continue
-		}
-		if w.long {
-			if w.undecidedAt == r.pos.Index {
-				blocked.add(w.Txn) // E4, as below
-				rest = append(rest, w)
-				continue
-			}
-			if len(p.cmds) == 0 {
-				r.detachEvaluation(p, w)
-			}
-			rest = append(rest, r.queue[i:]...)
-			break
-		}
-		c := &command{reply: w.Reply, trace: w.Trace, ifWrites: w.IfWrites}
-		undo, fresh := r.ov.mark(), r.ev.left == r.lim.TurnKeysMax
-		v, err := r.evaluate(c, w)
-		if v == exhausted && err == nil {
-			r.ov.rollback(undo)
-			w.long = fresh // it had all of the turn's keys; else the next turn will tell
-			rest = append(rest, r.queue[i:]...)
-			break
-		}
-		switch {
-		case err != nil:
-			return false, fmt.Errorf("evaluating: %w", err)
-		case v == undecided:
-			// E4: it waits for the number, and what comes after it on its keys waits behind, so
-			// that it cannot wait for ever.
-			r.ov.rollback(undo)
-			blocked.add(w.Txn)
-			rest = append(rest, w)
-			continue
-		case v == outside:
-			d := r.pos.Descriptor
-			refused = append(refused, func() { w.Reply(nil, &regionpb.Error{Code: regionpb.EpochMismatch, Descriptor: &d}) })
-		case v == refusal:
-			r.ov.rollback(undo)
-			refused = append(refused, func() { w.Reply(nil, c.fault) })
-		case w.IfWrites && c.fault == nil && len(c.effects)+len(c.records) == 0:
-			r.ov.rollback(undo)
-			refused = append(refused, func() { w.Reply(nil, regionpb.ErrorOf(regionpb.WritesNothing)) })
-		default:
-			p.cmds = append(p.cmds, c)
-			e.Commands = append(e.Commands, regionpb.Command{Effects: c.effects, Records: c.records})
-			p.bytes += c.bytes + 256
-			size += c.bytes
-			taken = append(taken, w)
-		}
-		done++
-		sizes += w.size
+	d := newDraft(r, h.LastIndex()+1)
+	if err := d.fill(); err != nil {
+		return false, fmt.Errorf("evaluating: %w", err)
 	}
-	r.askMark(wantCut)
-	if n := blocked.len(); n > 0 {
+	r.askMark(d.wantCut)
+	if n := d.blocked.len(); n > 0 {
 		r.count(func(s *Stats) { s.Deferred += uint64(n) })
 	}
-	ok := false
-	if len(p.cmds) > 0 {
-		e.Seals = r.in.Seals(r.sealed+1, r.lim.SealsMax)
-		ok = r.propose(h, p, &e)
-		if !ok {
-			// Nothing of it may remain: nothing was built on it, and nothing will be (E1).
-			r.ov.rollback(overlayMark{})
-			for _, w := range taken {
-				done--
-				sizes -= w.size
-			}
-			rest = append(taken, rest...)
-		}
-	}
-	r.queue = rest
-	r.leftQueue(done, sizes)
-	for _, f := range refused {
-		f()
-	}
-	return ok, nil
+	proposed := d.propose(h)
+	d.finish()
+	return proposed, nil
 }
 
 // abandoned says that nobody waits for the answer any more.
