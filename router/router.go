@@ -1,23 +1,16 @@
-// Package router turns requests of the whole key space into requests of regions. It knows which
-// region holds a key, splits what has to be split, reads every region of a range at one revision
-// and repeats what was certainly not executed.
+// Package router turns requests for the whole key space into requests for regions. It finds the regions through an
+// Oracle and reaches them through Stores, so it never sees Raft, sockets or files.
 //
-// It is not a cache of data and not a proxy: it holds no state but the configuration it was
-// built with. Which regions exist, what revision a read may use and how a region is reached come
-// through two small interfaces, Oracle and Stores, which the node implements; the router never
-// sees raft, sockets or files.
+// A read takes a read point (S1), or the node's watermark if it is serializable. It then reads the regions of its range
+// at that one revision (S3), in pages of bounded size, and computes count, order and limit as etcd does.
 //
-// The life of a read: take a read point (S1), or a local mark if the client asked for a
-// serializable read; walk the regions of the range in key order, each in replies of bounded size
-// at that one revision (S3); put together count, more, order and limit exactly as etcd does.
-// The life of a write: find the one region that holds all its keys, hand it over, and try again
-// with growing pauses only while the answer says that nothing happened and nothing will. A write
-// with keys in several regions is coordinated here (package txn): lock, evaluate at a read point,
-// have every region prepare, and hear from them when a cut has committed it.
+// A write whose keys lie in one region goes to that region's leader. It is repeated only if it certainly had no effect.
+// Any other write is a transaction that the router coordinates (package txn): it locks the keys, evaluates at a read
+// point, has each region prepare, and waits for the cut that commits them.
 //
-// All methods may be called from any number of goroutines. Ranges run on the caller's goroutine;
-// counting and hashing over many regions use a bounded number of their own, which have ended
-// when the method returns.
+// A Router caches no keys or values. Its state is the newest revision that it has returned, hints that make later
+// requests cheaper, and the reads that concurrent requests share. Its methods are safe for concurrent use. They start
+// goroutines to call several regions at once.
 package router
 
 import (

@@ -5,11 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
-	"braid/pd/pdpb"
 	"braid/region/regionpb"
 	"braid/router/budget"
 )
@@ -102,114 +100,6 @@ func (r *Router) writeAtPoint(ctx context.Context, req *pb.TxnRequest) (*pb.TxnR
 // hold it as long, and the sum would end in a timeout with an unknown outcome. So a refusal that took more than the
 // request timeout divided by heldDivisor restarts that timeout.
 const heldDivisor, timeoutRestartsMax = 8, 2
-
-// tokensMax is how many lease tokens a write collects. Each costs another try, and all end with the leader's term.
-// A transaction that needs more uses attempts, whose registrations last but cost one more commit each.
-const tokensMax = 4
-
-// propose hands a write to the leader of its region, again and again as long as the answer says
-// that it was not executed and the request's time lasts.
-func (r *Router) propose(ctx context.Context, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
-	tries := 0 // tokens that the last try had
-	for b, restarts := r.backoff(), 0; ; {
-		sent := time.Now()
-		resp, err := r.proposeOnce(ctx, w)
-		if err == nil {
-			r.told.raise(resp.Header.GetRevision())
-			return resp, nil
-		}
-		large := codeOf(err) == regionpb.Large
-		if large {
-			r.bulkSeen.Store(true)
-		}
-		if codeOf(err) == regionpb.WritesNothing {
-			// What its leader found is a moment of this request, and so is the point: if the branch that
-			// is taken there reads only, that is the answer.
-			if resp, err = r.readTxn(ctx, w.Txn); errors.Is(err, errWrites) {
-				next := *w
-				next.IfWrites = false
-				w = &next
-				continue
-			}
-		} else if errors.Is(err, errSeveral) || large && w.Lease == nil {
-			resp, err = r.attempts(ctx, &txnJob{r: r, req: w.Txn})
-		} else if codeOf(err) == regionpb.LeaseSpread || large {
-			resp, err = r.attempts(ctx, r.newRevokeJob(w.Lease.Leases(), w.Lease.Term, nil))
-		} else if t, ok := notRegistered(err); ok && len(w.Tokens) >= tokensMax {
-			resp, err = r.attempts(ctx, &txnJob{r: r, req: w.Txn, unregistered: true})
-		} else if ok {
-			txn := w.Txn
-			if w, err = r.register(ctx, w, t); codeOf(err) == regionpb.LeaseNotFound && txn != nil && compares(txn) {
-				// Whether that matters depends on the branch that is taken, which must be decided at the
-				// point at which the lease does not exist.
-				return r.decideWithLease(ctx, txn, t.Lease)
-			} else if err != nil {
-				return nil, err
-			}
-			if len(w.Tokens) == tries {
-				// Somebody ends the lease, or there is a new leader.
-				if werr := b.wait(ctx); werr != nil {
-					return nil, werr
-				}
-			}
-			tries = len(w.Tokens)
-			continue
-		} else if notExecuted(err) || r.opts.Mutants.RepeatUnknown && errors.Is(err, ErrUnknownOutcome) {
-			if restarts < timeoutRestartsMax && codeOf(err) != 0 && time.Since(sent) > r.opts.RequestTimeout/heldDivisor {
-				restarts++
-				Progress(ctx)
-			}
-			if werr := b.wait(ctx); werr != nil {
-				return nil, werr
-			}
-			// What was handed over may still be in somebody's hands.
-			next := *w
-			w = &next
-			if codeOf(err) == regionpb.FenceRaised {
-				w.Fence++ // the permit is to be of a newer one
-			}
-			continue
-		}
-		if err == nil {
-			r.told.raise(resp.Header.GetRevision())
-		}
-		return resp, err
-	}
-}
-
-// decideWithLease executes a transaction of one region with the record of a lease locked beside.
-func (r *Router) decideWithLease(ctx context.Context, req *pb.TxnRequest, lease int64) (*pb.TxnResponse, error) {
-	resp, err := r.attempts(ctx, &txnJob{r: r, req: req, homes: []int64{lease}})
-	if err == nil {
-		r.told.raise(resp.Header.GetRevision())
-	}
-	return resp, err
-}
-
-func (r *Router) proposeOnce(ctx context.Context, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
-	if r.mustClaim(w) {
-		return nil, regionpb.ErrorOf(regionpb.Large)
-	}
-	var d *pdpb.Descriptor
-	var err error
-	if w.Lease != nil {
-		d, err = leaseWrite(r.oracle.Regions(), w.Lease)
-	} else {
-		d, err = place(r.oracle.Regions(), w.Txn)
-	}
-	if err != nil {
-		return nil, err
-	}
-	if w.Fence, err = r.permitted(ctx, w.Fence); err != nil {
-		return nil, err
-	}
-	w.Region, w.Epoch = d.ID, d.Epoch
-	resp, err := r.stores.Write(ctx, nil, *d, w)
-	if err != nil {
-		return nil, unknown(err)
-	}
-	return resp, nil
-}
 
 // errWrites says that a transaction takes a branch that may write.
 var errWrites = errors.New("router: the transaction writes")
