@@ -16,11 +16,15 @@ type Bars struct {
 func textWidth(text string) float64 { return 7 * float64(utf8.RuneCountInString(text)) }
 
 // ratioLabel spells out the direction, because "memory 0.5×" would read as a saving.
-func ratioLabel(ratio float64) string {
+// ratioLabel names a winner only if all rounds agree on it.
+func ratioLabel(rounds Spread) string {
+	ratio := rounds.Median
 	factor := fmt.Sprintf("%.2f×", max(ratio, 1/ratio))
 	switch {
 	case factor == "1.00×":
 		return "equal"
+	case rounds.Least <= 1 && rounds.Most >= 1:
+		return "undecided"
 	case ratio > 1:
 		return factor + " better"
 	}
@@ -76,7 +80,7 @@ func PlotRatios(w io.Writer, title string, series []string, rows []Bars, notes [
 				end := pixel(r.Median)
 				s.rect(min(one, end), middle-barHeight/2+1, max(end-one, one-end, 1), barHeight-2, fill(j))
 				s.line(pixel(r.Least), middle, pixel(r.Most), middle, "axis")
-				label = ratioLabel(r.Median)
+				label = ratioLabel(r)
 			}
 			s.text(x.to+numberWidth, middle+4, "end", "", label)
 		}

@@ -57,6 +57,9 @@ func TestLossesAndFailuresAreShown(t *testing.T) {
 	nodes := value{name: "nodes", section: sectionKubernetes, unit: unitCount, higher: true, headline: true, generatorLimited: true}
 	add(nodes, Multi, 0, 0, 900)
 	add(nodes, Etcd, 100, 100, 100)
+	noisy := value{name: "noisy", section: sectionCost, unit: unitCount, headline: true}
+	add(noisy, Multi, 10, 10, 40)
+	add(noisy, Etcd, 30, 30, 30)
 	for i := range plotRowsMax {
 		add(value{name: fmt.Sprint("detail ", i)}, Multi, 1)
 	}
@@ -70,7 +73,7 @@ func TestLossesAndFailuresAreShown(t *testing.T) {
 		}
 	}
 	// Costs are inverted, and one good round does not stand for two without a result.
-	for text, want := range map[string]bool{">4.00× worse<": true, ">2.00× better<": true, ">nodes †<": true, "measurements failed": true, "9.00×": false, "detail": false} {
+	for text, want := range map[string]bool{">4.00× worse<": true, ">2.00× better<": true, ">nodes †<": true, ">undecided<": true, "3.00×": false, "measurements failed": true, "9.00×": false, "detail": false} {
 		if strings.Contains(picture.String(), text) != want {
 			t.Errorf("want %q: %v, in\n%s", text, want, &picture)
 		}
