@@ -1,13 +1,13 @@
 # A complete configuration file for member m1 of a production cluster of three:
 #   braid --config-file braid.yaml
-# With the Debian package, set ETCD_CONFIG_FILE in /etc/default/braid, and use /var/lib/braid/data as data-dir.
+# With the Debian package, set ETCD_CONFIG_FILE in /etc/default/braid.
 # With a file, the node ignores other flags and ETCD_* variables.
 # A line such as "#key: value" shows a default. "braid --help" describes every setting.
 # The settings that Braid accepts from etcd without effect are left out.
 
 # This member. Change these on each one.
 name: m1
-data-dir: /var/lib/braid
+data-dir: /var/lib/braid/data
 listen-client-urls: https://10.0.0.1:2379
 advertise-client-urls: https://10.0.0.1:2379
 listen-peer-urls: https://10.0.0.1:2380

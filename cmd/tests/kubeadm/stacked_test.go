@@ -101,8 +101,8 @@ func restore(c *cluster) {
 		c.run(m1, "systemctl stop backup")
 		c.t.Log(c.run(m1, list))
 		c.each("cp /shared/backup.key .; mv /var/lib/etcd /var/lib/etcd.old\n" + strings.NewReplacer(
-			"--to-time 2026-03-01T14:30:00Z", "--to-revision $(cat /shared/target)", "/var/lib/braid-restored", "/var/lib/etcd", "--name n1", "--name $NAME",
-			"n1=http", "m1=https", "n2=http", "m2=https", "n3=http", "m3=https").Replace(c.block(page, "--name n1 --initial-cluster-token restored")))
+			"--to-time 2026-03-01T14:30:00Z", "--to-revision $(cat /shared/target)", "/var/lib/braid/data", "/var/lib/etcd", "--name m1", "--name $NAME",
+			"m1=http", "m1=https", "m2=http", "m2=https", "m3=http", "m3=https").Replace(c.block(page, "--name m1 --initial-cluster-token restored")))
 		c.startPods(c.Nodes, "etcd")
 		c.awaitMembers("m1 m2 m3")
 		c.startPods(c.Nodes, controlPlane...)
