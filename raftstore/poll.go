@@ -18,12 +18,14 @@ type ReplicaState uint8
 const (
 	// StateUnknown: the replica has not responded.
 	StateUnknown ReplicaState = iota
-	// StateMissing: it waits for a snapshot, or is installing one.
+	// StateMissing: it waits for a snapshot. Releases up to 0.5 also report this while they install one.
 	StateMissing
 	// StateUnflushed: it has state that a crash could lose.
 	StateUnflushed
 	// StateFlushed: it has durable state.
 	StateFlushed
+	// StateInstalling: it has received a snapshot, and is installing it.
+	StateInstalling
 )
 
 // Poll identifies one call of PeerHandle.PollPeers.
@@ -109,7 +111,10 @@ func (g *Group) tickPolls(ticks int) {
 }
 
 func (g *Group) replicaState() (state ReplicaState, applied uint64) {
-	if g.peerMachine == nil || g.uninitialized || g.install != nil {
+	if g.install != nil {
+		return StateInstalling, 0
+	}
+	if g.peerMachine == nil || g.uninitialized {
 		return StateMissing, 0
 	}
 	applied, flushed := g.peerMachine.ReplicaState()

@@ -171,7 +171,7 @@ func AppendGroupReports(b []byte, list []GroupReport) []byte {
 		return &clusterpb.GroupReport{
 			Group: uint64(g.Group), Epoch: g.Epoch, Leader: uint64(g.Leader), Frozen: uint64(g.Frozen),
 			Peers: convert(g.Peers, func(p PeerReport) *clusterpb.PeerReport {
-				return &clusterpb.PeerReport{Store: uint64(p.Store), Copy: p.Copy, Lag: p.Lag, SnapshotBytes: p.SnapshotBytes}
+				return &clusterpb.PeerReport{Store: uint64(p.Store), Copy: p.Copy, Lag: p.Lag, SnapshotBytes: p.SnapshotBytes, Installing: p.Installing}
 			}),
 		}
 	})})
@@ -185,7 +185,7 @@ func (d *Dec) GroupReports() []GroupReport {
 		return GroupReport{
 			Group: raftid.GroupID(g.Group), Epoch: g.Epoch, Leader: raftid.StoreID(g.Leader), Frozen: AttemptID(g.Frozen),
 			Peers: convert(g.Peers, func(p *clusterpb.PeerReport) PeerReport {
-				return PeerReport{Store: raftid.StoreID(p.Store), Copy: p.Copy, Lag: p.Lag, SnapshotBytes: p.SnapshotBytes}
+				return PeerReport{Store: raftid.StoreID(p.Store), Copy: p.Copy, Lag: p.Lag, SnapshotBytes: p.SnapshotBytes, Installing: p.Installing}
 			}),
 		}
 	})

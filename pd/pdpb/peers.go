@@ -203,6 +203,8 @@ type PeerReport struct {
 	Lag uint64
 	// SnapshotBytes have been sent of the snapshot in flight, if there is one.
 	SnapshotBytes uint64
+	// Installing is set while the replica installs or flushes a snapshot that it has received in full.
+	Installing bool
 }
 
 // Peer returns the progress of the replica on a store, or the zero value.

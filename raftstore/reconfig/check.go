@@ -21,7 +21,8 @@ func report(s State, leader raftid.ReplicaID, peers []raftstore.PeerProgress) pd
 		if store, ok := d.StoreOf(p.Replica); ok {
 			r.Peers = append(r.Peers, pdpb.PeerReport{
 				Store: store, Lag: p.Lag, SnapshotBytes: p.SnapshotBytes,
-				Copy: p.State == raftstore.StateFlushed && p.Applied >= s.SplitIndex && p.Replicating && p.Lag <= copyLagMax,
+				Installing: p.State == raftstore.StateInstalling || p.State == raftstore.StateUnflushed,
+				Copy:       p.State == raftstore.StateFlushed && p.Applied >= s.SplitIndex && p.Replicating && p.Lag <= copyLagMax,
 			})
 		}
 	}

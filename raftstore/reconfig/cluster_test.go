@@ -32,6 +32,7 @@ type cluster struct {
 	transfers     []transfer
 	holdTransfers bool
 	installed     int
+	holdInstalls  bool // they never end
 }
 
 type options struct {
@@ -160,7 +161,7 @@ func (n *node) turn() {
 		to, _ := n.group.StoreOf(raftid.ReplicaID(s.Message.GetTo()))
 		n.c.transfers = append(n.c.transfers, transfer{n, n.group, to, s})
 	}
-	if s := out.Install; s != nil {
+	if s := out.Install; s != nil && !n.c.holdInstalls {
 		n.in.Installed = &raftstore.Installed{Sink: s.Sink, Err: s.Sink.Install()}
 	}
 }

@@ -129,6 +129,18 @@ func TestRestartedLearnerWakesLeader(t *testing.T) {
 	c.requireAsleep()
 }
 
+func TestReportShowsAnInstallation(t *testing.T) {
+	for _, installing := range []bool{false, true} {
+		c := newCluster(t, 1, options{})
+		c.holdTransfers, c.holdInstalls = !installing, installing
+		c.addLearner(2)
+		c.run(5)
+		if r, _ := c.report(); r.Peer(2).Installing != installing || r.Peer(2).Copy {
+			t.Errorf("installing %v: report %+v", installing, r)
+		}
+	}
+}
+
 func TestRemovalCancelsSnapshot(t *testing.T) {
 	c := newCluster(t, 1, options{})
 	c.holdTransfers = true

@@ -622,6 +622,7 @@ type PeerReport struct {
 	Copy          bool                   `protobuf:"varint,2,opt,name=copy,proto3" json:"copy,omitempty"`
 	Lag           uint64                 `protobuf:"varint,3,opt,name=lag,proto3" json:"lag,omitempty"`
 	SnapshotBytes uint64                 `protobuf:"varint,4,opt,name=snapshot_bytes,json=snapshotBytes,proto3" json:"snapshot_bytes,omitempty"`
+	Installing    bool                   `protobuf:"varint,5,opt,name=installing,proto3" json:"installing,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -682,6 +683,13 @@ func (x *PeerReport) GetSnapshotBytes() uint64 {
 		return x.SnapshotBytes
 	}
 	return 0
+}
+
+func (x *PeerReport) GetInstalling() bool {
+	if x != nil {
+		return x.Installing
+	}
+	return false
 }
 
 type GroupReport struct {
@@ -1230,13 +1238,16 @@ const file_pd_pdpb_clusterpb_cluster_proto_rawDesc = "" +
 	"\x04kind\x18\x03 \x01(\rR\x04kind\x12\x10\n" +
 	"\x03add\x18\x04 \x01(\x06R\x03add\x12\x16\n" +
 	"\x06remove\x18\x05 \x01(\x06R\x06remove\x12\x18\n" +
-	"\aattempt\x18\x06 \x01(\x04R\aattempt\"o\n" +
+	"\aattempt\x18\x06 \x01(\x04R\aattempt\"\x8f\x01\n" +
 	"\n" +
 	"PeerReport\x12\x14\n" +
 	"\x05store\x18\x01 \x01(\x06R\x05store\x12\x12\n" +
 	"\x04copy\x18\x02 \x01(\bR\x04copy\x12\x10\n" +
 	"\x03lag\x18\x03 \x01(\x04R\x03lag\x12%\n" +
-	"\x0esnapshot_bytes\x18\x04 \x01(\x04R\rsnapshotBytes\"\x9d\x01\n" +
+	"\x0esnapshot_bytes\x18\x04 \x01(\x04R\rsnapshotBytes\x12\x1e\n" +
+	"\n" +
+	"installing\x18\x05 \x01(\bR\n" +
+	"installing\"\x9d\x01\n" +
 	"\vGroupReport\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x16\n" +
