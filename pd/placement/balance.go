@@ -26,21 +26,14 @@ func (s *scheduler) balanceReplicas() {
 		}
 		stores := s.ranked(d)
 		means := s.zoneMeans(stores, d)
-		// The moves that suit the sets best come first to the targets' budgets.
-		var offers []replicaMove
-		for _, from := range slices.Backward(stores) {
-			if m := s.bestMove(d, from, stores, means); m.region != nil {
-				offers = append(offers, m)
-			}
-		}
-		slices.SortStableFunc(offers, replicaMove.compareRank)
-		for _, offer := range offers {
-			for range copiesPerStore {
+		for _, offer := range s.offers(d, stores, means) {
+			for given := 0.0; given < copiesPerStore; {
 				m := s.bestMove(d, offer.from, stores, means)
-				if m.region == nil || m.scatter.compare(offer.scatter) > 0 {
+				if m.region == nil || m.strangers > offer.strangers {
 					break
 				}
 				s.move(m.region, m.from, m.to, d.String())
+				given += m.region.copyWeight()
 			}
 		}
 		if s.count[MoveReplica] == 0 {
@@ -48,6 +41,20 @@ func (s *scheduler) balanceReplicas() {
 			s.refine(d)
 		}
 	}
+}
+
+// offers returns each store's best move, the fullest store's first. Among stores that are about as full as that one,
+// the moves that add the fewest partners come first to the targets' budgets.
+func (s *scheduler) offers(d dimension, ranked []*storeState, means []float64) (offers []replicaMove) {
+	equal := 0
+	for _, from := range slices.Backward(ranked) {
+		if m := s.bestMove(d, from, ranked, means); m.region != nil {
+			offers = append(offers, m)
+			equal += boolToInt(s.deviation(offers[0].from, d)-s.deviation(from, d) < margin)
+		}
+	}
+	slices.SortStableFunc(offers[:equal], func(a, b replicaMove) int { return a.strangers - b.strangers })
+	return offers
 }
 
 // zoneMeans returns the mean deviation in each zone. A small zone that must hold a replica of every region is
@@ -93,48 +100,36 @@ func (s *scheduler) mayMove(r *regionState, from, to *storeState) bool {
 
 // replicaMove is a move that the scheduler considers. The zero value is none.
 type replicaMove struct {
-	region   *regionState
-	from, to *storeState
-	urgency  int     // how many of the two stores it brings toward their bands
-	scatter  scatter // that it adds
-	gain     float64
-}
-
-func (m replicaMove) compareRank(o replicaMove) int {
-	return cmp.Or(o.urgency-m.urgency, m.scatter.compare(o.scatter))
+	region    *regionState
+	from, to  *storeState
+	strangers int // the region's voters that become partners of the target
+	gain      float64
 }
 
 func (m replicaMove) better(o replicaMove) bool {
-	return o.region == nil || cmp.Or(m.compareRank(o), cmp.Compare(o.gain, m.gain)) < 0
+	return o.region == nil || cmp.Or(m.strangers-o.strangers, cmp.Compare(o.gain, m.gain)) < 0
 }
 
-// bestMove returns the move from a store that suits the sets best, and of those the one that lowers the score most.
+// bestMove returns the move from a store that adds the fewest partners, and of those the one that lowers the score most.
 func (s *scheduler) bestMove(d dimension, from *storeState, ranked []*storeState, means []float64) (best replicaMove) {
-	// With sets, a store below the mean also gives, so that an empty one is filled from few partners. It waits for
-	// those that must give, which would otherwise fill it up again.
-	below, fullest := s.deviation(from, d) < min(0, means[from.zone]), ranked[len(ranked)-1]
-	if below && (!s.sets.inForce() || s.deviation(fullest, d) > fullest.bands[d].high) {
+	if s.deviation(from, d) < min(0, means[from.zone]) {
 		return best
 	}
 	targets := s.targets(d, from, ranked, means)
 	if len(targets) == 0 {
 		return best
 	}
-	emptiest := len(targets)
-	movable := func(r *regionState) bool {
-		return s.canCopy(r) && s.balanceable(r) && r.healthy() && r.amounts[d] > 0 && (!below || s.fits(from, r, -1))
-	}
+	movable := func(r *regionState) bool { return s.canCopy(r) && s.balanceable(r) && r.healthy() && r.amounts[d] > 0 }
 	var allowed []replicaMove
-	var buffer [3 * candidatesMax]*regionState
-	for _, r := range s.candidates(sample(buffer[:0], from.strays, s.tick, movable), from, movable) {
-		targets = s.sets.setMates(targets[:emptiest], r, from)
-		for i, to := range targets {
+	var buffer [2 * candidatesMax]*regionState
+	for _, r := range s.candidates(buffer[:0], from, movable) {
+		for _, to := range targets {
 			gain := s.gain(&r.amounts, replicaDimensions, from, to)
-			if gain <= 0 || i >= emptiest && (!s.isTarget(d, from, to) || !s.takesForSet(r, from, to)) {
+			if gain <= 0 || !s.mayMove(r, from, to) {
 				continue
 			}
-			m := replicaMove{r, from, to, s.urgency(d, from, to), s.sets.scatterChange(r, from, to), gain}
-			if s.mayMove(r, from, to) && s.setsAllow(m) {
+			m := replicaMove{r, from, to, s.partners.strangers(to, r.voters, from), gain}
+			if m.strangers == 0 || s.worthPartners(d, from, to) {
 				allowed = append(allowed, m)
 			}
 		}
@@ -142,7 +137,7 @@ func (s *scheduler) bestMove(d dimension, from *storeState, ranked []*storeState
 	return chooseMove(d, allowed)
 }
 
-// chooseMove lets the sets decide only among moves that relieve a load about equally. Otherwise an overloaded store
+// chooseMove lets partners decide only among moves that relieve a load about equally. Otherwise an overloaded store
 // would give its idle regions away first.
 func chooseMove(d dimension, moves []replicaMove) (best replicaMove) {
 	var gainMin float64

@@ -22,10 +22,27 @@ func DiskIsFilling(used, capacity uint64) bool {
 	return diskFullness(float64(used), float64(capacity)) > diskFull
 }
 
+// fullnessAfter returns the share of the disk or of the quota, whichever is higher, in use after a change of size.
+func (st *storeState) fullnessAfter(change float64) float64 {
+	share := diskFullness(st.diskUsed+change, st.diskCapacity)
+	if st.quota > 0 {
+		share = max(share, (st.logicalBytes+change*st.expansion)/st.quota)
+	}
+	return share
+}
+
+// fullness is the most that a store may come to use if it takes so many more bytes. The replicas that are leaving
+// still count, because their space comes back late (K2).
+func (st *storeState) fullness(more float64) float64 { return st.fullnessAfter(st.diskIncoming + more) }
+
+// overfull reports whether replicas must leave a store. It takes the least that the store may come to use: the
+// reported use may include the incoming copies already (K2).
+func (st *storeState) overfull() bool { return st.fullnessAfter(-st.diskOutgoing) > diskFull }
+
 // usedShare is fullness as operators know it from df.
 func (st *storeState) usedShare() float64 {
 	if st.diskCapacity <= 0 {
-		return st.fullness(0)
+		return st.fullnessAfter(0)
 	}
-	return max(st.fullness(0), (st.diskUsed+st.diskChange)/st.diskCapacity)
+	return max(st.fullnessAfter(0), st.diskUsed/st.diskCapacity)
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
 
@@ -15,6 +16,7 @@ type Status struct {
 	Operators []Operator // the last finished ones, then the running ones
 	Stores    []StoreStatus
 	HotSpots  []HotSpot
+	Progress  Progress
 }
 
 // StoreStatus is what a store will hold once the running operators are done.
@@ -26,6 +28,7 @@ type StoreStatus struct {
 	Bytes, Leaders          uint64
 	ReplicaLoad, LeaderLoad float64
 	RefusesCopies           bool // for lack of disk space
+	Incoming                Backlog
 }
 
 // HotSpot is a busy region that no split would relieve.
@@ -50,7 +53,8 @@ func (m *Memory) Status() (Status, bool) {
 	if s == nil {
 		return Status{}, false
 	}
-	status := Status{Started: s.started, Operators: slices.Clone(s.finished)}
+	progress, incoming := s.progress()
+	status := Status{Started: s.started, Operators: slices.Clone(s.finished), Progress: progress}
 	for _, o := range s.running {
 		status.Operators = append(status.Operators, *o)
 	}
@@ -58,6 +62,11 @@ func (m *Memory) Status() (Status, bool) {
 	for _, r := range s.regions {
 		for _, st := range r.voters {
 			sizes[st] += r.bytes
+		}
+		for _, p := range r.Peers { // a learner member's replicas never vote
+			if st := s.storeByID[p.Store]; st != nil && !st.staying && p.Role == pdpb.Learner && !s.copies.pending[copyID{r.ID, p.Store}] {
+				sizes[st] += r.bytes
+			}
 		}
 		if f := r.unsplit[byLoad]; s.recent(f) && r.load.total() >= s.policy.partLoadMin() {
 			status.HotSpots = append(status.HotSpots, HotSpot{r.ID, f.reason, f.key, r.load.total()})
@@ -67,6 +76,7 @@ func (m *Memory) Status() (Status, bool) {
 		status.Stores = append(status.Stores, StoreStatus{
 			ID: st.id, Zone: st.zoneName, State: st.state(), DiskShare: st.usedShare(), Bytes: sizes[st], Leaders: uint64(st.held[leaderCount]),
 			ReplicaLoad: max(0, st.held[replicaLoad]), LeaderLoad: max(0, st.held[leaderLoad]), RefusesCopies: st.refusesCopies,
+			Incoming: incoming[st.id],
 		})
 	}
 	return status, true
@@ -83,7 +93,7 @@ func (st *storeState) state() string {
 		return "down"
 	case !st.fresh:
 		return "no statistics"
-	case st.fullness(0) > diskFull:
+	case st.overfull():
 		return "full"
 	}
 	return "up"
@@ -178,21 +188,12 @@ func (e *explainer) replicas() {
 			e.add("%s is down, and repair is turned off", e.name(st))
 		case !st.alive:
 			e.add("%s is down; repair begins in %v", e.name(st), e.until(st.aliveAt+e.policy.RepairAfter))
-		case st.fullness(0) > diskFull:
+		case st.overfull():
 			e.add("the disk or quota of %s is %.0f%% full", e.name(st), 100*st.usedShare())
 		}
 	}
 	if st, others := e.crowded(r); st != nil {
 		e.add("%d replicas are in zone %q; one moves if a zone with at most %d has room", others+1, st.zoneName, others-1)
-	}
-	switch {
-	case !e.sets.inForce() || !r.spansSets():
-	case e.gathering.homes[r] != nil:
-		e.add("its replicas are on different sets of stores; they move to one as far as balance allows, while all stores are up")
-	case e.sets.scattered():
-		e.add("its replicas are on different sets of stores; they move to one once the scheduler runs, all stores are up, and balance lets most stores give a replica")
-	default:
-		e.add("its replicas are on different sets of stores; they move to one once most stores share regions with over %d others", e.sets.partnersMax())
 	}
 	switch {
 	case !slices.ContainsFunc(e.stores, func(st *storeState) bool { return st.staying && !slices.Contains(r.voters, st) }):
@@ -233,7 +234,7 @@ func (e *explainer) balanceOf(ds dimensions) {
 			verdict = "being balanced"
 		case max(e.deviation(high, d), math.Abs(e.deviation(low, d))) <= startBand:
 			verdict = "within tolerance"
-		case e.paused() || e.balance[d].ticks < sustainTicks || !e.settled() || len(e.running) > e.gatherMoves:
+		case e.paused() || e.balance[d].ticks < sustainTicks || !e.settled() || len(e.running) > 0:
 			verdict = "waiting"
 		}
 		e.add("%v: deviation from %s on %s to %s on %s; %s", d, signedPercent(e.deviation(low, d)), e.name(low), signedPercent(e.deviation(high, d)), e.name(high), verdict)

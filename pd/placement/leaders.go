@@ -204,6 +204,9 @@ func (c *chainSearch) extend(from *storeState, length int, gain float64) {
 	}
 	var buffer [2 * candidatesMax]*regionState
 	for _, r := range c.candidates(buffer[:0], from, func(r *regionState) bool {
+		if r.repairTick == c.tick {
+			return false // its leader was chosen to send a copy
+		}
 		return r.leader == from && c.canTransfer(r) && c.measured(r) && !slices.ContainsFunc(c.path, func(h hop) bool { return h.region == r })
 	}) {
 		for _, to := range r.voters {
@@ -213,7 +216,7 @@ func (c *chainSearch) extend(from *storeState, length int, gain float64) {
 			c.budget--
 			c.path = append(c.path, hop{r, to})
 			total := gain + c.gain(&r.amounts, leaderDimensions, from, to)
-			if to == c.origin && length == 1 && c.sets.inForce() {
+			if to == c.origin && length == 1 && c.partners.preferred {
 				total += c.exchangeCredit()
 			}
 			switch {

@@ -27,4 +27,12 @@ func (s *scheduler) mergeRegions() {
 	}
 }
 
+// inheritRest lets the result of a merge merge again at once, since both its parts have rested. Otherwise each halving
+// of an emptied range would take Policy.Rest.
+func (s *scheduler) inheritRest(left *regionState) {
+	if d, ok := s.dir.Find(left.Span.Start); ok {
+		s.region(d.ID).changedAt = s.now - s.policy.Rest
+	}
+}
+
 func (s *scheduler) mergeBytes() float64 { return s.policy.regionBytes() / 4 }

@@ -79,20 +79,17 @@ func (s *scheduler) start(r *regionState, o Operator) {
 
 // charge takes an operator from the budgets, and counts its effect as if it were done.
 func (s *scheduler) charge(o *Operator) {
-	if o.Reason == gatherReason {
-		s.gatherMoves++
-	} else {
-		s.count[o.Kind]++
-	}
+	s.count[o.Kind]++
 	switch r := o.region; o.Kind {
 	case MoveReplica:
-		if o.to.receiving++; r.leader != nil {
-			r.leader.sending++
+		o.to.receiving += r.copyWeight()
+		if r.leader != nil {
+			r.leader.sending += r.copyWeight()
 		}
-		o.from.diskChange -= float64(r.bytes)
+		o.from.diskOutgoing += float64(r.bytes)
+		o.to.diskIncoming += float64(r.bytes)
 		if i := slices.Index(r.voters, o.from); i >= 0 {
 			r.voters[i] = o.to
-			o.to.diskChange += float64(r.bytes)
 			o.from.held.add(&r.amounts, replicaDimensions, -1)
 			o.to.held.add(&r.amounts, replicaDimensions, 1)
 		}
@@ -125,12 +122,14 @@ func (s *scheduler) reviewOperators() {
 		if o.Result == "" {
 			return false
 		}
-		if o.Result == ResultDone && o.Reason != gatherReason {
+		if o.Result == ResultDone {
 			s.busyTick = s.tick
 		}
 		switch r := o.region; {
 		case o.Kind == MoveReplica && o.Result == ResultDone:
 			r.left, r.leftAt, r.changedAt = o.from, s.now, s.now
+		case o.Kind == MergeRegions && o.Result == ResultDone:
+			s.inheritRest(r)
 		case o.Kind == TransferLeader:
 			r.transferAfter = s.tick + transferTicks
 		}

@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	// fillsMax bounds the learners that one store fills at a time (K3); further groups wait.
+	// fillsMax bounds the copy weights of the learners that one store fills at a time (K3); further groups wait.
 	fillsMax = 4
 	// stepsMax bounds the steps of one round; the next round has the rest.
 	stepsMax = 256
@@ -123,16 +123,17 @@ type planner struct {
 	*layout
 	memory  *Memory
 	now     time.Duration
-	filling map[raftid.StoreID]int
+	filling map[raftid.StoreID]float64 // in copy weights
 	polls   map[raftid.StoreID][]raftid.GroupID
 	fills   map[learnerID]fill
+	pending map[copyID]bool
 	round   Round
 }
 
 // Plan returns the next steps toward what the member table and the scheduler ask for. now is monotonic, from any
 // origin.
 func Plan(v View, memory *Memory, now time.Duration) Round {
-	p := &planner{memory: memory, now: now, filling: map[raftid.StoreID]int{}, polls: map[raftid.StoreID][]raftid.GroupID{}, fills: map[learnerID]fill{}}
+	p := &planner{memory: memory, now: now, filling: map[raftid.StoreID]float64{}, polls: map[raftid.StoreID][]raftid.GroupID{}, fills: map[learnerID]fill{}}
 	s := memory.schedulerFor(v)
 	if s != nil {
 		s.run(v, now, &p.round)
@@ -140,7 +141,7 @@ func Plan(v View, memory *Memory, now time.Duration) Round {
 	if v.Directory.Cluster == nil {
 		return p.round
 	}
-	p.layout = newLayout(v)
+	p.layout, p.pending = newLayout(v), map[copyID]bool{}
 	p.follow(s)
 	p.reports = memory.reports
 	if memory.issued == nil {
@@ -159,6 +160,9 @@ func Plan(v View, memory *Memory, now time.Duration) Round {
 	slices.SortStableFunc(work, func(a, b *pdpb.Descriptor) int { return min(len(a.Voters()), 2) - min(len(b.Voters()), 2) })
 	for _, g := range work {
 		p.group(g)
+	}
+	if s != nil {
+		s.copies.endRound(p.pending, p.round.Waits)
 	}
 	p.merges(v)
 	for i := range p.dir.Cluster.Members {
@@ -181,7 +185,7 @@ func (p *planner) countFills(g *pdpb.Descriptor) {
 	if s, ok := p.memory.issued[g.ID]; ok && (s.epoch != g.Epoch || p.now-s.at >= stepRetry) {
 		delete(p.memory.issued, g.ID)
 	} else if s.Change.Kind == pdpb.AddLearner {
-		p.filling[s.Change.Add]++
+		p.filling[s.Change.Add] += p.copyWeight(g.ID)
 	}
 	if r, ok := p.memory.reports[g.ID]; ok && (r.Epoch < g.Epoch || !p.alive[r.Leader]) {
 		delete(p.memory.reports, g.ID)
@@ -190,8 +194,8 @@ func (p *planner) countFills(g *pdpb.Descriptor) {
 	for _, peer := range g.Peers {
 		// A group without a quorum makes no progress, and must not use up the budget of the others.
 		if peer.Role == pdpb.Learner && p.alive[peer.Store] && !report.Peer(peer.Store).Copy && p.liveQuorum(g.Voters()) {
-			p.filling[peer.Store]++
-			p.trackFill(g, peer, report.Peer(peer.Store))
+			p.filling[peer.Store] += p.copyWeight(g.ID)
+			p.trackFill(g, peer, report)
 			p.poll(g)
 		}
 	}
@@ -199,6 +203,7 @@ func (p *planner) countFills(g *pdpb.Descriptor) {
 
 func (p *planner) group(g *pdpb.Descriptor) {
 	o := p.goal(g)
+	p.trackCopies(g, &o)
 	if s, ok := p.memory.issued[g.ID]; ok {
 		p.wait(g, s.Leader, "a change is in progress")
 		return
@@ -228,7 +233,7 @@ func (p *planner) group(g *pdpb.Descriptor) {
 			p.waitForCopy(g, store, WaitQueued)
 		default:
 			if p.change(g, pdpb.AddLearner, store, 0) {
-				p.filling[store]++
+				p.filling[store] += p.copyWeight(g.ID)
 			}
 			return
 		}

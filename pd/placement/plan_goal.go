@@ -37,7 +37,7 @@ type layout struct {
 	reports   map[raftid.GroupID]pdpb.GroupReport // may be nil
 	// kept is what each store's voters weigh, without those that earlier goals have dropped. It is nil until needed.
 	kept    map[raftid.StoreID]float64
-	choices *setChoices // likewise
+	choices *partnerChoices // likewise
 }
 
 func newLayout(v View) *layout {
@@ -177,22 +177,22 @@ func (l *layout) nextVoter(g *pdpb.Descriptor, o *goal) (best raftid.StoreID) {
 		l.preference(g, m, o.move) == preferMoveTarget {
 		return m.ID // saves the search in the most common case
 	}
-	choices, weight := l.setChoicesFor(g), l.weigh(g)
+	choices, weight := l.partnerChoicesFor(g), l.weigh(g)
 	var companions []*storeState
 	if choices != nil {
 		companions = choices.states(o.voters)
 	}
-	var bestRank [6]int
+	var bestRank [5]int
 	for _, m := range l.voting {
 		preference := l.preference(g, m, o.move)
 		if preference == unusable || slices.Contains(o.voters, m.ID) {
 			continue
 		}
-		var x scatter
+		strangers := 0
 		if choices != nil {
-			x = choices.scatterOf(m.ID, weight, companions)
+			strangers = choices.strangers(m.ID, weight, companions)
 		}
-		rank := [6]int{int(preference), boolToInt(!l.alive[m.ID]), l.drawbacks(m.ID, o.voters), x.outside, x.partners, l.regions[m.ID]}
+		rank := [5]int{int(preference), boolToInt(!l.alive[m.ID]), l.drawbacks(m.ID, o.voters), strangers, l.regions[m.ID]}
 		if best == 0 || slices.Compare(rank[:], bestRank[:]) < 0 {
 			best, bestRank = m.ID, rank
 		}

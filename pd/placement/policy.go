@@ -60,7 +60,7 @@ const (
 
 // Budgets of running operators (K3).
 const (
-	copiesPerStore    = 2 // sent, and received
+	copiesPerStore    = 2 // in copy weights: sent, and received
 	splitsPerStore    = 4
 	transfersPerStore = 32
 	transfersMax      = stepsMax / 2

@@ -38,8 +38,7 @@ const targetScansMax = 1024
 // target returns the best store for the replica on from, or nil. It may have no budget left: waiting for it is
 // cheaper than a copy to the wrong zone.
 func (s *scheduler) target(r *regionState, from *storeState, diskMax float64) (best *storeState) {
-	var bestRank int
-	var bestScatter scatter
+	var bestRank, bestStrangers int
 	var bestScore float64
 	for _, st := range s.stores {
 		if !s.accepts(st, r, diskMax) {
@@ -49,13 +48,13 @@ func (s *scheduler) target(r *regionState, from *storeState, diskMax float64) (b
 		if best != nil && rank > bestRank {
 			continue
 		}
-		x := scatter{outside: len(r.voters) + 1} // worse than that of any store with room
-		if s.sets.inForce() && r != &s.pd && s.fits(st, r, 1) {
-			x = s.sets.scatterOf(st, r.voters, from)
+		strangers := len(r.voters) + 1 // worse than any store with room
+		if s.partners.preferred && r != &s.pd && s.hasRoom(st, r) {
+			strangers = s.partners.strangers(st, r.voters, from)
 		}
 		score := s.deviation(st, replicaLoad) + s.deviation(st, replicaBytes)
-		if best == nil || cmp.Or(rank-bestRank, x.compare(bestScatter), cmp.Compare(score, bestScore)) < 0 {
-			best, bestRank, bestScatter, bestScore = st, rank, x, score
+		if best == nil || cmp.Or(rank-bestRank, strangers-bestStrangers, cmp.Compare(score, bestScore)) < 0 {
+			best, bestRank, bestStrangers, bestScore = st, rank, strangers, score
 		}
 	}
 	return best
@@ -131,6 +130,9 @@ func (s *scheduler) repair() {
 			return lost >= atLeast
 		})
 	}
+	if lostStores > 0 && s.canMove() {
+		s.spreadSenders()
+	}
 }
 
 // crowded returns the fullest voter in the zone that has most of a group's voters, and how many others are there.
@@ -174,14 +176,14 @@ func (s *scheduler) relieveDisks() {
 		return
 	}
 	for _, from := range s.stores {
-		if !from.usable() || from.fullness(0) <= diskFull {
+		if !from.usable() || !from.overfull() {
 			continue
 		}
 		list := s.candidates(nil, from, func(r *regionState) bool { return s.canCopy(r) && r.healthy() && r.sized() })
 		slices.SortStableFunc(list, func(a, b *regionState) int { return cmp.Compare(b.bytes, a.bytes) })
 		for _, r := range list[:min(len(list), copiesPerStore)] {
 			to := s.target(r, from, diskAccepts)
-			if to != nil && s.canCopy(r) && from.fullness(0) > diskFull && r.crowding(to, from) <= r.crowding(from, from) {
+			if to != nil && s.canCopy(r) && from.overfull() && r.crowding(to, from) <= r.crowding(from, from) {
 				s.move(r, from, to, "disk full")
 			}
 		}

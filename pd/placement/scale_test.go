@@ -3,7 +3,6 @@ package placement
 import (
 	"flag"
 	"fmt"
-	"slices"
 	"testing"
 	"time"
 
@@ -85,36 +84,8 @@ func TestLargeCluster(t *testing.T) {
 		phase.begin()
 		w.converge(2 * time.Hour)
 		w.expectZones(phase.zones)
-		w.expectEven(2, 0.15, replicaLoad, replicaBytes)
-		w.expectLeadersEvenInSets()
-	}
-}
-
-// expectLeadersEvenInSets allows for leadership that cannot leave a set. Its stores may lead less than others, or more
-// idle regions, but none may be overloaded.
-func (w *world) expectLeadersEvenInSets() {
-	w.t.Helper()
-	held := w.holdings()
-	low, high := w.spread(held, 2, leaderLoad)
-	w.t.Logf("leader load: %+.0f%% to %+.0f%% of the mean", 100*low, 100*high)
-	if high > 0.25 {
-		w.t.Errorf("leader load is uneven after %v", w.now)
-	}
-	for _, set := range w.memory.scheduler.sets.all {
-		for d, tolerance := range map[dimension]float64{leaderCount: 0.15, leaderLoad: 0.25} {
-			var values []float64
-			var sum float64
-			for _, st := range set.stores {
-				if st.id != 1 { // pd's leader
-					values = append(values, held[st.id][d])
-					sum += held[st.id][d]
-				}
-			}
-			mean := sum / float64(len(values))
-			if slices.Max(values) > (1+tolerance)*mean || slices.Min(values) < (1-tolerance)*mean {
-				w.t.Errorf("%v is uneven within a set after %v: %.0f", d, w.now, values)
-			}
-		}
+		w.expectEven(2, 0.15, replicaLoad, replicaBytes, leaderCount)
+		w.expectEven(2, 0.25, leaderLoad)
 	}
 }
 

@@ -31,20 +31,18 @@ type scheduler struct {
 
 	balance    [numDimensions]imbalance
 	colocation colocation
-	sets       copysets
-	gathering  gathering
+	partners   partnership
 	// dedicated is set once pd's leader has so much work that it leads no region.
 	dedicated   bool
 	loadedTicks int // consecutive
 
+	copies   copyLedger
 	running  []*Operator
 	finished []Operator // the last historyMax
 	started  uint64
-	busyTick int // when an operator last succeeded, gathering aside
-	// gatherMoves are running, but not in count. Gathering can take hours, and balancing must not wait for it.
-	gatherMoves int
-	count       [numOperatorKinds]int // of running
-	round       *Round                // during a tick
+	busyTick int                   // when an operator last succeeded
+	count    [numOperatorKinds]int // of running
+	round    *Round                // during a tick
 }
 
 // schedulerFor returns the scheduler for the view's term, or nil if the view has no use for one.
@@ -85,10 +83,11 @@ func (s *scheduler) run(v View, now time.Duration, round *Round) {
 	s.trackStores(v.Alive)
 	s.trackRegions()
 	s.reviewOperators()
+	s.copies.tick()
 	s.tally()
 	s.assessColocation()
 	s.assessBalance()
-	s.assessSets()
+	s.countPartners()
 	if !s.paused() {
 		s.cancelStuckMoves()
 		s.repair()
@@ -97,7 +96,6 @@ func (s *scheduler) run(v View, now time.Duration, round *Round) {
 		s.splitRegions()
 		s.placeLeaders()
 		s.balanceReplicas()
-		s.gathering.run(s)
 		s.mergeRegions()
 	}
 	s.requestOperators()

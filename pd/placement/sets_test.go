@@ -27,9 +27,14 @@ type setsWorld struct {
 
 // scatteredWorld has regions of 64 to 192 MiB, each on random stores among the emptiest, as release 0.4 leaves them.
 func scatteredWorld(t *testing.T, stores, replicas, zones, perStore int) setsWorld {
+	return seededWorld(t, stores, replicas, zones, perStore, *setsSeed)
+}
+
+// seededWorld is scatteredWorld for a given seed.
+func seededWorld(t *testing.T, stores, replicas, zones, perStore int, seed uint64) setsWorld {
 	voters := min(stores, replicas)
 	w := setsWorld{newWorld(t, stores, (stores*perStore+voters-1)/voters, simRegion{}), replicas, zones}
-	w.rng, w.dir.Cluster.Replicas = rand.New(rand.NewPCG(*setsSeed, 0)), replicas
+	w.rng, w.dir.Cluster.Replicas = rand.New(rand.NewPCG(seed, 0)), replicas
 	w.policy.Rest = time.Minute // shorter than the pause between two phases
 	clear(w.leaders)
 	if zones > 0 {
@@ -85,12 +90,12 @@ type outcome struct {
 	copies            int
 }
 
-// phase advances until no replica has been copied for longer than gathering persists.
+// phase advances until no replica has been copied for longer than the scheduler ever pauses.
 func (w setsWorld) phase(name string) (o outcome) {
 	w.t.Helper()
 	began, copies := w.now, w.copies
 	var copied uint64
-	for last := began; w.now-last < (retryTicks+gatherTicks)*w.policy.Interval; {
+	for last := began; w.now-last < (retryTicks+refineTicks)*w.policy.Interval; {
 		round := w.plan()
 		for _, s := range round.Steps {
 			if s.Change.Kind == pdpb.AddLearner && s.Group != raftid.PDGroup && s.Leader == w.leaders[s.Group] {
@@ -140,7 +145,7 @@ func (w setsWorld) expectPhase(name string, copiedMax, partnersMax float64) outc
 }
 
 func (w setsWorld) add() {
-	n := len(w.dir.Cluster.Members)
+	n := len(w.dir.Cluster.Members) + len(w.dir.Cluster.Removed)
 	if w.zones > 0 {
 		w.store(raftid.StoreID(n + 1)).Zone = fmt.Sprint("z", n%w.zones)
 	}
@@ -152,85 +157,82 @@ func (w setsWorld) expectNoMovesByNewLeader() {
 	w.t.Helper()
 	copies := w.copies
 	w.term++
-	w.advance(3 * gatherTicks * w.policy.Interval)
+	w.advance(retryTicks / 2 * w.policy.Interval)
 	if w.copies != copies {
 		w.t.Errorf("a new PD leader copied %d replicas", w.copies-copies)
 	}
 }
 
-// TestSets runs in full with -sets.long. Gathering keeps one replica of each region where it is.
+// useFirstLayout puts the regions where a new cluster has them.
+func (w setsWorld) useFirstLayout() {
+	clear(w.leaders)
+	for i, d := range InitialRegionsOnSets(w.dir.Stores, make([][]byte, len(w.dir.Regions)-1), w.replicas) {
+		w.dir.Regions[i].Peers = d.Peers
+	}
+}
+
+// TestSets runs in full with -sets.long.
 func TestSets(t *testing.T) {
-	for i, tc := range []struct{ replicas, zones int }{{3, 0}, {3, 3}, {5, 0}, {5, 3}, {3, 5}} {
+	for _, tc := range []struct{ replicas, zones int }{{3, 0}, {3, 3}, {5, 0}, {5, 3}, {3, 5}} {
 		stores := 60
-		if *setsLong || i == 0 && !testing.Short() {
+		if *setsLong {
 			stores = 300
 		}
 		t.Run(fmt.Sprintf("stores=%d,replicas=%d,zones=%d", stores, tc.replicas, tc.zones), func(t *testing.T) {
 			w := scatteredWorld(t, stores, tc.replicas, tc.zones, *setsReplicas)
 			w.policy.RepairAfter = 20 * time.Second
-			_, before := partnerCounts(w.dir.Regions)
-			t.Logf("scattered: partners %.1f", before)
-			r := float64(tc.replicas)
-			o := w.expectPhase("upgrade", float64(stores)*(r-1)/r, r+1)
-			if perStore := time.Duration(o.copies / stores); o.took < (perStore-1)*gatherTicks*w.policy.Interval {
-				t.Errorf("%d copies to each store took only %v", perStore, o.took)
-			}
+			_, scattered := partnerCounts(w.dir.Regions)
+			t.Logf("scattered: partners %.1f", scattered)
+			w.useFirstLayout()
+			few := scattered / 3
+			w.expectPhase("first", float64(stores)/10, few)
 			w.expectNoMovesByNewLeader()
 			w.add()
-			w.expectPhase("add", 1.3, 2*r-1)
+			w.expectPhase("add", 1.3, few)
 			w.expectNoMovesByNewLeader()
 			w.expect(pdpb.Command{Kind: pdpb.DrainMember, Member: 20}, nil)
-			w.expectPhase("drain", 1.3, 2*r-1)
+			w.expectPhase("drain", 1.3, few)
 			w.down[30] = true
-			w.expectPhase("repair", 1.5, 2*r-1)
+			w.expectPhase("repair", 1.5, few)
 			w.expectNoMovesByNewLeader()
 		})
 	}
 }
 
-func TestSetsAtEverySize(t *testing.T) {
+// An upgrade from a release without sets must not copy the data.
+func TestEvenClusterStaysScattered(t *testing.T) {
 	for _, replicas := range []int{3, 5} {
 		for stores := 1; stores <= 20; stores++ {
 			t.Run(fmt.Sprintf("stores=%d,replicas=%d", stores, replicas), func(t *testing.T) {
-				w := scatteredWorld(t, stores, replicas, 0, 22)
-				few, copied := float64(2*replicas-1), 1.5
-				w.expectPhase("upgrade", float64(stores)/2, few)
-				w.expectNoMovesByNewLeader()
+				w := scatteredWorld(t, stores, replicas, 0, 40)
+				w.expectPhase("upgrade", 0, float64(stores))
 				w.add()
-				if stores == 2*replicas {
-					copied += float64(stores) / 3 // sets begin at this size
-				}
-				w.expectPhase("add", copied, few)
+				w.expectPhase("add", 1.1, float64(stores))
 				w.expectNoMovesByNewLeader()
 			})
 		}
 	}
 }
 
-// Every few stores, the partners that additions have brought are gathered again.
-func TestSetsWhileGrowingOneByOne(t *testing.T) {
-	const added = 17
+func TestGrowingOneByOneCopiesOneShareEach(t *testing.T) {
 	w := scatteredWorld(t, 3, 3, 0, 150)
-	var copied float64
-	for range added {
+	for range 17 {
 		w.add()
-		copied += w.expectPhase("add", 5, 6).copied
-	}
-	if copied > 1.6*added {
-		t.Errorf("%.2f shares were copied for each store", copied/added)
+		w.expectPhase("add", 1.1, float64(len(w.dir.Cluster.Members)))
 	}
 }
 
 func TestSetsAfterMoreReplicas(t *testing.T) {
 	w := scatteredWorld(t, 30, 3, 0, 20)
 	w.raiseFully()
-	w.expectPhase("upgrade", 20, 3)
+	w.useFirstLayout()
+	w.phase("first")
 	w.expect(setting(5), nil)
-	w.expectPhase("five", 18, 8)
+	w.expectPhase("five", 13, 15)
 }
 
-// Balancing never rests in most of these clusters, and must not undo what gathering does.
-func TestSetsYieldWithoutOscillation(t *testing.T) {
+// Most of these clusters cannot be even.
+func TestUnevenClustersComeToRest(t *testing.T) {
 	for name, prepare := range map[string]func(setsWorld){
 		"unequal zones": func(w setsWorld) {
 			for id := range raftid.StoreID(15) {
@@ -249,12 +251,8 @@ func TestSetsYieldWithoutOscillation(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := scatteredWorld(t, 15, 3, 0, 30)
-			_, before := partnerCounts(w.dir.Regions)
 			prepare(w)
-			o := w.phase("upgrade")
-			if o.partners > 0.6*before {
-				t.Errorf("%.1f partners are left of %.1f", o.partners, before)
-			}
+			w.phase("balance")
 			switch name {
 			case "unequal zones":
 				w.expectZones(3)
@@ -275,20 +273,6 @@ func TestSetsYieldWithoutOscillation(t *testing.T) {
 	}
 }
 
-func TestGatheringLeavesARequestedMove(t *testing.T) {
-	w := scatteredWorld(t, 9, 3, 0, 30)
-	w.policy.Rest = time.Hour
-	d := w.descriptor(first)
-	to := without([]raftid.StoreID{1, 2, 3, 4}, d.Voters())[0]
-	want := append(d.Voters()[1:], to)
-	w.expect(pdpb.Command{Kind: pdpb.StartMove, Move: pdpb.Move{Group: first, From: d.Voters()[0], To: to}}, nil)
-	w.expectPhase("upgrade", 6, 4)
-	if r := w.memory.scheduler.region(first); !r.spansSets() || len(without(want, r.Voters())) > 0 {
-		t.Errorf("want the region across sets, on %v: %v", want, r.Descriptor)
-	}
-	w.expectReason(first, "different sets")
-}
-
 // The PD leader takes less load and leads nothing, so its set cannot be like the others.
 func TestSetsUnderLoad(t *testing.T) {
 	for _, stores := range []int{9, 10} {
@@ -304,10 +288,9 @@ func TestSetsUnderLoad(t *testing.T) {
 					}
 				}
 				// In a set of three, the PD leader's partners need a third store for 70% of their regions.
-				o, strays := w.phase("load"), len(w.memory.scheduler.sets.strays)
-				t.Logf("%d regions span sets", strays)
-				if o.partners > 5 || strays > map[int]int{9: 40, 10: 20}[stores] {
-					t.Error("too many partners, or regions that span sets")
+				partnersMax := map[string]float64{"first layout": 5, "one set": 7}[layout]
+				if o := w.phase("load"); o.partners > partnersMax {
+					t.Errorf("more than %.1f partners", partnersMax)
 				}
 				w.expectEven(2, 0.15, replicaLoad)
 				w.expectEven(2, 0.25, leaderLoad)
@@ -375,42 +358,14 @@ func TestUnevenLeaderCountsSplitNothing(t *testing.T) {
 	}
 }
 
-func TestHotRegionMovesBeforeIdleStrays(t *testing.T) {
-	idle := replicaMove{region: &regionState{}, scatter: scatter{outside: -2}, gain: 0.001}
-	hot := replicaMove{region: &regionState{}, scatter: scatter{outside: 2}, gain: 0.1}
-	nearly := replicaMove{region: &regionState{}, scatter: scatter{outside: 1}, gain: 0.06}
+func TestHotRegionMovesBeforeIdleOnes(t *testing.T) {
+	idle := replicaMove{region: &regionState{}, strangers: 0, gain: 0.001}
+	hot := replicaMove{region: &regionState{}, strangers: 2, gain: 0.1}
+	nearly := replicaMove{region: &regionState{}, strangers: 1, gain: 0.06}
 	if got := chooseMove(replicaLoad, []replicaMove{idle, hot, nearly}); got != nearly {
 		t.Errorf("for load: %+v", got)
 	}
 	if got := chooseMove(replicaBytes, []replicaMove{idle, hot, nearly}); got != idle {
 		t.Errorf("for bytes: %+v", got)
-	}
-}
-
-func TestGatheringWaitsForALostStore(t *testing.T) {
-	w := scatteredWorld(t, 12, 3, 0, 30)
-	w.policy.RepairAfter = 5 * time.Second
-	w.down[5] = true
-	w.phase("repair")
-	if w.memory.scheduler.gathering.homes != nil || !w.memory.scheduler.sets.scattered() {
-		t.Error("replicas were gathered while a store was down")
-	}
-	w.down[5] = false
-	w.expectPhase("return", 8, 5)
-}
-
-func TestGatheringIsNoBalancing(t *testing.T) {
-	w := scatteredWorld(t, 12, 3, 0, 60)
-	w.advance(4 * gatherTicks * w.policy.Interval)
-	s := w.memory.scheduler
-	busy, copies := s.busyTick, w.copies
-	for range 4 * gatherTicks {
-		w.advance(w.policy.Interval)
-		if s.count[MoveReplica] > 0 || s.busyTick != busy {
-			t.Fatalf("at tick %d, splits and transfers would wait for %v", s.tick, s.running)
-		}
-	}
-	if w.copies == copies {
-		t.Error("nothing was gathered")
 	}
 }

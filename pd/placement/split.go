@@ -130,7 +130,7 @@ func (s *scheduler) splitRegions() {
 // refine halves one region of the fullest store when a dimension stays uneven and no whole region can move.
 func (s *scheduler) refine(d dimension) {
 	stores := s.ranked(d)
-	if s.balance[d].ticks < refineTicks || s.unsettled > 0 || len(s.running) > s.gatherMoves || len(stores) < 2 {
+	if s.balance[d].ticks < refineTicks || s.unsettled > 0 || len(s.running) > 0 || len(stores) < 2 {
 		return
 	}
 	if s.tick-s.busyTick < refineTicks {
@@ -139,13 +139,10 @@ func (s *scheduler) refine(d dimension) {
 	if d == leaderCount && stores[0].saturation.recent() {
 		return // it lacks CPU, not regions
 	}
-	if d == leaderCount && s.sets.inForce() {
+	if d == leaderCount && s.partners.preferred {
 		return // both halves would stay in the set that has too many regions
 	}
 	from, loadMin := stores[len(stores)-1], max(s.storeLoad()/3, 2*s.policy.partLoadMin())
-	if slices.ContainsFunc(s.running, func(o *Operator) bool { return o.to == from }) {
-		return // the region that it gathers may be the one to move on
-	}
 	cause, key := bySize, replicaBytes
 	if d == replicaLoad || d == leaderLoad {
 		cause, key = byLoad, d
@@ -182,7 +179,7 @@ func (s *scheduler) halfHelps(d dimension, r *regionState, from *storeState, sto
 	}
 	half[replicaLoad], half[replicaBytes] = r.amounts[replicaLoad]/2, r.amounts[replicaBytes]/2
 	return slices.ContainsFunc(stores, func(to *storeState) bool {
-		allowed := !s.sets.inForce() || s.urgency(d, from, to) > 0
+		allowed := s.partners.strangers(to, r.voters, from) == 0 || s.worthPartners(d, from, to)
 		return allowed && s.mayMove(r, from, to) && s.gain(&half, replicaDimensions, from, to) > 0
 	})
 }

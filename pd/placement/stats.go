@@ -45,7 +45,8 @@ type storeState struct {
 	aliveAt    time.Duration
 	avoidUntil int // a tick, after a learner stalled here
 	saturation saturation
-	set        *storeSet // may be nil
+	// When a copy from, and one to, the store last made progress.
+	sentTick, receivedTick int
 
 	// As of this tick.
 	zone               int // from 1; zero for none
@@ -53,30 +54,18 @@ type storeState struct {
 	staying            bool    // a voting member that is not draining
 	expansion          float64 // logical bytes per byte of region size
 	// The rest counts running operators as done (K2).
-	held, share              amounts
-	regions, busy            []*regionState // with a voter here; those of them with far more load than most
-	diskChange               float64
-	receiving, sending       int
-	splitting, transfersAway int
+	held, share                amounts
+	regions, busy              []*regionState // with a voter here; those of them with far more load than most
+	diskIncoming, diskOutgoing float64
+	receiving, sending         float64 // in copy weights
+	splitting, transfersAway   int
 
-	index  int            // in scheduler.stores
-	shared []int32        // how many regions it shares with the store of each index
-	strays []*regionState // with a voter here and one in another set
-	bands  [numDimensions]band
+	index  int     // in scheduler.stores
+	shared []int32 // how many regions it shares with the store of each index
 }
 
 // usable reports whether the store takes part in balancing.
 func (st *storeState) usable() bool { return st.staying && st.alive && st.fresh }
-
-// fullness returns the share of the disk or of the quota, whichever is higher, in use after so many more bytes.
-func (st *storeState) fullness(more float64) (share float64) {
-	more += st.diskChange
-	share = diskFullness(st.diskUsed+more, st.diskCapacity)
-	if st.quota > 0 {
-		share = max(share, (st.logicalBytes+more*st.expansion)/st.quota)
-	}
-	return share
-}
 
 // replicaReport is the last report on a replica that leads or serves requests.
 type replicaReport struct {
@@ -107,6 +96,7 @@ type regionState struct {
 	// regular is set if the planner has nothing to do for the region.
 	regular       bool
 	requestedTick int // when the member table last had a move or merge of it
+	repairTick    int // when it last waited for its turn in a repair
 
 	operator, last *Operator // running, and finished
 	heldUntil      time.Duration
@@ -338,9 +328,9 @@ func (s *scheduler) smooth() {
 func (s *scheduler) tally() {
 	for _, st := range s.stores {
 		st.held, st.regions, st.busy = amounts{}, st.regions[:0], st.busy[:0]
-		st.diskChange, st.receiving, st.sending, st.splitting, st.transfersAway = 0, 0, 0, 0, 0
+		st.diskIncoming, st.diskOutgoing, st.receiving, st.sending, st.splitting, st.transfersAway = 0, 0, 0, 0, 0, 0
 	}
-	s.unsettled, s.gatherMoves, s.count = 0, 0, [numOperatorKinds]int{}
+	s.unsettled, s.count = 0, [numOperatorKinds]int{}
 	busy := 4 * s.total / float64(len(s.regions))
 	for _, r := range s.regions {
 		r.amounts = s.amountsOf(r)
@@ -360,6 +350,11 @@ func (s *scheduler) tally() {
 	s.estimateExpansion()
 	for _, o := range s.running {
 		s.charge(o)
+	}
+	for _, o := range s.round.Finished {
+		if o.Kind == MoveReplica && o.Result == ResultDone {
+			o.to.diskIncoming += float64(o.region.bytes) // the store's report is older than the directory
+		}
 	}
 }
 

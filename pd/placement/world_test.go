@@ -27,6 +27,8 @@ type world struct {
 	done    [numOperatorKinds]int
 	// slowest, if set, serves half of its writes. The others catch up at twice their rate.
 	slowest raftid.GroupID
+	// learnerProgress, if set, is what leaders report on the learners of regions.
+	learnerProgress func(raftid.GroupID) pdpb.PeerReport
 }
 
 type simRegion struct {
@@ -106,9 +108,7 @@ func (w *world) carryOut(r Round) {
 	}
 	for _, p := range r.Polls {
 		for _, id := range p.Groups {
-			if x := w.regions[id]; x == nil || w.now >= x.copiedAt {
-				w.memory.Observe(w.report(w.descriptor(id)))
-			}
+			w.poll(id)
 		}
 	}
 	for _, s := range r.Splits {
@@ -130,6 +130,21 @@ func (w *world) carryOut(r Round) {
 	if w.now += w.policy.Interval / 4; r.Idle() {
 		w.now, _ = w.memory.Due()
 	}
+}
+
+func (w *world) poll(id raftid.GroupID) {
+	x, d := w.regions[id], w.descriptor(id)
+	if x != nil && w.now < x.copiedAt {
+		return
+	}
+	reports := w.report(d)
+	for i, p := range d.Peers {
+		if x != nil && w.learnerProgress != nil && p.Role == pdpb.Learner {
+			reports[0].Peers[i] = w.learnerProgress(id)
+			reports[0].Peers[i].Store = p.Store
+		}
+	}
+	w.memory.Observe(reports)
 }
 
 func (w *world) sendStats(polls []StatsPoll) {

@@ -23,7 +23,6 @@ const (
 	setsKeys                       = setsRegions * setsTxns * setsPutsPerTxn
 )
 
-// Gathering takes a round of ten seconds for each replica that a store receives.
 var setsBounds = tc.Bounds{Timeout: 8 * time.Minute, Interval: 2 * time.Second, Attempt: 30 * time.Second, Command: time.Minute}
 
 func regionKey(i int) string { return fmt.Sprintf("k%03d", i) }
@@ -58,13 +57,14 @@ func TestNewClusterIsOnSets(t *testing.T) {
 	}
 }
 
-func TestUpgradedClusterGathersOnSets(t *testing.T) {
+func TestUpgradedClusterCopiesOnlyForANewMember(t *testing.T) {
 	tc.SkipIfShort(t)
 	c := newSetsCluster(t, tc.Value(releaseWithoutSets())(t))
 	c.Admin("scheduler", "pause")
 	scatter(c)
 	fillRegions(t, c)
-	before := meanPartners(c.Regions())
+	scattered := c.Regions()
+	before := meanPartners(scattered)
 	if before < 6 {
 		t.Fatalf("only %.1f partners before the upgrade", before)
 	}
@@ -75,16 +75,11 @@ func TestUpgradedClusterGathersOnSets(t *testing.T) {
 	}
 	c.StartAll()
 	c.Admin("scheduler", "resume")
-	began := time.Now()
-	setsBounds.Eventually(t, "few partners and even bytes", func(context.Context) error {
-		if got := meanPartners(c.Regions()); got > 3.5 {
-			return fmt.Errorf("%.1f partners for each node", got)
-		}
-		return checkEvenBytes(t, c)
-	})
 	awaitRest(t, c)
-	gathered := c.Regions()
-	t.Logf("partners for each node fell from %.1f to %.1f in %v", before, meanPartners(gathered), time.Since(began).Round(time.Second))
+	upgraded := c.Regions()
+	if n := newReplicas(scattered, upgraded); n > setsRegions*replicas/20 { // for sizes that are not quite even
+		t.Errorf("%d replicas moved after the upgrade", n)
+	}
 
 	added := c.NewNode()
 	c.Nodes = append(c.Nodes, added)
@@ -93,7 +88,7 @@ func TestUpgradedClusterGathersOnSets(t *testing.T) {
 	tc.Value(c.Client(c.Nodes[0]).MemberAdd(setsBounds.Context(t), []string{added.PeerURL()}))(t)
 	c.StartNodes(added)
 	awaitRest(t, c)
-	shares := float64(newReplicas(gathered, c.Regions())) / (setsRegions * replicas / float64(len(c.Nodes)))
+	shares := float64(newReplicas(upgraded, c.Regions())) / (setsRegions * replicas / float64(len(c.Nodes)))
 	t.Logf("one more node: %.2f shares moved, %.1f partners", shares, meanPartners(c.Regions()))
 	if shares > 1.5 {
 		t.Error("more than 1.5 shares moved")
@@ -135,7 +130,7 @@ func checkEvenBytes(t *testing.T, c *tc.Cluster) error {
 	return nil
 }
 
-// awaitRest waits until the bytes are even and the scheduler has started nothing for longer than gathering pauses.
+// awaitRest waits until the bytes are even and the scheduler has started nothing for a while.
 func awaitRest(t *testing.T, c *tc.Cluster) {
 	busy, started := time.Now(), uint64(0)
 	setsBounds.Eventually(t, "an idle scheduler", func(context.Context) error {
