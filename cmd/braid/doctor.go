@@ -188,6 +188,9 @@ func printDiagnosis(w io.Writer, format string, d *doctor.Diagnosis) error {
 	if err := table(&out, "NODE HEALTH REPLICAS LEADERS COMMITTED ORDERED APPLIED WAL-SYNC DISK", rows); err != nil {
 		return err
 	}
+	if d.Copying != nil {
+		fmt.Fprintf(&out, "\n%s\n", d.Copying.Summary)
+	}
 	if len(d.Findings) == 0 {
 		out.WriteString("\nNo findings.\n")
 	}

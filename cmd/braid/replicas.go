@@ -57,7 +57,7 @@ func setReplicas(cmd *cobra.Command, f *clientFlags, replicas uint32, wait bool)
 			progress: func(_ context.Context, _ adminpb.AdminClient, st *adminpb.ClusterStatusResponse) (string, error) {
 				last = st
 				if line := resizeProgress(st.VoterCounts); line != "" && st.RegionReplicas == replicas {
-					return line + firstWait(st), nil
+					return line + firstWait(st) + copyProgress(st), nil
 				}
 				return "", nil
 			}}); err != nil {

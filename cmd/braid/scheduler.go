@@ -10,6 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/admin/copying"
 )
 
 func schedulerCommand() *cobra.Command {
@@ -118,13 +119,14 @@ func printOperators(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusResponse, n storeNames) error {
 	type store struct {
 		memberJSON
-		Zone        string  `json:"zone"`
-		State       string  `json:"state"`
-		DiskShare   float64 `json:"diskShare"`
-		Bytes       uint64  `json:"bytes"`
-		Leaders     uint64  `json:"leaders"`
-		ReplicaLoad float64 `json:"replicaLoad"`
-		LeaderLoad  float64 `json:"leaderLoad"`
+		Zone        string            `json:"zone"`
+		State       string            `json:"state"`
+		DiskShare   float64           `json:"diskShare"`
+		Bytes       uint64            `json:"bytes"`
+		Leaders     uint64            `json:"leaders"`
+		ReplicaLoad float64           `json:"replicaLoad"`
+		LeaderLoad  float64           `json:"leaderLoad"`
+		Incoming    *copying.Incoming `json:"incoming,omitempty"`
 	}
 	type hotSpot struct {
 		Region uint64  `json:"region"`
@@ -133,17 +135,20 @@ func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 		Load   float64 `json:"load"`
 	}
 	out := struct {
-		Paused         bool      `json:"paused"`
-		Stores         []store   `json:"stores"`
-		HotSpots       []hotSpot `json:"hotSpots"`
-		RegionReplicas uint32    `json:"regionReplicas"`
-	}{st.Paused, []store{}, []hotSpot{}, st.RegionReplicas}
+		Paused         bool              `json:"paused"`
+		Stores         []store           `json:"stores"`
+		HotSpots       []hotSpot         `json:"hotSpots"`
+		RegionReplicas uint32            `json:"regionReplicas"`
+		Copying        *copying.Progress `json:"copying,omitempty"`
+	}{st.Paused, []store{}, []hotSpot{}, st.RegionReplicas, copying.From(st.Progress)}
 	var rows [][]string
 	slices.SortStableFunc(st.Stores, func(a, b *adminpb.StoreLoad) int { return cmp.Compare(n.of(a.Id), n.of(b.Id)) })
 	for _, s := range st.Stores {
-		out.Stores = append(out.Stores, store{newMemberJSON(s.Id, n[s.Id]), s.Zone, s.State, s.DiskShare, s.Bytes, s.Leaders, s.ReplicaLoad, s.LeaderLoad})
-		rows = append(rows, []string{n.of(s.Id), cmp.Or(s.Zone, "-"), s.State, fmt.Sprintf("%.0f%%", 100*s.DiskShare), mebibytes(s.Bytes),
-			fmt.Sprint(s.Leaders), fmt.Sprintf("%.0f/s", s.ReplicaLoad), fmt.Sprintf("%.0f/s", s.LeaderLoad)})
+		out.Stores = append(out.Stores, store{newMemberJSON(s.Id, n[s.Id]), s.Zone, s.State, s.DiskShare, s.Bytes, s.Leaders, s.ReplicaLoad, s.LeaderLoad,
+			copying.IncomingFrom(s.Incoming)})
+		row := []string{n.of(s.Id), cmp.Or(s.Zone, "-"), s.State, fmt.Sprintf("%.0f%%", 100*s.DiskShare), mebibytes(s.Bytes),
+			fmt.Sprint(s.Leaders), fmt.Sprintf("%.0f/s", s.ReplicaLoad), fmt.Sprintf("%.0f/s", s.LeaderLoad)}
+		rows = append(rows, append(row, incomingColumns(s.Incoming)...))
 	}
 	for _, h := range st.HotSpots {
 		out.HotSpots = append(out.HotSpots, hotSpot{h.Region, h.Reason, h.Key, h.Load})
@@ -151,7 +156,7 @@ func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 	if format == "json" {
 		return printJSON(w, out)
 	}
-	if err := table(w, "STORE ZONE STATE DISK SIZE LEADERS REPLICA-LOAD LEADER-LOAD", rows); err != nil {
+	if err := table(w, "STORE ZONE STATE DISK SIZE LEADERS REPLICA-LOAD LEADER-LOAD"+incomingHeader, rows); err != nil {
 		return err
 	}
 	return printSchedulerSummary(w, st)
@@ -162,6 +167,7 @@ func printSchedulerSummary(w io.Writer, st *adminpb.SchedulerStatusResponse) err
 	if st.RegionReplicas > 0 {
 		text += fmt.Sprintf("up to %d replicas per region\n", st.RegionReplicas)
 	}
+	text += copying.Line(st.Progress)
 	for _, h := range st.HotSpots {
 		text += fmt.Sprintf("region %d serves %.0f requests/s and is not split because of %s", h.Region, h.Load, h.Reason)
 		if len(h.Key) > 0 {

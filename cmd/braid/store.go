@@ -11,6 +11,7 @@ import (
 
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/admin/copying"
 	"braid/raftstore/raftid"
 )
 
@@ -99,7 +100,15 @@ func drainProgress(st *adminpb.ClusterStatusResponse, id uint64) string {
 	if s.Replicas == 0 {
 		line = fmt.Sprintf("store %s: leaving the placement group", n.of(id))
 	}
-	return line + firstWait(st)
+	return line + firstWait(st) + copyProgress(st)
+}
+
+// copyProgress is the end of a progress line, or "" if nothing is known to be left.
+func copyProgress(st *adminpb.ClusterStatusResponse) string {
+	if st.Progress.GetLeft().GetCopies() == 0 {
+		return ""
+	}
+	return "; " + copying.From(st.Progress).Summary
 }
 
 // firstWait is the end of a progress line, or "" if no group waits.
@@ -143,11 +152,40 @@ func waitReason(w *adminpb.Wait, n storeNames) string {
 	return fmt.Sprintf("%s (%s)", w.Reason, n.of(w.Store))
 }
 
+// listedMax is how many moves or waits are listed one by one.
+const listedMax = 10
+
+const incomingHeader = " COPIES-LEFT BYTES-LEFT"
+
+func incomingColumns(b *adminpb.Backlog) []string {
+	if b == nil {
+		return []string{"-", "-"}
+	}
+	return []string{fmt.Sprint(b.Copies), mebibytes(b.Bytes)}
+}
+
+// waitLines has a line for each group that waits, or for each cause if many do.
+func waitLines(st *adminpb.ClusterStatusResponse, n storeNames) (text string) {
+	if len(st.Waits) > listedMax && len(st.WaitCounts) > 0 {
+		for _, c := range st.WaitCounts {
+			text += fmt.Sprintf("%d group(s): %s\n", c.Groups, waitReason(&adminpb.Wait{Store: c.Store, Reason: c.Reason}, n))
+		}
+		return text
+	}
+	for _, wait := range st.Waits {
+		text += fmt.Sprintf("%s: %s\n", groupName(wait.Group), waitReason(wait, n))
+	}
+	return text
+}
+
 func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 	header := "STORE NAME STATE ALIVE REPLICAS LEARNERS LEADERS PD"
 	sized := slices.ContainsFunc(st.Stores, func(s *adminpb.StoreStatus) bool { return s.Disk != nil })
 	if sized {
 		header += " LOGICAL PHYSICAL AVAILABLE"
+	}
+	if st.Progress != nil {
+		header += incomingHeader
 	}
 	var rows [][]string
 	for _, s := range st.Stores {
@@ -157,6 +195,9 @@ func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 			row = append(row, mebibytes(d.LogicalBytes), mebibytes(d.PhysicalBytes), mebibytes(d.AvailableBytes))
 		} else if sized {
 			row = append(row, "-", "-", "-")
+		}
+		if st.Progress != nil {
+			row = append(row, incomingColumns(s.Incoming)...)
 		}
 		rows = append(rows, row)
 	}
@@ -170,15 +211,17 @@ func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 		setting = "single group with a replica on every member"
 	}
 	text, n := fmt.Sprintf("\ncluster version %d; %s\n", st.ClusterVersion, setting), statusNames(st)
-	for _, m := range st.Moves {
+	text += copying.Line(st.Progress)
+	for _, m := range st.Moves[:min(len(st.Moves), listedMax)] {
 		text += fmt.Sprintf("%s: moving from %s to %s: %s\n", groupName(m.Region), n.of(m.FromStore), n.of(m.ToStore), moveProgress(m))
+	}
+	if more := len(st.Moves) - listedMax; more > 0 {
+		text += fmt.Sprintf("and %d more move(s)\n", more)
 	}
 	for _, m := range st.Merges {
 		text += mergeProgress(m) + "\n"
 	}
-	for _, wait := range st.Waits {
-		text += fmt.Sprintf("%s: %s\n", groupName(wait.Group), waitReason(wait, n))
-	}
+	text += waitLines(st, n)
 	if line := resizeProgress(st.VoterCounts); line != "" {
 		text += line + "\n"
 	}
@@ -188,13 +231,14 @@ func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 
 type storeJSON struct {
 	memberJSON
-	State    string         `json:"state"`
-	Alive    bool           `json:"alive"`
-	Replicas uint64         `json:"replicas"`
-	Learners uint64         `json:"learners"`
-	Leaders  uint64         `json:"leaders"`
-	PDRole   string         `json:"pdRole"`
-	Disk     *storeDiskJSON `json:"disk,omitempty"`
+	State    string            `json:"state"`
+	Alive    bool              `json:"alive"`
+	Replicas uint64            `json:"replicas"`
+	Learners uint64            `json:"learners"`
+	Leaders  uint64            `json:"leaders"`
+	PDRole   string            `json:"pdRole"`
+	Disk     *storeDiskJSON    `json:"disk,omitempty"`
+	Incoming *copying.Incoming `json:"incoming,omitempty"`
 }
 
 type storeDiskJSON struct {
@@ -208,7 +252,7 @@ func storeToJSON(s *adminpb.StoreStatus) storeJSON {
 	if d := s.Disk; d != nil {
 		disk = &storeDiskJSON{d.LogicalBytes, d.PhysicalBytes, d.AvailableBytes}
 	}
-	return storeJSON{newMemberJSON(s.Id, s.Name), s.State, s.Alive, s.Replicas, s.Learners, s.Leaders, s.PdRole, disk}
+	return storeJSON{newMemberJSON(s.Id, s.Name), s.State, s.Alive, s.Replicas, s.Learners, s.Leaders, s.PdRole, disk, copying.IncomingFrom(s.Incoming)}
 }
 
 // printStoresJSON prints ids as numbers, like the other commands and unlike protojson.
@@ -233,14 +277,15 @@ func printStoresJSON(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 	}
 	n := statusNames(st)
 	out := struct {
-		ClusterVersion uint32      `json:"clusterVersion"`
-		RegionReplicas uint32      `json:"regionReplicas"`
-		Stores         []storeJSON `json:"stores"`
-		Moves          []move      `json:"moves"`
-		Merges         []merge     `json:"merges"`
-		Waits          []wait      `json:"waits"`
-		Resizing       uint64      `json:"regionsResizing"`
-	}{st.ClusterVersion, st.RegionReplicas, []storeJSON{}, []move{}, []merge{}, []wait{}, st.VoterCounts.GetRegionsResizing()}
+		ClusterVersion uint32            `json:"clusterVersion"`
+		RegionReplicas uint32            `json:"regionReplicas"`
+		Stores         []storeJSON       `json:"stores"`
+		Moves          []move            `json:"moves"`
+		Merges         []merge           `json:"merges"`
+		Waits          []wait            `json:"waits"`
+		Resizing       uint64            `json:"regionsResizing"`
+		Copying        *copying.Progress `json:"copying,omitempty"`
+	}{st.ClusterVersion, st.RegionReplicas, []storeJSON{}, []move{}, []merge{}, []wait{}, st.VoterCounts.GetRegionsResizing(), copying.From(st.Progress)}
 	for _, s := range st.Stores {
 		out.Stores = append(out.Stores, storeToJSON(s))
 	}

@@ -15,6 +15,7 @@ import (
 	"braid/cmd/internal/admin/adminpb"
 	"braid/pd/pdpb"
 	"braid/pd/placement"
+	"braid/raftstore/raftid"
 )
 
 // replay is a server that shows the next of its views at each inspection, and stays at the last.
@@ -92,6 +93,15 @@ func TestPlacementCommands(t *testing.T) {
 	copying, joint := moving(pdpb.Learner), moving(pdpb.Incoming)
 	copying.Reports = []pdpb.GroupReport{{Group: 2, Leader: 0xa1, Peers: []pdpb.PeerReport{{Store: 0xb2, SnapshotBytes: 3 << 20}}}}
 	copying.Waiting = []placement.Wait{{Group: 2, Store: 0xb2, Reason: "store is down"}}
+	filling, left := draining(n1, n1), &adminpb.Backlog{Copies: 670, Bytes: 3 << 30}
+	filling.Scheduler = &adminpb.SchedulerStatusResponse{
+		Progress: &adminpb.CopyProgress{Left: left, BytesCopied: 1 << 30, BytesPerSecond: 32 << 20, SecondsLeft: 96},
+		Stores:   []*adminpb.StoreLoad{{Id: 0xb2, Incoming: left}},
+	}
+	for group := range raftid.GroupID(670) {
+		filling.Waiting = append(filling.Waiting, placement.Wait{Group: group + 2, Store: 0xb2, Reason: placement.WaitQueued})
+	}
+	const progress = "copying replicas: 1.0 GiB copied, 3.0 GiB in 670 replica(s) left, 32 MiB/s, about 1m36s to go\n"
 	overruled := view(3, n1)
 	overruled.Cluster.Replicas = 7
 	type views = []admin.View
@@ -106,6 +116,10 @@ func TestPlacementCommands(t *testing.T) {
 			"b2     n2    voter  false  1         1         0        leader\n\n" +
 			"cluster version 2; up to 3 replicas per region\n" +
 			"region 2: moving from n1 to n2: sending a snapshot, 3.0 MiB sent\nregion 2: store is down (n2)\n"},
+		{"store list", views{filling}, 0, "670          3072.0 MiB\n\ncluster version 2; up to 3 replicas per region\n" +
+			progress + "670 group(s): queued behind other copies to the target store (n2)\n"},
+		{"store list -o json", views{filling}, 0, `"bytesLeft": 3221225472`},
+		{"store drain n1", views{filling, filling, draining(n2, n2)}, 0, "(n2); " + progress},
 		{"store list -o json", views{{}}, 0, `"clusterVersion": 1`},
 		{"region list", views{copying}, 0, " n1,n2(learner) "},
 		{"region list -o json", views{joint}, 0, `"role": "incoming"`},

@@ -19,7 +19,6 @@ import (
 	"braid/cmd/internal/store"
 	"braid/pd/order"
 	"braid/pd/pdpb"
-	"braid/pd/placement"
 	"braid/raftstore/raftid"
 	"braid/region/host"
 )
@@ -46,7 +45,7 @@ type Placement interface {
 	Convert(context.Context) (converted bool, err error)
 
 	// These two need no quorum.
-	Inspect(context.Context, *order.Directory) ([]pdpb.GroupReport, []placement.Wait)
+	Inspect(context.Context, *order.Directory) View
 	RemoteLeaders(context.Context, []pdpb.Descriptor) map[raftid.GroupID]raftid.StoreID
 
 	PauseScheduler(ctx context.Context, pause bool) error

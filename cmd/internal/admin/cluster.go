@@ -85,8 +85,7 @@ func (s *Server) ClusterStatus(ctx context.Context, _ *adminpb.ClusterStatusRequ
 	if d == nil {
 		return nil, toStatus(ErrUnavailable)
 	}
-	v := View{Cluster: d.Cluster, Regions: d.Regions}
-	v.Reports, v.Waiting = s.cfg.Placement.Inspect(ctx, d)
+	v := s.cfg.Placement.Inspect(ctx, d)
 	resp, disks := v.Status(s.pdStatus()), s.cfg.Store.Disk.OfMembers(ctx, time.Second)
 	for _, st := range resp.Stores {
 		st.Disk = disks[raftid.StoreID(st.Id)]

@@ -1,6 +1,7 @@
 package admin
 
 import (
+	"cmp"
 	"slices"
 
 	"braid/cmd/internal/admin/adminpb"
@@ -26,6 +27,8 @@ type View struct {
 	Regions []pdpb.Descriptor  // from the same directory
 	Reports []pdpb.GroupReport // from the leaders that could be reached
 	Waiting []placement.Wait
+	// Scheduler is nil if there is none, or it did not respond.
+	Scheduler *adminpb.SchedulerStatusResponse
 }
 
 // Status summarizes the view by store.
@@ -81,7 +84,27 @@ func (v *View) Status(pd *adminpb.PDStatusResponse) *adminpb.ClusterStatusRespon
 	for _, w := range v.Waiting[:min(len(v.Waiting), waitsMax)] {
 		resp.Waits = append(resp.Waits, &adminpb.Wait{Group: uint64(w.Group), Store: uint64(w.Store), Reason: w.Reason})
 	}
+	resp.WaitCounts, resp.Progress = countWaits(v.Waiting), v.Scheduler.GetProgress()
+	for _, load := range v.Scheduler.GetStores() {
+		if st := stores[raftid.StoreID(load.Id)]; st != nil {
+			st.Incoming = load.Incoming
+		}
+	}
 	return resp
+}
+
+func countWaits(waits []placement.Wait) (counts []*adminpb.WaitCount) {
+	byCause := map[placement.Wait]*adminpb.WaitCount{}
+	for _, w := range waits {
+		w.Group = 0
+		if byCause[w] == nil {
+			byCause[w] = &adminpb.WaitCount{Store: uint64(w.Store), Reason: w.Reason}
+			counts = append(counts, byCause[w])
+		}
+		byCause[w].Groups++
+	}
+	slices.SortStableFunc(counts, func(a, b *adminpb.WaitCount) int { return cmp.Compare(b.Groups, a.Groups) })
+	return counts
 }
 
 func (v *View) voterCounts() *adminpb.VoterCounts {

@@ -1456,6 +1456,8 @@ type ClusterStatusResponse struct {
 	Merges         []*MergeStatus         `protobuf:"bytes,15,rep,name=merges,proto3" json:"merges,omitempty"`                             // unfinished
 	VoterCounts    *VoterCounts           `protobuf:"bytes,8,opt,name=voter_counts,json=voterCounts,proto3" json:"voter_counts,omitempty"` // unset at cluster version 1
 	RemovedStores  []uint64               `protobuf:"varint,9,rep,packed,name=removed_stores,json=removedStores,proto3" json:"removed_stores,omitempty"`
+	Progress       *CopyProgress          `protobuf:"bytes,10,opt,name=progress,proto3" json:"progress,omitempty"`                       // unset if the scheduler did not respond
+	WaitCounts     []*WaitCount           `protobuf:"bytes,11,rep,name=wait_counts,json=waitCounts,proto3" json:"wait_counts,omitempty"` // of all waits, the most common first
 	unknownFields  protoimpl.UnknownFields
 	sizeCache      protoimpl.SizeCache
 }
@@ -1560,6 +1562,81 @@ func (x *ClusterStatusResponse) GetRemovedStores() []uint64 {
 	return nil
 }
 
+func (x *ClusterStatusResponse) GetProgress() *CopyProgress {
+	if x != nil {
+		return x.Progress
+	}
+	return nil
+}
+
+func (x *ClusterStatusResponse) GetWaitCounts() []*WaitCount {
+	if x != nil {
+		return x.WaitCounts
+	}
+	return nil
+}
+
+// WaitCount is how many groups wait for one store and reason.
+type WaitCount struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Store         uint64                 `protobuf:"varint,1,opt,name=store,proto3" json:"store,omitempty"` // 0: no store in particular
+	Reason        string                 `protobuf:"bytes,2,opt,name=reason,proto3" json:"reason,omitempty"`
+	Groups        uint64                 `protobuf:"varint,3,opt,name=groups,proto3" json:"groups,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *WaitCount) Reset() {
+	*x = WaitCount{}
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[26]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *WaitCount) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*WaitCount) ProtoMessage() {}
+
+func (x *WaitCount) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[26]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use WaitCount.ProtoReflect.Descriptor instead.
+func (*WaitCount) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{26}
+}
+
+func (x *WaitCount) GetStore() uint64 {
+	if x != nil {
+		return x.Store
+	}
+	return 0
+}
+
+func (x *WaitCount) GetReason() string {
+	if x != nil {
+		return x.Reason
+	}
+	return ""
+}
+
+func (x *WaitCount) GetGroups() uint64 {
+	if x != nil {
+		return x.Groups
+	}
+	return 0
+}
+
 // VoterCounts compares the groups' voters with what the members and region_replicas ask for.
 type VoterCounts struct {
 	state           protoimpl.MessageState `protogen:"open.v1"`
@@ -1573,7 +1650,7 @@ type VoterCounts struct {
 
 func (x *VoterCounts) Reset() {
 	*x = VoterCounts{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[26]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[27]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1585,7 +1662,7 @@ func (x *VoterCounts) String() string {
 func (*VoterCounts) ProtoMessage() {}
 
 func (x *VoterCounts) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[26]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[27]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1598,7 +1675,7 @@ func (x *VoterCounts) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use VoterCounts.ProtoReflect.Descriptor instead.
 func (*VoterCounts) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{26}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{27}
 }
 
 func (x *VoterCounts) GetPerRegion() uint32 {
@@ -1640,13 +1717,14 @@ type StoreStatus struct {
 	Leaders       uint64                 `protobuf:"varint,7,opt,name=leaders,proto3" json:"leaders,omitempty"`
 	PdRole        string                 `protobuf:"bytes,8,opt,name=pd_role,json=pdRole,proto3" json:"pd_role,omitempty"` // "leader", a peer's role, or empty without a replica of the placement group
 	Disk          *StoreDisk             `protobuf:"bytes,9,opt,name=disk,proto3" json:"disk,omitempty"`                   // unset if the store did not respond
+	Incoming      *Backlog               `protobuf:"bytes,10,opt,name=incoming,proto3" json:"incoming,omitempty"`          // unset if the scheduler did not respond
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StoreStatus) Reset() {
 	*x = StoreStatus{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[27]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[28]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1658,7 +1736,7 @@ func (x *StoreStatus) String() string {
 func (*StoreStatus) ProtoMessage() {}
 
 func (x *StoreStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[27]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[28]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1671,7 +1749,7 @@ func (x *StoreStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreStatus.ProtoReflect.Descriptor instead.
 func (*StoreStatus) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{27}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{28}
 }
 
 func (x *StoreStatus) GetId() uint64 {
@@ -1737,6 +1815,13 @@ func (x *StoreStatus) GetDisk() *StoreDisk {
 	return nil
 }
 
+func (x *StoreStatus) GetIncoming() *Backlog {
+	if x != nil {
+		return x.Incoming
+	}
+	return nil
+}
+
 type StoreDisk struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
 	LogicalBytes   uint64                 `protobuf:"varint,1,opt,name=logical_bytes,json=logicalBytes,proto3" json:"logical_bytes,omitempty"`    // all versions, uncompressed
@@ -1749,7 +1834,7 @@ type StoreDisk struct {
 
 func (x *StoreDisk) Reset() {
 	*x = StoreDisk{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[28]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[29]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1761,7 +1846,7 @@ func (x *StoreDisk) String() string {
 func (*StoreDisk) ProtoMessage() {}
 
 func (x *StoreDisk) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[28]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[29]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1774,7 +1859,7 @@ func (x *StoreDisk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreDisk.ProtoReflect.Descriptor instead.
 func (*StoreDisk) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{28}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{29}
 }
 
 func (x *StoreDisk) GetLogicalBytes() uint64 {
@@ -1819,7 +1904,7 @@ type MoveStatus struct {
 
 func (x *MoveStatus) Reset() {
 	*x = MoveStatus{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[29]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[30]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1831,7 +1916,7 @@ func (x *MoveStatus) String() string {
 func (*MoveStatus) ProtoMessage() {}
 
 func (x *MoveStatus) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[29]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[30]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1844,7 +1929,7 @@ func (x *MoveStatus) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MoveStatus.ProtoReflect.Descriptor instead.
 func (*MoveStatus) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{29}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{30}
 }
 
 func (x *MoveStatus) GetRegion() uint64 {
@@ -1897,7 +1982,7 @@ type ConvertRequest struct {
 
 func (x *ConvertRequest) Reset() {
 	*x = ConvertRequest{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[30]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[31]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1909,7 +1994,7 @@ func (x *ConvertRequest) String() string {
 func (*ConvertRequest) ProtoMessage() {}
 
 func (x *ConvertRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[30]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[31]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1922,7 +2007,7 @@ func (x *ConvertRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvertRequest.ProtoReflect.Descriptor instead.
 func (*ConvertRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{30}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{31}
 }
 
 type ConvertResponse struct {
@@ -1935,7 +2020,7 @@ type ConvertResponse struct {
 
 func (x *ConvertResponse) Reset() {
 	*x = ConvertResponse{}
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[31]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[32]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1947,7 +2032,7 @@ func (x *ConvertResponse) String() string {
 func (*ConvertResponse) ProtoMessage() {}
 
 func (x *ConvertResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[31]
+	mi := &file_cmd_internal_admin_adminpb_admin_proto_msgTypes[32]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1960,7 +2045,7 @@ func (x *ConvertResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConvertResponse.ProtoReflect.Descriptor instead.
 func (*ConvertResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{31}
+	return file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP(), []int{32}
 }
 
 func (x *ConvertResponse) GetConverted() bool {
@@ -2069,7 +2154,7 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\x05store\x18\x01 \x01(\x04R\x05store\x12\x12\n" +
 	"\x04undo\x18\x02 \x01(\bR\x04undo\"\x14\n" +
 	"\x12DrainStoreResponse\"\x16\n" +
-	"\x14ClusterStatusRequest\"\xe0\x03\n" +
+	"\x14ClusterStatusRequest\"\xd6\x04\n" +
 	"\x15ClusterStatusResponse\x12'\n" +
 	"\x0fcluster_version\x18\x01 \x01(\rR\x0eclusterVersion\x12'\n" +
 	"\x0fregion_replicas\x18\x02 \x01(\rR\x0eregionReplicas\x12#\n" +
@@ -2080,14 +2165,22 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\fsingle_group\x18\a \x01(\bR\vsingleGroup\x123\n" +
 	"\x06merges\x18\x0f \x03(\v2\x1b.braid.admin.v1.MergeStatusR\x06merges\x12>\n" +
 	"\fvoter_counts\x18\b \x01(\v2\x1b.braid.admin.v1.VoterCountsR\vvoterCounts\x12%\n" +
-	"\x0eremoved_stores\x18\t \x03(\x04R\rremovedStores\"\x92\x01\n" +
+	"\x0eremoved_stores\x18\t \x03(\x04R\rremovedStores\x128\n" +
+	"\bprogress\x18\n" +
+	" \x01(\v2\x1c.braid.admin.v1.CopyProgressR\bprogress\x12:\n" +
+	"\vwait_counts\x18\v \x03(\v2\x19.braid.admin.v1.WaitCountR\n" +
+	"waitCounts\"Q\n" +
+	"\tWaitCount\x12\x14\n" +
+	"\x05store\x18\x01 \x01(\x04R\x05store\x12\x16\n" +
+	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x16\n" +
+	"\x06groups\x18\x03 \x01(\x04R\x06groups\"\x92\x01\n" +
 	"\vVoterCounts\x12\x1d\n" +
 	"\n" +
 	"per_region\x18\x01 \x01(\rR\tperRegion\x12\x18\n" +
 	"\aregions\x18\x02 \x01(\x04R\aregions\x12)\n" +
 	"\x10regions_resizing\x18\x03 \x01(\x04R\x0fregionsResizing\x12\x1f\n" +
 	"\vpd_resizing\x18\x04 \x01(\bR\n" +
-	"pdResizing\"\xf7\x01\n" +
+	"pdResizing\"\xac\x02\n" +
 	"\vStoreStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -2097,7 +2190,9 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\blearners\x18\x06 \x01(\x04R\blearners\x12\x18\n" +
 	"\aleaders\x18\a \x01(\x04R\aleaders\x12\x17\n" +
 	"\apd_role\x18\b \x01(\tR\x06pdRole\x12-\n" +
-	"\x04disk\x18\t \x01(\v2\x19.braid.admin.v1.StoreDiskR\x04disk\"\x94\x01\n" +
+	"\x04disk\x18\t \x01(\v2\x19.braid.admin.v1.StoreDiskR\x04disk\x123\n" +
+	"\bincoming\x18\n" +
+	" \x01(\v2\x17.braid.admin.v1.BacklogR\bincoming\"\x94\x01\n" +
 	"\tStoreDisk\x12#\n" +
 	"\rlogical_bytes\x18\x01 \x01(\x04R\flogicalBytes\x12%\n" +
 	"\x0ephysical_bytes\x18\x02 \x01(\x04R\rphysicalBytes\x12'\n" +
@@ -2150,7 +2245,7 @@ func file_cmd_internal_admin_adminpb_admin_proto_rawDescGZIP() []byte {
 }
 
 var file_cmd_internal_admin_adminpb_admin_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cmd_internal_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 32)
+var file_cmd_internal_admin_adminpb_admin_proto_msgTypes = make([]protoimpl.MessageInfo, 33)
 var file_cmd_internal_admin_adminpb_admin_proto_goTypes = []any{
 	(Peer_Role)(0),                    // 0: braid.admin.v1.Peer.Role
 	(*ListRegionsRequest)(nil),        // 1: braid.admin.v1.ListRegionsRequest
@@ -2179,21 +2274,24 @@ var file_cmd_internal_admin_adminpb_admin_proto_goTypes = []any{
 	(*DrainStoreResponse)(nil),        // 24: braid.admin.v1.DrainStoreResponse
 	(*ClusterStatusRequest)(nil),      // 25: braid.admin.v1.ClusterStatusRequest
 	(*ClusterStatusResponse)(nil),     // 26: braid.admin.v1.ClusterStatusResponse
-	(*VoterCounts)(nil),               // 27: braid.admin.v1.VoterCounts
-	(*StoreStatus)(nil),               // 28: braid.admin.v1.StoreStatus
-	(*StoreDisk)(nil),                 // 29: braid.admin.v1.StoreDisk
-	(*MoveStatus)(nil),                // 30: braid.admin.v1.MoveStatus
-	(*ConvertRequest)(nil),            // 31: braid.admin.v1.ConvertRequest
-	(*ConvertResponse)(nil),           // 32: braid.admin.v1.ConvertResponse
-	(*Wait)(nil),                      // 33: braid.admin.v1.Wait
-	(*PauseSchedulerRequest)(nil),     // 34: braid.admin.v1.PauseSchedulerRequest
-	(*SetRegionReplicasRequest)(nil),  // 35: braid.admin.v1.SetRegionReplicasRequest
-	(*SchedulerStatusRequest)(nil),    // 36: braid.admin.v1.SchedulerStatusRequest
-	(*ExplainRegionRequest)(nil),      // 37: braid.admin.v1.ExplainRegionRequest
-	(*PauseSchedulerResponse)(nil),    // 38: braid.admin.v1.PauseSchedulerResponse
-	(*SetRegionReplicasResponse)(nil), // 39: braid.admin.v1.SetRegionReplicasResponse
-	(*SchedulerStatusResponse)(nil),   // 40: braid.admin.v1.SchedulerStatusResponse
-	(*ExplainRegionResponse)(nil),     // 41: braid.admin.v1.ExplainRegionResponse
+	(*WaitCount)(nil),                 // 27: braid.admin.v1.WaitCount
+	(*VoterCounts)(nil),               // 28: braid.admin.v1.VoterCounts
+	(*StoreStatus)(nil),               // 29: braid.admin.v1.StoreStatus
+	(*StoreDisk)(nil),                 // 30: braid.admin.v1.StoreDisk
+	(*MoveStatus)(nil),                // 31: braid.admin.v1.MoveStatus
+	(*ConvertRequest)(nil),            // 32: braid.admin.v1.ConvertRequest
+	(*ConvertResponse)(nil),           // 33: braid.admin.v1.ConvertResponse
+	(*Wait)(nil),                      // 34: braid.admin.v1.Wait
+	(*CopyProgress)(nil),              // 35: braid.admin.v1.CopyProgress
+	(*Backlog)(nil),                   // 36: braid.admin.v1.Backlog
+	(*PauseSchedulerRequest)(nil),     // 37: braid.admin.v1.PauseSchedulerRequest
+	(*SetRegionReplicasRequest)(nil),  // 38: braid.admin.v1.SetRegionReplicasRequest
+	(*SchedulerStatusRequest)(nil),    // 39: braid.admin.v1.SchedulerStatusRequest
+	(*ExplainRegionRequest)(nil),      // 40: braid.admin.v1.ExplainRegionRequest
+	(*PauseSchedulerResponse)(nil),    // 41: braid.admin.v1.PauseSchedulerResponse
+	(*SetRegionReplicasResponse)(nil), // 42: braid.admin.v1.SetRegionReplicasResponse
+	(*SchedulerStatusResponse)(nil),   // 43: braid.admin.v1.SchedulerStatusResponse
+	(*ExplainRegionResponse)(nil),     // 44: braid.admin.v1.ExplainRegionResponse
 }
 var file_cmd_internal_admin_adminpb_admin_proto_depIdxs = []int32{
 	3,  // 0: braid.admin.v1.ListRegionsResponse.regions:type_name -> braid.admin.v1.Region
@@ -2201,49 +2299,52 @@ var file_cmd_internal_admin_adminpb_admin_proto_depIdxs = []int32{
 	0,  // 2: braid.admin.v1.Peer.role:type_name -> braid.admin.v1.Peer.Role
 	11, // 3: braid.admin.v1.PDStatusResponse.stores:type_name -> braid.admin.v1.Store
 	11, // 4: braid.admin.v1.PDStatusResponse.removed_stores:type_name -> braid.admin.v1.Store
-	28, // 5: braid.admin.v1.ClusterStatusResponse.stores:type_name -> braid.admin.v1.StoreStatus
-	30, // 6: braid.admin.v1.ClusterStatusResponse.moves:type_name -> braid.admin.v1.MoveStatus
-	33, // 7: braid.admin.v1.ClusterStatusResponse.waits:type_name -> braid.admin.v1.Wait
+	29, // 5: braid.admin.v1.ClusterStatusResponse.stores:type_name -> braid.admin.v1.StoreStatus
+	31, // 6: braid.admin.v1.ClusterStatusResponse.moves:type_name -> braid.admin.v1.MoveStatus
+	34, // 7: braid.admin.v1.ClusterStatusResponse.waits:type_name -> braid.admin.v1.Wait
 	22, // 8: braid.admin.v1.ClusterStatusResponse.merges:type_name -> braid.admin.v1.MergeStatus
-	27, // 9: braid.admin.v1.ClusterStatusResponse.voter_counts:type_name -> braid.admin.v1.VoterCounts
-	29, // 10: braid.admin.v1.StoreStatus.disk:type_name -> braid.admin.v1.StoreDisk
-	1,  // 11: braid.admin.v1.Admin.ListRegions:input_type -> braid.admin.v1.ListRegionsRequest
-	5,  // 12: braid.admin.v1.Admin.TransferRegion:input_type -> braid.admin.v1.TransferRegionRequest
-	7,  // 13: braid.admin.v1.Admin.SplitRegion:input_type -> braid.admin.v1.SplitRegionRequest
-	9,  // 14: braid.admin.v1.Admin.PDStatus:input_type -> braid.admin.v1.PDStatusRequest
-	12, // 15: braid.admin.v1.Admin.TransferPD:input_type -> braid.admin.v1.TransferPDRequest
-	14, // 16: braid.admin.v1.Admin.MoveRegion:input_type -> braid.admin.v1.MoveRegionRequest
-	16, // 17: braid.admin.v1.Admin.CancelMove:input_type -> braid.admin.v1.CancelMoveRequest
-	18, // 18: braid.admin.v1.Admin.MergeRegions:input_type -> braid.admin.v1.MergeRegionsRequest
-	20, // 19: braid.admin.v1.Admin.CancelMerge:input_type -> braid.admin.v1.CancelMergeRequest
-	23, // 20: braid.admin.v1.Admin.DrainStore:input_type -> braid.admin.v1.DrainStoreRequest
-	25, // 21: braid.admin.v1.Admin.ClusterStatus:input_type -> braid.admin.v1.ClusterStatusRequest
-	34, // 22: braid.admin.v1.Admin.PauseScheduler:input_type -> braid.admin.v1.PauseSchedulerRequest
-	35, // 23: braid.admin.v1.Admin.SetRegionReplicas:input_type -> braid.admin.v1.SetRegionReplicasRequest
-	36, // 24: braid.admin.v1.Admin.SchedulerStatus:input_type -> braid.admin.v1.SchedulerStatusRequest
-	37, // 25: braid.admin.v1.Admin.ExplainRegion:input_type -> braid.admin.v1.ExplainRegionRequest
-	31, // 26: braid.admin.v1.Admin.Convert:input_type -> braid.admin.v1.ConvertRequest
-	2,  // 27: braid.admin.v1.Admin.ListRegions:output_type -> braid.admin.v1.ListRegionsResponse
-	6,  // 28: braid.admin.v1.Admin.TransferRegion:output_type -> braid.admin.v1.TransferRegionResponse
-	8,  // 29: braid.admin.v1.Admin.SplitRegion:output_type -> braid.admin.v1.SplitRegionResponse
-	10, // 30: braid.admin.v1.Admin.PDStatus:output_type -> braid.admin.v1.PDStatusResponse
-	13, // 31: braid.admin.v1.Admin.TransferPD:output_type -> braid.admin.v1.TransferPDResponse
-	15, // 32: braid.admin.v1.Admin.MoveRegion:output_type -> braid.admin.v1.MoveRegionResponse
-	17, // 33: braid.admin.v1.Admin.CancelMove:output_type -> braid.admin.v1.CancelMoveResponse
-	19, // 34: braid.admin.v1.Admin.MergeRegions:output_type -> braid.admin.v1.MergeRegionsResponse
-	21, // 35: braid.admin.v1.Admin.CancelMerge:output_type -> braid.admin.v1.CancelMergeResponse
-	24, // 36: braid.admin.v1.Admin.DrainStore:output_type -> braid.admin.v1.DrainStoreResponse
-	26, // 37: braid.admin.v1.Admin.ClusterStatus:output_type -> braid.admin.v1.ClusterStatusResponse
-	38, // 38: braid.admin.v1.Admin.PauseScheduler:output_type -> braid.admin.v1.PauseSchedulerResponse
-	39, // 39: braid.admin.v1.Admin.SetRegionReplicas:output_type -> braid.admin.v1.SetRegionReplicasResponse
-	40, // 40: braid.admin.v1.Admin.SchedulerStatus:output_type -> braid.admin.v1.SchedulerStatusResponse
-	41, // 41: braid.admin.v1.Admin.ExplainRegion:output_type -> braid.admin.v1.ExplainRegionResponse
-	32, // 42: braid.admin.v1.Admin.Convert:output_type -> braid.admin.v1.ConvertResponse
-	27, // [27:43] is the sub-list for method output_type
-	11, // [11:27] is the sub-list for method input_type
-	11, // [11:11] is the sub-list for extension type_name
-	11, // [11:11] is the sub-list for extension extendee
-	0,  // [0:11] is the sub-list for field type_name
+	28, // 9: braid.admin.v1.ClusterStatusResponse.voter_counts:type_name -> braid.admin.v1.VoterCounts
+	35, // 10: braid.admin.v1.ClusterStatusResponse.progress:type_name -> braid.admin.v1.CopyProgress
+	27, // 11: braid.admin.v1.ClusterStatusResponse.wait_counts:type_name -> braid.admin.v1.WaitCount
+	30, // 12: braid.admin.v1.StoreStatus.disk:type_name -> braid.admin.v1.StoreDisk
+	36, // 13: braid.admin.v1.StoreStatus.incoming:type_name -> braid.admin.v1.Backlog
+	1,  // 14: braid.admin.v1.Admin.ListRegions:input_type -> braid.admin.v1.ListRegionsRequest
+	5,  // 15: braid.admin.v1.Admin.TransferRegion:input_type -> braid.admin.v1.TransferRegionRequest
+	7,  // 16: braid.admin.v1.Admin.SplitRegion:input_type -> braid.admin.v1.SplitRegionRequest
+	9,  // 17: braid.admin.v1.Admin.PDStatus:input_type -> braid.admin.v1.PDStatusRequest
+	12, // 18: braid.admin.v1.Admin.TransferPD:input_type -> braid.admin.v1.TransferPDRequest
+	14, // 19: braid.admin.v1.Admin.MoveRegion:input_type -> braid.admin.v1.MoveRegionRequest
+	16, // 20: braid.admin.v1.Admin.CancelMove:input_type -> braid.admin.v1.CancelMoveRequest
+	18, // 21: braid.admin.v1.Admin.MergeRegions:input_type -> braid.admin.v1.MergeRegionsRequest
+	20, // 22: braid.admin.v1.Admin.CancelMerge:input_type -> braid.admin.v1.CancelMergeRequest
+	23, // 23: braid.admin.v1.Admin.DrainStore:input_type -> braid.admin.v1.DrainStoreRequest
+	25, // 24: braid.admin.v1.Admin.ClusterStatus:input_type -> braid.admin.v1.ClusterStatusRequest
+	37, // 25: braid.admin.v1.Admin.PauseScheduler:input_type -> braid.admin.v1.PauseSchedulerRequest
+	38, // 26: braid.admin.v1.Admin.SetRegionReplicas:input_type -> braid.admin.v1.SetRegionReplicasRequest
+	39, // 27: braid.admin.v1.Admin.SchedulerStatus:input_type -> braid.admin.v1.SchedulerStatusRequest
+	40, // 28: braid.admin.v1.Admin.ExplainRegion:input_type -> braid.admin.v1.ExplainRegionRequest
+	32, // 29: braid.admin.v1.Admin.Convert:input_type -> braid.admin.v1.ConvertRequest
+	2,  // 30: braid.admin.v1.Admin.ListRegions:output_type -> braid.admin.v1.ListRegionsResponse
+	6,  // 31: braid.admin.v1.Admin.TransferRegion:output_type -> braid.admin.v1.TransferRegionResponse
+	8,  // 32: braid.admin.v1.Admin.SplitRegion:output_type -> braid.admin.v1.SplitRegionResponse
+	10, // 33: braid.admin.v1.Admin.PDStatus:output_type -> braid.admin.v1.PDStatusResponse
+	13, // 34: braid.admin.v1.Admin.TransferPD:output_type -> braid.admin.v1.TransferPDResponse
+	15, // 35: braid.admin.v1.Admin.MoveRegion:output_type -> braid.admin.v1.MoveRegionResponse
+	17, // 36: braid.admin.v1.Admin.CancelMove:output_type -> braid.admin.v1.CancelMoveResponse
+	19, // 37: braid.admin.v1.Admin.MergeRegions:output_type -> braid.admin.v1.MergeRegionsResponse
+	21, // 38: braid.admin.v1.Admin.CancelMerge:output_type -> braid.admin.v1.CancelMergeResponse
+	24, // 39: braid.admin.v1.Admin.DrainStore:output_type -> braid.admin.v1.DrainStoreResponse
+	26, // 40: braid.admin.v1.Admin.ClusterStatus:output_type -> braid.admin.v1.ClusterStatusResponse
+	41, // 41: braid.admin.v1.Admin.PauseScheduler:output_type -> braid.admin.v1.PauseSchedulerResponse
+	42, // 42: braid.admin.v1.Admin.SetRegionReplicas:output_type -> braid.admin.v1.SetRegionReplicasResponse
+	43, // 43: braid.admin.v1.Admin.SchedulerStatus:output_type -> braid.admin.v1.SchedulerStatusResponse
+	44, // 44: braid.admin.v1.Admin.ExplainRegion:output_type -> braid.admin.v1.ExplainRegionResponse
+	33, // 45: braid.admin.v1.Admin.Convert:output_type -> braid.admin.v1.ConvertResponse
+	30, // [30:46] is the sub-list for method output_type
+	14, // [14:30] is the sub-list for method input_type
+	14, // [14:14] is the sub-list for extension type_name
+	14, // [14:14] is the sub-list for extension extendee
+	0,  // [0:14] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_admin_adminpb_admin_proto_init() }
@@ -2258,7 +2359,7 @@ func file_cmd_internal_admin_adminpb_admin_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_admin_adminpb_admin_proto_rawDesc), len(file_cmd_internal_admin_adminpb_admin_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   32,
+			NumMessages:   33,
 			NumExtensions: 0,
 			NumServices:   1,
 		},

@@ -236,6 +236,7 @@ type SchedulerStatusResponse struct {
 	HotSpots         []*HotSpot             `protobuf:"bytes,5,rep,name=hot_spots,json=hotSpots,proto3" json:"hot_spots,omitempty"`
 	RegionReplicas   uint32                 `protobuf:"varint,6,opt,name=region_replicas,json=regionReplicas,proto3" json:"region_replicas,omitempty"` // 0 at cluster version 1
 	Waits            []*Wait                `protobuf:"bytes,7,rep,name=waits,proto3" json:"waits,omitempty"`                                          // one for each group that waits
+	Progress         *CopyProgress          `protobuf:"bytes,8,opt,name=progress,proto3" json:"progress,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
 }
@@ -319,6 +320,143 @@ func (x *SchedulerStatusResponse) GetWaits() []*Wait {
 	return nil
 }
 
+func (x *SchedulerStatusResponse) GetProgress() *CopyProgress {
+	if x != nil {
+		return x.Progress
+	}
+	return nil
+}
+
+// CopyProgress describes the copying of region replicas, for any reason. Sizes are those of regions on disk.
+type CopyProgress struct {
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Left           *Backlog               `protobuf:"bytes,1,opt,name=left,proto3" json:"left,omitempty"`
+	BytesCopied    uint64                 `protobuf:"varint,2,opt,name=bytes_copied,json=bytesCopied,proto3" json:"bytes_copied,omitempty"`             // since this run of copies began, or the placement group elected its leader
+	BytesPerSecond float64                `protobuf:"fixed64,3,opt,name=bytes_per_second,json=bytesPerSecond,proto3" json:"bytes_per_second,omitempty"` // over the last minute
+	SecondsLeft    float64                `protobuf:"fixed64,4,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"`            // 0 if unknown
+	Balanced       bool                   `protobuf:"varint,5,opt,name=balanced,proto3" json:"balanced,omitempty"`                                      // nothing is left, all stores are up, and each is near its share
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
+}
+
+func (x *CopyProgress) Reset() {
+	*x = CopyProgress{}
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *CopyProgress) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*CopyProgress) ProtoMessage() {}
+
+func (x *CopyProgress) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use CopyProgress.ProtoReflect.Descriptor instead.
+func (*CopyProgress) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *CopyProgress) GetLeft() *Backlog {
+	if x != nil {
+		return x.Left
+	}
+	return nil
+}
+
+func (x *CopyProgress) GetBytesCopied() uint64 {
+	if x != nil {
+		return x.BytesCopied
+	}
+	return 0
+}
+
+func (x *CopyProgress) GetBytesPerSecond() float64 {
+	if x != nil {
+		return x.BytesPerSecond
+	}
+	return 0
+}
+
+func (x *CopyProgress) GetSecondsLeft() float64 {
+	if x != nil {
+		return x.SecondsLeft
+	}
+	return 0
+}
+
+func (x *CopyProgress) GetBalanced() bool {
+	if x != nil {
+		return x.Balanced
+	}
+	return false
+}
+
+// Backlog is the replicas that remain to be copied. Those that balancing has yet to choose are estimated.
+type Backlog struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Copies        uint64                 `protobuf:"varint,1,opt,name=copies,proto3" json:"copies,omitempty"`
+	Bytes         uint64                 `protobuf:"varint,2,opt,name=bytes,proto3" json:"bytes,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Backlog) Reset() {
+	*x = Backlog{}
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[7]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Backlog) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Backlog) ProtoMessage() {}
+
+func (x *Backlog) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[7]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Backlog.ProtoReflect.Descriptor instead.
+func (*Backlog) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{7}
+}
+
+func (x *Backlog) GetCopies() uint64 {
+	if x != nil {
+		return x.Copies
+	}
+	return 0
+}
+
+func (x *Backlog) GetBytes() uint64 {
+	if x != nil {
+		return x.Bytes
+	}
+	return 0
+}
+
 // Wait says why the reconfiguration of a group is not advancing.
 type Wait struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -331,7 +469,7 @@ type Wait struct {
 
 func (x *Wait) Reset() {
 	*x = Wait{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[6]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -343,7 +481,7 @@ func (x *Wait) String() string {
 func (*Wait) ProtoMessage() {}
 
 func (x *Wait) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[6]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -356,7 +494,7 @@ func (x *Wait) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Wait.ProtoReflect.Descriptor instead.
 func (*Wait) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{6}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Wait) GetGroup() uint64 {
@@ -397,7 +535,7 @@ type Operator struct {
 
 func (x *Operator) Reset() {
 	*x = Operator{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[7]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -409,7 +547,7 @@ func (x *Operator) String() string {
 func (*Operator) ProtoMessage() {}
 
 func (x *Operator) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[7]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -422,7 +560,7 @@ func (x *Operator) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Operator.ProtoReflect.Descriptor instead.
 func (*Operator) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{7}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Operator) GetKind() string {
@@ -500,13 +638,14 @@ type StoreLoad struct {
 	ReplicaLoad   float64                `protobuf:"fixed64,7,opt,name=replica_load,json=replicaLoad,proto3" json:"replica_load,omitempty"` // requests per second
 	LeaderLoad    float64                `protobuf:"fixed64,8,opt,name=leader_load,json=leaderLoad,proto3" json:"leader_load,omitempty"`
 	RefusesCopies bool                   `protobuf:"varint,9,opt,name=refuses_copies,json=refusesCopies,proto3" json:"refuses_copies,omitempty"` // for lack of disk space
+	Incoming      *Backlog               `protobuf:"bytes,10,opt,name=incoming,proto3" json:"incoming,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StoreLoad) Reset() {
 	*x = StoreLoad{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[8]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -518,7 +657,7 @@ func (x *StoreLoad) String() string {
 func (*StoreLoad) ProtoMessage() {}
 
 func (x *StoreLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[8]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -531,7 +670,7 @@ func (x *StoreLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreLoad.ProtoReflect.Descriptor instead.
 func (*StoreLoad) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{8}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *StoreLoad) GetId() uint64 {
@@ -597,6 +736,13 @@ func (x *StoreLoad) GetRefusesCopies() bool {
 	return false
 }
 
+func (x *StoreLoad) GetIncoming() *Backlog {
+	if x != nil {
+		return x.Incoming
+	}
+	return nil
+}
+
 // HotSpot is a busy region that no split would relieve.
 type HotSpot struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -610,7 +756,7 @@ type HotSpot struct {
 
 func (x *HotSpot) Reset() {
 	*x = HotSpot{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[9]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -622,7 +768,7 @@ func (x *HotSpot) String() string {
 func (*HotSpot) ProtoMessage() {}
 
 func (x *HotSpot) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[9]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -635,7 +781,7 @@ func (x *HotSpot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HotSpot.ProtoReflect.Descriptor instead.
 func (*HotSpot) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{9}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *HotSpot) GetRegion() uint64 {
@@ -675,7 +821,7 @@ type ExplainRegionRequest struct {
 
 func (x *ExplainRegionRequest) Reset() {
 	*x = ExplainRegionRequest{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[10]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -687,7 +833,7 @@ func (x *ExplainRegionRequest) String() string {
 func (*ExplainRegionRequest) ProtoMessage() {}
 
 func (x *ExplainRegionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[10]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -700,7 +846,7 @@ func (x *ExplainRegionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRegionRequest.ProtoReflect.Descriptor instead.
 func (*ExplainRegionRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{10}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *ExplainRegionRequest) GetKey() []byte {
@@ -728,7 +874,7 @@ type ExplainRegionResponse struct {
 
 func (x *ExplainRegionResponse) Reset() {
 	*x = ExplainRegionResponse{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[11]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -740,7 +886,7 @@ func (x *ExplainRegionResponse) String() string {
 func (*ExplainRegionResponse) ProtoMessage() {}
 
 func (x *ExplainRegionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[11]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -753,7 +899,7 @@ func (x *ExplainRegionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ExplainRegionResponse.ProtoReflect.Descriptor instead.
 func (*ExplainRegionResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{11}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *ExplainRegionResponse) GetRegion() uint64 {
@@ -836,7 +982,7 @@ type HoldRegionRequest struct {
 
 func (x *HoldRegionRequest) Reset() {
 	*x = HoldRegionRequest{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[12]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -848,7 +994,7 @@ func (x *HoldRegionRequest) String() string {
 func (*HoldRegionRequest) ProtoMessage() {}
 
 func (x *HoldRegionRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[12]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -861,7 +1007,7 @@ func (x *HoldRegionRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRegionRequest.ProtoReflect.Descriptor instead.
 func (*HoldRegionRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{12}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *HoldRegionRequest) GetRegion() uint64 {
@@ -879,7 +1025,7 @@ type HoldRegionResponse struct {
 
 func (x *HoldRegionResponse) Reset() {
 	*x = HoldRegionResponse{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[13]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -891,7 +1037,7 @@ func (x *HoldRegionResponse) String() string {
 func (*HoldRegionResponse) ProtoMessage() {}
 
 func (x *HoldRegionResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[13]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -904,7 +1050,7 @@ func (x *HoldRegionResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HoldRegionResponse.ProtoReflect.Descriptor instead.
 func (*HoldRegionResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{13}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{15}
 }
 
 // ReplicaRoomRequest asks the scheduler, between nodes, whether so many replicas of each region would fit.
@@ -917,7 +1063,7 @@ type ReplicaRoomRequest struct {
 
 func (x *ReplicaRoomRequest) Reset() {
 	*x = ReplicaRoomRequest{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[14]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -929,7 +1075,7 @@ func (x *ReplicaRoomRequest) String() string {
 func (*ReplicaRoomRequest) ProtoMessage() {}
 
 func (x *ReplicaRoomRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[14]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -942,7 +1088,7 @@ func (x *ReplicaRoomRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRoomRequest.ProtoReflect.Descriptor instead.
 func (*ReplicaRoomRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{14}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *ReplicaRoomRequest) GetReplicas() uint32 {
@@ -963,7 +1109,7 @@ type ReplicaRoomResponse struct {
 
 func (x *ReplicaRoomResponse) Reset() {
 	*x = ReplicaRoomResponse{}
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[15]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -975,7 +1121,7 @@ func (x *ReplicaRoomResponse) String() string {
 func (*ReplicaRoomResponse) ProtoMessage() {}
 
 func (x *ReplicaRoomResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[15]
+	mi := &file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -988,7 +1134,7 @@ func (x *ReplicaRoomResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaRoomResponse.ProtoReflect.Descriptor instead.
 func (*ReplicaRoomResponse) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{15}
+	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *ReplicaRoomResponse) GetKnown() bool {
@@ -1024,7 +1170,7 @@ const file_cmd_internal_admin_adminpb_scheduler_proto_rawDesc = "" +
 	"\breplicas\x18\x01 \x01(\rR\breplicas\"7\n" +
 	"\x19SetRegionReplicasResponse\x12\x1a\n" +
 	"\bprevious\x18\x01 \x01(\rR\bprevious\"\x18\n" +
-	"\x16SchedulerStatusRequest\"\xd4\x02\n" +
+	"\x16SchedulerStatusRequest\"\x8e\x03\n" +
 	"\x17SchedulerStatusResponse\x12\x16\n" +
 	"\x06paused\x18\x01 \x01(\bR\x06paused\x12+\n" +
 	"\x11operators_started\x18\x02 \x01(\x04R\x10operatorsStarted\x126\n" +
@@ -1032,7 +1178,17 @@ const file_cmd_internal_admin_adminpb_scheduler_proto_rawDesc = "" +
 	"\x06stores\x18\x04 \x03(\v2\x19.braid.admin.v1.StoreLoadR\x06stores\x124\n" +
 	"\thot_spots\x18\x05 \x03(\v2\x17.braid.admin.v1.HotSpotR\bhotSpots\x12'\n" +
 	"\x0fregion_replicas\x18\x06 \x01(\rR\x0eregionReplicas\x12*\n" +
-	"\x05waits\x18\a \x03(\v2\x14.braid.admin.v1.WaitR\x05waits\"J\n" +
+	"\x05waits\x18\a \x03(\v2\x14.braid.admin.v1.WaitR\x05waits\x128\n" +
+	"\bprogress\x18\b \x01(\v2\x1c.braid.admin.v1.CopyProgressR\bprogress\"\xc7\x01\n" +
+	"\fCopyProgress\x12+\n" +
+	"\x04left\x18\x01 \x01(\v2\x17.braid.admin.v1.BacklogR\x04left\x12!\n" +
+	"\fbytes_copied\x18\x02 \x01(\x04R\vbytesCopied\x12(\n" +
+	"\x10bytes_per_second\x18\x03 \x01(\x01R\x0ebytesPerSecond\x12!\n" +
+	"\fseconds_left\x18\x04 \x01(\x01R\vsecondsLeft\x12\x1a\n" +
+	"\bbalanced\x18\x05 \x01(\bR\bbalanced\"7\n" +
+	"\aBacklog\x12\x16\n" +
+	"\x06copies\x18\x01 \x01(\x04R\x06copies\x12\x14\n" +
+	"\x05bytes\x18\x02 \x01(\x04R\x05bytes\"J\n" +
 	"\x04Wait\x12\x14\n" +
 	"\x05group\x18\x01 \x01(\x04R\x05group\x12\x14\n" +
 	"\x05store\x18\x02 \x01(\x04R\x05store\x12\x16\n" +
@@ -1048,7 +1204,7 @@ const file_cmd_internal_admin_adminpb_scheduler_proto_rawDesc = "" +
 	"\vage_seconds\x18\a \x01(\x01R\n" +
 	"ageSeconds\x12\x16\n" +
 	"\x06result\x18\b \x01(\tR\x06result\x12\x18\n" +
-	"\awaiting\x18\t \x01(\tR\awaiting\"\xff\x01\n" +
+	"\awaiting\x18\t \x01(\tR\awaiting\"\xb4\x02\n" +
 	"\tStoreLoad\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\x12\x14\n" +
@@ -1060,7 +1216,9 @@ const file_cmd_internal_admin_adminpb_scheduler_proto_rawDesc = "" +
 	"\freplica_load\x18\a \x01(\x01R\vreplicaLoad\x12\x1f\n" +
 	"\vleader_load\x18\b \x01(\x01R\n" +
 	"leaderLoad\x12%\n" +
-	"\x0erefuses_copies\x18\t \x01(\bR\rrefusesCopies\"_\n" +
+	"\x0erefuses_copies\x18\t \x01(\bR\rrefusesCopies\x123\n" +
+	"\bincoming\x18\n" +
+	" \x01(\v2\x17.braid.admin.v1.BacklogR\bincoming\"_\n" +
 	"\aHotSpot\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x10\n" +
@@ -1102,7 +1260,7 @@ func file_cmd_internal_admin_adminpb_scheduler_proto_rawDescGZIP() []byte {
 	return file_cmd_internal_admin_adminpb_scheduler_proto_rawDescData
 }
 
-var file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 16)
+var file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes = make([]protoimpl.MessageInfo, 18)
 var file_cmd_internal_admin_adminpb_scheduler_proto_goTypes = []any{
 	(*PauseSchedulerRequest)(nil),     // 0: braid.admin.v1.PauseSchedulerRequest
 	(*PauseSchedulerResponse)(nil),    // 1: braid.admin.v1.PauseSchedulerResponse
@@ -1110,27 +1268,32 @@ var file_cmd_internal_admin_adminpb_scheduler_proto_goTypes = []any{
 	(*SetRegionReplicasResponse)(nil), // 3: braid.admin.v1.SetRegionReplicasResponse
 	(*SchedulerStatusRequest)(nil),    // 4: braid.admin.v1.SchedulerStatusRequest
 	(*SchedulerStatusResponse)(nil),   // 5: braid.admin.v1.SchedulerStatusResponse
-	(*Wait)(nil),                      // 6: braid.admin.v1.Wait
-	(*Operator)(nil),                  // 7: braid.admin.v1.Operator
-	(*StoreLoad)(nil),                 // 8: braid.admin.v1.StoreLoad
-	(*HotSpot)(nil),                   // 9: braid.admin.v1.HotSpot
-	(*ExplainRegionRequest)(nil),      // 10: braid.admin.v1.ExplainRegionRequest
-	(*ExplainRegionResponse)(nil),     // 11: braid.admin.v1.ExplainRegionResponse
-	(*HoldRegionRequest)(nil),         // 12: braid.admin.v1.HoldRegionRequest
-	(*HoldRegionResponse)(nil),        // 13: braid.admin.v1.HoldRegionResponse
-	(*ReplicaRoomRequest)(nil),        // 14: braid.admin.v1.ReplicaRoomRequest
-	(*ReplicaRoomResponse)(nil),       // 15: braid.admin.v1.ReplicaRoomResponse
+	(*CopyProgress)(nil),              // 6: braid.admin.v1.CopyProgress
+	(*Backlog)(nil),                   // 7: braid.admin.v1.Backlog
+	(*Wait)(nil),                      // 8: braid.admin.v1.Wait
+	(*Operator)(nil),                  // 9: braid.admin.v1.Operator
+	(*StoreLoad)(nil),                 // 10: braid.admin.v1.StoreLoad
+	(*HotSpot)(nil),                   // 11: braid.admin.v1.HotSpot
+	(*ExplainRegionRequest)(nil),      // 12: braid.admin.v1.ExplainRegionRequest
+	(*ExplainRegionResponse)(nil),     // 13: braid.admin.v1.ExplainRegionResponse
+	(*HoldRegionRequest)(nil),         // 14: braid.admin.v1.HoldRegionRequest
+	(*HoldRegionResponse)(nil),        // 15: braid.admin.v1.HoldRegionResponse
+	(*ReplicaRoomRequest)(nil),        // 16: braid.admin.v1.ReplicaRoomRequest
+	(*ReplicaRoomResponse)(nil),       // 17: braid.admin.v1.ReplicaRoomResponse
 }
 var file_cmd_internal_admin_adminpb_scheduler_proto_depIdxs = []int32{
-	7, // 0: braid.admin.v1.SchedulerStatusResponse.operators:type_name -> braid.admin.v1.Operator
-	8, // 1: braid.admin.v1.SchedulerStatusResponse.stores:type_name -> braid.admin.v1.StoreLoad
-	9, // 2: braid.admin.v1.SchedulerStatusResponse.hot_spots:type_name -> braid.admin.v1.HotSpot
-	6, // 3: braid.admin.v1.SchedulerStatusResponse.waits:type_name -> braid.admin.v1.Wait
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	9,  // 0: braid.admin.v1.SchedulerStatusResponse.operators:type_name -> braid.admin.v1.Operator
+	10, // 1: braid.admin.v1.SchedulerStatusResponse.stores:type_name -> braid.admin.v1.StoreLoad
+	11, // 2: braid.admin.v1.SchedulerStatusResponse.hot_spots:type_name -> braid.admin.v1.HotSpot
+	8,  // 3: braid.admin.v1.SchedulerStatusResponse.waits:type_name -> braid.admin.v1.Wait
+	6,  // 4: braid.admin.v1.SchedulerStatusResponse.progress:type_name -> braid.admin.v1.CopyProgress
+	7,  // 5: braid.admin.v1.CopyProgress.left:type_name -> braid.admin.v1.Backlog
+	7,  // 6: braid.admin.v1.StoreLoad.incoming:type_name -> braid.admin.v1.Backlog
+	7,  // [7:7] is the sub-list for method output_type
+	7,  // [7:7] is the sub-list for method input_type
+	7,  // [7:7] is the sub-list for extension type_name
+	7,  // [7:7] is the sub-list for extension extendee
+	0,  // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_admin_adminpb_scheduler_proto_init() }
@@ -1144,7 +1307,7 @@ func file_cmd_internal_admin_adminpb_scheduler_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_admin_adminpb_scheduler_proto_rawDesc), len(file_cmd_internal_admin_adminpb_scheduler_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   16,
+			NumMessages:   18,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/admin/adminpb"
+	"braid/cmd/internal/admin/copying"
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
 )
 
@@ -73,6 +74,13 @@ func (c *Cluster) partialLearner(m *doctorpb.Member) *Finding {
 			"A learner receives every region only while there are at most --region-replicas voters. Otherwise promote it, and rely on backups.",
 			fmt.Sprintf("etcdctl member promote %x", m.Id),
 		}},
+	}
+	for _, st := range c.Scheduler().GetStores() {
+		if st.Id == m.Id && st.Incoming.GetCopies() > 0 {
+			f.Evidence = []string{"it has yet to receive " + copying.Backlog(st.Incoming)}
+			f.Next = []Step{{"Wait until the copies are done before you promote it or rely on it. See what they wait for.", "braid store list"}}
+			return f
+		}
 	}
 	for _, g := range c.groups {
 		if !holds(g) {

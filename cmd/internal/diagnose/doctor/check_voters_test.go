@@ -9,6 +9,22 @@ import (
 	"braid/pd/placement"
 )
 
+func TestLearnerThatIsBeingFilled(t *testing.T) {
+	s := healthy()
+	s.Members[2].State = "learner" // it is a peer of every group
+	left := &adminpb.Backlog{Copies: 2, Bytes: 3 << 20}
+	s.node(1).Scheduler = &adminpb.SchedulerStatusResponse{
+		Progress: &adminpb.CopyProgress{Left: left}, Stores: []*adminpb.StoreLoad{{Id: s.Members[2].Id, Incoming: left}},
+	}
+	d := Diagnose(s.Survey)
+	if len(d.Findings) != 1 || d.Findings[0].Evidence[0] != "it has yet to receive 3.0 MiB in 2 replica(s)" || d.Findings[0].Next[0].Command != "braid store list" {
+		t.Errorf("findings: %+v", d.Findings)
+	}
+	if d.Copying == nil || d.Copying.BytesLeft != left.Bytes {
+		t.Errorf("progress: %+v", d.Copying)
+	}
+}
+
 func TestMissingVoters(t *testing.T) {
 	for _, tc := range []struct {
 		name  string

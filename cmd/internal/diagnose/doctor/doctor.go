@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"slices"
 
+	"braid/cmd/internal/admin/copying"
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
 )
 
@@ -69,6 +70,8 @@ type Diagnosis struct {
 	Findings  []Finding `json:"findings"` // critical ones first
 	// Standby is nil unless the cluster is one.
 	Standby *Standby `json:"standby,omitempty"`
+	// Copying is nil unless the scheduler reported its progress.
+	Copying *copying.Progress `json:"copying,omitempty"`
 }
 
 // evidenceMax bounds the evidence of a finding: one dead node can affect thousands of regions.
@@ -86,7 +89,7 @@ func Diagnose(s *doctorpb.Survey) Diagnosis {
 	)
 	d := Diagnosis{
 		ClusterID: fmt.Sprintf("%x", s.ClusterId), Status: Healthy, Revision: c.newest().GetRevision(), Regions: len(s.Regions),
-		Findings: []Finding{}, Standby: c.standby(),
+		Findings: []Finding{}, Standby: c.standby(), Copying: copying.From(c.Scheduler().GetProgress()),
 	}
 	for _, severity := range []Severity{Critical, Warning} {
 		for _, f := range findings {

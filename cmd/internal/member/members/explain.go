@@ -116,6 +116,16 @@ func (s *Service) localExplain(_ context.Context, req *adminpb.ExplainRegionRequ
 	return resp, nil
 }
 
+func backlogProto(b placement.Backlog) *adminpb.Backlog {
+	return &adminpb.Backlog{Copies: b.Copies, Bytes: b.Bytes}
+}
+
+func progressProto(p placement.Progress) *adminpb.CopyProgress {
+	return &adminpb.CopyProgress{
+		Left: backlogProto(p.Left), BytesCopied: p.Copied, BytesPerSecond: p.BytesPerSecond, SecondsLeft: p.TimeLeft.Seconds(), Balanced: p.Balanced,
+	}
+}
+
 func (s *Service) localStatus(context.Context, *adminpb.SchedulerStatusRequest) (*adminpb.SchedulerStatusResponse, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -123,7 +133,7 @@ func (s *Service) localStatus(context.Context, *adminpb.SchedulerStatusRequest) 
 	if !ok {
 		return nil, errNotScheduler
 	}
-	resp := &adminpb.SchedulerStatusResponse{OperatorsStarted: status.Started}
+	resp := &adminpb.SchedulerStatusResponse{OperatorsStarted: status.Started, Progress: progressProto(status.Progress)}
 	waits, merging := placement.MainWaits(s.waits), map[raftid.GroupID]bool{}
 	for _, w := range waits {
 		resp.Waits = append(resp.Waits, &adminpb.Wait{Group: uint64(w.Group), Store: uint64(w.Store), Reason: w.Reason})
@@ -156,7 +166,7 @@ func (s *Service) localStatus(context.Context, *adminpb.SchedulerStatusRequest) 
 	for _, st := range status.Stores {
 		resp.Stores = append(resp.Stores, &adminpb.StoreLoad{
 			Id: uint64(st.ID), Zone: st.Zone, State: st.State, DiskShare: st.DiskShare, Bytes: st.Bytes, Leaders: st.Leaders,
-			ReplicaLoad: st.ReplicaLoad, LeaderLoad: st.LeaderLoad, RefusesCopies: st.RefusesCopies,
+			ReplicaLoad: st.ReplicaLoad, LeaderLoad: st.LeaderLoad, RefusesCopies: st.RefusesCopies, Incoming: backlogProto(st.Incoming),
 		})
 	}
 	for _, h := range status.HotSpots {

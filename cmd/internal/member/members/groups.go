@@ -8,6 +8,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/peercall"
 	"braid/pd/membership"
@@ -106,33 +107,43 @@ func (s *Service) RemoteLeaders(ctx context.Context, regions []pdpb.Descriptor) 
 }
 
 // Inspect returns the progress of all replicas in a directory and what their groups wait for. It needs no quorum.
-func (s *Service) Inspect(ctx context.Context, d *order.Directory) ([]pdpb.GroupReport, []placement.Wait) {
-	reports := s.allReports(ctx, d)
+func (s *Service) Inspect(ctx context.Context, d *order.Directory) admin.View {
+	v := admin.View{Cluster: d.Cluster, Regions: d.Regions, Reports: s.allReports(ctx, d)}
 	if d.Cluster == nil {
-		return reports, nil
+		return v
 	}
 	var memory placement.Memory
-	memory.Observe(reports)
-	waits := placement.Plan(placement.View{Directory: d, Alive: s.cfg.Peers.Alive}, &memory, 0).Waits
-	s.noteRefusedCopies(ctx, waits)
-	return reports, waits
+	memory.Observe(v.Reports)
+	v.Waiting = placement.Plan(placement.View{Directory: d, Alive: s.cfg.Peers.Alive}, &memory, 0).Waits
+	if !s.singleGroup() {
+		v.Scheduler = s.askSchedulerOnce(ctx)
+		noteRefusedCopies(v.Waiting, v.Scheduler)
+	}
+	return v
 }
 
-// noteRefusedCopies corrects the waits for stores without disk space, of which only the scheduler knows.
-func (s *Service) noteRefusedCopies(ctx context.Context, waits []placement.Wait) {
-	copying := func(w placement.Wait) bool {
-		return w.Reason == placement.WaitCopying || w.Reason == placement.WaitQueued
-	}
-	if s.singleGroup() || !slices.ContainsFunc(waits, copying) {
-		return
+// askSchedulerOnce returns nil if the scheduler does not respond. It does not wait for an election.
+func (s *Service) askSchedulerOnce(ctx context.Context) *adminpb.SchedulerStatusResponse {
+	leader, _ := s.cfg.Oracle.Leader()
+	if leader == 0 {
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
 	defer cancel()
-	status, err := s.SchedulerStatus(ctx)
+	status, err := schedulerStatusCall.Call(ctx, s.cfg.Peers, leader, &adminpb.SchedulerStatusRequest{})
+	if err != nil {
+		s.cfg.Logger.Debug("failed to fetch the scheduler's status", zap.Stringer("store", leader), zap.Error(err))
+		return nil
+	}
+	return status
+}
+
+// noteRefusedCopies corrects the waits for stores without disk space, of which only the scheduler knows.
+func noteRefusedCopies(waits []placement.Wait, status *adminpb.SchedulerStatusResponse) {
 	for i, w := range waits {
 		switch {
-		case !copying(w):
-		case err != nil:
+		case w.Reason != placement.WaitCopying && w.Reason != placement.WaitQueued:
+		case status == nil:
 			waits[i].Reason += ", unless it lacks disk space; the scheduler does not respond"
 		case slices.ContainsFunc(status.Stores, func(st *adminpb.StoreLoad) bool { return st.Id == uint64(w.Store) && st.RefusesCopies }):
 			waits[i].Reason = placement.WaitNoSpace

@@ -114,7 +114,8 @@ function showNodes(view) {
 }
 
 function showMoves(view) {
-  $('#running').textContent = `${view.running || 'none'} in progress`;
+  const running = view.running ? `${view.running} in progress` : '';
+  $('#running').textContent = [running, view.copying?.summary].filter(Boolean).join(' · ') || 'none in progress';
   $('#moves').hidden = !view.moves?.length;
   table('#moves', view.moves, [
     ['Change', '', m => m.kind],
