@@ -20,6 +20,7 @@ import (
 const (
 	firstWithBackups        = 1
 	firstWithRepositories   = 2
+	firstWithCurrentFormat  = 2 // of the engine
 	firstWithLimits         = 3
 	firstWithLastRun        = 3 // a continuous backup remembers its repository in the work directory
 	firstWithWholeRevisions = 3 // a copy has the deletions of its last revision
@@ -182,4 +183,25 @@ func TestReleasedLastRevisionIsWhole(t *testing.T) {
 			t.Errorf("a watch from the last revision got %s", got)
 		}
 	})
+}
+
+func TestReleasesOpenOrRefuseTheCurrentFormat(t *testing.T) {
+	source, r := newBraid(t, 1).start(), newRepository(t)
+	source.put("a", "1")
+	r.run("backup", "--endpoints", source.Endpoints()[0])
+	source.stop()
+	for i, release := range tc.Value(etcdbin.Releases())(t) {
+		t.Run(release.Commit[:7], func(t *testing.T) {
+			c := newCluster(t, tc.Value(release.Binary())(t), 1)
+			node := c.Nodes[0]
+			bounds.Run(t, tc.Braid(t), "restore", r.location, "--current-format", "--data-dir", node.DataDir()).Succeeds()
+			if i < firstWithCurrentFormat {
+				bounds.Run(t, node.Bin, node.Flags()...).Fails("says format 3")
+				node.Bin = tc.Braid(t)
+			}
+			if got := tc.Value(c.start().client.Get(t.Context(), "a"))(t).Kvs; len(got) != 1 || string(got[0].Value) != "1" {
+				t.Errorf("got %v", got)
+			}
+		})
+	}
 }
