@@ -11,8 +11,8 @@ import (
 	tc "braid/cmd/tests/testcluster"
 )
 
-// cost is the work of nodes in a period. cpuNoise is how far other work may have falsified cpuSeconds.
-type cost struct{ cpuSeconds, cpuNoise, bytesRead, seconds float64 }
+// cost is the work of nodes in a period. The noise is how far other work may have falsified a value.
+type cost struct{ cpuSeconds, cpuNoise, bytesRead, readNoise, seconds float64 }
 
 // cpuPer returns the CPU time of each of so many keys or requests.
 func (c cost) cpuPer(name string, count int64, growthMax float64) figure {
@@ -80,6 +80,7 @@ func (m meter) measure(work func()) cost {
 	c.cpuSeconds = max(0, c.cpuSeconds-m.idle.cpuSeconds*c.seconds)
 	c.cpuNoise = m.idle.cpuNoise * c.seconds
 	c.bytesRead = max(0, c.bytesRead-m.idle.bytesRead*c.seconds)
+	c.readNoise = m.idle.bytesRead * c.seconds // idle reads come in bursts
 	return c
 }
 

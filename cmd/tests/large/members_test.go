@@ -170,7 +170,8 @@ func (s *stage) added() {
 	member := s.probeReplica(r, copies[0], others[0])
 	for i, p := range s.probes(founders[0], r.keys) {
 		read := func(c cost) figure {
-			return figure{Name: p.name + ", read", Unit: "bytes", Value: c.bytesRead / float64(p.times), Noise: bytesReadNoise}
+			times := float64(p.times)
+			return figure{Name: p.name + ", read", Unit: "bytes", Value: c.bytesRead / times, Noise: bytesReadNoise + c.readNoise/times}
 		}
 		s.compareAdded(founder[i].cpuPer(p.name+", CPU", p.times, 0), member[i].cpuPer(p.name+", CPU", p.times, 0))
 		s.compareAdded(read(founder[i]), read(member[i]))
