@@ -36,7 +36,11 @@ func (r *Replica) Read(ctx context.Context, req *regionpb.ReadRequest) (*regionp
 			return nil, err
 		}
 	}
-	return r.readNow(req)
+	resp, err := r.readNow(req, ctx.Done())
+	if errors.Is(err, errAbandoned) {
+		return nil, ctx.Err()
+	}
+	return resp, err
 }
 
 // TryRead is Read for who cannot wait: NotComplete when this replica is not complete yet.
@@ -44,8 +48,10 @@ func (r *Replica) TryRead(req *regionpb.ReadRequest) (*regionpb.ReadResponse, er
 	if !r.completeFor(req) {
 		return nil, regionpb.ErrorOf(regionpb.NotComplete)
 	}
-	return r.readNow(req)
+	return r.readNow(req, req.Done)
 }
+
+var errAbandoned = regionpb.ErrorOf(regionpb.Abandoned)
 
 // ResolvedThrough reports whether the replica has applied all of its region's entries through a cut. Any goroutine.
 func (r *Replica) ResolvedThrough(cut pdpb.Cut) bool {
@@ -148,7 +154,7 @@ func (r *Replica) forget(woken chan struct{}) {
 	}
 }
 
-func (r *Replica) readNow(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+func (r *Replica) readNow(req *regionpb.ReadRequest, done <-chan struct{}) (*regionpb.ReadResponse, error) {
 	r.mu.Lock()
 	err, now, peers := r.mu.checkOwner(req.Span), r.mu.vouched, len(r.mu.applied.Descriptor.Peers)
 	r.mu.Unlock()
@@ -162,7 +168,10 @@ func (r *Replica) readNow(req *regionpb.ReadRequest) (*regionpb.ReadResponse, er
 	case req.Cut == 0 && rev > now:
 		return nil, regionpb.ErrorOf(regionpb.FutureRevision)
 	}
-	resp, err := r.readAt(req, rev, min(rev, now))
+	resp, err := r.readAt(req, rev, min(rev, now), done)
+	if errors.Is(err, keycount.ErrAbandoned) {
+		return nil, errAbandoned
+	}
 	r.mu.Lock()
 	lost, floor := r.mu.checkOwner(req.Span), r.mu.applied.Floor
 	r.mu.Unlock()
@@ -191,16 +200,17 @@ func (r *Replica) readNow(req *regionpb.ReadRequest) (*regionpb.ReadResponse, er
 
 // readAt reads applied state at rev; nothing is applied between resolved and rev. Counts use resolved, so that a
 // request ahead of its cut cannot leave a wrong count in the cache (S7).
-func (r *Replica) readAt(req *regionpb.ReadRequest, rev, resolved mvcc.Revision) (*regionpb.ReadResponse, error) {
+func (r *Replica) readAt(req *regionpb.ReadRequest, rev, resolved mvcc.Revision, done <-chan struct{}) (*regionpb.ReadResponse, error) {
 	if req.Leases || req.Lease != 0 || len(req.Of) > 0 {
 		return r.readLeases(req)
 	}
+	state := keycount.Scanner{Index: r.counts, State: r.cfg.Engine, Resolved: resolved, Floor: r.gcThreshold, Done: done}
 	if req.CountOnly {
-		n, err := r.countAt(req.Span, resolved)
+		resp, err := countResponse(state, req)
 		if err != nil {
-			return nil, err
+			return nil, fmt.Errorf("region %d: counting: %w", r.id, err)
 		}
-		return &regionpb.ReadResponse{Count: n}, nil
+		return resp, nil
 	}
 	bytesMax := int64(r.lim.ReadBytesMax)
 	if req.MaxBytes > 0 {
@@ -210,7 +220,6 @@ func (r *Replica) readAt(req *regionpb.ReadRequest, rev, resolved mvcc.Revision)
 		return r.readKeys(req, rev, bytesMax)
 	}
 	s := &pageScan{req: req, bytesMax: bytesMax, keysMax: r.lim.ReadKeysMax}
-	state := keycount.Scanner{Index: r.counts, State: r.cfg.Engine, Resolved: resolved, Floor: r.gcThreshold}
 	if err := state.Scan(req.Span, rev, mvcc.ScanOptions{KeysOnly: req.KeysOnly || req.NoValues}, s.visit); err != nil {
 		return nil, fmt.Errorf("region %d: scanning: %w", r.id, err)
 	}
@@ -222,9 +231,9 @@ func (r *Replica) readAt(req *regionpb.ReadRequest, rev, resolved mvcc.Revision)
 	if req.WantCount {
 		resp.Count = s.seen
 		if resp.LimitHit || resp.More {
-			n, err := r.countAt(mvcc.Span{Start: s.next, End: req.Span.End}, resolved)
+			n, err := state.Count(mvcc.Span{Start: s.next, End: req.Span.End})
 			if err != nil {
-				return nil, err
+				return nil, fmt.Errorf("region %d: counting: %w", r.id, err)
 			}
 			resp.Count += n
 		}

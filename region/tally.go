@@ -2,10 +2,10 @@ package region
 
 import (
 	"cmp"
-	"fmt"
 
 	"braid/mvcc"
 	"braid/region/keycount"
+	"braid/region/regionpb"
 )
 
 // Tallies are the key count cache of a store. All its replicas share one, which bounds the memory.
@@ -50,11 +50,12 @@ func (r *Replica) invalidateCounts(s *sweep) {
 	}
 }
 
-// countAt counts the keys of a span at a revision through which the replica is resolved.
-func (r *Replica) countAt(span mvcc.Span, rev mvcc.Revision) (int64, error) {
-	n, err := r.counts.Count(r.cfg.Engine, r.gcThreshold, span, rev)
-	if err != nil {
-		return 0, fmt.Errorf("region %d: counting: %w", r.id, err)
+// countResponse serves a request that only counts.
+func countResponse(state keycount.Scanner, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+	if req.WantKeyBytes {
+		n, err := state.Measure(req.Span)
+		return &regionpb.ReadResponse{Count: n.Keys, KeyBytes: n.KeyBytes, Measured: true}, err
 	}
-	return n, nil
+	n, err := state.Count(req.Span)
+	return &regionpb.ReadResponse{Count: n}, err
 }

@@ -265,6 +265,20 @@ func TestReadRechecksOwnership(t *testing.T) {
 	}
 }
 
+func TestAnAbandonedCountScansNothing(t *testing.T) {
+	s := newTestStore(t, Config{Replica: region.Config{Tallies: region.NewTallies(region.TallyOptions{})}})
+	s.fill()
+	s.engine.meanwhile = func() { t.Error("the engine was scanned") }
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if _, err := s.Get(parentID).Read(ctx, &regionpb.ReadRequest{CountOnly: true}); !errors.Is(err, context.Canceled) {
+		t.Errorf("Read returned %v", err)
+	}
+	if _, err := s.Get(parentID).TryRead(&regionpb.ReadRequest{CountOnly: true, Done: ctx.Done()}); !errors.Is(err, regionpb.ErrorOf(regionpb.Abandoned)) {
+		t.Errorf("TryRead returned %v", err)
+	}
+}
+
 // A count that overlaps a removal leaves nothing in the key count cache for the next replica (X4).
 func TestCountAfterReturn(t *testing.T) {
 	s := newTestStore(t, Config{Replica: region.Config{Tallies: region.NewTallies(region.TallyOptions{Worth: 1})}})

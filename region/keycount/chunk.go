@@ -25,6 +25,8 @@ type chunk struct {
 
 	// scans are results from below since, most recent first. They serve the pages of a list at an old revision.
 	scans [scansMax]keysAt
+
+	claim chan struct{} // of the long scan that reads the chunk
 }
 
 // keysAt is a number of keys at a revision, or the revision's net change of that number.

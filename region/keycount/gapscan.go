@@ -14,7 +14,12 @@ type Scanner struct {
 	Resolved mvcc.Revision
 	// Floor returns the GC threshold. A scan at mvcc.Latest needs none.
 	Floor func() mvcc.Revision
+	// Done, if not nil, is closed when nobody waits for the result. A long scan then fails with ErrAbandoned.
+	Done <-chan struct{}
 }
+
+// pollKeys is how many keys, live or deleted, a scan reads between two polls of Done: about a millisecond's worth.
+const pollKeys = 1024
 
 // Scan is State.Scan, except that it may leave out tombstones. It can use several iterators, so nothing at or below
 // at may be written meanwhile.
@@ -25,6 +30,9 @@ func (s Scanner) Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, f
 	set := s.Index.gapsOf(span)
 	if set == nil {
 		return s.State.Scan(span, at, opts, fn)
+	}
+	if s.abandoned() {
+		return ErrAbandoned
 	}
 	s.Resolved = min(s.Resolved, at)
 	g := &gapScan{Scanner: s, set: set, at: at, tombstones: opts.Tombstones, fn: fn, limits: gapLimitsOf(s.Index.cache.opts)}
@@ -40,7 +48,16 @@ func (s Scanner) Scan(span mvcc.Span, at mvcc.Revision, opts mvcc.ScanOptions, f
 		span.Start = g.resume
 	}
 	g.endRun()
-	return nil
+	return g.err
+}
+
+func (s Scanner) abandoned() bool {
+	select {
+	case <-s.Done:
+		return true
+	default:
+		return false
+	}
 }
 
 // gapsOf returns nil for a span whose changes are not all reported. Reset replaces the set, so that a scan of the
@@ -82,9 +99,16 @@ type gapScan struct {
 	run     gap   // the current run of deleted keys, in buffers that are reused
 	visited int64 // of its keys; the rest lay in known gaps
 	resume  []byte
+
+	seen int64 // keys, live or deleted
+	err  error
 }
 
 func (g *gapScan) visit(v *mvcc.Version) bool {
+	if g.seen++; g.seen%pollKeys == 0 && g.abandoned() {
+		g.err = ErrAbandoned
+		return false
+	}
 	if !v.Tombstone() {
 		g.endRun()
 		return g.fn(v)

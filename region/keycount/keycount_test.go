@@ -19,8 +19,11 @@ type replica struct {
 	index      *Index
 	rev, floor mvcc.Revision
 	scanned    atomic.Int64
-	meanwhile  func() // runs before and after each scan
-	failure    error  // of scans
+	meanwhile  func()   // runs before and after each scan
+	failure    error    // of scans
+	boundaries [][]byte // of the stored counts
+	knows      func() bool
+	done       chan struct{} // of counts
 }
 
 func newReplica(t *testing.T, c *Cache) *replica {
@@ -79,7 +82,7 @@ func (r *replica) compact(rev mvcc.Revision) {
 func (r *replica) check(span mvcc.Span, rev mvcc.Revision) int64 {
 	r.t.Helper()
 	before := r.scanned.Load()
-	got, err := r.index.Count(r, func() mvcc.Revision { return r.floor }, span, rev)
+	got, err := r.scanner(r, rev, r.done).Count(span)
 	want, werr := r.Count(span, rev)
 	if err = errors.Join(err, werr); err != nil || got != want && rev >= r.floor {
 		r.t.Errorf("%v at revision %d of %d: got %d, %v, want %d", span, rev, r.rev, got, err, want)
@@ -117,6 +120,9 @@ func TestRandomHistories(t *testing.T) {
 				s.End = key(rng.IntN(space))
 			}
 			return s
+		}
+		if seed%2 == 0 {
+			r.storeCounts(1+rng.IntN(20), space, func() bool { return rng.IntN(3) > 0 })
 		}
 		step := func() {
 			from := rng.IntN(space)
@@ -243,6 +249,7 @@ func TestConcurrentCounts(t *testing.T) {
 	var wg sync.WaitGroup
 	for range 2 {
 		r := newReplica(t, c)
+		r.done = make(chan struct{})
 		for i := range 300 {
 			r.toggle(r.index, key(i*37%200))
 			rev := r.rev

@@ -216,6 +216,11 @@ type ReadRequest struct {
 	// of the span that are attached to them now, each with its lease. The reply answers as many of them
 	// as fit, in their order, and Count says how many; of records it is always one at least.
 	Of []int64
+	// WantKeyBytes, with CountOnly, also asks for the lengths of the keys. Releases through 0.5 ignore it.
+	WantKeyBytes bool
+	// Done, if not nil, is closed when nobody waits for the response. It stands for the context in a read that has
+	// none, which then fails with Abandoned. It is not encoded.
+	Done <-chan struct{}
 }
 
 // RegionID is pdpb.RegionID.
@@ -234,4 +239,7 @@ type ReadResponse struct {
 	Now mvcc.Revision
 	// LimitHit: the limit cut the list (there is at least one more matching key).
 	LimitHit bool
+	// KeyBytes is the sum of the lengths of the counted keys, if Measured is set.
+	KeyBytes int64
+	Measured bool
 }

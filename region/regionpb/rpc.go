@@ -202,6 +202,7 @@ const (
 	readAttached
 	readNoValues
 	readOf
+	readKeyBytes
 )
 
 // AppendReadRequest appends the encoding of r to b.
@@ -223,6 +224,7 @@ func AppendReadRequest(b []byte, r *ReadRequest) []byte {
 	set(r.Leases, readLeases)
 	set(r.Lease != 0, readAttached)
 	set(len(r.Of) > 0, readOf)
+	set(r.WantKeyBytes, readKeyBytes)
 	b = binary.AppendUvarint(b, flags)
 	b = binary.AppendUvarint(b, uint64(r.Region))
 	b = binary.AppendUvarint(b, r.Epoch)
@@ -278,6 +280,7 @@ func DecodeReadRequest(data []byte) (*ReadRequest, error) {
 		}
 	}
 	r.Leases, r.NoValues = flags&readLeases != 0, flags&readNoValues != 0
+	r.WantKeyBytes = flags&readKeyBytes != 0
 	if flags&readAttached != 0 {
 		if r.Lease = d.Varint(); r.Lease == 0 {
 			d.Fail("lease")
@@ -300,6 +303,7 @@ func DecodeReadRequest(data []byte) (*ReadRequest, error) {
 const (
 	respMore = 1 << iota
 	respLimitHit
+	respMeasured // KeyBytes ends the response; only for a request that asks
 )
 
 // ReadResponseSize bounds the encoding of r from above.
@@ -324,11 +328,18 @@ func AppendReadResponse(b []byte, r *ReadResponse, err error) []byte {
 	if r.LimitHit {
 		flags |= respLimitHit
 	}
+	if r.Measured {
+		flags |= respMeasured
+	}
 	b = append(b, 0, flags)
 	b = binary.AppendUvarint(b, uint64(r.Rev))
 	b = binary.AppendUvarint(b, uint64(r.Now))
 	b = binary.AppendUvarint(b, uint64(r.Count))
-	return appendKVs(appendBytes(b, r.Resume), r.KVs)
+	b = appendKVs(appendBytes(b, r.Resume), r.KVs)
+	if r.Measured {
+		b = binary.AppendUvarint(b, uint64(r.KeyBytes))
+	}
+	return b
 }
 
 func appendKVs(b []byte, kvs []*mvccpb.KeyValue) []byte {
@@ -358,6 +369,9 @@ func DecodeReadResponse(data []byte) (*ReadResponse, error) {
 	r := &ReadResponse{
 		More: flags&respMore != 0, LimitHit: flags&respLimitHit != 0,
 		Rev: mvcc.Revision(d.Uvarint()), Now: mvcc.Revision(d.Uvarint()), Count: int64(d.Uvarint()), Resume: d.Bytes(), KVs: d.kvs(),
+	}
+	if flags&respMeasured != 0 {
+		r.KeyBytes, r.Measured = int64(d.Uvarint()), true
 	}
 	if err := d.Done(); err != nil {
 		return nil, err

@@ -84,3 +84,24 @@ func TestLongReadOutlastsRequestTimeout(t *testing.T) {
 		})
 	}
 }
+
+// endless counts until it is abandoned.
+type endless struct{ fake }
+
+func (*endless) TryRead(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+	<-req.Done
+	return nil, errAbandoned
+}
+
+func TestLocalCountEndsWithItsClient(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		replica := &endless{fake{epoch: epoch}}
+		c := replica.client()
+		c.cfg.Local = replica
+		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+		defer cancel()
+		if _, err := c.Read(ctx, region(pdpb.Voter), &regionpb.ReadRequest{CountOnly: true}); err != context.DeadlineExceeded || len(replica.called) > 0 {
+			t.Errorf("got %v after calls to %v", err, replica.called)
+		}
+	})
+}

@@ -36,8 +36,13 @@ func (c *Client) readLocal(ctx context.Context, req *regionpb.ReadRequest, wait 
 	case ctx.Err() != nil:
 		return nil, ctx.Err()
 	}
+	cancelable := *req
+	cancelable.Done = ctx.Done()
 	try := func() error {
-		resp, err = c.cfg.Local.TryRead(req)
+		resp, err = c.cfg.Local.TryRead(&cancelable)
+		if errors.Is(err, errAbandoned) {
+			err = ctx.Err()
+		}
 		return err
 	}
 	if err = router.Work(ctx, try); wait != nil && errors.Is(err, errNotComplete) {

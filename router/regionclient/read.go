@@ -31,6 +31,7 @@ const (
 
 var (
 	errNotComplete = regionpb.ErrorOf(regionpb.NotComplete)
+	errAbandoned   = regionpb.ErrorOf(regionpb.Abandoned)
 	errSlow        = fmt.Errorf("%w: the replica was too slow", errNotComplete)
 )
 
