@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"braid/mvcc"
+	"braid/mvcc/storedcount"
 )
 
 // batch is one set of writes. It belongs to one goroutine.
@@ -34,6 +35,9 @@ type batch struct {
 	unordered        bool
 	// repeated has the keys of stored records whose slots the batch writes again.
 	repeated [][]byte
+	counts   storedcount.Changes
+	// miscounts says that some version does not follow its predecessor.
+	miscounts bool
 }
 
 const (
@@ -121,6 +125,7 @@ func (b *batch) putUnindexed(v *mvcc.Version) error {
 		}
 	}
 	b.delta.put(v)
+	b.counts.Put(v)
 	b.mixWeight += mixWeight(len(v.Value))
 	return nil
 }
@@ -141,7 +146,10 @@ func (b *batch) putVersion(v *mvcc.Version) error {
 }
 
 // AddKeys implements mvcc.KeyCounter.
-func (b *batch) AddKeys(n int64) { b.delta.keys += n }
+func (b *batch) AddKeys(n int64) {
+	b.delta.keys += n
+	b.miscounts = true
+}
 
 // SetPosition implements mvcc.Batch.
 func (b *batch) SetPosition(group uint64, position []byte) error {
@@ -195,7 +203,7 @@ func (b *batch) Commit() error {
 	if b.lastMod != 0 {
 		defer b.e.summaries.Forget(mvcc.Revision(b.minMod), mvcc.Revision(b.lastMod))
 	}
-	return b.e.commit(b.b, b.delta, b.lastMod)
+	return b.commitCounted()
 }
 
 // commit applies a Pebble batch together with its change of the totals.
@@ -232,6 +240,7 @@ func (b *batch) Close() error {
 		return mvcc.ErrBatchDone
 	}
 	b.e.migration.endWriter(b.upgraded)
+	b.counts.Reset()
 	err := b.b.Close()
 	for _, p := range b.parts {
 		if p != nil {

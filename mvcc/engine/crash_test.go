@@ -110,6 +110,7 @@ func crashLives(t *testing.T, seed uint64) (lost, kept int) {
 					t.Fatal(err)
 				}
 			default:
+				maintainCounts(t, e)
 				d, err := e.DurablePositions()
 				if err != nil {
 					t.Fatal(err)
@@ -141,6 +142,7 @@ func crashLives(t *testing.T, seed uint64) (lost, kept int) {
 			}
 		}
 		checkIndex(t, e)
+		checkStoredCounts(t, e)
 		m, h = rebuild(t, e, h, base)
 		if e.LogicalBytes() != m.LogicalBytes() {
 			t.Fatalf("%d logical bytes, model %d", e.LogicalBytes(), m.LogicalBytes())

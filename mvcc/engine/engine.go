@@ -31,6 +31,7 @@ import (
 
 	"braid/mvcc"
 	"braid/mvcc/engine/internal/summary"
+	"braid/mvcc/storedcount"
 )
 
 // Options configure an Engine. Zero means the default.
@@ -46,6 +47,8 @@ type Options struct {
 	SummaryBytes int64
 	// MemTableBytes is the size at which a memtable is flushed; up to four exist. Default 64 MiB.
 	MemTableBytes int64
+	// BucketKeys is the size of a new bucket of the stored counts. Default 4,096.
+	BucketKeys int64
 	// Logger gets Pebble's messages: errors as errors, all else as debug. Default none.
 	Logger *zap.Logger
 	// OnFlush is called after each flush, one call at a time, from a goroutine of the engine.
@@ -111,6 +114,9 @@ func (o Options) WithDefaults() Options {
 	if o.MemTableBytes == 0 {
 		o.MemTableBytes = memTableBytesDefault
 	}
+	if o.BucketKeys == 0 {
+		o.BucketKeys = bucketKeysDefault
+	}
 	if o.Logger == nil {
 		o.Logger = zap.NewNop()
 	}
@@ -143,6 +149,7 @@ type Engine struct {
 	maxMod  atomic.Int64 // no index record is above it (R1's fast path)
 
 	summaries *summary.Cache // of the revision index
+	counts    *storedcount.Table
 
 	rewritten atomic.Int64 // bytes of files of values that were written for what was dead in older ones
 
@@ -244,6 +251,9 @@ func (e *Engine) load() error {
 	}
 	if err = errors.Join(err, it.Close()); err != nil {
 		return fmt.Errorf("engine: last revision: %w", err)
+	}
+	if err := (countStore{e}).load(); err != nil {
+		return fmt.Errorf("engine: stored counts: %w", err)
 	}
 	return nil
 }

@@ -101,7 +101,7 @@ func removeImports(fs vfs.FS, dir string) error {
 		return fmt.Errorf("engine: %w", err)
 	}
 	for _, name := range names {
-		if strings.HasPrefix(name, importPrefix) {
+		if strings.HasPrefix(name, importPrefix) && !strings.HasPrefix(name, countsMarker) {
 			if err := fs.RemoveAll(fs.PathJoin(dir, name)); err != nil {
 				return fmt.Errorf("engine: remove left import: %w", err)
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 
 	"braid/mvcc"
+	"braid/mvcc/storedcount"
 )
 
 // Import takes in the stream of one span. Its life: NewImport, Write until the stream ends,
@@ -33,6 +34,7 @@ type Import struct {
 	key      []byte // that one in format 3
 	scratch  []byte
 	totals   spanTotals // of the new versions
+	counts   *storedcount.Builder
 	maxMod   int64
 	versions int64
 
@@ -59,6 +61,7 @@ func (e *Engine) NewImport(group uint64, span mvcc.Span) (*Import, error) {
 	i.upgraded = e.migration.beginWriter()
 	i.in.head, i.in.add = i.checkSpan, i.add
 	i.data = e.newTables(dir, "data")
+	i.counts = e.counts.NewBuilder(span)
 	i.fresh = i.newFollow("fresh", slotSortBytes)
 	return i, nil
 }
@@ -158,6 +161,7 @@ func (i *Import) add(key, value []byte) error {
 	}
 	i.versions++
 	i.totals.add(&v, 0)
+	i.counts.Add(&v)
 	i.maxMod = max(i.maxMod, int64(v.Mod))
 	if i.upgraded {
 		i.key = appendMetadata(append(i.key[:0], key[:splitKey(key)]...), &v)
@@ -206,6 +210,28 @@ func (i *Import) install(position []byte) error {
 	}
 	e.blobs.movedAt.Store(new(time.Now()))
 	defer e.Hurry()() // the ingest may wait for a flush, and deletes files itself
+	if err := e.counts.Replace(i.counts, func() error { return i.ingest(&rest, delta) }); err != nil {
+		return err
+	}
+	if i.skipLastFlush {
+		return nil
+	}
+	if err := e.Flush(); err != nil || i.ownerless {
+		return err
+	}
+	durable, ok, err := e.DurablePosition(i.group)
+	if err != nil {
+		return err
+	}
+	if !ok || !bytes.Equal(durable, position) {
+		return errors.New("position is not durable after a flush")
+	}
+	return nil
+}
+
+// ingest makes the staged tables visible.
+func (i *Import) ingest(rest *tables, delta totals) error {
+	e := i.e
 	if err := e.prepareIngest(); err != nil {
 		return err
 	}
@@ -224,19 +250,6 @@ func (i *Import) install(position []byte) error {
 	e.count(delta)
 	if i.ownerless && delta.bytes < 0 {
 		e.garbage.dropped.Store(true)
-	}
-	if i.skipLastFlush {
-		return nil
-	}
-	if err := e.Flush(); err != nil || i.ownerless {
-		return err
-	}
-	durable, ok, err := e.DurablePosition(i.group)
-	if err != nil {
-		return err
-	}
-	if !ok || !bytes.Equal(durable, position) {
-		return errors.New("position is not durable after a flush")
 	}
 	return nil
 }

@@ -98,6 +98,7 @@ func installCrash(t *testing.T, seed uint64, overlap bool) {
 	m.GC(groupSpan(moved), 0, h.rev-20)
 	known.note(t, m, moved)
 	stream, position := export(t, source, moved)
+	maintainCounts(t, e)
 	i := stage(t, e, moved, stream)
 	if overlap {
 		i.beforeIngest = func() {
@@ -126,6 +127,7 @@ func installCrash(t *testing.T, seed uint64, overlap bool) {
 		known.check(t, r, other, pos[other])
 		checkIndex(t, r)
 		checkLeftImports(t, r)
+		checkStoredCounts(t, r)
 		if n == len(images)-1 && !bytes.Equal(pos[moved], position) {
 			t.Fatalf("at %x after Install, not at %x", pos[moved], position)
 		}
@@ -155,7 +157,7 @@ func checkLeftImports(t *testing.T, e *Engine) {
 		t.Fatal(err)
 	}
 	for _, n := range names {
-		if strings.HasPrefix(n, importPrefix) {
+		if strings.HasPrefix(n, importPrefix) && !strings.HasPrefix(n, countsMarker) {
 			t.Fatalf("%s is left after a restart", n)
 		}
 	}

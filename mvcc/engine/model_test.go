@@ -126,7 +126,7 @@ func commit(t testing.TB, s mvcc.Store, group uint64, events []mvcc.Version, pos
 
 func openMem(t testing.TB, fs vfs.FS) *Engine {
 	t.Helper()
-	e, err := Open(Options{Dir: "db", FS: fs, MemTableBytes: 64 << 10, CacheBytes: 1 << 20,
+	e, err := Open(Options{Dir: "db", FS: fs, MemTableBytes: 64 << 10, CacheBytes: 1 << 20, BucketKeys: 2,
 		OnFatal: func(err error) { panic(err) }})
 	if err != nil {
 		t.Fatal(err)
@@ -254,6 +254,8 @@ func checkEqual(t testing.TB, e *Engine, m *mvcc.MemStore, h *history) {
 		t.Fatalf("%d keys counted, %d are alive", e.LiveKeys(), n)
 	}
 	checkCount(t, e, span)
+	checkStoredCounts(t, e)
+	maintainCounts(t, e)
 	checkIndex(t, e)
 	if err := m.CheckIndex(); err != nil {
 		t.Fatal(err)

@@ -51,18 +51,21 @@ func (t *spanTotals) add(v *mvcc.Version, omitted int) {
 	}
 }
 
-// Recount makes the totals those of what is there, after versions were written whose predecessors are not.
+// Recount makes the totals and the stored counts those of what is there, after versions were written whose predecessors are not.
 func (e *Engine) Recount() error {
 	var now spanTotals
+	counts := e.counts.NewBuilder(mvcc.Span{})
 	if err := e.eachHead(mvcc.Span{}, func(v *mvcc.Version, valueBytes int) error {
 		now.add(v, valueBytes)
+		counts.Add(v)
 		return nil
 	}); err != nil {
 		return fmt.Errorf("engine: totals: %w", err)
 	}
 	now.subtract(totals{e.LogicalBytes(), e.LiveKeys()})
 	b := e.db.NewBatch()
-	return errors.Join(e.commit(b, now.totals, 0), b.Close())
+	err := e.counts.Replace(counts, func() error { return e.commit(b, now.totals, 0) })
+	return errors.Join(err, b.Close())
 }
 
 // appendSum appends a change of the totals: two varints, of which the second is left out when 0.

@@ -47,7 +47,8 @@ var walls = []wall{
 	{"pd/pdpb", false, []string{"mvcc", "pd/pdpb/clusterpb", "raftstore/raftid"}},
 	{"region/regionpb", false, []string{"mvcc", "pd/pdpb", "raftstore/raftid", "region/regionpb/batchpb"}},
 	// Layer 0: neither knows the other, nor anything above.
-	{"mvcc/engine", false, []string{"mvcc", "mvcc/engine/internal/..."}},
+	{"mvcc/engine", false, []string{"mvcc", "mvcc/storedcount", "mvcc/engine/internal/..."}},
+	{"mvcc/storedcount", false, []string{"mvcc"}},
 	{"mvcc", false, nil},
 	{"raftstore/reconfig", true, []string{"raftstore"}},
 	{"raftstore", false, []string{"raftstore/..."}},

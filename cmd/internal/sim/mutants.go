@@ -40,6 +40,8 @@ type mutants struct {
 	recovery                        recovery.Mutants
 	noRegionWindow, noRecoveryDelay bool
 
+	countsUnwritten, snapshotKeepsCounts bool
+
 	noWindow, oneFlow, oneLane, splitGivesUp       bool
 	noRelease, oneTenantFlow, noWeight, doubleRate bool
 }
@@ -190,7 +192,7 @@ var Mutants = slices.Concat([]Mutant{
 		func(m *mutants) { m.host.EmptyChild = true }},
 	{"leaseanygrant", "L7", "leases", []string{"L5"},
 		func(m *mutants) { m.router.Revocation.AnyGrant = true }},
-}, memberMutants, convertMutants, mergeMutants, bulkMutants, directMutants, aheadMutants, earlyMutants, recoveryMutants, outageMutants, overloadMutants)
+}, memberMutants, convertMutants, mergeMutants, bulkMutants, directMutants, aheadMutants, earlyMutants, recoveryMutants, outageMutants, overloadMutants, countMutants)
 
 func mutantByName(name string) (mutants, bool) {
 	m := mutants{}

@@ -47,7 +47,7 @@ func (s *store) dropReplica() {
 	}
 	pos, err := regionpb.DecodePosition(data)
 	s.must(err)
-	_, err = s.engine.Drop(pos.Descriptor.Span, uint64(d.ID))
+	_, err = loadCounts(s).drop(pos.Descriptor.Span, uint64(d.ID))
 	s.must(err)
 	w.stats.Dropped++
 	w.event("s%d drops the state of g%d", s.i, d.ID)

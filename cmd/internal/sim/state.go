@@ -13,7 +13,18 @@ import (
 // stateEngine implements host.Engine. A snapshot carries only a handle to state in World.exports.
 type stateEngine struct {
 	*mvcc.MemStore
-	s *store
+	counts *storedCounts
+	s      *store
+}
+
+func (e stateEngine) NewBatch() mvcc.Batch {
+	return &countedBatch{memBatch: e.MemStore.NewBatch().(memBatch), counts: e.counts}
+}
+
+var _ mvcc.StoredCounter = stateEngine{}
+
+func (e stateEngine) StoredCount(span mvcc.Span, rev mvcc.Revision) (mvcc.KeyCount, []byte, bool) {
+	return e.counts.StoredCount(span, rev)
 }
 
 func (e stateEngine) Position(group uint64) ([]byte, bool, error) {
@@ -39,7 +50,7 @@ func (e stateEngine) GCRanges(ctx context.Context, ranges []mvcc.GCRange, pace f
 func (e stateEngine) Drop(span mvcc.Span, groups ...uint64) (bool, error) {
 	e.s.w.event("s%d drops %v", e.s.i, span)
 	e.s.w.check.dropping(e.s, span, groups)
-	return e.MemStore.Drop(span, groups...)
+	return e.counts.drop(span, groups...)
 }
 
 // Scan lets the host remove replicas between a reader's ownership check and its scan (X4).
@@ -100,6 +111,10 @@ func (i *importer) Install(position []byte) error {
 	if i.s.w.mut.noIndex {
 		data = data.WithoutIndex()
 	}
+	return i.s.counts.replace(data, func() error { return i.install(data, position) })
+}
+
+func (i *importer) install(data *mvcc.MemSpan, position []byte) error {
 	if i.s.w.mut.ingestNoFlush {
 		kind := mvcc.ImportAhead
 		if i.s.w.rng.IntN(2) == 0 {

@@ -12,7 +12,7 @@ type Stats struct {
 	PDElections, Snapshots, Installs, PDInstalls              int
 	Uninitialised, Flushes, Holes, Detached                   int
 	Ops, Acked, Unknown, Refused, Shed, Void, Deferred        int
-	Reads, Served, Serializable, Compacted                    int
+	Reads, Served, Serializable, Compacted, StoredCounts      int
 	Cuts, Items, Fences, Compactions, GCs, Removed            int
 	Routed, Ranges, ReadBatches, Timeouts, Vanished           int
 	Txns, Commits, Aborts, Sweeps                             int
@@ -41,7 +41,7 @@ func (s *Stats) fields() []*int {
 		&s.Crashes, &s.Restarts, &s.Partitions, &s.Stops, &s.Stalls, &s.Elections, &s.PDElections,
 		&s.Snapshots, &s.Installs, &s.PDInstalls, &s.Uninitialised, &s.Flushes, &s.Holes, &s.Detached,
 		&s.Ops, &s.Acked, &s.Unknown, &s.Refused, &s.Shed, &s.Void, &s.Deferred,
-		&s.Reads, &s.Served, &s.Serializable, &s.Compacted,
+		&s.Reads, &s.Served, &s.Serializable, &s.Compacted, &s.StoredCounts,
 		&s.Cuts, &s.Items, &s.Fences, &s.Compactions, &s.GCs, &s.Removed, &s.Txns, &s.Commits, &s.Aborts, &s.Sweeps, &s.Revisions,
 		&s.Routed, &s.Ranges, &s.ReadBatches, &s.Timeouts, &s.Vanished,
 		&s.Direct, &s.DirectCommits, &s.DirectLeased,
@@ -60,7 +60,7 @@ var statNames = strings.Fields(`steps turns delivered lost duplicated
 	| crashes restarts partitions stopped-clocks stalls elections pd-elections
 	| snapshots installs pd-installs uninitialised flushes holes detached
 	| ops acked unknown refused shed void deferred
-	| reads served serializable compacted
+	| reads served serializable compacted stored-counts
 	| cuts items fences compactions collections removed txns commits aborts sweeps revisions
 	| routed ranges read-batches timeouts vanished
 	| direct direct-commits direct-leased

@@ -42,6 +42,7 @@ type store struct {
 	pd      *pd.Host
 	own     *singleOracle
 	host    *host.Host
+	counts  *storedCounts
 	front   *frontend
 	tasks   [host.NumTasks]bool // step functions that are due
 	control control
@@ -112,6 +113,7 @@ func (s *store) start() error {
 	s.calls = map[uint64]func([]byte, error){}
 	s.doomed, s.ackFloor = 0, order.NoFloor
 	s.host, s.tasks = host.New(), [host.NumTasks]bool{host.TaskReconcile: true}
+	s.counts = loadCounts(s)
 	memory := &placement.Memory{}
 	s.control = control{runner: placement.NewRunner(s.id, memory), memory: memory}
 	s.openHub()
@@ -126,7 +128,7 @@ func (s *store) start() error {
 				s.oracle.ProposeFunc(order.Event{Kind: order.EventAbort, Attempt: id}, func(order.EventResult, error) {})
 			},
 		},
-		Engine: stateEngine{s.engine, s}, Groups: raftStore{s}, Logs: raftStore{s}, Observe: s.observe, Mutants: w.mut.host,
+		Engine: stateEngine{s.engine, s.counts, s}, Groups: raftStore{s}, Logs: raftStore{s}, Observe: s.observe, Mutants: w.mut.host,
 		Preferred: func(d pdpb.Descriptor) bool { return s.localView().PreferredLeader(&d, false) == s.id },
 		Wake:      func(t host.Task) { s.tasks[t] = true },
 		GC:        host.GCOptions{Pins: s.pins.Table},
@@ -158,6 +160,7 @@ func (s *store) observe(r *host.Replica) host.Observer {
 // its own in a node, so any may be late.
 func (s *store) stepHost(all bool) {
 	s.stepReadAhead(all)
+	s.counts.step()
 	due := func(t host.Task, delay int) bool {
 		if !s.tasks[t] || s.w.err != nil || s.w.stalled(s.stalls.tasks[t]) || !all && !s.w.chance(delay) {
 			return false

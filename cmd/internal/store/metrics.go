@@ -9,6 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
+	"braid/mvcc"
 	"braid/region/host"
 )
 
@@ -47,13 +48,14 @@ var (
 	descReadAmp     = prometheus.NewDesc("braid_mvcc_engine_read_amplification", "Layers of the state engine that a read may have to look into.", nil, nil)
 	descMigrated    = prometheus.NewDesc("braid_mvcc_engine_migrated_ratio", "Share of the state engine that has the format of cluster version 4; 1 when the migration is done.", nil, nil)
 	descUnseparated = prometheus.NewDesc("braid_mvcc_engine_unseparated_bytes", "Size of received tables whose values have yet to move to blob files.", nil, nil)
+	descCounted     = prometheus.NewDesc("braid_mvcc_stored_count_keys", "Live keys that the stored counts cover. A count has to scan the others.", nil, nil)
 	descStalls      = prometheus.NewDesc("braid_mvcc_engine_write_stalls_total", "Times the engine stalled writers.", nil, nil)
 )
 
 func (c *storeCollector) Describe(ch chan<- *prometheus.Desc) {
 	for _, d := range []*prometheus.Desc{descKnownPeers, descActivePeers, descRegionIndex, descRegionRev, descRegionWrite, descRegionCross, descLeading, descOverlay, descOverlayKeys, descEvaluated,
 		descDeferred, descApplied, descSeals, descSwept, descLag, descCut, descHeld, descGroups, descMessages, descSnapshots, descSegments,
-		descStoreWrites, descStoreCross, descRewritten, descEngine, descReadAmp, descMigrated, descUnseparated, descStalls} {
+		descStoreWrites, descStoreCross, descRewritten, descEngine, descReadAmp, descMigrated, descUnseparated, descCounted, descStalls} {
 		ch <- d
 	}
 }
@@ -128,6 +130,7 @@ func (c *storeCollector) Collect(ch chan<- prometheus.Metric) {
 	gauge(descReadAmp, float64(e.ReadAmp))
 	gauge(descMigrated, c.cfg.Engine.Migrated())
 	gauge(descUnseparated, float64(c.cfg.Engine.UnseparatedBytes()))
+	gauge(descCounted, float64(c.cfg.Engine.Counts().SpanKeys(mvcc.Span{})))
 	counter(descStalls, float64(e.WriteStalls))
 }
 

@@ -65,6 +65,7 @@ func (s *Store) Run(ctx context.Context) {
 	for _, loop := range []func(context.Context){s.reconcileLoop, s.splitLoop, s.orphanLoop, s.flushLoop, s.Leaders.run, s.Disk.run, s.migrator.run} {
 		wg.Go(func() { loop(ctx) })
 	}
+	wg.Go(func() { maintainCounts(ctx, s.cfg) })
 	wg.Go(func() { s.discardLoop(ctx, reclaim) })
 	wg.Go(func() { s.GC.reclaimLoop(ctx, reclaim.C) })
 	wg.Go(func() { s.GC.defrags.serve(ctx, s.GC.defragment) })

@@ -1,0 +1,65 @@
+package store
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/cmd/internal/task"
+	"braid/mvcc/storedcount"
+	"braid/region/host"
+)
+
+const (
+	// countsPoll is short beside the time in which clients can fill a bucket several times over.
+	countsPoll = 250 * time.Millisecond
+	// countsLogEvery spaces the progress reports of a rebuild, and the retries after an error.
+	countsLogEvery = 30 * time.Second
+)
+
+// maintainCounts builds, divides and joins the buckets of the stored key counts.
+func maintainCounts(ctx context.Context, cfg *Config) {
+	for pause := time.Duration(0); task.Sleep(ctx, pause) == nil; {
+		pause = countsPoll
+		switch err := scanCounts(ctx, cfg); {
+		case errors.Is(err, storedcount.ErrMiscounted):
+			cfg.Logger.Error("corrected a stored key count", zap.Error(err))
+		case err != nil && ctx.Err() == nil:
+			cfg.Logger.Warn("failed to maintain the stored key counts; it will be retried", zap.Error(err))
+			pause = countsLogEvery
+		}
+	}
+}
+
+// scanCounts runs the scans that are due. It takes up to half a core: until it is done, counts scan the same keys.
+func scanCounts(ctx context.Context, cfg *Config) error {
+	began := time.Now()
+	var total int64
+	for logged := began; ; {
+		job, err := cfg.Engine.Counts().Maintain(host.Spans(cfg.Host.All()))
+		if err != nil {
+			return err
+		}
+		if job == nil {
+			if logged != began {
+				cfg.Logger.Info("finished building the stored key counts", zap.Int64("scanned-keys", total), zap.Duration("took", time.Since(began)))
+			}
+			return nil
+		}
+		jobBegan := time.Now()
+		scanned, err := job.Run()
+		if err != nil {
+			return err
+		}
+		total += scanned
+		if time.Since(logged) >= countsLogEvery {
+			logged = time.Now()
+			cfg.Logger.Info("building the stored key counts", zap.Int64("scanned-keys", total), zap.Int64("live-keys", cfg.Engine.LiveKeys()))
+		}
+		if err := task.Sleep(ctx, time.Since(jobBegan)); err != nil {
+			return err
+		}
+	}
+}
