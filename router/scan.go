@@ -197,43 +197,52 @@ func (r *Router) count(ctx context.Context, v view, span mvcc.Span) (int64, erro
 
 // countSpan counts on the caller's goroutine, region after region.
 func (r *Router) countSpan(ctx context.Context, v view, span mvcc.Span) (int64, error) {
-	var sum int64
+	sum, _, err := r.measureSpan(ctx, v, span, false)
+	return sum.Keys, err
+}
+
+// measureSpan is countSpan that may also ask for the lengths of the keys. measured says that every replica knew how.
+func (r *Router) measureSpan(ctx context.Context, v view, span mvcc.Span, keyBytes bool) (sum mvcc.KeyCount, measured bool, err error) {
 	b := r.backoff()
+	measured = true
 	for !span.Empty() {
-		n, next, err := r.countStep(ctx, v, span)
+		resp, next, err := r.countStep(ctx, v, span, keyBytes)
 		switch {
 		case err == nil:
-			sum += n
+			sum = sum.Plus(mvcc.KeyCount{Keys: resp.Count, KeyBytes: resp.KeyBytes})
+			measured = measured && resp.Measured
 			if next == nil {
-				return sum, nil
+				return sum, measured, nil
 			}
 			span.Start = next
 		case !readAgain(err):
-			return 0, err
+			return mvcc.KeyCount{}, false, err
 		default:
 			if werr := b.wait(ctx); werr != nil {
-				return 0, werr
+				return mvcc.KeyCount{}, false, werr
 			}
 		}
 	}
-	return sum, nil
+	return sum, measured, nil
 }
 
 // countStep counts what one region has of the span, and says where to go on; nil is the end.
-func (r *Router) countStep(ctx context.Context, v view, span mvcc.Span) (int64, []byte, error) {
+func (r *Router) countStep(ctx context.Context, v view, span mvcc.Span, keyBytes bool) (*regionpb.ReadResponse, []byte, error) {
 	d, ok := find(r.oracle.Regions(), span.Start)
 	if !ok {
-		return 0, nil, ErrNoRegion
+		return nil, nil, ErrNoRegion
 	}
 	clip := span.Intersect(d.Span)
-	resp, err := r.stores.Read(ctx, *d, countRequest(d, v, span))
+	req := countRequest(d, v, span)
+	req.WantKeyBytes = keyBytes
+	resp, err := r.stores.Read(ctx, *d, req)
 	if err != nil {
-		return 0, nil, raced(err)
+		return nil, nil, raced(err)
 	}
 	if resp.More && bytes.Compare(resp.Resume, clip.Start) > 0 {
-		return resp.Count, resp.Resume, nil
+		return resp, resp.Resume, nil
 	}
-	return resp.Count, clip.End, nil
+	return resp, clip.End, nil
 }
 
 func countRequest(d *pdpb.Descriptor, v view, span mvcc.Span) *regionpb.ReadRequest {

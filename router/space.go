@@ -1,10 +1,12 @@
 package router
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -59,17 +61,24 @@ func (e *NoSpaceError) Error() string {
 const (
 	// UnclaimedBytes of tombstones need no claim unless space is short. A disk's headroom holds them.
 	UnclaimedBytes = 256 << 10
-	// assumedKeyBytes is a generous length for keys that were only counted.
+	// assumedKeyBytes is a generous length for keys whose lengths are not known.
 	assumedKeyBytes = 1 << 10
 )
 
-// tombstoneBytes is the uncompressed size of a deletion's version, index record and lease detachment.
+// A deletion writes a version and an index record, and for a leased key also a detachment. Each has the key and
+// recordBytes more.
+const (
+	unleasedRecords = 2
+	leasedRecords   = 3
+	recordBytes     = 26
+)
+
+// tombstoneBytes is the uncompressed size of a deletion.
 func tombstoneBytes(keyBytes int, leased bool) int64 {
-	const recordBytes = 26
 	if leased {
-		return 3 * int64(keyBytes+recordBytes)
+		return leasedRecords * int64(keyBytes+recordBytes)
 	}
-	return 2 * int64(keyBytes+recordBytes)
+	return unleasedRecords * int64(keyBytes+recordBytes)
 }
 
 // mustClaim reports whether a write has to run as an attempt, because a region's leader would not check the disks.
@@ -90,32 +99,69 @@ func deletesRange(req *pb.TxnRequest) bool {
 }
 
 // claimSpace reserves space for the evaluated deletions on every replica's store. It reads the keys of bulk effects
-// only if they do not fit at a generous length.
+// only if they do not fit at their bound, and might at their exact size.
 func (a *attempt) claimSpace(ctx context.Context) error {
 	space := a.r.opts.Space
 	if space == nil {
 		return nil
 	}
 	var total int64
-	longest, bulk := assumedKeyBytes, false
+	var bulk []*regionpb.Effect
+	longest := assumedKeyBytes
 	for _, w := range a.work {
 		for i := range w.effects {
-			if f := &w.effects[i]; f.Delete {
+			f := &w.effects[i]
+			if f.Delete {
 				total += tombstoneBytes(len(f.Key), f.Detach != 0)
-				longest, bulk = max(longest, len(f.Key)), bulk || f.Range != nil
+				longest = max(longest, len(f.Key))
+			}
+			if f.Range != nil {
+				bulk = append(bulk, f)
 			}
 		}
 	}
-	if total == 0 || !bulk && total < UnclaimedBytes && !space.Short() {
+	if total == 0 || len(bulk) == 0 && total < UnclaimedBytes && !space.Short() {
 		return nil
 	}
-	err := a.claim(ctx, func(f *regionpb.Effect) (int64, error) { return f.Range.Count * tombstoneBytes(longest, true), nil })
-	if bulk && errors.As(err, new(*NoSpaceError)) {
-		err = a.r.at(ctx, false, nil, func(ctx context.Context, p point) error {
-			return a.claim(ctx, func(f *regionpb.Effect) (int64, error) { return a.r.measureBulk(ctx, p, f) })
-		})
+	bounds, err := a.boundBulk(ctx, bulk)
+	if err != nil {
+		return err
 	}
-	return err
+	err = a.claim(ctx, func(f *regionpb.Effect) (int64, error) {
+		return cmp.Or(bounds[f], f.Range.Count*tombstoneBytes(longest, true)), nil
+	})
+	refusal, refused := errors.AsType[*NoSpaceError](err)
+	if !refused || len(bounds) == len(bulk) && (len(bulk) == 0 || refusal.Need.Bytes/leasedRecords*unleasedRecords > refusal.Room) {
+		return err
+	}
+	return a.r.at(ctx, false, nil, func(ctx context.Context, p point) error {
+		return a.claim(ctx, func(f *regionpb.Effect) (int64, error) { return a.measureBulk(ctx, p, f) })
+	})
+}
+
+// boundBulk returns the size of the effects' tombstones if all their keys are leased, from the lengths that replicas
+// keep with their counts. It leaves out revocations, which delete only some keys of their spans, and effects whose
+// replicas do not know the lengths.
+func (a *attempt) boundBulk(ctx context.Context, effects []*regionpb.Effect) (map[*regionpb.Effect]int64, error) {
+	effects = slices.DeleteFunc(slices.Clone(effects), func(f *regionpb.Effect) bool { return f.Detach != 0 })
+	if len(effects) == 0 {
+		return nil, nil
+	}
+	bounds := map[*regionpb.Effect]int64{}
+	var mu sync.Mutex
+	err := a.r.at(ctx, false, nil, func(ctx context.Context, p point) error {
+		return inParallel(ctx, a.r.opts.CountWorkers, len(effects), func(ctx context.Context, i int) error {
+			f := effects[i]
+			n, measured, err := a.r.measureSpan(ctx, p.view(0), mvcc.Span{Start: f.Key, End: f.Range.End}, true)
+			if measured {
+				mu.Lock()
+				defer mu.Unlock()
+				bounds[f] = leasedRecords * (n.KeyBytes + n.Keys*recordBytes)
+			}
+			return err
+		})
+	})
+	return bounds, err
 }
 
 func (a *attempt) claim(ctx context.Context, bulkBytes func(*regionpb.Effect) (int64, error)) error {
@@ -148,9 +194,9 @@ func (a *attempt) claim(ctx context.Context, bulkBytes func(*regionpb.Effect) (i
 }
 
 // measureBulk returns the size of a bulk effect's tombstones. Like countLocked, it reads the newest state.
-func (r *Router) measureBulk(ctx context.Context, p point, f *regionpb.Effect) (bytes int64, err error) {
+func (a *attempt) measureBulk(ctx context.Context, p point, f *regionpb.Effect) (bytes int64, err error) {
 	sel := selection{noValues: f.Detach == 0, lease: f.Detach}
-	for s := r.scan(p.view(0), sel, mvcc.Span{Start: f.Key, End: f.Range.End}); !s.done; {
+	for s := a.r.scan(p.view(0), sel, mvcc.Span{Start: f.Key, End: f.Range.End}); !s.done; {
 		kvs, err := s.next(ctx, 0)
 		if err != nil {
 			return 0, err

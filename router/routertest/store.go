@@ -282,6 +282,12 @@ func (s *Store) Read(ctx context.Context, _ pdpb.Descriptor, req *regionpb.ReadR
 		resp.Count = int64(len(list))
 	}
 	if req.CountOnly {
+		if req.WantKeyBytes {
+			resp.Measured = true
+			for _, v := range list {
+				resp.KeyBytes += int64(len(v.Key))
+			}
+		}
 		return resp, nil
 	}
 	bound := req.MaxBytes
