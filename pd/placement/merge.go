@@ -16,7 +16,8 @@ func (s *scheduler) mergeRegions() {
 		switch {
 		case float64(r.bytes) >= s.mergeBytes() || s.now-r.changedAt < s.policy.Rest || !s.balanceable(r) || !r.healthy():
 			left = nil
-		case left == nil || !r.AutoSplit || float64(left.bytes+r.bytes) >= s.mergeBytes() || s.count[MergeRegions] >= mergesMax:
+		case left == nil || !r.AutoSplit || float64(left.bytes+r.bytes) >= s.mergeBytes() || s.count[MergeRegions] >= mergesMax,
+			float64(left.keys+r.keys) >= s.mergeKeys():
 			left = r
 		default:
 			s.start(left, Operator{Kind: MergeRegions, Right: r.ID, Reason: "small and cold"})
@@ -36,3 +37,5 @@ func (s *scheduler) inheritRest(left *regionState) {
 }
 
 func (s *scheduler) mergeBytes() float64 { return s.policy.regionBytes() / 4 }
+
+func (s *scheduler) mergeKeys() float64 { return s.policy.regionKeys() / 4 }

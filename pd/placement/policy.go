@@ -32,6 +32,14 @@ func DefaultPolicy() Policy {
 	}
 }
 
+// defaultSplitKeys take a few seconds to delete, for which the region's other keys wait.
+const defaultSplitKeys = 500_000
+
+// regionKeys is the number of live keys above which a region is split. It grows with a raised SplitBytes.
+func (p *Policy) regionKeys() float64 {
+	return defaultSplitKeys * max(1, p.regionBytes()/defaultSplitBytes)
+}
+
 // regionBytes is the size to which other sizes are compared.
 func (p *Policy) regionBytes() float64 {
 	if p.SplitBytes == 0 {

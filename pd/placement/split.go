@@ -67,7 +67,7 @@ func (m *Memory) ObserveSplit(req *statspb.SplitRequest, resp *statspb.SplitResp
 }
 
 func (s *scheduler) requestSplit(o *Operator) {
-	req := &statspb.SplitRequest{Region: uint64(o.Group), Epoch: o.region.Epoch, LoadParts: uint32(o.loadParts)}
+	req := &statspb.SplitRequest{Region: uint64(o.Group), Epoch: o.region.Epoch, LoadParts: uint32(o.loadParts), ByKeys: o.byKeys}
 	s.round.Splits = append(s.round.Splits, Split{o.From, req})
 }
 
@@ -123,6 +123,8 @@ func (s *scheduler) splitRegions() {
 			s.splitByLoad(r, min(int(math.Round(load/part)), loadPartsMax))
 		case s.policy.SplitBytes > 0 && r.bytes > s.policy.SplitBytes && s.canSplit(r, bySize):
 			s.splitBySize(r, "size")
+		case s.policy.SplitBytes > 0 && float64(r.keys) > s.policy.regionKeys() && s.canSplit(r, bySize):
+			s.start(r, Operator{Kind: SplitRegion, from: r.leader, byKeys: true, Reason: "keys"})
 		}
 	}
 }

@@ -92,3 +92,21 @@ func TestSplitNeedsAReplicaOnItsStore(t *testing.T) {
 		}
 	}
 }
+
+func TestSmallKeysSplitARegionUntilTheyAreDeleted(t *testing.T) {
+	w := newWorld(t, 3, 1, simRegion{bytes: 30 << 20, keys: 5_000_000})
+	if req := w.awaitSplit(); !req.ByKeys {
+		t.Errorf("got %v", req)
+	}
+	w.advance(time.Hour)
+	if len(w.dir.Regions) != 16 || w.done[MergeRegions] > 0 {
+		t.Fatalf("%d regions after %d merges", len(w.dir.Regions), w.done[MergeRegions])
+	}
+	w.expectReason(w.dir.Regions[1].ID, "together they exceed 125000 keys")
+	for _, x := range w.regions {
+		x.keys = 0
+	}
+	if w.advance(2 * time.Hour); len(w.dir.Regions) != 1 {
+		t.Errorf("%d regions without keys", len(w.dir.Regions))
+	}
+}

@@ -81,8 +81,8 @@ type regionState struct {
 	spanTick         int    // when its present span was first seen,
 	spanEpoch        uint64 // and at which epoch
 
-	reports          []replicaReport
-	bytes, sizeEpoch uint64
+	reports                []replicaReport
+	bytes, keys, sizeEpoch uint64
 	// sum and clusterSum are moving averages, since spanTick, of its load and of the cluster's. Their ratio makes
 	// young and old regions comparable while the cluster's load changes.
 	sum        Load
@@ -168,7 +168,7 @@ func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
 			r.reports = append(r.reports, replicaReport{st, st.generation, x.Leading, load})
 		}
 		if x.Bytes != nil && x.Epoch >= r.sizeEpoch {
-			r.bytes, r.sizeEpoch = *x.Bytes, x.Epoch
+			r.bytes, r.keys, r.sizeEpoch = *x.Bytes, x.Keys, x.Epoch
 		}
 	}
 }

@@ -34,6 +34,7 @@ type world struct {
 type simRegion struct {
 	index    int // in the directory
 	bytes    uint64
+	keys     uint64
 	load     Load
 	outcome  statspb.SplitResponse_Outcome // of a split by load, unless it succeeds
 	copiedAt time.Duration                 // when its learner is a copy
@@ -172,7 +173,7 @@ func (w *world) sendStats(polls []StatsPoll) {
 				w.store(1).DeferredWrites[uint64(d.ID)] = float32(deferred)
 			}
 			st.Regions = append(st.Regions, &statspb.RegionStats{
-				Region: uint64(d.ID), Epoch: d.Epoch, Leading: true, Bytes: &x.bytes, Writes: float32(l.Writes), Reads: float32(l.Reads), Leases: float32(l.Leases),
+				Region: uint64(d.ID), Epoch: d.Epoch, Leading: true, Bytes: &x.bytes, Keys: x.keys, Writes: float32(l.Writes), Reads: float32(l.Reads), Leases: float32(l.Leases),
 			})
 		}
 	}
@@ -203,6 +204,8 @@ func (w *world) split(req *statspb.SplitRequest) {
 		share := (0.96 + 0.08*w.rng.Float64()) / float64(parts)
 		child := &simRegion{bytes: uint64(share * float64(x.bytes)), load: Load{}.plus(x.load, share)}
 		x.bytes, x.load = x.bytes-child.bytes, x.load.plus(child.load, -1)
+		child.keys = uint64(share * float64(x.keys))
+		x.keys -= child.keys
 		w.regions[right.ID], w.leaders[right.ID] = child, w.leaders[id]
 	}
 	w.reindex()
@@ -212,7 +215,7 @@ func (w *world) merge(m pdpb.Merge) {
 	d, left, right := w.descriptor(m.Left), w.regions[m.Left], w.regions[m.Right]
 	w.nextID++
 	d.ID, d.Span.End = w.nextID, w.descriptor(m.Right).Span.End
-	w.regions[d.ID] = &simRegion{bytes: left.bytes + right.bytes, load: left.load.plus(right.load, 1)}
+	w.regions[d.ID] = &simRegion{bytes: left.bytes + right.bytes, keys: left.keys + right.keys, load: left.load.plus(right.load, 1)}
 	w.dir.Regions = slices.Delete(w.dir.Regions, right.index, right.index+1)
 	w.reindex()
 }

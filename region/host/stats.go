@@ -33,11 +33,19 @@ type Sizer interface {
 	Middle(mvcc.Span) ([]byte, error)
 }
 
+// KeySizer estimates the live keys of local data.
+type KeySizer interface {
+	SpanKeys(mvcc.Span) int64
+	// MiddleKey returns a key that divides the span's keys in half, or nil if there is none.
+	MiddleKey(mvcc.Span) []byte
+}
+
 // Reporter responds to the scheduler for a host, which has at most one. It is safe for concurrent use. Times are
 // monotonic, from any origin.
 type Reporter struct {
 	Host  *Host
 	Sizer Sizer
+	Keys  KeySizer // optional
 	// Interval is how often the scheduler asks for statistics.
 	Interval time.Duration
 
@@ -52,9 +60,9 @@ type replicaStats struct {
 	sent figures
 	seen uint64 // the sequence of the last report that found the replica
 
-	bytes, sizeEpoch uint64
-	sizedAt          time.Duration
-	written          bool // since sizedAt
+	bytes, keys, sizeEpoch uint64
+	sizedAt                time.Duration
+	written                bool // since sizedAt
 
 	sampleEpoch uint64 // zero while not sampling
 	sampleBegan time.Duration
@@ -62,9 +70,9 @@ type replicaStats struct {
 
 // figures are what a report says about a replica. They are zero for an idle follower.
 type figures struct {
-	epoch, bytes   uint64
-	leading, sized bool
-	rates          [load.NumKinds]float32
+	epoch, bytes, keys uint64
+	leading, sized     bool
+	rates              [load.NumKinds]float32
 }
 
 // Stats returns the statistics of regions. The caller adds those of the machine.
@@ -129,10 +137,13 @@ func (p *Reporter) measure(r *Replica, elapsed time.Duration, budget *int) (f fi
 		if s.bytes, err = p.Sizer.SpanBytes(d.Span); err != nil {
 			return f, err
 		}
+		if p.Keys != nil {
+			s.keys = uint64(p.Keys.SpanKeys(d.Span))
+		}
 		s.sizeEpoch, s.sizedAt, s.written = d.Epoch, p.at, false
 		*budget--
 	}
-	f.epoch, f.bytes, f.sized = d.Epoch, s.bytes, s.sizeEpoch == d.Epoch
+	f.epoch, f.bytes, f.keys, f.sized = d.Epoch, s.bytes, s.keys, s.sizeEpoch == d.Epoch
 	return f, nil
 }
 
@@ -141,7 +152,7 @@ func (f figures) proto(id pdpb.RegionID) *statspb.RegionStats {
 		Region: uint64(id), Epoch: f.epoch, Leading: f.leading, Writes: f.rates[load.Write], Reads: f.rates[load.Read], Leases: f.rates[load.Lease],
 	}
 	if f.sized {
-		s.Bytes = new(f.bytes)
+		s.Bytes, s.Keys = new(f.bytes), f.keys
 	}
 	return s
 }
@@ -157,7 +168,7 @@ func (p *Reporter) SplitKeys(req *statspb.SplitRequest, now time.Duration) (*sta
 		return &statspb.SplitResponse{}, nil
 	}
 	if req.LoadParts == 0 {
-		key, err := p.Sizer.Middle(d.Span)
+		key, err := p.middle(d.Span, req.ByKeys)
 		if key == nil {
 			return &statspb.SplitResponse{Outcome: statspb.SplitResponse_NO_KEY}, err
 		}
@@ -168,6 +179,13 @@ func (p *Reporter) SplitKeys(req *statspb.SplitRequest, now time.Duration) (*sta
 		return &statspb.SplitResponse{}, nil
 	}
 	return load.Divide(slices.DeleteFunc(sample, func(q load.Request) bool { return !d.Span.Contains(q.First) }), int(req.LoadParts)), nil
+}
+
+func (p *Reporter) middle(span mvcc.Span, byKeys bool) ([]byte, error) {
+	if byKeys && p.Keys != nil {
+		return p.Keys.MiddleKey(span), nil
+	}
+	return p.Sizer.Middle(span)
 }
 
 // sample starts to sample a replica's requests, or returns the finished sample.

@@ -26,7 +26,7 @@ type Load struct {
 func newLoad(cfg *Config, client *regionclient.Client, disk *Disk) *Load {
 	return &Load{
 		cfg: cfg, client: client, disk: disk, origin: time.Now(), cpu: cfg.CPUUsed(),
-		reporter: host.Reporter{Host: cfg.Host, Sizer: cfg.Engine, Interval: cfg.StatsInterval},
+		reporter: host.Reporter{Host: cfg.Host, Sizer: cfg.Engine, Keys: cfg.Engine.Counts(), Interval: cfg.StatsInterval},
 	}
 }
 

@@ -277,6 +277,7 @@ type RegionStats struct {
 	Writes        float32 `protobuf:"fixed32,5,opt,name=writes,proto3" json:"writes,omitempty"`
 	Reads         float32 `protobuf:"fixed32,6,opt,name=reads,proto3" json:"reads,omitempty"`
 	Leases        float32 `protobuf:"fixed32,7,opt,name=leases,proto3" json:"leases,omitempty"`
+	Keys          uint64  `protobuf:"varint,8,opt,name=keys,proto3" json:"keys,omitempty"` // live ones, as far as the leader has counted them; measured with bytes
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -360,13 +361,22 @@ func (x *RegionStats) GetLeases() float32 {
 	return 0
 }
 
+func (x *RegionStats) GetKeys() uint64 {
+	if x != nil {
+		return x.Keys
+	}
+	return 0
+}
+
 // SplitRequest asks a store to choose keys and split a region there, if it is still at the epoch.
 type SplitRequest struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
 	Region uint64                 `protobuf:"varint,1,opt,name=region,proto3" json:"region,omitempty"`
 	Epoch  uint64                 `protobuf:"varint,2,opt,name=epoch,proto3" json:"epoch,omitempty"`
 	// Into at most so many parts of equal load; zero for two parts of equal size.
-	LoadParts     uint32 `protobuf:"varint,3,opt,name=load_parts,json=loadParts,proto3" json:"load_parts,omitempty"`
+	LoadParts uint32 `protobuf:"varint,3,opt,name=load_parts,json=loadParts,proto3" json:"load_parts,omitempty"`
+	// Into two parts with equally many keys instead.
+	ByKeys        bool `protobuf:"varint,4,opt,name=by_keys,json=byKeys,proto3" json:"by_keys,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -420,6 +430,13 @@ func (x *SplitRequest) GetLoadParts() uint32 {
 		return x.LoadParts
 	}
 	return 0
+}
+
+func (x *SplitRequest) GetByKeys() bool {
+	if x != nil {
+		return x.ByKeys
+	}
+	return false
 }
 
 type SplitResponse struct {
@@ -500,7 +517,7 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\x0fdeferred_writes\x18\f \x03(\v2..braid.stats.v1.StoreStats.DeferredWritesEntryR\x0edeferredWrites\x1aA\n" +
 	"\x13DeferredWritesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x02R\x05value:\x028\x01\"\xc0\x01\n" +
+	"\x05value\x18\x02 \x01(\x02R\x05value:\x028\x01\"\xd4\x01\n" +
 	"\vRegionStats\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
@@ -508,13 +525,15 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\x05bytes\x18\x04 \x01(\x04H\x00R\x05bytes\x88\x01\x01\x12\x16\n" +
 	"\x06writes\x18\x05 \x01(\x02R\x06writes\x12\x14\n" +
 	"\x05reads\x18\x06 \x01(\x02R\x05reads\x12\x16\n" +
-	"\x06leases\x18\a \x01(\x02R\x06leasesB\b\n" +
-	"\x06_bytes\"[\n" +
+	"\x06leases\x18\a \x01(\x02R\x06leases\x12\x12\n" +
+	"\x04keys\x18\b \x01(\x04R\x04keysB\b\n" +
+	"\x06_bytes\"t\n" +
 	"\fSplitRequest\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1d\n" +
 	"\n" +
-	"load_parts\x18\x03 \x01(\rR\tloadParts\"\xc0\x01\n" +
+	"load_parts\x18\x03 \x01(\rR\tloadParts\x12\x17\n" +
+	"\aby_keys\x18\x04 \x01(\bR\x06byKeys\"\xc0\x01\n" +
 	"\rSplitResponse\x12?\n" +
 	"\aoutcome\x18\x01 \x01(\x0e2%.braid.stats.v1.SplitResponse.OutcomeR\aoutcome\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\fR\x04keys\"Z\n" +
