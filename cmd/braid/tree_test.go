@@ -76,7 +76,7 @@ var examples = []string{
 	"bench lease keepalive" + smallLoad,
 	"bench lease expiry --leases=1 --ttl=1",
 	"bench kubernetes --nodes=1 --warm-up=0 --duration=100ms --write-p99=1m --watch-lag=1m",
-	"bench compare --render --keep=$DOCS/compare.json",
+	"bench compare --render --keep=$TESTDATA/compare.json",
 	"bench scale --nodes=3 --systems=single --clients=30 --keys=1000 --settle=0 --duration=1s --no-cpu-quota --dir=.",
 	"backup saved",
 	"+ backup saved --verify",
@@ -119,7 +119,7 @@ func TestCommandTree(t *testing.T) {
 	t.Chdir(t.TempDir())
 	for name, value := range map[string]string{
 		"ETCDCTL_ENDPOINTS": fmt.Sprint("127.0.0.1:", port), "ETCDCTL_COMMAND_TIMEOUT": "1m",
-		"PORT": fmt.Sprint(port), "STANDBY": standby.client, "DOCS": here + "/../../docs/bench", "DATA": "braid-cluster/n1.braid",
+		"PORT": fmt.Sprint(port), "STANDBY": standby.client, "TESTDATA": here + "/testdata", "DATA": "braid-cluster/n1.braid",
 	} {
 		t.Setenv(name, value)
 	}
