@@ -16,7 +16,7 @@ type Bars struct {
 func textWidth(text string) float64 { return 7 * float64(utf8.RuneCountInString(text)) }
 
 // ratioLabel spells out the direction, because "memory 0.5×" would read as a saving.
-// ratioLabel names a winner only if all rounds agree on it.
+// It names a winner only if all rounds agree on it.
 func ratioLabel(rounds Spread) string {
 	ratio := rounds.Median
 	factor := fmt.Sprintf("%.2f×", max(ratio, 1/ratio))
