@@ -265,10 +265,10 @@ func (e *explainer) boundaries(at int) {
 	switch rested := max(left.changedAt, r.changedAt) + e.policy.Rest; {
 	case !r.AutoSplit:
 		e.add("not merged with region %d: the boundary was set manually or at cluster version 1", left.ID)
-	case float64(left.bytes+r.bytes) >= e.mergeBytes():
-		e.add("not merged with region %d: together they exceed %.0f bytes", left.ID, e.mergeBytes())
-	case float64(left.keys+r.keys) >= e.mergeKeys():
-		e.add("not merged with region %d: together they exceed %.0f keys", left.ID, e.mergeKeys())
+	case float64(left.bytes+r.bytes) >= e.policy.mergeBytes():
+		e.add("not merged with region %d: together they exceed %.0f bytes", left.ID, e.policy.mergeBytes())
+	case float64(left.keys+r.keys) >= e.policy.mergeKeys():
+		e.add("not merged with region %d: together they exceed %.0f keys", left.ID, e.policy.mergeKeys())
 	case rested == e.now+e.policy.Rest:
 		e.add("not merged with region %d: one of them is in use or has just changed", left.ID)
 	case e.now < rested:

@@ -14,10 +14,10 @@ func (s *scheduler) mergeRegions() {
 			r.changedAt = s.now
 		}
 		switch {
-		case float64(r.bytes) >= s.mergeBytes() || s.now-r.changedAt < s.policy.Rest || !s.balanceable(r) || !r.healthy():
+		case float64(r.bytes) >= s.policy.mergeBytes() || s.now-r.changedAt < s.policy.Rest || !s.balanceable(r) || !r.healthy():
 			left = nil
-		case left == nil || !r.AutoSplit || float64(left.bytes+r.bytes) >= s.mergeBytes() || s.count[MergeRegions] >= mergesMax,
-			float64(left.keys+r.keys) >= s.mergeKeys():
+		case left == nil || !r.AutoSplit || float64(left.bytes+r.bytes) >= s.policy.mergeBytes() || s.count[MergeRegions] >= mergesMax,
+			float64(left.keys+r.keys) >= s.policy.mergeKeys():
 			left = r
 		default:
 			s.start(left, Operator{Kind: MergeRegions, Right: r.ID, Reason: "small and cold"})
@@ -36,6 +36,6 @@ func (s *scheduler) inheritRest(left *regionState) {
 	}
 }
 
-func (s *scheduler) mergeBytes() float64 { return s.policy.regionBytes() / 4 }
+func (p *Policy) mergeBytes() float64 { return p.regionBytes() / 4 }
 
-func (s *scheduler) mergeKeys() float64 { return s.policy.regionKeys() / 4 }
+func (p *Policy) mergeKeys() float64 { return p.regionKeys() / 4 }
