@@ -11,7 +11,7 @@ import (
 
 // Scripts split the rows at spaces, and were written for release 0.3.
 func TestTablesKeepTheirFields(t *testing.T) {
-	var regions, stores, scheduler strings.Builder
+	var regions, stores, scheduler, copying strings.Builder
 	peers := []*adminpb.Peer{{Store: 1, Role: adminpb.Peer_VOTER}}
 	n := storeNames{1: "n1"}
 	err := errors.Join(
@@ -23,6 +23,9 @@ func TestTablesKeepTheirFields(t *testing.T) {
 			{Id: 1, Name: "n1", State: "up", Disk: &adminpb.StoreDisk{LogicalBytes: 953, PhysicalBytes: 1 << 19, AvailableBytes: 3 << 30}},
 		}}),
 		printScheduler(&scheduler, "table", &adminpb.SchedulerStatusResponse{Stores: []*adminpb.StoreLoad{{Id: 1, State: "up", Bytes: 3 << 30}}}, n),
+		printScheduler(&copying, "table", &adminpb.SchedulerStatusResponse{Progress: &adminpb.CopyProgress{}, Stores: []*adminpb.StoreLoad{
+			{Id: 1, State: "up", Bytes: 3 << 30, Incoming: &adminpb.Backlog{Copies: 2, Bytes: 1 << 20}},
+		}}, n),
 	)
 	if err != nil {
 		t.Fatal(err)
@@ -32,6 +35,7 @@ func TestTablesKeepTheirFields(t *testing.T) {
 		`3 "a\x20b" (end) n1 n1 - 1 - - - -`:               regions.String(),
 		"1 n1 up false 0 0 0 - 0.0 MiB 0.5 MiB 3072.0 MiB": stores.String(),
 		"n1 - up 0% 3072.0 MiB 0 0/s 0/s":                  scheduler.String(),
+		"n1 - up 0% 3072.0 MiB 0 0/s 0/s 2 1.0 MiB":        copying.String(), // newer columns come last
 	} {
 		if !slices.ContainsFunc(strings.Split(table, "\n"), func(row string) bool { return slices.Equal(strings.Fields(row), strings.Fields(want)) }) {
 			t.Errorf("no row has the fields %s in\n%s", want, table)

@@ -148,7 +148,10 @@ func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 			copying.IncomingFrom(s.Incoming)})
 		row := []string{n.of(s.Id), cmp.Or(s.Zone, "-"), s.State, fmt.Sprintf("%.0f%%", 100*s.DiskShare), mebibytes(s.Bytes),
 			fmt.Sprint(s.Leaders), fmt.Sprintf("%.0f/s", s.ReplicaLoad), fmt.Sprintf("%.0f/s", s.LeaderLoad)}
-		rows = append(rows, append(row, incomingColumns(s.Incoming)...))
+		if st.Progress != nil {
+			row = append(row, incomingColumns(s.Incoming)...)
+		}
+		rows = append(rows, row)
 	}
 	for _, h := range st.HotSpots {
 		out.HotSpots = append(out.HotSpots, hotSpot{h.Region, h.Reason, h.Key, h.Load})
@@ -156,7 +159,11 @@ func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 	if format == "json" {
 		return printJSON(w, out)
 	}
-	if err := table(w, "STORE ZONE STATE DISK SIZE LEADERS REPLICA-LOAD LEADER-LOAD"+incomingHeader, rows); err != nil {
+	header := "STORE ZONE STATE DISK SIZE LEADERS REPLICA-LOAD LEADER-LOAD"
+	if st.Progress != nil {
+		header += incomingHeader
+	}
+	if err := table(w, header, rows); err != nil {
 		return err
 	}
 	return printSchedulerSummary(w, st)

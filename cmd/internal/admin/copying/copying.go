@@ -46,7 +46,7 @@ func summary(p *adminpb.CopyProgress) string {
 	}
 	text := fmt.Sprintf("copying replicas: %s copied, %s left", humanize.IBytes(p.BytesCopied), Backlog(p.Left))
 	if p.SecondsLeft == 0 {
-		return text + "; none has finished in the last minute"
+		return text + "; time left unknown"
 	}
 	left := max(time.Second, time.Duration(p.SecondsLeft*float64(time.Second)).Round(time.Second))
 	return fmt.Sprintf("%s, %s/s, about %v to go", text, humanize.IBytes(uint64(p.BytesPerSecond)), left)
