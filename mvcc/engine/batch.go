@@ -203,10 +203,19 @@ func (b *batch) Commit() error {
 	if b.lastMod != 0 {
 		defer b.e.summaries.Forget(mvcc.Revision(b.minMod), mvcc.Revision(b.lastMod))
 	}
-	return b.commitCounted()
+	size := b.b.Len()
+	if err := b.commitCounted(); err != nil {
+		return err
+	}
+	// Waits would add up while the buckets of the counts are held, and for positions alone, which are written on Raft
+	// workers and under store-wide locks.
+	if b.lastMod != 0 || b.delta != (totals{}) {
+		b.e.throttle.wait(size)
+	}
+	return nil
 }
 
-// commit applies a Pebble batch together with its change of the totals.
+// commit applies a Pebble batch together with its change of the totals. The caller waits for the throttle.
 func (e *Engine) commit(b *pebble.Batch, delta totals, maxMod int64) error {
 	if e.o.ReturnFailures {
 		if err := e.awaitRoom(); err != nil {
@@ -227,10 +236,6 @@ func (e *Engine) commit(b *pebble.Batch, delta totals, maxMod int64) error {
 	e.count(delta)
 	e.wrote(n)
 	e.pacer.committed(n, maxMod != 0)
-	// Positions alone are written on Raft workers and under store-wide locks, where waits would add up.
-	if maxMod != 0 || delta != (totals{}) {
-		time.Sleep(e.throttle.delay(n, time.Now))
-	}
 	return nil
 }
 

@@ -196,7 +196,12 @@ func (c *gcChunk) collect(walk gcWalk, cursor []byte) (next []byte, err error) {
 	if c.b.Empty() {
 		return next, nil
 	}
-	return next, c.e.commit(c.b, totals{bytes: -c.bytes}, 0)
+	size := c.b.Len()
+	if err := c.e.commit(c.b, totals{bytes: -c.bytes}, 0); err != nil {
+		return nil, err
+	}
+	c.e.throttle.wait(size)
+	return next, nil
 }
 
 func (c *gcChunk) full() bool {

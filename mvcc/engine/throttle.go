@@ -32,6 +32,9 @@ func (t *throttle) setSublevels(n int32) {
 	t.rate.Store(rate)
 }
 
+// wait charges a write and sleeps for its delay.
+func (t *throttle) wait(bytes int) { time.Sleep(t.delay(int64(bytes), time.Now)) }
+
 // delay charges a write and returns how long its caller must wait.
 func (t *throttle) delay(bytes int64, clock func() time.Time) time.Duration {
 	rate := t.rate.Load()

@@ -2,8 +2,11 @@ package engine
 
 import (
 	"errors"
+	"sync"
 	"testing"
 	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
 
 	"braid/mvcc"
 )
@@ -52,6 +55,32 @@ func TestOnlyVersionsAreThrottled(t *testing.T) {
 		err = errors.Join(err, b.Commit(), b.Close())
 		if throttled := !e.throttle.next.IsZero(); err != nil || throttled != version {
 			t.Errorf("with a version: %v; throttled: %v, %v", version, throttled, err)
+		}
+	}
+}
+
+// All regions share one bucket after an upgrade, so their delays would add up.
+func TestAThrottledBatchHoldsNoBucket(t *testing.T) {
+	e := countedStore(t, vfs.NewMem())
+	defer e.Close()
+	e.notify.stop()                     // it would reset the rate
+	e.notify.quit = make(chan struct{}) // for Close
+	e.throttle.setSublevels(l0SublevelsMax)
+	e.throttle.mu.Lock() // stands for a long delay
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer e.throttle.mu.Unlock()
+	for i, key := range []string{"k050-a", "k050-b"} {
+		wg.Go(func() {
+			b := e.NewBatch()
+			if err := errors.Join(b.Put(new(created(key, mvcc.Revision(200+i)))), b.Commit(), b.Close()); err != nil {
+				t.Error(err)
+			}
+		})
+	}
+	for began := time.Now(); e.Counts().SpanKeys(mvcc.Span{}) != 102; time.Sleep(time.Millisecond) {
+		if time.Since(began) > time.Minute {
+			t.Fatal("a batch waits for the delay of another")
 		}
 	}
 }
