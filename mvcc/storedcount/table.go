@@ -89,6 +89,14 @@ func (t *Table) SpanKeys(span mvcc.Span) int64 {
 	return keysOf(t.beginningLocked(span))
 }
 
+// Counted reports whether all buckets that overlap span are known.
+func (t *Table) Counted(span mvcc.Span) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	from, to := t.overlappingLocked(span)
+	return !slices.ContainsFunc(t.buckets[from:to], func(b *bucket) bool { return !b.known })
+}
+
 // MiddleKey returns a key that divides the keys of SpanKeys about in half, or nil if there is none.
 func (t *Table) MiddleKey(span mvcc.Span) []byte {
 	t.mu.Lock()

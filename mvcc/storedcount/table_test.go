@@ -242,6 +242,9 @@ func TestOnlyEdgesAreUnknown(t *testing.T) {
 	if n := s.check(mvcc.Span{}, before); n > 0 {
 		t.Errorf("a count at a recent revision scans %d keys", n)
 	}
+	if !s.table.Counted(left) || New(nil, size, nil).Counted(left) {
+		t.Error("a span must be counted after maintenance, and not without records")
+	}
 	if n := s.table.SpanKeys(left); n != 1234-historyMax {
 		t.Errorf("the left region has %d keys", n)
 	}

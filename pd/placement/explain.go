@@ -267,6 +267,8 @@ func (e *explainer) boundaries(at int) {
 		e.add("not merged with region %d: the boundary was set manually or at cluster version 1", left.ID)
 	case float64(left.bytes+r.bytes) >= e.policy.mergeBytes():
 		e.add("not merged with region %d: together they exceed %.0f bytes", left.ID, e.policy.mergeBytes())
+	case !left.counted || !r.counted:
+		e.add("not merged with region %d: their leaders have not reported both key counts yet", left.ID)
 	case float64(left.keys+r.keys) >= e.policy.mergeKeys():
 		e.add("not merged with region %d: together they exceed %.0f keys", left.ID, e.policy.mergeKeys())
 	case rested == e.now+e.policy.Rest:

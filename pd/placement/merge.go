@@ -14,7 +14,8 @@ func (s *scheduler) mergeRegions() {
 			r.changedAt = s.now
 		}
 		switch {
-		case float64(r.bytes) >= s.policy.mergeBytes() || s.now-r.changedAt < s.policy.Rest || !s.balanceable(r) || !r.healthy():
+		case float64(r.bytes) >= s.policy.mergeBytes() || s.now-r.changedAt < s.policy.Rest || !s.balanceable(r) || !r.healthy(),
+			!r.counted:
 			left = nil
 		case left == nil || !r.AutoSplit || float64(left.bytes+r.bytes) >= s.policy.mergeBytes() || s.count[MergeRegions] >= mergesMax,
 			float64(left.keys+r.keys) >= s.policy.mergeKeys():

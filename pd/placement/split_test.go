@@ -104,7 +104,14 @@ func TestSmallKeysSplitARegionUntilTheyAreDeleted(t *testing.T) {
 	}
 	w.expectReason(w.dir.Regions[1].ID, "together they exceed 125000 keys")
 	for _, x := range w.regions {
-		x.keys = 0
+		x.uncounted = true // as after an upgrade
+	}
+	if w.advance(time.Hour); w.done[MergeRegions] > 0 {
+		t.Fatalf("%d merges of regions whose keys are unknown", w.done[MergeRegions])
+	}
+	w.expectReason(w.dir.Regions[1].ID, "have not reported both key counts")
+	for _, x := range w.regions {
+		x.keys, x.uncounted = 0, false
 	}
 	if w.advance(2 * time.Hour); len(w.dir.Regions) != 1 {
 		t.Errorf("%d regions without keys", len(w.dir.Regions))

@@ -83,6 +83,7 @@ type regionState struct {
 
 	reports                []replicaReport
 	bytes, keys, sizeEpoch uint64
+	counted                bool // keys is known
 	// sum and clusterSum are moving averages, since spanTick, of its load and of the cluster's. Their ratio makes
 	// young and old regions comparable while the cluster's load changes.
 	sum        Load
@@ -168,7 +169,8 @@ func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
 			r.reports = append(r.reports, replicaReport{st, st.generation, x.Leading, load})
 		}
 		if x.Bytes != nil && x.Epoch >= r.sizeEpoch {
-			r.bytes, r.keys, r.sizeEpoch = *x.Bytes, x.Keys, x.Epoch
+			r.bytes, r.sizeEpoch = *x.Bytes, x.Epoch
+			r.keys, r.counted = x.GetKeys(), x.Keys != nil
 		}
 	}
 }

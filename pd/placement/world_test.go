@@ -32,14 +32,15 @@ type world struct {
 }
 
 type simRegion struct {
-	index    int // in the directory
-	bytes    uint64
-	keys     uint64
-	load     Load
-	outcome  statspb.SplitResponse_Outcome // of a split by load, unless it succeeds
-	copiedAt time.Duration                 // when its learner is a copy
-	asked    int                           // for a split
-	backlog  float64                       // writes that wait at the gateways
+	index     int // in the directory
+	bytes     uint64
+	keys      uint64
+	uncounted bool // its leader reports no keys
+	load      Load
+	outcome   statspb.SplitResponse_Outcome // of a split by load, unless it succeeds
+	copiedAt  time.Duration                 // when its learner is a copy
+	asked     int                           // for a split
+	backlog   float64                       // writes that wait at the gateways
 }
 
 const (
@@ -172,8 +173,12 @@ func (w *world) sendStats(polls []StatsPoll) {
 			if x.backlog, l.Writes = x.backlog+deferred, l.Writes-deferred; deferred != 0 {
 				w.store(1).DeferredWrites[uint64(d.ID)] = float32(deferred)
 			}
+			keys := &x.keys
+			if x.uncounted {
+				keys = nil
+			}
 			st.Regions = append(st.Regions, &statspb.RegionStats{
-				Region: uint64(d.ID), Epoch: d.Epoch, Leading: true, Bytes: &x.bytes, Keys: x.keys, Writes: float32(l.Writes), Reads: float32(l.Reads), Leases: float32(l.Leases),
+				Region: uint64(d.ID), Epoch: d.Epoch, Leading: true, Bytes: &x.bytes, Keys: keys, Writes: float32(l.Writes), Reads: float32(l.Reads), Leases: float32(l.Leases),
 			})
 		}
 	}

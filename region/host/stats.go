@@ -36,6 +36,8 @@ type Sizer interface {
 // KeySizer estimates the live keys of local data.
 type KeySizer interface {
 	SpanKeys(mvcc.Span) int64
+	// Counted reports whether SpanKeys covers all of the span.
+	Counted(mvcc.Span) bool
 	// MiddleKey returns a key that divides the span's keys in half, or nil if there is none.
 	MiddleKey(mvcc.Span) []byte
 }
@@ -45,7 +47,7 @@ type KeySizer interface {
 type Reporter struct {
 	Host  *Host
 	Sizer Sizer
-	Keys  KeySizer // optional
+	Keys  KeySizer // if nil, regions are sized only by their bytes
 	// Interval is how often the scheduler asks for statistics.
 	Interval time.Duration
 
@@ -63,6 +65,7 @@ type replicaStats struct {
 	bytes, keys, sizeEpoch uint64
 	sizedAt                time.Duration
 	written                bool // since sizedAt
+	uncounted              bool // keys is unknown
 
 	sampleEpoch uint64 // zero while not sampling
 	sampleBegan time.Duration
@@ -70,9 +73,9 @@ type replicaStats struct {
 
 // figures are what a report says about a replica. They are zero for an idle follower.
 type figures struct {
-	epoch, bytes, keys uint64
-	leading, sized     bool
-	rates              [load.NumKinds]float32
+	epoch, bytes, keys      uint64
+	leading, sized, counted bool
+	rates                   [load.NumKinds]float32
 }
 
 // Stats returns the statistics of regions. The caller adds those of the machine.
@@ -138,12 +141,14 @@ func (p *Reporter) measure(r *Replica, elapsed time.Duration, budget *int) (f fi
 			return f, err
 		}
 		if p.Keys != nil {
+			s.uncounted = !p.Keys.Counted(d.Span)
 			s.keys = uint64(p.Keys.SpanKeys(d.Span))
 		}
 		s.sizeEpoch, s.sizedAt, s.written = d.Epoch, p.at, false
 		*budget--
 	}
 	f.epoch, f.bytes, f.keys, f.sized = d.Epoch, s.bytes, s.keys, s.sizeEpoch == d.Epoch
+	f.counted = f.sized && !s.uncounted
 	return f, nil
 }
 
@@ -152,7 +157,10 @@ func (f figures) proto(id pdpb.RegionID) *statspb.RegionStats {
 		Region: uint64(id), Epoch: f.epoch, Leading: f.leading, Writes: f.rates[load.Write], Reads: f.rates[load.Read], Leases: f.rates[load.Lease],
 	}
 	if f.sized {
-		s.Bytes, s.Keys = new(f.bytes), f.keys
+		s.Bytes = new(f.bytes)
+	}
+	if f.counted {
+		s.Keys = new(f.keys)
 	}
 	return s
 }

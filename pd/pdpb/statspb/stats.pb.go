@@ -277,7 +277,7 @@ type RegionStats struct {
 	Writes        float32 `protobuf:"fixed32,5,opt,name=writes,proto3" json:"writes,omitempty"`
 	Reads         float32 `protobuf:"fixed32,6,opt,name=reads,proto3" json:"reads,omitempty"`
 	Leases        float32 `protobuf:"fixed32,7,opt,name=leases,proto3" json:"leases,omitempty"`
-	Keys          uint64  `protobuf:"varint,8,opt,name=keys,proto3" json:"keys,omitempty"` // live ones, as far as the leader has counted them; measured with bytes
+	Keys          *uint64 `protobuf:"varint,8,opt,name=keys,proto3,oneof" json:"keys,omitempty"` // live ones, measured with bytes; absent until the leader has counted them
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -362,8 +362,8 @@ func (x *RegionStats) GetLeases() float32 {
 }
 
 func (x *RegionStats) GetKeys() uint64 {
-	if x != nil {
-		return x.Keys
+	if x != nil && x.Keys != nil {
+		return *x.Keys
 	}
 	return 0
 }
@@ -517,7 +517,7 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\x0fdeferred_writes\x18\f \x03(\v2..braid.stats.v1.StoreStats.DeferredWritesEntryR\x0edeferredWrites\x1aA\n" +
 	"\x13DeferredWritesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x02R\x05value:\x028\x01\"\xd4\x01\n" +
+	"\x05value\x18\x02 \x01(\x02R\x05value:\x028\x01\"\xe2\x01\n" +
 	"\vRegionStats\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
@@ -525,9 +525,10 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\x05bytes\x18\x04 \x01(\x04H\x00R\x05bytes\x88\x01\x01\x12\x16\n" +
 	"\x06writes\x18\x05 \x01(\x02R\x06writes\x12\x14\n" +
 	"\x05reads\x18\x06 \x01(\x02R\x05reads\x12\x16\n" +
-	"\x06leases\x18\a \x01(\x02R\x06leases\x12\x12\n" +
-	"\x04keys\x18\b \x01(\x04R\x04keysB\b\n" +
-	"\x06_bytes\"t\n" +
+	"\x06leases\x18\a \x01(\x02R\x06leases\x12\x17\n" +
+	"\x04keys\x18\b \x01(\x04H\x01R\x04keys\x88\x01\x01B\b\n" +
+	"\x06_bytesB\a\n" +
+	"\x05_keys\"t\n" +
 	"\fSplitRequest\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1d\n" +
