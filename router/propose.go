@@ -135,7 +135,8 @@ func (r *Router) proposeOnce(ctx context.Context, w *regionpb.WriteRequest) (*pb
 	if err != nil {
 		return nil, err
 	}
-	if w.Fence, err = r.permitted(ctx, w.Fence); err != nil {
+	w.Fence, err = r.permitted(ctx, w.Fence)
+	if err != nil {
 		return nil, err
 	}
 	w.Region, w.Epoch = d.ID, d.Epoch

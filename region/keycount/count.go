@@ -59,7 +59,8 @@ func (s Scanner) Count(span mvcc.Span) (int64, error) {
 func (s Scanner) countUnknown(sc *scan, limit []byte) (n int64, end []byte, err error) {
 	start := append([]byte{}, sc.span.Start...) // not nil, which as an end means the end of the key space
 	stored, end, known := s.stored(mvcc.Span{Start: start, End: limit})
-	if sc.stored = known; known {
+	sc.stored = known
+	if known {
 		return stored.Keys, end, nil
 	}
 	if bucket := (mvcc.Span{Start: start, End: end}); !bucket.Covers(sc.span) {
@@ -213,7 +214,8 @@ func (x *Index) claim(s *scan) bool {
 	}
 	x.mu.Lock()
 	defer x.mu.Unlock()
-	if s.other = s.chunk.claim; s.other != nil {
+	s.other = s.chunk.claim
+	if s.other != nil {
 		return false
 	}
 	s.claimed = make(chan struct{})

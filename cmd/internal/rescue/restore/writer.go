@@ -102,7 +102,8 @@ func (res *Result) runWriter(w *Writer, fill func(*Writer) error) (err error) {
 	if err := fill(w); err != nil {
 		return err
 	}
-	if res.UnknownLeases = w.unknown; w.unknown > 0 {
+	res.UnknownLeases = w.unknown
+	if w.unknown > 0 {
 		res.warn("the TTL of %d leases is unknown; they now have %d seconds: %s", w.unknown, UnknownLeaseTTL, strings.Join(w.unknownIDs, " "))
 	}
 	return w.batch.Commit()
