@@ -218,7 +218,13 @@ func (r reader) hashIndex(ctx context.Context, x *indexRange, span mvcc.Span, se
 			rec.IfEmpty = true
 			newest = 0
 		}
-		if err := versionAt(versions, b, key, rev, &v); err != nil {
+		if newest == rev || rec.IfEmpty { // the last seek has found this version
+			v.Key = key
+			err = readVersion(versions, &v)
+		} else {
+			err = versionAt(versions, b, key, rev, &v)
+		}
+		if err != nil {
 			return err
 		}
 		if v.Sub != sub {
