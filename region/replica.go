@@ -126,6 +126,7 @@ type Stats struct {
 	Writes       uint64 // revisions applied here, those of transactions over several regions included
 	Crossed      uint64 // of them, of transactions over several regions
 	Swept        uint64 // keys written for bulk effects
+	SweepLeft    int64  // keys that the last sweep had yet to write after its last batch
 	Queued       int
 	Inflight     int // entries
 	InflightSize int // bytes

@@ -33,6 +33,19 @@ type bulkEffect struct {
 // running reports whether there is a sweep with work left.
 func (s *sweep) running() bool { return s != nil && s.cursor.Effect < uint64(len(s.effects)) }
 
+// keysLeft returns the number of keys after the cursor.
+func (s *sweep) keysLeft() int64 {
+	left := -s.cursor.Done
+	for i := s.cursor.Effect; i < uint64(len(s.effects)); i++ {
+		if f := &s.effects[i]; f.KeepValue {
+			left++
+		} else {
+			left += f.Range.Count
+		}
+	}
+	return left
+}
+
 // bulkEnabled reports whether all members understand bulk effects.
 func (r *Replica) bulkEnabled() bool {
 	return r.cfg.Level != nil && r.cfg.Level() >= pdpb.LevelMembership
@@ -188,7 +201,11 @@ func (r *Replica) sweepBatch() (err error) {
 	if err := r.writePosition(batch); err != nil {
 		return err
 	}
-	r.count(func(s *Stats) { s.Swept += uint64(keysMax - room.keys) })
+	left := s.keysLeft()
+	r.count(func(s *Stats) {
+		s.Swept += uint64(keysMax - room.keys)
+		s.SweepLeft = left
+	})
 	r.publishApplied()
 	return nil
 }

@@ -53,6 +53,9 @@ func TestSweepFillsItsBatches(t *testing.T) {
 		if next := l.r.pos.Sweep; next != nil && next != cursor {
 			cursor = next
 			batches++
+			if s := l.r.Stats(); s.SweepLeft != keys-int64(s.Swept) {
+				t.Errorf("%d of %d keys are swept, and %d are left", s.Swept, keys, s.SweepLeft)
+			}
 		}
 	}
 	if l.fatal != nil || batches == 0 || batches > keys/batchKeys {

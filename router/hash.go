@@ -122,9 +122,13 @@ func (r *Router) hash(ctx context.Context, sum uint32, req HashRequest) (uint32,
 
 // hashProgress is the checksum of all records through last.
 type hashProgress struct {
-	sum  uint32
-	last HashRecord
+	sum     uint32
+	last    HashRecord
+	records int64
 }
+
+// hashReportRecords take a few seconds to hash, or up to a minute if they are read from the disk.
+const hashReportRecords = 1 << 20
 
 func (r *Router) hashOnce(ctx context.Context, p *hashProgress, req HashRequest) (err error) {
 	hashed := p.last
@@ -158,6 +162,10 @@ func (r *Router) hashOnce(ctx context.Context, p *hashProgress, req HashRequest)
 		c := m[0]
 		if rec := c.block[0]; compareRecords(rec, hashed) > 0 {
 			p.sum, p.last = join.Join(p.sum, rec.CRC, rec.Len), rec
+			p.records++
+			if p.records%hashReportRecords == 0 && r.opts.HashProgress != nil {
+				r.opts.HashProgress(p.records)
+			}
 		}
 		switch err := c.advance(ctx); err {
 		case nil:

@@ -3,6 +3,7 @@ package router_test
 import (
 	"context"
 	"fmt"
+	"io"
 	"slices"
 	"testing"
 	"time"
@@ -129,5 +130,43 @@ func TestHashResumes(t *testing.T) {
 	got, err := router.New(s, movingStores{s}, router.Options{RequestTimeout: time.Millisecond}).HashKV(t.Context(), 0)
 	if err != nil || got != want {
 		t.Fatalf("got %+v, %v, want %+v", got, err, want)
+	}
+}
+
+// longStores has one stream with a version at each revision through last.
+type longStores struct {
+	*routertest.Store
+	last mvcc.Revision
+}
+
+func (s longStores) Hash(context.Context, []pdpb.Descriptor, router.HashRequest) ([]router.HashStream, error) {
+	return []router.HashStream{&longStream{last: s.last}}, nil
+}
+
+type longStream struct {
+	sent, last mvcc.Revision
+	block      [1]router.HashRecord
+}
+
+func (s *longStream) Next(context.Context) ([]router.HashRecord, error) {
+	if s.sent == s.last {
+		return nil, io.EOF
+	}
+	s.sent++
+	s.block[0] = router.HashRecord{Rev: s.sent, Len: 1}
+	return s.block[:], nil
+}
+
+func (*longStream) Close() error { return nil }
+
+func TestLongHashReportsProgress(t *testing.T) {
+	s := routertest.New()
+	var reports []int64
+	r := router.New(s, longStores{s, 2<<20 + 1}, router.Options{HashProgress: func(versions int64) { reports = append(reports, versions) }})
+	if _, err := r.HashKV(t.Context(), 0); err != nil {
+		t.Fatal(err)
+	}
+	if want := []int64{1 << 20, 2 << 20}; !slices.Equal(reports, want) {
+		t.Errorf("got the reports %v, want %v", reports, want)
 	}
 }

@@ -66,6 +66,7 @@ func (s *Store) Run(ctx context.Context) {
 		wg.Go(func() { loop(ctx) })
 	}
 	wg.Go(func() { maintainCounts(ctx, s.cfg) })
+	wg.Go(func() { logSweeps(ctx, s.cfg) })
 	wg.Go(func() { s.discardLoop(ctx, reclaim) })
 	wg.Go(func() { s.GC.reclaimLoop(ctx, reclaim.C) })
 	wg.Go(func() { s.GC.defrags.serve(ctx, s.GC.defragment) })
