@@ -77,6 +77,7 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 	if err != nil {
 		return fmt.Errorf("cannot open the log: %w", err)
 	}
+	walTook := time.Since(began)
 	n.wal = log
 	n.metrics.registerWALEntries(log)
 	n.onClose(func(context.Context) error { return log.Close() })
@@ -101,7 +102,8 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 	if err := n.repair.DropDiverged(eng); err != nil {
 		return err
 	}
-	n.log.Info("recovered Raft groups from the WAL", zap.Int("groups", len(log.Groups())), zap.Duration("took", time.Since(began)))
+	n.log.Info("recovered Raft groups from the WAL", zap.Int("groups", len(log.Groups())), zap.Duration("took", time.Since(began)),
+		zap.Duration("wal-took", walTook))
 	n.disk = diskwatch.New(n.cfg.ElectionTimeout(), n.log, diskwatch.Source{Name: "wal", Wait: log.DiskWait}, diskwatch.Source{Name: "engine", Wait: eng.DiskWait})
 	return nil
 }
