@@ -88,6 +88,7 @@ type regionState struct {
 	// young and old regions comparable while the cluster's load changes.
 	sum        Load
 	clusterSum float64
+	scans      scanAllowance
 
 	// As of this tick. leader and voters count a running operator as done.
 	load    Load
@@ -232,12 +233,16 @@ func (s *scheduler) trackRegions() {
 	for i := range s.dir.Regions {
 		d := &s.dir.Regions[i]
 		r := s.region(d.ID)
+		if r.Descriptor == nil && i > 0 {
+			r.scans = s.regions[i-1].scans // or the new part of a busy region would seem idle
+		}
 		if r.Descriptor == nil || r.Epoch != d.Epoch && !bytes.Equal(r.Span.End, d.Span.End) {
 			r.spanTick, r.spanEpoch, r.changedAt, r.sum, r.clusterSum = s.tick, d.Epoch, s.now, Load{}, 0
 			clear(r.unsplit[:])
 		}
 		s.trackPeers(r, d, want)
 		r.readReports()
+		r.load.Reads = r.scans.excess(r.load.Reads, r.keys, s.policy.Interval)
 		s.regions = append(s.regions, r)
 	}
 	s.addDeferred()
