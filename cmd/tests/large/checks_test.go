@@ -95,6 +95,10 @@ func TestCompareReportsGrowth(t *testing.T) {
 	if table, misses := compare(allSteps, run(passed, 20, 21), noisy); len(misses) > 0 || !strings.Contains(table, "2.10, too noisy") {
 		t.Errorf("with a noisy baseline, got the misses %q and\n%s", misses, table)
 	}
+	noisy.Results["requests"].Figures[1].Value = 0
+	if _, misses := compare(allSteps, run(passed, 20, 21), noisy); len(misses) != 1 {
+		t.Errorf("with a baseline that is only noise, got the misses %q", misses)
+	}
 	for _, tenth := range []state{{}, run(failed, 10, 10), run(passed, 0, 0)} {
 		if table, misses := compare(allSteps, run(passed, 20, 21), tenth); len(misses) > 0 || strings.Count(table, "not compared") != 2 {
 			t.Errorf("without a usable baseline, got the misses %q and\n%s", misses, table)

@@ -155,7 +155,7 @@ func (s *stage) restore() {
 	s.note("first start", s.start(s.founders()...).Seconds(), "s")
 }
 
-const ageRounds, ageWriters = 10, 32
+const ageRounds, ageWriters = 10, 128
 
 // age rewrites and deletes keys in random order, and compacts after each round. It repeats an interrupted round.
 func (s *stage) age() {

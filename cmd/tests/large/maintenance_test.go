@@ -11,6 +11,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"golang.org/x/sync/errgroup"
 
+	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -51,6 +52,7 @@ func (s *stage) hash() {
 	rev := s.awaitLoad()
 	nodes := s.c.Nodes[:min(2, len(s.c.Nodes))]
 	hashes := make([]uint32, len(nodes))
+	checkProgress := s.expectProgress(nodes[0], "hash in progress")
 	c := s.clusterMeter().measure(func() {
 		s.doing("hashing")
 		group, ctx := errgroup.WithContext(s.ctx)
@@ -66,6 +68,7 @@ func (s *stage) hash() {
 		}
 		tc.Must(s.t, group.Wait())
 	})
+	checkProgress(c)
 	if slices.Min(hashes) != slices.Max(hashes) {
 		s.t.Errorf("the hashes at revision %d differ: %v", rev, hashes)
 	}
@@ -108,7 +111,7 @@ func (s *stage) checkReplicas() {
 	defer func() { n.Args = args }()
 	n.Args = append(slices.Clone(args), "--feature-gates=InitialCorruptCheck=true")
 	m := s.clusterMeter()
-	logged := len(tc.Value(os.ReadFile(n.LogPath()))(s.t))
+	checkProgress := s.expectProgress(n, "corruption check in progress")
 	var c cost
 	s.excusing(nil, func() {
 		s.kill(n)
@@ -126,9 +129,17 @@ func (s *stage) checkReplicas() {
 	if skipped := checks("skipped"); skipped > 0 {
 		s.miss("the comparison skipped %v regions", skipped)
 	}
-	log := string(tc.Value(os.ReadFile(n.LogPath()))(s.t)[logged:])
-	if c.seconds > (readyTarget+progressEvery).Seconds() && !strings.Contains(log, "corruption check in progress") {
-		s.miss("the comparison showed no progress in %.0f s", c.seconds)
+	checkProgress(c)
+}
+
+// expectProgress returns a check that a node has logged a message during the following work, if that was long.
+func (s *stage) expectProgress(n *proc.Node, message string) func(work cost) {
+	logged := len(tc.Value(os.ReadFile(n.LogPath()))(s.t))
+	return func(work cost) {
+		log := string(tc.Value(os.ReadFile(n.LogPath()))(s.t)[logged:])
+		if work.seconds > (readyTarget+progressEvery).Seconds() && !strings.Contains(log, message) {
+			s.miss("%s did not log %q in %.0f s", n.Name, message, work.seconds)
+		}
 	}
 }
 
@@ -144,6 +155,7 @@ func (s *stage) deleteVolume() {
 		s.state.Deleting = true
 		tc.Must(s.t, s.save())
 		s.doing("deleting %d keys", keys)
+		checkProgress := s.expectProgress(s.holderOf(s.volume(v).from), "large deletion in progress")
 		c := m.measure(func() {
 			if resp := tc.Value(s.c.KV().Delete(s.ctx, s.prefix(v), clientv3.WithPrefix()))(s.t); resp.Deleted != keys {
 				s.t.Errorf("deleted %d keys, want %d", resp.Deleted, keys)
@@ -155,6 +167,7 @@ func (s *stage) deleteVolume() {
 				}
 			}
 		})
+		checkProgress(c)
 		s.notePerKey("prefix delete", c, keys)
 		s.resolveDeletion()
 	}
@@ -187,6 +200,7 @@ func (s *stage) resolveDeletion() {
 
 func (s *stage) backup() {
 	tc.Must(s.t, os.RemoveAll(s.backupDir()))
+	s.settle()
 	var stdout string
 	var cpu time.Duration
 	c := s.clusterMeter().measure(func() { stdout, cpu = s.braid("backup", s.backupDir(), "-o", "json") })

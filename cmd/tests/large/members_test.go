@@ -182,6 +182,11 @@ func (s *stage) added() {
 func (s *stage) probeReplica(r region, n, pdLeader *proc.Node) (costs []cost) {
 	var m meter
 	var slowest time.Duration
+	// A kill forgets the MVCC GC since the last flush, and repeating that would count as the cost of the probes.
+	s.excusing(nil, func() {
+		tc.Must(s.t, n.Term(s.ctx))
+		s.start(n)
+	})
 	for i, p := range s.probes(n, r.keys) {
 		if i == 0 || p.readsKeys {
 			slowest = max(slowest, s.restartAsLeader(r, n, pdLeader))

@@ -156,7 +156,10 @@ func (m model) check(v interval, kvs []*mvccpb.KeyValue, more bool) (next int64,
 		}
 		next++
 	}
-	if missing := m.count(interval{next, v.to}); !more && missing > 0 {
+	if more {
+		return next, nil
+	}
+	if missing := m.count(interval{next, v.to}); missing > 0 {
 		return 0, fmt.Errorf("%d keys from %q on are missing", missing, m.key(next))
 	}
 	return next, nil

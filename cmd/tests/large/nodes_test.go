@@ -139,3 +139,14 @@ func (s *stage) regions() []region {
 	}
 	return regions
 }
+
+// holderOf returns a running node with a replica of key i.
+func (s *stage) holderOf(i int64) *proc.Node {
+	for _, r := range s.regions() {
+		if with, _ := r.holders(s.c.Nodes); r.keys.from <= i && i < r.keys.to && len(with) > 0 {
+			return with[0]
+		}
+	}
+	s.t.Fatalf("no running node holds %q", s.key(i))
+	return nil
+}

@@ -64,6 +64,7 @@ func (s *stage) list() {
 	keys := s.count(rest)
 	left := keys
 	var rev int64
+	s.settle()
 	c := s.clusterMeter().measure(func() {
 		for more := true; more; {
 			s.doing("%d of %d keys are left", left, keys)

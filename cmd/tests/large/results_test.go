@@ -1,6 +1,7 @@
 package large
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -45,10 +46,10 @@ func (f figure) growth(tenth figure) (ratio string, missed bool) {
 	switch {
 	case f.GrowthMax == 0:
 		return "", false
-	case tenth.Value == 0:
+	case tenth.Value == 0 && tenth.Noise == 0:
 		return "not compared", false
 	}
-	ratio = fmt.Sprintf("%.2f", f.Value/tenth.Value)
+	ratio = fmt.Sprintf("%.2f", f.Value/cmp.Or(tenth.Value, tenth.Noise)) // a cost may vanish in the noise
 	missed = f.exceeds(f.GrowthMax, tenth)
 	if !missed && f.Value > f.GrowthMax*tenth.Value {
 		ratio += ", too noisy to judge"
@@ -70,11 +71,15 @@ func compare(steps []step, run, tenth state) (table string, misses []string) {
 			fmt.Fprintf(w, "%s\tnot run\t\t\t\n", s.name)
 			continue
 		}
-		fmt.Fprintf(w, "%s\t%s, build %s\t%.0f s\t\t\n", s.name, r.Outcome, r.Build, r.Seconds)
+		small := tenth.Results[s.name]
+		var otherBuild string
+		if small.Build != "" && small.Build != r.Build {
+			otherBuild = "build " + small.Build
+		}
+		fmt.Fprintf(w, "%s\t%s, build %s\t%.0f s\t%s\t\n", s.name, r.Outcome, r.Build, r.Seconds, otherBuild)
 		for _, miss := range r.Misses {
 			misses = append(misses, s.name+": "+miss)
 		}
-		small := tenth.Results[s.name]
 		for _, f := range r.Figures {
 			var base figure
 			var before string
