@@ -80,7 +80,10 @@ const (
 	cacheBytesDefault    = 128 << 20
 	memTableBytesDefault = 64 << 20
 	memTablesMax         = 4  // Pebble stops writes when so many wait for their flush
-	l0SublevelsMax       = 24 // ... or when reads would have to look into so many layers
+	l0SublevelsMax       = 24 // with so many layers for reads to look into, the throttle is at its lowest rate
+	// l0SublevelsStop makes Pebble stop writes. The throttle counts bytes, so it does not slow the tiny flushes of splits
+	// and snapshots. This leaves room for a minute of one a second, while long LSM compactions keep level 0 waiting.
+	l0SublevelsStop = l0SublevelsHigh + 60
 )
 
 // valuesApart says which values have files of their own. Merging moves keys then, and few values, so that less
@@ -275,7 +278,7 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 		// that level, the more is written for each byte. Pebble counts a layer twice.
 		// Eight at a time write only 3% less, and make gets search more levels under load.
 		L0CompactionThreshold: 8,
-		L0StopWritesThreshold: l0SublevelsMax,
+		L0StopWritesThreshold: l0SublevelsStop,
 		LBaseMaxBytes:         max(4*e.o.MemTableBytes, 1<<20),
 		CompactionConcurrencyRange: func() (int, int) {
 			// Pebble goes beyond one only while it is behind. Large machines then give it half of their cores.

@@ -16,7 +16,7 @@ const (
 )
 
 // throttle slows writes down to the speed of LSM compaction. Without it, Pebble accepts them at full speed up to
-// l0SublevelsMax and then stops them for a whole compaction, which can outlast the request timeout.
+// its limit and then stops them for a whole compaction, which can outlast the request timeout.
 type throttle struct {
 	rate atomic.Int64 // bytes per second; 0 is unlimited
 

@@ -21,8 +21,8 @@ func TestThrottle(t *testing.T) {
 		{"below the mark", l0SublevelsHigh - 1, 64 << 10, 0},
 		{"at the mark", l0SublevelsHigh, 64 << 10, time.Second},
 		{"small writes add up", l0SublevelsHigh + 2, 4 << 10, 4 * time.Second},
-		{"before a stall", l0SublevelsMax - 1, 64 << 10, 128 * time.Second},
-		{"far beyond a stall", 100, 64 << 10, 256 * time.Second},
+		{"near the lowest rate", l0SublevelsMax - 1, 64 << 10, 128 * time.Second},
+		{"far beyond it", 100, 64 << 10, 256 * time.Second},
 		{"one huge write", l0SublevelsMax - 1, 256 << 20, throttleDelayMax},
 	} {
 		var th throttle
@@ -82,5 +82,39 @@ func TestAThrottledBatchHoldsNoBucket(t *testing.T) {
 		if time.Since(began) > time.Minute {
 			t.Fatal("a batch waits for the delay of another")
 		}
+	}
+}
+
+// A burst of splits flushes about once a second, and an LSM compaction of a large store can take most of a minute.
+func TestTinyFlushesBesideALongCompactionStopNoWrites(t *testing.T) {
+	const flushes = 50
+	finished := make(chan struct{})
+	finish := sync.OnceFunc(func() { close(finished) })
+	e, err := Open(Options{Dir: "db", FS: createdFS{vfs.NewMem(), func(category vfs.DiskWriteCategory) {
+		if category != memTableFlush {
+			<-finished
+		}
+	}}})
+	succeeds(t, err)
+	defer func() { succeeds(t, e.Close()) }()
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	wg.Go(func() { // ends a stall, or the test would hang
+		for e.pressure.total.Load() == 0 {
+			select {
+			case <-finished:
+				return
+			case <-time.After(time.Millisecond):
+			}
+		}
+		finish()
+	})
+	defer finish()
+	for i := range mvcc.Revision(flushes) {
+		commitVersions(t, e, mvcc.Version{Key: []byte("k"), Create: 2, Mod: 2 + i, Version: 1 + int64(i)})
+		succeeds(t, e.Flush())
+	}
+	if stalls, sublevels := e.pressure.total.Load(), e.db.Metrics().Levels[0].Sublevels; stalls > 0 || sublevels < flushes {
+		t.Errorf("%d write stalls, and %d sublevels after %d flushes", stalls, sublevels, flushes)
 	}
 }
