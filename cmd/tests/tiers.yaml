@@ -92,7 +92,7 @@ ci:
     limit: 15m
   # The tests of the harnesses themselves
   - name: harness
-    run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./large ./netns ./target ./tiers
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./large ./netns ./scrape ./target ./tiers
     skips: needs -scale
     limit: 10m
   - name: race

@@ -7,7 +7,7 @@ import (
 	"strconv"
 	"strings"
 
-	"braid/cmd/tests/kube"
+	"braid/cmd/tests/scrape"
 )
 
 // tally is what a load says of itself: the key=value pairs of each of its steps, and the rest.
@@ -149,32 +149,29 @@ func judge(log string, n int, unanswered bool) error {
 type reads struct{ cache, store int }
 
 // parseReads sums apiserver_watch_cache_consistent_read_total over all resources.
-func parseReads(metrics string) reads {
-	var r reads
-	for labels, value := range kube.Samples(metrics, "apiserver_watch_cache_consistent_read_total") {
-		if strings.Contains(labels, `fallback="true"`) {
-			r.store += value
-		} else {
-			r.cache += value
-		}
-	}
-	return r
+func parseReads(metrics string) (reads, error) {
+	page, err := scrape.Parse(metrics)
+	all := page.Named("apiserver_watch_cache_consistent_read_total")
+	store := all.With("fallback", "true").Sum()
+	return reads{cache: int(all.Sum() - store), store: int(store)}, err
 }
-
-var kindLabels = regexp.MustCompile(`group="([^"]*)",resource="([^"]*)",status="([^"]*)"`)
 
 // judgeCaches wants the cache of every kind of objects, configmaps among them, to have been found
 // equal to the store, and none to differ. A comparison that could not be made is an error only when
 // no later one could.
 func judgeCaches(metrics string) error {
+	page, err := scrape.Parse(metrics)
+	if err != nil {
+		return err
+	}
 	equal, other := map[string]bool{}, map[string]string{}
 	count := map[string]int{}
-	for labels, n := range kube.Samples(metrics, "apiserver_storage_consistency_checks_total") {
-		m := kindLabels.FindStringSubmatch(labels)
-		if m == nil || n == 0 {
+	for _, s := range page.Named("apiserver_storage_consistency_checks_total") {
+		n := int(s.Value)
+		if n == 0 {
 			continue
 		}
-		kind, status := strings.Trim(m[1]+"/"+m[2], "/"), m[3]
+		kind, status := strings.Trim(string(s.Metric["group"]+"/"+s.Metric["resource"]), "/"), string(s.Metric["status"])
 		count[status] += n
 		if status == "success" {
 			equal[kind] = true

@@ -97,14 +97,14 @@ func TestJudgeUnanswered(t *testing.T) {
 
 // TestReads sums the metric over kinds of objects.
 func TestReads(t *testing.T) {
-	got := parseReads(`# TYPE apiserver_watch_cache_consistent_read_total counter
+	got, err := parseReads(`# TYPE apiserver_watch_cache_consistent_read_total counter
 apiserver_watch_cache_consistent_read_total{fallback="false",group="",resource="configmaps",success="true"} 205
 apiserver_watch_cache_consistent_read_total{fallback="false",group="",resource="services",success="true"} 1
 apiserver_watch_cache_consistent_read_total{fallback="true",group="",resource="services",success="true"} 2
 apiserver_watch_cache_consistent_read_total_other{fallback="true"} 7
 `)
-	if want := (reads{cache: 206, store: 2}); got != want {
-		t.Errorf("%+v, want %+v", got, want)
+	if want := (reads{cache: 206, store: 2}); got != want || err != nil {
+		t.Errorf("%+v and %v, want %+v", got, err, want)
 	}
 }
 

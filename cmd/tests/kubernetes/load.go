@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -153,6 +154,7 @@ type meter struct {
 	asked, stale int // lists; and those with an earlier revision than one before
 	failed       int
 	seen         reads
+	malformed    error // the first page of metrics that did not parse
 }
 
 const (
@@ -186,7 +188,8 @@ func (m *meter) run(ctx context.Context) {
 // look reads the counters; a kube-apiserver that was started again begins at zero.
 func (m *meter) look(ctx context.Context) {
 	if text, err := m.api.Text(ctx, "/metrics"); err == nil {
-		now := parseReads(text)
+		now, err := parseReads(text)
+		m.malformed = cmp.Or(m.malformed, err)
 		m.seen = reads{cache: max(m.seen.cache, now.cache), store: max(m.seen.store, now.store)}
 	}
 }
@@ -198,7 +201,7 @@ func (m *meter) judge() error {
 	}
 	fmt.Printf("%s: %d consistent reads from the watch cache, %d from the store; of ours %d were answered and %d not\n",
 		m.api.URL, m.seen.cache, m.seen.store, m.asked, m.failed)
-	var errs []error
+	errs := []error{m.malformed}
 	if m.seen.store > 0 {
 		errs = append(errs, fmt.Errorf("%d consistent reads fell back to the store", m.seen.store))
 	}

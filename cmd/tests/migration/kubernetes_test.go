@@ -13,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/kube"
+	"braid/cmd/tests/scrape"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -56,9 +57,7 @@ func countLists(t *testing.T, c *kube.ControlPlane) lists {
 	l := lists{APIServer: countInLog(t, c, "kube-apiserver", listing), Informers: countInLog(t, c, "kube-controller-manager", listing)}
 	metrics, err := c.API.Text(t.Context(), "/metrics")
 	tc.Must(t, err)
-	for _, n := range kube.Samples(metrics, "apiserver_watch_cache_initializations_total") {
-		l.WatchCaches += n
-	}
+	l.WatchCaches = int(tc.Value(scrape.Parse(metrics))(t).Named("apiserver_watch_cache_initializations_total").Sum())
 	return l
 }
 

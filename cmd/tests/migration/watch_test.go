@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -14,6 +13,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/tests/kube"
+	"braid/cmd/tests/scrape"
 )
 
 // recording holds the events of one watch, and why it ended.
@@ -119,10 +119,10 @@ func watchAPI(t *testing.T, api *kube.API, first int64) *recording {
 // countSlowWatchers returns how many watchers of ConfigMaps kube-apiserver has closed for falling behind.
 func countSlowWatchers(ctx context.Context, api *kube.API) (closed int, err error) {
 	metrics, err := api.Text(ctx, "/metrics")
-	for labels, n := range kube.Samples(metrics, "apiserver_terminated_watchers_total") {
-		if strings.Contains(labels, `resource="configmaps"`) {
-			closed += n
-		}
+	if err != nil {
+		return 0, err
 	}
+	page, err := scrape.Parse(metrics)
+	closed = int(page.Named("apiserver_terminated_watchers_total").With("resource", "configmaps").Sum())
 	return closed, err
 }

@@ -17,6 +17,7 @@ import (
 
 	"braid/cmd/tests/kube"
 	"braid/cmd/tests/proc"
+	"braid/cmd/tests/scrape"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -280,13 +281,10 @@ func checkRoles(t *testing.T, s *site) {
 	}
 }
 
-func cacheLists(t *testing.T, c *kube.ControlPlane) (total int) {
+func cacheLists(t *testing.T, c *kube.ControlPlane) int {
 	metrics, err := c.API.Text(t.Context(), "/metrics")
 	tc.Must(t, err)
-	for _, n := range kube.Samples(metrics, "apiserver_watch_cache_initializations_total") {
-		total += n
-	}
-	return total
+	return int(tc.Value(scrape.Parse(metrics))(t).Named("apiserver_watch_cache_initializations_total").Sum())
 }
 
 // startBystander writes and watches as the second tenant. finish checks that nothing disturbed it.

@@ -11,14 +11,13 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
-	"strings"
 	"syscall"
 	"time"
 
 	"google.golang.org/grpc"
 
 	"braid/cmd/tests/proc"
+	"braid/cmd/tests/scrape"
 )
 
 const (
@@ -97,13 +96,15 @@ func measure(ctx context.Context, n *proc.Node, profileName string) (u usage, er
 	if err != nil {
 		return u, err
 	}
+	page, err := scrape.Parse(string(metrics))
+	if err != nil {
+		return u, err
+	}
 	for i, r := range resources {
 		if r.metric == "" {
 			u[i], err = allocatedBytes(filepath.Join(n.DataDir(), r.dir))
 		} else {
-			_, rest, _ := strings.Cut(string(metrics), "\n"+r.metric+" ")
-			value, _, _ := strings.Cut(rest, "\n")
-			u[i], err = strconv.ParseFloat(value, 64)
+			u[i], err = page.Value(r.metric)
 		}
 		if err != nil {
 			return u, fmt.Errorf("%s: %w", r.name, err)

@@ -9,8 +9,6 @@ import (
 	"fmt"
 	"io"
 	"net/http"
-	"strconv"
-	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -19,6 +17,7 @@ import (
 	"google.golang.org/grpc"
 
 	"braid/cmd/tests/proc"
+	"braid/cmd/tests/scrape"
 )
 
 // Dial returns a silent client that closes with the test.
@@ -158,16 +157,19 @@ func (c Credentials) Metric(ctx context.Context, url, series string) (float64, e
 	if err != nil {
 		return 0, err
 	}
-	page, err := Fetch(ctx, config, url+"/metrics")
+	text, err := Fetch(ctx, config, url+"/metrics")
 	if err != nil {
 		return 0, err
 	}
-	for line := range strings.Lines(page) {
-		if value, ok := strings.CutPrefix(line, series+" "); ok {
-			return strconv.ParseFloat(strings.TrimSpace(value), 64)
-		}
+	page, err := scrape.Parse(text)
+	if err != nil {
+		return 0, fmt.Errorf("%s: %w", url, err)
 	}
-	return 0, fmt.Errorf("%s has no metric %s", url, series)
+	value, err := page.Value(series)
+	if err != nil {
+		return 0, fmt.Errorf("%s: %w", url, err)
+	}
+	return value, nil
 }
 
 // CheckMetric returns an error unless a series exists and ok accepts its value.

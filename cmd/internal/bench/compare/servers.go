@@ -1,21 +1,24 @@
 package compare
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"syscall"
 	"time"
 
+	"github.com/prometheus/common/expfmt"
+	"github.com/prometheus/common/model"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"braid/cmd/internal/bench"
@@ -334,27 +337,19 @@ func scrape(ctx context.Context, url string, names ...string) (map[string]float6
 
 // sumMetrics reads Prometheus' text format.
 func sumMetrics(r io.Reader, names []string) (map[string]float64, error) {
+	parser := expfmt.NewTextParser(model.UTF8Validation)
+	families, err := parser.TextToMetricFamilies(r)
+	if err != nil {
+		return nil, fmt.Errorf("failed to parse metrics: %w", err)
+	}
+	samples, err := expfmt.ExtractSamples(&expfmt.DecodeOptions{}, slices.Collect(maps.Values(families))...)
 	sums := map[string]float64{}
-	lines := bufio.NewScanner(r)
-	lines.Buffer(nil, 1<<20)
-	for lines.Scan() {
-		for _, name := range names {
-			rest, ok := strings.CutPrefix(lines.Text(), name)
-			if !ok || rest == "" || rest[0] != ' ' && rest[0] != '{' {
-				continue
-			}
-			fields := strings.Fields(rest[strings.LastIndexByte(rest, '}')+1:])
-			if len(fields) == 0 {
-				return nil, fmt.Errorf("metric line %q", lines.Text())
-			}
-			v, err := strconv.ParseFloat(fields[0], 64)
-			if err != nil {
-				return nil, err
-			}
-			sums[name] += v
+	for _, s := range samples {
+		if name := string(s.Metric[model.MetricNameLabel]); slices.Contains(names, name) {
+			sums[name] += float64(s.Value)
 		}
 	}
-	return sums, lines.Err()
+	return sums, err
 }
 
 // device is the block device below a directory.
