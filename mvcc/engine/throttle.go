@@ -9,9 +9,12 @@ import (
 const (
 	// throttleRateMax is the write rate in bytes per second at l0SublevelsHigh. Each further sublevel halves it.
 	throttleRateMax = 256 << 20
+	// throttleRateMin applies from l0SublevelsMax on.
+	throttleRateMin = throttleRateMax >> (l0SublevelsMax - l0SublevelsHigh)
 	// Shorter delays accumulate, because timers are coarse.
 	throttleDelayMin = 10 * time.Millisecond
-	// The caller also serves Raft, so one delay stays well below an election timeout.
+	// The caller also serves Raft, so one delay stays well below an election timeout. That limit would let large
+	// batches fill level 0, so it does not hold at the lowest rate, by which time callers know that the engine is Stalled.
 	throttleDelayMax = 250 * time.Millisecond
 )
 
@@ -32,8 +35,15 @@ func (t *throttle) setSublevels(n int32) {
 	t.rate.Store(rate)
 }
 
-// wait charges a write and sleeps for its delay.
-func (t *throttle) wait(bytes int) { time.Sleep(t.delay(int64(bytes), time.Now)) }
+// wait charges a write and sleeps for its delay. A long one ends when the rate rises.
+func (t *throttle) wait(bytes int) {
+	for left := t.delay(int64(bytes), time.Now); left > 0; left -= throttleDelayMax {
+		time.Sleep(min(left, throttleDelayMax))
+		if t.rate.Load() != throttleRateMin {
+			return
+		}
+	}
+}
 
 // delay charges a write and returns how long its caller must wait.
 func (t *throttle) delay(bytes int64, clock func() time.Time) time.Duration {
@@ -45,7 +55,10 @@ func (t *throttle) delay(bytes int64, clock func() time.Time) time.Duration {
 	defer t.mu.Unlock()
 	now := clock()
 	cost := time.Duration(bytes) * time.Second / time.Duration(rate)
-	wait := min(max(t.next.Sub(now), 0)+cost, throttleDelayMax)
+	wait := max(t.next.Sub(now), 0) + cost
+	if rate > throttleRateMin {
+		wait = min(wait, throttleDelayMax)
+	}
 	t.next = now.Add(wait)
 	if wait < throttleDelayMin {
 		return 0

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"sync"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -24,6 +25,7 @@ func TestThrottle(t *testing.T) {
 		{"near the lowest rate", l0SublevelsMax - 1, 64 << 10, 128 * time.Second},
 		{"far beyond it", 100, 64 << 10, 256 * time.Second},
 		{"one huge write", l0SublevelsMax - 1, 256 << 20, throttleDelayMax},
+		{"large writes at the lowest rate", l0SublevelsMax, 4 << 20, 256 * time.Second},
 	} {
 		var th throttle
 		th.setSublevels(c.sublevels)
@@ -39,6 +41,20 @@ func TestThrottle(t *testing.T) {
 			t.Errorf("%s: a write waits after compaction caught up", c.name)
 		}
 	}
+}
+
+func TestLongDelayEndsWithTheBacklog(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const backlog = 3100 * time.Millisecond
+		var th throttle
+		th.setSublevels(l0SublevelsMax)
+		time.AfterFunc(backlog, func() { th.setSublevels(0) })
+		began := time.Now()
+		th.wait(64 << 20)
+		if took := time.Since(began); took < backlog || took > backlog+throttleDelayMax {
+			t.Errorf("waited %v for a backlog of %v", took, backlog)
+		}
+	})
 }
 
 func TestOnlyVersionsAreThrottled(t *testing.T) {
