@@ -100,7 +100,7 @@ func (r *Router) compactHash(ctx context.Context, rev mvcc.Revision) (pdpb.Compa
 // and a request's time have passed without progress.
 func (r *Router) hash(ctx context.Context, sum uint32, req HashRequest) (uint32, error) {
 	const attemptsMin = 5
-	p := hashProgress{sum: sum}
+	p := hashProgress{sum: sum, reported: time.Now()}
 	b, began := r.backoff(), time.Now()
 	for i := 1; ; i++ {
 		before := p
@@ -125,10 +125,26 @@ type hashProgress struct {
 	sum     uint32
 	last    HashRecord
 	records int64
+	// reported is the time of the last report, or of the start.
+	reported time.Time
 }
 
-// hashReportRecords take a few seconds to hash, or up to a minute if they are read from the disk.
-const hashReportRecords = 1 << 20
+const (
+	// hashReportEvery is as for a defragmentation.
+	hashReportEvery = 10 * time.Second
+	// hashClockRecords makes reading the clock negligible. So many of the largest values take about a second.
+	hashClockRecords = 256
+)
+
+// add hashes the next record, and reports the progress if that is due.
+func (p *hashProgress) add(join *mvcc.HashJoiner, rec HashRecord, report func(versions int64)) {
+	p.sum, p.last = join.Join(p.sum, rec.CRC, rec.Len), rec
+	p.records++
+	if report != nil && p.records%hashClockRecords == 0 && time.Since(p.reported) >= hashReportEvery {
+		p.reported = time.Now()
+		report(p.records)
+	}
+}
 
 func (r *Router) hashOnce(ctx context.Context, p *hashProgress, req HashRequest) (err error) {
 	hashed := p.last
@@ -161,11 +177,7 @@ func (r *Router) hashOnce(ctx context.Context, p *hashProgress, req HashRequest)
 	for len(m) > 0 {
 		c := m[0]
 		if rec := c.block[0]; compareRecords(rec, hashed) > 0 {
-			p.sum, p.last = join.Join(p.sum, rec.CRC, rec.Len), rec
-			p.records++
-			if p.records%hashReportRecords == 0 && r.opts.HashProgress != nil {
-				r.opts.HashProgress(p.records)
-			}
+			p.add(&join, rec, r.opts.HashProgress)
 		}
 		switch err := c.advance(ctx); err {
 		case nil:

@@ -6,6 +6,7 @@ import (
 	"io"
 	"slices"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -133,7 +134,7 @@ func TestHashResumes(t *testing.T) {
 	}
 }
 
-// longStores has one stream with a version at each revision through last.
+// longStores has one stream with a version at each revision through last. Each takes 10 ms.
 type longStores struct {
 	*routertest.Store
 	last mvcc.Revision
@@ -152,6 +153,7 @@ func (s *longStream) Next(context.Context) ([]router.HashRecord, error) {
 	if s.sent == s.last {
 		return nil, io.EOF
 	}
+	time.Sleep(10 * time.Millisecond)
 	s.sent++
 	s.block[0] = router.HashRecord{Rev: s.sent, Len: 1}
 	return s.block[:], nil
@@ -160,13 +162,15 @@ func (s *longStream) Next(context.Context) ([]router.HashRecord, error) {
 func (*longStream) Close() error { return nil }
 
 func TestLongHashReportsProgress(t *testing.T) {
-	s := routertest.New()
-	var reports []int64
-	r := router.New(s, longStores{s, 2<<20 + 1}, router.Options{HashProgress: func(versions int64) { reports = append(reports, versions) }})
-	if _, err := r.HashKV(t.Context(), 0); err != nil {
-		t.Fatal(err)
-	}
-	if want := []int64{1 << 20, 2 << 20}; !slices.Equal(reports, want) {
-		t.Errorf("got the reports %v, want %v", reports, want)
-	}
+	synctest.Test(t, func(t *testing.T) {
+		s := routertest.New()
+		var reports []int64
+		r := router.New(s, longStores{s, 2500}, router.Options{HashProgress: func(versions int64) { reports = append(reports, versions) }})
+		if _, err := r.HashKV(t.Context(), 0); err != nil {
+			t.Fatal(err)
+		}
+		if want := []int64{1024, 2048}; !slices.Equal(reports, want) {
+			t.Errorf("got the reports %v, want %v", reports, want)
+		}
+	})
 }

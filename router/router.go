@@ -135,7 +135,7 @@ type Options struct {
 	// Scrubbed waits until this node has removed what a compaction at rev superseded; it is
 	// what Compact with "physical" waits for. Nil: nothing to wait for.
 	Scrubbed func(ctx context.Context, rev mvcc.Revision) error
-	// HashProgress, if set, is called every few seconds of a long hash, with the number of versions that it has hashed.
+	// HashProgress, if set, is called every ten seconds of a long hash, with the number of versions that it has hashed.
 	HashProgress func(versions int64)
 	Mutants      Mutants
 }
