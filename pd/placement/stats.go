@@ -242,7 +242,7 @@ func (s *scheduler) trackRegions() {
 		}
 		s.trackPeers(r, d, want)
 		r.readReports()
-		r.load.Reads = r.scans.excess(r.load.Reads, r.keys, s.policy.Interval)
+		r.load.Reads = r.scans.load(r.load.Reads, r.keys, s.policy.Interval)
 		s.regions = append(s.regions, r)
 	}
 	s.addDeferred()
