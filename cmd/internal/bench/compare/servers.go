@@ -335,7 +335,7 @@ func scrape(ctx context.Context, url string, names ...string) (map[string]float6
 	return sumMetrics(resp.Body, names)
 }
 
-// sumMetrics reads Prometheus' text format.
+// sumMetrics reads Prometheus' text format. A name with a label, as in NAME{kind="x"}, selects that series.
 func sumMetrics(r io.Reader, names []string) (map[string]float64, error) {
 	parser := expfmt.NewTextParser(model.UTF8Validation)
 	families, err := parser.TextToMetricFamilies(r)
@@ -345,8 +345,11 @@ func sumMetrics(r io.Reader, names []string) (map[string]float64, error) {
 	samples, err := expfmt.ExtractSamples(&expfmt.DecodeOptions{}, slices.Collect(maps.Values(families))...)
 	sums := map[string]float64{}
 	for _, s := range samples {
-		if name := string(s.Metric[model.MetricNameLabel]); slices.Contains(names, name) {
-			sums[name] += float64(s.Value)
+		family, series := string(s.Metric[model.MetricNameLabel]), s.Metric.String()
+		for _, name := range names {
+			if name == family || name == series {
+				sums[name] += float64(s.Value)
+			}
 		}
 	}
 	return sums, err
