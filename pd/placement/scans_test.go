@@ -2,6 +2,7 @@ package placement
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 	"time"
@@ -44,4 +45,26 @@ func TestLastingReadsOfALargeRegionSpread(t *testing.T) {
 	w.converge(time.Minute)
 	w.expectEven(1, 0.15, replicaLoad)
 	w.expectQuiet(15 * time.Minute)
+}
+
+func TestScanAllowanceIsTwoPasses(t *testing.T) {
+	const keys, pass = 32_000, 32_000 / keysPerRead
+	var a scanAllowance
+	for range allowanceTicks {
+		a.load(0, keys, time.Second)
+	}
+	for i, want := range []float64{0, 0, pass} {
+		if got := a.load(pass, keys, time.Second); math.Abs(got-want) > pass/50 {
+			t.Errorf("pass %d counts as %.0f reads, want %.0f", i+1, got, want)
+		}
+	}
+}
+
+func TestRegionsOfANewLeaderStartAlike(t *testing.T) {
+	w := newWorld(t, 5, 30, fullRegion)
+	w.advance(5 * w.policy.Interval)
+	regions := w.memory.scheduler.regions
+	if a, b := regions[0].scans.ticks, regions[len(regions)-1].scans.ticks; a == 0 || a != b {
+		t.Errorf("the first region averages over %d ticks, and the last over %d", a, b)
+	}
 }

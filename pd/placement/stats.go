@@ -229,11 +229,12 @@ func (s *scheduler) trackRegions() {
 		s.pd.leader = s.storeByID[s.self]
 	}
 	want := s.votersWanted(raftid.FirstRegion)
+	firstTick := len(s.regions) == 0 // all regions are new to a new leader, and none is a part of another
 	s.regions = s.regions[:0]
 	for i := range s.dir.Regions {
 		d := &s.dir.Regions[i]
 		r := s.region(d.ID)
-		if r.Descriptor == nil && i > 0 {
+		if r.Descriptor == nil && i > 0 && !firstTick {
 			r.scans = s.regions[i-1].scans // or the new part of a busy region would seem idle
 		}
 		if r.Descriptor == nil || r.Epoch != d.Epoch && !bytes.Equal(r.Span.End, d.Span.End) {
