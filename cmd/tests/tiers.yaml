@@ -303,6 +303,9 @@ release:
   - name: race-full
     run: make race-full
     limit: 3h
+  - name: copies
+    run: cmd/dist/go test ./pd/placement -v -count=1 -timeout 0 -run 'TestCopiesOfOneMemberChange|TestRepairTime' -copies.long
+    limit: 90m
   - name: fuzz
     run: make fuzz FUZZTIME=1m
     limit: 90m
