@@ -163,7 +163,8 @@ groups:
           summary: "Member {{ $labels.server_id }} raised NOSPACE, so {{ $labels.job }} refuses puts."
           runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#resources
       - alert: BraidWriteStalls
-        expr: increase(braid_mvcc_engine_write_stalls_total[5m]) > 0
+        # The counter stands still while writes stay throttled, which a read amplification of 24 implies.
+        expr: increase(braid_mvcc_engine_write_stalls_total[5m]) > 0 or braid_mvcc_engine_read_amplification >= 24
         for: 15m
         labels: {severity: warning}
         annotations:

@@ -202,6 +202,9 @@ func Open(o Options) (*Engine, error) {
 	if err := removeImports(o.FS, o.Dir); err != nil {
 		return nil, err
 	}
+	if err := removeEmptyLogs(o.FS, o.Dir); err != nil {
+		return nil, err
+	}
 	e := &Engine{o: o, fatal: make(chan struct{}), separation: newSeparation(), gc: gcLimits{gcVisitsMax, gcRemovesMax}}
 	e.migration.upgraded.Store(upgraded)
 	e.o.FS = timedFS{withSpace(o.FS, o.Space), &e.diskOps}
@@ -220,6 +223,9 @@ func Open(o Options) (*Engine, error) {
 		e.reportTo = e
 	}
 	if err := e.load(); err != nil {
+		return nil, errors.Join(err, db.Close())
+	}
+	if err := e.loadPressure(); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
 	e.notify.start()

@@ -113,6 +113,7 @@ type gcChunk struct {
 	visited, sought, removed int
 	slots                    []mvcc.EventID // of the removed versions
 	bytes                    int64
+	written                  int // bytes of the committed batch
 	b                        *pebble.Batch
 	key                      []byte
 }
@@ -152,6 +153,9 @@ func (c *gcChunk) pass(ctx context.Context, st *mvcc.GCStats, walk gcWalk, curso
 		st.Visited += int64(c.visited)
 		st.Removed += int64(c.removed)
 		st.Bytes += c.bytes
+		if c.written > 0 {
+			c.e.throttle.wait(c.written) // outside the locks, which a snapshot's installation needs
+		}
 		if err := pace(); err != nil {
 			return err
 		}
@@ -164,6 +168,7 @@ func (c *gcChunk) collect(walk gcWalk, cursor []byte) (next []byte, err error) {
 	c.e.rewriting.Lock()
 	defer c.e.rewriting.Unlock()
 	c.visited, c.sought, c.removed, c.bytes, c.slots = 0, 0, 0, 0, c.slots[:0]
+	c.written = 0
 	c.b = c.e.db.NewBatch()
 	defer func() { err = errors.Join(err, c.b.Close()) }()
 	it, err := c.e.db.NewIter(nil)
@@ -196,11 +201,10 @@ func (c *gcChunk) collect(walk gcWalk, cursor []byte) (next []byte, err error) {
 	if c.b.Empty() {
 		return next, nil
 	}
-	size := c.b.Len()
+	c.written = c.b.Len()
 	if err := c.e.commit(c.b, totals{bytes: -c.bytes}, 0); err != nil {
 		return nil, err
 	}
-	c.e.throttle.wait(size)
 	return next, nil
 }
 

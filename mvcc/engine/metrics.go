@@ -69,7 +69,7 @@ func (e *Engine) Metrics() Metrics {
 		Flushes:        m.Flush.Count,
 		Compactions:    m.Compact.Count,
 		CompactionDebt: int64(m.Compact.EstimatedDebt),
-		WriteStalls:    e.pressure.total.Load(),
+		WriteStalls:    e.pressure.total.Load() + e.pressure.depths.Load(),
 		Stalled:        e.Stalled(),
 		WastedSteps:    e.waste.steps.Load(),
 	}

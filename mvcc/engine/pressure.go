@@ -32,6 +32,8 @@ func (o Options) MemoryBytes() int64 {
 type pressure struct {
 	stalls  atomic.Int64 // stalls that Pebble is in now (0 or 1)
 	total   atomic.Int64 // stalls since Open
+	deep    atomic.Bool  // level 0 has l0SublevelsMax sublevels, so writes have their lowest rate
+	depths  atomic.Int64 // times that it became deep
 	high    atomic.Bool  // above the high marks when last looked at
 	behind  atomic.Bool  // flushes or compactions need more CPU
 	written atomic.Int64 // bytes committed since last looked at
@@ -124,18 +126,40 @@ func (e *Engine) onCompactionEnd(info pebble.CompactionInfo) {
 func (e *Engine) onNotify(flushed bool) {
 	m := e.db.Metrics()
 	e.growth(m)
+	e.notePressure(m)
+	if flushed && e.o.OnFlush != nil {
+		e.o.OnFlush()
+	}
+}
+
+// loadPressure finds the backlog that the last run left. Pebble reports no sublevels before its first flush, and an
+// empty one will do. That could meet a write stall, which needs disk space to end.
+func (e *Engine) loadPressure() error {
+	if e.db.Metrics().Levels[0].TablesCount == 0 || e.spaceIsShort() {
+		return nil
+	}
+	if err := e.Flush(); err != nil {
+		return err
+	}
+	e.notePressure(e.db.Metrics())
+	return nil
+}
+
+func (e *Engine) notePressure(m *pebble.Metrics) {
 	sublevels := m.Levels[0].Sublevels
 	if e.o.TolerateCorruption { // there is no compaction to wait for
 		sublevels = 0
 	}
-	e.throttle.setSublevels(sublevels)
 	obsolete := m.Table.ObsoleteCount + int64(m.BlobFiles.ObsoleteCount)
 	e.pacer.backlog.Store(sublevels >= l0SublevelsUnpaced || obsolete >= obsoleteFilesUnpaced)
 	e.pressure.high.Store(m.MemTable.Count >= memTablesHigh || sublevels >= l0SublevelsHigh)
 	e.pressure.behind.Store(int64(m.MemTable.Size) >= memTablesHigh*e.o.MemTableBytes || sublevels >= l0SublevelsBehind)
-	if flushed && e.o.OnFlush != nil {
-		e.o.OnFlush()
+	deep := sublevels >= l0SublevelsMax
+	wasDeep := e.pressure.deep.Swap(deep)
+	if deep && !wasDeep {
+		e.pressure.depths.Add(1)
 	}
+	e.throttle.setSublevels(sublevels) // last, so that Stalled announces the delays
 }
 
 // notifier is a goroutine that wakes up for kicks; kicks during a call are served by one more.

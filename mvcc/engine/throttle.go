@@ -13,9 +13,11 @@ const (
 	throttleRateMin = throttleRateMax >> (l0SublevelsMax - l0SublevelsHigh)
 	// Shorter delays accumulate, because timers are coarse.
 	throttleDelayMin = 10 * time.Millisecond
-	// The caller also serves Raft, so one delay stays well below an election timeout. That limit would let large
-	// batches fill level 0, so it does not hold at the lowest rate, by which time callers know that the engine is Stalled.
+	// The caller also serves Raft, so one delay stays well below an election timeout.
 	throttleDelayMax = 250 * time.Millisecond
+	// That limit would let large batches fill level 0. At the lowest rate callers know that the engine is Stalled and
+	// apply on other goroutines. Regions take turns on those, so one delay stays well below the request timeout.
+	throttleLowestDelayMax = time.Second
 )
 
 // throttle slows writes down to the speed of LSM compaction. Without it, Pebble accepts them at full speed up to
@@ -35,13 +37,10 @@ func (t *throttle) setSublevels(n int32) {
 	t.rate.Store(rate)
 }
 
-// wait charges a write and sleeps for its delay. A long one ends when the rate rises.
+// wait charges a write and sleeps for its delay.
 func (t *throttle) wait(bytes int) {
-	for left := t.delay(int64(bytes), time.Now); left > 0; left -= throttleDelayMax {
-		time.Sleep(min(left, throttleDelayMax))
-		if t.rate.Load() != throttleRateMin {
-			return
-		}
+	if delay := t.delay(int64(bytes), time.Now); delay > 0 {
+		time.Sleep(delay)
 	}
 }
 
@@ -55,10 +54,11 @@ func (t *throttle) delay(bytes int64, clock func() time.Time) time.Duration {
 	defer t.mu.Unlock()
 	now := clock()
 	cost := time.Duration(bytes) * time.Second / time.Duration(rate)
-	wait := max(t.next.Sub(now), 0) + cost
-	if rate > throttleRateMin {
-		wait = min(wait, throttleDelayMax)
+	limit := throttleDelayMax
+	if rate == throttleRateMin {
+		limit = throttleLowestDelayMax
 	}
+	wait := min(max(t.next.Sub(now), 0)+cost, limit)
 	t.next = now.Add(wait)
 	if wait < throttleDelayMin {
 		return 0

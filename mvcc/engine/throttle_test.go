@@ -4,7 +4,6 @@ import (
 	"errors"
 	"sync"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -25,7 +24,7 @@ func TestThrottle(t *testing.T) {
 		{"near the lowest rate", l0SublevelsMax - 1, 64 << 10, 128 * time.Second},
 		{"far beyond it", 100, 64 << 10, 256 * time.Second},
 		{"one huge write", l0SublevelsMax - 1, 256 << 20, throttleDelayMax},
-		{"large writes at the lowest rate", l0SublevelsMax, 4 << 20, 256 * time.Second},
+		{"large writes at the lowest rate", l0SublevelsMax, 4 << 20, 64 * throttleLowestDelayMax},
 	} {
 		var th throttle
 		th.setSublevels(c.sublevels)
@@ -41,20 +40,6 @@ func TestThrottle(t *testing.T) {
 			t.Errorf("%s: a write waits after compaction caught up", c.name)
 		}
 	}
-}
-
-func TestLongDelayEndsWithTheBacklog(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		const backlog = 3100 * time.Millisecond
-		var th throttle
-		th.setSublevels(l0SublevelsMax)
-		time.AfterFunc(backlog, func() { th.setSublevels(0) })
-		began := time.Now()
-		th.wait(64 << 20)
-		if took := time.Since(began); took < backlog || took > backlog+throttleDelayMax {
-			t.Errorf("waited %v for a backlog of %v", took, backlog)
-		}
-	})
 }
 
 func TestOnlyVersionsAreThrottled(t *testing.T) {
@@ -101,16 +86,20 @@ func TestAThrottledBatchHoldsNoBucket(t *testing.T) {
 	}
 }
 
+func compactsAfter(finished <-chan struct{}, fs vfs.FS) vfs.FS {
+	return createdFS{fs, func(category vfs.DiskWriteCategory) {
+		if category == "pebble-compaction" {
+			<-finished
+		}
+	}}
+}
+
 // A burst of splits flushes about once a second, and an LSM compaction of a large store can take most of a minute.
 func TestTinyFlushesBesideALongCompactionStopNoWrites(t *testing.T) {
 	const flushes = 50
 	finished := make(chan struct{})
 	finish := sync.OnceFunc(func() { close(finished) })
-	e, err := Open(Options{Dir: "db", FS: createdFS{vfs.NewMem(), func(category vfs.DiskWriteCategory) {
-		if category != memTableFlush {
-			<-finished
-		}
-	}}})
+	e, err := Open(Options{Dir: "db", FS: compactsAfter(finished, vfs.NewMem())})
 	succeeds(t, err)
 	defer func() { succeeds(t, e.Close()) }()
 	var wg sync.WaitGroup
@@ -133,4 +122,61 @@ func TestTinyFlushesBesideALongCompactionStopNoWrites(t *testing.T) {
 	if stalls, sublevels := e.pressure.total.Load(), e.db.Metrics().Levels[0].Sublevels; stalls > 0 || sublevels < flushes {
 		t.Errorf("%d write stalls, and %d sublevels after %d flushes", stalls, sublevels, flushes)
 	}
+}
+
+// Open must not wait for an LSM compaction, which is long on a large store. And it must report the backlog at once,
+// because a caller that finds the engine not Stalled writes on a goroutine that must not sleep for long.
+func TestOpenWithADeepLevel0(t *testing.T) {
+	finished := make(chan struct{})
+	finish := sync.OnceFunc(func() { close(finished) })
+	fs := vfs.NewCrashableMem()
+	e, err := Open(Options{Dir: "db", FS: compactsAfter(finished, fs)})
+	succeeds(t, err)
+	defer func() { succeeds(t, e.Close()) }()
+	defer finish()
+	for i := range mvcc.Revision(l0SublevelsMax + 2) {
+		commitVersions(t, e, mvcc.Version{Key: []byte("k"), Create: 2, Mod: 2 + i, Version: 1 + int64(i)})
+		succeeds(t, e.Flush())
+	}
+
+	hung := time.AfterFunc(time.Minute, finish)
+	reopened, err := Open(Options{Dir: "db", FS: compactsAfter(finished, fs.CrashClone(vfs.CrashCloneCfg{}))})
+	if !hung.Stop() {
+		t.Error("Open waited for an LSM compaction")
+	}
+	succeeds(t, err)
+	defer func() { succeeds(t, reopened.Close()) }()
+	defer finish()
+	if m := reopened.Metrics(); !m.Stalled || m.WriteStalls != 1 {
+		t.Errorf("with %d sublevels: stalled: %v, %d write stalls", m.L0Sublevels, m.Stalled, m.WriteStalls)
+	}
+}
+
+// A snapshot's installation needs these locks, with its group parked.
+func TestThrottledGCHoldsNoLock(t *testing.T) {
+	e, err := Open(Options{Dir: "db", FS: vfs.NewMem()})
+	succeeds(t, err)
+	defer func() { succeeds(t, e.Close()) }()
+	for i := range mvcc.Revision(2) {
+		commitVersions(t, e, mvcc.Version{Key: []byte("k"), Create: 2, Mod: 2 + i, Version: 1 + int64(i)})
+	}
+	e.notify.stop()                     // it would reset the rate
+	e.notify.quit = make(chan struct{}) // for Close
+	e.throttle.setSublevels(l0SublevelsMax)
+	e.throttle.mu.Lock() // stands for a long delay
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer e.throttle.mu.Unlock()
+	before := e.Metrics().LogicalBytes
+	wg.Go(func() {
+		if _, err := e.GC(t.Context(), mvcc.Span{}, 0, 3, nil); err != nil {
+			t.Error(err)
+		}
+	})
+	for began := time.Now(); e.Metrics().LogicalBytes == before || !e.installs.mu.TryLock(); time.Sleep(time.Millisecond) {
+		if time.Since(began) > time.Minute {
+			t.Fatal("MVCC GC removed nothing, or waits for the throttle under a lock")
+		}
+	}
+	e.installs.mu.Unlock()
 }
