@@ -12,7 +12,7 @@ import (
 	"braid/cmd/tests/etcdbin"
 )
 
-// Source is a set of packages from one registry.
+// Source is a set of packages from one registry, or a Func.
 type Source interface {
 	// pins changes whenever the packages do.
 	pins() string
