@@ -1,7 +1,6 @@
 package helm
 
 import (
-	"context"
 	"flag"
 	"os"
 	"os/exec"
@@ -15,7 +14,7 @@ import (
 func TestMain(m *testing.M) {
 	flag.Parse()
 	if _, err := exec.LookPath("helm"); err != nil && *enable {
-		tc.Must(tc.Panic, os.Setenv("PATH", os.Getenv("PATH")+":"+tc.Value(kubenodes.Programs(context.Background()))(tc.Panic)))
+		tc.Must(tc.Panic, os.Setenv("PATH", os.Getenv("PATH")+":"+tc.Value(kubenodes.Programs())(tc.Panic)))
 	}
 	m.Run()
 }

@@ -68,9 +68,6 @@ func (t tools) writeImages(ctx context.Context, dir string) error {
 		i.files["usr/local/bin/"+program] = filepath.Join(t.programs, program)
 		images = append(images, i)
 	}
-	if err := os.Mkdir(dir, 0o755); err != nil {
-		return err
-	}
 	for _, i := range images {
 		name, _, _ := strings.Cut(path.Base(i.name), ":")
 		if err := i.write(filepath.Join(dir, name+".tar")); err != nil {
