@@ -16,6 +16,7 @@ import (
 	"testing"
 
 	"braid/cmd/tests/etcdbin"
+	"braid/cmd/tests/install"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -44,24 +45,11 @@ func onMachine(args ...string) error {
 	return nil
 }
 
-// cached returns a path in the tests' cache. If it is absent, build must create it atomically.
-func cached(name string, build func(path string) error) (string, error) {
-	dir, err := etcdbin.Dir()
-	if err != nil {
-		return "", err
-	}
-	path, err := filepath.Abs(filepath.Join(dir, name))
-	if err != nil {
-		return "", err
-	}
-	if _, err := os.Stat(path); err == nil {
-		return path, nil
-	}
-	return path, build(path)
-}
-
 var debian = sync.OnceValues(func() (string, error) {
-	return cached("debian", func(path string) error { return onMachine("./bootstrap", path) })
+	dir, err := install.Cached("systemd-debian", install.Func(func(dir string) error {
+		return onMachine("./bootstrap", filepath.Join(dir, "root"))
+	}))
+	return filepath.Join(dir, "root"), err
 })
 
 func currentPackage() (string, error) {
@@ -79,14 +67,16 @@ var releasedPackage = sync.OnceValues(func() (string, error) {
 		return "", err
 	}
 	commit := releases[len(releases)-1].Commit
-	return cached("braid_"+commit+"_"+runtime.GOARCH+".deb", func(path string) error {
+	name := "braid_" + commit + "_" + runtime.GOARCH + ".deb"
+	dir, err := install.Cached(name, install.Func(func(dir string) error {
 		return onMachine("bash", "-euo", "pipefail", "-c", `
 			work=$(mktemp -d "$3.XXXXXX")
 			trap 'rm -rf "$work"' EXIT
 			git -C "$0" archive "$1" | tar -x -C "$work"
 			env -u MAKEFLAGS -u VERSION make -C "$work" dist COMMIT="$1" PLATFORMS="linux/$2"
-			mv "$work"/bin/dist/*.deb "$3"`, repo, commit, runtime.GOARCH, path)
-	})
+			mv "$work"/bin/dist/*.deb "$3"`, repo, commit, runtime.GOARCH, filepath.Join(dir, name))
+	}))
+	return filepath.Join(dir, name), err
 })
 
 // manual returns the only block of commands or settings on the installation page that contains a text.
