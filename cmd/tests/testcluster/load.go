@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+	"testing"
 	"time"
 
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
@@ -29,7 +30,8 @@ type Load struct {
 	Leases  []clientv3.LeaseID
 	Writers []*Writer
 
-	c               *Cluster
+	t               *testing.T
+	bounds          Bounds
 	writing         context.Context
 	stop            context.CancelFunc
 	writers, others sync.WaitGroup
@@ -46,7 +48,7 @@ type Writer struct {
 	Client            *clientv3.Client
 	Prefixes          []string
 	Interval, Timeout time.Duration
-	// One write in LeaseEvery uses the next of Leases.
+	// One write in LeaseEvery uses the next of Leases, if there are any.
 	Leases     []clientv3.LeaseID
 	LeaseEvery int
 
@@ -71,12 +73,15 @@ type Failure struct {
 func (f Failure) String() string { return f.Err.Error() }
 
 // NewLoad returns a load that has nothing to do yet. It ends with the test.
-func (c *Cluster) NewLoad() *Load {
-	l := &Load{c: c}
-	l.writing, l.stop = context.WithCancel(c.T.Context())
-	c.T.Cleanup(func() { l.Stop(); l.others.Wait() })
+func NewLoad(t *testing.T, bounds Bounds) *Load {
+	l := &Load{t: t, bounds: bounds}
+	l.writing, l.stop = context.WithCancel(t.Context())
+	t.Cleanup(func() { l.Stop(); l.others.Wait() })
 	return l
 }
+
+// NewLoad returns a load with the cluster's test and bounds.
+func (c *Cluster) NewLoad() *Load { return NewLoad(c.T, c.Bounds) }
 
 // Stop ends the writers after their current writes.
 func (l *Load) Stop() {
@@ -86,7 +91,7 @@ func (l *Load) Stop() {
 
 // send records the failure of a request.
 func (l *Load) send(w *Writer, timeout time.Duration, request func(context.Context) error) {
-	ctx, cancel := context.WithTimeout(l.c.T.Context(), timeout)
+	ctx, cancel := context.WithTimeout(l.t.Context(), timeout)
 	defer cancel()
 	began := time.Now()
 	if err := request(ctx); err != nil {
@@ -99,7 +104,7 @@ func (l *Load) send(w *Writer, timeout time.Duration, request func(context.Conte
 // Repeat sends a request again and again until the test ends.
 func (l *Load) Repeat(interval, timeout time.Duration, request func(context.Context) error) {
 	l.others.Go(func() {
-		for proc.Wait(l.c.T.Context(), interval) == nil {
+		for proc.Wait(l.t.Context(), interval) == nil {
 			l.send(nil, timeout, request)
 		}
 	})
@@ -108,7 +113,7 @@ func (l *Load) Repeat(interval, timeout time.Duration, request func(context.Cont
 // KeepAlive renews a lease, which must then never end.
 func (l *Load) KeepAlive(client *clientv3.Client, id clientv3.LeaseID) {
 	l.Leases = append(l.Leases, id)
-	lost := sync.OnceFunc(func() { l.c.T.Errorf("lease %x ended although it was kept alive", id) })
+	lost := sync.OnceFunc(func() { l.t.Errorf("lease %x ended although it was kept alive", id) })
 	l.Repeat(time.Second, 2*time.Second, func(ctx context.Context) error {
 		_, err := client.KeepAliveOnce(ctx, id)
 		if errors.Is(err, rpctypes.ErrLeaseNotFound) {
@@ -131,7 +136,7 @@ func (l *Load) Start(w *Writer) {
 
 func (l *Load) write(ctx context.Context, w *Writer, id, seq int) error {
 	x := write{began: time.Now()}
-	if seq%w.LeaseEvery == 0 {
+	if len(w.Leases) > 0 && seq%w.LeaseEvery == 0 {
 		x.lease = w.Leases[seq/w.LeaseEvery%len(w.Leases)]
 	}
 	var puts []clientv3.Op
@@ -152,9 +157,9 @@ func (l *Load) write(ctx context.Context, w *Writer, id, seq int) error {
 
 // AwaitWrites waits until each writer has had n new writes acknowledged, and returns the highest acknowledged revision.
 func (l *Load) AwaitWrites(when string, n int, writers []*Writer) (rev int64) {
-	l.c.T.Helper()
+	l.t.Helper()
 	since := time.Now()
-	l.c.Bounds.Eventually(l.c.T, "writes "+when, func(context.Context) error {
+	l.bounds.Eventually(l.t, "writes "+when, func(context.Context) error {
 		l.mu.Lock()
 		defer l.mu.Unlock()
 		for _, w := range writers {

@@ -24,7 +24,7 @@ type Loss struct {
 // Verify compares acknowledgements, events and leases with the keys that are stored since Base. It needs stopped
 // writers, and returns the number of acknowledged keys that are lost. Without a loss, it permits none.
 func (l *Load) Verify(client *clientv3.Client, stored []*mvccpb.KeyValue, loss *Loss) (lost int) {
-	t := l.c.T
+	t := l.t
 	t.Helper()
 	var writes []write
 	for _, w := range l.Writers {
@@ -36,7 +36,7 @@ func (l *Load) Verify(client *clientv3.Client, stored []*mvccpb.KeyValue, loss *
 		t.Fatalf("reading from %s: %v", client.Endpoints(), err)
 	}
 	for _, id := range l.Leases {
-		resp := Value(client.TimeToLive(l.c.Bounds.Context(t), id, clientv3.WithAttachedKeys()))(t)
+		resp := Value(client.TimeToLive(l.bounds.Context(t), id, clientv3.WithAttachedKeys()))(t)
 		if resp.TTL < 0 || len(resp.Keys) != attached[id] {
 			t.Errorf("lease %x has the TTL %d and %d keys, want %d", id, resp.TTL, len(resp.Keys), attached[id])
 		}

@@ -6,18 +6,16 @@ import (
 	"context"
 	"crypto/tls"
 	"crypto/x509"
-	"fmt"
 	"os"
-	"sync"
 	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/credentials/insecure"
 
 	"braid/cmd/tests/kubenodes"
-	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -82,34 +80,25 @@ func (r *release) checkKeys(keys ...string) {
 	}
 }
 
-// startWriter puts keys through the Service. The function that it returns stops it, and checks that every
-// acknowledged key exists.
-func (r *release) startWriter() (verify func()) {
-	var acknowledged []string
-	var failures []error
-	kv := pb.NewKVClient(r.dial())
-	ctx, cancel := context.WithCancel(r.t.Context())
-	var wg sync.WaitGroup
-	r.t.Cleanup(wg.Wait)
-	wg.Go(func() {
-		for n := 0; proc.Wait(ctx, 500*time.Millisecond) == nil; n++ {
-			key := fmt.Sprintf("k%d/%d", n%10, n)
-			call, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-			if _, err := kv.Put(call, &pb.PutRequest{Key: []byte(key)}); err != nil {
-				failures = append(failures, fmt.Errorf("%s: %w", time.Now().UTC().Format(time.TimeOnly), err))
-			} else {
-				acknowledged = append(acknowledged, key)
-			}
-			cancel()
-		}
-	})
+// startLoad writes through the Service, to each of TestLifecycle's regions. The function that it returns stops the
+// load and verifies it. Writes may fail meanwhile.
+func (r *release) startLoad() (verify func()) {
+	r.t.Helper()
+	client := clientv3.NewCtxClient(r.t.Context())
+	client.KV = clientv3.NewKVFromKVClient(pb.NewKVClient(r.dial()), client)
+	l := tc.NewLoad(r.t, kubenodes.Bounds)
+	l.Base = tc.Value(client.Get(r.ctx(), "k"))(r.t).Header.Revision
+	for _, prefix := range []string{"k0/", "k3/", "k6/"} {
+		l.Start(&tc.Writer{Client: client, Prefixes: []string{prefix}, Interval: 1500 * time.Millisecond, Timeout: 10 * time.Second})
+	}
+	l.AwaitWrites("at the start", 1, l.Writers)
 	return func() {
-		cancel()
-		wg.Wait()
-		r.t.Logf("%d writes were acknowledged, and %d failed: %v", len(acknowledged), len(failures), failures)
-		if len(acknowledged) == 0 {
-			r.t.Error("no write succeeded")
+		r.t.Helper()
+		l.Stop()
+		for _, f := range l.Failures() {
+			r.t.Logf("the write that began at %s failed: %v", f.Began.UTC().Format(time.TimeOnly), f)
 		}
-		r.checkKeys(acknowledged...)
+		stored := tc.Value(pb.NewKVClient(r.dial()).Range(r.ctx(), &pb.RangeRequest{Key: []byte("k"), RangeEnd: []byte("l")}))(r.t)
+		l.Verify(client, stored.Kvs, nil)
 	}
 }

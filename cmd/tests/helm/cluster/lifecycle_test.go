@@ -34,7 +34,7 @@ func TestLifecycle(t *testing.T) {
 	three := r.settle(3)
 	r.awaitZones(three)
 	r.enableAuth()
-	verify := r.startWriter()
+	verify := r.startLoad()
 	first := r.containers("braid-0", "braid-1", "braid-2")
 	r.issue() // kubelets take a minute to renew mounted files
 
@@ -100,7 +100,7 @@ func TestUpgradeFromRelease(t *testing.T) {
 	r.provision(3)
 	r.helm("install", "braid", previous.chart, r.values(previous))
 	first := r.settle(3)
-	verify := r.startWriter()
+	verify := r.startLoad()
 	if notes := r.rollOut("tls.client.secretName=unused,image.tag=" + current.tag); !strings.Contains(notes, "WARNING: tls.client.secretName has no effect") {
 		t.Errorf("the upgrade did not warn:\n%s", notes)
 	}
