@@ -164,6 +164,6 @@ func (s *scheduler) atRest() bool {
 	}
 	return !slices.ContainsFunc(s.stores, func(st *storeState) bool {
 		outside := func(d dimension) bool { return max(s.deviation(st, d), -s.deviation(st, d)) > startBand }
-		return st.staying && (!st.usable() || slices.ContainsFunc(replicaDimensions[:], outside))
+		return !st.fresh || st.staying && slices.ContainsFunc(replicaDimensions[:], outside)
 	})
 }

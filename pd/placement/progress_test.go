@@ -78,6 +78,16 @@ func TestStuckCopiesHaveNoTimeLeft(t *testing.T) {
 	}
 }
 
+func TestUnstartedLearnerIsNotBalanced(t *testing.T) {
+	w := newWorld(t, 3, 10, simRegion{bytes: 100 << 20})
+	w.down[4] = true
+	w.expect(pdpb.Command{Kind: pdpb.AddMember, Member: 4, PeerURLs: []string{"4"}, Learner: true, LearnersMax: 1}, nil)
+	w.advance(time.Minute)
+	if p := w.progress(); p.Balanced {
+		t.Errorf("%+v", p)
+	}
+}
+
 func TestPausedSchedulerIsNotBalanced(t *testing.T) {
 	w := newWorld(t, 3, 40, simRegion{bytes: 100 << 20})
 	w.expect(pdpb.Command{Kind: pdpb.PauseScheduler}, nil)
