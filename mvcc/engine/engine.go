@@ -146,6 +146,8 @@ type Engine struct {
 	o    Options
 	db   *pebble.DB
 	popt *pebble.Options
+	// opened is set once pebble.Open has returned.
+	opened atomic.Bool
 
 	logical atomic.Int64 // totals.bytes; as durable as what it counts
 	live    atomic.Int64 // totals.keys
@@ -202,9 +204,6 @@ func Open(o Options) (*Engine, error) {
 	if err := removeImports(o.FS, o.Dir); err != nil {
 		return nil, err
 	}
-	if err := removeEmptyLogs(o.FS, o.Dir); err != nil {
-		return nil, err
-	}
 	e := &Engine{o: o, fatal: make(chan struct{}), separation: newSeparation(), gc: gcLimits{gcVisitsMax, gcRemovesMax}}
 	e.migration.upgraded.Store(upgraded)
 	e.o.FS = timedFS{withSpace(o.FS, o.Space), &e.diskOps}
@@ -217,6 +216,7 @@ func Open(o Options) (*Engine, error) {
 		return nil, fmt.Errorf("engine: open %s: %w", o.Dir, err)
 	}
 	e.db = db
+	e.opened.Store(true)
 	e.summaries = summary.NewCache(e.walkBlock, int(o.SummaryBytes))
 	e.reader = reader{src: dbSource{db}, waste: new(waste)}
 	if o.OnCorrupt != nil {
@@ -225,9 +225,7 @@ func Open(o Options) (*Engine, error) {
 	if err := e.load(); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
-	if err := e.loadPressure(); err != nil {
-		return nil, errors.Join(err, db.Close())
-	}
+	e.notePressure(db.Metrics())
 	e.notify.start()
 	return e, nil
 }
@@ -270,7 +268,7 @@ func (e *Engine) load() error {
 func (e *Engine) pebbleOptions() *pebble.Options {
 	paced := pacedFS{FS: bufferedFS{e.o.FS}, pacer: e.pacer, behind: &e.pressure.behind, valueBytes: new(atomic.Int64)}
 	po := &pebble.Options{
-		FS:       paced,
+		FS:       openingFS{paced, &e.opened},
 		Comparer: comparer,
 		Merger:   sumMerger,
 		// Pinned: Open upgrades the directory to this format, after which older builds cannot read it.

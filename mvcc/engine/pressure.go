@@ -132,19 +132,6 @@ func (e *Engine) onNotify(flushed bool) {
 	}
 }
 
-// loadPressure finds the backlog that the last run left. Pebble reports no sublevels before its first flush, and an
-// empty one will do. That could meet a write stall, which needs disk space to end.
-func (e *Engine) loadPressure() error {
-	if e.db.Metrics().Levels[0].TablesCount == 0 || e.spaceIsShort() {
-		return nil
-	}
-	if err := e.Flush(); err != nil {
-		return err
-	}
-	e.notePressure(e.db.Metrics())
-	return nil
-}
-
 func (e *Engine) notePressure(m *pebble.Metrics) {
 	sublevels := m.Levels[0].Sublevels
 	if e.o.TolerateCorruption { // there is no compaction to wait for

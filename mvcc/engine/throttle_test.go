@@ -150,6 +150,13 @@ func TestOpenWithADeepLevel0(t *testing.T) {
 	if m := reopened.Metrics(); !m.Stalled || m.WriteStalls != 1 {
 		t.Errorf("with %d sublevels: stalled: %v, %d write stalls", m.L0Sublevels, m.Stalled, m.WriteStalls)
 	}
+
+	finish()
+	for began := time.Now(); reopened.Stalled(); time.Sleep(time.Millisecond) {
+		if time.Since(began) > time.Minute {
+			t.Fatal("LSM compactions did not resume after Open")
+		}
+	}
 }
 
 // A snapshot's installation needs these locks, with its group parked.
