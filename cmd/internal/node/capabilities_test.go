@@ -1,6 +1,7 @@
 package node
 
 import (
+	"braid/cmd/internal/limit"
 	"braid/cmd/internal/standby"
 	"braid/gateway"
 	"braid/mvcc/engine"
@@ -19,6 +20,7 @@ var (
 	_ gateway.CatchUpChecker = (*clusterView)(nil)
 	_ gateway.LocalReader    = (*clusterView)(nil)
 	_ gateway.ServingChecker = (*standby.Service)(nil)
+	_ gateway.Rater          = (*limit.Service)(nil)
 	_ router.PinningOracle   = watchedOracle{}
 	_ remote.SeekingEngine   = (*engine.Engine)(nil)
 	_ order.FateSource       = (*host.Replica)(nil)

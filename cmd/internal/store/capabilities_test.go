@@ -1,8 +1,14 @@
 package store
 
 import (
+	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/region/host"
 )
 
-var _ host.SelectiveHashState = (*engine.Snapshot)(nil)
+// Found by type assertion, which a changed signature would silently turn off.
+var (
+	_ host.SelectiveHashState = (*engine.Snapshot)(nil)
+	_ mvcc.HeadReader         = hostEngine{}
+	_ mvcc.StoredCounter      = hostEngine{}
+)
