@@ -1,6 +1,6 @@
 package mvcc
 
-// HeadReader is a Reader that can read a version's metadata without its value. The engine is one.
+// HeadReader is a Reader that can read a version's metadata without its value. MemStore and the engine can.
 type HeadReader interface {
 	Head(key []byte, at Revision) (Version, bool, error)
 }

@@ -105,6 +105,7 @@ func (s *MemStore) Drop(span Span, groups ...uint64) (dropped bool, err error) {
 
 // clearSpan removes the versions and records of a span, and reports whether there were any.
 func (s *memState) clearSpan(span Span) (found bool) {
+	s.keys -= s.count(span, Latest)
 	for _, v := range s.spanVersions(span) {
 		s.remove(v)
 		found = true
@@ -128,6 +129,7 @@ func (s *memState) replace(group uint64, data *MemSpan, position []byte) error {
 			s.events.Delete(v)
 		}
 	}
+	s.keys += s.count(data.Span, Latest)
 	for _, r := range data.records {
 		s.setRecord(r)
 	}
@@ -193,6 +195,35 @@ func (s *MemStore) Events(_ context.Context, from, to Revision, span Span, fn fu
 		}
 	}
 	return nil
+}
+
+// EventsBetween is Events for the positions in [from, to). It stops early after recordsMax index records, which
+// include those of other spans, and returns where it ended.
+func (s *MemStore) EventsBetween(_ context.Context, from, to EventID, span Span, recordsMax int, fn func(*Version) error) (EventID, error) {
+	if span.Empty() {
+		return to, nil
+	}
+	var found []*Version
+	records := 0
+	s.mu.RLock()
+	s.live.events.AscendRange(&Version{Mod: from.Rev, Sub: from.Sub}, &Version{Mod: to.Rev, Sub: to.Sub}, func(e *Version) bool {
+		if records >= recordsMax {
+			to = e.ID()
+			return false
+		}
+		records++
+		if span.Contains(e.Key) {
+			found = append(found, e)
+		}
+		return true
+	})
+	s.mu.RUnlock()
+	for _, v := range found {
+		if err := fn(v); err != nil {
+			return to, err
+		}
+	}
+	return to, nil
 }
 
 // CheckIndex verifies that the revision index and the versions hold the same events (R3), in the

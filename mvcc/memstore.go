@@ -38,6 +38,7 @@ type memState struct {
 	records   *btree.BTreeG[memRecord]
 	positions map[uint64][]byte // never mutated in place once shared; see batch commit
 	logical   int64             // sum of LogicalSize over versions
+	keys      int64             // running count of live keys
 }
 
 // memDegree is the fan-out of the trees: small, because a write after a Flush copies the nodes on
@@ -72,7 +73,7 @@ func eventLess(a, b *Version) bool {
 
 func (s *memState) clone() memState {
 	return memState{versions: s.versions.Clone(), events: s.events.Clone(), records: s.records.Clone(),
-		positions: maps.Clone(s.positions), logical: s.logical}
+		positions: maps.Clone(s.positions), logical: s.logical, keys: s.keys}
 }
 
 // put adds a version and its index record. It reports a slot that belongs to another key.
@@ -94,6 +95,41 @@ func (s *memState) remove(v *Version) {
 		s.events.Delete(old)
 		s.logical -= old.LogicalSize()
 	}
+}
+
+// write is put for a version of a batch. A repeated version counts once.
+func (s *memState) write(v *Version) error {
+	old, repeated := s.versions.Get(v)
+	if err := s.put(v); err != nil {
+		return err
+	}
+	if repeated {
+		s.keys -= keysAdded(old)
+	}
+	s.keys += keysAdded(v)
+	return nil
+}
+
+// keysAdded is how a version changes the number of live keys if it follows its predecessor.
+func keysAdded(v *Version) int64 {
+	switch {
+	case v.Tombstone():
+		return -1
+	case v.Version == 1:
+		return 1
+	}
+	return 0
+}
+
+// count returns the number of keys of span that are alive at a revision.
+func (s *memState) count(span Span, at Revision) (n int64) {
+	s.visit(span, at, func(v *Version) bool {
+		if !v.Tombstone() {
+			n++
+		}
+		return true
+	})
+	return n
 }
 
 // visit calls fn with the newest version <= at of each key of span, tombstones included.
@@ -126,19 +162,35 @@ func (s *memState) spanVersions(span Span) []*Version {
 
 // Get implements Reader.
 func (s *MemStore) Get(key []byte, at Revision) (Version, bool, error) {
+	found := s.newest(key, at)
+	if found == nil {
+		return Version{}, false, nil
+	}
+	return *found.clone(), true, nil
+}
+
+// Head implements HeadReader.
+func (s *MemStore) Head(key []byte, at Revision) (Version, bool, error) {
+	v := s.newest(key, at)
+	if v == nil {
+		return Version{}, false, nil
+	}
+	head := *v
+	head.Key, head.Value = key, nil
+	return head, true, nil
+}
+
+// newest returns the shared version that Get finds, or nil.
+func (s *MemStore) newest(key []byte, at Revision) (found *Version) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	var found *Version
 	s.live.versions.AscendGreaterOrEqual(&Version{Key: key, Mod: at}, func(v *Version) bool {
 		if bytes.Equal(v.Key, key) {
 			found = v
 		}
 		return false
 	})
-	if found == nil {
-		return Version{}, false, nil
-	}
-	return *found.clone(), true, nil
+	return found
 }
 
 // Scan implements Reader. fn runs without the store's lock and may use the store.
@@ -168,14 +220,7 @@ func (s *MemStore) Scan(span Span, at Revision, opts ScanOptions, fn func(v *Ver
 func (s *MemStore) Count(span Span, at Revision) (int64, error) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	var n int64
-	s.live.visit(span, at, func(v *Version) bool {
-		if !v.Tombstone() {
-			n++
-		}
-		return true
-	})
-	return n, nil
+	return s.live.count(span, at), nil
 }
 
 // Positions returns the visible position of every group.
@@ -219,6 +264,13 @@ func (s *MemStore) LogicalBytes() int64 {
 	return s.live.logical
 }
 
+// LiveKeys is the running count of live keys. Like the engine's, it takes versions at face value unless AddKeys corrects it.
+func (s *MemStore) LiveKeys() int64 {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	return s.live.keys
+}
+
 // Flush makes everything visible durable.
 func (s *MemStore) Flush() {
 	s.mu.Lock()
@@ -243,6 +295,7 @@ type memBatch struct {
 	versions  []*Version
 	records   []memRecord
 	positions map[uint64][]byte
+	keys      int64 // sum of AddKeys
 	done      bool
 }
 
@@ -256,6 +309,9 @@ func (b *memBatch) Put(v *Version) error {
 	b.versions = append(b.versions, v.clone())
 	return nil
 }
+
+// AddKeys implements KeyCounter.
+func (b *memBatch) AddKeys(n int64) { b.keys += n }
 
 func (b *memBatch) SetPosition(group uint64, position []byte) error {
 	if b.done {
@@ -286,10 +342,11 @@ func (b *memBatch) Commit() error {
 	b.s.mu.Lock()
 	defer b.s.mu.Unlock()
 	for _, v := range b.versions {
-		if err := b.s.live.put(v); err != nil {
+		if err := b.s.live.write(v); err != nil {
 			return err
 		}
 	}
+	b.s.live.keys += b.keys
 	for _, r := range b.records {
 		b.s.live.setRecord(r)
 	}

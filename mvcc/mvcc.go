@@ -151,7 +151,7 @@ type PositionDeleter interface {
 	DeletePosition(group uint64) error
 }
 
-// KeyCounter is a Batch of a store that keeps a running count of live keys. That of the engine is one.
+// KeyCounter is a Batch of a store that keeps a running count of live keys. Those of MemStore and the engine are.
 type KeyCounter interface {
 	// AddKeys corrects the count; see Version.Miscount.
 	AddKeys(n int64)

@@ -56,6 +56,9 @@ func TestImport(t *testing.T) {
 				t.Fatalf("%s: results %v, want %v", what, results, want)
 			}
 		}
+		if n, err := a.store.Count(mvcc.Span{}, mvcc.Latest); err != nil || a.store.LiveKeys() != n {
+			t.Fatalf("%s: %d keys counted, %d are alive, %v", what, a.store.LiveKeys(), n, err)
+		}
 	}
 
 	sparse := importOf(1, 99, mvcc.Version{Key: []byte("k"), Mod: 40, Sub: 3, Create: 7, Version: 5, Value: []byte("old")})

@@ -174,3 +174,30 @@ func stage(t testing.TB, e *Engine, group uint64, stream []byte) *Import {
 	}
 	return i
 }
+
+func TestAddKeysMatchesModel(t *testing.T) {
+	e, m := openMem(t, vfs.NewMem()), mvcc.NewMemStore()
+	defer e.Close()
+	for _, c := range []struct {
+		name    string
+		v       mvcc.Version
+		wasLive bool
+		want    int64
+	}{
+		{"an update of an absent key", mvcc.Version{Key: []byte("a"), Mod: 5, Create: 2, Version: 3}, false, 1},
+		{"a deletion of an absent key", mvcc.Version{Key: []byte("b"), Mod: 6}, false, 1},
+		{"a creation of a live key", mvcc.Version{Key: []byte("a"), Mod: 7, Create: 7, Version: 1}, true, 1},
+		{"a creation", mvcc.Version{Key: []byte("c"), Mod: 8, Create: 8, Version: 1}, false, 2},
+		{"its repetition", mvcc.Version{Key: []byte("c"), Mod: 8, Create: 8, Version: 1}, false, 2},
+	} {
+		for _, s := range []mvcc.Store{e, m} {
+			b := s.NewBatch()
+			succeed(t, b.Put(&c.v))
+			b.(mvcc.KeyCounter).AddKeys(c.v.Miscount(c.wasLive))
+			succeed(t, b.Commit(), b.Close())
+		}
+		if e.LiveKeys() != c.want || m.LiveKeys() != c.want {
+			t.Errorf("after %s: %d keys, model %d, want %d", c.name, e.LiveKeys(), m.LiveKeys(), c.want)
+		}
+	}
+}

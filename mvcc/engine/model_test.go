@@ -207,6 +207,31 @@ func dump(t testing.TB, r mvcc.Reader, span mvcc.Span, ats ...mvcc.Revision) str
 	return string(out)
 }
 
+// plainReader hides a reader's optional methods.
+type plainReader struct{ mvcc.Reader }
+
+type eventPager interface {
+	EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error)
+}
+
+// dumpPages prints the events in [from, to), and where each page ends.
+func dumpPages(t testing.TB, r eventPager, from, to mvcc.EventID, span mvcc.Span, recordsMax int) string {
+	t.Helper()
+	var out []byte
+	for from != to {
+		end, err := r.EventsBetween(t.Context(), from, to, span, recordsMax, func(v *mvcc.Version) error {
+			out = fmt.Appendln(out, v)
+			return nil
+		})
+		if err != nil || end == from {
+			t.Fatalf("a page from %v ends at %v: %v", from, end, err)
+		}
+		out = fmt.Appendln(out, "page ends at", end)
+		from = end
+	}
+	return string(out)
+}
+
 // liveKeys counts what LiveKeys should say.
 func liveKeys(t testing.TB, e *Engine) (n int64) {
 	t.Helper()
@@ -237,12 +262,17 @@ func checkEqual(t testing.TB, e *Engine, m *mvcc.MemStore, h *history) {
 		if err != nil || ok != wok || (ok && v.String() != w.String()) {
 			t.Fatalf("get %q at %d: %v %v %v, model %v %v", k, at, &v, ok, err, &w, wok)
 		}
-		v, ok, err = mvcc.Head(e, k, at)
-		w, _, _ = mvcc.Head(m, k, at)
-		if err != nil || ok != wok || v.Value != nil || v.String() != w.String() {
-			t.Fatalf("head of %q at %d: %v %v %v, model %v %v", k, at, &v, ok, err, &w, wok)
+		for _, r := range []mvcc.Reader{m, plainReader{m}} {
+			v, ok, err = e.Head(k, at)
+			w, wok, modelErr := mvcc.Head(r, k, at)
+			if err != nil || modelErr != nil || ok != wok || v.Value != nil || w.Value != nil || v.String() != w.String() {
+				t.Fatalf("head of %q at %d: %v %v %v, %T %v %v %v", k, at, &v, ok, err, r, &w, wok, modelErr)
+			}
 		}
 	}
+	from, to := mvcc.EventID{Rev: ats[3], Sub: h.rng.Int64N(3)}, mvcc.EventID{Rev: ats[4], Sub: h.rng.Int64N(3)}
+	recordsMax := 1 + h.rng.IntN(20)
+	compare(t, dumpPages(t, e.reader, from, to, span, recordsMax), dumpPages(t, m, from, to, span, recordsMax))
 	pos, err := e.Positions()
 	if err != nil || fmt.Sprint(pos) != fmt.Sprint(m.Positions()) {
 		t.Fatalf("positions %v (%v), model %v", pos, err, m.Positions())
@@ -250,8 +280,8 @@ func checkEqual(t testing.TB, e *Engine, m *mvcc.MemStore, h *history) {
 	if e.LogicalBytes() != m.LogicalBytes() {
 		t.Fatalf("%d logical bytes, model %d", e.LogicalBytes(), m.LogicalBytes())
 	}
-	if n := liveKeys(t, e); e.LiveKeys() != n {
-		t.Fatalf("%d keys counted, %d are alive", e.LiveKeys(), n)
+	if n := liveKeys(t, e); e.LiveKeys() != n || m.LiveKeys() != n {
+		t.Fatalf("%d keys counted, model %d, %d are alive", e.LiveKeys(), m.LiveKeys(), n)
 	}
 	checkCount(t, e, span)
 	checkStoredCounts(t, e)
