@@ -11,4 +11,6 @@ var (
 	_ liveness        = (*transport.Transport)(nil)
 	_ kicker          = (*wal.GroupLog)(nil)
 	_ sizedLog        = (*wal.GroupLog)(nil)
+	_ kicker          = (*MemLog)(nil)
+	_ sizedLog        = (*MemLog)(nil)
 )

@@ -51,7 +51,7 @@ type GroupConfig struct {
 	// a leader keeps up to KeepForFollowers (32768, negative for none) for a follower that is
 	// alive and behind, because sending entries is cheaper than sending the state.
 	KeepEntries, KeepForFollowers int
-	// KeepBytes further limits the size of KeepEntries, in a wal.GroupLog. Nil: no limit.
+	// KeepBytes further limits the size of KeepEntries, in a wal.GroupLog or MemLog. Nil: no limit.
 	KeepBytes func() uint64
 	// KeepForSnapshotBytes (1 GiB) is how much a leader appends after taking a snapshot before it stops
 	// keeping the log for the receiver (G5).

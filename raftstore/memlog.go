@@ -2,6 +2,7 @@ package raftstore
 
 import (
 	"fmt"
+	"slices"
 
 	"go.etcd.io/raft/v3/raftpb"
 
@@ -103,6 +104,30 @@ func (l *MemLog) Crash() *MemLog {
 func (l *MemLog) Append(rec *wal.Record) {
 	l.visible.apply(rec)
 	l.disk.queue = append(l.disk.queue, memRecord{log: l, rec: rec})
+}
+
+// Kick writes the disk's deferred records, and those before them. The write ends before Kick returns.
+func (l *MemLog) Kick() {
+	for i, q := range slices.Backward(l.disk.queue) {
+		if q.rec.Deferred {
+			l.disk.Flush(i + 1)
+			return
+		}
+	}
+}
+
+// TailWithin returns how many of the entries that end at index last fit into both limits.
+func (l *MemLog) TailWithin(last, maxEntries, maxBytes uint64) (n uint64) {
+	s := &l.visible
+	var size uint64
+	for i := min(last, s.last()); i > s.start.Index && n < maxEntries; i-- {
+		size += uint64(len(s.entry(i).GetData())) + entryOverheadBytes
+		if size > maxBytes {
+			break
+		}
+		n++
+	}
+	return n
 }
 
 // Hard implements LogStore.
