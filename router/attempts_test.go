@@ -65,6 +65,10 @@ func (j *wantingJob) evaluate(context.Context, point, []participant) (outcome, e
 	return outcome{}, fmt.Errorf("%w: still", errAgain)
 }
 
+func (j *wantingJob) granted(context.Context, []participant, []regionpb.LockGrant) (outcome, bool) {
+	return outcome{}, false
+}
+
 func (j *wantingJob) between(context.Context) (bool, error) {
 	j.news--
 	return j.news >= 0, nil
@@ -120,6 +124,9 @@ func (twoParts) participants(context.Context, []pdpb.Descriptor) ([]participant,
 }
 func (twoParts) evaluate(context.Context, point, []participant) (outcome, error) {
 	return outcome{fill: func(mvcc.Revision) *pb.TxnResponse { return &pb.TxnResponse{} }}, nil
+}
+func (twoParts) granted(context.Context, []participant, []regionpb.LockGrant) (outcome, bool) {
+	return outcome{}, false
 }
 func (twoParts) between(context.Context) (bool, error) { return false, nil }
 

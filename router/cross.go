@@ -32,17 +32,13 @@ type job interface {
 	// evaluate decides at a read point that was asked for after the last grant. An error is the
 	// answer, but for errAgain, which asks for another attempt.
 	evaluate(ctx context.Context, p point, parts []participant) (outcome, error)
+	// granted decides as evaluate does, from the lock grants alone; false when that is not known. Only what is prepared
+	// is confirmed to be so: an error or an outcome without effects and records needs a read point.
+	granted(ctx context.Context, parts []participant, grants []regionpb.LockGrant) (out outcome, known bool)
 	// between is called after an attempt that failed so, without locks (T5: registrations come
 	// before locks). It says whether the next attempt knows of something that the ones before did not
 	// find; otherwise somebody else keeps changing what they find.
 	between(ctx context.Context) (news bool, err error)
-}
-
-// grantsJob is a job that can do with what the regions said when they granted their locks.
-type grantsJob interface {
-	// granted decides as evaluate does; false when that is not known. Only what is prepared is confirmed to be
-	// so: an error or an outcome without effects and records needs a read point.
-	granted(ctx context.Context, parts []participant, grants []regionpb.LockGrant) (out outcome, known bool)
 }
 
 // outcome is what evaluation came to.
@@ -456,10 +452,8 @@ func (a *attempt) abort(ctx context.Context) (mvcc.Revision, error) {
 // evaluate runs the transaction at a read point that was asked for after the last grant, unless the grants
 // say all that it has to know.
 func (a *attempt) evaluate(ctx context.Context) (writes []bool, err error) {
-	known := false
-	if j, ok := a.job.(grantsJob); ok {
-		a.out, known = j.granted(ctx, a.parts, a.grants)
-	}
+	var known bool
+	a.out, known = a.job.granted(ctx, a.parts, a.grants)
 	if !known {
 		err = a.r.at(ctx, false, nil, func(ctx context.Context, p point) (err error) {
 			a.out, err = a.job.evaluate(ctx, p, a.parts)
