@@ -62,6 +62,14 @@ func TestCheckersCanFail(t *testing.T) {
 			}
 			w.check.final()
 		}},
+		{"a running count of keys that is too high", "COUNT", func(t *testing.T, w *World) {
+			b := w.stores[1].engine.NewBatch()
+			b.(mvcc.KeyCounter).AddKeys(1)
+			if err := b.Commit(); err != nil {
+				t.Fatal(err)
+			}
+			w.check.final()
+		}},
 		{"a read that found another value", "I4", func(t *testing.T, w *World) {
 			for _, r := range w.check.reads {
 				for _, p := range r.got {

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"bytes"
 	"errors"
 
 	"braid/mvcc"
@@ -130,6 +131,7 @@ func (c *storedCounts) check() {
 // memBatch is what a MemStore's batch can do.
 type memBatch interface {
 	mvcc.Batch
+	mvcc.KeyCounter
 	mvcc.PositionDeleter
 }
 
@@ -138,15 +140,29 @@ type countedBatch struct {
 	memBatch
 	counts  *storedCounts
 	changes storedcount.Changes
+	keys    [][]byte
+	// miscounts says that some version does not follow its predecessor.
+	miscounts bool
 }
 
 func (b *countedBatch) Put(v *mvcc.Version) error {
 	b.changes.Put(v)
+	b.keys = append(b.keys, bytes.Clone(v.Key))
 	return b.memBatch.Put(v)
+}
+
+func (b *countedBatch) AddKeys(n int64) {
+	b.miscounts = true
+	b.memBatch.AddKeys(n)
 }
 
 func (b *countedBatch) Commit() error {
 	defer b.changes.Reset()
+	if b.miscounts {
+		for _, key := range b.keys {
+			b.changes.Doubt(key)
+		}
+	}
 	return b.counts.Commit(&b.changes, func(records []storedcount.Record) error {
 		if b.counts.s.w.mut.countsUnwritten {
 			records = nil

@@ -72,6 +72,7 @@ func (a *aim) batchMax() int {
 }
 
 func (s *store) limitGroup(cfg *raftstore.GroupConfig) {
+	cfg.KeepBytes = func() uint64 { return 16 << 20 } // raftstore.Store's share for each of a few groups
 	if s.w.aim.overload == 0 {
 		cfg.KeepEntries, cfg.KeepForFollowers = -1, -1
 	}

@@ -11,7 +11,6 @@ import (
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/region/regionpb"
-	"braid/router"
 	"braid/router/regionclient"
 )
 
@@ -20,12 +19,6 @@ type observedStores struct {
 	*regionclient.Client
 	f *frontend
 }
-
-var _ interface {
-	router.BatchStores
-	router.DirectStores
-	router.LockRenewer
-} = observedStores{}
 
 // note records a fact about an attempt, even if its request has vanished since.
 func (s observedStores) note(id pdpb.AttemptID, region pdpb.RegionID, record func(*checker, *attempt)) {

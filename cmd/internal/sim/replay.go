@@ -185,5 +185,9 @@ func (c *checker) checkEngine(h history, s *store) error {
 			}
 		}
 	}
-	return nil
+	alive, err := s.engine.Count(mvcc.Span{}, mvcc.Latest)
+	if err == nil && alive != s.engine.LiveKeys() {
+		return fmt.Errorf("COUNT: the running count has %d keys, and a scan finds %d", s.engine.LiveKeys(), alive)
+	}
+	return err
 }

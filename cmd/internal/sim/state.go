@@ -21,8 +21,6 @@ func (e stateEngine) NewBatch() mvcc.Batch {
 	return &countedBatch{memBatch: e.MemStore.NewBatch().(memBatch), counts: e.counts}
 }
 
-var _ mvcc.StoredCounter = stateEngine{}
-
 func (e stateEngine) StoredCount(span mvcc.Span, rev mvcc.Revision) (mvcc.KeyCount, []byte, bool) {
 	return e.counts.StoredCount(span, rev)
 }

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"math"
 	"time"
 
 	"braid/mvcc"
@@ -148,6 +149,17 @@ func (e watchEnv) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.
 	e.interleave()
 	defer e.interleave()
 	return e.s.engine.Events(ctx, from, to, span, fn)
+}
+
+// EventsBetween lowers a page's limit of index records in the scenarios with small pages, so that some pages are empty.
+func (e watchEnv) EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
+	if e.s.w.aim.bulk && recordsMax < math.MaxInt {
+		recordsMax = 8
+	}
+	e.s.w.stats.Histories++
+	e.interleave()
+	defer e.interleave()
+	return e.s.engine.EventsBetween(ctx, from, to, span, recordsMax, fn)
 }
 
 func (e watchEnv) Get(key []byte, at mvcc.Revision) (mvcc.Version, bool, error) {
