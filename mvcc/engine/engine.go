@@ -225,7 +225,7 @@ func Open(o Options) (*Engine, error) {
 	if err := e.load(); err != nil {
 		return nil, errors.Join(err, db.Close())
 	}
-	e.notePressure(db.Metrics())
+	e.onNotify(false) // the last run may have left a backlog
 	e.notify.start()
 	return e, nil
 }

@@ -122,17 +122,10 @@ func (e *Engine) onCompactionEnd(info pebble.CompactionInfo) {
 	e.notify.kick()
 }
 
-// onNotify runs on the notifier's goroutine: Pebble forbids calls into it from its callbacks.
+// onNotify runs in Open, and then on the notifier's goroutine: Pebble forbids calls into it from its callbacks.
 func (e *Engine) onNotify(flushed bool) {
 	m := e.db.Metrics()
 	e.growth(m)
-	e.notePressure(m)
-	if flushed && e.o.OnFlush != nil {
-		e.o.OnFlush()
-	}
-}
-
-func (e *Engine) notePressure(m *pebble.Metrics) {
 	sublevels := m.Levels[0].Sublevels
 	if e.o.TolerateCorruption { // there is no compaction to wait for
 		sublevels = 0
@@ -147,6 +140,9 @@ func (e *Engine) notePressure(m *pebble.Metrics) {
 		e.pressure.depths.Add(1)
 	}
 	e.throttle.setSublevels(sublevels) // last, so that Stalled announces the delays
+	if flushed && e.o.OnFlush != nil {
+		e.o.OnFlush()
+	}
 }
 
 // notifier is a goroutine that wakes up for kicks; kicks during a call are served by one more.
