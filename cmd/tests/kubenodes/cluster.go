@@ -61,7 +61,8 @@ func Boot(ctx context.Context, name string, nodes int) (_ *Cluster, err error) {
 		return nil, errors.New("real kubelets need root")
 	}
 	c := &Cluster{}
-	if c.tools, err = installTools(ctx); err != nil {
+	c.tools, err = installTools(ctx)
+	if err != nil {
 		return nil, err
 	}
 	if err := c.create(name); err != nil {

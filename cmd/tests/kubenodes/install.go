@@ -43,10 +43,12 @@ func debianRoot(ctx context.Context) (string, error) {
 }
 
 func installTools(ctx context.Context) (t tools, err error) {
-	if t.programs, err = Programs(); err != nil {
+	t.programs, err = Programs()
+	if err != nil {
 		return t, err
 	}
-	if t.debian, err = debianRoot(ctx); err != nil {
+	t.debian, err = debianRoot(ctx)
+	if err != nil {
 		return t, err
 	}
 	images := install.Func(func(dir string) error { return t.writeImages(ctx, dir) })
