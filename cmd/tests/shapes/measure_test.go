@@ -98,10 +98,13 @@ func medians(count int, measure func(i int) time.Duration) []time.Duration {
 	}
 	var result []time.Duration
 	for _, s := range samples {
-		slices.Sort(s)
-		result = append(result, s[len(s)/2])
+		result = append(result, median(s))
 	}
 	return result
+}
+
+func median(samples []time.Duration) time.Duration {
+	return slices.Sorted(slices.Values(samples))[len(samples)/2]
 }
 
 // control is a store that Braid is compared with.
