@@ -172,18 +172,26 @@ func TestThrottledGCHoldsNoLock(t *testing.T) {
 	e.throttle.setSublevels(l0SublevelsMax)
 	e.throttle.mu.Lock() // stands for a long delay
 	var wg sync.WaitGroup
-	defer wg.Wait()
-	defer e.throttle.mu.Unlock()
+	defer func() {
+		e.throttle.mu.Unlock()
+		wg.Wait()
+		if e.throttle.next.IsZero() {
+			t.Error("MVCC GC was not throttled")
+		}
+	}()
 	before := e.Metrics().LogicalBytes
 	wg.Go(func() {
 		if _, err := e.GC(t.Context(), mvcc.Span{}, 0, 3, nil); err != nil {
 			t.Error(err)
 		}
 	})
-	for began := time.Now(); e.Metrics().LogicalBytes == before || !e.installs.mu.TryLock(); time.Sleep(time.Millisecond) {
-		if time.Since(began) > time.Minute {
-			t.Fatal("MVCC GC removed nothing, or waits for the throttle under a lock")
+	for name, tryLock := range map[string]func() bool{"installs": e.installs.mu.TryLock, "rewriting": e.rewriting.TryLock} {
+		for began := time.Now(); e.Metrics().LogicalBytes == before || !tryLock(); time.Sleep(time.Millisecond) {
+			if time.Since(began) > time.Minute {
+				t.Fatalf("MVCC GC removed nothing, or waits for the throttle under the %s lock", name)
+			}
 		}
 	}
 	e.installs.mu.Unlock()
+	e.rewriting.Unlock()
 }
