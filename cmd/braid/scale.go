@@ -15,8 +15,8 @@ import (
 	"braid/cmd/internal/config"
 )
 
-const scaleHelp = `Start local clusters of several sizes with three replicas, one after another, and load each with
-puts and linearizable gets. A single Raft group, and etcd if --etcd names it, run on three nodes.
+const scaleHelp = `Start local clusters of several sizes, one after another, and load each with puts and linearizable
+gets. A single Raft group, and etcd if --etcd names it, run on three nodes.
 
 Clients grow with the nodes, and puts run until the scheduler has finished spreading them. The report
 says how long that took, and how many puts had an unknown outcome. It also gives the peer messages,
@@ -51,6 +51,7 @@ func scaleCommand() *cobra.Command {
 	fs.DurationVar(&o.Duration, "duration", 8*time.Second, "time of each measurement")
 	fs.IntVar(&o.RegionsPerNode, "regions-per-node", 0, "split in advance and spread the leaders (default: leave it to the scheduler)")
 	fs.IntVar(&o.Regions, "regions", 0, "split each new cluster into this many regions, and let the scheduler place them")
+	fs.IntVar(&o.Replicas, "region-replicas", 3, "replicas of each region: 3, 5 or 7 (a node's own default is 5)")
 	fs.Float64Var(&o.Quota, "cpu-quota", 0, "cores per node (default: the largest cluster gets 60% of the machine)")
 	fs.BoolVar(&o.NoQuota, "no-cpu-quota", false, "skip the measurements under a CPU quota")
 	fs.StringVar(&o.Cgroup, "cgroup", "", "directory of the cgroup in which to create one child per node (default: this process's)")

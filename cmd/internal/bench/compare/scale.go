@@ -20,7 +20,7 @@ import (
 )
 
 const (
-	// scaleReplicas is the replica count of every cluster, and so the size of the baselines.
+	// scaleReplicas is the default replica count, and the size of the baselines.
 	scaleReplicas = 3
 	scaleNodesMax = cluster.NodesMax
 	// scaleRegionsMax keeps the splits, which run one at a time, within minutes.
@@ -76,6 +76,8 @@ type ScaleOptions struct {
 	RegionsPerNode int
 	// Regions, if not 0, is the number of regions into which a new cluster is split. The scheduler places them.
 	Regions int
+	// Replicas of each region; 0 stands for three.
+	Replicas int
 
 	NoQuota bool
 	Quota   float64 // cores per node; 0 derives it from the machine
@@ -108,6 +110,7 @@ func (o *ScaleOptions) Validate() error {
 	require(o.RegionsPerNode >= 0 && o.RegionsPerNode <= 64, "there must be between 0 and 64 regions per node")
 	require(o.Regions >= 0 && o.Regions <= scaleRegionsMax, "there must be between 0 and %d regions", scaleRegionsMax)
 	require(o.Regions == 0 || o.RegionsPerNode == 0, "regions can be given in total or per node, not both")
+	require(slices.Contains([]int{0, 3, 5, 7}, o.Replicas), "a region must have 3, 5 or 7 replicas, not %d", o.Replicas)
 	for _, load := range o.Loads {
 		require(load == loadIdle || load == loadPut || load == loadGet, "unknown load %q; choose idle, put or get", load)
 	}
@@ -121,7 +124,7 @@ func RunScale(ctx context.Context, o ScaleOptions) (*ScaleReport, error) {
 	r := &ScaleReport{
 		Command: o.Command, Machine: machine(), Date: time.Now().UTC().Format(time.DateOnly), Clients: o.clients(scaleReplicas), Keys: o.Keys,
 		SettleSeconds: o.Settle.Seconds(), MeasuredSeconds: o.Duration.Seconds(), RegionsPerNode: o.RegionsPerNode,
-		Regions: o.Regions, Loads: o.Loads,
+		Regions: o.Regions, Replicas: o.Replicas, Loads: o.Loads,
 	}
 	if err := o.Validate(); err != nil {
 		return r, err
@@ -216,7 +219,7 @@ func (o *ScaleOptions) runCluster(ctx context.Context, sys System, quotas *cpuqu
 	keys := o.load(loadPut, 1).Keys
 	args := sys.args(keys.Splits(o.RegionsPerNode*c.Nodes), true)
 	if sys.Name == Multi {
-		args = append(args, fmt.Sprintf("--region-replicas=%d", scaleReplicas))
+		args = append(args, fmt.Sprintf("--region-replicas=%d", cmp.Or(o.Replicas, scaleReplicas)))
 	}
 	dir, err := freshDir(o.Dir, fmt.Sprintf("%s-%d", sys.Name, c.Nodes))
 	if err != nil {

@@ -38,6 +38,7 @@ func TestScaleOptionsAreValidated(t *testing.T) {
 		"NaN quota":     func(o *ScaleOptions) { o.Quota = math.NaN() },
 		"unknown load":  func(o *ScaleOptions) { o.Loads = ScaleLoads{"put", "txn"} },
 		"only gets":     func(o *ScaleOptions) { o.Loads = ScaleLoads{"get"} },
+		"four replicas": func(o *ScaleOptions) { o.Replicas = 4 },
 		"regions twice": func(o *ScaleOptions) { o.Regions, o.RegionsPerNode = 9, 1 },
 	} {
 		o := ScaleOptions{Systems: []System{{Name: Multi}}, Nodes: []int{3, 9}, Clients: 9, Keys: 1000, Duration: time.Second}
@@ -98,6 +99,11 @@ func TestScaleOutIsAgainstTheBetterMode(t *testing.T) {
 	}
 	if err := o.resume(t.Context(), other); err == nil {
 		t.Error("results under another quota were merged")
+	}
+	for replicas, merged := range map[int]bool{3: true, 5: false} {
+		if err := o.resume(t.Context(), &ScaleReport{Keys: 1000, QuotaCores: 0.1, Replicas: replicas}); (err == nil) != merged {
+			t.Errorf("resuming with %d replicas: %v", replicas, err)
+		}
 	}
 	r.Clusters[0].Start = nil
 	if err := r.save(o.Keep); err != nil {

@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -26,6 +27,7 @@ type ScaleReport struct {
 	MeasuredSeconds float64 `json:"measured_seconds"`
 	RegionsPerNode  int     `json:"regions_per_node,omitempty"`
 	Regions         int     `json:"regions,omitempty"`
+	Replicas        int     `json:"replicas,omitempty"` // 0 stands for three
 	QuotaCores      float64 `json:"quota_cores,omitempty"`
 	QuotaSkipped    string  `json:"quota_skipped,omitempty"` // the reason
 
@@ -59,10 +61,12 @@ func (s *ScaleOut) String() string {
 	return text + "."
 }
 
+func (r *ScaleReport) replicas() int { return cmp.Or(r.Replicas, scaleReplicas) }
+
 // settings is what must be equal for two reports to be merged.
 func (r *ScaleReport) settings() string {
 	return fmt.Sprint(r.Machine, r.Clients, r.ClientsPerNode, r.Keys, r.SettleSeconds, r.MeasuredSeconds, r.RegionsPerNode, r.QuotaCores,
-		r.Regions, r.Loads.has(loadIdle), r.Loads.has(loadPut), r.Loads.has(loadGet))
+		r.Regions, r.replicas(), r.Loads.has(loadIdle), r.Loads.has(loadPut), r.Loads.has(loadGet))
 }
 
 // loadScale returns an empty report if there is no path or file.
@@ -242,7 +246,7 @@ func (r *ScaleReport) method() []string {
 	}
 	if !r.Loads.has(loadPut) {
 		return []string{
-			fmt.Sprintf("%d replicas, %s; one run of %g s each, after %g s.", scaleReplicas, placement, r.MeasuredSeconds, r.SettleSeconds),
+			fmt.Sprintf("%d replicas, %s; one run of %g s each, after %g s.", r.replicas(), placement, r.MeasuredSeconds, r.SettleSeconds),
 			r.Machine + ".",
 		}
 	}
@@ -256,7 +260,7 @@ func (r *ScaleReport) method() []string {
 	}
 	return []string{
 		requests + ".",
-		fmt.Sprintf("%d replicas, %s; one run of %g s each, after at least %g s of puts.", scaleReplicas, placement, r.MeasuredSeconds, r.SettleSeconds),
+		fmt.Sprintf("%d replicas, %s; one run of %g s each, after at least %g s of puts.", r.replicas(), placement, r.MeasuredSeconds, r.SettleSeconds),
 		r.Machine + ".",
 	}
 }
