@@ -185,13 +185,17 @@ func TestThrottledGCHoldsNoLock(t *testing.T) {
 			t.Error(err)
 		}
 	})
-	for name, tryLock := range map[string]func() bool{"installs": e.installs.mu.TryLock, "rewriting": e.rewriting.TryLock} {
-		for began := time.Now(); e.Metrics().LogicalBytes == before || !tryLock(); time.Sleep(time.Millisecond) {
-			if time.Since(began) > time.Minute {
-				t.Fatalf("MVCC GC removed nothing, or waits for the throttle under the %s lock", name)
-			}
+	for began := time.Now(); e.Metrics().LogicalBytes == before || !isFree(&e.installs.mu) || !isFree(&e.rewriting); time.Sleep(time.Millisecond) {
+		if time.Since(began) > time.Minute {
+			t.Fatal("MVCC GC removed nothing, or waits for the throttle under a lock")
 		}
 	}
-	e.installs.mu.Unlock()
-	e.rewriting.Unlock()
+}
+
+func isFree(lock *sync.Mutex) bool {
+	if !lock.TryLock() {
+		return false
+	}
+	lock.Unlock()
+	return true
 }
