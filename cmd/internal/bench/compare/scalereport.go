@@ -246,7 +246,7 @@ func (r *ScaleReport) method() []string {
 	}
 	if !r.Loads.has(loadPut) {
 		return []string{
-			fmt.Sprintf("%d replicas, %s; one run of %g s each, after %g s.", r.replicas(), placement, r.MeasuredSeconds, r.SettleSeconds),
+			fmt.Sprintf("Up to %d replicas, %s; one run of %g s each, after %g s.", r.replicas(), placement, r.MeasuredSeconds, r.SettleSeconds),
 			r.Machine + ".",
 		}
 	}
@@ -260,7 +260,7 @@ func (r *ScaleReport) method() []string {
 	}
 	return []string{
 		requests + ".",
-		fmt.Sprintf("%d replicas, %s; one run of %g s each, after at least %g s of puts.", r.replicas(), placement, r.MeasuredSeconds, r.SettleSeconds),
+		fmt.Sprintf("Up to %d replicas, %s; one run of %g s each, after at least %g s of puts.", r.replicas(), placement, r.MeasuredSeconds, r.SettleSeconds),
 		r.Machine + ".",
 	}
 }
