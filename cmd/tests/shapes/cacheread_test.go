@@ -5,6 +5,7 @@ package shapes
 import (
 	"context"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"testing"
 	"time"
@@ -23,6 +24,8 @@ const (
 	cacheReads = 600
 	// backgroundPuts a second are about the writes of 9,000 Kubernetes nodes.
 	backgroundPuts = 1000
+	// backgroundWriters keep that rate while puts take under 128 ms.
+	backgroundWriters = 128
 )
 
 // watchCache follows a range of keys, as kube-apiserver does for each resource.
@@ -77,12 +80,12 @@ func (c *watchCache) apply(resp clientv3.WatchResponse) error {
 
 // putSteadily writes to all regions until ctx ends.
 func (s *store) putSteadily(ctx context.Context, group *errgroup.Group) {
-	limiter := rate.NewLimiter(backgroundPuts, 1)
+	limiter := rate.NewLimiter(backgroundPuts, workers) // the burst makes up for late timers
 	clients := s.clients()
-	for w := range workers {
+	for w := range backgroundWriters {
 		group.Go(func() error {
 			for limiter.Wait(ctx) == nil {
-				_, err := clients[w%len(clients)].Put(ctx, spread(w, workers)+"busy", value(w, 1000))
+				_, err := clients[w%len(clients)].Put(ctx, spread(w, backgroundWriters)+"busy", value(w, 1000))
 				if err != nil && ctx.Err() == nil {
 					return err
 				}
@@ -96,14 +99,16 @@ func (s *store) putSteadily(ctx context.Context, group *errgroup.Group) {
 func (s *store) cacheWaits(from, to string) (waits []time.Duration) {
 	writing, stop := context.WithCancel(s.T.Context())
 	var writers errgroup.Group
+	first, started := s.revision(), time.Now()
 	s.putSteadily(writing, &writers)
 	defer func() {
 		stop()
 		tc.Must(s.T, writers.Wait())
+		s.T.Logf("%s took %.0f puts/s", filepath.Base(s.Bin), float64(s.revision()-first)/time.Since(started).Seconds())
 	}()
 	for _, client := range s.clients() {
 		ctx, cancel := context.WithCancel(bounds.Context(s.T))
-		events := tc.Value(watch(ctx, client, from, clientv3.WithRange(to)))(s.T)
+		events := tc.Value(watch(ctx, client, from, clientv3.WithRange(to), clientv3.WithPrevKV()))(s.T)
 		cache := watchCache{client: client, key: from, watch: events}
 		for range scaled(cacheReads / len(s.entries)) {
 			began := time.Now()
