@@ -266,7 +266,7 @@ func (e *Engine) load() error {
 }
 
 func (e *Engine) pebbleOptions() *pebble.Options {
-	paced := pacedFS{FS: bufferedFS{e.o.FS}, pacer: e.pacer, behind: &e.pressure.behind, valueBytes: new(atomic.Int64)}
+	paced := pacedFS{FS: bufferedFS{e.o.FS}, pacer: e.pacer}
 	po := &pebble.Options{
 		FS:       openingFS{paced, &e.opened},
 		Comparer: comparer,
@@ -307,7 +307,7 @@ func (e *Engine) pebbleOptions() *pebble.Options {
 			WriteStallEnd:      e.onStallEnd,
 		},
 	}
-	po.Experimental.ShortAttributeExtractor = paced.countValues(valueAttribute)
+	po.Experimental.ShortAttributeExtractor = valueAttribute
 	po.Experimental.ValueSeparationPolicy = e.valuePolicy
 	layOutTables(po, e.o)
 	e.detectCorruption(po)

@@ -88,18 +88,6 @@ func TestPacedJobGetsItsShare(t *testing.T) {
 	}
 }
 
-func TestPacedUnlinkEndsWhenClientsStop(t *testing.T) {
-	f := newFakePacer()
-	f.beforeUnlink(unlinkBytesPerSecond / 32)
-	if want := time.Second / 32; f.slept != want {
-		t.Errorf("slept for %v, want %v", f.slept, want)
-	}
-	f.beforeUnlink(1 << 40)
-	if f.slept > quietAfter+reclaimPoll {
-		t.Errorf("slept for %v after the last write", f.slept)
-	}
-}
-
 func openPaced(t *testing.T, fs vfs.FS) *Engine {
 	e, err := Open(Options{Dir: "/state", FS: fs, MayPace: func() bool { return true }})
 	succeed(t, err)

@@ -130,8 +130,7 @@ func (e *Engine) onNotify(flushed bool) {
 	if e.o.TolerateCorruption { // there is no compaction to wait for
 		sublevels = 0
 	}
-	obsolete := m.Table.ObsoleteCount + int64(m.BlobFiles.ObsoleteCount)
-	e.pacer.backlog.Store(sublevels >= l0SublevelsUnpaced || obsolete >= obsoleteFilesUnpaced)
+	e.pacer.backlog.Store(sublevels >= l0SublevelsUnpaced)
 	e.pressure.high.Store(m.MemTable.Count >= memTablesHigh || sublevels >= l0SublevelsHigh)
 	e.pressure.behind.Store(int64(m.MemTable.Size) >= memTablesHigh*e.o.MemTableBytes || sublevels >= l0SublevelsBehind)
 	deep := sublevels >= l0SublevelsMax
