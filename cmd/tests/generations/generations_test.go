@@ -3,6 +3,8 @@ package generations
 import (
 	"flag"
 	"testing"
+
+	"braid/cmd/tests/proc"
 )
 
 var all = flag.Bool("all", false, "run the whole table")
@@ -17,6 +19,7 @@ const (
 	outdated      = `outdated copy of its data directory: if this is a copy.*leave it stopped.*keep this directory.*member remove.*braid recover`
 	restoredTwice = `data directory, or a peer is left from an earlier restore.*braid recover.*new --initial-cluster-token`
 	otherToken    = `cluster ID mismatch.*keep this directory`
+	otherCluster  = `cluster ID mismatch.*--initial-cluster-state=existing`
 	wrongMember   = `belongs to member.*member remove`
 	unreached     = `no member has reached this run.*if it runs on a copy.*member update`
 	rival         = `found a node of another generation.*keep every data directory`
@@ -47,6 +50,11 @@ var short = []row{
 	{"empty ones, then restored", [3]directory{restored, empty, empty}, []step{
 		start(2, 3), launch(1), exit(emptyBeside, 2, 3), wait(notRestored, 1),
 	}},
+	{"replaced member by member", [3]directory{empty, current, current}, []step{
+		start(2, 3), newToken(1), launch(1), wait(otherCluster, 1), serve(latest, 2, 3),
+		stop(2), replace(empty, 2), newToken(2), start(2), say(proc.ReadyLine, 1), serve(absent, 1, 2), twoGenerations(1),
+		stop(3), replace(empty, 3), newToken(3), start(3), serve(absent, 1, 2, 3), oneGeneration(1),
+	}},
 	{"two recovered", [3]directory{recovered, recovered, current}, []step{
 		start(1), start(2), launch(3), neverServe(superseded, 3), say(rival, 2), twoGenerations(1),
 	}},
@@ -76,6 +84,9 @@ var long = []row{
 	}},
 	{"restored with another token", [3]directory{restored, current, current}, []step{
 		start(2, 3), newToken(1), launch(1), wait(otherToken, 1),
+	}},
+	{"restored, then empty ones with another token", [3]directory{restored, empty, empty}, []step{
+		launch(1), listening(1), newToken(2, 3), launch(2, 3), neverServe(emptyBeside, 2, 3),
 	}},
 	{"mistaken recovery is replaced", [3]directory{recovered, current, current}, []step{
 		start(1), launch(2, 3), neverServe(superseded, 2, 3), stop(1), start(2, 3), replaceMember(1), serve(latest, 1, 2, 3),

@@ -64,7 +64,8 @@ func emptyBeside(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb.Sta
 	case !IsFounding(id):
 		return unwritten && restore.BeganWithData(s.GetTerms()) && hasAddress(id, dialed, s)
 	case s.GetClusterId() != id.ClusterID:
-		return hasHistory(s) && hasAddress(id, dialed, s)
+		// Any other cluster may be one that the operator replaces member by member, which etcd permits.
+		return restore.BeganWithData(s.GetTerms()) && hasAddress(id, dialed, s)
 	}
 	// A cluster in another mode counts if it knew this member with data. Otherwise only the flags differ.
 	return restore.BeganWithData(s.Terms) || s.RecipientRun != nil
