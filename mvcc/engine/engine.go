@@ -71,7 +71,7 @@ type Options struct {
 	Space Space
 	// TableBytesMax limits the size of tables. An LSM compaction needs free space for about ten. Default none.
 	TableBytesMax int64
-	// MayPace lets flushes, LSM compactions and file deletions be spread over time while versions are being written.
+	// MayPace lets flushes and LSM compactions be spread over time while versions are being written.
 	// It must not block. Default never.
 	MayPace func() bool
 }

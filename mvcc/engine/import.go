@@ -209,7 +209,7 @@ func (i *Import) install(position []byte) error {
 		return err
 	}
 	e.blobs.movedAt.Store(new(time.Now()))
-	defer e.Hurry()() // the ingest may wait for a flush, and deletes files itself
+	defer e.Hurry()() // the ingest may wait for a flush
 	if err := e.counts.Replace(i.counts, func() error { return i.ingest(&rest, delta) }); err != nil {
 		return err
 	}

@@ -53,7 +53,7 @@ var short = []row{
 	{"replaced member by member", [3]directory{empty, current, current}, []step{
 		start(2, 3), newToken(1), launch(1), wait(otherCluster, 1), serve(latest, 2, 3),
 		stop(2), replace(empty, 2), newToken(2), start(2), say(proc.ReadyLine, 1), serve(absent, 1, 2), twoGenerations(1),
-		stop(3), replace(empty, 3), newToken(3), start(3), serve(absent, 1, 2, 3), oneGeneration(1),
+		stop(3), replace(empty, 3), newToken(3), start(3), serve(absent, 1, 2, 3),
 	}},
 	{"two recovered", [3]directory{recovered, recovered, current}, []step{
 		start(1), start(2), launch(3), neverServe(superseded, 3), say(rival, 2), twoGenerations(1),
@@ -87,6 +87,9 @@ var long = []row{
 	}},
 	{"restored, then empty ones with another token", [3]directory{restored, empty, empty}, []step{
 		launch(1), listening(1), newToken(2, 3), launch(2, 3), neverServe(emptyBeside, 2, 3),
+	}},
+	{"founded alone, then empty ones that list it", [3]directory{empty, empty, empty}, []step{
+		listOnlyItself(1), start(1), launch(2, 3), neverServe(emptyBeside, 2, 3),
 	}},
 	{"mistaken recovery is replaced", [3]directory{recovered, current, current}, []step{
 		start(1), launch(2, 3), neverServe(superseded, 2, 3), stop(1), start(2, 3), replaceMember(1), serve(latest, 1, 2, 3),

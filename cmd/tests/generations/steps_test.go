@@ -115,6 +115,10 @@ func respell(nodes ...int) step {
 
 func newToken(nodes ...int) step { return each(nodes, func(_ *scene, m *machine) { m.Token = "new" }) }
 
+func listOnlyItself(node int) step {
+	return each([]int{node}, func(_ *scene, m *machine) { m.InitialCluster = m.Name + "=" + m.PeerURL() })
+}
+
 func existing(nodes ...int) step {
 	return each(nodes, func(_ *scene, m *machine) { m.Existing = true })
 }

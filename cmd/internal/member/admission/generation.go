@@ -64,8 +64,10 @@ func emptyBeside(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb.Sta
 	case !IsFounding(id):
 		return unwritten && restore.BeganWithData(s.GetTerms()) && hasAddress(id, dialed, s)
 	case s.GetClusterId() != id.ClusterID:
-		// Any other cluster may be one that the operator replaces member by member, which etcd permits.
-		return restore.BeganWithData(s.GetTerms()) && hasAddress(id, dialed, s)
+		// A founder's id is a hash of its URLs and the token. With a new token, the operator may be replacing a
+		// cluster member by member, which etcd permits.
+		sameToken := raftid.StoreID(s.GetStoreId()) == dialed
+		return hasHistory(s) && hasAddress(id, dialed, s) && (sameToken || restore.BeganWithData(s.Terms))
 	}
 	// A cluster in another mode counts if it knew this member with data. Otherwise only the flags differ.
 	return restore.BeganWithData(s.Terms) || s.RecipientRun != nil

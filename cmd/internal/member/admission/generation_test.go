@@ -40,8 +40,10 @@ func TestCheckGeneration(t *testing.T) {
 	restored.Lineage, restored.Joining = datadir.Lineage{}, true
 	stranger := recovered(member(2), 7)
 	stranger.ClusterID++
-	predecessor := member(2, 1)
-	predecessor.ClusterID++
+	grown := member(2, 1)
+	grown.ClusterID++
+	otherToken, recoveredToken := *grown, *stranger
+	otherToken.StoreID, recoveredToken.StoreID = 9, 9
 	founder := member(1, 1)
 	founder.Joining = true
 	added := member(4, 1)
@@ -65,8 +67,9 @@ func TestCheckGeneration(t *testing.T) {
 		"sibling":                           {recovered(&old, 8), child, own, false, goesOn},
 		"restore of a started member":       {&old, restored, own, true, goesOn},
 		"founder beside a restore":          {founder, restored, own, false, empty},
-		"founder beside another recovery":   {founder, stranger, own, false, empty},
-		"founder that replaces a cluster":   {founder, predecessor, own, false, goesOn},
+		"founder with another member list":  {founder, grown, own, false, empty},
+		"founder with a new token":          {founder, &otherToken, own, false, goesOn},
+		"new token beside a recovery":       {founder, &recoveredToken, own, false, empty},
 		"founder with a wrong name":         {founder, stranger, elsewhere, false, goesOn},
 		"founder beside another mode":       {founder, otherMode, own, false, goesOn},
 		"wiped founder in another mode":     {founder, &witness, own, false, empty},
