@@ -26,6 +26,9 @@ const (
 	ControlPollResponse
 	// ControlNotice: the leader has kept the committed early cut at (Index, LogTerm) (Y3).
 	ControlNotice
+	// ControlNeedCandidateState: a replica without state or leader asks a candidate, whose log is behind its own, for
+	// a snapshot at or after Index (D4).
+	ControlNeedCandidateState
 )
 
 // Control is a message between replicas that raft does not know.
@@ -44,6 +47,8 @@ func (c Control) String() string {
 	switch c.Kind {
 	case ControlNeedState:
 		name = "need-state"
+	case ControlNeedCandidateState:
+		return fmt.Sprintf("%d->%d need-candidate-state from:%d", c.From, c.To, c.Index)
 	case ControlCommitted:
 		name = "committed"
 	case ControlNotice:
@@ -87,8 +92,8 @@ func (g *Group) control(c *Control) {
 	switch c.Kind {
 	case ControlQuiesce:
 		g.takeQuiesce(c)
-	case ControlNeedState:
-		g.takeNeedState(c)
+	case ControlNeedState, ControlNeedCandidateState:
+		g.refill.serve(g, c)
 	case ControlCommitted:
 		g.takeCommitted(c)
 	case ControlPoll:

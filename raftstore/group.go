@@ -166,7 +166,7 @@ type Group struct {
 	checkpoint *wal.Checkpoint
 
 	uninitialized bool
-	needTicks     int // until the next request for state (D4)
+	refill        refill
 
 	pinned   []SnapshotSource // taken by raft's Snapshot, not yet in a message
 	sending  int              // outgoing snapshots not yet reported
@@ -464,7 +464,7 @@ func (g *Group) tick(n int) {
 	for range n {
 		g.rn.Tick()
 	}
-	g.askForState(n)
+	g.refill.askLeader(g, n)
 	g.succeed(n)
 	g.forgetSilentLeader(n)
 	g.findLeader(n)
@@ -501,6 +501,9 @@ func (g *Group) step(m *raftpb.Message) {
 	if m.GetTo() != uint64(g.cfg.Replica) || !g.accepted(t) {
 		return
 	}
+	if t == raftpb.MsgApp && !fromLeader(m) {
+		return // the probe of a candidate's snapshot; raft would follow its sender
+	}
 	if t == raftpb.MsgApp && len(m.GetEntries()) > 0 && g.full() {
 		return // the log's queue is bounded; the leader sends it again
 	}
@@ -528,6 +531,7 @@ func (g *Group) step(m *raftpb.Message) {
 			// The candidate may be cut off from the leader. Wake that, or this replica would time out too.
 			g.sendCommitted(raftid.ReplicaID(g.lead))
 		}
+		g.refill.askCandidate(g, m)
 	case raftpb.MsgVoteResp:
 		if m.GetReject() {
 			g.heir.voteRefused(g, m.GetFrom(), m.GetTerm())

@@ -143,19 +143,3 @@ func (g *Group) takeQuiesce(c *Control) {
 
 // NeedsState says whether the replica waits for a snapshot.
 func (g *Group) NeedsState() bool { return g.uninitialized }
-
-// askForState asks the leader for a snapshot. Raft sends one only to a replica whose log it
-// cannot continue; a replica that has the log and lost the state looks complete to it (A7 iii).
-func (g *Group) askForState(ticks int) {
-	if !g.uninitialized || g.install != nil || g.lead == raft.None || g.last == 0 {
-		return
-	}
-	g.needTicks -= ticks
-	if g.needTicks > 0 {
-		return
-	}
-	g.needTicks = g.cfg.ElectionTicks
-	g.out.Controls = append(g.out.Controls, Control{
-		Kind: ControlNeedState, From: g.cfg.Replica, To: raftid.ReplicaID(g.lead), Term: g.term, Index: g.last,
-	})
-}

@@ -28,15 +28,15 @@ type installing struct {
 	held []*raftpb.Message
 }
 
-// pin takes the machine's state for a follower, or says that there is none to be had now.
-func (g *Group) pin() (*raftpb.Snapshot, SnapshotSource, error) {
+// pin takes the machine's state, at minIndex or later, for a follower, or says that there is none to be had now.
+func (g *Group) pin(minIndex uint64) (*raftpb.Snapshot, SnapshotSource, error) {
 	if g.sending > 0 || g.uninitialized || g.install != nil || g.parked {
 		return nil, nil, raft.ErrSnapshotTemporarilyUnavailable
 	}
 	if g.cfg.AcquireSnapshot != nil && !g.cfg.AcquireSnapshot() {
 		return nil, nil, raft.ErrSnapshotTemporarilyUnavailable
 	}
-	snap, src, err := g.takeSnapshot()
+	snap, src, err := g.takeSnapshot(minIndex)
 	if err != nil {
 		if g.cfg.ReleaseSnapshot != nil {
 			g.cfg.ReleaseSnapshot()
@@ -47,7 +47,7 @@ func (g *Group) pin() (*raftpb.Snapshot, SnapshotSource, error) {
 	return snap, src, nil
 }
 
-func (g *Group) takeSnapshot() (*raftpb.Snapshot, SnapshotSource, error) {
+func (g *Group) takeSnapshot(minIndex uint64) (*raftpb.Snapshot, SnapshotSource, error) {
 	src, err := g.cfg.Machine.Snapshot()
 	if err != nil {
 		if !errors.Is(err, raft.ErrSnapshotTemporarilyUnavailable) {
@@ -62,7 +62,7 @@ func (g *Group) takeSnapshot() (*raftpb.Snapshot, SnapshotSource, error) {
 	}
 	// Raft refuses a snapshot that does not name its receiver, and does not tell us who that is (G4).
 	lacksPeer := slices.ContainsFunc(g.peers, func(id raftid.ReplicaID) bool { return !inConf(conf, id) })
-	if conf == nil || lacksPeer || meta.Index == 0 {
+	if conf == nil || lacksPeer || meta.Index == 0 || meta.Index < minIndex {
 		if err := src.Close(); err != nil {
 			g.cfg.Logger.Warningf("group %d: snapshot: %v", g.cfg.ID, err)
 		}
@@ -81,22 +81,6 @@ func (g *Group) sendSnapshot(m *raftpb.Message) {
 	src := g.pinned[0]
 	g.pinned = g.pinned[1:]
 	g.beginCatchUp(m, src)
-}
-
-// takeNeedState sends state to a replica that has none (D4). Raft is not told: as far as it is
-// concerned the replica is complete.
-func (g *Group) takeNeedState(c *Control) {
-	g.wake()
-	if g.state != raft.StateLeader || c.Term != g.term || !inConf(g.conf, c.From) {
-		return
-	}
-	snap, src, err := g.pin()
-	if err != nil {
-		return // it asks again
-	}
-	g.beginCatchUp(&raftpb.Message{
-		Type: raftpb.MsgSnap.Enum(), From: new(uint64(g.cfg.Replica)), To: new(uint64(c.From)), Term: new(g.term), Snapshot: snap,
-	}, src)
 }
 
 // WantsSnapshot says whether a snapshot at index is of use here; a shell asks before it stages
@@ -132,7 +116,11 @@ func (g *Group) takeStaged(s *Staged) {
 	}
 	g.drain()
 	g.staged = s
-	if err := g.rn.Step(m); err != nil {
+	meta := snapshotMeta(m)
+	if !fromLeader(m) {
+		// Its sender has applied the snapshot's last entry, which is therefore committed.
+		g.takeCommitted(&Control{From: raftid.ReplicaID(m.GetFrom()), Index: meta.Index, LogTerm: meta.Term})
+	} else if err := g.rn.Step(m); err != nil {
 		g.cfg.Logger.Debugf("step %s: %v", m.GetType(), err)
 	}
 	g.drain() // raft's acceptance is a log write with the snapshot, see beginInstall
@@ -140,7 +128,6 @@ func (g *Group) takeStaged(s *Staged) {
 		return
 	}
 	g.staged = nil
-	meta := snapshotMeta(m)
 	if t, ok := g.log.TermAt(meta.Index); g.uninitialized && ok && t == meta.Term && meta.Index <= g.committed {
 		// The log goes on from where it is; only the state comes from the snapshot.
 		g.install = &installing{staged: s, meta: meta}

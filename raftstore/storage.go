@@ -52,7 +52,7 @@ func (s storage) FirstIndex() (uint64, error) { return s.g.log.FirstIndex(), nil
 // Snapshot implements raft.Storage: it pins the machine's state. Raft calls it only to send the
 // result at once, so the pins and the MsgSnaps that follow pair up in order.
 func (s storage) Snapshot() (*raftpb.Snapshot, error) {
-	snap, src, err := s.g.pin()
+	snap, src, err := s.g.pin(0)
 	if err != nil {
 		return nil, err
 	}

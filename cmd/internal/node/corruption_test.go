@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
@@ -220,7 +219,8 @@ func TestCorruptionFeatureGates(t *testing.T) {
 	})
 }
 
-// The repaired node and a stale one form a majority. The stale one must not win and erase an acknowledged write.
+// The repaired node and a stale one form a majority. The stale one must not win and erase an acknowledged write, so
+// the repaired one must take its state and lead.
 func TestRepairKeepsAcknowledgedLog(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs a cluster")
@@ -238,13 +238,7 @@ func TestRepairKeepsAcknowledgedLog(t *testing.T) {
 	c.stop(intact)
 	damaged.flipInTables()
 	c.start(damaged, stale)
-	stale.awaitProbe("/health", http.StatusServiceUnavailable, "has no leader")
-	stale.awaitProbe("/readyz", http.StatusServiceUnavailable, "no region is writable")
-	if len(damaged.n.repair.Store.Record().Quarantined) != 1 {
-		t.Error("the damaged engine was not kept")
-	}
-	c.start(intact)
-	c.eventually("the write is everywhere", func() bool {
+	c.eventually("both have the write", func() bool {
 		return damaged.repaired("k", "acknowledged") && stale.readsBack("k", "acknowledged")
 	})
 }

@@ -99,6 +99,22 @@ func TestHealthNamesUnavailableRegion(t *testing.T) {
 	})
 }
 
+func TestNotReadyWithoutWritableRegion(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	c := newCluster(t, 3)
+	c.hastenHealth()
+	c.start(c.nodes...)
+	last := c.nodes[2]
+	last.putApplied("k", "v")
+	region := last.regionOf("k").ID
+	for _, n := range c.nodes[:2] {
+		c.noError(n.n.host.Suspend(region))
+	}
+	c.noError(last.n.raft.Campaign(region)) // wakes it
+	last.awaitProbe("/readyz", http.StatusServiceUnavailable, "no region is writable")
+}
+
 func TestHealthNamesStalledReplica(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 3, splitAt("m"))
