@@ -139,9 +139,13 @@ func (g *Group) applyConfChange(e *raftpb.Entry) {
 	}
 }
 
-// confAt returns the leader's configuration at a committed index, or nil if that is not known.
+// confAt returns the configuration at a committed index, or nil if that is not known.
 func (g *Group) confAt(index uint64) *raftpb.ConfState {
-	if index < g.confIndex || g.handed < min(index, max(g.open-1, g.confProposed)) {
+	lastChange := index // at most; only a leader knows better
+	if g.state == raft.StateLeader {
+		lastChange = min(index, max(g.open-1, g.confProposed))
+	}
+	if index < g.confIndex || g.handed < lastChange {
 		return nil
 	}
 	return g.conf

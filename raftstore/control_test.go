@@ -8,7 +8,7 @@ import (
 
 // TestControlEncoding also checks that what a level 1 build may receive has the six fields that it requires.
 func TestControlEncoding(t *testing.T) {
-	for kind := ControlQuiesce; kind <= ControlPollResponse; kind++ {
+	for kind := ControlQuiesce; kind <= ControlNeedCandidateState; kind++ {
 		want := Control{Kind: kind, From: 1, To: 2, Term: 3, Index: 400, LogTerm: 5}
 		if kind == ControlPollResponse {
 			want.State, want.Applied = StateFlushed, 600

@@ -221,6 +221,10 @@ func (e *env) run(d *datadriven.TestData) {
 		}
 		n.finishInstall()
 		n.turn()
+	case "candidate-probe": // what the shell makes of a candidate's snapshot that is not wanted
+		snap := &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(arg("index")), Term: new(arg("term"))}}
+		n.in.Messages = append(n.in.Messages, ProbeOf(&raftpb.Message{From: new(arg("from")), To: &id, Snapshot: snap}))
+		n.turn()
 	case "trace":
 		e.trace = !e.trace
 	case "status":

@@ -11,6 +11,9 @@ import (
 // replica looks complete to it, and it is not told of these.
 type refill struct {
 	ticks int // until the next request to the leader
+	// served got this candidate's last snapshot. Its next request is ignored, or one that keeps refusing snapshots
+	// could take every turn from another.
+	served raftid.ReplicaID
 }
 
 func (r *refill) askLeader(g *Group, ticks int) {
@@ -44,7 +47,7 @@ func (*refill) askCandidate(g *Group, preVote *raftpb.Message) {
 }
 
 // serve sends the snapshot that a control asks for. If it cannot, the replica asks again.
-func (*refill) serve(g *Group, c *Control) {
+func (r *refill) serve(g *Group, c *Control) {
 	g.wake()
 	m := &raftpb.Message{Type: raftpb.MsgSnap.Enum(), From: new(uint64(g.cfg.Replica)), To: new(uint64(c.From))}
 	var minIndex uint64
@@ -53,6 +56,9 @@ func (*refill) serve(g *Group, c *Control) {
 		return
 	case c.Kind == ControlNeedState && g.state == raft.StateLeader && c.Term == g.term:
 		m.Term = new(g.term)
+	case c.Kind == ControlNeedCandidateState && c.From == r.served:
+		r.served = 0
+		return
 	case c.Kind == ControlNeedCandidateState && g.lead == raft.None:
 		minIndex = c.Index // the receiver's log would not continue an older state
 	default:
@@ -61,6 +67,9 @@ func (*refill) serve(g *Group, c *Control) {
 	snap, src, err := g.pin(minIndex)
 	if err != nil {
 		return
+	}
+	if !fromLeader(m) {
+		r.served = c.From
 	}
 	m.Snapshot = snap
 	g.beginCatchUp(m, src)

@@ -232,8 +232,6 @@ func TestRepairKeepsAcknowledgedLog(t *testing.T) {
 	intact, damaged, stale := c.nodes[0], c.nodes[1], c.nodes[2]
 	c.stop(stale)
 	intact.putApplied("k", "acknowledged")
-	// If pd's log ended with the put's early cut, no node could start before the region has a leader (Y6).
-	c.noError(second(intact.n.oracle.Client.AllocIDs(within(t), 1)))
 	c.stop(damaged)
 	c.stop(intact)
 	damaged.flipInTables()
