@@ -64,9 +64,9 @@ func emptyBeside(id *datadir.Identity, dialed raftid.StoreID, s *admissionpb.Sta
 	case !IsFounding(id):
 		return unwritten && restore.BeganWithData(s.GetTerms()) && hasAddress(id, dialed, s)
 	case s.GetClusterId() != id.ClusterID:
-		// A founder's id is a hash of its URLs and the token. With a new token, the operator may be replacing a
-		// cluster member by member, which etcd permits.
-		sameToken := raftid.StoreID(s.GetStoreId()) == dialed
+		// A founder's id is a hash of its URLs and the token, so a peer that has or remembers such an id shares the
+		// token. With a new token, the operator may be replacing a cluster member by member, which etcd permits.
+		sameToken := raftid.StoreID(s.GetStoreId()) == dialed || s.GetRecipientRun() != nil
 		return hasHistory(s) && hasAddress(id, dialed, s) && (sameToken || restore.BeganWithData(s.Terms))
 	}
 	// A cluster in another mode counts if it knew this member with data. Otherwise only the flags differ.

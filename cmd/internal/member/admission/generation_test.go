@@ -44,6 +44,8 @@ func TestCheckGeneration(t *testing.T) {
 	grown.ClusterID++
 	otherToken, recoveredToken := *grown, *stranger
 	otherToken.StoreID, recoveredToken.StoreID = 9, 9
+	addedWitness := otherToken
+	addedWitness.Started = map[raftid.StoreID]datadir.Run{1: {}}
 	founder := member(1, 1)
 	founder.Joining = true
 	added := member(4, 1)
@@ -69,6 +71,7 @@ func TestCheckGeneration(t *testing.T) {
 		"founder beside a restore":          {founder, restored, own, false, empty},
 		"founder with another member list":  {founder, grown, own, false, empty},
 		"founder with a new token":          {founder, &otherToken, own, false, goesOn},
+		"founder beside an added member":    {founder, &addedWitness, own, false, empty},
 		"new token beside a recovery":       {founder, &recoveredToken, own, false, empty},
 		"founder with a wrong name":         {founder, stranger, elsewhere, false, goesOn},
 		"founder beside another mode":       {founder, otherMode, own, false, goesOn},
