@@ -24,10 +24,13 @@ import (
 	"braid/watchsvc"
 )
 
-// putHistory has one put of 64 KiB at each revision.
+// putHistory adds to a bulkHistory one put of 64 KiB to "w" at each revision.
 type putHistory struct{ bulkHistory }
 
-func (putHistory) Events(_ context.Context, from, to mvcc.Revision, _ mvcc.Span, fn func(*mvcc.Version) error) error {
+func (h putHistory) Events(ctx context.Context, from, to mvcc.Revision, span mvcc.Span, fn func(*mvcc.Version) error) error {
+	if !span.Contains([]byte("w")) {
+		return h.bulkHistory.Events(ctx, from, to, span, fn)
+	}
 	for rev := from; rev <= to; rev++ {
 		if err := fn(&mvcc.Version{Key: []byte("w"), Value: bulkValue, Mod: rev, Create: 1, Version: int64(rev)}); err != nil {
 			return err
@@ -40,6 +43,7 @@ func (putHistory) Events(_ context.Context, from, to mvcc.Revision, _ mvcc.Span,
 // that is as slow as it likes.
 type crowd struct {
 	*tightFixture
+	hub        *watchsvc.Hub
 	secureAddr string
 	tls        *tls.Config
 }
@@ -49,7 +53,7 @@ func startCrowd(t *testing.T) *crowd {
 	hub := watchsvc.NewHub(watchsvc.Options{History: putHistory{}, Current: putHistory{}.CompleteThrough, TotalQueueBytes: share / 2})
 	t.Cleanup(hub.Close)
 	hub.Attach(mvcc.Span{}, putHistory{}.CompleteThrough(), putHistory{})
-	c := &crowd{tightFixture: &tightFixture{t: t, fixture: start(t, func(c *gateway.Config) {
+	c := &crowd{hub: hub, tightFixture: &tightFixture{t: t, fixture: start(t, func(c *gateway.Config) {
 		c.Memory = gateway.MemoryLimits{ResponseMax: 2 * share, Responses: share, Events: share, Uploads: share}
 		c.Watches, c.RequestTimeout, c.MaxInFlight = hub, time.Hour, 400
 		store := c.Cluster.(*cluster).store
@@ -142,6 +146,25 @@ func (c *crowd) settle(pool string) {
 	})
 }
 
+// fillQueues takes the hub's queues over their limit, so that a new watch reads in small steps. A crowd's own queues
+// may end up just below it. A new watch then claims as much memory as the crowd's did, and has to wait for an eviction.
+func (c *crowd) fillQueues() {
+	stream := c.hub.NewStream()
+	c.t.Cleanup(stream.Close)
+	for range 2 { // one watcher's copy of the revision of 8 MiB stays queued
+		if err := stream.Watch(c.t.Context(), watchsvc.Request{Span: mvcc.Span{Start: []byte("b"), End: []byte("c")}, Start: 4}); err != nil {
+			c.t.Fatal(err)
+		}
+	}
+	c.until("the history to be read", func() bool {
+		resp, _, err := stream.Next(c.t.Context())
+		if err != nil {
+			c.t.Fatal(err)
+		}
+		return len(resp.Events) > 0
+	})
+}
+
 // bystand needs each of the pools.
 func (c *crowd) bystand() {
 	t := c.t
@@ -202,6 +225,9 @@ func TestSlowClientsLeaveRoomForOthers(t *testing.T) {
 					c.connect(call, 240/conns)
 				}
 				c.settle(call.pool)
+				if call.pool == "events" && conns > 1 {
+					c.fillQueues()
+				}
 				c.bystand()
 				if s := c.server.ResponseMemory(); s.Used > s.Capacity {
 					t.Errorf("%+v", s)
