@@ -142,11 +142,16 @@ func TestWorkOfNonRootCalls(t *testing.T) {
 		return second(pb.NewLeaseClient(setup.ActiveConnection()).LeaseGrant(ctx, &pb.LeaseGrantRequest{ID: int64(id), TTL: 290}))
 	}
 	var puts []clientv3.Op
-	attached := make(chan error, leases)
+	// The gateway refuses writes that queue for seconds, whatever their timeout. Its window always has room for 16.
+	attached, inFlight := make(chan error, leases), make(chan struct{}, 16)
 	for id := range clientv3.LeaseID(leases) {
 		put := clientv3.OpPut(fmt.Sprint("u/", id), "", clientv3.WithLease(id+1))
 		puts = append(puts, put)
-		go func() { attached <- errors.Join(grant(id+1), second(setup.Do(ctx, put))) }()
+		inFlight <- struct{}{}
+		go func() {
+			attached <- errors.Join(grant(id+1), second(setup.Do(ctx, put)))
+			<-inFlight
+		}()
 	}
 	for range leases {
 		must(<-attached)
