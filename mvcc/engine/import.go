@@ -68,6 +68,10 @@ func (e *Engine) NewImport(group uint64, span mvcc.Span) (*Import, error) {
 
 // newStagingDir creates a folder for tables, which the next Open removes.
 func (e *Engine) newStagingDir(group uint64) (string, error) {
+	// MkdirAll would bring back a deleted engine's folder, as when kubeadm reset races with a removed member's drops.
+	if _, err := e.o.FS.Stat(e.o.Dir); err != nil {
+		return "", fmt.Errorf("engine: import: %w", err)
+	}
 	dir := e.o.FS.PathJoin(e.o.Dir, fmt.Sprintf("%s%d-%d", importPrefix, group, e.importSeq.Add(1)))
 	if err := e.o.FS.MkdirAll(dir, 0o755); err != nil {
 		return "", fmt.Errorf("engine: import: %w", err)

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"io/fs"
 	"sync"
 	"testing"
 
@@ -169,4 +170,18 @@ func TestInstallVoidsGC(t *testing.T) {
 	if err := i.Close(); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// kubeadm reset deletes the data while the removed member drops its regions, and kubeadm join needs it to stay deleted.
+func TestImportLeavesDeletedFolderDeleted(t *testing.T) {
+	disk := vfs.NewMem()
+	e := openMem(t, disk)
+	succeeds(t, disk.Rename("db", "elsewhere"))
+	if _, err := e.NewImport(0, mvcc.Span{}); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the import began with the error %v", err)
+	}
+	if _, err := disk.Stat("db"); !errors.Is(err, fs.ErrNotExist) {
+		t.Errorf("the folder is back (%v)", err)
+	}
+	succeed(t, disk.RemoveAll("db"), disk.Rename("elsewhere", "db"), e.Close())
 }

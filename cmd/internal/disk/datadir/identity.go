@@ -118,6 +118,10 @@ func WriteIdentity(dir string, id Identity) error {
 // UpdateIdentity is WriteIdentity for a running member. It fails if the identity was deleted, so that a directory
 // that kubeadm reset has emptied stays empty.
 func UpdateIdentity(dir string, id Identity) error {
+	// Also before the temporary file is written, which would remain if the process were killed then.
+	if err := stillExists(identityPath(dir)); err != nil {
+		return err
+	}
 	return WithReserve(dir, func() error { return writeIdentity(dir, id, renameOver) })
 }
 

@@ -26,10 +26,17 @@ func replaceFile(path string, data []byte, rename func(from, to string) error) e
 
 // renameOver is Rename, but discards the file if the target is gone.
 func renameOver(from, to string) error {
-	if _, err := os.Lstat(to); err != nil {
-		return errors.Join(fmt.Errorf("failed to update the data directory: %w", err), os.Remove(from))
+	if err := stillExists(to); err != nil {
+		return errors.Join(err, os.Remove(from))
 	}
 	return Rename(from, to)
+}
+
+func stillExists(path string) error {
+	if _, err := os.Lstat(path); err != nil {
+		return fmt.Errorf("failed to update the data directory: %w", err)
+	}
+	return nil
 }
 
 // Rename durably renames a file or folder within its directory.

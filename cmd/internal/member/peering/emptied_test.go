@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"go.uber.org/zap"
 
@@ -32,11 +33,18 @@ func TestEmptiedDirectoryGetsNoIdentity(t *testing.T) {
 	if err := os.Remove(filepath.Join(dir, datadir.IdentityFile)); err != nil {
 		t.Fatal(err)
 	}
+	emptied := time.Unix(1, 0)
+	if err := os.Chtimes(dir, emptied, emptied); err != nil {
+		t.Fatal(err)
+	}
 	err := a.update(func(id datadir.Identity) datadir.Identity { id.Starts++; return id })
 	if !errors.Is(err, fs.ErrNotExist) || stopped == nil {
 		t.Errorf("the update returned %v, and the node stopped with %v", err, stopped)
 	}
 	if left, err := os.ReadDir(dir); len(left) > 0 || err != nil {
 		t.Errorf("the directory holds %v (%v)", left, err)
+	}
+	if info, err := os.Stat(dir); err != nil || !info.ModTime().Equal(emptied) {
+		t.Errorf("the directory briefly held a file, which a kill would have left (%v)", err)
 	}
 }
