@@ -11,8 +11,8 @@ import (
 // replica looks complete to it, and it is not told of these.
 type refill struct {
 	ticks int // until the next request to the leader
-	// served got this candidate's last snapshot. Its next request is ignored, or one that keeps refusing snapshots
-	// could take every turn from another.
+	// served is the replica that got this candidate's last snapshot. Its first request after that transfer is
+	// ignored, so that a replica that keeps refusing cannot starve another.
 	served raftid.ReplicaID
 }
 
@@ -56,6 +56,8 @@ func (r *refill) serve(g *Group, c *Control) {
 		return
 	case c.Kind == ControlNeedState && g.state == raft.StateLeader && c.Term == g.term:
 		m.Term = new(g.term)
+	case c.Kind == ControlNeedCandidateState && g.sending > 0:
+		return
 	case c.Kind == ControlNeedCandidateState && c.From == r.served:
 		r.served = 0
 		return
