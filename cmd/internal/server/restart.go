@@ -4,9 +4,11 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"path/filepath"
 	"syscall"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/disk/datadir"
 )
 
 // restart replaces the process with a new run that has the same id and arguments, so a repair needs no supervisor.
@@ -20,6 +22,10 @@ func restart(p *config.Parsed) error {
 		if info, err := os.Stat(p.File); err != nil || !info.Mode().IsRegular() {
 			return fmt.Errorf("%s cannot be read again", p.File)
 		}
+	}
+	// Files that vanish look like corruption, and a start on an emptied directory could found a new cluster.
+	if _, err := os.Stat(filepath.Join(p.Config.DataDir, datadir.IdentityFile)); err != nil {
+		return fmt.Errorf("the data directory is incomplete: %w", err)
 	}
 	program, err := os.Executable()
 	if err != nil {

@@ -23,6 +23,11 @@ func (s *Store) discardLoop(ctx context.Context, reclaim *time.Timer) {
 		case <-s.wakeups[host.TaskDiscard]:
 		case <-again:
 		}
+		// A removed member is about to exit, and the files that a drop creates would keep kubeadm reset from
+		// emptying its directory.
+		if s.cfg.Peers.Table().IsRemoved(s.cfg.Peers.Self) {
+			return
+		}
 		dropped, err := s.cfg.Host.Discard()
 		if err != nil {
 			s.cfg.Fail(err)
