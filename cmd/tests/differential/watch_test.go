@@ -250,6 +250,9 @@ func compareWatches(t *testing.T, setup Setup, seed uint64, steps int) {
 		for range rnd.IntN(3) {
 			id := int64(rnd.IntN(30) + 1)
 			if open[id] && rnd.IntN(2) == 0 {
+				if controls > 0 { // a watcher that was just created may get any part of its backlog before it ends
+					settle()
+				}
 				watch(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CancelRequest{CancelRequest: &pb.WatchCancelRequest{WatchId: id}}})
 				delete(open, id)
 				alive--
