@@ -82,14 +82,17 @@ func (p *Pool) reserveLocked(c claim) int64 {
 	return max(p.marginLocked(c), min(factor*c.bytes, p.capacity()/3))
 }
 
-// blockedLocked reports whether a claim has to wait for slow clients. Other accounts end by themselves, unless they
-// wait for the priority.
-func (p *Pool) blockedLocked(c claim) bool {
-	used := p.slow + c.bytes
-	if c.account == p.priority {
-		used += p.growing - c.account.charged
+// blockedLocked reports whether a waiter has to wait for slow clients. Other accounts end by themselves, unless they
+// wait for the priority, or are waiting already: they may need this one's turn or memory.
+func (p *Pool) blockedLocked(w *waiter) bool {
+	used := p.slow + w.bytes
+	switch {
+	case w.account == p.priority:
+		used += p.growing - w.held
+	case w.grower:
+		used += p.parked - w.held
 	}
-	return used+min(p.reserveLocked(c), p.slow) > p.capacity()
+	return used+min(p.reserveLocked(w.claim), p.slow) > p.capacity()
 }
 
 func (p *Pool) exceededLocked(c *Client) bool {
@@ -210,6 +213,7 @@ func (p *Pool) countLocked(w *waiter, sign int) {
 	p.client(w.account.Client).places += sign * w.places
 	if w.grower {
 		p.growers += sign
+		p.parked += int64(sign) * w.held
 	}
 }
 
@@ -258,7 +262,7 @@ func (p *Pool) serveClientLocked(c *Client) bool {
 // serveLocked grants a waiter's claim if it can. Others overtake a waiter, unless it needs only memory that will
 // soon be free: a stream of small messages must not keep a large one out.
 func (p *Pool) serveLocked(w *waiter) bool {
-	if w.grower && w.account.building && p.blockedLocked(w.claim) {
+	if w.grower && w.account.building && p.blockedLocked(w) {
 		w.dropped, w.account.wanted = true, w.bytes
 		p.dequeueLocked(w)
 		return true

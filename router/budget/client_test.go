@@ -506,3 +506,43 @@ func TestWaitingWriteDoesNotHoldUpItsClientsLists(t *testing.T) {
 		}
 	})
 }
+
+// The list with the turn fits beside the slow clients, but not beside the lists that wait for its turn as well.
+func TestHalfBuiltListsDoNotWaitForEachOther(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := NewPool(Limits{Shared: 16 * MiB, Max: 32 * MiB, Turns: 1})
+		ctx, cancel := context.WithCancel(t.Context())
+		var wg sync.WaitGroup
+		defer wg.Wait()
+		defer cancel()
+		crowded := make(chan struct{})
+		for range 110 {
+			wg.Go(func() {
+				a := account(p, new(Client), "slow")
+				defer a.Reset()
+				_, err := Build(ctx, a, func() (*struct{}, error) {
+					if err := a.Grow(ctx, 128<<10); err != nil { // a first page, which is kept for its count
+						return nil, err
+					}
+					<-crowded
+					return nil, readPages(ctx, a, 6*MiB)
+				})
+				if !errors.Is(err, context.Canceled) {
+					t.Errorf("a list that does not fit ended with %v", err)
+				}
+			})
+		}
+		synctest.Wait()
+		p.HoldFor(new(Client), 31*MiB).MarkSlow(true)
+		close(crowded)
+		time.Sleep(time.Minute)
+		if s := p.Stats(); s.Used != 31*MiB {
+			t.Errorf("the waiting lists hold %d bytes", s.Used-31*MiB)
+		}
+		soon, stop := context.WithTimeout(ctx, time.Second)
+		defer stop()
+		if err := list(soon, account(p, new(Client), "other"), MiB); err != nil {
+			t.Errorf("%v, %+v", err, p.Stats())
+		}
+	})
+}

@@ -64,9 +64,10 @@ type Pool struct {
 
 	queue   []*Client // that have waiters, in the order of service
 	waiting int
-	growers int  // waiters that hold memory
-	places  int  // of all waiters
-	drain   bool // a waiter needs memory that is about to be free, so no other account may start
+	growers int   // waiters that hold memory
+	parked  int64 // bytes of those waiters
+	places  int   // of all waiters
+	drain   bool  // a waiter needs memory that is about to be free, so no other account may start
 	refused uint64
 }
 
@@ -81,6 +82,7 @@ type claim struct {
 type waiter struct {
 	claim
 	grower  bool          // the account holds memory
+	held    int64         // the account's charge while it waits
 	done    chan struct{} // closed when it is granted, dropped or pushed out
 	dropped bool          // the account must start over
 }
@@ -104,7 +106,7 @@ func (p *Pool) Stats() Stats {
 	s.Starved = s.Used > s.Capacity || p.exceededLocked(&p.common)
 	for _, c := range p.queue {
 		for _, w := range c.waiters {
-			if blocked := p.blockedLocked(w.claim); p.withinShareLocked(w.account) && !p.fitsLocked(w.claim, p.sealed) {
+			if blocked := p.blockedLocked(w); p.withinShareLocked(w.account) && !p.fitsLocked(w.claim, p.sealed) {
 				s.Starved, s.Blocked, s.Urgent = true, s.Blocked || blocked, s.Urgent || blocked && w.prompt()
 			}
 		}
@@ -158,7 +160,7 @@ func (p *Pool) raise(ctx context.Context, c claim) error {
 		return nil
 	}
 	defer stage.Begin(ctx, stage.Memory).End()
-	w := &waiter{c, a.charged > 0, make(chan struct{}), false}
+	w := &waiter{claim: c, grower: a.charged > 0, held: a.charged, done: make(chan struct{})}
 	var expired <-chan time.Time
 	if p.limits.Wait > 0 && (!w.grower || !p.mayTurnLocked(c)) {
 		expired = time.After(p.limits.Wait - a.Waited)
