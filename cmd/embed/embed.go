@@ -13,6 +13,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/disk/datadir"
 	"braid/cmd/internal/node"
 	"braid/cmd/internal/rescue/repair"
 )
@@ -95,6 +96,11 @@ func (s *Server) run(ctx context.Context, cfg *config.Config, bound func()) {
 		cancel()
 		if !restart {
 			s.stopErr = err
+			return
+		}
+		if incomplete := datadir.CheckRestart(cfg.DataDir); incomplete != nil {
+			s.stopErr = err
+			s.failed <- incomplete
 			return
 		}
 		cfg.Log().Warn("restarting to repair corrupt data", zap.NamedError("stop-error", err))

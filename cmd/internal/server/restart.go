@@ -4,7 +4,6 @@ import (
 	"errors"
 	"fmt"
 	"os"
-	"path/filepath"
 	"syscall"
 
 	"braid/cmd/internal/config"
@@ -23,9 +22,8 @@ func restart(p *config.Parsed) error {
 			return fmt.Errorf("%s cannot be read again", p.File)
 		}
 	}
-	// Files that vanish look like corruption, and a start on an emptied directory could found a new cluster.
-	if _, err := os.Stat(filepath.Join(p.Config.DataDir, datadir.IdentityFile)); err != nil {
-		return fmt.Errorf("the data directory is incomplete: %w", err)
+	if err := datadir.CheckRestart(p.Config.DataDir); err != nil {
+		return err
 	}
 	program, err := os.Executable()
 	if err != nil {

@@ -110,6 +110,15 @@ func ReadIdentity(dir string) (*Identity, error) {
 
 func identityPath(dir string) string { return filepath.Join(dir, IdentityFile) }
 
+// CheckRestart fails if a running node has lost its identity. Files that vanish look like corruption, and a restart on
+// an emptied directory could found a new cluster.
+func CheckRestart(dir string) error {
+	if _, err := os.Stat(identityPath(dir)); err != nil {
+		return fmt.Errorf("the data directory is incomplete: %w", err)
+	}
+	return nil
+}
+
 // WriteIdentity replaces the identity atomically and durably.
 func WriteIdentity(dir string, id Identity) error {
 	return WithReserve(dir, func() error { return writeIdentity(dir, id, Rename) })
