@@ -126,7 +126,7 @@ func (c *crowd) connect(call slowCall, streams int) {
 	}
 }
 
-// settle waits until a pool has waiters and has stopped changing.
+// settle waits until a pool has waiters and all pools have stopped changing.
 func (c *crowd) settle(pool string) {
 	last, same := "", 0
 	c.until("the slow clients to use up their memory", func() bool {
@@ -135,7 +135,7 @@ func (c *crowd) settle(pool string) {
 		c.server.MetricsHandler().ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
 		state := ""
 		for line := range strings.Lines(page.Body.String()) {
-			if strings.Contains(line, `{pool="`+pool+`"}`) {
+			if strings.Contains(line, `{pool="`) {
 				state += line
 			}
 		}
@@ -210,14 +210,20 @@ func TestSlowClientsLeaveRoomForOthers(t *testing.T) {
 		"list":            {pool: "responses", path: pb.KV_Range_FullMethodName, body: list},
 		"list over HTTP":  {pool: "responses", path: pb.KV_Range_FullMethodName, body: list, secure: true},
 		"list as JSON":    {pool: "responses", path: "/v3/kv/range", body: []byte(`{"key":"L2Evc2xvdy8=","range_end":"L2Evc2xvdzA=","limit":16}`), secure: true},
-		"streamed list":   {pool: "responses", path: pb.KV_RangeStream_FullMethodName, body: list},
+		"streamed list":   {pool: "streams", path: pb.KV_RangeStream_FullMethodName, body: list},
 		"watch":           {pool: "events", path: pb.Watch_Watch_FullMethodName, body: grpcFrame(watchFrom(2)), unfinished: true},
 		"watch over HTTP": {pool: "events", path: pb.Watch_Watch_FullMethodName, body: grpcFrame(watchFrom(2)), unfinished: true, secure: true},
 		"watch as JSON":   {pool: "events", path: "/v3/watch", body: []byte(`{"create_request":{"key":"dw==","start_revision":2}}`), unfinished: true, secure: true},
 		"put":             {pool: "uploads", path: pb.KV_Put_FullMethodName, body: put, unfinished: true},
 		"put over HTTP":   {pool: "uploads", path: pb.KV_Put_FullMethodName, body: put, unfinished: true, secure: true},
 	} {
-		for _, conns := range []int{1, 24} {
+		many := 24
+		if call.pool == "streams" {
+			// A stream cannot start over, so only an eviction frees its memory. Those of 24 connections can fill a pool
+			// this small, if several processors build them at once.
+			many = 20
+		}
+		for _, conns := range []int{1, many} {
 			t.Run(fmt.Sprintf("%s, %d connections", name, conns), func(t *testing.T) {
 				t.Parallel()
 				c := startCrowd(t)

@@ -451,7 +451,7 @@ func TestClientsAndFlowsFinish(t *testing.T) {
 				})
 			}
 			wg.Wait()
-			left := p.growing + p.sealed + p.slow + int64(p.waiting+p.growers+p.places+len(p.queue))
+			left := p.growing + p.sealed + p.slow + p.parked + int64(p.waiting+p.growers+p.places+len(p.queue))
 			for _, c := range clients {
 				c = p.client(c)
 				left += c.growing + c.sealed + c.backlog + int64(c.places)
