@@ -226,6 +226,9 @@ func TestReattach(t *testing.T) {
 		if err != nil || len(info.Keys) != len(threeKeys) {
 			t.Fatalf("the second lease has %q: %v", info.GetKeys(), err)
 		}
+		if *onEtcd { // it returns them in a map's order
+			slices.SortFunc(info.Keys, bytes.Compare)
+		}
 		for i, k := range info.Keys {
 			if string(k) != threeKeys[i] {
 				t.Errorf("key %d of the lease is %q", i, k)
