@@ -43,6 +43,10 @@ type envNode struct {
 	in      Input
 	out     Output
 	install *Staged
+
+	// slow keeps the results of snapshots in unreported, as if they were still being sent.
+	slow       bool
+	unreported []SnapshotSent
 }
 
 func TestGroupScripts(t *testing.T) {
@@ -225,6 +229,12 @@ func (e *env) run(d *datadriven.TestData) {
 		snap := &raftpb.Snapshot{Metadata: &raftpb.SnapshotMetadata{Index: new(arg("index")), Term: new(arg("term"))}}
 		n.in.Messages = append(n.in.Messages, ProbeOf(&raftpb.Message{From: new(arg("from")), To: &id, Snapshot: snap}))
 		n.turn()
+	case "slow-snapshots":
+		n.slow = true
+	case "end-snapshots":
+		n.in.Sent = append(n.in.Sent, n.unreported...)
+		n.slow, n.unreported = false, nil
+		n.turn()
 	case "trace":
 		e.trace = !e.trace
 	case "status":
@@ -348,7 +358,12 @@ func (e *env) snapshot(from *envNode, s OutgoingSnapshot) {
 		}
 		x.in.Staged = &Staged{Message: s.Message, Sink: sink}
 	}
-	from.in.Sent = append(from.in.Sent, SnapshotSent{To: raftid.ReplicaID(to), OK: ok})
+	sent := SnapshotSent{To: raftid.ReplicaID(to), OK: ok}
+	if from.slow {
+		from.unreported = append(from.unreported, sent)
+		return
+	}
+	from.in.Sent = append(from.in.Sent, sent)
 }
 
 func (e *env) deliver() {
