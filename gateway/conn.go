@@ -70,7 +70,7 @@ func (s *Front) Serve(l net.Listener, port Port) error {
 		s.mu.Unlock()
 	}()
 	if port.TLS != nil {
-		port.TLS = sniffingConfig(port.TLS)
+		port.TLS = sniffingConfig(port.TLS, s.turnstile)
 	}
 	for {
 		conn, err := l.Accept()
@@ -182,14 +182,18 @@ type helloConn struct {
 	onlyHTTP2 bool
 }
 
-// sniffingConfig makes a server's configuration note in helloConn what the client offers.
-func sniffingConfig(config *tls.Config) *tls.Config {
+// sniffingConfig makes a server's configuration note in helloConn what the client offers. The handshakes of gRPC clients
+// then pass the turnstile, before their costly part. Probes use HTTP, and must not wait behind a burst.
+func sniffingConfig(config *tls.Config, t *turnstile) *tls.Config {
 	c := withHTTP(config)
 	inner := c.GetConfigForClient
 	c.GetConfigForClient = func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		if h, ok := hello.Conn.(*helloConn); ok {
 			h.onlyHTTP2 = slices.Contains(hello.SupportedProtos, "h2") &&
 				!slices.Contains(hello.SupportedProtos, "http/1.1")
+			if h.onlyHTTP2 {
+				t.pass(handshakeRequests)
+			}
 		}
 		if inner == nil {
 			return nil, nil
@@ -292,14 +296,12 @@ func (localAddr) Network() string { return "local" }
 func (localAddr) String() string  { return "gateway" }
 
 // connCredentials tells gRPC about TLS that has been negotiated already.
-type connCredentials struct {
-	transfers *transfers
-	turnstile *turnstile
-}
+type connCredentials struct{ server *Server }
 
 func (cc connCredentials) ServerHandshake(raw net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	cc.turnstile.pass(connectionRequests)
-	c := &clientConn{Conn: pacedConn{raw, cc.turnstile}, transfers: cc.transfers}
+	s := cc.server
+	s.turnstile.pass(connectionRequests)
+	c := &clientConn{Conn: pacedConn{raw, s.turnstile}, transfers: &s.transfers}
 	if tc, ok := preface.TLS(raw); ok {
 		return c, credentials.TLSInfo{
 			State:          tc.ConnectionState(),

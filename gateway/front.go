@@ -20,6 +20,7 @@ import (
 type Front struct {
 	log       *zap.Logger
 	gate      startGate
+	turnstile *turnstile
 	grpcConns *connListener // connections that speak gRPC
 	httpConns *connListener // connections that speak HTTP
 
@@ -46,7 +47,7 @@ type earlyConnKey struct{}
 // NewFront returns a Front for Config.Front. The whitelist is Config.HostWhitelist. Close must be called in the end.
 func NewFront(logger *zap.Logger, hostWhitelist []string) *Front {
 	f := &Front{
-		log: logger, attached: make(chan struct{}), earlyPages: earlyPages(),
+		log: logger, attached: make(chan struct{}), earlyPages: earlyPages(), turnstile: newTurnstile(),
 		grpcConns: newConnListener(), httpConns: newConnListener(), earlyConns: newConnListener(),
 	}
 	f.mu.listeners = make(map[net.Listener]struct{})

@@ -317,7 +317,7 @@ func (s *Server) buildGRPC() error {
 	}
 	s.codec = newCountingCodec(s.metrics)
 	opts := []grpc.ServerOption{
-		grpc.Creds(connCredentials{&s.transfers, newTurnstile()}),
+		grpc.Creds(connCredentials{s}),
 		grpc.ForceServerCodecV2(s.codec),
 		grpc.MaxRecvMsgSize(s.messageBytesMax()),
 		grpc.MaxSendMsgSize(math.MaxInt32),

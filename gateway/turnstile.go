@@ -17,6 +17,8 @@ const (
 	turnMax            = 10 * time.Millisecond
 	// bytesPerRequest estimates the requests in a read, and a new connection costs as much as connectionRequests.
 	bytesPerRequest, connectionRequests = 512, 4
+	// handshakeRequests estimates a TLS handshake, at a millisecond of CPU, in small requests.
+	handshakeRequests = 16
 	// shortReadBytes hold one renewal on a new stream, and batchReadBytes about 160 on an open one.
 	shortReadBytes, batchReadBytes = 48, 4 << 10
 	// An HTTP/2 frame's header begins with three bytes of length and one of type (RFC 9113, section 4.1).

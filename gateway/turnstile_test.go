@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"bytes"
+	"crypto/tls"
 	"encoding/binary"
 	"errors"
 	"net"
@@ -63,6 +64,26 @@ func TestTurnstilePacesRequestsButNotRenewals(t *testing.T) {
 		}
 		if paced := conn.turnstile.taken > 0; paced != c.paced {
 			t.Errorf("%s: paced is %t", name, paced)
+		}
+	}
+}
+
+func TestTurnstilePacesHandshakesButNotProbes(t *testing.T) {
+	for name, c := range map[string]struct {
+		protocols []string
+		taken     int
+	}{
+		"gRPC":          {[]string{"h2"}, handshakeRequests},
+		"HTTP":          {[]string{"h2", "http/1.1"}, 0},
+		"only HTTP/1.1": {nil, 0},
+	} {
+		paced := &turnstile{procs: 1, round: roundMax}
+		config := sniffingConfig(&tls.Config{}, paced)
+		if _, err := config.GetConfigForClient(&tls.ClientHelloInfo{Conn: &helloConn{}, SupportedProtos: c.protocols}); err != nil {
+			t.Fatal(err)
+		}
+		if paced.taken != c.taken {
+			t.Errorf("%s: counted as %d requests, want %d", name, paced.taken, c.taken)
 		}
 	}
 }
