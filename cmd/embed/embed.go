@@ -7,6 +7,7 @@ package embed
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"time"
 
@@ -83,11 +84,12 @@ func (s *Server) run(ctx context.Context, cfg *config.Config, bound func()) {
 			return
 		}
 		ready()
+		var cause error
 		restart := false
 		select {
-		case err := <-n.Done():
-			if restart = errors.Is(err, repair.ErrRestart) && !cfg.ForceNewCluster; !restart {
-				s.failed <- err
+		case cause = <-n.Done():
+			if restart = errors.Is(cause, repair.ErrRestart) && !cfg.ForceNewCluster; !restart {
+				s.failed <- cause
 			}
 		case <-ctx.Done():
 		}
@@ -100,7 +102,7 @@ func (s *Server) run(ctx context.Context, cfg *config.Config, bound func()) {
 		}
 		if incomplete := datadir.CheckRestart(cfg.DataDir); incomplete != nil {
 			s.stopErr = err
-			s.failed <- incomplete
+			s.failed <- fmt.Errorf("%w; failed to restart: %w", cause, incomplete)
 			return
 		}
 		cfg.Log().Warn("restarting to repair corrupt data", zap.NamedError("stop-error", err))
