@@ -183,7 +183,7 @@ type helloConn struct {
 }
 
 // sniffingConfig makes a server's configuration note in helloConn what the client offers. The handshakes of gRPC clients
-// then pass the turnstile, before their costly part. Probes use HTTP, and must not wait behind a burst.
+// then pass the turnstile, before their costly part. Clients that offer HTTP/1.1, as probes do, do not wait.
 func sniffingConfig(config *tls.Config, t *turnstile) *tls.Config {
 	c := withHTTP(config)
 	inner := c.GetConfigForClient
