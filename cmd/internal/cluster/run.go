@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/freeport"
 	"braid/cmd/internal/launch"
 )
 
@@ -165,7 +166,7 @@ func (s *State) portsFree() error {
 			if err != nil {
 				return fmt.Errorf("%s cannot be started: %w; another process uses the port: stop it, or start a cluster with another --base-port and --dir", n.Name, err)
 			}
-			if err := l.Close(); err != nil {
+			if err := freeport.Release(l); err != nil {
 				return err
 			}
 		}

@@ -4,10 +4,12 @@
 package freeport
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"net"
 	"sync"
+	"syscall"
 )
 
 const (
@@ -63,7 +65,7 @@ func Range(n int) (first int, err error) {
 			if err != nil {
 				break
 			}
-			if err := l.Close(); err != nil {
+			if err := Release(l); err != nil {
 				return 0, fmt.Errorf("freeport: %w", err)
 			}
 		}
@@ -75,4 +77,19 @@ func Range(n int) (first int, err error) {
 		next.port = busy + 1
 	}
 	return 0, fmt.Errorf("freeport: no %d ports in a row between %d and %d", n, lowest, end)
+}
+
+// Release closes a TCP listener and frees its port at once. Close alone does not: a child process that is being
+// started has a copy of the socket until it executes its program.
+func Release(l net.Listener) error {
+	raw, err := l.(*net.TCPListener).SyscallConn()
+	if err != nil {
+		return errors.Join(err, l.Close())
+	}
+	var shutdown error
+	err = raw.Control(func(fd uintptr) { shutdown = syscall.Shutdown(int(fd), syscall.SHUT_RD) })
+	if errors.Is(shutdown, syscall.ENOTCONN) { // only Linux can shut a listener down
+		shutdown = nil
+	}
+	return errors.Join(err, shutdown, l.Close())
 }
