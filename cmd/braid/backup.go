@@ -149,7 +149,7 @@ func (f *clientFlags) saveBackup(ctx context.Context, dest destination, o backup
 		case ctx.Err() != nil:
 			return nil, fmt.Errorf("backup cancelled: %s", st.Message())
 		}
-		errs = append(errs, fmt.Errorf("%s: %s", endpoint, st.Message()))
+		errs = append(errs, fmt.Errorf("%s: %s", endpoint, withLoginHint(err)))
 		switch st.Code() {
 		case codes.Unavailable, codes.DeadlineExceeded, codes.ResourceExhausted, codes.Aborted, codes.Canceled:
 		case codes.Unimplemented:

@@ -147,7 +147,7 @@ func (f *clientFlags) examine(ctx context.Context, endpoint string) (*doctorpb.S
 		return nil, fmt.Errorf("%s: %s", endpoint, refusal)
 	}
 	s, err = doctorpb.NewDoctorClient(conn).Examine(ctx, &doctorpb.ExamineRequest{}, grpc.MaxCallRecvMsgSize(math.MaxInt32))
-	text := status.Convert(err).Message()
+	text := withLoginHint(err)
 	switch status.Code(err) {
 	case codes.OK:
 		return s, nil

@@ -40,7 +40,7 @@ func limitCommand() *cobra.Command {
 			return run(cmd, do, err)
 		}}
 	set.Flags().String("size", "", "quota of live bytes, such as 2GiB, or none")
-	set.Flags().String("rate", "", "operations per second in the whole cluster, counting one more for each 4 KiB, or none")
+	set.Flags().String("rate", "", "units per second in the whole cluster, or none; an operation costs one, and one more for each 4 KiB")
 	set.Flags().String("weight", "", "share of the writes under overload, from 1 to 100, or none")
 	list := &cobra.Command{Use: "list", Short: "list the limits and their use", Args: exactArgs(0),
 		RunE: func(cmd *cobra.Command, _ []string) error { return run(cmd, limit.List, nil) }}

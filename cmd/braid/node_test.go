@@ -200,5 +200,14 @@ func TestAdminNeedsRoot(t *testing.T) {
 			t.Errorf("%+v: status %d\n%s", tc, status, out)
 		}
 	}
+	t.Setenv("ETCDCTL_USER", "")
+	t.Setenv("ETCDCTL_PASSWORD", "")
+	for _, command := range [][]string{{"doctor"}, {"backup", t.TempDir()}, {"store", "list"}} {
+		for flag, hint := range map[string]string{"--user=": "pass --user", "--user=u:p:w": "needs the root role"} {
+			if status, out := run("", append(command, flag)...); status != exitError || !strings.Contains(out, hint) {
+				t.Errorf("%s %s: status %d, want the hint %q\n%s", command, flag, status, hint, out)
+			}
+		}
+	}
 	n.kill()
 }

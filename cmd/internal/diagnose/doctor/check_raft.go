@@ -109,7 +109,10 @@ func (c *Cluster) partition(m *doctorpb.Member) *Finding {
 	return &Finding{
 		Code: "partition", Severity: Warning, Area: Raft, Summary: fmt.Sprintf("%s cannot reach %s", name(m), Count(len(lost), "running peer")),
 		Evidence: append([]string{"it has no working direct connection with " + strings.Join(lost, ", ")}, doubts...),
-		Next:     []Step{{"Check routes, firewalls and certificates for the peer URLs.", "etcdctl member list --consistency=s -w table"}},
+		Next: []Step{
+			{"Check routes, firewalls and certificates for the peer URLs.", "etcdctl member list --consistency=s -w table"},
+			{"If the node does not listen at its listed peer URL, correct that URL.", fmt.Sprintf("etcdctl member update %x --peer-urls PEER_URL", m.Id)},
+		},
 	}
 }
 

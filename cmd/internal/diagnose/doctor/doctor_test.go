@@ -236,8 +236,12 @@ func TestMergeTellsPartitionFromDeath(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if d := Diagnose(merged); d.Regions != 2 || len(d.Findings) != 1 || d.Findings[0].Code != "partition" || d.Findings[0].Node != "n5" {
-		t.Errorf("got %+v", d)
+	d := Diagnose(merged)
+	if d.Regions != 2 || len(d.Findings) != 1 || d.Findings[0].Code != "partition" || d.Findings[0].Node != "n5" {
+		t.Fatalf("got %+v", d)
+	}
+	if next := d.Findings[0].Next; next[len(next)-1].Command != "etcdctl member update 5 --peer-urls PEER_URL" {
+		t.Errorf("no step corrects a wrong peer URL: %+v", next)
 	}
 	if _, err := Merge([]*pb.Survey{merged, {ClusterId: 2}}); err == nil {
 		t.Error("merged two clusters")

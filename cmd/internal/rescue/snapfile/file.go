@@ -32,7 +32,7 @@ func Open(file string) (*bbolt.DB, error) {
 	case errors.Is(err, bbolterrors.ErrTimeout):
 		return nil, fmt.Errorf("%s is in use: stop the etcd whose file it is, or take a snapshot", file)
 	case err != nil:
-		return nil, fmt.Errorf("%s is no database of an etcd, or cut short: %w", file, err)
+		return nil, fmt.Errorf("%s is not an etcd database, or is cut short: %w", file, err)
 	}
 	err = db.View(func(tx *bbolt.Tx) error {
 		if info.Size() < tx.Size() {
