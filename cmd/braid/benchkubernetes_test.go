@@ -135,9 +135,13 @@ func TestSummarySurvivesAFailedStage(t *testing.T) {
 	if testing.Short() {
 		t.Skip("restarts a cluster")
 	}
+	stage, row := "count", "new range of 200 keys"
+	if raceEnabled { // that stage's fixed 1,000 puts/s overload a node with the race detector
+		stage, row = "list", "lists of 100 keys"
+	}
 	dir := t.TempDir()
 	keep, page := filepath.Join(dir, "table.json"), filepath.Join(dir, "table.md")
-	out, err := program(t, "real", "bench", "compare", "--suite=summary", "--systems=multi", "--stages=start,disk,count,memory", "--nodes=1", "--rounds=1",
+	out, err := program(t, "real", "bench", "compare", "--suite=summary", "--systems=multi", "--stages=start,disk,memory,"+stage, "--nodes=1", "--rounds=1",
 		"--keys=1000", "--duration=100ms", "--settle=0s", "--dir="+dir, "--keep="+keep).CombinedOutput()
 	table, errLoad := compare.Load(keep)
 	if err == nil || errLoad != nil || len(table.Failures) != 1 || table.Failures[0].Stage != "disk" {
@@ -147,7 +151,7 @@ func TestSummarySurvivesAFailedStage(t *testing.T) {
 		t.Fatalf("%v\n%s", err, out)
 	}
 	text, err := os.ReadFile(page)
-	for _, want := range []string{"1,000 keys with 1,024-byte", "loaded in bulk", "new range of 200 keys", "| count | 8 |", "disk, 1 node"} {
+	for _, want := range []string{"1,000 keys with 1,024-byte", "loaded in bulk", row, "| count | 8 |", "disk, 1 node"} {
 		if !strings.Contains(string(text), want) {
 			t.Errorf("%q is missing (%v) in\n%s", want, err, text)
 		}
