@@ -140,7 +140,7 @@ func TestRefuses(t *testing.T) {
 	}{
 		{good, "--skip-hash-check", false},
 		{write("wrong sum", append(data[:len(data):len(data)], make([]byte, 32)...)), "is damaged", false},
-		{write("text", []byte("hello")), "no database", true},
+		{write("text", []byte("hello")), "not an etcd database", true},
 		{filepath.Join(t.TempDir(), "missing"), "no such file", false},
 		{write("half", data[:len(data)/2]), "damaged or cut short", false},
 		{write("half", data[:len(data)/2]), "damaged or cut short", true},
