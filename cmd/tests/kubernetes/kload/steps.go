@@ -157,8 +157,14 @@ func (l *load) awaitInformer(context.Context) string {
 	return fmt.Sprintf("informer=%d", len(l.informer.List()))
 }
 
+// deleteBatch is the limit of one request. kube-apiserver deletes one object at a time and ends a request
+// after a minute, which is too short for 10,000 synced writes on a slow disk.
+const deleteBatch = 1000
+
 func (l *load) deleteAll(ctx context.Context) string {
-	check(l.maps.DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{}))
+	for range l.objects/deleteBatch + 1 {
+		check(l.maps.DeleteCollection(ctx, metav1.DeleteOptions{}, metav1.ListOptions{Limit: deleteBatch}))
+	}
 	left := len(must(l.maps.List(ctx, metav1.ListOptions{})).Items)
 	await(func() bool { return l.deleted.Load() > int64(l.objects) && len(l.informer.List()) == 0 })
 	return fmt.Sprintf("left=%d informer=%d", left, len(l.informer.List()))
