@@ -119,20 +119,33 @@ func (b Backlog) SetShares(shares map[string]float64) {
 	}
 }
 
+// waitBounds returns how long a request may wait to start, and for how much longer its refusal may be delayed.
+func (l *limits) waitBounds(ctx context.Context, s *slot) (patience, slack time.Duration) {
+	patience = l.patience - s.waited
+	refusal := refusalWithin*l.patience - s.waited
+	if deadline, ok := ctx.Deadline(); ok {
+		left := time.Until(deadline)
+		usable := refusal
+		if s.Units > 0 {
+			// A write that its client's deadline interrupts has an unknown outcome, so it needs time to finish.
+			usable = max(left/2, left-l.patience/3)
+		} else if s.Bill != nil {
+			// A read may use nearly all of its time. The rest lets a refusal reach its client, and be counted.
+			usable = left * 9 / 10
+		}
+		patience = min(patience, usable)
+		// gRPC sends a timeout, which starts only when the request is read. An overloaded node reads it seconds
+		// late, so the client's deadline is that much earlier.
+		refusal = min(refusal, usable, left*2/3)
+	}
+	return patience, max(refusal-patience, 0)
+}
+
 // enter waits until a request may start. The gate's Leave must follow if it succeeds.
 func (l *limits) enter(ctx context.Context, flow []byte, s *slot) error {
 	r := &s.Request
-	most := refusalWithin*l.patience - s.waited
-	if deadline, ok := ctx.Deadline(); ok && r.Units > 0 {
-		// A write that its client's deadline interrupts has an unknown outcome, so it needs time to finish.
-		left := time.Until(deadline)
-		most = min(most, max(left/2, left-l.patience/3))
-	} else if ok && r.Bill != nil {
-		// A read may use nearly all of its time. The rest lets a refusal reach its client, and be counted.
-		most = min(most, time.Until(deadline)*9/10)
-	}
-	patience := min(l.patience-s.waited, most)
-	r.Slack = most - patience
+	patience, slack := l.waitBounds(ctx, s)
+	r.Slack = slack
 	waited, err := l.gate.Enter(ctx, flow, r, patience)
 	s.waited += waited
 	l.observeWait(r, waited)
