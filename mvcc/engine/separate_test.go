@@ -161,6 +161,7 @@ func TestSeparationOfCompactedCopies(t *testing.T) {
 
 func TestSeparationRewritesEachTableOnce(t *testing.T) {
 	founder, added := newSeparateStore(t), newSeparateStore(t)
+	added.pressure.growing.Store(false) // or the engine flushes its small memtables in the background
 	founder.put(1, 1, 2, kibibytes)
 	founder.put(2, 1, 2, func(int) int { return 200 })
 	founder.put(3, 1, 2, kibibytes)
