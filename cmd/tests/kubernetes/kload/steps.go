@@ -157,7 +157,7 @@ func (l *load) awaitInformer(context.Context) string {
 	return fmt.Sprintf("informer=%d", len(l.informer.List()))
 }
 
-// deleteBatch is the limit of one request. kube-apiserver deletes one object at a time and ends a request
+// deleteBatch is how many objects one request deletes. kube-apiserver deletes one at a time and ends a request
 // after a minute, which is too short for 10,000 synced writes on a slow disk.
 const deleteBatch = 1000
 
