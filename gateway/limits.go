@@ -134,9 +134,10 @@ func (l *limits) waitBounds(ctx context.Context, s *slot) (patience, slack time.
 			usable = left * 9 / 10
 		}
 		patience = min(patience, usable)
-		// gRPC sends a timeout, which starts only when the request is read. An overloaded node reads it seconds
-		// late, so the client's deadline is that much earlier.
-		refusal = min(refusal, usable, left*2/3)
+		// gRPC sends a timeout, which starts only when the request is read. An overloaded node may read it late,
+		// so a third of it is kept as a margin.
+		timeout := s.waited + left
+		refusal = min(refusal, usable, left-timeout/3)
 	}
 	return patience, max(refusal-patience, 0)
 }

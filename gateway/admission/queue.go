@@ -404,7 +404,8 @@ func (q *Queue) expire(now time.Duration, r *Request) {
 	spacing := time.Duration(float64(time.Second) / max(q.window.rate/servedPerRefusal, refusalRateMin))
 	q.lastRefusal = min(max(q.lastRefusal+spacing, now), now+refusalDelayMax)
 	q.dequeue(r)
-	r.late, r.StartBy = true, min(q.lastRefusal, now+r.Slack)
+	latest := min(now, r.StartBy) + r.Slack // a late tick must not extend the delay
+	r.late, r.StartBy = true, min(q.lastRefusal, latest)
 	q.expiries.ReplaceOrInsert(r)
 	q.waiting++
 }

@@ -551,3 +551,21 @@ func BenchmarkEnterLeave(b *testing.B) {
 		g.Leave(&r, true)
 	}
 }
+
+func TestALateTickDoesNotExtendTheSlack(t *testing.T) {
+	q := NewQueue(Limits{Requests: 100, Bytes: 1 << 20}, func(*Request) {})
+	q.Arrive(0, []byte("a"), &Request{Units: 1000 * baseUnits})
+	waiters := make([]Request, 10)
+	for i := range waiters {
+		waiters[i] = Request{Units: 1, StartBy: 10 * ms, Slack: 10 * ms}
+		if state := q.Arrive(0, []byte("a"), &waiters[i]); state != Waiting {
+			t.Fatalf("request %d is in state %d, want it to wait", i, state)
+		}
+	}
+	q.Tick(20 * ms)
+	for i := range waiters {
+		if state := waiters[i].State(); state != Expired {
+			t.Errorf("request %d is in state %d after its slack, want it to be refused", i, state)
+		}
+	}
+}
