@@ -14,8 +14,8 @@
 // The life of a group: NewGroup reconciles the log with the position of the state engine (D2);
 // Process steps messages, ticks and durability reports into raft, appends what raft wants
 // appended (visible at once, durable later), tells the machine what changed (Update) and lets it
-// work (Work); responses that promise durability leave after the log says so, all other messages
-// at once. A group with nothing to do falls asleep and costs nothing (B12). A group whose state
+// work (Work); vote requests, and responses that promise durability, leave after the log says so (D7),
+// all other messages at once. A group with nothing to do falls asleep and costs nothing (B12). A group whose state
 // is missing votes and keeps its log, and waits for a snapshot (D4, B6).
 //
 // A group whose machine is a PeerMachine can change its configuration (confchange.go); package

@@ -179,7 +179,8 @@ type Group struct {
 	released      uint64 // the highest index that the machine has passed to Truncate
 	installToken  uint64 // of the record that completed the last installation
 
-	heir succession
+	heir           succession
+	candidacyToken uint64 // of the record for which the newest vote requests wait
 
 	probing   bool // in this turn answers to heartbeats came, on which raft looks for what was lost
 	asleep    bool
@@ -461,8 +462,12 @@ func (g *Group) tick(n int) {
 	if g.asleep {
 		return
 	}
-	for range n {
-		g.rn.Tick()
+	// The election timeout starts when the vote requests leave. It would otherwise have to cover the candidate's sync
+	// and then a voter's, and slow disks would elect nobody.
+	if g.state != raft.StateCandidate || g.durable >= g.candidacyToken {
+		for range n {
+			g.rn.Tick()
+		}
 	}
 	g.refill.askLeader(g, n)
 	g.succeed(n)

@@ -25,7 +25,7 @@ import (
 func (g *Group) successionTicks() int { return max(2, g.cfg.ElectionTicks/5) }
 
 // splitVotesMax is the number of terms after the lost leader's in which a split vote restarts the turns. They are
-// fixed, so a slow disk can make them collide every time, and only raft's random timeout ends that.
+// fixed, so a slow disk and link can make them collide every time, and only raft's random timeout ends that.
 const splitVotesMax = 3
 
 // succession is a follower's part in replacing a leader whose store is down.
