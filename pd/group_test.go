@@ -14,6 +14,7 @@ import (
 	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore"
+	"braid/raftstore/raftcheck"
 	"braid/raftstore/raftid"
 )
 
@@ -35,6 +36,7 @@ type member struct {
 	client  *order.Client
 	group   *raftstore.Group
 	log     *raftstore.MemLog
+	check   *raftcheck.Replica
 
 	mu      sync.Mutex
 	woken   bool
@@ -55,8 +57,9 @@ func newCluster(t *testing.T, n int) *cluster {
 		b.Regions[0].Peers = append(b.Regions[0].Peers, pdpb.Peer{Replica: raftid.ReplicaID(id), Store: id})
 	}
 	storeOf := func(r raftid.ReplicaID) (raftid.StoreID, bool) { return raftid.StoreID(r), true }
+	var raft raftcheck.Group
 	for _, id := range ids {
-		m := &member{c: c, id: id, log: raftstore.NewMemLog()}
+		m := &member{c: c, id: id, log: raftstore.NewMemLog(), check: raft.Start(uint64(id))}
 		c.members = append(c.members, m)
 		calls := order.NewCalls(m, time.Second)
 		c.calls = append(c.calls, calls)
@@ -159,6 +162,9 @@ func (c *cluster) run() {
 				busy = true
 				out.Reset()
 				m.group.Process(&in, &out)
+				if err := m.log.CheckTurn(m.check, m.group, &out); err != nil {
+					c.t.Error(err)
+				}
 				for _, msg := range out.Messages {
 					to := c.members[msg.GetTo()-1]
 					to.inbox = append(to.inbox, msg)

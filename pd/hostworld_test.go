@@ -9,6 +9,7 @@ import (
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore"
+	"braid/raftstore/raftcheck"
 	"braid/raftstore/raftid"
 )
 
@@ -20,6 +21,7 @@ type world struct {
 	boot    *Bootstrap
 	initial pdpb.Descriptor
 	limits  Limits
+	raft    raftcheck.Group
 	stores  []*worldStore
 	queue   []func()
 	now     time.Duration
@@ -36,6 +38,7 @@ type worldStore struct {
 	host       *Host
 	client     *order.Client
 	group      *raftstore.Group
+	check      *raftcheck.Replica
 	in         raftstore.Input
 	diskPaused bool
 	walOrdered bool
@@ -175,6 +178,7 @@ func (s *worldStore) AddGroup(cfg raftstore.GroupConfig) (err error) {
 	}
 	g, err = raftstore.NewGroup(cfg)
 	s.group, s.in = g, raftstore.Input{}
+	s.check = s.w.raft.Start(uint64(cfg.Replica))
 	return err
 }
 
@@ -225,6 +229,7 @@ func (s *worldStore) turn() {
 	in := s.in
 	s.in = raftstore.Input{}
 	s.group.Process(&in, &out)
+	s.w.check(s.log.CheckTurn(s.check, s.group, &out))
 	for _, m := range out.Messages {
 		s.sendRaft(raftid.ReplicaID(m.GetTo()), func(dst *worldStore) { dst.in.Messages = append(dst.in.Messages, m) })
 	}

@@ -518,8 +518,11 @@ func (g *Group) step(m *raftpb.Message) {
 	if g.uninitialized && g.cfg.Mutants.NoUninitialisedVoters && (t == raftpb.MsgVote || t == raftpb.MsgPreVote) {
 		return
 	}
-	if t == raftpb.MsgReadIndex && g.state == raft.StateLeader && g.committed < g.open && g.soleVoter() {
-		return // A13, for a learner's question; it asks again
+	if t == raftpb.MsgReadIndex && g.soleVoter() {
+		g.drain() // it may have been elected in this turn
+		if g.state == raft.StateLeader && g.committed < g.open {
+			return // raft would return an old commit index (A13); the learner repeats its request
+		}
 	}
 	switch t {
 	case raftpb.MsgHeartbeatResp:

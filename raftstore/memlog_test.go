@@ -75,3 +75,17 @@ func TestKickWritesDeferredRecordsOfAllGroups(t *testing.T) {
 		}
 	})
 }
+
+func TestMemDiskPriority(t *testing.T) {
+	for _, shared := range []bool{false, true} {
+		disk := NewMemDisk()
+		disk.SetPriority(1)
+		disk.SharedFsync(shared)
+		disk.Log(2).Append(&wal.Record{Entries: sizedEntry(1, 0)})
+		disk.Log(1).Append(&wal.Record{Entries: sizedEntry(1, 0)})
+		disk.Flush(1)
+		if overtook := disk.Log(1).DurableIndex() == 1; overtook == shared {
+			t.Errorf("with shared fsync %v, the later record with priority was written first: %v", shared, overtook)
+		}
+	}
+}

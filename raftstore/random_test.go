@@ -35,6 +35,11 @@ func TestRandom(t *testing.T) {
 
 // TestRandomMutant: the check bites.
 func TestRandomMutant(t *testing.T) {
+	t.Run("acknowledgement", func(t *testing.T) { wantCaught(t, &Mutants{EarlyAcknowledge: true}) })
+	t.Run("vote", func(t *testing.T) { wantCaught(t, &Mutants{EarlyVote: true}) })
+}
+
+func wantCaught(t *testing.T, mutants *Mutants) {
 	for seed := range uint64(200) {
 		cryptotest.SetGlobalRandom(t, seed)
 		probe := &probeT{TB: t}
@@ -44,13 +49,13 @@ func TestRandomMutant(t *testing.T) {
 					probe.failed = true
 				}
 			}()
-			runRandom(probe, seed, 3000, &Mutants{EarlyAcknowledge: true})
+			runRandom(probe, seed, 3000, mutants)
 		}()
 		if probe.failed {
 			return
 		}
 	}
-	t.Fatal("acknowledging early goes unnoticed")
+	t.Fatal("sending before the sync goes unnoticed")
 }
 
 var errProbe = fmt.Errorf("stop")
@@ -75,7 +80,7 @@ func (s *randomStats) add(o randomStats) {
 
 func runRandom(t testing.TB, seed uint64, steps int, mutants *Mutants) (stats randomStats) {
 	rng := rand.New(rand.NewPCG(seed, 1))
-	e := &env{nodes: make(map[uint64]*envNode), cut: make(map[uint64]bool)}
+	e := &env{t: t, nodes: make(map[uint64]*envNode), cut: make(map[uint64]bool)}
 	history := map[uint64]string{} // index -> what the first replica applied there
 	watch := func(n *envNode) {
 		n.toy.onApply = func(index, term uint64, data string) {

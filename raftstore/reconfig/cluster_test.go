@@ -12,6 +12,7 @@ import (
 
 	"braid/pd/pdpb"
 	"braid/raftstore"
+	"braid/raftstore/raftcheck"
 	"braid/raftstore/raftid"
 	"braid/raftstore/wal"
 )
@@ -25,6 +26,7 @@ type cluster struct {
 	first   pdpb.Descriptor
 	newest  pdpb.Descriptor   // applied anywhere: the directory
 	terms   map[uint64]uint64 // of applied entries, by index
+	raft    raftcheck.Group
 	nodes   []*node
 	net     []packet
 	drop    func(packet) bool
@@ -63,6 +65,7 @@ type node struct {
 	replica raftid.ReplicaID
 	log     *raftstore.MemLog
 	group   *raftstore.Group // nil when down
+	check   *raftcheck.Replica
 	in      raftstore.Input
 	driver  *Driver
 	desc    pdpb.Descriptor
@@ -135,6 +138,7 @@ func (n *node) restart() {
 	}
 	n.group, err = raftstore.NewGroup(cfg)
 	c.must(err)
+	n.check = c.raft.Start(uint64(n.replica))
 }
 
 func (n *node) turn() {
@@ -144,6 +148,7 @@ func (n *node) turn() {
 	in, out := n.in, raftstore.Output{}
 	n.in = raftstore.Input{}
 	n.group.Process(&in, &out)
+	n.c.must(n.log.CheckTurn(n.check, n.group, &out))
 	n.in.Work = n.in.Work || out.Again
 	send := func(to raftid.ReplicaID, p packet) {
 		if store, ok := n.group.StoreOf(to); ok {
