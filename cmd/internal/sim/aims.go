@@ -14,6 +14,8 @@ type aim struct {
 	control, scheduler bool
 	// relays routes packets around cut links, and keeps some links cut while progress is checked; see routes.go.
 	relays bool
+	// harsh is Config.Harsh for every seed.
+	harsh bool
 	// chase makes the operator move only regions that have just split; see chaseSplit.
 	chase bool
 	// resize makes the operator change the number of replicas; see replicas.go.
@@ -128,7 +130,7 @@ func elastic(f func(*aim)) aim {
 }
 
 // aimNames are the aims in the order in which seeds use them.
-var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"}, aheadAims, earlyAims, recoveryAims, []string{"leaseoutage", "leaseinherit", "unknown"}, overloadAims)
+var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"}, aheadAims, earlyAims, recoveryAims, []string{"leaseoutage", "leaseinherit", "unknown", "elections"}, overloadAims)
 
 // memberAims change members and move replicas.
 var memberAims = []string{"convert", "convertcrash", "convertsnap", "members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers", "replicas"}
@@ -422,6 +424,11 @@ var aims = map[string]aim{
 	// Routed requests whose responses are lost, or whose leaders change, so that their outcome is unknown.
 	"unknown": vary(func(a *aim) {
 		a.routed, a.ops, a.stores, a.loss, a.transfer, a.crash = 300, 30, []int{3, 5}, 20, 100, 40
+	}),
+	// Harsh faults in every run, and little load, so that there are many elections for their cost.
+	"elections": vary(func(a *aim) {
+		a.harsh, a.stores, a.replicas, a.transfer, a.stopClock = true, []int{3, 3, 5}, []int{3, 5}, 100, 0
+		a.ops, a.txns, a.routed, a.watches, a.leases, a.reads = 100, 5, 5, 3, 3, 20
 	}),
 	// Many requests for few keys: pipelined entries, compares that wait (E4).
 	"hot": vary(func(a *aim) { a.ops, a.burst, a.hot, a.logFlush = 400, 6, 85, 250 }),

@@ -24,6 +24,7 @@ type bubble struct {
 	posted []*errand
 
 	waiting []*errand // started, in order
+	paused  []*errand // not started, because their stores are paused
 	wakes   []func()  // each starts or cancels goroutines
 }
 
@@ -111,6 +112,9 @@ func (e *errand) interrupted() error {
 
 func (e *errand) orphaned() bool { return e.front.closed || e.req != nil && e.req.gone }
 
+// frozen says that the goroutine belongs to a paused process.
+func (e *errand) frozen() bool { return !e.orphaned() && e.front.s.paused() }
+
 // held keeps results from a request that waits for an abort. They would queue up, and its next select could then choose
 // between them and its timeout at random.
 func (e *errand) held() bool { return e.req != nil && e.req.aborting != nil && e.req.aborting != e }
@@ -133,7 +137,7 @@ func (w *World) stepRouters(d time.Duration) {
 	b.wake()
 	settle(d)
 	for _, e := range b.waiting {
-		if e.resume == nil && e.poll != nil {
+		if e.resume == nil && e.poll != nil && !e.frozen() {
 			e.poll()
 		}
 	}
@@ -157,12 +161,16 @@ func (b *bubble) wake() {
 // runErrands starts what was posted and resumes the goroutines that have a result. It reports whether more is to do.
 func (w *World) runErrands() (more bool) {
 	b := &w.bubble
-	posted := b.posted
-	b.posted = nil
+	posted := append(b.paused, b.posted...)
+	b.paused, b.posted = nil, nil
 	slices.SortStableFunc(posted, func(x, y *errand) int {
 		return cmp.Or(x.at.Compare(y.at), cmp.Compare(x.front.s.i, y.front.s.i), strings.Compare(x.key, y.key))
 	})
 	for _, e := range posted {
+		if e.frozen() {
+			b.paused = append(b.paused, e)
+			continue
+		}
 		if e.interrupted() == nil {
 			w.event("s%d runs %q", e.front.s.i, e.key)
 			e.start()
@@ -172,6 +180,9 @@ func (w *World) runErrands() (more bool) {
 		}
 	}
 	b.waiting = slices.DeleteFunc(b.waiting, func(e *errand) bool {
+		if e.frozen() {
+			return false
+		}
 		if e.resume == nil {
 			err := e.interrupted()
 			if err == nil {

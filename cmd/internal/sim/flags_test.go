@@ -14,8 +14,10 @@ var (
 	seeds     = flag.Int("sim.seeds", len(aimNames), "how many seeds TestSeeds runs")
 	each      = flag.Int("sim.each", 0, "seeds of each scenario that -sim.aim selects, in place of -sim.seeds")
 	firstOne  = flag.Uint64("sim.seed", 1, "the first seed; with -sim.seeds=1 the one to replay")
+	fresh     = flag.Bool("sim.fresh", false, "draw the first seed at random and print it, in place of -sim.seed")
 	steps     = flag.Int("sim.steps", 3000, "steps of a run, before healing")
 	aimFlag   = flag.String("sim.aim", "all", "the aim of the schedules: all, membership, merges, large, direct, early-cuts, recovery, overloads, or one of the names in aims; empty is the plain one")
+	faults    = flag.String("sim.faults", "mixed", "mild, harsh, or mixed, in which the seeds of each scenario alternate")
 	mutant    = flag.String("sim.mutant", "", "drop this rule")
 	trace     = flag.Bool("sim.trace", false, "print every step of the run")
 	twice     = flag.Bool("sim.replay", false, "also check that each seed of TestSeeds repeats exactly")
@@ -42,6 +44,9 @@ func checkFlags() error {
 	if _, ok := aims[*aimFlag]; !ok && aimSets[*aimFlag] == nil {
 		return fmt.Errorf("unknown -sim.aim %q\nsets: %q\nscenarios: %q", *aimFlag, slices.Sorted(maps.Keys(aimSets)), slices.Sorted(maps.Keys(aims)))
 	}
+	if !slices.Contains([]string{"mild", "harsh", "mixed"}, *faults) {
+		return fmt.Errorf("unknown -sim.faults %q; use mild, harsh or mixed", *faults)
+	}
 	if _, ok := mutantByName(*mutant); !ok {
 		var names []string
 		for _, m := range Mutants {
@@ -53,7 +58,7 @@ func checkFlags() error {
 }
 
 func TestBadFlagsAreRefused(t *testing.T) {
-	for name, bad := range map[string]string{"sim.seeds": "0", "sim.each": "-1", "sim.steps": "-5", "sim.hunt": "0", "sim.aim": "typo", "sim.mutant": "typo"} {
+	for name, bad := range map[string]string{"sim.seeds": "0", "sim.each": "-1", "sim.steps": "-5", "sim.hunt": "0", "sim.aim": "typo", "sim.faults": "typo", "sim.mutant": "typo"} {
 		value := flag.Lookup(name).Value
 		before := value.String()
 		if err := value.Set(bad); err != nil {

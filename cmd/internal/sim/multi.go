@@ -24,11 +24,15 @@ func (s *store) startOracle(regions *host.Config) (err error) {
 	})
 	limits, cutter := w.aim.pdLimits()
 	limits.EarlyPauseTicks = 1
-	log := s.disk.Log(raftid.PDGroup)
+	log, orderWAL := s.disk.Log(raftid.PDGroup), s.disk.SharedFsync
+	s.disk.SetPriority(raftid.PDGroup)
+	if w.mut.priorityInSharedFsync {
+		orderWAL = func(bool) {}
+	}
 	cfg := pd.HostConfig{
 		Replica: pd.Config{
 			Store: s.id, Life: s.life, Sender: simNet{s}, Net: simNet{s}, Limits: limits, Cutter: cutter,
-			OrderWAL: func(bool) {}, // a MemDisk always writes in order
+			OrderWAL: orderWAL,
 			OnApply:  func(index, term uint64, e *pd.Entry, res pd.Result) { w.check.cutApplied(s, index, term, e, res) },
 			Mutants:  &w.mut.pd, Fates: s.client.Fates, Metrics: pd.Metrics{EarlyCut: s.earlyCutPassed},
 		},

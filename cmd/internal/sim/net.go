@@ -96,12 +96,13 @@ func (w *World) send(p *packet) {
 		*last = max(*last, w.stats.Steps+w.rng.IntN(4))
 		p.due = *last
 	}
+	p.due += w.harsh.delay()
 	if !w.calm && !w.quiet && p.kind != snapshotPacket && p.lost == nil && w.chance(40) {
 		c := *p
 		if p.msg != nil {
 			c.msg = proto.Clone(p.msg).(*raftpb.Message)
 		}
-		c.due += w.rng.IntN(40)
+		c.due += w.rng.IntN(40) + w.harsh.duplicateDelay()
 		w.stats.Duplicated++
 		n.packets = append(n.packets, &c)
 	}
@@ -188,7 +189,7 @@ func (w *World) deliverDue() {
 	n := &w.net
 	due, kept := n.arrived[:0], n.packets[:0]
 	for _, p := range n.packets {
-		if p.due <= w.stats.Steps {
+		if p.due <= w.stats.Steps && !w.stores[p.to].paused() {
 			due = append(due, p)
 		} else {
 			kept = append(kept, p)

@@ -28,6 +28,7 @@ func (w *World) beginQuiet() {
 	if w.aim.relays {
 		w.cutLinks()
 	}
+	w.harsh.end()
 	w.check.vanish(func(*request) bool { return true })
 	for _, s := range w.stores {
 		s.doomed = 0

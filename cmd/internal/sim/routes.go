@@ -53,7 +53,9 @@ func (w *World) carries(from, to int) bool {
 }
 
 // connected reports whether two stores can exchange requests and responses.
-func (w *World) connected(a, b int) bool { return w.carries(a, b) && w.carries(b, a) }
+func (w *World) connected(a, b int) bool {
+	return w.carries(a, b) && w.carries(b, a) && !w.stores[a].paused() && !w.stores[b].paused()
+}
 
 // cutLinks cuts links, in one or both directions, until the end of the run. One store keeps all of its links, so
 // etcd would serve every client.

@@ -18,6 +18,7 @@ func (w *World) step() {
 		w.beginQuiet()
 	} else {
 		w.faults()
+		w.harsh.step()
 		w.stepDeposed()
 		w.stepOutage()
 		w.stepInheritance()
@@ -66,7 +67,7 @@ func (w *World) step() {
 func (w *World) storeStep(s *store) {
 	a := &w.aim
 	if !s.up {
-		if w.rng.IntN(1000) < a.restart && !w.stalled(s.stalls.down) {
+		if (w.rng.IntN(1000) < a.restart || w.chance(w.harsh.quickRestart)) && !w.stalled(s.stalls.down) {
 			w.restart(s)
 		}
 		return
@@ -75,11 +76,17 @@ func (w *World) storeStep(s *store) {
 		s.crash()
 		return
 	}
+	if s.paused() {
+		return
+	}
 	if w.chance(a.tick) {
 		w.tick(s)
 	}
 	s.stepHost(false)
 	w.work(s, 4)
+	if s.paused() {
+		return
+	}
 	w.check.checkMerged(s)
 	if s.own != nil {
 		s.own.step()
@@ -344,7 +351,7 @@ func (w *World) tick(s *store) {
 func (w *World) work(s *store, n int) {
 	// A worker that was not given a processor answers in a later step, or not before the crash.
 	defer func() {
-		if w.calm || !w.chance(8) {
+		if w.calm || !w.chance(8) && !s.paused() {
 			s.runLater()
 		}
 	}()
@@ -358,7 +365,7 @@ func (w *World) work(s *store, n int) {
 				s.todo = append(s.todo, g)
 			}
 		}
-		if len(s.todo) == 0 || w.err != nil {
+		if len(s.todo) == 0 || w.err != nil || s.paused() {
 			return
 		}
 		g := s.todo[w.rng.IntN(len(s.todo))]

@@ -7,8 +7,9 @@
 //
 // Messages are lost, delayed, duplicated and reordered, stores and links are cut off, stores
 // crash to what their disks had flushed and come back, clocks stand still, leaders change, logs
-// are cut so short that snapshots are needed. While that goes on, and after everything was
-// healed, checkers hold what happened against the invariants I1 to I8 (see checker).
+// are cut so short that snapshots are needed. Harsh runs add long stalls, pauses and delays, and
+// crashes at the worst moments. While that goes on, and after everything was healed, checkers hold
+// what happened against the invariants I1 to I8 (see checker) and Raft's own (package raftcheck).
 //
 // It is not a model of the protocol: nothing is decided here. One World belongs to one goroutine,
 // which takes turns with those of the routers; see bubble.go. A run needs a testing/synctest bubble.
@@ -40,7 +41,9 @@ type Config struct {
 	Regions int // default 4
 	Mutant  string
 	// Aim biases the schedule towards what a rule is about; see aims.
-	Aim   string
+	Aim string
+	// Harsh adds faults whose mix and extremes the seed draws; see harsh.go. Overload scenarios have none.
+	Harsh bool
 	Trace io.Writer // every event in a line, nil for none
 }
 
@@ -83,6 +86,7 @@ type World struct {
 	conversion conversion
 	disaster   disaster
 	outage     pdOutage
+	harsh      harshFaults
 	overload   *overload // nil outside an overload scenario, and while it heals
 }
 
@@ -153,6 +157,10 @@ func (w *World) setUp() error {
 	}
 	if w.aim, ok = aims[w.cfg.Aim]; !ok {
 		return fmt.Errorf("no aim %q", w.cfg.Aim)
+	}
+	w.harsh.w = w
+	if (w.cfg.Harsh || w.aim.harsh) && w.aim.overload == 0 {
+		w.harsh.draw()
 	}
 	w.boot = &pd.Bootstrap{ClusterID: 7, Mode: pdpb.MultiGroup}
 	w.cfg.Steps *= max(1, w.aim.length)

@@ -4,6 +4,7 @@ import (
 	"flag"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"os"
 	"runtime"
 	"runtime/debug"
@@ -16,6 +17,9 @@ import (
 	"time"
 )
 
+// freshSeedMax is so large that two ranges of seeds practically never overlap.
+const freshSeedMax = 1_000_000_000_000
+
 // TestMain collects less often: the heap is small, and nearly all of it is garbage. The goroutines of a run take turns,
 // which is cheapest on one processor.
 func TestMain(m *testing.M) {
@@ -26,6 +30,10 @@ func TestMain(m *testing.M) {
 	}
 	if *each > 0 {
 		*seeds = *each * max(len(aimSets[*aimFlag]), 1)
+	}
+	if *fresh {
+		*firstOne = rand.Uint64N(freshSeedMax)
+		fmt.Printf("the first seed is %d\n", *firstOne)
 	}
 	runtime.GOMAXPROCS(1)
 	debug.SetGCPercent(1600)
@@ -50,7 +58,23 @@ func skipIfShort(t *testing.T) {
 }
 
 func replayCommand(cfg Config) string {
-	return fmt.Sprintf("cmd/dist/go test ./cmd/internal/sim -v -run TestSeeds -sim.seeds=1 -sim.seed=%d -sim.steps=%d -sim.aim=%q -sim.mutant=%q -sim.trace", cfg.Seed, cfg.Steps, cfg.Aim, cfg.Mutant)
+	faults := "mild"
+	if cfg.Harsh {
+		faults = "harsh"
+	}
+	return fmt.Sprintf("cmd/dist/go test ./cmd/internal/sim -v -run TestSeeds -sim.seeds=1 -sim.seed=%d -sim.steps=%d -sim.aim=%q -sim.faults=%s -sim.mutant=%q -sim.trace",
+		cfg.Seed, cfg.Steps, cfg.Aim, faults, cfg.Mutant)
+}
+
+// seedConfig returns the run that the flags give a seed.
+func seedConfig(seed uint64) Config {
+	names := aimSets[*aimFlag]
+	if names == nil {
+		names = []string{*aimFlag}
+	}
+	round, place := seed/uint64(len(names)), seed%uint64(len(names))
+	harsh := *faults == "harsh" || *faults == "mixed" && (round+place)%2 == 1
+	return Config{Seed: seed, Steps: *steps, Aim: names[place], Harsh: harsh, Mutant: *mutant}
 }
 
 func cpuTime(t *testing.T) time.Duration {
@@ -66,10 +90,7 @@ func TestSeeds(t *testing.T) {
 	cpu, runs := map[string]time.Duration{}, map[string]time.Duration{}
 	began := time.Now()
 	for i := range *seeds {
-		cfg := Config{Seed: *firstOne + uint64(i), Steps: *steps, Aim: *aimFlag, Mutant: *mutant}
-		if names := aimSets[*aimFlag]; names != nil {
-			cfg.Aim = names[cfg.Seed%uint64(len(names))]
-		}
+		cfg := seedConfig(*firstOne + uint64(i))
 		if *twice {
 			checkReplay(t, cfg)
 		}
@@ -100,7 +121,7 @@ func TestSeeds(t *testing.T) {
 func TestReplay(t *testing.T) {
 	skipIfShort(t)
 	for i, aim := range []string{"partition", "snapreads", "txns", "leases", "resize", "movesnap", "onemembers", "scheduler", "overloadthree", "directmerge", "bulk", "unknown", "overloadrate"} {
-		checkReplay(t, Config{Seed: uint64(i + 1), Steps: 3000, Aim: aim})
+		checkReplay(t, Config{Seed: uint64(i + 1), Steps: 3000, Aim: aim, Harsh: i%2 == 1})
 	}
 }
 

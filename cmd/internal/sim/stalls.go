@@ -14,12 +14,15 @@ type stalls struct {
 	log    int // nothing is synced
 	engine int // nothing is flushed in the background
 	down   int // it does not restart
+	pause  int // the whole process stands still
 	deaf   int // group receives nothing
 	group  raftid.GroupID
 }
 
 // stalled reports whether a stall that ends at a step is in effect.
 func (w *World) stalled(until int) bool { return !w.calm && w.stats.Steps < until }
+
+func (s *store) paused() bool { return s.up && s.w.stalled(s.stalls.pause) }
 
 // stall stalls a part of a store, or cuts the power of all.
 func (w *World) stall() {

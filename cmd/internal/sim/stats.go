@@ -9,6 +9,7 @@ import (
 type Stats struct {
 	Steps, Turns, Delivered, Lost, Duplicated                 int
 	Crashes, Restarts, Partitions, Stops, Stalls, Elections   int
+	LogStalls, Pauses, LongDelays, TimedCrashes               int
 	PDElections, Snapshots, Installs, PDInstalls              int
 	Uninitialised, Flushes, Holes, Detached                   int
 	Ops, Acked, Unknown, Refused, Shed, Void, Deferred        int
@@ -39,6 +40,7 @@ func (s *Stats) fields() []*int {
 	return []*int{
 		&s.Steps, &s.Turns, &s.Delivered, &s.Lost, &s.Duplicated,
 		&s.Crashes, &s.Restarts, &s.Partitions, &s.Stops, &s.Stalls, &s.Elections, &s.PDElections,
+		&s.LogStalls, &s.Pauses, &s.LongDelays, &s.TimedCrashes,
 		&s.Snapshots, &s.Installs, &s.PDInstalls, &s.Uninitialised, &s.Flushes, &s.Holes, &s.Detached,
 		&s.Ops, &s.Acked, &s.Unknown, &s.Refused, &s.Shed, &s.Void, &s.Deferred,
 		&s.Reads, &s.Served, &s.Serializable, &s.Compacted, &s.StoredCounts,
@@ -58,6 +60,7 @@ func (s *Stats) fields() []*int {
 // statNames go with fields; a bar begins a new group.
 var statNames = strings.Fields(`steps turns delivered lost duplicated
 	| crashes restarts partitions stopped-clocks stalls elections pd-elections
+	| log-stalls pauses long-delays timed-crashes
 	| snapshots installs pd-installs uninitialised flushes holes detached
 	| ops acked unknown refused shed void deferred
 	| reads served serializable compacted stored-counts

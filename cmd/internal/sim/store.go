@@ -202,7 +202,8 @@ func (s *store) crash() {
 	s.w.stats.Crashes++
 	s.countStats()
 	s.up = false
-	if n := s.disk.Pending(); n > 0 && s.w.chance(2) {
+	s.stalls.pause = 0
+	if n := s.disk.Pending(); n > 0 && s.w.chance(2) && !s.w.harsh.losesQueue(s) {
 		s.disk.Flush(s.w.rng.IntN(n + 1))
 	}
 	s.disk = s.disk.Crash()
