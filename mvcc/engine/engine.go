@@ -268,7 +268,7 @@ func (e *Engine) load() error {
 func (e *Engine) pebbleOptions() *pebble.Options {
 	paced := pacedFS{FS: bufferedFS{e.o.FS}, pacer: e.pacer}
 	po := &pebble.Options{
-		FS:       openingFS{paced, &e.opened},
+		FS:       openingFS{markerFS{paced}, &e.opened},
 		Comparer: comparer,
 		Merger:   sumMerger,
 		// Pinned: Open upgrades the directory to this format, after which older builds cannot read it.

@@ -84,14 +84,7 @@ func writeFormat(fs vfs.FS, dir string, format int) error {
 	if err := fs.Rename(tmp, fs.PathJoin(dir, formatFile)); err != nil {
 		return fmt.Errorf("engine: %w", err)
 	}
-	d, err := fs.OpenDir(dir)
-	if err != nil {
-		return fmt.Errorf("engine: %w", err)
-	}
-	if err := errors.Join(d.Sync(), d.Close()); err != nil {
-		return fmt.Errorf("engine: sync %s: %w", dir, err)
-	}
-	return nil
+	return syncDir(fs, dir)
 }
 
 // removeImports deletes what a crash left of incoming snapshots.
