@@ -207,7 +207,7 @@ func (o *Options) canDelay(t *Table) bool {
 }
 
 // suiteData describes the sizes of the suites whose results must not be mixed with those of other sizes.
-var suiteData = map[string]func(params) string{Summary: params.summaryData, KubeLarge: params.largeData, Ceilings: params.ceilingsData,
+var suiteData = map[string]func(params) string{Summary: params.summaryData, KubeLarge: params.largeData, Ceilings: params.ceilingsData, Failover: params.failoverData,
 	Kubernetes: func(p params) string { return p.Trials.String() }}
 
 // ErrOtherResults is returned by Run before any measurement, and leaves the table unchanged.

@@ -471,6 +471,7 @@ var suites = map[string][]stage{
 	Kubernetes: fixedTrials(DefaultTrialNodes),
 	KubeLarge:  kubeLargeSuite(),
 	Ceilings:   ceilingsSuite(),
+	Failover:   failoverSuite(),
 	"readme": {
 		{name: "put-latency", about: "puts of one client, over all placements of client and leaders", group: "placed", placed: true, space: mainSpace, measure: placements},
 		{name: "puts", about: "puts of 1,000 clients on 100 connections", group: "main", space: mainSpace, measure: puts},
