@@ -39,7 +39,7 @@ ci:
     limit: 15m
   - name: comparisons
     run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./differential ./process ./robustness ./history ./soak
-    skips: slow or timing-dependent|tests the harness against etcd|mounting|no IPv6 loopback
+    skips: slow or timing-dependent|tests the harness against etcd|mounting|no IPv6 loopback|needs -power-cuts
     limit: 20m
   # These mostly wait for elections and etcd's strict checks, so more run at once than there are cores.
   - name: membership
@@ -110,6 +110,7 @@ release:
   - name: process
     needs: [root]
     run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./process ./history ./robustness ./differential ./secrets
+    skips: needs -power-cuts
     limit: 1h
   - name: differential
     run: |
@@ -179,6 +180,12 @@ release:
   - name: robustness
     run: make robustness
     limit: 1h
+  - name: power-cuts
+    needs: [root, program strace, program mkfs.ext4 e2fsprogs]
+    run: |
+      go -C cmd/tests test -v -count=1 -timeout 10m -run PowerCut ./robustness -power-cuts
+      make robustness ARGS='-power-cuts -rounds 18'
+    limit: 1h
   - name: etcd-robustness
     needs: [namespaces, program strace]
     run: |
@@ -213,6 +220,10 @@ release:
   # Shows that the comparison still runs. It is too short to rank the systems.
   - name: bench
     run: go -C cmd/tests run ./bench -- --suite summary --systems multi,single,etcd --keys 2000 --rounds 1 --settle 1s --stages latency
+    limit: 20m
+  - name: failover
+    run: go -C cmd/tests run ./bench -- --suite failover --systems multi,single,etcd --rounds 5
+    remarks: 'kill -9 of the leader to puts.*\|'
     limit: 20m
   - name: shapes
     run: go -C cmd/tests test -v -count=1 -timeout 2h ./shapes
@@ -300,6 +311,7 @@ release:
     limit: 3h
 
   # The main module. A simulation uses one core, so each of two runs half of the 100 seeds of every scenario.
+  # The seeds are new each time, and half of them have harsh faults.
   - name: race-full
     run: make race-full
     limit: 3h
@@ -310,11 +322,11 @@ release:
     run: make fuzz FUZZTIME=1m
     limit: 90m
   - name: sim-1
-    run: cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50
+    run: cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50 -sim.fresh
     remarks: '\d+ seeds from \d+'
     limit: 3h
     background: true
   - name: sim-2
-    run: cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50 -sim.seed 1000001
+    run: cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50 -sim.fresh
     remarks: '\d+ seeds from \d+'
     limit: 3h

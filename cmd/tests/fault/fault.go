@@ -18,26 +18,28 @@ import (
 type Kind string
 
 const (
-	KillLeader      Kind = "kill -9 a region's leader"
-	KillOracle      Kind = "kill -9 the oracle's leader"
-	KillAny         Kind = "kill -9 a node"
-	KillAll         Kind = "kill -9 all nodes"
-	StopLeader      Kind = "stop a region's leader"
-	StopOracle      Kind = "stop the oracle's leader"
-	StopAny         Kind = "stop a node"
-	Transfers       Kind = "leader transfers"
-	PartitionLeader Kind = "partition a region's leader"
-	PartitionOracle Kind = "partition the oracle's leader"
-	PartitionPair   Kind = "partition two nodes"
-	PartitionOneWay Kind = "partition one way"
-	StallLeader     Kind = "stall the disk of a region's leader"
-	StallOracle     Kind = "stall the disk of the oracle's leader"
-	MoveReplicas    Kind = "move three replicas"
-	MoveAndKill     Kind = "move a replica and kill -9 a node"
-	ReplaceLost     Kind = "replace a lost member"
-	ReplaceOracle   Kind = "replace the oracle's leader"
-	KillVictims     Kind = "kill -9 all but the survivors"
-	FillDisk        Kind = "fill a disk"
+	KillLeader        Kind = "kill -9 a region's leader"
+	KillOracle        Kind = "kill -9 the oracle's leader"
+	KillAny           Kind = "kill -9 a node"
+	KillAll           Kind = "kill -9 all nodes"
+	StopLeader        Kind = "stop a region's leader"
+	StopOracle        Kind = "stop the oracle's leader"
+	StopAny           Kind = "stop a node"
+	Transfers         Kind = "leader transfers"
+	PartitionLeader   Kind = "partition a region's leader"
+	PartitionOracle   Kind = "partition the oracle's leader"
+	PartitionPair     Kind = "partition two nodes"
+	PartitionOneWay   Kind = "partition one way"
+	StallLeader       Kind = "stall the disk of a region's leader"
+	StallOracle       Kind = "stall the disk of the oracle's leader"
+	MoveReplicas      Kind = "move three replicas"
+	MoveAndKill       Kind = "move a replica and kill -9 a node"
+	ReplaceLost       Kind = "replace a lost member"
+	ReplaceOracle     Kind = "replace the oracle's leader"
+	KillVictims       Kind = "kill -9 all but the survivors"
+	FillDisk          Kind = "fill a disk"
+	PowerCutWrites    Kind = "power cuts during writes"
+	PowerCutElections Kind = "power cuts during elections"
 )
 
 // Moves reports whether the fault needs more nodes than replicas.
@@ -45,6 +47,9 @@ func (f Kind) Moves() bool { return f == MoveReplicas || f == MoveAndKill }
 
 // FollowsRegion reports whether the fault waits for a particular region, which must not be merged away.
 func (f Kind) FollowsRegion() bool { return f.Moves() || f == Transfers }
+
+// CutsPower reports whether the fault needs Runner.Disks.
+func (f Kind) CutsPower() bool { return f == PowerCutWrites || f == PowerCutElections }
 
 // Partitions reports whether the fault needs network namespaces.
 func (f Kind) Partitions() bool { return strings.HasPrefix(string(f), "partition") }
@@ -61,6 +66,8 @@ type Runner struct {
 	Net *netns.Net
 	// Volumes hold the nodes' data directories. They are required for FillDisk.
 	Volumes []*proc.Volume
+	// Disks hold the nodes' data directories. They are required for power cuts.
+	Disks []*proc.Disk
 	// Retire disposes of a removed member's data directory. It is required for replacements.
 	Retire func(*proc.Node) error
 	// Survivors is how many nodes, from the first on, keep their process under every fault but KillAll.
@@ -126,6 +133,8 @@ func (r *Runner) Inject(ctx context.Context, kind Kind, now control.Leaders) err
 		return r.restart(ctx, node)
 	case KillVictims:
 		return r.restart(ctx, r.Cluster.Nodes[r.Survivors:]...)
+	case PowerCutWrites, PowerCutElections:
+		return r.cutPowerRepeatedly(ctx, kind == PowerCutElections)
 	case FillDisk:
 		return r.fillDisk(ctx, victim)
 	case StallLeader, StallOracle:

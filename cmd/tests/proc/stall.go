@@ -21,13 +21,21 @@ func (n *Node) StallDisk(ctx context.Context, d time.Duration) error {
 func (n *Node) SlowDisk(ctx context.Context, delay, d time.Duration) error {
 	stall, cancel := context.WithTimeout(ctx, d)
 	defer cancel()
-	cmd := exec.CommandContext(stall, "strace", "-f", "-qq", "-o", os.DevNull, "-p", strconv.Itoa(n.PID()),
+	if err := DelaySyncs(stall, n.PID(), delay); err != nil {
+		return fmt.Errorf("failed to stall the disk of %s: %w", n.Name, err)
+	}
+	return ctx.Err()
+}
+
+// DelaySyncs delays each sync of a process until ctx ends. It fails if strace exits before that.
+func DelaySyncs(ctx context.Context, pid int, delay time.Duration) error {
+	cmd := exec.CommandContext(ctx, "strace", "-f", "-qq", "-o", os.DevNull, "-p", strconv.Itoa(pid),
 		"-e", "trace=fsync,fdatasync", "-e", fmt.Sprintf("inject=fsync,fdatasync:delay_enter=%dms", delay.Milliseconds()))
 	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	// The blocked calls proceed when strace is gone.
 	out, err := cmd.CombinedOutput()
-	if stall.Err() == nil {
-		return errors.Join(fmt.Errorf("failed to stall the disk of %s: strace exited early: %s", n.Name, out), err)
+	if ctx.Err() == nil {
+		return errors.Join(fmt.Errorf("strace exited early: %s", out), err)
 	}
-	return ctx.Err()
+	return nil
 }

@@ -37,7 +37,11 @@ func main() {
 	plant := flag.String("plant", "", "plant a fault in the clients: stale or retry; the run must then fail")
 	file := flag.String("check", "", "run the checkers on this history file and exit")
 	keepGoing := flag.Bool("keep-going", false, "go on after a failed round")
+	power := flag.Bool("power-cuts", false, "use power cuts, which lose unsynced writes, in place of the other faults; needs root")
 	flag.Parse()
+	if *power {
+		faults = powerCuts
+	}
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
 	defer stop()
 	failed, err := run(ctx, *rounds, *binary, *etcd, *seed, *only, *dir, history.Plant(*plant), *file, *keepGoing)
@@ -102,7 +106,7 @@ func run(ctx context.Context, rounds int, binary string, etcd bool, seed uint64,
 					fmt.Println("  VIOLATION", v)
 				}
 			}
-			fmt.Printf("  again: go run ./robustness -rounds 1 -seed %d -fault %q\n", cfg.Seed, cfg.Fault)
+			fmt.Printf("  again: go run ./robustness -rounds 1 -seed %d -fault %q -power-cuts=%t\n", cfg.Seed, cfg.Fault, cfg.Fault.CutsPower())
 		}
 		note, err := keep(cfg.Dir, bad)
 		if err != nil {

@@ -22,6 +22,9 @@ var faults = []fault.Kind{
 	fault.KillLeader, fault.StopOracle, fault.Transfers, fault.KillOracle, fault.StopLeader, fault.KillAny, fault.KillAll, fault.StopAny,
 }
 
+// powerCuts need root, so only -power-cuts selects them.
+var powerCuts = []fault.Kind{fault.PowerCutElections, fault.PowerCutElections, fault.PowerCutWrites}
+
 // Round times.
 const (
 	readyTimeout = 2 * time.Minute
@@ -70,6 +73,7 @@ type round struct {
 	cfg     RoundConfig
 	rng     *rand.Rand
 	cluster *proc.Cluster
+	disks   []*proc.Disk
 	mover   control.Mover
 	traffic *history.Traffic
 	past    *history.Past
@@ -96,7 +100,22 @@ func RunRound(ctx context.Context, cfg RoundConfig) (result *RoundResult, err er
 	if cfg.Regions {
 		r.mover.Control = control.Braid{Cluster: cluster}
 	}
-	defer func() { err = errors.Join(err, cluster.Kill()) }()
+	defer func() {
+		err = errors.Join(err, cluster.Kill())
+		for _, disk := range r.disks {
+			err = errors.Join(err, disk.Unmount())
+		}
+	}()
+	if cfg.Fault.CutsPower() {
+		for _, n := range cluster.Nodes {
+			disk, err := proc.NewDisk(n.Dir)
+			if err != nil {
+				return nil, err
+			}
+			r.disks = append(r.disks, disk)
+			n.Data = filepath.Join(disk.Dir, "data")
+		}
+	}
 	startCtx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
 	if err := cluster.Start(startCtx); err != nil {
@@ -221,7 +240,7 @@ func (r *round) warm(ctx context.Context) error {
 func (r *round) fault(ctx context.Context, leaders control.Leaders) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	runner := fault.Runner{Mover: r.mover, Down: downTime}
+	runner := fault.Runner{Mover: r.mover, Down: downTime, Disks: r.disks}
 	return runner.Inject(ctx, r.cfg.Fault, leaders)
 }
 
