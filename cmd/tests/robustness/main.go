@@ -86,6 +86,7 @@ func run(ctx context.Context, rounds int, binary string, etcd bool, seed uint64,
 	for i := range rounds {
 		cfg := RoundConfig{Bin: binary, Regions: !etcd, Seed: seed + uint64(i), Fault: chosen[(seed+uint64(i))%uint64(len(chosen))], Plant: plant}
 		cfg.Dir = filepath.Join(dir, fmt.Sprint("round-", cfg.Seed))
+		cfg.AnySpeed = cfg.Fault.CutsPower() // each sync passes through two file systems
 		result, err := RunRound(ctx, cfg)
 		if ctx.Err() != nil {
 			break
