@@ -93,29 +93,6 @@ func (c *Cluster) partialLearner(m *doctorpb.Member) *Finding {
 	return f
 }
 
-// partition attributes each broken link to the end that reaches fewer peers.
-func (c *Cluster) partition(m *doctorpb.Member) *Finding {
-	var lost []string
-	doubts := cpuDoubt(m)
-	for _, peer := range c.reporters {
-		broken := !slices.Contains(m.Report.Reachable, peer.Id) || !slices.Contains(peer.Report.Reachable, m.Id)
-		if peer != m && c.up[peer.Id] && broken && len(m.Report.Reachable) <= len(peer.Report.Reachable) {
-			lost, doubts = append(lost, name(peer)), append(doubts, cpuDoubt(peer)...)
-		}
-	}
-	if len(lost) == 0 || !c.up[m.Id] {
-		return nil
-	}
-	return &Finding{
-		Code: "partition", Severity: Warning, Area: Raft, Summary: fmt.Sprintf("%s cannot reach %s", name(m), Count(len(lost), "running peer")),
-		Evidence: append([]string{"it has no working direct connection with " + strings.Join(lost, ", ")}, doubts...),
-		Next: []Step{
-			{"Check routes, firewalls and certificates for the peer URLs.", "etcdctl member list --consistency=s -w table"},
-			{"If the node does not listen at its listed peer URL, correct that URL.", fmt.Sprintf("etcdctl member update %x --peer-urls PEER_URL", m.Id)},
-		},
-	}
-}
-
 func (c *Cluster) quorums() (findings []Finding) {
 	lost := Finding{Code: "no-quorum", Severity: Critical, Area: Raft}
 	pd := lost

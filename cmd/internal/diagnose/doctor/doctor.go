@@ -83,8 +83,8 @@ func Diagnose(s *doctorpb.Survey) Diagnosis {
 	// Causes come before their symptoms.
 	findings := slices.Concat(
 		c.generations(), c.membership(), c.overload(), c.perNode(diskLatency, diskSpace, quota, writeStall, memoryPressure, droppedAuditRecords),
-		c.corruption(), c.alarms(), c.quorums(), c.missingVoters(),
-		c.perNode(c.partition, c.rebuildingReplicas, c.catchingUpReplicas, c.stalledApply, c.stalledOrder, c.laggingReplicas, c.partialLearner, slowWatchers),
+		c.corruption(), c.alarms(), c.quorums(), c.missingVoters(), c.partitions(),
+		c.perNode(c.rebuildingReplicas, c.catchingUpReplicas, c.stalledApply, c.stalledOrder, c.laggingReplicas, c.partialLearner, slowWatchers),
 		c.compaction(), c.fullPrefixes(), c.tenants(), c.malformedLimits(), c.leaseStorm(), c.hotKeys(), c.scheduling(), c.zoneRisks(), c.standbyFindings(),
 	)
 	d := Diagnosis{

@@ -227,6 +227,41 @@ func TestLongKeysInFindings(t *testing.T) {
 	}
 }
 
+func TestPartitionNamesTheMemberAtFault(t *testing.T) {
+	for _, tc := range []struct {
+		name      string
+		reachable [][]uint64 // by member; the rest of the fixture's members are left out
+		want      string     // the nodes, with a star if the advice is to update that node's URL
+	}{
+		{"one wrong URL", [][]uint64{{1, 2}, {1, 2}, {1, 2, 3}}, "n3*"},
+		{"two wrong URLs", [][]uint64{{1}, {1, 2}, {1, 3}}, "n2* n3*"},
+		{"wrong URL in a pair", [][]uint64{{1}, {1, 2}}, "n2*"},
+		{"URL that one other machine can use", [][]uint64{{1, 2, 3}, {1, 2, 3}, {1, 2, 3, 4}, {1, 2, 3, 4}}, "n4*"},
+		{"no outgoing connections", [][]uint64{{1}, {1, 2, 3}, {1, 2, 3}}, "n1"},
+		{"one link down", [][]uint64{{1, 2}, {1, 2, 3}, {2, 3}}, "n1 n3"},
+		{"isolated", [][]uint64{{1, 2}, {1, 2}, {3}}, "n3*"},
+	} {
+		s := healthy()
+		s.Members, s.Pd, s.Regions = s.Members[:len(tc.reachable)], nil, nil
+		for i, m := range s.Members {
+			m.Report.Reachable, m.Report.Replicas = tc.reachable[i], nil
+		}
+		var got []string
+		for _, f := range Diagnose(s.Survey).Findings {
+			switch {
+			case f.Code != "partition":
+			case strings.Contains(fmt.Sprint(f.Next), "member update "+f.Node[1:]):
+				got = append(got, f.Node+"*")
+			default:
+				got = append(got, f.Node)
+			}
+		}
+		if strings.Join(got, " ") != tc.want {
+			t.Errorf("%s: got %q, want %q", tc.name, got, tc.want)
+		}
+	}
+}
+
 func TestMergeTellsPartitionFromDeath(t *testing.T) {
 	majority, minority := healthy(), healthy()
 	majority.kill(5)
