@@ -209,12 +209,7 @@ func TestGenerations(t *testing.T) {
 	for _, r := range rows {
 		t.Run(r.name, func(t *testing.T) {
 			t.Parallel()
-			s := newScene(t, r.dirs)
-			for i, step := range r.steps {
-				t.Logf("step %d", i+1)
-				step(s)
-			}
-			s.checkAdvice()
+			newScene(t, r.dirs).run(r.steps)
 		})
 	}
 }

@@ -52,8 +52,8 @@ type machine struct {
 	logStart int // where the log of the current run begins
 }
 
-func newScene(t *testing.T, dirs [3]directory) *scene {
-	s := &scene{Cluster: tc.New(t, bounds, tc.Braid(t), 3), machines: map[int]*machine{}}
+func newScene(t *testing.T, dirs [3]directory, args ...string) *scene {
+	s := &scene{Cluster: tc.New(t, bounds, tc.Braid(t), 3, args...), machines: map[int]*machine{}}
 	for i, n := range append(slices.Clone(s.Nodes), s.NewNode()) {
 		m := &machine{Node: n, listen: tc.FreeAddr(t)}
 		m.name = newPeerName(t, n.Peer, m.listen)
@@ -77,6 +77,14 @@ func newScene(t *testing.T, dirs [3]directory) *scene {
 		s.prepare(s.machines[i+1], dir)
 	}
 	return s
+}
+
+func (s *scene) run(steps []step) {
+	for i, step := range steps {
+		s.T.Logf("step %d", i+1)
+		step(s)
+	}
+	s.checkAdvice()
 }
 
 func (s *scene) backup() string { return filepath.Join(s.Dir, "backup") }

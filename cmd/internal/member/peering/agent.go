@@ -44,6 +44,8 @@ type Placement interface {
 	Directory() *order.Directory
 	// DirectoryChanged is called when Table has changed. It must not block.
 	DirectoryChanged()
+	// KnownLeader is zero while this node hears of no leader.
+	KnownLeader() raftid.StoreID
 	// Sync waits until Directory includes everything that was committed before the call.
 	Sync(ctx context.Context) error
 	Propose(ctx context.Context, e order.Event) (order.EventResult, error)
@@ -76,7 +78,8 @@ type Agent struct {
 	placement Placement
 	wake      chan struct{}
 	calls     sync.WaitGroup // of serveStatus
-	reached   atomic.Bool    // a member has dialed this run at its URL (N8)
+	reached   atomic.Bool    // a member has dialed this run at its URL, or has recorded it (N8)
+	waiting   waitingRuns
 	rivals    rivals
 
 	view atomic.Pointer[view]
@@ -320,6 +323,7 @@ func (a *Agent) Run(ctx context.Context) {
 	defer wg.Wait()
 	wg.Go(func() { a.upgrade(ctx) })
 	wg.Go(func() { a.logFormerRivals(ctx) })
+	wg.Go(func() { a.admitWaiting(ctx) })
 	tick := time.NewTicker(idleInterval)
 	defer tick.Stop()
 	var removed <-chan time.Time
