@@ -29,6 +29,8 @@ const (
 	revisionEvery = 5 * time.Minute
 	periodicMax   = time.Hour // between two periodic compactions
 	looks         = 10        // at the revision, in the time between two periodic compactions
+	// suspectHours is six weeks, and the smallest round number of revisions that people keep.
+	suspectHours = 1000
 )
 
 // Policy is a mode with its retention. The zero value never compacts.
@@ -36,6 +38,8 @@ type Policy struct {
 	Mode   Mode
 	Period time.Duration // Periodic
 	Keep   int64         // Revision
+	// Warning is set if the retention was probably meant for the other mode.
+	Warning string
 }
 
 // Parse reads the values of the two flags as etcd does: a plain number means hours or revisions, by
@@ -65,12 +69,18 @@ func Parse(mode, retention string) (Policy, error) {
 	switch {
 	case p.Mode == Revision && d > 0:
 		p.Keep = int64(d) // as etcd takes it
+		p.Warning = fmt.Sprintf("--auto-compaction-retention=%s is read as %d revisions, because --auto-compaction-mode is revision; "+
+			"give a number of revisions, or use --auto-compaction-mode=periodic", retention, p.Keep)
 	case p.Mode == Revision:
 		p.Keep = int64(n)
 	case d > 0:
 		p.Period = d
 	default:
 		p.Period = time.Duration(n) * time.Hour
+		if n >= suspectHours {
+			p.Warning = fmt.Sprintf("--auto-compaction-retention=%d is read as %[1]d hours, because --auto-compaction-mode is periodic; "+
+				"give a duration with a unit, or use --auto-compaction-mode=revision", n)
+		}
 	}
 	return p, nil
 }

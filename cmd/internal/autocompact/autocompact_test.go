@@ -15,7 +15,7 @@ func TestParse(t *testing.T) {
 		{"periodic", "-1"}:  "error", {"periodic", "x"}: "error", {"", "1"}: "error", {"often", "1"}: "error", {"periodic", "-5s"}: "error",
 	} {
 		p, err := Parse(in[0], in[1])
-		got := fmt.Sprint(p)
+		got := fmt.Sprintf("{%s %v %d}", p.Mode, p.Period, p.Keep)
 		if err != nil {
 			got = "error"
 		}

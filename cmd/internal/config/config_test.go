@@ -2,6 +2,7 @@ package config
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"reflect"
@@ -116,6 +117,22 @@ func TestAutoCompaction(t *testing.T) {
 	p := parse(t, []string{"--auto-compaction-retention=90s"})
 	if got, err := p.Config.AutoCompaction(); err != nil || got.Period != 90*time.Second {
 		t.Errorf("%v %v", got, err)
+	}
+}
+
+func TestRetentionInTheOtherModesUnit(t *testing.T) {
+	for _, tc := range []struct{ mode, retention, want string }{
+		{"revision", "5m", "300000000000 revisions"},
+		{"periodic", "10000", "10000 hours"},
+		{"revision", "10000", ""},
+		{"revision", "0s", ""},
+		{"periodic", "72", ""},
+		{"periodic", "10000h", ""},
+	} {
+		p := parse(t, []string{"--auto-compaction-mode=" + tc.mode, "--auto-compaction-retention=" + tc.retention})
+		if got := fmt.Sprint(p.Notices); (len(p.Notices) > 0) != (tc.want != "") || !strings.Contains(got, tc.want) {
+			t.Errorf("%+v: got %s", tc, got)
+		}
 	}
 }
 

@@ -88,6 +88,9 @@ func Parse(args, environ []string) (*Parsed, error) {
 		return nil, err
 	}
 	p.warnOfEtcdDefaultDir(c)
+	if policy, err := c.AutoCompaction(); err == nil && policy.Warning != "" { // Validate reports the error
+		p.warn(policy.Warning)
+	}
 	p.Config = c
 	return p, nil
 }

@@ -1,12 +1,15 @@
 package node
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/diagnose/doctor"
+	"braid/cmd/internal/diagnose/doctor/doctorpb"
 )
 
 // TestAutoCompaction lets a store compact itself, through a restart of the node that does it: old
@@ -39,5 +42,18 @@ func TestAutoCompaction(t *testing.T) {
 			}
 		}
 		c.stop(c.nodes...)
+	}
+}
+
+func TestDoctorReportsMisreadRetention(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1, func(c *config.Config) { c.AutoCompactionMode, c.AutoCompactionRetention = "revision", "5m" })
+	c.start(c.nodes...)
+	survey := mustDo[*doctorpb.Survey](t)(doctorpb.NewDoctorClient(c.nodes[0].conn).Examine(within(t), &doctorpb.ExamineRequest{}))
+	findings := doctor.Diagnose(survey).Findings
+	if !slices.ContainsFunc(findings, func(f doctor.Finding) bool {
+		return f.Code == "compaction-retention" && f.Node == "n0" && strings.Contains(f.Evidence[0], "300000000000 revisions")
+	}) {
+		t.Errorf("got %+v", findings)
 	}
 }

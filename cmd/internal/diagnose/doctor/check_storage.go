@@ -133,6 +133,18 @@ func (c *Cluster) alarms() (findings []Finding) {
 	return findings
 }
 
+func misreadRetention(m *doctorpb.Member) *Finding {
+	warning := m.Report.Storage.GetRetentionWarning()
+	if warning == "" {
+		return nil
+	}
+	return &Finding{
+		Code: "compaction-retention", Severity: Warning, Area: MVCC, Summary: "the compaction retention of " + name(m) + " does not fit its mode",
+		Evidence: []string{Printable(warning)},
+		Next:     []Step{{"Correct the flags on " + name(m) + ", and restart it.", "systemctl restart braid"}},
+	}
+}
+
 func (c *Cluster) compaction() []Finding {
 	// Every replica counts its keys, so the sum is scaled to one replica per region.
 	var keys, replicas int64

@@ -85,7 +85,7 @@ func Diagnose(s *doctorpb.Survey) Diagnosis {
 		c.generations(), c.membership(), c.overload(), c.perNode(diskLatency, diskSpace, quota, writeStall, memoryPressure, droppedAuditRecords),
 		c.corruption(), c.alarms(), c.quorums(), c.missingVoters(), c.partitions(),
 		c.perNode(c.rebuildingReplicas, c.catchingUpReplicas, c.stalledApply, c.stalledOrder, c.laggingReplicas, c.partialLearner, slowWatchers),
-		c.compaction(), c.fullPrefixes(), c.tenants(), c.malformedLimits(), c.leaseStorm(), c.hotKeys(), c.scheduling(), c.zoneRisks(), c.standbyFindings(),
+		c.perNode(misreadRetention), c.compaction(), c.fullPrefixes(), c.tenants(), c.malformedLimits(), c.leaseStorm(), c.hotKeys(), c.scheduling(), c.zoneRisks(), c.standbyFindings(),
 	)
 	d := Diagnosis{
 		ClusterID: fmt.Sprintf("%x", s.ClusterId), Status: Healthy, Revision: c.newest().GetRevision(), Regions: len(s.Regions),

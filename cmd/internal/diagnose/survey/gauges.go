@@ -54,7 +54,7 @@ func (s *Service) gauges(ctx context.Context) *doctorpb.NodeReport {
 		},
 		Storage: &doctorpb.Storage{
 			LogicalBytes: uint64(max(c.Engine.LogicalBytes(), 0)), QuotaBytes: uint64(max(c.Flags.QuotaBytes, 0)), LiveKeys: c.Engine.LiveKeys(),
-			AutoCompaction: err == nil && compaction.Enabled(),
+			AutoCompaction: err == nil && compaction.Enabled(), RetentionWarning: compaction.Warning,
 		},
 	}
 	for _, p := range c.Health.Report().Problems {

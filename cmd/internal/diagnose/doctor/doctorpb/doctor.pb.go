@@ -1302,7 +1302,8 @@ type Storage struct {
 	CompactRevision   int64                  `protobuf:"varint,4,opt,name=compact_revision,json=compactRevision,proto3" json:"compact_revision,omitempty"`
 	CompactAgeSeconds float64                `protobuf:"fixed64,5,opt,name=compact_age_seconds,json=compactAgeSeconds,proto3" json:"compact_age_seconds,omitempty"` // since the node started or last saw a compaction
 	AutoCompaction    bool                   `protobuf:"varint,6,opt,name=auto_compaction,json=autoCompaction,proto3" json:"auto_compaction,omitempty"`
-	WriteStalled      bool                   `protobuf:"varint,7,opt,name=write_stalled,json=writeStalled,proto3" json:"write_stalled,omitempty"` // at both ends of the observation
+	WriteStalled      bool                   `protobuf:"varint,7,opt,name=write_stalled,json=writeStalled,proto3" json:"write_stalled,omitempty"`            // at both ends of the observation
+	RetentionWarning  string                 `protobuf:"bytes,8,opt,name=retention_warning,json=retentionWarning,proto3" json:"retention_warning,omitempty"` // why --auto-compaction-retention is probably a mistake
 	unknownFields     protoimpl.UnknownFields
 	sizeCache         protoimpl.SizeCache
 }
@@ -1384,6 +1385,13 @@ func (x *Storage) GetWriteStalled() bool {
 		return x.WriteStalled
 	}
 	return false
+}
+
+func (x *Storage) GetRetentionWarning() string {
+	if x != nil {
+		return x.RetentionWarning
+	}
+	return ""
 }
 
 type Memory struct {
@@ -2062,7 +2070,7 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\fwait_seconds\x18\x04 \x01(\x01R\vwaitSeconds\x12\x18\n" +
 	"\astalled\x18\x05 \x01(\bR\astalled\x12\x1a\n" +
 	"\bheadroom\x18\x06 \x01(\x04R\bheadroom\x12\x18\n" +
-	"\afilling\x18\a \x01(\bR\afilling\"\x95\x02\n" +
+	"\afilling\x18\a \x01(\bR\afilling\"\xc2\x02\n" +
 	"\aStorage\x12#\n" +
 	"\rlogical_bytes\x18\x01 \x01(\x04R\flogicalBytes\x12\x1f\n" +
 	"\vquota_bytes\x18\x02 \x01(\x04R\n" +
@@ -2071,7 +2079,8 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x10compact_revision\x18\x04 \x01(\x03R\x0fcompactRevision\x12.\n" +
 	"\x13compact_age_seconds\x18\x05 \x01(\x01R\x11compactAgeSeconds\x12'\n" +
 	"\x0fauto_compaction\x18\x06 \x01(\bR\x0eautoCompaction\x12#\n" +
-	"\rwrite_stalled\x18\a \x01(\bR\fwriteStalled\"w\n" +
+	"\rwrite_stalled\x18\a \x01(\bR\fwriteStalled\x12+\n" +
+	"\x11retention_warning\x18\b \x01(\tR\x10retentionWarning\"w\n" +
 	"\x06Memory\x12\x16\n" +
 	"\x06budget\x18\x01 \x01(\x04R\x06budget\x12\x18\n" +
 	"\awaiting\x18\x02 \x01(\x04R\awaiting\x12\x1a\n" +
