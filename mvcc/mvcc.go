@@ -93,8 +93,8 @@ type ScanOptions struct {
 	LeasesOnly bool
 	// NoMetadata promises only Key and Mod, which saves reading the value of a leased key too.
 	NoMetadata bool
-	// Tombstones lets the reader also pass on the deleted keys that it steps over, so that a caller can bound its time.
-	// Version.Tombstone tells them apart, whatever the other options. A scan of a single key may leave its tombstone out.
+	// Tombstones also passes on the deleted keys, for a caller that bounds its time or needs their revisions.
+	// Version.Tombstone tells them apart, whatever the other options.
 	Tombstones bool
 }
 

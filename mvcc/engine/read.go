@@ -133,7 +133,7 @@ func (r reader) scanOne(key []byte, at mvcc.Revision, opts mvcc.ScanOptions, fn 
 	defer b.release()
 	var v mvcc.Version
 	it, found, err := r.find(b, key, at, wantsValues(opts), &v)
-	if found && !v.Tombstone() {
+	if found && (opts.Tombstones || !v.Tombstone()) {
 		fn(&v)
 	}
 	if err = r.finish(it, err); err != nil {
