@@ -74,10 +74,9 @@ func (e *evaluator) rangeOp(r *pb.RangeRequest) *pb.RangeResponse {
 	return resp
 }
 
-// limitFirst says whether the limit is applied to the keys in key order, before sorting. For a
-// sort target without an order etcd does that too, although it then sorts what is left.
+// limitFirst says whether the limit may end the scan: nothing is sorted or filtered afterwards.
 func limitFirst(r *pb.RangeRequest) bool {
-	return etcdrule.KeyOrder(r) && !etcdrule.HasRevisionFilters(r)
+	return etcdrule.OrderOf(r).Natural() && !etcdrule.HasRevisionFilters(r)
 }
 
 func needsRevisions(r *pb.RangeRequest) bool {

@@ -221,11 +221,6 @@ func (m *modelStore) find(r *pb.RangeRequest) *pb.RangeResponse {
 	if r.CountOnly {
 		return resp
 	}
-	filters := r.MinModRevision != 0 || r.MaxModRevision != 0 || r.MinCreateRevision != 0 || r.MaxCreateRevision != 0
-	plain := r.SortOrder == pb.RangeRequest_NONE || r.SortTarget == pb.RangeRequest_KEY && r.SortOrder == pb.RangeRequest_ASCEND
-	if plain && !filters && r.Limit > 0 && int64(len(kvs)) > r.Limit+1 {
-		kvs = kvs[:r.Limit+1]
-	}
 	kvs = slices.DeleteFunc(kvs, func(kv *mvccpb.KeyValue) bool {
 		out := func(v, lo, hi int64) bool { return lo != 0 && v < lo || hi != 0 && v > hi }
 		return out(kv.ModRevision, r.MinModRevision, r.MaxModRevision) || out(kv.CreateRevision, r.MinCreateRevision, r.MaxCreateRevision)

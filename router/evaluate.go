@@ -427,7 +427,7 @@ func (e *evaluation) rangeOp(ctx context.Context, req *pb.RangeRequest) (*pb.Ran
 	resp := &pb.RangeResponse{Header: &pb.ResponseHeader{}}
 	e.stamp(&resp.Header.Revision)
 	sel := selectionOf(req)
-	limited := req.Limit > 0 && etcdrule.KeyOrder(req) && !etcdrule.HasRevisionFilters(req)
+	limited := req.Limit > 0 && etcdrule.OrderOf(req).Natural() && !etcdrule.HasRevisionFilters(req)
 	var kvs []*mvccpb.KeyValue
 	// One scan, because the span may have as many gaps as the transaction has deletions.
 	err := e.each(ctx, selection{keysOnly: sel.keysOnly || req.CountOnly}, span, []mvcc.Span{span}, func(kv *mvccpb.KeyValue) error {
@@ -477,10 +477,6 @@ func (l *ownRange) finish() {
 	c := collector{order: etcdrule.OrderOf(req)}
 	if req.Limit > 0 && req.Limit < math.MaxInt64 {
 		c.limit = req.Limit
-		// Where etcd applies the limit before sorting, one more than the limit is sorted.
-		if early := etcdrule.KeyOrder(req) && (c.order.Natural() || !etcdrule.HasRevisionFilters(req)); early && int64(len(kvs)) > req.Limit+1 {
-			kvs = kvs[:req.Limit+1]
-		}
 	}
 	c.add(kvs)
 	l.resp.Kvs, l.resp.More = c.result()

@@ -62,10 +62,10 @@ func (r *Router) rangeAt(ctx context.Context, req *pb.RangeRequest, span mvcc.Sp
 	}
 	// Where nothing is left out, what was read is the count.
 	sel.wantCount = limited || etcdrule.HasRevisionFilters(req)
-	// The limit ends the walk only where etcd applies it before sorting.
-	early := limited && etcdrule.KeyOrder(req) && (c.order.Natural() || !etcdrule.HasRevisionFilters(req))
+	// The limit ends the walk only if the keys need no sorting.
+	early := limited && c.order.Natural()
 	// A serializable read may be of a state that is not quite that of its revision.
-	paged := early && c.order.Natural() && !etcdrule.HasRevisionFilters(req) && !req.Serializable
+	paged := early && !etcdrule.HasRevisionFilters(req) && !req.Serializable
 	counted := false
 	if paged {
 		if resp.Count, counted = r.counts.get(span, rev); counted {

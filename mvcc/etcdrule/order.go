@@ -21,9 +21,9 @@ func Passes(r *pb.RangeRequest, mod, create int64) bool {
 		r.GetMaxCreateRevision() != 0 && create > r.GetMaxCreateRevision())
 }
 
-// KeyOrder says whether a range wants the natural order, ascending by key. As in etcd, an order
-// of NONE with a target other than the key counts as natural order for the place where the limit
-// is applied, although the result is then sorted.
+// KeyOrder says whether etcd takes a range for one in key order, and so accepts it for RangeStream. That includes a
+// target other than the key without an order, which is sorted all the same. Use Order.Natural to decide whether a limit
+// may end a scan.
 func KeyOrder(r *pb.RangeRequest) bool {
 	return r.GetSortOrder() == pb.RangeRequest_NONE ||
 		r.GetSortTarget() == pb.RangeRequest_KEY && r.GetSortOrder() == pb.RangeRequest_ASCEND

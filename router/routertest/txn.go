@@ -221,8 +221,6 @@ func Range(alive []mvcc.Version, r *pb.RangeRequest) *pb.RangeResponse {
 	if r.CountOnly {
 		return resp
 	}
-	byKey := r.SortOrder == pb.RangeRequest_NONE || (r.SortTarget == pb.RangeRequest_KEY && r.SortOrder == pb.RangeRequest_ASCEND)
-	filtered := r.MinModRevision != 0 || r.MaxModRevision != 0 || r.MinCreateRevision != 0 || r.MaxCreateRevision != 0
 	kvs := make([]*mvccpb.KeyValue, 0, len(alive))
 	for _, v := range alive {
 		kv := keyValue(v)
@@ -230,9 +228,6 @@ func Range(alive []mvcc.Version, r *pb.RangeRequest) *pb.RangeResponse {
 			kv.Value, kv.Lease = nil, 0
 		}
 		kvs = append(kvs, kv)
-	}
-	if byKey && !filtered && r.Limit > 0 && int64(len(kvs)) > r.Limit+1 {
-		kvs = kvs[:r.Limit+1]
 	}
 	outside := func(value, low, high int64) bool { return (low != 0 && value < low) || (high != 0 && value > high) }
 	kvs = slices.DeleteFunc(kvs, func(kv *mvccpb.KeyValue) bool {
@@ -257,7 +252,7 @@ func Range(alive []mvcc.Version, r *pb.RangeRequest) *pb.RangeResponse {
 	if r.SortOrder == pb.RangeRequest_DESCEND {
 		sorter = sort.Reverse(sorter)
 	}
-	if !byKey || r.SortTarget != pb.RangeRequest_KEY {
+	if r.SortOrder == pb.RangeRequest_DESCEND || r.SortTarget != pb.RangeRequest_KEY {
 		sort.Sort(sorter)
 	}
 	if r.Limit > 0 && int64(len(kvs)) > r.Limit {

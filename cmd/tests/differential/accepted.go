@@ -2,10 +2,12 @@ package main
 
 import (
 	"context"
+	"slices"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/grpc/codes"
+	"google.golang.org/protobuf/proto"
 )
 
 // An accepted difference is one that is known, wanted, and told to users in docs/differences.md.
@@ -84,7 +86,7 @@ var acceptedDifferences = []accepted{
 				return false
 			}
 			whole := Request{"Range", m}
-			want = s.etcd.Do(context.Background(), whole)
+			want = s.etcd.Do(context.Background(), s.forReference(whole))
 			return equal(want, got) || equalButTies(whole, want, got)
 		},
 	},
@@ -97,4 +99,35 @@ var acceptedDifferences = []accepted{
 				strings.Contains(want.Text, text) && strings.Contains(got.Text, text)
 		},
 	},
+}
+
+// forReference returns the request to which etcd gives the response that Braid owes for r. With a sort target and no
+// order, etcd applies the limit before it sorts. Braid responds as for an ascending order.
+func (s *Session) forReference(r Request) Request {
+	if !s.setup.OwnFlags || r.Method != "Range" && r.Method != "Txn" {
+		return r
+	}
+	r.Msg = proto.Clone(r.Msg)
+	switch m := r.Msg.(type) {
+	case *pb.RangeRequest:
+		orderExplicitly(m)
+	case *pb.TxnRequest:
+		orderTxnExplicitly(m)
+	}
+	return r
+}
+
+func orderExplicitly(r *pb.RangeRequest) {
+	if r.GetSortTarget() != pb.RangeRequest_KEY && r.SortOrder == pb.RangeRequest_NONE && r.Limit > 0 {
+		r.SortOrder = pb.RangeRequest_ASCEND
+	}
+}
+
+func orderTxnExplicitly(t *pb.TxnRequest) {
+	for _, op := range slices.Concat(t.GetSuccess(), t.GetFailure()) {
+		orderExplicitly(op.GetRequestRange())
+		if inner := op.GetRequestTxn(); inner != nil {
+			orderTxnExplicitly(inner)
+		}
+	}
 }
