@@ -338,8 +338,10 @@ func (r *Replica) applyItem(h raftstore.Handle, batch mvcc.Batch, it *pdpb.Item,
 // putEffects writes one command's effects as the events of rev. subs are their places among these
 // events, nil when they are all of them in order (R1).
 func (r *Replica) putEffects(batch mvcc.Batch, effects []regionpb.Effect, subs []int64, rev mvcc.Revision, track bool) error {
+	var lastOf map[string]int
 	if r.cfg.Observer.Events != nil {
 		r.events = slices.Grow(r.events, len(effects))
+		lastOf = lastEffects(effects)
 	}
 	for i := range effects {
 		f := &effects[i]
@@ -382,11 +384,26 @@ func (r *Replica) putEffects(batch mvcc.Batch, effects []regionpb.Effect, subs [
 				return fmt.Errorf("applying revision %d: %w", rev, err)
 			}
 		}
-		if r.cfg.Observer.Events != nil {
+		if r.cfg.Observer.Events != nil && (lastOf == nil || lastOf[string(f.Key)] == i) {
 			r.events = append(r.events, v)
 		}
 	}
 	return nil
+}
+
+// lastEffects returns the position of each key's last effect, or nil if no key can have two. History keeps only a key's
+// last version in a revision, and live watchers must get the same events (I3). Validation lets a key be written twice
+// only if one nested transaction puts it and a later one deletes it.
+func lastEffects(effects []regionpb.Effect) map[string]int {
+	put := slices.IndexFunc(effects, func(f regionpb.Effect) bool { return !f.Delete })
+	if put < 0 || !slices.ContainsFunc(effects[put:], func(f regionpb.Effect) bool { return f.Delete }) {
+		return nil
+	}
+	last := make(map[string]int, len(effects))
+	for i := range effects {
+		last[string(effects[i].Key)] = i
+	}
+	return last
 }
 
 // resolveCreate finds the create revision of a key whose creator was pending at evaluation: it is

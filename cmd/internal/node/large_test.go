@@ -91,8 +91,7 @@ func largeWorkload(t *testing.T, n *testNode) (log []string) {
 		log = append(log, n.all())
 	}
 	last := n.put("end", "")
-	// A key that one transaction writes twice has two live events, but only the last one in history.
-	events := map[string]string{}
+	var events []string
 	for seen := int64(0); seen < last; {
 		resp, ok := <-watch
 		if !ok || resp.Err() != nil {
@@ -100,7 +99,7 @@ func largeWorkload(t *testing.T, n *testNode) (log []string) {
 		}
 		for _, e := range resp.Events {
 			seen = e.Kv.ModRevision
-			events[fmt.Sprintf("%d %s", seen, e.Kv.Key)] = fmt.Sprint(e.Type, e.Kv, e.PrevKv)
+			events = append(events, fmt.Sprint(e.Type, e.Kv, e.PrevKv))
 		}
 	}
 	return append(log, fmt.Sprint(events), fmt.Sprint("hash ", n.hash(0).Hash))
