@@ -95,6 +95,7 @@ func (r *Replica) apply(h raftstore.Handle) (again bool, err error) {
 		r.pos.Item, r.pos.Upto, r.pos.UptoTerm, r.pos.Cut = it.N, it.Upto, it.UptoTerm, it.Cut
 		r.pos.Revision, r.pos.Cum, r.pos.Fence = max(r.pos.Revision, it.Last()), it.Cum, max(r.pos.Fence, it.Fence)
 		if swept = r.sweep != nil; swept {
+			r.sweep.reportEmptied(r.cfg.Observer.Emptied)
 			r.sweep, r.pos.Sweep, again = nil, nil, true
 			break
 		}

@@ -143,7 +143,10 @@ type Observer struct {
 	// Swept replaces the events of an item with bulk effects or a sparse import, which must be read from history (T9). It is called
 	// before Applied moves.
 	Swept func(p *Position)
-	// Mismatch is called when a bulk effect does not match this replica's state: some replica is damaged.
+	// Emptied is called for each span of which a sweep has deleted all keys, once the tombstones are in the engine.
+	Emptied func(mvcc.Span)
+	// Mismatch is called when a bulk effect does not match this replica's state: some replica is damaged, or a
+	// coordinator of release 0.6 has used a wrong stored count.
 	Mismatch func(error)
 }
 

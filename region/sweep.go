@@ -46,6 +46,15 @@ func (s *sweep) keysLeft() int64 {
 	return left
 }
 
+// reportEmptied calls report, which may be nil, with the spans of the range deletions.
+func (s *sweep) reportEmptied(report func(mvcc.Span)) {
+	for _, f := range s.effects {
+		if report != nil && f.Range != nil && f.Detach == 0 {
+			report(mvcc.Span{Start: f.Key, End: f.Range.End})
+		}
+	}
+}
+
 // bulkEnabled reports whether all members understand bulk effects.
 func (r *Replica) bulkEnabled() bool {
 	return r.cfg.Level != nil && r.cfg.Level() >= pdpb.LevelMembership

@@ -52,6 +52,14 @@ func (r *Replica) invalidateCounts(s *sweep) {
 
 // countResponse serves a request that only counts.
 func countResponse(state keycount.Scanner, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+	if req.WantScan {
+		resp := &regionpb.ReadResponse{Scanned: true}
+		err := state.Scan(req.Span, state.Resolved, mvcc.ScanOptions{NoMetadata: true}, func(*mvcc.Version) bool {
+			resp.Count++
+			return true
+		})
+		return resp, err
+	}
 	if req.WantKeyBytes {
 		n, err := state.Measure(req.Span)
 		return &regionpb.ReadResponse{Count: n.Keys, KeyBytes: n.KeyBytes, Measured: true}, err

@@ -67,14 +67,32 @@ func (e *evaluation) deleteUnlisted(ctx context.Context, span mvcc.Span) (delete
 }
 
 // countLocked counts the keys of locked spans. It reads each replica's newest state, which equals that at the point
-// and cannot be compacted away. If a lock was lost, the prepare fails (T1).
+// and cannot be compacted away. If a lock was lost, the prepare fails (T1). It scans, because replicas delete no more
+// keys than it finds, and a stored count could be wrong (T8).
 func (r *Router) countLocked(ctx context.Context, p point, spans []mvcc.Span) ([]int64, error) {
 	counts := make([]int64, len(spans))
 	err := inParallel(ctx, r.opts.CountWorkers, len(spans), func(ctx context.Context, i int) (err error) {
-		counts[i], err = r.countSpan(ctx, p.view(0), spans[i])
+		counts[i], err = r.countByScan(ctx, p.view(0), spans[i])
 		return err
 	})
 	return counts, err
+}
+
+// countByScan has the replicas scan a span. If one is too old to confirm that, it reads the keys itself.
+func (r *Router) countByScan(ctx context.Context, v view, span mvcc.Span) (int64, error) {
+	sum, scanned, err := r.measureSpan(ctx, v, span, byScan)
+	if err != nil || scanned {
+		return sum.Keys, err
+	}
+	var keys int64
+	for s := r.scan(v, selection{keysOnly: true}, span); !s.done; {
+		kvs, err := s.next(ctx, 0)
+		if err != nil {
+			return 0, err
+		}
+		keys += int64(len(kvs))
+	}
+	return keys, nil
 }
 
 // deleteSpan deletes the keys of a range. keep, if not nil, gets each of them with its value.

@@ -49,7 +49,7 @@ func (s *frozenStore) Read(_ context.Context, _ pdpb.Descriptor, req *regionpb.R
 	}
 	resp.Count = int64(len(resp.KVs))
 	if req.CountOnly {
-		resp.KVs = nil
+		resp.KVs, resp.Scanned = nil, req.WantScan
 	} else if req.Limit > 0 && resp.Count > req.Limit {
 		resp.KVs, resp.LimitHit = resp.KVs[:req.Limit], true
 	}

@@ -70,7 +70,7 @@ func (s *countingStores) Read(ctx context.Context, _ pdpb.Descriptor, req *regio
 	if !req.CountOnly {
 		return &regionpb.ReadResponse{KVs: []*mvccpb.KeyValue{{Key: []byte("a")}, {Key: []byte("b")}}, LimitHit: true}, nil
 	}
-	return &regionpb.ReadResponse{Count: 1e9}, Work(ctx, func() error { time.Sleep(time.Minute); return ctx.Err() })
+	return &regionpb.ReadResponse{Count: 1e9, Scanned: req.WantScan}, Work(ctx, func() error { time.Sleep(time.Minute); return ctx.Err() })
 }
 
 func TestLongAttempt(t *testing.T) {

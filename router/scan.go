@@ -197,20 +197,29 @@ func (r *Router) count(ctx context.Context, v view, span mvcc.Span) (int64, erro
 
 // countSpan counts on the caller's goroutine, region after region.
 func (r *Router) countSpan(ctx context.Context, v view, span mvcc.Span) (int64, error) {
-	sum, _, err := r.measureSpan(ctx, v, span, false)
+	sum, _, err := r.measureSpan(ctx, v, span, plainCount)
 	return sum.Keys, err
 }
 
-// measureSpan is countSpan that may also ask for the lengths of the keys. measured says that every replica knew how.
-func (r *Router) measureSpan(ctx context.Context, v view, span mvcc.Span, keyBytes bool) (sum mvcc.KeyCount, measured bool, err error) {
+// countKind is what a count asks of the replicas. Older releases make a plain count of every kind.
+type countKind int
+
+const (
+	plainCount   countKind = iota
+	withKeyBytes           // also adds up the lengths of the keys
+	byScan                 // uses no stored or cached count
+)
+
+// measureSpan is countSpan of any kind. measured says that every replica has confirmed a kind other than plainCount.
+func (r *Router) measureSpan(ctx context.Context, v view, span mvcc.Span, kind countKind) (sum mvcc.KeyCount, measured bool, err error) {
 	b := r.backoff()
 	measured = true
 	for !span.Empty() {
-		resp, next, err := r.countStep(ctx, v, span, keyBytes)
+		resp, next, err := r.countStep(ctx, v, span, kind)
 		switch {
 		case err == nil:
 			sum = sum.Plus(mvcc.KeyCount{Keys: resp.Count, KeyBytes: resp.KeyBytes})
-			measured = measured && resp.Measured
+			measured = measured && (kind == withKeyBytes && resp.Measured || kind == byScan && resp.Scanned)
 			if next == nil {
 				return sum, measured, nil
 			}
@@ -227,14 +236,14 @@ func (r *Router) measureSpan(ctx context.Context, v view, span mvcc.Span, keyByt
 }
 
 // countStep counts what one region has of the span, and says where to go on; nil is the end.
-func (r *Router) countStep(ctx context.Context, v view, span mvcc.Span, keyBytes bool) (*regionpb.ReadResponse, []byte, error) {
+func (r *Router) countStep(ctx context.Context, v view, span mvcc.Span, kind countKind) (*regionpb.ReadResponse, []byte, error) {
 	d, ok := find(r.oracle.Regions(), span.Start)
 	if !ok {
 		return nil, nil, ErrNoRegion
 	}
 	clip := span.Intersect(d.Span)
 	req := countRequest(d, v, span)
-	req.WantKeyBytes = keyBytes
+	req.WantKeyBytes, req.WantScan = kind == withKeyBytes, kind == byScan
 	resp, err := r.stores.Read(ctx, *d, req)
 	if err != nil {
 		return nil, nil, raced(err)

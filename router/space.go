@@ -152,7 +152,7 @@ func (a *attempt) boundBulk(ctx context.Context, effects []*regionpb.Effect) (ma
 	err := a.r.at(ctx, false, nil, func(ctx context.Context, p point) error {
 		return inParallel(ctx, a.r.opts.CountWorkers, len(effects), func(ctx context.Context, i int) error {
 			f := effects[i]
-			n, measured, err := a.r.measureSpan(ctx, p.view(0), mvcc.Span{Start: f.Key, End: f.Range.End}, true)
+			n, measured, err := a.r.measureSpan(ctx, p.view(0), mvcc.Span{Start: f.Key, End: f.Range.End}, withKeyBytes)
 			if measured {
 				mu.Lock()
 				defer mu.Unlock()

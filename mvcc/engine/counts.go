@@ -2,6 +2,8 @@ package engine
 
 import (
 	"bytes"
+	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"slices"
@@ -53,9 +55,35 @@ func (s countStore) PinHeads(span mvcc.Span) (storedcount.Heads, error) {
 		return nil, err
 	}
 	return func(fn func(*mvcc.Version) bool) error {
-		err := pinned.Scan(span, mvcc.Latest, mvcc.ScanOptions{NoMetadata: true, Tombstones: true}, fn)
-		return errors.Join(err, pinned.Close())
+		return errors.Join(pinned.scanHeads(span, fn), pinned.Close())
 	}, nil
+}
+
+// scanHeads is storedcount.Heads for a span.
+func (r reader) scanHeads(span mvcc.Span, fn func(*mvcc.Version) bool) error {
+	return r.Scan(span, mvcc.Latest, mvcc.ScanOptions{NoMetadata: true, Tombstones: true}, fn)
+}
+
+// VerifyCounts compares the stored counts with the keys, unless the next Open would discard them as stale. The error
+// wraps storedcount.ErrMiscounted if some are wrong, and then says how to have them rebuilt.
+func (in *Inspector) VerifyCounts(ctx context.Context) error {
+	records, generation, err := readCounts(in.db)
+	if err != nil {
+		return markCorrupt(err)
+	}
+	marker := in.fs.PathJoin(in.dir, markerOf(generation))
+	if _, err := in.fs.Stat(marker); isNotExist(err) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	err = storedcount.Verify(records, func(span mvcc.Span, fn func(*mvcc.Version) bool) error {
+		return cmp.Or(in.scanHeads(span, fn), ctx.Err())
+	})
+	if errors.Is(err, storedcount.ErrMiscounted) {
+		return fmt.Errorf("%w; no key is damaged: remove %s, and the next start rebuilds the counts", err, marker)
+	}
+	return err
 }
 
 func (s countStore) WriteCounts(records []storedcount.Record) error {
@@ -113,7 +141,7 @@ func (s countStore) load() error {
 		_, err := s.keepOnlyMarker("")
 		return err
 	}
-	records, generation, err := s.read()
+	records, generation, err := readCounts(s.e.db)
 	if err != nil {
 		return err
 	}
@@ -138,8 +166,8 @@ func (s countStore) load() error {
 
 func markerOf(generation uint64) string { return countsMarker + strconv.FormatUint(generation, 10) }
 
-func (s countStore) read() (records []storedcount.Record, generation uint64, err error) {
-	it, err := s.e.db.NewIter(&pebble.IterOptions{LowerBound: keyCounts, UpperBound: append(slices.Clip(keyCountsGeneration), 0)})
+func readCounts(db *pebble.DB) (records []storedcount.Record, generation uint64, err error) {
+	it, err := db.NewIter(&pebble.IterOptions{LowerBound: keyCounts, UpperBound: append(slices.Clip(keyCountsGeneration), 0)})
 	if err != nil {
 		return nil, 0, err
 	}

@@ -73,6 +73,8 @@ type bucket struct {
 
 	job         *Job  // will replace the bucket
 	indivisible int64 // its keys when a scan found no boundary among them
+	suspect     bool  // its count must be compared with a scan
+	unreadable  bool  // its scan has failed, and is not repeated until RetryUnreadable
 }
 
 // step is the net change of one revision.

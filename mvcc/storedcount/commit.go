@@ -124,6 +124,7 @@ func (t *Table) release(buf *buffers, committed bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if committed {
+		t.noteNegativeLocked(buf)
 		for i := range buf.changes {
 			t.applyLocked(&buf.changes[i])
 		}

@@ -16,23 +16,33 @@ const (
 	jobBuckets = 16
 )
 
-// ErrMiscounted reports that a scan contradicted a stored count, which has been corrected.
-var ErrMiscounted = errors.New("a stored key count was wrong")
+var (
+	// ErrMiscounted reports that a stored count was contradicted. The table then rebuilds all of them.
+	ErrMiscounted = errors.New("a stored key count was wrong")
+	// ErrUnreadable reports a failed scan. Maintain continues with the other buckets.
+	ErrUnreadable = errors.New("failed to scan a bucket")
+)
 
 func (t *Table) needsScan(b *bucket) bool {
-	return !b.known || b.Keys > max(divideAbove*t.size, 2*b.indivisible)
+	return !b.known || b.suspect || b.Keys > max(divideAbove*t.size, 2*b.indivisible)
 }
 
 // small reports whether a bucket may be joined with a neighbour.
-func (t *Table) small(b *bucket) bool { return b.known && b.Keys <= t.size/2 }
+func (t *Table) small(b *bucket) bool { return b.known && !b.suspect && b.Keys <= t.size/2 }
 
-// Maintain joins small buckets, and returns the next scan that is due, or nil. The caller must run it.
+// Maintain joins small buckets, and returns the next scan that is due, or nil. The caller must run it before
+// it calls Maintain again.
 //
 // spans are those of the store's replicas, in key order. Nothing outside them is read. Their ends become boundaries of
 // buckets, so that a count of a whole region scans nothing, and regions do not wait for each other's commits.
 func (t *Table) Maintain(spans []mvcc.Span) (*Job, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
+	if t.distrusted {
+		if err := t.discardLocked(); err != nil {
+			return nil, err
+		}
+	}
 	if !t.due && slices.EqualFunc(spans, t.spans, sameSpan) {
 		return nil, nil
 	}
@@ -74,7 +84,7 @@ func (t *Table) findWorkLocked(span mvcc.Span) (work *mvcc.Span, scan bool) {
 	from, to := t.overlappingLocked(span)
 	inside := func(i int) bool { return i > from && i < to-1 || span.Covers(t.spanLocked(i)) }
 	for i := from; i < to; i++ {
-		if b := t.buckets[i]; b.job == nil && (t.needsScan(b) || !inside(i)) {
+		if b := t.buckets[i]; b.job == nil && !b.unreadable && (t.needsScan(b) || !inside(i)) {
 			return new(t.spanLocked(i)), true
 		}
 		end, keys := i, int64(0)
@@ -132,10 +142,26 @@ func (j *Job) Run() (scanned int64, err error) {
 		return true
 	})
 	if err != nil {
-		j.abandon()
-		return built.keys, err
+		return built.keys, j.setAside(fmt.Errorf("%w in %v: %w", ErrUnreadable, built.span, err))
 	}
 	return built.keys, j.store()
+}
+
+// setAside ends a job whose scan has failed, so that Maintain passes over the keys that it could not read. A known bucket
+// stays as it is. Of an unknown one, which may span many replicas, it keeps the buckets that were complete.
+func (j *Job) setAside(cause error) error {
+	if j.pinned.known {
+		j.table.mu.Lock()
+		defer j.table.mu.Unlock()
+		j.bucket.job, j.bucket.unreadable = nil, true
+		return cause
+	}
+	last := j.built.buckets[len(j.built.buckets)-1]
+	last.state, last.unreadable = state{}, true
+	if err := j.store(); err != nil {
+		return fmt.Errorf("%w, after: %v", err, cause) // not ErrUnreadable, because Maintain will return the bucket again
+	}
+	return cause
 }
 
 func (j *Job) abandon() {
@@ -151,6 +177,7 @@ func (j *Job) store() error {
 	defer t.mu.Unlock()
 	at, _ := t.awaitLocked(mvcc.Key(j.bounds.Start))
 	j.bucket.job = nil
+	t.distrusted = t.distrusted || miscounted != nil
 	if t.buckets[at] != j.bucket {
 		return nil // a snapshot has replaced the keys
 	}

@@ -41,6 +41,10 @@ type Table struct {
 	buckets  []*bucket  // cover the key space in order
 	due      bool       // a bucket may need maintenance
 	spans    []mvcc.Span
+
+	// distrusted is set from the discovery of a wrong count until Maintain has made all buckets unknown.
+	distrusted    bool
+	contradiction error // the discovery, if Maintain has to report it
 }
 
 // New returns a table of the stored records, which are in key order. Without any, all keys are in one unknown bucket.
@@ -65,7 +69,7 @@ func (t *Table) StoredCount(span mvcc.Span, rev mvcc.Revision) (sum mvcc.KeyCoun
 	defer t.mu.Unlock()
 	first := t.findLocked(span.Start)
 	end = t.spanLocked(first).Intersect(span).End
-	if !bytes.Equal(t.buckets[first].start, span.Start) {
+	if t.distrusted || !bytes.Equal(t.buckets[first].start, span.Start) {
 		return sum, end, false
 	}
 	whole := len(t.buckets) // the buckets before it end within span

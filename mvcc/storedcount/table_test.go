@@ -284,8 +284,131 @@ func TestAScanCorrectsAWrongCount(t *testing.T) {
 	s.table.buckets[0].Keys++
 	job, err := s.table.Maintain([]mvcc.Span{{}})
 	s.must(err)
-	if _, err := job.Run(); !errors.Is(err, ErrMiscounted) || s.check(mvcc.Span{}, mvcc.Latest) > 0 {
+	if _, err := job.Run(); !errors.Is(err, ErrMiscounted) {
 		t.Errorf("got %v", err)
+	}
+	s.maintain(mvcc.Span{})
+	if unknown := s.check(mvcc.Span{}, mvcc.Latest); unknown > 0 {
+		t.Errorf("%d keys are unknown", unknown)
+	}
+}
+
+// Whichever way one wrong count is found, another that is far from it must be corrected too.
+func TestAMismatchRebuildsAllCounts(t *testing.T) {
+	for name, tc := range map[string]struct {
+		off        int64 // of the bucket that begins at key 8
+		deleteUpTo int
+	}{"too high": {1, 20}, "too low": {-1, 20}, "too low at the edge": {-1, 11}} {
+		t.Run(name, func(t *testing.T) {
+			s := newStore(t, 4)
+			s.must(s.toggle(keys(0, 40)...))
+			s.maintain(mvcc.Span{})
+			wrong := s.table.buckets[2]
+			wrong.KeyCount = wrong.Plus(mvcc.KeyCount{Keys: tc.off, KeyBytes: tc.off * int64(len(key(11)))})
+			s.table.buckets[8].Keys += 3
+			s.must(s.toggle(keys(0, tc.deleteUpTo)...))
+			s.table.Recheck(mvcc.Span{End: key(tc.deleteUpTo)})
+			for {
+				job, err := s.table.Maintain([]mvcc.Span{{}})
+				if job != nil {
+					_, err = job.Run()
+				}
+				if errors.Is(err, ErrMiscounted) {
+					break
+				}
+				if err != nil || job == nil {
+					t.Fatalf("maintenance ended with %v", err)
+				}
+			}
+			s.check(mvcc.Span{}, mvcc.Latest)
+			s.maintain(mvcc.Span{})
+			s.Flush()
+			s.crash()
+			if unknown := s.check(mvcc.Span{}, mvcc.Latest); unknown > 0 {
+				t.Errorf("%d keys are unknown", unknown)
+			}
+		})
+	}
+}
+
+func TestVerify(t *testing.T) {
+	s := newStore(t, 4)
+	s.must(s.toggle(key(1), key(2)))
+	s.must(s.toggle(key(2)))
+	right := state{known: true, KeyCount: mvcc.KeyCount{Keys: 1, KeyBytes: int64(len(key(1)))}, last: 2}
+	for name, tc := range map[string]struct {
+		change func(*state)
+		want   error
+	}{
+		"right":           {func(*state) {}, nil},
+		"unknown":         {func(s *state) { *s = state{} }, nil},
+		"keys":            {func(s *state) { s.Keys++ }, ErrMiscounted},
+		"bytes":           {func(s *state) { s.KeyBytes++ }, ErrMiscounted},
+		"missed deletion": {func(s *state) { s.last-- }, ErrMiscounted},
+	} {
+		stored := right
+		tc.change(&stored)
+		err := Verify([]Record{{Value: stored.append(nil)}}, func(span mvcc.Span, fn func(*mvcc.Version) bool) error {
+			return s.Scan(span, mvcc.Latest, mvcc.ScanOptions{Tombstones: true}, fn)
+		})
+		if !errors.Is(err, tc.want) {
+			t.Errorf("%s: got %v", name, err)
+		}
+	}
+}
+
+var errDisk = errors.New("input/output error")
+
+// damaged is a store whose scans fail at one key.
+type damaged struct {
+	*store
+	key []byte
+}
+
+func (d *damaged) PinHeads(span mvcc.Span) (Heads, error) {
+	heads, err := d.store.PinHeads(span)
+	return func(fn func(*mvcc.Version) bool) error {
+		var failed error
+		err := heads(func(v *mvcc.Version) bool {
+			if string(v.Key) == string(d.key) {
+				failed = errDisk
+			}
+			return failed == nil && fn(v)
+		})
+		return errors.Join(err, failed)
+	}, err
+}
+
+func TestAnUnreadableBucketDoesNotStopARebuild(t *testing.T) {
+	s := newStore(t, 2)
+	s.must(s.toggle(keys(0, 100)...))
+	disk := &damaged{s, key(30)}
+	s.table = New(disk, s.size, nil)
+	spans := []mvcc.Span{{End: key(40)}, {Start: key(40)}}
+	for failures := 0; ; {
+		job, err := s.table.Maintain(spans)
+		s.must(err)
+		if job == nil {
+			break
+		}
+		if _, err := job.Run(); errors.Is(err, errDisk) {
+			failures++
+		} else {
+			s.must(err)
+		}
+		if failures > 1 {
+			t.Fatalf("the unreadable bucket is scanned again, while %d keys are unknown", s.check(mvcc.Span{}, mvcc.Latest))
+		}
+	}
+	// The bucket in which the scan failed reaches to the end of its replica's span.
+	if unknown := s.check(mvcc.Span{}, mvcc.Latest); unknown != 12 {
+		t.Errorf("%d keys are unknown, want 12", unknown)
+	}
+	disk.key = nil
+	s.table.RetryUnreadable()
+	s.maintain(spans...)
+	if unknown := s.check(mvcc.Span{}, mvcc.Latest); unknown > 0 {
+		t.Errorf("%d keys are unknown after a retry", unknown)
 	}
 }
 

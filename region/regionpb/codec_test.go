@@ -265,20 +265,20 @@ func TestRPCRoundTrip(t *testing.T) {
 		}
 	}
 
-	for _, r := range []*ReadRequest{{Region: 9, Cut: 4, Lease: -8, Leases: true, NoValues: true}, {Region: 9, CountOnly: true, WantKeyBytes: true}, {Region: 9, Leases: true, Of: []int64{7, -1, 1 << 40}}} {
+	for _, r := range []*ReadRequest{{Region: 9, Cut: 4, Lease: -8, Leases: true, NoValues: true}, {Region: 9, CountOnly: true, WantKeyBytes: true}, {Region: 9, CountOnly: true, WantScan: true}, {Region: 9, Leases: true, Of: []int64{7, -1, 1 << 40}}} {
 		if gr, err := DecodeReadRequest(AppendReadRequest(nil, r)); err != nil || !reflect.DeepEqual(gr, r) {
 			t.Fatalf("%+v came back as %+v, %v", r, gr, err)
 		}
 	}
 
-	rr := &ReadResponse{Count: 7, More: true, Resume: []byte("m"), Rev: 44, Now: 50, LimitHit: true, KeyBytes: 300, Measured: true, KVs: []*mvccpb.KeyValue{
+	rr := &ReadResponse{Count: 7, More: true, Resume: []byte("m"), Rev: 44, Now: 50, LimitHit: true, KeyBytes: 300, Measured: true, Scanned: true, KVs: []*mvccpb.KeyValue{
 		{Key: []byte("a"), Value: []byte("1"), CreateRevision: 4, ModRevision: 9, Version: 3, Lease: -7}, {Key: []byte("b")}}}
 	data = AppendReadResponse(make([]byte, 0, ReadResponseSize(rr)), rr, nil)
 	if len(data) > ReadResponseSize(rr) {
 		t.Errorf("%d bytes, the bound is %d", len(data), ReadResponseSize(rr))
 	}
 	grr, err := DecodeReadResponse(data)
-	if err != nil || grr.Count != 7 || !grr.More || string(grr.Resume) != "m" || grr.Rev != 44 || grr.Now != 50 || !grr.LimitHit || !grr.Measured || grr.KeyBytes != 300 || len(grr.KVs) != 2 {
+	if err != nil || grr.Count != 7 || !grr.More || string(grr.Resume) != "m" || grr.Rev != 44 || grr.Now != 50 || !grr.LimitHit || !grr.Measured || !grr.Scanned || grr.KeyBytes != 300 || len(grr.KVs) != 2 {
 		t.Fatalf("%+v, %v", grr, err)
 	}
 	for i := range rr.KVs {

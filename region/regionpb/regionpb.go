@@ -218,6 +218,9 @@ type ReadRequest struct {
 	Of []int64
 	// WantKeyBytes, with CountOnly, also asks for the lengths of the keys. Releases through 0.5 ignore it.
 	WantKeyBytes bool
+	// WantScan, with CountOnly, asks for a count that reads the keys, and uses no stored or cached count (T8). It
+	// overrides WantKeyBytes. Releases through 0.6 ignore it.
+	WantScan bool
 	// Done, if not nil, is closed when nobody waits for the response. It stands for the context in a read that has
 	// none, which then fails with Abandoned. It is not encoded.
 	Done <-chan struct{}
@@ -242,4 +245,6 @@ type ReadResponse struct {
 	// KeyBytes is the sum of the lengths of the counted keys, if Measured is set.
 	KeyBytes int64
 	Measured bool
+	// Scanned confirms WantScan.
+	Scanned bool
 }

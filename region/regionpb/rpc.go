@@ -203,6 +203,7 @@ const (
 	readNoValues
 	readOf
 	readKeyBytes
+	readScan
 )
 
 // AppendReadRequest appends the encoding of r to b.
@@ -225,6 +226,7 @@ func AppendReadRequest(b []byte, r *ReadRequest) []byte {
 	set(r.Lease != 0, readAttached)
 	set(len(r.Of) > 0, readOf)
 	set(r.WantKeyBytes, readKeyBytes)
+	set(r.WantScan, readScan)
 	b = binary.AppendUvarint(b, flags)
 	b = binary.AppendUvarint(b, uint64(r.Region))
 	b = binary.AppendUvarint(b, r.Epoch)
@@ -280,7 +282,7 @@ func DecodeReadRequest(data []byte) (*ReadRequest, error) {
 		}
 	}
 	r.Leases, r.NoValues = flags&readLeases != 0, flags&readNoValues != 0
-	r.WantKeyBytes = flags&readKeyBytes != 0
+	r.WantKeyBytes, r.WantScan = flags&readKeyBytes != 0, flags&readScan != 0
 	if flags&readAttached != 0 {
 		if r.Lease = d.Varint(); r.Lease == 0 {
 			d.Fail("lease")
@@ -304,6 +306,7 @@ const (
 	respMore = 1 << iota
 	respLimitHit
 	respMeasured // KeyBytes ends the response; only for a request that asks
+	respScanned
 )
 
 // ReadResponseSize bounds the encoding of r from above.
@@ -330,6 +333,9 @@ func AppendReadResponse(b []byte, r *ReadResponse, err error) []byte {
 	}
 	if r.Measured {
 		flags |= respMeasured
+	}
+	if r.Scanned {
+		flags |= respScanned
 	}
 	b = append(b, 0, flags)
 	b = binary.AppendUvarint(b, uint64(r.Rev))
@@ -367,7 +373,7 @@ func DecodeReadResponse(data []byte) (*ReadResponse, error) {
 	}
 	flags := d.Byte()
 	r := &ReadResponse{
-		More: flags&respMore != 0, LimitHit: flags&respLimitHit != 0,
+		More: flags&respMore != 0, LimitHit: flags&respLimitHit != 0, Scanned: flags&respScanned != 0,
 		Rev: mvcc.Revision(d.Uvarint()), Now: mvcc.Revision(d.Uvarint()), Count: int64(d.Uvarint()), Resume: d.Bytes(), KVs: d.kvs(),
 	}
 	if flags&respMeasured != 0 {

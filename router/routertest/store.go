@@ -282,6 +282,7 @@ func (s *Store) Read(ctx context.Context, _ pdpb.Descriptor, req *regionpb.ReadR
 		resp.Count = int64(len(list))
 	}
 	if req.CountOnly {
+		resp.Scanned = req.WantScan
 		if req.WantKeyBytes {
 			resp.Measured = true
 			for _, v := range list {

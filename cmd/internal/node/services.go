@@ -197,8 +197,11 @@ func (n *Node) observeReplica(h *host.Replica) host.Observer {
 	}
 	leaseFeed{n.leases, n.engine, n.standby, n.fail}.observe(h, &o)
 	o.Leader = n.leaderLog.Region()
+	o.Emptied = n.engine.Counts().Recheck
 	o.Mismatch = func(err error) {
-		n.log.Error("large transaction does not match this replica; a replica of the region is corrupt", zap.Uint64("region", uint64(h.ID())), zap.Error(err))
+		n.log.Error("large transaction does not match this replica; comparing the replicas and rebuilding the stored key counts",
+			zap.Uint64("region", uint64(h.ID())), zap.Error(err))
+		n.engine.Counts().Rebuild()
 		n.repair.Mismatches.Add(h.ID())
 	}
 	return o

@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"time"
@@ -21,11 +22,21 @@ const (
 
 // maintainCounts builds, divides and joins the buckets of the stored key counts.
 func maintainCounts(ctx context.Context, cfg *Config) {
+	var unreadableAt time.Time // zero if no scan has failed since the last retry
 	for pause := time.Duration(0); task.Sleep(ctx, pause) == nil; {
 		pause = countsPoll
-		switch err := scanCounts(ctx, cfg); {
+		if !unreadableAt.IsZero() && time.Since(unreadableAt) >= countsLogEvery {
+			unreadableAt = time.Time{}
+			cfg.Engine.Counts().RetryUnreadable()
+		}
+		unreadable, err := scanCounts(ctx, cfg)
+		if unreadable != nil && unreadableAt.IsZero() {
+			unreadableAt = time.Now()
+			cfg.Logger.Warn("failed to read some keys for the stored key counts; it will be retried", zap.Error(unreadable))
+		}
+		switch {
 		case errors.Is(err, storedcount.ErrMiscounted):
-			cfg.Logger.Error("corrected a stored key count", zap.Error(err))
+			cfg.Logger.Error("found a wrong stored key count; rebuilding all of them", zap.Error(err))
 		case err != nil && ctx.Err() == nil:
 			cfg.Logger.Warn("failed to maintain the stored key counts; it will be retried", zap.Error(err))
 			pause = countsLogEvery
@@ -34,24 +45,27 @@ func maintainCounts(ctx context.Context, cfg *Config) {
 }
 
 // scanCounts runs the scans that are due. It takes up to half a core: until it is done, counts scan the same keys.
-func scanCounts(ctx context.Context, cfg *Config) error {
+// It continues after a bucket that it cannot read, and returns the first such failure.
+func scanCounts(ctx context.Context, cfg *Config) (unreadable, err error) {
 	began := time.Now()
 	var total int64
 	for logged := began; ; {
 		job, err := cfg.Engine.Counts().Maintain(host.Spans(cfg.Host.All()))
 		if err != nil {
-			return err
+			return unreadable, err
 		}
 		if job == nil {
 			if logged != began {
 				cfg.Logger.Info("finished building the stored key counts", zap.Int64("scanned-keys", total), zap.Duration("took", time.Since(began)))
 			}
-			return nil
+			return unreadable, nil
 		}
 		jobBegan := time.Now()
 		scanned, err := job.Run()
-		if err != nil {
-			return err
+		if errors.Is(err, storedcount.ErrUnreadable) {
+			unreadable = cmp.Or(unreadable, err)
+		} else if err != nil {
+			return unreadable, err
 		}
 		total += scanned
 		if time.Since(logged) >= countsLogEvery {
@@ -59,7 +73,7 @@ func scanCounts(ctx context.Context, cfg *Config) error {
 			cfg.Logger.Info("building the stored key counts", zap.Int64("scanned-keys", total), zap.Int64("live-keys", cfg.Engine.LiveKeys()))
 		}
 		if err := task.Sleep(ctx, time.Since(jobBegan)); err != nil {
-			return err
+			return unreadable, err
 		}
 	}
 }

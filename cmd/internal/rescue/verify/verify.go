@@ -147,7 +147,11 @@ func (c *checker) checkState(ctx context.Context) (err error) {
 			}
 		}
 	}
-	return ctx.Err()
+	if len(c.Problems) > 0 { // the repair of those also replaces the counts
+		return ctx.Err()
+	}
+	c.progress("checking key counts", 0, 0)
+	return c.fileProblem(datadir.StateDir, state.VerifyCounts(ctx))
 }
 
 func (c *checker) checkReplica(ctx context.Context, state *engine.Inspector, p *regionpb.Position, total int) error {
