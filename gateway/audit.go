@@ -101,7 +101,7 @@ func (s *Server) audit(ctx context.Context, user, method string, req, resp any, 
 		return
 	}
 	if r, ok := req.(*v3electionpb.LeaderRequest); ok && err == nil && path.Base(method) == "Observe" {
-		// etcd's service ends a denied observation without an error.
+		// As on etcd, a denied observation ends without an error.
 		prefix := string(r.Name) + "/"
 		err = s.check(ctx, func(a asks) error { return a.read([]byte(prefix), []byte(clientv3.GetPrefixRangeEnd(prefix))) })
 	}

@@ -24,7 +24,6 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
-	clientv3 "go.etcd.io/etcd/client/v3"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/health"
@@ -258,10 +257,10 @@ type Server struct {
 	http       *http.Server
 	routes     *http.ServeMux
 	json       *grpc.ClientConn
-	locks      *clientv3.Client // of the Lock and Election services
-	serving    sync.WaitGroup   // the two servers above, and who looks for a leader
-	stopping   chan struct{}    // closed when Stop begins: watches end
-	receivers  sync.WaitGroup   // of watch streams
+	locks      *lockServices  // nil without Config.Leases
+	serving    sync.WaitGroup // the two servers above, and who looks for a leader
+	stopping   chan struct{}  // closed when Stop begins: watches end
+	receivers  sync.WaitGroup // of watch streams
 	leaderless leaderless
 	snapshots  snapshotPlaces
 	ranges     rangeStreams
@@ -373,10 +372,10 @@ func (s *Server) Stop(ctx context.Context) {
 	// A watch has no end of its own to wait for; its client goes on elsewhere. So does who waits for
 	// a lock.
 	close(s.stopping)
-	if s.locks != nil {
-		s.locks.Close()
-	}
 	var wg sync.WaitGroup
+	if s.locks != nil {
+		wg.Go(func() { s.locks.stop(ctx) })
+	}
 	wg.Go(func() { s.Front.Close(ctx) })
 	wg.Go(func() {
 		if err := s.http.Shutdown(ctx); err != nil {

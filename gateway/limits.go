@@ -17,6 +17,7 @@ import (
 
 	"braid/gateway/admission"
 	"braid/gateway/auth"
+	"braid/gateway/internal/locks"
 	"braid/pd/pdpb"
 	"braid/router"
 )
@@ -123,7 +124,11 @@ func (b Backlog) SetShares(shares map[string]float64) {
 func (l *limits) waitBounds(ctx context.Context, s *slot) (patience, slack time.Duration) {
 	patience = l.patience - s.waited
 	refusal := refusalWithin*l.patience - s.waited
-	if deadline, ok := ctx.Deadline(); ok {
+	deadline, ok := ctx.Deadline()
+	if !ok {
+		deadline = s.clientDeadline
+	}
+	if !deadline.IsZero() {
 		left := time.Until(deadline)
 		usable := refusal
 		if s.Units > 0 {
@@ -188,6 +193,8 @@ type slot struct {
 	regions regionLocator
 	key     []byte // a write's first
 	flow    []byte // of a stream
+	// clientDeadline bounds the wait of a request that has no deadline because it outlasts its client.
+	clientDeadline time.Time
 }
 
 // Locate implements admission.Locator.
@@ -236,9 +243,10 @@ func (c *call) admit(flow []byte) error {
 
 // admitKeys admits a valid key-value request.
 func (c *call) admitKeys(req proto.Message) error {
-	if p, ok := peer.FromContext(c); ok && !c.slot.grows {
+	if p, ok := peer.FromContext(c); ok && p.Addr == (auth.ForwarderAddr{}) {
 		// A lock would stay held if the lock service could not delete its key. Only a new attempt may be refused.
-		c.slot.Vital = p.Addr == auth.ForwarderAddr{}
+		c.slot.Vital = !c.slot.grows
+		c.slot.clientDeadline = locks.ClientDeadline(c)
 	}
 	c.slot.Release = c.in.size <= smallMessageBytes && router.IsRelease(req)
 	if c.s.fromTool(c) {

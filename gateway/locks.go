@@ -9,14 +9,13 @@ import (
 	"strings"
 
 	clientv3 "go.etcd.io/etcd/client/v3"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3election/v3electionpb"
-	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock"
 	"go.etcd.io/etcd/server/v3/etcdserver/api/v3lock/v3lockpb"
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
 	"braid/gateway/auth"
+	"braid/gateway/internal/locks"
 )
 
 // usesLocks says whether a method is served through the client of registerLocks.
@@ -47,10 +46,8 @@ func (s *Server) dialAsForwarder(context.Context, string) (net.Conn, error) {
 	return client, nil
 }
 
-// registerLocks adds etcd's Lock and Election services. They are etcd's own: all they need is a
-// client, so they get one whose connection is a pipe to the gRPC server of this process, and what
-// they do passes the limits and checks of every client. The two packages bring in nothing of etcd's
-// server but generated code.
+// registerLocks adds the Lock and Election services. Their client's connection is a pipe to the gRPC server of this
+// process, so what they do passes the limits and checks of every client.
 func (s *Server) registerLocks(to grpc.ServiceRegistrar) error {
 	c, err := clientv3.New(clientv3.Config{
 		Endpoints:   []string{"gateway"},
@@ -63,8 +60,24 @@ func (s *Server) registerLocks(to grpc.ServiceRegistrar) error {
 	if err != nil {
 		return fmt.Errorf("gateway: client of the lock service: %w", err)
 	}
-	c.Watcher, s.locks = pausingWatcher{c.Watcher}, c
-	v3lockpb.RegisterLockServer(to, v3lock.NewLockServer(c))
-	v3electionpb.RegisterElectionServer(to, v3election.NewElectionServer(c))
+	cfg := locks.Config{KV: c, Lease: c, Watcher: c, Logger: s.cfg.Logger, ForCleanup: func(ctx context.Context) context.Context { return ctx }}
+	if s.cfg.Auth != nil {
+		cfg.ForCleanup = s.cfg.Auth.ForwardCleanup
+	}
+	s.locks = &lockServices{locks.New(cfg), c}
+	v3lockpb.RegisterLockServer(to, s.locks)
+	v3electionpb.RegisterElectionServer(to, s.locks)
 	return nil
+}
+
+// lockServices are the Lock and Election services and their client.
+type lockServices struct {
+	*locks.Service
+	client *clientv3.Client
+}
+
+// stop needs the gRPC server to be running, because waiting calls delete their keys through it.
+func (l *lockServices) stop(ctx context.Context) {
+	l.Stop(ctx)
+	_ = l.client.Close() // it reports its own cancellation
 }

@@ -57,6 +57,9 @@ ci:
     run: go -C cmd/tests test -v -count=1 -timeout 10m ./leases
     skips: needs -long
     limit: 15m
+  - name: locks
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 4 ./locks
+    limit: 15m
   - name: standby
     run: go -C cmd/tests test -v -count=1 -p 1 -timeout 10m -parallel 6 ./standby ./randomhistory ./migration
     skips: needs -(long|measure|enable)|see TestCompactionAfterLargeDeletion
@@ -161,6 +164,10 @@ release:
     needs: [root]
     run: go -C cmd/tests test -v -count=1 -timeout 20m ./leases -long
     limit: 30m
+  - name: locks
+    run: go -C cmd/tests test -v -count=1 -timeout 60m -run TestContract ./locks -rounds 50
+    remarks: '-seed \d+'
+    limit: 70m
   - name: standby
     run: |
       go -C cmd/tests run ./etcdbin/build -older

@@ -27,6 +27,9 @@ func ClientAddress(ctx context.Context) string {
 
 // User returns who sends a call, or "" if this node does not know. Like ClientAddress, it is not for access control.
 func (s *Store) User(ctx context.Context) string {
+	if name, ok := cleanupUser(ctx); ok {
+		return name
+	}
 	v := s.current()
 	info, err := v.named(ctx)
 	if err == nil && info == nil {

@@ -204,6 +204,9 @@ func (s *Store) BcryptCost() int { return s.view.Load().BcryptCost() }
 
 // sender returns who sends a request, by its token or its certificate.
 func (s *Store) sender(ctx context.Context, v *View) (*etcdauth.AuthInfo, error) {
+	if _, ok := cleanupUser(ctx); ok {
+		return &etcdauth.AuthInfo{Username: rootUser, Revision: v.Revision()}, nil
+	}
 	info, err := v.named(ctx)
 	if errors.Is(err, etcdauth.ErrInvalidAuthToken) && s.adopt(ctx, v) {
 		info, err = v.named(ctx)

@@ -10,8 +10,14 @@ import (
 	"google.golang.org/grpc/peer"
 )
 
-// certUserMetadata carries the common name of a forwarded client's certificate.
-const certUserMetadata = "braid-certificate-user-bin"
+const (
+	// certUserMetadata carries the common name of a forwarded client's certificate.
+	certUserMetadata = "braid-certificate-user-bin"
+	// cleanupUserMetadata marks a call of ForwardCleanup, and names the user for whom it is made.
+	cleanupUserMetadata = "braid-cleanup-user-bin"
+	// rootUser exists and has the root role whenever authentication is enabled.
+	rootUser = "root"
+)
 
 // ForwarderAddr is the remote address of an in-process connection whose calls are prepared by Forward. Only such a
 // connection may name a user without proof, so it must never carry metadata that a client chose.
@@ -32,6 +38,24 @@ func (s *Store) Forward(ctx context.Context) context.Context {
 		ctx = metadata.AppendToOutgoingContext(ctx, certUserMetadata, info.Username)
 	}
 	return ctx
+}
+
+// ForwardCleanup is Forward for calls that only undo what the server has written for the sender. They are permitted
+// like root's, because the sender's token or permission may be gone by then. User still names the sender.
+func (s *Store) ForwardCleanup(ctx context.Context) context.Context {
+	return metadata.NewOutgoingContext(ctx, metadata.Pairs(cleanupUserMetadata, s.User(ctx)))
+}
+
+// cleanupUser returns the user for whom a call of ForwardCleanup is made. ok is false for any other call.
+func cleanupUser(ctx context.Context) (name string, ok bool) {
+	if p, ok := peer.FromContext(ctx); !ok || p.Addr != (ForwarderAddr{}) {
+		return "", false
+	}
+	names := metadata.ValueFromIncomingContext(ctx, cleanupUserMetadata)
+	if len(names) != 1 {
+		return "", false
+	}
+	return names[0], true
 }
 
 // certified returns the user that a client's certificate names, or nil.

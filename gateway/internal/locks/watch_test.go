@@ -1,4 +1,4 @@
-package gateway
+package locks
 
 import (
 	"context"
@@ -18,7 +18,7 @@ type eagerWatcher struct {
 }
 
 func (w eagerWatcher) Watch(ctx context.Context, key string, opts ...clientv3.OpOption) clientv3.WatchChan {
-	out, value := make(chan clientv3.WatchResponse), make([]byte, lockWatchBytes/2)
+	out, value := make(chan clientv3.WatchResponse), make([]byte, watchBytesMax/2)
 	go func() {
 		defer close(out)
 		for rev := clientv3.OpGet(key, opts...).Rev(); rev <= w.last; rev++ {

@@ -1,14 +1,41 @@
-package gateway
+package locks
 
 import (
+	"cmp"
 	"context"
 	"slices"
 
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
 )
 
-// lockWatchBytes is how much a watch of the lock and election services may queue.
-const lockWatchBytes = 1 << 20
+const (
+	// watchBytesMax is how much a watch may queue.
+	watchBytesMax = 1 << 20
+	// eventOverheadBytes estimates the structs of a decoded event and its response.
+	eventOverheadBytes = 512
+)
+
+var errWatchEnded = status.Error(codes.Unavailable, "braid: the watch of a lock or election ended; repeat the call")
+
+// watch passes the events after a revision to handle, until that is done or fails.
+func (s *Service) watch(ctx context.Context, key string, after int64, handle func(*pb.ResponseHeader, *clientv3.Event) (done bool, err error), opts ...clientv3.OpOption) error {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	for resp := range s.cfg.Watcher.Watch(ctx, key, append(opts, clientv3.WithRev(after+1))...) {
+		if err := resp.Err(); err != nil {
+			return cmp.Or(ctx.Err(), err)
+		}
+		for _, e := range resp.Events {
+			if done, err := handle(resp.Header, e); done || err != nil {
+				return err
+			}
+		}
+	}
+	return cmp.Or(ctx.Err(), errWatchEnded)
+}
 
 // pausingWatcher cancels a watch while its receiver is behind, and then resumes it. clientv3 would queue events without
 // limit for an observer of an election that does not read.
@@ -47,7 +74,7 @@ func (w pausingWatcher) relay(ctx context.Context, out chan<- clientv3.WatchResp
 				in = nil
 				continue
 			}
-			behind := queued > lockWatchBytes
+			behind := queued > watchBytesMax
 			if queue, queued = append(queue, resp), queued+eventBytes(resp.Events); behind && len(resp.Events) > 0 {
 				cancel()
 				in, next = nil, resp.Events[len(resp.Events)-1].Kv.ModRevision+1
@@ -59,7 +86,7 @@ func (w pausingWatcher) relay(ctx context.Context, out chan<- clientv3.WatchResp
 
 func eventBytes(events []*clientv3.Event) (size int) {
 	for _, e := range events {
-		size += len(e.Kv.Key) + len(e.Kv.Value) + 4*eventNumbersBytes // decoded, with its response
+		size += len(e.Kv.Key) + len(e.Kv.Value) + eventOverheadBytes
 	}
 	return size
 }

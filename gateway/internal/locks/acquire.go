@@ -1,0 +1,183 @@
+package locks
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+)
+
+// caller is one Lock or Campaign call. Other calls read only client and ended.
+type caller struct {
+	s      *Service
+	prefix string
+	value  string
+	// setsValue is false if the value of an existing key stays.
+	setsValue bool
+	// errKeyLost is the call's error if its key is deleted while it waits.
+	errKeyLost error
+
+	lease  clientv3.LeaseID
+	key    string
+	client context.Context
+	ended  chan struct{}
+
+	createRevision int64
+	created        bool // this call is known to have created the key
+}
+
+// acquire returns the header of a revision at which the caller's key exists and is the oldest (L10).
+func (c *caller) acquire(ctx context.Context, lease int64) (header *pb.ResponseHeader, err error) {
+	if c.lease, err = c.s.leaseOrNew(ctx, lease); err != nil {
+		return nil, err
+	}
+	c.key = fmt.Sprintf("%s%x", c.prefix, c.lease)
+	defer c.leave()
+	if err := c.enter(ctx); err != nil {
+		return nil, err
+	}
+	header, err = c.enqueue(ctx)
+	cleanupCtx := c.s.cfg.ForCleanup(ctx) // before the wait, while the token still names its user
+	if err == nil && header == nil {
+		header, err = c.awaitTurn(ctx)
+	}
+	if err == nil {
+		err = ctx.Err() // the client would not learn of the grant
+	}
+	if err != nil && c.created {
+		c.s.cleanUp(cleanupCtx, c.key, c.createRevision)
+	}
+	return header, err
+}
+
+// enter waits for the local calls of the same name whose clients have left. A client that repeats a call after a
+// timeout would otherwise adopt the key before its cleanup, and no call could delete it any more. With new leases, it
+// would pile up creations, which its cancellations do not end.
+func (c *caller) enter(ctx context.Context) error {
+	c.client = ctx
+	c.ended = make(chan struct{})
+	c.s.mu.Lock()
+	earlier := slices.Clone(c.s.callers[c.prefix])
+	c.s.callers[c.prefix] = append(c.s.callers[c.prefix], c)
+	c.s.mu.Unlock()
+	for _, other := range earlier {
+		if other.client.Err() == nil {
+			continue
+		}
+		select {
+		case <-other.ended:
+		case <-ctx.Done():
+		}
+	}
+	return ctx.Err()
+}
+
+func (c *caller) leave() {
+	close(c.ended)
+	c.s.mu.Lock()
+	defer c.s.mu.Unlock()
+	c.s.callers[c.prefix] = slices.DeleteFunc(c.s.callers[c.prefix], func(other *caller) bool { return other == c })
+	if len(c.s.callers[c.prefix]) == 0 {
+		delete(c.s.callers, c.prefix)
+	}
+}
+
+// enqueue creates or adopts the key. It returns a header if that is the oldest at once.
+func (c *caller) enqueue(ctx context.Context) (*pb.ResponseHeader, error) {
+	for {
+		resp, err := c.create(ctx)
+		if err != nil {
+			return nil, err
+		}
+		if resp.Succeeded {
+			c.created = true
+			c.createRevision = resp.Header.Revision
+			return c.headerIfOldest(resp), nil
+		}
+		existing := resp.Responses[0].GetResponseRange().Kvs[0]
+		c.createRevision = existing.CreateRevision
+		put, needed := c.adoption(existing)
+		if !needed {
+			return c.headerIfOldest(resp), nil
+		}
+		resp, err = c.s.cfg.KV.Txn(ctx).If(createdAt(c.key, c.createRevision)).Then(put, c.getOldest()).Commit()
+		if err != nil {
+			return nil, err
+		}
+		if resp.Succeeded {
+			return c.headerIfOldest(resp), nil
+		}
+		// The key was deleted between the two transactions.
+	}
+}
+
+// create puts the key unless it exists. It outlasts the client, because only its response tells whether this call may
+// delete the key (L12).
+func (c *caller) create(ctx context.Context) (*clientv3.TxnResponse, error) {
+	ctx, cancel := until(detach(ctx), c.s.stopped)
+	defer cancel()
+	return c.s.cfg.KV.Txn(ctx).If(createdAt(c.key, 0)).Then(c.put(), c.getOldest()).Else(clientv3.OpGet(c.key), c.getOldest()).Commit()
+}
+
+// adoption returns the write that keeps the creator of a key from deleting it (L11). Any earlier write does so too.
+func (c *caller) adoption(existing *mvccpb.KeyValue) (put clientv3.Op, needed bool) {
+	if c.setsValue && string(existing.Value) != c.value {
+		return c.put(), true
+	}
+	return clientv3.OpPut(c.key, "", clientv3.WithIgnoreValue(), clientv3.WithIgnoreLease()), existing.Version == 1
+}
+
+func (c *caller) put() clientv3.Op {
+	return clientv3.OpPut(c.key, c.value, clientv3.WithLease(c.lease))
+}
+
+func (c *caller) getOldest() clientv3.Op {
+	return clientv3.OpGet(c.prefix, append(clientv3.WithFirstCreate(), clientv3.WithKeysOnly())...)
+}
+
+// headerIfOldest takes a transaction whose second operation was getOldest.
+func (c *caller) headerIfOldest(resp *clientv3.TxnResponse) *pb.ResponseHeader {
+	if oldest := resp.Responses[1].GetResponseRange().Kvs; len(oldest) > 0 && oldest[0].CreateRevision == c.createRevision {
+		return resp.Header
+	}
+	return nil
+}
+
+// awaitTurn waits until no older key is left. None can appear later, so the key is the oldest if it still exists.
+func (c *caller) awaitTurn(ctx context.Context) (*pb.ResponseHeader, error) {
+	ctx, cancel := until(ctx, c.s.stopping)
+	defer cancel()
+	if err := c.awaitPredecessors(ctx); err != nil {
+		return nil, err
+	}
+	own, err := c.s.cfg.KV.Get(ctx, c.key, clientv3.WithKeysOnly())
+	if err != nil {
+		return nil, err
+	}
+	if len(own.Kvs) == 0 || own.Kvs[0].CreateRevision != c.createRevision {
+		c.created = false // nothing is left to delete
+		return nil, c.errKeyLost
+	}
+	return own.Header, nil
+}
+
+func (c *caller) awaitPredecessors(ctx context.Context) error {
+	// router.IsRelease recognizes this read, so overload does not refuse it.
+	newestOlder := append(clientv3.WithLastCreate(), clientv3.WithMaxCreateRev(c.createRevision-1), clientv3.WithKeysOnly())
+	deleted := func(*pb.ResponseHeader, *clientv3.Event) (bool, error) { return true, nil }
+	for {
+		resp, err := c.s.cfg.KV.Get(ctx, c.prefix, newestOlder...)
+		if err != nil || len(resp.Kvs) == 0 {
+			return err
+		}
+		err = c.s.watch(ctx, string(resp.Kvs[0].Key), resp.Header.Revision, deleted, clientv3.WithFilterPut())
+		if err != nil && !errors.Is(err, rpctypes.ErrCompacted) {
+			return err
+		}
+	}
+}
