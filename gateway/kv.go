@@ -38,7 +38,8 @@ func (k *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServe
 	if err := checkRangeStream(r); err != nil {
 		return err
 	}
-	ctx := k.s.permit(stream.Context(), func(a asks) error { return a.read(r.Key, r.RangeEnd) })
+	access := &streamAccess{users: k.s.cfg.Auth, req: r}
+	ctx := k.s.permit(stream.Context(), access.permit)
 	place := &slot{flow: toolFlow}
 	defer k.s.observeKey(r, place)
 	rate := &streamRate{s: k.s, req: r, exempt: k.s.fromTool(ctx)}
@@ -46,7 +47,7 @@ func (k *kvServer) RangeStream(r *pb.RangeRequest, stream pb.KV_RangeStreamServe
 		return toStatus(err)
 	}
 	defer rate.settle()
-	return toStatus(k.s.streamRange(ctx, r, stream, place, rate))
+	return toStatus(k.s.streamRange(ctx, r, stream, place, rate, access))
 }
 
 func (s *Server) sizer() sizer { return newSizer(s.cfg.Cluster.MemberID()) }

@@ -180,7 +180,7 @@ type rangeStreams struct {
 }
 
 // streamRange runs a RangeStream. Its account is sealed before each send, which may block.
-func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.KV_RangeStreamServer, place *slot, rate *streamRate) error {
+func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.KV_RangeStreamServer, place *slot, rate *streamRate, access *streamAccess) error {
 	pool, to := s.pools.responses, s.trafficOf(ctx)
 	began := time.Now()
 	open, err := s.pools.streams.AcquireAfter(ctx, s.pools.clientOf(to.conn, s.pools.streams), streamBytes, place.waited)
@@ -203,7 +203,7 @@ func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.
 	account.Waited = place.waited + time.Since(began)
 	defer account.Reset()
 	var whole *transfer // a sorted range is read completely before its first chunk
-	err = s.cfg.KV.RangeStream(call, r, rate.pace(ctx, place, func(resp *pb.RangeResponse) error {
+	err = s.cfg.KV.RangeStream(call, r, rate.pace(ctx, place, access.guard(func(resp *pb.RangeResponse) error {
 		account.Waited = 0 // each chunk has a patience of its own
 		m := &pb.RangeStreamResponse{RangeResponse: resp}
 		if resp.Header != nil {
@@ -232,7 +232,7 @@ func (s *Server) streamRange(ctx context.Context, r *pb.RangeRequest, stream pb.
 		case <-ctx.Done():
 			return ctx.Err()
 		}
-	}))
+	})))
 	if whole != nil {
 		whole.end()
 	}
