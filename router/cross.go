@@ -195,12 +195,15 @@ func (r *Router) attempts(ctx context.Context, j job) (*pb.TxnResponse, error) {
 	fresh, eager := false, true
 	var fence pdpb.Fence
 	keeper, furthest := &lockKeeper{r: r}, 0
+	hold := &fenceHold{take: r.opts.HoldFence}
+	defer hold.end()
 	for b, direct := r.backoff(), r.directTxn(j); ; direct = nil {
-		a := &attempt{r: r, job: j, eager: eager, keeper: keeper}
+		a := &attempt{r: r, job: j, eager: eager, keeper: keeper, hold: hold}
 		var err error
 		if a.fence, err = r.permitted(ctx, fence); err != nil {
 			return nil, err
 		}
+		hold.onPermit(a.fence)
 		stage.Enter(ctx, stage.TxnLock)
 		var resp *pb.TxnResponse
 		if direct != nil {
@@ -211,6 +214,7 @@ func (r *Router) attempts(ctx context.Context, j job) (*pb.TxnResponse, error) {
 		if err == nil || !a.again || codeOf(err) == regionpb.LeaseTermOver {
 			return resp, err
 		}
+		hold.onFailure(err, a.fence)
 		if age == 0 {
 			age = a.lockID // what was tried first goes first, else a large transaction would starve
 		}
@@ -249,6 +253,7 @@ type attempt struct {
 	job    job
 	eager  bool
 	keeper *lockKeeper
+	hold   *fenceHold
 	lockID pdpb.AttemptID  // under which it locks
 	id     pdpb.AttemptID  // under which it prepares: the same, unless it is long (T10)
 	ids    []pdpb.RegionID // of the participants, ascending, once evaluated
@@ -385,6 +390,7 @@ func (a *attempt) finish(ctx context.Context) (*pb.TxnResponse, error) {
 	switch res := a.c.Result(); res.Outcome {
 	case txn.Committed:
 		a.settleSpace(res.Rev)
+		a.hold.end()
 		a.awaitSweeps(ctx)
 		return a.out.fill(res.Rev), nil
 	case txn.Nothing:

@@ -17,7 +17,8 @@ const tokensMax = 4
 
 // propose executes a write, and repeats it while it is certain to have had no effect and the request's time lasts.
 func (r *Router) propose(ctx context.Context, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
-	p := proposer{r: r, write: w, backoff: r.backoff()}
+	p := proposer{r: r, write: w, backoff: r.backoff(), hold: fenceHold{take: r.opts.HoldFence}}
+	defer p.hold.end()
 	for {
 		p.sent = time.Now()
 		resp, err := r.proposeOnce(ctx, p.write)
@@ -42,6 +43,7 @@ type proposer struct {
 	r        *Router
 	write    *regionpb.WriteRequest
 	backoff  backoff
+	hold     fenceHold
 	sent     time.Time // when the last try began
 	tokens   int       // that the write had after its last registration
 	restarts int       // of the request timeout
@@ -58,17 +60,23 @@ func (p *proposer) handle(ctx context.Context, err error) (*pb.TxnResponse, erro
 	case code == regionpb.WritesNothing:
 		return p.read(ctx)
 	case errors.Is(err, errSeveral), code == regionpb.Large && w.Lease == nil:
-		return r.attempts(ctx, &txnJob{r: r, req: w.Txn})
+		return p.attempts(ctx, &txnJob{r: r, req: w.Txn})
 	case code == regionpb.LeaseSpread, code == regionpb.Large:
-		return r.attempts(ctx, r.newRevokeJob(w.Lease.Leases(), w.Lease.Term, nil))
+		return p.attempts(ctx, r.newRevokeJob(w.Lease.Leases(), w.Lease.Term, nil))
 	case unregistered && len(w.Tokens) >= tokensMax:
-		return r.attempts(ctx, &txnJob{r: r, req: w.Txn, unregistered: true})
+		return p.attempts(ctx, &txnJob{r: r, req: w.Txn, unregistered: true})
 	case unregistered:
 		return p.register(ctx, token)
 	case notExecuted(err), r.opts.Mutants.RepeatUnknown && errors.Is(err, ErrUnknownOutcome):
 		return nil, p.pause(ctx, code)
 	}
 	return nil, err
+}
+
+// attempts executes the write as a transaction, which holds the fence itself if it has to.
+func (p *proposer) attempts(ctx context.Context, j job) (*pb.TxnResponse, error) {
+	p.hold.end()
+	return p.r.attempts(ctx, j)
 }
 
 // read serves a transaction that would have written nothing at its leader. A read point is also within the request's
@@ -89,7 +97,7 @@ func (p *proposer) register(ctx context.Context, token regionpb.LeaseToken) (*pb
 	next, err := r.register(ctx, p.write, token)
 	if codeOf(err) == regionpb.LeaseNotFound && txn != nil && compares(txn) {
 		// Whether that matters depends on the branch, which must be chosen while the lease's record is locked.
-		return r.attempts(ctx, &txnJob{r: r, req: txn, homes: []int64{token.Lease}})
+		return p.attempts(ctx, &txnJob{r: r, req: txn, homes: []int64{token.Lease}})
 	}
 	if err != nil {
 		return nil, err
@@ -111,6 +119,7 @@ func (p *proposer) pause(ctx context.Context, code regionpb.Code) error {
 		p.restarts++
 		Progress(ctx)
 	}
+	p.hold.onRefusal(code)
 	if err := p.backoff.wait(ctx); err != nil {
 		return err
 	}

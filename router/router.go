@@ -137,7 +137,9 @@ type Options struct {
 	Scrubbed func(ctx context.Context, rev mvcc.Revision) error
 	// HashProgress, if set, is called every ten seconds of a long hash, with the number of versions that it has hashed.
 	HashProgress func(versions int64)
-	Mutants      Mutants
+	// HoldFence, if set, delays changes of the settings until release is called (F7). Neither may block.
+	HoldFence func() (release func())
+	Mutants   Mutants
 }
 
 // Mutants each disable a rule, so that the simulator can show that its absence is detected.

@@ -1,6 +1,7 @@
 package auth
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strconv"
@@ -42,7 +43,7 @@ func (v *View) Raised(t pb.AlarmType) bool {
 // SetAlarm raises or clears the alarm of a member. It says whether there is, or was, one, and returns the revision of the
 // store. The log says why, if the alarm was not there, or was.
 func (s *Store) SetAlarm(ctx context.Context, a *pb.AlarmMember, raised bool, why ...zap.Field) (found bool, rev mvcc.Revision, err error) {
-	changes, rev, err := s.edit(ctx, func(_ *View, r *records) error {
+	c := &change{ctx: ctx, apply: func(r *records) error {
 		name, err := proto.MarshalOptions{Deterministic: true}.Marshal(a)
 		if err != nil {
 			return err
@@ -54,8 +55,16 @@ func (s *Store) SetAlarm(ctx context.Context, a *pb.AlarmMember, raised bool, wh
 			delete(r.values, key)
 		}
 		return nil
-	})
-	if len(changes) > 0 {
+	}}
+	var result changeResult
+	if raised { // an alarm protects the data, so it waits for no other change or request
+		_, err := s.commit(ctx, []*change{c})
+		result = c.result
+		result.err = cmp.Or(err, result.err)
+	} else {
+		result = s.submit(c)
+	}
+	if len(result.changed) > 0 {
 		what := "alarm disarmed"
 		if raised {
 			what = "alarm raised"
@@ -63,7 +72,7 @@ func (s *Store) SetAlarm(ctx context.Context, a *pb.AlarmMember, raised bool, wh
 		s.cfg.Logger.Warn(what, append(why, zap.Stringer("alarm", a.Alarm), zap.String("member-id", strconv.FormatUint(a.MemberID, 16)),
 			zap.String("remote", ClientAddress(ctx)))...)
 	}
-	return found, rev, err
+	return found, result.rev, result.err
 }
 
 // CheckSound is the permit of a write that no client sends. It is refused during a CORRUPT alarm.

@@ -68,6 +68,8 @@ type Config struct {
 	ClientCert bool
 	// ConfirmTimeout bounds a login's wait for a quorum. Default 7 s.
 	ConfirmTimeout time.Duration
+	// Holds paces the changes. Optional.
+	Holds Holds
 }
 
 // Store answers for users and roles.
@@ -78,6 +80,7 @@ type Store struct {
 	mu       sync.Mutex // who makes views, and gives out tokens that are valid in the present one
 	adopting sync.Mutex // one token of another member at a time
 	recent   recentTokens
+	queue    changeQueue
 	// The doctor and the status page have turns of their own, so that they work during a flood of logins.
 	logins, diagnostics *hashing
 }
@@ -89,6 +92,8 @@ type View struct {
 	on      bool // IsAuthEnabled, without its lock
 	records *records
 	alarms  []*pb.AlarmMember
+	// tokensSince has, for each user, the fence of the first view since which no change has ended the user's tokens.
+	tokensSince map[string]pdpb.Fence
 }
 
 // New returns a store. Close must be called in the end.
@@ -103,12 +108,17 @@ func New(cfg Config) (*Store, error) {
 	if s.tokens, err = etcdauth.NewTokenProvider(zap.NewNop(), cfg.Token, applied, cfg.TokenTTL); err != nil {
 		return nil, fmt.Errorf("--auth-token: %w", err)
 	}
+	if cfg.Holds == nil {
+		s.cfg.Holds = noHolds{}
+	}
+	s.queue.ctx, s.queue.cancel = context.WithCancel(context.Background())
 	s.current()
 	return s, nil
 }
 
-// Close ends what keeps the time of tokens.
+// Close ends the queued changes, and what keeps the time of tokens.
 func (s *Store) Close() error {
+	s.queue.close()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.view.Load().Close()
@@ -128,12 +138,14 @@ func (s *Store) current() *View {
 		return old
 	}
 	r := newRecords(settings)
+	var kept map[string]pdpb.Fence
 	if old != nil {
-		s.forget(old, r)
+		kept = s.forget(old, r)
 		s.logins.dropDeleted(r)
 		s.diagnostics.dropDeleted(r)
 	}
 	v := &View{AuthStore: over(r, s.tokens, s.cfg.BcryptCost), fence: fence, on: r.UnsafeReadAuthEnabled(), records: r, alarms: r.alarms(s.cfg.Logger)}
+	v.tokensSince = tokensSince(v, kept)
 	s.view.Store(v)
 	return v
 }
@@ -242,58 +254,6 @@ func (s *Store) Read(ctx context.Context, read func(*View, *etcdauth.AuthInfo) e
 		return 0, err
 	}
 	return rev, read(v, info)
-}
-
-// Change changes users and roles, as root, by what it does to the auth store it is given. It may be called again, when
-// somebody else was faster.
-func (s *Store) Change(ctx context.Context, change func(etcdauth.AuthStore) error) (mvcc.Revision, error) {
-	changes, rev, err := s.edit(ctx, func(v *View, r *records) error {
-		info, err := s.sender(ctx, v)
-		if err == nil {
-			err = v.IsAdminPermitted(info)
-		}
-		if err != nil {
-			return err
-		}
-		return change(over(r, nil, s.cfg.BcryptCost))
-	})
-	if len(changes) > 0 {
-		names := make([]string, len(changes))
-		for i := range changes {
-			names[i] = changes[i].Name
-		}
-		s.cfg.Logger.Info("changed users or roles", zap.Strings("settings", names), zap.String("remote", ClientAddress(ctx)))
-	}
-	return rev, err
-}
-
-// edit changes settings by what change makes of them, which may be called again when somebody else was faster. It
-// returns what has changed, also with an error that came after.
-func (s *Store) edit(ctx context.Context, change func(*View, *records) error) ([]pdpb.Setting, mvcc.Revision, error) {
-	for {
-		v, rev, err := s.newest(ctx)
-		if err != nil {
-			return nil, 0, err
-		}
-		edit, fence := v.records.edit(), v.fence+1
-		if err := change(v, edit); err != nil {
-			return nil, 0, err
-		}
-		changes := edit.changes()
-		if len(changes) == 0 {
-			return nil, rev, nil
-		}
-		rev, err = s.cfg.Settings.ChangeSettings(ctx, fence, changes)
-		if errors.Is(err, ErrOvertaken) {
-			continue
-		}
-		if err != nil {
-			return nil, rev, err
-		}
-		// This node at least is to know it when it says so: it answers some requests from what it knows.
-		_, err = s.at(ctx, fence)
-		return changes, rev, err
-	}
 }
 
 // over returns etcd's auth store over some records; nil tokens give out none. It does not log: what it takes for

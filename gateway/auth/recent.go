@@ -18,6 +18,9 @@ const (
 	tokenTTLDefault = 5 * time.Minute
 	// recentTokensMax keeps a list of tokens to about 2 MiB. Those that were used last go first.
 	recentTokensMax = 1 << 16
+	// tokenListsMax bounds the lists that a starting member requests from another: one, one after it has caught up with
+	// the settings, and one for a concurrent change. A token that it misses is fetched when a client uses it.
+	tokenListsMax = 3
 )
 
 // recentTokens records when simple tokens were last used, because etcd's store cannot list them. Only that store says
@@ -75,25 +78,37 @@ func (s *Store) Tokens(ctx context.Context, fence pdpb.Fence) (map[string]string
 // CopyTokens learns the tokens of the reachable members, on which list calls Tokens. A member does so when it starts,
 // or a rolling restart would lose the tokens of idle clients. After an error, those may have to log in again.
 func (s *Store) CopyTokens(ctx context.Context, list func(ctx context.Context, member uint64, fence pdpb.Fence) (map[string]string, error)) error {
-	for {
+	peers := s.peers()
+	errs := make([]error, len(peers))
+	var wg sync.WaitGroup
+	for i, member := range peers {
+		wg.Go(func() {
+			errs[i] = s.copyFrom(ctx, func(fence pdpb.Fence) (map[string]string, error) { return list(ctx, member, fence) })
+		})
+	}
+	wg.Wait()
+	return errors.Join(errs...)
+}
+
+// copyFrom learns the tokens of one member. It asks again if a listed user was added or got a new password meanwhile,
+// since only a list as of that change shows which of the user's tokens are valid.
+func (s *Store) copyFrom(ctx context.Context, list func(pdpb.Fence) (map[string]string, error)) error {
+	for range tokenListsMax {
 		v := s.current()
 		if !v.on {
 			return nil
 		}
-		peers := s.peers()
-		errs := make([]error, len(peers))
-		var wg sync.WaitGroup
-		for i, member := range peers {
-			wg.Go(func() {
-				users, err := list(ctx, member, v.fence)
-				errs[i] = errors.Join(err, s.acceptAll(ctx, v, users))
-			})
+		users, err := list(v.fence)
+		if err := errors.Join(err, s.acceptAll(ctx, v, users)); err != nil {
+			return err
 		}
-		wg.Wait()
-		if s.current() == v || ctx.Err() != nil { // an outdated view accepts no token
-			return errors.Join(errs...)
+		now := s.current()
+		changed := func(user string) bool { return !now.keepsTokens(v, user) }
+		if now == v || !slices.ContainsFunc(slices.Collect(maps.Values(users)), changed) {
+			break
 		}
 	}
+	return nil
 }
 
 func (s *Store) acceptAll(ctx context.Context, v *View, users map[string]string) error {

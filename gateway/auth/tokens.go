@@ -3,6 +3,7 @@ package auth
 import (
 	"context"
 	"fmt"
+	"maps"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -24,16 +25,39 @@ func (s *Store) tokenNumber() uint64 {
 	return s.cfg.Member
 }
 
-// assign makes a token valid here; false when there is another view by now, in which its user may be gone.
+// keepsTokens reports whether no change between an earlier view and v has ended a user's tokens.
+func (v *View) keepsTokens(earlier *View, user string) bool {
+	since, exists := v.tokensSince[user]
+	return exists && since <= earlier.fence
+}
+
+// tokensSince computes that field of a new view. kept has the users whose tokens outlive the last view.
+func tokensSince(v *View, kept map[string]pdpb.Fence) map[string]pdpb.Fence {
+	if !v.on {
+		return nil
+	}
+	since := map[string]pdpb.Fence{}
+	for name := range v.records.values {
+		if user, ok := strings.CutPrefix(name, userPrefix); ok {
+			since[user] = v.fence
+		}
+	}
+	maps.Copy(since, kept)
+	return since
+}
+
+// assign makes a token valid here; false if a change since v has ended its user's tokens. Other changes do not matter,
+// or a stream of them would starve logins.
 func (s *Store) assign(v *View, prefix string, member uint64, user string) (token string, ok bool, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.view.Load() != v {
+	now := s.view.Load()
+	if now != v && !now.keepsTokens(v, user) {
 		return "", false, nil
 	}
 	ctx := context.WithValue(context.Background(), etcdauth.AuthenticateParamIndex{}, member)
 	ctx = context.WithValue(ctx, etcdauth.AuthenticateParamSimpleTokenPrefix{}, prefix)
-	resp, err := v.Authenticate(ctx, user, "") // whoever calls this has seen the password
+	resp, err := now.Authenticate(ctx, user, "") // whoever calls this has seen the password
 	if err != nil {
 		return "", false, err
 	}
@@ -95,20 +119,23 @@ func tokenOf(ctx context.Context) string {
 }
 
 // forget ends the tokens that do not outlive a change from one state to another: all when authentication is or was off, else
-// those of users that are gone or have another password. Called with mu held.
-func (s *Store) forget(old *View, now *records) {
+// those of users that are gone or have another password. It returns the other users' part of old.tokensSince. Called
+// with mu held.
+func (s *Store) forget(old *View, now *records) (kept map[string]pdpb.Fence) {
 	if !old.on {
-		return
+		return nil
 	}
 	if !now.UnsafeReadAuthEnabled() || string(now.values[disabledName]) != string(old.records.values[disabledName]) {
 		_ = old.Close() // has no error
-		return
+		return nil
 	}
+	kept = map[string]pdpb.Fence{}
 	// etcd's auth store does so when it changes a password itself.
 	var store etcdauth.AuthStore
 	for _, u := range old.records.GetAllUsers() {
 		name := string(u.Name)
 		if n := now.UnsafeGetUser(name); n != nil && string(n.Password) == string(u.Password) {
+			kept[name] = old.tokensSince[name]
 			continue
 		}
 		if store == nil {
@@ -118,4 +145,5 @@ func (s *Store) forget(old *View, now *records) {
 			panic(fmt.Sprintf("auth: user %q is there and is not found: %v", name, err))
 		}
 	}
+	return kept
 }

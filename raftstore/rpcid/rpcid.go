@@ -89,7 +89,8 @@ const (
 	LimitUpdate      = 160 // exchange the limits on prefixes for counters; older releases refuse it
 )
 
-// Authentication (170).
+// Authentication (170 to 171).
 const (
-	TokenList = 170 // the receiver's simple tokens, for a member that starts; older releases refuse it
+	TokenList  = 170 // the receiver's simple tokens, for a member that starts; older releases refuse it
+	FenceHolds = 171 // the sender's requests for which settings changes wait; likewise
 )

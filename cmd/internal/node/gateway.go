@@ -33,7 +33,7 @@ func (n *Node) newRouter() *router.Router {
 	return router.New(watchedOracle{n.oracle, n.watches}, n.store.Client, router.Options{
 		RequestTimeout: n.requestTimeout(), LocalWait: n.tuning.localWait, PageBytes: n.memory.Page, Scrubbed: n.store.GC.Scrubbed,
 		Level: n.oracle.Level, BulkKeys: n.tuning.bulkKeys, BulkBytes: n.tuning.bulkBytes,
-		Space:        n.store.Disk.Claims(n.users),
+		Space: n.store.Disk.Claims(n.users), HoldFence: n.holds.Hold,
 		HashProgress: func(versions int64) { n.log.Info("hash in progress", zap.Int64("hashed-versions", versions)) },
 	})
 }

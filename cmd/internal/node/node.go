@@ -25,6 +25,7 @@ import (
 	"braid/cmd/internal/diagnose/zones"
 	"braid/cmd/internal/disk/datadir"
 	"braid/cmd/internal/disk/diskwatch"
+	"braid/cmd/internal/fencehold"
 	"braid/cmd/internal/limit"
 	"braid/cmd/internal/member/admission"
 	"braid/cmd/internal/member/members"
@@ -78,6 +79,7 @@ type Node struct {
 	pacer   raftstore.SnapshotPacer
 	oracle  *oracle.Oracle
 	users   *auth.Store
+	holds   *fencehold.Holds
 	host    *host.Host
 	store   *store.Store
 	pins    *pin.Service

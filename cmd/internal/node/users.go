@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"braid/cmd/internal/fencehold"
 	"braid/cmd/internal/peercall"
 	"braid/gateway/auth"
 	"braid/pd/order"
@@ -130,11 +131,12 @@ func (n *Node) openUsers() (err error) {
 		settings = n.tuning.wrapSettings(n.oracle.Settings)
 	}
 	tokens := tokenPeers{n.peers, n.oracle.Directory}
+	n.holds = fencehold.New(n.peers)
 	n.users, err = auth.New(auth.Config{
 		Settings: settings, Logger: n.log, Member: uint64(n.self), Owner: tokens.owner, Token: cfg.AuthToken,
 		Peers: tokens.live, Announce: tokens.announce, AnonymousTokens: func() bool { return n.table().Level >= pdpb.LevelImport },
 		TokenTTL: time.Duration(cfg.AuthTokenTTL) * time.Second, BcryptCost: int(cfg.BcryptCost), ClientCert: cfg.ClientTLS.ClientCertAuth,
-		ConfirmTimeout: n.requestTimeout(),
+		ConfirmTimeout: n.requestTimeout(), Holds: n.holds,
 	})
 	if err != nil {
 		return err

@@ -20,7 +20,7 @@ var rows = [][]string{
 	{"admin/adminpb", "endpoint", "notation", "standby/standbypb", "task", "trust"},
 	{"autocompact", "freeport", "launch", "listeners", "mounttest", "orderlog", "resources", "version"},
 	{"config", "disk", "peercall"},
-	{"cli", "oracle"},
+	{"cli", "fencehold", "oracle"},
 	{"store", "usage"},
 	{"admin", "limit", "rescue"},
 	{"diagnose", "member", "standby"},
