@@ -67,3 +67,20 @@ func TestHoldsOfASilentMemberExpire(t *testing.T) {
 		}
 	})
 }
+
+func FuzzSpan(f *testing.F) {
+	codec := announcement.Request
+	f.Add([]byte{spanVersion, 3, 7})
+	f.Fuzz(func(t *testing.T, data []byte) {
+		want, err := codec.Decode(data)
+		if err != nil {
+			return
+		}
+		if data, err = codec.Encode(want); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := codec.Decode(data); err != nil || got != want {
+			t.Fatalf("%v became %v, error %v", want, got, err)
+		}
+	})
+}
