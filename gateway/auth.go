@@ -272,6 +272,9 @@ func (a authServer) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*p
 }
 
 func (a authServer) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (resp *pb.AuthUserAddResponse, err error) {
+	if err := checkName(r.Name); err != nil {
+		return nil, err
+	}
 	if r.Options == nil || !r.Options.NoPassword {
 		if r.HashedPassword, err = a.hashed(r.Password); err != nil {
 			return nil, toStatus(err)
@@ -402,6 +405,9 @@ func (a authServer) UserRevokeRole(ctx context.Context, r *pb.AuthUserRevokeRole
 }
 
 func (a authServer) RoleAdd(ctx context.Context, r *pb.AuthRoleAddRequest) (resp *pb.AuthRoleAddResponse, err error) {
+	if err := checkName(r.Name); err != nil {
+		return nil, err
+	}
 	h, err := a.change(ctx, func(as etcdauth.AuthStore) (err error) {
 		resp, err = as.RoleAdd(r)
 		return err

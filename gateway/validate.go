@@ -11,6 +11,7 @@ import (
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
 
+	"braid/gateway/dbfile"
 	"braid/mvcc/etcdrule"
 )
 
@@ -54,6 +55,14 @@ func checkPut(r *pb.PutRequest) error {
 		return rpctypes.ErrGRPCValueProvided
 	case r.IgnoreLease && r.Lease != 0:
 		return rpctypes.ErrGRPCLeaseProvided
+	}
+	return nil
+}
+
+// checkName refuses the name of a new user or role that no snapshot could hold.
+func checkName(name string) error {
+	if len(name) > dbfile.NameBytesMax {
+		return status.Errorf(codes.InvalidArgument, "braid: the name has %d bytes, and a user or role name may have at most %d", len(name), dbfile.NameBytesMax)
 	}
 	return nil
 }

@@ -46,6 +46,9 @@ const (
 	fillPercent = 0.9
 )
 
+// NameBytesMax bounds the name of a user or role, which is a key in the file.
+const NameBytesMax = bbolt.MaxKeySize
+
 // WholeKey is in the meta bucket of a file that has the deletions of its revision.
 const WholeKey = "braidWholeRevision"
 
@@ -220,6 +223,9 @@ func (w *Writer) writeMeta(tx *bbolt.Tx, m Meta) error {
 	}
 	for _, s := range m.Auth {
 		bucket, key, _ := strings.Cut(s.Name, "/")
+		if len(key) > NameBytesMax { // releases before 0.7 accepted such names
+			return fmt.Errorf(`a snapshot cannot hold the user or role %.40q..., whose name has more than %d bytes; delete it, or use "braid backup"`, key, NameBytesMax)
+		}
 		if err := put(bucket, key, s.Value); err != nil {
 			return err
 		}

@@ -17,6 +17,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
 	"google.golang.org/protobuf/proto"
+
+	"braid/pd/pdpb"
 )
 
 var testMeta = Meta{Index: 77, Term: 5, Version: "3.7.0", Members: []*pb.Member{
@@ -246,6 +248,22 @@ func TestStops(t *testing.T) {
 			}
 			closed(t, w, dir)
 			cancel()
+		}
+	}
+}
+
+// Earlier releases accepted longer names, so the error must say what to do about one.
+func TestLongNames(t *testing.T) {
+	for size, want := range map[int]string{NameBytesMax: "<nil>", NameBytesMax + 1: "delete it"} {
+		w, err := New(t.TempDir(), nil)
+		if err != nil {
+			t.Fatal(err)
+		}
+		meta := testMeta
+		meta.Auth = []pdpb.Setting{{Name: "authRoles/" + strings.Repeat("r", size), Value: []byte{1}}}
+		err = errors.Join(w.Begin(1), w.Finish(t.Context(), meta), w.Close())
+		if !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("a name of %d bytes: got %v, want %s", size, err, want)
 		}
 	}
 }
