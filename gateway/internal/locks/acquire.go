@@ -33,7 +33,8 @@ type caller struct {
 
 // acquire returns the header of a revision at which the caller's key exists and is the oldest (L10).
 func (c *caller) acquire(ctx context.Context, lease int64) (header *pb.ResponseHeader, err error) {
-	if c.lease, err = c.s.leaseOrNew(ctx, lease); err != nil {
+	c.lease, err = c.s.leaseOrNew(ctx, lease)
+	if err != nil {
 		return nil, err
 	}
 	c.key = fmt.Sprintf("%s%x", c.prefix, c.lease)
