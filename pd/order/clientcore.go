@@ -81,6 +81,8 @@ type ClientCore struct {
 	leaderFails int  // requests to the leader that failed in a row
 	nextMember  int  // round robin, for when nobody is known
 
+	leaderSeen time.Duration // when role lost its leader, if it has none
+
 	subs    map[pdpb.RegionID]*sub
 	stream  stream
 	reads   lane // of each kind of request one is in flight
@@ -328,7 +330,7 @@ func (c *ClientCore) openStream(member raftid.StoreID) {
 	c.subsSent = c.now
 }
 
-// SetRole tells what the member in process knows of pd's leadership; older terms are ignored. When
+// SetRole tells what the member in process knows of pd's leadership; older terms are ignored (but see learn). When
 // the leader is a new one, everything is reported again: the old one may have died with the reports
 // (P4). Such a member hears the leader, so a store that has left it for another's stream comes back:
 // the other may be the one that fell silent, and here no network can fail.
@@ -363,7 +365,10 @@ func (c *ClientCore) turn() {
 
 func (c *ClientCore) learn(r Role) {
 	r.Leading = r.Leader != 0 && r.Leader == c.opts.Self
-	if r.Term < c.role.Term || r == c.role {
+	// A term without a known leader may come from a member that crashed before it synced that term. The others can
+	// then keep a leader in a lower one indefinitely (S5).
+	doubtful := c.role.Leader == 0 && c.now-c.leaderSeen >= c.opts.CallTimeout
+	if r.Term < c.role.Term && !(doubtful && r.Leader != 0) || r == c.role {
 		return
 	}
 	// A term has one leader. That somebody does not know it is no news, unless it was this store
@@ -372,6 +377,9 @@ func (c *ClientCore) learn(r Role) {
 		return
 	}
 	news := r.Leader != 0 && (r.Leader != c.role.Leader || r.Term != c.role.Term)
+	if c.role.Leader != 0 {
+		c.leaderSeen = c.now
+	}
 	c.role = r
 	if news {
 		c.leaderFails = 0
