@@ -53,6 +53,7 @@ func storeLargest(t *testing.T, what string, add, undo func(text string) error) 
 
 // TestLargestSizes gives everything that the API stores its largest accepted size, and restores each kind of copy.
 func TestLargestSizes(t *testing.T) {
+	tc.SkipIfShort(t)
 	t.Parallel()
 	source := newBraid(t, 1).start()
 	ctx, conn := t.Context(), tc.Conn(t, source.Endpoints()[0])
@@ -136,4 +137,21 @@ func TestLargestSizes(t *testing.T) {
 		}
 		restored.wipe()
 	}
+}
+
+// TestLongestNames is the part of TestLargestSizes that has a limit of its own, and is quick enough for every change.
+func TestLongestNames(t *testing.T) {
+	t.Parallel()
+	source := newBraid(t, 1).start()
+	ctx, longest := t.Context(), strings.Repeat("n", 32<<10)
+	for _, add := range []func(name string) error{
+		func(name string) error { return tc.ErrOf(source.client.UserAdd(ctx, name, "password")) },
+		func(name string) error { return tc.ErrOf(source.client.RoleAdd(ctx, name)) },
+	} {
+		tc.Must(t, add(longest))
+		if err := add(longest + "n"); status.Code(err) != codes.InvalidArgument {
+			t.Errorf("a name of %d bytes: %.200v", len(longest)+1, err)
+		}
+	}
+	tc.Must(t, source.snapshot().checkRestored(source.record()))
 }
