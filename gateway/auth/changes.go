@@ -253,6 +253,9 @@ func (s *Store) evaluate(v *View, changes []*change) (batch []*change, settings 
 		if err == nil {
 			err = c.applyTo(edit)
 		}
+		if err == nil {
+			err = edit.checkSize()
+		}
 		c.result = changeResult{err: err}
 		if err != nil {
 			continue
