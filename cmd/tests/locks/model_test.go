@@ -256,18 +256,29 @@ func (m *model) check() {
 func (m *model) readHistory() history {
 	t := m.T
 	end := tc.Value(m.KV().Put(bounds.Context(t), root+"end", ""))(t).Header.Revision
-	ctx := tc.Value(m.logIn(bounds.Context(t), 0))(t)
-	watch := tc.Value(pb.NewWatchClient(m.conns[0]).Watch(ctx))(t)
 	all := &pb.WatchCreateRequest{Key: []byte(root), RangeEnd: []byte(rootEnd), StartRevision: 1}
-	tc.Must(t, watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: all}}))
 	var events []*mvccpb.Event
-	for len(events) == 0 || events[len(events)-1].Kv.ModRevision < end {
-		resp := tc.Value(watch.Recv())(t)
-		if resp.Canceled {
-			t.Fatalf("reading the history: %v", resp)
+	// Tokens last only a second, so one can expire before the watch begins.
+	tc.Must(t, m.retry(func(ctx context.Context, conn *grpc.ClientConn) error {
+		watch, err := pb.NewWatchClient(conn).Watch(ctx)
+		if err != nil {
+			return err
 		}
-		events = append(events, resp.Events...)
-	}
+		if err := watch.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: all}}); err != nil {
+			return err
+		}
+		for events = nil; len(events) == 0 || events[len(events)-1].Kv.ModRevision < end; {
+			resp, err := watch.Recv()
+			if err != nil {
+				return err
+			}
+			if resp.Canceled {
+				return fmt.Errorf("failed to read the history: %v", resp)
+			}
+			events = append(events, resp.Events...)
+		}
+		return nil
+	}))
 	return newHistory(events)
 }
 
