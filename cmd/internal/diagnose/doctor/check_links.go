@@ -13,6 +13,12 @@ func (c *Cluster) cannotDial(from, to *doctorpb.Member) bool {
 	return from != to && c.up[from.Id] && c.up[to.Id] && !slices.Contains(from.Report.Reachable, to.Id)
 }
 
+// moved reports whether a member advertises only other peer URLs than the listed ones.
+func moved(m *doctorpb.Member) bool {
+	advertised := m.Report.AdvertisedPeerUrls
+	return len(advertised) > 0 && !slices.ContainsFunc(advertised, func(url string) bool { return slices.Contains(m.PeerUrls, url) })
+}
+
 // linkFailures counts the running peers that cannot dial a member, and those that it cannot dial.
 type linkFailures struct{ incoming, outgoing int }
 
@@ -37,10 +43,14 @@ func (c *Cluster) linkFailures() (failures map[uint64]linkFailures, running int)
 }
 
 // partitions attributes each direction of a broken link to one end. That is the target if nobody can dial it, as with a
-// wrong peer URL, or if it has more such failures than the dialer. Otherwise it is the dialer.
+// wrong peer URL, or if it has more such failures than the dialer. Otherwise it is the dialer. A member that has moved
+// comes first, because the others also refuse its connections until they admit it (N8).
 func (c *Cluster) partitions() []Finding {
 	failures, running := c.linkFailures()
 	targetAtFault := func(from, to *doctorpb.Member) bool {
+		if moved(from) || moved(to) {
+			return moved(to)
+		}
 		incoming := failures[to.Id].incoming
 		return incoming == running-1 || incoming > failures[from.Id].outgoing
 	}
@@ -81,7 +91,12 @@ func partition(m *doctorpb.Member, dialers, targets []string) *Finding {
 	}
 	if len(dialers) > 0 {
 		f.Evidence = append(f.Evidence, fmt.Sprintf("%s cannot connect to its peer URL %s", strings.Join(dialers, ", "), Printable(strings.Join(m.PeerUrls, ","))))
-		f.Next = append(f.Next, Step{"If the node does not listen at its listed peer URL, correct that URL.", fmt.Sprintf("etcdctl member update %x --peer-urls PEER_URL", m.Id)})
+		advice := "If the node does not listen at its listed peer URL, correct that URL."
+		if moved(m) {
+			f.Evidence = append(f.Evidence, "it advertises "+Printable(strings.Join(m.Report.AdvertisedPeerUrls, ",")))
+			advice += " That needs a quorum; without one, members that have moved are admitted after 30 s."
+		}
+		f.Next = append(f.Next, Step{advice, fmt.Sprintf("etcdctl member update %x --peer-urls PEER_URL", m.Id)})
 	}
 	return f
 }

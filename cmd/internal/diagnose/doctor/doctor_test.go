@@ -262,6 +262,26 @@ func TestPartitionNamesTheMemberAtFault(t *testing.T) {
 	}
 }
 
+// Until they are admitted, the members that have moved cannot connect to the one that has not either.
+func TestPartitionSparesTheMemberThatHasNotMoved(t *testing.T) {
+	s := healthy()
+	s.Members, s.Pd, s.Regions = s.Members[:3], nil, nil
+	for i, m := range s.Members {
+		m.PeerUrls = []string{fmt.Sprint("http://old:", i)}
+		m.Report.Reachable, m.Report.Replicas, m.Report.AdvertisedPeerUrls = []uint64{m.Id}, nil, []string{fmt.Sprint("http://new:", i)}
+	}
+	s.Members[0].Report.AdvertisedPeerUrls = s.Members[0].PeerUrls
+	var got []string
+	for _, f := range Diagnose(s.Survey).Findings {
+		if f.Code == "partition" {
+			got = append(got, f.Node+": "+f.Evidence[len(f.Evidence)-1])
+		}
+	}
+	if want := "[n2: it advertises http://new:1 n3: it advertises http://new:2]"; fmt.Sprint(got) != want {
+		t.Errorf("got %v, want %s", got, want)
+	}
+}
+
 func TestMergeTellsPartitionFromDeath(t *testing.T) {
 	majority, minority := healthy(), healthy()
 	majority.kill(5)

@@ -7,6 +7,8 @@ import (
 
 	"go.uber.org/zap"
 
+	"go.etcd.io/etcd/client/pkg/v3/types"
+
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/diagnose/health"
 	"braid/cmd/internal/disk/diskspace"
@@ -44,7 +46,8 @@ func (s *Service) gauges(ctx context.Context) *doctorpb.NodeReport {
 	r := &doctorpb.NodeReport{
 		Version: version.Get().Version, Zone: c.Flags.Zone, Serving: c.Serving(), Revision: int64(c.Revision()),
 		Leases: uint64(leases.Leases), LeasesOverdue: uint64(leases.Overdue), Cpus: c.CPUs, Standby: c.Standby(),
-		IgnoredLimits: c.Limits.Ignored(), FullPrefixes: c.Limits.Full(), Tenants: c.Limits.MostTroubled(),
+		AdvertisedPeerUrls: types.URLs(c.Flags.InitialAdvertisePeerURLs).StringSlice(),
+		IgnoredLimits:      c.Limits.Ignored(), FullPrefixes: c.Limits.Full(), Tenants: c.Limits.MostTroubled(),
 		Memory: &doctorpb.Memory{
 			Budget: uint64(memory.Capacity), Waiting: uint64(memory.Waiting), Resident: uint64(resources.ResidentBytes()), NodeBudget: uint64(c.MemoryBudget),
 		},

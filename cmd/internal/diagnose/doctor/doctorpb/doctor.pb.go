@@ -498,38 +498,39 @@ func (x *Group) GetPeers() []*adminpb.Peer {
 
 // NodeReport is a node's state at the end of an observation, and what changed during it.
 type NodeReport struct {
-	state         protoimpl.MessageState           `protogen:"open.v1"`
-	Version       string                           `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
-	Zone          string                           `protobuf:"bytes,2,opt,name=zone,proto3" json:"zone,omitempty"`
-	Serving       bool                             `protobuf:"varint,3,opt,name=serving,proto3" json:"serving,omitempty"`
-	Reachable     []uint64                         `protobuf:"varint,4,rep,packed,name=reachable,proto3" json:"reachable,omitempty"` // members that the node hears from
-	Revision      int64                            `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
-	Replicas      []*Replica                       `protobuf:"bytes,6,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	Observed      *Activity                        `protobuf:"bytes,7,opt,name=observed,proto3" json:"observed,omitempty"` // during the observation
-	Recent        *Activity                        `protobuf:"bytes,8,opt,name=recent,proto3" json:"recent,omitempty"`     // during about the last half minute
-	Disk          *Disk                            `protobuf:"bytes,9,opt,name=disk,proto3" json:"disk,omitempty"`
-	Storage       *Storage                         `protobuf:"bytes,10,opt,name=storage,proto3" json:"storage,omitempty"`
-	Memory        *Memory                          `protobuf:"bytes,11,opt,name=memory,proto3" json:"memory,omitempty"`
-	Leases        uint64                           `protobuf:"varint,12,opt,name=leases,proto3" json:"leases,omitempty"`
-	LeasesOverdue uint64                           `protobuf:"varint,13,opt,name=leases_overdue,json=leasesOverdue,proto3" json:"leases_overdue,omitempty"`
-	Watchers      uint64                           `protobuf:"varint,14,opt,name=watchers,proto3" json:"watchers,omitempty"`
-	WatchBacklogs []*WatchBacklog                  `protobuf:"bytes,15,rep,name=watch_backlogs,json=watchBacklogs,proto3" json:"watch_backlogs,omitempty"` // the largest
-	HotKeys       []*KeyLoad                       `protobuf:"bytes,16,rep,name=hot_keys,json=hotKeys,proto3" json:"hot_keys,omitempty"`                   // the busiest
-	Alarms        []*Alarm                         `protobuf:"bytes,17,rep,name=alarms,proto3" json:"alarms,omitempty"`
-	Scheduler     *adminpb.SchedulerStatusResponse `protobuf:"bytes,18,opt,name=scheduler,proto3" json:"scheduler,omitempty"` // from the placement group's leader
-	Faults        []*ReplicaFault                  `protobuf:"bytes,19,rep,name=faults,proto3" json:"faults,omitempty"`
-	AuthFence     uint64                           `protobuf:"varint,20,opt,name=auth_fence,json=authFence,proto3" json:"auth_fence,omitempty"`                                                                            // version of the node's settings if they enable authentication, or else zero
-	Cpus          float64                          `protobuf:"fixed64,21,opt,name=cpus,proto3" json:"cpus,omitempty"`                                                                                                      // cores that the process may use
-	Standby       *standbypb.StatusResponse        `protobuf:"bytes,22,opt,name=standby,proto3" json:"standby,omitempty"`                                                                                                  // absent if the cluster never was a standby
-	DownSince     map[uint64]int64                 `protobuf:"bytes,23,rep,name=down_since,json=downSince,proto3" json:"down_since,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by member: when the node lost it, in Unix milliseconds
-	Overload      *Overload                        `protobuf:"bytes,24,opt,name=overload,proto3" json:"overload,omitempty"`                                                                                                // absent from older releases
-	Tenants       []*limitpb.Tenant                `protobuf:"bytes,32,rep,name=tenants,proto3" json:"tenants,omitempty"`                                                                                                  // the node's own traffic, and sizes from PD's leader; the first 100
-	IgnoredLimits []string                         `protobuf:"bytes,30,rep,name=ignored_limits,json=ignoredLimits,proto3" json:"ignored_limits,omitempty"`                                                                 // from PD's leader; printable
-	FullPrefixes  []string                         `protobuf:"bytes,31,rep,name=full_prefixes,json=fullPrefixes,proto3" json:"full_prefixes,omitempty"`                                                                    // the first 100; printable
-	AuditLoss     *AuditLoss                       `protobuf:"bytes,25,opt,name=audit_loss,json=auditLoss,proto3" json:"audit_loss,omitempty"`                                                                             // absent if no record was dropped
-	Rivals        []*Rival                         `protobuf:"bytes,26,rep,name=rivals,proto3" json:"rivals,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state              protoimpl.MessageState           `protogen:"open.v1"`
+	Version            string                           `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
+	Zone               string                           `protobuf:"bytes,2,opt,name=zone,proto3" json:"zone,omitempty"`
+	Serving            bool                             `protobuf:"varint,3,opt,name=serving,proto3" json:"serving,omitempty"`
+	Reachable          []uint64                         `protobuf:"varint,4,rep,packed,name=reachable,proto3" json:"reachable,omitempty"` // members that the node hears from
+	Revision           int64                            `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
+	Replicas           []*Replica                       `protobuf:"bytes,6,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	Observed           *Activity                        `protobuf:"bytes,7,opt,name=observed,proto3" json:"observed,omitempty"` // during the observation
+	Recent             *Activity                        `protobuf:"bytes,8,opt,name=recent,proto3" json:"recent,omitempty"`     // during about the last half minute
+	Disk               *Disk                            `protobuf:"bytes,9,opt,name=disk,proto3" json:"disk,omitempty"`
+	Storage            *Storage                         `protobuf:"bytes,10,opt,name=storage,proto3" json:"storage,omitempty"`
+	Memory             *Memory                          `protobuf:"bytes,11,opt,name=memory,proto3" json:"memory,omitempty"`
+	Leases             uint64                           `protobuf:"varint,12,opt,name=leases,proto3" json:"leases,omitempty"`
+	LeasesOverdue      uint64                           `protobuf:"varint,13,opt,name=leases_overdue,json=leasesOverdue,proto3" json:"leases_overdue,omitempty"`
+	Watchers           uint64                           `protobuf:"varint,14,opt,name=watchers,proto3" json:"watchers,omitempty"`
+	WatchBacklogs      []*WatchBacklog                  `protobuf:"bytes,15,rep,name=watch_backlogs,json=watchBacklogs,proto3" json:"watch_backlogs,omitempty"` // the largest
+	HotKeys            []*KeyLoad                       `protobuf:"bytes,16,rep,name=hot_keys,json=hotKeys,proto3" json:"hot_keys,omitempty"`                   // the busiest
+	Alarms             []*Alarm                         `protobuf:"bytes,17,rep,name=alarms,proto3" json:"alarms,omitempty"`
+	Scheduler          *adminpb.SchedulerStatusResponse `protobuf:"bytes,18,opt,name=scheduler,proto3" json:"scheduler,omitempty"` // from the placement group's leader
+	Faults             []*ReplicaFault                  `protobuf:"bytes,19,rep,name=faults,proto3" json:"faults,omitempty"`
+	AuthFence          uint64                           `protobuf:"varint,20,opt,name=auth_fence,json=authFence,proto3" json:"auth_fence,omitempty"`                                                                            // version of the node's settings if they enable authentication, or else zero
+	Cpus               float64                          `protobuf:"fixed64,21,opt,name=cpus,proto3" json:"cpus,omitempty"`                                                                                                      // cores that the process may use
+	Standby            *standbypb.StatusResponse        `protobuf:"bytes,22,opt,name=standby,proto3" json:"standby,omitempty"`                                                                                                  // absent if the cluster never was a standby
+	DownSince          map[uint64]int64                 `protobuf:"bytes,23,rep,name=down_since,json=downSince,proto3" json:"down_since,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by member: when the node lost it, in Unix milliseconds
+	Overload           *Overload                        `protobuf:"bytes,24,opt,name=overload,proto3" json:"overload,omitempty"`                                                                                                // absent from older releases
+	Tenants            []*limitpb.Tenant                `protobuf:"bytes,32,rep,name=tenants,proto3" json:"tenants,omitempty"`                                                                                                  // the node's own traffic, and sizes from PD's leader; the first 100
+	IgnoredLimits      []string                         `protobuf:"bytes,30,rep,name=ignored_limits,json=ignoredLimits,proto3" json:"ignored_limits,omitempty"`                                                                 // from PD's leader; printable
+	FullPrefixes       []string                         `protobuf:"bytes,31,rep,name=full_prefixes,json=fullPrefixes,proto3" json:"full_prefixes,omitempty"`                                                                    // the first 100; printable
+	AuditLoss          *AuditLoss                       `protobuf:"bytes,25,opt,name=audit_loss,json=auditLoss,proto3" json:"audit_loss,omitempty"`                                                                             // absent if no record was dropped
+	Rivals             []*Rival                         `protobuf:"bytes,26,rep,name=rivals,proto3" json:"rivals,omitempty"`
+	AdvertisedPeerUrls []string                         `protobuf:"bytes,27,rep,name=advertised_peer_urls,json=advertisedPeerUrls,proto3" json:"advertised_peer_urls,omitempty"` // absent before release 0.7
+	unknownFields      protoimpl.UnknownFields
+	sizeCache          protoimpl.SizeCache
 }
 
 func (x *NodeReport) Reset() {
@@ -761,6 +762,13 @@ func (x *NodeReport) GetAuditLoss() *AuditLoss {
 func (x *NodeReport) GetRivals() []*Rival {
 	if x != nil {
 		return x.Rivals
+	}
+	return nil
+}
+
+func (x *NodeReport) GetAdvertisedPeerUrls() []string {
+	if x != nil {
+		return x.AdvertisedPeerUrls
 	}
 	return nil
 }
@@ -1980,8 +1988,7 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x03 \x01(\fR\x06endKey\x12*\n" +
-	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xda\n" +
-	"\n" +
+	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\x8c\v\n" +
 	"\n" +
 	"NodeReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x12\n" +
@@ -2016,7 +2023,8 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\rfull_prefixes\x18\x1f \x03(\tR\ffullPrefixes\x129\n" +
 	"\n" +
 	"audit_loss\x18\x19 \x01(\v2\x1a.braid.doctor.v1.AuditLossR\tauditLoss\x12.\n" +
-	"\x06rivals\x18\x1a \x03(\v2\x16.braid.doctor.v1.RivalR\x06rivals\x1a<\n" +
+	"\x06rivals\x18\x1a \x03(\v2\x16.braid.doctor.v1.RivalR\x06rivals\x120\n" +
+	"\x14advertised_peer_urls\x18\x1b \x03(\tR\x12advertisedPeerUrls\x1a<\n" +
 	"\x0eDownSinceEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"F\n" +
