@@ -34,8 +34,8 @@ type refusalRow struct {
 	exception string
 }
 
-// unprovokedLimits are checked by PD for an operator's command, and are on no path of a client's request.
-var unprovokedLimits = []string{"Unfinished moves and merges"}
+// unprovokedLimits refuse only an operator's command, and are on no path of an application's request.
+var unprovokedLimits = []string{"Unfinished moves and merges", "All users and roles, with their permissions"}
 
 const textTooMany = "too many requests"
 
@@ -55,6 +55,9 @@ var refusalRows = map[string]refusalRow{
 	"long transaction": {subject: "Operations in a transaction", provoke: func(f *refusalFixture) {
 		ops := slices.Repeat([]clientv3.Op{clientv3.OpGet(appBulk)}, 129)
 		f.expectRefusal("too many operations", second(f.client.Txn(f.cause).Then(ops...).Commit()))
+	}},
+	"long name": {subject: "The name of a user or role", provoke: func(f *refusalFixture) {
+		f.expectRefusal("a user or role name may have at most 32768", second(f.root.RoleAdd(f.cause, strings.Repeat("r", 33<<10))))
 	}},
 	"tombstones": {subject: "Keys that one request deletes", provoke: func(f *refusalFixture) {
 		f.fill(appBulk+strings.Repeat("k", 20<<10), 100, 1) // twice what the disk's reserve holds
