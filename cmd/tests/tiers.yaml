@@ -42,10 +42,11 @@ ci:
     skips: slow or timing-dependent|tests the harness against etcd|mounting|no IPv6 loopback|needs -power-cuts
     limit: 20m
   # These mostly wait for elections and etcd's strict checks, so more run at once than there are cores.
+  # With empty caches, most of this step's time goes into building every release.
   - name: membership
-    run: go -C cmd/tests test -v -count=1 -timeout 15m -parallel 4 ./membership
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./membership
     skips: needs -version2-bin
-    limit: 20m
+    limit: 25m
   - name: recovery
     run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 ./recovery
     limit: 15m
