@@ -254,6 +254,8 @@ func (e *explainer) boundaries(at int) {
 	for _, f := range r.unsplit {
 		if e.recent(f) && f.key != nil {
 			e.add("not split because of %s: %q", f.reason, f.key)
+		} else if e.recent(f) && f.extraWork > 0 {
+			e.add("not split because of %s: a split would add %.0f%% to its work, and gain at most %.0f%%", f.reason, 100*f.extraWork, 100*f.gain)
 		} else if e.recent(f) {
 			e.add("not split because of %s", f.reason)
 		}

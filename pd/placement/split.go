@@ -34,6 +34,9 @@ type failedSplit struct {
 	reason string
 	key    []byte
 	tick   int
+	// extraWork is what the split would have added to the region's work, and gain what it could have added to its
+	// throughput otherwise. Both are shares, and zero unless the store weighed them.
+	extraWork, gain float64
 }
 
 var splitFailures = map[statspb.SplitResponse_Outcome]string{
@@ -62,12 +65,21 @@ func (m *Memory) ObserveSplit(req *statspb.SplitRequest, resp *statspb.SplitResp
 		if o.loadParts > 0 {
 			cause = byLoad
 		}
-		o.Result, r.unsplit[cause] = "not split because of "+reason, f
+		if resp.PartsLeases {
+			f.reason = "leases that would be parted from their keys"
+		}
+		if resp.ExtraWork > 0 {
+			f.extraWork, f.gain = float64(resp.ExtraWork), 1/(1-float64(req.GetRelief()))-1
+		}
+		o.Result, r.unsplit[cause] = "not split because of "+f.reason, f
 	}
 }
 
 func (s *scheduler) requestSplit(o *Operator) {
 	req := &statspb.SplitRequest{Region: uint64(o.Group), Epoch: o.region.Epoch, LoadParts: uint32(o.loadParts), ByKeys: o.byKeys}
+	if o.loadParts > 0 {
+		req.Relief = new(float32(splitRelief(o.region.load, o.loadParts, len(o.region.voters), len(s.usableStores()))))
+	}
 	s.round.Splits = append(s.round.Splits, Split{o.From, req})
 }
 

@@ -17,14 +17,17 @@ import (
 // A read counts once more for so many keys returned.
 const keysPerUnit = 32
 
+// lastKey stands for the end of the key space in a sample. No text and no place of a lease sorts after it.
+var lastKey = bytes.Repeat([]byte{0xff}, 8)
+
 // Write counts a write and proposes it.
 func (r *Replica) Write(w *region.Write) {
 	units := writeUnits(w.Txn)
 	if w.Lease != nil {
-		r.countLease(load.Write, w.Lease.ID)
+		r.countLeaseCommand(w.Lease)
 	} else if w.Import == nil && r.meter.Count(load.Write, units) {
-		var keys extent
-		keys.addTxn(w.Txn)
+		keys := extent{Units: units}
+		keys.addTxn(w.Txn, r.Descriptor().Span)
 		r.meter.Record(load.Request(keys))
 	}
 	if w.Import == nil {
@@ -37,15 +40,7 @@ func (r *Replica) Write(w *region.Write) {
 // Lock counts an attempt as a write and takes its locks.
 func (r *Replica) Lock(l *region.Lock) {
 	if r.meter.Count(load.Write, 1) {
-		var keys extent
-		for _, s := range l.Spans {
-			if s.Lease != 0 {
-				keys.add(regionpb.LeasePlace(s.Lease))
-			} else {
-				keys.addSpan(s.Span)
-			}
-		}
-		r.meter.Record(load.Request(keys))
+		r.sampleLocks(l.Spans)
 	}
 	reply := l.Reply
 	l.Reply = func(grant regionpb.LockGrant, err error) {
@@ -55,6 +50,23 @@ func (r *Replica) Lock(l *region.Lock) {
 		reply(grant, err)
 	}
 	r.Replica.Lock(l)
+}
+
+// sampleLocks records the keys that an attempt locks. A revocation names none, and is recorded at its first lease.
+func (r *Replica) sampleLocks(locks []regionpb.LockSpan) {
+	var keys extent
+	span := r.Descriptor().Span
+	for _, s := range locks {
+		switch {
+		case s.Lease == 0:
+			keys.addSpan(s.Span)
+		case !s.Exclusive:
+			keys.addLease(s.Lease, span)
+		case keys.First == nil:
+			keys.add(regionpb.LeasePlace(s.Lease))
+		}
+	}
+	r.meter.Record(load.Request(keys))
 }
 
 // retried reports whether the router sends a write again after this error. It must count only once, or each leadership
@@ -116,29 +128,45 @@ func (r *Replica) TryRead(req *regionpb.ReadRequest) (*regionpb.ReadResponse, er
 }
 
 // CountRenewal counts a keepalive or a time-to-live query, which do not pass through the replica.
-func (r *Replica) CountRenewal(lease int64) { r.countLease(load.Lease, lease) }
-
-func (r *Replica) countLease(kind load.Kind, id int64) {
-	if r.meter.Count(kind, 1) {
-		r.meter.Record(load.Request{First: regionpb.LeasePlace(id)})
+func (r *Replica) CountRenewal(lease int64) {
+	if r.meter.Count(load.Lease, 1) {
+		r.meter.Record(load.Request{First: regionpb.LeasePlace(lease)})
 	}
+}
+
+func (r *Replica) countLeaseCommand(c *regionpb.LeaseCommand) {
+	if !r.meter.Count(load.Write, 1) {
+		return
+	}
+	request := load.Request{First: regionpb.LeasePlace(c.ID)}
+	if c.Op == regionpb.LeaseGrant {
+		request.Op = load.Grant
+	}
+	r.meter.Record(request)
 }
 
 func (r *Replica) countRead(req *regionpb.ReadRequest, resp *regionpb.ReadResponse) {
 	r.host.tapRead(req)
 	for _, key := range req.Keys {
 		if r.meter.Count(load.Read, 1) {
-			r.meter.Record(load.Request{First: key})
+			r.meter.Record(load.Request{Op: load.Scan, First: key})
 		}
 	}
-	if len(req.Keys) > 0 || !r.meter.Count(load.Read, 1+len(resp.KVs)/keysPerUnit) {
+	units := 1 + len(resp.KVs)/keysPerUnit
+	if len(req.Keys) > 0 || !r.meter.Count(load.Read, units) {
 		return
 	}
-	keys := load.Request{First: req.Span.Start}
-	if n := len(resp.KVs); n > 1 {
+	keys := extent{Op: load.Scan, First: req.Span.Start, Units: units}
+	if req.WantCount || req.CountOnly {
+		// A page counts the keys beyond its limit too.
+		keys.addSpan(req.Span)
+		if req.Span.End == nil {
+			keys.Last = lastKey
+		}
+	} else if n := len(resp.KVs); n > 1 {
 		keys.Last = resp.KVs[n-1].Key
 	}
-	r.meter.Record(keys)
+	r.meter.Record(load.Request(keys))
 }
 
 func writeUnits(txn *pb.TxnRequest) int {
@@ -171,7 +199,14 @@ func (e *extent) addSpan(s mvcc.Span) {
 	}
 }
 
-func (e *extent) addTxn(txn *pb.TxnRequest) {
+// addLease notes a lease that the request attaches a key to. No split matters to a record outside the region's span.
+func (e *extent) addLease(id int64, region mvcc.Span) {
+	if place := regionpb.LeasePlace(id); id != 0 && region.Contains(place) {
+		e.Lease = place
+	}
+}
+
+func (e *extent) addTxn(txn *pb.TxnRequest, region mvcc.Span) {
 	for _, c := range txn.GetCompare() {
 		e.addSpan(mvcc.Span{Start: c.Key, End: c.RangeEnd})
 	}
@@ -179,9 +214,10 @@ func (e *extent) addTxn(txn *pb.TxnRequest) {
 		for _, op := range ops {
 			get, del := op.GetRequestRange(), op.GetRequestDeleteRange()
 			e.add(op.GetRequestPut().GetKey())
+			e.addLease(op.GetRequestPut().GetLease(), region)
 			e.addSpan(mvcc.Span{Start: get.GetKey(), End: get.GetRangeEnd()})
 			e.addSpan(mvcc.Span{Start: del.GetKey(), End: del.GetRangeEnd()})
-			e.addTxn(op.GetRequestTxn())
+			e.addTxn(op.GetRequestTxn(), region)
 		}
 	}
 }

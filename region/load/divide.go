@@ -14,35 +14,46 @@ const samplePerPartMin = 16
 // Divide returns ascending keys that divide a sample into about so many equal parts, or why there are none.
 //
 // Every part must have requests in both the oldest and the newest quarter of the sample. Otherwise the load is
-// moving, and one part would soon have all of it and be split again. At most a quarter of a part's requests may
-// cross a boundary, because they become transactions between regions.
-func Divide(sample []Request, parts int) *statspb.SplitResponse {
-	n := len(sample)
+// moving, and one part would soon have all of it and be split again. The split must also gain more than the requests
+// that cross its boundaries cost (K6). relief is the share of the busiest store's work that equal parts take off it.
+func Divide(sample []Request, parts int, relief float64) *statspb.SplitResponse {
+	n, wanted := len(sample), parts
 	if parts = min(parts, n/samplePerPartMin); parts < 2 {
 		return &statspb.SplitResponse{Outcome: statspb.SplitResponse_NO_KEY}
 	}
 	all, oldest, newest := sortedKeys(sample), sortedKeys(sample[:n/4]), sortedKeys(sample[n-n/4:])
-	var keys [][]byte
+	var even keyList
 	var previous []byte
-	spanning := false
 	for _, key := range all.boundaries(parts) {
-		switch {
-		case !oldest.divides(previous, key, parts) || !newest.divides(previous, key, parts):
-		case 4*parts*crossing(sample, key) > n:
-			spanning = true
-		default:
-			keys, previous = append(keys, key), key
+		if oldest.divides(previous, key, parts) && newest.divides(previous, key, parts) {
+			even, previous = append(even, key), key
 		}
 	}
+	// Only what leaves the largest part relieves the store that leads it.
+	pays := func(keys keyList) bool {
+		realized := min(1, (1-all.largestPart(keys))/(1-1/float64(wanted)))
+		return (1+crossingCost(sample, keys).total())*(1-relief*realized) <= 1
+	}
+	keys := even
+	for _, key := range costliestFirst(sample, even) {
+		if pays(keys) {
+			return &statspb.SplitResponse{Outcome: statspb.SplitResponse_SPLIT, Keys: keys}
+		}
+		keys = slices.DeleteFunc(slices.Clone(keys), func(k []byte) bool { return bytes.Equal(k, key) })
+	}
 	switch median := all[n/2]; {
-	case len(keys) > 0:
-		return &statspb.SplitResponse{Outcome: statspb.SplitResponse_SPLIT, Keys: keys}
-	case spanning || 2*crossing(sample, append(bytes.Clone(median), 0)) > n:
+	case len(even) > 0:
+		return spanning(crossingCost(sample, even))
+	case 2*crossing(sample, append(bytes.Clone(median), 0)) > n:
 		return &statspb.SplitResponse{Outcome: statspb.SplitResponse_SPANNING}
 	case 2*(all.through(median)-all.below(median)) >= n:
 		return &statspb.SplitResponse{Outcome: statspb.SplitResponse_HOT_KEY, Keys: [][]byte{median}}
 	}
 	return &statspb.SplitResponse{Outcome: statspb.SplitResponse_APPEND_POINT, Keys: [][]byte{newest[len(newest)/2]}}
+}
+
+func spanning(c cost) *statspb.SplitResponse {
+	return &statspb.SplitResponse{Outcome: statspb.SplitResponse_SPANNING, ExtraWork: float32(c.total()), PartsLeases: c.leases > c.keys}
 }
 
 func crossing(sample []Request, key []byte) (n int) {
@@ -91,4 +102,14 @@ func (l keyList) boundaries(parts int) (keys [][]byte) {
 func (l keyList) divides(previous, key []byte, parts int) bool {
 	at := l.below(key)
 	return 4*parts*min(at-l.below(previous), len(l)-at) >= len(l)
+}
+
+// largestPart returns the share of the keys in the largest of the parts that ascending boundaries make.
+func (l keyList) largestPart(boundaries keyList) float64 {
+	largest, start := 0, 0
+	for _, key := range boundaries {
+		end := l.below(key)
+		largest, start = max(largest, end-start), end
+	}
+	return float64(max(largest, len(l)-start)) / float64(len(l))
 }

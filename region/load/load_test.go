@@ -27,8 +27,8 @@ func TestDivide(t *testing.T) {
 		"append":             {4000, func(i int) Request { return Request{First: key(i)} }, "APPEND_POINT [3500]"},
 		"prepend":            {4000, func(i int) Request { return Request{First: key(3999 - i)} }, "APPEND_POINT [0500]"},
 		"two append points":  {4000, func(i int) Request { return Request{First: key(i%2*5000 + i)} }, "SPLIT [5001]"},
-		"wide transactions":  {4000, func(i int) Request { return Request{key(scattered(i)), key(scattered(i) + 50)} }, "SPANNING []"},
-		"full scans":         {4000, func(int) Request { return Request{key(0), key(99)} }, "SPANNING []"},
+		"wide transactions":  {4000, func(i int) Request { return Request{First: key(scattered(i)), Last: key(scattered(i) + 50)} }, "SPANNING []"},
+		"full scans":         {4000, func(int) Request { return Request{Op: Scan, First: key(0), Last: key(99)} }, "SPANNING []"},
 		"few requests":       {20, hotShare(0), "NO_KEY []"},
 		"no requests":        {0, nil, "NO_KEY []"},
 	} {
@@ -36,7 +36,7 @@ func TestDivide(t *testing.T) {
 		for i := range c.n {
 			sample = append(sample, c.request(i))
 		}
-		resp := Divide(sample, 4)
+		resp := Divide(sample, 4, 0.3)
 		if got := fmt.Sprintf("%v %s", resp.Outcome, resp.Keys); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
@@ -53,7 +53,7 @@ func TestSampleIsBoundedAndSeesPeriodicLoad(t *testing.T) {
 		}
 	}
 	sample := m.EndSample()
-	if keys := Divide(sample, period).Keys; len(sample) != SampleMax || len(keys) < period-2 {
+	if keys := Divide(sample, period, 0).Keys; len(sample) != SampleMax || len(keys) < period-2 {
 		t.Errorf("%d requests were sampled, and divided at %v", len(sample), keys)
 	}
 	if got := m.Take(); got != [NumKinds]uint64{Read: requests} || m.Count(Read, 1) {

@@ -27,8 +27,34 @@ const (
 	keyBytesMax = 512
 )
 
-// Request is the lowest and the highest key of a sampled request. Last may be nil if it has one key.
-type Request struct{ First, Last []byte }
+// Op is a class of sampled requests. The classes differ in what a region boundary costs them.
+type Op uint8
+
+const (
+	Update Op = iota // a write, a lock or a renewal
+	Scan             // a read
+	Grant            // of a lease
+)
+
+// Request is a sampled request.
+type Request struct {
+	Op Op
+	// First and Last are its lowest and highest key. Last may be nil if it has one key.
+	First, Last []byte
+	// Lease is the place of the lease that it attaches a key to, if the region has that lease's record.
+	Lease []byte
+	// Units is what it was counted as. Zero means one.
+	Units int
+
+	// surplus is how far its units exceed a stride, in strides. No request is sampled more than once.
+	surplus float64
+}
+
+// work is the work that a sampled request stands for, in strides.
+func (r *Request) work() float64 { return 1 + r.surplus }
+
+// count is how many requests it stands for, in strides.
+func (r *Request) count() float64 { return r.work() / float64(max(1, r.Units)) }
 
 // Meter is safe for concurrent use. The zero value counts and does not sample.
 type Meter struct {
@@ -56,11 +82,15 @@ func (m *Meter) Refuse(units int) { m.refused.Add(uint64(units)) }
 func (m *Meter) Record(r Request) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.stride.Load() == 0 {
+	stride := m.stride.Load()
+	if stride == 0 {
 		return
 	}
 	prefix := func(key []byte) []byte { return bytes.Clone(key[:min(len(key), keyBytesMax)]) }
-	if m.sample = append(m.sample, Request{prefix(r.First), prefix(r.Last)}); len(m.sample) == SampleMax {
+	r.First, r.Last, r.Lease = prefix(r.First), prefix(r.Last), prefix(r.Lease)
+	r.surplus = max(0, float64(r.Units)/float64(stride)-1)
+	m.sample = append(m.sample, r)
+	if len(m.sample) == SampleMax {
 		m.stride.Store(0)
 	}
 }

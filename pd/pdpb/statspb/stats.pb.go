@@ -30,7 +30,7 @@ const (
 	SplitResponse_SPLIT        SplitResponse_Outcome = 1 // at keys
 	SplitResponse_HOT_KEY      SplitResponse_Outcome = 2 // most requests are for keys[0]
 	SplitResponse_APPEND_POINT SplitResponse_Outcome = 3 // the requests move through the key space, and are near keys[0]
-	SplitResponse_SPANNING     SplitResponse_Outcome = 4 // too many requests would cross a new boundary
+	SplitResponse_SPANNING     SplitResponse_Outcome = 4 // the requests that would cross a new boundary cost more than the split gains
 	SplitResponse_NO_KEY       SplitResponse_Outcome = 5 // too few keys or requests
 )
 
@@ -376,7 +376,10 @@ type SplitRequest struct {
 	// Into at most so many parts of equal load; zero for two parts of equal size.
 	LoadParts uint32 `protobuf:"varint,3,opt,name=load_parts,json=loadParts,proto3" json:"load_parts,omitempty"`
 	// Into two parts with equally many keys instead.
-	ByKeys        bool `protobuf:"varint,4,opt,name=by_keys,json=byKeys,proto3" json:"by_keys,omitempty"`
+	ByKeys bool `protobuf:"varint,4,opt,name=by_keys,json=byKeys,proto3" json:"by_keys,omitempty"`
+	// The share of the busiest store's work for the region that load_parts equal parts would take off it, if no request
+	// became more costly. Releases through 0.6 neither send nor read it.
+	Relief        *float32 `protobuf:"fixed32,5,opt,name=relief,proto3,oneof" json:"relief,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -439,10 +442,21 @@ func (x *SplitRequest) GetByKeys() bool {
 	return false
 }
 
+func (x *SplitRequest) GetRelief() float32 {
+	if x != nil && x.Relief != nil {
+		return *x.Relief
+	}
+	return 0
+}
+
 type SplitResponse struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Outcome       SplitResponse_Outcome  `protobuf:"varint,1,opt,name=outcome,proto3,enum=braid.stats.v1.SplitResponse_Outcome" json:"outcome,omitempty"`
-	Keys          [][]byte               `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Outcome SplitResponse_Outcome  `protobuf:"varint,1,opt,name=outcome,proto3,enum=braid.stats.v1.SplitResponse_Outcome" json:"outcome,omitempty"`
+	Keys    [][]byte               `protobuf:"bytes,2,rep,name=keys,proto3" json:"keys,omitempty"`
+	// With SPANNING, from release 0.7: the work that an even split would add, as a share of the region's present work,
+	// and whether most of it comes from leases that it would part from their keys.
+	ExtraWork     float32 `protobuf:"fixed32,3,opt,name=extra_work,json=extraWork,proto3" json:"extra_work,omitempty"`
+	PartsLeases   bool    `protobuf:"varint,4,opt,name=parts_leases,json=partsLeases,proto3" json:"parts_leases,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -491,6 +505,20 @@ func (x *SplitResponse) GetKeys() [][]byte {
 	return nil
 }
 
+func (x *SplitResponse) GetExtraWork() float32 {
+	if x != nil {
+		return x.ExtraWork
+	}
+	return 0
+}
+
+func (x *SplitResponse) GetPartsLeases() bool {
+	if x != nil {
+		return x.PartsLeases
+	}
+	return false
+}
+
 var File_pd_pdpb_statspb_stats_proto protoreflect.FileDescriptor
 
 const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
@@ -528,16 +556,21 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\x06leases\x18\a \x01(\x02R\x06leases\x12\x17\n" +
 	"\x04keys\x18\b \x01(\x04H\x01R\x04keys\x88\x01\x01B\b\n" +
 	"\x06_bytesB\a\n" +
-	"\x05_keys\"t\n" +
+	"\x05_keys\"\x9c\x01\n" +
 	"\fSplitRequest\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x1d\n" +
 	"\n" +
 	"load_parts\x18\x03 \x01(\rR\tloadParts\x12\x17\n" +
-	"\aby_keys\x18\x04 \x01(\bR\x06byKeys\"\xc0\x01\n" +
+	"\aby_keys\x18\x04 \x01(\bR\x06byKeys\x12\x1b\n" +
+	"\x06relief\x18\x05 \x01(\x02H\x00R\x06relief\x88\x01\x01B\t\n" +
+	"\a_relief\"\x82\x02\n" +
 	"\rSplitResponse\x12?\n" +
 	"\aoutcome\x18\x01 \x01(\x0e2%.braid.stats.v1.SplitResponse.OutcomeR\aoutcome\x12\x12\n" +
-	"\x04keys\x18\x02 \x03(\fR\x04keys\"Z\n" +
+	"\x04keys\x18\x02 \x03(\fR\x04keys\x12\x1d\n" +
+	"\n" +
+	"extra_work\x18\x03 \x01(\x02R\textraWork\x12!\n" +
+	"\fparts_leases\x18\x04 \x01(\bR\vpartsLeases\"Z\n" +
 	"\aOutcome\x12\v\n" +
 	"\aPENDING\x10\x00\x12\t\n" +
 	"\x05SPLIT\x10\x01\x12\v\n" +
@@ -587,6 +620,7 @@ func file_pd_pdpb_statspb_stats_proto_init() {
 		return
 	}
 	file_pd_pdpb_statspb_stats_proto_msgTypes[2].OneofWrappers = []any{}
+	file_pd_pdpb_statspb_stats_proto_msgTypes[3].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -1,0 +1,93 @@
+package placement
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+
+	"braid/pd/pdpb/statspb"
+	"braid/region/load"
+	"braid/region/regionpb"
+)
+
+// sampler draws requests for keys under a text prefix.
+type sampler struct{ *rand.Rand }
+
+func (s sampler) key() []byte { return fmt.Appendf(nil, "/app/%06d", s.IntN(1e6)) }
+
+func (s sampler) put() []load.Request { return []load.Request{{First: s.key()}} }
+
+// lease is a grant, some puts and, unless the lease is left to expire, a revocation.
+func (s sampler) lease(puts int, revoked bool) []load.Request {
+	place := regionpb.LeasePlace(s.Int64())
+	list := []load.Request{{Op: load.Grant, First: place}}
+	for range puts {
+		list = append(list, load.Request{First: s.key(), Lease: place})
+	}
+	if revoked {
+		list = append(list, load.Request{First: place})
+	}
+	return list
+}
+
+// putsAndLeases has so many leases for every hundred plain puts.
+func putsAndLeases(leases int) func(sampler) []load.Request {
+	return func(s sampler) []load.Request {
+		if s.IntN(100+leases) < leases {
+			return s.lease(1, true)
+		}
+		return s.put()
+	}
+}
+
+func TestSplitByLoadMustPay(t *testing.T) {
+	for name, c := range map[string]struct {
+		draw        func(sampler) []load.Request
+		three, nine bool // whether it is split
+	}{
+		"puts":                 {sampler.put, true, true},
+		"revoked leases":       {func(s sampler) []load.Request { return s.lease(1, true) }, false, false},
+		"expiring leases":      {func(s sampler) []load.Request { return s.lease(1, false) }, false, false},
+		"leases without keys":  {func(s sampler) []load.Request { return s.lease(0, true) }, true, true},
+		"long-lived leases":    {func(s sampler) []load.Request { return s.lease(200, false) }, true, true},
+		"puts and few leases":  {putsAndLeases(2), true, true},
+		"puts and many leases": {putsAndLeases(12), false, true},
+		"leases with remote keys": {func(s sampler) []load.Request {
+			list := s.lease(0, true)
+			return append(list, list[1]) // the registration
+		}, true, true},
+		"transactions": {func(s sampler) []load.Request {
+			a, b := s.key(), s.key()
+			return []load.Request{{First: []byte(min(string(a), string(b))), Last: []byte(max(string(a), string(b))), Units: 2}}
+		}, false, false},
+		"short pages": {func(s sampler) []load.Request {
+			return []load.Request{{Op: load.Scan, First: s.key(), Last: []byte("/app0")}}
+		}, false, false},
+	} {
+		for stores, want := range map[int]bool{3: c.three, 9: c.nine} {
+			w := newWorld(t, stores, 1, simRegion{load: Load{Writes: 20000}})
+			req := w.awaitSplit()
+			s := sampler{rand.New(rand.NewPCG(1, 1))}
+			var sample []load.Request
+			for len(sample) < load.SampleMax {
+				sample = append(sample, c.draw(s)...)
+			}
+			resp := load.Divide(sample, int(req.LoadParts), float64(req.GetRelief()))
+			if got := resp.Outcome == statspb.SplitResponse_SPLIT; got != want || got && len(resp.Keys) != int(req.LoadParts)-1 {
+				t.Errorf("%s on %d stores, %v: %v with %d keys", name, stores, req, resp.Outcome, len(resp.Keys))
+			}
+		}
+	}
+}
+
+func TestExplainWeighsARefusedSplit(t *testing.T) {
+	for want, resp := range map[string]*statspb.SplitResponse{
+		"leases that would be parted from their keys: a split would add 90% to its work, and gain at most 11%": {ExtraWork: 0.9, PartsLeases: true},
+		"not split because of requests that span its keys":                                                     {}, // from a store of 0.6
+	} {
+		w := newWorld(t, 3, 1, simRegion{load: Load{Writes: 20000}})
+		resp.Outcome = statspb.SplitResponse_SPANNING
+		w.memory.ObserveSplit(w.awaitSplit(), resp)
+		w.expectReason(first, want)
+	}
+}
