@@ -66,8 +66,9 @@ func (r *Router) rangeAt(ctx context.Context, req *pb.RangeRequest, span mvcc.Sp
 	early := limited && c.order.Natural()
 	// A serializable read may be of a state that is not quite that of its revision.
 	paged := early && !etcdrule.HasRevisionFilters(req) && !req.Serializable
-	counted := false
+	counted, countRest := false, r.count
 	if paged {
+		countRest = r.countTail
 		if resp.Count, counted = r.counts.get(span, rev); counted {
 			sel.wantCount = false
 		}
@@ -94,7 +95,7 @@ func (r *Router) rangeAt(ctx context.Context, req *pb.RangeRequest, span mvcc.Sp
 	switch {
 	case counted:
 	case sel.wantCount:
-		if resp.Count, err = s.total(ctx); err != nil {
+		if resp.Count, err = s.total(ctx, countRest); err != nil {
 			return nil, err
 		}
 	default:

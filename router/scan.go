@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"fmt"
-	"sync/atomic"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -144,11 +143,8 @@ func (s *scan) skip(set *spanSet) {
 	}
 }
 
-// total returns the number of keys of the whole span, counting what the scan has not reached.
-func (s *scan) total(ctx context.Context) (int64, error) {
-	if s.span.Empty() {
-		return 0, nil
-	}
+// total returns the number of keys of the whole span. It has countRest count what the scan has not reached.
+func (s *scan) total(ctx context.Context, countRest func(context.Context, view, mvcc.Span) (int64, error)) (int64, error) {
 	rest := s.span
 	if s.anyCount {
 		if s.counted == nil {
@@ -156,7 +152,10 @@ func (s *scan) total(ctx context.Context) (int64, error) {
 		}
 		rest.Start = s.counted
 	}
-	n, err := s.r.count(ctx, s.v, rest)
+	if rest.Empty() {
+		return s.count, nil
+	}
+	n, err := countRest(ctx, s.v, rest)
 	return s.count + n, err
 }
 
@@ -178,21 +177,30 @@ func (r *Router) count(ctx context.Context, v view, span mvcc.Span) (int64, erro
 	if len(regions) <= 1 {
 		return r.countSpan(ctx, v, span)
 	}
-	remote := r.readRemote(ctx, regions, func(d *pdpb.Descriptor) *regionpb.ReadRequest { return countRequest(d, v, span) })
-	var sum atomic.Int64
-	err := inParallel(ctx, r.opts.CountWorkers, len(regions), func(ctx context.Context, i int) error {
-		if resp := remote[i]; resp != nil && !resp.More {
-			sum.Add(resp.Count)
-			return nil
-		}
-		n, err := r.countSpan(ctx, v, span.Intersect(regions[i].Span))
-		sum.Add(n)
-		return err
-	})
+	each, err := r.countEach(ctx, v, span, regions)
 	if err != nil {
 		return 0, err
 	}
-	return sum.Load(), nil
+	var total int64
+	for _, keys := range each {
+		total += keys
+	}
+	return total, nil
+}
+
+// countEach returns the number of keys of a span in each of some regions, even if they have split or merged since.
+func (r *Router) countEach(ctx context.Context, v view, span mvcc.Span, regions []pdpb.Descriptor) ([]int64, error) {
+	remote := r.readRemote(ctx, regions, func(d *pdpb.Descriptor) *regionpb.ReadRequest { return countRequest(d, v, span) })
+	each := make([]int64, len(regions))
+	err := inParallel(ctx, r.opts.CountWorkers, len(regions), func(ctx context.Context, i int) (err error) {
+		if resp := remote[i]; resp != nil && !resp.More {
+			each[i] = resp.Count
+			return nil
+		}
+		each[i], err = r.countSpan(ctx, v, span.Intersect(regions[i].Span))
+		return err
+	})
+	return each, err
 }
 
 // countSpan counts on the caller's goroutine, region after region.

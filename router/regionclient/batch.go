@@ -3,6 +3,7 @@ package regionclient
 import (
 	"context"
 	"fmt"
+	"slices"
 	"sync"
 
 	"go.uber.org/zap"
@@ -28,14 +29,10 @@ type storeBatch struct {
 // ReadRemote implements router.BatchStores.
 func (c *Client) ReadRemote(ctx context.Context, regions []pdpb.Descriptor, request func(*pdpb.Descriptor) *regionpb.ReadRequest) []*regionpb.ReadResponse {
 	batches := map[raftid.StoreID]storeBatch{}
-	for i := range regions {
-		d := &regions[i]
-		if c.readsLocally(d) {
-			continue
-		}
-		if stores := c.readOrder(d, uint64(d.ID)); len(stores) > 0 {
-			b := batches[stores[0]]
-			batches[stores[0]] = storeBatch{append(b.places, i), append(b.requests, regionpb.AppendReadRequest(nil, request(d)))}
+	for i, store := range c.cover(regions) {
+		if store != 0 {
+			b := batches[store]
+			batches[store] = storeBatch{append(b.places, i), append(b.requests, regionpb.AppendReadRequest(nil, request(&regions[i])))}
 		}
 	}
 	responses := make([]*regionpb.ReadResponse, len(regions))
@@ -50,6 +47,39 @@ func (c *Client) ReadRemote(ctx context.Context, regions []pdpb.Descriptor, requ
 	}
 	wg.Wait()
 	return responses
+}
+
+// cover returns the store to ask for each region, or 0 if the region is local or unreachable. It chooses few stores,
+// since a call costs more than a count. Each choice is among the replicas of one region: the best stores of all would
+// be the same for every node.
+func (c *Client) cover(regions []pdpb.Descriptor) []raftid.StoreID {
+	candidates := make([][]raftid.StoreID, len(regions))
+	served := map[raftid.StoreID][]int{}
+	for i := range regions {
+		d := &regions[i]
+		if c.readsLocally(d) {
+			continue
+		}
+		stores, preferred := c.readOrder(d, uint64(d.ID))
+		candidates[i] = stores[:min(max(preferred, 1), len(stores))]
+		for _, store := range candidates[i] {
+			served[store] = append(served[store], i)
+		}
+	}
+	chosen := make([]raftid.StoreID, len(regions))
+	for i, stores := range candidates {
+		if chosen[i] != 0 || len(stores) == 0 {
+			continue
+		}
+		for _, store := range stores {
+			served[store] = slices.DeleteFunc(served[store], func(j int) bool { return chosen[j] != 0 })
+		}
+		best := slices.MaxFunc(stores, func(a, b raftid.StoreID) int { return len(served[a]) - len(served[b]) })
+		for _, j := range served[best] {
+			chosen[j] = best
+		}
+	}
+	return chosen
 }
 
 // readBatch calls a store until all reads are answered, one fails or the responses are too large.

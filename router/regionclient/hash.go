@@ -50,7 +50,7 @@ func (c *Client) planHash(regions []pdpb.Descriptor, template regionpb.HashReque
 	for _, d := range regions {
 		req := &local
 		if !c.readsLocally(&d) {
-			stores := c.readOrder(&d, uint64(d.ID))
+			stores, _ := c.readOrder(&d, uint64(d.ID))
 			if len(stores) == 0 {
 				return local, nil, regionpb.ErrorOf(regionpb.RegionNotFound)
 			}

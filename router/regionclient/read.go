@@ -52,7 +52,8 @@ func (c *Client) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.Read
 	}
 	payload := regionpb.AppendReadRequest(nil, req)
 	timeout := c.timeout(readTimeout)
-	for _, store := range c.readOrder(&d, c.readSeed(&d, req.Span)) {
+	stores, _ := c.readOrder(&d, c.readSeed(&d, req.Span))
+	for _, store := range stores {
 		var data []byte
 		q, long := call{to: store, method: rpcid.Read, payload: payload}, mayTakeLong(req)
 		if long {
@@ -102,10 +103,10 @@ func (c *Client) readsLocally(d *pdpb.Descriptor) bool {
 	return votes(d, c.cfg.Self) && c.cfg.Local.Epoch(d.ID) != 0
 }
 
-// readOrder returns the reachable peers, learners and slow stores last. Voters are ranked by a hash
-// of their store, this store and the seed, so reads with one seed go to few stores and share messages.
-func (c *Client) readOrder(d *pdpb.Descriptor, seed uint64) []raftid.StoreID {
-	stores := make([]raftid.StoreID, 0, len(d.Peers))
+// readOrder returns the reachable peers, and how many precede the learners and slow stores. Voters are ranked by a
+// hash of their store, this store and the seed, so reads with one seed go to few stores and share messages.
+func (c *Client) readOrder(d *pdpb.Descriptor, seed uint64) (stores []raftid.StoreID, preferred int) {
+	stores = make([]raftid.StoreID, 0, len(d.Peers))
 	var last []raftid.StoreID
 	for _, p := range d.Peers {
 		switch {
@@ -118,7 +119,7 @@ func (c *Client) readOrder(d *pdpb.Descriptor, seed uint64) []raftid.StoreID {
 	}
 	rank := func(s raftid.StoreID) uint64 { return rand.NewPCG(uint64(c.cfg.Self)+seed, uint64(s)).Uint64() }
 	slices.SortFunc(stores, func(a, b raftid.StoreID) int { return cmp.Compare(rank(a), rank(b)) })
-	return append(stores, last...)
+	return append(stores, last...), len(stores)
 }
 
 // readSeed spreads reads of single keys evenly over time. A region's ranges stay with one replica,
