@@ -120,6 +120,14 @@ type Mutants struct {
 	FrontierHeader bool
 	// StayIdle (W9): a source follows the shared watermark although its region has an item to apply.
 	StayIdle bool
+	// KeepFilter (W10): a new watcher does not revoke a filter that lacks its keys.
+	KeepFilter bool
+	// JoinKeepsFilter (W10, W11): after a merge, the left region's filter and window stand for both.
+	JoinKeepsFilter bool
+	// ReadFiltered (W11): a new watcher reads a window that lacks its keys.
+	ReadFiltered bool
+	// ServeFiltered (W11): other stores are fed from a window that lacks events.
+	ServeFiltered bool
 }
 
 func (o Options) withDefaults() Options {
@@ -173,7 +181,7 @@ type Hub struct {
 	win struct {
 		sync.Mutex
 		m        *Merger
-		followed bool // somebody has called Feed.Since
+		followed bool // somebody has called Feed.Excerpt
 	}
 	waker *waker // nil unless background
 	// turnstile lets one stream that is behind wait for mu, so that live events do not wait behind thousands.
@@ -225,7 +233,15 @@ type group struct {
 	sources  []*source
 	frontier mvcc.Revision
 	synced   index
-	watchers int
+	members  []*watcher // synced or behind
+}
+
+func (g *group) removeMember(w *watcher) {
+	last := len(g.members) - 1
+	g.members[w.member] = g.members[last]
+	g.members[w.member].member = w.member
+	g.members[last] = nil
+	g.members = g.members[:last]
 }
 
 // pumpRevisions is how many revisions are released to a group before others have a turn.
@@ -470,32 +486,10 @@ func (h *Hub) settleLocked(w *watcher) {
 	w.group.synced.add(w)
 }
 
-// Since is for watchers on other stores. It returns what the window holds of the region's events above
-// a revision, and the revision through which that is whole: at most so many revisions, and no second
-// one beyond so many bytes. It is not ok when the window does not reach back that far; then through is
-// what the region is complete through. The versions are shared and must not change.
+// Since is Excerpt for all keys. It is not ok when there is a gap.
 func (f *Feed) Since(after mvcc.Revision, revsMax, bytesMax int) (events []mvcc.Version, through mvcc.Revision, ok bool) {
-	complete := f.s.live.CompleteThrough() // before the window is looked at: what it counts on is in there
-	f.hub.win.Lock()
-	defer f.hub.win.Unlock()
-	f.hub.win.followed = true
-	m := f.hub.win.m
-	m.Complete(f.s, complete)
-	if f.s.through <= after {
-		return nil, f.s.through, true
-	}
-	found, through, ok := m.Collect(nil, []*source{f.s}, after, f.s.through, revsMax)
-	if !ok {
-		return nil, f.s.through, false
-	}
-	bytes := 0
-	for i, e := range found {
-		if bytes += e.size(); bytes > bytesMax && i > 0 && e.Mod != found[i-1].Mod {
-			return events, e.Mod - 1, true
-		}
-		events = append(events, e.Version)
-	}
-	return events, through, true
+	x := f.Excerpt(after, nil, revsMax, bytesMax)
+	return x.Events, x.Through, !x.Gap
 }
 
 // RecentKeys appends the keys of up to so many of the region's newest events, as far as the window has them.
@@ -595,8 +589,8 @@ func (h *Hub) joinLocked(w *watcher) bool {
 		h.refreshGroup(g)
 		h.release(g)
 	}
-	w.group = g
-	g.watchers++
+	w.group, w.member = g, len(g.members)
+	g.members = append(g.members, w)
 	w.stream.joinShare(g)
 	return true
 }
@@ -638,7 +632,8 @@ func (h *Hub) leaveLocked(w *watcher) {
 	}
 	w.group, w.synced = nil, false
 	w.stream.leaveShare(g)
-	if g.watchers--; g.watchers == 0 {
+	g.removeMember(w)
+	if len(g.members) == 0 {
 		for _, s := range g.sources {
 			if s.groups--; s.groups == 0 {
 				s.live.Watched(false)

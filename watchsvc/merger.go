@@ -65,7 +65,7 @@ type Merger struct {
 }
 
 // source is one region in the window. Invariant: every event of the region with a revision in
-// (low, through] is in events, in (revision, sub) order.
+// (low, through] is in events, in (revision, sub) order, except for what filtering says.
 type source struct {
 	span    mvcc.Span
 	through mvcc.Revision
@@ -73,6 +73,8 @@ type source struct {
 	events  []*Event
 	live    Source
 	groups  int // of the hub, that include it; guarded by Hub.mu
+
+	filtering filtering
 
 	idle   bool // also complete through Merger.idle
 	active bool // in Merger.active

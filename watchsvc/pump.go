@@ -60,9 +60,15 @@ func (h *Hub) dueGroups() []*group {
 	due := h.scratch.due[:0]
 	for _, g := range h.order {
 		sources := h.win.m.reduce(g.sources, g.frontier)
+		changed := slices.ContainsFunc(sources, func(s *source) bool { return s.lastChange() > g.frontier })
+		if changed && len(g.sources) > 1 {
+			for _, s := range sources {
+				s.await()
+			}
+		}
 		switch upto := h.win.m.Through(sources); {
 		case upto <= g.frontier:
-		case slices.ContainsFunc(sources, func(s *source) bool { return s.lastChange() > g.frontier }):
+		case changed:
 			due = append(due, g)
 		default:
 			g.frontier = upto
@@ -99,44 +105,6 @@ func (h *Hub) release(g *group) (more bool) {
 	clear(events)
 	h.scratch.events = events[:0]
 	return end < upto
-}
-
-// dispatch puts events into the queues of the watchers they concern, one response for each
-// revision. Called with mu held.
-func (h *Hub) dispatch(g *group, events []*Event) {
-	touched := h.scratch.touched[:0]
-	for i := 0; i < len(events); {
-		rev := events[i].Mod
-		for ; i < len(events) && events[i].Mod == rev; i++ {
-			e := events[i]
-			g.synced.match(e.Key, func(w *watcher) {
-				if rev < w.next || w.drops(&e.Version) {
-					return
-				}
-				if len(w.batch) == 0 {
-					touched = append(touched, w)
-				}
-				w.batch = append(w.batch, e.proto())
-				w.batchBytes += e.size()
-			})
-		}
-		for j, w := range touched {
-			if w.stream.pushQuietly(w.response(rev)) {
-				h.waker.wake(w.stream, len(touched))
-				w.stream.highest = max(w.stream.highest, rev)
-			} else {
-				if w.stream.swamped(w.batchBytes) {
-					w.stream.hold(w)
-				}
-				g.synced.remove(w)
-				h.fallBehind(w, rev)
-			}
-			w.batch, w.batchBytes = nil, 0
-			touched[j] = nil
-		}
-		touched = touched[:0]
-	}
-	h.scratch.touched = touched
 }
 
 // fallBehind makes a watcher, which the caller takes off the index, read again from next. Called

@@ -82,9 +82,9 @@ type watcher struct {
 	waiting  bool          // behind
 	held     instant       // when it fell behind, if it was current before (W5)
 	at       int           // in the set of its span that holds it
+	member   int           // its index in group.members
 
-	batch      []*mvccpb.Event // of the revision being dispatched
-	batchBytes int
+	batch []*mvccpb.Event // of the revisions being dispatched
 }
 
 func (w *watcher) drops(v *mvcc.Version) bool {
@@ -92,10 +92,6 @@ func (w *watcher) drops(v *mvcc.Version) bool {
 		return w.noDel
 	}
 	return w.noPut
-}
-
-func (w *watcher) response(rev mvcc.Revision) Response {
-	return Response{ID: w.id, Revision: rev, Events: w.batch, Tag: w.tag, bytes: w.batchBytes, prefetchDue: w.prevKV}
 }
 
 // progress is a request that waits.
@@ -354,6 +350,7 @@ func (s *Stream) addLocked(req *Request, current mvcc.Revision) (*watcher, error
 	if !h.joinLocked(w) {
 		return nil, ErrNotHere
 	}
+	h.coverLocked(w)
 	if req.ID == 0 {
 		s.nextID = id + 1
 	}
@@ -478,6 +475,11 @@ func (s *Stream) RequestProgress() {
 	for _, w := range s.watchers {
 		if w.group != nil && w.start > target {
 			return
+		}
+	}
+	for g := range s.shares {
+		for _, src := range g.sources {
+			src.await()
 		}
 	}
 	s.asked = append(s.asked, progress{target, h.o.Now().Add(h.o.ProgressWait)})

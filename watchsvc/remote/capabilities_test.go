@@ -7,5 +7,6 @@ var (
 	_ watchsvc.IdleSource      = (*segment)(nil)
 	_ watchsvc.CollectedSource = (*segment)(nil)
 	_ watchsvc.RemoteSource    = (*segment)(nil)
+	_ watchsvc.PolledSource    = (*segment)(nil)
 	_ watchsvc.HistoryLocator  = (*Service)(nil)
 )

@@ -7,12 +7,15 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
 	"braid/region/regionpb"
 	"braid/watchsvc"
+	"braid/watchsvc/remote/remotepb"
 )
 
 const keys = "abcdefgh"
@@ -25,9 +28,13 @@ type cluster struct {
 	now     time.Duration
 	packets []func()
 	calls   map[uint8]int
+	polled  traffic
 	onRead  func(*store) // runs before each engine read
 	onSleep func()
 }
+
+// traffic counts polls, and the bytes of those and their responses.
+type traffic struct{ polls, bytes int }
 
 // revision holds the events of a revision and the directory after it.
 type revision struct {
@@ -46,6 +53,7 @@ type store struct {
 	due       time.Duration
 	silent    bool // drops polls
 	released  bool // lacks rpcid.WatchLookup
+	unaware   bool // ignores the options of polls that are newer than release 0.6
 }
 
 type fakeReplica struct{ regionpb.Position }
@@ -56,13 +64,18 @@ func (r *fakeReplica) Leader() (raftid.StoreID, bool) { return 1, false }
 
 // newCluster returns three stores and one region, which the first two hold.
 func newCluster(cfg Config, windowBytes int) *cluster {
+	return newClusterOf(3, cfg, watchsvc.Options{WindowBytes: windowBytes})
+}
+
+func newClusterOf(stores int, cfg Config, hub watchsvc.Options) *cluster {
 	first := revision{regions: []pdpb.Descriptor{{ID: 1, Epoch: 1, Peers: []pdpb.Peer{{Store: 1}, {Store: 2}}}}}
 	c := &cluster{log: []revision{first, first}, calls: map[uint8]int{}, onRead: func(*store) {}, onSleep: func() {}}
-	for i := range 3 {
+	for i := range stores {
 		s := &store{cluster: c, directory: 1, stored: map[byte]mvcc.Revision{}}
 		cfg.Self, cfg.Order, cfg.Engine, cfg.Network, cfg.Clock = raftid.StoreID(i+1), s, s, c, c
 		s.service = New(cfg)
-		s.hub = watchsvc.New(watchsvc.Options{History: s.service, Current: s.Current, WindowBytes: windowBytes})
+		hub.History, hub.Current = s.service, s.Current
+		s.hub = watchsvc.New(hub)
 		s.service.Bind(s.hub)
 		if c.stores = append(c.stores, s); i < 2 {
 			s.install(first.regions[0], 1)
@@ -95,12 +108,35 @@ func (c *cluster) Call(ctx context.Context, to raftid.StoreID, method uint8, pay
 
 func (c *cluster) send(to raftid.StoreID, payload []byte, done func([]byte, error)) func() {
 	ctx, cancel := context.WithCancel(context.Background())
+	c.polled.polls++
+	c.polled.bytes += len(payload)
 	if s := c.stores[to-1]; !s.silent {
+		if s.unaware {
+			payload = withoutNewOptions(payload)
+		}
 		c.packets = append(c.packets, func() {
-			s.service.ServePoll(ctx, payload, func(b []byte, err error) { c.packets = append(c.packets, func() { done(b, err) }) })
+			s.service.ServePoll(ctx, payload, func(b []byte, err error) {
+				c.polled.bytes += len(b)
+				c.packets = append(c.packets, func() { done(b, err) })
+			})
 		})
 	}
 	return cancel
+}
+
+func withoutNewOptions(payload []byte) []byte {
+	if payload[0] != optionsTag {
+		return payload
+	}
+	var req remotepb.PollRequest
+	if err := proto.Unmarshal(payload[1:], &req); err != nil {
+		panic(err)
+	}
+	payload, err := proto.MarshalOptions{}.MarshalAppend([]byte{optionsTag}, &remotepb.PollRequest{Poll: req.Poll, Regions: req.Regions})
+	if err != nil {
+		panic(err)
+	}
+	return payload
 }
 
 // run lets time pass. A service gets only the steps that it asks for.

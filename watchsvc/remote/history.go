@@ -120,7 +120,7 @@ func (r *historyRead) fetch(ctx context.Context, h *remoteHistory, from mvcc.Eve
 	s := r.service
 	return s.tryPeers(ctx, &h.route, func(store raftid.StoreID) error {
 		q := pageRequest{region: h.region.ID, from: from.Rev, to: to, span: h.span, bytesMax: s.cfg.PageBytes / min(len(r.remote), pageSharesMax)}
-		if s.cfg.Level != nil && s.cfg.Level() >= pdpb.LevelMembership {
+		if s.hasLevel(pdpb.LevelMembership) {
 			q.partial, q.fromSub = true, from.Sub
 		}
 		p, err := s.fetchPage(ctx, store, rpcid.WatchHistory, &q, from.Rev-1)

@@ -124,7 +124,7 @@ func (s *Service) getRemote(ctx context.Context, store raftid.StoreID, rt *route
 	for i, v := range resp.Versions {
 		setVersion(batch[i], v)
 	}
-	if s.cfg.Level != nil && s.cfg.Level() >= pdpb.LevelMembership {
+	if s.hasLevel(pdpb.LevelMembership) {
 		s.previous.want(rt.region.ID, s.cfg.Clock.Now())
 	}
 	return len(resp.Versions), nil

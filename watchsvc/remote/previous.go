@@ -1,14 +1,12 @@
 package remote
 
 import (
-	"errors"
 	"maps"
 	"slices"
 	"sync"
 	"time"
 
 	"go.uber.org/zap"
-	"google.golang.org/protobuf/proto"
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -21,11 +19,9 @@ import (
 // They are only a cache: whatever is missing is looked up.
 
 const (
-	// previousVersion begins a remotepb.PollRequest, in place of wireVersion.
-	previousVersion = 3
 	// previousFor is how long polls bring a region's previous values after a remote lookup.
 	previousFor = time.Minute
-	// previousPerPoll bounds the engine reads for one response, which delay other polls.
+	// previousPerPoll bounds the engine reads for one response.
 	previousPerPoll = 512
 	// previousBytes bounds each of the cache's two generations.
 	previousBytes      = 8 << 20
@@ -37,7 +33,7 @@ type versionKey struct {
 	at  mvcc.Revision
 }
 
-// previousValues is the subscriber's cache. Its zero value is empty.
+// previousValues caches the values that this store has received or sent. Its zero value is empty.
 type previousValues struct {
 	mu          sync.Mutex
 	wantedUntil map[pdpb.RegionID]time.Duration
@@ -81,76 +77,60 @@ func (c *previousValues) add(values []*remotepb.Previous) {
 
 // resolve fills in a lookup and reports whether it could.
 func (c *previousValues) resolve(l *watchsvc.Lookup) bool {
+	v := c.get(l.Key, l.At)
+	if v != nil {
+		setVersion(l, v)
+	}
+	return v != nil
+}
+
+// get returns a cached version, or nil.
+func (c *previousValues) get(key []byte, at mvcc.Revision) *remotepb.Version {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for _, generation := range [...]map[versionKey]*remotepb.Version{c.young, c.old} {
-		if v := generation[versionKey{string(l.Key), l.At}]; v != nil {
-			setVersion(l, v)
-			return true
-		}
+	if v := c.young[versionKey{string(key), at}]; v != nil {
+		return v
 	}
-	return false
+	return c.old[versionKey{string(key), at}]
 }
 
-// encodePoll returns a poll's payload and the decoder of its response.
-func (s *Service) encodePoll(q *pollRequest) ([]byte, func([]byte, []cursor) ([]update, error)) {
-	plain := q.append(nil)
-	regions := s.previous.wanted(q.regions, s.cfg.Clock.Now())
-	if len(regions) == 0 {
-		return plain, decodeUpdates
-	}
-	payload, err := proto.MarshalOptions{}.MarshalAppend([]byte{previousVersion}, &remotepb.PollRequest{Poll: plain, Regions: regions})
-	return payload, func(data []byte, cursors []cursor) ([]update, error) {
-		var resp remotepb.PollResponse
-		if err := errors.Join(err, proto.Unmarshal(data, &resp)); err != nil {
-			return nil, err
-		}
-		s.previous.add(resp.Previous)
-		return decodeUpdates(resp.Updates, cursors)
-	}
-}
-
-// decodePoll also returns the regions that need previous values, sorted.
-func decodePoll(payload []byte) (*pollRequest, []uint64, error) {
-	req := remotepb.PollRequest{Poll: payload}
-	if len(payload) > 0 && payload[0] == previousVersion {
-		if err := proto.Unmarshal(payload[1:], &req); err != nil {
-			return nil, nil, err
-		}
-	}
-	slices.Sort(req.Regions)
-	q, err := decodePollRequest(req.Poll)
-	return q, req.Regions, err
-}
-
-// encodeUpdates encodes the response to a poll, with the previous values of some regions.
-func (s *Service) encodeUpdates(updates []update, regions []uint64) ([]byte, error) {
-	plain := appendUpdates(nil, updates)
-	if len(regions) == 0 {
-		return plain, nil
-	}
-	resp := &remotepb.PollResponse{Updates: plain}
+// previousOf returns the previous values of a response's events in some regions, as far as they fit. Those that it
+// reads are cached for the other subscribers.
+func (s *Service) previousOf(updates []update, regions []uint64) (values []*remotepb.Previous) {
 	budget := s.cfg.PageBytes
 	for _, u := range updates {
-		if _, wanted := slices.BinarySearch(regions, uint64(u.region)); !wanted || len(u.events) == 0 {
+		if _, wanted := slices.BinarySearch(regions, uint64(u.region)); !wanted {
 			continue
 		}
-		req := &remotepb.LookupRequest{Region: uint64(u.region)}
+		missing := &remotepb.LookupRequest{Region: uint64(u.region)}
 		for _, v := range u.events {
-			if v.Create != v.Mod && len(resp.Previous)+len(req.Lookups) < previousPerPoll {
-				req.Lookups = append(req.Lookups, &remotepb.Lookup{Key: v.Key, Revision: int64(v.Mod - 1)})
+			if v.Create == v.Mod || budget <= 0 || len(values)+len(missing.Lookups) >= previousPerPoll {
+				continue
+			}
+			l := &remotepb.Lookup{Key: v.Key, Revision: int64(v.Mod - 1)}
+			if cached := s.previous.get(v.Key, v.Mod-1); cached != nil {
+				values = append(values, &remotepb.Previous{Lookup: l, Version: cached})
+				budget -= len(cached.Value) + eventOverheadBytes
+			} else {
+				missing.Lookups = append(missing.Lookups, l)
 			}
 		}
-		found, err := s.lookUp(req, budget)
-		if err != nil {
-			s.cfg.Logger.Warn("failed to read previous values", zap.Uint64("region", req.Region), zap.Error(err))
+		if len(missing.Lookups) == 0 {
 			continue
 		}
+		found, err := s.lookUp(missing, budget)
+		if err != nil {
+			s.cfg.Logger.Warn("failed to read previous values", zap.Uint64("region", missing.Region), zap.Error(err))
+			continue
+		}
+		cached := len(values)
 		for i, v := range found.Versions {
-			if budget -= len(v.Value) + eventOverheadBytes; req.Lookups[i].Revision >= found.Floor {
-				resp.Previous = append(resp.Previous, &remotepb.Previous{Lookup: req.Lookups[i], Version: v})
+			budget -= len(v.Value) + eventOverheadBytes
+			if missing.Lookups[i].Revision >= found.Floor {
+				values = append(values, &remotepb.Previous{Lookup: missing.Lookups[i], Version: v})
 			}
 		}
+		s.previous.add(values[cached:])
 	}
-	return proto.Marshal(resp)
+	return values
 }

@@ -11,7 +11,7 @@ import (
 
 func TestPreviousValuesArriveWithEvents(t *testing.T) {
 	const writes = 20
-	for level, lookups := range map[pdpb.Level]int{pdpb.LevelStatic: writes, pdpb.LevelMembership: 2} {
+	for level, lookups := range map[pdpb.Level]int{pdpb.LevelStatic: writes, pdpb.LevelMembership: 3} {
 		w, source, _ := watchRemotely()
 		w.service.cfg.Level = func() pdpb.Level { return level }
 		w.put('a')
@@ -27,7 +27,7 @@ func TestPreviousValuesArriveWithEvents(t *testing.T) {
 				t.Fatalf("level %d: before revision %d: %v, %v, %v", level, rev, v, found, err)
 			}
 		}
-		// At level 2 only the first write and the compacted one need a lookup.
+		// At level 2 only the first write, that of the poll then in flight, and the compacted one need a lookup.
 		if got := w.calls[rpcid.WatchLookup]; got != lookups {
 			t.Errorf("level %d: %d lookups, want %d", level, got, lookups)
 		}

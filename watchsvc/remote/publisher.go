@@ -8,6 +8,8 @@ import (
 
 	"braid/mvcc"
 	"braid/region/regionpb"
+	"braid/watchsvc"
+	"braid/watchsvc/internal/keyset"
 )
 
 const (
@@ -15,6 +17,8 @@ const (
 	pollsMax = 256
 	// pollRevisions bounds the revisions of one region in a response.
 	pollRevisions = 4096
+	// offloadBytes takes about 100 µs to encode and compress, which other polls should not wait for.
+	offloadBytes = 64 << 10
 )
 
 // pendingPolls are other stores' polls that have not been answered.
@@ -30,18 +34,24 @@ type pendingPolls struct {
 
 type pendingPoll struct {
 	*pollRequest
-	previous []uint64 // the regions whose events need previous values
+	pollOptions
 	ctx      context.Context
 	deadline time.Duration
 	reply    func([]byte, error)
+	// updates is the response so far. While the poll waits, it has no events, and records how far filters have skipped.
+	updates []update
 }
 
-// ServePoll handles rpcid.WatchPoll. It does not block: Step replies once a region has advanced or
+// ServePoll handles rpcid.WatchPoll. It does not block: Step replies once there is something to report, or
 // the request's wait is over.
 func (s *Service) ServePoll(ctx context.Context, payload []byte, reply func([]byte, error)) {
-	req, previous, err := decodePoll(payload)
+	req, options, err := decodePoll(payload, &s.filters)
 	if err == nil {
-		err = s.polls.add(&pendingPoll{pollRequest: req, previous: previous, ctx: ctx, reply: reply})
+		p := &pendingPoll{pollRequest: req, pollOptions: options, ctx: ctx, reply: reply, updates: make([]update, len(req.regions))}
+		for i, c := range req.regions {
+			p.updates[i] = update{region: c.region, after: c.after, through: c.after}
+		}
+		err = s.polls.add(p)
 	}
 	if err != nil {
 		reply(nil, err)
@@ -97,8 +107,8 @@ func (s *Service) publish(now time.Duration) (next time.Duration) {
 	for _, p := range q.waiting {
 		if err := p.ctx.Err(); err != nil {
 			p.reply(nil, err)
-		} else if updates, changed := s.collect(p.regions); changed || now >= p.deadline {
-			p.reply(s.encodeUpdates(updates, p.previous))
+		} else if size, due := s.collect(p); due || now >= p.deadline {
+			s.respond(p, size)
 		} else {
 			kept = append(kept, p)
 			next = min(next, p.deadline)
@@ -110,49 +120,62 @@ func (s *Service) publish(now time.Duration) (next time.Duration) {
 	return next
 }
 
-// collect builds a response and reports whether it says anything new.
-func (s *Service) collect(cursors []cursor) (updates []update, changed bool) {
-	updates = make([]update, len(cursors))
-	budget := s.cfg.PageBytes
-	for i, c := range cursors {
-		u := s.updateFor(c, budget)
-		for j := range u.events {
-			budget -= wireSize(&u.events[j])
-		}
-		updates[i], changed = u, changed || u.status != statusOK || u.through > u.after
+// respond sends a response whose events have a size.
+func (s *Service) respond(p *pendingPoll, size int) {
+	send := func() { p.reply(encodeResponse(p.updates, s.previousOf(p.updates, p.previous), &p.pollOptions)) }
+	if size >= offloadBytes || size > 0 && len(p.previous) > 0 {
+		s.offload(send)
+	} else {
+		send()
 	}
-	return updates, changed
 }
 
-func (s *Service) updateFor(c cursor, budget int) update {
-	u := update{region: c.region, after: c.after, through: c.after}
+// collect brings a poll's response up to date. It returns the size of its events, and whether it should be sent.
+func (s *Service) collect(p *pendingPoll) (size int, due bool) {
+	for i, c := range p.regions {
+		u := &p.updates[i]
+		s.extend(u, c.epoch, p.filters[i], s.cfg.PageBytes-size)
+		for j := range u.events {
+			size += wireSize(&u.events[j])
+		}
+		// After so many skipped events, more may be left unread, and nothing would wake the publisher for them.
+		advanced := u.through > u.after && (!p.lazy || u.skipped >= pollRevisions)
+		due = due || u.status != statusOK || len(u.events) > 0 || advanced
+	}
+	return size, due
+}
+
+// extend continues an update that has no events yet. With nil keys, it takes those of all keys.
+func (s *Service) extend(u *update, epoch uint64, keys keyset.Set, budget int) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	r := s.replicas[c.region]
+	r := s.replicas[u.region]
 	if r == nil {
 		u.status = statusAbsent
-		return u
+		return
 	}
 	// The table hears of a split before the replica shows its new epoch.
 	pos := r.Applied()
-	if pos.Descriptor.Epoch > c.epoch || !r.span.Covers(pos.Descriptor.Span) {
+	if pos.Descriptor.Epoch > epoch || !r.span.Covers(pos.Descriptor.Span) {
 		u.status = statusStale
-		return u
+		return
 	}
 	u.hasLeader, u.floor = r.hasLeader(), pos.Floor
 	if budget <= 0 {
-		return u
+		return
 	}
-	through, inWindow := r.resolvedThrough(), false
+	x := watchsvc.Excerpt{Through: r.resolvedThrough(), Gap: true}
 	if segments := s.joinLocal(r); len(segments) == 1 {
-		u.events, through, inWindow = segments[0].feed.Since(c.after, pollRevisions, budget)
+		x = segments[0].feed.Excerpt(u.through, keys, pollRevisions, budget)
 	}
-	if through > c.after {
-		if u.through = through; !inWindow {
-			u.status = statusGap
-		}
+	if x.Through <= u.through {
+		return
 	}
-	return u
+	u.events, u.through = x.Events, x.Through
+	u.skipped += x.Skipped
+	if x.Gap {
+		u.status = statusGap
+	}
 }
 
 // wireSize estimates an event's encoded size.

@@ -13,6 +13,7 @@ import (
 func (s *Service) Run(ctx context.Context) {
 	var calls sync.WaitGroup
 	defer calls.Wait()
+	s.offload = calls.Go
 	send := func(to raftid.StoreID, payload []byte, done func([]byte, error)) func() {
 		ctx, cancel := context.WithCancel(ctx)
 		calls.Go(func() {

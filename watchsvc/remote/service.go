@@ -6,6 +6,10 @@
 //
 //	table.go       spans, and the arrival and departure of local replicas
 //	subscriber.go  polls other stores for watched spans
+//	poll.go        decides what a poll waits for
+//	sources.go     chooses the stores to poll
+//	filter.go      limits polls to the watched keys
+//	envelope.go    encodes a poll's options, and compresses responses
 //	publisher.go   answers their polls
 //	history.go     merges past events of local and remote replicas
 //	lookup.go      reads previous values
@@ -82,6 +86,8 @@ type Config struct {
 	TrackIdle func(id pdpb.RegionID, applied uint64) bool
 	// PageBytes bounds a message, except that a revision is never divided. Default 1 MiB.
 	PageBytes int
+	// FilterEvents is how many events of a remote region, beyond one for each watcher, pay for making a filter. Default 32.
+	FilterEvents int
 	// ElectionTimeout, if above a second, lengthens the timeouts in proportion.
 	ElectionTimeout time.Duration
 	Mutants         Mutants
@@ -93,6 +99,7 @@ type Mutants struct {
 	DropCursor       bool // W4: a remote source starts at the newest revision, not at the span's cursor
 	UnownedHistory   bool // W4: history includes whatever the engine holds, even for spans read remotely
 	NoOwnershipCheck bool // X4: ownership is not checked again after a read
+	StayLazy         bool // W12: a poll waits for events although something waits for its regions to advance
 }
 
 // Service feeds a store's hub and is its watchsvc.History. Except for Step, its methods may be
@@ -121,7 +128,10 @@ type Service struct {
 	losses     atomic.Uint64 // how often a local replica gave up keys (X4)
 
 	polls    pendingPolls
+	filters  filterCache
 	previous previousValues
+	// offload runs work that would delay other polls. Run makes it start a goroutine.
+	offload func(func())
 }
 
 // New returns a service. Bind must be called before any other method.
@@ -135,7 +145,13 @@ func New(cfg Config) *Service {
 	if cfg.PageBytes <= 0 {
 		cfg.PageBytes = 1 << 20
 	}
-	return &Service{cfg: cfg, timeouts: newTimeouts(cfg.ElectionTimeout), wake: make(chan struct{}, 1), replicas: map[pdpb.RegionID]*replica{}}
+	if cfg.FilterEvents <= 0 {
+		cfg.FilterEvents = 32
+	}
+	return &Service{
+		cfg: cfg, timeouts: newTimeouts(cfg.ElectionTimeout), wake: make(chan struct{}, 1), replicas: map[pdpb.RegionID]*replica{},
+		offload: func(work func()) { work() },
+	}
 }
 
 // Bind makes the service the only feeder of a new hub.
@@ -162,6 +178,11 @@ func (s *Service) ReplicaAdvanced() {
 	if s.polls.count.Load() > 0 {
 		s.signal()
 	}
+}
+
+// hasLevel reports whether the cluster has reached a version.
+func (s *Service) hasLevel(level pdpb.Level) bool {
+	return s.cfg.Level != nil && s.cfg.Level() >= level
 }
 
 // Wake signals that Step has work.

@@ -18,9 +18,14 @@ import (
 
 // churn has replicas arrive, lag, split, merge and leave while directories lag independently. The first
 // store keeps every region, so that the history is always somewhere.
-func churn(seed uint64, mutants Mutants) error {
+func churn(seed uint64, mutants Mutants, hubMutants watchsvc.Mutants) error {
 	rng := rand.New(rand.NewPCG(seed, 0))
-	c := newCluster(Config{PageBytes: 200, Mutants: mutants}, 1<<(10+rng.IntN(8)))
+	cfg := Config{PageBytes: 200, FilterEvents: 1, Mutants: mutants}
+	if seed%4 > 0 {
+		cfg.Level = withOptions
+	}
+	c := newClusterOf(3, cfg, watchsvc.Options{WindowBytes: 1 << (10 + rng.IntN(8)), Mutants: hubMutants})
+	c.stores[1].unaware = seed%4 == 1
 	anyKey := func() []byte { return []byte{keys[rng.IntN(len(keys))]} }
 	recent := func() mvcc.Revision { return max(1, c.Current()-mvcc.Revision(rng.IntN(12))) }
 	remove := func(s *store) {
@@ -63,7 +68,11 @@ func churn(seed uint64, mutants Mutants) error {
 			s.directory = max(s.directory, recent())
 			s.service.DirectoryChanged()
 		case x < 29:
-			watches = append(watches, s.watch([]mvcc.Span{mvcc.Key(anyKey()), {Start: anyKey()}}[rng.IntN(2)], recent()))
+			span := mvcc.Key(anyKey())
+			if rng.IntN(4) == 0 {
+				span.End = nil
+			}
+			watches = append(watches, s.watch(span, recent()))
 		case x < 31 && len(watches) > 0:
 			watches[0].stream.Close()
 			watches = watches[1:]
@@ -92,11 +101,13 @@ func churn(seed uint64, mutants Mutants) error {
 	return nil
 }
 
+func withOptions() pdpb.Level { return pdpb.LevelMembership }
+
 const churnSeeds = 200
 
 func TestSourcesChange(t *testing.T) {
 	for seed := range uint64(churnSeeds) {
-		if err := churn(seed, Mutants{}); err != nil {
+		if err := churn(seed, Mutants{}, watchsvc.Mutants{}); err != nil {
 			t.Fatalf("seed %d: %v", seed, err)
 		}
 	}
@@ -106,7 +117,7 @@ func TestMutantsAreDetected(t *testing.T) {
 	for _, m := range []Mutants{{NoReset: true}, {DropCursor: true}, {UnownedHistory: true}, {NoOwnershipCheck: true}} {
 		detected := false
 		for seed := uint64(0); seed < churnSeeds && !detected; seed++ {
-			detected = errors.Is(churn(seed, m), errWrongResult)
+			detected = errors.Is(churn(seed, m, watchsvc.Mutants{}), errWrongResult)
 		}
 		if !detected {
 			t.Errorf("%+v was not detected", m)

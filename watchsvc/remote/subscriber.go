@@ -8,14 +8,11 @@ import (
 	"go.uber.org/zap"
 
 	"braid/mvcc"
-	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
+	"braid/watchsvc"
 )
 
 const (
-	// pollIdle is how long a poll may wait for events. pollUrgent replaces it when a segment is
-	// behind a revision that this store knows of, or is not known to have a leader.
-	pollIdle, pollUrgent = 10 * time.Second, 300 * time.Millisecond
 	// pollSlack is how much longer the response may take before the store counts as silent.
 	pollSlack = 700 * time.Millisecond
 	// pollEvery is the minimum time between polls of a store, so that one response covers many cuts.
@@ -34,29 +31,23 @@ type upstream struct {
 	// The order had reached goal at goalAt.
 	goal   mvcc.Revision
 	goalAt time.Duration
+
+	eagerUntil time.Duration
+	filter     segmentFilter
 }
 
 // subscription polls one store for all the segments it feeds, with one request in flight. The
-// store keeps nothing between polls, so any replica can answer the next one (W1).
+// store keeps only caches between polls, so any replica can answer the next one (W1).
 type subscription struct {
 	store    raftid.StoreID
 	segments []*segment // assigned in this step
 	inflight *poll
 	nextAt   time.Duration
 	sent     int
-}
 
-type poll struct {
-	request  pollRequest
-	segments []*segment // parallel to request.regions
-	urgent   bool
-	deadline time.Duration
-	slack    time.Duration // the part of the deadline after the wait for events
-	cancel   func()
-
-	done    bool
-	updates []update
-	err     error
+	replaced bool // the last poll was abandoned for one that says more
+	advanced bool // the last response advanced a region
+	fed      bool // the last response had events
 }
 
 // subscribe takes the responses that have arrived and sends the polls that are due.
@@ -67,8 +58,8 @@ func (s *Service) subscribe(now time.Duration, send Send) (next time.Duration) {
 	for _, sub := range s.subscriptions {
 		sub.segments = sub.segments[:0]
 		if p := sub.inflight; p != nil && (p.done || now >= p.deadline) {
-			sub.stop(now)
-			s.finish(sub.store, p, now)
+			sub.stop(now + pollEvery)
+			s.finish(sub, p, now)
 		}
 	}
 	s.joinRemote()
@@ -78,14 +69,16 @@ func (s *Service) subscribe(now time.Duration, send Send) (next time.Duration) {
 	next = s.assign(now)
 	current := s.cfg.Order.Current()
 	for _, sub := range s.subscriptions {
-		if sub.outdated(current) {
+		eager := s.eager(sub.segments, now)
+		if sub.inflight != nil && sub.inflight.outdated(sub.segments, current, eager) {
 			sub.stop(now)
+			sub.replaced = true
 		}
 		if sub.inflight == nil && len(sub.segments) > 0 && now >= sub.nextAt {
-			s.startPoll(sub, current, now, send)
+			s.startPoll(sub, current, eager, now, send)
 		}
-		if sub.inflight != nil {
-			next = min(next, sub.inflight.deadline)
+		if p := sub.inflight; p != nil {
+			next = min(next, p.deadline, p.prompt(sub.store, current, now, send))
 		} else if len(sub.segments) > 0 {
 			next = min(next, sub.nextAt)
 		}
@@ -115,6 +108,7 @@ func (s *Service) findWanted() {
 // assign gives each wanted segment to a subscription, or to a local replica that has caught up.
 func (s *Service) assign(now time.Duration) (next time.Duration) {
 	next = now + idleStep
+	choice := sourceChoice{service: s}
 	for _, g := range s.wanted {
 		if g.holder != nil {
 			if g.holder.resolvedThrough() >= g.feed.Through() {
@@ -125,7 +119,8 @@ func (s *Service) assign(now time.Duration) (next time.Duration) {
 		}
 		up := &g.upstream
 		if now >= up.retryAt {
-			if up.store = s.pick(s.regionOf(g.span.Start), up.store, 0); up.store != 0 {
+			up.store = choice.sourceOf(s.regionOf(g.span.Start), up.store)
+			if up.store != 0 {
 				sub := s.subscriptionOf(up.store)
 				sub.segments = append(sub.segments, g)
 				continue
@@ -136,26 +131,6 @@ func (s *Service) assign(now time.Duration) (next time.Duration) {
 		next = min(next, up.retryAt)
 	}
 	return next
-}
-
-// pick returns a live remote voter of a region, or 0. The search begins skip places after the
-// store from. If from is not a peer, it begins at a place that spreads subscribers over the peers.
-func (s *Service) pick(d *pdpb.Descriptor, from raftid.StoreID, skip int) raftid.StoreID {
-	if d == nil || len(d.Peers) == 0 {
-		return 0
-	}
-	first := slices.IndexFunc(d.Peers, func(p pdpb.Peer) bool { return p.Store == from })
-	if first < 0 {
-		first = int((uint64(s.cfg.Self) + uint64(d.ID)) % uint64(len(d.Peers)))
-	}
-	for i := range d.Peers {
-		// A learner is either still catching up or about to be removed.
-		p := d.Peers[(first+skip+i)%len(d.Peers)]
-		if p.Store != s.cfg.Self && p.Role != pdpb.Learner && s.cfg.Network.Alive(p.Store) {
-			return p.Store
-		}
-	}
-	return 0
 }
 
 func (s *Service) subscriptionOf(store raftid.StoreID) *subscription {
@@ -169,61 +144,15 @@ func (s *Service) subscriptionOf(store raftid.StoreID) *subscription {
 	return sub
 }
 
-// outdated reports whether the poll in flight should be replaced: it lacks a segment, or the order
-// has advanced and quiet regions must say so (S4). An urgent poll is answered soon and is never
-// replaced, or frequent changes could keep every response from arriving.
-func (sub *subscription) outdated(current mvcc.Revision) bool {
-	p := sub.inflight
-	if p == nil || p.urgent {
-		return false
-	}
-	return p.request.want < current || len(sub.segments) == 0 ||
-		slices.ContainsFunc(sub.segments, func(g *segment) bool { return g.upstream.poll != p })
-}
-
-func (sub *subscription) stop(now time.Duration) {
+func (sub *subscription) stop(nextAt time.Duration) {
 	sub.inflight.cancel()
-	sub.inflight, sub.nextAt = nil, now+pollEvery
-}
-
-func (s *Service) startPoll(sub *subscription, current mvcc.Revision, now time.Duration, send Send) {
-	// The response fills up in request order. Rotating keeps a busy region from starving the rest.
-	sub.sent++
-	first := sub.sent % len(sub.segments)
-	p := &poll{
-		request:  pollRequest{wait: pollIdle, want: current},
-		segments: slices.Concat(sub.segments[first:], sub.segments[:first]),
-	}
-	for _, g := range p.segments {
-		d, after := s.regionOf(g.span.Start), g.feed.Through()
-		if s.cfg.Mutants.DropCursor && g.upstream.poll == nil {
-			after = max(after, current)
-		}
-		// Only a response shows that the region has a leader again, and streams that require one end soon.
-		if after < current || g.leaderless.Load() {
-			p.urgent, p.request.wait = true, pollUrgent
-		}
-		p.request.regions = append(p.request.regions, cursor{region: d.ID, epoch: d.Epoch, after: after})
-		g.upstream.poll = p
-	}
-	p.slack = s.timeouts.of(sub.store, pollSlack)
-	p.deadline = now + p.request.wait + p.slack
-	sub.inflight = p
-	payload, decode := s.encodePoll(&p.request)
-	p.cancel = send(sub.store, payload, func(data []byte, err error) {
-		var updates []update
-		if err == nil {
-			updates, err = decode(data, p.request.regions)
-		}
-		s.mu.Lock()
-		p.done, p.updates, p.err = true, updates, err
-		s.mu.Unlock()
-		s.signal()
-	})
+	sub.inflight, sub.nextAt = nil, nextAt
 }
 
 // finish handles a poll that was answered, failed or timed out.
-func (s *Service) finish(store raftid.StoreID, p *poll, now time.Duration) {
+func (s *Service) finish(sub *subscription, p *poll, now time.Duration) {
+	store := sub.store
+	sub.advanced, sub.fed = false, false
 	s.timeouts.observe(store, now-(p.deadline-p.slack), p.slack)
 	if !p.done {
 		p.err = context.DeadlineExceeded
@@ -244,25 +173,35 @@ func (s *Service) finish(store raftid.StoreID, p *poll, now time.Duration) {
 				g.upstream.retryAt = now + pollRetry
 			}
 		default:
-			s.apply(g, &p.updates[i], now)
-			newest = max(newest, p.updates[i].through)
+			u := &p.updates[i]
+			g.upstream.filter.observe(u, p.unknownFilter)
+			s.apply(g, u, p.filters[i], now)
+			newest = max(newest, u.through)
+			sub.advanced = sub.advanced || u.through > u.after
+			sub.fed = sub.fed || len(u.events) > 0
 		}
 	}
 	p.updates = nil // segments may refer to p for long
-	// Quiet local regions must be resolved through what remote ones delivered (S4).
-	s.cfg.Order.WantRevision(newest)
+	if p.mode != lazyPoll {
+		// Quiet local regions must be resolved through what remote ones delivered (S4).
+		s.cfg.Order.WantRevision(newest)
+	}
 }
 
-func (s *Service) apply(g *segment, u *update, now time.Duration) {
+func (s *Service) apply(g *segment, u *update, filter *watchsvc.Filter, now time.Duration) {
 	g.leaderless.Store(!u.hasLeader)
 	g.floor.raise(u.floor)
-	switch cursor := g.feed.Through(); {
+	cursor := g.feed.Through()
+	// The sender's replica may not have applied a split that divided this segment.
+	events := within(above(u.events, cursor), g.span)
+	switch {
 	case u.through <= cursor:
 	case u.status == statusGap:
 		g.feed.Reset(u.through) // W3
-	default:
-		// The sender's replica may not have applied a split that divided this segment.
-		g.feed.Events(within(above(u.events, cursor), g.span), u.through)
+	case u.skipped == 0:
+		g.feed.Events(events, u.through)
+	case !g.feed.FilteredEvents(events, u.through, filter):
+		return // the next poll asks again (W10)
 	}
 	switch up := &g.upstream; {
 	case g.holder != nil && g.holder.resolvedThrough() >= u.after:

@@ -61,6 +61,7 @@ type segment struct {
 	// source feeds the segment; nil means a remote replica. It is written under Service.mu.
 	source     atomic.Pointer[replica]
 	watched    atomic.Bool
+	awaited    atomic.Bool // since eager last looked
 	leaderless atomic.Bool // as the remote source reported, or it failed
 	floor      watermark   // the highest GC threshold that other sources reported
 
@@ -126,6 +127,16 @@ func (g *segment) Watched(on bool) {
 		g.service.invalidate()
 	}
 }
+
+// Awaited implements watchsvc.PolledSource.
+func (g *segment) Awaited() {
+	if g.Remote() && !g.awaited.Swap(true) {
+		g.service.signal()
+	}
+}
+
+// FilterRevoked implements watchsvc.PolledSource.
+func (g *segment) FilterRevoked() { g.service.signal() }
 
 // setSource replaces the source and keeps the cursor (W4).
 func (g *segment) setSource(r *replica) {

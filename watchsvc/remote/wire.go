@@ -43,7 +43,8 @@ type update struct {
 	status                status
 	hasLeader             bool
 	after, floor, through mvcc.Revision
-	events                []mvcc.Version // with statusOK, all in (after, through]
+	events                []mvcc.Version // with statusOK, those in (after, through]
+	skipped               int            // events that a filter left out; sent in the envelope
 }
 
 // pageRequest asks for the events of span in [from, to]. With rpcid.WatchGet it asks for the

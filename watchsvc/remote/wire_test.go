@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"braid/mvcc"
+	"braid/watchsvc"
 )
 
 // The released encodings of the messages in TestWireFormat.
@@ -61,9 +62,10 @@ func FuzzWire(f *testing.F) {
 	for _, seed := range []string{pollBytes, updatesBytes, pageRequestBytes, pageBytes} {
 		f.Add([]byte(seed))
 	}
-	f.Add(append([]byte{previousVersion, 0x0a, byte(len(pollBytes))}, pollBytes...))
+	f.Add(append([]byte{optionsTag, 0x0a, byte(len(pollBytes))}, pollBytes...))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		_, _, _ = decodePoll(b)
+		_, _, _ = decodePoll(b, &filterCache{})
+		_, _ = New(Config{}).decodeResponse(b, &poll{request: pollRequest{regions: cursors}, filters: make([]*watchsvc.Filter, len(cursors))})
 		roundTrip(t, b, decodePollRequest, (*pollRequest).append)
 		roundTrip(t, b, decodePageRequest, (*pageRequest).append)
 		roundTrip(t, b, func(b []byte) (*page, error) { return decodePage(b, 5) }, (*page).append)

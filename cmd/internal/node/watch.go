@@ -51,7 +51,7 @@ func (n *Node) demandMark() {
 		return
 	}
 	n.oracle.WantMark(n.host.NewestCut())
-	n.oracle.WantRevision(n.current())
+	n.oracle.WantRevision(n.watches.Current()) // which includes what remote sources have reported
 	n.sources.OrderAdvanced()
 }
 

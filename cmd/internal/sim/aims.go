@@ -66,6 +66,7 @@ type aim struct {
 	direct     bool // most transactions begin with a direct attempt; see direct.go
 	ahead      int  // steps for which a slow read ahead of evaluation pauses, 0 for no such reads; see readahead.go
 	watches    int  // of 1,000 steps
+	narrow     bool // most watches are of one key, so that remote feeds are filtered
 	leases     int  // of 1,000 steps
 	anew       int  // of 100 leases whose time is up and that a client ends at the same moment, to grant them anew
 	leave      int  // one in so many clients of leases that are not renewed goes to another store
@@ -130,7 +131,7 @@ func elastic(f func(*aim)) aim {
 }
 
 // aimNames are the aims in the order in which seeds use them.
-var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"}, aheadAims, earlyAims, recoveryAims, []string{"leaseoutage", "leaseinherit", "unknown", "elections"}, overloadAims)
+var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"}, aheadAims, earlyAims, recoveryAims, []string{"leaseoutage", "leaseinherit", "unknown", "elections", "filters"}, overloadAims)
 
 // memberAims change members and move replicas.
 var memberAims = []string{"convert", "convertcrash", "convertsnap", "members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers", "replicas"}
@@ -317,6 +318,11 @@ var aims = map[string]aim{
 	}),
 	// Neighbours on different stores, and watches on stores without replicas.
 	"mergemoves": merging(func(a *aim) { a.stores, a.members, a.watches, a.window = []int{4, 5}, 25, 120, 4<<10 }),
+	// Narrow watches that come and go on stores without replicas, while regions split, merge and move.
+	"filters": merging(func(a *aim) {
+		a.stores, a.replicas, a.members, a.moves, a.regions = []int{5, 6}, []int{3}, 40, 100, 4
+		a.narrow, a.watches, a.window, a.ops, a.leases, a.crash, a.partition, a.compact = true, 100, 64<<10, 300, 0, 5, 5, 3
+	}),
 	// Members that come and go meanwhile.
 	"mergemembers": merging(func(a *aim) { a.stores, a.members, a.moves, a.peaks = []int{2, 3, 4}, 8, 40, []int{4, 5} }),
 	// Large deletions: among watches, of leases, in snapshots, in either mode, and while regions change.

@@ -126,6 +126,9 @@ func (c *checker) startWatch() {
 	default:
 		a.to = a.from + 1 + w.rng.IntN(keys-a.from)
 	}
+	if w.aim.narrow && !w.chance(8) {
+		a.to = min(a.to, a.from+1+w.rng.IntN(2))
+	}
 	a.noPut, a.noDelete = w.chance(8), w.chance(8)
 	switch w.rng.IntN(6) {
 	case 0, 1:

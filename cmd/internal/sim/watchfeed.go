@@ -39,7 +39,7 @@ func (s *store) openHub() {
 		pageBytes = 64 // pages end within revisions
 	}
 	s.sources = remote.New(remote.Config{
-		Level: level, Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, Mutants: s.w.mut.sources,
+		Level: level, Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, FilterEvents: 1, Mutants: s.w.mut.sources,
 		TrackIdle: func(id pdpb.RegionID, applied uint64) bool { return s.client.TrackIdle(id, applied) },
 	})
 	s.hub = watchsvc.New(watchsvc.Options{
@@ -52,6 +52,7 @@ func (s *store) openHub() {
 				newest = max(newest, r.Applied().Cut)
 			}
 			s.oracle.WantMark(newest)
+			env.WantRevision(s.hub.Current())
 		},
 		WindowBytes: s.w.aim.window, QueueMax: 6, QueueBytesMax: 4 << 10, BatchRevisions: 5, BatchBytes: 2 << 10,
 		ScanRevisions: 25, ScanBytes: 4 << 10, WatchersMax: 1000, ProgressWait: 80 * time.Millisecond,

@@ -258,13 +258,18 @@ func (x *Version) GetValue() []byte {
 	return nil
 }
 
-// PollRequest is a poll that also asks for previous values.
+// PollRequest is a poll with options. Releases through 0.6 know only the first two fields.
 type PollRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The plain poll.
 	Poll []byte `protobuf:"bytes,1,opt,name=poll,proto3" json:"poll,omitempty"`
 	// The regions whose events need previous values.
-	Regions       []uint64 `protobuf:"varint,2,rep,packed,name=regions,proto3" json:"regions,omitempty"`
+	Regions []uint64  `protobuf:"varint,2,rep,packed,name=regions,proto3" json:"regions,omitempty"`
+	Filters []*Filter `protobuf:"bytes,3,rep,name=filters,proto3" json:"filters,omitempty"`
+	// The poll waits for events, and not for a region to advance without any.
+	Lazy bool `protobuf:"varint,4,opt,name=lazy,proto3" json:"lazy,omitempty"`
+	// The response may be compressed.
+	Compress      bool `protobuf:"varint,5,opt,name=compress,proto3" json:"compress,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -313,19 +318,160 @@ func (x *PollRequest) GetRegions() []uint64 {
 	return nil
 }
 
+func (x *PollRequest) GetFilters() []*Filter {
+	if x != nil {
+		return x.Filters
+	}
+	return nil
+}
+
+func (x *PollRequest) GetLazy() bool {
+	if x != nil {
+		return x.Lazy
+	}
+	return false
+}
+
+func (x *PollRequest) GetCompress() bool {
+	if x != nil {
+		return x.Compress
+	}
+	return false
+}
+
+// Filter names the keys whose events one cursor of a poll needs.
+type Filter struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The position of the cursor in the poll.
+	Cursor uint32 `protobuf:"varint,1,opt,name=cursor,proto3" json:"cursor,omitempty"`
+	// A hash of the spans, in place of spans that the store has been sent before.
+	Id            []byte  `protobuf:"bytes,2,opt,name=id,proto3" json:"id,omitempty"`
+	Spans         []*Span `protobuf:"bytes,3,rep,name=spans,proto3" json:"spans,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Filter) Reset() {
+	*x = Filter{}
+	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[5]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Filter) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Filter) ProtoMessage() {}
+
+func (x *Filter) ProtoReflect() protoreflect.Message {
+	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[5]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Filter.ProtoReflect.Descriptor instead.
+func (*Filter) Descriptor() ([]byte, []int) {
+	return file_watchsvc_remote_remotepb_lookup_proto_rawDescGZIP(), []int{5}
+}
+
+func (x *Filter) GetCursor() uint32 {
+	if x != nil {
+		return x.Cursor
+	}
+	return 0
+}
+
+func (x *Filter) GetId() []byte {
+	if x != nil {
+		return x.Id
+	}
+	return nil
+}
+
+func (x *Filter) GetSpans() []*Span {
+	if x != nil {
+		return x.Spans
+	}
+	return nil
+}
+
+type Span struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	Start []byte                 `protobuf:"bytes,1,opt,name=start,proto3" json:"start,omitempty"`
+	// Empty if there is no bound.
+	End           []byte `protobuf:"bytes,2,opt,name=end,proto3" json:"end,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Span) Reset() {
+	*x = Span{}
+	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Span) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Span) ProtoMessage() {}
+
+func (x *Span) ProtoReflect() protoreflect.Message {
+	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Span.ProtoReflect.Descriptor instead.
+func (*Span) Descriptor() ([]byte, []int) {
+	return file_watchsvc_remote_remotepb_lookup_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Span) GetStart() []byte {
+	if x != nil {
+		return x.Start
+	}
+	return nil
+}
+
+func (x *Span) GetEnd() []byte {
+	if x != nil {
+		return x.End
+	}
+	return nil
+}
+
 type PollResponse struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The plain response.
 	Updates []byte `protobuf:"bytes,1,opt,name=updates,proto3" json:"updates,omitempty"`
 	// The previous values of as many events as fit.
-	Previous      []*Previous `protobuf:"bytes,2,rep,name=previous,proto3" json:"previous,omitempty"`
+	Previous []*Previous `protobuf:"bytes,2,rep,name=previous,proto3" json:"previous,omitempty"`
+	// For each cursor, how many events its filter left out. Empty if there were none.
+	Skipped []uint64 `protobuf:"varint,3,rep,packed,name=skipped,proto3" json:"skipped,omitempty"`
+	// The store lacks the spans of some filter, and has left nothing out for it.
+	UnknownFilter bool `protobuf:"varint,4,opt,name=unknown_filter,json=unknownFilter,proto3" json:"unknown_filter,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *PollResponse) Reset() {
 	*x = PollResponse{}
-	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[5]
+	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -337,7 +483,7 @@ func (x *PollResponse) String() string {
 func (*PollResponse) ProtoMessage() {}
 
 func (x *PollResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[5]
+	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -350,7 +496,7 @@ func (x *PollResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PollResponse.ProtoReflect.Descriptor instead.
 func (*PollResponse) Descriptor() ([]byte, []int) {
-	return file_watchsvc_remote_remotepb_lookup_proto_rawDescGZIP(), []int{5}
+	return file_watchsvc_remote_remotepb_lookup_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *PollResponse) GetUpdates() []byte {
@@ -367,6 +513,20 @@ func (x *PollResponse) GetPrevious() []*Previous {
 	return nil
 }
 
+func (x *PollResponse) GetSkipped() []uint64 {
+	if x != nil {
+		return x.Skipped
+	}
+	return nil
+}
+
+func (x *PollResponse) GetUnknownFilter() bool {
+	if x != nil {
+		return x.UnknownFilter
+	}
+	return false
+}
+
 type Previous struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Lookup        *Lookup                `protobuf:"bytes,1,opt,name=lookup,proto3" json:"lookup,omitempty"`
@@ -377,7 +537,7 @@ type Previous struct {
 
 func (x *Previous) Reset() {
 	*x = Previous{}
-	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[6]
+	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -389,7 +549,7 @@ func (x *Previous) String() string {
 func (*Previous) ProtoMessage() {}
 
 func (x *Previous) ProtoReflect() protoreflect.Message {
-	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[6]
+	mi := &file_watchsvc_remote_remotepb_lookup_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -402,7 +562,7 @@ func (x *Previous) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Previous.ProtoReflect.Descriptor instead.
 func (*Previous) Descriptor() ([]byte, []int) {
-	return file_watchsvc_remote_remotepb_lookup_proto_rawDescGZIP(), []int{6}
+	return file_watchsvc_remote_remotepb_lookup_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Previous) GetLookup() *Lookup {
@@ -438,13 +598,25 @@ const file_watchsvc_remote_remotepb_lookup_proto_rawDesc = "" +
 	"\fmod_revision\x18\x02 \x01(\x03R\vmodRevision\x12\x18\n" +
 	"\aversion\x18\x03 \x01(\x03R\aversion\x12\x14\n" +
 	"\x05lease\x18\x04 \x01(\x03R\x05lease\x12\x14\n" +
-	"\x05value\x18\x05 \x01(\fR\x05value\";\n" +
+	"\x05value\x18\x05 \x01(\fR\x05value\"\x9a\x01\n" +
 	"\vPollRequest\x12\x12\n" +
 	"\x04poll\x18\x01 \x01(\fR\x04poll\x12\x18\n" +
-	"\aregions\x18\x02 \x03(\x04R\aregions\"[\n" +
+	"\aregions\x18\x02 \x03(\x04R\aregions\x12-\n" +
+	"\afilters\x18\x03 \x03(\v2\x13.braid.watch.FilterR\afilters\x12\x12\n" +
+	"\x04lazy\x18\x04 \x01(\bR\x04lazy\x12\x1a\n" +
+	"\bcompress\x18\x05 \x01(\bR\bcompress\"Y\n" +
+	"\x06Filter\x12\x16\n" +
+	"\x06cursor\x18\x01 \x01(\rR\x06cursor\x12\x0e\n" +
+	"\x02id\x18\x02 \x01(\fR\x02id\x12'\n" +
+	"\x05spans\x18\x03 \x03(\v2\x11.braid.watch.SpanR\x05spans\".\n" +
+	"\x04Span\x12\x14\n" +
+	"\x05start\x18\x01 \x01(\fR\x05start\x12\x10\n" +
+	"\x03end\x18\x02 \x01(\fR\x03end\"\x9c\x01\n" +
 	"\fPollResponse\x12\x18\n" +
 	"\aupdates\x18\x01 \x01(\fR\aupdates\x121\n" +
-	"\bprevious\x18\x02 \x03(\v2\x15.braid.watch.PreviousR\bprevious\"g\n" +
+	"\bprevious\x18\x02 \x03(\v2\x15.braid.watch.PreviousR\bprevious\x12\x18\n" +
+	"\askipped\x18\x03 \x03(\x04R\askipped\x12%\n" +
+	"\x0eunknown_filter\x18\x04 \x01(\bR\runknownFilter\"g\n" +
 	"\bPrevious\x12+\n" +
 	"\x06lookup\x18\x01 \x01(\v2\x13.braid.watch.LookupR\x06lookup\x12.\n" +
 	"\aversion\x18\x02 \x01(\v2\x14.braid.watch.VersionR\aversionB Z\x1ebraid/watchsvc/remote/remotepbb\x06proto3"
@@ -461,27 +633,31 @@ func file_watchsvc_remote_remotepb_lookup_proto_rawDescGZIP() []byte {
 	return file_watchsvc_remote_remotepb_lookup_proto_rawDescData
 }
 
-var file_watchsvc_remote_remotepb_lookup_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_watchsvc_remote_remotepb_lookup_proto_msgTypes = make([]protoimpl.MessageInfo, 9)
 var file_watchsvc_remote_remotepb_lookup_proto_goTypes = []any{
 	(*LookupRequest)(nil),  // 0: braid.watch.LookupRequest
 	(*Lookup)(nil),         // 1: braid.watch.Lookup
 	(*LookupResponse)(nil), // 2: braid.watch.LookupResponse
 	(*Version)(nil),        // 3: braid.watch.Version
 	(*PollRequest)(nil),    // 4: braid.watch.PollRequest
-	(*PollResponse)(nil),   // 5: braid.watch.PollResponse
-	(*Previous)(nil),       // 6: braid.watch.Previous
+	(*Filter)(nil),         // 5: braid.watch.Filter
+	(*Span)(nil),           // 6: braid.watch.Span
+	(*PollResponse)(nil),   // 7: braid.watch.PollResponse
+	(*Previous)(nil),       // 8: braid.watch.Previous
 }
 var file_watchsvc_remote_remotepb_lookup_proto_depIdxs = []int32{
 	1, // 0: braid.watch.LookupRequest.lookups:type_name -> braid.watch.Lookup
 	3, // 1: braid.watch.LookupResponse.versions:type_name -> braid.watch.Version
-	6, // 2: braid.watch.PollResponse.previous:type_name -> braid.watch.Previous
-	1, // 3: braid.watch.Previous.lookup:type_name -> braid.watch.Lookup
-	3, // 4: braid.watch.Previous.version:type_name -> braid.watch.Version
-	5, // [5:5] is the sub-list for method output_type
-	5, // [5:5] is the sub-list for method input_type
-	5, // [5:5] is the sub-list for extension type_name
-	5, // [5:5] is the sub-list for extension extendee
-	0, // [0:5] is the sub-list for field type_name
+	5, // 2: braid.watch.PollRequest.filters:type_name -> braid.watch.Filter
+	6, // 3: braid.watch.Filter.spans:type_name -> braid.watch.Span
+	8, // 4: braid.watch.PollResponse.previous:type_name -> braid.watch.Previous
+	1, // 5: braid.watch.Previous.lookup:type_name -> braid.watch.Lookup
+	3, // 6: braid.watch.Previous.version:type_name -> braid.watch.Version
+	7, // [7:7] is the sub-list for method output_type
+	7, // [7:7] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_watchsvc_remote_remotepb_lookup_proto_init() }
@@ -495,7 +671,7 @@ func file_watchsvc_remote_remotepb_lookup_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_watchsvc_remote_remotepb_lookup_proto_rawDesc), len(file_watchsvc_remote_remotepb_lookup_proto_rawDesc)),
 			NumEnums:      0,
-			NumMessages:   7,
+			NumMessages:   9,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

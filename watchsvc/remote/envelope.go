@@ -1,0 +1,172 @@
+package remote
+
+import (
+	"errors"
+	"fmt"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/klauspost/compress/s2"
+	"google.golang.org/protobuf/proto"
+
+	"braid/raftstore/raftid"
+	"braid/watchsvc/internal/keyset"
+	"braid/watchsvc/remote/remotepb"
+)
+
+// From cluster version 2, a poll is wrapped in a remotepb.PollRequest with its options. A store may ignore any of them,
+// as older releases do, and the response shows what it did. A response is plain and begins with wireVersion, or is
+// compressed and begins with compressedTag, or is a remotepb.PollResponse, which begins with neither.
+
+const (
+	// optionsTag begins a remotepb.PollRequest, in place of wireVersion.
+	optionsTag = 3
+	// compressedTag is followed by another response as an S2 block.
+	compressedTag = 4
+	// compressMin is as for Raft entries: below it, a message's headers outweigh what is saved.
+	compressMin = 512
+	// compressMax bounds what a damaged response can make its receiver allocate. Only a large revision exceeds it.
+	compressMax = 8 << 20
+)
+
+// pollOptions are the options of a poll, at the store that serves it.
+type pollOptions struct {
+	previous      []uint64     // the regions whose events need previous values, sorted
+	filters       []keyset.Set // for each cursor; nil for all keys
+	unknownFilter bool
+	lazy          bool
+	compress      bool
+}
+
+type pollResponse struct {
+	updates       []update
+	unknownFilter bool
+}
+
+// addOptions wraps a plain poll, and records its filters.
+func (s *Service) addOptions(plain []byte, p *poll, store raftid.StoreID, now time.Duration) ([]byte, error) {
+	req := &remotepb.PollRequest{Poll: plain, Regions: s.previous.wanted(p.request.regions, now), Lazy: p.mode == lazyPoll, Compress: true}
+	for i, g := range p.segments {
+		filter, sent := g.upstream.filter.next(g.feed, store, s.cfg.FilterEvents)
+		if filter != nil {
+			p.filters[i], sent.Cursor = filter, uint32(i)
+			req.Filters = append(req.Filters, sent)
+		}
+	}
+	return proto.MarshalOptions{}.MarshalAppend([]byte{optionsTag}, req)
+}
+
+func decodePoll(payload []byte, cache *filterCache) (*pollRequest, pollOptions, error) {
+	req := remotepb.PollRequest{Poll: payload}
+	if len(payload) > 0 && payload[0] == optionsTag {
+		if err := proto.Unmarshal(payload[1:], &req); err != nil {
+			return nil, pollOptions{}, err
+		}
+	}
+	q, err := decodePollRequest(req.Poll)
+	if err != nil {
+		return nil, pollOptions{}, err
+	}
+	slices.Sort(req.Regions)
+	o := pollOptions{previous: req.Regions, filters: make([]keyset.Set, len(q.regions)), lazy: req.Lazy, compress: req.Compress}
+	for _, f := range req.Filters {
+		if uint64(f.Cursor) >= uint64(len(q.regions)) {
+			return nil, pollOptions{}, fmt.Errorf("watch: filter for cursor %d of %d", f.Cursor, len(q.regions))
+		}
+		keys, err := cache.resolve(f)
+		if err != nil {
+			return nil, pollOptions{}, err
+		}
+		o.filters[f.Cursor] = keys
+		o.unknownFilter = o.unknownFilter || keys == nil
+	}
+	return q, o, nil
+}
+
+func encodeResponse(updates []update, previous []*remotepb.Previous, o *pollOptions) (data []byte, err error) {
+	data = appendUpdates(make([]byte, 0, updatesSize(updates)), updates)
+	resp := &remotepb.PollResponse{Updates: data, Previous: previous, UnknownFilter: o.unknownFilter}
+	if slices.ContainsFunc(updates, func(u update) bool { return u.skipped > 0 }) {
+		for _, u := range updates {
+			resp.Skipped = append(resp.Skipped, uint64(u.skipped))
+		}
+	}
+	// Older releases expect the wrapper exactly if they have asked for previous values.
+	if len(o.previous) > 0 || resp.Skipped != nil || resp.UnknownFilter {
+		data, err = proto.Marshal(resp)
+		if err != nil {
+			return nil, err
+		}
+	}
+	if o.compress {
+		return compress(data), nil
+	}
+	return data, nil
+}
+
+// updatesSize estimates the size of a plain response.
+func updatesSize(updates []update) int {
+	size := 1
+	for _, u := range updates {
+		size += eventOverheadBytes
+		for i := range u.events {
+			size += wireSize(&u.events[i])
+		}
+	}
+	return size
+}
+
+// compress returns a response compressed, or as it is if that saves less than an eighth.
+func compress(data []byte) []byte {
+	if len(data) < compressMin || len(data) > compressMax {
+		return data
+	}
+	out := make([]byte, 1+s2.MaxEncodedLen(len(data)))
+	out[0] = compressedTag
+	n := len(s2.Encode(out[1:], data)) // in place, since it has room
+	if n > len(data)/8*7 {
+		return data
+	}
+	return out[:1+n]
+}
+
+func decompress(data []byte) ([]byte, error) {
+	if len(data) == 0 || data[0] != compressedTag {
+		return data, nil
+	}
+	n, err := s2.DecodedLen(data[1:])
+	if err != nil {
+		return nil, err
+	}
+	if n > compressMax {
+		return nil, fmt.Errorf("watch: compressed response of %d bytes", n)
+	}
+	return s2.Decode(nil, data[1:])
+}
+
+// decodeResponse checks a response against its poll, and caches its previous values.
+func (s *Service) decodeResponse(data []byte, p *poll) (pollResponse, error) {
+	data, err := decompress(data)
+	if err != nil {
+		return pollResponse{}, err
+	}
+	resp := remotepb.PollResponse{Updates: data}
+	if len(data) > 0 && data[0] != wireVersion {
+		if err := proto.Unmarshal(data, &resp); err != nil {
+			return pollResponse{}, err
+		}
+	}
+	updates, err := decodeUpdates(resp.Updates, p.request.regions)
+	if err != nil {
+		return pollResponse{}, err
+	}
+	for i, n := range resp.Skipped {
+		if len(resp.Skipped) != len(updates) || n > 0 && p.filters[i] == nil {
+			return pollResponse{}, errors.New("watch: the response skips events that the poll did not filter")
+		}
+		updates[i].skipped = int(min(n, math.MaxInt32))
+	}
+	s.previous.add(resp.Previous)
+	return pollResponse{updates: updates, unknownFilter: resp.UnknownFilter}, nil
+}
