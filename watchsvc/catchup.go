@@ -41,6 +41,10 @@ func (s *Stream) catchUp(ctx context.Context) error {
 	c.bytesMax = h.streamLimit(c.bytesMax)
 	to := g.frontier
 	far := to-from >= mvcc.Revision(h.o.ScanRevisions)
+	if h.sparseInWindow(c, g) {
+		far = true
+		c.setReach(h.o.reachMax())
+	}
 	if !far || !c.prefersHistory(g) {
 		inWindow := s.readWindow(c, g)
 		if inWindow {
@@ -109,6 +113,39 @@ func (s *Stream) catchUp(ctx context.Context) error {
 		s.looked = began
 	}
 	return nil
+}
+
+// windowSamples events are enough to tell whether one in windowAdvantage is wanted.
+const windowSamples = 4 * windowAdvantage
+
+// sparseInWindow reports whether the watchers would pass over a long stretch of the window and want little of it. It
+// counts events, because a few revisions may fill the window. Called with Hub.mu held.
+func (h *Hub) sparseInWindow(c *catchup, g *group) bool {
+	if len(c.members) > separateMax || slices.ContainsFunc(g.sources, (*source).remote) {
+		return false
+	}
+	h.win.Lock()
+	defer h.win.Unlock()
+	ahead := func(s *source) []*Event {
+		at, _ := slices.BinarySearchFunc(s.events, c.whole+1, func(e *Event, rev mvcc.Revision) int { return cmp.Compare(e.Mod, rev) })
+		return s.events[at:]
+	}
+	total := 0
+	for _, s := range g.sources {
+		total += len(ahead(s))
+	}
+	if total < h.o.ScanRevisions {
+		return false
+	}
+	stride, at, wanted := 1+total/windowSamples, 0, 0
+	for _, s := range g.sources {
+		events := ahead(s)
+		for ; at < len(events); at += stride {
+			c.wants.match(events[at].Key, func(*watcher) { wanted += stride })
+		}
+		at -= len(events)
+	}
+	return wanted*windowAdvantage < total
 }
 
 // readWindow makes the step from the window, if that reaches back far enough. Called with Hub.mu held.
@@ -304,6 +341,9 @@ func (c *catchup) add(v *mvcc.Version, event func() *mvccpb.Event) bool {
 		}
 		c.rev = v.Mod
 		c.revisions++
+	}
+	if !c.hull.Contains(v.Key) {
+		return true
 	}
 	var pb *mvccpb.Event
 	c.wants.match(v.Key, func(w *watcher) {

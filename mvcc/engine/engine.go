@@ -217,7 +217,7 @@ func Open(o Options) (*Engine, error) {
 	}
 	e.db = db
 	e.opened.Store(true)
-	e.summaries = summary.NewCache(e.walkBlock, int(o.SummaryBytes))
+	e.summaries = summary.NewCache(e.walkRun, int(o.SummaryBytes))
 	e.reader = reader{src: dbSource{db}, waste: new(waste)}
 	if o.OnCorrupt != nil {
 		e.reportTo = e

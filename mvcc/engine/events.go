@@ -23,9 +23,9 @@ const indexPollEvery = 256
 type indexRange struct {
 	from, to   mvcc.EventID
 	recordsMax int
-	// summaries, if set, let the walk skip revisions below summarized.
+	// summaries, if set, let the walk skip records before summarized.
 	summaries  *summary.Cache
-	summarized mvcc.Revision
+	summarized mvcc.EventID
 }
 
 // summaryShare is the size of the block cache divided by the default size of the index summaries. With the default
@@ -55,19 +55,21 @@ func (r reader) walkIndex(ctx context.Context, x *indexRange, span mvcc.Span,
 		return err
 	}
 	defer func() { err = r.finish(versions, err) }()
-	var run summary.Run
+	run := summary.Run{From: x.from, To: x.from}
 	records, awaited, pollAt := 0, 0, indexPollEvery
 	for ok := index.First(); ok; {
 		rev, sub, err := decodeIndexKey(index.Key())
 		if err != nil {
 			return err
 		}
+		at := mvcc.EventID{Rev: rev, Sub: sub}
 		if records >= x.recordsMax {
-			x.to = mvcc.EventID{Rev: rev, Sub: sub}
+			x.to = at
 			return nil
 		}
-		if x.summaries != nil && rev >= run.To {
-			run, awaited, err = x.summaries.Next(span, rev, x.summarized)
+		// A short walk needs no summary. A long one has its first records summarized too, so that summaries adjoin.
+		for x.summaries != nil && records >= summary.RecordsMin && !at.Before(run.To) {
+			run, awaited, err = x.summaries.Next(span, run.To, x.summarized)
 			if err != nil {
 				return err
 			}
@@ -80,8 +82,8 @@ func (r reader) walkIndex(ctx context.Context, x *indexRange, span mvcc.Span,
 				return err
 			}
 		}
-		if rev < run.From {
-			ok = index.SeekGE(appendIndexKey(nil, run.From, 0))
+		if at.Before(run.From) {
+			ok = index.SeekGE(appendIndexKey(nil, run.From.Rev, run.From.Sub))
 			continue
 		}
 		key, err := indexedKey(index)
@@ -104,10 +106,11 @@ func indexedKey(index *pebble.Iterator) ([]byte, error) {
 	return decodePlain(enc)
 }
 
-// walkBlock implements summary.Walk. It is short and serves many readers, so none of them can cancel it.
-func (e *Engine) walkBlock(from, to mvcc.Revision, fn func(mvcc.Revision, []byte) error) error {
-	return e.walkIndex(context.Background(), revisions(from, to-1), mvcc.Span{}, func(_ *pebble.Iterator, rev mvcc.Revision, _ int64, key []byte) error {
-		return fn(rev, key)
+// walkRun implements summary.Walk. It is short and serves many readers, so none of them can cancel it.
+func (e *Engine) walkRun(run summary.Run, fn func(mvcc.EventID, []byte) error) error {
+	x := &indexRange{from: run.From, to: run.To, recordsMax: math.MaxInt}
+	return e.walkIndex(context.Background(), x, mvcc.Span{}, func(_ *pebble.Iterator, rev mvcc.Revision, sub int64, key []byte) error {
+		return fn(mvcc.EventID{Rev: rev, Sub: sub}, key)
 	})
 }
 
@@ -141,14 +144,19 @@ func (r reader) EventsBetween(ctx context.Context, from, to mvcc.EventID, span m
 	return x.to, err
 }
 
-// EventsBetween is that of a snapshot, but a long read skips the revisions that did not change span (W8). It may miss
+// EventsBetween is that of a snapshot, but a long read skips the records of other spans (W8). It may miss
 // events that are being committed, installed or removed during the call.
 func (e *Engine) EventsBetween(ctx context.Context, from, to mvcc.EventID, span mvcc.Span, recordsMax int, fn func(*mvcc.Version) error) (mvcc.EventID, error) {
-	if from.Rev < 0 || to.Rev-from.Rev < summary.BlockRevisions || span.Covers(mvcc.Span{}) {
+	if span.Covers(mvcc.Span{}) {
 		return e.reader.EventsBetween(ctx, from, to, span, recordsMax, fn)
 	}
-	growing := summary.BlockStart(mvcc.Revision(e.maxMod.Load()))
-	x := &indexRange{from: from, to: to, recordsMax: recordsMax, summaries: e.summaries, summarized: min(to.Rev, growing)}
+	if from.Rev < 0 {
+		from = mvcc.EventID{}
+	}
+	x := &indexRange{from: from, to: to, recordsMax: recordsMax, summaries: e.summaries, summarized: to}
+	if newest := mvcc.Revision(e.maxMod.Load()); newest < to.Rev {
+		x.summarized = mvcc.EventID{Rev: newest + 1}
+	}
 	err := e.events(ctx, x, span, fn)
 	return x.to, err
 }

@@ -8,7 +8,6 @@ import (
 	"testing"
 
 	"braid/mvcc"
-	"braid/mvcc/engine/internal/summary"
 )
 
 // pagedRevisions reads the revisions of a span's events as watches do.
@@ -27,7 +26,7 @@ func (s *agedStore) pagedRevisions(from, to mvcc.Revision, span mvcc.Span, recor
 }
 
 func TestQuietSpansShareOneWalk(t *testing.T) {
-	const busy, clients = 20 * summary.BlockRevisions, 50
+	const busy, clients = 20_000, 50
 	s := newAgedStore(t)
 	s.write(func(b mvcc.Batch) {
 		for i := range busy {
@@ -48,15 +47,44 @@ func TestQuietSpansShareOneWalk(t *testing.T) {
 	}
 }
 
-// Old revisions arrive by batches and snapshots after their blocks were summarized (W8).
+// The cost of a read depends on its own events, however the others are divided into revisions.
+func TestLargeRevisionsShareOneWalk(t *testing.T) {
+	const busy, clients, eventsEach = 12_000, 50, 4
+	for _, perRevision := range []int{125, busy} {
+		s := newAgedStore(t)
+		s.write(func(b mvcc.Batch) {
+			for i := range busy {
+				key := fmt.Sprint("busy/", i)
+				if n := i / (busy / clients / eventsEach); i%(busy/clients/eventsEach) == 0 {
+					key = fmt.Sprint(n%clients, "/", n)
+				}
+				s.rev = mvcc.Revision(1 + i/perRevision)
+				succeed(t, b.Put(&mvcc.Version{Key: []byte(key), Mod: s.rev, Sub: int64(i % perRevision), Create: s.rev, Version: 1}))
+			}
+		})
+		visited := 0
+		s.src = countingSource{s.src, &visited}
+		for i := range clients {
+			span := mvcc.Span{Start: fmt.Append(nil, i, "/"), End: fmt.Append(nil, i, "0")}
+			if got := s.pagedRevisions(1, s.rev, span, math.MaxInt); len(got) != eventsEach {
+				t.Fatalf("%v has events at %v, want %d of them", span, got, eventsEach)
+			}
+		}
+		if visited > 2*busy {
+			t.Errorf("with %d events per revision, %d clients visited %d records of an index of %d", perRevision, clients, visited, busy)
+		}
+	}
+}
+
+// Old revisions arrive by batches and snapshots after their neighbours were summarized (W8).
 func TestSummariesLoseNoEvent(t *testing.T) {
-	const revisions, keys = 6 * summary.BlockRevisions, 30
+	const revisions, keys = 6000, 30
 	key := func(i int) []byte { return fmt.Appendf(nil, "%02d", i) }
-	for seed := range uint64(4) {
+	for seed := range uint64(2) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		s, donor := newAgedStore(t), newAgedStore(t)
 		model := make([][]byte, revisions+1)
-		for batch := range slices.Chunk(rng.Perm(revisions)[:300], 2) {
+		for batch := range slices.Chunk(rng.Perm(revisions)[:1200], 12) {
 			k := key(rng.IntN(keys))
 			fill := func(b mvcc.Batch) {
 				for _, i := range batch {
@@ -78,7 +106,7 @@ func TestSummariesLoseNoEvent(t *testing.T) {
 						want = append(want, rev)
 					}
 				}
-				if got := s.pagedRevisions(from, to, span, 1+rng.IntN(100)); !slices.Equal(got, want) {
+				if got := s.pagedRevisions(from, to, span, 1+rng.IntN(1000)); !slices.Equal(got, want) {
 					t.Fatalf("seed %d: %v has events at %v, want %v", seed, span, got, want)
 				}
 			}

@@ -9,54 +9,118 @@ import (
 	"braid/mvcc"
 )
 
+type record struct {
+	at  mvcc.EventID
+	key []byte
+}
+
+// index is a revision index with a cache.
+type index struct {
+	*Cache
+	records    []record // in order
+	walked     int
+	duringWalk func()
+}
+
+func newIndex(bytesMax int) *index {
+	x := &index{duringWalk: func() {}}
+	x.Cache = NewCache(func(run Run, fn func(mvcc.EventID, []byte) error) error {
+		records := slices.Clone(x.records[x.search(run.From):x.search(run.To)])
+		x.duringWalk()
+		for _, r := range records {
+			x.walked++
+			if err := fn(r.at, r.key); err != nil {
+				return err
+			}
+		}
+		return nil
+	}, bytesMax)
+	return x
+}
+
+func (x *index) search(at mvcc.EventID) int {
+	i, _ := slices.BinarySearchFunc(x.records, at, func(r record, at mvcc.EventID) int { return r.at.Compare(at) })
+	return i
+}
+
+// add appends a record to a revision.
+func (x *index) add(rev mvcc.Revision, key []byte) {
+	end := x.search(mvcc.EventID{Rev: rev + 1})
+	sub := int64(end - x.search(mvcc.EventID{Rev: rev}))
+	x.records = slices.Insert(x.records, end, record{mvcc.EventID{Rev: rev, Sub: sub}, key})
+	x.Forget(rev, rev)
+}
+
+func key(i int) []byte { return fmt.Appendf(nil, "%05d", i) }
+
 // Records arrive in any order, also during a walk, in caches of all sizes.
 func TestRunsCoverEveryRecord(t *testing.T) {
-	const revisions = 12 * BlockRevisions
-	for seed := range uint64(30) {
+	const keys = 200
+	for seed := range uint64(12) {
 		rng := rand.New(rand.NewPCG(seed, 0))
-		key := func(i int) []byte { return fmt.Appendf(nil, "%03d", i) }
-		type record struct {
-			rev mvcc.Revision
-			key []byte
+		revisions := 10 << (seed % 5 * 2)
+		x := newIndex(1024 << (seed % 6 * 2))
+		add := func() { x.add(mvcc.Revision(rng.IntN(revisions)), key(rng.IntN(keys))) }
+		for range 1000 {
+			add()
 		}
-		var records []record
-		var c *Cache
-		add := func(rev mvcc.Revision) {
-			records = append(records, record{rev, key(rng.IntN(50))})
-			c.Forget(rev, rev)
+		x.duringWalk = func() {
+			for rng.IntN(8) == 0 && len(x.records) < 3000 {
+				add()
+			}
 		}
-		c = NewCache(func(from, to mvcc.Revision, fn func(mvcc.Revision, []byte) error) error {
-			block := slices.DeleteFunc(slices.Clone(records), func(r record) bool { return r.rev < from || r.rev >= to })
-			slices.SortFunc(block, func(a, b record) int { return int(a.rev - b.rev) })
-			if rng.IntN(4) == 0 {
-				add(from + mvcc.Revision(rng.IntN(BlockRevisions)))
-			}
-			for _, r := range block {
-				if err := fn(r.rev, r.key); err != nil {
-					return err
-				}
-			}
-			return nil
-		}, 1024<<(seed%6))
-		for range 300 {
-			add(mvcc.Revision(rng.IntN(revisions)))
-			before, first := records, rng.IntN(50)
+		for range 60 {
+			add()
+			before, first := slices.Clone(x.records), rng.IntN(keys)
 			span := mvcc.Span{Start: key(first), End: key(first + 1 + rng.IntN(5))}
-			if first > 40 {
+			if first > keys-10 {
 				span.End = nil
 			}
-			for from := mvcc.Revision(rng.IntN(revisions)); from < revisions; {
-				run, _, err := c.Next(span, from, revisions-BlockRevisions)
-				if err != nil || run.To <= from || c.bytes > c.bytesMax {
-					t.Fatalf("seed %d: run %v from %d, %d bytes, error %v", seed, run, from, c.bytes, err)
+			limit := mvcc.EventID{Rev: mvcc.Revision(revisions - rng.IntN(revisions/2))}
+			for from := before[rng.IntN(len(before))].at; from.Before(limit); {
+				run, _, err := x.Next(span, from, limit)
+				if err != nil || !from.Before(run.To) || x.bytes > x.bytesMax {
+					t.Fatalf("seed %d: run %v from %v, %d bytes, error %v", seed, run, from, x.bytes, err)
 				}
-				for _, r := range before {
-					if from <= r.rev && r.rev < run.From && span.Contains(r.key) {
-						t.Fatalf("seed %d: a read of %v skips %s at %d", seed, span, r.key, r.rev)
+				for ; len(before) > 0 && before[0].at.Before(run.From); before = before[1:] {
+					if r := before[0]; !r.at.Before(from) && span.Contains(r.key) {
+						t.Fatalf("seed %d: a read of %v skips %s at %v", seed, span, r.key, r.at)
 					}
 				}
 				from = run.To
 			}
 		}
+	}
+}
+
+// One revision has more keys than a summary holds, and a lagging region then commits an older one.
+func TestLateCommitCostsItsRevision(t *testing.T) {
+	const large = recordsMax + 1000
+	x := newIndex(64 << 20)
+	for i := range 1000 {
+		x.add(mvcc.Revision(2*i), key(0))
+	}
+	for i := range large {
+		x.add(2000, key(i))
+	}
+	read := func(span mvcc.Span) (records int) {
+		for from, limit := (mvcc.EventID{}), (mvcc.EventID{Rev: 2001}); from.Before(limit); {
+			run, _, err := x.Next(span, from, limit)
+			if err != nil {
+				t.Fatal(err)
+			}
+			records += x.search(run.To) - x.search(run.From)
+			from = run.To
+		}
+		return records
+	}
+	last := mvcc.Key(key(large - 1))
+	if got := read(last); got == 0 || got > partRecords {
+		t.Errorf("a reader of one event walks %d records", got)
+	}
+	x.walked = 0
+	x.add(1001, key(large-1))
+	if got := read(last); got < 2 || got > 2*partRecords || x.walked != 1 {
+		t.Errorf("a reader of two events walks %d records, and the cache %d", got, x.walked)
 	}
 }
