@@ -37,7 +37,8 @@ func benchKubernetesCommand() *cobra.Command {
 	c.PersistentFlags().Lookup("command-timeout").Usage = "timeout of a request"
 	c.PersistentFlags().Lookup("endpoints").Usage = "nodes to send to"
 	fs := c.Flags()
-	fs.StringVar((*string)(&o.Profile), "profile", string(o.Profile), "workload: churn or realistic")
+	fs.StringVar((*string)(&o.Profile), "profile", string(o.Profile), "workload: churn, realistic or large-pods")
+	fs.BoolVar(&o.NoPrevKV, "no-prev-kv", false, "watch without prev_kv, as Kubernetes 1.38 does")
 	fs.IntVar(&o.Nodes, "nodes", o.Nodes, "number of Kubernetes nodes")
 	search := fs.Bool("search", false, "search for the largest number of nodes that passes")
 	fs.IntVar(&o.MaxNodes, "max-nodes", o.MaxNodes, "upper bound of the search")

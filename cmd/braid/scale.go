@@ -23,11 +23,25 @@ says how long that took, and how many puts had an unknown outcome. It also gives
 Raft entries, WAL syncs and new peer connections per request, from the nodes' metrics. An entry counts
 once per replica. A count is unknown if a build lacks its metric.
 
+--loads table measures what applications do, with keys under a text prefix. It fails if an event is
+lost, repeated or out of order, if a lease ends early or leaves its key, or if a page is wrong.
+
+  bare-put, bare-get     the references for the other loads' speed-ups
+  quiet-watches          puts beside 200 watches that never fire
+  narrow-watches         puts under 2,000 watches that divide the keys
+  wide-watches           puts under three watches of all keys
+  kubernetes             three API servers, each on all endpoints
+  kubernetes-pinned      three API servers, each on one endpoint
+  kubernetes-large-pods  updates of 10,000 pods of 30 kB under ten watches
+  lease-revoke           grant a lease, put a key, revoke
+  lease-expire           grant a lease, put a key, let it expire
+  list                   pages of 500 keys with the remaining count
+
 The nodes share this machine, so every node is held to the same CPU quota from its start. That needs
 permission to create child cgroups with the CPU controller, and is skipped with a note otherwise. With
 cgroup v2, give --cgroup a cgroup that has no processes and lists cpu in cgroup.subtree_control.
 
-The defaults take five to fifteen minutes. Linux only.`
+The defaults take five to fifteen minutes, and the table three to seven for each system and size. Linux only.`
 
 // scaleCommand is `braid bench scale`.
 func scaleCommand() *cobra.Command {
@@ -38,7 +52,8 @@ func scaleCommand() *cobra.Command {
 	c := &cobra.Command{Use: "scale", Short: "measure how capacity grows with the number of nodes", Long: scaleHelp, Args: exactArgs(0)}
 	fs := c.Flags()
 	fs.IntSliceVar(&o.Nodes, "nodes", []int{3, 6, 9}, "sizes of the multi-group clusters")
-	fs.StringSliceVar((*[]string)(&o.Loads), "loads", nil, "which of idle, put, get (default put,get)")
+	fs.StringSliceVar((*[]string)(&o.Loads), "loads", nil, "which of idle, put, get, table, or the table's loads by name (default put,get)")
+	fs.BoolVar(&o.BeforeSplit, "before-split", false, "also measure the table's loads on each new cluster with the scheduler paused")
 	fs.StringVar(&binary, "binary", "", "braid binary to measure (default: this program)")
 	fs.StringVar(&etcd, "etcd", "", "etcd binary to compare with")
 	fs.StringVar(&before, "before", "", "another build of braid to compare with, on three nodes")
@@ -92,7 +107,7 @@ func scaleCommand() *cobra.Command {
 		if err != nil && ctx.Err() != nil {
 			err = fmt.Errorf("interrupted: %w", err)
 		}
-		if len(report.Clusters) == 0 {
+		if !report.HasResults() {
 			return err
 		}
 		asJSON := func(w io.Writer) error { return printJSON(w, report) }

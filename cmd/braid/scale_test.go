@@ -1,7 +1,9 @@
 package main
 
 import (
+	"fmt"
 	"runtime"
+	"strings"
 	"testing"
 
 	"braid/cmd/internal/bench/compare"
@@ -30,8 +32,41 @@ func TestScaleCountsWorkOfRealNodes(t *testing.T) {
 	}
 }
 
+func TestScaleTableRunsOnRealNodes(t *testing.T) {
+	t.Parallel()
+	if testing.Short() || runtime.GOOS != "linux" {
+		t.Skip("runs clusters, and reads /proc")
+	}
+	for _, loads := range []string{
+		"bare-put,quiet-watches,narrow-watches,wide-watches,bare-get", "kubernetes,kubernetes-pinned,kubernetes-large-pods",
+		"lease-revoke,lease-expire", "list",
+	} {
+		t.Run(loads, func(t *testing.T) {
+			t.Parallel()
+			var r compare.ScaleReport
+			beforeSplit := loads == "list"
+			benchJSON(t, &r, "scale", "--nodes=3", "--systems=multi", "--loads="+loads, "--clients=12", "--keys=1000", "--scheduler-timeout=0",
+				"--duration=1s", "--no-cpu-quota", fmt.Sprintf("--before-split=%t", beforeSplit), "--dir="+t.TempDir(), "-q")
+			var measured []string
+			for _, row := range r.Table {
+				measured = append(measured, row.Load)
+				if row.Result.CountsPerRequest["peer_bytes"] <= 0 || (row.AgainstBeforeSplit > 0) != beforeSplit {
+					t.Errorf("%+v with %+v", row, row.Result)
+				}
+				if strings.HasPrefix(row.Load, "kubernetes") && (row.Steady.Event.P50 <= 0 || row.Steady.ProgressResponses+row.Result.Delays.ProgressResponses == 0) {
+					t.Errorf("delays of %s: %+v", row.Load, row.Steady)
+				}
+			}
+			if got := strings.Join(measured, ","); got != loads {
+				t.Errorf("measured %s", got)
+			}
+		})
+	}
+}
+
 func TestScaleRefusesBadChoices(t *testing.T) {
-	for _, flags := range []string{"--loads=pot", "--loads=idle --plot=unused.svg", "--binary=/no/file", "--regions=-1", "--nodes=31"} {
+	for _, flags := range []string{"--loads=pot", "--loads=idle --plot=unused.svg", "--binary=/no/file", "--regions=-1", "--nodes=31",
+		"--before-split", "--loads=table --regions=4", "--loads=list --duration=1ms"} {
 		expectUsageError(t, "bench scale "+flags)
 	}
 }

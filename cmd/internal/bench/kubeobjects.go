@@ -50,7 +50,8 @@ type ControlPlane struct {
 	objects [resourceCount][]*object
 	events  atomic.Int64 // names the next event
 	leases  [apiServers]eventLease
-	cycles  *cycleRun // nil unless it runs KubeCycles
+	cycles  *cycleRun   // nil unless it runs KubeCycles
+	checked *checkedRun // nil unless it runs a KubeRun
 }
 
 // NewControlPlane validates the options. It sends nothing yet.
@@ -61,7 +62,7 @@ func NewControlPlane(target Target, opts KubeOptions) (*ControlPlane, error) {
 	c := &ControlPlane{opts: opts, target: target, noise: make([]byte, 16<<20)}
 	_, err := cryptorand.Read(c.noise)
 	for r := range resourceCount {
-		c.values[r] = newValueSource(opts.size(r), opts.Profile == RealisticProfile, c.noise)
+		c.values[r] = newValueSource(opts.size(r), opts.Profile == RealisticProfile || opts.Profile == LargePodsProfile, c.noise)
 	}
 	return c, err
 }
@@ -89,6 +90,9 @@ func (o *KubeOptions) count(r resource, nodes int) int {
 			return o.content.Pods
 		}
 		return nodes * o.PodsPerNode
+	}
+	if o.Profile == LargePodsProfile {
+		return 0
 	}
 	return nodes
 }

@@ -15,6 +15,15 @@ const (
 	ChurnProfile KubeProfile = "churn"
 	// RealisticProfile follows a public measurement of 25,000 simulated nodes.
 	RealisticProfile KubeProfile = "realistic"
+	// LargePodsProfile follows Kubernetes' write-throughput test, which only patches pods.
+	LargePodsProfile KubeProfile = "large-pods"
+)
+
+// The write-throughput test has ten watchers, and by default patches each pod every ten seconds.
+const (
+	largePodBytes    = 30_000
+	largePodWatchers = 10
+	largePodInterval = 10 * time.Second
 )
 
 // Percentages of the realistic profile's writes.
@@ -26,7 +35,21 @@ var (
 	realisticBytes = [resourceCount]int{kubeEvents: 950, kubeLeases: 870, kubeNodes: 55_000, kubePods: 9_600}
 )
 
+// watchers returns the number of watches of a kind.
+func (o *KubeOptions) watchers(r resource) int {
+	switch {
+	case o.Profile != LargePodsProfile:
+		return apiServers
+	case r == kubePods:
+		return largePodWatchers
+	}
+	return 0
+}
+
 func (o *KubeOptions) size(r resource) int {
+	if o.Profile == LargePodsProfile && r == kubePods {
+		return largePodBytes
+	}
 	if o.Profile == RealisticProfile {
 		return realisticBytes[r]
 	}
@@ -41,6 +64,9 @@ func (t *trial) requests() []*source {
 		nodes = t.cycles.Nodes // fewer objects take their writes
 	}
 	perNode := func(n float64, every time.Duration) pace { return pace{n * float64(nodes) / every.Seconds()} }
+	if o.Profile == LargePodsProfile {
+		return []*source{{pace: perNode(float64(o.PodsPerNode), largePodInterval), writes: 1, send: t.updater(kubePods, opPodUpdate)}}
+	}
 	if o.Profile == RealisticProfile {
 		share := func(percent float64) pace { return perNode(percent/leaseShare, leaseInterval) }
 		return []*source{

@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	"math/rand/v2"
 	"sync"
@@ -29,6 +30,9 @@ func (t *trial) write(ctx context.Context, j job, op int, r resource, key string
 			Success: []*pb.RequestOp{change},
 			Failure: []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: name}}}},
 		})
+		if t.checked != nil {
+			t.checked.wrote(r, name, resp, err)
+		}
 		if err != nil {
 			return err
 		}
@@ -128,7 +132,7 @@ func (t *trial) listPods(ctx context.Context, j job) error {
 func (t *trial) start(ctx context.Context) (unwatch func(), err error) {
 	ctx, cancel := context.WithCancel(clientv3.WithRequireLeader(ctx))
 	timeout := time.AfterFunc(t.opts.Timeout, cancel)
-	streams, err := t.openWatches(ctx)
+	watches, err := t.openWatches(ctx)
 	if !timeout.Stop() {
 		err = context.DeadlineExceeded
 	}
@@ -138,9 +142,11 @@ func (t *trial) start(ctx context.Context) (unwatch func(), err error) {
 	}
 	t.base = time.Now()
 	var wg sync.WaitGroup
-	for i, stream := range streams {
+	for _, w := range watches {
 		wg.Go(func() {
-			if err := t.receive(stream, resource(i/apiServers), i%apiServers); ctx.Err() == nil {
+			if t.checked != nil {
+				t.receiveChecked(ctx, w)
+			} else if err := t.receive(w); ctx.Err() == nil {
 				t.fail("watch: " + errorText(err))
 			}
 		})
@@ -148,31 +154,49 @@ func (t *trial) start(ctx context.Context) (unwatch func(), err error) {
 	return func() { cancel(); wg.Wait() }, nil
 }
 
-// openWatches uses plain streams, which cost the load generator less than clientv3's watchers.
-func (t *trial) openWatches(ctx context.Context) (streams []pb.Watch_WatchClient, err error) {
+// kubeWatch is the stream of one watcher of a kind.
+type kubeWatch struct {
+	kind    resource
+	watcher int
+	from    int64 // revision
+	conn    *clientv3.Client
+	stream  pb.Watch_WatchClient
+}
+
+func (t *trial) openWatches(ctx context.Context) (watches []kubeWatch, err error) {
 	head, err := t.conns[0].Get(ctx, t.opts.Prefix)
 	if err != nil {
 		return nil, err
 	}
 	t.revision.Store(head.Header.Revision)
 	t.compactTo.Store(head.Header.Revision)
-	for i, conn := range t.conns {
-		stream, err := pb.NewWatchClient(conn.ActiveConnection()).Watch(ctx, anySize)
-		if err != nil {
-			return nil, err
+	for r := range resourceCount {
+		for watcher := range t.opts.watchers(r) {
+			w := kubeWatch{kind: r, watcher: watcher, from: head.Header.Revision + 1, conn: t.conns[len(watches)%len(t.conns)]}
+			if err := t.openWatch(ctx, &w); err != nil {
+				return nil, err
+			}
+			watches = append(watches, w)
 		}
-		dir := t.opts.Prefix + resources[i/apiServers].dir
-		if err := stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
-			Key: []byte(dir), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(dir)), StartRevision: head.Header.Revision + 1, PrevKv: true, ProgressNotify: true,
-		}}}); err != nil {
-			return nil, err
-		}
-		if _, err := nextEvents(stream); err != nil {
-			return nil, err
-		}
-		streams = append(streams, stream)
 	}
-	return streams, nil
+	return watches, nil
+}
+
+// openWatch uses a plain stream, which costs the load generator less than clientv3's watchers.
+func (t *trial) openWatch(ctx context.Context, w *kubeWatch) (err error) {
+	w.stream, err = pb.NewWatchClient(w.conn.ActiveConnection()).Watch(ctx, anySize)
+	if err != nil {
+		return err
+	}
+	dir := t.opts.Prefix + resources[w.kind].dir
+	err = w.stream.Send(&pb.WatchRequest{RequestUnion: &pb.WatchRequest_CreateRequest{CreateRequest: &pb.WatchCreateRequest{
+		Key: []byte(dir), RangeEnd: []byte(clientv3.GetPrefixRangeEnd(dir)), StartRevision: w.from, PrevKv: !t.opts.NoPrevKV, ProgressNotify: true,
+	}}})
+	if err != nil && !errors.Is(err, io.EOF) { // after EOF, Recv returns the reason
+		return err
+	}
+	_, err = nextEvents(w.stream)
+	return err
 }
 
 func nextEvents(stream pb.Watch_WatchClient) (*pb.WatchResponse, error) {
@@ -186,14 +210,18 @@ func nextEvents(stream pb.Watch_WatchClient) (*pb.WatchResponse, error) {
 }
 
 // receive measures the lag of puts until the stream fails. Deletes carry no time and are only counted.
-func (t *trial) receive(stream pb.Watch_WatchClient, r resource, server int) error {
+func (t *trial) receive(w kubeWatch) error {
+	r, server := w.kind, w.watcher
 	for {
-		resp, err := nextEvents(stream)
+		resp, err := nextEvents(w.stream)
 		if err != nil {
 			return err
 		}
+		if t.checked != nil {
+			t.received(w, resp)
+		}
 		for _, e := range resp.Events {
-			if e.PrevKv == nil && e.Kv.GetVersion() != 1 {
+			if !t.opts.NoPrevKV && e.PrevKv == nil && e.Kv.GetVersion() != 1 {
 				t.fail("watch: event without prev_kv")
 			}
 			if value := e.Kv.GetValue(); len(value) >= stampSize {
@@ -210,7 +238,7 @@ func (t *trial) receive(stream pb.Watch_WatchClient, r resource, server int) err
 func (t *trial) awaitEvents(ctx context.Context) {
 	deadline := t.now() + t.opts.Timeout
 	for r := range resourceCount {
-		for server := range apiServers {
+		for server := range t.opts.watchers(r) {
 			for t.delivered[r][server].Load() < t.written[r].Load() {
 				if t.abandoned() || Pause(ctx, 5*time.Millisecond) != nil {
 					return

@@ -26,6 +26,8 @@ type KubeOptions struct {
 	PodChurn    time.Duration // each node replaces one pod per interval
 	Prefix      string
 	NoCompact   bool
+	// NoPrevKV makes the watches those of Kubernetes 1.38, which takes previous values from its cache.
+	NoPrevKV bool
 	// Compactions, if not 0, spreads so many over a trial. Each discards nearly all history, and so does one
 	// before the trial.
 	Compactions int
@@ -69,7 +71,8 @@ func (o *KubeOptions) Validate() error {
 	require(o.Nodes >= 1 && o.Nodes <= o.MaxNodes, "the number of Kubernetes nodes must be between 1 and %d, not %d", o.MaxNodes, o.Nodes)
 	require(o.PodsPerNode >= 1 && o.PodsPerNode <= kubePodsMax/max(o.MaxNodes, 1), "there must be at least one pod per node, and at most %d in all", kubePodsMax)
 	require(o.PodChurn >= time.Second, "the pod churn interval must be at least 1s")
-	require(o.Profile == "" || o.Profile == ChurnProfile || o.Profile == RealisticProfile, "the profile must be %s or %s, not %q", ChurnProfile, RealisticProfile, o.Profile)
+	require(o.Profile == "" || o.Profile == ChurnProfile || o.Profile == RealisticProfile || o.Profile == LargePodsProfile,
+		"the profile must be %s, %s or %s, not %q", ChurnProfile, RealisticProfile, LargePodsProfile, o.Profile)
 	require(o.Compactions >= 0 && o.Compactions <= 1000, "there must be between 0 and 1000 compactions")
 	require(o.Compactions == 0 || !o.NoCompact, "compactions cannot be both asked for and turned off")
 	if o.Store != (KubeStore{}) {

@@ -36,10 +36,14 @@ func (c *ControlPlane) Estimate(ctx context.Context) (nodes int, writesPerSecond
 // flood is dispatch for a closed loop. Requests keep the order of their schedule; compactions also keep its times.
 func (t *trial) flood(ctx context.Context, requests, compactions []*source, queue chan<- job) *series {
 	o, timeline, reported := &t.opts, &series{}, time.Duration(0)
+	backlogMax := int64(undeliveredMax)
+	if t.checked != nil {
+		backlogMax = int64(t.checked.Clients)
+	}
 	for _, s := range requests {
 		s.offset = 0
 	}
-	for now := t.now(); now < o.WarmUp+o.Duration && ctx.Err() == nil; now = t.now() {
+	for now := t.now(); now < t.warmUp()+o.Duration && ctx.Err() == nil; now = t.now() {
 		if t.begin != nil && now >= o.WarmUp {
 			t.begin()
 			t.begin = nil
@@ -51,7 +55,7 @@ func (t *trial) flood(ctx context.Context, requests, compactions []*source, queu
 		s := earliest(requests)
 		if len(compactions) > 0 && earliest(compactions).next() <= now {
 			s = earliest(compactions)
-		} else if t.undelivered() > undeliveredMax {
+		} else if t.undelivered() > backlogMax {
 			time.Sleep(time.Millisecond)
 			continue
 		}
@@ -68,7 +72,7 @@ func (t *trial) flood(ctx context.Context, requests, compactions []*source, queu
 func (t *trial) undelivered() (n int64) {
 	for r := range resourceCount {
 		var most int64
-		for server := range apiServers {
+		for server := range t.opts.watchers(r) {
 			most = max(most, t.written[r].Load()-t.delivered[r][server].Load())
 		}
 		n += most

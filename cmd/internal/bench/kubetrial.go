@@ -44,6 +44,7 @@ const (
 	opCompact
 	opWatch
 	opGenerator
+	opProgress // only in a checked trial
 )
 
 var opNames = []string{
@@ -92,12 +93,12 @@ func (j job) server() int { return int(j.n % apiServers) }
 type trial struct {
 	*ControlPlane
 	nodes int
-	conns []*clientv3.Client // one per API server and kind
+	conns []*clientv3.Client // for each kind, one per API server or endpoint
 	rec   *recorder
 	base  time.Time
 
-	written   [resourceCount]atomic.Int64             // acknowledged writes
-	delivered [resourceCount][apiServers]atomic.Int64 // their watch events
+	written   [resourceCount]atomic.Int64                   // acknowledged writes
+	delivered [resourceCount][largePodWatchers]atomic.Int64 // their events, by watcher
 	lists     [apiServers]podList
 	revision  atomic.Int64 // of a recent write
 	compactTo atomic.Int64
@@ -110,6 +111,8 @@ type trial struct {
 
 	closedLoop bool
 	begin      func() // of a closed loop's measured time
+	// postponed is the time by which an observer has extended the warm-up.
+	postponed atomic.Int64
 }
 
 // Run measures a cluster of the configured size. If ctx ends early, the result covers the time until then.
@@ -126,7 +129,12 @@ func (c *ControlPlane) RunFor(ctx context.Context, d time.Duration) (*KubeTrial,
 
 // run passes the trial, and the number of writes in its measured time, to configure before it starts.
 func (c *ControlPlane) run(ctx context.Context, nodes int, configure func(t *trial, writes float64)) (*KubeTrial, error) {
-	conns, err := c.target.Dial(ctx, apiServers*int(resourceCount))
+	perKind, clients, kinds := apiServers, kubeWorkers, opNames
+	if c.checked != nil {
+		perKind, clients = max(apiServers, len(c.target.Endpoints)), c.checked.Clients
+		kinds = append(slices.Clone(opNames), "progress")
+	}
+	conns, err := c.target.Dial(ctx, perKind*int(resourceCount))
 	if err != nil {
 		return nil, err
 	}
@@ -149,7 +157,7 @@ func (c *ControlPlane) run(ctx context.Context, nodes int, configure func(t *tri
 			return nil, err
 		}
 	}
-	t := &trial{ControlPlane: c, nodes: nodes, conns: conns, rec: newRecorder(opNames), slowMax: never}
+	t := &trial{ControlPlane: c, nodes: nodes, conns: conns, rec: newRecorder(kinds), slowMax: never}
 	sources := t.sources()
 	rate := writeRate(sources)
 	configure(t, rate*c.opts.Duration.Seconds())
@@ -162,30 +170,43 @@ func (c *ControlPlane) run(ctx context.Context, nodes int, configure func(t *tri
 		queue, rate = make(chan job), 0
 	}
 	var workers sync.WaitGroup
-	for range kubeWorkers {
+	for range clients {
 		workers.Go(func() { t.work(ctx, queue) })
 	}
 	var timeline *series
 	end := c.opts.WarmUp + c.opts.Duration
-	if t.closedLoop {
+	if t.closedLoop && c.checked != nil {
+		timeline, err = t.floodObserved(ctx, queue)
+		end = t.warmUp() + c.opts.Duration
+	} else if t.closedLoop {
 		timeline = t.flood(ctx, t.requests(), t.compactions(), queue)
 	} else {
 		stop := t.watchGC(ctx)
 		timeline, end = t.dispatch(ctx, sources, queue)
 		stop()
 	}
-	measured := max(min(t.now(), end)-c.opts.WarmUp, 0)
+	measured := max(min(t.now(), end)-t.warmUp(), 0)
 	close(queue)
 	workers.Wait()
-	t.awaitEvents(ctx)
+	if c.checked != nil {
+		c.checked.check(ctx, c.opts.Timeout)
+	} else {
+		t.awaitEvents(ctx)
+	}
 	unwatch()
+	if err != nil {
+		return nil, err
+	}
 	return t.result(&Report{
-		Load: fmt.Sprintf("%d Kubernetes nodes", nodes), Endpoints: c.target.Endpoints, Began: t.base, Clients: kubeWorkers, Connections: len(conns),
+		Load: fmt.Sprintf("%d Kubernetes nodes", nodes), Endpoints: c.target.Endpoints, Began: t.base, Clients: clients, Connections: len(conns),
 		Rate: float64(int64(rate*10)) / 10, Seconds: measured.Seconds(), Interrupted: ctx.Err() != nil, Unsent: t.unsent.Load(), Series: timeline.report(),
 	}), nil
 }
 
 func (t *trial) now() time.Duration { return time.Since(t.base) }
+
+// warmUp returns when the measured time begins.
+func (t *trial) warmUp() time.Duration { return t.opts.WarmUp + time.Duration(t.postponed.Load()) }
 
 // stopWhenLost abandons a trial of so many writes once twice as many were slow as p99 allows.
 func (t *trial) stopWhenLost(writes float64) { t.slowMax = int64(0.02*writes) + 1 }
@@ -193,11 +214,22 @@ func (t *trial) stopWhenLost(writes float64) { t.slowMax = int64(0.02*writes) + 
 func (t *trial) abandoned() bool { return t.slow.Load() > t.slowMax }
 
 func (t *trial) conn(r resource, server int) *clientv3.Client {
-	return t.conns[int(r)*apiServers+server]
+	perKind := apiServers
+	if t.checked != nil && !t.checked.Pinned {
+		perKind = len(t.conns) / int(resourceCount)
+		server = int(t.checked.turn.Add(1) % int64(perKind))
+	}
+	return t.conns[int(r)*perKind+server]
 }
 
 func (t *trial) sources() []*source {
 	sources := t.requests()
+	if t.checked != nil && t.checked.Rate > 0 {
+		factor := t.checked.Rate / writeRate(sources)
+		for _, s := range sources {
+			s.rate *= factor
+		}
+	}
 	for _, s := range sources {
 		s.offset += rand.N(min(s.due(1), t.opts.Duration/2) + 1) // keeps sources of equal rate apart
 	}
@@ -242,8 +274,8 @@ func (t *trial) dispatch(ctx context.Context, sources []*source, queue chan<- jo
 func (t *trial) progress(timeline *series, from, to time.Duration) {
 	o := &t.opts
 	pr := Progress{Phase: PhaseWarmUp, Done: float64(to) / float64(max(o.WarmUp, 1))}
-	if to > o.WarmUp {
-		p := t.rec.roll(max(from-o.WarmUp, 0), to-o.WarmUp)
+	if warmUp := t.warmUp(); to > warmUp {
+		p := t.rec.roll(max(from-warmUp, 0), to-warmUp)
 		pr = Progress{Phase: PhaseMeasure, Done: min(float64(p.to)/float64(o.Duration), 1), Failed: p.failed,
 			PerSecond: float64(p.latency.TotalCount()) / (p.to - p.from).Seconds(), P99: time.Duration(p.latency.ValueAtQuantile(99))}
 		timeline.add(p)
@@ -275,7 +307,7 @@ func (t *trial) work(ctx context.Context, queue <-chan job) {
 
 // record notes that a request finished now. It is measured if it was due after the warm-up.
 func (t *trial) record(op int, j job) {
-	if j.due < t.opts.WarmUp {
+	if j.due < t.warmUp() {
 		return
 	}
 	latency := t.now() - j.due
@@ -292,18 +324,24 @@ func (t *trial) record(op int, j job) {
 // fail records an error, during the warm-up too.
 func (t *trial) fail(text string) { t.rec.add(0, outcome{ended: true, err: text}) }
 
+// writes sums up the successful writes.
+func (t *trial) writes(seconds float64) KindReport {
+	kinds, _ := t.rec.totals()
+	all := kindRecord{latency: newHistogram(3)}
+	for _, k := range kinds[:opConflict] {
+		all.latency.Merge(k.latency)
+		all.ended += k.ended
+	}
+	return summary("write", all, seconds)
+}
+
 func (t *trial) result(rep *Report) *KubeTrial {
 	kinds, errs := t.rec.totals()
 	rep.Errors = errs
-	writes := kindRecord{latency: newHistogram(3)}
 	for op, k := range kinds {
-		rep.Kinds = append(rep.Kinds, summary(opNames[op], k, rep.Seconds))
-		if op < opConflict {
-			writes.latency.Merge(k.latency)
-			writes.ended += k.ended
-		}
+		rep.Kinds = append(rep.Kinds, summary(t.rec.kinds[op], k, rep.Seconds))
 	}
-	all := summary("", writes, rep.Seconds)
+	all := t.writes(rep.Seconds)
 	r := &KubeTrial{Nodes: t.nodes, Report: rep, WritesPerSecond: all.PerSecond, WriteP99: all.Latency.P99,
 		WatchLagP99: rep.Kinds[opWatch].Latency.P99, GeneratorLagP99: rep.Kinds[opGenerator].Latency.P99}
 	if t.abandoned() {

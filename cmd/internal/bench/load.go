@@ -26,6 +26,8 @@ type Load struct {
 	// i modulo WatchParts of the key space.
 	Watchers   int
 	WatchParts int
+	// Workload, if not nil, is sent in place of Mix, and reported under Name.
+	Workload Workload
 }
 
 // Share is a kind of request and how often it is sent, relative to the others.
@@ -69,6 +71,9 @@ func (l *Load) Defaults() {
 	}
 	if l.WatchParts == 0 {
 		l.WatchParts = 1
+	}
+	if l.Workload != nil {
+		l.Mix = []Share{{"put", 1}} // one share, whose kind Run replaces
 	}
 	if l.Name == "" {
 		l.Name = formatMix(l.Mix)

@@ -124,6 +124,9 @@ func (r *Report) Kind(name string) KindReport {
 	return KindReport{Kind: name}
 }
 
+// Events returns the report of the watch events.
+func (r *Report) Events() KindReport { return r.Kind(eventKind) }
+
 // Figure returns a figure by name; zero when there is none.
 func (r *Report) Figure(name string) float64 {
 	for _, f := range r.Figures {

@@ -98,6 +98,9 @@ type run struct {
 	base    time.Time     // all times of a run are since then
 	begin   time.Duration // when the clients started
 
+	conns      []*clientv3.Client
+	background sync.WaitGroup // the goroutines of a Workload
+
 	// Times since base in nanoseconds; never is not reached.
 	from, to atomic.Int64  // the measured time
 	tickets  atomic.Int64  // requests of an open loop that were taken
@@ -118,7 +121,7 @@ type share struct {
 }
 
 // Run sends a load and reports what it took. When ctx ends early the report covers what was
-// measured until then; an error means that there is nothing to report.
+// measured until then; an error means that there is nothing to report, or that a Workload's check failed.
 func Run(ctx context.Context, target Target, load Load, opts Options, observe Observer) (*Report, error) {
 	load.Defaults()
 	opts.Connections = min(opts.Connections, max(opts.Clients, 1))
@@ -133,6 +136,9 @@ func Run(ctx context.Context, target Target, load Load, opts Options, observe Ob
 	reads := false
 	for _, s := range load.Mix {
 		k := kindOf(s.Kind)
+		if load.Workload != nil {
+			k = workloadKind(load.Name, load.Workload)
+		}
 		reads = reads || k.reads
 		sh := share{kind: k, first: len(names)}
 		names = append(names, k.name)
@@ -142,7 +148,7 @@ func Run(ctx context.Context, target Target, load Load, opts Options, observe Ob
 		}
 		r.shares = append(r.shares, sh)
 	}
-	if load.Watchers > 0 {
+	if load.Watchers > 0 || load.Workload != nil {
 		r.event = len(names)
 		names = append(names, eventKind)
 	}
@@ -157,6 +163,10 @@ func Run(ctx context.Context, target Target, load Load, opts Options, observe Ob
 		if err := fill(ctx, conns, &load, observe.Progress); err != nil {
 			return nil, err
 		}
+	}
+	r.conns = conns
+	if load.Workload != nil {
+		return r.measureWorkload(ctx)
 	}
 	return r.measure(ctx, conns)
 }

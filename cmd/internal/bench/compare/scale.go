@@ -35,6 +35,7 @@ const (
 	// scaleUnlimited is the longest measurement without the quota, if there is one with it.
 	scaleUnlimited = 3 * time.Second
 	scaleIdleWait  = 20 * time.Second
+	scaleTimeout   = 30 * time.Second
 	// serverShare is the part of the machine that default quotas give to the largest cluster. The
 	// rest is for the clients.
 	serverShare = 0.6
@@ -47,7 +48,7 @@ const (
 	loadGet  = "get"
 )
 
-// ScaleLoads is a choice of idle, put and get. None stands for put and get.
+// ScaleLoads is a choice of idle, put, get and the table's loads. None stands for put and get.
 type ScaleLoads []string
 
 func (l ScaleLoads) has(load string) bool {
@@ -78,6 +79,8 @@ type ScaleOptions struct {
 	Regions int
 	// Replicas of each region; 0 stands for three.
 	Replicas int
+	// BeforeSplit also measures the table's loads on the new cluster, with the scheduler paused.
+	BeforeSplit bool
 
 	NoQuota bool
 	Quota   float64 // cores per node; 0 derives it from the machine
@@ -111,9 +114,14 @@ func (o *ScaleOptions) Validate() error {
 	require(o.Regions >= 0 && o.Regions <= scaleRegionsMax, "there must be between 0 and %d regions", scaleRegionsMax)
 	require(o.Regions == 0 || o.RegionsPerNode == 0, "regions can be given in total or per node, not both")
 	require(slices.Contains([]int{0, 3, 5, 7}, o.Replicas), "a region must have 3, 5 or 7 replicas, not %d", o.Replicas)
+	names := append([]string{loadIdle, loadPut, loadGet, loadTable}, tableLoadNames()...)
 	for _, load := range o.Loads {
-		require(load == loadIdle || load == loadPut || load == loadGet, "unknown load %q; choose idle, put or get", load)
+		require(slices.Contains(names, load), "unknown load %q; choose from %s", load, strings.Join(names, ", "))
 	}
+	table := len(o.Loads.among(tableLoads())) > 0
+	require(table || !o.BeforeSplit, "only the loads of the table can be measured before the split")
+	require(!table || o.Regions == 0 && o.RegionsPerNode == 0, "the loads of the table leave the regions to the scheduler")
+	require(!table || o.Duration >= tableDurationMin, "the loads of the table need a duration of at least %s", tableDurationMin)
 	require(o.Loads.has(loadPut) || !o.Loads.has(loadGet), "the load get needs put, which spreads the regions")
 	require(o.Quota == 0 || o.Quota >= cpuquota.Min && o.Quota <= float64(runtime.NumCPU()), "the CPU quota must be between %g and %d cores", cpuquota.Min, runtime.NumCPU())
 	return errors.Join(errs...)
@@ -124,7 +132,7 @@ func RunScale(ctx context.Context, o ScaleOptions) (*ScaleReport, error) {
 	r := &ScaleReport{
 		Command: o.Command, Machine: machine(), Date: time.Now().UTC().Format(time.DateOnly), Clients: o.clients(scaleReplicas), Keys: o.Keys,
 		SettleSeconds: o.Settle.Seconds(), MeasuredSeconds: o.Duration.Seconds(), RegionsPerNode: o.RegionsPerNode,
-		Regions: o.Regions, Replicas: o.Replicas, Loads: o.Loads,
+		Regions: o.Regions, Replicas: o.Replicas, Loads: o.Loads, BeforeSplit: o.BeforeSplit,
 	}
 	if err := o.Validate(); err != nil {
 		return r, err
@@ -145,26 +153,39 @@ func RunScale(ctx context.Context, o ScaleOptions) (*ScaleReport, error) {
 		return r, err
 	}
 	defer r.compare()
-	for _, sys := range o.Systems {
-		sizes := []int{scaleReplicas}
-		if sys.Name == Multi {
-			sizes = slices.Compact(slices.Sorted(slices.Values(o.Nodes)))
+	if o.Loads.has(loadIdle) || o.Loads.has(loadPut) {
+		if err := o.runClusters(ctx, quotas, r); err != nil {
+			return r, err
 		}
-		for _, nodes := range sizes {
+	}
+	return r, o.runTable(ctx, quotas, r)
+}
+
+func (o *ScaleOptions) sizes(sys System) []int {
+	if sys.Name != Multi {
+		return []int{scaleReplicas}
+	}
+	return slices.Compact(slices.Sorted(slices.Values(o.Nodes)))
+}
+
+// runClusters measures the loads idle, put and get.
+func (o *ScaleOptions) runClusters(ctx context.Context, quotas *cpuquota.Quotas, r *ScaleReport) error {
+	for _, sys := range o.Systems {
+		for _, nodes := range o.sizes(sys) {
 			if slices.ContainsFunc(r.Clusters, func(c ScaleCluster) bool { return c.System == sys.Name && c.Nodes == nodes }) {
 				continue
 			}
 			c := ScaleCluster{System: sys.Name, Nodes: nodes, Clients: o.clients(nodes)}
 			if err := o.runCluster(ctx, sys, quotas, &c); err != nil {
-				return r, fmt.Errorf("%s: %w", c.name(), err)
+				return fmt.Errorf("%s: %w", c.name(), err)
 			}
 			r.Clusters = append(r.Clusters, c)
 			if err := r.save(o.Keep); err != nil {
-				return r, err
+				return err
 			}
 		}
 	}
-	return r, nil
+	return nil
 }
 
 // resume records the builds, and takes over the clusters of o.Keep if they were measured in the same way.
@@ -185,10 +206,10 @@ func (o *ScaleOptions) resume(ctx context.Context, r *ScaleReport) error {
 		r.Builds[sys.Name] = strings.Join(strings.Fields(string(out)), " ")
 		same = same && cmp.Or(kept.Builds[sys.Name], r.Builds[sys.Name]) == r.Builds[sys.Name]
 	}
-	if len(kept.Clusters) > 0 && !same {
+	if kept.HasResults() && !same {
 		return errors.New("nothing was measured: the kept results are of another build or other settings; remove the file or name another")
 	}
-	r.Clusters = kept.Clusters
+	r.Clusters, r.Table = kept.Clusters, kept.Table
 	return nil
 }
 
@@ -215,22 +236,29 @@ func (o *ScaleOptions) quotas() (q *cpuquota.Quotas, err error) {
 	return q, nil
 }
 
-func (o *ScaleOptions) runCluster(ctx context.Context, sys System, quotas *cpuquota.Quotas, c *ScaleCluster) (err error) {
-	keys := o.load(loadPut, 1).Keys
-	args := sys.args(keys.Splits(o.RegionsPerNode*c.Nodes), true)
+// startCluster starts nodes under the quotas, which the caller must remove even after an error.
+func (o *ScaleOptions) startCluster(ctx context.Context, sys System, nodes int, splits []string, quotas *cpuquota.Quotas) (*servers, error) {
+	args := sys.args(splits, true)
 	if sys.Name == Multi {
 		args = append(args, fmt.Sprintf("--region-replicas=%d", cmp.Or(o.Replicas, scaleReplicas)))
 	}
-	dir, err := freshDir(o.Dir, fmt.Sprintf("%s-%d", sys.Name, c.Nodes))
+	dir, err := freshDir(o.Dir, fmt.Sprintf("%s-%d", sys.Name, nodes))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	var limit func(*servers) error
 	if quotas != nil {
 		limit = func(s *servers) error { s.opts.Wrap = quotas.Wrap; return nil }
+	}
+	return start(ctx, sys, nodes, dir, args, limit)
+}
+
+func (o *ScaleOptions) runCluster(ctx context.Context, sys System, quotas *cpuquota.Quotas, c *ScaleCluster) (err error) {
+	if quotas != nil {
 		defer func() { err = errors.Join(err, quotas.Remove()) }()
 	}
-	s, err := start(ctx, sys, c.Nodes, dir, args, limit)
+	keys := o.load(loadPut, 1).Keys
+	s, err := o.startCluster(ctx, sys, c.Nodes, keys.Splits(o.RegionsPerNode*c.Nodes), quotas)
 	if err != nil {
 		return err
 	}
@@ -383,7 +411,7 @@ func (o *ScaleOptions) load(kind string, step int64) bench.Load {
 func (o *ScaleOptions) runOptions(nodes int, warmUp, duration time.Duration) bench.Options {
 	clients := o.clients(nodes)
 	conns := max(clients/scaleClientsPerConnection/nodes, 1) * nodes
-	return bench.Options{Clients: clients, Connections: conns, WarmUp: warmUp, Duration: duration, Timeout: 30 * time.Second, Seed: rand.Uint64()}
+	return bench.Options{Clients: clients, Connections: conns, WarmUp: warmUp, Duration: duration, Timeout: scaleTimeout, Seed: rand.Uint64()}
 }
 
 func (o *ScaleOptions) measure(ctx context.Context, s *servers, title string, load bench.Load, run bench.Options, observe bench.Observer) (*ScaleResult, error) {

@@ -15,6 +15,7 @@ type Counts map[string]float64
 // The names in Counts.
 const (
 	countMessages    = "peer_messages"
+	countBytes       = "peer_bytes"
 	countFrames      = "frame_messages" // the peer messages with Raft's data and the order stream
 	countCalls       = "call_messages"  // those with requests or responses
 	countEntries     = "raft_entries"   // once per replica
@@ -27,6 +28,7 @@ const sentMessages = "braid_raftstore_transport_sent_messages_total"
 // countSeries lists the series that add up to each count. A name without labels stands for all its series.
 var countSeries = map[string][]string{
 	countMessages:    {sentMessages},
+	countBytes:       {"etcd_network_peer_sent_bytes_total"},
 	countFrames:      {sentMessages + `{kind="frames"}`},
 	countCalls:       {sentMessages + `{kind="request"}`, sentMessages + `{kind="response"}`},
 	countEntries:     {"braid_raftstore_wal_entries_total"},

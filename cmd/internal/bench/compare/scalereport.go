@@ -35,7 +35,13 @@ type ScaleReport struct {
 	Builds   map[string]string `json:"builds,omitempty"` // by system
 	Clusters []ScaleCluster    `json:"clusters"`
 	ScaleOut *ScaleOut         `json:"scale_out,omitempty"`
+
+	BeforeSplit bool       `json:"before_split,omitempty"`
+	Table       []ScaleRow `json:"table,omitempty"`
 }
+
+// HasResults reports whether anything was measured.
+func (r *ScaleReport) HasResults() bool { return len(r.Clusters) > 0 || len(r.Table) > 0 }
 
 // Nine nodes should serve scaleGoal times the puts of the better mode on three.
 const scaleGoal, scaleGoalNodes = 2.5, 9
@@ -66,7 +72,7 @@ func (r *ScaleReport) replicas() int { return cmp.Or(r.Replicas, scaleReplicas) 
 // settings is what must be equal for two reports to be merged.
 func (r *ScaleReport) settings() string {
 	return fmt.Sprint(r.Machine, r.Clients, r.ClientsPerNode, r.Keys, r.SettleSeconds, r.MeasuredSeconds, r.RegionsPerNode, r.QuotaCores,
-		r.Regions, r.replicas(), r.Loads.has(loadIdle), r.Loads.has(loadPut), r.Loads.has(loadGet))
+		r.Regions, r.replicas(), r.Loads.has(loadIdle), r.Loads.has(loadPut), r.Loads.has(loadGet), r.BeforeSplit)
 }
 
 // loadScale returns an empty report if there is no path or file.
@@ -81,7 +87,7 @@ func loadScale(path string) (*ScaleReport, error) {
 	if err := json.Unmarshal(b, r); err != nil {
 		return nil, fmt.Errorf("%s is not a report of bench scale: %w", path, err)
 	}
-	if r.Keys == 0 || slices.ContainsFunc(r.Clusters, func(c ScaleCluster) bool {
+	if r.Keys == 0 || slices.ContainsFunc(r.Table, func(row ScaleRow) bool { return row.Result == nil }) || slices.ContainsFunc(r.Clusters, func(c ScaleCluster) bool {
 		return r.Loads.has(loadIdle) && c.Idle == nil || slices.ContainsFunc(r.loads(), func(f scaleFigure) bool {
 			res := f.result(c)
 			return res == nil || res.Against == nil || len(res.NodeCPUSeconds) == 0
@@ -205,6 +211,7 @@ func (r *ScaleReport) baselines() []ScaleCluster {
 
 // compare fills in the ratios.
 func (r *ScaleReport) compare() {
+	r.compareRows()
 	for _, f := range r.loads() {
 		for _, base := range r.baselines() {
 			for _, c := range r.Clusters {
@@ -221,11 +228,7 @@ func (r *ScaleReport) compare() {
 	largest := slices.MaxFunc(r.Clusters, func(a, b ScaleCluster) int { return a.Nodes - b.Nodes })
 	against := largest.QuotaPut.Against
 	out := &ScaleOut{Nodes: largest.Nodes, AgainstEtcd: against[Etcd]}
-	for _, mode := range []string{Multi, Single} {
-		if ratio, ok := against[mode]; ok && (out.Mode == "" || ratio < out.AgainstMode) {
-			out.Mode, out.AgainstMode = mode, ratio
-		}
-	}
+	out.AgainstMode, out.Mode = againstBetterMode(against)
 	if out.Nodes == scaleGoalNodes && against[Multi] > 0 && against[Single] > 0 {
 		if out.Goal = scaleGoal; largest.Start != nil {
 			out.GoalSeconds = largest.Start.reached(scaleGoal*largest.QuotaPut.PerSecond/out.AgainstMode, 0)
@@ -236,6 +239,16 @@ func (r *ScaleReport) compare() {
 	}
 }
 
+// againstBetterMode picks the smaller of the ratios to Braid's modes, or returns 0 if there is none.
+func againstBetterMode(against map[string]float64) (least float64, better string) {
+	for _, mode := range []string{Multi, Single} {
+		if ratio, ok := against[mode]; ok && (better == "" || ratio < least) {
+			least, better = ratio, mode
+		}
+	}
+	return least, better
+}
+
 func (r *ScaleReport) method() []string {
 	placement := "automatic placement"
 	if r.RegionsPerNode > 0 {
@@ -243,6 +256,9 @@ func (r *ScaleReport) method() []string {
 	}
 	if r.Regions > 0 {
 		placement = fmt.Sprintf("automatic placement of %d regions", r.Regions)
+	}
+	if !r.Loads.has(loadPut) && !r.Loads.has(loadIdle) {
+		return []string{fmt.Sprintf("Up to %d replicas, %s; one run of %g s each.", r.replicas(), placement, r.MeasuredSeconds), r.Machine + "."}
 	}
 	if !r.Loads.has(loadPut) {
 		return []string{
@@ -301,7 +317,10 @@ func (r *ScaleReport) Print(out io.Writer) error {
 	if r.ScaleOut != nil {
 		fmt.Fprintln(w, r.ScaleOut)
 	}
-	if r.QuotaSkipped != "" && r.Loads.has(loadPut) {
+	if len(r.Table) > 0 {
+		r.printTable(w)
+	}
+	if r.QuotaSkipped != "" && (r.Loads.has(loadPut) || len(r.Table) > 0) {
 		fmt.Fprintf(w, "Throughput under a CPU quota was not measured: %s. Without one, more nodes get no more CPU.\n", r.QuotaSkipped)
 	}
 	for _, c := range r.Clusters {

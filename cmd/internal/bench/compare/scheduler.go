@@ -23,11 +23,14 @@ type schedulerWatch struct {
 }
 
 func (w *schedulerWatch) finished(st *adminpb.SchedulerStatusResponse, now time.Time) bool {
-	running := slices.ContainsFunc(st.Operators, func(o *adminpb.Operator) bool { return o.Result == "" })
-	if running || w.active.IsZero() || st.OperatorsStarted != w.started {
+	if hasRunningOperator(st) || w.active.IsZero() || st.OperatorsStarted != w.started {
 		w.active, w.started = now, st.OperatorsStarted
 	}
 	return now.Sub(w.active) >= w.quiet
+}
+
+func hasRunningOperator(st *adminpb.SchedulerStatusResponse) bool {
+	return slices.ContainsFunc(st.GetOperators(), func(o *adminpb.Operator) bool { return o.Result == "" })
 }
 
 // withAdmin calls the admin service of the first node.
