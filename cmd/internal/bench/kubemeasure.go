@@ -96,7 +96,8 @@ func (c *ControlPlane) Measure(ctx context.Context, run KubeRun, observe Observe
 	}, c.checked.verdict.err()
 }
 
-// floodObserved is flood with a warm-up that lasts until the observer ends it.
+// floodObserved is flood with a warm-up that lasts until the observer ends it. The load also continues during End, so
+// that the observer's last samples are of a loaded store.
 func (t *trial) floodObserved(ctx context.Context, queue chan<- job) (timeline *series, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	t.postponed.Store(never)
@@ -105,7 +106,8 @@ func (t *trial) floodObserved(ctx context.Context, queue chan<- job) (timeline *
 		defer cancel()
 		observed <- t.observeClock(ctx)
 	}()
-	return t.flood(ctx, t.requests(), t.compactions(), queue), <-observed
+	timeline = t.flood(ctx, t.requests(), t.compactions(), queue)
+	return timeline, <-observed
 }
 
 func (t *trial) observeClock(ctx context.Context) error {

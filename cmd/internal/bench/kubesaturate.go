@@ -43,7 +43,7 @@ func (t *trial) flood(ctx context.Context, requests, compactions []*source, queu
 	for _, s := range requests {
 		s.offset = 0
 	}
-	for now := t.now(); now < t.warmUp()+o.Duration && ctx.Err() == nil; now = t.now() {
+	for now := t.now(); (now < o.WarmUp+o.Duration || t.checked != nil) && ctx.Err() == nil; now = t.now() {
 		if t.begin != nil && now >= o.WarmUp {
 			t.begin()
 			t.begin = nil

@@ -307,7 +307,7 @@ func (t *trial) work(ctx context.Context, queue <-chan job) {
 
 // record notes that a request finished now. It is measured if it was due after the warm-up.
 func (t *trial) record(op int, j job) {
-	if j.due < t.warmUp() {
+	if j.due < t.warmUp() || t.checked != nil && j.due >= t.warmUp()+t.opts.Duration {
 		return
 	}
 	latency := t.now() - j.due

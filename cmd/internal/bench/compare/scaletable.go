@@ -19,10 +19,8 @@ const (
 	tableDurationMin = 500 * time.Millisecond
 	// tableQuiet outlasts the seven seconds without an operator after which the scheduler splits once more.
 	tableQuiet = 9 * time.Second
-	// tableIdleWait bounds the wait for the LSM compactions of the previous load, which run without the quota.
-	tableIdleWait = 2 * time.Second
-	// filledIdleWait does so for those of the fill.
-	filledIdleWait = 8 * time.Second
+	// tableIdleWait bounds the wait for the LSM compactions of a fill or an earlier load, which run without the quota.
+	tableIdleWait = 5 * time.Second
 )
 
 // runTable measures the chosen loads of the table. It goes on after a cluster has failed, because the others' results
@@ -124,7 +122,7 @@ func (t *tableRun) prepare(ctx context.Context, group tableGroup) error {
 	if err := group.fill(t, ctx); err != nil {
 		return fmt.Errorf("failed to fill the cluster: %w", err)
 	}
-	return t.awaitIdle(ctx, filledIdleWait)
+	return t.awaitIdle(ctx, tableIdleWait)
 }
 
 func (t *tableRun) pauseScheduler(ctx context.Context, pause bool) error {
@@ -179,7 +177,13 @@ func (t *tableRun) saturate(ctx context.Context, load tableLoad, detail string, 
 	o, nodes := t.opts, t.cluster.Nodes
 	title := fmt.Sprintf("%s, %s%s", t.cluster.name(), load.name, detail)
 	o.Bar.Title(title)
-	if err := errors.Join(t.awaitIdle(ctx, tableIdleWait), t.enforce(true)); err != nil {
+	// The LSM compactions that writes leave behind would use up the quota of reads.
+	if load.reference == loadBareGet {
+		if err := t.awaitIdle(ctx, tableIdleWait); err != nil {
+			return nil, err
+		}
+	}
+	if err := t.enforce(true); err != nil {
 		return nil, err
 	}
 	run := o.runOptions(nodes, min(scaleWarmUp, o.Duration)+load.warmUp, duration)
@@ -200,8 +204,8 @@ func (t *tableRun) saturate(ctx context.Context, load tableLoad, detail string, 
 	}
 	result.CountsPerSecond, result.CountsPerRequest = meter.perSecond, meter.perSecond.dividedBy(result.PerSecond)
 	r := &RowResult{
-		ScaleResult: *result, Clients: run.Clients, BusiestCores: slices.Max(result.NodeCPUSeconds) / duration.Seconds(),
-		ClientCores: host.own.Seconds() / duration.Seconds(), Stolen: host.stolen, Delays: sample.delays,
+		ScaleResult: *result, Clients: run.Clients, BusiestCores: slices.Max(result.NodeCPUSeconds) / host.elapsed.Seconds(),
+		ClientCores: host.own.Seconds() / host.elapsed.Seconds(), Stolen: host.stolen, Delays: sample.delays,
 	}
 	if t.cluster.hasRegions() {
 		r.Layout, err = t.servers.layout(ctx)
@@ -212,12 +216,15 @@ func (t *tableRun) saturate(ctx context.Context, load tableLoad, detail string, 
 
 // hostMeter measures the CPU time of this process, and the share that the machine's host took.
 type hostMeter struct {
+	began   time.Time
+	elapsed time.Duration
 	machine machineCPU
 	own     time.Duration
 	stolen  float64
 }
 
 func (m *hostMeter) begin() (err error) {
+	m.began = time.Now()
 	m.machine, err = readMachineCPU()
 	if err != nil {
 		return err
@@ -231,7 +238,7 @@ func (m *hostMeter) end() error {
 	if err := now.begin(); err != nil {
 		return err
 	}
-	m.own = now.own - m.own
+	m.elapsed, m.own = now.began.Sub(m.began), now.own-m.own
 	m.stolen = float64(now.machine.stolen-m.machine.stolen) / float64(max(now.machine.total-m.machine.total, 1))
 	return nil
 }
