@@ -366,13 +366,20 @@ func (e *evaluator) revoke(l *regionpb.LeaseCommand) (verdict, error) {
 		cmd.fault = regionpb.ErrorOf(code)
 		return refusal, e.err
 	}
+	refuseSpread := func(rec *regionpb.LeaseRecord) (verdict, error) {
+		cmd.fault = regionpb.ErrorOf(regionpb.LeaseSpread)
+		if l.WantSpans {
+			cmd.fault.Record = rec
+		}
+		return refusal, e.err
+	}
 	if slices.ContainsFunc(list, func(x regionpb.LeaseLeft) bool { return !e.span.Contains(regionpb.LeasePlace(x.ID)) }) {
 		return refuse(regionpb.TooLarge)
 	}
 	// Those that are ended together have keys in the same regions: the first one tells of most.
 	first := e.leaseRecords(list[:1])
 	if e.spread(first[0]) && e.err == nil {
-		return refuse(regionpb.LeaseSpread)
+		return refuseSpread(first[0])
 	}
 	records := append(first, e.leaseRecords(list[1:])...)
 	if e.err != nil {
@@ -384,7 +391,7 @@ func (e *evaluator) revoke(l *regionpb.LeaseCommand) (verdict, error) {
 			continue
 		}
 		if e.spread(rec) {
-			return refuse(regionpb.LeaseSpread)
+			return refuseSpread(rec)
 		}
 		ids = append(ids, list[i].ID)
 	}

@@ -237,16 +237,16 @@ func (r *Replica) grantLocks(h raftstore.Handle) (prepares []*Prepare) {
 			r.proposeSplit(h, l)
 			continue
 		}
+		for i := range l.spans {
+			if l.spans[i].Exclusive && !r.cfg.Mutants.LeaseTokensStay {
+				r.ev.leases.revokeToken(l.spans[i].Lease)
+			}
+		}
 		if l.direct != nil {
 			if p := r.evaluateDirect(l); p != nil {
 				prepares = append(prepares, p)
 			}
 			continue
-		}
-		for i := range l.spans {
-			if l.spans[i].Exclusive && !r.cfg.Mutants.LeaseTokensStay {
-				r.ev.leases.revokeToken(l.spans[i].Lease)
-			}
 		}
 		l.reply(r.granted(l), nil)
 		l.reply = nil

@@ -197,7 +197,7 @@ func (r *Router) attempts(ctx context.Context, j job) (*pb.TxnResponse, error) {
 	keeper, furthest := &lockKeeper{r: r}, 0
 	hold := &fenceHold{take: r.opts.HoldFence}
 	defer hold.end()
-	for b, direct := r.backoff(), r.directTxn(j); ; direct = nil {
+	for b, direct := r.backoff(), r.directJob(ctx, j); ; direct = nil {
 		a := &attempt{r: r, job: j, eager: eager, keeper: keeper, hold: hold}
 		var err error
 		if a.fence, err = r.permitted(ctx, fence); err != nil {
@@ -207,7 +207,7 @@ func (r *Router) attempts(ctx context.Context, j job) (*pb.TxnResponse, error) {
 		stage.Enter(ctx, stage.TxnLock)
 		var resp *pb.TxnResponse
 		if direct != nil {
-			resp, err = a.tryDirect(ctx, direct)
+			resp, err = direct.tryDirect(ctx, a)
 		} else {
 			resp, err = a.run(ctx, age, fresh, &furthest)
 		}

@@ -26,19 +26,32 @@ func (r *Router) directEnabled() bool {
 	return r.opts.Level != nil && r.opts.Level() >= pdpb.LevelDirect
 }
 
-// directTxn returns the job if it is a transaction that should begin with a direct attempt, or nil.
-func (r *Router) directTxn(j job) *txnJob {
-	t, ok := j.(*txnJob)
-	if _, can := r.stores.(DirectStores); ok && can && r.directEnabled() && len(t.homes) == 0 && !t.unregistered && txn.CanPrepareDirect(t.req) && r.direct.Allow() {
-		return t
+// directJob is a job that can begin with a direct attempt (T7).
+type directJob interface {
+	// wantsDirect reports whether it should.
+	wantsDirect(ctx context.Context) bool
+	// tryDirect is attempt.run for that attempt.
+	tryDirect(ctx context.Context, a *attempt) (*pb.TxnResponse, error)
+}
+
+// directJob returns the job if it should begin with a direct attempt, or nil.
+func (r *Router) directJob(ctx context.Context, j job) directJob {
+	d, ok := j.(directJob)
+	if _, can := r.stores.(DirectStores); ok && can && r.directEnabled() && d.wantsDirect(ctx) {
+		return d
 	}
 	return nil
 }
 
+func (j *txnJob) wantsDirect(context.Context) bool {
+	return len(j.homes) == 0 && !j.unregistered && txn.CanPrepareDirect(j.req) && j.r.direct.Allow()
+}
+
 // tryDirect makes a direct attempt, and a second one if the first lacked only registrations for its leases.
 // The budget hears of the last, so that new leases do not suspend the direct attempts of other clients.
-func (a *attempt) tryDirect(ctx context.Context, j *txnJob) (*pb.TxnResponse, error) {
-	resp, err := a.runDirect(ctx, j.req)
+func (j *txnJob) tryDirect(ctx context.Context, a *attempt) (*pb.TxnResponse, error) {
+	a.out.fill = func(rev mvcc.Revision) *pb.TxnResponse { return txn.DirectResponse(j.req, rev) }
+	resp, err := a.runDirect(ctx, j.planDirect)
 	if a.again && codeOf(err) == regionpb.WritesNothing {
 		registered, failure := j.registerForDirect(ctx)
 		a.again = failure == nil && !registered
@@ -46,7 +59,7 @@ func (a *attempt) tryDirect(ctx context.Context, j *txnJob) (*pb.TxnResponse, er
 			return nil, failure
 		}
 		if registered {
-			resp, err = a.runDirect(ctx, j.req)
+			resp, err = a.runDirect(ctx, j.planDirect)
 		}
 	}
 	if a.c != nil {
@@ -55,16 +68,43 @@ func (a *attempt) tryDirect(ctx context.Context, j *txnJob) (*pb.TxnResponse, er
 	return resp, err
 }
 
-// runDirect is run for a direct attempt.
-func (a *attempt) runDirect(ctx context.Context, req *pb.TxnRequest) (_ *pb.TxnResponse, err error) {
+func (j *txnJob) planDirect(id pdpb.AttemptID, fence pdpb.Fence, leaderOf func(*pdpb.Descriptor) raftid.StoreID) []txn.DirectCall {
+	regions := j.r.oracle.Regions()
+	return txn.PlanDirect(j.req, id, fence, func(key []byte) (*pdpb.Descriptor, bool) { return find(regions, key) }, leaderOf)
+}
+
+// wantsDirect is false if the keys must be seen before they are deleted: to permit that, or to claim disk space.
+func (j *revokeJob) wantsDirect(ctx context.Context) bool {
+	r := j.r
+	if permit, _ := ctx.Value(keysPermitKey{}).(KeysPermit); permit != nil || len(j.spans) == 0 || r.opts.Space != nil && r.opts.Space.Short() {
+		return false
+	}
+	// An error is for the attempt that locks first, which plans again.
+	_, err := j.core.PlanSpans(directory(r.oracle.Regions()), j.spans)
+	return err == nil && j.core.Direct() != nil && r.directRevocations.Allow()
+}
+
+func (j *revokeJob) tryDirect(ctx context.Context, a *attempt) (*pb.TxnResponse, error) {
+	a.out.fill = revocationResponse
+	resp, err := a.runDirect(ctx, j.core.PlanDirect)
+	if a.c != nil {
+		j.r.directRevocations.Record(a.c.Result().Outcome)
+	}
+	return resp, err
+}
+
+// directPlan returns the calls of a direct attempt, or nil if a region or a leader is unknown.
+type directPlan func(id pdpb.AttemptID, fence pdpb.Fence, leaderOf func(*pdpb.Descriptor) raftid.StoreID) []txn.DirectCall
+
+// runDirect is run for a direct attempt. a.out.fill makes its response.
+func (a *attempt) runDirect(ctx context.Context, plan directPlan) (_ *pb.TxnResponse, err error) {
 	r, stores := a.r, a.r.stores.(DirectStores)
 	if a.id, err = r.oracle.Attempt(ctx, false); err != nil {
 		a.again = readAgain(err)
 		return nil, err
 	}
 	a.lockID = a.id
-	regions := r.oracle.Regions()
-	calls := txn.PlanDirect(req, a.id, a.fence, func(key []byte) (*pdpb.Descriptor, bool) { return find(regions, key) }, stores.LeaderStore)
+	calls := plan(a.id, a.fence, stores.LeaderStore)
 	if calls == nil {
 		a.again = true
 		return nil, regionpb.ErrorOf(regionpb.NotLeader)
@@ -93,6 +133,5 @@ func (a *attempt) runDirect(ctx context.Context, req *pb.TxnRequest) (_ *pb.TxnR
 			todo = append(todo, a.c.Asked(a.abort(ctx))...)
 		}
 	}
-	a.out.fill = func(rev mvcc.Revision) *pb.TxnResponse { return txn.DirectResponse(req, rev) }
 	return a.finish(ctx)
 }

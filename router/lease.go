@@ -32,7 +32,7 @@ func (r *Router) LeaseRevoke(ctx context.Context, id int64) (mvcc.Revision, erro
 
 func (r *Router) revokeOnce(ctx context.Context, id int64) (mvcc.Revision, error) {
 	permit, _ := ctx.Value(keysPermitKey{}).(KeysPermit)
-	c := &regionpb.LeaseCommand{Op: regionpb.LeaseRevoke, ID: id, Only: permit != nil}
+	c := &regionpb.LeaseCommand{Op: regionpb.LeaseRevoke, ID: id, Only: permit != nil, WantSpans: true}
 	if permit == nil {
 		return r.lease(ctx, c)
 	}
@@ -149,6 +149,14 @@ func notRegistered(err error) (regionpb.LeaseToken, bool) {
 		return re.Token, true
 	}
 	return regionpb.LeaseToken{}, false
+}
+
+// registeredSpans returns the spans that a refusal of a revocation names, if any.
+func registeredSpans(err error) []mvcc.Span {
+	if re, ok := errors.AsType[*regionpb.Error](err); ok && re.Record != nil {
+		return re.Record.Spans
+	}
+	return nil
 }
 
 // Leases lists the leases of the store. Concurrent calls share one walk of the regions, and so the records, which must

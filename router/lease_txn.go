@@ -100,7 +100,7 @@ func (j *revokeJob) records(ctx context.Context, p point) (txn.LeaseRecords, err
 }
 
 func (j *revokeJob) participants(ctx context.Context, regions []pdpb.Descriptor) ([]participant, error) {
-	plan, err := j.plan(ctx, func(s mvcc.Span) []pdpb.Descriptor { return overlapping(regions, s) })
+	plan, err := j.plan(ctx, directory(regions))
 	if errors.Is(err, txn.ErrNoHome) {
 		return nil, ErrNoRegion
 	} else if err != nil {
@@ -111,6 +111,10 @@ func (j *revokeJob) participants(ctx context.Context, regions []pdpb.Descriptor)
 		parts[i] = participant{region: p.Region, locks: p.Locks, term: p.Term}
 	}
 	return parts, nil
+}
+
+func directory(regions []pdpb.Descriptor) txn.Directory {
+	return func(s mvcc.Span) []pdpb.Descriptor { return overlapping(regions, s) }
 }
 
 func (j *revokeJob) plan(ctx context.Context, dir txn.Directory) ([]txn.RevocationPart, error) {
@@ -193,9 +197,11 @@ func (j *revokeJob) outcome(parts int) outcome {
 	for i := range records {
 		records[i] = j.core.Records(i)
 	}
-	return outcome{effects: j.core.Effects(), records: records, fill: func(rev mvcc.Revision) *pb.TxnResponse {
-		return &pb.TxnResponse{Header: &pb.ResponseHeader{Revision: int64(rev)}}
-	}}
+	return outcome{effects: j.core.Effects(), records: records, fill: revocationResponse}
+}
+
+func revocationResponse(rev mvcc.Revision) *pb.TxnResponse {
+	return &pb.TxnResponse{Header: &pb.ResponseHeader{Revision: int64(rev)}}
 }
 
 // keysPermitted asks whether a revocation may delete some keys.

@@ -62,7 +62,7 @@ func (p *proposer) handle(ctx context.Context, err error) (*pb.TxnResponse, erro
 	case errors.Is(err, errSeveral), code == regionpb.Large && w.Lease == nil:
 		return p.attempts(ctx, &txnJob{r: r, req: w.Txn})
 	case code == regionpb.LeaseSpread, code == regionpb.Large:
-		return p.attempts(ctx, r.newRevokeJob(w.Lease.Leases(), w.Lease.Term, nil))
+		return p.attempts(ctx, r.newRevokeJob(w.Lease.Leases(), w.Lease.Term, registeredSpans(err)))
 	case unregistered && len(w.Tokens) >= tokensMax:
 		return p.attempts(ctx, &txnJob{r: r, req: w.Txn, unregistered: true})
 	case unregistered:

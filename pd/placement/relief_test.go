@@ -72,7 +72,7 @@ func TestSplitByLoadMustPay(t *testing.T) {
 			for len(sample) < load.SampleMax {
 				sample = append(sample, c.draw(s)...)
 			}
-			resp := load.Divide(sample, int(req.LoadParts), float64(req.GetRelief()))
+			resp := load.DivideWithRelief(sample, int(req.LoadParts), float64(req.GetRelief()))
 			if got := resp.Outcome == statspb.SplitResponse_SPLIT; got != want || got && len(resp.Keys) != int(req.LoadParts)-1 {
 				t.Errorf("%s on %d stores, %v: %v with %d keys", name, stores, req, resp.Outcome, len(resp.Keys))
 			}

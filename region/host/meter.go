@@ -9,6 +9,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/mvcc"
+	"braid/raftstore/raftid"
 	"braid/region"
 	"braid/region/load"
 	"braid/region/regionpb"
@@ -50,6 +51,11 @@ func (r *Replica) Lock(l *region.Lock) {
 		reply(grant, err)
 	}
 	r.Replica.Lock(l)
+}
+
+// PrepareDirect is region.Replica.PrepareDirect, counted as any other attempt.
+func (r *Replica) PrepareDirect(owner raftid.StoreID, req *regionpb.DirectRequest, part *regionpb.DirectPart, reply func(mvcc.Revision, error)) {
+	r.Lock(region.DirectLock(owner, req, part, reply))
 }
 
 // sampleLocks records the keys that an attempt locks. A revocation names none, and is recorded at its first lease.

@@ -24,8 +24,6 @@ const (
 	sampleIntervalsMax = 8
 	// rateTolerance is the relative change of a rate that is not worth reporting.
 	rateTolerance = 0.02
-	// assumedRelief stands in for that of a scheduler of 0.6, which sends none. It is that of writes on three stores.
-	assumedRelief = 0.1
 )
 
 // Sizer estimates the size of local data.
@@ -188,12 +186,11 @@ func (p *Reporter) SplitKeys(req *statspb.SplitRequest, now time.Duration) (*sta
 	if !done {
 		return &statspb.SplitResponse{}, nil
 	}
-	relief := assumedRelief
-	if req.Relief != nil {
-		relief = float64(*req.Relief)
-	}
 	sample = slices.DeleteFunc(sample, func(q load.Request) bool { return !d.Span.Contains(q.First) })
-	return load.Divide(sample, int(req.LoadParts), relief), nil
+	if req.Relief == nil {
+		return load.Divide(sample, int(req.LoadParts)), nil
+	}
+	return load.DivideWithRelief(sample, int(req.LoadParts), float64(*req.Relief)), nil
 }
 
 func (p *Reporter) middle(span mvcc.Span, byKeys bool) ([]byte, error) {

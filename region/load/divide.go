@@ -11,12 +11,20 @@ import (
 // samplePerPartMin is the fewest sampled requests that justify a part.
 const samplePerPartMin = 16
 
-// Divide returns ascending keys that divide a sample into about so many equal parts, or why there are none.
+// assumedRelief is that of writes on three stores, where a split gains least.
+const assumedRelief = 0.1
+
+// Divide is DivideWithRelief for a scheduler of 0.6, which does not say what a split gains.
+func Divide(sample []Request, parts int) *statspb.SplitResponse {
+	return DivideWithRelief(sample, parts, assumedRelief)
+}
+
+// DivideWithRelief returns ascending keys that divide a sample into about so many equal parts, or why there are none.
 //
 // Every part must have requests in both the oldest and the newest quarter of the sample. Otherwise the load is
 // moving, and one part would soon have all of it and be split again. The split must also gain more than the requests
 // that cross its boundaries cost (K6). relief is the share of the busiest store's work that equal parts take off it.
-func Divide(sample []Request, parts int, relief float64) *statspb.SplitResponse {
+func DivideWithRelief(sample []Request, parts int, relief float64) *statspb.SplitResponse {
 	n, wanted := len(sample), parts
 	if parts = min(parts, n/samplePerPartMin); parts < 2 {
 		return &statspb.SplitResponse{Outcome: statspb.SplitResponse_NO_KEY}

@@ -36,7 +36,7 @@ func TestDivide(t *testing.T) {
 		for i := range c.n {
 			sample = append(sample, c.request(i))
 		}
-		resp := Divide(sample, 4, 0.3)
+		resp := Divide(sample, 4)
 		if got := fmt.Sprintf("%v %s", resp.Outcome, resp.Keys); got != c.want {
 			t.Errorf("%s: %s, want %s", name, got, c.want)
 		}
@@ -53,7 +53,7 @@ func TestSampleIsBoundedAndSeesPeriodicLoad(t *testing.T) {
 		}
 	}
 	sample := m.EndSample()
-	if keys := Divide(sample, period, 0).Keys; len(sample) != SampleMax || len(keys) < period-2 {
+	if keys := Divide(sample, period).Keys; len(sample) != SampleMax || len(keys) < period-2 {
 		t.Errorf("%d requests were sampled, and divided at %v", len(sample), keys)
 	}
 	if got := m.Take(); got != [NumKinds]uint64{Read: requests} || m.Count(Read, 1) {

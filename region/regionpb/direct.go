@@ -7,6 +7,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"google.golang.org/protobuf/proto"
 
+	"braid/mvcc"
 	"braid/pd/pdpb"
 )
 
@@ -17,7 +18,20 @@ type DirectRequest struct {
 	Fence        pdpb.Fence // under which it was permitted (F5)
 	Participants []RegionID // on all stores, ascending
 	Parts        []DirectPart
+	// Revocation, if not nil, is what each part does in place of compares and puts. Releases through 0.6 refuse it.
+	Revocation *DirectRevocation
 }
+
+// DirectRevocation ends leases that have their records in one region and their keys in one other (L10).
+type DirectRevocation struct {
+	Leases []LeaseLeft // without Remaining
+	Term   uint64      // if not 0, only the leader of that term may end the records (L5)
+	Home   RegionID    // the participant that has the records
+	Keys   mvcc.Span   // the span of the other participant
+}
+
+// directRevokes is the version of a direct request that ends with a revocation.
+const directRevokes = 2
 
 // DirectPart is one region's share of a transaction's compares and success branch.
 type DirectPart struct {
@@ -36,7 +50,11 @@ func EncodeDirectRequest(r *DirectRequest) ([]byte, error) {
 			size += len(put.Key) + len(put.Value) + 24
 		}
 	}
-	b := append(make([]byte, 0, size), rpcV1)
+	version := byte(rpcV1)
+	if r.Revocation != nil {
+		version = directRevokes
+	}
+	b := append(make([]byte, 0, size), version)
 	b = binary.AppendUvarint(b, uint64(r.Attempt))
 	b = binary.AppendUvarint(b, uint64(r.Fence+1)) // AnyFence takes one byte
 	b = appendRegions(b, r.Participants)
@@ -60,13 +78,45 @@ func EncodeDirectRequest(r *DirectRequest) ([]byte, error) {
 			b = appendBool(binary.AppendUvarint(b, zig(put.Lease)), put.IgnoreLease)
 		}
 	}
+	if r.Revocation != nil {
+		b = appendDirectRevocation(b, r.Revocation)
+	}
 	return b, nil
+}
+
+func appendDirectRevocation(b []byte, v *DirectRevocation) []byte {
+	b = binary.AppendUvarint(b, v.Term)
+	b = binary.AppendUvarint(b, uint64(v.Home))
+	b = appendSpan(b, v.Keys)
+	b = binary.AppendUvarint(b, uint64(len(v.Leases)))
+	for _, l := range v.Leases {
+		b = binary.AppendUvarint(b, zig(l.ID))
+		b = binary.AppendUvarint(b, l.Grant)
+	}
+	return b
+}
+
+func (d *decoder) directRevocation(participants []RegionID) *DirectRevocation {
+	v := &DirectRevocation{Term: d.Uvarint(), Home: RegionID(d.Uvarint()), Keys: d.span()}
+	for range d.Len(2) {
+		v.Leases = append(v.Leases, LeaseLeft{ID: d.Varint(), Grant: d.Uvarint()})
+	}
+	if len(v.Leases) == 0 || slices.ContainsFunc(v.Leases, func(l LeaseLeft) bool { return l.ID == 0 }) {
+		d.Fail("direct revocation of no lease")
+	}
+	if len(participants) != 2 || !slices.Contains(participants, v.Home) {
+		d.Fail("direct revocation in regions %v with records in %d", participants, v.Home)
+	}
+	return v
 }
 
 // DecodeDirectRequest reverses EncodeDirectRequest. The result aliases data.
 func DecodeDirectRequest(data []byte) (*DirectRequest, error) {
 	d := newDecoder(data)
-	d.Version(rpcV1)
+	version := d.Byte()
+	if version != rpcV1 && version != directRevokes {
+		d.Fail("direct request version %d", version)
+	}
 	r := &DirectRequest{Attempt: pdpb.AttemptID(d.Uvarint()), Fence: pdpb.Fence(d.Uvarint()) - 1}
 	r.Participants = d.participants(r.Attempt)
 	if r.Parts = make([]DirectPart, d.Len(4)); len(r.Parts) == 0 {
@@ -77,6 +127,9 @@ func DecodeDirectRequest(data []byte) (*DirectRequest, error) {
 		if _, ok := slices.BinarySearch(r.Participants, r.Parts[i].Region); !ok {
 			d.Fail("region %d is not a participant", r.Parts[i].Region)
 		}
+	}
+	if version == directRevokes {
+		r.Revocation = d.directRevocation(r.Participants)
 	}
 	return r, d.Done()
 }

@@ -188,6 +188,9 @@ type LeaseCommand struct {
 	// Only makes a LeaseRevoke delete no other keys than Keys, which ascend: with others attached it is refused with LeaseHasMore.
 	Only bool
 	Keys [][]byte
+	// WantSpans asks that a LeaseRevoke's refusal with LeaseSpread name the registered spans. It travels in place of
+	// the TTL, where releases through 0.6 ignore it. They could not decode such a refusal.
+	WantSpans bool
 }
 
 // ManyLeases is a LeaseRevoke or LeaseCheckpoint of leases whose records lie in one region, at least
@@ -220,9 +223,16 @@ type LeaseToken struct {
 	Grant LockID
 }
 
+// wantSpansTTL encodes LeaseCommand.WantSpans.
+const wantSpansTTL = -1
+
 func appendLeaseCommand(b []byte, c *LeaseCommand) []byte {
 	b = append(b, byte(c.Op))
-	for _, v := range [...]int64{c.ID, c.TTL, c.Remaining} {
+	ttl := c.TTL
+	if c.WantSpans {
+		ttl = wantSpansTTL
+	}
+	for _, v := range [...]int64{c.ID, ttl, c.Remaining} {
 		b = binary.AppendUvarint(b, zig(v))
 	}
 	b = binary.AppendUvarint(b, c.Grant)
@@ -251,6 +261,9 @@ func (d *decoder) leaseCommand() *LeaseCommand {
 	}
 	if c.Op < LeaseGrant || c.Op > LeaseAttach {
 		d.Fail("lease command")
+	}
+	if c.Op == LeaseRevoke && c.TTL == wantSpansTTL {
+		c.TTL, c.WantSpans = 0, true
 	}
 	return c
 }

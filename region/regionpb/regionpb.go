@@ -141,6 +141,9 @@ type Error struct {
 	Leader     raftid.StoreID
 	Descriptor *pdpb.Descriptor
 	Token      LeaseToken // LeaseNotRegistered
+	// Record, with LeaseSpread and if asked for, has the spans of the lease. They are only a hint: the leader may be
+	// deposed, or the record may change.
+	Record *LeaseRecord
 }
 
 var codeNames = [...]string{"?", "not leader", "epoch mismatch", "region not found", "too many requests",

@@ -160,10 +160,14 @@ func appendError(b []byte, err error) []byte {
 	if e.Code == LeaseNotRegistered {
 		b = appendTokens(b, []LeaseToken{e.Token})
 	}
-	if e.Descriptor == nil {
-		return append(b, 0)
+	b = appendBool(b, e.Descriptor != nil)
+	if e.Descriptor != nil {
+		b = appendDescriptor(b, e.Descriptor)
 	}
-	return appendDescriptor(append(b, 1), e.Descriptor)
+	if e.Code == LeaseSpread && e.Record != nil {
+		b = appendBytes(b, e.Record.Append(nil))
+	}
+	return b
 }
 
 // error reads an Error, or says what is wrong with its bytes.
@@ -182,6 +186,13 @@ func (d *decoder) error() error {
 	if d.Bool() {
 		x := d.descriptor()
 		e.Descriptor = &x
+	}
+	if e.Code == LeaseSpread && len(d.Rest()) > 0 {
+		rec, err := DecodeLeaseRecord(bytes.Clone(d.Bytes()))
+		if err != nil {
+			d.Fail("record of a lease")
+		}
+		e.Record = rec
 	}
 	if err := d.Done(); err != nil {
 		return err

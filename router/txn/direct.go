@@ -104,6 +104,43 @@ func PlanDirect(req *pb.TxnRequest, attempt pdpb.AttemptID, fence pdpb.Fence,
 	return calls
 }
 
+// Direct returns the planned revocation as a direct attempt takes it, or nil unless it has two participants, one of
+// which has all records (L10).
+func (v *Revocation) Direct() *regionpb.DirectRevocation {
+	if len(v.parts) != 2 {
+		return nil
+	}
+	home, other := &v.parts[0].Region, &v.parts[1].Region
+	if !home.Span.Contains(regionpb.LeasePlace(v.Leases[0].ID)) {
+		home, other = other, home
+	}
+	if slices.ContainsFunc(v.Leases, func(l regionpb.LeaseLeft) bool { return !home.Span.Contains(regionpb.LeasePlace(l.ID)) }) {
+		return nil
+	}
+	return &regionpb.DirectRevocation{Leases: v.Leases, Term: v.Term, Home: home.ID, Keys: other.Span}
+}
+
+// PlanDirect divides the participants of a revocation whose Direct is not nil by their leaders' stores. It returns nil
+// if a leader is unknown.
+func (v *Revocation) PlanDirect(attempt pdpb.AttemptID, fence pdpb.Fence, leaderOf func(*pdpb.Descriptor) raftid.StoreID) []DirectCall {
+	a, b := v.parts[0].Region.ID, v.parts[1].Region.ID
+	request := regionpb.DirectRequest{Attempt: attempt, Fence: fence, Participants: []pdpb.RegionID{min(a, b), max(a, b)}, Revocation: v.Direct()}
+	var calls []DirectCall
+	for i := range v.parts {
+		d := &v.parts[i].Region
+		store := leaderOf(d)
+		if store == 0 {
+			return nil
+		}
+		if len(calls) == 0 || calls[0].Store != store {
+			calls = append(calls, DirectCall{Store: store, Request: request})
+		}
+		r := &calls[len(calls)-1].Request
+		r.Parts = append(r.Parts, regionpb.DirectPart{Region: d.ID, Epoch: d.Epoch})
+	}
+	return calls
+}
+
 // DirectResponse is the response to a transaction whose direct attempt committed at rev.
 func DirectResponse(req *pb.TxnRequest, rev mvcc.Revision) *pb.TxnResponse {
 	resp := &pb.TxnResponse{Header: &pb.ResponseHeader{Revision: int64(rev)}, Succeeded: true, Responses: make([]*pb.ResponseOp, len(req.Success))}

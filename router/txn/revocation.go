@@ -32,8 +32,8 @@ type Directory func(mvcc.Span) []pdpb.Descriptor
 //	Recheck, Delete     decide from the records and keys at a read point (L2)
 //	Effects, Records    the changes to prepare
 //
-// The first record seen of a lease fixes its grant for all attempts. A lease granted again under
-// the same ID is skipped like one that no longer exists (L7).
+// A lease whose record is of another grant than the one named is skipped like one that no longer exists (L7). A lease
+// that names no grant is whichever has the ID under the locks: an earlier record may come from a deposed leader.
 type Revocation struct {
 	Leases []regionpb.LeaseLeft
 	// Term, unless 0, restricts the locks on the records to the leader of that term (L5).
@@ -119,13 +119,13 @@ func (v *Revocation) plan(dir Directory, records LeaseRecords) ([]RevocationPart
 	return parts, nil
 }
 
-// matching returns the records of the grants to revoke, and fixes the grants not yet known (L7).
+// matching returns the records of the grants to revoke (L7).
 func (v *Revocation) matching(records LeaseRecords) LeaseRecords {
 	out := make(LeaseRecords, len(records))
 	for i := range v.Leases {
 		l := &v.Leases[i]
 		if rec := records[l.ID]; l.Means(rec) || rec != nil && v.Mutants.AnyGrant {
-			l.Grant, out[l.ID] = rec.Grant, rec
+			out[l.ID] = rec
 		}
 	}
 	return out

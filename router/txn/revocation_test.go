@@ -20,7 +20,7 @@ var leaseRegions = []pdpb.Descriptor{
 // planned returns a revocation of leases 1 and 2 that lists one deletion.
 func planned(t *testing.T, records LeaseRecords) (*Revocation, []RevocationPart) {
 	t.Helper()
-	v := &Revocation{Leases: []regionpb.LeaseLeft{{ID: 1}, {ID: 2}}, Term: 9, PartBytesMax: 1 << 20}
+	v := &Revocation{Leases: []regionpb.LeaseLeft{{ID: 1, Grant: 5}, {ID: 2}}, Term: 9, PartBytesMax: 1 << 20}
 	v.ListFull = func(effects, _ int) bool { return effects >= 1 }
 	parts, err := v.Plan(func(s mvcc.Span) []pdpb.Descriptor {
 		return slices.DeleteFunc(slices.Clone(leaseRegions), func(d pdpb.Descriptor) bool { return s.Intersect(d.Span).Empty() })
@@ -74,5 +74,16 @@ func TestRevocationCountsKeysOfOneLeaseOnly(t *testing.T) {
 	}
 	if fx := v.Effects(); len(fx) != 2 || fx[0].Bulk() || string(fx[1].Key) != "b" || fx[1].Events() != 2 {
 		t.Errorf("got %+v, want a listed and two keys counted from b", fx)
+	}
+}
+
+func TestRevocationWithoutAGrantIgnoresEarlierRecords(t *testing.T) {
+	v, _ := planned(t, LeaseRecords{2: {Grant: 6}})
+	// A deposed leader grants the lock, and the id has been granted again since.
+	if !v.Granted([]regionpb.LockGrant{{Whole: true, Records: []regionpb.Lease{{ID: 2, Record: &regionpb.LeaseRecord{Grant: 6}}}}}) {
+		t.Fatal("the grant does not suffice")
+	}
+	if err := v.Recheck(LeaseRecords{2: {Grant: 7}}); err != nil {
+		t.Errorf("the next attempt: %v", err)
 	}
 }

@@ -359,6 +359,9 @@ var aims = map[string]aim{
 		a.direct, a.txns, a.regions, a.hot, a.writes, a.leases, a.transfer, a.fence = true, 200, 8, 0, 70, 3, 70, 40
 	}),
 	"directleases": vary(func(a *aim) { a.direct, a.txns, a.regions, a.live, a.leases, a.hot = true, 200, 3, 2, 60, 0 }),
+	"directrevoke": vary(func(a *aim) { // few writes, so that many leases have keys in one region
+		a.direct, a.regions, a.splits, a.leases, a.anew, a.ops, a.txns, a.hot, a.watches = true, 3, 10, 120, 30, 60, 10, 0, 10
+	}),
 	"directsplit": vary(func(a *aim) {
 		a.direct, a.txns, a.splits, a.regions, a.flush, a.installs, a.checkpoint = true, 200, 100, 8, 120, 4, 8
 	}),

@@ -1,8 +1,12 @@
 package sim
 
-var directAims = []string{"directfence", "directleases", "directsplit", "directmerge", "directlocks", "directtiny"}
+var directAims = []string{"directfence", "directleases", "directrevoke", "directsplit", "directmerge", "directlocks", "directtiny"}
 
 var directMutants = []Mutant{
 	{"directnofallback", "T7", "directfence", []string{"T7"},
 		func(m *mutants) { m.region.DirectNoFallback = true }},
+	{"directanyspans", "L10", "directrevoke", []string{"L2"},
+		func(m *mutants) { m.region.DirectAnySpans = true }},
+	{"directhomekeys", "L10", "directrevoke", []string{"L2", "R1"},
+		func(m *mutants) { m.region.DirectHomeKeys = true }},
 }

@@ -99,7 +99,14 @@ func (w *World) stepInheritance() {
 	}
 }
 
-func (c *checker) countEnd(r *request) { c.w.stats.SpreadEnds += len(c.commits(r)) }
+func (c *checker) countEnd(r *request) {
+	for _, a := range c.commits(r) {
+		c.w.stats.SpreadEnds++
+		if a.direct {
+			c.w.stats.DirectEnds++
+		}
+	}
+}
 
 // mayBeRevoked reports whether a client's revocation may still end whichever lease has an id.
 func (c *checker) mayBeRevoked(id int64) bool {

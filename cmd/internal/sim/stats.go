@@ -17,7 +17,7 @@ type Stats struct {
 	Cuts, Items, Fences, Compactions, GCs, Removed            int
 	Routed, Ranges, ReadBatches, Timeouts, Vanished           int
 	Txns, Commits, Aborts, Sweeps                             int
-	Direct, DirectCommits, DirectLeased                       int
+	Direct, DirectCommits, DirectLeased, DirectEnds           int
 	Watches, WatchEvents, WatchMoves, Histories               int
 	Progress, ProgressAsked, WatchesCompacted                 int
 	Revisions                                                 int
@@ -46,7 +46,7 @@ func (s *Stats) fields() []*int {
 		&s.Reads, &s.Served, &s.Serializable, &s.Compacted, &s.StoredCounts,
 		&s.Cuts, &s.Items, &s.Fences, &s.Compactions, &s.GCs, &s.Removed, &s.Txns, &s.Commits, &s.Aborts, &s.Sweeps, &s.Revisions,
 		&s.Routed, &s.Ranges, &s.ReadBatches, &s.Timeouts, &s.Vanished,
-		&s.Direct, &s.DirectCommits, &s.DirectLeased,
+		&s.Direct, &s.DirectCommits, &s.DirectLeased, &s.DirectEnds,
 		&s.Watches, &s.WatchEvents, &s.WatchMoves, &s.Histories, &s.WatchesCompacted, &s.ProgressAsked, &s.Progress,
 		&s.Grants, &s.Renewals, &s.Revokes, &s.Expiries, &s.Registrations, &s.LeaseEnds, &s.SpreadEnds, &s.EndsTogether, &s.Looks, &s.Confirms, &s.Regrants,
 		&s.Freezes, &s.Merges, &s.Splits, &s.PolicySplits, &s.PolicyTransfers, &s.PolicyMoves, &s.PolicyMerges, &s.Repairs,
@@ -66,7 +66,7 @@ var statNames = strings.Fields(`steps turns delivered lost duplicated
 	| reads served serializable compacted stored-counts
 	| cuts items fences compactions collections removed txns commits aborts sweeps revisions
 	| routed ranges read-batches timeouts vanished
-	| direct direct-commits direct-leased
+	| direct direct-commits direct-leased direct-ends
 	| watches events moves histories compacted progress-asked progress
 	| grants renewals revokes expiries registrations ends spread-ends ends-together looks confirms granted-anew
 	| freezes merges splits policy-splits policy-transfers policy-moves policy-merges repairs
