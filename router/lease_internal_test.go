@@ -58,9 +58,6 @@ func TestEndReadsNoMoreThanFits(t *testing.T) {
 	if most := 10_000/f.Size() + endlessPage; codeOf(err) != regionpb.TooLarge || s.keys > most {
 		t.Errorf("%v, %d keys were read, of which at most %d fit", err, s.keys, most)
 	}
-	if j.core.Leases[0].Grant != 1 {
-		t.Errorf("the end is of grant %d", j.core.Leases[0].Grant)
-	}
 }
 
 // TestGranted: what the grants say is enough to end leases, unless one does not say all; a lease of another

@@ -5,15 +5,18 @@ import (
 	"slices"
 )
 
-// What a boundary adds to a request that crosses it, in units of load.
+// What a boundary adds to a request that crosses it, in units of load. Those of writes and leases are fitted to the
+// CPU time per request of local clusters, before and after a split.
 const (
-	// txnCost is for each further region of a write, which prepares and is decided there.
-	txnCost = 3
+	// txnCost is for each further region of a write, which prepares and is decided there. Two puts are two units, and
+	// cost about three times as much in two regions.
+	txnCost = 4
 	// scanCost is for each further region of a read, which takes one more peer call but no client's call.
 	scanCost = 0.5
 	// leaseCost is for a lease whose record is parted from its keys: it needs a registration, and ends by a
-	// transaction. Granting, attaching and revoking are three units, and then cost 2.5 times the CPU.
-	leaseCost = 4.5
+	// transaction. Granting, attaching and revoking are three units. They then cost 1.7 times as much on three nodes,
+	// and more on nine, where more of the calls are remote.
+	leaseCost = 4
 )
 
 // cost is the work that boundaries add, as a share of the work without them.
