@@ -59,9 +59,9 @@ func (r *Replica) evaluateDirect(l *lock) *Prepare {
 	l.direct, l.reply = nil, nil
 	var ok bool
 	if d.revocation != nil {
-		ok = r.evaluateRevocation(d, l)
+		ok = d.evaluateRevocation(r, l)
 	} else {
-		ok = r.evaluatePuts(d)
+		ok = d.evaluatePuts(r)
 	}
 	if !ok {
 		r.locks.release(l.attempt)
@@ -74,7 +74,7 @@ func (r *Replica) evaluateDirect(l *lock) *Prepare {
 }
 
 // evaluatePuts sets the effects of a transaction's part, and reports whether it may be prepared.
-func (r *Replica) evaluatePuts(d *directPrepare) bool {
+func (d *directPrepare) evaluatePuts(r *Replica) bool {
 	c, undo := &command{}, r.ov.mark()
 	v, err := r.ev.run(c, &d.txn)
 	r.ov.rollback(undo) // nobody may build on an undecided attempt
@@ -85,8 +85,8 @@ func (r *Replica) evaluatePuts(d *directPrepare) bool {
 	return ok && !slices.ContainsFunc(c.effects, func(f regionpb.Effect) bool { return f.CreateKind == regionpb.CreateResolve })
 }
 
-// evaluateRevocation sets the effects and records of a revocation's part, and reports whether it may be prepared (L10).
-func (r *Replica) evaluateRevocation(d *directPrepare, l *lock) bool {
+// evaluateRevocation sets the effects and records of a revocation's part, and reports whether it may be prepared (L13).
+func (d *directPrepare) evaluateRevocation(r *Replica, l *lock) bool {
 	v, keys := d.revocation, l.attached
 	l.attached = nil
 	home := r.pos.Descriptor.ID == v.Home
@@ -94,7 +94,7 @@ func (r *Replica) evaluateRevocation(d *directPrepare, l *lock) bool {
 		return false
 	}
 	// Each participant numbers its events from zero, so only one may have any.
-	if home && (len(keys) > 0 && !r.cfg.Mutants.DirectHomeKeys || !r.recordsFit(v)) {
+	if home && (len(keys) > 0 && !r.cfg.Mutants.DirectHomeKeys || !d.recordsFit(r)) {
 		return false
 	}
 	q := &d.request
@@ -116,8 +116,8 @@ func (r *Replica) evaluateRevocation(d *directPrepare, l *lock) bool {
 
 // recordsFit reports whether this region has the record of every lease that is meant (L7), and the two participants
 // cover all their registered spans (L2).
-func (r *Replica) recordsFit(v *regionpb.DirectRevocation) bool {
-	span := r.pos.Descriptor.Span
+func (d *directPrepare) recordsFit(r *Replica) bool {
+	v, span := d.revocation, r.pos.Descriptor.Span
 	unlocked := func(s mvcc.Span) bool { return !span.Covers(s) && !v.Keys.Covers(s) && !r.cfg.Mutants.DirectAnySpans }
 	for i, rec := range r.ev.leaseRecords(v.Leases) {
 		if rec == nil || !span.Contains(regionpb.LeasePlace(v.Leases[i].ID)) || slices.ContainsFunc(rec.Spans, unlocked) {

@@ -193,8 +193,8 @@ type Mutants struct {
 	AheadAnyValue   bool // E7: a value that was read ahead counts for whatever version is the newest
 
 	DirectNoFallback   bool // T7: a participant whose compare fails prepares nevertheless
-	DirectAnySpans     bool // L10: the record's region does not check that all registered spans take part
-	DirectHomeKeys     bool // L10: the record's region prepares although it has keys of the lease too
+	DirectAnySpans     bool // L13: the record's region does not check that all registered spans take part
+	DirectHomeKeys     bool // L13: the record's region prepares although it has keys of the lease too
 	NoLockEscalation   bool // T8: the keys of a large lease are not locked
 	SweepFromStart     bool // T9: an interrupted sweep ignores its cursor
 	SweepResolvesEarly bool // T9: a revision is readable during its sweep

@@ -22,7 +22,7 @@ type DirectRequest struct {
 	Revocation *DirectRevocation
 }
 
-// DirectRevocation ends leases that have their records in one region and their keys in one other (L10).
+// DirectRevocation ends leases that have their records in one region and their keys in one other (L13).
 type DirectRevocation struct {
 	Leases []LeaseLeft // without Remaining
 	Term   uint64      // if not 0, only the leader of that term may end the records (L5)

@@ -105,7 +105,7 @@ func PlanDirect(req *pb.TxnRequest, attempt pdpb.AttemptID, fence pdpb.Fence,
 }
 
 // Direct returns the planned revocation as a direct attempt takes it, or nil unless it has two participants, one of
-// which has all records (L10).
+// which has all records (L13).
 func (v *Revocation) Direct() *regionpb.DirectRevocation {
 	if len(v.parts) != 2 {
 		return nil

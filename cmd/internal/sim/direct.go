@@ -5,8 +5,8 @@ var directAims = []string{"directfence", "directleases", "directrevoke", "direct
 var directMutants = []Mutant{
 	{"directnofallback", "T7", "directfence", []string{"T7"},
 		func(m *mutants) { m.region.DirectNoFallback = true }},
-	{"directanyspans", "L10", "directrevoke", []string{"L2"},
+	{"directanyspans", "L13", "directrevoke", []string{"L2"},
 		func(m *mutants) { m.region.DirectAnySpans = true }},
-	{"directhomekeys", "L10", "directrevoke", []string{"L2", "R1"},
+	{"directhomekeys", "L13", "directrevoke", []string{"L2", "R1"},
 		func(m *mutants) { m.region.DirectHomeKeys = true }},
 }
