@@ -1,8 +1,8 @@
 package bench
 
 import (
+	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"sync/atomic"
 	"time"
@@ -86,7 +86,7 @@ func (c *ControlPlane) Measure(ctx context.Context, run KubeRun, observe Observe
 		t = started
 		t.closedLoop = run.Rate == 0
 	})
-	if err = errors.Join(err, ctx.Err()); err != nil {
+	if err = cmp.Or(ctx.Err(), err); err != nil {
 		return nil, err
 	}
 	rep, progress := result.Report, result.Report.Kinds[opProgress]

@@ -1,6 +1,7 @@
 package compare
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -36,14 +37,18 @@ func (o *ScaleOptions) runTable(ctx context.Context, quotas *cpuquota.Quotas, r 
 				}
 				t := &tableRun{opts: o, quotas: quotas, cluster: ScaleCluster{System: sys.Name, Nodes: nodes}}
 				rows, err := t.run(ctx, sys, tableGroup{group.fill, loads})
-				if err != nil {
-					err = fmt.Errorf("%s: %w", t.cluster.name(), err)
-					failures = errors.Join(failures, err)
-					o.note(err.Error())
-				}
 				r.addRows(rows)
-				if err := errors.Join(ctx.Err(), r.save(o.Keep)); err != nil {
+				if err != nil {
+					failures = errors.Join(failures, fmt.Errorf("%s: %w", t.cluster.name(), err))
+				}
+				if err := r.save(o.Keep); err != nil {
 					return errors.Join(failures, err)
+				}
+				if ctx.Err() != nil {
+					return cmp.Or(failures, ctx.Err())
+				}
+				if err != nil {
+					o.note(fmt.Sprintf("%s failed; continuing with the next cluster: %v", t.cluster.name(), err))
 				}
 			}
 		}
@@ -195,7 +200,7 @@ func (t *tableRun) saturate(ctx context.Context, load tableLoad, detail string, 
 		Begin: func() error { return errors.Join(meter.begin(ctx), host.begin()) },
 		End:   func() error { return errors.Join(host.end(), meter.end(ctx), t.enforce(false)) },
 	})
-	if err = errors.Join(ctx.Err(), err); err != nil {
+	if err = cmp.Or(ctx.Err(), err); err != nil {
 		return nil, err
 	}
 	result, err := newScaleResult(sample.requests, sample.failed, meter.cpu)
