@@ -469,17 +469,18 @@ func (s *Stream) RequestProgress() {
 	target := h.Current()
 	h.mu.Lock()
 	defer h.mu.Unlock()
+	// Even if the request is dropped, since the client will repeat it.
+	for g := range s.shares {
+		for _, src := range g.sources {
+			src.await()
+		}
+	}
 	if len(s.watchers) == 0 || s.behind.Load() > 0 || len(s.asked) >= progressMax || s.waiting()+len(s.asked) >= h.o.QueueMax+progressMax || s.over {
 		return
 	}
 	for _, w := range s.watchers {
 		if w.group != nil && w.start > target {
 			return
-		}
-	}
-	for g := range s.shares {
-		for _, src := range g.sources {
-			src.await()
 		}
 	}
 	s.asked = append(s.asked, progress{target, h.o.Now().Add(h.o.ProgressWait)})

@@ -154,3 +154,13 @@ func (s *Service) startPoll(sub *subscription, current mvcc.Revision, eager bool
 		s.signal()
 	})
 }
+
+// Lazy reports whether a key's region is being polled lazily.
+func (s *Service) Lazy(key []byte) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	g := s.segments[s.find(key)]
+	return slices.ContainsFunc(s.subscriptions, func(sub *subscription) bool {
+		return sub.inflight != nil && sub.inflight.mode == lazyPoll && slices.Contains(sub.segments, g)
+	})
+}

@@ -190,6 +190,7 @@ func (c *checker) disturb(st *watchStream) {
 	case x < 4:
 		w.stats.ProgressAsked++
 		st.s.RequestProgress()
+		c.checkEager(st)
 	case x < 6 && len(st.watches) > 0:
 		if a := st.watches[w.rng.IntN(len(st.watches))]; a.created {
 			st.s.Progress(a.wid)
@@ -202,6 +203,18 @@ func (c *checker) disturb(st *watchStream) {
 		c.endStream(st)
 	default:
 		st.idle = !st.idle
+	}
+}
+
+// checkEager checks that a progress request has ended the lazy polls for its stream's watches (W12).
+func (c *checker) checkEager(st *watchStream) {
+	c.w.turnHub(st.store)
+	for _, a := range st.watches {
+		// The others may have ended, in a response that is not read yet.
+		open := a.created && !a.leaving && a.next > c.mark.Floor
+		if open && st.store.sources.Lazy(key(a.from)) {
+			c.w.fail("W12: a progress request for watch %d at store %d waits for a lazy poll", a.id, st.store.i)
+		}
 	}
 }
 
