@@ -32,8 +32,8 @@ type leaseState struct {
 	// the lease here takes its token back.
 	asked map[int64]uint64
 	seq   uint64
-	// known is what applied records say, of leases of which a record was applied in this term: to end them
-	// none has to be looked up. Those that name the same regions share the list, in regions.
+	// known is what applied records say, of leases of which a record was applied in this term: to use or end
+	// them none has to be looked up. Those that name the same regions share the list, in regions.
 	known   map[int64]knownLease
 	regions map[string][]mvcc.Span
 
@@ -204,11 +204,21 @@ func (e *evaluator) leaseRecord(id int64) *regionpb.LeaseRecord {
 	return rec
 }
 
+// leaseExists reports whether this region has a lease's record. It reads the engine only for a lease that is not known.
+func (e *evaluator) leaseExists(id int64) bool {
+	k := regionpb.LeaseKey(id)
+	if data, pending := e.ov.records.get(k); pending {
+		return len(data) > 0
+	}
+	_, known := e.leases.known[id]
+	return known || len(e.record(k)) > 0
+}
+
 // checkLease says whether keys may be attached to a lease here. When the lease is not registered
 // the whole command is refused, with a token, before it has any effect (L3).
 func (e *evaluator) checkLease(id int64) *regionpb.Error {
 	if e.span.Contains(regionpb.LeasePlace(id)) {
-		if e.leaseRecord(id) == nil && e.err == nil {
+		if !e.leaseExists(id) && e.err == nil {
 			return regionpb.ErrorOf(regionpb.LeaseNotFound)
 		}
 		return nil
