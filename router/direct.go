@@ -34,6 +34,11 @@ type directJob interface {
 	tryDirect(ctx context.Context, a *attempt) (*pb.TxnResponse, error)
 }
 
+var (
+	_ directJob = (*txnJob)(nil)
+	_ directJob = (*revokeJob)(nil)
+)
+
 // directJob returns the job if it should begin with a direct attempt, or nil.
 func (r *Router) directJob(ctx context.Context, j job) directJob {
 	d, ok := j.(directJob)
