@@ -21,6 +21,7 @@ const (
 	countEntries     = "raft_entries"   // once per replica
 	countSyncs       = "wal_syncs"
 	countConnections = "peer_connections_opened"
+	countCuts        = "cuts" // only PD's leader has any
 )
 
 const sentMessages = "braid_raftstore_transport_sent_messages_total"
@@ -34,6 +35,7 @@ var countSeries = map[string][]string{
 	countEntries:     {"braid_raftstore_wal_entries_total"},
 	countSyncs:       {syncsMetric},
 	countConnections: {"braid_raftstore_transport_dials_total"},
+	countCuts:        {"braid_pd_cut_duration_seconds_count"},
 }
 
 func (c Counts) dividedBy(divisor float64) Counts {
@@ -122,6 +124,7 @@ type scaleMeter struct {
 
 	cpu       []time.Duration // by node
 	perSecond Counts
+	byNode    []Counts // per second
 }
 
 func (m *scaleMeter) begin(ctx context.Context) (err error) {
@@ -138,7 +141,11 @@ func (m *scaleMeter) end(ctx context.Context) error {
 	for i, total := range totals {
 		m.cpu[i] = total - m.cpu[i]
 	}
-	m.perSecond = countsPerSecond(m.before, m.servers.sampleCounts(ctx, m.note))
+	after := m.servers.sampleCounts(ctx, m.note)
+	m.perSecond, m.byNode = countsPerSecond(m.before, after), nil
+	for i := range after {
+		m.byNode = append(m.byNode, countsPerSecond(m.before[i:i+1], after[i:i+1]))
+	}
 	return nil
 }
 

@@ -39,6 +39,8 @@ type RowResult struct {
 	Clients      int     `json:"clients"`
 	BusiestCores float64 `json:"busiest_node_cores"`
 	ClientCores  float64 `json:"client_cores"`
+	// NodeCounts divides CountsPerSecond among the nodes, in the order of NodeCPUSeconds.
+	NodeCounts []Counts `json:"node_counts_per_second"`
 	// Stolen is the share of the machine's CPU time that its host took.
 	Stolen float64           `json:"stolen"`
 	Layout *ScaleLayout      `json:"layout,omitempty"` // at the end

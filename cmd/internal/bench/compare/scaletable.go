@@ -210,7 +210,7 @@ func (t *tableRun) saturate(ctx context.Context, load tableLoad, detail string, 
 	result.CountsPerSecond, result.CountsPerRequest = meter.perSecond, meter.perSecond.dividedBy(result.PerSecond)
 	r := &RowResult{
 		ScaleResult: *result, Clients: run.Clients, BusiestCores: slices.Max(result.NodeCPUSeconds) / host.elapsed.Seconds(),
-		ClientCores: host.own.Seconds() / host.elapsed.Seconds(), Stolen: host.stolen, Delays: sample.delays,
+		ClientCores: host.own.Seconds() / host.elapsed.Seconds(), Stolen: host.stolen, Delays: sample.delays, NodeCounts: meter.byNode,
 	}
 	if t.cluster.hasRegions() {
 		r.Layout, err = t.servers.layout(ctx)
