@@ -123,6 +123,7 @@ func (c *call) begin(req any) error {
 	}
 	c.req, c.began = req, c.counters.begin()
 	c.counters.received.Inc()
+	s.requests.Add(1)
 	if c.locks {
 		c.in.release() // the call waits for other clients, whose requests may need the memory
 	}

@@ -242,6 +242,8 @@ type Server struct {
 	metrics *metrics
 	pages   http.Handler // metrics and health
 
+	requests atomic.Int64 // for Served
+
 	codec       countingCodec
 	uploads     *uploads
 	pools       pools

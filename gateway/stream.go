@@ -55,6 +55,7 @@ func (c *streamCall) RecvMsg(m any) error {
 	err := c.in.receive(m)
 	c.in.release()
 	c.counters.received.Inc()
+	c.in.s.requests.Add(1)
 	if c.in.single && err == nil {
 		c.req = m
 	}

@@ -127,6 +127,7 @@ func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 		ReplicaLoad float64           `json:"replicaLoad"`
 		LeaderLoad  float64           `json:"leaderLoad"`
 		Incoming    *copying.Incoming `json:"incoming,omitempty"`
+		ClientLoad  *float64          `json:"clientLoad,omitempty"`
 	}
 	type hotSpot struct {
 		Region uint64  `json:"region"`
@@ -145,13 +146,17 @@ func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 	slices.SortStableFunc(st.Stores, func(a, b *adminpb.StoreLoad) int { return cmp.Compare(n.of(a.Id), n.of(b.Id)) })
 	for _, s := range st.Stores {
 		out.Stores = append(out.Stores, store{newMemberJSON(s.Id, n[s.Id]), s.Zone, s.State, s.DiskShare, s.Bytes, s.Leaders, s.ReplicaLoad, s.LeaderLoad,
-			copying.IncomingFrom(s.Incoming)})
+			copying.IncomingFrom(s.Incoming), s.ClientLoad})
 		row := []string{n.of(s.Id), cmp.Or(s.Zone, "-"), s.State, fmt.Sprintf("%.0f%%", 100*s.DiskShare), mebibytes(s.Bytes),
 			fmt.Sprint(s.Leaders), fmt.Sprintf("%.0f/s", s.ReplicaLoad), fmt.Sprintf("%.0f/s", s.LeaderLoad)}
 		if st.Progress != nil {
 			row = append(row, incomingColumns(s.Incoming)...)
 		}
-		rows = append(rows, row)
+		clients := "-"
+		if s.ClientLoad != nil {
+			clients = fmt.Sprintf("%.0f/s", *s.ClientLoad)
+		}
+		rows = append(rows, append(row, clients))
 	}
 	for _, h := range st.HotSpots {
 		out.HotSpots = append(out.HotSpots, hotSpot{h.Region, h.Reason, h.Key, h.Load})
@@ -163,7 +168,7 @@ func printScheduler(w io.Writer, format string, st *adminpb.SchedulerStatusRespo
 	if st.Progress != nil {
 		header += incomingHeader
 	}
-	if err := table(w, header, rows); err != nil {
+	if err := table(w, header+" CLIENT-LOAD", rows); err != nil {
 		return err
 	}
 	return printSchedulerSummary(w, st)

@@ -13,7 +13,7 @@ func TestSchedulerOutput(t *testing.T) {
 	st := &adminpb.SchedulerStatusResponse{
 		Paused:    true,
 		Operators: []*adminpb.Operator{{Kind: "move", Region: 7, FromStore: 1, ToStore: 2, Reason: "repair", AgeSeconds: 3, Waiting: "copying data"}},
-		Stores:    []*adminpb.StoreLoad{{Id: 1, Zone: "a", State: "lost", DiskShare: 0.5, Bytes: 1 << 20, Leaders: 2, ReplicaLoad: 30, LeaderLoad: 10}},
+		Stores:    []*adminpb.StoreLoad{{Id: 1, Zone: "a", State: "lost", DiskShare: 0.5, Bytes: 1 << 20, Leaders: 2, ReplicaLoad: 30, LeaderLoad: 10}, {Id: 2, ClientLoad: new(70.0)}},
 		HotSpots:  []*adminpb.HotSpot{{Region: 7, Reason: "a single hot key", Key: []byte("k"), Load: 900}},
 	}
 	x := &adminpb.ExplainRegionResponse{Region: 7, EndKey: []byte("m"), VoterStores: []uint64{1, 2}, LeaderStore: 2, Reasons: []string{"why"}}
@@ -26,7 +26,9 @@ func TestSchedulerOutput(t *testing.T) {
 	}{
 		{operators, "", "region 7 move n1 to n2 repair 3s copying data the scheduler is paused"},
 		{operators, "json", `"kind": "move", "region": 7, "fromStore": 1, "fromStoreHex": "1", "fromStoreName": "n1", "toStore": 2`},
-		{status, "", "n1 a lost 50% 1.0 MiB 2 30/s 10/s"},
+		{status, "", "n1 a lost 50% 1.0 MiB 2 30/s 10/s - n2"},
+		{status, "", "0/s 0/s 70/s"},
+		{status, "json", `"clientLoad": 70`},
 		{status, "", `900 requests/s and is not split because of a single hot key: "k"`},
 		{status, "json", `"bytes": 1048576, "leaders": 2, "replicaLoad": 30, "leaderLoad": 10`},
 		{explain, "", `region 7 [-inf, "m") on n1, n2 (leader)`},

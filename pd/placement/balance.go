@@ -38,7 +38,9 @@ func (s *scheduler) balanceReplicas() {
 		}
 		if s.count[MoveReplica] == 0 {
 			s.balance[d].active = false
-			s.refine(d)
+			if !s.limitedByClients(d) {
+				s.refine(d)
+			}
 		}
 	}
 }

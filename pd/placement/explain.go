@@ -27,7 +27,8 @@ type StoreStatus struct {
 	DiskShare               float64
 	Bytes, Leaders          uint64
 	ReplicaLoad, LeaderLoad float64
-	RefusesCopies           bool // for lack of disk space
+	ClientLoad              *float64 // nil if the store does not report it
+	RefusesCopies           bool     // for lack of disk space
 	Incoming                Backlog
 }
 
@@ -76,10 +77,17 @@ func (m *Memory) Status() (Status, bool) {
 		status.Stores = append(status.Stores, StoreStatus{
 			ID: st.id, Zone: st.zoneName, State: st.state(), DiskShare: st.usedShare(), Bytes: sizes[st], Leaders: uint64(st.held[leaderCount]),
 			ReplicaLoad: max(0, st.held[replicaLoad]), LeaderLoad: max(0, st.held[leaderLoad]), RefusesCopies: st.refusesCopies,
-			Incoming: incoming[st.id],
+			Incoming: incoming[st.id], ClientLoad: st.reportedClientLoad(),
 		})
 	}
 	return status, true
+}
+
+func (st *storeState) reportedClientLoad() *float64 {
+	if !st.usable() || !st.clients.known {
+		return nil
+	}
+	return new(st.clients.rate)
 }
 
 // recent reports whether a failure still stands. While its cause lasts, retries renew it.
@@ -212,6 +220,11 @@ func (e *explainer) leadership() {
 	}
 	if e.dedicated {
 		e.add("the PD leader leads no region in a loaded cluster of %d or more stores", dedicatedStores)
+	}
+	for _, st := range e.usableStores() {
+		if c := st.clients; c.room < 1 {
+			e.add("%s has had more than its part of the clients (now %.0f requests/s), so it gets %.0f%% of a normal share of load", e.name(st), c.rate, 100*c.room)
+		}
 	}
 	for _, st := range e.r.voters {
 		if e.r.leader != nil && st != e.r.leader && st.fresh && st.tooBusyFor(e.r.leader) {

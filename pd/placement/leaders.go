@@ -96,7 +96,7 @@ func (s *scheduler) canTransfer(r *regionState) bool {
 
 // canLead excludes a store that is catching up, because writes to its regions would queue behind that traffic.
 func (s *scheduler) canLead(st *storeState) bool {
-	return !st.catchingUp && s.weight(st, leaderCount) > 0
+	return !st.catchingUp && s.mayLead(st)
 }
 
 // canRelieve reports whether balancing may give one store's leadership to another.
@@ -172,7 +172,9 @@ func (s *scheduler) balanceLeaders(d dimension) {
 		}
 	}
 	s.balance[d].active = false
-	s.refine(d)
+	if !s.limitedByClients(d) {
+		s.refine(d)
+	}
 }
 
 type hop struct {

@@ -163,7 +163,11 @@ func (s *scheduler) atRest() bool {
 		return false
 	}
 	return !slices.ContainsFunc(s.stores, func(st *storeState) bool {
-		outside := func(d dimension) bool { return max(s.deviation(st, d), -s.deviation(st, d)) > startBand }
+		outside := func(d dimension) bool {
+			// The shares that busy clients call for may be out of reach, as when all regions are both large and busy.
+			exhausted := s.skew.on && s.balance[d].ticks >= sustainTicks && !s.balance[d].active
+			return max(s.deviation(st, d), -s.deviation(st, d)) > startBand && !exhausted
+		}
 		return !st.fresh || st.staying && slices.ContainsFunc(replicaDimensions[:], outside)
 	})
 }

@@ -31,6 +31,7 @@ type scheduler struct {
 
 	balance    [numDimensions]imbalance
 	colocation colocation
+	skew       clientSkew
 	partners   partnership
 	// dedicated is set once pd's leader has so much work that it leads no region.
 	dedicated   bool

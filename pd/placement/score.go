@@ -98,16 +98,27 @@ func (s *scheduler) uneven(d dimension, from, to *storeState) bool {
 	return high-low > stopBand && (high > stopBand || low < -stopBand)
 }
 
+// weight returns a store's share of a dimension, relative to a normal one.
 func (s *scheduler) weight(st *storeState, d dimension) float64 {
-	switch {
-	case !st.usable():
+	if !st.usable() {
 		return 0
-	case !s.dedicated || st.id != s.self || d == replicaBytes:
-		return 1
+	}
+	room := st.clients.room
+	if d == replicaBytes || d == replicaLoad && !s.skew.replicas {
+		room = 1
+	}
+	switch {
+	case s.mayLead(st) || d == replicaBytes:
+		return room
 	case d == replicaLoad:
-		return dedicatedShare
+		return min(room, dedicatedShare)
 	}
 	return 0
+}
+
+// mayLead reports whether a store takes part in the balancing of leaders.
+func (s *scheduler) mayLead(st *storeState) bool {
+	return st.usable() && (!s.dedicated || st.id != s.self)
 }
 
 func (s *scheduler) usableStores() (stores []*storeState) {
@@ -126,6 +137,7 @@ func (s *scheduler) assessBalance() {
 		s.loadedTicks = 0
 	}
 	s.dedicated = len(stores) >= dedicatedStores && !s.colocation.on && (s.dedicated || s.loadedTicks >= sustainTicks)
+	s.assessClients(stores)
 	floors := amounts{replicaLoad: s.policy.LoadFloor, replicaBytes: s.policy.regionBytes(), leaderLoad: s.policy.LoadFloor, leaderCount: 1}
 	for d := range numDimensions {
 		var sum, weights, worst float64

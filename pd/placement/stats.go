@@ -45,6 +45,7 @@ type storeState struct {
 	aliveAt    time.Duration
 	avoidUntil int // a tick, after a learner stalled here
 	saturation saturation
+	clients    clientLoad
 	// When a copy from, and one to, the store last made progress.
 	sentTick, receivedTick int
 
@@ -160,6 +161,7 @@ func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
 	}
 	st.sequence, st.reportedTick, st.zoneName, st.cpu = stats.Sequence, s.tick, stats.Zone, stats.Cpu
 	st.saturation.observe(st.cpu)
+	st.clients.observe(stats.Clients)
 	st.catchingUp, st.refusesCopies, st.deferred = stats.CatchingUp, stats.RefusesCopies, stats.DeferredWrites
 	st.diskUsed, st.diskCapacity = float64(stats.DiskUsed), float64(stats.DiskCapacity)
 	st.logicalBytes, st.quota = float64(stats.LogicalBytes), float64(stats.QuotaBytes)

@@ -27,6 +27,8 @@ type world struct {
 	done    [numOperatorKinds]int
 	// slowest, if set, serves half of its writes. The others catch up at twice their rate.
 	slowest raftid.GroupID
+	// clients, if set, returns the requests per second that a store's own clients make, and whether it reports them.
+	clients func(raftid.StoreID) (rate float64, known bool)
 	// learnerProgress, if set, is what leaders report on the learners of regions.
 	learnerProgress func(raftid.GroupID) pdpb.PeerReport
 }
@@ -183,6 +185,9 @@ func (w *world) sendStats(polls []StatsPoll) {
 		}
 	}
 	for _, p := range polls {
+		if w.clients != nil {
+			w.store(p.Store).Clients = w.clientDemand(p.Store, swing)
+		}
 		w.store(p.Store).LogicalBytes = compressionRatio * w.store(p.Store).DiskUsed
 		w.memory.ObserveStats(p.Store, w.store(p.Store))
 	}

@@ -62,7 +62,7 @@ func TestHotRegionSplits(t *testing.T) {
 	writer.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
 			// Whether it succeeds does not matter while leaders move.
-			_, _ = c.nodes[0].kv.Put(ctx, &pb.PutRequest{Key: fmt.Appendf(nil, "%03d", i*617%997)})
+			_, _ = c.nodes[i%len(c.nodes)].kv.Put(ctx, &pb.PutRequest{Key: fmt.Appendf(nil, "%03d", i*617%997)})
 		}
 	})
 	c.awaitLed("one region is written", func(led []int) bool { return slices.Min(led) >= 1 })

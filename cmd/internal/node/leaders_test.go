@@ -114,7 +114,7 @@ func TestBusyNodeSharesOut(t *testing.T) {
 	writer.Go(func() {
 		for i := 0; ctx.Err() == nil; i++ {
 			// Whether it succeeds does not matter while leaders move.
-			_, _ = c.nodes[0].kv.Put(ctx, &pb.PutRequest{Key: []byte{"adgjmp"[i%6]}})
+			_, _ = c.nodes[i%len(c.nodes)].kv.Put(ctx, &pb.PutRequest{Key: []byte{"adgjmp"[i%6]}})
 		}
 	})
 	c.awaitLed("while it is busy", func(led []int) bool { return slices.Min(led) >= 1 && slices.Max(led) <= 3 })

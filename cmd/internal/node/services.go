@@ -178,6 +178,7 @@ func (n *Node) openStore() {
 		Network: n.net, Peers: n.peers, Pins: n.pins, Repair: n.repair.Store,
 		CaughtUp: func() bool { return n.health.CaughtUp() },
 		Deferred: func() map[uint64]int64 { return backlog(n).TakeDeferred() },
+		Served:   func() gateway.Served { return gatewayTotals(n) },
 		Observe:  n.observeReplica, Fail: n.fail, Metrics: n.metrics.storage, Registry: n.registry, Logger: n.log,
 	}
 	if n.identity.Joining {
@@ -239,6 +240,13 @@ func backlog(n *Node) gateway.Backlog {
 		return gateway.Backlog{}
 	}
 	return n.gateway.Backlog()
+}
+
+func gatewayTotals(n *Node) gateway.Served {
+	if !n.serving.Load() {
+		return gateway.Served{}
+	}
+	return n.gateway.Served()
 }
 
 func (n *Node) superviseRepair() {

@@ -65,6 +65,8 @@ type Config struct {
 	CaughtUp func() bool
 	// Deferred takes the change in the writes that wait for each region at the gateway.
 	Deferred func() map[uint64]int64
+	// Served returns the totals of the gateway.
+	Served func() gateway.Served
 	// Observe returns the observer of a replica that is about to start.
 	Observe  func(*host.Replica) host.Observer
 	Fail     func(error)

@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	"braid/gateway"
 	"braid/pd/pdpb/statspb"
 	"braid/pd/placement"
 	"braid/region/host"
@@ -20,7 +21,8 @@ type Load struct {
 	origin   time.Time
 
 	mu           sync.Mutex
-	sampled, cpu time.Duration // when the process's CPU time was last read, and its value
+	sampled, cpu time.Duration  // when the process's CPU time was last read, and its value
+	served       gateway.Served // at that time
 }
 
 func newLoad(cfg *Config, client *regionclient.Client, disk *Disk) *Load {
@@ -44,8 +46,13 @@ func (s *Load) Stats(_ context.Context, req *statspb.StatsRequest) (*statspb.Sto
 	stats.RefusesCopies = s.cfg.Space.Data.RefusesCopies(time.Now())
 	stats.LogicalBytes, stats.QuotaBytes = uint64(max(s.disk.DBSize(), 0)), uint64(max(s.cfg.QuotaBytes, 0))
 	stats.Cpu = float64(cpu-s.cpu) / float64(max(now-s.sampled, 1)) / s.cfg.CPUs
-	stats.DeferredWrites = placement.Rates(s.cfg.Deferred(), max(now-s.sampled, s.cfg.StatsInterval/2))
-	s.sampled, s.cpu = now, cpu
+	elapsed, served := max(now-s.sampled, s.cfg.StatsInterval/2), s.cfg.Served()
+	stats.DeferredWrites = placement.Rates(s.cfg.Deferred(), elapsed)
+	stats.Clients = &statspb.ClientDemand{
+		Requests: float32(float64(served.Requests-s.served.Requests) / elapsed.Seconds()),
+		Events:   float32(float64(served.Events-s.served.Events) / elapsed.Seconds()),
+	}
+	s.sampled, s.cpu, s.served = now, cpu, served
 	return stats, nil
 }
 

@@ -111,6 +111,9 @@ func (r *run) grow(ctx context.Context, l *load) error {
 		if err := r.join(ctx, n); err != nil {
 			return fmt.Errorf("failed to add %s: %w", n.Name, err)
 		}
+		// Clients that stayed on the founders would earn those a smaller share of leaders.
+		added := proc.Cluster{Nodes: []*proc.Node{n}}
+		r.client.SetEndpoints(append(r.client.Endpoints(), added.Endpoints()...)...)
 	}
 	ended, err := r.settle(ctx)
 	if err != nil {

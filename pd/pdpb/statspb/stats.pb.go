@@ -78,7 +78,7 @@ func (x SplitResponse_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SplitResponse_Outcome.Descriptor instead.
 func (SplitResponse_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{4, 0}
+	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{5, 0}
 }
 
 type StatsRequest struct {
@@ -148,8 +148,10 @@ type StoreStats struct {
 	// By region, how fast the writes that wait for it at this store's gateway have grown, per second, since the last
 	// response. It is negative while they drain.
 	DeferredWrites map[uint64]float32 `protobuf:"bytes,12,rep,name=deferred_writes,json=deferredWrites,proto3" json:"deferred_writes,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"fixed32,2,opt,name=value"`
-	unknownFields  protoimpl.UnknownFields
-	sizeCache      protoimpl.SizeCache
+	// Absent from releases through 0.6.
+	Clients       *ClientDemand `protobuf:"bytes,13,opt,name=clients,proto3" json:"clients,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StoreStats) Reset() {
@@ -266,6 +268,66 @@ func (x *StoreStats) GetDeferredWrites() map[uint64]float32 {
 	return nil
 }
 
+func (x *StoreStats) GetClients() *ClientDemand {
+	if x != nil {
+		return x.Clients
+	}
+	return nil
+}
+
+// ClientDemand is what a store's gateway has served since the last response, per second.
+type ClientDemand struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Requests      float32                `protobuf:"fixed32,1,opt,name=requests,proto3" json:"requests,omitempty"` // calls, and messages on streams
+	Events        float32                `protobuf:"fixed32,2,opt,name=events,proto3" json:"events,omitempty"`     // sent to watchers
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ClientDemand) Reset() {
+	*x = ClientDemand{}
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[2]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ClientDemand) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ClientDemand) ProtoMessage() {}
+
+func (x *ClientDemand) ProtoReflect() protoreflect.Message {
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[2]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ClientDemand.ProtoReflect.Descriptor instead.
+func (*ClientDemand) Descriptor() ([]byte, []int) {
+	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{2}
+}
+
+func (x *ClientDemand) GetRequests() float32 {
+	if x != nil {
+		return x.Requests
+	}
+	return 0
+}
+
+func (x *ClientDemand) GetEvents() float32 {
+	if x != nil {
+		return x.Events
+	}
+	return 0
+}
+
 // RegionStats describes one replica. That of a removed replica has only the region.
 type RegionStats struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -284,7 +346,7 @@ type RegionStats struct {
 
 func (x *RegionStats) Reset() {
 	*x = RegionStats{}
-	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[2]
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -296,7 +358,7 @@ func (x *RegionStats) String() string {
 func (*RegionStats) ProtoMessage() {}
 
 func (x *RegionStats) ProtoReflect() protoreflect.Message {
-	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[2]
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -309,7 +371,7 @@ func (x *RegionStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegionStats.ProtoReflect.Descriptor instead.
 func (*RegionStats) Descriptor() ([]byte, []int) {
-	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{2}
+	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *RegionStats) GetRegion() uint64 {
@@ -386,7 +448,7 @@ type SplitRequest struct {
 
 func (x *SplitRequest) Reset() {
 	*x = SplitRequest{}
-	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[3]
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -398,7 +460,7 @@ func (x *SplitRequest) String() string {
 func (*SplitRequest) ProtoMessage() {}
 
 func (x *SplitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[3]
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -411,7 +473,7 @@ func (x *SplitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitRequest.ProtoReflect.Descriptor instead.
 func (*SplitRequest) Descriptor() ([]byte, []int) {
-	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{3}
+	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *SplitRequest) GetRegion() uint64 {
@@ -463,7 +525,7 @@ type SplitResponse struct {
 
 func (x *SplitResponse) Reset() {
 	*x = SplitResponse{}
-	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[4]
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -475,7 +537,7 @@ func (x *SplitResponse) String() string {
 func (*SplitResponse) ProtoMessage() {}
 
 func (x *SplitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[4]
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -488,7 +550,7 @@ func (x *SplitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitResponse.ProtoReflect.Descriptor instead.
 func (*SplitResponse) Descriptor() ([]byte, []int) {
-	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{4}
+	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SplitResponse) GetOutcome() SplitResponse_Outcome {
@@ -525,7 +587,7 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\n" +
 	"\x1bpd/pdpb/statspb/stats.proto\x12\x0ebraid.stats.v1\"$\n" +
 	"\fStatsRequest\x12\x14\n" +
-	"\x05since\x18\x01 \x01(\x04R\x05since\"\x85\x04\n" +
+	"\x05since\x18\x01 \x01(\x04R\x05since\"\xbd\x04\n" +
 	"\n" +
 	"StoreStats\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x12\n" +
@@ -542,10 +604,14 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	" \x01(\bR\n" +
 	"catchingUp\x12%\n" +
 	"\x0erefuses_copies\x18\v \x01(\bR\rrefusesCopies\x12W\n" +
-	"\x0fdeferred_writes\x18\f \x03(\v2..braid.stats.v1.StoreStats.DeferredWritesEntryR\x0edeferredWrites\x1aA\n" +
+	"\x0fdeferred_writes\x18\f \x03(\v2..braid.stats.v1.StoreStats.DeferredWritesEntryR\x0edeferredWrites\x126\n" +
+	"\aclients\x18\r \x01(\v2\x1c.braid.stats.v1.ClientDemandR\aclients\x1aA\n" +
 	"\x13DeferredWritesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x02R\x05value:\x028\x01\"\xe2\x01\n" +
+	"\x05value\x18\x02 \x01(\x02R\x05value:\x028\x01\"B\n" +
+	"\fClientDemand\x12\x1a\n" +
+	"\brequests\x18\x01 \x01(\x02R\brequests\x12\x16\n" +
+	"\x06events\x18\x02 \x01(\x02R\x06events\"\xe2\x01\n" +
 	"\vRegionStats\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
@@ -593,25 +659,27 @@ func file_pd_pdpb_statspb_stats_proto_rawDescGZIP() []byte {
 }
 
 var file_pd_pdpb_statspb_stats_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_pd_pdpb_statspb_stats_proto_msgTypes = make([]protoimpl.MessageInfo, 6)
+var file_pd_pdpb_statspb_stats_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
 var file_pd_pdpb_statspb_stats_proto_goTypes = []any{
 	(SplitResponse_Outcome)(0), // 0: braid.stats.v1.SplitResponse.Outcome
 	(*StatsRequest)(nil),       // 1: braid.stats.v1.StatsRequest
 	(*StoreStats)(nil),         // 2: braid.stats.v1.StoreStats
-	(*RegionStats)(nil),        // 3: braid.stats.v1.RegionStats
-	(*SplitRequest)(nil),       // 4: braid.stats.v1.SplitRequest
-	(*SplitResponse)(nil),      // 5: braid.stats.v1.SplitResponse
-	nil,                        // 6: braid.stats.v1.StoreStats.DeferredWritesEntry
+	(*ClientDemand)(nil),       // 3: braid.stats.v1.ClientDemand
+	(*RegionStats)(nil),        // 4: braid.stats.v1.RegionStats
+	(*SplitRequest)(nil),       // 5: braid.stats.v1.SplitRequest
+	(*SplitResponse)(nil),      // 6: braid.stats.v1.SplitResponse
+	nil,                        // 7: braid.stats.v1.StoreStats.DeferredWritesEntry
 }
 var file_pd_pdpb_statspb_stats_proto_depIdxs = []int32{
-	3, // 0: braid.stats.v1.StoreStats.regions:type_name -> braid.stats.v1.RegionStats
-	6, // 1: braid.stats.v1.StoreStats.deferred_writes:type_name -> braid.stats.v1.StoreStats.DeferredWritesEntry
-	0, // 2: braid.stats.v1.SplitResponse.outcome:type_name -> braid.stats.v1.SplitResponse.Outcome
-	3, // [3:3] is the sub-list for method output_type
-	3, // [3:3] is the sub-list for method input_type
-	3, // [3:3] is the sub-list for extension type_name
-	3, // [3:3] is the sub-list for extension extendee
-	0, // [0:3] is the sub-list for field type_name
+	4, // 0: braid.stats.v1.StoreStats.regions:type_name -> braid.stats.v1.RegionStats
+	7, // 1: braid.stats.v1.StoreStats.deferred_writes:type_name -> braid.stats.v1.StoreStats.DeferredWritesEntry
+	3, // 2: braid.stats.v1.StoreStats.clients:type_name -> braid.stats.v1.ClientDemand
+	0, // 3: braid.stats.v1.SplitResponse.outcome:type_name -> braid.stats.v1.SplitResponse.Outcome
+	4, // [4:4] is the sub-list for method output_type
+	4, // [4:4] is the sub-list for method input_type
+	4, // [4:4] is the sub-list for extension type_name
+	4, // [4:4] is the sub-list for extension extendee
+	0, // [0:4] is the sub-list for field type_name
 }
 
 func init() { file_pd_pdpb_statspb_stats_proto_init() }
@@ -619,15 +687,15 @@ func file_pd_pdpb_statspb_stats_proto_init() {
 	if File_pd_pdpb_statspb_stats_proto != nil {
 		return
 	}
-	file_pd_pdpb_statspb_stats_proto_msgTypes[2].OneofWrappers = []any{}
 	file_pd_pdpb_statspb_stats_proto_msgTypes[3].OneofWrappers = []any{}
+	file_pd_pdpb_statspb_stats_proto_msgTypes[4].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_pd_pdpb_statspb_stats_proto_rawDesc), len(file_pd_pdpb_statspb_stats_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   6,
+			NumMessages:   7,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -639,6 +639,7 @@ type StoreLoad struct {
 	LeaderLoad    float64                `protobuf:"fixed64,8,opt,name=leader_load,json=leaderLoad,proto3" json:"leader_load,omitempty"`
 	RefusesCopies bool                   `protobuf:"varint,9,opt,name=refuses_copies,json=refusesCopies,proto3" json:"refuses_copies,omitempty"` // for lack of disk space
 	Incoming      *Backlog               `protobuf:"bytes,10,opt,name=incoming,proto3" json:"incoming,omitempty"`
+	ClientLoad    *float64               `protobuf:"fixed64,11,opt,name=client_load,json=clientLoad,proto3,oneof" json:"client_load,omitempty"` // requests per second of its own clients; absent if unknown
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -741,6 +742,13 @@ func (x *StoreLoad) GetIncoming() *Backlog {
 		return x.Incoming
 	}
 	return nil
+}
+
+func (x *StoreLoad) GetClientLoad() float64 {
+	if x != nil && x.ClientLoad != nil {
+		return *x.ClientLoad
+	}
+	return 0
 }
 
 // HotSpot is a busy region that no split would relieve.
@@ -1204,7 +1212,7 @@ const file_cmd_internal_admin_adminpb_scheduler_proto_rawDesc = "" +
 	"\vage_seconds\x18\a \x01(\x01R\n" +
 	"ageSeconds\x12\x16\n" +
 	"\x06result\x18\b \x01(\tR\x06result\x12\x18\n" +
-	"\awaiting\x18\t \x01(\tR\awaiting\"\xb4\x02\n" +
+	"\awaiting\x18\t \x01(\tR\awaiting\"\xea\x02\n" +
 	"\tStoreLoad\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04zone\x18\x02 \x01(\tR\x04zone\x12\x14\n" +
@@ -1218,7 +1226,10 @@ const file_cmd_internal_admin_adminpb_scheduler_proto_rawDesc = "" +
 	"leaderLoad\x12%\n" +
 	"\x0erefuses_copies\x18\t \x01(\bR\rrefusesCopies\x123\n" +
 	"\bincoming\x18\n" +
-	" \x01(\v2\x17.braid.admin.v1.BacklogR\bincoming\"_\n" +
+	" \x01(\v2\x17.braid.admin.v1.BacklogR\bincoming\x12$\n" +
+	"\vclient_load\x18\v \x01(\x01H\x00R\n" +
+	"clientLoad\x88\x01\x01B\x0e\n" +
+	"\f_client_load\"_\n" +
 	"\aHotSpot\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x16\n" +
 	"\x06reason\x18\x02 \x01(\tR\x06reason\x12\x10\n" +
@@ -1301,6 +1312,7 @@ func file_cmd_internal_admin_adminpb_scheduler_proto_init() {
 	if File_cmd_internal_admin_adminpb_scheduler_proto != nil {
 		return
 	}
+	file_cmd_internal_admin_adminpb_scheduler_proto_msgTypes[10].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{

@@ -167,6 +167,7 @@ func (s *Service) localStatus(context.Context, *adminpb.SchedulerStatusRequest) 
 		resp.Stores = append(resp.Stores, &adminpb.StoreLoad{
 			Id: uint64(st.ID), Zone: st.Zone, State: st.State, DiskShare: st.DiskShare, Bytes: st.Bytes, Leaders: st.Leaders,
 			ReplicaLoad: st.ReplicaLoad, LeaderLoad: st.LeaderLoad, RefusesCopies: st.RefusesCopies, Incoming: backlogProto(st.Incoming),
+			ClientLoad: st.ClientLoad,
 		})
 	}
 	for _, h := range status.HotSpots {
