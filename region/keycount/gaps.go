@@ -20,6 +20,8 @@ const (
 type gap struct {
 	mvcc.Span
 	since mvcc.Revision
+	// recent says that its deletions were recent when a scan found them.
+	recent bool
 }
 
 type creation struct {

@@ -142,3 +142,25 @@ func TestGapsAreBounded(t *testing.T) {
 		t.Errorf("%d gaps, want %d", n, gapsMax)
 	}
 }
+
+// A few revisions delete thousands of keys each, so none of the deletions gets old.
+func TestLargeRecentDeletionsAreSkipped(t *testing.T) {
+	const rounds, keys, chunkKeys = 20, 200, 16
+	r := newReplica(t, NewCache(Options{Bytes: 1 << 20, ChunkKeys: chunkKeys}))
+	span := mvcc.Span{Start: key(0), End: key(rounds * keys)}
+	for round := range rounds {
+		var batch [][]byte
+		for i := range keys {
+			batch = append(batch, key(round*keys+i))
+		}
+		r.toggle(r.index, batch...)
+		r.toggle(r.index, batch...)
+		r.checkScan(span, r.rev, 1)
+		if visited := r.checkScan(span, r.rev, 1); visited > chunkKeys {
+			t.Fatalf("after round %d, a second read visited %d keys", round, visited)
+		}
+		if visited := r.checkScan(span, r.rev-1, 1); visited > (chunkKeys/2+2)*keys {
+			t.Fatalf("after round %d, a read of the previous revision visited %d keys", round, visited)
+		}
+	}
+}

@@ -79,7 +79,8 @@ type gapLimits struct {
 	keepAfter int64
 	// saveEvery is 1,024 deleted keys. A longer run is kept in parts, before later creations are forgotten.
 	saveEvery int64
-	// recent is 128 revisions. Their deletions join no gap, which concurrent reads at older revisions could not use.
+	// recent is 128 revisions. Their deletions join no older gap, which concurrent reads at older revisions could then
+	// not use. They get gaps of their own only from saveEvery keys on.
 	recent mvcc.Revision
 }
 
@@ -116,9 +117,13 @@ func (g *gapScan) visit(v *mvcc.Version) bool {
 	if g.tombstones && !g.fn(v) {
 		return false
 	}
-	if v.Mod > g.Resolved-g.limits.recent {
+	if v.Mod > g.Resolved {
 		g.endRun()
 		return true
+	}
+	if recent := g.isRecent(v.Mod); recent != g.run.recent {
+		g.endRun()
+		g.run.recent = recent
 	}
 	if g.visited == 0 {
 		g.run.Start = append(g.run.Start[:0], v.Key...)
@@ -136,6 +141,8 @@ func (g *gapScan) visit(v *mvcc.Version) bool {
 	return g.resume == nil
 }
 
+func (g *gapScan) isRecent(rev mvcc.Revision) bool { return rev > g.Resolved-g.limits.recent }
+
 func (g *gapScan) skipGapAt(key []byte) {
 	g.Index.mu.Lock()
 	defer g.Index.mu.Unlock()
@@ -143,13 +150,20 @@ func (g *gapScan) skipGapAt(key []byte) {
 	if !ok || known.since > g.at || g.set != g.Index.gaps {
 		return
 	}
+	if known.recent && g.isRecent(known.since) && !g.run.recent {
+		return // the run takes these keys over instead, and stays old
+	}
 	g.resume = known.End
 	g.run.End = append(g.run.End[:0], known.End...)
 	g.run.since = max(g.run.since, known.since)
 }
 
 func (g *gapScan) endRun() {
-	if g.visited >= g.limits.keepAfter {
+	least := g.limits.keepAfter
+	if g.run.recent {
+		least = g.limits.saveEvery
+	}
+	if g.visited >= least {
 		g.keepRun()
 	}
 	g.visited = 0
@@ -160,7 +174,7 @@ func (g *gapScan) keepRun() {
 	if g.at != mvcc.Latest && g.Floor() > g.at {
 		return
 	}
-	found := gap{mvcc.Span{Start: bytes.Clone(g.run.Start), End: bytes.Clone(g.run.End)}, g.run.since}
+	found := gap{mvcc.Span{Start: bytes.Clone(g.run.Start), End: bytes.Clone(g.run.End)}, g.run.since, g.run.recent}
 	g.Index.mu.Lock()
 	defer g.Index.mu.Unlock()
 	g.set.add(found, g.Resolved)
