@@ -80,8 +80,8 @@ var tableGroups = []tableGroup{
 		kubeLoad("kubernetes-large-pods", false, 30, largePodsSteadyRate),
 	}},
 	{loads: []tableLoad{
-		{name: "lease-revoke", request: "lease", reference: loadBarePut, clientShare: 10, send: sendRevoked},
-		{name: "lease-expire", request: "lease", reference: loadBarePut, clientShare: 10, send: sendExpiring, warmUp: expiringTTL * time.Second},
+		{name: "lease-revoke", request: "lease", reference: loadBarePut, clientShare: 4, send: sendRevoked},
+		{name: "lease-expire", request: "lease", reference: loadBarePut, clientShare: 6, send: sendExpiring, warmUp: expiringTTL * time.Second},
 	}},
 	{fill: fillWith(listedKeys), loads: []tableLoad{
 		{name: "list", request: "page", reference: loadBareGet, clientShare: 30, send: sendLists},
