@@ -68,7 +68,7 @@ func (r *Router) rangeAt(ctx context.Context, req *pb.RangeRequest, span mvcc.Sp
 	paged := early && !etcdrule.HasRevisionFilters(req) && !req.Serializable
 	counted, countRest := false, r.count
 	if paged {
-		countRest = r.countTail
+		countRest = regionCounter{r}.tail
 		if resp.Count, counted = r.counts.get(span, rev); counted {
 			sel.wantCount = false
 		}

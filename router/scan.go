@@ -177,7 +177,7 @@ func (r *Router) count(ctx context.Context, v view, span mvcc.Span) (int64, erro
 	if len(regions) <= 1 {
 		return r.countSpan(ctx, v, span)
 	}
-	each, err := r.countEach(ctx, v, span, regions)
+	each, err := regionCounter{r}.each(ctx, v, span, regions)
 	if err != nil {
 		return 0, err
 	}
@@ -188,8 +188,12 @@ func (r *Router) count(ctx context.Context, v view, span mvcc.Span) (int64, erro
 	return total, nil
 }
 
-// countEach returns the number of keys of a span in each of some regions, even if they have split or merged since.
-func (r *Router) countEach(ctx context.Context, v view, span mvcc.Span, regions []pdpb.Descriptor) ([]int64, error) {
+// regionCounter counts a span region by region.
+type regionCounter struct{ r *Router }
+
+// each returns the number of keys of a span in each of some regions, even if they have split or merged since.
+func (c regionCounter) each(ctx context.Context, v view, span mvcc.Span, regions []pdpb.Descriptor) ([]int64, error) {
+	r := c.r
 	remote := r.readRemote(ctx, regions, func(d *pdpb.Descriptor) *regionpb.ReadRequest { return countRequest(d, v, span) })
 	each := make([]int64, len(regions))
 	err := inParallel(ctx, r.opts.CountWorkers, len(regions), func(ctx context.Context, i int) (err error) {

@@ -38,7 +38,7 @@ func (s *scheduler) balanceReplicas() {
 		}
 		if s.count[MoveReplica] == 0 {
 			s.balance[d].active = false
-			if !s.limitedByClients(d) {
+			if !limitedByClients(s.stores, d) {
 				s.refine(d)
 			}
 		}

@@ -45,8 +45,11 @@ type clientSkew struct {
 	loadedAt   time.Duration // when a store last had clients that could matter
 }
 
-// assessClients sets the room of the stores, and renews their surpluses once those have been out of date for a while.
-func (s *scheduler) assessClients(stores []*storeState) {
+// clientReview weighs the stores' clients against the regions, in one tick.
+type clientReview struct{ *scheduler }
+
+// assess sets the room of the stores, and renews their surpluses once those have been out of date for a while.
+func (s clientReview) assess(stores []*storeState) {
 	if len(stores) == 0 {
 		s.skew = clientSkew{}
 		return
@@ -93,10 +96,10 @@ func outdates(rooms, old []float64) bool {
 }
 
 // clientFloor is the least surplus that counts, in requests per second. It is the least imbalance of other load too.
-func (s *scheduler) clientFloor() float64 { return startBand * s.policy.LoadFloor }
+func (s clientReview) clientFloor() float64 { return startBand * s.policy.LoadFloor }
 
 // surpluses returns each store's surplus at some client rates. There is none unless all stores report their clients.
-func (s *scheduler) surpluses(stores []*storeState, rates []float64) []float64 {
+func (s clientReview) surpluses(stores []*storeState, rates []float64) []float64 {
 	surpluses := make([]float64, len(stores))
 	var sum, sharing float64
 	for i, st := range stores {
@@ -117,7 +120,7 @@ func (s *scheduler) surpluses(stores []*storeState, rates []float64) []float64 {
 }
 
 // regionWork returns the work of all replicas.
-func (s *scheduler) regionWork() (work float64) {
+func (s clientReview) regionWork() (work float64) {
 	for _, r := range s.regions {
 		followers := float64(max(len(r.voters)-1, 0))
 		work += leaderWork*(r.load.Writes+r.load.Leases) + followerWork*followers*r.load.Writes + readWork*r.load.Reads
@@ -127,7 +130,7 @@ func (s *scheduler) regionWork() (work float64) {
 
 // rooms shares the regions' work out so that the stores do equally much, or only serve their clients. The results are
 // relative to the largest share.
-func (s *scheduler) rooms(stores []*storeState, surpluses []float64) []float64 {
+func (s clientReview) rooms(stores []*storeState, surpluses []float64) []float64 {
 	var sorted []float64
 	for i, st := range stores {
 		if s.mayLead(st) {
@@ -149,7 +152,7 @@ func (s *scheduler) rooms(stores []*storeState, surpluses []float64) []float64 {
 
 // limitedByClients reports whether a store's clients alone keep it busier than the others. Evening a load out further
 // by splits would then gain nothing, and make that store's batches smaller.
-func (s *scheduler) limitedByClients(d dimension) bool {
+func limitedByClients(stores []*storeState, d dimension) bool {
 	full := func(st *storeState) bool { return st.usable() && st.clients.room == 0 }
-	return (d == replicaLoad || d == leaderLoad) && slices.ContainsFunc(s.stores, full)
+	return (d == replicaLoad || d == leaderLoad) && slices.ContainsFunc(stores, full)
 }

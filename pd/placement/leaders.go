@@ -172,7 +172,7 @@ func (s *scheduler) balanceLeaders(d dimension) {
 		}
 	}
 	s.balance[d].active = false
-	if !s.limitedByClients(d) {
+	if !limitedByClients(s.stores, d) {
 		s.refine(d)
 	}
 }

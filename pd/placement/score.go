@@ -137,7 +137,7 @@ func (s *scheduler) assessBalance() {
 		s.loadedTicks = 0
 	}
 	s.dedicated = len(stores) >= dedicatedStores && !s.colocation.on && (s.dedicated || s.loadedTicks >= sustainTicks)
-	s.assessClients(stores)
+	clientReview{s}.assess(stores)
 	floors := amounts{replicaLoad: s.policy.LoadFloor, replicaBytes: s.policy.regionBytes(), leaderLoad: s.policy.LoadFloor, leaderCount: 1}
 	for d := range numDimensions {
 		var sum, weights, worst float64
