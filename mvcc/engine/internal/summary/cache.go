@@ -21,9 +21,9 @@ type Cache struct {
 
 	mu        sync.Mutex
 	summaries []summary // in order, and disjoint
-	bytes     int       // two remains of one summary each count in full
-	pending   Run       // is being walked
-	outdated  Run       // covers the records that were added to pending since the walk began
+	bytes     int
+	pending   Run // is being walked
+	outdated  Run // covers the records that were added to pending since the walk began
 }
 
 // NewCache returns an empty cache.
@@ -128,15 +128,33 @@ func (c *Cache) Forget(first, last mvcc.Revision) {
 // replaceLocked replaces the summaries in [i, j), and then drops the oldest until the rest fit.
 func (c *Cache) replaceLocked(i, j int, with []summary) {
 	for _, s := range c.summaries[i:j] {
-		c.bytes -= s.bytes
+		c.bytes -= s.uncache()
 	}
 	for _, s := range with {
-		c.bytes += s.bytes
+		c.bytes += s.cache()
 	}
 	c.summaries = slices.Replace(c.summaries, i, j, with...)
 	dropped := 0
 	for ; c.bytes > c.bytesMax; dropped++ {
-		c.bytes -= c.summaries[dropped].bytes
+		c.bytes -= c.summaries[dropped].uncache()
 	}
 	c.summaries = slices.Delete(c.summaries, 0, dropped)
+}
+
+// cache returns the memory that the summary adds to the cache. The remains of one summary pay once for their slices.
+func (s summary) cache() int {
+	*s.cached++
+	if *s.cached > 1 {
+		return summaryBytes
+	}
+	return s.bytes
+}
+
+// uncache is the inverse of cache.
+func (s summary) uncache() int {
+	*s.cached--
+	if *s.cached > 0 {
+		return summaryBytes
+	}
+	return s.bytes
 }

@@ -124,3 +124,30 @@ func TestLateCommitCostsItsRevision(t *testing.T) {
 		t.Errorf("a reader of two events walks %d records, and the cache %d", got, x.walked)
 	}
 }
+
+// A lagging replica commits into the newest summary many times.
+func TestRemainsShareTheirMemory(t *testing.T) {
+	const records, holes = 20_000, 100
+	x := newIndex(1 << 20)
+	for i := range records {
+		x.add(mvcc.Revision(i), key(i))
+	}
+	limit := mvcc.EventID{Rev: records}
+	for from := (mvcc.EventID{}); from.Before(limit); {
+		run, _, err := x.Next(mvcc.Key([]byte("quiet")), from, limit)
+		if err != nil {
+			t.Fatal(err)
+		}
+		from = run.To
+	}
+	before := x.bytes
+	for i := range mvcc.Revision(holes) {
+		x.Forget(records-2-10*i, records-2-10*i)
+	}
+	if added := x.bytes - before; added != holes*summaryBytes || x.summaries[0].From.Rev != 0 {
+		t.Errorf("%d holes added %d bytes, and the summaries begin at %v", holes, added, x.summaries[0].From)
+	}
+	if x.Forget(0, records); x.bytes != 0 {
+		t.Errorf("%d bytes remain", x.bytes)
+	}
+}

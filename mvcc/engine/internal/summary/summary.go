@@ -41,13 +41,15 @@ type summary struct {
 	ranks []uint16       // for each record, the place of its key in keys
 	parts []mvcc.EventID // the position of every partRecords-th record
 	bytes int
+	// cached counts the summaries in the cache that share these slices. Guarded by Cache.mu.
+	cached *int
 }
 
 var errFull = errors.New("the summary is full")
 
 // summarize describes as much from the start of a run as fits in one summary, and at least one record.
 func summarize(walk Walk, run Run, bytesMax int) (summary, error) {
-	s := summary{Run: run, bytes: summaryBytes}
+	s := summary{Run: run, bytes: summaryBytes, cached: new(int)}
 	arrivals := map[string]uint16{} // the keys, numbered as they first appear
 	err := walk(run, func(at mvcc.EventID, key []byte) error {
 		if n := len(s.ranks); n == recordsMax || n > 0 && s.bytes+recordBytes+keyBytes+len(key) > bytesMax {
