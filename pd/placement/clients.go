@@ -95,7 +95,7 @@ func outdates(rooms, old []float64) bool {
 	return !slices.EqualFunc(rooms, old, near) || slices.Min(rooms) == 1 && slices.Min(old) < 1
 }
 
-// clientFloor is the least surplus that counts, in requests per second. It is the least imbalance of other load too.
+// clientFloor is the part of a surplus that does not count, in requests per second. It is the least imbalance of other load too.
 func (s clientReview) clientFloor() float64 { return startBand * s.policy.LoadFloor }
 
 // surpluses returns each store's surplus at some client rates. There is none unless all stores report their clients.
@@ -111,9 +111,12 @@ func (s clientReview) surpluses(stores []*storeState, rates []float64) []float64
 			sharing++
 		}
 	}
+	// A light load is weighed as one that is worth balancing, so that a few requests do not take a store's whole share.
+	regionWork := max(s.skew.regionWork, s.policy.LoadFloor*(leaderWork+2*followerWork))
 	for i, rate := range rates {
-		if above := rate - (1+clientBand)*sum/sharing; above >= s.clientFloor() && s.skew.regionWork > 0 {
-			surpluses[i] = gatewayWork * above / s.skew.regionWork
+		above := rate - (1+clientBand)*sum/sharing - s.clientFloor()
+		if above > 0 {
+			surpluses[i] = gatewayWork * above / regionWork
 		}
 	}
 	return surpluses

@@ -143,3 +143,16 @@ func TestSharesFollowTheClients(t *testing.T) {
 	w.expectEven(1, 0.25, replicaLoad, leaderLoad)
 	w.expectQuiet(11 * time.Minute)
 }
+
+// One light client is near the rate from which it counts.
+func TestLightClientMovesNothing(t *testing.T) {
+	const regions = 12
+	w := newWorld(t, 3, regions, simRegion{load: Load{Writes: 170.0 / regions}})
+	w.converge(time.Minute)
+	for range 3 {
+		for _, rate := range []float64{200, 140} {
+			w.clients = clientsOn(rate, 2)
+			w.expectQuiet(time.Minute)
+		}
+	}
+}
