@@ -127,14 +127,15 @@ func (h *Hub) sparseInWindow(c *catchup, g *group) bool {
 	h.win.Lock()
 	defer h.win.Unlock()
 	ahead := func(s *source) []*Event {
-		at, _ := slices.BinarySearchFunc(s.events, c.whole+1, func(e *Event, rev mvcc.Revision) int { return cmp.Compare(e.Mod, rev) })
-		return s.events[at:]
+		events := eventsAbove(s.events, c.whole)
+		return events[:len(events)-len(eventsAbove(events, g.frontier))]
 	}
 	total := 0
 	for _, s := range g.sources {
 		total += len(ahead(s))
 	}
-	if total < h.o.ScanRevisions {
+	// The watchers may read the history one by one, and only the window lets them catch up with steady writes.
+	if total < h.o.ScanRevisions*len(c.members) {
 		return false
 	}
 	stride, at, wanted := 1+total/windowSamples, 0, 0

@@ -1,12 +1,21 @@
 package watchsvc
 
-import "braid/mvcc"
+import (
+	"sort"
+
+	"braid/mvcc"
+)
 
 // A watcher gets one response for each revision, as from etcd. But a response costs several times what a small event
 // does, so in a burst it gets a few revisions in each, as it would if it were behind.
 
 // burstRevisions is how many revisions must be released together. A client that waits for each write makes one or two.
 const burstRevisions = 8
+
+// eventsAbove returns the events after a revision.
+func eventsAbove(events []*Event, rev mvcc.Revision) []*Event {
+	return events[sort.Search(len(events), func(i int) bool { return events[i].Mod > rev }):]
+}
 
 // firstRevision returns the events that share the revision of the first.
 func firstRevision(events []*Event) []*Event {

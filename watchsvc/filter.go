@@ -3,7 +3,6 @@ package watchsvc
 import (
 	"bytes"
 	"slices"
-	"sort"
 	"sync/atomic"
 
 	"braid/mvcc"
@@ -14,7 +13,7 @@ import (
 // watcher (W10), and it leaves the window incomplete for other keys (W11).
 
 const (
-	// filterWatchersMax keeps the hub's lock for about 100 µs while a filter's spans are copied.
+	// filterWatchersMax bounds the spans that are sorted under the hub's lock, to a few milliseconds.
 	filterWatchersMax = 16 << 10
 	// filterBytesMax is a quarter of a page, and fits a few thousand keys.
 	filterBytesMax = 256 << 10
@@ -61,7 +60,7 @@ func (s *source) await() {
 }
 
 // Filter revokes the region's filter and returns a new one, or nil if the watchers are too many or cover the region.
-// It also returns the number of watchers, which its cost grows with.
+// It also returns the number of watchers, which its cost grows with. It may wait while events are dispatched.
 func (f *Feed) Filter() (filter *Filter, watchers int) {
 	h, s := f.hub, f.s
 	h.mu.Lock()
@@ -175,7 +174,7 @@ func (f *Feed) Excerpt(after mvcc.Revision, keys keyset.Set, revsMax, bytesMax i
 		x.Gap = true
 		return x
 	}
-	rest := s.events[sort.Search(len(s.events), func(i int) bool { return s.events[i].Mod > after }):]
+	rest := eventsAbove(s.events, after)
 	for revs, size := 0, 0; len(rest) > 0; revs++ {
 		if revs == revsMax || len(x.Events) > 0 && size+rest[0].size() > bytesMax {
 			x.Through = rest[0].Mod - 1

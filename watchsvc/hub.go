@@ -83,7 +83,7 @@ type Options struct {
 	QueueMax, QueueBytesMax int
 	// TotalQueueBytes bounds all queues together (256 MiB). Beyond it, each stream gets 64 KiB.
 	TotalQueueBytes int
-	// BatchRevisions bounds the distinct revisions of one response to a watcher that is behind
+	// BatchRevisions bounds the distinct revisions of one response to a watcher that is behind or in a burst
 	// (1000, as in etcd), BatchBytes its size where it holds more than one revision (256 KiB): a
 	// client must be able to receive it with previous values beside, and it is what the transport
 	// holds for a client that does not read.

@@ -48,7 +48,7 @@ type pollResponse struct {
 func (s *Service) addOptions(plain []byte, p *poll, store raftid.StoreID, now time.Duration) ([]byte, error) {
 	req := &remotepb.PollRequest{Poll: plain, Regions: s.previous.wanted(p.request.regions, now), Lazy: p.mode == lazyPoll, Compress: true}
 	for i, g := range p.segments {
-		filter, sent := g.upstream.filter.next(g.feed, store, s.cfg.FilterEvents)
+		filter, sent := g.upstream.filter.next(store)
 		if filter != nil {
 			p.filters[i], sent.Cursor = filter, uint32(i)
 			req.Filters = append(req.Filters, sent)

@@ -57,23 +57,36 @@ func (f *segmentFilter) observe(u *update, unknownFilter bool) {
 	}
 }
 
-// next returns the filter for a poll, and how it is sent. Both are nil for all keys.
-func (f *segmentFilter) next(feed *watchsvc.Feed, store raftid.StoreID, baseEvents int) (*watchsvc.Filter, *remotepb.Filter) {
-	if isRevoked(f.filter) {
-		f.filter = nil
-	}
+// due reports whether the events have paid for a new filter.
+func (f *segmentFilter) due(baseEvents int) bool {
 	cost := baseEvents + f.watchers
-	if f.filter != nil || f.useless {
+	if f.useless || f.filter != nil && !f.filter.Revoked() {
 		cost *= refreshFactor
 	}
-	if f.events >= cost {
-		f.filter, f.watchers = feed.Filter()
-		f.events, f.useless = 0, f.filter == nil
-		if f.filter != nil {
-			f.identify()
+	return f.events >= cost
+}
+
+// renewFilters makes the filters that are due. It does not hold mu meanwhile, because local replicas need that to
+// apply, and must not wait for the hub.
+func (s *Service) renewFilters(due []*segment) {
+	for _, g := range due {
+		filter, watchers := g.feed.Filter()
+		made := segmentFilter{filter: filter, watchers: watchers, useless: filter == nil}
+		if filter != nil {
+			made.id = idOf(filter.Keys)
 		}
+		s.mu.Lock()
+		if old := &g.upstream.filter; old.id == made.id {
+			made.sentTo = old.sentTo
+		}
+		g.upstream.filter = made
+		s.mu.Unlock()
 	}
-	if f.filter == nil {
+}
+
+// next returns the filter for a poll, and how it is sent. Both are nil for all keys.
+func (f *segmentFilter) next(store raftid.StoreID) (*watchsvc.Filter, *remotepb.Filter) {
+	if f.filter == nil || f.filter.Revoked() {
 		return nil, nil
 	}
 	if f.sentTo == store {
@@ -85,12 +98,6 @@ func (f *segmentFilter) next(feed *watchsvc.Feed, store raftid.StoreID, baseEven
 		sent.Spans = append(sent.Spans, &remotepb.Span{Start: span.Start, End: span.End})
 	}
 	return f.filter, sent
-}
-
-func (f *segmentFilter) identify() {
-	if id := idOf(f.filter.Keys); id != f.id {
-		f.id, f.sentTo = id, 0
-	}
 }
 
 // filterCache holds the filters that subscribers have sent. Its zero value is empty.

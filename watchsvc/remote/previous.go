@@ -26,6 +26,8 @@ const (
 	// previousBytes bounds each of the cache's two generations.
 	previousBytes      = 8 << 20
 	previousEntryBytes = 192
+	// previousReaders is how many regions can be read at once, as many as a stream may prefetch with.
+	previousReaders = watchsvc.PrefetchersMax
 )
 
 type versionKey struct {
@@ -35,6 +37,9 @@ type versionKey struct {
 
 // previousValues caches the values that this store has received or sent. Its zero value is empty.
 type previousValues struct {
+	// reading makes the responses for one region take turns, so that the later ones find the values cached.
+	reading [previousReaders]sync.Mutex
+
 	mu          sync.Mutex
 	wantedUntil map[pdpb.RegionID]time.Duration
 	young, old  map[versionKey]*remotepb.Version
@@ -98,39 +103,47 @@ func (c *previousValues) get(key []byte, at mvcc.Revision) *remotepb.Version {
 // reads are cached for the other subscribers.
 func (s *Service) previousOf(updates []update, regions []uint64) (values []*remotepb.Previous) {
 	budget := s.cfg.PageBytes
-	for _, u := range updates {
-		if _, wanted := slices.BinarySearch(regions, uint64(u.region)); !wanted {
-			continue
+	for i := range updates {
+		if _, wanted := slices.BinarySearch(regions, uint64(updates[i].region)); wanted && len(updates[i].events) > 0 {
+			values, budget = s.appendPrevious(values, &updates[i], budget)
 		}
-		missing := &remotepb.LookupRequest{Region: uint64(u.region)}
-		for _, v := range u.events {
-			if v.Create == v.Mod || budget <= 0 || len(values)+len(missing.Lookups) >= previousPerPoll {
-				continue
-			}
-			l := &remotepb.Lookup{Key: v.Key, Revision: int64(v.Mod - 1)}
-			if cached := s.previous.get(v.Key, v.Mod-1); cached != nil {
-				values = append(values, &remotepb.Previous{Lookup: l, Version: cached})
-				budget -= len(cached.Value) + eventOverheadBytes
-			} else {
-				missing.Lookups = append(missing.Lookups, l)
-			}
-		}
-		if len(missing.Lookups) == 0 {
-			continue
-		}
-		found, err := s.lookUp(missing, budget)
-		if err != nil {
-			s.cfg.Logger.Warn("failed to read previous values", zap.Uint64("region", missing.Region), zap.Error(err))
-			continue
-		}
-		cached := len(values)
-		for i, v := range found.Versions {
-			budget -= len(v.Value) + eventOverheadBytes
-			if missing.Lookups[i].Revision >= found.Floor {
-				values = append(values, &remotepb.Previous{Lookup: missing.Lookups[i], Version: v})
-			}
-		}
-		s.previous.add(values[cached:])
 	}
 	return values
+}
+
+// appendPrevious appends the previous values of one update, and returns what is left of the budget.
+func (s *Service) appendPrevious(values []*remotepb.Previous, u *update, budget int) ([]*remotepb.Previous, int) {
+	reading := &s.previous.reading[uint64(u.region)%previousReaders]
+	reading.Lock()
+	defer reading.Unlock()
+	missing := &remotepb.LookupRequest{Region: uint64(u.region)}
+	for _, v := range u.events {
+		if v.Create == v.Mod || budget <= 0 || len(values)+len(missing.Lookups) >= previousPerPoll {
+			continue
+		}
+		l := &remotepb.Lookup{Key: v.Key, Revision: int64(v.Mod - 1)}
+		if cached := s.previous.get(v.Key, v.Mod-1); cached != nil {
+			values = append(values, &remotepb.Previous{Lookup: l, Version: cached})
+			budget -= len(cached.Value) + eventOverheadBytes
+		} else {
+			missing.Lookups = append(missing.Lookups, l)
+		}
+	}
+	if len(missing.Lookups) == 0 {
+		return values, budget
+	}
+	found, err := s.lookUp(missing, budget)
+	if err != nil {
+		s.cfg.Logger.Warn("failed to read previous values", zap.Uint64("region", missing.Region), zap.Error(err))
+		return values, budget
+	}
+	cached := len(values)
+	for i, v := range found.Versions {
+		budget -= len(v.Value) + eventOverheadBytes
+		if missing.Lookups[i].Revision >= found.Floor {
+			values = append(values, &remotepb.Previous{Lookup: missing.Lookups[i], Version: v})
+		}
+	}
+	s.previous.add(values[cached:])
+	return values, budget
 }

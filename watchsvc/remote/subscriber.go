@@ -8,6 +8,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/mvcc"
+	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/watchsvc"
 )
@@ -52,15 +53,35 @@ type subscription struct {
 
 // subscribe takes the responses that have arrived and sends the polls that are due.
 func (s *Service) subscribe(now time.Duration, send Send) (next time.Duration) {
+	s.renewFilters(s.takeResponses(now))
+	return s.sendPolls(now, send)
+}
+
+// takeResponses finishes the polls that have ended, and returns the segments that are due for a new filter.
+func (s *Service) takeResponses(now time.Duration) (due []*segment) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.syncDirectory()
 	for _, sub := range s.subscriptions {
-		sub.segments = sub.segments[:0]
 		if p := sub.inflight; p != nil && (p.done || now >= p.deadline) {
 			sub.stop(now + pollEvery)
 			s.finish(sub, p, now)
 		}
+	}
+	for _, g := range s.wanted {
+		if g.upstream.filter.due(s.cfg.FilterEvents) && s.hasLevel(pdpb.LevelMembership) {
+			due = append(due, g)
+		}
+	}
+	return due
+}
+
+func (s *Service) sendPolls(now time.Duration, send Send) (next time.Duration) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.syncDirectory() // a local replica may have left while the lock was not held
+	for _, sub := range s.subscriptions {
+		sub.segments = sub.segments[:0]
 	}
 	s.joinRemote()
 	if s.stale.Swap(false) {
