@@ -24,6 +24,9 @@ type watchedPuts struct {
 	verdict verdict
 	ledgers []*ledger     // by part, and then by copy
 	pending [][2]watchPos // by client: its last two puts, the older first
+
+	conn      *clientv3.Client
+	quietKeys []string // by ledger: a key that fires its quiet watch
 }
 
 // watchPos is a revision that some watches must reach.
@@ -38,6 +41,7 @@ func (w *watchedPuts) start(ctx context.Context, r *run) error {
 	w.pending = make([][2]watchPos, r.opts.Clients)
 	// Rounding up makes this the inverse of the division in send.
 	first := func(part int) int64 { return (keys.Space*int64(part) + int64(w.parts) - 1) / int64(w.parts) }
+	w.conn = r.conns[0]
 	var watches []*rangeWatch
 	for i := range w.parts * w.copies {
 		part := i / w.copies
@@ -45,6 +49,7 @@ func (w *watchedPuts) start(ctx context.Context, r *run) error {
 		if w.quiet {
 			from += "/"
 			to = clientv3.GetPrefixRangeEnd(from)
+			w.quietKeys = append(w.quietKeys, from)
 		}
 		l := &ledger{name: fmt.Sprintf("watch %d from %q", i, from), verdict: &w.verdict}
 		w.ledgers = append(w.ledgers, l)
@@ -80,7 +85,15 @@ func (w *watchedPuts) send(ctx context.Context, c *client) error {
 	return err
 }
 
+// check fires the quiet watches once, since one that has stalled would cost nothing either.
 func (w *watchedPuts) check(ctx context.Context) error {
+	for i, key := range w.quietKeys {
+		resp, err := w.conn.Put(ctx, key, "")
+		if err != nil {
+			return fmt.Errorf("failed to fire a quiet watch: %w", err)
+		}
+		w.ledgers[i].wrote([]byte(key), resp.Header.GetRevision(), nil)
+	}
 	for _, l := range w.ledgers {
 		l.check(ctx)
 	}
