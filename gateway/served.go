@@ -2,15 +2,15 @@ package gateway
 
 // Served is what a gateway has done for its clients since its start.
 type Served struct {
-	Requests int64 // calls, and messages received on streams
-	Events   int64 // sent to watchers
+	Requests       int64 // calls, and messages received on streams
+	WatchResponses int64 // with events
 }
 
 // Served returns the server's totals.
 func (s *Server) Served() Served {
 	served := Served{Requests: s.requests.Load()}
 	if s.cfg.Watches != nil {
-		served.Events = int64(s.cfg.Watches.Stats().Events)
+		served.WatchResponses = int64(s.cfg.Watches.Stats().Responses)
 	}
 	return served
 }

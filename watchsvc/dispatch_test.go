@@ -47,8 +47,8 @@ func TestBurstsShareResponses(t *testing.T) {
 					t.Errorf("events through %d have the header %d", next-1, r.Revision)
 				}
 			}
-			if responses != tc.responses {
-				t.Errorf("%d responses, want %d", responses, tc.responses)
+			if counted := hub.Stats().Responses; responses != tc.responses || counted != uint64(responses) {
+				t.Errorf("%d responses, %d counted, want %d", responses, counted, tc.responses)
 			}
 		})
 	}

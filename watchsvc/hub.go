@@ -168,6 +168,7 @@ func (o Options) withDefaults() Options {
 type Stats struct {
 	Streams, Watchers, Behind, PendingEvents int64
 	Events                                   uint64 // taken out of the streams
+	Responses                                uint64 // that had those events
 }
 
 // Hub is the watches of one store.
@@ -213,7 +214,7 @@ type Hub struct {
 
 	watchers, streams, behind, pending atomic.Int64
 	queued                             atomic.Int64 // bytes in all queues
-	sent                               atomic.Uint64
+	sent, responses                    atomic.Uint64
 
 	wake   chan struct{}
 	done   chan struct{}
@@ -542,7 +543,7 @@ func (h *Hub) Current() mvcc.Revision {
 // Stats returns the gauges and counters of now.
 func (h *Hub) Stats() Stats {
 	return Stats{Streams: h.streams.Load(), Watchers: h.watchers.Load(), Behind: h.behind.Load(),
-		PendingEvents: h.pending.Load(), Events: h.sent.Load()}
+		PendingEvents: h.pending.Load(), Events: h.sent.Load(), Responses: h.responses.Load()}
 }
 
 // floorLocked is the highest floor known for some regions. Called with mu held.

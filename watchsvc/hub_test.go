@@ -304,7 +304,7 @@ func TestHubTinyLimits(t *testing.T) {
 			}
 			c.s.Close()
 		}
-		if st := l.hub.Stats(); st != (Stats{Events: st.Events}) {
+		if st := l.hub.Stats(); st != (Stats{Events: st.Events, Responses: st.Responses}) {
 			t.Fatalf("seed %d: after everything was closed at %d: %+v", seed, end, st)
 		}
 		l.hub.Close()

@@ -230,7 +230,10 @@ func (s *Stream) pop() (Response, bool) {
 	}
 	s.addBytesLocked(-r.bytes)
 	s.hub.pending.Add(-int64(len(r.Events)))
-	s.hub.sent.Add(uint64(len(r.Events)))
+	if len(r.Events) > 0 {
+		s.hub.sent.Add(uint64(len(r.Events)))
+		s.hub.responses.Add(1)
+	}
 	signal(s.room)
 	return r, true
 }

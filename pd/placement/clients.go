@@ -10,9 +10,9 @@ import (
 )
 
 const (
-	// eventsPerRequest watch events count as one request. That is an estimate: an event needs no call, admission or
-	// routing, and often shares its message.
-	eventsPerRequest = 4
+	// responsesPerRequest watch responses count as one request. That is an estimate: they need no call, admission or
+	// routing. Events are not counted, because those of a burst share a response and cost little.
+	responsesPerRequest = 4
 	// clientBand is how far a store's clients may be above the mean before they count. The gateways' work is up to
 	// three times the regions', so a smaller difference would already shift the shares by more than startBand.
 	clientBand = 0.2
@@ -33,7 +33,7 @@ type clientLoad struct {
 
 func (c *clientLoad) observe(demand *statspb.ClientDemand) {
 	c.known = demand != nil
-	c.latest = float64(demand.GetRequests()) + float64(demand.GetEvents())/eventsPerRequest
+	c.latest = float64(demand.GetRequests()) + float64(demand.GetWatchResponses())/responsesPerRequest
 }
 
 // clientSkew is the state of the stores' surpluses.

@@ -11,14 +11,14 @@ import (
 	"braid/raftstore/raftid"
 )
 
-// clientDemand makes half of a store's client load from events, and adds up to 15% of noise.
+// clientDemand makes half of a store's client load from watches, and adds up to 15% of noise.
 func (w *world) clientDemand(store raftid.StoreID, swing float64) *statspb.ClientDemand {
 	rate, known := w.clients(store)
 	if !known {
 		return nil
 	}
 	half := float32(rate * swing * (0.85 + 0.3*w.rng.Float64()) / 2)
-	return &statspb.ClientDemand{Requests: half, Events: eventsPerRequest * half}
+	return &statspb.ClientDemand{Requests: half, WatchResponses: responsesPerRequest * half}
 }
 
 // clientsOn divides requests among some stores.

@@ -49,8 +49,8 @@ func (s *Load) Stats(_ context.Context, req *statspb.StatsRequest) (*statspb.Sto
 	elapsed, served := max(now-s.sampled, s.cfg.StatsInterval/2), s.cfg.Served()
 	stats.DeferredWrites = placement.Rates(s.cfg.Deferred(), elapsed)
 	stats.Clients = &statspb.ClientDemand{
-		Requests: float32(float64(served.Requests-s.served.Requests) / elapsed.Seconds()),
-		Events:   float32(float64(served.Events-s.served.Events) / elapsed.Seconds()),
+		Requests:       float32(float64(served.Requests-s.served.Requests) / elapsed.Seconds()),
+		WatchResponses: float32(float64(served.WatchResponses-s.served.WatchResponses) / elapsed.Seconds()),
 	}
 	s.sampled, s.cpu, s.served = now, cpu, served
 	return stats, nil

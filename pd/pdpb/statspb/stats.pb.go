@@ -277,11 +277,11 @@ func (x *StoreStats) GetClients() *ClientDemand {
 
 // ClientDemand is what a store's gateway has served since the last response, per second.
 type ClientDemand struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Requests      float32                `protobuf:"fixed32,1,opt,name=requests,proto3" json:"requests,omitempty"` // calls, and messages on streams
-	Events        float32                `protobuf:"fixed32,2,opt,name=events,proto3" json:"events,omitempty"`     // sent to watchers
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	state          protoimpl.MessageState `protogen:"open.v1"`
+	Requests       float32                `protobuf:"fixed32,1,opt,name=requests,proto3" json:"requests,omitempty"`                                   // calls, and messages on streams
+	WatchResponses float32                `protobuf:"fixed32,2,opt,name=watch_responses,json=watchResponses,proto3" json:"watch_responses,omitempty"` // with events
+	unknownFields  protoimpl.UnknownFields
+	sizeCache      protoimpl.SizeCache
 }
 
 func (x *ClientDemand) Reset() {
@@ -321,9 +321,9 @@ func (x *ClientDemand) GetRequests() float32 {
 	return 0
 }
 
-func (x *ClientDemand) GetEvents() float32 {
+func (x *ClientDemand) GetWatchResponses() float32 {
 	if x != nil {
-		return x.Events
+		return x.WatchResponses
 	}
 	return 0
 }
@@ -608,10 +608,10 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\aclients\x18\r \x01(\v2\x1c.braid.stats.v1.ClientDemandR\aclients\x1aA\n" +
 	"\x13DeferredWritesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x02R\x05value:\x028\x01\"B\n" +
+	"\x05value\x18\x02 \x01(\x02R\x05value:\x028\x01\"S\n" +
 	"\fClientDemand\x12\x1a\n" +
-	"\brequests\x18\x01 \x01(\x02R\brequests\x12\x16\n" +
-	"\x06events\x18\x02 \x01(\x02R\x06events\"\xe2\x01\n" +
+	"\brequests\x18\x01 \x01(\x02R\brequests\x12'\n" +
+	"\x0fwatch_responses\x18\x02 \x01(\x02R\x0ewatchResponses\"\xe2\x01\n" +
 	"\vRegionStats\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x14\n" +
 	"\x05epoch\x18\x02 \x01(\x04R\x05epoch\x12\x18\n" +
