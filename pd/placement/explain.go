@@ -69,7 +69,7 @@ func (m *Memory) Status() (Status, bool) {
 				sizes[st] += r.bytes
 			}
 		}
-		if f := r.unsplit[byLoad]; s.recent(f) && r.load.total() >= s.policy.partLoadMin() {
+		if f := r.unsplit[byLoad]; s.recent(f) && !f.noGain && r.load.total() >= s.policy.partLoadMin() {
 			status.HotSpots = append(status.HotSpots, HotSpot{r.ID, f.reason, f.key, r.load.total()})
 		}
 	}

@@ -4,8 +4,10 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"testing"
+	"time"
 
 	"braid/pd/pdpb/statspb"
+	"braid/raftstore/raftid"
 	"braid/region/load"
 	"braid/region/regionpb"
 )
@@ -43,7 +45,7 @@ func putsAndLeases(leases int) func(sampler) []load.Request {
 func TestSplitByLoadMustPay(t *testing.T) {
 	for name, c := range map[string]struct {
 		draw        func(sampler) []load.Request
-		three, nine bool // whether it is split
+		three, nine bool // whether it is split; the three have idle processors
 	}{
 		"puts":                 {sampler.put, true, true},
 		"revoked leases":       {func(s sampler) []load.Request { return s.lease(1, true) }, false, false},
@@ -80,9 +82,44 @@ func TestSplitByLoadMustPay(t *testing.T) {
 	}
 }
 
+// Only the leader's surplus can spread if every store has a replica, and for writes that is less than smaller batches cost.
+func TestSplitByLoadNeedsMoreProcessors(t *testing.T) {
+	for name, c := range map[string]struct {
+		stores int
+		load   Load
+		cpu    float64 // of every store
+		split  bool
+	}{
+		"writes":                       {3, Load{Writes: 5000}, 0.9, false},
+		"writes and reads":             {3, Load{Writes: 2500, Reads: 2500}, 0.9, false},
+		"renewals":                     {3, Load{Leases: 5000}, 0.9, true},
+		"writes on more stores":        {6, Load{Writes: 5000}, 0.9, true},
+		"many writes on busy stores":   {3, Load{Writes: 20000}, 0.9, false},
+		"many writes beside idle CPUs": {3, Load{Writes: 20000}, 0.3, true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, c.stores, 1, simRegion{load: c.load})
+			for id := range raftid.StoreID(c.stores) {
+				w.store(id + 1).Cpu = c.cpu
+			}
+			w.advance(5 * time.Minute)
+			if split := len(w.dir.Regions) > 1; split != c.split {
+				t.Fatalf("%d regions", len(w.dir.Regions))
+			}
+			if c.split {
+				return
+			}
+			w.expectReason(first, "not split because of too few stores")
+			if s, _ := w.memory.Status(); len(s.HotSpots) > 0 {
+				t.Errorf("more stores would help, but there are hot spots: %+v", s.HotSpots)
+			}
+		})
+	}
+}
+
 func TestExplainWeighsARefusedSplit(t *testing.T) {
 	for want, resp := range map[string]*statspb.SplitResponse{
-		"leases that would be parted from their keys: a split would add 90% to its work, and gain at most 11%": {ExtraWork: 0.9, PartsLeases: true},
+		"leases that would be parted from their keys: a split would add 90% to its work, and gain at most 22%": {ExtraWork: 0.9, PartsLeases: true},
 		"not split because of requests that span its keys":                                                     {}, // from a store of 0.6
 	} {
 		w := newWorld(t, 3, 1, simRegion{load: Load{Writes: 20000}})

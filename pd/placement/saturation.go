@@ -1,5 +1,7 @@
 package placement
 
+import "slices"
+
 const (
 	// saturatedShare is the share of its processors from which a store has none to spare.
 	saturatedShare = 0.95
@@ -26,6 +28,8 @@ func (s *saturation) observe(cpu float64) {
 }
 
 func (s *saturation) recent() bool { return s.remaining > 0 }
+
+func (s *saturation) peak() float64 { return slices.Max(s.latest[:]) }
 
 func (s *saturation) sustained() bool {
 	var sum float64

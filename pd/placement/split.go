@@ -37,12 +37,15 @@ type failedSplit struct {
 	// extraWork is what the split would have added to the region's work, and gain what it could have added to its
 	// throughput otherwise. Both are shares, and zero unless the store weighed them.
 	extraWork, gain float64
+	// noGain is set if the keys could be divided, but the stores are too few to gain from it. That is no hot spot.
+	noGain bool
 }
 
 var splitFailures = map[statspb.SplitResponse_Outcome]string{
 	statspb.SplitResponse_HOT_KEY:      "a single hot key",
 	statspb.SplitResponse_APPEND_POINT: "a sequential append point",
 	statspb.SplitResponse_SPANNING:     "requests that span its keys",
+	statspb.SplitResponse_NO_GAIN:      "too few stores: smaller batches would cost more than spreading them gains",
 	statspb.SplitResponse_NO_KEY:       "too few keys or requests",
 }
 
@@ -68,7 +71,10 @@ func (m *Memory) ObserveSplit(req *statspb.SplitRequest, resp *statspb.SplitResp
 		if resp.PartsLeases {
 			f.reason = "leases that would be parted from their keys"
 		}
-		if resp.ExtraWork > 0 {
+		switch {
+		case resp.Outcome == statspb.SplitResponse_NO_GAIN:
+			f.noGain = true
+		case resp.ExtraWork > 0:
 			f.extraWork, f.gain = float64(resp.ExtraWork), 1/(1-float64(req.GetRelief()))-1
 		}
 		o.Result, r.unsplit[cause] = "not split because of "+f.reason, f
@@ -78,7 +84,9 @@ func (m *Memory) ObserveSplit(req *statspb.SplitRequest, resp *statspb.SplitResp
 func (s *scheduler) requestSplit(o *Operator) {
 	req := &statspb.SplitRequest{Region: uint64(o.Group), Epoch: o.region.Epoch, LoadParts: uint32(o.loadParts), ByKeys: o.byKeys}
 	if o.loadParts > 0 {
-		req.Relief = new(float32(splitRelief(o.region.load, o.loadParts, len(o.region.voters), len(s.usableStores()))))
+		split := planSplit(o.region, o.loadParts, len(s.usableStores()), s.total, &s.policy)
+		// The store is asked even without relief, because its sample also finds hot keys.
+		req.Relief = new(float32(split.relief()))
 	}
 	s.round.Splits = append(s.round.Splits, Split{o.From, req})
 }

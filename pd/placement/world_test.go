@@ -204,6 +204,10 @@ func (w *world) split(req *statspb.SplitRequest) {
 		w.memory.ObserveSplit(req, &statspb.SplitResponse{Outcome: x.outcome, Keys: [][]byte{[]byte("hot")}})
 		return
 	}
+	if req.LoadParts > 0 && req.GetRelief() == 0 {
+		w.memory.ObserveSplit(req, &statspb.SplitResponse{Outcome: statspb.SplitResponse_NO_GAIN})
+		return
+	}
 	for parts := max(2, uint64(req.LoadParts)); parts > 1; parts-- {
 		d := w.descriptor(id)
 		start, end := binary.BigEndian.Uint64(d.Span.Start), binary.BigEndian.Uint64(d.Span.End)

@@ -11,7 +11,7 @@ import (
 // samplePerPartMin is the fewest sampled requests that justify a part.
 const samplePerPartMin = 16
 
-// assumedRelief is that of writes on three stores, where a split gains least.
+// assumedRelief is small, because the cluster may be: it allows only a split that few requests cross.
 const assumedRelief = 0.1
 
 // Divide is DivideWithRelief for a scheduler of 0.6, which does not say what a split gains.
@@ -36,6 +36,9 @@ func DivideWithRelief(sample []Request, parts int, relief float64) *statspb.Spli
 		if oldest.divides(previous, key, parts) && newest.divides(previous, key, parts) {
 			even, previous = append(even, key), key
 		}
+	}
+	if len(even) > 0 && relief <= 0 {
+		return &statspb.SplitResponse{Outcome: statspb.SplitResponse_NO_GAIN}
 	}
 	// Only what leaves the largest part relieves the store that leads it.
 	pays := func(keys keyList) bool {

@@ -32,6 +32,7 @@ const (
 	SplitResponse_APPEND_POINT SplitResponse_Outcome = 3 // the requests move through the key space, and are near keys[0]
 	SplitResponse_SPANNING     SplitResponse_Outcome = 4 // the requests that would cross a new boundary cost more than the split gains
 	SplitResponse_NO_KEY       SplitResponse_Outcome = 5 // too few keys or requests
+	SplitResponse_NO_GAIN      SplitResponse_Outcome = 6 // the keys could be divided, but the request's relief is zero
 )
 
 // Enum value maps for SplitResponse_Outcome.
@@ -43,6 +44,7 @@ var (
 		3: "APPEND_POINT",
 		4: "SPANNING",
 		5: "NO_KEY",
+		6: "NO_GAIN",
 	}
 	SplitResponse_Outcome_value = map[string]int32{
 		"PENDING":      0,
@@ -51,6 +53,7 @@ var (
 		"APPEND_POINT": 3,
 		"SPANNING":     4,
 		"NO_KEY":       5,
+		"NO_GAIN":      6,
 	}
 )
 
@@ -440,7 +443,7 @@ type SplitRequest struct {
 	// Into two parts with equally many keys instead.
 	ByKeys bool `protobuf:"varint,4,opt,name=by_keys,json=byKeys,proto3" json:"by_keys,omitempty"`
 	// The share of the busiest store's work for the region that load_parts equal parts would take off it, if no request
-	// became more costly. Releases through 0.6 neither send nor read it.
+	// crossed a boundary. Releases through 0.6 neither send nor read it.
 	Relief        *float32 `protobuf:"fixed32,5,opt,name=relief,proto3,oneof" json:"relief,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -630,13 +633,13 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"load_parts\x18\x03 \x01(\rR\tloadParts\x12\x17\n" +
 	"\aby_keys\x18\x04 \x01(\bR\x06byKeys\x12\x1b\n" +
 	"\x06relief\x18\x05 \x01(\x02H\x00R\x06relief\x88\x01\x01B\t\n" +
-	"\a_relief\"\x82\x02\n" +
+	"\a_relief\"\x8f\x02\n" +
 	"\rSplitResponse\x12?\n" +
 	"\aoutcome\x18\x01 \x01(\x0e2%.braid.stats.v1.SplitResponse.OutcomeR\aoutcome\x12\x12\n" +
 	"\x04keys\x18\x02 \x03(\fR\x04keys\x12\x1d\n" +
 	"\n" +
 	"extra_work\x18\x03 \x01(\x02R\textraWork\x12!\n" +
-	"\fparts_leases\x18\x04 \x01(\bR\vpartsLeases\"Z\n" +
+	"\fparts_leases\x18\x04 \x01(\bR\vpartsLeases\"g\n" +
 	"\aOutcome\x12\v\n" +
 	"\aPENDING\x10\x00\x12\t\n" +
 	"\x05SPLIT\x10\x01\x12\v\n" +
@@ -644,7 +647,8 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\fAPPEND_POINT\x10\x03\x12\f\n" +
 	"\bSPANNING\x10\x04\x12\n" +
 	"\n" +
-	"\x06NO_KEY\x10\x05B\x17Z\x15braid/pd/pdpb/statspbb\x06proto3"
+	"\x06NO_KEY\x10\x05\x12\v\n" +
+	"\aNO_GAIN\x10\x06B\x17Z\x15braid/pd/pdpb/statspbb\x06proto3"
 
 var (
 	file_pd_pdpb_statspb_stats_proto_rawDescOnce sync.Once
