@@ -69,7 +69,8 @@ func (r *Router) rangeAt(ctx context.Context, req *pb.RangeRequest, span mvcc.Sp
 	counted, countRest := false, r.count
 	if paged {
 		countRest = regionCounter{r}.tail
-		if resp.Count, counted = r.counts.get(span, rev); counted {
+		resp.Count, counted = r.counts.get(span, rev)
+		if counted {
 			sel.wantCount = false
 		}
 	}

@@ -89,6 +89,9 @@ func scaleCommand() *cobra.Command {
 		if err := o.Validate(); err != nil {
 			return &config.UsageError{Msg: config.OneLine(err)}
 		}
+		if fs.Changed("loads") && len(o.Loads) == 0 {
+			return &config.UsageError{Msg: "--loads names no load"}
+		}
 		if plot != "" && !o.Loads.HasRates() {
 			return &config.UsageError{Msg: "--plot needs put in --loads"}
 		}

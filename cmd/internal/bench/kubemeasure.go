@@ -28,7 +28,8 @@ type KubeRun struct {
 // KubeMeasurement is the result of a KubeRun.
 type KubeMeasurement struct {
 	Writes KindReport
-	Failed int64
+	Failed int64            // in the warm-up too
+	Errors map[string]int64 // by text
 	Delays KubeDelays
 }
 
@@ -91,7 +92,7 @@ func (c *ControlPlane) Measure(ctx context.Context, run KubeRun, observe Observe
 	}
 	rep, progress := result.Report, result.Report.Kinds[opProgress]
 	return &KubeMeasurement{
-		Writes: t.writes(rep.Seconds), Failed: rep.Failed() + rep.Unsent,
+		Writes: t.writes(rep.Seconds), Failed: rep.Failed() + rep.Unsent, Errors: rep.Errors,
 		Delays: KubeDelays{Event: rep.Kinds[opWatch].Latency, Progress: progress.Latency, ProgressResponses: progress.Count},
 	}, c.checked.verdict.err()
 }

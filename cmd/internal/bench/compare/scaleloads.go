@@ -60,6 +60,7 @@ type tableSender func(*tableRun, context.Context, bench.Options, bench.Observer)
 type tableSample struct {
 	requests bench.KindReport
 	failed   int64
+	errors   map[string]int64 // by text
 	delays   *bench.KubeDelays
 }
 
@@ -138,7 +139,7 @@ func (t *tableRun) send(ctx context.Context, load bench.Load, run bench.Options,
 	if err != nil {
 		return tableSample{}, nil, err
 	}
-	return tableSample{requests: rep.Kind(load.Name), failed: rep.Failed()}, rep, nil
+	return tableSample{requests: rep.Kind(load.Name), failed: rep.Failed(), errors: rep.Errors}, rep, nil
 }
 
 func sendMix(kind string, keys func(*ScaleOptions) bench.Keys) tableSender {
@@ -205,7 +206,7 @@ func kubeLoad(name string, pinned bool, clientShare int, steadyRate float64) tab
 			if err != nil {
 				return tableSample{}, err
 			}
-			return tableSample{requests: m.Writes, failed: m.Failed, delays: &m.Delays}, nil
+			return tableSample{requests: m.Writes, failed: m.Failed, errors: m.Errors, delays: &m.Delays}, nil
 		}
 	}
 	return tableLoad{name: name, request: "write", reference: loadBarePut, clientShare: clientShare, send: at(0), steady: at(steadyRate)}

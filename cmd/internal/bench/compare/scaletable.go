@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"os"
 	"slices"
 	"sync"
@@ -216,6 +217,9 @@ func (t *tableRun) saturate(ctx context.Context, load tableLoad, detail string, 
 		r.Layout, err = t.servers.layout(ctx)
 	}
 	t.note(fmt.Sprintf("%s: %s %ss per second", title, bench.FormatNumber(r.PerSecond), load.request))
+	for _, text := range slices.Sorted(maps.Keys(sample.errors)) {
+		t.note(fmt.Sprintf("%s: %d failed with %q", title, sample.errors[text], text))
+	}
 	return r, err
 }
 
