@@ -65,7 +65,7 @@ func TestScaleTableRunsOnRealNodes(t *testing.T) {
 }
 
 func TestScaleRefusesBadChoices(t *testing.T) {
-	for _, flags := range []string{"--loads=pot", "--loads=idle --plot=unused.svg", "--binary=/no/file", "--regions=-1", "--nodes=31",
+	for _, flags := range []string{"--loads=pot", "--loads=", "--loads=idle --plot=unused.svg", "--binary=/no/file", "--regions=-1", "--nodes=31",
 		"--before-split", "--loads=table --regions=4", "--loads=list --duration=1ms"} {
 		expectUsageError(t, "bench scale "+flags)
 	}

@@ -75,6 +75,9 @@ var tableGroups = []tableGroup{
 	}},
 	{fill: fillKubernetes(bench.RealisticProfile, tableKubeNodes), loads: []tableLoad{
 		kubeLoad("kubernetes", false, 4, kubeSteadyRate),
+	}},
+	// The scheduler finds another layout for clients on few nodes.
+	{fill: fillKubernetes(bench.RealisticProfile, tableKubeNodes), loads: []tableLoad{
 		kubeLoad("kubernetes-pinned", true, 4, kubeSteadyRate),
 	}},
 	{fill: fillKubernetes(bench.LargePodsProfile, tableLargePods), loads: []tableLoad{

@@ -105,9 +105,6 @@ func (t *tableRun) run(ctx context.Context, sys System, group tableGroup) (rows 
 			}
 		}
 	}
-	if err := t.pauseScheduler(ctx, false); err != nil {
-		return nil, err
-	}
 	for i, load := range group.loads {
 		row, err := t.measure(ctx, load, i == 0)
 		if err != nil {
@@ -162,7 +159,17 @@ func (t *tableRun) awaitIdle(ctx context.Context, limit time.Duration) error {
 func (t *tableRun) measure(ctx context.Context, load tableLoad, first bool) (row ScaleRow, err error) {
 	row = ScaleRow{Load: load.name, System: t.cluster.System, Nodes: t.cluster.Nodes}
 	wait := &layoutWait{run: t, row: &row, first: first, began: time.Now()}
-	row.Result, err = t.saturate(ctx, load, "", t.opts.Duration, func() (bool, error) { return wait.finished(ctx), nil })
+	// The scheduler resumes under the first load, or it would sample the end of the previous one.
+	paused := first
+	row.Result, err = t.saturate(ctx, load, "", t.opts.Duration, func() (bool, error) {
+		if paused {
+			paused = false
+			if err := t.pauseScheduler(ctx, false); err != nil {
+				return false, err
+			}
+		}
+		return wait.finished(ctx), nil
+	})
 	if err != nil || load.steady == nil {
 		return row, err
 	}
