@@ -23,7 +23,7 @@ const (
 
 // pendingPolls are other stores' polls that have not been answered.
 type pendingPolls struct {
-	count atomic.Int32 // of arrived and waiting
+	count atomic.Int32 // of arrived and waiting, and of those whose responses are being built
 
 	mu      sync.Mutex
 	arrived []*pendingPoll
@@ -124,7 +124,11 @@ func (s *Service) publish(now time.Duration) (next time.Duration) {
 func (s *Service) respond(p *pendingPoll, size int) {
 	send := func() { p.reply(encodeResponse(p.updates, s.previousOf(p.updates, p.previous), &p.pollOptions)) }
 	if size >= offloadBytes || size > 0 && len(p.previous) > 0 {
-		s.offload(send)
+		s.polls.count.Add(1) // or retries would pile up responses behind a stalled read
+		s.offload(func() {
+			defer s.polls.count.Add(-1)
+			send()
+		})
 	} else {
 		send()
 	}
