@@ -20,15 +20,21 @@ type Policy struct {
 	// uses BusyShare of its processors or the cluster serves busyFloors times LoadFloor.
 	Colocate  bool
 	BusyShare float64
+	// CoreWrites is the rate of writes from which one region may fill a core. Below it, writes are not split by load
+	// while every store has a replica. Zero splits them all the same.
+	CoreWrites float64
 }
 
-const defaultSplitBytes = 256 << 20
+const (
+	defaultSplitBytes = 256 << 20
+	defaultLoadFloor  = 1000
+)
 
 // DefaultPolicy returns the policy of a node with default flags.
 func DefaultPolicy() Policy {
 	return Policy{
 		Interval: time.Second, RepairAfter: 5 * time.Minute, Rest: 10 * time.Minute, SplitBytes: defaultSplitBytes,
-		LoadFloor: 1000, Colocate: true, BusyShare: 0.6,
+		LoadFloor: defaultLoadFloor, Colocate: true, BusyShare: 0.6, CoreWrites: busyFloors * defaultLoadFloor,
 	}
 }
 

@@ -93,12 +93,12 @@ func TestSplitByLoadNeedsMoreProcessors(t *testing.T) {
 		"writes":                       {3, Load{Writes: 5000}, 0.9, false},
 		"writes and reads":             {3, Load{Writes: 2500, Reads: 2500}, 0.9, false},
 		"renewals":                     {3, Load{Leases: 5000}, 0.9, true},
-		"writes on more stores":        {6, Load{Writes: 5000}, 0.9, true},
+		"writes on more stores":        {4, Load{Writes: 5000}, 0.9, true},
 		"many writes on busy stores":   {3, Load{Writes: 20000}, 0.9, false},
 		"many writes beside idle CPUs": {3, Load{Writes: 20000}, 0.3, true},
 	} {
 		t.Run(name, func(t *testing.T) {
-			w := newWorld(t, c.stores, 1, simRegion{load: c.load})
+			w := newWorld(t, c.stores, 1, simRegion{bytes: DefaultPolicy().SplitBytes / 2, load: c.load}) // large enough to even out the leader counts
 			for id := range raftid.StoreID(c.stores) {
 				w.store(id + 1).Cpu = c.cpu
 			}
@@ -111,15 +111,38 @@ func TestSplitByLoadNeedsMoreProcessors(t *testing.T) {
 			}
 			w.expectReason(first, "not split because of too few stores")
 			if s, _ := w.memory.Status(); len(s.HotSpots) > 0 {
-				t.Errorf("more stores would help, but there are hot spots: %+v", s.HotSpots)
+				t.Errorf("the region is listed as a hot spot: %+v", s.HotSpots)
+			}
+			if s, _ := w.memory.Status(); !s.Operators[0].Declined() {
+				t.Errorf("the first operator ended with %q", s.Operators[0].Result)
 			}
 		})
 	}
 }
 
+// Without relief, a store blames the size of the cluster only if more stores would help.
+func TestRefusedSplitNamesItsLastingCause(t *testing.T) {
+	for want, draw := range map[statspb.SplitResponse_Outcome]func(sampler) []load.Request{
+		statspb.SplitResponse_NO_GAIN:  sampler.put,
+		statspb.SplitResponse_SPANNING: func(s sampler) []load.Request { return s.lease(1, true) },
+		statspb.SplitResponse_HOT_KEY: func(s sampler) []load.Request {
+			return append(s.put(), load.Request{First: []byte("/app/5")}, load.Request{First: []byte("/app/5")})
+		},
+	} {
+		s := sampler{rand.New(rand.NewPCG(1, 1))}
+		var sample []load.Request
+		for len(sample) < load.SampleMax {
+			sample = append(sample, draw(s)...)
+		}
+		if got := load.DivideWithRelief(sample, 3, 0).Outcome; got != want {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	}
+}
+
 func TestExplainWeighsARefusedSplit(t *testing.T) {
 	for want, resp := range map[string]*statspb.SplitResponse{
-		"leases that would be parted from their keys: a split would add 90% to its work, and gain at most 22%": {ExtraWork: 0.9, PartsLeases: true},
+		"leases that would be parted from their keys: a split would add 90% to its work, and gain at most 11%": {ExtraWork: 0.9, PartsLeases: true},
 		"not split because of requests that span its keys":                                                     {}, // from a store of 0.6
 	} {
 		w := newWorld(t, 3, 1, simRegion{load: Load{Writes: 20000}})

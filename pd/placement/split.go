@@ -3,6 +3,7 @@ package placement
 import (
 	"math"
 	"slices"
+	"strings"
 
 	"braid/pd/pdpb/statspb"
 	"braid/raftstore/raftid"
@@ -45,9 +46,15 @@ var splitFailures = map[statspb.SplitResponse_Outcome]string{
 	statspb.SplitResponse_HOT_KEY:      "a single hot key",
 	statspb.SplitResponse_APPEND_POINT: "a sequential append point",
 	statspb.SplitResponse_SPANNING:     "requests that span its keys",
-	statspb.SplitResponse_NO_GAIN:      "too few stores: smaller batches would cost more than spreading them gains",
+	statspb.SplitResponse_NO_GAIN:      "too few stores: each serves it already, so a split would add work and no processor",
 	statspb.SplitResponse_NO_KEY:       "too few keys or requests",
 }
+
+// resultDeclined begins the Result of a split that a store found pointless.
+const resultDeclined = "not split because of "
+
+// Declined reports whether the operator is a split that a store found pointless, which is no failure.
+func (o *Operator) Declined() bool { return strings.HasPrefix(o.Result, resultDeclined) }
 
 // ObserveSplit takes the response to a Split. Success shows in the directory.
 func (m *Memory) ObserveSplit(req *statspb.SplitRequest, resp *statspb.SplitResponse) {
@@ -77,16 +84,19 @@ func (m *Memory) ObserveSplit(req *statspb.SplitRequest, resp *statspb.SplitResp
 		case resp.ExtraWork > 0:
 			f.extraWork, f.gain = float64(resp.ExtraWork), 1/(1-float64(req.GetRelief()))-1
 		}
-		o.Result, r.unsplit[cause] = "not split because of "+f.reason, f
+		o.Result, r.unsplit[cause] = resultDeclined+f.reason, f
 	}
 }
 
 func (s *scheduler) requestSplit(o *Operator) {
 	req := &statspb.SplitRequest{Region: uint64(o.Group), Epoch: o.region.Epoch, LoadParts: uint32(o.loadParts), ByKeys: o.byKeys}
 	if o.loadParts > 0 {
-		split := planSplit(o.region, o.loadParts, len(s.usableStores()), s.total, &s.policy)
 		// The store is asked even without relief, because its sample also finds hot keys.
-		req.Relief = new(float32(split.relief()))
+		relief := 0.0
+		if stores := len(s.usableStores()); mayGain(o.region, stores, &s.policy) {
+			relief = splitRelief(o.region.load, o.loadParts, len(o.region.voters), stores)
+		}
+		req.Relief = new(float32(relief))
 	}
 	s.round.Splits = append(s.round.Splits, Split{o.From, req})
 }
@@ -176,6 +186,8 @@ func (s *scheduler) refine(d dimension) {
 		}
 		// The halves of a third of the limit are too large to be merged again.
 		large := s.policy.SplitBytes > 0 && r.bytes > s.policy.SplitBytes/3 && len(s.regions) < fewRegions*len(stores)
+		// Leaders are counted only once load has spread them, so such a split is one by load in effect (K6).
+		large = large && (d != leaderCount || mayGain(r, len(s.usableStores()), &s.policy))
 		busy := r.load.total() >= loadMin && s.deviation(from, d) > refineBand+s.margin()
 		if (cause == bySize && large || cause == byLoad && busy) && s.halfHelps(d, r, from, stores) {
 			best = r

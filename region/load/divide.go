@@ -11,8 +11,8 @@ import (
 // samplePerPartMin is the fewest sampled requests that justify a part.
 const samplePerPartMin = 16
 
-// assumedRelief is small, because the cluster may be: it allows only a split that few requests cross.
-const assumedRelief = 0.1
+// The relief of writes on three stores, where a split gains least, and on nine.
+const assumedRelief, largeClusterRelief = 0.1, 0.4
 
 // Divide is DivideWithRelief for a scheduler of 0.6, which does not say what a split gains.
 func Divide(sample []Request, parts int) *statspb.SplitResponse {
@@ -25,6 +25,9 @@ func Divide(sample []Request, parts int) *statspb.SplitResponse {
 // moving, and one part would soon have all of it and be split again. The split must also gain more than the requests
 // that cross its boundaries cost (K6). relief is the share of the busiest store's work that equal parts take off it.
 func DivideWithRelief(sample []Request, parts int, relief float64) *statspb.SplitResponse {
+	if relief <= 0 {
+		return whyUndivided(sample, parts)
+	}
 	n, wanted := len(sample), parts
 	if parts = min(parts, n/samplePerPartMin); parts < 2 {
 		return &statspb.SplitResponse{Outcome: statspb.SplitResponse_NO_KEY}
@@ -36,9 +39,6 @@ func DivideWithRelief(sample []Request, parts int, relief float64) *statspb.Spli
 		if oldest.divides(previous, key, parts) && newest.divides(previous, key, parts) {
 			even, previous = append(even, key), key
 		}
-	}
-	if len(even) > 0 && relief <= 0 {
-		return &statspb.SplitResponse{Outcome: statspb.SplitResponse_NO_GAIN}
 	}
 	// Only what leaves the largest part relieves the store that leads it.
 	pays := func(keys keyList) bool {
@@ -57,10 +57,23 @@ func DivideWithRelief(sample []Request, parts int, relief float64) *statspb.Spli
 		return spanning(crossingCost(sample, even))
 	case 2*crossing(sample, append(bytes.Clone(median), 0)) > n:
 		return &statspb.SplitResponse{Outcome: statspb.SplitResponse_SPANNING}
-	case 2*(all.through(median)-all.below(median)) >= n:
+	case all.isHalf(median):
 		return &statspb.SplitResponse{Outcome: statspb.SplitResponse_HOT_KEY, Keys: [][]byte{median}}
 	}
 	return &statspb.SplitResponse{Outcome: statspb.SplitResponse_APPEND_POINT, Keys: [][]byte{newest[len(newest)/2]}}
+}
+
+// whyUndivided responds when a split gains nothing. It says so only if a larger cluster could spread the requests.
+func whyUndivided(sample []Request, parts int) *statspb.SplitResponse {
+	resp := DivideWithRelief(sample, parts, largeClusterRelief)
+	if resp.Outcome != statspb.SplitResponse_SPLIT {
+		return resp
+	}
+	all := sortedKeys(sample)
+	if median := all[len(all)/2]; all.isHalf(median) {
+		return &statspb.SplitResponse{Outcome: statspb.SplitResponse_HOT_KEY, Keys: [][]byte{median}}
+	}
+	return &statspb.SplitResponse{Outcome: statspb.SplitResponse_NO_GAIN}
 }
 
 func spanning(c cost) *statspb.SplitResponse {
@@ -96,6 +109,9 @@ func (l keyList) below(key []byte) int {
 func (l keyList) through(key []byte) int {
 	return sort.Search(len(l), func(i int) bool { return bytes.Compare(l[i], key) > 0 })
 }
+
+// isHalf reports whether a key makes up at least half of the list.
+func (l keyList) isHalf(key []byte) bool { return 2*(l.through(key)-l.below(key)) >= len(l) }
 
 // boundaries returns the quantiles. A key that fills half a part gets a boundary on both sides.
 func (l keyList) boundaries(parts int) (keys [][]byte) {

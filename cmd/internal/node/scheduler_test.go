@@ -19,6 +19,7 @@ import (
 func (c *testCluster) hastenScheduler() {
 	p := &c.tune.scheduler
 	p.Interval, p.LoadFloor, p.BusyShare = 150*time.Millisecond, 10, 0
+	p.CoreWrites = 0
 }
 
 // repeat makes requests until stop is called. They may fail only because of that.

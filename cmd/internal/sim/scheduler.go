@@ -31,6 +31,7 @@ func (w *World) policy() *placement.Policy {
 		return nil
 	}
 	p := placement.DefaultPolicy()
+	p.CoreWrites = 0 // the smallest clusters split too, as if their nodes had processors to spare
 	if w.overload != nil {
 		return &p
 	}

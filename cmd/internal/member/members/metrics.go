@@ -51,6 +51,7 @@ func newMetrics(s *Service) *metrics {
 		m.finished.WithLabelValues(k.String(), "done")
 		m.finished.WithLabelValues(k.String(), "aborted")
 	}
+	m.finished.WithLabelValues(placement.SplitRegion.String(), "declined")
 	return m
 }
 
@@ -59,8 +60,11 @@ func (s *Service) Metrics() prometheus.Collector { return s.metrics }
 
 func (m *metrics) countFinished(o *placement.Operator) {
 	result := "aborted"
-	if o.Result == placement.ResultDone {
+	switch {
+	case o.Result == placement.ResultDone:
 		result = "done"
+	case o.Declined():
+		result = "declined"
 	}
 	m.finished.WithLabelValues(o.Kind.String(), result).Inc()
 }
