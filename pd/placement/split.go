@@ -46,7 +46,7 @@ var splitFailures = map[statspb.SplitResponse_Outcome]string{
 	statspb.SplitResponse_HOT_KEY:      "a single hot key",
 	statspb.SplitResponse_APPEND_POINT: "a sequential append point",
 	statspb.SplitResponse_SPANNING:     "requests that span its keys",
-	statspb.SplitResponse_NO_GAIN:      "too few stores: each serves it already, so a split would add work and no processor",
+	statspb.SplitResponse_NO_GAIN:      "too few stores: all of them hold it, so a split would add work but no CPU; if they are busy, add nodes beyond the number of replicas",
 	statspb.SplitResponse_NO_KEY:       "too few keys or requests",
 }
 

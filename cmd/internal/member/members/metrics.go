@@ -41,7 +41,7 @@ func newMetrics(s *Service) *metrics {
 	m := &metrics{
 		s: s,
 		finished: prometheus.NewCounterVec(prometheus.CounterOpts{
-			Name: "braid_scheduler_operators_total", Help: "Finished operators.",
+			Name: "braid_scheduler_operators_total", Help: "Finished operators: done, aborted, or declined if a split would not help.",
 		}, []string{"kind", "result"}),
 		rounds: prometheus.NewHistogram(prometheus.HistogramOpts{
 			Name: "braid_placement_round_duration_seconds", Help: "Time of one planning round.", Buckets: prometheus.ExponentialBuckets(0.0001, 4, 8),
