@@ -191,7 +191,7 @@ func TestFeatureGates(t *testing.T) {
 			t.Errorf("%v: peers are dialed from %q, want %q; notices %v", tc.args, got, tc.want, p.Notices)
 		}
 	}
-	p := parse(t, []string{"--feature-gates=PriorityRequest=true, SetMemberLocalAddr=true"})
+	p := parse(t, []string{"--feature-gates=PriorityRequest=true,NonBlockingDefrag=true, SetMemberLocalAddr=true"})
 	if len(p.Notices) != 1 || !strings.Contains(p.Notices[0].Text, "PriorityRequest") || strings.Contains(p.Notices[0].Text, "Local") {
 		t.Errorf("notices %v, want one about PriorityRequest", p.Notices)
 	}

@@ -19,8 +19,9 @@ const (
 
 var activeGates = []string{setMemberLocalAddr, initialCorruptCheck, compactHashCheck}
 
-// idleGates are etcd 3.7.3's other feature gates, and why each has no effect.
+// idleGates are the other feature gates of etcd 3.7 and 3.8, and why each has no effect.
 var idleGates = map[string]string{
+	"NonBlockingDefrag":            "defragmentation does not block requests",
 	"StopGRPCServiceOnDefrag":      "defragmentation does not block requests",
 	"TxnModeWriteWithSharedBuffer": whyBolt,
 	"LeaseCheckpoint":              "remaining lease TTLs are always persisted",
