@@ -11,8 +11,33 @@ import (
 const middleTries = 128
 
 // Middle returns a key that divides a span into two parts of about the same size on the disk; nil when it has too
-// few keys there.
+// few keys there. It is as short as possible, because every node holds every boundary, and keys can be very long.
 func (e *Engine) Middle(span mvcc.Span) ([]byte, error) {
+	key, err := middleKey(e, span)
+	if err != nil || key == nil {
+		return nil, err
+	}
+	previous, err := e.edgeKey(mvcc.Span{Start: span.Start, End: key}, true)
+	if err != nil {
+		return nil, err
+	}
+	if previous == nil {
+		previous = span.Start
+	}
+	return shortestAbove(previous, key), nil
+}
+
+// shortestAbove returns the shortest prefix of key that is above low. key must be above low.
+func shortestAbove(low, key []byte) []byte {
+	n := 0
+	for n < len(low) && low[n] == key[n] {
+		n++
+	}
+	return bytes.Clone(key[:n+1])
+}
+
+// middleKey is Middle among the keys that exist.
+func middleKey(e *Engine, span mvcc.Span) ([]byte, error) {
 	whole, err := e.SpanBytes(span)
 	if err != nil {
 		return nil, err

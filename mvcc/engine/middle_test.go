@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"strings"
@@ -100,5 +101,36 @@ func TestBetween(t *testing.T) {
 		if m := between(low, high); m != nil && (bytes.Compare(m, low) <= 0 || high != nil && bytes.Compare(m, high) >= 0) {
 			t.Fatalf("%x is not between %x and %x", m, low, high)
 		}
+	}
+}
+
+func TestMiddleOfLongKeysIsShort(t *testing.T) {
+	e, err := Open(Options{Dir: "d", FS: vfs.NewMem()})
+	if err != nil {
+		t.Fatal(err)
+	}
+	const keys = 400
+	rnd, b := rand.NewChaCha8([32]byte{}), e.NewBatch()
+	for i := range keys {
+		key := append(fmt.Appendf(nil, "/app/%03d", i), make([]byte, 20<<10)...)
+		_, _ = rnd.Read(key[len("/app/000"):]) // never fails
+		rev := mvcc.Revision(i + 2)
+		if err := b.Put(&mvcc.Version{Key: key, Mod: rev, Create: rev, Version: 1}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := errors.Join(b.Commit(), b.Close(), e.Flush()); err != nil {
+		t.Fatal(err)
+	}
+	mid, err := e.Middle(mvcc.Span{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	left, err := e.Count(mvcc.Span{End: mid}, mvcc.Latest)
+	if err = errors.Join(err, e.Close()); err != nil {
+		t.Fatal(err)
+	}
+	if len(mid) > len("/app/000") || left < keys/4 || left > keys*3/4 {
+		t.Errorf("a boundary of %d bytes has %d of %d keys before it", len(mid), left, keys)
 	}
 }
