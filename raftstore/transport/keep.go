@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"sync/atomic"
 	"time"
 
 	"go.uber.org/zap"
@@ -39,7 +40,7 @@ func (p *peer) connect(method string, attempt int) (*connection, error) {
 		release()
 		return nil, err
 	}
-	c.stream, c.close = s, func() { c.cancel(); release(); free() }
+	c.stream, c.close = heardStream{s, &c.silent}, func() { c.cancel(); release(); free() }
 	p.routed.mu.Lock()
 	defer p.routed.mu.Unlock()
 	c.move = make(chan struct{}, 1)
@@ -56,10 +57,11 @@ func (p *peer) replace(c *connection, method string) *connection {
 		case <-c.move:
 		}
 		next, err := p.connect(method, attempt)
+		silent := c.silent.Load()
 		switch {
 		case err != nil:
-			p.t.log.Debug("failed to open another route to a peer", zap.Stringer("store", p.id), zap.Error(err))
-		case c.ctx.Err() != nil || p.better(c.route, next.route):
+			p.t.log.Debug("failed to open another connection to a peer", zap.Stringer("store", p.id), zap.Error(err))
+		case c.ctx.Err() != nil || silent || p.better(c.route, next.route):
 			c.cancel()
 			return next
 		default:
@@ -69,7 +71,34 @@ func (p *peer) replace(c *connection, method string) *connection {
 		case <-c.move: // signalled meanwhile; reroute repeats it if it still holds
 		default:
 		}
+		if silent {
+			c.moveAfter(p.t.cfg.BackoffMax)
+		}
 	}
+}
+
+// moveAfter waits before the next attempt to replace a connection, unless that is asked for sooner.
+func (c *connection) moveAfter(pause time.Duration) {
+	select {
+	case <-c.ctx.Done():
+	case <-c.move:
+	case <-time.After(pause):
+	}
+	signal(c.move)
+}
+
+// heardStream ends its connection's silence with each message that arrives.
+type heardStream struct {
+	grpc.ClientStream
+	silent *atomic.Bool
+}
+
+func (s heardStream) RecvMsg(m any) error {
+	err := s.ClientStream.RecvMsg(m)
+	if err == nil {
+		s.silent.Store(false)
+	}
+	return err
 }
 
 // keep opens a stream again and again, with a pause after each failure, and lets use have it.

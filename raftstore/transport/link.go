@@ -34,31 +34,31 @@ type links struct {
 	mu       sync.Mutex
 	incoming *sendQueue // of the newest incoming link, or nil
 	open     int
-	// endOutgoing cancels the newest outgoing link, which has had no response or acknowledgement for silent polls.
-	endOutgoing context.CancelFunc
-	silent      int
+	// renewOutgoing replaces the newest outgoing link, which has had no response or acknowledgement for silent polls.
+	renewOutgoing func()
+	silent        int
 }
 
-func (l *links) openedOutgoing(end context.CancelFunc) {
+func (l *links) openedOutgoing(renew func()) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.endOutgoing, l.silent = end, 0
+	l.renewOutgoing, l.silent = renew, 0
 }
 
-// confirmOutgoing restarts the count of endIfSilent.
+// confirmOutgoing restarts the count of renewIfSilent.
 func (l *links) confirmOutgoing() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.silent = 0
 }
 
-// endIfSilent counts a poll, and ends an outgoing link that has not been confirmed for so many.
-func (l *links) endIfSilent(polls int) {
+// renewIfSilent counts a poll, and replaces an outgoing link that has not been confirmed for so many.
+func (l *links) renewIfSilent(polls int) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.silent++
-	if l.silent >= polls && l.endOutgoing != nil {
-		l.endOutgoing()
+	if l.silent >= polls && l.renewOutgoing != nil {
+		l.renewOutgoing()
 	}
 }
 
@@ -103,7 +103,7 @@ func (t *Transport) PeerDiskFull() bool {
 // keepLink maintains the outgoing link.
 func (p *peer) keepLink() {
 	p.keep(methodLink, p.retryLink, func(c *connection) error {
-		p.links.openedOutgoing(c.cancel)
+		p.links.openedOutgoing(c.renew)
 		p.links.outgoing.setUp(true)
 		defer p.links.outgoing.setUp(false)
 		defer p.t.routes.broken(p.id, route.Outgoing)
@@ -120,7 +120,8 @@ func (t *Transport) serveLink(p *peer, s grpc.ServerStream) error {
 	p.links.mu.Unlock()
 	ctx, cancel := context.WithCancel(s.Context())
 	send := func() error { return p.sendResponses(ctx, s, q) }
-	err := p.runLink(cancel, s, send, func(flags byte, missing []raftid.StoreID) { p.takeProbe(q, flags, missing) })
+	pad := &padder{peer: p}
+	err := p.runLink(cancel, s, send, func(flags byte, missing []raftid.StoreID) { p.takeProbe(q, pad, flags, missing) })
 	p.links.mu.Lock()
 	defer p.links.mu.Unlock()
 	if p.links.incoming == q {

@@ -40,6 +40,13 @@ func (p *peer) reached() {
 	p.revive()
 }
 
+// hasResponded reports whether the peer's present process has ever been reached.
+func (p *peer) hasResponded() bool {
+	p.life.Lock()
+	defer p.life.Unlock()
+	return p.life.answered
+}
+
 // stalled notes a probe that says that the peer cannot write. Its responses to calls may have counted for up to an
 // interval since then, which must not delay the verdict.
 func (p *peer) stalled() {

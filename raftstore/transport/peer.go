@@ -51,6 +51,7 @@ type peer struct {
 	routed    routedStreams
 	dialBacks dialBacks
 	served    servedCalls
+	padding   paddingCauses
 	direct    atomic.Bool // the direct route works
 	diskFull  atomic.Bool // according to its last probe
 
@@ -153,6 +154,7 @@ func (p *peer) open(ctx context.Context, method string, r route.Route, attempt i
 	if p.t.cfg.Metrics.Dialed != nil {
 		p.t.cfg.Metrics.Dialed(streamOfMethod[method])
 	}
+	p.padding.dialed.Add(1)
 	conn, addr, err := p.dial(r, attempt)
 	if err != nil {
 		return nil, nil, err
@@ -209,7 +211,7 @@ func (p *peer) sendFrames() {
 		pings := &pingClock{origin: time.Now()}
 		var watchdog sync.WaitGroup
 		defer watchdog.Wait()
-		watchdog.Go(func() { p.endIfSilent(c.ctx, pings.silence) })
+		watchdog.Go(func() { p.renewIfSilent(c.ctx, pings.silence) })
 		answers := make(chan error, 1)
 		go func() {
 			answers <- p.receivePongs(c, pings)
@@ -248,18 +250,19 @@ func (p *peer) receivePongs(c *connection, pings *pingClock) error {
 func (p *peer) pump(c *connection, pings *pingClock) error {
 	tick := time.NewTicker(p.t.cfg.PingInterval)
 	defer tick.Stop()
-	err := p.sendPing(c.stream, pings.next(0))
+	pad := padder{peer: p}
+	err := p.sendPing(c.stream, pad.extend(pings.next(0)))
 	for err == nil {
 		select {
 		case <-c.ctx.Done():
 			return nil
 		case <-p.pingNow:
-			err = p.sendPing(c.stream, pings.next(route.SuspectTicks*p.t.cfg.PingInterval/looksPerPing))
+			err = p.sendPing(c.stream, pad.extend(pings.next(route.SuspectTicks*p.t.cfg.PingInterval/looksPerPing)))
 		case <-tick.C:
 			// Probes say nothing about a tunnel.
 			due := c.route != route.Direct || p.t.routes.takePing(p.id)
 			if due {
-				err = p.sendPing(c.stream, pings.next(0))
+				err = p.sendPing(c.stream, pad.extend(pings.next(0)))
 			}
 		case <-p.frames.some:
 			p.use()
@@ -287,9 +290,9 @@ func (p *peer) sendQueued(s messageStream, stream Stream, q *sendQueue) error {
 	return s.SendMsg(b)
 }
 
-// endIfSilent ends the stream of frames when its pings go unanswered. The stream of requests has no pings, and
+// renewIfSilent replaces the stream of frames when its pings go unanswered. The stream of requests has no pings, and
 // is reopened with it: after a partition, TCP would retransmit on the old connection only much later.
-func (p *peer) endIfSilent(ctx context.Context, silence func() time.Duration) {
+func (p *peer) renewIfSilent(ctx context.Context, silence func() time.Duration) {
 	tick := time.NewTicker(p.t.cfg.DownAfter)
 	defer tick.Stop()
 	for {

@@ -23,7 +23,7 @@ func encodePong(pingPayload []byte) []byte {
 
 // roundTrip returns false if the response has no valid timestamp.
 func roundTrip(pong []byte, now time.Duration) (time.Duration, bool) {
-	if len(pong) != 1+timestampBytes {
+	if len(pong) < 1+timestampBytes { // padding may follow
 		return 0, false
 	}
 	sent := time.Duration(binary.BigEndian.Uint64(pong[1:]))

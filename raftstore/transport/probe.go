@@ -73,6 +73,7 @@ func (p *peer) sendProbes(ctx context.Context, s messageStream) error {
 	due := time.NewTimer(0)
 	defer due.Stop()
 	var last time.Time
+	pad := padder{peer: p}
 	for {
 		probe := true
 		select {
@@ -86,6 +87,7 @@ func (p *peer) sendProbes(ctx context.Context, s messageStream) error {
 		if probe {
 			last = time.Now()
 			due.Reset(interval)
+			pad.queue(q)
 			q.push(p.t.probe(p.t.routes.probeFlags(p.id)))
 		}
 		if err := p.sendQueued(s, StreamLink, q); err != nil {
@@ -107,8 +109,9 @@ func (p *peer) takeResponse(flags byte, missing []raftid.StoreID) {
 }
 
 // takeProbe handles a probe on an incoming link, whose queue is q.
-func (p *peer) takeProbe(q *sendQueue, flags byte, missing []raftid.StoreID) {
+func (p *peer) takeProbe(q *sendQueue, pad *padder, flags byte, missing []raftid.StoreID) {
 	if flags&probeNoResponse == 0 {
+		pad.queue(q)
 		q.push(p.t.probe(probeTwoWay))
 	}
 	if flags&probeTwoWay != 0 {

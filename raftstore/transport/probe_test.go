@@ -70,7 +70,7 @@ func TestProbeIsAnsweredUnlessItDeclines(t *testing.T) {
 	for flags, want := range map[byte]int{0: 1, probeTwoWay: 1, probeTwoWay | probeAcknowledges: 1, probeTwoWay | probeNoResponse: 0} {
 		q := newSendQueue(linkQueueBytes)
 		q.setUp(true)
-		tr.peer(2).takeProbe(q, flags, nil)
+		tr.peer(2).takeProbe(q, &padder{peer: tr.peer(2)}, flags, nil)
 		if got := len(q.takeFrames(batchBytes)); got != want {
 			t.Errorf("flags %b: %d responses, want %d", flags, got, want)
 		}
@@ -239,7 +239,7 @@ func TestHeartbeatsAreCopiedOffASilentLink(t *testing.T) {
 	for tick := 1; tick <= route.SuspectTicks; tick++ {
 		tr.routes.tick(false)
 		tr.routes.responded(2)
-		p.links.endIfSilent(2 * tr.looksMax)
+		p.links.renewIfSilent(2 * tr.looksMax)
 		p.reroute()
 		tr.SendHeartbeats(2, []byte{0})
 		copied := len(p.frames.takeFrames(batchBytes)) > 0

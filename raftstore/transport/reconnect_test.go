@@ -40,7 +40,7 @@ func TestStreamsReopenWithTheLink(t *testing.T) {
 	}
 	await("at the start")
 	eventually(t, "links", func() bool { return nodes[0].peer(2).direct.Load() && nodes[1].peer(1).direct.Load() })
-	time.Sleep(100 * time.Millisecond) // so that the links do not time out at a tick of endIfSilent
+	time.Sleep(100 * time.Millisecond) // so that the links do not time out at a tick of renewIfSilent
 	ways[0].Forget()
 	ways[1].Forget()
 	await("after the connections died")
@@ -57,4 +57,66 @@ func TestAbandonedSequenceIsFreed(t *testing.T) {
 		defer served.mu.Unlock()
 		return served.server == nil
 	})
+}
+
+// After a pause, new connections may fail where the old ones work, as when a certificate has expired.
+func TestSilentConnectionsStayUntilTheyAreReplaced(t *testing.T) {
+	var ways [2]*transporttest.Proxy
+	nodes := cluster(t, 2, func(i int, c *Config) {
+		c.DownAfter = 200 * time.Millisecond
+		other := raftid.StoreID(2 - i)
+		ways[i] = transporttest.NewProxy(t, strings.TrimPrefix(c.Peers[other][0], "http://"))
+		c.Peers = map[raftid.StoreID][]string{other: {"http://" + ways[i].Addr()}}
+	}, echoCalls)
+	served := func() bool {
+		for i, n := range nodes {
+			other := raftid.StoreID(2 - i)
+			if _, err := n.Call(t.Context(), other, 40, nil); err != nil || !n.Direct(other) || !n.Send(other, KindRaft, nil) {
+				return false
+			}
+		}
+		return true
+	}
+	eventually(t, "service", served)
+	var releases []func()
+	for _, way := range ways {
+		way.RefuseNew()
+		releases = append(releases, way.Hold())
+	}
+	// Each store tries to replace its link, its stream of frames and its stream of calls.
+	eventually(t, "many attempts to reconnect", func() bool { return ways[0].Refused() > 30 && ways[1].Refused() > 30 })
+	for _, release := range releases {
+		release()
+	}
+	eventually(t, "service after the pause", served)
+}
+
+// A store whose large packets are lost can commit nothing, so it must count as down although small messages pass.
+func TestPathThatLosesLargeMessagesIsDown(t *testing.T) {
+	var ways [2]*transporttest.Proxy
+	nodes := cluster(t, 2, func(i int, c *Config) {
+		c.DownAfter = 200 * time.Millisecond
+		other := raftid.StoreID(2 - i)
+		ways[i] = transporttest.NewProxy(t, strings.TrimPrefix(c.Peers[other][0], "http://"))
+		c.Peers = map[raftid.StoreID][]string{other: {"http://" + ways[i].Addr()}}
+	}, echoCalls)
+	both := func(alive bool) func() bool {
+		return func() bool { return nodes[0].Alive(2) == alive && nodes[1].Alive(1) == alive }
+	}
+	eventually(t, "responses", func() bool { return nodes[0].peer(2).hasResponded() && nodes[1].peer(1).hasResponded() })
+	for _, way := range ways {
+		way.StallAbove(1400)
+		way.Unblock() // as TCP ends the connections that are stuck
+	}
+	eventually(t, "that both are down", both(false))
+	for dialed := nodes[0].peer(2).padding.dialed.Load(); nodes[0].peer(2).padding.dialed.Load() < dialed+10; {
+		if nodes[0].Direct(2) && nodes[0].ConnectedFor(2) > 2*nodes[0].cfg.DownAfter {
+			t.Fatal("new connections revived the peer")
+		}
+		<-time.After(time.Millisecond)
+	}
+	for _, way := range ways {
+		way.StallAbove(0)
+	}
+	eventually(t, "that both are alive again", both(true))
 }

@@ -3,6 +3,7 @@ package transport
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 
 	"braid/raftstore/raftid"
 	"braid/raftstore/route"
@@ -148,9 +149,18 @@ type routedStream struct {
 	cancel context.CancelFunc
 	// move is signalled when an open stream should be replaced. It is nil while the stream opens, and for snapshots.
 	move chan struct{}
+	// silent is set from renew until the next message. A new connection on the same route then replaces the stream too.
+	silent atomic.Bool
 	// A snapshot cannot resume, so it leaves its route only after that has failed for DownAfter.
 	snapshot bool
 	failed   int // consecutive looks
+}
+
+// renew dials a successor for an open stream that has fallen silent. The stream ends only once that has passed the
+// handshake: the peer may have merely paused, and a certificate may have expired since the stream was opened.
+func (s *routedStream) renew() {
+	s.silent.Store(true)
+	signal(s.move)
 }
 
 // follow lets reroute manage a stream until release is called.
@@ -200,12 +210,15 @@ func (p *peer) reroute() (detour bool) {
 	return works && current != route.Direct
 }
 
-// reopenStreams ends the streams of frames and requests.
+// reopenStreams replaces the streams of frames and requests.
 func (p *peer) reopenStreams() {
 	p.routed.mu.Lock()
 	defer p.routed.mu.Unlock()
 	for s := range p.routed.streams {
-		if !s.snapshot {
+		switch {
+		case s.move != nil:
+			s.renew()
+		case !s.snapshot:
 			s.cancel()
 		}
 	}

@@ -98,6 +98,7 @@ func (t *Transport) accept(s grpc.ServerStream, f func(*peer, grpc.ServerStream)
 func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 	p.joined()
 	defer p.lost()
+	pad := padder{peer: p}
 	for {
 		var b []byte
 		if err := s.RecvMsg(&b); err != nil {
@@ -119,7 +120,7 @@ func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 		}
 		if pong != nil && p.shouldPong() {
 			t.countMessage(TrafficPing)
-			if err := s.SendMsg(pong); err != nil {
+			if err := s.SendMsg(pad.extend(pong)); err != nil {
 				return err
 			}
 		}
@@ -129,6 +130,10 @@ func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 // deliver passes a frame to its handler. Raft messages from a store that counts as down are dropped: they would
 // keep it the leader although no response reaches it.
 func (p *peer) deliver(kind Kind, payload []byte) {
+	if kind == kindPadding {
+		p.padding.receive(payload)
+		return
+	}
 	if kind.raft() && !p.alive.Load() {
 		p.t.receiveFailed(p.id)
 		return

@@ -52,7 +52,7 @@ func trafficOf(s Stream, message []byte) Traffic {
 	switch {
 	case s == StreamFrames:
 		return TrafficFrames
-	case Kind(message[1]) == kindProbe:
+	case Kind(message[1]) == kindProbe || Kind(message[1]) == kindPadding:
 		return TrafficProbe
 	}
 	return TrafficHeartbeats

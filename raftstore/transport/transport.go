@@ -240,7 +240,7 @@ func New(cfg Config) (*Transport, error) {
 // Handle registers the receiver of a kind of frames. It is called on the stream's goroutine, must
 // not block long, and may keep the payload.
 func (t *Transport) Handle(kind Kind, f func(from raftid.StoreID, payload []byte)) {
-	if t.started.Load() || kind == kindPing || kind >= kindProbe || t.frames[kind] != nil {
+	if t.started.Load() || kind == kindPing || kind >= kindPadding || t.frames[kind] != nil {
 		panic(fmt.Sprintf("transport: kind %d is registered twice or too late", kind))
 	}
 	t.frames[kind] = f
@@ -380,7 +380,7 @@ func (t *Transport) watch() {
 		t.routes.tick(time.Since(due) > interval/2)
 		for _, p := range *t.peers.Load() {
 			// After a partition, a new connection works sooner than TCP's next retransmission.
-			p.links.endIfSilent(2*t.looksMax + t.routes.patience(p.id))
+			p.links.renewIfSilent(2*t.looksMax + t.routes.patience(p.id))
 			if t.routes.late(p.id) {
 				signal(p.probeNow)
 				signal(p.pingNow)

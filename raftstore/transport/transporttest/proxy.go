@@ -23,6 +23,10 @@ type Proxy struct {
 	mute    bool // only responses are lost
 	closed  bool
 
+	refusing bool
+	refused  int
+	bytesMax int // of one read, unless zero
+
 	forgotten map[net.Conn]bool
 }
 
@@ -39,6 +43,10 @@ func NewProxy(t testing.TB, to string) *Proxy {
 			in, err := l.Accept()
 			if err != nil {
 				return
+			}
+			if p.refuses() {
+				_ = in.Close() // nothing was sent
+				continue
 			}
 			out, err := net.Dial("tcp", to)
 			if err != nil {
@@ -92,6 +100,37 @@ func (p *Proxy) Forget() {
 	}
 }
 
+// RefuseNew closes every connection from now on before it reaches the store. The open ones continue.
+func (p *Proxy) RefuseNew() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.refusing = true
+}
+
+// Refused counts the connections that RefuseNew has closed.
+func (p *Proxy) Refused() int {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.refused
+}
+
+func (p *Proxy) refuses() bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.refusing {
+		p.refused++
+	}
+	return p.refusing
+}
+
+// StallAbove stops a direction of a connection for good once more than so many bytes arrive at once, as a path with a
+// wrong MTU does. Zero lets new connections carry anything again.
+func (p *Proxy) StallAbove(bytes int) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.bytesMax = bytes
+}
+
 // Hold delays all traffic until release is called. Nothing is lost.
 func (p *Proxy) Hold() (release func()) {
 	p.held.Lock()
@@ -130,7 +169,7 @@ func (p *Proxy) copy(dst, src net.Conn, responses bool) {
 			_, _ = dst.Close(), src.Close()
 		}
 	}()
-	b := make([]byte, 64<<10)
+	b, stalled := make([]byte, 64<<10), false
 	for {
 		n, err := src.Read(b)
 		if err != nil {
@@ -138,7 +177,8 @@ func (p *Proxy) copy(dst, src net.Conn, responses bool) {
 		}
 		p.held.RLock()
 		p.mu.Lock()
-		blocked := p.blocked || p.mute && responses || p.forgotten[src]
+		stalled = stalled || p.bytesMax > 0 && n > p.bytesMax
+		blocked := stalled || p.blocked || p.mute && responses || p.forgotten[src]
 		p.mu.Unlock()
 		p.held.RUnlock()
 		if blocked {

@@ -83,7 +83,7 @@ func (c *Cluster) partitions() []Finding {
 func partition(m *doctorpb.Member, dialers, targets []string) *Finding {
 	f := &Finding{
 		Code: "partition", Severity: Warning, Area: Raft, Summary: fmt.Sprintf("%s cannot reach %s", Count(len(dialers), "running peer"), name(m)),
-		Next: []Step{{"Check routes, firewalls and certificates for the peer URLs.", "etcdctl member list --consistency=s -w table"}},
+		Next: []Step{{"Check routes, firewalls, the MTU and certificates for the peer URLs.", "etcdctl member list --consistency=s -w table"}},
 	}
 	if len(targets) > 0 {
 		f.Summary = fmt.Sprintf("%s cannot reach %s", name(m), Count(len(targets), "running peer"))
