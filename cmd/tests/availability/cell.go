@@ -145,6 +145,9 @@ func (c *cluster) startLoad(ctx context.Context, r *result) (stop func()) {
 		if c.cell.condition.largeValues && node == c.follower {
 			ops = append(ops, operation{"large put", func(ctx context.Context) error { return client.putLarge(ctx, key(c.sharedRegion, "large")) }})
 		}
+		if c.cell.condition.sick {
+			ops = append(ops, client.objectPuts(len(c.Nodes))...)
+		}
 		perRound[node] = len(ops)
 		loading.Go(func() { client.load(ctx, stopped, origin, ops) })
 	}
@@ -157,8 +160,15 @@ func (c *cluster) startLoad(ctx context.Context, r *result) (stop func()) {
 			if node == c.target {
 				s = &r.Target
 			}
-			s.add(client.history, perRound[node])
-			for _, p := range client.history.Probes {
+			judged := client.history
+			if grace := c.cell.condition.grace(); grace > 0 {
+				judged = judged.since(warmUp + grace)
+			}
+			s.add(judged, perRound[node])
+			if node == c.target && c.cell.condition.sick {
+				continue // its probes may fail for a moment longer than its requests
+			}
+			for _, p := range judged.Probes {
 				if client.history.wrong(p) {
 					r.WrongProbes[p.Path]++
 				}

@@ -23,6 +23,8 @@ const (
 	// round is the interval at which a client repeats each operation and each probe.
 	round           = 500 * time.Millisecond
 	largeValueBytes = 256 << 10
+	// objectBytes exceed one packet, as most Kubernetes objects do.
+	objectBytes = 2 << 10
 )
 
 // client talks to one node and records what it sees.
@@ -90,9 +92,21 @@ func (c *client) operations(node, regions int) []operation {
 	return ops
 }
 
-// putLarge writes a value that compression does not shrink.
+// objectPuts returns a put of objectBytes for each region.
+func (c *client) objectPuts(regions int) (ops []operation) {
+	for region := range regions {
+		ops = append(ops, operation{fmt.Sprint("object r", region), func(ctx context.Context) error { return c.putRandom(ctx, key(region, "object"), objectBytes) }})
+	}
+	return ops
+}
+
 func (c *client) putLarge(ctx context.Context, key string) error {
-	value := make([]byte, largeValueBytes)
+	return c.putRandom(ctx, key, largeValueBytes)
+}
+
+// putRandom writes a value that compression does not shrink.
+func (c *client) putRandom(ctx context.Context, key string, bytes int) error {
+	value := make([]byte, bytes)
 	rand.Read(value)
 	_, err := c.etcd.Put(ctx, key, string(value))
 	return err

@@ -13,6 +13,9 @@ import (
 // faultDuration is 12 default election timeouts. It outlasts a request's timeout and a lease's deadline.
 const faultDuration = 12 * time.Second
 
+// sickGrace is how long a cluster may take to notice a sick member. The fault then lasts for faultDuration more.
+const sickGrace = 10 * time.Second
+
 // role names a node by what it does when the fault begins.
 type role int
 
@@ -33,11 +36,20 @@ type condition struct {
 	// largeValues adds large puts to the load.
 	largeValues bool
 	strace      bool
+	// sick makes the target unfit although it runs. Only the other nodes' clients are judged, from sickGrace on.
+	sick bool
 	// inject returns when the fault is over.
 	inject func(context.Context, *cluster) error
 }
 
 func (c condition) electionTimeout() time.Duration { return max(c.election, time.Second) }
+
+func (c condition) grace() time.Duration {
+	if c.sick {
+		return sickGrace
+	}
+	return 0
+}
 
 // requestTimeout is etcdctl's default, unless the operator has chosen to wait longer for a leader.
 func (c condition) requestTimeout() time.Duration { return max(c.election, 5*time.Second) }
@@ -45,6 +57,8 @@ func (c condition) requestTimeout() time.Duration { return max(c.election, 5*tim
 var (
 	cut     = netns.Link{Loss: 1}
 	refused = netns.Link{Refuse: true}
+	// lowMTU is a path through an overlay network whose headers the nodes do not allow for.
+	lowMTU = netns.Link{PacketBytesMax: 1400}
 )
 
 var conditions = []condition{
@@ -60,6 +74,10 @@ var conditions = []condition{
 	{name: "dropped-to-follower", target: follower, inject: links(func(c *cluster) { c.mesh.Set(c.leader, c.follower, cut) })},
 	{name: "cut-followers", inject: links(func(c *cluster) { c.setBetween(c.follower, c.second, cut) })},
 	{name: "cut-leader-follower", target: follower, inject: links(func(c *cluster) { c.setBetween(c.leader, c.follower, cut) })},
+	{name: "mtu-leader", target: leader, sick: true, inject: loseLargePackets(true, true)},
+	{name: "mtu-follower", target: follower, sick: true, inject: loseLargePackets(true, true)},
+	{name: "mtu-from-follower", target: follower, sick: true, inject: loseLargePackets(true, false)},
+	{name: "mtu-to-follower", target: follower, sick: true, inject: loseLargePackets(false, true)},
 	{name: "slow-disk-leader", target: leader, strace: true, inject: slowDisk},
 	{name: "slow-disk-follower", target: follower, strace: true, inject: slowDisk},
 	{name: "paused-leader", target: leader, inject: pause},
@@ -74,7 +92,7 @@ func links(set func(*cluster)) func(context.Context, *cluster) error {
 	return func(ctx context.Context, c *cluster) error {
 		set(c)
 		defer c.mesh.Heal()
-		if err := proc.Wait(ctx, faultDuration); err != nil {
+		if err := proc.Wait(ctx, c.cell.condition.grace()+faultDuration); err != nil {
 			return err
 		}
 		if c.mesh.Affected() == 0 {
@@ -82,6 +100,20 @@ func links(set func(*cluster)) func(context.Context, *cluster) error {
 		}
 		return nil
 	}
+}
+
+// loseLargePackets affects the packets from the target, those to it, or both.
+func loseLargePackets(from, to bool) func(context.Context, *cluster) error {
+	return links(func(c *cluster) {
+		for other := range c.Nodes {
+			if from {
+				c.mesh.Set(c.target, other, lowMTU)
+			}
+			if to {
+				c.mesh.Set(other, c.target, lowMTU)
+			}
+		}
+	})
 }
 
 func holdLeader(ctx context.Context, c *cluster) error {

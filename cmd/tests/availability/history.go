@@ -30,6 +30,14 @@ type probe struct {
 	Paused     bool   `json:",omitempty"` // the process was stopped
 }
 
+// since returns the requests and probes that started at or after a time.
+func (h history) since(start time.Duration) history {
+	return history{
+		Requests: slices.DeleteFunc(slices.Clone(h.Requests), func(r request) bool { return r.Start < start }),
+		Probes:   slices.DeleteFunc(slices.Clone(h.Probes), func(p probe) bool { return p.Start < start }),
+	}
+}
+
 // longestPause is the longest time from the start of a request until it, or a later request of the same
 // operation, succeeded. Operations are separate so that one region's progress does not hide another's stall.
 func (h history) longestPause() (longest time.Duration) {

@@ -108,7 +108,7 @@ func (c *cluster) countOverdue(ctx context.Context, leases []lease) (int, error)
 	if election > faultDuration/4 {
 		return 0, nil // the cell is over before a lease could be overdue
 	}
-	if err := proc.Wait(ctx, leases[0].overdueAfter(election)); err != nil {
+	if err := proc.Wait(ctx, c.cell.condition.grace()+leases[0].overdueAfter(election)); err != nil {
 		return 0, err
 	}
 	var mu sync.Mutex

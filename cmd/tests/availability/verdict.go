@@ -115,6 +115,9 @@ func judge(c cell, braid, etcd *result) outcome {
 		o.Verdict = verdictNone
 	default:
 		o.Reasons = worse(braid, etcd, c.condition.electionTimeout())
+		if c.condition.sick { // replacing the member's leaders takes elections, and nothing can serve its own clients
+			o.Reasons = slices.DeleteFunc(o.Reasons, func(measure string) bool { return measure == "elections" || strings.HasPrefix(measure, "target ") })
+		}
 		if len(o.Reasons) > 0 {
 			o.Verdict = verdictWorse
 			o.Tolerable = !slices.ContainsFunc(o.Reasons, func(measure string) bool { return !c.tolerable(measure) })

@@ -29,6 +29,7 @@ type Link struct {
 	Delay          time.Duration
 	Loss           float64   // probability that a packet is dropped; 1 cuts the link
 	BytesPerSecond int       // 0: unlimited
+	PacketBytesMax int       // larger packets are dropped without notice, as with a wrong MTU; 0: none are
 	HoldUntil      time.Time // no packet is delivered earlier
 	// Refuse resets the connections that the sender opens or has opened, as a firewall that rejects
 	// does. Connections that the receiver opens work in both directions.
@@ -203,6 +204,9 @@ func (m *Mesh) forward(from int) {
 // schedule returns when a packet that is sent now arrives, if it does.
 func (w *wire) schedule(l *Link, now time.Time, bytes int) (due time.Time, delivered bool) {
 	if l.Loss > 0 && w.random.Float64() < l.Loss {
+		return due, false
+	}
+	if l.PacketBytesMax > 0 && bytes > l.PacketBytesMax {
 		return due, false
 	}
 	sent := now
