@@ -96,7 +96,7 @@ func (s *scheduler) canTransfer(r *regionState) bool {
 
 // canLead excludes a store that is catching up, because writes to its regions would queue behind that traffic.
 func (s *scheduler) canLead(st *storeState) bool {
-	return !st.catchingUp && s.mayLead(st)
+	return !st.catchingUp && !st.stability.withheld && s.mayLead(st)
 }
 
 // canRelieve reports whether balancing may give one store's leadership to another.

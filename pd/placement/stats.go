@@ -46,6 +46,7 @@ type storeState struct {
 	avoidUntil int // a tick, after a learner stalled here
 	saturation saturation
 	clients    clientLoad
+	stability  stability
 	// When a copy from, and one to, the store last made progress.
 	sentTick, receivedTick int
 
@@ -158,6 +159,9 @@ func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
 	}
 	if stats.Full {
 		st.generation++
+	}
+	if stats.Sequence == 1 && st.sequence > 0 { // the first report of another process
+		st.stability.restart(s.now, s.policy.Rest)
 	}
 	st.sequence, st.reportedTick, st.zoneName, st.cpu = stats.Sequence, s.tick, stats.Zone, stats.Cpu
 	st.saturation.observe(st.cpu)

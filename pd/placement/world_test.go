@@ -189,6 +189,7 @@ func (w *world) sendStats(polls []StatsPoll) {
 			w.store(p.Store).Clients = w.clientDemand(p.Store, swing)
 		}
 		w.store(p.Store).LogicalBytes = compressionRatio * w.store(p.Store).DiskUsed
+		w.store(p.Store).Sequence++
 		w.memory.ObserveStats(p.Store, w.store(p.Store))
 	}
 }
