@@ -11,6 +11,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"runtime"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -48,14 +49,17 @@ type crowd struct {
 	tls        *tls.Config
 }
 
-func startCrowd(t *testing.T) *crowd {
+func startCrowd(t *testing.T) *crowd { return startEvictingCrowd(t, time.Hour) }
+
+// startEvictingCrowd counts a client as stalled after half of requestTimeout.
+func startEvictingCrowd(t *testing.T, requestTimeout time.Duration) *crowd {
 	const share = 16 << 20
 	hub := watchsvc.NewHub(watchsvc.Options{History: putHistory{}, Current: putHistory{}.CompleteThrough, TotalQueueBytes: share / 2})
 	t.Cleanup(hub.Close)
 	hub.Attach(mvcc.Span{}, putHistory{}.CompleteThrough(), putHistory{})
 	c := &crowd{hub: hub, tightFixture: &tightFixture{t: t, fixture: start(t, func(c *gateway.Config) {
 		c.Memory = gateway.MemoryLimits{ResponseMax: 2 * share, Responses: share, Events: share, Uploads: share}
-		c.Watches, c.RequestTimeout, c.MaxInFlight = hub, time.Hour, 400
+		c.Watches, c.RequestTimeout, c.MaxInFlight = hub, requestTimeout, 400
 		store := c.Cluster.(*cluster).store
 		c.KV = router.New(store, store, router.Options{RequestTimeout: time.Hour, PageBytes: share / 64})
 	})}}
@@ -440,5 +444,49 @@ func TestSlowerSnapshotGivesUpItsPlace(t *testing.T) {
 	}
 	if err := <-ended; err == io.EOF {
 		t.Error("the third snapshot had to wait for a slow one")
+	}
+}
+
+// An application may leave some watches unread, and still need its connection for leases and for other watches.
+func TestUnreadWatchesKeepTheirConnection(t *testing.T) {
+	c := startEvictingCrowd(t, time.Second)
+	watches := pb.NewWatchClient(c.dialStalling())
+	open := func() pb.Watch_WatchClient {
+		stream, err := watches.Watch(t.Context())
+		if err == nil {
+			err = stream.Send(watchFrom(124))
+		}
+		if err != nil {
+			t.Fatal(err)
+		}
+		return stream
+	}
+	metric := func(name string) string {
+		page := httptest.NewRecorder()
+		c.server.MetricsHandler().ServeHTTP(page, httptest.NewRequest(http.MethodGet, "/metrics", nil))
+		_, rest, _ := strings.Cut(page.Body.String(), "\n"+name+" ")
+		value, _, _ := strings.Cut(rest, "\n")
+		return value
+	}
+	var streams []pb.Watch_WatchClient
+	c.until("the connection to use up its share", func() bool {
+		used := metric(`braid_memory_pool_used_bytes{pool="events"}`)
+		streams = append(streams, open())
+		waits := false
+		c.until("the watch to get memory or to wait for it", func() bool {
+			waits = metric(`braid_memory_pool_waiting{pool="events"}`) != "0"
+			return waits || metric(`braid_memory_pool_used_bytes{pool="events"}`) != used
+		})
+		return waits
+	})
+	// The newest gets its events only once the others have counted as stalled.
+	for _, stream := range slices.Backward(streams) {
+		for events := 0; events < 10; {
+			resp, err := stream.Recv()
+			if err != nil {
+				t.Fatalf("with %d watches: %v", len(streams), err)
+			}
+			events += len(resp.Events)
+		}
 	}
 }

@@ -98,8 +98,14 @@ func (s *Server) evictStalled() {
 					continue
 				}
 				t.bytes.Store(t.hold.MarkSlow(s.late(t)))
-				// An upload counts as stalled even while it arrives, so only other clients' need ends it.
-				if t.traffic.stalledFor() >= stallMax && pool != s.pools.uploads && pool.Exceeded(s.pools.clientOf(t.traffic.conn, pool)) {
+				switch {
+				case t.traffic.stalledFor() < stallMax || !pool.Exceeded(s.pools.clientOf(t.traffic.conn, pool)):
+				case pool == s.pools.uploads: // it counts as stalled even while it arrives, so only other clients' need ends it
+				case pool == s.pools.events:
+					// Applications leave watches unread, and renew leases on the same connection. Its other watches
+					// get the share back, and the connection stays until the pool runs out.
+					t.hold.Detach()
+				default:
 					s.evict(t, name)
 				}
 			}
