@@ -7,6 +7,7 @@ import (
 	"net"
 	"net/url"
 	"slices"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	etcdtransport "go.etcd.io/etcd/client/pkg/v3/transport"
@@ -197,7 +198,11 @@ func (p *ports) listenMetrics(limit *listeners.Limit) ([]boundListener, error) {
 // keepaliveOptions are gRPC's for client connections, as etcd sets them.
 func keepaliveOptions(cfg *config.Config) []grpc.ServerOption {
 	var opts []grpc.ServerOption
-	if cfg.GRPCKeepAliveMinTime > 0 {
+	switch {
+	case len(cfg.ListenClientHTTPURLs) == 0 && slices.ContainsFunc(cfg.ListenClientURLs, config.Secure):
+		// etcd serves gRPC on a TLS port that it shares with HTTP through net/http, which accepts any pings. gRPC would take zero for five minutes.
+		opts = append(opts, grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: time.Nanosecond, PermitWithoutStream: true}))
+	case cfg.GRPCKeepAliveMinTime > 0:
 		opts = append(opts, grpc.KeepaliveEnforcementPolicy(keepalive.EnforcementPolicy{MinTime: cfg.GRPCKeepAliveMinTime}))
 	}
 	if cfg.GRPCKeepAliveInterval > 0 && cfg.GRPCKeepAliveTimeout > 0 {
