@@ -236,7 +236,12 @@ func TestUnwritableDir(t *testing.T) {
 	t.Run("read-only file system", func(t *testing.T) {
 		n := node(t, nil)
 		mount(t, n.DataDir(), "ro,size=1m")
-		fails(t, n, n.DataDir())
+		fails(t, n, "mount the file system of "+n.DataDir()+" for writing")
+	})
+	t.Run("no inodes", func(t *testing.T) {
+		n := node(t, nil)
+		mount(t, n.DataDir(), "size=256m,nr_inodes=3")
+		fails(t, n, "out of inodes")
 	})
 }
 

@@ -24,7 +24,7 @@ func TestLevels(t *testing.T) {
 		{1000 * gib, 25 * gib, 20 * gib, Filling}, {1000 * gib, 19 * gib, 20 * gib, Full}, {1000 * gib, 2 * mib, mib, Filling},
 		{0, 0, gib, OK},
 	} {
-		if got := assess(Usage{c.capacity, c.available}, c.headroom).Level; got != c.want {
+		if got := assess(Usage{Capacity: c.capacity, Available: c.available}, c.headroom).Level; got != c.want {
 			t.Errorf("%+v: level %d", c, got)
 		}
 	}
@@ -35,7 +35,7 @@ func TestAllows(t *testing.T) {
 		available, reserve  int64
 		newReplica, rewrite bool
 	}{{50, 12, true, true}, {44, 12, false, true}, {0, 12, false, true}, {0, 3, false, false}} {
-		s := assess(Usage{400 * mib, c.available * mib}, 0)
+		s := assess(Usage{Capacity: 400 * mib, Available: c.available * mib}, 0)
 		s.Reserve = c.reserve * mib
 		if s.allows(mib, false, 3*mib) != c.newReplica || s.allows(mib, true, 3*mib) != c.rewrite {
 			t.Errorf("wrong decision for %+v", c)
@@ -44,7 +44,7 @@ func TestAllows(t *testing.T) {
 }
 
 func TestReserve(t *testing.T) {
-	usage := Usage{400 * mib, mib}
+	usage := Usage{Capacity: 400 * mib, Available: mib}
 	g, err := New(Config{Dir: t.TempDir(), Logger: zap.NewNop(), Usage: func(string) (Usage, error) { return usage, nil }})
 	if err != nil {
 		t.Fatal(err)
@@ -63,7 +63,7 @@ func TestReserve(t *testing.T) {
 // kubeadm reset empties the directory of a running member, and kubeadm join refuses one that is not empty.
 func TestEmptiedDirectoryGetsNoReserve(t *testing.T) {
 	dir := t.TempDir()
-	g, err := New(Config{Dir: dir, Logger: zap.NewNop(), Usage: func(string) (Usage, error) { return Usage{400 * mib, 100 * mib}, nil }})
+	g, err := New(Config{Dir: dir, Logger: zap.NewNop(), Usage: func(string) (Usage, error) { return Usage{Capacity: 400 * mib, Available: 100 * mib}, nil }})
 	if err == nil {
 		err = os.Mkdir(filepath.Join(dir, datadir.WALDir), 0o700)
 	}
@@ -95,7 +95,7 @@ func TestEmptiedDirectoryGetsNoReserve(t *testing.T) {
 }
 
 func TestAdmit(t *testing.T) {
-	g, err := New(Config{Dir: t.TempDir(), Usage: func(string) (Usage, error) { return Usage{400 * mib, 100 * mib}, nil }})
+	g, err := New(Config{Dir: t.TempDir(), Usage: func(string) (Usage, error) { return Usage{Capacity: 400 * mib, Available: 100 * mib}, nil }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -114,7 +114,7 @@ func TestAdmit(t *testing.T) {
 }
 
 func TestRewriteOnFullDisk(t *testing.T) {
-	g, err := New(Config{Dir: t.TempDir(), Logger: zap.NewNop(), Usage: func(string) (Usage, error) { return Usage{400 * mib, mib}, nil }})
+	g, err := New(Config{Dir: t.TempDir(), Logger: zap.NewNop(), Usage: func(string) (Usage, error) { return Usage{Capacity: 400 * mib, Available: mib}, nil }})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -128,5 +128,18 @@ func TestRewriteOnFullDisk(t *testing.T) {
 	}
 	if !g.Blocks(now, true) || g.Blocks(now, false) || g.Blocks(time.Now().Add(refusalMemory), true) {
 		t.Error("only a recent refusal must count as blocking, and only for a stalled engine")
+	}
+}
+
+func TestInodesCountAsSpace(t *testing.T) {
+	for _, c := range []struct {
+		total, free uint64
+		want        Level
+	}{{1 << 20, 1000, OK}, {1 << 20, 100, Full}, {500, 100, OK}, {500, 0, Full}, {0, 0, OK}} {
+		s := assess(Usage{Capacity: 400 * mib, Available: 300 * mib, LacksInodes: lacksInodes(c.total, c.free)}, 0)
+		used, capacity := s.ForScheduler()
+		if full := c.want == Full; s.Level != c.want || (s.Spare() < 0) != full || (used == capacity) != full {
+			t.Errorf("%d of %d inodes are free: %+v, with %d spare bytes", c.free, c.total, s, s.Spare())
+		}
 	}
 }

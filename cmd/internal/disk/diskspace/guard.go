@@ -83,7 +83,11 @@ func systemUsage(dir string) (Usage, error) {
 	u, err := vfs.Default.GetDiskUsage(dir)
 	const most = 1 << 61 // elastic file systems report 8 EiB
 	available := int64(min(u.AvailBytes, most))
-	return Usage{Capacity: int64(min(u.UsedBytes, most)) + available, Available: available}, err
+	var fs syscall.Statfs_t
+	if err == nil {
+		err = syscall.Statfs(dir, &fs)
+	}
+	return Usage{Capacity: int64(min(u.UsedBytes, most)) + available, Available: available, LacksInodes: lacksInodes(uint64(fs.Files), uint64(fs.Ffree))}, err
 }
 
 // TableBytes is Status.TableBytes for an engine that is written in dir before a node uses it.
@@ -187,12 +191,14 @@ func (g *Guard) Run(ctx context.Context, sizes func() (wal, engine int64)) {
 }
 
 func (g *Guard) logLevel(s Status) {
-	switch s.Level {
-	case OK:
+	switch {
+	case s.Level == OK:
 		g.cfg.Logger.Info("disk space is sufficient again", g.fields(s)...)
-	case Filling:
+	case s.Level == Filling:
 		g.warn("disk space is low", nil)
-	case Full:
+	case s.LacksInodes:
+		g.warn("disk is nearly out of inodes; delete other files from its file system, then disarm NOSPACE", nil)
+	default:
 		g.warn("disk is nearly full; free space or delete, compact and defragment, then disarm NOSPACE", nil)
 	}
 }
@@ -227,14 +233,17 @@ func (g *Guard) Maintain(wal, engine int64) {
 func (g *Guard) Await(bytes int64) bool {
 	g.stamp(&g.lastFull)
 	released, err := datadir.ReleaseReserve(g.cfg.Dir, bytes)
-	g.Sample()
+	cause := "disk is full"
+	if g.Sample().LacksInodes {
+		cause = "disk is out of inodes"
+	}
 	switch {
 	case released:
-		g.warn("disk is full; using the reserve", nil)
+		g.warn(cause+"; using the reserve", nil)
 	case !g.patient.Load():
 		return false
 	default:
-		g.warn("disk is full and the reserve is used up; writes wait until space is freed", err)
+		g.warn(cause+" and the reserve is used up; writes wait until space is freed", err)
 		g.stamp(&g.lastWait)
 		time.Sleep(retryEvery)
 	}

@@ -18,7 +18,16 @@ const (
 
 // Usage describes a file system. As in df, blocks that only root may use count for neither field.
 // A Capacity of zero means that the file system does not report its size.
-type Usage struct{ Capacity, Available int64 }
+type Usage struct {
+	Capacity, Available int64
+	LacksInodes         bool
+}
+
+// inodeHeadroom is for the files of flushes and LSM compactions, and of a restart.
+const inodeHeadroom = 256
+
+// lacksInodes is false for a file system that allocates inodes on demand, and so reports none.
+func lacksInodes(total, free uint64) bool { return total > 0 && free <= min(inodeHeadroom, total/10) }
 
 // Level says how close a disk is to being full.
 type Level int
@@ -37,14 +46,15 @@ type Status struct {
 	Reserve             int64 // the size of the reserve file
 	Physical            int64 // the size of the node's WAL and engine
 	Level               Level
+	LacksInodes         bool // the level is then Full, whatever is available
 }
 
 // assess classifies a disk. headroom is the operator's setting, or zero.
 func assess(u Usage, headroom int64) Status {
-	s := Status{Capacity: u.Capacity, Available: u.Available, Headroom: cmp.Or(headroom, defaultHeadroom(u.Capacity))}
+	s := Status{Capacity: u.Capacity, Available: u.Available, Headroom: cmp.Or(headroom, defaultHeadroom(u.Capacity)), LacksInodes: u.LacksInodes}
 	switch used, capacity := s.ForScheduler(); {
 	case u.Capacity == 0:
-	case u.Available < s.Headroom:
+	case u.Available < s.Headroom || u.LacksInodes:
 		s.Level = Full
 	case placement.DiskIsFilling(used, capacity):
 		s.Level = Filling
@@ -56,6 +66,9 @@ func defaultHeadroom(capacity int64) int64 { return min(capacity/10, headroomMax
 
 // ForScheduler counts headroom beyond the default as used, so that replicas still move before NOSPACE.
 func (s Status) ForScheduler() (used, capacity uint64) {
+	if s.LacksInodes {
+		return uint64(s.Capacity), uint64(s.Capacity)
+	}
 	available := max(0, s.Available-max(0, s.Headroom-defaultHeadroom(s.Capacity)))
 	return uint64(s.Capacity - available), uint64(s.Capacity)
 }
@@ -113,7 +126,12 @@ func (s Status) allows(bytes int64, temporary bool, kept int64) bool {
 }
 
 // Spare returns the bytes that new replicas may take. It is negative on a disk that is near or below its headroom.
-func (s Status) Spare() int64 { return s.Available - s.Headroom - s.Headroom/8 }
+func (s Status) Spare() int64 {
+	if s.LacksInodes {
+		return -s.Headroom
+	}
+	return s.Available - s.Headroom - s.Headroom/8
+}
 
 const (
 	quietBytes   = 1 << 20 // of WAL writes between two calls of Due
