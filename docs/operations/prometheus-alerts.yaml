@@ -37,6 +37,13 @@ groups:
         annotations:
           summary: "Replicas on {{ $labels.instance }} have been catching up for a long time."
           runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#availability
+      - alert: BraidCertificateExpiring
+        expr: braid_certificate_expiring > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The certificate in --{{ $labels.flag }} of {{ $labels.instance }} has expired or soon will."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#availability
       - alert: BraidPeerLatencyHigh
         expr: histogram_quantile(0.9, rate(etcd_network_peer_round_trip_time_seconds_bucket{job=~".*braid.*"}[5m])) > 0.15
         for: 10m

@@ -76,6 +76,7 @@ func TestClusterMetrics(t *testing.T) {
 	c := newCluster(t, 4, threeReplicas)
 	for i, n := range c.nodes {
 		n.cfg.Zone = []string{"a", "b"}[i/2] // only a zone that the cluster would not survive has a series
+		n.cfg.ClientTLS.CertFile, n.cfg.ClientTLS.KeyFile = writeCertificate(t, t.TempDir(), issueCertificate(t, "member", nil))
 	}
 	c.start(c.nodes...)
 	first := c.nodes[0]

@@ -31,7 +31,7 @@ func (n *Node) dialConfig() (dial transport.Config, err error) {
 		if err != nil {
 			return dial, fmt.Errorf("TLS between peers: %w", err)
 		}
-		dial.Credentials = trust.Credentials(tls, n.cfg.PeerTLS.TrustedCAFile, n.log)
+		dial.Credentials = trust.PeerCredentials(tls, n.cfg.PeerTLS.TrustedCAFile, n.log)
 	}
 	return dial, nil
 }

@@ -19,6 +19,7 @@ import (
 	"braid/cmd/internal/rescue/repair"
 	"braid/cmd/internal/store"
 	"braid/cmd/internal/task"
+	"braid/cmd/internal/trust"
 	"braid/cmd/internal/usage"
 	"braid/gateway"
 	"braid/pd"
@@ -218,13 +219,14 @@ func (n *Node) openDiagnostics() {
 		Oracle: n.oracle, Store: n.store, Raft: n.raft, WAL: n.wal,
 	})
 	n.zones = zones.NewTracker(zones.Config{Zone: n.cfg.Zone, Peers: n.peers, Placement: n.oracle, Logger: n.log})
-	n.registry.MustRegister(n.zones)
+	certificates := trust.Certificates{Client: &n.cfg.ClientTLS, Peer: &n.cfg.PeerTLS, Logger: n.log}
+	n.registry.MustRegister(n.zones, certificates)
 	n.survey = survey.New(survey.Config{
 		ClusterID: n.cluster, Flags: n.cfg, Peers: n.peers, Network: n.net, Oracle: n.oracle, Store: n.store, Raft: n.raft, Host: n.host,
 		WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk, Audit: &n.auditLoss, Watches: n.watches, Leases: n.leases, Users: n.users,
 		Health: n.health, Logger: n.log, Serving: n.serving.Load, Revision: n.current, Scheduler: n.membership.SchedulerStatus,
 		Standby: n.standby.Report, Zones: n.zones, Usage: n.usage, Limits: n.limits, Requests: &n.latency, CPUs: n.cpus, CPUUsed: n.tuning.CPUUsed, MemoryBudget: n.memory.Bytes,
-		Generation: n.peering.Generation(), Rivals: reportRivals(n.peering),
+		Generation: n.peering.Generation(), Rivals: reportRivals(n.peering), Certificates: certificates,
 		Memory: func() budget.Stats {
 			if !n.serving.Load() { // the gateway may not exist yet
 				return budget.Stats{}

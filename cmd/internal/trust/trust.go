@@ -19,6 +19,7 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.uber.org/zap"
 	"google.golang.org/grpc/credentials"
+	experimental "google.golang.org/grpc/experimental/credentials"
 )
 
 // caFile has the CAs of a file's last complete content.
@@ -120,14 +121,23 @@ func Credentials(config *tls.Config, path string, log *zap.Logger) credentials.T
 	return newClientCredentials(config, path, log)
 }
 
+// PeerCredentials is Credentials without gRPC's demand that the server negotiate HTTP/2. A proxy that ends TLS in front
+// of a peer port need not, and the peers' own handshake shows whether the other side is a member.
+func PeerCredentials(config *tls.Config, path string, log *zap.Logger) credentials.TransportCredentials {
+	c := newClientCredentials(config, path, log)
+	c.newTLS = experimental.NewTLSWithALPNDisabled
+	return c
+}
+
 func newClientCredentials(config *tls.Config, path string, log *zap.Logger) clientCredentials {
-	return clientCredentials{credentials.NewTLS(config), config, newCAFile(path, config.RootCAs, log)}
+	return clientCredentials{credentials.NewTLS(config), config, newCAFile(path, config.RootCAs, log), credentials.NewTLS}
 }
 
 type clientCredentials struct {
 	credentials.TransportCredentials
 	config *tls.Config
 	cas    *caFile
+	newTLS func(*tls.Config) credentials.TransportCredentials
 }
 
 func (c clientCredentials) ClientHandshake(ctx context.Context, authority string, conn net.Conn) (net.Conn, credentials.AuthInfo, error) {
@@ -135,7 +145,7 @@ func (c clientCredentials) ClientHandshake(ctx context.Context, authority string
 	if err := CheckRoots(config, c.cas.path); err != nil {
 		return nil, nil, err
 	}
-	return credentials.NewTLS(config).ClientHandshake(ctx, authority, conn)
+	return c.newTLS(config).ClientHandshake(ctx, authority, conn)
 }
 
 func (c clientCredentials) currentConfig() *tls.Config {

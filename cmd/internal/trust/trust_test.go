@@ -170,3 +170,20 @@ func TestClients(t *testing.T) {
 		t.Error("a certificate for another address was accepted")
 	}
 }
+
+// A proxy that ends TLS in front of a peer port may negotiate no protocol.
+func TestPeersNeedNoALPN(t *testing.T) {
+	id := newIdentity(t, "a", 1)
+	server := serve(t, &tls.Config{Certificates: []tls.Certificate{id.Certificate}})
+	roots := x509.NewCertPool()
+	roots.AddCert(id.Leaf)
+	for authority, valid := range map[string]bool{"127.0.0.1:1": true, "127.0.0.2:1": false} {
+		conn, err := net.Dial("tcp", server.Listener.Addr().String())
+		must(t, err)
+		defer conn.Close()
+		_, _, err = PeerCredentials(&tls.Config{RootCAs: roots}, "", nil).ClientHandshake(t.Context(), authority, conn)
+		if (err == nil) != valid {
+			t.Errorf("%s: %v", authority, err)
+		}
+	}
+}

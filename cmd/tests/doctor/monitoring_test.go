@@ -126,6 +126,7 @@ func TestMonitoringRules(t *testing.T) {
 		"PrefixNearlyFull":       {`braid_limit_used_bytes{limit="/a/"}`: "0.9+0x70", `braid_limit_size_bytes{limit="/a/"}`: one},
 		"NoSpaceAlarm":           {`etcd_debugging_server_alarms{alarm_type="NOSPACE"}`: one},
 		"AuditRecordsDropped":    {"braid_audit_dropped_total{}": rising},
+		"CertificateExpiring":    {`braid_certificate_expiring{flag="cert-file"}`: one},
 		"WriteStalls":            {"braid_mvcc_engine_write_stalls_total{}": rising},
 		"Overloaded":             {`braid_admission_refused_total{reason="waited"}`: rising, `braid_admission_refused_total{reason="full"}`: zero},
 		"MemoryPressure":         {"braid_memory_pool_refused_total{}": rising},

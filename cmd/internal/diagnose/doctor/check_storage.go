@@ -41,11 +41,18 @@ func checkDevice(m *doctorpb.Member) Step {
 	return Step{"On " + name(m) + ", check whether the device or the CPU is saturated.", "iostat -x 1 5"}
 }
 
+func freeInodes(m *doctorpb.Member) Step {
+	return Step{"On " + name(m) + ", delete other programs' files from this file system, or grow it.", "df -i -- " + shellWord(m.Report.Disk.Path)}
+}
+
 func diskLatency(m *doctorpb.Member) *Finding {
 	r := m.Report
 	f := &Finding{Code: "slow-disk", Severity: Warning, Area: Disk, Summary: "the disk of " + name(m) + " is slow", Next: []Step{checkDevice(m)}}
 	if r.Disk.GetStalled() {
 		f.Code, f.Severity, f.Summary = "disk-stalled", Critical, "the disk of "+name(m)+" is stalled"
+	}
+	if r.Disk.GetLacksInodes() {
+		f.Next = []Step{freeInodes(m)}
 	}
 	if wait := r.Disk.GetWaitSeconds(); wait >= slowWrite.Seconds() {
 		f.Evidence = append(f.Evidence, fmt.Sprintf("a write has been waiting for %v", duration(wait)))
@@ -77,6 +84,13 @@ func diskSpace(m *doctorpb.Member) *Finding {
 	d := m.Report.Disk
 	if !d.GetFilling() {
 		return nil
+	}
+	if d.LacksInodes {
+		return &Finding{
+			Code: "disk-nearly-full", Severity: Warning, Area: Disk, Summary: "the disk of " + name(m) + " has run out of inodes",
+			Evidence: []string{"few or no files can be created, although " + humanize.IBytes(d.Available) + " are available; that raises NOSPACE"},
+			Next:     []Step{freeInodes(m)},
+		}
 	}
 	return &Finding{
 		Code: "disk-nearly-full", space: true, Severity: Warning, Area: Disk, Summary: fmt.Sprintf("the disk of %s is %.0f%% full", name(m), 100*diskShare(d)),

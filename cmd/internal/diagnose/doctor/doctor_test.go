@@ -177,6 +177,13 @@ func TestFindings(t *testing.T) {
 		{"malformed limit", "warning malformed-limit", func(s fixture) { s.node(2).IgnoredLimits = []string{`"/a": no slash`} }},
 		{"dropped audit records", "warning audit-records-dropped@n2", func(s fixture) { s.node(2).AuditLoss = &pb.AuditLoss{Records: 3, AgeSeconds: 60} }},
 		{"audit records dropped long ago", "healthy", func(s fixture) { s.node(2).AuditLoss = &pb.AuditLoss{Records: 3, AgeSeconds: 7200} }},
+		{"expiring certificate", "warning certificate-expiry@n2", func(s fixture) {
+			s.node(2).ExpiringCertificates = []*pb.Certificate{{Flag: "cert-file", Path: "/a", SecondsLeft: 3600}}
+		}},
+		{"expired certificate", "critical certificate-expiry@n2", func(s fixture) {
+			s.node(2).ExpiringCertificates = []*pb.Certificate{{Flag: "cert-file", Path: "/a", SecondsLeft: 3600}, {Flag: "peer-cert-file", Path: "/b", SecondsLeft: -1}}
+		}},
+		{"no inodes", "warning disk-nearly-full@n2", func(s fixture) { s.node(2).Disk.Filling, s.node(2).Disk.LacksInodes = true, true }},
 		{"old operator", "warning operator-stuck[2]", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600})},
 		{"finished operator", "healthy", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600, Result: "done"})},
 		{"sparse report", "healthy", func(s fixture) { s.node(1).Disk, s.node(1).Storage, s.node(1).Recent = nil, nil, nil }},

@@ -54,6 +54,7 @@ func (s *Service) gauges(ctx context.Context) *doctorpb.NodeReport {
 		Disk: &doctorpb.Disk{
 			Path: strings.ToValidUTF8(c.Flags.DataDir, "?"), WaitSeconds: wait.Seconds(), Stalled: c.Stalls.Err() != nil,
 			Capacity: uint64(space.Capacity), Available: uint64(space.Available), Headroom: uint64(space.Headroom), Filling: space.Level != diskspace.OK,
+			LacksInodes: space.LacksInodes,
 		},
 		Storage: &doctorpb.Storage{
 			LogicalBytes: uint64(max(c.Engine.LogicalBytes(), 0)), QuotaBytes: uint64(max(c.Flags.QuotaBytes, 0)), LiveKeys: c.Engine.LiveKeys(),
@@ -67,6 +68,13 @@ func (s *Service) gauges(ctx context.Context) *doctorpb.NodeReport {
 	}
 	if records, last := c.Audit.Dropped(); records > 0 {
 		r.AuditLoss = &doctorpb.AuditLoss{Records: records, AgeSeconds: time.Since(last).Seconds()}
+	}
+	for _, cert := range c.Certificates.Read() {
+		if cert.Expiring(time.Now()) {
+			r.ExpiringCertificates = append(r.ExpiringCertificates, &doctorpb.Certificate{
+				Flag: cert.Flag, Path: strings.ToValidUTF8(cert.Path, "?"), SecondsLeft: time.Until(cert.NotAfter).Seconds(),
+			})
+		}
 	}
 	for _, a := range c.Users.Alarms() {
 		r.Alarms = append(r.Alarms, &doctorpb.Alarm{Member: a.MemberID, Type: a.Alarm.String()})

@@ -29,6 +29,7 @@ import (
 	"braid/cmd/internal/peercall"
 	"braid/cmd/internal/standby/standbypb"
 	"braid/cmd/internal/store"
+	"braid/cmd/internal/trust"
 	"braid/cmd/internal/usage"
 	"braid/gateway"
 	"braid/gateway/auth"
@@ -91,6 +92,8 @@ type Config struct {
 	Usage     *usage.Service
 	Limits    *limit.Service
 	Logger    *zap.Logger
+
+	Certificates trust.Certificates
 
 	// What the process may use, and the CPU time that it has used.
 	CPUs         float64

@@ -76,7 +76,7 @@ func (x ReplicaFault_Kind) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use ReplicaFault_Kind.Descriptor instead.
 func (ReplicaFault_Kind) EnumDescriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{10, 0}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{11, 0}
 }
 
 type ExamineRequest struct {
@@ -498,39 +498,40 @@ func (x *Group) GetPeers() []*adminpb.Peer {
 
 // NodeReport is a node's state at the end of an observation, and what changed during it.
 type NodeReport struct {
-	state              protoimpl.MessageState           `protogen:"open.v1"`
-	Version            string                           `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
-	Zone               string                           `protobuf:"bytes,2,opt,name=zone,proto3" json:"zone,omitempty"`
-	Serving            bool                             `protobuf:"varint,3,opt,name=serving,proto3" json:"serving,omitempty"`
-	Reachable          []uint64                         `protobuf:"varint,4,rep,packed,name=reachable,proto3" json:"reachable,omitempty"` // members that the node hears from
-	Revision           int64                            `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
-	Replicas           []*Replica                       `protobuf:"bytes,6,rep,name=replicas,proto3" json:"replicas,omitempty"`
-	Observed           *Activity                        `protobuf:"bytes,7,opt,name=observed,proto3" json:"observed,omitempty"` // during the observation
-	Recent             *Activity                        `protobuf:"bytes,8,opt,name=recent,proto3" json:"recent,omitempty"`     // during about the last half minute
-	Disk               *Disk                            `protobuf:"bytes,9,opt,name=disk,proto3" json:"disk,omitempty"`
-	Storage            *Storage                         `protobuf:"bytes,10,opt,name=storage,proto3" json:"storage,omitempty"`
-	Memory             *Memory                          `protobuf:"bytes,11,opt,name=memory,proto3" json:"memory,omitempty"`
-	Leases             uint64                           `protobuf:"varint,12,opt,name=leases,proto3" json:"leases,omitempty"`
-	LeasesOverdue      uint64                           `protobuf:"varint,13,opt,name=leases_overdue,json=leasesOverdue,proto3" json:"leases_overdue,omitempty"`
-	Watchers           uint64                           `protobuf:"varint,14,opt,name=watchers,proto3" json:"watchers,omitempty"`
-	WatchBacklogs      []*WatchBacklog                  `protobuf:"bytes,15,rep,name=watch_backlogs,json=watchBacklogs,proto3" json:"watch_backlogs,omitempty"` // the largest
-	HotKeys            []*KeyLoad                       `protobuf:"bytes,16,rep,name=hot_keys,json=hotKeys,proto3" json:"hot_keys,omitempty"`                   // the busiest
-	Alarms             []*Alarm                         `protobuf:"bytes,17,rep,name=alarms,proto3" json:"alarms,omitempty"`
-	Scheduler          *adminpb.SchedulerStatusResponse `protobuf:"bytes,18,opt,name=scheduler,proto3" json:"scheduler,omitempty"` // from the placement group's leader
-	Faults             []*ReplicaFault                  `protobuf:"bytes,19,rep,name=faults,proto3" json:"faults,omitempty"`
-	AuthFence          uint64                           `protobuf:"varint,20,opt,name=auth_fence,json=authFence,proto3" json:"auth_fence,omitempty"`                                                                            // version of the node's settings if they enable authentication, or else zero
-	Cpus               float64                          `protobuf:"fixed64,21,opt,name=cpus,proto3" json:"cpus,omitempty"`                                                                                                      // cores that the process may use
-	Standby            *standbypb.StatusResponse        `protobuf:"bytes,22,opt,name=standby,proto3" json:"standby,omitempty"`                                                                                                  // absent if the cluster never was a standby
-	DownSince          map[uint64]int64                 `protobuf:"bytes,23,rep,name=down_since,json=downSince,proto3" json:"down_since,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by member: when the node lost it, in Unix milliseconds
-	Overload           *Overload                        `protobuf:"bytes,24,opt,name=overload,proto3" json:"overload,omitempty"`                                                                                                // absent from older releases
-	Tenants            []*limitpb.Tenant                `protobuf:"bytes,32,rep,name=tenants,proto3" json:"tenants,omitempty"`                                                                                                  // the node's own traffic, and sizes from PD's leader; the first 100
-	IgnoredLimits      []string                         `protobuf:"bytes,30,rep,name=ignored_limits,json=ignoredLimits,proto3" json:"ignored_limits,omitempty"`                                                                 // from PD's leader; printable
-	FullPrefixes       []string                         `protobuf:"bytes,31,rep,name=full_prefixes,json=fullPrefixes,proto3" json:"full_prefixes,omitempty"`                                                                    // the first 100; printable
-	AuditLoss          *AuditLoss                       `protobuf:"bytes,25,opt,name=audit_loss,json=auditLoss,proto3" json:"audit_loss,omitempty"`                                                                             // absent if no record was dropped
-	Rivals             []*Rival                         `protobuf:"bytes,26,rep,name=rivals,proto3" json:"rivals,omitempty"`
-	AdvertisedPeerUrls []string                         `protobuf:"bytes,27,rep,name=advertised_peer_urls,json=advertisedPeerUrls,proto3" json:"advertised_peer_urls,omitempty"` // absent before release 0.7
-	unknownFields      protoimpl.UnknownFields
-	sizeCache          protoimpl.SizeCache
+	state                protoimpl.MessageState           `protogen:"open.v1"`
+	Version              string                           `protobuf:"bytes,1,opt,name=version,proto3" json:"version,omitempty"`
+	Zone                 string                           `protobuf:"bytes,2,opt,name=zone,proto3" json:"zone,omitempty"`
+	Serving              bool                             `protobuf:"varint,3,opt,name=serving,proto3" json:"serving,omitempty"`
+	Reachable            []uint64                         `protobuf:"varint,4,rep,packed,name=reachable,proto3" json:"reachable,omitempty"` // members that the node hears from
+	Revision             int64                            `protobuf:"varint,5,opt,name=revision,proto3" json:"revision,omitempty"`
+	Replicas             []*Replica                       `protobuf:"bytes,6,rep,name=replicas,proto3" json:"replicas,omitempty"`
+	Observed             *Activity                        `protobuf:"bytes,7,opt,name=observed,proto3" json:"observed,omitempty"` // during the observation
+	Recent               *Activity                        `protobuf:"bytes,8,opt,name=recent,proto3" json:"recent,omitempty"`     // during about the last half minute
+	Disk                 *Disk                            `protobuf:"bytes,9,opt,name=disk,proto3" json:"disk,omitempty"`
+	Storage              *Storage                         `protobuf:"bytes,10,opt,name=storage,proto3" json:"storage,omitempty"`
+	Memory               *Memory                          `protobuf:"bytes,11,opt,name=memory,proto3" json:"memory,omitempty"`
+	Leases               uint64                           `protobuf:"varint,12,opt,name=leases,proto3" json:"leases,omitempty"`
+	LeasesOverdue        uint64                           `protobuf:"varint,13,opt,name=leases_overdue,json=leasesOverdue,proto3" json:"leases_overdue,omitempty"`
+	Watchers             uint64                           `protobuf:"varint,14,opt,name=watchers,proto3" json:"watchers,omitempty"`
+	WatchBacklogs        []*WatchBacklog                  `protobuf:"bytes,15,rep,name=watch_backlogs,json=watchBacklogs,proto3" json:"watch_backlogs,omitempty"` // the largest
+	HotKeys              []*KeyLoad                       `protobuf:"bytes,16,rep,name=hot_keys,json=hotKeys,proto3" json:"hot_keys,omitempty"`                   // the busiest
+	Alarms               []*Alarm                         `protobuf:"bytes,17,rep,name=alarms,proto3" json:"alarms,omitempty"`
+	Scheduler            *adminpb.SchedulerStatusResponse `protobuf:"bytes,18,opt,name=scheduler,proto3" json:"scheduler,omitempty"` // from the placement group's leader
+	Faults               []*ReplicaFault                  `protobuf:"bytes,19,rep,name=faults,proto3" json:"faults,omitempty"`
+	AuthFence            uint64                           `protobuf:"varint,20,opt,name=auth_fence,json=authFence,proto3" json:"auth_fence,omitempty"`                                                                            // version of the node's settings if they enable authentication, or else zero
+	Cpus                 float64                          `protobuf:"fixed64,21,opt,name=cpus,proto3" json:"cpus,omitempty"`                                                                                                      // cores that the process may use
+	Standby              *standbypb.StatusResponse        `protobuf:"bytes,22,opt,name=standby,proto3" json:"standby,omitempty"`                                                                                                  // absent if the cluster never was a standby
+	DownSince            map[uint64]int64                 `protobuf:"bytes,23,rep,name=down_since,json=downSince,proto3" json:"down_since,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"varint,2,opt,name=value"` // by member: when the node lost it, in Unix milliseconds
+	Overload             *Overload                        `protobuf:"bytes,24,opt,name=overload,proto3" json:"overload,omitempty"`                                                                                                // absent from older releases
+	Tenants              []*limitpb.Tenant                `protobuf:"bytes,32,rep,name=tenants,proto3" json:"tenants,omitempty"`                                                                                                  // the node's own traffic, and sizes from PD's leader; the first 100
+	IgnoredLimits        []string                         `protobuf:"bytes,30,rep,name=ignored_limits,json=ignoredLimits,proto3" json:"ignored_limits,omitempty"`                                                                 // from PD's leader; printable
+	FullPrefixes         []string                         `protobuf:"bytes,31,rep,name=full_prefixes,json=fullPrefixes,proto3" json:"full_prefixes,omitempty"`                                                                    // the first 100; printable
+	AuditLoss            *AuditLoss                       `protobuf:"bytes,25,opt,name=audit_loss,json=auditLoss,proto3" json:"audit_loss,omitempty"`                                                                             // absent if no record was dropped
+	Rivals               []*Rival                         `protobuf:"bytes,26,rep,name=rivals,proto3" json:"rivals,omitempty"`
+	AdvertisedPeerUrls   []string                         `protobuf:"bytes,27,rep,name=advertised_peer_urls,json=advertisedPeerUrls,proto3" json:"advertised_peer_urls,omitempty"` // absent before release 0.7
+	ExpiringCertificates []*Certificate                   `protobuf:"bytes,28,rep,name=expiring_certificates,json=expiringCertificates,proto3" json:"expiring_certificates,omitempty"`
+	unknownFields        protoimpl.UnknownFields
+	sizeCache            protoimpl.SizeCache
 }
 
 func (x *NodeReport) Reset() {
@@ -773,6 +774,73 @@ func (x *NodeReport) GetAdvertisedPeerUrls() []string {
 	return nil
 }
 
+func (x *NodeReport) GetExpiringCertificates() []*Certificate {
+	if x != nil {
+		return x.ExpiringCertificates
+	}
+	return nil
+}
+
+type Certificate struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Flag          string                 `protobuf:"bytes,1,opt,name=flag,proto3" json:"flag,omitempty"` // that names its file, without dashes in front
+	Path          string                 `protobuf:"bytes,2,opt,name=path,proto3" json:"path,omitempty"`
+	SecondsLeft   float64                `protobuf:"fixed64,3,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"` // negative once it has expired
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Certificate) Reset() {
+	*x = Certificate{}
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Certificate) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Certificate) ProtoMessage() {}
+
+func (x *Certificate) ProtoReflect() protoreflect.Message {
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Certificate.ProtoReflect.Descriptor instead.
+func (*Certificate) Descriptor() ([]byte, []int) {
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{6}
+}
+
+func (x *Certificate) GetFlag() string {
+	if x != nil {
+		return x.Flag
+	}
+	return ""
+}
+
+func (x *Certificate) GetPath() string {
+	if x != nil {
+		return x.Path
+	}
+	return ""
+}
+
+func (x *Certificate) GetSecondsLeft() float64 {
+	if x != nil {
+		return x.SecondsLeft
+	}
+	return 0
+}
+
 // AuditLoss describes the audit records that a node has dropped since its start.
 type AuditLoss struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -784,7 +852,7 @@ type AuditLoss struct {
 
 func (x *AuditLoss) Reset() {
 	*x = AuditLoss{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -796,7 +864,7 @@ func (x *AuditLoss) String() string {
 func (*AuditLoss) ProtoMessage() {}
 
 func (x *AuditLoss) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[6]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -809,7 +877,7 @@ func (x *AuditLoss) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AuditLoss.ProtoReflect.Descriptor instead.
 func (*AuditLoss) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{6}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{7}
 }
 
 func (x *AuditLoss) GetRecords() uint64 {
@@ -839,7 +907,7 @@ type Overload struct {
 
 func (x *Overload) Reset() {
 	*x = Overload{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -851,7 +919,7 @@ func (x *Overload) String() string {
 func (*Overload) ProtoMessage() {}
 
 func (x *Overload) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[7]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -864,7 +932,7 @@ func (x *Overload) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Overload.ProtoReflect.Descriptor instead.
 func (*Overload) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{7}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{8}
 }
 
 func (x *Overload) GetWaiting() uint64 {
@@ -911,7 +979,7 @@ type Replica struct {
 
 func (x *Replica) Reset() {
 	*x = Replica{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -923,7 +991,7 @@ func (x *Replica) String() string {
 func (*Replica) ProtoMessage() {}
 
 func (x *Replica) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[8]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -936,7 +1004,7 @@ func (x *Replica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Replica.ProtoReflect.Descriptor instead.
 func (*Replica) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{8}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{9}
 }
 
 func (x *Replica) GetGroup() uint64 {
@@ -1007,7 +1075,7 @@ type Positions struct {
 
 func (x *Positions) Reset() {
 	*x = Positions{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1019,7 +1087,7 @@ func (x *Positions) String() string {
 func (*Positions) ProtoMessage() {}
 
 func (x *Positions) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[9]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1032,7 +1100,7 @@ func (x *Positions) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Positions.ProtoReflect.Descriptor instead.
 func (*Positions) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{9}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{10}
 }
 
 func (x *Positions) GetCommitted() uint64 {
@@ -1068,7 +1136,7 @@ type ReplicaFault struct {
 
 func (x *ReplicaFault) Reset() {
 	*x = ReplicaFault{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1080,7 +1148,7 @@ func (x *ReplicaFault) String() string {
 func (*ReplicaFault) ProtoMessage() {}
 
 func (x *ReplicaFault) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[10]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1093,7 +1161,7 @@ func (x *ReplicaFault) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ReplicaFault.ProtoReflect.Descriptor instead.
 func (*ReplicaFault) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{10}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{11}
 }
 
 func (x *ReplicaFault) GetGroup() uint64 {
@@ -1133,7 +1201,7 @@ type Activity struct {
 
 func (x *Activity) Reset() {
 	*x = Activity{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1145,7 +1213,7 @@ func (x *Activity) String() string {
 func (*Activity) ProtoMessage() {}
 
 func (x *Activity) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[11]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1158,7 +1226,7 @@ func (x *Activity) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Activity.ProtoReflect.Descriptor instead.
 func (*Activity) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{11}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{12}
 }
 
 func (x *Activity) GetSeconds() float64 {
@@ -1219,13 +1287,14 @@ type Disk struct {
 	Stalled       bool                   `protobuf:"varint,5,opt,name=stalled,proto3" json:"stalled,omitempty"`
 	Headroom      uint64                 `protobuf:"varint,6,opt,name=headroom,proto3" json:"headroom,omitempty"` // less available space raises NOSPACE
 	Filling       bool                   `protobuf:"varint,7,opt,name=filling,proto3" json:"filling,omitempty"`   // the node wants replicas moved away
+	LacksInodes   bool                   `protobuf:"varint,8,opt,name=lacks_inodes,json=lacksInodes,proto3" json:"lacks_inodes,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Disk) Reset() {
 	*x = Disk{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1237,7 +1306,7 @@ func (x *Disk) String() string {
 func (*Disk) ProtoMessage() {}
 
 func (x *Disk) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[12]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1250,7 +1319,7 @@ func (x *Disk) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Disk.ProtoReflect.Descriptor instead.
 func (*Disk) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{12}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{13}
 }
 
 func (x *Disk) GetPath() string {
@@ -1302,6 +1371,13 @@ func (x *Disk) GetFilling() bool {
 	return false
 }
 
+func (x *Disk) GetLacksInodes() bool {
+	if x != nil {
+		return x.LacksInodes
+	}
+	return false
+}
+
 type Storage struct {
 	state             protoimpl.MessageState `protogen:"open.v1"`
 	LogicalBytes      uint64                 `protobuf:"varint,1,opt,name=logical_bytes,json=logicalBytes,proto3" json:"logical_bytes,omitempty"`
@@ -1318,7 +1394,7 @@ type Storage struct {
 
 func (x *Storage) Reset() {
 	*x = Storage{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1330,7 +1406,7 @@ func (x *Storage) String() string {
 func (*Storage) ProtoMessage() {}
 
 func (x *Storage) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[13]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1343,7 +1419,7 @@ func (x *Storage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Storage.ProtoReflect.Descriptor instead.
 func (*Storage) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{13}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{14}
 }
 
 func (x *Storage) GetLogicalBytes() uint64 {
@@ -1414,7 +1490,7 @@ type Memory struct {
 
 func (x *Memory) Reset() {
 	*x = Memory{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1426,7 +1502,7 @@ func (x *Memory) String() string {
 func (*Memory) ProtoMessage() {}
 
 func (x *Memory) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[14]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1439,7 +1515,7 @@ func (x *Memory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Memory.ProtoReflect.Descriptor instead.
 func (*Memory) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{14}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{15}
 }
 
 func (x *Memory) GetBudget() uint64 {
@@ -1487,7 +1563,7 @@ type WatchBacklog struct {
 
 func (x *WatchBacklog) Reset() {
 	*x = WatchBacklog{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1499,7 +1575,7 @@ func (x *WatchBacklog) String() string {
 func (*WatchBacklog) ProtoMessage() {}
 
 func (x *WatchBacklog) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[15]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1512,7 +1588,7 @@ func (x *WatchBacklog) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use WatchBacklog.ProtoReflect.Descriptor instead.
 func (*WatchBacklog) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{15}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{16}
 }
 
 func (x *WatchBacklog) GetClient() string {
@@ -1575,7 +1651,7 @@ type KeyLoad struct {
 
 func (x *KeyLoad) Reset() {
 	*x = KeyLoad{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1587,7 +1663,7 @@ func (x *KeyLoad) String() string {
 func (*KeyLoad) ProtoMessage() {}
 
 func (x *KeyLoad) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[16]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1600,7 +1676,7 @@ func (x *KeyLoad) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use KeyLoad.ProtoReflect.Descriptor instead.
 func (*KeyLoad) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{16}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{17}
 }
 
 func (x *KeyLoad) GetKey() []byte {
@@ -1634,7 +1710,7 @@ type Alarm struct {
 
 func (x *Alarm) Reset() {
 	*x = Alarm{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1646,7 +1722,7 @@ func (x *Alarm) String() string {
 func (*Alarm) ProtoMessage() {}
 
 func (x *Alarm) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[17]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1659,7 +1735,7 @@ func (x *Alarm) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Alarm.ProtoReflect.Descriptor instead.
 func (*Alarm) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{17}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{18}
 }
 
 func (x *Alarm) GetMember() uint64 {
@@ -1687,7 +1763,7 @@ type HistoryRequest struct {
 
 func (x *HistoryRequest) Reset() {
 	*x = HistoryRequest{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1699,7 +1775,7 @@ func (x *HistoryRequest) String() string {
 func (*HistoryRequest) ProtoMessage() {}
 
 func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[18]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1712,7 +1788,7 @@ func (x *HistoryRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HistoryRequest.ProtoReflect.Descriptor instead.
 func (*HistoryRequest) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{18}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{19}
 }
 
 func (x *HistoryRequest) GetStartKeys() [][]byte {
@@ -1739,7 +1815,7 @@ type History struct {
 
 func (x *History) Reset() {
 	*x = History{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1751,7 +1827,7 @@ func (x *History) String() string {
 func (*History) ProtoMessage() {}
 
 func (x *History) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[19]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1764,7 +1840,7 @@ func (x *History) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use History.ProtoReflect.Descriptor instead.
 func (*History) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{19}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{20}
 }
 
 func (x *History) GetPeriods() []*History_Period {
@@ -1791,7 +1867,7 @@ type RequestHistory struct {
 
 func (x *RequestHistory) Reset() {
 	*x = RequestHistory{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[21]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1803,7 +1879,7 @@ func (x *RequestHistory) String() string {
 func (*RequestHistory) ProtoMessage() {}
 
 func (x *RequestHistory) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[20]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[21]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1816,7 +1892,7 @@ func (x *RequestHistory) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RequestHistory.ProtoReflect.Descriptor instead.
 func (*RequestHistory) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{20}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{21}
 }
 
 func (x *RequestHistory) GetPeriods() []*Requests {
@@ -1839,7 +1915,7 @@ type Requests struct {
 
 func (x *Requests) Reset() {
 	*x = Requests{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[21]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[22]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1851,7 +1927,7 @@ func (x *Requests) String() string {
 func (*Requests) ProtoMessage() {}
 
 func (x *Requests) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[21]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[22]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1864,7 +1940,7 @@ func (x *Requests) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Requests.ProtoReflect.Descriptor instead.
 func (*Requests) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{21}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{22}
 }
 
 func (x *Requests) GetReads() []uint32 {
@@ -1904,7 +1980,7 @@ type History_Period struct {
 
 func (x *History_Period) Reset() {
 	*x = History_Period{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[23]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[24]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -1916,7 +1992,7 @@ func (x *History_Period) String() string {
 func (*History_Period) ProtoMessage() {}
 
 func (x *History_Period) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[23]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[24]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -1929,7 +2005,7 @@ func (x *History_Period) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use History_Period.ProtoReflect.Descriptor instead.
 func (*History_Period) Descriptor() ([]byte, []int) {
-	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{19, 0}
+	return file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP(), []int{20, 0}
 }
 
 func (x *History_Period) GetLoad() []float32 {
@@ -1988,7 +2064,7 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x03 \x01(\fR\x06endKey\x12*\n" +
-	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\x8c\v\n" +
+	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xdf\v\n" +
 	"\n" +
 	"NodeReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x12\n" +
@@ -2024,10 +2100,15 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\n" +
 	"audit_loss\x18\x19 \x01(\v2\x1a.braid.doctor.v1.AuditLossR\tauditLoss\x12.\n" +
 	"\x06rivals\x18\x1a \x03(\v2\x16.braid.doctor.v1.RivalR\x06rivals\x120\n" +
-	"\x14advertised_peer_urls\x18\x1b \x03(\tR\x12advertisedPeerUrls\x1a<\n" +
+	"\x14advertised_peer_urls\x18\x1b \x03(\tR\x12advertisedPeerUrls\x12Q\n" +
+	"\x15expiring_certificates\x18\x1c \x03(\v2\x1c.braid.doctor.v1.CertificateR\x14expiringCertificates\x1a<\n" +
 	"\x0eDownSinceEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"F\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"X\n" +
+	"\vCertificate\x12\x12\n" +
+	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x12\n" +
+	"\x04path\x18\x02 \x01(\tR\x04path\x12!\n" +
+	"\fseconds_left\x18\x03 \x01(\x01R\vsecondsLeft\"F\n" +
 	"\tAuditLoss\x12\x18\n" +
 	"\arecords\x18\x01 \x01(\x04R\arecords\x12\x1f\n" +
 	"\vage_seconds\x18\x02 \x01(\x01R\n" +
@@ -2070,7 +2151,7 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x0eleases_expired\x18\x05 \x01(\x04R\rleasesExpired\x12'\n" +
 	"\x0fmemory_refusals\x18\x06 \x01(\x04R\x0ememoryRefusals\x12\x1f\n" +
 	"\vcpu_seconds\x18\a \x01(\x01R\n" +
-	"cpuSeconds\"\xc7\x01\n" +
+	"cpuSeconds\"\xea\x01\n" +
 	"\x04Disk\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1a\n" +
 	"\bcapacity\x18\x02 \x01(\x04R\bcapacity\x12\x1c\n" +
@@ -2078,7 +2159,8 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\fwait_seconds\x18\x04 \x01(\x01R\vwaitSeconds\x12\x18\n" +
 	"\astalled\x18\x05 \x01(\bR\astalled\x12\x1a\n" +
 	"\bheadroom\x18\x06 \x01(\x04R\bheadroom\x12\x18\n" +
-	"\afilling\x18\a \x01(\bR\afilling\"\xc2\x02\n" +
+	"\afilling\x18\a \x01(\bR\afilling\x12!\n" +
+	"\flacks_inodes\x18\b \x01(\bR\vlacksInodes\"\xc2\x02\n" +
 	"\aStorage\x12#\n" +
 	"\rlogical_bytes\x18\x01 \x01(\x04R\flogicalBytes\x12\x1f\n" +
 	"\vquota_bytes\x18\x02 \x01(\x04R\n" +
@@ -2142,7 +2224,7 @@ func file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP() []byt
 }
 
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 24)
+var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(ReplicaFault_Kind)(0),                  // 0: braid.doctor.v1.ReplicaFault.Kind
 	(*ExamineRequest)(nil),                  // 1: braid.doctor.v1.ExamineRequest
@@ -2151,68 +2233,70 @@ var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(*Member)(nil),                          // 4: braid.doctor.v1.Member
 	(*Group)(nil),                           // 5: braid.doctor.v1.Group
 	(*NodeReport)(nil),                      // 6: braid.doctor.v1.NodeReport
-	(*AuditLoss)(nil),                       // 7: braid.doctor.v1.AuditLoss
-	(*Overload)(nil),                        // 8: braid.doctor.v1.Overload
-	(*Replica)(nil),                         // 9: braid.doctor.v1.Replica
-	(*Positions)(nil),                       // 10: braid.doctor.v1.Positions
-	(*ReplicaFault)(nil),                    // 11: braid.doctor.v1.ReplicaFault
-	(*Activity)(nil),                        // 12: braid.doctor.v1.Activity
-	(*Disk)(nil),                            // 13: braid.doctor.v1.Disk
-	(*Storage)(nil),                         // 14: braid.doctor.v1.Storage
-	(*Memory)(nil),                          // 15: braid.doctor.v1.Memory
-	(*WatchBacklog)(nil),                    // 16: braid.doctor.v1.WatchBacklog
-	(*KeyLoad)(nil),                         // 17: braid.doctor.v1.KeyLoad
-	(*Alarm)(nil),                           // 18: braid.doctor.v1.Alarm
-	(*HistoryRequest)(nil),                  // 19: braid.doctor.v1.HistoryRequest
-	(*History)(nil),                         // 20: braid.doctor.v1.History
-	(*RequestHistory)(nil),                  // 21: braid.doctor.v1.RequestHistory
-	(*Requests)(nil),                        // 22: braid.doctor.v1.Requests
-	nil,                                     // 23: braid.doctor.v1.NodeReport.DownSinceEntry
-	(*History_Period)(nil),                  // 24: braid.doctor.v1.History.Period
-	(*usagepb.Report)(nil),                  // 25: braid.usage.v1.Report
-	(*adminpb.Peer)(nil),                    // 26: braid.admin.v1.Peer
-	(*adminpb.SchedulerStatusResponse)(nil), // 27: braid.admin.v1.SchedulerStatusResponse
-	(*standbypb.StatusResponse)(nil),        // 28: braid.standby.v1.StatusResponse
-	(*limitpb.Tenant)(nil),                  // 29: braid.limit.v1.Tenant
+	(*Certificate)(nil),                     // 7: braid.doctor.v1.Certificate
+	(*AuditLoss)(nil),                       // 8: braid.doctor.v1.AuditLoss
+	(*Overload)(nil),                        // 9: braid.doctor.v1.Overload
+	(*Replica)(nil),                         // 10: braid.doctor.v1.Replica
+	(*Positions)(nil),                       // 11: braid.doctor.v1.Positions
+	(*ReplicaFault)(nil),                    // 12: braid.doctor.v1.ReplicaFault
+	(*Activity)(nil),                        // 13: braid.doctor.v1.Activity
+	(*Disk)(nil),                            // 14: braid.doctor.v1.Disk
+	(*Storage)(nil),                         // 15: braid.doctor.v1.Storage
+	(*Memory)(nil),                          // 16: braid.doctor.v1.Memory
+	(*WatchBacklog)(nil),                    // 17: braid.doctor.v1.WatchBacklog
+	(*KeyLoad)(nil),                         // 18: braid.doctor.v1.KeyLoad
+	(*Alarm)(nil),                           // 19: braid.doctor.v1.Alarm
+	(*HistoryRequest)(nil),                  // 20: braid.doctor.v1.HistoryRequest
+	(*History)(nil),                         // 21: braid.doctor.v1.History
+	(*RequestHistory)(nil),                  // 22: braid.doctor.v1.RequestHistory
+	(*Requests)(nil),                        // 23: braid.doctor.v1.Requests
+	nil,                                     // 24: braid.doctor.v1.NodeReport.DownSinceEntry
+	(*History_Period)(nil),                  // 25: braid.doctor.v1.History.Period
+	(*usagepb.Report)(nil),                  // 26: braid.usage.v1.Report
+	(*adminpb.Peer)(nil),                    // 27: braid.admin.v1.Peer
+	(*adminpb.SchedulerStatusResponse)(nil), // 28: braid.admin.v1.SchedulerStatusResponse
+	(*standbypb.StatusResponse)(nil),        // 29: braid.standby.v1.StatusResponse
+	(*limitpb.Tenant)(nil),                  // 30: braid.limit.v1.Tenant
 }
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
 	4,  // 0: braid.doctor.v1.Survey.members:type_name -> braid.doctor.v1.Member
 	5,  // 1: braid.doctor.v1.Survey.pd:type_name -> braid.doctor.v1.Group
 	5,  // 2: braid.doctor.v1.Survey.regions:type_name -> braid.doctor.v1.Group
-	25, // 3: braid.doctor.v1.Survey.usage:type_name -> braid.usage.v1.Report
+	26, // 3: braid.doctor.v1.Survey.usage:type_name -> braid.usage.v1.Report
 	3,  // 4: braid.doctor.v1.Survey.rivals:type_name -> braid.doctor.v1.Rival
 	6,  // 5: braid.doctor.v1.Member.report:type_name -> braid.doctor.v1.NodeReport
-	26, // 6: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
-	9,  // 7: braid.doctor.v1.NodeReport.replicas:type_name -> braid.doctor.v1.Replica
-	12, // 8: braid.doctor.v1.NodeReport.observed:type_name -> braid.doctor.v1.Activity
-	12, // 9: braid.doctor.v1.NodeReport.recent:type_name -> braid.doctor.v1.Activity
-	13, // 10: braid.doctor.v1.NodeReport.disk:type_name -> braid.doctor.v1.Disk
-	14, // 11: braid.doctor.v1.NodeReport.storage:type_name -> braid.doctor.v1.Storage
-	15, // 12: braid.doctor.v1.NodeReport.memory:type_name -> braid.doctor.v1.Memory
-	16, // 13: braid.doctor.v1.NodeReport.watch_backlogs:type_name -> braid.doctor.v1.WatchBacklog
-	17, // 14: braid.doctor.v1.NodeReport.hot_keys:type_name -> braid.doctor.v1.KeyLoad
-	18, // 15: braid.doctor.v1.NodeReport.alarms:type_name -> braid.doctor.v1.Alarm
-	27, // 16: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
-	11, // 17: braid.doctor.v1.NodeReport.faults:type_name -> braid.doctor.v1.ReplicaFault
-	28, // 18: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
-	23, // 19: braid.doctor.v1.NodeReport.down_since:type_name -> braid.doctor.v1.NodeReport.DownSinceEntry
-	8,  // 20: braid.doctor.v1.NodeReport.overload:type_name -> braid.doctor.v1.Overload
-	29, // 21: braid.doctor.v1.NodeReport.tenants:type_name -> braid.limit.v1.Tenant
-	7,  // 22: braid.doctor.v1.NodeReport.audit_loss:type_name -> braid.doctor.v1.AuditLoss
+	27, // 6: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
+	10, // 7: braid.doctor.v1.NodeReport.replicas:type_name -> braid.doctor.v1.Replica
+	13, // 8: braid.doctor.v1.NodeReport.observed:type_name -> braid.doctor.v1.Activity
+	13, // 9: braid.doctor.v1.NodeReport.recent:type_name -> braid.doctor.v1.Activity
+	14, // 10: braid.doctor.v1.NodeReport.disk:type_name -> braid.doctor.v1.Disk
+	15, // 11: braid.doctor.v1.NodeReport.storage:type_name -> braid.doctor.v1.Storage
+	16, // 12: braid.doctor.v1.NodeReport.memory:type_name -> braid.doctor.v1.Memory
+	17, // 13: braid.doctor.v1.NodeReport.watch_backlogs:type_name -> braid.doctor.v1.WatchBacklog
+	18, // 14: braid.doctor.v1.NodeReport.hot_keys:type_name -> braid.doctor.v1.KeyLoad
+	19, // 15: braid.doctor.v1.NodeReport.alarms:type_name -> braid.doctor.v1.Alarm
+	28, // 16: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
+	12, // 17: braid.doctor.v1.NodeReport.faults:type_name -> braid.doctor.v1.ReplicaFault
+	29, // 18: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
+	24, // 19: braid.doctor.v1.NodeReport.down_since:type_name -> braid.doctor.v1.NodeReport.DownSinceEntry
+	9,  // 20: braid.doctor.v1.NodeReport.overload:type_name -> braid.doctor.v1.Overload
+	30, // 21: braid.doctor.v1.NodeReport.tenants:type_name -> braid.limit.v1.Tenant
+	8,  // 22: braid.doctor.v1.NodeReport.audit_loss:type_name -> braid.doctor.v1.AuditLoss
 	3,  // 23: braid.doctor.v1.NodeReport.rivals:type_name -> braid.doctor.v1.Rival
-	10, // 24: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
-	10, // 25: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
-	0,  // 26: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
-	24, // 27: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
-	21, // 28: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
-	22, // 29: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
-	1,  // 30: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
-	2,  // 31: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
-	31, // [31:32] is the sub-list for method output_type
-	30, // [30:31] is the sub-list for method input_type
-	30, // [30:30] is the sub-list for extension type_name
-	30, // [30:30] is the sub-list for extension extendee
-	0,  // [0:30] is the sub-list for field type_name
+	7,  // 24: braid.doctor.v1.NodeReport.expiring_certificates:type_name -> braid.doctor.v1.Certificate
+	11, // 25: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
+	11, // 26: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
+	0,  // 27: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
+	25, // 28: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
+	22, // 29: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
+	23, // 30: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
+	1,  // 31: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
+	2,  // 32: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
+	32, // [32:33] is the sub-list for method output_type
+	31, // [31:32] is the sub-list for method input_type
+	31, // [31:31] is the sub-list for extension type_name
+	31, // [31:31] is the sub-list for extension extendee
+	0,  // [0:31] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_init() }
@@ -2226,7 +2310,7 @@ func file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc), len(file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   24,
+			NumMessages:   25,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
