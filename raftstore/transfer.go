@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
@@ -43,7 +44,11 @@ func (s *Store) sendSnapshot(r *replica, snap OutgoingSnapshot) {
 		}
 		if err != nil {
 			s.stats.snapshotsFailed.Add(1)
-			s.log.Info("failed to send a Raft snapshot", zap.Uint64("group", uint64(r.id)), zap.Uint64("to", uint64(to)), zap.Error(err))
+			level := zap.InfoLevel
+			if strings.Contains(err.Error(), errBusy.Error()) { // the receiver's back-pressure, which arrives as text
+				level = zap.DebugLevel
+			}
+			s.log.Log(level, "failed to send a Raft snapshot", zap.Uint64("group", uint64(r.id)), zap.Uint64("to", uint64(to)), zap.Error(err))
 		} else {
 			s.stats.snapshotsSent.Add(1)
 		}

@@ -19,6 +19,7 @@ import (
 	"google.golang.org/grpc/status"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/diagnose/doctor"
 	"braid/cmd/internal/rescue/backup"
 	"braid/cmd/internal/rescue/backup/backuppb"
 	"braid/cmd/internal/rescue/objstore"
@@ -112,8 +113,8 @@ func printBackup(out io.Writer, format, verb string, m *backup.Manifest, took ti
 			"revision": m.Revision, "keys": keys, "leases": m.Leases.Records, "ranges": int64(len(m.Ranges)), "bytes": size,
 		})
 	}
-	_, err := fmt.Fprintf(out, "%s revision %d with %d keys and %d leases (%d ranges, %s) in %v\n",
-		verb, m.Revision, keys, m.Leases.Records, len(m.Ranges), humanize.IBytes(uint64(size)), took.Round(time.Millisecond))
+	_, err := fmt.Fprintf(out, "%s revision %d with %d keys and %d leases (%s, %s) in %v\n",
+		verb, m.Revision, keys, m.Leases.Records, doctor.Count(len(m.Ranges), "range"), humanize.IBytes(uint64(size)), took.Round(time.Millisecond))
 	return err
 }
 

@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/diagnose/doctor"
 	"braid/cmd/internal/disk/datadir"
 	"braid/cmd/internal/rescue/recovery"
 )
@@ -184,8 +185,8 @@ func saveRecovered(ctx context.Context, out io.Writer, r *recovery.Recovery, dir
 		return err
 	}
 	_, size := m.Size()
-	_, err = fmt.Fprintf(out, "Saved the backup in %s (%d ranges, %s). No data directory was changed.\nRun \"braid restore\" with it on every member of the new cluster.\n",
-		dir, len(m.Ranges), humanize.IBytes(uint64(size)))
+	_, err = fmt.Fprintf(out, "Saved the backup in %s (%s, %s). No data directory was changed.\nRun \"braid restore\" with it on every member of the new cluster.\n",
+		dir, doctor.Count(len(m.Ranges), "range"), humanize.IBytes(uint64(size)))
 	return err
 }
 
