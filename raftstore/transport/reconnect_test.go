@@ -120,3 +120,21 @@ func TestPathThatLosesLargeMessagesIsDown(t *testing.T) {
 	}
 	eventually(t, "that both are alive again", both(true))
 }
+
+// The watchdog asks again and again while a stream is silent, and a handshake may take longer than that.
+func TestReopeningSparesTheSuccessor(t *testing.T) {
+	tr, err := New(Config{Self: 1, Peers: map[raftid.StoreID][]string{2: {"http://127.0.0.1:1"}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer tr.Close()
+	cancel := func() { t.Error("a stream was ended before its successor was open") }
+	open, opening := &routedStream{cancel: cancel, move: make(chan struct{}, 1)}, &routedStream{cancel: cancel}
+	p := tr.peer(2)
+	defer p.follow(open)()
+	defer p.follow(opening)()
+	p.reopenStreams()
+	if len(open.move) == 0 || !open.silent.Load() {
+		t.Error("the open stream is not being replaced")
+	}
+}

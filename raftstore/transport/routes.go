@@ -215,11 +215,8 @@ func (p *peer) reopenStreams() {
 	p.routed.mu.Lock()
 	defer p.routed.mu.Unlock()
 	for s := range p.routed.streams {
-		switch {
-		case s.move != nil:
+		if s.move != nil { // one that is still opening may be a successor, and has its own time limit
 			s.renew()
-		case !s.snapshot:
-			s.cancel()
 		}
 	}
 }
