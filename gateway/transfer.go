@@ -101,9 +101,9 @@ func (s *Server) evictStalled() {
 				switch {
 				case t.traffic.stalledFor() < stallMax || !pool.Exceeded(s.pools.clientOf(t.traffic.conn, pool)):
 				case pool == s.pools.uploads: // it counts as stalled even while it arrives, so only other clients' need ends it
-				case pool == s.pools.events:
+				case pool == s.pools.events && hasSpareMemory(pool.Stats()):
 					// Applications leave watches unread, and renew leases on the same connection. Its other watches
-					// get the share back, and the connection stays until the pool runs out.
+					// get the share back.
 					t.hold.Detach()
 				default:
 					s.evict(t, name)
@@ -114,6 +114,9 @@ func (s *Server) evictStalled() {
 		}
 	}
 }
+
+// hasSpareMemory reports whether a pool is well below the half from which each client gets only one message at a time.
+func hasSpareMemory(pool budget.Stats) bool { return pool.Used < pool.Capacity/3 }
 
 // stallMax is less than requests wait for memory.
 func (s *Server) stallMax() time.Duration { return s.cfg.RequestTimeout / 2 }
