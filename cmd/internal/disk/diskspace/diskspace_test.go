@@ -143,3 +143,9 @@ func TestInodesCountAsSpace(t *testing.T) {
 		}
 	}
 }
+
+func TestFullDiskIsNotBlamedOnInodes(t *testing.T) {
+	if s := assess(Usage{Capacity: 400 * mib, LacksInodes: true}, 0); s.LacksInodes || s.Level != Full {
+		t.Errorf("%+v", s)
+	}
+}

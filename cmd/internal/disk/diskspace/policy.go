@@ -46,15 +46,16 @@ type Status struct {
 	Reserve             int64 // the size of the reserve file
 	Physical            int64 // the size of the node's WAL and engine
 	Level               Level
-	LacksInodes         bool // the level is then Full, whatever is available
+	LacksInodes         bool // the level is Full for that reason alone
 }
 
 // assess classifies a disk. headroom is the operator's setting, or zero.
 func assess(u Usage, headroom int64) Status {
-	s := Status{Capacity: u.Capacity, Available: u.Available, Headroom: cmp.Or(headroom, defaultHeadroom(u.Capacity)), LacksInodes: u.LacksInodes}
+	s := Status{Capacity: u.Capacity, Available: u.Available, Headroom: cmp.Or(headroom, defaultHeadroom(u.Capacity))}
+	s.LacksInodes = u.LacksInodes && u.Available >= s.Headroom // XFS and ZFS derive free inodes from free blocks
 	switch used, capacity := s.ForScheduler(); {
 	case u.Capacity == 0:
-	case u.Available < s.Headroom || u.LacksInodes:
+	case u.Available < s.Headroom || s.LacksInodes:
 		s.Level = Full
 	case placement.DiskIsFilling(used, capacity):
 		s.Level = Filling
