@@ -19,7 +19,8 @@ const (
 // mayGain reports whether a split by load can raise a region's throughput at all (K6). If every store has a replica, a
 // split adds no processor to the writes, and their smaller batches cost more than the leader's surplus that it spreads.
 func mayGain(r *regionState, stores int, p *Policy) bool {
-	if stores > len(r.voters) || r.load.Leases > r.load.Writes || p.CoreWrites == 0 {
+	renewed := r.load.Leases > max(r.load.Writes, p.partLoadMin()) // only the leader works for renewals
+	if stores > len(r.voters) || renewed || p.CoreWrites == 0 {
 		return true
 	}
 	// The limit may be the region's one goroutine, beside idle processors.
