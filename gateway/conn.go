@@ -117,10 +117,15 @@ func (s *Front) dispatch(conn net.Conn, port *Port) {
 		return
 	}
 	conn.Close()
-	if err != nil && !stopped && !errors.Is(err, io.EOF) && !errors.Is(err, errStarting) {
+	if err != nil && !stopped && !hungUp(err) && !errors.Is(err, errStarting) {
 		s.log.Warn("rejected connection on client endpoint",
 			zap.String("remote-addr", conn.RemoteAddr().String()), zap.Error(err))
 	}
+}
+
+// hungUp reports whether the other side merely closed or reset the connection, which is how load balancers end their checks.
+func hungUp(err error) bool {
+	return errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET) || errors.Is(err, syscall.EPIPE)
 }
 
 // tlsRecord begins every TLS connection: the type of a handshake record. No HTTP begins with it.
@@ -148,9 +153,6 @@ func (s *Front) sniff(conn net.Conn, port *Port) (to *connListener, ready net.Co
 		ready = tc
 		if hello.onlyHTTP2 && !port.OnlyGRPC {
 			opened, err := preface.Read(tc)
-			if errors.Is(err, syscall.ECONNRESET) { // how a proxy ends its check of the handshake
-				err = io.EOF
-			}
 			if err != nil {
 				return nil, nil, err
 			}

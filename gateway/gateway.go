@@ -238,7 +238,6 @@ type Server struct {
 	limits  *limits
 	rater   Rater // Config.Limiter, if it is one
 	denied  denied.Cache
-	slowLog *logBudget
 	metrics *metrics
 	pages   http.Handler // metrics and health
 
@@ -278,7 +277,6 @@ func New(cfg Config) (*Server, error) {
 		cfg:       cfg,
 		header:    header{cluster: cfg.Cluster},
 		limits:    newLimits(&cfg),
-		slowLog:   newLogBudget(),
 		uploads:   newUploads(&cfg),
 		streams:   map[string]*rpcCounters{},
 		stopping:  make(chan struct{}),

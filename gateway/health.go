@@ -235,7 +235,7 @@ func (s *Server) handleChecks(mux *http.ServeMux, kind string, checks []check) {
 		}
 		if len(excluded) > 0 {
 			// An unknown name is no error, so that probes work across versions.
-			s.cfg.Logger.Warn("some health checks cannot be excluded", zap.Int("unknown", len(excluded)))
+			s.cfg.Logger.Debug("some health checks cannot be excluded", zap.Int("unknown", len(excluded)))
 		}
 		s.serveChecks(w, r, kind, wanted)
 	})

@@ -8,8 +8,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
-	"go.uber.org/zap"
-	"go.uber.org/zap/zaptest/observer"
 
 	"braid/gateway"
 )
@@ -68,27 +66,5 @@ func TestBacklogNamesTheRegionThatWritesWaitFor(t *testing.T) {
 	f.until("writes to be deferred", func() bool { deferred = f.server.Backlog().TakeDeferred(); return len(deferred) > 0 })
 	if _, ok := deferred[uint64(f.store.Regions()[1].ID)]; !ok || len(deferred) != 1 {
 		t.Errorf("deferred writes by region: %v", deferred)
-	}
-}
-
-func TestSlowRequestLogHasABudget(t *testing.T) {
-	const requests = 1000
-	core, logs := observer.New(zap.WarnLevel)
-	f := start(t, func(c *gateway.Config) { c.Logger, c.WarnDuration = zap.New(core), time.Nanosecond })
-	put := func() {
-		if _, err := pb.NewKVClient(f.conn).Put(t.Context(), &pb.PutRequest{Key: []byte("key")}); err != nil {
-			t.Fatal(err)
-		}
-	}
-	sent, counted := 0, 0
-	// The line after the next pause counts all that were omitted.
-	for ; sent < requests || counted != sent; sent++ {
-		put()
-		for _, line := range logs.TakeAll() {
-			omitted, _ := line.ContextMap()["similar-lines-omitted"].(int64)
-			if counted += 1 + int(omitted); sent > 300 && omitted == 0 {
-				t.Fatalf("request %d has a line of its own", sent)
-			}
-		}
 	}
 }

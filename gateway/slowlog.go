@@ -21,10 +21,6 @@ const (
 
 // logSlow logs a slow request with etcd's message and field names. It shows keys, but never values or credentials.
 func (s *Server) logSlow(ctx context.Context, method string, req, resp any, sum *stage.Summary, err error) {
-	omitted, allowed := s.slowLog.take()
-	if !allowed {
-		return
-	}
 	line := s.cfg.Logger.Check(zap.WarnLevel, "request stats")
 	if line == nil {
 		return
@@ -51,7 +47,7 @@ func (s *Server) logSlow(ctx context.Context, method string, req, resp any, sum 
 	if m, ok := resp.(proto.Message); ok && err == nil {
 		fields = append(fields, zap.Int64("response count", keysIn(m)), zap.Int("response size", proto.Size(m)))
 	}
-	line.Write(append(fields, omitted)...)
+	line.Write(fields...)
 }
 
 // operation is the part of a key-value operation that may be logged.

@@ -39,7 +39,7 @@ func TestSlowLogShowsKeysButNoSecrets(t *testing.T) {
 	} {
 		var out strings.Builder
 		encoder := zapcore.NewJSONEncoder(zapcore.EncoderConfig{EncodeDuration: zapcore.StringDurationEncoder})
-		s := &Server{slowLog: newLogBudget(), cfg: Config{Logger: zap.New(zapcore.NewCore(encoder, zapcore.AddSync(&out), zap.WarnLevel))}}
+		s := &Server{cfg: Config{Logger: zap.New(zapcore.NewCore(encoder, zapcore.AddSync(&out), zap.WarnLevel))}}
 		var sum stage.Summary
 		sum.Totals[stage.ReadPoint] = time.Second
 		s.logSlow(t.Context(), "method", tc.req, tc.resp, &sum, nil)

@@ -14,6 +14,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/config/logbudget"
 	"braid/cmd/internal/disk/datadir"
 	"braid/cmd/internal/node"
 	"braid/cmd/internal/rescue/repair"
@@ -51,6 +52,7 @@ func Start(c *Config) (*Server, error) {
 	for _, n := range p.Notices {
 		log.Log(n.Level, n.Text, n.Fields...)
 	}
+	log, flushLog := logbudget.Limit(log)
 	if err := cfg.Prepare(log); err != nil {
 		closeLog()
 		return nil, err
@@ -63,6 +65,7 @@ func Start(c *Config) (*Server, error) {
 		defer close(s.stopped)
 		defer close(s.failed)
 		defer closeLog()
+		defer flushLog()
 		s.run(ctx, cfg, func() { close(bound) })
 	}()
 	select {

@@ -7,7 +7,6 @@ import (
 	"net/url"
 	"os"
 	"slices"
-	"time"
 
 	"github.com/coreos/go-systemd/v22/journal"
 	"go.etcd.io/etcd/client/pkg/v3/logutil"
@@ -41,9 +40,7 @@ func (c *Config) BuildLogger() (*zap.Logger, func(), error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	// etcd's sampling: of one message, the first 100 in a second and then every hundredth, so that
-	// a fault that repeats itself does not become a flood.
-	core := zapcore.NewSamplerWithOptions(zapcore.NewCore(enc, sink, zap.NewAtomicLevelAt(level)), time.Second, 100, 100)
+	core := zapcore.NewCore(enc, sink, level)
 	lg := zap.New(core, zap.AddCaller(), zap.AddStacktrace(zapcore.DPanicLevel), zap.ErrorOutput(zapcore.Lock(os.Stderr)))
 	return lg, func() {
 		_ = lg.Sync() // stderr may not support it

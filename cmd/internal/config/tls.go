@@ -2,9 +2,7 @@ package config
 
 import (
 	"crypto/tls"
-	"errors"
 	"fmt"
-	"io"
 	"net/url"
 	"path/filepath"
 	"slices"
@@ -12,6 +10,8 @@ import (
 	"go.etcd.io/etcd/client/pkg/v3/tlsutil"
 	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.uber.org/zap"
+
+	"braid/cmd/internal/config/logbudget"
 )
 
 // Prepare makes the TLS settings ready for transport.NewListener and for dialing: it creates the
@@ -70,7 +70,7 @@ func (c *Config) prepare(lg *zap.Logger, t *transport.TLSInfo, auto bool, side s
 func logRejected(lg *zap.Logger, msg string) func(*tls.Conn, error) {
 	return func(conn *tls.Conn, err error) {
 		log := lg.Warn
-		if errors.Is(err, io.EOF) {
+		if logbudget.HungUp(err.Error()) {
 			log = lg.Debug
 		}
 		state := conn.ConnectionState()

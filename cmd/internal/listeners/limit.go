@@ -7,11 +7,9 @@ import (
 	"net"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
-	"golang.org/x/time/rate"
 )
 
 // Limits bounds the incoming connections of each kind. The kinds are separate, so that clients cannot shut out peers
@@ -52,11 +50,10 @@ type Limit struct {
 	slots   chan struct{}
 	refused atomic.Uint64
 	log     *zap.Logger
-	warn    rate.Sometimes
 }
 
 func newLimit(kind string, connections int, log *zap.Logger) *Limit {
-	return &Limit{kind: kind, slots: make(chan struct{}, connections), log: log, warn: rate.Sometimes{Interval: 10 * time.Second}}
+	return &Limit{kind: kind, slots: make(chan struct{}, connections), log: log}
 }
 
 // Apply returns a listener that closes connections beyond the limit at once, so that their clients try another
@@ -81,11 +78,9 @@ func (ll limitedListener) Accept() (net.Conn, error) {
 		default:
 		}
 		refused := l.refused.Add(1)
-		l.warn.Do(func() {
-			l.log.Warn("too many connections; refusing new ones until some close or the limit of open files is raised",
-				zap.String("listener", l.kind), zap.Int("limit", cap(l.slots)), zap.Uint64("refused-total", refused),
-				zap.Stringer("remote-addr", conn.RemoteAddr()))
-		})
+		l.log.Warn("too many connections; refusing new ones until some close or the limit of open files is raised",
+			zap.String("listener", l.kind), zap.Int("limit", cap(l.slots)), zap.Uint64("refused-total", refused),
+			zap.Stringer("remote-addr", conn.RemoteAddr()))
 		_ = conn.Close() // nothing was written
 	}
 }

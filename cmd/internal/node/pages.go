@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"braid/cmd/internal/config/logbudget"
 	"braid/gateway"
 )
 
@@ -39,7 +40,7 @@ func (n *Node) servePorts(clients []clientPort, metrics []boundListener) {
 		})
 	}
 	for _, l := range metrics {
-		srv := &http.Server{Handler: front.MetricsHandler(), ReadHeaderTimeout: 10 * time.Second}
+		srv := &http.Server{Handler: front.MetricsHandler(), ReadHeaderTimeout: 10 * time.Second, ErrorLog: logbudget.HTTPErrors(n.log)}
 		n.pages.servers = append(n.pages.servers, srv)
 		wg.Go(func() {
 			if err := srv.Serve(l.Listener); err != nil && !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {

@@ -4,7 +4,6 @@ import (
 	"fmt"
 	"io"
 	"net/url"
-	"os"
 
 	"github.com/coreos/go-systemd/v22/daemon"
 	"go.etcd.io/etcd/client/pkg/v3/types"
@@ -14,6 +13,7 @@ import (
 	"google.golang.org/grpc/grpclog"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/config/logbudget"
 	"braid/cmd/internal/version"
 )
 
@@ -68,7 +68,7 @@ func setGRPCLog(level string, lg *zap.Logger) {
 		grpclog.SetLoggerV2(zapgrpc.NewLogger(lg))
 		return
 	}
-	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, os.Stderr))
+	grpclog.SetLoggerV2(grpclog.NewLoggerV2(io.Discard, io.Discard, logbudget.Writer(lg, zapcore.ErrorLevel, "gRPC error")))
 }
 
 func logsToStderr(cfg *config.Config) bool {

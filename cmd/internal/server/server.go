@@ -17,6 +17,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/config/logbudget"
 	"braid/cmd/internal/member/admission"
 	"braid/cmd/internal/rescue/repair"
 )
@@ -56,8 +57,10 @@ func Run(p *config.Parsed, args []string, stdout io.Writer, start StartFunc) (os
 	if cfg.LogsToFiles() { // logrotate is often told to send SIGHUP; the files are reopened without it
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGHUP)
 	}
+	announce(lg, p, args) // in full, however many notices are alike
+	lg, flushLog := logbudget.Limit(lg)
+	defer flushLog()
 	setGRPCLog(cfg.LogLevel, lg)
-	announce(lg, p, args)
 	if slackErr != nil {
 		lg.Warn("failed to set timer slack; CPU usage will be higher", zap.Error(slackErr))
 	}

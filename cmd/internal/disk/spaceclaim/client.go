@@ -9,7 +9,6 @@ import (
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.uber.org/zap"
-	"go.uber.org/zap/zapcore"
 
 	"braid/mvcc"
 	"braid/pd/pdpb"
@@ -41,9 +40,6 @@ type Client struct {
 	Alarms  Alarms
 	Timeout time.Duration // for raising an alarm
 	Logger  *zap.Logger
-
-	logOnce sync.Once
-	sampled *zap.Logger // many leases may be postponed at once
 }
 
 var _ router.Space = (*Client)(nil)
@@ -124,8 +120,7 @@ func (c *Client) Settle(attempt pdpb.AttemptID, needs router.SpaceNeeds, rev mvc
 // ExpiryPostponed implements router.Space.
 func (c *Client) ExpiryPostponed(ctx context.Context, lease int64, cause *router.NoSpaceError) {
 	why := []zap.Field{zap.String("lease-id", fmt.Sprintf("%016x", uint64(lease))), zap.Error(cause)}
-	c.logOnce.Do(func() { c.sampled = c.Logger.WithOptions(zap.WrapCore(oncePerSecond)) })
-	c.sampled.Warn("lease expiry postponed for lack of disk space", why...)
+	c.Logger.Warn("lease expiry postponed for lack of disk space", why...)
 	if c.alarmed(cause.Store) {
 		return
 	}
@@ -133,10 +128,6 @@ func (c *Client) ExpiryPostponed(ctx context.Context, lease int64, cause *router
 	defer cancel()
 	alarm := &pb.AlarmMember{MemberID: uint64(cause.Store), Alarm: pb.AlarmType_NOSPACE}
 	if _, _, err := c.Alarms.SetAlarm(ctx, alarm, true, why...); err != nil {
-		c.sampled.Warn("failed to raise NOSPACE alarm", zap.Error(err))
+		c.Logger.Warn("failed to raise NOSPACE alarm", zap.Error(err))
 	}
-}
-
-func oncePerSecond(core zapcore.Core) zapcore.Core {
-	return zapcore.NewSamplerWithOptions(core, time.Second, 1, 0)
 }
