@@ -31,6 +31,8 @@ type compareFlags struct {
 	keep, plot, markdown, output string
 	systems, variants            []string
 	quiet, render                bool
+	farRoundTrip                 time.Duration
+	seed                         uint64
 }
 
 // shortComparison is the command that the README gives.
@@ -69,7 +71,7 @@ func compareCommand() *cobra.Command {
 	fs.StringVar(&f.before, "before", "", "another build of braid to compare with")
 	fs.StringArrayVar(&f.variants, "variant", nil, "a further build of braid to measure in multi-group mode: NAME=BINARY[,VARIABLE=VALUE...]; can be repeated")
 	fs.StringSliceVar(&f.systems, "systems", nil, "systems to measure: multi, single, before, etcd, etcd-tuned (default: those with a binary; etcd-tuned only in the summary)")
-	fs.IntSliceVar(&f.Nodes, "nodes", []int{3, 1}, "sizes of the clusters; 6 in kubernetes-large, and otherwise 3 outside the readme suite")
+	fs.IntSliceVar(&f.Nodes, "nodes", []int{3, 1}, "sizes of the clusters; 6 in kubernetes-large, 3,5,9 in latency, and otherwise 3 outside the readme suite")
 	fs.IntVar(&f.Rounds, "rounds", 5, "rounds of each system; 3 outside the readme suite")
 	fs.Float64Var(&f.Scale, "scale", 1, "factor for durations and data sizes; 0.1 takes minutes instead of hours")
 	fs.StringVar(&f.Dir, "dir", "", "directory in which each cluster gets a temporary folder (default: a temporary one)")
@@ -84,9 +86,9 @@ func compareCommand() *cobra.Command {
 	fs.BoolVarP(&f.quiet, "quiet", "q", false, "print only the table")
 	fs.Int64Var(&z.Keys, "keys", z.Keys, "summary, leases: number of keys")
 	fs.IntVar(&z.ValueSize, "value-size", z.ValueSize, "summary, leases, capacity: value size in bytes")
-	fs.DurationVar(&z.Duration, "duration", z.Duration, "leases, capacity: time of a measurement; summary: counts and watches last half of it")
-	fs.DurationVar(&z.Settle, "settle", z.Settle, "summary, kubernetes, kubernetes-large: longest wait for background work; capacity: pause after writing")
-	fs.IntVar(&z.Regions, "regions", z.Regions, "summary, leases, capacity: number of regions")
+	fs.DurationVar(&z.Duration, "duration", z.Duration, "leases, capacity: time of a measurement; summary: counts and watches last half of it; latency: 10s")
+	fs.DurationVar(&z.Settle, "settle", z.Settle, "summary, kubernetes, kubernetes-large: longest wait for background work; capacity: pause after writing; latency: time for the scheduler to react to a far member, 20s")
+	fs.IntVar(&z.Regions, "regions", z.Regions, "summary, leases, capacity, latency: number of regions")
 	fs.IntSliceVar(&f.TrialNodes, "kubernetes-sizes", compare.DefaultTrialNodes, "kubernetes: Kubernetes nodes of the trials")
 	fs.IntVar(&z.Trials.Cycles, "kubernetes-cycles", z.Trials.Cycles, "kubernetes, summary: compaction cycles in a trial of the realistic profile")
 	fs.Float64Var(&z.Trials.Speed, "kubernetes-speed", z.Trials.Speed, "kubernetes, summary: divide the 5m of a cycle and the number of objects by this, and keep the rate of writes")
@@ -99,8 +101,10 @@ func compareCommand() *cobra.Command {
 	fs.Int64Var(&z.Objects, "objects", z.Objects, "kubernetes-large: number of objects")
 	fs.Float64Var(&z.ValuesGB, "values-gb", z.ValuesGB, "kubernetes-large: GB of values, before compression and replication")
 	fs.IntVar(&z.FixedNodes, "fixed-nodes", z.FixedNodes, "kubernetes-large: Kubernetes nodes of the fixed load")
-	fs.DurationVar(&z.Cloud.Sync, "cloud-sync", z.Cloud.Sync, "summary: time that the cloud stages add to every sync")
-	fs.DurationVar(&z.Cloud.RoundTrip, "cloud-round-trip", z.Cloud.RoundTrip, "summary: time that the cloud stages add to a round trip between peers")
+	fs.DurationVar(&z.Cloud.Sync, "cloud-sync", z.Cloud.Sync, "summary: time that the cloud stages add to every sync; latency: 10ms")
+	fs.DurationVar(&z.Cloud.RoundTrip, "cloud-round-trip", z.Cloud.RoundTrip, "summary: time that the cloud stages add to a round trip between peers; latency: 20ms")
+	fs.DurationVar(&f.farRoundTrip, "far-round-trip", 80*time.Millisecond, "latency: round trip between the far member and its peers")
+	fs.Uint64Var(&f.seed, "seed", 1, "latency: seed for the clients' nodes, keys and pauses")
 	fs.IntVar(&z.Clients, "clients", z.Clients, "leases, capacity: concurrent clients")
 	fs.IntVar(&z.Conns, "conns", z.Conns, "leases, capacity: shared connections")
 	fs.Int64Var(&z.Leases, "leases", z.Leases, "leases: number of leases")
@@ -121,6 +125,9 @@ func (f *compareFlags) prepare(cmd *cobra.Command) (err error) {
 		unless(cmd, "rounds", func() { f.Rounds = 3 })
 	} else if f.Sizes != compare.DefaultSizes() {
 		return &config.UsageError{Msg: "the readme suite is sized by --scale alone; choose another --suite"}
+	}
+	if err := f.prepareLatency(cmd); err != nil {
+		return err
 	}
 	if f.Suite == compare.KubeLarge {
 		unless(cmd, "nodes", func() { f.Nodes = []int{6} })
@@ -211,6 +218,10 @@ func (f *compareFlags) run(cmd *cobra.Command, nodeFlags []string) (err error) {
 	if err := f.prepare(cmd); err != nil {
 		return err
 	}
+	f.NodeFlags = nodeFlags
+	if f.Suite == compare.Latency {
+		return f.runLatency(cmd)
+	}
 	t := &compare.Table{}
 	if f.keep != "" {
 		if t, err = compare.Load(f.keep); err != nil {
@@ -219,8 +230,7 @@ func (f *compareFlags) run(cmd *cobra.Command, nodeFlags []string) (err error) {
 		f.Save = func() error { return t.Save(f.keep) }
 	}
 	if !f.render {
-		f.NodeFlags = nodeFlags
-		err = f.measure(cmd, t)
+		err = f.measure(cmd, len(t.Rows) > 0, func(ctx context.Context) error { return compare.Run(ctx, f.Options, t) })
 	} else if len(t.Rows) == 0 {
 		err = &config.UsageError{Msg: "--render needs a --keep file with results"}
 	}
@@ -239,7 +249,8 @@ func (f *compareFlags) run(cmd *cobra.Command, nodeFlags []string) (err error) {
 	}
 }
 
-func (f *compareFlags) measure(cmd *cobra.Command, t *compare.Table) (err error) {
+// measure completes the options and calls run. kept says whether --keep had results.
+func (f *compareFlags) measure(cmd *cobra.Command, kept bool, run func(context.Context) error) (err error) {
 	if f.Dir == "" {
 		if f.Dir, err = os.MkdirTemp("", "braid-compare-"); err != nil {
 			return err
@@ -264,8 +275,7 @@ func (f *compareFlags) measure(cmd *cobra.Command, t *compare.Table) (err error)
 	relaxGeneratorGC()
 	ctx, stop := interruptible(cmd.Context())
 	defer stop()
-	kept := len(t.Rows) > 0
-	err = compare.Run(ctx, f.Options, t)
+	err = run(ctx)
 	switch {
 	case ctx.Err() == nil || !errors.Is(err, context.Canceled):
 		return err

@@ -62,7 +62,7 @@ func (o *Options) Validate() error {
 		}
 	}
 	for _, n := range o.Nodes {
-		if o.Suite == "capacity" || o.Suite == "leases" || o.Suite == KubeLarge {
+		if o.Suite == "capacity" || o.Suite == "leases" || o.Suite == KubeLarge || o.Suite == Latency {
 			if n < 1 || n > scaleNodesMax {
 				errs = append(errs, fmt.Errorf("a cluster must have 1 to %d nodes, not %d", scaleNodesMax, n))
 			}
@@ -138,6 +138,9 @@ func StageHelp(suite string) string {
 func Run(ctx context.Context, o Options, t *Table) error {
 	if err := o.Validate(); err != nil {
 		return err
+	}
+	if o.Suite == Latency {
+		return errors.New("the latency suite has its own report; call RunLatency")
 	}
 	suite := o.stages()
 	defer t.sort(suite)

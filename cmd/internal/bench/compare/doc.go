@@ -7,7 +7,8 @@
 // rounds in turn, and removes them before the next group. Servers are ordinary processes (package
 // cluster); an interrupted run stops them too and keeps its results.
 //
-// RunScale compares cluster sizes instead, one cluster at a time.
+// RunScale compares cluster sizes instead, one cluster at a time. RunLatency does so for the latency of
+// each operation, with delays that outweigh the CPU.
 //
 // Servers and clients share the machine, so the ratios mean something and the rates do not.
 package compare

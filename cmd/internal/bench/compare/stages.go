@@ -472,6 +472,7 @@ var suites = map[string][]stage{
 	KubeLarge:  kubeLargeSuite(),
 	Ceilings:   ceilingsSuite(),
 	Failover:   failoverSuite(),
+	Latency:    latencySuite(),
 	"readme": {
 		{name: "put-latency", about: "puts of one client, over all placements of client and leaders", group: "placed", placed: true, space: mainSpace, measure: placements},
 		{name: "puts", about: "puts of 1,000 clients on 100 connections", group: "main", space: mainSpace, measure: puts},

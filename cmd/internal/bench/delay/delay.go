@@ -8,6 +8,7 @@ package delay
 
 import (
 	"errors"
+	"fmt"
 	"time"
 )
 
@@ -34,4 +35,21 @@ type Stats struct {
 	// Chunks counts the reads from peer connections. They had Bytes, and were held for Held in all.
 	Chunks, Bytes int64
 	Held          time.Duration
+	// FarDialed counts the connections that were lengthened because the server of MoveAway had dialed them.
+	FarDialed int64
+}
+
+// Far describes a server that is further from its peers than they are from each other.
+type Far struct {
+	Peer      int64 // index among the peers of Start
+	PID       int64
+	RoundTrip time.Duration
+}
+
+// ValidateFar reports a round trip to a far server that is out of range.
+func (d Delays) ValidateFar(roundTrip time.Duration) error {
+	if roundTrip < d.RoundTrip || roundTrip > delayMax {
+		return fmt.Errorf("the round trip to a far member must be between %s and %s", d.RoundTrip, delayMax)
+	}
+	return nil
 }

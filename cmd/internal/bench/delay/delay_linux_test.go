@@ -107,3 +107,55 @@ func TestRelayDelaysAndKeepsTheBytes(t *testing.T) {
 		t.Errorf("%+v, %v", s, err)
 	}
 }
+
+func TestFarServer(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		far    Far
+		slow   bool
+		dialed int64
+	}{
+		{"accepts", Far{Peer: 0, PID: int64(os.Getppid())}, true, 0},
+		{"dials", Far{Peer: 1, PID: int64(os.Getpid())}, true, 2},
+		{"takes no part", Far{Peer: 1, PID: int64(os.Getppid())}, false, 0},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			l, err := net.Listen("tcp4", "127.0.0.1:0")
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer l.Close()
+			in := start(t, Delays{}, l.Addr().String(), l.Addr().String())
+			connect := func() [2]net.Conn {
+				dialed, errDial := net.Dial("tcp", in.Relays[0])
+				accepted, errAccept := l.Accept()
+				if err := errors.Join(errDial, errAccept); err != nil {
+					t.Fatal(err)
+				}
+				t.Cleanup(func() { dialed.Close(); accepted.Close() })
+				return [2]net.Conn{dialed, accepted}
+			}
+			earlier := connect()
+			c.far.RoundTrip = delayMax
+			if _, err := in.MoveAway(c.far); err != nil {
+				t.Fatal(err)
+			}
+			for _, ends := range [][2]net.Conn{earlier, connect()} {
+				for from := range ends {
+					_, errWrite := ends[from].Write([]byte{1})
+					_, errRead := ends[1-from].Read(make([]byte, 1))
+					if err := errors.Join(errWrite, errRead); err != nil {
+						t.Fatal(err)
+					}
+				}
+			}
+			s, err := in.Stats()
+			if slow := s.Held >= 2*delayMax; err != nil || slow != c.slow || s.FarDialed != c.dialed {
+				t.Errorf("after two round trips: %+v, %v", s, err)
+			}
+			if _, err := in.MoveAway(c.far); err == nil {
+				t.Error("a second server was moved away")
+			}
+		})
+	}
+}

@@ -4,9 +4,12 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"io"
+	"maps"
 	"net/netip"
 	"os"
 	"runtime"
+	"slices"
 	"time"
 	"unsafe"
 
@@ -25,11 +28,13 @@ type helper struct {
 	epoll   int
 	peers   map[int]netip.AddrPort // by listener
 	streams map[int]*stream        // by the socket that they read
-	// Both queues are in the order of their due times, because each has one delay.
-	syncs    []heldSync
-	arrivals []arrival
-	buf      []byte
-	stats    Stats
+	// Each queue is in the order of its due times, because it has one delay.
+	syncs       []heldSync
+	arrivals    []arrival
+	farArrivals []arrival
+	far         Far // zero while all servers are equally near
+	buf         []byte
+	stats       Stats
 }
 
 type heldSync struct {
@@ -91,10 +96,9 @@ func (h *helper) run() error {
 		for _, e := range events[:n] {
 			switch fd := int(e.Fd); {
 			case fd == requestFD:
-				if n, err := unix.Read(fd, h.buf[:1]); n == 0 || err != nil {
-					return err
+				if err = h.respond(); errors.Is(err, io.EOF) {
+					return nil
 				}
-				err = binary.Write(os.Stdout, binary.NativeEndian, h.stats)
 			case fd == syncFD && e.Events&unix.EPOLLIN == 0:
 				return nil // the parent and all servers have exited
 			case fd == syncFD:
@@ -109,6 +113,21 @@ func (h *helper) run() error {
 			}
 		}
 	}
+}
+
+// respond reads a request, which is a Far or its zero value, and writes the totals.
+func (h *helper) respond() error {
+	var far Far
+	if err := binary.Read(os.Stdin, binary.NativeEndian, &far); err != nil {
+		return err
+	}
+	if far != (Far{}) {
+		h.far = far
+		if err := h.markFar(slices.Collect(maps.Values(h.streams))); err != nil {
+			return err
+		}
+	}
+	return binary.Write(os.Stdout, binary.NativeEndian, h.stats)
 }
 
 func (h *helper) holdSync() error {
@@ -134,11 +153,17 @@ func (h *helper) release() (next time.Time, err error) {
 		}
 		h.stats.Syncs++
 	}
-	for ; len(h.arrivals) > 0 && !h.arrivals[0].due.After(now); h.arrivals = h.arrivals[1:] {
-		h.deliver(h.arrivals[0], now)
+	// A stream that has become far may have older chunks in the first queue.
+	queues := []*[]arrival{&h.arrivals, &h.farArrivals}
+	for _, q := range queues {
+		for ; len(*q) > 0 && !(*q)[0].due.After(now); *q = (*q)[1:] {
+			h.deliver((*q)[0], now)
+		}
 	}
-	if len(h.arrivals) > 0 && h.arrivals[0].due.Before(next) {
-		next = h.arrivals[0].due
+	for _, q := range queues {
+		if len(*q) > 0 && (*q)[0].due.Before(next) {
+			next = (*q)[0].due
+		}
 	}
 	return next, nil
 }

@@ -27,6 +27,8 @@ type Injector struct {
 	Relays []string
 	PID    int // of the helper
 
+	delays    Delays
+	moved     bool
 	thread    *filteredThread
 	helper    *exec.Cmd
 	requests  io.WriteCloser
@@ -36,7 +38,7 @@ type Injector struct {
 // Start runs the helper, a command that passes its further arguments to Serve. peers are the loopback addresses on
 // which the servers listen for each other.
 func Start(helper []string, d Delays, peers []string) (_ *Injector, err error) {
-	in := &Injector{}
+	in := &Injector{delays: d}
 	if in.thread, err = newFilteredThread(); err != nil {
 		return nil, err
 	}
@@ -79,8 +81,23 @@ func Start(helper []string, d Delays, peers []string) (_ *Injector, err error) {
 func (in *Injector) Do(start func() error) error { return in.thread.do(start) }
 
 // Stats asks the helper for its totals.
-func (in *Injector) Stats() (s Stats, err error) {
-	if _, err = in.requests.Write([]byte{0}); err == nil {
+func (in *Injector) Stats() (Stats, error) { return in.request(Far{}) }
+
+// MoveAway lengthens the connections to and from one server, both those that are open and later ones. It cannot be
+// undone or repeated, because chunks with a shorter delay would overtake the others.
+func (in *Injector) MoveAway(far Far) (Stats, error) {
+	if in.moved {
+		return Stats{}, errors.New("a server is far away already")
+	}
+	if err := in.delays.ValidateFar(far.RoundTrip); err != nil {
+		return Stats{}, err
+	}
+	in.moved = true
+	return in.request(far)
+}
+
+func (in *Injector) request(far Far) (s Stats, err error) {
+	if err = binary.Write(in.requests, binary.NativeEndian, far); err == nil {
 		err = binary.Read(in.responses, binary.NativeEndian, &s)
 	}
 	if err != nil {

@@ -24,6 +24,9 @@ func (*Injector) Do(func() error) error { return errLinux }
 // Stats fails.
 func (*Injector) Stats() (Stats, error) { return Stats{}, errLinux }
 
+// MoveAway fails.
+func (*Injector) MoveAway(Far) (Stats, error) { return Stats{}, errLinux }
+
 // Close fails.
 func (*Injector) Close() error { return errLinux }
 

@@ -20,17 +20,21 @@ type stream struct {
 	held    int      // bytes read and not yet written
 	// unread is set while the socket may have more, because edge-triggered epoll reports that only once.
 	unread, hungUp, closed bool
+	far                    bool
+	// Only the stream from the dialing server has these.
+	listener, dialerPort int
 }
 
 // arrival is a chunk on its way.
 type arrival struct {
 	due    time.Time
+	delay  time.Duration
 	stream *stream
 	chunk  []byte
 }
 
 func (h *helper) accept(listener int) error {
-	in, _, err := unix.Accept4(listener, unix.SOCK_CLOEXEC)
+	in, from, err := unix.Accept4(listener, unix.SOCK_CLOEXEC)
 	if errors.Is(err, unix.EAGAIN) || errors.Is(err, unix.ECONNABORTED) {
 		return nil
 	} else if err != nil {
@@ -44,14 +48,17 @@ func (h *helper) accept(listener int) error {
 	if unix.Connect(out, &unix.SockaddrInet4{Addr: peer.Addr().As4(), Port: int(peer.Port())}) != nil {
 		return errors.Join(unix.Close(in), unix.Close(out)) // the server is down, and its peer will retry
 	}
-	forth := &stream{from: in}
+	forth := &stream{from: in, listener: listener, dialerPort: from.(*unix.SockaddrInet4).Port}
 	forth.reverse = &stream{from: out, reverse: forth}
 	for _, s := range []*stream{forth, forth.reverse} {
 		h.streams[s.from] = s
 		err = errors.Join(err, unix.SetNonblock(s.from, true), unix.SetsockoptInt(s.from, unix.IPPROTO_TCP, unix.TCP_NODELAY, 1),
 			h.watch(s.from, unix.EPOLLIN|unix.EPOLLOUT|unix.EPOLLRDHUP|unix.EPOLLET))
 	}
-	return err
+	if err != nil || h.far == (Far{}) {
+		return err
+	}
+	return h.markFar([]*stream{forth})
 }
 
 // ready handles the events of the socket that s reads.
@@ -72,14 +79,18 @@ func (h *helper) read(s *stream) {
 		n = max(n, 0) // an error is passed on as the end
 		s.held += n
 		s.unread = n == len(h.buf) || n > 0 && s.hungUp
-		h.arrivals = append(h.arrivals, arrival{time.Now().Add(h.RoundTrip / 2), s, bytes.Clone(h.buf[:n])})
+		queue, delay := &h.arrivals, h.RoundTrip/2
+		if s.far {
+			queue, delay = &h.farArrivals, h.far.RoundTrip/2
+		}
+		*queue = append(*queue, arrival{time.Now().Add(delay), delay, s, bytes.Clone(h.buf[:n])})
 	}
 }
 
 func (h *helper) deliver(a arrival, now time.Time) {
 	h.stats.Chunks++
 	h.stats.Bytes += int64(len(a.chunk))
-	h.stats.Held += now.Sub(a.due) + h.RoundTrip/2
+	h.stats.Held += now.Sub(a.due) + a.delay
 	a.stream.due = append(a.stream.due, a.chunk)
 	h.write(a.stream)
 }

@@ -1,0 +1,85 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"braid/cmd/internal/bench/compare"
+	"braid/cmd/internal/bench/latency"
+	"braid/cmd/internal/config"
+)
+
+// latencyFlags are the flags of `braid bench compare` that the latency suite reads.
+var latencyFlags = []string{"suite", "stages", "braid", "etcd", "before", "variant", "systems", "nodes", "dir", "keep", "render", "output", "quiet",
+	"duration", "settle", "regions", "cloud-sync", "cloud-round-trip", "far-round-trip", "seed"}
+
+// prepareLatency applies the defaults of the latency suite, and refuses flags that would have no effect.
+func (f *compareFlags) prepareLatency(cmd *cobra.Command) (err error) {
+	if f.Suite != compare.Latency {
+		if cmd.Flags().Changed("far-round-trip") || cmd.Flags().Changed("seed") {
+			return &config.UsageError{Msg: "--far-round-trip and --seed need --suite latency"}
+		}
+		return nil
+	}
+	cmd.Flags().Visit(func(flag *pflag.Flag) {
+		if !slices.Contains(latencyFlags, flag.Name) {
+			err = &config.UsageError{Msg: fmt.Sprintf("--suite latency does not use --%s", flag.Name)}
+		}
+	})
+	unless(cmd, "nodes", func() { f.Nodes = []int{3, 5, 9} })
+	unless(cmd, "duration", func() { f.Sizes.Duration = 10 * time.Second })
+	unless(cmd, "settle", func() { f.Sizes.Settle = 20 * time.Second })
+	unless(cmd, "cloud-sync", func() { f.Sizes.Cloud.Sync = 10 * time.Millisecond })
+	unless(cmd, "cloud-round-trip", func() { f.Sizes.Cloud.RoundTrip = 20 * time.Millisecond })
+	if len(f.systems) > 0 {
+		return err
+	}
+	if f.etcd != "" {
+		f.systems = append(f.systems, compare.Etcd)
+	}
+	f.systems = append(f.systems, compare.Multi)
+	if f.before != "" {
+		f.systems = append(f.systems, compare.Before)
+	}
+	return err
+}
+
+func (f *compareFlags) latencyOptions() *compare.LatencyOptions {
+	return &compare.LatencyOptions{Options: f.Options, FarRoundTrip: f.farRoundTrip, Seed: f.seed}
+}
+
+func (f *compareFlags) runLatency(cmd *cobra.Command) (err error) {
+	if err := f.latencyOptions().Validate(); err != nil {
+		return &config.UsageError{Msg: config.OneLine(err)}
+	}
+	r := &latency.Report{}
+	if f.keep != "" {
+		r, err = compare.LoadLatency(f.keep)
+		if err != nil {
+			return err
+		}
+		f.Save = func() error { return compare.SaveLatency(f.keep, r) }
+	}
+	if !f.render {
+		err = f.measure(cmd, len(r.Results) > 0, func(ctx context.Context) error { return compare.RunLatency(ctx, *f.latencyOptions(), r) })
+	} else if len(r.Results) == 0 {
+		err = &config.UsageError{Msg: "--render needs a --keep file with results"}
+	}
+	if len(r.Results) == 0 || errors.Is(err, compare.ErrOtherResults) {
+		return err
+	}
+	switch out := cmd.OutOrStdout(); f.output {
+	case "json":
+		return errors.Join(err, printJSON(out, r))
+	case "markdown":
+		return errors.Join(err, r.Markdown(out))
+	default:
+		return errors.Join(err, r.Print(out))
+	}
+}
