@@ -109,9 +109,12 @@ func (c *client) watch(ctx context.Context, wg *sync.WaitGroup) error {
 	return nil
 }
 
-// round sends every operation once. The order varies, so that clients do not fall into step.
-func (c *client) round(ctx context.Context) {
-	steps := []func(context.Context){c.update, c.transact, c.lease}
+// round sends each operation once. The order varies, so that clients do not fall into step.
+func (c *client) round(ctx context.Context, withLease bool) {
+	steps := []func(context.Context){c.update, c.transact}
+	if withLease {
+		steps = append(steps, c.lease)
+	}
 	for _, i := range c.rand.Perm(len(steps)) {
 		steps[i](ctx)
 	}

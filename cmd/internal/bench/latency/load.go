@@ -18,6 +18,9 @@ const (
 	PutRate = 150
 	// aloneRounds is the least number of rounds of Alone: two at each of nine nodes.
 	aloneRounds = 18
+	// roundsPerLease keeps revocations rare in Mix. etcd applies nothing while it syncs its database for one, so
+	// frequent ones would saturate it and flatter every ratio.
+	roundsPerLease = 20
 )
 
 // Load sends requests to a cluster.
@@ -76,7 +79,7 @@ func (l Load) Alone(ctx context.Context, rest time.Duration) ([]Timing, error) {
 		// These rounds open the connections between the nodes, and fill their caches of leaders.
 		var warmUp sync.WaitGroup
 		for _, c := range clients {
-			warmUp.Go(func() { c.round(ctx) })
+			warmUp.Go(func() { c.round(ctx, true) })
 		}
 		warmUp.Wait()
 		record.measureFrom(time.Now())
@@ -85,7 +88,7 @@ func (l Load) Alone(ctx context.Context, rest time.Duration) ([]Timing, error) {
 			l.Progress(bench.Progress{Phase: "one client", Done: float64(i) / float64(rounds)})
 			c := clients[i%len(clients)]
 			c.rest = rest
-			c.round(ctx)
+			c.round(ctx, true)
 		}
 	})
 	return record.timings(), err
@@ -101,11 +104,11 @@ func (l Load) Mix(ctx context.Context, warmUp, duration time.Duration) ([]Timing
 		var wg sync.WaitGroup
 		for i, c := range clients {
 			wg.Go(func() {
-				for ctx.Err() == nil && time.Since(began) < warmUp+duration {
+				for n := 0; ctx.Err() == nil && time.Since(began) < warmUp+duration; n++ {
 					if i == 0 {
 						l.Progress(bench.Progress{Phase: "all operations", Done: float64(time.Since(began)) / float64(warmUp+duration)})
 					}
-					c.round(ctx)
+					c.round(ctx, (i+n)%roundsPerLease == 0)
 				}
 			})
 		}
