@@ -246,6 +246,12 @@ func TestBenchRefuses(t *testing.T) {
 		"bench compare --systems=x":     "unknown system",
 		"bench compare --nodes=2":       "1, 3 or 5",
 		"bench compare --etcd=/no/file": "no such file",
+
+		"bench compare --seed=2":                             "need --suite latency",
+		"bench compare --suite=latency --rounds=2":           "does not use --rounds",
+		"bench compare --suite=latency --nodes=2":            "at least three nodes",
+		"bench compare --suite=latency --regions=1":          "at least two regions",
+		"bench compare --suite=latency --far-round-trip=1ms": "between 20ms and 100ms",
 	} {
 		cmd := program(t, "idle", strings.Fields(args)...)
 		var stderr strings.Builder
