@@ -152,7 +152,8 @@ func (s *Service) localStatus(context.Context, *adminpb.SchedulerStatusRequest) 
 	for _, o := range status.Operators {
 		add(o)
 	}
-	if c := s.cfg.Oracle.Directory().Cluster; c != nil {
+	c := s.cfg.Oracle.Directory().Cluster
+	if c != nil {
 		resp.Paused, resp.RegionReplicas = c.Paused, uint32(c.Replicas)
 		for _, m := range c.Merges {
 			if !merging[m.Left] {
@@ -166,7 +167,7 @@ func (s *Service) localStatus(context.Context, *adminpb.SchedulerStatusRequest) 
 	for _, st := range status.Stores {
 		resp.Stores = append(resp.Stores, &adminpb.StoreLoad{
 			Id: uint64(st.ID), Zone: st.Zone, State: st.State, DiskShare: st.DiskShare, Bytes: st.Bytes, Leaders: st.Leaders,
-			ReplicaLoad: st.ReplicaLoad, LeaderLoad: st.LeaderLoad, RefusesCopies: st.RefusesCopies, Incoming: backlogProto(st.Incoming),
+			ReplicaLoad: st.ReplicaLoad, LeaderLoad: st.LeaderLoad, RefusesCopies: st.RefusesCopies, Incoming: incoming(c, st),
 			ClientLoad: st.ClientLoad,
 		})
 	}
@@ -174,4 +175,14 @@ func (s *Service) localStatus(context.Context, *adminpb.SchedulerStatusRequest) 
 		resp.HotSpots = append(resp.HotSpots, &adminpb.HotSpot{Region: uint64(h.Group), Reason: h.Reason, Key: h.Key, Load: h.Load})
 	}
 	return resp, nil
+}
+
+// incoming is nil for a member that has not started. No copy is planned for it yet, and zero would read as complete.
+func incoming(c *pdpb.Cluster, st placement.StoreStatus) *adminpb.Backlog {
+	if c != nil {
+		if m, ok := c.Member(st.ID); ok && !m.Started {
+			return nil
+		}
+	}
+	return backlogProto(st.Incoming)
 }
