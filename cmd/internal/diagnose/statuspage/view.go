@@ -25,6 +25,7 @@ type view struct {
 	Time        time.Time `json:"time"`
 	SingleGroup bool      `json:"singleGroup"`
 	Notice      string    `json:"standbyNotice,omitempty"`
+	CopyNotice  string    `json:"copyNotice,omitempty"` // while replicas remain to be copied
 	Alarms      []string  `json:"alarms"`
 	Moves       []move    `json:"moves"` // running ones, then the last finished ones
 	Running     int       `json:"running"`
@@ -57,6 +58,7 @@ type share struct {
 	Replicas int    `json:"replicas"`
 	Leaders  int    `json:"leaders"`
 	Changing int    `json:"changing"` // replicas that are not plain voters
+	Uncopied int    `json:"uncopied"` // those of them that have no data yet
 	Bytes    uint64 `json:"bytes"`    // of the regions that it leads
 }
 
@@ -117,6 +119,9 @@ func byZone(a, b doctor.Node) int {
 // view returns a view without what happened over time, and the request for that.
 func (s *snapshot) view(q query) (*view, *doctorpb.HistoryRequest) {
 	v := &view{Diagnosis: s.diagnosis, Time: s.at, SingleGroup: s.SingleGroup, Notice: standbyNotice(s.StandbyStatus())}
+	if p := v.Copying; p != nil && p.CopiesLeft > 0 {
+		v.CopyNotice = p.Summary
+	}
 	for _, a := range s.Alarms() {
 		v.Alarms = append(v.Alarms, a.Type+" on "+s.Name(a.Member))
 	}
@@ -189,6 +194,9 @@ func (s *snapshot) column(regions []region) column {
 			if p.Role != adminpb.Peer_VOTER {
 				n.Changing++
 			}
+			if s.uncopied(r.Id, p) {
+				n.Uncopied++
+			}
 			if p.Store == r.leader {
 				n.Leaders, n.Bytes = n.Leaders+1, n.Bytes+r.bytes
 			}
@@ -198,12 +206,23 @@ func (s *snapshot) column(regions []region) column {
 	return c
 }
 
+// uncopied reports whether a learner still waits for its data. That is unknown if its node does not serve.
+func (s *snapshot) uncopied(region uint64, p *adminpb.Peer) bool {
+	if p.Role != adminpb.Peer_LEARNER || s.Replica(region, p.Store).GetPositions().GetApplied() > 0 {
+		return false
+	}
+	return slices.ContainsFunc(s.Members, func(m *doctorpb.Member) bool { return m.Id == p.Store && m.Report.GetServing() })
+}
+
 func (s *snapshot) row(r region) row {
 	var replicas []replica
 	for _, p := range slices.SortedFunc(slices.Values(r.Peers), func(a, b *adminpb.Peer) int { return cmp.Compare(s.Name(a.Store), s.Name(b.Store)) }) {
 		x := replica{Node: nodeID(p.Store)}
 		if p.Role != adminpb.Peer_VOTER {
 			x.Role = strings.ToLower(p.Role.String())
+		}
+		if s.uncopied(r.Id, p) {
+			x.Role += ", not copied yet"
 		}
 		replicas = append(replicas, x)
 	}

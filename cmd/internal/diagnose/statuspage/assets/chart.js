@@ -133,13 +133,13 @@ export class Chart {
         y += zoneHeight;
       }
       this.#label(dead ? `${node.name} ×` : node.name, y + laneHeight / 2 - 1, dead ? 'critical' : 'muted');
-      this.#ctx.strokeStyle = theme(dead ? 'critical' : 'text');
       this.#ctx.setLineDash(dead ? [] : [3, 2]);
       this.#columns.forEach((column, i) => {
         const share = column.nodes[node.id], box = this.#box(i, y, laneHeight - 2);
         if (!share) return;
         if (dead) this.#fill(hatching, box);
-        else this.#fill(nodeColor(n), box, (0.25 * share.replicas + 0.75 * share.leaders) / column.regions);
+        else this.#fill(nodeColor(n), box, (0.25 * (share.replicas - share.uncopied) + 0.75 * share.leaders) / column.regions);
+        this.#ctx.strokeStyle = theme(dead ? 'critical' : share.uncopied ? 'warning' : 'text');
         if (dead ? box[2] > 8 : share.changing) this.#ctx.strokeRect(box[0] + 0.5, box[1] + 0.5, box[2] - 1, box[3] - 1);
       });
       y += laneHeight;
@@ -217,12 +217,14 @@ export class Chart {
     const age = Math.max(0, Math.floor((event.offsetY - this.#heatTop) / heatHeight * this.#periods));
     const leaders = nodes.filter(n => column.nodes[n.id]?.leaders).map(n => n.name).join(', ');
     const dead = nodes.filter(n => column.nodes[n.id] && isDead(n)).map(n => n.name).join(', ');
+    const uncopied = nodes.filter(n => column.nodes[n.id]?.uncopied).map(n => n.name).join(', ');
     tooltip.replaceChildren(
       el('b', '', column.regions > 1 ? count(column.regions, 'region') : `Region ${column.first}`),
       el('p', '', 'from ', bound(column.start, 'the first key')),
       el('p', '', 'to ', bound(column.end, 'the end')),
       el('p', '', leaders ? `${bytes(column.bytes)}, led by ${leaders}` : 'no known leader'),
       el('p', '', age < heat.periods.length ? `${number(heat.periods[age]?.[i] ?? 0)} requests/s, ${ago((age + 1) * heat.periodSeconds)}` : ''),
+      el('p', 'warning', uncopied && `not yet copied to ${uncopied}`),
       el('p', 'critical', dead && `dead replicas on ${dead}`),
       el('p', 'critical', column.noQuorum ? `no quorum in ${count(column.noQuorum, 'region')}` : ''));
     cursor.hidden = tooltip.hidden = false;

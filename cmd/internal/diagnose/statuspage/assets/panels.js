@@ -113,9 +113,16 @@ function showNodes(view) {
   ], index => zoneSummary(view, index));
 }
 
+function showCopying({copyNotice, copying}) {
+  $('#copying').hidden = !copyNotice;
+  if (!copyNotice) return;
+  fill('#copying span', copyNotice);
+  $('#copying progress').value = copying.bytesCopied / (copying.bytesCopied + copying.bytesLeft || 1);
+}
+
 function showMoves(view) {
   const running = view.running ? `${view.running} in progress` : '';
-  $('#running').textContent = [running, view.copying?.summary].filter(Boolean).join(' · ') || 'none in progress';
+  $('#running').textContent = [running, !view.copyNotice && view.copying?.summary].filter(Boolean).join(' · ') || 'none in progress';
   $('#moves').hidden = !view.moves?.length;
   table('#moves', view.moves, [
     ['Change', '', m => m.kind],
@@ -147,5 +154,5 @@ function showRegions(view) {
 }
 
 export function showPanels(view) {
-  for (const show of [showSummary, showFindings, showNodes, showMoves, showRegions]) show(view);
+  for (const show of [showSummary, showCopying, showFindings, showNodes, showMoves, showRegions]) show(view);
 }
