@@ -64,7 +64,7 @@ func (t *Table) sections() (sections []section) {
 	return sections
 }
 
-// grid returns the column headings and the cells of rows. loss formats a ratio at which multi is worse.
+// grid returns the column headings and the cells of rows. loss formats a ratio at which multi is worse in every round.
 func (t *Table) grid(rows []*Row, loss string) [][]string {
 	grid := make([][]string, 1+len(rows))
 	column := func(heading string, cell func(*Row) string) {
@@ -129,7 +129,7 @@ func (r *Row) ratio(system, loss string) string {
 		return "-"
 	}
 	text := fmt.Sprintf("%.2f", s.Median)
-	if r.advantage(system).Median < 1 && text != "1.00" {
+	if r.advantage(system).Most < 1 && text != "1.00" {
 		text = fmt.Sprintf(loss, text)
 	}
 	if s.Least != s.Most {
@@ -145,7 +145,7 @@ func (t *Table) notes(lossMark string) []string {
 		"Cells are medians of the rounds, with the total of failed requests, if any. Brackets give the range.",
 	}
 	if len(t.withVariants(Single, Before, Etcd, Tuned)) > 0 {
-		notes = append(notes, "Ratios are medians of each round's ratio. "+lossMark+" marks those where multi-group mode is worse.")
+		notes = append(notes, "Ratios are medians of each round's ratio. "+lossMark+" marks those where multi-group mode is worse in every round. A range that includes 1 is undecided.")
 	}
 	if slices.ContainsFunc(t.Rows, func(r *Row) bool { return len(r.GeneratorLimited) > 0 }) {
 		notes = append(notes, "† The load generator was a limit in some round: it used more CPU than the servers, fell behind its schedule or reached the bound of the search.")

@@ -79,3 +79,22 @@ func TestLossesAndFailuresAreShown(t *testing.T) {
 		}
 	}
 }
+
+func TestUndecidedRowsAreNotLosses(t *testing.T) {
+	for _, c := range []struct {
+		higher bool
+		ours   []float64
+		want   string
+	}{
+		{true, []float64{8, 9, 11}, "0.90 (0.80–1.10)"},
+		{true, []float64{8, 9, 10}, "0.90 (0.80–1.00)"},
+		{true, []float64{7, 8, 9}, "0.80! (0.70–0.90)"},
+		{false, []float64{9, 11, 12}, "1.10 (0.90–1.20)"},
+		{false, []float64{11, 12, 13}, "1.20! (1.10–1.30)"},
+	} {
+		r := &Row{Higher: c.higher, Values: map[string][]float64{Multi: c.ours, Etcd: {10, 10, 10}}}
+		if got := r.ratio(Etcd, "%s!"); got != c.want {
+			t.Errorf("got %q, want %q", got, c.want)
+		}
+	}
+}
