@@ -78,8 +78,9 @@ type State struct {
 	Untried bool `json:"untried,omitempty"`
 
 	// From Options, and not saved.
-	env  []string
-	wrap func() ([]string, error)
+	env           []string
+	wrap          func() ([]string, error)
+	dieWithThread bool
 }
 
 // ErrNone is returned when a directory holds no cluster.

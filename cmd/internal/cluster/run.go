@@ -38,7 +38,10 @@ type Options struct {
 	Env      []string // further variables of the nodes that this call starts
 	// Wrap, if not nil, returns a command to put before a node's, which it must replace itself by.
 	Wrap func() ([]string, error)
-	Out  io.Writer
+	// DieWithThread makes Linux kill the nodes when the thread that calls Start ends, as it does when this process is
+	// killed. The caller must be locked to a thread that outlives them.
+	DieWithThread bool
+	Out           io.Writer
 	// Given says which of Nodes, BasePort and Args were asked for explicitly; a cluster that
 	// exists already is not changed by the others' defaults.
 	Given struct{ Nodes, BasePort, Args bool }
@@ -85,7 +88,7 @@ func Start(ctx context.Context, o Options) (_ *State, err error) {
 	if err := s.save(dir); err != nil {
 		return nil, err
 	}
-	s.env, s.wrap = o.Env, o.Wrap
+	s.env, s.wrap, s.dieWithThread = o.Env, o.Wrap, o.DieWithThread
 	var mine []*child
 	for i := range s.Nodes {
 		n := &s.Nodes[i]
@@ -205,6 +208,9 @@ func (s *State) launch(dir string, n *Node) (*child, error) {
 	cmd := exec.Command(words[0], words[1:]...)
 	cmd.Env = append(withoutETCD(os.Environ()), s.env...)
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
+	if s.dieWithThread {
+		dieWithThread(cmd.SysProcAttr)
+	}
 	p, err := launch.Start(cmd, log)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", n.Name, err)

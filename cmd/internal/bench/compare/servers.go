@@ -11,9 +11,11 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -82,7 +84,7 @@ func start(ctx context.Context, sys System, nodes int, dir string, args []string
 	if err != nil {
 		return nil, err
 	}
-	s := &servers{system: sys, dir: dir, opts: cluster.Options{Dir: dir, Nodes: nodes, BasePort: base, Binary: sys.Binary, Args: args, Env: sys.Env, Out: io.Discard}}
+	s := &servers{system: sys, dir: dir, opts: cluster.Options{Dir: dir, Nodes: nodes, BasePort: base, Binary: sys.Binary, Args: args, Env: sys.Env, DieWithThread: true, Out: io.Discard}}
 	if configure != nil {
 		err = configure(s)
 	}
@@ -107,10 +109,25 @@ func (s *servers) launch(ctx context.Context) error {
 		})
 	}
 	if s.delays != nil {
-		return s.delays.Do(launch)
+		return s.delays.Do(launch) // its thread ends only in remove
 	}
-	return launch()
+	done := make(chan error)
+	lastingThread() <- func() { done <- launch() }
+	return <-done
 }
+
+// lastingThread runs functions on a thread that ends only with the process. The runtime may end any other thread
+// sooner, and the nodes that it had started would be killed.
+var lastingThread = sync.OnceValue(func() chan<- func() {
+	work := make(chan func())
+	go func() {
+		runtime.LockOSThread()
+		for f := range work {
+			f()
+		}
+	}()
+	return work
+})
 
 // stop ends the nodes and removes their data; it does its work also when the run was interrupted.
 func (s *servers) stop() error {
