@@ -31,7 +31,7 @@ func HashUpdate(crc uint32, r *HashRecord) uint32 {
 }
 
 // HashJoiner continues a checksum with parts of which only the checksums and the lengths are known,
-// so that values need not travel to whoever merges the regions (C-3). The zero value is ready; it
+// so that values need not travel to whoever merges the regions (C6). The zero value is ready; it
 // belongs to one goroutine.
 type HashJoiner struct {
 	powers map[int]uint32 // x^(8 n) by n: versions of one store have few different lengths

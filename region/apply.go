@@ -408,7 +408,7 @@ func lastEffects(effects []regionpb.Effect) map[string]int {
 }
 
 // resolveCreate finds the create revision of a key whose creator was pending at evaluation: it is
-// the newest version's, in this item or in the engine (C-5).
+// the newest version's, in this item or in the engine (C8).
 func (r *Replica) resolveCreate(f *regionpb.Effect) (mvcc.Revision, error) {
 	if c, ok := r.creates[string(f.Key)]; ok {
 		return c, nil

@@ -12,7 +12,7 @@ import (
 )
 
 // checkRange refuses a range at a revision that is not, or no longer, readable. It fails the
-// whole transaction, so it must be known before anything is counted (C-1): the write waited
+// whole transaction, so it must be known before anything is counted (C5): the write waited
 // until the region was complete through the cut that its gateway took, hence a revision that
 // the client can have seen is not above V.
 func (e *evaluator) checkRange(r *pb.RangeRequest) *regionpb.Error {

@@ -128,7 +128,7 @@ type markWaiter interface {
 	WaitMarkFunc(id pdpb.RegionID, cut pdpb.Cut, done func(error))
 }
 
-// askMark asks the stream for a mark that a waiting write needs (C-1), once, and to be woken by
+// askMark asks the stream for a mark that a waiting write needs (C5), once, and to be woken by
 // it: marks alone wake nobody.
 func (r *Replica) askMark(cut pdpb.Cut) {
 	if r.in.own || cut <= max(r.through, r.asked) {

@@ -236,7 +236,7 @@ type Write struct {
 	// Import is instead of Txn too. Its response is empty, and its error may also be ErrImportMisplaced or ErrImportInvalid.
 	Import *regionpb.Import
 	Tokens []regionpb.LeaseToken // of leases that the region is to be registered for
-	// Cut: evaluate only when complete through it; 0 for none (C-1).
+	// Cut: evaluate only when complete through it; 0 for none (C5).
 	Cut pdpb.Cut
 	// Fence is the one under which it was permitted; with a higher one in force it is refused (F5).
 	Fence pdpb.Fence

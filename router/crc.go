@@ -6,7 +6,7 @@ import (
 )
 
 // HashRecord stands for one version of one key in a hash of the store: its place in the order and
-// the checksum of what etcd hashes for it. Values need not travel (C-3).
+// the checksum of what etcd hashes for it. Values need not travel (C6).
 type HashRecord struct {
 	Rev mvcc.Revision
 	Sub int64

@@ -87,7 +87,7 @@ func (r *Router) write(ctx context.Context, w *regionpb.WriteRequest) (*pb.TxnRe
 }
 
 // writeAtPoint executes a transaction that writes, and reads at a revision in between: it needs a
-// leader that knows of every revision the client can know of (C-1).
+// leader that knows of every revision the client can know of (C5).
 func (r *Router) writeAtPoint(ctx context.Context, req *pb.TxnRequest) (*pb.TxnResponse, error) {
 	p, err := r.readPoint(ctx)
 	if err != nil {

@@ -346,7 +346,7 @@ func (s *Stream) addLocked(req *Request, current mvcc.Revision) (*watcher, error
 	}
 	w := &watcher{id: id, span: req.Span, start: req.Start, noPut: req.NoPut, noDel: req.NoDelete, fragment: req.Fragment, prevKV: req.PrevKV, tag: req.Tag, stream: s, next: req.Start}
 	// Whatever is current now, the regions of this span may not be complete through it; then the
-	// watcher is silent until they are (C-6).
+	// watcher is silent until they are (C9).
 	if w.start == 0 {
 		w.next = current + 1
 	}

@@ -12,7 +12,7 @@ import (
 	"braid/raftstore/raftid"
 )
 
-// CreateKind says how a replica finds the create revision of a put (C-5).
+// CreateKind says how a replica finds the create revision of a put (C8).
 type CreateKind uint8
 
 const (

@@ -25,7 +25,7 @@ type WriteRequest struct {
 	Region RegionID
 	Epoch  uint64
 	// Cut: the leader evaluates only when it is complete through it. The gateway sets it, from a
-	// fresh read point, when a range inside the transaction names a revision (C-1); else 0.
+	// fresh read point, when a range inside the transaction names a revision (C5); else 0.
 	Cut pdpb.Cut
 	// Fence is the one under which the request was permitted (F5).
 	Fence pdpb.Fence

@@ -28,7 +28,7 @@ type Prepared struct {
 	Locks        []LockSpan
 	Effects      []Effect // none when the region is only read (T2)
 	// Subs are the effects' places among the events of the attempt's revision: the coordinator
-	// counts over all regions, in the order in which the transaction names them (R1, C-4).
+	// counts over all regions, in the order in which the transaction names them (R1, C7).
 	Subs []int64
 	// Records are changes of the system space, which take place with a commit.
 	Records []RecordEffect

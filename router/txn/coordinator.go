@@ -61,7 +61,7 @@ const (
 	Open Outcome = iota
 	// Committed at Result.Rev.
 	Committed
-	// Nothing: it changes nothing, and what was read at the read point is the answer (C-7).
+	// Nothing: it changes nothing, and what was read at the read point is the answer (C10).
 	Nothing
 	// Retry: certainly not executed, now or later; a fresh attempt may fare better (T4).
 	Retry
