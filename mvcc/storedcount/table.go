@@ -101,7 +101,8 @@ func (t *Table) Counted(span mvcc.Span) bool {
 	return !slices.ContainsFunc(t.buckets[from:to], func(b *bucket) bool { return !b.known })
 }
 
-// MiddleKey returns a key that divides the keys of SpanKeys about in half, or nil if there is none.
+// MiddleKey returns a key that divides the keys of SpanKeys about in half, or nil if there is none. It is short, because
+// buckets begin at the shortest boundary between two keys. It passes over one that begins at a former region's long key.
 func (t *Table) MiddleKey(span mvcc.Span) []byte {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -110,7 +111,7 @@ func (t *Table) MiddleKey(span mvcc.Span) []byte {
 	var middle []byte
 	before, imbalance := int64(0), total
 	for _, b := range buckets {
-		if d := max(total-2*before, 2*before-total); d < imbalance {
+		if d := max(total-2*before, 2*before-total); d < imbalance && len(b.start) <= startBytesMax {
 			middle, imbalance = b.start, d
 		}
 		before += b.Keys

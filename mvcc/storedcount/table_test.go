@@ -253,6 +253,21 @@ func TestOnlyEdgesAreUnknown(t *testing.T) {
 	}
 }
 
+func TestMiddleOfLongKeysIsShort(t *testing.T) {
+	const total, size = 210, 10
+	long := func(i int) []byte { return fmt.Appendf(nil, "%03d%s", i, strings.Repeat("x", 2*startBytesMax)) }
+	s := newStore(t, size)
+	for i := range total {
+		s.must(s.toggle(long(i)))
+	}
+	for _, regions := range [][]mvcc.Span{{{}}, {{End: long(total / 2)}, {Start: long(total / 2)}}} {
+		s.maintain(regions...)
+		if middle := string(s.table.MiddleKey(mvcc.Span{})); len(middle) > len("000") || middle < "070" || middle > "130" {
+			t.Errorf("after %d regions, the middle is %.20q, of %d bytes", len(regions), middle, len(middle))
+		}
+	}
+}
+
 func TestDeletedKeysLeaveFewBuckets(t *testing.T) {
 	s := newStore(t, 8)
 	for range 2 {
