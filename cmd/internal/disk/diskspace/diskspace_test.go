@@ -60,6 +60,26 @@ func TestReserve(t *testing.T) {
 	}
 }
 
+func TestReserveIsKeptWhenOnlyInodesLack(t *testing.T) {
+	usage := Usage{Capacity: 400 * mib, Available: 100 * mib, LacksInodes: true}
+	g, err := New(Config{Dir: t.TempDir(), Logger: zap.NewNop(), Usage: func(string) (Usage, error) { return usage, nil }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	g.Maintain(0, 0)
+	if g.Await(0) {
+		t.Error("before Run, a write must fail")
+	}
+	g.patient.Store(true)
+	if !g.Await(0) || !g.Blocks(g.lastWait, false) || g.Sample().Reserve != reserveMin {
+		t.Errorf("the write should wait, and leave the reserve: %+v", g.Status())
+	}
+	usage.Available = 0
+	if !g.Await(0) || g.Sample().Reserve >= reserveMin {
+		t.Errorf("without free blocks, the write should get the reserve: %+v", g.Status())
+	}
+}
+
 // kubeadm reset empties the directory of a running member, and kubeadm join refuses one that is not empty.
 func TestEmptiedDirectoryGetsNoReserve(t *testing.T) {
 	dir := t.TempDir()

@@ -231,22 +231,28 @@ func (g *Guard) Maintain(wal, engine int64) {
 // Await is called when a write has found the disk full. It releases part of the reserve or else waits briefly, and
 // reports whether to try again.
 func (g *Guard) Await(bytes int64) bool {
+	// Releasing the reserve frees no inode. A write that is larger than the free space needs it all the same.
+	if s := g.Sample(); s.LacksInodes && bytes < s.Available {
+		return g.wait("disk is out of inodes; writes wait until files are deleted from its file system", nil)
+	}
 	g.stamp(&g.lastFull)
 	released, err := datadir.ReleaseReserve(g.cfg.Dir, bytes)
-	cause := "disk is full"
-	if g.Sample().LacksInodes {
-		cause = "disk is out of inodes"
+	g.Sample()
+	if !released {
+		return g.wait("disk is full and the reserve is used up; writes wait until space is freed", err)
 	}
-	switch {
-	case released:
-		g.warn(cause+"; using the reserve", nil)
-	case !g.patient.Load():
+	g.warn("disk is full; using the reserve", nil)
+	return true
+}
+
+// wait pauses a write that cannot be helped, and reports whether to try again.
+func (g *Guard) wait(message string, err error) bool {
+	if !g.patient.Load() {
 		return false
-	default:
-		g.warn(cause+" and the reserve is used up; writes wait until space is freed", err)
-		g.stamp(&g.lastWait)
-		time.Sleep(retryEvery)
 	}
+	g.warn(message, err)
+	g.stamp(&g.lastWait)
+	time.Sleep(retryEvery)
 	return true
 }
 
