@@ -64,12 +64,23 @@ func (s Span) Covers(o Span) bool {
 	return bytes.Compare(o.Start, s.Start) >= 0 && (s.End == nil || (o.End != nil && bytes.Compare(o.End, s.End) <= 0))
 }
 
-// String prints the span in one line.
+// String prints the span in one line, with its keys as by QuoteKey.
 func (s Span) String() string {
 	if s.End == nil {
-		return fmt.Sprintf("[%q,+inf)", s.Start)
+		return fmt.Sprintf("[%s,+inf)", QuoteKey(s.Start))
 	}
-	return fmt.Sprintf("[%q,%q)", s.Start, s.End)
+	return fmt.Sprintf("[%s,%s)", QuoteKey(s.Start), QuoteKey(s.End))
+}
+
+// What is printed of a long key. Most of Kubernetes' keys fit. The end matters, because long boundaries differ there.
+const printedHeadBytes, printedTailBytes = 96, 32
+
+// QuoteKey quotes a key for a log or an error. It leaves out the middle of a long one, so two keys may print alike.
+func QuoteKey(key []byte) string {
+	if len(key) <= printedHeadBytes+printedTailBytes {
+		return fmt.Sprintf("%q", key)
+	}
+	return fmt.Sprintf("%q...%q(%d bytes)", key[:printedHeadBytes], key[len(key)-printedTailBytes:], len(key))
 }
 
 // Version is one version of one key. A tombstone has Version 0 and only Key, Mod and Sub set.

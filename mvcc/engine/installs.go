@@ -40,7 +40,7 @@ func (i *installs) begin(span mvcc.Span) {
 func (i *installs) end(span mvcc.Span) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
-	n := slices.IndexFunc(i.running, func(s mvcc.Span) bool { return s.String() == span.String() })
+	n := slices.IndexFunc(i.running, func(s mvcc.Span) bool { return s.Covers(span) && span.Covers(s) })
 	i.running = slices.Delete(i.running, n, n+1)
 }
 

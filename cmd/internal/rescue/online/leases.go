@@ -63,7 +63,7 @@ func (s *Service) repairLeases(ctx context.Context, at *repairCursor) error {
 			cancel(errNotLeading)
 		} else if time.Since(logged) >= repairLogInterval {
 			logged = time.Now()
-			s.cfg.Logger.Info("repairing leases after a recovery", zap.ByteString("next-key", key))
+			s.cfg.Logger.Info("repairing leases after a recovery", zap.String("next-key", mvcc.QuoteKey(key)))
 		}
 	})
 	if err != nil {

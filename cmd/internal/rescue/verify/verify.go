@@ -38,6 +38,14 @@ type Problem struct {
 	Error  string `json:"error"`
 }
 
+// wholeRange is Span.String without its shortening, since programs read the report.
+func wholeRange(s mvcc.Span) string {
+	if s.End == nil {
+		return fmt.Sprintf("[%q,+inf)", s.Start)
+	}
+	return fmt.Sprintf("[%q,%q)", s.Start, s.End)
+}
+
 func (p Problem) String() string {
 	if p.Region != 0 {
 		return fmt.Sprintf("region %d %s: %s", p.Region, p.Range, p.Error)
@@ -134,7 +142,7 @@ func (c *checker) checkState(ctx context.Context) (err error) {
 			err = fmt.Errorf("%w: the replica differed from its peers, and the next start rebuilds it", mvcc.ErrCorrupt)
 		}
 		if errors.Is(err, mvcc.ErrCorrupt) {
-			c.Problems = append(c.Problems, Problem{Region: uint64(d.ID), Range: d.Span.String(), Error: err.Error()})
+			c.Problems = append(c.Problems, Problem{Region: uint64(d.ID), Range: wholeRange(d.Span), Error: err.Error()})
 		} else if err != nil {
 			return err
 		}
