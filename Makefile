@@ -17,9 +17,6 @@ STATICCHECK := honnef.co/go/tools/cmd/staticcheck@v0.8.2
 BENCHTIME  ?= 1s
 BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xargs grep -l '^func Benchmark' | grep -v '^cmd/tests/'))))
 
-# Packages whose tests ask for -short
-LONG_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git grep --untracked -l 'testing\.Short' -- '*_test.go' ':!cmd/tests'))))
-
 # Packages with goroutines. The simulator runs one at a time and the planner has one, so they would only be slow.
 # The repository's tests take minutes with the detector, so only race-full has them.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
@@ -55,8 +52,8 @@ GO_TEST = $(SHIP_GO) test -vet=off -parallel 4 -timeout 30m
 test: ## units, rules, simulated and real clusters
 	$(GO_TEST) -short ./...
 
-test-long: ## in full, the packages whose tests that shortens or skips
-	$(GO_TEST) $(LONG_PKGS)
+test-long: ## in full, the tests that make test shortens or skips
+	args=$$($(GO) run ./cmd/internal/rules/longtests) && $(GO_TEST) $$args
 
 # By default, every process built with the race detector sleeps for a second when it exits.
 RACE_TEST = GORACE="atexit_sleep_ms=0 $$GORACE" $(GO) test -race -vet=off -pgo=off
