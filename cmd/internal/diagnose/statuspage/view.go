@@ -194,7 +194,7 @@ func (s *snapshot) column(regions []region) column {
 			if p.Role != adminpb.Peer_VOTER {
 				n.Changing++
 			}
-			if s.uncopied(r.Id, p) {
+			if s.uncopied(r, p) {
 				n.Uncopied++
 			}
 			if p.Store == r.leader {
@@ -206,12 +206,20 @@ func (s *snapshot) column(regions []region) column {
 	return c
 }
 
-// uncopied reports whether a learner still waits for its data. That is unknown if its node does not serve.
-func (s *snapshot) uncopied(region uint64, p *adminpb.Peer) bool {
-	if p.Role != adminpb.Peer_LEARNER || s.Replica(region, p.Store).GetPositions().GetApplied() > 0 {
+// uncopied reports whether a learner still waits for its data. An empty replica stands at the index where its region's
+// log began, so it applies nothing, and lacks what the leader had before the observation.
+func (s *snapshot) uncopied(r region, p *adminpb.Peer) bool {
+	serving := func(m *doctorpb.Member) bool { return m.Id == p.Store && m.Report.GetServing() }
+	if p.Role != adminpb.Peer_LEARNER || !slices.ContainsFunc(s.Members, serving) {
 		return false
 	}
-	return slices.ContainsFunc(s.Members, func(m *doctorpb.Member) bool { return m.Id == p.Store && m.Report.GetServing() })
+	learner := s.Replica(r.Id, p.Store)
+	if learner == nil {
+		return true
+	}
+	applied := learner.Positions.GetApplied()
+	advancing := learner.Before != nil && applied > learner.Before.Applied
+	return !advancing && applied < s.Replica(r.Id, r.leader).GetBefore().GetApplied()
 }
 
 func (s *snapshot) row(r region) row {
@@ -221,7 +229,7 @@ func (s *snapshot) row(r region) row {
 		if p.Role != adminpb.Peer_VOTER {
 			x.Role = strings.ToLower(p.Role.String())
 		}
-		if s.uncopied(r.Id, p) {
+		if s.uncopied(r, p) {
 			x.Role += ", not copied yet"
 		}
 		replicas = append(replicas, x)

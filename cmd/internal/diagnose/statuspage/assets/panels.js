@@ -122,7 +122,7 @@ function showCopying({copyNotice, copying}) {
 
 function showMoves(view) {
   const running = view.running ? `${view.running} in progress` : '';
-  $('#running').textContent = [running, !view.copyNotice && view.copying?.summary].filter(Boolean).join(' · ') || 'none in progress';
+  $('#running').textContent = [running, view.copying?.summary].filter(Boolean).join(' · ') || 'none in progress';
   $('#moves').hidden = !view.moves?.length;
   table('#moves', view.moves, [
     ['Change', '', m => m.kind],
