@@ -9,6 +9,7 @@ import (
 	"maps"
 	"os"
 	"path"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -83,6 +84,27 @@ func TestInternalLayout(t *testing.T) {
 		if got := mayImport(tc.from, tc.to); got != tc.want {
 			t.Errorf("%s importing %s: allowed %t", tc.from, tc.to, got)
 		}
+	}
+}
+
+func TestArchitectureMapsTheFolders(t *testing.T) {
+	page, err := os.ReadFile(path.Join(root, "docs/design/architecture.md"))
+	if err != nil {
+		t.Fatal(err)
+	}
+	got, want := map[string]string{}, map[string]string{}
+	for _, row := range regexp.MustCompile(`(?m)^\| (\d+) \| ([^|]+) \|`).FindAllStringSubmatch(string(page), -1) {
+		for folder := range strings.SplitSeq(row[2], ", ") {
+			got[strings.Trim(folder, "`")] = row[1]
+		}
+	}
+	for i, folders := range rows {
+		for _, folder := range folders {
+			want[folder] = fmt.Sprint(i + 1)
+		}
+	}
+	if !maps.Equal(got, want) {
+		t.Errorf("the architecture has the layers\n%v, want\n%v", got, want)
 	}
 }
 
