@@ -16,7 +16,7 @@ import (
 )
 
 // latencyFlags are the flags of `braid bench compare` that the latency suite reads.
-var latencyFlags = []string{"suite", "stages", "braid", "etcd", "before", "variant", "systems", "nodes", "dir", "keep", "render", "output", "quiet",
+var latencyFlags = []string{"suite", "stages", "braid", "etcd", "before", "variant", "systems", "nodes", "dir", "keep", "render", "write-out", "w", "quiet",
 	"duration", "settle", "regions", "cloud-sync", "cloud-round-trip", "far-round-trip", "seed"}
 
 // prepareLatency applies the defaults of the latency suite, and refuses flags that would have no effect.
