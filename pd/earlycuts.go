@@ -322,11 +322,13 @@ func (c *earlyCuts) assemble(h raftstore.Handle) bool {
 
 // wantsCut reports whether a free cutter should make a cut although it may have no report.
 func (c *earlyCuts) wantsCut(h raftstore.Handle) bool {
-	if c.proposer.Offered(c.r.machine.Core()) {
-		if group, ok := h.(raftstore.EarlyHandle); ok && c.welcome() != nil && group.VotersKeepUp() {
+	if core := c.r.machine.Core(); c.proposer.Offered(core) {
+		group, ok := h.(raftstore.EarlyHandle)
+		if !ok || c.welcome() == nil || !group.VotersKeepUp() {
+			c.proposer.Discard() // even parts that are not due would join an ordinary cut
+		} else if c.proposer.Due(core) {
 			return true
 		}
-		c.proposer.Discard()
 	}
 	return c.needsSuccessor() && (c.successorDue || c.r.peers.Waiting())
 }

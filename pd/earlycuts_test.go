@@ -288,3 +288,27 @@ func TestConfigurationChangeWaitsForSuccessor(t *testing.T) {
 	l.expect("cut", 2)
 	work(1)
 }
+
+// prepares reports a region's first entry, which prepares a transaction of both regions.
+func (l *earlyLeader) prepares(id pdpb.RegionID) pdpb.Report {
+	r := l.writes(id, 1)
+	r.Cum, r.Runs = 0, []pdpb.Run{{Index: r.Upto}}
+	r.Facts = []pdpb.Fact{{Index: r.Upto, Attempt: 9, Participants: []pdpb.RegionID{2, 3}, Writes: true}}
+	return r
+}
+
+func TestEarlyCutDecidesATransaction(t *testing.T) {
+	l := newEarlyLeader(t, pdpb.LevelEarlyCuts)
+	l.host.OfferEarly(l.prepares(2))
+	l.r.Work(l)
+	l.expect("", 1) // a cut for one prepare would be in the way of the other
+	l.host.OfferEarly(l.prepares(3))
+	l.r.Work(l)
+	l.commit()
+	l.r.Report([]pdpb.Report{l.prepares(2)})
+	l.r.Work(l)
+	l.expect("early", 1)
+	l.r.Report([]pdpb.Report{l.prepares(3)})
+	l.r.Work(l)
+	l.expect("", 2)
+}

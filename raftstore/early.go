@@ -11,12 +11,12 @@ import (
 // EarlyHandle is the Handle that a Group passes to its machine, with what early cuts need.
 type EarlyHandle interface {
 	Handle
-	// VotersKeepUp reports whether this replica leads, and all other voters are alive and have nearly all of its log.
+	// VotersKeepUp reports whether this replica leads, a quorum has nearly all of its log, and no live voter is far behind.
 	VotersKeepUp() bool
 	// Couple is for a region. What it has proposed in this turn shares a sync and a batch with the next turn of pd's
 	// group, which follows at once (Y8).
 	Couple()
-	// Summon is for pd. It gives these regions a turn each, and then pd another. Assembling is true until that one.
+	// Summon gives these regions a turn each, and then pd one. Assembling is true until that one.
 	Summon([]raftid.GroupID)
 	Assembling() bool
 	// Notify passes a notice about a committed entry to the other replicas. It is not logged, and may be lost.
@@ -29,18 +29,26 @@ var _ EarlyHandle = (*Group)(nil)
 // the quorum.
 const keepUpLagMax = 8
 
+// distantLagMax is the same for a voter that the quorum does not need. It is half of what a replica keeps of its log
+// unless space is short (GroupConfig.KeepEntries), so the next leader seldom needs a snapshot for that voter.
+const distantLagMax = 128
+
 // VotersKeepUp implements EarlyHandle.
 func (g *Group) VotersKeepUp() bool {
-	ok := g.state == raft.StateLeader && len(g.conf.GetVotersOutgoing()) == 0 && g.confProposed <= g.handed
-	if ok {
-		g.rn.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
-			if !pr.IsLearner {
-				ok = ok && pr.State == tracker.StateReplicate && pr.Match+keepUpLagMax >= g.last &&
-					(id == uint64(g.cfg.Replica) || !g.isDown(raftid.ReplicaID(id)))
-			}
-		})
+	if g.state != raft.StateLeader || len(g.conf.GetVotersOutgoing()) > 0 || g.confProposed > g.handed {
+		return false
 	}
-	return ok
+	current, catchingUp := 0, false
+	g.rn.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
+		switch {
+		case pr.IsLearner, id != uint64(g.cfg.Replica) && g.isDown(raftid.ReplicaID(id)):
+		case pr.State != tracker.StateReplicate, pr.Match+distantLagMax < g.last, pr.Match+1 < g.log.FirstIndex():
+			catchingUp = true
+		case pr.Match+keepUpLagMax >= g.last:
+			current++
+		}
+	})
+	return current > len(g.conf.GetVoters())/2 && (!catchingUp || g.cfg.Mutants.EarlyWhileBehind)
 }
 
 // Couple implements EarlyHandle.

@@ -1,6 +1,7 @@
 package region
 
 import (
+	"slices"
 	"sort"
 
 	"braid/pd/pdpb"
@@ -32,19 +33,24 @@ func (r *Replica) coupleEarly(h raftstore.Handle) bool {
 		return false
 	}
 	for _, p := range list {
-		if len(p.cmds) == 0 || len(p.prepares) > 0 {
+		if len(p.cmds)+len(p.prepares) == 0 {
 			return false
 		}
 	}
 	group, ok := r.earlyHandle(h)
-	if ok {
-		group.Couple()
+	if !ok {
+		return false
 	}
-	return ok
+	group.Couple()
+	// The other participants get their prepares at the same moment, and can share the sync (Y8).
+	if participants := list[len(list)-1].participants; len(participants) <= earlyEntriesMax {
+		group.Summon(slices.DeleteFunc(slices.Clone(participants), func(id pdpb.RegionID) bool { return id == r.id }))
+	}
+	return true
 }
 
 // earlyHandle returns false unless this region fails only together with pd: it has the same leader and voters, and
-// all of them keep up (Y1).
+// those keep up (Y1).
 func (r *Replica) earlyHandle(h raftstore.Handle) (raftstore.EarlyHandle, bool) {
 	group, ok := h.(raftstore.EarlyHandle)
 	if !ok || r.cfg.Early == nil || r.in.own {
@@ -70,8 +76,8 @@ func (r *Replica) awaitsCut(h raftstore.Handle) bool {
 	return ok && r.cfg.Early.AwaitCut(r.id)
 }
 
-// earlyPart returns a report through the last appended entry, unless an entry that is not yet ordered has facts.
-// Seals count only if they are committed: pd forgets their items (P4).
+// earlyPart returns a report through the last appended entry, unless an entry that is not yet ordered may change the
+// directory. Seals count only if they are committed: pd forgets their items (P4).
 func (in *Intake) earlyPart() (pdpb.Report, bool) {
 	rep := pdpb.Report{
 		Region: in.desc.ID, Incarnation: in.desc.Incarnation,
@@ -79,7 +85,7 @@ func (in *Intake) earlyPart() (pdpb.Report, bool) {
 	}
 	for i := in.head; i < len(in.window); i++ {
 		e := &in.window[i]
-		if len(e.facts) > 0 || e.peers != nil {
+		if !pdpb.KeepDirectory(e.facts) || e.peers != nil {
 			return pdpb.Report{}, false
 		}
 		if e.index <= in.committed {

@@ -25,9 +25,13 @@ func TestEarlyPart(t *testing.T) {
 	if !ok || part.From != 9 || part.Upto != 13 || part.Cum != 8 || part.Sealed != 2 || part.Check() != nil {
 		t.Errorf("got %v, %v; want entries 10 to 13, count 8 and only the committed seal", &part, ok)
 	}
+	prepare := entryInfo{term: 2, facts: []pdpb.Fact{{Index: 11, Attempt: 7, Participants: []pdpb.RegionID{2, 3}}}}
+	if part, ok := intakeWith(10, prepare, write).earlyPart(); !ok || part.Upto != 12 || len(part.Facts) != 1 {
+		t.Errorf("got %v, %v; want entries through 12 and the prepare", &part, ok)
+	}
 	for name, in := range map[string]*Intake{
 		"all writes are committed": intakeWith(11, write, seal),
-		"a prepare is unordered":   intakeWith(11, entryInfo{term: 2, facts: []pdpb.Fact{{Attempt: 7}}}, write),
+		"a freeze is unordered":    intakeWith(11, entryInfo{term: 2, facts: []pdpb.Fact{{Attempt: 7, Participants: pdpb.FreezeParticipants(2)}}}, write),
 		"the peers change":         intakeWith(10, write, entryInfo{term: 2, peers: &pdpb.Descriptor{}}),
 	} {
 		if part, ok := in.earlyPart(); ok {

@@ -6,6 +6,7 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/mvcc"
+	"braid/pd/pdpb"
 	"braid/region/regionpb"
 	"braid/router/stage"
 )
@@ -20,6 +21,8 @@ type proposal struct {
 	split       *Split
 	bytes       int
 	stage       stage.Stage // of its commands
+
+	participants []pdpb.RegionID // of its first prepare
 }
 
 // fail answers all clients with err.

@@ -428,6 +428,7 @@ func (r *Replica) proposePrepares(h raftstore.Handle, list []*Prepare) (taken in
 	}
 	e.Seals = r.in.Seals(r.sealed+1, r.lim.SealsMax)
 	p.bytes = bytes + 256*len(e.Prepares)
+	p.participants = e.Prepares[0].Participants
 	if !r.propose(h, p, &e) {
 		// Dropped for certain (E1). The role is about to change, or raft has too much in flight;
 		// either way these are certainly not prepared.

@@ -22,6 +22,10 @@ func (o Outcome) String() string { return [...]string{"undecided", "kept", "drop
 
 // Mutants drop rules on purpose, so that tests can show that the rules are needed.
 type Mutants struct {
+	// AnyFacts: a cut may be early although it splits, merges or moves a region (Y1).
+	AnyFacts bool
+	// AwaitOnePart: the proposer keeps a cut once its first early part is committed (Y3).
+	AwaitOnePart bool
 	// KeepAtCommit: every replica applies an early cut as soon as it is committed (Y2).
 	KeepAtCommit bool
 	// ConfirmAnyTerm: a report confirms an early part by its index alone (Y3).

@@ -58,14 +58,40 @@ func (p *Proposer) Offered(core *order.Core) bool {
 	return len(p.offered) > 0
 }
 
+// Due reports whether the offered parts are worth a cut of their own. A prepare is not until its transaction is
+// complete, because the cut that decides would have to wait for that one.
+func (p *Proposer) Due(core *order.Core) bool {
+	return slices.ContainsFunc(p.offered, func(part pdpb.Report) bool {
+		n := len(part.Facts)
+		if n == 0 || part.Facts[n-1].Index < part.Upto {
+			return true
+		}
+		return slices.ContainsFunc(part.Facts, func(f pdpb.Fact) bool { return p.complete(core, &f) })
+	})
+}
+
+// complete reports whether each participant's prepare is ordered or offered.
+func (p *Proposer) complete(core *order.Core, f *pdpb.Fact) bool {
+	same := func(other pdpb.Fact) bool { return other.Attempt == f.Attempt }
+	for _, id := range f.Participants {
+		i := slices.IndexFunc(p.offered, func(o pdpb.Report) bool { return o.Region == id })
+		offered := i >= 0 && slices.ContainsFunc(p.offered[i].Facts, same)
+		if !offered && !core.Prepared(f.Attempt, id) {
+			return false
+		}
+	}
+	return true
+}
+
 // Discard forgets the offered parts. Their regions will report the entries when they commit.
 func (p *Proposer) Discard() { p.offered = p.offered[:0] }
 
-// Extend returns an ordinary cut with the offered parts added, and their regions in ascending order. A cut with events
-// or facts is returned as it is: what those decide must not depend on an entry that may be lost (Y1).
+// Extend returns an ordinary cut with the offered parts added, and their regions in ascending order. A cut that has
+// events, or may change the directory, is returned as it is: stores use the directory without waiting for an outcome (Y1).
 func (p *Proposer) Extend(ordinary *order.CutProposal) (cut *order.CutProposal, early []pdpb.RegionID) {
 	defer p.Discard()
-	if len(p.offered) == 0 || len(ordinary.Events) > 0 || slices.ContainsFunc(ordinary.Parts, func(r pdpb.Report) bool { return len(r.Facts) > 0 }) {
+	changesDirectory := func(r pdpb.Report) bool { return !pdpb.KeepDirectory(r.Facts) && !p.Mutants.AnyFacts }
+	if len(p.offered) == 0 || len(ordinary.Events) > 0 || slices.ContainsFunc(ordinary.Parts, changesDirectory) {
 		return ordinary, nil
 	}
 	cut = &order.CutProposal{Parts: slices.Clone(ordinary.Parts)}
@@ -92,6 +118,9 @@ func (p *Proposer) Proposed(index uint64, ordinary *order.CutProposal, entries [
 	p.cut = &undecided{index: index, ordinary: ordinary, awaited: entries}
 	for _, e := range entries {
 		p.cut.regions = append(p.cut.regions, e.Region)
+	}
+	if p.Mutants.AwaitOnePart {
+		p.cut.awaited = entries[:1]
 	}
 }
 

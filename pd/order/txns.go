@@ -296,6 +296,11 @@ func (c *Core) ForgetDecisions(keep int) {
 	}
 }
 
+// Prepared reports whether a cut has ordered a region's prepare of an attempt that is not decided yet.
+func (c *Core) Prepared(id pdpb.AttemptID, region pdpb.RegionID) bool {
+	return c.txns.isPrepared(id, region)
+}
+
 // OpenTxns is the number of attempts that are prepared somewhere and not decided.
 func (c *Core) OpenTxns() int { return len(c.txns.open) }
 

@@ -54,6 +54,17 @@ const (
 
 func (f Fate) String() string { return enumName(f, "unknown", "committed", "lost") }
 
+// KeepDirectory reports whether a cut with these facts leaves the directory as it is, so that it may be early (Y1).
+// That holds for the prepares of transactions, but not for those of a merge.
+func KeepDirectory(facts []Fact) bool {
+	for i := range facts {
+		if !facts[i].IsPrepare() || IsFreeze(facts[i].Participants) {
+			return false
+		}
+	}
+	return true
+}
+
 // SameVoters reports whether two groups vote on the same stores, and neither is in a joint configuration.
 func (r *Descriptor) SameVoters(other *Descriptor) bool {
 	return r.votesWithin(other) && other.votesWithin(r)

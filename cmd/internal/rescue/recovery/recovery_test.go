@@ -105,6 +105,22 @@ func (s *story) orderEarly(id pdpb.RegionID, e regionpb.Entry) {
 	last.Data = cut.Append(nil)
 }
 
+// decideEarly appends the prepares of a transaction over regions 2 and 3, and one early cut that orders and commits them.
+func (s *story) decideEarly() {
+	cut := &pd.Entry{Cut: &order.CutProposal{}, Early: &pd.EarlyParts{Regions: []pdpb.RegionID{2, 3}}}
+	for sub, key := range []string{"c", "n"} {
+		prepared := regionpb.Prepared{Attempt: 10, Participants: cut.Early.Regions, Effects: put(key, 0).Commands[0].Effects, Subs: []int64{int64(sub)}}
+		s.order(cut.Early.Regions[sub], regionpb.Entry{Prepares: []regionpb.Prepared{prepared}})
+		log := s.logs[raftid.PDGroup]
+		own, err := pd.DecodeEntry(log[len(log)-1].Data)
+		if err != nil {
+			panic(err)
+		}
+		s.logs[raftid.PDGroup], cut.Cut.Parts = log[:len(log)-1], append(cut.Cut.Parts, own.Cut.Parts...)
+	}
+	s.append(raftid.PDGroup, cut.Append(nil))
+}
+
 // disk says what a survivor lacks. Its engine was never flushed after bootstrap.
 type disk struct {
 	missing              map[raftid.GroupID]int // entries at the end of each log
@@ -184,6 +200,19 @@ func TestRecover(t *testing.T) {
 		{name: "lease is gone", more: func(s *story) { s.order(2, put("c", 77)) }, disks: []disk{{}}, want: "revision 5 of 5: a@2 b@3 x@3 z@4, 1 orphans"},
 		{name: "undecided early cut", more: func(s *story) { s.orderEarly(2, put("c", 0)) }, disks: []disk{{}}, want: "revision 5 of 5: a@2 b@3 c@5 x@3 z@4,"},
 		{name: "early cut without its entry", more: func(s *story) { s.orderEarly(2, put("c", 0)) }, disks: []disk{{missing: lacks{2: 1}}}, want: "revision 4 of 5: a@2 b@3 x@3 z@4,"},
+		{name: "transaction in an undecided early cut", more: (*story).decideEarly, disks: []disk{{}}, want: "revision 5 of 5: a@2 b@3 c@5 n@5 x@3 z@4,"},
+		{name: "early cut without one prepare", more: (*story).decideEarly, disks: []disk{{missing: lacks{3: 1}}}, want: "revision 4 of 5: a@2 b@3 x@3 z@4,"},
+		{name: "early cut with prepares on two disks", more: (*story).decideEarly, disks: []disk{{missing: lacks{3: 1}}, {missing: lacks{2: 1, 1: 1}}},
+			want: "revision 5 of 5: a@2 b@3 c@5 n@5 x@3 z@4,"},
+		{name: "early cut whose prepare was replaced", more: func(s *story) {
+			s.decideEarly()
+			s.logs[3], s.term = s.logs[3][:len(s.logs[3])-1], 3
+			s.append(3, nil)
+		}, disks: []disk{{}}, want: ": a@2 b@3 x@3 z@4,"},
+		{name: "dropped early cut with a transaction", more: func(s *story) {
+			s.decideEarly()
+			s.append(raftid.PDGroup, (&pd.Entry{Drop: true}).Append(nil))
+		}, disks: []disk{{}}, want: "revision 4 of 4: a@2 b@3 x@3 z@4,"},
 		{name: "dropped early cut", more: func(s *story) {
 			s.orderEarly(2, put("c", 0))
 			s.append(raftid.PDGroup, (&pd.Entry{Drop: true}).Append(nil))
