@@ -80,13 +80,20 @@ func (r *Replica) proposeQueue(h raftstore.Handle) (again bool, err error) {
 // gatherTicksMax bounds the wait for a larger entry. On a slow network it would otherwise double a write's latency.
 const gatherTicksMax = 2
 
-// gathering says that what is queued waits until the commands before it are applied, to go together with
-// what comes meanwhile, unless it fills an entry already. What applies them, or the loss of leadership, calls
+// crowdedCommands in an entry are a load under which fewer entries matter more than a round of latency. Gathering only
+// until the commit doubles the entries of a saturated cluster, for up to a tenth more CPU.
+const crowdedCommands = 16
+
+// gathering says that what is queued waits until the commands before it are committed, or applied if they are many,
+// to go together with what comes meanwhile, unless it fills an entry already. That, or the loss of leadership, calls
 // Work again. Prepares and what placement orders do not count: they are proposed separately, and while one
 // follows another none of them is the last.
 func (r *Replica) gathering() bool {
+	awaited := func(p *proposal) bool {
+		return len(p.cmds) > 0 && len(p.prepares) == 0 && (p.index > r.in.committed || len(p.cmds) >= crowdedCommands)
+	}
 	if len(r.queue) >= r.lim.PipelineCommandsMin || r.clock-r.queue[0].since >= gatherTicksMax ||
-		!slices.ContainsFunc(r.inflight.list, func(p *proposal) bool { return len(p.cmds) > 0 && len(p.prepares) == 0 }) {
+		!slices.ContainsFunc(r.inflight.list, awaited) {
 		return false
 	}
 	size := 0

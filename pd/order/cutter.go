@@ -164,13 +164,14 @@ func (c *Cutter) onlyPrepares(core *Core, s *slot) bool {
 	if s.sentAt > c.applied {
 		from = max(from, s.sentUpto) // the rest is in a cut already
 	}
-	at := from
+	// Other entries that take no revision are usually silent, as the seal that ends each pause of a region is.
+	at, writes := from, r.Cum != g.cum
 	for i := range r.Facts {
 		f := &r.Facts[i]
 		if f.Index <= from {
 			continue
 		}
-		if !f.IsPrepare() || f.Index > at+1 || f.Stamp < core.fence || !c.lacks(core, f) {
+		if !f.IsPrepare() || f.Index > at+1 && writes || f.Stamp < core.fence || !c.lacks(core, f) {
 			return false
 		}
 		at = f.Index
