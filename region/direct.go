@@ -14,8 +14,10 @@ import (
 type directPrepare struct {
 	txn        pb.TxnRequest
 	revocation *regionpb.DirectRevocation // if not nil, in place of txn
-	request    regionpb.PrepareRequest
-	reply      func(mvcc.Revision, error)
+	// registration, if not nil, is made with txn.
+	registration *regionpb.DirectRegistration
+	request      regionpb.PrepareRequest
+	reply        func(mvcc.Revision, error)
 }
 
 // PrepareDirect locks, evaluates and prepares one part of req for a coordinator on the store owner (T7). reply is
@@ -28,10 +30,11 @@ func (r *Replica) PrepareDirect(owner raftid.StoreID, req *regionpb.DirectReques
 // DirectLock returns the request with which Replica.Lock does what PrepareDirect does.
 func DirectLock(owner raftid.StoreID, req *regionpb.DirectRequest, part *regionpb.DirectPart, reply func(mvcc.Revision, error)) *Lock {
 	d := &directPrepare{
-		txn:        pb.TxnRequest{Compare: part.Compares, Success: make([]*pb.RequestOp, len(part.Puts))},
-		revocation: req.Revocation,
-		request:    regionpb.PrepareRequest{Attempt: req.Attempt, Participants: req.Participants, Subs: part.Subs},
-		reply:      reply,
+		txn:          pb.TxnRequest{Compare: part.Compares, Success: make([]*pb.RequestOp, len(part.Puts))},
+		revocation:   req.Revocation,
+		registration: req.Registration,
+		request:      regionpb.PrepareRequest{Attempt: req.Attempt, Participants: req.Participants, Subs: part.Subs},
+		reply:        reply,
 	}
 	for i, put := range part.Puts {
 		d.txn.Success[i] = &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}}
@@ -49,6 +52,9 @@ func DirectLock(owner raftid.StoreID, req *regionpb.DirectRequest, part *regionp
 			l.Term = v.Term
 		}
 	}
+	if v := req.Registration; v != nil && part.Region == v.Home {
+		l.Spans = append(l.Spans, regionpb.LockSpan{Lease: v.Lease, Exclusive: true})
+	}
 	return l
 }
 
@@ -58,10 +64,15 @@ func (r *Replica) evaluateDirect(l *lock) *Prepare {
 	d := l.direct
 	l.direct, l.reply = nil, nil
 	var ok bool
-	if d.revocation != nil {
+	switch {
+	case d.revocation != nil:
 		ok = d.evaluateRevocation(r, l)
-	} else {
+	case d.registration == nil:
 		ok = d.evaluatePuts(r)
+	case d.registration.Home == r.pos.Descriptor.ID:
+		ok = d.evaluateRecord(r, l)
+	default:
+		ok = d.registration.Keys.Covers(r.pos.Descriptor.Span) && d.evaluatePuts(r)
 	}
 	if !ok {
 		r.locks.release(l.attempt)
@@ -76,13 +87,35 @@ func (r *Replica) evaluateDirect(l *lock) *Prepare {
 // evaluatePuts sets the effects of a transaction's part, and reports whether it may be prepared.
 func (d *directPrepare) evaluatePuts(r *Replica) bool {
 	c, undo := &command{}, r.ov.mark()
+	r.ev.leases.tokens = nil
+	if d.registration != nil {
+		// The attempt commits only if the record names this region, which is what a token stands for.
+		r.ev.leases.tokens = []regionpb.LeaseToken{r.ev.leases.token(d.registration.Lease)}
+	}
 	v, err := r.ev.run(c, &d.txn)
 	r.ov.rollback(undo) // nobody may build on an undecided attempt
 	r.ev.leases.missing = false
-	d.request.Effects = c.effects
+	d.request.Effects, d.request.Records = c.effects, c.records
 	ok := err == nil && v == evaluated && c.fault == nil && (c.tmpl.resp.Succeeded || r.cfg.Mutants.DirectNoFallback)
 	// The second put of a key would depend on a pending revision, which a prepare cannot express.
 	return ok && !slices.ContainsFunc(c.effects, func(f regionpb.Effect) bool { return f.CreateKind == regionpb.CreateResolve })
+}
+
+// evaluateRecord adds the other participant's span to the lease's record, and reports whether that may be prepared (L14).
+func (d *directPrepare) evaluateRecord(r *Replica, l *lock) bool {
+	v, keys := d.registration, l.attached
+	l.attached = nil
+	// The lock covers the lease's keys in this region, and the prepare would have to log them all.
+	if escalated(l.spans) || len(keys) > 0 || !r.pos.Descriptor.Span.Contains(regionpb.LeasePlace(v.Lease)) {
+		return false
+	}
+	rec := r.ev.leaseRecord(v.Lease)
+	if rec == nil {
+		return r.cfg.Mutants.DirectAnyLease
+	}
+	rec.AddSpan(v.Keys)
+	d.request.Records = []regionpb.RecordEffect{{Key: regionpb.LeaseKey(v.Lease), Value: rec.Append(nil)}}
+	return r.ev.err == nil
 }
 
 // evaluateRevocation sets the effects and records of a revocation's part, and reports whether it may be prepared (L13).

@@ -20,7 +20,7 @@ func (v *inheritedRevocations) set(prepared []regionpb.Prepared, report func(lea
 	for i := range prepared {
 		before := len(leases)
 		for _, x := range prepared[i].Records {
-			if x.Key.Kind == mvcc.RecordLease {
+			if x.Key.Kind == mvcc.RecordLease && len(x.Value) == 0 {
 				leases = append(leases, x.Key.ID)
 			}
 		}

@@ -194,6 +194,7 @@ type Mutants struct {
 
 	DirectNoFallback   bool // T7: a participant whose compare fails prepares nevertheless
 	DirectAnySpans     bool // L13: the record's region does not check that all registered spans take part
+	DirectAnyLease     bool // L14: the record's region prepares although the lease does not exist
 	DirectHomeKeys     bool // L13: the record's region prepares although it has keys of the lease too
 	NoLockEscalation   bool // T8: the keys of a large lease are not locked
 	SweepFromStart     bool // T9: an interrupted sweep ignores its cursor

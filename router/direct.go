@@ -2,6 +2,7 @@ package router
 
 import (
 	"context"
+	"errors"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
@@ -94,6 +95,33 @@ func (j *revokeJob) tryDirect(ctx context.Context, a *attempt) (*pb.TxnResponse,
 	resp, err := a.runDirect(ctx, j.core.PlanDirect)
 	if a.c != nil {
 		j.r.directRevocations.Record(a.c.Result().Outcome)
+	}
+	return resp, err
+}
+
+// errRegisterFirst means that a write was not executed, and needs a separate registration. It never leaves propose.
+var errRegisterFirst = errors.New("router: register the region first")
+
+// registerDirect executes a write in one attempt with its region's registration for a lease, which saves a cut (L14).
+func (p *proposer) registerDirect(ctx context.Context, lease int64) (*pb.TxnResponse, error) {
+	r, w := p.r, p.write
+	if _, can := r.stores.(DirectStores); !can || !r.directEnabled() || w.Txn == nil || len(w.Tokens) > 0 ||
+		!txn.CanPrepareDirect(w.Txn) || !r.directRegistrations.Allow() {
+		return nil, errRegisterFirst
+	}
+	defer stage.Enter(ctx, stage.Other)
+	a := &attempt{r: r, hold: &p.hold, fence: w.Fence}
+	a.out.fill = func(rev mvcc.Revision) *pb.TxnResponse { return txn.DirectResponse(w.Txn, rev) }
+	regions := r.oracle.Regions()
+	regionOf := func(key []byte) (*pdpb.Descriptor, bool) { return find(regions, key) }
+	resp, err := a.runDirect(ctx, func(id pdpb.AttemptID, fence pdpb.Fence, leaderOf func(*pdpb.Descriptor) raftid.StoreID) []txn.DirectCall {
+		return txn.PlanRegistration(w.Txn, lease, id, fence, regionOf, leaderOf)
+	})
+	if a.c != nil {
+		r.directRegistrations.Record(a.c.Result().Outcome)
+	}
+	if a.again {
+		return nil, errRegisterFirst
 	}
 	return resp, err
 }

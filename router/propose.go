@@ -66,6 +66,9 @@ func (p *proposer) handle(ctx context.Context, err error) (*pb.TxnResponse, erro
 	case unregistered && len(w.Tokens) >= tokensMax:
 		return p.attempts(ctx, &txnJob{r: r, req: w.Txn, unregistered: true})
 	case unregistered:
+		if resp, err := p.registerDirect(ctx, token.Lease); err != errRegisterFirst {
+			return resp, err
+		}
 		return p.register(ctx, token)
 	case notExecuted(err), r.opts.Mutants.RepeatUnknown && errors.Is(err, ErrUnknownOutcome):
 		return nil, p.pause(ctx, code)

@@ -198,8 +198,8 @@ type Router struct {
 	// bulkSeen is set once a leader has shown that the level is 2, which this node may learn later.
 	bulkSeen atomic.Bool
 	direct   txn.DirectBudget
-	// directRevocations is apart from direct, because members of 0.6 refuse all of them.
-	directRevocations txn.DirectBudget
+	// These are apart from direct, because members of 0.6 refuse all such attempts.
+	directRevocations, directRegistrations txn.DirectBudget
 
 	leaseReads leaseReads
 }

@@ -20,6 +20,15 @@ type DirectRequest struct {
 	Parts        []DirectPart
 	// Revocation, if not nil, is what each part does in place of compares and puts. Releases through 0.6 refuse it.
 	Revocation *DirectRevocation
+	// Registration, if not nil, is what the parts do besides. It excludes Revocation. Releases through 0.6 refuse it.
+	Registration *DirectRegistration
+}
+
+// DirectRegistration registers a region for a lease in the attempt that first attaches keys there (L14).
+type DirectRegistration struct {
+	Lease int64
+	Home  RegionID  // the participant that has the record, and neither compares nor puts
+	Keys  mvcc.Span // the span of the other participant
 }
 
 // DirectRevocation ends leases that have their records in one region and their keys in one other (L13).
@@ -30,8 +39,11 @@ type DirectRevocation struct {
 	Keys   mvcc.Span   // the span of the other participant
 }
 
-// directRevokes is the version of a direct request that ends with a revocation.
-const directRevokes = 2
+// The versions of a direct request that ends with a revocation, and with a registration.
+const (
+	directRevokes   = 2
+	directRegisters = 3
+)
 
 // DirectPart is one region's share of a transaction's compares and success branch.
 type DirectPart struct {
@@ -53,6 +65,8 @@ func EncodeDirectRequest(r *DirectRequest) ([]byte, error) {
 	version := byte(rpcV1)
 	if r.Revocation != nil {
 		version = directRevokes
+	} else if r.Registration != nil {
+		version = directRegisters
 	}
 	b := append(make([]byte, 0, size), version)
 	b = binary.AppendUvarint(b, uint64(r.Attempt))
@@ -78,10 +92,27 @@ func EncodeDirectRequest(r *DirectRequest) ([]byte, error) {
 			b = appendBool(binary.AppendUvarint(b, zig(put.Lease)), put.IgnoreLease)
 		}
 	}
-	if r.Revocation != nil {
+	switch version {
+	case directRevokes:
 		b = appendDirectRevocation(b, r.Revocation)
+	case directRegisters:
+		b = appendDirectRegistration(b, r.Registration)
 	}
 	return b, nil
+}
+
+func appendDirectRegistration(b []byte, v *DirectRegistration) []byte {
+	b = binary.AppendUvarint(b, zig(v.Lease))
+	b = binary.AppendUvarint(b, uint64(v.Home))
+	return appendSpan(b, v.Keys)
+}
+
+func (d *decoder) directRegistration(participants []RegionID) *DirectRegistration {
+	v := &DirectRegistration{Lease: d.Varint(), Home: RegionID(d.Uvarint()), Keys: d.span()}
+	if v.Lease == 0 || len(participants) != 2 || !slices.Contains(participants, v.Home) {
+		d.Fail("direct registration of lease %x in regions %v with its record in %d", uint64(v.Lease), participants, v.Home)
+	}
+	return v
 }
 
 func appendDirectRevocation(b []byte, v *DirectRevocation) []byte {
@@ -114,7 +145,7 @@ func (d *decoder) directRevocation(participants []RegionID) *DirectRevocation {
 func DecodeDirectRequest(data []byte) (*DirectRequest, error) {
 	d := newDecoder(data)
 	version := d.Byte()
-	if version != rpcV1 && version != directRevokes {
+	if version != rpcV1 && version != directRevokes && version != directRegisters {
 		d.Fail("direct request version %d", version)
 	}
 	r := &DirectRequest{Attempt: pdpb.AttemptID(d.Uvarint()), Fence: pdpb.Fence(d.Uvarint()) - 1}
@@ -128,8 +159,11 @@ func DecodeDirectRequest(data []byte) (*DirectRequest, error) {
 			d.Fail("region %d is not a participant", r.Parts[i].Region)
 		}
 	}
-	if version == directRevokes {
+	switch version {
+	case directRevokes:
 		r.Revocation = d.directRevocation(r.Participants)
+	case directRegisters:
+		r.Registration = d.directRegistration(r.Participants)
 	}
 	return r, d.Done()
 }

@@ -86,3 +86,21 @@ func TestRevocationAsksForSpans(t *testing.T) {
 		}
 	}
 }
+
+func TestDirectRegistration(t *testing.T) {
+	for _, tc := range []struct {
+		registration DirectRegistration
+		valid        bool
+	}{
+		{DirectRegistration{Lease: -4, Home: 5, Keys: mvcc.Span{Start: []byte("a"), End: []byte("b")}}, true},
+		{DirectRegistration{Home: 5}, false},
+		{DirectRegistration{Lease: 4, Home: 3}, false},
+	} {
+		data, err := EncodeDirectRequest(&DirectRequest{Attempt: 7, Participants: []RegionID{2, 5}, Parts: []DirectPart{{Region: 5}}, Registration: &tc.registration})
+		must(err)
+		got, err := DecodeDirectRequest(data)
+		if (err == nil) != tc.valid || tc.valid && !reflect.DeepEqual(*got.Registration, tc.registration) {
+			t.Errorf("%+v: got %v, %v", tc.registration, got, err)
+		}
+	}
+}

@@ -104,6 +104,36 @@ func PlanDirect(req *pb.TxnRequest, attempt pdpb.AttemptID, fence pdpb.Fence,
 	return calls
 }
 
+// PlanRegistration is PlanDirect for a transaction whose keys lie in a region that is not registered for a lease yet.
+// The lease's record takes part too (L14). It returns nil unless that makes two participants.
+func PlanRegistration(req *pb.TxnRequest, lease int64, attempt pdpb.AttemptID, fence pdpb.Fence,
+	regionOf func(key []byte) (*pdpb.Descriptor, bool), leaderOf func(*pdpb.Descriptor) raftid.StoreID) []DirectCall {
+	calls := PlanDirect(req, attempt, fence, regionOf, leaderOf)
+	if calls == nil || len(calls[0].Request.Participants) != 1 {
+		return nil
+	}
+	keys, haveKeys := regionOf(req.Success[0].GetRequestPut().Key)
+	home, haveHome := regionOf(regionpb.LeasePlace(lease))
+	if !haveKeys || !haveHome || home.ID == keys.ID {
+		return nil
+	}
+	store := leaderOf(home)
+	if store == 0 {
+		return nil
+	}
+	if store != calls[0].Store {
+		calls = append(calls, DirectCall{Store: store, Request: regionpb.DirectRequest{Attempt: attempt, Fence: fence}})
+	}
+	last := &calls[len(calls)-1].Request
+	last.Parts = append(last.Parts, regionpb.DirectPart{Region: home.ID, Epoch: home.Epoch})
+	for i := range calls {
+		r := &calls[i].Request
+		r.Participants = []pdpb.RegionID{min(home.ID, keys.ID), max(home.ID, keys.ID)}
+		r.Registration = &regionpb.DirectRegistration{Lease: lease, Home: home.ID, Keys: keys.Span}
+	}
+	return calls
+}
+
 // Direct returns the planned revocation as a direct attempt takes it, or nil unless it has two participants, one of
 // which has all records (L13).
 func (v *Revocation) Direct() *regionpb.DirectRevocation {

@@ -160,6 +160,9 @@ func join(a, b *request) (request, error) {
 	if b.kind != kindWrite {
 		q.kind, q.lease, q.ttl = b.kind, b.lease, b.ttl
 	}
+	if q.kind == kindLeaseSet && len(q.changes) > 0 { // a put that has registered its region for the lease
+		q.kind, q.lease, q.ttl = kindWrite, 0, 0
+	}
 	return q, nil
 }
 
