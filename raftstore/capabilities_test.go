@@ -8,6 +8,7 @@ import (
 // Found by type assertion, which a changed signature would silently turn off.
 var (
 	_ heartbeatSender = (*transport.Transport)(nil)
+	_ fitnessSource   = (*transport.Transport)(nil)
 	_ liveness        = (*transport.Transport)(nil)
 	_ kicker          = (*wal.GroupLog)(nil)
 	_ sizedLog        = (*wal.GroupLog)(nil)

@@ -29,6 +29,8 @@ const (
 	// ControlNeedCandidateState: a replica without state or leader asks a candidate, whose log is behind its own, for
 	// a snapshot at or after Index (D4).
 	ControlNeedCandidateState
+	// ControlResigned: the leader of Term has stepped down, because it cannot commit (B17).
+	ControlResigned
 )
 
 // Control is a message between replicas that raft does not know.
@@ -53,6 +55,8 @@ func (c Control) String() string {
 		name = "committed"
 	case ControlNotice:
 		name = "notice"
+	case ControlResigned:
+		return fmt.Sprintf("%d->%d resigned term:%d", c.From, c.To, c.Term)
 	case ControlPoll:
 		return fmt.Sprintf("%d->%d poll term:%d round:%d", c.From, c.To, c.Term, c.Index)
 	case ControlPollResponse:
@@ -102,5 +106,7 @@ func (g *Group) control(c *Control) {
 		g.takePollResponse(c)
 	case ControlNotice:
 		g.takeNotice(c)
+	case ControlResigned:
+		g.fitness.takeResignation(g, c)
 	}
 }

@@ -69,6 +69,12 @@ type GroupConfig struct {
 	// Alive reports whether a store is reachable. A leader sleeps without waiting for those that are not, so the
 	// shell must report changes in Input.Down and Input.Up. Nil: all stores are.
 	Alive func(raftid.StoreID) bool
+	// Blocked reports that entries for a live store have not arrived for two election timeouts. It may start to find
+	// that out only when it is first asked. Unfit reports that other stores would be better leaders than this one.
+	// SteppedDown is called when a leader steps down for either reason. Each may be nil (B17).
+	Blocked     func(raftid.StoreID) bool
+	Unfit       func() bool
+	SteppedDown func(blocked bool)
 	// Full says that too much waits for the disk: then nothing new is taken into the log, neither
 	// proposals, which get ErrDropped, nor a leader's appends, which raft repeats. Nil: never.
 	Full func() bool
@@ -140,6 +146,7 @@ type Group struct {
 	open                        uint64 // index of the entry that opened the term, when leading
 	role                        Role   // as the machine was told
 	handed                      uint64 // raft's applied index: what it has handed over
+	openedTerm                  uint64 // of a committed entry; Status keeps it, so that it seldom reads the log
 
 	conf      *raftpb.ConfState
 	confIndex uint64
@@ -180,6 +187,7 @@ type Group struct {
 	installToken  uint64 // of the record that completed the last installation
 
 	heir           succession
+	fitness        fitness
 	candidacyToken uint64 // of the record for which the newest vote requests wait
 
 	probing   bool // in this turn answers to heartbeats came, on which raft looks for what was lost
@@ -469,6 +477,7 @@ func (g *Group) tick(n int) {
 			g.rn.Tick()
 		}
 	}
+	g.fitness.tick(g, n)
 	g.refill.askLeader(g, n)
 	g.succeed(n)
 	g.forgetSilentLeader(n)
@@ -503,7 +512,7 @@ func (g *Group) accepted(t raftpb.MessageType) bool {
 
 func (g *Group) step(m *raftpb.Message) {
 	t := m.GetType()
-	if m.GetTo() != uint64(g.cfg.Replica) || !g.accepted(t) {
+	if m.GetTo() != uint64(g.cfg.Replica) || !g.accepted(t) || g.fitness.outdated(m) {
 		return
 	}
 	if t == raftpb.MsgApp && !fromLeader(m) {

@@ -29,6 +29,8 @@ type GroupStatus struct {
 	Outgoing []uint64
 	// ConfIndex is a committed index at which Voters and Outgoing were in effect.
 	ConfIndex uint64
+	// Opened says that the replica knows of a committed entry of Term, so that the leader of that term has worked.
+	Opened bool
 }
 
 // Status describes the group; owner only.
@@ -43,6 +45,10 @@ func (g *Group) Status() GroupStatus {
 	if s.Leading {
 		s.Open = g.open
 	}
+	if g.openedTerm != g.term && g.install == nil {
+		g.openedTerm, _ = g.log.TermAt(g.committed)
+	}
+	s.Opened = g.openedTerm == g.term
 	return s
 }
 

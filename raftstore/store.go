@@ -45,6 +45,12 @@ type heartbeatSender interface {
 	SendHeartbeats(to raftid.StoreID, batch []byte) bool
 }
 
+// fitnessSource is optional for a Transport. Without it, a leader stays for as long as its heartbeats arrive (B17).
+type fitnessSource interface {
+	Blocked(to raftid.StoreID) bool
+	LocalUnfit() bool
+}
+
 // StoreConfig configures a Store. Zero numbers mean the defaults named.
 type StoreConfig struct {
 	Transport Transport // nil: a store without peers
@@ -126,7 +132,7 @@ type Store struct {
 }
 
 type storeStats struct {
-	turns, dropped, messages, batches, snapshotsSent, snapshotsFailed, snapshotsInstalled atomic.Uint64
+	turns, dropped, messages, batches, snapshotsSent, snapshotsFailed, snapshotsInstalled, stepDowns atomic.Uint64
 }
 
 // StoreStats counts since the start.
@@ -137,6 +143,7 @@ type StoreStats struct {
 	Batches                                            uint64 // batches they were sent in
 	DroppedMessages                                    uint64 // received, but the mailbox was full
 	SnapshotsSent, SnapshotsFailed, SnapshotsInstalled uint64
+	StepDowns                                          uint64 // of leaders whose entries did not reach a quorum
 }
 
 // NewStore starts a store without groups.
@@ -206,6 +213,10 @@ func (s *Store) AddGroup(cfg GroupConfig) error {
 	}
 	if s.liveness != nil {
 		cfg.Alive = s.liveness.Alive
+	}
+	if source, ok := s.cfg.Transport.(fitnessSource); ok {
+		cfg.Blocked, cfg.Unfit = source.Blocked, source.LocalUnfit
+		cfg.SteppedDown = func(blocked bool) { s.steppedDown(cfg.ID, blocked) }
 	}
 	g, err := NewGroup(cfg)
 	if err != nil {
@@ -328,7 +339,7 @@ func (s *Store) Stats() StoreStats {
 	return StoreStats{
 		Groups: groups, Awake: awake, Turns: c.turns.Load(), Messages: c.messages.Load(), Batches: c.batches.Load(),
 		DroppedMessages: c.dropped.Load(), SnapshotsSent: c.snapshotsSent.Load(),
-		SnapshotsFailed: c.snapshotsFailed.Load(), SnapshotsInstalled: c.snapshotsInstalled.Load(),
+		SnapshotsFailed: c.snapshotsFailed.Load(), SnapshotsInstalled: c.snapshotsInstalled.Load(), StepDowns: c.stepDowns.Load(),
 	}
 }
 

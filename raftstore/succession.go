@@ -98,16 +98,20 @@ func (g *Group) storeDown(store raftid.StoreID) {
 		return
 	}
 	lost := raftid.ReplicaID(g.lead)
-	if at, ok := g.StoreOf(lost); !ok || at != store {
-		return
+	if at, ok := g.StoreOf(lost); ok && at == store {
+		g.heir.begin(g, lost)
 	}
+}
+
+// begin makes a follower forget its leader, and wait for its turn to campaign.
+func (s *succession) begin(g *Group, lost raftid.ReplicaID) {
 	if err := g.rn.ForgetLeader(); err != nil {
 		g.cfg.Logger.Debugf("forgetting leader %d: %v", lost, err)
 		return
 	}
 	g.drain()
 	if rank, ok := g.rank(lost); ok {
-		g.heir = succession{next: rank * g.successionTicks(), left: g.cfg.ElectionTicks, rank: rank, lost: lost, from: g.term}
+		*s = succession{next: rank * g.successionTicks(), left: g.cfg.ElectionTicks, rank: rank, lost: lost, from: g.term}
 		g.succeed(0)
 	}
 }

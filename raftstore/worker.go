@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"runtime/debug"
+	"slices"
 	"sync"
 	"time"
 
@@ -191,6 +192,13 @@ func (s *Store) turn(r *replica, box *outbox) {
 		r.trims.Add(1)
 	}
 	summoned, coupled, summons := in.Summoned, out.Coupled, out.Summoned
+	if !r.urgent {
+		// Only a leader has a prepare to append, and pd's next cut waits for every summoned turn.
+		summons = slices.DeleteFunc(summons, func(id raftid.GroupID) bool {
+			other := s.replica(id)
+			return other == nil || !other.status().Leading
+		})
+	}
 	if coupled {
 		box.flush() // earlier messages of the region go first
 	} else {
@@ -228,6 +236,11 @@ func (s *Store) turn(r *replica, box *outbox) {
 	}
 	r.release(out.Again)
 	switch {
+	case len(summons) > 0 && summoned:
+		s.summon(summons, box) // this turn is still awaited, so that cannot end the wait
+		if s.convoy.await(-1) {
+			s.finishConvoy(box)
+		}
 	case len(summons) > 0:
 		s.summon(summons, box)
 	case summoned && s.convoy.await(-1), !summoned && coupled && s.convoy.await(0):
@@ -248,8 +261,9 @@ func (b *outbox) add(r *replica, out *Output) {
 		}
 	}
 	for _, c := range out.Controls {
-		// A heartbeat that arrived after the request to sleep would wake the follower again.
-		if batch := b.batch(r, c.To, c.Kind == ControlQuiesce); batch != nil {
+		// A heartbeat that arrived after the request to sleep would wake the follower again. A resignation
+		// must overtake the entries that are stuck.
+		if batch := b.batch(r, c.To, c.Kind == ControlQuiesce || c.Kind == ControlResigned); batch != nil {
 			batch.b = appendControl(batch.b, r.id, c)
 			b.store.stats.messages.Add(1)
 		}

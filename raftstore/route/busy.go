@@ -26,6 +26,12 @@ func (t *Table) SetPeerBusy(id raftid.StoreID, busy bool) {
 	}
 }
 
+// PeerBusy returns what SetPeerBusy has recorded.
+func (t *Table) PeerBusy(id raftid.StoreID) bool {
+	p := t.peers[id]
+	return p != nil && p.busy
+}
+
 // Patience returns for how many ticks open streams should stay on a route that has stopped working. It is zero unless
 // a busy peer explains the silence. A closed link needs no explanation.
 func (t *Table) Patience(id raftid.StoreID) int {

@@ -20,6 +20,8 @@ const (
 	steadyTicks = 40
 	// pingTicks separate the pings of a steady link. It is less than steadyTicks, so a slow link never seems steady.
 	pingTicks = 36
+	// usedPingTicks apply instead while the link is in use. The scheduler asks for round trips as often.
+	usedPingTicks = 8
 	// usedTicks is how long a peer counts as in use after a message to it. It spans the pauses of a light load.
 	usedTicks = 16
 )
@@ -101,7 +103,9 @@ func (t *Table) NeedsResponse(id raftid.StoreID) bool {
 func (t *Table) TakePing(id raftid.StoreID) bool {
 	l := t.outgoing(id)
 	spared := l.relaxed() || l.acknowledged > 0 && l.answered > 0
-	if spared && l.untilPing > 0 {
+	measured := l.used > 0 && !t.Busy() && !t.PeerBusy(id) // a busy store's round trips say nothing about the link
+	due := l.untilPing == 0 || measured && l.untilPing <= pingTicks-usedPingTicks
+	if spared && !due {
 		return false
 	}
 	l.untilPing = pingTicks

@@ -149,13 +149,13 @@ func TestProbingCost(t *testing.T) {
 		min, max float64 // messages per store and second
 	}{
 		"idle":         {func(*end) {}, 4, 4.6},
-		"steady calls": {func(e *end) { e.callEvery = 1 }, 8, 8.6},
+		"steady calls": {func(e *end) { e.callEvery = 1 }, 9.6, 10.2},
 		"busy with calls": {func(e *end) {
 			e.callEvery = 1
 			e.SetPeerBusy(id(0), true)
 			e.SetPeerBusy(id(1), true)
 		}, 4, 5},
-		"only frames":   {func(e *end) { e.frameEvery = 5 }, 8, 8.6},
+		"only frames":   {func(e *end) { e.frameEvery = 5 }, 9.6, 10.2},
 		"older release": {func(e *end) { e.old = e.self == id(0) }, 15.9, 16.1},
 	} {
 		messages := 0

@@ -104,6 +104,7 @@ func (t *Transport) PeerDiskFull() bool {
 func (p *peer) keepLink() {
 	p.keep(methodLink, p.retryLink, func(c *connection) error {
 		p.links.openedOutgoing(c.renew)
+		p.path.openedLink()
 		p.links.outgoing.setUp(true)
 		defer p.links.outgoing.setUp(false)
 		defer p.t.routes.broken(p.id, route.Outgoing)
@@ -199,6 +200,7 @@ func (p *peer) receiveProbe(payload []byte, probed probeHandler) error {
 		return err
 	}
 	p.diskFull.Store(flags&probeDiskFull != 0)
+	p.takeFlags(flags)
 	p.t.routes.setPeerBusy(p.id, flags&probeBusy != 0)
 	probed(flags, missing)
 	return nil

@@ -54,6 +54,7 @@ type peer struct {
 	padding   paddingCauses
 	direct    atomic.Bool // the direct route works
 	diskFull  atomic.Bool // according to its last probe
+	path      path
 
 	ctx    context.Context // ends when the peer is removed or the transport closes
 	remove context.CancelFunc
@@ -209,6 +210,8 @@ func (p *peer) sendFrames() {
 		// The peer answers each ping; silence means that the connection is dead, which a TCP
 		// socket alone would notice after minutes.
 		pings := &pingClock{origin: time.Now()}
+		p.path.clock.Store(pings)
+		defer p.path.clock.CompareAndSwap(pings, nil)
 		var watchdog sync.WaitGroup
 		defer watchdog.Wait()
 		watchdog.Go(func() { p.renewIfSilent(c.ctx, pings.silence) })
@@ -237,6 +240,10 @@ func (p *peer) receivePongs(c *connection, pings *pingClock) error {
 			p.t.routes.responded(p.id)
 		}
 		took, ok := pings.answered(b)
+		p.path.endDoubt()
+		if ok {
+			p.measured(took)
+		}
 		if took > p.t.cfg.PingInterval/looksPerPing {
 			p.t.routes.slow(p.id)
 		}
@@ -260,7 +267,7 @@ func (p *peer) pump(c *connection, pings *pingClock) error {
 			err = p.sendPing(c.stream, pad.extend(pings.next(route.SuspectTicks*p.t.cfg.PingInterval/looksPerPing)))
 		case <-tick.C:
 			// Probes say nothing about a tunnel.
-			due := c.route != route.Direct || p.t.routes.takePing(p.id)
+			due := c.route != route.Direct || p.t.routes.takePing(p.id) || p.path.takePing()
 			if due {
 				err = p.sendPing(c.stream, pad.extend(pings.next(0)))
 			}
@@ -287,6 +294,9 @@ func (p *peer) sendQueued(s messageStream, stream Stream, q *sendQueue) error {
 		return nil
 	}
 	p.t.sent(p.id, trafficOf(stream, b.ReadOnlyData()), n)
+	if stream == StreamFrames {
+		p.path.sent.Add(uint64(n))
+	}
 	return s.SendMsg(b)
 }
 

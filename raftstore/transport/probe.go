@@ -18,10 +18,13 @@ const (
 	probeAcknowledges = 1 << 3 // the sender can write, and receives probes on the other link; since 0.5
 	probeNoResponse   = 1 << 4 // since 0.5
 	probeBusy         = 1 << 5 // see route.Table.Busy; since 0.5
+	probeOnProbation  = 1 << 6 // see SetProbation; since 0.7
+	probeComplains    = 1 << 7 // see Complain; since 0.7
 )
 
 // probe adds this store's state to flags.
-func (t *Transport) probe(flags byte) frame {
+func (p *peer) probe(flags byte) frame {
+	t := p.t
 	if t.cfg.Stalled != nil && t.cfg.Stalled() {
 		flags = flags&^probeAcknowledges | probeStalled
 	}
@@ -30,6 +33,12 @@ func (t *Transport) probe(flags byte) frame {
 	}
 	if t.routes.busy() {
 		flags |= probeBusy
+	}
+	if t.onProbation.Load() {
+		flags |= probeOnProbation
+	}
+	if p.path.slow.Load() {
+		flags |= probeComplains
 	}
 	b := []byte{flags}
 	for _, id := range t.routes.missing() {
@@ -88,7 +97,7 @@ func (p *peer) sendProbes(ctx context.Context, s messageStream) error {
 			last = time.Now()
 			due.Reset(interval)
 			pad.queue(q)
-			q.push(p.t.probe(p.t.routes.probeFlags(p.id)))
+			q.push(p.probe(p.t.routes.probeFlags(p.id)))
 		}
 		if err := p.sendQueued(s, StreamLink, q); err != nil {
 			return err
@@ -99,6 +108,7 @@ func (p *peer) sendProbes(ctx context.Context, s messageStream) error {
 // takeResponse handles a probe on the outgoing link.
 func (p *peer) takeResponse(flags byte, missing []raftid.StoreID) {
 	p.links.confirmOutgoing()
+	p.path.linkAnswered()
 	if flags&probeTwoWay == 0 {
 		return
 	}
@@ -112,7 +122,7 @@ func (p *peer) takeResponse(flags byte, missing []raftid.StoreID) {
 func (p *peer) takeProbe(q *sendQueue, pad *padder, flags byte, missing []raftid.StoreID) {
 	if flags&probeNoResponse == 0 {
 		pad.queue(q)
-		q.push(p.t.probe(probeTwoWay))
+		q.push(p.probe(probeTwoWay))
 	}
 	if flags&probeTwoWay != 0 {
 		p.t.routes.probed(p.id, route.Incoming, missing)

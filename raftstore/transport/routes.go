@@ -87,6 +87,12 @@ func (r *routes) busy() bool {
 	return r.table.Busy()
 }
 
+func (r *routes) eitherBusy(id raftid.StoreID) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.table.Busy() || r.table.PeerBusy(id)
+}
+
 func (r *routes) setPeerBusy(id raftid.StoreID, busy bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()

@@ -191,5 +191,5 @@ func TestStarvedStoreTellsItsPeers(t *testing.T) {
 	defer runtime.GOMAXPROCS(runtime.GOMAXPROCS(1))
 	nodes := cluster(t, 2, nil, nil)
 	starveNetwork(time.Now().Add(200 * time.Millisecond))
-	eventually(t, "a probe that says so", func() bool { return nodes[0].probe(0).payload[0]&probeBusy != 0 })
+	eventually(t, "a probe that says so", func() bool { return (&peer{t: nodes[0].Transport}).probe(0).payload[0]&probeBusy != 0 })
 }

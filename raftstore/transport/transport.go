@@ -172,6 +172,9 @@ type Transport struct {
 	down, up []func(raftid.StoreID)
 	diskFull func() bool
 
+	origin      time.Time
+	onProbation atomic.Bool
+
 	ctx     context.Context
 	stop    context.CancelFunc
 	wg      sync.WaitGroup // our goroutines
@@ -214,7 +217,7 @@ func New(cfg Config) (*Transport, error) {
 	if _, err := rand.Read(seed[:]); err != nil {
 		return nil, fmt.Errorf("transport: %w", err)
 	}
-	t := &Transport{cfg: cfg, log: cfg.Logger, incarnation: binary.BigEndian.Uint64(seed[:])}
+	t := &Transport{cfg: cfg, log: cfg.Logger, origin: time.Now(), incarnation: binary.BigEndian.Uint64(seed[:])}
 	t.peers.Store(&map[raftid.StoreID]*peer{})
 	t.looksMax = max(looksPerPing, int(looksPerPing*cfg.DownAfter/cfg.PingInterval))
 	t.ctx, t.stop = context.WithCancel(context.Background())
@@ -389,6 +392,7 @@ func (t *Transport) watch() {
 				t.notifyDown(p.id)
 			}
 			if p.revived.Swap(false) {
+				p.path.endDoubt() // its absence explains the pings that it has not answered
 				for _, f := range t.up {
 					f(p.id)
 				}

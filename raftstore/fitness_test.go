@@ -1,0 +1,185 @@
+package raftstore
+
+import (
+	"slices"
+	"testing"
+
+	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+
+	"braid/raftstore/raftid"
+)
+
+// sickGroup is three replicas, of which 1 leads at first and has proposed an entry.
+type sickGroup struct {
+	*env
+	loses     []uint64 // replicas whose appends are lost
+	stepDowns int
+}
+
+// newSickGroup loses the appends of some replicas. With evidence, their transports know that.
+func newSickGroup(t *testing.T, seed uint64, evidence bool, loses ...uint64) *sickGroup {
+	s := &sickGroup{env: electedEnv(t, seed), loses: loses}
+	for id, n := range s.nodes {
+		n.g.cfg.Blocked = func(raftid.StoreID) bool { return evidence && slices.Contains(s.loses, id) }
+		n.g.cfg.SteppedDown = func(bool) { s.stepDowns++ }
+	}
+	s.nodes[1].toy.queue, s.nodes[1].in.Work = []string{"a"}, true
+	return s
+}
+
+func (s *sickGroup) pass(timeouts int) {
+	for range timeouts * s.nodes[2].g.cfg.ElectionTicks {
+		for _, id := range s.ids() {
+			if n := s.nodes[id]; n.g != nil {
+				n.in.Ticks = 1
+				n.turn()
+			}
+		}
+		const exchanges = 8 // of an election and its first commit
+		for range exchanges {
+			s.net = slices.DeleteFunc(s.net, func(m envMessage) bool { return m.m.GetType() == raftpb.MsgApp && slices.Contains(s.loses, m.from) })
+			s.deliver()
+			for _, id := range s.ids() {
+				if n := s.nodes[id]; n.g != nil {
+					n.disk.Flush(-1)
+					n.turn()
+				}
+			}
+		}
+		s.out.Reset()
+	}
+}
+
+// workingLeader returns the leader that has committed its whole log, or zero.
+func (s *sickGroup) workingLeader() uint64 {
+	for id, n := range s.nodes {
+		if n.g != nil && n.g.state == raft.StateLeader && n.g.committed == n.g.last {
+			return id
+		}
+	}
+	return 0
+}
+
+func TestBlockedLeaderStepsDown(t *testing.T) {
+	for seed := range uint64(20) {
+		s := newSickGroup(t, seed, true, 1)
+		s.pass(blockedTimeouts + 1)
+		if leader := s.workingLeader(); leader < 2 || s.stepDowns != 1 {
+			t.Fatalf("seed %d: replica %d leads after %d step-downs", seed, leader, s.stepDowns)
+		}
+		term := s.nodes[2].g.term
+		s.pass(30)
+		if s.nodes[2].g.term != term || s.workingLeader() < 2 {
+			t.Fatalf("seed %d: term %d was followed by %d", seed, term, s.nodes[2].g.term)
+		}
+	}
+}
+
+// Under overload or with slow disks, commits are late too, and the transport has no complaint.
+func TestLateCommitAloneMovesNoLeader(t *testing.T) {
+	s := newSickGroup(t, 1, false, 1)
+	s.pass(50)
+	if g := s.nodes[1].g; g.state != raft.StateLeader || g.term != 11 {
+		t.Errorf("replica 1 is %v in term %d", g.state, g.term)
+	}
+}
+
+func TestUnfitLeaderStepsDownOnlyIfLate(t *testing.T) {
+	for _, late := range []bool{false, true} {
+		s := newSickGroup(t, 1, false)
+		if late {
+			s.loses = []uint64{1}
+		}
+		s.nodes[1].g.cfg.Unfit = func() bool { return true }
+		s.pass(6)
+		if leader := s.workingLeader(); leader == 0 || (leader != 1) != late {
+			t.Errorf("late %v: replica %d leads", late, leader)
+		}
+	}
+}
+
+func TestStepDownsComeToRestIfAllAreBlocked(t *testing.T) {
+	s := newSickGroup(t, 1, true, 1, 2, 3)
+	s.pass(600)
+	before := s.stepDowns
+	s.pass(400)
+	if n := s.stepDowns - before; before == 0 || n > 400/(blockedTimeouts<<doublingsMax)+2 {
+		t.Errorf("%d step-downs, and then %d more", before, n)
+	}
+	s.loses = nil
+	s.pass(3)
+	if s.workingLeader() == 0 {
+		t.Error("nobody leads after the fault")
+	}
+}
+
+func TestUnfitReplicaLeadsOnlyIfNoOtherCan(t *testing.T) {
+	for seed := range uint64(20) {
+		for _, aloneCurrent := range []bool{false, true} {
+			s := newSickGroup(t, seed, false)
+			s.nodes[2].g.cfg.Unfit = func() bool { return true }
+			s.cut[3] = aloneCurrent
+			s.nodes[1].turn()
+			s.settle()
+			s.runLines("heal 3", "crash 1")
+			want := uint64(3)
+			if aloneCurrent {
+				want = 2
+			}
+			s.pass(abstainTimeouts + 5)
+			if got := s.workingLeader(); got != want {
+				t.Errorf("seed %d: replica %d leads, want %d", seed, got, want)
+			}
+		}
+	}
+}
+
+func TestVotersKeepUp(t *testing.T) {
+	for _, tc := range []struct {
+		name    string
+		down    bool // replica 3
+		cut     []uint64
+		entries int
+		want    bool
+	}{
+		{"all are current", false, nil, 200, true},
+		{"one is far away", false, []uint64{3}, distantLagMax, true},
+		{"one catches up", false, []uint64{3}, distantLagMax + 1, false},
+		{"one is down", true, []uint64{3}, 200, true},
+		{"no quorum is current", true, []uint64{2, 3}, keepUpLagMax + 1, false},
+	} {
+		e := electedEnv(t, 1)
+		leader := e.nodes[1]
+		leader.g.cfg.Alive = func(s raftid.StoreID) bool { return s != 3 || !tc.down }
+		for _, id := range tc.cut {
+			e.cut[id] = true
+		}
+		for range tc.entries {
+			leader.toy.queue, leader.in.Work = []string{"a"}, true
+			leader.turn()
+			e.settle()
+		}
+		if got := leader.g.VotersKeepUp(); got != tc.want {
+			t.Errorf("%s: got %v", tc.name, got)
+		}
+	}
+}
+
+func TestLateAppendsDoNotPostponeTheElection(t *testing.T) {
+	s := newSickGroup(t, 1, true, 1)
+	s.nodes[1].turn()
+	late := s.net
+	s.net = nil
+	for _, id := range []uint64{2, 3} {
+		s.send(1, id, nil, &Control{Kind: ControlResigned, From: 1, To: raftid.ReplicaID(id), Term: 11})
+	}
+	s.deliver()
+	s.net = late
+	s.deliver()
+	for _, id := range []uint64{2, 3} {
+		if g := s.nodes[id].g; g.lead != raft.None || len(late) == 0 {
+			t.Errorf("replica %d follows %d after %d late messages", id, g.lead, len(late))
+		}
+	}
+}
