@@ -23,6 +23,10 @@ type ClientOptions struct {
 	SubscribeRetry  time.Duration // 1 s: a subscription without acknowledgement is repeated
 	StandstillAfter time.Duration // 2 s: a silent stream is taken from another member (S5)
 
+	// Avoid reports whether a store is down, slow or unstable. The stream leaves such a member for a better one.
+	// It may be nil.
+	Avoid func(raftid.StoreID) bool
+
 	BatchMax int // regions in one request, 8,192; the rest goes into the next
 
 	Mutants Mutants

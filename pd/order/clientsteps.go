@@ -316,6 +316,10 @@ func (c *ClientCore) tickStream() {
 	if st.member == 0 {
 		return
 	}
+	if better := c.betterMember(); better != 0 {
+		c.openStream(better)
+		return
+	}
 	live := max(st.lastLive, st.opened)
 	stuck := c.want > st.mark.Cut && c.now-c.wantSince > c.opts.StandstillAfter && c.now-st.opened > c.opts.StandstillAfter
 	if c.now-live > c.opts.StandstillAfter || stuck {
@@ -344,6 +348,22 @@ func (c *ClientCore) tickStream() {
 	if c.want > st.mark.Cut {
 		c.asked = 0
 	}
+}
+
+// betterMember returns a member to replace a remote one that should be avoided, or zero. Every write of this store's
+// regions waits for the stream (K8).
+func (c *ClientCore) betterMember() raftid.StoreID {
+	avoid, members := c.opts.Avoid, c.opts.Members
+	// A stream that has just moved may have left the only better member, because that stood still.
+	if avoid == nil || c.stream.member == c.opts.Self || c.now-c.stream.opened < c.opts.StandstillAfter || !avoid(c.stream.member) {
+		return 0
+	}
+	better := slices.DeleteFunc(slices.Clone(members), avoid)
+	if len(better) == 0 {
+		return 0
+	}
+	// Stores choose differently, and so does each session of one.
+	return better[(uint64(c.opts.Self)+c.stream.session)%uint64(len(better))]
 }
 
 // anotherMember returns the next member in turn that is none of these; zero when there is none.

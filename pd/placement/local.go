@@ -16,7 +16,8 @@ type LocalView struct {
 	PDLeader raftid.StoreID // zero when unknown
 	Cluster  *pdpb.Cluster  // may be nil at level 1
 	Alive    func(raftid.StoreID) bool
-	Regions  []LocalRegion // initialized replicas, in a stable order
+	Unfit    func(raftid.StoreID) bool // may be nil
+	Regions  []LocalRegion             // initialized replicas, in a stable order
 }
 
 // LocalRegion is a region with a local replica.
@@ -48,12 +49,16 @@ func (v *LocalView) canLead(group raftid.GroupID, p pdpb.Peer) bool {
 	return ok && !m.Leaving && !m.Draining
 }
 
-// successors returns the live remote peers that can lead a group.
+// successors returns the live remote peers that can lead a group. Unfit ones count only if there are no others (K8).
 func (v *LocalView) successors(d *pdpb.Descriptor) (peers []pdpb.Peer) {
 	for _, p := range d.Peers {
 		if p.Store != v.Self && v.canLead(d.ID, p) && v.Alive(p.Store) {
 			peers = append(peers, p)
 		}
+	}
+	fit := slices.DeleteFunc(slices.Clone(peers), func(p pdpb.Peer) bool { return v.Unfit != nil && v.Unfit(p.Store) })
+	if len(fit) > 0 {
+		return fit
 	}
 	return peers
 }

@@ -103,7 +103,7 @@ func (s *scheduler) weight(st *storeState, d dimension) float64 {
 	if !st.usable() {
 		return 0
 	}
-	if st.stability.withheld && (d == leaderLoad || d == leaderCount) {
+	if st.fitness.withheld && (d == leaderLoad || d == leaderCount) {
 		return 0
 	}
 	room := st.clients.room

@@ -46,7 +46,7 @@ type storeState struct {
 	avoidUntil int // a tick, after a learner stalled here
 	saturation saturation
 	clients    clientLoad
-	stability  stability
+	fitness    fitness
 	// When a copy from, and one to, the store last made progress.
 	sentTick, receivedTick int
 
@@ -161,8 +161,9 @@ func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
 		st.generation++
 	}
 	if stats.Sequence == 1 && st.sequence > 0 { // the first report of another process
-		st.stability.restart(s.now, s.policy.Rest)
+		st.fitness.restart(s.now, s.policy.Rest)
 	}
+	st.fitness.observe(stats.Unfit, s.now)
 	st.sequence, st.reportedTick, st.zoneName, st.cpu = stats.Sequence, s.tick, stats.Zone, stats.Cpu
 	st.saturation.observe(st.cpu)
 	st.clients.observe(stats.Clients)
@@ -207,7 +208,7 @@ func (s *scheduler) trackStores(alive func(raftid.StoreID) bool) {
 		s.stores, s.storeByID[m.ID] = append(s.stores, st), st
 		if st.alive = alive(m.ID); st.alive {
 			st.aliveAt = s.now
-			s.round.Stats = append(s.round.Stats, StatsPoll{m.ID, &statspb.StatsRequest{Since: st.sequence}})
+			s.round.Stats = append(s.round.Stats, StatsPoll{m.ID, &statspb.StatsRequest{Since: st.sequence, Unfit: st.fitness.restarts.verdict(s.now), WithholdsLeaders: true}})
 		} else {
 			st.catchingUp = true // its last report may still count as fresh when it returns
 		}

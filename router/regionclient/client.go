@@ -47,11 +47,13 @@ type Network interface {
 	Call(ctx context.Context, expired <-chan struct{}, to raftid.StoreID, method uint8, payload []byte) ([]byte, error)
 }
 
-// Config configures a Client. All fields but Level and ElectionTimeout are required.
+// Config configures a Client. All fields but Level, ElectionTimeout and Unfit are required.
 type Config struct {
 	Self    raftid.StoreID
 	Local   Local
 	Network Network
+	// Unfit reports whether a store is slow or unstable, so that reads ask it last.
+	Unfit func(raftid.StoreID) bool
 	// Regions returns the directory.
 	Regions func() []pdpb.Descriptor
 	// Level returns the format level of the cluster; nil means level 1.

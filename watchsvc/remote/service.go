@@ -91,6 +91,8 @@ type Config struct {
 	// ElectionTimeout, if above a second, lengthens the timeouts in proportion.
 	ElectionTimeout time.Duration
 	Mutants         Mutants
+	// Unfit reports whether a store is slow or unstable, as its events would be (K8). It may be nil.
+	Unfit func(raftid.StoreID) bool
 }
 
 // Mutants each disable a rule, so that tests can show that its absence is detected.

@@ -36,11 +36,12 @@ type sourceChoice struct {
 	holds  map[raftid.StoreID]int // wanted segments that had no source
 }
 
-// sourceOf returns the store to poll for a region, or 0. It keeps the current one while that is a live voter.
+// sourceOf returns the store to poll for a region, or 0. It keeps the current one while that is a live voter,
+// and not unfit.
 func (c *sourceChoice) sourceOf(d *pdpb.Descriptor, current raftid.StoreID) raftid.StoreID {
 	s := c.service
 	first := s.pick(d, current, 0)
-	if first == current || first == 0 {
+	if first == 0 || first == current && !c.unfit(first) {
 		return first
 	}
 	if c.holds == nil {
@@ -57,7 +58,15 @@ func (c *sourceChoice) sourceOf(d *pdpb.Descriptor, current raftid.StoreID) raft
 	return best
 }
 
+func (c *sourceChoice) unfit(store raftid.StoreID) bool {
+	unfit := c.service.cfg.Unfit
+	return unfit != nil && unfit(store)
+}
+
 func (c *sourceChoice) better(a, b raftid.StoreID) bool {
+	if c.unfit(a) != c.unfit(b) {
+		return c.unfit(b)
+	}
 	if c.polled[a] != c.polled[b] {
 		return c.polled[a]
 	}

@@ -174,7 +174,7 @@ func (n *Node) openStore() {
 		Name: n.cfg.Name, DataDir: n.cfg.DataDir, Zone: n.cfg.Zone, ClusterID: n.cluster, Starts: n.identity.Starts,
 		Colocate: n.cfg.RegionLeaders == config.LeadersTogether, QuotaBytes: n.cfg.QuotaBytes, Memory: n.memory, CPUs: n.cpus,
 		Tick: n.cfg.HeartbeatInterval(), ElectionTicks: n.cfg.ElectionTicks(), DownAfter: downAfter(n.cfg), RequestTimeout: n.requestTimeout(),
-		StatsInterval: n.tuning.scheduler.Interval, Tuning: n.tuning.Tuning, RecoveryDelay: leaseOptions(n.cfg.ElectionTimeout()).RecoveryDelay(),
+		StatsInterval: n.tuning.scheduler.Interval, Rest: n.tuning.scheduler.Rest, Tuning: n.tuning.Tuning, RecoveryDelay: leaseOptions(n.cfg.ElectionTimeout()).RecoveryDelay(),
 		Host: n.host, Oracle: n.oracle, Raft: n.raft, WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk,
 		Network: n.net, Peers: n.peers, Pins: n.pins, Repair: n.repair.Store,
 		CaughtUp: func() bool { return n.health.CaughtUp() },

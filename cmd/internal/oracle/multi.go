@@ -45,10 +45,13 @@ func New(cfg Config) (o *Oracle, err error) {
 	timeout := 2 * cfg.DownAfter
 	calls := order.NewCalls(orderCaller{cfg.Network}, timeout+time.Second)
 	o.Client = order.NewClient(order.ClientConfig{
-		ClientOptions: order.ClientOptions{Self: cfg.Self, Session: cfg.Starts << sessionBits, CallTimeout: timeout, StandstillAfter: timeout},
-		Net:           calls,
-		OnDirectory:   func(*order.Directory) { o.DirectoryChanged() },
-		OnMark:        cfg.OnMark,
+		ClientOptions: order.ClientOptions{
+			Self: cfg.Self, Session: cfg.Starts << sessionBits, CallTimeout: timeout, StandstillAfter: timeout,
+			Avoid: func(store raftid.StoreID) bool { return cfg.Network.Unfit(store) || !cfg.Network.Alive(store) },
+		},
+		Net:         calls,
+		OnDirectory: func(*order.Directory) { o.DirectoryChanged() },
+		OnMark:      cfg.OnMark,
 	})
 	o.closers = []func(){calls.Close, o.Client.Close}
 	origin := time.Now()

@@ -47,6 +47,8 @@ type Config struct {
 	RequestTimeout time.Duration
 	// StatsInterval is how often the scheduler fetches statistics.
 	StatsInterval time.Duration
+	// Rest is the scheduler's, which bounds a probation.
+	Rest time.Duration
 	Tuning
 
 	Host    *host.Host

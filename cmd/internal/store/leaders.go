@@ -20,13 +20,16 @@ const sampleEvery = time.Second
 
 // Leaders makes the leadership decisions that cannot wait for the scheduler, and carries out transfers.
 type Leaders struct {
-	cfg       *Config
-	stall     placement.Stall // owned by run
-	colocated atomic.Bool     // this node leads pd and all its regions
+	Fitness *Fitness
+
+	cfg         *Config
+	stall       placement.Stall // owned by run
+	unfitRounds int             // likewise
+	colocated   atomic.Bool     // this node leads pd and all its regions
 }
 
 func newLeaders(cfg *Config) *Leaders {
-	l := &Leaders{cfg: cfg}
+	l := &Leaders{Fitness: newFitness(cfg), cfg: cfg}
 	transferCall.HandleInline(cfg.Peers, func(_ raftid.StoreID, t transfer, reply func(peercall.None, error)) {
 		reply(peercall.None{}, l.transferLocal(t))
 	})
@@ -35,7 +38,7 @@ func newLeaders(cfg *Config) *Leaders {
 
 // storeView returns a view without regions.
 func (l *Leaders) storeView() *placement.LocalView {
-	v := &placement.LocalView{Self: l.cfg.Peers.Self, Cluster: l.cfg.Peers.Table(), Alive: l.cfg.Peers.Alive}
+	v := &placement.LocalView{Self: l.cfg.Peers.Self, Cluster: l.cfg.Peers.Table(), Alive: l.cfg.Peers.Alive, Unfit: l.cfg.Network.Unfit}
 	if l.cfg.Oracle.MultiGroup() {
 		v.PDLeader, _ = l.cfg.Oracle.Leader()
 	}
@@ -91,6 +94,33 @@ func (l *Leaders) runPolicy() {
 	}
 }
 
+// transferIfUnfit gives all leadership to fit stores, PD's included (K8). A transfer that fails holds up writes for an
+// election timeout, so each is followed by a pause, and by one to another store. A single group moves as in etcd.
+func (l *Leaders) transferIfUnfit() {
+	if !l.cfg.Oracle.MultiGroup() || !l.cfg.Network.LocalUnfit() || l.Fitness.ignored.Load() {
+		l.unfitRounds = 0
+		return
+	}
+	samplesPerTry := int(2 * l.cfg.DownAfter / sampleEvery)
+	try, due := l.unfitRounds/max(samplesPerTry, 1), l.unfitRounds%max(samplesPerTry, 1) == 0
+	l.unfitRounds++
+	if !due {
+		return
+	}
+	for _, st := range l.cfg.Raft.Statuses() {
+		if !st.Leading {
+			continue
+		}
+		to, ok := l.storeView().Successor(l.descriptorOf(st.ID), try, l.colocated.Load())
+		if !ok || l.cfg.Network.Unfit(to.Store) {
+			continue
+		}
+		if err := l.transferLocal(transfer{group: st.ID, to: to.Replica}); err != nil {
+			l.cfg.Logger.Warn("leadership transfer failed", zap.Uint64("group", uint64(st.ID)), zap.Error(err))
+		}
+	}
+}
+
 func (l *Leaders) run(ctx context.Context) {
 	sample := time.NewTicker(sampleEvery)
 	defer sample.Stop()
@@ -104,6 +134,8 @@ func (l *Leaders) run(ctx context.Context) {
 			return
 		case <-sample.C:
 			l.runPolicy()
+			l.Fitness.sample()
+			l.transferIfUnfit()
 		case <-first.C:
 			var campaigns int
 			terms, campaigns = l.electFirst(terms)

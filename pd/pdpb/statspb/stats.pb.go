@@ -23,6 +23,55 @@ const (
 	_ = protoimpl.EnforceVersion(protoimpl.MaxVersion - 20)
 )
 
+type Unfitness_Cause int32
+
+const (
+	Unfitness_RESTARTS Unfitness_Cause = 0 // its process keeps restarting
+	Unfitness_BLOCKED  Unfitness_Cause = 1 // its leaders have stepped down, because their entries did not reach a quorum
+	Unfitness_SLOW     Unfitness_Cause = 2 // most peers wait much longer for it than for each other
+)
+
+// Enum value maps for Unfitness_Cause.
+var (
+	Unfitness_Cause_name = map[int32]string{
+		0: "RESTARTS",
+		1: "BLOCKED",
+		2: "SLOW",
+	}
+	Unfitness_Cause_value = map[string]int32{
+		"RESTARTS": 0,
+		"BLOCKED":  1,
+		"SLOW":     2,
+	}
+)
+
+func (x Unfitness_Cause) Enum() *Unfitness_Cause {
+	p := new(Unfitness_Cause)
+	*p = x
+	return p
+}
+
+func (x Unfitness_Cause) String() string {
+	return protoimpl.X.EnumStringOf(x.Descriptor(), protoreflect.EnumNumber(x))
+}
+
+func (Unfitness_Cause) Descriptor() protoreflect.EnumDescriptor {
+	return file_pd_pdpb_statspb_stats_proto_enumTypes[0].Descriptor()
+}
+
+func (Unfitness_Cause) Type() protoreflect.EnumType {
+	return &file_pd_pdpb_statspb_stats_proto_enumTypes[0]
+}
+
+func (x Unfitness_Cause) Number() protoreflect.EnumNumber {
+	return protoreflect.EnumNumber(x)
+}
+
+// Deprecated: Use Unfitness_Cause.Descriptor instead.
+func (Unfitness_Cause) EnumDescriptor() ([]byte, []int) {
+	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{1, 0}
+}
+
 type SplitResponse_Outcome int32
 
 const (
@@ -68,11 +117,11 @@ func (x SplitResponse_Outcome) String() string {
 }
 
 func (SplitResponse_Outcome) Descriptor() protoreflect.EnumDescriptor {
-	return file_pd_pdpb_statspb_stats_proto_enumTypes[0].Descriptor()
+	return file_pd_pdpb_statspb_stats_proto_enumTypes[1].Descriptor()
 }
 
 func (SplitResponse_Outcome) Type() protoreflect.EnumType {
-	return &file_pd_pdpb_statspb_stats_proto_enumTypes[0]
+	return &file_pd_pdpb_statspb_stats_proto_enumTypes[1]
 }
 
 func (x SplitResponse_Outcome) Number() protoreflect.EnumNumber {
@@ -81,15 +130,19 @@ func (x SplitResponse_Outcome) Number() protoreflect.EnumNumber {
 
 // Deprecated: Use SplitResponse_Outcome.Descriptor instead.
 func (SplitResponse_Outcome) EnumDescriptor() ([]byte, []int) {
-	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{5, 0}
+	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{6, 0}
 }
 
 type StatsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The sequence of the last response received. Unless it is the store's latest, the response is full.
-	Since         uint64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
-	unknownFields protoimpl.UnknownFields
-	sizeCache     protoimpl.SizeCache
+	Since uint64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
+	// Set while the scheduler has seen the store restart repeatedly, which the store itself cannot know.
+	Unfit *Unfitness `protobuf:"bytes,2,opt,name=unfit,proto3" json:"unfit,omitempty"`
+	// The scheduler gives no leaders to a store that reports itself unfit. One of 0.6 would give them back.
+	WithholdsLeaders bool `protobuf:"varint,3,opt,name=withholds_leaders,json=withholdsLeaders,proto3" json:"withholds_leaders,omitempty"`
+	unknownFields    protoimpl.UnknownFields
+	sizeCache        protoimpl.SizeCache
 }
 
 func (x *StatsRequest) Reset() {
@@ -129,6 +182,81 @@ func (x *StatsRequest) GetSince() uint64 {
 	return 0
 }
 
+func (x *StatsRequest) GetUnfit() *Unfitness {
+	if x != nil {
+		return x.Unfit
+	}
+	return nil
+}
+
+func (x *StatsRequest) GetWithholdsLeaders() bool {
+	if x != nil {
+		return x.WithholdsLeaders
+	}
+	return false
+}
+
+// Unfitness says why a store should lead nothing. Releases through 0.6 do not know it.
+type Unfitness struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Cause         Unfitness_Cause        `protobuf:"varint,1,opt,name=cause,proto3,enum=braid.stats.v1.Unfitness_Cause" json:"cause,omitempty"`
+	SecondsLeft   float64                `protobuf:"fixed64,2,opt,name=seconds_left,json=secondsLeft,proto3" json:"seconds_left,omitempty"`       // unless the cause persists
+	QuorumSeconds float32                `protobuf:"fixed32,3,opt,name=quorum_seconds,json=quorumSeconds,proto3" json:"quorum_seconds,omitempty"` // with SLOW: the round trip within which half of its peers responded; zero if unknown
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Unfitness) Reset() {
+	*x = Unfitness{}
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[1]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Unfitness) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Unfitness) ProtoMessage() {}
+
+func (x *Unfitness) ProtoReflect() protoreflect.Message {
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[1]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Unfitness.ProtoReflect.Descriptor instead.
+func (*Unfitness) Descriptor() ([]byte, []int) {
+	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{1}
+}
+
+func (x *Unfitness) GetCause() Unfitness_Cause {
+	if x != nil {
+		return x.Cause
+	}
+	return Unfitness_RESTARTS
+}
+
+func (x *Unfitness) GetSecondsLeft() float64 {
+	if x != nil {
+		return x.SecondsLeft
+	}
+	return 0
+}
+
+func (x *Unfitness) GetQuorumSeconds() float32 {
+	if x != nil {
+		return x.QuorumSeconds
+	}
+	return 0
+}
+
 type StoreStats struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Sequence uint64                 `protobuf:"varint,1,opt,name=sequence,proto3" json:"sequence,omitempty"`
@@ -153,13 +281,14 @@ type StoreStats struct {
 	DeferredWrites map[uint64]float32 `protobuf:"bytes,12,rep,name=deferred_writes,json=deferredWrites,proto3" json:"deferred_writes,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"fixed32,2,opt,name=value"`
 	// Absent from releases through 0.6.
 	Clients       *ClientDemand `protobuf:"bytes,13,opt,name=clients,proto3" json:"clients,omitempty"`
+	Unfit         *Unfitness    `protobuf:"bytes,14,opt,name=unfit,proto3" json:"unfit,omitempty"` // set while the store is on probation, and most others are not
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StoreStats) Reset() {
 	*x = StoreStats{}
-	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[1]
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[2]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -171,7 +300,7 @@ func (x *StoreStats) String() string {
 func (*StoreStats) ProtoMessage() {}
 
 func (x *StoreStats) ProtoReflect() protoreflect.Message {
-	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[1]
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[2]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -184,7 +313,7 @@ func (x *StoreStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreStats.ProtoReflect.Descriptor instead.
 func (*StoreStats) Descriptor() ([]byte, []int) {
-	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{1}
+	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{2}
 }
 
 func (x *StoreStats) GetSequence() uint64 {
@@ -278,6 +407,13 @@ func (x *StoreStats) GetClients() *ClientDemand {
 	return nil
 }
 
+func (x *StoreStats) GetUnfit() *Unfitness {
+	if x != nil {
+		return x.Unfit
+	}
+	return nil
+}
+
 // ClientDemand is what a store's gateway has served since the last response, per second.
 type ClientDemand struct {
 	state          protoimpl.MessageState `protogen:"open.v1"`
@@ -289,7 +425,7 @@ type ClientDemand struct {
 
 func (x *ClientDemand) Reset() {
 	*x = ClientDemand{}
-	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[2]
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[3]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -301,7 +437,7 @@ func (x *ClientDemand) String() string {
 func (*ClientDemand) ProtoMessage() {}
 
 func (x *ClientDemand) ProtoReflect() protoreflect.Message {
-	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[2]
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[3]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -314,7 +450,7 @@ func (x *ClientDemand) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ClientDemand.ProtoReflect.Descriptor instead.
 func (*ClientDemand) Descriptor() ([]byte, []int) {
-	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{2}
+	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{3}
 }
 
 func (x *ClientDemand) GetRequests() float32 {
@@ -349,7 +485,7 @@ type RegionStats struct {
 
 func (x *RegionStats) Reset() {
 	*x = RegionStats{}
-	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[3]
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[4]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -361,7 +497,7 @@ func (x *RegionStats) String() string {
 func (*RegionStats) ProtoMessage() {}
 
 func (x *RegionStats) ProtoReflect() protoreflect.Message {
-	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[3]
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[4]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -374,7 +510,7 @@ func (x *RegionStats) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegionStats.ProtoReflect.Descriptor instead.
 func (*RegionStats) Descriptor() ([]byte, []int) {
-	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{3}
+	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{4}
 }
 
 func (x *RegionStats) GetRegion() uint64 {
@@ -451,7 +587,7 @@ type SplitRequest struct {
 
 func (x *SplitRequest) Reset() {
 	*x = SplitRequest{}
-	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[4]
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[5]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -463,7 +599,7 @@ func (x *SplitRequest) String() string {
 func (*SplitRequest) ProtoMessage() {}
 
 func (x *SplitRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[4]
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[5]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -476,7 +612,7 @@ func (x *SplitRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitRequest.ProtoReflect.Descriptor instead.
 func (*SplitRequest) Descriptor() ([]byte, []int) {
-	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{4}
+	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{5}
 }
 
 func (x *SplitRequest) GetRegion() uint64 {
@@ -528,7 +664,7 @@ type SplitResponse struct {
 
 func (x *SplitResponse) Reset() {
 	*x = SplitResponse{}
-	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[5]
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[6]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -540,7 +676,7 @@ func (x *SplitResponse) String() string {
 func (*SplitResponse) ProtoMessage() {}
 
 func (x *SplitResponse) ProtoReflect() protoreflect.Message {
-	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[5]
+	mi := &file_pd_pdpb_statspb_stats_proto_msgTypes[6]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -553,7 +689,7 @@ func (x *SplitResponse) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SplitResponse.ProtoReflect.Descriptor instead.
 func (*SplitResponse) Descriptor() ([]byte, []int) {
-	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{5}
+	return file_pd_pdpb_statspb_stats_proto_rawDescGZIP(), []int{6}
 }
 
 func (x *SplitResponse) GetOutcome() SplitResponse_Outcome {
@@ -588,9 +724,19 @@ var File_pd_pdpb_statspb_stats_proto protoreflect.FileDescriptor
 
 const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\n" +
-	"\x1bpd/pdpb/statspb/stats.proto\x12\x0ebraid.stats.v1\"$\n" +
+	"\x1bpd/pdpb/statspb/stats.proto\x12\x0ebraid.stats.v1\"\x82\x01\n" +
 	"\fStatsRequest\x12\x14\n" +
-	"\x05since\x18\x01 \x01(\x04R\x05since\"\xbd\x04\n" +
+	"\x05since\x18\x01 \x01(\x04R\x05since\x12/\n" +
+	"\x05unfit\x18\x02 \x01(\v2\x19.braid.stats.v1.UnfitnessR\x05unfit\x12+\n" +
+	"\x11withholds_leaders\x18\x03 \x01(\bR\x10withholdsLeaders\"\xba\x01\n" +
+	"\tUnfitness\x125\n" +
+	"\x05cause\x18\x01 \x01(\x0e2\x1f.braid.stats.v1.Unfitness.CauseR\x05cause\x12!\n" +
+	"\fseconds_left\x18\x02 \x01(\x01R\vsecondsLeft\x12%\n" +
+	"\x0equorum_seconds\x18\x03 \x01(\x02R\rquorumSeconds\",\n" +
+	"\x05Cause\x12\f\n" +
+	"\bRESTARTS\x10\x00\x12\v\n" +
+	"\aBLOCKED\x10\x01\x12\b\n" +
+	"\x04SLOW\x10\x02\"\xee\x04\n" +
 	"\n" +
 	"StoreStats\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x12\n" +
@@ -608,7 +754,8 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"catchingUp\x12%\n" +
 	"\x0erefuses_copies\x18\v \x01(\bR\rrefusesCopies\x12W\n" +
 	"\x0fdeferred_writes\x18\f \x03(\v2..braid.stats.v1.StoreStats.DeferredWritesEntryR\x0edeferredWrites\x126\n" +
-	"\aclients\x18\r \x01(\v2\x1c.braid.stats.v1.ClientDemandR\aclients\x1aA\n" +
+	"\aclients\x18\r \x01(\v2\x1c.braid.stats.v1.ClientDemandR\aclients\x12/\n" +
+	"\x05unfit\x18\x0e \x01(\v2\x19.braid.stats.v1.UnfitnessR\x05unfit\x1aA\n" +
 	"\x13DeferredWritesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x02R\x05value:\x028\x01\"S\n" +
@@ -662,28 +809,33 @@ func file_pd_pdpb_statspb_stats_proto_rawDescGZIP() []byte {
 	return file_pd_pdpb_statspb_stats_proto_rawDescData
 }
 
-var file_pd_pdpb_statspb_stats_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_pd_pdpb_statspb_stats_proto_msgTypes = make([]protoimpl.MessageInfo, 7)
+var file_pd_pdpb_statspb_stats_proto_enumTypes = make([]protoimpl.EnumInfo, 2)
+var file_pd_pdpb_statspb_stats_proto_msgTypes = make([]protoimpl.MessageInfo, 8)
 var file_pd_pdpb_statspb_stats_proto_goTypes = []any{
-	(SplitResponse_Outcome)(0), // 0: braid.stats.v1.SplitResponse.Outcome
-	(*StatsRequest)(nil),       // 1: braid.stats.v1.StatsRequest
-	(*StoreStats)(nil),         // 2: braid.stats.v1.StoreStats
-	(*ClientDemand)(nil),       // 3: braid.stats.v1.ClientDemand
-	(*RegionStats)(nil),        // 4: braid.stats.v1.RegionStats
-	(*SplitRequest)(nil),       // 5: braid.stats.v1.SplitRequest
-	(*SplitResponse)(nil),      // 6: braid.stats.v1.SplitResponse
-	nil,                        // 7: braid.stats.v1.StoreStats.DeferredWritesEntry
+	(Unfitness_Cause)(0),       // 0: braid.stats.v1.Unfitness.Cause
+	(SplitResponse_Outcome)(0), // 1: braid.stats.v1.SplitResponse.Outcome
+	(*StatsRequest)(nil),       // 2: braid.stats.v1.StatsRequest
+	(*Unfitness)(nil),          // 3: braid.stats.v1.Unfitness
+	(*StoreStats)(nil),         // 4: braid.stats.v1.StoreStats
+	(*ClientDemand)(nil),       // 5: braid.stats.v1.ClientDemand
+	(*RegionStats)(nil),        // 6: braid.stats.v1.RegionStats
+	(*SplitRequest)(nil),       // 7: braid.stats.v1.SplitRequest
+	(*SplitResponse)(nil),      // 8: braid.stats.v1.SplitResponse
+	nil,                        // 9: braid.stats.v1.StoreStats.DeferredWritesEntry
 }
 var file_pd_pdpb_statspb_stats_proto_depIdxs = []int32{
-	4, // 0: braid.stats.v1.StoreStats.regions:type_name -> braid.stats.v1.RegionStats
-	7, // 1: braid.stats.v1.StoreStats.deferred_writes:type_name -> braid.stats.v1.StoreStats.DeferredWritesEntry
-	3, // 2: braid.stats.v1.StoreStats.clients:type_name -> braid.stats.v1.ClientDemand
-	0, // 3: braid.stats.v1.SplitResponse.outcome:type_name -> braid.stats.v1.SplitResponse.Outcome
-	4, // [4:4] is the sub-list for method output_type
-	4, // [4:4] is the sub-list for method input_type
-	4, // [4:4] is the sub-list for extension type_name
-	4, // [4:4] is the sub-list for extension extendee
-	0, // [0:4] is the sub-list for field type_name
+	3, // 0: braid.stats.v1.StatsRequest.unfit:type_name -> braid.stats.v1.Unfitness
+	0, // 1: braid.stats.v1.Unfitness.cause:type_name -> braid.stats.v1.Unfitness.Cause
+	6, // 2: braid.stats.v1.StoreStats.regions:type_name -> braid.stats.v1.RegionStats
+	9, // 3: braid.stats.v1.StoreStats.deferred_writes:type_name -> braid.stats.v1.StoreStats.DeferredWritesEntry
+	5, // 4: braid.stats.v1.StoreStats.clients:type_name -> braid.stats.v1.ClientDemand
+	3, // 5: braid.stats.v1.StoreStats.unfit:type_name -> braid.stats.v1.Unfitness
+	1, // 6: braid.stats.v1.SplitResponse.outcome:type_name -> braid.stats.v1.SplitResponse.Outcome
+	7, // [7:7] is the sub-list for method output_type
+	7, // [7:7] is the sub-list for method input_type
+	7, // [7:7] is the sub-list for extension type_name
+	7, // [7:7] is the sub-list for extension extendee
+	0, // [0:7] is the sub-list for field type_name
 }
 
 func init() { file_pd_pdpb_statspb_stats_proto_init() }
@@ -691,15 +843,15 @@ func file_pd_pdpb_statspb_stats_proto_init() {
 	if File_pd_pdpb_statspb_stats_proto != nil {
 		return
 	}
-	file_pd_pdpb_statspb_stats_proto_msgTypes[3].OneofWrappers = []any{}
 	file_pd_pdpb_statspb_stats_proto_msgTypes[4].OneofWrappers = []any{}
+	file_pd_pdpb_statspb_stats_proto_msgTypes[5].OneofWrappers = []any{}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
 		File: protoimpl.DescBuilder{
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_pd_pdpb_statspb_stats_proto_rawDesc), len(file_pd_pdpb_statspb_stats_proto_rawDesc)),
-			NumEnums:      1,
-			NumMessages:   7,
+			NumEnums:      2,
+			NumMessages:   8,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -4,6 +4,7 @@ import (
 	"testing"
 	"time"
 
+	"braid/pd/pdpb/statspb"
 	"braid/raftstore/raftid"
 )
 
@@ -52,5 +53,21 @@ func TestRestartsOfMostStoresWithholdNoLeaders(t *testing.T) {
 		}
 	}
 	w.advance(30 * time.Second)
+	w.expectEven(1, 0.01, leaderCount)
+}
+
+func TestStoreOnProbationGetsNoLeaders(t *testing.T) {
+	w := newWorld(t, 6, 18, simRegion{bytes: 1 << 20})
+	w.converge(time.Minute)
+	w.store(4).Unfit = &statspb.Unfitness{Cause: statspb.Unfitness_SLOW, SecondsLeft: 60, QuorumSeconds: 0.08}
+	w.advance(30 * time.Second)
+	if n := w.leadersOn(4); n > 0 {
+		t.Fatalf("it leads %v regions", n)
+	}
+	w.expectReason(first, "4 was much slower to reach than the other members, with round trips of 80 ms")
+	w.converge(time.Minute)
+	w.expectQuiet(30 * time.Minute)
+	w.store(4).Unfit = nil
+	w.advance(time.Minute)
 	w.expectEven(1, 0.01, leaderCount)
 }

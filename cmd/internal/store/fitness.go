@@ -1,0 +1,77 @@
+package store
+
+import (
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.uber.org/zap"
+
+	"braid/pd/pdpb/statspb"
+	"braid/pd/placement"
+	"braid/raftstore/raftid"
+	"braid/raftstore/transport"
+)
+
+// Fitness connects a placement.SelfCheck to the transport. It is safe for concurrent use.
+type Fitness struct {
+	cfg    *Config
+	origin time.Time
+	// ignored says that the last scheduler to ask was of a release that knows no probation.
+	ignored atomic.Bool
+
+	mu    sync.Mutex
+	check placement.SelfCheck
+	// As of the last sample.
+	sampled, cpu time.Duration
+	paths        map[raftid.StoreID]transport.Path
+	onProbation  bool
+}
+
+func newFitness(cfg *Config) *Fitness {
+	return &Fitness{cfg: cfg, origin: time.Now(), check: placement.SelfCheck{Rest: cfg.Rest}}
+}
+
+// Verdict returns why the store is on probation, or nil.
+func (f *Fitness) Verdict() *statspb.Unfitness {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.check.Verdict(time.Since(f.origin))
+}
+
+// exchange takes the scheduler's request, and returns the verdict for the response.
+func (f *Fitness) exchange(req *statspb.StatsRequest) *statspb.Unfitness {
+	f.ignored.Store(!req.WithholdsLeaders)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.check.Adopt(req.Unfit, time.Since(f.origin))
+	if !f.cfg.Network.LocalUnfit() {
+		return nil
+	}
+	return f.check.Verdict(time.Since(f.origin))
+}
+
+func (f *Fitness) sample() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	now, cpu, paths := time.Since(f.origin), f.cfg.CPUUsed(), f.cfg.Network.Paths()
+	elapsed := max(now-f.sampled, 1).Seconds()
+	s := placement.Sample{CPU: (cpu - f.cpu).Seconds() / elapsed / f.cfg.CPUs, CatchingUp: !f.cfg.CaughtUp(), StepDowns: f.cfg.Raft.Stats().StepDowns}
+	for id, p := range paths {
+		sent := p.SentBytes - min(p.SentBytes, f.paths[id].SentBytes)
+		s.Peers = append(s.Peers, placement.PeerPath{
+			Store: id, Alive: p.Alive, RoundTrip: p.RoundTrip, SendRate: float64(sent) / elapsed, Heard: p.Heard, Complains: p.Complains,
+		})
+	}
+	f.sampled, f.cpu, f.paths = now, cpu, paths
+	f.cfg.Network.Complain(f.check.Observe(s, now))
+
+	verdict := f.check.Verdict(now)
+	if verdict != nil && !f.onProbation {
+		f.cfg.Logger.Warn("this member is unfit to lead", zap.String("cause", "it "+placement.DescribeUnfitness(verdict)))
+	} else if verdict == nil && f.onProbation {
+		f.cfg.Logger.Info("this member may lead again")
+	}
+	f.onProbation = verdict != nil
+	f.cfg.Network.SetProbation(f.onProbation)
+}
