@@ -13,6 +13,7 @@ import (
 	"braid/cmd/internal/config"
 	pb "braid/cmd/internal/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/limit/limitpb"
+	"braid/pd/pdpb/statspb"
 )
 
 // fixture has five nodes. The placement group and region 2 are on n1 to n3, region 3 is on n3 to n5.
@@ -183,6 +184,14 @@ func TestFindings(t *testing.T) {
 		{"expired certificate", "critical certificate-expiry@n2", func(s fixture) {
 			s.node(2).ExpiringCertificates = []*pb.Certificate{{Flag: "cert-file", Path: "/a", SecondsLeft: 3600}, {Flag: "peer-cert-file", Path: "/b", SecondsLeft: -1}}
 		}},
+		{"far member", "warning unfit-member@n2", func(s fixture) {
+			s.node(2).Unfit = &statspb.Unfitness{Cause: statspb.Unfitness_SLOW, SecondsLeft: 60, QuorumSeconds: 0.08}
+		}},
+		{"blocked data", "warning blocked-data@n2", func(s fixture) { s.node(2).BlockedTo = []uint64{1, 3} }},
+		{"wrong MTU", "warning large-packets-lost@n3", func(s fixture) {
+			s.node(1).LargePacketsLost, s.node(2).LargePacketsLost, s.node(3).LargePacketsLost = []uint64{3}, []uint64{3}, []uint64{1}
+		}},
+		{"wrong MTU on one path", "warning large-packets-lost@n1", func(s fixture) { s.node(2).LargePacketsLost = []uint64{1} }},
 		{"no inodes", "warning disk-nearly-full@n2", func(s fixture) { s.node(2).Disk.Filling, s.node(2).Disk.LacksInodes = true, true }},
 		{"old operator", "warning operator-stuck[2]", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600})},
 		{"finished operator", "healthy", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600, Result: "done"})},

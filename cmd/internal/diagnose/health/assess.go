@@ -44,6 +44,9 @@ func (v *view) assessRegion(r *Report, d *pdpb.Descriptor) (writable bool) {
 	led := func(store raftid.StoreID) bool {
 		return up(store) && !v.troubled[replicaID{d.ID, store}].GetLeaderless()
 	}
+	working := func(store raftid.StoreID) bool {
+		return up(store) && !v.troubled[replicaID{d.ID, store}].GetUnopened()
+	}
 	// A replica without state votes, but cannot be elected.
 	canLead := func(p pdpb.Peer) bool { return p.Role != pdpb.Learner && up(p.Store) && !of(p).GetUninitialized() }
 	switch {
@@ -53,6 +56,8 @@ func (v *view) assessRegion(r *Report, d *pdpb.Descriptor) (writable bool) {
 		r.add(NoQuorum, d, 0, fmt.Sprintf("members %v are unreachable, and the other voters have no data yet", votersWithout(d, up)))
 	case !d.QuorumOf(led):
 		r.add(NoLeader, d, 0, fmt.Sprintf("members %v know no leader or are unreachable", votersWithout(d, led)))
+	case !d.QuorumOf(working):
+		r.add(NoLeader, d, 0, fmt.Sprintf("members %v have seen no commit since the last election, or are unreachable", votersWithout(d, working)))
 	default:
 		writable = true
 	}

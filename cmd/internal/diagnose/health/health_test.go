@@ -19,7 +19,7 @@ func TestAssess(t *testing.T) {
 	states := map[rune]*healthpb.Replica{
 		'?': {Leaderless: true}, 's': {Stalled: true}, 'S': {Stalled: true, Leading: true},
 		'u': {Uninitialized: true}, 'U': {Uninitialized: true, Leaderless: true}, 'c': {Corruption: "evidence"},
-		'r': {ReceivingSnapshot: true}, 'b': {Behind: true},
+		'r': {ReceivingSnapshot: true}, 'b': {Behind: true}, 'o': {Unopened: true},
 	}
 	for _, tc := range []struct {
 		roles  []pdpb.Role
@@ -48,6 +48,9 @@ func TestAssess(t *testing.T) {
 		{three, "r....", 5, "[]"},
 		{three, "r....", 1, "[catching-up] unhealthy"},
 		{three, "b....", 1, "[catching-up] unhealthy"},
+		{three, "o....", 1, "[]"},
+		{three, "oo...", 5, "[no-leader] unhealthy unready"},
+		{three, "ox...", 5, "[no-leader] unhealthy unready"},
 		{three, "cc...", 5, "[corrupt]"},
 	} {
 		d := pdpb.Descriptor{ID: 7, Span: mvcc.Span{Start: []byte("secret")}}
@@ -129,5 +132,19 @@ func TestTrackerTellsLagFromStall(t *testing.T) {
 		if len(got) != 1 || got[0].Stalled != tc.stalled || got[0].Behind != tc.behind || got[0].ReceivingSnapshot != tc.snapshot {
 			t.Errorf("%s: %v", name, got)
 		}
+	}
+}
+
+func TestTrackerSeesThroughLeadersThatCommitNothing(t *testing.T) {
+	tr := tracker{limits: Limits{Leaderless: 5 * time.Second, Stalled: 10 * time.Second}}
+	observe := func(s Sample) []*healthpb.Replica { return tr.observe(slices.Values([]Sample{s}), time.Second) }
+	for second := range 20 {
+		got := observe(Sample{Region: 7, Initialized: true, HasLeader: second%6 < 3, Unopened: true})
+		if reported := len(got) == 1 && got[0].Unopened; reported != (second >= 10) {
+			t.Errorf("after %d s: %v", second, got)
+		}
+	}
+	if got := observe(Sample{Region: 7, Initialized: true, HasLeader: true}); len(got) > 0 {
+		t.Errorf("after a commit: %v", got)
 	}
 }

@@ -45,7 +45,7 @@ func (n Node) Samples(yield func(Sample) bool) {
 		if !yield(Sample{
 			Region: s.Region, Initialized: s.Initialized, HasLeader: s.Group.Leader != 0, Leading: s.Group.Leading,
 			Pending: s.Pending(), Progress: s.Progress(), Drained: s.Group.Committed <= s.Position.Index,
-			Heartbeats: s.Group.Heartbeats, ReceivingSnapshot: s.ReceivingSnapshot,
+			Unopened: s.Running && !s.Group.Opened, Heartbeats: s.Group.Heartbeats, ReceivingSnapshot: s.ReceivingSnapshot,
 		}) {
 			return
 		}

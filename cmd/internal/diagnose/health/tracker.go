@@ -12,6 +12,8 @@ import (
 type Sample struct {
 	Region                          pdpb.RegionID
 	Initialized, HasLeader, Leading bool
+	// Unopened is set until it learns that a leader of its term has committed an entry.
+	Unopened bool
 	// Pending is set if the replica has entries or order items to apply.
 	Pending bool
 	// Progress changes whenever it applies something.
@@ -41,6 +43,7 @@ type tracker struct {
 type history struct {
 	last                Sample
 	leaderless, stalled time.Duration
+	unopened            time.Duration
 	silent              time.Duration // since its last heartbeat
 }
 
@@ -48,7 +51,7 @@ type history struct {
 func (t *tracker) observe(samples iter.Seq[Sample], elapsed time.Duration) (problems []*healthpb.Replica) {
 	watched := map[pdpb.RegionID]history{}
 	for s := range samples {
-		if s.Initialized && s.HasLeader && !s.Pending && !s.ReceivingSnapshot {
+		if s.Initialized && s.HasLeader && !s.Unopened && !s.Pending && !s.ReceivingSnapshot {
 			continue
 		}
 		old, seen := t.watched[s.Region]
@@ -59,16 +62,21 @@ func (t *tracker) observe(samples iter.Seq[Sample], elapsed time.Duration) (prob
 		if s.Initialized && s.HasLeader && s.Pending && !s.ReceivingSnapshot && old.last.Pending && s.Progress == old.last.Progress {
 			h.stalled = old.stalled + elapsed
 		}
+		// Leaders that cannot commit step down and return, so neither of those conditions need last.
+		if s.Unopened && old.last.Unopened {
+			h.unopened = old.unopened + elapsed
+		}
 		if seen && s.Heartbeats == old.last.Heartbeats {
 			h.silent = old.silent + elapsed
 		}
 		watched[s.Region] = h
 		leaderless, stalled := h.leaderless >= t.limits.Leaderless, h.stalled >= t.limits.Stalled
 		behind := stalled && s.Drained && !s.Leading && h.silent < t.limits.Stalled
-		if leaderless || stalled || !s.Initialized || s.ReceivingSnapshot {
+		unopened := h.unopened >= t.limits.Stalled
+		if leaderless || stalled || unopened || !s.Initialized || s.ReceivingSnapshot {
 			problems = append(problems, &healthpb.Replica{
 				Region: uint64(s.Region), Leaderless: leaderless, Stalled: stalled && !behind, Leading: s.Leading, Uninitialized: !s.Initialized,
-				Behind: behind, ReceivingSnapshot: s.ReceivingSnapshot,
+				Behind: behind, Unopened: unopened, ReceivingSnapshot: s.ReceivingSnapshot,
 			})
 		}
 	}

@@ -102,7 +102,15 @@ func (s *Service) observe(ctx context.Context) (*doctorpb.NodeReport, error) {
 	}
 	slices.SortFunc(r.Replicas, func(a, b *doctorpb.Replica) int { return cmp.Compare(a.Group, b.Group) })
 	r.DownSince = map[uint64]int64{}
+	r.Unfit = s.cfg.Store.Leaders.Fitness.Verdict()
+	paths := s.cfg.Network.Paths()
 	for _, m := range s.cfg.Peers.Table().Members {
+		if paths[m.ID].Blocked {
+			r.BlockedTo = append(r.BlockedTo, uint64(m.ID))
+		}
+		if s.cfg.Network.LosesLargePackets(m.ID) {
+			r.LargePacketsLost = append(r.LargePacketsLost, uint64(m.ID))
+		}
 		if since := s.cfg.Network.DownSince(m.ID); !since.IsZero() {
 			r.DownSince[uint64(m.ID)] = since.UnixMilli()
 		}

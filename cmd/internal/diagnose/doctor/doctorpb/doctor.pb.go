@@ -13,6 +13,7 @@ import (
 	limitpb "braid/cmd/internal/limit/limitpb"
 	standbypb "braid/cmd/internal/standby/standbypb"
 	usagepb "braid/cmd/internal/usage/usagepb"
+	statspb "braid/pd/pdpb/statspb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -530,6 +531,9 @@ type NodeReport struct {
 	Rivals               []*Rival                         `protobuf:"bytes,26,rep,name=rivals,proto3" json:"rivals,omitempty"`
 	AdvertisedPeerUrls   []string                         `protobuf:"bytes,27,rep,name=advertised_peer_urls,json=advertisedPeerUrls,proto3" json:"advertised_peer_urls,omitempty"` // absent before release 0.7
 	ExpiringCertificates []*Certificate                   `protobuf:"bytes,28,rep,name=expiring_certificates,json=expiringCertificates,proto3" json:"expiring_certificates,omitempty"`
+	Unfit                *statspb.Unfitness               `protobuf:"bytes,33,opt,name=unfit,proto3" json:"unfit,omitempty"`                                                         // why the scheduler gives the node no leaders
+	BlockedTo            []uint64                         `protobuf:"varint,34,rep,packed,name=blocked_to,json=blockedTo,proto3" json:"blocked_to,omitempty"`                        // live members that its data does not reach
+	LargePacketsLost     []uint64                         `protobuf:"varint,35,rep,packed,name=large_packets_lost,json=largePacketsLost,proto3" json:"large_packets_lost,omitempty"` // members with which it can exchange only small packets
 	unknownFields        protoimpl.UnknownFields
 	sizeCache            protoimpl.SizeCache
 }
@@ -777,6 +781,27 @@ func (x *NodeReport) GetAdvertisedPeerUrls() []string {
 func (x *NodeReport) GetExpiringCertificates() []*Certificate {
 	if x != nil {
 		return x.ExpiringCertificates
+	}
+	return nil
+}
+
+func (x *NodeReport) GetUnfit() *statspb.Unfitness {
+	if x != nil {
+		return x.Unfit
+	}
+	return nil
+}
+
+func (x *NodeReport) GetBlockedTo() []uint64 {
+	if x != nil {
+		return x.BlockedTo
+	}
+	return nil
+}
+
+func (x *NodeReport) GetLargePacketsLost() []uint64 {
+	if x != nil {
+		return x.LargePacketsLost
 	}
 	return nil
 }
@@ -2019,7 +2044,7 @@ var File_cmd_internal_diagnose_doctor_doctorpb_doctor_proto protoreflect.FileDes
 
 const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\n" +
-	"2cmd/internal/diagnose/doctor/doctorpb/doctor.proto\x12\x0fbraid.doctor.v1\x1a&cmd/internal/limit/limitpb/limit.proto\x1a&cmd/internal/admin/adminpb/admin.proto\x1a*cmd/internal/admin/adminpb/scheduler.proto\x1a,cmd/internal/standby/standbypb/standby.proto\x1a&cmd/internal/usage/usagepb/usage.proto\"\x10\n" +
+	"2cmd/internal/diagnose/doctor/doctorpb/doctor.proto\x12\x0fbraid.doctor.v1\x1a&cmd/internal/limit/limitpb/limit.proto\x1a&cmd/internal/admin/adminpb/admin.proto\x1a*cmd/internal/admin/adminpb/scheduler.proto\x1a,cmd/internal/standby/standbypb/standby.proto\x1a&cmd/internal/usage/usagepb/usage.proto\x1a\x1bpd/pdpb/statspb/stats.proto\"\x10\n" +
 	"\x0eExamineRequest\"\x8e\x04\n" +
 	"\x06Survey\x12\x1d\n" +
 	"\n" +
@@ -2064,7 +2089,7 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x03 \x01(\fR\x06endKey\x12*\n" +
-	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xdf\v\n" +
+	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xdd\f\n" +
 	"\n" +
 	"NodeReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x12\n" +
@@ -2101,7 +2126,11 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"audit_loss\x18\x19 \x01(\v2\x1a.braid.doctor.v1.AuditLossR\tauditLoss\x12.\n" +
 	"\x06rivals\x18\x1a \x03(\v2\x16.braid.doctor.v1.RivalR\x06rivals\x120\n" +
 	"\x14advertised_peer_urls\x18\x1b \x03(\tR\x12advertisedPeerUrls\x12Q\n" +
-	"\x15expiring_certificates\x18\x1c \x03(\v2\x1c.braid.doctor.v1.CertificateR\x14expiringCertificates\x1a<\n" +
+	"\x15expiring_certificates\x18\x1c \x03(\v2\x1c.braid.doctor.v1.CertificateR\x14expiringCertificates\x12/\n" +
+	"\x05unfit\x18! \x01(\v2\x19.braid.stats.v1.UnfitnessR\x05unfit\x12\x1d\n" +
+	"\n" +
+	"blocked_to\x18\" \x03(\x04R\tblockedTo\x12,\n" +
+	"\x12large_packets_lost\x18# \x03(\x04R\x10largePacketsLost\x1a<\n" +
 	"\x0eDownSinceEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"X\n" +
@@ -2257,6 +2286,7 @@ var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(*adminpb.SchedulerStatusResponse)(nil), // 28: braid.admin.v1.SchedulerStatusResponse
 	(*standbypb.StatusResponse)(nil),        // 29: braid.standby.v1.StatusResponse
 	(*limitpb.Tenant)(nil),                  // 30: braid.limit.v1.Tenant
+	(*statspb.Unfitness)(nil),               // 31: braid.stats.v1.Unfitness
 }
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
 	4,  // 0: braid.doctor.v1.Survey.members:type_name -> braid.doctor.v1.Member
@@ -2284,19 +2314,20 @@ var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
 	8,  // 22: braid.doctor.v1.NodeReport.audit_loss:type_name -> braid.doctor.v1.AuditLoss
 	3,  // 23: braid.doctor.v1.NodeReport.rivals:type_name -> braid.doctor.v1.Rival
 	7,  // 24: braid.doctor.v1.NodeReport.expiring_certificates:type_name -> braid.doctor.v1.Certificate
-	11, // 25: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
-	11, // 26: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
-	0,  // 27: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
-	25, // 28: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
-	22, // 29: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
-	23, // 30: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
-	1,  // 31: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
-	2,  // 32: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
-	32, // [32:33] is the sub-list for method output_type
-	31, // [31:32] is the sub-list for method input_type
-	31, // [31:31] is the sub-list for extension type_name
-	31, // [31:31] is the sub-list for extension extendee
-	0,  // [0:31] is the sub-list for field type_name
+	31, // 25: braid.doctor.v1.NodeReport.unfit:type_name -> braid.stats.v1.Unfitness
+	11, // 26: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
+	11, // 27: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
+	0,  // 28: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
+	25, // 29: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
+	22, // 30: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
+	23, // 31: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
+	1,  // 32: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
+	2,  // 33: braid.doctor.v1.Doctor.Examine:output_type -> braid.doctor.v1.Survey
+	33, // [33:34] is the sub-list for method output_type
+	32, // [32:33] is the sub-list for method input_type
+	32, // [32:32] is the sub-list for extension type_name
+	32, // [32:32] is the sub-list for extension extendee
+	0,  // [0:32] is the sub-list for field type_name
 }
 
 func init() { file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_init() }

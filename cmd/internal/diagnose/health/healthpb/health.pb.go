@@ -80,8 +80,10 @@ type Replica struct {
 	// The replica works, but has long lacked entries that its leader must send.
 	Behind            bool `protobuf:"varint,7,opt,name=behind,proto3" json:"behind,omitempty"`
 	ReceivingSnapshot bool `protobuf:"varint,8,opt,name=receiving_snapshot,json=receivingSnapshot,proto3" json:"receiving_snapshot,omitempty"`
-	unknownFields     protoimpl.UnknownFields
-	sizeCache         protoimpl.SizeCache
+	// For as long as Limits.Stalled, the replica has learned of no commit by a leader of its current term.
+	Unopened      bool `protobuf:"varint,9,opt,name=unopened,proto3" json:"unopened,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *Replica) Reset() {
@@ -170,13 +172,20 @@ func (x *Replica) GetReceivingSnapshot() bool {
 	return false
 }
 
+func (x *Replica) GetUnopened() bool {
+	if x != nil {
+		return x.Unopened
+	}
+	return false
+}
+
 var File_cmd_internal_diagnose_health_healthpb_health_proto protoreflect.FileDescriptor
 
 const file_cmd_internal_diagnose_health_healthpb_health_proto_rawDesc = "" +
 	"\n" +
 	"2cmd/internal/diagnose/health/healthpb/health.proto\x12\x0fbraid.health.v1\">\n" +
 	"\x06Notice\x124\n" +
-	"\breplicas\x18\x01 \x03(\v2\x18.braid.health.v1.ReplicaR\breplicas\"\x82\x02\n" +
+	"\breplicas\x18\x01 \x03(\v2\x18.braid.health.v1.ReplicaR\breplicas\"\x9e\x02\n" +
 	"\aReplica\x12\x16\n" +
 	"\x06region\x18\x01 \x01(\x04R\x06region\x12\x1e\n" +
 	"\n" +
@@ -189,7 +198,8 @@ const file_cmd_internal_diagnose_health_healthpb_health_proto_rawDesc = "" +
 	"corruption\x18\x06 \x01(\tR\n" +
 	"corruption\x12\x16\n" +
 	"\x06behind\x18\a \x01(\bR\x06behind\x12-\n" +
-	"\x12receiving_snapshot\x18\b \x01(\bR\x11receivingSnapshotB-Z+braid/cmd/internal/diagnose/health/healthpbb\x06proto3"
+	"\x12receiving_snapshot\x18\b \x01(\bR\x11receivingSnapshot\x12\x1a\n" +
+	"\bunopened\x18\t \x01(\bR\bunopenedB-Z+braid/cmd/internal/diagnose/health/healthpbb\x06proto3"
 
 var (
 	file_cmd_internal_diagnose_health_healthpb_health_proto_rawDescOnce sync.Once
