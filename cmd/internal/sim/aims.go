@@ -64,6 +64,7 @@ type aim struct {
 	lateEarly  int  // one in so many early parts is late, but not for long enough to cause an election
 	loseNotice int  // one in so many kept cuts is followed by a fault of pd's leader
 	direct     bool // most transactions begin with a direct attempt; see direct.go
+	firstPuts  bool // requests through routers are puts with a lease, so that they register directly
 	ahead      int  // steps for which a slow read ahead of evaluation pauses, 0 for no such reads; see readahead.go
 	watches    int  // of 1,000 steps
 	narrow     bool // most watches are of one key, so that remote feeds are filtered
@@ -362,6 +363,10 @@ var aims = map[string]aim{
 	"directrevoke": vary(func(a *aim) { // few writes, so that many leases have keys in one region
 		a.direct, a.regions, a.splits, a.leases, a.anew, a.ops, a.txns, a.hot, a.watches = true, 3, 10, 120, 30, 60, 10, 0, 10
 	}),
+	"directregister": vary(func(a *aim) { // short-lived leases, whose first puts go through routers
+		a.direct, a.regions, a.splits, a.leases, a.anew, a.ops, a.txns, a.hot, a.watches = true, 4, 10, 200, 60, 20, 10, 0, 10
+		a.firstPuts, a.routed = true, 60
+	}),
 	"directsplit": vary(func(a *aim) {
 		a.direct, a.txns, a.splits, a.regions, a.flush, a.installs, a.checkpoint = true, 200, 100, 8, 120, 4, 8
 	}),
@@ -408,6 +413,20 @@ var aims = map[string]aim{
 		a.early, a.hasty, a.lateEarly, a.loseEarly, a.loseNotice = true, true, 2, 20, 40
 		a.crash, a.partition, a.transfer, a.stopClock, a.restart = 5, 3, 10, 0, 80
 		a.ops, a.txns, a.leases, a.fence, a.compact = 120, 10, 10, 3, 5
+	}),
+	// Early cuts that decide transactions; while a voter is down for long; and before the loss of a region's quorum.
+	"earlytxns": vary(func(a *aim) {
+		a.early, a.direct, a.hasty, a.lateEarly, a.loseEarly, a.loseNotice = true, true, true, 10, 12, 20
+		a.crash, a.partition, a.transfer, a.stopClock, a.restart = 5, 3, 5, 0, 80
+		a.ops, a.txns, a.hot, a.leases, a.fence, a.compact = 20, 60, 0, 5, 3, 3
+	}),
+	"earlydown": vary(func(a *aim) {
+		a.early, a.control, a.direct, a.loseEarly, a.loseNotice, a.stores, a.replicas = true, true, true, 30, 30, []int{3, 5}, []int{5}
+		a.crash, a.partition, a.transfer, a.restart, a.flush, a.checkpoint = 8, 3, 5, 3, 90, 8
+		a.txns, a.leases, a.fence, a.compact = 15, 5, 3, 3
+	}),
+	"earlyrecover": recovering(func(a *aim) {
+		a.early, a.direct, a.loseEarly, a.loseNotice, a.stores, a.members, a.txns = true, true, 20, 20, []int{4, 5}, 10, 50
 	}),
 	"recover": recovering(func(a *aim) { a.members, a.txns = 3, 50 }),
 	"recoverleases": recovering(func(a *aim) {

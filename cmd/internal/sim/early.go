@@ -2,13 +2,20 @@ package sim
 
 import (
 	"braid/pd/early"
+	"braid/pd/order"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
 
-var earlyAims = []string{"early", "earlylost", "earlymixed", "earlymembers", "earlytiny", "earlyrepair", "earlydrop"}
+var earlyAims = []string{"early", "earlylost", "earlymixed", "earlymembers", "earlytiny", "earlyrepair", "earlydrop", "earlytxns", "earlydown", "earlyrecover"}
 
 var earlyMutants = []Mutant{
+	{"earlywhilebehind", "Y1", "earlydown", []string{"Y1: region"},
+		func(m *mutants) { m.raft.EarlyWhileBehind = true }},
+	{"earlyanyfacts", "Y1", "earlymixed", []string{"Y1: early cut"},
+		func(m *mutants) { m.pd.Early.AnyFacts = true }},
+	{"awaitonepart", "Y3", "earlytxns", []string{"I3", "I8", "T3", "atomicity", "the log has term", "this replica counts", "applied is"},
+		func(m *mutants) { m.pd.Early.AwaitOnePart = true }},
 	{"keepatcommit", "Y2", "earlylost", []string{"I8", "the log has term", "this replica counts", "applied is"},
 		func(m *mutants) { m.pd.Early.KeepAtCommit = true }},
 	{"confirmanyterm", "Y3", "earlylost", []string{"I3", "I8", "the log has term", "this replica counts", "applied is"},
@@ -68,6 +75,42 @@ func (g *group) coupled() {
 		w.net.muted.patient = w.chance(2)
 		w.crashSoon(s, 4)
 	}
+}
+
+// earlyLagMax is twice the entries that Y1 lets a voter lack, since a turn may append more after its early part.
+const earlyLagMax = 16
+
+// checkVotersKeepUp holds an early part against the logs that the voters have ever had, not the leader's view of them.
+// The leader's log began at first before the turn.
+func (g *group) checkVotersKeepUp(first uint64) {
+	w, st := g.s.w, g.g.Status()
+	current := 0
+	for _, voter := range st.Voters {
+		longest := w.check.longestLog[replicaKey{g.id, raftid.ReplicaID(voter)}]
+		if longest+earlyLagMax >= st.Last {
+			current++
+		}
+		if store, _ := g.g.StoreOf(raftid.ReplicaID(voter)); longest+1 < first && (!w.aim.control || g.s.alive(store)) {
+			w.fail("Y1: region %d offers entry %d early, while its live voter %d needs a snapshot", g.id, st.Last, voter)
+		}
+	}
+	if current <= len(st.Voters)/2 {
+		w.fail("Y1: region %d offers entry %d early, and only %d of %d voters are near it", g.id, st.Last, current, len(st.Voters))
+	}
+}
+
+// replicaKey names a replica of a group.
+type replicaKey struct {
+	group   raftid.GroupID
+	replica raftid.ReplicaID
+}
+
+// checkEarlyCut requires that a kept early cut leaves the directory alone, on which Y7 relies.
+func (c *checker) checkEarlyCut(res *order.CutResult) {
+	if len(res.Splits)+len(res.Merges)+len(res.PeerChanges) > 0 {
+		c.w.fail("Y1: early cut %d changes the directory", res.Mark.Cut)
+	}
+	c.w.stats.EarlyDecisions += len(res.Decided)
 }
 
 // mute loses a replica's messages for some steps.

@@ -19,6 +19,7 @@ type harshFaults struct {
 	// Per step
 	logStall, pause, linkStall, powerCut, falseAlarm int
 	quickRestart                                     int // of a store that is down
+	unfit                                            int
 	// Per packet
 	longDelay, lateDuplicate int
 	// Per turn that sends such a message, or wins an election
@@ -45,6 +46,7 @@ func (h *harshFaults) draw() {
 	h.crashAtVote, h.crashAtSend, h.crashAtWin = sometimes(5, 100), sometimes(500, 10000), sometimes(3, 50)
 	h.crashUnsynced, h.pauseAtSend = sometimes(1, 10), sometimes(500, 10000)
 	h.crashInStall, h.crashBesideStall = sometimes(1, 4), sometimes(1, 4)
+	h.unfit = sometimes(100, 1500)
 	h.stallSteps = h.between(2*timeoutSteps, 20*timeoutSteps)
 	h.pauseSteps = h.between(timeoutSteps, 20*timeoutSteps)
 	h.delaySteps = h.between(2*timeoutSteps, 50*timeoutSteps)
@@ -88,6 +90,19 @@ func (h *harshFaults) step() {
 		w.stats.LongDelays++
 		w.event("link from %d to %d stalls until %d", from, to, w.net.order[from][to])
 	}
+	if h.strikes(h.unfit) {
+		// Rightly or not: safety must not depend on this evidence (B17).
+		s, until := w.victim(), h.until(h.stallSteps)
+		if w.chance(2) {
+			s.stalls.unfit = until
+		} else {
+			s.stalls.blocked = until
+		}
+		if w.chance(2) {
+			s.stalls.appends = until
+		}
+		w.event("s%d seems unfit to lead until %d", s.i, until)
+	}
 	if h.strikes(h.powerCut) {
 		for _, s := range w.members() {
 			h.crashNow(s)
@@ -99,6 +114,8 @@ func (h *harshFaults) step() {
 		}
 	}
 }
+
+func (s *store) seemsUnfit() bool { return s.w.stalled(s.stalls.unfit) }
 
 // afterTurn ties faults to what a replica has just done. It must run before g.leading is updated.
 func (h *harshFaults) afterTurn(g *group) {
@@ -191,6 +208,7 @@ func (h *harshFaults) end() {
 	}
 	for _, s := range w.stores {
 		s.stalls.log, s.stalls.pause = 0, 0
+		s.stalls.unfit, s.stalls.blocked, s.stalls.appends = 0, 0, 0
 	}
 	w.net.order = [storesMax][storesMax]int{}
 	for _, p := range w.net.packets {

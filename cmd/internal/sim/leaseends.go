@@ -63,7 +63,9 @@ func (c *checker) revokeLease(l *lease) {
 // hasPreparedEnd reports whether a store's replica holds an undecided attempt that deletes a lease's record.
 func (s *store) hasPreparedEnd(home pdpb.RegionID, id int64) bool {
 	return slices.ContainsFunc(s.groups[home].replica.Applied().Prepared, func(p regionpb.Prepared) bool {
-		return slices.ContainsFunc(p.Records, func(x regionpb.RecordEffect) bool { return x.Key.Compare(regionpb.LeaseKey(id)) == 0 })
+		return slices.ContainsFunc(p.Records, func(x regionpb.RecordEffect) bool {
+			return x.Key.Compare(regionpb.LeaseKey(id)) == 0 && len(x.Value) == 0
+		})
 	})
 }
 

@@ -51,6 +51,7 @@ type network struct {
 	blocked [storesMax][storesMax]bool // from, to
 	holes   [storesMax]int             // frames to a store that will be lost
 	muted   muted
+	hop     int           // steps that a packet takes in a calm cluster
 	raft    int           // messages of raft so far
 	polled  time.Duration // when a leader last polled its replicas
 }
@@ -73,9 +74,11 @@ func (w *World) send(p *packet) {
 		n.raft++
 	}
 	switch {
-	case w.calm:
+	case w.calm && p.from == p.to:
 		p.due = w.stats.Steps
-	case w.isMuted(p):
+	case w.calm:
+		p.due = w.stats.Steps + n.hop
+	case w.isMuted(p), p.msg.GetType() == raftpb.MsgApp && w.stalled(w.stores[p.from].stalls.appends):
 		w.lose(p)
 		return
 	case p.kind == framePacket && n.holes[p.to] > 0:

@@ -60,6 +60,9 @@ func (s observedStores) PrepareDirect(ctx context.Context, to raftid.StoreID, re
 		if !a.direct {
 			c.w.stats.Direct++
 		}
+		if !a.direct && req.Registration != nil {
+			c.w.stats.DirectRegistrations++
+		}
 		a.participants, a.direct = req.Participants, true
 	})
 	s.Client.PrepareDirect(ctx, to, req, reply)

@@ -20,6 +20,8 @@ func (c *checker) startRouted() {
 		return
 	}
 	switch x := w.rng.IntN(8); {
+	case w.aim.firstPuts:
+		c.routeLeasedPut(s)
 	case x < 5:
 		c.routeOp(s, c.blockOp(s, c.randomBlock()), false)
 	case x < 7:
@@ -40,6 +42,24 @@ func (c *checker) startRouted() {
 		o.txn.Failure = []*pb.RequestOp{{Request: &pb.RequestOp_RequestRange{RequestRange: c.randomRange()}}}
 		c.routeOp(s, o, false)
 	}
+}
+
+// plainPut asks for no previous value, so that it can be part of a direct attempt.
+func plainPut(key, value []byte) *pb.RequestOp {
+	return &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: &pb.PutRequest{Key: key, Value: value}}}
+}
+
+// routeLeasedPut uses a recent lease, for which few regions are registered. It may have ended meanwhile.
+func (c *checker) routeLeasedPut(s *store) {
+	leases := slices.DeleteFunc(slices.Clone(c.leases.all), func(l *lease) bool { return !l.acked || l.home() || c.leases.byID[l.id] != l })
+	if len(leases) == 0 {
+		return
+	}
+	o := c.newOp(s)
+	o.key = c.w.rng.IntN(c.w.cfg.Regions * keysPerRegion)
+	o.txn = &pb.TxnRequest{Success: []*pb.RequestOp{plainPut(key(o.key), o.value)}}
+	o.attach(pick(c.w, leases[max(len(leases)-leasesMax, 0):]))
+	c.routeOp(s, o, false)
 }
 
 func (c *checker) randomRange() *pb.RangeRequest {
