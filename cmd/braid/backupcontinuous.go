@@ -20,6 +20,7 @@ import (
 	"google.golang.org/grpc/credentials"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/config/logbudget"
 	"braid/cmd/internal/endpoint"
 	"braid/cmd/internal/rescue/changes"
 	"braid/cmd/internal/rescue/continuous"
@@ -95,6 +96,9 @@ func (f *continuousFlags) run(ctx context.Context, client *clientFlags, dest des
 		return err
 	}
 	defer closeLog()
+	var flushLog func()
+	o.Logger, flushLog = logbudget.Limit(o.Logger)
+	defer flushLog()
 	client.sharedCredentials = sync.OnceValues(func() (credentials.TransportCredentials, error) { return client.credentials(o.Logger) })
 	if o.Source, err = client.openSource(); err != nil {
 		return err

@@ -18,6 +18,7 @@ import (
 	"google.golang.org/grpc"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/config/logbudget"
 	"braid/cmd/internal/member/statefulset"
 	"braid/cmd/internal/node"
 )
@@ -104,6 +105,8 @@ func preparePod(ctx context.Context, cfg *config.Config, s *statefulset.Starter)
 		return nil, err
 	}
 	defer closeLog()
+	log, flushLog := logbudget.Limit(log)
+	defer flushLog()
 	s.Log = log
 	if cfg.Zone == "" {
 		log.Info("this pod has no zone; replicas are placed without regard to zones")
