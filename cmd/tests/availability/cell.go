@@ -109,6 +109,7 @@ func (c *cluster) measure(ctx context.Context, r *result) error {
 	stopLoad := c.startLoad(ctx, r)
 	r.LeasesOverdue, err = c.inject(ctx, expiring)
 	stopLoad()
+	r.Sick = c.examined
 	for _, node := range c.Nodes {
 		err = errors.Join(err, node.CheckRunning())
 	}
@@ -146,7 +147,10 @@ func (c *cluster) startLoad(ctx context.Context, r *result) (stop func()) {
 			ops = append(ops, operation{"large put", func(ctx context.Context) error { return client.putLarge(ctx, key(c.sharedRegion, "large")) }})
 		}
 		if c.cell.condition.sick {
-			ops = append(ops, client.objectPuts(len(c.Nodes))...)
+			ops = append(ops, client.regionPuts("object", objectBytes, len(c.Nodes))...)
+		}
+		if c.cell.condition.bulk && node == c.second {
+			ops = append(ops, client.regionPuts("bulk", bulkBytes, len(c.Nodes))...)
 		}
 		perRound[node] = len(ops)
 		loading.Go(func() { client.load(ctx, stopped, origin, ops) })

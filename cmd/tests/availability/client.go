@@ -25,6 +25,7 @@ const (
 	largeValueBytes = 256 << 10
 	// objectBytes exceed one packet, as most Kubernetes objects do.
 	objectBytes = 2 << 10
+	bulkBytes   = 48 << 10
 )
 
 // client talks to one node and records what it sees.
@@ -92,10 +93,10 @@ func (c *client) operations(node, regions int) []operation {
 	return ops
 }
 
-// objectPuts returns a put of objectBytes for each region.
-func (c *client) objectPuts(regions int) (ops []operation) {
+// regionPuts returns a put of so many bytes for each region.
+func (c *client) regionPuts(name string, bytes, regions int) (ops []operation) {
 	for region := range regions {
-		ops = append(ops, operation{fmt.Sprint("object r", region), func(ctx context.Context) error { return c.putRandom(ctx, key(region, "object"), objectBytes) }})
+		ops = append(ops, operation{fmt.Sprint(name, " r", region), func(ctx context.Context) error { return c.putRandom(ctx, key(region, name), bytes) }})
 	}
 	return ops
 }
@@ -108,6 +109,7 @@ func (c *client) putLarge(ctx context.Context, key string) error {
 func (c *client) putRandom(ctx context.Context, key string, bytes int) error {
 	value := make([]byte, bytes)
 	rand.Read(value)
+	copy(value, signature)
 	_, err := c.etcd.Put(ctx, key, string(value))
 	return err
 }

@@ -72,6 +72,9 @@ type cluster struct {
 	leader, follower, second, target int
 	// sharedRegion has replicas on follower and second.
 	sharedRegion int
+
+	authority *authority   // nil unless the peers use TLS
+	examined  *examination // nil unless a sick target was examined
 }
 
 // start returns when the leaders are placed and every node is ready.
@@ -79,6 +82,13 @@ func (c *cluster) start(ctx context.Context, dir string) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	c.Cluster = proc.NewClusterAt(c.system.bin, dir, c.mesh.Places(), c.system.flags(c.cell)...)
+	if c.cell.condition.peerTLS {
+		var err error
+		c.authority, err = securePeers(c.Cluster, dir)
+		if err != nil {
+			return err
+		}
+	}
 	if err := c.Start(ctx); err != nil {
 		return err
 	}

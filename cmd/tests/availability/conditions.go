@@ -13,9 +13,6 @@ import (
 // faultDuration is 12 default election timeouts. It outlasts a request's timeout and a lease's deadline.
 const faultDuration = 12 * time.Second
 
-// sickGrace is how long a cluster may take to notice a sick member. The fault then lasts for faultDuration more.
-const sickGrace = 10 * time.Second
-
 // role names a node by what it does when the fault begins.
 type role int
 
@@ -36,8 +33,15 @@ type condition struct {
 	// largeValues adds large puts to the load.
 	largeValues bool
 	strace      bool
+	// bulk adds puts of bulkBytes to every region.
+	bulk    bool
+	peerTLS bool
+	// even says that the fault treats all nodes alike, so that it is no reason to transfer leadership.
+	even bool
 	// sick makes the target unfit although it runs. Only the other nodes' clients are judged, from sickGrace on.
 	sick bool
+	// findings are those with which the doctor may name a sick target. If there are any, it must also lead nothing.
+	findings []string
 	// inject returns when the fault is over.
 	inject func(context.Context, *cluster) error
 }
@@ -57,34 +61,28 @@ func (c condition) requestTimeout() time.Duration { return max(c.election, 5*tim
 var (
 	cut     = netns.Link{Loss: 1}
 	refused = netns.Link{Refuse: true}
-	// lowMTU is a path through an overlay network whose headers the nodes do not allow for.
-	lowMTU = netns.Link{PacketBytesMax: 1400}
 )
 
-var conditions = []condition{
-	{name: "none", inject: func(ctx context.Context, _ *cluster) error { return proc.Wait(ctx, faultDuration) }},
-	{name: "rtt-80ms", inject: links(func(c *cluster) { c.setAll(netns.Link{Delay: 40 * time.Millisecond}) })},
+var conditions = append([]condition{
+	{name: "none", even: true, inject: func(ctx context.Context, _ *cluster) error { return proc.Wait(ctx, faultDuration) }},
+	{name: "rtt-80ms", even: true, inject: links(func(c *cluster) { c.setAll(netns.Link{Delay: 40 * time.Millisecond}) })},
 	{name: "slow", inject: links(func(c *cluster) { c.setAround(c.leader, netns.Link{Delay: 200 * time.Millisecond}) })},
 	{name: "held", election: 10 * time.Second, inject: holdLeader},
-	{name: "narrow", largeValues: true, inject: links(func(c *cluster) { c.setAll(netns.Link{BytesPerSecond: 1 << 20}) })},
-	{name: "lossy", inject: links(func(c *cluster) { c.setAll(netns.Link{Loss: 0.05}) })},
+	{name: "narrow", even: true, largeValues: true, inject: links(func(c *cluster) { c.setAll(netns.Link{BytesPerSecond: 1 << 20}) })},
+	{name: "lossy", even: true, inject: links(func(c *cluster) { c.setAll(netns.Link{Loss: 0.05}) })},
 	{name: "refused-to-leader", target: follower, inject: links(func(c *cluster) { c.mesh.Set(c.follower, c.leader, refused) })},
 	{name: "refused-to-follower", target: follower, inject: links(func(c *cluster) { c.mesh.Set(c.leader, c.follower, refused) })},
 	{name: "dropped-to-leader", target: follower, inject: links(func(c *cluster) { c.mesh.Set(c.follower, c.leader, cut) })},
 	{name: "dropped-to-follower", target: follower, inject: links(func(c *cluster) { c.mesh.Set(c.leader, c.follower, cut) })},
 	{name: "cut-followers", inject: links(func(c *cluster) { c.setBetween(c.follower, c.second, cut) })},
 	{name: "cut-leader-follower", target: follower, inject: links(func(c *cluster) { c.setBetween(c.leader, c.follower, cut) })},
-	{name: "mtu-leader", target: leader, sick: true, inject: loseLargePackets(true, true)},
-	{name: "mtu-follower", target: follower, sick: true, inject: loseLargePackets(true, true)},
-	{name: "mtu-from-follower", target: follower, sick: true, inject: loseLargePackets(true, false)},
-	{name: "mtu-to-follower", target: follower, sick: true, inject: loseLargePackets(false, true)},
 	{name: "slow-disk-leader", target: leader, strace: true, inject: slowDisk},
 	{name: "slow-disk-follower", target: follower, strace: true, inject: slowDisk},
 	{name: "paused-leader", target: leader, inject: pause},
 	{name: "paused-follower", target: follower, inject: pause},
 	{name: "restart-rolling", inject: restartAll},
 	{name: "restart-behind", target: follower, inject: restartBehind},
-}
+}, sickConditions...)
 
 var errNoEffect = errors.New("the fault affected no packet")
 
@@ -98,22 +96,8 @@ func links(set func(*cluster)) func(context.Context, *cluster) error {
 		if c.mesh.Affected() == 0 {
 			return errNoEffect
 		}
-		return nil
+		return c.examineTarget(ctx)
 	}
-}
-
-// loseLargePackets affects the packets from the target, those to it, or both.
-func loseLargePackets(from, to bool) func(context.Context, *cluster) error {
-	return links(func(c *cluster) {
-		for other := range c.Nodes {
-			if from {
-				c.mesh.Set(c.target, other, lowMTU)
-			}
-			if to {
-				c.mesh.Set(other, c.target, lowMTU)
-			}
-		}
-	})
 }
 
 func holdLeader(ctx context.Context, c *cluster) error {

@@ -20,6 +20,8 @@ type result struct {
 	LeasesOverdue int `json:"leasesOverdue"`
 	// WrongProbes counts, by path, the probes that contradicted the node's clients.
 	WrongProbes map[string]int `json:"wrongProbes"`
+	// Sick is set for Braid in the conditions with a sick node.
+	Sick *examination `json:"sick,omitempty"`
 	// Error says why the measurement is incomplete.
 	Error string `json:"error,omitempty"`
 }
@@ -118,6 +120,7 @@ func judge(c cell, braid, etcd *result) outcome {
 		if c.condition.sick { // replacing the member's leaders takes elections, and nothing can serve its own clients
 			o.Reasons = slices.DeleteFunc(o.Reasons, func(measure string) bool { return measure == "elections" || strings.HasPrefix(measure, "target ") })
 		}
+		o.Reasons = append(o.Reasons, c.condition.unmet(braid)...)
 		if len(o.Reasons) > 0 {
 			o.Verdict = verdictWorse
 			o.Tolerable = !slices.ContainsFunc(o.Reasons, func(measure string) bool { return !c.tolerable(measure) })

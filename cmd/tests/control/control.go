@@ -127,6 +127,23 @@ func (c Etcd) Transfer(ctx context.Context, _ string, from Leader, to int) error
 // Braid controls a braid. It works through the binary's own admin commands, as an operator would.
 type Braid struct{ Cluster *proc.Cluster }
 
+// Findings returns the codes of the doctor's findings about one node, as another node sees them.
+func (c Braid) Findings(ctx context.Context, via, about int) (codes []string, err error) {
+	n := c.Cluster.Nodes[via]
+	out, err := exec.CommandContext(ctx, n.Bin, "doctor", "-o", "json", "--endpoints="+n.Endpoint()).Output()
+	var diagnosis struct{ Findings []struct{ Code, Node string } }
+	// The exit status tells the worst severity, so only the output shows a failure.
+	if malformed := json.Unmarshal(out, &diagnosis); malformed != nil {
+		return nil, fmt.Errorf("braid doctor: %w", errors.Join(err, malformed))
+	}
+	for _, f := range diagnosis.Findings {
+		if f.Node == c.Cluster.Nodes[about].Name {
+			codes = append(codes, f.Code)
+		}
+	}
+	return codes, nil
+}
+
 func (c Braid) run(ctx context.Context, node int, args ...string) ([]byte, error) {
 	n := c.Cluster.Nodes[node]
 	cmd := exec.CommandContext(ctx, n.Bin, append(args, "--endpoints="+n.Endpoint())...)

@@ -1,6 +1,7 @@
 package netns
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"math/rand/v2"
@@ -30,6 +31,7 @@ type Link struct {
 	Loss           float64   // probability that a packet is dropped; 1 cuts the link
 	BytesPerSecond int       // 0: unlimited
 	PacketBytesMax int       // larger packets are dropped without notice, as with a wrong MTU; 0: none are
+	Signature      string    // packets that contain it are dropped without notice, as by an intrusion filter; empty: none are
 	HoldUntil      time.Time // no packet is delivered earlier
 	// Refuse resets the connections that the sender opens or has opened, as a firewall that rejects
 	// does. Connections that the receiver opens work in both directions.
@@ -189,6 +191,10 @@ func (m *Mesh) forward(from int) {
 		if link.Refuse && p.destinationPort() == peerPort && !p.isReset() {
 			m.affected.Add(1)
 			m.wires[to][from].enqueue(now, p.reset())
+			continue
+		}
+		if link.Signature != "" && bytes.Contains(p, []byte(link.Signature)) {
+			m.affected.Add(1)
 			continue
 		}
 		due, delivered := w.schedule(link, now, n)
