@@ -49,6 +49,7 @@ type heartbeatSender interface {
 type fitnessSource interface {
 	Blocked(to raftid.StoreID) bool
 	LocalUnfit() bool
+	DropBacklogs()
 }
 
 // StoreConfig configures a Store. Zero numbers mean the defaults named.
@@ -216,7 +217,10 @@ func (s *Store) AddGroup(cfg GroupConfig) error {
 	}
 	if source, ok := s.cfg.Transport.(fitnessSource); ok {
 		cfg.Blocked, cfg.Unfit = source.Blocked, source.LocalUnfit
-		cfg.SteppedDown = func(blocked bool) { s.steppedDown(cfg.ID, blocked) }
+		cfg.SteppedDown = func(blocked bool) {
+			source.DropBacklogs()
+			s.steppedDown(cfg.ID, blocked)
+		}
 	}
 	g, err := NewGroup(cfg)
 	if err != nil {

@@ -13,7 +13,7 @@ const (
 	// cloud region are within that margin.
 	slowFactor = 2
 	slowMargin = 20 * time.Millisecond
-	// slowSamples in a row must say so. When the whole network slows down, a store may see that on one path for two
+	// slowSamples more must say so than deny it, since a narrow link's round trips vary widely. When the whole network slows down, a store may see that on one path for two
 	// samples before it does on the others.
 	slowSamples = 4
 	// lightRate, in bytes per second to one peer, fills no link that a cluster can run on: the largest request would
@@ -50,7 +50,7 @@ type SelfCheck struct {
 	Rest time.Duration
 
 	probation probation
-	slow      int // consecutive samples
+	slow      int // samples with complaints, less those without; at most slowSamples
 	stepDowns uint64
 }
 
@@ -76,9 +76,13 @@ func (c *SelfCheck) Observe(s Sample, now time.Duration) (slowPeers []raftid.Sto
 		}
 		loaded = loaded || p.SendRate > lightRate
 	}
-	c.slow++
-	if 2*complaints <= heard || loaded && now >= c.probation.until {
+	switch {
+	case loaded && now >= c.probation.until:
 		c.slow = 0
+	case 2*complaints > heard:
+		c.slow = min(c.slow+1, slowSamples)
+	default:
+		c.slow = max(c.slow-1, 0)
 	}
 	if c.slow >= slowSamples {
 		c.probation.begin(statspb.Unfitness_SLOW, now, c.Rest)

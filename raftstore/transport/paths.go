@@ -21,11 +21,17 @@ const (
 	unansweredLinksMin = 2
 )
 
+// openStream is a stream of frames.
+type openStream struct {
+	pings  *pingClock
+	cancel func()
+}
+
 // path is what is known about the way of data to one peer.
 type path struct {
-	sent       atomic.Uint64             // bytes of frames
-	clock      atomic.Pointer[pingClock] // of the open stream, if any
-	extraPings atomic.Int32              // to send, one in each ping interval
+	sent       atomic.Uint64              // bytes of frames
+	stream     atomic.Pointer[openStream] // nil while there is none
+	extraPings atomic.Int32               // to send, one in each ping interval
 
 	slow atomic.Bool // as this store tells the peer
 	// When its last probe came, since Transport.origin, and what that said.
@@ -35,7 +41,7 @@ type path struct {
 	mu         sync.Mutex
 	samples    []time.Duration // oldest first
 	surprising int             // consecutive samples
-	doubted    time.Time       // since when Blocked has awaited a response to a ping; zero if it does not
+	doubted    time.Time       // since when a response is awaited, for Blocked or after a stream has ended; or zero
 	// unansweredLinks have passed their handshake since a link last had a response, the newest at linkOpened.
 	unansweredLinks int
 	linkOpened      time.Time
@@ -60,8 +66,8 @@ func (w *path) observe(took time.Duration) (surprising int) {
 func (w *path) roundTrip() (estimate time.Duration) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if clock := w.clock.Load(); clock != nil && len(w.samples) > 0 {
-		estimate = max(slices.Min(w.samples), clock.silence())
+	if s := w.stream.Load(); s != nil && len(w.samples) > 0 {
+		estimate = max(slices.Min(w.samples), s.pings.silence())
 	}
 	if !w.doubted.IsZero() {
 		estimate = max(estimate, time.Since(w.doubted))
@@ -76,6 +82,17 @@ func (w *path) takePing() bool {
 		w.extraPings.Add(-1)
 	}
 	return due
+}
+
+// doubt returns since when a response to a ping is awaited, and whether that is from now.
+func (w *path) doubt() (since time.Time, fresh bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	fresh = w.doubted.IsZero()
+	if fresh {
+		w.doubted = time.Now()
+	}
+	return w.doubted, fresh
 }
 
 func (w *path) endDoubt() {
@@ -122,7 +139,7 @@ type Path struct {
 	SentBytes uint64
 	// Blocked says that the peer is alive, and no ping has been answered for twice DownAfter.
 	Blocked bool
-	// Heard says that a probe of the peer has arrived within that time, and Complains that it called this store slow.
+	// Heard says that a probe of the peer has arrived within twice that time, and Complains that it called this store slow.
 	Heard, Complains bool
 }
 
@@ -136,7 +153,7 @@ func (t *Transport) Paths() map[raftid.StoreID]Path {
 			path.RoundTrip, path.Complains = p.path.roundTrip(), p.path.complains.Load() && !stalled
 		}
 		path.Blocked = path.Alive && path.RoundTrip >= t.cfg.blockedAfter()
-		path.Heard = time.Since(t.origin)-time.Duration(p.path.probed.Load()) < t.cfg.blockedAfter()
+		path.Heard = time.Since(t.origin)-time.Duration(p.path.probed.Load()) < 2*t.cfg.blockedAfter()
 		paths[id] = path
 	}
 	return paths
@@ -163,13 +180,21 @@ func (t *Transport) Blocked(to raftid.StoreID) bool {
 	if p == nil || t.routes.eitherBusy(to) {
 		return false
 	}
-	p.path.mu.Lock()
-	defer p.path.mu.Unlock()
-	if p.path.doubted.IsZero() {
-		p.path.doubted = time.Now()
+	since, fresh := p.path.doubt()
+	if fresh {
 		p.path.extraPings.CompareAndSwap(0, 1)
 	}
-	return time.Since(p.path.doubted) >= t.cfg.blockedAfter()
+	return time.Since(since) >= t.cfg.blockedAfter()
+}
+
+// DropBacklogs ends the streams on which frames wait for longer than DownAfter, and so discards those frames. The
+// appends and heartbeats of a leader that has stepped down would otherwise postpone the election for as long.
+func (t *Transport) DropBacklogs() {
+	for _, p := range *t.peers.Load() {
+		if s := p.path.stream.Load(); s != nil && p.path.roundTrip() > t.cfg.DownAfter {
+			s.cancel()
+		}
+	}
 }
 
 // blockedAfter is how long the largest request takes on a link of 6 Mbit/s, at the default timeouts.
@@ -195,23 +220,21 @@ func (t *Transport) SetProbation(on bool) { t.onProbation.Store(on) }
 // LocalUnfit is Unfit for this store.
 func (t *Transport) LocalUnfit() bool { return t.Unfit(t.cfg.Self) }
 
-// Unfit reports whether a store is on probation while most live ones are not. It should then lead nothing, and requests
+// Unfit reports whether a store is on probation while most are not. It should then lead nothing, and requests
 // that have a choice should avoid it too.
 func (t *Transport) Unfit(store raftid.StoreID) bool {
 	peers := *t.peers.Load()
 	if p := peers[store]; !(p != nil && p.path.onProbation.Load() || store == t.cfg.Self && t.onProbation.Load()) {
 		return false
 	}
-	majority := 1
+	onProbation := 0
 	if t.onProbation.Load() {
-		majority = -1
+		onProbation++
 	}
 	for _, p := range peers {
 		if p.alive.Load() && p.path.onProbation.Load() {
-			majority--
-		} else if p.alive.Load() {
-			majority++
+			onProbation++
 		}
 	}
-	return majority > 0
+	return 2*onProbation < 1+len(peers)
 }

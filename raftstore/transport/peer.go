@@ -210,8 +210,9 @@ func (p *peer) sendFrames() {
 		// The peer answers each ping; silence means that the connection is dead, which a TCP
 		// socket alone would notice after minutes.
 		pings := &pingClock{origin: time.Now()}
-		p.path.clock.Store(pings)
-		defer p.path.clock.CompareAndSwap(pings, nil)
+		p.path.stream.Store(&openStream{pings, c.cancel})
+		defer p.path.stream.Store(nil)
+		defer p.path.doubt()
 		var watchdog sync.WaitGroup
 		defer watchdog.Wait()
 		watchdog.Go(func() { p.renewIfSilent(c.ctx, pings.silence) })

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"time"
 
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
@@ -15,7 +16,14 @@ type hint struct {
 	mu     sync.Mutex
 	leader raftid.StoreID // 0 after a refusal that named none
 	guess  raftid.StoreID // the last store chosen without evidence
+	named  time.Time      // when a store last named the leader
 }
+
+// unfitHintFor is how long a hint at an unfit store counts. That store is giving up its leaders, and its refusal, which
+// would say so, may wait behind a narrow link for longer than any request (K8).
+const unfitHintFor = time.Second
+
+func (c *Client) unfit(store raftid.StoreID) bool { return c.cfg.Unfit != nil && c.cfg.Unfit(store) }
 
 // Leader returns the store to send a region's writes to, or 0, and whether the local replica leads.
 // Unless a local replica knows the leader, the result is a guess that Learn corrects.
@@ -41,7 +49,8 @@ func (c *Client) guess(d *pdpb.Descriptor) raftid.StoreID {
 	h := c.hintOf(d.ID)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if _, member := d.PeerOn(h.leader); member && c.reachable(h.leader) {
+	stale := c.unfit(h.leader) && time.Since(h.named) > unfitHintFor
+	if _, member := d.PeerOn(h.leader); member && c.reachable(h.leader) && !stale {
 		return h.leader
 	}
 	next := slices.IndexFunc(d.Peers, func(p pdpb.Peer) bool { return p.Store == h.guess }) + 1
@@ -59,7 +68,7 @@ func (c *Client) Learn(id pdpb.RegionID, leader raftid.StoreID) {
 	h := c.hintOf(id)
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	h.leader = leader
+	h.leader, h.named = leader, time.Now()
 }
 
 // observe learns from the error of a request to a presumed leader.
