@@ -163,6 +163,13 @@ func regionsLed(leaders control.Leaders) map[int]int {
 	return led
 }
 
+// regionsInKeyOrder relies on the initial regions being numbered in that order.
+func regionsInKeyOrder(leaders control.Leaders) []string {
+	groups := leaders.Regions()
+	slices.SortFunc(groups, func(a, b string) int { return cmp.Or(len(a)-len(b), cmp.Compare(a, b)) })
+	return groups
+}
+
 // assignRoles chooses the followers whose failure matters most: two that share a region and, if possible, lead one each.
 func (c *cluster) assignRoles(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
@@ -173,10 +180,7 @@ func (c *cluster) assignRoles(ctx context.Context) error {
 	}
 	c.leader = leaders[control.Oracle].Node
 	led, best := regionsLed(leaders), -1
-	// Initial regions are numbered in key order.
-	groups := leaders.Regions()
-	slices.SortFunc(groups, func(a, b string) int { return cmp.Or(len(a)-len(b), cmp.Compare(a, b)) })
-	for region, group := range groups {
+	for region, group := range regionsInKeyOrder(leaders) {
 		voters := slices.DeleteFunc(slices.Clone(leaders[group].Voters), func(n int) bool { return n == c.leader })
 		if len(voters) < 2 {
 			continue
