@@ -214,6 +214,11 @@ func (e *explainer) replicas() {
 }
 
 func (e *explainer) leadership() {
+	for _, st := range e.usableStores() {
+		if u := st.fitness.known.verdict(e.now); u != nil && st.fitness.withheld {
+			e.add("%s %s, so it gets no leaders for another %v", e.name(st), DescribeUnfitness(u), e.until(st.fitness.known.until))
+		}
+	}
 	if e.colocation.on {
 		e.add("leaders stay with the PD leader until that node is busy (--region-leaders=together)")
 		return
@@ -222,9 +227,6 @@ func (e *explainer) leadership() {
 		e.add("the PD leader leads no region in a loaded cluster of %d or more stores", dedicatedStores)
 	}
 	for _, st := range e.usableStores() {
-		if u := st.fitness.known.verdict(e.now); u != nil && st.fitness.withheld {
-			e.add("%s %s, so it gets no leaders for another %v", e.name(st), DescribeUnfitness(u), e.until(st.fitness.known.until))
-		}
 		if c := st.clients; c.room < 1 {
 			e.add("%s has had more than its part of the clients (now %.0f requests/s), so it gets %.0f%% of a normal share of load", e.name(st), c.rate, 100*c.room)
 		}

@@ -115,8 +115,10 @@ func (l *Leaders) transferIfUnfit() {
 		if !ok || l.cfg.Network.Unfit(to.Store) {
 			continue
 		}
+		log := l.cfg.Logger.With(zap.Uint64("group", uint64(st.ID)), zap.Stringer("to", to.Store))
+		log.Warn("transferring leadership, because this member is unfit to lead")
 		if err := l.transferLocal(transfer{group: st.ID, to: to.Replica}); err != nil {
-			l.cfg.Logger.Warn("leadership transfer failed", zap.Uint64("group", uint64(st.ID)), zap.Error(err))
+			log.Warn("leadership transfer failed", zap.Error(err))
 		}
 	}
 }

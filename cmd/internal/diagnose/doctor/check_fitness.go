@@ -20,10 +20,14 @@ func unfitMember(m *doctorpb.Member) *Finding {
 	left := time.Duration(u.SecondsLeft) * time.Second
 	f := &Finding{
 		Code: "unfit-member", Severity: Warning, Area: Raft, Summary: name(m) + " " + placement.DescribeUnfitness(u),
-		Evidence: []string{fmt.Sprintf("it gets no leaders until the cause has been absent for %v; it still votes and serves its clients", left)},
-		Next:     []Step{{"Check the distance, bandwidth and load of its links to the other members.", "etcdctl member list --consistency=s -w table"}},
+		Evidence: []string{
+			fmt.Sprintf("it is on probation for another %v, or longer if the cause returns", left),
+			"it votes and serves its clients, but leads only if no other member can, or if half of them are on probation",
+		},
+		Next: []Step{{"Check the distance, bandwidth and load of its links to the other members.", "etcdctl member list --consistency=s -w table"}},
 	}
 	if u.Cause == statspb.Unfitness_RESTARTS {
+		f.Evidence = append(f.Evidence, "the PD leader has seen at least two restarts, planned or not, within ten minutes")
 		f.Next = []Step{readLog(name(m))}
 		f.Next[0].Advice = "Find out on " + name(m) + " why its process ends."
 	}
