@@ -11,6 +11,7 @@ import (
 	"braid/cmd/tests/control"
 	"braid/cmd/tests/netns"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 // One voter of a region is dead, and entries cannot pass between the other two. They keep electing leaders, and PD is
@@ -20,26 +21,20 @@ func TestStuckRegionFailsHealth(t *testing.T) {
 	if err := checkMachine([]cell{six}); err != nil {
 		t.Skip(err)
 	}
-	must := func(err error) {
-		t.Helper()
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	systems, err := findSystems("braid")
-	must(err)
+	tc.Must(t, err)
 	net, err := netns.New(nodesMax)
-	must(err)
-	defer func() { must(net.Close()) }()
+	tc.Must(t, err)
+	defer func() { tc.Must(t, net.Close()) }()
 	mesh, err := net.Mesh(0, nodesMax)
-	must(err)
+	tc.Must(t, err)
 	c := &cluster{system: systems[0], cell: six, mesh: mesh}
-	defer func() { must(c.close()) }()
+	defer func() { tc.Must(t, c.close()) }()
 	ctx, cancel := context.WithTimeout(t.Context(), 2*stepTimeout)
 	defer cancel()
-	must(c.start(ctx, t.TempDir()))
+	tc.Must(t, c.start(ctx, t.TempDir()))
 	leaders, err := c.placeLeaders(ctx)
-	must(err)
+	tc.Must(t, err)
 
 	pd, region, voters := leaders[control.Oracle].Node, -1, []int(nil)
 	for i, group := range regionsInKeyOrder(leaders) {
@@ -50,7 +45,7 @@ func TestStuckRegionFailsHealth(t *testing.T) {
 	if region < 0 {
 		t.Fatalf("PD's leader has every region: %v", leaders)
 	}
-	must(c.Nodes[voters[0]].Kill())
+	tc.Must(t, c.Nodes[voters[0]].Kill())
 	c.setBetween(voters[1], voters[2], filtered)
 	client := c.clients[pd]
 	health := func(healthy bool) {
@@ -69,12 +64,12 @@ func TestStuckRegionFailsHealth(t *testing.T) {
 	}
 	health(false)
 	// The first failure may be that of one stalled leader. Its successors take ten seconds to show.
-	must(proc.Wait(ctx, 12*time.Second))
+	tc.Must(t, proc.Wait(ctx, 12*time.Second))
 	for range 20 {
 		if client.get(ctx, "/health") == nil {
 			t.Error("/health succeeds while the region is stuck")
 		}
-		must(errors.Join(client.get(ctx, readyz), proc.Wait(ctx, round)))
+		tc.Must(t, errors.Join(client.get(ctx, readyz), proc.Wait(ctx, round)))
 	}
 	c.mesh.Heal()
 	health(true)
