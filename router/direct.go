@@ -106,7 +106,7 @@ var errRegisterFirst = errors.New("router: register the region first")
 func (p *proposer) registerDirect(ctx context.Context, lease int64) (*pb.TxnResponse, error) {
 	r, w := p.r, p.write
 	if _, can := r.stores.(DirectStores); !can || !r.directEnabled() || w.Txn == nil || len(w.Tokens) > 0 ||
-		!txn.CanPrepareDirect(w.Txn) || !r.directRegistrations.Allow() {
+		!txn.CanRegisterDirect(w.Txn, lease) || !r.directRegistrations.Allow() {
 		return nil, errRegisterFirst
 	}
 	defer stage.Enter(ctx, stage.Other)

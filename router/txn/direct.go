@@ -104,6 +104,15 @@ func PlanDirect(req *pb.TxnRequest, attempt pdpb.AttemptID, fence pdpb.Fence,
 	return calls
 }
 
+// CanRegisterDirect reports whether a direct attempt can register a region for all leases of req, which takes one (L14).
+func CanRegisterDirect(req *pb.TxnRequest, lease int64) bool {
+	hasAnother := func(op *pb.RequestOp) bool {
+		id := op.GetRequestPut().GetLease()
+		return id != 0 && id != lease
+	}
+	return CanPrepareDirect(req) && !slices.ContainsFunc(req.Success, hasAnother)
+}
+
 // PlanRegistration is PlanDirect for a transaction whose keys lie in a region that is not registered for a lease yet.
 // The lease's record takes part too (L14). It returns nil unless that makes two participants.
 func PlanRegistration(req *pb.TxnRequest, lease int64, attempt pdpb.AttemptID, fence pdpb.Fence,
