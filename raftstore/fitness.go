@@ -19,7 +19,7 @@ import (
 const (
 	// lateTimeouts is how long an entry waits for its commit before the leader looks for a cause.
 	lateTimeouts = 1
-	// blockedTimeouts is how long it waits on blocked paths at first. The transport needs two more to be sure of them.
+	// blockedTimeouts is how long it waits on blocked paths at first. The transport needs the last two to be sure of them.
 	blockedTimeouts = 3
 	// doublingsMax bounds that wait, which doubles with each step-down. It reaches three minutes at the default timeout,
 	// in which the largest entry crosses a link of 100 kbit/s.

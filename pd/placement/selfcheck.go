@@ -13,8 +13,8 @@ const (
 	// cloud region are within that margin.
 	slowFactor = 2
 	slowMargin = 20 * time.Millisecond
-	// slowSamples more must say so than deny it, since a narrow link's round trips vary widely. When the whole network slows down, a store may see that on one path for two
-	// samples before it does on the others.
+	// slowSamples is by how many the samples with complaints must outnumber those without. When the whole network slows
+	// down, a store may see that on one path for two samples before it does on the others.
 	slowSamples = 4
 	// lightRate, in bytes per second to one peer, fills no link that a cluster can run on: the largest request would
 	// take three seconds there. A store that sends more may only be the first to fill its links, as its successor would.

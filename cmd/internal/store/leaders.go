@@ -95,7 +95,7 @@ func (l *Leaders) runPolicy() {
 }
 
 // transferIfUnfit gives all leadership to fit stores, PD's included (K8). A transfer that fails holds up writes for an
-// election timeout, so each is followed by a pause, and by one to another store. A single group moves as in etcd.
+// election timeout, so each is followed by a pause, and by one to another store. A single group keeps its leader, as in etcd.
 func (l *Leaders) transferIfUnfit() {
 	if !l.cfg.Oracle.MultiGroup() || !l.cfg.Network.LocalUnfit() || l.Fitness.ignored.Load() {
 		l.unfitRounds = 0
