@@ -20,7 +20,7 @@ const (
 	steadyTicks = 40
 	// pingTicks separate the pings of a steady link. It is less than steadyTicks, so a slow link never seems steady.
 	pingTicks = 36
-	// usedPingTicks apply instead while the link is in use. The scheduler asks for round trips as often.
+	// usedPingTicks apply instead while the link is in use. The check for slow stores samples round trips as often.
 	usedPingTicks = 8
 	// usedTicks is how long a peer counts as in use after a message to it. It spans the pauses of a light load.
 	usedTicks = 16

@@ -19,13 +19,14 @@ type Fitness struct {
 	origin time.Time
 	// ignored says that the last scheduler to ask was of a release that knows no probation.
 	ignored atomic.Bool
+	// onProbation belongs to the caller of sample.
+	onProbation bool
 
 	mu    sync.Mutex
 	check placement.SelfCheck
 	// As of the last sample.
 	sampled, cpu time.Duration
 	paths        map[raftid.StoreID]transport.Path
-	onProbation  bool
 }
 
 func newFitness(cfg *Config) *Fitness {
@@ -51,7 +52,8 @@ func (f *Fitness) exchange(req *statspb.StatsRequest) *statspb.Unfitness {
 	return f.check.Verdict(time.Since(f.origin))
 }
 
-func (f *Fitness) sample() {
+// observe returns the verdict after a new sample.
+func (f *Fitness) observe() *statspb.Unfitness {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	now, cpu, paths := time.Since(f.origin), f.cfg.CPUUsed(), f.cfg.Network.Paths()
@@ -65,8 +67,12 @@ func (f *Fitness) sample() {
 	}
 	f.sampled, f.cpu, f.paths = now, cpu, paths
 	f.cfg.Network.Complain(f.check.Observe(s, now))
+	return f.check.Verdict(now)
+}
 
-	verdict := f.check.Verdict(now)
+// sample is called by one goroutine. It logs without the lock, for which the scheduler and the doctor wait.
+func (f *Fitness) sample() {
+	verdict := f.observe()
 	if verdict != nil && !f.onProbation {
 		f.cfg.Logger.Warn("this member is unfit to lead", zap.String("cause", "it "+placement.DescribeUnfitness(verdict)))
 	} else if verdict == nil && f.onProbation {
