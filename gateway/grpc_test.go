@@ -75,7 +75,7 @@ func TestClient(t *testing.T) {
 		t.Errorf("put with an unknown lease: %v", err)
 	}
 	st, err := c.Status(ctx, f.addr)
-	if err != nil || st.Version != "3.7.3" || st.Leader != st.Header.MemberId || st.Header.Revision != 13 || len(st.Errors) != 0 {
+	if err != nil || st.Version != "3.7.5" || st.Leader != st.Header.MemberId || st.Header.Revision != 13 || len(st.Errors) != 0 {
 		t.Errorf("status: %v, %v", st, err)
 	}
 	members, err := c.MemberList(ctx)

@@ -33,7 +33,7 @@ func fetch(t *testing.T, method, url, body string) (int, string, http.Header) {
 	return resp.StatusCode, string(data), resp.Header
 }
 
-// TestPages compares health, version and other pages with what etcd 3.7.3 serves, byte by byte.
+// TestPages compares health, version and other pages with what etcd 3.7.5 serves, byte by byte.
 func TestPages(t *testing.T) {
 	f := start(t, nil)
 	lost := start(t, func(c *gateway.Config) { c.RequestTimeout = 500 * time.Millisecond })
@@ -70,8 +70,8 @@ func TestPages(t *testing.T) {
 		{"one check, verbose", "GET", "/readyz/serializable_read?verbose=1", nil, 200, "[+]serializable_read ok\nok\n"},
 		{"ready not by PUT", "PUT", "/readyz", nil, 405, "Method Not Allowed\n"},
 		{"learner", "GET", "/readyz/non_learner", func() { f.cluster.learner = true }, 503, "[-]non_learner failed: not supported for learner\n\n"},
-		{"version", "GET", "/version", nil, 200, `{"etcdserver":"3.7.3","etcdcluster":"3.7.0","storage":"3.7.0"}`},
-		{"version early", "GET", "/version", func() { f.cluster.version = "" }, 200, `{"etcdserver":"3.7.3","etcdcluster":"not_decided","storage":"unknown"}`},
+		{"version", "GET", "/version", nil, 200, `{"etcdserver":"3.7.5","etcdcluster":"3.7.0","storage":"3.7.0"}`},
+		{"version early", "GET", "/version", func() { f.cluster.version = "" }, 200, `{"etcdserver":"3.7.5","etcdcluster":"not_decided","storage":"unknown"}`},
 		{"version not by POST", "POST", "/version", nil, 405, "Method Not Allowed\n"},
 		{"nothing here", "GET", "/v2/keys", nil, 404, "404 page not found\n"},
 		{"no pprof", "GET", "/debug/pprof/", nil, 404, "404 page not found\n"},
@@ -122,7 +122,7 @@ func TestMetricsPage(t *testing.T) {
 	}
 	_, body, _ := fetch(t, "GET", "http://"+f.addr+"/metrics", "")
 	for _, line := range []string{
-		"etcd_mvcc_put_total 2", "etcd_server_has_leader 1", "etcd_server_is_leader 1", `etcd_server_version{server_version="3.7.3"} 1`,
+		"etcd_mvcc_put_total 2", "etcd_server_has_leader 1", "etcd_server_is_leader 1", `etcd_server_version{server_version="3.7.5"} 1`,
 		`etcd_cluster_version{cluster_version="3.7"} 1`, `etcd_server_id{server_id="b2"} 1`, "etcd_debugging_mvcc_current_revision 3",
 		`grpc_server_handled_total{grpc_code="OK",grpc_method="Put",grpc_service="etcdserverpb.KV",grpc_type="unary"} 2`,
 		`grpc_server_started_total{grpc_method="Watch",grpc_service="etcdserverpb.Watch",grpc_type="bidi_stream"} 0`,

@@ -97,9 +97,9 @@ func TestExitStatus(t *testing.T) {
 		status         int
 		stdout, stderr string
 	}{
-		{"idle", "--version", 0, "etcd Version: 3.7.3\n", ""},
+		{"idle", "--version", 0, "etcd Version: 3.7.5\n", ""},
 		{"idle", "--help", 0, "--listen-client-urls", ""},
-		{"idle", "-v", 0, "etcd Version: 3.7.3\n", ""},
+		{"idle", "-v", 0, "etcd Version: 3.7.5\n", ""},
 		{"fails", "-v --name=a", 1, "", "braid: wal: sync failed"},
 		{"idle", "--log-level=loud", 2, "", `invalid value "loud" for --log-level`},
 		{"idle", "--listen-client-urls=nowhere", 2, "", `invalid value "nowhere"`},

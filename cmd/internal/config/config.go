@@ -1,7 +1,7 @@
 // Package config turns etcd's command line, environment and YAML file into one flat Config that
 // the node is assembled from.
 //
-// Every flag of etcd 3.7.3 and every flag of our own is one row of the table in table.go, with its
+// Every flag of etcd 3.7.5 and every flag of our own is one row of the table in table.go, with its
 // type, default, usage and fate: implemented, inert (accepted with a warning, it has no meaning
 // here) or later (refused until it is built, because ignoring it would break a promise). Parsing,
 // the environment, the file, the help text and the dump at start all walk that table, so a flag

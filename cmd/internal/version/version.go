@@ -14,7 +14,7 @@ const Release = "0.7.0"
 
 // Etcd is the version of etcd whose API and flags are served. Clients switch features on by it,
 // so a newer api module must not raise it by itself: a test compares the two.
-const Etcd = "3.7.3"
+const Etcd = "3.7.5"
 
 // The linker sets version and commit (make build). Without a commit, Get takes the one that the go
 // command recorded, if it did.

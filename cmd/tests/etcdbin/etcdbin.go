@@ -17,7 +17,7 @@ import (
 )
 
 // Version is the etcd release that braid is compared with.
-const Version = "3.7.3"
+const Version = "3.7.5"
 
 // Dir is where binaries are kept: $BRAID_TESTS_CACHE, else braid-tests in the user's cache
 // directory.
