@@ -97,7 +97,7 @@ ci:
   # The tests of the harnesses themselves
   - name: harness
     run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./large ./netns ./scrape ./target ./tiers
-    skips: needs -scale
+    skips: needs -(scale|copysets)
     limit: 10m
   - name: race
     run: make race
@@ -216,10 +216,12 @@ release:
     run: make soak
     limit: 90m
   - name: grow
+    needs: [disk 15]
     run: |
-      make build
-      go -C cmd/tests test -v -count=1 -timeout 20m ./grow
-      go -C cmd/tests run ./grow -mib 384 -region-mib 32 -rate 150 -quiet 20s -repair-after 20s
+      go -C cmd/tests test -v -count=1 -timeout 20m -run 'OnSets|UpgradedCluster' ./large -copysets
+      dir=$(mktemp -d)
+      make large ARGS="-dir $dir -cgroup=false -sets files -region-mib 2 -rate 150 -quiet 20s -repair-after 20s -stages restore,age,grow,lose,verify"
+      rm -r "$dir"
     limit: 70m
   - name: large
     needs: [root, disk 15]

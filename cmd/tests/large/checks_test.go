@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -48,6 +49,39 @@ func TestModelFindsDamage(t *testing.T) {
 				t.Errorf("%s: a %s went unnoticed", set.name, name)
 			}
 		}
+	}
+}
+
+func TestReadBackFindsStaleAndLostKeys(t *testing.T) {
+	m := model{set: dataSets[0], keys: 2000}
+	i, _ := changed(1)
+	kvs := slices.DeleteFunc(aged(m), func(kv *mvccpb.KeyValue) bool { return string(kv.Key) != m.key(i) })
+	written := kvs[0].ModRevision
+	tc.Must(t, m.checkReadBack(i, written, kvs))
+	for name, err := range map[string]error{"stale": m.checkReadBack(i, written+1, kvs), "lost": m.checkReadBack(i, written, nil)} {
+		if _, wrong := err.(wrongResult); !wrong {
+			t.Errorf("a %s key gave %v", name, err)
+		}
+	}
+}
+
+func TestCheckEven(t *testing.T) {
+	tc.Must(t, checkEven("MiB", []float64{86, 100, 114}, 3))
+	for _, uneven := range [][]float64{{84, 108, 108}, {92, 92, 116}, {100, 100}, {0, 0, 0}} {
+		if checkEven("MiB", uneven, 3) == nil {
+			t.Errorf("%v passed as even on three nodes", uneven)
+		}
+	}
+}
+
+func TestP99CountsOnlyItsPeriod(t *testing.T) {
+	var l steadyLoad
+	at := func(second int64) time.Time { return time.Unix(second, 0) }
+	for i := range int64(400) {
+		l.puts = append(l.puts, timedPut{due: at(i), took: time.Duration(400 - i)})
+	}
+	if got := l.p99(at(99), at(300)); got != 299 {
+		t.Errorf("p99 of 101 to 300 is %d, want 299", got)
 	}
 }
 

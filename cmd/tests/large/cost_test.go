@@ -105,18 +105,14 @@ func (s *stage) sumMetric(ctx context.Context, series string) (sum float64) {
 func (s *stage) settle() {
 	// The load causes a small LSM compaction now and then.
 	const compactedBytesMax = 4 * mib
-	var started uint64
 	var compacted float64
 	since := time.Now()
 	s.await("settling", func(ctx context.Context) error {
-		list := tc.Parse[struct {
-			Started   uint64
-			Operators []struct{}
-		}](s.t, s.c.Admin("operator", "list", "-o", "json"))
+		busy := s.scheduler.poll(s.c)
 		sum := s.sumMetric(ctx, "braid_mvcc_engine_compacted_bytes_total")
-		if len(list.Operators) > 0 || list.Started != started || sum > compacted+compactedBytesMax {
-			started, compacted, since = list.Started, sum, time.Now()
-			return fmt.Errorf("%d operators of %d still run, and the engines have rewritten %.0f MiB", len(list.Operators), started, sum/mib)
+		if busy || sum > compacted+compactedBytesMax {
+			compacted, since = sum, time.Now()
+			return fmt.Errorf("the scheduler has started %d operators, and the engines have rewritten %.0f MiB", s.scheduler.started, sum/mib)
 		}
 		if left := s.sumMetric(ctx, "braid_mvcc_engine_unseparated_bytes"); left > 0 {
 			return fmt.Errorf("%.1f MiB of received tables have yet to be rewritten", left/mib)

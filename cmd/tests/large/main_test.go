@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"time"
 
 	"braid/cmd/tests/target"
 	tc "braid/cmd/tests/testcluster"
@@ -26,6 +27,11 @@ var (
 	fresh     = flag.Bool("fresh", false, "first delete the data and results of this set, scale and mode")
 	clean     = flag.Bool("clean", false, "delete the data once all stages have passed, and keep the results and logs")
 	useCgroup = flag.Bool("cgroup", true, "limit memory with child cgroups; otherwise pass --memory-budget-bytes")
+
+	regionMiB   = flag.Int64("region-mib", 0, "the nodes' --region-split-bytes, in MiB (default: theirs)")
+	steadyRate  = flag.Int("rate", 0, "puts per second of a steady load in the stages grow and lose; grow then judges balance and latency")
+	quiet       = flag.Duration("quiet", 10*time.Minute, "with -rate, how long nothing may move after growth")
+	repairAfter = flag.Duration("repair-after", 0, "the nodes' --store-repair-after; the stage lose then leaves the repair to the scheduler")
 )
 
 // step describes a stage.
@@ -71,6 +77,9 @@ func TestLife(t *testing.T) {
 	}
 	if !(*scale >= scaleMin && *scale <= scaleMax) {
 		t.Fatalf("-scale must be from %v to %v", scaleMin, scaleMax)
+	}
+	if *regionMiB < 0 || *steadyRate < 0 || *quiet < 0 || *repairAfter < 0 {
+		t.Fatal("-region-mib, -rate, -quiet and -repair-after must not be negative")
 	}
 	steps := slices.DeleteFunc(slices.Clone(allSteps), func(s step) bool { return s.cluster && *oneNode })
 	chosen := tc.Value(choose("stage", *only, steps, func(s step) string { return s.name }))(t)

@@ -72,6 +72,15 @@ const balancedBytesMin = 512 * mib
 // grow adds members until there are six, and waits until the scheduler has given them their share.
 func (s *stage) grow() {
 	s.removeLost()
+	if *steadyRate > 0 {
+		s.growUnderSteadyLoad()
+	} else {
+		s.addMembers(func() {})
+	}
+}
+
+// addMembers calls joined after each new member has started.
+func (s *stage) addMembers(joined func()) {
 	s.noteCopies("growth", s.clusterMeter(), func() {
 		for len(s.membersIn(serving)) < grownNodes {
 			if len(s.membersIn(joining)) == 0 {
@@ -79,6 +88,7 @@ func (s *stage) grow() {
 				tc.Must(s.t, s.save())
 			}
 			s.join(s.membersIn(joining)[0])
+			joined()
 		}
 	})
 	held := s.keysByStore()
@@ -220,21 +230,74 @@ func (s *stage) compareAdded(founder, added figure) {
 	s.add(added)
 }
 
-// lose destroys the added member that holds most keys, and removes it as the runbook says.
+// lose destroys the added member that holds most keys, and removes it as the runbook says. With -repair-after, it
+// destroys one that votes in PD, and the scheduler must replace its replicas before the removal.
 func (s *stage) lose() {
+	if *steadyRate > 0 {
+		defer s.verifySteadyLoad(s.startSteadyLoad(), true)
+	}
 	m := s.clusterMeter()
+	repair := s.removeLost
 	if len(s.membersIn(lost)) == 0 {
 		if len(s.addedNodes()) < grownNodes-replicas {
 			s.t.Fatal("a member is already lost; run the stage grow first")
 		}
 		held := s.keysByStore()
 		added := slices.DeleteFunc(s.membersIn(serving), func(m *member) bool { return !m.Added })
+		if *repairAfter > 0 {
+			added = slices.DeleteFunc(added, func(m *member) bool {
+				role := s.store(m).PDRole
+				return role != "voter" && role != "leader"
+			})
+			if len(added) == 0 {
+				s.t.Fatal("no added member votes in PD")
+			}
+		}
 		victim := slices.MaxFunc(added, func(a, b *member) int { return cmp.Compare(held[a.Name], held[b.Name]) })
 		victim.Phase = lost
 		tc.Must(s.t, s.save())
+		killed := time.Now()
 		s.excusing(nil, func() { s.kill(s.node(victim)) })
+		if *repairAfter > 0 {
+			repair = func() {
+				s.awaitRepair(victim)
+				s.note("time from the kill until the scheduler's repair", time.Since(killed).Seconds(), "s")
+				s.removeLost()
+			}
+		}
 	}
-	s.noteCopies("repair", m, s.removeLost)
+	s.noteCopies("repair", m, repair)
+}
+
+func (s *stage) store(m *member) tc.Store {
+	stores := s.c.Stores().Stores
+	i := slices.IndexFunc(stores, func(store tc.Store) bool { return store.Name == m.Name })
+	if i < 0 {
+		s.t.Fatalf("braid store list lacks %s", m.Name)
+	}
+	return stores[i]
+}
+
+// awaitRepair waits until no group has a replica on a lost member that is still listed.
+func (s *stage) awaitRepair(m *member) {
+	s.awaitReplicas(m)
+	s.await("replacing "+m.Name+" in PD", func(context.Context) error {
+		if store := s.store(m); store.Replicas > 0 || store.PDRole != "" {
+			return fmt.Errorf("it has %d replicas and the role %q", store.Replicas, store.PDRole)
+		}
+		return nil
+	})
+}
+
+// awaitReplicas waits until all regions have their voters again, without a lost member.
+func (s *stage) awaitReplicas(m *member) {
+	s.await("replacing the replicas of "+m.Name, func(context.Context) error {
+		short := slices.DeleteFunc(s.regions(), func(r region) bool { return r.HasVoters(replicas) && !r.Has(m.Name) })
+		if len(short) > 0 {
+			return fmt.Errorf("%d regions are left", len(short))
+		}
+		return nil
+	})
 }
 
 // removeLost removes the lost members, and waits until all regions have their voters again.
@@ -250,13 +313,7 @@ func (s *stage) removeLost() {
 			_, err = s.c.KV().MemberRemove(ctx, entry.ID)
 			return cmp.Or(err, errors.New("it is still listed"))
 		})
-		s.await("replacing the replicas of "+m.Name, func(context.Context) error {
-			short := slices.DeleteFunc(s.regions(), func(r region) bool { return r.HasVoters(replicas) && !r.Has(m.Name) })
-			if len(short) > 0 {
-				return fmt.Errorf("%d regions are left", len(short))
-			}
-			return nil
-		})
+		s.awaitReplicas(m)
 		s.note("time until all replicas are back", time.Since(began).Seconds(), "s")
 		m.Phase = removed
 		tc.Must(s.t, s.save())

@@ -56,6 +56,12 @@ func (l *life) node(m *member) *proc.Node {
 	// In its own session, a node does not get the terminal's Ctrl-C, and so cannot seem to have crashed.
 	n := proc.New(proc.Config{Name: m.Name, Bin: l.bin, Dir: filepath.Join(l.dir, m.Name), Data: l.dataDir(m), Client: m.Client, Peer: m.Peer,
 		InitialCluster: m.InitialCluster, Existing: m.Added, Args: []string{replicasFlag}, Wrap: []string{"setsid"}})
+	if *regionMiB > 0 {
+		n.Args = append(n.Args, fmt.Sprint("--region-split-bytes=", *regionMiB*mib))
+	}
+	if *repairAfter > 0 {
+		n.Args = append(n.Args, fmt.Sprint("--store-repair-after=", *repairAfter))
+	}
 	if *useCgroup {
 		n.Wrap = append(n.Wrap, bounds.MemoryCgroup(l.t, memoryLimit)...)
 	} else {

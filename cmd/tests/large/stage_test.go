@@ -42,6 +42,8 @@ type stage struct {
 	// c has the nodes that must be running.
 	c    *tc.Cluster
 	load *checkedLoad
+	// scheduler is as settle saw it last.
+	scheduler schedulerActivity
 
 	result     result
 	peakMemory int64

@@ -47,6 +47,13 @@ func runDir(set dataSet, scale float64) string {
 	if *oneNode {
 		mode = "one-node"
 	}
+	// These change the costs, so such a run is compared only with its like.
+	if *regionMiB > 0 {
+		mode += fmt.Sprint("-region", *regionMiB)
+	}
+	if *steadyRate > 0 {
+		mode += fmt.Sprint("-rate", *steadyRate)
+	}
 	return filepath.Join(*baseDir, fmt.Sprintf("%s-%.6g-%s", set.name, scale, mode))
 }
 

@@ -1,10 +1,10 @@
-package main
+package large
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +14,15 @@ import (
 	"braid/cmd/tests/etcdbin"
 	tc "braid/cmd/tests/testcluster"
 )
+
+// These tests need ten nodes and an old release, so they are no stages of a life.
+var testCopysets = flag.Bool("copysets", false, "run the tests of placement in copysets, on ten nodes")
+
+func needCopysets(t *testing.T) {
+	if !*testCopysets {
+		t.Skip("needs -copysets")
+	}
+}
 
 const (
 	setsNodes, setsRegions = 10, 70
@@ -32,7 +41,7 @@ func newSetsCluster(t *testing.T, bin string) *tc.Cluster {
 	for i := 1; i < setsRegions; i++ {
 		keys = append(keys, regionKey(i))
 	}
-	return tc.New(t, setsBounds, bin, setsNodes, "--region-replicas=3", "--region-split-keys="+strings.Join(keys, ","),
+	return tc.New(t, setsBounds, bin, setsNodes, replicasFlag, "--region-split-keys="+strings.Join(keys, ","),
 		fmt.Sprint("--region-split-bytes=", setsSplitBytes), "--unsafe-no-fsync", "--heartbeat-interval=500", "--election-timeout=5000").StartAll()
 }
 
@@ -51,14 +60,14 @@ func meanPartners(regions []tc.Region) float64 {
 }
 
 func TestNewClusterIsOnSets(t *testing.T) {
-	tc.SkipIfShort(t)
+	needCopysets(t)
 	if got := meanPartners(newSetsCluster(t, tc.Braid(t)).Regions()); got > 2.5 {
 		t.Errorf("%.1f partners for each node, want sets of four, three and three", got)
 	}
 }
 
 func TestUpgradedClusterCopiesOnlyForANewMember(t *testing.T) {
-	tc.SkipIfShort(t)
+	needCopysets(t)
 	c := newSetsCluster(t, tc.Value(releaseWithoutSets())(t))
 	c.Admin("scheduler", "pause")
 	scatter(c)
@@ -111,40 +120,21 @@ func fillRegions(t *testing.T, c *tc.Cluster) {
 	}
 }
 
-// byteSpread returns the least and the most bytes of a node, relative to the mean.
-func byteSpread(t *testing.T, c *tc.Cluster) (low, high, total float64) {
-	var sizes []float64
-	for _, s := range tc.Parse[output](t, c.Admin("scheduler", "status", "-o", "json")).Stores {
-		sizes = append(sizes, s.Bytes)
-		total += s.Bytes
-	}
-	mean := total / float64(len(c.Nodes))
-	return slices.Min(sizes)/mean - 1, slices.Max(sizes)/mean - 1, total
-}
-
-func checkEvenBytes(t *testing.T, c *tc.Cluster) error {
-	low, high, total := byteSpread(t, c)
-	if total < setsKeys*setsValueBytes*replicas || max(-low, high) > tolerance {
-		return fmt.Errorf("%.0f bytes, and %+.0f%% to %+.0f%% of the mean on a node", total, 100*low, 100*high)
-	}
-	return nil
-}
-
 // awaitRest waits until the bytes are even and the scheduler has started nothing for a while.
 func awaitRest(t *testing.T, c *tc.Cluster) {
-	busy, started := time.Now(), uint64(0)
+	var scheduler schedulerActivity
+	var mebibytes []float64
 	setsBounds.Eventually(t, "an idle scheduler", func(context.Context) error {
-		list := tc.Parse[output](t, c.Admin("operator", "list", "-o", "json"))
-		if list.Started != started || len(list.Operators) > 0 {
-			busy, started = time.Now(), list.Started
+		if scheduler.poll(c) || time.Since(scheduler.lastBusy) < 2*quietTime {
+			return fmt.Errorf("%d operators so far", scheduler.started)
 		}
-		if time.Since(busy) < 2*settleTime {
-			return fmt.Errorf("%d operators so far", started)
+		mebibytes, _ = holdings(c)
+		if total(mebibytes)*mib < setsKeys*setsValueBytes*replicas {
+			return fmt.Errorf("the scheduler knows of only %.0f MiB", total(mebibytes))
 		}
-		return checkEvenBytes(t, c)
+		return checkEven("MiB", mebibytes, len(c.Nodes))
 	})
-	low, high, _ := byteSpread(t, c)
-	t.Logf("bytes on %d nodes: %+.0f%% to %+.0f%% of the mean", len(c.Nodes), 100*low, 100*high)
+	t.Logf("bytes on %d nodes: within %.0f%% of the mean", len(c.Nodes), 100*deviation(mebibytes))
 }
 
 // newReplicas counts the replicas that are on another node than before. No region splits or merges in these tests.

@@ -1,0 +1,134 @@
+package large
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"time"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"braid/cmd/tests/proc"
+)
+
+const (
+	// steadyTimeout is twice that of the light load, since in the stage grow no request may fail.
+	steadyTimeout = 2 * defaultTimeout
+	// steadyInFlightMax bounds the suite's memory while the cluster stalls.
+	steadyInFlightMax = 4096
+)
+
+// steadyLoad spreads -rate puts per second evenly over the keys, and reads each back. It repeats the rewrites of
+// ageing, which the model permits.
+type steadyLoad struct {
+	model  model
+	client *clientv3.Client
+	// stop waits for the requests in flight.
+	stop func()
+
+	mu       sync.Mutex // guards the fields below until stop returns
+	puts     []timedPut
+	failures []error
+}
+
+type timedPut struct {
+	due  time.Time
+	took time.Duration
+}
+
+// startSteadyLoad sends each put when it is due, whether or not earlier ones have returned, so that a pause counts in full.
+func (s *stage) startSteadyLoad() *steadyLoad {
+	l := &steadyLoad{model: s.model, client: s.c.Dial(s.c.Nodes...)}
+	sending, cancel := context.WithCancel(s.ctx)
+	var requests sync.WaitGroup
+	l.stop = func() {
+		cancel()
+		requests.Wait()
+	}
+	slots := make(chan struct{}, steadyInFlightMax)
+	requests.Go(func() {
+		for next := time.Now(); sending.Err() == nil; next = next.Add(time.Second / time.Duration(*steadyRate)) {
+			if proc.Wait(sending, time.Until(next)) != nil {
+				return
+			}
+			slots <- struct{}{}
+			due := next
+			requests.Go(func() {
+				l.putAndGet(s.ctx, due)
+				<-slots
+			})
+		}
+	})
+	return l
+}
+
+func (l *steadyLoad) putAndGet(ctx context.Context, due time.Time) {
+	ctx, cancel := context.WithTimeout(ctx, steadyTimeout)
+	defer cancel()
+	i := l.model.randomRewritten()
+	put, err := l.client.Put(ctx, l.model.key(i), string(l.model.appendRewritten(nil, i)))
+	took := time.Since(due)
+	var get *clientv3.GetResponse
+	if err == nil {
+		get, err = l.client.Get(ctx, l.model.key(i))
+	}
+	if err == nil {
+		err = l.model.checkReadBack(i, put.Header.Revision, get.Kvs)
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.puts = append(l.puts, timedPut{due, took})
+	if err != nil {
+		l.failures = append(l.failures, err)
+	}
+}
+
+func (m model) randomRewritten() int64 {
+	for {
+		if i, _ := changed(rand.Int64N(m.keys / blockKeys)); m.rewritten(i) {
+			return i
+		}
+	}
+}
+
+// checkReadBack checks a get of key i that followed its put at a revision.
+func (m model) checkReadBack(i, putRevision int64, kvs []*mvccpb.KeyValue) error {
+	if _, err := m.check(interval{i, i + 1}, kvs, false); err != nil {
+		return wrongResult{err}
+	}
+	if kvs[0].ModRevision < putRevision {
+		return wrongResult{fmt.Errorf("a get of %q missed the put at revision %d", m.key(i), putRevision)}
+	}
+	return nil
+}
+
+// p99 is that of the puts that were due in a period, or 0 if there were none. The load must have stopped.
+func (l *steadyLoad) p99(from, to time.Time) time.Duration {
+	var took []time.Duration
+	for _, p := range l.puts {
+		if p.due.After(from) && p.due.Before(to) {
+			took = append(took, p.took)
+		}
+	}
+	if len(took) == 0 {
+		return 0
+	}
+	slices.Sort(took)
+	return took[len(took)*99/100]
+}
+
+// verifySteadyLoad stops the load. A kill excuses failed requests, but no wrong result.
+func (s *stage) verifySteadyLoad(l *steadyLoad, killed bool) {
+	l.stop()
+	s.note("failures of the steady load", float64(len(l.failures)), "requests")
+	unexcused := slices.DeleteFunc(slices.Clone(l.failures), func(err error) bool {
+		_, wrong := err.(wrongResult)
+		return killed && !wrong
+	})
+	if len(unexcused) > 0 {
+		s.t.Errorf("%d requests of the steady load failed, the first with: %v", len(unexcused), unexcused[0])
+	}
+}
