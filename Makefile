@@ -127,7 +127,7 @@ status-page: ## drive the status page in Chromium (ARGS)
 	cd cmd/tests && $(GO) test ./doctor -count=1 -v -timeout 30m -run Page -enable $(ARGS)
 
 robustness: ## three processes under kill -9, stop and continue, checked (ARGS)
-	cd cmd/tests && $(GO) run ./robustness $(ARGS)
+	cd cmd/tests && $(GO) run ./soak -rounds 50 $(ARGS)
 
 soak: ## five nodes under load and faults for 45 minutes; needs root (ARGS)
 	cd cmd/tests && $(GO) run ./soak $(ARGS)

@@ -16,7 +16,7 @@ differential:
 	$(GO) run ./differential -n 100000
 
 robustness:
-	$(GO) run ./robustness -rounds 50
+	$(GO) run ./soak -rounds 50
 
 etcdrobustness:
 	$(GO) run ./etcdrobustness

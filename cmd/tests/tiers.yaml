@@ -38,7 +38,7 @@ ci:
     skips: network namespaces cannot be made
     limit: 15m
   - name: comparisons
-    run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./differential ./process ./robustness ./history ./soak
+    run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./differential ./process ./history ./soak
     skips: slow or timing-dependent|tests the harness against etcd|mounting|no IPv6 loopback|needs -power-cuts
     limit: 20m
   # These mostly wait for elections and etcd's strict checks, so more run at once than there are cores.
@@ -113,7 +113,7 @@ release:
   # The suites that CI runs in part
   - name: process
     needs: [root]
-    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./process ./history ./robustness ./differential ./secrets
+    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./process ./history ./soak ./differential ./secrets
     skips: needs -power-cuts
     limit: 1h
   - name: differential
@@ -191,7 +191,7 @@ release:
   - name: power-cuts
     needs: [root, program strace, program mkfs.ext4 e2fsprogs]
     run: |
-      go -C cmd/tests test -v -count=1 -timeout 10m -run PowerCut ./robustness -power-cuts
+      go -C cmd/tests test -v -count=1 -timeout 10m -run PowerCut ./soak -power-cuts
       make robustness ARGS='-power-cuts -rounds 18'
     limit: 1h
   - name: etcd-robustness

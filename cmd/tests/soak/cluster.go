@@ -45,25 +45,15 @@ func splitKeys() (keys []string) {
 	return keys
 }
 
-func (s *soak) startCluster(ctx context.Context) error {
+func (s *soak) startCluster(ctx context.Context) (err error) {
 	if _, err := exec.LookPath("strace"); err != nil {
 		return fmt.Errorf("disk stalls need strace: %w", err)
-	}
-	// Restarts must not pick up a binary that was rebuilt during the run.
-	program, err := os.ReadFile(s.binary)
-	if err != nil {
-		return err
-	}
-	bin := filepath.Join(s.dir, "braid")
-	if err := os.WriteFile(bin, program, 0o700); err != nil {
-		return err
 	}
 	if s.Net, err = netns.New(nodes); err != nil {
 		return err
 	}
 	args := []string{"--region-replicas=3", "--region-split-keys=" + strings.Join(splitKeys(), ","), "--enable-pprof", "--corrupt-check-time=30s"}
-	s.Cluster = proc.NewClusterAt(bin, s.dir, s.Net.Places(), append(args, s.serverFlags...)...)
-	s.Control, s.Rand = control.Braid{Cluster: s.Cluster}, rand.New(rand.NewPCG(s.seed, 1))
+	s.adopt(proc.NewClusterAt(s.binary, s.dir, s.Net.Places(), append(args, s.serverFlags...)...))
 	s.Down, s.Survivors = s.window/4, survivors
 	s.Retire = func(n *proc.Node) error { return os.RemoveAll(n.DataDir()) }
 	for i, n := range s.Cluster.Nodes {
@@ -82,38 +72,7 @@ func (s *soak) startCluster(ctx context.Context) error {
 		}
 		s.conns = append(s.conns, conn)
 	}
-	ctx, cancel := context.WithTimeout(ctx, s.patience)
-	defer cancel()
-	return s.Cluster.Start(ctx)
-}
-
-// close undoes startCluster, however far that came.
-func (s *soak) close(keepData bool) (err error) {
-	if s.Cluster == nil {
-		return nil
-	}
-	err = s.Cluster.Kill()
-	for _, conn := range s.conns {
-		err = errors.Join(err, conn.Close())
-	}
-	for i, volume := range s.Volumes {
-		if keepData {
-			err = errors.Join(err, os.CopyFS(s.Cluster.Nodes[i].Dir, os.DirFS(volume.Dir)))
-		}
-		err = errors.Join(err, volume.Unmount())
-	}
-	return errors.Join(err, s.Net.Close())
-}
-
-// checkNode also reads the log, because a node repairs a diverged replica without exiting.
-func checkNode(n *proc.Node) error {
-	log, err := os.ReadFile(n.LogPath())
-	for line := range strings.Lines(string(log)) {
-		if strings.Contains(line, "replica hashes differ") || strings.HasPrefix(line, "panic: ") {
-			return fmt.Errorf("%s logged: %s", n.Name, line)
-		}
-	}
-	return errors.Join(err, n.CheckRunning())
+	return s.start(ctx)
 }
 
 // retry calls try with a random node until it succeeds or patience runs out.
@@ -139,10 +98,8 @@ func (s *soak) awaitRecovery(ctx context.Context, diskWasFull bool) (rev int64, 
 	for i := range bulkRegions {
 		txn.Success = append(txn.Success, putOp(&pb.PutRequest{Key: []byte(bulkPrefix(i) + "probe")}))
 	}
-	for _, n := range s.Cluster.Nodes {
-		if err := n.CheckRunning(); err != nil {
-			return 0, err
-		}
+	if err := s.checkRunning(); err != nil {
+		return 0, err
 	}
 	for i, conn := range s.conns {
 		err := s.retry(ctx, "write through "+s.Cluster.Nodes[i].Name, func(ctx context.Context, _ *grpc.ClientConn) error {

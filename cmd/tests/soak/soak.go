@@ -7,7 +7,6 @@ import (
 	"log"
 	"maps"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -25,27 +24,35 @@ import (
 	"braid/cmd/tests/proc"
 )
 
-// writesMin is how many checked writes must succeed before a fault, and again after it.
-const writesMin = 20
+// slowCallTimeout is the longest deadline of the traffic where the cluster's speed is not judged.
+const slowCallTimeout = 5 * time.Second
 
-// soak is one run. Background load uses only options, conns, mirror and the atomic counters.
+// soak is a long run on one cluster. Background load uses only options, conns, mirror and the atomic counters.
 type soak struct {
-	options
-	fault.Runner
+	driver
 	conns     []*grpc.ClientConn // by node
 	mirror    *mirror
 	placement control.Leaders // at the start
 	samples   []sample
 
-	injected                     map[fault.Kind]int
-	calls, unknown, alarms       int
-	bulkWrites, leases, failures atomic.Int64
+	injected           map[fault.Kind]int
+	alarms             int
+	bulkWrites, leases atomic.Int64
 }
 
-// fail records a failure that does not keep the run from continuing.
-func (s *soak) fail(err error) {
-	s.failures.Add(1)
-	log.Printf("FAILURE: %.2000s", err)
+func runSoak(ctx context.Context, o options) (err error) {
+	s := &soak{driver: driver{options: o}}
+	defer func() {
+		keepData := err != nil && ctx.Err() == nil
+		for _, conn := range s.conns {
+			err = errors.Join(err, conn.Close())
+		}
+		err = errors.Join(err, s.close(keepData))
+	}()
+	if err := s.startCluster(ctx); err != nil {
+		return err
+	}
+	return s.verdict(s.run(ctx))
 }
 
 func (s *soak) run(ctx context.Context) error {
@@ -89,69 +96,86 @@ func (s *soak) run(ctx context.Context) error {
 	if err == nil {
 		err = s.awaitNoLeases(ctx)
 	}
-	for _, n := range s.Cluster.Nodes {
-		err = errors.Join(err, checkNode(n))
-	}
-	if n := s.failures.Load(); n > 0 {
-		err = errors.Join(err, fmt.Errorf("%d failures are listed above", n))
-	}
 	return err
 }
 
+// soakWindow runs on an empty prefix beside the background load, and takes the server's history from the watches.
+type soakWindow struct {
+	*soak
+	keys           history.Window
+	kind           fault.Kind
+	began, faulted time.Time
+	recovery       time.Duration
+	compaction     errgroup.Group
+}
+
 // runWindow runs checked traffic through one fault and one compaction.
-func (s *soak) runWindow(ctx context.Context, i int) error {
-	began, kind := time.Now(), s.faults[i%len(s.faults)]
-	w, err := s.openWindow(ctx, prefixes[i%len(prefixes)])
-	if err != nil {
+func (s *soak) runWindow(ctx context.Context, i int) (err error) {
+	w := &soakWindow{soak: s, kind: s.faults[i%len(s.faults)], began: time.Now()}
+	if w.keys, err = s.openWindow(ctx, prefixes[i%len(prefixes)]); err != nil {
 		return err
 	}
-	traffic := history.NewTraffic(s.Cluster.Endpoints(), s.seed+uint64(i), "")
-	traffic.Window, traffic.Gap, traffic.Timeout = w, history.Clients*time.Second/time.Duration(s.rate), 5*time.Second
-	if err := traffic.Start(ctx); err != nil {
+	traffic := history.NewTraffic(s.Cluster.Endpoints(), s.seed+uint64(i), s.plant)
+	traffic.Window, traffic.Gap, traffic.Timeout = w.keys, history.Clients*time.Second/time.Duration(s.rate), slowCallTimeout
+	ctx, cancel := context.WithCancel(ctx)
+	defer func() {
+		cancel()
+		_ = w.compaction.Wait() // afterFault has reported its error, or the window has failed before
+	}()
+	if err := s.drive(ctx, fmt.Sprint("window-", i+1), w.kind, traffic, w); err != nil {
 		return err
 	}
-	defer traffic.Stop()
-	if err := s.awaitWrites(ctx, traffic); err != nil {
-		return err
+	log.Printf("window %d, %s: fault and recovery took %.1fs; %d calls checked through revision %d",
+		i+1, w.kind, w.recovery.Seconds(), len(traffic.Ops()), s.mirror.revision())
+	return nil
+}
+
+func (w *soakWindow) beforeFault(ctx context.Context, leaders control.Leaders) error {
+	if w.placement == nil {
+		w.placement = leaders
 	}
-	leaders, err := s.Find(ctx)
-	if err != nil {
-		return err
-	}
-	if i == 0 {
-		s.placement = leaders
-	}
-	var compaction errgroup.Group
-	compaction.Go(func() error { return s.compact(ctx, w.Base, false) })
-	faultCtx, cancel := context.WithTimeout(ctx, s.window+s.patience)
-	defer cancel()
-	faulted := time.Now()
-	if err := errors.Join(s.Inject(faultCtx, kind, leaders), compaction.Wait()); ctx.Err() != nil {
+	w.compaction.Go(func() error { return w.compact(ctx, w.keys.Base, false) })
+	w.faulted = time.Now()
+	return nil
+}
+
+func (w *soakWindow) afterFault(ctx context.Context) error {
+	w.injected[w.kind]++
+	if err := w.compaction.Wait(); ctx.Err() != nil {
 		return ctx.Err()
 	} else if err != nil {
-		s.fail(fmt.Errorf("%s: %w", kind, err))
+		w.fail(fmt.Errorf("%s: %w", w.kind, err))
 	}
-	s.injected[kind]++
-	if _, err := s.awaitRecovery(ctx, kind == fault.FillDisk); err != nil {
-		return fmt.Errorf("after %q: %w", kind, err)
-	}
-	recovered := time.Since(faulted)
-	if err := s.restorePlacement(ctx); err != nil {
-		s.fail(err)
-	}
-	if err := errors.Join(s.awaitWrites(ctx, traffic), proc.Wait(ctx, s.window-time.Since(began))); err != nil {
+	if _, err := w.awaitRecovery(ctx, w.kind == fault.FillDisk); err != nil {
 		return err
 	}
-	traffic.Stop()
-	last, err := s.awaitRecovery(ctx, kind == fault.FillDisk)
+	w.recovery = time.Since(w.faulted)
+	if err := w.restorePlacement(ctx); err != nil {
+		w.fail(err)
+	}
+	return proc.Wait(ctx, w.window-time.Since(w.began))
+}
+
+// check also compares one node's keys with the watches.
+func (w *soakWindow) check(ctx context.Context, ops []*history.Op) (*history.History, []string, error) {
+	last, err := w.awaitRecovery(ctx, w.kind == fault.FillDisk) // all calls have returned before this revision
 	if err != nil {
-		return err
+		return nil, nil, err
 	}
-	if err := s.checkWindow(ctx, i, w, traffic.Ops(), last); err != nil {
-		return err
+	if err := w.awaitWatchers(ctx, last); err != nil {
+		return nil, nil, err
 	}
-	log.Printf("window %d, %s: fault and recovery took %.1fs; %d calls checked through revision %d", i+1, kind, recovered.Seconds(), len(traffic.Ops()), last)
-	return nil
+	rev, keys, events := w.mirror.snapshot()
+	node := w.Rand.IntN(nodes)
+	resp, err := w.readAll(ctx, node, rev)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := sameKeys(resp.Kvs, keys); err != nil {
+		w.fail(fmt.Errorf("n%d at revision %d: %w", node+1, rev, err))
+	}
+	h, violations := w.keys.Project(ops, events)
+	return h, slices.Concat(violations, history.CheckOrder(h), history.CheckKeys(h, w.patience)), nil
 }
 
 // openWindow empties a prefix and waits until the watchers no longer need older revisions.
@@ -178,20 +202,6 @@ func (s *soak) openWindow(ctx context.Context, prefix string) (history.Window, e
 	return w, err
 }
 
-func (s *soak) awaitWrites(ctx context.Context, traffic *history.Traffic) error {
-	want := traffic.Acked() + writesMin
-	return s.await(ctx, "checked writes to succeed", func() bool { return traffic.Acked() >= want })
-}
-
-func (s *soak) await(ctx context.Context, what string, done func() bool) error {
-	ctx, cancel := context.WithTimeout(ctx, s.patience)
-	defer cancel()
-	if err := proc.Poll(ctx, 50*time.Millisecond, func() (bool, error) { return done(), nil }); err != nil {
-		return fmt.Errorf("waiting for %s: %w", what, err)
-	}
-	return nil
-}
-
 func (s *soak) compact(ctx context.Context, rev int64, physical bool) error {
 	return s.retry(ctx, "compact", func(ctx context.Context, conn *grpc.ClientConn) error {
 		_, err := pb.NewKVClient(conn).Compact(ctx, &pb.CompactionRequest{Revision: rev, Physical: physical})
@@ -210,38 +220,9 @@ func (s *soak) readAll(ctx context.Context, node int, rev int64) (resp *pb.Range
 	return resp, err
 }
 
-// checkWindow checks the calls, which all returned before revision last, and one node's keys against the watches.
-func (s *soak) checkWindow(ctx context.Context, i int, w history.Window, ops []*history.Op, last int64) error {
-	if err := s.awaitWatchers(ctx, last); err != nil {
-		return err
-	}
-	rev, keys, events := s.mirror.snapshot()
-	node := s.Rand.IntN(nodes)
-	resp, err := s.readAll(ctx, node, rev)
-	if err != nil {
-		return err
-	}
-	if err := sameKeys(resp.Kvs, keys); err != nil {
-		s.fail(fmt.Errorf("n%d at revision %d: %w", node+1, rev, err))
-	}
-	for _, op := range ops {
-		if s.calls++; op.IsWrite() && !op.OK() {
-			s.unknown++
-		}
-	}
-	h, violations := w.Project(ops, events)
-	if violations = slices.Concat(violations, history.CheckOrder(h), history.CheckKeys(h, s.patience)); len(violations) == 0 {
-		return nil
-	}
-	for _, v := range violations {
-		s.fail(fmt.Errorf("window %d: %s", i+1, v))
-	}
-	return h.Save(filepath.Join(s.dir, fmt.Sprintf("window-%d.jsonl", i+1)))
-}
-
 func (s *soak) report(elapsed time.Duration) {
-	fmt.Printf("\n%v, %d windows, revision %d: %d calls checked (%d unacknowledged writes), %d MiB of bulk writes, %d leases, %d alarms disarmed\n",
-		elapsed.Round(time.Second), len(s.samples), s.mirror.revision(), s.calls, s.unknown, s.bulkWrites.Load()*bulkValueBytes>>20, s.leases.Load(), s.alarms)
+	fmt.Printf("\n%v, %d windows, revision %d: %v, %d MiB of bulk writes, %d leases, %d alarms disarmed\n",
+		elapsed.Round(time.Second), len(s.samples), s.mirror.revision(), s.tally, s.bulkWrites.Load()*bulkValueBytes>>20, s.leases.Load(), s.alarms)
 	for _, kind := range slices.Sorted(maps.Keys(s.injected)) {
 		fmt.Printf("%4d %s\n", s.injected[kind], kind)
 	}

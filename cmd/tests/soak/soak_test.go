@@ -1,11 +1,16 @@
 package main
 
 import (
+	"flag"
 	"io"
+	"slices"
+	"strings"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	"go.etcd.io/etcd/api/v3/mvccpb"
+
+	"braid/cmd/tests/fault"
 )
 
 func TestCompareUsage(t *testing.T) {
@@ -26,6 +31,22 @@ func TestCompareUsage(t *testing.T) {
 		}
 		if grown := compareUsage(io.Discard, samples); (len(grown) > 0) != tc.leak {
 			t.Errorf("%s: reported growth of %q", tc.name, grown)
+		}
+	}
+}
+
+func TestOptions(t *testing.T) {
+	parse := func(line string) (options, error) {
+		return parseOptions(flag.NewFlagSet("soak", flag.ContinueOnError), strings.Fields(line))
+	}
+	for line, want := range map[string][]fault.Kind{"": soakFaults, "-rounds 1": roundFaults, "-rounds 1 -power-cuts -fault writes": {fault.PowerCutWrites}} {
+		if o, err := parse(line); err != nil || !slices.Equal(o.faults, want) {
+			t.Errorf("%q gave the faults %q and %v", line, o.faults, err)
+		}
+	}
+	for _, line := range []string{"-power-cuts", "-rounds 0", "-rounds 1 -duration 1m", "-rounds 1 -fault partition", "-plant weed", "-rounds 1 -etcd -braid x"} {
+		if _, err := parse(line); err == nil {
+			t.Errorf("%q was accepted", line)
 		}
 	}
 }

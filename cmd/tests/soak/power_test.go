@@ -49,17 +49,17 @@ func TestPowerCutLosesOnlyUnsyncedWrites(t *testing.T) {
 // A cluster that does not sync must fail, or the rounds would prove nothing.
 func TestPowerCutsCatchMissingSyncs(t *testing.T) {
 	needPowerCuts(t)
-	result, err := RunRound(t.Context(), RoundConfig{
-		Bin: tc.Braid(t), Regions: true, Seed: 2, Fault: fault.PowerCutWrites, Args: []string{"--unsafe-no-fsync"}, AnySpeed: true, Dir: t.TempDir(),
-	})
+	o := braidRound(t, 2)
+	o.serverFlags = []string{"--unsafe-no-fsync"}
+	checked, err := runRound(t.Context(), o, fault.PowerCutWrites)
 	switch {
-	case err != nil && strings.Contains(err.Error(), "wal: damage"):
+	case err == nil:
+		t.Fatalf("no loss was found: %v", checked)
+	case checked.violations > 0:
+		t.Log("the checkers found the loss")
+	case strings.Contains(err.Error(), "wal: damage"):
 		t.Log("a node refuses its damaged WAL")
-	case err != nil:
-		t.Fatal(err)
-	case len(result.Violations) == 0:
-		t.Fatalf("no loss was found: %s", result.Line())
 	default:
-		t.Logf("%.300s", strings.Join(result.Violations, "\n"))
+		t.Fatal(err)
 	}
 }
