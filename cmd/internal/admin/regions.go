@@ -13,6 +13,7 @@ import (
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/store"
 	"braid/cmd/internal/task"
+	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/region/regionpb"
@@ -76,7 +77,7 @@ func (s *Server) SplitRegion(ctx context.Context, req *adminpb.SplitRegionReques
 			return nil, toStatus(fmt.Errorf("%w: %w", err, ErrRefused))
 		}
 		if last == nil || ctx.Err() == nil {
-			last = fmt.Errorf("no region begins at %q yet: region %d: %w", req.Key, d.ID, err)
+			last = fmt.Errorf("no region begins at %s yet: region %d: %w", mvcc.QuoteKey(req.Key), d.ID, err)
 		}
 		// An attempt that waited for locks kept writers waiting: they get as much time before the next one.
 		if task.Sleep(ctx, max(pause, time.Since(began))) != nil {

@@ -64,7 +64,7 @@ func (j *job) verify(ctx context.Context) (expired int64, _ error) {
 		}
 		for _, c := range batch {
 			if c.verb != verbCreate || c.lease == 0 || ttls[j.leases.actual(c.lease)] != 0 {
-				return status.Errorf(codes.FailedPrecondition, "the key %q changed during the restore: stop the prefix's clients", c.key)
+				return status.Errorf(codes.FailedPrecondition, "the key %s changed during the restore: stop the prefix's clients", mvcc.QuoteKey(c.key))
 			}
 		}
 		expired += int64(len(batch))

@@ -21,7 +21,7 @@ func (j *job) write(ctx context.Context, conn *grpc.ClientConn, batch []change) 
 		lease := c.lease
 		if lease != 0 && !c.attached {
 			if err := j.leases.prepare(ctx, conn, lease); err != nil {
-				return status.Errorf(status.Code(err), "failed to grant the lease of %q: %s", c.key, rpctypes.ErrorDesc(err))
+				return status.Errorf(status.Code(err), "failed to grant the lease of %s: %s", mvcc.QuoteKey(c.key), rpctypes.ErrorDesc(err))
 			}
 			lease = j.leases.actual(lease)
 		}
@@ -48,11 +48,11 @@ func (j *job) write(ctx context.Context, conn *grpc.ClientConn, batch []change) 
 	case tooLarge && first.verb != verbDelete: // the value leaves no room for the comparison
 		err = j.putUnconditionally(bounded, kv, req.Success[0].GetRequestPut(), first.read)
 	case err == nil && !resp.Succeeded:
-		return fmt.Errorf("%q or a key after it changed during the restore", first.key)
+		return fmt.Errorf("%s or a key after it changed during the restore", mvcc.QuoteKey(first.key))
 	}
 	if err != nil {
 		clear(j.leases.ready) // one may have expired
-		return status.Errorf(status.Code(err), "failed to %s %q: %s", first.verb, first.key, rpctypes.ErrorDesc(err))
+		return status.Errorf(status.Code(err), "failed to %s %s: %s", first.verb, mvcc.QuoteKey(first.key), rpctypes.ErrorDesc(err))
 	}
 	return nil
 }
