@@ -44,6 +44,14 @@ groups:
         annotations:
           summary: "The certificate in --{{ $labels.flag }} of {{ $labels.instance }} has expired or soon will."
           runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#availability
+      - alert: BraidMemberOnProbation
+        # The range bridges restarts, and the seconds in which a member with a narrow link leads again.
+        expr: max without (cause) (max_over_time(braid_probation_remaining_seconds[5m])) > 0
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is slow, is blocked or keeps restarting, so it is unfit to lead."
+          runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#availability
       - alert: BraidPeerLatencyHigh
         expr: histogram_quantile(0.9, rate(etcd_network_peer_round_trip_time_seconds_bucket{job=~".*braid.*"}[5m])) > 0.15
         for: 10m

@@ -50,7 +50,7 @@ func (n *Node) startGateway() error {
 		return err
 	}
 	settings := gateway.Config{
-		Auth: n.users, KV: n.router, Leases: n.leases, Cluster: &clusterView{n.store.Disk, n}, Membership: n.membership, Guard: n.standby, Limiter: n.limits, Logger: n.log, Registry: n.registry, Storage: n.metrics.storage,
+		Auth: n.users, KV: n.router, Leases: n.leases, Cluster: &clusterView{n.store.Disk, n}, Membership: n.membership, Guard: n.standby, Limiter: n.limits, Logger: n.log, Registry: n.registry.All, Storage: n.metrics.storage,
 		ExtensiveMetrics: cfg.Metrics == "extensive", MaxRequestBytes: int(cfg.MaxRequestBytes), MaxTxnOps: int(cfg.MaxTxnOps),
 		MaxConcurrentStreams: cfg.MaxConcurrentStreams, RequestTimeout: timeout,
 		MaxInFlight: n.memory.Requests, MaxInFlightBytes: n.memory.Writes, Memory: n.gatewayMemory(),

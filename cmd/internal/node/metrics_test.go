@@ -12,6 +12,8 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"braid/cmd/internal/diagnose/doctor"
+	"braid/cmd/internal/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/disk/diskspace"
 )
 
@@ -68,6 +70,23 @@ func (c *testCluster) awaitSeries(text string, nonzero bool) {
 	})
 }
 
+// expectDeclaredSeries checks that reports carry the series that the doctor's checks read. A misspelled one would be
+// unknown forever.
+func (c *testCluster) expectDeclaredSeries() {
+	c.t.Helper()
+	survey, err := c.nodes[0].n.survey.Examine(within(c.t), &doctorpb.ExamineRequest{})
+	c.noError(err)
+	for _, series := range doctor.Series() {
+		reports := func(m *doctorpb.Member) bool {
+			_, ok := m.Report.GetValues()[series]
+			return ok
+		}
+		if !slices.ContainsFunc(survey.Members, reports) {
+			c.t.Errorf("no member reports %s", series)
+		}
+	}
+}
+
 func TestClusterMetrics(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs a cluster")
@@ -101,6 +120,8 @@ func TestClusterMetrics(t *testing.T) {
 	})
 	// Likewise the recovery suite, which has a region with too few voters.
 	c.awaitSeries(strings.ReplaceAll(alerts, "braid_region_missing_voters", ""), false)
+
+	c.expectDeclaredSeries()
 
 	expectDown := func(count float64) {
 		t.Helper()

@@ -13,11 +13,11 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/diagnose/doctor"
 	"braid/cmd/internal/diagnose/health"
 	"braid/cmd/internal/diagnose/latency"
 	"braid/cmd/internal/diagnose/leaderlog"
@@ -65,7 +65,7 @@ type Node struct {
 	self     raftid.StoreID
 	cluster  uint64            // the cluster's id; hashing it anew for each answer's header would show in profiles
 	restored *restore.Restored // nil if the data directory was not
-	registry *prometheus.Registry
+	registry *survey.Registry
 	memory   resources.Plan
 	cpus     float64
 
@@ -169,7 +169,7 @@ func start(ctx context.Context, cfg *config.Config, t tuning) (*Node, error) {
 func startOnce(ctx context.Context, cfg *config.Config, t tuning) (*Node, error) {
 	n := &Node{
 		cfg: cfg, tuning: t, log: cfg.Log(), tasks: task.NewGroup(),
-		registry: prometheus.NewRegistry(), fatal: make(chan error, 1), replan: make(chan struct{}, 1),
+		registry: survey.NewRegistry(doctor.Series()), fatal: make(chan error, 1), replan: make(chan struct{}, 1),
 	}
 	n.planResources()
 	if err := n.start(ctx); err != nil {

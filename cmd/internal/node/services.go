@@ -226,7 +226,7 @@ func (n *Node) openDiagnostics() {
 		WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk, Audit: &n.auditLoss, Watches: n.watches, Leases: n.leases, Users: n.users,
 		Health: n.health, Logger: n.log, Serving: n.serving.Load, Revision: n.current, Scheduler: n.membership.SchedulerStatus,
 		Standby: n.standby.Report, Zones: n.zones, Usage: n.usage, Limits: n.limits, Requests: &n.latency, CPUs: n.cpus, CPUUsed: n.tuning.CPUUsed, MemoryBudget: n.memory.Bytes,
-		Generation: n.peering.Generation(), Rivals: reportRivals(n.peering), Certificates: certificates,
+		Generation: n.peering.Generation(), Rivals: reportRivals(n.peering), Certificates: certificates, Registry: n.registry,
 		Memory: func() budget.Stats {
 			if !n.serving.Load() { // the gateway may not exist yet
 				return budget.Stats{}

@@ -1,10 +1,12 @@
 package store
 
 import (
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
 	"go.uber.org/zap"
 
 	"braid/pd/pdpb/statspb"
@@ -30,14 +32,46 @@ type Fitness struct {
 }
 
 func newFitness(cfg *Config) *Fitness {
-	return &Fitness{cfg: cfg, origin: time.Now(), check: placement.SelfCheck{Rest: cfg.Rest}}
+	f := &Fitness{cfg: cfg, origin: time.Now(), check: placement.SelfCheck{Rest: cfg.Rest}}
+	cfg.Registry.MustRegister(f)
+	return f
 }
 
-// Verdict returns why the store is on probation, or nil.
-func (f *Fitness) Verdict() *statspb.Unfitness {
+// verdict returns why the store is on probation, or nil.
+func (f *Fitness) verdict() *statspb.Unfitness {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.check.Verdict(time.Since(f.origin))
+}
+
+var (
+	descProbation = prometheus.NewDesc("braid_probation_remaining_seconds",
+		"Time for which this member stays on probation unless the cause returns. Zero for all causes but the latest.", []string{"cause"}, nil)
+	descProbationRoundTrip = prometheus.NewDesc("braid_probation_round_trip_seconds",
+		"Round trip to half of its peers when this member was found slow. Zero unless it is on probation for that cause and has measured one.", nil, nil)
+)
+
+// Describe implements prometheus.Collector.
+func (f *Fitness) Describe(ch chan<- *prometheus.Desc) {
+	ch <- descProbation
+	ch <- descProbationRoundTrip
+}
+
+// Collect implements prometheus.Collector.
+func (f *Fitness) Collect(ch chan<- prometheus.Metric) {
+	verdict := f.verdict()
+	for cause, name := range statspb.Unfitness_Cause_name {
+		left := 0.0
+		if verdict != nil && verdict.Cause == statspb.Unfitness_Cause(cause) {
+			left = verdict.SecondsLeft
+		}
+		ch <- prometheus.MustNewConstMetric(descProbation, prometheus.GaugeValue, left, strings.ToLower(name))
+	}
+	roundTrip := 0.0
+	if verdict.GetCause() == statspb.Unfitness_SLOW {
+		roundTrip = float64(verdict.QuorumSeconds)
+	}
+	ch <- prometheus.MustNewConstMetric(descProbationRoundTrip, prometheus.GaugeValue, roundTrip)
 }
 
 // exchange takes the scheduler's request, and returns the verdict for the response.

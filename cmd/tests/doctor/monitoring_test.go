@@ -107,6 +107,7 @@ func TestMonitoringRules(t *testing.T) {
 		"RegionsUnavailable":     {"braid_regions_unavailable{}": one},
 		"ReplicasBehind":         {"braid_replicas_catching_up{}": one},
 		"ReplicasStalled":        {"braid_replicas_stalled{}": one},
+		"MemberOnProbation":      {`braid_probation_remaining_seconds{cause="restarts"}`: "60+0x62 stale 0 60+0x4"}, // it restarts again
 		"PeerLatencyHigh":        slow("etcd_network_peer_round_trip_time_seconds"),
 		"NoPDLeader":             {"etcd_server_has_leader{}": zero},
 		"OrderingStalled":        {"braid_order_lag_entries{}": one, "braid_order_cut{}": one},

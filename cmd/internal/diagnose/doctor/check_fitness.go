@@ -11,9 +11,34 @@ import (
 	"braid/pd/placement"
 )
 
+var (
+	probationLeft = map[statspb.Unfitness_Cause]series{
+		statspb.Unfitness_RESTARTS: declare(`braid_probation_remaining_seconds{cause="restarts"}`),
+		statspb.Unfitness_BLOCKED:  declare(`braid_probation_remaining_seconds{cause="blocked"}`),
+		statspb.Unfitness_SLOW:     declare(`braid_probation_remaining_seconds{cause="slow"}`),
+	}
+	probationRoundTrip = declare("braid_probation_round_trip_seconds")
+)
+
+// probation returns nil unless a member is known to be on probation. A member reports one cause at most.
+func probation(m *doctorpb.Member) *statspb.Unfitness {
+	for cause, remaining := range probationLeft {
+		left, known := remaining.of(m)
+		if !known || left <= 0 {
+			continue
+		}
+		u := &statspb.Unfitness{Cause: cause, SecondsLeft: left}
+		if roundTrip, known := probationRoundTrip.of(m); known {
+			u.QuorumSeconds = float32(roundTrip)
+		}
+		return u
+	}
+	return nil
+}
+
 // unfitMember reports a member that runs, but gets no leaders.
 func unfitMember(m *doctorpb.Member) *Finding {
-	u := m.Report.Unfit
+	u := probation(m)
 	if u == nil {
 		return nil
 	}

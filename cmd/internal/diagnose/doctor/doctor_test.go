@@ -13,7 +13,8 @@ import (
 	"braid/cmd/internal/config"
 	pb "braid/cmd/internal/diagnose/doctor/doctorpb"
 	"braid/cmd/internal/limit/limitpb"
-	"braid/pd/pdpb/statspb"
+	"braid/cmd/internal/standby/standbypb"
+	"braid/pd/placement"
 )
 
 // fixture has five nodes. The placement group and region 2 are on n1 to n3, region 3 is on n3 to n5.
@@ -66,7 +67,13 @@ func (s fixture) kill(ids ...uint64) {
 	})
 }
 
-func TestFindings(t *testing.T) {
+type findingCase struct {
+	name, want string // want is the status, then each finding's code, node and regions
+	change     func(fixture)
+}
+
+// findingCases must produce each finding with each of its severities and areas, because the manual lists those.
+func findingCases() []findingCase {
 	history := func(storage *pb.Storage) func(fixture) {
 		return func(s fixture) { s.each(func(r *pb.NodeReport) { r.Revision, r.Storage = 500_000, storage }) }
 	}
@@ -90,10 +97,16 @@ func TestFindings(t *testing.T) {
 			s.node(1).Scheduler = &adminpb.SchedulerStatusResponse{Operators: []*adminpb.Operator{o}}
 		}
 	}
-	for _, tc := range []struct {
-		name, want string // want is the status, then each finding's code, node and regions
-		change     func(fixture)
-	}{
+	standby := func(status *standbypb.StatusResponse, phase standbypb.Phase, switched bool) func(fixture) {
+		status.State = &standbypb.State{Phase: phase, Loaded: true, ClientsSwitched: switched}
+		return func(s fixture) { s.each(func(r *pb.NodeReport) { r.Standby = status }) }
+	}
+	alarm := func(member uint64, kind string) func(fixture) {
+		return func(s fixture) {
+			s.each(func(r *pb.NodeReport) { r.Alarms = []*pb.Alarm{{Member: member, Type: kind}} })
+		}
+	}
+	return []findingCase{
 		{"writes in flight", "healthy", func(fixture) {}},
 		{"dead node", "warning node-down@n5", func(s fixture) { s.kill(5) }},
 		{"region without quorum", "critical no-quorum[3] node-down@n4 node-down@n5", func(s fixture) { s.kill(4, 5) }},
@@ -140,9 +153,9 @@ func TestFindings(t *testing.T) {
 		{"quota", "warning quota-nearly-full@n2", func(s fixture) { s.node(2).Storage = &pb.Storage{LogicalBytes: 90, QuotaBytes: 100} }},
 		{"write stall", "warning write-stall@n2", func(s fixture) { s.node(2).Storage.WriteStalled = true }},
 		{"memory", "warning memory-pressure@n2", func(s fixture) { s.node(2).Recent.MemoryRefusals = 3 }},
-		{"alarm", "critical alarm@n2", func(s fixture) {
-			s.each(func(r *pb.NodeReport) { r.Alarms = []*pb.Alarm{{Member: 2, Type: "NOSPACE"}} })
-		}},
+		{"alarm", "critical alarm@n2", alarm(2, "NOSPACE")},
+		{"corruption alarm", "critical alarm@n2", alarm(2, "CORRUPT")},
+		{"fence", "critical fenced", alarm(99, "CORRUPT")},
 		{"never compacted", "warning no-compaction", history(&pb.Storage{LiveKeys: 100_000})},
 		{"compactions stopped", "warning no-compaction", history(&pb.Storage{CompactRevision: 5, CompactAgeSeconds: 7200})},
 		{"compacted by a client", "healthy", history(&pb.Storage{CompactRevision: 5, CompactAgeSeconds: 300})},
@@ -185,8 +198,12 @@ func TestFindings(t *testing.T) {
 			s.node(2).ExpiringCertificates = []*pb.Certificate{{Flag: "cert-file", Path: "/a", SecondsLeft: 3600}, {Flag: "peer-cert-file", Path: "/b", SecondsLeft: -1}}
 		}},
 		{"far member", "warning unfit-member@n2", func(s fixture) {
-			s.node(2).Unfit = &statspb.Unfitness{Cause: statspb.Unfitness_SLOW, SecondsLeft: 60, QuorumSeconds: 0.08}
+			s.node(2).Values = map[string]float64{`braid_probation_remaining_seconds{cause="slow"}`: 60}
 		}},
+		{"probation is over", "healthy", func(s fixture) {
+			s.node(2).Values = map[string]float64{`braid_probation_remaining_seconds{cause="slow"}`: 0}
+		}},
+		{"unread metrics", "warning no-report@n2", func(s fixture) { s.node(2).ValuesError = "no result" }},
 		{"blocked data", "warning blocked-data@n2", func(s fixture) { s.node(2).BlockedTo = []uint64{1, 3} }},
 		{"wrong MTU", "warning large-packets-lost@n3", func(s fixture) {
 			s.node(1).LargePacketsLost, s.node(2).LargePacketsLost, s.node(3).LargePacketsLost = []uint64{3}, []uint64{3}, []uint64{1}
@@ -195,8 +212,30 @@ func TestFindings(t *testing.T) {
 		{"no inodes", "warning disk-nearly-full@n2", func(s fixture) { s.node(2).Disk.Filling, s.node(2).Disk.LacksInodes = true, true }},
 		{"old operator", "warning operator-stuck[2]", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600})},
 		{"finished operator", "healthy", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600, Result: "done"})},
+		{"misread retention", "warning compaction-retention@n2", func(s fixture) { s.node(2).Storage.RetentionWarning = "read as hours" }},
+		{"waiting writes", "warning overloaded", func(s fixture) { s.node(2).Overload = &pb.Overload{Waiting: 9, WaitSeconds: 1} }},
+		{"rival", "critical two-generations", func(s fixture) { s.node(2).Rivals = []*pb.Rival{{Node: "http://old", Generation: "1"}} }},
+		{"missing voter", "warning too-few-voters[3]", func(s fixture) { s.RegionVoters, s.Regions[1].Peers = 3, s.Regions[1].Peers[:2] }},
+		{"single voter", "critical too-few-voters[3]", func(s fixture) {
+			s.RegionVoters, s.Regions[1].Peers = 3, s.Regions[1].Peers[:1]
+			s.node(1).Scheduler = &adminpb.SchedulerStatusResponse{Waits: []*adminpb.Wait{{Group: 3, Reason: placement.WaitNoSpace}}}
+		}},
+		{"two voters in one zone", "warning zone-risk[3]", func(s fixture) {
+			for i, zone := range []string{"a", "b", "c", "a", "a"} {
+				s.Members[i].Report.Zone = zone
+			}
+		}},
+		{"lagging standby", "warning standby-lagging", standby(&standbypb.StatusResponse{LagSeconds: 31}, standbypb.Phase_FOLLOWING, false)},
+		{"failed standby", "critical standby-failed", standby(&standbypb.StatusResponse{}, standbypb.Phase_FAILED, false)},
+		{"cut-over", "warning standby-cutover", standby(&standbypb.StatusResponse{}, standbypb.Phase_CUTOVER, true)},
+		{"aborted cut-over", "warning standby-clients-switched", standby(&standbypb.StatusResponse{}, standbypb.Phase_FOLLOWING, true)},
+		{"outdated users", "warning standby-refuses-clients", standby(&standbypb.StatusResponse{UsersOutdated: true}, standbypb.Phase_FOLLOWING, false)},
 		{"sparse report", "healthy", func(s fixture) { s.node(1).Disk, s.node(1).Storage, s.node(1).Recent = nil, nil, nil }},
-	} {
+	}
+}
+
+func TestFindings(t *testing.T) {
+	for _, tc := range findingCases() {
 		s := healthy()
 		tc.change(s)
 		d := Diagnose(s.Survey)

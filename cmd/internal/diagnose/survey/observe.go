@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -58,9 +59,12 @@ func (s *Service) report(ctx context.Context, _ *doctorpb.ExamineRequest) (*doct
 func (s *Service) observe(ctx context.Context) (*doctorpb.NodeReport, error) {
 	before, replicas, backlogs := reading{time.Now(), s.counters()}, s.replicas(), s.cfg.Watches.Backlogs()
 	var rivals []*doctorpb.Rival
-	var search sync.WaitGroup
-	defer search.Wait()
-	search.Go(func() { rivals = s.cfg.Rivals(ctx) })
+	var values map[string]float64
+	var valuesErr error
+	var background sync.WaitGroup
+	defer background.Wait()
+	background.Go(func() { rivals = s.cfg.Rivals(ctx) })
+	background.Go(func() { values, valuesErr = s.cfg.Registry.values(Observation) })
 	var keys keyCounter
 	stop := s.cfg.Host.TapKeys(keys.sample)
 	defer stop()
@@ -102,7 +106,6 @@ func (s *Service) observe(ctx context.Context) (*doctorpb.NodeReport, error) {
 	}
 	slices.SortFunc(r.Replicas, func(a, b *doctorpb.Replica) int { return cmp.Compare(a.Group, b.Group) })
 	r.DownSince = map[uint64]int64{}
-	r.Unfit = s.cfg.Store.Leaders.Fitness.Verdict()
 	paths := s.cfg.Network.Paths()
 	for _, m := range s.cfg.Peers.Table().Members {
 		if paths[m.ID].Blocked {
@@ -119,8 +122,11 @@ func (s *Service) observe(ctx context.Context) (*doctorpb.NodeReport, error) {
 			r.Reachable = append(r.Reachable, uint64(m.ID))
 		}
 	}
-	search.Wait()
-	r.Rivals = rivals
+	background.Wait()
+	r.Rivals, r.Values = rivals, values
+	if valuesErr != nil {
+		r.ValuesError = strings.ToValidUTF8("failed to read the node's metrics: "+valuesErr.Error(), "?")
+	}
 	return r, nil
 }
 

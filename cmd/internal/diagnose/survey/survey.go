@@ -49,8 +49,8 @@ import (
 )
 
 const (
-	// Observation is how long a node observes itself. It outlasts an election.
-	Observation = 2 * time.Second
+	// Observation is how long a node observes itself.
+	Observation = doctor.Observation
 	// responseTimeout is how much longer a node may take to respond.
 	responseTimeout = 3 * time.Second
 )
@@ -91,6 +91,7 @@ type Config struct {
 	Requests  *latency.Counter
 	Usage     *usage.Service
 	Limits    *limit.Service
+	Registry  *Registry
 	Logger    *zap.Logger
 
 	Certificates trust.Certificates

@@ -13,7 +13,6 @@ import (
 	limitpb "braid/cmd/internal/limit/limitpb"
 	standbypb "braid/cmd/internal/standby/standbypb"
 	usagepb "braid/cmd/internal/usage/usagepb"
-	statspb "braid/pd/pdpb/statspb"
 	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
 	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
@@ -531,11 +530,14 @@ type NodeReport struct {
 	Rivals               []*Rival                         `protobuf:"bytes,26,rep,name=rivals,proto3" json:"rivals,omitempty"`
 	AdvertisedPeerUrls   []string                         `protobuf:"bytes,27,rep,name=advertised_peer_urls,json=advertisedPeerUrls,proto3" json:"advertised_peer_urls,omitempty"` // absent before release 0.7
 	ExpiringCertificates []*Certificate                   `protobuf:"bytes,28,rep,name=expiring_certificates,json=expiringCertificates,proto3" json:"expiring_certificates,omitempty"`
-	Unfit                *statspb.Unfitness               `protobuf:"bytes,33,opt,name=unfit,proto3" json:"unfit,omitempty"`                                                         // why the scheduler gives the node no leaders
 	BlockedTo            []uint64                         `protobuf:"varint,34,rep,packed,name=blocked_to,json=blockedTo,proto3" json:"blocked_to,omitempty"`                        // live members that its data does not reach
 	LargePacketsLost     []uint64                         `protobuf:"varint,35,rep,packed,name=large_packets_lost,json=largePacketsLost,proto3" json:"large_packets_lost,omitempty"` // members with which it can exchange only small packets
-	unknownFields        protoimpl.UnknownFields
-	sizeCache            protoimpl.SizeCache
+	// The series of /metrics that the doctor's checks declare, at the start of the observation. A new number belongs
+	// here, and needs no field. An absent series is unknown, not zero; releases before 0.7 send none.
+	Values        map[string]float64 `protobuf:"bytes,36,rep,name=values,proto3" json:"values,omitempty" protobuf_key:"bytes,1,opt,name=key" protobuf_val:"fixed64,2,opt,name=value"`
+	ValuesError   string             `protobuf:"bytes,37,opt,name=values_error,json=valuesError,proto3" json:"values_error,omitempty"` // why some may be absent
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
 }
 
 func (x *NodeReport) Reset() {
@@ -785,13 +787,6 @@ func (x *NodeReport) GetExpiringCertificates() []*Certificate {
 	return nil
 }
 
-func (x *NodeReport) GetUnfit() *statspb.Unfitness {
-	if x != nil {
-		return x.Unfit
-	}
-	return nil
-}
-
 func (x *NodeReport) GetBlockedTo() []uint64 {
 	if x != nil {
 		return x.BlockedTo
@@ -804,6 +799,20 @@ func (x *NodeReport) GetLargePacketsLost() []uint64 {
 		return x.LargePacketsLost
 	}
 	return nil
+}
+
+func (x *NodeReport) GetValues() map[string]float64 {
+	if x != nil {
+		return x.Values
+	}
+	return nil
+}
+
+func (x *NodeReport) GetValuesError() string {
+	if x != nil {
+		return x.ValuesError
+	}
+	return ""
 }
 
 type Certificate struct {
@@ -2005,7 +2014,7 @@ type History_Period struct {
 
 func (x *History_Period) Reset() {
 	*x = History_Period{}
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[24]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[25]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -2017,7 +2026,7 @@ func (x *History_Period) String() string {
 func (*History_Period) ProtoMessage() {}
 
 func (x *History_Period) ProtoReflect() protoreflect.Message {
-	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[24]
+	mi := &file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes[25]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -2044,7 +2053,7 @@ var File_cmd_internal_diagnose_doctor_doctorpb_doctor_proto protoreflect.FileDes
 
 const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\n" +
-	"2cmd/internal/diagnose/doctor/doctorpb/doctor.proto\x12\x0fbraid.doctor.v1\x1a&cmd/internal/limit/limitpb/limit.proto\x1a&cmd/internal/admin/adminpb/admin.proto\x1a*cmd/internal/admin/adminpb/scheduler.proto\x1a,cmd/internal/standby/standbypb/standby.proto\x1a&cmd/internal/usage/usagepb/usage.proto\x1a\x1bpd/pdpb/statspb/stats.proto\"\x10\n" +
+	"2cmd/internal/diagnose/doctor/doctorpb/doctor.proto\x12\x0fbraid.doctor.v1\x1a&cmd/internal/limit/limitpb/limit.proto\x1a&cmd/internal/admin/adminpb/admin.proto\x1a*cmd/internal/admin/adminpb/scheduler.proto\x1a,cmd/internal/standby/standbypb/standby.proto\x1a&cmd/internal/usage/usagepb/usage.proto\"\x10\n" +
 	"\x0eExamineRequest\"\x8e\x04\n" +
 	"\x06Survey\x12\x1d\n" +
 	"\n" +
@@ -2089,7 +2098,7 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x1b\n" +
 	"\tstart_key\x18\x02 \x01(\fR\bstartKey\x12\x17\n" +
 	"\aend_key\x18\x03 \x01(\fR\x06endKey\x12*\n" +
-	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xdd\f\n" +
+	"\x05peers\x18\x04 \x03(\v2\x14.braid.admin.v1.PeerR\x05peers\"\xd1\r\n" +
 	"\n" +
 	"NodeReport\x12\x18\n" +
 	"\aversion\x18\x01 \x01(\tR\aversion\x12\x12\n" +
@@ -2126,14 +2135,18 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"audit_loss\x18\x19 \x01(\v2\x1a.braid.doctor.v1.AuditLossR\tauditLoss\x12.\n" +
 	"\x06rivals\x18\x1a \x03(\v2\x16.braid.doctor.v1.RivalR\x06rivals\x120\n" +
 	"\x14advertised_peer_urls\x18\x1b \x03(\tR\x12advertisedPeerUrls\x12Q\n" +
-	"\x15expiring_certificates\x18\x1c \x03(\v2\x1c.braid.doctor.v1.CertificateR\x14expiringCertificates\x12/\n" +
-	"\x05unfit\x18! \x01(\v2\x19.braid.stats.v1.UnfitnessR\x05unfit\x12\x1d\n" +
+	"\x15expiring_certificates\x18\x1c \x03(\v2\x1c.braid.doctor.v1.CertificateR\x14expiringCertificates\x12\x1d\n" +
 	"\n" +
 	"blocked_to\x18\" \x03(\x04R\tblockedTo\x12,\n" +
-	"\x12large_packets_lost\x18# \x03(\x04R\x10largePacketsLost\x1a<\n" +
+	"\x12large_packets_lost\x18# \x03(\x04R\x10largePacketsLost\x12?\n" +
+	"\x06values\x18$ \x03(\v2'.braid.doctor.v1.NodeReport.ValuesEntryR\x06values\x12!\n" +
+	"\fvalues_error\x18% \x01(\tR\vvaluesError\x1a<\n" +
 	"\x0eDownSinceEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
-	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\"X\n" +
+	"\x05value\x18\x02 \x01(\x03R\x05value:\x028\x01\x1a9\n" +
+	"\vValuesEntry\x12\x10\n" +
+	"\x03key\x18\x01 \x01(\tR\x03key\x12\x14\n" +
+	"\x05value\x18\x02 \x01(\x01R\x05value:\x028\x01J\x04\b!\x10\"\"X\n" +
 	"\vCertificate\x12\x12\n" +
 	"\x04flag\x18\x01 \x01(\tR\x04flag\x12\x12\n" +
 	"\x04path\x18\x02 \x01(\tR\x04path\x12!\n" +
@@ -2253,7 +2266,7 @@ func file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDescGZIP() []byt
 }
 
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_enumTypes = make([]protoimpl.EnumInfo, 1)
-var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 25)
+var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_msgTypes = make([]protoimpl.MessageInfo, 26)
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(ReplicaFault_Kind)(0),                  // 0: braid.doctor.v1.ReplicaFault.Kind
 	(*ExamineRequest)(nil),                  // 1: braid.doctor.v1.ExamineRequest
@@ -2280,22 +2293,22 @@ var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_goTypes = []any{
 	(*RequestHistory)(nil),                  // 22: braid.doctor.v1.RequestHistory
 	(*Requests)(nil),                        // 23: braid.doctor.v1.Requests
 	nil,                                     // 24: braid.doctor.v1.NodeReport.DownSinceEntry
-	(*History_Period)(nil),                  // 25: braid.doctor.v1.History.Period
-	(*usagepb.Report)(nil),                  // 26: braid.usage.v1.Report
-	(*adminpb.Peer)(nil),                    // 27: braid.admin.v1.Peer
-	(*adminpb.SchedulerStatusResponse)(nil), // 28: braid.admin.v1.SchedulerStatusResponse
-	(*standbypb.StatusResponse)(nil),        // 29: braid.standby.v1.StatusResponse
-	(*limitpb.Tenant)(nil),                  // 30: braid.limit.v1.Tenant
-	(*statspb.Unfitness)(nil),               // 31: braid.stats.v1.Unfitness
+	nil,                                     // 25: braid.doctor.v1.NodeReport.ValuesEntry
+	(*History_Period)(nil),                  // 26: braid.doctor.v1.History.Period
+	(*usagepb.Report)(nil),                  // 27: braid.usage.v1.Report
+	(*adminpb.Peer)(nil),                    // 28: braid.admin.v1.Peer
+	(*adminpb.SchedulerStatusResponse)(nil), // 29: braid.admin.v1.SchedulerStatusResponse
+	(*standbypb.StatusResponse)(nil),        // 30: braid.standby.v1.StatusResponse
+	(*limitpb.Tenant)(nil),                  // 31: braid.limit.v1.Tenant
 }
 var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
 	4,  // 0: braid.doctor.v1.Survey.members:type_name -> braid.doctor.v1.Member
 	5,  // 1: braid.doctor.v1.Survey.pd:type_name -> braid.doctor.v1.Group
 	5,  // 2: braid.doctor.v1.Survey.regions:type_name -> braid.doctor.v1.Group
-	26, // 3: braid.doctor.v1.Survey.usage:type_name -> braid.usage.v1.Report
+	27, // 3: braid.doctor.v1.Survey.usage:type_name -> braid.usage.v1.Report
 	3,  // 4: braid.doctor.v1.Survey.rivals:type_name -> braid.doctor.v1.Rival
 	6,  // 5: braid.doctor.v1.Member.report:type_name -> braid.doctor.v1.NodeReport
-	27, // 6: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
+	28, // 6: braid.doctor.v1.Group.peers:type_name -> braid.admin.v1.Peer
 	10, // 7: braid.doctor.v1.NodeReport.replicas:type_name -> braid.doctor.v1.Replica
 	13, // 8: braid.doctor.v1.NodeReport.observed:type_name -> braid.doctor.v1.Activity
 	13, // 9: braid.doctor.v1.NodeReport.recent:type_name -> braid.doctor.v1.Activity
@@ -2305,20 +2318,20 @@ var file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_depIdxs = []int32{
 	17, // 13: braid.doctor.v1.NodeReport.watch_backlogs:type_name -> braid.doctor.v1.WatchBacklog
 	18, // 14: braid.doctor.v1.NodeReport.hot_keys:type_name -> braid.doctor.v1.KeyLoad
 	19, // 15: braid.doctor.v1.NodeReport.alarms:type_name -> braid.doctor.v1.Alarm
-	28, // 16: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
+	29, // 16: braid.doctor.v1.NodeReport.scheduler:type_name -> braid.admin.v1.SchedulerStatusResponse
 	12, // 17: braid.doctor.v1.NodeReport.faults:type_name -> braid.doctor.v1.ReplicaFault
-	29, // 18: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
+	30, // 18: braid.doctor.v1.NodeReport.standby:type_name -> braid.standby.v1.StatusResponse
 	24, // 19: braid.doctor.v1.NodeReport.down_since:type_name -> braid.doctor.v1.NodeReport.DownSinceEntry
 	9,  // 20: braid.doctor.v1.NodeReport.overload:type_name -> braid.doctor.v1.Overload
-	30, // 21: braid.doctor.v1.NodeReport.tenants:type_name -> braid.limit.v1.Tenant
+	31, // 21: braid.doctor.v1.NodeReport.tenants:type_name -> braid.limit.v1.Tenant
 	8,  // 22: braid.doctor.v1.NodeReport.audit_loss:type_name -> braid.doctor.v1.AuditLoss
 	3,  // 23: braid.doctor.v1.NodeReport.rivals:type_name -> braid.doctor.v1.Rival
 	7,  // 24: braid.doctor.v1.NodeReport.expiring_certificates:type_name -> braid.doctor.v1.Certificate
-	31, // 25: braid.doctor.v1.NodeReport.unfit:type_name -> braid.stats.v1.Unfitness
+	25, // 25: braid.doctor.v1.NodeReport.values:type_name -> braid.doctor.v1.NodeReport.ValuesEntry
 	11, // 26: braid.doctor.v1.Replica.positions:type_name -> braid.doctor.v1.Positions
 	11, // 27: braid.doctor.v1.Replica.before:type_name -> braid.doctor.v1.Positions
 	0,  // 28: braid.doctor.v1.ReplicaFault.kind:type_name -> braid.doctor.v1.ReplicaFault.Kind
-	25, // 29: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
+	26, // 29: braid.doctor.v1.History.periods:type_name -> braid.doctor.v1.History.Period
 	22, // 30: braid.doctor.v1.History.requests:type_name -> braid.doctor.v1.RequestHistory
 	23, // 31: braid.doctor.v1.RequestHistory.periods:type_name -> braid.doctor.v1.Requests
 	1,  // 32: braid.doctor.v1.Doctor.Examine:input_type -> braid.doctor.v1.ExamineRequest
@@ -2341,7 +2354,7 @@ func file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc), len(file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc)),
 			NumEnums:      1,
-			NumMessages:   25,
+			NumMessages:   26,
 			NumExtensions: 0,
 			NumServices:   1,
 		},
