@@ -42,3 +42,17 @@ func TestTablesKeepTheirFields(t *testing.T) {
 		}
 	}
 }
+
+func TestStoreListNamesUnfitStores(t *testing.T) {
+	st := &adminpb.ClusterStatusResponse{Stores: []*adminpb.StoreStatus{{Id: 1, Name: "n1"}, {Id: 2, Name: "n2", Unfit: true}}}
+	var text, asJSON strings.Builder
+	if err := errors.Join(printStores(&text, st), printStoresJSON(&asJSON, st)); err != nil {
+		t.Fatal(err)
+	}
+	if got := text.String(); !strings.Contains(got, "\nn2 is on probation") || strings.Count(got, "probation") != 1 {
+		t.Errorf("the table does not name n2 alone:\n%s", got)
+	}
+	if got := asJSON.String(); strings.Count(got, `"unfit"`) != 1 {
+		t.Errorf("the JSON does not mark one store:\n%s", got)
+	}
+}

@@ -211,6 +211,11 @@ func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 		setting = "single group with a replica on every member"
 	}
 	text, n := fmt.Sprintf("\ncluster version %d; %s\n", st.ClusterVersion, setting), statusNames(st)
+	for _, s := range st.Stores {
+		if s.Unfit {
+			text += n.of(s.Id) + " is on probation and unfit to lead; braid doctor says why\n"
+		}
+	}
 	text += copying.Line(st.Progress)
 	for _, m := range st.Moves[:min(len(st.Moves), listedMax)] {
 		text += fmt.Sprintf("%s: moving from %s to %s: %s\n", groupName(m.Region), n.of(m.FromStore), n.of(m.ToStore), moveProgress(m))
@@ -239,6 +244,7 @@ type storeJSON struct {
 	PDRole   string            `json:"pdRole"`
 	Disk     *storeDiskJSON    `json:"disk,omitempty"`
 	Incoming *copying.Incoming `json:"incoming,omitempty"`
+	Unfit    bool              `json:"unfit,omitempty"`
 }
 
 type storeDiskJSON struct {
@@ -252,7 +258,7 @@ func storeToJSON(s *adminpb.StoreStatus) storeJSON {
 	if d := s.Disk; d != nil {
 		disk = &storeDiskJSON{d.LogicalBytes, d.PhysicalBytes, d.AvailableBytes}
 	}
-	return storeJSON{newMemberJSON(s.Id, s.Name), s.State, s.Alive, s.Replicas, s.Learners, s.Leaders, s.PdRole, disk, copying.IncomingFrom(s.Incoming)}
+	return storeJSON{newMemberJSON(s.Id, s.Name), s.State, s.Alive, s.Replicas, s.Learners, s.Leaders, s.PdRole, disk, copying.IncomingFrom(s.Incoming), s.Unfit}
 }
 
 // printStoresJSON prints ids as numbers, like the other commands and unlike protojson.

@@ -63,6 +63,7 @@ type Config struct {
 	Sizer          host.Sizer
 	Placement      Placement
 	NameOf         func(raftid.StoreID) string // of a removed member
+	Unfit          func(raftid.StoreID) bool   // as of its last probe
 	RequestTimeout time.Duration
 	Logger         *zap.Logger
 }

@@ -1718,6 +1718,7 @@ type StoreStatus struct {
 	PdRole        string                 `protobuf:"bytes,8,opt,name=pd_role,json=pdRole,proto3" json:"pd_role,omitempty"` // "leader", a peer's role, or empty without a replica of the placement group
 	Disk          *StoreDisk             `protobuf:"bytes,9,opt,name=disk,proto3" json:"disk,omitempty"`                   // unset if the store did not respond
 	Incoming      *Backlog               `protobuf:"bytes,10,opt,name=incoming,proto3" json:"incoming,omitempty"`          // unset if the scheduler did not respond
+	Unfit         bool                   `protobuf:"varint,11,opt,name=unfit,proto3" json:"unfit,omitempty"`               // its probes say that it should lead nothing; never set by or for releases before 0.7
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1820,6 +1821,13 @@ func (x *StoreStatus) GetIncoming() *Backlog {
 		return x.Incoming
 	}
 	return nil
+}
+
+func (x *StoreStatus) GetUnfit() bool {
+	if x != nil {
+		return x.Unfit
+	}
+	return false
 }
 
 type StoreDisk struct {
@@ -2180,7 +2188,7 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\aregions\x18\x02 \x01(\x04R\aregions\x12)\n" +
 	"\x10regions_resizing\x18\x03 \x01(\x04R\x0fregionsResizing\x12\x1f\n" +
 	"\vpd_resizing\x18\x04 \x01(\bR\n" +
-	"pdResizing\"\xac\x02\n" +
+	"pdResizing\"\xc2\x02\n" +
 	"\vStoreStatus\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x04R\x02id\x12\x12\n" +
 	"\x04name\x18\x02 \x01(\tR\x04name\x12\x14\n" +
@@ -2192,7 +2200,8 @@ const file_cmd_internal_admin_adminpb_admin_proto_rawDesc = "" +
 	"\apd_role\x18\b \x01(\tR\x06pdRole\x12-\n" +
 	"\x04disk\x18\t \x01(\v2\x19.braid.admin.v1.StoreDiskR\x04disk\x123\n" +
 	"\bincoming\x18\n" +
-	" \x01(\v2\x17.braid.admin.v1.BacklogR\bincoming\"\x94\x01\n" +
+	" \x01(\v2\x17.braid.admin.v1.BacklogR\bincoming\x12\x14\n" +
+	"\x05unfit\x18\v \x01(\bR\x05unfit\"\x94\x01\n" +
 	"\tStoreDisk\x12#\n" +
 	"\rlogical_bytes\x18\x01 \x01(\x04R\flogicalBytes\x12%\n" +
 	"\x0ephysical_bytes\x18\x02 \x01(\x04R\rphysicalBytes\x12'\n" +
