@@ -3,6 +3,9 @@
 //	kubernetes [flags] CHECK...
 //
 //	storage       Kubernetes' own storage tests, a new store for each test
+//	linearizability
+//	              Kubernetes' own test of concurrent requests and watches against its model, on
+//	              three nodes with each object in a region of its own
 //	load          N objects created, listed, paged, watched, updated and deleted through a
 //	              kube-apiserver; every count is judged
 //	load2         the same with two of them, of which one is killed and started again
@@ -10,7 +13,7 @@
 //	              with the store (KUBE_WATCHCACHE_CONSISTENCY_CHECKER)
 //	controllers   a controller-manager, a scheduler and 300 pods on nodes whose kubelets are played
 //
-// All but storage run on three nodes with /registry split into some fifty regions, one boundary in
+// The others run on three nodes with /registry split into some fifty regions, one boundary in
 // the midst of the objects. With -kill the nodes are killed (-9) in turn meanwhile and started
 // again. Wherever there is a kube-apiserver, its consistent reads must have been answered from its
 // watch caches: a read that fell back to the store waited for three seconds in vain for word that
@@ -55,6 +58,7 @@ type check struct {
 
 var checks = []check{
 	{"storage", storage, nil},
+	{"linearizability", linearizability, nil},
 	{"load", load, []string{"kload", "kube-apiserver"}},
 	{"load2", load, []string{"kload", "kube-apiserver"}},
 	{"consistency", consistency, []string{"kload", "kube-apiserver"}},
@@ -62,6 +66,7 @@ var checks = []check{
 }
 
 func main() {
+	exitIfEtcd()
 	var o options
 	flag.StringVar(&o.braid, "braid", "", "braid binary (default: built from this repository)")
 	flag.StringVar(&o.suites, "suites", cmp.Or(os.Getenv("KUBERNETES_SUITES"), "kubernetes/run"), "program that runs Kubernetes' tests and the load")
