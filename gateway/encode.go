@@ -23,8 +23,8 @@ type hugeMessage struct {
 	pieces *[][]byte
 }
 
-// encodeHuge is encode for a response that may be consumed.
-func (t *transfer) encodeHuge(m proto.Message, size int) (hugeMessage, error) {
+// encodeHuge is encode for a response that may be consumed. overhead is MemoryLimits.SendOverhead.
+func (t *transfer) encodeHuge(m proto.Message, size int, overhead float64) (hugeMessage, error) {
 	pieces, err := encodeConsuming(m, size)
 	if err != nil {
 		t.end()
@@ -32,7 +32,8 @@ func (t *transfer) encodeHuge(m proto.Message, size int) (hugeMessage, error) {
 	}
 	e := hugeMessage{&encodedMessage{transfer: t}, &pieces}
 	t.size = int64(size)
-	t.hold.Resize(t.size)
+	t.overhead.Store(int64(overhead * float64(size)))
+	t.hold.Resize(t.size + t.overhead.Load())
 	t.traffic.progress()
 	runtime.AddCleanup(e.sent, (*transfer).end, t)
 	return e, nil

@@ -24,6 +24,9 @@ type MemoryLimits struct {
 	ResponseMax int64
 	// Responses is shared by all other responses that are being built. Default 128 MiB.
 	Responses int64
+	// SendOverhead is the share of its size, at most 1, that a response of over 4 MiB is charged in addition while it
+	// is sent. It bounds the memory that slow clients can hold without lowering ResponseMax.
+	SendOverhead float64
 	// Events is for watch responses that clients have not received. Default 256 MiB.
 	Events int64
 	// Uploads is for large requests, and as much again for the beginnings of those that wait. Default 128 MiB.
@@ -158,7 +161,7 @@ func (s *Server) chargeResponse(ctx context.Context, account *budget.Account, re
 		return resp, nil
 	}
 	if onlyReads(req) && size > 4*pieceBytes { // a write's response may be shared with its region
-		return t.encodeHuge(m, size)
+		return t.encodeHuge(m, size, s.cfg.Memory.SendOverhead)
 	}
 	return t.encode(m, size)
 }

@@ -325,3 +325,25 @@ func TestSentMessagesAreNotReused(t *testing.T) {
 		t.Errorf("%d messages, %v", messages, err)
 	}
 }
+
+func TestUnsentHugeResponseIsChargedItsOverhead(t *testing.T) {
+	f := startTight(t, func(c *gateway.Config) { c.Memory.SendOverhead = 0.5 })
+	const keys = 70
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	s, err := f.dialStalling().NewStream(ctx, &grpc.StreamDesc{}, pb.KV_Range_FullMethodName)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := s.SendMsg(firstKeys(keys)); err != nil {
+		t.Fatal(err)
+	}
+	if header, err := s.Header(); header == nil {
+		t.Fatalf("the response did not begin: %v", err)
+	}
+	if ratio := float64(f.server.ResponseMemory().Used) / (keys * 64 << 10); ratio < 1.5 || ratio > 1.51 {
+		t.Errorf("the response is charged %.3f times its values", ratio)
+	}
+	cancel()
+	f.awaitFree()
+}

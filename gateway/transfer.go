@@ -20,15 +20,16 @@ import (
 
 // A transfer is memory that stays charged until a client has received or sent a large message.
 type transfer struct {
-	all     *transfers
-	traffic *traffic
-	pool    *budget.Pool // nil for a snapshot
-	hold    *budget.Hold
-	began   time.Time
-	sent    int64        // by its connection, before it began
-	size    int64        // of the message that it sends
-	bytes   atomic.Int64 // of the hold, once it is slow
-	ended   chan struct{}
+	all      *transfers
+	traffic  *traffic
+	pool     *budget.Pool // nil for a snapshot
+	hold     *budget.Hold
+	began    time.Time
+	sent     int64        // by its connection, before it began
+	size     int64        // of the message that it sends
+	bytes    atomic.Int64 // of the hold, once it is slow
+	overhead atomic.Int64 // bytes of the hold that are not sent
+	ended    chan struct{}
 }
 
 // transfers is the set of a server's unfinished transfers.
@@ -155,7 +156,7 @@ func (s *Server) makeRoom(pool *budget.Pool, name string, need budget.Stats) boo
 		case stalled >= s.stallMax():
 			s.evict(t, name)
 			return true
-		case !need.Urgent && pool == s.pools.responses && stalled < 5*slowAfter && endsWithin(s.stallMax(), bytes, t.traffic.conn.sent.Load()-t.sent, time.Since(t.began)):
+		case !need.Urgent && pool == s.pools.responses && stalled < 5*slowAfter && endsWithin(s.stallMax(), bytes-t.overhead.Load(), t.traffic.conn.sent.Load()-t.sent, time.Since(t.began)):
 			// The node's own link may be the slow one. Closing this download would only add its retry.
 		case need.Blocked && s.late(t) && (pool != nil || time.Since(t.began) >= s.stallMax()): // a snapshot is costly to repeat
 			if late, keep = late+1, keep-bytes; victim == nil || cmp.Or(cmp.Compare(bytes, victim.bytes.Load()), t.began.Compare(victim.began)) > 0 {

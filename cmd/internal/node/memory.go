@@ -41,5 +41,8 @@ func (n *Node) planResources() {
 
 func (n *Node) gatewayMemory() gateway.MemoryLimits {
 	p := n.memory
-	return gateway.MemoryLimits{ResponseMax: p.ResponseMax, Responses: p.Responses, Events: p.WatchEvents, Uploads: p.Uploads}
+	return gateway.MemoryLimits{
+		ResponseMax: p.ResponseMax, Responses: p.Responses, SendOverhead: p.SendOverhead,
+		Events: p.WatchEvents, Uploads: p.Uploads,
+	}
 }

@@ -20,10 +20,22 @@ type Plan struct {
 	Page        int64 // of one read from a region
 	Responses   int64
 	ResponseMax int64
+	// SendOverhead is the share of its size that a large response is charged in addition while it is sent.
+	SendOverhead float64
 
 	WatchWindow int64
 	WatchQueues int64
 	WatchEvents int64
+}
+
+// fixedBytes is the memory that does not shrink with the budget. An idle node has about 56 MiB resident, mostly code,
+// and under large lists the heap exceeds its limit by up to 24 MiB before a collection ends.
+const fixedBytes = 80 << 20
+
+// sendOverhead scales the memory that responses can hold to the part of the budget that is not fixed. The pool itself
+// cannot shrink, because it must admit the largest response, which is charged twice its size while it is built.
+func (b Budget) sendOverhead() float64 {
+	return fixedBytes / float64(max(b.Bytes-fixedBytes, fixedBytes))
 }
 
 // Plan divides the budget. A positive blockCache overrides that share. requestMax is the size of the
@@ -49,6 +61,8 @@ func (b Budget) Plan(blockCache, requestMax int64) Plan {
 		Page:        share(1024, 2*MiB),
 		Responses:   share(16, 128*MiB),
 		ResponseMax: max(b.Bytes/2, 8*min(requestMax, 1<<31)),
+
+		SendOverhead: b.sendOverhead(),
 
 		WatchWindow: share(32, 64*MiB),
 		WatchQueues: share(32, 256*MiB),

@@ -74,3 +74,11 @@ func TestResponseMayTakeHalfOfTheBudget(t *testing.T) {
 		}
 	}
 }
+
+func TestSendOverheadShrinksWithTheBudget(t *testing.T) {
+	for bytes, wantPercent := range map[int64]int{0: 100, MinBudgetBytes: 45, 2 << 30: 4, 64 << 30: 0} {
+		if got := (Budget{Bytes: bytes}).Plan(0, 0).SendOverhead; int(100*got) != wantPercent {
+			t.Errorf("with %d bytes: got %.3f, want %d%%", bytes, got, wantPercent)
+		}
+	}
+}

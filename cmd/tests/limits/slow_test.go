@@ -90,6 +90,11 @@ func TestSlowClients(t *testing.T) {
 			node, secure := startForSlowClients(t)
 			b := newBystander(t, node)
 			requests := b.requests(name == "snapshots")
+			if name == "large lists" {
+				// The heap peaks when the largest lists are built while slow clients hold theirs. The first list makes the
+				// bystander's connection known to keep up with the second.
+				requests = append(requests, b.largeList(15), b.largeList(25))
+			}
 			alone := b.run(requests, 0)
 
 			ctx, cancel := context.WithCancel(t.Context())
@@ -194,6 +199,17 @@ func (b *bystander) requests(snapshot bool) []request {
 		{"renewal", func(ctx context.Context) error { _, err := b.client.KeepAliveOnce(ctx, b.lease); return err }},
 		{"JSON get", b.getJSON},
 	}
+}
+
+func (b *bystander) largeList(mib int) request {
+	keys := mib << 20 / slowValueBytes
+	return request{fmt.Sprint(mib, " MiB list"), func(ctx context.Context) error {
+		resp, err := b.client.Get(ctx, slowPrefix, clientv3.WithPrefix(), clientv3.WithLimit(int64(keys)))
+		if err == nil && len(resp.Kvs) != keys {
+			return fmt.Errorf("got %d of %d keys", len(resp.Kvs), keys)
+		}
+		return err
+	}}
 }
 
 // run repeats the requests for a time, at least once, and returns the longest that each took.
