@@ -93,7 +93,7 @@ func scaleCommand() *cobra.Command {
 			return &config.UsageError{Msg: "--loads names no load"}
 		}
 		if plot != "" && !o.Loads.HasRates() {
-			return &config.UsageError{Msg: "--plot needs put in --loads"}
+			return &config.UsageError{Msg: "--plot needs put or a load of the table in --loads"}
 		}
 		if err := checkOutputs(cmd, "save", "keep", "plot"); err != nil {
 			return err

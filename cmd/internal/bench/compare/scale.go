@@ -59,7 +59,7 @@ func (l ScaleLoads) has(load string) bool {
 }
 
 // HasRates reports whether the loads include requests, whose rates can be plotted.
-func (l ScaleLoads) HasRates() bool { return l.has(loadPut) }
+func (l ScaleLoads) HasRates() bool { return l.has(loadPut) || len(l.among(tableLoads())) > 0 }
 
 // ScaleOptions configure a scale-out benchmark.
 type ScaleOptions struct {

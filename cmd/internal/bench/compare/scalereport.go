@@ -358,12 +358,15 @@ func (r *ScaleReport) printStarts(w io.Writer) {
 	fmt.Fprintln(w)
 }
 
+// plotSeries gives each system its colour.
+var plotSeries = []string{Multi, Single, Etcd, Before}
+
 // Plot draws the report as SVG, baselines first.
 func (r *ScaleReport) Plot(w io.Writer) error {
 	var panels []bench.Panel
 	for _, f := range r.figures() {
 		p := bench.Panel{Title: f.title}
-		for series, system := range slices.Backward([]string{Multi, Single, Etcd, Before}) {
+		for series, system := range slices.Backward(plotSeries) {
 			for _, c := range r.Clusters {
 				if c.System == system {
 					p.Columns = append(p.Columns, bench.Column{Name: scaleLabels[system], Detail: nodesText(c.Nodes), Series: series, Value: f.value(c)})
@@ -372,5 +375,9 @@ func (r *ScaleReport) Plot(w io.Writer) error {
 		}
 		panels = append(panels, p)
 	}
-	return bench.PlotPanels(w, panels, r.method())
+	notes := r.method()
+	if len(r.Table) > 0 && r.QuotaCores > 0 {
+		notes = slices.Insert(notes, 0, fmt.Sprintf("Each node has a quota of %.2f cores.", r.QuotaCores))
+	}
+	return bench.PlotPanels(w, append(panels, r.tablePanels()...), notes)
 }

@@ -107,6 +107,24 @@ func (r *ScaleReport) compareRows() {
 	}
 }
 
+// tablePanels has a chart for each chosen load, so that a kept table can be plotted in part.
+func (r *ScaleReport) tablePanels() (panels []bench.Panel) {
+	for _, load := range r.Loads.among(tableLoads()) {
+		p := bench.Panel{Title: fmt.Sprintf("%s: %ss per second", load.name, load.request)}
+		for _, row := range r.Table {
+			if row.Load == load.name {
+				p.Columns = append(p.Columns, bench.Column{
+					Name: scaleLabels[row.System], Detail: nodesText(row.Nodes), Series: slices.Index(plotSeries, row.System), Value: row.Result.PerSecond,
+				})
+			}
+		}
+		if len(p.Columns) > 0 {
+			panels = append(panels, p)
+		}
+	}
+	return panels
+}
+
 func ratioText(ratio float64, unit string) string {
 	if ratio == 0 {
 		return "-"

@@ -39,6 +39,20 @@ func TestTableComparesWithTheBetterModeAndTheReference(t *testing.T) {
 	}
 }
 
+func TestPlotShowsTheChosenLoads(t *testing.T) {
+	r := &ScaleReport{Loads: ScaleLoads{"list", "kubernetes"}}
+	r.addRows([]ScaleRow{tableRow("list", Multi, 9, 437), tableRow("list", Etcd, 3, 123), tableRow(loadBarePut, Multi, 9, 751)})
+	var out strings.Builder
+	if err := r.Plot(&out); err != nil {
+		t.Fatal(err)
+	}
+	for text, want := range map[string]bool{"list: pages per second": true, ">437<": true, ">123<": true, ">751<": false, "kubernetes": false} {
+		if strings.Contains(out.String(), text) != want {
+			t.Errorf("whether the plot has %q should be %v:\n%s", text, want, &out)
+		}
+	}
+}
+
 func TestKeptRowsAreNotMeasuredAgain(t *testing.T) {
 	kept := &ScaleReport{Keys: 1000, Loads: ScaleLoads{loadTable}, Table: []ScaleRow{tableRow("list", Multi, 3, 10)}}
 	o := ScaleOptions{Keep: filepath.Join(t.TempDir(), "scale.json"), Loads: ScaleLoads{"list"}, Nodes: []int{3}, Dir: t.TempDir(), Bar: bench.NewBar(io.Discard)}

@@ -170,6 +170,10 @@ func (t *tableRun) measure(ctx context.Context, load tableLoad, first bool) (row
 		}
 		return wait.finished(ctx), nil
 	})
+	for attempt := 1; err == nil && row.Result.Stolen > stealMax && attempt < attemptsMax; attempt++ {
+		t.note(fmt.Sprintf("%s, %s: the host took %.0f%% of the CPU; measuring again", t.cluster.name(), load.name, 100*row.Result.Stolen))
+		row.Result, err = t.saturate(ctx, load, "", t.opts.Duration, nil)
+	}
 	if err != nil || load.steady == nil {
 		return row, err
 	}
