@@ -1,6 +1,7 @@
 package locks
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -59,6 +60,8 @@ func (c *caller) acquire(ctx context.Context, lease int64) (header *pb.ResponseH
 // enter waits for the local calls of the same name whose clients have left. A client that repeats a call after a
 // timeout would otherwise adopt the key before its cleanup, and no call could delete it any more. With new leases, it
 // would pile up creations, which its cancellations do not end.
+//
+// It fails once the member stops, because a key that is created then may leave no time for its cleanup.
 func (c *caller) enter(ctx context.Context) error {
 	c.client = ctx
 	c.ended = make(chan struct{})
@@ -73,9 +76,10 @@ func (c *caller) enter(ctx context.Context) error {
 		select {
 		case <-other.ended:
 		case <-ctx.Done():
+		case <-c.s.stopping.Done():
 		}
 	}
-	return ctx.Err()
+	return cmp.Or(ctx.Err(), c.s.stopping.Err())
 }
 
 func (c *caller) leave() {

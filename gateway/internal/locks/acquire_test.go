@@ -168,3 +168,20 @@ func TestStopEndsAFailingCleanup(t *testing.T) {
 		}
 	})
 }
+
+func TestCallThatWaitsAtAStopCreatesNoKey(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, h := serveHeldLock(t, 0)
+		lockFor(t, s, 2*latency)
+		time.Sleep(2*latency + latency/2)
+		waiting := lockFor(t, s, time.Hour) // for the first call's cleanup
+		synctest.Wait()
+		// That is enough for the cleanup and a creation, but not for a second cleanup.
+		ctx, cancel := context.WithTimeout(t.Context(), 2*latency)
+		defer cancel()
+		s.Stop(ctx)
+		if err := <-waiting; !errors.Is(err, rpctypes.ErrGRPCStopped) || h.hasKey() {
+			t.Errorf("got %v, and the key %v", err, h.waiter)
+		}
+	})
+}
