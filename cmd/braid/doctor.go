@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -174,18 +175,18 @@ func printDiagnosis(w io.Writer, format string, d *doctor.Diagnosis) error {
 	}
 	var rows [][]string
 	for _, n := range d.Nodes {
-		figures := slices.Repeat([]string{"-"}, 7)
+		figures := slices.Repeat([]string{"-"}, 8)
 		if f := n.Figures; f != nil {
 			latency := "-"
 			if f.SyncSeconds > 0 {
 				latency = time.Duration(f.SyncSeconds * float64(time.Second)).Round(10 * time.Microsecond).String()
 			}
 			figures = []string{fmt.Sprint(f.Replicas), fmt.Sprint(f.Leaders), fmt.Sprint(f.Committed), fmt.Sprint(f.Ordered), fmt.Sprint(f.Applied),
-				latency, fmt.Sprintf("%.0f%%", 100*f.DiskShare)}
+				latency, fmt.Sprintf("%.0f%%", 100*f.DiskShare), cmp.Or(doctor.Printable(f.Version), "unknown")}
 		}
 		rows = append(rows, append([]string{n.Name, n.Health}, figures...))
 	}
-	if err := table(&out, "NODE HEALTH REPLICAS LEADERS COMMITTED ORDERED APPLIED WAL-SYNC DISK", rows); err != nil {
+	if err := table(&out, "NODE HEALTH REPLICAS LEADERS COMMITTED ORDERED APPLIED WAL-SYNC DISK RELEASE", rows); err != nil {
 		return err
 	}
 	if d.Copying != nil {

@@ -33,7 +33,7 @@ func serveSurvey(t *testing.T, cluster uint64, members ...*doctorpb.Member) (url
 }
 
 func TestDoctorCommand(t *testing.T) {
-	up := &doctorpb.Member{Id: 1, Name: "n1", Report: &doctorpb.NodeReport{Serving: true}}
+	up := &doctorpb.Member{Id: 1, Name: "n1", Report: &doctorpb.NodeReport{Serving: true, Version: "0.6.0"}}
 	stalled := &doctorpb.Member{Id: 2, Report: &doctorpb.NodeReport{Serving: true, Disk: &doctorpb.Disk{Stalled: true, WaitSeconds: 9}}}
 	silentAt := func(url string) *doctorpb.Member {
 		return &doctorpb.Member{Id: 2, Name: "n2", ClientUrls: []string{url}}
@@ -43,6 +43,7 @@ func TestDoctorCommand(t *testing.T) {
 		status                  int
 	}{
 		{serveSurvey(t, 1, up), "table", "No findings.", 0},
+		{serveSurvey(t, 1, up), "table", " 0.6.0\n", 0},
 		{serveSurvey(t, 1, up), "json", `"findings": []`, 0},
 		{serveSurvey(t, 1, up, silentAt(serveSurvey(t, 1, stalled))), "table", "CRITICAL disk-stalled (disk): the disk of n2", 4},
 		{serveSurvey(t, 1, up, silentAt(serveSurvey(t, 2, stalled))), "json", `"code": "node-down"`, 3},

@@ -115,6 +115,7 @@ func printRecoveryPlan(w io.Writer, plan *onlinepb.StepResponse, n storeNames) e
 	for _, id := range plan.Remove {
 		members = append(members, n.of(id))
 	}
+	slices.Sort(members)
 	if len(members) > 0 {
 		fmt.Fprintf(w, "Members to remove for good: %s.\n", strings.Join(members, ", "))
 	}
