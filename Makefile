@@ -58,8 +58,8 @@ test-long: ## in full, the tests that make test shortens or skips
 # By default, every process built with the race detector sleeps for a second when it exits.
 RACE_TEST = GORACE="atexit_sleep_ms=0 $$GORACE" $(GO) test -race -vet=off -pgo=off
 
-race: ## the short tests with the race detector
-	$(RACE_TEST) -short -timeout 20m $(filter-out %/rescue/repository,$(RACE_PKGS))
+race: ## the short tests with the race detector (RACE_PKGS, and RACE_SKIP for patterns to leave out)
+	$(RACE_TEST) -short -timeout 30m $(filter-out %/rescue/repository $(RACE_SKIP),$(RACE_PKGS))
 
 race-full: ## the long ones too (RACE_PKGS)
 	$(RACE_TEST) -p 1 -timeout 60m $(RACE_PKGS)

@@ -37,10 +37,6 @@ ci:
     run: go -C cmd/tests test -v -count=1 -timeout 10m ./cases ./testcluster
     skips: network namespaces cannot be made
     limit: 15m
-  - name: comparisons
-    run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./differential ./process ./history ./soak
-    skips: slow or timing-dependent|tests the harness against etcd|mounting|no IPv6 loopback|needs -power-cuts
-    limit: 20m
   # These mostly wait for elections and etcd's strict checks, so more run at once than there are cores.
   # With empty caches, most of this step's time goes into building every release.
   - name: membership
@@ -50,14 +46,6 @@ ci:
   - name: recovery
     run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 ./recovery
     limit: 15m
-  - name: generations
-    needs: [root, program setpriv util-linux]
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 4 ./generations
-    limit: 15m
-  - name: leases
-    run: go -C cmd/tests test -v -count=1 -timeout 10m ./leases
-    skips: needs -long
-    limit: 15m
   - name: locks
     run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 4 ./locks
     limit: 15m
@@ -65,25 +53,29 @@ ci:
     run: go -C cmd/tests test -v -count=1 -p 1 -timeout 10m -parallel 6 ./standby ./randomhistory ./migration
     skips: needs -(long|measure|enable)|see TestCompactionAfterLargeDeletion
     limit: 15m
+  # The following suites need little CPU, so up to three run side by side.
   - name: pitr
     run: go -C cmd/tests test -v -count=1 -short -timeout 10m ./pitr ./secrets
     skips: slow or timing-dependent|needs -pitr.measure
     limit: 15m
-  - name: s3
-    needs: [seaweedfs]
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPlain$|TestEncrypted$' ./s3
+    background: true
+  - name: generations
+    needs: [root, program setpriv util-linux]
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 4 ./generations
     limit: 15m
+    background: true
   - name: tenants
     run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./quotas ./usage
     skips: slow or timing-dependent|needs -(cost|keys)
     limit: 15m
-  - name: limits
-    needs: [root]
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestMemory$|TestFlippedByteHeals$|TestDiskFull$' ./limits
-    limit: 15m
-  - name: zones
-    needs: [root]
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestDoctorZones$' ./doctor -enable
+  - name: comparisons
+    run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./differential ./process ./history ./soak
+    skips: slow or timing-dependent|tests the harness against etcd|mounting|no IPv6 loopback|needs -power-cuts
+    limit: 20m
+    background: true
+  - name: s3
+    needs: [seaweedfs]
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPlain$|TestEncrypted$' ./s3
     limit: 15m
   - name: chart
     needs: [helm, namespaces]
@@ -94,13 +86,26 @@ ci:
     run: go -C cmd/tests test -v -count=1 -timeout 10m ./applications
     skips: needs -enable
     limit: 15m
+  - name: leases
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./leases
+    skips: needs -long
+    limit: 15m
+  - name: limits
+    needs: [root]
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestMemory$|TestFlippedByteHeals$|TestDiskFull$' ./limits
+    limit: 15m
+  - name: zones
+    needs: [root]
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestDoctorZones$' ./doctor -enable
+    limit: 15m
   # The tests of the harnesses themselves
   - name: harness
     run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./large ./netns ./scrape ./target ./tiers
     skips: needs -(scale|copysets)
     limit: 10m
+  # The engine's tests are part of the step static.
   - name: race
-    run: make race
+    run: make race RACE_SKIP=%/mvcc/engine
     limit: 45m
   # It saturates the machine.
   - name: overload
@@ -277,6 +282,10 @@ release:
       make kubernetes ARGS='storage load load2 controllers consistency'
     remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
     limit: 3h
+  # This always builds its test from source, once.
+  - name: kubernetes-model
+    run: make kubernetes ARGS=linearizability
+    limit: 90m
   - name: kubernetes-kill
     needs: [program curl, program openssl]
     run: make kubernetes ARGS='-kill load controllers'
