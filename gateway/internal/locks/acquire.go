@@ -1,7 +1,6 @@
 package locks
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -60,8 +59,6 @@ func (c *caller) acquire(ctx context.Context, lease int64) (header *pb.ResponseH
 // enter waits for the local calls of the same name whose clients have left. A client that repeats a call after a
 // timeout would otherwise adopt the key before its cleanup, and no call could delete it any more. With new leases, it
 // would pile up creations, which its cancellations do not end.
-//
-// It fails once the member stops, because a key that is created then may leave no time for its cleanup.
 func (c *caller) enter(ctx context.Context) error {
 	c.client = ctx
 	c.ended = make(chan struct{})
@@ -79,7 +76,7 @@ func (c *caller) enter(ctx context.Context) error {
 		case <-c.s.stopping.Done():
 		}
 	}
-	return cmp.Or(ctx.Err(), c.s.stopping.Err())
+	return ctx.Err()
 }
 
 func (c *caller) leave() {
@@ -95,6 +92,10 @@ func (c *caller) leave() {
 // enqueue creates or adopts the key. It returns a header if that is the oldest at once.
 func (c *caller) enqueue(ctx context.Context) (*pb.ResponseHeader, error) {
 	for {
+		// A key that is created while the member stops may leave no time for its cleanup.
+		if err := c.s.stopping.Err(); err != nil {
+			return nil, err
+		}
 		resp, err := c.create(ctx)
 		if err != nil {
 			return nil, err
