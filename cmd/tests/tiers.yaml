@@ -33,6 +33,12 @@ ci:
   - name: test-long
     run: make test-long
     limit: 45m
+  # The detector slows these tests most, and they use no sockets or elections. Some have limits of a minute, which the
+  # lowest priority could exceed.
+  - name: race-engine
+    run: nice -n 10 make race RACE_PKGS=./mvcc/engine
+    limit: 45m
+    background: true
   - name: cases
     run: go -C cmd/tests test -v -count=1 -timeout 10m ./cases ./testcluster
     skips: network namespaces cannot be made
@@ -53,7 +59,7 @@ ci:
     run: go -C cmd/tests test -v -count=1 -p 1 -timeout 10m -parallel 6 ./standby ./randomhistory ./migration
     skips: needs -(long|measure|enable)|see TestCompactionAfterLargeDeletion
     limit: 15m
-  # The following suites need little CPU, so up to three run side by side.
+  # The following suites need little CPU, so they overlap.
   - name: pitr
     run: go -C cmd/tests test -v -count=1 -short -timeout 10m ./pitr ./secrets
     skips: slow or timing-dependent|needs -pitr.measure
@@ -103,7 +109,6 @@ ci:
     run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./large ./netns ./scrape ./target ./tiers
     skips: needs -(scale|copysets)
     limit: 10m
-  # The engine's tests are part of the step static.
   - name: race
     run: make race RACE_SKIP=%/mvcc/engine
     limit: 45m
@@ -285,6 +290,7 @@ release:
   # This always builds its test from source, once.
   - name: kubernetes-model
     run: make kubernetes ARGS=linearizability
+    remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
     limit: 90m
   - name: kubernetes-kill
     needs: [program curl, program openssl]
