@@ -3,7 +3,6 @@ package pd
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -425,7 +424,15 @@ func (r *Replica) confirm(in *taken) {
 	if in.pull && r.cfg.Local != nil {
 		r.offered = r.cfg.Local.PullReports(r.offered)
 	}
-	r.offered = slices.DeleteFunc(r.offered, func(report pdpb.Report) bool { return r.early.proposer.Report(&report) })
+	// slices.DeleteFunc would pass a copy of each report, which escapes to the heap.
+	kept := r.offered[:0]
+	for i := range r.offered {
+		if held := r.early.proposer.Report(&r.offered[i]); !held {
+			kept = append(kept, r.offered[i])
+		}
+	}
+	clear(r.offered[len(kept):])
+	r.offered = kept
 }
 
 // intake hands reports to the cutter, and queues events.

@@ -110,7 +110,10 @@ func (p *proposer) registerDirect(ctx context.Context, lease int64) (*pb.TxnResp
 		return nil, errRegisterFirst
 	}
 	defer stage.Enter(ctx, stage.Other)
-	a := &attempt{r: r, hold: &p.hold, fence: w.Fence}
+	// A pointer into p would move the proposer of every write to the heap.
+	hold := p.hold
+	defer func() { p.hold = hold }()
+	a := &attempt{r: r, hold: &hold, fence: w.Fence}
 	a.out.fill = func(rev mvcc.Revision) *pb.TxnResponse { return txn.DirectResponse(w.Txn, rev) }
 	regions := r.oracle.Regions()
 	regionOf := func(key []byte) (*pdpb.Descriptor, bool) { return find(regions, key) }

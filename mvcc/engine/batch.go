@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"sync"
@@ -223,7 +224,8 @@ func (e *Engine) commit(b *pebble.Batch, delta totals, maxMod int64) error {
 		}
 	}
 	if delta != (totals{}) {
-		if err := b.Merge(keyTotals, appendSum(nil, delta), nil); err != nil {
+		var sum [2 * binary.MaxVarintLen64]byte
+		if err := b.Merge(keyTotals, appendSum(sum[:0], delta), nil); err != nil {
 			return fmt.Errorf("engine: commit: %w", err)
 		}
 	}
