@@ -120,7 +120,8 @@ func (r *round) run(ctx context.Context, kind fault.Kind) (err error) {
 	if r.anySpeed {
 		r.traffic.Timeout = slowCallTimeout
 	}
-	if r.past, err = history.NewPast(r.traffic); err != nil {
+	r.past, err = history.NewPast(r.traffic)
+	if err != nil {
 		return err
 	}
 	defer r.past.Close()

@@ -112,7 +112,8 @@ type soakWindow struct {
 // runWindow runs checked traffic through one fault and one compaction.
 func (s *soak) runWindow(ctx context.Context, i int) (err error) {
 	w := &soakWindow{soak: s, kind: s.faults[i%len(s.faults)], began: time.Now()}
-	if w.keys, err = s.openWindow(ctx, prefixes[i%len(prefixes)]); err != nil {
+	w.keys, err = s.openWindow(ctx, prefixes[i%len(prefixes)])
+	if err != nil {
 		return err
 	}
 	traffic := history.NewTraffic(s.Cluster.Endpoints(), s.seed+uint64(i), s.plant)
