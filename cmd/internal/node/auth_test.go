@@ -114,10 +114,17 @@ func TestRevokedAtOnce(t *testing.T) {
 // enableAuth makes root and a user u who may do nothing, and turns authentication on.
 func (c *testCluster) enableAuth(ctx context.Context) {
 	c.t.Helper()
+	c.addUsers(ctx)
+	c.noError(second(c.nodes[0].clientOf("").AuthEnable(ctx)))
+}
+
+// addUsers adds root, with the role of that name, and u.
+func (c *testCluster) addUsers(ctx context.Context) {
+	c.t.Helper()
 	anyone := c.nodes[0].clientOf("")
 	for _, err := range []error{
 		second(anyone.UserAdd(ctx, "root", "pw")), second(anyone.UserAdd(ctx, "u", "pw")),
-		second(anyone.UserGrantRole(ctx, "root", "root")), second(anyone.AuthEnable(ctx)),
+		second(anyone.UserGrantRole(ctx, "root", "root")),
 	} {
 		if err != nil {
 			c.t.Fatal(err)

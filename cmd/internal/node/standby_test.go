@@ -221,7 +221,13 @@ func TestStandbyWithoutTheUsersRefusesReads(t *testing.T) {
 		return second(c.nodes[0].kv.Range(within(t), &pb.RangeRequest{Key: []byte("a"), Serializable: true}))
 	}
 	c.noError(read())
-	source.enableAuth(within(t))
+	// A download of the users that is still open when authentication is enabled could bring that change with it.
+	source.addUsers(within(t))
+	c.eventually("the standby has the users", func() bool {
+		root, err := pb.NewAuthClient(c.nodes[0].conn).UserGet(within(t), &pb.AuthUserGetRequest{Name: "root"})
+		return err == nil && len(root.Roles) > 0
+	})
+	c.noError(second(source.clientOf("").AuthEnable(within(t))))
 	c.eventually("reads are refused", func() bool { return strings.Contains(fmt.Sprint(read()), "current users") })
 	force := &standbypb.ForceRequest{DryRun: true}
 	if _, err := standbypb.NewStandbyClient(c.nodes[0].conn).Force(within(t), force); !strings.Contains(fmt.Sprint(err), "cannot log in") {

@@ -93,8 +93,7 @@ func TestDenialThroughProxy(t *testing.T) {
 	source.put("a", "")
 	s := startStandby(source, 1, "--standby-of=http://"+source.StartGRPCProxy(), "--standby-user=")
 	s.catchUp()
-	source.enableAuth()
-	s.awaitRefusal()
+	s.lockOut()
 	s.promote("--force").Fails("source is running")
 }
 

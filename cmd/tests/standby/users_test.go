@@ -14,6 +14,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 	"google.golang.org/grpc"
 
+	"braid/cmd/tests/randomhistory"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -92,6 +93,25 @@ func (s *standby) checkRefusesAll() {
 	}
 }
 
+// lockOut enables authentication on the source of a standby that has no credentials. The standby first gets the users,
+// because a download of them that is still open at that moment could bring the change with it.
+func (s *standby) lockOut() {
+	s.T.Helper()
+	ctx := bounds.Context(s.T)
+	tc.Must(s.T, tc.ErrOf(s.source.KV().UserAdd(ctx, "root", randomhistory.RootPassword)))
+	tc.Must(s.T, tc.ErrOf(s.source.KV().UserGrantRole(ctx, "root", "root")))
+	bounds.Eventually(s.T, "the standby's copy of root", func(ctx context.Context) error {
+		root, err := s.KV().UserGet(ctx, "root")
+		if err == nil && len(root.Roles) == 0 {
+			return errors.New("it has no role")
+		}
+		return err
+	})
+	tc.Must(s.T, tc.ErrOf(s.source.KV().AuthEnable(ctx)))
+	s.source.logIn()
+	s.awaitRefusal()
+}
+
 // TestLockedOut enables authentication on a source whose standby has no credentials, and then loses the source.
 func TestLockedOut(t *testing.T) {
 	inShort(t)
@@ -109,8 +129,7 @@ func TestLockedOut(t *testing.T) {
 		streams = append(streams, stream)
 	}
 
-	source.enableAuth()
-	s.awaitRefusal()
+	s.lockOut()
 	for _, stream := range streams {
 		_ = stream.Send(watchA) // Recv returns the reason
 		if resp, err := stream.Recv(); !strings.Contains(fmt.Sprint(err), outdated) {
