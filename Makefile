@@ -55,9 +55,8 @@ test: ## units, rules, simulated and real clusters
 test-long: ## in full, the tests that make test shortens or skips
 	args=$$($(GO) run ./cmd/internal/rules/longtests) && $(GO_TEST) $$args
 
-# By default, every process built with the race detector sleeps for a second when it exits. It also maps new
-# shadow memory for every large allocation, and the page faults then cost more than clearing the old memory would.
-RACE_TEST = GORACE="atexit_sleep_ms=0 clear_shadow_mmap_threshold=1073741824 $$GORACE" $(GO) test -race -vet=off -pgo=off
+# By default, every process built with the race detector sleeps for a second when it exits.
+RACE_TEST = GORACE="atexit_sleep_ms=0 $$GORACE" $(GO) test -race -vet=off -pgo=off
 
 race: ## the short tests with the race detector (RACE_PKGS, and RACE_SKIP for patterns to leave out)
 	$(RACE_TEST) -short -timeout 30m $(filter-out %/rescue/repository $(RACE_SKIP),$(RACE_PKGS))
