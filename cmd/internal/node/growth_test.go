@@ -7,11 +7,14 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
+	"time"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/cmd/internal/config"
+	"braid/cmd/internal/task"
 	"braid/region/host"
 )
 
@@ -56,15 +59,20 @@ func TestHotRegionSplits(t *testing.T) {
 	c.hastenScheduler()
 	c.start(c.nodes...)
 	ctx, cancel := context.WithCancel(t.Context())
-	var writer sync.WaitGroup
-	defer writer.Wait()
+	var writers sync.WaitGroup
+	defer writers.Wait()
 	defer cancel()
-	writer.Go(func() {
-		for i := 0; ctx.Err() == nil; i++ {
-			// Whether it succeeds does not matter while leaders move.
-			_, _ = c.nodes[i%len(c.nodes)].kv.Put(ctx, &pb.PutRequest{Key: fmt.Appendf(nil, "%03d", i*617%997)})
-		}
-	})
+	// A split needs dozens of recent requests. A single writer waits for each, and sends too few on a slow machine.
+	var puts atomic.Int64
+	for range 16 {
+		writers.Go(func() {
+			for task.Sleep(ctx, 20*time.Millisecond) == nil {
+				i := int(puts.Add(1))
+				// Whether it succeeds does not matter while leaders move.
+				_, _ = c.nodes[i%len(c.nodes)].kv.Put(ctx, &pb.PutRequest{Key: fmt.Appendf(nil, "%03d", i*617%997)})
+			}
+		})
+	}
 	c.awaitLed("one region is written", func(led []int) bool { return slices.Min(led) >= 1 })
 	for _, d := range c.nodes[0].n.oracle.Regions() {
 		if len(d.Span.Start) > 0 && bytes.Compare(d.Span.Start, []byte("997")) > 0 {
