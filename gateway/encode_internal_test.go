@@ -13,7 +13,11 @@ import (
 )
 
 func TestHugeResponseIsEncodedInPieces(t *testing.T) {
-	for seed := range uint64(12) {
+	seeds := uint64(12)
+	if testing.Short() {
+		seeds = 3 // one for each size of values
+	}
+	for seed := range seeds {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		valueMax := []int{200, 100 << 10, 3 * pieceBytes / 2}[seed%3]
 		page := &pb.RangeResponse{Header: &pb.ResponseHeader{Revision: 7}, More: true, Count: 9}

@@ -277,6 +277,9 @@ func TestBenchRefuses(t *testing.T) {
 
 // TestCompare runs a stage on clusters of both modes.
 func TestCompare(t *testing.T) {
+	if testing.Short() {
+		t.Skip("saturates two clusters")
+	}
 	t.Parallel()
 	keep := filepath.Join(t.TempDir(), "table.json")
 	cmd := program(t, "real", "bench", "compare", "--nodes=1", "--stages=cas", "--rounds=1", "--scale=0.01", "--keep="+keep, "-q")

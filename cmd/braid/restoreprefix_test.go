@@ -86,6 +86,9 @@ func (s *sharedNode) scramble(random *rand.Rand, leases ...clientv3.LeaseID) {
 type txnFault func(req *pb.TxnRequest, send func() error) error
 
 func TestRestorePrefix(t *testing.T) {
+	if testing.Short() {
+		t.Skip("restores a random history many times")
+	}
 	t.Parallel()
 	ctx, giveUp := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer giveUp()

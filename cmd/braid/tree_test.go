@@ -104,6 +104,9 @@ func runLine(line string) (status int, stdout, stderr string) {
 }
 
 func TestCommandTree(t *testing.T) {
+	if testing.Short() {
+		t.Skip("runs every command on a cluster")
+	}
 	port, err := freeport.Range(8)
 	if err != nil {
 		t.Fatal(err)

@@ -181,6 +181,7 @@ func TestRefusalsAreSpaced(t *testing.T) {
 }
 
 func TestWindowDoesNotGatherAtASlowRegion(t *testing.T) {
+	skipIfShort(t)
 	fast, slow := &load{clients: 1000, regions: []uint64{1}}, &load{clients: 1000, regions: []uint64{2}}
 	c := newCluster(10_000, 2*ms, testLimits, fast, slow)
 	c.run(time.Second)
@@ -244,6 +245,7 @@ func TestWindowOpensForAFastCluster(t *testing.T) {
 }
 
 func TestLightFlowDoesNotWait(t *testing.T) {
+	skipIfShort(t)
 	for _, flood := range []*load{{flow: "/flood/", clients: 3000}, {flow: "/flood/", clients: 192, units: 33}} {
 		bystander := &load{flow: "/other/", clients: 2, pause: 30 * ms}
 		c := newCluster(10_000, 2*ms, testLimits, flood, bystander)
@@ -259,6 +261,7 @@ func TestLightFlowDoesNotWait(t *testing.T) {
 }
 
 func TestHeavyFlowsShareEqually(t *testing.T) {
+	skipIfShort(t)
 	loads := []*load{{flow: "a/", clients: 6000}, {flow: "b/", clients: 1500}, {flow: "c/", clients: 200, units: 33}}
 	c := newCluster(3000, 2*ms, testLimits, loads...)
 	c.run(10 * time.Second)
@@ -271,6 +274,7 @@ func TestHeavyFlowsShareEqually(t *testing.T) {
 }
 
 func TestHeavyFlowsShareByWeight(t *testing.T) {
+	skipIfShort(t)
 	loads := []*load{{flow: "a/", clients: 3000}, {flow: "b/", clients: 3000, weight: 4}}
 	c := newCluster(3000, 2*ms, testLimits, loads...)
 	c.run(5 * time.Second)
@@ -341,6 +345,7 @@ func TestBlockedKeysDoNotUseUpTheirRegionsLimit(t *testing.T) {
 }
 
 func TestBlockedKeysDoNotBlockOtherFlows(t *testing.T) {
+	skipIfShort(t)
 	blocked := &load{flow: "/a/", clients: 500, regions: []uint64{1}, blocked: true}
 	beside := &load{flow: "/b/", clients: 1, regions: []uint64{1}, pause: 20 * ms}
 	elsewhere := &load{flow: "/c/", clients: 100, regions: []uint64{2}}
@@ -474,7 +479,11 @@ func TestReadsLeaveRoomForLightFlows(t *testing.T) {
 
 // TestRandomOperations checks the invariants, and that everything ends.
 func TestRandomOperations(t *testing.T) {
-	for seed := range uint64(50) {
+	seeds := uint64(50)
+	if testing.Short() {
+		seeds = 10
+	}
+	for seed := range seeds {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		var now time.Duration
 		var live []*Request

@@ -15,6 +15,7 @@ func busyQueue(l Limits) *Queue {
 }
 
 func TestAReleaseOutlastsTheFloodOfItsFlow(t *testing.T) {
+	skipIfShort(t)
 	c := newCluster(300, 5*ms, Limits{Requests: 2000, Bytes: 16 << 20, RoundTripMax: 250 * ms},
 		&load{flow: "/lock/a/", clients: 3000, pause: 5 * ms}, &load{flow: "/lock/a/", clients: 200, pause: 2 * time.Second, release: true})
 	c.run(30 * time.Second)

@@ -55,6 +55,9 @@ func TestReaderContract(t *testing.T) {
 
 func checkReaderContract(t *testing.T, r mvcc.Reader) {
 	bounds := [][]byte{nil, []byte("a"), []byte("a\x00"), []byte("k"), []byte("k\x00"), []byte("k\x00\x00"), []byte("z"), []byte("z\x00")}
+	if testing.Short() {
+		bounds = [][]byte{nil, []byte("k"), []byte("k\x00")}
+	}
 	for _, start := range bounds {
 		for _, end := range bounds {
 			for _, at := range []mvcc.Revision{1, 2, 3, 4, 5, 6, 7, mvcc.Latest} {

@@ -47,7 +47,7 @@ func groupDump(t testing.TB, r mvcc.Reader, group uint64) string {
 func TestCrash(t *testing.T) {
 	seeds := uint64(12)
 	if testing.Short() {
-		seeds = 4
+		seeds = 1
 	}
 	lost, kept := 0, 0
 	for seed := range seeds {

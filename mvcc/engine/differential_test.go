@@ -16,7 +16,7 @@ import (
 func TestDifferential(t *testing.T) {
 	seeds, steps := uint64(25), 150
 	if testing.Short() {
-		seeds = 5
+		seeds = 1
 	}
 	for seed := range seeds {
 		t.Run(fmt.Sprintf("seed=%d", seed), func(t *testing.T) {

@@ -80,7 +80,11 @@ func TestLargeRevisionsShareOneWalk(t *testing.T) {
 func TestSummariesLoseNoEvent(t *testing.T) {
 	const revisions, keys = 6000, 30
 	key := func(i int) []byte { return fmt.Appendf(nil, "%02d", i) }
-	for seed := range uint64(2) {
+	seeds := uint64(2)
+	if testing.Short() {
+		seeds = 1
+	}
+	for seed := range seeds {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		s, donor := newAgedStore(t), newAgedStore(t)
 		model := make([][]byte, revisions+1)

@@ -92,7 +92,11 @@ func TestGCRanges(t *testing.T) {
 	defer e.Close()
 	var through [groups + 1]mvcc.Revision
 	pace := func() error { return nil }
-	for round := range 12 {
+	rounds := 12
+	if testing.Short() {
+		rounds = 6
+	}
+	for round := range rounds {
 		if round >= 4 {
 			migrateSome(t, e, 5)
 		}

@@ -43,6 +43,9 @@ func (r *replica) update(key []byte) {
 }
 
 func TestQueuesDoNotPayForFinishedJobs(t *testing.T) {
+	if testing.Short() {
+		t.Skip("long, and without concurrency")
+	}
 	const queues, jobs, chunkKeys = 5, 600, 16
 	r := newReplica(t, NewCache(Options{Bytes: 1 << 20, ChunkKeys: chunkKeys}))
 	for job := range jobs {

@@ -18,6 +18,7 @@ import (
 
 // Requests enter at the first node, and the last one's disk is full. Its reserve holds about 1 MiB of tombstones.
 func TestDeletionsMustFitEveryDisk(t *testing.T) {
+	skipIfShort(t)
 	t.Parallel()
 	const short, keys = 200, 1500
 	for name, bulkKeys := range map[string]int{"listed": 0, "counted": short / 2} {
