@@ -29,7 +29,7 @@ type load struct {
 	namespace string
 	maps      typedcorev1.ConfigMapInterface
 	informer  cache.Store
-	listed    string // resource version of the first full list
+	recent    string // resource version that only a few updates have followed
 
 	added, modified, deleted, outOfOrder, reopened atomic.Int64 // counted by the watch
 }
@@ -64,8 +64,8 @@ func main() {
 	step("create", l.create)
 	step("list consistent (cache)", l.list)
 	step("read-your-writes: 200 x (update, consistent list of 1)", l.readYourWrites)
-	step("list limit=250 with continue", l.listPages)
 	step("list RV=0 / Exact / NotOlderThan / label selector", l.listVersions)
+	step("list limit=250 with continue", l.listPages)
 	step("update with optimistic lock", l.update)
 	step("conflict: 16 writers x 20 increments on one object", l.contend)
 	step("1000 events (ttl lease)", l.events)

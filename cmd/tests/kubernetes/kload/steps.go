@@ -42,18 +42,21 @@ func (l *load) create(ctx context.Context) string {
 
 func (l *load) list(ctx context.Context) string {
 	list := must(l.maps.List(ctx, metav1.ListOptions{}))
-	l.listed = list.ResourceVersion
-	return fmt.Sprintf("items=%d rv=%s", len(list.Items), l.listed)
+	return fmt.Sprintf("items=%d rv=%s", len(list.Items), list.ResourceVersion)
 }
 
 func (l *load) readYourWrites(ctx context.Context) string {
+	const updates, updatesAfterRecent = 200, 10
 	stale := 0
-	for i := range 200 {
+	for i := range updates {
 		name := objectName(i % l.objects)
 		written := must(l.modify(ctx, name, extend)).ResourceVersion
 		list := must(l.maps.List(ctx, metav1.ListOptions{FieldSelector: "metadata.name=" + name}))
 		if len(list.Items) != 1 || older(list.Items[0].ResourceVersion, written) || older(list.ResourceVersion, written) {
 			stale++
+		}
+		if i < updates-updatesAfterRecent {
+			l.recent = written
 		}
 	}
 	return fmt.Sprintf("stale=%d", stale)
@@ -75,15 +78,16 @@ func (l *load) listPages(ctx context.Context) string {
 	return fmt.Sprintf("items=%d pages=%d firstRemaining=%d", items, pages, remaining)
 }
 
+// listVersions must follow readYourWrites at once, because a version may be compacted when it is 20 s old.
 func (l *load) listVersions(ctx context.Context) string {
 	items := func(o metav1.ListOptions) []corev1.ConfigMap { return must(l.maps.List(ctx, o)).Items }
+	exact := items(metav1.ListOptions{ResourceVersion: l.recent, ResourceVersionMatch: metav1.ResourceVersionMatchExact})
 	cached := items(metav1.ListOptions{ResourceVersion: "0"})
-	exact := items(metav1.ListOptions{ResourceVersion: l.listed, ResourceVersionMatch: metav1.ResourceVersionMatchExact})
-	fresh := items(metav1.ListOptions{ResourceVersion: l.listed, ResourceVersionMatch: metav1.ResourceVersionMatchNotOlderThan})
+	fresh := items(metav1.ListOptions{ResourceVersion: l.recent, ResourceVersionMatch: metav1.ResourceVersionMatchNotOlderThan})
 	labelled := items(metav1.ListOptions{LabelSelector: "p=3"})
 	tooNew := 0
 	for _, object := range exact {
-		if older(l.listed, object.ResourceVersion) {
+		if older(l.recent, object.ResourceVersion) {
 			tooNew++
 		}
 	}
