@@ -18,8 +18,8 @@ import (
 const good = `create                                             1.30s  errs=0 max=36.4ms
 list consistent (cache)                            0.03s  items=3000 rv=3072
 read-your-writes: 200 x (update, consistent list of 1)     3.39s  stale=0
-list limit=250 with continue                       0.04s  items=3000 pages=12 firstRemaining=2750
 list RV=0 / Exact / NotOlderThan / label selector     0.09s  3000/3000/3000/300 exact-too-new=0
+list limit=250 with continue                       0.04s  items=3000 pages=12 firstRemaining=2750
 update with optimistic lock                        7.89s  errs=0 max=365.210622ms
 conflict: 16 writers x 20 increments on one object    13.99s  value=320 want=320 conflicts=2883
 1000 events (ttl lease)                            1.57s  errs=0

@@ -131,7 +131,7 @@ func killWhileCounting(ctx context.Context, k *killer, s *store, logPath string)
 			return err
 		}
 		steps := parseTally(string(log)).steps
-		creating, updating := steps["create"] == nil, steps["versions"] != nil && steps["update"] == nil
+		creating, updating := steps["create"] == nil, steps["pages"] != nil && steps["update"] == nil
 		if !creating && !updating {
 			continue
 		}

@@ -29,7 +29,7 @@ type load struct {
 	namespace string
 	maps      typedcorev1.ConfigMapInterface
 	informer  cache.Store
-	recent    string // resource version that only a few updates have followed
+	recent    string // resource version from just before the last few updates
 
 	added, modified, deleted, outOfOrder, reopened atomic.Int64 // counted by the watch
 }
@@ -66,6 +66,7 @@ func main() {
 	step("read-your-writes: 200 x (update, consistent list of 1)", l.readYourWrites)
 	step("list RV=0 / Exact / NotOlderThan / label selector", l.listVersions)
 	step("list limit=250 with continue", l.listPages)
+	// With -kill, nodes are killed again as soon as the step above has been printed.
 	step("update with optimistic lock", l.update)
 	step("conflict: 16 writers x 20 increments on one object", l.contend)
 	step("1000 events (ttl lease)", l.events)

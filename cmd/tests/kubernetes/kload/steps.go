@@ -78,7 +78,7 @@ func (l *load) listPages(ctx context.Context) string {
 	return fmt.Sprintf("items=%d pages=%d firstRemaining=%d", items, pages, remaining)
 }
 
-// listVersions must follow readYourWrites at once, because a version may be compacted when it is 20 s old.
+// listVersions must run right after readYourWrites, because a version may be compacted when it is 20 s old.
 func (l *load) listVersions(ctx context.Context) string {
 	items := func(o metav1.ListOptions) []corev1.ConfigMap { return must(l.maps.List(ctx, o)).Items }
 	exact := items(metav1.ListOptions{ResourceVersion: l.recent, ResourceVersionMatch: metav1.ResourceVersionMatchExact})
