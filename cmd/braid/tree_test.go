@@ -103,6 +103,19 @@ func runLine(line string) (status int, stdout, stderr string) {
 	return status, out.String(), errs.String()
 }
 
+func TestEveryCommandHasHelpAndAnExample(t *testing.T) {
+	for path, cmd := range leaves(rootCommand(), map[string]*cobra.Command{}) {
+		checkHelp(t, path, cmd)
+		has := slices.ContainsFunc(examples, func(e string) bool { return strings.HasPrefix(strings.TrimLeft(e, "+? ")+" ", path+" ") })
+		if has == (withoutResult[path] != "") {
+			t.Errorf("%s needs either an example or a reason to have no JSON", path)
+		}
+		if has && (cmd.Flag("write-out") == nil || cmd.Flag("write-out").Shorthand != "o" || cmd.Flag("w") == nil) {
+			t.Errorf("%s lacks -o or -w", path)
+		}
+	}
+}
+
 func TestCommandTree(t *testing.T) {
 	if testing.Short() {
 		t.Skip("runs every command on a cluster")
@@ -139,15 +152,7 @@ func TestCommandTree(t *testing.T) {
 	}
 
 	for path, cmd := range leaves(rootCommand(), map[string]*cobra.Command{}) {
-		checkHelp(t, path, cmd)
 		checkUsageErrors(t, path, cmd)
-		has := slices.ContainsFunc(examples, func(e string) bool { return strings.HasPrefix(strings.TrimLeft(e, "+? ")+" ", path+" ") })
-		if has == (withoutResult[path] != "") {
-			t.Errorf("%s needs either an example or a reason to have no JSON", path)
-		}
-		if has && (cmd.Flag("write-out") == nil || cmd.Flag("write-out").Shorthand != "o" || cmd.Flag("w") == nil) {
-			t.Errorf("%s lacks -o or -w", path)
-		}
 	}
 	for _, line := range []string{
 		"cluster start --nodes=0", "backup unused --encrypt-to=x", "backup unused --verify --generate-key", "backup unused --continuous --listen-metrics=x",
