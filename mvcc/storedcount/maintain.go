@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"sort"
 
 	"braid/mvcc"
 )
@@ -43,17 +44,32 @@ func (t *Table) Maintain(spans []mvcc.Span) (*Job, error) {
 			return nil, err
 		}
 	}
+	if t.inPass {
+		if job, err := t.continuePassLocked(spans); job != nil || err != nil {
+			return job, err
+		}
+	}
 	if !t.due && slices.EqualFunc(spans, t.spans, sameSpan) {
 		return nil, nil
 	}
 	t.due, t.spans = false, slices.Clone(spans)
-	for _, span := range spans {
+	t.inPass, t.passFrom = true, nil
+	return t.continuePassLocked(spans)
+}
+
+// continuePassLocked returns the first job at or after the span of the previous one, or ends the pass. A search from the
+// first span for each job would be quadratic, because every split makes a job.
+func (t *Table) continuePassLocked(spans []mvcc.Span) (*Job, error) {
+	first := sort.Search(len(spans), func(i int) bool { return bytes.Compare(spans[i].Start, t.passFrom) >= 0 })
+	for _, span := range spans[first:] {
 		job, err := t.maintainLocked(span)
 		if job != nil || err != nil {
-			t.due = true
+			t.passFrom = span.Start
+			t.due = true // the next pass finds what has changed behind this one
 			return job, err
 		}
 	}
+	t.inPass = false
 	return nil, nil
 }
 

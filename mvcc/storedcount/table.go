@@ -42,6 +42,10 @@ type Table struct {
 	due      bool       // a bucket may need maintenance
 	spans    []mvcc.Span
 
+	// Maintain visits the spans in passes, and a pass returns any number of jobs.
+	inPass   bool
+	passFrom []byte // the start of the span of the last job
+
 	// distrusted is set from the discovery of a wrong count until Maintain has made all buckets unknown.
 	distrusted    bool
 	contradiction error // the discovery, if Maintain has to report it

@@ -253,6 +253,37 @@ func TestOnlyEdgesAreUnknown(t *testing.T) {
 	}
 }
 
+// Every split makes a job, so a search from the first span for each job would be quadratic in the regions.
+func TestMaintenanceContinuesAfterItsLastJob(t *testing.T) {
+	const regions, regionKeys = 20, 10
+	s := newStore(t, 4)
+	s.must(s.toggle(keys(0, regions*regionKeys)...))
+	var spans []mvcc.Span
+	for i := range regions {
+		spans = append(spans, mvcc.Span{Start: key(i * regionKeys), End: key((i + 1) * regionKeys)})
+	}
+	for i, span := range spans {
+		job, err := s.table.Maintain(spans)
+		s.must(err)
+		if job == nil {
+			t.Fatalf("region %d has no job", i)
+		}
+		if got := job.built.span; !sameSpan(got, span) {
+			t.Fatalf("job %d scans %v, want %v", i, got, span)
+		}
+		_, err = job.Run()
+		s.must(err)
+		if i == 1 {
+			s.table.Recheck(spans[0])
+		}
+	}
+	s.scanned = 0
+	s.maintain(spans...)
+	if s.scanned != regionKeys {
+		t.Errorf("the work that arose behind the pass scanned %d keys, want %d", s.scanned, regionKeys)
+	}
+}
+
 func TestMiddleOfLongKeysIsShort(t *testing.T) {
 	const total, size = 210, 10
 	long := func(i int) []byte { return fmt.Appendf(nil, "%03d%s", i, strings.Repeat("x", 2*startBytesMax)) }

@@ -9,6 +9,7 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/task"
+	"braid/mvcc"
 	"braid/mvcc/storedcount"
 	"braid/region/host"
 )
@@ -49,8 +50,15 @@ func maintainCounts(ctx context.Context, cfg *Config) {
 func scanCounts(ctx context.Context, cfg *Config) (unreadable, err error) {
 	began := time.Now()
 	var total int64
+	var spans []mvcc.Span
+	var listed time.Time
 	for logged := began; ; {
-		job, err := cfg.Engine.Counts().Maintain(host.Spans(cfg.Host.All()))
+		// With thousands of replicas, listing their spans takes longer than a short job.
+		if time.Since(listed) >= countsPoll {
+			spans = host.Spans(cfg.Host.All())
+			listed = time.Now()
+		}
+		job, err := cfg.Engine.Counts().Maintain(spans)
 		if err != nil {
 			return unreadable, err
 		}
