@@ -61,16 +61,26 @@ func (t *Table) Maintain(spans []mvcc.Span) (*Job, error) {
 // first span for each job would be quadratic, because every split makes a job.
 func (t *Table) continuePassLocked(spans []mvcc.Span) (*Job, error) {
 	first := sort.Search(len(spans), func(i int) bool { return bytes.Compare(spans[i].Start, t.passFrom) >= 0 })
-	for _, span := range spans[first:] {
-		job, err := t.maintainLocked(span)
+	for i := first; i < len(spans); i++ {
+		job, err := t.maintainLocked(exclusiveSpan(spans, i))
 		if job != nil || err != nil {
-			t.passFrom = span.Start
+			t.inPass = err == nil // an error that repeats must not hide the earlier spans
+			t.passFrom = spans[i].Start
 			t.due = true // the next pass finds what has changed behind this one
 			return job, err
 		}
 	}
 	t.inPass = false
 	return nil, nil
+}
+
+// exclusiveSpan ends spans[i] where the next one starts. A list that was made during a split can have the child beside
+// the undivided parent, and the parent would then join the buckets that the child has just divided.
+func exclusiveSpan(spans []mvcc.Span, i int) mvcc.Span {
+	if i+1 == len(spans) || bytes.Compare(spans[i+1].Start, spans[i].Start) <= 0 {
+		return spans[i]
+	}
+	return spans[i].Intersect(mvcc.Span{End: spans[i+1].Start})
 }
 
 func sameSpan(a, b mvcc.Span) bool { return bytes.Equal(a.Start, b.Start) && bytes.Equal(a.End, b.End) }

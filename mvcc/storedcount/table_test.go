@@ -284,6 +284,27 @@ func TestMaintenanceContinuesAfterItsLastJob(t *testing.T) {
 	}
 }
 
+func TestMaintenanceEndsIfAParentStillCoversItsChild(t *testing.T) {
+	s := newStore(t, 16)
+	s.must(s.toggle(keys(0, 4)...))
+	spans := []mvcc.Span{{}, {Start: key(2)}}
+	for jobs := 0; ; jobs++ {
+		job, err := s.table.Maintain(spans)
+		s.must(err)
+		if job == nil {
+			break
+		}
+		if jobs == len(spans) {
+			t.Fatalf("%v is scanned again", job.built.span)
+		}
+		_, err = job.Run()
+		s.must(err)
+	}
+	if n := s.check(spans[1], mvcc.Latest); n > 0 {
+		t.Errorf("%d keys of the child are unknown", n)
+	}
+}
+
 func TestMiddleOfLongKeysIsShort(t *testing.T) {
 	const total, size = 210, 10
 	long := func(i int) []byte { return fmt.Appendf(nil, "%03d%s", i, strings.Repeat("x", 2*startBytesMax)) }
