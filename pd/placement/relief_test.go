@@ -120,6 +120,24 @@ func TestSplitByLoadNeedsMoreProcessors(t *testing.T) {
 	}
 }
 
+// The operator adds nodes as the reason advises, and must not wait for the next sample or for a copy of the whole region.
+func TestAddedStoreEndsARefusalForTooFewStores(t *testing.T) {
+	w := newWorld(t, 3, 1, simRegion{load: Load{Writes: 5000}})
+	for id := range raftid.StoreID(3) {
+		w.store(id + 1).Cpu = 0.9
+	}
+	w.memory.ObserveSplit(w.awaitSplit(), &statspb.SplitResponse{Outcome: statspb.SplitResponse_NO_GAIN})
+	w.advance(retryTicks / 6 * time.Second)
+	if s, _ := w.memory.Status(); s.Started != 1 {
+		t.Fatalf("%d operators were started on three stores", s.Started)
+	}
+	w.join(4, false)
+	w.advance(retryTicks / 3 * time.Second)
+	if s, _ := w.memory.Status(); len(s.Operators) < 2 || s.Operators[1].Kind != SplitRegion || len(w.dir.Regions) == 1 {
+		t.Errorf("%d regions after these operators: %+v", len(w.dir.Regions), s.Operators)
+	}
+}
+
 // Without relief, a store blames the size of the cluster only if more stores would help.
 func TestRefusedSplitNamesItsLastingCause(t *testing.T) {
 	for want, draw := range map[statspb.SplitResponse_Outcome]func(sampler) []load.Request{

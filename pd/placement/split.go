@@ -40,6 +40,16 @@ type failedSplit struct {
 	extraWork, gain float64
 	// noGain is set if the keys could be divided, but the stores are too few to gain from it. That is no hot spot.
 	noGain bool
+	// stores is the number of usable stores for which the gain was too small, or zero if the reason is another.
+	stores int
+}
+
+// stands reports whether it is too early to try the split again. A further store raises the gain, so it ends the wait.
+func (s *scheduler) stands(f *failedSplit) bool {
+	if f == nil || s.tick-f.tick >= retryTicks {
+		return false
+	}
+	return f.stores == 0 || len(s.usableStores()) <= f.stores
 }
 
 var splitFailures = map[statspb.SplitResponse_Outcome]string{
@@ -81,8 +91,10 @@ func (m *Memory) ObserveSplit(req *statspb.SplitRequest, resp *statspb.SplitResp
 		switch {
 		case resp.Outcome == statspb.SplitResponse_NO_GAIN:
 			f.noGain = true
+			f.stores = o.stores
 		case resp.ExtraWork > 0:
 			f.extraWork, f.gain = float64(resp.ExtraWork), 1/(1-float64(req.GetRelief()))-1
+			f.stores = o.stores
 		}
 		o.Result, r.unsplit[cause] = resultDeclined+f.reason, f
 	}
@@ -92,9 +104,10 @@ func (s *scheduler) requestSplit(o *Operator) {
 	req := &statspb.SplitRequest{Region: uint64(o.Group), Epoch: o.region.Epoch, LoadParts: uint32(o.loadParts), ByKeys: o.byKeys}
 	if o.loadParts > 0 {
 		// The store is asked even without relief, because its sample also finds hot keys.
+		o.stores = len(s.usableStores())
 		relief := 0.0
-		if stores := len(s.usableStores()); mayGain(o.region, stores, &s.policy) {
-			relief = splitRelief(o.region.load, o.loadParts, len(o.region.voters), stores)
+		if mayGain(o.region, o.stores, &s.policy) {
+			relief = splitRelief(o.region.load, o.loadParts, len(o.region.voters), o.stores)
 		}
 		req.Relief = new(float32(relief))
 	}
@@ -103,9 +116,8 @@ func (s *scheduler) requestSplit(o *Operator) {
 
 // canSplit does not require a regular region: one whose drain is blocked must not grow without limit.
 func (s *scheduler) canSplit(r *regionState, cause splitCause) bool {
-	f := r.unsplit[cause]
 	return r.operator == nil && r.leader != nil && r.sized() && r.requestedTick != s.tick && !r.Joint() &&
-		r.leader.splitting < splitsPerStore && (f == nil || s.tick-f.tick >= retryTicks)
+		r.leader.splitting < splitsPerStore && !s.stands(r.unsplit[cause])
 }
 
 func (s *scheduler) splitBySize(r *regionState, reason string) {
