@@ -90,7 +90,7 @@ func (st *storeState) reportedClientLoad() *float64 {
 	return new(st.clients.rate)
 }
 
-// recent reports whether a failure still stands. While its cause lasts, retries renew it.
+// recent reports whether a failure is still worth showing. While its cause lasts, retries renew it.
 func (s *scheduler) recent(f *failedSplit) bool { return f != nil && s.tick-f.tick < 2*retryTicks }
 
 func (st *storeState) state() string {

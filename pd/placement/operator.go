@@ -50,9 +50,10 @@ type Operator struct {
 	from, to  *storeState
 	beganTick int
 	loadParts int  // of a split; zero for one by size
-	stores    int  // that were usable when a split by load was last requested
 	byKeys    bool // instead of by size
 	responded bool // the store has split at all its keys
+	// fewestStores is the smallest number of usable stores for which a split by load was requested.
+	fewestStores int
 }
 
 // String prints the operator in one stable line.

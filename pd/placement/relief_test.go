@@ -138,6 +138,28 @@ func TestAddedStoreEndsARefusalForTooFewStores(t *testing.T) {
 	}
 }
 
+// A store may be added while a request is in flight. The refusal is then still one for the earlier stores.
+func TestStoreAddedBeforeARefusalArrives(t *testing.T) {
+	w := newWorld(t, 3, 1, simRegion{load: Load{Writes: 5000}})
+	for id := range raftid.StoreID(3) {
+		w.store(id + 1).Cpu = 0.9
+	}
+	inFlight := w.awaitSplit()
+	w.join(4, false)
+	repeated := w.awaitSplit()
+	for repeated.GetRelief() == 0 && w.now < time.Minute {
+		repeated = w.awaitSplit()
+	}
+	if s, _ := w.memory.Status(); s.Started != 1 || repeated.GetRelief() == 0 {
+		t.Fatalf("the first operator did not repeat its request for four stores: %+v", s.Operators)
+	}
+	w.memory.ObserveSplit(inFlight, &statspb.SplitResponse{Outcome: statspb.SplitResponse_NO_GAIN})
+	w.advance(retryTicks / 3 * time.Second)
+	if s, _ := w.memory.Status(); len(s.Operators) < 2 || s.Operators[1].Kind != SplitRegion || len(w.dir.Regions) == 1 {
+		t.Errorf("%d regions after these operators: %+v", len(w.dir.Regions), s.Operators)
+	}
+}
+
 // Without relief, a store blames the size of the cluster only if more stores would help.
 func TestRefusedSplitNamesItsLastingCause(t *testing.T) {
 	for want, draw := range map[statspb.SplitResponse_Outcome]func(sampler) []load.Request{

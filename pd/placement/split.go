@@ -91,10 +91,10 @@ func (m *Memory) ObserveSplit(req *statspb.SplitRequest, resp *statspb.SplitResp
 		switch {
 		case resp.Outcome == statspb.SplitResponse_NO_GAIN:
 			f.noGain = true
-			f.stores = o.stores
+			f.stores = o.fewestStores
 		case resp.ExtraWork > 0:
 			f.extraWork, f.gain = float64(resp.ExtraWork), 1/(1-float64(req.GetRelief()))-1
-			f.stores = o.stores
+			f.stores = o.fewestStores
 		}
 		o.Result, r.unsplit[cause] = resultDeclined+f.reason, f
 	}
@@ -103,11 +103,15 @@ func (m *Memory) ObserveSplit(req *statspb.SplitRequest, resp *statspb.SplitResp
 func (s *scheduler) requestSplit(o *Operator) {
 	req := &statspb.SplitRequest{Region: uint64(o.Group), Epoch: o.region.Epoch, LoadParts: uint32(o.loadParts), ByKeys: o.byKeys}
 	if o.loadParts > 0 {
+		stores := len(s.usableStores())
+		// A response may belong to any of the repeated requests.
+		if o.fewestStores == 0 || stores < o.fewestStores {
+			o.fewestStores = stores
+		}
 		// The store is asked even without relief, because its sample also finds hot keys.
-		o.stores = len(s.usableStores())
 		relief := 0.0
-		if mayGain(o.region, o.stores, &s.policy) {
-			relief = splitRelief(o.region.load, o.loadParts, len(o.region.voters), o.stores)
+		if mayGain(o.region, stores, &s.policy) {
+			relief = splitRelief(o.region.load, o.loadParts, len(o.region.voters), stores)
 		}
 		req.Relief = new(float32(relief))
 	}
