@@ -44,12 +44,12 @@ type failedSplit struct {
 	stores int
 }
 
-// stands reports whether it is too early to try the split again. A further store raises the gain, so it ends the wait.
-func (s *scheduler) stands(f *failedSplit) bool {
-	if f == nil || s.tick-f.tick >= retryTicks {
-		return false
+// mayRetry reports whether the split may be tried again. A further store raises the gain, so it ends the wait.
+func (f *failedSplit) mayRetry(tick, usableStores int) bool {
+	if tick-f.tick >= retryTicks {
+		return true
 	}
-	return f.stores == 0 || len(s.usableStores()) <= f.stores
+	return f.stores > 0 && usableStores > f.stores
 }
 
 var splitFailures = map[statspb.SplitResponse_Outcome]string{
@@ -120,8 +120,9 @@ func (s *scheduler) requestSplit(o *Operator) {
 
 // canSplit does not require a regular region: one whose drain is blocked must not grow without limit.
 func (s *scheduler) canSplit(r *regionState, cause splitCause) bool {
+	f := r.unsplit[cause]
 	return r.operator == nil && r.leader != nil && r.sized() && r.requestedTick != s.tick && !r.Joint() &&
-		r.leader.splitting < splitsPerStore && !s.stands(r.unsplit[cause])
+		r.leader.splitting < splitsPerStore && (f == nil || f.mayRetry(s.tick, len(s.usableStores())))
 }
 
 func (s *scheduler) splitBySize(r *regionState, reason string) {
