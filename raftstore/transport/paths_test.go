@@ -1,15 +1,21 @@
 package transport
 
 import (
+	"math"
 	"sync"
 	"sync/atomic"
 	"testing"
+	"time"
 
 	"braid/raftstore/raftid"
 )
 
+// ignoreMachineLoad keeps a store from counting as busy because other processes delay it. Busy stores say nothing about
+// their paths, and at the tests' ping interval a loaded machine makes every store busy.
+func ignoreMachineLoad(_ int, tr *Transport) { tr.delayMax = math.MaxInt64 }
+
 func TestProbesCarryComplaintsAndProbation(t *testing.T) {
-	nodes := cluster(t, 3, nil, nil)
+	nodes := cluster(t, 3, nil, ignoreMachineLoad)
 	a, b, c := nodes[0], nodes[1], nodes[2]
 	a.Complain([]raftid.StoreID{b.cfg.Self})
 	eventually(t, "the complaint", func() bool { path := b.Paths()[a.cfg.Self]; return path.Heard && path.Complains && path.RoundTrip > 0 })
@@ -28,7 +34,8 @@ func TestProbesCarryComplaintsAndProbation(t *testing.T) {
 func TestPathIsBlockedWhileItsFramesAreStuck(t *testing.T) {
 	var stuck atomic.Bool
 	release := make(chan struct{})
-	nodes := cluster(t, 2, nil, func(_ int, tr *Transport) {
+	nodes := cluster(t, 2, nil, func(i int, tr *Transport) {
+		ignoreMachineLoad(i, tr)
 		tr.Handle(KindOrder, func(raftid.StoreID, []byte) {
 			if stuck.Load() {
 				<-release
@@ -45,4 +52,31 @@ func TestPathIsBlockedWhileItsFramesAreStuck(t *testing.T) {
 	})
 	unblock()
 	eventually(t, "an open path", func() bool { return !from.Blocked(to) })
+}
+
+// A lack of CPU at either end explains slow responses, so they are no evidence against the path.
+func TestBusyStoresSayNothingAboutTheirPath(t *testing.T) {
+	for name, makeBusy := range map[string]func(*Transport){
+		"local":  keepBusy,
+		"remote": func(tr *Transport) { tr.routes.setPeerBusy(2, true) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			tr, err := New(Config{Self: 1, Peers: map[raftid.StoreID][]string{2: {"http://127.0.0.1:1"}}}) // not started
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer tr.Close()
+			p := tr.peer(2)
+			p.heard()
+			p.takeFlags(probeComplains)
+			p.path.doubted = time.Now().Add(-tr.cfg.blockedAfter())
+			if path := tr.Paths()[2]; !path.Complains || !path.Blocked || !tr.Blocked(2) {
+				t.Fatalf("without a busy store, the path is %+v; want a complaint and a blocked path", path)
+			}
+			makeBusy(tr)
+			if path := tr.Paths()[2]; path.Complains || path.RoundTrip != 0 || path.Blocked || tr.Blocked(2) {
+				t.Errorf("with a busy store, the path is %+v; want no evidence against it", path)
+			}
+		})
+	}
 }

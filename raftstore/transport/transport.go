@@ -155,8 +155,9 @@ type Transport struct {
 	cfg         Config
 	log         *zap.Logger
 	incarnation uint64
-	looksMax    int        // looks of watch that a peer may miss
-	local       *sendQueue // frames to ourselves
+	looksMax    int           // looks of watch that a peer may miss
+	delayMax    time.Duration // by which a look may be late before that suggests a lack of CPU
+	local       *sendQueue    // frames to ourselves
 	routes      routes
 	tunnels     tunnelListener
 	echo        *echo
@@ -220,6 +221,7 @@ func New(cfg Config) (*Transport, error) {
 	t := &Transport{cfg: cfg, log: cfg.Logger, origin: time.Now(), incarnation: binary.BigEndian.Uint64(seed[:])}
 	t.peers.Store(&map[raftid.StoreID]*peer{})
 	t.looksMax = max(looksPerPing, int(looksPerPing*cfg.DownAfter/cfg.PingInterval))
+	t.delayMax = cfg.PingInterval / looksPerPing / 2
 	t.ctx, t.stop = context.WithCancel(context.Background())
 	t.serving.idle = sync.NewCond(&t.serving.Mutex)
 	t.routes.table = route.NewTable(cfg.Self)
@@ -380,7 +382,7 @@ func (t *Transport) watch() {
 		if err := t.echo.roundTrip(); err != nil && t.ctx.Err() == nil {
 			t.log.Warn("failed to use a pipe; a busy node may count its peers as down", zap.Error(err))
 		}
-		t.routes.tick(time.Since(due) > interval/2)
+		t.routes.tick(time.Since(due) > t.delayMax)
 		for _, p := range *t.peers.Load() {
 			// After a partition, a new connection works sooner than TCP's next retransmission.
 			p.links.renewIfSilent(2*t.looksMax + t.routes.patience(p.id))
