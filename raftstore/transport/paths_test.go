@@ -77,6 +77,22 @@ func TestBusyStoresSayNothingAboutTheirPath(t *testing.T) {
 			if path := tr.Paths()[2]; path.Complains || path.RoundTrip != 0 || path.Blocked || tr.Blocked(2) {
 				t.Errorf("with a busy store, the path is %+v; want no evidence against it", path)
 			}
+			p.measured(time.Second)
+			if len(p.path.samples) > 0 {
+				t.Errorf("the round trips %v were recorded with a busy store", p.path.samples)
+			}
 		})
+	}
+}
+
+// The tests with real peers override this limit. Without it, every store would be busy and no path would be judged.
+func TestShortDelaysAreNoLackOfCPU(t *testing.T) {
+	tr, err := New(Config{Self: 1, PingInterval: 200 * time.Millisecond})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer tr.Close()
+	if want := 50 * time.Millisecond; tr.delayMax != want {
+		t.Errorf("a look may be late by %v, want %v", tr.delayMax, want)
 	}
 }
