@@ -54,7 +54,7 @@ func (c *Cluster) generations() []Finding {
 		Next: []Step{
 			{"Compare each generation's keys and their revisions, and decide which to keep. See docs/operations/lost-quorum.md#two-generations.",
 				"etcdctl get '' --prefix --keys-only -w fields --endpoints CLIENT_URL"},
-			{"Stop the nodes of the other. Move their data directories aside and keep them: they may hold the only copy of some writes.", "systemctl disable --now braid"},
+			{"On the machines of the other generation, and only there, stop the nodes. Move their data directories aside and keep them: they may hold the only copy of some writes.", "systemctl disable --now braid"},
 		},
 	}
 	if c.Generation != "" {

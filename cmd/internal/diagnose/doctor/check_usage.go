@@ -11,6 +11,12 @@ import (
 	"braid/cmd/internal/usage/usagepb"
 )
 
+// usageStep comes before the advice to compact, which cannot be undone and frees nothing of live keys.
+var usageStep = Step{
+	"See what takes the space. A compaction frees only history; otherwise delete keys or add space. See docs/operations/disk-space.md#recover-from-nospace.",
+	"braid usage --depth 2",
+}
+
 // LacksSpace reports whether a survey has a finding that should name prefixes.
 func LacksSpace(s *doctorpb.Survey) bool {
 	return slices.ContainsFunc(Diagnose(s).Findings, func(f Finding) bool { return f.space })

@@ -40,6 +40,9 @@ func TestSpaceFindingsNamePrefixes(t *testing.T) {
 			if got := strings.Join(f.Evidence, "; "); !LacksSpace(s.Survey) || !strings.HasSuffix(got, tc.want) {
 				t.Errorf("%s: got %s, want %s", f.Code, got, tc.want)
 			}
+			if first := f.Next[0].Command; !strings.HasPrefix(first, "braid usage") {
+				t.Errorf("%s: the first step is %q, want braid usage before anything is discarded", f.Code, first)
+			}
 		}
 	}
 	s := healthy()

@@ -101,7 +101,8 @@ func Diagnose(s *doctorpb.Survey) Diagnosis {
 				continue
 			}
 			if f.space {
-				f.Evidence, f.Next = append(f.Evidence, c.usage()...), append(f.Next, Step{"See whose keys take the space.", "braid usage --depth 2"})
+				f.Evidence = append(f.Evidence, c.usage()...)
+				f.Next = slices.Insert(f.Next, 0, usageStep)
 			}
 			if n := len(f.Evidence); n > evidenceMax {
 				f.Evidence = append(f.Evidence[:evidenceMax-1], fmt.Sprintf("and %d more", n-evidenceMax+1))
