@@ -93,7 +93,7 @@ func (f *destinationFlags) open(location string) (d destination, err error) {
 // noteMissingParent says what a one-off backup assumes when it has more to make than its own directory.
 func (d destination) noteMissingParent(out io.Writer) {
 	if _, err := os.Stat(filepath.Dir(d.location)); d.dir != "" && errors.Is(err, os.ErrNotExist) {
-		fmt.Fprintf(out, "%s does not exist; assuming that it is new, and not on a volume that is not mounted\n", filepath.Dir(d.location))
+		fmt.Fprintf(out, "%s does not exist; assuming that it is new. If it should be on a mounted volume, check the mount\n", filepath.Dir(d.location))
 	}
 }
 

@@ -101,6 +101,9 @@ With --prefix, it makes no directory. It returns the keys with that prefix to th
 			if r.Replicas > 0 {
 				fmt.Fprintf(cmd.OutOrStdout(), "this member holds %d of %d ranges\n", r.Ranges, len(r.SplitKeys)+1)
 			}
+			if member.Changed("region-replicas") && o.Replicas > 0 && r.Replicas == 0 {
+				r.Warnings = append(r.Warnings, fmt.Sprintf("--region-replicas has no effect on this restore, in which every member receives all keys; start the nodes with --region-replicas=%d", o.Replicas))
+			}
 			for _, warning := range r.Warnings {
 				fmt.Fprintln(cmd.OutOrStdout(), "warning:", warning)
 			}

@@ -24,6 +24,7 @@ func TestRestoreFlags(t *testing.T) {
 	}{
 		{"restore snapshot.db --name a --initial-advertise-peer-urls https://127.0.0.1:1 --initial-cluster-token t --wal-dir w --initial-memory-map-size 1" + cluster, exitOK, "into a.braid"},
 		{"restore snapshot.db --name alone --region-split-keys m,0x01", exitOK, "into alone.braid"},
+		{"restore snapshot.db --name b --data-dir three --region-replicas 3" + cluster, exitOK, "start the nodes with --region-replicas=3"},
 		{"restore snapshot.db --name c" + cluster, exitUsage, `couldn't find local name "c"`},
 		{"restore snapshot.db --name b --initial-advertise-peer-urls https://127.0.0.1:1" + cluster, exitUsage, "missing from"},
 		{"restore snapshot.db --name b --region-replicas 2" + cluster, exitUsage, "must be 3, 5 or 7"},
