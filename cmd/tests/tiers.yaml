@@ -107,7 +107,7 @@ ci:
   # The tests of the harnesses themselves
   - name: harness
     run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./large ./netns ./scrape ./target ./tiers
-    skips: needs -(scale|copysets)
+    skips: needs -(scale|copysets)|needs namespaces
     limit: 10m
   - name: race
     run: make race RACE_SKIP=%/mvcc/engine

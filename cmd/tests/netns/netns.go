@@ -78,7 +78,7 @@ func (n *Net) make() error {
 		{"link", "set", bridge, "up"},
 	}
 	for i := range n.size {
-		ns, veth := n.name(i), fmt.Sprintf("%sv%d", n.prefix, i)
+		ns, veth := n.name(i), n.veth(i)
 		steps = append(steps,
 			[]string{"netns", "add", ns},
 			[]string{"link", "add", veth, "type", "veth", "peer", "name", "eth0", "netns", ns},
@@ -97,6 +97,8 @@ func (n *Net) make() error {
 }
 
 func (n *Net) name(i int) string { return fmt.Sprintf("%sn%d", n.prefix, i) }
+
+func (n *Net) veth(i int) string { return fmt.Sprintf("%sv%d", n.prefix, i) }
 
 // Addr is the address of node i.
 func (n *Net) Addr(i int) string { return fmt.Sprintf("%s.%d", n.subnet, i+1) }
@@ -132,7 +134,8 @@ func (n *Net) Heal() error {
 func (n *Net) Close() error {
 	var errs []error
 	for i := range n.size {
-		errs = append(errs, ip("netns", "del", n.name(i)))
+		// The kernel removes a namespace's interfaces in the background, and the next Net has the same names.
+		errs = append(errs, ip("link", "del", n.veth(i)), ip("netns", "del", n.name(i)))
 	}
 	return errors.Join(append(errs, ip("link", "del", n.prefix+"b"))...)
 }

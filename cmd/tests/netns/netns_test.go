@@ -1,0 +1,34 @@
+package netns
+
+import (
+	"os"
+	"os/exec"
+	"path/filepath"
+	"testing"
+)
+
+func TestNewAfterClose(t *testing.T) {
+	if err := exec.Command("unshare", "--net", "ip", "link", "set", "lo", "up").Run(); err != nil || os.Geteuid() != 0 {
+		t.Skip("needs namespaces")
+	}
+	first, err := New(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	// An open file keeps the namespace, as a slow removal does.
+	held, err := os.Open(filepath.Join("/run/netns", first.name(0)))
+	if err != nil {
+		t.Fatal(err, first.Close())
+	}
+	defer held.Close()
+	if err := first.Close(); err != nil {
+		t.Fatal(err)
+	}
+	second, err := New(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if err := second.Close(); err != nil {
+		t.Error(err)
+	}
+}
