@@ -73,7 +73,7 @@ func TestPageDuringRebalance(t *testing.T) {
 	// The scheduler fills the empty node, and the page follows without a reload.
 	c.Braid("store", "drain", "n5", "--undo").Succeeds()
 	b.await(replicasOfN5 + " > 2 && [...document.querySelectorAll('#moves tr:has(.active)')].some(row => /^move.*→ n5/.test(row.textContent))")
-	b.resize(1440, 1460)
+	b.resize(1440, 1550)
 	b.screenshot("rebalance")
 
 	tc.Must(t, errors.Join(c.Nodes[1].Kill(), c.Nodes[3].Kill()))
