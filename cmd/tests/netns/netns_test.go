@@ -8,8 +8,11 @@ import (
 )
 
 func TestNewAfterClose(t *testing.T) {
-	if err := exec.Command("unshare", "--net", "ip", "link", "set", "lo", "up").Run(); err != nil || os.Geteuid() != 0 {
-		t.Skip("needs namespaces")
+	if os.Geteuid() != 0 {
+		t.Skip("needs namespaces, which only root can create")
+	}
+	if out, err := exec.Command("unshare", "--net", "ip", "link", "set", "lo", "up").CombinedOutput(); err != nil {
+		t.Skipf("needs namespaces, and failed to create one: %v: %s", err, out)
 	}
 	first, err := New(1)
 	if err != nil {
