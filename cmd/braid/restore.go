@@ -42,8 +42,9 @@ Restore the same source on every founding member, with the same flags apart from
 directory. Then start the members. Keys keep their revisions, versions and leases; users and roles are restored.
 A backup also restores the region boundaries that an operator chose.
 
-With --initial-cluster, the directory records the members, and a member receives only its share of a backup.
-Without it, every member receives all keys, and the flags of the first start define the cluster.
+With --initial-cluster, the directory records the members. If there are more of them than --region-replicas,
+a member receives only its share of a backup.
+Without --initial-cluster, every member receives all keys, and the flags of the first start define the cluster.
 
 From the repository of a continuous backup, it restores the newest state, or that of --to-revision or --to-time.
 Clients may have seen later revisions, so the revision is raised and compacted unless --keep-revision is given.

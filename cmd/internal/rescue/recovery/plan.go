@@ -57,7 +57,7 @@ func (p *Plan) Losses() []string {
 		losses = append(losses, "Warning: the standby's users are outdated. A restore admits clients that its source refused, perhaps without authentication.")
 	}
 	return append(losses, fmt.Sprintf("History is discarded: the cluster restarts at revision %d, compacted there.", p.FirstRevision()),
-		fmt.Sprintf("Warning: %s, the recovery must be to a backup (--to-backup), which you restore with --bump-revision %d.", raise.Unseen, raise.Step), LockWarning)
+		fmt.Sprintf("Warning: %s, the recovery must be to a backup (--to-backup), which you restore with --bump-revision %d --mark-compacted.", raise.Unseen, raise.Step), LockWarning)
 }
 
 func (p *Plan) String() string {

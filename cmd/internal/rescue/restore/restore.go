@@ -353,15 +353,20 @@ func (res *Result) raise(o Options, newest mvcc.Revision) error {
 	if err := o.adjust(&res.Restored.Restored); err != nil {
 		return err
 	}
+	// Without a compaction, a watch resumes at a revision of the lost cluster and its client keeps that cluster's data.
+	compact := " --mark-compacted"
+	if o.Compacted {
+		compact = ""
+	}
 	switch {
 	case o.Bump == 0:
 	case res.Revision <= newest:
-		res.warn("revision %d is not above %d, which clients may have seen, so their watches would miss changes; pass --bump-revision %d",
-			res.Revision, newest, raise.Above(newest)-from)
+		res.warn("revision %d is not above %d, which clients may have seen, so their watches would miss changes; pass --bump-revision %d%s",
+			res.Revision, newest, raise.Above(newest)-from, compact)
 	default:
 		// Rounded exceeds the default of an earlier restore of a point.
-		res.warn("%s, pass --bump-revision %d, and %d more for each further one", raise.Unseen,
-			raise.Above(res.Revision, raise.Rounded(newest, 0))-from, raise.Step)
+		res.warn("%s, pass --bump-revision %d%s, and add %d to the bump for each further one", raise.Unseen,
+			raise.Above(res.Revision, raise.Rounded(newest, 0))-from, compact, raise.Step)
 	}
 	return nil
 }

@@ -121,6 +121,23 @@ func TestHistory(t *testing.T) {
 	}
 }
 
+// Following the advice to raise the revision further must also make watchers list again.
+func TestBumpAdviceCompacts(t *testing.T) {
+	const from = 8
+	for _, newest := range []mvcc.Revision{from, from + 200} { // below and above the bumped revision
+		for _, compacted := range []bool{false, true} {
+			var res Result
+			res.Revision = from
+			if err := res.raise(Options{Bump: 100, Compacted: compacted}, newest); err != nil {
+				t.Fatal(err)
+			}
+			if len(res.Warnings) != 1 || strings.Contains(res.Warnings[0], "--mark-compacted") == compacted {
+				t.Errorf("newest %d, compacted %t: got %q, want one warning that names --mark-compacted unless it was given", newest, compacted, res.Warnings)
+			}
+		}
+	}
+}
+
 func TestRefuses(t *testing.T) {
 	good := database(t, 1, &change{main: 2, kv: mvccpb.KeyValue{Key: []byte("a"), CreateRevision: 2, Version: 1}})
 	data, err := os.ReadFile(good)
