@@ -155,7 +155,7 @@ var sections = []section{
 		code:      "disk-nearly-full",
 		meaning:   "A member's file system is running out of space or inodes. The cluster refuses puts once the member raises `NOSPACE`.",
 		threshold: "The free space is below the [limit at which replicas move away](disk-space.md).",
-		action:    "Free space, compact, grow the disk or add a member. For inodes, delete other programs' files.",
+		action:    "See what takes the space with `braid usage`. Then free space, compact, grow the disk or add a member. For inodes, delete other programs' files.",
 	}, {
 		code:      "slow-disk",
 		meaning:   "A member's disk is slow. A lack of CPU can look the same, and the finding says so if the member is busy.",
@@ -170,7 +170,7 @@ var sections = []section{
 		code:      "quota-nearly-full",
 		meaning:   "A member is near its storage quota, at which it raises `NOSPACE`.",
 		threshold: percent(quotaShare) + " of `--quota-backend-bytes` is used.",
-		action:    "Compact, delete keys, or raise the [quota](configuration.md#quota). `braid usage` shows whose keys take the space.",
+		action:    "See what takes the space with `braid usage`. Then compact, delete keys, or raise the [quota](configuration.md#quota).",
 	}, {
 		code:    "no-compaction",
 		meaning: "The history grows, and nothing compacts it.",
