@@ -62,11 +62,13 @@ func (ts *transfers) each(yield func(*transfer) bool) {
 
 // end may be called more than once.
 func (t *transfer) end() {
+	// The memory goes first. An eviction that no longer finds the transfer would otherwise see the pool still full,
+	// and close another connection.
+	t.hold.Release()
 	if _, active := t.all.active.LoadAndDelete(t); active {
 		t.traffic.transfers.Add(-1)
 		close(t.ended)
 	}
-	t.hold.Release()
 }
 
 // delivered ends a transfer whose message has left the server's queue. A canceled one does so too, so the connection

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"runtime"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -92,6 +93,25 @@ func TestEndsWithin(t *testing.T) {
 	for bitsPerSecond, want := range map[int64]bool{0: false, 10e6: false, 50e6: true} {
 		if got := endsWithin(3500*time.Millisecond, size, bitsPerSecond/8*3, age); got != want {
 			t.Errorf("%d bit/s: got %v, want %v", bitsPerSecond, got, want)
+		}
+	}
+}
+
+// gRPC ends the transfers of an evicted connection too, while the eviction decides whether it needs another victim.
+func TestEndedTransferHoldsNoMemory(t *testing.T) {
+	pool := budget.NewPool(budget.Limits{Shared: 1 << 20, Max: 1 << 20})
+	var all transfers
+	for round := range 2000 {
+		download := all.start(new(traffic), pool, pool.Hold(1<<20))
+		go download.end()
+		for active := true; active; {
+			_, active = all.active.Load(download)
+			if runtime.GOMAXPROCS(0) == 1 {
+				runtime.Gosched()
+			}
+		}
+		if used := pool.Stats().Used; used != 0 {
+			t.Fatalf("round %d: %d bytes are held after the transfer has left the set", round, used)
 		}
 	}
 }
