@@ -126,7 +126,7 @@ func (s *stage) checkReplicas() {
 	if checks("match") == 0 || checks("mismatch") > 0 {
 		s.t.Errorf("%v regions match their peers, and %v differ", checks("match"), checks("mismatch"))
 	}
-	if skipped := checks("skipped"); skipped > 0 {
+	if skipped := checks("skipped") + checks("partial"); skipped > 0 {
 		s.miss("the comparison skipped %v regions", skipped)
 	}
 	checkProgress(c)

@@ -78,7 +78,7 @@ type Checker struct {
 	suspects  chan pdpb.RegionID
 	releasing atomic.Bool // the local replicas may be dropped, so they prove nothing
 
-	matched, mismatched, skipped prometheus.Counter
+	matched, partial, mismatched, skipped prometheus.Counter
 }
 
 // New returns a Checker that can serve requests. Run starts its own checks.
@@ -89,7 +89,8 @@ func New(cfg Config) *Checker {
 	cfg.Registry.MustRegister(checks)
 	c := &Checker{
 		cfg: cfg, scanning: make(chan struct{}, 1), suspects: make(chan pdpb.RegionID, suspectsMax),
-		matched: checks.WithLabelValues("match"), mismatched: checks.WithLabelValues("mismatch"), skipped: checks.WithLabelValues("skipped"),
+		matched: checks.WithLabelValues("match"), partial: checks.WithLabelValues("partial"),
+		mismatched: checks.WithLabelValues("mismatch"), skipped: checks.WithLabelValues("skipped"),
 	}
 	digestCall.Handle(cfg.Peers, c.digest)
 	suspectCall.HandleInline(cfg.Peers, func(_ raftid.StoreID, req *integritypb.SuspectRequest, reply func(peercall.None, error)) {
@@ -128,10 +129,11 @@ func after(d time.Duration) <-chan time.Time {
 	return time.After(d)
 }
 
-// pass reports whether it ran to its end.
+// pass reports whether it compared every replica of the regions that this store leads.
 func (c *Checker) pass(ctx context.Context) bool {
 	replicas := c.cfg.Host.All()
 	report := c.progress(len(replicas))
+	var incomplete []uint64
 	for i, r := range replicas {
 		if !r.Leading() {
 			continue
@@ -143,9 +145,16 @@ func (c *Checker) pass(ctx context.Context) bool {
 			return false
 		}
 		c.notify(ctx, &d, v.outliers)
+		if !v.complete {
+			incomplete = append(incomplete, uint64(d.ID))
+		}
 		report(i + 1)
 	}
-	return true
+	if len(incomplete) > 0 {
+		c.cfg.Logger.Warn("corruption check did not compare every replica of some regions",
+			zap.Int("count", len(incomplete)), zap.Uint64s("regions", incomplete[:min(len(incomplete), namedMax)]))
+	}
+	return len(incomplete) == 0
 }
 
 // progress returns a function that logs how many replicas are done, at most once in progressEvery.
@@ -185,30 +194,68 @@ func (c *Checker) RunSuspects(ctx context.Context) {
 			return
 		case id := <-c.suspects:
 			if r := c.cfg.Host.Served(id); r != nil {
-				c.CheckLocal(ctx, []*host.Replica{r})
+				c.checkSuspect(ctx, r)
 			}
 		}
 	}
 }
 
-// CheckLocal compares local replicas with their peers, and passes those that differ from the majority to Diverged.
-func (c *Checker) CheckLocal(ctx context.Context, replicas []*host.Replica) {
+func (c *Checker) checkSuspect(ctx context.Context, r *host.Replica) {
+	settled, diverged := c.checkLocal(ctx, []*host.Replica{r})
+	if len(settled) == 0 && !diverged && ctx.Err() == nil {
+		d := r.Descriptor()
+		c.logFor(&d).Warn("failed to compare a replica that its leader suspects; the leader's next pass asks again")
+	}
+}
+
+// checkLocal compares local replicas with their peers, and passes those that differ from the majority to Diverged.
+// It returns the ranges that need no further comparison: their hash is the majority's, or they have raised the alarm.
+func (c *Checker) checkLocal(ctx context.Context, replicas []*host.Replica) (settled []mvcc.Span, anyDiverged bool) {
 	var diverged []pdpb.Descriptor
 	report := c.progress(len(replicas))
 	for i, r := range replicas {
-		d := r.Descriptor()
-		v, err := c.compare(ctx, &d)
+		d, v, err := c.compareCaughtUp(ctx, r)
 		if err != nil {
 			c.logInterrupted(ctx, err)
 			break
 		}
-		if slices.Contains(v.outliers, c.cfg.Peers.Self) {
+		switch {
+		case slices.Contains(v.outliers, c.cfg.Peers.Self):
 			diverged = append(diverged, d)
+		case v.local && (v.majority || v.conflict):
+			settled = append(settled, d.Span)
 		}
 		report(i + 1)
 	}
 	if len(diverged) > 0 {
 		c.cfg.Diverged(diverged)
+	}
+	return settled, len(diverged) > 0
+}
+
+// compareCaughtUp first waits for a lagging replica, for as long as it applies its backlog. It skips one that has stalled.
+func (c *Checker) compareCaughtUp(ctx context.Context, r *host.Replica) (pdpb.Descriptor, verdict, error) {
+	point, err := c.readPoint(ctx)
+	if err != nil {
+		c.skipped.Inc()
+		return pdpb.Descriptor{}, verdict{}, err
+	}
+	for {
+		before := r.Applied().Item
+		waiting, cancel := context.WithTimeout(ctx, waitMax)
+		err := r.AwaitCut(waiting, point.Cut)
+		cancel()
+		d := r.Descriptor()
+		if err == nil {
+			v, err := c.compare(ctx, &d)
+			return d, v, err
+		}
+		if ctx.Err() != nil || r.Applied().Item == before {
+			c.skipped.Inc()
+			c.logFor(&d).Debug("replica has not caught up for a comparison", zap.Error(err))
+			return d, verdict{}, ctx.Err()
+		}
+		c.logFor(&d).Info("corruption check waits for a replica to catch up")
 	}
 }
 
@@ -219,12 +266,10 @@ func (c *Checker) compare(ctx context.Context, d *pdpb.Descriptor) (verdict, err
 		return verdict{}, nil
 	}
 	for round := 1; ; round++ {
-		waiting, cancel := context.WithTimeout(ctx, waitMax)
-		point, err := c.cfg.Order.ReadPoint(waiting)
-		cancel()
+		point, err := c.readPoint(ctx)
 		if err != nil {
 			c.skipped.Inc()
-			return verdict{}, fmt.Errorf("failed to get a read point: %w", err)
+			return verdict{}, err
 		}
 		got := c.collect(ctx, d, point)
 		if err := ctx.Err(); err != nil {
@@ -232,13 +277,16 @@ func (c *Checker) compare(ctx context.Context, d *pdpb.Descriptor) (verdict, err
 		}
 		v := judge(d, got)
 		v.complete = len(got) == len(d.Peers)
+		v.local = got[c.cfg.Peers.Self] != nil
 		switch {
 		case v.mismatch():
 			c.mismatched.Inc()
 			c.logFor(d).Error("replica hashes differ", zap.Int64("revision", int64(point.Rev)),
 				zap.Int64("compact-revision", int64(point.Floor)), zap.String("hashes", got.describe(d)), zap.Bool("majority", v.majority))
-		case v.majority:
+		case v.complete:
 			c.matched.Inc()
+		case v.majority && v.local:
+			c.partial.Inc()
 		default:
 			c.skipped.Inc()
 		}
@@ -253,6 +301,16 @@ func (c *Checker) compare(ctx context.Context, d *pdpb.Descriptor) (verdict, err
 			return verdict{}, err
 		}
 	}
+}
+
+func (c *Checker) readPoint(ctx context.Context) (pdpb.ReadPoint, error) {
+	ctx, cancel := context.WithTimeout(ctx, waitMax)
+	defer cancel()
+	point, err := c.cfg.Order.ReadPoint(ctx)
+	if err != nil {
+		return point, fmt.Errorf("failed to get a read point: %w", err)
+	}
+	return point, nil
 }
 
 func (c *Checker) logInterrupted(ctx context.Context, err error) {

@@ -18,6 +18,7 @@ type verdict struct {
 	outliers []raftid.StoreID // differ from that majority
 	conflict bool             // voters differ and there is no majority
 	complete bool             // every replica responded
+	local    bool             // the replica of the comparing store did
 }
 
 func (v verdict) mismatch() bool { return v.conflict || len(v.outliers) > 0 }

@@ -96,18 +96,22 @@ func (s *Supervisor) Attach(n Node) {
 // StartChecks runs the checks that precede the first client, and starts the periodic ones. A store that had a diverged
 // replica may have more, so it checks the others too.
 func (s *Supervisor) StartChecks(ctx context.Context) error {
+	tasks := s.node.Checks.Peers.Tasks
 	if s.node.InitialCheck || len(s.dropped) > 0 {
 		s.Store.cfg.Logger.Info("starting initial corruption check")
-		s.checker.CheckLocal(ctx, slices.DeleteFunc(s.node.Checks.Host.All(), func(r *host.Replica) bool {
+		replicas := slices.DeleteFunc(s.node.Checks.Host.All(), func(r *host.Replica) bool {
 			return !r.Initialized() || slices.Contains(s.dropped, r.ID())
-		}))
-		s.Store.cfg.Logger.Info("finished initial corruption check")
+		})
+		check := integrity.NewInitialCheck(s.checker, replicas, s.node.Regions)
+		over := check.Round(ctx)
+		if !over {
+			tasks.Go(check.Finish) // a region without a quorum must not keep the others from being served
+		}
 	}
 	if s.restart.Load() {
 		return ErrRestart
 	}
 	s.reportUnrepairable()
-	tasks := s.node.Checks.Peers.Tasks
 	tasks.Go(s.checker.Run)
 	tasks.Go(s.checker.RunSuspects)
 	tasks.Go(func(ctx context.Context) { s.checker.RunMismatches(ctx, &s.Mismatches) })
