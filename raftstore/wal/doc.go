@@ -88,4 +88,7 @@
 // OnFatal is told, once; what the kernel does with the pages is unknown, so there is no retry. After
 // the restart the segments are synced and their cached pages dropped before they are read: the kernel
 // may wrongly take unwritten pages for clean (CacheDropper).
+//
+// Deletion. Writes to a deleted file succeed, and are lost when it is closed. The writer therefore counts the
+// head's links between each sync and its acknowledgement (Gone).
 package wal

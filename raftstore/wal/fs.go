@@ -48,6 +48,12 @@ type File interface {
 	Size() (int64, error)
 }
 
+// unlinkDetector is an optional interface of File.
+type unlinkDetector interface {
+	// Unlinked reports whether the open file provably has no name any more. A renamed file still has one.
+	Unlinked() (bool, error)
+}
+
 // CacheDropper is an optional interface of File.
 type CacheDropper interface {
 	// DropCache syncs the file and discards its cached pages, so that reads return what the disk

@@ -57,3 +57,13 @@ func (f osFile) DropCache() error {
 	}
 	return os.NewSyscallError("fadvise", unix.Fadvise(int(f.Fd()), 0, 0, unix.FADV_DONTNEED))
 }
+
+// linkCount asks for no timestamp and no fresh attributes: either can cost a write or a round trip to a file server.
+func linkCount(fd int) (uint64, error) {
+	var stx unix.Statx_t
+	err := unix.Statx(fd, "", unix.AT_EMPTY_PATH|unix.AT_STATX_DONT_SYNC, unix.STATX_NLINK, &stx)
+	if err == nil && stx.Mask&unix.STATX_NLINK != 0 {
+		return uint64(stx.Nlink), nil
+	}
+	return statLinkCount(fd) // Linux before 4.11, or a seccomp profile without statx
+}

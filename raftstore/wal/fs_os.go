@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"syscall"
 	"unsafe"
 )
 
@@ -25,7 +26,7 @@ func (readOnlyFS) Open(name string) (File, error) {
 	if err != nil {
 		return nil, err
 	}
-	return osFile{f}, nil
+	return osFile{File: f}, nil
 }
 
 func (osFS) MkdirAll(dir string) error {
@@ -52,12 +53,13 @@ func (fs osFS) open(name string, flag int) (File, error) {
 	if err != nil {
 		return nil, err
 	}
+	file := newOSFile(f)
 	if fs.direct {
 		if d := openDirect(name); d != nil {
-			return &directFile{osFile: osFile{f}, direct: d}, nil
+			return &directFile{osFile: file, direct: d}, nil
 		}
 	}
-	return osFile{f}, nil
+	return file, nil
 }
 
 func (osFS) Rename(oldName, newName string) error { return os.Rename(oldName, newName) }
@@ -104,7 +106,40 @@ func (osFS) Lock(name string) (io.Closer, error) {
 	return f, nil
 }
 
-type osFile struct{ *os.File }
+type osFile struct {
+	*os.File
+	counted bool // it had a link when it was opened; some FUSE and SMB file systems report none for any file
+}
+
+func newOSFile(f *os.File) osFile {
+	links, err := countLinks(f)
+	return osFile{File: f, counted: err == nil && links > 0}
+}
+
+// Unlinked implements unlinkDetector.
+func (f osFile) Unlinked() (bool, error) {
+	if !f.counted {
+		return false, nil
+	}
+	links, err := countLinks(f.File)
+	return err == nil && links == 0, err
+}
+
+// countLinks is safe beside Close.
+func countLinks(f *os.File) (links uint64, err error) {
+	conn, err := f.SyscallConn()
+	if err != nil {
+		return 0, err
+	}
+	controlErr := conn.Control(func(fd uintptr) { links, err = linkCount(int(fd)) })
+	return links, errors.Join(controlErr, err)
+}
+
+func statLinkCount(fd int) (uint64, error) {
+	var st syscall.Stat_t
+	err := syscall.Fstat(fd, &st)
+	return uint64(st.Nlink), os.NewSyscallError("fstat", err)
+}
 
 func (f osFile) Sync() error { return datasync(f.File) }
 

@@ -125,6 +125,8 @@ type Log struct {
 	opened  time.Time
 	ioSince atomic.Int64 // when the writer began its current batch, relative to opened; 0 when idle
 
+	gone atomic.Pointer[error] // see Gone; set with mu held
+
 	groupsMu sync.RWMutex
 	groups   map[raftid.GroupID]*GroupLog
 
@@ -146,6 +148,7 @@ type Log struct {
 	segs             []*segment // live ones, oldest first; the last is the head
 	spares           []*segment // freed, for the next new ones
 	barrier          *barrier   // for the writer's next turn
+	watched          []osFile   // see WatchDir
 	stats            Stats
 
 	w        writer
@@ -214,6 +217,9 @@ func Open(dir string, o Options) (*Log, error) {
 	num := l.w.head.num + 1
 	l.workers.Go(func() { l.prepareLoop(num) })
 	l.workers.Go(l.rewriteLoop)
+	if _, ok := l.w.head.file.(unlinkDetector); ok {
+		l.workers.Go(l.linkLoop)
+	}
 	go func() {
 		defer close(l.wrote)
 		l.writeLoop()
@@ -304,7 +310,7 @@ func (l *Log) DiskWait() time.Duration {
 	return 0
 }
 
-// Err returns why the log no longer acknowledges anything: nil, ErrClosed, or the write or sync
+// Err returns why the log no longer acknowledges anything: nil, ErrClosed, Gone, or the write or sync
 // that failed.
 func (l *Log) Err() error {
 	l.mu.Lock()
@@ -312,7 +318,7 @@ func (l *Log) Err() error {
 	if l.failed == nil && l.closing {
 		return ErrClosed
 	}
-	return l.failed
+	return cmp.Or(l.failed, l.Gone())
 }
 
 // Stats returns the counters and gauges.
@@ -357,7 +363,13 @@ func (l *Log) Close() error {
 	return l.closeErr
 }
 
-func (l *Log) closeFiles() error { return errors.Join(l.closeSegments(), l.lock.Close()) }
+func (l *Log) closeFiles() error {
+	err := errors.Join(l.closeSegments(), l.lock.Close())
+	for _, dir := range l.watched {
+		err = errors.Join(err, dir.Close())
+	}
+	return err
+}
 
 func (l *Log) closeSegments() error {
 	var errs []error

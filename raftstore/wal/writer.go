@@ -34,14 +34,14 @@ var zeroBlock [blockBytes]byte
 
 // writeLoop is the writer's goroutine: each turn takes everything that is queued, writes and
 // syncs it once, and acknowledges it. It ends with closing, when nothing is queued any more, or
-// with the first failure.
+// with the first failure, or when the log is gone.
 func (l *Log) writeLoop() {
 	for {
 		l.mu.Lock()
-		for !l.due && !l.closing && l.failed == nil {
+		for !l.due && !l.closing && l.failed == nil && l.Gone() == nil {
 			l.wake.Wait()
 		}
-		if l.failed != nil {
+		if l.failed != nil || l.Gone() != nil {
 			l.mu.Unlock()
 			return
 		}
@@ -53,7 +53,7 @@ func (l *Log) writeLoop() {
 		l.mu.Unlock()
 		if write {
 			if err := l.turn(oldest, b != nil && b.rotate); err != nil {
-				l.fail(err)
+				l.failUnlessGone(err)
 				return
 			}
 			l.turnEnded()
@@ -70,7 +70,7 @@ func (l *Log) writeLoop() {
 			// damage in the last records is not taken for a torn tail.
 			if l.w.unmarked {
 				if err := l.turn(oldest, false); err != nil {
-					l.fail(err)
+					l.failUnlessGone(err)
 				}
 			}
 			return
@@ -147,6 +147,10 @@ func (l *Log) turn(oldest uint32, rotate bool) error {
 		return fmt.Errorf("wal: syncing %s: %w", l.path(segmentName(w.head.num)), err)
 	}
 	took := time.Since(began)
+	l.checkHead()
+	if err := l.Gone(); err != nil {
+		return err
+	}
 
 	base := w.off
 	w.off += size

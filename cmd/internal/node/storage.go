@@ -104,8 +104,9 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 	}
 	n.log.Info("recovered Raft groups from the WAL", zap.Int("groups", len(log.Groups())), zap.Duration("took", time.Since(began)),
 		zap.Duration("wal-took", walTook))
-	n.disk = diskwatch.New(n.cfg.ElectionTimeout(), n.log, diskwatch.Source{Name: "wal", Wait: log.DiskWait}, diskwatch.Source{Name: "engine", Wait: eng.DiskWait})
-	return nil
+	n.disk = diskwatch.New(n.cfg.ElectionTimeout(), n.log,
+		diskwatch.Source{Name: "wal", Wait: log.DiskWait, Gone: log.Gone}, diskwatch.Source{Name: "engine", Wait: eng.DiskWait})
+	return log.WatchDir(filepath.Join(n.cfg.DataDir, restore.StateDir)) // the WAL may be on another disk
 }
 
 func (n *Node) repairConfig() repair.Config {

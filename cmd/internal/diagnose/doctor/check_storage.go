@@ -45,8 +45,22 @@ func freeInodes(m *doctorpb.Member) Step {
 	return Step{"On " + name(m) + ", delete other programs' files from this file system, or grow it.", "df -i -- " + shellWord(m.Report.Disk.Path)}
 }
 
+func deletedData(m *doctorpb.Member) *Finding {
+	return &Finding{
+		Code: "data-deleted", Severity: Critical, Area: Disk, Summary: "the data of " + name(m) + " was deleted while it ran",
+		Evidence: []string{Printable(m.Report.Disk.Gone), "it acknowledges no write and gives no vote"},
+		Next: []Step{
+			{"If no majority is intact, save a snapshot from " + name(m) + " before it stops.", "etcdctl snapshot save snapshot.db"},
+			{"Stop what deleted the files. Then remove " + name(m) + ", and add it again.", "etcdctl member list"},
+		},
+	}
+}
+
 func diskLatency(m *doctorpb.Member) *Finding {
 	r := m.Report
+	if r.Disk.GetGone() != "" { // such a member also reports a stall, for older doctors
+		return deletedData(m)
+	}
 	f := &Finding{Code: "slow-disk", Severity: Warning, Area: Disk, Summary: "the disk of " + name(m) + " is slow", Next: []Step{checkDevice(m)}}
 	if r.Disk.GetStalled() {
 		f.Code, f.Severity, f.Summary = "disk-stalled", Critical, "the disk of "+name(m)+" is stalled"

@@ -209,6 +209,7 @@ func findingCases() []findingCase {
 			s.node(1).LargePacketsLost, s.node(2).LargePacketsLost, s.node(3).LargePacketsLost = []uint64{3}, []uint64{3}, []uint64{1}
 		}},
 		{"wrong MTU on one path", "warning large-packets-lost@n1", func(s fixture) { s.node(2).LargePacketsLost = []uint64{1} }},
+		{"deleted data", "critical data-deleted@n2", func(s fixture) { s.node(2).Disk.Stalled, s.node(2).Disk.Gone = true, "wal/1.wal was deleted" }},
 		{"no inodes", "warning disk-nearly-full@n2", func(s fixture) { s.node(2).Disk.Filling, s.node(2).Disk.LacksInodes = true, true }},
 		{"old operator", "warning operator-stuck[2]", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600})},
 		{"finished operator", "healthy", operator(&adminpb.Operator{Region: 2, AgeSeconds: 3600, Result: "done"})},

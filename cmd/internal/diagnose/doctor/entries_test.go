@@ -147,6 +147,11 @@ var sections = []section{
 		meaning: "The `NOSPACE` or `CORRUPT` alarm is raised for a member, so the cluster refuses writes.",
 		action:  "Follow the runbook for [NOSPACE](disk-space.md#recover-from-nospace) or [CORRUPT](corruption.md#the-corrupt-alarm).",
 	}, {
+		code:      "data-deleted",
+		meaning:   "A running member's files were deleted. It acknowledges no write and gives no vote.",
+		threshold: "An open WAL file or the directory `state/` [has no link left](monitoring.md#deleted-data).",
+		action:    "If a majority is intact, [replace the member](lost-disk.md). Otherwise save a snapshot from it before it stops, and [restore that](backup.md).",
+	}, {
 		code:      "disk-stalled",
 		meaning:   "Disk writes of a member do not complete. The other members treat it as down.",
 		threshold: "The member has detected a [disk stall](monitoring.md#disk-stalls).",

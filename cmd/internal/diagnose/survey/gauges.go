@@ -61,6 +61,9 @@ func (s *Service) gauges(ctx context.Context) *doctorpb.NodeReport {
 			AutoCompaction: err == nil && compaction.Enabled(), RetentionWarning: compaction.Warning,
 		},
 	}
+	if err := c.Stalls.Gone(); err != nil {
+		r.Disk.Gone = strings.ToValidUTF8(err.Error(), "?")
+	}
 	for _, p := range c.Health.Report().Problems {
 		if kind, ok := faultKinds[p.Kind]; ok && (p.Store == 0 || p.Store == c.Peers.Self) {
 			r.Faults = append(r.Faults, &doctorpb.ReplicaFault{Group: uint64(p.Region), Kind: kind, Detail: strings.ToValidUTF8(p.Detail, "?")})

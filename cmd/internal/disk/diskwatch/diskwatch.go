@@ -1,4 +1,4 @@
-// Package diskwatch detects a stalled disk.
+// Package diskwatch detects a stalled disk, and data that was deleted while in use.
 //
 // Raft heartbeats need no disk, so a node whose disk hangs would keep its leaderships and stop the
 // cluster. While Monitor.Err is set, the node reports that it is not ready, and while Monitor.Withdrawn
@@ -27,6 +27,8 @@ type Source struct {
 	Name string
 	// Wait returns the age of its oldest unfinished operation, or zero. It must not block.
 	Wait func() time.Duration
+	// Gone returns the proof that its files were deleted, or nil. It must not block, and may be nil.
+	Gone func() error
 }
 
 // Monitor classifies the waits of its sources.
@@ -38,8 +40,9 @@ type Monitor struct {
 	slowUntil atomic.Int64
 	needed    atomic.Bool // the healthy peers are no majority
 
-	// Owned by the caller of Poll: the wait last logged, or zero.
-	logged time.Duration
+	// Owned by the caller of Poll.
+	logged     time.Duration // the wait last logged, or zero
+	loggedGone bool
 }
 
 // New returns a monitor. A longer election timeout raises the stall threshold with it, since
@@ -58,9 +61,25 @@ func (m *Monitor) Longest() (name string, wait time.Duration) {
 	return name, wait
 }
 
-// Err describes the current stall, if there is one. It does not depend on Poll, which may be
-// blocked writing its log to the same disk. Any goroutine.
+// Gone returns the proof that the node's data was deleted, or nil. The WAL acknowledges no entry or vote from then on,
+// and the result never returns to nil. Any goroutine.
+func (m *Monitor) Gone() error {
+	for _, s := range m.sources {
+		if s.Gone == nil {
+			continue
+		}
+		if err := s.Gone(); err != nil {
+			return fmt.Errorf("member has lost its data: %w", err)
+		}
+	}
+	return nil
+}
+
+// Err returns Gone, or describes the current stall if there is one. It does not depend on Poll. Any goroutine.
 func (m *Monitor) Err() error {
+	if err := m.Gone(); err != nil {
+		return err
+	}
 	if name, wait := m.Longest(); wait >= m.stallAfter {
 		return fmt.Errorf("disk stalled: %s has waited %v for a write", name, wait.Round(100*time.Millisecond))
 	}
@@ -69,6 +88,10 @@ func (m *Monitor) Err() error {
 
 // Poll logs what has changed since the last call.
 func (m *Monitor) Poll() {
+	if err := m.Gone(); err != nil && !m.loggedGone {
+		m.loggedGone = true
+		m.log.Error("data was deleted; this member no longer acknowledges writes or votes; if no majority is intact, save a snapshot from it before it stops", zap.Error(err))
+	}
 	name, wait := m.Longest()
 	stalled, wasStalled := wait >= m.stallAfter, m.logged >= m.stallAfter
 	switch {

@@ -12,8 +12,8 @@ import (
 func TestThresholds(t *testing.T) {
 	var wait time.Duration
 	core, logs := observer.New(zap.InfoLevel)
-	source := Source{"wal", func() time.Duration { return wait }}
-	m := New(time.Second, zap.New(core), Source{"idle", func() time.Duration { return 0 }}, source)
+	source := Source{Name: "wal", Wait: func() time.Duration { return wait }}
+	m := New(time.Second, zap.New(core), Source{Name: "idle", Wait: func() time.Duration { return 0 }}, source)
 	for _, step := range []struct {
 		ms      int
 		stalled bool

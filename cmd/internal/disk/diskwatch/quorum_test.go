@@ -9,7 +9,7 @@ import (
 
 func TestWithdrawn(t *testing.T) {
 	var wait time.Duration
-	m := New(time.Second, zap.NewNop(), Source{"wal", func() time.Duration { return wait }})
+	m := New(time.Second, zap.NewNop(), Source{Name: "wal", Wait: func() time.Duration { return wait }})
 	for _, c := range []struct {
 		seconds, healthy, voters int
 		want                     bool

@@ -1322,6 +1322,7 @@ type Disk struct {
 	Headroom      uint64                 `protobuf:"varint,6,opt,name=headroom,proto3" json:"headroom,omitempty"` // less available space raises NOSPACE
 	Filling       bool                   `protobuf:"varint,7,opt,name=filling,proto3" json:"filling,omitempty"`   // the node wants replicas moved away
 	LacksInodes   bool                   `protobuf:"varint,8,opt,name=lacks_inodes,json=lacksInodes,proto3" json:"lacks_inodes,omitempty"`
+	Gone          string                 `protobuf:"bytes,9,opt,name=gone,proto3" json:"gone,omitempty"` // the proof that the data was deleted while in use
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1410,6 +1411,13 @@ func (x *Disk) GetLacksInodes() bool {
 		return x.LacksInodes
 	}
 	return false
+}
+
+func (x *Disk) GetGone() string {
+	if x != nil {
+		return x.Gone
+	}
+	return ""
 }
 
 type Storage struct {
@@ -2193,7 +2201,7 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\x0eleases_expired\x18\x05 \x01(\x04R\rleasesExpired\x12'\n" +
 	"\x0fmemory_refusals\x18\x06 \x01(\x04R\x0ememoryRefusals\x12\x1f\n" +
 	"\vcpu_seconds\x18\a \x01(\x01R\n" +
-	"cpuSeconds\"\xea\x01\n" +
+	"cpuSeconds\"\xfe\x01\n" +
 	"\x04Disk\x12\x12\n" +
 	"\x04path\x18\x01 \x01(\tR\x04path\x12\x1a\n" +
 	"\bcapacity\x18\x02 \x01(\x04R\bcapacity\x12\x1c\n" +
@@ -2202,7 +2210,8 @@ const file_cmd_internal_diagnose_doctor_doctorpb_doctor_proto_rawDesc = "" +
 	"\astalled\x18\x05 \x01(\bR\astalled\x12\x1a\n" +
 	"\bheadroom\x18\x06 \x01(\x04R\bheadroom\x12\x18\n" +
 	"\afilling\x18\a \x01(\bR\afilling\x12!\n" +
-	"\flacks_inodes\x18\b \x01(\bR\vlacksInodes\"\xc2\x02\n" +
+	"\flacks_inodes\x18\b \x01(\bR\vlacksInodes\x12\x12\n" +
+	"\x04gone\x18\t \x01(\tR\x04gone\"\xc2\x02\n" +
 	"\aStorage\x12#\n" +
 	"\rlogical_bytes\x18\x01 \x01(\x04R\flogicalBytes\x12\x1f\n" +
 	"\vquota_bytes\x18\x02 \x01(\x04R\n" +
