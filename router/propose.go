@@ -16,6 +16,7 @@ import (
 const tokensMax = 4
 
 // propose executes a write, and repeats it while it is certain to have had no effect and the request's time lasts.
+// Only a registration is also repeated when its outcome is unknown.
 func (r *Router) propose(ctx context.Context, w *regionpb.WriteRequest) (*pb.TxnResponse, error) {
 	p := proposer{r: r, write: w, backoff: r.backoff(), hold: fenceHold{take: r.opts.HoldFence}}
 	defer p.hold.end()
@@ -72,8 +73,16 @@ func (p *proposer) handle(ctx context.Context, err error) (*pb.TxnResponse, erro
 		return p.register(ctx, token)
 	case notExecuted(err), r.opts.Mutants.RepeatUnknown && errors.Is(err, ErrUnknownOutcome):
 		return nil, p.pause(ctx, code)
+	case isRegistration(w) && (code == regionpb.Unknown || errors.Is(err, ErrUnknownOutcome)):
+		return nil, p.pause(ctx, 0)
 	}
 	return nil, err
+}
+
+// isRegistration reports whether a write only registers a region for a lease (L3). A second execution changes nothing
+// that a client sees, and the client's own write has not been executed yet, so an unknown outcome need not fail it.
+func isRegistration(w *regionpb.WriteRequest) bool {
+	return w.Lease != nil && (w.Lease.Op == regionpb.LeaseRegister || w.Lease.Op == regionpb.LeaseAttach)
 }
 
 // attempts executes the write as a transaction, which holds the fence itself if it has to.
