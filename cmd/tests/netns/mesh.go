@@ -7,6 +7,7 @@ import (
 	"math/rand/v2"
 	"net/netip"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -36,28 +37,35 @@ type Link struct {
 	// Refuse resets the connections that the sender opens or has opened, as a firewall that rejects
 	// does. Connections that the receiver opens work in both directions.
 	Refuse bool
+	// Shared divides BytesPerSecond among all of the sender's links that are shared, as its network interface does.
+	// Traffic to one receiver then delays that to the others.
+	Shared bool
 }
 
 // Mesh carries the peer traffic of some namespaces through this process, packet by packet, over TUN
 // devices. The nodes' own TCP therefore reacts to delay and loss, and the kernel needs no netem.
-// Clients still use the bridge. Set, Heal and Affected are safe for concurrent use.
+// Clients still use the bridge. Set, Heal, Affected and Received are safe for concurrent use.
 type Mesh struct {
 	places   []proc.Place
 	addrs    map[netip.Addr]int
 	devices  []*os.File
-	wires    [][]*wire // by sender and receiver
+	routes   [][]string // by node, the arguments of ip that replace its route into the Mesh
+	wires    [][]*wire  // by sender and receiver
 	affected atomic.Int64
+	received []atomic.Int64 // bytes, by node
 	closed   chan struct{}
 	running  sync.WaitGroup
 	failure  atomic.Pointer[error] // the first read or write error
 }
 
-// wire is the state of one Link. The sender's reader owns random and busyUntil.
+// wire is the state of one Link. The sender's reader owns random and the times.
 type wire struct {
 	link      atomic.Pointer[Link]
 	queue     chan delivery
 	random    *rand.Rand
 	busyUntil time.Time
+	// sharedBusyUntil replaces busyUntil while the Link is shared. All wires of a sender point to the same time.
+	sharedBusyUntil *time.Time
 }
 
 type delivery struct {
@@ -70,7 +78,8 @@ var meshes atomic.Uint32
 
 // Mesh connects size namespaces, from number first on. The Mesh numbers them from 0. Any goroutine may call it.
 func (n *Net) Mesh(first, size int) (*Mesh, error) {
-	m := &Mesh{places: n.Places()[first : first+size], addrs: map[netip.Addr]int{}, closed: make(chan struct{})}
+	m := &Mesh{places: n.Places()[first : first+size], addrs: map[netip.Addr]int{}, closed: make(chan struct{}),
+		received: make([]atomic.Int64, size)}
 	subnet := byte(meshes.Add(1))
 	for i := range size {
 		addr := netip.AddrFrom4([4]byte{10, 214, subnet, byte(i + 1)})
@@ -79,12 +88,14 @@ func (n *Net) Mesh(first, size int) (*Mesh, error) {
 			return nil, errors.Join(err, m.Close())
 		}
 		m.devices, m.addrs[addr] = append(m.devices, device), i
+		m.routes = append(m.routes, []string{"-n", n.name(first + i), "route", "replace", netip.PrefixFrom(addr, 24).Masked().String(), "dev", n.tun(first + i)})
 		m.places[i].Peer = netip.AddrPortFrom(addr, peerPort).String()
 	}
 	m.wires = make([][]*wire, size)
 	for from := range size {
+		shared := new(time.Time)
 		for to := range size {
-			w := &wire{queue: make(chan delivery, queuePackets), random: rand.New(rand.NewPCG(uint64(from), uint64(to)))}
+			w := &wire{queue: make(chan delivery, queuePackets), random: rand.New(rand.NewPCG(uint64(from), uint64(to))), sharedBusyUntil: shared}
 			w.link.Store(&Link{})
 			m.wires[from] = append(m.wires[from], w)
 			m.running.Go(func() { m.deliver(w, to) })
@@ -103,9 +114,11 @@ func CheckTUN() error {
 	return f.Close()
 }
 
+func (n *Net) tun(i int) string { return fmt.Sprintf("%st%d", n.prefix, i) }
+
 // addTUN gives namespace i a device that exists until the file is closed.
 func (n *Net) addTUN(i int, addr netip.Addr) (*os.File, error) {
-	ns, name := n.name(i), fmt.Sprintf("%st%d", n.prefix, i)
+	ns, name := n.name(i), n.tun(i)
 	request, err := unix.NewIfreq(name)
 	if err != nil {
 		return nil, err
@@ -137,6 +150,16 @@ func (m *Mesh) Places() []proc.Place { return m.places }
 // Set changes the link from one node to another for the packets sent from now on.
 func (m *Mesh) Set(from, to int, l Link) { m.wires[from][to].link.Store(&l) }
 
+// UseReno makes new connections fill a link's buffer before they slow down, as Linux's usual CUBIC does. A host that
+// defaults to BBR would keep the buffers nearly empty. Reno is the one algorithm that every kernel has.
+func (m *Mesh) UseReno() error {
+	var errs []error
+	for _, route := range m.routes {
+		errs = append(errs, ip(slices.Concat(route, []string{"congctl", "reno"})...))
+	}
+	return errors.Join(errs...)
+}
+
 // Heal makes every link perfect.
 func (m *Mesh) Heal() {
 	for from := range m.wires {
@@ -148,6 +171,9 @@ func (m *Mesh) Heal() {
 
 // Affected counts the packets that were delayed, dropped or refused.
 func (m *Mesh) Affected() int64 { return m.affected.Load() }
+
+// Received counts the bytes that were delivered to a node, with their headers.
+func (m *Mesh) Received(node int) int64 { return m.received[node].Load() }
 
 // Close removes the devices. It also reports a failure to carry packets.
 func (m *Mesh) Close() error {
@@ -217,12 +243,16 @@ func (w *wire) schedule(l *Link, now time.Time, bytes int) (due time.Time, deliv
 	}
 	sent := now
 	if l.BytesPerSecond > 0 {
-		backlog := max(w.busyUntil.Sub(now), 0)
+		busyUntil := &w.busyUntil
+		if l.Shared {
+			busyUntil = w.sharedBusyUntil
+		}
+		backlog := max(busyUntil.Sub(now), 0)
 		if backlog > backlogMax {
 			return due, false
 		}
 		sent = now.Add(backlog + time.Duration(bytes)*time.Second/time.Duration(l.BytesPerSecond))
-		w.busyUntil = sent
+		*busyUntil = sent
 	}
 	if due = sent.Add(l.Delay); due.Before(l.HoldUntil) {
 		due = l.HoldUntil
@@ -253,6 +283,7 @@ func (m *Mesh) deliver(w *wire, to int) {
 			if _, err := m.devices[to].Write(d.packet); err != nil {
 				m.fail(err)
 			}
+			m.received[to].Add(int64(len(d.packet)))
 		}
 	}
 }

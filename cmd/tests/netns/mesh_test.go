@@ -37,3 +37,16 @@ func TestSchedule(t *testing.T) {
 		t.Errorf("%d of 1000 packets survive a loss of 10%%", delivered)
 	}
 }
+
+func TestSharedRate(t *testing.T) {
+	now := time.Unix(1000, 0)
+	for shared, want := range map[bool]time.Duration{false: time.Millisecond, true: 51 * time.Millisecond} {
+		busyUntil := new(time.Time)
+		bulk, other := &wire{sharedBusyUntil: busyUntil}, &wire{sharedBusyUntil: busyUntil}
+		link := &Link{BytesPerSecond: 1_000_000, Shared: shared}
+		bulk.schedule(link, now, 50_000)
+		if due, _ := other.schedule(link, now, 1000); due.Sub(now) != want {
+			t.Errorf("shared %v: a packet to another receiver takes %v, want %v", shared, due.Sub(now), want)
+		}
+	}
+}
