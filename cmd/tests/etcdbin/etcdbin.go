@@ -13,6 +13,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"runtime"
+	"slices"
 	"sync"
 )
 
@@ -63,8 +64,10 @@ var buildBraid = sync.OnceValues(func() (string, error) {
 
 // BuildBraid builds the braid of a source tree with the settings of the binary that ships.
 func BuildBraid(source, path string) error {
-	return build(filepath.Join(repositoryDir(), "cmd", "dist", "go"), source, path, "./cmd/braid")
+	return build(shippingGo(), source, path, "./cmd/braid")
 }
+
+func shippingGo() string { return filepath.Join(repositoryDir(), "cmd", "dist", "go") }
 
 func repositoryDir() string { return filepath.Join(moduleDir(), "..", "..") }
 
@@ -85,13 +88,13 @@ func cached(env, name, pkg string) (string, error) {
 
 // build writes to a temporary name first: two test programs may build at the same time, and a
 // half-written binary must never be found under the final name.
-func build(goCommand, dir, path, pkg string) error {
+func build(goCommand, dir, path, pkg string, flags ...string) error {
 	tmp := fmt.Sprintf("%s.%d", path, os.Getpid())
 	// go build does not link again if its output is up to date, and otherwise replaces the file.
 	if err := os.Link(path, tmp); err == nil {
 		defer os.Remove(tmp) // a rename between two links to one file keeps both
 	}
-	cmd := exec.Command(goCommand, "build", "-o", tmp, pkg)
+	cmd := exec.Command(goCommand, slices.Concat([]string{"build", "-o", tmp}, flags, []string{pkg})...)
 	cmd.Dir = dir
 	if out, err := cmd.CombinedOutput(); err != nil {
 		return fmt.Errorf("building %s: %w\n%s", pkg, err, out)

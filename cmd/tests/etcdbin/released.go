@@ -37,6 +37,35 @@ var Releases = sync.OnceValues(func() ([]Release, error) {
 	return releases, nil
 })
 
+// Previous is the name by which FindRelease knows the newest release.
+const Previous = "previous"
+
+// FindRelease returns a release by its name: Previous, a version such as 0.6, or any commit of the repository.
+func FindRelease(name string) (Release, error) {
+	releases, err := Releases()
+	if err != nil {
+		return Release{}, err
+	}
+	for i, r := range releases {
+		// The list has one commit for each version from 0.1 on.
+		if name == fmt.Sprint("0.", i+1) || name == Previous && i == len(releases)-1 {
+			return r, nil
+		}
+	}
+	repo := repositoryDir()
+	out, err := exec.Command("git", "-C", repo, "rev-parse", "--verify", "--quiet", "--end-of-options", name+"^{commit}").Output()
+	if err != nil {
+		return Release{}, fmt.Errorf("%q is neither a release from 0.1 to 0.%d nor a commit: %w", name, len(releases), err)
+	}
+	commit := strings.TrimSpace(string(out))
+	for _, r := range releases {
+		if r.Commit == commit {
+			return r, nil
+		}
+	}
+	return Release{commit, sync.OnceValues(func() (string, error) { return buildCommit(repo, commit) })}, nil
+}
+
 func buildCommit(repo, commit string) (string, error) {
 	dir, err := Dir()
 	if err != nil {
@@ -60,5 +89,6 @@ func buildCommit(repo, commit string) (string, error) {
 			return "", fmt.Errorf("failed to extract the released commit %s: %w\n%s", commit, err, out)
 		}
 	}
-	return path, BuildBraid(src, path)
+	// The profile would make every dependency compile again for each release.
+	return path, build(shippingGo(), src, path, "./cmd/braid", "-pgo=off")
 }
