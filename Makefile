@@ -108,7 +108,7 @@ pitr: ## continuous backups, restores and S3, with SeaweedFS (ARGS)
 operator-day: ## a standby and a continuous backup through a long random day; Linux (ARGS)
 	cd cmd/tests && $(GO) test ./operatorday -count=1 -v -timeout 2h -decks 3 -members 3 -points 0 $(ARGS)
 
-availability: ## bad links, slow disks, pauses and restarts on braid and on etcd; needs root (ARGS)
+availability: ## bad links, slow disks, pauses and restarts on braid, its previous release and etcd; needs root (ARGS)
 	cd cmd/tests && $(GO) run ./availability $(ARGS)
 
 overload: ## floods, bystanders and slow readers on braid and on etcd; small nodes need cgroups (ARGS)

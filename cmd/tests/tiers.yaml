@@ -216,7 +216,7 @@ release:
     run: |
       go -C cmd/tests test -v -count=1 -timeout 20m ./availability
       make availability
-    limit: 90m
+    limit: 2h
   - name: overload
     needs: [root]
     run: make overload

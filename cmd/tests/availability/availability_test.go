@@ -36,7 +36,11 @@ func TestShortMatrix(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	outcomes, err := runMatrix(t.Context(), cells, systems, 2, t.TempDir(), func(o outcome) { t.Log(o) })
+	m := &matrix{cells: cells, systems: systems, nodes: 2 * nodesMax, dir: t.TempDir(), progress: func(o outcome, _ []outcome) error {
+		t.Log(o)
+		return nil
+	}}
+	outcomes, err := m.run(t.Context())
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -38,25 +38,28 @@ func selectCells(pattern *regexp.Regexp) (cells []cell) {
 	return cells
 }
 
-// run measures all systems at the same time, each in nodesMax namespaces from number first on.
-func (c cell) run(ctx context.Context, systems []system, net *netns.Net, first int, dir string) outcome {
-	results := make([]result, len(systems))
+// size is the number of nodes that one system needs.
+func (c cell) size() int {
+	if c.condition.addsMember {
+		return c.shape.nodes + 1
+	}
+	return c.shape.nodes
+}
+
+// run measures systems at the same time, each in the namespaces from its number in firsts on.
+func (c cell) run(ctx context.Context, systems []system, net *netns.Net, firsts []int, dir string) []*result {
+	results := make([]*result, len(systems))
 	var started, finished sync.WaitGroup
 	started.Add(len(systems))
-	var braid, etcd *result
 	for i, s := range systems {
-		if s.braid {
-			braid = &results[i]
-		} else {
-			etcd = &results[i]
-		}
+		results[i] = &result{System: s.name, Digest: s.digest}
 		finished.Go(func() {
 			arrive := sync.OnceFunc(started.Done)
 			defer arrive()
-			mesh, err := net.Mesh(first+i*nodesMax, c.shape.nodes)
+			mesh, err := net.Mesh(firsts[i], c.size())
 			if err == nil {
 				cl := &cluster{system: s, cell: c, mesh: mesh}
-				err = cl.run(ctx, filepath.Join(dir, c.name(), s.name()), func() { arrive(); started.Wait() }, &results[i])
+				err = cl.run(ctx, filepath.Join(dir, c.name(), s.name), func() { arrive(); started.Wait() }, results[i])
 			}
 			if err != nil {
 				results[i].Error = err.Error()
@@ -64,7 +67,7 @@ func (c cell) run(ctx context.Context, systems []system, net *netns.Net, first i
 		})
 	}
 	finished.Wait()
-	return judge(c, braid, etcd)
+	return results
 }
 
 // run leaves the logs and the clients' histories in dir.
@@ -81,6 +84,11 @@ func (c *cluster) run(ctx context.Context, dir string, awaitOthers func(), r *re
 	awaitOthers()
 	if err := c.assignRoles(ctx); err != nil {
 		return err
+	}
+	if prepare := c.cell.condition.prepare; prepare != nil {
+		if err := prepare(ctx, c); err != nil {
+			return err
+		}
 	}
 	return errors.Join(c.measure(ctx, r), c.saveHistories(dir))
 }
@@ -117,6 +125,10 @@ func (c *cluster) measure(ctx context.Context, r *result) error {
 		return err
 	}
 	if r.LeasesLost, err = c.countLost(ctx, held); err != nil {
+		return err
+	}
+	r.LastChoices, err = c.lastChoices(ctx)
+	if err != nil {
 		return err
 	}
 	after, err := elections.Read(c.Nodes)

@@ -5,8 +5,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
-	"strings"
 	"time"
 
 	"braid/cmd/tests/control"
@@ -28,36 +28,6 @@ const nodesMin, nodesMax = 3, 6
 
 var shapes = []shape{{"together", nodesMin, "together"}, {"apart", nodesMin, "apart"}, {"six", nodesMax, "apart"}}
 
-// system is a server under test.
-type system struct {
-	bin   string
-	braid bool
-}
-
-func (s system) name() string {
-	if s.braid {
-		return "braid"
-	}
-	return "etcd"
-}
-
-func (s system) flags(cell cell) []string {
-	var flags []string
-	if e := cell.condition.election; e > 0 {
-		flags = append(flags, fmt.Sprint("--election-timeout=", e.Milliseconds()), fmt.Sprint("--heartbeat-interval=", e.Milliseconds()/20))
-	}
-	if !s.braid {
-		return flags
-	}
-	var splits []string
-	for region := 1; region < cell.shape.nodes; region++ {
-		splits = append(splits, key(region, ""))
-	}
-	// Braid logs Raft's state changes, from which elections are counted, at the debug level.
-	return append(flags, "--region-replicas=3", "--region-leaders="+cell.shape.leaders,
-		"--region-split-keys="+strings.Join(splits, ","), "--log-level=debug")
-}
-
 func key(region int, name string) string { return fmt.Sprintf("r%d/%s", region, name) }
 
 // cluster is one system's nodes in one cell. One goroutine at a time uses it.
@@ -73,6 +43,7 @@ type cluster struct {
 	// sharedRegion has replicas on follower and second.
 	sharedRegion int
 
+	added     *proc.Node   // nil unless a member was added; it has no client
 	authority *authority   // nil unless the peers use TLS
 	examined  *examination // nil unless a sick target was examined
 }
@@ -81,7 +52,12 @@ type cluster struct {
 func (c *cluster) start(ctx context.Context, dir string) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	c.Cluster = proc.NewClusterAt(c.system.bin, dir, c.mesh.Places(), c.system.flags(c.cell)...)
+	c.Cluster = proc.NewClusterAt(c.system.bin, dir, c.mesh.Places()[:c.cell.shape.nodes], c.system.flags(c.cell)...)
+	if c.cell.condition.addsMember { // its copy must delay the sender's other traffic on every host
+		if err := c.mesh.UseReno(); err != nil {
+			return err
+		}
+	}
 	if c.cell.condition.peerTLS {
 		var err error
 		c.authority, err = securePeers(c.Cluster, dir)
@@ -114,13 +90,16 @@ func (c *cluster) close() error {
 	if c.Cluster != nil {
 		errs = append(errs, c.Kill())
 	}
+	if c.added != nil {
+		errs = append(errs, c.added.Kill(), os.RemoveAll(c.added.DataDir()))
+	}
 	return errors.Join(append(errs, c.mesh.Close())...)
 }
 
 // placeLeaders transfers leaders to where the shape wants them. The scheduler keeps running, as in production.
 func (c *cluster) placeLeaders(ctx context.Context) (leaders control.Leaders, err error) {
 	var ctl control.Control = control.Etcd{Cluster: c.Cluster}
-	if c.system.braid {
+	if c.system.isBraid() {
 		ctl = control.Braid{Cluster: c.Cluster}
 	}
 	var last error // commands fail during elections
@@ -186,7 +165,11 @@ func (c *cluster) assignRoles(ctx context.Context) error {
 			continue
 		}
 		slices.SortStableFunc(voters, func(a, b int) int { return led[b] - led[a] })
-		if score := min(led[voters[0]], 1) + min(led[voters[1]], 1); score > best {
+		score := min(led[voters[0]], 1) + min(led[voters[1]], 1)
+		if c.cell.condition.killsLeader && leaders[group].Node == c.leader {
+			score += 3 // more than the followers can add: both failures must hit one region
+		}
+		if score > best {
 			best, c.follower, c.second, c.sharedRegion = score, voters[0], voters[1], region
 		}
 	}
@@ -229,7 +212,7 @@ func (c *cluster) setAll(l netns.Link) {
 func (c *cluster) terminate(ctx context.Context, n *proc.Node) error {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
-	if err := n.Term(ctx); c.system.braid || n.Running() || !errors.Is(err, context.DeadlineExceeded) {
+	if err := n.Term(ctx); c.system.isBraid() || n.Running() || !errors.Is(err, context.DeadlineExceeded) {
 		return err
 	}
 	return nil
@@ -249,10 +232,16 @@ func (c *cluster) restart(ctx context.Context, node int, whileDown func() error)
 	if err := whileDown(); err != nil {
 		return err
 	}
+	return c.launch(ctx, node)
+}
+
+// launch starts a node that has ended, and waits until it is ready.
+func (c *cluster) launch(ctx context.Context, node int) error {
+	n := c.Nodes[node]
 	if err := n.Launch(); err != nil {
 		return err
 	}
-	if err := client.awaitReady(ctx); err != nil {
+	if err := c.clients[node].awaitReady(ctx); err != nil {
 		return errors.Join(err, n.CheckRunning())
 	}
 	return nil

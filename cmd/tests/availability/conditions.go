@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"braid/cmd/tests/netns"
@@ -36,8 +37,13 @@ type condition struct {
 	// bulk adds puts of bulkBytes to every region.
 	bulk    bool
 	peerTLS bool
-	// even says that the fault treats all nodes alike, so that it is no reason to transfer leadership.
+	// even says that the fault treats all nodes alike, so that it is no reason to change a leader or a standing.
 	even bool
+	// killsLeader makes the followers those of a region that the leader leads.
+	killsLeader bool
+	addsMember  bool
+	// prepare, if set, runs before the load.
+	prepare func(context.Context, *cluster) error
 	// sick makes the target unfit although it runs. Only the other nodes' clients are judged, from sickGrace on.
 	sick bool
 	// findings are those with which the doctor may name a sick target. If there are any, it must also lead nothing.
@@ -63,7 +69,7 @@ var (
 	refused = netns.Link{Refuse: true}
 )
 
-var conditions = append([]condition{
+var conditions = slices.Concat([]condition{
 	{name: "none", even: true, inject: func(ctx context.Context, _ *cluster) error { return proc.Wait(ctx, faultDuration) }},
 	{name: "rtt-80ms", even: true, inject: links(func(c *cluster) { c.setAll(netns.Link{Delay: 40 * time.Millisecond}) })},
 	{name: "slow", inject: links(func(c *cluster) { c.setAround(c.leader, netns.Link{Delay: 200 * time.Millisecond}) })},
@@ -82,7 +88,7 @@ var conditions = append([]condition{
 	{name: "paused-follower", target: follower, inject: pause},
 	{name: "restart-rolling", inject: restartAll},
 	{name: "restart-behind", target: follower, inject: restartBehind},
-}, sickConditions...)
+}, secondFailures, sickConditions)
 
 var errNoEffect = errors.New("the fault affected no packet")
 
@@ -127,18 +133,25 @@ func restartAll(ctx context.Context, c *cluster) error {
 // secondDownFor outlasts a request's timeout.
 const secondDownFor = 7 * time.Second
 
+// The backlog takes ten seconds on a link of copyRate, which is twice a request's timeout.
+const backlogBytes, copyRate = 20 << 20, 2 << 20
+
+func writeBacklog(ctx context.Context, c *cluster) error {
+	for i := range backlogBytes / largeValueBytes {
+		if err := c.clients[c.leader].putLarge(ctx, key(c.sharedRegion, fmt.Sprint("backlog/", i))); err != nil {
+			return fmt.Errorf("failed to write the backlog: %w", err)
+		}
+	}
+	return nil
+}
+
 // restartBehind restarts a follower that needs many seconds to catch up, and stops the next one as soon
 // as the first is ready. The links set the pace, because etcd has no flag for it.
 func restartBehind(ctx context.Context, c *cluster) error {
 	defer c.mesh.Heal()
 	err := c.restart(ctx, c.follower, func() error {
-		c.setAround(c.follower, netns.Link{BytesPerSecond: 2 << 20})
-		for i := range 20 << 20 / largeValueBytes {
-			if err := c.clients[c.leader].putLarge(ctx, key(c.sharedRegion, fmt.Sprint("backlog/", i))); err != nil {
-				return fmt.Errorf("failed to write the backlog: %w", err)
-			}
-		}
-		return nil
+		c.setAround(c.follower, netns.Link{BytesPerSecond: copyRate})
+		return writeBacklog(ctx, c)
 	})
 	if err != nil {
 		return err

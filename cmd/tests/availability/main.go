@@ -1,9 +1,10 @@
-// Command availability runs the same bad conditions on Braid and on etcd and compares what their clients
-// experience. README.md describes the method.
+// Command availability runs the same bad conditions on Braid, on its earlier releases and on etcd, and compares what
+// their clients experience. README.md describes the method.
 package main
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"flag"
 	"fmt"
@@ -13,19 +14,16 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
-	"sync"
-	"sync/atomic"
 	"syscall"
-
-	"golang.org/x/sync/semaphore"
+	"time"
 
 	"braid/cmd/tests/etcdbin"
 	"braid/cmd/tests/netns"
 	"braid/cmd/tests/target"
 )
 
-// parallelMax keeps all namespaces within one subnet.
-const parallelMax = 16
+// nodesLimit keeps all namespaces within one subnet, which has 253 addresses for them.
+const nodesLimit = 253 / slotSize * nodesMin
 
 func main() {
 	outcomes, err := run()
@@ -36,8 +34,11 @@ func main() {
 func run() (outcomes []outcome, err error) {
 	pattern := flag.String("run", "", "run only the cells (CONDITION/CLUSTER) that match this regular expression")
 	list := flag.Bool("list", false, "list the selected cells and exit")
-	which := flag.String("system", "both", "braid, etcd or both")
-	parallel := flag.Int("parallel", 2, "cells to run at the same time; one with six nodes counts as two")
+	which := flag.String("system", underTest+","+etcd+","+etcdbin.Previous,
+		"systems to measure, separated by commas: braid, etcd, previous (the newest release), a release such as 0.6, or a commit")
+	nodes := flag.Int("nodes", 2*nodesMax, "nodes to run at the same time, over all cells and systems")
+	lazy := flag.Bool("lazy", false, "measure braid first, and the controls only in the cells where they can change the verdict")
+	reuse := flag.String("reuse", "", "take the results of the same binaries from this results.json, except braid's in cells where it was worse")
 	format := flag.String("format", "text", "text, markdown or json")
 	keep := flag.String("keep", "", "keep logs, requests, probes and results.json in this new directory")
 	flag.Parse()
@@ -54,8 +55,8 @@ func run() (outcomes []outcome, err error) {
 		return nil, fmt.Errorf("no cell matches %q; -list shows them", *pattern)
 	case write == nil:
 		return nil, fmt.Errorf("-format must be text, markdown or json, not %q", *format)
-	case *parallel < 1 || *parallel > parallelMax:
-		return nil, fmt.Errorf("-parallel must be between 1 and %d", parallelMax)
+	case *nodes < nodesMin || *nodes > nodesLimit:
+		return nil, fmt.Errorf("-nodes must be between %d and %d", nodesMin, nodesLimit)
 	case *list:
 		for _, c := range cells {
 			fmt.Println(c.name())
@@ -64,6 +65,13 @@ func run() (outcomes []outcome, err error) {
 	}
 	if err := checkMachine(cells); err != nil {
 		return nil, err
+	}
+	var earlier []outcome
+	if *reuse != "" {
+		earlier, err = loadResults(*reuse)
+		if err != nil {
+			return nil, fmt.Errorf("-reuse: %w", err)
+		}
 	}
 	systems, err := findSystems(*which)
 	if err != nil {
@@ -81,10 +89,13 @@ func run() (outcomes []outcome, err error) {
 
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
 	defer stop()
-	var done atomic.Int32
-	outcomes, err = runMatrix(ctx, cells, systems, *parallel, dir, func(o outcome) {
-		fmt.Fprintf(os.Stderr, "[%d/%d] %s\n", done.Add(1), len(cells), o)
-	})
+	began := time.Now()
+	m := &matrix{cells: cells, systems: systems, nodes: *nodes, lazy: *lazy, dir: dir, progress: func(o outcome, all []outcome) error {
+		fmt.Fprintf(os.Stderr, "[%4.0f s, %d/%d] %s\n", time.Since(began).Seconds(), len(all), len(cells), o)
+		return saveResults(dir, all)
+	}}
+	m.reuse(earlier)
+	outcomes, err = m.run(ctx)
 	return outcomes, errors.Join(err, write(os.Stdout, outcomes), saveResults(dir, outcomes))
 }
 
@@ -96,12 +107,26 @@ func makeKeepDir(dir string) (string, error) {
 	return filepath.Abs(dir)
 }
 
+// saveResults replaces the file in one step, so that a run that is killed leaves a complete one.
 func saveResults(dir string, outcomes []outcome) error {
-	f, err := os.Create(filepath.Join(dir, "results.json"))
+	path := filepath.Join(dir, "results.json")
+	f, err := os.Create(path + ".new")
 	if err != nil {
 		return err
 	}
-	return errors.Join(writeJSON(f, outcomes), f.Close())
+	if err := errors.Join(writeJSON(f, outcomes), f.Close()); err != nil {
+		return err
+	}
+	return os.Rename(f.Name(), path)
+}
+
+func loadResults(path string) (outcomes []outcome, err error) {
+	data, err := os.ReadFile(path)
+	if err != nil {
+		return nil, err
+	}
+	err = json.Unmarshal(data, &outcomes)
+	return outcomes, err
 }
 
 // checkMachine returns what this machine lacks to run the cells.
@@ -118,58 +143,4 @@ func checkMachine(cells []cell) error {
 		}
 	}
 	return netns.CheckTUN()
-}
-
-func findSystems(which string) (systems []system, err error) {
-	for _, s := range []system{{braid: true}, {}} {
-		if which != "both" && which != s.name() {
-			continue
-		}
-		find := etcdbin.Etcd
-		if s.braid {
-			find = etcdbin.Braid
-		}
-		if s.bin, err = find(); err != nil {
-			return nil, err
-		}
-		systems = append(systems, s)
-	}
-	if systems == nil {
-		return nil, fmt.Errorf("-system must be braid, etcd or both, not %q", which)
-	}
-	return systems, nil
-}
-
-// runMatrix returns the outcomes in the order of the cells. If ctx ends, it returns the finished ones.
-func runMatrix(ctx context.Context, cells []cell, systems []system, parallel int, dir string, progress func(outcome)) ([]outcome, error) {
-	slots := min(parallel, len(cells))
-	perCell := len(systems) * nodesMax
-	net, err := netns.New(slots * perCell)
-	if err != nil {
-		return nil, err
-	}
-	outcomes := make([]outcome, len(cells))
-	var next atomic.Int32
-	var workers sync.WaitGroup
-	// A large cluster needs twice the CPU of a small one, and a shortage would be measured as pauses.
-	running := semaphore.NewWeighted(int64(parallel))
-	for slot := range slots {
-		workers.Go(func() {
-			for i := int(next.Add(1)) - 1; i < len(cells); i = int(next.Add(1)) - 1 {
-				weight := int64(min(parallel, cells[i].shape.nodes/nodesMin))
-				if running.Acquire(ctx, weight) != nil {
-					return // ctx has ended
-				}
-				o := cells[i].run(ctx, systems, net, slot*perCell, dir)
-				running.Release(weight)
-				if ctx.Err() != nil {
-					return
-				}
-				outcomes[i] = o
-				progress(o)
-			}
-		})
-	}
-	workers.Wait()
-	return slices.DeleteFunc(outcomes, func(o outcome) bool { return o.Cell == "" }), errors.Join(ctx.Err(), net.Close())
 }

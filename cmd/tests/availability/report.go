@@ -4,13 +4,30 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"text/tabwriter"
 )
 
 var formats = map[string]func(io.Writer, []outcome) error{"text": writeText, "markdown": writeMarkdown, "json": writeJSON}
 
-const legend = "Each column is Braid / etcd. Figures in brackets are for the clients of the node that the fault targets."
+// systemsOf names the systems that have a result in any cell: Braid, etcd, and then the releases.
+func systemsOf(outcomes ...outcome) (names []string) {
+	for _, o := range outcomes {
+		for _, r := range o.results() {
+			if !slices.Contains(names, r.System) {
+				names = append(names, r.System)
+			}
+		}
+	}
+	first := []string{etcd, underTest}
+	slices.SortStableFunc(names, func(a, b string) int { return slices.Index(first, b) - slices.Index(first, a) })
+	return names
+}
+
+func legend(systems []string) string {
+	return "Each column is " + strings.Join(systems, " / ") + ". Figures in brackets are for the clients of the node that the fault targets."
+}
 
 var columns = []struct {
 	title string
@@ -52,16 +69,16 @@ func header() []string {
 	return append(row, "Verdict")
 }
 
-func (o outcome) row() []string {
-	row := []string{o.Cell}
+func (o outcome) row(systems []string) []string {
+	row, results := []string{o.Cell}, o.results()
 	for _, c := range columns {
-		value := func(r *result) string {
-			if r == nil || r.Error != "" {
-				return "-"
+		values := slices.Repeat([]string{"-"}, len(systems))
+		for _, r := range results {
+			if r.Error == "" {
+				values[slices.Index(systems, r.System)] = c.value(r)
 			}
-			return c.value(r)
 		}
-		row = append(row, value(o.Braid)+" / "+value(o.Etcd))
+		row = append(row, strings.Join(values, " / "))
 	}
 	if len(o.Reasons) > 0 {
 		return append(row, fmt.Sprintf("%s: %s", o.Verdict, strings.Join(o.Reasons, ", ")))
@@ -71,30 +88,32 @@ func (o outcome) row() []string {
 
 // String is the row on one line, followed by the errors.
 func (o outcome) String() string {
-	s := strings.Join(o.row(), " | ")
-	if o.Braid != nil && o.Braid.Error != "" {
-		s += "\n  braid: " + o.Braid.Error
-	}
-	if o.Etcd != nil && o.Etcd.Error != "" {
-		s += "\n  etcd: " + o.Etcd.Error
+	systems := systemsOf(o)
+	s := strings.Join(systems, " / ") + ": " + strings.Join(o.row(systems), " | ")
+	for _, r := range o.results() {
+		if r.Error != "" {
+			s += "\n  " + r.System + ": " + r.Error
+		}
 	}
 	return s
 }
 
 func writeText(w io.Writer, outcomes []outcome) error {
+	systems := systemsOf(outcomes...)
 	table := tabwriter.NewWriter(w, 0, 0, 3, ' ', 0)
-	fmt.Fprintf(table, "%s\n\n%s\n", legend, strings.Join(header(), "\t"))
+	fmt.Fprintf(table, "%s\n\n%s\n", legend(systems), strings.Join(header(), "\t"))
 	for _, o := range outcomes {
-		fmt.Fprintln(table, strings.Join(o.row(), "\t"))
+		fmt.Fprintln(table, strings.Join(o.row(systems), "\t"))
 	}
 	return table.Flush()
 }
 
 func writeMarkdown(w io.Writer, outcomes []outcome) error {
 	line := func(row []string) string { return "| " + strings.Join(row, " | ") + " |\n" }
-	text := legend + "\n\n" + line(header()) + strings.Repeat("|---", len(header())) + "|\n"
+	systems := systemsOf(outcomes...)
+	text := legend(systems) + "\n\n" + line(header()) + strings.Repeat("|---", len(header())) + "|\n"
 	for _, o := range outcomes {
-		text += line(o.row())
+		text += line(o.row(systems))
 	}
 	_, err := io.WriteString(w, text)
 	return err

@@ -9,6 +9,7 @@ import (
 	"braid/cmd/tests/control"
 	"braid/cmd/tests/netns"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const (
@@ -93,7 +94,7 @@ type examination struct {
 }
 
 func (c *cluster) examineTarget(ctx context.Context) error {
-	if !c.system.braid || !c.cell.condition.sick {
+	if c.system.name != underTest || !c.cell.condition.sick {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
@@ -113,10 +114,40 @@ func (c *cluster) examineTarget(ctx context.Context) error {
 	return err
 }
 
-// unmet lists what Braid must do in a condition whatever etcd does, and has not done.
+// lastChoices names the nodes of the build under test that an even fault has made a last choice. That standing lasts
+// for a minute, so one sample after the fault finds it.
+func (c *cluster) lastChoices(ctx context.Context) (nodes []string, err error) {
+	if c.system.name != underTest || !c.cell.condition.even {
+		return nil, nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
+	defer cancel()
+	members := slices.Clone(c.Nodes)
+	if c.added != nil {
+		members = append(members, c.added)
+	}
+	for _, n := range members {
+		cause, err := tc.LastChoice(ctx, n)
+		if err != nil {
+			return nil, err
+		}
+		if cause != "" {
+			nodes = append(nodes, n.Name+": "+cause)
+		}
+	}
+	return nodes, nil
+}
+
+// unmet lists what Braid must do in a condition whatever the controls do, and has not done.
 func (c condition) unmet(braid *result) (reasons []string) {
 	if c.even && braid.Transfers > 0 {
 		reasons = append(reasons, "transfers")
+	}
+	if c.even && braid.Elections > 0 {
+		reasons = append(reasons, "leader lost")
+	}
+	if len(braid.LastChoices) > 0 {
+		reasons = append(reasons, "last choice")
 	}
 	if e := braid.Sick; e != nil && len(c.findings) > 0 {
 		if e.Leads > 0 {

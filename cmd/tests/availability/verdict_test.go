@@ -12,6 +12,7 @@ import (
 // planted returns a result without any failure, changed by edit.
 func planted(edits ...func(*result)) *result {
 	r := &result{
+		System:      underTest,
 		Clients:     service{Nodes: 2, Requests: 400, PerRound: 14, Pause: 20 * time.Millisecond},
 		Target:      service{Nodes: 1, Requests: 200, PerRound: 7, Pause: 20 * time.Millisecond},
 		WrongProbes: map[string]int{},
@@ -20,6 +21,10 @@ func planted(edits ...func(*result)) *result {
 		edit(r)
 	}
 	return r
+}
+
+func named(system string) func(*result) {
+	return func(r *result) { r.System, r.Digest = system, system }
 }
 
 func TestVerdict(t *testing.T) {
@@ -50,7 +55,7 @@ func TestVerdict(t *testing.T) {
 		{"both wrong", wrong(livez, 15), wrong(livez, 9), nil},
 		{"wrong for longer", wrong(livez, 16), wrong(livez, 9), []string{livez}},
 	} {
-		o := judge(cell{}, tc.braid, tc.etcd)
+		o := judge(cell{}, true, tc.braid, tc.etcd)
 		if !slices.Equal(o.Reasons, tc.want) || (o.Verdict == verdictWorse) != (tc.want != nil) {
 			t.Errorf("%s: %s %q, want %q", tc.name, o.Verdict, o.Reasons, tc.want)
 		}
@@ -76,22 +81,60 @@ func TestOnlySpeedAndDocumentedDifferencesAreMisses(t *testing.T) {
 		{"paused-follower/apart", planted(election, func(r *result) { r.LeasesLost = 1 }), false},
 		{"slow/six", planted(slow, func(r *result) { r.LeasesOverdue = 1 }), false},
 		{"slow/six", planted(func(r *result) { r.WrongProbes[readyz] = 1 }), false},
+		{"failover-behind/six", planted(func(r *result) { r.WrongProbes[readyz] = 1 }), true},
+		{"failover-behind/six", planted(func(r *result) { r.WrongProbes[livez] = 1 }), false},
 	} {
-		o := judge(selectCells(regexp.MustCompile("^" + tc.cell + "$"))[0], tc.braid, planted())
+		o := judge(selectCells(regexp.MustCompile("^" + tc.cell + "$"))[0], true, tc.braid, planted())
 		if misses, err := summarize([]outcome{o}); (misses != nil) != tc.miss || (err == nil) != tc.miss {
 			t.Errorf("%s: misses %q, failure %v", o, misses, err)
 		}
 	}
 }
 
+func TestBestReleaseCountsInEachMeasure(t *testing.T) {
+	paused := func(r *result) { r.Clients.Pause = 3 * time.Second }
+	failed := func(r *result) { r.Clients.Failed = 1 }
+	older, newer := planted(named("0.6"), failed), planted(named("0.7"), paused)
+	for _, tc := range []struct {
+		braid *result
+		want  []string
+	}{
+		{planted(), nil},
+		{planted(paused), []string{"pause against 0.6"}},
+		{planted(failed), []string{"failed against 0.7"}},
+	} {
+		// Against etcd, both measures would be tolerable in this cell.
+		o := judge(cellNamed("paused-follower/apart"), true, tc.braid, nil, older, newer)
+		if _, err := summarize([]outcome{o}); !slices.Equal(o.Reasons, tc.want) || (err != nil) != (tc.want != nil) {
+			t.Errorf("%s: failure %v, want the reasons %q", o, err, tc.want)
+		}
+	}
+}
+
+func TestEvenConditionsChangeNoLeaderOrStanding(t *testing.T) {
+	for want, spoil := range map[string]func(*result){
+		"transfers":   func(r *result) { r.Transfers = 1 },
+		"leader lost": func(r *result) { r.Elections = 1 },
+		"last choice": func(r *result) { r.LastChoices = []string{"n1: slow"} },
+	} {
+		o := judge(cellNamed("narrow-added/apart"), true, planted(spoil), nil, planted(named("0.7"), spoil))
+		if !slices.Equal(o.Reasons, []string{want}) || o.Tolerable {
+			t.Errorf("got %s, want %q although the control did the same", o, want)
+		}
+	}
+}
+
+func cellNamed(name string) cell { return selectCells(regexp.MustCompile("^" + name + "$"))[0] }
+
 func TestIncompleteCellDoesNotPass(t *testing.T) {
 	broken := &result{Error: "n1 exited"}
-	for _, o := range []outcome{judge(cell{}, broken, planted()), judge(cell{}, planted(), broken), judge(cell{}, broken, nil)} {
+	for _, o := range []outcome{judge(cell{}, true, broken, planted()), judge(cell{}, true, planted(), broken), judge(cell{}, true, broken, nil),
+		judge(cell{}, true, planted(), nil, broken)} {
 		if _, err := summarize([]outcome{o}); o.Verdict != verdictError || err == nil || !strings.Contains(o.String(), broken.Error) {
 			t.Errorf("got %s", o)
 		}
 	}
-	if o := judge(cell{}, planted(), nil); o.Verdict != verdictNone {
+	if o := judge(cell{}, true, planted(func(r *result) { r.Clients.Failed = 1 }), nil); o.Verdict != verdictNone {
 		t.Errorf("one system: %s", o)
 	}
 }
@@ -99,7 +142,7 @@ func TestIncompleteCellDoesNotPass(t *testing.T) {
 func TestMarkdown(t *testing.T) {
 	braid := planted(func(r *result) { r.Target.Failed, r.WrongProbes[readyz] = 3, 2 })
 	var out bytes.Buffer
-	if err := writeMarkdown(&out, []outcome{judge(cell{conditions[0], shapes[0]}, braid, planted())}); err != nil {
+	if err := writeMarkdown(&out, []outcome{judge(cell{conditions[0], shapes[0]}, true, braid, planted(named(etcd)))}); err != nil {
 		t.Fatal(err)
 	}
 	want := "| none/together | 0 (3) / 0 (0) | 0.0 (0.0) / 0.0 (0.0) | 0 / 0 | 0 / 0 | 0 / 0 | readyz 2 / 0 | worse: target failed, /readyz |\n"
