@@ -65,7 +65,7 @@ func (c *cluster) start(ctx context.Context, in input) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	flags := []string{"--quota-backend-bytes=34359738368"} // nothing compacts
-	if c.system.name == braid {
+	if c.system.name != etcd {
 		// Braid logs Raft's state changes, from which elections are counted, at the debug level.
 		flags = slices.Concat([]string{"--log-level=debug"}, in.flags, c.braidFlags)
 	}

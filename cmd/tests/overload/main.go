@@ -52,6 +52,8 @@ func run() (outcomes []outcome, err error) {
 	pattern := flag.String("run", "", "run only the inputs that match this regular expression")
 	list := flag.Bool("list", false, "list the selected inputs and exit")
 	which := flag.String("system", "both", "braid, etcd or both")
+	release := flag.String("release", "", "compare Braid with this release too: previous, a version such as 0.6, or a commit")
+	rounds := flag.Int("rounds", 1, "times to run each input; with -release, Braid's median is compared with the release's")
 	format := flag.String("format", "text", "text, markdown or json")
 	keep := flag.String("keep", "", "keep logs, the doctor's reports and results.json in this new directory")
 	braidFlags := flag.String("braid-flags", "", "further flags of Braid's nodes, separated by spaces")
@@ -82,6 +84,10 @@ func run() (outcomes []outcome, err error) {
 		return nil, fmt.Errorf("-duration must be at least 1s, -warm-up at least 0s, and -join-time at least %s", joinWindow)
 	case !(o.scale > 0 && o.scale <= 100) || o.clientsPerConnection < 1 || !(o.cores >= cpuquota.Min):
 		return nil, fmt.Errorf("-scale must be above 0 and at most 100, -clients-per-connection at least 1, and -cpu-quota at least %g", cpuquota.Min)
+	case *rounds < 1:
+		return nil, errors.New("-rounds must be at least 1")
+	case *release != "" && *which == etcd:
+		return nil, errors.New("-release needs -system braid or both")
 	case *list:
 		for _, in := range selected {
 			fmt.Printf("%-13s %s\n", in.name, in.about)
@@ -96,6 +102,13 @@ func run() (outcomes []outcome, err error) {
 	systems, err := findSystems(*which)
 	if err != nil {
 		return nil, err
+	}
+	if *release != "" {
+		s, err := findRelease(*release)
+		if err != nil {
+			return nil, fmt.Errorf("-release: %w", err)
+		}
+		systems = append(systems, s)
 	}
 	dir := *keep
 	if dir == "" {
@@ -117,23 +130,37 @@ func run() (outcomes []outcome, err error) {
 	o.note = func(format string, args ...any) {
 		fmt.Fprintf(os.Stderr, "[%3.0f s] %s\n", time.Since(began).Seconds(), fmt.Sprintf(format, args...))
 	}
-	outcomes = runAll(ctx, selected, systems, o, dir)
+	outcomes = runAll(ctx, selected, systems, *rounds, o, dir)
 	return outcomes, errors.Join(ctx.Err(), write(os.Stdout, outcomes), saveResults(dir, outcomes))
 }
 
-// runAll runs one cluster at a time. If ctx ends, it returns the finished inputs.
-func runAll(ctx context.Context, selected []input, systems []system, o options, dir string) (outcomes []outcome) {
+// runAll runs one cluster at a time. If ctx ends, it returns the finished rounds.
+func runAll(ctx context.Context, selected []input, systems []system, rounds int, o options, dir string) (outcomes []outcome) {
+	release := slices.IndexFunc(systems, system.isRelease)
 	for _, in := range selected {
-		results := map[string]*result{}
-		for _, s := range systems {
-			if s.name == braid || !in.braidOnly {
-				results[s.name] = in.measure(ctx, s, o, filepath.Join(dir, in.name, s.name))
+		results, order := map[string][]*result{}, slices.Clone(systems)
+		for round := range rounds {
+			named := in
+			if rounds > 1 {
+				named.name = fmt.Sprint(in.name, "-", round+1)
 			}
-			if ctx.Err() != nil {
-				return outcomes
+			latest := map[string]*result{}
+			for _, s := range order {
+				if s.name != etcd || !in.braidOnly {
+					latest[s.name] = named.measure(ctx, s, o, filepath.Join(dir, named.name, s.name))
+					results[s.name] = append(results[s.name], latest[s.name])
+				}
+				if ctx.Err() != nil {
+					return outcomes
+				}
 			}
+			outcomes = append(outcomes, judge(named, latest[braid], latest[etcd]))
+			slices.Reverse(order) // so that a drift of the machine favours no system
 		}
-		outcomes = append(outcomes, judge(in, results[braid], results[etcd]))
+		if release >= 0 {
+			name := systems[release].name
+			outcomes = append(outcomes, compareWithRelease(in, results[braid], name, results[name]))
+		}
 	}
 	return outcomes
 }

@@ -217,7 +217,7 @@ func (d diagnosis) wrong() bool {
 // callDoctor runs braid doctor after a delay, in the background.
 func (m *monitor) callDoctor(ctx context.Context, after time.Duration) {
 	c := m.cluster
-	if c.system.name != braid {
+	if c.system.name == etcd {
 		return
 	}
 	m.visiting.Go(func() {

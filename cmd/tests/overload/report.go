@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -24,7 +25,8 @@ func (r row) verdict() string {
 func writeText(out io.Writer, outcomes []outcome) error {
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	for _, o := range outcomes {
-		fmt.Fprintf(w, "%s: %s\n\tbraid\tetcd\ttarget\t\n", o.Input, o.About)
+		control := cmp.Or(o.Release, etcd)
+		fmt.Fprintf(w, "%s: %s\n\tbraid\t%s\ttarget\t\n", o.Input, o.About, control)
 		var notes strings.Builder
 		for _, r := range o.Rows {
 			cell := func(system, text string) string {
@@ -37,7 +39,7 @@ func writeText(out io.Writer, outcomes []outcome) error {
 				}
 				return first
 			}
-			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", r.Measure, cell(braid, r.Braid), cell(etcd, r.Etcd), r.Target, r.verdict())
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\n", r.Measure, cell(braid, r.Braid), cell(control, cmp.Or(r.Release, r.Etcd)), r.Target, r.verdict())
 		}
 		fmt.Fprintln(w, notes.String())
 	}
@@ -50,7 +52,11 @@ func writeMarkdown(out io.Writer, outcomes []outcome) error {
 	b.WriteString("| Input | Measure | Braid | etcd | Target | |\n|---|---|---|---|---|---|\n")
 	for _, o := range outcomes {
 		for _, r := range o.Rows {
-			fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s |\n", o.Input, r.Measure, cell(r.Braid), cell(r.Etcd), cell(r.Target), r.verdict())
+			control := r.Etcd
+			if r.Release != "" {
+				control = o.Release + ": " + r.Release
+			}
+			fmt.Fprintf(&b, "| %s | %s | %s | %s | %s | %s |\n", o.Input, r.Measure, cell(r.Braid), cell(control), cell(r.Target), r.verdict())
 		}
 	}
 	_, err := io.WriteString(out, b.String())

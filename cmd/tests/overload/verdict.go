@@ -177,6 +177,9 @@ type outcome struct {
 	Rows  []row   `json:"rows"`
 	Braid *result `json:"braid,omitempty"`
 	Etcd  *result `json:"etcd,omitempty"`
+	// Release is set if the rows compare Braid with that release instead of etcd. Released has its result of each round.
+	Release  string    `json:"release,omitempty"`
+	Released []*result `json:"released,omitempty"`
 }
 
 // row has values whose further lines are details.
@@ -184,6 +187,7 @@ type row struct {
 	Measure string `json:"measure"`
 	Braid   string `json:"braid,omitempty"`
 	Etcd    string `json:"etcd,omitempty"`
+	Release string `json:"release,omitempty"`
 	Target  string `json:"target,omitempty"`
 	Missed  bool   `json:"missed,omitempty"`
 	Speed   bool   `json:"speed,omitempty"` // a miss is only a matter of speed
