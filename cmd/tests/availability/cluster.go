@@ -53,7 +53,7 @@ func (c *cluster) start(ctx context.Context, dir string) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	c.Cluster = proc.NewClusterAt(c.system.bin, dir, c.mesh.Places()[:c.cell.shape.nodes], c.system.flags(c.cell)...)
-	if c.cell.condition.addsMember { // its copy must delay the sender's other traffic on every host
+	if c.cell.condition.reno {
 		if err := c.mesh.UseReno(); err != nil {
 			return err
 		}

@@ -42,6 +42,8 @@ type condition struct {
 	// killsLeader makes the followers those of a region that the leader leads.
 	killsLeader bool
 	addsMember  bool
+	// reno keeps a narrow link full, so that a copy takes the same time and delays other traffic on every host.
+	reno bool
 	// prepare, if set, runs before the load.
 	prepare func(context.Context, *cluster) error
 	// sick makes the target unfit although it runs. Only the other nodes' clients are judged, from sickGrace on.

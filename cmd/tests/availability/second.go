@@ -14,8 +14,8 @@ import (
 // secondFailures strike while the cluster is busy with planned work.
 var secondFailures = []condition{
 	{name: "failover-restarting", killsLeader: true, inject: failoverRestarting},
-	{name: "failover-behind", killsLeader: true, inject: failoverBehind},
-	{name: "narrow-added", even: true, addsMember: true, prepare: writeBacklog, inject: addOnNarrowLinks},
+	{name: "failover-behind", killsLeader: true, reno: true, inject: failoverBehind},
+	{name: "narrow-added", even: true, addsMember: true, reno: true, prepare: writeBacklog, inject: addOnNarrowLinks},
 }
 
 // restartInterval lets the cluster notice one restart before the next. Braid's scheduler polls once a second.
