@@ -68,7 +68,7 @@ type Guard struct {
 // New takes the first sample. Until Run, a write that the reserve cannot cover fails.
 func New(cfg Config) (*Guard, error) {
 	if cfg.Usage == nil {
-		cfg.Usage = systemUsage
+		cfg.Usage = newFileSystem().usage
 	}
 	g := &Guard{cfg: cfg, wake: make(chan struct{}, 1), warned: map[string]time.Time{}}
 	if err := g.sample(); err != nil {
@@ -79,26 +79,38 @@ func New(cfg Config) (*Guard, error) {
 	return g, nil
 }
 
-func systemUsage(dir string) (Usage, error) {
+// fileSystem measures a real file system.
+type fileSystem struct {
+	statfs func(dir string, out *syscall.Statfs_t) error
+	inodes inodeCheck
+}
+
+func newFileSystem() *fileSystem { return &fileSystem{statfs: syscall.Statfs} }
+
+func (f *fileSystem) usage(dir string) (Usage, error) {
 	u, err := vfs.Default.GetDiskUsage(dir)
+	if err != nil {
+		return Usage{}, err
+	}
+	var counts syscall.Statfs_t
+	if err := f.statfs(dir, &counts); err != nil {
+		return Usage{}, err
+	}
 	const most = 1 << 61 // elastic file systems report 8 EiB
 	available := int64(min(u.AvailBytes, most))
-	var fs syscall.Statfs_t
-	if err == nil {
-		err = syscall.Statfs(dir, &fs)
-	}
-	return Usage{Capacity: int64(min(u.UsedBytes, most)) + available, Available: available, LacksInodes: lacksInodes(uint64(fs.Files), uint64(fs.Ffree))}, err
+	lacks, err := f.inodes.lacks(dir, uint64(counts.Files), uint64(counts.Ffree))
+	return Usage{Capacity: int64(min(u.UsedBytes, most)) + available, Available: available, LacksInodes: lacks}, err
 }
 
 // TableBytes is Status.TableBytes for an engine that is written in dir before a node uses it.
 func TableBytes(dir string) (int64, error) {
-	u, err := systemUsage(dir)
+	u, err := newFileSystem().usage(dir)
 	return assess(u, 0).TableBytes(), err
 }
 
 // Assess returns the state of dir's disk before a node uses it.
 func Assess(dir string) (Status, error) {
-	u, err := systemUsage(dir)
+	u, err := newFileSystem().usage(dir)
 	return assess(u, 0), err
 }
 

@@ -23,12 +23,6 @@ type Usage struct {
 	LacksInodes         bool
 }
 
-// inodeHeadroom is for the files of flushes and LSM compactions, and of a restart.
-const inodeHeadroom = 256
-
-// lacksInodes is false for a file system that allocates inodes on demand, and so reports none.
-func lacksInodes(total, free uint64) bool { return total > 0 && free <= min(inodeHeadroom, total/10) }
-
 // Level says how close a disk is to being full.
 type Level int
 
