@@ -131,6 +131,8 @@ type Config struct {
 	ProgressNotifyInterval time.Duration
 	ElectionTimeout        time.Duration
 
+	// AwaitCollected waits until the member's size no longer counts compacted data that it can remove. It may be nil.
+	AwaitCollected func(context.Context) error
 	// SnapshotDir is where snapshots are made, in folders that are removed afterwards; the system's
 	// temporary directory by default. SnapshotSpace says how many bytes are free there; nil: enough.
 	SnapshotDir   string

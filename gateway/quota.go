@@ -43,12 +43,35 @@ func (s *Server) fits(ctx context.Context, cost int64) error {
 	if err := s.fitsDisk(ctx); err != nil || quota <= 0 {
 		return err
 	}
-	size, _ := s.cfg.Cluster.DBSize()
+	if size, _ := s.cfg.Cluster.DBSize(); size+cost < quota {
+		return nil
+	}
+	size, err := collectedSize(ctx, &s.cfg)
+	if err != nil {
+		return rpctypes.ErrGRPCNoSpace // this member has no room now, but that is no reason to stop the others
+	}
 	if size+cost < quota {
 		return nil
 	}
 	s.raiseNoSpace(ctx, size, quota)
 	return rpctypes.ErrGRPCNoSpace
+}
+
+// collectedSize is the size that decides on an alarm. A member that catches up applies a compaction and the writes
+// after it at once, and so holds more than its peers ever did until its MVCC GC has run.
+func collectedSize(ctx context.Context, cfg *Config) (int64, error) {
+	if cfg.AwaitCollected != nil {
+		waiting, cancel := context.WithTimeout(ctx, cfg.RequestTimeout)
+		defer cancel()
+		if err := cfg.AwaitCollected(waiting); err != nil {
+			if ctx.Err() == nil {
+				cfg.Logger.Warn("member is at its quota; not raising NOSPACE until its MVCC GC has caught up", zap.Error(err))
+			}
+			return 0, err
+		}
+	}
+	size, _ := cfg.Cluster.DBSize()
+	return size, nil
 }
 
 // quotaEvery is how long writes that enter at other members can exceed this member's quota unnoticed.
@@ -61,14 +84,22 @@ func (s *Server) watchQuota(size int64) {
 	tick := time.NewTicker(quotaEvery)
 	defer tick.Stop()
 	noSpace := func(a *pb.AlarmMember) bool { return a.Alarm == pb.AlarmType_NOSPACE }
-	for {
+	for undecided := false; ; {
 		select {
 		case <-ctx.Done():
 			return
 		case <-tick.C:
 		}
 		before, quota := size, s.cfg.Cluster.DBSizeQuota()
-		if size, _ = s.cfg.Cluster.DBSize(); quota > 0 && size >= quota && size > before && !slices.ContainsFunc(s.alarms(), noSpace) {
+		size, _ = s.cfg.Cluster.DBSize()
+		if quota <= 0 || size < quota || size <= before && !undecided || slices.ContainsFunc(s.alarms(), noSpace) {
+			undecided = false
+			continue
+		}
+		collected, err := collectedSize(ctx, &s.cfg)
+		undecided = err != nil
+		if err == nil && collected >= quota {
+			size = collected
 			s.raiseNoSpace(ctx, size, quota)
 		}
 	}

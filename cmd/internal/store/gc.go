@@ -103,6 +103,16 @@ func (c *Collector) Scrubbed(ctx context.Context, rev mvcc.Revision) error {
 	return c.reclaiming(ctx, func(ctx context.Context) error { return c.awaitCollected(ctx, rev, scrubPatience) })
 }
 
+// AwaitCurrent waits until all local replicas are collected through the cluster's compaction revision, which a lagging
+// store may not know yet. It does not wait for pinned revisions or watchers.
+func (c *Collector) AwaitCurrent(ctx context.Context) error {
+	point, err := c.cfg.Oracle.ReadPoint(ctx)
+	if err != nil || point.Floor <= 0 {
+		return err
+	}
+	return c.awaitCollected(ctx, point.Floor, 0)
+}
+
 const scrubPatience = 2 * time.Second
 
 // awaitCollected waits up to patience for watchers that still read the history.
