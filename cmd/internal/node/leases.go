@@ -124,7 +124,7 @@ func (n *Node) openLeases() {
 	election := n.cfg.ElectionTimeout()
 	cluster := leaseCluster{n.store, n.host, n.net, n.oracle}
 	n.leases = leasesvc.NewService(leasesvc.Config{
-		Store: leaseStore{n.router, n.users, &n.serving}, Cluster: cluster, Prober: cluster,
+		Store: leaseStore{router.Expirer{Router: n.router}, n.users, &n.serving}, Cluster: cluster, Prober: cluster,
 		// The record of the committed order is in etcd's terms, where each lease ends at a revision of its own.
 		OneByOne: n.initialMode() == pdpb.SingleGroup || n.cfg.CommittedOrder,
 		Options:  leaseOptions(election),
@@ -150,7 +150,7 @@ func (n *Node) openLeases() {
 // leaseStore lets no lease expire before the node serves: its holder could not have renewed it here, and the replica
 // may still fail its initial corruption check. As in etcd, none expires during a CORRUPT alarm.
 type leaseStore struct {
-	*router.Router
+	router.Expirer
 	users   *auth.Store
 	serving *atomic.Bool
 }
@@ -160,7 +160,7 @@ func (s leaseStore) LeaseExpire(ctx context.Context, list []regionpb.LeaseLeft, 
 	if !s.serving.Load() {
 		return regionpb.ErrorOf(regionpb.NotLeader)
 	}
-	return s.Router.LeaseExpire(router.WithPermit(ctx, s.users.CheckSound), list, term, spans)
+	return s.Expirer.LeaseExpire(router.WithPermit(ctx, s.users.CheckSound), list, term, spans)
 }
 
 // leaseFeed connects replicas to the lease service.
