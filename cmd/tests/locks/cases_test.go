@@ -120,8 +120,8 @@ func TestCancellationSparesASharedKey(t *testing.T) {
 				calls := []*call{c.enqueue(1, cl), c.enqueue(2, cl)}
 				calls[canceled].cancel()
 				c.awaitEnd(calls[canceled])
-				if c.get(cl.key()) == nil {
-					t.Errorf("canceling call %d deleted the key that the other awaits", canceled)
+				if canceled == 0 && c.get(cl.key()) == nil { // the later call does delete it, and the earlier one queues again
+					t.Error("canceling the earlier call deleted the key that the later one awaits")
 				}
 				c.release(holder)
 				if _, err := calls[1-canceled].result(); err != nil {
@@ -142,6 +142,49 @@ func TestCancellationSparesASharedKey(t *testing.T) {
 				t.Error("the resumed member deleted the held key")
 			}
 		})
+	}
+}
+
+func TestLastOfSeveralCallsCleansUp(t *testing.T) {
+	t.Parallel()
+	for _, s := range services {
+		t.Run(string(s), func(t *testing.T) {
+			t.Parallel()
+			c := start(t, false)
+			for _, order := range [][]int{{0, 1}, {1, 0}} {
+				name := fmt.Sprint("/repeated/", order[0])
+				c.hold(s, name)
+				cl := c.newClaim(s, name)
+				calls := []*call{c.enqueue(1, cl), c.enqueue(2, cl)}
+				for _, i := range order {
+					calls[i].cancel()
+					c.awaitEnd(calls[i])
+				}
+				if c.get(cl.key()) != nil {
+					t.Errorf("the key stays after the calls %v were canceled", order)
+				}
+				c.awaitNoWatchers()
+			}
+		})
+	}
+}
+
+// The adopter waits at a paused member while the creator gets the lock.
+func TestAdopterSparesAHeldKey(t *testing.T) {
+	t.Parallel()
+	c := start(t, false)
+	holder, cl := c.hold(lock, "/held"), c.newClaim(lock, "/held")
+	creator, adopter := c.enqueue(1, cl), c.enqueue(2, cl)
+	tc.Must(t, c.Nodes[2].Pause())
+	adopter.cancel()
+	bounds.Eventually(t, "releasing", func(ctx context.Context) error { return tc.ErrOf(holder.release(ctx, c.conns[0])) })
+	if _, err := creator.result(); err != nil { // a failover may have ended its wait
+		bounds.Eventually(t, "repeating the call", func(ctx context.Context) error { return tc.ErrOf(cl.acquire(ctx, c.conns[1])) })
+	}
+	tc.Must(t, c.Nodes[2].Resume())
+	c.awaitEnd(adopter)
+	if c.get(cl.key()) == nil {
+		t.Error("the adopter deleted the held key")
 	}
 }
 

@@ -16,17 +16,12 @@ const (
 	cleanupPauseMax = time.Second
 )
 
-// cleanUp deletes a key that a failed call has created, unless it was written since (L11). It returns after the first
+// cleanUp deletes the key of a failed call, if L11 allows it. It returns after the first
 // attempt, and repeats a failed one in the background until the service stops (L12). Each cleanup follows a committed
 // write, so they cannot pile up without a quorum.
-func (s *Service) cleanUp(ctx context.Context, key string, createRevision int64) {
+func (s *Service) cleanUp(ctx context.Context, c claim) {
 	ctx, cancel := until(context.WithoutCancel(ctx), s.stopped)
-	attempt := func() error {
-		unwritten := clientv3.Compare(clientv3.ModRevision(key), "=", createRevision)
-		_, err := s.cfg.KV.Txn(ctx).If(unwritten).Then(clientv3.OpDelete(key)).Commit()
-		return err
-	}
-	err := attempt()
+	err := c.withdraw(ctx, s.cfg.KV)
 	if err == nil {
 		cancel()
 		return
@@ -36,12 +31,35 @@ func (s *Service) cleanUp(ctx context.Context, key string, createRevision int64)
 		for pause := cleanupPauseMin; err != nil; pause = min(2*pause, cleanupPauseMax) {
 			select {
 			case <-time.After(pause):
-				err = attempt()
+				err = c.withdraw(ctx, s.cfg.KV)
 			case <-ctx.Done():
 				s.cfg.Logger.Warn("failed to delete the key of an ended Lock or Campaign call; it stays until its lease ends",
-					zap.String("key", fmt.Sprintf("%.256q", key)), zap.Error(err))
+					zap.String("key", fmt.Sprintf("%.256q", c.key)), zap.Error(err))
 				return
 			}
 		}
 	})
+}
+
+// withdraw deletes the key if this call's write is the latest, and no other call can hold the lock through it (L11).
+func (c claim) withdraw(ctx context.Context, kv clientv3.KV) error {
+	latest := clientv3.Compare(clientv3.ModRevision(c.key), "=", c.written)
+	if c.written == c.createRevision { // no other call has had the key
+		_, err := kv.Txn(ctx).If(latest).Then(clientv3.OpDelete(c.key)).Commit()
+		return err
+	}
+	for { // until the older keys run out; none can appear
+		older, err := c.newestOlder(ctx, kv)
+		if err != nil || len(older.Kvs) == 0 {
+			return err
+		}
+		waiting := createdAt(string(older.Kvs[0].Key), older.Kvs[0].CreateRevision)
+		resp, err := kv.Txn(ctx).If(latest, waiting).Then(clientv3.OpDelete(c.key)).Else(clientv3.OpGet(c.key, clientv3.WithKeysOnly())).Commit()
+		if err != nil || resp.Succeeded {
+			return err
+		}
+		if own := resp.Responses[0].GetResponseRange().Kvs; len(own) == 0 || own[0].ModRevision != c.written {
+			return nil
+		}
+	}
 }

@@ -12,7 +12,7 @@ import (
 // Campaign implements v3electionpb.ElectionServer.
 func (s *Service) Campaign(ctx context.Context, req *v3electionpb.CampaignRequest) (resp *v3electionpb.CampaignResponse, err error) {
 	err = s.serve(ctx, func(ctx context.Context) error {
-		c := &caller{s: s, prefix: prefixOf(req.Name), value: string(req.Value), setsValue: true, errKeyLost: concurrency.ErrElectionNotLeader}
+		c := &caller{s: s, claim: claim{prefix: prefixOf(req.Name)}, value: string(req.Value), setsValue: true, errKeyLost: concurrency.ErrElectionNotLeader}
 		header, err := c.acquire(ctx, req.Lease)
 		if err == nil {
 			leader := &v3electionpb.LeaderKey{Name: req.Name, Key: []byte(c.key), Rev: c.createRevision, Lease: int64(c.lease)}

@@ -10,7 +10,7 @@ import (
 // Lock implements v3lockpb.LockServer.
 func (s *Service) Lock(ctx context.Context, req *v3lockpb.LockRequest) (resp *v3lockpb.LockResponse, err error) {
 	err = s.serve(ctx, func(ctx context.Context) error {
-		c := &caller{s: s, prefix: prefixOf(req.Name), errKeyLost: concurrency.ErrSessionExpired}
+		c := &caller{s: s, claim: claim{prefix: prefixOf(req.Name)}, errKeyLost: concurrency.ErrSessionExpired}
 		header, err := c.acquire(ctx, req.Lease)
 		if err == nil {
 			resp = &v3lockpb.LockResponse{Header: header, Key: []byte(c.key)}
