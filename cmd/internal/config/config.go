@@ -15,10 +15,12 @@ package config
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"net"
 	"net/url"
 	"reflect"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"go.etcd.io/etcd/client/pkg/v3/transport"
@@ -158,7 +160,9 @@ type Config struct {
 	TracingAddress, TracingServiceName, TracingInstanceID string
 	TracingSamplingRate                                   int64
 
-	log *zap.Logger // set by Prepare
+	log        *zap.Logger                 // set by Prepare
+	logDropped *atomic.Uint64              // set by BuildLogger
+	generated  struct{ client, peer bool } // the certificates that Prepare made
 
 	// Inert holds the flags that were given but mean nothing here, by name.
 	Inert map[string]string
@@ -301,3 +305,7 @@ func (c *Config) Fields() []zap.Field {
 func (c *Config) AutoCompaction() (autocompact.Policy, error) {
 	return autocompact.Parse(c.AutoCompactionMode, c.AutoCompactionRetention)
 }
+
+// KeepAliveTimeoutMax is the largest TCP_USER_TIMEOUT, which gRPC sets to its keepalive timeout. It closes a connection
+// for which the kernel refuses the value.
+const KeepAliveTimeoutMax = math.MaxInt32 * time.Millisecond

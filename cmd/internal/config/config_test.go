@@ -127,6 +127,7 @@ func TestRetentionInTheOtherModesUnit(t *testing.T) {
 		{"revision", "10000", ""},
 		{"revision", "0s", ""},
 		{"periodic", "72", ""},
+		{"periodic", "999", ""},
 		{"periodic", "10000h", ""},
 	} {
 		p := parse(t, []string{"--auto-compaction-mode=" + tc.mode, "--auto-compaction-retention=" + tc.retention})

@@ -1,19 +1,25 @@
 package config
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"net/url"
 	"os"
 	"slices"
+	"sync/atomic"
+	"time"
 
 	"github.com/coreos/go-systemd/v22/journal"
+	"github.com/prometheus/client_golang/prometheus"
 	"go.etcd.io/etcd/client/pkg/v3/logutil"
 	"go.uber.org/zap"
 	"go.uber.org/zap/zapcore"
 
 	"braid/cmd/internal/config/logfile"
+	"braid/cmd/internal/config/logqueue"
 )
 
 // Special values of --log-outputs.
@@ -36,61 +42,88 @@ func (c *Config) BuildLogger() (*zap.Logger, func(), error) {
 	if c.LogFormat == logutil.ConsoleLogFormat {
 		enc = zapcore.NewConsoleEncoder(ec)
 	}
-	sink, closeSink, err := c.logSink()
+	outputs, err := c.openLogOutputs()
 	if err != nil {
 		return nil, nil, err
 	}
-	core := zapcore.NewCore(enc, sink, level)
+	c.logDropped = new(atomic.Uint64)
+	var queues []*logqueue.Queue
+	var sinks []zapcore.WriteSyncer
+	for _, output := range outputs {
+		queue := queueLogOutput(output, enc.Clone(), c.logDropped)
+		queues, sinks = append(queues, queue), append(sinks, queue)
+	}
+	core := zapcore.NewCore(enc, zapcore.NewMultiWriteSyncer(sinks...), level)
 	lg := zap.New(core, zap.AddCaller(), zap.AddStacktrace(zapcore.DPanicLevel), zap.ErrorOutput(zapcore.Lock(os.Stderr)))
 	return lg, func() {
-		_ = lg.Sync() // stderr may not support it
-		closeSink()
+		for _, queue := range queues {
+			_ = queue.Close() // the output is blocked, so nobody can be told
+		}
 	}, nil
 }
 
-// logSink opens the outputs.
-func (c *Config) logSink() (zapcore.WriteSyncer, func(), error) {
+// queueLogOutput gives an output its own queue, so that a blocked one delays neither Raft nor the other outputs.
+func queueLogOutput(output io.WriteCloser, enc zapcore.Encoder, dropped *atomic.Uint64) *logqueue.Queue {
+	report := func(err error) { fmt.Fprintf(os.Stderr, "%v write error: %v\n", time.Now(), err) } // as zap does
+	return logqueue.New(logqueue.Config{
+		Output: output, OnDrop: func() { dropped.Add(1) }, OnError: report,
+		Notice: func(lines int) []byte {
+			entry := zapcore.Entry{Level: zapcore.WarnLevel, Time: time.Now(), Message: "dropped log lines because the output was blocked or failed"}
+			line, err := enc.EncodeEntry(entry, []zapcore.Field{zap.Int("dropped", lines)})
+			if err != nil {
+				report(err)
+				return nil
+			}
+			return line.Bytes()
+		},
+	})
+}
+
+// LogMetric counts the lines that the logger of BuildLogger has lost.
+func (c *Config) LogMetric() prometheus.Collector {
+	dropped := cmp.Or(c.logDropped, new(atomic.Uint64))
+	return prometheus.NewCounterFunc(
+		prometheus.CounterOpts{Name: "braid_log_dropped_total", Help: "Log lines lost to a blocked or failing output."},
+		func() float64 { return float64(dropped.Load()) })
+}
+
+func (c *Config) openLogOutputs() (outputs []io.WriteCloser, err error) {
 	var files []string
-	var sinks []zapcore.WriteSyncer
 	for _, out := range c.LogOutputs {
 		switch out {
 		case logDefault, logStderr, logStdout, logJournal:
 			if len(c.LogOutputs) > 1 && (out == logDefault || out == logJournal) {
-				return nil, nil, fmt.Errorf("multi logoutput for %q is not supported yet", out)
+				return nil, fmt.Errorf("multi logoutput for %q is not supported yet", out)
 			}
 		default:
 			files = append(files, out)
 		}
 		switch out {
 		case logDefault, logStderr:
-			sinks = append(sinks, zapcore.Lock(os.Stderr))
+			outputs = append(outputs, sharedStream{os.Stderr})
 		case logStdout:
-			sinks = append(sinks, zapcore.Lock(os.Stdout))
+			outputs = append(outputs, sharedStream{os.Stdout})
 		case logJournal:
 			if !journal.Enabled() {
-				return nil, nil, fmt.Errorf("--log-outputs=%s: there is no journal on this machine", out)
+				return nil, fmt.Errorf("--log-outputs=%s: there is no journal on this machine", out)
 			}
-			sinks = append(sinks, zapcore.AddSync(journalWriter{}))
+			outputs = append(outputs, sharedStream{journalWriter{}})
 		}
 	}
 	if c.EnableLogRotation && len(files) != 1 {
-		return nil, nil, errors.New("--log-outputs requires a single file path when --log-rotate-config-json is defined")
-	}
-	var opened []*logfile.File
-	closeFiles := func() {
-		for _, file := range opened {
-			_ = file.Close() // the last line is written; nobody is left to tell
-		}
+		return nil, errors.New("--log-outputs requires a single file path when --log-rotate-config-json is defined")
 	}
 	for _, name := range files {
 		file, err := c.openLogOutput(name)
 		if err != nil {
-			closeFiles()
-			return nil, nil, fmt.Errorf("--log-outputs: %w", err)
+			for _, opened := range outputs {
+				err = errors.Join(err, opened.Close())
+			}
+			return nil, fmt.Errorf("--log-outputs: %w", err)
 		}
-		opened, sinks = append(opened, file), append(sinks, file)
+		outputs = append(outputs, file)
 	}
-	return zapcore.NewMultiWriteSyncer(sinks...), closeFiles, nil
+	return outputs, nil
 }
 
 // openLogOutput opens a path or, as etcd does, a file URL.

@@ -12,7 +12,11 @@ import (
 	"go.uber.org/zap"
 
 	"braid/cmd/internal/config/logbudget"
+	"braid/cmd/internal/trust"
 )
+
+// validityYearsMax is the most years that a time.Duration holds. More would overflow into the past.
+const validityYearsMax = 292
 
 // Prepare makes the TLS settings ready for transport.NewListener and for dialing: it creates the
 // certificates of --auto-tls and --peer-auto-tls below the data directory, sets cipher suites and
@@ -20,6 +24,8 @@ import (
 // node is started; a configuration without TLS needs it for the log lines only.
 func (c *Config) Prepare(lg *zap.Logger) error {
 	c.log = lg
+	c.generated.client = c.ClientAutoTLS && c.ClientTLS.Empty()
+	c.generated.peer = c.PeerAutoTLS && c.PeerTLS.Empty()
 	if err := c.prepare(lg, &c.ClientTLS, c.ClientAutoTLS, "client", slices.Concat(c.ListenClientURLs, c.ListenClientHTTPURLs)); err != nil {
 		return err
 	}
@@ -35,7 +41,7 @@ func (c *Config) prepare(lg *zap.Logger, t *transport.TLSInfo, auto bool, side s
 		for i, u := range listen {
 			hosts[i] = u.Host
 		}
-		made, err := transport.SelfCert(lg, filepath.Join(c.DataDir, "fixtures", side), hosts, c.SelfSignedCertValidity)
+		made, err := transport.SelfCert(lg, filepath.Join(c.DataDir, "fixtures", side), hosts, min(c.SelfSignedCertValidity, validityYearsMax))
 		if err != nil {
 			return fmt.Errorf("cannot create a certificate for --%s: %w", map[string]string{"client": "auto-tls", "peer": "peer-auto-tls"}[side], err)
 		}
@@ -85,4 +91,29 @@ func logRejected(lg *zap.Logger, msg string) func(*tls.Conn, error) {
 		}
 		log(msg, append(fields, zap.Error(err))...)
 	}
+}
+
+// VerifiedFiles returns the files whose expiry would break a connection. dialsTLS says whether a peer has an https URL.
+// It assumes that the peers have this member's TLS flags.
+func (c *Config) VerifiedFiles(dialsTLS bool) (files []trust.File) {
+	add := func(used bool, f trust.File) {
+		if used && f.Path != "" {
+			files = append(files, f)
+		}
+	}
+	// The node dials nobody with --client-cert-file.
+	client, peer := &c.ClientTLS, &c.PeerTLS
+	servesClients := slices.ContainsFunc(slices.Concat(c.ListenClientURLs, c.ListenClientHTTPURLs, c.ListenMetricsURLs), Secure)
+	add(servesClients && c.generated.client, trust.File{Flag: trust.GeneratedFlag, Path: client.CertFile})
+	add(servesClients && !c.generated.client, trust.File{Flag: "cert-file", Path: client.CertFile})
+	add(servesClients, trust.File{Flag: "trusted-ca-file", Path: client.TrustedCAFile, CAs: true})
+	if c.generated.peer { // such members verify nothing of each other
+		return files
+	}
+	servesPeers := slices.ContainsFunc(c.ListenPeerURLs, Secure)
+	authenticates := dialsTLS && (peer.ClientCertAuth || peer.TrustedCAFile != "")
+	add(servesPeers || authenticates && peer.ClientCertFile == "", trust.File{Flag: "peer-cert-file", Path: peer.CertFile, Counterpart: peer.TrustedCAFile})
+	add(authenticates, trust.File{Flag: "peer-client-cert-file", Path: peer.ClientCertFile, Counterpart: peer.TrustedCAFile})
+	add(servesPeers || dialsTLS, trust.File{Flag: "peer-trusted-ca-file", Path: peer.TrustedCAFile, CAs: true, Counterpart: peer.CertFile})
+	return files
 }

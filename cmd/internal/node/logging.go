@@ -15,7 +15,7 @@ import (
 // leaderLogPoll is how often PD's leader is sampled for the log.
 const leaderLogPoll = 250 * time.Millisecond
 
-// logLeaders has its own goroutine, so that a blocked log output delays no Raft tick.
+// logLeaders has its own goroutine, so that a slow log output delays no Raft tick.
 func (n *Node) logLeaders(ctx context.Context) {
 	origin := time.Now()
 	for stopped := false; !stopped; {

@@ -2,6 +2,7 @@ package node
 
 import (
 	"io"
+	"net/url"
 	"os"
 	"regexp"
 	"slices"
@@ -96,6 +97,7 @@ func TestClusterMetrics(t *testing.T) {
 	for i, n := range c.nodes {
 		n.cfg.Zone = []string{"a", "b"}[i/2] // only a zone that the cluster would not survive has a series
 		n.cfg.ClientTLS.CertFile, n.cfg.ClientTLS.KeyFile = writeCertificate(t, t.TempDir(), issueCertificate(t, "member", nil))
+		n.cfg.ListenMetricsURLs = []url.URL{{Scheme: "https", Host: "127.0.0.1:0"}} // only a certificate in use has series
 	}
 	c.start(c.nodes...)
 	first := c.nodes[0]

@@ -226,6 +226,7 @@ func (n *Node) start(ctx context.Context) error {
 		return err
 	}
 	n.metrics = newMetrics(n.registry)
+	n.registry.MustRegister(n.cfg.LogMetric())
 	n.leaderLog = leaderlog.New(n.log, n.nameOrID)
 	n.host = host.New() // before the engine, whose flushes it is told of
 	if err := n.openStorage(ctx); err != nil {

@@ -19,7 +19,6 @@ import (
 	"braid/cmd/internal/rescue/repair"
 	"braid/cmd/internal/store"
 	"braid/cmd/internal/task"
-	"braid/cmd/internal/trust"
 	"braid/cmd/internal/usage"
 	"braid/gateway"
 	"braid/pd"
@@ -219,7 +218,7 @@ func (n *Node) openDiagnostics() {
 		Oracle: n.oracle, Store: n.store, Raft: n.raft, WAL: n.wal,
 	})
 	n.zones = zones.NewTracker(zones.Config{Zone: n.cfg.Zone, Peers: n.peers, Placement: n.oracle, Logger: n.log})
-	certificates := trust.Certificates{Client: &n.cfg.ClientTLS, Peer: &n.cfg.PeerTLS, Logger: n.log}
+	certificates := certificatesOf(n)
 	n.registry.MustRegister(n.zones, certificates)
 	n.survey = survey.New(survey.Config{
 		ClusterID: n.cluster, Flags: n.cfg, Peers: n.peers, Network: n.net, Oracle: n.oracle, Store: n.store, Raft: n.raft, Host: n.host,

@@ -70,7 +70,8 @@ func Run(p *config.Parsed, args []string, stdout io.Writer, start StartFunc) (os
 	sig, err := serve(cfg, lg, stdout, start)
 	if errors.Is(err, repair.ErrRestart) {
 		lg.Warn("restarting to repair corrupt data", zap.Error(err))
-		err = fmt.Errorf("%w; failed to restart: %w", err, restart(p))
+		blocked := lg.Sync() // the new process would not write the queued lines
+		err = fmt.Errorf("%w; failed to restart: %w", err, errors.Join(restart(p), blocked))
 	}
 	if err != nil {
 		if !logsToStderr(cfg) {

@@ -1,14 +1,15 @@
 package trust
 
 import (
+	"bytes"
 	"crypto/x509"
 	"encoding/pem"
 	"fmt"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
-	"go.etcd.io/etcd/client/pkg/v3/transport"
 	"go.uber.org/zap"
 )
 
@@ -31,41 +32,91 @@ func (c Certificate) Expiring(now time.Time) bool {
 	return c.NotAfter.Sub(now) < min(expiryNotice, c.NotAfter.Sub(c.NotBefore)/noticeDivisor)
 }
 
-// Certificates reads a node's certificate files on each use, as its handshakes do. It is a Prometheus collector.
-type Certificates struct {
-	Client, Peer *transport.TLSInfo
-	Logger       *zap.Logger
+// GeneratedFlag stands for the certificate that a node made for its clients. Most of them do not verify it.
+const GeneratedFlag = "auto-tls"
+
+// File holds a chain of certificates, or a list of CAs.
+type File struct {
+	Flag, Path string
+	CAs        bool
+	// Counterpart, if known, is the list of CAs that verifies a chain, or a chain that a list of CAs must verify.
+	Counterpart string
 }
 
-// Read leaves out the files that it cannot read. Handshakes fail or keep the last content then, and log that.
+// Certificates reads a node's certificate files on each use, as its handshakes do. It is a Prometheus collector.
+type Certificates struct {
+	Files  func() []File
+	Logger *zap.Logger
+}
+
+// Read leaves out the files that it cannot read, and logs them.
 func (c Certificates) Read() (list []Certificate) {
-	for _, f := range []struct {
-		flag, path string
-		cas        bool
-	}{
-		{"cert-file", c.Client.CertFile, false},
-		{"client-cert-file", c.Client.ClientCertFile, false},
-		{"trusted-ca-file", c.Client.TrustedCAFile, true},
-		{"peer-cert-file", c.Peer.CertFile, false},
-		{"peer-client-cert-file", c.Peer.ClientCertFile, false},
-		{"peer-trusted-ca-file", c.Peer.TrustedCAFile, true},
-	} {
-		if f.path == "" {
-			continue
-		}
-		cert, err := deciding(f.path, f.cas)
+	for _, f := range c.Files() {
+		cert, err := f.deciding()
 		if err != nil {
-			c.Logger.Debug("failed to read the expiry of a certificate", zap.String("path", f.path), zap.Error(err))
+			c.Logger.Warn("failed to check the expiry of a certificate", zap.String("path", f.Path), zap.Error(err))
 			continue
 		}
-		list = append(list, Certificate{Flag: f.flag, Path: f.path, NotBefore: cert.NotBefore, NotAfter: cert.NotAfter})
+		list = append(list, Certificate{Flag: f.Flag, Path: f.Path, NotBefore: cert.NotBefore, NotAfter: cert.NotAfter})
 	}
 	return list
 }
 
-// deciding returns the certificate with which a file expires. A chain expires with its first, and a list of CAs with
-// its last, because an old CA stays listed while it is being replaced.
-func deciding(path string, cas bool) (found *x509.Certificate, err error) {
+// deciding returns the certificate with which a file expires.
+func (f File) deciding() (*x509.Certificate, error) {
+	own, err := readCertificates(f.Path)
+	if err != nil {
+		return nil, err
+	}
+	var other []*x509.Certificate
+	if f.Counterpart != "" {
+		other, err = readCertificates(f.Counterpart)
+		if err != nil {
+			return nil, err
+		}
+	}
+	if !f.CAs {
+		return slices.MinFunc(verifiedPath(own, other), byExpiry), nil
+	}
+	if len(other) > 0 {
+		path := verifiedPath(other, own)
+		if root := issuerOf(path[len(path)-1], own); root != nil {
+			return root, nil
+		}
+	}
+	return slices.MaxFunc(own, byExpiry), nil // an old CA stays listed while it is being replaced
+}
+
+// verifiedPath returns the leaf of a chain, and the intermediates that lead to a root. A verifier ignores the others,
+// and has its own copy of the root.
+func verifiedPath(chain, roots []*x509.Certificate) []*x509.Certificate {
+	path := []*x509.Certificate{chain[0]}
+	for {
+		last := path[len(path)-1]
+		next, root := issuerOf(last, chain), issuerOf(last, roots)
+		if next == nil || slices.Contains(path, next) || issued(next, next) || root != nil && !root.NotAfter.Before(next.NotAfter) {
+			return path
+		}
+		path = append(path, next)
+	}
+}
+
+// issuerOf returns the issuer that expires last, or nil.
+func issuerOf(cert *x509.Certificate, among []*x509.Certificate) *x509.Certificate {
+	issuers := slices.DeleteFunc(slices.Clone(among), func(ca *x509.Certificate) bool { return !issued(ca, cert) })
+	if len(issuers) == 0 {
+		return nil
+	}
+	return slices.MaxFunc(issuers, byExpiry)
+}
+
+func issued(ca, cert *x509.Certificate) bool {
+	return bytes.Equal(ca.RawSubject, cert.RawIssuer) && ca.CheckSignature(cert.SignatureAlgorithm, cert.RawTBSCertificate, cert.Signature) == nil
+}
+
+func byExpiry(a, b *x509.Certificate) int { return a.NotAfter.Compare(b.NotAfter) }
+
+func readCertificates(path string) (list []*x509.Certificate, err error) {
 	content, err := os.ReadFile(path)
 	if err != nil {
 		return nil, err
@@ -78,14 +129,12 @@ func deciding(path string, cas bool) (found *x509.Certificate, err error) {
 		if err != nil {
 			return nil, err
 		}
-		if found == nil || cert.NotAfter.After(found.NotAfter) == cas {
-			found = cert
-		}
+		list = append(list, cert)
 	}
-	if found == nil {
+	if len(list) == 0 {
 		return nil, fmt.Errorf("%s holds no certificate in PEM format", path)
 	}
-	return found, nil
+	return list, nil
 }
 
 var (

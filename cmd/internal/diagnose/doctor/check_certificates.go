@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"braid/cmd/internal/diagnose/doctor/doctorpb"
+	"braid/cmd/internal/trust"
 )
 
 func expiringCertificates(m *doctorpb.Member) *Finding {
@@ -19,7 +20,12 @@ func expiringCertificates(m *doctorpb.Member) *Finding {
 	for _, c := range list {
 		left := time.Duration(c.SecondsLeft) * time.Second
 		when := fmt.Sprintf("expires in %v", left)
-		if c.SecondsLeft < 0 {
+		switch {
+		case c.SecondsLeft >= 0:
+		case c.Flag == trust.GeneratedFlag:
+			when = fmt.Sprintf("expired %v ago; clients that verify it cannot connect, and a start without the file makes a new one", -left)
+			f.Summary = "a certificate of " + name(m) + " has expired"
+		default:
 			when = fmt.Sprintf("expired %v ago; open connections continue, but new ones fail", -left)
 			f.Severity, f.Summary = Critical, "a certificate of "+name(m)+" has expired"
 		}

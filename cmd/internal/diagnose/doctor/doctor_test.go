@@ -194,6 +194,10 @@ func findingCases() []findingCase {
 		{"expiring certificate", "warning certificate-expiry@n2", func(s fixture) {
 			s.node(2).ExpiringCertificates = []*pb.Certificate{{Flag: "cert-file", Path: "/a", SecondsLeft: 3600}}
 		}},
+		{"expired certificate of --auto-tls", "warning certificate-expiry@n2", func(s fixture) {
+			s.node(2).ExpiringCertificates = []*pb.Certificate{{Flag: "auto-tls", Path: "/a", SecondsLeft: -1}}
+		}},
+		{"peer URL behind a proxy", "healthy", func(s fixture) { s.node(2).AdvertisedPeerUrls = []string{"http://elsewhere:2380"} }},
 		{"expired certificate", "critical certificate-expiry@n2", func(s fixture) {
 			s.node(2).ExpiringCertificates = []*pb.Certificate{{Flag: "cert-file", Path: "/a", SecondsLeft: 3600}, {Flag: "peer-cert-file", Path: "/b", SecondsLeft: -1}}
 		}},

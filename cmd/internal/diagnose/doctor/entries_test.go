@@ -193,7 +193,7 @@ var sections = []section{
 		action:    "Have clients page their large lists, or raise the [memory budget](limits.md#memory-budget).",
 	}, {
 		code:      "certificate-expiry",
-		meaning:   "A certificate of a member expires soon. The finding is critical once it has expired: open connections continue, but new ones fail.",
+		meaning:   "A certificate of a member expires soon. The finding is critical once it has expired: open connections continue, but new ones fail. That of `--auto-tls` stays a warning, and files that no connection verifies are not checked.",
 		threshold: "The same as that of the [alert](alerts.md#availability) `BraidCertificateExpiring`.",
 		action:    "[Replace the file](security.md#certificates). New connections use it without a restart.",
 	}}},
