@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"io"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"time"
@@ -189,7 +190,7 @@ func (ws *watchStream) send(received <-chan error) error {
 	ctx := ws.grpc.Context()
 	interval := ws.s.cfg.ProgressNotifyInterval
 	// As in etcd, streams that began together do not all report together.
-	progress := time.NewTicker(interval + rand.N(interval/10))
+	progress := time.NewTicker(interval + min(rand.N(interval/10), math.MaxInt64-interval))
 	defer progress.Stop()
 	leaderless, done := ws.s.leaderless.channel(ctx, ws.out.Led)
 	defer done()

@@ -8,6 +8,7 @@ package autocompact
 import (
 	"errors"
 	"fmt"
+	"math"
 	"strconv"
 	"time"
 
@@ -76,7 +77,7 @@ func Parse(mode, retention string) (Policy, error) {
 	case d > 0:
 		p.Period = d
 	default:
-		p.Period = time.Duration(n) * time.Hour
+		p.Period = min(time.Duration(n), math.MaxInt64/time.Hour) * time.Hour // an overflow could leave minutes
 		if n >= suspectHours {
 			p.Warning = fmt.Sprintf("--auto-compaction-retention=%d is read as %[1]d hours, because --auto-compaction-mode is periodic; "+
 				"give a duration with a unit, or use --auto-compaction-mode=revision", n)

@@ -11,6 +11,7 @@ func TestParse(t *testing.T) {
 	for in, want := range map[[2]string]string{
 		{"periodic", "0"}: "{periodic 0s 0}", {"periodic", ""}: "{periodic 0s 0}", {"periodic", "1"}: "{periodic 1h0m0s 0}",
 		{"periodic", "30m"}: "{periodic 30m0s 0}", {"revision", "1000"}: "{revision 0s 1000}", {"revision", "0"}: "{revision 0s 0}",
+		{"periodic", "5124096"}: "{periodic 2562047h0m0s 0}", {"periodic", "2562048"}: "{periodic 2562047h0m0s 0}",
 		{"revision", "1us"}: "{revision 0s 1000}",
 		{"periodic", "-1"}:  "error", {"periodic", "x"}: "error", {"", "1"}: "error", {"often", "1"}: "error", {"periodic", "-5s"}: "error",
 	} {
