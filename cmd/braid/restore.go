@@ -102,7 +102,7 @@ With --prefix, it makes no directory. It returns the keys with that prefix to th
 			if r.Replicas > 0 {
 				fmt.Fprintf(cmd.OutOrStdout(), "this member holds %d of %d ranges\n", r.Ranges, len(r.SplitKeys)+1)
 			}
-			if member.Changed("region-replicas") && o.Replicas > 0 && r.Replicas == 0 {
+			if member.Changed("region-replicas") && ignoredReplicas(&o, r) {
 				r.Warnings = append(r.Warnings, fmt.Sprintf("--region-replicas has no effect on this restore, in which every member receives all keys; start the nodes with --region-replicas=%d", o.Replicas))
 			}
 			for _, warning := range r.Warnings {
@@ -188,6 +188,15 @@ func memberFlags() *pflag.FlagSet {
 	f.String("region-split-keys", "", "region boundaries to add, written as for a node: KEY[,KEY...]")
 	f.Bool("single-group", false, "restore all ranges, for a cluster that will start with --single-group")
 	return f
+}
+
+// ignoredReplicas reports whether the cluster may differ from what --region-replicas asked for: the restore made no
+// shares although there are members to spare, or it has not recorded a number that is not the nodes' default.
+func ignoredReplicas(o *restore.Options, r *restore.Result) bool {
+	if o.Replicas == 0 || r.Replicas > 0 {
+		return false
+	}
+	return o.Replicas < len(o.Cluster.Founders) || o.Replicas != config.Default().RegionReplicas
 }
 
 // applyMemberFlags parses the flags as a node does, and returns the member's name.

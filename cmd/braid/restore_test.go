@@ -11,6 +11,7 @@ import (
 
 	"braid/cmd/internal/rescue/etcddir/etcdfixture"
 	"braid/cmd/internal/rescue/restore"
+	"braid/pd/pdpb"
 )
 
 func TestRestoreFlags(t *testing.T) {
@@ -59,6 +60,34 @@ func TestRestoreFlags(t *testing.T) {
 	}
 	if r, err := restore.Read("alone.braid"); err != nil || fmt.Sprintf("%q", r.SplitKeys) != `["\x01" "m"]` {
 		t.Errorf("recorded %+v, %v; want two split keys", r, err)
+	}
+}
+
+func TestWarningAboutRegionReplicas(t *testing.T) {
+	for _, c := range []struct {
+		members, asked, recorded int
+		warns                    bool
+	}{
+		{6, 3, 3, false}, // shares of a backup
+		{3, 5, 0, false}, // the nodes' default
+		{5, 5, 0, false},
+		{3, 0, 0, false}, // --single-group
+		{3, 3, 0, true},  // a fourth member would get every region
+		{6, 5, 0, true},  // a snapshot is never divided
+	} {
+		o := restore.Options{Replicas: c.asked, Cluster: &restore.Cluster{Founders: make([]pdpb.Store, c.members)}}
+		var r restore.Result
+		r.Replicas = c.recorded
+		if ignoredReplicas(&o, &r) != c.warns {
+			t.Errorf("%+v", c)
+		}
+	}
+	dir, _ := etcdfixture.Unpack(t, "3.7")
+	t.Chdir(dir)
+	var out bytes.Buffer
+	args := strings.Fields("restore snapshot.db --name a --region-replicas 5 --initial-cluster a=https://127.0.0.1:1,b=https://127.0.0.1:2")
+	if status := runCommand(args, &out, &out); status != exitOK || strings.Contains(out.String(), "--region-replicas") {
+		t.Errorf("status %d, %q", status, &out)
 	}
 }
 

@@ -25,7 +25,7 @@ func explain(err error, cfg *config.Config) error {
 			err, os.Geteuid(), os.Getegid(), notation.ShellWord(absolute(cfg.DataDir)+"/")) // the slash follows a link
 	case errors.Is(err, syscall.EROFS):
 		return fmt.Errorf("cannot start: %w; mount the file system of %s for writing. If the kernel has remounted it read-only, see dmesg for disk errors",
-			err, absolute(cfg.DataDir))
+			err, readOnlyPath(err, cfg.DataDir))
 	case errors.Is(err, syscall.EACCES):
 		return fmt.Errorf("cannot start: %w; check the owner and the permissions of %s", err, absolute(cfg.DataDir))
 	case errors.Is(err, syscall.ENOSPC) && lacksInodes(cfg.DataDir):
@@ -36,6 +36,15 @@ func explain(err error, cfg *config.Config) error {
 			"Do not delete files in wal/ or state/; nothing acknowledged is lost", err, filepath.Join(absolute(cfg.DataDir), "wal"))
 	}
 	return err
+}
+
+// readOnlyPath returns the data directory, unless err is about a file elsewhere, such as the audit log.
+func readOnlyPath(err error, dataDir string) string {
+	dataDir = absolute(dataDir)
+	if failed, ok := errors.AsType[*fs.PathError](err); ok && !strings.HasPrefix(absolute(failed.Path), dataDir+"/") {
+		return absolute(failed.Path)
+	}
+	return dataDir
 }
 
 // lacksInodes looks at the parent of a directory that could not be created. It is false if neither can be measured.

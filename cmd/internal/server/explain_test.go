@@ -28,3 +28,20 @@ func TestChownIsAdvisedOnlyForTheDataDirectory(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheFileSystemAtFaultIsBlamed(t *testing.T) {
+	cfg := &config.Config{DataDir: t.TempDir()}
+	for _, tc := range []struct {
+		path  string
+		cause syscall.Errno
+		want  string
+	}{
+		{cfg.DataDir + "/wal/LOCK", syscall.EROFS, "file system of " + cfg.DataDir + " for"},
+		{"/var/log/audit.log", syscall.EROFS, "file system of /var/log/audit.log for"},
+		{cfg.DataDir + "/wal/new.tmp", syscall.ENOSPC, "the disk is full"}, // and has inodes
+	} {
+		if err := explain(&fs.PathError{Op: "open", Path: tc.path, Err: tc.cause}, cfg); !strings.Contains(err.Error(), tc.want) {
+			t.Errorf("%+v: %v", tc, err)
+		}
+	}
+}

@@ -1,11 +1,10 @@
 package survey
 
 import (
-	"errors"
 	"fmt"
 	"slices"
 	"strings"
-	"sync/atomic"
+	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -20,7 +19,17 @@ type Registry struct {
 
 	series   []string
 	reported *prometheus.Registry
-	reading  atomic.Bool
+
+	mu      sync.Mutex
+	running *gathering // nil unless one is running
+}
+
+// gathering is one run of the reported collectors. Its results are valid once done is closed.
+type gathering struct {
+	began    time.Time
+	done     chan struct{}
+	families []*dto.MetricFamily
+	err      error
 }
 
 var _ prometheus.Registerer = (*Registry)(nil)
@@ -72,26 +81,35 @@ func (r *Registry) hasReportedSeries(c prometheus.Collector) (found bool) {
 	return found
 }
 
-// values returns the reported series that exist. It may return some of them together with an error. A collector that
-// hangs delays one call by patience, and later calls fail at once until it returns.
+// values returns the reported series that exist. It may return some of them together with an error. Concurrent calls
+// share a gathering, so a collector that hangs delays them by patience, and later calls fail at once until it returns.
 func (r *Registry) values(patience time.Duration) (map[string]float64, error) {
-	if !r.reading.CompareAndSwap(false, true) {
-		return nil, errors.New("an earlier read has not returned")
-	}
-	var families []*dto.MetricFamily
-	done := make(chan error, 1)
-	go func() {
-		var err error
-		families, err = r.reported.Gather()
-		r.reading.Store(false)
-		done <- err
-	}()
+	current := r.read()
 	select {
-	case err := <-done:
-		return r.selectValues(families), err
-	case <-time.After(patience):
+	case <-current.done:
+		return r.selectValues(current.families), current.err
+	case <-time.After(patience - time.Since(current.began)):
 		return nil, fmt.Errorf("no result within %v", patience)
 	}
+}
+
+// read returns the running gathering, or starts one.
+func (r *Registry) read() *gathering {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.running != nil {
+		return r.running
+	}
+	current := &gathering{began: time.Now(), done: make(chan struct{})}
+	r.running = current
+	go func() {
+		defer close(current.done)
+		current.families, current.err = r.reported.Gather()
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		r.running = nil
+	}()
+	return current
 }
 
 func (r *Registry) selectValues(families []*dto.MetricFamily) map[string]float64 {

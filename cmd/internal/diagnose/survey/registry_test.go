@@ -2,6 +2,7 @@ package survey
 
 import (
 	"maps"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -67,5 +68,25 @@ func TestRegistryOutlastsAHangingCollector(t *testing.T) {
 		if got, err := r.values(Observation); err != nil || got["stuck"] != 7 {
 			t.Errorf("afterwards: %v, %v", got, err)
 		}
+	})
+}
+
+// The doctor and a status page may ask at the same moment.
+func TestConcurrentReportsAreWhole(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := NewRegistry([]string{"busy"})
+		r.MustRegister(gaugeFunc("busy", func() float64 {
+			time.Sleep(Observation / 2)
+			return 7
+		}))
+		var reports sync.WaitGroup
+		for range 3 {
+			reports.Go(func() {
+				if got, err := r.values(Observation); err != nil || got["busy"] != 7 {
+					t.Errorf("got %v, %v", got, err)
+				}
+			})
+		}
+		reports.Wait()
 	})
 }
