@@ -20,6 +20,12 @@ type maintenanceServer struct {
 	pb.UnsafeMaintenanceServer
 }
 
+// StatusIndexer is a Cluster whose Raft indexes describe only one of a member's groups.
+type StatusIndexer interface {
+	// StatusIndexes returns the indexes for Status, which do not reach the leader's before the member has caught up.
+	StatusIndexes() (committed, applied uint64)
+}
+
 func (m *maintenanceServer) Status(ctx context.Context, _ *pb.StatusRequest) (*pb.StatusResponse, error) {
 	if err := m.s.check(ctx, asks.known); err != nil {
 		return nil, toStatus(err)
@@ -36,6 +42,9 @@ func (m *maintenanceServer) Status(ctx context.Context, _ *pb.StatusRequest) (*p
 		StorageVersion:   c.StorageVersion(),
 		DbSizeQuota:      c.DBSizeQuota(),
 		DowngradeInfo:    &pb.DowngradeInfo{},
+	}
+	if x, ok := c.(StatusIndexer); ok {
+		resp.RaftIndex, resp.RaftAppliedIndex = x.StatusIndexes()
 	}
 	resp.DbSize, resp.DbSizeInUse = reportedSize(c)
 	if resp.DbSizeQuota == 0 {

@@ -8,7 +8,8 @@ import (
 // Found by type assertion, which a changed signature would silently turn off.
 var (
 	_ heartbeatSender = (*transport.Transport)(nil)
-	_ fitnessSource   = (*transport.Transport)(nil)
+	_ pathSource      = (*transport.Transport)(nil)
+	_ Standings       = (*transport.Transport)(nil)
 	_ liveness        = (*transport.Transport)(nil)
 	_ kicker          = (*wal.GroupLog)(nil)
 	_ sizedLog        = (*wal.GroupLog)(nil)

@@ -107,6 +107,6 @@ func (g *Group) control(c *Control) {
 	case ControlNotice:
 		g.takeNotice(c)
 	case ControlResigned:
-		g.fitness.takeResignation(g, c)
+		g.leadership.takeResignation(g, c)
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"braid/raftstore/raftid"
+	"braid/raftstore/standing"
 	"braid/raftstore/wal"
 )
 
@@ -66,15 +67,19 @@ type GroupConfig struct {
 	// back (the shell calls it). Nil: no bound beyond one for each group.
 	AcquireSnapshot func() bool
 	ReleaseSnapshot func()
+	// StateBytes estimates the size of a snapshot, by which a Store orders those that a quorum needs. It may be nil.
+	StateBytes func() uint64
 	// Alive reports whether a store is reachable. A leader sleeps without waiting for those that are not, so the
 	// shell must report changes in Input.Down and Input.Up. Nil: all stores are.
 	Alive func(raftid.StoreID) bool
 	// Blocked reports that entries for a live store have not arrived for two election timeouts. It may start to find
-	// that out only when it is first asked. Unfit reports that other stores would be better leaders than this one.
+	// that out only when it is first asked. Unfit reports that this store is a last choice for leadership.
 	// SteppedDown is called when a leader steps down for either reason. Each may be nil (B17).
 	Blocked     func(raftid.StoreID) bool
 	Unfit       func() bool
 	SteppedDown func(blocked bool)
+	// Standings orders the turns of an election. Nil: only Alive and Unfit do.
+	Standings Standings
 	// Full says that too much waits for the disk: then nothing new is taken into the log, neither
 	// proposals, which get ErrDropped, nor a leader's appends, which raft repeats. Nil: never.
 	Full func() bool
@@ -187,7 +192,7 @@ type Group struct {
 	installToken  uint64 // of the record that completed the last installation
 
 	heir           succession
-	fitness        fitness
+	leadership     leadership
 	candidacyToken uint64 // of the record for which the newest vote requests wait
 
 	probing   bool // in this turn answers to heartbeats came, on which raft looks for what was lost
@@ -218,6 +223,7 @@ func NewGroup(cfg GroupConfig) (*Group, error) {
 		return nil, err
 	}
 	g := &Group{cfg: cfg, log: cfg.Log, uninitialized: cfg.Uninitialized, out: new(Output)}
+	g.leadership.tenure = standing.Tenure{ElectionTicks: cfg.ElectionTicks, Mutants: cfg.Mutants.Standing}
 	g.conf, g.confIndex = cfg.ConfState, cfg.ConfIndex
 	if cp := g.log.Checkpoint(); g.conf == nil && cp != nil {
 		g.conf, g.confIndex = cp.ConfState, cp.Index
@@ -477,7 +483,7 @@ func (g *Group) tick(n int) {
 			g.rn.Tick()
 		}
 	}
-	g.fitness.tick(g, n)
+	g.leadership.tick(g, n)
 	g.refill.askLeader(g, n)
 	g.succeed(n)
 	g.forgetSilentLeader(n)
@@ -512,7 +518,7 @@ func (g *Group) accepted(t raftpb.MessageType) bool {
 
 func (g *Group) step(m *raftpb.Message) {
 	t := m.GetType()
-	if m.GetTo() != uint64(g.cfg.Replica) || !g.accepted(t) || g.fitness.outdated(m) {
+	if m.GetTo() != uint64(g.cfg.Replica) || !g.accepted(t) || g.leadership.outdated(m) {
 		return
 	}
 	if t == raftpb.MsgApp && !fromLeader(m) {
@@ -554,6 +560,7 @@ func (g *Group) step(m *raftpb.Message) {
 			g.heir.voteRefused(g, m.GetFrom(), m.GetTerm())
 		}
 	case raftpb.MsgTimeoutNow:
+		g.leadership.transferTerm = m.GetTerm() + 1
 		g.drain() // raft does not campaign while a committed configuration change waits
 	}
 	g.wake()

@@ -50,7 +50,12 @@ func (g *Group) serveOffer(to raftid.ReplicaID) {
 	g.rn.WithProgress(func(id uint64, _ raft.ProgressType, pr tracker.Progress) {
 		hasLog = hasLog || id == uint64(to) && pr.State == tracker.StateReplicate && pr.Match+offerLagMax >= g.last
 	})
-	if hasLog {
+	if hasLog && (!votersOfLeader(g).WaitsForCopy() || g.cfg.Mutants.Standing.YieldDuringCopy) {
 		g.Transfer(to)
 	}
+}
+
+// Transferee returns the replica to which this one is transferring its leadership, or zero; owner only.
+func (g *Group) Transferee() raftid.ReplicaID {
+	return raftid.ReplicaID(g.rn.BasicStatus().LeadTransferee)
 }

@@ -31,6 +31,8 @@ type GroupStatus struct {
 	ConfIndex uint64
 	// Opened says that the replica knows of a committed entry of Term, so that the leader of that term has worked.
 	Opened bool
+	// Transferred says that the replica leads because its predecessor has transferred the leadership.
+	Transferred bool
 }
 
 // Status describes the group; owner only.
@@ -43,7 +45,7 @@ func (g *Group) Status() GroupStatus {
 		Outgoing: g.conf.GetVotersOutgoing(), ConfIndex: g.confIndex,
 	}
 	if s.Leading {
-		s.Open = g.open
+		s.Open, s.Transferred = g.open, g.leadership.transferTerm == g.term
 	}
 	if g.openedTerm != g.term && g.install == nil {
 		g.openedTerm, _ = g.log.TermAt(g.committed)

@@ -45,8 +45,8 @@ type heartbeatSender interface {
 	SendHeartbeats(to raftid.StoreID, batch []byte) bool
 }
 
-// fitnessSource is optional for a Transport. Without it, a leader stays for as long as its heartbeats arrive (B17).
-type fitnessSource interface {
+// pathSource is optional for a Transport. Without it, a leader stays for as long as its heartbeats arrive (B17).
+type pathSource interface {
 	Blocked(to raftid.StoreID) bool
 	LocalUnfit() bool
 	DropBacklogs()
@@ -117,7 +117,11 @@ type Store struct {
 	heartbeats      heartbeatSender // likewise
 	outRate, inRate *rate.Limiter
 
-	out, in  chan struct{} // slots for snapshots
+	out struct {
+		sync.Mutex
+		copySlots
+	}
+	in       chan struct{} // slots for incoming snapshots
 	detached chan struct{} // slots for what machines detached
 	ctx      context.Context
 	stop     context.CancelFunc
@@ -173,8 +177,9 @@ func NewStore(cfg StoreConfig) *Store {
 	if cfg.OnFatal == nil {
 		cfg.OnFatal = func(err error) { panic(err) }
 	}
-	s := &Store{cfg: cfg, log: cfg.Logger, out: make(chan struct{}, cfg.SnapshotsOut), in: make(chan struct{}, cfg.SnapshotsIn),
+	s := &Store{cfg: cfg, log: cfg.Logger, in: make(chan struct{}, cfg.SnapshotsIn),
 		detached: make(chan struct{}, cfg.DetachedMax)}
+	s.out.copySlots = copySlots{free: cfg.SnapshotsOut, patience: copyPatienceTicks * cfg.TickInterval, waiting: map[raftid.GroupID]waitingCopy{}}
 	s.outRate, s.inRate = newSnapshotLimiter(cfg.SnapshotRate), newSnapshotLimiter(cfg.SnapshotRate)
 	s.ctx, s.stop = context.WithCancel(context.Background())
 	s.groups.byID = make(map[raftid.GroupID]*replica)
@@ -210,12 +215,15 @@ func (s *Store) AddGroup(cfg GroupConfig) error {
 	cfg.Durable = r.durable
 	cfg.KeepBytes, cfg.Alive, cfg.AcquireSnapshot, cfg.ReleaseSnapshot = s.retentionShare, nil, nil, nil
 	if !r.urgent {
-		cfg.AcquireSnapshot, cfg.ReleaseSnapshot = s.acquireSnapshot, s.releaseSnapshot
+		cfg.AcquireSnapshot, cfg.ReleaseSnapshot = func() bool { return s.acquireSnapshot(r.group) }, s.releaseSnapshot
 	}
 	if s.liveness != nil {
 		cfg.Alive = s.liveness.Alive
 	}
-	if source, ok := s.cfg.Transport.(fitnessSource); ok {
+	if standings, ok := s.cfg.Transport.(Standings); ok {
+		cfg.Standings = standings
+	}
+	if source, ok := s.cfg.Transport.(pathSource); ok {
 		cfg.Blocked, cfg.Unfit = source.Blocked, source.LocalUnfit
 		cfg.SteppedDown = func(blocked bool) {
 			source.DropBacklogs()

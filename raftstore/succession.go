@@ -110,28 +110,10 @@ func (s *succession) begin(g *Group, lost raftid.ReplicaID) {
 		return
 	}
 	g.drain()
-	if rank, ok := g.rank(lost); ok {
+	if rank, ok := votersOf(g).Turn(g.cfg.ID, lost); ok {
 		*s = succession{next: rank * g.successionTicks(), left: g.cfg.ElectionTicks, rank: rank, lost: lost, from: g.term}
 		g.succeed(0)
 	}
-}
-
-// rank is this replica's place among those that may follow a leader, another one in each group, so
-// that one store's leaders do not all come to the same other one. ok is false for who cannot lead.
-func (g *Group) rank(lost raftid.ReplicaID) (rank int, ok bool) {
-	voters := slices.Clone(g.conf.GetVoters())
-	slices.Sort(voters)
-	first := int(uint64(g.cfg.ID) % uint64(max(len(voters), 1)))
-	for i := range voters {
-		switch raftid.ReplicaID(voters[(first+i)%len(voters)]) {
-		case g.cfg.Replica:
-			return rank, true
-		case lost:
-		default:
-			rank++
-		}
-	}
-	return 0, false
 }
 
 // succeed campaigns when it is this replica's turn, and again while there is no leader, for an election timeout.

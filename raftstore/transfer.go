@@ -6,7 +6,9 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"time"
 
+	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
 	"go.uber.org/zap"
 
@@ -20,16 +22,30 @@ var errUnwanted = errors.New("raftstore: snapshot is not wanted")
 // errBusy refuses a snapshot because too many are on their way.
 var errBusy = errors.New("raftstore: too many snapshots at once")
 
-func (s *Store) acquireSnapshot() bool {
-	select {
-	case s.out <- struct{}{}:
-		return true
-	default:
-		return false
+// copyPatienceTicks is for how long a slot is kept for a group that waits. Its receiver's responses to heartbeats make it
+// ask at every tick, unless they are late.
+const copyPatienceTicks = 3
+
+// acquireSnapshot is called by the group's owner.
+func (s *Store) acquireSnapshot(g *Group) bool {
+	lacksQuorum := g.state != raft.StateLeader || votersOfLeader(g).WaitsForCopy()
+	s.out.Lock()
+	_, waits := s.out.waiting[g.cfg.ID]
+	s.out.Unlock()
+	var bytes uint64
+	if lacksQuorum && !waits && g.cfg.StateBytes != nil {
+		bytes = g.cfg.StateBytes() // it may read the disk
 	}
+	s.out.Lock()
+	defer s.out.Unlock()
+	return s.out.acquire(g.cfg.ID, lacksQuorum, bytes, time.Now())
 }
 
-func (s *Store) releaseSnapshot() { <-s.out }
+func (s *Store) releaseSnapshot() {
+	s.out.Lock()
+	defer s.out.Unlock()
+	s.out.release()
+}
 
 // sendSnapshot streams pinned state in a goroutine of its own; their number is bounded by the
 // slots that the groups acquired.

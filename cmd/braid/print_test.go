@@ -49,7 +49,7 @@ func TestStoreListNamesUnfitStores(t *testing.T) {
 	if err := errors.Join(printStores(&text, st), printStoresJSON(&asJSON, st)); err != nil {
 		t.Fatal(err)
 	}
-	if got := text.String(); !strings.Contains(got, "\nn2 is on probation") || strings.Count(got, "probation") != 1 {
+	if got := text.String(); !strings.Contains(got, "\nn2 is a last choice") || strings.Count(got, "last choice") != 1 {
 		t.Errorf("the table does not name n2 alone:\n%s", got)
 	}
 	if got := asJSON.String(); strings.Count(got, `"unfit"`) != 1 {

@@ -14,6 +14,8 @@ listen-peer-urls: https://10.0.0.1:2380
 initial-advertise-peer-urls: https://10.0.0.1:2380
 # Its failure domain, in printable ASCII without spaces. Without one, it is a zone of its own.
 zone: eu-west-1a
+# Lead only if no other member can, as for a member that is far away on purpose.
+#last-choice: false
 # A separate disk for the WAL.
 #wal-dir:
 # Metrics and health checks, such as /readyz, for probes that have no certificate.

@@ -50,7 +50,7 @@ groups:
         for: 20m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} is slow, is blocked or keeps restarting, so it is unfit to lead."
+          summary: "{{ $labels.instance }} is slow, is blocked or keeps crashing, so it is a last choice for leadership."
           runbook_url: file:///usr/share/doc/braid/manual/operations/alerts.md#availability
       - alert: BraidPeerLatencyHigh
         expr: histogram_quantile(0.9, rate(etcd_network_peer_round_trip_time_seconds_bucket{job=~".*braid.*"}[5m])) > 0.15

@@ -215,8 +215,8 @@ func (e *explainer) replicas() {
 
 func (e *explainer) leadership() {
 	for _, st := range e.usableStores() {
-		if u := st.fitness.known.verdict(e.now); u != nil && st.fitness.withheld {
-			e.add("%s %s, so it gets no leaders for another %v", e.name(st), DescribeUnfitness(u), e.until(st.fitness.known.until))
+		if st.standing.isLastChoice(e.now) {
+			e.add("%s %s, so it is a last choice and gets no leaders", e.name(st), DescribeUnfitness(st.standing.lastChoice))
 		}
 	}
 	if e.colocation.on {

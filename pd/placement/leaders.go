@@ -94,9 +94,8 @@ func (s *scheduler) canTransfer(r *regionState) bool {
 		r.leader.transfersAway < transfersPerStore && s.count[TransferLeader] < transfersMax
 }
 
-// canLead excludes a store that is catching up, because writes to its regions would queue behind that traffic.
 func (s *scheduler) canLead(st *storeState) bool {
-	return !st.catchingUp && !st.fitness.withheld && s.mayLead(st)
+	return st.standing.isNormal(s.now) && s.mayLead(st)
 }
 
 // canRelieve reports whether balancing may give one store's leadership to another.
@@ -112,7 +111,7 @@ func (s *scheduler) placeLeaders() {
 	self := s.storeByID[s.self]
 	if s.colocation.on {
 		for _, r := range s.regions {
-			if s.colocation.calm >= sustainTicks && !self.catchingUp && !self.fitness.withheld && r.leader != self && s.canTransfer(r) {
+			if s.colocation.calm >= sustainTicks && self.standing.isNormal(s.now) && r.leader != self && s.canTransfer(r) {
 				s.transfer(r, self, "colocation with the PD leader")
 			}
 		}

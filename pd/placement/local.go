@@ -7,6 +7,7 @@ import (
 
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
+	"braid/raftstore/standing"
 )
 
 // LocalView is what one store knows of the regions it hosts. It decides who leads when the scheduler cannot:
@@ -16,8 +17,10 @@ type LocalView struct {
 	PDLeader raftid.StoreID // zero when unknown
 	Cluster  *pdpb.Cluster  // may be nil at level 1
 	Alive    func(raftid.StoreID) bool
-	Unfit    func(raftid.StoreID) bool // may be nil
-	Regions  []LocalRegion             // initialized replicas, in a stable order
+	// Unfit reports whether a store is a last choice, and Standing returns its whole standing. Both may be nil.
+	Unfit    func(raftid.StoreID) bool
+	Standing func(raftid.StoreID) standing.Standing
+	Regions  []LocalRegion // initialized replicas, in a stable order
 }
 
 // LocalRegion is a region with a local replica.
@@ -32,6 +35,8 @@ type Transfer struct {
 	From   raftid.StoreID
 	To     pdpb.Peer
 	Reason string
+	// Optional says that it is to happen only if To keeps up, and no quorum waits for a copy.
+	Optional bool
 }
 
 // canLead reports whether a peer votes and is expected to go on voting.
@@ -49,47 +54,67 @@ func (v *LocalView) canLead(group raftid.GroupID, p pdpb.Peer) bool {
 	return ok && !m.Leaving && !m.Draining
 }
 
-// successors returns the live remote peers that can lead a group. Unfit ones count only if there are no others (K8).
-func (v *LocalView) successors(d *pdpb.Descriptor) (peers []pdpb.Peer) {
-	for _, p := range d.Peers {
-		if p.Store != v.Self && v.canLead(d.ID, p) && v.Alive(p.Store) {
-			peers = append(peers, p)
-		}
+func (v *LocalView) isLastChoice(store raftid.StoreID) bool { return v.Unfit != nil && v.Unfit(store) }
+
+func (v *LocalView) standingOf(store raftid.StoreID) standing.Standing {
+	switch {
+	case !v.Alive(store):
+		return standing.Down
+	case v.Standing != nil:
+		return v.Standing(store)
+	case v.isLastChoice(store):
+		return standing.LastChoice
 	}
-	fit := slices.DeleteFunc(slices.Clone(peers), func(p pdpb.Peer) bool { return v.Unfit != nil && v.Unfit(p.Store) })
-	if len(fit) > 0 {
-		return fit
+	return standing.Normal
+}
+
+// heirs returns the live remote peers that can lead a group, best first. With colocate, groups on the same stores get
+// the same order. Otherwise equals are spread.
+func (v *LocalView) heirs(d *pdpb.Descriptor, colocate bool) []pdpb.Peer {
+	peers := slices.DeleteFunc(slices.Clone(d.Peers), func(p pdpb.Peer) bool {
+		return p.Store == v.Self || !v.canLead(d.ID, p) || !v.Alive(p.Store)
+	})
+	slices.SortFunc(peers, func(a, b pdpb.Peer) int { return cmp.Compare(a.Store, b.Store) })
+	if !colocate && len(peers) > 0 {
+		first := int(uint64(d.ID) % uint64(len(peers)))
+		peers = slices.Concat(peers[first:], peers[:first])
 	}
-	return peers
+	return standing.Order(peers, func(p pdpb.Peer) standing.Standing { return v.standingOf(p.Store) })
 }
 
 // Successor returns the peer that should lead a group when this store stops; each round names another.
 // With colocate, groups on the same stores get the same successor. Otherwise they are spread.
 func (v *LocalView) Successor(d *pdpb.Descriptor, round int, colocate bool) (pdpb.Peer, bool) {
-	peers := v.successors(d)
+	peers := v.heirs(d, colocate)
 	if len(peers) == 0 {
 		return pdpb.Peer{}, false
 	}
-	slices.SortFunc(peers, func(a, b pdpb.Peer) int { return cmp.Compare(a.Store, b.Store) })
-	i := uint64(round)
-	if !colocate {
-		i += uint64(d.ID)
-	}
-	return peers[i%uint64(len(peers))], true
+	return peers[round%len(peers)], true
 }
 
 // PreferredLeader returns the store that campaigns for a new region without waiting for an election
 // timeout, or zero if none should.
 func (v *LocalView) PreferredLeader(d *pdpb.Descriptor, colocate bool) raftid.StoreID {
+	var stores []raftid.StoreID
 	if p, ok := d.PeerOn(v.PDLeader); colocate && ok && v.canLead(d.ID, p) {
-		return p.Store
+		stores = append(stores, p.Store)
 	}
 	for _, p := range d.Peers {
 		if v.canLead(d.ID, p) {
-			return p.Store
+			stores = append(stores, p.Store)
 		}
 	}
-	return 0
+	// While a cluster starts, its stores do not agree on who is up or has caught up.
+	stores = standing.Order(stores, func(store raftid.StoreID) standing.Standing {
+		if v.isLastChoice(store) {
+			return standing.LastChoice
+		}
+		return standing.Normal
+	})
+	if len(stores) == 0 {
+		return 0
+	}
+	return stores[0]
 }
 
 // Stall moves leadership away from a store whose stream from pd has stalled: its regions cannot apply
@@ -110,7 +135,7 @@ func (s *Stall) Transfers(v *LocalView, since time.Duration) (transfers []Transf
 		if r.Leader != v.Self || s.moved[r.ID] {
 			continue
 		}
-		if peers := v.successors(&r.Descriptor); len(peers) > 0 {
+		if peers := v.heirs(&r.Descriptor, true); len(peers) > 0 {
 			s.moved[r.ID] = true
 			transfers = append(transfers, Transfer{Group: r.ID, From: v.Self, To: peers[0], Reason: "PD stream stalled"})
 		}

@@ -89,10 +89,12 @@ func (l *layout) steady(g *pdpb.Descriptor) bool {
 	return !slices.ContainsFunc(g.Peers, func(p pdpb.Peer) bool { return p.Role != pdpb.Voter || l.unfit[p.Store] })
 }
 
-// onLearners reports whether learner members get a replica of a group: if it will need their votes, or if every
-// voter holds every region. A learner is then a full copy, as in etcd.
-func (l *layout) onLearners(g *pdpb.Descriptor) bool {
-	return len(l.voting) < membership.VotersMax(l.dir, g.ID) || len(l.voting) <= l.dir.Cluster.Replicas
+func (l *layout) onLearners(g *pdpb.Descriptor) bool { return OnLearners(l.dir, len(l.voting), g.ID) }
+
+// OnLearners reports whether the learner members of a cluster with so many voting ones get a replica of a group: if it
+// will need their votes, or if every voter holds every region. A learner is then a full copy, as in etcd.
+func OnLearners(dir *order.Directory, voting int, group raftid.GroupID) bool {
+	return voting < membership.VotersMax(dir, group) || voting <= dir.Cluster.Replicas
 }
 
 // goal is the configuration that a group should reach.

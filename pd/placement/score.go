@@ -103,7 +103,7 @@ func (s *scheduler) weight(st *storeState, d dimension) float64 {
 	if !st.usable() {
 		return 0
 	}
-	if st.fitness.withheld && (d == leaderLoad || d == leaderCount) {
+	if st.standing.isLastChoice(s.now) && (d == leaderLoad || d == leaderCount) {
 		return 0
 	}
 	room := st.clients.room
@@ -141,7 +141,6 @@ func (s *scheduler) assessBalance() {
 	}
 	s.dedicated = len(stores) >= dedicatedStores && !s.colocation.on && (s.dedicated || s.loadedTicks >= sustainTicks)
 	clientReview{s}.assess(stores)
-	withholdLeaders(stores, s.now)
 	floors := amounts{replicaLoad: s.policy.LoadFloor, replicaBytes: s.policy.regionBytes(), leaderLoad: s.policy.LoadFloor, leaderCount: 1}
 	for d := range numDimensions {
 		var sum, weights, worst float64

@@ -1,29 +1,16 @@
 package placement
 
 import (
-	"slices"
 	"time"
 
 	"braid/pd/pdpb/statspb"
 	"braid/raftstore/raftid"
+	"braid/raftstore/standing"
 )
 
-const (
-	// A peer is slow if its round trip is slowFactor times that to a quorum, and slowMargin more. The zones of one
-	// cloud region are within that margin.
-	slowFactor = 2
-	slowMargin = 20 * time.Millisecond
-	// slowSamples is by how many the samples with complaints must outnumber those without. When the whole network slows
-	// down, a store may see that on one path for two samples before it does on the others.
-	slowSamples = 4
-	// lightRate, in bytes per second to one peer, fills no link that a cluster can run on: the largest request would
-	// take three seconds there. A store that sends more may only be the first to fill its links, as its successor would.
-	lightRate = 512 << 10
-	// calmCPU is the share of its processors below which a store's round trips are the network's.
-	calmCPU = 0.8
-)
+// These names were released with 0.7. The product does not use them, and they only translate to package standing.
 
-// PeerPath is what a store knows of one peer in a sample.
+// PeerPath is what a store knows of one peer in a Sample.
 type PeerPath struct {
 	Store     raftid.StoreID
 	Alive     bool
@@ -33,85 +20,53 @@ type PeerPath struct {
 	Heard, Complains bool
 }
 
-// Sample is what a store observes once a second.
+// Sample is standing.Facts for a SelfCheck.
 type Sample struct {
-	Peers []PeerPath
-	CPU   float64 // the share of its processors that it has used
-	// CatchingUp is set from its start until it has the writes that it missed, which fill the links to it.
+	Peers      []PeerPath
+	CPU        float64
 	CatchingUp bool
-	// StepDowns counts, since the start, its leaders whose entries did not reach a quorum.
-	StepDowns uint64
+	StepDowns  uint64
 }
 
-// SelfCheck decides whether a store is on probation (K8). The store does that itself, and from its peers' probes, because
-// a narrow link also holds up the scheduler's calls.
+// SelfCheck is a standing.Judge that knows nothing of crashes or flags. New code should use that.
 type SelfCheck struct {
 	// Rest is Policy.Rest.
 	Rest time.Duration
 
-	probation probation
-	slow      int // samples with complaints, less those without; at most slowSamples
-	stepDowns uint64
+	judge        *standing.Judge
+	adopted      *statspb.Unfitness
+	adoptedUntil time.Duration
 }
 
 // Observe takes a sample, and returns the peers that this store finds slow.
 func (c *SelfCheck) Observe(s Sample, now time.Duration) (slowPeers []raftid.StoreID) {
-	if s.StepDowns > c.stepDowns {
-		c.probation.begin(statspb.Unfitness_BLOCKED, now, c.Rest)
+	if c.judge == nil {
+		c.judge = standing.NewJudge(standing.Config{Rest: c.Rest}, standing.History{}, time.Time{})
 	}
-	c.stepDowns = s.StepDowns
-
-	delay := quorumDelay(s.Peers)
-	heard, complaints, loaded := 0, 0, s.CPU >= calmCPU || s.CatchingUp
+	facts := standing.Facts{CPU: s.CPU, CatchingUp: s.CatchingUp, StepDowns: s.StepDowns}
 	for _, p := range s.Peers {
-		// A very narrow link fails now and then. The complaint matters only if the peer comes back.
-		if delay > 0 && (!p.Alive || p.RoundTrip > slowFactor*delay+slowMargin) {
-			slowPeers = append(slowPeers, p.Store)
-		}
-		if p.Heard {
-			heard++
-		}
-		if p.Heard && p.Complains {
-			complaints++
-		}
-		loaded = loaded || p.SendRate > lightRate
+		facts.Peers = append(facts.Peers, standing.Peer{
+			Store: p.Store, Alive: p.Alive, RoundTrip: p.RoundTrip, Rate: p.SendRate, Heard: p.Heard, Complains: p.Complains,
+		})
 	}
-	switch {
-	case loaded && now >= c.probation.until:
-		c.slow = 0
-	case 2*complaints > heard:
-		c.slow = min(c.slow+1, slowSamples)
-	default:
-		c.slow = max(c.slow-1, 0)
-	}
-	if c.slow >= slowSamples {
-		c.probation.begin(statspb.Unfitness_SLOW, now, c.Rest)
-		c.probation.delay = delay
-	}
-	return slowPeers
+	return c.judge.Observe(facts, now)
 }
 
-// Adopt takes the scheduler's verdict, which may be nil.
-func (c *SelfCheck) Adopt(u *statspb.Unfitness, now time.Duration) { c.probation.adopt(u, now) }
-
-// Verdict returns nil unless the store is on probation.
-func (c *SelfCheck) Verdict(now time.Duration) *statspb.Unfitness { return c.probation.verdict(now) }
-
-// quorumDelay returns the round trip within which half of the live peers respond, or zero unless most are known.
-func quorumDelay(peers []PeerPath) time.Duration {
-	var known []time.Duration
-	live := 0
-	for _, p := range peers {
-		if p.Alive {
-			live++
-		}
-		if p.Alive && p.RoundTrip > 0 {
-			known = append(known, p.RoundTrip)
-		}
+// Adopt takes another's verdict, which may be nil.
+func (c *SelfCheck) Adopt(u *statspb.Unfitness, now time.Duration) {
+	if until := now + time.Duration(u.GetSecondsLeft()*float64(time.Second)); u != nil && until > c.adoptedUntil {
+		c.adopted, c.adoptedUntil = u, until
 	}
-	if 2*len(known) <= live {
-		return 0
+}
+
+// Verdict returns its own verdict or the adopted one, whichever lasts longer, or nil.
+func (c *SelfCheck) Verdict(now time.Duration) *statspb.Unfitness {
+	var own standing.Verdict
+	if c.judge != nil {
+		own = c.judge.Verdict(now)
 	}
-	slices.Sort(known)
-	return known[(len(known)-1)/2]
+	if left := c.adoptedUntil - now; left > own.Left {
+		return &statspb.Unfitness{Cause: c.adopted.Cause, SecondsLeft: left.Seconds(), QuorumSeconds: c.adopted.QuorumSeconds}
+	}
+	return ReportVerdict(own)
 }

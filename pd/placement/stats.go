@@ -38,7 +38,6 @@ type storeState struct {
 	diskUsed, diskCapacity float64
 	logicalBytes, quota    float64
 	cpu                    float64
-	catchingUp             bool
 	refusesCopies          bool
 	deferred               map[uint64]float32
 
@@ -46,7 +45,7 @@ type storeState struct {
 	avoidUntil int // a tick, after a learner stalled here
 	saturation saturation
 	clients    clientLoad
-	fitness    fitness
+	standing   reportedStanding
 	// When a copy from, and one to, the store last made progress.
 	sentTick, receivedTick int
 
@@ -160,14 +159,11 @@ func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
 	if stats.Full {
 		st.generation++
 	}
-	if stats.Sequence == 1 && st.sequence > 0 { // the first report of another process
-		st.fitness.restart(s.now, s.policy.Rest)
-	}
-	st.fitness.observe(stats.Unfit, s.now)
+	st.standing.observe(stats, s.now)
 	st.sequence, st.reportedTick, st.zoneName, st.cpu = stats.Sequence, s.tick, stats.Zone, stats.Cpu
 	st.saturation.observe(st.cpu)
 	st.clients.observe(stats.Clients)
-	st.catchingUp, st.refusesCopies, st.deferred = stats.CatchingUp, stats.RefusesCopies, stats.DeferredWrites
+	st.refusesCopies, st.deferred = stats.RefusesCopies, stats.DeferredWrites
 	st.diskUsed, st.diskCapacity = float64(stats.DiskUsed), float64(stats.DiskCapacity)
 	st.logicalBytes, st.quota = float64(stats.LogicalBytes), float64(stats.QuotaBytes)
 	for _, x := range stats.Regions {
@@ -208,9 +204,9 @@ func (s *scheduler) trackStores(alive func(raftid.StoreID) bool) {
 		s.stores, s.storeByID[m.ID] = append(s.stores, st), st
 		if st.alive = alive(m.ID); st.alive {
 			st.aliveAt = s.now
-			s.round.Stats = append(s.round.Stats, StatsPoll{m.ID, &statspb.StatsRequest{Since: st.sequence, Unfit: st.fitness.restarts.verdict(s.now), WithholdsLeaders: true}})
+			s.round.Stats = append(s.round.Stats, StatsPoll{m.ID, &statspb.StatsRequest{Since: st.sequence, WithholdsLeaders: true}})
 		} else {
-			st.catchingUp = true // its last report may still count as fresh when it returns
+			st.standing.catchingUp = true // its last report may still count as fresh when it returns
 		}
 		st.staying = m.CanVote() && !m.Draining
 		st.fresh = st.alive && st.generation > 0 && s.tick-st.reportedTick <= staleTicks

@@ -37,10 +37,16 @@ func FuzzIncoming(f *testing.F) {
 	f.Add([]byte{callsVersion, itemReply, 1, replyOK, 1, 7})
 	f.Add([]byte{0, callsVersion, itemCall, 1, 32, 0, 1, 7, '|', 0})
 	f.Add([]byte{probeTwoWay, 3, 200, 1})
+	f.Add([]byte{claimDeclared, 200, 1, 7})
 	f.Add([]byte{snapshotVersion, 2, 'h', '|', snapshotChunk, 'd', '|', snapshotEnd})
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if h, err := decodeHello(b); err == nil && !bytes.Equal(h.encode(), b) {
 			t.Fatalf("handshake %x became %x", b, h.encode())
+		}
+		if c, err := decodeClaim(b); err == nil {
+			if again, err := decodeClaim(encodeClaim(c)); err != nil || again != c {
+				t.Fatalf("claim %+v became %+v, %v", c, again, err)
+			}
 		}
 		checkPayload := func(payload []byte) {
 			if !bytes.Contains(b, payload) {

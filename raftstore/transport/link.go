@@ -176,12 +176,14 @@ func (p *peer) receiveLink(s messageStream, probed probeHandler) error {
 			return err
 		}
 		p.heard()
-		p.t.received(p.id, len(b))
+		p.received(len(b))
 		var malformed error
 		err := eachFrame(b, func(kind Kind, payload []byte) {
 			switch kind {
 			case kindProbe:
 				malformed = errors.Join(malformed, p.receiveProbe(payload, probed))
+			case kindClaim:
+				malformed = errors.Join(malformed, p.receiveClaim(payload))
 			case kindDialBack:
 				malformed = errors.Join(malformed, p.dialBack(payload))
 			default:

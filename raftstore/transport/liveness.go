@@ -12,6 +12,7 @@ func (p *peer) met(incarnation uint64) {
 		// It has yet to be reached. Who is met for the first time may have been: one that is cut off at
 		// that moment must be missed all the same.
 		p.life.unanswered, p.life.answered = 0, false
+		p.claim.forget()
 	}
 	if p.life.incarnation != incarnation {
 		p.life.incarnation, p.life.since = incarnation, time.Now()

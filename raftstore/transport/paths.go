@@ -29,14 +29,15 @@ type openStream struct {
 
 // path is what is known about the way of data to one peer.
 type path struct {
-	sent       atomic.Uint64              // bytes of frames
+	sent, received atomic.Uint64 // bytes on all connections
+
 	stream     atomic.Pointer[openStream] // nil while there is none
 	extraPings atomic.Int32               // to send, one in each ping interval
 
 	slow atomic.Bool // as this store tells the peer
 	// When its last probe came, since Transport.origin, and what that said.
-	probed                 atomic.Int64
-	onProbation, complains atomic.Bool
+	probed    atomic.Int64
+	complains atomic.Bool
 
 	mu         sync.Mutex
 	samples    []time.Duration // oldest first
@@ -135,8 +136,10 @@ type Path struct {
 	Alive bool
 	// RoundTrip is zero if it is unknown, as while either end is short of CPU.
 	RoundTrip time.Duration
-	// SentBytes counts Raft's messages and PD's stream since the start.
-	SentBytes uint64
+	// SentBytes and ReceivedBytes count all connections since the start.
+	SentBytes, ReceivedBytes uint64
+	// ElectionTimeout is the peer's, or zero if it is unknown.
+	ElectionTimeout time.Duration
 	// Blocked says that the peer is alive, and no ping has been answered for twice DownAfter.
 	Blocked bool
 	// Heard says that a probe of the peer has arrived within twice that time, and Complains that it called this store slow.
@@ -148,7 +151,8 @@ func (t *Transport) Paths() map[raftid.StoreID]Path {
 	paths := map[raftid.StoreID]Path{}
 	stalled := t.cfg.Stalled != nil && t.cfg.Stalled() // the peers then complain of the disk, not of the path
 	for id, p := range *t.peers.Load() {
-		path := Path{Alive: p.alive.Load(), SentBytes: p.path.sent.Load()}
+		path := Path{Alive: p.alive.Load(), ElectionTimeout: p.claim.load().ElectionTimeout}
+		path.SentBytes, path.ReceivedBytes = p.path.sent.Load(), p.path.received.Load()
 		if !t.routes.eitherBusy(id) {
 			path.RoundTrip, path.Complains = p.path.roundTrip(), p.path.complains.Load() && !stalled
 		}
@@ -166,9 +170,9 @@ func (t *Transport) Complain(slow []raftid.StoreID) {
 	}
 }
 
-// takeFlags takes what a probe says about fitness.
+// takeFlags takes what a probe says about the health of both ends.
 func (p *peer) takeFlags(flags byte) {
-	p.path.onProbation.Store(flags&probeOnProbation != 0)
+	p.claim.impaired.Store(flags&probeImpaired != 0)
 	p.path.complains.Store(flags&probeComplains != 0)
 	p.path.probed.Store(int64(time.Since(p.t.origin)))
 }
@@ -212,29 +216,4 @@ func (t *Transport) LosesLargePackets(to raftid.StoreID) bool {
 	// A silent link is replaced within twice DownAfter and the time to connect.
 	recent := time.Since(p.path.linkOpened) < 2*(2*t.cfg.DownAfter+t.cfg.connectTimeout())
 	return p.path.unansweredLinks >= unansweredLinksMin && recent
-}
-
-// SetProbation sets whether this store is on probation, which its probes tell the peers.
-func (t *Transport) SetProbation(on bool) { t.onProbation.Store(on) }
-
-// LocalUnfit is Unfit for this store.
-func (t *Transport) LocalUnfit() bool { return t.Unfit(t.cfg.Self) }
-
-// Unfit reports whether a store is on probation while most are not. It should then lead nothing, and requests
-// that have a choice should avoid it too.
-func (t *Transport) Unfit(store raftid.StoreID) bool {
-	peers := *t.peers.Load()
-	if p := peers[store]; !(p != nil && p.path.onProbation.Load() || store == t.cfg.Self && t.onProbation.Load()) {
-		return false
-	}
-	onProbation := 0
-	if t.onProbation.Load() {
-		onProbation++
-	}
-	for _, p := range peers {
-		if p.alive.Load() && p.path.onProbation.Load() {
-			onProbation++
-		}
-	}
-	return 2*onProbation < 1+len(peers)
 }

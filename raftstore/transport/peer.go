@@ -55,6 +55,7 @@ type peer struct {
 	direct    atomic.Bool // the direct route works
 	diskFull  atomic.Bool // according to its last probe
 	path      path
+	claim     peerClaim
 
 	ctx    context.Context // ends when the peer is removed or the transport closes
 	remove context.CancelFunc
@@ -294,10 +295,7 @@ func (p *peer) sendQueued(s messageStream, stream Stream, q *sendQueue) error {
 	if b == nil {
 		return nil
 	}
-	p.t.sent(p.id, trafficOf(stream, b.ReadOnlyData()), n)
-	if stream == StreamFrames {
-		p.path.sent.Add(uint64(n))
-	}
+	p.sent(trafficOf(stream, b.ReadOnlyData()), n)
 	return s.SendMsg(b)
 }
 

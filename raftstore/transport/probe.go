@@ -18,9 +18,18 @@ const (
 	probeAcknowledges = 1 << 3 // the sender can write, and receives probes on the other link; since 0.5
 	probeNoResponse   = 1 << 4 // since 0.5
 	probeBusy         = 1 << 5 // see route.Table.Busy; since 0.5
-	probeOnProbation  = 1 << 6 // see SetProbation; since 0.7
+	probeImpaired     = 1 << 6 // see standing.Claim; since 0.7
 	probeComplains    = 1 << 7 // see Complain; since 0.7
 )
+
+// queueProbe puts the claim first, so that the peer has it by the time that the probe makes this store count as up.
+func (p *peer) queueProbe(q *sendQueue, flags byte) {
+	if p.t.claim == nil {
+		q.push(p.probe(flags))
+		return
+	}
+	q.push(frame{kindClaim, encodeClaim(p.t.ownClaim())}, p.probe(flags))
+}
 
 // probe adds this store's state to flags.
 func (p *peer) probe(flags byte) frame {
@@ -34,8 +43,9 @@ func (p *peer) probe(flags byte) frame {
 	if t.routes.busy() {
 		flags |= probeBusy
 	}
-	if t.onProbation.Load() {
-		flags |= probeOnProbation
+	// Release 0.7 knows no other cause, so it is told of a declared last choice in this way.
+	if own := t.ownClaim(); own.Impaired || own.Declared {
+		flags |= probeImpaired
 	}
 	if p.path.slow.Load() {
 		flags |= probeComplains
@@ -97,7 +107,7 @@ func (p *peer) sendProbes(ctx context.Context, s messageStream) error {
 			last = time.Now()
 			due.Reset(interval)
 			pad.queue(q)
-			q.push(p.probe(p.t.routes.probeFlags(p.id)))
+			p.queueProbe(q, p.t.routes.probeFlags(p.id))
 		}
 		if err := p.sendQueued(s, StreamLink, q); err != nil {
 			return err
@@ -122,7 +132,7 @@ func (p *peer) takeResponse(flags byte, missing []raftid.StoreID) {
 func (p *peer) takeProbe(q *sendQueue, pad *padder, flags byte, missing []raftid.StoreID) {
 	if flags&probeNoResponse == 0 {
 		pad.queue(q)
-		q.push(p.probe(probeTwoWay))
+		p.queueProbe(q, probeTwoWay)
 	}
 	if flags&probeTwoWay != 0 {
 		p.t.routes.probed(p.id, route.Incoming, missing)

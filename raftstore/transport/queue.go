@@ -50,13 +50,17 @@ func (q *sendQueue) setUp(up bool) {
 	}
 }
 
-func (q *sendQueue) push(f frame) bool {
+// push queues frames of one lane together, or none of them.
+func (q *sendQueue) push(frames ...frame) bool {
+	n := 0
+	for _, f := range frames {
+		n += len(f.payload) + frameOverhead
+	}
 	q.mu.Lock()
-	l := &q.lanes[f.kind.lane()]
-	n := len(f.payload) + frameOverhead
+	l := &q.lanes[frames[0].kind.lane()]
 	ok := q.up && (l.bytes+n <= q.limit || l.bytes == 0) && n < maxMessageBytes
 	if ok {
-		l.frames = append(l.frames, f)
+		l.frames = append(l.frames, frames...)
 		l.bytes += n
 	}
 	q.mu.Unlock()

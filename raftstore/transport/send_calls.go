@@ -52,7 +52,7 @@ func (p *peer) sendCalls() {
 		p.calls.setUp(true)
 		err = a.send(ctx, s, p.takeCalls, func(bytes int) {
 			p.use()
-			p.t.sent(p.id, TrafficRequest, bytes)
+			p.sent(TrafficRequest, bytes)
 		})
 		cancel()
 		err = errors.Join(err, <-received)
@@ -114,7 +114,7 @@ func (p *peer) takeCalls() mem.Buffer {
 var errMalformedReply = errors.New("transport: malformed reply")
 
 func (p *peer) takeReplies(b []byte) error {
-	p.t.received(p.id, len(b))
+	p.received(len(b))
 	r := raftwire.NewReader(b)
 	r.Version(callsVersion)
 	for r.Len() > 0 {

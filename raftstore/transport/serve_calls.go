@@ -107,7 +107,7 @@ func (t *Transport) serveCalls(p *peer, s grpc.ServerStream) error {
 	sender := make(chan error, 1)
 	go func() {
 		sender <- a.send(ctx, s, func() mem.Buffer { b, _ := c.take(); return b }, func(bytes int) {
-			t.sent(p.id, TrafficResponse, bytes)
+			p.sent(TrafficResponse, bytes)
 			c.notifySent()
 		})
 	}()
@@ -135,7 +135,7 @@ func (c *callServer) receive(b []byte) error {
 	if c.ctx.Err() != nil {
 		return errReplaced
 	}
-	c.t.received(c.p.id, len(b))
+	c.p.received(len(b))
 	r := raftwire.NewReader(b)
 	r.Version(callsVersion)
 	for r.Len() > 0 {

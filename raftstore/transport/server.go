@@ -105,7 +105,7 @@ func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 			return err
 		}
 		p.heard()
-		t.received(p.id, len(b))
+		p.received(len(b))
 		var pong []byte
 		err := eachFrame(b, func(kind Kind, payload []byte) {
 			if kind == kindPing {

@@ -1,7 +1,5 @@
 package transport
 
-import "braid/raftstore/raftid"
-
 // Traffic is what a message to a peer carries. A batch is one message, and its first frame decides.
 type Traffic uint8
 
@@ -52,7 +50,7 @@ func trafficOf(s Stream, message []byte) Traffic {
 	switch {
 	case s == StreamFrames:
 		return TrafficFrames
-	case Kind(message[1]) == kindProbe || Kind(message[1]) == kindPadding:
+	case Kind(message[1]) == kindProbe || Kind(message[1]) == kindPadding || Kind(message[1]) == kindClaim:
 		return TrafficProbe
 	}
 	return TrafficHeartbeats
@@ -64,10 +62,18 @@ func (t *Transport) countMessage(kind Traffic) {
 	}
 }
 
-func (t *Transport) sent(to raftid.StoreID, kind Traffic, bytes int) {
-	t.countMessage(kind)
-	if t.cfg.Metrics.Sent != nil {
-		t.cfg.Metrics.Sent(to, bytes)
+func (p *peer) sent(kind Traffic, bytes int) {
+	p.t.countMessage(kind)
+	p.path.sent.Add(uint64(bytes))
+	if p.t.cfg.Metrics.Sent != nil {
+		p.t.cfg.Metrics.Sent(p.id, bytes)
+	}
+}
+
+func (p *peer) received(bytes int) {
+	p.path.received.Add(uint64(bytes))
+	if p.t.cfg.Metrics.Received != nil {
+		p.t.cfg.Metrics.Received(p.id, bytes)
 	}
 }
 

@@ -38,6 +38,7 @@ import (
 
 	"braid/raftstore/raftid"
 	"braid/raftstore/route"
+	"braid/raftstore/standing"
 )
 
 // Kind says whom a frame is for. Urgent kinds overtake the others.
@@ -172,9 +173,11 @@ type Transport struct {
 	snapshot snapshotHandler
 	down, up []func(raftid.StoreID)
 	diskFull func() bool
+	claim    func() standing.Claim
 
-	origin      time.Time
-	onProbation atomic.Bool
+	origin     time.Time
+	impaired   atomic.Bool   // see SetProbation
+	peersIndex atomic.Uint64 // the highest that a peer has claimed
 
 	ctx     context.Context
 	stop    context.CancelFunc
@@ -245,7 +248,7 @@ func New(cfg Config) (*Transport, error) {
 // Handle registers the receiver of a kind of frames. It is called on the stream's goroutine, must
 // not block long, and may keep the payload.
 func (t *Transport) Handle(kind Kind, f func(from raftid.StoreID, payload []byte)) {
-	if t.started.Load() || kind == kindPing || kind >= kindPadding || t.frames[kind] != nil {
+	if t.started.Load() || kind == kindPing || kind >= kindClaim || t.frames[kind] != nil {
 		panic(fmt.Sprintf("transport: kind %d is registered twice or too late", kind))
 	}
 	t.frames[kind] = f
@@ -429,12 +432,6 @@ func (t *Transport) leave() {
 	t.serving.n--
 	t.serving.idle.Broadcast()
 	t.serving.Unlock()
-}
-
-func (t *Transport) received(from raftid.StoreID, n int) {
-	if t.cfg.Metrics.Received != nil {
-		t.cfg.Metrics.Received(from, n)
-	}
 }
 
 func (t *Transport) receiveFailed(from raftid.StoreID) {

@@ -110,9 +110,9 @@ func (s *Service) startPoll(sub *subscription, current mvcc.Revision, eager bool
 			after = max(after, current)
 		}
 		// Only a response shows that the region has a leader again, and streams that require one end soon.
-		leaderless := g.leaderless.Load()
-		p.behind = p.behind || after < current || leaderless
-		eager = eager || leaderless || g.upstream.poll == nil
+		doubtful := g.leaderless.Load() || g.upstream.failed
+		p.behind = p.behind || after < current || doubtful
+		eager = eager || doubtful || g.upstream.poll == nil
 		p.least = min(p.least, after)
 		p.request.regions = append(p.request.regions, cursor{region: d.ID, epoch: d.Epoch, after: after})
 		g.upstream.poll = p

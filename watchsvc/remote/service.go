@@ -91,7 +91,7 @@ type Config struct {
 	// ElectionTimeout, if above a second, lengthens the timeouts in proportion.
 	ElectionTimeout time.Duration
 	Mutants         Mutants
-	// Unfit reports whether a store is slow or unstable, as its events would be (K8). It may be nil.
+	// Unfit reports whether a store's standing is not normal, so that its events may be late (K8). It may be nil.
 	Unfit func(raftid.StoreID) bool
 }
 
@@ -102,6 +102,8 @@ type Mutants struct {
 	UnownedHistory   bool // W4: history includes whatever the engine holds, even for spans read remotely
 	NoOwnershipCheck bool // X4: ownership is not checked again after a read
 	StayLazy         bool // W12: a poll waits for events although something waits for its regions to advance
+
+	FailedPollIsLeaderless bool // K15: a poll that fails means that its regions have no leader
 }
 
 // Service feeds a store's hub and is its watchsvc.History. Except for Step, its methods may be

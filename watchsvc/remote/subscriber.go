@@ -29,6 +29,7 @@ type upstream struct {
 	store   raftid.StoreID
 	retryAt time.Duration
 	poll    *poll // the last that named the segment
+	failed  bool  // the last poll brought no update
 	// The order had reached goal at goalAt.
 	goal   mvcc.Revision
 	goalAt time.Duration
@@ -186,9 +187,7 @@ func (s *Service) finish(sub *subscription, p *poll, now time.Duration) {
 		switch {
 		case g.upstream.poll != p: // its source was replaced meanwhile
 		case p.err != nil || p.updates[i].status == statusAbsent:
-			g.leaderless.Store(true)
-			g.upstream.retryAt = now + pollRetry
-			s.failOver(g)
+			s.replaceFailed(g, now)
 		case p.updates[i].status == statusStale:
 			if s.regionOf(g.span.Start).Epoch == p.request.regions[i].epoch {
 				g.upstream.retryAt = now + pollRetry
@@ -211,6 +210,7 @@ func (s *Service) finish(sub *subscription, p *poll, now time.Duration) {
 
 func (s *Service) apply(g *segment, u *update, filter *watchsvc.Filter, now time.Duration) {
 	g.leaderless.Store(!u.hasLeader)
+	g.upstream.failed = false
 	g.floor.raise(u.floor)
 	cursor := g.feed.Through()
 	// The sender's replica may not have applied a split that divided this segment.
@@ -232,6 +232,17 @@ func (s *Service) apply(g *segment, u *update, filter *watchsvc.Filter, now time
 	case now-up.goalAt > s.timeouts.of(up.store, lagMax):
 		s.failOver(g)
 	}
+}
+
+// replaceFailed replaces a source that has not responded in time, or lacks the region. That says nothing about the
+// region's leader, unless too few of its voters are up to have one (K15).
+func (s *Service) replaceFailed(g *segment, now time.Duration) {
+	alive := func(store raftid.StoreID) bool { return store == s.cfg.Self || s.cfg.Network.Alive(store) }
+	if d := s.regionOf(g.span.Start); d == nil || !d.QuorumOf(alive) || s.cfg.Mutants.FailedPollIsLeaderless {
+		g.leaderless.Store(true)
+	}
+	g.upstream.failed, g.upstream.retryAt = true, now+pollRetry
+	s.failOver(g)
 }
 
 // failOver moves a segment to the next live peer (W2).

@@ -103,6 +103,8 @@ type Config struct {
 	RegionLeaders string
 	// Zone is this node's failure domain, or empty.
 	Zone string
+	// LastChoice says that this node should lead only if no other can.
+	LastChoice bool
 	// StoreRepairAfter is how long a store is unreachable before its replicas are replaced; negative for never.
 	StoreRepairAfter time.Duration
 	SingleGroup      bool

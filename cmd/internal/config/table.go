@@ -125,6 +125,8 @@ var Table = []Flag{
 		value: oneOf(func(c *Config) *string { return &c.RegionLeaders }, LeadersTogether, LeadersApart)},
 	{Name: "zone", Usage: "Failure domain of this node, such as a rack or an availability zone. Each region's replicas are spread over as many zones as possible.",
 		value: text(func(c *Config) *string { return &c.Zone })},
+	{Name: "last-choice", Kind: Bool, Default: "false", Usage: "Lead only if no other member can, and transfer any leadership away. For a member that is far away on purpose, which then raises no alert for being slow.",
+		value: boolean(func(c *Config) *bool { return &c.LastChoice })},
 	{Name: "store-repair-after", Kind: Duration, plausible: int64(time.Second), Default: "5m0s", Usage: "How long a node may be unreachable before its replicas are rebuilt on other nodes (0: never).",
 		value: slack(func(c *Config) *time.Duration { return &c.StoreRepairAfter })},
 	{Name: "single-group", Kind: Bool, Default: "false", Usage: "Run a new cluster as a single Raft group. Later starts must use the same value, unless \"braid pd convert multi-group\" has converted the cluster.",

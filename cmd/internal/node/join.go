@@ -71,7 +71,14 @@ func (n *Node) openPeering(ctx context.Context, s *peering.Startup) (err error) 
 		PeerURLs: urlStrings(n.cfg.InitialAdvertisePeerURLs), ListenURLs: peering.ListenURLs(n.cfg.ListenPeerURLs, n.log),
 		Dial: s.Dial, Stop: n.fail, Logger: n.log,
 	})
-	n.onClose(func(context.Context) error { n.peering.Close(); return nil })
+	n.lastIndex = n.identity.History.Index
+	n.onClose(func(context.Context) error {
+		n.peering.Close()
+		if !n.failed.Load() {
+			n.peering.RecordStop(n.lastIndex)
+		}
+		return nil
+	})
 	return n.checkLogKept()
 }
 

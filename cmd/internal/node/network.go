@@ -39,7 +39,7 @@ func (n *Node) dialConfig() (dial transport.Config, err error) {
 // openNetwork builds the transport between stores. It neither dials nor accepts before servePeers.
 func (n *Node) openNetwork(dial transport.Config) error {
 	t, err := transport.New(transport.Config{
-		PingInterval: pingInterval, DownAfter: downAfter(n.cfg), Stalled: n.disk.Withdrawn,
+		PingInterval: pingInterval, DownAfter: downAfter(n.cfg), Stalled: func() bool { return n.disk.Facts().Down() },
 		Self: n.self, ClusterID: n.cluster, Credentials: dial.Credentials, LocalAddr: dial.LocalAddr, Logger: n.log, Metrics: n.metrics.transport(n.self, n.table().Members),
 		QueueBytes: int(n.memory.Queue / 2), CallBytes: int(n.memory.Queue),
 		Linger: rpcid.Write, Lingered: n.metrics.batchDelay("forward"),

@@ -7,6 +7,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -115,9 +116,12 @@ type Node struct {
 	identity datadir.Identity // as of this start; peering has the current one
 	peering  *peering.Agent
 	refusals refusals
+	// lastIndex is what Status showed when this run, or else the previous one, stopped serving.
+	lastIndex uint64
 
 	tasks   *task.Group
-	fatal   chan error // holds at most one
+	fatal   chan error  // holds at most one
+	failed  atomic.Bool // the run does not end as planned
 	closers []func(ctx context.Context) error
 }
 
@@ -188,6 +192,7 @@ func (n *Node) Done() <-chan error { return n.fatal }
 
 // fail takes the first error that the node cannot survive.
 func (n *Node) fail(err error) {
+	n.failed.Store(true)
 	err = n.repair.Failure(err)
 	if errors.Is(err, raftstore.ErrLogRegressed) {
 		err = fmt.Errorf("%w (%w)", &admission.LostDataError{Member: n.self, OldCopy: true}, err)
@@ -242,6 +247,8 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.startServices(); err != nil {
 		return err
 	}
+	// After a crash, the stored replicas are the best guess. They must be asked before the peers have sent them anything.
+	n.lastIndex = cmp.Or(n.lastIndex, max(n.net.HighestIndex(), uint64(n.host.NewestCut())))
 	n.servePeers(ports.peers)
 	if err := n.startGateway(); err != nil {
 		return err
@@ -262,8 +269,13 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.repair.StartChecks(ctx); err != nil {
 		return err
 	}
+	n.health.HoldIndex(n.lastIndex)
 	n.tasks.Go(n.health.Run)
-	n.onClose(func(context.Context) error { n.store.LogWrites(); return nil })
+	n.onClose(func(context.Context) error {
+		n.lastIndex, _ = (&clusterView{n: n}).StatusIndexes()
+		n.store.LogWrites()
+		return nil
+	})
 	if err := n.serveClients(); err != nil {
 		return err
 	}

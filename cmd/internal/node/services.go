@@ -174,6 +174,7 @@ func (n *Node) openStore() {
 		Colocate: n.cfg.RegionLeaders == config.LeadersTogether, QuotaBytes: n.cfg.QuotaBytes, Memory: n.memory, CPUs: n.cpus,
 		Tick: n.cfg.HeartbeatInterval(), ElectionTicks: n.cfg.ElectionTicks(), DownAfter: downAfter(n.cfg), RequestTimeout: n.requestTimeout(),
 		StatsInterval: n.tuning.scheduler.Interval, Rest: n.tuning.scheduler.Rest, Tuning: n.tuning.Tuning, RecoveryDelay: leaseOptions(n.cfg.ElectionTimeout()).RecoveryDelay(),
+		LastChoice: n.cfg.LastChoice, History: n.identity.History,
 		Host: n.host, Oracle: n.oracle, Raft: n.raft, WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk,
 		Network: n.net, Peers: n.peers, Pins: n.pins, Repair: n.repair.Store,
 		CaughtUp: func() bool { return n.health.CaughtUp() },
@@ -210,7 +211,7 @@ func (n *Node) observeReplica(h *host.Replica) host.Observer {
 
 func (n *Node) openDiagnostics() {
 	n.health = health.New(health.Config{
-		Peers: n.peers, Local: health.Node{Self: n.self, Oracle: n.oracle, Store: n.store, Host: n.host, Users: n.users},
+		Peers: n.peers, Local: health.Node{Self: n.self, Oracle: n.oracle, Store: n.store, Host: n.host, Users: n.users, Table: n.table, Network: n.net},
 		Limits: cmp.Or(n.tuning.health, health.DefaultLimits(n.cfg.ElectionTimeout())), Registry: n.registry, Logger: n.log,
 	})
 	n.gate = survey.NewGate(survey.GateConfig{

@@ -259,7 +259,7 @@ func TestSharedStorageStall(t *testing.T) {
 	for i, n := range c.nodes {
 		c.eventually("a stalled node stays up", func() bool {
 			_, wait := n.n.disk.Longest()
-			return wait > 4*time.Second && !n.n.disk.Withdrawn() && c.nodes[(i+1)%3].n.net.Alive(n.n.self)
+			return wait > 4*time.Second && !n.n.disk.Facts().Down() && c.nodes[(i+1)%3].n.net.Alive(n.n.self)
 		})
 	}
 }

@@ -47,7 +47,7 @@ func New(cfg Config) (o *Oracle, err error) {
 	o.Client = order.NewClient(order.ClientConfig{
 		ClientOptions: order.ClientOptions{
 			Self: cfg.Self, Session: cfg.Starts << sessionBits, CallTimeout: timeout, StandstillAfter: timeout,
-			Avoid: func(store raftid.StoreID) bool { return cfg.Network.Unfit(store) || !cfg.Network.Alive(store) },
+			Avoid: cfg.Network.Avoid,
 		},
 		Net:         calls,
 		OnDirectory: func(*order.Directory) { o.DirectoryChanged() },

@@ -139,6 +139,9 @@ func TestHopsAndSyncs(t *testing.T) {
 	oneRound := map[string]cost{
 		"put": {6, 1}, "get": {6, 0}, "two regions": {6, 1}, "grant": {6, 1}, "first put": {8, 1}, "later put": {6, 1}, "revoke": {8, 1},
 	}
+	twoRoundsAtOneLeader := map[string]cost{
+		"put": {8, 2}, "get": {6, 0}, "two regions": {8, 2}, "grant": {8, 2}, "first put": {10, 2}, "later put": {8, 2}, "revoke": {10, 2},
+	}
 	twoRounds := map[string]cost{
 		"put": {10, 2}, "get": {6, 0}, "two regions": {10, 2}, "grant": {10, 2}, "first put": {12, 2}, "later put": {10, 2}, "revoke": {12, 2},
 	}
@@ -148,9 +151,10 @@ func TestHopsAndSyncs(t *testing.T) {
 		want         map[string]cost
 	}{
 		{"three nodes", 3, 0, oneRound},
-		{"three nodes, one down", 3, 1, oneRound},
+		{"three nodes, one down", 3, 1, twoRoundsAtOneLeader},
 		{"five nodes", 5, 0, oneRound},
-		{"five nodes, two down", 5, 2, oneRound},
+		{"five nodes, one down", 5, 1, oneRound},
+		{"five nodes, two down", 5, 2, twoRoundsAtOneLeader},
 		{"nine nodes", 9, 0, twoRounds},
 	} {
 		t.Run(tc.name, func(t *testing.T) {

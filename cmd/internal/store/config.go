@@ -18,6 +18,7 @@ import (
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/raftstore"
+	"braid/raftstore/standing"
 	"braid/raftstore/transport"
 	"braid/raftstore/wal"
 	"braid/region"
@@ -47,8 +48,11 @@ type Config struct {
 	RequestTimeout time.Duration
 	// StatsInterval is how often the scheduler fetches statistics.
 	StatsInterval time.Duration
-	// Rest is the scheduler's, which bounds a probation.
+	// Rest is the scheduler's, which bounds the time as a last choice.
 	Rest time.Duration
+	// LastChoice is --last-choice, and History includes this start.
+	LastChoice bool
+	History    standing.History
 	Tuning
 
 	Host    *host.Host

@@ -2,14 +2,17 @@ package store
 
 import (
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
+	"go.uber.org/zap"
 
 	"braid/gateway"
 	"braid/mvcc"
 	"braid/mvcc/engine"
 	"braid/pd/order"
+	"braid/pd/pdpb"
 	"braid/raftstore"
 	"braid/raftstore/raftid"
 	"braid/region"
@@ -119,7 +122,22 @@ type hostGroups struct {
 func (g hostGroups) AddGroup(cfg raftstore.GroupConfig) error {
 	cfg.ElectionTicks, cfg.HeartbeatTicks = g.cfg.ElectionTicks, 1
 	cfg.Full, cfg.Logger = g.cfg.WAL.Full, raftstore.RaftLogger(g.cfg.Logger, cfg.ID)
+	cfg.StateBytes = func() uint64 { return g.regionBytes(cfg.ID) }
 	return g.Store.AddGroup(cfg)
+}
+
+// regionBytes returns zero if the size is unknown, since it only decides the order of copies.
+func (g hostGroups) regionBytes(id raftid.GroupID) uint64 {
+	regions := g.cfg.Oracle.Regions()
+	i := slices.IndexFunc(regions, func(d pdpb.Descriptor) bool { return d.ID == id })
+	if i < 0 {
+		return 0
+	}
+	bytes, err := g.cfg.Engine.SpanBytes(regions[i].Span)
+	if err != nil {
+		g.cfg.Logger.Warn("failed to estimate the size of a region", zap.Uint64("region", uint64(id)), zap.Error(err))
+	}
+	return bytes
 }
 
 func (g hostGroups) Log(id raftid.GroupID) raftstore.LogStore { return g.cfg.WAL.Group(id) }

@@ -12,24 +12,22 @@ import (
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/raftid"
+	"braid/raftstore/standing"
 	"braid/region/host"
 )
 
-// sampleEvery is the interval of runPolicy.
-const sampleEvery = time.Second
-
 // Leaders makes the leadership decisions that cannot wait for the scheduler, and carries out transfers.
 type Leaders struct {
-	Fitness *Fitness
+	Standing *Standing
 
-	cfg         *Config
-	stall       placement.Stall // owned by run
-	unfitRounds int             // likewise
-	colocated   atomic.Bool     // this node leads pd and all its regions
+	cfg       *Config
+	stall     placement.Stall // owned by run
+	yield     placement.Yield // likewise
+	colocated atomic.Bool     // this node leads pd and all its regions
 }
 
 func newLeaders(cfg *Config) *Leaders {
-	l := &Leaders{Fitness: newFitness(cfg), cfg: cfg}
+	l := &Leaders{Standing: newStanding(cfg), cfg: cfg}
 	transferCall.HandleInline(cfg.Peers, func(_ raftid.StoreID, t transfer, reply func(peercall.None, error)) {
 		reply(peercall.None{}, l.transferLocal(t))
 	})
@@ -38,7 +36,7 @@ func newLeaders(cfg *Config) *Leaders {
 
 // storeView returns a view without regions.
 func (l *Leaders) storeView() *placement.LocalView {
-	v := &placement.LocalView{Self: l.cfg.Peers.Self, Cluster: l.cfg.Peers.Table(), Alive: l.cfg.Peers.Alive, Unfit: l.cfg.Network.Unfit}
+	v := &placement.LocalView{Self: l.cfg.Peers.Self, Cluster: l.cfg.Peers.Table(), Alive: l.cfg.Peers.Alive, Unfit: l.cfg.Network.Unfit, Standing: l.cfg.Network.Standing}
 	if l.cfg.Oracle.MultiGroup() {
 		v.PDLeader, _ = l.cfg.Oracle.Leader()
 	}
@@ -94,37 +92,36 @@ func (l *Leaders) runPolicy() {
 	}
 }
 
-// transferIfUnfit gives all leadership to fit stores, PD's included (K8). A transfer that fails holds up writes for an
-// election timeout, so each is followed by a pause, and by one to another store. A single group keeps its leader, as in etcd.
-func (l *Leaders) transferIfUnfit() {
-	if !l.cfg.Oracle.MultiGroup() || !l.cfg.Network.LocalUnfit() || l.Fitness.ignored.Load() {
-		l.unfitRounds = 0
+// yieldIfLastChoice transfers all leadership to normal members, PD's included (K10). A single group keeps its leader as
+// in etcd, unless the operator has asked for more.
+func (l *Leaders) yieldIfLastChoice(now time.Duration) {
+	if !l.cfg.Oracle.MultiGroup() && !l.cfg.LastChoice || l.Standing.ignored.Load() {
 		return
 	}
-	samplesPerTry := int(2 * l.cfg.DownAfter / sampleEvery)
-	try, due := l.unfitRounds/max(samplesPerTry, 1), l.unfitRounds%max(samplesPerTry, 1) == 0
-	l.unfitRounds++
-	if !due {
-		return
-	}
-	for _, st := range l.cfg.Raft.Statuses() {
-		if !st.Leading {
-			continue
+	for _, t := range l.yield.Transfers(l.storeView(), l.led, l.colocated.Load(), now, 2*l.cfg.DownAfter) {
+		log := l.cfg.Logger.With(zap.Uint64("group", uint64(t.Group)), zap.Stringer("to", t.To.Store))
+		log.Warn("transferring leadership, because "+t.Reason, causeField(l.Standing.verdict()))
+		if st, _ := l.cfg.Raft.Status(t.Group); st.Transferred && t.Group == l.cfg.Oracle.Group() {
+			l.Standing.noteUndone()
 		}
-		to, ok := l.storeView().Successor(l.descriptorOf(st.ID), try, l.colocated.Load())
-		if !ok || l.cfg.Network.Unfit(to.Store) {
-			continue
-		}
-		log := l.cfg.Logger.With(zap.Uint64("group", uint64(st.ID)), zap.Stringer("to", to.Store))
-		log.Warn("transferring leadership, because this member is unfit to lead")
-		if err := l.transferLocal(transfer{group: st.ID, to: to.Replica}); err != nil {
+		if err := l.transferLocal(transfer{group: t.Group, to: t.To.Replica, offer: t.Optional}); err != nil {
 			log.Warn("leadership transfer failed", zap.Error(err))
 		}
 	}
 }
 
+// led returns the locally led groups.
+func (l *Leaders) led() (groups []pdpb.Descriptor) {
+	for _, st := range l.cfg.Raft.Statuses() {
+		if st.Leading {
+			groups = append(groups, *l.descriptorOf(st.ID))
+		}
+	}
+	return groups
+}
+
 func (l *Leaders) run(ctx context.Context) {
-	sample := time.NewTicker(sampleEvery)
+	sample := time.NewTicker(standing.SampleInterval)
 	defer sample.Stop()
 	began, pause := time.Now(), electFirstAfter
 	first := time.NewTimer(pause)
@@ -136,8 +133,8 @@ func (l *Leaders) run(ctx context.Context) {
 			return
 		case <-sample.C:
 			l.runPolicy()
-			l.Fitness.sample()
-			l.transferIfUnfit()
+			l.Standing.sample()
+			l.yieldIfLastChoice(time.Since(began))
 		case <-first.C:
 			var campaigns int
 			terms, campaigns = l.electFirst(terms)

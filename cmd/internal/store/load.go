@@ -14,7 +14,7 @@ import (
 
 // Load serves the scheduler's requests.
 type Load struct {
-	fitness  *Fitness
+	standing *Standing
 	cfg      *Config
 	client   *regionclient.Client
 	disk     *Disk
@@ -26,9 +26,9 @@ type Load struct {
 	served       gateway.Served // at that time
 }
 
-func newLoad(cfg *Config, client *regionclient.Client, disk *Disk, fitness *Fitness) *Load {
+func newLoad(cfg *Config, client *regionclient.Client, disk *Disk, standing *Standing) *Load {
 	return &Load{
-		cfg: cfg, fitness: fitness, client: client, disk: disk, origin: time.Now(), cpu: cfg.CPUUsed(),
+		cfg: cfg, standing: standing, client: client, disk: disk, origin: time.Now(), cpu: cfg.CPUUsed(),
 		reporter: host.Reporter{Host: cfg.Host, Sizer: cfg.Engine, Keys: cfg.Engine.Counts(), Interval: cfg.StatsInterval},
 	}
 }
@@ -53,7 +53,7 @@ func (s *Load) Stats(_ context.Context, req *statspb.StatsRequest) (*statspb.Sto
 		Requests:       float32(float64(served.Requests-s.served.Requests) / elapsed.Seconds()),
 		WatchResponses: float32(float64(served.WatchResponses-s.served.WatchResponses) / elapsed.Seconds()),
 	}
-	stats.Unfit = s.fitness.exchange(req)
+	stats.Unfit = s.standing.report(req)
 	s.sampled, s.cpu, s.served = now, cpu, served
 	return stats, nil
 }

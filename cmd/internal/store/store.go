@@ -40,7 +40,7 @@ func New(config Config) *Store {
 	s.GC = &Collector{cfg: cfg, disk: s.Disk, reclaims: make(chan reclaimRequest), defrags: newDefragQueue()}
 	s.migrator = &migrator{cfg: cfg, wake: make(chan struct{}, 1)}
 	s.Leaders = newLeaders(cfg)
-	s.Load = newLoad(cfg, s.Client, s.Disk, s.Leaders.Fitness)
+	s.Load = newLoad(cfg, s.Client, s.Disk, s.Leaders.Standing)
 	cfg.Registry.MustRegister(&storeCollector{cfg: cfg})
 	return s
 }

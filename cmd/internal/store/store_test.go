@@ -68,7 +68,8 @@ func newFixture(t *testing.T, mode pdpb.Mode, clusterID uint64) *fixture {
 	tuning := DefaultTuning()
 	tuning.GCGrace, tuning.CollectEvery = time.Millisecond, 5*time.Millisecond
 	f.Store = New(Config{
-		DataDir: dir, ClusterID: clusterID, Starts: 1, Memory: resources.Budget{Bytes: 1 << 30}.Plan(0, 1<<20), CPUs: 1,
+		CaughtUp: func() bool { return true },
+		DataDir:  dir, ClusterID: clusterID, Starts: 1, Memory: resources.Budget{Bytes: 1 << 30}.Plan(0, 1<<20), CPUs: 1,
 		Tick: 10 * time.Millisecond, ElectionTicks: oc.ElectionTicks, DownAfter: oc.DownAfter, RequestTimeout: oc.RequestTimeout, Tuning: tuning,
 		Host: oc.Host, Oracle: o, Raft: oc.Raft, WAL: oc.WAL, Engine: eng, Space: space, Stalls: diskwatch.New(time.Minute, oc.Logger),
 		Network: oc.Network, Peers: &peercall.Endpoint{Self: 1, Network: oc.Network, Table: oc.Table, Tasks: tasks}, Pins: oc.Pins, Repair: noRepair{},

@@ -34,8 +34,8 @@ func TestLeasesExpireBesideACrashLoop(t *testing.T) {
 		uptime, ttl = 12 * time.Second, 20 * time.Second
 		// The first restart is forgiven, so the timers restart twice. They then run out despite a third crash.
 		crashes = 3
-		// probation is the scheduler's after a third restart, and a minute to spare.
-		probation = 2*time.Minute + time.Minute
+		// penalty is for how long a third crash makes it a last choice, and a minute to spare.
+		penalty = 2*time.Minute + time.Minute
 	)
 	// Leases are placed by the hash of their ID, so these regions have equal shares. With three replicas, leaders spread.
 	var splits []string
@@ -43,7 +43,6 @@ func TestLeasesExpireBesideACrashLoop(t *testing.T) {
 		splits = append(splits, fmt.Sprintf("0x%02x", first))
 	}
 	c := newCluster(t, 4, "--region-replicas=3", "--region-split-keys="+strings.Join(splits, ",")).StartAll()
-	// The scheduler's memory of restarts would be lost with PD's leader.
 	pdLeader := c.Leader()
 	victim := c.Nodes[(slices.Index(c.Nodes, pdLeader)+1)%len(c.Nodes)]
 	c.Flags = c.ConnectFlags(pdLeader)
@@ -77,5 +76,5 @@ func TestLeasesExpireBesideACrashLoop(t *testing.T) {
 			t.Fatalf("%d leases of %v have not expired", alive, ttl)
 		}
 	}
-	awaitLeaders(tc.Bounds{Timeout: probation, Interval: time.Second})
+	awaitLeaders(tc.Bounds{Timeout: penalty, Interval: time.Second})
 }

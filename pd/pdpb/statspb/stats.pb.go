@@ -26,9 +26,11 @@ const (
 type Unfitness_Cause int32
 
 const (
-	Unfitness_RESTARTS Unfitness_Cause = 0 // its process keeps restarting
-	Unfitness_BLOCKED  Unfitness_Cause = 1 // its leaders have stepped down, because their entries did not reach a quorum
-	Unfitness_SLOW     Unfitness_Cause = 2 // most peers wait much longer for it than for each other
+	Unfitness_RESTARTS     Unfitness_Cause = 0 // its process keeps crashing
+	Unfitness_BLOCKED      Unfitness_Cause = 1 // its leaders have stepped down, because their entries did not reach a quorum
+	Unfitness_SLOW         Unfitness_Cause = 2 // most peers wait much longer for it than for each other
+	Unfitness_LONG_TIMEOUT Unfitness_Cause = 3 // its election timeout is much longer than that of most stores; since 0.8
+	Unfitness_DECLARED     Unfitness_Cause = 4 // it was started with --last-choice; since 0.8
 )
 
 // Enum value maps for Unfitness_Cause.
@@ -37,11 +39,15 @@ var (
 		0: "RESTARTS",
 		1: "BLOCKED",
 		2: "SLOW",
+		3: "LONG_TIMEOUT",
+		4: "DECLARED",
 	}
 	Unfitness_Cause_value = map[string]int32{
-		"RESTARTS": 0,
-		"BLOCKED":  1,
-		"SLOW":     2,
+		"RESTARTS":     0,
+		"BLOCKED":      1,
+		"SLOW":         2,
+		"LONG_TIMEOUT": 3,
+		"DECLARED":     4,
 	}
 )
 
@@ -137,9 +143,9 @@ type StatsRequest struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The sequence of the last response received. Unless it is the store's latest, the response is full.
 	Since uint64 `protobuf:"varint,1,opt,name=since,proto3" json:"since,omitempty"`
-	// Set while the scheduler has seen the store restart repeatedly, which the store itself cannot know.
+	// Only a scheduler of 0.7 sets this, after it has seen the store restart repeatedly. Later stores ignore it.
 	Unfit *Unfitness `protobuf:"bytes,2,opt,name=unfit,proto3" json:"unfit,omitempty"`
-	// The scheduler gives no leaders to a store that reports itself unfit. One of 0.6 would give them back.
+	// The scheduler gives no leaders to a store that reports itself a last choice. One of 0.6 would give them back.
 	WithholdsLeaders bool `protobuf:"varint,3,opt,name=withholds_leaders,json=withholdsLeaders,proto3" json:"withholds_leaders,omitempty"`
 	unknownFields    protoimpl.UnknownFields
 	sizeCache        protoimpl.SizeCache
@@ -196,7 +202,7 @@ func (x *StatsRequest) GetWithholdsLeaders() bool {
 	return false
 }
 
-// Unfitness says why a store should lead nothing. Releases through 0.6 do not know it.
+// Unfitness says why a store is a last choice for leadership. Releases through 0.6 do not know it.
 type Unfitness struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
 	Cause         Unfitness_Cause        `protobuf:"varint,1,opt,name=cause,proto3,enum=braid.stats.v1.Unfitness_Cause" json:"cause,omitempty"`
@@ -281,7 +287,7 @@ type StoreStats struct {
 	DeferredWrites map[uint64]float32 `protobuf:"bytes,12,rep,name=deferred_writes,json=deferredWrites,proto3" json:"deferred_writes,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"fixed32,2,opt,name=value"`
 	// Absent from releases through 0.6.
 	Clients       *ClientDemand `protobuf:"bytes,13,opt,name=clients,proto3" json:"clients,omitempty"`
-	Unfit         *Unfitness    `protobuf:"bytes,14,opt,name=unfit,proto3" json:"unfit,omitempty"` // set while the store is on probation, and most others are not
+	Unfit         *Unfitness    `protobuf:"bytes,14,opt,name=unfit,proto3" json:"unfit,omitempty"` // set while the store is a last choice
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -728,15 +734,17 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\fStatsRequest\x12\x14\n" +
 	"\x05since\x18\x01 \x01(\x04R\x05since\x12/\n" +
 	"\x05unfit\x18\x02 \x01(\v2\x19.braid.stats.v1.UnfitnessR\x05unfit\x12+\n" +
-	"\x11withholds_leaders\x18\x03 \x01(\bR\x10withholdsLeaders\"\xba\x01\n" +
+	"\x11withholds_leaders\x18\x03 \x01(\bR\x10withholdsLeaders\"\xda\x01\n" +
 	"\tUnfitness\x125\n" +
 	"\x05cause\x18\x01 \x01(\x0e2\x1f.braid.stats.v1.Unfitness.CauseR\x05cause\x12!\n" +
 	"\fseconds_left\x18\x02 \x01(\x01R\vsecondsLeft\x12%\n" +
-	"\x0equorum_seconds\x18\x03 \x01(\x02R\rquorumSeconds\",\n" +
+	"\x0equorum_seconds\x18\x03 \x01(\x02R\rquorumSeconds\"L\n" +
 	"\x05Cause\x12\f\n" +
 	"\bRESTARTS\x10\x00\x12\v\n" +
 	"\aBLOCKED\x10\x01\x12\b\n" +
-	"\x04SLOW\x10\x02\"\xee\x04\n" +
+	"\x04SLOW\x10\x02\x12\x10\n" +
+	"\fLONG_TIMEOUT\x10\x03\x12\f\n" +
+	"\bDECLARED\x10\x04\"\xee\x04\n" +
 	"\n" +
 	"StoreStats\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x12\n" +

@@ -1718,7 +1718,7 @@ type StoreStatus struct {
 	PdRole        string                 `protobuf:"bytes,8,opt,name=pd_role,json=pdRole,proto3" json:"pd_role,omitempty"` // "leader", a peer's role, or empty without a replica of the placement group
 	Disk          *StoreDisk             `protobuf:"bytes,9,opt,name=disk,proto3" json:"disk,omitempty"`                   // unset if the store did not respond
 	Incoming      *Backlog               `protobuf:"bytes,10,opt,name=incoming,proto3" json:"incoming,omitempty"`          // unset if the scheduler did not respond
-	Unfit         bool                   `protobuf:"varint,11,opt,name=unfit,proto3" json:"unfit,omitempty"`               // its probes say that it should lead nothing; never set by or for releases before 0.7
+	Unfit         bool                   `protobuf:"varint,11,opt,name=unfit,proto3" json:"unfit,omitempty"`               // it is a last choice for leadership; never set by or for releases before 0.7
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }

@@ -12,51 +12,81 @@ import (
 )
 
 var (
-	probationLeft = map[statspb.Unfitness_Cause]series{
+	penaltyLeft = map[statspb.Unfitness_Cause]series{
 		statspb.Unfitness_RESTARTS: declare(`braid_probation_remaining_seconds{cause="restarts"}`),
 		statspb.Unfitness_BLOCKED:  declare(`braid_probation_remaining_seconds{cause="blocked"}`),
 		statspb.Unfitness_SLOW:     declare(`braid_probation_remaining_seconds{cause="slow"}`),
 	}
-	probationRoundTrip = declare("braid_probation_round_trip_seconds")
+	configuredLastChoice = map[statspb.Unfitness_Cause]series{
+		statspb.Unfitness_DECLARED:     declare(`braid_last_choice_configured{cause="declared"}`),
+		statspb.Unfitness_LONG_TIMEOUT: declare(`braid_last_choice_configured{cause="election_timeout"}`),
+	}
+	slowRoundTrip  = declare("braid_probation_round_trip_seconds")
+	transferUndone = declare("braid_last_choice_transfer_undone")
 )
 
-// probation returns nil unless a member is known to be on probation. A member reports one cause at most.
-func probation(m *doctorpb.Member) *statspb.Unfitness {
-	for cause, remaining := range probationLeft {
-		left, known := remaining.of(m)
-		if !known || left <= 0 {
-			continue
+// causeOf returns the cause whose series is above zero, and its value. A member reports one cause at most.
+func causeOf(m *doctorpb.Member, causes map[statspb.Unfitness_Cause]series) (_ statspb.Unfitness_Cause, value float64, found bool) {
+	for cause, s := range causes {
+		if value, known := s.of(m); known && value > 0 {
+			return cause, value, true
 		}
-		u := &statspb.Unfitness{Cause: cause, SecondsLeft: left}
-		if roundTrip, known := probationRoundTrip.of(m); known {
-			u.QuorumSeconds = float32(roundTrip)
-		}
-		return u
 	}
-	return nil
+	return 0, 0, false
 }
 
-// unfitMember reports a member that runs, but gets no leaders.
+func hasUndoneTransfer(m *doctorpb.Member) bool {
+	undone, known := transferUndone.of(m)
+	return known && undone > 0
+}
+
+// unfitMember reports a member that a fault has made a last choice.
 func unfitMember(m *doctorpb.Member) *Finding {
-	u := probation(m)
-	if u == nil {
+	cause, left, found := causeOf(m, penaltyLeft)
+	if !found {
 		return nil
 	}
-	left := time.Duration(u.SecondsLeft) * time.Second
+	u := &statspb.Unfitness{Cause: cause}
+	if roundTrip, known := slowRoundTrip.of(m); known {
+		u.QuorumSeconds = float32(roundTrip)
+	}
 	f := &Finding{
 		Code: "unfit-member", Severity: Warning, Area: Raft, Summary: name(m) + " " + placement.DescribeUnfitness(u),
 		Evidence: []string{
-			fmt.Sprintf("it is on probation for another %v, or longer if the cause returns", left),
-			"it votes and serves its clients, but leads only if no other member can, or if half of them are on probation",
+			fmt.Sprintf("it is a last choice for another %v, or longer if the cause returns", time.Duration(left)*time.Second),
+			"it votes and serves its clients, but leads only if no other member can, or if half of them have such a fault",
 		},
 		Next: []Step{{"Check the distance, bandwidth and load of its links to the other members.", "etcdctl member list --consistency=s -w table"}},
 	}
-	if u.Cause == statspb.Unfitness_RESTARTS {
-		f.Evidence = append(f.Evidence, "the PD leader has seen at least two restarts, planned or not, within ten minutes")
+	switch cause {
+	case statspb.Unfitness_RESTARTS:
+		f.Evidence = append(f.Evidence, "at least two of its runs within ten minutes ended without a planned stop")
 		f.Next = []Step{readLog(name(m))}
 		f.Next[0].Advice = "Find out on " + name(m) + " why its process ends."
+	case statspb.Unfitness_SLOW:
+		f.Next[0].Advice += " If it is far away on purpose, restart it with --last-choice."
+	}
+	if hasUndoneTransfer(m) {
+		f.Evidence = append(f.Evidence, "for that reason it has passed on the PD leadership, which had been transferred to it")
 	}
 	return f
+}
+
+// undoneTransfer explains why leadership has left a member whose flags make it a last choice. Being one is no finding.
+func undoneTransfer(m *doctorpb.Member) *Finding {
+	cause, _, found := causeOf(m, configuredLastChoice)
+	if !found || !hasUndoneTransfer(m) {
+		return nil
+	}
+	return &Finding{
+		Code: "transfer-undone", Severity: Warning, Area: Raft,
+		Summary: name(m) + " has passed on the PD leadership that was transferred to it",
+		Evidence: []string{
+			"it " + placement.DescribeUnfitness(&statspb.Unfitness{Cause: cause}) + ", so it is a last choice and leads only if no other member can",
+			"this finding ends ten minutes after the transfer",
+		},
+		Next: []Step{{"Transfer leadership to another member, or restart " + name(m) + " without that setting.", "etcdctl endpoint status --cluster -w table"}},
+	}
 }
 
 // blockedData reports a member whose heartbeats arrive, while its entries do not.

@@ -204,7 +204,16 @@ func findingCases() []findingCase {
 		{"far member", "warning unfit-member@n2", func(s fixture) {
 			s.node(2).Values = map[string]float64{`braid_probation_remaining_seconds{cause="slow"}`: 60}
 		}},
-		{"probation is over", "healthy", func(s fixture) {
+		{"declared last choice", "healthy", func(s fixture) {
+			s.node(2).Values = map[string]float64{`braid_last_choice_configured{cause="declared"}`: 1, "braid_last_choice_transfer_undone": 0}
+		}},
+		{"transfer to a declared last choice", "warning transfer-undone@n2", func(s fixture) {
+			s.node(2).Values = map[string]float64{`braid_last_choice_configured{cause="declared"}`: 1, "braid_last_choice_transfer_undone": 1}
+		}},
+		{"transfer to a member that is normal again", "healthy", func(s fixture) {
+			s.node(2).Values = map[string]float64{"braid_last_choice_transfer_undone": 1}
+		}},
+		{"member is normal again", "healthy", func(s fixture) {
 			s.node(2).Values = map[string]float64{`braid_probation_remaining_seconds{cause="slow"}`: 0}
 		}},
 		{"unread metrics", "warning no-report@n2", func(s fixture) { s.node(2).ValuesError = "no result" }},

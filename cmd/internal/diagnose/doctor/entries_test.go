@@ -84,10 +84,15 @@ var sections = []section{
 		action:  "Check proxies, intrusion filters and the bandwidth between the peer URLs.",
 	}, {
 		code: "unfit-member",
-		meaning: "A member is on probation: it is much slower to reach than the others, could not commit its entries, or keeps restarting. " +
-			"It votes and serves, but leads nothing for now. Members of releases before 0.7 do not report this.",
-		threshold: "`braid_probation_remaining_seconds` is above zero. The member applies the [rules for a probation](../design/network.md#slow-and-unstable-stores).",
-		action:    "Check its distance and link, or read its log for the reason of the restarts. See [a sick member](troubleshooting.md#a-sick-member).",
+		meaning: "A fault has made a member a last choice for leadership: it is much slower to reach than the others, could not commit its entries, or keeps crashing. " +
+			"It votes and serves, but leads only if no other member can. Members of releases before 0.7 do not report this.",
+		threshold: "`braid_probation_remaining_seconds` is above zero. The member applies the [rules for a last choice](standings.md#last-choice).",
+		action:    "Check its distance and link, or read its log for the reason of the crashes. If it is far away on purpose, restart it with `--last-choice`.",
+	}, {
+		code: "transfer-undone",
+		meaning: "The PD leadership was transferred to a member whose flags make it a [last choice](standings.md#last-choice), as by `etcdctl move-leader`, " +
+			"and that member has passed it on. The finding ends after ten minutes.",
+		action: "Transfer leadership to another member, or restart this one without `--last-choice` and with the others' `--election-timeout`.",
 	}}},
 
 	{"Replicas", []entry{{

@@ -11,6 +11,7 @@ import (
 
 	"go.uber.org/zap"
 
+	"braid/cmd/internal/task"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 )
@@ -95,6 +96,12 @@ func (m *Monitor) lagging(target pdpb.Cut) []raftid.GroupID {
 			leaderless[p.Region] = true
 		}
 	}
+	// A leader commits nothing while its quorum waits for a copy, which may be this store's.
+	for s := range m.cfg.Local.Samples {
+		if s.HasLeader || s.ReceivingSnapshot {
+			delete(leaderless, s.Region)
+		}
+	}
 	return slices.DeleteFunc(groups, func(id raftid.GroupID) bool { return leaderless[id] })
 }
 
@@ -115,23 +122,36 @@ func laggingError(groups []raftid.GroupID) error {
 
 // awaitCaughtUp makes the result independent of when probes arrive.
 func (m *Monitor) awaitCaughtUp(ctx context.Context, interval time.Duration) {
-	var logged time.Time
+	logged := time.Now().Add(interval - remindEvery) // most starts need no message
 	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(interval):
-		}
 		err := m.CheckCaughtUp(ctx)
-		switch {
-		case ctx.Err() != nil:
-			return
-		case err == nil:
-			m.cfg.Logger.Info("local replicas have caught up")
-			return
-		case time.Since(logged) >= remindEvery:
+		if err == nil {
+			break
+		}
+		if ctx.Err() == nil && time.Since(logged) >= remindEvery {
 			logged = time.Now()
 			m.cfg.Logger.Info("not ready until local replicas have caught up", zap.Error(err))
+		}
+		if task.Sleep(ctx, interval) != nil {
+			return
+		}
+	}
+	m.cfg.Logger.Info("local replicas have caught up")
+	m.awaitCopies(ctx, interval)
+}
+
+// awaitCopies waits until a learner member, which has no voters to wait for, has the regions that it is to receive.
+func (m *Monitor) awaitCopies(ctx context.Context, interval time.Duration) {
+	for m.cfg.Local.IsLearner() {
+		target, err := m.catchUpTarget(ctx)
+		if err != nil {
+			m.cfg.Logger.Debug("failed to get a read point for the local learners", zap.Error(err))
+		} else if m.cfg.Local.HasCopies(target) {
+			m.index.copied.Store(true)
+			return
+		}
+		if task.Sleep(ctx, interval) != nil {
+			return
 		}
 	}
 }

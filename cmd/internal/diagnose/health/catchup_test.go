@@ -18,12 +18,14 @@ import (
 // laggard is store 1 of three, with a voter of region 7.
 type laggard struct {
 	peercall.Network
-	newest, applied pdpb.Cut
-	region          pdpb.Descriptor
-	alone           bool
+	newest, applied  pdpb.Cut
+	region           pdpb.Descriptor
+	alone            bool
+	down             raftid.StoreID
+	learner, copying bool
 }
 
-func (l *laggard) Alive(s raftid.StoreID) bool { return s == 1 || !l.alone }
+func (l *laggard) Alive(s raftid.StoreID) bool { return s == 1 || !l.alone && s != l.down }
 
 func (*laggard) HandleCall(transport.Method, func(context.Context, raftid.StoreID, []byte, func([]byte, error))) {
 }
@@ -43,12 +45,20 @@ func (l *laggard) monitor() *Monitor {
 }
 
 func (l *laggard) Regions() []pdpb.Descriptor                  { return []pdpb.Descriptor{l.region} }
-func (*laggard) Samples(func(Sample) bool)                     {}
+func (l *laggard) IsLearner() bool                             { return l.learner }
+func (l *laggard) HasCopies(cut pdpb.Cut) bool                 { return l.applied >= cut }
+func (*laggard) LeaderIndex() uint64                           { return 1000 }
 func (*laggard) Alarmed() bool                                 { return false }
 func (l *laggard) ReadPoint(context.Context) (pdpb.Cut, error) { return l.newest, nil }
 
+func (l *laggard) Samples(yield func(Sample) bool) {
+	if l.copying {
+		yield(Sample{Region: 7, HasLeader: true, Unopened: true, ReceivingSnapshot: true})
+	}
+}
+
 func (l *laggard) Lagging(cut pdpb.Cut) []raftid.GroupID {
-	if l.applied < cut {
+	if l.applied < cut && !l.learner {
 		return []raftid.GroupID{l.region.ID}
 	}
 	return nil
@@ -89,6 +99,51 @@ func TestCatchUpSkipsRegionWithoutQuorum(t *testing.T) {
 			time.Sleep(time.Minute)
 			if err := m.CheckCaughtUp(t.Context()); (err == nil) != alone {
 				t.Errorf("peers down: %v; got %v", alone, err)
+			}
+		})
+	}
+}
+
+// Store 2 leads, and has committed nothing in its term because store 3 is down and this one needs a copy.
+func TestCatchUpWaitsForTheCopyThatAQuorumNeeds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := &laggard{newest: 100, copying: true, down: 3}
+		m := l.monitor()
+		go m.Run(t.Context())
+		time.Sleep(time.Minute)
+		if problems := m.Report().Problems; len(problems) == 0 || problems[0].Kind != NoLeader {
+			t.Fatalf("the problems are %v; want a leader that commits nothing", problems)
+		}
+		if m.CheckCaughtUp(t.Context()) == nil {
+			t.Error("ready before the copy has arrived")
+		}
+	})
+}
+
+func TestIndexIsHeldUntilTheRegionsHaveCaughtUp(t *testing.T) {
+	for _, learner := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			l := &laggard{newest: 100, learner: learner}
+			m := l.monitor()
+			m.HoldIndex(400)
+			// The monitor runs only between the changes of l.
+			after := func(d time.Duration) uint64 {
+				ctx, cancel := context.WithTimeout(t.Context(), d)
+				defer cancel()
+				m.Run(ctx)
+				return m.ShownIndex(5000)
+			}
+			if got := after(time.Minute); got != 400 {
+				t.Errorf("learner %v: while nothing arrives, the index is %d", learner, got)
+			}
+			l.copying = true
+			first := after(10 * time.Second)
+			if second := after(time.Hour); first <= 400 || second <= first || second >= 1000 {
+				t.Errorf("learner %v: during a copy, the index is %d and then %d", learner, first, second)
+			}
+			l.copying, l.applied = false, 100
+			if got := after(time.Second); got != 5000 {
+				t.Errorf("learner %v: after the copy, the index is %d", learner, got)
 			}
 		})
 	}

@@ -42,6 +42,7 @@ type Config struct {
 type Monitor struct {
 	cfg     Config
 	catchUp catchUp
+	index   shownIndex
 
 	mu      sync.Mutex
 	notices map[raftid.StoreID]*notice // this store's included
@@ -127,6 +128,7 @@ func (m *Monitor) Run(ctx context.Context) {
 		// Ticks are counted instead of time, so a suspended process does not find all its replicas stalled.
 		local := m.update(t.observe(m.cfg.Local.Samples, interval))
 		m.catchUp.samples.Add(1)
+		m.advanceIndex()
 		log.note(m.Report(), time.Now())
 		if len(local) > 0 || announced {
 			m.announce(ctx, local, interval)

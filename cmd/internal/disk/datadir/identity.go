@@ -11,6 +11,7 @@ import (
 
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
+	"braid/raftstore/standing"
 )
 
 // Identity says whose data a directory holds, so that a store is never started on another's.
@@ -47,6 +48,8 @@ type Identity struct {
 	Table *pdpb.Cluster `json:"-"`
 	// Runs are the latest starts on this directory, oldest first.
 	Runs []Run `json:"runs,omitempty"`
+	// History tells crashes from planned restarts. Releases before 0.8 drop it.
+	History standing.History `json:"history,omitzero"`
 	// Started holds the other members that are known to have started (N0), with their latest run if it is known.
 	Started map[raftid.StoreID]Run `json:"started,omitempty"`
 	// RemovedNames has the names of the members that this one has seen removed. The table keeps only their ids.

@@ -1,8 +1,8 @@
 // Package diskwatch detects a stalled disk, and data that was deleted while in use.
 //
 // Raft heartbeats need no disk, so a node whose disk hangs would keep its leaderships and stop the
-// cluster. While Monitor.Err is set, the node reports that it is not ready, and while Monitor.Withdrawn
-// its peers treat it as down. It rejoins as soon as the operation completes.
+// cluster. While Monitor.Err is set, the node reports that it is not ready, and Monitor.Facts decide
+// whether its peers treat it as down. It rejoins as soon as the operation completes.
 package diskwatch
 
 import (
@@ -38,7 +38,7 @@ type Monitor struct {
 	log        *zap.Logger
 
 	slowUntil atomic.Int64
-	needed    atomic.Bool // the healthy peers are no majority
+	peers     atomic.Pointer[peerDisks]
 
 	// Owned by the caller of Poll.
 	logged     time.Duration // the wait last logged, or zero

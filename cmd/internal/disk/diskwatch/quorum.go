@@ -1,13 +1,16 @@
 package diskwatch
 
-import "time"
+import (
+	"time"
 
-const (
-	// slowFor is how long a slow operation keeps a disk from counting as healthy.
-	slowFor = 10 * time.Second
-	// hungAfter is the wait after which a node withdraws whatever its peers do.
-	hungAfter = 30 * time.Second
+	"braid/raftstore/standing"
 )
+
+// slowFor is how long a slow operation keeps a disk from counting as healthy.
+const slowFor = 10 * time.Second
+
+// peerDisks is what SetPeers has recorded.
+type peerDisks struct{ healthy, voters int }
 
 // Slow reports whether an operation is slow or recently was. now is monotonic from any origin. Call it regularly.
 // Any goroutine.
@@ -19,11 +22,14 @@ func (m *Monitor) Slow(now time.Duration) bool {
 }
 
 // SetPeers records how many of the voting members respond and are not Slow. Any goroutine.
-func (m *Monitor) SetPeers(healthy, voters int) { m.needed.Store(healthy <= voters/2) }
+func (m *Monitor) SetPeers(healthy, voters int) { m.peers.Store(&peerDisks{healthy, voters}) }
 
-// Withdrawn reports whether peers should treat this node as down. That helps only if a majority can go on without
-// it. If shared storage slows all nodes, it would turn slow writes into elections that cannot finish. Any goroutine.
-func (m *Monitor) Withdrawn() bool {
-	_, wait := m.Longest()
-	return wait >= m.stallAfter && (wait >= hungAfter || !m.needed.Load())
+// Facts returns what decides whether peers should treat this node as down. Any goroutine.
+func (m *Monitor) Facts() standing.Disk {
+	d := standing.Disk{StallAfter: m.stallAfter, Gone: m.Gone() != nil}
+	_, d.Wait = m.Longest()
+	if p := m.peers.Load(); p != nil {
+		d.Healthy, d.Voters = p.healthy, p.voters
+	}
+	return d
 }

@@ -7,7 +7,7 @@ import (
 	"go.uber.org/zap"
 )
 
-func TestWithdrawn(t *testing.T) {
+func TestStalledDiskIsDownIfOthersCanGoOn(t *testing.T) {
 	var wait time.Duration
 	m := New(time.Second, zap.NewNop(), Source{Name: "wal", Wait: func() time.Duration { return wait }})
 	for _, c := range []struct {
@@ -15,7 +15,8 @@ func TestWithdrawn(t *testing.T) {
 		want                     bool
 	}{{1, 2, 3, false}, {2, 2, 3, true}, {2, 1, 3, false}, {2, 2, 4, false}, {2, 3, 5, true}, {29, 0, 3, false}, {30, 0, 3, true}} {
 		wait = time.Duration(c.seconds) * time.Second
-		if m.SetPeers(c.healthy, c.voters); m.Withdrawn() != c.want {
+		m.SetPeers(c.healthy, c.voters)
+		if m.Facts().Down() != c.want {
 			t.Errorf("%+v: got %v", c, !c.want)
 		}
 	}

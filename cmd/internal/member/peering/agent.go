@@ -24,6 +24,7 @@ import (
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
+	"braid/raftstore/standing"
 	"braid/raftstore/transport"
 )
 
@@ -206,6 +207,18 @@ func (a *Agent) FinishJoining(ctx context.Context) error {
 		return id
 	})
 	return errors.Join(err, refused)
+}
+
+// RecordStop notes that the run ends as planned, with the index that Status showed last. It follows Close. If it fails,
+// the next start counts as one after a crash, which alone changes nothing.
+func (a *Agent) RecordStop(index uint64) {
+	a.updateMu.Lock()
+	defer a.updateMu.Unlock()
+	id := a.view.Load().id
+	id.History = id.History.Stop(index, standing.Mutants{})
+	if err := datadir.UpdateIdentity(a.cfg.Dir, id); err != nil {
+		a.log.Warn("failed to record a planned stop in the data directory", zap.Error(err))
+	}
 }
 
 // update makes a change of the identity durable, and then acts on it.

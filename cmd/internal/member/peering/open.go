@@ -66,6 +66,7 @@ func (s *Startup) Open(ctx context.Context) (datadir.Identity, error) {
 		s.Flags.Log().Warn("ignoring --single-group: the cluster was converted to multi-group mode; remove the flag")
 	}
 	id.CountStart(rand.Uint64())
+	id.History = id.History.Start(time.Now())
 	return id, datadir.WriteIdentity(dir, id)
 }
 

@@ -8,7 +8,11 @@ import (
 	"go.etcd.io/raft/v3/raftpb"
 
 	"braid/raftstore/raftid"
+	"braid/raftstore/standing"
 )
+
+// The waits of package standing, in election timeouts.
+const blockedTimeouts, doublingsMax = 3, 6
 
 // sickGroup is three replicas, of which 1 leads at first and has proposed an entry.
 type sickGroup struct {
@@ -85,7 +89,7 @@ func TestLateCommitAloneMovesNoLeader(t *testing.T) {
 	}
 }
 
-func TestUnfitLeaderStepsDownOnlyIfLate(t *testing.T) {
+func TestLastChoiceStepsDownOnlyIfLate(t *testing.T) {
 	for _, late := range []bool{false, true} {
 		s := newSickGroup(t, 1, false)
 		if late {
@@ -114,23 +118,55 @@ func TestStepDownsComeToRestIfAllAreBlocked(t *testing.T) {
 	}
 }
 
-func TestUnfitReplicaLeadsOnlyIfNoOtherCan(t *testing.T) {
+// standingsOf gives the stores that it lists a standing other than normal.
+type standingsOf map[raftid.StoreID]standing.Standing
+
+func (s standingsOf) Standing(store raftid.StoreID) standing.Standing { return s[store] }
+func (standingsOf) FollowsOrder(raftid.StoreID) bool                  { return true }
+
+// setStandings tells all replicas the same.
+func (s *sickGroup) setStandings(standings standingsOf) {
+	for id, n := range s.nodes {
+		if n.g != nil {
+			n.g.cfg.Standings = standings
+			n.g.cfg.Unfit = func() bool { return standings[raftid.StoreID(id)] == standing.LastChoice }
+			n.g.cfg.Alive = func(store raftid.StoreID) bool { return standings[store] != standing.Down }
+		}
+	}
+}
+
+func TestLastChoiceLeadsOnlyIfNoOtherCanAndThenAtOnce(t *testing.T) {
 	for seed := range uint64(20) {
 		for _, aloneCurrent := range []bool{false, true} {
+			last, other := 2+seed%2, 3-seed%2
 			s := newSickGroup(t, seed, false)
-			s.nodes[2].g.cfg.Unfit = func() bool { return true }
-			s.cut[3] = aloneCurrent
+			s.cut[other] = aloneCurrent
 			s.nodes[1].turn()
 			s.settle()
-			s.runLines("heal 3", "crash 1")
-			want := uint64(3)
+			s.cut[other] = false
+			s.runLines("crash 1")
+			s.setStandings(standingsOf{1: standing.Down, raftid.StoreID(last): standing.LastChoice})
+			s.nodes[2].in.Down, s.nodes[3].in.Down = []raftid.StoreID{1}, []raftid.StoreID{1}
+			want := other
 			if aloneCurrent {
-				want = 2
+				want = last
 			}
-			s.pass(abstainTimeouts + 5)
+			s.pass(1)
 			if got := s.workingLeader(); got != want {
-				t.Errorf("seed %d: replica %d leads, want %d", seed, got, want)
+				t.Errorf("seed %d: replica %d leads after one election timeout, want %d", seed, got, want)
 			}
+		}
+	}
+}
+
+func TestLeaderStaysIfTheOthersCanElectNobody(t *testing.T) {
+	for _, blocked := range []bool{false, true} {
+		s := newSickGroup(t, 1, blocked, 1)
+		s.runLines("crash 3")
+		s.setStandings(standingsOf{1: standing.LastChoice, 3: standing.Down})
+		s.pass(30)
+		if g := s.nodes[1].g; g.state != raft.StateLeader || s.stepDowns > 0 {
+			t.Errorf("blocked %v: replica 1 is %v after %d step-downs", blocked, g.state, s.stepDowns)
 		}
 	}
 }
@@ -146,8 +182,8 @@ func TestVotersKeepUp(t *testing.T) {
 		{"all are current", false, nil, 200, true},
 		{"one is far away", false, []uint64{3}, distantLagMax, true},
 		{"one catches up", false, []uint64{3}, distantLagMax + 1, false},
-		{"one is down", true, []uint64{3}, 200, true},
-		{"no quorum is current", true, []uint64{2, 3}, keepUpLagMax + 1, false},
+		{"one is down", true, []uint64{3}, 1, false},
+		{"no quorum is current", false, []uint64{2, 3}, keepUpLagMax + 1, false},
 	} {
 		e := electedEnv(t, 1)
 		leader := e.nodes[1]

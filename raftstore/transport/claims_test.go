@@ -1,0 +1,55 @@
+package transport
+
+import (
+	"context"
+	"io"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"braid/raftstore/raftid"
+	"braid/raftstore/standing"
+)
+
+// The third store reports no claim, like one of 0.7.
+func TestProbesCarryClaims(t *testing.T) {
+	var claim atomic.Pointer[standing.Claim]
+	claim.Store(&standing.Claim{CatchingUp: true, ElectionTimeout: 3 * time.Second, Index: 70})
+	nodes := cluster(t, 3, nil, func(i int, tr *Transport) {
+		if i == 1 {
+			tr.ReportClaim(func() standing.Claim { return *claim.Load() })
+		}
+	})
+	a, b, old := nodes[0], nodes[1].cfg.Self, nodes[2].cfg.Self
+	eventually(t, "a store that catches up", func() bool { return a.Standing(b) == standing.CatchingUp && a.Standing(old) == standing.Normal })
+	if timeout := a.Paths()[b].ElectionTimeout; timeout != 3*time.Second || a.HighestIndex() != 70 || !a.FollowsOrder(b) || a.FollowsOrder(old) {
+		t.Errorf("the election timeout is %v and the index %d; the order is followed by %v and %v", timeout, a.HighestIndex(), a.FollowsOrder(b), a.FollowsOrder(old))
+	}
+	claim.Store(&standing.Claim{Declared: true, ElectionTimeout: time.Second, Index: 60})
+	eventually(t, "a last choice, also in the probe's own flag", func() bool {
+		return a.Standing(b) == standing.LastChoice && a.peer(b).claim.impaired.Load()
+	})
+	if a.HighestIndex() != 70 {
+		t.Errorf("the highest index has fallen to %d", a.HighestIndex())
+	}
+}
+
+func TestSnapshotsCountAsTrafficAtBothEnds(t *testing.T) {
+	const size = 1 << 20
+	nodes := cluster(t, 2, nil, func(_ int, tr *Transport) {
+		tr.HandleSnapshot(func(_ context.Context, _ raftid.StoreID, _ raftid.GroupID, _ []byte, r io.Reader) error {
+			_, err := io.Copy(io.Discard, r)
+			return err
+		})
+	})
+	from, to := nodes[0], nodes[1]
+	eventually(t, "a connection", func() bool { return from.Alive(to.cfg.Self) })
+	err := from.SendSnapshot(t.Context(), to.cfg.Self, 1, []byte{1}, func(w io.Writer) error {
+		_, err := w.Write(make([]byte, size))
+		return err
+	})
+	sent, received := from.Paths()[to.cfg.Self].SentBytes, to.Paths()[from.cfg.Self].ReceivedBytes
+	if err != nil || sent < size || received < size {
+		t.Errorf("%d bytes count as sent and %d as received; %v", sent, received, err)
+	}
+}
