@@ -103,6 +103,8 @@ type aim struct {
 
 	// overload, unless zero, is the number of regions at the start of an overload scenario; see overload.go.
 	overload int
+	// schedule, unless nil, makes it a health scenario; see health.go.
+	schedule func(*healthRun)
 	// rate, unless zero, makes its clients one tenant with so many writes a second; see tenant.go.
 	rate int
 }
@@ -132,7 +134,7 @@ func elastic(f func(*aim)) aim {
 }
 
 // aimNames are the aims in the order in which seeds use them.
-var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"}, aheadAims, earlyAims, recoveryAims, []string{"leaseoutage", "leaseinherit", "unknown", "elections", "filters"}, overloadAims)
+var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"}, aheadAims, earlyAims, recoveryAims, []string{"leaseoutage", "leaseinherit", "unknown", "elections", "filters"}, overloadAims, healthAims)
 
 // memberAims change members and move replicas.
 var memberAims = []string{"convert", "convertcrash", "convertsnap", "members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers", "replicas"}
@@ -449,6 +451,14 @@ var aims = map[string]aim{
 	"overloadthree":  overloaded(1, 3),
 	"overloadquorum": overloaded(7, 7),
 	"overloadrate":   throttled(),
+	// Stores that judge their health, over narrow links; see healthfaults.go.
+	"healthfailover": judged(secondFailure, 3, 3),
+	"healthcopy":     judged(quorumWaitsForCopies, 5, 5),
+	"healthequal":    judged(plannedWork, 5, 3, 5, 5),
+	"healthrolling":  judged(rollingScript, 5, 3, 5),
+	"healthfaults":   judged(mixedFaults, 3, 3, 3, 5, 6),
+	"healthwatch":    judged(saturation, 3, 6),
+	"healthrest":     judged(faultsThenRest, 3, 3, 5),
 	// Routed requests whose responses are lost, or whose leaders change, so that their outcome is unknown.
 	"unknown": vary(func(a *aim) {
 		a.routed, a.ops, a.stores, a.loss, a.transfer, a.crash = 300, 30, []int{3, 5}, 20, 100, 40

@@ -15,7 +15,7 @@ import (
 // only through errands. The world sorts those, and resumes one goroutine at a time, so the Go scheduler decides nothing.
 
 // routerStep is how much of the routers' time passes in a step. It makes an election timeout about a second, which the
-// region client's constants assume. In an overload scenario, their time is the world's instead.
+// region client's constants assume. In an overload or health scenario, their time is the world's instead.
 const routerStep = 20 * time.Millisecond
 
 // bubble is what the world shares with the routers' goroutines.
@@ -86,7 +86,7 @@ func await[T any](ctx context.Context, f *frontend, e *errand, start func(done f
 // descheduled is how long a goroutine waits for a processor. Overload scenarios model that in cpu.go.
 func (w *World) descheduled() time.Duration {
 	switch {
-	case w.calm || w.overload != nil || !w.chance(4):
+	case w.calm || w.aim.productTimers() || !w.chance(4):
 		return 0
 	case !w.quiet && w.chance(25):
 		return time.Duration(w.rng.IntN(60)) * time.Millisecond

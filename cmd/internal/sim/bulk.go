@@ -33,7 +33,7 @@ var bulkMutants = []Mutant{
 
 // regionLevel is what replicas take for the cluster's level. Other aims keep the paths of level 1 covered.
 func (a *aim) regionLevel() pdpb.Level {
-	if a.bulk || a.overload > 0 {
+	if a.bulk || a.productTimers() {
 		return pdpb.LevelMembership
 	}
 	return pdpb.LevelStatic

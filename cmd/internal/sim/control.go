@@ -63,7 +63,7 @@ func (s *store) alive(id raftid.StoreID) bool { return id == s.id || s.control.h
 func (s *store) detectFailures() {
 	w := s.w
 	for _, o := range w.stores {
-		if o == s || !w.chance(4) {
+		if o == s || !s.notices(o) {
 			continue
 		}
 		var life uint64
@@ -83,6 +83,14 @@ func (s *store) detectFailures() {
 		}
 		s.control.heard[o.i] = life
 	}
+}
+
+// notices reports whether the failure detector learns the state of a peer in this tick.
+func (s *store) notices(peer *store) bool {
+	if h := s.w.health; h != nil {
+		return h.nodes[s.i].notices(peer)
+	}
+	return s.w.chance(4)
 }
 
 func (s *store) peerDown(peer raftid.StoreID) {

@@ -84,18 +84,25 @@ const earlyLagMax = 16
 // The leader's log began at first before the turn.
 func (g *group) checkVotersKeepUp(first uint64) {
 	w, st := g.s.w, g.g.Status()
-	current := 0
+	if w.mut.uncheckedEarlyParts {
+		return
+	}
+	current, heirs, quorum := 0, 0, len(st.Voters)/2+1
 	for _, voter := range st.Voters {
 		longest := w.check.longestLog[replicaKey{g.id, raftid.ReplicaID(voter)}]
 		if longest+earlyLagMax >= st.Last {
 			current++
 		}
-		if store, _ := g.g.StoreOf(raftid.ReplicaID(voter)); longest+1 < first && (!w.aim.control || g.s.alive(store)) {
-			w.fail("Y1: region %d offers entry %d early, while its live voter %d needs a snapshot", g.id, st.Last, voter)
+		store, _ := g.g.StoreOf(raftid.ReplicaID(voter))
+		if store != g.s.id && longest+1 >= first && (!w.aim.control || g.s.alive(store)) {
+			heirs++
 		}
 	}
-	if current <= len(st.Voters)/2 {
+	if current < quorum {
 		w.fail("Y1: region %d offers entry %d early, and only %d of %d voters are near it", g.id, st.Last, current, len(st.Voters))
+	}
+	if heirs < quorum && quorum < len(st.Voters) {
+		w.fail("Y1: region %d offers entry %d early, and only %d followers of %d voters are up and need no snapshot", g.id, st.Last, heirs, len(st.Voters))
 	}
 }
 

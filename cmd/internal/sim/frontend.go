@@ -45,7 +45,7 @@ func newFrontend(s *store) *frontend {
 		RequestTimeout: requestTimeout * time.Duration(max(1, w.aim.patience)),
 		RetryMin:       2 * routerStep, RetryMax: 16 * routerStep, Jitter: w.jitter, Level: w.aim.routerLevel, Mutants: w.mut.router,
 	}
-	if w.aim.overload > 0 {
+	if w.aim.productTimers() {
 		opts.RetryMin, opts.RetryMax = 0, 0 // the defaults
 	}
 	if w.aim.bulk {
@@ -55,7 +55,7 @@ func newFrontend(s *store) *frontend {
 		opts.PageBytes = 1
 	}
 	client := regionclient.New(regionclient.Config{
-		Self: s.id, Local: localReplicas{f.server, f}, Network: f, Regions: f.Regions, Level: opts.Level,
+		Self: s.id, Local: localReplicas{f.server, f}, Network: f, Regions: f.Regions, Level: opts.Level, Unfit: s.avoids,
 		LockTime: opts.RequestTimeout + time.Second, Logger: zap.NewNop(),
 		Go: func(task func(context.Context)) { go task(f.ctx) },
 	})

@@ -21,9 +21,18 @@ func (c *checker) leaveLagging() {
 			st.still = 0
 			continue
 		}
-		if st.still++; st.still > 3*electionSteps {
-			c.endStream(st)
+		st.still++
+		patience := 3 * electionSteps
+		if c.w.health != nil {
+			patience = inSteps(3 * electionTimeout)
 		}
+		if st.still <= patience {
+			continue
+		}
+		if c.w.health != nil && !st.s.Led() {
+			c.w.health.check.endsStream(st.store)
+		}
+		c.endStream(st)
 	}
 }
 

@@ -9,13 +9,16 @@ import (
 	"braid/region"
 )
 
-// Limits are small, except in overload scenarios. With aim.tiny each bounded buffer that drops instead of refusing
+// Limits are small, except in overload and health scenarios. With aim.tiny each bounded buffer that drops instead of refusing
 // overflows all the time, so the run stalls if nobody resends what was dropped.
 
 func (w *World) regionLimits() region.Limits {
 	a := &w.aim
 	if a.overload > 0 {
 		return w.slowLimits()
+	}
+	if a.productTimers() {
+		return region.DefaultLimits
 	}
 	l := region.TinyLimits
 	l.EntryBytesMax, l.QueueBytesMax, l.InflightBytesMax, l.ItemsMax = 1<<10, 1<<16, 1<<14, 64
@@ -54,7 +57,7 @@ func (a *aim) pdLimits() (pd.Limits, order.CutterOptions) {
 }
 
 func (a *aim) clientTimes() order.ClientOptions {
-	if a.overload > 0 {
+	if a.productTimers() {
 		return order.ClientOptions{}
 	}
 	return order.ClientOptions{

@@ -16,6 +16,9 @@ func (s *store) startOracle(regions *host.Config) (err error) {
 	w := s.w
 	options := w.aim.clientTimes()
 	options.Self, options.Session, options.BatchMax, options.Mutants = s.id, s.life<<20, w.aim.batchMax(), w.mut.order
+	if w.health != nil {
+		options.Avoid = s.avoids
+	}
 	s.client = order.NewClient(order.ClientConfig{
 		ClientOptions: options,
 		Net:           simNet{s},

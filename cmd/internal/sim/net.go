@@ -69,6 +69,10 @@ func (w *World) send(p *packet) {
 		w.overload.send(p)
 		return
 	}
+	if w.health != nil {
+		w.health.net.send(p)
+		return
+	}
 	n := &w.net
 	if p.kind == raftPacket {
 		n.raft++
@@ -143,7 +147,7 @@ func (s *store) post(to *store, f func()) {
 
 // callTimeout ends a call whose request or response was lost.
 func (a *aim) callTimeout() time.Duration {
-	if a.overload > 0 {
+	if a.productTimers() {
 		return operatorMax
 	}
 	return 100 * time.Millisecond

@@ -421,7 +421,7 @@ func (w *World) heal() {
 			return
 		}
 		if round > 60 && round%10 == 0 {
-			if why = w.check.unrest(); why == "" && probes == nil && w.aim.overload == 0 {
+			if why = w.check.unrest(); why == "" && probes == nil && !w.aim.productTimers() {
 				probes, rounds = w.check.probeRouters(), max(rounds, round+healRounds)
 			} else if why == "" {
 				w.check.checkProbes(probes)

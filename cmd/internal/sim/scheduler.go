@@ -27,12 +27,16 @@ func scheduled(f func(*aim)) aim {
 // policy is nil once the cluster is to come to rest, which abandons operators as a new leader of pd does.
 // Sizes are in versions.
 func (w *World) policy() *placement.Policy {
-	if !w.aim.scheduler || w.calm {
+	if !w.aim.scheduler || w.calm || w.cfg.NoPolicies {
 		return nil
 	}
 	p := placement.DefaultPolicy()
 	p.CoreWrites = 0 // the smallest clusters split too, as if their nodes had processors to spare
 	if w.overload != nil {
+		return &p
+	}
+	if w.health != nil {
+		p.Colocate = w.health.colocate
 		return &p
 	}
 	p.Interval, p.RepairAfter, p.Rest, p.SplitBytes, p.LoadFloor = schedulerInterval, 5*schedulerInterval, 5*schedulerInterval, 120, 50
@@ -82,7 +86,7 @@ func (s *store) countOperators(finished []placement.Operator) {
 func (s *store) reporter() *host.Reporter {
 	if s.control.reporter == nil {
 		s.control.reporter = &host.Reporter{Host: s.host, Sizer: blockSizer{s}, Interval: schedulerInterval}
-		if s.w.overload != nil {
+		if s.w.aim.productTimers() {
 			s.control.reporter.Interval = placement.DefaultPolicy().Interval
 		}
 	}
@@ -97,6 +101,10 @@ func (s *store) statistics(req *statspb.StatsRequest) *statspb.StoreStats {
 		if s.i < len(o.gateways) {
 			stats.DeferredWrites = placement.Rates(o.gateways[s.i].queue.TakeDeferred(), s.reporter().Interval)
 		}
+		return stats
+	}
+	if h := s.w.health; h != nil {
+		h.nodes[s.i].report(stats)
 		return stats
 	}
 	if s.w.chance(20) {

@@ -42,9 +42,11 @@ type Config struct {
 	Mutant  string
 	// Aim biases the schedule towards what a rule is about; see aims.
 	Aim string
-	// Harsh adds faults whose mix and extremes the seed draws; see harsh.go. Overload scenarios have none.
+	// Harsh adds faults whose mix and extremes the seed draws; see harsh.go. Overload and health scenarios have none.
 	Harsh bool
-	Trace io.Writer // every event in a line, nil for none
+	// NoPolicies runs a health scenario without standings, early cuts and the scheduler.
+	NoPolicies bool
+	Trace      io.Writer // every event in a line, nil for none
 }
 
 // Result is what a run did.
@@ -87,7 +89,8 @@ type World struct {
 	disaster   disaster
 	outage     pdOutage
 	harsh      harshFaults
-	overload   *overload // nil outside an overload scenario, and while it heals
+	overload   *overload  // nil outside an overload scenario, and while it heals
+	health     *healthRun // likewise
 }
 
 // Run runs one schedule and checks it. Call it in a testing/synctest bubble.
@@ -96,9 +99,12 @@ func Run(cfg Config) Result {
 	defer w.stopRouters()
 	if w.err == nil {
 		w.guard(func() {
-			if w.aim.overload > 0 {
+			switch {
+			case w.aim.overload > 0:
 				w.runOverload()
-			} else {
+			case w.health != nil:
+				w.health.run()
+			default:
 				w.steps(w.cfg.Steps)
 			}
 			w.heal()
@@ -159,8 +165,11 @@ func (w *World) setUp() error {
 		return fmt.Errorf("no aim %q", w.cfg.Aim)
 	}
 	w.harsh.w = w
-	if (w.cfg.Harsh || w.aim.harsh) && w.aim.overload == 0 {
+	if (w.cfg.Harsh || w.aim.harsh) && !w.aim.productTimers() {
 		w.harsh.draw()
+	}
+	if w.aim.schedule != nil {
+		w.health = newHealthRun(w)
 	}
 	w.boot = &pd.Bootstrap{ClusterID: 7, Mode: pdpb.MultiGroup}
 	w.cfg.Steps *= max(1, w.aim.length)

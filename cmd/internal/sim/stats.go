@@ -28,9 +28,11 @@ type Stats struct {
 	Freezes, Merges, Splits, PolicySplits, PolicyTransfers               int
 	Joins, Promotions, Removals, Drains, Moves, LostDisks                int
 	PeerChanges, Destroyed, ShrunkToOne, Conversions, Resizes            int
-	EarlyKept, EarlyDropped, EarlyDecisions, StepDowns                   int
+	EarlyKept, EarlyDropped, EarlyDecisions, StepDowns, Yields           int
 	Disasters, Recoveries, Losses, LossesRefused                         int
 	TransfersRefused, Dropped, PinnedPages                               int
+	// UnservedTicks sums, over the regions of a health scenario, the ticks in which a put was overdue.
+	UnservedTicks int
 	// Slowest is how many steps anything took that had nothing to wait for but others (see progress),
 	// or how many milliseconds an overload took to spread.
 	Slowest int
@@ -52,7 +54,7 @@ func (s *Stats) fields() []*int {
 		&s.Freezes, &s.Merges, &s.Splits, &s.PolicySplits, &s.PolicyTransfers, &s.PolicyMoves, &s.PolicyMerges, &s.Repairs,
 		&s.Joins, &s.Promotions, &s.Removals, &s.Drains, &s.Moves, &s.LostDisks, &s.PeerChanges, &s.Destroyed, &s.ShrunkToOne, &s.Conversions, &s.Resizes,
 		&s.TransfersRefused, &s.Dropped, &s.PinnedPages,
-		&s.EarlyKept, &s.EarlyDropped, &s.EarlyDecisions, &s.StepDowns,
+		&s.EarlyKept, &s.EarlyDropped, &s.EarlyDecisions, &s.StepDowns, &s.Yields, &s.UnservedTicks,
 		&s.Disasters, &s.Recoveries, &s.Losses, &s.LossesRefused,
 	}
 }
@@ -72,7 +74,7 @@ var statNames = strings.Fields(`steps turns delivered lost duplicated
 	| freezes merges splits policy-splits policy-transfers policy-moves policy-merges repairs
 	| joins promotions removals drains replica-moves lost-disks peer-changes destroyed shrunk-to-one conversions resizes
 	| transfers-refused dropped-replicas pinned-pages
-	| early-kept early-dropped early-decisions | step-downs
+	| early-kept early-dropped early-decisions | step-downs yields unserved-ticks
 	| disasters recoveries losses losses-refused`)
 
 // Add adds up.

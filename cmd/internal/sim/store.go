@@ -107,6 +107,9 @@ func (s *store) start() error {
 	w := s.w
 	s.up = true
 	s.life++
+	if w.health != nil {
+		w.health.started(s)
+	}
 	s.timers, s.awaitsPoint = nil, false
 	s.pins = pinState{Table: pin.NewTable(s.id, pinTTL), failing: map[raftid.StoreID]time.Duration{}}
 	s.groups, s.ids = map[raftid.GroupID]*group{}, nil

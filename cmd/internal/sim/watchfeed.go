@@ -39,7 +39,7 @@ func (s *store) openHub() {
 		pageBytes = 64 // pages end within revisions
 	}
 	s.sources = remote.New(remote.Config{
-		Level: level, Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, FilterEvents: 1, Mutants: s.w.mut.sources,
+		Level: level, Self: s.id, Order: env, Network: env, Engine: env, Clock: env, PageBytes: pageBytes, FilterEvents: 1, Mutants: s.w.mut.sources, Unfit: s.avoids,
 		TrackIdle: func(id pdpb.RegionID, applied uint64) bool { return s.client.TrackIdle(id, applied) },
 	})
 	s.hub = watchsvc.New(watchsvc.Options{
@@ -93,12 +93,18 @@ func woken(wake <-chan struct{}) bool {
 // watchEnv implements remote's Order, Network, Engine and Clock for a store.
 type watchEnv struct{ s *store }
 
-func (e watchEnv) Now() time.Duration                         { return e.s.w.now * watchTimeScale }
 func (e watchEnv) Sleep(context.Context, time.Duration) error { return errWouldBlock }
 func (e watchEnv) Mark() pdpb.Mark                            { return e.s.oracle.Mark() }
 func (e watchEnv) Current() mvcc.Revision                     { return e.Mark().Rev }
 func (e watchEnv) Regions() []pdpb.Descriptor                 { return e.directory().Regions }
 func (e watchEnv) RegionsVersion() uint64                     { return e.directory().Version }
+
+func (e watchEnv) Now() time.Duration {
+	if e.s.w.aim.schedule != nil {
+		return e.s.w.now
+	}
+	return e.s.w.now * watchTimeScale
+}
 
 func (e watchEnv) directory() *order.Directory {
 	return cmp.Or(e.s.oracle.Directory(), &order.Directory{})
