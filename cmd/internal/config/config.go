@@ -15,7 +15,6 @@ package config
 import (
 	"cmp"
 	"fmt"
-	"math"
 	"net"
 	"net/url"
 	"reflect"
@@ -307,7 +306,3 @@ func (c *Config) Fields() []zap.Field {
 func (c *Config) AutoCompaction() (autocompact.Policy, error) {
 	return autocompact.Parse(c.AutoCompactionMode, c.AutoCompactionRetention)
 }
-
-// KeepAliveTimeoutMax is the largest TCP_USER_TIMEOUT, which gRPC sets to its keepalive timeout. It closes a connection
-// for which the kernel refuses the value.
-const KeepAliveTimeoutMax = math.MaxInt32 * time.Millisecond

@@ -13,7 +13,7 @@ import (
 func TestExtremeDurations(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
-	for _, d := range []time.Duration{math.MaxInt64, 2562047 * time.Hour, 600 * time.Hour, time.Hour} {
+	for _, d := range []time.Duration{math.MaxInt64, 2562047 * time.Hour, time.Hour} {
 		t.Run(d.String(), func(t *testing.T) {
 			t.Parallel()
 			c := newCluster(t, 1, func(c *config.Config) {

@@ -93,7 +93,7 @@ func fromService(c *config.Config) error {
 	}
 	service := &v3discovery.DiscoveryConfig{Token: d.Token, ConfigSpec: clientv3.ConfigSpec{
 		Endpoints: d.Endpoints, DialTimeout: d.DialTimeout, RequestTimeout: d.RequestTimeout,
-		KeepAliveTime: max(d.KeepAliveTime, 0), KeepAliveTimeout: min(max(d.KeepAliveTimeout, 0), config.KeepAliveTimeoutMax),
+		KeepAliveTime: max(d.KeepAliveTime, 0), KeepAliveTimeout: max(d.KeepAliveTimeout, 0),
 		Secure: &clientv3.SecureConfig{
 			Cert: d.Cert, Key: d.Key, Cacert: d.CACert, ServerName: d.ServerName,
 			InsecureTransport: !d.RequireTLS, InsecureSkipVerify: d.SkipTLSVerify,
