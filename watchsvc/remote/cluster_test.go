@@ -51,6 +51,7 @@ type store struct {
 	directory mvcc.Revision
 	stored    map[byte]mvcc.Revision // how much of each key's history the engine has
 	due       time.Duration
+	down      bool // according to the failure detector
 	silent    bool // drops polls
 	released  bool // lacks rpcid.WatchLookup
 	unaware   bool // ignores the options of polls that are newer than release 0.6
@@ -84,13 +85,13 @@ func newClusterOf(stores int, cfg Config, hub watchsvc.Options) *cluster {
 	return c
 }
 
-func (c *cluster) Current() mvcc.Revision     { return mvcc.Revision(len(c.log) - 1) }
-func (c *cluster) Mark() pdpb.Mark            { return pdpb.Mark{Rev: c.Current()} }
-func (c *cluster) WantRevision(mvcc.Revision) {}
-func (c *cluster) Alive(raftid.StoreID) bool  { return true }
-func (c *cluster) Now() time.Duration         { return c.now }
-func (s *store) Regions() []pdpb.Descriptor   { return s.log[s.directory].regions }
-func (s *store) RegionsVersion() uint64       { return uint64(s.directory) }
+func (c *cluster) Current() mvcc.Revision       { return mvcc.Revision(len(c.log) - 1) }
+func (c *cluster) Mark() pdpb.Mark              { return pdpb.Mark{Rev: c.Current()} }
+func (c *cluster) WantRevision(mvcc.Revision)   {}
+func (c *cluster) Alive(id raftid.StoreID) bool { return !c.stores[id-1].down }
+func (c *cluster) Now() time.Duration           { return c.now }
+func (s *store) Regions() []pdpb.Descriptor     { return s.log[s.directory].regions }
+func (s *store) RegionsVersion() uint64         { return uint64(s.directory) }
 
 func (c *cluster) Sleep(_ context.Context, d time.Duration) error {
 	c.now += d

@@ -165,13 +165,26 @@ func TestFailOver(t *testing.T) {
 	}
 }
 
-// An idle region's new source has no event to send, and must still say that there is a leader.
-func TestIdleRegionIsLedAfterFailOver(t *testing.T) {
+func TestSlowSourcesAreNoLossOfLeader(t *testing.T) {
 	w, source, spare := watchRemotely()
-	source.silent = true
-	for end := w.now + 2*pollIdle + pollSlack; w.service.segments[0].Led() && w.now < end; {
-		w.run(pollRetry)
+	source.silent, spare.silent = true, true
+	for end := w.now + time.Minute; w.now < end; w.run(pollRetry) {
+		if !w.service.segments[0].Led() {
+			t.Fatalf("at %v, the region counts as having no leader", w.now)
+		}
 	}
+}
+
+// An idle region's new source has no event to send, and must still say that there is a leader.
+func TestRegionWithoutQuorumIsLedAgainAfterFailOver(t *testing.T) {
+	w, source, spare := watchRemotely()
+	source.down, spare.silent = true, true // there are two voters
+	for end := w.now + 2*pollIdle + pollSlack; w.service.segments[0].Led(); w.run(pollRetry) {
+		if w.now >= end {
+			t.Fatal("a region without a quorum counts as having a leader")
+		}
+	}
+	spare.silent = false
 	w.expect(t, pollUrgent+3*pollRetry, spare)
 	if !w.service.segments[0].Led() {
 		t.Error("the region still counts as having no leader")
