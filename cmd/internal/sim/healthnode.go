@@ -40,8 +40,8 @@ type healthNode struct {
 	yield      placement.Yield
 
 	caughtUp bool
-	target   pdpb.Cut
-	targetAt time.Duration
+	catchUp  standing.CatchUp
+	asking   bool // for a read point
 	index    standing.Index
 	held     bool // index is set
 }
@@ -52,6 +52,7 @@ func (h *healthRun) wallClock() time.Time { return time.Unix(0, 0).Add(h.w.now) 
 func (h *healthRun) started(s *store) {
 	n := &h.nodes[s.i]
 	*n = healthNode{h: h, s: s, history: n.history.Start(h.wallClock()), origin: h.w.now, carried: h.net.carried}
+	n.catchUp.TargetFor = targetFor
 	cfg := standing.Config{Rest: placement.DefaultPolicy().Rest, ElectionTimeout: electionTimeout, Mutants: h.w.mut.raft.Standing}
 	n.judge = standing.NewJudge(cfg, n.history, h.wallClock())
 }
@@ -205,21 +206,35 @@ func (n *healthNode) checkCaughtUp() {
 	if leader := n.h.leaderOf(raftid.PDGroup); !n.held && leader != nil {
 		n.index, n.held = standing.NewIndex(n.history.Index, leader.g.Status().Committed, w.mut.raft.Standing), true
 	}
-	if n.targetAt == 0 || w.now-n.targetAt >= targetFor {
-		life := s.life
-		n.target, n.targetAt = 0, w.now
-		s.oracle.ReadPointFunc(func(p pdpb.ReadPoint, err error) {
-			if err == nil && s.up && s.life == life {
-				n.target = p.Cut
-				s.oracle.WantMark(p.Cut)
-			}
-		})
+	target, ok := n.catchUp.Target(w.now)
+	if !ok {
+		n.askForTarget()
+		return
 	}
-	pdLags := w.pd.HasRole(s.id, pdpb.Voter) && (s.member() == nil || s.member().Status().Mark.Cut < n.target)
-	if n.target > 0 && !pdLags && len(health.LaggingRegions(s.id, dir.Regions, s.host, n.target)) == 0 {
-		w.event("s%d has caught up", s.i)
-		n.caughtUp = true
+	cut := pdpb.Cut(target)
+	pdLags := w.pd.HasRole(s.id, pdpb.Voter) && (s.member() == nil || s.member().Status().Mark.Cut < cut)
+	if !pdLags && len(health.LaggingRegions(s.id, dir.Regions, s.host, cut)) == 0 {
+		w.event("s%d has reached cut %d", s.i, cut)
+		n.caughtUp = n.catchUp.Reached(target)
 	}
+}
+
+func (n *healthNode) askForTarget() {
+	if n.asking {
+		return
+	}
+	s, life := n.s, n.s.life
+	n.asking = true
+	s.oracle.ReadPointFunc(func(p pdpb.ReadPoint, err error) {
+		if !s.up || s.life != life {
+			return
+		}
+		n.asking = false
+		if err == nil {
+			n.catchUp.Aim(uint64(p.Cut), s.w.now)
+			s.oracle.WantMark(p.Cut)
+		}
+	})
 }
 
 // shownIndex is the Raft index in the Status of a store with a replica of PD.

@@ -14,6 +14,7 @@ import (
 	"braid/cmd/internal/task"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
+	"braid/raftstore/standing"
 )
 
 const (
@@ -22,15 +23,14 @@ const (
 	catchUpPoll = 20 * time.Millisecond
 )
 
-// catchUp is a store's progress from its start until its voters have applied a recent cut. It is not checked again
-// afterwards: under overload, all members could lag and leave their load balancer together.
+// catchUp is a store's progress from its start until its voters have applied what it missed.
 type catchUp struct {
 	done    atomic.Bool
 	samples atomic.Int64 // taken by the Monitor
+	origin  time.Time
 
-	mu     sync.Mutex
-	target pdpb.Cut
-	taken  time.Time // when target was confirmed
+	mu sync.Mutex
+	standing.CatchUp
 }
 
 // CaughtUp reports whether a check has succeeded. It does not block.
@@ -38,40 +38,43 @@ func (m *Monitor) CaughtUp() bool { return m.catchUp.done.Load() }
 
 // CheckCaughtUp fails until the store's voters have caught up once, and then costs nothing.
 func (m *Monitor) CheckCaughtUp(ctx context.Context) error {
-	if m.catchUp.done.Load() {
-		return nil
-	}
-	target, err := m.catchUpTarget(ctx)
-	if err != nil {
-		return err
-	}
+	c := &m.catchUp
 	deadline := time.Now().Add(catchUpWait)
-	for {
+	for !c.done.Load() {
+		target, err := m.catchUpTarget(ctx)
+		if err != nil {
+			return err
+		}
 		lagging := m.lagging(target)
 		if len(lagging) == 0 {
-			m.catchUp.done.Store(true)
-			return nil
+			c.noteReached(target)
+			continue
 		}
 		if time.Now().After(deadline) {
 			return laggingError(lagging)
 		}
-		select {
-		case <-ctx.Done():
-			return ctx.Err()
-		case <-time.After(catchUpPoll):
+		if err := task.Sleep(ctx, catchUpPoll); err != nil {
+			return err
 		}
+	}
+	return nil
+}
+
+func (c *catchUp) noteReached(cut pdpb.Cut) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.Reached(uint64(cut)) {
+		c.done.Store(true)
 	}
 }
 
-// catchUpTarget keeps a cut for a while, so that a busy follower can reach it. It then takes a new one, because much
-// log may have accumulated behind a snapshot.
 func (m *Monitor) catchUpTarget(ctx context.Context) (pdpb.Cut, error) {
 	c := &m.catchUp
 	c.mu.Lock()
-	target, taken := c.target, c.taken
+	kept, ok := c.Target(time.Since(c.origin))
 	c.mu.Unlock()
-	if time.Since(taken) < m.cfg.Limits.Leaderless {
-		return target, nil
+	if ok {
+		return pdpb.Cut(kept), nil
 	}
 	target, err := m.cfg.Local.ReadPoint(ctx)
 	if err != nil {
@@ -79,7 +82,7 @@ func (m *Monitor) catchUpTarget(ctx context.Context) (pdpb.Cut, error) {
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.target, c.taken = target, time.Now()
+	c.Aim(uint64(target), time.Since(c.origin))
 	return target, nil
 }
 

@@ -76,8 +76,9 @@ func TestCatchUp(t *testing.T) {
 		}{
 			{"behind at the start", 0, 100, 10, false},
 			{"at a target that is a minute old", time.Minute, 900, 100, false},
-			{"at a recent target", time.Second, 910, 900, true},
-			{"behind again", time.Minute, 2000, 900, true},
+			{"at a recent target, by a snapshot", time.Second, 910, 900, false},
+			{"at the next one too", time.Second, 920, 910, true},
+			{"behind again", time.Minute, 2000, 910, true},
 		} {
 			time.Sleep(step.after)
 			l.newest, l.applied = step.newest, step.applied

@@ -59,6 +59,7 @@ type notice struct {
 // New returns a Monitor. Until Run, it knows nothing about the local replicas.
 func New(cfg Config) *Monitor {
 	m := &Monitor{cfg: cfg, notices: map[raftid.StoreID]*notice{}, corrupt: map[pdpb.RegionID]string{}}
+	m.catchUp.origin, m.catchUp.TargetFor = time.Now(), cfg.Limits.Leaderless
 	gauge := func(name, help string, value func(*Report) int) {
 		cfg.Registry.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: name, Help: help},
 			func() float64 { return float64(value(m.Report())) }))
