@@ -548,6 +548,7 @@ func (g *Group) step(m *raftpb.Message) {
 	case raftpb.MsgHeartbeat:
 		g.leaderSilence = 0
 		g.heartbeats++
+		g.heir.ignored = nil
 		g.checkRegression(m)
 	case raftpb.MsgPreVote:
 		if g.asleep && g.state == raft.StateFollower && g.lead != raft.None && g.lead != m.GetFrom() {
@@ -555,6 +556,7 @@ func (g *Group) step(m *raftpb.Message) {
 			g.sendCommitted(raftid.ReplicaID(g.lead))
 		}
 		g.refill.askCandidate(g, m)
+		g.heir.notePreVote(g, m)
 	case raftpb.MsgVoteResp:
 		if m.GetReject() {
 			g.heir.voteRefused(g, m.GetFrom(), m.GetTerm())

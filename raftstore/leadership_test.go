@@ -159,6 +159,25 @@ func TestLastChoiceLeadsOnlyIfNoOtherCanAndThenAtOnce(t *testing.T) {
 	}
 }
 
+func TestLastChoiceDoesNotWinByNoticingLast(t *testing.T) {
+	for seed := range uint64(20) {
+		last, other := 2+seed%2, 3-seed%2
+		s := newSickGroup(t, seed, false)
+		s.nodes[1].turn()
+		s.settle()
+		s.runLines("crash 1")
+		s.setStandings(standingsOf{1: standing.Down, raftid.StoreID(last): standing.LastChoice})
+		for _, id := range []uint64{other, last} {
+			s.nodes[id].in.Down = []raftid.StoreID{1}
+			s.nodes[id].turn()
+			s.settle()
+		}
+		if got := s.workingLeader(); got != other {
+			t.Errorf("seed %d: replica %d leads once both have noticed, want %d", seed, got, other)
+		}
+	}
+}
+
 func TestLeaderStaysIfTheOthersCanElectNobody(t *testing.T) {
 	for _, blocked := range []bool{false, true} {
 		s := newSickGroup(t, 1, blocked, 1)
@@ -217,5 +236,25 @@ func TestLateAppendsDoNotPostponeTheElection(t *testing.T) {
 		if g := s.nodes[id].g; g.lead != raft.None || len(late) == 0 {
 			t.Errorf("replica %d follows %d after %d late messages", id, g.lead, len(late))
 		}
+	}
+}
+
+// On a narrow link, responses to heartbeats keep arriving while the first probe is still on its way.
+func TestRepeatedProbeCarriesNoEntries(t *testing.T) {
+	s := newSickGroup(t, 1, false, 1)
+	leader := s.nodes[1]
+	leader.in.Unreachable = []raftid.ReplicaID{2}
+	s.pass(1)
+	s.net = nil
+	response := &raftpb.Message{Type: raftpb.MsgHeartbeatResp.Enum(), From: new(uint64(2)), To: new(uint64(1)), Term: new(leader.g.term)}
+	leader.in.AddMessage(2, response)
+	leader.turn()
+	if len(s.net) != 1 || s.net[0].m.GetType() != raftpb.MsgApp || len(s.net[0].m.GetEntries()) > 0 {
+		t.Fatalf("the leader has sent %v; want one empty append", s.net)
+	}
+	s.loses = nil
+	s.pass(1)
+	if got := s.nodes[2].g.last; got != leader.g.last {
+		t.Errorf("the follower's log ends at %d, and the leader's at %d", got, leader.g.last)
 	}
 }

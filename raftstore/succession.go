@@ -4,6 +4,8 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3"
+	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 
 	"braid/raftstore/raftid"
 )
@@ -38,6 +40,16 @@ type succession struct {
 
 	term    uint64   // of its last candidacy
 	refused []uint64 // replicas that refused it in that term
+
+	// ignored is the first pre-vote since the leader was last heard. Raft drops those while it knows a leader.
+	ignored *raftpb.Message
+}
+
+// notePreVote keeps the request of a replica that may have noticed the loss of the leader first.
+func (s *succession) notePreVote(g *Group, m *raftpb.Message) {
+	if s.ignored == nil && g.state == raft.StateFollower && g.lead != raft.None {
+		s.ignored = proto.CloneOf(m)
+	}
 }
 
 // voteRefused starts the turns again once the candidate cannot win without the stores that are down. Replicas that
@@ -110,10 +122,17 @@ func (s *succession) begin(g *Group, lost raftid.ReplicaID) {
 		return
 	}
 	g.drain()
-	if rank, ok := votersOf(g).Turn(g.cfg.ID, lost); ok {
-		*s = succession{next: rank * g.successionTicks(), left: g.cfg.ElectionTicks, rank: rank, lost: lost, from: g.term}
-		g.succeed(0)
+	rank, ok := votersOf(g).Turn(g.cfg.ID, lost)
+	if !ok {
+		return
 	}
+	ignored := s.ignored
+	*s = succession{next: rank * g.successionTicks(), left: g.cfg.ElectionTicks, rank: rank, lost: lost, from: g.term}
+	// The earlier candidate tries again only after a whole round, so this replica would otherwise overtake it (K9).
+	if rank > 0 && ignored != nil {
+		g.step(ignored)
+	}
+	g.succeed(0)
 }
 
 // succeed campaigns when it is this replica's turn, and again while there is no leader, for an election timeout.

@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 	"testing"
+	"time"
 
 	"braid/raftstore/raftid"
 )
@@ -117,6 +118,20 @@ func TestYield(t *testing.T) {
 	}
 }
 
+func TestWaitForACopyIsNotHeldAgainstTheLeader(t *testing.T) {
+	tenure, vs := &Tenure{ElectionTicks: 10}, votersWith(1, LastChoice, Normal, CatchingUp, Down, Normal)
+	vs[2].NeedsCopy, vs[4].NeedsCopy = true, true
+	firstYield(tenure, vs)
+	vs[2].NeedsCopy = false
+	tenure.Tick(Log{Leading: true, HasLeader: true, Committed: 1, Last: 2}, 1)
+	if got := tenure.Yield(vs, true); got != Stay {
+		t.Errorf("a tick after the copy has arrived, the decision is %v", got)
+	}
+	if got, _ := firstYield(tenure, vs); got != StepDownLastChoice {
+		t.Errorf("long after the copy has arrived, the decision is %v", got)
+	}
+}
+
 func TestJointConfigurationNeedsBothHalvesToYield(t *testing.T) {
 	vs := votersWith(1, LastChoice, Normal, Normal, Down)
 	vs[0].Outgoing, vs[1].Outgoing, vs[3].Outgoing, vs[3].Incoming = true, true, true, false
@@ -140,6 +155,26 @@ func TestOnlyALeaderThatHasSteppedDownAbstains(t *testing.T) {
 	tenure.Tick(Log{}, abstainTimeouts*tenure.ElectionTicks)
 	if tenure.Abstains(vs, true) {
 		t.Error("it abstains although the others have elected nobody")
+	}
+}
+
+func TestCatchUpNeedsTwoTargetsInARow(t *testing.T) {
+	c := CatchUp{TargetFor: 5 * time.Second}
+	c.Aim(10, 0)
+	if c.Reached(10) || c.Reached(10) {
+		t.Error("one target was enough")
+	}
+	c.Aim(20, time.Second)
+	if _, ok := c.Target(6 * time.Second); ok {
+		t.Error("a target does not expire")
+	}
+	c.Aim(30, 6*time.Second)
+	if c.Reached(20) || c.Reached(30) {
+		t.Error("a target that was missed does not count against it")
+	}
+	c.Aim(40, 7*time.Second)
+	if !c.Reached(40) {
+		t.Error("two targets in a row were not enough")
 	}
 }
 

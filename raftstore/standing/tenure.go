@@ -47,6 +47,7 @@ type Tenure struct {
 
 	awaited uint64 // an index that the leader had appended, and has not committed
 	waited  int    // for that commit
+	excused int    // of those ticks, in which the quorum waited for a copy
 	blocked bool   // at some time meanwhile; each new connection passes a ping before it is stuck too
 
 	doublings     int
@@ -66,9 +67,9 @@ func (t *Tenure) Tick(log Log, ticks int) (late bool) {
 	}
 	switch {
 	case !log.Leading:
-		t.awaited, t.waited, t.blocked = 0, 0, false
+		t.awaited, t.waited, t.excused, t.blocked = 0, 0, 0, false
 	case log.Committed >= t.awaited:
-		t.awaited, t.waited, t.blocked = log.Last, 0, false
+		t.awaited, t.waited, t.excused, t.blocked = log.Last, 0, 0, false
 	default:
 		t.waited += ticks
 	}
@@ -82,11 +83,14 @@ func (t *Tenure) Yield(voters Voters, lastChoice bool) Yield {
 	}
 	live := voters.quorum(func(Voter) bool { return true })
 	t.blocked = t.blocked || live && !voters.quorum(func(v Voter) bool { return !v.Blocked })
+	if voters.WaitsForCopy() && !t.Mutants.YieldDuringCopy && !t.Mutants.YieldToNobody {
+		t.excused = t.waited
+	}
 	decision := Stay
 	switch {
 	case t.blocked && t.waited >= blockedTimeouts*t.ElectionTicks<<t.doublings:
 		decision = StepDownBlocked
-	case lastChoice && t.waited >= lateTimeouts*t.ElectionTicks<<t.doublings && t.anotherWouldDoBetter(voters):
+	case lastChoice && t.waited-t.excused >= lateTimeouts*t.ElectionTicks<<t.doublings && t.hasHeir(voters):
 		decision = StepDownLastChoice
 	default:
 		return Stay
@@ -95,12 +99,8 @@ func (t *Tenure) Yield(voters Voters, lastChoice bool) Yield {
 	return decision
 }
 
-func (t *Tenure) anotherWouldDoBetter(voters Voters) bool {
-	if t.Mutants.YieldToNobody || t.Mutants.YieldDuringCopy {
-		return true
-	}
-	hasHeir := slices.ContainsFunc(voters, func(v Voter) bool { return !v.Local && v.Standing == Normal && !v.NeedsCopy })
-	return hasHeir && !voters.WaitsForCopy()
+func (t *Tenure) hasHeir(voters Voters) bool {
+	return t.Mutants.YieldToNobody || slices.ContainsFunc(voters, func(v Voter) bool { return !v.Local && v.Standing == Normal && !v.NeedsCopy })
 }
 
 // Abstains reports whether the replica leaves an election to the others, because it has just stepped down and its longer
