@@ -132,6 +132,9 @@ func (c *healthCheck) checkService(d *pdpb.Descriptor) {
 	if !c.linksWork() || !c.canCommit(d) || !c.canCommit(&w.pd) {
 		g.unable = w.now
 	}
+	if c.h.resting[d.ID] { // no later put can make up for one whose gateway has stopped
+		g.unserved = nil
+	}
 	if len(g.unserved) == 0 {
 		return
 	}
@@ -140,7 +143,7 @@ func (c *healthCheck) checkService(d *pdpb.Descriptor) {
 	}
 	since := max(g.unserved[0], g.unable, c.changed, g.newTerm, pd.newTerm, g.steppedDown+abstentionMax, pd.steppedDown+abstentionMax)
 	if waited := w.now - since; waited > electionMax+resumeMax+c.h.putGap {
-		w.fail("K11: region %d needs no copy, and has served no write for %v\n%s", d.ID, waited, w.describe())
+		w.fail("K11: region %d needs no copy, and has served no write for %v\n%s%s", d.ID, waited, c.h.net.describe(), w.describe())
 	}
 }
 
@@ -191,7 +194,7 @@ func (c *healthCheck) checkTransfers(s *store) {
 func (c *healthCheck) showsLeadersIndex(s *store) {
 	for _, d := range c.h.w.descriptors() {
 		if d.HasRole(s.id, pdpb.Voter) && c.needsCopy(d.ID, s) {
-			c.h.w.fail("K14: store %d shows the leader's index, and needs a copy of group %d", s.i, d.ID)
+			c.h.w.fail("K14: store %d shows the leader's index, and needs a copy of group %d\n%s", s.i, d.ID, c.h.w.describe())
 		}
 	}
 }

@@ -24,6 +24,7 @@ var (
 	keepGoing = flag.Bool("sim.keepgoing", false, "do not stop at the first seed that fails")
 	hunt      = flag.Int("sim.hunt", 200, "how many seeds TestMutants may use for each mutant")
 
+	noPolicies = flag.Bool("sim.nopolicies", false, "run the health scenarios without standings, early cuts and the scheduler")
 	storeSeeds = flag.Bool("sim.storeseeds", false, "store the seeds with which TestMutants catches the mutants")
 )
 

@@ -25,7 +25,7 @@ func TestPoliciesDoNoHarm(t *testing.T) {
 				cfg := Config{Seed: *firstOne + i, Steps: *steps, Aim: name, Mutant: *mutant, NoPolicies: off}
 				res := run(t, cfg)
 				if res.Err != nil {
-					t.Errorf("%s, seed %d, without policies %v: %v", name, cfg.Seed, off, res.Err)
+					t.Errorf("%s, seed %d: %v\nreplay: %s", name, cfg.Seed, res.Err, replayCommand(cfg))
 				}
 				unserved[j] = time.Duration(res.Stats.UnservedTicks) * raftTick / healthRegions
 				sum[j] += unserved[j]

@@ -1,7 +1,9 @@
 package sim
 
 import (
+	"fmt"
 	"slices"
+	"strings"
 	"time"
 
 	"go.etcd.io/raft/v3/raftpb"
@@ -244,4 +246,17 @@ func (n *healthNet) flush() {
 			}
 		}
 	}
+}
+
+// describe lists the connections on which data has waited for long.
+func (n *healthNet) describe() string {
+	var out strings.Builder
+	for _, s := range n.h.w.stores {
+		for _, c := range n.from(s.i) {
+			if age := c.age(n.h.w.now); age > electionTimeout {
+				fmt.Fprintf(&out, "s%d to s%d: %d packets wait for up to %v; snapshot: %v\n", c.from, c.to, len(c.queue), age, c.copy)
+			}
+		}
+	}
+	return out.String()
 }

@@ -62,8 +62,8 @@ func replayCommand(cfg Config) string {
 	if cfg.Harsh {
 		faults = "harsh"
 	}
-	return fmt.Sprintf("cmd/dist/go test ./cmd/internal/sim -v -run TestSeeds -sim.seeds=1 -sim.seed=%d -sim.steps=%d -sim.aim=%q -sim.faults=%s -sim.mutant=%q -sim.trace",
-		cfg.Seed, cfg.Steps, cfg.Aim, faults, cfg.Mutant)
+	return fmt.Sprintf("cmd/dist/go test ./cmd/internal/sim -v -run TestSeeds -sim.seeds=1 -sim.seed=%d -sim.steps=%d -sim.aim=%q -sim.faults=%s -sim.mutant=%q -sim.nopolicies=%v -sim.trace",
+		cfg.Seed, cfg.Steps, cfg.Aim, faults, cfg.Mutant, cfg.NoPolicies)
 }
 
 // seedConfig returns the run that the flags give a seed.
@@ -74,7 +74,7 @@ func seedConfig(seed uint64) Config {
 	}
 	round, place := seed/uint64(len(names)), seed%uint64(len(names))
 	harsh := *faults == "harsh" || *faults == "mixed" && (round+place)%2 == 1
-	return Config{Seed: seed, Steps: *steps, Aim: names[place], Harsh: harsh, Mutant: *mutant}
+	return Config{Seed: seed, Steps: *steps, Aim: names[place], Harsh: harsh, Mutant: *mutant, NoPolicies: *noPolicies}
 }
 
 func cpuTime(t *testing.T) time.Duration {
