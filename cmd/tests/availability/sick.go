@@ -93,8 +93,9 @@ type examination struct {
 	Findings []string `json:"findings"`
 }
 
+// examineTarget prolongs the fault by the doctor's wait for the sick node, so it runs only where the verdict needs it.
 func (c *cluster) examineTarget(ctx context.Context) error {
-	if c.system.name != underTest || !c.cell.condition.sick {
+	if c.system.name != underTest || len(c.cell.condition.findings) == 0 {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)

@@ -24,7 +24,7 @@ type result struct {
 	LeasesOverdue int `json:"leasesOverdue"`
 	// WrongProbes counts, by path, the probes that contradicted the node's clients.
 	WrongProbes map[string]int `json:"wrongProbes"`
-	// Sick is set for the build under test in the conditions with a sick node.
+	// Sick is set for the build under test in the conditions whose sick node the doctor must name.
 	Sick *examination `json:"sick,omitempty"`
 	// LastChoices is set for the build under test in the conditions that treat all nodes alike.
 	LastChoices []string `json:"lastChoices,omitempty"`
