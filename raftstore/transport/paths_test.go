@@ -54,6 +54,34 @@ func TestPathIsBlockedWhileItsFramesAreStuck(t *testing.T) {
 	eventually(t, "an open path", func() bool { return !from.Blocked(to) })
 }
 
+// The doctor's blocked-data rests on Path.Blocked, so the nearest healthy cases must not set it.
+func TestPathIsNotBlockedWithoutCause(t *testing.T) {
+	tr, err := New(Config{Self: 1, Peers: map[raftid.StoreID][]string{2: {"http://127.0.0.1:1"}}}) // not started
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer tr.Close()
+	p, longAgo := tr.peer(2), time.Now().Add(-time.Hour)
+	expect := func(what string, blocked bool) {
+		t.Helper()
+		if path := tr.Paths()[2]; path.Blocked != blocked {
+			t.Errorf("%s: the path is %+v", what, path)
+		}
+	}
+	p.path.doubted = longAgo
+	expect("the peer is down", false)
+	p.heard()
+	p.path.endDoubt()
+	pings := &pingClock{origin: longAgo}
+	p.path.stream.Store(&openStream{pings: pings})
+	p.measured(time.Millisecond)
+	expect("the stream has been idle for an hour", false)
+	p.measured(tr.cfg.blockedAfter())
+	expect("one ping has waited behind a burst of data", false)
+	pings.next(tr.cfg.blockedAfter())
+	expect("a ping has no response", true)
+}
+
 // A lack of CPU at either end explains slow responses, so they are no evidence against the path.
 func TestBusyStoresSayNothingAboutTheirPath(t *testing.T) {
 	for name, makeBusy := range map[string]func(*Transport){
