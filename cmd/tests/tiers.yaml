@@ -52,6 +52,10 @@ ci:
   - name: recovery
     run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 ./recovery
     limit: 15m
+  - name: failover
+    run: go -C cmd/tests test -v -count=1 -short -timeout 10m -parallel 8 ./failover
+    skips: slow or timing-dependent
+    limit: 15m
   - name: locks
     run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 4 ./locks
     limit: 15m
@@ -211,6 +215,10 @@ release:
       make etcd-robustness ARGS='-rounds 15'
       make etcd-robustness ARGS='-nodes 5 -rounds 5 -churn'
     limit: 3h
+  - name: second-failures
+    needs: [namespaces]
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 8 ./failover
+    limit: 30m
   - name: availability
     needs: [namespaces, program strace]
     run: |
