@@ -106,13 +106,13 @@ func (c *cluster) restart(n *proc.Node) {
 	c.awaitReady(n)
 }
 
-// fill writes values that compression does not shrink, through n1.
-func (c *cluster) fill(region, bytes int) {
+// fill writes values that compression does not shrink.
+func (c *cluster) fill(through *proc.Node, region, bytes int) {
 	c.T.Helper()
 	ctx, value := bounds.Context(c.T), make([]byte, valueBytes)
 	for i := range bytes / valueBytes {
 		rand.Read(value)
-		tc.Must(c.T, tc.ErrOf(c.Client(c.n1).Put(ctx, key(region, fmt.Sprint("fill/", i)), string(value))))
+		tc.Must(c.T, tc.ErrOf(c.Client(through).Put(ctx, key(region, fmt.Sprint("fill/", i)), string(value))))
 	}
 }
 

@@ -22,7 +22,7 @@ func TestIdleRegionDoesNotWaitForCopies(t *testing.T) {
 	c := newCluster(t, len(busy)+1, "--region-snapshot-rate=1048576").start()
 	c.StopNodes(c.n3)
 	for _, region := range busy {
-		c.fill(region, 8<<20)
+		c.fill(c.n1, region, 8<<20)
 	}
 	c.truncateLogs()
 	copies := c.copies(c.n3)
@@ -67,7 +67,7 @@ func TestRaftIndexShowsCatchingUp(t *testing.T) {
 	c := newCluster(t, len(sizes), slowCopies).start()
 	c.StopNodes(c.n3)
 	for region, bytes := range sizes {
-		c.fill(region, bytes)
+		c.fill(c.n1, region, bytes)
 	}
 	c.truncateLogs()
 	copies := c.copies(c.n3)

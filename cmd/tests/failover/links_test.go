@@ -48,7 +48,7 @@ func TestCopyOnNarrowLinksChangesNoStanding(t *testing.T) {
 	c := newCluster(t, 1)
 	c.place(mesh)
 	c.start()
-	c.fill(0, 120<<20)
+	c.fill(c.n1, 0, 120<<20)
 	for from := range members {
 		for to := range members {
 			mesh.Set(from, to, netns.Link{BytesPerSecond: bytesPerSecond, Shared: true})

@@ -59,7 +59,7 @@ func TestOnlyPossibleLeaderStays(t *testing.T) {
 		return err
 	})
 	c.StopNodes(c.n2)
-	c.fill(0, 30<<20)
+	c.fill(c.n1, 0, 30<<20)
 	c.truncateLogs()
 
 	before, copies := c.terms(), c.copies(c.n2)
