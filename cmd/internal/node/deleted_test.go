@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"path/filepath"
 	"testing"
 	"time"
 
@@ -80,17 +81,19 @@ func TestSnapshotOfDeletedDataDirectory(t *testing.T) {
 	}
 }
 
-func TestRenamedDataDirectory(t *testing.T) {
+// The engine keeps its directory, because it opens files at any time and stops the node if it cannot.
+func TestRenamedWALDirectory(t *testing.T) {
 	skipIfShort(t)
 	t.Parallel()
 	c := newCluster(t, 1)
 	c.start(c.nodes...)
 	n := c.nodes[0]
-	moved := n.cfg.DataDir + ".moved"
-	c.noError(os.Rename(n.cfg.DataDir, moved))
+	dir := filepath.Join(n.cfg.DataDir, "wal")
+	moved := dir + ".moved"
+	c.noError(os.Rename(dir, moved))
 	n.put("k", "v")
 	n.awaitProbe("/readyz", http.StatusOK, "")
-	c.noError(os.Rename(moved, n.cfg.DataDir))
+	c.noError(os.Rename(moved, dir))
 	c.restart(n)
 	if got := n.get("k"); got != "v" {
 		t.Errorf("got %q after the restart", got)
