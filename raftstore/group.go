@@ -562,7 +562,7 @@ func (g *Group) step(m *raftpb.Message) {
 			g.heir.voteRefused(g, m.GetFrom(), m.GetTerm())
 		}
 	case raftpb.MsgTimeoutNow:
-		g.leadership.transferTerm = m.GetTerm() + 1
+		g.leadership.noteTransfer(g, m)
 		g.drain() // raft does not campaign while a committed configuration change waits
 	}
 	g.wake()

@@ -23,7 +23,7 @@ type Standings interface {
 type leadership struct {
 	tenure    standing.Tenure
 	endedTerm uint64 // whose leader has told this replica that it has stepped down
-	// transferTerm is the last in which this replica campaigned at its leader's request.
+	// transferTerm is the last in which this replica campaigned at the request of a leader that was not stopping.
 	transferTerm uint64
 }
 
@@ -73,6 +73,13 @@ func (l *leadership) takeResignation(g *Group, c *Control) {
 	l.endedTerm = c.Term
 	g.wake()
 	g.heir.begin(g, c.From)
+}
+
+func (l *leadership) noteTransfer(g *Group, timeoutNow *raftpb.Message) {
+	from, known := g.StoreOf(raftid.ReplicaID(timeoutNow.GetFrom()))
+	if !known || g.cfg.Standings == nil || g.cfg.Standings.Standing(from) != standing.Down {
+		l.transferTerm = timeoutNow.GetTerm() + 1
+	}
 }
 
 // outdated reports whether a message is from a leader that has stepped down since. On a narrow link such appends go on

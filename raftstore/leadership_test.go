@@ -178,6 +178,19 @@ func TestLastChoiceDoesNotWinByNoticingLast(t *testing.T) {
 	}
 }
 
+func TestTransferEndsWhenItsTargetGoesDown(t *testing.T) {
+	for down, want := range map[raftid.StoreID]raftid.ReplicaID{2: 3, 3: 0} {
+		leader := electedEnv(t, 1).nodes[1]
+		leader.in.Transfer = 3
+		leader.turn()
+		leader.in.Down = []raftid.StoreID{down}
+		leader.turn()
+		if got := leader.g.Transferee(); got != want {
+			t.Errorf("with store %v down, the leader transfers to %d, want %d", down, got, want)
+		}
+	}
+}
+
 func TestLeaderStaysIfTheOthersCanElectNobody(t *testing.T) {
 	for _, blocked := range []bool{false, true} {
 		s := newSickGroup(t, 1, blocked, 1)

@@ -31,7 +31,7 @@ type GroupStatus struct {
 	ConfIndex uint64
 	// Opened says that the replica knows of a committed entry of Term, so that the leader of that term has worked.
 	Opened bool
-	// Transferred says that the replica leads because its predecessor has transferred the leadership.
+	// Transferred says that the replica leads because its predecessor has transferred the leadership, other than to stop.
 	Transferred bool
 }
 

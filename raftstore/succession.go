@@ -106,6 +106,10 @@ func (g *Group) storeDown(store raftid.StoreID) {
 			c.failed = true
 		}
 	}
+	if at, ok := g.StoreOf(g.Transferee()); ok && at == store {
+		// Raft would refuse writes for a whole election timeout. A transfer to the leader itself ends the one under way.
+		g.rn.TransferLeader(uint64(g.cfg.Replica))
+	}
 	if g.state == raft.StateLeader || g.lead == raft.None {
 		return
 	}

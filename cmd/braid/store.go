@@ -213,7 +213,7 @@ func printStores(w io.Writer, st *adminpb.ClusterStatusResponse) error {
 	text, n := fmt.Sprintf("\ncluster version %d; %s\n", st.ClusterVersion, setting), statusNames(st)
 	for _, s := range st.Stores {
 		if s.Unfit {
-			text += n.of(s.Id) + " is a last choice for leadership; braid doctor reports it if a fault is the cause\n"
+			text += n.of(s.Id) + " is a last choice for leadership; its log says why\n"
 		}
 	}
 	text += copying.Line(st.Progress)

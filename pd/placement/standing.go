@@ -83,14 +83,17 @@ type Yield struct {
 // (K10). One that fails can hold up writes for an election timeout, so the next try follows after a pause, and names
 // another store.
 func (y *Yield) Transfers(v *LocalView, led func() []pdpb.Descriptor, colocate bool, now, pause time.Duration) (transfers []Transfer) {
-	if !v.isLastChoice(v.Self) {
+	var groups []pdpb.Descriptor
+	if v.isLastChoice(v.Self) {
+		groups = led()
+	}
+	if len(groups) == 0 {
 		*y = Yield{}
-		return nil
 	}
 	if now < y.next {
 		return nil
 	}
-	for _, d := range led() {
+	for _, d := range groups {
 		heirs := slices.DeleteFunc(v.heirs(&d, colocate), func(p pdpb.Peer) bool { return v.standingOf(p.Store) != standing.Normal })
 		if len(heirs) > 0 {
 			transfers = append(transfers, Transfer{Group: d.ID, From: v.Self, To: heirs[y.tries%len(heirs)], Reason: "this member is a last choice", Optional: true})

@@ -22,7 +22,7 @@ const (
 	Normal     Standing = iota
 	LastChoice          // it works, but other members would lead better
 	CatchingUp          // it has not applied the writes that it missed before its start
-	Down                // it does not respond, or cannot write
+	Down                // it does not respond, cannot write, or is stopping
 )
 
 // String returns the manual's word.
@@ -38,6 +38,8 @@ type Claim struct {
 	// Declared says that its operator does not want it to lead.
 	Declared   bool
 	CatchingUp bool
+	// Stopping says that it is giving up its leadership for a planned stop, and must not get it back.
+	Stopping bool
 	// ElectionTimeout is zero for releases before 0.8.
 	ElectionTimeout time.Duration
 	// Index is the commit index of its replica of PD, or zero.
@@ -56,7 +58,7 @@ func (m Member) FollowsOrder() bool { return m.ElectionTimeout > 0 }
 // Of returns a member's standing. cluster yields all members, including this one.
 func Of(m Member, cluster iter.Seq[Member]) Standing {
 	switch {
-	case !m.Alive:
+	case !m.Alive || m.Stopping:
 		return Down
 	case m.CatchingUp:
 		return CatchingUp

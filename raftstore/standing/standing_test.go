@@ -23,6 +23,7 @@ func TestStandings(t *testing.T) {
 		{"another impaired member is down", []Member{impaired, {false, Claim{Impaired: true}}, normal}, []Standing{LastChoice, Down, Normal}},
 		{"most are declared", []Member{declared, declared, normal}, []Standing{LastChoice, LastChoice, Normal}},
 		{"all that run are declared", []Member{declared, declared, down}, []Standing{Normal, Normal, Down}},
+		{"one is stopping", []Member{{true, Claim{Stopping: true}}, normal, normal}, []Standing{Down, Normal, Normal}},
 		{"alone", []Member{{true, Claim{Impaired: true, Declared: true}}}, []Standing{Normal}},
 	} {
 		var got []Standing
@@ -118,17 +119,27 @@ func TestYield(t *testing.T) {
 	}
 }
 
-func TestWaitForACopyIsNotHeldAgainstTheLeader(t *testing.T) {
-	tenure, vs := &Tenure{ElectionTicks: 10}, votersWith(1, LastChoice, Normal, CatchingUp, Down, Normal)
-	vs[2].NeedsCopy, vs[4].NeedsCopy = true, true
-	firstYield(tenure, vs)
-	vs[2].NeedsCopy = false
-	tenure.Tick(Log{Leading: true, HasLeader: true, Committed: 1, Last: 2}, 1)
-	if got := tenure.Yield(vs, true); got != Stay {
-		t.Errorf("a tick after the copy has arrived, the decision is %v", got)
-	}
-	if got, _ := firstYield(tenure, vs); got != StepDownLastChoice {
-		t.Errorf("long after the copy has arrived, the decision is %v", got)
+func TestWaitForOthersIsNotHeldAgainstTheLeader(t *testing.T) {
+	for name, tc := range map[string]struct {
+		voters Voters
+		change func(Voters)
+	}{
+		"a copy arrives":  {votersWith(1, LastChoice, Normal, CatchingUp, Down, CatchingUp), func(vs Voters) { vs[2].NeedsCopy = false }},
+		"a voter returns": {votersWith(1, LastChoice, Down, CatchingUp), func(vs Voters) { vs[1].Standing = Normal }},
+	} {
+		tenure, vs := &Tenure{ElectionTicks: 10}, tc.voters
+		for i := range vs {
+			vs[i].NeedsCopy = vs[i].Standing == CatchingUp
+		}
+		firstYield(tenure, vs)
+		tc.change(vs)
+		tenure.Tick(Log{Leading: true, HasLeader: true, Committed: 1, Last: 2}, 1)
+		if got := tenure.Yield(vs, true); got != Stay {
+			t.Errorf("%s: a tick later, the decision is %v", name, got)
+		}
+		if got, _ := firstYield(tenure, vs); got != StepDownLastChoice {
+			t.Errorf("%s: much later, the decision is %v", name, got)
+		}
 	}
 }
 

@@ -47,7 +47,7 @@ type Tenure struct {
 
 	awaited uint64 // an index that the leader had appended, and has not committed
 	waited  int    // for that commit
-	excused int    // of those ticks, in which the quorum waited for a copy
+	excused int    // of those ticks, in which no other leader would have committed either
 	blocked bool   // at some time meanwhile; each new connection passes a ping before it is stuck too
 
 	doublings     int
@@ -79,13 +79,14 @@ func (t *Tenure) Tick(log Log, ticks int) (late bool) {
 // Yield decides for a leader whose entries are late. The caller must carry out a step-down.
 func (t *Tenure) Yield(voters Voters, lastChoice bool) Yield {
 	if !voters.othersCanElect() && !t.Mutants.YieldToNobody {
+		t.excused = t.waited
 		return Stay
 	}
-	live := voters.quorum(func(Voter) bool { return true })
-	t.blocked = t.blocked || live && !voters.quorum(func(v Voter) bool { return !v.Blocked })
 	if voters.WaitsForCopy() && !t.Mutants.YieldDuringCopy && !t.Mutants.YieldToNobody {
 		t.excused = t.waited
 	}
+	live := voters.quorum(func(Voter) bool { return true })
+	t.blocked = t.blocked || live && !voters.quorum(func(v Voter) bool { return !v.Blocked })
 	decision := Stay
 	switch {
 	case t.blocked && t.waited >= blockedTimeouts*t.ElectionTicks<<t.doublings:

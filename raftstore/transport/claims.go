@@ -19,6 +19,7 @@ const (
 	claimImpaired   = 1 << 0
 	claimDeclared   = 1 << 1
 	claimCatchingUp = 1 << 2
+	claimStopping   = 1 << 3
 )
 
 func encodeClaim(c standing.Claim) []byte {
@@ -32,6 +33,9 @@ func encodeClaim(c standing.Claim) []byte {
 	if c.CatchingUp {
 		flags |= claimCatchingUp
 	}
+	if c.Stopping {
+		flags |= claimStopping
+	}
 	b := binary.AppendUvarint([]byte{flags}, uint64(c.ElectionTimeout))
 	return binary.AppendUvarint(b, c.Index)
 }
@@ -39,7 +43,8 @@ func encodeClaim(c standing.Claim) []byte {
 func decodeClaim(b []byte) (standing.Claim, error) {
 	r := raftwire.NewReader(b)
 	flags := r.Byte()
-	c := standing.Claim{Impaired: flags&claimImpaired != 0, Declared: flags&claimDeclared != 0, CatchingUp: flags&claimCatchingUp != 0}
+	c := standing.Claim{Impaired: flags&claimImpaired != 0, Declared: flags&claimDeclared != 0}
+	c.CatchingUp, c.Stopping = flags&claimCatchingUp != 0, flags&claimStopping != 0
 	c.ElectionTimeout = time.Duration(r.Uvarint())
 	c.Index = r.Uvarint()
 	if r.Failed() || c.ElectionTimeout < 0 {
@@ -81,6 +86,15 @@ func (c *peerClaim) load() standing.Claim {
 
 // ReportClaim makes probes carry the result of claim, which must not block. It must be called before Start.
 func (t *Transport) ReportClaim(claim func() standing.Claim) { t.claim = claim }
+
+// SendClaim tells the peers of a changed claim ahead of the next heartbeats and transfers. A lost one is repeated with
+// the next probe.
+func (t *Transport) SendClaim() {
+	claim := frame{kindClaim, encodeClaim(t.ownClaim())}
+	for _, p := range *t.peers.Load() {
+		p.links.outgoing.push(claim)
+	}
+}
 
 // SetProbation makes this store claim that it is impaired, whatever ReportClaim says.
 func (t *Transport) SetProbation(on bool) { t.impaired.Store(on) }

@@ -176,7 +176,7 @@ func (p *peer) receiveLink(s messageStream, probed probeHandler) error {
 			return err
 		}
 		p.heard()
-		p.received(len(b))
+		p.receivedFrames(len(b))
 		var malformed error
 		err := eachFrame(b, func(kind Kind, payload []byte) {
 			switch kind {

@@ -29,7 +29,7 @@ type openStream struct {
 
 // path is what is known about the way of data to one peer.
 type path struct {
-	sent, received atomic.Uint64 // bytes on all connections
+	sent, received atomic.Uint64 // see Path
 
 	stream     atomic.Pointer[openStream] // nil while there is none
 	extraPings atomic.Int32               // to send, one in each ping interval
@@ -136,7 +136,7 @@ type Path struct {
 	Alive bool
 	// RoundTrip is zero if it is unknown, as while either end is short of CPU.
 	RoundTrip time.Duration
-	// SentBytes and ReceivedBytes count all connections since the start.
+	// Since the start, SentBytes counts all connections, and ReceivedBytes those for calls and snapshots.
 	SentBytes, ReceivedBytes uint64
 	// ElectionTimeout is the peer's, or zero if it is unknown.
 	ElectionTimeout time.Duration

@@ -105,7 +105,7 @@ func (t *Transport) serveFrames(p *peer, s grpc.ServerStream) error {
 			return err
 		}
 		p.heard()
-		p.received(len(b))
+		p.receivedFrames(len(b))
 		var pong []byte
 		err := eachFrame(b, func(kind Kind, payload []byte) {
 			if kind == kindPing {

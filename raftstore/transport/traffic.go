@@ -72,6 +72,11 @@ func (p *peer) sent(kind Traffic, bytes int) {
 
 func (p *peer) received(bytes int) {
 	p.path.received.Add(uint64(bytes))
+	p.receivedFrames(bytes)
+}
+
+// receivedFrames is for what every follower gets alike, which explains no difference between their paths.
+func (p *peer) receivedFrames(bytes int) {
 	if p.t.cfg.Metrics.Received != nil {
 		p.t.cfg.Metrics.Received(p.id, bytes)
 	}

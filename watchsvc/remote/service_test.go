@@ -168,10 +168,14 @@ func TestFailOver(t *testing.T) {
 func TestSlowSourcesAreNoLossOfLeader(t *testing.T) {
 	w, source, spare := watchRemotely()
 	source.silent, spare.silent = true, true
-	for end := w.now + time.Minute; w.now < end; w.run(pollRetry) {
+	for end := w.now + unreachableAfter; w.now < end; w.run(pollRetry) {
 		if !w.service.segments[0].Led() {
 			t.Fatalf("at %v, the region counts as having no leader", w.now)
 		}
+	}
+	w.run(unreachableAfter)
+	if w.service.segments[0].Led() {
+		t.Error("a region that cannot be reached counts as having a leader for ever")
 	}
 }
 

@@ -22,14 +22,18 @@ const (
 	pollRetry = 50 * time.Millisecond
 	// lagMax is how long a remote source may stay behind the order before it is replaced (W2).
 	lagMax = time.Second
+	// unreachableAfter is for how long all polls for a region may fail, although its stores respond to probes. The
+	// transport has as much patience with a connection for entries.
+	unreachableAfter = time.Minute
 )
 
 // upstream is the state of a segment's remote source.
 type upstream struct {
-	store   raftid.StoreID
-	retryAt time.Duration
-	poll    *poll // the last that named the segment
-	failed  bool  // the last poll brought no update
+	store    raftid.StoreID
+	retryAt  time.Duration
+	poll     *poll // the last that named the segment
+	failed   bool  // no poll has brought an update since failedAt
+	failedAt time.Duration
 	// The order had reached goal at goalAt.
 	goal   mvcc.Revision
 	goalAt time.Duration
@@ -235,13 +239,18 @@ func (s *Service) apply(g *segment, u *update, filter *watchsvc.Filter, now time
 }
 
 // replaceFailed replaces a source that has not responded in time, or lacks the region. That says nothing about the
-// region's leader, unless too few of its voters are up to have one (K15).
+// region's leader, unless too few of its voters are up to have one, or none can be reached (K15).
 func (s *Service) replaceFailed(g *segment, now time.Duration) {
+	up := &g.upstream
+	if !up.failed {
+		up.failed, up.failedAt = true, now
+	}
+	up.retryAt = now + pollRetry
 	alive := func(store raftid.StoreID) bool { return store == s.cfg.Self || s.cfg.Network.Alive(store) }
-	if d := s.regionOf(g.span.Start); d == nil || !d.QuorumOf(alive) || s.cfg.Mutants.FailedPollIsLeaderless {
+	d := s.regionOf(g.span.Start)
+	if d == nil || !d.QuorumOf(alive) || now-up.failedAt >= unreachableAfter || s.cfg.Mutants.FailedPollIsLeaderless {
 		g.leaderless.Store(true)
 	}
-	g.upstream.failed, g.upstream.retryAt = true, now+pollRetry
 	s.failOver(g)
 }
 

@@ -62,7 +62,7 @@ type segment struct {
 	source     atomic.Pointer[replica]
 	watched    atomic.Bool
 	awaited    atomic.Bool // since eager last looked
-	leaderless atomic.Bool // as the remote source reported, or too few voters are up
+	leaderless atomic.Bool // as the remote source reported, or the region cannot be reached
 	floor      watermark   // the highest GC threshold that other sources reported
 
 	// Guarded by Service.mu.

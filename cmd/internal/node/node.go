@@ -247,8 +247,7 @@ func (n *Node) start(ctx context.Context) error {
 	if err := n.startServices(); err != nil {
 		return err
 	}
-	// After a crash, the stored replicas are the best guess. They must be asked before the peers have sent them anything.
-	n.lastIndex = cmp.Or(n.lastIndex, max(n.net.HighestIndex(), uint64(n.host.NewestCut())))
+	n.lastIndex = cmp.Or(n.lastIndex, n.health.StoredIndex())
 	n.servePeers(ports.peers)
 	if err := n.startGateway(); err != nil {
 		return err

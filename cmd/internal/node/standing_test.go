@@ -8,6 +8,7 @@ import (
 
 	"braid/cmd/internal/config"
 	"braid/cmd/internal/disk/datadir"
+	"braid/raftstore/raftid"
 	"braid/raftstore/standing"
 )
 
@@ -38,6 +39,26 @@ func TestMoveLeaderToALastChoiceIsExplained(t *testing.T) {
 	if len(lines) == 0 || lines[0].ContextMap()["cause"] != "it was started with --last-choice" {
 		t.Errorf("the log has %v", lines)
 	}
+}
+
+// The last choice is the only member that can take over, and gives the leadership back afterwards.
+func TestPlannedRestartBesideALastChoiceIsNoFinding(t *testing.T) {
+	skipIfShort(t)
+	t.Parallel()
+	c := newCluster(t, 2)
+	normal, far := c.nodes[0], c.nodes[1]
+	far.cfg.LastChoice = true
+	c.start(c.nodes...)
+	c.eventually("the normal member leads", func() bool {
+		return c.pdLeader() == normal.i && normal.n.net.Standing(far.n.self) == standing.LastChoice && normal.diagnosis() == "[]"
+	})
+	c.restart(normal)
+	c.eventually("it leads again, and the doctor is silent", func() bool {
+		if st, _ := far.n.raft.Status(raftid.PDGroup); st.Transferred {
+			t.Fatal("the transfer before a stop counts as an operator's")
+		}
+		return c.pdLeader() == normal.i && normal.diagnosis() == "[]"
+	})
 }
 
 func TestOnlyUnplannedStopsCountAsCrashes(t *testing.T) {

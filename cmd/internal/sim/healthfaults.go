@@ -40,6 +40,7 @@ func (h *healthRun) stop(s *store) {
 		return
 	}
 	h.note("s%d stops", s.i)
+	n.stopping = true
 	for round := 0; round < 3 && len(n.led()) > 0; round++ {
 		for _, d := range n.led() {
 			if to, ok := n.view().Successor(&d, round, h.colocate); ok {

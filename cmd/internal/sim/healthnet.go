@@ -55,6 +55,9 @@ func (c *connection) age(now time.Duration) time.Duration {
 	return now - c.queue[0].since
 }
 
+// traffic counts the bytes between two stores, by the store that counts and its peer, as transport.Path does.
+type traffic struct{ sent, received [storesMax][storesMax]int }
+
 // healthNet carries the packets of a health scenario. The connections from a store share its narrow uplink equally.
 type healthNet struct {
 	h             *healthRun
@@ -66,8 +69,7 @@ type healthNet struct {
 	bulk [storesMax]bool
 	// callDelay is for how long saturated stores leave a call unread.
 	callDelay time.Duration
-	// carried counts the bytes from one store to another.
-	carried [storesMax][storesMax]int
+	traffic   traffic
 }
 
 func newHealthNet(h *healthRun) healthNet {
@@ -178,7 +180,7 @@ func (n *healthNet) step() {
 		}
 		for to := range w.stores {
 			if n.bulk[s.i] && to != s.i {
-				n.carried[s.i][to] += narrowRate / len(w.stores) / inSteps(time.Second)
+				n.traffic.sent[s.i][to] += narrowRate / len(w.stores) / inSteps(time.Second)
 			}
 		}
 	}
@@ -203,9 +205,7 @@ func (n *healthNet) transmit(c *connection, budget int) {
 		sent := min(budget, q.left)
 		budget -= sent
 		q.left -= sent
-		if !c.copy || !w.mut.uncountedCopies {
-			n.carried[c.from][c.to] += sent
-		}
+		n.count(c, sent)
 		if q.left > 0 {
 			return
 		}
@@ -216,6 +216,16 @@ func (n *healthNet) transmit(c *connection, budget int) {
 			n.arrive(q.packet, c.lastDue)
 		}
 		c.queue = c.queue[1:]
+	}
+}
+
+func (n *healthNet) count(c *connection, bytes int) {
+	if c.copy && n.h.w.mut.uncountedCopies {
+		return
+	}
+	n.traffic.sent[c.from][c.to] += bytes
+	if c != &n.frames[c.from][c.to] {
+		n.traffic.received[c.to][c.from] += bytes
 	}
 }
 

@@ -35,8 +35,9 @@ type healthNode struct {
 	judge      *standing.Judge
 	stepDowns  uint64
 	complaints []raftid.StoreID
-	carried    [storesMax][storesMax]int // at the last sample
+	traffic    traffic // at the last sample
 	lastSeen   [storesMax]time.Duration
+	stopping   bool
 	yield      placement.Yield
 
 	caughtUp bool
@@ -51,7 +52,7 @@ func (h *healthRun) wallClock() time.Time { return time.Unix(0, 0).Add(h.w.now) 
 // started begins a run of a store.
 func (h *healthRun) started(s *store) {
 	n := &h.nodes[s.i]
-	*n = healthNode{h: h, s: s, history: n.history.Start(h.wallClock()), origin: h.w.now, carried: h.net.carried}
+	*n = healthNode{h: h, s: s, history: n.history.Start(h.wallClock()), origin: h.w.now, traffic: h.net.traffic}
 	n.catchUp.TargetFor = targetFor
 	cfg := standing.Config{Rest: placement.DefaultPolicy().Rest, ElectionTimeout: electionTimeout, Mutants: h.w.mut.raft.Standing}
 	n.judge = standing.NewJudge(cfg, n.history, h.wallClock())
@@ -96,7 +97,7 @@ func (n *healthNode) notices(peer *store) bool {
 func (n *healthNode) claim() standing.Claim {
 	c := n.judge.Claim(n.h.w.now - n.origin)
 	c.Impaired = (c.Impaired || n.h.w.now < n.falselyImpaired) && !n.h.w.cfg.NoPolicies
-	c.CatchingUp = !n.caughtUp
+	c.CatchingUp, c.Stopping = !n.caughtUp, n.stopping
 	return c
 }
 
@@ -182,14 +183,15 @@ func (n *healthNode) sample() {
 		if o == n.s {
 			continue
 		}
-		sent, received := h.net.carried[self][o.i]-n.carried[self][o.i], h.net.carried[o.i][self]-n.carried[o.i][self]
+		sent := h.net.traffic.sent[self][o.i] - n.traffic.sent[self][o.i]
+		received := h.net.traffic.received[self][o.i] - n.traffic.received[self][o.i]
 		facts.Peers = append(facts.Peers, standing.Peer{
 			Store: o.id, Alive: n.s.alive(o.id), ElectionTimeout: electionTimeout, RoundTrip: h.net.roundTrip(self, o.i),
 			Rate:  float64(max(sent, received)) / standing.SampleInterval.Seconds(),
 			Heard: n.s.alive(o.id), Complains: slices.Contains(h.nodes[o.i].complaints, n.s.id),
 		})
 	}
-	n.carried = h.net.carried
+	n.traffic = h.net.traffic
 	n.complaints = n.judge.Observe(facts, h.w.now-n.origin)
 	if slices.ContainsFunc(h.net.copies, func(c *connection) bool { return c.to == self }) {
 		n.index.Advance()

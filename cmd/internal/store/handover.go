@@ -17,6 +17,7 @@ const handOverPoll = 5 * time.Millisecond
 // election. It returns once this node knows the new leaders, because its peers then do too. After a third of the
 // timeout, a group that is still led locally is offered to another replica.
 func (l *Leaders) TransferAll(ctx context.Context, timeout time.Duration) {
+	l.Standing.announceStop()
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	retry := time.NewTicker(timeout / 3)

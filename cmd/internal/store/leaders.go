@@ -23,6 +23,7 @@ type Leaders struct {
 	cfg       *Config
 	stall     placement.Stall // owned by run
 	yield     placement.Yield // likewise
+	undoing   bool            // likewise; it has offered another the leadership that MoveLeader gave it
 	colocated atomic.Bool     // this node leads pd and all its regions
 }
 
@@ -98,11 +99,16 @@ func (l *Leaders) yieldIfLastChoice(now time.Duration) {
 	if !l.cfg.Oracle.MultiGroup() && !l.cfg.LastChoice || l.Standing.ignored.Load() {
 		return
 	}
+	order, _ := l.cfg.Raft.Status(l.cfg.Oracle.Group())
+	if l.undoing && !order.Leading {
+		l.undoing = false
+		l.Standing.noteUndone()
+	}
 	for _, t := range l.yield.Transfers(l.storeView(), l.led, l.colocated.Load(), now, 2*l.cfg.DownAfter) {
 		log := l.cfg.Logger.With(zap.Uint64("group", uint64(t.Group)), zap.Stringer("to", t.To.Store))
 		log.Warn("transferring leadership, because "+t.Reason, causeField(l.Standing.verdict()))
-		if st, _ := l.cfg.Raft.Status(t.Group); st.Transferred && t.Group == l.cfg.Oracle.Group() {
-			l.Standing.noteUndone()
+		if t.Group == order.ID {
+			l.undoing = order.Transferred
 		}
 		if err := l.transferLocal(transfer{group: t.Group, to: t.To.Replica, offer: t.Optional}); err != nil {
 			log.Warn("leadership transfer failed", zap.Error(err))

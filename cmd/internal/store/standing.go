@@ -24,7 +24,8 @@ type Standing struct {
 	cfg    *Config
 	origin time.Time
 	// ignored says that the last scheduler to ask was of a release before 0.7, which would give leaders back at once.
-	ignored atomic.Bool
+	ignored  atomic.Bool
+	stopping atomic.Bool
 	// logged belongs to the caller of sample.
 	logged standing.Cause
 
@@ -56,7 +57,7 @@ func (s *Standing) claim() standing.Claim {
 	s.mu.Lock()
 	c := s.judge.Claim(time.Since(s.origin))
 	s.mu.Unlock()
-	c.CatchingUp = !s.cfg.CaughtUp()
+	c.CatchingUp, c.Stopping = !s.cfg.CaughtUp(), s.stopping.Load()
 	if pd, ok := s.cfg.Raft.Status(raftid.PDGroup); ok {
 		c.Index = pd.Committed
 	}
@@ -72,7 +73,13 @@ func (s *Standing) report(req *statspb.StatsRequest) *statspb.Unfitness {
 	return placement.ReportVerdict(s.verdict())
 }
 
-// noteUndone records that the member passes on the leadership that MoveLeader has given it.
+// announceStop keeps the peers from transferring leadership to this member.
+func (s *Standing) announceStop() {
+	s.stopping.Store(true)
+	s.cfg.Network.SendClaim()
+}
+
+// noteUndone records that the member has passed on the leadership that MoveLeader has given it.
 func (s *Standing) noteUndone() {
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -54,7 +54,8 @@ func unfitMember(m *doctorpb.Member) *Finding {
 		Code: "unfit-member", Severity: Warning, Area: Raft, Summary: name(m) + " " + placement.DescribeUnfitness(u),
 		Evidence: []string{
 			fmt.Sprintf("it is a last choice for another %v, or longer if the cause returns", time.Duration(left)*time.Second),
-			"it votes and serves its clients, but leads only if no other member can, or if half of them have such a fault",
+			"it still votes and serves its clients, and leads if no other member can",
+			"such a fault is ignored while half of the members have one",
 		},
 		Next: []Step{{"Check the distance, bandwidth and load of its links to the other members.", "etcdctl member list --consistency=s -w table"}},
 	}
@@ -67,7 +68,7 @@ func unfitMember(m *doctorpb.Member) *Finding {
 		f.Next[0].Advice += " If it is far away on purpose, restart it with --last-choice."
 	}
 	if hasUndoneTransfer(m) {
-		f.Evidence = append(f.Evidence, "for that reason it has passed on the PD leadership, which had been transferred to it")
+		f.Evidence = append(f.Evidence, "for that reason it has passed on the leadership that was transferred to it")
 	}
 	return f
 }
@@ -80,12 +81,12 @@ func undoneTransfer(m *doctorpb.Member) *Finding {
 	}
 	return &Finding{
 		Code: "transfer-undone", Severity: Warning, Area: Raft,
-		Summary: name(m) + " has passed on the PD leadership that was transferred to it",
+		Summary: name(m) + " has passed on the leadership that was transferred to it",
 		Evidence: []string{
 			"it " + placement.DescribeUnfitness(&statspb.Unfitness{Cause: cause}) + ", so it is a last choice and leads only if no other member can",
 			"this finding ends ten minutes after the transfer",
 		},
-		Next: []Step{{"Transfer leadership to another member, or restart " + name(m) + " without that setting.", "etcdctl endpoint status --cluster -w table"}},
+		Next: []Step{{"Nothing needs repair. If " + name(m) + " is to lead, restart it without that setting. This shows who leads now:", "etcdctl endpoint status --cluster -w table"}},
 	}
 }
 

@@ -27,7 +27,7 @@ func TestUnfitMemberSaysWhyLeadershipMovedAgain(t *testing.T) {
 		s := healthy()
 		s.node(2).Values = map[string]float64{`braid_probation_remaining_seconds{cause="slow"}`: 60, "braid_last_choice_transfer_undone": float64(undone)}
 		evidence := strings.Join(unfitMember(s.Members[1]).Evidence, "\n")
-		if strings.Count(evidence, "passed on the PD leadership") != undone {
+		if strings.Count(evidence, "passed on the leadership") != undone {
 			t.Errorf("with %d undone transfers, the evidence is\n%s", undone, evidence)
 		}
 	}

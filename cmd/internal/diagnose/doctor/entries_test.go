@@ -90,9 +90,9 @@ var sections = []section{
 		action:    "Check its distance and link, or read its log for the reason of the crashes. If it is far away on purpose, restart it with `--last-choice`.",
 	}, {
 		code: "transfer-undone",
-		meaning: "The PD leadership was transferred to a member whose flags make it a [last choice](standings.md#last-choice), as by `etcdctl move-leader`, " +
+		meaning: "Leadership was transferred to a member whose flags make it a [last choice](standings.md#last-choice), as by `etcdctl move-leader`, " +
 			"and that member has passed it on. The finding ends after ten minutes.",
-		action: "Transfer leadership to another member, or restart this one without `--last-choice` and with the others' `--election-timeout`.",
+		action: "Nothing needs repair. If this member is to lead, restart it without `--last-choice` and with the others' `--election-timeout`.",
 	}}},
 
 	{"Replicas", []entry{{

@@ -17,6 +17,15 @@ type shownIndex struct {
 	progress uint64 // of all local replicas, at the last sample
 }
 
+// StoredIndex guesses what Status showed before a crash. The node calls it before its peers have sent it anything. A
+// learner has PD's log long before its regions, so it begins again from zero.
+func (m *Monitor) StoredIndex() uint64 {
+	if m.cfg.Local.IsLearner() {
+		return 0
+	}
+	return m.cfg.Local.LeaderIndex()
+}
+
 // HoldIndex begins to hold the index back, from what the member had before this run. The node calls it once it has
 // heard of PD's leader, and before it serves Status.
 func (m *Monitor) HoldIndex(before uint64) {
