@@ -57,21 +57,28 @@ func (s *Server) fits(ctx context.Context, cost int64) error {
 	return rpctypes.ErrGRPCNoSpace
 }
 
+// uncollectedQuotas is what a member can hold before its MVCC GC has run: a full quota from before a compaction, and
+// another from after it.
+const uncollectedQuotas = 2
+
 // collectedSize is the size that decides on an alarm. A member that catches up applies a compaction and the writes
-// after it at once, and so holds more than its peers ever did until its MVCC GC has run.
+// after it at once, and so holds more than its peers ever did until its MVCC GC has run. That may never happen, as when
+// one of its regions has no quorum, so it explains only so much.
 func collectedSize(ctx context.Context, cfg *Config) (int64, error) {
+	var err error
 	if cfg.AwaitCollected != nil {
 		waiting, cancel := context.WithTimeout(ctx, cfg.RequestTimeout)
 		defer cancel()
-		if err := cfg.AwaitCollected(waiting); err != nil {
-			if ctx.Err() == nil {
-				cfg.Logger.Warn("member is at its quota; not raising NOSPACE until its MVCC GC has caught up", zap.Error(err))
-			}
-			return 0, err
-		}
+		err = cfg.AwaitCollected(waiting)
 	}
 	size, _ := cfg.Cluster.DBSize()
-	return size, nil
+	if err == nil || size/uncollectedQuotas >= cfg.Cluster.DBSizeQuota() {
+		return size, nil
+	}
+	if ctx.Err() == nil {
+		cfg.Logger.Warn("member is at its quota; not raising NOSPACE until its MVCC GC has caught up", zap.Error(err))
+	}
+	return 0, err
 }
 
 // quotaEvery is how long writes that enter at other members can exceed this member's quota unnoticed.

@@ -1,6 +1,7 @@
 package gateway_test
 
 import (
+	"context"
 	"testing"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -56,6 +57,36 @@ func TestQuotaIsLogged(t *testing.T) {
 			if have[name] != value {
 				t.Errorf("%s: %s is %v, want %v", all[i].Message, name, have[name], value)
 			}
+		}
+	}
+}
+
+// sized has a quota of 1000 bytes.
+type sized struct {
+	full
+	bytes int64
+}
+
+func (s sized) DBSize() (total, inUse int64) { return s.bytes, s.bytes }
+
+func TestStuckGCDelaysTheAlarmOnlyUntilTwiceTheQuota(t *testing.T) {
+	for bytes, alarms := range map[int64]int{1999: 0, 2000: 1} {
+		f := start(t, func(cfg *gateway.Config) {
+			cfg.Cluster = sized{full{cfg.Cluster}, bytes}
+			cfg.AwaitCollected = func(context.Context) error { return context.DeadlineExceeded }
+			users := &authtest.Node{Group: authtest.NewGroup(), Revision: func() mvcc.Revision { return 1 }}
+			var err error
+			cfg.Auth, err = auth.New(auth.Config{Settings: users, Logger: zap.NewNop(), Token: "simple", BcryptCost: 4})
+			if err != nil {
+				t.Fatal(err)
+			}
+		})
+		if _, err := pb.NewKVClient(f.conn).Put(t.Context(), &pb.PutRequest{Key: []byte("k")}); rpctypes.Error(err) != rpctypes.ErrNoSpace {
+			t.Errorf("a put at %d bytes: %v", bytes, err)
+		}
+		raised, err := pb.NewMaintenanceClient(f.conn).Alarm(t.Context(), &pb.AlarmRequest{Action: pb.AlarmRequest_GET})
+		if err != nil || len(raised.Alarms) != alarms {
+			t.Errorf("at %d bytes, the alarms are %v, %v", bytes, raised, err)
 		}
 	}
 }
