@@ -43,6 +43,18 @@ func TestLock(t *testing.T) {
 	must(t, last.Close())
 }
 
+// A member whose data was deleted still makes this folder for a snapshot. Its next start must find the data missing.
+func TestEmptySnapshotFolderIsNoData(t *testing.T) {
+	dir := t.TempDir()
+	snapshots := filepath.Join(dir, "snapshots")
+	must(t, os.Mkdir(snapshots, 0o700))
+	must(t, CheckUnused(dir))
+	must(t, os.WriteFile(filepath.Join(snapshots, "mine.db"), nil, 0o600))
+	if CheckUnused(dir) == nil {
+		t.Error("a first start would delete a file in that folder")
+	}
+}
+
 func TestRestrict(t *testing.T) {
 	dir := t.TempDir()
 	state := filepath.Join(dir, StateDir)

@@ -37,6 +37,7 @@ func CheckUnused(dir string) error {
 		switch name := e.Name(); {
 		case !reserved(name), restored && (name == "member" || slices.Contains(restoredNames, name)):
 		case name == WALDir && IsEmpty(filepath.Join(dir, name)): // a mount point
+		case name == "snapshots" && IsEmpty(filepath.Join(dir, name)): // made by a member whose data had been deleted
 		case name == WALDir && restored && !HasWAL(dir): // the --wal-dir of an imported etcd
 		case name == RestoringDir:
 			return fmt.Errorf("data directory %s holds a restore that has not finished: wait for it, or run braid restore again if it was cut short", dir)
