@@ -17,6 +17,8 @@ const (
 	abstentionMax = 4 * electionTimeout
 	// resumeMax is what a write may take after an election: PD's stream and the router's retries must find the new leader.
 	resumeMax = 3 * electionTimeout
+	// excusedTermsMax is how many terms in a row may serve nothing by chance: an election, a transfer and split votes.
+	excusedTermsMax = 6
 	// slowPut is from when a put counts as unserved. Over full links, one takes about half of it.
 	slowPut = time.Second
 )
@@ -36,6 +38,8 @@ type healthCheck struct {
 // groupHealth is the recent past of a group.
 type groupHealth struct {
 	term uint64
+	// barrenTerms have begun since the group last served a put, or the schedule last changed.
+	barrenTerms int
 	// These are when the term rose, a leader stepped down, and the group last had a leader or could not have had one.
 	newTerm, steppedDown, led time.Duration
 	// unable is when it last could not have served a write.
@@ -62,6 +66,7 @@ func (c *healthCheck) requested(id pdpb.RegionID) {
 
 func (c *healthCheck) served(id pdpb.RegionID, begun time.Duration) {
 	g := c.group(id)
+	g.barrenTerms, c.group(raftid.PDGroup).barrenTerms = 0, 0
 	g.unserved = slices.DeleteFunc(g.unserved, func(t time.Duration) bool { return t <= begun })
 }
 
@@ -88,7 +93,14 @@ func (c *healthCheck) checkElection(d *pdpb.Descriptor) {
 	for _, s := range w.stores {
 		if r := s.groups[d.ID]; s.up && r != nil && r.g.Status().Term > g.term {
 			g.term, g.newTerm = r.g.Status().Term, w.now
+			g.barrenTerms++
 		}
+	}
+	if c.changed > w.now-raftTick || !c.linksWork() {
+		g.barrenTerms = 0
+	}
+	if g.barrenTerms > excusedTermsMax {
+		w.fail("K9: group %d has had %d terms in a row without serving a write\n%s", d.ID, g.barrenTerms, w.describe())
 	}
 	led := c.h.leaderOf(d.ID) != nil
 	if !led {
