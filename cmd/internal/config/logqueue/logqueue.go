@@ -126,10 +126,14 @@ func (q *Queue) drain() {
 			break
 		}
 		unreported += dropped
-		if unreported > 0 && q.write(q.cfg.Notice(unreported)) {
-			unreported = 0
+		if unreported > 0 {
+			reported := q.write(q.cfg.Notice(unreported))
+			if reported {
+				unreported = 0
+			}
 		}
-		if !q.write(l.text) {
+		written := q.write(l.text)
+		if !written {
 			unreported++
 			q.cfg.OnDrop()
 		}

@@ -63,7 +63,8 @@ func (m *Monitor) CheckCaughtUp(ctx context.Context) error {
 func (c *catchUp) noteReached(cut pdpb.Cut) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.Reached(uint64(cut)) {
+	caughtUp := c.Reached(uint64(cut))
+	if caughtUp {
 		c.done.Store(true)
 	}
 }

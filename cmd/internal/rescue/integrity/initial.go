@@ -68,7 +68,8 @@ func (ic *InitialCheck) Round(ctx context.Context) (over bool) {
 // Finish repeats Round until the check is over or ctx ends.
 func (ic *InitialCheck) Finish(ctx context.Context) {
 	for pause := ic.checker.cfg.RetryPause; task.Sleep(ctx, pause) == nil; pause = min(2*pause, initialPauseMax) {
-		if ic.Round(ctx) {
+		over := ic.Round(ctx)
+		if over {
 			return
 		}
 	}
