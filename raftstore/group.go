@@ -397,6 +397,9 @@ func (g *Group) Process(in *Input, out *Output) {
 	if in.Wake || in.Up && g.state == raft.StateLeader {
 		g.wake()
 	}
+	if in.Up {
+		g.heir.storeUp(g)
+	}
 	for _, store := range in.Down {
 		g.storeDown(store)
 	}

@@ -178,6 +178,26 @@ func TestLastChoiceDoesNotWinByNoticingLast(t *testing.T) {
 	}
 }
 
+func TestCandidateAsksAgainWhenAVoterReturns(t *testing.T) {
+	s := newSickGroup(t, 1, false)
+	s.nodes[1].turn()
+	s.settle()
+	s.runLines("crash 1", "crash 3")
+	s.setStandings(standingsOf{1: standing.Down, 3: standing.Down})
+	survivor := s.nodes[2]
+	survivor.in.Down = []raftid.StoreID{1}
+	survivor.turn()
+	s.settle()
+	s.runLines("restart 3")
+	s.setStandings(standingsOf{1: standing.Down, 3: standing.CatchingUp})
+	survivor.in.Up = true
+	survivor.turn()
+	s.settle()
+	if got := s.workingLeader(); got != 2 {
+		t.Errorf("without a tick since the return, replica %d leads", got)
+	}
+}
+
 func TestTransferEndsWhenItsTargetGoesDown(t *testing.T) {
 	for down, want := range map[raftid.StoreID]raftid.ReplicaID{2: 3, 3: 0} {
 		leader := electedEnv(t, 1).nodes[1]

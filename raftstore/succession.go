@@ -139,6 +139,13 @@ func (s *succession) begin(g *Group, lost raftid.ReplicaID) {
 	g.succeed(0)
 }
 
+// storeUp begins the turns again, because the store that has returned may have the vote that was missing.
+func (s *succession) storeUp(g *Group) {
+	if s.left > 0 && g.state == raft.StatePreCandidate {
+		s.next = min(s.next, s.rank*g.successionTicks())
+	}
+}
+
 // succeed campaigns when it is this replica's turn, and again while there is no leader, for an election timeout.
 func (g *Group) succeed(ticks int) {
 	if g.heir.left == 0 {
