@@ -66,7 +66,7 @@ type Peer struct {
 	ElectionTimeout time.Duration // zero if unknown
 	RoundTrip       time.Duration // likewise
 	// Rate is the bytes per second since the last sample, in the busier direction. It leaves out the entries that
-	// this member receives: all followers get those, and a far one could never be told from them under load.
+	// this member receives: a far follower would otherwise never be found under load.
 	Rate float64
 	// Heard says that a probe has arrived lately, and Complains that its sender finds this member slow.
 	Heard, Complains bool

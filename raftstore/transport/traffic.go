@@ -75,7 +75,7 @@ func (p *peer) received(bytes int) {
 	p.receivedFrames(bytes)
 }
 
-// receivedFrames is for what every follower gets alike, which explains no difference between their paths.
+// receivedFrames leaves the bytes out of Path.ReceivedBytes; standing.Peer says why.
 func (p *peer) receivedFrames(bytes int) {
 	if p.t.cfg.Metrics.Received != nil {
 		p.t.cfg.Metrics.Received(p.id, bytes)

@@ -125,7 +125,7 @@ func (s *Service) findWanted() {
 		case g.holder != nil:
 			g.setSource(g.holder)
 		default:
-			g.upstream.goal = 0
+			g.upstream.goal, g.upstream.failed = 0, false
 		}
 	}
 	s.subscribed.Store(len(s.wanted) > 0)
