@@ -38,7 +38,7 @@ func run() (outcomes []outcome, err error) {
 		"systems to measure, separated by commas: braid, etcd, previous (the newest release), a release such as 0.6, or a commit")
 	nodes := flag.Int("nodes", 2*nodesMax, "nodes to run at the same time, over all cells and systems")
 	lazy := flag.Bool("lazy", false, "measure braid first, and the controls only in the cells where they can change the verdict")
-	reuse := flag.String("reuse", "", "take the results of the same binaries from this results.json, except braid's in cells where it was worse")
+	reuse := flag.String("reuse", "", "take the results of the same binaries from this results.json")
 	format := flag.String("format", "text", "text, markdown or json")
 	keep := flag.String("keep", "", "keep logs, requests, probes and results.json in this new directory")
 	flag.Parse()

@@ -49,13 +49,13 @@ func (m *matrix) record(cell string, r *result) {
 	m.results[resultKey{cell, r.System}] = r
 }
 
-// reuse takes over the complete results that the same binaries had in an earlier run. The build under test is measured
-// again where it was worse.
+// reuse takes over the complete results that the same binaries had in an earlier run. That includes the cells in which
+// the build under test was worse, or a regression that shows only in some runs would end as a pass.
 func (m *matrix) reuse(earlier []outcome) {
 	for _, o := range earlier {
 		for _, r := range o.results() {
 			for _, s := range m.systems {
-				if r.Digest == s.digest && r.Error == "" && (r == o.Braid) == (s.name == underTest) && (r != o.Braid || o.Verdict != verdictWorse) {
+				if r.Digest == s.digest && r.Error == "" && (r == o.Braid) == (s.name == underTest) {
 					renamed := *r
 					renamed.System = s.name
 					m.record(o.Cell, &renamed)
@@ -130,7 +130,8 @@ func (m *matrix) runJobs(ctx context.Context, jobs []job, net *netns.Net, slots 
 	var running sync.WaitGroup
 	for i, j := range jobs {
 		weight := int64(min(j.nodes(), m.nodes)) // a job above the limit runs alone
-		if room.Acquire(ctx, weight) != nil {
+		err := room.Acquire(ctx, weight)
+		if err != nil {
 			break // ctx has ended
 		}
 		var firsts []int

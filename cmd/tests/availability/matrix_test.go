@@ -61,7 +61,10 @@ func TestReuse(t *testing.T) {
 
 	same := plantedMatrix(cells...)
 	same.reuse(saved)
-	checkPending(t, same, "held/together braid", "held/together 0.6", "slow/together braid", "held/apart 0.6")
+	checkPending(t, same, "held/together braid", "held/together 0.6", "held/apart 0.6")
+	if i := slices.IndexFunc(same.outcomes(), func(o outcome) bool { return o.Verdict == verdictWorse }); i < 0 {
+		t.Error("a cell in which Braid was worse has lost its verdict")
+	}
 
 	rebuilt := plantedMatrix(cells[0])
 	rebuilt.systems[0].digest = "another build"
