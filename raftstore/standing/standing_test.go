@@ -172,8 +172,11 @@ func TestOnlyALeaderThatHasSteppedDownAbstains(t *testing.T) {
 func TestCatchUpNeedsTwoTargetsInARow(t *testing.T) {
 	c := CatchUp{TargetFor: 5 * time.Second}
 	c.Aim(10, 0)
-	if c.Reached(10) || c.Reached(10) {
-		t.Error("one target was enough")
+	for range 2 {
+		caughtUp := c.Reached(10)
+		if caughtUp {
+			t.Error("one target was enough")
+		}
 	}
 	c.Aim(20, time.Second)
 	if _, ok := c.Target(6 * time.Second); ok {
