@@ -284,6 +284,20 @@ type reply struct {
 	err  error
 }
 
+// nextReply waits for a reply, and returns false if ctx ends first. A reply that has arrived is taken even then,
+// because it may turn an unknown outcome into a known one.
+func nextReply(ctx context.Context, replies <-chan reply) (reply, bool) {
+	if len(replies) > 0 {
+		return <-replies, true
+	}
+	select {
+	case p := <-replies:
+		return p, true
+	case <-ctx.Done():
+		return reply{}, false
+	}
+}
+
 func (a *attempt) run(ctx context.Context, age pdpb.AttemptID, fresh bool, furthest *int) (*pb.TxnResponse, error) {
 	r := a.r
 	var err error
@@ -325,17 +339,17 @@ func (a *attempt) run(ctx context.Context, age pdpb.AttemptID, fresh bool, furth
 	todo := a.c.Start()
 	for a.c.Result().Outcome == txn.Open {
 		if len(todo) == 0 {
-			select {
-			case p := <-replies:
-				open--
-				if p.kind == txn.Lock {
-					a.grants[p.part] = p.lock
-					todo = a.c.Locked(p.part, p.lock.ID, p.err)
-				} else {
-					todo = a.c.Prepared(p.part, p.rev, p.err)
-				}
-			case <-ctx.Done():
+			p, ok := nextReply(ctx, replies)
+			switch {
+			case !ok:
 				todo = a.c.GiveUp(ctx.Err())
+			case p.kind == txn.Lock:
+				open--
+				a.grants[p.part] = p.lock
+				todo = a.c.Locked(p.part, p.lock.ID, p.err)
+			default:
+				open--
+				todo = a.c.Prepared(p.part, p.rev, p.err)
 			}
 			continue
 		}

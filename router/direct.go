@@ -152,10 +152,10 @@ func (a *attempt) runDirect(ctx context.Context, plan directPlan) (_ *pb.TxnResp
 	a.c = txn.NewDirect(len(calls))
 	for todo := a.c.Start(); a.c.Result().Outcome == txn.Open; {
 		if len(todo) == 0 {
-			select {
-			case p := <-replies:
+			p, ok := nextReply(ctx, replies)
+			if ok {
 				todo = a.c.Prepared(p.part, p.rev, p.err)
-			case <-ctx.Done():
+			} else {
 				todo = a.c.GiveUp(ctx.Err())
 			}
 			continue

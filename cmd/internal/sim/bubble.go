@@ -115,10 +115,6 @@ func (e *errand) orphaned() bool { return e.front.closed || e.req != nil && e.re
 // frozen says that the goroutine belongs to a paused process.
 func (e *errand) frozen() bool { return !e.orphaned() && e.front.s.paused() }
 
-// held keeps results from a request that waits for an abort. They would queue up, and its next select could then choose
-// between them and its timeout at random.
-func (e *errand) held() bool { return e.req != nil && e.req.aborting != nil && e.req.aborting != e }
-
 // settle lets time pass until all other goroutines are blocked. Even a nanosecond gives the next goroutine an instant
 // of its own, so that its timers do not fire together with those of another.
 func settle(d time.Duration) {
@@ -192,11 +188,8 @@ func (w *World) runErrands() (more bool) {
 				b.wakes = append(b.wakes, e.abandon)
 			}
 		}
-		if (e.due > w.now || e.held()) && !e.orphaned() {
+		if e.due > w.now && !e.orphaned() {
 			return false
-		}
-		if e.req != nil && e.req.aborting == e {
-			e.req.aborting = nil
 		}
 		e.resume()
 		settle(time.Nanosecond)

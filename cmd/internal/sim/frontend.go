@@ -122,7 +122,6 @@ func (f *frontend) Attempt(ctx context.Context, _ bool) (pdpb.AttemptID, error) 
 func (f *frontend) Abort(ctx context.Context, id pdpb.AttemptID) (mvcc.Revision, error) {
 	e := &errand{key: "abort"}
 	res, err := await(ctx, f, e, func(done func(order.EventResult, error)) {
-		e.req.aborting = e
 		f.oracle.ProposeFunc(order.Event{Kind: order.EventAbort, Attempt: id}, done)
 	})
 	return res.Rev, nodeoracle.RegionError(err)

@@ -33,8 +33,7 @@ type request struct {
 
 	region   pdpb.RegionID // to which op was last sent as one command
 	attempts []*attempt
-	aborting *errand // its open request for an abort
-	gone     bool    // it has vanished
+	gone     bool // it has vanished
 }
 
 var errVanished = errors.New("sim: the request has vanished")
