@@ -52,7 +52,7 @@ func DivideWithRelief(sample []Request, parts int, relief float64) *statspb.Spli
 		}
 		keys = slices.DeleteFunc(slices.Clone(keys), func(k []byte) bool { return bytes.Equal(k, key) })
 	}
-	switch median := all[n/2]; {
+	switch median := all[len(all)/2]; {
 	case len(even) > 0:
 		return spanning(crossingCost(sample, even))
 	case 2*crossing(sample, append(bytes.Clone(median), 0)) > n:
@@ -89,13 +89,27 @@ func crossing(sample []Request, key []byte) (n int) {
 	return n
 }
 
+// keyListMax bounds the memory for a sample of very large requests, and is as exact as a full sample.
+const keyListMax = 2 * SampleMax
+
 // keyList is sorted and may repeat keys.
 type keyList [][]byte
 
+// sortedKeys repeats each request's key in proportion to its work, so that quantiles divide the load as the scheduler
+// counts it. Parts with equally many requests would leave it to split the one with the large values again.
 func sortedKeys(sample []Request) keyList {
-	keys := make(keyList, len(sample))
-	for i, r := range sample {
-		keys[i] = r.First
+	var total float64
+	for i := range sample {
+		total += sample[i].work()
+	}
+	scale := min(1, keyListMax/total)
+	var keys keyList
+	var owed float64 // the fractions add up, so that light requests count too
+	for i := range sample {
+		owed += scale * sample[i].work()
+		for ; owed >= 1; owed-- {
+			keys = append(keys, sample[i].First)
+		}
 	}
 	slices.SortFunc(keys, bytes.Compare)
 	return keys

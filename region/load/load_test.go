@@ -2,6 +2,7 @@ package load
 
 import (
 	"fmt"
+	"slices"
 	"testing"
 )
 
@@ -58,5 +59,33 @@ func TestSampleIsBoundedAndSeesPeriodicLoad(t *testing.T) {
 	}
 	if got := m.Take(); got != [NumKinds]uint64{Read: requests} || m.Count(Read, 1) {
 		t.Errorf("counted %v, or still sampling", got)
+	}
+}
+
+// Kubernetes' small lease updates outnumber its large node updates, and yet are the smaller part of the load.
+func TestPartsHaveEqualUnits(t *testing.T) {
+	for _, nodeUnits := range []int{1, 8, 300} {
+		var m Meter
+		m.StartSample(0)
+		var all []Request
+		for i := range 4000 {
+			r := Request{First: fmt.Appendf(nil, "/leases/%03d", i*7%997), Units: 1}
+			if i%5 == 0 {
+				r = Request{First: fmt.Appendf(nil, "/nodes/%03d", i*7%997), Units: nodeUnits}
+			}
+			if m.Count(Write, r.Units) {
+				m.Record(r)
+			}
+			all = append(all, r)
+		}
+		keys := DivideWithRelief(m.EndSample(), 4, largeClusterRelief).Keys
+		units, total := make([]int, len(keys)+1), 0
+		for _, r := range all {
+			units[keyList(keys).through(r.First)] += r.Units
+			total += r.Units
+		}
+		if len(keys) != 3 || slices.Max(units) > total*3/10 {
+			t.Errorf("with nodes of %d units, the parts have %v at %q", nodeUnits, units, keys)
+		}
 	}
 }
