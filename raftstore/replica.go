@@ -14,7 +14,8 @@ import (
 // replica is a group with its mailbox. The group belongs to the worker that took the replica
 // from the run queue; the mailbox to whoever holds its lock.
 type replica struct {
-	trims atomic.Uint64 // finished turns with Input.Trim
+	trims  atomic.Uint64 // finished turns with Input.Trim
+	worked atomic.Int64  // the duration of its turns since Store.TakeBusiest
 
 	store   *Store
 	id      raftid.GroupID

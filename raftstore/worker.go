@@ -163,6 +163,20 @@ func (s *Store) work() {
 	}
 }
 
+// TakeBusiest returns the group that has had a worker for the longest time since the last call, and that time. A group
+// has one worker at most, so this shows a limit that the CPU use of a large machine hides. pd's group is left out.
+func (s *Store) TakeBusiest() (group raftid.GroupID, worked time.Duration) {
+	s.groups.RLock()
+	defer s.groups.RUnlock()
+	for id, r := range s.groups.byID {
+		took := time.Duration(r.worked.Swap(0))
+		if took > worked && !r.urgent {
+			group, worked = id, took
+		}
+	}
+	return group, worked
+}
+
 // runLater runs what was left for the end of the round, each once, whatever becomes of it.
 func (b *outbox) runLater() {
 	for i, d := range b.later {
@@ -187,7 +201,9 @@ func (s *Store) turn(r *replica, box *outbox) {
 	s.stats.turns.Add(1)
 	out := &box.out
 	out.Reset()
+	began := time.Now()
 	r.group.Process(in, out)
+	r.worked.Add(int64(time.Since(began)))
 	if in.Trim {
 		r.trims.Add(1)
 	}

@@ -38,9 +38,7 @@ func (s *scheduler) balanceReplicas() {
 		}
 		if s.count[MoveReplica] == 0 {
 			s.balance[d].active = false
-			if !limitedByClients(s.stores, d) {
-				s.refine(d)
-			}
+			s.refine(d)
 		}
 	}
 }
@@ -100,6 +98,13 @@ func (s *scheduler) mayMove(r *regionState, from, to *storeState) bool {
 	return r.crowding(to, from) <= r.crowding(from, from) && s.accepts(to, r, diskAccepts) && !undoes
 }
 
+// overloads reports whether a move would leave its target above its share of load, and further above than the source
+// is now. Even bytes are not worth that: they cost no throughput, and a filling disk has its own rule.
+func (s *scheduler) overloads(a *amounts, from, to *storeState) bool {
+	after := s.deviation(to, replicaLoad) + a[replicaLoad]/s.balance[replicaLoad].scale
+	return a[replicaLoad] >= s.policy.coldLoad() && after > max(startBand, s.deviation(from, replicaLoad))
+}
+
 // replicaMove is a move that the scheduler considers. The zero value is none.
 type replicaMove struct {
 	region    *regionState
@@ -127,7 +132,7 @@ func (s *scheduler) bestMove(d dimension, from *storeState, ranked []*storeState
 	for _, r := range s.candidates(buffer[:0], from, movable) {
 		for _, to := range targets {
 			gain := s.gain(&r.amounts, replicaDimensions, from, to)
-			if gain <= 0 || !s.mayMove(r, from, to) {
+			if gain <= 0 || !s.mayMove(r, from, to) || s.overloads(&r.amounts, from, to) {
 				continue
 			}
 			m := replicaMove{r, from, to, s.partners.strangers(to, r.voters, from), gain}

@@ -3,7 +3,6 @@ package placement
 import (
 	"math"
 	"slices"
-	"time"
 
 	"braid/pd/pdpb/statspb"
 	"braid/raftstore/raftid"
@@ -38,20 +37,15 @@ func (c *clientLoad) observe(demand *statspb.ClientDemand) {
 
 // clientSkew is the state of the stores' surpluses.
 type clientSkew struct {
-	on         bool          // some store has less than a normal share
-	replicas   bool          // there are more stores than replicas, so that replicas can make room too
-	ticks      int           // for which the surpluses have been out of date
-	regionWork float64       // as of this tick
-	loadedAt   time.Duration // when a store last had clients that could matter
+	on       bool // some store has less than a normal share
+	replicas bool // there are more stores than replicas, so that replicas can make room too
+	ticks    int  // for which the surpluses have been out of date
 }
 
-// clientReview weighs the stores' clients against the regions, in one tick.
-type clientReview struct{ *scheduler }
-
-// assess sets the room of the stores, and renews their surpluses once those have been out of date for a while.
-func (s clientReview) assess(stores []*storeState) {
+// assess sets the room of the stores, and renews their surpluses once those have been out of date under pressure for a while.
+func (skew *clientSkew) assess(s *scheduler, stores []*storeState) {
 	if len(stores) == 0 {
-		s.skew = clientSkew{}
+		*skew = clientSkew{}
 		return
 	}
 	var inForce, smoothed, latest []float64
@@ -62,24 +56,18 @@ func (s clientReview) assess(stores []*storeState) {
 		smoothed = append(smoothed, c.rate)
 		latest = append(latest, c.latest)
 	}
-	skew := &s.skew
-	skew.regionWork = s.regionWork()
-	idle := slices.Max(latest) < s.clientFloor()
-	if !idle {
-		skew.loadedAt = s.now
-	}
-	paused := idle && s.now-skew.loadedAt < s.policy.Rest // that moves nothing back
-	rooms, measured := s.rooms(stores, inForce), s.surpluses(stores, smoothed)
+	work := regionWork(s.regions)
+	rooms, measured := roomsFor(inForce), surpluses(stores, smoothed, work)
 	switch {
-	case paused || !outdates(s.rooms(stores, measured), rooms):
+	case !s.pressed || !outdates(roomsFor(measured), rooms):
 		skew.ticks = 0
-	case outdates(s.rooms(stores, s.surpluses(stores, latest)), rooms):
+	case outdates(roomsFor(surpluses(stores, latest, work)), rooms):
 		skew.ticks++
 	default: // the average remembers a burst that has ended, or the clients stall for a moment
 		skew.ticks = max(skew.ticks-1, 0)
 	}
 	if skew.ticks >= smoothingTicks {
-		inForce, rooms = measured, s.rooms(stores, measured)
+		inForce, rooms = measured, roomsFor(measured)
 		skew.ticks = 0
 	}
 	for i, st := range stores {
@@ -95,27 +83,22 @@ func outdates(rooms, old []float64) bool {
 	return !slices.EqualFunc(rooms, old, near) || slices.Min(rooms) == 1 && slices.Min(old) < 1
 }
 
-// clientFloor is the part of a surplus that does not count, in requests per second. It is the least imbalance of other load too.
-func (s clientReview) clientFloor() float64 { return startBand * s.policy.LoadFloor }
-
-// surpluses returns each store's surplus at some client rates. There is none unless all stores report their clients.
-func (s clientReview) surpluses(stores []*storeState, rates []float64) []float64 {
+// surpluses returns each store's surplus at some client rates, given the work for all regions. There is none unless all
+// stores report their clients.
+func surpluses(stores []*storeState, rates []float64, regionWork float64) []float64 {
 	surpluses := make([]float64, len(stores))
-	var sum, sharing float64
+	var mean float64
 	for i, st := range stores {
 		if !st.clients.known {
 			return surpluses
 		}
-		if s.mayLead(st) {
-			sum += rates[i]
-			sharing++
-		}
+		mean += rates[i] / float64(len(stores))
 	}
-	// A light load is weighed as one that is worth balancing, so that a few requests do not take a store's whole share.
-	regionWork := max(s.skew.regionWork, s.policy.LoadFloor*(leaderWork+2*followerWork))
-	for i, rate := range rates {
-		above := rate - (1+clientBand)*sum/sharing - s.clientFloor()
-		if above > 0 {
+	for i, st := range stores {
+		// Clients cost CPU. A surplus outlasts the pressure on it, since the lower share is what has ended that.
+		counts := st.clients.surplus > 0 || st.pressure.limitedBy(cpuResource)
+		above := rates[i] - (1+clientBand)*mean
+		if counts && above > 0 && regionWork > 0 {
 			surpluses[i] = gatewayWork * above / regionWork
 		}
 	}
@@ -123,39 +106,32 @@ func (s clientReview) surpluses(stores []*storeState, rates []float64) []float64
 }
 
 // regionWork returns the work of all replicas.
-func (s clientReview) regionWork() (work float64) {
-	for _, r := range s.regions {
+func regionWork(regions []*regionState) (work float64) {
+	for _, r := range regions {
 		followers := float64(max(len(r.voters)-1, 0))
 		work += leaderWork*(r.load.Writes+r.load.Leases) + followerWork*followers*r.load.Writes + readWork*r.load.Reads
 	}
 	return work
 }
 
-// rooms shares the regions' work out so that the stores do equally much, or only serve their clients. The results are
+// roomsFor shares the regions' work out so that the stores do equally much, or only serve their clients. The results are
 // relative to the largest share.
-func (s clientReview) rooms(stores []*storeState, surpluses []float64) []float64 {
-	var sorted []float64
-	for i, st := range stores {
-		if s.mayLead(st) {
-			sorted = append(sorted, surpluses[i])
-		}
-	}
-	slices.Sort(sorted)
+func roomsFor(surpluses []float64) []float64 {
+	sorted := slices.Sorted(slices.Values(surpluses))
 	level, total := math.Inf(1), 1.0
 	for i, surplus := range sorted {
 		total += surplus
 		level = min(level, total/float64(i+1))
 	}
-	rooms := make([]float64, len(stores))
+	rooms := make([]float64, len(surpluses))
 	for i, surplus := range surpluses {
 		rooms[i] = min(1, max(0, level-surplus)/(level-sorted[0]))
 	}
 	return rooms
 }
 
-// limitedByClients reports whether a store's clients alone keep it busier than the others. Evening a load out further
-// by splits would then gain nothing, and make that store's batches smaller.
-func limitedByClients(stores []*storeState, d dimension) bool {
-	full := func(st *storeState) bool { return st.usable() && st.clients.room == 0 }
-	return (d == replicaLoad || d == leaderLoad) && slices.ContainsFunc(stores, full)
+// limitedByClients reports whether a store's clients alone keep it busier than the others. Evening the stores out
+// further by splits would then gain nothing, and make that store's batches smaller.
+func limitedByClients(stores []*storeState) bool {
+	return slices.ContainsFunc(stores, func(st *storeState) bool { return st.clients.room == 0 })
 }

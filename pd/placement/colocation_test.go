@@ -22,7 +22,7 @@ func (w *world) untilLeads(cpu, writes, regions float64) (took time.Duration) {
 	return took
 }
 
-// A bulk load is followed by a steady load that is far lower, but takes more than calmShare.
+// A bulk load is followed by a steady load that is far lower, but still takes a third of the CPU.
 func TestLeadersGatherSoonAfterABurst(t *testing.T) {
 	w := newWorld(t, 3, 6, simRegion{})
 	w.untilLeads(0.1, 10, 6)
@@ -39,11 +39,9 @@ func TestLeadersGatherSoonAfterABurst(t *testing.T) {
 
 func TestUnevenLoadSpreadsLeaders(t *testing.T) {
 	w := newWorld(t, 3, 6, simRegion{})
-	w.untilLeads(0.1, 10, 6)
+	w.untilLeads(0.1, 1000, 6)
 	for tick := range 30 {
-		for _, x := range w.regions {
-			x.load.Writes = []float64{3000, 3000, 1000}[tick%3]
-		}
+		w.store(1).Cpu = []float64{0.9, 0.9, 0.3}[tick%3]
 		w.advance(time.Second)
 	}
 	if w.holdings()[1][leaderCount] != 2 {

@@ -60,23 +60,26 @@ func (m *Memory) Status() (Status, bool) {
 		status.Operators = append(status.Operators, *o)
 	}
 	sizes := map[*storeState]uint64{}
+	replicaLoads, leaderLoads := map[*storeState]float64{}, map[*storeState]float64{}
 	for _, r := range s.regions {
 		for _, st := range r.voters {
 			sizes[st] += r.bytes
+			replicaLoads[st] += r.load.onReplica(len(r.voters))
 		}
+		leaderLoads[r.leader] += r.load.onLeader()
 		for _, p := range r.Peers { // a learner member's replicas never vote
 			if st := s.storeByID[p.Store]; st != nil && !st.staying && p.Role == pdpb.Learner && !s.copies.pending[copyID{r.ID, p.Store}] {
 				sizes[st] += r.bytes
 			}
 		}
-		if f := r.unsplit[byLoad]; s.recent(f) && !f.noGain && r.load.total() >= s.policy.partLoadMin() {
+		if f := r.unsplit[byLoad]; s.recent(f) && !f.noGain && r.load.total() >= s.policy.noiseLoad() {
 			status.HotSpots = append(status.HotSpots, HotSpot{r.ID, f.reason, f.key, r.load.total()})
 		}
 	}
 	for _, st := range s.stores {
 		status.Stores = append(status.Stores, StoreStatus{
 			ID: st.id, Zone: st.zoneName, State: st.state(), DiskShare: st.usedShare(), Bytes: sizes[st], Leaders: uint64(st.held[leaderCount]),
-			ReplicaLoad: max(0, st.held[replicaLoad]), LeaderLoad: max(0, st.held[leaderLoad]), RefusesCopies: st.refusesCopies,
+			ReplicaLoad: replicaLoads[st], LeaderLoad: leaderLoads[st], RefusesCopies: st.refusesCopies,
 			Incoming: incoming[st.id], ClientLoad: st.reportedClientLoad(),
 		})
 	}
@@ -119,14 +122,13 @@ func (m *Memory) Explain(region raftid.GroupID) (Explanation, bool) {
 	}
 	e := explainer{scheduler: s, r: s.regions[at]}
 	e.activity()
+	e.pressure()
 	e.replicas()
 	e.leadership()
 	e.boundaries(at)
-	reported := *e.r // r.leader anticipates the running operator
-	reported.readReports()
 	x := Explanation{Bytes: e.r.bytes, Load: e.r.load, Reasons: e.reasons}
-	if reported.leader != nil {
-		x.Leader = reported.leader.id
+	if leader := e.r.reportedLeader(); leader != nil {
+		x.Leader = leader.id
 	}
 	return x, true
 }
@@ -182,6 +184,19 @@ func (e *explainer) activity() {
 	}
 }
 
+func (e *explainer) pressure() {
+	if !e.pressed {
+		e.add("requests put no store under pressure, so load moves nothing")
+		return
+	}
+	for _, st := range e.usableStores() {
+		if st.pressure.on {
+			limit, share := st.pressure.limit()
+			e.add("%s is under pressure: its %v is %.0f%% busy", e.name(st), limit, 100*share)
+		}
+	}
+}
+
 func (e *explainer) replicas() {
 	r := e.r
 	if !e.canMove() {
@@ -220,11 +235,8 @@ func (e *explainer) leadership() {
 		}
 	}
 	if e.colocation.on {
-		e.add("leaders stay with the PD leader until that node is busy (--region-leaders=together)")
+		e.add("leaders stay with the PD leader until that node is under pressure (--region-leaders=together)")
 		return
-	}
-	if e.dedicated {
-		e.add("the PD leader leads no region in a loaded cluster of %d or more stores", dedicatedStores)
 	}
 	for _, st := range e.usableStores() {
 		if c := st.clients; c.room < 1 {
@@ -244,6 +256,9 @@ func (e *explainer) balanceOf(ds dimensions) {
 		stores := e.ranked(d)
 		if len(stores) == 0 {
 			return
+		}
+		if d.isLoad() && !e.pressed {
+			continue
 		}
 		low, high := stores[0], stores[len(stores)-1]
 		verdict := "no permitted change would even it out"
@@ -277,6 +292,9 @@ func (e *explainer) boundaries(at int) {
 		} else if e.recent(f) {
 			e.add("not split because of %s", f.reason)
 		}
+	}
+	if e.outgrowsMove(r) {
+		e.add("far above its size limit, so it is split although it is being moved")
 	}
 	if at == 0 {
 		return

@@ -1,93 +1,12 @@
 package placement
 
-import (
-	"slices"
-	"time"
-)
+import "slices"
 
+// chainMax bounds a chain of transfers, and searchMax the transfers that one tick considers per dimension.
 const (
-	// busyFloors is the multiple of Policy.LoadFloor at which leaders spread whatever the CPU use. One busy region
-	// cannot use most processors of a large machine.
-	busyFloors = 10
-	// calmShare is the share of its processors below which pd's leader takes region leaders.
-	calmShare = 0.3
-	// returnShare applies instead when the load has halved since the leaders spread. It leaves a third more for the
-	// leaders that return, up to the default Policy.BusyShare.
-	returnShare = 0.45
-	// returnTicks is how long leaders stay apart after a single burst, which is as long as a region must keep its
-	// leader anyway. It doubles with each burst that follows soon.
-	returnTicks = transferTicks
-	// chainMax bounds a chain of transfers, and searchMax the transfers that one tick considers per dimension.
 	chainMax  = 4
 	searchMax = 50_000
 )
-
-// colocation is whether region leaders belong with pd's leader. A write visits both, and takes fewer messages and
-// syncs if one store is both.
-type colocation struct {
-	on         bool
-	spread     bool    // the node became busy,
-	spreadLoad float64 // and this is the highest leader load since
-	busy, calm int     // consecutive ticks
-	// Leaders return after patience calm ticks, and last did so at returnedAt.
-	patience   int
-	returnedAt time.Duration
-	returning  bool // the node has been calm since then
-}
-
-func (s *scheduler) assessColocation() {
-	c, self := &s.colocation, s.storeByID[s.self]
-	if c.on = false; !s.policy.Colocate || self == nil || !self.staying {
-		return
-	}
-	var load float64
-	for _, st := range s.stores {
-		if st.staying && len(st.regions) < len(s.regions) {
-			return
-		}
-		load += st.held[leaderLoad]
-	}
-	if (c.spread || c.returning) && s.latest < s.total {
-		load *= s.latest / s.total // the average remembers a burst for many ticks
-	}
-	limit, calmBelow := busyFloors*s.policy.LoadFloor, calmShare
-	c.busy++
-	if self.cpu < s.policy.BusyShare && load < limit {
-		c.busy = 0
-	}
-	if c.spread {
-		// Spreading alone makes the node calm. Leaders return only once the load has fallen too.
-		c.spreadLoad = max(c.spreadLoad, load)
-		limit = min(limit, c.spreadLoad)
-		calmBelow = returnShare
-	} else if c.returning {
-		calmBelow = s.policy.BusyShare // each leader that returns adds to the CPU use
-	}
-	c.calm++
-	if c.busy > 0 || !self.fresh || self.cpu >= calmBelow || load > limit/2 {
-		c.calm = 0
-	}
-	switch {
-	case !c.spread && c.busy >= sustainTicks:
-		c.beginSpread(s.now, s.policy.Rest)
-	case c.spread && c.calm >= c.patience:
-		c.spread, c.spreadLoad = false, 0
-		c.returning, c.returnedAt = true, s.now
-	case c.calm == 0:
-		c.returning = false
-	}
-	c.on = !c.spread
-}
-
-// beginSpread also decides how long the leaders will stay apart, so that recurring bursts do not move them each time.
-func (c *colocation) beginSpread(now, rest time.Duration) {
-	c.spread, c.returning = true, false
-	if c.patience == 0 || now-c.returnedAt >= rest {
-		c.patience = returnTicks
-		return
-	}
-	c.patience = min(2*c.patience, retryTicks)
-}
 
 func (s *scheduler) canTransfer(r *regionState) bool {
 	return r.free() && s.now >= r.heldUntil && s.tick >= r.transferAfter &&
@@ -95,7 +14,7 @@ func (s *scheduler) canTransfer(r *regionState) bool {
 }
 
 func (s *scheduler) canLead(st *storeState) bool {
-	return st.standing.isNormal(s.now) && s.mayLead(st)
+	return st.standing.isNormal(s.now) && st.usable()
 }
 
 // canRelieve reports whether balancing may give one store's leadership to another.
@@ -117,40 +36,11 @@ func (s *scheduler) placeLeaders() {
 		}
 		return
 	}
-	if s.dedicated && self != nil {
-		s.shedLeaders(self)
-	}
 	for _, d := range leaderDimensions {
 		if s.balance[d].active && s.settled() {
 			s.balanceLeaders(d)
 		}
 	}
-}
-
-func (s *scheduler) shedLeaders(from *storeState) {
-	for _, r := range from.regions {
-		if r.leader != from || !s.canTransfer(r) {
-			continue
-		}
-		var best *storeState
-		for _, to := range r.voters {
-			if s.canLead(to) && (best == nil || s.relievesBetter(r, to, best)) {
-				best = to
-			}
-		}
-		if best != nil {
-			s.transfer(r, best, "relief of the PD leader")
-		}
-	}
-}
-
-// relievesBetter ranks the stores that could take a region from pd's leader. A saturated one is the last resort,
-// although it tends to have the fewest leaders.
-func (s *scheduler) relievesBetter(r *regionState, a, b *storeState) bool {
-	if a.saturation.recent() != b.saturation.recent() {
-		return b.saturation.recent()
-	}
-	return s.gain(&r.amounts, leaderDimensions, r.leader, a) > s.gain(&r.amounts, leaderDimensions, r.leader, b)
 }
 
 // balanceLeaders transfers leadership away from stores above their share. When no single transfer helps, it tries
@@ -171,9 +61,7 @@ func (s *scheduler) balanceLeaders(d dimension) {
 		}
 	}
 	s.balance[d].active = false
-	if !limitedByClients(s.stores, d) {
-		s.refine(d)
-	}
+	s.refine(d)
 }
 
 type hop struct {

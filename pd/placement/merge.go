@@ -10,7 +10,7 @@ func (s *scheduler) mergeRegions() {
 	}
 	var left *regionState
 	for _, r := range s.regions {
-		if r.load.total() > s.policy.partLoadMin()/4 {
+		if r.load.total() > s.policy.coldLoad() {
 			r.changedAt = s.now
 		}
 		switch {

@@ -13,28 +13,29 @@ type Policy struct {
 	Rest time.Duration
 	// SplitBytes is the size above which a region is split; zero for never.
 	SplitBytes uint64
-	// LoadFloor, in requests per second, is the least load per store against which imbalance is measured. It
-	// keeps the noise of a nearly idle cluster from moving anything.
+	// LoadFloor is in requests per second. A twentieth of it is noise: less load is neither split nor balanced.
 	LoadFloor float64
-	// Colocate keeps region leaders with pd's leader while every store holds every region, until that node
-	// uses BusyShare of its processors or the cluster serves busyFloors times LoadFloor.
-	Colocate  bool
+	// Colocate keeps region leaders with pd's leader while every store holds every region, until that node is
+	// under pressure.
+	Colocate bool
+	// BusyShare is the utilization of any resource from which a store is under pressure (K16).
 	BusyShare float64
-	// CoreWrites is the rate of writes from which one region may fill a core. Below it, writes are not split by load
-	// while every store has a replica. Zero splits them all the same.
+	// CoreWrites, if zero, lets writes be split by load although every store has a replica (K6). Other values do
+	// not differ, because the stores measure whether a region fills a core.
 	CoreWrites float64
 }
 
 const (
 	defaultSplitBytes = 256 << 20
 	defaultLoadFloor  = 1000
+	defaultCoreWrites = 10_000 // as in earlier releases
 )
 
 // DefaultPolicy returns the policy of a node with default flags.
 func DefaultPolicy() Policy {
 	return Policy{
 		Interval: time.Second, RepairAfter: 5 * time.Minute, Rest: 10 * time.Minute, SplitBytes: defaultSplitBytes,
-		LoadFloor: defaultLoadFloor, Colocate: true, BusyShare: 0.6, CoreWrites: busyFloors * defaultLoadFloor,
+		LoadFloor: defaultLoadFloor, Colocate: true, BusyShare: 0.6, CoreWrites: defaultCoreWrites,
 	}
 }
 
@@ -54,8 +55,12 @@ func (p *Policy) regionBytes() float64 {
 	return float64(p.SplitBytes)
 }
 
-// partLoadMin is the least load that a split by load gives a part.
-func (p *Policy) partLoadMin() float64 { return p.LoadFloor / 20 }
+// noiseLoad is the least load of a store that is worth balancing, and of a part that is worth a split. At the default
+// of 50 requests a second, the average of random arrivals is still within stopBand.
+func (p *Policy) noiseLoad() float64 { return p.LoadFloor / 20 }
+
+// coldLoad is the load below which a region counts as idle. Two such regions together have a quarter of what a split needs.
+func (p *Policy) coldLoad() float64 { return p.noiseLoad() / 4 }
 
 // Times, in ticks.
 const (

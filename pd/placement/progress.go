@@ -164,8 +164,12 @@ func (s *scheduler) atRest() bool {
 	}
 	return !slices.ContainsFunc(s.stores, func(st *storeState) bool {
 		outside := func(d dimension) bool {
-			// The shares that busy clients call for may be out of reach, as when all regions are both large and busy.
-			exhausted := s.skew.on && s.balance[d].ticks >= sustainTicks && !s.balance[d].active
+			if d.isLoad() && !s.pressed {
+				return false
+			}
+			// Even shares may be out of reach, as when all regions are both large and busy.
+			constrained := s.skew.on || d == replicaBytes && s.balance[replicaLoad].scale > s.policy.noiseLoad()
+			exhausted := constrained && s.balance[d].ticks >= sustainTicks && !s.balance[d].active
 			return max(s.deviation(st, d), -s.deviation(st, d)) > startBand && !exhausted
 		}
 		return !st.fresh || st.staying && slices.ContainsFunc(replicaDimensions[:], outside)

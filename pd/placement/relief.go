@@ -10,21 +10,16 @@ const (
 
 	// realizedGain is the share of the ideal gain that remains, since more regions mean smaller batches.
 	realizedGain = 0.5
-
-	// spareShare is the share of its processors below which a leader can afford smaller batches. Under Kubernetes' load
-	// they cost up to a quarter of the throughput.
-	spareShare = 0.7
 )
 
 // mayGain reports whether a split by load can raise a region's throughput at all (K6). If every store has a replica, a
 // split adds no processor to the writes, and their smaller batches cost more than the leader's surplus that it spreads.
 func mayGain(r *regionState, stores int, p *Policy) bool {
-	renewed := r.load.Leases > max(r.load.Writes, p.partLoadMin()) // only the leader works for renewals
+	renewed := r.load.Leases > max(r.load.Writes, p.noiseLoad()) // only the leader works for renewals
 	if stores > len(r.voters) || renewed || p.CoreWrites == 0 {
 		return true
 	}
-	// The limit may be the region's one goroutine, beside idle processors.
-	return r.load.Writes >= p.CoreWrites && r.leader != nil && r.leader.saturation.peak() < spareShare
+	return r.leader != nil && r.leader.pressure.limitedByWorkerOf(r.ID)
 }
 
 // splitRelief returns the share of the busiest store's work for a region that a split into equal parts would take off

@@ -68,6 +68,7 @@ func TestSplitByLoadMustPay(t *testing.T) {
 	} {
 		for stores, want := range map[int]bool{3: c.three, 9: c.nine} {
 			w := newWorld(t, stores, 1, simRegion{load: Load{Writes: 20000}})
+			w.limitByWorker()
 			req := w.awaitSplit()
 			s := sampler{rand.New(rand.NewPCG(1, 1))}
 			var sample []load.Request
@@ -82,26 +83,43 @@ func TestSplitByLoadMustPay(t *testing.T) {
 	}
 }
 
+// setWorker says how busy the worker of the first region's leader is.
+func (w *world) setWorker(busy float32) {
+	w.report(w.descriptor(first)) // elects a leader
+	leader := w.store(w.leaders[first])
+	leader.WorkerBusy, leader.BusiestRegion = busy, uint64(first)
+}
+
+// limitByWorker makes the first region's worker the only limit.
+func (w *world) limitByWorker() {
+	for _, m := range w.dir.Cluster.Members {
+		w.store(m.ID).Cpu = 0.3
+	}
+	w.setWorker(1)
+}
+
 // Only the leader's surplus can spread if every store has a replica, and for writes that is less than smaller batches cost.
 func TestSplitByLoadNeedsMoreProcessors(t *testing.T) {
 	for name, c := range map[string]struct {
 		stores int
 		load   Load
 		cpu    float64 // of every store
+		worker float32 // of the region
 		split  bool
 	}{
-		"writes":                       {3, Load{Writes: 5000}, 0.9, false},
-		"writes and reads":             {3, Load{Writes: 2500, Reads: 2500}, 0.9, false},
-		"renewals":                     {3, Load{Leases: 5000}, 0.9, true},
-		"writes on more stores":        {4, Load{Writes: 5000}, 0.9, true},
-		"many writes on busy stores":   {3, Load{Writes: 20000}, 0.9, false},
-		"many writes beside idle CPUs": {3, Load{Writes: 20000}, 0.3, true},
+		"writes":                         {3, Load{Writes: 5000}, 0.9, 0.5, false},
+		"writes and reads":               {3, Load{Writes: 2500, Reads: 2500}, 0.9, 0.5, false},
+		"renewals":                       {3, Load{Leases: 5000}, 0.9, 0.5, true},
+		"writes on more stores":          {4, Load{Writes: 5000}, 0.9, 0.5, true},
+		"a busy worker on busy stores":   {3, Load{Writes: 20000}, 0.9, 1, false},
+		"a busy worker beside idle CPUs": {3, Load{Writes: 2000}, 0.3, 1, true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			w := newWorld(t, c.stores, 1, simRegion{bytes: DefaultPolicy().SplitBytes / 2, load: c.load}) // large enough to even out the leader counts
 			for id := range raftid.StoreID(c.stores) {
 				w.store(id + 1).Cpu = c.cpu
 			}
+			w.setWorker(c.worker)
 			w.advance(5 * time.Minute)
 			if split := len(w.dir.Regions) > 1; split != c.split {
 				t.Fatalf("%d regions", len(w.dir.Regions))
@@ -186,6 +204,7 @@ func TestExplainWeighsARefusedSplit(t *testing.T) {
 		"not split because of requests that span its keys":                                                     {}, // from a store of 0.6
 	} {
 		w := newWorld(t, 3, 1, simRegion{load: Load{Writes: 20000}})
+		w.limitByWorker()
 		resp.Outcome = statspb.SplitResponse_SPANNING
 		w.memory.ObserveSplit(w.awaitSplit(), resp)
 		w.expectReason(first, want)

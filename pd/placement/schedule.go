@@ -27,15 +27,13 @@ type scheduler struct {
 	total      float64 // requests per second, smoothed
 	latest     float64 // the same, in the last tick
 	fading     bool    // the load has fallen far below that average
+	pressed    bool    // load counts, because a store is under pressure
 	unsettled  int     // regions whose load or size is unknown or about to change
 
 	balance    [numDimensions]imbalance
 	colocation colocation
 	skew       clientSkew
 	partners   partnership
-	// dedicated is set once pd's leader has so much work that it leads no region.
-	dedicated   bool
-	loadedTicks int // consecutive
 
 	copies   copyLedger
 	running  []*Operator
@@ -85,8 +83,9 @@ func (s *scheduler) run(v View, now time.Duration, round *Round) {
 	s.trackRegions()
 	s.reviewOperators()
 	s.copies.tick()
+	s.assessPressure()
 	s.tally()
-	s.assessColocation()
+	s.colocation.assess(s)
 	s.assessBalance()
 	s.countPartners()
 	if !s.paused() {

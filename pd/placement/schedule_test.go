@@ -33,9 +33,9 @@ func TestLoadSpreadsWithinAMinute(t *testing.T) {
 					w.rng = rand.New(rand.NewPCG(seed, 0))
 					w.converge(time.Minute)
 					held := w.holdings()
-					_, replicas := w.spread(held, 2, replicaLoad)
-					_, leaders := w.spread(held, 2, leaderLoad)
-					if replicas > 0.15 || leaders > 0.3 || len(w.dir.Regions) > 2*stores || (held[1][leaderCount] == 0) != (stores == 9) {
+					_, replicas := w.spread(held, 1, replicaLoad)
+					_, leaders := w.spread(held, 1, leaderLoad)
+					if replicas > 0.15 || leaders > 0.3 || len(w.dir.Regions) > 2*stores {
 						t.Errorf("%d regions: %v", len(w.dir.Regions), held)
 					}
 					w.expectQuiet(15 * time.Minute)
@@ -45,11 +45,11 @@ func TestLoadSpreadsWithinAMinute(t *testing.T) {
 	}
 }
 
-func TestRisingLoadGetsOneRegionPerLeadingStore(t *testing.T) {
+func TestRisingLoadGetsOneRegionPerStore(t *testing.T) {
 	w := newWorld(t, 9, 1, simRegion{})
 	w.advance(10 * time.Second)
 	w.regions[first].load.Writes = 1800
-	if w.converge(time.Minute); len(w.dir.Regions) != 8 {
+	if w.converge(time.Minute); len(w.dir.Regions) != 9 {
 		t.Errorf("%d regions", len(w.dir.Regions))
 	}
 }
@@ -224,7 +224,7 @@ func TestManualPlacementStands(t *testing.T) {
 func TestColocation(t *testing.T) {
 	w := newWorld(t, 3, 6, simRegion{})
 	for _, step := range []struct{ cpu, writes, led float64 }{
-		{0.1, 100, 6}, {0.9, 1000, 2}, {0.2, 1000, 2}, {0.1, 100, 6}, {0.1, 5000, 2},
+		{0.1, 100, 6}, {0.9, 1000, 2}, {0.2, 1000, 2}, {0.1, 100, 6}, {0.1, 5000, 6},
 	} {
 		w.store(1).Cpu = step.cpu
 		for _, x := range w.regions {

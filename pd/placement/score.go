@@ -17,6 +17,8 @@ func (d dimension) String() string {
 	return [...]string{"replica load", "bytes", "leader load", "leader count"}[d]
 }
 
+func (d dimension) isLoad() bool { return d == replicaLoad || d == leaderLoad }
+
 // dimensions are those that one kind of operator shifts between stores.
 type dimensions [2]dimension
 
@@ -42,21 +44,14 @@ const (
 	margin = 0.04
 	// refineBand, plus the margin, is the overload that is worth one more region.
 	refineBand = 0.12
-
-	// pd's leader exchanges messages with every active store for each cut, so its work grows with the cluster
-	// while each store's share shrinks. From dedicatedStores on it leads no region, and takes dedicatedShare of
-	// the others' replica load.
-	dedicatedStores = 7
-	dedicatedShare  = 0.3
 )
 
 func (s *scheduler) amountsOf(r *regionState) amounts {
 	return amounts{
-		// Leases are renewed by the leader, which can be on any of the replicas' stores.
-		replicaLoad: r.load.Writes + (r.load.Reads+r.load.Leases)/float64(max(1, len(r.voters))),
+		replicaLoad: r.scoredLoad.onReplica(len(r.voters)),
 		// An empty region still costs memory and heartbeats.
 		replicaBytes: float64(r.bytes) + s.policy.regionBytes()/256,
-		leaderLoad:   r.load.Writes + r.load.Leases,
+		leaderLoad:   r.scoredLoad.onLeader(),
 		leaderCount:  1,
 	}
 }
@@ -106,22 +101,10 @@ func (s *scheduler) weight(st *storeState, d dimension) float64 {
 	if st.standing.isLastChoice(s.now) && (d == leaderLoad || d == leaderCount) {
 		return 0
 	}
-	room := st.clients.room
 	if d == replicaBytes || d == replicaLoad && !s.skew.replicas {
-		room = 1
+		return 1
 	}
-	switch {
-	case s.mayLead(st) || d == replicaBytes:
-		return room
-	case d == replicaLoad:
-		return min(room, dedicatedShare)
-	}
-	return 0
-}
-
-// mayLead reports whether a store takes part in the balancing of leaders.
-func (s *scheduler) mayLead(st *storeState) bool {
-	return st.usable() && (!s.dedicated || st.id != s.self)
+	return st.clients.room
 }
 
 func (s *scheduler) usableStores() (stores []*storeState) {
@@ -136,12 +119,8 @@ func (s *scheduler) usableStores() (stores []*storeState) {
 // assessBalance sets the stores' shares and decides which dimensions need balancing.
 func (s *scheduler) assessBalance() {
 	stores := s.usableStores()
-	if s.loadedTicks++; s.fading || s.total < s.policy.LoadFloor/2 {
-		s.loadedTicks = 0
-	}
-	s.dedicated = len(stores) >= dedicatedStores && !s.colocation.on && (s.dedicated || s.loadedTicks >= sustainTicks)
-	clientReview{s}.assess(stores)
-	floors := amounts{replicaLoad: s.policy.LoadFloor, replicaBytes: s.policy.regionBytes(), leaderLoad: s.policy.LoadFloor, leaderCount: 1}
+	s.skew.assess(s, stores)
+	floors := amounts{replicaLoad: s.policy.noiseLoad(), replicaBytes: s.policy.regionBytes(), leaderLoad: s.policy.noiseLoad(), leaderCount: 1}
 	for d := range numDimensions {
 		var sum, weights, worst float64
 		for _, st := range stores {
@@ -156,7 +135,7 @@ func (s *scheduler) assessBalance() {
 			worst = max(worst, math.Abs(s.deviation(st, d)))
 		}
 		switch {
-		case s.colocation.on, s.fading && (d == replicaLoad || d == leaderLoad):
+		case s.colocation.on, d.isLoad() && !s.pressed:
 			b.ticks, b.active = 0, false
 		case worst > startBand:
 			b.ticks++

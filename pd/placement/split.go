@@ -20,6 +20,9 @@ const (
 	loadPartsMax = 16
 	// fewRegions is the number of regions per store from which they can always be shared out within startBand.
 	fewRegions = 10
+	// overgrown is the multiple of its limits at which a region is split during a move. The new part must be copied
+	// again, so the move gets half of the way to twice the limit, and the split the other half.
+	overgrown = 1.5
 )
 
 type splitCause int
@@ -141,39 +144,52 @@ func (s *scheduler) splitByLoad(r *regionState, parts int) {
 	}
 	// The reports may be older than a move, and a store without a replica would never respond.
 	_, present := r.PeerOn(busiest.store.id)
-	if present && load >= 2*s.policy.partLoadMin() { // else the load has ended, and only its average remains
+	if present && load >= 2*s.policy.noiseLoad() { // else the load has ended, and only its average remains
 		s.start(r, Operator{Kind: SplitRegion, from: busiest.store, loadParts: parts, Reason: "load"})
 	}
 }
 
 // storeLoad returns the load of a region that would be one store's share of the leaders' work.
 func (s *scheduler) storeLoad() float64 {
-	n := len(s.usableStores())
-	if n >= dedicatedStores {
-		n-- // even before pd's leader is dedicated: the average of a new load is still rising
-	}
-	return s.total / float64(max(1, n))
+	return s.total / float64(max(1, len(s.usableStores())))
 }
 
 // splitRegions splits regions that are too large, and, while load is uneven, those with more than one store's
 // share of it. It makes as few parts as will do: more regions mean smaller batches.
 func (s *scheduler) splitRegions() {
 	uneven := s.balance[leaderLoad].active || s.balance[replicaLoad].active && s.canMove()
-	part := max(s.storeLoad(), s.policy.partLoadMin())
+	part := max(s.storeLoad(), s.policy.noiseLoad())
 	for _, r := range s.regions {
 		shares := 1.5
 		if r.AutoSplit && s.tick-r.spanTick < smoothingTicks {
 			shares = 3 // under overload, a new part's first rates are far from its lasting share
 		}
 		switch load := r.load.total(); {
-		case uneven && load >= max(shares*part, 2*s.policy.partLoadMin()) && r.regular && s.measured(r) && s.canSplit(r, byLoad):
+		case uneven && load >= max(shares*part, 2*s.policy.noiseLoad()) && r.regular && s.measured(r) && s.canSplit(r, byLoad):
 			s.splitByLoad(r, min(int(math.Round(load/part)), loadPartsMax))
 		case s.policy.SplitBytes > 0 && r.bytes > s.policy.SplitBytes && s.canSplit(r, bySize):
 			s.splitBySize(r, "size")
 		case s.policy.SplitBytes > 0 && float64(r.keys) > s.policy.regionKeys() && s.canSplit(r, bySize):
 			s.start(r, Operator{Kind: SplitRegion, from: r.leader, byKeys: true, Reason: "keys"})
+		case s.outgrowsMove(r):
+			// It is no operator, because the move goes on. The epoch makes a repeated request harmless.
+			req := &statspb.SplitRequest{Region: uint64(r.ID), Epoch: r.Epoch, ByKeys: r.bytes <= s.policy.SplitBytes}
+			s.round.Splits = append(s.round.Splits, Split{r.reportedLeader().id, req})
 		}
 	}
+}
+
+// outgrowsMove reports whether a region has grown so much that its split cannot wait for the end of a move (K17).
+func (s *scheduler) outgrowsMove(r *regionState) bool {
+	if s.policy.SplitBytes == 0 || !s.canMove() {
+		return false
+	}
+	if float64(r.bytes) < overgrown*s.policy.regionBytes() && float64(r.keys) < overgrown*s.policy.regionKeys() {
+		return false
+	}
+	_, requested := s.dir.Cluster.MoveOf(r.ID)
+	moving := requested || r.operator != nil && r.operator.Kind == MoveReplica
+	return moving && r.sized() && !r.Joint() && r.reportedLeader() != nil
 }
 
 // refine halves one region of the fullest store when a dimension stays uneven and no whole region can move.
@@ -185,15 +201,18 @@ func (s *scheduler) refine(d dimension) {
 	if s.tick-s.busyTick < refineTicks {
 		return // regions that rest may yet move
 	}
-	if d == leaderCount && stores[0].saturation.recent() {
+	if limitedByClients(stores) {
+		return
+	}
+	if d == leaderCount && stores[0].pressure.saturatedRecently() {
 		return // it lacks CPU, not regions
 	}
 	if d == leaderCount && s.partners.preferred {
 		return // both halves would stay in the set that has too many regions
 	}
-	from, loadMin := stores[len(stores)-1], max(s.storeLoad()/3, 2*s.policy.partLoadMin())
+	from, loadMin := stores[len(stores)-1], max(s.storeLoad()/3, 2*s.policy.noiseLoad())
 	cause, key := bySize, replicaBytes
-	if d == replicaLoad || d == leaderLoad {
+	if d.isLoad() {
 		cause, key = byLoad, d
 	}
 	var best *regionState
@@ -231,6 +250,6 @@ func (s *scheduler) halfHelps(d dimension, r *regionState, from *storeState, sto
 	half[replicaLoad], half[replicaBytes] = r.amounts[replicaLoad]/2, r.amounts[replicaBytes]/2
 	return slices.ContainsFunc(stores, func(to *storeState) bool {
 		allowed := s.partners.strangers(to, r.voters, from) == 0 || s.worthPartners(d, from, to)
-		return allowed && s.mayMove(r, from, to) && s.gain(&half, replicaDimensions, from, to) > 0
+		return allowed && s.mayMove(r, from, to) && !s.overloads(&half, from, to) && s.gain(&half, replicaDimensions, from, to) > 0
 	})
 }

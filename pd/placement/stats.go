@@ -23,6 +23,15 @@ type Load struct{ Writes, Reads, Leases float64 }
 
 func (l Load) total() float64 { return l.Writes + l.Reads + l.Leases }
 
+// onReplica returns the part that each of a region's voters carries. Leases are renewed by the leader, which can be on
+// any of their stores.
+func (l Load) onReplica(voters int) float64 {
+	return l.Writes + (l.Reads+l.Leases)/float64(max(1, voters))
+}
+
+// onLeader returns the part that makes more work for the leader than for the others.
+func (l Load) onLeader() float64 { return l.Writes + l.Leases }
+
 // plus returns l + factor*o.
 func (l Load) plus(o Load, factor float64) Load {
 	return Load{l.Writes + factor*o.Writes, l.Reads + factor*o.Reads, l.Leases + factor*o.Leases}
@@ -37,13 +46,12 @@ type storeState struct {
 	zoneName               string
 	diskUsed, diskCapacity float64
 	logicalBytes, quota    float64
-	cpu                    float64
 	refusesCopies          bool
 	deferred               map[uint64]float32
 
 	aliveAt    time.Duration
 	avoidUntil int // a tick, after a learner stalled here
-	saturation saturation
+	pressure   pressure
 	clients    clientLoad
 	standing   reportedStanding
 	// When a copy from, and one to, the store last made progress.
@@ -90,6 +98,7 @@ type regionState struct {
 	sum        Load
 	clusterSum float64
 	scans      scanAllowance
+	scoredLoad Load // its load when a store was last under pressure
 
 	// As of this tick. leader and voters count a running operator as done.
 	load    Load
@@ -160,8 +169,8 @@ func (m *Memory) ObserveStats(store raftid.StoreID, stats *statspb.StoreStats) {
 		st.generation++
 	}
 	st.standing.observe(stats, s.now)
-	st.sequence, st.reportedTick, st.zoneName, st.cpu = stats.Sequence, s.tick, stats.Zone, stats.Cpu
-	st.saturation.observe(st.cpu)
+	st.sequence, st.reportedTick, st.zoneName = stats.Sequence, s.tick, stats.Zone
+	st.pressure.observe(stats, s.policy.BusyShare)
 	st.clients.observe(stats.Clients)
 	st.refusesCopies, st.deferred = stats.RefusesCopies, stats.DeferredWrites
 	st.diskUsed, st.diskCapacity = float64(stats.DiskUsed), float64(stats.DiskCapacity)
@@ -242,6 +251,7 @@ func (s *scheduler) trackRegions() {
 		}
 		if r.Descriptor == nil || r.Epoch != d.Epoch && !bytes.Equal(r.Span.End, d.Span.End) {
 			r.spanTick, r.spanEpoch, r.changedAt, r.sum, r.clusterSum = s.tick, d.Epoch, s.now, Load{}, 0
+			r.scoredLoad = Load{}
 			clear(r.unsplit[:])
 		}
 		s.trackPeers(r, d, want)
@@ -295,6 +305,13 @@ func (r *regionState) readReports() {
 			}
 		}
 	}
+}
+
+// reportedLeader returns the store that leads now, where the field leader counts a running operator as done.
+func (r *regionState) reportedLeader() *storeState {
+	reported := *r
+	reported.readReports()
+	return reported.leader
 }
 
 // addDeferred turns the writes that regions have received into their demand. Under overload the backlog gathers at

@@ -18,13 +18,14 @@ import (
 // world simulates placement: descriptors, sizes and noisy load, without Raft or data. Store 1 leads pd.
 type world struct {
 	*model
-	policy  Policy
-	term    uint64
-	rng     *rand.Rand
-	regions map[raftid.GroupID]*simRegion
-	nextID  raftid.GroupID
-	stores  map[raftid.StoreID]*statspb.StoreStats // zone, disk capacity and CPU
-	done    [numOperatorKinds]int
+	policy   Policy
+	term     uint64
+	rng      *rand.Rand
+	regions  map[raftid.GroupID]*simRegion
+	nextID   raftid.GroupID
+	stores   map[raftid.StoreID]*statspb.StoreStats // zone, disk capacity and CPU
+	done     [numOperatorKinds]int
+	copyRate float64 // bytes per second
 	// slowest, if set, serves half of its writes. The others catch up at twice their rate.
 	slowest raftid.GroupID
 	// clients, if set, returns the requests per second that a store's own clients make, and whether it reports them.
@@ -48,6 +49,8 @@ type simRegion struct {
 const (
 	copyBytesPerSecond = 100 << 20
 	compressionRatio   = 4
+	// Unless a test sets a store's CPU use, it rises with the cluster's load, to busyCPU at busyLoad.
+	busyLoad, busyCPU = 1000, 0.8
 )
 
 func simKey(n uint64) []byte { return binary.BigEndian.AppendUint64(nil, n) }
@@ -56,6 +59,7 @@ func newWorld(t testing.TB, stores, regions int, each simRegion) *world {
 	w := &world{
 		model: newModel(t, stores, 3, regions), policy: DefaultPolicy(), rng: rand.New(rand.NewPCG(1, 1)),
 		regions: map[raftid.GroupID]*simRegion{}, stores: map[raftid.StoreID]*statspb.StoreStats{}, nextID: raftid.GroupID(regions + 10),
+		copyRate: copyBytesPerSecond,
 	}
 	width := math.MaxUint64 / uint64(regions)
 	for i := range w.dir.Regions {
@@ -107,7 +111,7 @@ func (w *world) carryOut(r Round) {
 	for _, s := range r.Steps {
 		if w.executeOn(w.descriptor(s.Group), s); s.Change.Kind == pdpb.AddLearner && s.Group != raftid.PDGroup {
 			x := w.regions[s.Group]
-			x.copiedAt = w.now + time.Duration(x.bytes)*time.Second/copyBytesPerSecond
+			x.copiedAt = w.now + time.Duration(float64(x.bytes)/w.copyRate*float64(time.Second))
 		}
 	}
 	for _, p := range r.Polls {
@@ -156,10 +160,11 @@ func (w *world) sendStats(polls []StatsPoll) {
 		st := w.store(p.Store)
 		st.Full, st.Regions, st.DiskUsed, st.DeferredWrites = true, st.Regions[:0], 0, map[uint64]float32{}
 	}
-	swing := 0.7 + 0.6*w.rng.Float64()
+	swing, total := 0.7+0.6*w.rng.Float64(), 0.0
 	for i := range w.dir.Regions {
 		d := &w.dir.Regions[i]
 		x := w.regions[d.ID]
+		total += x.load.total()
 		if l := w.leaders[d.ID]; l == 0 || w.down[l] {
 			w.report(d) // elects a leader
 		}
@@ -190,8 +195,17 @@ func (w *world) sendStats(polls []StatsPoll) {
 		}
 		w.store(p.Store).LogicalBytes = compressionRatio * w.store(p.Store).DiskUsed
 		w.store(p.Store).Sequence++
-		w.memory.ObserveStats(p.Store, w.store(p.Store))
+		w.observe(p.Store, total)
 	}
+}
+
+func (w *world) observe(store raftid.StoreID, clusterLoad float64) {
+	st := w.store(store)
+	if st.Cpu == 0 {
+		st.Cpu = busyCPU * min(1, clusterLoad/busyLoad)
+		defer func() { st.Cpu = 0 }()
+	}
+	w.memory.ObserveStats(store, st)
 }
 
 // split takes three requests, as sampling does, and misses equal parts by up to 4%.
@@ -217,7 +231,7 @@ func (w *world) split(req *statspb.SplitRequest) {
 		*d, right.AutoSplit = left, true
 		w.dir.Regions = slices.Insert(w.dir.Regions, x.index+1, right)
 		share := (0.96 + 0.08*w.rng.Float64()) / float64(parts)
-		child := &simRegion{bytes: uint64(share * float64(x.bytes)), load: Load{}.plus(x.load, share)}
+		child := &simRegion{bytes: uint64(share * float64(x.bytes)), load: Load{}.plus(x.load, share), copiedAt: x.copiedAt}
 		x.bytes, x.load = x.bytes-child.bytes, x.load.plus(child.load, -1)
 		child.keys = uint64(share * float64(x.keys))
 		x.keys -= child.keys

@@ -30,6 +30,8 @@ type openStream struct {
 // path is what is known about the way of data to one peer.
 type path struct {
 	sent, received atomic.Uint64 // see Path
+	framesSent     atomic.Uint64 // the part of sent that pings wait behind
+	backlog        atomic.Uint64 // see Path
 
 	stream     atomic.Pointer[openStream] // nil while there is none
 	extraPings atomic.Int32               // to send, one in each ping interval
@@ -138,6 +140,8 @@ type Path struct {
 	RoundTrip time.Duration
 	// Since the start, SentBytes counts all connections, and ReceivedBytes those for calls and snapshots.
 	SentBytes, ReceivedBytes uint64
+	// BacklogBytes is how many bytes of frames keep waiting on the way to the peer, beyond those that its distance explains.
+	BacklogBytes uint64
 	// ElectionTimeout is the peer's, or zero if it is unknown.
 	ElectionTimeout time.Duration
 	// Blocked says that the peer is alive, and no ping has been answered for twice DownAfter.
@@ -154,6 +158,7 @@ func (t *Transport) Paths() map[raftid.StoreID]Path {
 		path := Path{Alive: p.alive.Load(), ElectionTimeout: p.claim.load().ElectionTimeout}
 		path.SentBytes, path.ReceivedBytes = p.path.sent.Load(), p.path.received.Load()
 		if !t.routes.eitherBusy(id) {
+			path.BacklogBytes = p.path.backlog.Load()
 			path.RoundTrip, path.Complains = p.path.roundTrip(), p.path.complains.Load() && !stalled
 		}
 		path.Blocked = path.Alive && path.RoundTrip >= t.cfg.blockedAfter()

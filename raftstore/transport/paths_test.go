@@ -124,3 +124,21 @@ func TestShortDelaysAreNoLackOfCPU(t *testing.T) {
 		t.Errorf("a look may be late by %v, want %v", tr.delayMax, want)
 	}
 }
+
+// The receiver takes 2 ms for each frame, like a link of 8 MB/s, and the sender keeps its queue full.
+func TestPathReportsTheBacklogOfANarrowLink(t *testing.T) {
+	nodes := cluster(t, 2, nil, func(i int, tr *Transport) {
+		ignoreMachineLoad(i, tr)
+		tr.Handle(KindOrder, func(raftid.StoreID, []byte) { <-time.After(2 * time.Millisecond) })
+	})
+	from, to := nodes[0], nodes[1].cfg.Self
+	eventually(t, "a first round trip", func() bool { return from.Paths()[to].RoundTrip > 0 })
+	frame := make([]byte, 16<<10)
+	eventually(t, "a backlog", func() bool {
+		for range 8 {
+			from.Send(to, KindOrder, frame)
+		}
+		return from.Paths()[to].BacklogBytes >= 64<<10
+	})
+	eventually(t, "no backlog", func() bool { return from.Paths()[to].BacklogBytes == 0 })
+}

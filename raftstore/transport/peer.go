@@ -232,6 +232,8 @@ func (p *peer) sendFrames() {
 
 func (p *peer) receivePongs(c *connection, pings *pingClock) error {
 	var reported time.Time
+	var backlog backlogMeter
+	defer p.path.backlog.Store(0)
 	for {
 		var b []byte
 		if err := c.stream.RecvMsg(&b); err != nil {
@@ -245,6 +247,7 @@ func (p *peer) receivePongs(c *connection, pings *pingClock) error {
 		p.path.endDoubt()
 		if ok {
 			p.measured(took)
+			p.path.backlog.Store(backlog.observe(pings.now(), took, p.path.framesSent.Load()))
 		}
 		if took > p.t.cfg.PingInterval/looksPerPing {
 			p.t.routes.slow(p.id)

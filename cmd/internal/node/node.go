@@ -70,26 +70,27 @@ type Node struct {
 	memory   resources.Plan
 	cpus     float64
 
-	engine  *engine.Engine
-	wal     *wal.Log
-	space   *store.Space
-	disk    *diskwatch.Monitor
-	net     *transport.Transport
-	peers   *peercall.Endpoint
-	raft    *raftstore.Store
-	pacer   raftstore.SnapshotPacer
-	oracle  *oracle.Oracle
-	users   *auth.Store
-	holds   *fencehold.Holds
-	host    *host.Host
-	store   *store.Store
-	pins    *pin.Service
-	gateway *gateway.Server
-	watches *watchsvc.Hub
-	sources *remote.Service    // feeds watches
-	order   *orderlog.Recorder // nil unless a test asked for the record
-	leases  *leasesvc.Service
-	router  *router.Router
+	engine    *engine.Engine
+	wal       *wal.Log
+	space     *store.Space
+	disk      *diskwatch.Monitor
+	net       *transport.Transport
+	peers     *peercall.Endpoint
+	raft      *raftstore.Store
+	pacer     raftstore.SnapshotPacer
+	diskMeter store.DiskMeter
+	oracle    *oracle.Oracle
+	users     *auth.Store
+	holds     *fencehold.Holds
+	host      *host.Host
+	store     *store.Store
+	pins      *pin.Service
+	gateway   *gateway.Server
+	watches   *watchsvc.Hub
+	sources   *remote.Service    // feeds watches
+	order     *orderlog.Recorder // nil unless a test asked for the record
+	leases    *leasesvc.Service
+	router    *router.Router
 
 	admin      *admin.Server
 	usage      *usage.Service

@@ -177,10 +177,11 @@ func (n *Node) openStore() {
 		LastChoice: n.cfg.LastChoice, History: n.identity.History,
 		Host: n.host, Oracle: n.oracle, Raft: n.raft, WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk,
 		Network: n.net, Peers: n.peers, Pins: n.pins, Repair: n.repair.Store,
-		CaughtUp: func() bool { return n.health.CaughtUp() },
-		Deferred: func() map[uint64]int64 { return backlog(n).TakeDeferred() },
-		Served:   func() gateway.Served { return gatewayTotals(n) },
-		Observe:  n.observeReplica, Fail: n.fail, Metrics: n.metrics.storage, Registry: n.registry, Logger: n.log,
+		CaughtUp:  func() bool { return n.health.CaughtUp() },
+		DiskMeter: &n.diskMeter,
+		Deferred:  func() map[uint64]int64 { return backlog(n).TakeDeferred() },
+		Served:    func() gateway.Served { return gatewayTotals(n) },
+		Observe:   n.observeReplica, Fail: n.fail, Metrics: n.metrics.storage, Registry: n.registry, Logger: n.log,
 	}
 	if n.identity.Joining {
 		cfg.SplitKeys = n.cfg.SplitKeys

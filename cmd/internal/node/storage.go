@@ -68,6 +68,7 @@ func (n *Node) openStorage(ctx context.Context) (err error) {
 		OnSync: func(took time.Duration, records, bytes int) {
 			n.metrics.onSync(took, records, bytes)
 			n.pacer.ObserveSync(time.Now(), took)
+			n.diskMeter.ObserveSync(took, bytes)
 			n.space.Wrote(bytes)
 		},
 		OnWrite: n.metrics.onWALWrite, Logger: n.log, FS: logFS,

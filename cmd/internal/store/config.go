@@ -69,6 +69,8 @@ type Config struct {
 
 	// CaughtUp reports whether the local voters have caught up since the start.
 	CaughtUp func() bool
+	// DiskMeter observes the syncs of WAL.
+	DiskMeter *DiskMeter
 	// Deferred takes the change in the writes that wait for each region at the gateway.
 	Deferred func() map[uint64]int64
 	// Served returns the totals of the gateway.

@@ -286,8 +286,13 @@ type StoreStats struct {
 	// response. It is negative while they drain.
 	DeferredWrites map[uint64]float32 `protobuf:"bytes,12,rep,name=deferred_writes,json=deferredWrites,proto3" json:"deferred_writes,omitempty" protobuf_key:"varint,1,opt,name=key" protobuf_val:"fixed32,2,opt,name=value"`
 	// Absent from releases through 0.6.
-	Clients       *ClientDemand `protobuf:"bytes,13,opt,name=clients,proto3" json:"clients,omitempty"`
-	Unfit         *Unfitness    `protobuf:"bytes,14,opt,name=unfit,proto3" json:"unfit,omitempty"` // set while the store is a last choice
+	Clients *ClientDemand `protobuf:"bytes,13,opt,name=clients,proto3" json:"clients,omitempty"`
+	Unfit   *Unfitness    `protobuf:"bytes,14,opt,name=unfit,proto3" json:"unfit,omitempty"` // set while the store is a last choice
+	// Since 0.8, the utilization of further resources since the last response, from 0 to 1.
+	DiskBusy      float32 `protobuf:"fixed32,15,opt,name=disk_busy,json=diskBusy,proto3" json:"disk_busy,omitempty"`       // the share of the time that the WAL spent on large writes
+	LinkBusy      float32 `protobuf:"fixed32,16,opt,name=link_busy,json=linkBusy,proto3" json:"link_busy,omitempty"`       // how full the longest queue of Raft's messages to a peer is
+	WorkerBusy    float32 `protobuf:"fixed32,17,opt,name=worker_busy,json=workerBusy,proto3" json:"worker_busy,omitempty"` // the share of the time that busiest_region had a worker
+	BusiestRegion uint64  `protobuf:"varint,18,opt,name=busiest_region,json=busiestRegion,proto3" json:"busiest_region,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -418,6 +423,34 @@ func (x *StoreStats) GetUnfit() *Unfitness {
 		return x.Unfit
 	}
 	return nil
+}
+
+func (x *StoreStats) GetDiskBusy() float32 {
+	if x != nil {
+		return x.DiskBusy
+	}
+	return 0
+}
+
+func (x *StoreStats) GetLinkBusy() float32 {
+	if x != nil {
+		return x.LinkBusy
+	}
+	return 0
+}
+
+func (x *StoreStats) GetWorkerBusy() float32 {
+	if x != nil {
+		return x.WorkerBusy
+	}
+	return 0
+}
+
+func (x *StoreStats) GetBusiestRegion() uint64 {
+	if x != nil {
+		return x.BusiestRegion
+	}
+	return 0
 }
 
 // ClientDemand is what a store's gateway has served since the last response, per second.
@@ -744,7 +777,7 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\aBLOCKED\x10\x01\x12\b\n" +
 	"\x04SLOW\x10\x02\x12\x10\n" +
 	"\fLONG_TIMEOUT\x10\x03\x12\f\n" +
-	"\bDECLARED\x10\x04\"\xee\x04\n" +
+	"\bDECLARED\x10\x04\"\xf0\x05\n" +
 	"\n" +
 	"StoreStats\x12\x1a\n" +
 	"\bsequence\x18\x01 \x01(\x04R\bsequence\x12\x12\n" +
@@ -763,7 +796,12 @@ const file_pd_pdpb_statspb_stats_proto_rawDesc = "" +
 	"\x0erefuses_copies\x18\v \x01(\bR\rrefusesCopies\x12W\n" +
 	"\x0fdeferred_writes\x18\f \x03(\v2..braid.stats.v1.StoreStats.DeferredWritesEntryR\x0edeferredWrites\x126\n" +
 	"\aclients\x18\r \x01(\v2\x1c.braid.stats.v1.ClientDemandR\aclients\x12/\n" +
-	"\x05unfit\x18\x0e \x01(\v2\x19.braid.stats.v1.UnfitnessR\x05unfit\x1aA\n" +
+	"\x05unfit\x18\x0e \x01(\v2\x19.braid.stats.v1.UnfitnessR\x05unfit\x12\x1b\n" +
+	"\tdisk_busy\x18\x0f \x01(\x02R\bdiskBusy\x12\x1b\n" +
+	"\tlink_busy\x18\x10 \x01(\x02R\blinkBusy\x12\x1f\n" +
+	"\vworker_busy\x18\x11 \x01(\x02R\n" +
+	"workerBusy\x12%\n" +
+	"\x0ebusiest_region\x18\x12 \x01(\x04R\rbusiestRegion\x1aA\n" +
 	"\x13DeferredWritesEntry\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\x04R\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\x02R\x05value:\x028\x01\"S\n" +

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"braid/pd/pdpb/statspb"
 	"braid/raftstore/raftid"
 )
 
@@ -31,7 +32,7 @@ func TestSaturatedStoreTakesNoLeadersFromALessBusyOne(t *testing.T) {
 
 func TestLeadershipAmongSaturatedStoresGoesToLessWork(t *testing.T) {
 	saturated := func(replicas, leaders float64) *storeState {
-		return &storeState{saturation: saturation{remaining: sustainTicks, latest: [saturationReports]float64{1, 1, 1, 1, 1}}, alive: true, fresh: true, staying: true, held: amounts{replicaLoad: replicas, leaderLoad: leaders}}
+		return &storeState{pressure: pressure{saturatedFor: sustainTicks, reports: [pressureReports]utilization{{1}, {1}, {1}, {1}, {1}}}, alive: true, fresh: true, staying: true, held: amounts{replicaLoad: replicas, leaderLoad: leaders}}
 	}
 	var s scheduler
 	for _, pair := range [][2]*storeState{{saturated(550, 300), saturated(850, 50)}, {saturated(700, 50), saturated(600, 600)}} {
@@ -108,25 +109,6 @@ func TestNearlySaturatedStoreSharesItsLeaders(t *testing.T) {
 	}
 }
 
-func TestReliefOfThePDLeaderAvoidsASaturatedStore(t *testing.T) {
-	w := newWorld(t, dedicatedStores, 4*dedicatedStores, simRegion{})
-	w.policy.Colocate, w.store(2).Cpu = false, 1
-	for _, d := range w.dir.Regions {
-		if w.leaders[d.ID] = d.Peers[0].Store; d.Peers[0].Store == 2 {
-			w.leaders[d.ID] = d.Peers[1].Store
-		}
-	}
-	if w.advance(time.Minute); w.holdings()[1][leaderCount] == 0 {
-		t.Fatalf("the PD leader needs no relief: %v", w.holdings())
-	}
-	for _, r := range w.regions {
-		r.load.Writes = 200
-	}
-	if w.advance(2 * time.Minute); w.holdings()[1][leaderCount] != 0 || w.holdings()[2][leaderCount] != 0 {
-		t.Errorf("stores 1 and 2 should lead nothing: %v", w.holdings())
-	}
-}
-
 func TestExplanationNamesASaturatedStore(t *testing.T) {
 	w := oneSaturatedStore(t)
 	const reason = "2 is saturated, so balancing gives it no leaders of a less busy store"
@@ -136,5 +118,62 @@ func TestExplanationNamesASaturatedStore(t *testing.T) {
 		if x, ok := w.memory.Explain(first); !ok || slices.Contains(x.Reasons, reason) != (cpu == 1) {
 			t.Errorf("at a CPU share of %v: %q", cpu, x.Reasons)
 		}
+	}
+}
+
+func TestPressureHasHysteresis(t *testing.T) {
+	for name, c := range map[string]struct {
+		reports []float64
+		want    bool
+	}{
+		"a spike":                  {[]float64{0.1, 0.1, 0.1, 1, 1}, false},
+		"just below the threshold": {[]float64{0.59, 0.59, 0.59, 0.59, 0.59, 0.59}, false},
+		"saturation":               {[]float64{0.1, 0.1, 1, 1, 1}, true},
+		"a little relief":          {[]float64{1, 1, 1, 0.5, 0.5, 0.5, 0.5, 0.5, 0.5}, true},
+		"relief":                   {[]float64{1, 1, 1, 0.4, 0.4, 0.4, 0.4, 0.4}, false},
+	} {
+		for r, report := range map[resource]func(float64) *statspb.StoreStats{
+			cpuResource:    func(share float64) *statspb.StoreStats { return &statspb.StoreStats{Cpu: share} },
+			diskResource:   func(share float64) *statspb.StoreStats { return &statspb.StoreStats{DiskBusy: float32(share)} },
+			linkResource:   func(share float64) *statspb.StoreStats { return &statspb.StoreStats{LinkBusy: float32(share)} },
+			workerResource: func(share float64) *statspb.StoreStats { return &statspb.StoreStats{WorkerBusy: float32(share)} },
+		} {
+			var p pressure
+			for _, share := range c.reports {
+				p.observe(report(share), DefaultPolicy().BusyShare)
+			}
+			if p.on != c.want || p.limitedBy(r) != c.want {
+				t.Errorf("%s of the %v: %+v", name, r, p)
+			}
+		}
+	}
+}
+
+// A compaction or a backup may fill a store's CPU while hardly anybody asks anything of it.
+func TestPressureWithoutRequestsMovesNothing(t *testing.T) {
+	w := newWorld(t, 9, 1, simRegion{bytes: 1 << 20, load: Load{Writes: 30}})
+	w.store(2).Cpu, w.clients = 1, clientsOn(30, 2)
+	w.expectQuiet(5 * time.Minute)
+	w.expectReason(first, "no store under pressure")
+	w.regions[first].load.Writes = 3000
+	w.advance(10 * time.Second)
+	w.expectReason(first, "2 is under pressure: its CPU is 100% busy")
+}
+
+// One application on one endpoint alternates between two light loads.
+func TestLightSwingingLoadMovesNothing(t *testing.T) {
+	const regions = 8
+	w := newWorld(t, 5, regions, simRegion{bytes: 1 << 20})
+	for id := range raftid.StoreID(5) {
+		w.store(id + 1).Cpu = 0.04
+	}
+	w.converge(time.Minute)
+	for i := range 12 {
+		rate := []float64{110, 450}[i%2]
+		w.clients = clientsOn(rate, 2)
+		for _, x := range w.regions {
+			x.load.Writes = rate / regions
+		}
+		w.expectQuiet(20 * time.Second)
 	}
 }
