@@ -28,18 +28,19 @@ type leaderless struct {
 
 // ledStream is a stream that requires a leader.
 type ledStream struct {
-	led    func() bool   // whether what the stream needs beside the placement group has leaders; may be nil
-	missed int           // looks in a row that found none; guarded by leaderless.mu
+	// outage returns at how many looks in a row one of the stream's regions has had no leader. It may be nil.
+	outage func() int
+	missed int           // looks in a row at which the placement group had none; guarded by leaderless.mu
 	ended  chan struct{} // closed when there were too many
 }
 
-// channel is closed when a stream has to end for want of a leader: of the placement group, or of what
-// led speaks for. It is nil when the stream does not require one. done must be called in the end.
-func (l *leaderless) channel(ctx context.Context, led func() bool) (ended <-chan struct{}, done func()) {
+// channel is closed when a stream has to end for want of a leader: of the placement group, or of a
+// region that outage speaks for. It is nil when the stream does not require one. done must be called in the end.
+func (l *leaderless) channel(ctx context.Context, outage func() int) (ended <-chan struct{}, done func()) {
 	if !requiresLeader(ctx) {
 		return nil, func() {}
 	}
-	st := &ledStream{led: led, ended: make(chan struct{})}
+	st := &ledStream{outage: outage, ended: make(chan struct{})}
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.streams == nil {
@@ -59,9 +60,15 @@ func (l *leaderless) look(leader bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for st := range l.streams {
-		if leader && (st.led == nil || st.led()) {
+		st.missed++
+		if leader {
 			st.missed = 0
-		} else if st.missed++; st.missed >= leaderlessMax {
+		}
+		longest := st.missed
+		if st.outage != nil {
+			longest = max(longest, st.outage())
+		}
+		if longest >= leaderlessMax {
 			close(st.ended)
 			delete(l.streams, st)
 		}

@@ -13,7 +13,18 @@ import (
 func TestLeaderless(t *testing.T) {
 	requires := metadata.NewIncomingContext(t.Context(), metadata.Pairs(rpctypes.MetadataRequireLeaderKey, rpctypes.MetadataHasLeader))
 	open := func(l *leaderless, ctx context.Context, led func() bool) (func() bool, func()) {
-		ch, done := l.channel(ctx, led)
+		var outage func() int
+		if led != nil {
+			missed := 0
+			outage = func() int {
+				missed++
+				if led() {
+					missed = 0
+				}
+				return missed
+			}
+		}
+		ch, done := l.channel(ctx, outage)
 		return func() bool {
 			select {
 			case <-ch:

@@ -192,7 +192,7 @@ func (ws *watchStream) send(received <-chan error) error {
 	// As in etcd, streams that began together do not all report together.
 	progress := time.NewTicker(interval + min(rand.N(interval/10), math.MaxInt64-interval))
 	defer progress.Stop()
-	leaderless, done := ws.s.leaderless.channel(ctx, ws.out.Led)
+	leaderless, done := ws.s.leaderless.channel(ctx, watchsvc.NewOutages(ws.out).Check)
 	defer done()
 	ws.leaderless = leaderless
 	for sent := 1; ; sent++ {
