@@ -28,6 +28,12 @@ type PolledSource interface {
 	FilterRevoked()
 }
 
+// OnceAwaitedSource is a PolledSource that can advance to one revision, without expecting that more will be awaited.
+type OnceAwaitedSource interface {
+	// AwaitedThrough reports that a progress request needs the source to reach a revision (W12).
+	AwaitedThrough(rev mvcc.Revision)
+}
+
 // Filter covers the keys of a region that are watched, until it is revoked.
 type Filter struct {
 	Keys    keyset.Set
@@ -56,6 +62,14 @@ func (s *source) revokeFilter() {
 func (s *source) await() {
 	if live, ok := s.live.(PolledSource); ok {
 		live.Awaited()
+	}
+}
+
+func (s *source) awaitThrough(rev mvcc.Revision) {
+	if live, ok := s.live.(OnceAwaitedSource); ok {
+		live.AwaitedThrough(rev)
+	} else {
+		s.await()
 	}
 }
 

@@ -472,12 +472,7 @@ func (s *Stream) RequestProgress() {
 	target := h.Current()
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	// Even if the request is dropped, since the client will repeat it.
-	for g := range s.shares {
-		for _, src := range g.sources {
-			src.await()
-		}
-	}
+	s.awaitSources(target) // even if the request is dropped, since the client will repeat it
 	if len(s.watchers) == 0 || s.behind.Load() > 0 || len(s.asked) >= progressMax || s.waiting()+len(s.asked) >= h.o.QueueMax+progressMax || s.over {
 		return
 	}
@@ -489,6 +484,19 @@ func (s *Stream) RequestProgress() {
 	s.asked = append(s.asked, progress{target, h.o.Now().Add(h.o.ProgressWait)})
 	h.asking[s] = struct{}{}
 	signal(h.wake)
+}
+
+// awaitSources has the stream's remote sources advance for a progress request. Called with Hub.mu held.
+func (s *Stream) awaitSources(target mvcc.Revision) {
+	for g := range s.shares {
+		for _, src := range g.sources {
+			if len(s.shares) == 1 {
+				src.awaitThrough(max(target, s.highest))
+			} else {
+				src.await() // the response must also cover what the other groups send meanwhile
+			}
+		}
+	}
 }
 
 // answerProgress answers what can be answered. Called with Hub.mu held.

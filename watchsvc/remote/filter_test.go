@@ -247,6 +247,63 @@ func TestWaitingEndsALazyPoll(t *testing.T) {
 	}
 }
 
+// lastProgress reads a stream's responses, and returns the revision of the last one that reports progress, or zero.
+func lastProgress(t *testing.T, stream *watchsvc.Stream) (rev mvcc.Revision) {
+	for {
+		r, ok, err := stream.Next(t.Context())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if !ok {
+			return rev
+		}
+		if r.ID == watchsvc.AllWatchers {
+			rev = r.Revision
+		}
+	}
+}
+
+// An API server requests progress every 100 ms, while twenty writes go to other kinds of objects.
+func TestProgressRequestsCostPollsAndOtherWritesDoNot(t *testing.T) {
+	const requests, writesBetween = 40, 20
+	c := newCluster(Config{Level: withOptions}, 0)
+	w := c.stores[2].watch(mvcc.Span{Start: []byte("a"), End: []byte("b")}, c.Current()+1)
+	c.write(int(3*eagerFor/hop), 'b')
+	lastProgress(t, w.stream) // a watcher gets no progress before it has caught up
+	before := c.polled.polls
+	for range requests {
+		target := c.Current()
+		w.stream.RequestProgress()
+		c.write(writesBetween, 'b')
+		if got := lastProgress(t, w.stream); got < target {
+			t.Fatalf("progress is at revision %d, want %d", got, target)
+		}
+	}
+	// One eager poll for each request, and the lazy one that follows it.
+	if polls := c.polled.polls - before; polls > 2*requests {
+		t.Errorf("%d polls for %d progress requests", polls, requests)
+	}
+}
+
+// A response for all watchers cannot be below an event of one of them, so the quiet region must keep advancing.
+func TestProgressCatchesUpWithAnotherGroupsEvents(t *testing.T) {
+	c := newCluster(Config{Level: withOptions}, 0)
+	c.split("e", 1, 3)
+	w := c.stores[2].watch(mvcc.Span{Start: []byte("a"), End: []byte("b")}, c.Current()+1)
+	err := w.stream.Watch(t.Context(), watchsvc.Request{Span: mvcc.Span{Start: []byte("f"), End: []byte("g")}, Start: c.Current() + 1})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c.write(int(3*eagerFor/hop), 'b')
+	lastProgress(t, w.stream)
+	w.stream.RequestProgress()
+	c.write(5, 'f')
+	c.run(8 * hop)
+	if got := lastProgress(t, w.stream); got != c.Current() {
+		t.Errorf("progress is at revision %d, want %d", got, c.Current())
+	}
+}
+
 // A store that has events responds by itself. Replacing its poll would make it send them twice.
 func TestEventsAreSentOnceAndCompressed(t *testing.T) {
 	const writes, valueBytes = 200, 4 << 10

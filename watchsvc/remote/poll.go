@@ -13,8 +13,8 @@ import (
 const (
 	// pollIdle is how long an idle poll may wait, and pollUrgent any other.
 	pollIdle, pollUrgent = 10 * time.Second, 300 * time.Millisecond
-	// eagerFor is about how long polls stay eager after something has waited for a segment. Kubernetes repeats its
-	// progress requests every 100 ms while reads wait, so this spans the gaps of all but a quiet API server.
+	// eagerFor is about how long polls stay eager after an event has waited for a segment. It spans the gaps between
+	// the events of all but a quiet watch, whose events then take one more round trip.
 	eagerFor = 2 * time.Second
 )
 
@@ -30,6 +30,8 @@ const (
 	lazyPoll
 )
 
+// poll is one request to a store, for the events of all segments that it feeds. sendPolls starts one for each store,
+// may replace or prompt it while it is in flight, and finish takes its result.
 type poll struct {
 	request  pollRequest
 	segments []*segment         // parallel to request.regions
@@ -37,7 +39,12 @@ type poll struct {
 	mode     pollMode
 	least    mvcc.Revision // of the cursors
 	// behind is set if a segment is behind a revision that this store knows of, or is not known to have a leader.
-	behind   bool
+	behind bool
+	// unproven is set if a segment has not been polled before, or its last poll has shown no leader.
+	unproven bool
+	// hasOptions is set if the cluster understands filters and lazy polls.
+	hasOptions bool
+
 	promptAt time.Duration // 0 unless a prompt is due
 	deadline time.Duration
 	slack    time.Duration // the part of the deadline after the wait for events
@@ -48,18 +55,29 @@ type poll struct {
 	err error
 }
 
-// eager reports whether something has lately waited for one of the segments to advance.
-func (s *Service) eager(segments []*segment, now time.Duration) (eager bool) {
-	for _, g := range segments {
-		up := &g.upstream
-		// While the flag stays set, the hub does not wake the service again.
-		if now >= up.eagerUntil-eagerFor/2 && g.awaited.Swap(false) {
-			up.eagerUntil = now + eagerFor
-			s.cfg.Order.WantRevision(g.feed.Through()) // a lazy poll has not asked for it
+// eager reports whether something waits for one of the segments to advance, or an event has lately done so.
+func (sub *subscription) eager(now time.Duration) bool {
+	eager := false
+	for _, g := range sub.segments {
+		g.takeAwaited(now)
+		if now < g.upstream.eagerUntil || g.feed.Through() < g.needed.load() {
+			eager = true
 		}
-		eager = eager || now < up.eagerUntil
 	}
-	return eager && !s.cfg.Mutants.StayLazy
+	return eager
+}
+
+// takeAwaited prolongs a segment's eagerness if it has been awaited again. It looks only once half of that time is over,
+// because the hub does not wake the service again while the flag stays set.
+func (g *segment) takeAwaited(now time.Duration) {
+	if now < g.upstream.eagerUntil-eagerFor/2 {
+		return
+	}
+	awaited := g.awaited.Swap(false)
+	if awaited {
+		g.upstream.eagerUntil = now + eagerFor
+		g.service.cfg.Order.WantRevision(g.feed.Through()) // a lazy poll has not asked for it
+	}
 }
 
 // outdated reports whether a poll in flight should be replaced, given the segments of its store. The replacement is
@@ -99,68 +117,94 @@ func (p *poll) prompt(store raftid.StoreID, current mvcc.Revision, now time.Dura
 }
 
 func (s *Service) startPoll(sub *subscription, current mvcc.Revision, eager bool, now time.Duration, send Send) {
+	p := newPoll(s, sub, current)
+	p.chooseMode(sub, eager)
+	p.slack = s.timeouts.of(sub.store, pollSlack)
+	p.deadline = now + p.request.wait + p.slack
+	sub.inflight, sub.replaced = p, false
+	p.send(s, sub.store, now, send)
+}
+
+// newPoll returns a poll that continues each of a subscription's segments from its cursor.
+func newPoll(s *Service, sub *subscription, current mvcc.Revision) *poll {
 	// The response fills up in request order. Rotating keeps a busy region from starving the rest.
 	sub.sent++
 	first := sub.sent % len(sub.segments)
-	p := &poll{segments: slices.Concat(sub.segments[first:], sub.segments[:first]), least: mvcc.Latest}
-	hasOptions := s.hasLevel(pdpb.LevelMembership)
+	p := &poll{
+		request:    pollRequest{wait: pollUrgent, want: current},
+		segments:   slices.Concat(sub.segments[first:], sub.segments[:first]),
+		filters:    make([]*watchsvc.Filter, len(sub.segments)),
+		least:      mvcc.Latest,
+		hasOptions: s.hasLevel(pdpb.LevelMembership),
+	}
 	for _, g := range p.segments {
-		d, after := s.regionOf(g.span.Start), g.feed.Through()
-		if s.cfg.Mutants.DropCursor && g.upstream.poll == nil {
+		region, after := s.regionOf(g.span.Start), g.feed.Through()
+		firstPoll := g.upstream.poll == nil
+		if s.cfg.Mutants.DropCursor && firstPoll {
 			after = max(after, current)
 		}
 		// Only a response shows that the region has a leader again, and streams that require one end soon.
 		doubtful := g.leaderless.Load() || g.upstream.failed
-		p.behind = p.behind || after < current || doubtful
-		eager = eager || doubtful || g.upstream.poll == nil
+		p.behind = p.behind || doubtful || after < current
+		p.unproven = p.unproven || doubtful || firstPoll
 		p.least = min(p.least, after)
-		p.request.regions = append(p.request.regions, cursor{region: d.ID, epoch: d.Epoch, after: after})
+		p.request.regions = append(p.request.regions, cursor{region: region.ID, epoch: region.Epoch, after: after})
 		g.upstream.poll = p
 	}
-	p.request.wait, p.request.want = pollUrgent, current
+	return p
+}
+
+// chooseMode decides what a new poll waits for.
+func (p *poll) chooseMode(sub *subscription, eager bool) {
 	switch {
 	case !p.behind && !sub.advanced:
 		p.mode, p.request.wait = idlePoll, pollIdle
-	case eager || sub.replaced || !hasOptions:
+	case eager || p.unproven || sub.replaced || !p.hasOptions:
 		p.mode = eagerPoll
+	case sub.fed:
+		// A store that has events gets watermarks with them, and need not ask PD.
+		p.mode, p.request.want = lazyPoll, 0
 	default:
 		p.mode = lazyPoll
-		if sub.fed {
-			p.request.want = 0 // a store that has events gets watermarks with them, and need not ask PD
-		}
 	}
-	p.slack = s.timeouts.of(sub.store, pollSlack)
-	p.deadline = now + p.request.wait + p.slack
-	p.filters = make([]*watchsvc.Filter, len(p.segments))
-	sub.inflight, sub.replaced = p, false
+}
+
+// send sends the poll, whose end a later step then finds.
+func (p *poll) send(s *Service, store raftid.StoreID, now time.Duration, send Send) {
 	payload := p.request.append(nil)
-	if hasOptions {
-		var err error
-		payload, err = s.addOptions(payload, p, sub.store, now)
-		if err != nil {
-			p.cancel, p.done, p.err = func() {}, true, err
-			s.signal()
-			return
-		}
+	var err error
+	if p.hasOptions {
+		payload, err = s.addOptions(payload, p, store, now)
 	}
-	p.cancel = send(sub.store, payload, func(data []byte, err error) {
-		var resp pollResponse
-		if err == nil {
-			resp, err = s.decodeResponse(data, p)
-		}
-		s.mu.Lock()
-		p.done, p.pollResponse, p.err = true, resp, err
-		s.mu.Unlock()
+	if err != nil {
+		p.cancel, p.done, p.err = func() {}, true, err
 		s.signal()
-	})
+		return
+	}
+	p.cancel = send(store, payload, func(data []byte, err error) { p.end(s, data, err) })
+}
+
+// end records the poll's result. Any goroutine may call it.
+func (p *poll) end(s *Service, data []byte, err error) {
+	var resp pollResponse
+	if err == nil {
+		resp, err = s.decodeResponse(data, p)
+	}
+	s.mu.Lock()
+	p.done, p.pollResponse, p.err = true, resp, err
+	s.mu.Unlock()
+	s.signal()
 }
 
 // Lazy reports whether a key's region is being polled lazily.
-func (s *Service) Lazy(key []byte) bool {
+func (s *Service) Lazy(key []byte) bool { return s.LazyBelow(key, mvcc.Latest) }
+
+// LazyBelow reports whether a key's region is being polled lazily, and has not reached a revision.
+func (s *Service) LazyBelow(key []byte, rev mvcc.Revision) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	g := s.segments[s.find(key)]
-	return slices.ContainsFunc(s.subscriptions, func(sub *subscription) bool {
+	return g.feed.Through() < rev && slices.ContainsFunc(s.subscriptions, func(sub *subscription) bool {
 		return sub.inflight != nil && sub.inflight.mode == lazyPoll && slices.Contains(sub.segments, g)
 	})
 }

@@ -95,7 +95,7 @@ func (s *Service) sendPolls(now time.Duration, send Send) (next time.Duration) {
 	next = s.assign(now)
 	current := s.cfg.Order.Current()
 	for _, sub := range s.subscriptions {
-		eager := s.eager(sub.segments, now)
+		eager := sub.eager(now) && !s.cfg.Mutants.StayLazy
 		if sub.inflight != nil && sub.inflight.outdated(sub.segments, current, eager) {
 			sub.stop(now)
 			sub.replaced = true

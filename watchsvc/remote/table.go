@@ -62,6 +62,7 @@ type segment struct {
 	source     atomic.Pointer[replica]
 	watched    atomic.Bool
 	awaited    atomic.Bool // since eager last looked
+	needed     watermark   // by progress requests
 	leaderless atomic.Bool // as the remote source reported, or the region cannot be reached
 	floor      watermark   // the highest GC threshold that other sources reported
 
@@ -131,6 +132,14 @@ func (g *segment) Watched(on bool) {
 // Awaited implements watchsvc.PolledSource.
 func (g *segment) Awaited() {
 	if g.Remote() && !g.awaited.Swap(true) {
+		g.service.signal()
+	}
+}
+
+// AwaitedThrough implements watchsvc.OnceAwaitedSource.
+func (g *segment) AwaitedThrough(rev mvcc.Revision) {
+	if g.Remote() && rev > g.needed.load() {
+		g.needed.raise(rev)
 		g.service.signal()
 	}
 }

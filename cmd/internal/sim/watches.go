@@ -208,11 +208,12 @@ func (c *checker) disturb(st *watchStream) {
 
 // checkEager checks that a progress request has ended the lazy polls for its stream's watches (W12).
 func (c *checker) checkEager(st *watchStream) {
+	target := st.store.hub.Current()
 	c.w.turnHub(st.store)
 	for _, a := range st.watches {
 		// The others may have ended, in a response that is not read yet.
 		open := a.created && !a.leaving && a.next > c.mark.Floor
-		if open && st.store.sources.Lazy(key(a.from)) {
+		if open && st.store.sources.LazyBelow(key(a.from), target) {
 			c.w.fail("W12: a progress request for watch %d at store %d waits for a lazy poll", a.id, st.store.i)
 		}
 	}
