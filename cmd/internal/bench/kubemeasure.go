@@ -20,7 +20,7 @@ type KubeRun struct {
 	Pinned bool
 	// Clients is the number of concurrent writes, and also of the writes by which they may be ahead of the watches.
 	Clients int
-	// Rate, in writes per second, makes an open loop, which ignores the observer. 0 saturates the store.
+	// Rate, in writes per second, makes an open loop, whose warm-up the observer cannot extend. 0 saturates the store.
 	Rate             float64
 	WarmUp, Duration time.Duration
 }
@@ -109,6 +109,29 @@ func (t *trial) floodObserved(ctx context.Context, queue chan<- job) (timeline *
 	}()
 	timeline = t.flood(ctx, t.requests(), t.compactions(), queue)
 	return timeline, <-observed
+}
+
+// observeOpenLoop tells the observer when the measured time of an open loop begins and ends. The result waits for that.
+func (t *trial) observeOpenLoop(ctx context.Context) (wait func() error) {
+	if t.checked == nil || t.checked.observe.Begin == nil || t.checked.observe.End == nil {
+		return func() error { return nil }
+	}
+	at := func(due time.Duration, tell func() error) error {
+		err := Pause(ctx, due-t.now())
+		if err != nil {
+			return err
+		}
+		return tell()
+	}
+	observed := make(chan error, 1)
+	go func() {
+		err := at(t.opts.WarmUp, t.checked.observe.Begin)
+		if err == nil {
+			err = at(t.opts.WarmUp+t.opts.Duration, t.checked.observe.End)
+		}
+		observed <- err
+	}()
+	return func() error { return <-observed }
 }
 
 func (t *trial) observeClock(ctx context.Context) error {

@@ -182,8 +182,10 @@ func (c *ControlPlane) run(ctx context.Context, nodes int, configure func(t *tri
 		timeline = t.flood(ctx, t.requests(), t.compactions(), queue)
 	} else {
 		stop := t.watchGC(ctx)
+		observed := t.observeOpenLoop(ctx)
 		timeline, end = t.dispatch(ctx, sources, queue)
 		stop()
+		err = observed()
 	}
 	measured := max(min(t.now(), end)-t.warmUp(), 0)
 	close(queue)

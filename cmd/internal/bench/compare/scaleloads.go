@@ -186,14 +186,14 @@ func sendLists(t *tableRun, ctx context.Context, run bench.Options, observe benc
 	return sample, err
 }
 
-// fillKubernetes creates a control plane with one pod per node. It never compacts, because the measured time is a small
-// part of an API server's interval.
+// fillKubernetes creates a control plane with one pod per node. It compacts once in each measured time, so that the
+// store stops growing and every sample has the same work.
 func fillKubernetes(profile bench.KubeProfile, nodes int64) func(*tableRun, context.Context) error {
 	return func(t *tableRun, ctx context.Context) (err error) {
 		o := bench.DefaultKubeOptions()
 		o.Profile, o.Nodes, o.PodsPerNode = profile, int(t.opts.objects(nodes)), 1
 		o.Prefix, o.Timeout, o.Progress = tablePrefix, scaleTimeout, t.show
-		o.NoCompact, o.NoPrevKV = true, true
+		o.NoPrevKV = true
 		t.plane, err = bench.NewControlPlane(t.servers.target(), o)
 		if err != nil {
 			return err

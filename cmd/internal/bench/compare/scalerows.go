@@ -15,8 +15,9 @@ type ScaleRow struct {
 	System string `json:"system"`
 	Nodes  int    `json:"nodes"`
 	// WaitedSeconds is how long the load ran before the measurement. SchedulerBusy is set if that was too short.
-	WaitedSeconds float64 `json:"waited_seconds"`
-	SchedulerBusy bool    `json:"scheduler_busy,omitempty"`
+	WaitedSeconds float64  `json:"waited_seconds"`
+	SchedulerBusy bool     `json:"scheduler_busy,omitempty"`
+	Settling      Settling `json:"settling,omitzero"`
 
 	Result *RowResult `json:"result"`
 	// BeforeSplit is the result on the new cluster, with the scheduler paused.
@@ -51,6 +52,8 @@ type RowResult struct {
 type SteadyResult struct {
 	PerSecond float64 `json:"per_second"`
 	Failed    int64   `json:"failed"`
+	// CountsPerRequest includes the messages that the nodes send whatever the load.
+	CountsPerRequest Counts `json:"counts_per_request,omitempty"`
 	bench.KubeDelays
 }
 
@@ -155,6 +158,7 @@ func (r *ScaleReport) printTable(w io.Writer) {
 	fmt.Fprintln(w, "\nThe speed-up is against the better measured Braid mode on 3 nodes, and is given relative to that of bare-put (for reads, bare-get).")
 	fmt.Fprintln(w, "Peer messages and bytes are those of all nodes per request.")
 	fmt.Fprintln(w)
+	r.printSettling(w)
 	r.printSplits(w)
 	r.printDelays(w)
 	for _, row := range r.Table {
@@ -192,9 +196,10 @@ func (r *ScaleReport) printDelays(w io.Writer) {
 		}
 		return fmt.Sprintf("%.1f, %.1f\t%s", d.Event.P50, d.Event.P99, progress)
 	}
-	fmt.Fprintln(w, "Delays in ms (p50, p99), saturated and at a fixed rate without the quota\nload\tcluster\tevent\tprogress\tfixed rate\tevent\tprogress\tfailed")
+	fmt.Fprintln(w, "Delays in ms (p50, p99), saturated and at a fixed rate without the quota\nload\tcluster\tevent\tprogress\tfixed rate\tevent\tprogress\tfailed\tpeer messages")
 	for _, row := range rows {
-		fmt.Fprintf(w, "%s\t%s\t%s\t%.0f/s\t%s\t%d\n", row.Load, row.cluster(), text(row.Result.Delays), row.Steady.PerSecond, text(&row.Steady.KubeDelays), row.Steady.Failed)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%.0f/s\t%s\t%d\t%s\n", row.Load, row.cluster(), text(row.Result.Delays), row.Steady.PerSecond, text(&row.Steady.KubeDelays), row.Steady.Failed,
+			row.Steady.CountsPerRequest.text(countMessages, "%.1f"))
 	}
 	fmt.Fprintln(w)
 }

@@ -181,11 +181,16 @@ func (t *tableRun) measure(ctx context.Context, load tableLoad, first bool) (row
 		return row, err
 	}
 	t.opts.Bar.Title(fmt.Sprintf("%s, %s, fixed rate", t.cluster.name(), load.name))
-	steady, err := load.steady(t, ctx, t.opts.runOptions(t.cluster.Nodes, steadyWarmUp, t.opts.Duration/2), bench.Observer{})
+	meter := &scaleMeter{servers: t.servers, note: t.note}
+	observe := bench.Observer{Begin: func() error { return meter.begin(ctx) }, End: func() error { return meter.end(ctx) }}
+	steady, err := load.steady(t, ctx, t.opts.runOptions(t.cluster.Nodes, steadyWarmUp, t.opts.Duration/2), observe)
 	if err != nil {
 		return row, fmt.Errorf("at a fixed rate: %w", err)
 	}
 	row.Steady = &SteadyResult{PerSecond: steady.requests.PerSecond, Failed: steady.failed, KubeDelays: *steady.delays}
+	if row.Steady.PerSecond > 0 {
+		row.Steady.CountsPerRequest = meter.perSecond.dividedBy(row.Steady.PerSecond)
+	}
 	return row, nil
 }
 
@@ -270,6 +275,7 @@ type layoutWait struct {
 	first bool // of the cluster's loads
 	began time.Time
 	watch schedulerWatch
+	meter settlingMeter
 }
 
 func (w *layoutWait) finished(ctx context.Context) bool {
@@ -278,11 +284,11 @@ func (w *layoutWait) finished(ctx context.Context) bool {
 	if !w.run.cluster.hasRegions() || o.SchedulerTimeout == 0 {
 		return true
 	}
+	// A saturated cluster may not respond, which is no reason to stop.
+	quiet, err := w.quiet(ctx)
 	if w.first && waited < o.Settle {
 		return false
 	}
-	// A saturated cluster may not respond, which is no reason to stop.
-	quiet, err := w.quiet(ctx)
 	if err == nil && quiet {
 		return true
 	}
@@ -314,9 +320,14 @@ func (w *layoutWait) quiet(ctx context.Context) (quiet bool, err error) {
 		return quiet, err
 	}
 	w.watch.quiet = tableQuiet
-	quiet, err = s.pollScheduler(ctx, &w.watch)
-	if err != nil || !quiet {
+	st, revision, err := s.schedulerStatus(ctx)
+	if err != nil {
 		return false, err
+	}
+	w.meter.observe(st, revision, time.Now())
+	w.row.Settling = w.meter.result
+	if !w.watch.finished(st, time.Now()) {
+		return false, nil
 	}
 	// The scheduler may have found that more nodes do not help this load, so an unused node only prolongs the wait.
 	used, err := s.nodesWithReplicas(ctx)

@@ -6,6 +6,8 @@ import (
 	"slices"
 	"time"
 
+	clientv3 "go.etcd.io/etcd/client/v3"
+
 	"braid/cmd/internal/admin"
 	"braid/cmd/internal/admin/adminpb"
 	"braid/cmd/internal/bench"
@@ -45,17 +47,33 @@ func (s *servers) withAdmin(ctx context.Context, call func(context.Context, admi
 	return call(ctx, adminpb.NewAdminClient(conns[0].ActiveConnection()))
 }
 
+// schedulerStatus also returns the newest revision that the first node knows.
+func (s *servers) schedulerStatus(ctx context.Context) (*adminpb.SchedulerStatusResponse, int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, goneTimeout)
+	defer cancel()
+	conns, err := s.dial(ctx, 1)
+	if err != nil {
+		return nil, 0, err
+	}
+	defer bench.CloseAll(conns)
+	st, err := adminpb.NewAdminClient(conns[0].ActiveConnection()).SchedulerStatus(ctx, &adminpb.SchedulerStatusRequest{})
+	if err != nil {
+		return nil, 0, fmt.Errorf("failed to read the scheduler's status: %w", err)
+	}
+	head, err := conns[0].Get(ctx, tablePrefix, clientv3.WithSerializable())
+	if err != nil {
+		return nil, 0, fmt.Errorf("failed to read the revision: %w", err)
+	}
+	return st, head.Header.Revision, nil
+}
+
 // pollScheduler reports whether the scheduler has finished.
-func (s *servers) pollScheduler(ctx context.Context, w *schedulerWatch) (finished bool, err error) {
-	err = s.withAdmin(ctx, func(ctx context.Context, c adminpb.AdminClient) error {
-		st, err := c.SchedulerStatus(ctx, &adminpb.SchedulerStatusRequest{})
-		if err != nil {
-			return fmt.Errorf("failed to read the scheduler's status: %w", err)
-		}
-		finished = w.finished(st, time.Now())
-		return nil
-	})
-	return finished, err
+func (s *servers) pollScheduler(ctx context.Context, w *schedulerWatch) (bool, error) {
+	st, _, err := s.schedulerStatus(ctx)
+	if err != nil {
+		return false, err
+	}
+	return w.finished(st, time.Now()), nil
 }
 
 // nodesWithReplicas counts the nodes that vote in a region.
