@@ -117,7 +117,7 @@ var Table = []Flag{
 		value: size(func(c *Config) *int64 { return &c.RegionSnapshotRate })},
 	{Name: "memory-budget-bytes", Kind: Size, decimal: true, Default: "0", Usage: "Memory from which caches, queues and the largest response are sized; at least 268435456. 0 means the cgroup's limit, or else a share of the machine.",
 		value: integer(func(c *Config) *int64 { return &c.MemoryBudgetBytes })},
-	{Name: "block-cache-bytes", Kind: Size, decimal: true, Default: "0", Usage: "Size of the storage engine's block cache; at least 1048576. Allow about 4 bytes for each key on this member. 0 means a share of the memory budget.",
+	{Name: "block-cache-bytes", Kind: Size, decimal: true, Default: "0", Usage: "Size of the storage engine's block cache; at least 1048576. Allow about 4 bytes for each key on this member. 0 means a share of the memory budget, and at most 128 MiB unless a flag or a cgroup sets that budget.",
 		value: integer(func(c *Config) *int64 { return &c.BlockCacheBytes })},
 	{Name: "region-replicas", Kind: Uint, decimal: true, Default: "5", Usage: "Voting replicas of each region: 3, 5 or 7, or one per member in a smaller cluster. Stored when the cluster is created or upgraded to version 2; braid scheduler set changes it later.",
 		value: number(func(c *Config) *int { return &c.RegionReplicas }, 8)},

@@ -46,3 +46,14 @@ func (n *Node) gatewayMemory() gateway.MemoryLimits {
 		Events: p.WatchEvents, Uploads: p.Uploads,
 	}
 }
+
+// cacheBytesPerKey is what the filters and indexes of the engine's tables take.
+const cacheBytesPerKey = 4
+
+// warnOfSmallCache notices a store whose every lookup would have to read filters from its files.
+func warnOfSmallCache(log *zap.Logger, cacheBytes, keys int64) {
+	if want := keys * cacheBytesPerKey; cacheBytes < want {
+		log.Warn("block cache is too small for the number of keys; raise --block-cache-bytes",
+			zap.Int64("block-cache-bytes", cacheBytes), zap.Int64("keys", keys), zap.Int64("recommended-bytes", want))
+	}
+}

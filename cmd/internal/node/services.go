@@ -191,6 +191,7 @@ func (n *Node) openStore() {
 	}
 	n.store = store.New(cfg)
 	n.metrics.watchEngine(n.engine)
+	warnOfSmallCache(n.log, n.memory.BlockCache, n.engine.LiveKeys())
 }
 
 func (n *Node) observeReplica(h *host.Replica) host.Observer {

@@ -38,6 +38,18 @@ func (b Budget) sendOverhead() float64 {
 	return fixedBytes / float64(max(b.Bytes-fixedBytes, fixedBytes))
 }
 
+// defaultCachedBytes keeps a node with a million keys of 1 KiB in about the memory that etcd takes for them.
+const defaultCachedBytes = 1 << 30
+
+// forCaches returns the budget from which the block cache and the WAL cache are sized. They fill whatever they get,
+// so they do not grow with a machine whose memory nobody has set aside for the node.
+func (b Budget) forCaches() int64 {
+	if b.Source == FromMachine {
+		return min(b.Bytes, defaultCachedBytes)
+	}
+	return b.Bytes
+}
+
 // Plan divides the budget. A positive blockCache overrides that share. requestMax is the size of the
 // largest write, which must remain readable.
 func (b Budget) Plan(blockCache, requestMax int64) Plan {
@@ -45,11 +57,12 @@ func (b Budget) Plan(blockCache, requestMax int64) Plan {
 	// Beyond this the other shares hardly grow, so the block cache takes a quarter of the rest.
 	const sharedBytes = 4096 * MiB
 	share := func(divisor, most int64) int64 { return min(b.Bytes/divisor, most) }
+	cached := b.forCaches()
 	p := Plan{
 		Budget:     b,
-		BlockCache: b.Bytes/8 + max(b.Bytes-sharedBytes, 0)/8,
+		BlockCache: cached/8 + max(cached-sharedBytes, 0)/8,
 		MemTable:   share(32, 64*MiB),
-		LogCache:   share(32, 64*MiB),
+		LogCache:   min(cached/32, 64*MiB),
 		KeyCache:   share(128, 16*MiB),
 		KeyCounts:  share(64, 64*MiB),
 		Summaries:  share(64, 64*MiB),

@@ -9,3 +9,22 @@ func TestSummariesDoNotGrowWithTheBlockCache(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyTheCachesDependOnTheSource(t *testing.T) {
+	const bytes = 16 << 30
+	want := Budget{Bytes: bytes, Source: FromFlag}.Plan(0, 0)
+	if want.BlockCache != 3584<<20 || want.LogCache != 64<<20 {
+		t.Errorf("a budget that was set gives %+v", want)
+	}
+	want.Source = FromCgroup
+	if got := want.Budget.Plan(0, 0); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	want.Source, want.BlockCache, want.LogCache = FromMachine, 128<<20, 32<<20
+	if got := want.Budget.Plan(0, 0); got != want {
+		t.Errorf("got %+v, want %+v", got, want)
+	}
+	if got := want.Budget.Plan(2<<30, 0).BlockCache; got != 2<<30 {
+		t.Errorf("a block cache of 2 GiB became %d bytes", got)
+	}
+}

@@ -49,8 +49,8 @@ func TestBudget(t *testing.T) {
 		flag, cgroup, machine, budget, cache int64 // MiB
 		source                               Source
 	}{
-		{0, 1 << 40, 65536, 16384, 3584, FromMachine},
-		{0, 1 << 40, 6000, 2048, 256, FromMachine},
+		{0, 1 << 40, 65536, 16384, 128, FromMachine},
+		{0, 1 << 40, 6000, 2048, 128, FromMachine},
 		{0, 1 << 40, 1024, 512, 64, FromMachine},
 		{0, 512, 65536, 512, 64, FromCgroup},
 		{0, 100, 65536, 256, 32, FromCgroup},
