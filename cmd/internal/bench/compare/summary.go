@@ -43,7 +43,7 @@ func summarySuite() []stage {
 		{name: "puts", about: "puts of 1,000 clients, to all keys and to a cached few", measure: summaryPuts},
 		{name: "txn", about: "transactions over regions", measure: summaryTxns},
 		{name: "disk", about: "bytes that the stages puts and txn wrote to the device", passive: true, measure: deviceBytes},
-		{name: "gets", about: "linearizable gets of 1,000 clients, of all keys and of a cached few", measure: summaryGets},
+		{name: "gets", about: "linearizable gets of 1,000 clients, of all keys and of a cached few, and of 16 clients", measure: summaryGets},
 		{name: "list", about: "paged lists", measure: pagedLists},
 		{name: "count", about: "counts of new ranges during writes, and one repeated count", measure: summaryCounts},
 		{name: "memory", about: "memory and regions after the stages above", passive: true, measure: footprint},
@@ -249,7 +249,11 @@ func summaryPuts(ctx context.Context, s *side) ([]value, error) {
 	if err != nil {
 		return nil, err
 	}
-	return append(all.saturated("put", "puts, 1,000 clients", 1.5), few.throughput(sectionCached, "puts to 1,000 keys, 1,000 clients", 0)), nil
+	memory, err := s.meanMemory("memory per node after the puts", anonymousMemory)
+	if err != nil {
+		return nil, err
+	}
+	return append(all.saturated("put", "puts, 1,000 clients", 1.5), few.throughput(sectionCached, "puts to 1,000 keys, 1,000 clients", 0), memory), nil
 }
 
 // crossRegion is a load of transactions over several regions.
@@ -296,7 +300,16 @@ func summaryGets(ctx context.Context, s *side) ([]value, error) {
 	if err != nil {
 		return nil, err
 	}
-	return append(all.saturated("get", "linearizable gets, 1,000 clients", 1.2), few.throughput(sectionCached, "linearizable gets of 1,000 keys, 1,000 clients", 1.2)), nil
+	memory, err := s.meanMemory("memory per node after the gets", anonymousMemory)
+	if err != nil {
+		return nil, err
+	}
+	light, err := s.complete(ctx, s.job(s.sized("get"), 16, 0.015))
+	if err != nil {
+		return nil, err
+	}
+	return append(all.saturated("get", "linearizable gets, 1,000 clients", 1.2), light.throughput(sectionUncached, "linearizable gets, 16 clients", 0),
+		few.throughput(sectionCached, "linearizable gets of 1,000 keys, 1,000 clients", 1.2), memory), nil
 }
 
 func pagedLists(ctx context.Context, s *side) ([]value, error) {
@@ -391,22 +404,32 @@ func (s *side) duringPuts(ctx context.Context, o bench.Options, work func() erro
 	return rep, errors.Join(err, worker.Wait())
 }
 
+// anonymousMemory is the field of /proc/PID/status that leaves out file pages.
+const anonymousMemory = "RssAnon"
+
+// meanMemory is a row with the nodes' mean of a field of /proc/PID/status.
+func (s *side) meanMemory(name, field string) (value, error) {
+	v := value{section: sectionCost, name: name, unit: "MiB"}
+	for _, n := range s.state.Nodes {
+		bytes, err := processMemory(n.Process.PID, field)
+		if err != nil {
+			return value{}, err
+		}
+		v.value += float64(bytes) / mib / float64(s.nodes)
+	}
+	return v, nil
+}
+
 // footprint reports anonymous memory first: etcd's RSS includes its mapped database, while Braid's
 // excludes the page cache that it reads through.
 func footprint(ctx context.Context, s *side) ([]value, error) {
-	values := []value{
-		{section: sectionCost, name: "memory per node, without file pages", unit: "MiB", headline: true},
-		{section: sectionCost, name: "peak RSS per node, with mapped files", unit: "MiB"},
+	anonymous, errAnonymous := s.meanMemory("memory per node, without file pages", anonymousMemory)
+	peak, errPeak := s.meanMemory("peak RSS per node, with mapped files", "VmHWM")
+	if err := errors.Join(errAnonymous, errPeak); err != nil {
+		return nil, err
 	}
-	for _, n := range s.state.Nodes {
-		for i, field := range []string{"RssAnon", "VmHWM"} {
-			bytes, err := processMemory(n.Process.PID, field)
-			if err != nil {
-				return nil, err
-			}
-			values[i].value += float64(bytes) / mib / float64(s.nodes)
-		}
-	}
+	anonymous.headline = true
+	values := []value{anonymous, peak}
 	if s.system.Name != Multi {
 		return values, nil
 	}
