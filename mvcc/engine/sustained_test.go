@@ -14,6 +14,8 @@ import (
 
 var sustainedKeys = flag.Int("sustained.keys", 20_000, "keys of BenchmarkSustained; 1000000 exceeds the caches")
 
+var sustainedCompact = flag.Bool("sustained.compact", false, "compact the history in each round of BenchmarkSustained")
+
 // sustained is a store with production settings whose keys are overwritten at random.
 type sustained struct {
 	*Engine
@@ -67,6 +69,16 @@ func (s *sustained) cpuOf(work func()) time.Duration {
 	return used() - before
 }
 
+// compact removes the history through a revision and reclaims its space, as a node does.
+func (s *sustained) compact(from, to mvcc.Revision) {
+	if _, err := s.GC(s.b.Context(), mvcc.Span{}, from, to, func(int) error { return nil }); err != nil {
+		s.b.Fatal(err)
+	}
+	if err := s.Reclaim(s.b.Context()); err != nil {
+		s.b.Fatal(err)
+	}
+}
+
 // list reads pages of 500 keys.
 func (s *sustained) list(first, pages int) {
 	span := mvcc.Span{Start: sustainedKey(first)}
@@ -107,12 +119,20 @@ func BenchmarkSustained(b *testing.B) {
 		})
 		var put, get, list time.Duration
 		before := e.Metrics()
+		var compacted mvcc.Revision
+		var diskBytes int64
 		for range rounds {
+			began := s.rev
 			put += s.cpuOf(func() {
 				for range puts / batch {
 					s.write(batch, func(int) int { return rng.IntN(keys) })
 				}
+				if *sustainedCompact { // an API server keeps the history of one cycle
+					s.compact(compacted, began)
+					compacted = began
+				}
 			})
+			diskBytes += e.DiskBytes()
 			get += s.cpuOf(func() {
 				for range gets {
 					if _, ok, err := e.Get(sustainedKey(rng.IntN(keys)), s.rev); err != nil || !ok {
@@ -129,6 +149,7 @@ func BenchmarkSustained(b *testing.B) {
 		after := e.Metrics()
 		written := after.FlushedBytes + after.CompactedBytes - before.FlushedBytes - before.CompactedBytes
 		b.ReportMetric(float64(written)/float64(rounds*puts*1040), "written-B/B")
+		b.ReportMetric(float64(diskBytes)/float64(rounds*keys*1040), "disk-B/live-B")
 		b.ReportMetric(float64(load.Microseconds())/float64(keys), "cpu-µs/load")
 		b.ReportMetric(float64(put.Microseconds())/float64(rounds*puts), "cpu-µs/put")
 		b.ReportMetric(float64(get.Microseconds())/float64(rounds*gets), "cpu-µs/get")
