@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"runtime"
 	"slices"
+	"time"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -275,34 +276,52 @@ func (s *pageScan) visit(v *mvcc.Version) bool {
 	return true
 }
 
+// getsDiskTime of waiting for files ends a response to gets, so that the rest read in parallel. A full batch waits
+// about half as long for the page cache.
+const getsDiskTime = 2 * time.Millisecond
+
 // readKeys reads single keys.
 func (r *Replica) readKeys(req *regionpb.ReadRequest, rev mvcc.Revision, bytesMax int64) (*regionpb.ReadResponse, error) {
-	resp := &regionpb.ReadResponse{}
-	var page kvPage
-	var size int64
-	read := mvcc.Reader.Get
-	if req.KeysOnly || req.NoValues {
-		read = mvcc.Head
-	}
 	for _, key := range req.Keys {
 		if !req.Span.Contains(key) {
 			return nil, fmt.Errorf("region %d: key %q is not in the span %v that was asked for", r.id, key, req.Span)
 		}
-		if len(page.kvs) > 0 && (size >= bytesMax || len(page.kvs) >= r.lim.ReadKeysMax) {
-			resp.More, resp.Resume = true, bytes.Clone(key)
-			break
-		}
-		v, ok, err := read(r.cfg.Engine, key, rev)
-		if err != nil {
-			return nil, fmt.Errorf("region %d: reading a key: %w", r.id, err)
-		}
-		if ok && !v.Tombstone() {
-			kv := page.add(&v, req.KeysOnly)
-			size += int64(len(kv.Key) + len(kv.Value) + 32)
-		}
 	}
-	resp.KVs = page.kvs
-	return resp, nil
+	s := &keysScan{req: req, bytesMax: bytesMax, keysMax: r.lim.ReadKeysMax}
+	if err := mvcc.GetEach(r.cfg.Engine, req.Keys, rev, !req.KeysOnly && !req.NoValues, s.visit); err != nil {
+		return nil, fmt.Errorf("region %d: reading a key: %w", r.id, err)
+	}
+	s.resp.KVs = s.page.kvs
+	return &s.resp, nil
+}
+
+// keysScan builds the response to a read of single keys.
+type keysScan struct {
+	req      *regionpb.ReadRequest
+	bytesMax int64
+	keysMax  int
+
+	resp     regionpb.ReadResponse
+	page     kvPage
+	size     int64
+	diskTime time.Duration
+	read     int // of req.Keys
+}
+
+func (s *keysScan) visit(l mvcc.Lookup) bool {
+	if v := l.Version; v != nil && !v.Tombstone() {
+		kv := s.page.add(v, s.req.KeysOnly)
+		s.size += int64(len(kv.Key) + len(kv.Value) + 32)
+	}
+	s.diskTime += l.DiskTime
+	s.read++
+	n := len(s.page.kvs)
+	full := n > 0 && (s.size >= s.bytesMax || n >= s.keysMax)
+	slow := s.req.Gets && s.diskTime >= getsDiskTime
+	if (full || slow) && s.read < len(s.req.Keys) {
+		s.resp.More, s.resp.Resume = true, bytes.Clone(s.req.Keys[s.read])
+	}
+	return !s.resp.More
 }
 
 // kvPage collects key-values with few allocations: structs in blocks, bytes in chunks.

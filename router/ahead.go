@@ -260,12 +260,9 @@ func (r *Router) readKeysOnce(ctx context.Context, v view, noValues bool, keys [
 	if err != nil {
 		return nil, nil, raced(err)
 	}
-	if resp.More {
-		i, _ := slices.BinarySearchFunc(keys[:n], resp.Resume, bytes.Compare)
-		if i == 0 {
-			return nil, nil, fmt.Errorf("%w: region %d does not advance from %q", errInvalid, d.ID, keys[0])
-		}
-		n = i
+	n = resp.KeysRead(keys[:n])
+	if n == 0 {
+		return nil, nil, fmt.Errorf("%w: region %d does not advance from %q", errInvalid, d.ID, keys[0])
 	}
 	return resp.KVs, keys[n:], nil
 }

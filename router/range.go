@@ -75,6 +75,7 @@ func (r *Router) rangeAt(ctx context.Context, req *pb.RangeRequest, span mvcc.Sp
 		}
 	}
 	s := r.chargedScan(budget.From(ctx), v, sel, span)
+	s.sharesGets = true
 	for !s.done {
 		var stop int64 // at most so many more keys; one beyond the limit shows that there is more
 		if early {

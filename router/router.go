@@ -139,7 +139,11 @@ type Options struct {
 	HashProgress func(versions int64)
 	// HoldFence, if set, delays changes of the settings until release is called (F7). Neither may block.
 	HoldFence func() (release func())
-	Mutants   Mutants
+	// OnSharedRead, if set, is told how many gets a shared read has served. It must not block.
+	OnSharedRead func(gets int)
+	// GetScheduler is Go's own by default.
+	GetScheduler GetScheduler
+	Mutants      Mutants
 }
 
 // Mutants each disable a rule, so that the simulator can show that its absence is detected.
@@ -149,6 +153,7 @@ type Mutants struct {
 	Unordered     bool // T5
 	RegisterHeld  bool // L4
 	RepeatUnknown bool // E6: a write of unknown outcome is sent again
+	ShareAnyPoint bool // S10: a get joins a batch that has another read point
 	Revocation    txn.RevocationMutants
 }
 
@@ -180,6 +185,9 @@ func (o Options) withDefaults() Options {
 	if o.CountWorkers <= 0 {
 		o.CountWorkers = 8
 	}
+	if o.GetScheduler == nil {
+		o.GetScheduler = goScheduler{}
+	}
 	if o.Jitter == nil {
 		o.Jitter = rand.Int64N
 	}
@@ -202,6 +210,7 @@ type Router struct {
 	directRevocations, directRegistrations txn.DirectBudget
 
 	leaseReads leaseReads
+	gets       getReader
 }
 
 // told is the highest revision in any answer of this node to a write or a linearizable read. Whoever
@@ -220,7 +229,9 @@ func (t *told) raise(rev int64) {
 // New returns a router. It owns nothing that would have to be closed.
 func New(oracle Oracle, stores Stores, opts Options) *Router {
 	opts = opts.withDefaults()
-	return &Router{oracle: oracle, stores: stores, opts: opts, counts: newCounts()}
+	r := &Router{oracle: oracle, stores: stores, opts: opts, counts: newCounts()}
+	r.gets.stores, r.gets.opts = stores, &r.opts
+	return r
 }
 
 // Told is the highest revision in any answer of this node to a write or a linearizable read; the mark

@@ -56,6 +56,8 @@ type scan struct {
 	anyCount bool
 
 	ahead prefetch
+	// sharesGets lets the read of a single key be part of a batch.
+	sharesGets bool
 
 	account *budget.Account // nil if pages are not charged
 	charged int64
@@ -98,7 +100,7 @@ func (s *scan) step(ctx context.Context, limit int64) ([]*mvccpb.KeyValue, error
 		req := s.sel.request(d, s.v, clip, limit, s.r.opts.PageBytes)
 		req.WantCount = wantCount
 		var err error
-		if resp, err = s.r.readCharged(ctx, s.account, d, req); err != nil {
+		if resp, err = s.read(ctx, d, req); err != nil {
 			return nil, raced(err)
 		}
 	} else if err := s.account.Grow(ctx, budget.Cost(resp.KVs...)); err != nil {
@@ -133,6 +135,14 @@ func (s *scan) step(ctx context.Context, limit int64) ([]*mvccpb.KeyValue, error
 		s.done = true
 	}
 	return resp.KVs, nil
+}
+
+// read reads a page and charges it.
+func (s *scan) read(ctx context.Context, d *pdpb.Descriptor, req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+	if !s.sharesGets || !isGet(req, s.sel) {
+		return s.r.readCharged(ctx, s.account, d, req)
+	}
+	return s.account.Read(ctx, req, func(req *regionpb.ReadRequest) (*regionpb.ReadResponse, error) { return s.r.gets.read(ctx, d, req) })
 }
 
 // skip advances a scan that does not count to the next key outside a set.

@@ -4,6 +4,7 @@ import "braid/mvcc"
 
 // Found by type assertion, which a changed signature would silently turn off.
 var (
+	_ mvcc.EachReader      = (*Engine)(nil)
 	_ mvcc.HeadReader      = (*Engine)(nil)
 	_ mvcc.HeadReader      = (*Snapshot)(nil)
 	_ mvcc.KeyCounter      = (*batch)(nil)

@@ -156,6 +156,7 @@ type Engine struct {
 	summaries *summary.Cache // of the revision index
 	counts    *storedcount.Table
 
+	iterators atomic.Int64 // that reads of the latest state have opened
 	rewritten atomic.Int64 // bytes of files of values that were written for what was dead in older ones
 
 	diskOps  diskOps
@@ -218,7 +219,7 @@ func Open(o Options) (*Engine, error) {
 	e.db = db
 	e.opened.Store(true)
 	e.summaries = summary.NewCache(e.walkRun, int(o.SummaryBytes))
-	e.reader = reader{src: dbSource{db}, waste: new(waste)}
+	e.reader = reader{src: dbSource{db, &e.iterators}, waste: new(waste)}
 	if o.OnCorrupt != nil {
 		e.reportTo = e
 	}

@@ -49,6 +49,7 @@ type Metrics struct {
 	WriteStalls    int64
 	Stalled        bool
 	WastedSteps    int64 // of reads, over deleted and overwritten records
+	Iterators      int64 // that reads have opened
 }
 
 // Metrics reads the numbers; it costs some ten microseconds.
@@ -72,6 +73,7 @@ func (e *Engine) Metrics() Metrics {
 		WriteStalls:    e.pressure.total.Load() + e.pressure.depths.Load(),
 		Stalled:        e.Stalled(),
 		WastedSteps:    e.waste.steps.Load(),
+		Iterators:      e.iterators.Load(),
 	}
 	for i := range m.Levels {
 		l := &m.Levels[i]

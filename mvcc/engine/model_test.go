@@ -1,6 +1,7 @@
 package engine
 
 import (
+	"bytes"
 	"context"
 	"encoding/binary"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"maps"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"testing"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
@@ -270,6 +272,15 @@ func checkEqual(t testing.TB, e *Engine, m *mvcc.MemStore, h *history) {
 			}
 		}
 	}
+	keys := [][]byte{one.Start, one.Start}
+	for range 12 {
+		keys = append(keys, h.key(uint64(1+h.rng.IntN(4))))
+	}
+	slices.SortFunc(keys, bytes.Compare)
+	for _, values := range []bool{false, true} {
+		at, limit := ats[h.rng.IntN(len(ats))], 1+h.rng.IntN(2*len(keys))
+		compare(t, dumpEach(t, e, keys, at, values, limit), dumpEach(t, m, keys, at, values, limit))
+	}
 	from, to := mvcc.EventID{Rev: ats[3], Sub: h.rng.Int64N(3)}, mvcc.EventID{Rev: ats[4], Sub: h.rng.Int64N(3)}
 	recordsMax := 1 + h.rng.IntN(20)
 	compare(t, dumpPages(t, e.reader, from, to, span, recordsMax), dumpPages(t, m, from, to, span, recordsMax))
@@ -290,6 +301,20 @@ func checkEqual(t testing.TB, e *Engine, m *mvcc.MemStore, h *history) {
 	if err := m.CheckIndex(); err != nil {
 		t.Fatal(err)
 	}
+}
+
+// dumpEach prints what GetEach finds for at most limit keys.
+func dumpEach(t testing.TB, r mvcc.Reader, keys [][]byte, at mvcc.Revision, values bool, limit int) string {
+	t.Helper()
+	var lines []string
+	err := mvcc.GetEach(r, keys, at, values, func(l mvcc.Lookup) bool {
+		lines = append(lines, fmt.Sprint(l.Version))
+		return len(lines) < limit
+	})
+	if err != nil || len(lines) != min(limit, len(keys)) {
+		t.Fatalf("%T looked up %d of %d keys with a limit of %d: %v", r, len(lines), len(keys), limit, err)
+	}
+	return strings.Join(lines, "\n")
 }
 
 // span returns a random span of user keys, the whole space most often.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"sync"
+	"sync/atomic"
 
 	"github.com/cockroachdb/pebble/v2"
 
@@ -15,9 +16,15 @@ type source interface {
 	newIter(o *pebble.IterOptions) (*pebble.Iterator, error)
 }
 
-type dbSource struct{ db *pebble.DB }
+type dbSource struct {
+	db     *pebble.DB
+	opened *atomic.Int64
+}
 
-func (s dbSource) newIter(o *pebble.IterOptions) (*pebble.Iterator, error) { return s.db.NewIter(o) }
+func (s dbSource) newIter(o *pebble.IterOptions) (*pebble.Iterator, error) {
+	s.opened.Add(1)
+	return s.db.NewIter(o)
+}
 
 // reader implements mvcc.Reader, and the other reads, over a source.
 type reader struct {
@@ -104,14 +111,54 @@ func (r reader) find(b *readBuf, key []byte, at mvcc.Revision, value bool, v *mv
 	if it, err = r.src.newIter(&getOptions); err != nil {
 		return nil, false, err
 	}
+	found, err = r.seek(it, b, key, at, value, v)
+	return it, found, err
+}
+
+// seek is find with an open iterator, whose statistics must be zero.
+func (r reader) seek(it *pebble.Iterator, b *readBuf, key []byte, at mvcc.Revision, value bool, v *mvcc.Version) (found bool, err error) {
 	b.seek = appendSeekKey(b.seek[:0], key, at)
 	if !it.SeekPrefixGE(b.seek) {
 		r.noteWaste(it, b.seek, b.seek)
-		return it, false, nil // closing says why
+		return false, it.Error()
 	}
 	v.Key = key
 	err = read(it, value, v)
-	return it, err == nil, err
+	return err == nil, err
+}
+
+// GetEach implements mvcc.EachReader with one iterator, which keeps its tables open from one key to the next.
+func (r reader) GetEach(keys [][]byte, at mvcc.Revision, values bool, fn func(mvcc.Lookup) bool) error {
+	b := getBuf()
+	defer b.release()
+	it, err := r.src.newIter(&getOptions)
+	if err == nil {
+		err = r.seekEach(it, b, keys, at, values, fn)
+	}
+	if err = r.finish(it, err); err != nil {
+		return fmt.Errorf("engine: get %d keys: %w", len(keys), err)
+	}
+	return nil
+}
+
+func (r reader) seekEach(it *pebble.Iterator, b *readBuf, keys [][]byte, at mvcc.Revision, values bool, fn func(mvcc.Lookup) bool) error {
+	v := new(mvcc.Version)
+	for _, key := range keys {
+		*v = mvcc.Version{}
+		it.ResetStats()
+		found, err := r.seek(it, b, key, at, values, v)
+		if err != nil {
+			return err
+		}
+		l := mvcc.Lookup{DiskTime: it.Stats().InternalStats.BlockReadDuration}
+		if found {
+			l.Version = v
+		}
+		if !fn(l) {
+			break
+		}
+	}
+	return nil
 }
 
 // read is readVersion, or readHead if the value is not wanted.

@@ -85,7 +85,7 @@ func (s *Server) handleRead(ctx context.Context, from raftid.StoreID, req *regio
 		reply(data, nil)
 		s.Memory.replied(ctx, account, len(data))
 	}
-	if _, single := req.Span.Single(); single {
+	if req.IsLookup() {
 		s.Pool.Go(read)
 		return
 	}

@@ -152,8 +152,9 @@ func (r *Replica) countLeaseCommand(c *regionpb.LeaseCommand) {
 }
 
 func (r *Replica) countRead(req *regionpb.ReadRequest, resp *regionpb.ReadResponse) {
-	r.host.tapRead(req)
-	for _, key := range req.Keys {
+	read := req.Keys[:resp.KeysRead(req.Keys)] // the others will be requested again
+	r.host.tapRead(req.Span, read)
+	for _, key := range read {
 		if r.meter.Count(load.Read, 1) {
 			r.meter.Record(load.Request{Op: load.Scan, First: key})
 		}

@@ -37,3 +37,15 @@ func TestSampleShowsWhatABoundaryWouldPart(t *testing.T) {
 		t.Errorf("a page that counts up to x is sampled as %v", got)
 	}
 }
+
+func TestEachGetOfASharedReadCountsOnce(t *testing.T) {
+	s := newTestStore(t, Config{})
+	s.fill()
+	r := s.Get(parentID)
+	r.meter.StartSample(0)
+	req := &regionpb.ReadRequest{Gets: true, Keys: [][]byte{[]byte("b"), []byte("b"), []byte("c")}}
+	r.countRead(req, &regionpb.ReadResponse{More: true, Resume: []byte("c")})
+	if sample := r.meter.EndSample(); len(sample) != 2 || string(sample[1].First) != "b" {
+		t.Errorf("two gets of b and an unread one are sampled as %v", sample)
+	}
+}

@@ -39,16 +39,16 @@ func (h *Host) tapWrite(txn *pb.TxnRequest) {
 	}
 }
 
-func (h *Host) tapRead(req *regionpb.ReadRequest) {
+func (h *Host) tapRead(span mvcc.Span, keys [][]byte) {
 	tap := h.tap.Load()
 	if tap == nil {
 		return
 	}
-	for _, key := range req.Keys {
+	for _, key := range keys {
 		(*tap)(load.Read, key)
 	}
-	if len(req.Keys) == 0 && singleKey(req.Span) {
-		(*tap)(load.Read, req.Span.Start)
+	if len(keys) == 0 && singleKey(span) {
+		(*tap)(load.Read, span.Start)
 	}
 }
 

@@ -3,7 +3,9 @@
 package regionpb
 
 import (
+	"bytes"
 	"fmt"
+	"slices"
 
 	"go.etcd.io/etcd/api/v3/mvccpb"
 
@@ -194,8 +196,11 @@ type ReadRequest struct {
 	Rev  mvcc.Revision
 	Span mvcc.Span
 	// Keys, when there are any, asks for these keys of Span only, ascending; filters, Limit and counts
-	// are not used with it.
+	// are not used with it. A key that is listed twice is returned twice.
 	Keys [][]byte
+	// Gets says that each of Keys is a get of its own, which must not wait long for the others. The response then also
+	// ends once the disk has been slow. Releases through 0.7 ignore it.
+	Gets bool
 	// Limit bounds the keys returned after the filters; 0 is no limit.
 	Limit     int64
 	KeysOnly  bool // neither value nor lease
@@ -227,6 +232,22 @@ type ReadRequest struct {
 	// Done, if not nil, is closed when nobody waits for the response. It stands for the context in a read that has
 	// none, which then fails with Abandoned. It is not encoded.
 	Done <-chan struct{}
+}
+
+// IsLookup reports whether the request is for one key, or stands for several such requests. It then takes little time,
+// and usually little memory.
+func (r *ReadRequest) IsLookup() bool {
+	_, single := r.Span.Single()
+	return single || r.Gets
+}
+
+// KeysRead returns how many of a request's Keys the response covers. A repeated key counts only if it is covered each time.
+func (r *ReadResponse) KeysRead(keys [][]byte) int {
+	if !r.More {
+		return len(keys)
+	}
+	n, _ := slices.BinarySearchFunc(keys, r.Resume, bytes.Compare)
+	return n
 }
 
 // RegionID is pdpb.RegionID.

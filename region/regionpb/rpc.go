@@ -215,6 +215,7 @@ const (
 	readOf
 	readKeyBytes
 	readScan
+	readGets
 )
 
 // AppendReadRequest appends the encoding of r to b.
@@ -238,6 +239,7 @@ func AppendReadRequest(b []byte, r *ReadRequest) []byte {
 	set(len(r.Of) > 0, readOf)
 	set(r.WantKeyBytes, readKeyBytes)
 	set(r.WantScan, readScan)
+	set(r.Gets, readGets)
 	b = binary.AppendUvarint(b, flags)
 	b = binary.AppendUvarint(b, uint64(r.Region))
 	b = binary.AppendUvarint(b, r.Epoch)
@@ -294,6 +296,7 @@ func DecodeReadRequest(data []byte) (*ReadRequest, error) {
 	}
 	r.Leases, r.NoValues = flags&readLeases != 0, flags&readNoValues != 0
 	r.WantKeyBytes, r.WantScan = flags&readKeyBytes != 0, flags&readScan != 0
+	r.Gets = flags&readGets != 0
 	if flags&readAttached != 0 {
 		if r.Lease = d.Varint(); r.Lease == 0 {
 			d.Fail("lease")

@@ -35,19 +35,19 @@ func (a *Account) Read(ctx context.Context, req *regionpb.ReadRequest, read Read
 		return read(req)
 	}
 	reserved := 2 * req.MaxBytes
-	_, single := req.Span.Single()
-	if single {
+	lookup := req.IsLookup()
+	if lookup {
 		reserved = 0
 	}
 	if reserved == 0 || !a.tryGrow(reserved, true) {
-		if single || a.Bytes() <= max(SmallBytes, shortBytes(req)) {
+		if lookup || a.Bytes() <= max(SmallBytes, shortBytes(req)) {
 			resp, cost, err := a.probe(ctx, req, read)
 			if resp != nil || err != nil {
 				return resp, err
 			}
 			reserved = max(reserved, cost)
 		}
-		if err := a.grow(ctx, reserved, !single); err != nil {
+		if err := a.grow(ctx, reserved, !lookup); err != nil {
 			return nil, err
 		}
 	}
@@ -69,7 +69,7 @@ func shortBytes(req *regionpb.ReadRequest) int64 { return min(req.MaxBytes/2, 25
 // probe reads without a turn. It returns the page if the account has grown by it, and otherwise only its cost.
 func (a *Account) probe(ctx context.Context, req *regionpb.ReadRequest, read ReadFunc) (*regionpb.ReadResponse, int64, error) {
 	short := shortBytes(req)
-	if _, single := req.Span.Single(); single || short <= probeBytes {
+	if req.IsLookup() || short <= probeBytes {
 		return a.readAtMost(req, read, probeBytes, 0)
 	}
 	if !a.TryGrow(2 * short) {
@@ -86,7 +86,7 @@ func (a *Account) probe(ctx context.Context, req *regionpb.ReadRequest, read Rea
 
 // readAtMost is one attempt of probe. It uses up or gives back what has been reserved.
 func (a *Account) readAtMost(req *regionpb.ReadRequest, read ReadFunc, pageBytes, reserved int64) (*regionpb.ReadResponse, int64, error) {
-	if _, single := req.Span.Single(); !single && req.MaxBytes > pageBytes {
+	if !req.IsLookup() && req.MaxBytes > pageBytes {
 		req = new(*req)
 		req.MaxBytes = pageBytes
 	}
@@ -96,8 +96,8 @@ func (a *Account) readAtMost(req *regionpb.ReadRequest, read ReadFunc, pageBytes
 		return nil, 0, err
 	}
 	// A partial page is worth keeping for its count, which may have been expensive. So is a short page of a limited
-	// read, which is a large part of its work.
-	cost, valuable := Cost(resp.KVs...), req.WantCount || reserved > 0 && req.Limit > 0
+	// read, which is a large part of its work, and one of gets, whose first keys need no more.
+	cost, valuable := Cost(resp.KVs...), req.WantCount || req.Gets || reserved > 0 && req.Limit > 0
 	if (!resp.More || valuable && (reserved == 0 || a.Pool.roomy())) && a.TryGrow(cost-reserved) {
 		a.Shrink(reserved - cost)
 		return resp, cost, nil

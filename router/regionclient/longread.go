@@ -17,8 +17,7 @@ import (
 // mayTakeLong leaves out lookups of lease records. Each retry of a blocked revocation makes one, and would otherwise
 // never time out.
 func mayTakeLong(req *regionpb.ReadRequest) bool {
-	_, single := req.Span.Single()
-	return !single && !(req.Leases && len(req.Of) > 0)
+	return !req.IsLookup() && !(req.Leases && len(req.Of) > 0)
 }
 
 func probeOf(req *regionpb.ReadRequest) *regionpb.ReadRequest {

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	"braid/mvcc"
 	"braid/pd/pdpb"
 	"braid/raftstore/raftid"
 	"braid/raftstore/rpcid"
@@ -52,7 +51,7 @@ func (c *Client) Read(ctx context.Context, d pdpb.Descriptor, req *regionpb.Read
 	}
 	payload := regionpb.AppendReadRequest(nil, req)
 	timeout := c.timeout(readTimeout)
-	stores, _ := c.readOrder(&d, c.readSeed(&d, req.Span))
+	stores, _ := c.readOrder(&d, c.readSeed(&d, req))
 	for _, store := range stores {
 		var data []byte
 		q, long := call{to: store, method: rpcid.Read, payload: payload}, mayTakeLong(req)
@@ -124,9 +123,9 @@ func (c *Client) readOrder(d *pdpb.Descriptor, seed uint64) (stores []raftid.Sto
 
 // readSeed spreads reads of single keys evenly over time. A region's ranges stay with one replica,
 // which caches their counts.
-func (c *Client) readSeed(d *pdpb.Descriptor, span mvcc.Span) uint64 {
-	if _, single := span.Single(); single {
-		return c.keyReads.Add(1) / readsPerSeed
+func (c *Client) readSeed(d *pdpb.Descriptor, req *regionpb.ReadRequest) uint64 {
+	if req.IsLookup() {
+		return c.keyReads.Add(uint64(max(len(req.Keys), 1))) / readsPerSeed
 	}
 	return uint64(d.ID)
 }

@@ -274,9 +274,10 @@ func (s *Store) Read(ctx context.Context, _ pdpb.Descriptor, req *regionpb.ReadR
 	}
 	list := s.alive(req.Span, rev)
 	if len(req.Keys) > 0 {
-		list = slices.DeleteFunc(list, func(v mvcc.Version) bool {
-			return !slices.ContainsFunc(req.Keys, func(k []byte) bool { return bytes.Equal(k, v.Key) })
-		})
+		list = nil
+		for _, key := range req.Keys {
+			list = append(list, s.alive(mvcc.Key(key).Intersect(req.Span), rev)...)
+		}
 	}
 	if req.WantCount || req.CountOnly {
 		resp.Count = int64(len(list))

@@ -68,6 +68,7 @@ type Summary struct {
 // Enter, Route and Forwarded do nothing on a nil Trace or after Finish.
 type Trace struct {
 	context.Context
+	shared []*Trace // take its waits too; see Share
 
 	mu       sync.Mutex
 	sum      Summary // Took is the time charged so far
@@ -143,17 +144,31 @@ type Wait struct {
 // Begin starts a wait. A request's goroutines may wait concurrently.
 func Begin(ctx context.Context, s Stage) Wait {
 	t := From(ctx)
-	if t != nil {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		t.advanceLocked()
-		if t.stage == Admission {
-			t.stage = Other // admission does not resume
-		}
-		t.waits[s]++
-		t.waiting |= 1 << s
-	}
+	t.begin(s)
 	return Wait{t, s}
+}
+
+// Share returns a context for work that several requests wait for. Its waits are charged to each of their traces,
+// which may be nil.
+func Share(ctx context.Context, traces []*Trace) context.Context {
+	return &Trace{Context: ctx, shared: traces, finished: true}
+}
+
+func (t *Trace) begin(s Stage) {
+	if t == nil {
+		return
+	}
+	for _, each := range t.shared {
+		each.begin(s)
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.advanceLocked()
+	if t.stage == Admission {
+		t.stage = Other // admission does not resume
+	}
+	t.waits[s]++
+	t.waiting |= 1 << s
 }
 
 // End ends the wait. Call it once.
@@ -161,6 +176,9 @@ func (w Wait) End() {
 	t := w.trace
 	if t == nil {
 		return
+	}
+	for _, each := range t.shared {
+		Wait{each, w.stage}.End()
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()

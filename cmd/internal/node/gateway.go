@@ -34,6 +34,8 @@ func (n *Node) newRouter() *router.Router {
 		RequestTimeout: n.requestTimeout(), LocalWait: n.tuning.localWait, PageBytes: n.memory.Page, Scrubbed: n.store.GC.Scrubbed,
 		Level: n.oracle.Level, BulkKeys: n.tuning.bulkKeys, BulkBytes: n.tuning.bulkBytes,
 		Space: n.store.Disk.Claims(n.users), HoldFence: n.holds.Hold,
+		GetScheduler: n.tuning.getScheduler,
+		OnSharedRead: func(gets int) { n.metrics.sharedGets.Observe(float64(gets)) },
 		HashProgress: func(versions int64) { n.log.Info("hash in progress", zap.Int64("hashed-versions", versions)) },
 	})
 }

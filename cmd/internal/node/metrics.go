@@ -42,6 +42,7 @@ type metrics struct {
 	peerRTT             *prometheus.HistogramVec
 
 	readPointTime prometheus.Histogram
+	sharedGets    prometheus.Histogram
 	storage       *gateway.StorageMetrics
 
 	// The verdicts' counters, so that the hot path does not look labels up.
@@ -79,6 +80,7 @@ func newMetrics(registry prometheus.Registerer) *metrics {
 			Name: "etcd_network_peer_round_trip_time_seconds", Help: "Round-trip time of pings to a peer.", Buckets: seconds,
 		}, []string{"To"}),
 		readPointTime: hist("braid_order_read_point_duration_seconds", "Time that a linearizable read waited for its read point.", seconds),
+		sharedGets:    hist("braid_shared_read_gets", "Gets that were served by one shared read of a region.", prometheus.ExponentialBuckets(1, 2, 6)),
 		storage:       gateway.NewStorageMetrics(),
 
 		peerRecvFailed:  vec("etcd_network_peer_received_failures_total", "The total number of receive failures from peers.", "From"),
@@ -89,7 +91,7 @@ func newMetrics(registry prometheus.Registerer) *metrics {
 	}
 	m.fsyncTime = hist("etcd_disk_wal_fsync_duration_seconds", "Time of one write and sync of the log.", prometheus.ExponentialBuckets(0.001, 2, 14))
 	registry.MustRegister(m.fsyncTime, m.writtenGauge, m.syncTime, m.syncBytes, m.syncCount, m.cutTime, m.cutRegions, m.cutBytes, m.cutRevs,
-		m.verdicts, m.earlyCuts, m.peerSent, m.peerRecv, m.peerFailed, m.peerRecvFailed, m.peerDisconnects, m.peerDrops, m.peerMessages, m.peerDials, m.peerRTT, m.readPointTime)
+		m.verdicts, m.earlyCuts, m.peerSent, m.peerRecv, m.peerFailed, m.peerRecvFailed, m.peerDisconnects, m.peerDrops, m.peerMessages, m.peerDials, m.peerRTT, m.readPointTime, m.sharedGets)
 	return m
 }
 

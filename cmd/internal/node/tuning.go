@@ -17,6 +17,7 @@ import (
 	"braid/pd/pdpb"
 	"braid/pd/placement"
 	"braid/raftstore/wal"
+	"braid/router"
 )
 
 // tuning are the sizes and times of a node that no flag sets. Tests make them tiny, so that what
@@ -51,6 +52,8 @@ type tuning struct {
 	handOverMax time.Duration
 	// bulkKeys and bulkBytes are the router's options; 0 is their default.
 	bulkKeys, bulkBytes int
+	// getScheduler decides which gets share a read; nil is Go's scheduler.
+	getScheduler router.GetScheduler
 	// scheduler is the policy before flags are applied.
 	scheduler placement.Policy
 	// health replaces the default limits of the health monitor.
