@@ -99,6 +99,8 @@ type Mutants struct {
 	PerStoreMark bool
 	// EarlyRead: read points before the opening entry is applied (A13).
 	EarlyRead bool
+	// JoinRequested: a read shares a request for a read point that was sent before it arrived (S1).
+	JoinRequested bool
 	// ForgetAll: an item is forgotten as soon as it was made (P4).
 	ForgetAll bool
 	// DecisionsFirst: decisions come before the entries of their cut (P3).

@@ -37,6 +37,7 @@ type aim struct {
 	locals     int // one in so many steps has a serializable read
 	txns       int // of 1,000 steps
 	routed     int // of 1,000 steps have another request through a router; see startRouted
+	gets       int // of 1,000 steps have a burst of gets; see gets.go
 	burst      int // clients that come at once, at most
 	hot        int // of 100 requests, for two keys
 	tick       int // one in so many steps is a tick of a store
@@ -134,7 +135,7 @@ func elastic(f func(*aim)) aim {
 }
 
 // aimNames are the aims in the order in which seeds use them.
-var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"}, aheadAims, earlyAims, recoveryAims, []string{"leaseoutage", "leaseinherit", "unknown", "elections", "filters"}, overloadAims, healthAims)
+var aimNames = slices.Concat([]string{"", "partition", "oracle", "snapshot", "crash", "stream", "forget", "bootstrap", "fence", "transfer", "hot", "txns", "fencedtxns", "watch", "snaptxns", "one", "leases", "deposed", "cutoff", "onegroup", "snapreads", "locks", "wide", "rush", "split", "splitsnap", "tiny", "sparse", "policy", "scheduler", "schedmembers"}, memberAims, mergeAims, bulkAims, directAims, []string{"cutlinks", "repair", "export"}, aheadAims, earlyAims, recoveryAims, []string{"leaseoutage", "leaseinherit", "unknown", "elections", "filters"}, overloadAims, healthAims, getAims)
 
 // memberAims change members and move replicas.
 var memberAims = []string{"convert", "convertcrash", "convertsnap", "members", "onemembers", "resize", "small", "moves", "movesnap", "movewatch", "splitmove", "lostleader", "tinymembers", "replicas"}
@@ -326,6 +327,10 @@ var aims = map[string]aim{
 		a.stores, a.replicas, a.members, a.moves, a.regions = []int{5, 6}, []int{3}, 40, 100, 4
 		a.narrow, a.watches, a.window, a.ops, a.leases, a.crash, a.partition, a.compact = true, 100, 64<<10, 300, 0, 5, 5, 3
 	}),
+	// Bursts of gets: local, on stores without replicas while regions split, merge and move, and with responses that end early.
+	"gets":      vary(withGets),
+	"getsmerge": merging(func(a *aim) { withGets(a); a.stores, a.members = []int{4, 5}, 25 }),
+	"getstiny":  vary(func(a *aim) { withGets(a); a.tiny, a.stores, a.compact = true, []int{1, 3, 5}, 80 }),
 	// Members that come and go meanwhile.
 	"mergemembers": merging(func(a *aim) { a.stores, a.members, a.moves, a.peaks = []int{2, 3, 4}, 8, 40, []int{4, 5} }),
 	// Large deletions: among watches, of leases, in snapshots, in either mode, and while regions change.

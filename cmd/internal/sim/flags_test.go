@@ -16,7 +16,7 @@ var (
 	firstOne  = flag.Uint64("sim.seed", 1, "the first seed; with -sim.seeds=1 the one to replay")
 	fresh     = flag.Bool("sim.fresh", false, "draw the first seed at random and print it, in place of -sim.seed")
 	steps     = flag.Int("sim.steps", 3000, "steps of a run, before healing")
-	aimFlag   = flag.String("sim.aim", "all", "the aim of the schedules: all, membership, merges, large, direct, early-cuts, recovery, overloads, health, or one of the names in aims; empty is the plain one")
+	aimFlag   = flag.String("sim.aim", "all", "the aim of the schedules: all, membership, merges, large, direct, early-cuts, recovery, overloads, health, shared-reads, or one of the names in aims; empty is the plain one")
 	faults    = flag.String("sim.faults", "mixed", "mild, harsh, or mixed, in which the seeds of each scenario alternate")
 	mutant    = flag.String("sim.mutant", "", "drop this rule")
 	trace     = flag.Bool("sim.trace", false, "print every step of the run")
@@ -31,7 +31,7 @@ var (
 // aimSets are the values of -sim.aim whose scenarios share the seeds.
 var aimSets = map[string][]string{
 	"all": aimNames, "membership": memberAims, "merges": mergeAims, "large": bulkAims, "direct": directAims,
-	"early-cuts": earlyAims, "recovery": recoveryAims, "overloads": overloadAims, "health": healthAims,
+	"early-cuts": earlyAims, "recovery": recoveryAims, "overloads": overloadAims, "health": healthAims, "shared-reads": getAims,
 }
 
 // checkFlags refuses the values with which a test would pass without running anything.

@@ -44,6 +44,7 @@ func newFrontend(s *store) *frontend {
 		// Where progress is checked, a timeout must not end a deadlock.
 		RequestTimeout: requestTimeout * time.Duration(max(1, w.aim.patience)),
 		RetryMin:       2 * routerStep, RetryMax: 16 * routerStep, Jitter: w.jitter, Level: w.aim.routerLevel, Mutants: w.mut.router,
+		GetScheduler: getScheduler{f}, OnSharedRead: f.countSharedRead,
 	}
 	if w.aim.productTimers() {
 		opts.RetryMin, opts.RetryMax = 0, 0 // the defaults

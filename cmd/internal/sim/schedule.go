@@ -41,6 +41,9 @@ func (w *World) step() {
 	if w.rng.IntN(1000) < a.routed {
 		w.check.startRouted()
 	}
+	if a.gets > 0 && w.rng.IntN(1000) < a.gets {
+		w.check.startGets()
+	}
 	w.check.stepClientsOfLeases()
 	w.check.stepRequests()
 	w.check.stepWatches()

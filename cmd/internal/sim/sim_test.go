@@ -120,7 +120,7 @@ func TestSeeds(t *testing.T) {
 // TestReplay shows that a seed repeats exactly, however the routers' goroutines are scheduled.
 func TestReplay(t *testing.T) {
 	skipIfShort(t)
-	for i, aim := range []string{"partition", "snapreads", "txns", "leases", "resize", "movesnap", "onemembers", "scheduler", "overloadthree", "directmerge", "bulk", "unknown", "overloadrate", "healthfaults"} {
+	for i, aim := range []string{"partition", "snapreads", "txns", "leases", "resize", "movesnap", "onemembers", "scheduler", "overloadthree", "directmerge", "bulk", "unknown", "overloadrate", "healthfaults", "gets", "getsmerge"} {
 		checkReplay(t, Config{Seed: uint64(i + 1), Steps: 3000, Aim: aim, Harsh: i%2 == 1})
 	}
 }

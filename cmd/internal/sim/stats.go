@@ -16,6 +16,7 @@ type Stats struct {
 	Reads, Served, Serializable, Compacted, StoredCounts                 int
 	Cuts, Items, Fences, Compactions, GCs, Removed                       int
 	Routed, Ranges, ReadBatches, Timeouts, Vanished                      int
+	SharedGets, LargeBatches                                             int
 	Txns, Commits, Aborts, Sweeps                                        int
 	Direct, DirectCommits, DirectLeased, DirectEnds, DirectRegistrations int
 	Watches, WatchEvents, WatchMoves, Histories                          int
@@ -47,7 +48,7 @@ func (s *Stats) fields() []*int {
 		&s.Ops, &s.Acked, &s.Unknown, &s.Refused, &s.Shed, &s.Void, &s.Deferred,
 		&s.Reads, &s.Served, &s.Serializable, &s.Compacted, &s.StoredCounts,
 		&s.Cuts, &s.Items, &s.Fences, &s.Compactions, &s.GCs, &s.Removed, &s.Txns, &s.Commits, &s.Aborts, &s.Sweeps, &s.Revisions,
-		&s.Routed, &s.Ranges, &s.ReadBatches, &s.Timeouts, &s.Vanished,
+		&s.Routed, &s.Ranges, &s.ReadBatches, &s.Timeouts, &s.Vanished, &s.SharedGets, &s.LargeBatches,
 		&s.Direct, &s.DirectCommits, &s.DirectLeased, &s.DirectEnds, &s.DirectRegistrations,
 		&s.Watches, &s.WatchEvents, &s.WatchMoves, &s.Histories, &s.WatchesCompacted, &s.ProgressAsked, &s.Progress,
 		&s.Grants, &s.Renewals, &s.Revokes, &s.Expiries, &s.Registrations, &s.LeaseEnds, &s.SpreadEnds, &s.EndsTogether, &s.Looks, &s.Confirms, &s.Regrants,
@@ -67,7 +68,7 @@ var statNames = strings.Fields(`steps turns delivered lost duplicated
 	| ops acked unknown refused shed void deferred
 	| reads served serializable compacted stored-counts
 	| cuts items fences compactions collections removed txns commits aborts sweeps revisions
-	| routed ranges read-batches timeouts vanished
+	| routed ranges read-batches timeouts vanished shared-gets large-batches
 	| direct direct-commits direct-leased direct-ends direct-registrations
 	| watches events moves histories compacted progress-asked progress
 	| grants renewals revokes expiries registrations ends spread-ends ends-together looks confirms granted-anew
