@@ -12,5 +12,5 @@ var Checkers = []struct {
 }{
 	{"order", CheckOrder},
 	{"keys", func(h *History) []string { return CheckKeys(h, checkTimeout) }},
-	{"etcd", func(h *History) []string { return CheckEtcd(h, checkTimeout) }},
+	{"etcd", func(h *History) []string { return CheckEtcd(h.withoutBursts(), checkTimeout) }},
 }

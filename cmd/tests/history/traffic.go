@@ -64,6 +64,8 @@ type Traffic struct {
 	Timeout time.Duration
 	// Window confines the traffic to a part of a cluster that has other users.
 	Window Window
+	// Bursts adds bursts of concurrent gets. They are too many for etcd's checker, which then leaves them out.
+	Bursts bool
 
 	endpoints []string
 	seed      uint64
@@ -93,7 +95,13 @@ func (t *Traffic) Start(ctx context.Context) error {
 			t.Stop()
 			return err
 		}
-		t.wg.Go(func() { c.run(ctx) })
+		t.wg.Go(func() { c.repeat(ctx, c.step) })
+	}
+	if t.Bursts {
+		if err := t.startBursts(ctx); err != nil {
+			t.Stop()
+			return err
+		}
 	}
 	return nil
 }
@@ -154,7 +162,7 @@ func (t *Traffic) record(op *Op) {
 	t.ops = append(t.ops, op)
 }
 
-// client is one sequential caller; run's goroutine owns it.
+// client is one sequential caller; repeat's goroutine owns it.
 type client struct {
 	t     *Traffic
 	id    int
@@ -185,7 +193,8 @@ func Dial(endpoint string, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
 		}))...)
 }
 
-func (c *client) run(ctx context.Context) {
+// repeat calls step until ctx ends. It pauses for longer after a step that has reached no node.
+func (c *client) repeat(ctx context.Context, step func(context.Context) (sent bool)) {
 	defer func() {
 		for _, conn := range c.conns {
 			// Nothing is under way any more; a connection that fails to close is gone as well.
@@ -200,20 +209,28 @@ func (c *client) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		op := &Op{ID: int(c.t.ids.Add(1)), Client: c.id}
-		op.Req = c.request(op.ID)
-		if !c.call(ctx, op) {
-			c.at = (c.at + 1) % len(c.conns)
-			gap.Reset(max(dialPause, c.t.Gap))
-			continue
+		pause := c.t.Gap
+		sent := step(ctx)
+		if !sent {
+			pause = max(dialPause, pause)
 		}
-		gap.Reset(c.t.Gap)
+		gap.Reset(pause)
+	}
+}
+
+// step makes one call, and moves to the next endpoint if that fails.
+func (c *client) step(ctx context.Context) (sent bool) {
+	op := &Op{ID: int(c.t.ids.Add(1)), Client: c.id}
+	op.Req = c.request(op.ID)
+	sent = c.call(ctx, op)
+	if sent {
 		c.t.record(op)
 		c.learn(op)
-		if !op.OK() {
-			c.at = (c.at + 1) % len(c.conns)
-		}
 	}
+	if !sent || !op.OK() {
+		c.at = (c.at + 1) % len(c.conns)
+	}
+	return sent
 }
 
 // call makes one attempt: no retries, so that one recorded call is one request. It returns false if

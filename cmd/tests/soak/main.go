@@ -38,7 +38,7 @@ var (
 // The flags that apply to only one kind of run.
 var (
 	soakFlags  = []string{"duration", "window", "rate", "volume-mib", "warm-up-mib"}
-	roundFlags = []string{"etcd", "power-cuts", "keep-going"}
+	roundFlags = []string{"etcd", "power-cuts", "keep-going", "get-bursts"}
 )
 
 type options struct {
@@ -54,6 +54,7 @@ type options struct {
 
 	rounds          int
 	etcd, keepGoing bool
+	getBursts       bool
 	// anySpeed makes a round wait for a number of writes before its fault, instead of requiring a rate.
 	anySpeed bool
 }
@@ -92,6 +93,7 @@ func parseOptions(flags *flag.FlagSet, args []string) (o options, err error) {
 	flags.IntVar(&o.rounds, "rounds", 0, "run so many rounds, each on a new cluster, instead of a soak")
 	flags.BoolVar(&o.etcd, "etcd", false, "with -rounds, test etcd "+etcdbin.Version+" as a baseline")
 	flags.BoolVar(&o.keepGoing, "keep-going", false, "with -rounds, continue after a failed round")
+	flags.BoolVar(&o.getBursts, "get-bursts", false, "with -rounds, add bursts of concurrent gets, and require that they share reads")
 	cutPower := flags.Bool("power-cuts", false, "with -rounds, use power cuts in place of the other faults; needs root")
 	if err := flags.Parse(args); err != nil {
 		return o, err

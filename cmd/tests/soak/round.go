@@ -17,6 +17,7 @@ import (
 	"braid/cmd/tests/fault"
 	"braid/cmd/tests/history"
 	"braid/cmd/tests/proc"
+	tc "braid/cmd/tests/testcluster"
 )
 
 const (
@@ -27,6 +28,8 @@ const (
 	ackedMin, ratePeriod, ratePeriodsMax = 100, 2500 * time.Millisecond, 4
 	// electionTime lets the elections that a fault has caused end.
 	electionTime = 2 * time.Second
+	// largeBatchesMin is a few seconds' worth of bursts of gets.
+	largeBatchesMin = 20
 )
 
 // round is one window on a new cluster. Its traffic makes every revision, so the history needs no projection, can
@@ -102,6 +105,11 @@ func (r *round) startCluster(ctx context.Context, kind fault.Kind) error {
 	}
 	r.adopt(cluster)
 	r.Down = roundDown
+	if r.getBursts {
+		for _, n := range cluster.Nodes {
+			n.Env = append(n.Env, "GOMAXPROCS=1") // gets meet only while no processor is idle
+		}
+	}
 	if kind.CutsPower() {
 		for _, n := range cluster.Nodes {
 			disk, err := proc.NewDisk(n.Dir)
@@ -117,6 +125,7 @@ func (r *round) startCluster(ctx context.Context, kind fault.Kind) error {
 
 func (r *round) run(ctx context.Context, kind fault.Kind) (err error) {
 	r.traffic = history.NewTraffic(r.Cluster.Endpoints(), r.seed, r.plant)
+	r.traffic.Bursts = r.getBursts
 	if r.anySpeed {
 		r.traffic.Timeout = slowCallTimeout
 	}
@@ -163,6 +172,11 @@ func (r *round) beforeFault(ctx context.Context, leaders control.Leaders) error 
 	if err := r.awaitSpeed(ctx); err != nil {
 		return err
 	}
+	if r.getBursts && !r.etcd {
+		if err := r.awaitLargeBatches(ctx); err != nil {
+			return fmt.Errorf("waiting for gets to share reads: %w", err)
+		}
+	}
 	// One round in three compacts amid the revisions that historical reads ask for.
 	rev := r.traffic.Recent()
 	if r.Rand.IntN(3) > 0 || rev <= 1 {
@@ -191,6 +205,28 @@ func (r *round) awaitSpeed(ctx context.Context) error {
 		}
 	}
 	return fmt.Errorf("only %.0f writes per second were acknowledged before the fault, and %d are needed", rate, ackedMin)
+}
+
+// awaitLargeBatches waits until the nodes have served more than eight gets with one read often enough.
+func (r *round) awaitLargeBatches(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, r.patience)
+	defer cancel()
+	return proc.Poll(ctx, 100*time.Millisecond, func() (bool, error) {
+		var large float64
+		for _, n := range r.Cluster.Nodes {
+			// In this order, reads between the two samples cannot count as large.
+			all, errAll := tc.Metric(ctx, "http://"+n.Client, "braid_shared_read_gets_count")
+			small, errSmall := tc.Metric(ctx, "http://"+n.Client, `braid_shared_read_gets_bucket{le="8"}`)
+			if err := errors.Join(errAll, errSmall); err != nil {
+				return false, err
+			}
+			large += all - small
+		}
+		if large >= largeBatchesMin {
+			r.note("%.0f large batches of gets before the fault", large)
+		}
+		return large >= largeBatchesMin, nil
+	})
 }
 
 func (r *round) afterFault(ctx context.Context) error {

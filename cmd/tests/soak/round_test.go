@@ -25,6 +25,7 @@ func etcdRound(t *testing.T, seed uint64) options {
 func TestBraid(t *testing.T) {
 	for seed, kind := range []fault.Kind{fault.StopOracle, fault.KillAll} {
 		o := braidRound(t, uint64(seed))
+		o.getBursts = kind == fault.StopOracle
 		t.Run(string(kind), func(t *testing.T) {
 			t.Parallel()
 			tc.Value(runRound(t.Context(), o, kind))(t)
