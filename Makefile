@@ -21,7 +21,7 @@ BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xar
 # The repository's tests take minutes with the detector, so only race-full has them.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
 
-.PHONY: help build install uninstall dist run etcdctl test test-long race race-full race-compile sim fuzz soak bench lint staticcheck apidiff membership recovery standby migration applications pitr operator-day availability overload large doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-clients etcd-e2e kubernetes kubeadm helm systemd pgo ci release-check
+.PHONY: help build install uninstall dist run etcdctl test test-long race race-full race-compile sim model fuzz soak bench lint staticcheck apidiff membership recovery standby migration applications pitr operator-day availability overload large doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-clients etcd-e2e kubernetes kubeadm helm systemd pgo ci release-check
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -75,6 +75,9 @@ STEPS ?= 3000
 
 sim: ## simulated clusters from seeds, and without each rule (SEED, SEEDS, STEPS)
 	$(SHIP_GO) test -vet=off ./cmd/internal/sim -count=1 -v -timeout 0 -sim.seed=$(SEED) -sim.seeds=$(SEEDS) -sim.steps=$(STEPS)
+
+model: ## the models of the ordering protocol, explored by Spin; needs spin and gcc (ARGS)
+	cd cmd/tests && $(GO) run ./model $(ARGS)
 
 fuzz: ## every fuzz target for FUZZTIME, 2m by default (FUZZ selects targets)
 	GO='$(GO)' .ci/fuzz $(ARGS)

@@ -27,6 +27,11 @@ ci:
     run: nice -n 19 .ci/static
     limit: 80m
     background: true
+  - name: model
+    needs: [program spin, program gcc gcc libc6-dev]
+    run: nice -n 19 .ci/model
+    limit: 80m
+    background: true
   - name: test
     run: make test
     limit: 45m
@@ -342,6 +347,13 @@ release:
     needs: [debootstrap, micromamba Kubernetes, program openssl]
     run: make helm
     limit: 3h
+
+  - name: model
+    needs: [program spin, program gcc gcc libc6-dev]
+    run: |
+      go -C cmd/tests test -v -count=1 ./model
+      make model
+    limit: 20m
 
   # The main module. A simulation uses one core, so each of two runs half of the 100 seeds of every scenario.
   # The seeds are new each time, and half of them have harsh faults.

@@ -1,0 +1,160 @@
+// A replica n of a region proposes, seals and applies.
+
+hidden byte rev, w;
+
+// Go: region.Replica.mayEvaluate
+#define mayEvaluate(n) (running(n) && (region(n).index >= raft[n].open || off(E2_opened)))
+
+// Go: region.Replica.blocked, region.lockTable.begin
+#define locked(n) (region(n).lock != 0 || region(n).prepared != 0)
+
+// Fills the entry that was just appended. Any entry but a term's first seals the items that its leader has applied.
+// Go: region.Intake.Seals, region.Intake.summarise, region.entryInfo.addTo
+#define previous(n) entryAt(n, raft[n].last - 1)
+inline fill(n, theWrite, theAttempt) {
+  lastEntry(n).write = theWrite;
+  lastEntry(n).attempt = theAttempt;
+  lastEntry(n).sealed = max(previous(n).sealed, (SEALS -> region(n).item : 0));
+  lastEntry(n).cum = previous(n).cum + (theWrite != 0);
+  lastEntry(n).prepareAt = (theAttempt != 0 -> raft[n].last : previous(n).prepareAt);
+  lastEntry(n).upto = (theWrite != 0 || theAttempt != 0 || off(O2_unreported) -> raft[n].last : previous(n).upto)
+}
+
+// Go: region.Intake.silentAhead
+#define nextEntry(n) entryAt(n, region(n).index + 1)
+inline passSilent(n) {
+  do
+  :: region(n).index < raft[n].commit && nextEntry(n).upto <= region(n).index && nextEntry(n).sealed <= region(n).item &&
+     !off(O2_apply_silent) -> region(n).index++
+  :: else -> break
+  od;
+  skip
+}
+
+// The next item comes from PD's stream or from a seal in the replica's log. Until failures stop, an old frame may
+// bring one that PD has forgotten.
+// Go: pd/order.Core.AppendItems, region.Intake.AddItem, region.Intake.Wanted
+#define held(r, number) ((number) > orderOf(leader(PD), r).forgotten && (number) <= orderOf(leader(PD), r).newest)
+#define arrives(n) (region(n).item < made[group(n)] && \
+  (!calm || held(group(n), region(n).item + 1) || lastEntry(n).sealed > region(n).item && !off(O1_from_seal)))
+
+// Go: region.Intake.Next
+#define nextItem(n) itemOf(group(n), region(n).item + 1)
+#define matches(n) (nextItem(n).upto <= raft[n].last && \
+  (nextItem(n).upto <= raft[n].commit || raft[n].log[nextItem(n).upto] == nextItem(n).uptoTerm || off(O1_term)))
+
+// Go: region.Replica.putEffects
+inline put(n, what, at) {
+  check(Agreed, revision[what] == 0 || revision[what] == at);
+  for (w : 1 .. TXN) {
+    check(Agreed, w == what || revision[w] != at)
+  }
+  reach(applied_by_two_replicas, revision[what] != 0 && what != TXN);
+  revision[what] = at;
+  region(n).has = region(n).has | bitOf(what)
+}
+
+// Go: region.Replica.reply
+inline acknowledge(what) {
+  printf("  write %d is acknowledged at revision %d\n", what, revision[what]);
+  acked = acked | bitOf(what);
+  ackedRev = max(ackedRev, revision[what])
+}
+
+// Go: region.Replica.applyDecisions
+inline applyDecision(n) {
+  if
+  :: nextItem(n).decision != UNDECIDED && (region(n).prepared != 0 || !off(P3_entries_first)) ->
+    check(Atomic, region(n).prepared != 0 && idOf(region(n).prepared) == nextItem(n).id);
+    if
+    :: nextItem(n).decision == COMMITTED ->
+      // Only the last attempt may take effect, since the coordinator took any other for not executed.
+      check(Atomic, region(n).prepared == attempts);
+      put(n, TXN, nextItem(n).txnRev);
+      acknowledge(TXN)
+    :: else -> reach(abort_of_prepared, true)
+    fi;
+    if
+    :: region(n).lock == region(n).prepared -> region(n).lock = 0; region(n).proposed = false
+    :: else
+    fi;
+    region(n).prepared = 0
+  :: else
+  fi
+}
+
+// The product stops the process where the recount fails (O3). Here that must never happen.
+// Go: region.Replica.applyItem, region.Replica.applyPrepares, region.Intake.Applied
+inline applyItem(n) {
+  if
+  :: off(P3_entries_first) -> applyDecision(n)
+  :: else
+  fi;
+  rev = nextItem(n).base;
+  for (i : region(n).index + 1 .. nextItem(n).upto) {
+    if
+    :: entryAt(n, i).write != 0 ->
+      rev++;
+      region(n).cum++;
+      put(n, entryAt(n, i).write, rev);
+      if
+      :: raft[n].log[i] == raft[n].led -> // its client waits here
+        check(Durable, isCommitted(group(n), i, raft[n].led));
+        reach(acknowledged_by_deposed_leader, !current(n) && i > raft[n].commit);
+        acknowledge(entryAt(n, i).write)
+      :: else
+      fi
+    :: entryAt(n, i).attempt != 0 -> region(n).prepared = entryAt(n, i).attempt
+    :: else
+    fi
+  }
+  check(Agreed, rev == nextItem(n).base + nextItem(n).count);
+  if
+  :: !off(P3_entries_first) -> applyDecision(n)
+  :: else
+  fi;
+  region(n).index = max(region(n).index, nextItem(n).upto);
+  region(n).upto = nextItem(n).upto;
+  raft[n].commit = max(raft[n].commit, nextItem(n).upto);
+  region(n).item++
+}
+
+// Nothing but the log is durable, so a new leader applies it from the start. Locks end with their term (T1).
+// Go: region.NewReplica, region.Replica.setRole
+inline resetRegion(n) {
+  region(n).index = 0; region(n).item = 0; region(n).upto = 0; region(n).cum = 0; region(n).has = 0;
+  region(n).prepared = 0; region(n).lock = 0; region(n).proposed = false
+}
+
+proctype Replica(byte n) {
+end:
+  do
+  // The regions are alike, so the first write goes to region 1.
+  // Go: region.Replica.proposeEntry
+  :: d_step {
+      !calm && sent < WRITES && (sent > 0 || group(n) == 1) && mayEvaluate(n) && !locked(n) ->
+      sent++;
+      home[sent] = group(n);
+      printf("region %d of term %d appends write %d\n", group(n), raft[n].led, sent);
+      append(n); fill(n, sent, 0)
+    }
+
+  // Go: region.Replica.sealIdle
+  :: d_step {
+      SEALS && mayEvaluate(n) && mayCommit(n) && lastEntry(n).sealed < region(n).item ->
+      printf("region %d of term %d seals item %d\n", group(n), raft[n].led, region(n).item);
+      append(n); fill(n, 0, 0)
+    }
+
+  // Go: region.Intake.Commit
+  :: d_step { canCommit(n) -> printf("region %d of term %d commits\n", group(n), raft[n].led); commitNext(n); passSilent(n) }
+
+  // Go: region.Replica.apply
+  :: d_step {
+      running(n) && arrives(n) && matches(n) ->
+      printf("region %d of term %d applies item %d\n", group(n), raft[n].led, region(n).item + 1);
+      reach(item_only_in_seal, calm && !held(group(n), region(n).item + 1));
+      applyItem(n); passSilent(n)
+    }
+  od
+}
