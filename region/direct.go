@@ -10,6 +10,16 @@ import (
 	"braid/region/regionpb"
 )
 
+// An ordinary attempt takes two round trips: it locks, and then sends each participant its effects. A direct attempt
+// sends each participant the request itself, and the leader locks, evaluates and prepares it in one step (T7). That works
+// only if each participant can evaluate its part alone. Otherwise it refuses, and an ordinary attempt follows.
+//
+// A part is one of three kinds:
+//
+//   - compares and puts of a transaction, which evaluatePuts handles;
+//   - the record of a lease in its home region, for a put that is the lease's first in another region (evaluateRecord);
+//   - either half of a revocation: the keys in one region, or the lease's record in its home (evaluateRevocation).
+
 // directPrepare is a prepare whose effects the leader computes when it grants the lock (T7).
 type directPrepare struct {
 	txn        pb.TxnRequest
@@ -40,22 +50,31 @@ func DirectLock(owner raftid.StoreID, req *regionpb.DirectRequest, part *regionp
 		d.txn.Success[i] = &pb.RequestOp{Request: &pb.RequestOp_RequestPut{RequestPut: put}}
 	}
 	l := &Lock{
-		Attempt: req.Attempt, Age: req.Attempt, Owner: owner, Epoch: part.Epoch, Fence: req.Fence, Now: true, direct: d,
-		Spans: regionpb.AppendTxnLocks(make([]regionpb.LockSpan, 0, len(part.Compares)+len(part.Puts)), &d.txn, true),
-		Reply: func(_ regionpb.LockGrant, refusal error) { reply(0, refusal) },
+		Attempt: req.Attempt, Age: req.Attempt, Owner: owner, Epoch: part.Epoch, Fence: req.Fence,
+		Now:    true, // participants lock in any order, so two attempts could wait for each other
+		Spans:  d.lockSpans(part),
+		Reply:  func(_ regionpb.LockGrant, refusal error) { reply(0, refusal) },
+		direct: d,
 	}
-	if v := req.Revocation; v != nil {
-		for _, lease := range v.Leases {
-			l.Spans = append(l.Spans, regionpb.LockSpan{Lease: lease.ID, Exclusive: true})
-		}
-		if part.Region == v.Home {
-			l.Term = v.Term
-		}
-	}
-	if v := req.Registration; v != nil && part.Region == v.Home {
-		l.Spans = append(l.Spans, regionpb.LockSpan{Lease: v.Lease, Exclusive: true})
+	if req.Revocation != nil && part.Region == req.Revocation.Home {
+		l.Term = req.Revocation.Term
 	}
 	return l
+}
+
+// lockSpans returns the keys of a part, and the leases whose records or keys it changes.
+func (d *directPrepare) lockSpans(part *regionpb.DirectPart) []regionpb.LockSpan {
+	spans := make([]regionpb.LockSpan, 0, len(part.Compares)+len(part.Puts))
+	spans = regionpb.AppendTxnLocks(spans, &d.txn, true)
+	if d.revocation != nil {
+		for _, lease := range d.revocation.Leases {
+			spans = append(spans, regionpb.LockSpan{Lease: lease.ID, Exclusive: true})
+		}
+	}
+	if d.registration != nil && part.Region == d.registration.Home {
+		spans = append(spans, regionpb.LockSpan{Lease: d.registration.Lease, Exclusive: true})
+	}
+	return spans
 }
 
 // evaluateDirect returns the prepare for a lock that was just granted, or refuses it and returns nil.
@@ -63,18 +82,8 @@ func DirectLock(owner raftid.StoreID, req *regionpb.DirectRequest, part *regionp
 func (r *Replica) evaluateDirect(l *lock) *Prepare {
 	d := l.direct
 	l.direct, l.reply = nil, nil
-	var ok bool
-	switch {
-	case d.revocation != nil:
-		ok = d.evaluateRevocation(r, l)
-	case d.registration == nil:
-		ok = d.evaluatePuts(r)
-	case d.registration.Home == r.pos.Descriptor.ID:
-		ok = d.evaluateRecord(r, l)
-	default:
-		ok = d.registration.Keys.Covers(r.pos.Descriptor.Span) && d.evaluatePuts(r)
-	}
-	if !ok {
+	prepared := d.evaluate(r, l)
+	if !prepared {
 		r.locks.release(l.attempt)
 		r.cfg.Wake() // for the attempts that wait behind it
 		d.reply(0, regionpb.ErrorOf(regionpb.WritesNothing))
@@ -84,76 +93,114 @@ func (r *Replica) evaluateDirect(l *lock) *Prepare {
 	return &Prepare{Request: &d.request, Reply: d.reply}
 }
 
+// evaluate fills in d.request, and reports whether it may be prepared.
+func (d *directPrepare) evaluate(r *Replica, l *lock) bool {
+	region := &r.pos.Descriptor
+	switch {
+	case d.revocation != nil:
+		return d.evaluateRevocation(r, l)
+	case d.registration == nil:
+		return d.evaluatePuts(r)
+	case d.registration.Home == region.ID:
+		return d.evaluateRecord(r, l)
+	case !d.registration.Keys.Covers(region.Span):
+		return false // the lease's record would name only a part of this region
+	}
+	return d.evaluatePuts(r)
+}
+
 // evaluatePuts sets the effects of a transaction's part, and reports whether it may be prepared.
 func (d *directPrepare) evaluatePuts(r *Replica) bool {
-	c, undo := &command{}, r.ov.mark()
 	r.ev.leases.tokens = nil
 	if d.registration != nil {
 		// The attempt commits only if the record names this region, which is what a token stands for.
 		r.ev.leases.tokens = []regionpb.LeaseToken{r.ev.leases.token(d.registration.Lease)}
 	}
-	v, err := r.ev.run(c, &d.txn)
+	c := &command{}
+	undo := r.ov.mark()
+	verdict, err := r.ev.run(c, &d.txn)
 	r.ov.rollback(undo) // nobody may build on an undecided attempt
 	r.ev.leases.missing = false
 	d.request.Effects, d.request.Records = c.effects, c.records
-	ok := err == nil && v == evaluated && c.fault == nil && (c.tmpl.resp.Succeeded || r.cfg.Mutants.DirectNoFallback)
+	if err != nil || verdict != evaluated || c.fault != nil {
+		return false // the ordinary attempt waits, or reports the error
+	}
+	if !c.tmpl.resp.Succeeded && !r.cfg.Mutants.DirectNoFallback {
+		return false // the other participants have only the success branch
+	}
 	// The second put of a key would depend on a pending revision, which a prepare cannot express.
-	return ok && !slices.ContainsFunc(c.effects, func(f regionpb.Effect) bool { return f.CreateKind == regionpb.CreateResolve })
+	return !slices.ContainsFunc(c.effects, func(f regionpb.Effect) bool { return f.CreateKind == regionpb.CreateResolve })
 }
 
 // evaluateRecord adds the other participant's span to the lease's record, and reports whether that may be prepared (L14).
 func (d *directPrepare) evaluateRecord(r *Replica, l *lock) bool {
-	v, keys := d.registration, l.attached
+	lease, localKeys := d.registration.Lease, l.attached
 	l.attached = nil
-	// The lock covers the lease's keys in this region, and the prepare would have to log them all.
-	if escalated(l.spans) || len(keys) > 0 || !r.pos.Descriptor.Span.Contains(regionpb.LeasePlace(v.Lease)) {
+	if escalated(l.spans) || len(localKeys) > 0 {
+		return false // the lock covers the lease's keys in this region, and the prepare would have to log them all
+	}
+	if !r.pos.Descriptor.Span.Contains(regionpb.LeasePlace(lease)) {
 		return false
 	}
-	rec := r.ev.leaseRecord(v.Lease)
-	if rec == nil {
+	record := r.ev.leaseRecord(lease)
+	if record == nil {
 		return r.cfg.Mutants.DirectAnyLease
 	}
-	rec.AddSpan(v.Keys)
-	d.request.Records = []regionpb.RecordEffect{{Key: regionpb.LeaseKey(v.Lease), Value: rec.Append(nil)}}
+	record.AddSpan(d.registration.Keys)
+	d.request.Records = []regionpb.RecordEffect{{Key: regionpb.LeaseKey(lease), Value: record.Append(nil)}}
 	return r.ev.err == nil
 }
 
 // evaluateRevocation sets the effects and records of a revocation's part, and reports whether it may be prepared (L13).
 func (d *directPrepare) evaluateRevocation(r *Replica, l *lock) bool {
-	v, keys := d.revocation, l.attached
+	keys := l.attached
 	l.attached = nil
-	home := r.pos.Descriptor.ID == v.Home
 	if escalated(l.spans) || len(keys) > r.lim.BulkKeys {
+		return false // too many keys for one entry
+	}
+	home := r.pos.Descriptor.ID == d.revocation.Home
+	if home && len(keys) > 0 && !r.cfg.Mutants.DirectHomeKeys {
+		return false // each participant numbers its events from zero, so only one may have any
+	}
+	if home && !d.recordsFit(r) {
 		return false
 	}
-	// Each participant numbers its events from zero, so only one may have any.
-	if home && (len(keys) > 0 && !r.cfg.Mutants.DirectHomeKeys || !d.recordsFit(r)) {
-		return false
-	}
-	q := &d.request
+	d.deleteKeys(keys)
+	d.deleteRecords(r.pos.Descriptor.Span, home)
+	return r.ev.err == nil
+}
+
+func (d *directPrepare) deleteKeys(keys []regionpb.Attachment) {
 	for i, k := range keys {
-		q.Effects = append(q.Effects, regionpb.Effect{Key: k.Key, Delete: true, Detach: k.Lease})
-		q.Subs = append(q.Subs, int64(i))
+		d.request.Effects = append(d.request.Effects, regionpb.Effect{Key: k.Key, Delete: true, Detach: k.Lease})
+		d.request.Subs = append(d.request.Subs, int64(i))
 	}
-	for _, lease := range v.Leases {
-		key := regionpb.RegisteredKey(r.pos.Descriptor.Span.Start, lease.ID)
+}
+
+// deleteRecords deletes the leases themselves in their home, and elsewhere the region's registrations for them.
+func (d *directPrepare) deleteRecords(region mvcc.Span, home bool) {
+	for _, lease := range d.revocation.Leases {
+		key := regionpb.RegisteredKey(region.Start, lease.ID)
 		if home {
 			key = regionpb.LeaseKey(lease.ID)
 		}
-		q.Records = append(q.Records, regionpb.RecordEffect{Key: key})
+		d.request.Records = append(d.request.Records, regionpb.RecordEffect{Key: key})
 	}
 	// The engine writes sorted keys faster.
-	slices.SortFunc(q.Records, func(a, b regionpb.RecordEffect) int { return a.Key.Compare(b.Key) })
-	return r.ev.err == nil
+	slices.SortFunc(d.request.Records, func(a, b regionpb.RecordEffect) int { return a.Key.Compare(b.Key) })
 }
 
 // recordsFit reports whether this region has the record of every lease that is meant (L7), and the two participants
 // cover all their registered spans (L2).
 func (d *directPrepare) recordsFit(r *Replica) bool {
-	v, span := d.revocation, r.pos.Descriptor.Span
-	unlocked := func(s mvcc.Span) bool { return !span.Covers(s) && !v.Keys.Covers(s) && !r.cfg.Mutants.DirectAnySpans }
-	for i, rec := range r.ev.leaseRecords(v.Leases) {
-		if rec == nil || !span.Contains(regionpb.LeasePlace(v.Leases[i].ID)) || slices.ContainsFunc(rec.Spans, unlocked) {
+	leases := d.revocation.Leases
+	local, remote := r.pos.Descriptor.Span, d.revocation.Keys
+	unlocked := func(s mvcc.Span) bool { return !local.Covers(s) && !remote.Covers(s) }
+	for i, record := range r.ev.leaseRecords(leases) {
+		if record == nil || !local.Contains(regionpb.LeasePlace(leases[i].ID)) {
+			return false
+		}
+		if slices.ContainsFunc(record.Spans, unlocked) && !r.cfg.Mutants.DirectAnySpans {
 			return false
 		}
 	}
