@@ -87,8 +87,8 @@ func TestInternalLayout(t *testing.T) {
 	}
 }
 
-func TestArchitectureMapsTheFolders(t *testing.T) {
-	page, err := os.ReadFile(path.Join(root, "docs/design/architecture.md"))
+func TestMapOfTheCodeListsTheFolders(t *testing.T) {
+	page, err := os.ReadFile(path.Join(root, "docs/development/code.md"))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -104,7 +104,7 @@ func TestArchitectureMapsTheFolders(t *testing.T) {
 		}
 	}
 	if !maps.Equal(got, want) {
-		t.Errorf("the architecture has the layers\n%v, want\n%v", got, want)
+		t.Errorf("the map of the code has the layers\n%v, want\n%v", got, want)
 	}
 }
 
