@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -103,6 +104,42 @@ func TestReadWhileFull(t *testing.T) {
 			a.Reset()
 		}
 	})
+}
+
+// A small get never waits for memory, so it must not wait for that of the gets that share its read either.
+func TestSharedGetsDoNotWaitForMemory(t *testing.T) {
+	for _, c := range []struct {
+		name   string
+		held   int64
+		values []int // bytes
+		want   int
+	}{
+		{"free pool", 0, []int{10, MiB, 10}, 3},
+		{"small values", 8 * MiB, slices.Repeat([]int{1 << 10}, 32), 29},
+		{"large value after a small one", 8 * MiB, []int{10, MiB}, 1},
+		{"large value first", 8 * MiB, []int{MiB, 10}, 0},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := NewPool(Limits{Shared: 4 * MiB, Max: 4 * MiB})
+			defer time.AfterFunc(time.Second, p.Hold(c.held).Release).Stop()
+			req := &regionpb.ReadRequest{Gets: true, MaxBytes: 2 * MiB}
+			var kvs []*mvccpb.KeyValue
+			for i, size := range c.values {
+				req.Keys = append(req.Keys, []byte{byte(i)})
+				kvs = append(kvs, &mvccpb.KeyValue{Key: req.Keys[i], Value: make([]byte, size)})
+			}
+			a, began := Account{Pool: p}, time.Now()
+			resp, err := a.Read(t.Context(), req, func(*regionpb.ReadRequest) (*regionpb.ReadResponse, error) {
+				return &regionpb.ReadResponse{KVs: kvs}, nil
+			})
+			if err != nil || time.Since(began) != 0 {
+				t.Fatalf("%s: waited %v: %v", c.name, time.Since(began), err)
+			}
+			if len(resp.KVs) != c.want || resp.KeysRead(req.Keys) != c.want || a.Bytes() != Cost(kvs[:c.want]...) {
+				t.Errorf("%s: %d values for %d keys in %d bytes, want %d values", c.name, len(resp.KVs), resp.KeysRead(req.Keys), a.Bytes(), c.want)
+			}
+		})
+	}
 }
 
 func TestPagedListReadsNothingTwiceWhileItWaitsForATurn(t *testing.T) {

@@ -34,20 +34,23 @@ func (a *Account) Read(ctx context.Context, req *regionpb.ReadRequest, read Read
 	if a == nil || req.CountOnly {
 		return read(req)
 	}
+	if req.Gets {
+		return a.readGets(req, read)
+	}
 	reserved := 2 * req.MaxBytes
-	lookup := req.IsLookup()
-	if lookup {
+	_, single := req.Span.Single()
+	if single {
 		reserved = 0
 	}
 	if reserved == 0 || !a.tryGrow(reserved, true) {
-		if lookup || a.Bytes() <= max(SmallBytes, shortBytes(req)) {
+		if single || a.Bytes() <= max(SmallBytes, shortBytes(req)) {
 			resp, cost, err := a.probe(ctx, req, read)
 			if resp != nil || err != nil {
 				return resp, err
 			}
 			reserved = max(reserved, cost)
 		}
-		if err := a.grow(ctx, reserved, !lookup); err != nil {
+		if err := a.grow(ctx, reserved, !single); err != nil {
 			return nil, err
 		}
 	}
@@ -63,13 +66,29 @@ func (a *Account) Read(ctx context.Context, req *regionpb.ReadRequest, read Read
 	return nil, err
 }
 
+// readGets ends a response to gets where the free memory ends. The remaining gets then read alone, and only large ones wait.
+func (a *Account) readGets(req *regionpb.ReadRequest, read ReadFunc) (*regionpb.ReadResponse, error) {
+	resp, err := read(req)
+	if err != nil {
+		return nil, err
+	}
+	for i, kv := range resp.KVs {
+		fits := a.TryGrow(Cost(kv))
+		if !fits {
+			resp.KVs, resp.More, resp.Resume = resp.KVs[:i], true, kv.Key
+			break
+		}
+	}
+	return resp, nil
+}
+
 // shortBytes is the page size of a read that has memory but no turn.
 func shortBytes(req *regionpb.ReadRequest) int64 { return min(req.MaxBytes/2, 256<<10) }
 
 // probe reads without a turn. It returns the page if the account has grown by it, and otherwise only its cost.
 func (a *Account) probe(ctx context.Context, req *regionpb.ReadRequest, read ReadFunc) (*regionpb.ReadResponse, int64, error) {
 	short := shortBytes(req)
-	if req.IsLookup() || short <= probeBytes {
+	if _, single := req.Span.Single(); single || short <= probeBytes {
 		return a.readAtMost(req, read, probeBytes, 0)
 	}
 	if !a.TryGrow(2 * short) {
@@ -86,7 +105,7 @@ func (a *Account) probe(ctx context.Context, req *regionpb.ReadRequest, read Rea
 
 // readAtMost is one attempt of probe. It uses up or gives back what has been reserved.
 func (a *Account) readAtMost(req *regionpb.ReadRequest, read ReadFunc, pageBytes, reserved int64) (*regionpb.ReadResponse, int64, error) {
-	if !req.IsLookup() && req.MaxBytes > pageBytes {
+	if _, single := req.Span.Single(); !single && req.MaxBytes > pageBytes {
 		req = new(*req)
 		req.MaxBytes = pageBytes
 	}
@@ -96,8 +115,8 @@ func (a *Account) readAtMost(req *regionpb.ReadRequest, read ReadFunc, pageBytes
 		return nil, 0, err
 	}
 	// A partial page is worth keeping for its count, which may have been expensive. So is a short page of a limited
-	// read, which is a large part of its work, and one of gets, whose first keys need no more.
-	cost, valuable := Cost(resp.KVs...), req.WantCount || req.Gets || reserved > 0 && req.Limit > 0
+	// read, which is a large part of its work.
+	cost, valuable := Cost(resp.KVs...), req.WantCount || reserved > 0 && req.Limit > 0
 	if (!resp.More || valuable && (reserved == 0 || a.Pool.roomy())) && a.TryGrow(cost-reserved) {
 		a.Shrink(reserved - cost)
 		return resp, cost, nil
