@@ -33,6 +33,7 @@ import (
 var loads = [][]string{
 	{"put", "--clients", "1000", "--conns", "100"},
 	{"put", "--clients", "64", "--conns", "16"},
+	{"get", "--clients", "1000", "--conns", "100"},
 	{"mixed", "get=8,range=1,list=1,cas=4,txn=1,put=4,delete=1", "--clients", "200", "--conns", "50"},
 	{"watch", "--watchers", "200", "--rate", "0"},
 }
