@@ -523,6 +523,10 @@ func (s *Stream) answerProgress(now time.Time) {
 		}
 	}
 	s.asked = kept
+	if len(kept) > 0 {
+		// Since the request, a new watcher may have been told a higher revision, or the sources may have changed.
+		s.awaitSources(kept[len(kept)-1].target)
+	}
 }
 
 // started reports whether all watchers have. Called with Hub.mu held.

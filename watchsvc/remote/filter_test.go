@@ -371,3 +371,26 @@ func TestFewStoresArePolled(t *testing.T) {
 		t.Errorf("%d stores are polled, want only the one with all regions", len(subs))
 	}
 }
+
+// A new watcher is told the current revision, and the response to an earlier request must not be below that.
+func TestProgressCatchesUpWithALaterWatcher(t *testing.T) {
+	for name, key := range map[string]string{"of the same keys": "a", "in another region": "f"} {
+		c := newCluster(Config{Level: withOptions}, 0)
+		c.split("e", 1, 3)
+		w := c.stores[2].watch(mvcc.Span{Start: []byte("a"), End: []byte("b")}, c.Current()+1)
+		c.write(int(3*eagerFor/hop), 'b')
+		lastProgress(t, w.stream)
+		w.stream.RequestProgress()
+		c.write(2, 'b') // the response to the eager poll is on its way
+		c.put('b')
+		c.applyAll()
+		err := w.stream.Watch(t.Context(), watchsvc.Request{Span: mvcc.Key([]byte(key))})
+		if err != nil {
+			t.Fatal(err)
+		}
+		c.run(8 * hop)
+		if got := lastProgress(t, w.stream); got != c.Current() {
+			t.Errorf("%s: progress is at revision %d, want %d", name, got, c.Current())
+		}
+	}
+}
