@@ -223,6 +223,55 @@ func TestNoGetWaitsForAnotherRegion(t *testing.T) {
 	})
 }
 
+// With more regions than lanes, some have the same lane.
+func TestRegionsOfOneLaneShareNothing(t *testing.T) {
+	withGetFixture(t, func(t *testing.T, f *getFixture) {
+		var keys []string
+		for i := range 600 {
+			keys = append(keys, fmt.Sprintf("z%03d", i))
+		}
+		f.Store = routertest.New(keys...) // all at one epoch
+		f.router = router.New(f.Store, f, router.Options{GetScheduler: f})
+		f.burst(keys...)
+		f.expectShared("[]")
+	})
+}
+
+func TestSerializableAndPastGetsShareReads(t *testing.T) {
+	withGetFixture(t, func(t *testing.T, f *getFixture) {
+		past := put(t, f.router, "a", "old")
+		put(t, f.router, "a", "new")
+		put(t, f.router, "absent", "until now")
+		for _, serializable := range []bool{false, true} {
+			for _, rev := range []int64{0, past} {
+				f.shared = nil
+				f.expectAsAlone(
+					f.send(t.Context(), &pb.RangeRequest{Key: []byte("a"), Revision: rev, Serializable: serializable}),
+					f.send(t.Context(), &pb.RangeRequest{Key: []byte("absent"), Revision: rev, Serializable: serializable}))
+				f.expectShared("[[a absent]]")
+			}
+		}
+	})
+}
+
+func TestBatchSurvivesACompaction(t *testing.T) {
+	withGetFixture(t, func(t *testing.T, f *getFixture) {
+		first, last := f.get(t.Context(), "a"), f.get(t.Context(), "c")
+		f.Overtake()
+		f.expectAsAlone(first, last)
+		f.expectShared("[[a c]]")
+	})
+}
+
+// Sorting by value reads the value, and removes it from the result afterwards.
+func TestGetsOfOneKeyHaveResultsOfTheirOwn(t *testing.T) {
+	withGetFixture(t, func(t *testing.T, f *getFixture) {
+		keyOnly := &pb.RangeRequest{Key: []byte("a"), KeysOnly: true, SortTarget: pb.RangeRequest_VALUE}
+		f.expectAsAlone(f.send(t.Context(), keyOnly), f.get(t.Context(), "a"), f.send(t.Context(), keyOnly))
+		f.expectShared("[[a a a]]")
+	})
+}
+
 func TestEachGetNeedsItsPermit(t *testing.T) {
 	withGetFixture(t, func(t *testing.T, f *getFixture) {
 		errDenied := errors.New("denied")

@@ -163,6 +163,9 @@ func TestSharedReadEndsAtASlowDisk(t *testing.T) {
 		return len(resp.KVs)
 	}
 	c.noError(n.n.engine.Flush())
+	req.KeysOnly = true
+	read(false) // caches the keys, so that only the files of values are slow
+	req.KeysOnly = false
 	slow.Store(true)
 	if got := read(true); got != 1 {
 		t.Errorf("gets read %d keys from the disk, want 1", got)
