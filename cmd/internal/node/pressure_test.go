@@ -3,9 +3,13 @@ package node
 import (
 	"crypto/rand"
 	"fmt"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 
 	"braid/cmd/internal/config"
@@ -46,6 +50,38 @@ func TestStoreReportsItsUtilization(t *testing.T) {
 		stats := report()
 		return stats.DiskBusy > 0 && stats.WorkerBusy > 0 && stats.BusiestRegion == uint64(region.ID)
 	})
+}
+
+// The WAL and the workers are idle then: its syncs are small, and apply waits on other goroutines.
+func TestEngineThatHoldsWritesBackIsABusyDisk(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, 1)
+	c.tune.scheduler.Interval, c.tune.memTableBytes = time.Hour, 256<<10
+	var flushes stallGate
+	c.tune.stateFS = errorfs.Wrap(vfs.Default, errorfs.InjectorFunc(func(op errorfs.Op) error {
+		return flushes.pass(op.Kind == errorfs.OpFileWrite && strings.HasSuffix(op.Path, ".sst"))
+	}))
+	c.start(c.nodes...)
+	n := c.nodes[0]
+	diskBusy := func() float32 {
+		stats, err := n.n.store.Load.Stats(t.Context(), &statspb.StatsRequest{})
+		c.noError(err)
+		return stats.DiskBusy
+	}
+	n.put("a", "the first write waits for the start")
+	diskBusy()
+	flushes.Lock()
+	resume := sync.OnceFunc(flushes.Unlock)
+	defer resume()
+	c.eventually("the memtables are full", func() bool {
+		n.putRandom(t, "a", 16<<10)
+		return n.n.engine.Stalled()
+	})
+	if busy := diskBusy(); busy != 1 {
+		t.Errorf("while the engine holds writes back, the disk is %v busy", busy)
+	}
+	resume()
+	c.eventually("the disk is idle after the flushes", func() bool { return diskBusy() == 0 })
 }
 
 func TestOvergrownRegionSplitsDuringItsMove(t *testing.T) {

@@ -27,6 +27,10 @@ func (m *DiskMeter) take() time.Duration { return time.Duration(m.busy.Swap(0)) 
 // reportUtilization adds the use of the disk, the links and the workers in the elapsed time (K16).
 func reportUtilization(stats *statspb.StoreStats, cfg *Config, elapsed time.Duration) {
 	stats.DiskBusy = float32(cfg.DiskMeter.take().Seconds() / elapsed.Seconds())
+	if cfg.Engine.Stalled() {
+		// Neither the WAL nor a worker waits for flushes and LSM compactions. The scheduler averages these samples.
+		stats.DiskBusy = 1
+	}
 	for _, path := range cfg.Network.Paths() {
 		stats.LinkBusy = max(stats.LinkBusy, min(1, float32(path.BacklogBytes)/backlogBytes))
 	}
