@@ -5,6 +5,7 @@
 package launch
 
 import (
+	"cmp"
 	"context"
 	"io"
 	"os/exec"
@@ -50,10 +51,11 @@ type Process struct {
 	exited chan struct{}
 }
 
-// Start runs cmd with its output going to log, and closes log when the process has exited or failed
-// to start. If log is an *os.File, the child writes to it directly and can outlive this process.
+// Start runs cmd, and sends the output that cmd does not direct elsewhere to log. It closes log when the process has
+// exited or failed to start. If log is an *os.File, the child writes to it directly and can outlive this process.
 func Start(cmd *exec.Cmd, log io.WriteCloser) (*Process, error) {
-	cmd.Stdout, cmd.Stderr = log, log
+	cmd.Stdout = cmp.Or(cmd.Stdout, io.Writer(log))
+	cmd.Stderr = cmp.Or(cmd.Stderr, io.Writer(log))
 	if err := cmd.Start(); err != nil {
 		log.Close()
 		return nil, err

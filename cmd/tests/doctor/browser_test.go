@@ -15,6 +15,7 @@ import (
 	"syscall"
 	"testing"
 
+	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -44,10 +45,10 @@ func newBrowser(t *testing.T) *browser {
 	}
 	driver := exec.Command("chromedriver", "--port="+port)
 	driver.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
-	tc.Must(t, driver.Start())
+	program := tc.Value(proc.StartProgram(driver, filepath.Join(t.TempDir(), "chromedriver.log")))(t)
 	t.Cleanup(func() {
-		tc.Must(t, syscall.Kill(-driver.Process.Pid, syscall.SIGKILL))
-		_ = driver.Wait() // it was killed
+		tc.Must(t, syscall.Kill(-program.PID(), syscall.SIGKILL)) // its group includes the browser
+		<-program.Exited()
 	})
 	b := &browser{t, "http://" + addr}
 	bounds.Eventually(t, "chromedriver", func(context.Context) error { return b.call("GET", "/status", nil, nil) })

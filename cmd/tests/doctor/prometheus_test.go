@@ -14,6 +14,7 @@ import (
 	"strings"
 	"testing"
 
+	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -49,11 +50,10 @@ func (c *cluster) monitor() *prometheus {
 		"scrape_configs": []object{{"job_name": scrapeJob, "static_configs": []object{{"targets": c.Endpoints()}}}},
 	})
 	addr := tc.FreeAddr(t)
-	server := exec.CommandContext(t.Context(), "prometheus", "--config.file="+config, "--storage.tsdb.path="+t.TempDir(),
+	server := exec.Command("prometheus", "--config.file="+config, "--storage.tsdb.path="+t.TempDir(),
 		"--web.listen-address="+addr, "--log.level=warn")
-	server.Stderr = t.Output()
-	tc.Must(t, server.Start())
-	t.Cleanup(func() { _ = server.Wait() }) // killed by the context
+	program := tc.Value(proc.Supervise(server, proc.KeepOpen(t.Output())))(t)
+	t.Cleanup(func() { tc.Must(t, program.Kill()) })
 	p := &prometheus{t, "http://" + addr}
 	p.await(fmt.Sprint("sum(up) == ", len(c.Nodes)))
 	return p

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"runtime/debug"
-	"syscall"
 	"time"
 
 	"braid/cmd/tests/proc"
@@ -51,13 +50,14 @@ func (c *cluster) flooded(ctx context.Context, t Traffic, r *result, during func
 		return err
 	}
 	cmd := exec.CommandContext(ctx, self)
-	cmd.Env, cmd.Stderr, cmd.SysProcAttr = append(os.Environ(), floodVariable+"=1"), os.Stderr, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
+	cmd.Env = append(os.Environ(), floodVariable+"=1")
 	in, errIn := cmd.StdinPipe()
 	out, errOut := cmd.StdoutPipe()
 	if err := errors.Join(errIn, errOut); err != nil {
 		return err
 	}
-	if err := cmd.Start(); err != nil {
+	program, err := proc.Supervise(cmd, proc.KeepOpen(os.Stderr))
+	if err != nil {
 		return err
 	}
 	f := &flood{c, rpc.NewClient(pipes{out, in})}
@@ -66,7 +66,7 @@ func (c *cluster) flooded(ctx context.Context, t Traffic, r *result, during func
 	if err = f.client.Call("Clients.Configure", t, nil); err == nil {
 		err = errors.Join(during(f), f.client.Call("Clients.Finish", true, &r.Flood))
 	}
-	return errors.Join(err, f.client.Close(), cmd.Wait())
+	return errors.Join(err, f.client.Close(), program.Wait())
 }
 
 func (f *flood) group(count int) Group {

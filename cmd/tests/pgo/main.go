@@ -14,6 +14,7 @@ import (
 	"errors"
 	"flag"
 	"fmt"
+	"io"
 	"net/http"
 	"os"
 	"os/exec"
@@ -74,12 +75,13 @@ func run(ctx context.Context, out string, d time.Duration) (err error) {
 		args := append(append([]string{"bench"}, load...), "--endpoints", strings.Join(cluster.Endpoints(), ","),
 			"--prefix", "k", "--warm-up", "2s", "--duration", (d + 4*time.Second).String())
 		cmd := exec.CommandContext(ctx, bin, args...)
-		cmd.Stderr = os.Stderr
-		if err := cmd.Start(); err != nil {
+		cmd.Stdout = io.Discard
+		bench, err := proc.Supervise(cmd, proc.KeepOpen(os.Stderr))
+		if err != nil {
 			return err
 		}
 		profiles, err := take(ctx, cluster, d)
-		if err = errors.Join(err, cmd.Wait()); err != nil {
+		if err := errors.Join(err, bench.Wait()); err != nil {
 			return err
 		}
 		all = append(all, profiles...)

@@ -14,7 +14,6 @@ package proc
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"os"
 	"os/exec"
@@ -61,8 +60,7 @@ type Node struct {
 
 // run is one process from exec to exit.
 type run struct {
-	*launch.Process
-	cmd *exec.Cmd
+	*Program
 	log *output
 }
 
@@ -122,14 +120,12 @@ func (n *Node) Launch() error {
 	cmd := exec.Command(words[0], words[1:]...)
 	cmd.Dir = n.Dir
 	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH"), "HOME=" + n.Dir}, n.Env...)
-	// A test program that dies must not leave servers behind.
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
 	log := &output{file: logFile}
-	p, err := launch.Start(cmd, log)
+	p, err := Supervise(cmd, log)
 	if err != nil {
 		return err
 	}
-	n.run = &run{Process: p, cmd: cmd, log: log}
+	n.run = &run{Program: p, log: log}
 	return nil
 }
 
@@ -145,7 +141,7 @@ func (n *Node) Start(ctx context.Context) error {
 // WaitReady waits for the ready line of the run that Launch started.
 func (n *Node) WaitReady(ctx context.Context) error {
 	ready := n.run.log.ready.Load
-	if err := launch.WaitReady(ctx, func() (bool, error) { return ready(), nil }, n.run.Process); err != nil && !ready() {
+	if err := launch.WaitReady(ctx, func() (bool, error) { return ready(), nil }, n.run.process); err != nil && !ready() {
 		return fmt.Errorf("%s not ready: %w:\n%s", n.Name, err, n.LogTail())
 	}
 	return nil
@@ -161,7 +157,7 @@ func (n *Node) Exited() <-chan struct{} { return n.run.Exited() }
 func (n *Node) ExitCode(ctx context.Context) (int, error) {
 	select {
 	case <-n.run.Exited():
-		return n.run.cmd.ProcessState.ExitCode(), nil
+		return n.run.ExitCode(), nil
 	case <-ctx.Done():
 		return 0, fmt.Errorf("%s still runs: %w", n.Name, ctx.Err())
 	}
@@ -173,7 +169,7 @@ func (n *Node) CheckRunning() error {
 	case n.run == nil:
 		return fmt.Errorf("%s was not started", n.Name)
 	case !n.Running():
-		return fmt.Errorf("%s exited (%s):\n%s", n.Name, n.run.cmd.ProcessState, n.LogTail())
+		return fmt.Errorf("%s exited (%s):\n%s", n.Name, n.run.Status(), n.LogTail())
 	}
 	return nil
 }
@@ -183,11 +179,7 @@ func (n *Node) Kill() error {
 	if !n.Running() {
 		return nil
 	}
-	if err := n.run.cmd.Process.Kill(); err != nil && !errors.Is(err, os.ErrProcessDone) {
-		return err
-	}
-	<-n.run.Exited()
-	return nil
+	return n.run.Kill()
 }
 
 // Term sends SIGTERM and waits for the exit; when ctx ends first the process is killed and ctx's
@@ -196,15 +188,10 @@ func (n *Node) Term(ctx context.Context) error {
 	if !n.Running() {
 		return nil
 	}
-	if err := n.Signal(syscall.SIGTERM); err != nil {
-		return err
+	if err := n.run.End(ctx, syscall.SIGTERM); err != nil {
+		return fmt.Errorf("failed to stop %s with SIGTERM: %w", n.Name, err)
 	}
-	select {
-	case <-n.run.Exited():
-		return nil
-	case <-ctx.Done():
-		return errors.Join(fmt.Errorf("%s ignores SIGTERM: %w", n.Name, ctx.Err()), n.Kill())
-	}
+	return nil
 }
 
 // Pause stops the process (SIGSTOP): to its peers a machine that hangs, with all connections open.
@@ -214,16 +201,10 @@ func (n *Node) Pause() error { return n.Signal(syscall.SIGSTOP) }
 func (n *Node) Resume() error { return n.Signal(syscall.SIGCONT) }
 
 // Signal sends sig to the running process.
-func (n *Node) Signal(sig syscall.Signal) error {
-	err := n.run.cmd.Process.Signal(sig)
-	if errors.Is(err, os.ErrProcessDone) {
-		return nil
-	}
-	return err
-}
+func (n *Node) Signal(sig syscall.Signal) error { return n.run.Signal(sig) }
 
 // PID is the id of the current process.
-func (n *Node) PID() int { return n.run.cmd.Process.Pid }
+func (n *Node) PID() int { return n.run.PID() }
 
 // CPU is the user and system time the current process has used.
 func (n *Node) CPU() (time.Duration, error) {

@@ -31,8 +31,7 @@ var portFlags = []string{"s3.port", "s3.port.grpc", "filer.port", "filer.port.gr
 type Server struct {
 	bin, dir string
 	addrs    map[string]string // by port flag
-	cmd      *exec.Cmd
-	exited   chan struct{}
+	program  *proc.Program     // nil before the first start
 }
 
 // Start runs a server with an empty bucket until the test ends. It skips the test if SeaweedFS is not installed.
@@ -98,19 +97,13 @@ func (s *Server) Restart() error {
 	if err != nil {
 		return err
 	}
-	defer log.Close()
-	cmd, exited := exec.Command(s.bin, args...), make(chan struct{})
-	cmd.Dir, cmd.Stdout, cmd.Stderr = s.dir, log, log
+	cmd := exec.Command(s.bin, args...)
+	cmd.Dir = s.dir
 	cmd.Env = []string{"HOME=" + s.dir, "TMPDIR=" + s.dir, "WEED_MASTER_VOLUME_GROWTH_COPY_1=1"}
-	cmd.SysProcAttr = &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	if err := cmd.Start(); err != nil {
+	s.program, err = proc.Supervise(cmd, log)
+	if err != nil {
 		return err
 	}
-	s.cmd, s.exited = cmd, exited
-	go func() {
-		_ = cmd.Wait() // waitReady reports an early exit
-		close(exited)
-	}()
 	if err := s.waitReady(); err != nil {
 		s.Kill()
 		text, readErr := os.ReadFile(s.logPath())
@@ -126,10 +119,8 @@ func (s *Server) waitReady() error {
 	defer cancel()
 	var last error
 	err := proc.Poll(ctx, 100*time.Millisecond, func() (bool, error) {
-		select {
-		case <-s.exited:
-			return false, fmt.Errorf("it exited: %v", s.cmd.ProcessState)
-		default:
+		if err := s.program.Alive(); err != nil {
+			return false, err
 		}
 		// The first write creates the bucket and a volume. Only the second waits for the end of the warm-up.
 		if _, last = request(http.MethodGet, s.Endpoint()+"/status", nil); last == nil {
@@ -146,21 +137,18 @@ func (s *Server) waitReady() error {
 // Stop asks the server to shut down. It kills it after two seconds, because SeaweedFS would wait another half minute
 // for its own internal connections.
 func (s *Server) Stop() {
-	_ = s.cmd.Process.Signal(syscall.SIGTERM) // fails only if the process has exited
-	select {
-	case <-s.exited:
-	case <-time.After(2 * time.Second):
-	}
+	ctx, cancel := context.WithTimeout(context.Background(), 2*time.Second)
+	defer cancel()
+	_ = s.program.End(ctx, syscall.SIGTERM) // the timeout is the usual outcome
 	s.Kill()
 }
 
 // Kill ends the server at once.
 func (s *Server) Kill() {
-	if s.cmd == nil {
+	if s.program == nil {
 		return
 	}
-	_ = s.cmd.Process.Kill() // fails only if the process has exited
-	<-s.exited
+	_ = s.program.Kill() // a child can always be signalled
 	// No flag moves these sockets into the server's directory. One that remains does no harm.
 	for _, service := range []string{"s3", "filer", "master", "volume"} {
 		_ = os.Remove(fmt.Sprintf("/tmp/seaweedfs-%s-grpc-%s.sock", service, s.port(service+".port.grpc")))

@@ -208,15 +208,14 @@ func (r *run) runBackups(source *proc.Node, u users) {
 		repository, metrics := filepath.Join(dir, name), tc.FreeAddr(r.t)
 		cmd := r.command(nil, backup(append(keys, repository, "--continuous", "--interval=50ms", "--listen-metrics="+metrics)...)...)
 		var log bytes.Buffer
-		cmd.Stdout, cmd.Stderr = &log, &log
-		tc.Must(r.t, cmd.Start())
+		program := tc.Value(proc.Supervise(cmd, proc.KeepOpen(&log)))(r.t)
 		tc.Must(r.t, proc.Poll(r.ctx, 100*time.Millisecond, func() (bool, error) {
 			_, err := r.output(nil, append([]string{"restore", repository, "--data-dir=" + r.t.TempDir()}, keys...)...)
 			return err == nil, nil
 		}))
 		r.checkRoutes("http://"+metrics, "", "/metrics")
-		tc.Must(r.t, cmd.Process.Signal(syscall.SIGTERM))
-		tc.Must(r.t, cmd.Wait())
+		tc.Must(r.t, program.Signal(syscall.SIGTERM))
+		tc.Must(r.t, program.Wait())
 		r.check("the log of the continuous backup", log.Bytes())
 		r.succeeds(nil, append([]string{"restore", repository, "--list", "-o", "json"}, keys...)...)
 	}

@@ -2,7 +2,6 @@ package systemd
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"io/fs"
@@ -16,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
 
@@ -31,7 +31,7 @@ type host struct {
 	bridge        string // id of the process whose network namespace has the bridge
 	boots         int
 
-	init   *exec.Cmd // nil while the host is off
+	init   *proc.Program // nil while the host is off
 	cgroup string
 }
 
@@ -46,11 +46,11 @@ func startHosts(t *testing.T, n int) (hosts []*host) {
 	t.Parallel()
 	base, err := debian()
 	tc.Must(t, err)
-	holder := exec.Command("sleep", "infinity")
-	holder.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET, Pdeathsig: syscall.SIGKILL}
-	tc.Must(t, holder.Start())
+	sleep := exec.Command("sleep", "infinity")
+	sleep.SysProcAttr = &syscall.SysProcAttr{Cloneflags: syscall.CLONE_NEWNET}
+	holder := tc.Value(proc.Supervise(sleep, proc.KeepOpen(os.Stderr)))(t)
 	t.Cleanup(func() { kill(t, holder) })
-	bridge := strconv.Itoa(holder.Process.Pid)
+	bridge := strconv.Itoa(holder.PID())
 	tc.Must(t, onMachine("nsenter", "--net", "--target", bridge, "ip", "link", "add", "br0", "up", "type", "bridge"))
 	for i := 1; i <= n; i++ {
 		h := &host{t: t, name: fmt.Sprint("m", i), address: fmt.Sprint("10.0.0.", i), root: filepath.Join(t.TempDir(), "root"), bridge: bridge}
@@ -70,11 +70,11 @@ func startHosts(t *testing.T, n int) (hosts []*host) {
 
 func startHost(t *testing.T) *host { return startHosts(t, 1)[0] }
 
-func kill(t *testing.T, cmd *exec.Cmd) {
-	tc.Must(t, cmd.Process.Kill())
-	if _, killed := errors.AsType[*exec.ExitError](cmd.Wait()); !killed {
-		t.Errorf("%s had ended by itself", cmd)
+func kill(t *testing.T, p *proc.Program) {
+	if err := p.Alive(); err != nil {
+		t.Error(err)
 	}
+	tc.Must(t, p.Kill())
 }
 
 // ownCgroup returns the test's directory in the cgroup v2 hierarchy. Hosts run below it and stay in the test's v1
@@ -109,13 +109,14 @@ func (h *host) boot() {
 			syscall.CLONE_NEWUTS | syscall.CLONE_NEWIPC,
 		UidMappings: ids, GidMappings: ids, GidMappingsEnableSetgroups: true,
 		Unshareflags: syscall.CLONE_NEWCGROUP, UseCgroupFD: true, CgroupFD: int(cgroup.Fd()),
-		Setsid: true, Pdeathsig: syscall.SIGKILL,
+		Setsid: true,
 	}
+	// The container's processes inherit its output, so neither stream may be a pipe that the exit waits for.
 	cmd.Stderr = os.Stderr
+	discard := tc.Value(os.OpenFile(os.DevNull, os.O_WRONLY, 0))(t)
 	plugged, err := cmd.StdinPipe()
 	tc.Must(t, err)
-	tc.Must(t, cmd.Start())
-	h.init = cmd
+	h.init = tc.Value(proc.Supervise(cmd, discard))(t)
 	h.boots++
 	port := fmt.Sprint(h.name, "-", h.boots) // the kernel removes the last boot's port in the background
 	tc.Must(t, onMachine("nsenter", "--net", "--target", h.bridge,
@@ -133,7 +134,7 @@ func (h *host) boot() {
 	h.await("systemctl is-active multi-user.target")
 }
 
-func (h *host) pid() string { return strconv.Itoa(h.init.Process.Pid) }
+func (h *host) pid() string { return strconv.Itoa(h.init.PID()) }
 
 // kill ends all of the host's processes at once.
 func (h *host) kill() {
@@ -147,14 +148,13 @@ func (h *host) kill() {
 func (h *host) shutDown() {
 	h.t.Helper()
 	const poweroff = syscall.Signal(34 + 4) // SIGRTMIN+4
-	tc.Must(h.t, h.init.Process.Signal(poweroff))
-	process := h.init.Process
-	watchdog := time.AfterFunc(patience, func() { _ = process.Kill() }) // fails only if systemd has exited
-	// The kernel reports the power-off of a container as a signal, so the status says nothing.
-	_ = h.init.Wait()
+	ctx, cancel := context.WithTimeout(context.Background(), patience)
+	defer cancel()
+	// The kernel reports the power-off of a container as a signal, so the exit status says nothing.
+	err := h.init.End(ctx, poweroff)
 	h.removeCgroup()
-	if !watchdog.Stop() {
-		h.t.Fatalf("%s did not shut down", h.name)
+	if err != nil {
+		h.t.Fatalf("%s did not shut down: %v", h.name, err)
 	}
 }
 

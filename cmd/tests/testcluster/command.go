@@ -3,6 +3,7 @@
 package testcluster
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -13,9 +14,10 @@ import (
 	"path/filepath"
 	"regexp"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
+
+	"braid/cmd/tests/proc"
 )
 
 // Command is a program that ends with the test at the latest. Its output goes to files, because what it starts can
@@ -24,12 +26,13 @@ type Command struct {
 	// Cmd may be changed before Start. Its environment has only PATH.
 	Cmd *exec.Cmd
 	T   *testing.T
-	// Exited is closed when the process has ended.
-	Exited chan struct{}
+	// Exited is closed when the process has ended. Start sets it.
+	Exited <-chan struct{}
 
-	bounds Bounds
-	dir    string
-	stdin  io.WriteCloser
+	program *proc.Program
+	bounds  Bounds
+	dir     string
+	stdin   io.WriteCloser
 }
 
 // Prepare returns a command that has not started.
@@ -39,8 +42,8 @@ func (b Bounds) Prepare(t *testing.T, bin string, args ...string) *Command {
 		ctx = Within(t, b.Command)
 	}
 	cmd := exec.CommandContext(ctx, bin, args...)
-	cmd.Env, cmd.SysProcAttr = []string{"PATH=" + os.Getenv("PATH")}, &syscall.SysProcAttr{Pdeathsig: syscall.SIGKILL}
-	return &Command{Cmd: cmd, T: t, Exited: make(chan struct{}), bounds: b, dir: t.TempDir()}
+	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
+	return &Command{Cmd: cmd, T: t, bounds: b, dir: t.TempDir()}
 }
 
 // Run starts a command.
@@ -52,19 +55,13 @@ func (b Bounds) Run(t *testing.T, bin string, args ...string) *Command {
 // Start starts a prepared command.
 func (c *Command) Start() *Command {
 	c.T.Helper()
-	for name, w := range map[string]*io.Writer{"stdout": &c.Cmd.Stdout, "stderr": &c.Cmd.Stderr} {
-		file := Value(os.Create(filepath.Join(c.dir, name)))(c.T)
-		defer file.Close()
-		if *w == nil {
-			*w = file
-		}
-	}
+	stdout := Value(os.Create(filepath.Join(c.dir, "stdout")))(c.T)
+	defer stdout.Close()
+	c.Cmd.Stdout = cmp.Or(c.Cmd.Stdout, io.Writer(stdout))
+	stderr := Value(os.Create(filepath.Join(c.dir, "stderr")))(c.T)
 	c.stdin = Value(c.Cmd.StdinPipe())(c.T)
-	Must(c.T, c.Cmd.Start())
-	go func() {
-		defer close(c.Exited)
-		_ = c.Cmd.Wait() // ProcessState has the outcome
-	}()
+	c.program = Value(proc.Supervise(c.Cmd, stderr))(c.T)
+	c.Exited = c.program.Exited()
 	c.T.Cleanup(func() { <-c.Exited })
 	return c
 }
@@ -89,14 +86,7 @@ func (c *Command) line() string {
 func (c *Command) String() string { return c.line() + "\n" + c.Output() }
 
 // Done reports whether the process has ended.
-func (c *Command) Done() bool {
-	select {
-	case <-c.Exited:
-		return true
-	default:
-		return false
-	}
-}
+func (c *Command) Done() bool { return !c.program.Running() }
 
 // AwaitOutput waits until the command has printed a text.
 func (c *Command) AwaitOutput(text string) *Command {
@@ -120,17 +110,14 @@ func (c *Command) Type(line string) *Command {
 // Signal does nothing if the process has ended.
 func (c *Command) Signal(sig os.Signal) *Command {
 	c.T.Helper()
-	if err := c.Cmd.Process.Signal(sig); !errors.Is(err, os.ErrProcessDone) {
-		Must(c.T, err)
-	}
+	Must(c.T, c.program.Signal(sig))
 	return c
 }
 
 // Wait ends the input, and returns the exit status, or -1 after a signal.
 func (c *Command) Wait() int {
 	_ = c.stdin.Close() // the exit closes it too
-	<-c.Exited
-	return c.Cmd.ProcessState.ExitCode()
+	return c.program.ExitCode()
 }
 
 // Result waits and returns the standard output. After a failure, the error includes the standard error.
