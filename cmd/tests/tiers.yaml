@@ -115,7 +115,7 @@ ci:
     limit: 15m
   # The tests of the harnesses themselves
   - name: harness
-    run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./large ./netns ./proc ./scrape ./target ./tiers
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./fault ./large ./netns ./proc ./scrape ./target ./tiers
     skips: needs -(scale|copysets)|needs namespaces
     limit: 10m
   - name: race

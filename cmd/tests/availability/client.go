@@ -16,6 +16,7 @@ import (
 	"google.golang.org/grpc"
 	"google.golang.org/grpc/backoff"
 
+	"braid/cmd/tests/fault"
 	"braid/cmd/tests/proc"
 )
 
@@ -109,7 +110,7 @@ func (c *client) putLarge(ctx context.Context, key string) error {
 func (c *client) putRandom(ctx context.Context, key string, bytes int) error {
 	value := make([]byte, bytes)
 	rand.Read(value)
-	copy(value, signature)
+	copy(value, fault.Signature)
 	_, err := c.etcd.Put(ctx, key, string(value))
 	return err
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"braid/cmd/tests/control"
+	"braid/cmd/tests/fault"
 	"braid/cmd/tests/netns"
 	"braid/cmd/tests/proc"
 )
@@ -43,9 +44,9 @@ type cluster struct {
 	// sharedRegion has replicas on follower and second.
 	sharedRegion int
 
-	added     *proc.Node   // nil unless a member was added; it has no client
-	authority *authority   // nil unless the peers use TLS
-	examined  *examination // nil unless a sick target was examined
+	added     *proc.Node       // nil unless a member was added; it has no client
+	authority *fault.Authority // nil unless the peers use TLS
+	examined  *examination     // nil unless a sick target was examined
 }
 
 // start returns when the leaders are placed and every node is ready.
@@ -58,9 +59,9 @@ func (c *cluster) start(ctx context.Context, dir string) error {
 			return err
 		}
 	}
-	if c.cell.condition.peerTLS {
+	if c.cell.condition.fault.Need == fault.NeedsAuthority {
 		var err error
-		c.authority, err = securePeers(c.Cluster, dir)
+		c.authority, err = fault.SecurePeers(c.Cluster, dir)
 		if err != nil {
 			return err
 		}
@@ -176,7 +177,7 @@ func (c *cluster) assignRoles(ctx context.Context) error {
 	if best < 0 {
 		return fmt.Errorf("no region has two voters besides the leader: %v", leaders)
 	}
-	c.target = [...]int{nobody: -1, leader: c.leader, follower: c.follower}[c.cell.condition.target]
+	c.target = c.node(c.cell.condition.target)
 	return nil
 }
 
@@ -191,20 +192,15 @@ func (c *cluster) byRole() []int {
 	return append(nodes, c.leader)
 }
 
-func (c *cluster) setBetween(a, b int, l netns.Link) {
-	c.mesh.Set(a, b, l)
-	c.mesh.Set(b, a, l)
+// node returns the number of the node that has a role, or -1 for nobody.
+func (c *cluster) node(r role) int {
+	return [...]int{nobody: -1, leader: c.leader, follower: c.follower, secondFollower: c.second}[r]
 }
 
-func (c *cluster) setAround(node int, l netns.Link) {
-	for other := range c.Nodes {
-		c.setBetween(node, other, l)
-	}
-}
-
-func (c *cluster) setAll(l netns.Link) {
-	for node := range c.Nodes {
-		c.setAround(node, l)
+func (c *cluster) faults() *fault.Runner {
+	return &fault.Runner{
+		Mover: control.Mover{Cluster: c.Cluster}, Mesh: c.mesh, Authority: c.authority,
+		Down: c.cell.condition.grace() + faultDuration, BeforeRepair: c.examineTarget,
 	}
 }
 

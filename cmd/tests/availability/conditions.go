@@ -2,11 +2,11 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"braid/cmd/tests/fault"
 	"braid/cmd/tests/netns"
 	"braid/cmd/tests/proc"
 )
@@ -21,6 +21,7 @@ const (
 	nobody role = iota
 	leader
 	follower
+	secondFollower
 )
 
 // condition is one row of the matrix.
@@ -33,10 +34,8 @@ type condition struct {
 	election time.Duration
 	// largeValues adds large puts to the load.
 	largeValues bool
-	strace      bool
 	// bulk adds puts of bulkBytes to every region.
-	bulk    bool
-	peerTLS bool
+	bulk bool
 	// even says that the fault treats all nodes alike, so that it is no reason to change a leader or a standing.
 	even bool
 	// killsLeader makes the followers those of a region that the leader leads.
@@ -50,8 +49,11 @@ type condition struct {
 	sick bool
 	// findings are those with which the doctor may name a sick target. If there are any, it must also lead nothing.
 	findings []string
-	// inject returns when the fault is over.
-	inject func(context.Context, *cluster) error
+	// fault hits victim, and peer if it lies between two nodes.
+	fault        fault.Fault
+	victim, peer role
+	// script, if set, replaces the fault. It combines faults with an operator's actions, and returns when they are over.
+	script func(context.Context, *cluster) error
 }
 
 func (c condition) electionTimeout() time.Duration { return max(c.election, time.Second) }
@@ -66,61 +68,40 @@ func (c condition) grace() time.Duration {
 // requestTimeout is etcdctl's default, unless the operator has chosen to wait longer for a leader.
 func (c condition) requestTimeout() time.Duration { return max(c.election, 5*time.Second) }
 
-var (
-	cut     = netns.Link{Loss: 1}
-	refused = netns.Link{Refuse: true}
-)
-
 var conditions = slices.Concat([]condition{
-	{name: "none", even: true, inject: func(ctx context.Context, _ *cluster) error { return proc.Wait(ctx, faultDuration) }},
-	{name: "rtt-80ms", even: true, inject: links(func(c *cluster) { c.setAll(netns.Link{Delay: 40 * time.Millisecond}) })},
-	{name: "slow", inject: links(func(c *cluster) { c.setAround(c.leader, netns.Link{Delay: 200 * time.Millisecond}) })},
-	{name: "held", election: 10 * time.Second, inject: holdLeader},
-	{name: "narrow", even: true, largeValues: true, inject: links(func(c *cluster) { c.setAll(netns.Link{BytesPerSecond: 1 << 20}) })},
-	{name: "lossy", even: true, inject: links(func(c *cluster) { c.setAll(netns.Link{Loss: 0.05}) })},
-	{name: "refused-to-leader", target: follower, inject: links(func(c *cluster) { c.mesh.Set(c.follower, c.leader, refused) })},
-	{name: "refused-to-follower", target: follower, inject: links(func(c *cluster) { c.mesh.Set(c.leader, c.follower, refused) })},
-	{name: "dropped-to-leader", target: follower, inject: links(func(c *cluster) { c.mesh.Set(c.follower, c.leader, cut) })},
-	{name: "dropped-to-follower", target: follower, inject: links(func(c *cluster) { c.mesh.Set(c.leader, c.follower, cut) })},
-	{name: "cut-followers", inject: links(func(c *cluster) { c.setBetween(c.follower, c.second, cut) })},
-	{name: "cut-leader-follower", target: follower, inject: links(func(c *cluster) { c.setBetween(c.leader, c.follower, cut) })},
-	{name: "slow-disk-leader", target: leader, strace: true, inject: slowDisk},
-	{name: "slow-disk-follower", target: follower, strace: true, inject: slowDisk},
-	{name: "paused-leader", target: leader, inject: pause},
-	{name: "paused-follower", target: follower, inject: pause},
-	{name: "restart-rolling", inject: restartAll},
-	{name: "restart-behind", target: follower, inject: restartBehind},
+	{name: "none", even: true, script: func(ctx context.Context, _ *cluster) error { return proc.Wait(ctx, faultDuration) }},
+	{name: "rtt-80ms", even: true, fault: fault.Links(fault.Everywhere, fault.Far)},
+	{name: "slow", fault: fault.Links(fault.Around, netns.Link{Delay: 200 * time.Millisecond}), victim: leader},
+	{name: "held", election: 10 * time.Second, fault: fault.Hold(fault.Around, 4*time.Second), victim: leader},
+	{name: "narrow", even: true, largeValues: true, fault: fault.Links(fault.Everywhere, netns.Link{BytesPerSecond: 1 << 20})},
+	{name: "lossy", even: true, fault: fault.Links(fault.Everywhere, fault.Lossy)},
+	{name: "refused-to-leader", target: follower, fault: fault.Links(fault.ToPeer, fault.Refused), victim: follower, peer: leader},
+	{name: "refused-to-follower", target: follower, fault: fault.Links(fault.ToPeer, fault.Refused), victim: leader, peer: follower},
+	{name: "dropped-to-leader", target: follower, fault: fault.Links(fault.ToPeer, fault.Cut), victim: follower, peer: leader},
+	{name: "dropped-to-follower", target: follower, fault: fault.Links(fault.ToPeer, fault.Cut), victim: leader, peer: follower},
+	{name: "cut-followers", fault: fault.Links(fault.Between, fault.Cut), victim: follower, peer: secondFollower},
+	{name: "cut-leader-follower", target: follower, fault: fault.Links(fault.Between, fault.Cut), victim: leader, peer: follower},
+	{name: "slow-disk-leader", target: leader, fault: fault.SlowDisk(500 * time.Millisecond), victim: leader},
+	{name: "slow-disk-follower", target: follower, fault: fault.SlowDisk(500 * time.Millisecond), victim: follower},
+	{name: "paused-leader", target: leader, script: pause},
+	{name: "paused-follower", target: follower, script: pause},
+	{name: "restart-rolling", script: restartAll},
+	{name: "restart-behind", target: follower, script: restartBehind},
 }, secondFailures, sickConditions)
 
-var errNoEffect = errors.New("the fault affected no packet")
-
-func links(set func(*cluster)) func(context.Context, *cluster) error {
-	return func(ctx context.Context, c *cluster) error {
-		set(c)
-		defer c.mesh.Heal()
-		if err := proc.Wait(ctx, c.cell.condition.grace()+faultDuration); err != nil {
-			return err
-		}
-		if c.mesh.Affected() == 0 {
-			return errNoEffect
-		}
-		return c.examineTarget(ctx)
+// inject returns when the condition is over.
+func (c condition) inject(ctx context.Context, cl *cluster) error {
+	if c.script != nil {
+		return c.script(ctx, cl)
 	}
+	return cl.faults().Apply(ctx, c.fault, fault.Victims{Node: cl.node(c.victim), Peer: cl.node(c.peer)})
 }
 
-func holdLeader(ctx context.Context, c *cluster) error {
-	return links(func(c *cluster) { c.setAround(c.leader, netns.Link{HoldUntil: time.Now().Add(4 * time.Second)}) })(ctx, c)
-}
-
-func slowDisk(ctx context.Context, c *cluster) error {
-	return c.Nodes[c.target].SlowDisk(ctx, 500*time.Millisecond, faultDuration)
-}
-
+// pause also tells the node's client, which cannot expect a response to its probes.
 func pause(ctx context.Context, c *cluster) error {
-	node := c.Nodes[c.target]
 	c.clients[c.target].paused.Store(true)
 	defer c.clients[c.target].paused.Store(false)
-	return errors.Join(node.Pause(), proc.Wait(ctx, faultDuration), node.Resume())
+	return c.faults().Apply(ctx, fault.Pause, fault.Victims{Node: c.target})
 }
 
 func restartAll(ctx context.Context, c *cluster) error {
@@ -138,6 +119,10 @@ const secondDownFor = 7 * time.Second
 // The backlog takes ten seconds on a link of copyRate, which is twice a request's timeout.
 const backlogBytes, copyRate = 20 << 20, 2 << 20
 
+func (c *cluster) narrowLinks(node int) {
+	c.faults().SetLinks(fault.Around, fault.Victims{Node: node}, netns.Link{BytesPerSecond: copyRate})
+}
+
 func writeBacklog(ctx context.Context, c *cluster) error {
 	for i := range backlogBytes / largeValueBytes {
 		if err := c.clients[c.leader].putLarge(ctx, key(c.sharedRegion, fmt.Sprint("backlog/", i))); err != nil {
@@ -152,7 +137,7 @@ func writeBacklog(ctx context.Context, c *cluster) error {
 func restartBehind(ctx context.Context, c *cluster) error {
 	defer c.mesh.Heal()
 	err := c.restart(ctx, c.follower, func() error {
-		c.setAround(c.follower, netns.Link{BytesPerSecond: copyRate})
+		c.narrowLinks(c.follower)
 		return writeBacklog(ctx, c)
 	})
 	if err != nil {

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"braid/cmd/tests/etcdbin"
+	"braid/cmd/tests/fault"
 	"braid/cmd/tests/netns"
 	"braid/cmd/tests/target"
 )
@@ -137,7 +138,7 @@ func checkMachine(cells []cell) error {
 	if _, err := exec.LookPath("ip"); err != nil {
 		return fmt.Errorf("network namespaces need iproute2: %w", err)
 	}
-	if slices.ContainsFunc(cells, func(c cell) bool { return c.condition.strace }) {
+	if slices.ContainsFunc(cells, func(c cell) bool { return c.condition.fault.Need == fault.NeedsStrace }) {
 		if _, err := exec.LookPath("strace"); err != nil {
 			return fmt.Errorf("slow disks need strace: %w", err)
 		}

@@ -13,9 +13,9 @@ import (
 
 // secondFailures strike while the cluster is busy with planned work.
 var secondFailures = []condition{
-	{name: "failover-restarting", killsLeader: true, inject: failoverRestarting},
-	{name: "failover-behind", killsLeader: true, reno: true, inject: failoverBehind},
-	{name: "narrow-added", even: true, addsMember: true, reno: true, prepare: writeBacklog, inject: addOnNarrowLinks},
+	{name: "failover-restarting", killsLeader: true, script: failoverRestarting},
+	{name: "failover-behind", killsLeader: true, reno: true, script: failoverBehind},
+	{name: "narrow-added", even: true, addsMember: true, reno: true, prepare: writeBacklog, script: addOnNarrowLinks},
 }
 
 // restartInterval lets the cluster notice one restart before the next. Braid's scheduler polls once a second.
@@ -36,7 +36,7 @@ func failoverRestarting(ctx context.Context, c *cluster) error {
 func failoverBehind(ctx context.Context, c *cluster) error {
 	defer c.mesh.Heal()
 	return c.killLeaderAsFollowerReturns(ctx, func() error {
-		c.setAround(c.follower, netns.Link{BytesPerSecond: copyRate})
+		c.narrowLinks(c.follower)
 		if err := writeBacklog(ctx, c); err != nil || !c.system.isBraid() {
 			return err
 		}

@@ -2,89 +2,48 @@ package main
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"time"
 
 	"braid/cmd/tests/control"
+	"braid/cmd/tests/fault"
 	"braid/cmd/tests/netns"
-	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
 )
 
-const (
-	// sickGrace is how long a cluster may take to notice a sick member. The fault then lasts for faultDuration more.
-	sickGrace = 10 * time.Second
-	// crashEvery leaves a restarted node time to serve and to be given leaders.
-	crashEvery = 5 * time.Second
-	// signature begins every object, and is random enough to pass through compression.
-	signature = "q7Zk2Xv9"
-)
+// sickGrace is how long a cluster may take to notice a sick member. The fault then lasts for faultDuration more.
+const sickGrace = 10 * time.Second
 
-var (
-	// lowMTU is a path through an overlay network whose headers the nodes do not allow for.
-	lowMTU = netns.Link{PacketBytesMax: 1400}
-	far    = netns.Link{Delay: 40 * time.Millisecond}
-	// thin carries two thirds of what the bulk load writes to one region.
-	thin = netns.Link{BytesPerSecond: 64 << 10}
-	// filtered passes every probe, whatever its size, and stops each connection that carries an object.
-	filtered = netns.Link{Signature: signature}
-)
+// thin carries two thirds of what the bulk load writes to one region.
+var thin = netns.Link{BytesPerSecond: 64 << 10}
 
 var sickConditions = slices.Concat(
-	bothRoles(condition{name: "mtu", inject: around(lowMTU, lowMTU), findings: []string{"large-packets-lost"}}),
+	bothRoles(condition{name: "mtu", fault: fault.Links(fault.Around, fault.LowMTU), findings: []string{"large-packets-lost"}}),
 	[]condition{
-		{name: "mtu-from-follower", target: follower, sick: true, inject: around(lowMTU, netns.Link{}), findings: []string{"large-packets-lost"}},
-		{name: "mtu-to-follower", target: follower, sick: true, inject: around(netns.Link{}, lowMTU), findings: []string{"large-packets-lost"}},
+		sick(follower, condition{name: "mtu-from-follower", fault: fault.Links(fault.Outbound, fault.LowMTU), findings: []string{"large-packets-lost"}}),
+		sick(follower, condition{name: "mtu-to-follower", fault: fault.Links(fault.Inbound, fault.LowMTU), findings: []string{"large-packets-lost"}}),
 	},
-	bothRoles(condition{name: "far", inject: around(far, far), findings: []string{"unfit-member"}}),
+	bothRoles(condition{name: "far", fault: fault.Links(fault.Around, fault.Far), findings: []string{"unfit-member"}}),
 	// The next two show only while the node has data to send, so a follower may go unnoticed.
-	bothRoles(condition{name: "thin", bulk: true, inject: around(thin, thin)}),
-	bothRoles(condition{name: "filtered", inject: around(filtered, netns.Link{})}),
-	bothRoles(condition{name: "crashing", inject: crashLoop, findings: []string{"unfit-member"}}),
-	bothRoles(condition{name: "expired", peerTLS: true, inject: expire, findings: []string{"certificate-expiry"}}),
+	bothRoles(condition{name: "thin", bulk: true, fault: fault.Links(fault.Around, thin)}),
+	bothRoles(condition{name: "filtered", fault: fault.Links(fault.Outbound, fault.Filtered)}),
+	bothRoles(condition{name: "crashing", fault: fault.CrashLoop, findings: []string{"unfit-member"}}),
+	bothRoles(condition{name: "expired", fault: fault.ExpireCertificate, findings: []string{"certificate-expiry"}}),
 )
+
+// sick aims a condition's fault at a role.
+func sick(r role, c condition) condition {
+	c.sick = true
+	c.target, c.victim = r, r
+	return c
+}
 
 // bothRoles makes the leader sick, and a follower.
 func bothRoles(c condition) []condition {
-	c.sick = true
-	l, f := c, c
-	l.name, l.target = c.name+"-leader", leader
-	f.name, f.target = c.name+"-follower", follower
+	l, f := sick(leader, c), sick(follower, c)
+	l.name += "-leader"
+	f.name += "-follower"
 	return []condition{l, f}
-}
-
-// around sets the links from the target, and those to it.
-func around(from, to netns.Link) func(context.Context, *cluster) error {
-	return links(func(c *cluster) {
-		for other := range c.Nodes {
-			c.mesh.Set(c.target, other, from)
-			c.mesh.Set(other, c.target, to)
-		}
-	})
-}
-
-func crashLoop(ctx context.Context, c *cluster) error {
-	node := c.Nodes[c.target]
-	for range (sickGrace + faultDuration + crashEvery - 1) / crashEvery {
-		if err := errors.Join(node.Kill(), node.Launch(), proc.Wait(ctx, crashEvery)); err != nil {
-			return err
-		}
-	}
-	return c.examineTarget(ctx)
-}
-
-// expire gives the target a certificate that has expired, and resets its connections, which would outlast that.
-func expire(ctx context.Context, c *cluster) error {
-	node := c.Nodes[c.target]
-	if err := c.authority.issue(node, time.Now().Add(-time.Minute)); err != nil {
-		return err
-	}
-	const resetFor = 2 * time.Second
-	c.setAround(c.target, refused)
-	err := proc.Wait(ctx, resetFor)
-	c.mesh.Heal()
-	return errors.Join(err, proc.Wait(ctx, sickGrace+faultDuration-resetFor), c.examineTarget(ctx), c.authority.issue(node, time.Now().Add(time.Hour)))
 }
 
 // examination is what Braid says of a sick node at the end of the fault.

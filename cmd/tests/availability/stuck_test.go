@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"braid/cmd/tests/control"
+	"braid/cmd/tests/fault"
 	"braid/cmd/tests/netns"
 	"braid/cmd/tests/proc"
 	tc "braid/cmd/tests/testcluster"
@@ -46,7 +47,7 @@ func TestStuckRegionFailsHealth(t *testing.T) {
 		t.Fatalf("PD's leader has every region: %v", leaders)
 	}
 	tc.Must(t, c.Nodes[voters[0]].Kill())
-	c.setBetween(voters[1], voters[2], filtered)
+	c.faults().SetLinks(fault.Between, fault.Victims{Node: voters[1], Peer: voters[2]}, fault.Filtered)
 	client := c.clients[pd]
 	health := func(healthy bool) {
 		t.Helper()

@@ -20,13 +20,14 @@ var faults = []fault.Kind{
 	fault.KillLeader, fault.PartitionOracle, fault.Transfers, fault.KillOracle, fault.PartitionLeader, fault.StopOracle,
 	fault.KillAny, fault.PartitionPair, fault.StopLeader, fault.KillAll, fault.PartitionOneWay, fault.StopAny,
 	fault.MoveReplicas, fault.StallLeader, fault.ReplaceLost, fault.MoveAndKill, fault.StallOracle, fault.ReplaceOracle,
+	fault.LossyLinks, fault.LowMTUOracle,
 }
 
 // inject does the round's fault and repairs it.
 func (r *round) inject(ctx context.Context, now control.Leaders) error {
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	runner := fault.Runner{Mover: r.mover, Net: r.net, Down: 1500 * time.Millisecond, Retire: func(node *proc.Node) error {
+	runner := fault.Runner{Mover: r.mover, Net: r.net, Mesh: r.mesh, Down: 1500 * time.Millisecond, Retire: func(node *proc.Node) error {
 		// The old member's journal is still part of the committed order.
 		former := filepath.Join(node.Dir, "former")
 		r.formerDirs = append(r.formerDirs, former)

@@ -48,6 +48,7 @@ type round struct {
 	dir     string // for data, logs and, when something is wrong, the report
 
 	rng     *rand.Rand
+	mesh    *netns.Mesh // nil unless the fault needs it, because it is slower than the kernel
 	cluster *proc.Cluster
 	mover   control.Mover
 	log     *zap.Logger
@@ -84,11 +85,20 @@ func (r *round) run(ctx context.Context) (err error) {
 		// and the search for a linearization suffers from every write that had no answer.
 		"--watch-progress-notify-interval=100ms", "--heartbeat-interval=50", "--election-timeout=500",
 	}
-	if r.net == nil {
-		if r.cluster, err = proc.NewCluster(r.bin, r.dir, r.nodes, args...); err != nil {
+	switch {
+	case r.net == nil:
+		r.cluster, err = proc.NewCluster(r.bin, r.dir, r.nodes, args...)
+		if err != nil {
 			return err
 		}
-	} else {
+	case r.fault.Need() == fault.NeedsMesh:
+		r.mesh, err = r.net.Mesh(0, r.nodes)
+		if err != nil {
+			return err
+		}
+		defer func() { err = errors.Join(err, r.mesh.Close()) }()
+		r.cluster = proc.NewClusterAt(r.bin, r.dir, r.mesh.Places(), args...)
+	default:
 		r.cluster = proc.NewClusterAt(r.bin, r.dir, r.net.Places(), args...)
 	}
 	r.mover = control.Mover{Control: control.Braid{Cluster: r.cluster}, Cluster: r.cluster, Rand: r.rng}

@@ -22,7 +22,13 @@ const (
 	electionSyncs  = 5
 )
 
-// cutPowerRepeatedly cuts the power of several nodes during writes or elections, and starts them again at once.
+// PowerCuts cuts the power of several nodes during writes or elections, and starts them again at once.
+func PowerCuts(duringElections bool) Fault {
+	return Fault{Need: NeedsDisks, inject: func(ctx context.Context, r *Runner, _ Victims) error {
+		return r.cutPowerRepeatedly(ctx, duringElections)
+	}}
+}
+
 func (r *Runner) cutPowerRepeatedly(ctx context.Context, duringElections bool) error {
 	for range powerCutsPerFault {
 		now, err := r.Find(ctx)

@@ -15,6 +15,57 @@ import (
 	"braid/cmd/tests/proc"
 )
 
+// Changes of leaders, replicas and members. Only the replacements use their victim.
+var (
+	// TransferLeaders transfers the leadership of four random groups.
+	TransferLeaders = Fault{inject: transferLeaders}
+	// MoveThreeReplicas moves random replicas, one after another.
+	MoveThreeReplicas = Fault{Need: NeedsSpareNodes, inject: moveThreeReplicas}
+	// KillDuringMove moves a random replica, and kills its source, its target or a leader.
+	KillDuringMove = Fault{Need: NeedsSpareNodes, inject: func(ctx context.Context, r *Runner, _ Victims) error {
+		return r.moveReplica(ctx, true)
+	}}
+	// Replace removes a running member, and adds an empty one.
+	Replace = Fault{Need: NeedsRetire, inject: func(ctx context.Context, r *Runner, v Victims) error {
+		return r.replaceMember(ctx, v.Node)
+	}}
+	// KillAndReplace is Replace for a member that has been lost.
+	KillAndReplace = Fault{Need: NeedsRetire, inject: killAndReplace}
+)
+
+func transferLeaders(ctx context.Context, r *Runner, _ Victims) error {
+	for range 4 {
+		now, err := r.Find(ctx)
+		if err != nil {
+			return err
+		}
+		groups := append(now.Regions(), control.Oracle)
+		if err := r.Move(ctx, now, groups[r.Rand.IntN(len(groups))]); err != nil {
+			return err
+		}
+		if err := proc.Wait(ctx, 400*time.Millisecond); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func moveThreeReplicas(ctx context.Context, r *Runner, _ Victims) error {
+	for range 3 {
+		if err := r.moveReplica(ctx, false); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func killAndReplace(ctx context.Context, r *Runner, v Victims) error {
+	if err := r.Cluster.Nodes[v.Node].Kill(); err != nil {
+		return err
+	}
+	return r.replaceMember(ctx, v.Node)
+}
+
 // moveReplica moves a replica of a random region, half of the time the leader's, to a node without
 // one. With crash, the source, the target or a leader is killed shortly after the move has started.
 func (r *Runner) moveReplica(ctx context.Context, crash bool) error {

@@ -1,6 +1,7 @@
-package main
+package fault
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -18,19 +19,36 @@ import (
 	"braid/cmd/tests/proc"
 )
 
-// authority signs the peers' certificates. All share its key, so that replacing one file renews a node's.
-type authority struct {
+// resetFor is how long the victim of ExpireCertificate refuses connections, so that each of them is reset.
+const resetFor = 2 * time.Second
+
+// ExpireCertificate gives a node a peer certificate that has expired, and resets its connections, which would outlast that.
+var ExpireCertificate = Fault{Need: NeedsAuthority, inject: expireCertificate}
+
+func expireCertificate(ctx context.Context, r *Runner, v Victims) error {
+	node := r.Cluster.Nodes[v.Node]
+	if err := r.Authority.issue(node, time.Now().Add(-time.Minute)); err != nil {
+		return err
+	}
+	r.SetLinks(Around, v, Refused)
+	err := proc.Wait(ctx, resetFor)
+	r.Mesh.Heal()
+	return errors.Join(err, r.hold(ctx, r.Down-resetFor), r.Authority.issue(node, time.Now().Add(time.Hour)))
+}
+
+// Authority signs the peers' certificates. All share its key, so that replacing one file renews a node's.
+type Authority struct {
 	key         *ecdsa.PrivateKey
 	certificate *x509.Certificate
 }
 
-// securePeers makes the nodes of a cluster that has not started require TLS of each other.
-func securePeers(c *proc.Cluster, dir string) (*authority, error) {
+// SecurePeers makes the nodes of a cluster that has not started require TLS of each other.
+func SecurePeers(c *proc.Cluster, dir string) (*Authority, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
 	if err != nil {
 		return nil, err
 	}
-	a := &authority{key, &x509.Certificate{
+	a := &Authority{key, &x509.Certificate{
 		Subject: pkix.Name{CommonName: "peers"}, NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true,
 	}}
 	encodedKey, err := x509.MarshalECPrivateKey(key)
@@ -53,7 +71,7 @@ func securePeers(c *proc.Cluster, dir string) (*authority, error) {
 func certificateFile(n *proc.Node) string { return filepath.Join(n.Dir, "peer.pem") }
 
 // issue writes a node's certificate. Both systems read it at each handshake.
-func (a *authority) issue(n *proc.Node, expiry time.Time) error {
+func (a *Authority) issue(n *proc.Node, expiry time.Time) error {
 	address, err := netip.ParseAddrPort(n.Peer)
 	if err != nil {
 		return err
@@ -63,7 +81,7 @@ func (a *authority) issue(n *proc.Node, expiry time.Time) error {
 	})
 }
 
-func (a *authority) write(path string, template *x509.Certificate) error {
+func (a *Authority) write(path string, template *x509.Certificate) error {
 	der, err := x509.CreateCertificate(rand.Reader, template, a.certificate, a.key.Public(), a.key)
 	if err != nil {
 		return err
