@@ -21,7 +21,7 @@ BENCH_PKGS ?= $(sort $(dir $(addprefix ./,$(shell git ls-files '*_test.go' | xar
 # The repository's tests take minutes with the detector, so only race-full has them.
 RACE_PKGS ?= $(shell $(GO) list ./... | grep -v -e /sim$$ -e /rules$$ -e /placement$$)
 
-.PHONY: help build install uninstall dist run etcdctl test test-long race race-full race-compile sim model fuzz soak bench lint staticcheck apidiff membership recovery standby migration applications pitr operator-day availability overload large doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-clients etcd-e2e kubernetes kubeadm helm systemd pgo ci release-check
+.PHONY: help build install uninstall dist run etcdctl test test-long race race-full race-compile sim model fuzz soak bench lint staticcheck apidiff membership recovery standby migration applications pitr operator-day availability overload large doctor monitoring status-page generate fmt clean etcd-diff robustness etcd-robustness etcd-common etcd-clients etcd-e2e kubernetes kubeadm helm systemd pgo ci release-check long-check
 
 help: ## list the targets
 	@grep -E '^[a-z0-9-]+:.*##' $(MAKEFILE_LIST) | sed -E 's/:.*## /\t/' | expand -t 18
@@ -182,9 +182,13 @@ apidiff: ## check that the released exported names and signatures remain
 ci: ## what continuous integration runs (ARGS selects steps)
 	.ci/run $(ARGS)
 
-release-check: ## all other tests, for hours; resumes; needs root (ARGS selects steps, or -status, -list, -fresh)
+release-check: ## what decides whether a release is correct; resumes; needs root (ARGS selects steps, or -status, -list, -fresh)
 	$(GO) -C cmd/tests build -o $(CURDIR)/bin/tiers ./tiers
 	bin/tiers release $(ARGS)
+
+long-check: ## measurements, soaks and large stores, for many hours; needs root (ARGS as for release-check)
+	$(GO) -C cmd/tests build -o $(CURDIR)/bin/tiers ./tiers
+	bin/tiers long $(ARGS)
 
 generate: ## regenerate what is generated (needs protoc)
 	protoc --proto_path=. \

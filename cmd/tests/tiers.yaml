@@ -1,4 +1,5 @@
-# The tiers of all tests. .ci/run runs the steps under "ci", and make release-check those under "release", in order.
+# The tiers of all tests. .ci/run runs the steps under "ci", make release-check those under "release", and
+# make long-check those under "long", in order.
 # A rule in cmd/internal/rules fails for a suite or a test package of this module that no step runs.
 #
 #   name        selects the step on the command line, and names its log
@@ -128,8 +129,9 @@ ci:
     limit: 15m
     alone: true
 
+# Each suite has all its checks here, with few rounds and small sizes.
 release:
-  # The suites that CI runs in part
+  # The API and the stored data, also across releases
   - name: process
     needs: [root]
     run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./process ./history ./soak ./differential ./secrets
@@ -137,45 +139,31 @@ release:
     limit: 1h
   - name: differential
     run: |
-      go -C cmd/tests run ./differential -n 100000 -out "$PWD/bin"
+      go -C cmd/tests run ./differential -n 20000 -out "$PWD/bin"
       go -C cmd/tests run ./differential -drained -out "$PWD/bin"
     limit: 1h
   - name: cases
     needs: [namespaces]
-    run: go -C cmd/tests test -v -count=1 -timeout 60m ./cases -full
-    limit: 70m
-  - name: quotas
+    run: go -C cmd/tests test -v -count=1 -timeout 20m ./cases
+    limit: 30m
+  - name: tenants
     needs: [root]
-    run: go -C cmd/tests test -v -count=1 -timeout 30m ./quotas -cost 10
-    limit: 40m
-  - name: usage
-    needs: [disk 10]
-    run: go -C cmd/tests test -v -count=1 -timeout 60m ./usage -keys 10000000
-    limit: 70m
+    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./quotas ./usage
+    skips: needs -(cost|keys)
+    limit: 1h
   - name: limits
     needs: [root]
     run: go -C cmd/tests test -v -count=1 -timeout 60m ./limits -slow
     limit: 70m
-  - name: limits-large
-    needs: [root, disk 20]
-    run: >-
-      go -C cmd/tests test -v -count=1 -timeout 2h ./limits -skip TestSlowClients
-      -disk-nodes 3 -disk-bytes 400000000 -disk-writers 200 -disk-values 3000 -small-disk-bytes 64000000
-      -burst-puts 1000 -page-budget-mib 2048 -backup-mib 2048 -backup-restore-nodes 1
-      -memory-cgroup -memory-data-mib 5120 -memory-lists 100 -memory-watchers 200
-      -large.nodes 3 -large.keys 5000000 -large.lease-keys 1000000
-      -corrupt-keys 1000000 -corrupt-value-bytes 1024 -corrupt-rounds 3
-    limit: 130m
-  # The remarks are the pauses of two seconds or more, which only a crash should cause.
+  # These mostly wait for elections and etcd's strict checks, so more run at once than there are cores.
+  # With empty caches, most of this step's time goes into building every release.
   - name: membership
-    run: make membership ARGS='-max-pause 0 -timeout 60m'
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./membership
     skips: needs -version2-bin
-    remarks: '[^:]+ longest write pause +([2-9]\d{3}|\d{5,}) ms'
-    limit: 70m
+    limit: 25m
   - name: recovery
-    needs: [disk 25]
-    run: make recovery
-    limit: 70m
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 ./recovery
+    limit: 15m
   - name: generations
     needs: [root, program setpriv util-linux]
     run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./generations -all
@@ -185,9 +173,9 @@ release:
     run: go -C cmd/tests test -v -count=1 -timeout 20m ./leases -long
     limit: 30m
   - name: locks
-    run: go -C cmd/tests test -v -count=1 -timeout 60m -run TestContract ./locks -rounds 50
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./locks -rounds 5
     remarks: '-seed \d+'
-    limit: 70m
+    limit: 30m
   - name: standby
     run: |
       go -C cmd/tests run ./etcdbin/build -older
@@ -200,67 +188,38 @@ release:
     skips: needs -pitr.measure
     limit: 70m
   - name: operator-day
-    run: make operator-day
-    limit: 130m
+    run: go -C cmd/tests test -v -count=1 -timeout 30m ./operatorday
+    limit: 40m
 
-  # Faults and overload
+  # Faults and overload. The rounds are enough for each fault to occur.
   - name: robustness
-    run: make robustness
-    limit: 1h
+    run: make robustness ARGS='-rounds 8'
+    limit: 30m
   - name: power-cuts
     needs: [root, program strace, program mkfs.ext4 e2fsprogs]
     run: |
       go -C cmd/tests test -v -count=1 -timeout 10m -run PowerCut ./soak -power-cuts
-      make robustness ARGS='-power-cuts -rounds 18'
-    limit: 1h
+      make robustness ARGS='-power-cuts -rounds 3'
+    limit: 30m
   - name: etcd-robustness
     needs: [namespaces, program strace]
     run: |
       go -C cmd/tests test -v -count=1 -timeout 20m ./etcdrobustness
-      make etcd-robustness ARGS='-rounds 15'
-      make etcd-robustness ARGS='-nodes 5 -rounds 5 -churn'
-    limit: 3h
+      make etcd-robustness ARGS='-rounds 5'
+      make etcd-robustness ARGS='-nodes 5 -rounds 1 -churn'
+    limit: 1h
   - name: second-failures
     needs: [namespaces]
     run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 8 ./failover
     limit: 30m
   - name: availability
     needs: [namespaces, program strace]
-    run: |
-      go -C cmd/tests test -v -count=1 -timeout 20m ./availability
-      make availability
-    limit: 2h
+    run: go -C cmd/tests test -v -count=1 -timeout 20m ./availability
+    limit: 30m
   - name: overload
-    needs: [root]
-    run: make overload
-    limit: 45m
-  - name: soak
-    needs: [namespaces, program strace]
-    run: make soak
-    limit: 90m
-  - name: grow
-    needs: [disk 15]
-    run: |
-      go -C cmd/tests test -v -count=1 -timeout 20m -run 'OnSets|UpgradedCluster' ./large -copysets
-      dir=$(mktemp -d)
-      make large ARGS="-dir $dir -cgroup=false -sets files -region-mib 2 -rate 150 -quiet 20s -repair-after 20s -stages restore,age,grow,lose,verify"
-      rm -r "$dir"
-    limit: 70m
-  - name: large
-    needs: [root, disk 15]
-    run: make large ARGS='-scale 0.01 -fresh -clean'
-    limit: 70m
-  # Shows that the comparison still runs. It is too short to rank the systems.
-  - name: bench
-    run: go -C cmd/tests run ./bench -- --suite summary --systems multi,single,etcd --keys 2000 --rounds 1 --settle 1s --stages latency
-    limit: 20m
-  - name: failover
-    run: go -C cmd/tests run ./bench -- --suite failover --systems multi,single,etcd --rounds 5
-    remarks: 'kill -9 of the leader to puts.*\|'
-    limit: 20m
-  - name: shapes
-    run: go -C cmd/tests test -v -count=1 -timeout 2h ./shapes
-    limit: 130m
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./overload
+    skips: nodes that lack CPU
+    limit: 15m
 
   # Diagnosis
   - name: doctor
@@ -297,7 +256,7 @@ release:
     needs: [program curl, program openssl]
     run: |
       go -C cmd/tests test -v -count=1 ./kubernetes
-      make kubernetes ARGS='storage load load2 controllers consistency'
+      make kubernetes ARGS='-n 2000 -pods 30 -duration 1m storage load load2 controllers consistency'
     remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
     limit: 3h
   # This always builds its test from source, once.
@@ -307,7 +266,7 @@ release:
     limit: 90m
   - name: kubernetes-kill
     needs: [program curl, program openssl]
-    run: make kubernetes ARGS='-kill load controllers'
+    run: make kubernetes ARGS='-kill -n 2000 -pods 30 load controllers'
     limit: 2h
   - name: applications
     needs: [program npm, micromamba the applications]
@@ -315,24 +274,20 @@ release:
     limit: 70m
   # With TLS and a password, as a user without the root role
   - name: production
-    needs: [namespaces, program npm, micromamba the applications]
+    needs: [namespaces]
     run: |
       go -C cmd/tests test -v -count=1 -timeout 20m ./cases -production
       go -C cmd/tests test -v -count=1 -timeout 20m ./cases -production -etcd -run 'Restart|Token|Reattach|TxnAll'
-      make applications ARGS=-production
-      make overload ARGS=-production
     skips: etcd has no regions|on etcd,
-    limit: 2h
+    limit: 1h
   - name: sharing
     needs: [kubernetes]
-    run: go -C cmd/tests test -v -count=1 -timeout 30m ./sharing -enable
+    run: go -C cmd/tests test -v -count=1 -timeout 30m ./sharing -enable -flood 1m
     limit: 45m
   - name: migration
-    needs: [disk 30, kubernetes, patroni, program haproxy, program socat]
-    run: |
-      make migration
-      make migration ARGS='-run "TestAbort|TestForce" -mib 50 -settle 5s'
-    limit: 2h
+    needs: [kubernetes, patroni, program haproxy, program socat]
+    run: make migration ARGS='-run "TestMove|TestAbort|TestForce" -mib 50 -settle 5s'
+    limit: 1h
 
   # Packages
   - name: systemd
@@ -348,24 +303,162 @@ release:
     run: make helm
     limit: 3h
 
+  # The main module. The models and a simulation use one core each, so they run side by side.
+  - name: race-full
+    run: make race-full
+    limit: 3h
+  - name: fuzz
+    run: make fuzz FUZZTIME=5s
+    limit: 30m
   - name: model
     needs: [program spin, program gcc gcc libc6-dev]
     run: |
       go -C cmd/tests test -v -count=1 ./model
       make model
     limit: 20m
-
-  # The main module. A simulation uses one core, so each of two runs half of the 100 seeds of every scenario.
+    background: true
   # The seeds are new each time, and half of them have harsh faults.
-  - name: race-full
-    run: make race-full
+  - name: sim
+    run: cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 10 -sim.fresh
+    remarks: '\d+ seeds from \d+'
+    limit: 1h
+
+# Run a step when its subject has changed. The comments name the subjects.
+long:
+  # The gateway and the router
+  - name: differential
+    run: go -C cmd/tests run ./differential -n 100000 -out "$PWD/bin"
+    limit: 1h
+  - name: cases
+    needs: [namespaces]
+    run: go -C cmd/tests test -v -count=1 -timeout 60m ./cases -full
+    limit: 70m
+  - name: locks
+    run: go -C cmd/tests test -v -count=1 -timeout 60m -run TestContract ./locks -rounds 50
+    remarks: '-seed \d+'
+    limit: 70m
+  - name: kubernetes
+    needs: [program curl, program openssl]
+    run: |
+      make kubernetes ARGS='load load2 controllers consistency'
+      make kubernetes ARGS='-kill load controllers'
     limit: 3h
+
+  # Admission, authorization and limits
+  - name: overload
+    needs: [root]
+    run: make overload
+    limit: 45m
+  - name: production
+    needs: [root, program npm, micromamba the applications]
+    run: |
+      make applications ARGS=-production
+      make overload ARGS=-production
+    skips: etcd has no regions|on etcd,
+    limit: 2h
+  - name: quotas
+    needs: [root]
+    run: go -C cmd/tests test -v -count=1 -timeout 30m ./quotas -cost 10
+    limit: 40m
+  - name: sharing
+    needs: [kubernetes]
+    run: go -C cmd/tests test -v -count=1 -timeout 30m ./sharing -enable
+    limit: 45m
+
+  # Storage, counts and memory
+  - name: usage
+    needs: [disk 10]
+    run: go -C cmd/tests test -v -count=1 -timeout 60m ./usage -keys 10000000
+    limit: 70m
+  - name: limits
+    needs: [root, disk 20]
+    run: >-
+      go -C cmd/tests test -v -count=1 -timeout 2h ./limits -skip TestSlowClients
+      -disk-nodes 3 -disk-bytes 400000000 -disk-writers 200 -disk-values 3000 -small-disk-bytes 64000000
+      -burst-puts 1000 -page-budget-mib 2048 -backup-mib 2048 -backup-restore-nodes 1
+      -memory-cgroup -memory-data-mib 5120 -memory-lists 100 -memory-watchers 200
+      -large.nodes 3 -large.keys 5000000 -large.lease-keys 1000000
+      -corrupt-keys 1000000 -corrupt-value-bytes 1024 -corrupt-rounds 3
+    limit: 130m
+  - name: soak
+    needs: [namespaces, program strace]
+    run: make soak
+    limit: 90m
+  - name: large
+    needs: [root, disk 15]
+    run: make large ARGS='-scale 0.01 -fresh -clean'
+    limit: 70m
+
+  # Raft, the WAL and the ordering protocol
+  - name: robustness
+    needs: [root, program strace, program mkfs.ext4 e2fsprogs]
+    run: |
+      make robustness
+      make robustness ARGS='-power-cuts -rounds 18'
+    limit: 2h
+  - name: etcd-robustness
+    needs: [namespaces, program strace]
+    run: |
+      make etcd-robustness ARGS='-rounds 15'
+      make etcd-robustness ARGS='-nodes 5 -rounds 5 -churn'
+    limit: 3h
+
+  # Elections, standings and health
+  - name: availability
+    needs: [namespaces, program strace]
+    run: make availability
+    limit: 2h
+  - name: failover
+    run: go -C cmd/tests run ./bench -- --suite failover --systems multi,single,etcd --rounds 5
+    remarks: 'kill -9 of the leader to puts.*\|'
+    limit: 20m
+
+  # Members, placement and recovery. The first step's remarks are the pauses of two seconds or more, which only a
+  # crash should cause.
+  - name: membership
+    run: make membership ARGS='-max-pause 0 -timeout 60m'
+    skips: needs -version2-bin
+    remarks: '[^:]+ longest write pause +([2-9]\d{3}|\d{5,}) ms'
+    limit: 70m
+  - name: recovery
+    needs: [disk 25]
+    run: make recovery
+    limit: 70m
+  - name: grow
+    needs: [disk 15]
+    run: |
+      go -C cmd/tests test -v -count=1 -timeout 20m -run 'OnSets|UpgradedCluster' ./large -copysets
+      dir=$(mktemp -d)
+      make large ARGS="-dir $dir -cgroup=false -sets files -region-mib 2 -rate 150 -quiet 20s -repair-after 20s -stages restore,age,grow,lose,verify"
+      rm -r "$dir"
+    limit: 70m
   - name: copies
     run: cmd/dist/go test ./pd/placement -v -count=1 -timeout 0 -run 'TestCopiesOfOneMemberChange|TestRepairTime' -copies.long
     limit: 90m
+
+  # Standbys and backups
+  - name: operator-day
+    run: make operator-day
+    limit: 130m
+  - name: migration
+    needs: [disk 30, kubernetes, patroni, program haproxy, program socat]
+    run: make migration
+    limit: 2h
+
+  # Any hot path. The first step only shows that the comparison still runs, and is too short to rank the systems.
+  - name: bench
+    run: go -C cmd/tests run ./bench -- --suite summary --systems multi,single,etcd --keys 2000 --rounds 1 --settle 1s --stages latency
+    limit: 20m
+  - name: shapes
+    run: go -C cmd/tests test -v -count=1 -timeout 2h ./shapes
+    limit: 130m
+
+  # A decoder
   - name: fuzz
     run: make fuzz FUZZTIME=1m
     limit: 90m
+
+  # Any core. A simulation uses one core, so each of two runs half of the 100 seeds of every scenario.
   - name: sim-1
     run: cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50 -sim.fresh
     remarks: '\d+ seeds from \d+'

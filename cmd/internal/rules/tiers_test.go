@@ -28,14 +28,14 @@ var (
 	mainPackage = regexp.MustCompile(`(?m)^package main$`)
 )
 
-// tierUses returns what the steps of both tiers do in cmd/tests, themselves or through make: "test DIR" for a
+// tierUses returns what the steps of all tiers do in cmd/tests, themselves or through make: "test DIR" for a
 // package's tests, "run DIR" for a program, and "script DIR" for a script.
 func tierUses(repo fs.FS) (map[string]bool, error) {
 	text, err := fs.ReadFile(repo, suitesDir+"/tiers.yaml")
 	if err != nil {
 		return nil, err
 	}
-	var table struct{ CI, Release []struct{ Run string } }
+	var table struct{ CI, Release, Long []struct{ Run string } }
 	if err := yaml.Unmarshal(text, &table); err != nil {
 		return nil, err
 	}
@@ -48,7 +48,7 @@ func tierUses(repo fs.FS) (map[string]bool, error) {
 		recipes[m[1]] = m[2]
 	}
 	uses := map[string]bool{}
-	for _, step := range slices.Concat(table.CI, table.Release) {
+	for _, step := range slices.Concat(table.CI, table.Release, table.Long) {
 		commands := step.Run
 		for _, call := range makeCall.FindAllStringSubmatch(step.Run, -1) {
 			if recipes[call[1]] == "" {

@@ -1,4 +1,4 @@
-// Command tiers runs the steps of tiers.yaml: those of continuous integration, or those of the release check.
+// Command tiers runs the steps of tiers.yaml: those of continuous integration, the release check or the long check.
 // docs/development/testing.md describes its use.
 package main
 
@@ -11,11 +11,13 @@ import (
 	"os"
 	"os/signal"
 	"path/filepath"
+	"slices"
+	"strings"
 	"syscall"
 	"time"
 )
 
-const usage = "usage, in the repository's root: tiers ci|release [FLAGS] [STEP...]"
+const usage = "usage, in the repository's root: tiers ci|release|long [FLAGS] [STEP...]"
 
 const (
 	// cleanupTime is what a stopped step gets before it is killed. Removing a cluster of kubelets takes the longest.
@@ -42,7 +44,7 @@ func main() {
 
 // command runs a command line. It returns an error unless every step that it asks for has passed.
 func (r *runner) command(ctx context.Context, args []string) error {
-	if len(args) == 0 || args[0] != ci && args[0] != release {
+	if len(args) == 0 || !slices.Contains(tiers, args[0]) {
 		return errors.New(usage)
 	}
 	tier := args[0]
@@ -55,7 +57,7 @@ func (r *runner) command(ctx context.Context, args []string) error {
 	err := flags.Parse(args[1:])
 	if errors.Is(err, flag.ErrHelp) {
 		fmt.Fprintln(r.out, usage)
-		fmt.Fprintln(r.out, "Without steps, ci runs all of its steps, and release those that have not passed yet. Named steps always run.")
+		fmt.Fprintln(r.out, "Without steps, ci runs all of its steps, and the others those that have not passed on this commit. Named steps always run.")
 		flags.SetOutput(r.out)
 		flags.PrintDefaults()
 		return nil
@@ -88,29 +90,52 @@ func (r *runner) command(ctx context.Context, args []string) error {
 			return fmt.Errorf("%w; -fresh starts over", err)
 		}
 	}
-	if *status {
-		return r.report(all, chosen)
+	if tier == ci && !*status {
+		runErr := r.runAll(ctx, chosen)
+		// Earlier results say nothing about this run.
+		return errors.Join(runErr, r.report(chosen, r.results, ""), r.results.requirePassed(chosen))
 	}
-
-	pending := chosen
-	if tier == release && flags.NArg() == 0 {
-		pending = r.results.notPassed(all)
+	named := flags.NArg() > 0
+	var runErr error
+	if !*status {
+		runErr = r.resume(ctx, chosen, named)
 	}
-	runErr := r.runAll(ctx, pending)
-	if tier == ci {
-		all = chosen // earlier results say nothing about this run
+	commit, counted, err := r.countedResults()
+	if err != nil {
+		return errors.Join(runErr, err)
 	}
-	return errors.Join(runErr, r.report(all, chosen))
+	judged := counted
+	if named && !*status {
+		judged = r.results // somebody is trying a fix, which need not be committed yet
+	}
+	return errors.Join(runErr, r.report(all, counted, " on "+commit), judged.requirePassed(chosen))
 }
 
-// report prints the table of all steps, and returns an error unless the chosen ones have passed.
-func (r *runner) report(all, chosen []step) error {
-	if err := writeTable(r.out, all, r.results); err != nil {
+// resume runs the named steps, or else those that have no pass that counts.
+func (r *runner) resume(ctx context.Context, steps []step, named bool) error {
+	if named {
+		return r.runAll(ctx, steps)
+	}
+	commit, counted, err := r.countedResults()
+	if err != nil {
 		return err
 	}
-	fmt.Fprintf(r.out, "\n%d of %d steps have passed. The logs are in %s.\n", len(all)-len(r.results.notPassed(all)), len(all), r.dir)
-	if left := r.results.notPassed(chosen); len(left) > 0 {
-		return fmt.Errorf("not passed: %s", names(left))
+	if strings.Contains(commit, replaced) {
+		return fmt.Errorf("no pass would count for %s: commit the changes and unset BRAID_BIN, or name the steps to run", commit)
 	}
+	return r.runAll(ctx, counted.notPassed(steps))
+}
+
+// report prints the table of steps, and how many have passed.
+func (r *runner) report(steps []step, all results, onCommit string) error {
+	if err := writeTable(r.out, steps, all); err != nil {
+		return err
+	}
+	var total time.Duration
+	for _, s := range steps {
+		total += all.of(s).Time
+	}
+	fmt.Fprintf(r.out, "\n%d of %d steps have passed%s. Their times add up to %s. The logs are in %s.\n",
+		len(steps)-len(all.notPassed(steps)), len(steps), onCommit, total.Round(time.Second), r.dir)
 	return nil
 }

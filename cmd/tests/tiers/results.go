@@ -21,6 +21,7 @@ const (
 	couldNotRun outcome = "COULD NOT RUN" // a need was not met
 	incomplete  outcome = "INCOMPLETE"    // tests that should have run did not
 	unfinished  outcome = "unfinished"    // still running, or interrupted
+	outdated    outcome = "outdated"      // passed, but not with the code of the checked-out commit
 	notStarted  outcome = "not started"
 )
 
@@ -74,6 +75,13 @@ func (all results) of(s step) result {
 
 func (all results) notPassed(steps []step) []step {
 	return slices.DeleteFunc(slices.Clone(steps), func(s step) bool { return all.of(s).Outcome == passed })
+}
+
+func (all results) requirePassed(steps []step) error {
+	if left := all.notPassed(steps); len(left) > 0 {
+		return fmt.Errorf("not passed: %s", names(left))
+	}
+	return nil
 }
 
 // lock creates the directory, and keeps a second run out of it.

@@ -6,10 +6,8 @@ import (
 	"fmt"
 	"io"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -108,7 +106,7 @@ func (r *runner) run(ctx context.Context, s step) error {
 		return err
 	}
 	if commit != res.Commit {
-		res.Commit += ", then " + commit
+		res.Commit += thenCommit + commit
 	}
 	excerpt := ""
 	if res.Outcome != passed && res.Outcome != unfinished {
@@ -132,7 +130,7 @@ func (r *runner) execute(ctx context.Context, s step) (state *os.ProcessState, s
 	cmd.Dir, cmd.Stdout, cmd.Stderr = r.root, log, log
 	// The flags and variables of a make that started the runner must not reach the steps' own.
 	cmd.Env = append(cmd.Env, "MAKEFLAGS=--no-print-directory", "ARGS=")
-	if s.tier == release {
+	if s.tier != ci {
 		cmd.Env = append(cmd.Env, target.TolerateVariable+"=1")
 	}
 	if err := cmd.Start(); err != nil {
@@ -195,31 +193,4 @@ func judge(s step, status int, stopped outcome, log *stepLog) (o outcome, remark
 		remarks[i] = brief(remarks[i])
 	}
 	return o, remarks
-}
-
-// commit names what a step tests: the checked-out commit, and whatever replaces a part of it.
-func (r *runner) commit() (string, error) {
-	head, err := r.git("rev-parse", "--short=8", "HEAD")
-	if err != nil {
-		return "", err
-	}
-	changes, err := r.git("status", "--porcelain")
-	if changes != "" {
-		head += "+changes"
-	}
-	if os.Getenv("BRAID_BIN") != "" {
-		head += "+BRAID_BIN"
-	}
-	return head, err
-}
-
-func (r *runner) git(args ...string) (string, error) {
-	cmd := exec.Command("git", append([]string{"--no-optional-locks"}, args...)...)
-	var stderr strings.Builder
-	cmd.Dir, cmd.Stderr = r.root, &stderr
-	out, err := cmd.Output()
-	if err != nil {
-		return "", fmt.Errorf("failed to identify the commit: %w: %s", err, strings.TrimSpace(stderr.String()))
-	}
-	return strings.TrimSpace(string(out)), nil
 }

@@ -18,7 +18,9 @@ const (
 )
 
 // The tiers.
-const ci, release = "ci", "release"
+const ci, release, long = "ci", "release", "long"
+
+var tiers = []string{ci, release, long}
 
 // step is an entry of the table, whose header describes the fields.
 type step struct {

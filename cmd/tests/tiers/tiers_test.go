@@ -128,7 +128,7 @@ ci:
 func TestResumeAndRerun(t *testing.T) {
 	const table = `release:
 - {name: a, limit: 5m, run: echo a >>order.out}
-- {name: b, limit: 5m, run: "echo b >>order.out; [ -e fix ]"}
+- {name: b, limit: 5m, run: "echo b >>order.out; [ -e fix.out ]"}
 - {name: c, limit: 5m, run: echo c >>order.out}
 `
 	r := newRepo(t, table)
@@ -138,21 +138,46 @@ func TestResumeAndRerun(t *testing.T) {
 	r.run("release", false)
 	r.expect("order.out", "a b c")
 
-	r.write("fix", "")
-	r.run("release", true, `\| a \| passed \| `+first+` \|`, `\| b \| passed \| `+first+`\+changes \|`)
-	second := r.commit()
-	r.run("release c b", true, `\| a \| passed \| `+first+` \|`, `\| b \| passed \| `+second+` \|`)
+	r.write("fix.out", "")
+	r.run("release", true, "3 of 3 steps have passed on "+first)
+	r.run("release c b", true)
 	r.run("release -status", true)
 	r.expect("order.out", "a b c b b c")
-
-	r.write(tableFile, strings.Replace(table, "echo a", "echo changed", 1))
-	r.run("release", true)
 	r.run("release -fresh b", true, `\| a \| not started `)
-	r.expect("order.out", "a b c b b c changed b")
 
 	r.write("bin/release-check/"+resultsFile, "{")
 	r.run("release", false, "-fresh starts over")
 	r.run("release -fresh", true)
+}
+
+func TestOnlyPassesOfThisCodeCount(t *testing.T) {
+	r := newRepo(t, "release: [{name: a, limit: 5m, run: echo a >>order.out}, {name: b, limit: 5m, run: echo b >>order.out}]")
+	first := r.commit()
+	r.run("release", true)
+
+	r.write("docs/page.md", "text")
+	r.run("release -status", true)
+	documents := r.commit()
+	r.run("release", true, `\| a \| passed \| `+first+` \|`, "2 of 2 steps have passed on "+documents)
+	r.expect("order.out", "a b")
+
+	r.write("docs/design/models/a.pml", "init {}")
+	r.run("release -status", false, `\| a \| outdated `)
+	r.run("release", false, "no pass would count")
+	r.run("release b", true, `\| b \| outdated \| `+documents+`\+changes \|`, "0 of 2 steps")
+	code := r.commit()
+	r.run("release a", true, `\| a \| passed \| `+code+` \|`, `\| b \| outdated `, "1 of 2 steps")
+	r.run("release", true, "2 of 2 steps have passed on "+code)
+	r.expect("order.out", "a b b a b")
+}
+
+func TestCommitDuringAStepOutdatesIt(t *testing.T) {
+	r := newRepo(t, `release:
+- name: a
+  limit: 5m
+  run: touch code && git add . && git -c user.name=test -c user.email=test@example.invalid -c commit.gpgsign=false commit -qm test
+`)
+	r.run("release", false, `\| a \| outdated \| \w+, then \w+ \|`)
 }
 
 func TestCIRepeatsAndShowsOnlyItsOwnSteps(t *testing.T) {
@@ -208,7 +233,7 @@ func TestFinishedStepLeavesNoProcess(t *testing.T) {
 }
 
 const waitingTable = "release:\n- {name: first, limit: 5m, run: echo first >>order.out}\n- name: waits\n  limit: 5m\n  run: |" + stubborn +
-	"\n    [ -e fix ] || sleep 600\n- {name: last, limit: 5m, run: echo last >>order.out}\n"
+	"\n    [ -e fix.out ] || sleep 600\n- {name: last, limit: 5m, run: echo last >>order.out}\n"
 
 func TestInterruptAndResume(t *testing.T) {
 	r := newRepo(t, waitingTable)
@@ -223,7 +248,7 @@ func TestInterruptAndResume(t *testing.T) {
 	}
 	tc.Must(t, r.checkChildrenEnded())
 	r.run("release -status", false, `\| first \| passed `, `\| waits \| unfinished `, `\| last \| not started `)
-	r.write("fix", "")
+	r.write("fix.out", "")
 	r.run("release", true)
 	r.expect("order.out", "first last")
 }
@@ -286,7 +311,7 @@ func TestBadTables(t *testing.T) {
 // TestTable finds mistakes in the real table that a release check would meet only after hours.
 func TestTable(t *testing.T) {
 	needs := string(tc.Value(os.ReadFile("needs.sh"))(t))
-	for _, tier := range []string{ci, release} {
+	for _, tier := range tiers {
 		for _, s := range tc.Value(readTier(filepath.Join("../../..", tableFile), tier))(t) {
 			for _, need := range s.Needs {
 				if name, _, _ := strings.Cut(need, " "); !strings.Contains(needs, "\nneed_"+name+"() {") {
