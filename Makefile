@@ -77,7 +77,7 @@ sim: ## simulated clusters from seeds, and without each rule (SEED, SEEDS, STEPS
 	$(SHIP_GO) test -vet=off ./cmd/internal/sim -count=1 -v -timeout 0 -sim.seed=$(SEED) -sim.seeds=$(SEEDS) -sim.steps=$(STEPS)
 
 model: ## the models of the ordering protocol, explored by Spin; needs spin and gcc (ARGS)
-	cd cmd/tests && $(GO) run ./model $(ARGS)
+	cd cmd/tests && $(GO) run ./suites/model $(ARGS)
 
 fuzz: ## every fuzz target for FUZZTIME, 2m by default (FUZZ selects targets)
 	GO='$(GO)' .ci/fuzz $(ARGS)
@@ -87,79 +87,79 @@ bench: ## micro-benchmarks of the cores (BENCHTIME, BENCH_PKGS)
 
 # The programs below compare with a real etcd; they have a module of their own.
 etcd-diff: ## the same random requests at braid and at a real etcd (ARGS)
-	cd cmd/tests && $(GO) run ./differential $(ARGS)
+	cd cmd/tests && $(GO) run ./suites/differential $(ARGS)
 
 # One cluster at a time, so that pauses are the store's and not the machine's.
 membership: ## member changes, moves and upgrades under load; planned pauses under 2 s (ARGS)
-	cd cmd/tests && $(GO) test ./membership -count=1 -v -parallel 1 -timeout 30m -max-pause 2s $(ARGS)
+	cd cmd/tests && $(GO) test ./suites/membership -count=1 -v -parallel 1 -timeout 30m -max-pause 2s $(ARGS)
 
 recovery: ## lose two of nine nodes with 3 GiB under load; writable again within 30 s (ARGS)
-	cd cmd/tests && $(GO) test ./recovery -count=1 -v -timeout 60m -run 'TestUnderLoad$$' -nodes 9 -mib 3072 -max-recovery 30s $(ARGS)
+	cd cmd/tests && $(GO) test ./suites/recovery -count=1 -v -timeout 60m -run 'TestUnderLoad$$' -nodes 9 -mib 3072 -max-recovery 30s $(ARGS)
 
 standby: ## follow etcd 3.5 to 3.7 and braid, and cut over, under faults (ARGS)
-	cd cmd/tests && $(GO) test ./standby -count=1 -parallel 3 -timeout 60m -long $(ARGS)
+	cd cmd/tests && $(GO) test ./suites/standby -count=1 -parallel 3 -timeout 60m -long $(ARGS)
 
 migration: ## move Kubernetes and Patroni from an etcd with 2 GiB (KUBERNETES_PROGRAMS, ARGS)
-	cd cmd/tests && $(GO) test ./migration -count=1 -v -timeout 90m -enable -run TestMove $(ARGS)
+	cd cmd/tests && $(GO) test ./suites/migration -count=1 -v -timeout 90m -enable -run TestMove $(ARGS)
 
 applications: ## Patroni, Vault and other real programs on braid and on etcd, through node failures (ARGS)
-	cd cmd/tests && $(GO) test ./applications -count=1 -v -timeout 60m -enable $(ARGS)
+	cd cmd/tests && $(GO) test ./suites/applications -count=1 -v -timeout 60m -enable $(ARGS)
 
 pitr: ## continuous backups, restores and S3, with SeaweedFS (ARGS)
-	cd cmd/tests && $(GO) test ./pitr ./s3 -count=1 -p 1 -timeout 30m $(ARGS)
+	cd cmd/tests && $(GO) test ./suites/pitr ./suites/s3 -count=1 -p 1 -timeout 30m $(ARGS)
 
 operator-day: ## a standby and a continuous backup through a long random day; Linux (ARGS)
-	cd cmd/tests && $(GO) test ./operatorday -count=1 -v -timeout 2h -decks 3 -members 3 -points 0 $(ARGS)
+	cd cmd/tests && $(GO) test ./suites/operatorday -count=1 -v -timeout 2h -decks 3 -members 3 -points 0 $(ARGS)
 
 availability: ## bad links, slow disks, pauses and restarts on braid, its previous release and etcd; needs root (ARGS)
-	cd cmd/tests && $(GO) run ./availability $(ARGS)
+	cd cmd/tests && $(GO) run ./suites/availability $(ARGS)
 
 overload: ## floods, bystanders and slow readers on braid and on etcd; small nodes need cgroups (ARGS)
-	cd cmd/tests && $(GO) run ./overload $(ARGS)
+	cd cmd/tests && $(GO) run ./suites/overload $(ARGS)
 
 large: ## a large cluster's life, in resumable stages; needs root (ARGS='-scale 0.01')
-	cd cmd/tests && $(GO) test ./large -count=1 -v -timeout 0 -run TestLife -scale 0.01 $(ARGS)
+	cd cmd/tests && $(GO) test ./suites/large -count=1 -v -timeout 0 -run TestLife -scale 0.01 $(ARGS)
 
 doctor: ## inject faults into real clusters and check what braid doctor finds; needs root (ARGS)
-	cd cmd/tests && $(GO) test ./doctor -count=1 -v -timeout 30m -run Doctor -enable $(ARGS)
+	cd cmd/tests && $(GO) test ./suites/doctor -count=1 -v -timeout 30m -run Doctor -enable $(ARGS)
 
 monitoring: ## check the dashboard and alert rules with a real Prometheus; needs root (ARGS)
-	cd cmd/tests && $(GO) test ./doctor -count=1 -v -timeout 30m -run Monitoring -enable $(ARGS)
+	cd cmd/tests && $(GO) test ./suites/doctor -count=1 -v -timeout 30m -run Monitoring -enable $(ARGS)
 
 status-page: ## drive the status page in Chromium (ARGS)
-	cd cmd/tests && $(GO) test ./doctor -count=1 -v -timeout 30m -run Page -enable $(ARGS)
+	cd cmd/tests && $(GO) test ./suites/doctor -count=1 -v -timeout 30m -run Page -enable $(ARGS)
 
 robustness: ## three processes under kill -9, stop and continue, checked (ARGS)
-	cd cmd/tests && $(GO) run ./soak -rounds 50 $(ARGS)
+	cd cmd/tests && $(GO) run ./suites/soak -rounds 50 $(ARGS)
 
 soak: ## five nodes under load and faults for 45 minutes; needs root (ARGS)
-	cd cmd/tests && $(GO) run ./soak $(ARGS)
+	cd cmd/tests && $(GO) run ./suites/soak $(ARGS)
 
 etcd-robustness: ## etcd's robustness traffic and validators on real processes (ARGS)
-	cd cmd/tests && $(GO) run ./etcdrobustness $(ARGS)
+	cd cmd/tests && $(GO) run ./suites/etcdrobustness $(ARGS)
 
 etcd-common: build ## etcd's common suite, on one region and on several (ARGS)
-	cmd/tests/etcdsuites/common $(BIN) $(ARGS)
+	cmd/tests/suites/etcdsuites/common $(BIN) $(ARGS)
 
 etcd-clients: build ## etcd's tests of clientv3's concurrency, recipes, leasing, naming, namespace and mirror (ARGS)
-	cmd/tests/etcdsuites/clients $(BIN) $(ARGS)
+	cmd/tests/suites/etcdsuites/clients $(BIN) $(ARGS)
 
 etcd-e2e: build ## etcd's e2e suite (ARGS)
-	cmd/tests/etcdsuites/e2e $(BIN) $(ARGS)
+	cmd/tests/suites/etcdsuites/e2e $(BIN) $(ARGS)
 
 kubernetes: build ## Kubernetes on three processes: ARGS selects checks; KUBERNETES_PROGRAMS avoids building it
-	cd cmd/tests && $(GO) run ./kubernetes -braid $(abspath $(BIN)) $(ARGS)
+	cd cmd/tests && $(GO) run ./suites/kubernetes -braid $(abspath $(BIN)) $(ARGS)
 
 kubeadm: ## kubeadm on real kubelets, with the image as its etcd, and the runbooks; needs root (ARGS)
 	$(MAKE) dist PLATFORMS=linux/$$($(GO) env GOARCH)
-	cd cmd/tests && $(GO) test ./kubenodes ./kubeadm -p 1 -count=1 -v -timeout 90m -enable $(ARGS)
+	cd cmd/tests && $(GO) test ./kubenodes ./suites/kubeadm -p 1 -count=1 -v -timeout 90m -enable $(ARGS)
 
 helm: ## the Helm chart on real kubelets, and what it renders; needs root (ARGS)
-	cd cmd/tests && $(GO) test ./helm ./helm/cluster -p 1 -count=1 -v -parallel 2 -timeout 90m -enable $(ARGS)
+	cd cmd/tests && $(GO) test ./suites/helm ./suites/helm/cluster -p 1 -count=1 -v -parallel 2 -timeout 90m -enable $(ARGS)
 
 systemd: ## the Debian package under a real systemd, in containers; rebuilds bin/dist; needs root (ARGS)
 	$(MAKE) dist PLATFORMS=linux/$$($(GO) env GOARCH)
-	cd cmd/tests && $(GO) test ./systemd -count=1 -v -parallel 4 -timeout 60m -enable $(ARGS)
+	cd cmd/tests && $(GO) test ./suites/systemd -count=1 -v -parallel 4 -timeout 60m -enable $(ARGS)
 
 pgo: ## the profile that the compiler optimises braid by, measured anew (minutes)
 	cd cmd/tests && $(GO) run ./pgo -out ../braid/default.pgo

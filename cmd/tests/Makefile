@@ -13,13 +13,13 @@ short: ## all tests of this module
 	$(GO) test -count=1 -p 1 ./...
 
 differential:
-	$(GO) run ./differential -n 100000
+	$(GO) run ./suites/differential -n 100000
 
 robustness:
-	$(GO) run ./soak -rounds 50
+	$(GO) run ./suites/soak -rounds 50
 
 etcdrobustness:
-	$(GO) run ./etcdrobustness
+	$(GO) run ./suites/etcdrobustness
 
 bench: ## the whole summary suite with default settings, in OUT; hours
 	rm -f $(OUT)/compare.json

@@ -39,92 +39,86 @@ ci:
   - name: test-long
     run: make test-long
     limit: 45m
-  # The detector slows these tests most, and they use no sockets or elections. Some have limits of a minute, which the
-  # lowest priority could exceed.
-  - name: race-engine
-    run: nice -n 10 make race RACE_PKGS=./mvcc/engine
-    limit: 45m
-    background: true
+  # One short run of each kind of process test. The release check runs these suites whole.
   - name: cases
-    run: go -C cmd/tests test -v -count=1 -timeout 10m ./cases ./testcluster
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPartition$|TestRestartKeepsClients$|TestTxnAllOrNothing$' ./suites/cases
     skips: network namespaces cannot be made
     limit: 15m
-  # These mostly wait for elections and etcd's strict checks, so more run at once than there are cores.
-  # With empty caches, most of this step's time goes into building every release.
+  # With empty caches, most of this step's time goes into building releases.
   - name: membership
-    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./membership
-    skips: needs -version2-bin
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 -run 'TestLifecycle$|TestMoveAndDrain$|TestUpgrade$' ./suites/membership
     limit: 25m
   - name: recovery
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 ./recovery
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestCommand$' ./suites/recovery
     limit: 15m
   - name: failover
-    run: go -C cmd/tests test -v -count=1 -short -timeout 10m -parallel 8 ./failover
+    run: go -C cmd/tests test -v -count=1 -short -timeout 10m -parallel 8 ./suites/failover
     skips: slow or timing-dependent
     limit: 15m
   - name: locks
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 4 ./locks
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 4 ./suites/locks
     limit: 15m
   - name: standby
-    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 10m -parallel 6 ./standby ./randomhistory ./migration
-    skips: needs -(long|measure|enable)|see TestCompactionAfterLargeDeletion
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 -run 'TestClients$|TestResume$' ./suites/standby
+    skips: needs -long
     limit: 15m
   # The following suites need little CPU, so they overlap.
   - name: pitr
-    run: go -C cmd/tests test -v -count=1 -short -timeout 10m ./pitr ./secrets
-    skips: slow or timing-dependent|needs -pitr.measure
+    run: go -C cmd/tests test -v -count=1 -short -timeout 10m -run 'TestToTime$|TestReleasedBackups$' ./suites/pitr
+    skips: slow or timing-dependent
     limit: 15m
     background: true
   - name: generations
     needs: [root, program setpriv util-linux]
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 4 ./generations
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 4 ./suites/generations
     limit: 15m
     background: true
   - name: tenants
-    run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./quotas ./usage
+    run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./suites/quotas ./suites/usage
     skips: slow or timing-dependent|needs -(cost|keys)
     limit: 15m
   - name: comparisons
-    run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./differential ./process ./history ./soak
+    run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./suites/differential ./suites/process ./history ./suites/soak
     skips: slow or timing-dependent|tests the harness against etcd|mounting|no IPv6 loopback|needs -power-cuts
     limit: 20m
     background: true
   - name: s3
     needs: [seaweedfs]
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPlain$|TestEncrypted$' ./s3
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPlain$|TestEncrypted$' ./suites/s3
     limit: 15m
   - name: chart
     needs: [helm, namespaces]
-    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 10m ./helm ./chart -enable
+    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 10m ./suites/helm ./suites/chart -enable
     limit: 15m
   - name: applications
     needs: [program npm]
-    run: go -C cmd/tests test -v -count=1 -timeout 10m ./applications
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./suites/applications
     skips: needs -enable
     limit: 15m
   - name: leases
-    run: go -C cmd/tests test -v -count=1 -timeout 10m ./leases
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./suites/leases
     skips: needs -long
     limit: 15m
   - name: limits
     needs: [root]
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestMemory$|TestFlippedByteHeals$|TestDiskFull$' ./limits
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestMemory$|TestFlippedByteHeals$|TestDiskFull$' ./suites/limits
     limit: 15m
   - name: zones
     needs: [root]
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestDoctorZones$' ./doctor -enable
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestDoctorZones$' ./suites/doctor -enable
     limit: 15m
   # The tests of the harnesses themselves
   - name: harness
-    run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./fault ./large ./netns ./proc ./scrape ./target ./tiers
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./elections ./fault ./netns ./proc ./scrape ./target ./testcluster ./tiers ./suites/large
     skips: needs -(scale|copysets)|needs namespaces
     limit: 10m
+  # The detector slows the engine's tests most, so only the release check has them.
   - name: race
     run: make race RACE_SKIP=%/mvcc/engine
     limit: 45m
   # It saturates the machine.
   - name: overload
-    run: go -C cmd/tests test -v -count=1 -timeout 10m ./overload
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./suites/overload
     skips: nodes that lack CPU
     limit: 15m
     alone: true
@@ -134,51 +128,52 @@ release:
   # The API and the stored data, also across releases
   - name: process
     needs: [root]
-    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./process ./history ./soak ./differential ./secrets
+    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./suites/process ./history ./suites/soak ./suites/differential ./suites/secrets
     skips: needs -power-cuts
     limit: 1h
   - name: differential
     run: |
-      go -C cmd/tests run ./differential -n 20000 -out "$PWD/bin"
-      go -C cmd/tests run ./differential -drained -out "$PWD/bin"
+      go -C cmd/tests run ./suites/differential -n 20000 -out "$PWD/bin"
+      go -C cmd/tests run ./suites/differential -drained -out "$PWD/bin"
     limit: 1h
   - name: cases
     needs: [namespaces]
-    run: go -C cmd/tests test -v -count=1 -timeout 20m ./cases
+    run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases
     limit: 30m
   - name: tenants
     needs: [root]
-    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./quotas ./usage
+    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./suites/quotas ./suites/usage
     skips: needs -(cost|keys)
     limit: 1h
   - name: limits
     needs: [root]
-    run: go -C cmd/tests test -v -count=1 -timeout 60m ./limits -slow
+    run: go -C cmd/tests test -v -count=1 -timeout 60m ./suites/limits -slow
     limit: 70m
   # These mostly wait for elections and etcd's strict checks, so more run at once than there are cores.
   # With empty caches, most of this step's time goes into building every release.
   - name: membership
-    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./membership
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./suites/membership
     skips: needs -version2-bin
     limit: 25m
   - name: recovery
-    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 ./recovery
+    run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 6 ./suites/recovery
     limit: 15m
   - name: generations
     needs: [root, program setpriv util-linux]
-    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./generations -all
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./suites/generations -all
     limit: 30m
   - name: leases
     needs: [root]
-    run: go -C cmd/tests test -v -count=1 -timeout 20m ./leases -long
+    run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/leases -long
     limit: 30m
   - name: locks
-    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./locks -rounds 5
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./suites/locks -rounds 5
     remarks: '-seed \d+'
     limit: 30m
   - name: standby
     run: |
       go -C cmd/tests run ./etcdbin/build -older
+      go -C cmd/tests test -v -count=1 ./randomhistory
       make standby ARGS=-v
     skips: needs -measure|see TestCompactionAfterLargeDeletion
     limit: 90m
@@ -188,7 +183,7 @@ release:
     skips: needs -pitr.measure
     limit: 70m
   - name: operator-day
-    run: go -C cmd/tests test -v -count=1 -timeout 30m ./operatorday
+    run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/operatorday
     limit: 40m
 
   # Faults and overload. The rounds are enough for each fault to occur.
@@ -198,26 +193,26 @@ release:
   - name: power-cuts
     needs: [root, program strace, program mkfs.ext4 e2fsprogs]
     run: |
-      go -C cmd/tests test -v -count=1 -timeout 10m -run PowerCut ./soak -power-cuts
+      go -C cmd/tests test -v -count=1 -timeout 10m -run PowerCut ./suites/soak -power-cuts
       make robustness ARGS='-power-cuts -rounds 3'
     limit: 30m
   - name: etcd-robustness
     needs: [namespaces, program strace]
     run: |
-      go -C cmd/tests test -v -count=1 -timeout 20m ./etcdrobustness
+      go -C cmd/tests test -v -count=1 -timeout 20m ./suites/etcdrobustness
       make etcd-robustness ARGS='-rounds 5'
       make etcd-robustness ARGS='-nodes 5 -rounds 1 -churn'
     limit: 1h
   - name: second-failures
     needs: [namespaces]
-    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 8 ./failover
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 8 ./suites/failover
     limit: 30m
   - name: availability
     needs: [namespaces, program strace]
-    run: go -C cmd/tests test -v -count=1 -timeout 20m ./availability
+    run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/availability
     limit: 30m
   - name: overload
-    run: go -C cmd/tests test -v -count=1 -timeout 10m ./overload
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./suites/overload
     skips: nodes that lack CPU
     limit: 15m
 
@@ -255,7 +250,7 @@ release:
   - name: kubernetes
     needs: [program curl, program openssl]
     run: |
-      go -C cmd/tests test -v -count=1 ./kubernetes
+      go -C cmd/tests test -v -count=1 ./suites/kubernetes
       make kubernetes ARGS='-n 2000 -pods 30 -duration 1m storage load load2 controllers consistency'
     remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
     limit: 3h
@@ -276,17 +271,17 @@ release:
   - name: production
     needs: [namespaces]
     run: |
-      go -C cmd/tests test -v -count=1 -timeout 20m ./cases -production
-      go -C cmd/tests test -v -count=1 -timeout 20m ./cases -production -etcd -run 'Restart|Token|Reattach|TxnAll'
+      go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases -production
+      go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases -production -etcd -run 'Restart|Token|Reattach|TxnAll'
     skips: etcd has no regions|on etcd,
     limit: 1h
   - name: sharing
     needs: [kubernetes]
-    run: go -C cmd/tests test -v -count=1 -timeout 30m ./sharing -enable -flood 1m
+    run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/sharing -enable -flood 1m
     limit: 45m
   - name: migration
     needs: [kubernetes, patroni, program haproxy, program socat]
-    run: make migration ARGS='-run "TestMove|TestAbort|TestForce" -mib 50 -settle 5s'
+    run: make migration ARGS='-run . -mib 50 -settle 5s'
     limit: 1h
 
   # Packages
@@ -313,7 +308,7 @@ release:
   - name: model
     needs: [program spin, program gcc gcc libc6-dev]
     run: |
-      go -C cmd/tests test -v -count=1 ./model
+      go -C cmd/tests test -v -count=1 ./suites/model
       make model
     limit: 20m
     background: true
@@ -327,14 +322,14 @@ release:
 long:
   # The gateway and the router
   - name: differential
-    run: go -C cmd/tests run ./differential -n 100000 -out "$PWD/bin"
+    run: go -C cmd/tests run ./suites/differential -n 100000 -out "$PWD/bin"
     limit: 1h
   - name: cases
     needs: [namespaces]
-    run: go -C cmd/tests test -v -count=1 -timeout 60m ./cases -full
+    run: go -C cmd/tests test -v -count=1 -timeout 60m ./suites/cases -full
     limit: 70m
   - name: locks
-    run: go -C cmd/tests test -v -count=1 -timeout 60m -run TestContract ./locks -rounds 50
+    run: go -C cmd/tests test -v -count=1 -timeout 60m -run TestContract ./suites/locks -rounds 50
     remarks: '-seed \d+'
     limit: 70m
   - name: kubernetes
@@ -358,22 +353,22 @@ long:
     limit: 2h
   - name: quotas
     needs: [root]
-    run: go -C cmd/tests test -v -count=1 -timeout 30m ./quotas -cost 10
+    run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/quotas -cost 10
     limit: 40m
   - name: sharing
     needs: [kubernetes]
-    run: go -C cmd/tests test -v -count=1 -timeout 30m ./sharing -enable
+    run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/sharing -enable
     limit: 45m
 
   # Storage, counts and memory
   - name: usage
     needs: [disk 10]
-    run: go -C cmd/tests test -v -count=1 -timeout 60m ./usage -keys 10000000
+    run: go -C cmd/tests test -v -count=1 -timeout 60m ./suites/usage -keys 10000000
     limit: 70m
   - name: limits
     needs: [root, disk 20]
     run: >-
-      go -C cmd/tests test -v -count=1 -timeout 2h ./limits -skip TestSlowClients
+      go -C cmd/tests test -v -count=1 -timeout 2h ./suites/limits -skip TestSlowClients
       -disk-nodes 3 -disk-bytes 400000000 -disk-writers 200 -disk-values 3000 -small-disk-bytes 64000000
       -burst-puts 1000 -page-budget-mib 2048 -backup-mib 2048 -backup-restore-nodes 1
       -memory-cgroup -memory-data-mib 5120 -memory-lists 100 -memory-watchers 200
@@ -427,7 +422,7 @@ long:
   - name: grow
     needs: [disk 15]
     run: |
-      go -C cmd/tests test -v -count=1 -timeout 20m -run 'OnSets|UpgradedCluster' ./large -copysets
+      go -C cmd/tests test -v -count=1 -timeout 20m -run 'OnSets|UpgradedCluster' ./suites/large -copysets
       dir=$(mktemp -d)
       make large ARGS="-dir $dir -cgroup=false -sets files -region-mib 2 -rate 150 -quiet 20s -repair-after 20s -stages restore,age,grow,lose,verify"
       rm -r "$dir"
@@ -450,7 +445,7 @@ long:
     run: go -C cmd/tests run ./bench -- --suite summary --systems multi,single,etcd --keys 2000 --rounds 1 --settle 1s --stages latency
     limit: 20m
   - name: shapes
-    run: go -C cmd/tests test -v -count=1 -timeout 2h ./shapes
+    run: go -C cmd/tests test -v -count=1 -timeout 2h ./suites/shapes
     limit: 130m
 
   # A decoder

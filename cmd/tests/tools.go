@@ -8,7 +8,7 @@ import (
 	_ "go.etcd.io/etcd/etcdctl/v3"
 	_ "go.etcd.io/etcd/server/v3"
 
-	// Built by etcdsuites/run.
+	// Built by suites/etcdsuites/run.
 	_ "go.etcd.io/etcd/etcdutl/v3"
 	_ "go.etcd.io/etcd/tests/v3/common"
 	_ "go.etcd.io/etcd/tests/v3/e2e"

@@ -13,7 +13,7 @@ import (
 	"braid/gateway"
 )
 
-// The suite in cmd/tests/quotas covers several nodes and their failures.
+// The suite in cmd/tests/suites/quotas covers several nodes and their failures.
 func TestPrefixQuota(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, 1, splitAt("/a/b/k"))

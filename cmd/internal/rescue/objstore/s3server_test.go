@@ -22,7 +22,7 @@ import (
 	"braid/cmd/internal/rescue/objstore"
 )
 
-// These tests need a real server, which cmd/tests/s3 provides.
+// These tests need a real server, which cmd/tests/suites/s3 provides.
 
 // multipartBytes makes an object of two parts.
 const multipartBytes = 8<<20 + 1
@@ -31,7 +31,7 @@ const multipartBytes = 8<<20 + 1
 func realS3(t *testing.T, intercept func(w http.ResponseWriter, r *http.Request, server http.Handler)) objstore.Store {
 	endpoint, bucket := os.Getenv("BRAID_TEST_S3_ENDPOINT"), os.Getenv("BRAID_TEST_S3_BUCKET")
 	if endpoint == "" {
-		t.Skip("run by cmd/tests/s3")
+		t.Skip("run by cmd/tests/suites/s3")
 	}
 	if intercept != nil {
 		server := httputil.NewSingleHostReverseProxy(must(url.Parse(endpoint))(t))

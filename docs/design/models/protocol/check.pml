@@ -1,4 +1,4 @@
-// What cmd/tests/model reads from a search. These are the only lines of C, and they change no state of the model.
+// What cmd/tests/suites/model reads from a search. These are the only lines of C, and they change no state of the model.
 
 // The switch comes from the environment, so that one verifier serves all switches. So does a smaller limit on
 // failovers, with which most counterexamples are found much sooner.
