@@ -28,6 +28,7 @@
 
 // off Y2_wait            breaks Durable
 // off Y2_opening         breaks Durable
+// off Y3_committed       breaks Fresh
 // off Y3_term            breaks Durable
 // off Y3_all_parts       breaks Durable
 // off Y3_proposer        breaks Agreed

@@ -21,6 +21,7 @@
 // reaches cut_of_two_regions
 // reaches overlapping_report
 // reaches item_only_in_seal
+// reaches sealed_before_apply
 // reaches read_point_after_failover
 // reaches read_waits_for_item
 // reaches read_at_new_leader
@@ -28,7 +29,6 @@
 
 // off P1_cumulative      breaks Dense
 // off P2_interval        breaks Settles
-// off P2_gap             breaks nothing
 // off P4_repeat          breaks Settles
 // off P4_retain          breaks Settles
 // off P4_committed_seal  breaks Settles

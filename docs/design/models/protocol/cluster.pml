@@ -125,9 +125,11 @@ init {
       mayFail ->
       if :: g = PD :: g = 1 :: g = 2 fi;
       if
-      :: source = leader(g); length = committed[g]; do :: length < raft[source].last -> length++ :: break od
-      :: canReturn(g) -> source = deposed(g); length = raft[source].last
+      :: source = leader(g)
+      :: canReturn(g) -> source = deposed(g)
       fi;
+      length = committed[g];
+      do :: length < raft[source].last -> length++ :: break od;
       if :: known = committed[g] :: committed[g] > 0 -> known = 0 fi;
       d_step { failover(g, source, length, known); g = 0; source = 0; length = 0; known = 0 }
     }

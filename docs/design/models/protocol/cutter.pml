@@ -20,12 +20,14 @@ inline build(part, n, through, sealsThrough) {
 }
 
 #define reportFrom(n) (off(P2_interval) -> region(n).index : region(n).upto)
+#define newestUpto(r) (made[r] > 0 -> itemOf(r, made[r]).upto : 0)
 #define sealsReported(n, through) (off(P4_committed_seal) -> raft[n].last : (through))
 
 // Whether the leader's present report would move the region or free an item.
 // Go: pd/order.ClientCore.Wants, pd/order.ClientCore.tickReports, pd/order.ClientCore.learn
 #define commitEntry(r) entryAt(leader(r), raft[leader(r)].commit)
-#define hasNews(p, r) (raft[leader(r)].commit > unrepeated[r] && reportFrom(leader(r)) <= orderOf(p, r).upto && \
+#define hasNews(p, r) (raft[leader(r)].commit > unrepeated[r] && \
+  (reportFrom(leader(r)) <= orderOf(p, r).upto || off(P2_gap)) && \
   (commitEntry(r).upto > orderOf(p, r).upto || commitEntry(r).sealed > orderOf(p, r).forgotten))
 
 // Go: pd/order.Cutter.Free, pd.Replica.propose
@@ -65,8 +67,9 @@ inline choose(p, r, through, offerer) {
 // Go: pd/order.Cutter.take, pd/early.Proposer.Offered, pd/early.Proposer.Extend
 inline take(p, through, offerer) {
   j = (offerer != 0 -> offerer : leader(r));
-  // An old report may start before the sender's last item.
-  from = (calm || offerer != 0 -> reportFrom(j) : 0);
+  // An old report may start before the sender's last item. Only one that starts late can leave a gap.
+  from = (calm || offerer != 0 -> reportFrom(j) : (off(P2_gap) -> newestUpto(r) : 0));
+  reach(reporter_ahead_of_pd, through > 0 && newestUpto(r) > orderOf(p, r).upto);
   i = (offerer != 0 && !off(Y1_committed_seal) && raft[j].commit < through -> raft[j].commit : sealsReported(j, through));
   build(taken[r], j, through, i);
   taken[r].early = (offerer != 0);

@@ -19,7 +19,7 @@ inline enter(p, part) {
   if
   :: part.prepareAt > orderOf(p, r).upto || part.prepareAt > 0 && off(P2_known_facts) ->
     if
-    :: pd[p].prepared[part.id] == 0 && ended(p, part.id) && (pd[p].decided == part.id || !off(T3_forgotten)) ->
+    :: pd[p].prepared[part.id] == 0 && ended(p, part.id) && (pd[p].decided == part.id -> !off(T3_aborted) : !off(T3_forgotten)) ->
       late[r] = part.id
     :: else -> pd[p].prepared[part.id] = pd[p].prepared[part.id] | bitOf(r)
     fi
@@ -65,7 +65,7 @@ inline settle(p, which, verdict) {
 #define canAbort(p, which) (pd[p].prepared[which] != 0 || !ended(p, which))
 
 // Aborts come first, then late prepares, then complete attempts (T3).
-// Go: pd/order.Core.decide, pd/order.Core.abort
+// Go: pd/order.Core.decide, pd/order.Core.abort, router/txn.Coordinator.Asked
 inline decide(p) {
   if
   :: appliedRecord(p).abort != 0 && canAbort(p, appliedRecord(p).abort) -> settle(p, appliedRecord(p).abort, ABORTED)
@@ -89,14 +89,17 @@ inline decide(p) {
       reach(commit_of_second_attempt, id == 2);
       check(Isolated, seenBy(id, 1) == orderOf(p, 1).cum && seenBy(id, 2) == orderOf(p, 2).cum);
       pd[p].rev++;
-      settle(p, id, COMMITTED)
+      settle(p, id, COMMITTED);
+      // A coordinator that asks for an abort learns of the commit from PD, maybe before any region does.
+      acked = acked | bitOf(TXN);
+      ackedRev = max(ackedRev, pd[p].rev)
     :: else
     fi
   }
 }
 
 // The first replica to make an item records it. Every other must make the same.
-// Go: pd.feed.cut
+// Go: pd/order.Core.move, pd/order.Core.tell, pd.feed.cut
 #define newestItem(p) itemOf(r, orderOf(p, r).newest)
 #define agree(field, value) \
   if :: orderOf(p, r).newest > made[r] -> newestItem(p).field = value :: else -> check(Agreed, newestItem(p).field == value) fi
@@ -171,7 +174,7 @@ inline findOutcome(p, noticed) {
 inline work(p, noticed) {
   notice = noticed;
   do
-  :: pd[p].applied < raft[p].commit ->
+  :: pd[p].applied < raft[p].commit || off(Y3_committed) && pd[p].applied < pd[p].pending ->
     findOutcome(p, notice);
     notice = false;
     if
@@ -202,7 +205,7 @@ inline work(p, noticed) {
   skip
 }
 
-// Nothing but the log is durable, so a new leader applies it from the start.
+// Checkpoints are left out, so a new leader applies its log from the start.
 // Go: pd.NewReplica, pd.earlyCuts.reset, pd/order.Cutter.Role
 inline resetPd(p) {
   pd[p].applied = 0; pd[p].cut = 0; pd[p].rev = FIRST_REVISION; pd[p].inFlight = 0; pd[p].trailing = false;

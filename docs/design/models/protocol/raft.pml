@@ -52,7 +52,7 @@ inline commitNext(n) {
   committed[group(n)] = raft[n].commit
 }
 
-// The deposed leader may win again if it has every committed entry. What its successor overwrote can then commit.
+// The deposed leader, or a follower of it, may win if it has every committed entry. What was overwritten can then commit.
 #define canReturn(g) (running(deposed(g)) && raft[deposed(g)].last >= committed[g] && \
   isCommitted(g, committed[g], raft[deposed(g)].log[committed[g]]))
 

@@ -53,6 +53,7 @@ inline mark(p, n) {
 
 // Go: region.Replica.completeFor, region.Replica.Read
 #define resolved (read.phase == AT_REGION && (region(read.replica).item >= read.newest || off(S3_applied)))
+#define unapplied(number) itemOf(group(read.replica), number)
 inline serve() {
   printf("region %d of term %d serves the read\n", group(read.replica), raft[read.replica].led);
   for (w : 1 .. 2) {
@@ -64,8 +65,12 @@ inline serve() {
     :: else
     fi
   }
-  // Nor does it miss a write that no replica has applied yet.
-  check(Fresh, region(read.replica).item == made[group(read.replica)] || nextItem(read.replica).base >= read.rev);
+  reach(read_sees_transaction, contains(region(read.replica).has, TXN) && revision[TXN] <= read.rev);
+  // Nor does it miss a write that no replica has applied yet, or its region's part of a transaction.
+  for (i : region(read.replica).item + 1 .. made[group(read.replica)]) {
+    check(Fresh, unapplied(i).count == 0 || unapplied(i).base >= read.rev);
+    check(Fresh, unapplied(i).decision != COMMITTED || unapplied(i).txnRev > read.rev)
+  }
   endRead()
 }
 

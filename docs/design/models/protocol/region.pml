@@ -24,18 +24,18 @@ inline fill(n, theWrite, theAttempt) {
 #define nextEntry(n) entryAt(n, region(n).index + 1)
 inline passSilent(n) {
   do
-  :: region(n).index < raft[n].commit && nextEntry(n).upto <= region(n).index && nextEntry(n).sealed <= region(n).item &&
-     !off(O2_apply_silent) -> region(n).index++
+  :: region(n).index < raft[n].commit && nextEntry(n).upto <= region(n).index && !off(O2_apply_silent) &&
+     (nextEntry(n).sealed <= region(n).item || off(O2_sealed_first)) -> region(n).index++
   :: else -> break
   od;
   skip
 }
 
 // The next item comes from PD's stream or from a seal in the replica's log. Until failures stop, an old frame may
-// bring one that PD has forgotten.
+// bring one that PD has forgotten. A replica ignores those that an applied entry seals.
 // Go: pd/order.Core.AppendItems, region.Intake.AddItem, region.Intake.Wanted
 #define held(r, number) ((number) > orderOf(leader(PD), r).forgotten && (number) <= orderOf(leader(PD), r).newest)
-#define arrives(n) (region(n).item < made[group(n)] && \
+#define arrives(n) (region(n).item < made[group(n)] && entryAt(n, region(n).index).sealed <= region(n).item && \
   (!calm || held(group(n), region(n).item + 1) || lastEntry(n).sealed > region(n).item && !off(O1_from_seal)))
 
 // Go: region.Intake.Next
@@ -54,7 +54,7 @@ inline put(n, what, at) {
   region(n).has = region(n).has | bitOf(what)
 }
 
-// Go: region.Replica.reply
+// Go: region.command.settle, region.Replica.reply, region.Replica.applied
 inline acknowledge(what) {
   printf("  write %d is acknowledged at revision %d\n", what, revision[what]);
   acked = acked | bitOf(what);
@@ -70,8 +70,7 @@ inline applyDecision(n) {
     :: nextItem(n).decision == COMMITTED ->
       // Only the last attempt may take effect, since the coordinator took any other for not executed.
       check(Atomic, region(n).prepared == attempts);
-      put(n, TXN, nextItem(n).txnRev);
-      acknowledge(TXN)
+      put(n, TXN, nextItem(n).txnRev)
     :: else -> reach(abort_of_prepared, true)
     fi;
     if
@@ -83,9 +82,12 @@ inline applyDecision(n) {
   fi
 }
 
-// The product stops the process where the recount fails (O3). Here that must never happen.
-// Go: region.Replica.applyItem, region.Replica.applyPrepares, region.Intake.Applied
+// The product stops the process if an item contradicts the log or the recount (O3). Here that must never happen.
+// Go: region.Intake.Next, region.applyPass.add, region.Replica.applyItem, region.Replica.applyPrepares, region.Intake.Applied
 inline applyItem(n) {
+  check(Agreed, raft[n].log[nextItem(n).upto] == nextItem(n).uptoTerm || off(O1_term));
+  check(Agreed, nextItem(n).upto > region(n).index || nextItem(n).upto == region(n).upto);
+  check(Agreed, entryAt(n, nextItem(n).upto).sealed <= region(n).item);
   if
   :: off(P3_entries_first) -> applyDecision(n)
   :: else
@@ -104,7 +106,9 @@ inline applyItem(n) {
         acknowledge(entryAt(n, i).write)
       :: else
       fi
-    :: entryAt(n, i).attempt != 0 -> region(n).prepared = entryAt(n, i).attempt
+    :: entryAt(n, i).attempt != 0 ->
+      check(Atomic, region(n).prepared == 0);
+      region(n).prepared = entryAt(n, i).attempt
     :: else
     fi
   }
@@ -119,20 +123,20 @@ inline applyItem(n) {
   region(n).item++
 }
 
-// Nothing but the log is durable, so a new leader applies it from the start. Locks end with their term (T1).
+// The durable position is left out, so a new leader applies its log from the start. Locks end with their term (T1).
 // Go: region.NewReplica, region.Replica.setRole
 inline resetRegion(n) {
   region(n).index = 0; region(n).item = 0; region(n).upto = 0; region(n).cum = 0; region(n).has = 0;
-  region(n).prepared = 0; region(n).lock = 0; region(n).proposed = false
+  region(n).prepared = 0; region(n).lock = 0; region(n).proposed = false; region(n).regranted = false
 }
 
 proctype Replica(byte n) {
 end:
   do
   // The regions are alike, so the first write goes to region 1.
-  // Go: region.Replica.proposeEntry
+  // Go: region.Replica.proposeEntry, region.draft.handle, region.draft.propose
   :: d_step {
-      !calm && sent < WRITES && (sent > 0 || group(n) == 1) && mayEvaluate(n) && !locked(n) ->
+      !calm && sent < WRITES && (sent > 0 || group(n) == 1) && mayEvaluate(n) && (!locked(n) || off(T1_later_writes)) ->
       sent++;
       home[sent] = group(n);
       printf("region %d of term %d appends write %d\n", group(n), raft[n].led, sent);
@@ -146,10 +150,20 @@ end:
       append(n); fill(n, 0, 0)
     }
 
+  // A leader seals all the items that it holds, so one whose apply is behind seals ahead of it.
+  // Go: region.Intake.Seals
+  :: d_step {
+      SEALS && !calm && mayEvaluate(n) && mayCommit(n) && max(lastEntry(n).sealed, region(n).item) < made[group(n)] ->
+      printf("region %d of term %d seals item %d before applying it\n", group(n), raft[n].led, made[group(n)]);
+      reach(sealed_before_apply, true);
+      append(n); fill(n, 0, 0);
+      lastEntry(n).sealed = made[group(n)]
+    }
+
   // Go: region.Intake.Commit
   :: d_step { canCommit(n) -> printf("region %d of term %d commits\n", group(n), raft[n].led); commitNext(n); passSilent(n) }
 
-  // Go: region.Replica.apply
+  // Go: region.Replica.apply, region.applyPass.step, region.applyPass.commit
   :: d_step {
       running(n) && arrives(n) && matches(n) ->
       printf("region %d of term %d applies item %d\n", group(n), raft[n].led, region(n).item + 1);

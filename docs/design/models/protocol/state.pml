@@ -112,7 +112,8 @@ typedef Region {
   unsigned has : 4;       // applied writes
   unsigned prepared : 2;  // an attempt
   unsigned lock : 2;      // an attempt
-  bit proposed            // the lock is used for a prepare
+  bit proposed;           // the lock is used for a prepare
+  bit regranted           // its grant has another number than the one that the coordinator has
 }
 Region regions[4];
 #define region(n) regions[(n) - 2]

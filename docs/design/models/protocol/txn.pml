@@ -1,20 +1,21 @@
 // One transaction over both regions. pd.pml decides its attempts, and region.pml applies the decision.
 //
 // The coordinator may die before any of its steps, and is dead when failures stop. Its calls may be lost or arrive
-// late, but each is executed at most once.
+// late. A call to prepare is executed at most once.
 
 #define isDirect(attempt) (DIRECT && (attempt) == 1)
 
 // No holder, and no write that is not numbered yet.
 // Go: region.lockTable.grant, region.Replica.inFlight
-#define grantable(n) (mayEvaluate(n) && !locked(n) && lastEntry(n).upto <= region(n).index)
+#define grantable(n) (mayEvaluate(n) && !locked(n) && (lastEntry(n).upto <= region(n).index || off(T1_earlier_writes)))
 
 // A direct attempt locks and evaluates here, and compares the key with its first version (T7). Any other needs its
 // grant (T1).
-// Go: region.Replica.evaluateDirect, region.Replica.proposePrepares
+// Go: region.Replica.evaluateDirect, region.directPrepare.evaluatePuts, region.Replica.proposePrepares
 #define accepts(n, attempt) (contains(calls[attempt], group(n)) && (isDirect(attempt) -> \
   grantable(n) && (region(n).cum == 0 || off(T7_compare)) : \
-  region(n).lock == (attempt) && !region(n).proposed || off(T1_grant) && mayEvaluate(n) && !locked(n)))
+  region(n).lock == (attempt) && !region(n).proposed && (!region(n).regranted || off(T1_number)) || \
+  off(T1_grant) && mayEvaluate(n) && !locked(n)))
 inline prepare(n, which) {
   printf("region %d of term %d prepares attempt %d\n", group(n), raft[n].led, which);
   calls[which] = calls[which] & ~bitOf(group(n));
@@ -35,11 +36,22 @@ end:
       seenBy(attempts, group(n)) = region(n).cum
     }
 
+  // A repeated request for the lock arrives before the prepare, and nobody waits for the response.
+  // Go: region.lockTable.request
+  :: d_step {
+      !calm && contains(granted & calls[attempts], group(n)) && grantable(n) ->
+      printf("region %d of term %d grants the lock again\n", group(n), raft[n].led);
+      reach(granted_again_after_write, region(n).cum != seenBy(attempts, group(n)));
+      region(n).lock = attempts;
+      region(n).regranted = true
+    }
+
   // Go: region.lockTable.tick, region.Replica.takeRelease
   :: d_step {
       region(n).lock != 0 && !region(n).proposed ->
       printf("region %d of term %d releases its lock\n", group(n), raft[n].led);
-      region(n).lock = 0
+      region(n).lock = 0;
+      region(n).regranted = false
     }
 
   // Go: region.Replica.serveTxns
