@@ -158,6 +158,12 @@ func TestMonitoringRules(t *testing.T) {
 	if len(cases) > 0 {
 		t.Errorf("no rules for %v", slices.Sorted(maps.Keys(cases)))
 	}
+	// One fault makes a member a last choice for eight minutes at most, which needs no operator.
+	tests = append(tests, object{
+		"name": "one fault is silent", "interval": "1m",
+		"input_series":     []object{{"series": `braid_probation_remaining_seconds{job="braid",cause="restarts"}`, "values": "480-60x8 0+0x61"}},
+		"promql_expr_test": []object{{"expr": `count_over_time(ALERTS{alertstate="firing"}[70m])`, "eval_time": "70m", "exp_samples": []object{}}},
+	})
 	file := writeYAML(t, object{"rule_files": []string{path}, "tests": tests})
 	if out, err := exec.CommandContext(t.Context(), "promtool", "test", "rules", file).CombinedOutput(); err != nil {
 		t.Errorf("promtool: %v\n%s", err, out)
