@@ -54,6 +54,7 @@ func scaleCommand() *cobra.Command {
 	fs.IntSliceVar(&o.Nodes, "nodes", []int{3, 6, 9}, "sizes of the multi-group clusters")
 	fs.StringSliceVar((*[]string)(&o.Loads), "loads", nil, "which of idle, put, get, table, or the table's loads by name (default put,get)")
 	fs.BoolVar(&o.BeforeSplit, "before-split", false, "also measure the table's loads on each new cluster with the scheduler paused")
+	fs.IntVar(&o.Samples, "samples", 1, "measurements of each of the table's loads on a cluster; the report has their median and range")
 	fs.StringVar(&binary, "binary", "", "braid binary to measure (default: this program)")
 	fs.StringVar(&etcd, "etcd", "", "etcd binary to compare with")
 	fs.StringVar(&before, "before", "", "another build of braid to compare with, on three nodes")

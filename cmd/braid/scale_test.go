@@ -45,12 +45,16 @@ func TestScaleTableRunsOnRealNodes(t *testing.T) {
 			t.Parallel()
 			var r compare.ScaleReport
 			beforeSplit := loads == "list"
-			benchJSON(t, &r, "scale", "--nodes=3", "--systems=multi", "--loads="+loads, "--clients=12", "--keys=1000", "--scheduler-timeout=0",
+			samples := 1
+			if loads == "list" {
+				samples = 2
+			}
+			benchJSON(t, &r, "scale", "--nodes=3", "--systems=multi", "--loads="+loads, fmt.Sprint("--samples=", samples), "--clients=12", "--keys=1000", "--scheduler-timeout=0",
 				"--duration=1s", "--no-cpu-quota", fmt.Sprintf("--before-split=%t", beforeSplit), "--dir="+t.TempDir(), "-q")
 			var measured []string
 			for _, row := range r.Table {
 				measured = append(measured, row.Load)
-				if row.Result.CountsPerRequest["peer_bytes"] <= 0 || (row.AgainstBeforeSplit > 0) != beforeSplit {
+				if row.Result.CountsPerRequest["peer_bytes"] <= 0 || (row.AgainstBeforeSplit > 0) != beforeSplit || len(row.Rates) != samples {
 					t.Errorf("%+v with %+v", row, row.Result)
 				}
 				if strings.HasPrefix(row.Load, "kubernetes") && (row.Steady.Event.P50 <= 0 || row.Steady.ProgressResponses+row.Result.Delays.ProgressResponses == 0) {
@@ -66,7 +70,7 @@ func TestScaleTableRunsOnRealNodes(t *testing.T) {
 
 func TestScaleRefusesBadChoices(t *testing.T) {
 	for _, flags := range []string{"--loads=pot", "--loads=", "--loads=idle --plot=unused.svg", "--binary=/no/file", "--regions=-1", "--nodes=31",
-		"--before-split", "--loads=table --regions=4", "--loads=list --duration=1ms"} {
+		"--before-split", "--samples=3", "--loads=list --samples=0", "--loads=table --regions=4", "--loads=list --duration=1ms"} {
 		expectUsageError(t, "bench scale "+flags)
 	}
 }

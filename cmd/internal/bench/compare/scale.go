@@ -81,6 +81,8 @@ type ScaleOptions struct {
 	Replicas int
 	// BeforeSplit also measures the table's loads on the new cluster, with the scheduler paused.
 	BeforeSplit bool
+	// Samples is how often each of the table's loads is measured on a cluster.
+	Samples int
 
 	NoQuota bool
 	Quota   float64 // cores per node; 0 derives it from the machine
@@ -120,6 +122,8 @@ func (o *ScaleOptions) Validate() error {
 	}
 	table := len(o.Loads.among(tableLoads())) > 0
 	require(table || !o.BeforeSplit, "only the loads of the table can be measured before the split")
+	require(o.Samples >= 1, "there must be at least one sample")
+	require(table || o.Samples == 1, "only the loads of the table can have several samples")
 	require(!table || o.Regions == 0 && o.RegionsPerNode == 0, "the loads of the table leave the regions to the scheduler")
 	require(!table || o.Duration >= tableDurationMin, "the loads of the table need a duration of at least %s", tableDurationMin)
 	require(o.Loads.has(loadPut) || !o.Loads.has(loadGet), "the load get needs put, which spreads the regions")
@@ -132,7 +136,7 @@ func RunScale(ctx context.Context, o ScaleOptions) (*ScaleReport, error) {
 	r := &ScaleReport{
 		Command: o.Command, Machine: machine(), Date: time.Now().UTC().Format(time.DateOnly), Clients: o.clients(scaleReplicas), Keys: o.Keys,
 		SettleSeconds: o.Settle.Seconds(), MeasuredSeconds: o.Duration.Seconds(), RegionsPerNode: o.RegionsPerNode,
-		Regions: o.Regions, Replicas: o.Replicas, Loads: o.Loads, BeforeSplit: o.BeforeSplit,
+		Regions: o.Regions, Replicas: o.Replicas, Loads: o.Loads, BeforeSplit: o.BeforeSplit, Samples: o.Samples,
 	}
 	if err := o.Validate(); err != nil {
 		return r, err

@@ -41,7 +41,7 @@ func TestScaleOptionsAreValidated(t *testing.T) {
 		"four replicas": func(o *ScaleOptions) { o.Replicas = 4 },
 		"regions twice": func(o *ScaleOptions) { o.Regions, o.RegionsPerNode = 9, 1 },
 	} {
-		o := ScaleOptions{Systems: []System{{Name: Multi}}, Nodes: []int{3, 9}, Clients: 9, Keys: 1000, Duration: time.Second}
+		o := ScaleOptions{Systems: []System{{Name: Multi}}, Nodes: []int{3, 9}, Clients: 9, Keys: 1000, Duration: time.Second, Samples: 1}
 		change(&o)
 		if err := o.Validate(); (err == nil) != (name == "valid") {
 			t.Errorf("%s: %v", name, err)

@@ -37,6 +37,7 @@ type ScaleReport struct {
 	ScaleOut *ScaleOut         `json:"scale_out,omitempty"`
 
 	BeforeSplit bool       `json:"before_split,omitempty"`
+	Samples     int        `json:"samples,omitempty"`
 	Table       []ScaleRow `json:"table,omitempty"`
 }
 
@@ -72,7 +73,7 @@ func (r *ScaleReport) replicas() int { return cmp.Or(r.Replicas, scaleReplicas) 
 // settings is what must be equal for two reports to be merged.
 func (r *ScaleReport) settings() string {
 	return fmt.Sprint(r.Machine, r.Clients, r.ClientsPerNode, r.Keys, r.SettleSeconds, r.MeasuredSeconds, r.RegionsPerNode, r.QuotaCores,
-		r.Regions, r.replicas(), r.Loads.has(loadIdle), r.Loads.has(loadPut), r.Loads.has(loadGet), r.BeforeSplit)
+		r.Regions, r.replicas(), r.Loads.has(loadIdle), r.Loads.has(loadPut), r.Loads.has(loadGet), r.BeforeSplit, max(r.Samples, 1))
 }
 
 // loadScale returns an empty report if there is no path or file.

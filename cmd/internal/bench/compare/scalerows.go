@@ -19,7 +19,9 @@ type ScaleRow struct {
 	SchedulerBusy bool     `json:"scheduler_busy,omitempty"`
 	Settling      Settling `json:"settling,omitzero"`
 
+	// Result is the sample with the median rate, and Rates has the rate of each sample in their order.
 	Result *RowResult `json:"result"`
+	Rates  []float64  `json:"rates,omitempty"`
 	// BeforeSplit is the result on the new cluster, with the scheduler paused.
 	BeforeSplit *RowResult    `json:"before_split,omitempty"`
 	Steady      *SteadyResult `json:"fixed_rate,omitempty"`
@@ -55,6 +57,23 @@ type SteadyResult struct {
 	// CountsPerRequest includes the messages that the nodes send whatever the load.
 	CountsPerRequest Counts `json:"counts_per_request,omitempty"`
 	bench.KubeDelays
+}
+
+// setSamples takes the lower of the two middle samples if their number is even.
+func (row *ScaleRow) setSamples(samples []*RowResult) {
+	for _, s := range samples {
+		row.Rates = append(row.Rates, s.PerSecond)
+	}
+	sorted := slices.SortedFunc(slices.Values(samples), func(a, b *RowResult) int { return cmp.Compare(a.PerSecond, b.PerSecond) })
+	row.Result = sorted[(len(sorted)-1)/2]
+}
+
+func (row *ScaleRow) rateText() string {
+	median := bench.FormatNumber(row.Result.PerSecond)
+	if len(row.Rates) < 2 {
+		return median
+	}
+	return fmt.Sprintf("%s (%s–%s)", median, bench.FormatNumber(slices.Min(row.Rates)), bench.FormatNumber(slices.Max(row.Rates)))
 }
 
 func (row *ScaleRow) cluster() string {
@@ -151,7 +170,7 @@ func (r *ScaleReport) printTable(w io.Writer) {
 	fmt.Fprintln(w, "load\tcluster\tresult\tspeed-up\trelative\tbusiest node\tits CPU/request\tpeer messages\tpeer bytes\tregions\tclients' CPU\tp99\tfailed")
 	for _, row := range r.Table {
 		res := row.Result
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%.3f cores\t%.0f µs\t%s\t%s\t%s\t%.2f cores\t%.0f ms\t%d\n", row.Load, row.cluster(), bench.FormatNumber(res.PerSecond),
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%.3f cores\t%.0f µs\t%s\t%s\t%s\t%.2f cores\t%.0f ms\t%d\n", row.Load, row.cluster(), row.rateText(),
 			ratioText(row.SpeedUp, "×"), ratioText(row.RelativeSpeedUp, ""), res.BusiestCores, 1e6/res.PerBusiestCPUSecond,
 			res.CountsPerRequest.text(countMessages, "%.2f"), res.CountsPerRequest.text(countBytes, "%.0f"), res.regionsText(), res.ClientCores, res.Latency.P99, res.Failed)
 	}

@@ -39,6 +39,20 @@ func TestTableComparesWithTheBetterModeAndTheReference(t *testing.T) {
 	}
 }
 
+func TestRowHasTheMedianSampleAndTheRange(t *testing.T) {
+	for want, rates := range map[string][]float64{"200": {200}, "200 (200–900)": {900, 200}, "300 (200–900)": {300, 900, 200}} {
+		var row ScaleRow
+		var samples []*RowResult
+		for _, rate := range rates {
+			samples = append(samples, tableRow("", "", 0, rate).Result)
+		}
+		row.setSamples(samples)
+		if got := row.rateText(); got != want {
+			t.Errorf("%v: got %q, want %q", rates, got, want)
+		}
+	}
+}
+
 func TestPlotShowsTheChosenLoads(t *testing.T) {
 	r := &ScaleReport{Loads: ScaleLoads{"list", "kubernetes"}}
 	r.addRows([]ScaleRow{tableRow("list", Multi, 9, 437), tableRow("list", Etcd, 3, 123), tableRow(loadBarePut, Multi, 9, 751)})

@@ -161,7 +161,7 @@ func (t *tableRun) measure(ctx context.Context, load tableLoad, first bool) (row
 	wait := &layoutWait{run: t, row: &row, first: first, began: time.Now()}
 	// The scheduler resumes under the first load, or it would sample the end of the previous one.
 	paused := first
-	row.Result, err = t.saturate(ctx, load, "", t.opts.Duration, func() (bool, error) {
+	samples, err := t.takeSamples(ctx, load, func() (bool, error) {
 		if paused {
 			paused = false
 			if err := t.pauseScheduler(ctx, false); err != nil {
@@ -170,12 +170,12 @@ func (t *tableRun) measure(ctx context.Context, load tableLoad, first bool) (row
 		}
 		return wait.finished(ctx), nil
 	})
-	for attempt := 1; err == nil && row.Result.Stolen > stealMax && attempt < attemptsMax; attempt++ {
-		t.note(fmt.Sprintf("%s, %s: the host took %.0f%% of the CPU; measuring again", t.cluster.name(), load.name, 100*row.Result.Stolen))
-		row.Result, err = t.saturate(ctx, load, "", t.opts.Duration, nil)
-	}
-	if err != nil || load.steady == nil {
+	if err != nil {
 		return row, err
+	}
+	row.setSamples(samples)
+	if load.steady == nil {
+		return row, nil
 	}
 	if err := t.awaitIdle(ctx, tableIdleWait); err != nil {
 		return row, err
@@ -192,6 +192,24 @@ func (t *tableRun) measure(ctx context.Context, load tableLoad, first bool) (row
 		row.Steady.CountsPerRequest = meter.perSecond.dividedBy(row.Steady.PerSecond)
 	}
 	return row, nil
+}
+
+// takeSamples measures a load several times. Only the first measurement waits for warm.
+func (t *tableRun) takeSamples(ctx context.Context, load tableLoad, warm func() (bool, error)) (samples []*RowResult, err error) {
+	for attempt := 1; len(samples) < t.opts.Samples; attempt++ {
+		sample, err := t.saturate(ctx, load, "", t.opts.Duration, warm)
+		if err != nil {
+			return nil, err
+		}
+		warm = nil
+		if sample.Stolen > stealMax && attempt < attemptsMax {
+			t.note(fmt.Sprintf("%s, %s: the host took %.0f%% of the CPU; measuring again", t.cluster.name(), load.name, 100*sample.Stolen))
+			continue
+		}
+		samples = append(samples, sample)
+		attempt = 0
+	}
+	return samples, nil
 }
 
 // saturate measures a load under the quota. warm may be nil.
