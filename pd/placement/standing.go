@@ -48,7 +48,7 @@ func DescribeUnfitness(u *statspb.Unfitness) string {
 		return "has a much longer election timeout than most members"
 	case u.Cause == statspb.Unfitness_DECLARED:
 		return "was started with --last-choice"
-	case u.QuorumSeconds > 0:
+	case u.QuorumSeconds >= 0.001: // its own round trips are short if only the connections to it are slow
 		return fmt.Sprintf("was much slower to reach than the other members, with round trips of %.0f ms", 1000*u.QuorumSeconds)
 	}
 	return "was much slower to reach than the other members"

@@ -11,6 +11,7 @@ func TestUnfitMemberNamesTheCause(t *testing.T) {
 		"has crashed repeatedly":                 {left + `{cause="restarts"}`: 60, left + `{cause="slow"}`: 0},
 		"could not get its entries to a quorum":  {left + `{cause="restarts"}`: 0, left + `{cause="blocked"}`: 60},
 		"with round trips of 80 ms":              {left + `{cause="slow"}`: 60, "braid_probation_round_trip_seconds": 0.08},
+		"to reach than the other members":        {left + `{cause="slow"}`: 60, "braid_probation_round_trip_seconds": 0.0001},
 		"slower to reach than the other members": {left + `{cause="slow"}`: 60},
 	} {
 		s := healthy()
