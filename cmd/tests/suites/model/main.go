@@ -104,6 +104,7 @@ func printCounterexample(ctx context.Context, out io.Writer, sources fs.FS, mode
 			if got.violated == nothing {
 				return fmt.Errorf("%s has no counterexample without %s", m.name, off)
 			}
+			fmt.Fprintf(out, "In the model %s, switching off %s breaks %s. The run that shows it:\n", m.name, off, got.violated)
 			return v.replay(ctx, out, got.settings)
 		})
 	}

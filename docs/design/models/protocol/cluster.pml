@@ -58,7 +58,8 @@ inline clearLost() {
 
 // Go: pd.Replica.Update, region.Replica.Update
 inline failover(g, source, length, known) {
-  printf("group %d elects a leader for term %d, with %d entries of term %d's log\n", g, term[g] + 1, length, raft[source].led);
+  if :: g == PD -> printf("PD") :: else -> printf("region %d", g) fi;
+  printf(" elects a leader for term %d, with %d entries of term %d's log\n", term[g] + 1, length, raft[source].led);
   reach(entry_lost, g != PD && entryAt(leader(g), raft[leader(g)].last).upto > length);
   reach(cut_lost, g == PD && raft[leader(g)].last > length && recordAt(leader(g), raft[leader(g)].last).kind != OPENING);
   reach(deposed_leader_returns, source == deposed(g) && length > committed[g]);

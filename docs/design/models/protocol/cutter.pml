@@ -97,7 +97,8 @@ inline proposeCut(p) {
       newPart(p).upto = taken[r].upto; newPart(p).uptoTerm = taken[r].uptoTerm; newPart(p).cum = taken[r].cum;
       newPart(p).sealed = taken[r].sealed; newPart(p).early = taken[r].early;
       newPart(p).prepareAt = taken[r].prepareAt; newPart(p).id = taken[r].id;
-      printf("  region %d: up-to %d of term %d, sealed %d, early %d\n", r, taken[r].upto, taken[r].uptoTerm, taken[r].sealed, taken[r].early)
+      printf("  region %d: up to entry %d of term %d, sealed through item %d\n", r, taken[r].upto, taken[r].uptoTerm, taken[r].sealed);
+      if :: taken[r].early -> printf("    this part is early\n") :: else fi
     :: else
     fi
   }
@@ -134,7 +135,8 @@ end:
         r = 2; take(p, through2, offerer2);
         if
         :: useful != 0 || abort != 0 || needsSuccessor(p) ->
-          printf("PD of term %d proposes a cut at %d, abort %d\n", raft[p].led, raft[p].last + 1, abort);
+          printf("PD of term %d proposes a cut as its entry %d\n", raft[p].led, raft[p].last + 1);
+          if :: abort != 0 -> printf("  it aborts attempt %d\n", abort) :: else fi;
           proposeCut(p)
         :: else
         fi;

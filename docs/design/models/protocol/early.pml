@@ -31,10 +31,10 @@
 
 // Go: pd/early.Inquiry.Learn
 inline learn(p, n) {
-  printf("PD of term %d learns fate %d from region %d of term %d\n", raft[p].led, fate(n, stoppedPart(p, group(n))), group(n), raft[n].led);
+  printf("PD of term %d learns from region %d of term %d that its part is ", raft[p].led, group(n), raft[n].led);
   if
-  :: fate(n, stoppedPart(p, group(n))) == LOST -> pd[p].lost = true
-  :: else -> pd[p].found = pd[p].found | bitOf(group(n))
+  :: fate(n, stoppedPart(p, group(n))) == LOST -> printf("lost\n"); pd[p].lost = true
+  :: else -> printf("committed\n"); pd[p].found = pd[p].found | bitOf(group(n))
   fi
 }
 
@@ -59,7 +59,10 @@ end:
            off(Y3_proposer) && pd[p].pending == 0 && partCommitted(p, 1) && partCommitted(p, 2)) -> noticed = true
       fi;
       d_step {
-        printf("PD of term %d gets a report (regions %d) or a notice (%d)\n", raft[p].led, confirming, noticed);
+        if
+        :: noticed -> printf("PD of term %d gets the proposer's notice\n", raft[p].led)
+        :: else -> printf("PD of term %d takes a report of region %d as a confirmation\n", raft[p].led, (confirming == bitOf(1) -> 1 : 2))
+        fi;
         reach(kept_by_notice, noticed);
         pd[p].awaited = pd[p].awaited & ~confirming;
         work(p, noticed);
@@ -71,7 +74,7 @@ end:
   // Go: pd/early.Proposer.Overdue, pd/early.Proposer.Dropping
   :: d_step {
       pd[p].awaited != 0 && pd[p].pending <= raft[p].commit && !pd[p].dropping && !off(Y5_give_up) ->
-      printf("PD of term %d gives up\n", raft[p].led);
+      printf("PD of term %d gives up waiting, and proposes to drop its early cut\n", raft[p].led);
       reach(dropped_although_committed, partCommitted(p, 1) && partCommitted(p, 2));
       reach(dropped_with_one_of_two_parts, stoppedPart(p, 1).early && stoppedPart(p, 2).early && partCommitted(p, 1) != partCommitted(p, 2));
       record(p, (off(Y4_none_behind) -> CUT : DROP));
@@ -88,7 +91,10 @@ end:
   :: d_step {
       inquires(p) && (pd[p].lost || !unknown(p, 1) && !unknown(p, 2) || off(Y6_no_timeout)) ->
       outcome = (pd[p].lost || unknown(p, 1) || unknown(p, 2) -> DROPPED : KEPT);
-      printf("PD of term %d records outcome %d\n", raft[p].led, outcome);
+      if
+      :: outcome == KEPT -> printf("PD of term %d keeps the inherited cut\n", raft[p].led)
+      :: else -> printf("PD of term %d drops the inherited cut\n", raft[p].led)
+      fi;
       reach(inherited_and_dropped, outcome == DROPPED);
       reach(inherited_after_acknowledgement, outcome == KEPT && ackedRev > pd[p].rev);
       record(p, (outcome == KEPT -> CUT : DROP));
