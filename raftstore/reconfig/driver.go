@@ -184,7 +184,9 @@ func (d *Driver) Work(handle raftstore.Handle, s State) {
 		}
 		d.polling = append(d.polling, inbox...)
 	}
-	d.polling = slices.DeleteFunc(d.polling, func(q *request) bool { return d.serve(h, s, q) })
+	if len(d.polling) > 0 { // profile-guided inlining can put the closure on the heap, and this runs for every request
+		d.polling = slices.DeleteFunc(d.polling, func(q *request) bool { return d.serve(h, s, q) })
+	}
 }
 
 // serve answers or proposes a request. It returns false if the request waits for its poll, or is postponed.
