@@ -91,7 +91,7 @@ const (
 //
 // What is merged from tables with more such files than MaxBlobReferenceDepth has its values written anew, in the
 // order of keys. The more are allowed, the less is written and the longer a range takes that reads them all.
-// Against 10, a depth of 24 writes two fifths less and nearly doubles the time of an uncached range.
+// No larger depth that was measured keeps ranges within a tenth of their time; see docs/design/storage.md.
 //
 // A file with dead values can be rewritten at any age, even if the clock was set back. Pebble has no timer, so an
 // idle store would never return to a file that was too young.
