@@ -67,7 +67,9 @@ func TestCommand(t *testing.T) {
 
 		c.recover(lost).Fails("not confirmed") // the input ends
 		c.recover(lost).AwaitOutput(prompt).Type("y").Fails("not confirmed.*; nothing was changed")
-		c.recover(lost).AwaitOutput(prompt).Signal(os.Interrupt).Fails("nothing was changed")
+		interrupted := c.recover(lost).AwaitOutput(prompt).Signal(os.Interrupt)
+		<-interrupted.Exited // Fails would end the input, which could end the prompt before the signal does
+		interrupted.Fails("nothing was changed")
 		c.recover(lost).AwaitOutput(prompt).Signal(os.Kill).Exits(-1)
 	})
 
