@@ -91,6 +91,7 @@ func TestGetsPassARegionWithoutQuorum(t *testing.T) {
 	healthy := n.putKeys("x", 16, 10)
 	// The region's only running replica lacks its last writes, and nobody can send them.
 	c.noError(n.n.host.Suspend(region))
+	c.noError(others[0].n.raft.Campaign(region)) // a sleeping group notices only a leader whose whole store has stopped
 	lost := others[0].putKeys("a", 16, 10)
 	for _, other := range others {
 		c.noError(other.n.host.Suspend(region))
