@@ -9,6 +9,10 @@ const (
 	// A WAL sync is slow if it takes both slowSyncMin and slowSyncFactor times the usual.
 	slowSyncMin    = 10 * time.Millisecond
 	slowSyncFactor = 4
+	// The time of a sync includes its thread's wait for a processor. From saturatedCPU on, that wait alone has been
+	// measured at up to 75 ms, so slowSyncSaturated replaces slowSyncMin.
+	saturatedCPU      = 0.8
+	slowSyncSaturated = 150 * time.Millisecond
 	// paceShareMin keeps repair going on a disk that is slow for other reasons.
 	paceShareMin  = 1.0 / 8
 	paceCutEvery  = 250 * time.Millisecond
@@ -21,9 +25,17 @@ const (
 type SnapshotPacer struct {
 	mu     sync.Mutex
 	usual  time.Duration // moving average of the syncs without a snapshot
+	cpu    float64       // the share of its processors that the store has used lately
 	usedAt time.Time
 	cutAt  time.Time
 	cutTo  float64
+}
+
+// ObserveCPU records the share of its processors that the store has used lately.
+func (p *SnapshotPacer) ObserveCPU(share float64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.cpu = share
 }
 
 // ObserveSync records a WAL sync that ended at now.
@@ -33,9 +45,17 @@ func (p *SnapshotPacer) ObserveSync(now time.Time, took time.Duration) {
 	switch {
 	case now.Sub(p.usedAt) > paceIdleAfter:
 		p.usual += (took - p.usual) / 16
-	case took > max(slowSyncMin, slowSyncFactor*p.usual) && now.Sub(p.cutAt) >= paceCutEvery:
+	case took > p.slowSync() && now.Sub(p.cutAt) >= paceCutEvery:
 		p.cutTo, p.cutAt = max(p.shareAt(now)/2, paceShareMin), now
 	}
+}
+
+// slowSync returns the time above which a sync shows that the disk is slow.
+func (p *SnapshotPacer) slowSync() time.Duration {
+	if p.cpu >= saturatedCPU {
+		return max(slowSyncSaturated, slowSyncFactor*p.usual)
+	}
+	return max(slowSyncMin, slowSyncFactor*p.usual)
 }
 
 // share records that a snapshot is in progress, and returns the part of the configured rate that it may use.

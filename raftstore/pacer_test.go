@@ -13,15 +13,19 @@ func TestSnapshotPacing(t *testing.T) {
 		name          string
 		rate          int64
 		usual, during time.Duration
-		slowdown      float64
+		cpu, slowdown float64
 	}{
-		{"fast disk", 16 << 20, ms, 5 * ms, 1},
-		{"disk that is always slow", 16 << 20, 30 * ms, 60 * ms, 1},
-		{"saturated disk", 16 << 20, ms, 60 * ms, 8},
-		{"lowest rate", 2 << 20, ms, 60 * ms, 2},
+		{"fast disk", 16 << 20, ms, 5 * ms, 0, 1},
+		{"disk that is always slow", 16 << 20, 30 * ms, 60 * ms, 0, 1},
+		{"saturated disk", 16 << 20, ms, 60 * ms, 0, 8},
+		{"lowest rate", 2 << 20, ms, 60 * ms, 0, 2},
+		{"syncs that wait for a processor", 16 << 20, ms, 60 * ms, 1, 1},
+		{"saturated disk and busy processors", 16 << 20, ms, 60 * ms, 0.7, 8},
+		{"saturated disk and saturated processors", 16 << 20, ms, 200 * ms, 1, 8},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			var pacer SnapshotPacer
+			pacer.ObserveCPU(c.cpu)
 			for range 100 {
 				pacer.ObserveSync(time.Now(), c.usual)
 			}

@@ -178,10 +178,10 @@ func (n *Node) openStore() {
 		Host: n.host, Oracle: n.oracle, Raft: n.raft, WAL: n.wal, Engine: n.engine, Space: n.space, Stalls: n.disk,
 		Network: n.net, Peers: n.peers, Pins: n.pins, Repair: n.repair.Store,
 		CaughtUp:  func() bool { return n.health.CaughtUp() },
-		DiskMeter: &n.diskMeter,
-		Deferred:  func() map[uint64]int64 { return backlog(n).TakeDeferred() },
-		Served:    func() gateway.Served { return gatewayTotals(n) },
-		Observe:   n.observeReplica, Fail: n.fail, Metrics: n.metrics.storage, Registry: n.registry, Logger: n.log,
+		DiskMeter: &n.diskMeter, Pacer: &n.pacer,
+		Deferred: func() map[uint64]int64 { return backlog(n).TakeDeferred() },
+		Served:   func() gateway.Served { return gatewayTotals(n) },
+		Observe:  n.observeReplica, Fail: n.fail, Metrics: n.metrics.storage, Registry: n.registry, Logger: n.log,
 	}
 	if n.identity.Joining {
 		cfg.SplitKeys = n.cfg.SplitKeys

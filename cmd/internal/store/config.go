@@ -71,6 +71,8 @@ type Config struct {
 	CaughtUp func() bool
 	// DiskMeter observes the syncs of WAL.
 	DiskMeter *DiskMeter
+	// Pacer is that of Raft, and is told how much CPU the store uses.
+	Pacer *raftstore.SnapshotPacer
 	// Deferred takes the change in the writes that wait for each region at the gateway.
 	Deferred func() map[uint64]int64
 	// Served returns the totals of the gateway.

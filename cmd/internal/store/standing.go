@@ -120,6 +120,7 @@ func (s *Standing) gather() standing.Facts {
 		})
 	}
 	s.sampled, s.cpu, s.paths = now, cpu, paths
+	s.cfg.Pacer.ObserveCPU(f.CPU)
 	return f
 }
 
