@@ -73,7 +73,7 @@ func TestViolationIsReplayed(t *testing.T) {
 	const steps = "count 1\ncount 2\nviolated Small\n"
 	var out strings.Builder
 	err := run(t.Context(), &out, sources, []string{"m"}, "Over")
-	if err != nil || out.String() != steps {
+	if err != nil || out.String() != "In the model m, switching off Over breaks Small. The run that shows it:\n"+steps {
 		t.Errorf("with the switch: %v\n%s", err, &out)
 	}
 
