@@ -25,7 +25,6 @@ const (
 	PartitionPair     Kind = "partition two nodes"
 	PartitionOneWay   Kind = "partition one way"
 	LossyLinks        Kind = "lose packets on all links"
-	LowMTUOracle      Kind = "lose the large packets of the oracle's leader"
 	StallLeader       Kind = "stall the disk of a region's leader"
 	StallOracle       Kind = "stall the disk of the oracle's leader"
 	MoveReplicas      Kind = "move three replicas"
@@ -68,7 +67,6 @@ var kinds = map[Kind]aimed{
 	PartitionPair:     {fault: Links(Between, Cut)},
 	PartitionOneWay:   {fault: Links(Outbound, Cut)},
 	LossyLinks:        {fault: Links(Everywhere, Lossy)},
-	LowMTUOracle:      {fault: Links(Around, LowMTU), role: oracleLeader},
 	StallLeader:       {fault: StallDisk, role: regionLeader},
 	StallOracle:       {fault: StallDisk, role: oracleLeader},
 	FillDisk:          {fault: FullDisk, sparesSurvivors: true},

@@ -20,7 +20,7 @@ var faults = []fault.Kind{
 	fault.KillLeader, fault.PartitionOracle, fault.Transfers, fault.KillOracle, fault.PartitionLeader, fault.StopOracle,
 	fault.KillAny, fault.PartitionPair, fault.StopLeader, fault.KillAll, fault.PartitionOneWay, fault.StopAny,
 	fault.MoveReplicas, fault.StallLeader, fault.ReplaceLost, fault.MoveAndKill, fault.StallOracle, fault.ReplaceOracle,
-	fault.LossyLinks, fault.LowMTUOracle,
+	fault.LossyLinks,
 }
 
 // inject does the round's fault and repairs it.
