@@ -123,7 +123,7 @@ ci:
     limit: 15m
     alone: true
 
-# Each suite has all its checks here, with few rounds and small sizes.
+# Few rounds and small sizes. The full ones, and the comparisons with etcd under bad conditions, are under "long".
 release:
   # The API and the stored data, also across releases
   - name: process
@@ -186,7 +186,7 @@ release:
     run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/operatorday
     limit: 40m
 
-  # Faults and overload. The rounds are enough for each fault to occur.
+  # Faults and overload
   - name: robustness
     run: make robustness ARGS='-rounds 8'
     limit: 30m
