@@ -26,8 +26,8 @@ type Command struct {
 	// Cmd may be changed before Start. Its environment has only PATH.
 	Cmd *exec.Cmd
 	T   *testing.T
-	// Exited is closed when the process has ended. Start sets it.
-	Exited <-chan struct{}
+	// Exited is closed when the process has ended.
+	Exited chan struct{}
 
 	program *proc.Program
 	bounds  Bounds
@@ -43,7 +43,7 @@ func (b Bounds) Prepare(t *testing.T, bin string, args ...string) *Command {
 	}
 	cmd := exec.CommandContext(ctx, bin, args...)
 	cmd.Env = []string{"PATH=" + os.Getenv("PATH")}
-	return &Command{Cmd: cmd, T: t, bounds: b, dir: t.TempDir()}
+	return &Command{Cmd: cmd, T: t, Exited: make(chan struct{}), bounds: b, dir: t.TempDir()}
 }
 
 // Run starts a command.
@@ -61,7 +61,10 @@ func (c *Command) Start() *Command {
 	stderr := Value(os.Create(filepath.Join(c.dir, "stderr")))(c.T)
 	c.stdin = Value(c.Cmd.StdinPipe())(c.T)
 	c.program = Value(proc.Supervise(c.Cmd, stderr))(c.T)
-	c.Exited = c.program.Exited()
+	go func() {
+		<-c.program.Exited()
+		close(c.Exited)
+	}()
 	c.T.Cleanup(func() { <-c.Exited })
 	return c
 }
