@@ -259,7 +259,11 @@ func (r *ScaleReport) method() []string {
 		placement = fmt.Sprintf("automatic placement of %d regions", r.Regions)
 	}
 	if !r.Loads.has(loadPut) && !r.Loads.has(loadIdle) {
-		return []string{fmt.Sprintf("Up to %d replicas, %s; one run of %g s each.", r.replicas(), placement, r.MeasuredSeconds), r.Machine + "."}
+		runs := "one run"
+		if r.Samples > 1 && len(r.Table) > 0 {
+			runs = fmt.Sprintf("medians of %d samples", r.Samples)
+		}
+		return []string{fmt.Sprintf("Up to %d replicas, %s; %s of %g s each.", r.replicas(), placement, runs, r.MeasuredSeconds), r.Machine + "."}
 	}
 	if !r.Loads.has(loadPut) {
 		return []string{

@@ -67,6 +67,15 @@ func TestPlotShowsTheChosenLoads(t *testing.T) {
 	}
 }
 
+func TestMethodCountsTheSamples(t *testing.T) {
+	for samples, want := range map[int]string{1: "one run of 4 s each", 3: "medians of 3 samples of 4 s each"} {
+		r := &ScaleReport{Loads: ScaleLoads{"list"}, Samples: samples, MeasuredSeconds: 4, Table: []ScaleRow{tableRow("list", Multi, 9, 437)}}
+		if got := r.method()[0]; !strings.Contains(got, want) {
+			t.Errorf("got %q, want %q in it", got, want)
+		}
+	}
+}
+
 func TestKeptRowsAreNotMeasuredAgain(t *testing.T) {
 	kept := &ScaleReport{Keys: 1000, Loads: ScaleLoads{loadTable}, Table: []ScaleRow{tableRow("list", Multi, 3, 10)}}
 	o := ScaleOptions{Keep: filepath.Join(t.TempDir(), "scale.json"), Loads: ScaleLoads{"list"}, Nodes: []int{3}, Dir: t.TempDir(), Bar: bench.NewBar(io.Discard)}
