@@ -17,7 +17,7 @@ const (
 	// nearlySaturatedShare is lower, so that a store that hovers around saturation can give up leaders.
 	nearlySaturatedShare = 0.9
 	// spareShare is the share of its processors below which a leader can afford smaller batches. Under Kubernetes' load
-	// they cost about 30% of the throughput.
+	// they cost up to a quarter of the throughput.
 	spareShare = 0.7
 )
 

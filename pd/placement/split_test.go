@@ -117,3 +117,30 @@ func TestSmallKeysSplitARegionUntilTheyAreDeleted(t *testing.T) {
 		t.Errorf("%d regions without keys", len(w.dir.Regions))
 	}
 }
+
+func TestRegionSplitsWhileTheSchedulerMovesIt(t *testing.T) {
+	for name, grow := range map[string]func(x *simRegion, factor float64){
+		"bytes": func(x *simRegion, factor float64) { x.bytes = uint64(factor * defaultSplitBytes) },
+		"keys":  func(x *simRegion, factor float64) { x.keys = uint64(factor * defaultSplitKeys) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			w := newWorld(t, 4, 1, simRegion{bytes: 100 << 20})
+			w.policy.RepairAfter, w.copyRate = 5*time.Second, 1<<20
+			w.down[3] = true
+			w.advance(20 * time.Second)
+			if !w.descriptor(first).HasRole(4, pdpb.Learner) {
+				t.Fatalf("the repair has not begun:\n%v", &w.dir)
+			}
+			grow(w.regions[first], 1.25)
+			w.advance(10 * time.Second)
+			if len(w.dir.Regions) != 1 {
+				t.Fatalf("the region was split a little above its limit, although the move might have ended soon:\n%v", &w.dir)
+			}
+			grow(w.regions[first], 1.6)
+			w.advance(10 * time.Second)
+			if len(w.dir.Regions) == 1 || !w.descriptor(first).HasRole(4, pdpb.Learner) {
+				t.Errorf("want a split while the move goes on:\n%v", &w.dir)
+			}
+		})
+	}
+}
