@@ -259,15 +259,11 @@ func (r *ScaleReport) method() []string {
 		placement = fmt.Sprintf("automatic placement of %d regions", r.Regions)
 	}
 	if !r.Loads.has(loadPut) && !r.Loads.has(loadIdle) {
-		runs := "one run"
-		if r.Samples > 1 && len(r.Table) > 0 {
-			runs = fmt.Sprintf("medians of %d samples", r.Samples)
-		}
-		return []string{fmt.Sprintf("Up to %d replicas, %s; %s of %g s each.", r.replicas(), placement, runs, r.MeasuredSeconds), r.Machine + "."}
+		return []string{fmt.Sprintf("Up to %d replicas, %s; %s of %g s each.", r.replicas(), placement, r.runsText(), r.MeasuredSeconds), r.Machine + "."}
 	}
 	if !r.Loads.has(loadPut) {
 		return []string{
-			fmt.Sprintf("Up to %d replicas, %s; one run of %g s each, after %g s.", r.replicas(), placement, r.MeasuredSeconds, r.SettleSeconds),
+			fmt.Sprintf("Up to %d replicas, %s; %s of %g s each, after %g s.", r.replicas(), placement, r.runsText(), r.MeasuredSeconds, r.SettleSeconds),
 			r.Machine + ".",
 		}
 	}
@@ -281,9 +277,20 @@ func (r *ScaleReport) method() []string {
 	}
 	return []string{
 		requests + ".",
-		fmt.Sprintf("Up to %d replicas, %s; one run of %g s each, after at least %g s of puts.", r.replicas(), placement, r.MeasuredSeconds, r.SettleSeconds),
+		fmt.Sprintf("Up to %d replicas, %s; %s of %g s each, after at least %g s of puts.", r.replicas(), placement, r.runsText(), r.MeasuredSeconds, r.SettleSeconds),
 		r.Machine + ".",
 	}
+}
+
+// runsText says how often each load was measured. Only the table's loads are sampled more than once.
+func (r *ScaleReport) runsText() string {
+	switch {
+	case r.Samples <= 1 || len(r.Table) == 0:
+		return "one run"
+	case len(r.Clusters) == 0:
+		return fmt.Sprintf("medians of %d samples", r.Samples)
+	}
+	return fmt.Sprintf("medians of %d samples where a range is given, and otherwise one run,", r.Samples)
 }
 
 // Print writes the report as tables.

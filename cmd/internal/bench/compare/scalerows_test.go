@@ -68,10 +68,20 @@ func TestPlotShowsTheChosenLoads(t *testing.T) {
 }
 
 func TestMethodCountsTheSamples(t *testing.T) {
-	for samples, want := range map[int]string{1: "one run of 4 s each", 3: "medians of 3 samples of 4 s each"} {
-		r := &ScaleReport{Loads: ScaleLoads{"list"}, Samples: samples, MeasuredSeconds: 4, Table: []ScaleRow{tableRow("list", Multi, 9, 437)}}
-		if got := r.method()[0]; !strings.Contains(got, want) {
-			t.Errorf("got %q, want %q in it", got, want)
+	table := []ScaleRow{tableRow("list", Multi, 9, 437)}
+	clusters := []ScaleCluster{{System: Multi, Nodes: 9}}
+	for _, tc := range []struct {
+		report ScaleReport
+		want   string
+	}{
+		{ScaleReport{Loads: ScaleLoads{"list"}, Samples: 1, Table: table}, "; one run of"},
+		{ScaleReport{Loads: ScaleLoads{"list"}, Samples: 3, Table: table}, "; medians of 3 samples of"},
+		{ScaleReport{Loads: ScaleLoads{loadPut}, Samples: 3, Clusters: clusters}, "; one run of"},
+		{ScaleReport{Loads: ScaleLoads{loadPut, "list"}, Samples: 3, Table: table, Clusters: clusters}, "; medians of 3 samples where"},
+		{ScaleReport{Loads: ScaleLoads{loadIdle, "list"}, Samples: 3, Table: table, Clusters: clusters}, "; medians of 3 samples where"},
+	} {
+		if got := strings.Join(tc.report.method(), " "); !strings.Contains(got, tc.want) {
+			t.Errorf("%v: got %q, want %q in it", tc.report.Loads, got, tc.want)
 		}
 	}
 }
