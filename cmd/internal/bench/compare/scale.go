@@ -122,8 +122,8 @@ func (o *ScaleOptions) Validate() error {
 	}
 	table := len(o.Loads.among(tableLoads())) > 0
 	require(table || !o.BeforeSplit, "only the loads of the table can be measured before the split")
-	require(o.Samples >= 1, "there must be at least one sample")
-	require(table || o.Samples == 1, "only the loads of the table can have several samples")
+	require(o.Samples >= 1, "--samples must be at least 1")
+	require(table || o.Samples == 1, "--samples needs --loads table, or one of its loads, such as bare-put")
 	require(!table || o.Regions == 0 && o.RegionsPerNode == 0, "the loads of the table leave the regions to the scheduler")
 	require(!table || o.Duration >= tableDurationMin, "the loads of the table need a duration of at least %s", tableDurationMin)
 	require(o.Loads.has(loadPut) || !o.Loads.has(loadGet), "the load get needs put, which spreads the regions")
