@@ -125,6 +125,25 @@ ci:
 
 # Few rounds and small sizes. The full ones, and the comparisons with etcd under bad conditions, are under "long".
 release:
+  - name: build
+    run: make build
+    limit: 15m
+
+  # etcd's two long suites mostly wait, and have their own networks, so they run beside the following steps.
+  - name: etcd-common
+    needs: [namespaces, program curl]
+    run: make etcd-common
+    remarks: '^common: \d+ passed, \d+ failed, [1-9]\d* skipped'
+    limit: 2h
+    background: true
+  # One test at a time, since some have time limits of their own that a second one can make them exceed.
+  - name: etcd-e2e
+    needs: [namespaces, program curl]
+    run: JOBS=1 make etcd-e2e
+    remarks: '^FAIL: \S+|^\d+ passed, .* unexpected failures'
+    limit: 3h
+    background: true
+
   # The API and the stored data, also across releases
   - name: process
     needs: [root]
@@ -190,12 +209,14 @@ release:
   - name: robustness
     run: make robustness ARGS='-rounds 8'
     limit: 30m
+  # A mount namespace that another step creates would keep a copy of this one's mounts, and so its devices busy.
   - name: power-cuts
     needs: [root, program strace, program mkfs.ext4 e2fsprogs]
     run: |
       go -C cmd/tests test -v -count=1 -timeout 10m -run PowerCut ./suites/soak -power-cuts
       make robustness ARGS='-power-cuts -rounds 3'
     limit: 30m
+    alone: true
   - name: etcd-robustness
     needs: [namespaces, program strace]
     run: |
@@ -216,6 +237,21 @@ release:
     skips: nodes that lack CPU
     limit: 15m
 
+  # The models and the simulation only need CPU, so they run beside the following steps at the lowest priority.
+  - name: model
+    needs: [program spin, program gcc gcc libc6-dev]
+    run: |
+      go -C cmd/tests test -v -count=1 ./suites/model
+      nice -n 19 make model
+    limit: 2h
+    background: true
+  # The seeds are new each time, and half of them have harsh faults.
+  - name: sim
+    run: nice -n 19 cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 10 -sim.fresh
+    remarks: '\d+ seeds from \d+'
+    limit: 2h
+    background: true
+
   # Diagnosis
   - name: doctor
     needs: [root, program strace]
@@ -231,21 +267,10 @@ release:
     limit: 40m
 
   # Other projects' suites and programs
-  - name: etcd-common
-    needs: [namespaces, program curl]
-    run: make etcd-common
-    remarks: '^common: \d+ passed, \d+ failed, [1-9]\d* skipped'
-    limit: 2h
   - name: etcd-clients
     needs: [namespaces]
     run: make etcd-clients
     limit: 1h
-  # One test at a time, since some have time limits of their own that a second one can make them exceed.
-  - name: etcd-e2e
-    needs: [namespaces, program curl]
-    run: JOBS=1 make etcd-e2e
-    remarks: '^FAIL: \S+|^\d+ passed, .* unexpected failures'
-    limit: 3h
   # These build Kubernetes from source once, unless KUBERNETES_PROGRAMS is set.
   - name: kubernetes
     needs: [program curl, program openssl]
@@ -298,25 +323,13 @@ release:
     run: make helm
     limit: 3h
 
-  # The main module. The models and a simulation use one core each, so they run side by side.
+  # The main module
   - name: race-full
     run: make race-full
     limit: 3h
   - name: fuzz
     run: make fuzz FUZZTIME=5s
     limit: 30m
-  - name: model
-    needs: [program spin, program gcc gcc libc6-dev]
-    run: |
-      go -C cmd/tests test -v -count=1 ./suites/model
-      make model
-    limit: 20m
-    background: true
-  # The seeds are new each time, and half of them have harsh faults.
-  - name: sim
-    run: cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 10 -sim.fresh
-    remarks: '\d+ seeds from \d+'
-    limit: 1h
 
 # Run a step when its subject has changed. The comments name the subjects.
 long:
