@@ -9,8 +9,8 @@
 #   limit       time after which the step is stopped. It detects a hang, and allows for empty caches.
 #   skips       regular expression for the reasons by which tests may skip. Any other skip makes the step incomplete.
 #   remarks     regular expression for output that the final table repeats, beside missed targets and skips
-#   background  the next steps do not wait for this one
-#   alone       this step waits for those in the background
+#   lane        the next steps do not wait for this one, unless they are in the same lane
+#   alone       this step waits for all lanes
 
 ci:
   - name: build
@@ -27,12 +27,12 @@ ci:
   - name: static
     run: nice -n 19 .ci/static
     limit: 80m
-    background: true
+    lane: static
   - name: model
     needs: [program spin, program gcc gcc libc6-dev]
     run: nice -n 19 .ci/model
     limit: 80m
-    background: true
+    lane: model
   - name: test
     run: make test
     limit: 45m
@@ -67,12 +67,12 @@ ci:
     run: go -C cmd/tests test -v -count=1 -short -timeout 10m -run 'TestToTime$|TestReleasedBackups$' ./suites/pitr
     skips: slow or timing-dependent
     limit: 15m
-    background: true
+    lane: pitr
   - name: generations
     needs: [root, program setpriv util-linux]
     run: go -C cmd/tests test -v -count=1 -timeout 10m -parallel 4 ./suites/generations
     limit: 15m
-    background: true
+    lane: generations
   - name: tenants
     run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./suites/quotas ./suites/usage
     skips: slow or timing-dependent|needs -(cost|keys)
@@ -81,7 +81,7 @@ ci:
     run: go -C cmd/tests test -v -count=1 -short -p 1 -timeout 10m ./suites/differential ./suites/process ./history ./suites/soak
     skips: slow or timing-dependent|tests the harness against etcd|mounting|no IPv6 loopback|needs -power-cuts
     limit: 20m
-    background: true
+    lane: comparisons
   - name: s3
     needs: [seaweedfs]
     run: go -C cmd/tests test -v -count=1 -timeout 10m -run 'TestPlain$|TestEncrypted$' ./suites/s3
@@ -129,36 +129,103 @@ release:
     run: make build
     limit: 15m
 
-  # etcd's two long suites mostly wait, and have their own networks, so they run beside the following steps.
-  - name: etcd-common
-    needs: [namespaces, program curl]
-    run: make etcd-common
-    remarks: '^common: \d+ passed, \d+ failed, [1-9]\d* skipped'
-    limit: 2h
-    background: true
+  # etcd's own suites, which mostly wait and have their own networks, and then fuzzing
   # One test at a time, since some have time limits of their own that a second one can make them exceed.
   - name: etcd-e2e
     needs: [namespaces, program curl]
     run: JOBS=1 make etcd-e2e
     remarks: '^FAIL: \S+|^\d+ passed, .* unexpected failures'
     limit: 3h
-    background: true
+    lane: etcd
+  - name: etcd-clients
+    needs: [namespaces]
+    run: make etcd-clients
+    limit: 1h
+    lane: etcd
+  - name: etcd-common
+    needs: [namespaces, program curl]
+    run: make etcd-common
+    remarks: '^common: \d+ passed, \d+ failed, [1-9]\d* skipped'
+    limit: 2h
+    lane: etcd
+  # Its time is fixed, so a low priority would leave it little to do.
+  - name: fuzz
+    run: make fuzz FUZZTIME=5s
+    limit: 1h
+    lane: etcd
+
+  # Other projects' programs, and the packages. Some use fixed ports, and the last three share bin/dist.
+  # These two build Kubernetes from source once, unless KUBERNETES_PROGRAMS is set.
+  - name: kubernetes
+    needs: [program curl, program openssl]
+    run: |
+      go -C cmd/tests test -v -count=1 ./suites/kubernetes
+      make kubernetes ARGS='-n 2000 -pods 30 -duration 1m load load2 controllers consistency'
+    limit: 3h
+    lane: programs
+  - name: kubernetes-kill
+    needs: [program curl, program openssl]
+    run: make kubernetes ARGS='-kill -n 2000 -pods 30 load controllers'
+    limit: 2h
+    lane: programs
+  - name: applications
+    needs: [program npm, micromamba the applications]
+    run: make applications
+    limit: 70m
+    lane: programs
+  - name: sharing
+    needs: [kubernetes]
+    run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/sharing -enable -flood 1m
+    limit: 45m
+    lane: programs
+  - name: migration
+    needs: [kubernetes, patroni, program haproxy, program socat]
+    run: make migration ARGS='-run . -mib 50 -settle 5s'
+    limit: 1h
+    lane: programs
+  # This always builds its test from source, once.
+  - name: kubernetes-model
+    run: make kubernetes ARGS=linearizability
+    remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
+    limit: 90m
+    lane: programs
+  - name: helm
+    needs: [debootstrap, micromamba Kubernetes, program openssl]
+    run: make helm
+    limit: 3h
+    lane: programs
+  - name: kubeadm
+    needs: [debootstrap, micromamba Kubernetes]
+    run: make kubeadm
+    limit: 3h
+    lane: programs
+  - name: systemd
+    needs: [debootstrap, seaweedfs]
+    run: make systemd
+    limit: 90m
+    lane: programs
+
+  # These only need CPU, so they have the lowest priority.
+  # The seeds are new each time, and half of them have harsh faults.
+  - name: sim
+    run: nice -n 19 cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 10 -sim.fresh
+    remarks: '\d+ seeds from \d+'
+    limit: 2h
+    lane: compute
+  - name: model
+    needs: [program spin, program gcc gcc libc6-dev]
+    run: |
+      go -C cmd/tests test -v -count=1 ./suites/model
+      nice -n 19 make model
+    limit: 2h
+    lane: compute
 
   # The API and the stored data, also across releases
-  - name: process
-    needs: [root]
-    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./suites/process ./history ./suites/soak ./suites/differential ./suites/secrets
-    skips: needs -power-cuts
-    limit: 1h
   - name: differential
     run: |
       go -C cmd/tests run ./suites/differential -n 20000 -out "$PWD/bin"
       go -C cmd/tests run ./suites/differential -drained -out "$PWD/bin"
     limit: 1h
-  - name: cases
-    needs: [namespaces]
-    run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases
-    limit: 30m
   - name: tenants
     needs: [root]
     run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./suites/quotas ./suites/usage
@@ -204,19 +271,25 @@ release:
   - name: operator-day
     run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/operatorday
     limit: 40m
-
-  # Faults and overload
-  - name: robustness
-    run: make robustness ARGS='-rounds 8'
+  - name: process
+    needs: [root]
+    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./suites/process ./history ./suites/soak ./suites/differential ./suites/secrets
+    skips: needs -power-cuts
+    limit: 1h
+  - name: cases
+    needs: [namespaces]
+    run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases
     limit: 30m
-  # A mount namespace that another step creates would keep a copy of this one's mounts, and so its devices busy.
-  - name: power-cuts
-    needs: [root, program strace, program mkfs.ext4 e2fsprogs]
+  # With TLS and a password, as a user without the root role
+  - name: production
+    needs: [namespaces]
     run: |
-      go -C cmd/tests test -v -count=1 -timeout 10m -run PowerCut ./suites/soak -power-cuts
-      make robustness ARGS='-power-cuts -rounds 3'
-    limit: 30m
-    alone: true
+      go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases -production
+      go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases -production -etcd -run 'Restart|Token|Reattach|TxnAll'
+    skips: etcd has no regions|on etcd,
+    limit: 1h
+
+  # Faults
   - name: etcd-robustness
     needs: [namespaces, program strace]
     run: |
@@ -224,33 +297,22 @@ release:
       make etcd-robustness ARGS='-rounds 5'
       make etcd-robustness ARGS='-nodes 5 -rounds 1 -churn'
     limit: 1h
-  - name: second-failures
-    needs: [namespaces]
-    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 8 ./suites/failover
-    limit: 30m
   - name: availability
     needs: [namespaces, program strace]
     run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/availability
     limit: 30m
-  - name: overload
-    run: go -C cmd/tests test -v -count=1 -timeout 10m ./suites/overload
-    skips: nodes that lack CPU
-    limit: 15m
+  - name: robustness
+    run: make robustness ARGS='-rounds 8'
+    limit: 30m
+  - name: second-failures
+    needs: [namespaces]
+    run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 8 ./suites/failover
+    limit: 30m
 
-  # The models and the simulation only need CPU, so they run beside the following steps at the lowest priority.
-  - name: model
-    needs: [program spin, program gcc gcc libc6-dev]
-    run: |
-      go -C cmd/tests test -v -count=1 ./suites/model
-      nice -n 19 make model
-    limit: 2h
-    background: true
-  # The seeds are new each time, and half of them have harsh faults.
-  - name: sim
-    run: nice -n 19 cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 10 -sim.fresh
-    remarks: '\d+ seeds from \d+'
-    limit: 2h
-    background: true
+  # The main module
+  - name: race-full
+    run: make race-full
+    limit: 3h
 
   # Diagnosis
   - name: doctor
@@ -266,70 +328,27 @@ release:
     run: make status-page
     limit: 40m
 
-  # Other projects' suites and programs
-  - name: etcd-clients
-    needs: [namespaces]
-    run: make etcd-clients
-    limit: 1h
-  # These build Kubernetes from source once, unless KUBERNETES_PROGRAMS is set.
-  - name: kubernetes
-    needs: [program curl, program openssl]
+  # Steps that need the machine to themselves
+  # A mount namespace that another step creates would keep a copy of this one's mounts, and so its devices busy.
+  - name: power-cuts
+    needs: [root, program strace, program mkfs.ext4 e2fsprogs]
     run: |
-      go -C cmd/tests test -v -count=1 ./suites/kubernetes
-      make kubernetes ARGS='-n 2000 -pods 30 -duration 1m storage load load2 controllers consistency'
-    remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
-    limit: 3h
-  # This always builds its test from source, once.
-  - name: kubernetes-model
-    run: make kubernetes ARGS=linearizability
-    remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
-    limit: 90m
-  - name: kubernetes-kill
-    needs: [program curl, program openssl]
-    run: make kubernetes ARGS='-kill -n 2000 -pods 30 load controllers'
-    limit: 2h
-  - name: applications
-    needs: [program npm, micromamba the applications]
-    run: make applications
-    limit: 70m
-  # With TLS and a password, as a user without the root role
-  - name: production
-    needs: [namespaces]
-    run: |
-      go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases -production
-      go -C cmd/tests test -v -count=1 -timeout 20m ./suites/cases -production -etcd -run 'Restart|Token|Reattach|TxnAll'
-    skips: etcd has no regions|on etcd,
-    limit: 1h
-  - name: sharing
-    needs: [kubernetes]
-    run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/sharing -enable -flood 1m
-    limit: 45m
-  - name: migration
-    needs: [kubernetes, patroni, program haproxy, program socat]
-    run: make migration ARGS='-run . -mib 50 -settle 5s'
-    limit: 1h
-
-  # Packages
-  - name: systemd
-    needs: [debootstrap, seaweedfs]
-    run: make systemd
-    limit: 90m
-  - name: kubeadm
-    needs: [debootstrap, micromamba Kubernetes]
-    run: make kubeadm
-    limit: 3h
-  - name: helm
-    needs: [debootstrap, micromamba Kubernetes, program openssl]
-    run: make helm
-    limit: 3h
-
-  # The main module
-  - name: race-full
-    run: make race-full
-    limit: 3h
-  - name: fuzz
-    run: make fuzz FUZZTIME=5s
+      go -C cmd/tests test -v -count=1 -timeout 10m -run PowerCut ./suites/soak -power-cuts
+      make robustness ARGS='-power-cuts -rounds 3'
     limit: 30m
+    alone: true
+  # It saturates the machine.
+  - name: overload
+    run: go -C cmd/tests test -v -count=1 -timeout 10m ./suites/overload
+    skips: nodes that lack CPU
+    limit: 15m
+    alone: true
+  # Kubernetes' TestCompact allows a compaction only 100 ms.
+  - name: kubernetes-storage
+    run: make kubernetes ARGS=storage
+    remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
+    limit: 90m
+    alone: true
 
 # Run a step when its subject has changed. The comments name the subjects.
 long:
@@ -471,7 +490,7 @@ long:
     run: cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50 -sim.fresh
     remarks: '\d+ seeds from \d+'
     limit: 3h
-    background: true
+    lane: sim-1
   - name: sim-2
     run: cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 50 -sim.fresh
     remarks: '\d+ seeds from \d+'

@@ -11,8 +11,6 @@ import (
 	"sync"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"braid/cmd/tests/target"
 )
 
@@ -38,27 +36,32 @@ func (r *runner) runAll(ctx context.Context, steps []step) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	began := time.Now()
-	var background errgroup.Group
+	var beside lanes
 	for i, s := range steps {
+		start := func() error {
+			if ctx.Err() != nil {
+				return nil
+			}
+			r.printf("== [%d/%d] %s, after %s\n", i+1, len(steps), s.Name, time.Since(began).Round(time.Second))
+			return r.run(ctx, s)
+		}
+		if s.Lane != "" {
+			beside.add(s.Lane, start)
+			continue
+		}
 		if s.Alone {
-			if err := background.Wait(); err != nil {
+			if err := beside.wait(); err != nil {
 				return err
 			}
 		}
-		if ctx.Err() != nil {
-			break
-		}
-		r.printf("== [%d/%d] %s, after %s\n", i+1, len(steps), s.Name, time.Since(began).Round(time.Second))
-		if s.Background {
-			background.Go(func() error { return r.run(ctx, s) })
-			continue
-		}
-		if err := r.run(ctx, s); err != nil {
+		if err := start(); err != nil {
 			cancel()
-			return errors.Join(err, background.Wait())
+			return errors.Join(err, beside.wait())
 		}
 	}
-	return background.Wait()
+	err := beside.wait()
+	r.printf("== finished after %s\n", time.Since(began).Round(time.Second))
+	return err
 }
 
 func (r *runner) printf(format string, args ...any) {

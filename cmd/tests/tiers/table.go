@@ -24,14 +24,14 @@ var tiers = []string{ci, release, long}
 
 // step is an entry of the table, whose header describes the fields.
 type step struct {
-	Name       string
-	Run        string
-	Needs      []string
-	Limit      duration
-	Skips      *regexp.Regexp
-	Remarks    *regexp.Regexp
-	Background bool
-	Alone      bool
+	Name    string
+	Run     string
+	Needs   []string
+	Limit   duration
+	Skips   *regexp.Regexp
+	Remarks *regexp.Regexp
+	Lane    string
+	Alone   bool
 
 	tier string
 }
@@ -64,6 +64,9 @@ func readTier(path, tier string) ([]step, error) {
 	for i, s := range steps {
 		if !stepName.MatchString(s.Name) || seen[s.Name] || s.Run == "" || s.Limit.Duration <= 0 {
 			return nil, fmt.Errorf("%s: step %q needs a unique name in lower case, a command and a limit", path, s.Name)
+		}
+		if s.Alone && s.Lane != "" {
+			return nil, fmt.Errorf("%s: step %q runs alone, so it cannot have a lane", path, s.Name)
 		}
 		seen[s.Name] = true
 		steps[i].tier = tier

@@ -191,14 +191,20 @@ func TestCIRepeatsAndShowsOnlyItsOwnSteps(t *testing.T) {
 	r.expect("order.out", "a b a b b")
 }
 
-func TestBackground(t *testing.T) {
+// The first step ends only after a step of another lane and one without a lane have run.
+func TestLanes(t *testing.T) {
 	r := newRepo(t, `ci:
-- {name: beside, limit: 2m, background: true, run: "until [ -e order.out ]; do sleep 0.01; done; sleep 0.3; echo beside >>order.out; false"}
-- {name: next, limit: 2m, run: echo next >>order.out}
+- {name: first, limit: 2m, lane: a, run: "until [ -e order.out ]; do sleep 0.01; done; sleep 0.3; echo first >>order.out; false"}
+- {name: second, limit: 2m, lane: a, run: sleep 0.1; echo second >>order.out}
+- {name: other, limit: 2m, lane: b, run: touch other.out}
+- {name: next, limit: 2m, run: "until [ -e other.out ]; do sleep 0.01; done; echo next >>order.out"}
 - {name: last, limit: 2m, alone: true, run: echo last >>order.out}
 `)
-	r.run("ci", false, "beside, .* of at most 2m0s", "not passed: beside$")
-	r.expect("order.out", "next beside last")
+	r.run("ci", false, "first, .* of at most 2m0s", "not passed: first$")
+	r.expect("order.out", "next first second last")
+
+	r.write(tableFile, "ci:\n- {name: both, limit: 2m, lane: a, alone: true, run: exit}")
+	r.run("ci", false, `step "both" runs alone, so it cannot have a lane`)
 }
 
 // stubborn starts a child, and an orphan in another session that ignores signals. It then writes their ids.
