@@ -156,11 +156,12 @@ release:
 
   # Other projects' programs, and the packages. Some use fixed ports, and the last three share bin/dist.
   # These two build Kubernetes from source once, unless KUBERNETES_PROGRAMS is set.
+  # kube-apiserver first compares its caches with the store after five minutes.
   - name: kubernetes
     needs: [program curl, program openssl]
     run: |
       go -C cmd/tests test -v -count=1 ./suites/kubernetes
-      make kubernetes ARGS='-n 2000 -pods 30 -duration 1m load load2 controllers consistency'
+      make kubernetes ARGS='-n 2000 -pods 30 -duration 5m30s load load2 controllers consistency'
     limit: 3h
     lane: programs
   - name: kubernetes-kill
