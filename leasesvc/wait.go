@@ -13,12 +13,20 @@ import (
 // that they wait for from the CPU and from the service's lock.
 
 const (
-	// The pause before a retry doubles from pauseMin, about a local quorum round, to pauseMax.
+	// The pause before a retry doubles from pauseMin, about a local quorum round, to at most pauseMax.
 	pauseMin, pauseMax = 5 * time.Millisecond, 100 * time.Millisecond
 	// retriesPerPoll requests are retried after a pause, and as many for each retry that succeeds. Three round trips
 	// thus release a whole batch.
 	retriesPerPoll = 16
+	// A forwarded request makes the leader confirm its term, which is valid for one election timeout (L6). Unless the
+	// retry arrives within that time, it only starts another confirmation. So a pause is at most this part of it.
+	pausesPerElection = 4
 )
+
+// longestPauseLocked is the limit of the pause before a retry.
+func (s *Service) longestPauseLocked() time.Duration {
+	return min(pauseMax, s.mu.core.o.Extend/pausesPerElection)
+}
 
 // asked is a request in progress. It is in at most one queue, and belongs to whoever took it from there.
 type asked struct {
@@ -66,7 +74,7 @@ func (s *Service) settleLocked(a *asked, result answer) {
 		}
 		s.mu.waiting[region] = w
 	}
-	a.pause = min(max(2*a.pause, pauseMin), pauseMax)
+	a.pause = min(max(2*a.pause, pauseMin), s.longestPauseLocked())
 	a.since = s.now()
 	w.requests = append(w.requests, a)
 }
@@ -108,7 +116,7 @@ func (s *Service) poll(region pdpb.RegionID, w *waitQueue) {
 		}
 		s.mu.Lock()
 		// Each is retried once per election timeout, which is below any TTL, so it keeps postponing its expiry (L6).
-		retries := w.take(s.now() + pauseMax - s.mu.core.o.Extend)
+		retries := w.take(s.now() + s.longestPauseLocked() - s.mu.core.o.Extend)
 		s.mu.Unlock()
 		for _, a := range retries {
 			s.retry(a)

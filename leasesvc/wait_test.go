@@ -2,6 +2,7 @@ package leasesvc
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -111,4 +112,30 @@ func TestStuckWaitersBlockNoOthers(t *testing.T) {
 		s.Close()
 		callers.Wait()
 	})
+}
+
+// A forwarded request makes the leader confirm its term. The retry must arrive while that confirmation is valid.
+func TestForwardedRequestsResumeAfterOutage(t *testing.T) {
+	const outage, ttl = 2 * time.Second, 60
+	for _, election := range []time.Duration{10 * time.Millisecond, 100 * time.Millisecond, time.Second} {
+		for name, kind := range map[string]requestKind{"renewal": askRenew, "time to live": askRemaining} {
+			t.Run(fmt.Sprint(name, " ", election), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					options := Options{Extend: election}
+					store := &fakeStore{round: election / 100}
+					leader := newService(store, Config{Options: options}, 1, ttl)
+					defer leader.Close()
+					cluster := &electing{follower: follower{store, election / 100}, elected: time.Now().Add(outage)}
+					s := NewService(Config{Store: store, Cluster: cluster, Options: options})
+					defer s.Close()
+					ctx, cancel := context.WithTimeout(t.Context(), outage+election)
+					defer cancel()
+					out, _, err := s.ask(ctx, request{kind, 1})
+					if err != nil || out != Renewed {
+						t.Errorf("got outcome %d and error %v within an election timeout of the outage's end", out, err)
+					}
+				})
+			})
+		}
+	}
 }
