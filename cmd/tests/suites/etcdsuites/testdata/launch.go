@@ -86,6 +86,16 @@ func (m *Member) Launch() error {
 	return err
 }
 
+// Dial connects a bridge to its member. It waits for a process that is starting, because the bridge opens before
+// Launch, and closes for good at its first failure to connect.
+func (d dialer) Dial() (conn net.Conn, err error) {
+	err = pollUntil(func(context.Context) error {
+		conn, err = net.Dial(d.network, d.addr)
+		return err
+	})
+	return conn, err
+}
+
 func (m *Member) ID() (id types.ID) {
 	err := pollUntil(func(ctx context.Context) error {
 		status, err := ToGRPC(m.Client).Maintenance.Status(ctx, &pb.StatusRequest{})
