@@ -19,7 +19,8 @@ const (
 	// thus release a whole batch.
 	retriesPerPoll = 16
 	// A forwarded request makes the leader confirm its term, which is valid for one election timeout (L6). Unless the
-	// retry arrives within that time, it only starts another confirmation. So a pause is at most this part of it.
+	// retry arrives within that time, it only starts another confirmation. So a pause is at most a quarter of it,
+	// which leaves the rest for the round trip.
 	pausesPerElection = 4
 )
 
