@@ -19,7 +19,8 @@ import (
 )
 
 // Where the suites' kube-apiservers listen.
-var loadAPIs = []string{"127.0.0.1:16443", "127.0.0.1:16444"}
+// The ports lie below those of proc.FreeAddrs, so that no node of another suite takes them.
+var loadAPIs = []string{"127.0.0.1:11443", "127.0.0.1:11444"}
 
 const kloadLog = "kload.log"
 

@@ -38,7 +38,7 @@ func main() {
 	// The test cluster has region boundaries in namespaces with this name.
 	l := &load{namespace: fmt.Sprintf("load-%d", time.Now().Unix())}
 	cfg := &rest.Config{QPS: -1, TLSClientConfig: rest.TLSClientConfig{Insecure: true}}
-	flag.StringVar(&cfg.Host, "server", "https://127.0.0.1:16443", "URL of kube-apiserver")
+	flag.StringVar(&cfg.Host, "server", "https://127.0.0.1:11443", "URL of kube-apiserver")
 	flag.StringVar(&cfg.BearerToken, "token", "admintoken", "bearer token")
 	flag.IntVar(&l.objects, "n", 3000, "number of objects")
 	flag.IntVar(&l.clients, "c", 32, "concurrent clients")
