@@ -129,32 +129,63 @@ release:
     run: make build
     limit: 15m
 
-  # etcd's own suites, which mostly wait and have their own networks, and then fuzzing
+  # Suites that mostly wait
   # One test at a time, since some have time limits of their own that a second one can make them exceed.
   - name: etcd-e2e
     needs: [namespaces, program curl]
     run: JOBS=1 make etcd-e2e
     remarks: '^FAIL: \S+|^\d+ passed, .* unexpected failures'
     limit: 3h
-    lane: etcd
-  - name: etcd-clients
-    needs: [namespaces]
-    run: make etcd-clients
-    limit: 1h
-    lane: etcd
+    lane: waiting
   - name: etcd-common
     needs: [namespaces, program curl]
     run: make etcd-common
     remarks: '^common: \d+ passed, \d+ failed, [1-9]\d* skipped'
     limit: 2h
-    lane: etcd
-  # Its time is fixed, so a low priority would leave it little to do.
-  - name: fuzz
-    run: make fuzz FUZZTIME=5s
+    lane: waiting
+  - name: applications
+    needs: [program npm, micromamba the applications]
+    run: make applications
+    limit: 70m
+    lane: waiting
+  - name: tenants
+    needs: [root]
+    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./suites/quotas ./suites/usage
+    skips: needs -(cost|keys)
     limit: 1h
-    lane: etcd
+    lane: waiting
+  - name: limits
+    needs: [root]
+    run: go -C cmd/tests test -v -count=1 -timeout 60m ./suites/limits -slow
+    limit: 70m
+    lane: waiting
+  - name: leases
+    needs: [root]
+    run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/leases -long
+    limit: 30m
+    lane: waiting
+  - name: etcd-clients
+    needs: [namespaces]
+    run: make etcd-clients
+    limit: 1h
+    lane: waiting
+  - name: doctor
+    needs: [root, program strace]
+    run: make doctor
+    limit: 40m
+    lane: waiting
+  - name: monitoring
+    needs: [root, program strace, program prometheus, program promtool]
+    run: make monitoring
+    limit: 40m
+    lane: waiting
+  - name: status-page
+    needs: [root, program chromium, program chromedriver chromium-driver]
+    run: make status-page
+    limit: 40m
+    lane: waiting
 
-  # Other projects' programs, and the packages. Some use fixed ports, and the last three share bin/dist.
+  # Suites with large programs of other projects. Kubernetes' loads have fixed ports, and the last three share bin/dist.
   # These two build Kubernetes from source once, unless KUBERNETES_PROGRAMS is set.
   # kube-apiserver first compares its caches with the store after five minutes.
   - name: kubernetes
@@ -169,9 +200,21 @@ release:
     run: make kubernetes ARGS='-kill -n 2000 -pods 30 load controllers'
     limit: 2h
     lane: programs
-  - name: applications
-    needs: [program npm, micromamba the applications]
-    run: make applications
+  # This always builds its test from source, once.
+  - name: kubernetes-model
+    run: make kubernetes ARGS=linearizability
+    remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
+    limit: 90m
+    lane: programs
+  - name: migration
+    needs: [kubernetes, patroni, program haproxy, program socat]
+    run: make migration ARGS='-run . -mib 50 -settle 5s'
+    limit: 1h
+    lane: programs
+  - name: pitr
+    needs: [seaweedfs]
+    run: make pitr ARGS=-v
+    skips: needs -pitr.measure
     limit: 70m
     lane: programs
   - name: sharing
@@ -179,15 +222,9 @@ release:
     run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/sharing -enable -flood 1m
     limit: 45m
     lane: programs
-  - name: migration
-    needs: [kubernetes, patroni, program haproxy, program socat]
-    run: make migration ARGS='-run . -mib 50 -settle 5s'
-    limit: 1h
-    lane: programs
-  # This always builds its test from source, once.
-  - name: kubernetes-model
-    run: make kubernetes ARGS=linearizability
-    remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
+  - name: systemd
+    needs: [debootstrap, seaweedfs]
+    run: make systemd
     limit: 90m
     lane: programs
   - name: helm
@@ -200,19 +237,21 @@ release:
     run: make kubeadm
     limit: 3h
     lane: programs
-  - name: systemd
-    needs: [debootstrap, seaweedfs]
-    run: make systemd
-    limit: 90m
-    lane: programs
 
-  # These only need CPU, so they have the lowest priority.
+  # The simulation only needs CPU, so it has the lowest priority.
   # The seeds are new each time, and half of them have harsh faults.
   - name: sim
     run: nice -n 19 cmd/dist/go test ./cmd/internal/sim -v -count=1 -timeout 0 -run 'TestSeeds$' -sim.keepgoing -sim.each 10 -sim.fresh
     remarks: '\d+ seeds from \d+'
     limit: 2h
     lane: compute
+
+  # The main module. The tests of cmd/internal/node take 15 GiB with the race detector.
+  - name: race-full
+    run: make race-full
+    limit: 3h
+
+  # The models take 4 GiB, so they start only now.
   - name: model
     needs: [program spin, program gcc gcc libc6-dev]
     run: |
@@ -227,15 +266,6 @@ release:
       go -C cmd/tests run ./suites/differential -n 20000 -out "$PWD/bin"
       go -C cmd/tests run ./suites/differential -drained -out "$PWD/bin"
     limit: 1h
-  - name: tenants
-    needs: [root]
-    run: go -C cmd/tests test -v -count=1 -p 1 -timeout 30m ./suites/quotas ./suites/usage
-    skips: needs -(cost|keys)
-    limit: 1h
-  - name: limits
-    needs: [root]
-    run: go -C cmd/tests test -v -count=1 -timeout 60m ./suites/limits -slow
-    limit: 70m
   # These mostly wait for elections and etcd's strict checks, so more run at once than there are cores.
   # With empty caches, most of this step's time goes into building every release.
   - name: membership
@@ -249,10 +279,6 @@ release:
     needs: [root, program setpriv util-linux]
     run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./suites/generations -all
     limit: 30m
-  - name: leases
-    needs: [root]
-    run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/leases -long
-    limit: 30m
   - name: locks
     run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 4 ./suites/locks -rounds 5
     remarks: '-seed \d+'
@@ -264,11 +290,6 @@ release:
       make standby ARGS=-v
     skips: needs -measure|see TestCompactionAfterLargeDeletion
     limit: 90m
-  - name: pitr
-    needs: [seaweedfs]
-    run: make pitr ARGS=-v
-    skips: needs -pitr.measure
-    limit: 70m
   - name: operator-day
     run: go -C cmd/tests test -v -count=1 -timeout 30m ./suites/operatorday
     limit: 40m
@@ -291,13 +312,6 @@ release:
     limit: 1h
 
   # Faults
-  - name: etcd-robustness
-    needs: [namespaces, program strace]
-    run: |
-      go -C cmd/tests test -v -count=1 -timeout 20m ./suites/etcdrobustness
-      make etcd-robustness ARGS='-rounds 5'
-      make etcd-robustness ARGS='-nodes 5 -rounds 1 -churn'
-    limit: 1h
   - name: availability
     needs: [namespaces, program strace]
     run: go -C cmd/tests test -v -count=1 -timeout 20m ./suites/availability
@@ -309,25 +323,14 @@ release:
     needs: [namespaces]
     run: go -C cmd/tests test -v -count=1 -timeout 20m -parallel 8 ./suites/failover
     limit: 30m
-
-  # The main module
-  - name: race-full
-    run: make race-full
-    limit: 3h
-
-  # Diagnosis
-  - name: doctor
-    needs: [root, program strace]
-    run: make doctor
-    limit: 40m
-  - name: monitoring
-    needs: [root, program strace, program prometheus, program promtool]
-    run: make monitoring
-    limit: 40m
-  - name: status-page
-    needs: [root, program chromium, program chromedriver chromium-driver]
-    run: make status-page
-    limit: 40m
+  # A round counts only with 100 writes a second, so this runs when the lanes are ending.
+  - name: etcd-robustness
+    needs: [namespaces, program strace]
+    run: |
+      go -C cmd/tests test -v -count=1 -timeout 20m ./suites/etcdrobustness
+      make etcd-robustness ARGS='-rounds 5'
+      make etcd-robustness ARGS='-nodes 5 -rounds 1 -churn'
+    limit: 1h
 
   # Steps that need the machine to themselves
   # A mount namespace that another step creates would keep a copy of this one's mounts, and so its devices busy.
@@ -349,6 +352,11 @@ release:
     run: make kubernetes ARGS=storage
     remarks: '\S+: \d+ passed, \d+ failed, \d+ skipped'
     limit: 90m
+    alone: true
+  # A failure leaves its input in the checkout, and no later pass would count.
+  - name: fuzz
+    run: make fuzz FUZZTIME=5s
+    limit: 1h
     alone: true
 
 # Run a step when its subject has changed. The comments name the subjects.

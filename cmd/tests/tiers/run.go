@@ -43,7 +43,11 @@ func (r *runner) runAll(ctx context.Context, steps []step) error {
 				return nil
 			}
 			r.printf("== [%d/%d] %s, after %s\n", i+1, len(steps), s.Name, time.Since(began).Round(time.Second))
-			return r.run(ctx, s)
+			err := r.run(ctx, s)
+			if err != nil {
+				cancel()
+			}
+			return err
 		}
 		if s.Lane != "" {
 			beside.add(s.Lane, start)
@@ -55,12 +59,11 @@ func (r *runner) runAll(ctx context.Context, steps []step) error {
 			}
 		}
 		if err := start(); err != nil {
-			cancel()
 			return errors.Join(err, beside.wait())
 		}
 	}
 	err := beside.wait()
-	r.printf("== finished after %s\n", time.Since(began).Round(time.Second))
+	r.printf("== ended after %s\n", time.Since(began).Round(time.Second))
 	return err
 }
 

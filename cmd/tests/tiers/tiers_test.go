@@ -207,6 +207,17 @@ func TestLanes(t *testing.T) {
 	r.run("ci", false, `step "both" runs alone, so it cannot have a lane`)
 }
 
+func TestRunnerErrorInLaneStopsOtherSteps(t *testing.T) {
+	r := newRepo(t, `ci:
+- {name: unlogged, limit: 2m, lane: a, run: exit}
+- {name: queued, limit: 2m, lane: a, run: echo queued >>order.out}
+- {name: slow, limit: 2m, run: sleep 60; echo slow >>order.out}
+`)
+	r.write("bin/ci-check/unlogged.log/file", "") // a directory takes the place of the log
+	r.run("ci", false, "failed to run unlogged")
+	r.expect("order.out", "")
+}
+
 // stubborn starts a child, and an orphan in another session that ignores signals. It then writes their ids.
 const stubborn = `
     sleep 600 &
