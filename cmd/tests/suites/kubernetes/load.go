@@ -212,6 +212,9 @@ func (m *meter) judge() error {
 	return errors.Join(errs...)
 }
 
+// durationMin allows for kube-apiserver's first comparison of each cache, which begins after 5 to 7.5 minutes.
+const durationMin = 8 * time.Minute
+
 // consistency runs loads for a while, and beside them a kube-apiserver that compares its caches with
 // the store. It does so once for each kind of objects, five to seven and a half minutes after its
 // start, and ends itself when they differ.

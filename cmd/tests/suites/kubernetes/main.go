@@ -74,7 +74,7 @@ func main() {
 	flag.StringVar(&o.dir, "dir", "", "folder for data and logs (default: a temporary one, removed after success)")
 	flag.IntVar(&o.n, "n", 10_000, "objects of a load")
 	flag.BoolVar(&o.kill, "kill", false, "kill the nodes in turn meanwhile")
-	flag.DurationVar(&o.duration, "duration", 10*time.Minute, "how long to load (consistency); kube-apiserver compares its caches every five minutes")
+	flag.DurationVar(&o.duration, "duration", 10*time.Minute, "how long to load (consistency); at least "+durationMin.String())
 	flag.IntVar(&o.pods, "pods", 100, "pods of each of three deployments (controllers)")
 	flag.Parse()
 	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt)
@@ -88,6 +88,9 @@ func main() {
 func run(ctx context.Context, o options, names []string) (err error) {
 	if len(names) == 0 {
 		names = []string{"load"}
+	}
+	if slices.Contains(names, "consistency") && o.duration < durationMin {
+		return fmt.Errorf("-duration must be at least %s, or kube-apiserver may not compare every cache", durationMin)
 	}
 	if o.braid == "" {
 		o.braid, err = etcdbin.Braid()
